@@ -54,14 +54,13 @@ static enum kl_rc add_column(struct next_version *n, const struct kl_alter *alte
         .ordinal = n->spec.next_ordinal,
         .name = kl_arena_dup(n->arena, def->name).ptr,
         .type = def->type,
-        .declared = def->declared,
         .nullable = def->nullable};
     if (!c->name) {
         return kl_catalog__too_large(err);
     }
     KL_TRY(kl_catalog__default_fit(def, n->arena, &c->def, err));
     KL_TRY(kl_val_cast(&alter->missing, def->type, KL_CAST_ASSIGN, n->arena, &c->missing, err));
-    KL_TRY(kl_declared_fit_stored(&c->declared, n->arena, &c->missing, err));
+    KL_TRY(kl_column_fit(c->type, n->arena, &c->missing, err));
     n->n_cols++;
     n->spec.next_column_id++;
     n->spec.next_ordinal++;
@@ -309,7 +308,7 @@ static enum kl_rc fit_default(struct next_version *n, struct kl_column *c, struc
         kl_err_hint(err, "Run ALTER COLUMN %s DROP DEFAULT first.", c->name);
         return KL_E_TYPE;
     }
-    struct kl_column_def d = {.name = kl_slice_str(c->name), .type = type, .declared = c->declared, .def = *def};
+    struct kl_column_def d = {.name = kl_slice_str(c->name), .type = type, .def = *def};
     return kl_catalog__default_fit(&d, n->arena, &c->def, err);
 }
 
@@ -392,17 +391,16 @@ static enum kl_rc change_type(struct next_version *n, const struct kl_alter *alt
     int i = -1;
     KL_TRY(find_user_column(n, "modify", alter->column, &i, err));
     struct kl_column *c = &n->cols[i];
-    const struct kl_declared *d = &alter->declared;
     KL_TRY(reject_if_generates(n, c, "change its type", err));
-    n->changed |= c->declared.name != d->name || c->declared.has_modifier != d->has_modifier ||
-                  c->declared.modifier != d->modifier || !kl_catalog__same_enum(c->declared.enum_type, d->enum_type);
-    c->declared = *d;
+    n->changed |=
+        !kl_type_identical(c->type, alter->type) || !kl_catalog__same_enum(c->type.labels, alter->type.labels);
     if (!kl_type_same(c->type, alter->type)) {
         KL_TRY(cast_column(n, c, alter, err));
-    } else if (d->enum_type) {
+    } else if (alter->type.labels != NULL) {
         struct kl_default def = c->def;
-        KL_TRY(fit_default(n, c, c->type, &def, err));
+        KL_TRY(fit_default(n, c, alter->type, &def, err));
     }
+    c->type = alter->type;
     return alter->null == KL_ALTER_NULL_KEEP ? KL_OK : make_nullable(n, c, alter->null == KL_ALTER_NULL_YES, err);
 }
 
@@ -422,7 +420,7 @@ static enum kl_rc check_label_rename(const struct next_version *n, const struct 
 
 /* Updates the columns of an altered enum type. */
 static enum kl_rc update_enum_columns(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
-    const struct kl_enum *before = alter->old_enum, *after = alter->declared.enum_type;
+    const struct kl_enum *before = alter->old_enum, *after = alter->type.labels;
     for (struct kl_column *c = n->cols; c < n->cols + n->n_cols; c++) {
         if (!kl_catalog__has_enum(c, before)) {
             continue;
@@ -436,7 +434,7 @@ static enum kl_rc update_enum_columns(struct next_version *n, const struct kl_al
         if (c->def.kind == KL_DEFAULT_LITERAL) {
             kl_catalog__apply_label_rename(before, after, &c->def.value);
         }
-        c->declared.enum_type = after;
+        c->type.labels = after;
     }
     n->changed = true;
     return KL_OK;
@@ -676,7 +674,7 @@ static void set_quotas(struct next_version *n, const struct kl_alter *alter) {
 /* Applies one ALTER TABLE operation to the schema version under construction. Returns KL_E_STALE_PLAN if an enum type
  * that the operation uses has changed since the statement was planned. */
 static enum kl_rc apply(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
-    const struct kl_enum *e = alter->op == KL_ALTER_ADD ? alter->add.declared.enum_type : alter->declared.enum_type;
+    const struct kl_enum *e = alter->op == KL_ALTER_ADD ? alter->add.type.labels : alter->type.labels;
     if (!kl_catalog__enum_is_current(kl_catalog__base(n->catalog), e)) {
         return KL_E_STALE_PLAN;
     }

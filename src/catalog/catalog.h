@@ -19,6 +19,7 @@
 #include "catalog/foreign_key.h"
 #include "log/log.h"
 #include "types/rows.h"
+#include "types/conform.h"
 #include <stdatomic.h>
 
 /* First ID of the system relations. User-defined tables have lower IDs. */
@@ -115,39 +116,17 @@ struct kl_default {
     struct kl_sequence sequence; /* used only by KL_DEFAULT_SEQUENCE */
 };
 
-/* Details of a column declaration beyond the base type, such as a length limit. All fields are zero if there are
- * none. */
-struct kl_declared {
-    enum kl_declared_name { /* the numeric values are stored on disk */
-        KL_DECLARED_PLAIN,
-        KL_DECLARED_VARCHAR,
-        KL_DECLARED_CHAR,
-        KL_DECLARED_JSON,
-        KL_DECLARED_JSONB
-    } name;
-    const struct kl_enum *enum_type; /* enum type that restricts a TEXT or TEXT[] column, or NULL */
-    bool has_modifier;
-    /* For TEXT, the maximum number of characters. For time types, the number of fractional digits. For a DECIMAL that
-     * was declared with more digits than are stored, precision << 16 | scale. */
-    uint32_t modifier;
-};
-#define KL_DECLARED_LENGTH_MAX 10485760
-/* Adjusts a value of the column's type for assignment: rounds times, and removes trailing spaces beyond the length
- * limit. Returns KL_E_TYPE if a string is too long or is not a label of the column's enum. */
-enum kl_rc kl_declared_fit(const struct kl_declared *d, struct kl_val *v, struct kl_err *err);
-/* Works like kl_declared_fit, but also accepts an array, whose adjusted elements it copies into the arena. Returns
- * KL_E_UNSUPPORTED if the array has several dimensions or does not start at index 1, which columns do not allow. */
-enum kl_rc kl_declared_fit_stored(
-    const struct kl_declared *d, struct kl_arena *arena, struct kl_val *v, struct kl_err *err);
-/* Appends the declared type as SQL, such as "VARCHAR(30)". */
-void kl_declared_text(const struct kl_declared *d, struct kl_type t, struct kl_buf *out);
+/* Applies kl_val_fit for an assignment to a column of type t. Returns KL_E_UNSUPPORTED for an array that has several
+ * dimensions or does not start at index 1, which columns do not allow. */
+enum kl_rc kl_column_fit(struct kl_type t, struct kl_arena *arena, struct kl_val *v, struct kl_err *err);
+/* Appends a type as it is declared in SQL, such as "VARCHAR(30)". */
+void kl_column_type_text(struct kl_type t, struct kl_buf *out);
 
 struct kl_column {
     uint32_t id;      /* column ID, never reused within the table */
     uint16_t ordinal; /* 1-based position in the declaration; DROP COLUMN does not renumber other columns */
     const char *name;
     struct kl_type type;
-    struct kl_declared declared;
     bool nullable;
     uint8_t pk_pos; /* 1-based position in the primary key, or 0 if the column is not part of it */
     struct kl_default def;
@@ -157,9 +136,6 @@ struct kl_column {
 
 /* Returns true if `c` is a generated column whose expression reads `source`. */
 bool kl_column_is_generated_from(const struct kl_column *c, const struct kl_column *source);
-/* Returns the column's type as reported to PostgreSQL clients. Sets `pg`, and stores the length limit of a string in
- * `dim` if it fits. */
-struct kl_type kl_column_pg_type(const struct kl_column *c);
 
 /* A secondary index. Its entries are stored in the index column family under the index's ID, which comes from the same
  * counter as table IDs. */
@@ -597,7 +573,6 @@ struct kl_column_def {
     bool nullable;
     uint8_t pk_pos;
     struct kl_default def;
-    struct kl_declared declared;
 };
 struct kl_table_def {
     struct kl_slice ns, name;
@@ -642,7 +617,7 @@ enum kl_alter_op {
     KL_ALTER_PRIVILEGES,         /* applies `privileges` */
     KL_ALTER_ROW_SECURITY,       /* sets the table's row-level security mode to `row_security` */
     KL_ALTER_FORCE_ROW_SECURITY, /* turns FORCE ROW LEVEL SECURITY on or off according to `force` */
-    KL_ALTER_ENUM,               /* changes columns of type `old_enum` to `declared.enum_type`; used only by enum.c */
+    KL_ALTER_ENUM,               /* changes columns of type `old_enum` to `type.labels`; used only by enum.c */
     /* Makes `column` the column that names each row's owner, with the erasure action `on_erase`. If `column` is empty,
      * the table no longer has an owner column. */
     KL_ALTER_OWNER,
@@ -666,13 +641,12 @@ struct kl_alter {
     /* KL_ALTER_ADD: the new column. If it is NOT NULL without a default, the caller has verified that the table is
      * empty. */
     struct kl_column_def add;
-    struct kl_val missing;       /* KL_ALTER_ADD: value for existing rows, which is the default evaluated once */
-    struct kl_slice column;      /* name of the column or constraint that the operation applies to */
-    struct kl_slice new_name;    /* new name of the renamed or added object */
-    enum kl_access access;       /* KL_ALTER_ACCESS: the new access level */
-    struct kl_type type;         /* KL_ALTER_TYPE: the new base type */
-    struct kl_declared declared; /* KL_ALTER_TYPE: the new length, precision or enum type */
-    const struct kl_slice *key;  /* KL_ALTER_ADD_KEY: names of the key columns */
+    struct kl_val missing;      /* KL_ALTER_ADD: value for existing rows, which is the default evaluated once */
+    struct kl_slice column;     /* name of the column or constraint that the operation applies to */
+    struct kl_slice new_name;   /* new name of the renamed or added object */
+    enum kl_access access;      /* KL_ALTER_ACCESS: the new access level */
+    struct kl_type type;        /* KL_ALTER_TYPE: the new base type */
+    const struct kl_slice *key; /* KL_ALTER_ADD_KEY: names of the key columns */
     size_t n_key;
     enum kl_alter_null {
         KL_ALTER_NULL_KEEP,

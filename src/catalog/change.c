@@ -218,7 +218,9 @@ enum kl_rc kl_catalog__default_fit(
         return KL_OK;
     }
     enum kl_rc rc = kl_val_cast(&def->def.value, def->type, KL_CAST_ASSIGN, arena, &ret->value, err);
-    rc = rc == KL_OK && def->declared.enum_type ? kl_declared_fit_stored(&def->declared, arena, &ret->value, err) : rc;
+    if (rc == KL_OK && def->type.labels != NULL) {
+        rc = kl_column_fit(def->type, arena, &ret->value, err);
+    }
     if (rc != KL_OK) {
         kl_err_prefix(err, "default of column \"%.*s\"", KL_FMT(def->name));
     }
@@ -324,7 +326,7 @@ static enum kl_rc check_table(struct kl_catalog *c, const struct kl_table_def *d
             "Already exists: Table %.*s.%.*s already exists", KL_FMT(def->ns), KL_FMT(def->name));
     }
     for (size_t i = 0; i < def->n_cols; i++) {
-        if (!kl_catalog__enum_is_current(kl_catalog__base(c), def->cols[i].declared.enum_type)) {
+        if (!kl_catalog__enum_is_current(kl_catalog__base(c), def->cols[i].type.labels)) {
             return KL_E_STALE_PLAN;
         }
     }
@@ -352,7 +354,6 @@ static enum kl_rc first_version(
             .ordinal = (uint16_t)(i + 1),
             .name = kl_catalog__text(arena, d->name),
             .type = d->type,
-            .declared = d->declared,
             .nullable = d->nullable && d->pk_pos == 0,
             .pk_pos = d->pk_pos,
             .missing = kl_val_null(d->type.id)};

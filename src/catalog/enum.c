@@ -17,7 +17,7 @@ enum kl_rc kl_cat_check_enums(const struct kl_cat *cat, struct kl_err *err) {
     for (size_t i = 0; i < cat->n_tables; i++) {
         const struct kl_table *t = cat->tables[i];
         for (size_t k = 0; k < t->n_cols; k++) {
-            const struct kl_enum *e = t->cols[k].declared.enum_type;
+            const struct kl_enum *e = t->cols[k].type.labels;
             if (!kl_catalog__enum_is_current(cat, e)) {
                 return kl_fail(err, KL_E_CONFLICT,
                     "type %s.%s has changed, but column %s of table %s still uses its old definition", e->ns, e->name,
@@ -130,7 +130,7 @@ static enum kl_rc drop_columns(
 static enum kl_rc update_columns(struct kl_catalog *c, const struct kl_enum *old_type, const struct kl_enum *new_type,
     int64_t now_us, struct kl_err *err) {
     const struct kl_cat *cat = kl_catalog__draft(c);
-    const struct kl_alter alter = {.op = KL_ALTER_ENUM, .old_enum = old_type, .declared.enum_type = new_type};
+    const struct kl_alter alter = {.op = KL_ALTER_ENUM, .old_enum = old_type, .type.labels = new_type};
     for (size_t i = 0; i < cat->n_tables; i++) {
         if (kl_table_enum_col(cat->by_id[i], old_type) >= 0) {
             KL_TRY(alter_table(c, cat->by_id[i], &alter, now_us, err));
@@ -144,7 +144,7 @@ enum kl_rc kl_catalog__detach_enums(struct kl_catalog *c, uint32_t table_id, str
         const struct kl_table *t = kl_cat_table_by_id(kl_catalog__base(c), table_id);
         const struct kl_alter text = {
             .op = KL_ALTER_TYPE, .column = kl_slice_str(t->cols[i].name), .type = KL_TYPE(TEXT)};
-        if (!kl_catalog__enum_is_current(kl_catalog__base(c), t->cols[i].declared.enum_type)) {
+        if (!kl_catalog__enum_is_current(kl_catalog__base(c), t->cols[i].type.labels)) {
             KL_TRY(alter_table(c, t, &text, kl_clock_wall_us(), err));
         }
     }

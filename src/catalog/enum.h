@@ -7,7 +7,7 @@
 #ifndef KL_CATALOG_ENUM_H
 #define KL_CATALOG_ENUM_H
 
-#include "base/base.h"
+#include "types/enum.h"
 
 struct kl_cat;
 struct kl_catalog;
@@ -18,13 +18,6 @@ struct kl_table;
 #define KL_ENUM_LABEL_BYTES 63
 #define KL_ENUMS_MAX 1000 /* maximum number of enum types per namespace */
 
-struct kl_enum {
-    uint32_t id;        /* type ID, from the same counter as table IDs; 0 in the copy of the type that a column holds */
-    int64_t created_us; /* identifies the type across renames, and distinguishes it from earlier types of that name */
-    const char *ns, *name;
-    const char **labels; /* labels in sort order */
-    size_t n_labels;
-};
 /* Immutable, reference-counted list of a namespace's enum types, oldest first. */
 struct kl_enums {
     _Atomic uint32_t refs;
@@ -36,12 +29,8 @@ struct kl_enums {
 
 /* Returns the enum type with this name, borrowed from the snapshot, or NULL. */
 const struct kl_enum *kl_cat_enum(const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name);
-/* Returns the 0-based position of a label, or -1 if the type has no such label. */
-int kl_enum_position(const struct kl_enum *e, struct kl_slice label);
 /* Appends the labels as a JSON array of strings. */
 void kl_enum_labels_json(const struct kl_enum *e, struct kl_buf *out);
-/* Returns KL_E_TYPE with PostgreSQL's message for a string that is not a label of the enum named `type`. */
-enum kl_rc kl_enum_fail(struct kl_slice type, struct kl_slice text, struct kl_err *err);
 /* Copies the type, without its ID, into `arena`. Returns NULL if the arena is exhausted. */
 const struct kl_enum *kl_enum_dup(const struct kl_enum *e, struct kl_arena *arena);
 /* Returns the index of the table's first column of type `e`, or -1 if there is none. */

@@ -1,29 +1,10 @@
-/* Encodes, decodes and compares enum types, and looks up their labels. The notation is defined in record.c.
+/* Encodes, decodes and compares enum types. The notation is defined in record.c.
  *
  *   type:                               i64 created | s namespace | s name | v labels, each: s label
  *   in a namespace's record (record.c): v types, each: u32 id | type
  *   in a column (table_record.c):       type */
 #include "catalog/internal.h"
 #include <stdlib.h>
-
-int kl_enum_position(const struct kl_enum *e, struct kl_slice label) {
-    for (size_t i = 0; i < e->n_labels; i++) {
-        if (kl_slice_eq_str(label, e->labels[i])) {
-            return (int)i;
-        }
-    }
-    return -1;
-}
-
-enum kl_rc kl_enum_fail(struct kl_slice type, struct kl_slice text, struct kl_err *err) {
-    bool quoted = false;
-    for (size_t i = 0; i < type.len; i++) {
-        quoted |= type.ptr[i] >= 'A' && type.ptr[i] <= 'Z';
-    }
-    return kl_fail_state(err, KL_E_TYPE, KL_STATE_INVALID_TEXT_REPRESENTATION,
-        "invalid input value for enum %s%.*s%s: \"%.*s\"", quoted ? "\"" : "", KL_FMT(type), quoted ? "\"" : "",
-        KL_FMT(kl_utf8_cut(text, 100)));
-}
 
 bool kl_catalog__same_enum(const struct kl_enum *a, const struct kl_enum *b) {
     bool same = a && b && a->created_us == b->created_us && a->n_labels == b->n_labels && strcmp(a->name, b->name) == 0;

@@ -112,8 +112,8 @@ enum kl_rc kl_catalog__table_build(
     const struct kl_table *spec, struct kl_buf *rec, struct kl_table **ret, struct kl_err *err);
 
 /* ---- declared.c ---- */
-/* Returns true if the declared type name and modifier are valid for the base type `t`. */
-bool kl_catalog__declared_valid(const struct kl_declared *d, struct kl_type t);
+/* Returns true if a column of a table can have the type, which may come from a corrupt record. */
+bool kl_catalog__type_valid(struct kl_type t);
 
 /* ---- names.c ---- */
 /* Compares two names, ignoring ASCII case. Returns a negative, zero or positive value like strcmp. */
@@ -133,7 +133,7 @@ void kl_catalog__enums_unref(struct kl_enums *list); /* Releases a reference to 
 bool kl_catalog__same_enum(const struct kl_enum *a, const struct kl_enum *b);
 /* Returns true if the column's type is an enum with the same namespace and name as `e`. */
 static inline bool kl_catalog__has_enum(const struct kl_column *c, const struct kl_enum *e) {
-    const struct kl_enum *own = c->declared.enum_type;
+    const struct kl_enum *own = c->type.labels;
     return own && strcmp(own->name, e->name) == 0 && strcmp(own->ns, e->ns) == 0;
 }
 /* Compares a column's enum type in two consecutive schema versions. Returns the position of the label that was renamed,

@@ -150,7 +150,7 @@ enum kl_rc kl_table_open_row(const struct kl_table *t, struct kl_slice row, int6
 
 bool kl_catalog__is_recast(const struct kl_column *old_col, const struct kl_column *new_col) {
     return !kl_type_same(old_col->type, new_col->type) ||
-           kl_catalog__renamed_label(old_col->declared.enum_type, new_col->declared.enum_type) >= 0;
+           kl_catalog__renamed_label(old_col->type.labels, new_col->type.labels) >= 0;
 }
 
 bool kl_table_recast(const struct kl_table *t, const struct kl_table_version *v, unsigned col) {
@@ -174,7 +174,7 @@ static enum kl_rc cast_through(const struct kl_table *t, const struct kl_table_v
             struct kl_val before = *v;
             KL_TRY(kl_val_cast(&before, to->type, KL_CAST_EXPLICIT, arena, v, NULL));
         }
-        kl_catalog__apply_label_rename(from->declared.enum_type, to->declared.enum_type, v);
+        kl_catalog__apply_label_rename(from->type.labels, to->type.labels, v);
         from = to;
     }
     return KL_OK;
@@ -253,26 +253,40 @@ enum kl_rc kl_table_encode_pk(
     return kl_pk_encode(key, t->n_pk, kl_table_any_scale(t, t->pk, t->n_pk), out, err);
 }
 
+/* Returns the type that a column has instead of a PostgreSQL type that cannot be declared, such as name or oid. */
+static struct kl_type declarable(struct kl_type t) {
+    if (t.pg != KL_PG_VARCHAR && t.pg != KL_PG_BPCHAR && t.pg != KL_PG_JSON) {
+        t.pg = KL_PG_DEFAULT;
+    }
+    return t;
+}
+
 /* Returns the column type for a query's arrays, which is TEXT if no array column can hold them. */
 static struct kl_type fit_array(struct kl_type array) {
     struct kl_type t = kl_type_scalar(array);
     if (kl_array_is_catalog_vector(array) || t.id == KL_T_INTERVAL || kl_type_is_vector(t.id)) {
         return KL_TYPE(TEXT);
     }
-    t = (struct kl_type){.id = t.id, .pg = t.id == KL_T_JSON ? t.pg : KL_PG_DEFAULT}; /* Decimals keep their scales. */
+    t = t.id == KL_T_DECIMAL ? KL_TYPE(DECIMAL) : declarable(t); /* Decimals keep their scales. */
     return kl_array_type(kl_pg_is_reg(array) ? KL_TYPE(TEXT) : t);
 }
 
 enum kl_rc kl_table_fit_type(struct kl_type *t, bool stored, struct kl_slice column, struct kl_err *err) {
+    if (!stored) {
+        t->labels = NULL; /* ALTER TYPE does not update views, whose queries are bound at each use. */
+    }
     if (t->id == KL_T_ARRAY) {
         *t = fit_array(*t);
         return KL_OK;
     }
-    t->pg = KL_PG_DEFAULT; /* The catalog does not store the PostgreSQL type of a scalar. */
-    if (t->id == KL_T_NULL || t->id == KL_T_TEXT) {
-        *t = KL_TYPE(TEXT); /* This assignment also turns a tsquery into plain TEXT. */
+
+    *t = declarable(*t);
+    if (t->id == KL_T_NULL) {
+        *t = KL_TYPE(TEXT);
     } else if (kl_type_has_any_scale(*t)) {
         *t = KL_TYPE_NUMERIC;
+    } else if (t->id == KL_T_DECIMAL) {
+        t->modifier = kl_decimal_modifier(t->precision, t->scale);
     } else if ((t->id == KL_T_EMBEDDING && t->dim == 0) || (t->id == KL_T_INTERVAL && stored)) {
         struct kl_buf text = {0};
         kl_type_sql_name(*t, &text);

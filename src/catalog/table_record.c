@@ -8,14 +8,13 @@
  *   | v versions, each:
  *       v version (consecutive) | i64 created | v columns | v leading columns unchanged from the previous version
  *       | each remaining column:
- *           v ID (ascending) | u8 flags (1 nullable, 2 has comment, 8 declared, 32 enum; or only 4: unchanged from
- *           the previous version, and nothing follows) | v ordinal (ascending) | s name | u8 type | u8 precision
- *           | u8 scale | u16 dim | [ARRAY: u8 enum kl_pg_type_id]
+ *           v ID (ascending) | u8 flags (1 nullable, 2 has comment, 8 enum; or only 4: unchanged from
+ *           the previous version, and nothing follows) | v ordinal (ascending) | s name | type: see kl_type_encode
  *           | u8 position in the primary key | u8 default kind | [LITERAL: value; EXPR: s;
  *           NEXTVAL, GENERATED: s;
  *           SEQUENCE: u8 kind | i64 start, step, min, max, first, since | if STANDALONE: v owner column ID
  *           | s owner table] | value (`missing`) | [s comment]
- *           | [u8 declared name | v modifier + 1, or 0] | [enum type: see enum_record.c]
+ *           | [enum type: see enum_record.c]
  *   | v indexes, each:
  *       u32 ID | s name | u8 flags (1 unique, 2 constraint, 4 has method, 8 declared) | u8 state | i64 created
  *       | v columns, each: v column ID, or 0 for an expression | [u8 method | s method options]
@@ -54,13 +53,7 @@ enum section {
     N_SECTIONS
 };
 enum table_flag { TABLE_USER_STORAGE = 1, TABLE_SHARED_SCOPE = 2 };
-enum column_flag {
-    COLUMN_NULLABLE = 1,
-    COLUMN_COMMENT = 2,
-    COLUMN_UNCHANGED = 4,
-    COLUMN_DECLARED = 8,
-    COLUMN_ENUM = 32
-};
+enum column_flag { COLUMN_NULLABLE = 1, COLUMN_COMMENT = 2, COLUMN_UNCHANGED = 4, COLUMN_ENUM = 8 };
 enum index_flag { INDEX_UNIQUE = 1, INDEX_CONSTRAINT = 2, INDEX_METHOD = 4, INDEX_DECLARED = 8 };
 #define INDEX_OPTIONS_MAX 64
 
@@ -83,18 +76,11 @@ static bool decode_value(struct kl_reader *r, struct kl_type type, struct kl_are
 
 /* Appends the complete definition of a column, except for its ID. */
 static void encode_column(struct kl_buf *out, const struct kl_column *c) {
-    bool declared = c->declared.name != KL_DECLARED_PLAIN || c->declared.has_modifier;
-    kl_buf_u8(out, (c->nullable ? COLUMN_NULLABLE : 0) | (c->comment ? COLUMN_COMMENT : 0) |
-                       (declared ? COLUMN_DECLARED : 0) | (c->declared.enum_type ? COLUMN_ENUM : 0));
+    kl_buf_u8(out,
+        (c->nullable ? COLUMN_NULLABLE : 0) | (c->comment ? COLUMN_COMMENT : 0) | (c->type.labels ? COLUMN_ENUM : 0));
     kl_buf_varint(out, c->ordinal);
     kl_buf_lstr(out, kl_slice_str(c->name));
-    kl_buf_u8(out, c->type.id);
-    kl_buf_u8(out, c->type.precision);
-    kl_buf_u8(out, c->type.scale);
-    kl_buf_le16(out, c->type.dim);
-    if (c->type.id == KL_T_ARRAY) {
-        kl_buf_u8(out, c->type.pg);
-    }
+    kl_type_encode(c->type, out);
     kl_buf_u8(out, c->pk_pos);
     kl_buf_u8(out, (uint8_t)c->def.kind);
     if (c->def.kind == KL_DEFAULT_LITERAL) {
@@ -118,12 +104,8 @@ static void encode_column(struct kl_buf *out, const struct kl_column *c) {
     if (c->comment) {
         kl_buf_lstr(out, kl_slice_str(c->comment));
     }
-    if (declared) {
-        kl_buf_u8(out, (uint8_t)c->declared.name);
-        kl_buf_varint(out, c->declared.has_modifier ? c->declared.modifier + 1 : 0);
-    }
-    if (c->declared.enum_type) {
-        kl_catalog__enum_encode(out, c->declared.enum_type);
+    if (c->type.labels) {
+        kl_catalog__enum_encode(out, c->type.labels);
     }
 }
 
@@ -351,26 +333,10 @@ static uint64_t decode_number(struct decoder *d, uint64_t min, uint64_t max) {
     return v;
 }
 
-static bool type_valid(struct kl_type t) {
-    switch (t.id) {
-    case KL_T_DECIMAL:
-        return kl_type_same(t, KL_TYPE_NUMERIC) ||
-               (t.precision >= 1 && t.precision <= 38 && t.scale <= t.precision && t.dim == 0);
-    case KL_T_EMBEDDING:
-        return t.dim >= 1 && t.dim <= 8192 && t.precision == 0 && t.scale == 0;
-    case KL_T_ARRAY:
-        return t.pg > KL_PG_ARRAY && t.pg < (KL_PG_ARRAY | KL_PG_LIMIT) && t.dim == 0 && t.scale <= t.precision &&
-               ((t.pg == (KL_PG_ARRAY | KL_PG_NUMERIC) && t.precision == 0) || type_valid(kl_array_element(t)));
-    default:
-        return kl_type_repr(t.id) != KL_REPR_NONE && t.precision == 0 && t.scale == 0 && t.dim == 0;
-    }
-}
-
 /* Returns true if `t` is a valid column type. A view may also have INTERVAL columns, because its rows are not
  * stored. */
 static bool column_type_valid(const struct decoder *d, struct kl_type t) {
-    bool interval = t.id == KL_T_INTERVAL && !t.precision && !t.scale && !t.dim;
-    return type_valid(t) || (d->table->type == KL_TABLE_VIEW && interval);
+    return kl_catalog__type_valid(t) || (d->table->type == KL_TABLE_VIEW && kl_type_identical(t, KL_TYPE(INTERVAL)));
 }
 
 /* Decodes the parameters of a sequence and derives its name. Returns false if they are invalid. */
@@ -398,11 +364,7 @@ static bool decode_new_column(struct decoder *d, uint8_t flags, struct kl_column
     c->nullable = flags & COLUMN_NULLABLE;
     c->ordinal = (uint16_t)decode_number(d, 1, UINT16_MAX);
     c->name = decode_text(d, 64);
-    c->type.id = kl_read_u8(&d->reader);
-    c->type.precision = kl_read_u8(&d->reader);
-    c->type.scale = kl_read_u8(&d->reader);
-    c->type.dim = kl_read_le16(&d->reader);
-    c->type.pg = c->type.id == KL_T_ARRAY ? kl_read_u8(&d->reader) : KL_PG_DEFAULT;
+    c->type = kl_type_decode(&d->reader);
     c->pk_pos = kl_read_u8(&d->reader);
     uint8_t kind = kl_read_u8(&d->reader);
     if (d->reader.failed || d->full || !column_type_valid(d, c->type) || c->name[0] == 0 ||
@@ -425,20 +387,14 @@ static bool decode_new_column(struct decoder *d, uint8_t flags, struct kl_column
     if (flags & COLUMN_COMMENT) {
         c->comment = decode_text(d, KL_CATALOG_RECORD_MAX);
     }
-    if (flags & COLUMN_DECLARED) {
-        c->declared.name = (enum kl_declared_name)decode_number(d, 0, KL_DECLARED_JSONB);
-        uint32_t modifier = (uint32_t)decode_number(d, c->declared.name == KL_DECLARED_PLAIN, UINT32_MAX);
-        c->declared.has_modifier = modifier > 0;
-        c->declared.modifier = modifier - (modifier > 0);
-    }
     if (flags & COLUMN_ENUM) {
         struct kl_enum *e = KL_ARENA_NEW(d->arena, struct kl_enum);
         enum kl_rc rc = e ? kl_catalog__enum_decode(&d->reader, d->arena, e) : KL_E_TOO_LARGE;
         d->full = d->full || rc == KL_E_TOO_LARGE;
         d->reader.failed = d->reader.failed || rc != KL_OK || kl_type_scalar(c->type).id != KL_T_TEXT;
-        c->declared.enum_type = e;
+        c->type.labels = e;
     }
-    return !d->reader.failed && !d->full && kl_catalog__declared_valid(&c->declared, kl_type_scalar(c->type));
+    return !d->reader.failed && !d->full;
 }
 
 /* Returns the slot for column `i` of version `v`, or NULL if the arena is exhausted. Consecutive versions share one
@@ -478,7 +434,7 @@ static bool decode_column(
         memcpy(c, old, sizeof(*c));
         return true;
     }
-    if (!c || (flags & ~(COLUMN_NULLABLE | COLUMN_COMMENT | COLUMN_DECLARED | COLUMN_ENUM))) {
+    if (!c || (flags & ~(COLUMN_NULLABLE | COLUMN_COMMENT | COLUMN_ENUM))) {
         return false;
     }
     c->id = id;

@@ -136,9 +136,9 @@ static void column_json(const struct kl_column *c, struct kl_buf *out) {
     if (c->def.kind == KL_DEFAULT_GENERATED) {
         kl_buf_puts(out, ",\"is_generated\":true");
     }
-    if (c->declared.enum_type) {
+    if (c->type.labels) {
         kl_buf_puts(out, ",\"enum_labels\":");
-        kl_enum_labels_json(c->declared.enum_type, out);
+        kl_enum_labels_json(c->type.labels, out);
     }
     kl_buf_putc(out, '}');
 }

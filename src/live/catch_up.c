@@ -144,7 +144,7 @@ static bool is_same_column(const struct kl_table *t, int a, const struct kl_tabl
         return a == b;
     }
     return t->cols[a].id == u->cols[b].id && kl_type_same(t->cols[a].type, u->cols[b].type) &&
-           !labels_differ(t->cols[a].declared.enum_type, u->cols[b].declared.enum_type);
+           !labels_differ(t->cols[a].type.labels, u->cols[b].type.labels);
 }
 
 /* Returns true if the schema and the rows that the client received under plan `a` are still correct under plan `b`. */

@@ -69,7 +69,7 @@ static size_t searched_columns(const struct kl_table *t, uint16_t ret[KL_INDEX_C
         return index->n_cols;
     }
     for (size_t i = 0; i < t->n_cols && n < KL_INDEX_COLS_MAX; i++) {
-        if (t->cols[i].type.id == KL_T_TEXT && t->cols[i].pk_pos == 0 && t->cols[i].declared.enum_type == NULL) {
+        if (t->cols[i].type.id == KL_T_TEXT && t->cols[i].pk_pos == 0 && t->cols[i].type.labels == NULL) {
             ret[n++] = (uint16_t)i;
         }
     }
@@ -99,7 +99,7 @@ static void put_names(struct kl_buf *out, const struct kl_table *t, const uint16
 static void put_column(struct kl_buf *out, const struct kl_table *t, const struct kl_column *col) {
     put_name(out, col->name);
     kl_buf_putc(out, ' ');
-    kl_declared_text(&col->declared, col->type, out);
+    kl_column_type_text(col->type, out);
     kl_buf_puts(out, col->pk_pos > 0 && t->n_pk == 1 ? " PRIMARY KEY" : "");
 }
 
@@ -178,7 +178,7 @@ static enum kl_rc list_tables(struct kl_mcp__call *c) {
 /* Appends the definition line of a column: its name, type, enum labels, NOT NULL constraint, default and comment. */
 static void put_column_line(struct kl_buf *out, const struct kl_table *t, const struct kl_column *col) {
     put_column(out, t, col);
-    const struct kl_enum *e = col->declared.enum_type;
+    const struct kl_enum *e = col->type.labels;
     for (size_t i = 0; e != NULL && i < e->n_labels; i++) {
         kl_buf_puts(out, i > 0 ? ", " : " ENUM (");
         kl_text_to_sql(kl_slice_str(e->labels[i]), out);

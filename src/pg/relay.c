@@ -59,24 +59,10 @@ static void read_into(struct source *from, char *to, size_t size) {
 
 /* ---- types, columns, values ---- */
 
-static void put_type(struct kl_buf *out, struct kl_type t) {
-    kl_buf_append(out, (uint8_t[]){t.id, t.precision, t.scale, t.pg}, 4);
-    kl_buf_le16(out, t.dim);
-}
-
-static struct kl_type read_type(struct kl_reader *r) {
-    struct kl_type t = {.id = kl_read_u8(r)};
-    t.precision = kl_read_u8(r);
-    t.scale = kl_read_u8(r);
-    t.pg = kl_read_u8(r);
-    t.dim = kl_read_le16(r);
-    return t;
-}
-
 static void put_types(struct kl_buf *out, const struct kl_description *d) {
     kl_buf_le16(out, (uint16_t)d->n_params);
     for (size_t i = 0; i < d->n_params; i++) {
-        put_type(out, d->params[i]);
+        kl_type_encode(d->params[i], out);
     }
 }
 
@@ -84,7 +70,7 @@ static void read_types(struct source *from, struct kl_description *d) {
     d->n_params = kl_read_le16(&from->reader);
     struct kl_type *types = read_array(from, d->n_params, sizeof *types);
     for (size_t i = 0; i < d->n_params && !from->reader.failed; i++) {
-        types[i] = read_type(&from->reader);
+        types[i] = kl_type_decode(&from->reader);
     }
     d->params = types;
 }
@@ -94,7 +80,7 @@ static void put_columns(struct kl_buf *out, bool has_rows, const struct kl_sink_
     kl_buf_le16(out, (uint16_t)n);
     for (size_t i = 0; i < n; i++) {
         kl_buf_lstr(out, cols[i].name);
-        put_type(out, cols[i].type);
+        kl_type_encode(cols[i].type, out);
     }
 }
 
@@ -104,7 +90,7 @@ static const struct kl_sink_col *read_columns(struct source *from, bool *ret_has
     struct kl_sink_col *cols = read_array(from, n, sizeof *cols);
     for (size_t i = 0; i < n && !from->reader.failed; i++) {
         cols[i].name = read_text(from);
-        cols[i].type = read_type(&from->reader);
+        cols[i].type = kl_type_decode(&from->reader);
     }
     *ret_n = from->reader.failed ? 0 : n;
     return cols;

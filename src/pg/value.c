@@ -7,29 +7,23 @@
  *   binary array: i32 dimensions | i32 has NULLs | u32 element OID | per dimension: i32 length, i32 lower bound
  *                 | per element: i32 length (-1 for NULL), bytes */
 #include "pg/value.h"
-#include "types/array.h"
+#include "types/conform.h"
 #include "types/tsvector.h"
 #include "base/steps_scope.h"
 
 #define JSONB_VERSION 1
-#define ELEMENT_STEPS 50  /* CPU steps charged for each element of a binary array, in addition to its bytes */
-#define MODIFIER_OFFSET 4 /* PostgreSQL adds the size of the varlena header to type modifiers */
+#define ELEMENT_STEPS 50 /* CPU steps charged for each element of a binary array, in addition to its bytes */
 
 /* ---- types ---- */
 
 struct kl_pg_field kl_pg_field_of(struct kl_type t) {
-    uint8_t pg = kl_pg_type_id(t);
-    const struct kl_pg_type *type = &kl_pg_types[pg & ~KL_PG_ARRAY];
+    uint8_t pg = kl_pg_type_id(t), scalar = pg & ~KL_PG_ARRAY;
+    /* A tsquery is reported as text, because its binary format is not implemented. */
+    const struct kl_pg_type *type = &kl_pg_types[scalar == KL_PG_TSQUERY ? KL_PG_TEXT : scalar];
     if (pg & KL_PG_ARRAY) {
         return (struct kl_pg_field){type->array_oid ? type->array_oid : kl_pg_types[KL_PG_TEXT].array_oid, -1, -1};
     }
-    int32_t modifier = -1;
-    if (t.pg == KL_PG_NUMERIC && t.precision > 0) {
-        modifier = (t.precision << 16 | t.scale) + MODIFIER_OFFSET;
-    } else if (t.dim != 0) {
-        modifier = pg == KL_PG_VECTOR ? t.dim : t.dim + MODIFIER_OFFSET;
-    }
-    return (struct kl_pg_field){type->oid, type->len, modifier};
+    return (struct kl_pg_field){type->oid, type->len, kl_type_pg_modifier(t)};
 }
 
 enum kl_rc kl_pg_type_of_oid(uint32_t oid, struct kl_type *ret, struct kl_err *err) {
@@ -107,7 +101,7 @@ static enum kl_rc write_binary_array(struct writer *w, struct kl_type t, struct 
     kl_buf_be32(w->out, n);
     size_t has_nulls_at = w->out->len;
     kl_buf_be32(w->out, 0);
-    kl_buf_be32(w->out, kl_pg_types[element].oid);
+    kl_buf_be32(w->out, kl_pg_field_of(kl_pg_type(element)).oid);
     for (unsigned i = 0; i < n; i++) {
         kl_buf_be32(w->out, (uint32_t)r.shape.dims[i].length);
         kl_buf_be32(w->out, (uint32_t)r.shape.dims[i].lower);
@@ -156,8 +150,11 @@ static enum kl_rc write_array(struct writer *w, struct kl_type t, const struct k
 enum kl_rc kl_pg_write_value(struct kl_time_settings time, struct kl_type t, bool binary, const struct kl_val *v,
     struct kl_buf *out, struct kl_err *err) {
     struct writer w = {.time = time, .binary = binary, .out = out, .err = err};
-    uint8_t pg = kl_pg_type_id(t);
-    enum kl_rc rc = is_array(t) ? write_array(&w, t, v) : write_scalar(&w, pg, v);
+    struct kl_val shown = *v;
+    enum kl_rc rc = kl_type_is_padded(t) ? kl_val_pad(t, &w.arena, &shown, err) : KL_OK;
+    if (rc == KL_OK) {
+        rc = is_array(t) ? write_array(&w, t, &shown) : write_scalar(&w, kl_pg_type_id(t), &shown);
+    }
     kl_arena_deinit(&w.arena);
     return rc;
 }

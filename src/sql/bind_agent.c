@@ -69,11 +69,11 @@ static enum kl_rc check_new_view(const struct kl_session *s, const struct kl_pla
  * none. The bound allows for the NULL tag, for escaping and for a terminator. */
 static size_t max_entry_bytes(const struct kl_column *c) {
     const size_t overhead = 3, fixed_bytes_max = 40, char_bytes_max = 4;
-    if (c->declared.enum_type != NULL) {
+    if (c->type.labels != NULL) {
         return overhead + KL_ENUM_LABEL_BYTES;
     }
-    if (c->type.id == KL_T_TEXT && c->declared.has_modifier) {
-        return overhead + char_bytes_max * c->declared.modifier;
+    if (c->type.id == KL_T_TEXT && c->type.modifier > 0) {
+        return overhead + char_bytes_max * c->type.modifier;
     }
     bool is_bounded = !kl_type_is_varlen(c->type.id) || c->type.id == KL_T_UUID || c->type.id == KL_T_INET;
     return is_bounded ? overhead + fixed_bytes_max : KL_PK_MAX;
@@ -125,7 +125,7 @@ static bool has_harmless_default(const struct kl_table *t, const struct kl_colum
     /* A reference to a file is valid only for the user who owns the file. The catalog validates an array. */
     return c->def.kind == KL_DEFAULT_LITERAL && c->type.id != KL_T_FILE && total <= TABLE_DEFAULT_BYTES_MAX &&
            kl_val_borrowed(&value) <= DEFAULT_BYTES_MAX &&
-           (value.type == KL_T_ARRAY || kl_declared_fit(&c->declared, &value, NULL) == KL_OK);
+           (value.type != KL_T_TEXT || kl_column_fit(c->type, NULL, &value, NULL) == KL_OK);
 }
 
 /* Checks ADD COLUMN and CREATE INDEX. */

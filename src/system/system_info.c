@@ -90,7 +90,7 @@ static void column_row(struct kl__sys *r, const struct kl_table *t, const struct
     kl__sys_default(r, c->def);
     kl__sys_text(r, c->nullable ? "YES" : "NO");
     kl__sys_type(r, c->type);
-    int modifier = c->declared.has_modifier ? (int)c->declared.modifier : -1;
+    int modifier = c->type.modifier > 0 ? (int)c->type.modifier : -1;
     put_i32_or_null(r, c->type.id == KL_T_TEXT ? modifier : -1);
     put_i32_or_null(r, c->type.id == KL_T_TEXT ? 4 * modifier : -1);
     put_i32_or_null(r, n.precision);
@@ -100,7 +100,7 @@ static void column_row(struct kl__sys *r, const struct kl_table *t, const struct
     if (c->type.id == KL_T_DATE) {
         datetime_precision = 0;
     } else if (kl_type_is_temporal(c->type.id)) {
-        datetime_precision = modifier >= 0 ? modifier : 6;
+        datetime_precision = (int)kl_type_seconds_digits(c->type);
     }
     put_i32_or_null(r, datetime_precision);
 }

@@ -79,7 +79,6 @@ struct kl__sys_col {
     uint8_t pk_pos;
     const struct kl_default *def;
     const char *comment;
-    struct kl_declared declared;
 };
 typedef void kl__sys_visit_col(struct kl__sys *r, const struct kl_table *t, const struct kl__sys_col *c);
 /* Calls `visit` for each column of each table that the session may query. Includes _seq and _deleted, except for views

@@ -109,9 +109,9 @@ const struct kl_table *kl__sys_next_table(const struct kl__sys *r, size_t *posit
 
 /* Calls `visit` for the system columns _seq and _deleted of a table. */
 static void visit_system_columns(struct kl__sys *r, const struct kl_table *t, kl__sys_visit_col *visit) {
-    struct kl__sys_col seq = {"_seq", t->system_ordinal, t->system_ordinal, KL_TYPE(BIGINT), false, 0, NULL, NULL, {0}};
+    struct kl__sys_col seq = {"_seq", t->system_ordinal, t->system_ordinal, KL_TYPE(BIGINT), false, 0, NULL, NULL};
     struct kl__sys_col deleted = {
-        "_deleted", t->system_ordinal + 1u, t->system_ordinal + 1u, KL_TYPE(BOOLEAN), false, 0, NULL, NULL, {0}};
+        "_deleted", t->system_ordinal + 1u, t->system_ordinal + 1u, KL_TYPE(BOOLEAN), false, 0, NULL, NULL};
     visit(r, t, &seq);
     visit(r, t, &deleted);
 }
@@ -121,8 +121,7 @@ void kl__sys_each_column(struct kl__sys *r, kl__sys_visit_col *visit) {
     for (size_t i = 0; (t = kl__sys_next_table(r, &i)) != NULL;) {
         for (size_t k = 0; k < t->n_cols; k++) {
             const struct kl_column *c = &t->cols[k];
-            struct kl__sys_col v = {
-                c->name, c->id, c->ordinal, c->type, c->nullable, c->pk_pos, &c->def, c->comment, c->declared};
+            struct kl__sys_col v = {c->name, c->id, c->ordinal, c->type, c->nullable, c->pk_pos, &c->def, c->comment};
             visit(r, t, &v);
         }
         if (kl__sys_is_user_defined(t) && t->type != KL_TABLE_VIEW) {

@@ -1,7 +1,7 @@
 /* Array types and values, with PostgreSQL's semantics. Any thread.
  *
  * An array type has the ID KL_T_ARRAY. Its `pg` field names the element type (combined with KL_PG_ARRAY), and its
- * precision, scale and dim are those of the elements. As in PostgreSQL, dimensions belong to the value, not the type.
+ * other fields are those of the elements. As in PostgreSQL, dimensions belong to the value, not the type.
  *
  * A value is a self-describing byte string without pointers, alignment or padding. Integers are little-endian:
  *

@@ -1,5 +1,6 @@
 /* The SMALLINT, INT and BIGINT types. */
 #include "types/internal.h"
+#include "base/json.h"
 
 #include <math.h>
 
@@ -104,6 +105,10 @@ static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
             return kl_types__out_of_range(c->to.id, c->err);
         }
         i = (int64_t)whole;
+    } else if (v->type == KL_T_JSON && c->mode == KL_CAST_EXPLICIT && kl_json_kind(kl_val_slice(v)) == KL_JSON_NUMBER) {
+        struct kl_val number; /* unlike a string, a JSON number may have a fraction */
+        KL_TRY(kl_val_cast(v, KL_TYPE(DECIMAL), c->mode, c->arena, &number, c->err));
+        return kl_val_cast(&number, c->to, c->mode, c->arena, ret, c->err);
     } else if (v->type == KL_T_BOOLEAN && c->mode == KL_CAST_EXPLICIT) {
         i = v->b;
     } else {

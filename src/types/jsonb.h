@@ -10,8 +10,8 @@
  * than 512 levels deep. */
 enum kl_rc kl_jsonb_normalize(
     struct kl_slice json, struct kl_steps *steps, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err);
-/* Like kl_jsonb_normalize, but returns JSON that has the same bytes for all equal values, such as 1 and 1.0. Accepts
- * every Unicode escape. */
+/* Like kl_jsonb_normalize, but returns BYTES that sort in the order of jsonb, and are the same for all equal values,
+ * such as 1 and 1.0. Accepts every Unicode escape. Keys are never stored. */
 enum kl_rc kl_jsonb_key(
     struct kl_slice json, struct kl_steps *steps, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err);
 

@@ -1,8 +1,8 @@
 /* PostgreSQL's types (api/pg_types.def), and the mapping from a struct kl_type to the type that PostgreSQL clients see.
  *
  * PostgreSQL has more types than KalamDB: varchar and name are represented as TEXT, and oid as BIGINT. The `pg` field
- * of struct kl_type selects such a type. It affects only how a value is presented to clients, except that it also
- * determines the element type of an array (array.h).
+ * of struct kl_type selects such a type. It determines how a value is presented to clients, the element type of
+ * an array (array.h), and the behavior of jsonb and CHAR(n) (conform.h).
  *
  * The array types that this file returns denote arrays in text form: parameters and the columns of pg_catalog.
  * Expressions cast them to KL_T_ARRAY. */

@@ -89,3 +89,19 @@ bool kl_val_decode(struct kl_reader *r, struct kl_type t, struct kl_val *ret) {
     }
     return false;
 }
+
+void kl_type_encode(struct kl_type t, struct kl_buf *out) {
+    kl_buf_append(out, (uint8_t[]){t.id, t.precision, t.scale, t.pg}, 4);
+    kl_buf_varint(out, t.modifier);
+}
+
+struct kl_type kl_type_decode(struct kl_reader *r) {
+    struct kl_type t = {.id = kl_read_u8(r)};
+    t.precision = kl_read_u8(r);
+    t.scale = kl_read_u8(r);
+    t.pg = kl_read_u8(r);
+    uint64_t modifier = kl_read_varint(r);
+    r->failed |= modifier > INT32_MAX / 2;
+    t.modifier = (uint32_t)modifier;
+    return t;
+}

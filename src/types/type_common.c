@@ -5,7 +5,7 @@
  * and points in time to the more precise type. KL_T_NULL, the type of a bare NULL and of an untyped literal, takes the
  * other operand's type. */
 #include "types/internal.h"
-#include "types/array.h"
+#include "types/conform.h"
 
 /* Returns the rank of a type among the integers or among the points in time. The higher rank is the common type. */
 static int rank(uint8_t id) {
@@ -61,6 +61,11 @@ static struct kl_type common_number(struct kl_type a, struct kl_type b) {
     return a.id == KL_T_DOUBLE || b.id == KL_T_DOUBLE ? KL_TYPE(DOUBLE) : KL_TYPE(FLOAT);
 }
 
+/* Returns true for text, varchar and bpchar. */
+static bool is_string(struct kl_type t) {
+    return t.id == KL_T_TEXT && (t.pg == KL_PG_DEFAULT || t.pg == KL_PG_VARCHAR || t.pg == KL_PG_BPCHAR);
+}
+
 /* Combines the modifiers or element types of two types with the same ID. Returns false if they conflict. */
 static bool common_same(struct kl_type a, struct kl_type b, struct kl_type *ret) {
     if (a.id == KL_T_ARRAY) {
@@ -71,16 +76,26 @@ static bool common_same(struct kl_type a, struct kl_type b, struct kl_type *ret)
         *ret = kl_array_type(element);
         return true;
     }
-    if (a.id == KL_T_EMBEDDING && a.dim && b.dim && a.dim != b.dim) {
+    if (a.id == KL_T_EMBEDDING) {
+        if (a.dim && b.dim && a.dim != b.dim) {
+            return false;
+        }
+        *ret = a.dim ? a : b;
+        return true;
+    }
+    if (a.labels != NULL && b.labels != NULL && !kl_enum_is_same_type(a.labels, b.labels)) {
         return false;
     }
+
     if (a.id == KL_T_DECIMAL) {
         *ret = common_decimal(a, b);
-    } else if (a.pg == KL_PG_OID || kl_pg_is_reg(a)) {
+    } else if (a.pg == KL_PG_OID || kl_pg_is_reg(a) || (is_string(a) && is_string(b))) {
         *ret = a; /* These types convert implicitly to each other, so PostgreSQL chooses the first. */
     } else {
-        *ret = a.dim ? a : b;
+        *ret = b;
     }
+    ret->modifier = a.pg == b.pg && a.modifier == b.modifier ? a.modifier : 0;
+    ret->labels = b.labels != NULL ? a.labels : NULL;
     return true;
 }
 
@@ -96,7 +111,7 @@ bool kl_type_common(struct kl_type a, struct kl_type b, struct kl_type *ret) {
     } else if (kl_type_is_vector(a.id) && kl_type_is_vector(b.id)) {
         *ret = KL_TYPE(VECTOR);
     } else if (kl_type_is_point(a.id) && kl_type_is_point(b.id)) {
-        *ret = rank(a.id) > rank(b.id) ? a : b;
+        *ret = kl_type_unmodified(rank(a.id) > rank(b.id) ? a : b);
     } else if ((a.id == KL_T_TIME && b.id == KL_T_INTERVAL) || (a.id == KL_T_INTERVAL && b.id == KL_T_TIME)) {
         *ret = KL_TYPE(INTERVAL);
     } else {

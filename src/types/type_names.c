@@ -1,11 +1,11 @@
 /* Type names: parses the spellings in DDL and casts, and formats types as SQL and as JSON.
  *
  * A name is split into lowercase words and modifiers. For example, "timestamp(3) with time zone" has the words
- * "timestamp with time zone" and the modifier "3". Each type lists its spellings. Modifiers of types other than
- * DECIMAL, EMBEDDING and FLOAT are parsed and ignored, because no type has a length. */
+ * "timestamp with time zone" and the modifier "3". Each type lists its spellings. A modifier without a
+ * meaning, such as the display width in INT(11), is ignored. */
 #include "types/internal.h"
 #include "base/json.h"
-#include "types/array.h"
+#include "types/conform.h"
 
 #define NAME_MAX_BYTES 120
 #define DIMENSION_MAX 8192
@@ -142,6 +142,7 @@ static enum kl_rc decimal(const struct parsed_name *w, struct kl_type *ret, stru
         return kl_fail(err, KL_E_INVALID_SQL, "DECIMAL scale must be between 0 and the precision %d", (int)precision);
     }
     *ret = (struct kl_type){.id = KL_T_DECIMAL, .precision = (uint8_t)precision, .scale = (uint8_t)scale};
+    ret->modifier = w->mod_count > 0 ? kl_decimal_modifier(precision, scale) : 0;
     return KL_OK;
 }
 
@@ -157,6 +158,39 @@ static bool is_listed(const char *list, struct kl_slice name) {
             return false;
         }
     }
+}
+
+/* Builds TEXT, VARCHAR(n) or CHAR(n). */
+static enum kl_rc string(const struct parsed_name *w, struct kl_slice name, struct kl_type *ret, struct kl_err *err) {
+    struct kl_type t = KL_TYPE(TEXT);
+    if (is_listed("varchar|nvarchar|character varying|char varying|national character varying", name)) {
+        t.pg = KL_PG_VARCHAR;
+    } else if (is_listed("bpchar|character|char|nchar|national character|national char", name)) {
+        t.pg = KL_PG_BPCHAR;
+        t.modifier = !kl_slice_eq_str(name, "bpchar");
+    }
+
+    if (t.pg != KL_PG_DEFAULT && w->mod_count > 0 && !kl_slice_ieq_str(w->mods[0], "max")) {
+        int64_t length;
+        if (w->mod_count > 1 || !mod_number(w->mods[0], &length) || length < 1 || length > KL_TYPE_LENGTH_MAX) {
+            return kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_INVALID_PARAMETER_VALUE,
+                "a length must be between 1 and %d", KL_TYPE_LENGTH_MAX);
+        }
+        t.modifier = (uint32_t)length;
+    }
+    *ret = t;
+    return KL_OK;
+}
+
+/* Builds TIME(p), TIMESTAMP(p) or DATETIME(p). */
+static enum kl_rc with_seconds(const struct parsed_name *w, uint8_t id, struct kl_type *ret, struct kl_err *err) {
+    int64_t digits = 0;
+    if (w->mod_count > 1 || (w->mod_count == 1 && !mod_number(w->mods[0], &digits))) {
+        return kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_INVALID_PARAMETER_VALUE,
+            "a precision must be between 0 and %d", KL_TYPE_SECONDS_DIGITS_MAX);
+    }
+    *ret = (struct kl_type){.id = id, .modifier = w->mod_count > 0 ? kl_seconds_modifier((uint64_t)digits) : 0};
+    return KL_OK;
 }
 
 static uint8_t find(struct kl_slice words) {
@@ -214,6 +248,15 @@ enum kl_rc kl_type_parse(struct kl_slice name, struct kl_type *ret, struct kl_er
         return embedding(&w, ret, err);
     case KL_T_DECIMAL:
         return decimal(&w, ret, err);
+    case KL_T_TEXT:
+        return string(&w, words, ret, err);
+    case KL_T_TIME:
+    case KL_T_TIMESTAMP:
+    case KL_T_DATETIME:
+        return with_seconds(&w, id, ret, err);
+    case KL_T_JSON:
+        *ret = kl_slice_eq_str(words, "jsonb") ? KL_TYPE(JSON) : kl_pg_type(KL_PG_JSON);
+        return KL_OK;
     case KL_T_FLOAT: /* in FLOAT(p), p is the precision in bits */
         id = w.mod_count == 1 && mod_number(w.mods[0], &bits) && bits > 24 ? KL_T_DOUBLE : KL_T_FLOAT;
         break;

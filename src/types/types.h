@@ -11,6 +11,7 @@
 #define KL_TYPES_H
 
 #include "base/base.h"
+#include "types/enum.h"
 
 enum kl_type_id {
     KL_T_NULL = 0, /* the type of a bare NULL, and of a quoted literal whose type is not resolved yet */
@@ -21,22 +22,36 @@ enum kl_type_id {
     KL_T_LIMIT,
 };
 
+/* The complete description of the type of a column, expression, variable or result. It has 16 bytes, and is passed by
+ * value. For an array, all fields except `id` describe the elements. Every value of the type satisfies the modifier and
+ * the labels (conform.h), so an operation that computes a new value must drop them. */
 struct kl_type {
-    uint8_t id;        /* enum kl_type_id */
+    uint8_t id;        /* the storage type, an enum kl_type_id */
     uint8_t precision; /* for DECIMAL, 1 to 38, or 0 if each value has its own scale */
     uint8_t scale;     /* for DECIMAL, 0 to precision */
-    uint8_t pg;        /* the type that PostgreSQL clients see; see pg_type.h */
-    uint16_t dim;      /* for EMBEDDING, 1 to 8192; in expressions, 0 allows any dimension */
+    uint8_t pg;        /* the PostgreSQL type; see pg_type.h */
+    union {
+        /* The declared modifier, or 0: a length in characters, kl_seconds_modifier() or kl_decimal_modifier(). */
+        uint32_t modifier;
+        uint32_t dim; /* the modifier of an EMBEDDING, 1 to 8192; in expressions, 0 allows any dimension */
+    };
+    /* The enum type of a TEXT value, or NULL. It is borrowed from a table or a plan, and must not be read after that is
+     * released. */
+    const struct kl_enum *labels;
 };
 #define KL_TYPE(name) ((struct kl_type){.id = KL_T_##name})
 /* The type of a NUMERIC column. Its scale is nominal, and applies to the keys of indexed expressions. */
 #define KL_TYPE_NUMERIC ((struct kl_type){.id = KL_T_DECIMAL, .scale = 10})
 /* Returns true for NUMERIC without a precision, whose values keep their own scales. */
 static inline bool kl_type_has_any_scale(struct kl_type t) { return t.id == KL_T_DECIMAL && t.precision == 0; }
-/* Returns true if two types have the same values, regardless of how a scalar is presented to PostgreSQL clients. */
+/* Returns true if the values of two types are stored in the same way. */
 static inline bool kl_type_same(struct kl_type a, struct kl_type b) {
-    return a.id == b.id && a.precision == b.precision && a.scale == b.scale && a.dim == b.dim &&
-           (a.id != KL_T_ARRAY || a.pg == b.pg);
+    return a.id == b.id && a.precision == b.precision && a.scale == b.scale &&
+           (a.id != KL_T_EMBEDDING || a.dim == b.dim) && (a.id != KL_T_ARRAY || a.pg == b.pg);
+}
+/* Returns true if two types also have the same PostgreSQL type, modifier and enum. */
+static inline bool kl_type_identical(struct kl_type a, struct kl_type b) {
+    return kl_type_same(a, b) && a.pg == b.pg && a.modifier == b.modifier && kl_enum_is_same_type(a.labels, b.labels);
 }
 
 struct kl_interval {
@@ -262,8 +277,11 @@ enum kl_rc kl_val_from_binary(
     struct kl_type t, struct kl_slice bytes, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err);
 
 /* ---- conversions ---- */
-enum kl_cast { KL_CAST_ASSIGN, KL_CAST_EXPLICIT };
-/* Converts a value to another type. KL_CAST_ASSIGN is the conversion for INSERT and UPDATE. It allows numbers to
+/* The context of a conversion. Only expressions have implicit ones (kl_expr_convert). */
+enum kl_cast { KL_CAST_ASSIGN, KL_CAST_EXPLICIT, KL_CAST_IMPLICIT };
+/* Converts a value to another storage type. kl_val_fit applies the rest of the type.
+ *
+ * KL_CAST_ASSIGN is the conversion for INSERT and UPDATE. It allows numbers to
  * narrower number types if they fit, untyped strings to any type, and untyped literals, numbers, booleans and temporal
  * values to TEXT; value.c has the full list. KL_CAST_EXPLICIT allows all of PostgreSQL's casts.
  *
@@ -275,7 +293,7 @@ enum kl_rc kl_val_cast(const struct kl_val *v, struct kl_type to, enum kl_cast m
 enum kl_rc kl_val_cast_in(struct kl_time_settings time, const struct kl_val *v, struct kl_type to, enum kl_cast mode,
     struct kl_arena *arena, struct kl_val *ret, struct kl_err *err);
 /* Finds the common type of two operands of a comparison, UNION or CASE. Returns false if there is none. An untyped
- * operand takes the type of the other. */
+ * operand takes the type of the other. A modifier or an enum remains only if both typed operands have it. */
 bool kl_type_common(struct kl_type a, struct kl_type b, struct kl_type *ret);
 
 /* ---- order and equality ---- */
@@ -294,7 +312,11 @@ bool kl_val_same(const struct kl_val *a, const struct kl_val *b);
 /* Copies a value, and copies the bytes that it borrows into the arena. Returns false if the arena is full. */
 bool kl_val_dup(struct kl_arena *arena, const struct kl_val *v, struct kl_val *ret);
 
-/* ---- values in records ---- */
+/* ---- types and values in records ---- */
+/* Appends a type without its labels: u8 id | u8 precision | u8 scale | u8 pg | varint modifier. */
+void kl_type_encode(struct kl_type t, struct kl_buf *out);
+/* Reads a type that kl_type_encode wrote. The caller checks the reader and validates the type. */
+struct kl_type kl_type_decode(struct kl_reader *r);
 /* Appends a non-NULL value in the encoding for stored records:
  *
  *   BOOLEAN                        u8

@@ -22,7 +22,7 @@ static void check_jsonb(struct kl_slice json, struct kl_arena *arena) {
     struct kl_err err = {0};
     if (kl_json_valid(json) && kl_jsonb_key(json, NULL, arena, &key, &err) == KL_OK &&
         kl_jsonb_normalize(json, NULL, arena, &normal, &err) == KL_OK) {
-        KL_ASSERT(kl_json_valid(kl_val_slice(&normal)) && kl_json_valid(kl_val_slice(&key)));
+        KL_ASSERT(kl_json_valid(kl_val_slice(&normal)));
         KL_ASSERT(kl_jsonb_key(kl_val_slice(&normal), NULL, arena, &normal_key, &err) == KL_OK);
         KL_ASSERT(kl_slice_eq(kl_val_slice(&key), kl_val_slice(&normal_key)));
     }

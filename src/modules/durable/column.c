@@ -17,9 +17,9 @@ static enum kl_rc count_characters(
     const struct kl_column *c, struct kl_durable_progress *p, struct kl_slice append, struct kl_err *err) {
     for (size_t i = 0; i < append.len; i++) {
         p->characters += ((unsigned char)append.ptr[i] & 0xc0) != 0x80;
-        if (c->declared.has_modifier && p->characters > c->declared.modifier && append.ptr[i] != ' ') {
+        if (c->type.modifier > 0 && p->characters > c->type.modifier && append.ptr[i] != ' ') {
             return kl_fail(err, KL_E_STREAM_REJECTED,
-                "the stream's content would exceed the limit of %u characters of column \"%s\"", c->declared.modifier,
+                "the stream's content would exceed the limit of %u characters of column \"%s\"", c->type.modifier,
                 c->name);
         }
     }
@@ -68,8 +68,8 @@ static enum kl_rc check_text(
             return kl_fail(err, KL_E_STREAM_REJECTED, "invalid JSON for column \"%s\"", c->name);
         }
         kl_json_shorten_prefix(whole, &context);
-    } else if (c->declared.enum_type != NULL) {
-        if (!begins_label(c->declared.enum_type, original)) {
+    } else if (c->type.labels != NULL) {
+        if (!begins_label(c->type.labels, original)) {
             return kl_fail(err, KL_E_STREAM_REJECTED,
                 "the stream's content would not match any label of enum column \"%s\"", c->name);
         }

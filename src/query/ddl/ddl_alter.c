@@ -13,7 +13,6 @@
 #include "storage/scan/walk_rows.h"
 #include "storage/shard/watch.h"
 #include "sql/bind/table_expressions.h"
-#include "types/jsonb.h"
 #include "types/array.h"
 #include "query/ddl/dependents.h"
 
@@ -69,7 +68,7 @@ static enum kl_rc fail_cast(struct row_check *p, const struct kl_val *val, struc
     struct kl_buf type, text;
     kl_buf_init(&type, 100);
     kl_buf_init(&text, 200);
-    kl_declared_text(&p->alter->declared, p->alter->type, &type);
+    kl_column_type_text(p->alter->type, &type);
     if (may_see) {
         kl_val_to_text(val, &text);
     }
@@ -91,23 +90,21 @@ static enum kl_rc check_cast(struct row_check *p, const struct kl_row_view *v, s
     KL_TRY(kl_table_get(p->table, v, p->col, &p->arena, &val));
     kl_err_clear(&cause);
     if (kl_val_cast(&val, p->alter->type, KL_CAST_EXPLICIT, &p->arena, &converted, &cause) != KL_OK ||
-        (converted.type == KL_T_ARRAY &&
-            kl_declared_fit_stored(&p->alter->declared, &p->arena, &converted, &cause) != KL_OK)) {
+        (converted.type == KL_T_ARRAY && kl_column_fit(p->alter->type, &p->arena, &converted, &cause) != KL_OK)) {
         return fail_cast(p, &val, &cause, err);
     }
-    const struct kl_enum *e = p->alter->declared.enum_type;
+    const struct kl_enum *e = p->alter->type.labels;
     if (e != NULL && converted.type == KL_T_TEXT && !converted.null &&
         kl_enum_position(e, kl_val_slice(&converted)) < 0) {
         bool may_see = p->table->type == KL_TABLE_SHARED || kl_slice_eq(p->scope->user, p->ddl->stmt->session.user);
         return kl_enum_fail(
             kl_slice_str(e->name), may_see ? kl_val_slice(&converted) : KL_S("a value of another user"), err);
     }
-    if (converted.type == KL_T_TEXT && !converted.null && p->alter->declared.has_modifier &&
-        kl_utf8_len(kl_val_slice(&converted)) > p->alter->declared.modifier) {
+    if (converted.type == KL_T_TEXT && !converted.null && p->alter->type.modifier > 0 &&
+        kl_utf8_len(kl_val_slice(&converted)) > p->alter->type.modifier) {
         return kl_fail_state(err, KL_E_TYPE, KL_STATE_STRING_DATA_RIGHT_TRUNCATION,
             "column \"%s\" of table \"%s\" has a value too long for type character%s(%u)", p->table->cols[p->col].name,
-            p->table->qualified.ptr, p->alter->declared.name == KL_DECLARED_VARCHAR ? " varying" : "",
-            p->alter->declared.modifier);
+            p->table->qualified.ptr, p->alter->type.pg == KL_PG_VARCHAR ? " varying" : "", p->alter->type.modifier);
     }
     return val.null && p->alter->null == KL_ALTER_NULL_NO ? check_not_null(p, v, err) : KL_OK;
 }
@@ -253,9 +250,7 @@ static enum kl_rc check_new_column(struct row_check *p, struct kl_alter *a, stru
     if (c.def.kind == KL_DEFAULT_EXPR) {
         KL_TRY(kl_sql_bind_default(ev.time, &c, ev.arena, &e, err));
     }
-    KL_TRY(kl_sql_eval_default(&c, e, &ev, &a->missing, err));
-    bool is_jsonb = a->add.declared.name == KL_DECLARED_JSONB && a->add.type.id == KL_T_JSON && !a->missing.null;
-    return is_jsonb ? kl_jsonb_normalize(kl_val_slice(&a->missing), ev.steps, ev.arena, &a->missing, err) : KL_OK;
+    return kl_sql_eval_default(&c, e, &ev, &a->missing, err);
 }
 
 /* Returns true if an administrator adds a CHECK constraint of a dump, which the rows have passed on another server. */
@@ -275,10 +270,10 @@ static enum kl_rc choose_row_check(struct row_check *p, struct kl_err *err) {
     if (a->op == KL_ALTER_SET_NOT_NULL) {
         p->check_row = may_be_null ? check_not_null : NULL;
     } else if (a->op == KL_ALTER_TYPE && col >= 0) {
-        const struct kl_declared *was = &p->table->cols[col].declared;
-        bool shorter = kl_type_scalar(a->type).id == KL_T_TEXT && a->declared.has_modifier &&
-                       (!was->has_modifier || a->declared.modifier < was->modifier);
-        if (shorter || a->declared.enum_type != NULL || !kl_type_same(p->table->cols[col].type, a->type)) {
+        const struct kl_type *was = &p->table->cols[col].type;
+        bool shorter = kl_type_scalar(a->type).id == KL_T_TEXT && a->type.modifier > 0 &&
+                       (was->modifier == 0 || a->type.modifier < was->modifier);
+        if (shorter || a->type.labels != NULL || !kl_type_same(p->table->cols[col].type, a->type)) {
             p->check_row = check_cast;
         } else if (may_be_null && a->null == KL_ALTER_NULL_NO) {
             p->check_row = check_not_null;

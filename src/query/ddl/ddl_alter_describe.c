@@ -38,7 +38,7 @@ void kl__ddl_describe_change(const struct kl_table *t, const struct kl_alter *a,
         return;
     case KL_ALTER_TYPE:
         kl_buf_printf(out, "MODIFY COLUMN %.*s ", KL_FMT(a->column));
-        kl_declared_text(&a->declared, a->type, out);
+        kl_column_type_text(a->type, out);
         if (a->null == KL_ALTER_NULL_YES) {
             kl_buf_puts(out, " NULL");
         } else if (a->null == KL_ALTER_NULL_NO) {

@@ -31,7 +31,6 @@ enum kl_rc kl__ddl_columns(
         struct kl_slice name = n_defs < p->n_columns ? p->columns[n_defs] : cols[i].name;
         struct kl_column_def *c = &defs[n_defs++];
         *c = (struct kl_column_def){.name = kl_arena_dup(arena, name), .type = cols[i].type, .nullable = true};
-        c->declared.enum_type = stored ? p->query->select->output[i]->enum_type : NULL;
         KL_TRY(kl_table_fit_type(&c->type, stored, c->name, err));
     }
     if (p->n_columns > n_defs) {

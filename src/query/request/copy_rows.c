@@ -111,8 +111,7 @@ bool kl__copy_columns_same(const struct kl_copy_columns *columns, const struct k
     bool same = columns->n == insert->n_targets;
     for (size_t i = 0; same && i < columns->n; i++) {
         const struct kl_column *c = &p->table->cols[insert->targets[i]];
-        same =
-            strcmp(c->name, columns->all[i].name) == 0 && memcmp(&c->type, &columns->all[i].type, sizeof(c->type)) == 0;
+        same = strcmp(c->name, columns->all[i].name) == 0 && kl_type_same(c->type, columns->all[i].type);
     }
     return same;
 }

@@ -149,11 +149,10 @@ static bool write_statements(
 
 /* Copies the column properties against which appends to the stream are checked. Returns false if the arena is full. */
 static bool copy_column(const struct kl_column *c, struct kl_arena *arena, struct kl_column *ret) {
-    *ret = (struct kl_column){
-        .name = kl_arena_dup(arena, kl_slice_str(c->name)).ptr, .type = c->type, .declared = c->declared};
-    if (c->declared.enum_type != NULL) {
-        ret->declared.enum_type = kl_enum_dup(c->declared.enum_type, arena);
-        return ret->name != NULL && ret->declared.enum_type != NULL;
+    *ret = (struct kl_column){.name = kl_arena_dup(arena, kl_slice_str(c->name)).ptr, .type = c->type};
+    if (c->type.labels != NULL) {
+        ret->type.labels = kl_enum_dup(c->type.labels, arena);
+        return ret->name != NULL && ret->type.labels != NULL;
     }
     return ret->name != NULL;
 }

@@ -1,6 +1,7 @@
 /* Prints expressions. print_operator is the allowlist of what DuckDB evaluates itself; every other expression becomes
  * an argument or a callback (accelerate.h). */
 #include "sql/accelerate/printer.h"
+#include "sql/expr/key.h"
 
 /* Deeper or wider expressions are evaluated natively, because DuckDB's optimizer is slow on them. */
 #define DEPTH_MAX 24
@@ -55,6 +56,9 @@ static bool needs_packing(struct kl_printer *p, struct kl_print_scope *s, const 
 bool kl_print__are_comparable(struct kl_printed a, struct kl_printed b) {
     if (kl_type_is_integer(a.type.id) && kl_type_is_integer(b.type.id)) {
         return true;
+    }
+    if (kl_type_has_key(a.type, KL_KEY_EQUALITY)) {
+        return false;
     }
     bool is_bytewise = kl_type_is_text(a.type.id) || a.type.id == KL_T_INET;
     return !a.is_packed && !b.is_packed && a.type.id == b.type.id && a.type.scale == b.type.scale &&
@@ -172,6 +176,13 @@ struct kl_printed kl_print__rescale(struct kl_printer *p, struct kl_printed valu
 
 static const char *print_sort_key(struct kl_printer *p, struct kl_printed value) {
     struct kl_print_inputs in = {0};
+    if (kl_type_has_key(value.type, KL_KEY_EQUALITY) && value.type.id != KL_T_ARRAY) {
+        struct kl_expr *key = kl_print__input(p, &in, value);
+        if (key != NULL) {
+            kl_print__check(p, kl_expr_key(p->planner->eb, KL_KEY_EQUALITY, &key, p->planner->err));
+        }
+        return kl_print__callback(p, key, &in, false).sql;
+    }
     if (!is_exact_number(value.type) && value.type.id != KL_T_INTERVAL) {
         return kl_print__decline(p).sql;
     }

@@ -134,7 +134,7 @@ static struct rows print_queries(
 
     struct rows rows = unify_columns(p, cells, height, width);
     for (size_t c = 0; r->operation != KL_SET_UNION && c < width; c++) {
-        if (!kl_print__are_comparable(cells[c], cells[c]) || cells[c].type.id == KL_T_JSON ||
+        if (!kl_print__are_comparable(cells[c], cells[c]) ||
             kl_type_is_float(cells[c].type.id)) { /* -0 would become 0 */
             kl_print__decline(p);
         }

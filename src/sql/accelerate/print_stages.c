@@ -1,6 +1,8 @@
 /* Prints the clauses of a query block that follow WHERE: grouping, window functions, DISTINCT, ORDER BY and LIMIT. */
 #include "sql/accelerate/printer.h"
 #include "sql/exec/stages.h"
+#include "sql/expr/key.h"
+#include "sql/bind/bind_group.h"
 
 #define SETS_MAX 64 /* DuckDB allocates a hash table for each grouping set */
 
@@ -147,6 +149,12 @@ static struct kl_printed print_aggregate(
         arg.sql = kl_print__format(p, "bit_xor%s", call);
         return arg;
     case KL_AGG_ANY_VALUE:
+        if (agg->n_order == 1 && agg->filter == NULL && kl_expr_is_key(agg->order->expr) &&
+            kl_sql__same_expr(agg->order->expr->args[0], agg->arg)) { /* min or max of a type that has keys */
+            arg.sql = kl_print__format(p, "arg_%s(%s, %s)%s", agg->order->descending ? "max" : "min", arg.sql,
+                print_key(p, s, agg->order->expr), clauses);
+            return arg;
+        }
         arg.sql = kl_print__format(p, "any_value(%s)%s", arg.sql, clauses);
         return agg->n_order == 0 ? arg : kl_print__decline(p);
     default:

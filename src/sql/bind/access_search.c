@@ -106,7 +106,7 @@ static bool match(struct cover c, const struct kl_expr *e, struct kl_access_sear
         text = text->args[text->n_args - 1];
         ret->is_tsquery = true;
     } else {
-        ret->is_tsquery = query->type.precision == KL_FORM_TSQUERY;
+        ret->is_tsquery = query->type.pg == KL_PG_TSQUERY;
     }
     bool any_language = named != NULL && is_trusted(&c, named);
     if ((query->flags & (KL_EXPR_ROW | KL_EXPR_VOLATILE)) || (!any_language && !language_of(named, &ret->language))) {

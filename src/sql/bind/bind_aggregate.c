@@ -1,11 +1,10 @@
 /* Binds calls of aggregates. Each call becomes a node that reads an entry of ev->results, and identical calls share one
  * entry. */
 #include "sql/bind/bind_rows.h"
-#include "sql/func/jsonb_key.h"
-#include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_group.h"
 #include "sql/func/signature.h"
 #include "types/array.h"
+#include "sql/expr/key.h"
 
 #define GROUPING_ARGS_MAX 31
 
@@ -182,7 +181,7 @@ static enum kl_rc bind_inner_order(
         sorted.order[1].expr = agg->second;
         sorted.n_order = f->n_args;
         for (size_t i = 0; i < sorted.n_order; i++) {
-            KL_TRY(kl_sql__enum_positions(b, (struct kl_expr **)&sorted.order[i].expr, 1, err));
+            KL_TRY(kl_expr_sort_key(&b->eb, &sorted.order[i].expr, err));
         }
     }
     agg->order = sorted.order;
@@ -230,7 +229,10 @@ static enum kl_rc coerce_argument(struct kl_binder *b, const PgQuery__FuncCall *
         (kind == KL_AGG_STRING && to.id == KL_T_TEXT && kl_type_is_text((*e)->type.id))) {
         KL_TRY(kl_expr__coerce(&b->eb, *e, to, at, e, err));
     }
-    if (kind == KL_AGG_JSON_OBJECT && i == 0) {
+    if (kind >= KL_AGG_JSON) {
+        KL_TRY(kl_expr_pad(&b->eb, e, err));
+    }
+    if (kind == KL_AGG_JSON_OBJECT && i == 0 && (*e)->type.id != KL_T_TEXT) {
         return kl_expr_cast(&b->eb, *e, to, at, e, err);
     }
     if (kind == KL_AGG_STRING && (*e)->type.id != to.id) {
@@ -262,12 +264,27 @@ static enum kl_rc bind_arguments(
             KL_TRY(kl_sql__bind_as_json(b, f->args[i], &args[i], err));
         }
         KL_TRY(agg->distinct ? kl_type_check_comparable(args[i]->type, err) : KL_OK);
-        KL_TRY(agg->distinct && agg->kind == KL_AGG_COUNT ? kl_expr_grouping_key(&b->eb, &args[i], err) : KL_OK);
         KL_TRY(coerce_argument(b, f, agg->kind, args, i, err));
     }
     agg->arg = args[0];
     agg->second = args[1];
     return KL_OK;
+}
+
+/* Turns min(x) into any_value(x ORDER BY x) if x is sorted by a key, and likewise max(x). */
+static enum kl_rc order_extreme_by_key(struct kl_binder *b, struct kl_agg *agg, struct kl_err *err) {
+    if ((agg->kind != KL_AGG_MIN && agg->kind != KL_AGG_MAX) || !kl_type_has_key(agg->type, KL_KEY_ORDER)) {
+        return KL_OK;
+    }
+    struct kl_order_key *key = KL_ARENA_NEW(b->eb.arena, struct kl_order_key);
+    if (key == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    *key = (struct kl_order_key){.expr = agg->arg, .descending = agg->kind == KL_AGG_MAX};
+    agg->kind = KL_AGG_ANY_VALUE;
+    agg->order = key;
+    agg->n_order = 1;
+    return kl_expr_sort_key(&b->eb, &key->expr, err);
 }
 
 /* Determines the result type of an aggregate from its kind and the type of its argument. */
@@ -276,10 +293,13 @@ static enum kl_rc bind_type(struct kl_binder *b, const PgQuery__FuncCall *f, str
     if (rc != KL_OK && err) {
         err->position = kl_sql__at(b, f->location);
     }
-    if (agg->type.pg == KL_PG_VARCHAR || agg->type.pg == KL_PG_NUMERIC) {
-        /* As in PostgreSQL, a varchar result becomes text and a numeric result loses its type modifier. */
-        agg->type.pg = KL_PG_DEFAULT;
-        agg->type.dim = 0;
+    KL_TRY(rc);
+
+    /* As in PostgreSQL, a varchar result becomes text, and a modifier is lost. The values of CHAR(n) need theirs. */
+    if (agg->type.pg == KL_PG_VARCHAR) {
+        agg->type = KL_TYPE(TEXT);
+    } else if (agg->type.id != KL_T_ARRAY && !kl_type_is_padded(agg->type)) {
+        agg->type = kl_type_unmodified(agg->type);
     }
     if (kl_agg_is_ordered_set(agg->kind) && agg->second != NULL && agg->second->type.id == KL_T_ARRAY) {
         agg->type = kl_array_type(agg->type);
@@ -288,7 +308,12 @@ static enum kl_rc bind_type(struct kl_binder *b, const PgQuery__FuncCall *f, str
     if (result != KL_SIG_END) {
         agg->type = kl_sig_type(result);
     }
-    return rc;
+    return order_extreme_by_key(b, agg, err);
+}
+
+enum kl_rc kl_sql__finish_aggregate(
+    struct kl_binder *b, const struct kl_agg *agg, struct kl_expr **result, struct kl_err *err) {
+    return agg->kind >= KL_AGG_JSON ? kl_expr_convert(&b->eb, result, agg->type, KL_CAST_EXPLICIT, 0, err) : KL_OK;
 }
 
 /* Binds the arguments of an aggregate of the form ([fraction]) WITHIN GROUP (ORDER BY value). */
@@ -320,8 +345,8 @@ static enum kl_rc bind_ordered_set(
         KL_TRY(value->type.id == KL_T_ARRAY ? kl_sql__no_signature(b, f, err) : to_element(b, &value, err));
     }
     agg->arg = value;
-    KL_TRY(kl_sql__enum_positions(b, &value, 1, err));
     key.expr = value;
+    KL_TRY(kl_expr_sort_key(&b->eb, &key.expr, err));
     *sorted.order = key;
     agg->second = fraction;
     agg->order = sorted.order;
@@ -447,8 +472,6 @@ static enum kl_rc bind_in_owner(struct kl_binder *b, const PgQuery__FuncCall *f,
             "aggregate function calls cannot be nested");
     }
     KL_TRY(f == NULL ? kl_sql__note_reference(owner, agg.arg, location, err) : KL_OK);
-    const struct kl_enum *enum_type;
-    KL_TRY(kl_sql__enum_aggregate(b, &agg, &enum_type, err));
     KL_TRY(kl_sql__add_aggregate(owner, &agg, ret, err));
     if (owner != b && owner->stages != NULL) {
         if (owner->stages->results == NULL) {
@@ -457,7 +480,7 @@ static enum kl_rc bind_in_owner(struct kl_binder *b, const PgQuery__FuncCall *f,
         KL_TRY(kl_planner__variable(scope->planner, owner->stages->results, (*ret)->index, agg.type, true, ret));
     }
     (*ret)->row_type = agg.kind == KL_AGG_ARRAY ? agg.arg->row_type : NULL;
-    return kl_sql__enum_result(b, enum_type, ret, err);
+    return kl_sql__finish_aggregate(b, &agg, ret, err);
 }
 
 enum kl_rc kl_sql__bind_aggregate(

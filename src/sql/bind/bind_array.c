@@ -1,10 +1,9 @@
 /* Binds array constructors, casts, subscripts, ANY and ALL. See bind_array.h. */
 #include "sql/bind/bind_array.h"
 #include "sql/bind/bind_catalog.h"
-#include "sql/bind/bind_enum.h"
 #include "sql/func/func.h"
 #include "sql/func/in_array.h"
-#include "sql/func/jsonb_key.h"
+#include "sql/expr/key.h"
 
 /* ---- constructors and casts ---- */
 
@@ -39,7 +38,6 @@ enum kl_rc kl_sql__bind_array(struct kl_binder *b, kl_sql__bind_fn *bind, const 
     for (size_t i = 0; to.id == KL_T_ARRAY && i < a->n_elements; i++) {
         KL_TRY(kl_expr_cast(&b->eb, items[i], item, at, &items[i], err));
     }
-    KL_TRY(to.id == KL_T_ARRAY ? KL_OK : kl_sql__enum_unify(b, items, a->n_elements, "ARRAY", err));
     return kl_expr_array(&b->eb, items, a->n_elements, at, ret, err);
 }
 
@@ -50,7 +48,6 @@ enum kl_rc kl_sql__bind_array_cast(
     struct kl_type element;
     name.n_array_bounds = 0;
     KL_TRY(kl_sql__bind_type(b, &name, &element, err));
-    const struct kl_enum *labels = kl_sql__enum_of_type(b, &name);
     if ((kl_pg_is_reg(element) && !kl_sql__has_catalog(b)) || kl_array_is_catalog_vector(element) ||
         kl_func__cast_function(element) != NULL || element.id == KL_T_ENCRYPTED ||
         (element.id == KL_T_INTERVAL && name.n_typmods > 0) || name.pct_type) {
@@ -61,9 +58,7 @@ enum kl_rc kl_sql__bind_array_cast(
     }
     struct kl_type to = kl_array_type(element.id == KL_T_DECIMAL && name.n_typmods == 0 ? KL_TYPE(DECIMAL) : element);
     KL_TRY(bind_operand(b, bind, c->arg, to, ret, err));
-    KL_TRY(kl_expr_cast(&b->eb, *ret, to, at, ret, err));
-    KL_TRY(kl_sql__truncate(b, c->type_name, ret, err));
-    return kl_sql__enum_cast(b, labels, ret, err);
+    return kl_expr_cast(&b->eb, *ret, to, at, ret, err);
 }
 
 /* ---- subscripts ---- */
@@ -154,7 +149,6 @@ static enum kl_rc in_constants(struct kl_expr_builder *b, struct kl_expr *value,
     for (size_t i = 0; kl_array_next(&r, &v); i++) {
         KL_TRY(kl_expr_const(b, v, &list[i], err));
     }
-    KL_TRY(kl_expr_jsonb_keys(b, &value, list, r.count, err));
     return kl_expr_in(b, negate, value, list, r.count, 0, ret, err);
 }
 
@@ -169,15 +163,26 @@ enum kl_rc kl_sql__bind_quantified(struct kl_binder *b, kl_sql__bind_fn *bind, c
         return kl_fail_state_at(
             err, KL_E_TYPE, KL_STATE_WRONG_OBJECT_TYPE, at, "op ANY/ALL (array) requires array on right side");
     }
-    struct kl_type element = kl_slice_eq_str(op, "?") || kl_slice_eq_str(op, "@@") ? KL_TYPE(TEXT) : value->type;
+    enum kl_expr_opcode opcode = kl_expr__opcode(op);
+    bool compares = opcode >= KL_OP_EQ && opcode <= KL_OP_GE;
+    bool takes_text = kl_slice_eq_str(op, "?") || kl_slice_eq_str(op, "@@") || value->type.pg == KL_PG_VARCHAR ||
+                      (value->type.id == KL_T_TEXT && !compares);
+    struct kl_type element = takes_text ? KL_TYPE(TEXT) : value->type;
     KL_TRY(kl_expr_as_array(&b->eb, &array, element, at, err));
     element = kl_array_element(array->type);
     if (kl_expr__is_unknown(value)) {
         KL_TRY(kl_expr__coerce(&b->eb, value, element, at, &value, err));
     }
-    KL_TRY(kl_sql__enum_operands(b, kl_expr__opcode(op), &value, &array, err));
+    KL_TRY(kl_expr__check_enums(value->type, element, NULL, err));
+
     bool is_fixed = !(array->flags & ~(KL_EXPR_NULLABLE | KL_EXPR_STATEMENT));
-    bool is_in = is_fixed && kl_slice_eq_str(op, all ? "<>" : "=");
+    bool is_in = is_fixed && kl_slice_eq_str(op, all ? "<>" : "=") &&
+                 kl_type_is_bpchar(value->type) == kl_type_is_bpchar(element);
+    if (is_in && value->type.id == element.id) {
+        KL_TRY(kl_expr_key(&b->eb, KL_KEY_EQUALITY, &value, err));
+        KL_TRY(kl_expr_key(&b->eb, KL_KEY_EQUALITY, &array, err));
+        element = kl_array_element(array->type);
+    }
     if (is_in && kl_expr__is_const(array) && kl_array_read(&array->value).count > 0) {
         return in_constants(&b->eb, value, &array->value, all, ret, err);
     }

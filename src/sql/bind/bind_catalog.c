@@ -3,7 +3,7 @@
 #include "sql/bind/bind_catalog.h"
 
 #include "catalog/pg_relations.h"
-#include "sql/bind/uses.h"
+#include "sql/expr/uses.h"
 
 /* ---- templates ---- */
 

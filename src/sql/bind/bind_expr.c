@@ -4,12 +4,10 @@
 #include "sql/bind/in_list.h"
 #include "sql/bind/bind_catalog.h"
 #include "sql/bind/bind_array.h"
-#include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_group.h"
 #include "sql/bind/scope.h"
 #include "sql/expr/condition_order.h"
-#include "sql/func/jsonb_key.h"
-#include "sql/bind/uses.h"
+#include "sql/expr/uses.h"
 
 static enum kl_rc unsupported(struct kl_binder *b, int location, struct kl_err *err, const char *what) {
     return kl_fail_at(err, KL_E_UNSUPPORTED, kl_sql__at(b, location), "%s is not supported here", what);
@@ -120,9 +118,7 @@ enum kl_rc kl_sql__bind_slot(struct kl_binder *b, int col, struct kl_expr **ret,
         b->slot_of[index] = (uint16_t)b->n_slots;
     }
     bool nullable = col >= 0 && t->cols[col].nullable;
-    KL_TRY(kl_expr_slot(&b->eb, b->slot_of[index] - 1u, type, nullable, ret, err));
-    (*ret)->enum_type = col >= 0 ? t->cols[col].declared.enum_type : NULL;
-    return KL_OK;
+    return kl_expr_slot(&b->eb, b->slot_of[index] - 1u, type, nullable, ret, err);
 }
 
 /* Returns true if the qualifier q, which consists of n names, refers to the relation in scope. */
@@ -204,9 +200,7 @@ static enum kl_rc bind_excluded(
     *ret_is = true;
     const struct kl_column *c = &b->table->cols[col];
     unsigned slot = (unsigned)(b->table->n_cols + 1 + (size_t)col);
-    KL_TRY(kl_expr_slot(&b->eb, slot, c->type, c->nullable, ret, err));
-    (*ret)->enum_type = c->declared.enum_type;
-    return KL_OK;
+    return kl_expr_slot(&b->eb, slot, c->type, c->nullable, ret, err);
 }
 
 /* Binds a column reference through the binder's callbacks if they are set, and otherwise against the table in scope or
@@ -299,7 +293,6 @@ static enum kl_rc bind_op(struct kl_binder *b, const PgQuery__AExpr *e, struct k
     if (l && kl_slice_eq_str(op_name(e), "@@")) {
         return kl_sql__bind_search(b, op_name(e), l, r, kl_sql__at(b, e->location), ret, err);
     }
-    KL_TRY(l != NULL ? kl_sql__enum_operands(b, op, &l, &r, err) : KL_OK);
     return kl_expr_op(&b->eb, op_name(e), l, r, kl_sql__at(b, e->location), ret, err);
 }
 
@@ -327,10 +320,6 @@ static enum kl_rc bind_in(struct kl_binder *b, const PgQuery__AExpr *e, PgQuery_
     bool negate = kl_slice_eq_str(op_name(e), "<>");
     KL_TRY(kl_sql__bind_expr(b, e->lexpr, &arg, err));
     KL_TRY(bind_list(b, items, n, &list, err));
-    KL_TRY(kl_expr_jsonb_keys(&b->eb, &arg, list, n, err));
-    for (size_t i = 0; i < n; i++) {
-        KL_TRY(kl_sql__enum_operands(b, KL_OP_EQ, &arg, &list[i], err));
-    }
     bool rounds = arg->type.id == KL_T_FLOAT && kl_sql__is_in_constants(e);
     for (size_t i = 0; rounds && i < n; i++) {
         if (list[i]->type.id == KL_T_DECIMAL || kl_type_is_integer(list[i]->type.id)) {
@@ -437,7 +426,6 @@ static enum kl_rc bind_between(struct kl_binder *b, const PgQuery__AExpr *e, boo
     KL_TRY(kl_sql__bind_expr(b, e->lexpr, &args[0], err));
     KL_TRY(kl_sql__bind_expr(b, e->rexpr->list->items[0], &args[1], err));
     KL_TRY(kl_sql__bind_expr(b, e->rexpr->list->items[1], &args[2], err));
-    KL_TRY(kl_sql__enum_positions(b, args, 3, err));
     KL_TRY(kl_expr_between(&b->eb, negate, args[0], args[1], args[2], at, ret, err));
     if (!symmetric) {
         return KL_OK;
@@ -450,9 +438,7 @@ static enum kl_rc bind_between(struct kl_binder *b, const PgQuery__AExpr *e, boo
 /* Binds the two operands of IS [NOT] DISTINCT FROM or NULLIF. */
 static enum kl_rc bind_pair(struct kl_binder *b, const PgQuery__AExpr *e, struct kl_expr **pair, struct kl_err *err) {
     KL_TRY(kl_sql__bind_expr(b, e->lexpr, &pair[0], err));
-    KL_TRY(kl_sql__bind_expr(b, e->rexpr, &pair[1], err));
-    return kl_expr__is_unknown(pair[0]) ? kl_sql__enum_unify(b, pair, 2, NULL, err)
-                                        : kl_sql__enum_operands(b, KL_OP_EQ, &pair[0], &pair[1], err);
+    return kl_sql__bind_expr(b, e->rexpr, &pair[1], err);
 }
 
 /* Binds an A_Expr node, which represents an operator, ANY, ALL, IN, LIKE, BETWEEN, NULLIF or IS DISTINCT FROM. */
@@ -469,14 +455,11 @@ static enum kl_rc bind_a_expr(struct kl_binder *b, const PgQuery__AExpr *e, stru
     case PG_QUERY__A__EXPR__KIND__AEXPR_DISTINCT:
     case PG_QUERY__A__EXPR__KIND__AEXPR_NOT_DISTINCT:
         KL_TRY(bind_pair(b, e, pair, err));
-        KL_TRY(kl_expr_jsonb_keys(&b->eb, &pair[0], &pair[1], 1, err));
         return kl_expr_distinct(
             &b->eb, e->kind == PG_QUERY__A__EXPR__KIND__AEXPR_NOT_DISTINCT, pair[0], pair[1], at, ret, err);
     case PG_QUERY__A__EXPR__KIND__AEXPR_NULLIF:
         KL_TRY(bind_pair(b, e, pair, err));
-        return kl_expr_call(&b->eb,
-            kl_compares_as_jsonb(pair[0]->type, pair[1]->type) ? KL_S(":jsonb_nullif") : KL_S("nullif"), pair, 2, at,
-            ret, err);
+        return kl_expr_call(&b->eb, KL_S("nullif"), pair, 2, at, ret, err);
     case PG_QUERY__A__EXPR__KIND__AEXPR_IN:
         if (!is_list(e->rexpr)) {
             return unsupported(b, e->location, err, "this IN");
@@ -616,18 +599,10 @@ static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, str
         KL_TRY(kl_expr_catalog_vector_text(&b->eb, &arg, err));
     }
     if (b->narrow && to.id == KL_T_TIMESTAMP && arg->type.id == KL_T_TEXT && !c->type_name->pct_type) {
-        return kl_expr_call(&b->eb, KL_S(":read_local"), &arg, 1, at, ret, err);
+        KL_TRY(kl_expr_call(&b->eb, KL_S(":read_local"), &arg, 1, at, &arg, err));
     }
-    if (kl_pg_type_id(to) == KL_PG_JSONB && to.id == KL_T_JSON && !c->type_name->pct_type) {
-        KL_TRY(kl_expr_cast(&b->eb, arg, to, at, &arg, err));
-        return kl_expr_call(&b->eb, KL_S("_jsonb"), &arg, 1, at, ret, err);
-    }
-    KL_TRY(c->type_name->pct_type ? kl_expr_try_cast(&b->eb, arg, to, at, ret, err)
-                                  : kl_expr_cast(&b->eb, arg, to, at, ret, err));
-    KL_TRY(kl_sql__truncate(b, c->type_name, ret, err));
-    const struct kl_enum *labels = kl_sql__enum_of_type(b, c->type_name);
-    kl_uses__mark_label(arg, labels);
-    return kl_sql__enum_cast(b, labels, ret, err);
+    return c->type_name->pct_type ? kl_expr_try_cast(&b->eb, arg, to, at, ret, err)
+                                  : kl_expr_cast(&b->eb, arg, to, at, ret, err);
 }
 
 /* Binds a CASE expression in either its simple or its searched form. */
@@ -640,22 +615,14 @@ static enum kl_rc bind_case(struct kl_binder *b, const PgQuery__CaseExpr *c, str
     if (c->arg) {
         KL_TRY(kl_sql__bind_expr(b, c->arg, &operand, err));
     }
-    bool is_jsonb = operand && kl_compares_as_jsonb(operand->type, KL_TYPE(NULL));
-    KL_TRY(is_jsonb ? kl_expr_call(&b->eb, KL_S(KL_FUNC_JSONB_KEY), &operand, 1, 0, &operand, err) : KL_OK);
     for (size_t i = 0; i < c->n_args; i++) {
         const PgQuery__CaseWhen *w = c->args[i]->case_when;
         KL_TRY(kl_sql__bind_expr(b, w->expr, &whens[i].cond, err));
-        if (is_jsonb) {
-            KL_TRY(kl_expr_call(&b->eb, KL_S(KL_FUNC_JSONB_KEY), &whens[i].cond, 1, 0, &whens[i].cond, err));
-        } else if (operand) {
-            KL_TRY(kl_sql__enum_operands(b, KL_OP_EQ, &operand, &whens[i].cond, err));
-        }
         KL_TRY(kl_sql__bind_expr(b, w->result, &results[i], err));
     }
     if (c->defresult) {
         KL_TRY(kl_sql__bind_expr(b, c->defresult, &results[c->n_args], err));
     }
-    KL_TRY(kl_sql__enum_unify(b, results, c->n_args + (c->defresult != NULL), "CASE", err));
     for (size_t i = 0; i < c->n_args; i++) {
         whens[i].result = results[i];
     }
@@ -674,7 +641,6 @@ static enum kl_rc bind_coalesce(
         kl_sql__bind_fn *bind = kl_sql__is_row_value(b, c->args[i]) ? kl_sql__bind_as_json : kl_sql__bind_expr;
         KL_TRY(bind(b, c->args[i], &args[i], err));
     }
-    KL_TRY(kl_sql__enum_unify(b, args, c->n_args, "COALESCE", err));
     KL_TRY(kl_expr_call(&b->eb, KL_S("coalesce"), args, c->n_args, kl_sql__at(b, c->location), ret, err));
     return kl_row__inherit_type(b, args, c->n_args, ret, err);
 }
@@ -685,11 +651,7 @@ static enum kl_rc bind_extreme(
     struct kl_slice name = m->op == PG_QUERY__MIN_MAX_OP__IS_GREATEST ? KL_S("greatest") : KL_S("least");
     struct kl_expr **args;
     KL_TRY(bind_list(b, m->args, m->n_args, &args, err));
-    KL_TRY(kl_sql__enum_check(b, args, m->n_args, name.ptr, err));
-    const struct kl_enum *enum_type = kl_expr__first_enum(args, m->n_args);
-    KL_TRY(kl_sql__enum_positions(b, args, m->n_args, err));
-    KL_TRY(kl_expr_call(&b->eb, name, args, m->n_args, kl_sql__at(b, m->location), ret, err));
-    return kl_sql__enum_result(b, enum_type, ret, err);
+    return kl_expr_call(&b->eb, name, args, m->n_args, kl_sql__at(b, m->location), ret, err);
 }
 
 bool kl_sql__is_byte_order(const PgQuery__CollateClause *c) {

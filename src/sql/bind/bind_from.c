@@ -8,7 +8,7 @@
 #include "catalog/pg_relations.h"
 #include "sql/bind/bind_rows.h"
 #include "sql/exec/stages.h"
-#include "sql/bind/uses.h"
+#include "sql/expr/uses.h"
 
 #define NESTING_MAX 128
 #define VIEWS_MAX 32 /* maximum nesting of views */

@@ -7,7 +7,7 @@
 #include "sql/func/func.h"
 #include "sql/bind/routine_compiler.h"
 #include "sql/bind/builtin_names.h"
-#include "sql/bind/uses.h"
+#include "sql/expr/uses.h"
 #include "sql/func/signature.h"
 
 #include <stdio.h>
@@ -154,11 +154,8 @@ static enum kl_rc bind_typeof(struct kl_binder *b, const PgQuery__Node *arg, str
         return kl_sql__no_set_calls("pg_typeof()", err);
     }
     struct kl_type type = value->type;
-    int col = KL_COL_NONE;
-    const struct kl_table *t = value->kind == KL_EXPR_KIND_SLOT ? kl_sql__slot_column(b, value->index, &col) : NULL;
-    type = t != NULL && col >= 0 ? kl_column_pg_type(&t->cols[col]) : type;
     struct kl_type element = kl_pg_is_array(type) ? kl_pg_element_of(type) : type;
-    const struct kl_enum *e = value->enum_type;
+    const struct kl_enum *e = type.labels;
     const char *base = b->narrow && element.id != KL_T_NULL ? kl_pg_types[kl_pg_type_id(element)].sql_name
                                                             : kl_type_ops(element.id)->name;
     snprintf(name, sizeof(name), "%s%s", e != NULL ? e->name : base, kl_pg_is_array(type) ? "[]" : "");

@@ -4,10 +4,9 @@
  * separate check then verifies that every expression evaluated after GROUP BY has the same value for all rows of a
  * group. */
 #include "sql/bind/bind_group.h"
-#include "sql/func/jsonb_key.h"
-#include "sql/bind/bind_enum.h"
 #include "catalog/pg_relations.h"
 #include "sql/bind/bind_list.h"
+#include "sql/expr/key.h"
 
 /* ---- expressions that are constant within a group ---- */
 
@@ -175,7 +174,6 @@ static enum kl_rc resolve_clauses(struct kl_binder *b, struct kl_select *sel, st
         KL_TRY(resolve(b, g, &sel->output[i], err));
         if (sel->output[i] != before) {
             ((struct kl_sink_col *)sel->cols)[i].flags = 0;
-            KL_TRY(kl_sql__set_enum(b, before->enum_type, (struct kl_expr **)&sel->output[i], err));
         }
     }
     KL_TRY(resolve(b, g, &s->having, err));
@@ -210,29 +208,11 @@ static enum kl_rc store_volatile_keys(
         KL_TRY(kl_expr_const(&b->eb, kl_val_i64(0), &zero, err));
         const struct kl_window w = {.kind = KL_WINDOW_LAG, .call = {.arg = key, .type = key->type}, .distance = zero};
         KL_TRY(kl_sql__add_window(b, &w, &stored, err));
-        stored->enum_type = key->enum_type;
         stored->row_type = key->row_type;
         g->keys[i] = stored;
         for (size_t k = 0; k < sel->n_output + sel->n_order; k++) {
             const struct kl_expr **e = k < sel->n_output ? &sel->output[k] : &sel->order[k - sel->n_output].expr;
             *e = *e == key ? stored : *e;
-        }
-    }
-    return KL_OK;
-}
-
-/* Makes a grouping compare jsonb values and rows by value instead of by text. Equal sort keys are replaced too, so
- * that the rows of a group stay adjacent. A key that is returned through KL_AGG_KEY must keep its text. */
-static enum kl_rc use_jsonb_keys(
-    struct kl_binder *b, struct kl_select *sel, struct kl_grouping *g, struct kl_err *err) {
-    for (size_t i = 0; i < g->n_keys; i++) {
-        const struct kl_expr *key = g->keys[i];
-        if (is_in_all_sets(g, i) && !kl_expr_volatile(key)) {
-            KL_TRY(kl_expr_grouping_key(&b->eb, (struct kl_expr **)&g->keys[i], err));
-        }
-        for (size_t k = 0; g->keys[i] != key && k < sel->n_order; k++) {
-            KL_TRY(kl_sql__work(key->size, err));
-            sel->order[k].expr = kl_sql__same_expr(sel->order[k].expr, key) ? g->keys[i] : sel->order[k].expr;
         }
     }
     return KL_OK;
@@ -308,6 +288,7 @@ static enum kl_rc default_order(
     for (; sel->n_order < n; sel->n_order++) {
         sel->order[sel->n_order] =
             w != NULL ? w->keys[sel->n_order] : (struct kl_order_key){.expr = s->groups.keys[sel->n_order]};
+        KL_TRY(kl_expr_key(&b->eb, KL_KEY_EQUALITY, (struct kl_expr **)&sel->order[sel->n_order].expr, err));
     }
     return KL_OK;
 }
@@ -367,8 +348,6 @@ static enum kl_rc bind_clauses(struct kl_binder *b, struct kl_select *sel, struc
             kl_sql__at(b, kl_pg__leftmost(item->sort_by->node)),
             "for SELECT DISTINCT, ORDER BY expressions must appear in select list");
     }
-    KL_TRY(use_jsonb_keys(b, sel, &s->groups, err));
-    KL_TRY(use_jsonb_keys(b, sel, &s->distinct, err));
     if (s->n_windows > 0) {
         finish_windows(b->stages->windows, s, sel);
     }

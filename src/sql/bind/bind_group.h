@@ -106,6 +106,9 @@ enum kl_rc kl_sql__bind_distinct(
 bool kl_sql__is_plain_distinct(const PgQuery__SelectStmt *s);
 /* Returns the index of the key that equals e, or g->n_keys. */
 size_t kl_sql__find_key(const struct kl_grouping *g, const struct kl_expr *e);
+/* Normalizes *result if the aggregate builds a jsonb value. Defined in bind_aggregate.c. */
+enum kl_rc kl_sql__finish_aggregate(
+    struct kl_binder *b, const struct kl_agg *agg, struct kl_expr **result, struct kl_err *err);
 /* Returns the output that is written exactly like n, or NULL. Considers only outputs with subqueries, volatile
  * functions, aggregates or windows, for which binding n again might not give an equal expression. */
 const struct kl_expr *kl_sql__repeated_output(

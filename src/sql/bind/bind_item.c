@@ -100,7 +100,6 @@ enum kl_rc kl_from__add_table(const struct kl_from_side *to, struct kl_table *t,
         }
         bool nullable = to->is_optional || (!c->is_system && t->cols[i].nullable);
         KL_TRY(kl_planner__variable(p, r, i, c->is_system ? c->result_col.type : t->cols[i].type, nullable, &c->expr));
-        c->expr->enum_type = c->is_system ? NULL : t->cols[i].declared.enum_type;
         if (is_catalog) {
             c->result_col.type = kl_catalog_value_type(c->result_col.type);
             KL_TRY(kl_expr_cast(p->eb, c->expr, c->result_col.type, 0, &c->expr, p->err));
@@ -196,8 +195,8 @@ enum kl_rc kl_from__name_as_view(
             shown->type = stored;
         }
         shown->name = kl_slice_str(view->cols[i].name);
-        bool is_own = shown->type.id != stored.id || stored.id == KL_T_ARRAY;
-        shown->type.pg = is_own ? shown->type.pg : kl_column_pg_type(&view->cols[i]).pg;
+        bool is_own = shown->type.id != stored.id || stored.id == KL_T_ARRAY || shown->type.modifier > 0;
+        shown->type.pg = is_own ? shown->type.pg : stored.pg;
     }
     item->table = view;
     return KL_OK;
@@ -208,10 +207,8 @@ enum kl_rc kl_from__add_query(
     struct kl_planner *p = to->scope->planner;
     for (size_t i = 0; i < item->n_columns; i++) {
         struct kl_expr **e = &item->columns[i].expr;
-        const struct kl_enum *enum_type = *e != NULL ? (*e)->enum_type : NULL;
         const struct kl_row_value *row_type = *e != NULL ? (*e)->row_type : NULL;
         KL_TRY(kl_planner__variable(p, r, i, *e != NULL ? (*e)->type : item->columns[i].result_col.type, true, e));
-        (*e)->enum_type = enum_type;
         (*e)->row_type = row_type;
     }
     if (to->is_optional) {
@@ -255,7 +252,6 @@ enum kl_rc kl_from__add_list(const struct kl_from_side *to, const struct kl_list
         for (size_t i = 0; i < l->call.width; i++, c++) {
             c->result_col = (struct kl_sink_col){.name = kl_slice_str(l->names[i]), .type = l->call.types[i]};
             KL_TRY(kl_planner__variable(p, r, (size_t)(c - item.columns), l->call.types[i], true, &c->expr));
-            c->expr->enum_type = l->enums != NULL ? l->enums[i] : NULL;
             c->expr->row_type = l->element_row;
             c->row = l->rows != NULL ? l->rows[i] : NULL;
         }

@@ -10,12 +10,11 @@
  * become the first relation, and are used to look up the outer rows. join_order.c considers this as one of the join
  * orders. */
 #include "sql/bind/scope.h"
-#include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_catalog.h"
 #include "sql/bind/step.h"
 #include "sql/exec/stages.h"
 #include "sql/expr/slots.h"
-#include "sql/func/jsonb_key.h"
+#include "sql/expr/key.h"
 
 #define KEYS_MAX 128 /* maximum number of columns that one subquery comparison can have */
 
@@ -62,45 +61,28 @@ static enum kl_rc bind_left(struct kl_select_scope *s, const PgQuery__Node *n, s
     return KL_OK;
 }
 
-/* Makes an equality between a jsonb value and the rows of the query compare their keys. */
-static enum kl_rc use_jsonb_keys(struct kl_planner *p, struct link *l) {
-    struct kl_select *sel = &l->query->select;
-    for (size_t i = 0; i < l->n_left && (kl_slice_eq_str(l->op, "=") || kl_slice_eq_str(l->op, "<>")); i++) {
-        if (kl_compares_as_jsonb(l->left[i]->type, sel->output[i]->type)) {
-            struct kl_expr **output = KL_ARENA_ARRAY(p->eb->arena, struct kl_expr *, l->n_left);
-            if (output == NULL) {
-                return kl_sql__no_memory(p->err);
-            }
-            sel->output = memcpy(output, sel->output, l->n_left * sizeof(*output)); /* DISTINCT may share the array */
-            KL_TRY(kl_expr_jsonb_keys(p->eb, &l->left[i], &output[i], 1, p->err));
-        }
-    }
-    return KL_OK;
-}
-
-/* Checks a comparison between enums and the rows of the query. An ordering compares the positions of their labels. */
-static enum kl_rc use_enum_positions(struct kl_select_scope *s, struct link *l) {
-    struct kl_planner *p = s->planner;
+/* Makes a comparison with the rows of the query compare keys, so that the rows can be hashed. */
+static enum kl_rc use_keys(struct kl_planner *p, struct link *l) {
     struct kl_select *sel = &l->query->select;
     enum kl_expr_opcode op = kl_expr__opcode(l->op);
-    if (op < KL_OP_LT || op > KL_OP_GE) {
-        for (size_t i = 0; i < l->n_left; i++) {
-            struct kl_expr *typed = (struct kl_expr *)sel->output[i];
-            KL_TRY(kl_sql__enum_operands(&s->binder, op, &l->left[i], &typed, p->err));
-        }
+    if (l->n_left == 0 || op < KL_OP_EQ || op > KL_OP_GE) {
         return KL_OK;
     }
-    struct kl_expr **output = KL_ARENA_ARRAY(p->eb->arena, struct kl_expr *, l->n_left);
+
+    /* The outputs are copied, because DISTINCT may share their array. */
+    const struct kl_expr **output = KL_ARENA_ARRAY(p->eb->arena, const struct kl_expr *, l->n_left);
     struct kl_sink_col *cols = KL_ARENA_ARRAY(p->eb->arena, struct kl_sink_col, l->n_left);
     if (output == NULL || cols == NULL) {
         return kl_sql__no_memory(p->err);
     }
     for (size_t i = 0; i < l->n_left; i++) {
-        output[i] = (struct kl_expr *)sel->output[i];
-        KL_TRY(kl_sql__enum_operands(&s->binder, op, &l->left[i], &output[i], p->err));
+        struct kl_expr *pair[] = {l->left[i], (struct kl_expr *)sel->output[i]};
+        KL_TRY(kl_expr_operand_keys(p->eb, op, pair, 2, p->err));
+        l->left[i] = pair[0];
+        output[i] = pair[1];
         cols[i] = (struct kl_sink_col){.name = sel->cols[i].name, .type = output[i]->type};
     }
-    sel->output = (const struct kl_expr **)output;
+    sel->output = output;
     sel->cols = cols;
     return KL_OK;
 }
@@ -139,8 +121,7 @@ static enum kl_rc bind_parts(struct kl_select_scope *s, const PgQuery__SubLink *
         return kl_scope__fail(
             s, KL_STATE_SYNTAX_ERROR, from->location, "subquery has too %s columns", n > l->n_left ? "many" : "few");
     }
-    KL_TRY(use_enum_positions(s, l));
-    return use_jsonb_keys(s->planner, l);
+    return use_keys(s->planner, l);
 }
 
 /* Converts the subquery to join steps, and creates the expression node that runs it. A plain EXISTS gets LIMIT 1. */
@@ -162,7 +143,6 @@ static enum kl_rc make_node(struct kl_planner *p, const struct link *l, struct k
         .op = l->op,
         .is_volatile = q.is_volatile};
     KL_TRY(kl_sql__add_subquery(p->eb, p->top->plan, &in, ret, p->err));
-    (*ret)->enum_type = l->kind == KL_QUERY_VALUE ? l->query->select.output[0]->enum_type : NULL;
     (*ret)->row_type = l->kind == KL_QUERY_VALUE ? l->query->select.output[0]->row_type : NULL;
     return kl_planner__retain_subquery(p, l->query, *ret, laid_out.outer_params);
 }
@@ -231,7 +211,6 @@ static enum kl_rc bind_array(struct kl_select_scope *s, const PgQuery__SubLink *
     KL_TRY(kl_agg_type(KL_AGG_ARRAY, l.query->select.cols[0].type, &agg.type, p->err));
     KL_TRY(kl_expr_result(p->eb, 0, agg.type, true, &result, p->err));
     agg.arg = element;
-    result->enum_type = l.query->select.output[0]->enum_type;
     all.select = (struct kl_select){.output = (const struct kl_expr **)&result,
         .cols = &(struct kl_sink_col){.name = KL_S("array"), .type = agg.type},
         .n_output = 1,

@@ -3,7 +3,6 @@
  * Each becomes a query without FROM whose single row holds all cells or arguments. The relation's step expands that row
  * into many rows. */
 #include "sql/bind/bind_list.h"
-#include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_rows.h"
 
 #define CELLS_MAX 250000
@@ -43,9 +42,8 @@ enum kl_rc kl_sql__bind_values(struct kl_select_scope *s, const PgQuery__SelectS
     }
     KL_TRY(new_cells(p, n * width, width, ret));
     ret->names = names;
-    ret->enums = KL_ARENA_ARRAY(&p->scratch, const struct kl_enum *, width);
     ret->rows = KL_ARENA_ARRAY(&p->scratch, const struct kl_row_value *, width);
-    if (ret->enums == NULL || ret->rows == NULL) {
+    if (ret->rows == NULL) {
         return kl_sql__no_memory(p->err);
     }
     for (size_t c = 0; c < width; c++) {
@@ -57,8 +55,6 @@ enum kl_rc kl_sql__bind_values(struct kl_select_scope *s, const PgQuery__SelectS
             }
             KL_TRY(bind_cell(s, row->items[c], ret, c, &cells[r]));
         }
-        KL_TRY(kl_sql__enum_unify(&s->binder, cells, n, "VALUES", p->err));
-        ret->enums[c] = kl_expr__first_enum(cells, n);
         KL_TRY(kl_expr__unify(&s->binder.eb, cells, n, "VALUES", 0, &ret->call.types[c], p->err));
         for (size_t r = 0; r < n; r++) {
             ret->args[r * width + c] = cells[r];
@@ -93,10 +89,13 @@ static enum kl_rc bind_member(struct kl_select_scope *s, const PgQuery__ColumnDe
         return kl_sql__no_memory(p->err);
     }
     b.bind_column = bind_object;
-    PgQuery__TypeName type = *def->type_name;
-    type.n_typmods = kl_sql__type_length(&type) > 0 ? 0 : type.n_typmods; /* only an explicit cast may truncate */
-    cast->type_cast->type_name = &type;
+    cast->type_cast->type_name = def->type_name;
     KL_TRY(kl_sql__bind_expr(&b, cast, ret, p->err));
+    struct kl_type type = (*ret)->type;
+    if (type.modifier > 0 && kl_type_scalar(type).id == KL_T_TEXT) { /* only an explicit cast may truncate */
+        KL_TRY(kl_sql__bind_expr(&b, text, ret, p->err));
+        return kl_expr_convert(p->eb, ret, type, KL_CAST_ASSIGN, 0, p->err);
+    }
     if ((*ret)->type.id != KL_T_JSON) {
         return KL_OK;
     }
@@ -114,10 +113,9 @@ static enum kl_rc bind_record(struct kl_select_scope *s, const PgQuery__List *de
     const char **names = KL_ARENA_ARRAY(&p->scratch, const char *, n);
     l->call.of_objects = true;
     l->names = names;
-    l->enums = KL_ARENA_ARRAY(&p->scratch, const struct kl_enum *, n);
     l->call.types = KL_ARENA_ARRAY(p->eb->arena, struct kl_type, n);
     l->call.columns = KL_ARENA_ARRAY(p->eb->arena, struct kl_expr *, n);
-    if (names == NULL || l->enums == NULL || l->call.types == NULL || l->call.columns == NULL) {
+    if (names == NULL || l->call.types == NULL || l->call.columns == NULL) {
         return kl_sql__no_memory(p->err);
     }
     for (size_t i = 0; i < n; i++) {
@@ -128,7 +126,6 @@ static enum kl_rc bind_record(struct kl_select_scope *s, const PgQuery__List *de
         KL_TRY(bind_member(s, def, &l->call.columns[i]));
         names[i] = def->colname;
         l->call.types[i] = l->call.columns[i]->type;
-        l->enums[i] = l->call.columns[i]->enum_type;
     }
     return KL_OK;
 }
@@ -148,7 +145,6 @@ static enum kl_rc bind_function(
     if (fn == NULL) {
         KL_TRY(new_cells(p, 1, 1, ret));
         KL_TRY(kl_sql__bind_expr(&s->binder, call, ret->args, p->err));
-        ret->enums = &ret->args[0]->enum_type;
         return kl_expr__unify(p->eb, ret->args, 1, "FROM", 0, ret->call.types, p->err);
     }
     struct kl_expr **args;

@@ -12,8 +12,7 @@ struct kl_list {
     struct kl_expr **args; /* call.n_args cells or arguments */
     /* names of the call.width columns; NULL if the single column is named after the function or its alias */
     const char *const *names;
-    const struct kl_enum **enums;     /* the enum type of each column, or NULL if no column has one */
-    const struct kl_row_value **rows; /* likewise, the fields of each column that holds a row */
+    const struct kl_row_value **rows; /* the fields of each column that holds a row, or NULL */
     /* For unnest: kl_expr.row_type of the array. */
     const struct kl_row_value *element_row;
 };

@@ -321,7 +321,7 @@ struct kl_sink_col kl_sql__sink_col(const struct kl_table *t, int col) {
     if (c->pk_pos > 0) {
         flags |= (uint8_t)(KL_COL_PK | KL_COL_NOT_NULL | (t->n_pk == 1 ? KL_COL_UNIQUE : 0));
     }
-    return (struct kl_sink_col){.name = kl_slice_str(c->name), .type = kl_column_pg_type(c), .flags = flags};
+    return (struct kl_sink_col){.name = kl_slice_str(c->name), .type = c->type, .flags = flags};
 }
 
 enum kl_rc kl_sql__no_column(

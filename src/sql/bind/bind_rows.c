@@ -4,9 +4,8 @@
  * compared as *records*, in which NULL fields are equal to each other and greater than all values. */
 #include "sql/bind/bind_rows.h"
 #include "sql/bind/bind_array.h"
-#include "sql/bind/bind_enum.h"
-#include "sql/bind/uses.h"
-#include "sql/func/jsonb_key.h"
+#include "sql/expr/uses.h"
+#include "sql/expr/key.h"
 
 /* The context of one operation. */
 struct operation {
@@ -65,8 +64,6 @@ static enum kl_rc distinct(const struct operation *o, bool negate, const struct 
     if (n == 0 || l->row->present != NULL || r->row->present != NULL) {
         KL_TRY(scalar_of(o, l, &pair[0]));
         KL_TRY(scalar_of(o, r, &pair[1]));
-        KL_TRY(kl_sql__enum_operands(o->b, KL_OP_EQ, &pair[0], &pair[1], o->err));
-        KL_TRY(kl_expr_jsonb_keys(&o->b->eb, &pair[0], &pair[1], 1, o->err));
         KL_TRY(kl_expr_distinct(&o->b->eb, negate, pair[0], pair[1], o->at, &each[n++], o->err));
     }
     return kl_sql__combine_conditions(&o->b->eb, negate ? KL_EXPR_AND : KL_EXPR_OR, each, n, ret, o->err);
@@ -107,9 +104,7 @@ static enum kl_rc comparable_pair(const struct operation *o, enum kl_expr_opcode
     KL_TRY(scalar_of(o, l, ret_l));
     KL_TRY(scalar_of(o, r, ret_r));
     if (l->row == NULL || r->row == NULL) {
-        KL_TRY(is_equality ? kl_sql__enum_operands(o->b, KL_OP_EQ, ret_l, ret_r, o->err) : KL_OK);
-        return is_equality ? kl_expr_jsonb_keys(eb, ret_l, ret_r, 1, o->err)
-                           : kl_sql__enum_operands(o->b, op, ret_l, ret_r, o->err);
+        return KL_OK;
     }
     KL_TRY(kl_expr__compare(eb, KL_OP_EQ, *ret_l, *ret_r, o->at, &whens[0].cond, o->err));
     KL_TRY(kl_expr_is(eb, KL_EXPR_IS_NULL, whens[0].cond, o->at, &whens[0].cond, o->err));
@@ -237,8 +232,7 @@ static enum kl_rc bind_cast(const struct operation *o, const PgQuery__TypeCast *
         return kl_fail_at(o->err, KL_E_TYPE, o->at, "cannot cast type record to %s", kl_type_ops(to.id)->name);
     }
     KL_TRY(to.id == KL_T_TEXT ? kl_row__to_text(o->b, row, ret, o->err) : kl_row__to_json(o->b, row, ret, o->err));
-    KL_TRY(kl_expr_cast(&o->b->eb, *ret, to, o->at, ret, o->err));
-    return kl_sql__truncate(o->b, c->type_name, ret, o->err);
+    return kl_expr_cast(&o->b->eb, *ret, to, o->at, ret, o->err);
 }
 
 /* Replaces a row, or a JSON value that represents one, with one of its fields. */
@@ -329,9 +323,8 @@ enum kl_rc kl_row__add_order(struct kl_binder *b, const struct kl_row_value *row
             KL_TRY(kl_row__add_order(b, f->row, key, row->n + spare, sel, err));
             continue;
         }
-        KL_TRY(kl_type_check_comparable(f->expr->type, err));
         key.expr = f->expr;
-        KL_TRY(kl_sql__enum_positions(b, (struct kl_expr **)&key.expr, 1, err));
+        KL_TRY(kl_expr_sort_key(&b->eb, &key.expr, err));
         sel->order[sel->n_order++] = key;
     }
     return KL_OK;

@@ -6,13 +6,13 @@
 #include "catalog/pg_relations.h"
 #include "sql/bind/bind_rows.h"
 #include "sql/bind/bind_catalog.h"
-#include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_group.h"
 #include "sql/bind/hybrid.h"
 #include "sql/bind/scope.h"
 #include "sql/expr/slots.h"
 #include "sql/bind/table_expressions.h"
-#include "sql/bind/uses.h"
+#include "sql/expr/uses.h"
+#include "sql/expr/key.h"
 
 /* Returns the error on which the caller binds the query again with kl_sql__bind_joins, if its context allows joins. */
 static enum kl_rc needs_joins(struct kl_err *err, const char *what) {
@@ -76,11 +76,7 @@ static enum kl_rc add_output(struct kl_binder *b, struct kl_outputs *o, struct k
     if (kl_expr_type(e).id == KL_T_NULL && (b->scope == NULL || !b->scope->is_operand)) {
         KL_TRY(kl_expr_cast(&b->eb, e, KL_TYPE(TEXT), 0, &e, err));
     }
-    col.type = from >= 0 ? col.type : kl_expr_type(e); /* a plain column is reported with its declared type */
-    if (e->kind == KL_EXPR_KIND_QUERY && e->query->kind == KL_QUERY_VALUE &&
-        e->type.pg == e->query->select->output[0]->type.pg) {
-        col.type = e->query->select->cols[0].type;
-    }
+    col.type = kl_expr_type(e);
     KL_TRY(kl_sql__plan_dup(b->plan, col.name, &col.name, err));
     o->exprs[o->n] = e;
     o->from[o->n] = (int16_t)from;
@@ -310,13 +306,11 @@ static enum kl_rc order_key(struct kl_binder *b, const PgQuery__SelectStmt *s, c
         KL_TRY(kl_sql__bind_expr(b, n, &e, err));
         ret->expr = e;
     }
-    if (n->node_case == PG_QUERY__NODE__NODE_SUB_LINK && ret->expr->type.pg == KL_PG_JSON) {
-        return kl_fail(
-            err, KL_E_UNSUPPORTED, "cannot sort by a subquery that returns a row or json; sort by its fields");
+    if (n->node_case == PG_QUERY__NODE__NODE_SUB_LINK && ret->expr->row_type != NULL) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "cannot sort by a subquery that returns a row; sort by its fields");
     }
     sel->n_order++;
-    KL_TRY(kl_sql__enum_positions(b, (struct kl_expr **)&ret->expr, 1, err));
-    return kl_type_check_comparable(kl_expr_type(ret->expr), err);
+    return kl_expr_sort_key(&b->eb, &ret->expr, err);
 }
 
 static enum kl_rc bind_order(struct kl_binder *b, const PgQuery__SelectStmt *s, const struct kl_outputs *o,

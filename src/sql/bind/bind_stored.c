@@ -2,7 +2,7 @@
  * They are stored as the original SQL, so every plan that writes to the table binds them again. DDL binds them first to
  * decide whether they are valid. */
 #include "sql/bind/binder.h"
-#include "sql/bind/uses.h"
+#include "sql/expr/uses.h"
 #include "sql/bind/routine_compiler.h"
 #include "sql/bind/table_expressions.h"
 

@@ -15,10 +15,9 @@
  * the caller's identity, such as a table of memberships, is then innermost, and the rows of each subquery restrict
  * those of the enclosing one. */
 #include "sql/bind/policy.h"
-#include "sql/bind/bind_enum.h"
 #include "sql/bind/query.h"
 #include "sql/exec/subquery.h"
-#include "sql/bind/uses.h"
+#include "sql/expr/uses.h"
 
 #define TABLES_MAX 4
 #define CONDITIONS_MAX 64
@@ -117,9 +116,7 @@ static enum kl_rc import_value(
         return unsupported(err, "referring to more than 64 outer values");
     }
     s->args[s->n_args] = *e;
-    KL_TRY(kl_expr_param(&s->binder.eb, (unsigned)s->n_args, kl_expr_type(*e), e, err));
-    (*e)->enum_type = s->args[s->n_args++]->enum_type;
-    return KL_OK;
+    return kl_expr_param(&s->binder.eb, (unsigned)s->n_args++, kl_expr_type(*e), e, err);
 }
 
 /* Binds a column reference in the innermost scope whose table has the column. Returns KL_E_DECLINED if it belongs to a
@@ -328,7 +325,6 @@ static enum kl_rc add_subquery(
     KL_TRY(kl_expr__node(&s->outer->binder.eb, KL_EXPR_KIND_SUBQUERY, type, s->args, s->n_args, ret, err));
     (*ret)->flags |= KL_EXPR_STATEMENT | KL_EXPR_SUBQUERY | (q->value != NULL ? KL_EXPR_NULLABLE : 0);
     (*ret)->eval = kl_subquery_eval;
-    (*ret)->enum_type = q->value != NULL ? q->value->enum_type : NULL;
     (*ret)->index = (unsigned)plan->n_subqueries;
     kl_table_ref(q->table);
     plan->subqueries[plan->n_subqueries++] = q;
@@ -367,7 +363,6 @@ static enum kl_rc bind_comparison(
     struct kl_expr *left = c->left, *right;
     KL_TRY(kl_sql__bind_expr(&s->binder, c->target, &right, err));
     KL_TRY(import_value(s, c->scope, &left, err));
-    KL_TRY(kl_sql__enum_operands(&s->binder, kl_expr__opcode(c->op), &left, &right, err));
     KL_TRY(kl_expr_op(&s->binder.eb, c->op, left, right, 0, ret, err));
     KL_TRY(kl_expr__require_bool(&s->binder.eb, ret, "ANY", 0, err));
     return c->test == KL_EXPR_IS_TRUE ? KL_OK : kl_expr_is(&s->binder.eb, c->test, *ret, 0, ret, err);

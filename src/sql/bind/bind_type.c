@@ -1,6 +1,54 @@
 /* Resolves the type names in casts. PostgreSQL's parser converts SQL spellings to pg_catalog names, for example
  * "bigint" to int8. kl_type_parse accepts all of those names as well as KalamDB's own. */
-#include "sql/bind/bind_enum.h"
+#include "sql/bind/binder.h"
+#include "sql/bind/builtin_names.h"
+#include "sql/bind/search_path.h"
+#include "sql/expr/uses.h"
+
+/* ---- enums ---- */
+
+/* Returns the enum type with the given name, or NULL. `ns` is empty for an unqualified name. */
+static const struct kl_enum *enum_named(const struct kl_binder *b, struct kl_slice ns, struct kl_slice name) {
+    const struct kl_enum *e = NULL;
+    if (b->ctx && b->ctx->cat) {
+        e = kl_cat_enum(
+            b->ctx->cat, kl_cat_resolve_namespace(b->ctx->cat, ns.len > 0 ? ns : b->ctx->session->ns), name);
+    }
+    if (!e && b->ctx && b->ctx->cat && ns.len == 0) {
+        struct kl_search_path path;
+        kl_sql_search_path(b->ctx->cat, b->ctx->session, &path);
+        for (size_t i = 0; !e && i < path.n; i++) {
+            e = kl_cat_enum(b->ctx->cat, kl_slice_str(path.names[i]), name);
+        }
+    }
+    for (size_t i = 0; !e && (ns.len == 0 || !b->ctx) && b->table && i < b->table->n_cols; i++) {
+        const struct kl_enum *own = b->table->cols[i].type.labels;
+        e = own && kl_slice_ieq_str(name, own->name) ? own : NULL;
+    }
+    return e;
+}
+
+/* Returns the enum that a type name refers to, or NULL. */
+static const struct kl_enum *find_enum(const struct kl_binder *b, const PgQuery__TypeName *t) {
+    const char *name = t && t->n_names > 0 && t->n_typmods == 0 ? kl_pg__string(t->names[t->n_names - 1]) : NULL;
+    const char *ns = name && t->n_names > 1 ? kl_pg__string(t->names[t->n_names - 2]) : NULL;
+    if (!name || (ns && strcmp(ns, "pg_catalog") == 0)) {
+        return NULL;
+    }
+    const struct kl_enum *e = enum_named(b, kl_pg__slice(ns), kl_slice_str(name));
+    return e && !ns && kl_sql__prefers_builtin_type(kl_slice_str(name), e) ? NULL : e;
+}
+
+const struct kl_enum *kl_sql__enum_of_type(const struct kl_binder *b, const PgQuery__TypeName *t) {
+    const struct kl_enum *e = find_enum(b, t);
+    if (e != NULL) {
+        kl_uses__add(
+            &(struct kl_use){.kind = KL_USE_TYPE, .location = t->location, .name = e->name, .enum_id = e->created_us});
+    }
+    return e;
+}
+
+/* ---- built-in types ---- */
 
 static enum kl_rc write_mods(const PgQuery__TypeName *n, struct kl_buf *out) {
     for (size_t i = 0; i < n->n_typmods; i++) {
@@ -18,7 +66,10 @@ static enum kl_rc write_mods(const PgQuery__TypeName *n, struct kl_buf *out) {
 
 struct kl_type kl_sql__wide_decimal(int64_t precision, int64_t scale) {
     int64_t whole = KL_MIN(precision - scale, (int64_t)20);
-    return (struct kl_type){.id = KL_T_DECIMAL, .precision = 38, .scale = (uint8_t)KL_MIN(scale, 38 - whole)};
+    return (struct kl_type){.id = KL_T_DECIMAL,
+        .precision = 38,
+        .scale = (uint8_t)KL_MIN(scale, 38 - whole),
+        .modifier = kl_decimal_modifier(precision, scale)};
 }
 
 /* Returns true if `name` is numeric(p, s) with a precision above 38, and stores a substitute type in *ret. Django casts
@@ -38,7 +89,8 @@ static bool is_wide_decimal(struct kl_slice name, struct kl_type *ret, int64_t *
     return true;
 }
 
-enum kl_rc kl_sql__cast_type(struct kl_slice name, struct kl_type *ret, struct kl_err *err) {
+/* Parses the name of a built-in type with its modifiers, including the names that only a cast accepts. */
+static enum kl_rc parse_type(struct kl_slice name, struct kl_type *ret, struct kl_err *err) {
     const char *open = memchr(name.ptr, '(', name.len);
     uint8_t pg = kl_pg_type_named(open ? kl_slice(name.ptr, (size_t)(open - name.ptr)) : name);
     static const struct {
@@ -61,12 +113,11 @@ enum kl_rc kl_sql__cast_type(struct kl_slice name, struct kl_type *ret, struct k
     }
     int64_t scale;
     if (!is_wide_decimal(name, ret, &scale)) {
-        KL_TRY(kl_type_parse(name, ret, err));
-    } else if (scale > 38) {
+        return kl_type_parse(name, ret, err);
+    }
+    if (scale > 38) {
         return kl_fail(err, KL_E_UNSUPPORTED, "a cast to a decimal with a scale above 38 is not supported");
     }
-    bool other = pg != kl_pg_type_id(*ret) || (pg == KL_PG_NUMERIC && open);
-    ret->pg = other && kl_pg_types[pg].native_type == ret->id ? pg : KL_PG_DEFAULT;
     return KL_OK;
 }
 
@@ -86,14 +137,16 @@ static enum kl_rc type_of(const PgQuery__TypeName *n, struct kl_buf *text, struc
     if (write_mods(n, text) != KL_OK) {
         return kl_fail(err, KL_E_UNSUPPORTED, "this type modifier is not supported");
     }
-    return kl_sql__cast_type(kl_buf_view(text), ret, err);
+    return parse_type(kl_buf_view(text), ret, err);
 }
 
 enum kl_rc kl_sql__bind_type(struct kl_binder *b, const PgQuery__TypeName *n, struct kl_type *ret, struct kl_err *err) {
-    if (n && n->n_array_bounds == 0 && kl_sql__enum_of_type(b, n)) {
-        *ret = KL_TYPE(TEXT);
-        return KL_OK;
+    const struct kl_enum *labels = n && n->n_array_bounds == 0 ? kl_sql__enum_of_type(b, n) : NULL;
+    if (labels != NULL) { /* It is copied, because a plan can outlive its catalog snapshot. */
+        *ret = (struct kl_type){.id = KL_T_TEXT, .labels = kl_enum_dup(labels, b->eb.arena)};
+        return ret->labels != NULL ? KL_OK : kl_sql__no_memory(err);
     }
+
     struct kl_buf text;
     kl_buf_init(&text, 4096);
     enum kl_rc rc = n ? type_of(n, &text, ret, err) : kl_fail(err, KL_E_UNSUPPORTED, "this cast is not supported");
@@ -102,23 +155,4 @@ enum kl_rc kl_sql__bind_type(struct kl_binder *b, const PgQuery__TypeName *n, st
         err->position = n ? kl_sql__at(b, n->location) : 0;
     }
     return rc;
-}
-
-int32_t kl_sql__type_length(const PgQuery__TypeName *n) {
-    struct kl_slice name = kl_pg__slice(kl_pg__string(n->names[n->n_names - 1]));
-    bool is_string = kl_slice_eq_str(name, "varchar") || kl_slice_eq_str(name, "bpchar");
-    return is_string && n->n_typmods == 1 && kl_pg__is_integer(n->typmods[0]) ? n->typmods[0]->a_const->ival->ival : 0;
-}
-
-enum kl_rc kl_sql__truncate(struct kl_binder *b, const PgQuery__TypeName *n, struct kl_expr **e, struct kl_err *err) {
-    struct kl_expr *args[2] = {*e};
-    struct kl_type type = (*e)->type;
-    int32_t length = kl_sql__type_length(n);
-    if (length <= 0) {
-        return KL_OK;
-    }
-    KL_TRY(kl_expr_const(&b->eb, kl_val_i64(length), &args[1], err));
-    KL_TRY(kl_expr_call(&b->eb, type.id == KL_T_ARRAY ? KL_S(":left_each") : KL_S("left"), args, 2, 0, e, err));
-    (*e)->type = type;
-    return KL_OK;
 }

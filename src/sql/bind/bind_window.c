@@ -1,7 +1,5 @@
 /* Binds calls with OVER: the function, the window that it names or defines, and the frame. */
 #include "sql/bind/bind_group.h"
-#include "sql/func/jsonb_key.h"
-#include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_rows.h"
 
 static enum kl_rc invalid_window(
@@ -140,9 +138,6 @@ static enum kl_rc bind_definition(
         KL_TRY(kl_sql__bind_sort_key(b, &ascending, &keys, err));
     }
     w->n_partition = keys.n_order;
-    for (size_t i = 0; i < w->n_partition; i++) {
-        KL_TRY(kl_expr_grouping_key(&b->eb, (struct kl_expr **)&keys.order[i].expr, err));
-    }
     for (size_t i = 0; i < def.n_order_clause; i++) {
         KL_TRY(kl_sql__bind_sort_key(b, def.order_clause[i]->sort_by, &keys, err));
     }
@@ -203,10 +198,10 @@ static enum kl_rc bind_value(struct kl_binder *b, const PgQuery__FuncCall *f, st
     }
     if (f->n_args > 2) {
         KL_TRY(kl_sql__bind_expr(b, f->args[2], &both[1], err));
-        KL_TRY(kl_sql__enum_unify(b, both, 2, NULL, err));
-        if (kl_expr__unify(&b->eb, both, 2, "COALESCE", at, &w->call.type, NULL) != KL_OK) {
+        if (!kl_type_common(both[0]->type, both[1]->type, &w->call.type) && !kl_expr__is_json_param(both[1])) {
             return kl_sql__no_signature(b, f, err);
         }
+        KL_TRY(kl_expr__unify(&b->eb, both, 2, "window function argument", at, &w->call.type, err));
     }
     w->call.arg = both[0];
     w->call.second = both[1];
@@ -263,12 +258,10 @@ enum kl_rc kl_sql__bind_window(
     }
     KL_TRY(bind_function(b, f, &w, err));
     s->no_windows = NULL;
-    const struct kl_enum *enum_type;
-    KL_TRY(kl_sql__enum_aggregate(b, &w.call, &enum_type, err));
     KL_TRY(kl_sql__add_window(b, &w, ret, err));
     if (w.kind != KL_WINDOW_AGGREGATE || w.call.kind == KL_AGG_ARRAY) {
         const struct kl_expr *values[] = {w.call.arg, w.call.second};
         KL_TRY(kl_row__inherit_type(b, (struct kl_expr **)values, 2, ret, err));
     }
-    return kl_sql__enum_result(b, enum_type, ret, err);
+    return kl_sql__finish_aggregate(b, &w.call, ret, err);
 }

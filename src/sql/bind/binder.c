@@ -9,7 +9,7 @@ static enum kl_rc derive(void *ctx, unsigned param, struct kl_type to, unsigned 
     struct kl_binder *b = ctx;
     struct kl_plan *p = b->plan;
     for (unsigned i = 0; i < p->n_derived; i++) {
-        if (p->derived[i].from == param && kl_type_same(p->derived[i].to, to)) {
+        if (p->derived[i].from == param && kl_type_identical(p->derived[i].to, to)) {
             *ret_index = p->n_values + i;
             return KL_OK;
         }

@@ -123,15 +123,12 @@ enum kl_rc kl_sql__bind_condition(
 /* Binds a reference to column `col` of the table in scope, and assigns the column a position in the scanned row on
  * first use. */
 enum kl_rc kl_sql__bind_slot(struct kl_binder *b, int col, struct kl_expr **ret, struct kl_err *err);
-/* Resolves the target type of a cast from its name and modifiers. The result also records the type that is reported to
- * PostgreSQL clients. */
-enum kl_rc kl_sql__cast_type(struct kl_slice name, struct kl_type *ret, struct kl_err *err);
-/* Resolves a type name of the parse tree. An enum resolves to TEXT. Array types fail with KL_E_UNSUPPORTED. */
+/* Returns the enum type that a type name refers to, or NULL. An unqualified lowercase name of a built-in type never
+ * refers to an enum. Without b->ctx, as in a CHECK constraint, only the types of the table's columns are found. */
+const struct kl_enum *kl_sql__enum_of_type(const struct kl_binder *b, const PgQuery__TypeName *t);
+/* Resolves a type name of the parse tree, and copies its enum into the binder's arena. Array types fail with
+ * KL_E_UNSUPPORTED. */
 enum kl_rc kl_sql__bind_type(struct kl_binder *b, const PgQuery__TypeName *n, struct kl_type *ret, struct kl_err *err);
-/* Returns the length in characters of VARCHAR(n), CHAR(n) or the elements of such an array, and otherwise 0. */
-int32_t kl_sql__type_length(const PgQuery__TypeName *n);
-/* Truncates *e, the result of an explicit cast, to the length of the type, if it has one. */
-enum kl_rc kl_sql__truncate(struct kl_binder *b, const PgQuery__TypeName *n, struct kl_expr **e, struct kl_err *err);
 /* Resolves a column reference against the table in scope, and stores the column index in *ret_col. Fails with
  * KL_E_UNSUPPORTED for t.* and for whole-row references. */
 enum kl_rc kl_sql__bind_column(struct kl_binder *b, const PgQuery__ColumnRef *ref, int *ret_col, struct kl_err *err);

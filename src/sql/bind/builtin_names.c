@@ -9,9 +9,8 @@ static const char *const added_functions[] = {"cosine_distance", "current_user_i
     "inner_product", "json_as_text", "json_contains", "json_get", "json_get_bool", "json_get_float", "json_get_int",
     "json_get_json", "json_get_str", "json_length", "l2_distance", "log2", "snowflake_id", "ulid", "uuid_generate_v4",
     "uuid_v7", "vector_dims", "vector_norm", NULL};
-static const char *const reserved_functions[] = {"_enum_label", "_enum_position", "_enum_value", "_jsonb", "_jsonb_key",
-    "any_value", "highlight", "hybrid", "kdb_current_user", "question_to_tsquery", "sequence_state", "similar_to",
-    "try_cast", NULL};
+static const char *const reserved_functions[] = {"any_value", "highlight", "hybrid", "kdb_current_user",
+    "question_to_tsquery", "sequence_state", "similar_to", "try_cast", NULL};
 static const char *const auth_functions[] = {"actor", "email", "jwt", "role", "uid", NULL};
 
 static const char *find(const char *const *list, struct kl_slice name) {

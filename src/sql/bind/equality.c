@@ -14,6 +14,8 @@ static bool same_node(const struct kl_expr *a, const struct kl_expr *b) {
         return a->index == b->index;
     case KL_EXPR_KIND_CALL:
         return a->func == b->func;
+    case KL_EXPR_KIND_CAST:
+        return a->op == b->op && kl_type_identical(a->type, b->type);
     case KL_EXPR_KIND_QUERY:
         return a->query == b->query;
     default:

@@ -47,8 +47,7 @@ enum kl_rc kl_sql__bind_hybrid(
 
     /* A plain string is a question, so a row does not need all of its words. */
     PgQuery__Node *query = search->rexpr;
-    if (!kl_expr__is_tsvector(text->type) && text->type.precision == KL_FORM_TEXT &&
-        words->type.precision == KL_FORM_TEXT) {
+    if (!kl_expr__is_tsvector(text->type) && text->type.pg != KL_PG_TSQUERY && words->type.pg != KL_PG_TSQUERY) {
         const struct kl_table *t = text->kind == KL_EXPR_KIND_SLOT ? kl_sql__slot_column(b, text->index, &col) : NULL;
         const char *language = kl_sql__search_language(t, col);
         PgQuery__Node *name = kl_pg__text_node(arena, language != NULL ? language : "english");

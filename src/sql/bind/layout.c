@@ -104,7 +104,6 @@ static enum kl_rc to_slot(struct kl_mapping *m, const struct kl_expr *variable, 
         unsigned at = (unsigned)index_of(l->outer_params, variable);
         KL_TRY(kl_sql__outer_param(m->planner->eb, at, variable->type, nullable, &e, m->planner->err));
     }
-    e->enum_type = variable->enum_type;
     *ret = e;
     return KL_OK;
 }

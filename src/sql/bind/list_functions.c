@@ -77,9 +77,7 @@ static enum kl_rc build_elements(struct kl_select_scope *s, const struct kl_list
     l->call.kind = KL_LIST_ELEMENTS;
     l->call.as_text = fn->as_text;
     l->call.types[0] = fn->as_text ? KL_TYPE(TEXT) : json;
-    bool normalizes = kl_expr__is_unknown(l->args[0]) && json.pg != KL_PG_JSON;
-    KL_TRY(kl_expr__coerce(s->planner->eb, l->args[0], json, 0, l->args, s->planner->err));
-    return normalizes ? kl_expr_call(s->planner->eb, KL_S("_jsonb"), l->args, 1, 0, l->args, s->planner->err) : KL_OK;
+    return kl_expr__coerce(s->planner->eb, l->args[0], json, 0, l->args, s->planner->err);
 }
 
 /* Builds a call that returns the keys or the members of a JSON object. */
@@ -265,8 +263,7 @@ enum kl_rc kl_sql__build_list(struct kl_select_scope *s, const struct kl_list_fu
         KL_TRY(kl_expr_call(p->eb, kl_slice_str(fn->source), args, n, 0, ret->args, p->err));
         ret->call.n_args = 1;
     }
-    ret->enums = fn->func.result == KL_SIG_ELEMENT ? &args[0]->enum_type : NULL;
-    ret->element_row = ret->enums != NULL ? args[0]->row_type : NULL;
+    ret->element_row = fn->func.result == KL_SIG_ELEMENT ? args[0]->row_type : NULL;
     p->uses |= KL_USES_SETS;
     return fn->build(s, fn, ret);
 }
@@ -336,7 +333,6 @@ enum kl_rc kl_sql__bind_set_call(
         KL_TRY(kl_expr_const(p->eb, kl_val_i64((int64_t)c), &args[n], p->err));
         KL_TRY(kl_expr__node(p->eb, KL_EXPR_KIND_CALL, list.call.types[c], args, n + 1, &ret[c], p->err));
         ret[c]->func = &fn->func;
-        ret[c]->enum_type = list.enums != NULL ? list.enums[c] : NULL;
         ret[c]->row_type = list.element_row;
         ret[c]->eval = eval_placeholder;
         ret[c]->flags |= KL_EXPR_ROW | KL_EXPR_NULLABLE;

@@ -22,8 +22,27 @@ bool kl_sql__is_assignable(struct kl_type from, struct kl_type to) {
            (f == KL_T_FILE && t == KL_T_JSON) || (f == KL_T_ENCRYPTED && t == KL_T_BYTES);
 }
 
+/* Returns true if a CHAR value must gain or lose trailing spaces, other than by fitting it to CHAR(n). */
+static bool changes_padding(struct kl_type from, struct kl_type to) {
+    if (!kl_type_is_bpchar(from) || kl_type_scalar(to).id != KL_T_TEXT) {
+        return false;
+    }
+    if (from.id != to.id) {
+        return kl_type_is_padded(from);
+    }
+    return !kl_type_is_padded(to) && kl_type_is_padded(from) == kl_type_is_bpchar(to);
+}
+
 enum kl_rc kl_sql__check_assignment(
     const struct kl_session *s, struct kl_type from, struct kl_slice column, struct kl_type to, struct kl_err *err) {
+    if (changes_padding(from, to)) {
+        /* The cast of a value does not know its source type, so it can neither add nor remove the padding. */
+        kl_fail(err, KL_E_UNSUPPORTED, "assigning this value of type character to column \"%.*s\" requires a cast",
+            KL_FMT(column));
+        kl_err_hint(err, "Cast the expression to the type of the column.");
+        return KL_E_UNSUPPORTED;
+    }
+
     /* Strings are checked by the cast of each value, because the type TEXT also stands for literals and parameters. */
     if (!kl_sql__follows_postgres(s) || kl_type_scalar(from).id == KL_T_TEXT || kl_sql__is_assignable(from, to)) {
         return KL_OK;

@@ -9,7 +9,7 @@
 #include "auth/privilege.h"
 #include "base/steps_scope.h"
 #include "sql/bind/builtin_names.h"
-#include "sql/bind/uses.h"
+#include "sql/expr/uses.h"
 
 #define CALL_DEPTH_MAX 16
 
@@ -244,6 +244,17 @@ static enum kl_rc compile_sql_body(struct kl_compiler *c, bool is_void) {
     return kl_compiler__emit(c, KL_DO_RETURN, &in);
 }
 
+/* Describes an argument or the result. As in PostgreSQL, a length or a number of fractional seconds is ignored. */
+static enum kl_rc signature_variable(
+    struct kl_compiler *c, const char *name, const char *type, struct kl_variable *ret) {
+    KL_TRY(kl_compiler__typed(c, name, type, ret));
+    ret->column.type = kl_type_unmodified(ret->column.type);
+    if (kl_type_is_bpchar(ret->column.type)) {
+        ret->cast = ret->column.type.id == KL_T_ARRAY ? "bpchar[]" : "bpchar";
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl_compiler__body(struct kl_compiler *c) {
     const struct kl_function_header *h = c->header;
     struct kl_variable variable;
@@ -257,17 +268,14 @@ enum kl_rc kl_compiler__body(struct kl_compiler *c) {
         return kl_sql__unavailable(c->err, h->unsupported);
     }
     for (size_t i = 0; i < h->n_arguments; i++) {
-        KL_TRY(kl_compiler__typed(c, h->names[i], h->types[i], &variable));
+        KL_TRY(signature_variable(c, h->names[i], h->types[i], &variable));
         KL_TRY(kl_compiler__declare(c, variable, &index));
     }
     bool is_void = strcmp(h->result, "void") == 0;
     if (is_void || c->is_trigger) {
         KL_TRY(kl_compiler__declare_value(c, "", kl_val_text(KL_S("")), &c->routine->result));
     } else {
-        KL_TRY(kl_compiler__typed(c, "", h->result, &variable));
-        if (variable.column.declared.enum_type != NULL) {
-            return kl_sql__unavailable(c->err, "a function that returns an enum");
-        }
+        KL_TRY(signature_variable(c, "", h->result, &variable));
         KL_TRY(kl_compiler__declare(c, variable, &c->routine->result));
     }
 
@@ -485,7 +493,7 @@ static enum kl_rc bind_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, con
     }
     KL_TRY(rc);
 
-    const struct kl_enum *result_enum = c.routine->variables[c.routine->result].column.declared.enum_type;
+    const struct kl_enum *result_enum = c.routine->variables[c.routine->result].column.type.labels;
     kl_uses__add(&(struct kl_use){.kind = KL_USE_FUNCTION,
         .location = call->location,
         .name = f->name,
@@ -497,9 +505,12 @@ static enum kl_rc bind_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, con
     bool matches = order_arguments(call, &header, nodes);
     for (size_t i = 0; matches && i < call->n_args; i++) {
         KL_TRY(bind_expr(b, nodes[i], &args[i], err));
-        kl_uses__mark_label(args[i], c.routine->variables[i].column.declared.enum_type);
+        kl_uses__mark_label(args[i], c.routine->variables[i].column.type.labels);
         kl_expr_expect(&b->eb, args[i], c.routine->variables[i].column.type);
         matches = accepts_argument(args[i]->type, c.routine->variables[i].column.type);
+        if (matches && kl_type_is_bpchar(args[i]->type)) { /* the value alone does not determine its trailing spaces */
+            KL_TRY(kl_expr_convert(&b->eb, &args[i], c.routine->variables[i].column.type, KL_CAST_IMPLICIT, 0, err));
+        }
     }
     if (!matches) {
         return kl_fail_state(err, KL_E_TYPE, KL_STATE_UNDEFINED_FUNCTION,

@@ -2,7 +2,6 @@
  *
  * The query's only outer scope holds the arguments, in an item that is named after the function. As in PostgreSQL, a
  * column therefore hides an argument of the same name, and the caller's tables and WITH items are not visible. */
-#include "sql/bind/bind_enum.h"
 #include "sql/bind/routine_compiler.h"
 #include "sql/bind/scope.h"
 #include "sql/expr/node.h"
@@ -53,8 +52,7 @@ static enum kl_rc convert(struct kl_compiler *c, struct kl_binder *b, size_t var
     if (type.id == KL_T_DECIMAL && (*e)->type.id == KL_T_DECIMAL) {
         return KL_OK;
     }
-    KL_TRY(kl_expr_cast(&b->eb, *e, type, 0, e, c->err));
-    return kl_sql__set_enum(b, NULL, e, c->err);
+    return kl_expr_cast(&b->eb, *e, type, 0, e, c->err);
 }
 
 /* Adds each argument to the scope, under both its number and its name. */
@@ -66,7 +64,7 @@ static enum kl_rc add_arguments(struct kl_compiler *c, struct kl_select_scope *s
         if (item.columns == NULL || names[0] == NULL) {
             return kl_sql__no_memory(c->err);
         }
-        if (!can_substitute(scope->planner, args[i]) || c->routine->variables[i].column.declared.enum_type != NULL) {
+        if (!can_substitute(scope->planner, args[i])) {
             return kl_planner__decline(scope->planner, "this argument of an SQL function");
         }
         KL_TRY(convert(c, &scope->binder, i, &args[i]));

@@ -2,7 +2,6 @@
  *
  * PostgreSQL's parser locates the column references of a statement. Those that name a variable are replaced with
  * parameters in the text, so the binder and both executors need no knowledge of variables. */
-#include "sql/bind/bind_enum.h"
 #include "sql/bind/routine_compiler.h"
 #include "sql/func/func.h"
 #include "types/array.h"
@@ -92,30 +91,18 @@ static enum kl_rc resolve_type(struct kl_compiler *c, const PgQuery__TypeName *t
         return KL_OK;
     }
     struct kl_binder b = {.ctx = c->ctx, .eb.arena = c->arena};
-    const struct kl_enum *labels = kl_sql__enum_of_type(&b, type);
     struct kl_column *column = &ret->column;
     if (kl_sql__bind_type(&b, type, &column->type, c->err) != KL_OK || kl_pg_is_reg(column->type)) {
         return kl_fail(c->err, KL_E_UNSUPPORTED, "type %s is not supported in functions and DO blocks", ret->cast);
     }
     uint8_t id = column->type.id;
     ret->initial = kl_val_null(id);
-    if (labels != NULL) {
-        column->declared.enum_type = kl_enum_dup(labels, c->arena);
-        return column->declared.enum_type != NULL ? KL_OK : kl_sql__no_memory(c->err);
-    }
     if (id == KL_T_DECIMAL && type->n_typmods == 0) {
         column->type = KL_TYPE(DECIMAL); /* each value keeps its own scale */
-    } else if ((id == KL_T_TEXT || kl_type_is_temporal(id)) && type->n_typmods == 1 &&
-               kl_pg__is_integer(type->typmods[0])) {
-        column->type.dim = 0;
-        column->declared.name = id == KL_T_TEXT ? KL_DECLARED_VARCHAR : KL_DECLARED_PLAIN;
-        column->declared.has_modifier = true;
-        column->declared.modifier = (uint32_t)type->typmods[0]->a_const->ival->ival;
-        if (id != KL_T_TEXT) {
-            column->declared.modifier = KL_MIN(column->declared.modifier, 6u);
-        }
     }
-    ret->cast = NULL; /* the parameter already has this type */
+    if (column->type.labels == NULL && !kl_type_is_bpchar(column->type)) {
+        ret->cast = NULL; /* the parameter already has this type */
+    }
     return KL_OK;
 }
 
@@ -158,13 +145,19 @@ static enum kl_rc lookup_field(struct kl_compiler *c, const char *record, const 
         }
     }
     struct kl_variable field = {.column = c->table->cols[position], .source = source, .position = (size_t)position};
-    const struct kl_enum *labels = field.column.declared.enum_type;
+    const struct kl_enum *labels = field.column.type.labels;
     field.column.nullable = true;
     field.initial = kl_val_null(field.column.type.id);
     bool is_array = field.column.type.id == KL_T_ARRAY;
     if (is_array || labels != NULL) {
         field.cast = is_array ? kl_arena_printf(c->arena, "%s[]", kl_pg_types[field.column.type.pg & ~KL_PG_ARRAY].name)
                               : kl_arena_printf(c->arena, "\"%s\".\"%s\"", labels->ns, labels->name);
+        if (field.cast == NULL) {
+            return kl_sql__no_memory(c->err);
+        }
+    } else if (kl_type_is_bpchar(field.column.type)) {
+        uint32_t length = field.column.type.modifier;
+        field.cast = kl_arena_printf(c->arena, length > 0 ? "char(%u)" : "bpchar", length);
         if (field.cast == NULL) {
             return kl_sql__no_memory(c->err);
         }

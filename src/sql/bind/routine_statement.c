@@ -1,6 +1,6 @@
 /* Compiles the routines that a statement defines or fires: DO blocks, new functions, and triggers. See routine.h. */
 #include "sql/bind/routine_compiler.h"
-#include "sql/bind/uses.h"
+#include "sql/expr/uses.h"
 
 enum kl_rc kl_sql__compile_do(const struct kl_sql_ctx *ctx, const char *body, struct kl_arena *arena,
     const struct kl_routine **ret, struct kl_err *err) {

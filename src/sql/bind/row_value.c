@@ -1,5 +1,4 @@
 /* Builds row values, and converts them to and from JSON and to text. See bind_rows.h. */
-#include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_list.h"
 #include "sql/bind/bind_rows.h"
 
@@ -92,7 +91,7 @@ static enum kl_rc field_from_json(
     const struct kl_expr *like = f->expr;
     KL_TRY(kl_expr_cast(&b->eb, text, kl_expr__is_unknown(like) ? KL_TYPE(TEXT) : like->type, 0, &f->expr, err));
     f->expr->row_type = like->row_type;
-    return kl_sql__set_enum(b, like->enum_type, &f->expr, err);
+    return KL_OK;
 }
 
 enum kl_rc kl_row__from_json(struct kl_binder *b, const struct kl_row_value *like, struct kl_expr *json,
@@ -129,10 +128,8 @@ enum kl_rc kl_row__unify(
         }
         KL_TRY(kl_row__unify(b, other.row, &f->row, err));
         if (f->row == NULL && !kl_expr__is_unknown(other.expr)) {
-            KL_TRY(kl_sql__enum_unify(b, pair, 2, "a row field", err));
             KL_TRY(kl_expr__unify(&b->eb, pair, 2, "row field", 0, &type, err));
             KL_TRY(kl_expr_slot(&b->eb, 0, type, true, &f->expr, err));
-            f->expr->enum_type = kl_expr__first_enum(pair, 2);
         }
     }
     if (both->n != row->n || both->n != (*like)->n) {

@@ -1,7 +1,6 @@
 /* Resolves column and relation names in a scope and in its enclosing scopes. */
 #include "sql/bind/scope.h"
-#include "sql/bind/bind_enum.h"
-#include "sql/bind/uses.h"
+#include "sql/expr/uses.h"
 
 #include <strings.h>
 
@@ -21,7 +20,7 @@ void kl_scope__record_use(const struct kl_scope_column *c, int location, size_t 
         .depth = c->depth,
         .table = c->table,
         .column = c->column,
-        .enum_id = c->expr->enum_type != NULL ? c->expr->enum_type->created_us : 0});
+        .enum_id = c->expr->type.labels != NULL ? c->expr->type.labels->created_us : 0});
 }
 
 /* ---- adding items ---- */
@@ -128,8 +127,9 @@ static enum kl_rc merge_pair(struct kl_select_scope *s, const size_t at[2], PgQu
     kl_scope__record_use(l, -1, 0);
     kl_scope__record_use(r, -1, 0);
     *merged = is_right ? *r : *l;
-    KL_TRY(kl_sql__enum_unify(&s->binder, pair, 2, "JOIN/USING", p->err));
-    if (kind == PG_QUERY__JOIN_TYPE__JOIN_FULL || l->expr->type.id != r->expr->type.id) {
+    if (kind == PG_QUERY__JOIN_TYPE__JOIN_FULL || l->expr->type.id != r->expr->type.id ||
+        !kl_enum_is_same_type(l->expr->type.labels, r->expr->type.labels) ||
+        kl_type_is_bpchar(l->expr->type) != kl_type_is_bpchar(r->expr->type)) {
         merged->result_col = (struct kl_sink_col){.name = merged->result_col.name};
         KL_TRY(kl_expr__unify(p->eb, pair, 2, "JOIN/USING", 0, &merged->result_col.type, p->err));
         merged->expr = pair[is_right];

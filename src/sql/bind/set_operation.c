@@ -1,5 +1,4 @@
 /* Binds UNION, INTERSECT, EXCEPT and recursive queries. Each becomes one relation with a query for each operand. */
-#include "sql/bind/bind_enum.h"
 #include "sql/bind/bind_item.h"
 #include "sql/bind/bind_rows.h"
 #include "types/array.h"
@@ -67,7 +66,6 @@ static enum kl_rc unify_column(struct arms *a, size_t c) {
     const PgQuery__SelectStmt *u = a->scope->stmt;
     struct kl_scope_column result = {0}, *first = &a->items[0].columns[c];
     struct kl_type type;
-    bool is_alike = true, is_varchar = true, has_varchar = false;
     for (size_t i = 0; i < a->n; i++) {
         const struct kl_scope_column *own = &a->items[i].columns[c];
         a->column[i] = own->expr;
@@ -75,20 +73,9 @@ static enum kl_rc unify_column(struct arms *a, size_t c) {
             continue;
         }
         result = result.expr == NULL ? *own : result;
-        struct kl_type x = result.result_col.type, y = own->result_col.type;
-        is_alike &= x.id == y.id && x.pg == y.pg && x.dim == y.dim && x.precision == y.precision && x.scale == y.scale;
-        is_varchar &= y.pg == KL_PG_VARCHAR || !(own->expr->flags & KL_EXPR_ROW);
-        has_varchar |= y.pg == KL_PG_VARCHAR;
         KL_TRY(kl_row__unify(&a->scope->binder, own->row, &result.row, p->err));
     }
-    KL_TRY(kl_sql__enum_unify(&a->scope->binder, a->column, a->n, operation_name(u), p->err));
     KL_TRY(kl_expr__unify(p->eb, a->column, a->n, operation_name(u), 0, &type, p->err));
-    is_alike &= type.id != KL_T_DECIMAL || type.precision > 0;
-    if (is_alike && result.expr != NULL) {
-        type = result.result_col.type;
-    } else if (is_varchar && has_varchar && type.id == KL_T_TEXT) {
-        type = kl_pg_type(KL_PG_VARCHAR);
-    }
     result.result_col = (struct kl_sink_col){.name = first->result_col.name, .type = type};
     for (size_t i = 0; i < a->n; i++) {
         result.expr =
@@ -109,8 +96,13 @@ static enum kl_rc unify_columns(struct arms *a) {
 
 /* ---- recursion ---- */
 
-/* Returns the type of a column of a recursion, in which the scale of a decimal may change from row to row. */
-static struct kl_type carried_type(struct kl_type t) { return t.id == KL_T_DECIMAL ? KL_TYPE(DECIMAL) : t; }
+/* Returns the type of a column of a recursion, in which a scale or a length may change from row to row. */
+static struct kl_type carried_type(struct kl_type t) {
+    if (kl_type_is_padded(t)) {
+        return t; /* the values of the initial query depend on the length */
+    }
+    return t.id == KL_T_DECIMAL ? KL_TYPE(DECIMAL) : kl_type_unmodified(t);
+}
 
 enum kl_rc kl_from__add_self_reference(const struct kl_from_side *to, struct kl_scope_recursion *self,
     const PgQuery__RangeVar *v, bool by_rows, const struct kl_from_naming *n) {
@@ -142,7 +134,6 @@ enum kl_rc kl_from__add_self_reference(const struct kl_from_side *to, struct kl_
         types[i] = kl_expr__is_unknown(item.columns[i].expr) ? KL_TYPE(TEXT) : carried_type(item.columns[i].expr->type);
         item.columns[i].result_col.type = types[i];
         KL_TRY(kl_planner__variable(p, self->relation, i, types[i], true, &item.columns[i].expr));
-        item.columns[i].expr->enum_type = self->row.columns[i].expr->enum_type;
     }
     if (by_rows) {
         return kl_from__add_names(to->scope, &item, n);
@@ -167,7 +158,8 @@ static enum kl_rc cast_recursive_column(struct arms *a, size_t c, const char *na
     struct kl_scope_column *first = &a->items[0].columns[c];
     struct kl_expr *e = a->items[1].columns[c].expr;
     struct kl_type type = carried_type(first->expr->type), common = type;
-    bool fits = kl_expr__is_unknown(e) || kl_type_common(type, e->type, &common);
+    KL_TRY(kl_expr__check_enums(type, e->type, "UNION", p->err));
+    bool fits = kl_type_is_padded(type) ? kl_type_identical(type, e->type) : kl_type_common(type, e->type, &common);
     enum kl_type_id own = element_type(type).id, overall = element_type(common).id;
     if (!fits || (own != overall && !(kl_type_is_integer(own) && kl_type_is_integer(overall)))) {
         kl_fail_state(p->err, KL_E_TYPE, KL_STATE_DATATYPE_MISMATCH,
@@ -177,12 +169,8 @@ static enum kl_rc cast_recursive_column(struct arms *a, size_t c, const char *na
         return KL_E_TYPE;
     }
     KL_TRY(kl_expr__coerce(p->eb, e, type, 0, &e, p->err));
-    KL_TRY(kl_sql__enum_check(&a->scope->binder, (struct kl_expr *[]){first->expr, e}, 2, "UNION", p->err));
-    if (e->enum_type == NULL) {
-        KL_TRY(kl_sql__enum_cast(&a->scope->binder, first->expr->enum_type, &e, p->err));
-    }
     a->queries[1]->select.output[c] = e;
-    if (type.id == KL_T_DECIMAL) {
+    if (!kl_type_identical(type, first->expr->type)) {
         first->expr = NULL;
         first->result_col.type = type;
     }

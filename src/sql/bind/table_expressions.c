@@ -3,7 +3,7 @@
 #include "sql/bind/binder.h"
 #include "sql/bind/bind_group.h"
 #include "types/array.h"
-#include "sql/bind/uses.h"
+#include "sql/expr/uses.h"
 
 #include <stdlib.h>
 
@@ -160,7 +160,7 @@ static int int_width(uint8_t id) {
 
 bool kl_sql__is_widening(struct kl_type from, struct kl_type to) {
     return (int_width(from.id) > 0 && int_width(to.id) >= int_width(from.id)) ||
-           (from.id == KL_T_TEXT && to.id == KL_T_TEXT && to.precision == 0);
+           (from.id == KL_T_TEXT && to.id == KL_T_TEXT && !kl_type_needs_fit(to));
 }
 
 /* Skips casts that preserve every value. */
@@ -213,8 +213,7 @@ bool kl_sql__matches_indexed(const struct kl_index_matcher *m, const struct kl_e
         same =
             same && a->func == b->func && (a->type.id == b->type.id || (integers && a->func->flags & KL_FUNC_COALESCE));
     } else if (a->kind == KL_EXPR_KIND_CAST) {
-        same = same && a->type.id == b->type.id && a->type.precision == b->type.precision &&
-               a->type.dim == b->type.dim && (a->type.id != KL_T_ARRAY || a->type.pg == b->type.pg);
+        same = same && kl_type_identical(a->type, b->type);
     } else {
         same = same && (a->type.id == b->type.id || integers);
     }

@@ -4,7 +4,6 @@
  * The catalog repeats the name checks against the latest schema when it applies the change. IF EXISTS and IF NOT EXISTS
  * are stored in the plan, because only execution can determine whether there is anything to do. */
 #include "sql/command/parse_time.h"
-#include "types/jsonb.h"
 #include "types/array.h"
 #include "sql/bind/postgres_rules.h"
 #include "sql/command/name_case.h"
@@ -52,9 +51,6 @@ static enum kl_rc missing_value(
             KL_FMT(c->name));
     }
     KL_TRY(kl_sql_eval_default(&as_column, e, &ev, &v, p->err));
-    if (c->declared.name == KL_DECLARED_JSONB && !v.null) {
-        return kl_jsonb_normalize(kl_val_slice(&v), &steps, p->arena, ret, p->err);
-    }
     return kl_val_dup(p->arena, &v, ret) ? KL_OK : kl_sql__no_memory(p->err);
 }
 
@@ -449,7 +445,7 @@ static enum kl_rc drop_not_null(struct kl_parser *p, const struct kl_table *t, s
 
 /* Checks that the session may change the type of column c without a USING clause. */
 static enum kl_rc check_automatic_cast(struct kl_parser *p, const struct kl_column *c, const struct kl_alter *a) {
-    const struct kl_enum *from = c->declared.enum_type, *to = a->declared.enum_type;
+    const struct kl_enum *from = c->type.labels, *to = a->type.labels;
     bool has_labels =
         to == NULL || (from != NULL && strcmp(from->ns, to->ns) == 0 && strcmp(from->name, to->name) == 0);
     if (!kl_sql__follows_postgres(p->ctx->session) || (has_labels && kl_sql__is_assignable(c->type, a->type))) {
@@ -478,25 +474,21 @@ static enum kl_rc take_using(struct kl_parser *p, const struct kl_table *t, cons
     }
 
     const struct kl_parser start = *p;
-    struct kl_declared declared = a->declared;
     struct kl_type type = a->type;
     struct kl_slice name;
     bool serial, bracket = kl_sql__take_punct(p, '('), call = kl_sql__take(p, "cast") && kl_sql__take_punct(p, '(');
     bool is_cast = kl_sql__take_name(p, &name) == KL_OK && kl_slice_ieq(name, a->column);
     for (bool first = true; is_cast && (call ? kl_sql__take(p, "as") : kl_sql__take_op(p, "::")); first = false) {
         bool is_plain_text =
-            kl_type_scalar(type).id == KL_T_TEXT && !declared.has_modifier && declared.enum_type == NULL;
-        is_cast = (first || is_plain_text) && kl_sql__take_type(p, &type, &declared, &serial) == KL_OK;
+            kl_type_scalar(type).id == KL_T_TEXT && !kl_type_needs_fit(type) && !kl_type_is_bpchar(type);
+        is_cast = (first || is_plain_text) && kl_sql__take_type(p, &type, &serial) == KL_OK;
     }
     is_cast = is_cast && (!call || kl_sql__take_punct(p, ')')) && (!bracket || kl_sql__take_punct(p, ')'));
 
     /* The cast must not round, truncate or validate differently from the column. */
-    is_cast =
-        is_cast && kl_type_same(type, a->type) && type.pg == a->type.pg &&
-        (!declared.has_modifier || (a->declared.has_modifier && declared.modifier == a->declared.modifier)) &&
-        (declared.enum_type == NULL ||
-            (a->declared.enum_type != NULL && declared.enum_type->created_us == a->declared.enum_type->created_us)) &&
-        !must_store_cast(column_of(t, a->column), a->type);
+    is_cast = is_cast && kl_type_same(type, a->type) &&
+              (kl_type_identical(type, a->type) || (!kl_type_needs_fit(type) && !kl_type_is_bpchar(type))) &&
+              !must_store_cast(column_of(t, a->column), a->type);
     if (is_cast && (p->tok.kind == KL_TOK_END || p->tok.punct == ';' || p->tok.punct == ',')) {
         return KL_OK;
     }
@@ -512,6 +504,17 @@ static enum kl_rc take_using(struct kl_parser *p, const struct kl_table *t, cons
     return KL_OK;
 }
 
+/* Makes the cast of column c the USING expression. It omits a length, so that the assignment rejects long strings. */
+static enum kl_rc use_cast(struct kl_parser *p, const struct kl_column *c, struct kl_type to) {
+    struct kl_buf sql = {0};
+    kl_name_to_sql(kl_slice_str(c->name), &sql);
+    kl_buf_puts(&sql, "::");
+    kl_column_type_text(kl_type_unmodified(to), &sql);
+    p->plan->text = sql.failed ? KL_SLICE_NONE : kl_arena_dup(p->arena, kl_buf_view(&sql));
+    kl_buf_deinit(&sql);
+    return p->plan->text.ptr != NULL ? KL_OK : kl_sql__no_memory(p->err);
+}
+
 /* Adds a USING expression if the cast of column c depends on the session's time zone. Without one, values are cast when
  * they are read, in UTC. */
 static enum kl_rc cast_in_session_zone(
@@ -523,28 +526,29 @@ static enum kl_rc cast_in_session_zone(
         return kl_sql__unsupported_here(
             p, "converting a column of a STREAM table to another time zone", "Run SET TIME ZONE 'UTC' first.");
     }
-    struct kl_buf sql = {0};
-    kl_name_to_sql(kl_slice_str(c->name), &sql);
-    kl_buf_puts(&sql, "::");
-    kl_type_sql_name(to, &sql);
-    p->plan->text = sql.failed ? KL_SLICE_NONE : kl_arena_dup(p->arena, kl_buf_view(&sql));
-    kl_buf_deinit(&sql);
-    return p->plan->text.ptr != NULL ? KL_OK : kl_sql__no_memory(p->err);
+    return use_cast(p, c, to);
 }
 
-/* Adds a USING expression if column c becomes JSONB, whose values are stored in a normal form. */
-static enum kl_rc normalize_json(
-    struct kl_parser *p, const struct kl_table *t, const struct kl_column *c, const struct kl_alter *a) {
-    if (p->plan->text.len > 0 || a->declared.name != KL_DECLARED_JSONB || c->declared.name == KL_DECLARED_JSONB ||
-        !kl_table_is_stored(t)) {
+/* Returns true if kl_val_fit can change a value whose column changes its type. Readers do not apply that function. */
+static bool fit_changes_values(struct kl_type from, struct kl_type to) {
+    from = kl_type_scalar(from);
+    to = kl_type_scalar(to);
+    if (kl_type_is_temporal(to.id) && from.id != KL_T_DATE) {
+        unsigned digits = kl_type_is_temporal(from.id) ? kl_type_seconds_digits(from) : KL_TYPE_SECONDS_DIGITS_MAX;
+        return kl_type_seconds_digits(to) < digits;
+    }
+    return (kl_type_is_jsonb(to) && !kl_type_is_jsonb(from)) || (kl_type_is_padded(to) && !kl_type_is_padded(from));
+}
+
+/* Adds a USING expression if the values of column c must be rounded, trimmed or normalized for their new type. */
+static enum kl_rc rewrite_to_fit(
+    struct kl_parser *p, const struct kl_table *t, const struct kl_column *c, struct kl_type to) {
+    bool changes_spaces =
+        kl_type_is_bpchar(c->type) && kl_type_has_key(c->type, KL_KEY_EQUALITY) != kl_type_has_key(to, KL_KEY_EQUALITY);
+    if (p->plan->text.len > 0 || !kl_table_is_stored(t) || !(changes_spaces || fit_changes_values(c->type, to))) {
         return KL_OK;
     }
-    const char *sql = kl_arena_printf(p->arena, "\"%s\"::jsonb%s", c->name, a->type.id == KL_T_ARRAY ? "[]" : "");
-    if (sql == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
-    p->plan->text = kl_slice_str(sql);
-    return KL_OK;
+    return use_cast(p, c, to);
 }
 
 /* Parses the new type of a column and its USING clause, and determines whether keys must be rebuilt. */
@@ -552,7 +556,7 @@ static enum kl_rc take_new_type(struct kl_parser *p, const struct kl_table *t, s
     bool serial;
     int at = kl_sql__here(p);
     a->op = KL_ALTER_TYPE;
-    KL_TRY(kl_sql__take_type(p, &a->type, &a->declared, &serial));
+    KL_TRY(kl_sql__take_type(p, &a->type, &serial));
     if (serial) {
         return kl_fail_at(p->err, KL_E_INVALID_SQL, at,
             "cannot change the type of a column to SERIAL; use INT or BIGINT, and then ADD GENERATED BY DEFAULT AS "
@@ -570,7 +574,7 @@ static enum kl_rc take_new_type(struct kl_parser *p, const struct kl_table *t, s
     if (c->pk_pos > 0) {
         KL_TRY(kl_sql__may_index(p, a->column, a->type, at));
     }
-    KL_TRY(normalize_json(p, t, c, a));
+    KL_TRY(rewrite_to_fit(p, t, c, a->type));
     KL_TRY(cast_in_session_zone(p, t, c, a->type));
     a->changes_keys = kl_table_is_stored(t) && (p->plan->text.len > 0 || kl_table_type_needs_rebuild(t, c, a->type));
     return KL_OK;

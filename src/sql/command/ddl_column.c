@@ -46,38 +46,9 @@ static bool is_one_of(struct kl_slice word, const char *const *names) {
     return *names != NULL;
 }
 
-/* Reads a type's declared name and its length or precision. `ahead` is at the type's first word. */
-static enum kl_rc take_declared(struct kl_parser ahead, const char *end, struct kl_type type, struct kl_declared *d) {
-    static const char *const varying[] = {"varchar", "nvarchar", "varying", NULL};
-    static const char *const fixed[] = {"char", "character", "nchar", NULL};
-    bool has_seconds = kl_type_is_temporal(type.id) && type.id != KL_T_DATE;
-    *d = (struct kl_declared){.name = type.id == KL_T_JSON ? KL_DECLARED_JSON : KL_DECLARED_PLAIN};
-    while (ahead.tok.kind != KL_TOK_END && ahead.tok.text.ptr < end) {
-        struct kl_slice word = ahead.tok.kind == KL_TOK_IDENT ? kl_sql__tok_body(&ahead.tok) : ahead.tok.text;
-        bool is_text = d->name == KL_DECLARED_VARCHAR || d->name == KL_DECLARED_CHAR;
-        int64_t n;
-        if (ahead.tok.kind == KL_TOK_INT && (is_text || has_seconds)) {
-            KL_TRY(
-                kl_sql__take_count(&ahead, is_text ? "a length" : "a precision", is_text, KL_DECLARED_LENGTH_MAX, &n));
-            d->has_modifier = true;
-            d->modifier = (uint32_t)(is_text ? n : KL_MIN(n, (int64_t)6));
-            return KL_OK;
-        }
-        if (type.id == KL_T_JSON && kl_slice_ieq_str(word, "jsonb")) {
-            d->name = KL_DECLARED_JSONB;
-        } else if (type.id == KL_T_TEXT && is_one_of(word, fixed)) {
-            *d = (struct kl_declared){.name = KL_DECLARED_CHAR, .has_modifier = true, .modifier = 1};
-        } else if (type.id == KL_T_TEXT && (is_one_of(word, varying) || kl_slice_ieq_str(word, "bpchar"))) {
-            *d = (struct kl_declared){.name = is_one_of(word, varying) ? KL_DECLARED_VARCHAR : KL_DECLARED_CHAR};
-        }
-        kl_sql__advance(&ahead);
-    }
-    return KL_OK;
-}
-
 /* Recognizes a DECIMAL or NUMERIC with more than 38 digits, such as Prisma's default DECIMAL(65,30). If `ahead` is at
  * such a type, narrows it to a supported one, sets a notice and returns true. */
-static bool is_wide_decimal(struct kl_parser ahead, struct kl_type *ret, struct kl_declared *d) {
+static bool is_wide_decimal(struct kl_parser ahead, struct kl_type *ret) {
     int64_t precision, scale = 0;
     ahead.err = NULL;
     if ((!kl_sql__take(&ahead, "decimal") && !kl_sql__take(&ahead, "numeric")) || !kl_sql__take_punct(&ahead, '(') ||
@@ -86,7 +57,6 @@ static bool is_wide_decimal(struct kl_parser ahead, struct kl_type *ret, struct 
         return false;
     }
     *ret = kl_sql__wide_decimal(precision, scale);
-    *d = (struct kl_declared){.has_modifier = true, .modifier = (uint32_t)(precision << 16 | scale)};
     ahead.plan->notice = "DECIMAL precision is reduced to 38 digits, with at least 20 before the decimal point if that "
                          "many were declared";
     return true;
@@ -106,13 +76,12 @@ static void skip_vector_schema(struct kl_parser *p) {
 }
 
 /* Consumes a type name and its modifiers, up to any array brackets. */
-static enum kl_rc take_scalar_type(
-    struct kl_parser *p, struct kl_type *ret, struct kl_declared *ret_declared, bool *ret_serial) {
+static enum kl_rc take_scalar_type(struct kl_parser *p, struct kl_type *ret, bool *ret_serial) {
     const struct kl_enum *e;
     KL_TRY(kl_sql__take_enum(p, &e));
     if (e) {
         *ret = KL_TYPE(TEXT);
-        *ret_declared = (struct kl_declared){.enum_type = e};
+        ret->labels = e;
         *ret_serial = false;
         return KL_OK;
     }
@@ -142,7 +111,7 @@ static enum kl_rc take_scalar_type(
         }
     }
     *ret_serial = false;
-    if (is_wide_decimal(start, ret, ret_declared)) {
+    if (is_wide_decimal(start, ret)) {
         return KL_OK;
     }
     enum kl_rc rc = kl_type_parse(kl_slice(from, (size_t)(end - from)), ret, p->err);
@@ -168,7 +137,7 @@ static enum kl_rc take_scalar_type(
     }
     *ret_serial = is_one_of(first, small) || is_one_of(first, plain) || is_one_of(first, big);
     if (ret->id == KL_T_TIMESTAMP && with_zone && kl_sql__follows_postgres(p->ctx->session)) {
-        *ret = KL_TYPE(DATETIME);
+        ret->id = KL_T_DATETIME;
     }
     if (kl_sql__follows_postgres(p->ctx->session) && kl_slice_ieq_str(kl_slice(from, (size_t)(end - from)), "float")) {
         *ret = KL_TYPE(DOUBLE); /* over HTTP, FLOAT has 32 bits */
@@ -177,14 +146,16 @@ static enum kl_rc take_scalar_type(
         (kl_sql__follows_postgres(p->ctx->session) || kl_slice_ieq_str(first, "numeric"))) {
         *ret = KL_TYPE_NUMERIC;
     }
-    return take_declared(start, end, *ret, ret_declared);
+    if (ret->id == KL_T_DECIMAL && ret->precision > 0) {
+        ret->modifier = kl_decimal_modifier(ret->precision, ret->scale);
+    }
+    return KL_OK;
 }
 
-enum kl_rc kl_sql__take_type(
-    struct kl_parser *p, struct kl_type *ret, struct kl_declared *ret_declared, bool *ret_serial) {
+enum kl_rc kl_sql__take_type(struct kl_parser *p, struct kl_type *ret, bool *ret_serial) {
     struct kl_parser second = *p;
     int at = kl_sql__here(p);
-    KL_TRY(take_scalar_type(p, ret, ret_declared, ret_serial));
+    KL_TRY(take_scalar_type(p, ret, ret_serial));
     if (!kl_sql__take(p, "array") && p->tok.punct != '[') {
         return KL_OK;
     }
@@ -205,7 +176,6 @@ enum kl_rc kl_sql__take_type(
     if (ret->id == KL_T_DECIMAL && second.tok.punct != '(') {
         *ret = KL_TYPE(DECIMAL); /* Each element keeps its own scale. */
     }
-    ret->pg = kl_column_pg_type(&(struct kl_column){.type = *ret, .declared = *ret_declared}).pg;
     *ret = kl_array_type(*ret);
     return KL_OK;
 }
@@ -487,7 +457,7 @@ enum kl_rc kl_sql__parse_column(struct kl_parser *p, struct kl_parsed_column *re
     int at = kl_sql__here(p);
     memset(ret, 0, sizeof(*ret));
     KL_TRY(kl_sql__take_new_column(p, &c->name));
-    KL_TRY(kl_sql__take_type(p, &c->type, &c->declared, &serial));
+    KL_TRY(kl_sql__take_type(p, &c->type, &serial));
     while (!column_ends(p)) {
         struct kl_slice label = KL_SLICE_NONE;
         if (kl_sql__take(p, "constraint")) {

@@ -13,7 +13,7 @@ static enum kl_rc check_role(struct kl_parser *p, const char *verb) {
 }
 
 enum kl_rc kl_sql__may_index(struct kl_parser *p, struct kl_slice column, struct kl_type type, int position) {
-    if (kl_type_ops(type.id)->is_key) {
+    if (kl_type_ops(type.id)->is_key && !kl_type_has_key(type, KL_KEY_EQUALITY)) {
         return KL_OK;
     }
     struct kl_buf name = {0};
@@ -23,6 +23,8 @@ enum kl_rc kl_sql__may_index(struct kl_parser *p, struct kl_slice column, struct
     kl_buf_deinit(&name);
     if (type.id == KL_T_EMBEDDING) {
         kl_err_hint(p->err, "Use CREATE INDEX ON table USING hnsw (%.*s).", KL_FMT(column));
+    } else if (type.pg == KL_PG_BPCHAR) {
+        kl_err_hint(p->err, "BPCHAR needs a length to be indexed. Use CHAR(n) or TEXT.");
     }
     return rc;
 }

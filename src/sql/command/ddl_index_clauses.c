@@ -118,7 +118,7 @@ static enum kl_rc take_value(struct kl_parser *p, struct clauses *c, struct kl_i
         KL_TRY(take_column(&start, c->table, at, &column));
         part->name = column->name;
         *ret = column->type;
-        c->has_unsortable |= column->declared.name == KL_DECLARED_JSONB || operand_of(*ret) == KL_OPERAND_ARRAY;
+        c->has_unsortable |= kl_type_is_jsonb(column->type) || operand_of(*ret) == KL_OPERAND_ARRAY;
         return KL_OK;
     }
     bool is_call =

@@ -77,10 +77,9 @@ static enum kl_rc take_owner(struct kl_parser *p, struct options *o) {
 
 /* Consumes the type after AS. It is ignored for the sequence of a column, which always has the column's type. */
 static enum kl_rc take_type(struct kl_parser *p, struct options *o) {
-    struct kl_declared declared;
     struct kl_type type;
     bool serial;
-    KL_TRY(kl_sql__take_type(p, &type, &declared, &serial));
+    KL_TRY(kl_sql__take_type(p, &type, &serial));
     if (!kl_type_is_integer(type.id)) {
         return kl_fail(p->err, KL_E_INVALID_INPUT, "sequence type must be smallint, integer or bigint");
     }

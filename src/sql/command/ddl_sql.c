@@ -271,11 +271,8 @@ enum kl_rc kl_sql__validate_checks(struct kl_parser *p, const struct kl_table_de
         if (!name.ptr) {
             return no_memory(p);
         }
-        cols[i] = (struct kl_column){.name = name.ptr,
-            .type = def->cols[i].type,
-            .def = def->cols[i].def,
-            .declared = def->cols[i].declared,
-            .nullable = def->cols[i].nullable};
+        cols[i] = (struct kl_column){
+            .name = name.ptr, .type = def->cols[i].type, .def = def->cols[i].def, .nullable = def->cols[i].nullable};
     }
     struct kl_slice ns = kl_arena_dup(p->arena, def->ns), name = kl_arena_dup(p->arena, def->name);
     if (!ns.ptr || !name.ptr) {

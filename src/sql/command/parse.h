@@ -262,8 +262,7 @@ struct kl_parsed_column {
 enum kl_rc kl_sql__parse_column(struct kl_parser *p, struct kl_parsed_column *ret);
 /* Consumes a type name with its modifiers. *ret_declared records how the type was declared, for example as VARCHAR(n).
  * *ret_serial is set for the SERIAL types, which imply a sequence default. */
-enum kl_rc kl_sql__take_type(
-    struct kl_parser *p, struct kl_type *ret, struct kl_declared *ret_declared, bool *ret_serial);
+enum kl_rc kl_sql__take_type(struct kl_parser *p, struct kl_type *ret, bool *ret_serial);
 /* Consumes the expression after DEFAULT and checks that it suits `type`. `column` is used in error messages. */
 enum kl_rc kl_sql__take_default(
     struct kl_parser *p, struct kl_slice column, struct kl_type type, struct kl_default *ret);

@@ -38,7 +38,7 @@ static void put_column(struct kl_buf *out, const struct kl_table *t, const struc
     } else if (serial) {
         kl_buf_puts(out, c->type.id == KL_T_BIGINT ? "BIGSERIAL" : "SMALLSERIAL");
     } else {
-        kl_declared_text(&c->declared, c->type, out);
+        kl_column_type_text(c->type, out);
     }
     if (c->pk_pos > 0 && t->n_pk == 1 && !t->has_pk_name) {
         kl_buf_puts(out, " PRIMARY KEY");

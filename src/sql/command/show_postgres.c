@@ -82,28 +82,24 @@ static void put_condition(struct kl_buf *out, const char *before, const char *sq
 
 /* Prints the PostgreSQL type that corresponds to the column's type. */
 static void put_type(struct kl_buf *out, const struct kl_column *c) {
-    const struct kl_declared *d = &c->declared;
     if (c->type.id == KL_T_ARRAY) {
-        put_type(out, &(struct kl_column){.type = kl_type_scalar(c->type), .declared = *d});
+        put_type(out, &(struct kl_column){.type = kl_type_scalar(c->type)});
         kl_buf_puts(out, "[]");
-    } else if (d->enum_type) {
-        put_schema(out, d->enum_type->ns);
+    } else if (c->type.labels) {
+        put_schema(out, c->type.labels->ns);
         kl_buf_putc(out, '.');
-        put_name(out, d->enum_type->name);
+        put_name(out, c->type.labels->name);
     } else if (c->type.id == KL_T_EMBEDDING) {
         kl_buf_printf(out, "real[] /* EMBEDDING(%u); pgvector casts it to vector */", c->type.dim);
     } else if (c->type.id == KL_T_VECTOR) {
         kl_buf_puts(out, "real[] /* VECTOR; pgvector casts it to vector */");
     } else if (c->type.id == KL_T_FILE) {
         kl_buf_puts(out, "jsonb /* FILE: its reference, without its content */");
-    } else if (d->name == KL_DECLARED_CHAR) {
-        /* PostgreSQL's CHAR ignores trailing spaces, so distinct keys could become equal. */
-        kl_buf_printf(out, d->has_modifier ? "VARCHAR(%u)" : "VARCHAR", d->modifier);
     } else if (c->type.id == KL_T_TEXT || c->type.id == KL_T_JSON || c->type.id == KL_T_DECIMAL) {
-        kl_declared_text(d, c->type, out);
+        kl_column_type_text(c->type, out);
     } else {
         kl_buf_puts(out, kl_pg_types[kl_pg_type_id(c->type)].name);
-        kl_buf_printf(out, d->has_modifier ? "(%u)" : "", d->modifier);
+        kl_buf_printf(out, c->type.modifier > 0 ? "(%u)" : "", kl_type_seconds_digits(c->type));
     }
 }
 

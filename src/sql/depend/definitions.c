@@ -1,7 +1,6 @@
 /* Lists the definitions of a catalog snapshot, and binds them to find their uses. See depend.h. */
 #include "catalog/index.h"
 #include "catalog/routine.h"
-#include "sql/bind/bind_enum.h"
 #include "sql/bind/routine.h"
 #include "sql/bind/table_expressions.h"
 #include "sql/depend/depend.h"
@@ -37,9 +36,9 @@ struct kl_definition kl_definition_of_view(const struct kl_table *view) {
 
 static void list_column(struct kl_definitions *list, const struct kl_table *t, const struct kl_column *c) {
     struct kl_definition d = {.table = t, .column = c, .ns = t->ns, .name = c->name};
-    if (c->declared.enum_type != NULL) {
+    if (c->type.labels != NULL) {
         d.kind = KL_DEFINITION_COLUMN;
-        d.text = kl_slice_str(c->declared.enum_type->name);
+        d.text = kl_slice_str(c->type.labels->name);
         add(list, d);
     }
     if (c->def.kind == KL_DEFAULT_EXPR || c->def.kind == KL_DEFAULT_NEXTVAL || c->def.kind == KL_DEFAULT_GENERATED) {
@@ -283,7 +282,7 @@ static enum kl_rc bind_definition(
         return bind_signature(ctx, text, arena, err);
     case KL_DEFINITION_COLUMN:
         use.kind = KL_USE_TYPE;
-        use.enum_id = d->column->declared.enum_type->created_us;
+        use.enum_id = d->column->type.labels->created_us;
         break;
     case KL_DEFINITION_DEFAULT:
         kl_uses__add_column(t, (int)(d->column - t->cols), -1);

@@ -1,7 +1,7 @@
 /* The dependency graph of a catalog snapshot.
  *
  * Its nodes are the *definitions*, the parts of the catalog that refer to other objects by name. Its edges are their
- * *uses* (bind/uses.h), which are found by binding them. The graph is never stored, because a restore changes IDs. The
+ * *uses* (expr/uses.h), which are found by binding them. The graph is never stored, because a restore changes IDs. The
  * bodies of functions are part of it only if they were written with BEGIN ATOMIC.
  *
  * Results borrow from the snapshots. Any thread. */
@@ -9,7 +9,7 @@
 #define KL_SQL_DEPEND_DEPEND_H
 
 #include "catalog/index.h"
-#include "sql/bind/uses.h"
+#include "sql/expr/uses.h"
 
 /* ---- definitions.c ---- */
 

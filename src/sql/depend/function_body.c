@@ -1,7 +1,7 @@
 /* Implements function_body.h. */
 #include "sql/depend/function_body.h"
 #include "sql/bind/routine_call.h"
-#include "sql/bind/uses.h"
+#include "sql/expr/uses.h"
 #include "sql/statement/statement.h"
 
 enum kl_rc kl_sql__bind_instruction(

@@ -10,7 +10,7 @@ enum kl_rc kl_sql__bind_instruction(
 
 /* Precedes the string into which a BEGIN ATOMIC body was converted. It depends on the objects that it names. */
 #define KL_ATOMIC_BODY " /* BEGIN ATOMIC */ AS "
-/* Binds the statements of an SQL function for the thread's recorder of uses (bind/uses.h). */
+/* Binds the statements of an SQL function for the thread's recorder of uses (expr/uses.h). */
 enum kl_rc kl_sql__bind_function_body(
     const struct kl_sql_ctx *ctx, const struct kl_function *f, struct kl_arena *arena, struct kl_err *err);
 

@@ -172,7 +172,7 @@ static bool mentions(const struct words *w, struct kl_slice text) {
 }
 
 static bool same_type(const struct kl_column *a, const struct kl_column *b) {
-    const struct kl_enum *x = a->declared.enum_type, *y = b->declared.enum_type;
+    const struct kl_enum *x = a->type.labels, *y = b->type.labels;
     return kl_type_same(a->type, b->type) && (x != NULL && y != NULL ? x->created_us == y->created_us : x == y);
 }
 

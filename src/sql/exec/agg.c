@@ -16,6 +16,7 @@
 #include "sql/expr/decimal_math.h"
 #include "types/array.h"
 #include "base/sort.h"
+#include "sql/expr/key.h"
 
 #include <math.h>
 #include <stdlib.h>
@@ -412,8 +413,8 @@ static enum kl_rc add_statistic(
     return kl_moments_add((struct kl_moments *)s->buffer.bytes, v[1].d, v[0].d, err);
 }
 
-/* Returns the number of values that an ordered-set aggregate stores per row. An enum's sort key precedes its label. */
-static size_t ordered_width(const struct kl_agg *agg) { return agg->order->expr->type.id == agg->arg->type.id ? 1 : 2; }
+/* Returns the number of values that an ordered-set aggregate stores per row. A separate sort key precedes its value. */
+static size_t ordered_width(const struct kl_agg *agg) { return kl_expr_is_key(agg->order->expr) ? 2 : 1; }
 
 static enum kl_rc add_ordered(struct kl_aggregator *a, const struct kl_agg *agg, struct kl_agg_state *s,
     const struct kl_val *v, struct kl_err *err) {
@@ -421,9 +422,23 @@ static enum kl_rc add_ordered(struct kl_aggregator *a, const struct kl_agg *agg,
     size_t width = ordered_width(agg);
     if (width > 1) {
         KL_TRY(kl_expr_eval(agg->order->expr, a->ev, &item[0], err));
+        if (!kl_val_dup(&a->arena, &item[0], &item[0])) {
+            return kl_agg__out_of_memory(a, err);
+        }
     }
     bool ok = kl_val_dup(&a->arena, v, &item[width - 1]) && append(&s->buffer, &a->arena, item, width * sizeof(*item));
     return ok ? KL_OK : kl_agg__out_of_memory(a, err);
+}
+
+/* Records the arguments v[0] and v[1] of an aggregate with DISTINCT, and sets *ret_is_new. */
+static enum kl_rc add_distinct(struct kl_aggregator *a, const struct kl_agg *agg, const struct kl_agg_state *s,
+    const struct kl_val *v, bool *ret_is_new, struct kl_err *err) {
+    struct kl_val keys[] = {kl_val_i64((intptr_t)s), v[0], v[1]};
+    KL_TRY(kl_eval_key(a->ev, agg->arg->type, KL_KEY_EQUALITY, &keys[1], err));
+    if (agg->second != NULL) {
+        KL_TRY(kl_eval_key(a->ev, agg->second->type, KL_KEY_EQUALITY, &keys[2], err));
+    }
+    return kl_key_table_find_or_add(&a->seen, keys, ret_is_new) != NULL ? KL_OK : kl_agg__out_of_memory(a, err);
 }
 
 enum kl_rc kl_agg__add_one(
@@ -443,9 +458,8 @@ enum kl_rc kl_agg__add_one(
         KL_TRY(kl_expr_eval(agg->second, a->ev, &v[1], err));
         counts = !v[1].null || agg->kind >= KL_AGG_STRING;
     }
-    if (counts && agg->distinct &&
-        !kl_key_table_find_or_add(&a->seen, (struct kl_val[]){kl_val_i64((intptr_t)s), v[0], v[1]}, &counts)) {
-        return kl_agg__out_of_memory(a, err);
+    if (counts && agg->distinct) {
+        KL_TRY(add_distinct(a, agg, s, v, &counts, err));
     }
     if (!counts) {
         return KL_OK;

@@ -8,6 +8,7 @@
 #include "sql/exec/agg.h"
 #include "sql/exec/rows.h"
 #include "sql/exec/stages.h"
+#include "sql/expr/key.h"
 
 #define GROUP_STEPS 100 /* CPU steps (struct kl_steps) charged for each emitted group */
 
@@ -31,7 +32,7 @@ struct stage {
     struct group *first, **last; /* groups of the current batch that have not been emitted yet */
     struct kl_agg_buffer batch;  /* values of the keys that delimit the current batch */
     struct kl_val *keys;         /* scratch space for the current row's group keys or batch keys */
-    struct kl_val *set_keys;     /* scratch space for the keys of one grouping set, followed by the set's number */
+    struct kl_val *set_keys; /* scratch space for the comparison keys of a grouping set, followed by the set's number */
     /* scratch space for a row and its ORDER BY keys; between batches, holds the next batch's first row */
     struct kl_val *copy;
     bool has_pending_row, ended;
@@ -56,13 +57,18 @@ static bool omits_key(const struct stage *s, size_t set, size_t key) {
     return s->by->n_sets > 0 && !(s->by->sets[set] >> key & 1);
 }
 
+static struct kl_val value_in_set(const struct stage *s, size_t set, size_t key) {
+    return omits_key(s, set, key) ? kl_val_null(s->by->keys[key]->type.id) : s->keys[key];
+}
+
 /* Finds or creates the group of s->keys in a grouping set. `set` is 0 if the query has no grouping sets. */
 static enum kl_rc find_group(struct stage *s, size_t set, struct group **ret, bool *ret_new, struct kl_err *err) {
-    struct kl_val *keys = s->by->n_sets > 0 ? s->set_keys : s->keys;
+    struct kl_val *keys = s->set_keys;
+    for (size_t i = 0; i < s->by->n_keys; i++) {
+        keys[i] = value_in_set(s, set, i);
+        KL_TRY(kl_eval_key(s->in.ev, s->by->keys[i]->type, KL_KEY_EQUALITY, &keys[i], err));
+    }
     if (s->by->n_sets > 0) {
-        for (size_t i = 0; i < s->by->n_keys; i++) {
-            keys[i] = omits_key(s, set, i) ? kl_val_null(s->by->keys[i]->type.id) : s->keys[i];
-        }
         keys[s->by->n_keys] = kl_val_i64((int64_t)set);
         KL_TRY(kl_eval_charge(s->in.ev, kl_row_steps(keys, s->table.n_keys) + GROUP_STEPS * s->aggs.n, err));
         KL_TRY(kl_eval_spend(s->in.ev, KL_COST_ROW));
@@ -76,7 +82,8 @@ static enum kl_rc find_group(struct stage *s, size_t set, struct group **ret, bo
                 (struct kl_agg_state){.count = 1, .value = kl_val_int(KL_T_INT, omits_key(s, set, agg->key))};
         } else if (agg->kind == KL_AGG_KEY) {
             g->states[i].count = 1;
-            ok = kl_val_dup(&s->aggs.arena, &keys[agg->key], &g->states[i].value);
+            const struct kl_val value = value_in_set(s, set, agg->key);
+            ok = kl_val_dup(&s->aggs.arena, &value, &g->states[i].value);
         }
     }
     return ok ? KL_OK : kl_agg__out_of_memory(&s->aggs, err);

@@ -59,9 +59,10 @@ enum kl_rc kl_routine_assign(struct kl_frame *f, size_t variable, struct kl_val 
         KL_TRY(kl_steps_spend(kl_val_cast_steps(&value, column->type.id), err));
     }
     KL_TRY(kl_val_cast_in(f->routine->time, &value, column->type, KL_CAST_EXPLICIT, f->arena, &converted, err));
-    if (column->declared.has_modifier || column->declared.enum_type != NULL ||
-        f->routine->variables[variable].source == KL_VARIABLE_NEW) {
-        KL_TRY(kl_declared_fit_stored(&column->declared, f->arena, &converted, err));
+    if (f->routine->variables[variable].source == KL_VARIABLE_NEW) {
+        KL_TRY(kl_column_fit(column->type, f->arena, &converted, err));
+    } else {
+        KL_TRY(kl_val_fit(column->type, KL_CAST_ASSIGN, f->arena, &converted, err));
     }
     f->values[variable] = converted;
     return KL_OK;

@@ -5,9 +5,9 @@
  * row among its outer parameters, and appends its own rows to the queue. It runs only once the queue has no unread
  * rows, so an outer LIMIT ends an infinite recursion. A term that combines rows runs once for each level. */
 #include "sql/exec/join_internal.h"
-#include "types/jsonb.h"
 #include "sql/exec/key_table.h"
 #include "sql/exec/list_rows.h"
+#include "sql/expr/key.h"
 
 #define LIST_ROW_STEPS 100 /* CPU steps (struct kl_steps) per row, so that a long WITH item checks its deadline */
 
@@ -114,7 +114,7 @@ static enum kl_rc expand_list(struct kl_sink *sink, const struct kl_val *vals, s
 
 /* ---- INTERSECT and EXCEPT ---- */
 
-/* Finds or adds a row in q->seen. JSON values, which include row values, are compared as jsonb. */
+/* Finds or adds a row in q->seen.  */
 static enum kl_rc find_row(
     struct queries *q, const struct kl_val *vals, uint64_t **ret_count, bool *ret_new, struct kl_err *err) {
     struct kl_arena *arena = q->ev->arena;
@@ -125,9 +125,7 @@ static enum kl_rc find_row(
     }
     for (size_t i = 0; i < q->seen->n_keys; i++) {
         keys[i] = vals[i];
-        if (vals[i].type == KL_T_JSON && !vals[i].null) {
-            KL_TRY(kl_jsonb_key(kl_val_slice(&vals[i]), q->ev->steps, arena, &keys[i], err));
-        }
+        KL_TRY(kl_eval_key(q->ev, q->step->query->output[i]->type, KL_KEY_EQUALITY, &keys[i], err));
     }
     *ret_count = kl_key_table_find_or_add(q->seen, keys, ret_new);
     kl_arena_rewind(arena, mark);

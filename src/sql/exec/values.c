@@ -35,7 +35,7 @@ enum kl_rc kl_sql__derive_row(
         const struct kl_plan_derived *d = &plan->derived[i];
         struct kl_val from = row[d->from];
         from.null |= from.type == KL_T_TEXT && from.s == kl_sql_placeholder_array;
-        KL_TRY(kl_eval_cast(&ev, plan->time, d->to, KL_CAST_EXPLICIT, &from, err));
+        KL_TRY(kl_eval_convert(&ev, plan->time, d->to, KL_CAST_EXPLICIT, &from, err));
         row[plan->n_values + i] = from;
     }
     return KL_OK;

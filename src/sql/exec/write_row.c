@@ -2,7 +2,6 @@
  * functions are stateless and may run on any thread. */
 #include "sql/expr/charged.h"
 #include "sql/exec/exec.h"
-#include "types/jsonb.h"
 #include "types/array.h"
 
 static enum kl_rc to_embedding(const struct kl_column *c, struct kl_eval *ev, struct kl_val *v, struct kl_err *err) {
@@ -46,16 +45,13 @@ static enum kl_rc check_not_null(
     return KL_E_CONSTRAINT;
 }
 
-static enum kl_rc fit_declared(const struct kl_column *c, struct kl_eval *ev, struct kl_val *v, struct kl_err *err) {
-    if (c->declared.name == KL_DECLARED_JSONB && c->type.id == KL_T_JSON && !v->null) {
-        return kl_jsonb_normalize(kl_val_slice(v), ev->steps, ev->arena, v, err);
-    }
-    if (!c->declared.has_modifier && !c->declared.enum_type && c->type.id != KL_T_ARRAY) {
+static enum kl_rc fit_column(const struct kl_column *c, struct kl_eval *ev, struct kl_val *v, struct kl_err *err) {
+    if (!kl_type_needs_fit(c->type) && c->type.id != KL_T_ARRAY) {
         return KL_OK;
     }
     struct kl_steps *outer = kl_steps_enter(ev->steps);
-    enum kl_rc rc = kl_steps_leave(outer, kl_declared_fit_stored(&c->declared, ev->arena, v, err), err);
-    if (rc != KL_OK) {
+    enum kl_rc rc = kl_steps_leave(outer, kl_column_fit(c->type, ev->arena, v, err), err);
+    if (rc != KL_OK && c->type.id != KL_T_JSON) { /* the errors of jsonb have their own hints */
         kl_err_hint(err, "The value was assigned to column \"%s\".", c->name);
     }
     return rc;
@@ -158,7 +154,7 @@ static enum kl_rc complete_row(const struct kl_plan *plan, const bool *has_value
         if (plan->write->before_insert == NULL) { /* otherwise checked after the triggers */
             KL_TRY(check_not_null(t, &t->cols[col], &vals[col], number, err));
         }
-        KL_TRY(fit_declared(&t->cols[col], ev, &vals[col], err));
+        KL_TRY(fit_column(&t->cols[col], ev, &vals[col], err));
     }
     return KL_OK;
 }
@@ -234,7 +230,7 @@ enum kl_rc kl_sql_assign(
     const struct kl_table *t, const struct kl_column *c, struct kl_eval *ev, struct kl_val *v, struct kl_err *err) {
     KL_TRY(to_column(c, ev, v, err));
     KL_TRY(check_not_null(t, c, v, 0, err));
-    return fit_declared(c, ev, v, err);
+    return fit_column(c, ev, v, err);
 }
 
 /* A list of SET assignments. A NULL element of exprs means DEFAULT. If `values` is not NULL, it holds precomputed
@@ -263,7 +259,7 @@ static enum kl_rc assign_all(const struct kl_plan *plan, const struct assignment
         }
         if (plan->write->before_update != NULL) { /* constraints are checked after the triggers */
             KL_TRY(to_column(c, ev, &v, err));
-            KL_TRY(fit_declared(c, ev, &v, err));
+            KL_TRY(fit_column(c, ev, &v, err));
         } else {
             KL_TRY(kl_sql_assign(plan->table, c, ev, &v, err));
             changed |= !kl_val_same(&vals[a->cols[i]], &v);

@@ -16,4 +16,8 @@ static inline enum kl_rc kl_eval_charge_cmp(
 enum kl_rc kl_eval_cast(struct kl_eval *ev, struct kl_time_settings time, struct kl_type to, enum kl_cast mode,
     struct kl_val *v, struct kl_err *err);
 
+/* Calls kl_eval_cast for an explicit cast, and then kl_val_fit with `mode`. */
+enum kl_rc kl_eval_convert(struct kl_eval *ev, struct kl_time_settings time, struct kl_type to, enum kl_cast mode,
+    struct kl_val *v, struct kl_err *err);
+
 #endif

@@ -29,15 +29,6 @@ bool kl_expr_nullable(const struct kl_expr *e) { return e->flags & KL_EXPR_NULLA
 
 bool kl_expr_volatile(const struct kl_expr *e) { return e->flags & KL_EXPR_VOLATILE; }
 
-const struct kl_enum *kl_expr__first_enum(struct kl_expr *const *list, size_t n) {
-    for (size_t i = 0; i < n; i++) {
-        if (list[i]->enum_type != NULL) {
-            return list[i]->enum_type;
-        }
-    }
-    return NULL;
-}
-
 /* ---- nodes ---- */
 
 enum kl_rc kl_expr__node(struct kl_expr_builder *b, enum kl_expr_kind kind, struct kl_type type,
@@ -50,7 +41,7 @@ enum kl_rc kl_expr__node(struct kl_expr_builder *b, enum kl_expr_kind kind, stru
     e->kind = (uint8_t)kind;
     e->in_policy = b->in_policy;
     e->time = b->time;
-    e->type = type;
+    e->type = kind == KL_EXPR_KIND_OP ? kl_type_unmodified(type) : type;
     if (n > 0) {
         e->args = KL_ARENA_ARRAY(b->arena, struct kl_expr *, n);
         if (!e->args) {
@@ -236,7 +227,6 @@ static struct kl_expr *const_of(struct kl_expr_builder *b, struct kl_expr *e, co
     }
     folded->eval = eval_const;
     folded->value = *v;
-    folded->enum_type = e->enum_type;
     folded->flags = v->null ? KL_EXPR_NULLABLE : 0;
     return folded;
 }
@@ -281,6 +271,16 @@ struct kl_expr *kl_expr__finish(struct kl_expr_builder *b, struct kl_expr *e) {
     struct kl_eval ev = {.arena = b->arena, .steps = kl_expr__folding(b)};
     struct kl_val v;
     return e->eval(e, &ev, &v, NULL) == KL_OK ? const_of(b, e, &v) : e;
+}
+
+enum kl_rc kl_expr__wrap(struct kl_expr_builder *b, const struct kl_func *f, kl_expr_eval_fn *eval, struct kl_type type,
+    struct kl_expr **e, struct kl_err *err) {
+    struct kl_expr *call;
+    KL_TRY(kl_expr__node(b, KL_EXPR_KIND_CALL, type, e, 1, &call, err));
+    call->func = f;
+    call->eval = eval;
+    *e = kl_expr__finish(b, call);
+    return KL_OK;
 }
 
 /* ---- operator spellings ---- */

@@ -11,6 +11,8 @@
 #include "sql/expr/expr_in.h"
 #include "types/array.h"
 #include "sql/expr/charged.h"
+#include "sql/expr/key.h"
+#include "sql/expr/uses.h"
 
 /* ---- evaluating ---- */
 
@@ -22,9 +24,26 @@ enum kl_rc kl_eval_cast(struct kl_eval *ev, struct kl_time_settings time, struct
     return kl_steps_leave(outer, kl_val_cast_in(time, &input, to, mode, ev->arena, v, err), err);
 }
 
+enum kl_rc kl_eval_convert(struct kl_eval *ev, struct kl_time_settings time, struct kl_type to, enum kl_cast mode,
+    struct kl_val *v, struct kl_err *err) {
+    KL_TRY(kl_eval_cast(ev, time, to, KL_CAST_EXPLICIT, v, err));
+    if (!kl_type_needs_fit(to)) {
+        return KL_OK;
+    }
+    struct kl_steps *outer = kl_steps_enter(ev->steps);
+    return kl_steps_leave(outer, kl_val_fit(to, mode, ev->arena, v, err), err);
+}
+
 static enum kl_rc eval_cast(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     KL_TRY(e->args[0]->eval(e->args[0], ev, ret, err));
-    return kl_eval_cast(ev, e->time, e->type, KL_CAST_EXPLICIT, ret, err);
+    return kl_eval_convert(
+        ev, e->time, e->type, e->op == KL_EXPR_CAST_ASSIGN ? KL_CAST_ASSIGN : KL_CAST_EXPLICIT, ret, err);
+}
+
+static enum kl_rc eval_pad(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
+    KL_TRY(e->args[0]->eval(e->args[0], ev, ret, err));
+    struct kl_steps *outer = kl_steps_enter(ev->steps);
+    return kl_steps_leave(outer, kl_val_pad(e->args[0]->type, ev->arena, ret, err), err);
 }
 
 /* Evaluates a cast of an array to a vector. If the array is the same for all rows, as in a nearest-neighbor search, it
@@ -46,7 +65,7 @@ static enum kl_rc eval_to_vector(const struct kl_expr *e, struct kl_eval *ev, st
 static enum kl_rc eval_try_cast(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     KL_TRY(e->args[0]->eval(e->args[0], ev, ret, err));
     struct kl_err ignored = {0};
-    enum kl_rc rc = kl_eval_cast(ev, e->time, e->type, KL_CAST_EXPLICIT, ret, &ignored);
+    enum kl_rc rc = kl_eval_convert(ev, e->time, e->type, KL_CAST_EXPLICIT, ret, &ignored);
 
     /* Running out of time or memory does not mean that the value is invalid. */
     KL_TRY(kl_eval_charge(ev, rc != KL_OK ? KL_PRINTF_STEPS : 0, err));
@@ -141,7 +160,7 @@ static enum kl_rc type_const(struct kl_expr_builder *b, struct kl_expr *e, struc
     } else if (!e->value.null) {
         struct kl_eval ev = {.arena = b->arena, .steps = kl_sql__cast_steps()};
         v = e->value;
-        KL_TRY(with_position(kl_eval_cast(&ev, b->time, to, KL_CAST_EXPLICIT, &v, err), position, err));
+        KL_TRY(with_position(kl_eval_convert(&ev, b->time, to, KL_CAST_EXPLICIT, &v, err), position, err));
         v.flags = 0;
     }
     KL_TRY(kl_expr_const(b, v, ret, err));
@@ -166,7 +185,7 @@ void kl_expr_expect(struct kl_expr_builder *b, const struct kl_expr *e, struct k
 static enum kl_rc type_param(struct kl_expr_builder *b, struct kl_expr *e, struct kl_type to, bool exact, int position,
     struct kl_expr **ret, struct kl_err *err) {
     kl_expr_expect(b, e, to);
-    if (to.id == KL_T_TEXT) {
+    if (to.id == KL_T_TEXT && !kl_type_needs_fit(to)) {
         return kl_expr_param(b, e->index, to, ret, err);
     }
     if (to.id == KL_T_DECIMAL && !exact) {
@@ -180,15 +199,9 @@ static enum kl_rc type_param(struct kl_expr_builder *b, struct kl_expr *e, struc
     return kl_expr_param(b, index, to, ret, err);
 }
 
-/* Returns true for a JSON parameter, which is how HTTP clients send arrays. */
-static bool is_json_param(const struct kl_expr *e) { return e->kind == KL_EXPR_KIND_PARAM && e->type.id == KL_T_JSON; }
-
 static bool same_type(struct kl_type a, struct kl_type b) {
-    if (a.id == KL_T_TEXT && a.precision == KL_FORM_TSQUERY && b.precision != KL_FORM_TSQUERY) {
-        return false;
-    }
     if (a.id == KL_T_ARRAY && b.id == KL_T_ARRAY) {
-        return a.pg == b.pg && b.precision == 0 && a.dim == b.dim;
+        return a.pg == b.pg && b.precision == 0 && a.modifier == b.modifier;
     }
     return a.id == b.id && (a.id != KL_T_DECIMAL || (a.precision == b.precision && a.scale == b.scale)) &&
            (a.id != KL_T_EMBEDDING || a.dim == b.dim);
@@ -208,20 +221,70 @@ static int int_rank(uint8_t id) {
 }
 
 static bool relabels(struct kl_type from, struct kl_type to) {
+    if (kl_type_needs_fit(to)) {
+        return false;
+    }
     if (int_rank(from.id) && int_rank(to.id)) {
         return int_rank(from.id) <= int_rank(to.id);
     }
     return (kl_type_is_text(from.id) && to.id == KL_T_TEXT) || (from.id == KL_T_FLOAT && to.id == KL_T_DOUBLE);
 }
 
-enum kl_rc kl_expr__coerce(struct kl_expr_builder *b, struct kl_expr *e, struct kl_type to, int position,
-    struct kl_expr **ret, struct kl_err *err) {
-    if (kl_expr__is_catalog_cast(e->type, to)) {
-        return kl_expr_cast(b, e, to, position, ret, err);
+/* Gives *e the PostgreSQL type, modifier and enum of `to`, which its values must already satisfy. It copies the node if
+ * possible, because a cast node can prevent the use of an index. */
+static enum kl_rc relabel(struct kl_expr_builder *b, struct kl_type to, struct kl_expr **e, struct kl_err *err) {
+    struct kl_type from = (*e)->type;
+    to.precision = from.precision;
+    to.scale = from.scale;
+    if (kl_type_identical(from, to)) {
+        return KL_OK;
     }
+
+    /* The evaluation of a node can depend on its own type. A column's type does not survive the planner's replacing it
+     * with the expression of a subquery. */
+    bool reads_own_type = (*e)->n_args > 0 && kl_type_needs_fit(from);
+    if (reads_own_type || from.pg == KL_PG_TSQUERY ||
+        kl_type_has_key(from, KL_KEY_EQUALITY) != kl_type_has_key(to, KL_KEY_EQUALITY)) {
+        return cast_node(b, *e, to, eval_relabel, e, err);
+    }
+
+    struct kl_expr *copy = KL_ARENA_NEW(b->arena, struct kl_expr);
+    if (!copy) {
+        return kl_sql__no_memory(err);
+    }
+    *copy = **e;
+    copy->type = to;
+    *e = copy;
+    return KL_OK;
+}
+
+enum kl_rc kl_expr_pad(struct kl_expr_builder *b, struct kl_expr **e, struct kl_err *err) {
+    static const struct kl_func function = {.name = "pad"};
+    if (!kl_type_is_padded((*e)->type)) {
+        return KL_OK;
+    }
+    return kl_expr__wrap(b, &function, eval_pad, kl_type_unmodified((*e)->type), e, err);
+}
+
+/* Adds or removes the trailing spaces of a CHAR value that is about to be cast. They are part of a BPCHAR and of the
+ * text form of an array, but not of another string. */
+static enum kl_rc adjust_spaces(struct kl_expr_builder *b, struct kl_expr **e, struct kl_type to, struct kl_err *err) {
+    struct kl_type from = (*e)->type;
+    if (!kl_type_is_bpchar(from)) {
+        return KL_OK;
+    }
+    if (from.id != to.id || (kl_type_is_bpchar(to) && to.modifier == 0)) {
+        return kl_expr_pad(b, e, err);
+    }
+    return kl_expr_key(b, KL_KEY_EQUALITY, e, err);
+}
+
+/* Builds an implicit cast, which adds no node if the values of e already have the type. */
+static enum kl_rc cast_implicitly(struct kl_expr_builder *b, struct kl_expr *e, struct kl_type to, int position,
+    struct kl_expr **ret, struct kl_err *err) {
     if (to.id == KL_T_ARRAY) {
-        to = (struct kl_type){.id = KL_T_ARRAY, .pg = to.pg};
-        if (is_json_param(e)) {
+        to.precision = to.scale = 0;
+        if (kl_expr__is_json_param(e)) {
             return type_param(b, e, to, false, position, ret, err);
         }
     }
@@ -232,9 +295,11 @@ enum kl_rc kl_expr__coerce(struct kl_expr_builder *b, struct kl_expr *e, struct 
         return e->kind == KL_EXPR_KIND_CONST ? type_const(b, e, to, false, position, ret, err)
                                              : type_param(b, e, to, false, position, ret, err);
     }
-    if (e->type.id == to.id && (to.id != KL_T_ARRAY || kl_array_element(e->type).id == kl_array_element(to).id)) {
+
+    bool has_labels = to.labels == NULL || kl_enum_is_same_type(e->type.labels, to.labels);
+    if (e->type.id == to.id && kl_type_scalar(e->type).id == kl_type_scalar(to).id && has_labels) {
         *ret = e;
-        return KL_OK;
+        return kl_type_is_bpchar(e->type) || kl_type_is_bpchar(to) ? relabel(b, to, ret, err) : KL_OK;
     }
     if (relabels(e->type, to)) {
         return cast_node(b, e, to, eval_relabel, ret, err);
@@ -272,27 +337,9 @@ static bool castable(struct kl_type from, struct kl_type to) {
     return (f == KL_T_TIME && t == KL_T_INTERVAL) || (f == KL_T_INTERVAL && t == KL_T_TIME);
 }
 
-/* Replaces *e with a copy that reports a different PostgreSQL type to clients. No cast node is added, so an index can
- * still be used. */
-static enum kl_rc set_client_type(
-    struct kl_expr_builder *b, struct kl_type to, struct kl_expr **e, struct kl_err *err) {
-    struct kl_expr *copy = KL_ARENA_NEW(b->arena, struct kl_expr);
-    if (!copy) {
-        return kl_sql__no_memory(err);
-    }
-    *copy = **e;
-    copy->type.pg = to.pg;
-    copy->type.dim = to.dim;
-    *e = copy;
-    return KL_OK;
-}
-
-enum kl_rc kl_expr_cast(struct kl_expr_builder *b, struct kl_expr *arg, struct kl_type to, int position,
+/* Builds a cast that applies the modifier of `to`. Returns KL_E_TYPE if there is no cast between the types. */
+static enum kl_rc cast_explicitly(struct kl_expr_builder *b, struct kl_expr *arg, struct kl_type to, int position,
     struct kl_expr **ret, struct kl_err *err) {
-    if (to.id == KL_T_NULL) {
-        *ret = arg;
-        return KL_OK;
-    }
     if (kl_expr__is_catalog_cast(arg->type, to)) {
         if (kl_type_is_oid_alias(arg->type)) {
             KL_TRY(kl_expr_oid_as_name(b, &arg, err));
@@ -302,7 +349,7 @@ enum kl_rc kl_expr_cast(struct kl_expr_builder *b, struct kl_expr *arg, struct k
         KL_TRY(kl_expr_cast(b, arg, names, position, &arg, err));
         return kl_expr__catalog_cast(b, arg, to, ret, err);
     }
-    bool is_json_array = to.id == KL_T_ARRAY && is_json_param(arg);
+    bool is_json_array = to.id == KL_T_ARRAY && kl_expr__is_json_param(arg);
     if (kl_expr__is_unknown(arg) || is_json_array) {
         return arg->kind == KL_EXPR_KIND_CONST ? type_const(b, arg, to, true, position, ret, err)
                                                : type_param(b, arg, to, true, position, ret, err);
@@ -313,9 +360,11 @@ enum kl_rc kl_expr_cast(struct kl_expr_builder *b, struct kl_expr *arg, struct k
     /* A decimal's static scale is only an upper bound, so an explicit cast to the same type must still round, unless
      * the operand is a column. */
     bool dynamic = to.id == KL_T_DECIMAL && arg->kind != KL_EXPR_KIND_SLOT;
-    if (same_type(arg->type, to) && !dynamic) {
+    /* Parameters and system tables can hold jsonb that is not normalized. */
+    bool fits = !kl_type_needs_fit(to) || (kl_type_identical(arg->type, to) && to.id != KL_T_JSON);
+    if (same_type(arg->type, to) && fits && !dynamic) {
         *ret = arg;
-        return arg->type.pg == to.pg && arg->type.dim == to.dim ? KL_OK : set_client_type(b, to, ret, err);
+        return relabel(b, to, ret, err);
     }
     if (!castable(arg->type, to)) {
         return kl_fail_state_at(err, KL_E_TYPE, KL_STATE_CANNOT_COERCE, position, "cannot cast type %s to %s",
@@ -324,8 +373,51 @@ enum kl_rc kl_expr_cast(struct kl_expr_builder *b, struct kl_expr *arg, struct k
     return cast_node(b, arg, to, relabels(arg->type, to) ? eval_relabel : eval_cast, ret, err);
 }
 
+enum kl_rc kl_expr_convert(struct kl_expr_builder *b, struct kl_expr **e, struct kl_type to, enum kl_cast context,
+    int position, struct kl_err *err) {
+    struct kl_type from = (*e)->type;
+    if (to.id == KL_T_NULL) {
+        return KL_OK;
+    }
+    if (context == KL_CAST_IMPLICIT && (from.id != to.id || from.pg != to.pg || from.modifier != to.modifier)) {
+        to = kl_type_unmodified(to);
+    }
+    kl_uses__mark_label(*e, to.labels);
+    KL_TRY(adjust_spaces(b, e, to, err));
+
+    if (context == KL_CAST_IMPLICIT && !kl_expr__is_catalog_cast(from, to)) {
+        return cast_implicitly(b, *e, to, position, e, err);
+    }
+    if (context != KL_CAST_ASSIGN || to.modifier == 0 || kl_type_scalar(to).id != KL_T_TEXT) {
+        return cast_explicitly(b, *e, to, position, e, err);
+    }
+
+    /* An assignment differs from an explicit cast only in how it applies a length. */
+    KL_TRY(cast_explicitly(b, *e, kl_type_unmodified(to), position, e, err));
+    KL_TRY(kl_expr__node(b, KL_EXPR_KIND_CAST, to, e, 1, e, err));
+    (*e)->eval = eval_cast;
+    (*e)->op = KL_EXPR_CAST_ASSIGN;
+    return KL_OK;
+}
+
+enum kl_rc kl_expr__coerce(struct kl_expr_builder *b, struct kl_expr *e, struct kl_type to, int position,
+    struct kl_expr **ret, struct kl_err *err) {
+    KL_TRY(kl_expr_convert(b, &e, to, KL_CAST_IMPLICIT, position, err));
+    *ret = e;
+    return KL_OK;
+}
+
+enum kl_rc kl_expr_cast(struct kl_expr_builder *b, struct kl_expr *arg, struct kl_type to, int position,
+    struct kl_expr **ret, struct kl_err *err) {
+    KL_TRY(kl_expr_convert(b, &arg, to, KL_CAST_EXPLICIT, position, err));
+    *ret = arg;
+    return KL_OK;
+}
+
 enum kl_rc kl_expr_try_cast(struct kl_expr_builder *b, struct kl_expr *arg, struct kl_type to, int position,
     struct kl_expr **ret, struct kl_err *err) {
+    kl_uses__mark_label(arg, to.labels);
+    KL_TRY(adjust_spaces(b, &arg, to, err));
     if (kl_expr__is_unknown(arg) || kl_expr__is_catalog_cast(arg->type, to)) {
         KL_TRY(kl_expr__coerce(b, arg, KL_TYPE(TEXT), position, &arg, err));
     }
@@ -344,18 +436,31 @@ enum kl_rc kl_expr_try_cast(struct kl_expr_builder *b, struct kl_expr *arg, stru
 
 /* ---- common type of several expressions ---- */
 
+enum kl_rc kl_expr__check_enums(struct kl_type a, struct kl_type b, const char *construct, struct kl_err *err) {
+    if (a.labels == NULL || b.labels == NULL || kl_enum_is_same_type(a.labels, b.labels)) {
+        return KL_OK;
+    }
+    kl_fail_state(err, KL_E_TYPE, construct != NULL ? KL_STATE_CANNOT_COERCE : KL_STATE_UNDEFINED_FUNCTION,
+        "enum types %s and %s cannot be matched in %s", a.labels->name, b.labels->name,
+        construct != NULL ? construct : "an operator");
+    kl_err_hint(err, "Cast both values to text.");
+    return KL_E_TYPE;
+}
+
 enum kl_rc kl_expr__unify(struct kl_expr_builder *b, struct kl_expr **list, size_t n, const char *construct,
     int position, struct kl_type *ret, struct kl_err *err) {
     struct kl_type common = KL_TYPE(NULL);
-    bool has_array = false;
+    bool has_array = false, has_untyped = false;
     for (size_t i = 0; i < n; i++) {
         has_array |= list[i]->type.id == KL_T_ARRAY;
     }
     for (size_t i = 0; i < n; i++) {
         struct kl_type t = list[i]->type, met;
-        if (t.id == KL_T_NULL || (has_array && is_json_param(list[i]))) {
+        if (t.id == KL_T_NULL || (has_array && kl_expr__is_json_param(list[i]))) {
+            has_untyped = true;
             continue;
         }
+        KL_TRY(kl_expr__check_enums(common, t, construct, err));
         if (common.id == KL_T_NULL) {
             common = t;
         } else if (!kl_type_common(common, t, &met)) {
@@ -367,7 +472,10 @@ enum kl_rc kl_expr__unify(struct kl_expr_builder *b, struct kl_expr **list, size
     }
     if (common.id == KL_T_NULL) {
         common = KL_TYPE(TEXT);
+    } else if (has_untyped) {
+        common = kl_type_unmodified(common);
     }
+
     for (size_t i = 0; common.id == KL_T_DECIMAL && i < n; i++) {
         if (kl_expr__is_unknown(list[i])) {
             KL_TRY(kl_expr__coerce(b, list[i], common, position, &list[i], err));
@@ -377,8 +485,9 @@ enum kl_rc kl_expr__unify(struct kl_expr_builder *b, struct kl_expr **list, size
     for (size_t i = 0; i < n; i++) {
         struct kl_type from = list[i]->type;
         KL_TRY(kl_expr__coerce(b, list[i], common, position, &list[i], err));
-        if (kl_type_is_oid_alias(common) || kl_type_is_oid_alias(from)) {
-            KL_TRY(set_client_type(b, common, &list[i], err));
+        if (kl_type_is_oid_alias(common) || kl_type_is_oid_alias(from) || kl_type_scalar(common).id == KL_T_TEXT ||
+            (from.modifier != 0 && common.modifier == 0)) {
+            KL_TRY(relabel(b, common, &list[i], err));
         }
         if (common.id == KL_T_DECIMAL && from.id == KL_T_DECIMAL &&
             (from.scale != common.scale || (common.precision == 0 && from.precision > 0))) {

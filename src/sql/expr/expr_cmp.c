@@ -6,6 +6,7 @@
  * values. */
 #include "sql/expr/charged.h"
 #include "types/array.h"
+#include "sql/expr/key.h"
 
 #include <math.h>
 
@@ -93,23 +94,34 @@ static enum kl_rc uid_as_uuid(
 static enum kl_rc match_array(
     struct kl_expr_builder *b, struct kl_expr **e, const struct kl_expr *other, int position, struct kl_err *err) {
     struct kl_type to = other->type;
-    bool is_json_param = (*e)->kind == KL_EXPR_KIND_PARAM && (*e)->type.id == KL_T_JSON;
-    bool matches = to.id == KL_T_ARRAY && (is_json_param || kl_type_common((*e)->type, to, &to));
+    if ((*e)->type.id == KL_T_ARRAY && kl_expr__cmp_fn((*e)->type, to) != NULL) {
+        return KL_OK;
+    }
+    bool matches = to.id == KL_T_ARRAY && (kl_expr__is_json_param(*e) || kl_type_common((*e)->type, to, &to));
     return matches ? kl_expr__coerce(b, *e, to, position, e, err) : KL_OK;
+}
+
+/* Gives an untyped operand the type of the other one. PostgreSQL compares a varchar as text. */
+static enum kl_rc type_untyped(
+    struct kl_expr_builder *b, struct kl_expr **e, struct kl_type other, int position, struct kl_err *err) {
+    if (!kl_expr__is_unknown(*e)) {
+        return KL_OK;
+    }
+    bool is_text = other.id == KL_T_NULL || other.pg == KL_PG_VARCHAR;
+    return kl_expr_convert(b, e, is_text ? KL_TYPE(TEXT) : other, KL_CAST_IMPLICIT, position, err);
 }
 
 enum kl_rc kl_expr__cmp_resolve(struct kl_expr_builder *b, enum kl_expr_opcode op, struct kl_expr **l,
     struct kl_expr **r, int position, kl_expr_cmp_fn **ret, struct kl_err *err) {
-    bool l_open = kl_expr__is_unknown(*l), r_open = kl_expr__is_unknown(*r);
-    struct kl_type text = KL_TYPE(TEXT);
+    struct kl_expr *keys[] = {*l, *r};
     KL_TRY(kl_type_check_comparable((*l)->type, err));
     KL_TRY(kl_type_check_comparable((*r)->type, err));
-    if (l_open) {
-        KL_TRY(kl_expr__coerce(b, *l, r_open ? text : (*r)->type, position, l, err));
-    }
-    if (r_open) {
-        KL_TRY(kl_expr__coerce(b, *r, (*l)->type, position, r, err));
-    }
+    KL_TRY(kl_expr_operand_keys(b, op, keys, 2, err));
+    *l = keys[0];
+    *r = keys[1];
+
+    KL_TRY(type_untyped(b, l, (*r)->type, position, err));
+    KL_TRY(type_untyped(b, r, (*l)->type, position, err));
     if ((*l)->type.id != (*r)->type.id && kl_type_is_vector((*l)->type.id) && kl_type_is_vector((*r)->type.id)) {
         KL_TRY(kl_expr__coerce(b, *l, KL_TYPE(EMBEDDING), position, l, err));
         KL_TRY(kl_expr__coerce(b, *r, KL_TYPE(EMBEDDING), position, r, err));
@@ -316,7 +328,8 @@ enum kl_rc kl_expr_between(struct kl_expr_builder *b, bool negate, struct kl_exp
     if (!cmps) {
         return kl_sql__no_memory(err);
     }
-    if (kl_expr__is_unknown(arg)) {
+    KL_TRY(kl_expr_operand_keys(b, KL_OP_GE, args, 3, err));
+    if (kl_expr__is_unknown(args[0])) {
         KL_TRY(kl_expr__coerce(b, arg, kl_expr__first_type(args + 1, 2), position, &args[0], err));
     }
     KL_TRY(kl_expr__cmp_resolve(b, KL_OP_GE, &args[0], &args[1], position, &cmps[0], err));

@@ -4,6 +4,7 @@
 #include "sql/expr/expr_in.h"
 #include "base/sort.h"
 #include "sql/expr/charged.h"
+#include "sql/expr/key.h"
 
 #include <stdlib.h>
 
@@ -174,11 +175,13 @@ enum kl_rc kl_expr_in(struct kl_expr_builder *b, bool negate, struct kl_expr *ar
         KL_TRY(kl_expr__coerce(b, arg, kl_expr__first_type(list, n), position, &arg, err));
     }
     args[0] = arg;
+    memcpy(args + 1, list, n * sizeof(*list));
+    KL_TRY(kl_expr_operand_keys(b, KL_OP_EQ, args, n + 1, err));
     for (size_t i = 0; i < n; i++) {
-        args[i + 1] = list[i];
-        KL_TRY(kl_expr__cmp_resolve(b, KL_OP_EQ, &arg, &args[i + 1], position, &cmps[i], err));
-        if (arg != args[0]) {
-            return compare_each(b, negate, args[0], list, n, position, ret, err);
+        struct kl_expr *left = args[0];
+        KL_TRY(kl_expr__cmp_resolve(b, KL_OP_EQ, &left, &args[i + 1], position, &cmps[i], err));
+        if (left != args[0]) {
+            return compare_each(b, negate, arg, list, n, position, ret, err);
         }
     }
     KL_TRY(kl_expr__node(b, KL_EXPR_KIND_IN, KL_TYPE(BOOLEAN), args, n + 1, &e, err));

@@ -1,6 +1,7 @@
 /* AND, OR, NOT, IS tests and CASE, with three-valued logic. As in PostgreSQL, arguments are evaluated from left to
  * right until the result is known, so errors in later arguments are not raised. */
 #include "sql/expr/charged.h"
+#include "sql/expr/key.h"
 
 /* ---- AND, OR, NOT ---- */
 
@@ -160,43 +161,50 @@ static enum kl_rc case_conditions(struct kl_expr_builder *b, struct kl_expr **op
 enum kl_rc kl_expr_case(struct kl_expr_builder *b, struct kl_expr *operand, const struct kl_expr_when *whens, size_t n,
     struct kl_expr *otherwise, int position, struct kl_expr **ret, struct kl_err *err) {
     KL_ASSERT(n > 0);
-    struct kl_expr **conds = KL_ARENA_ARRAY(b->arena, struct kl_expr *, n);
+    struct kl_expr **conds = KL_ARENA_ARRAY(b->arena, struct kl_expr *, n + 1);
     struct kl_expr **results = KL_ARENA_ARRAY(b->arena, struct kl_expr *, n + 1);
     struct kl_expr **args = KL_ARENA_ARRAY(b->arena, struct kl_expr *, 2 * n + 2);
     kl_expr_cmp_fn **cmps = KL_ARENA_ARRAY(b->arena, kl_expr_cmp_fn *, n);
     if (!conds || !results || !args || !cmps) {
         return kl_sql__no_memory(err);
     }
+
+    /* The ELSE value comes first, because PostgreSQL prefers its type. */
+    bool has_else = otherwise != NULL;
+    results[0] = otherwise;
     for (size_t i = 0; i < n; i++) {
         conds[i] = whens[i].cond;
-        results[i] = whens[i].result;
+        results[i + has_else] = whens[i].result;
     }
-    results[n] = otherwise;
+    if (operand) {
+        conds[n] = operand;
+        KL_TRY(kl_expr_operand_keys(b, KL_OP_EQ, conds, n + 1, err));
+        operand = conds[n];
+    }
     KL_TRY(case_conditions(b, &operand, conds, n, cmps, position, err));
     struct kl_type type;
-    KL_TRY(kl_expr__unify(b, results, n + (otherwise != NULL), "CASE", position, &type, err));
+    KL_TRY(kl_expr__unify(b, results, n + has_else, "CASE", position, &type, err));
     size_t n_args = 0;
     if (operand) {
         args[n_args++] = operand;
     }
     for (size_t i = 0; i < n; i++) {
         args[n_args++] = conds[i];
-        args[n_args++] = results[i];
+        args[n_args++] = results[i + has_else];
     }
     if (otherwise) {
-        args[n_args++] = results[n];
+        args[n_args++] = results[0];
     }
     struct kl_expr *e;
     KL_TRY(kl_expr__node(b, KL_EXPR_KIND_CASE, type, args, n_args, &e, err));
     bool nullable = !otherwise;
-    for (size_t i = 0; i < n + (otherwise != NULL); i++) {
+    for (size_t i = 0; i < n + has_else; i++) {
         nullable = nullable || kl_expr_nullable(results[i]);
     }
     e->flags = (uint8_t)((e->flags & ~KL_EXPR_NULLABLE) | (nullable ? KL_EXPR_NULLABLE : 0));
     e->has_operand = operand != NULL;
-    e->has_else = otherwise != NULL;
+    e->has_else = has_else;
     e->cmps = cmps;
-    e->enum_type = kl_expr__first_enum(results, n + (otherwise != NULL));
     e->eval = eval_case;
     *ret = kl_expr__finish(b, e);
     return KL_OK;

@@ -99,10 +99,8 @@ static void print_call(const struct kl_expr *e, const struct kl_expr_names *s, s
         kl_buf_putc(out, ')');
         return;
     }
-    /* the internal enum functions have an extra last argument that encodes the enum type */
-    bool has_type = e->func->flags & KL_FUNC_ENUM;
     kl_buf_printf(out, "%s(", e->func->name);
-    print_list(e, s, 0, e->n_args - has_type, ", ", out);
+    print_list(e, s, 0, e->n_args, ", ", out);
     kl_buf_putc(out, ')');
 }
 
@@ -166,7 +164,7 @@ static void print(const struct kl_expr *e, const struct kl_expr_names *s, struct
     case KL_EXPR_KIND_CAST:
         print(e->args[0], s, out);
         kl_buf_puts(out, "::");
-        kl_type_sql_name(e->type, out);
+        kl_column_type_text(e->type, out);
         return;
     default:
         break;

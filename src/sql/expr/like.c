@@ -217,10 +217,11 @@ enum kl_rc kl_expr__require_text(
             return kl_expr__no_operator(op, args[0], args[1], position, err);
         }
     }
-    for (size_t i = 0; i < 2; i++) {
-        KL_TRY(kl_expr__coerce(b, args[i], KL_TYPE(TEXT), position, &args[i], err));
-    }
-    return KL_OK;
+
+    /* A pattern must also match the trailing spaces of a CHAR(n). */
+    struct kl_type subject = kl_type_is_bpchar(args[0]->type) ? kl_pg_type(KL_PG_BPCHAR) : KL_TYPE(TEXT);
+    KL_TRY(kl_expr_convert(b, &args[0], subject, KL_CAST_IMPLICIT, position, err));
+    return kl_expr_convert(b, &args[1], KL_TYPE(TEXT), KL_CAST_IMPLICIT, position, err);
 }
 
 enum kl_rc kl_expr_like(struct kl_expr_builder *b, bool negate, bool fold, struct kl_expr *arg, struct kl_expr *pattern,

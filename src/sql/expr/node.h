@@ -8,10 +8,8 @@
 
 #define KL_EXPR_MAX_DEPTH KL_SQL_MAX_DEPTH
 #define KL_EXPR_CAST_TRY 1
+#define KL_EXPR_CAST_ASSIGN 2
 
-/* A tsquery is represented as TEXT with this enum in the type's precision, which is 0 for ordinary text. Columns cannot
- * have that type. */
-enum kl_text_form { KL_FORM_TEXT, KL_FORM_TSQUERY };
 /* Returns true if the type is tsvector. */
 static inline bool kl_expr__is_tsvector(struct kl_type t) { return t.id == KL_T_TSVECTOR; }
 
@@ -31,7 +29,7 @@ enum kl_expr_kind {
     KL_EXPR_KIND_ROWS,
     KL_EXPR_KIND_LIKE,  /* args: value, pattern and optional escape; `negate` means NOT, `fold` ignores case */
     KL_EXPR_KIND_REGEX, /* args: value and pattern; `negate` means NOT, `fold` ignores case */
-    KL_EXPR_KIND_CAST,  /* op is KL_EXPR_CAST_TRY for TRY_CAST, and otherwise 0 */
+    KL_EXPR_KIND_CAST,  /* op is KL_EXPR_CAST_TRY, KL_EXPR_CAST_ASSIGN or 0 */
     /* args are an optional operand, (condition, result) pairs, and an optional ELSE value. cmps[i] compares the operand
      * with condition i. */
     KL_EXPR_KIND_CASE,
@@ -96,7 +94,6 @@ typedef enum kl_rc kl_expr_eval_fn(const struct kl_expr *e, struct kl_eval *ev, 
 /* Compares two non-NULL values, and returns a negative number, zero or a positive number. */
 typedef int kl_expr_cmp_fn(const struct kl_val *a, const struct kl_val *b);
 
-struct kl_enum;
 struct kl_func;
 struct kl_expr_set;
 struct kl_expr {
@@ -117,8 +114,6 @@ struct kl_expr {
     struct kl_expr_set *set;      /* sorted values of an IN list of constants (expr_in.c) */
     /* The condition of ANY or ALL over an array. It reads a private row: the left operand and one element. */
     const struct kl_expr *element_test;
-    /* The enum type of a TEXT value or of an array's elements, or NULL. Only the binder reads it. */
-    const struct kl_enum *enum_type;
     /* The fields of the row that a JSON value or an array's elements represent, or NULL. Only the binder reads it. */
     const struct kl_row_value *row_type;
     union {
@@ -149,17 +144,32 @@ struct kl_steps *kl_expr__folding(struct kl_expr_builder *b);
 static inline bool kl_expr__is_const(const struct kl_expr *e) { return e->kind == KL_EXPR_KIND_CONST; }
 /* Returns true if e is an untyped literal or parameter. */
 static inline bool kl_expr__is_unknown(const struct kl_expr *e) { return e->type.id == KL_T_NULL; }
-/* Returns the enum type of the first of n expressions that has one, or NULL. */
-const struct kl_enum *kl_expr__first_enum(struct kl_expr *const *list, size_t n);
+/* Returns true for a JSON parameter, which is how HTTP clients send arrays. */
+static inline bool kl_expr__is_json_param(const struct kl_expr *e) {
+    return e->kind == KL_EXPR_KIND_PARAM && e->type.id == KL_T_JSON;
+}
+/* Replaces *e with a call of an internal function whose only argument is *e. */
+enum kl_rc kl_expr__wrap(struct kl_expr_builder *b, const struct kl_func *f, kl_expr_eval_fn *eval, struct kl_type type,
+    struct kl_expr **e, struct kl_err *err);
 /* Returns the opcode for an operator's spelling, or KL_OP_NONE if it is not supported natively. */
 enum kl_expr_opcode kl_expr__opcode(struct kl_slice op);
 /* Returns the spelling of an opcode as a static string. */
 const char *kl_expr__op_text(unsigned op);
 
 /* ---- coercion (expr_cast.c) ---- */
-/* Coerces an operand to type `to`. An untyped literal is parsed, an untyped parameter is cast once per statement, and
- * anything else gets a cast node. A decimal retains its own scale regardless of to.precision, as PostgreSQL's numeric
- * does. */
+/* Converts *e to type `to`. An untyped literal is parsed, and an untyped parameter is cast once per statement. Every
+ * context checks the labels of an enum.
+ *
+ *   KL_CAST_IMPLICIT   ignores the modifier, and the scale of a decimal; the caller has checked that the types match
+ *   KL_CAST_ASSIGN     applies the modifier, and rejects a string that is too long
+ *   KL_CAST_EXPLICIT   applies the modifier, and truncates such a string */
+enum kl_rc kl_expr_convert(struct kl_expr_builder *b, struct kl_expr **e, struct kl_type to, enum kl_cast context,
+    int position, struct kl_err *err);
+/* Converts *e to BPCHAR, with its trailing spaces, if it is CHAR(n) or an array of it. */
+enum kl_rc kl_expr_pad(struct kl_expr_builder *b, struct kl_expr **e, struct kl_err *err);
+/* Returns KL_E_TYPE if a and b are different enums. `construct` is a name such as "CASE", or NULL for an operator. */
+enum kl_rc kl_expr__check_enums(struct kl_type a, struct kl_type b, const char *construct, struct kl_err *err);
+/* Calls kl_expr_convert with KL_CAST_IMPLICIT. */
 enum kl_rc kl_expr__coerce(struct kl_expr_builder *b, struct kl_expr *e, struct kl_type to, int position,
     struct kl_expr **ret, struct kl_err *err);
 /* Returns true if a cast to DECIMAL keeps the scale of each value, instead of rounding to the scale of its type. */
@@ -197,8 +207,8 @@ enum kl_rc kl_expr__check_regex(
  * unary operator. */
 enum kl_rc kl_expr__no_operator(
     unsigned op, const struct kl_expr *l, const struct kl_expr *r, int position, struct kl_err *err);
-/* Finds the comparison function for two operands, coercing an untyped operand to the other's type. op is used only in
- * error messages. */
+/* Finds the comparison function for two operands, coercing an untyped operand to the other's type, and
+ * replacing both with their keys (key.h). */
 enum kl_rc kl_expr__cmp_resolve(struct kl_expr_builder *b, enum kl_expr_opcode op, struct kl_expr **l,
     struct kl_expr **r, int position, kl_expr_cmp_fn **ret, struct kl_err *err);
 /* Returns the type of the first typed expression in the list, or TEXT if there is none. An untyped left side of IN or
@@ -302,10 +312,11 @@ enum kl_func_flag {
     KL_FUNC_JSON_PAIRS = 1 << 11,    /* takes alternating keys and values, and converts the values to JSON */
     KL_FUNC_SEARCH = 1 << 12,        /* takes a document and a query, which are bound like the operands of @@ */
     KL_FUNC_SILENT = 1 << 13,        /* returns NULL if a JSON path has the wrong kind of result */
-    KL_FUNC_ENUM = 1 << 14,          /* the last argument encodes an enum type, and is not printed */
+    KL_FUNC_BUILDS_JSON = 1 << 14,   /* its result must be normalized if it is jsonb */
     KL_FUNC_USER_ID = 1 << 15,       /* returns the user's id as text, which can be compared with a UUID */
     KL_FUNC_COALESCE = 1 << 16,      /* returns the first argument that is not NULL, and skips the others */
     KL_FUNC_LEAST = 1 << 17,         /* distinguishes LEAST from GREATEST */
+    KL_FUNC_PADS = 1 << 18,          /* reads the trailing spaces of a CHAR(n) in its first argument */
 };
 /* Implements a function. No argument is NULL unless the function has KL_FUNC_CALLED_ON_NULL. On entry, *ret is a NULL
  * of the result type. */

@@ -5,9 +5,7 @@
 
 /* ---- operands ---- */
 
-static bool is_untyped_array(const struct kl_expr *e) {
-    return kl_expr__is_unknown(e) || (e->kind == KL_EXPR_KIND_PARAM && e->type.id == KL_T_JSON);
-}
+static bool is_untyped_array(const struct kl_expr *e) { return kl_expr__is_unknown(e) || kl_expr__is_json_param(e); }
 
 /* Returns true for an array, or for the text form of one (pg_type.h). */
 static bool has_array_type(const struct kl_expr *e) {
@@ -34,15 +32,18 @@ enum kl_rc kl_expr_as_array(
 enum kl_rc kl_expr_unify_arrays(struct kl_expr_builder *b, const uint8_t *params, struct kl_expr **args, size_t n,
     int position, struct kl_err *err) {
     struct kl_type common = KL_TYPE(NULL);
+    bool has_untyped = false;
     for (size_t i = 0; i < n; i++) {
         enum kl_sig param = kl_sig_param(params, i);
         if (param == KL_SIG_ANY_ARRAY && !is_untyped_array(args[i])) {
             KL_TRY(kl_expr_as_array(b, &args[i], common, position, err));
         } else if (param != KL_SIG_ELEMENT || kl_expr__is_unknown(args[i])) {
+            has_untyped |= param == KL_SIG_ANY_ARRAY || param == KL_SIG_ELEMENT;
             continue;
         }
         KL_TRY(kl_type_check_comparable(args[i]->type, err));
         struct kl_type own = kl_array_type(args[i]->type);
+        KL_TRY(kl_expr__check_enums(common, own, NULL, err));
         if (!kl_type_common(common, own, &common)) {
             return kl_fail_state_at(err, KL_E_TYPE, KL_STATE_UNDEFINED_FUNCTION, position,
                 "array element types %s and %s cannot be matched", kl_type_ops(kl_array_element(common).id)->name,
@@ -50,6 +51,7 @@ enum kl_rc kl_expr_unify_arrays(struct kl_expr_builder *b, const uint8_t *params
         }
     }
     common = kl_array_type(common);
+    common.modifier = has_untyped ? 0 : common.modifier;
     for (size_t i = 0; i < n; i++) {
         enum kl_sig param = kl_sig_param(params, i);
         if (param == KL_SIG_ANY_ARRAY || param == KL_SIG_ELEMENT) {
@@ -57,7 +59,7 @@ enum kl_rc kl_expr_unify_arrays(struct kl_expr_builder *b, const uint8_t *params
             KL_TRY(kl_expr__coerce(b, args[i], to, position, &args[i], err));
         }
         if (param == KL_SIG_ELEMENT && common.pg == (KL_PG_JSONB | KL_PG_ARRAY)) {
-            KL_TRY(kl_expr_call(b, KL_S("_jsonb"), &args[i], 1, position, &args[i], err));
+            KL_TRY(kl_expr_convert(b, &args[i], KL_TYPE(JSON), KL_CAST_EXPLICIT, position, err));
         }
     }
     return KL_OK;
@@ -96,6 +98,7 @@ enum kl_rc kl_expr_array(struct kl_expr_builder *b, struct kl_expr **items, size
     bool is_nested = kl_expr__first_type(items, n).id == KL_T_ARRAY;
     struct kl_type type = KL_TYPE(NULL);
     for (size_t i = 0; i < n; i++) {
+        KL_TRY(kl_expr__check_enums(type, items[i]->type, "ARRAY", err));
         if (!kl_type_common(type, items[i]->type, &type)) {
             return kl_fail_at(err, KL_E_TYPE, position, "ARRAY types %s and %s cannot be matched",
                 kl_type_ops(type.id)->name, kl_type_ops(items[i]->type.id)->name);
@@ -103,13 +106,12 @@ enum kl_rc kl_expr_array(struct kl_expr_builder *b, struct kl_expr **items, size
     }
     const uint8_t params[] = {is_nested ? KL_SIG_ANY_ARRAY : KL_SIG_ELEMENT, KL_SIG_REPEATED, KL_SIG_END};
     KL_TRY(kl_expr_unify_arrays(b, params, items, n, position, err));
-    for (size_t i = 0; kl_type_scalar(type).id == KL_T_DECIMAL && i < n; i++) {
-        kl_type_common(type, items[i]->type, &type); /* an untyped item has become a decimal of any scale */
+    for (size_t i = 0; i < n; i++) {
+        kl_type_common(type, items[i]->type, &type); /* an untyped item has lost the scale and the modifier */
     }
     KL_TRY(kl_expr__node(b, KL_EXPR_KIND_CALL, kl_array_type(type), items, n, ret, err));
     (*ret)->flags &= (uint8_t)~KL_EXPR_NULLABLE;
     (*ret)->func = &constructor;
-    (*ret)->enum_type = kl_expr__first_enum(items, n);
     (*ret)->eval = eval_array;
     *ret = kl_expr__finish(b, *ret);
     return KL_OK;

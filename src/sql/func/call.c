@@ -9,6 +9,7 @@
 #include "sql/func/signature.h"
 #include "types/zone.h"
 #include "sql/expr/charged.h"
+#include "sql/expr/key.h"
 
 #include <stdio.h>
 
@@ -55,7 +56,11 @@ static enum kl_rc call_with(
     }
     KL_TRY(kl_eval_charge(ev, CALL_STEPS + bytes, err));
     struct kl_steps *outer = kl_steps_enter(ev->steps);
-    return kl_steps_leave(outer, e->func->fn(e, ev, vals, ret, err), err);
+    enum kl_rc rc = e->func->fn(e, ev, vals, ret, err);
+    if (rc == KL_OK && e->func->flags & KL_FUNC_BUILDS_JSON) {
+        rc = kl_val_fit(e->type, KL_CAST_EXPLICIT, ev->arena, ret, err);
+    }
+    return kl_steps_leave(outer, rc, err);
 }
 
 static enum kl_rc eval_call(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
@@ -140,6 +145,8 @@ static enum kl_rc call_node(struct kl_expr_builder *b, const struct kl_func *f, 
         kl_sig_accepts(param, inputs[i]->type, &to);
         if (takes_instant(f, inputs, n, i)) {
             to = KL_TYPE(DATETIME);
+        } else if (i == 0 && f->flags & KL_FUNC_PADS && kl_type_is_bpchar(inputs[i]->type)) {
+            to = kl_pg_type(KL_PG_BPCHAR);
         }
         args[i] = inputs[i];
         kl_expr_expect(b, inputs[i], kl_sig_client_type(param));
@@ -152,6 +159,7 @@ static enum kl_rc call_node(struct kl_expr_builder *b, const struct kl_func *f, 
         }
         if (param == KL_SIG_ANY || (param == KL_SIG_ANY_ARRAY && formats)) {
             KL_TRY(kl_expr_oid_as_name(b, &args[i], err));
+            KL_TRY(kl_expr_pad(b, &args[i], err));
         }
     }
     if (has_arrays) {
@@ -162,7 +170,6 @@ static enum kl_rc call_node(struct kl_expr_builder *b, const struct kl_func *f, 
     }
     KL_TRY(kl_expr__node(b, KL_EXPR_KIND_CALL, kl_sig_result(f, args), args, n, &e, err));
     e->func = f;
-    e->enum_type = f->result == KL_SIG_ANY_ARRAY || f->result == KL_SIG_ELEMENT ? kl_expr__first_enum(inputs, n) : NULL;
     e->eval = n <= LOCAL_ARGS ? eval_call : eval_call_many;
     e->flags |= (f->flags & KL_FUNC_VOLATILE ? KL_EXPR_VOLATILE : 0) |
                 (f->flags & KL_FUNC_STABLE || reads_zone_database(f, args) ? KL_EXPR_STATEMENT : 0);
@@ -190,26 +197,34 @@ static enum kl_rc eval_coalesce(const struct kl_expr *e, struct kl_eval *ev, str
 /* Evaluates GREATEST or LEAST. NULL arguments are ignored, so the result is NULL only if all arguments are NULL. */
 static enum kl_rc eval_extreme(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     bool want_less = e->func->flags & KL_FUNC_LEAST;
-    kl_expr_cmp_fn *cmp = kl_expr__cmp_fn(e->type, e->type);
-    struct kl_val v;
-    *ret = kl_val_null(e->type.id);
+    struct kl_val best_key = *ret = kl_val_null(e->type.id);
     for (uint32_t i = 0; i < e->n_args; i++) {
+        struct kl_val v, key;
         KL_TRY(e->args[i]->eval(e->args[i], ev, &v, err));
-        KL_TRY(kl_eval_charge_cmp(ev, &v, ret, err));
-        if (!v.null && (ret->null || (want_less ? cmp(&v, ret) < 0 : cmp(&v, ret) > 0))) {
+        key = v;
+        KL_TRY(kl_eval_key(ev, e->type, KL_KEY_ORDER, &key, err));
+        KL_TRY(kl_eval_charge_cmp(ev, &key, &best_key, err));
+        if (!v.null && (ret->null || (want_less ? kl_val_cmp(&key, &best_key) : kl_val_cmp(&best_key, &key)) < 0)) {
             *ret = v;
+            best_key = key;
         }
     }
     return KL_OK;
 }
 
+/* Evaluates NULLIF. JSON that is compared with a string does not use its key. */
 static enum kl_rc eval_nullif(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
-    struct kl_val other;
+    struct kl_type types[] = {e->args[0]->type, e->args[1]->type};
+    struct kl_val keys[2];
     KL_TRY(e->args[0]->eval(e->args[0], ev, ret, err));
-    KL_TRY(e->args[1]->eval(e->args[1], ev, &other, err));
-    kl_expr_cmp_fn *cmp = kl_expr__cmp_fn(e->args[0]->type, e->args[1]->type);
-    KL_TRY(kl_eval_charge_cmp(ev, ret, &other, err));
-    if (!ret->null && !other.null && cmp(ret, &other) == 0) {
+    KL_TRY(e->args[1]->eval(e->args[1], ev, &keys[1], err));
+    keys[0] = *ret;
+    for (size_t i = 0; types[0].id == types[1].id && i < 2; i++) {
+        KL_TRY(kl_eval_key(ev, types[i], KL_KEY_EQUALITY, &keys[i], err));
+    }
+
+    KL_TRY(kl_eval_charge_cmp(ev, &keys[0], &keys[1], err));
+    if (!keys[0].null && !keys[1].null && kl_expr__cmp_fn(types[0], types[1])(&keys[0], &keys[1]) == 0) {
         *ret = kl_val_null(e->type.id);
     }
     return KL_OK;
@@ -239,9 +254,8 @@ static enum kl_rc build_unified(struct kl_expr_builder *b, const struct kl_func 
     }
     struct kl_type type;
     KL_TRY(kl_expr__unify(b, args, n, construct, position, &type, err));
-    if (!(f->flags & KL_FUNC_COALESCE) && !kl_expr__cmp_fn(type, type)) {
-        return kl_fail_at(err, KL_E_TYPE, position, "could not identify a comparison function for type %s",
-            kl_type_ops(type.id)->name);
+    if (!(f->flags & KL_FUNC_COALESCE)) {
+        KL_TRY(kl_expr_check_order(type, err));
     }
     KL_TRY(special_node(b, f, type, args, n, &e, err));
     for (size_t i = 0; i < n; i++) {
@@ -249,7 +263,6 @@ static enum kl_rc build_unified(struct kl_expr_builder *b, const struct kl_func 
             e->flags &= (uint8_t)~KL_EXPR_NULLABLE;
         }
     }
-    e->enum_type = kl_expr__first_enum(args, n);
     e->eval = f->flags & KL_FUNC_COALESCE ? eval_coalesce : eval_extreme;
     *ret = kl_expr__finish(b, e);
     return KL_OK;
@@ -270,7 +283,13 @@ static enum kl_rc build_nullif(struct kl_expr_builder *b, const struct kl_func *
         KL_TRY(kl_expr_distinct(b, false, args[0], args[1], position, &differs.cond, err));
         return kl_expr_case(b, NULL, &differs, 1, NULL, position, ret, err);
     }
-    KL_TRY(kl_expr__cmp_resolve(b, KL_OP_EQ, &args[0], &args[1], position, &cmp, err));
+    bool uses_keys;
+    KL_TRY(kl_expr_match_keys(b, KL_KEY_EQUALITY, args, 2, &uses_keys, err));
+    if (!uses_keys) {
+        KL_TRY(kl_expr__cmp_resolve(b, KL_OP_EQ, &args[0], &args[1], position, &cmp, err));
+    } else if (kl_pg_type_id(args[1]->type) == KL_PG_TEXT) { /* a CHAR(n) is compared as text, and becomes text */
+        KL_TRY(kl_expr_convert(b, &args[0], KL_TYPE(TEXT), KL_CAST_IMPLICIT, position, err));
+    }
     for (size_t i = 0; i < 2; i++) { /* an exact number is compared with a REAL as DOUBLE */
         if (args[1 - i]->type.id == KL_T_FLOAT && !same_kind(args[i]->type.id, KL_T_FLOAT)) {
             KL_TRY(kl_expr__coerce(b, args[i], KL_TYPE(DOUBLE), position, &args[i], err));
@@ -283,7 +302,6 @@ static enum kl_rc build_nullif(struct kl_expr_builder *b, const struct kl_func *
         KL_TRY(kl_expr__unify(b, args, 2, "NULLIF", position, &common, err));
     }
     KL_TRY(special_node(b, f, args[0]->type, args, 2, &e, err));
-    e->enum_type = args[kl_expr__is_unknown(inputs[0])]->enum_type;
     e->flags |= KL_EXPR_NULLABLE;
     e->eval = eval_nullif;
     *ret = kl_expr__finish(b, e);

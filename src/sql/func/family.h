@@ -49,5 +49,8 @@ enum kl_rc kl_func__read_path(const struct kl_val *v, struct kl_arena *arena, st
  * is malformed or has the wrong dimension. */
 enum kl_rc kl_func__prepare_vectors(
     struct kl_expr_builder *b, const char *name, struct kl_expr **pair, int position, struct kl_err *err);
+/* Compares two JSON scalars in the order of jsonb, and returns a negative number, zero or a positive number in *ret. */
+enum kl_rc kl_func__compare_json_scalars(
+    struct kl_eval *ev, struct kl_slice a, struct kl_slice b, int *ret, struct kl_err *err);
 
 #endif

@@ -40,8 +40,5 @@ struct kl_array {
 /* Parses a one-dimensional array in PostgreSQL or JSON syntax. The elements are allocated in the arena or borrow from
  * `s`. Returns false if `s` is not an array, if the array is nested, or if the arena is full. */
 bool kl_sql__read_array(struct kl_slice s, struct kl_arena *arena, struct kl_array *ret);
-/* In the string that encodes an enum type (func_enum.c), the type name and each label are preceded by one character:
- * this base plus their length. */
-#define KL_ENUM_LENGTH_BASE '0'
 
 #endif

@@ -2,6 +2,7 @@
 #include "sql/expr/expr_in.h"
 #include "sql/func/family.h"
 #include "types/array.h"
+#include "sql/expr/key.h"
 
 #define ELEMENT_STEPS 20 /* CPU steps charged for decoding, comparing or copying one element */
 #define EXTENSION_MAX 1000000
@@ -16,8 +17,27 @@ static struct kl_array_builder result_builder(const struct kl_expr *e, struct kl
     return (struct kl_array_builder){.arena = ev->arena, .element = kl_array_element(e->type).id};
 }
 
-static bool is_not_distinct(const struct kl_val *a, const struct kl_val *b) {
-    return a->null || b->null ? a->null == b->null : kl_val_cmp(a, b) == 0;
+/* Compares the elements of a function's first argument with its second argument, one after another. */
+struct matcher {
+    struct kl_array_reader keys;
+    struct kl_val wanted;
+};
+
+static enum kl_rc matcher_init(
+    struct matcher *m, const struct kl_expr *e, struct kl_eval *ev, const struct kl_val *args, struct kl_err *err) {
+    struct kl_val keys = args[0];
+    KL_TRY(kl_eval_key(ev, e->args[0]->type, KL_KEY_EQUALITY, &keys, err));
+    *m = (struct matcher){.keys = kl_array_read(&keys), .wanted = args[1]};
+    return kl_eval_key(ev, e->args[1]->type, KL_KEY_EQUALITY, &m->wanted, err);
+}
+
+/* Returns true if the next element is not distinct from the wanted value. */
+static bool next_matches(struct matcher *m) {
+    struct kl_val key;
+    if (!kl_array_next(&m->keys, &key)) {
+        return false;
+    }
+    return key.null || m->wanted.null ? key.null == m->wanted.null : kl_val_cmp(&key, &m->wanted) == 0;
 }
 
 static int32_t upper_bound(struct kl_array_dimension d) { return d.lower + d.length - 1; }
@@ -210,11 +230,14 @@ static enum kl_rc read_flat(
 }
 
 enum kl_rc kl_func__array_remove(KL_FUNC_ARGS) {
+    struct matcher m;
+    KL_TRY(matcher_init(&m, e, ev, args, err));
+
     struct kl_array_builder out = result_builder(e, ev);
     struct kl_array_reader r;
     KL_TRY(read_flat(e, args, &r, err));
     for (struct kl_val v; next_element(&r, &v);) {
-        if (!is_not_distinct(&v, &args[1])) {
+        if (!next_matches(&m)) {
             kl_array_add(&out, &v);
         }
     }
@@ -222,10 +245,13 @@ enum kl_rc kl_func__array_remove(KL_FUNC_ARGS) {
 }
 
 enum kl_rc kl_func__array_replace(KL_FUNC_ARGS) {
+    struct matcher m;
+    KL_TRY(matcher_init(&m, e, ev, args, err));
+
     struct kl_array_builder out = result_builder(e, ev);
     struct kl_array_reader r = kl_array_read(&args[0]);
     for (struct kl_val v; next_element(&r, &v);) {
-        v = is_not_distinct(&v, &args[1]) ? args[2] : v;
+        v = next_matches(&m) ? args[2] : v;
         KL_TRY(kl_eval_charge(ev, kl_val_borrowed(&v), err));
         kl_array_add(&out, &v);
     }
@@ -233,6 +259,9 @@ enum kl_rc kl_func__array_replace(KL_FUNC_ARGS) {
 }
 
 enum kl_rc kl_func__array_position(KL_FUNC_ARGS) {
+    struct matcher m;
+    KL_TRY(matcher_init(&m, e, ev, args, err));
+
     struct kl_array_reader r;
     struct kl_val v;
     KL_TRY(read_flat(e, args, &r, err));
@@ -240,7 +269,7 @@ enum kl_rc kl_func__array_position(KL_FUNC_ARGS) {
         return kl_fail_state(err, KL_E_EXEC, KL_STATE_NULL_VALUE_NOT_ALLOWED, "initial position must not be null");
     }
     for (int64_t i = r.shape.dims[0].lower; ret->null && next_element(&r, &v); i++) {
-        if ((e->n_args == 2 || i >= args[2].i) && is_not_distinct(&v, &args[1])) {
+        if (next_matches(&m) && (e->n_args == 2 || i >= args[2].i)) {
             *ret = kl_val_int(KL_T_INT, i);
         }
     }
@@ -248,21 +277,27 @@ enum kl_rc kl_func__array_position(KL_FUNC_ARGS) {
 }
 
 enum kl_rc kl_func__array_positions(KL_FUNC_ARGS) {
+    struct matcher m;
+    KL_TRY(matcher_init(&m, e, ev, args, err));
+
     struct kl_array_builder out = result_builder(e, ev);
     struct kl_array_reader r;
     KL_TRY(read_flat(e, args, &r, err));
     for (struct kl_val v, index = kl_val_int(KL_T_INT, r.shape.dims[0].lower); next_element(&r, &v); index.i++) {
-        if (is_not_distinct(&v, &args[1])) {
+        if (next_matches(&m)) {
             kl_array_add(&out, &index);
         }
     }
     return args[0].null ? KL_OK : kl_array_finish(&out, NULL, ret, err);
 }
 
-/* Tests whether all elements of `wanted`, or any, occur in `array`. A NULL element matches nothing. */
-static enum kl_rc find_elements(struct kl_eval *ev, const struct kl_val *array, const struct kl_val *wanted, bool all,
-    struct kl_val *ret, struct kl_err *err) {
-    struct kl_array_reader r = kl_array_read(array), w = kl_array_read(wanted);
+/* Tests whether all elements of one argument, or any, occur in args[within]. A NULL element matches nothing. */
+static enum kl_rc find_elements(KL_FUNC_ARGS, size_t within, bool all) {
+    struct kl_val keys[] = {args[0], args[1]};
+    for (size_t i = 0; i < 2; i++) {
+        KL_TRY(kl_eval_key(ev, e->args[i]->type, KL_KEY_EQUALITY, &keys[i], err));
+    }
+    struct kl_array_reader r = kl_array_read(&keys[within]), w = kl_array_read(&keys[!within]);
     struct kl_expr_set set = {.cmp = kl_val_cmp, .vals = KL_ARENA_ARRAY(ev->arena, struct kl_val, r.count + 1)};
     if (set.vals == NULL) {
         return kl_sql__no_memory(err);
@@ -282,13 +317,13 @@ static enum kl_rc find_elements(struct kl_eval *ev, const struct kl_val *array, 
     return KL_OK;
 }
 
-enum kl_rc kl_func__array_contains(KL_FUNC_ARGS) { return find_elements(ev, &args[0], &args[1], true, ret, err); }
+enum kl_rc kl_func__array_contains(KL_FUNC_ARGS) { return find_elements(e, ev, args, ret, err, 0, true); }
 
-enum kl_rc kl_func__array_contained(KL_FUNC_ARGS) { return find_elements(ev, &args[1], &args[0], true, ret, err); }
+enum kl_rc kl_func__array_contained(KL_FUNC_ARGS) { return find_elements(e, ev, args, ret, err, 1, true); }
 
 enum kl_rc kl_func__array_overlaps(KL_FUNC_ARGS) {
     bool shorter = args[1].len < args[0].len;
-    return find_elements(ev, &args[shorter], &args[!shorter], false, ret, err);
+    return find_elements(e, ev, args, ret, err, shorter, false);
 }
 
 /* ---- strings ---- */
@@ -325,7 +360,7 @@ enum kl_rc kl_func__string_to_array(KL_FUNC_ARGS) {
         struct kl_val v = kl_val_text(kl_slice(rest.ptr, args[1].null ? kl_func__prefix_bytes(rest, 1) : len));
         more = v.len < rest.len;
         rest = kl_slice_from(rest, more ? v.len + delimiter_len : 0);
-        v.null = e->n_args > 2 && is_not_distinct(&v, &args[2]);
+        v.null = e->n_args > 2 && kl_val_same(&v, &args[2]);
         KL_TRY(kl_eval_charge(ev, ELEMENT_STEPS, err));
         kl_array_add(&out, &v);
     }

@@ -2,8 +2,6 @@
  * is the document. Extraction returns NULL if the path does not exist or the value is not of the requested type. */
 #include "sql/func/family.h"
 #include "types/array.h"
-#include "types/jsonb.h"
-#include "base/sort.h"
 
 #include <stdlib.h>
 
@@ -403,89 +401,11 @@ enum kl_rc kl_func__json_contains_value(KL_FUNC_ARGS) { return contains(ev, &arg
 
 enum kl_rc kl_func__json_contained_by(KL_FUNC_ARGS) { return contains(ev, &args[1], &args[0], ret, err); }
 
-/* ---- ordering, as for PostgreSQL's jsonb ---- */
-
-struct part {
-    struct kl_slice key, value; /* the key is empty for an array element */
-};
-
-static int compare_keys(const void *a, const void *b, void *ctx) {
-    struct kl_slice x = ((const struct part *)a)->key, y = ((const struct part *)b)->key;
-    return x.len != y.len ? (x.len > y.len) - (x.len < y.len) : kl_slice_cmp(x, y);
-}
-
-/* Returns the n elements of an array, or the n members of an object sorted by key. Returns NULL if the arena is
- * full or the CPU budget is exhausted. */
-static struct part *parts_of(struct comparison *m, struct kl_slice json, size_t n) {
-    struct part *parts = KL_ARENA_ARRAY(m->arena, struct part, n + 1);
-    bool object = kl_json_kind(json) == KL_JSON_OBJECT;
-    struct kl_json_walk w;
-    struct kl_slice key;
-    kl_json_walk(&w, json, object);
-    for (size_t i = 0; parts && i < n && kl_json_next(&w, &key, &parts[i].value); i++) {
-        if (object && kl_json_unquote(key, m->arena, &parts[i].key, NULL) != KL_OK) {
-            return NULL;
-        }
-    }
-    const struct kl_sort by_key = {parts, n, sizeof(*parts), compare_keys, NULL};
-    if (parts && object && kl_sort(by_key, m->ev->steps, NULL) != KL_OK) {
-        return NULL;
-    }
-    return parts;
-}
-
-/* Compares two JSON values. The container with more entries is the greater one. If both have the same length, the first
- * differing key or value decides. */
-static int compare_values(struct comparison *m, struct kl_slice a, struct kl_slice b) {
-    if (!kl_func__is_container(a) || kl_json_kind(a) != kl_json_kind(b)) {
-        return compare_scalars(m, a, b);
-    }
-    m->rc = kl_eval_charge(m->ev, a.len + b.len, m->err);
-    int64_t n = kl_json_length(a), other = kl_json_length(b);
-    if (m->rc != KL_OK || n != other) {
-        return n < other ? -1 : 1;
-    }
-    struct part *x = parts_of(m, a, (size_t)n), *y = parts_of(m, b, (size_t)n);
-    if (!x || !y || m->depth > KL_JSON_MAX_DEPTH) {
-        fail_too_large(m);
-        return 1;
-    }
-    int order = 0;
-    m->depth++;
-    for (int64_t i = 0; i < n && order == 0; i++) {
-        order = kl_slice_cmp(x[i].key, y[i].key);
-        order = order ? order : compare_values(m, x[i].value, y[i].value);
-    }
-    m->depth--;
-    return order;
-}
-
-enum kl_rc kl_func__json_compare(KL_FUNC_ARGS) {
+enum kl_rc kl_func__compare_json_scalars(
+    struct kl_eval *ev, struct kl_slice a, struct kl_slice b, int *ret, struct kl_err *err) {
     struct comparison m = {.ev = ev, .arena = ev->arena, .err = err};
-    KL_TRY(kl_func__check_json(&args[0], err));
-    KL_TRY(kl_func__check_json(&args[1], err));
-    *ret = kl_val_int(KL_T_INT, compare_values(&m, kl_val_slice(&args[0]), kl_val_slice(&args[1])));
+    *ret = compare_scalars(&m, a, b);
     return m.rc;
-}
-
-enum kl_rc kl_func__jsonb(KL_FUNC_ARGS) {
-    KL_TRY(kl_func__check_json(&args[0], err));
-    return kl_jsonb_normalize(kl_val_slice(&args[0]), ev->steps, ev->arena, ret, err);
-}
-
-enum kl_rc kl_func__jsonb_key(KL_FUNC_ARGS) {
-    KL_TRY(kl_func__check_json(&args[0], err));
-    return kl_jsonb_key(kl_val_slice(&args[0]), ev->steps, ev->arena, ret, err);
-}
-
-enum kl_rc kl_func__jsonb_nullif(KL_FUNC_ARGS) {
-    struct kl_val keys[2] = {args[0], args[1]};
-    for (size_t i = 0; i < 2; i++) {
-        KL_TRY(args[i].null ? KL_OK : kl_func__jsonb_key(e, ev, &args[i], &keys[i], err));
-    }
-    bool is_null = args[0].null || (!args[1].null && kl_slice_eq(kl_val_slice(&keys[0]), kl_val_slice(&keys[1])));
-    *ret = is_null ? kl_val_null(KL_T_JSON) : kl_val_str(KL_T_JSON, kl_val_slice(&args[0]));
-    return KL_OK;
 }
 
 /* Returns the keys of an object as an array, or NULL for any other value. */

@@ -76,10 +76,10 @@ static enum kl_rc compare(
     if ((type_of(a) == KL_JSON_NULL) != (type_of(b) == KL_JSON_NULL)) {
         *ret = orders == (KL_JSONPATH_LESS | KL_JSONPATH_GREATER) ? IS_TRUE : IS_FALSE;
     } else if (type_of(a) == type_of(b) && !kl_func__is_container(a)) {
-        struct kl_val pair[2] = {kl_val_str(KL_T_JSON, a), kl_val_str(KL_T_JSON, b)}, order;
-        KL_TRY(kl_func__json_compare(NULL, c->ev, pair, &order, c->err));
-        unsigned unequal = order.i < 0 ? KL_JSONPATH_LESS : KL_JSONPATH_GREATER;
-        *ret = orders & (order.i == 0 ? KL_JSONPATH_EQUAL : unequal) ? IS_TRUE : IS_FALSE;
+        int order;
+        KL_TRY(kl_func__compare_json_scalars(c->ev, a, b, &order, c->err));
+        unsigned unequal = order < 0 ? KL_JSONPATH_LESS : KL_JSONPATH_GREATER;
+        *ret = orders & (order == 0 ? KL_JSONPATH_EQUAL : unequal) ? IS_TRUE : IS_FALSE;
     }
     return KL_OK;
 }

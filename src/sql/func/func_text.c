@@ -87,23 +87,6 @@ enum kl_rc kl_func__left(KL_FUNC_ARGS) {
     return KL_OK;
 }
 
-/* Applies left() to each element of an array of strings. */
-enum kl_rc kl_func__left_each(KL_FUNC_ARGS) {
-    struct kl_array_reader r = kl_array_read(&args[0]);
-    struct kl_array_builder out = {.arena = ev->arena, .element = KL_T_TEXT};
-    struct kl_val pair[2] = {[1] = args[1]};
-    if (r.element != KL_T_TEXT) {
-        return kl_fail(err, KL_E_TYPE, "expected an array of strings");
-    }
-    while (kl_array_next(&r, &pair[0])) {
-        struct kl_val v = kl_val_null(KL_T_TEXT);
-        KL_TRY(kl_eval_charge(ev, kl_row_steps(pair, 1), err));
-        KL_TRY(pair[0].null ? KL_OK : kl_func__left(e, ev, pair, &v, err));
-        kl_array_add(&out, &v);
-    }
-    return kl_array_finish(&out, &r.shape, ret, err);
-}
-
 enum kl_rc kl_func__right(KL_FUNC_ARGS) {
     struct kl_slice s = kl_val_slice(&args[0]);
     uint64_t all = kl_utf8_len(s), wanted = chars_to_keep(s, args[1].i);

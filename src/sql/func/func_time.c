@@ -12,9 +12,8 @@ static enum kl_rc round_seconds(KL_FUNC_ARGS) {
     if (e->n_args == 0) {
         return KL_OK;
     }
-    const struct kl_declared precision = {
-        .has_modifier = true, .modifier = (uint32_t)KL_MIN((uint64_t)args[0].i, UINT64_C(6))};
-    return kl_declared_fit(&precision, ret, err);
+    const struct kl_type rounded = {.id = ret->type, .modifier = kl_seconds_modifier((uint64_t)args[0].i)};
+    return kl_val_fit(rounded, KL_CAST_EXPLICIT, NULL, ret, err);
 }
 
 static int64_t local_now_us(const struct kl_expr *e, const struct kl_eval *ev) {

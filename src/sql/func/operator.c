@@ -1,7 +1,6 @@
 /* Resolves operators by their spelling. Some operators have their own node types in expr/. The others become calls of
  * functions, usually under a name that cannot be written as a function call in SQL. */
 #include "sql/func/func.h"
-#include "sql/func/jsonb_key.h"
 #include "sql/func/array.h"
 #include "sql/func/signature.h"
 
@@ -47,21 +46,6 @@ static bool is_tsquery_pair(const struct kl_expr *l, const struct kl_expr *r) {
     struct kl_type ignored;
     return is_pair_of(KL_T_TEXT, l, r) && kl_sig_accepts(KL_SIG_TSQUERY, l->type, &ignored) &&
            kl_sig_accepts(KL_SIG_TSQUERY, r->type, &ignored);
-}
-
-enum kl_rc kl_expr_jsonb_keys(
-    struct kl_expr_builder *b, struct kl_expr **left, struct kl_expr **right, size_t n, struct kl_err *err) {
-    bool is_jsonb = n > 0 && kl_compares_as_jsonb((*left)->type, right[0]->type);
-    for (size_t i = 0; is_jsonb && i <= n; i++) {
-        struct kl_expr **e = i < n ? &right[i] : left;
-        KL_TRY(kl_expr_call(b, KL_S(KL_FUNC_JSONB_KEY), e, 1, 0, e, err));
-    }
-    return KL_OK;
-}
-
-enum kl_rc kl_expr_grouping_key(struct kl_expr_builder *b, struct kl_expr **e, struct kl_err *err) {
-    bool has_key = (*e)->type.id == KL_T_JSON && ((*e)->row_type != NULL || kl_pg_type_id((*e)->type) == KL_PG_JSONB);
-    return has_key ? kl_expr_call(b, KL_S(KL_FUNC_JSONB_KEY), e, 1, 0, e, err) : KL_OK;
 }
 
 enum kl_rc kl_expr_op(struct kl_expr_builder *b, struct kl_slice text, struct kl_expr *left, struct kl_expr *right,
@@ -120,10 +104,6 @@ enum kl_rc kl_expr_op(struct kl_expr_builder *b, struct kl_slice text, struct kl
     case KL_OP_LE:
     case KL_OP_GT:
     case KL_OP_GE:
-        if (is_pair_of(KL_T_JSON, left, right)) { /* compare JSON by value rather than by its text */
-            KL_TRY(call_operator(b, ":json_compare", left, right, position, &left, err));
-            KL_TRY(kl_expr_const(b, kl_val_i64(0), &right, err));
-        }
         return kl_expr__compare(b, op, left, right, position, ret, err);
     case KL_OP_LIKE:
     case KL_OP_NOT_LIKE:

@@ -53,7 +53,7 @@ struct kl_type kl_sig_type(enum kl_sig item) {
     case KL_SIG_JSON:
         return kl_pg_type(KL_PG_JSON);
     case KL_SIG_TSQUERY:
-        return (struct kl_type){.id = KL_T_TEXT, .precision = KL_FORM_TSQUERY};
+        return kl_pg_type(KL_PG_TSQUERY);
     case KL_SIG_NUMERIC:
         return KL_TYPE_NUMERIC;
     case KL_SIG_DECIMAL_SCALE_6:
@@ -144,9 +144,9 @@ bool kl_sig_accepts(enum kl_sig param, struct kl_type t, struct kl_type *ret_to)
         return untyped || kl_type_is_point(t.id);
     case KL_SIG_TSQUERY:
         *ret_to = untyped ? KL_TYPE(TEXT) : *ret_to;
-        return untyped || (t.id == KL_T_TEXT && t.precision == KL_FORM_TSQUERY);
+        return untyped || t.pg == KL_PG_TSQUERY;
     case KL_SIG_TYPED_TSQUERY:
-        return t.id == KL_T_TEXT && t.precision == KL_FORM_TSQUERY;
+        return t.pg == KL_PG_TSQUERY;
     case KL_SIG_VECTOR:
         *ret_to = untyped ? KL_TYPE(TEXT) : *ret_to;
         *ret_to = t.id == KL_T_ARRAY ? KL_TYPE(VECTOR) : *ret_to;
@@ -200,7 +200,7 @@ static uint8_t integer_digits(struct kl_expr *const *args) {
 static struct kl_type common_array(const struct kl_func *f, struct kl_expr *const *args) {
     struct kl_type t = kl_array_type(kl_array_element(kl_array_type(args[0]->type)));
     for (size_t i = 1; f->params[i] == KL_SIG_ANY_ARRAY || f->params[i] == KL_SIG_ELEMENT; i++) {
-        kl_type_common(kl_array_type(args[i]->type), t, &t);
+        kl_type_common(t, kl_array_type(args[i]->type), &t);
     }
     return t;
 }
@@ -219,13 +219,13 @@ struct kl_type kl_sig_result(const struct kl_func *f, struct kl_expr *const *arg
     case KL_SIG_OTHER_TIMESTAMP:
         return args[1]->type.id == KL_T_DATETIME ? KL_TYPE(TIMESTAMP) : KL_TYPE(DATETIME);
     case KL_SIG_SAME_TIMESTAMP:
-        return args[1]->type.id == KL_T_DATE ? KL_TYPE(DATETIME) : args[1]->type;
+        return args[1]->type.id == KL_T_DATE ? KL_TYPE(DATETIME) : kl_type_unmodified(args[1]->type);
     case KL_SIG_ANY_ARRAY:
         return common_array(f, args);
     case KL_SIG_ELEMENT:
         return kl_array_element(args[0]->type);
     case KL_SIG_SAME_TYPE:
-        return args[0]->type;
+        return kl_type_unmodified(args[0]->type);
     case KL_SIG_SAME_JSON:
         return kl_sig_type(args[0]->type.pg == KL_PG_JSON ? KL_SIG_JSON : KL_SIG_JSONB);
     default:

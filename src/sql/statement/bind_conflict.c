@@ -233,7 +233,7 @@ enum kl_rc kl_sql__bind_set_exprs(
         if (col >= 0 && b->table->cols[col].def.kind == KL_DEFAULT_GENERATED) {
             return kl_sql__may_assign(&b->table->cols[col], err);
         }
-        kl_expr_expect(&b->eb, e, col >= 0 ? kl_column_pg_type(&b->table->cols[col]) : KL_TYPE(NULL));
+        kl_expr_expect(&b->eb, e, col >= 0 ? b->table->cols[col].type : KL_TYPE(NULL));
         exprs[i] = e;
     }
     *ret = exprs;

@@ -313,9 +313,5 @@ enum kl_rc kl_sql_cte_result_table(
         }
         cols[i].name = i < step->n_cols ? step->cols[i] : cols[i].name;
     }
-    KL_TRY(kl_table_of_rows(id, step->name, cols, n, ret, err));
-    for (size_t i = 0; i < n; i++) { /* The types are borrowed from p, which outlives the binding of later steps. */
-        (*ret)->cols[i].declared.enum_type = (p->write != NULL ? p->write->returning : p->select->output)[i]->enum_type;
-    }
-    return KL_OK;
+    return kl_table_of_rows(id, step->name, cols, n, ret, err);
 }

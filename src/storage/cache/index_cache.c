@@ -259,7 +259,7 @@ static struct columns columns_of(const struct kl_table *t, uint32_t id) {
 static bool matches_table(const struct kl__cached_index *x, const struct kl_table *t, const struct columns *c) {
     for (size_t i = 0; i < c->n && c->n == x->n_cols; i++) {
         const struct kl_column *col = &t->cols[c->at[i]];
-        if (col->id != x->cols[i].column_id || memcmp(&col->type, &x->cols[i].type, sizeof(col->type)) != 0) {
+        if (col->id != x->cols[i].column_id || !kl_type_same(col->type, x->cols[i].type)) {
             return false;
         }
     }

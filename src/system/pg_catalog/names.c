@@ -195,27 +195,15 @@ enum kl_rc kl__pg_write_oid(
 }
 
 struct kl__pg_column_type kl__pg_type_of(const struct kl__pg_catalog *c, const struct kl_column *col) {
-    const struct kl_enum *e = col->declared.enum_type;
+    const struct kl_enum *e = col->type.labels;
     const struct kl__pg_object *schema = e != NULL ? find_schema(c, kl_slice_str(e->ns)) : NULL;
     const struct kl__pg_object *enum_object =
         schema != NULL ? kl__pg_by_name(c, KL__PG_TYPE, schema, kl_slice_str(e->name)) : NULL;
     if (enum_object != NULL) {
         return (struct kl__pg_column_type){col->type.id == KL_T_ARRAY ? enum_object->partner : enum_object, -1};
     }
-    struct kl_type t = kl_column_pg_type(col);
-    uint8_t pg = kl_pg_type_id(t);
+    uint8_t pg = kl_pg_type_id(col->type);
     const struct kl__pg_object *type = kl__pg_by_oid(c, KL__PG_TYPE, kl_pg_types[pg & ~KL_PG_ARRAY].oid);
-    int32_t modifier = -1;
-    t = kl_type_scalar(t);
-    if (col->declared.has_modifier) {
-        modifier = (int32_t)col->declared.modifier;
-    } else if (t.id == KL_T_DECIMAL && t.precision > 0) {
-        modifier = t.precision << 16 | t.scale;
-    } else if (t.dim > 0) {
-        modifier = t.dim;
-    }
-    if (modifier >= 0 && (t.id == KL_T_DECIMAL || t.id == KL_T_TEXT)) {
-        modifier += KL__PG_HEADER;
-    }
+    int32_t modifier = kl_type_pg_modifier(col->type);
     return (struct kl__pg_column_type){pg & KL_PG_ARRAY && type->partner != NULL ? type->partner : type, modifier};
 }

@@ -55,7 +55,7 @@ static void add_class_dependencies(struct kl__pg_rows *r, const struct kl__pg_ob
     }
     for (size_t i = 0; kl__pg_is_table(o) && i < o->table->n_cols; i++) {
         const struct kl_column *col = &o->table->cols[i];
-        if (col->declared.enum_type != NULL) {
+        if (col->type.labels != NULL) {
             add_dependency(r, o, kl__pg_type_of(r->catalog, col).type, 0, 'n');
             SET(r, COL(objsubid, kl__pg_attnum(o->table, col)));
         }

@@ -88,13 +88,7 @@ static enum kl_rc fill_class(struct kl__pg_rows *r, struct kl_err *err) {
 /* Appends the row of pg_attribute for one column of a table, view or index. */
 static void attribute_row(
     struct kl__pg_rows *r, const struct kl__pg_object *o, const struct kl_column *col, int64_t attnum) {
-    /* PostgreSQL's CHAR ignores trailing spaces, so distinct keys could become equal in a dump. */
-    struct kl_column shown = *col;
-    if (r->catalog->for_dump && col->declared.name == KL_DECLARED_CHAR) {
-        shown.declared.name = KL_DECLARED_VARCHAR;
-    }
-
-    struct kl__pg_column_type t = kl__pg_type_of(r->catalog, &shown);
+    struct kl__pg_column_type t = kl__pg_type_of(r->catalog, col);
     struct kl__pg_storage s = kl__pg_storage_of(t.type);
     ROW(r, COL(attrelid, o->oid), COL(attname, col->name), COL(atttypid, t.type->oid), COL(attstattarget, -1),
         COL(attlen, s.length), COL(attnum, attnum), COL(attndims, t.type->element != NULL), COL(attcacheoff, -1),

@@ -147,8 +147,7 @@ enum kl_rc kl__check_definition(const struct kl_table *t, struct kl_expr *const 
     for (size_t i = 0; i < t->n_cols; i++) {
         const struct kl_column *c = &t->cols[i];
         if (kl_table_get(t, row, (unsigned)i, arena, &vals[i]) != KL_OK ||
-            (vals[i].null && has_lost_value(t, row, i)) ||
-            kl_declared_fit_stored(&c->declared, arena, &vals[i], NULL) != KL_OK) {
+            (vals[i].null && has_lost_value(t, row, i)) || kl_column_fit(c->type, arena, &vals[i], NULL) != KL_OK) {
             return kl_fail(err, KL_E_CONSTRAINT,
                 "column \"%s\" of table \"%s\" cannot be converted to its new type: a value does not fit", c->name,
                 t->qualified.ptr);

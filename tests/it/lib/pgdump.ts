@@ -181,8 +181,8 @@ export function testPgDump(bin: string, hasVectors: boolean): void {
     succeeds(dump('-t', 'own', '--exclude-table-data=own'));
   });
 
-  test('CHAR keys keep their trailing spaces', async () => {
-    await kalam.rows("CREATE TABLE codes (code CHAR(3) PRIMARY KEY); INSERT INTO codes VALUES ('a'), ('a ')");
+  test('CHAR keys are padded', async () => {
+    await kalam.rows("CREATE TABLE codes (code CHAR(3) PRIMARY KEY); INSERT INTO codes VALUES ('a'), ('b ')");
     transfer('-t', 'codes');
     await compare(['codes']);
   });

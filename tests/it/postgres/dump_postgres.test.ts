@@ -28,7 +28,7 @@ const schema = `CREATE TYPE "Mood" AS ENUM ('sad', 'it''s fine');
     '{"a": 1.10}', '\\x00ff0a', '[0.1,-2,3.5]', '5f0c2f4e-8d1b-4a53-9d0e-0c6f5c1a2b3c', '2001:db8::5/64',
      'it''s fine', NULL);
   INSERT INTO all_types (id, ratio, "Body") VALUES (9007199254740993, 'NaN', ''), (3, 'Infinity', NULL);
-  CREATE TABLE dba.codes (code CHAR(3) PRIMARY KEY); INSERT INTO dba.codes VALUES ('a'), ('a ');
+  CREATE TABLE dba.codes (code CHAR(3) PRIMARY KEY); INSERT INTO dba.codes VALUES ('a'), ('b ');
   ALTER TABLE all_types ADD moods "Mood"[] DEFAULT '{sad}', ADD days DATE[], ADD texts VARCHAR(50)[];
   UPDATE all_types SET days = ARRAY[day, NULL], texts = ARRAY["Body"] WHERE true;
   CREATE INDEX words ON all_types USING text ("Body"); COMMENT ON COLUMN all_types.small IS 'it''s';

@@ -254,7 +254,7 @@ test('the offset in a TIMESTAMP string is ignored over the PostgreSQL protocol',
 
 test('jsonb - $1 removes the keys of an array parameter', async () => {
   const json = `'{"a":1,"b":2,"c":3}'::JSONB`;
-  assert.equal(await root.value(`SELECT ${json} - $1`, [['a', 'b']]), '{"c":3}');
+  assert.equal(await root.value(`SELECT ${json} - $1`, [['a', 'b']]), '{"c": 3}');
   assert.ok((await wire.exec(run(`SELECT (${json} - $1::TEXT[]) = '{"c":3}'`, '{a,b}'), sync)).includes('D t'));
 });
 

@@ -1,6 +1,7 @@
 /* Tests type names: every accepted spelling, type modifiers, invalid names, and round trips through the SQL and JSON
  * forms. */
 #include "support.h"
+#include "types/conform.h"
 
 static struct kl_type named(const char *name) {
     struct kl_type t;
@@ -113,7 +114,10 @@ static void expect_names(struct kl_type t, const char *sql, const char *json) {
     struct kl_type again;
     if (t.id != KL_T_NULL) {
         assert_int_equal(kl_type_parse(kl_buf_view(&b), &again, NULL), KL_OK);
-        assert_memory_equal(&again, &t, sizeof(t));
+        struct kl_type declared = t;
+        declared.pg = t.id == KL_T_JSON ? KL_PG_JSON : t.pg;
+        declared.modifier = t.id == KL_T_DECIMAL ? kl_decimal_modifier(t.precision, t.scale) : t.modifier;
+        assert_memory_equal(&again, &declared, sizeof(t));
     }
     kl_buf_clear(&b);
     kl_type_json_name(t, &b);

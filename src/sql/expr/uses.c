@@ -1,5 +1,5 @@
 /* The recorder of the names in a stored definition: see uses.h. */
-#include "sql/bind/uses.h"
+#include "sql/expr/uses.h"
 #include "sql/expr/node.h"
 #include "sql/lex/lex.h"
 
@@ -112,7 +112,7 @@ void kl_uses__add_column(const struct kl_table *t, int col, int location) {
         .name = c->name,
         .table = t,
         .column = c,
-        .enum_id = c->declared.enum_type != NULL ? c->declared.enum_type->created_us : 0});
+        .enum_id = c->type.labels != NULL ? c->type.labels->created_us : 0});
 }
 
 void kl_uses__add_view_depth(unsigned depth) {

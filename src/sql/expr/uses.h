@@ -3,8 +3,8 @@
  *
  * Many binders have no statement context, so the recorder is thread-local, like the budget of lex/work.h. Without a
  * recorder, the kl_uses__add functions do nothing. */
-#ifndef KL_SQL_BIND_USES_H
-#define KL_SQL_BIND_USES_H
+#ifndef KL_SQL_EXPR_USES_H
+#define KL_SQL_EXPR_USES_H
 
 #include "catalog/catalog.h"
 
