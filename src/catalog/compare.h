@@ -14,5 +14,7 @@ bool kl_cat_same_namespaces(const struct kl_cat *a, const struct kl_cat *b);
 typedef enum kl_rc kl_merge_check(const struct kl_cat *side, const struct kl_cat *merged, struct kl_err *err);
 /* Makes kl_catalog_rebase and kl_catalog_merge call `check` for both sides whenever they combine changes. */
 void kl_catalog_set_merge_check(struct kl_catalog *fork, kl_merge_check *check);
+/* Returns true if a function or its privileges differ between two snapshots. */
+bool kl_cat_functions_differ(const struct kl_cat *a, const struct kl_cat *b);
 
 #endif

@@ -1,5 +1,6 @@
 /* Looks up functions, and formats functions and triggers as SQL. Any thread. */
 #include "catalog/routine.h"
+#include "catalog/compare.h"
 
 const struct kl_function *kl_cat_function(const struct kl_cat *cat, struct kl_qualified name) {
     const struct kl_namespace *ns = kl_cat_namespace(cat, kl_slice_str(name.ns));
@@ -9,6 +10,23 @@ const struct kl_function *kl_cat_function(const struct kl_cat *cat, struct kl_qu
         }
     }
     return NULL;
+}
+
+/* Returns true if each namespace of `a` that has functions has the same ones in `b`. */
+static bool keeps_functions(const struct kl_cat *a, const struct kl_cat *b) {
+    for (size_t i = 0; i < kl_cat_n_namespaces(a); i++) {
+        const struct kl_namespace *ns = kl_cat_namespace_at(a, i);
+        const struct kl_namespace *peer = ns->functions != NULL ? kl_cat_namespace(b, kl_slice_str(ns->name)) : NULL;
+        const struct kl_functions *other = peer != NULL ? peer->functions : NULL;
+        if (ns->functions != other && (other == NULL || !kl_slice_eq(ns->functions->record, other->record))) {
+            return false;
+        }
+    }
+    return true;
+}
+
+bool kl_cat_functions_differ(const struct kl_cat *a, const struct kl_cat *b) {
+    return !keeps_functions(a, b) || !keeps_functions(b, a);
 }
 
 /* ---- definitions as SQL ---- */

@@ -3,7 +3,7 @@
  *
  * A plan is bound to one version of a table. The writer thread unregisters the groups of older versions, and the event
  * loops bind their queries again (kl_live__sub_table_altered). Re-run queries are invalidated, and detect the new
- * version when they run. */
+ * version when they run. The table ID 0 stands for a changed function, which invalidates all of them. */
 #include "live/registry.h"
 
 #include <stdio.h>

@@ -136,6 +136,9 @@ static enum kl_rc check_query(const struct kl_bound *b, struct kl_arena *arena, 
     if (p->uses & KL_USES_RANDOM) {
         return reject_feature(err, "use volatile functions", "Store the value in a column, and select that.");
     }
+    if (p->uses & KL_USES_ROUTINE) {
+        return reject_feature(err, "call user-defined functions", "Store the value in a column, and select that.");
+    }
     if (p->uses & KL_USES_SESSION) {
         return reject_feature(err, "use session functions such as CURRENT_USER",
             "A standing query runs without a session. Each user's rows are evaluated separately, and each message "

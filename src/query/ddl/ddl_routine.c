@@ -1,6 +1,6 @@
 /* Applies CREATE, ALTER and DROP FUNCTION, and CREATE and DROP TRIGGER, to the catalog. */
 #include "query/ddl/ddl_internal.h"
-#include "sql/exec/routine.h"
+#include "sql/bind/routine.h"
 
 static enum kl_rc fail_missing(struct kl_qualified name, struct kl_err *err) {
     return kl_fail_state(
@@ -21,10 +21,6 @@ static enum kl_rc check_replace(
         return kl_fail_state(err, KL_E_EXISTS, KL_STATE_DUPLICATE_FUNCTION,
             "function \"%s\" already exists with same argument types", old->name);
     }
-    if (strcmp(old->result, function->result) != 0) {
-        return kl_fail_state(
-            err, KL_E_EXEC, KL_STATE_INVALID_FUNCTION_DEFINITION, "cannot change return type of existing function");
-    }
     return KL_OK;
 }
 
@@ -38,6 +34,7 @@ enum kl_rc kl__ddl_change_function(struct kl__ddl *d, struct kl_err *err) {
     if (p->kind == KL_PLAN_CREATE_FUNCTION) {
         KL_TRY(check_replace(old, &function, p->replace, err));
         if (old != NULL) {
+            KL_TRY(kl_sql_check_replacement(old, &function, d->run->request->arena, err));
             function.granted = old->granted;
             function.revoked = old->revoked;
         }

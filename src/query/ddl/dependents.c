@@ -192,6 +192,27 @@ static bool is_redefined(const struct kl_plan *p, const struct kl_definition *ol
     }
 }
 
+/* Checks that a table's definition can still call its functions after one of them has changed. A policy also gives its
+ * table a new version, so that running statements and live queries bind it again. */
+static enum kl_rc follow_function(struct kl__ddl *d, const struct kl_transition *x, const struct kl_definition *old,
+    const struct kl_definition *now, struct kl_err *err) {
+    __attribute__((cleanup(kl_uses_deinit))) struct kl_uses uses = {0};
+    struct kl_err reason = {0};
+    if (kl_definition_uses(now, x->after, &uses, &reason) != KL_OK) {
+        return fail_changed(old, reason.msg, err);
+    }
+
+    const struct kl_table *t = old->table;
+    if (old->kind != KL_DEFINITION_POLICY || now->table->version != t->version) {
+        return KL_OK;
+    }
+    const struct kl_alter same = {
+        .op = KL_ALTER_POLICY, .old_policy = old->name, .policy = kl_table_policy(t, old->name)};
+    uint32_t version;
+    return kl_cat_alter_table(
+        d->catalog, kl_slice_str(t->ns), kl_slice_str(t->name), &same, kl__ddl_now_us(d->run->engine), &version, err);
+}
+
 /* Keeps, rewrites or drops one definition. The definitions that it uses have already been updated. */
 static enum kl_rc update_dependent(
     struct kl__ddl *d, const struct kl_transition *x, const struct kl_definition *old, struct kl_err *err) {
@@ -221,6 +242,12 @@ static enum kl_rc update_dependent(
     }
     if (dropped != NULL) {
         return drop_dependent(d, old, dropped, err);
+    }
+
+    bool changes_function = p->kind == KL_PLAN_CREATE_FUNCTION || p->kind == KL_PLAN_ALTER_FUNCTION ||
+                            p->kind == KL_PLAN_GRANT || p->kind == KL_PLAN_REVOKE;
+    if (changes_function && kl_definition_embeds_function(old)) {
+        return follow_function(d, x, old, &now, err);
     }
 
     struct kl_err reason = {0};

@@ -9,6 +9,7 @@
 #include "sql/bind/bind_rows.h"
 #include "sql/exec/stages.h"
 #include "sql/expr/uses.h"
+#include "sql/bind/routine_inline.h"
 
 #define NESTING_MAX 128
 #define VIEWS_MAX 32 /* maximum nesting of views */
@@ -323,6 +324,62 @@ static enum kl_rc bind_name(const struct kl_from_side *to, const PgQuery__RangeV
 
 /* ---- other FROM items ---- */
 
+/* Implements kl_call__query_fn. */
+static enum kl_rc bind_body(struct kl_select_scope *outer, const PgQuery__Node *query, struct kl_select_scope **ret) {
+    KL_TRY(open_scope(outer->planner, outer, outer, query, ret));
+    return bind_scope(*ret);
+}
+
+/* Binds a call of a user-defined function that returns rows as a derived table. */
+static enum kl_rc bind_row_function(const struct kl_from_side *to, const PgQuery__RangeFunction *f) {
+    struct kl_select_scope *s = to->scope, *inner;
+    struct kl_call *call = KL_ARENA_NEW(&s->planner->scratch, struct kl_call);
+    struct kl_scope_item item = {0};
+    if (call == NULL) {
+        return kl_sql__no_memory(s->planner->err);
+    }
+    KL_TRY(kl_call__bind_rows(call, s, f, bind_body, &inner));
+    KL_TRY(kl_from__describe(inner, &item));
+    KL_TRY(add_query_item(to, inner, item, &(struct kl_from_naming){.name = call->function->name, .alias = f->alias}));
+
+    struct kl_scope_item *added = &s->items[s->n_items - 1];
+    added->lockable = 0;
+    if (call->is_scalar && !f->ordinality) {
+        kl_from__name_value(added);
+    }
+    return KL_OK;
+}
+
+/* Rewrites SELECT f(..) to SELECT r FROM f(..) r, if f is a user-defined function that returns rows. */
+static enum kl_rc move_call_to_from(struct kl_select_scope *s) {
+    const PgQuery__SelectStmt *stmt = s->stmt;
+    if (stmt->n_from_clause > 0 || stmt->n_target_list != 1 || stmt->where_clause != NULL ||
+        stmt->having_clause != NULL || !kl_sql__calls_row_function(&s->binder, stmt->target_list[0]->res_target->val)) {
+        return KL_OK;
+    }
+    PgQuery__ResTarget *target = stmt->target_list[0]->res_target;
+    PgQuery__Node list = {.list = &(PgQuery__List){.n_items = 1, .items = &target->val}}, *functions = &list;
+    PgQuery__Alias alias = {.aliasname = (char *)":result"};
+    KL_TRY(bind_row_function(&(struct kl_from_side){.scope = s, .block = s->query},
+        &(PgQuery__RangeFunction){.n_functions = 1, .functions = &functions, .alias = &alias}));
+
+    struct rewritten {
+        PgQuery__SelectStmt stmt;
+        PgQuery__Node node, *list;
+        PgQuery__ResTarget target;
+    } *r = KL_ARENA_NEW(&s->planner->scratch, struct rewritten);
+    if (r == NULL) {
+        return kl_sql__no_memory(s->planner->err);
+    }
+    *r = (struct rewritten){*stmt, *stmt->target_list[0], &r->node, *target};
+    r->stmt.target_list = &r->list;
+    r->node.res_target = &r->target;
+    r->target.name = kl_pg__slice(target->name).len > 0 ? target->name : (char *)kl_sql__output_name(target->val);
+    r->target.val = kl_pg__column_node(&s->planner->scratch, NULL, alias.aliasname, -1);
+    s->stmt = &r->stmt;
+    return r->target.val != NULL ? KL_OK : kl_sql__no_memory(s->planner->err);
+}
+
 /* Binds a function in FROM. Some functions, such as pg_get_keywords(), are read like catalog relations. */
 static enum kl_rc bind_function(const struct kl_from_side *to, const PgQuery__RangeFunction *f) {
     const PgQuery__Node *call = f->functions[0]->list->items[0];
@@ -330,6 +387,9 @@ static enum kl_rc bind_function(const struct kl_from_side *to, const PgQuery__Ra
                     call->node_case == PG_QUERY__NODE__NODE_FUNC_CALL;
     if (is_plain && kl_pg__reads_files(call->func_call, NULL)) {
         return kl_from__add_files(to, call->func_call, f->alias);
+    }
+    if (kl_sql__calls_row_function(&to->scope->binder, call)) {
+        return bind_row_function(to, f);
     }
     struct kl_slice name = is_plain && call->func_call->n_args == 0 ? kl_sql__func_name(call->func_call) : KL_S("");
     struct kl_table *t = kl_pg_relation_of_function(name);
@@ -474,6 +534,7 @@ static enum kl_rc bind_scope(struct kl_select_scope *s) {
         stmt = s->stmt;
     }
     KL_TRY(kl_sql__check_select(stmt, p->err));
+    KL_TRY(move_call_to_from(s));
     for (size_t i = 0; i < stmt->n_from_clause; i++) {
         KL_TRY(bind_item(&(struct kl_from_side){.scope = s, .block = q}, stmt->from_clause[i]));
     }

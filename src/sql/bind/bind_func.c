@@ -172,8 +172,9 @@ static enum kl_rc unknown_function(const struct kl_binder *b, const PgQuery__Fun
             f->n_args > 0 ? "..." : "", f->n_args);
     }
     kl_fail_at(err, KL_E_UNSUPPORTED, at, "function %s() is not supported here", name);
-    kl_err_hint(err, "The function does not exist, or can be used only in queries. User-defined functions are not "
-                     "supported in defaults, constraints and policies: in a policy, use a subquery instead.");
+    kl_err_hint(err,
+        "The function does not exist, or can be used only in queries. In the definition of a table or policy, "
+        "qualify a user-defined function that is in another namespace than the table.");
     return KL_E_UNSUPPORTED;
 }
 

@@ -260,6 +260,12 @@ enum kl_rc kl_from__add_list(const struct kl_from_side *to, const struct kl_list
     return kl_from__add_query(to, r, &item, n);
 }
 
+void kl_from__name_value(struct kl_scope_item *item) {
+    item->columns[1] = item->columns[0];
+    item->columns[1].result_col.name = kl_slice_str(item->name);
+    item->value = &item->columns[1];
+}
+
 enum kl_rc kl_from__add_function(const struct kl_from_side *to, const PgQuery__RangeFunction *f) {
     const struct kl_from_naming n = {.name = kl_sql__output_name(f->functions[0]->list->items[0]), .alias = f->alias};
     struct kl_list *lists;
@@ -268,10 +274,7 @@ enum kl_rc kl_from__add_function(const struct kl_from_side *to, const PgQuery__R
     KL_TRY(kl_from__add_list(to, lists, n_lists, f->ordinality, &n));
     struct kl_scope_item *item = &to->scope->items[to->scope->n_items - 1];
     if (item->n_columns == 1 && f->n_coldeflist == 0) {
-        /* Store the function's value in columns[1], which is unused without WITH ORDINALITY. */
-        item->columns[1] = item->columns[0];
-        item->columns[1].result_col.name = kl_slice_str(item->name);
-        item->value = &item->columns[1];
+        kl_from__name_value(item);
     }
     return KL_OK;
 }

@@ -4,6 +4,7 @@
  * into many rows. */
 #include "sql/bind/bind_list.h"
 #include "sql/bind/bind_rows.h"
+#include "sql/bind/routine_inline.h"
 
 #define CELLS_MAX 250000
 
@@ -189,6 +190,8 @@ enum kl_rc kl_sql__bind_functions(
             return kl_fail(p->err, KL_E_INVALID_SQL, "a function can have only one column definition list");
         }
         names[i] = n == 1 && f->alias != NULL ? f->alias->aliasname : kl_sql__output_name(call);
+        const char *output = kl_sql__output_argument(&s->binder, call);
+        names[i] = output != NULL ? output : names[i];
         for (size_t k = 0; k < count_calls(call); k++, l++) {
             PgQuery__Node one = *call;
             PgQuery__FuncCall one_array;

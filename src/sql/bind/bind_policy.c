@@ -142,13 +142,14 @@ static enum kl_rc reject_text_json_comparison(const struct kl_plan *plan, const 
 }
 
 /* Binds a policy's USING and WITH CHECK conditions into `plan`, and checks that the
- * caller may read the tables in their subqueries. */
+ * caller may read the tables in their subqueries. `ret_in_definer` is kl_policy_scope.in_definer. */
 static enum kl_rc check_policy(const struct kl_sql_ctx *ctx, struct kl_plan *plan, const struct kl_table *t,
-    const struct kl_policy *p, struct kl_err *err) {
+    const struct kl_policy *p, bool *ret_in_definer, struct kl_err *err) {
     const char *texts[] = {p->using, p->check};
     struct kl_policy_scope s;
     unsigned attempts;
     KL_TRY(kl_sql__policy_scope(&s, ctx, plan, t, &attempts, err));
+    s.in_definer = ret_in_definer;
     for (size_t i = 0; i < KL_LEN(texts); i++) {
         struct kl_expr *test = NULL;
         if (texts[i][0] != '\0') {
@@ -172,7 +173,7 @@ static enum kl_rc check_policy(const struct kl_sql_ctx *ctx, struct kl_plan *pla
 enum kl_rc kl_sql_check_policy(
     const struct kl_sql_ctx *ctx, const struct kl_table *t, const struct kl_policy *p, struct kl_err *err) {
     struct kl_plan *plan = kl_sql__plan_new(KL_PLAN_SELECT, ctx);
-    enum kl_rc rc = check_policy(ctx, plan, t, p, err);
+    enum kl_rc rc = check_policy(ctx, plan, t, p, NULL, err);
     kl_plan_unref(plan);
     return rc;
 }
@@ -182,30 +183,34 @@ enum kl_rc kl_sql_check_policy(
 /* Returns the first table that a subquery of policy p reads and that `matches` accepts, or NULL. The catalog owns the
  * result. `of` is the policy's table. */
 static const struct kl_table *find_read(const struct kl_cat *cat, const struct kl_table *of, const struct kl_policy *p,
-    bool (*matches)(const struct kl_table *read, const struct kl_table *t), const struct kl_table *t) {
+    bool (*matches)(const struct kl_table *read, bool in_definer, const struct kl_table *t), const struct kl_table *t) {
     const struct kl_session admin = {.role = KL_ROLE_SYSTEM};
     const struct kl_sql_ctx ctx = {.cat = (struct kl_cat *)cat, .session = &admin};
     struct kl_plan *plan = kl_sql__plan_new(KL_PLAN_SELECT, &ctx);
     struct kl_err ignored = {0};
     const struct kl_table *found = NULL;
+    bool in_definer[KL_SUBQUERIES_MAX];
     /* errors are ignored, because an invalid policy admits no rows */
-    (void)check_policy(&ctx, plan, of, p, &ignored);
+    (void)check_policy(&ctx, plan, of, p, in_definer, &ignored);
     for (size_t i = 0; found == NULL && i < plan->n_subqueries; i++) {
-        found = matches(plan->subqueries[i]->table, t) ? plan->subqueries[i]->table : NULL;
+        found = matches(plan->subqueries[i]->table, in_definer[i], t) ? plan->subqueries[i]->table : NULL;
     }
     kl_plan_unref(plan);
     return found;
 }
 
-static bool is_same(const struct kl_table *read, const struct kl_table *t) { return read->id == t->id; }
+static bool is_same(const struct kl_table *read, bool in_definer, const struct kl_table *t) {
+    return read->id == t->id;
+}
 
-static bool is_same_or_has_row_security(const struct kl_table *read, const struct kl_table *t) {
-    return is_same(read, t) || kl_table_has_row_security(read);
+/* Returns true if PostgreSQL would apply policies to the table that a policy of t reads. */
+static bool is_protected(const struct kl_table *read, bool in_definer, const struct kl_table *t) {
+    return !in_definer && (read->id == t->id || kl_table_has_row_security(read));
 }
 
 const struct kl_table *kl_sql__protected_table_read(
     const struct kl_cat *cat, const struct kl_table *t, const struct kl_policy *p) {
-    return find_read(cat, t, p, is_same_or_has_row_security, t);
+    return find_read(cat, t, p, is_protected, t);
 }
 
 const struct kl_table *kl_sql__policy_reader(const struct kl_cat *cat, const struct kl_table *t) {

@@ -2,6 +2,7 @@
  * views, joins, subqueries and common table expressions. It produces only names; the binder later checks them and
  * determines their types. The traversal is limited in depth and in total steps. */
 #include "sql/bind/binder.h"
+#include "sql/bind/routine_inline.h"
 
 #define MAX_NESTING 32
 #define MAX_COLUMNS 4096
@@ -237,7 +238,7 @@ static enum kl_rc item_columns(
             call && call->node_case == PG_QUERY__NODE__NODE_FUNC_CALL ? call->func_call : NULL;
         bool arrays = fn && fn->n_args > 1 && kl_slice_eq_str(kl_sql__func_name(fn), "unnest");
         if (!a || a->n_colnames > 1 || f->ordinality || f->n_coldeflist || arrays ||
-            (fn && kl_pg__reads_files(fn, NULL))) {
+            (fn && (kl_pg__reads_files(fn, NULL) || kl_sql__called_function(b, call) != NULL))) {
             b->any_width = true;
             return unknown_columns(err);
         }

@@ -29,6 +29,7 @@ struct comparison {
     struct kl_expr *left;
     struct kl_slice op;
     const PgQuery__Node *target;
+    struct kl_call *call;   /* the function that returns `target`, or NULL */
     enum kl_expr_test test; /* truth value that the comparison must yield: true, false or unknown */
 };
 
@@ -60,14 +61,13 @@ static struct kl_policy_scope *scope_of(struct kl_binder *b) {
 /* ---- names ---- */
 
 /* Finds a table that a policy subquery reads, and checks that it is SHARED. An unqualified name is resolved in the
- * namespace of the policy's table. */
+ * namespace of the policy's table, or in the search path of the enclosing function. */
 static enum kl_rc find_table(
     struct kl_policy_scope *s, const PgQuery__RangeVar *v, struct kl_table **ret, struct kl_err *err) {
     struct kl_rel_name name = kl_sql__rel_name(&s->binder, v);
-    while (s->outer != NULL) {
-        s = s->outer;
+    if (name.ns.len == 0) {
+        name.ns = s->binder.definition_ns != NULL ? kl_slice_str(s->binder.definition_ns) : s->binder.ctx->session->ns;
     }
-    name.ns = name.ns.len > 0 ? name.ns : kl_slice_str(s->binder.table->ns);
     KL_TRY(kl_sql__find_table(s->binder.ctx, &name, ret, err));
     kl_uses__add(
         &(struct kl_use){.kind = KL_USE_RELATION, .location = v->location, .name = (*ret)->name, .table = *ret});
@@ -125,7 +125,11 @@ static enum kl_rc bind_column(
     struct kl_binder *b, const PgQuery__ColumnRef *ref, struct kl_expr **ret, struct kl_err *err) {
     struct kl_policy_scope *s = scope_of(b), *owner = s;
     int col;
-    for (; owner != NULL && !names_table(owner->binder.ctx, owner->binder.table, owner->binder.alias, ref);
+    const struct kl_policy_scope *body = s;
+    while (body != NULL && body->call == NULL) {
+        body = body->outer;
+    }
+    for (; owner != body && !names_table(owner->binder.ctx, owner->binder.table, owner->binder.alias, ref);
          owner = owner->outer) {
         for (size_t i = 0; i < owner->n_later; i++) {
             const PgQuery__Alias *alias = owner->later[i]->alias;
@@ -136,6 +140,18 @@ static enum kl_rc bind_column(
             }
         }
     }
+
+    *ret = body != NULL ? kl_policy__variable(body, ref) : NULL;
+    if (*ret != NULL && (owner == body || body->call->query.conflict == KL_CONFLICT_USE_VARIABLE)) {
+        return import_value(s, body, ret, err);
+    }
+    if (body != NULL && (owner == body || (*ret != NULL && body->call->query.conflict == KL_CONFLICT_ERROR))) {
+        struct kl_slice name = kl_pg__slice(kl_pg__string(ref->fields[ref->n_fields - 1]));
+        return kl_fail_state(err, KL_E_EXEC, owner == body ? KL_STATE_UNDEFINED_COLUMN : KL_STATE_AMBIGUOUS_COLUMN,
+            "column \"%.*s\" %s in function %s()", KL_FMT(name), owner == body ? "does not exist" : "is ambiguous",
+            body->variables.name);
+    }
+
     owner = owner != NULL ? owner : s; /* if no scope has the column, bind in the innermost one to report the error */
     KL_TRY(kl_sql__bind_column(&owner->binder, ref, &col, err));
     if (col < 0) {
@@ -326,6 +342,9 @@ static enum kl_rc add_subquery(
     (*ret)->flags |= KL_EXPR_STATEMENT | KL_EXPR_SUBQUERY | (q->value != NULL ? KL_EXPR_NULLABLE : 0);
     (*ret)->eval = kl_subquery_eval;
     (*ret)->index = (unsigned)plan->n_subqueries;
+    if (s->in_definer != NULL) {
+        s->in_definer[plan->n_subqueries] = s->binder.ctx->session->in_definer;
+    }
     kl_table_ref(q->table);
     plan->subqueries[plan->n_subqueries++] = q;
     s->outer->binder.uses |= s->binder.uses;
@@ -362,6 +381,9 @@ static enum kl_rc bind_comparison(
     struct kl_policy_scope *s, const struct comparison *c, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr *left = c->left, *right;
     KL_TRY(kl_sql__bind_expr(&s->binder, c->target, &right, err));
+    if (c->call != NULL) {
+        KL_TRY(kl_call__convert_result(c->call, &s->binder, c->call->columns[0].type, &right));
+    }
     KL_TRY(import_value(s, c->scope, &left, err));
     KL_TRY(kl_expr_op(&s->binder.eb, c->op, left, right, 0, ret, err));
     KL_TRY(kl_expr__require_bool(&s->binder.eb, ret, "ANY", 0, err));
@@ -389,7 +411,12 @@ static enum kl_rc open_scope(
                                       .alias = kl_pg__slice(v->alias != NULL ? v->alias->aliasname : NULL),
                                       .has_alias = v->alias != NULL,
                                       .bind_column = bind_column,
-                                      .bind_link = bind_link},
+                                      .bind_link = bind_link,
+                                      .bind_body = kl_policy__bind_body,
+                                      .narrow = outer->binder.narrow,
+                                      .in_definition = true,
+                                      .definition_ns = outer->binder.definition_ns},
+        .in_definer = outer->in_definer,
         .outer = outer,
         .args = KL_ARENA_ARRAY(outer->binder.eb.arena, struct kl_expr *, ARGS_MAX),
         .attempts = outer->attempts};
@@ -507,20 +534,12 @@ static enum kl_rc bind_in_elements(
     return kl_expr_is(&s->binder.eb, c->test, *ret, 0, ret, err);
 }
 
-/* Builds an expression that is true if the comparison of an IN, ANY or ALL has the result `test` for at least one row
- * of the subquery. */
-static enum kl_rc bind_some(struct kl_policy_scope *s, const PgQuery__SubLink *link, enum kl_expr_test test,
-    struct kl_expr **ret, struct kl_err *err) {
+/* Implements bind_some for a subquery, once the left operand is bound. */
+static enum kl_rc compare_with_query(
+    struct comparison c, const PgQuery__SubLink *link, struct kl_expr **ret, struct kl_err *err) {
+    struct kl_policy_scope *s = c.scope;
     struct parts p = {0};
-    struct comparison c = {.scope = s, .op = KL_S("="), .test = test};
-    if (link->n_oper_name > 0) {
-        c.op = kl_pg__slice(kl_pg__string(link->oper_name[link->n_oper_name - 1]));
-    }
-    if (kl_sql__is_row(link->testexpr)) {
-        return unsupported(err, "comparing several columns at once");
-    }
     KL_TRY(decompose(link, &p, err));
-    KL_TRY(kl_sql__bind_expr(&s->binder, link->testexpr, &c.left, err));
     c.target = p.value;
     if (p.n_tables == 0 && json_elements_arg(c.target) != NULL) {
         return bind_in_elements(s, &c, ret, err);
@@ -531,6 +550,50 @@ static enum kl_rc bind_some(struct kl_policy_scope *s, const PgQuery__SubLink *l
     }
     KL_TRY(add_condition(&p, (struct condition){.compare = c}, err));
     return bind_tables(s, &p, ret, err);
+}
+
+/* Implements bind_some for the rows of a user-defined function. */
+static enum kl_rc compare_with_call(
+    struct comparison c, const PgQuery__FuncCall *node, struct kl_expr **ret, struct kl_err *err) {
+    struct kl_binder *b = &c.scope->binder;
+    kl_autofree struct kl_call *call = c.call = kl_xmalloc(sizeof(*call));
+    struct kl_expr *both[2];
+    KL_TRY(kl_call__resolve(call, b, kl_sql__bind_expr, node, err));
+    KL_TRY(kl_call__describe(call));
+    if (!call->is_scalar) {
+        return unsupported(err, "a function that returns several columns");
+    }
+    KL_TRY(kl_call__convert_arguments(call, b));
+    KL_TRY(kl_call__runs(call, b, &both[1]));
+
+    struct kl_policy_scope saved;
+    KL_TRY(kl_call__enter(call, call->query.sql));
+    const PgQuery__SubLink link = {
+        .sub_link_type = PG_QUERY__SUB_LINK_TYPE__ANY_SUBLINK, .subselect = call->tree->stmts[0]->stmt};
+    enum kl_rc rc = kl_policy__enter_call(c.scope, call, &saved);
+    if (rc == KL_OK) {
+        rc = compare_with_query(c, &link, &both[0], err);
+        kl_policy__leave_call(c.scope, &saved);
+    }
+    kl_call__leave(call);
+    KL_TRY(rc);
+    return kl_sql__combine_conditions(&b->eb, KL_EXPR_AND, both, call->header.is_strict ? 2 : 1, ret, err);
+}
+
+/* Builds an expression that is true if the comparison of an IN, ANY or ALL has the result `test` for at least one row
+ * of the subquery. */
+static enum kl_rc bind_some(struct kl_policy_scope *s, const PgQuery__SubLink *link, enum kl_expr_test test,
+    struct kl_expr **ret, struct kl_err *err) {
+    struct comparison c = {.scope = s, .op = KL_S("="), .test = test};
+    if (link->n_oper_name > 0) {
+        c.op = kl_pg__slice(kl_pg__string(link->oper_name[link->n_oper_name - 1]));
+    }
+    if (kl_sql__is_row(link->testexpr)) {
+        return unsupported(err, "comparing several columns at once");
+    }
+    KL_TRY(kl_sql__bind_expr(&s->binder, link->testexpr, &c.left, err));
+    const PgQuery__FuncCall *node = kl_policy__set_call(s, link->subselect);
+    return node != NULL ? compare_with_call(c, node, ret, err) : compare_with_query(c, link, ret, err);
 }
 
 /* Binds ANY or ALL with three-valued logic. ANY is true if any comparison is true, and ALL is false if any is false.
@@ -604,7 +667,10 @@ enum kl_rc kl_sql__policy_scope(struct kl_policy_scope *s, const struct kl_sql_c
                                       .eb = {.arena = &plan->arena, .in_policy = true},
                                       .table = (struct kl_table *)t,
                                       .bind_column = bind_column,
-                                      .bind_link = bind_link},
+                                      .bind_link = bind_link,
+                                      .bind_body = kl_policy__bind_body,
+                                      .in_definition = true,
+                                      .definition_ns = t->ns},
         .attempts = attempts};
     return kl_sql__scope_slots(&s->binder, true, err);
 }

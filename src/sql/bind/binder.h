@@ -12,6 +12,8 @@
 #include <pg_query.h>
 #include <pg_query/pg_query.pb-c.h>
 
+struct kl_call; /* defined in routine_inline.h */
+
 /* State for binding one statement. Everything that outlives binding is allocated in the plan's arena. */
 struct kl_binder {
     const struct kl_sql_ctx *ctx;
@@ -54,6 +56,12 @@ struct kl_binder {
         struct kl_binder *b, const PgQuery__ColumnRef *ref, struct kl_expr **ret, struct kl_err *err);
     enum kl_rc (*bind_link)(
         struct kl_binder *b, const PgQuery__SubLink *link, struct kl_expr **ret, struct kl_err *err);
+    /* Replaces bind_link for the body of an inlined function. Set only in policies. */
+    enum kl_rc (*bind_body)(
+        struct kl_binder *b, struct kl_call *call, const PgQuery__SubLink *link, struct kl_expr **ret);
+    bool in_definition; /* true in an expression that a table stores, and in the functions that it calls */
+    /* the namespace of that table, which replaces the search path for calls; NULL inside a function */
+    const char *definition_ns;
 };
 
 /* Converts a 0-based parse tree location to a 1-based error position. Returns 0 if the location is unknown or the text

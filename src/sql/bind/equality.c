@@ -13,7 +13,8 @@ static bool same_node(const struct kl_expr *a, const struct kl_expr *b) {
     case KL_EXPR_KIND_SUBQUERY:
         return a->index == b->index;
     case KL_EXPR_KIND_CALL:
-        return a->func == b->func;
+        /* Each call of a user-defined function has its own descriptor, whose name is qualified. */
+        return a->func == b->func || (strchr(a->func->name, '.') != NULL && strcmp(a->func->name, b->func->name) == 0);
     case KL_EXPR_KIND_CAST:
         return a->op == b->op && kl_type_identical(a->type, b->type);
     case KL_EXPR_KIND_QUERY:

@@ -396,6 +396,15 @@ static enum kl_rc choose_path(struct kl_planner *p, struct kl_select *sel, struc
     KL_TRY(kl_sql__choose_access(&in, path, p->err));
     if (sel->n_steps == 1 && !step->left) {
         KL_TRY(kl_sql__choose_hybrid(&in, sel, path, p->err));
+        /* The filter is evaluated twice, and once while the index is locked. */
+        bool is_simple = sel->stages == NULL && sel->n_locks == 0;
+        const struct kl_expr *parts[] = {in.filter, in.limit, in.offset};
+        for (size_t i = 0; i < KL_LEN(parts); i++) {
+            is_simple &= parts[i] == NULL || !(parts[i]->flags & (KL_EXPR_VOLATILE | KL_EXPR_QUERY));
+        }
+        if (is_simple) {
+            KL_TRY(kl_sql__choose_nearest(&in, NULL, path, p->err));
+        }
     }
     if (in.n_order > 0) {
         sel->n_presorted = path->ordered ? in.n_order : path->n_ordered;

@@ -3,210 +3,15 @@
  * As in PostgreSQL, an error in a body is raised only when execution reaches it, so one trigger function can serve
  * tables with different columns. */
 #include "sql/bind/routine_call.h"
-#include "sql/bind/routine_compiler.h"
-#include "sql/bind/search_path.h"
+#include "sql/bind/routine_inline.h"
 #include "sql/expr/node.h"
 #include "auth/privilege.h"
 #include "base/steps_scope.h"
-#include "sql/bind/builtin_names.h"
 #include "sql/expr/uses.h"
 
-#define CALL_DEPTH_MAX 16
-
 /* The functions that this thread is compiling, outermost first. */
-static _Thread_local const struct kl_function *callers[CALL_DEPTH_MAX];
+static _Thread_local const struct kl_function *callers[KL_CALL_DEPTH_MAX];
 static _Thread_local size_t n_callers;
-
-/* ---- the clauses of CREATE FUNCTION ---- */
-
-/* Returns a type's name without modifiers, which functions ignore, or NULL if the arena is full. */
-static const char *type_text(const PgQuery__TypeName *type, struct kl_arena *arena) {
-    const char *text = "";
-    for (size_t i = 0; text != NULL && i < type->n_names; i++) {
-        const char *part = kl_pg__string(type->names[i]);
-        const char *quote = part[strspn(part, "abcdefghijklmnopqrstuvwxyz0123456789_")] != '\0' ? "\"" : "";
-        if (strcmp(part, "pg_catalog") != 0) {
-            text = kl_arena_printf(arena, "%s%s%s%s%s", text, text[0] != '\0' ? "." : "", quote, part, quote);
-        }
-    }
-    return text != NULL && type->n_array_bounds > 0 ? kl_arena_printf(arena, "%s[]", text) : text;
-}
-
-static enum kl_rc copy_text(const char *text, struct kl_arena *arena, const char **ret, struct kl_err *err) {
-    *ret = kl_arena_dup(arena, kl_pg__slice(text)).ptr;
-    return *ret != NULL ? KL_OK : kl_sql__no_memory(err);
-}
-
-/* Appends a SET clause to h->settings as name=value, unless it has no value. */
-static enum kl_rc add_setting(
-    const PgQuery__VariableSetStmt *set, struct kl_arena *arena, struct kl_function_header *h, struct kl_err *err) {
-    if (set->n_args == 0) {
-        return KL_OK;
-    }
-    struct kl_buf text = {0};
-    for (size_t i = 0; i < set->n_args; i++) {
-        const PgQuery__AConst *number =
-            set->args[i]->node_case == PG_QUERY__NODE__NODE_A_CONST ? set->args[i]->a_const : NULL;
-        const char *value = kl_pg__text_const(set->args[i]);
-        kl_buf_printf(&text, i == 0 ? "%s=" : ", ", set->name);
-        if (value != NULL && strcmp(set->name, "search_path") == 0) {
-            bool is_plain = value[0] != '\0' && value[strspn(value, "abcdefghijklmnopqrstuvwxyz0123456789_")] == '\0';
-            kl_buf_printf(&text, is_plain ? "%s" : "\"%s\"", strcmp(value, "default") == 0 ? "public" : value);
-        } else if (value != NULL) {
-            kl_buf_puts(&text, value);
-        } else if (number != NULL && number->val_case == PG_QUERY__A__CONST__VAL_IVAL) {
-            kl_buf_i64(&text, number->ival->ival);
-        } else if (number != NULL && number->val_case == PG_QUERY__A__CONST__VAL_FVAL) {
-            kl_buf_puts(&text, number->fval->fval);
-        }
-    }
-
-    const char *copy = text.failed ? NULL : kl_arena_dup(arena, kl_buf_view(&text)).ptr;
-    kl_buf_deinit(&text);
-    h->settings[h->n_settings++] = copy;
-    return copy != NULL ? KL_OK : kl_sql__no_memory(err);
-}
-
-/* Appends a parameter to h->parameters. */
-static enum kl_rc add_parameter(
-    const PgQuery__FunctionParameter *p, struct kl_arena *arena, struct kl_function_header *h, struct kl_err *err) {
-    static const char modes[] = {[PG_QUERY__FUNCTION_PARAMETER_MODE__FUNC_PARAM_IN] = 'i',
-        [PG_QUERY__FUNCTION_PARAMETER_MODE__FUNC_PARAM_OUT] = 'o',
-        [PG_QUERY__FUNCTION_PARAMETER_MODE__FUNC_PARAM_INOUT] = 'b',
-        [PG_QUERY__FUNCTION_PARAMETER_MODE__FUNC_PARAM_VARIADIC] = 'v',
-        [PG_QUERY__FUNCTION_PARAMETER_MODE__FUNC_PARAM_TABLE] = 't',
-        [PG_QUERY__FUNCTION_PARAMETER_MODE__FUNC_PARAM_DEFAULT] = 'i'};
-    struct kl_function_parameter *added = &h->parameters[h->n_parameters++];
-    *added = (struct kl_function_parameter){.type = type_text(p->arg_type, arena), .mode = modes[p->mode]};
-    return added->type != NULL ? copy_text(p->name, arena, &added->name, err) : kl_sql__no_memory(err);
-}
-
-/* Reads one option of CREATE FUNCTION. COST, ROWS, PARALLEL and LEAKPROOF only advise PostgreSQL's planner. */
-static enum kl_rc read_option(
-    const PgQuery__DefElem *option, struct kl_arena *arena, struct kl_function_header *h, struct kl_err *err) {
-    const char *name = option->defname;
-    if (strcmp(name, "as") == 0) {
-        KL_TRY(copy_text(kl_pg__string(option->arg->list->items[0]), arena, &h->body, err));
-    } else if (strcmp(name, "language") == 0) {
-        KL_TRY(copy_text(kl_pg__string(option->arg), arena, &h->language, err));
-    } else if (strcmp(name, "volatility") == 0) {
-        h->volatility = kl_pg__string(option->arg)[0];
-    } else if (strcmp(name, "strict") == 0) {
-        h->is_strict = option->arg->boolean->boolval;
-    } else if (strcmp(name, "security") == 0) {
-        h->is_security_definer = option->arg->boolean->boolval;
-    } else if (strcmp(name, "window") == 0 || strcmp(name, "transform") == 0) {
-        h->unsupported = "WINDOW or TRANSFORM";
-    } else if (strcmp(name, "set") == 0) {
-        const PgQuery__VariableSetStmt *set = option->arg->variable_set_stmt;
-        size_t n = 0;
-        KL_TRY(add_setting(set, arena, h, err));
-        h->search_path = "pg_catalog";
-        for (size_t i = 0; i < set->n_args; i++) {
-            const char *schema = kl_pg__text_const(set->args[i]);
-            if (schema != NULL && schema[0] != '\0' && strcmp(schema, "pg_catalog") != 0 &&
-                strcmp(schema, "pg_temp") != 0) {
-                KL_TRY(copy_text(schema, arena, &h->search_path, err));
-                n++;
-            }
-        }
-        if (strcmp(set->name, "search_path") != 0 || set->n_args == 0 || n > 1) {
-            h->unsupported = "a SET clause other than a search_path with one schema";
-        }
-    }
-    return KL_OK;
-}
-
-/* Copies the arguments, result type and options of a parsed CREATE FUNCTION into *h. */
-static enum kl_rc read_header(
-    const PgQuery__CreateFunctionStmt *s, struct kl_arena *arena, struct kl_function_header *h, struct kl_err *err) {
-    if (s->n_parameters > KL_ROUTINE_ARGUMENTS_MAX) {
-        return kl_fail(err, KL_E_TOO_LARGE, "a function can have at most %d arguments", KL_ROUTINE_ARGUMENTS_MAX);
-    }
-    if (s->sql_body != NULL) {
-        return kl_sql__unavailable(err, "a function body that is not a string");
-    }
-    h->parameters = KL_ARENA_ARRAY(arena, struct kl_function_parameter, s->n_parameters + 1);
-    h->settings = KL_ARENA_ARRAY(arena, const char *, s->n_options + 1);
-    if (h->parameters == NULL || h->settings == NULL) {
-        return kl_sql__no_memory(err);
-    }
-
-    for (size_t i = 0; i < s->n_parameters; i++) {
-        const PgQuery__FunctionParameter *p = s->parameters[i]->function_parameter;
-        KL_TRY(add_parameter(p, arena, h, err));
-        if (p->mode != PG_QUERY__FUNCTION_PARAMETER_MODE__FUNC_PARAM_IN &&
-            p->mode != PG_QUERY__FUNCTION_PARAMETER_MODE__FUNC_PARAM_DEFAULT) {
-            h->unsupported = "an OUT, INOUT or VARIADIC argument";
-            h->result = "record";
-        } else if (p->defexpr != NULL) {
-            h->unsupported = "an argument with a default";
-        }
-        if (p->mode == PG_QUERY__FUNCTION_PARAMETER_MODE__FUNC_PARAM_OUT ||
-            p->mode == PG_QUERY__FUNCTION_PARAMETER_MODE__FUNC_PARAM_TABLE) {
-            continue;
-        }
-        const char *type = h->parameters[i].type;
-        h->signature = kl_arena_printf(arena, "%s%s%s", h->signature, h->n_arguments > 0 ? ", " : "", type);
-        if (h->signature == NULL) {
-            return kl_sql__no_memory(err);
-        }
-        h->types[h->n_arguments] = type;
-        h->names[h->n_arguments++] = h->parameters[i].name;
-    }
-    for (size_t i = 0; i < s->n_options; i++) {
-        KL_TRY(read_option(s->options[i]->def_elem, arena, h, err));
-    }
-    if (s->return_type != NULL) {
-        h->returns_set = s->return_type->setof;
-        h->result = type_text(s->return_type, arena);
-        if (h->result == NULL) {
-            return kl_sql__no_memory(err);
-        }
-    }
-    if (h->returns_set) {
-        h->unsupported = "RETURNS SETOF or TABLE";
-    }
-    return KL_OK;
-}
-
-enum kl_rc kl_sql_function_header(
-    const char *definition, struct kl_arena *arena, struct kl_function_header *ret, struct kl_err *err) {
-    const char *text = kl_arena_printf(arena, "CREATE FUNCTION f %s", definition);
-    PgQuery__ParseResult *tree;
-    *ret = (struct kl_function_header){.signature = "", .volatility = 'v'};
-    if (text == NULL) {
-        return kl_sql__no_memory(err);
-    }
-    KL_TRY(kl_pg__parse(text, false, &tree, err));
-    enum kl_rc rc = read_header(tree->stmts[0]->stmt->create_function_stmt, arena, ret, err);
-    pg_query__parse_result__free_unpacked(tree, NULL);
-    return rc;
-}
-
-const struct kl_function *kl_sql__find_function(const struct kl_sql_ctx *ctx, struct kl_qualified *name) {
-    struct kl_search_path path = {0};
-    struct kl_slice first = name->ns != NULL ? kl_slice_str(name->ns) : ctx->session->ns;
-    if (name->ns == NULL) {
-        kl_sql_search_path(ctx->cat, ctx->session, &path);
-    }
-    for (size_t i = 0; i <= path.n; i++) {
-        struct kl_slice written = i == 0 ? first : kl_slice_str(path.names[i - 1]);
-        const struct kl_namespace *ns = kl_cat_namespace(ctx->cat, kl_cat_resolve_namespace(ctx->cat, written));
-        const struct kl_function *f =
-            ns != NULL ? kl_cat_function(ctx->cat, (struct kl_qualified){ns->name, name->name}) : NULL;
-        if (f != NULL) {
-            name->ns = ns->name;
-            return f;
-        }
-    }
-    return NULL;
-}
-
-bool kl_sql__is_function_hidden(const struct kl_sql_ctx *ctx, struct kl_slice name) {
-    struct kl_qualified function = {.name = kl_sql__added_function(name)};
-    return function.name != NULL && ctx != NULL && ctx->cat != NULL && kl_sql__find_function(ctx, &function) != NULL;
-}
 
 /* ---- bodies ---- */
 
@@ -255,6 +60,31 @@ static enum kl_rc signature_variable(
     return KL_OK;
 }
 
+/* Checks the body of a function that returns rows. Every call inlines it, so its instructions never run. */
+static enum kl_rc check_row_body(struct kl_compiler *c) {
+    struct kl_function_query query;
+    KL_TRY(kl_sql__function_query(c->header, c->arena, &query, c->err));
+    if (query.sql == NULL) {
+        return kl_sql__unavailable(c->err, "returning rows from a body other than one read-only query or RETURN QUERY");
+    }
+    return c->runs_statements && strcmp(c->header->language, "sql") == 0 ? compile_sql_body(c, true) : KL_OK;
+}
+
+/* Declares the variable that holds the result. In PL/pgSQL, that is the OUT or INOUT argument if there is one. */
+static enum kl_rc declare_result(struct kl_compiler *c) {
+    const struct kl_function_header *h = c->header;
+    bool is_argument = h->n_outputs == 1 && strcmp(h->language, "plpgsql") == 0;
+    for (size_t i = 0; is_argument && i < h->n_parameters; i++) {
+        if (h->parameters[i].mode == 'b') {
+            c->routine->result = i;
+            return KL_OK;
+        }
+    }
+    struct kl_variable variable;
+    KL_TRY(signature_variable(c, is_argument ? h->output_name : "", h->result, &variable));
+    return kl_compiler__declare(c, variable, &c->routine->result);
+}
+
 enum kl_rc kl_compiler__body(struct kl_compiler *c) {
     const struct kl_function_header *h = c->header;
     struct kl_variable variable;
@@ -272,13 +102,15 @@ enum kl_rc kl_compiler__body(struct kl_compiler *c) {
         KL_TRY(kl_compiler__declare(c, variable, &index));
     }
     bool is_void = strcmp(h->result, "void") == 0;
-    if (is_void || c->is_trigger) {
+    if (is_void || c->is_trigger || kl_function_returns_rows(h)) {
         KL_TRY(kl_compiler__declare_value(c, "", kl_val_text(KL_S("")), &c->routine->result));
     } else {
-        KL_TRY(signature_variable(c, "", h->result, &variable));
-        KL_TRY(kl_compiler__declare(c, variable, &c->routine->result));
+        KL_TRY(declare_result(c));
     }
 
+    if (kl_function_returns_rows(h)) {
+        return c->is_trigger ? kl_sql__unavailable(c->err, "SETOF trigger") : check_row_body(c);
+    }
     if (strcmp(h->language, "sql") == 0 && !c->is_trigger) {
         return compile_sql_body(c, is_void);
     }
@@ -289,7 +121,7 @@ enum kl_rc kl_compiler__body(struct kl_compiler *c) {
     KL_TRY(kl_compiler__declare_value(c, "found", kl_val_bool(false), &c->routine->found));
     KL_TRY(kl_compiler__plpgsql(c));
     KL_TRY(kl_compiler__emit(c, KL_DO_RETURN, &in));
-    if (is_void) {
+    if (is_void || h->n_outputs == 1) {
         return KL_OK;
     }
     kl_fail_state(c->err, KL_E_EXEC, KL_STATE_FUNCTION_EXECUTED_NO_RETURN_STATEMENT,
@@ -322,15 +154,19 @@ enum kl_rc kl_compiler__function(
     KL_TRY(kl_sql_function_header(f->definition, c->arena, header, c->err));
     if (header->is_security_definer && header->search_path == NULL) {
         /* The caller's search path could redirect the function to tables that the caller may not access. */
-        KL_TRY(copy_text(namespace_of(c->ctx->cat, f), c->arena, &header->search_path, c->err));
+        header->search_path = kl_arena_dup(c->arena, kl_slice_str(namespace_of(c->ctx->cat, f))).ptr;
+        if (header->search_path == NULL) {
+            return kl_sql__no_memory(c->err);
+        }
     }
     for (size_t i = 0; i < n_callers; i++) {
         if (callers[i] == f) {
             return kl_sql__unavailable(c->err, "recursion");
         }
     }
-    if (n_callers == CALL_DEPTH_MAX) {
-        return kl_fail(c->err, KL_E_TOO_LARGE, "function calls can be nested at most %d levels deep", CALL_DEPTH_MAX);
+    if (n_callers == KL_CALL_DEPTH_MAX) {
+        return kl_fail(
+            c->err, KL_E_TOO_LARGE, "function calls can be nested at most %d levels deep", KL_CALL_DEPTH_MAX);
     }
     const struct kl_sql_ctx *outer = c->ctx;
     struct kl_session session = *outer->session;
@@ -359,9 +195,11 @@ enum kl_rc kl_sql_pass_arguments(const struct kl_expr *e, struct kl_eval *ev, st
         struct kl_steps *outer = kl_steps_enter(ev->steps);
         KL_TRY(kl_steps_leave(outer, kl_routine_assign(f, i, value, err), err));
         if (value.null && ((const struct kl_routine_call *)e->func)->is_strict) {
-            f->values[f->routine->result] = kl_val_null(e->type.id);
             f->at = NULL;
         }
+    }
+    if (f->at == NULL) {
+        f->values[f->routine->result] = kl_val_null(e->type.id);
     }
     return KL_OK;
 }
@@ -396,7 +234,7 @@ static bool needs_statements(const struct kl_routine *routine) {
 /* Applies kl_compiler__unsupported to the functions that an expression calls. */
 static const struct kl_err *unsupported_call(const struct kl_expr *e) {
     const struct kl_err *problem = NULL;
-    if (e == NULL || !kl_expr_volatile(e)) {
+    if (e == NULL || !(e->flags & KL_EXPR_STATEMENT)) {
         return NULL;
     }
     const struct kl_routine_call *call = e->eval == eval_call ? (const struct kl_routine_call *)e->func : NULL;
@@ -428,15 +266,15 @@ static bool accepts_argument(struct kl_type from, struct kl_type to) {
            (kl_type_common(from, to, &common) && common.id == to.id);
 }
 
-/* Puts the call's arguments into `ret` in the order of the declaration. Returns false unless each is given exactly
- * once, and the positional ones precede the named ones. */
+/* Puts the call's arguments into `ret` in the order of the declaration. Omitted ones are NULL. Returns false if
+ * one is unknown or repeated, or if a positional one follows a named one. */
 static bool order_arguments(
     const PgQuery__FuncCall *call, const struct kl_function_header *header, PgQuery__Node **ret) {
     bool has_named = false;
-    if (call->n_args != header->n_arguments) {
+    if (call->n_args > header->n_arguments) {
         return false;
     }
-    memset(ret, 0, call->n_args * sizeof(PgQuery__Node *));
+    memset(ret, 0, header->n_arguments * sizeof(PgQuery__Node *));
     for (size_t i = 0; i < call->n_args; i++) {
         if (call->args[i]->node_case != PG_QUERY__NODE__NODE_NAMED_ARG_EXPR) {
             if (has_named) {
@@ -448,10 +286,10 @@ static bool order_arguments(
 
         const PgQuery__NamedArgExpr *named = call->args[i]->named_arg_expr;
         size_t at = 0;
-        while (at < call->n_args && (header->names[at] == NULL || strcmp(header->names[at], named->name) != 0)) {
+        while (at < header->n_arguments && (header->names[at] == NULL || strcmp(header->names[at], named->name) != 0)) {
             at++;
         }
-        if (at == call->n_args || ret[at] != NULL) {
+        if (at == header->n_arguments || ret[at] != NULL) {
             return false;
         }
         ret[at] = named->arg;
@@ -460,15 +298,64 @@ static bool order_arguments(
     return true;
 }
 
-/* Binds a call of a user-defined function. Every call is volatile, because a function
- * can be replaced at any time, and stored conditions must not depend on it. */
-static enum kl_rc bind_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, const PgQuery__FuncCall *call,
-    bool may_inline, struct kl_expr **ret, struct kl_err *err) {
-    struct kl_qualified name = {.name = kl_pg__string(call->funcname[call->n_funcname - 1])};
-    name.ns = call->n_funcname == 2 ? kl_pg__string(call->funcname[0]) : NULL;
-    bool has_catalog = b->ctx != NULL && b->ctx->cat != NULL && !b->eb.in_policy && err != NULL;
-    const struct kl_function *f = has_catalog && call->n_funcname <= 2 ? kl_sql__find_function(b->ctx, &name) : NULL;
+/* Binds the default of an argument, whose names refer to the function's namespace. Sets *ret to NULL if it has none. */
+static enum kl_rc bind_default(struct kl_call *call, struct kl_binder *caller, size_t argument, struct kl_expr **ret) {
+    const struct kl_function_parameter *p = call->header.parameters;
+    struct kl_compiler *c = &call->compiler;
+    for (; p->mode == 'o' || argument > 0; p++) {
+        argument -= p->mode != 'o';
+    }
     *ret = NULL;
+    if (p->default_sql.len == 0) {
+        return KL_OK;
+    }
+
+    struct kl_session session = *caller->ctx->session;
+    kl_sql_enter_function(&session, call->ns, false);
+    const struct kl_sql_ctx ctx = {.cat = call->ctx.cat, .session = &session, .live = call->ctx.live};
+    struct kl_binder b = {
+        .ctx = &ctx, .eb = caller->eb, .narrow = true, .no_columns = "DEFAULT", .in_definition = caller->in_definition};
+    KL_TRY(kl_call__enter(call, kl_arena_printf(c->arena, "SELECT (%.*s)", KL_FMT(p->default_sql))));
+    enum kl_rc rc =
+        c->bind_expr(&b, call->tree->stmts[0]->stmt->select_stmt->target_list[0]->res_target->val, ret, c->err);
+    kl_call__leave(call);
+    caller->uses |= b.uses;
+    return rc;
+}
+
+/* Binds the arguments of a call and the defaults of the omitted ones into call->args, and checks their types. */
+static enum kl_rc bind_arguments(struct kl_call *call, struct kl_binder *b, const PgQuery__FuncCall *node) {
+    struct kl_compiler *c = &call->compiler;
+    PgQuery__Node *nodes[KL_ROUTINE_ARGUMENTS_MAX];
+    bool matches = order_arguments(node, &call->header, nodes);
+    for (size_t i = 0; matches && i < call->header.n_arguments; i++) {
+        struct kl_type type = c->routine->variables[i].column.type;
+        struct kl_expr *e;
+        KL_TRY(nodes[i] != NULL ? c->bind_expr(b, nodes[i], &e, c->err) : bind_default(call, b, i, &e));
+        if (e == NULL) {
+            matches = false;
+            break;
+        }
+        kl_uses__mark_label(e, type.labels);
+        kl_expr_expect(&b->eb, e, type);
+        bool is_user_id = type.id == KL_T_UUID && e->kind == KL_EXPR_KIND_CALL && e->func->flags & KL_FUNC_USER_ID;
+        matches = nodes[i] == NULL || is_user_id || accepts_argument(e->type, type);
+        if (matches && kl_type_is_bpchar(e->type)) { /* the value alone does not determine its trailing spaces */
+            KL_TRY(kl_expr_convert(&b->eb, &e, type, KL_CAST_IMPLICIT, 0, c->err));
+        }
+        call->args[i] = e;
+    }
+    if (!matches) {
+        return kl_fail_state(c->err, KL_E_TYPE, KL_STATE_UNDEFINED_FUNCTION,
+            "function %s(%s) does not accept these arguments", c->name, call->function->signature);
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_call__resolve(struct kl_call *call, struct kl_binder *b, kl_sql__bind_fn *bind_expr,
+    const PgQuery__FuncCall *node, struct kl_err *err) {
+    struct kl_qualified name;
+    const struct kl_function *f = call->function = err != NULL ? kl_sql__find_called(b, node, &name) : NULL;
     if (f == NULL) {
         return KL_OK;
     }
@@ -479,11 +366,22 @@ static enum kl_rc bind_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, con
         return kl_fail_state(
             err, KL_E_EXEC, KL_STATE_FEATURE_NOT_SUPPORTED, "trigger functions can only be called as triggers");
     }
-    struct kl_function_header header;
-    struct kl_compiler c = {.ctx = b->ctx, .bind_expr = bind_expr, .arena = b->eb.arena, .err = err};
-    KL_TRY(kl_compiler__begin(&c));
-    enum kl_rc rc = kl_compiler__function(&c, f, &header);
-    if (!kl_auth_may_execute(b->ctx->session, kl_sql_function_roles(f, &header))) {
+
+    *call = (struct kl_call){.function = f, .ns = name.ns, .session = *b->ctx->session, .ctx = *b->ctx};
+    call->ctx.session = &call->session;
+    call->ctx.n_cte_results = 0;
+    call->ctx.users = kl_users_nested(call->ctx.users);
+    kl_sql_enter_function(&call->session, b->definition_ns, false);
+    struct kl_compiler *c = &call->compiler;
+    *c = (struct kl_compiler){.ctx = &call->ctx,
+        .bind_expr = bind_expr,
+        .arena = b->eb.arena,
+        .err = err,
+        .in_definition = b->in_definition,
+        .in_policy = b->eb.in_policy};
+    KL_TRY(kl_compiler__begin(c));
+    enum kl_rc rc = kl_compiler__function(c, f, &call->header);
+    if (!kl_auth_may_execute(b->ctx->session, kl_sql_function_roles(f, &call->header))) {
         kl_err_clear(err);
         return kl_fail(err, KL_E_PERMISSION_DENIED,
             "permission denied for function %s: the EXECUTE privilege is required", f->name);
@@ -492,57 +390,80 @@ static enum kl_rc bind_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, con
         return kl_fail_state(err, KL_E_EXEC, KL_STATE_FEATURE_NOT_SUPPORTED, "function %s(): %s", f->name, err->msg);
     }
     KL_TRY(rc);
+    KL_TRY(kl_sql__function_query(&call->header, c->arena, &call->query, err));
+    kl_sql_enter_function(&call->session, call->header.search_path, call->header.is_security_definer);
 
-    const struct kl_enum *result_enum = c.routine->variables[c.routine->result].column.type.labels;
+    const struct kl_enum *result_enum = c->routine->variables[c->routine->result].column.type.labels;
     kl_uses__add(&(struct kl_use){.kind = KL_USE_FUNCTION,
-        .location = call->location,
+        .location = node->location,
         .name = f->name,
         .qualifier = name.ns,
         .enum_id = result_enum != NULL ? result_enum->created_us : 0});
+    b->uses |= KL_USES_ROUTINE;
+    return bind_arguments(call, b, node);
+}
 
-    struct kl_expr *args[KL_ROUTINE_ARGUMENTS_MAX];
-    PgQuery__Node *nodes[KL_ROUTINE_ARGUMENTS_MAX];
-    bool matches = order_arguments(call, &header, nodes);
-    for (size_t i = 0; matches && i < call->n_args; i++) {
-        KL_TRY(bind_expr(b, nodes[i], &args[i], err));
-        kl_uses__mark_label(args[i], c.routine->variables[i].column.type.labels);
-        kl_expr_expect(&b->eb, args[i], c.routine->variables[i].column.type);
-        matches = accepts_argument(args[i]->type, c.routine->variables[i].column.type);
-        if (matches && kl_type_is_bpchar(args[i]->type)) { /* the value alone does not determine its trailing spaces */
-            KL_TRY(kl_expr_convert(&b->eb, &args[i], c.routine->variables[i].column.type, KL_CAST_IMPLICIT, 0, err));
-        }
-    }
-    if (!matches) {
-        return kl_fail_state(err, KL_E_TYPE, KL_STATE_UNDEFINED_FUNCTION,
-            "function %s(%s) does not accept these arguments", f->name, f->signature);
-    }
-
-    b->uses |= c.uses | KL_USES_RANDOM | KL_USES_ROUTINE;
-    bool is_incomplete = needs_statements(c.routine);
-    if (is_incomplete && may_inline && !header.is_security_definer) { /* a plan has the privileges of one session */
-        KL_TRY(kl_compiler__inline(&c, b, args, ret));
-        if (*ret != NULL) {
-            return KL_OK;
-        }
-    }
-
-    struct kl_routine_call *bound = KL_ARENA_NEW(c.arena, struct kl_routine_call);
-    const char *label = kl_arena_printf(c.arena, "%s.%s", name.ns, f->name);
+/* Creates the node that interprets a function. */
+static enum kl_rc make_call(struct kl_call *call, struct kl_binder *b, struct kl_expr **ret) {
+    const struct kl_compiler *c = &call->compiler;
+    struct kl_routine_call *bound = KL_ARENA_NEW(c->arena, struct kl_routine_call);
+    const char *label = kl_arena_printf(c->arena, "%s.%s", call->ns, c->name);
     if (bound == NULL || label == NULL) {
-        return kl_sql__no_memory(err);
+        return kl_sql__no_memory(c->err);
     }
-    *bound = (struct kl_routine_call){.func = {.name = label, .flags = KL_FUNC_VOLATILE},
-        .routine = c.routine,
-        .search_path = header.search_path,
-        .is_definer = header.is_security_definer,
-        .is_strict = header.is_strict,
-        .needs_statements = is_incomplete};
-    KL_TRY(kl_expr__node(
-        &b->eb, KL_EXPR_KIND_CALL, c.routine->variables[c.routine->result].column.type, args, call->n_args, ret, err));
+    *bound = (struct kl_routine_call){.func = {.name = label, .flags = c->uses & KL_USES_CLOCK ? KL_FUNC_STABLE : 0},
+        .routine = c->routine,
+        .search_path = call->header.search_path,
+        .is_definer = call->header.is_security_definer,
+        .is_strict = call->header.is_strict,
+        .needs_statements = needs_statements(c->routine)};
+    KL_TRY(kl_expr__node(&b->eb, KL_EXPR_KIND_CALL, c->routine->variables[c->routine->result].column.type, call->args,
+        call->header.n_arguments, ret, c->err));
     (*ret)->func = &bound->func;
     (*ret)->eval = eval_call;
-    (*ret)->flags |= KL_EXPR_VOLATILE | KL_EXPR_NULLABLE;
+    (*ret)->flags |= KL_EXPR_STATEMENT | KL_EXPR_NULLABLE; /* never a constant, because the function can be replaced */
+
+    b->uses |= c->uses;
+    if (c->uses & KL_USES_RANDOM) {
+        bound->func.flags = KL_FUNC_VOLATILE;
+        (*ret)->flags |= KL_EXPR_VOLATILE;
+    }
     return KL_OK;
+}
+
+/* Binds a call of a user-defined function. The call is volatile if the body is, or if the function is declared so. A
+ * table's definition ignores the declaration, because VOLATILE is the default and PostgreSQL accepts it there. */
+static enum kl_rc bind_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, const PgQuery__FuncCall *node,
+    bool may_inline, struct kl_expr **ret, struct kl_err *err) {
+    kl_autofree struct kl_call *call = kl_xmalloc(sizeof(*call)); /* too large for the stack of nested calls */
+    *ret = NULL;
+    KL_TRY(kl_call__resolve(call, b, bind_expr, node, err));
+    if (call->function == NULL) {
+        return KL_OK;
+    }
+    struct kl_compiler *c = &call->compiler;
+    if (kl_function_returns_rows(&call->header)) {
+        return kl_fail(
+            err, KL_E_UNSUPPORTED, "function %s() returns rows, which is not supported outside FROM", c->name);
+    }
+    uint16_t declared = call->header.volatility == 'v' && !b->in_definition ? KL_USES_RANDOM : 0;
+    c->uses |= declared;
+    if (!needs_statements(c->routine)) {
+        return make_call(call, b, ret);
+    }
+
+    /* A plan has the privileges of one session, except that the subqueries of policies need none. */
+    may_inline = b->bind_body != NULL || (may_inline && !call->header.is_security_definer);
+    if (may_inline && call->query.sql != NULL) {
+        b->uses |= declared;
+        return kl_call__inline(call, b, ret);
+    }
+    if (b->in_definition || kl_call__is_inlining()) {
+        return kl_fail(err, KL_E_UNSUPPORTED,
+            "function %s() accesses tables and cannot be inlined, which is not supported here", c->name);
+    }
+    c->uses |= kl_uses__may_inline() ? KL_USES_RANDOM : 0;
+    return make_call(call, b, ret);
 }
 
 enum kl_rc kl_sql__bind_routine_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, const PgQuery__FuncCall *call,

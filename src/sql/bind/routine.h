@@ -10,8 +10,13 @@
 /* An input or output of a function. */
 struct kl_function_parameter {
     const char *name, *type;
-    char mode; /* as in pg_proc.proargmodes */
+    char mode;                   /* as in pg_proc.proargmodes */
+    struct kl_slice default_sql; /* borrowed from the definition; empty if there is no default */
 };
+/* Returns true for an OUT or INOUT parameter, and for a column of RETURNS TABLE. */
+static inline bool kl_parameter_is_output(const struct kl_function_parameter *p) {
+    return p->mode != 'i' && p->mode != 'v';
+}
 /* The clauses of CREATE FUNCTION. */
 struct kl_function_header {
     const char *language, *body, *signature, *result;
@@ -20,8 +25,10 @@ struct kl_function_header {
     const char *names[KL_ROUTINE_ARGUMENTS_MAX], *types[KL_ROUTINE_ARGUMENTS_MAX]; /* input arguments */
     size_t n_arguments;
     struct kl_function_parameter *parameters;
-    size_t n_parameters;
-    const char **settings; /* the SET clauses, as in pg_proc.proconfig */
+    size_t n_parameters, n_outputs, n_defaults;
+    const char *output_name;      /* the name of the last output, or NULL */
+    struct kl_qualified row_type; /* the result type if it could be a table; either part may be NULL */
+    const char **settings;        /* the SET clauses, as in pg_proc.proconfig */
     size_t n_settings;
     char volatility; /* as in pg_proc.provolatile */
     bool is_strict, is_security_definer, returns_set;
@@ -29,6 +36,15 @@ struct kl_function_header {
 /* Parses the text of CREATE FUNCTION that follows the name. Clauses that are absent are NULL. */
 enum kl_rc kl_sql_function_header(
     const char *definition, struct kl_arena *arena, struct kl_function_header *ret, struct kl_err *err);
+/* Returns true if a function returns a set, or a row of several outputs. */
+static inline bool kl_function_returns_rows(const struct kl_function_header *h) {
+    return h->returns_set || h->n_outputs > 1;
+}
+/* Returns the table or view whose rows a function of the namespace `ns` returns, or NULL. The snapshot owns it. */
+struct kl_table *kl_sql_result_table(const struct kl_cat *cat, const char *ns, const struct kl_function_header *h);
+/* Fails if CREATE OR REPLACE would change the result of a function or remove a default. */
+enum kl_rc kl_sql_check_replacement(
+    const struct kl_function *old, const struct kl_function *function, struct kl_arena *arena, struct kl_err *err);
 /* Returns the roles (enum kl_policy_role) that may call a function. SECURITY DEFINER requires an explicit grant. */
 static inline unsigned kl_sql_function_roles(const struct kl_function *f, const struct kl_function_header *header) {
     return header->is_security_definer ? f->granted : KL_POLICY_TO_PUBLIC & ~(unsigned)f->revoked;

@@ -32,8 +32,9 @@ struct kl_compiler {
     struct kl_slice datums;           /* JSON array of all PL/pgSQL variables */
     struct kl_json_walk declarations; /* the datums that no block has declared yet */
     unsigned depth;
-    uint8_t uses; /* enum kl_plan_uses flags of the bound expressions */
+    uint16_t uses; /* enum kl_plan_uses flags of the bound expressions */
     bool has_notices;
+    bool in_definition, in_policy; /* copied from the binder of the call */
 };
 
 /* ---- routine.c ---- */
@@ -58,10 +59,6 @@ enum kl_rc kl_sql__attach_statements(
  * the trigger fires. */
 enum kl_rc kl_compiler__trigger(struct kl_compiler *c, const struct kl_trigger *trigger, const struct kl_function *f,
     struct kl_bound_trigger *bound);
-
-/* ---- routine_inline.c ---- */
-/* Binds a call of the compiled function as a subquery. Leaves *ret unchanged if the body is not one plain query. */
-enum kl_rc kl_compiler__inline(struct kl_compiler *c, struct kl_binder *b, struct kl_expr **args, struct kl_expr **ret);
 
 /* ---- routine_sql.c ---- */
 /* Appends an instruction. */

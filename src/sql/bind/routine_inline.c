@@ -1,79 +1,144 @@
-/* Inlines an SQL function that consists of one query, as a scalar subquery that returns the first row.
+/* Passes values to and from inlined functions, and inlines those that return one value. See routine_inline.h.
  *
- * The query's only outer scope holds the arguments, in an item that is named after the function. As in PostgreSQL, a
- * column therefore hides an argument of the same name, and the caller's tables and WITH items are not visible. */
-#include "sql/bind/routine_compiler.h"
-#include "sql/bind/scope.h"
+ * The query's only outer scope holds the arguments, in an item that is named after the function. The caller's
+ * tables and WITH items are therefore not visible. */
+#include "sql/bind/routine_inline.h"
+#include "sql/bind/postgres_rules.h"
+#include "sql/expr/slots.h"
 #include "sql/expr/node.h"
+#include "sql/expr/uses.h"
 
-/* Appends the subquery, with the column "$n" in place of each parameter. Returns false if the body is not one query,
- * writes or locks rows, or uses a system column, which the analysis of the calling statement would miss. */
-static bool write_subquery(const char *body, struct kl_buf *out) {
-    static const char *const excluded[] = {
-        "insert", "update", "delete", "into", "share", "_seq", "\"_seq\"", "_deleted", "\"_deleted\""};
-    struct kl_lexer lexer;
-    struct kl_tok token;
-    kl_sql__scan_init(&lexer, kl_slice_str(body));
-    kl_sql__scan(&lexer, &token);
-    if (!kl_slice_ieq_str(token.text, "select") && !kl_slice_ieq_str(token.text, "with")) {
-        return false;
+static _Thread_local unsigned depth; /* the number of nested bodies that this thread is binding */
+
+enum kl_rc kl_call__enter(struct kl_call *call, const char *sql) {
+    struct kl_err *err = call->compiler.err;
+    if (sql == NULL) {
+        return kl_sql__no_memory(err);
     }
-    kl_buf_puts(out, "SELECT (SELECT * FROM (");
-    for (; token.kind != KL_TOK_END && token.punct != ';'; kl_sql__scan(&lexer, &token)) {
-        for (size_t i = 0; i < KL_LEN(excluded); i++) {
-            if (kl_slice_ieq_str(token.text, excluded[i])) {
-                return false;
-            }
-        }
-        kl_buf_slice(out, kl_slice(body, (size_t)(token.text.ptr - body)));
-        kl_buf_printf(out, token.kind == KL_TOK_PARAM ? " \"%.*s\" " : "%.*s", KL_FMT(token.text));
-        body = token.text.ptr + token.text.len;
+    if (depth == KL_CALL_DEPTH_MAX) {
+        return kl_fail(
+            err, KL_E_COSTLY, "nested function calls and recursion are limited to %d levels", KL_CALL_DEPTH_MAX);
     }
-    while (token.kind != KL_TOK_END && token.punct == ';') {
-        kl_sql__scan(&lexer, &token);
+    KL_TRY(kl_pg__parse(sql, false, &call->tree, err));
+    if (call->tree->n_stmts != 1 || call->tree->stmts[0]->stmt->node_case != PG_QUERY__NODE__NODE_SELECT_STMT) {
+        pg_query__parse_result__free_unpacked(call->tree, NULL);
+        return kl_sql__unavailable(err, "inlining a statement other than SELECT");
     }
-    kl_buf_puts(out, ") result LIMIT 1)");
-    kl_buf_putc(out, '\0');
-    return token.kind == KL_TOK_END && !out->failed;
+    depth++;
+    kl_uses__enter_body(call->compiler.in_definition);
+    return KL_OK;
 }
 
-/* Returns true if an argument has the same value wherever the subquery evaluates it. */
-static bool can_substitute(struct kl_planner *p, const struct kl_expr *e) {
-    bool can = kl_planner__charge(p, 1) == KL_OK && !kl_expr_volatile(e) && e->kind != KL_EXPR_KIND_RESULT;
-    for (size_t i = 0; can && i < e->n_args; i++) {
-        can = can_substitute(p, e->args[i]);
-    }
-    return can;
+void kl_call__leave(struct kl_call *call) {
+    kl_uses__leave_body(call->compiler.in_definition);
+    depth--;
+    pg_query__parse_result__free_unpacked(call->tree, NULL);
+    call->tree = NULL;
 }
 
-/* Casts *e to the type of a variable. A DECIMAL keeps its own scale. */
-static enum kl_rc convert(struct kl_compiler *c, struct kl_binder *b, size_t variable, struct kl_expr **e) {
-    struct kl_type type = c->routine->variables[variable].column.type;
-    if (type.id == KL_T_DECIMAL && (*e)->type.id == KL_T_DECIMAL) {
+bool kl_call__is_inlining(void) { return depth > 0; }
+
+/* Casts *e to a declared type. A DECIMAL keeps its own scale, and a vector its own dimension. */
+static enum kl_rc convert(struct kl_binder *b, struct kl_type type, struct kl_expr **e, struct kl_err *err) {
+    if (type.id == (*e)->type.id && (type.id == KL_T_DECIMAL || kl_type_is_vector(type.id))) {
         return KL_OK;
     }
-    return kl_expr_cast(&b->eb, *e, type, 0, e, c->err);
+    return kl_expr_cast(&b->eb, *e, type, 0, e, err);
 }
 
-/* Adds each argument to the scope, under both its number and its name. */
-static enum kl_rc add_arguments(struct kl_compiler *c, struct kl_select_scope *scope, struct kl_expr **args) {
-    struct kl_scope_item item = {.name = c->name, .n_columns = 2 * c->header->n_arguments};
-    item.columns = KL_ARENA_ARRAY(&scope->planner->scratch, struct kl_scope_column, item.n_columns + 1);
-    for (size_t i = 0; i < c->header->n_arguments; i++) {
-        const char *names[] = {kl_arena_printf(c->arena, "$%zu", i + 1), c->header->names[i]};
-        if (item.columns == NULL || names[0] == NULL) {
+enum kl_rc kl_call__convert_arguments(struct kl_call *call, struct kl_binder *b) {
+    struct kl_compiler *c = &call->compiler;
+    for (size_t i = 0; i < call->header.n_arguments; i++) {
+        KL_TRY(kl_sql__work(call->args[i]->size, c->err));
+        if (kl_expr_volatile(call->args[i]) || kl_expr_reads_results(call->args[i])) {
+            return kl_fail(c->err, KL_E_UNSUPPORTED,
+                "a volatile or aggregate argument of function %s() is not supported", c->name);
+        }
+        KL_TRY(convert(b, c->routine->variables[i].column.type, &call->args[i], c->err));
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_call__convert_result(struct kl_call *call, struct kl_binder *b, struct kl_type type, struct kl_expr **e) {
+    struct kl_type from = (*e)->type;
+    /* Strings are checked by the cast of each value, because the type TEXT also stands for literals. */
+    if (kl_type_scalar(from).id != KL_T_TEXT && !kl_sql__is_assignable(from, type)) {
+        return kl_fail_state(call->compiler.err, KL_E_EXEC, KL_STATE_DATATYPE_MISMATCH,
+            "the query of function %s() returns %s instead of %s", call->function->name, kl_type_ops(from.id)->name,
+            kl_type_ops(type.id)->name);
+    }
+    return convert(b, type, e, call->compiler.err);
+}
+
+enum kl_rc kl_call__runs(struct kl_call *call, struct kl_binder *b, struct kl_expr **ret) {
+    struct kl_expr *tests[KL_ROUTINE_ARGUMENTS_MAX];
+    struct kl_err *err = call->compiler.err;
+    size_t n = call->header.is_strict ? call->header.n_arguments : 0;
+    for (size_t i = 0; i < n; i++) {
+        KL_TRY(kl_expr_is(&b->eb, KL_EXPR_IS_NOT_NULL, call->args[i], 0, &tests[i], err));
+    }
+    return n > 0 ? kl_sql__combine_conditions(&b->eb, KL_EXPR_AND, tests, n, ret, err)
+                 : kl_expr_const(&b->eb, kl_val_bool(true), ret, err);
+}
+
+static void add_name(struct kl_scope_item *item, const char *name, struct kl_expr *e) {
+    item->columns[item->n_columns++] =
+        (struct kl_scope_column){.result_col = {.name = kl_slice_str(name), .type = e->type}, .expr = e};
+}
+
+enum kl_rc kl_call__variables(struct kl_call *call, struct kl_binder *b, struct kl_scope_item *ret) {
+    const struct kl_function_header *h = &call->header;
+    struct kl_compiler *c = &call->compiler;
+    struct kl_expr *e;
+    *ret = (struct kl_scope_item){
+        .name = c->name, .columns = KL_ARENA_ARRAY(c->arena, struct kl_scope_column, 2 * h->n_parameters + 1)};
+    if (ret->columns == NULL) {
+        return kl_sql__no_memory(c->err);
+    }
+    for (size_t i = 0; i < h->n_arguments; i++) {
+        const char *number = kl_arena_printf(c->arena, "$%zu", i + 1);
+        if (number == NULL) {
             return kl_sql__no_memory(c->err);
         }
-        if (!can_substitute(scope->planner, args[i])) {
-            return kl_planner__decline(scope->planner, "this argument of an SQL function");
-        }
-        KL_TRY(convert(c, &scope->binder, i, &args[i]));
-        for (size_t k = 0; k < KL_LEN(names); k++) {
-            item.columns[2 * i + k] = (struct kl_scope_column){
-                .result_col = {.name = kl_slice_str(names[k]), .type = args[i]->type}, .expr = args[i]};
+        add_name(ret, number, call->args[i]);
+        add_name(ret, h->names[i], call->args[i]);
+    }
+
+    /* In PL/pgSQL, the outputs are variables too. An inlined body never assigns them. */
+    for (size_t i = 0; strcmp(h->language, "plpgsql") == 0 && i < h->n_parameters; i++) {
+        if (h->parameters[i].mode == 'o' || h->parameters[i].mode == 't') {
+            KL_TRY(kl_expr_const(&b->eb, kl_val_null(KL_T_NULL), &e, c->err));
+            add_name(ret, h->parameters[i].name, e);
         }
     }
-    return kl_scope__add(scope, &item);
+    KL_TRY(kl_call__runs(call, b, &e));
+    add_name(ret, KL_CALL_RUNS, e);
+    return KL_OK;
+}
+
+enum kl_rc kl_call__open_scope(struct kl_call *call, struct kl_select_scope *caller, struct kl_select_scope **ret) {
+    struct kl_planner *p = caller->planner;
+    struct kl_select_scope *s = *ret = KL_ARENA_NEW(&p->scratch, struct kl_select_scope);
+    if (s == NULL) {
+        return kl_sql__no_memory(p->err);
+    }
+    KL_ASSERT(!call->header.is_security_definer);
+    *s = (struct kl_select_scope){.binder = caller->binder,
+        .planner = p,
+        .stmt = caller->stmt,
+        .query = caller->query,
+        .has_arguments = true,
+        .depth = caller->depth,
+        .conflict = call->query.conflict};
+    s->binder.scope = s;
+    s->binder.ctx = &call->ctx;
+    s->binder.narrow = true;
+    s->binder.plain = false;
+
+    struct kl_scope_item item;
+    KL_TRY(kl_planner__charge(p, strlen(call->query.sql)));
+    KL_TRY(kl_call__variables(call, &s->binder, &item));
+    return kl_scope__add(s, &item);
 }
 
 /* Returns true if the statement may have written to t before a call in `caller` is evaluated. A WITH item whose result
@@ -90,9 +155,8 @@ static bool is_written_before(const struct kl_select_scope *caller, const struct
     return top->in->target != NULL && top->in->target->id == t->id && !inserts_one_row;
 }
 
-/* Fails if a VOLATILE function, whose relations are numbered from `first`, reads the table that the statement writes.
- * In PostgreSQL, each call sees the rows that the statement has written so far, but a subquery does not. */
-static enum kl_rc reject_read_of_target(struct kl_compiler *c, const struct kl_select_scope *caller, unsigned first) {
+enum kl_rc kl_call__check_reads(const struct kl_call *call, const struct kl_select_scope *caller, unsigned first) {
+    const struct kl_compiler *c = &call->compiler;
     const struct kl_planner *p = caller->planner;
     for (unsigned i = first; c->header->volatility == 'v' && i < p->n_relations; i++) {
         const struct kl_table *target = p->relations[i]->table;
@@ -106,67 +170,42 @@ static enum kl_rc reject_read_of_target(struct kl_compiler *c, const struct kl_s
     return KL_OK;
 }
 
-/* Binds the output of write_subquery with the caller's privileges and the function's search path. */
+/* Binds the body in a query, with the caller's privileges and the function's search path. */
 static enum kl_rc bind_subquery(
-    struct kl_compiler *c, struct kl_binder *b, const char *sql, struct kl_expr **args, struct kl_expr **ret) {
-    if (b->scope == NULL) { /* the caller may bind the statement again, with support for subqueries */
-        return kl_fail(c->err, KL_E_UNSUPPORTED, "function %s() reads tables, which is not supported here", c->name);
-    }
-    struct kl_session session = *b->ctx->session;
-    struct kl_sql_ctx ctx = *b->ctx;
-    ctx.session = &session;
-    ctx.n_cte_results = 0;
-    ctx.users = kl_users_nested(ctx.users);
-    if (c->header->search_path != NULL) {
-        session.ns = kl_slice_str(c->header->search_path);
-        session.in_view = true;
-    }
-    struct kl_select_scope scope = {.binder = *b,
-        .planner = b->scope->planner,
-        .stmt = b->scope->stmt,
-        .query = b->scope->query,
-        .has_arguments = true,
-        .depth = b->scope->depth};
-    scope.binder.scope = &scope;
-    scope.binder.ctx = &ctx;
-    scope.binder.narrow = true;
-    KL_TRY(add_arguments(c, &scope, args));
+    struct kl_binder *b, struct kl_call *call, const PgQuery__SubLink *link, struct kl_expr **ret) {
+    struct kl_planner *p = b->scope->planner;
+    struct kl_select_scope *scope;
+    KL_TRY(kl_call__open_scope(call, b->scope, &scope));
 
-    PgQuery__ParseResult *tree;
-    KL_TRY(kl_planner__charge(scope.planner, strlen(sql)));
-    char *plain;
-    KL_TRY(kl_sql__plain_text(kl_slice_str(sql), c->arena, &plain, c->err));
-    KL_TRY(kl_pg__parse(plain, false, &tree, c->err));
-    const PgQuery__Node *link = tree->stmts[0]->stmt->select_stmt->target_list[0]->res_target->val;
-    unsigned first_relation = scope.planner->n_relations;
-    uint16_t outer_uses = scope.planner->uses;
-    scope.planner->uses &= (uint16_t)~KL_USES_RANDOM;
-    enum kl_rc rc = b->bind_link(&scope.binder, link->sub_link, ret, c->err);
-    if (rc == KL_OK && scope.planner->uses & KL_USES_RANDOM && c->header->volatility == 'v') {
-        rc = kl_planner__decline(
-            scope.planner, "a volatile SQL function"); /* a subquery may run only once for all rows */
+    unsigned first_relation = p->n_relations;
+    uint16_t outer_uses = p->uses;
+    p->uses &= (uint16_t)~KL_USES_RANDOM;
+    KL_TRY(b->bind_link(&scope->binder, link, ret, p->err));
+    if (p->uses & KL_USES_RANDOM && call->header.volatility == 'v') {
+        return kl_planner__decline(p, "a volatile SQL function"); /* a subquery may run only once for all rows */
     }
-    scope.planner->uses |= outer_uses;
-    pg_query__parse_result__free_unpacked(tree, NULL);
-    KL_TRY(rc);
-    KL_TRY(reject_read_of_target(c, b->scope, first_relation));
-    KL_TRY(convert(c, b, c->routine->result, ret));
-    for (size_t i = 0; c->header->is_strict && i < c->header->n_arguments; i++) {
-        struct kl_expr_when when = {.result = *ret};
-        KL_TRY(kl_expr_is(&b->eb, KL_EXPR_IS_NOT_NULL, args[i], 0, &when.cond, c->err));
-        KL_TRY(kl_expr_case(&b->eb, NULL, &when, 1, NULL, 0, ret, c->err));
-    }
-    return KL_OK;
+    b->uses |= p->uses & KL_USES_RANDOM;
+    p->uses |= outer_uses;
+    return kl_call__check_reads(call, b->scope, first_relation);
 }
 
-enum kl_rc kl_compiler__inline(
-    struct kl_compiler *c, struct kl_binder *b, struct kl_expr **args, struct kl_expr **ret) {
-    struct kl_buf sql = {0};
-    enum kl_rc rc = KL_OK;
-    if (strcmp(c->header->language, "sql") == 0 && strcmp(c->header->result, "void") != 0 &&
-        write_subquery(c->header->body, &sql)) {
-        rc = bind_subquery(c, b, kl_buf_view(&sql).ptr, args, ret);
+enum kl_rc kl_call__inline(struct kl_call *call, struct kl_binder *b, struct kl_expr **ret) {
+    struct kl_compiler *c = &call->compiler;
+    if (b->scope == NULL && b->bind_body == NULL) { /* the caller may bind again, with support for subqueries */
+        return kl_fail(c->err, KL_E_UNSUPPORTED, "function %s() reads tables, which is not supported here", c->name);
     }
-    kl_buf_deinit(&sql);
-    return rc;
+    KL_TRY(kl_call__convert_arguments(call, b));
+    KL_TRY(kl_call__enter(call, kl_arena_printf(c->arena, "SELECT (%s)", call->query.sql)));
+    const PgQuery__SubLink *link = call->tree->stmts[0]->stmt->select_stmt->target_list[0]->res_target->val->sub_link;
+    enum kl_rc rc = b->bind_body != NULL ? b->bind_body(b, call, link, ret) : bind_subquery(b, call, link, ret);
+    kl_call__leave(call);
+    KL_TRY(rc);
+    KL_TRY(convert(b, c->routine->variables[c->routine->result].column.type, ret, c->err));
+    if (!call->header.is_strict) {
+        return KL_OK;
+    }
+
+    struct kl_expr_when when = {.result = *ret};
+    KL_TRY(kl_call__runs(call, b, &when.cond));
+    return kl_expr_case(&b->eb, NULL, &when, 1, NULL, 0, ret, c->err);
 }

@@ -143,7 +143,7 @@ static enum kl_rc compile_return(struct kl_compiler *c, struct kl_slice node) {
         [KL_RETURN_OLD] = "old",
         [KL_RETURN_NEW_OR_OLD] = "coalesce(new,old)"};
     struct kl_slice expression = member(node, "expr");
-    bool is_void = strcmp(c->header->result, "void") == 0;
+    bool is_void = strcmp(c->header->result, "void") == 0 || c->header->n_outputs > 0;
     struct kl_instruction *in;
     if (number(node, "lineno") == 0) {
         return KL_OK; /* the parser has added this statement at the end of the body */
@@ -479,15 +479,16 @@ static enum kl_rc wrap_body(struct kl_compiler *c, struct kl_buf *out) {
     struct kl_buf body = {0};
     enum kl_rc rc = copy_body(c, &body);
     kl_buf_puts(out, "CREATE FUNCTION f(");
-    for (size_t i = 0; i < c->header->n_arguments; i++) {
+    for (size_t i = 0; i < c->header->n_parameters; i++) {
         kl_buf_puts(out, i > 0 ? ", " : "");
-        if (c->header->names[i][0] != '\0') {
-            kl_name_to_sql(kl_slice_str(c->header->names[i]), out);
+        if (c->header->parameters[i].name[0] != '\0') {
+            kl_name_to_sql(kl_slice_str(c->header->parameters[i].name), out);
         }
         kl_buf_puts(out, " text");
     }
     bool is_special = c->is_trigger || strcmp(c->header->result, "void") == 0;
-    kl_buf_printf(out, ") RETURNS %s LANGUAGE plpgsql AS ", is_special ? c->header->result : "text");
+    const char *result = c->header->n_outputs > 0 ? "void" : "text";
+    kl_buf_printf(out, ") RETURNS %s LANGUAGE plpgsql AS ", is_special ? c->header->result : result);
     kl_text_to_sql(kl_buf_view(&body), out);
     kl_buf_putc(out, '\0');
     if (rc == KL_OK && (out->failed || body.failed)) {

@@ -476,7 +476,8 @@ static enum kl_rc bind_outputs(struct kl_compiler *c, struct kl_instruction *in,
         types[i] = c->routine->variables[i].column.type;
     }
     struct kl_binder b = {.ctx = c->ctx,
-        .eb = {.arena = c->arena, .time = c->routine->time},
+        .eb = {.arena = c->arena, .time = c->routine->time, .in_policy = c->in_policy},
+        .in_definition = c->in_definition,
         .types = types,
         .n_types = (unsigned)n,
         .narrow = true};

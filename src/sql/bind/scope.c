@@ -243,10 +243,12 @@ static size_t find_column(
     }
     size_t n = m.n, at = 0;
     s->planner->work += item != NULL ? item->n_columns / 8 : 0;
-    for (const struct kl_select_scope *in = s; ref->n_fields == 1 && in != NULL && n == 0; in = in->outer) {
-        n = count_named(in, in->visible.column, in->n_columns, name, &at);
-        *ret = n > 0 ? in->columns[at] : NULL;
-        if (n > 0) {
+    for (const struct kl_select_scope *in = s; ref->n_fields == 1 && in != NULL; in = in->outer) {
+        bool is_hidden = n > 0 && in->conflict == KL_CONFLICT_USE_COLUMN;
+        size_t n_here = is_hidden ? 0 : count_named(in, in->visible.column, in->n_columns, name, &at);
+        if (n_here > 0) {
+            n = in->conflict == KL_CONFLICT_ERROR ? n + n_here : n_here;
+            *ret = in->columns[at];
             note_reference(in);
         }
     }

@@ -61,6 +61,9 @@ struct kl_scope_mark {
     size_t item, column;
 };
 
+/* The meaning of a name that matches both a column and a variable of an inlined function. */
+enum kl_name_conflict { KL_CONFLICT_USE_COLUMN, KL_CONFLICT_USE_VARIABLE, KL_CONFLICT_ERROR };
+
 struct kl_select_scope {
     struct kl_binder binder;
     struct kl_planner *planner;
@@ -83,6 +86,7 @@ struct kl_select_scope {
     bool has_arguments;    /* true if the names are the arguments of an inlined function, which cannot own aggregates */
     size_t last_reference; /* value of kl_planner.work when a name was last resolved to this scope */
     unsigned depth;
+    enum kl_name_conflict conflict; /* set only with has_arguments */
 };
 
 /* ---- scope.c ---- */

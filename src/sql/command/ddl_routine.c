@@ -92,9 +92,8 @@ bool kl_sql_defines_function(struct kl_slice stmt) {
     return kl_sql__take(&p, "create function") || kl_sql__take(&p, "create or replace function");
 }
 
-/* Consumes the statements and the END that follow BEGIN ATOMIC. Returns them after `clauses` as an equivalent
- * definition whose body is a string. */
-static enum kl_rc take_atomic_body(struct kl_parser *p, const char *clauses, const char **ret) {
+/* Consumes the statements and the END that follow BEGIN ATOMIC, and returns the statements. */
+static enum kl_rc take_atomic_body(struct kl_parser *p, const char **ret) {
     const char *from = p->tok.text.ptr, *to;
     do {
         while (p->tok.kind != KL_TOK_END && p->tok.kind != KL_TOK_BAD && p->tok.punct != ';') {
@@ -104,16 +103,27 @@ static enum kl_rc take_atomic_body(struct kl_parser *p, const char *clauses, con
         KL_TRY(kl_sql__need_punct(p, ';'));
     } while (!kl_sql__take(p, "end"));
     KL_TRY(kl_sql__need_end(p));
+    return store_text(p, kl_slice(from, (size_t)(to - from)), ret);
+}
 
+/* Consumes the expression that follows RETURN, and returns it as a query. */
+static enum kl_rc take_return_body(struct kl_parser *p, const char **ret) {
+    KL_TRY(take_rest(p, ret));
+    *ret = kl_arena_printf(p->arena, "SELECT (%s)", *ret);
+    return *ret != NULL ? KL_OK : kl_sql__no_memory(p->err);
+}
+
+/* Returns a definition that consists of `clauses` and a string with the statements of a body that was not quoted. */
+static enum kl_rc quote_body(struct kl_parser *p, const char *clauses, const char *statements, const char **ret) {
     struct kl_function_header header;
     KL_TRY(kl_sql_function_header(clauses, p->arena, &header, p->err));
     if (header.body != NULL || (header.language != NULL && strcmp(header.language, "sql") != 0)) {
         return kl_fail_state(p->err, KL_E_INVALID_SQL, KL_STATE_INVALID_FUNCTION_DEFINITION,
-            "BEGIN ATOMIC must be the only body of a function in the language SQL");
+            "BEGIN ATOMIC or RETURN must be the only body of a function in the language SQL");
     }
 
     struct kl_buf text = {0};
-    const struct kl_val body = kl_val_text(kl_slice(from, (size_t)(to - from)));
+    const struct kl_val body = kl_val_text(kl_slice_str(statements));
     kl_buf_printf(&text, "%s%s", clauses, header.language == NULL ? " LANGUAGE sql" : "");
     /* PostgreSQL resolves the names of such a body when the function is created. A SECURITY DEFINER function already
      * has a fixed search path, which is its own namespace. */
@@ -133,14 +143,19 @@ static enum kl_rc take_atomic_body(struct kl_parser *p, const char *clauses, con
 
 /* Consumes the text of CREATE FUNCTION that follows the name. */
 static enum kl_rc take_definition(struct kl_parser *p, const char **ret) {
+    int depth = 0;
     for (struct kl_parser ahead = *p;
          ahead.tok.kind != KL_TOK_END && ahead.tok.kind != KL_TOK_BAD && ahead.tok.punct != ';';
          kl_sql__advance(&ahead)) {
         struct kl_slice clauses = kl_slice(p->tok.text.ptr, (size_t)(ahead.tok.text.ptr - p->tok.text.ptr));
-        if (kl_sql__take(&ahead, "begin atomic")) {
+        depth += (ahead.tok.punct == '(') - (ahead.tok.punct == ')');
+        bool is_expression = depth == 0 && kl_sql__take(&ahead, "return");
+        if (is_expression || kl_sql__take(&ahead, "begin atomic")) {
+            const char *statements;
             *p = ahead;
             KL_TRY(store_text(p, clauses, ret));
-            return take_atomic_body(p, *ret, ret);
+            KL_TRY(is_expression ? take_return_body(p, &statements) : take_atomic_body(p, &statements));
+            return quote_body(p, *ret, statements, ret);
         }
     }
     return take_rest(p, ret);
@@ -162,6 +177,15 @@ enum kl_rc kl_sql__parse_create_function(struct kl_parser *p) {
     if (strcmp(header.result, "trigger") == 0 && header.n_arguments > 0) {
         return kl_fail_state(p->err, KL_E_INVALID_SQL, KL_STATE_INVALID_FUNCTION_DEFINITION,
             "trigger functions cannot have declared arguments");
+    }
+    bool needs_default = false;
+    for (const struct kl_function_parameter *a = header.parameters; a < header.parameters + header.n_parameters; a++) {
+        bool is_input = a->mode != 'o' && a->mode != 't';
+        if (a->default_sql.len > 0 ? !is_input : is_input && needs_default) {
+            return kl_fail_state(p->err, KL_E_INVALID_SQL, KL_STATE_INVALID_FUNCTION_DEFINITION,
+                "only the last input arguments of a function can have defaults");
+        }
+        needs_default |= a->default_sql.len > 0;
     }
     routine->function = (struct kl_function){
         .name = routine->name.name, .signature = header.signature, .result = header.result, .definition = definition};

@@ -167,6 +167,16 @@ bool kl_definition_find(const struct kl_definition *d, const struct kl_cat *cat,
     return is_found;
 }
 
+bool kl_definition_embeds_function(const struct kl_definition *d) {
+    bool can = d->kind == KL_DEFINITION_POLICY || d->kind == KL_DEFINITION_CHECK || d->kind == KL_DEFINITION_DEFAULT;
+    for (size_t i = 0; can && i < d->uses.n; i++) {
+        if (d->uses.items[i].kind == KL_USE_FUNCTION) {
+            return true;
+        }
+    }
+    return false;
+}
+
 void kl_definition_describe(const struct kl_definition *d, char *out, size_t size) {
     static const char *const nouns[] = {[KL_DEFINITION_FUNCTION] = "function",
         [KL_DEFINITION_COLUMN] = "column",
@@ -240,7 +250,7 @@ bool kl_view_names_its_columns(const struct kl_table *view) {
     return does;
 }
 
-/* Resolves the enum types of a function's arguments and result. `text` follows the name in CREATE FUNCTION. */
+/* Resolves the enum and row types of a function's arguments and result. `text` follows the name in CREATE FUNCTION. */
 static enum kl_rc bind_signature(
     const struct kl_sql_ctx *ctx, const char *text, struct kl_arena *arena, struct kl_err *err) {
     char *plain;
@@ -259,6 +269,13 @@ static enum kl_rc bind_signature(
     }
     (void)kl_sql__enum_of_type(&b, f->return_type);
     pg_query__parse_result__free_unpacked(tree, NULL);
+
+    struct kl_function_header header;
+    KL_TRY(kl_sql_function_header(plain, arena, &header, err));
+    const struct kl_table *t = kl_sql_result_table(ctx->cat, ctx->session->ns.ptr, &header);
+    if (t != NULL) {
+        kl_uses__add(&(struct kl_use){.kind = KL_USE_RELATION, .location = -1, .name = t->name, .table = t});
+    }
     return KL_OK;
 }
 

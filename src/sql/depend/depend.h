@@ -2,7 +2,7 @@
  *
  * Its nodes are the *definitions*, the parts of the catalog that refer to other objects by name. Its edges are their
  * *uses* (expr/uses.h), which are found by binding them. The graph is never stored, because a restore changes IDs. The
- * bodies of functions are part of it only if they were written with BEGIN ATOMIC.
+ * bodies of functions are part of it only if they use BEGIN ATOMIC or RETURN, or if a policy inlines them.
  *
  * Results borrow from the snapshots. Any thread. */
 #ifndef KL_SQL_DEPEND_DEPEND_H
@@ -64,6 +64,8 @@ bool kl_definition_find(const struct kl_definition *d, const struct kl_cat *cat,
 /* Binds a definition with all privileges. The caller frees *ret with kl_uses_deinit, even after an error. */
 enum kl_rc kl_definition_uses(
     const struct kl_definition *d, const struct kl_cat *cat, struct kl_uses *ret, struct kl_err *err);
+/* Returns true if a resolved policy, check constraint or default calls a user-defined function. */
+bool kl_definition_embeds_function(const struct kl_definition *d);
 #define KL_DEFINITION_DESCRIPTION_BYTES 320
 /* Writes a description for messages, such as `policy "own" on table app.notes`. */
 void kl_definition_describe(const struct kl_definition *d, char *out, size_t size);

@@ -7,6 +7,7 @@
 #include "catalog/sequence.h"
 #include "sql/depend/depend.h"
 #include "sql/bind/table_expressions.h"
+#include "catalog/compare.h"
 
 #include <ctype.h>
 #include <stdlib.h>
@@ -217,7 +218,8 @@ static void add_changed_names(struct words *w, const struct kl_cat *cat, const s
         for (size_t k = 0; functions_differ && k < ns->functions->n; k++) {
             const struct kl_function *f = &ns->functions->all[k];
             const struct kl_function *g = kl_cat_function(other, (struct kl_qualified){ns->name, f->name});
-            if (g == NULL || strcmp(f->definition, g->definition) != 0) {
+            if (g == NULL || strcmp(f->definition, g->definition) != 0 || f->granted != g->granted ||
+                f->revoked != g->revoked) {
                 add_name(w, kl_slice_str(f->name));
             }
         }
@@ -378,7 +380,9 @@ enum kl_rc kl_transition_check_merge(const struct kl_cat *side, const struct kl_
         /* A definition that the merge took from the other side is checked against that side. */
         bool is_from_side =
             kl_definition_find(old, merged, &now) && now.table == old->table && now.text.ptr == old->text.ptr;
-        if (old->is_valid && is_from_side && kl_transition_compare(&x, old, &now, &reason) != KL_OK) {
+        bool has_new_body = old->kind == KL_DEFINITION_POLICY && kl_definition_embeds_function(old) &&
+                            kl_cat_functions_differ(side, merged);
+        if (old->is_valid && is_from_side && (has_new_body || kl_transition_compare(&x, old, &now, &reason) != KL_OK)) {
             char name[KL_DEFINITION_DESCRIPTION_BYTES];
             kl_definition_describe(old, name, sizeof(name));
             return kl_fail(err, KL_E_CONFLICT,

@@ -81,6 +81,20 @@ void kl_uses__resume(void) {
     }
 }
 
+void kl_uses__enter_body(bool is_dependency) {
+    if (current != NULL) {
+        current->n_bodies++;
+        current->n_pauses += !is_dependency && !current->with_bodies;
+    }
+}
+
+void kl_uses__leave_body(bool is_dependency) {
+    if (current != NULL) {
+        current->n_bodies--;
+        current->n_pauses -= !is_dependency && !current->with_bodies;
+    }
+}
+
 static const char *copy_string(const char *s) {
     return s != NULL ? kl_arena_dup(&current->strings, kl_slice_str(s)).ptr : "";
 }
@@ -92,6 +106,7 @@ void kl_uses__add(const struct kl_use *use) {
     struct kl_use copy = *use;
     copy.name = copy_string(use->name);
     copy.qualifier = copy_string(use->qualifier);
+    copy.location = current->n_bodies > 0 ? -1 : use->location;
     copy.order = current->n;
     if (copy.name == NULL || copy.qualifier == NULL || current->n == USES_MAX) {
         current->is_full = true;

@@ -51,7 +51,7 @@ struct kl_uses {
     const struct kl_cat *cat;
     const char *ns;
     struct kl_arena strings;
-    unsigned n_pauses;
+    unsigned n_pauses, n_bodies;
     bool is_full;
 };
 
@@ -69,6 +69,11 @@ bool kl_uses__may_inline(void);
 void kl_uses__pause(void);
 /* Reverts one call of kl_uses__pause. */
 void kl_uses__resume(void);
+/* Starts binding text of a function. Its uses are recorded without locations, and only with `is_dependency` or
+ * kl_uses.with_bodies. Calls can be nested. */
+void kl_uses__enter_body(bool is_dependency);
+/* Reverts the call of kl_uses__enter_body that had the same argument. */
+void kl_uses__leave_body(bool is_dependency);
 
 /* Records a use, and copies its strings. */
 void kl_uses__add(const struct kl_use *use);

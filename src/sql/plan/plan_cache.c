@@ -130,8 +130,9 @@ static bool list_changed(
     return few;
 }
 
+/* A plan that calls a function never survives, because its text does not name the tables that the function reads. */
 static bool may_survive_change(const struct kl_plan *p) {
-    return p && !(p->uses & KL_USES_CATALOG) && p->kind == KL_PLAN_SELECT;
+    return p && !(p->uses & (KL_USES_CATALOG | KL_USES_ROUTINE)) && p->kind == KL_PLAN_SELECT;
 }
 
 void kl_sql__cache_sync(struct kl_plan_cache *c, const struct kl_cat *cat) {

@@ -239,6 +239,9 @@ static enum kl_rc bind_rows(struct kl_binder *b, const PgQuery__SelectStmt *s, s
     KL_TRY(bind_columns(b, s, live, err));
     KL_TRY(bind_filter(b, s->where_clause, live, err));
     KL_TRY(bind_order(b, s, live, err));
+    if (b->uses & KL_USES_ROUTINE) {
+        return needs_rerun(err); /* only re-run queries are bound again when a function changes */
+    }
     live->slots = b->slots;
     live->n_slots = b->n_slots;
     live->keyed = has_whole_key(b->table, live);

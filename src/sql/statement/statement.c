@@ -1,29 +1,9 @@
 /* Parses a statement with PostgreSQL's parser, and dispatches it to the binder for its kind. */
 #include "sql/statement/write.h"
-#include "sql/bind/bind_group.h"
-#include "sql/bind/routine_compiler.h"
-#include "sql/bind/bind_list.h"
+#include "sql/bind/routine_inline.h"
 #include "sql/statement/each_user.h"
 #include "sql/settings/database.h"
 #include "sql/bind/postgres_rules.h"
-#include "sql/bind/builtin_names.h"
-
-/* Returns the function that `n` calls, or NULL if it is not a plain call of a user-defined function. */
-static const struct kl_function *called_function(const struct kl_sql_ctx *ctx, const PgQuery__Node *n) {
-    const PgQuery__FuncCall *f = n->node_case == PG_QUERY__NODE__NODE_FUNC_CALL ? n->func_call : NULL;
-    enum kl_agg_kind kind;
-    if (f == NULL || ctx->cat == NULL || f->n_funcname > 2 || f->over || f->agg_filter || f->n_agg_order > 0 ||
-        f->agg_distinct || f->agg_star || f->func_variadic || kl_sql__aggregate_kind(f, &kind) ||
-        kl_sql__list_function(f) != NULL) {
-        return NULL;
-    }
-    struct kl_slice builtin = kl_sql__func_name(f);
-    struct kl_qualified name = {
-        f->n_funcname > 1 ? kl_pg__string(f->funcname[0]) : NULL, kl_pg__string(f->funcname[f->n_funcname - 1])};
-    return kl_expr_has_function(builtin) && !kl_sql__is_function_hidden(ctx, builtin)
-               ? NULL
-               : kl_sql__find_function(ctx, &name);
-}
 
 /* Replaces the `*` of SELECT * FROM f(..) with the call. Returns false if `target` or `from` has another form. */
 static bool select_from_function(const PgQuery__Node *from, PgQuery__ResTarget *target) {
@@ -57,9 +37,15 @@ static enum kl_rc bind_select(struct kl_binder *b, PgQuery__Node *n, struct kl_e
     item.res_target = &target;
     bare.target_list = &list;
     bool is_bare = s->n_from_clause == 0 || select_from_function(s->from_clause[0], &target);
-    const struct kl_function *f = is_bare ? called_function(b->ctx, target.val) : NULL;
-    if (f == NULL) {
+    const struct kl_function *f = is_bare ? kl_sql__called_function(b, target.val) : NULL;
+    if (f == NULL || kl_sql__calls_row_function(b, target.val)) {
         return kl_sql__plan_select(b->ctx, b->in, s, b->plan, err);
+    }
+
+    const PgQuery__Alias *alias = s->n_from_clause > 0 ? s->from_clause[0]->range_function->alias : NULL;
+    const char *output = s->n_from_clause > 0 ? kl_sql__output_argument(b, target.val) : NULL;
+    if (output != NULL && (alias == NULL || alias->n_colnames == 0)) {
+        target.name = (char *)output;
     }
 
     enum kl_rc rc = kl_sql__plan_select(b->ctx, b->in, &bare, b->plan, err);

@@ -23,6 +23,7 @@
 #include "storage/shard/stream_rows.h"
 #include "storage/shard/watch.h"
 #include "storage/shard/writer.h"
+#include "catalog/compare.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -579,6 +580,10 @@ void kl__writer_flush_all(struct kl__writer *w) {
 
 void kl__tables_changed(struct kl_engine *e, const struct kl_cat *before, const struct kl_cat *after, int64_t seq) {
     pthread_mutex_lock(&e->table_log.lock);
+    if (kl_cat_functions_differ(before, after)) { /* reported as a change of table 0 */
+        KL_GROW(e->table_log.changes, e->table_log.cap, e->table_log.n + 1);
+        e->table_log.changes[e->table_log.n++] = (struct kl__table_change){.seq = seq};
+    }
     for (struct kl_cat_diff d = {0}; kl_cat_diff(before, after, &d);) {
         if (d.old_table != NULL && (d.new_table == NULL || d.new_table->version != d.old_table->version)) {
             KL_GROW(e->table_log.changes, e->table_log.cap, e->table_log.n + 1);
@@ -626,7 +631,7 @@ static void report_table_changes(struct kl__writer *w) {
     struct kl_engine *e = w->engine;
     struct kl__table_change c;
     while (next_table_change(w, &c)) {
-        if (c.table == NULL) {
+        if (c.table == NULL && c.table_id != 0) {
             kl__partition_cache_drop(e->cache.partitions, c.table_id, NULL);
             for (unsigned i = w->index; i < e->n_shards; i += e->n_writers) {
                 kl__streams_drop_table(e->shards[i].streams, c.table_id);

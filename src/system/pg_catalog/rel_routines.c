@@ -1,7 +1,6 @@
 /* Describes user-defined functions and triggers. Like the queries of views, function bodies and WHEN conditions can
  * contain secrets, so only roles that may create views see them. */
 #include "sql/bind/routine.h"
-#include "sql/lex/lex.h"
 #include "system/pg_catalog/internal.h"
 
 const struct kl__pg_object *kl__pg_signature_type(
@@ -19,19 +18,6 @@ const struct kl__pg_object *kl__pg_signature_type(
     return qualified != NULL && kl__pg_find(c, KL__PG_TYPE, kl_slice_str(qualified), &c->arena, &own, &ignored) == KL_OK
                ? own
                : type;
-}
-
-/* Returns the type of a function's result. A single output parameter determines it. */
-static const char *result_of(const struct kl_function *function, const struct kl_function_header *h) {
-    const char *type = NULL;
-    size_t n_outputs = 0;
-    for (size_t i = 0; i < h->n_parameters; i++) {
-        if (strchr("obt", h->parameters[i].mode) != NULL) {
-            type = h->parameters[i].type;
-            n_outputs++;
-        }
-    }
-    return n_outputs == 1 ? type : function->result;
 }
 
 /* Returns proconfig. A dump states the search path that SECURITY DEFINER implies, with temporary tables last. */
@@ -75,11 +61,11 @@ enum kl_rc kl__pg_describe_function(struct kl__pg_rows *r, const struct kl__pg_o
         types[i] = kl__pg_oid(kl__pg_signature_type(r->catalog, o, h.types[i]));
     }
     SET(r, COL(prolang, kl_slice_eq_str(kl_slice_str(h.language), "sql") ? KL__OID_SQL : KL__OID_PLPGSQL),
-        COL(procost, 100), COL(prorettype, kl__pg_oid(kl__pg_signature_type(r->catalog, o, result_of(function, &h)))),
+        COL(procost, 100), COL(prorettype, kl__pg_oid(kl__pg_signature_type(r->catalog, o, h.result))),
         COL(prosecdef, h.is_security_definer), COL(proisstrict, h.is_strict), COL(proretset, h.returns_set),
         COL(provolatile, h.volatility), COL(proparallel, 'u'), COL(pronargs, h.n_arguments),
         COL(proargtypes, kl__pg_numbers(r, types, h.n_arguments)), COL(prorows, h.returns_set ? 1000 : 0),
-        COL(prosrc, ""));
+        COL(pronargdefaults, h.n_defaults), COL(prosrc, ""));
     SET(r, COL(proconfig, settings_of(r, o, &h)), COL(proacl, acl_of(r, kl_sql_function_roles(function, &h))));
 
     if (kl__pg_sees_views(r->catalog) && h.body != NULL && h.body[0] != '\0') {
@@ -149,30 +135,6 @@ enum kl_rc kl__pg_call_function_definition(struct kl__pg_call *f) {
 
 /* ---- signatures ---- */
 
-/* Returns the text of the default of the parameter at `position`, which is empty if it has none. */
-static struct kl_slice default_of(const struct kl_function *function, size_t position) {
-    struct kl_slice text = KL_SLICE_NONE;
-    struct kl_lexer lexer;
-    struct kl_tok token;
-    size_t current = 0;
-    int depth = 0;
-    kl_sql__scan_init(&lexer, kl_slice_str(function->definition));
-    do {
-        kl_sql__scan(&lexer, &token);
-        depth += (token.punct == '(' || token.punct == '[') - (token.punct == ')' || token.punct == ']');
-        current += depth == 1 && token.punct == ',';
-        if (current != position || depth == 0) {
-            continue;
-        }
-        if (text.ptr != NULL) {
-            text.len = (size_t)(lexer.cur - text.ptr);
-        } else if (kl_slice_ieq_str(token.text, "default") || kl_slice_eq_str(token.text, "=")) {
-            text.ptr = lexer.cur;
-        }
-    } while (depth > 0 && token.kind != KL_TOK_END);
-    return text.len > 0 ? kl_slice_trim(text) : text;
-}
-
 static void put_type(struct kl__pg_call *f, const struct kl__pg_object *o, const char *name) {
     const struct kl__pg_object *type = kl__pg_signature_type(f->catalog, o, name);
     if (type != NULL) {
@@ -201,7 +163,7 @@ static void put_parameters(struct kl__pg_call *f, const struct kl__pg_object *o,
         }
         put_type(f, o, p->type);
 
-        struct kl_slice value = with_defaults ? default_of(o->function, i) : KL_SLICE_NONE;
+        struct kl_slice value = with_defaults ? p->default_sql : KL_SLICE_NONE;
         if (value.len > 0) {
             kl_buf_puts(&f->out, " DEFAULT ");
             kl__pg_write_body(f->catalog, o, value, false, &f->out);
@@ -247,7 +209,7 @@ enum kl_rc kl__pg_call_function_result(struct kl__pg_call *f) {
         kl_buf_putc(&f->out, ')');
     } else {
         kl_buf_puts(&f->out, h.returns_set ? "SETOF " : "");
-        put_type(f, o, result_of(o->function, &h));
+        put_type(f, o, h.result);
     }
     return KL_OK;
 }

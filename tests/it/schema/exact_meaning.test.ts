@@ -36,7 +36,7 @@ test('handlers catch mistakes, but not missing features', async () => {
   await expect(
     'ok',
     'CREATE TABLE rooms (id INT)',
-    "CREATE FUNCTION many() RETURNS SETOF int LANGUAGE sql AS 'SELECT 1'",
+    "CREATE FUNCTION many() RETURNS SETOF int LANGUAGE plpgsql AS 'BEGIN RETURN NEXT 1; END'",
   );
   const types = [
     'INTERVAL',

@@ -40,7 +40,9 @@ test('rows, command tags and SQLSTATEs match PostgreSQL', { skip: Postgres.missi
     FROM information_schema.triggers ORDER BY 1, 2, 3`,
     "SELECT routine_name, routine_type FROM information_schema.routines WHERE routine_schema = 'public' ORDER BY 1",
   ];
-  const statements = readFileSync(new URL('routines.sql', import.meta.url), 'utf8')
+  const statements = ['routines.sql', 'row_functions.sql']
+    .map((name) => readFileSync(new URL(name, import.meta.url), 'utf8'))
+    .join('')
     .trim()
     .split(/\n(?! )/);
   for (const sql of [...statements, ...listings]) {
@@ -69,7 +71,7 @@ test('unsupported constructs are rejected by name, and handlers cannot hide them
   }
   assert.equal(await state('USE never'), '3F000');
   for (const [body, name] of [
-    ['RETURN (SELECT 1);', /subquery/],
+    ['PERFORM 1; RETURN (SELECT 1);', /subquery/],
     ['RETURN later();', /recursion/],
   ] as const) {
     await root.ok(`CREATE OR REPLACE FUNCTION later() RETURNS int LANGUAGE plpgsql AS 'BEGIN ${body} END'`);

@@ -1,0 +1,159 @@
+// Tests inlined functions in queries, policies and live queries, with the privileges of ordinary users.
+import assert from 'node:assert/strict';
+import { after, before, test } from 'node:test';
+import { Copy } from '../lib/copy.js';
+import type { Client } from '../lib/http.js';
+import { Agent } from '../lib/mcp.js';
+import { eventually } from '../lib/random.js';
+import { Server } from '../lib/server.js';
+import { Wire } from '../lib/wire.js';
+
+let server: Server;
+let root: Client, ann: Client, bob: Client;
+
+before(async () => {
+  server = await Server.start();
+  root = server.root();
+  [ann, bob] = [await server.createUser('ann'), await server.createUser('bob')];
+  await root.all(`CREATE NAMESPACE app; CREATE SHARED TABLE app.members (room INT, who TEXT);
+    INSERT INTO app.members VALUES (7, 'ann'), (8, 'bob')`);
+});
+after(() => server.stop());
+
+const text = async (client: Client | Wire | Agent, sql: string) => (await client.rows(sql)).join(' ');
+const state = async (sql: string, client = root) => (await client.sql(sql)).error?.sqlstate;
+const idsOf = (copy: Copy) => [...copy.rows.values()].map((row) => row.id).sort();
+const shows = (copy: Copy, ids: string) => eventually(() => assert.equal(idsOf(copy).join(' '), ids));
+const isRevoked = (copy: Copy) => eventually(() => assert.match(JSON.stringify(copy.error), /UNAUTHORIZED/));
+const createPosts = (name: string) =>
+  root.all(`CREATE SHARED TABLE ${name} (id INT PRIMARY KEY, room INT); INSERT INTO ${name} VALUES (1, 7), (2, 8)`);
+
+test('a function returns only the rows that its caller can read', async () => {
+  await root.all(`CREATE USER TABLE app.notes (id INT PRIMARY KEY);
+    CREATE FUNCTION app.mine() RETURNS SETOF app.notes LANGUAGE sql SET search_path = app AS 'SELECT * FROM notes';
+    CREATE FUNCTION app.peek() RETURNS SETOF text LANGUAGE sql AS 'SELECT who FROM app.members';
+    CREATE FUNCTION app.pry() RETURNS SETOF text LANGUAGE sql SECURITY DEFINER AS 'SELECT who FROM members';
+    GRANT EXECUTE ON FUNCTION app.pry TO authenticated`);
+  await ann.ok('INSERT INTO app.notes VALUES (1), (2)');
+  await bob.ok('INSERT INTO app.notes VALUES (3)');
+  const mine = 'SELECT * FROM app.mine() ORDER BY id';
+  assert.deepEqual([await text(ann, mine), await text(await Agent.create(bob), mine)], ['1 2', '3']);
+  assert.equal(await state('SELECT * FROM app.peek()', ann), '42501');
+  assert.equal(await state('SELECT * FROM app.pry()', ann), '0A000');
+  assert.ok(await state(`EXECUTE AS ALL USERS (${mine})`));
+
+  // A cached plan must notice changes to a table that only the function names.
+  await root.ok('CREATE POLICY low ON app.notes AS RESTRICTIVE USING (id < 2)');
+  assert.equal(await text(ann, mine), '1');
+  await root.ok('REVOKE SELECT ON app.notes FROM PUBLIC');
+  assert.equal(await state(mine, ann), '42501');
+});
+
+test('a vector search in a function uses its index', async () => {
+  await root.all(`CREATE TABLE app.passages (id INT PRIMARY KEY, v vector(2));
+    INSERT INTO app.passages SELECT n, ('[' || n || ',1]')::vector(2) FROM generate_series(1, 5000) n;
+    CREATE INDEX by_v ON app.passages USING hnsw (v vector_l2_ops);
+    CREATE FUNCTION app.near(q vector(2), k INT DEFAULT 2) RETURNS TABLE (id INT, d FLOAT8) LANGUAGE sql
+      AS 'SELECT id, v <-> q FROM app.passages WHERE id <> k ORDER BY v <-> q LIMIT k'`);
+  for (const [sql, rows] of [
+    ["SELECT id FROM app.near('[9.1,1]') ORDER BY d", '9 10'],
+    ['SELECT id FROM app.near((SELECT v FROM app.passages WHERE id = 5), 1)', '5'],
+    ['SELECT n.id FROM app.passages p, app.near(p.v, 1) n WHERE p.id IN (20, 30) ORDER BY 1', '20 30'],
+  ]) {
+    assert.match(await text(root, `EXPLAIN ${sql}`), /by_v/);
+    assert.equal(await text(root, sql), rows);
+  }
+  assert.deepEqual(await root.rows('SELECT id FROM app.near($1, $2)', ['[4,1]', 1]), [[4]]);
+});
+
+test('a live query follows the rows, the body and the privileges of a function', async (t) => {
+  const define = (n: number) => `CREATE OR REPLACE FUNCTION app.lowest() RETURNS INT STABLE RETURN ${n}`;
+  await root.all(`CREATE USER TABLE app.items (id INT PRIMARY KEY); ${define(1)};
+    CREATE FUNCTION app.high() RETURNS SETOF app.items LANGUAGE sql
+      AS 'SELECT * FROM app.items WHERE id > app.lowest()'`);
+  const copies = ['app.high()', 'app.items WHERE id > app.lowest()'].map(
+    (from) => new Copy(ann, 's', `SELECT id FROM ${from}`, 'row'),
+  );
+  t.after(() => copies.forEach((copy) => copy.disconnect()));
+  await Promise.all(copies.map((copy) => copy.connect()));
+  await ann.ok('INSERT INTO app.items VALUES (1), (2), (3)');
+  await Promise.all(copies.map((copy) => shows(copy, '2 3')));
+  await root.ok(define(2));
+  await Promise.all(copies.map((copy) => shows(copy, '3')));
+  await root.ok('REVOKE EXECUTE ON FUNCTION app.lowest FROM PUBLIC');
+  await Promise.all(copies.map(isRevoked));
+});
+
+const own = 'FROM members WHERE who = auth.uid()::text';
+for (const [name, condition, definition] of [
+  ['plain', 'plain(room)', `(r INT) RETURNS BOOL LANGUAGE sql AS 'SELECT EXISTS (SELECT 1 ${own} AND room = r)'`],
+  ['listed', 'room IN (SELECT listed())', `() RETURNS SETOF INT LANGUAGE sql AS 'SELECT room ${own}'`],
+  ['nested', 'nested(room)', "(INT) RETURNS BOOL STRICT LANGUAGE plpgsql AS 'BEGIN RETURN plain($1) AND true; END'"],
+  [
+    'counted',
+    'counted(room)',
+    `(room INT) RETURNS BOOL LANGUAGE plpgsql
+      AS 'DECLARE n INT; BEGIN SELECT count(*) ${own} AND members.room = counted.room INTO n; RETURN n > 0; END'`,
+  ],
+]) {
+  test(`a removed member receives no later row with the policy ${condition}`, async (t) => {
+    const table = `app.${name}_posts`;
+    await createPosts(table);
+    await root.all(`CREATE FUNCTION app.${name}${definition} SECURITY DEFINER;
+      CREATE POLICY member ON ${table} USING (${condition})`);
+    assert.equal(await state(`SELECT id FROM ${table}`, ann), '42501');
+    await root.ok(`GRANT EXECUTE ON FUNCTION app.${name} TO authenticated`);
+    assert.equal(await state(`INSERT INTO ${table} VALUES (9, 8)`, ann), '42501');
+
+    const copy = new Copy(ann, 's', `SELECT * FROM ${table}`);
+    copy.keepHistory = true;
+    t.after(() => copy.disconnect());
+    await copy.connect();
+    await ann.ok(`INSERT INTO ${table} VALUES (3, 7)`);
+    await shows(copy, '1 3');
+    await root.all(`UPDATE app.members SET room = 9 WHERE who = 'ann'; INSERT INTO ${table} VALUES (-4, 7), (5, 9)`);
+    await shows(copy, '5');
+    assert.doesNotMatch(JSON.stringify(copy.history), /"id":"?-4/);
+    await root.ok("UPDATE app.members SET room = 7 WHERE who = 'ann'");
+    await root.ok(`REVOKE EXECUTE ON FUNCTION app.${name} FROM authenticated`);
+    await isRevoked(copy);
+  });
+}
+
+test('a policy follows a replaced function, and rejects changes that would break it', async (t) => {
+  const define = (body: string) => `CREATE OR REPLACE FUNCTION app.may(r INT) RETURNS BOOL LANGUAGE sql AS '${body}'`;
+  await createPosts('app.posts');
+  await root.all(`CREATE SHARED TABLE app.open (room INT); INSERT INTO app.open VALUES (8); ${define('SELECT r = 7')};
+    CREATE FUNCTION app.wrap(r INT) RETURNS BOOL RETURN app.may(r); CREATE POLICY p ON app.posts USING (wrap(room))`);
+  const copy = new Copy(ann, 's', 'SELECT * FROM app.posts');
+  t.after(() => copy.disconnect());
+  await copy.connect();
+  await shows(copy, '1');
+  await root.all(`BEGIN; ${define('SELECT r IN (SELECT room FROM app.open)')}; COMMIT`);
+  await shows(copy, '2');
+  for (const sql of [
+    define('SELECT random() > 0.5'),
+    define('DELETE FROM app.open WHERE true RETURNING true'),
+    define('SELECT true FROM app.items'),
+    define('SELECT app.may(r) FROM app.open'),
+    'DROP FUNCTION app.may CASCADE',
+    'ALTER FUNCTION app.wrap RENAME TO other',
+    'ALTER TABLE app.open RENAME room TO r',
+    'DROP TABLE app.open',
+  ]) {
+    assert.equal(await state(sql), '2BP01', sql);
+  }
+});
+
+test("the caller's search path and settings do not reach a function in a policy", async () => {
+  await createPosts('app.guarded');
+  await root.all(`CREATE FUNCTION app.seen(r INT) RETURNS BOOL LANGUAGE plpgsql
+      AS 'BEGIN RETURN r IN (SELECT room ${own}); END';
+    CREATE FUNCTION app.claimed() RETURNS TEXT RETURN current_setting('app.room', true);
+    CREATE NAMESPACE other; CREATE FUNCTION other.seen(r INT) RETURNS BOOL RETURN true;
+    CREATE SHARED TABLE other.members (room INT, who TEXT); INSERT INTO other.members VALUES (8, 'ann');
+    CREATE POLICY p ON app.guarded USING (seen(room) OR room::text = claimed())`);
+  const wire = await Wire.connect(server, { user: 'token', password: ann.token });
+  await wire.rows("SET search_path = other; SET app.room = '8'");
+  assert.equal(await text(wire, 'SELECT id FROM app.guarded'), '1');
+});
