@@ -43,7 +43,7 @@ bool kl_catalog__type_valid(struct kl_type t) {
     if (t.id == KL_T_DECIMAL) {
         return kl_type_same(t, KL_TYPE_NUMERIC) || (t.precision >= 1 && t.precision <= 38 && t.scale <= t.precision);
     }
-    if (kl_type_repr(t.id) == KL_REPR_NONE || t.precision != 0 || t.scale != 0) {
+    if (kl_type_repr(t.id) == KL_REPR_NONE || t.id == KL_T_RECORD || t.precision != 0 || t.scale != 0) {
         return false;
     }
     return t.id == KL_T_EMBEDDING ? t.dim >= 1 && t.dim <= 8192 : t.modifier <= modifier_max(t);

@@ -272,6 +272,15 @@ static struct kl_type fit_array(struct kl_type array) {
 }
 
 enum kl_rc kl_table_fit_type(struct kl_type *t, bool stored, struct kl_slice column, struct kl_err *err) {
+    if (kl_type_has_records(*t)) {
+        if (stored) {
+            kl_fail(err, KL_E_UNSUPPORTED, "column \"%.*s\" of the query holds rows, which a table cannot store",
+                KL_FMT(column));
+            kl_err_hint(err, "Convert the column with to_jsonb().");
+            return KL_E_UNSUPPORTED;
+        }
+        *t = t->id == KL_T_ARRAY ? kl_array_type(kl_pg_type(KL_PG_JSON)) : KL_TYPE(TEXT); /* as in an HTTP result */
+    }
     if (!stored) {
         t->labels = NULL; /* ALTER TYPE does not update views, whose queries are bound at each use. */
     }

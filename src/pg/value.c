@@ -5,9 +5,10 @@
  * the form {1,2}, which the statement casts like a literal.
  *
  *   binary array: i32 dimensions | i32 has NULLs | u32 element OID | per dimension: i32 length, i32 lower bound
- *                 | per element: i32 length (-1 for NULL), bytes */
+ *                 | per element: i32 length (-1 for NULL), bytes
+ *   binary record: i32 fields | per field: u32 OID, i32 length (-1 for NULL), bytes */
 #include "pg/value.h"
-#include "types/conform.h"
+#include "types/composite.h"
 #include "types/tsvector.h"
 #include "base/steps_scope.h"
 
@@ -55,6 +56,8 @@ struct writer {
     struct kl_err *err;
 };
 
+static enum kl_rc write_binary_record(struct writer *w, const struct kl_val *record);
+
 /* Writes a non-array value as the PostgreSQL type `pg`, casting it first if necessary. */
 static enum kl_rc write_scalar(struct writer *w, uint8_t pg, const struct kl_val *input) {
     struct kl_val v = *input;
@@ -71,6 +74,8 @@ static enum kl_rc write_scalar(struct writer *w, uint8_t pg, const struct kl_val
         kl_buf_putc(w->out, v.b ? 't' : 'f');
     } else if (!w->binary) {
         kl_val_to_text_in(w->time, &v, w->out);
+    } else if (pg == KL_PG_RECORD) {
+        return write_binary_record(w, &v);
     } else if (is_oid(pg)) {
         kl_buf_be32(w->out, (uint32_t)v.i);
     } else if (pg == KL_PG_CHAR) {
@@ -147,6 +152,27 @@ static enum kl_rc write_array(struct writer *w, struct kl_type t, const struct k
     return KL_OK;
 }
 
+/* Writes a record in the binary format, with the types that its value describes. */
+static enum kl_rc write_binary_record(struct writer *w, const struct kl_val *record) {
+    struct kl_reader r = kl_record_read(record);
+    struct kl_field f;
+    size_t count_at = w->out->len;
+    uint32_t n = 0;
+    kl_buf_be32(w->out, 0);
+    for (struct kl_val v; kl_record_next(&r, &f, &v); n++) {
+        KL_TRY(kl_steps_spend(ELEMENT_STEPS + kl_val_borrowed(&v), w->err));
+        kl_buf_be32(w->out, kl_pg_field_of(f.type).oid);
+        kl_buf_be32(w->out, UINT32_MAX);
+        size_t start = w->out->len;
+        if (!v.null) {
+            KL_TRY(is_array(f.type) ? write_array(w, f.type, &v) : write_scalar(w, kl_pg_type_id(f.type), &v));
+            put_be32_at(w->out, start - 4, (uint32_t)(w->out->len - start));
+        }
+    }
+    put_be32_at(w->out, count_at, n);
+    return KL_OK;
+}
+
 enum kl_rc kl_pg_write_value(struct kl_time_settings time, struct kl_type t, bool binary, const struct kl_val *v,
     struct kl_buf *out, struct kl_err *err) {
     struct writer w = {.time = time, .binary = binary, .out = out, .err = err};
@@ -201,7 +227,8 @@ static enum kl_rc read_scalar(struct kl_time_settings time, struct kl_type t, bo
     if (is_oid(pg)) {
         return read_oid(pg, binary, bytes, ret, err);
     }
-    if (pg == KL_PG_BIT || (binary && (pg == KL_PG_TSQUERY || pg == KL_PG_REGCONFIG || pg == KL_PG_JSONPATH))) {
+    if (pg == KL_PG_BIT || pg == KL_PG_RECORD ||
+        (binary && (pg == KL_PG_TSQUERY || pg == KL_PG_REGCONFIG || pg == KL_PG_JSONPATH))) {
         return kl_fail(err, KL_E_UNSUPPORTED, "a parameter of type %s must be sent as text", kl_pg_types[pg].name);
     }
     if (binary && pg == KL_PG_JSONB) {

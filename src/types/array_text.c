@@ -336,6 +336,8 @@ static void put_json_element(struct kl_time_settings time, const struct kl_val *
     bool is_number = kl_type_is_float(v->type) ? __builtin_isfinite(v->d) : kl_type_is_number(v->type);
     if (v->null || v->type == KL_T_TEXT) {
         kl_val_to_json(v, out);
+    } else if (v->type == KL_T_RECORD) {
+        kl_val_put_json(time, v, out);
     } else if (is_number || v->type == KL_T_BOOLEAN || v->type == KL_T_JSON || kl_type_is_vector(v->type)) {
         kl_val_to_text(v, out);
     } else {

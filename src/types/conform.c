@@ -3,6 +3,7 @@
 #include "base/steps_scope.h"
 #include "types/internal.h"
 #include "types/jsonb.h"
+#include "types/composite.h"
 
 #define PG_HEADER_BYTES 4 /* PostgreSQL adds the size of its varlena header to some modifiers */
 #define ELEMENT_STEPS 40  /* CPU steps charged for each element of an array */
@@ -119,7 +120,7 @@ static enum kl_rc fit_scalar(const struct operation *o, struct kl_val *v) {
 /* kl_val_cast applies the modifiers of decimals and embeddings, and normalizes the elements of jsonb[]. */
 bool kl_type_needs_fit(struct kl_type t) {
     if (t.modifier == 0) {
-        return t.labels != NULL || kl_type_is_jsonb(t);
+        return kl_type_enum(t) != NULL || kl_type_is_jsonb(t);
     }
     uint8_t id = kl_type_scalar(t).id;
     return id == KL_T_TEXT || kl_type_is_temporal(id);
@@ -161,11 +162,28 @@ enum kl_rc kl_val_pad(struct kl_type t, struct kl_arena *arena, struct kl_val *v
 
 /* ---- comparison keys ---- */
 
+enum kl_rc kl_type_check_comparable(struct kl_type t, struct kl_err *err) {
+    if (kl_type_has_records(t)) {
+        if (t.fields == NULL) {
+            return kl_fail(err, KL_E_UNSUPPORTED, "comparing or sorting rows with different fields is not supported");
+        }
+        for (size_t i = 0; i < t.fields->n; i++) {
+            KL_TRY(kl_type_check_comparable(t.fields->items[i].type, err));
+        }
+    }
+    if (t.id != KL_T_ENCRYPTED) {
+        return KL_OK;
+    }
+    kl_fail_state(err, KL_E_TYPE, KL_STATE_UNDEFINED_FUNCTION, "cannot compare or sort values of type encrypted");
+    kl_err_hint(err, "Equal plaintexts have different ciphertexts. Compare the decrypted values in the client.");
+    return KL_E_TYPE;
+}
+
 struct kl_type kl_type_of_key(struct kl_type t) {
     if (t.id == KL_T_ARRAY) {
         return kl_array_type(kl_type_of_key(kl_array_element(t)));
     }
-    if (t.id == KL_T_JSON) {
+    if (t.id == KL_T_JSON || t.id == KL_T_RECORD) {
         return KL_TYPE(BYTES);
     }
     return t.labels != NULL ? KL_TYPE(INT) : KL_TYPE(TEXT);
@@ -174,6 +192,9 @@ struct kl_type kl_type_of_key(struct kl_type t) {
 static enum kl_rc scalar_to_key(const struct operation *o, struct kl_val *v) {
     if (o->type.id == KL_T_JSON) {
         return kl_jsonb_key(kl_val_slice(v), kl_steps_current(), o->arena, v, o->err);
+    }
+    if (o->type.id == KL_T_RECORD) {
+        return kl_record_key(o->type, o->arena, v, o->err);
     }
     if (o->type.labels == NULL) {
         return trim_spaces(v, o->err);

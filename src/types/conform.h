@@ -59,12 +59,16 @@ enum kl_rc kl_val_pad(struct kl_type t, struct kl_arena *arena, struct kl_val *v
  * kl_val_cmp and kl_val_hash have SQL's meaning when they are applied to keys. Most values are their own key, except:
  *
  *   JSON     BYTES from kl_jsonb_key
+ *   RECORD   BYTES from kl_record_key
  *   BPCHAR   TEXT without trailing spaces
  *   enum     the INT position of the label, but only for ordering, so that an index can serve an equality */
 enum kl_key_use { KL_KEY_EQUALITY, KL_KEY_ORDER };
 /* Returns true if the values of type t differ from their keys. */
 static inline bool kl_type_has_key(struct kl_type t, enum kl_key_use use) {
     t = t.id == KL_T_ARRAY ? kl_array_element(t) : t;
+    if (t.id == KL_T_RECORD) {
+        return true;
+    }
     if (t.id == KL_T_JSON) {
         return kl_type_is_jsonb(t) || t.pg == KL_PG_JSON;
     }

@@ -54,15 +54,6 @@ static void to_json(const struct kl_val *v, struct kl_buf *out) {
     kl_buf_putc(out, '"');
 }
 
-enum kl_rc kl_type_check_comparable(struct kl_type t, struct kl_err *err) {
-    if (t.id != KL_T_ENCRYPTED) {
-        return KL_OK;
-    }
-    kl_fail_state(err, KL_E_TYPE, KL_STATE_UNDEFINED_FUNCTION, "cannot compare or sort values of type encrypted");
-    kl_err_hint(err, "Equal plaintexts have different ciphertexts. Compare the decrypted values in the client.");
-    return KL_E_TYPE;
-}
-
 const struct kl_type_ops kl_types__ENCRYPTED = {.name = "encrypted",
     .spellings = "encrypted",
     .parse = parse,

@@ -9,7 +9,7 @@
 #define KL_COLUMN_TYPE(name, number, repr, json, arrow, about) extern const struct kl_type_ops kl_types__##name;
 #include "../../api/types.def"
 #undef KL_COLUMN_TYPE
-extern const struct kl_type_ops kl_types__NULL, kl_types__INTERVAL;
+extern const struct kl_type_ops kl_types__NULL, kl_types__INTERVAL, kl_types__RECORD;
 /* Sets the error "invalid input syntax for type ..." for `text`, and returns KL_E_TYPE. */
 enum kl_rc kl_types__bad_syntax(uint8_t id, struct kl_slice text, struct kl_err *err);
 /* Sets the error "value ... is out of range for type ..." for `text`, and returns KL_E_TYPE. */

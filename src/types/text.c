@@ -43,10 +43,14 @@ static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
     return assignable || c->mode == KL_CAST_EXPLICIT ? kl_types__cast_text(c, ret) : kl_types__reject_cast(c);
 }
 
+/* Casts a value to JSON. A string must already be valid JSON. */
 static enum kl_rc cast_json(const struct kl_types__cast *c, struct kl_val *ret) {
     uint8_t from = c->v->type;
     if (kl_type_is_text(from)) {
         return kl_types__parse_text(c, ret);
+    }
+    if (from == KL_T_RECORD) {
+        return kl_types__cast_formatted(c, kl_val_put_json, ret);
     }
     if (from == KL_T_ARRAY) {
         return kl_types__cast_formatted(c, kl_types__array_json, ret);

@@ -10,12 +10,14 @@ const struct kl_type_ops *const kl_types__all[KL_T_LIMIT] = {
 #include "../../api/types.def"
 #undef KL_COLUMN_TYPE
     [KL_T_INTERVAL] = &kl_types__INTERVAL,
+    [KL_T_RECORD] = &kl_types__RECORD,
 };
 
 const uint8_t kl_types__repr[] = {
 #define KL_COLUMN_TYPE(name, number, repr, json, arrow, about) [number] = KL_REPR_##repr,
 #include "../../api/types.def"
 #undef KL_COLUMN_TYPE
+    [KL_T_RECORD] = KL_REPR_BYTES,
     [UINT8_MAX] = KL_REPR_NONE,
 };
 

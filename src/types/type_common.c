@@ -5,7 +5,7 @@
  * and points in time to the more precise type. KL_T_NULL, the type of a bare NULL and of an untyped literal, takes the
  * other operand's type. */
 #include "types/internal.h"
-#include "types/conform.h"
+#include "types/composite.h"
 
 /* Returns the rank of a type among the integers or among the points in time. The higher rank is the common type. */
 static int rank(uint8_t id) {
@@ -83,6 +83,10 @@ static bool common_same(struct kl_type a, struct kl_type b, struct kl_type *ret)
         *ret = a.dim ? a : b;
         return true;
     }
+    if (a.id == KL_T_RECORD) {
+        *ret = kl_fields_identical(a.fields, b.fields) ? a : KL_TYPE(RECORD);
+        return true;
+    }
     if (a.labels != NULL && b.labels != NULL && !kl_enum_is_same_type(a.labels, b.labels)) {
         return false;
     }
@@ -97,6 +101,13 @@ static bool common_same(struct kl_type a, struct kl_type b, struct kl_type *ret)
     ret->modifier = a.pg == b.pg && a.modifier == b.modifier ? a.modifier : 0;
     ret->labels = b.labels != NULL ? a.labels : NULL;
     return true;
+}
+
+bool kl_type_identical(struct kl_type a, struct kl_type b) {
+    if (!kl_type_same(a, b) || a.pg != b.pg || a.modifier != b.modifier) {
+        return false;
+    }
+    return kl_type_has_records(a) ? kl_fields_identical(a.fields, b.fields) : kl_enum_is_same_type(a.labels, b.labels);
 }
 
 bool kl_type_common(struct kl_type a, struct kl_type b, struct kl_type *ret) {

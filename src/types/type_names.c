@@ -25,6 +25,7 @@ static const struct {
 #include "../../api/types.def"
 #undef KL_COLUMN_TYPE
     {KL_T_INTERVAL, "INTERVAL", NULL},
+    {KL_T_RECORD, "RECORD", NULL},
 };
 
 static const char *json_name(uint8_t id) {
@@ -293,6 +294,7 @@ void kl_type_sql_name(struct kl_type t, struct kl_buf *out) {
 void kl_type_json_name(struct kl_type t, struct kl_buf *out) {
     if (t.id == KL_T_ARRAY) {
         struct kl_type element = kl_pg_is_reg(t) ? KL_TYPE(TEXT) : kl_array_element(t);
+        element = element.id == KL_T_RECORD ? KL_TYPE(JSON) : element;
         kl_buf_puts(out, "{\"Array\":");
         kl_type_json_name(element.id == KL_T_EMBEDDING && element.dim == 0 ? KL_TYPE(VECTOR) : element, out);
         kl_buf_putc(out, '}');

@@ -6,7 +6,7 @@
  * microseconds, as in PostgreSQL.
  *
  * The type's enum kl_repr determines which member holds the payload: b, i, d, dec (with `scale`) or s. INTERVAL uses
- * iv, and cannot be the type of a column. */
+ * iv. Neither INTERVAL nor RECORD (composite.h) can be the type of a column. */
 #ifndef KL_TYPES_H
 #define KL_TYPES_H
 
@@ -19,6 +19,7 @@ enum kl_type_id {
 #include "../../api/types.def"
 #undef KL_COLUMN_TYPE
     KL_T_INTERVAL = 32,
+    KL_T_RECORD,
     KL_T_LIMIT,
 };
 
@@ -35,10 +36,23 @@ struct kl_type {
         uint32_t modifier;
         uint32_t dim; /* the modifier of an EMBEDDING, 1 to 8192; in expressions, 0 allows any dimension */
     };
-    /* The enum type of a TEXT value, or NULL. It is borrowed from a table or a plan, and must not be read after that is
-     * released. */
-    const struct kl_enum *labels;
+    /* These are borrowed from a table or a plan, and must not be read after that is released. Unless the type is that
+     * of a column, read them with kl_type_enum and kl_type_fields. */
+    union {
+        const struct kl_enum *labels;   /* the enum type of a TEXT value, or NULL */
+        const struct kl_fields *fields; /* the fields of a RECORD, or NULL if they differ between its values */
+    };
 };
+/* Returns true for RECORD and its arrays. */
+bool kl_type_has_records(struct kl_type t);
+/* Returns the enum of a type or of its elements, or NULL. */
+static inline const struct kl_enum *kl_type_enum(struct kl_type t) {
+    return t.labels != NULL && !kl_type_has_records(t) ? t.labels : NULL;
+}
+/* Returns the fields of a type or of its elements, or NULL. */
+static inline const struct kl_fields *kl_type_fields(struct kl_type t) {
+    return t.fields != NULL && kl_type_has_records(t) ? t.fields : NULL;
+}
 #define KL_TYPE(name) ((struct kl_type){.id = KL_T_##name})
 /* The type of a NUMERIC column. Its scale is nominal, and applies to the keys of indexed expressions. */
 #define KL_TYPE_NUMERIC ((struct kl_type){.id = KL_T_DECIMAL, .scale = 10})
@@ -49,10 +63,8 @@ static inline bool kl_type_same(struct kl_type a, struct kl_type b) {
     return a.id == b.id && a.precision == b.precision && a.scale == b.scale &&
            (a.id != KL_T_EMBEDDING || a.dim == b.dim) && (a.id != KL_T_ARRAY || a.pg == b.pg);
 }
-/* Returns true if two types also have the same PostgreSQL type, modifier and enum. */
-static inline bool kl_type_identical(struct kl_type a, struct kl_type b) {
-    return kl_type_same(a, b) && a.pg == b.pg && a.modifier == b.modifier && kl_enum_is_same_type(a.labels, b.labels);
-}
+/* Returns true if two types also have the same PostgreSQL type, modifier, and enum or fields. */
+bool kl_type_identical(struct kl_type a, struct kl_type b);
 
 struct kl_interval {
     int32_t months, days;
@@ -264,6 +276,8 @@ void kl_val_to_text_in(struct kl_time_settings time, const struct kl_val *v, str
 /* Appends a value as it appears in a JSON result: BIGINT, DECIMAL and JSON as strings, temporal types as numbers, and
  * BYTES as an array of numbers. See docs/reference/types.md. */
 void kl_val_to_json(const struct kl_val *v, struct kl_buf *out);
+/* Appends a value, which may be NULL, as the SQL function to_json() converts it. */
+void kl_val_put_json(struct kl_time_settings time, const struct kl_val *v, struct kl_buf *out);
 /* Appends a value as an SQL constant, such as 42, 'it''s', TIMESTAMP '2026-01-01 00:00:00' or NULL. */
 void kl_val_to_sql(const struct kl_val *v, struct kl_buf *out);
 /* Appends a string as an SQL literal in single quotes, doubling any quotes in it. */
@@ -293,11 +307,11 @@ enum kl_rc kl_val_cast(const struct kl_val *v, struct kl_type to, enum kl_cast m
 enum kl_rc kl_val_cast_in(struct kl_time_settings time, const struct kl_val *v, struct kl_type to, enum kl_cast mode,
     struct kl_arena *arena, struct kl_val *ret, struct kl_err *err);
 /* Finds the common type of two operands of a comparison, UNION or CASE. Returns false if there is none. An untyped
- * operand takes the type of the other. A modifier or an enum remains only if both typed operands have it. */
+ * operand takes the type of the other. A modifier, enum or fields remain only if both typed operands have them. */
 bool kl_type_common(struct kl_type a, struct kl_type b, struct kl_type *ret);
 
 /* ---- order and equality ---- */
-/* Returns KL_E_TYPE if SQL must not compare, sort or group values of the type, which is the case for ENCRYPTED. */
+/* Fails if SQL must not compare, sort or group values of the type: ENCRYPTED, or records with unknown fields. */
 enum kl_rc kl_type_check_comparable(struct kl_type t, struct kl_err *err);
 /* Compares two non-NULL values, and returns a negative number, zero or a positive number. They must have the same type,
  * or both be numbers, or both be points in time. Numbers of different types are compared exactly, without rounding
@@ -312,7 +326,7 @@ bool kl_val_same(const struct kl_val *a, const struct kl_val *b);
 /* Copies a value, and copies the bytes that it borrows into the arena. Returns false if the arena is full. */
 bool kl_val_dup(struct kl_arena *arena, const struct kl_val *v, struct kl_val *ret);
 
-/* ---- types and values in records ---- */
+/* ---- types and values in stored records ---- */
 /* Appends a type without its labels: u8 id | u8 precision | u8 scale | u8 pg | varint modifier. */
 void kl_type_encode(struct kl_type t, struct kl_buf *out);
 /* Reads a type that kl_type_encode wrote. The caller checks the reader and validates the type. */

@@ -148,8 +148,8 @@ enum kl_rc kl_types__reject_cast(const struct kl_types__cast *c) {
 }
 
 enum kl_rc kl_types__parse_text(const struct kl_types__cast *c, struct kl_val *ret) {
-    if (c->to.id == KL_T_ARRAY) {
-        return kl_type_ops(KL_T_ARRAY)->cast(c, ret); /* The elements need the flags of the string. */
+    if (c->to.id == KL_T_ARRAY || c->to.id == KL_T_RECORD) {
+        return kl_type_ops(c->to.id)->cast(c, ret); /* The parts need the settings and the flags of the string. */
     }
     struct kl_slice text = kl_val_slice(c->v);
     if (c->to.id == KL_T_TIMESTAMP && (c->v->flags & KL_VAL_IGNORE_ZONE)) {
@@ -200,7 +200,8 @@ enum kl_rc kl_val_cast_in(struct kl_time_settings time, const struct kl_val *v, 
         bool quote = (v->flags & KL_VAL_JSON_STRING) && to.id == KL_T_JSON && mode == KL_CAST_ASSIGN;
         return quote ? kl_types__cast_formatted(&c, kl_types__result_json, ret) : kl_types__parse_text(&c, ret);
     }
-    bool has_modifiers = to.id == KL_T_DECIMAL || to.id == KL_T_EMBEDDING || (to.id == KL_T_ARRAY && to.pg != 0);
+    bool has_modifiers =
+        to.id == KL_T_DECIMAL || to.id == KL_T_EMBEDDING || to.id == KL_T_RECORD || (to.id == KL_T_ARRAY && to.pg != 0);
     if (v->type == to.id && !has_modifiers && to.id != KL_T_ENCRYPTED) {
         *ret = *v;
         return KL_OK;

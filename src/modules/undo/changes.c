@@ -298,7 +298,7 @@ enum kl_rc kl__undo_json(struct kl__undo *u, const struct kl_table *t, const str
         if (row[col].type == KL_T_BIGINT || row[col].type == KL_T_DECIMAL) {
             kl_val_to_json(&row[col], &u->json);
         } else {
-            kl_func__put_json(KL_TIME_DEFAULTS, &row[col], &u->json);
+            kl_val_put_json(KL_TIME_DEFAULTS, &row[col], &u->json);
         }
     }
     kl_buf_puts(&u->json, n > 0 ? "}" : "");

@@ -39,6 +39,9 @@ static void no_end(struct kl_sink *s, uint64_t n) {}
 /* Returns a type for column i that other programs can read. Bytes become hex strings such as \x1f in text formats. */
 static struct kl_type exported_type(const struct copy *c, size_t i) {
     struct kl_type t = c->select->cols[i].type;
+    if (t.id == KL_T_RECORD && c->to->format == KL_DATA_JSON) {
+        return KL_TYPE(JSON);
+    }
     if (t.id == KL_T_ARRAY) {
         /* A JSON array has the same representation for a JSON null and an SQL NULL. */
         uint8_t element = kl_array_element(t).id;
@@ -88,7 +91,7 @@ static enum kl_rc spool_row(struct kl_sink *s, const struct kl_val *vals, struct
                             kl_slice_eq_str(kl_slice_trim(kl_val_slice(&vals[i])), "null");
         if (!vals[i].null && (vals[i].type == KL_T_ARRAY || vals[i].type == KL_T_DECIMAL) && t.id == KL_T_JSON) {
             kl_buf_clear(&c->json);
-            kl_func__put_json(KL_TIME_DEFAULTS, &vals[i], &c->json);
+            kl_val_put_json(KL_TIME_DEFAULTS, &vals[i], &c->json);
             c->row[i] = kl_val_str(KL_T_JSON, kl_arena_dup(&c->arena, kl_buf_view(&c->json)));
             if (c->json.failed || c->row[i].s == NULL) {
                 return kl_fail(err, KL_E_TOO_LARGE, "a row of the query is too large");

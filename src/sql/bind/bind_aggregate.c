@@ -1,10 +1,12 @@
 /* Binds calls of aggregates. Each call becomes a node that reads an entry of ev->results, and identical calls share one
  * entry. */
-#include "sql/bind/bind_rows.h"
+#include "sql/bind/scope.h"
 #include "sql/bind/bind_group.h"
 #include "sql/func/signature.h"
 #include "types/array.h"
 #include "sql/expr/key.h"
+#include "sql/expr/record.h"
+#include "sql/expr/catalog.h"
 
 #define GROUPING_ARGS_MAX 31
 
@@ -139,18 +141,15 @@ static enum kl_rc bind_direction(struct kl_binder *b, const PgQuery__SortBy *sor
 
 enum kl_rc kl_sql__bind_sort_key(
     struct kl_binder *b, const PgQuery__SortBy *sort, struct kl_select *to, struct kl_err *err) {
-    const PgQuery__Node *n = sort->node;
-    struct kl_row_field field = {0};
-    struct kl_row_value single = {.fields = &field, .n = 1}, *row;
     struct kl_order_key key = {0};
     KL_TRY(bind_direction(b, sort, to, &key, err));
-    if (kl_sql__is_row_value(b, n)) {
-        KL_TRY(kl_sql__bind_row(b, kl_sql__bind_expr, n, &row, err));
-        return kl_row__add_order(b, row, key, 0, to, err);
+    KL_TRY(kl_sql__bind_expr(b, sort->node, (struct kl_expr **)&key.expr, err));
+    KL_TRY(kl_expr_sort_key(&b->eb, &key.expr, err));
+    to->order = kl_sql__grow_list(b->eb.arena, to->order, to->n_order, sizeof(key));
+    if (to->order == NULL) {
+        return kl_sql__no_memory(err);
     }
-    KL_TRY(kl_sql__bind_expr(b, n, &field.expr, err));
-    KL_TRY(kl_row__add_order(b, &single, key, 0, to, err));
-    to->order[to->n_order - 1].nulls_first = key.nulls_first;
+    to->order[to->n_order++] = key;
     return KL_OK;
 }
 
@@ -232,6 +231,9 @@ static enum kl_rc coerce_argument(struct kl_binder *b, const PgQuery__FuncCall *
     if (kind >= KL_AGG_JSON) {
         KL_TRY(kl_expr_pad(&b->eb, e, err));
     }
+    if (kind == KL_AGG_JSON_OBJECT && i == 0 && (*e)->type.id == KL_T_RECORD) {
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_PARAMETER_VALUE, "key value must be scalar, not a row");
+    }
     if (kind == KL_AGG_JSON_OBJECT && i == 0 && (*e)->type.id != KL_T_TEXT) {
         return kl_expr_cast(&b->eb, *e, to, at, e, err);
     }
@@ -252,16 +254,15 @@ static enum kl_rc bind_arguments(
             "aggregate %.*s takes %s", KL_FMT(kl_sql__func_name(f)), n == 1 ? "one argument" : "two arguments");
     }
     for (size_t i = 0; i < n; i++) {
-        bool as_json = i + 1 == n && (agg->kind >= KL_AGG_JSON || (agg->kind == KL_AGG_COUNT && !agg->distinct));
-        if (!as_json && (agg->kind == KL_AGG_COUNT || agg->kind == KL_AGG_ARRAY) &&
-            kl_sql__is_row_value(b, f->args[i])) {
-            KL_TRY(kl_sql__bind_as_json(b, f->args[i], &args[i], err));
-        } else if (!as_json) {
-            KL_TRY(kl_sql__bind_expr(b, f->args[i], &args[i], err));
-        } else if (agg->kind == KL_AGG_COUNT) {
+        if (agg->kind == KL_AGG_COUNT && !agg->distinct) {
             KL_TRY(kl_sql__bind_counted(b, f->args[i], &args[i], err));
         } else {
-            KL_TRY(kl_sql__bind_as_json(b, f->args[i], &args[i], err));
+            KL_TRY(kl_sql__bind_expr(b, f->args[i], &args[i], err));
+        }
+        if (agg->kind >= KL_AGG_JSON && i + 1 == n) {
+            bool converts_row = args[i]->type.id == KL_T_RECORD && !agg->distinct; /* DISTINCT compares the records */
+            KL_TRY(
+                converts_row ? kl_expr_record_json(&b->eb, &args[i], err) : kl_expr_oid_as_name(&b->eb, &args[i], err));
         }
         KL_TRY(agg->distinct ? kl_type_check_comparable(args[i]->type, err) : KL_OK);
         KL_TRY(coerce_argument(b, f, agg->kind, args, i, err));
@@ -323,7 +324,7 @@ static enum kl_rc bind_ordered_set(
     struct kl_select sorted = {0};
     struct kl_order_key key = {0};
     struct kl_expr *value, *fraction = NULL;
-    if (f->n_args != (agg->kind != KL_AGG_MODE) || f->n_agg_order != 1 || kl_sql__is_row_value(b, sort->node)) {
+    if (f->n_args != (agg->kind != KL_AGG_MODE) || f->n_agg_order != 1) {
         return kl_sql__no_signature(b, f, err);
     }
     if (f->over) {
@@ -479,7 +480,6 @@ static enum kl_rc bind_in_owner(struct kl_binder *b, const PgQuery__FuncCall *f,
         }
         KL_TRY(kl_planner__variable(scope->planner, owner->stages->results, (*ret)->index, agg.type, true, ret));
     }
-    (*ret)->row_type = agg.kind == KL_AGG_ARRAY ? agg.arg->row_type : NULL;
     return kl_sql__finish_aggregate(b, &agg, ret, err);
 }
 

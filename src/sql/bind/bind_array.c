@@ -130,9 +130,7 @@ enum kl_rc kl_sql__bind_subscripts(struct kl_binder *b, kl_sql__bind_fn *bind, P
         }
         KL_TRY(bind_bound(b, bind, range->uidx, INT32_MAX, &args[n_args++], err));
     }
-    KL_TRY(kl_expr_call(&b->eb, is_slice ? KL_S(":slice") : KL_S(":subscript"), args, n_args, 0, e, err));
-    (*e)->row_type = args[0]->row_type;
-    return KL_OK;
+    return kl_expr_call(&b->eb, is_slice ? KL_S(":slice") : KL_S(":subscript"), args, n_args, 0, e, err);
 }
 
 /* ---- ANY and ALL ---- */
@@ -176,7 +174,7 @@ enum kl_rc kl_sql__bind_quantified(struct kl_binder *b, kl_sql__bind_fn *bind, c
     KL_TRY(kl_expr__check_enums(value->type, element, NULL, err));
 
     bool is_fixed = !(array->flags & ~(KL_EXPR_NULLABLE | KL_EXPR_STATEMENT));
-    bool is_in = is_fixed && kl_slice_eq_str(op, all ? "<>" : "=") &&
+    bool is_in = is_fixed && element.id != KL_T_RECORD && kl_slice_eq_str(op, all ? "<>" : "=") &&
                  kl_type_is_bpchar(value->type) == kl_type_is_bpchar(element);
     if (is_in && value->type.id == element.id) {
         KL_TRY(kl_expr_key(&b->eb, KL_KEY_EQUALITY, &value, err));

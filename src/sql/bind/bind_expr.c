@@ -208,6 +208,14 @@ static enum kl_rc bind_excluded(
 static enum kl_rc bind_column_ref(
     struct kl_binder *b, const PgQuery__ColumnRef *ref, struct kl_expr **ret, struct kl_err *err) {
     int col;
+    const struct kl_scope_item *row = b->bind_column == kl_scope__bind_column ? kl_scope__row(b->scope, ref) : NULL;
+    if (row != NULL && row->value != NULL) {
+        *ret = row->value->expr;
+        return KL_OK;
+    }
+    if (row != NULL) {
+        return kl_sql__bind_whole_row(b, row, ret, err);
+    }
     if (b->bind_column) {
         return b->bind_column(b, ref, ret, err);
     }
@@ -369,7 +377,7 @@ static enum kl_rc bind_any(
     const PgQuery__Node *r = e->rexpr;
     bool in = kl_slice_eq_str(op_name(e), all ? "<>" : "=");
     PgQuery__SubLink link;
-    if (b->bind_link && kl_pg__array_as_link(e, &link)) {
+    if (b->bind_link && !kl_sql__is_row(e->lexpr) && kl_pg__array_as_link(e, &link)) {
         return b->bind_link(b, &link, ret, err);
     }
     if (!is_flat_constructor(r)) {
@@ -502,6 +510,10 @@ static enum kl_rc bind_null_test(
     struct kl_expr *arg;
     KL_TRY(kl_sql__bind_expr(b, t->arg, &arg, err));
     bool not_null = t->nulltesttype == PG_QUERY__NULL_TEST_TYPE__IS_NOT_NULL;
+    if (arg->type.id == KL_T_RECORD) {
+        *ret = arg;
+        return kl_expr_test_fields(&b->eb, !not_null, ret, err);
+    }
     return kl_expr_is(
         &b->eb, not_null ? KL_EXPR_IS_NOT_NULL : KL_EXPR_IS_NULL, arg, kl_sql__at(b, t->location), ret, err);
 }
@@ -607,9 +619,9 @@ static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, str
 
 /* Binds a CASE expression in either its simple or its searched form. */
 static enum kl_rc bind_case(struct kl_binder *b, const PgQuery__CaseExpr *c, struct kl_expr **ret, struct kl_err *err) {
-    struct kl_expr *operand = NULL, **results = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, c->n_args + 1);
+    struct kl_expr *operand = NULL, *otherwise = NULL;
     struct kl_expr_when *whens = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr_when, c->n_args + 1);
-    if (!whens || !results) {
+    if (!whens) {
         return kl_sql__no_memory(err);
     }
     if (c->arg) {
@@ -618,31 +630,19 @@ static enum kl_rc bind_case(struct kl_binder *b, const PgQuery__CaseExpr *c, str
     for (size_t i = 0; i < c->n_args; i++) {
         const PgQuery__CaseWhen *w = c->args[i]->case_when;
         KL_TRY(kl_sql__bind_expr(b, w->expr, &whens[i].cond, err));
-        KL_TRY(kl_sql__bind_expr(b, w->result, &results[i], err));
+        KL_TRY(kl_sql__bind_expr(b, w->result, &whens[i].result, err));
     }
     if (c->defresult) {
-        KL_TRY(kl_sql__bind_expr(b, c->defresult, &results[c->n_args], err));
+        KL_TRY(kl_sql__bind_expr(b, c->defresult, &otherwise, err));
     }
-    for (size_t i = 0; i < c->n_args; i++) {
-        whens[i].result = results[i];
-    }
-    KL_TRY(kl_expr_case(&b->eb, operand, whens, c->n_args, results[c->n_args], kl_sql__at(b, c->location), ret, err));
-    return kl_row__inherit_type(b, results, c->n_args + 1, ret, err);
+    return kl_expr_case(&b->eb, operand, whens, c->n_args, otherwise, kl_sql__at(b, c->location), ret, err);
 }
 
-/* Binds COALESCE. Rows become JSON values. */
 static enum kl_rc bind_coalesce(
     struct kl_binder *b, const PgQuery__CoalesceExpr *c, struct kl_expr **ret, struct kl_err *err) {
-    struct kl_expr **args = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, c->n_args);
-    if (!args) {
-        return kl_sql__no_memory(err);
-    }
-    for (size_t i = 0; i < c->n_args; i++) {
-        kl_sql__bind_fn *bind = kl_sql__is_row_value(b, c->args[i]) ? kl_sql__bind_as_json : kl_sql__bind_expr;
-        KL_TRY(bind(b, c->args[i], &args[i], err));
-    }
-    KL_TRY(kl_expr_call(&b->eb, KL_S("coalesce"), args, c->n_args, kl_sql__at(b, c->location), ret, err));
-    return kl_row__inherit_type(b, args, c->n_args, ret, err);
+    struct kl_expr **args;
+    KL_TRY(bind_list(b, c->args, c->n_args, &args, err));
+    return kl_expr_call(&b->eb, KL_S("coalesce"), args, c->n_args, kl_sql__at(b, c->location), ret, err);
 }
 
 /* Binds GREATEST or LEAST. */

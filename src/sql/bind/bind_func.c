@@ -17,29 +17,16 @@
 enum kl_rc kl_sql__bind_counted(struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err) {
     const struct kl_scope_item *row = kl_sql__whole_row(b, n);
     if (row == NULL || row->value != NULL || row < b->scope->items || row >= b->scope->items + b->scope->n_items) {
-        return kl_sql__bind_as_json(b, n, ret, err);
+        return kl_sql__bind_expr(b, n, ret, err);
     }
     *ret = row->marker;
     return *ret != NULL ? KL_OK : kl_expr_const(&b->eb, kl_val_bool(true), ret, err);
 }
 
 enum kl_rc kl_sql__bind_as_json(struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err) {
-    const struct kl_scope_item *item = kl_sql__whole_row(b, n);
-    struct kl_row_value *row;
-    if (item != NULL && item->value != NULL) {
-        *ret = item->value->expr;
-        return KL_OK;
-    }
-    if (n->node_case == PG_QUERY__NODE__NODE_CASE_EXPR && kl_sql__is_row_value(b, n)) {
-        const struct kl_row_value *like;
-        return kl_row__bind_case(b, kl_sql__bind_expr, n->case_expr, &like, ret, err);
-    }
-    if (kl_sql__is_row_value(b, n)) {
-        KL_TRY(kl_sql__bind_row(b, kl_sql__bind_expr, n, &row, err));
-        return kl_row__to_json(b, row, ret, err);
-    }
     KL_TRY(kl_sql__bind_expr(b, n, ret, err));
-    return kl_expr_oid_as_name(&b->eb, ret, err);
+    return (*ret)->type.id == KL_T_RECORD ? kl_expr_record_json(&b->eb, ret, err)
+                                          : kl_expr_oid_as_name(&b->eb, ret, err);
 }
 
 /* ---- calls ---- */
@@ -155,9 +142,12 @@ static enum kl_rc bind_typeof(struct kl_binder *b, const PgQuery__Node *arg, str
     }
     struct kl_type type = value->type;
     struct kl_type element = kl_pg_is_array(type) ? kl_pg_element_of(type) : type;
-    const struct kl_enum *e = type.labels;
+    const struct kl_enum *e = kl_type_enum(type);
     const char *base = b->narrow && element.id != KL_T_NULL ? kl_pg_types[kl_pg_type_id(element)].sql_name
                                                             : kl_type_ops(element.id)->name;
+    if (kl_type_fields(type) != NULL && type.fields->name != NULL) {
+        base = type.fields->name;
+    }
     snprintf(name, sizeof(name), "%s%s", e != NULL ? e->name : base, kl_pg_is_array(type) ? "[]" : "");
     return kl_expr_const(&b->eb, kl_val_text(kl_slice_str(name)), ret, err);
 }
@@ -223,8 +213,9 @@ enum kl_rc kl_sql__bind_call(
     if (set != NULL && !b->narrow && kl_slice_eq_str(name, "json_object_keys")) {
         return bind_key_array(b, f, ret, err);
     }
-    if (set != NULL && b->scope != NULL && set->columns[1] == NULL) {
-        return kl_sql__bind_set_call(b->scope, kl_sql__bind_expr, f, ret);
+    if (set != NULL && b->scope != NULL) {
+        return set->columns[1] == NULL ? kl_sql__bind_set_call(b->scope, kl_sql__bind_expr, f, ret)
+                                       : kl_sql__bind_row_function(b, kl_sql__bind_expr, f, ret, err);
     }
     KL_TRY(kl_sql__search_call(f, b->where, b->eb.arena, at, &f, err));
     bool aggregate = kl_sql__aggregate_kind(f, &kind);
@@ -244,8 +235,9 @@ enum kl_rc kl_sql__bind_call(
     if (window || aggregate) {
         return window ? bind_window(b, f, ret, err) : kl_sql__bind_aggregate(b, f, kind, ret, err);
     }
-    if (kl_slice_eq_str(name, "row_to_json") && f->n_args == 1 && kl_sql__is_row_value(b, f->args[0])) {
-        return kl_sql__bind_as_json(b, f->args[0], ret, err);
+    if (kl_slice_eq_str(name, "row_to_json") && f->n_args == 1) {
+        KL_TRY(kl_sql__bind_expr(b, f->args[0], ret, err));
+        return (*ret)->type.id == KL_T_RECORD ? kl_expr_record_json(&b->eb, ret, err) : unknown_function(b, f, err);
     }
     if (kl_slice_eq_str(name, "hybrid")) {
         return kl_sql__bind_hybrid(b, kl_sql__bind_expr, f, ret, err);

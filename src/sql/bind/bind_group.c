@@ -208,7 +208,6 @@ static enum kl_rc store_volatile_keys(
         KL_TRY(kl_expr_const(&b->eb, kl_val_i64(0), &zero, err));
         const struct kl_window w = {.kind = KL_WINDOW_LAG, .call = {.arg = key, .type = key->type}, .distance = zero};
         KL_TRY(kl_sql__add_window(b, &w, &stored, err));
-        stored->row_type = key->row_type;
         g->keys[i] = stored;
         for (size_t k = 0; k < sel->n_output + sel->n_order; k++) {
             const struct kl_expr **e = k < sel->n_output ? &sel->output[k] : &sel->order[k - sel->n_output].expr;

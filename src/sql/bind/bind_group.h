@@ -115,8 +115,7 @@ const struct kl_expr *kl_sql__repeated_output(
     const PgQuery__SelectStmt *s, const struct kl_select *sel, const PgQuery__Node *n);
 
 /* ---- bind_func.c ---- */
-/* Binds an argument that is converted to JSON. Unlike the operands of other native expressions, it may be a whole
- * row. */
+/* Binds an argument that is converted to JSON. A record is converted at once, so that it need not be built. */
 enum kl_rc kl_sql__bind_as_json(struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err);
 /* Binds the argument of count(), for which only nullness matters. A whole-row argument therefore need not be built. */
 enum kl_rc kl_sql__bind_counted(struct kl_binder *b, const PgQuery__Node *n, struct kl_expr **ret, struct kl_err *err);

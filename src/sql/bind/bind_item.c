@@ -1,6 +1,6 @@
 /* Adds FROM items that need no further SELECT to be bound. Each item becomes a relation, and its names are added to the
  * scope. */
-#include "sql/bind/bind_rows.h"
+#include "sql/bind/scope.h"
 #include "sql/bind/bind_item.h"
 #include "catalog/pg_relations.h"
 #include "sql/bind/bind_catalog.h"
@@ -26,6 +26,7 @@ enum kl_rc kl_from__add_names(struct kl_select_scope *s, struct kl_scope_item *i
     }
 
     item->name = n->alias != NULL ? n->alias->aliasname : n->name;
+    item->type_name = item->table != NULL && item->table->id < KL_ROWS_TABLE_BASE ? item->table->name : NULL;
     item->hidden_name = n->alias != NULL ? n->name : NULL;
     item->table = n->alias != NULL ? NULL : item->table;
     if (n->with != NULL) {
@@ -125,8 +126,7 @@ enum kl_rc kl_from__describe(struct kl_select_scope *inner, struct kl_scope_item
     for (size_t i = 0; i < sel->n_output; i++) {
         item->columns[i] =
             (struct kl_scope_column){.result_col = {.name = sel->cols[i].name, .type = sel->cols[i].type},
-                .expr = (struct kl_expr *)sel->output[i],
-                .row = kl_scope__row_output(inner, i)};
+                .expr = (struct kl_expr *)sel->output[i]};
     }
     item->n_columns = sel->n_output;
     return KL_OK;
@@ -187,8 +187,7 @@ enum kl_rc kl_from__name_as_view(
     for (size_t i = 0; i < view->n_cols; i++) {
         struct kl_sink_col *shown = &item->columns[i].result_col;
         struct kl_type stored = view->cols[i].type;
-        if (needs_narrowing(inner, view, item->columns[i].expr, stored) ||
-            (item->columns[i].row != NULL && stored.id == KL_T_TEXT)) { /* a view returns a row as TEXT */
+        if (needs_narrowing(inner, view, item->columns[i].expr, stored)) {
             struct kl_expr **e = &item->columns[i].expr;
             KL_TRY(kl_expr_cast(inner->planner->eb, *e, stored, 0, e, inner->planner->err));
             inner->query->select.output[i] = *e;
@@ -207,9 +206,7 @@ enum kl_rc kl_from__add_query(
     struct kl_planner *p = to->scope->planner;
     for (size_t i = 0; i < item->n_columns; i++) {
         struct kl_expr **e = &item->columns[i].expr;
-        const struct kl_row_value *row_type = *e != NULL ? (*e)->row_type : NULL;
         KL_TRY(kl_planner__variable(p, r, i, *e != NULL ? (*e)->type : item->columns[i].result_col.type, true, e));
-        (*e)->row_type = row_type;
     }
     if (to->is_optional) {
         struct kl_type type = r->list != NULL ? KL_TYPE(BIGINT) : KL_TYPE(BOOLEAN);
@@ -252,8 +249,6 @@ enum kl_rc kl_from__add_list(const struct kl_from_side *to, const struct kl_list
         for (size_t i = 0; i < l->call.width; i++, c++) {
             c->result_col = (struct kl_sink_col){.name = kl_slice_str(l->names[i]), .type = l->call.types[i]};
             KL_TRY(kl_planner__variable(p, r, (size_t)(c - item.columns), l->call.types[i], true, &c->expr));
-            c->expr->row_type = l->element_row;
-            c->row = l->rows != NULL ? l->rows[i] : NULL;
         }
     }
     c->result_col = (struct kl_sink_col){.name = KL_S("ordinality"), .type = KL_TYPE(BIGINT)};
@@ -273,7 +268,7 @@ enum kl_rc kl_from__add_function(const struct kl_from_side *to, const PgQuery__R
     KL_TRY(kl_sql__bind_functions(to->scope, f, &lists, &n_lists));
     KL_TRY(kl_from__add_list(to, lists, n_lists, f->ordinality, &n));
     struct kl_scope_item *item = &to->scope->items[to->scope->n_items - 1];
-    if (item->n_columns == 1 && f->n_coldeflist == 0) {
+    if (item->n_columns == 1 && f->n_coldeflist == 0 && !lists->is_row) {
         kl_from__name_value(item);
     }
     return KL_OK;

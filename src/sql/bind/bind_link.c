@@ -15,6 +15,7 @@
 #include "sql/exec/stages.h"
 #include "sql/expr/slots.h"
 #include "sql/expr/key.h"
+#include "sql/bind/bind_rows.h"
 
 #define KEYS_MAX 128 /* maximum number of columns that one subquery comparison can have */
 
@@ -46,18 +47,22 @@ static enum kl_rc strip_for_exists(struct kl_planner *p, struct kl_query_block *
     return KL_OK;
 }
 
+/* Binds the left operand of a comparison with a subquery. A row constructor gives one operand for each field. */
 static enum kl_rc bind_left(struct kl_select_scope *s, const PgQuery__Node *n, struct link *l) {
-    bool is_row = kl_sql__is_row(n);
-    l->n_left = is_row ? n->row_expr->n_args : 1;
+    if (!kl_sql__is_row(n)) {
+        l->n_left = 1;
+        return kl_sql__bind_expr(&s->binder, n, l->left, s->planner->err);
+    }
+
+    struct kl_expr **fields;
+    KL_TRY(kl_sql__bind_fields(&s->binder, kl_sql__bind_expr, n->row_expr, &fields, &l->n_left, s->planner->err));
     if (l->n_left == 0) {
         return kl_fail(s->planner->err, KL_E_INVALID_SQL, "cannot compare rows of zero length");
     }
     if (l->n_left > KEYS_MAX) {
         return kl_planner__too_many(s->planner, "a row that is compared with a subquery", KEYS_MAX, "fields");
     }
-    for (size_t i = 0; i < l->n_left; i++) {
-        KL_TRY(kl_sql__bind_expr(&s->binder, is_row ? n->row_expr->args[i] : n, &l->left[i], s->planner->err));
-    }
+    memcpy(l->left, fields, l->n_left * sizeof(*fields));
     return KL_OK;
 }
 
@@ -143,7 +148,6 @@ static enum kl_rc make_node(struct kl_planner *p, const struct link *l, struct k
         .op = l->op,
         .is_volatile = q.is_volatile};
     KL_TRY(kl_sql__add_subquery(p->eb, p->top->plan, &in, ret, p->err));
-    (*ret)->row_type = l->kind == KL_QUERY_VALUE ? l->query->select.output[0]->row_type : NULL;
     return kl_planner__retain_subquery(p, l->query, *ret, laid_out.outer_params);
 }
 
@@ -218,9 +222,7 @@ static enum kl_rc bind_array(struct kl_select_scope *s, const PgQuery__SubLink *
         .n_aggs = 1};
     KL_TRY(make_node(p, &(struct link){.kind = KL_QUERY_VALUE, .query = &all}, &args[0]));
     KL_TRY(kl_expr_const(p->eb, kl_pg_untyped_text(KL_TYPE(TEXT), KL_S("{}")), &args[1], p->err));
-    KL_TRY(kl_expr_call(p->eb, KL_S("coalesce"), args, 2, 0, ret, p->err));
-    (*ret)->row_type = l.query->select.output[0]->row_type;
-    return KL_OK;
+    return kl_expr_call(p->eb, KL_S("coalesce"), args, 2, 0, ret, p->err);
 }
 
 /* Implements kl_binder.bind_link for all kinds of subqueries. */

@@ -20,19 +20,6 @@ static enum kl_rc new_cells(struct kl_planner *p, size_t n_cells, size_t width, 
     return ret->args != NULL && ret->call.types != NULL ? KL_OK : kl_sql__no_memory(p->err);
 }
 
-/* Binds a cell in column c of VALUES, and records whether the column holds a row. */
-static enum kl_rc bind_cell(
-    struct kl_select_scope *s, const PgQuery__Node *n, struct kl_list *l, size_t c, struct kl_expr **ret) {
-    struct kl_err *err = s->planner->err;
-    struct kl_row_value *row;
-    if (!kl_sql__is_row_value(&s->binder, n)) {
-        return kl_sql__bind_expr(&s->binder, n, ret, err);
-    }
-    KL_TRY(kl_sql__bind_row(&s->binder, kl_sql__bind_expr, n, &row, err));
-    KL_TRY(kl_row__unify(&s->binder, row, &l->rows[c], err));
-    return kl_row__to_json(&s->binder, row, ret, err);
-}
-
 enum kl_rc kl_sql__bind_values(struct kl_select_scope *s, const PgQuery__SelectStmt *values, struct kl_list *ret) {
     struct kl_planner *p = s->planner;
     size_t n = values->n_values_lists, width = values->values_lists[0]->list->n_items;
@@ -43,10 +30,6 @@ enum kl_rc kl_sql__bind_values(struct kl_select_scope *s, const PgQuery__SelectS
     }
     KL_TRY(new_cells(p, n * width, width, ret));
     ret->names = names;
-    ret->rows = KL_ARENA_ARRAY(&p->scratch, const struct kl_row_value *, width);
-    if (ret->rows == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
     for (size_t c = 0; c < width; c++) {
         for (size_t r = 0; r < n; r++) {
             const PgQuery__List *row = values->values_lists[r]->list;
@@ -54,7 +37,7 @@ enum kl_rc kl_sql__bind_values(struct kl_select_scope *s, const PgQuery__SelectS
                 return kl_scope__fail(s, KL_STATE_SYNTAX_ERROR, kl_pg__leftmost(row->items[0]),
                     "VALUES lists must all be the same length");
             }
-            KL_TRY(bind_cell(s, row->items[c], ret, c, &cells[r]));
+            KL_TRY(kl_sql__bind_expr(&s->binder, row->items[c], &cells[r], p->err));
         }
         KL_TRY(kl_expr__unify(&s->binder.eb, cells, n, "VALUES", 0, &ret->call.types[c], p->err));
         for (size_t r = 0; r < n; r++) {
@@ -93,6 +76,9 @@ static enum kl_rc bind_member(struct kl_select_scope *s, const PgQuery__ColumnDe
     cast->type_cast->type_name = def->type_name;
     KL_TRY(kl_sql__bind_expr(&b, cast, ret, p->err));
     struct kl_type type = (*ret)->type;
+    if (kl_type_has_records(type)) {
+        return kl_fail(p->err, KL_E_UNSUPPORTED, "a row type in a column definition list is not supported");
+    }
     if (type.modifier > 0 && kl_type_scalar(type).id == KL_T_TEXT) { /* only an explicit cast may truncate */
         KL_TRY(kl_sql__bind_expr(&b, text, ret, p->err));
         return kl_expr_convert(p->eb, ret, type, KL_CAST_ASSIGN, 0, p->err);
@@ -133,26 +119,88 @@ static enum kl_rc bind_record(struct kl_select_scope *s, const PgQuery__List *de
 
 /* ---- functions in FROM ---- */
 
+/* Checks a field against a column definition. An integer is cast, because literals are BIGINT over HTTP. */
+static enum kl_rc match_definition(struct kl_select_scope *s, const PgQuery__ColumnDef *def, struct kl_expr **field) {
+    struct kl_planner *p = s->planner;
+    struct kl_type own = (*field)->type, declared;
+    PgQuery__TypeName element = *def->type_name;
+    element.n_array_bounds = 0;
+    KL_TRY(kl_sql__bind_type(&s->binder, &element, &declared, p->err));
+    declared = def->type_name->n_array_bounds > 0 ? kl_array_type(declared) : declared;
+    if (kl_type_is_integer(own.id) && kl_type_is_integer(declared.id)) {
+        return kl_expr_cast(p->eb, *field, declared, 0, field, p->err);
+    }
+    if (kl_pg_type_id(own) != kl_pg_type_id(declared) || (element.n_typmods > 0 && own.modifier != declared.modifier) ||
+        !kl_enum_is_same_type(kl_type_enum(own), kl_type_enum(declared))) {
+        return kl_fail_state(p->err, KL_E_TYPE, KL_STATE_DATATYPE_MISMATCH,
+            "the type of column \"%s\" does not match the row type of the function", def->colname);
+    }
+    return KL_OK;
+}
+
+/* Replaces the column of a call that returns records with their fields, which a definition list may rename. */
+static enum kl_rc expand_fields(struct kl_select_scope *s, const PgQuery__List *defs, struct kl_list *l) {
+    struct kl_planner *p = s->planner;
+    struct kl_expr *record;
+    KL_TRY(kl_sql__require_fields(l->call.types[0], p->err));
+    KL_TRY(kl_expr_slot(p->eb, 0, l->call.types[0], true, &record, p->err));
+    const struct kl_fields *fields = record->type.fields;
+    if (fields->n == 0) {
+        return kl_planner__decline(p, "a function that returns rows without fields");
+    }
+    if (defs->n_items > 0 && (defs->n_items != fields->n || fields->name != NULL)) {
+        return kl_fail_state(p->err, KL_E_TYPE, KL_STATE_DATATYPE_MISMATCH,
+            "the column definition list does not match the row type of the function");
+    }
+
+    size_t n = l->call.width = fields->n;
+    const char **names = KL_ARENA_ARRAY(&p->scratch, const char *, n);
+    l->names = names;
+    l->is_row = true;
+    l->call.types = KL_ARENA_ARRAY(p->eb->arena, struct kl_type, n);
+    l->call.columns = KL_ARENA_ARRAY(p->eb->arena, struct kl_expr *, n);
+    if (names == NULL || l->call.types == NULL || l->call.columns == NULL) {
+        return kl_sql__no_memory(p->err);
+    }
+    for (size_t i = 0; i < n; i++) {
+        struct kl_expr **column = &l->call.columns[i];
+        KL_TRY(kl_expr_field(p->eb, record, i, column, p->err));
+        kl_sql__record_field_use(&s->binder, &fields->items[i]);
+        names[i] = fields->items[i].name.ptr;
+        if (defs->n_items > 0) {
+            names[i] = defs->items[i]->column_def->colname;
+            KL_TRY(match_definition(s, defs->items[i]->column_def, column));
+        }
+        l->call.types[i] = (*column)->type;
+    }
+    return KL_OK;
+}
+
 /* Binds one call and its column definitions. A scalar function returns one row. */
 static enum kl_rc bind_function(
     struct kl_select_scope *s, const PgQuery__Node *call, const PgQuery__List *defs, struct kl_list *ret) {
     struct kl_planner *p = s->planner;
     const struct kl_list_function *fn =
         call->node_case == PG_QUERY__NODE__NODE_FUNC_CALL ? kl_sql__list_function(call->func_call) : NULL;
+    if (fn == NULL) {
+        KL_TRY(new_cells(p, 1, 1, ret));
+        KL_TRY(kl_sql__bind_expr(&s->binder, call, ret->args, p->err));
+        KL_TRY(kl_expr__unify(p->eb, ret->args, 1, "FROM", 0, ret->call.types, p->err));
+    } else {
+        struct kl_expr **args;
+        size_t n;
+        KL_TRY(kl_sql__bind_list_args(s, kl_sql__bind_expr, call->func_call, &args, &n));
+        KL_TRY(kl_sql__build_list(s, fn, args, n, ret));
+    }
+
+    if (ret->call.width == 1 && ret->call.types[0].id == KL_T_RECORD) {
+        return expand_fields(s, defs, ret);
+    }
     if ((fn != NULL && fn->returns_records) != (defs->n_items > 0)) {
         return kl_fail(p->err, KL_E_INVALID_SQL, "a column definition list is %s for functions returning \"record\"",
             defs->n_items > 0 ? "only allowed" : "required");
     }
-    if (fn == NULL) {
-        KL_TRY(new_cells(p, 1, 1, ret));
-        KL_TRY(kl_sql__bind_expr(&s->binder, call, ret->args, p->err));
-        return kl_expr__unify(p->eb, ret->args, 1, "FROM", 0, ret->call.types, p->err);
-    }
-    struct kl_expr **args;
-    size_t n;
-    KL_TRY(kl_sql__bind_list_args(s, kl_sql__bind_expr, call->func_call, &args, &n));
-    KL_TRY(kl_sql__build_list(s, fn, args, n, ret));
-    return fn->returns_records ? bind_record(s, defs, ret) : KL_OK;
+    return defs->n_items > 0 ? bind_record(s, defs, ret) : KL_OK;
 }
 
 /* Returns the number of arrays if the node calls unnest(), and otherwise 1. */

@@ -12,9 +12,7 @@ struct kl_list {
     struct kl_expr **args; /* call.n_args cells or arguments */
     /* names of the call.width columns; NULL if the single column is named after the function or its alias */
     const char *const *names;
-    const struct kl_row_value **rows; /* the fields of each column that holds a row, or NULL */
-    /* For unnest: kl_expr.row_type of the array. */
-    const struct kl_row_value *element_row;
+    bool is_row; /* true if the columns are the fields of the records that the function returns */
 };
 
 /* ---- list_functions.c ---- */

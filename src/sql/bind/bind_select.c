@@ -84,31 +84,12 @@ static enum kl_rc add_output(struct kl_binder *b, struct kl_outputs *o, struct k
     return KL_OK;
 }
 
-/* Appends a row as a JSON object. The client receives it as TEXT. */
-static enum kl_rc add_row(
-    struct kl_binder *b, struct kl_outputs *o, struct kl_row_value *row, struct kl_slice name, struct kl_err *err) {
-    struct kl_expr *e;
-    KL_TRY(kl_row__to_json(b, row, &e, err));
-    if (b->scope->depth == 0) {
-        KL_TRY(kl_expr_cast(&b->eb, e, KL_TYPE(TEXT), 0, &e, err));
-    }
-    row->output = o->n;
-    row->next = b->scope->row_outputs;
-    b->scope->row_outputs = row;
-    return add_output(b, o, (struct kl_sink_col){.name = name}, KL_COL_NONE, e, err);
-}
-
 /* Appends a column of the scope as a result column. If `name` is empty, the column's own name is used. The NOT NULL and
  * key flags are cleared if the query has an outer join. */
 static enum kl_rc add_scope_column(
     struct kl_binder *b, struct kl_outputs *o, const struct kl_scope_column *c, const char *name, struct kl_err *err) {
     struct kl_sink_col col = c->result_col;
     col.name = name && name[0] ? kl_slice_str(name) : col.name;
-    if (c->row != NULL) {
-        struct kl_row_value *row;
-        KL_TRY(kl_row__from_json(b, c->row, c->expr, &row, err));
-        return add_row(b, o, row, col.name, err);
-    }
     col.flags = b->scope->has_outer_join ? 0 : col.flags;
     KL_TRY(add_output(b, o, col, KL_COL_NONE, c->expr, err));
     o->cols[o->n - 1].type = c->result_col.type;
@@ -201,12 +182,8 @@ enum kl_rc kl_sql__bind_outputs(
             continue;
         }
         record_output(target);
-        if (b->scope && kl_sql__is_row_value(b, target->val)) {
-            struct kl_row_value *row;
-            const char *name = target->name && target->name[0] ? target->name : kl_sql__output_name(target->val);
-            KL_TRY(kl_sql__bind_row(b, kl_sql__bind_expr, target->val, &row, err));
-            KL_TRY(add_row(b, o, row, kl_slice_str(name), err));
-            continue;
+        if (kl_sql__whole_row(b, target->val) != NULL) {
+            ref = NULL;
         }
         KL_TRY(kl_sql__bind_expr(b, target->val, &e, err));
         if (ref && b->scope) {
@@ -268,6 +245,26 @@ static enum kl_rc by_name(struct kl_binder *b, const PgQuery__ColumnRef *ref, co
     return KL_OK;
 }
 
+/* Appends the fields of a row constructor as keys, which an index can serve, with space for `spare` more keys. */
+static enum kl_rc order_by_fields(struct kl_binder *b, const PgQuery__RowExpr *row, bool descending, size_t spare,
+    struct kl_select *sel, struct kl_err *err) {
+    struct kl_expr **fields;
+    size_t n;
+    KL_TRY(kl_sql__bind_fields(b, kl_sql__bind_expr, row, &fields, &n, err));
+    struct kl_order_key *order = KL_ARENA_ARRAY(b->eb.arena, struct kl_order_key, sel->n_order + n + spare);
+    if (order == NULL) {
+        return kl_sql__no_memory(err);
+    }
+
+    sel->order = memcpy(order, sel->order, sel->n_order * sizeof(*order));
+    for (size_t i = 0; i < n; i++) {
+        struct kl_order_key *key = &order[sel->n_order++];
+        *key = (struct kl_order_key){.expr = fields[i], .descending = descending, .nulls_first = descending};
+        KL_TRY(kl_expr_sort_key(&b->eb, &key->expr, err));
+    }
+    return KL_OK;
+}
+
 /* Appends the keys of one ORDER BY item, which is an output position, an output name or an expression. */
 static enum kl_rc order_key(struct kl_binder *b, const PgQuery__SelectStmt *s, const PgQuery__SortBy *sort,
     const struct kl_outputs *o, struct kl_select *sel, struct kl_err *err) {
@@ -290,24 +287,13 @@ static enum kl_rc order_key(struct kl_binder *b, const PgQuery__SelectStmt *s, c
         }
     }
     kl_sql__order_direction(sort, &ret->descending, &ret->nulls_first);
-    size_t output = 0;
-    while (output < o->n && o->exprs[output] != ret->expr) {
-        output++;
-    }
-    struct kl_row_value *row = (struct kl_row_value *)kl_scope__row_output(b->scope, output);
-    if (!ret->expr && kl_sql__is_row_value(b, n)) {
-        KL_TRY(kl_sql__bind_row(b, kl_sql__bind_expr, n, &row, err));
-    }
-    if (row != NULL) {
-        return kl_row__add_order(b, row, *ret, s->n_sort_clause, sel, err);
+    if (!ret->expr && kl_sql__is_row(n) && s->n_group_clause + s->n_distinct_clause == 0) {
+        return order_by_fields(b, n->row_expr, ret->descending, s->n_sort_clause, sel, err);
     }
     if (!ret->expr) {
         struct kl_expr *e;
         KL_TRY(kl_sql__bind_expr(b, n, &e, err));
         ret->expr = e;
-    }
-    if (n->node_case == PG_QUERY__NODE__NODE_SUB_LINK && ret->expr->row_type != NULL) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "cannot sort by a subquery that returns a row; sort by its fields");
     }
     sel->n_order++;
     return kl_expr_sort_key(&b->eb, &ret->expr, err);

@@ -4,6 +4,7 @@
 #include "sql/bind/builtin_names.h"
 #include "sql/bind/search_path.h"
 #include "sql/expr/uses.h"
+#include "types/composite.h"
 
 /* ---- enums ---- */
 
@@ -46,6 +47,47 @@ const struct kl_enum *kl_sql__enum_of_type(const struct kl_binder *b, const PgQu
             &(struct kl_use){.kind = KL_USE_TYPE, .location = t->location, .name = e->name, .enum_id = e->created_us});
     }
     return e;
+}
+
+/* ---- row types ---- */
+
+/* Returns the table or view that a type name refers to, or NULL if there is none that the session may see. */
+static const struct kl_table *find_table(const struct kl_binder *b, const PgQuery__TypeName *t) {
+    if (b->ctx == NULL || b->ctx->cat == NULL || t == NULL || t->n_typmods + t->n_array_bounds > 0 || t->n_names > 2) {
+        return NULL;
+    }
+    struct kl_rel_name name = {.ns = kl_pg__slice(t->n_names > 1 ? kl_pg__string(t->names[0]) : NULL),
+        .name = kl_pg__slice(kl_pg__string(t->names[t->n_names - 1]))};
+    struct kl_table *table;
+    struct kl_err ignored = {0};
+    bool may_exist = !kl_slice_eq_str(name.ns, "pg_catalog");
+    return may_exist && kl_sql__visible_table(b->ctx, &name, &table, &ignored) == KL_OK ? table : NULL;
+}
+
+/* Builds the row type of a table. It borrows nothing, because the plan does not retain the table. */
+static enum kl_rc row_type(
+    struct kl_binder *b, const struct kl_table *t, int location, struct kl_type *ret, struct kl_err *err) {
+    if (b->eb.in_policy || b->in_definition) { /* the name would be resolved for each session */
+        return kl_fail(err, KL_E_UNSUPPORTED, "a row type is not supported in policies, constraints and defaults");
+    }
+    if (t->type == KL_TABLE_VIEW) { /* the catalog has only approximate types for its columns */
+        return kl_fail(err, KL_E_UNSUPPORTED, "the row type of a view is not supported");
+    }
+    kl_uses__add(&(struct kl_use){
+        .kind = KL_USE_RELATION, .location = location, .name = t->name, .has_alias = true, .table = t});
+
+    struct kl_fields *fields;
+    KL_TRY(kl_sql__work(KL_RECORD_FIELD_STEPS * t->n_cols, err));
+    KL_TRY(kl_fields_new(t->n_cols, b->eb.arena, &fields, err));
+    fields->name = kl_arena_dup(b->eb.arena, kl_slice_str(t->name)).ptr;
+    bool ok = fields->name != NULL;
+    for (uint32_t i = 0; ok && i < t->n_cols; i++) {
+        struct kl_field *f = &fields->items[i];
+        *f = (struct kl_field){kl_arena_dup(b->eb.arena, kl_slice_str(t->cols[i].name)), t->cols[i].type, t->id, i};
+        ok = f->name.ptr != NULL &&
+             (f->type.labels == NULL || (f->type.labels = kl_enum_dup(f->type.labels, b->eb.arena)) != NULL);
+    }
+    return ok ? kl_fields_finish(fields, ret, err) : kl_sql__no_memory(err);
 }
 
 /* ---- built-in types ---- */
@@ -105,6 +147,10 @@ static enum kl_rc parse_type(struct kl_slice name, struct kl_type *ret, struct k
             return KL_OK;
         }
     }
+    if (pg == KL_PG_RECORD && !open) {
+        *ret = KL_TYPE(RECORD);
+        return KL_OK;
+    }
     bool is_internal = pg >= KL_PG_NAME && pg <= KL_PG_REGROLE && pg != KL_PG_UNKNOWN;
     if ((is_internal || kl_func__cast_function(kl_pg_type(pg))) && !open) {
         /* PostgreSQL's internal types, such as name and regrole, are accepted in casts but cannot be column types */
@@ -151,6 +197,14 @@ enum kl_rc kl_sql__bind_type(struct kl_binder *b, const PgQuery__TypeName *n, st
     kl_buf_init(&text, 4096);
     enum kl_rc rc = n ? type_of(n, &text, ret, err) : kl_fail(err, KL_E_UNSUPPORTED, "this cast is not supported");
     kl_buf_deinit(&text);
+
+    const struct kl_table *table = rc != KL_OK || n->n_names > 1 ? find_table(b, n) : NULL;
+    if (table != NULL) {
+        if (err != NULL) {
+            kl_err_clear(err);
+        }
+        rc = row_type(b, table, n->location, ret, err);
+    }
     if (rc != KL_OK && err) {
         err->position = n ? kl_sql__at(b, n->location) : 0;
     }

@@ -1,6 +1,6 @@
 /* Binds calls with OVER: the function, the window that it names or defines, and the frame. */
 #include "sql/bind/bind_group.h"
-#include "sql/bind/bind_rows.h"
+#include "sql/bind/scope.h"
 
 static enum kl_rc invalid_window(
     const struct kl_binder *b, const PgQuery__WindowDef *def, const char *message, struct kl_err *err) {
@@ -187,8 +187,7 @@ static enum kl_rc bind_distance(
 static enum kl_rc bind_value(struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_window *w, struct kl_err *err) {
     struct kl_expr *both[2] = {NULL, NULL};
     int at = kl_sql__at(b, f->location);
-    KL_TRY(kl_sql__is_row_value(b, f->args[0]) ? kl_sql__bind_as_json(b, f->args[0], both, err)
-                                               : kl_sql__bind_expr(b, f->args[0], both, err));
+    KL_TRY(kl_sql__bind_expr(b, f->args[0], both, err));
     if (kl_expr__is_unknown(both[0]) && f->n_args < 3) {
         KL_TRY(kl_expr__coerce(&b->eb, both[0], KL_TYPE(TEXT), at, &both[0], err));
     }
@@ -259,9 +258,5 @@ enum kl_rc kl_sql__bind_window(
     KL_TRY(bind_function(b, f, &w, err));
     s->no_windows = NULL;
     KL_TRY(kl_sql__add_window(b, &w, ret, err));
-    if (w.kind != KL_WINDOW_AGGREGATE || w.call.kind == KL_AGG_ARRAY) {
-        const struct kl_expr *values[] = {w.call.arg, w.call.second};
-        KL_TRY(kl_row__inherit_type(b, (struct kl_expr **)values, 2, ret, err));
-    }
     return kl_sql__finish_aggregate(b, &w.call, ret, err);
 }

@@ -1,5 +1,6 @@
 /* Compares expressions and parse trees structurally, to recognize the keys and aggregates that a query repeats. */
 #include "sql/bind/bind_group.h"
+#include "types/composite.h"
 
 /* Returns true if two nodes of the same kind have the same attributes. Their arguments are not compared. */
 static bool same_node(const struct kl_expr *a, const struct kl_expr *b) {
@@ -13,6 +14,9 @@ static bool same_node(const struct kl_expr *a, const struct kl_expr *b) {
     case KL_EXPR_KIND_SUBQUERY:
         return a->index == b->index;
     case KL_EXPR_KIND_CALL:
+        if (!kl_fields_identical(kl_type_fields(a->type), kl_type_fields(b->type))) {
+            return false;
+        }
         /* Each call of a user-defined function has its own descriptor, whose name is qualified. */
         return a->func == b->func || (strchr(a->func->name, '.') != NULL && strcmp(a->func->name, b->func->name) == 0);
     case KL_EXPR_KIND_CAST:

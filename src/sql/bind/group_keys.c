@@ -1,6 +1,6 @@
 /* Binds the keys of GROUP BY and DISTINCT, and expands ROLLUP, CUBE and GROUPING SETS into a list of grouping sets. */
 #include "sql/bind/bind_group.h"
-#include "sql/bind/bind_rows.h"
+#include "sql/bind/scope.h"
 #include "sql/expr/slots.h"
 
 #define SETS_MAX 4096
@@ -51,23 +51,6 @@ static enum kl_rc add_key(struct keys *k, const struct kl_expr *e, struct kl_err
     return kl_type_check_comparable(e->type, err);
 }
 
-static enum kl_rc add_fields(struct keys *k, const struct kl_row_value *row, struct kl_err *err) {
-    for (const struct kl_row_field *f = row->fields; f < row->fields + row->n; f++) {
-        KL_TRY(f->row != NULL ? add_fields(k, f->row, err) : add_key(k, f->expr, err));
-    }
-    return row->present != NULL ? add_key(k, row->present, err) : KL_OK;
-}
-
-/* Adds an output as a key. A row is represented by its fields, because equal rows can differ as JSON text. */
-static enum kl_rc add_output(struct keys *k, const struct kl_expr *e, struct kl_err *err) {
-    for (const struct kl_row_value *row = k->b->scope ? k->b->scope->row_outputs : NULL; row != NULL; row = row->next) {
-        if (k->sel->output[row->output] == e && !kl_expr_volatile(e) && row->n > 0) {
-            return add_fields(k, row, err);
-        }
-    }
-    return add_key(k, e, err);
-}
-
 /* Returns the output column that an unqualified name refers to, or NULL. Sets *ret_twice if a different output has the
  * same name. */
 static const struct kl_expr *named_output(const struct kl_select *sel, const PgQuery__Node *n, bool *ret_twice) {
@@ -90,7 +73,6 @@ static enum kl_rc bind_key(struct keys *k, const PgQuery__Node *n, struct kl_err
     struct kl_binder *b = k->b;
     const char *clause = k->in_group_by ? "GROUP BY" : "DISTINCT ON";
     int at = kl_sql__at(b, kl_pg__leftmost(n));
-    struct kl_row_value *row;
     struct kl_expr *e;
     bool twice;
     if (k->in_group_by && kl_sql__is_row(n) &&
@@ -124,13 +106,7 @@ static enum kl_rc bind_key(struct keys *k, const PgQuery__Node *n, struct kl_err
             return kl_fail_state_at(err, KL_E_EXEC, KL_STATE_GROUPING_ERROR, at,
                 "window and aggregate functions are not allowed in GROUP BY");
         }
-        return add_output(k, output, err);
-    }
-    if (kl_sql__is_row_value(b, n)) {
-        KL_TRY(kl_sql__bind_row(b, kl_sql__bind_expr, n, &row, err));
-        if (row->n > 0) {
-            return add_fields(k, row, err);
-        }
+        return add_key(k, output, err);
     }
     KL_TRY(kl_sql__bind_expr(b, n, &e, err));
     return add_key(k, e, err);
@@ -147,7 +123,7 @@ enum kl_rc kl_sql__bind_distinct(
     struct keys k = {.b = b, .sel = sel, .to = g};
     bool is_plain = kl_sql__is_plain_distinct(s);
     for (size_t i = 0; i < (is_plain ? sel->n_output : s->n_distinct_clause); i++) {
-        KL_TRY(is_plain ? add_output(&k, sel->output[i], err) : bind_key(&k, s->distinct_clause[i], err));
+        KL_TRY(is_plain ? add_key(&k, sel->output[i], err) : bind_key(&k, s->distinct_clause[i], err));
     }
     return KL_OK;
 }

@@ -192,7 +192,7 @@ static enum kl_rc build_absent(struct kl_select_scope *s, const struct kl_list_f
     TYPED_FUNCTION("json" suffix, JSON, 1, 1, __VA_ARGS__), TYPED_FUNCTION("jsonb" suffix, JSONB, 1, 1, __VA_ARGS__)
 
 static const struct kl_list_function functions[] = {
-    TYPED_FUNCTION("unnest", ELEMENT, 1, 1, .build = build_unnest),
+    FUNCTION("unnest", 1, 1, .build = build_unnest),
     FUNCTION("generate_series", 2, 3, .build = build_series),
     FUNCTION("generate_subscripts", 2, 3, .build = build_subscripts),
     FUNCTION("string_to_table", 2, 3, build_unnest, .source = "string_to_array"),
@@ -208,6 +208,8 @@ static const struct kl_list_function functions[] = {
     JSON_FUNCTIONS("_each", build_members, .columns = {"key", "value"}),
     JSON_FUNCTIONS("_each_text", build_members, .columns = {"key", "value"}, .as_text = true),
     JSON_FUNCTIONS("_object_keys", .build = build_members),
+    FUNCTION("json_populate_recordset", 2, 2, build_unnest, .source = ":json_populate_records"),
+    FUNCTION("jsonb_populate_recordset", 2, 2, build_unnest, .source = ":jsonb_populate_records"),
     JSON_FUNCTIONS("_to_record", build_object, .returns_records = true),
     JSON_FUNCTIONS("_to_recordset", build_elements, .returns_records = true),
 };
@@ -263,7 +265,6 @@ enum kl_rc kl_sql__build_list(struct kl_select_scope *s, const struct kl_list_fu
         KL_TRY(kl_expr_call(p->eb, kl_slice_str(fn->source), args, n, 0, ret->args, p->err));
         ret->call.n_args = 1;
     }
-    ret->element_row = fn->func.result == KL_SIG_ELEMENT ? args[0]->row_type : NULL;
     p->uses |= KL_USES_SETS;
     return fn->build(s, fn, ret);
 }
@@ -333,7 +334,6 @@ enum kl_rc kl_sql__bind_set_call(
         KL_TRY(kl_expr_const(p->eb, kl_val_i64((int64_t)c), &args[n], p->err));
         KL_TRY(kl_expr__node(p->eb, KL_EXPR_KIND_CALL, list.call.types[c], args, n + 1, &ret[c], p->err));
         ret[c]->func = &fn->func;
-        ret[c]->row_type = list.element_row;
         ret[c]->eval = eval_placeholder;
         ret[c]->flags |= KL_EXPR_ROW | KL_EXPR_NULLABLE;
     }

@@ -336,7 +336,7 @@ static enum kl_rc bind_arguments(struct kl_call *call, struct kl_binder *b, cons
             matches = false;
             break;
         }
-        kl_uses__mark_label(e, type.labels);
+        kl_uses__mark_label(e, kl_type_enum(type));
         kl_expr_expect(&b->eb, e, type);
         bool is_user_id = type.id == KL_T_UUID && e->kind == KL_EXPR_KIND_CALL && e->func->flags & KL_FUNC_USER_ID;
         matches = nodes[i] == NULL || is_user_id || accepts_argument(e->type, type);
@@ -393,7 +393,7 @@ enum kl_rc kl_call__resolve(struct kl_call *call, struct kl_binder *b, kl_sql__b
     KL_TRY(kl_sql__function_query(&call->header, c->arena, &call->query, err));
     kl_sql_enter_function(&call->session, call->header.search_path, call->header.is_security_definer);
 
-    const struct kl_enum *result_enum = c->routine->variables[c->routine->result].column.type.labels;
+    const struct kl_enum *result_enum = kl_type_enum(c->routine->variables[c->routine->result].column.type);
     kl_uses__add(&(struct kl_use){.kind = KL_USE_FUNCTION,
         .location = node->location,
         .name = f->name,

@@ -92,7 +92,8 @@ static enum kl_rc resolve_type(struct kl_compiler *c, const PgQuery__TypeName *t
     }
     struct kl_binder b = {.ctx = c->ctx, .eb.arena = c->arena};
     struct kl_column *column = &ret->column;
-    if (kl_sql__bind_type(&b, type, &column->type, c->err) != KL_OK || kl_pg_is_reg(column->type)) {
+    if (kl_sql__bind_type(&b, type, &column->type, c->err) != KL_OK || kl_pg_is_reg(column->type) ||
+        column->type.id == KL_T_RECORD) {
         return kl_fail(c->err, KL_E_UNSUPPORTED, "type %s is not supported in functions and DO blocks", ret->cast);
     }
     uint8_t id = column->type.id;

@@ -9,8 +9,9 @@ static const PgQuery__Node *starred_row(const PgQuery__Node *val) {
     return is_star ? a->arg : NULL;
 }
 
-/* Creates the select list entry (row).name from the entry (row).*. Returns NULL if out of memory. */
-static PgQuery__Node *field_target(struct kl_select_scope *s, const PgQuery__Node *star, const char *name) {
+/* Creates the select list entry for field i from the entry (row).*. Returns NULL if out of memory. */
+static PgQuery__Node *field_target(
+    struct kl_select_scope *s, const PgQuery__Node *star, const struct kl_fields *row, size_t i) {
     struct kl_arena *arena = &s->planner->scratch;
     struct nodes {
         PgQuery__Node entry, val, *name;
@@ -22,6 +23,7 @@ static PgQuery__Node *field_target(struct kl_select_scope *s, const PgQuery__Nod
     }
     const PgQuery__Node *val = star->res_target->val;
     const struct kl_scope_item *item = kl_sql__whole_row(&s->binder, val->a_indirection->arg);
+    const char *name = item != NULL ? item->columns[i].result_col.name.ptr : row->items[i].name.ptr;
     *n = (struct nodes){*star, *val, kl_pg__string_node(arena, name), *star->res_target, *val->a_indirection};
     n->entry.res_target = &n->target;
     n->target.name = (char *)name;
@@ -41,14 +43,11 @@ enum kl_rc kl_scope__expand_row_stars(struct kl_select_scope *s) {
         }
         struct kl_binder b = s->binder; /* The row is bound here only for the names of its fields. */
         KL_TRY(kl_sql__begin_stages(&s->binder, s->stmt, p->err));
-        struct kl_expr *json;
-        KL_TRY(kl_sql__bind_as_json(&s->binder, n, &json, p->err));
+        struct kl_expr *record;
+        KL_TRY(kl_sql__bind_expr(&s->binder, n, &record, p->err));
         s->binder = b;
-        const struct kl_row_value *row = json->row_type;
-        if (row == NULL) {
-            return kl_fail_state(p->err, KL_E_TYPE, KL_STATE_WRONG_OBJECT_TYPE, "type %s is not composite",
-                kl_type_ops(json->type.id)->name);
-        }
+        KL_TRY(kl_sql__require_fields(record->type, p->err));
+        const struct kl_fields *row = record->type.fields;
 
         PgQuery__SelectStmt *stmt = KL_ARENA_NEW(&p->scratch, PgQuery__SelectStmt);
         PgQuery__Node **list = KL_ARENA_ARRAY(&p->scratch, PgQuery__Node *, s->stmt->n_target_list + row->n);
@@ -60,7 +59,7 @@ enum kl_rc kl_scope__expand_row_stars(struct kl_select_scope *s) {
         memcpy(list + i + row->n, before + i + 1, (stmt->n_target_list - i - 1) * sizeof(*list));
         stmt->n_target_list = stmt->n_target_list + row->n - 1;
         for (size_t k = 0; k < row->n; k++) {
-            list[i + k] = field_target(s, before[i], row->fields[k].name.ptr);
+            list[i + k] = field_target(s, before[i], row, k);
             if (list[i + k] == NULL) {
                 return kl_sql__no_memory(p->err);
             }

@@ -20,7 +20,7 @@ void kl_scope__record_use(const struct kl_scope_column *c, int location, size_t 
         .depth = c->depth,
         .table = c->table,
         .column = c->column,
-        .enum_id = c->expr->type.labels != NULL ? c->expr->type.labels->created_us : 0});
+        .enum_id = kl_type_enum(c->expr->type) != NULL ? c->expr->type.labels->created_us : 0});
 }
 
 /* ---- adding items ---- */
@@ -128,7 +128,7 @@ static enum kl_rc merge_pair(struct kl_select_scope *s, const size_t at[2], PgQu
     kl_scope__record_use(r, -1, 0);
     *merged = is_right ? *r : *l;
     if (kind == PG_QUERY__JOIN_TYPE__JOIN_FULL || l->expr->type.id != r->expr->type.id ||
-        !kl_enum_is_same_type(l->expr->type.labels, r->expr->type.labels) ||
+        !kl_enum_is_same_type(kl_type_enum(l->expr->type), kl_type_enum(r->expr->type)) ||
         kl_type_is_bpchar(l->expr->type) != kl_type_is_bpchar(r->expr->type)) {
         merged->result_col = (struct kl_sink_col){.name = merged->result_col.name};
         KL_TRY(kl_expr__unify(p->eb, pair, 2, "JOIN/USING", 0, &merged->result_col.type, p->err));
@@ -308,9 +308,6 @@ static enum kl_rc fail_reference(const struct kl_select_scope *s, const PgQuery_
         hint_alias(s, table, err);
         return KL_E_EXEC;
     }
-    if (kl_scope__is_row(s, ref)) {
-        return kl_fail_at(err, KL_E_UNSUPPORTED, at, "a row is not supported here");
-    }
     if (name == NULL) {
         return kl_fail_at(err, KL_E_INVALID_SQL, at, "SELECT * with no tables specified is not valid");
     }
@@ -330,7 +327,7 @@ static enum kl_rc fail_reference(const struct kl_select_scope *s, const PgQuery_
 enum kl_rc kl_scope__bind_column(
     struct kl_binder *b, const PgQuery__ColumnRef *ref, struct kl_expr **ret, struct kl_err *err) {
     const struct kl_scope_column *c = kl_scope__column(b->scope, ref);
-    if (c == NULL || c->row != NULL) {
+    if (c == NULL) {
         return fail_reference(b->scope, ref, err);
     }
     *ret = c->expr;
@@ -373,11 +370,6 @@ const struct kl_scope_item *kl_scope__row(const struct kl_select_scope *s, const
         kl_planner__count_repeated(s->planner, item->columns[i].expr);
     }
     return item;
-}
-
-bool kl_scope__is_row(const struct kl_select_scope *s, const PgQuery__ColumnRef *ref) {
-    const struct kl_scope_column *c;
-    return find_column(s, ref, &c) == 1 ? c->row != NULL : kl_scope__row(s, ref) != NULL;
 }
 
 const struct kl_table *kl_sql__slot_column(const struct kl_binder *b, unsigned slot, int *ret_col) {

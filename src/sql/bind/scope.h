@@ -8,8 +8,7 @@ struct kl_scope_column {
     struct kl_sink_col result_col;
     /* usually a column reference, but any expression for a flattened derived table or a USING column */
     struct kl_expr *expr;
-    const struct kl_row_value *row; /* the names and types of the fields, if the column holds a row as JSON */
-    bool is_system;                 /* true for _seq and _deleted */
+    bool is_system; /* true for _seq and _deleted */
     bool is_hidden; /* true for tableoid and xmin of a catalog relation, system columns that `*` never includes */
     /* The origin of the column, for kl_scope__record_use. */
     const char *qualifier;          /* name of its FROM item, or NULL */
@@ -23,6 +22,7 @@ struct kl_scope_item {
     const char *hidden_name; /* the name that an alias replaces, or NULL */
     /* the table or view, if the item has no alias; its name may then be qualified with a namespace */
     const struct kl_table *table;
+    const char *type_name; /* the name of its row type, or NULL for an anonymous record */
     struct kl_scope_column *columns;
     size_t n_columns;
     /* for a function with one column, the column that the item's name refers to; otherwise NULL */
@@ -79,9 +79,8 @@ struct kl_select_scope {
     size_t n_columns;
     /* first visible item and column; set while binding ON, which can refer only to its own join */
     struct kl_scope_mark visible;
-    const struct kl_row_value *row_outputs; /* the rows in the select list (bind_rows.h) */
-    bool has_set_calls;                     /* true if a set-returning function is called outside FROM */
-    bool is_operand; /* true for an operand of a set operation, whose untyped outputs stay untyped */
+    bool has_set_calls; /* true if a set-returning function is called outside FROM */
+    bool is_operand;    /* true for an operand of a set operation, whose untyped outputs stay untyped */
     bool has_outer_join;
     bool has_arguments;    /* true if the names are the arguments of an inlined function, which cannot own aggregates */
     size_t last_reference; /* value of kl_planner.work when a name was last resolved to this scope */
@@ -111,8 +110,6 @@ enum kl_rc kl_scope__bind_column(
 /* Returns the columns that `*` or `t.*` expands to in the select list. The array is allocated in the scratch arena. */
 enum kl_rc kl_scope__star(
     struct kl_select_scope *s, const PgQuery__ColumnRef *ref, const struct kl_scope_column ***ret, size_t *ret_n);
-/* Returns true for a whole-row reference, and for a reference to a column that holds a row. */
-bool kl_scope__is_row(const struct kl_select_scope *s, const PgQuery__ColumnRef *ref);
 /* Returns the FROM item for a whole-row reference (`t` or `t.*`), or NULL for any other reference. */
 const struct kl_scope_item *kl_scope__row(const struct kl_select_scope *s, const PgQuery__ColumnRef *ref);
 /* Returns the table that a bound column reference (a slot or variable) belongs to, and its column in *ret_col. Works

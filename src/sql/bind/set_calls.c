@@ -6,7 +6,6 @@
  *
  * Calls in GROUP BY or in the keys of a window expand the input rows. Other calls expand the result of grouping and
  * windows, so such a query is split into an inner query that combines rows and an outer query that has the calls. */
-#include "sql/bind/bind_rows.h"
 #include "sql/bind/bind_group.h"
 #include "sql/bind/bind_list.h"
 
@@ -45,10 +44,7 @@ static const struct call *find_call(const struct calls *c, const struct kl_expr 
 static enum kl_rc to_value(struct kl_mapping *m, const struct kl_expr *e, const struct kl_expr **ret) {
     const struct call *call = find_call(KL_CONTAINER_OF(m, struct calls, mapping), e);
     *ret = call != NULL ? call->value : NULL;
-    if (*ret == NULL) {
-        return KL_OK;
-    }
-    return kl_row__inherit_type(m->planner->top, (struct kl_expr **)&e, 1, (struct kl_expr **)ret, m->planner->err);
+    return KL_OK;
 }
 
 /* Adds the calls in e to c, and raises *level to the highest of their levels. */
@@ -192,7 +188,6 @@ static enum kl_rc to_inner_output(struct kl_mapping *m, const struct kl_expr *e,
     split->cols[i] = (struct kl_sink_col){.name = KL_S(""), .type = e->type};
     inner->n_output = KL_MAX(inner->n_output, i + 1);
     KL_TRY(kl_planner__variable(m->planner, split->relation, i, e->type, true, &variable));
-    variable->row_type = e->row_type;
     *ret = variable;
     return KL_OK;
 }

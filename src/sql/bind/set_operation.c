@@ -73,7 +73,6 @@ static enum kl_rc unify_column(struct arms *a, size_t c) {
             continue;
         }
         result = result.expr == NULL ? *own : result;
-        KL_TRY(kl_row__unify(&a->scope->binder, own->row, &result.row, p->err));
     }
     KL_TRY(kl_expr__unify(p->eb, a->column, a->n, operation_name(u), 0, &type, p->err));
     result.result_col = (struct kl_sink_col){.name = first->result_col.name, .type = type};
@@ -82,7 +81,6 @@ static enum kl_rc unify_column(struct arms *a, size_t c) {
             result.expr == NULL || !kl_expr__is_unknown(a->items[i].columns[c].expr) ? a->column[i] : result.expr;
         a->queries[i]->select.output[c] = a->column[i];
     }
-    KL_TRY(kl_row__inherit_type(&a->scope->binder, a->column, a->n, &result.expr, p->err));
     *first = result;
     return is_union(u) && u->all ? KL_OK : kl_type_check_comparable(type, p->err);
 }
@@ -151,6 +149,22 @@ enum kl_rc kl_from__add_self_reference(const struct kl_from_side *to, struct kl_
 
 static struct kl_type element_type(struct kl_type t) { return t.id == KL_T_ARRAY ? kl_array_element(t) : t; }
 
+/* Returns true if the values of type t can be read as `initial`, which is a record or one of its fields. */
+static bool has_fields_of(struct kl_type t, struct kl_type initial) {
+    const struct kl_fields *own = kl_type_fields(t), *wanted = kl_type_fields(initial);
+    if (t.id == KL_T_NULL || (kl_type_is_integer(t.id) && kl_type_is_integer(initial.id))) {
+        return true;
+    }
+    if (own == NULL || wanted == NULL) {
+        return wanted == NULL && t.id == initial.id && kl_type_scalar(t).id == kl_type_scalar(initial).id;
+    }
+    bool matches = t.id == initial.id && own->n == wanted->n;
+    for (size_t i = 0; matches && i < own->n; i++) {
+        matches = has_fields_of(own->items[i].type, kl_field_type(&wanted->items[i]));
+    }
+    return matches;
+}
+
 /* Casts column c of the recursive term to its type in the initial query. Unlike in PostgreSQL, an integer may become
  * narrower, because integer literals are BIGINT over HTTP. */
 static enum kl_rc cast_recursive_column(struct arms *a, size_t c, const char *name) {
@@ -167,6 +181,11 @@ static enum kl_rc cast_recursive_column(struct arms *a, size_t c, const char *na
             kl_type_ops(own)->name, kl_type_ops(element_type(e->type).id)->name);
         kl_err_hint(p->err, "Cast the output of the non-recursive term to the correct type.");
         return KL_E_TYPE;
+    }
+    if (kl_type_fields(type) != NULL && !has_fields_of(e->type, type)) {
+        return kl_fail(p->err, KL_E_UNSUPPORTED,
+            "the rows in column %zu of recursive query \"%s\" must have the same field types in both terms", c + 1,
+            name);
     }
     KL_TRY(kl_expr__coerce(p->eb, e, type, 0, &e, p->err));
     a->queries[1]->select.output[c] = e;

@@ -231,13 +231,13 @@ static enum kl_rc write_piece(struct kl_aggregator *a, const struct kl_agg *agg,
     } else if (agg->kind == KL_AGG_ARRAY) {
         kl_array_encode_element(v, &a->piece);
     } else if (agg->kind == KL_AGG_JSON) {
-        kl_func__put_json(a->ev->time, v, &a->piece);
+        kl_val_put_json(a->ev->time, v, &a->piece);
     } else if (v->null) {
         return kl_fail(err, KL_E_EXEC, "argument 1 cannot be null");
     } else {
         kl_json_str(&a->piece, kl_val_slice(v));
         kl_buf_putc(&a->piece, ':');
-        kl_func__put_json(a->ev->time, &second, &a->piece);
+        kl_val_put_json(a->ev->time, &second, &a->piece);
     }
     if (a->piece.failed) {
         return kl_agg__out_of_memory(a, err);

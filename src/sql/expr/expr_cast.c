@@ -13,6 +13,7 @@
 #include "sql/expr/charged.h"
 #include "sql/expr/key.h"
 #include "sql/expr/uses.h"
+#include "sql/expr/record.h"
 
 /* ---- evaluating ---- */
 
@@ -169,6 +170,9 @@ static enum kl_rc type_const(struct kl_expr_builder *b, struct kl_expr *e, struc
 }
 
 void kl_expr_infer_type(struct kl_type *inferred, unsigned param, struct kl_type t) {
+    if (kl_type_has_records(t)) { /* A row type has no OID of its own, so the client sends the text form. */
+        t = KL_TYPE(TEXT);
+    }
     if (inferred[param].id == KL_T_NULL && t.id != KL_T_NULL) {
         inferred[param] = (struct kl_type){.id = t.id, .pg = t.pg, .dim = t.id == KL_T_EMBEDDING ? t.dim : 0};
     }
@@ -191,7 +195,7 @@ static enum kl_rc type_param(struct kl_expr_builder *b, struct kl_expr *e, struc
     if (to.id == KL_T_DECIMAL && !exact) {
         return cast_node(b, e, to, eval_to_numeric, ret, err);
     }
-    if (!b->derive) {
+    if (!b->derive || kl_type_has_records(to)) {
         return cast_node(b, e, to, eval_cast, ret, err);
     }
     unsigned index;
@@ -243,7 +247,7 @@ static enum kl_rc relabel(struct kl_expr_builder *b, struct kl_type to, struct k
     /* The evaluation of a node can depend on its own type. A column's type does not survive the planner's replacing it
      * with the expression of a subquery. */
     bool reads_own_type = (*e)->n_args > 0 && kl_type_needs_fit(from);
-    if (reads_own_type || from.pg == KL_PG_TSQUERY ||
+    if (reads_own_type || kl_type_has_records(from) || from.pg == KL_PG_TSQUERY ||
         kl_type_has_key(from, KL_KEY_EQUALITY) != kl_type_has_key(to, KL_KEY_EQUALITY)) {
         return cast_node(b, *e, to, eval_relabel, e, err);
     }
@@ -296,10 +300,11 @@ static enum kl_rc cast_implicitly(struct kl_expr_builder *b, struct kl_expr *e, 
                                              : type_param(b, e, to, false, position, ret, err);
     }
 
-    bool has_labels = to.labels == NULL || kl_enum_is_same_type(e->type.labels, to.labels);
+    bool has_labels = kl_type_enum(to) == NULL || kl_enum_is_same_type(kl_type_enum(e->type), kl_type_enum(to));
     if (e->type.id == to.id && kl_type_scalar(e->type).id == kl_type_scalar(to).id && has_labels) {
         *ret = e;
-        return kl_type_is_bpchar(e->type) || kl_type_is_bpchar(to) ? relabel(b, to, ret, err) : KL_OK;
+        bool type_matters = kl_type_is_bpchar(e->type) || kl_type_is_bpchar(to) || kl_type_has_records(to);
+        return type_matters ? relabel(b, to, ret, err) : KL_OK;
     }
     if (relabels(e->type, to)) {
         return cast_node(b, e, to, eval_relabel, ret, err);
@@ -317,7 +322,14 @@ static bool castable(struct kl_type from, struct kl_type to) {
     if (f == KL_T_ARRAY && (t == KL_T_JSON || kl_type_is_vector(t))) {
         return true;
     }
-    if (f == t || kl_type_is_text(f) || t == KL_T_TEXT) {
+    if (f == KL_T_RECORD && t == KL_T_RECORD && from.fields != NULL && to.fields != NULL) {
+        bool matches = from.fields->n == to.fields->n;
+        for (size_t i = 0; matches && i < to.fields->n; i++) {
+            matches = castable(kl_field_type(&from.fields->items[i]), to.fields->items[i].type);
+        }
+        return matches;
+    }
+    if ((f == KL_T_RECORD && t == KL_T_JSON) || f == t || kl_type_is_text(f) || t == KL_T_TEXT) {
         return true;
     }
     if ((kl_type_is_number(f) && kl_type_is_number(t)) || (kl_type_is_vector(f) && kl_type_is_vector(t))) {
@@ -335,6 +347,35 @@ static bool castable(struct kl_type from, struct kl_type to) {
         return true;
     }
     return (f == KL_T_TIME && t == KL_T_INTERVAL) || (f == KL_T_INTERVAL && t == KL_T_TIME);
+}
+
+enum kl_rc kl_expr_type_fields(
+    struct kl_expr_builder *b, struct kl_expr **e, const struct kl_fields *like, struct kl_err *err) {
+    const struct kl_fields *own = kl_expr_is_record(*e) ? (*e)->type.fields : NULL;
+    if (own == NULL || like == NULL || own->n != like->n || own->n != (*e)->n_args) {
+        return KL_OK;
+    }
+    struct kl_expr **args = KL_ARENA_ARRAY(b->arena, struct kl_expr *, own->n + 1);
+    if (args == NULL) {
+        return kl_sql__no_memory(err);
+    }
+
+    bool has_changed = false;
+    for (size_t i = 0; i < own->n; i++) {
+        struct kl_type to = like->items[i].type;
+        args[i] = (*e)->args[i];
+        KL_TRY(kl_expr__is_unknown(args[i]) ? kl_expr_convert(b, &args[i], to, KL_CAST_IMPLICIT, 0, err)
+                                            : kl_expr_type_fields(b, &args[i], kl_type_fields(to), err));
+        has_changed |= args[i] != (*e)->args[i];
+    }
+    if (!has_changed) {
+        return KL_OK;
+    }
+
+    struct kl_fields *fields;
+    KL_TRY(kl_fields_new(own->n, b->arena, &fields, err));
+    memcpy(fields->items, own->items, own->n * sizeof(own->items[0]));
+    return kl_expr_record(b, fields, args, e, err);
 }
 
 /* Builds a cast that applies the modifier of `to`. Returns KL_E_TYPE if there is no cast between the types. */
@@ -362,6 +403,12 @@ static enum kl_rc cast_explicitly(struct kl_expr_builder *b, struct kl_expr *arg
     bool dynamic = to.id == KL_T_DECIMAL && arg->kind != KL_EXPR_KIND_SLOT;
     /* Parameters and system tables can hold jsonb that is not normalized. */
     bool fits = !kl_type_needs_fit(to) || (kl_type_identical(arg->type, to) && to.id != KL_T_JSON);
+    if (kl_type_fields(to) != NULL) {
+        KL_TRY(kl_expr_type_fields(b, &arg, to.fields, err));
+        fits = kl_type_identical(arg->type, to);
+    } else if (kl_type_has_records(to)) {
+        to.fields = kl_type_fields(arg->type);
+    }
     if (same_type(arg->type, to) && fits && !dynamic) {
         *ret = arg;
         return relabel(b, to, ret, err);
@@ -382,7 +429,7 @@ enum kl_rc kl_expr_convert(struct kl_expr_builder *b, struct kl_expr **e, struct
     if (context == KL_CAST_IMPLICIT && (from.id != to.id || from.pg != to.pg || from.modifier != to.modifier)) {
         to = kl_type_unmodified(to);
     }
-    kl_uses__mark_label(*e, to.labels);
+    kl_uses__mark_label(*e, kl_type_enum(to));
     KL_TRY(adjust_spaces(b, e, to, err));
 
     if (context == KL_CAST_IMPLICIT && !kl_expr__is_catalog_cast(from, to)) {
@@ -416,7 +463,7 @@ enum kl_rc kl_expr_cast(struct kl_expr_builder *b, struct kl_expr *arg, struct k
 
 enum kl_rc kl_expr_try_cast(struct kl_expr_builder *b, struct kl_expr *arg, struct kl_type to, int position,
     struct kl_expr **ret, struct kl_err *err) {
-    kl_uses__mark_label(arg, to.labels);
+    kl_uses__mark_label(arg, kl_type_enum(to));
     KL_TRY(adjust_spaces(b, &arg, to, err));
     if (kl_expr__is_unknown(arg) || kl_expr__is_catalog_cast(arg->type, to)) {
         KL_TRY(kl_expr__coerce(b, arg, KL_TYPE(TEXT), position, &arg, err));
@@ -437,7 +484,7 @@ enum kl_rc kl_expr_try_cast(struct kl_expr_builder *b, struct kl_expr *arg, stru
 /* ---- common type of several expressions ---- */
 
 enum kl_rc kl_expr__check_enums(struct kl_type a, struct kl_type b, const char *construct, struct kl_err *err) {
-    if (a.labels == NULL || b.labels == NULL || kl_enum_is_same_type(a.labels, b.labels)) {
+    if (kl_type_enum(a) == NULL || kl_type_enum(b) == NULL || kl_enum_is_same_type(kl_type_enum(a), kl_type_enum(b))) {
         return KL_OK;
     }
     kl_fail_state(err, KL_E_TYPE, construct != NULL ? KL_STATE_CANNOT_COERCE : KL_STATE_UNDEFINED_FUNCTION,
@@ -463,7 +510,7 @@ enum kl_rc kl_expr__unify(struct kl_expr_builder *b, struct kl_expr **list, size
         KL_TRY(kl_expr__check_enums(common, t, construct, err));
         if (common.id == KL_T_NULL) {
             common = t;
-        } else if (!kl_type_common(common, t, &met)) {
+        } else if (!kl_type_merge(common, t, b->arena, &met)) {
             return kl_fail_at(err, KL_E_TYPE, position, "%s types %s and %s cannot be matched", construct,
                 kl_type_ops(common.id)->name, kl_type_ops(t.id)->name);
         } else {

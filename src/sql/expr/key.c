@@ -1,5 +1,6 @@
 /* Builds the comparison keys of expressions. See key.h. */
 #include "sql/expr/key.h"
+#include "sql/expr/record.h"
 
 static enum kl_rc eval_key(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     KL_TRY(e->args[0]->eval(e->args[0], ev, ret, err));
@@ -25,6 +26,9 @@ enum kl_rc kl_expr_check_order(struct kl_type t, struct kl_err *err) {
         kl_err_hint(err, "Sort by ts_rank(), or cast the values to text.");
         return KL_E_UNSUPPORTED;
     }
+    for (size_t i = 0; kl_type_fields(t) != NULL && i < t.fields->n; i++) {
+        KL_TRY(kl_expr_check_order(t.fields->items[i].type, err));
+    }
     return kl_type_check_comparable(t, err);
 }
 
@@ -49,10 +53,37 @@ static struct kl_type deciding_type(struct kl_expr *const *operands, size_t n) {
     return KL_TYPE(NULL);
 }
 
+/* Gives the same fields to operands that are records, or arrays of them. `type` is the type of one of them. */
+static enum kl_rc match_records(
+    struct kl_expr_builder *b, struct kl_type type, struct kl_expr **operands, size_t n, struct kl_err *err) {
+    for (size_t i = 0; i < n; i++) {
+        struct kl_type own = operands[i]->type;
+        KL_TRY(kl_sql__work(type.fields != NULL ? KL_RECORD_FIELD_STEPS * type.fields->n_nested : 0, err));
+        KL_TRY(kl_type_check_comparable(own, err));
+        if (!kl_type_merge(type, own, b->arena, &type)) {
+            return kl_fail_state(err, KL_E_TYPE, KL_STATE_UNDEFINED_FUNCTION, "cannot compare type record with type %s",
+                kl_type_ops(own.id)->name);
+        }
+    }
+    if (kl_type_check_comparable(type, NULL) != KL_OK) {
+        return kl_fail_state(
+            err, KL_E_TYPE, KL_STATE_DATATYPE_MISMATCH, "cannot compare rows whose fields differ in number or type");
+    }
+
+    for (size_t i = 0; i < n; i++) {
+        KL_TRY(kl_expr_type_fields(b, &operands[i], type.fields, err));
+        KL_TRY(kl_expr_convert(b, &operands[i], type, KL_CAST_IMPLICIT, 0, err));
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl_expr_match_keys(struct kl_expr_builder *b, enum kl_key_use use, struct kl_expr **operands, size_t n,
     bool *ret_uses_keys, struct kl_err *err) {
     struct kl_type type = deciding_type(operands, n);
     *ret_uses_keys = type.id != KL_T_NULL;
+    if (kl_type_has_records(type)) {
+        return match_records(b, type, operands, n, err);
+    }
     for (size_t i = 0; *ret_uses_keys && i < n; i++) {
         struct kl_type own = operands[i]->type;
         bool is_untyped = own.id == KL_T_NULL || (type.id == KL_T_ARRAY && kl_expr__is_json_param(operands[i]));
@@ -64,7 +95,7 @@ enum kl_rc kl_expr_match_keys(struct kl_expr_builder *b, enum kl_key_use use, st
 
         /* As in PostgreSQL, CHAR(n) makes a varchar ignore its trailing spaces, but not a text. */
         bool adopts = kl_type_is_bpchar(type) ? (own.pg & ~KL_PG_ARRAY) == KL_PG_VARCHAR
-                                              : type.labels != NULL && use == KL_KEY_ORDER;
+                                              : kl_type_enum(type) != NULL && use == KL_KEY_ORDER;
         if (is_untyped || adopts) {
             KL_TRY(kl_expr_convert(b, &operands[i], type, KL_CAST_IMPLICIT, 0, err));
         }

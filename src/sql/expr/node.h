@@ -114,8 +114,6 @@ struct kl_expr {
     struct kl_expr_set *set;      /* sorted values of an IN list of constants (expr_in.c) */
     /* The condition of ANY or ALL over an array. It reads a private row: the left operand and one element. */
     const struct kl_expr *element_test;
-    /* The fields of the row that a JSON value or an array's elements represent, or NULL. Only the binder reads it. */
-    const struct kl_row_value *row_type;
     union {
         struct kl_val value; /* the constant of a KL_EXPR_KIND_CONST node */
         unsigned index; /* for SLOT, PARAM, SUBQUERY and OUTER_PARAM nodes: index of the column, value or subquery */
@@ -308,7 +306,7 @@ enum kl_func_flag {
     KL_FUNC_SEQUENCE = 1 << 7,       /* reads or changes the stored state of a sequence */
     KL_FUNC_NAMES_SEQUENCE = 1 << 8, /* the first argument is the name of a sequence */
     KL_FUNC_NOTIFY = 1 << 9,         /* sends a notification */
-    KL_FUNC_JSON_VALUES = 1 << 10,   /* converts its arguments to JSON, so they can be rows */
+    KL_FUNC_JSON_VALUES = 1 << 10,   /* converts its arguments to JSON */
     KL_FUNC_JSON_PAIRS = 1 << 11,    /* takes alternating keys and values, and converts the values to JSON */
     KL_FUNC_SEARCH = 1 << 12,        /* takes a document and a query, which are bound like the operands of @@ */
     KL_FUNC_SILENT = 1 << 13,        /* returns NULL if a JSON path has the wrong kind of result */

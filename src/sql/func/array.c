@@ -2,6 +2,7 @@
 #include "sql/func/array.h"
 #include "sql/func/func.h"
 #include "sql/func/signature.h"
+#include "types/composite.h"
 
 /* ---- operands ---- */
 
@@ -41,10 +42,12 @@ enum kl_rc kl_expr_unify_arrays(struct kl_expr_builder *b, const uint8_t *params
             has_untyped |= param == KL_SIG_ANY_ARRAY || param == KL_SIG_ELEMENT;
             continue;
         }
-        KL_TRY(kl_type_check_comparable(args[i]->type, err));
+        if (!kl_type_has_records(args[i]->type)) { /* records are checked only if their keys are computed */
+            KL_TRY(kl_type_check_comparable(args[i]->type, err));
+        }
         struct kl_type own = kl_array_type(args[i]->type);
         KL_TRY(kl_expr__check_enums(common, own, NULL, err));
-        if (!kl_type_common(common, own, &common)) {
+        if (!kl_type_merge(common, own, b->arena, &common)) {
             return kl_fail_state_at(err, KL_E_TYPE, KL_STATE_UNDEFINED_FUNCTION, position,
                 "array element types %s and %s cannot be matched", kl_type_ops(kl_array_element(common).id)->name,
                 kl_type_ops(kl_array_element(own).id)->name);
@@ -106,6 +109,7 @@ enum kl_rc kl_expr_array(struct kl_expr_builder *b, struct kl_expr **items, size
     }
     const uint8_t params[] = {is_nested ? KL_SIG_ANY_ARRAY : KL_SIG_ELEMENT, KL_SIG_REPEATED, KL_SIG_END};
     KL_TRY(kl_expr_unify_arrays(b, params, items, n, position, err));
+    type = kl_type_has_records(type) ? items[0]->type : type;
     for (size_t i = 0; i < n; i++) {
         kl_type_common(type, items[i]->type, &type); /* an untyped item has lost the scale and the modifier */
     }

@@ -28,8 +28,6 @@ uint32_t kl_func__flags(struct kl_slice name);
 /* Returns the name of the function that casts to tsquery, regconfig or jsonpath, or NULL for other types. */
 const char *kl_func__cast_function(struct kl_type to);
 
-/* Appends a value in the format of to_json(). SQL NULL is written as JSON null. */
-void kl_func__put_json(struct kl_time_settings time, const struct kl_val *v, struct kl_buf *out);
 /* Appends an identifier in the format of quote_ident(), which adds quotes only if they are required. */
 void kl_sql_quote_ident(struct kl_slice s, struct kl_buf *out);
 /* The elements of a parsed array literal, as untyped strings or NULLs. */

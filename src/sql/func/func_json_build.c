@@ -4,8 +4,6 @@
 #include "types/array.h"
 #include "sql/expr/expr_in.h"
 
-#include <math.h>
-
 #define MEMBER_STEPS 30 /* CPU steps charged for copying a member or an element */
 
 /* ---- modification ---- */
@@ -374,60 +372,9 @@ enum kl_rc kl_func__json_strip_nulls(KL_FUNC_ARGS) {
 
 /* ---- construction ---- */
 
-static void put_timestamp(struct kl_time_settings time, const struct kl_val *v, struct kl_buf *out) {
-    kl_buf_putc(out, '"');
-    size_t from = out->len;
-    kl_val_to_text_in(time, v, out);
-    for (size_t i = from; i < out->len; i++) { /* ISO 8601 separates the date and the time with a T */
-        out->data[i] = out->data[i] == ' ' ? 'T' : out->data[i];
-    }
-    bool lacks_minutes = v->type == KL_T_DATETIME && !out->failed && out->data[out->len - 3] != ':';
-    kl_buf_puts(out, lacks_minutes ? ":00\"" : "\"");
-}
-
-void kl_func__put_json(struct kl_time_settings time, const struct kl_val *v, struct kl_buf *out) {
-    struct kl_buf text = {.charge = out->charge};
-    if (v->null) {
-        kl_buf_puts(out, "null");
-        return;
-    }
-    switch (v->type) {
-    case KL_T_ARRAY:
-        kl_array_to_json(v, kl_func__put_json, time, out);
-        return;
-    case KL_T_JSON:
-        kl_buf_slice(out, kl_slice_trim(kl_val_slice(v)));
-        return;
-    case KL_T_TEXT:
-    case KL_T_FILE:
-        kl_json_str(out, kl_val_slice(v));
-        return;
-    case KL_T_BOOLEAN:
-        kl_buf_puts(out, v->b ? "true" : "false");
-        return;
-    case KL_T_TIMESTAMP:
-    case KL_T_DATETIME:
-        put_timestamp(time, v, out);
-        return;
-    default:
-        break;
-    }
-    bool plain =
-        (kl_type_is_number(v->type) && !((v->type == KL_T_DOUBLE || v->type == KL_T_FLOAT) && !isfinite(v->d))) ||
-        kl_type_is_vector(v->type);
-    if (plain) {
-        kl_val_to_text_in(time, v, out);
-        return;
-    }
-    kl_val_to_text_in(time, v, &text);
-    kl_json_str(out, kl_buf_view(&text));
-    out->failed |= text.failed;
-    kl_buf_deinit(&text);
-}
-
 enum kl_rc kl_func__to_json(KL_FUNC_ARGS) {
     struct kl_buf out = kl_func__buf(ev);
-    kl_func__put_json(e->time, &args[0], &out);
+    kl_val_put_json(e->time, &args[0], &out);
     return finish(ev, &out, e->type.id, ret, err);
 }
 
@@ -451,7 +398,7 @@ static enum kl_rc build(const struct kl_expr *e, struct kl_eval *ev, const struc
         }
         if (is_key && args[i].null) {
             rc = kl_fail(err, KL_E_EXEC, "argument %u cannot be null", i + 1);
-        } else if (is_key && (args[i].type == KL_T_ARRAY || args[i].type == KL_T_JSON)) {
+        } else if (is_key && (args[i].type == KL_T_ARRAY || args[i].type == KL_T_RECORD || args[i].type == KL_T_JSON)) {
             rc = kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_PARAMETER_VALUE,
                 "key value must be scalar, not array, composite, or json");
         } else if (is_key && args[i].type == KL_T_TEXT) {
@@ -464,7 +411,7 @@ static enum kl_rc build(const struct kl_expr *e, struct kl_eval *ev, const struc
         } else if (is_encoded) {
             kl_buf_slice(&out, args[i].null ? KL_S("null") : kl_val_slice(&args[i]));
         } else {
-            kl_func__put_json(e->time, &args[i], &out);
+            kl_val_put_json(e->time, &args[i], &out);
         }
     }
     kl_buf_putc(&out, object ? '}' : ']');

@@ -73,29 +73,6 @@ enum kl_rc kl_func__quote_ident(KL_FUNC_ARGS) {
     return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }
 
-/* Returns a value as a field in the text form of a row, in which NULL is empty. */
-enum kl_rc kl_func__quote_field(KL_FUNC_ARGS) {
-    struct kl_buf text = {0}, out = {0};
-    if (!args[0].null) {
-        kl_func__put_plain(e->time, &args[0], &text);
-    }
-    bool needs_quotes = !args[0].null && text.len == 0;
-    for (size_t i = 0; !needs_quotes && i < text.len; i++) {
-        needs_quotes = strchr("\"\\(), \t\n\r\v\f", text.data[i]) != NULL;
-    }
-    kl_buf_puts(&out, needs_quotes ? "\"" : "");
-    for (size_t i = 0; i < text.len; i++) {
-        if (text.data[i] == '"' || text.data[i] == '\\') {
-            kl_buf_putc(&out, text.data[i]);
-        }
-        kl_buf_putc(&out, text.data[i]);
-    }
-    kl_buf_puts(&out, needs_quotes ? "\"" : "");
-    out.failed |= text.failed;
-    kl_buf_deinit(&text);
-    return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
-}
-
 /* ---- format(template, arguments...) ---- */
 
 #define DIRECTIVE_STEPS 100

@@ -52,6 +52,15 @@ test('forwarded statements and COPY use the time zone of the session', async () 
   wire.close();
 });
 
+test('a follower relays records', async () => {
+  const wire = await connect(followers[0]);
+  await wire.rows('CREATE TABLE pairs (a INT PRIMARY KEY, b CHAR(2))');
+  assert.deepEqual(await wire.rows("INSERT INTO pairs VALUES (1, 'x') RETURNING (a, b), ARRAY[ROW(a)]"), [
+    ['(1,"x ")', '{(1)}'],
+  ]);
+  wire.close();
+});
+
 test('a follower forwards writes and write transactions, and serves reads locally', async () => {
   const [wire, other] = await Promise.all(followers.map(connect));
   await wire.rows('BEGIN; CREATE TABLE t (id INT PRIMARY KEY, n INT)');

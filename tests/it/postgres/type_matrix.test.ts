@@ -87,6 +87,21 @@ function oneType(type: string): string[] {
   ];
 }
 
+// OFFSET 0 keeps the records from being replaced with their constructors.
+function inRecords(type: string): string[] {
+  const r = `(SELECT id, ROW(v, 1) AS r, t FROM ${table(type)} t OFFSET 0)`;
+  return [
+    `SELECT r, r::text, ROW(r, ARRAY[r]), to_jsonb(r), (t).v, r IS NOT NULL FROM ${r} s ORDER BY id`,
+    `SELECT a.r = b.r, a.r < b.r, ARRAY[a.r] <= ARRAY[b.r], nullif(a.r, b.r) FROM ${r} a, ${r} b ORDER BY a.id, b.id`,
+    `SELECT a.id, b.id FROM ${r} a JOIN ${r} b USING (r) ORDER BY 1, 2`,
+    `SELECT min(id), count(*) FROM ${r} s GROUP BY r ORDER BY r DESC`,
+    `SELECT count(*) FROM (SELECT r FROM ${r} a INTERSECT SELECT r FROM ${r} b) s`,
+    ...(isColumnType(type)
+      ? [`SELECT t::text::${table(type)}, jsonb_populate_record(t, to_jsonb(t)) FROM ${table(type)} t ORDER BY id`]
+      : []),
+  ];
+}
+
 function twoTypes(left: string, right: string): string[] {
   const [a, b] = [table(left), table(right)];
   const expressions = [
@@ -151,6 +166,8 @@ describe('every type', { skip: Postgres.missing() }, () => {
   }
 
   test('is sorted, grouped and compared with literals', () => compare(TYPES.flatMap(oneType)));
+
+  test('is a field of a record', () => compare(TYPES.flatMap(inRecords)));
 
   test('is combined and compared with the types of its family', () =>
     compare(FAMILIES.map(Object.keys).flatMap((f) => f.flatMap((a) => f.flatMap((b) => twoTypes(a, b))))));
