@@ -11,6 +11,7 @@
 /* A parsed COPY statement. */
 struct kl_wire__copy {
     bool is_from;
+    bool is_write;           /* the query is an INSERT, UPDATE or DELETE */
     struct kl_slice table;   /* the table name as written; empty for COPY (query) TO */
     struct kl_slice columns; /* the column list as written, or empty */
     struct kl_slice query;   /* a query whose result columns are the columns to copy */
@@ -35,7 +36,7 @@ void kl_wire__put_copy_response(struct kl_pg *s, char type, bool binary, size_t 
 
 /* ==== copy_in.c, copy_out.c: both run in s->portal, whose arena must contain `o` ==== */
 /* Starts COPY FROM STDIN. Pushes steps (continuations that the session runs later), and reports errors in s->rc. */
-void kl_wire__copy_in(struct kl_pg *s, const struct kl_wire__copy *o);
+void kl_wire__copy_in(struct kl_pg *s, const struct kl_wire__copy *o, const struct kl_description *columns);
 /* Starts COPY TO STDOUT. Pushes steps (continuations that the session runs later), and reports errors in s->rc. */
 void kl_wire__copy_out(struct kl_pg *s, const struct kl_wire__copy *o);
 

@@ -374,22 +374,9 @@ static enum kl_rc init_columns(struct kl_pg *s, struct kl_wire__copy_in *c, cons
     return c->copy->encoding != NULL ? kl_copy_decode_from(&c->in, c->copy->encoding, kl_wire__err(s)) : KL_OK;
 }
 
-static void begin_copy(struct kl_pg *s) {
-    struct kl_wire__copy_in *c = s->copy_in;
-    if (s->rc == KL_OK && (s->rc = init_columns(s, c, &s->statement->description)) == KL_OK) {
-        kl_wire__put_copy_response(s, 'G', c->copy->format == KL_WIRE__BINARY, c->n_cols);
-        kl_wire__flush(s);
-        s->reads_copy = true;
-    }
-}
-
-void kl_wire__copy_in(struct kl_pg *s, const struct kl_wire__copy *o) {
+void kl_wire__copy_in(struct kl_pg *s, const struct kl_wire__copy *o, const struct kl_description *columns) {
     if (kl_wire__current(s)->read_only) {
         kl_wire__fail(s, "25006", "cannot execute COPY FROM in a read-only transaction");
-        return;
-    }
-    struct kl_wire__statement *columns = kl_wire__statement_new(s, KL_S(""), o->query);
-    if (columns == NULL) {
         return;
     }
     struct kl_wire__copy_in *c = s->copy_in = kl_xcalloc(1, sizeof *c);
@@ -406,7 +393,10 @@ void kl_wire__copy_in(struct kl_pg *s, const struct kl_wire__copy *o) {
     kl_arena_init(&c->arena, 0);
     c->arena.charge = c->reader.arena.charge = c->insert.charge = &s->charge;
     kl_wire__push_step(s, end_copy);
-    kl_wire__push_step(s, begin_copy);
-    kl_wire__describe_inner(s, columns, columns->text.sql);
-    kl_wire__statement_unref(columns);
+    s->rc = init_columns(s, c, columns);
+    if (s->rc == KL_OK) {
+        kl_wire__put_copy_response(s, 'G', o->format == KL_WIRE__BINARY, c->n_cols);
+        kl_wire__flush(s);
+        s->reads_copy = true;
+    }
 }

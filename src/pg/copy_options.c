@@ -95,12 +95,11 @@ static enum kl_rc parse_options(struct kl_wire__parser *w, struct kl_arena *aren
 /* ---- the statement ---- */
 
 static enum kl_rc parse_query(struct kl_wire__parser *w, struct kl_wire__copy *o) {
-    static const char *const others[] = {"insert", "update", "delete", "subscribe"};
-    bool is_supported = kl_wire__is_query(w);
-    for (size_t i = 0; i < KL_LEN(others); i++) {
-        is_supported = is_supported || kl_slice_ieq_str(w->tok.text, others[i]);
+    static const char *const writes[] = {"insert", "update", "delete"};
+    for (size_t i = 0; i < KL_LEN(writes); i++) {
+        o->is_write |= kl_slice_ieq_str(w->tok.text, writes[i]);
     }
-    if (!is_supported) {
+    if (!o->is_write && !kl_wire__is_query(w) && !kl_slice_ieq_str(w->tok.text, "subscribe")) {
         return kl_wire__syntax_error(w);
     }
     KL_TRY(kl_wire__parse_until(w, ")", &o->query));

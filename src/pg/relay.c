@@ -9,7 +9,7 @@
  *            | state | on success, with DESCRIBES: u16 n, types, columns; else: columns | s tag | s notice | s rows
  *   state    s settings | u64 temporary namespace | last generated ids: 16 times varint table, column, value
  *            | queried tables: u8 overflowed, u8 n, n times u32 table, u8 over all users
- *   columns  u8 has rows | u16 n | per column: s name, type
+ *   columns  u8 has rows | u16 n | per column: u8 flags, s name, type
  *   type     u8 id | u8 precision | u8 scale | u8 pg | u16 dim
  *   value    u8 type | u8 null | u8 scale | u8 flags | unless null: s bytes, or the 16 bytes of its payload
  *
@@ -79,6 +79,7 @@ static void put_columns(struct kl_buf *out, bool has_rows, const struct kl_sink_
     kl_buf_u8(out, has_rows);
     kl_buf_le16(out, (uint16_t)n);
     for (size_t i = 0; i < n; i++) {
+        kl_buf_u8(out, cols[i].flags);
         kl_buf_lstr(out, cols[i].name);
         kl_type_encode(cols[i].type, out);
     }
@@ -89,6 +90,7 @@ static const struct kl_sink_col *read_columns(struct source *from, bool *ret_has
     size_t n = kl_read_le16(&from->reader);
     struct kl_sink_col *cols = read_array(from, n, sizeof *cols);
     for (size_t i = 0; i < n && !from->reader.failed; i++) {
+        cols[i].flags = kl_read_u8(&from->reader);
         cols[i].name = read_text(from);
         cols[i].type = kl_type_decode(&from->reader);
     }

@@ -317,7 +317,7 @@ struct kl_sink_col kl_sql__sink_col(const struct kl_table *t, int col) {
         return (struct kl_sink_col){.name = KL_S("_deleted"), .type = KL_TYPE(BOOLEAN), .flags = KL_COL_NOT_NULL};
     }
     const struct kl_column *c = &t->cols[col];
-    uint8_t flags = c->nullable ? 0 : KL_COL_NOT_NULL;
+    uint8_t flags = (c->nullable ? 0 : KL_COL_NOT_NULL) | (c->def.kind == KL_DEFAULT_GENERATED ? KL_COL_GENERATED : 0);
     if (c->pk_pos > 0) {
         flags |= (uint8_t)(KL_COL_PK | KL_COL_NOT_NULL | (t->n_pk == 1 ? KL_COL_UNIQUE : 0));
     }

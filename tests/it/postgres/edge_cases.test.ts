@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { Postgres } from '../lib/pg.js';
 import { ServerPair, same } from '../lib/pgpair.js';
+import { copyData, copyDone, query } from '../lib/wire.js';
 
 const cases: Record<string, string[]> = {
   'the position of pg_temp in the search path': [
@@ -88,6 +89,22 @@ describe('edge cases', { skip: Postgres.missing() }, () => {
       for (const sql of statements) await same(pair, sql);
     });
   }
+
+  test('COPY omits generated columns, and does not run a write that returns no rows', async () => {
+    const pair = await servers.connect('copies');
+    await pair.ok('CREATE TABLE t (id SERIAL, next INT GENERATED ALWAYS AS (id + 1) STORED, "A b" TEXT)');
+    for (const wire of [pair.here, pair.there]) {
+      wire.send(query('COPY t FROM STDIN'), copyData('7\tx\n'), copyDone);
+      await wire.until();
+      wire.send(query('COPY t TO STDOUT CSV HEADER'));
+      const lines = (await wire.until()).filter((m) => m.letter === 'd').map((m) => m.body.toString());
+      assert.deepEqual(lines, ['id,A b\n', '7,x\n']);
+    }
+    await same(pair, 'COPY t (next) TO STDOUT');
+    await same(pair, 'COPY t (id, next) FROM STDIN');
+    await same(pair, 'COPY (INSERT INTO t DEFAULT VALUES) TO STDOUT');
+    await same(pair, 'INSERT INTO t DEFAULT VALUES; SELECT * FROM t ORDER BY id');
+  });
 
   test('a write rejects a * that it cannot expand as PostgreSQL does', async () => {
     const pair = await servers.connect('stars');
