@@ -193,6 +193,10 @@ static enum kl_rc bind_excluded(
     if (!kl_slice_ieq(kl_pg__slice(first->string->sval), KL_S("excluded"))) {
         return KL_OK;
     }
+    if (kl_slice_ieq_str(b->has_alias ? b->alias : kl_slice_str(b->table->name), "excluded")) {
+        return kl_fail_state_at(
+            err, KL_E_EXEC, KL_STATE_AMBIGUOUS_ALIAS, at, "table reference \"excluded\" is ambiguous");
+    }
     if (col < 0) {
         return kl_fail_state_at(
             err, KL_E_EXEC, KL_STATE_UNDEFINED_COLUMN, at, "column excluded.%.*s does not exist", KL_FMT(name));

@@ -192,18 +192,36 @@ static enum kl_rc take_option(struct kl_parser *p, struct kl_copy_clauses *c) {
     return c->is_postgres ? take_postgres_option(p, c) : take_import_option(p, &c->common);
 }
 
+/* Fails if the next option has occurred before. *seen has one bit for each option. */
+static enum kl_rc reject_repeated(struct kl_parser *p, unsigned *seen) {
+    static const char *const names[] = {"format", "csv", "binary", "header", "delimiter", "quote", "null", "encoding",
+        "freeze", "escape", "force_quote", "force_not_null", "force_null"};
+    for (size_t i = 0; i < KL_LEN(names); i++) {
+        unsigned bit = kl_sql__at_word(p, names[i]) ? 1u << i : 0;
+        if (*seen & bit) {
+            return kl_fail_state_at(p->err, KL_E_INVALID_SQL, KL_STATE_SYNTAX_ERROR, kl_sql__here(p),
+                "COPY option \"%s\" is specified more than once", names[i]);
+        }
+        *seen |= bit;
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl_sql__take_copy_clauses(struct kl_parser *p, struct kl_copy_clauses *c) {
     if (kl_sql__take(p, "using delimiters") || kl_sql__take(p, "delimiters")) {
         KL_TRY(take_char(p, c, "delimiter", &c->common.delimiter));
     }
     kl_sql__take(p, "with");
+    unsigned seen = 0;
     if (kl_sql__take_punct(p, '(')) {
         do {
+            KL_TRY(reject_repeated(p, &seen));
             KL_TRY(take_option(p, c));
         } while (kl_sql__take_punct(p, ','));
         KL_TRY(kl_sql__need_punct(p, ')'));
     } else {
         while (p->tok.kind == KL_TOK_WORD && !kl_sql__at_word(p, "where")) {
+            KL_TRY(reject_repeated(p, &seen));
             KL_TRY(take_option(p, c));
         }
     }

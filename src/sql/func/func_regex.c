@@ -35,7 +35,11 @@ static enum kl_rc read_int_option(
 }
 
 static enum kl_rc reject_global(bool global, const char *func, struct kl_err *err) {
-    return global ? kl_fail(err, KL_E_EXEC, "%s() does not support the \"global\" option", func) : KL_OK;
+    if (!global) {
+        return KL_OK;
+    }
+    return kl_fail_state(
+        err, KL_E_EXEC, KL_STATE_INVALID_PARAMETER_VALUE, "%s() does not support the \"global\" option", func);
 }
 
 /* ---- iterating over matches ---- */
@@ -361,6 +365,7 @@ static enum kl_rc return_json_array(const struct kl_expr *e, struct kl_eval *ev,
     unsigned flags;
     bool global;
     KL_TRY(read_flags(arg(e, args, 2), &flags, &global, err));
+    KL_TRY(reject_global(global && split, "regexp_split_to_array", err));
     KL_TRY(begin_search(&s, ev, args, flags, 1, err));
     enum kl_rc rc = split ? put_split(&s, &out, err) : put_matches(&s, global, &out, err);
     if (rc != KL_OK) {

@@ -44,6 +44,12 @@ const cases: Record<string, string[]> = {
     ['9Mar2024 3PM', 'DDMonYYYY HHAM'],
     ['2024 3+02', 'YYYY HH24TZH'],
   ].map(([text, format]) => `SELECT to_timestamp('${text}', '${format}')`),
+  'repeated, meaningless and ambiguous options': [
+    'COPY (SELECT 1) TO STDOUT (HEADER, FORMAT csv, HEADER false)',
+    "SELECT regexp_split_to_array('a b', ' ', 'g')",
+    'CREATE TABLE t (id INT PRIMARY KEY, n INT)',
+    'INSERT INTO t AS excluded VALUES (1, 1) ON CONFLICT (id) DO UPDATE SET n = excluded.n',
+  ],
   'quotes and separators of to_char': [`SELECT to_char(27, '99\\"FM'), to_char(0.1234, '9.99,99')`],
   'phrases over words without positions': [
     '!cat <-> !dog',
