@@ -126,6 +126,7 @@ static void add_savepoint(struct kl_pg *s) {
         top->below = s->transaction.savepoints;
         top->settings = kl_settings_mark(s->connection.settings);
         top->serial = s->serial;
+        top->read_only = kl_wire__current(s)->read_only;
         memcpy(top->name, s->savepoint.ptr, s->savepoint.len);
         s->transaction.savepoints = top;
     }
@@ -143,6 +144,10 @@ static struct kl_wire__savepoint *find_savepoint(struct kl_pg *s) {
 static void release_savepoint(struct kl_pg *s) {
     struct kl_wire__savepoint *at = find_savepoint(s);
     if (at != NULL) {
+        if (at->read_only != kl_wire__current(s)->read_only) {
+            s->rc = kl_settings_set(s->connection.settings, KL_S("transaction_read_only"),
+                kl_slice_str(at->read_only ? "on" : "off"), KL_SETTING_LOCAL, kl_wire__err(s));
+        }
         kl_wire__drop_savepoints(s, at->below);
     }
 }

@@ -66,6 +66,7 @@ struct kl_wire__savepoint {
     struct kl_wire__savepoint *below;
     size_t settings; /* mark of the settings (kl_settings_mark) to restore on ROLLBACK TO */
     uint64_t serial; /* value of kl_pg.serial when the savepoint was created */
+    bool read_only;  /* the access mode to restore on RELEASE */
     char name[];
 };
 

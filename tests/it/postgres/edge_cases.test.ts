@@ -50,6 +50,14 @@ const cases: Record<string, string[]> = {
     'CREATE TABLE t (id INT PRIMARY KEY, n INT)',
     'INSERT INTO t AS excluded VALUES (1, 1) ON CONFLICT (id) DO UPDATE SET n = excluded.n',
   ],
+  'RELEASE restores the access mode': [
+    'CREATE TABLE t (n INT)',
+    ...['READ WRITE', 'READ ONLY'].flatMap((mode) => [
+      `BEGIN ${mode}; SAVEPOINT a; SET TRANSACTION READ ONLY; SELECT * FROM t; RELEASE a`,
+      'INSERT INTO t VALUES (1)',
+      'COMMIT',
+    ]),
+  ],
   'quotes and separators of to_char': [`SELECT to_char(27, '99\\"FM'), to_char(0.1234, '9.99,99')`],
   'phrases over words without positions': [
     '!cat <-> !dog',
