@@ -103,7 +103,8 @@ enum kl_rc kl_compiler__body(struct kl_compiler *c) {
     }
     bool is_void = strcmp(h->result, "void") == 0;
     if (is_void || c->is_trigger || kl_function_returns_rows(h)) {
-        KL_TRY(kl_compiler__declare_value(c, "", kl_val_text(KL_S("")), &c->routine->result));
+        struct kl_val nothing = strcmp(h->language, "sql") == 0 ? kl_val_null(KL_T_TEXT) : kl_val_text(KL_S(""));
+        KL_TRY(kl_compiler__declare_value(c, "", nothing, &c->routine->result));
     } else {
         KL_TRY(declare_result(c));
     }

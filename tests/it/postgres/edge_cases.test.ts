@@ -58,6 +58,11 @@ const cases: Record<string, string[]> = {
       'COMMIT',
     ]),
   ],
+  'the result of a void function': [
+    "CREATE FUNCTION a() RETURNS void LANGUAGE sql AS 'SELECT 5'",
+    "CREATE FUNCTION b() RETURNS void LANGUAGE plpgsql AS 'BEGIN END'",
+    'SELECT a(), b()',
+  ],
   'quotes and separators of to_char': [`SELECT to_char(27, '99\\"FM'), to_char(0.1234, '9.99,99')`],
   'phrases over words without positions': [
     '!cat <-> !dog',
