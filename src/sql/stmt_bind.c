@@ -303,7 +303,7 @@ static enum kl_rc bind_by_fingerprint(struct binding *b, struct kl_slice prefix)
     return rc;
 }
 
-#define PATH_BYTES (KL_SEARCH_PATH_MAX * (1 + 64))
+#define PATH_BYTES (1 + KL_SEARCH_PATH_MAX * (1 + 64))
 #define PREFIX_BYTES (185 + PATH_BYTES)
 
 /* Builds the prefix of the plan cache key in `buf`. It encodes everything that a plan depends on other than the
@@ -336,6 +336,7 @@ static struct kl_slice key_prefix(const struct kl_sql_ctx *ctx, char *buf, size_
 
     struct kl_search_path path;
     kl_sql_search_path(ctx->cat, s, &path);
+    buf[n++] = (char)('0' + path.head);
     buf[n++] = (char)('0' + path.before_temporary);
     for (size_t i = 0; i < path.n; i++) {
         size_t len = strnlen(path.names[i], 64);

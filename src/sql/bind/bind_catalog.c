@@ -1,6 +1,7 @@
 /* Binds the functions of expr/pg_functions.def. See bind_catalog.h. A CALL becomes a node that the engine evaluates,
  * and a MACRO is replaced with its template. */
 #include "sql/bind/bind_catalog.h"
+#include "sql/bind/search_path.h"
 
 #include "catalog/pg_relations.h"
 #include "sql/expr/uses.h"
@@ -51,16 +52,22 @@ static enum kl_rc bind_field(struct kl_binder *b, kl_sql__bind_fn *bind, const P
 
 /* ---- calls ---- */
 
-struct kl_slice kl_sql__current_schema(const struct kl_sql_ctx *ctx) {
+static struct kl_slice session_schema(const struct kl_sql_ctx *ctx) {
     const struct kl_namespace *ns = kl_cat_namespace(ctx->cat, kl_cat_resolve_namespace(ctx->cat, ctx->session->ns));
     bool is_postgres = ns != NULL && ctx->session->connection != NULL;
     return is_postgres ? kl_slice_str(kl_cat_schema_name(ctx->cat, ns->name)) : ctx->session->ns;
 }
 
-/* Binds current_schema() as a constant, because plans are cached for each default namespace. */
+/* Binds current_schema() as a constant, because plans are cached for each search path. */
 static enum kl_rc bind_current_schema(struct kl_binder *b, struct kl_expr **ret, struct kl_err *err) {
     b->uses |= KL_USES_SESSION;
-    KL_TRY(kl_expr_const(&b->eb, kl_val_text(kl_sql__current_schema(b->ctx)), ret, err));
+    struct kl_search_path path;
+    kl_sql_search_path(b->ctx->cat, b->ctx->session, &path);
+    if (path.head == KL_PATH_TEMPORARY) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "current_schema is not supported if search_path starts with pg_temp");
+    }
+    struct kl_val name = kl_val_text(path.head == KL_PATH_CATALOG ? KL_S("pg_catalog") : session_schema(b->ctx));
+    KL_TRY(kl_expr_const(&b->eb, path.head == KL_PATH_NOTHING ? kl_val_null(KL_T_TEXT) : name, ret, err));
     (*ret)->type = kl_pg_type(KL_PG_NAME);
     return KL_OK;
 }

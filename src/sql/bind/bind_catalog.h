@@ -21,8 +21,6 @@ enum kl_rc kl_sql__bind_template(struct kl_binder *b, kl_sql__bind_fn *bind, con
 /* Binds CURRENT_SCHEMA or CURRENT_CATALOG. */
 enum kl_rc kl_sql__bind_catalog_value(
     struct kl_binder *b, const PgQuery__SQLValueFunction *f, struct kl_expr **ret, struct kl_err *err);
-/* Returns the value of current_schema(), which is borrowed from the session or the catalog snapshot. */
-struct kl_slice kl_sql__current_schema(const struct kl_sql_ctx *ctx);
 /* Returns the type that a client should send for argument i of a catalog function, or KL_T_NULL for a string. */
 struct kl_type kl_sql__catalog_argument_type(struct kl_slice function, size_t i);
 /* Makes the statement's outputs of regclass and similar types return names. Clients still see the original types.

@@ -17,8 +17,19 @@ static void add(const struct kl_cat *cat, struct kl_slice first, struct kl_slice
     path->names[path->n++] = ns->name;
 }
 
+static void set_head(const struct kl_cat *cat, struct kl_slice name, struct kl_search_path *path) {
+    if (kl_slice_eq_str(name, "pg_catalog")) {
+        path->head = KL_PATH_CATALOG;
+    } else if (kl_slice_eq_str(name, "pg_temp")) {
+        path->head = KL_PATH_TEMPORARY;
+    } else if (kl_cat_namespace(cat, kl_cat_resolve_namespace(cat, name)) != NULL) {
+        path->head = KL_PATH_NAMESPACE;
+    }
+}
+
 void kl_sql_search_path(const struct kl_cat *cat, const struct kl_session *s, struct kl_search_path *ret) {
     ret->n = ret->before_temporary = 0;
+    ret->head = KL_PATH_NAMESPACE;
     if (s->connection == NULL || s->in_view) {
         return;
     }
@@ -30,12 +41,16 @@ void kl_sql_search_path(const struct kl_cat *cat, const struct kl_session *s, st
         struct kl_lexer scan;
         struct kl_tok t;
         bool has_first = false, has_temporary = false;
+        ret->head = KL_PATH_NOTHING;
         kl_sql__scan_init(&scan, text);
         for (kl_sql__scan(&scan, &t); t.kind != KL_TOK_END && ret->n < KL_SEARCH_PATH_MAX; kl_sql__scan(&scan, &t)) {
             if (t.kind != KL_TOK_WORD && t.kind != KL_TOK_IDENT) {
                 continue;
             }
             struct kl_slice name = kl_sql__name(&t, &arena);
+            if (ret->head == KL_PATH_NOTHING) {
+                set_head(cat, name, ret);
+            }
             if (!has_temporary && kl_slice_eq_str(name, "pg_temp")) {
                 has_temporary = true;
                 ret->before_temporary = has_first ? 1 + ret->n : 0;

@@ -10,6 +10,8 @@
 #define KL_SEARCH_PATH_MAX 32
 
 struct kl_search_path {
+    /* the first entry of the path that exists, which current_schema() returns */
+    enum { KL_PATH_NAMESPACE, KL_PATH_CATALOG, KL_PATH_TEMPORARY, KL_PATH_NOTHING } head;
     size_t n;
     const char *names[KL_SEARCH_PATH_MAX]; /* namespace names in path order; the catalog owns the strings */
     size_t before_temporary; /* number of namespaces that precede pg_temp, including the session's; 0 if unlisted */

@@ -63,6 +63,9 @@ const cases: Record<string, string[]> = {
     "CREATE FUNCTION b() RETURNS void LANGUAGE plpgsql AS 'BEGIN END'",
     'SELECT a(), b()',
   ],
+  'current_schema is the first schema that exists': ['public', 'absent', "''", 'absent, pg_catalog, public'].flatMap(
+    (path) => [`SET search_path = ${path}`, 'SELECT current_schema'],
+  ),
   'quotes and separators of to_char': [`SELECT to_char(27, '99\\"FM'), to_char(0.1234, '9.99,99')`],
   'phrases over words without positions': [
     '!cat <-> !dog',
