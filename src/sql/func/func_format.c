@@ -341,13 +341,23 @@ static bool put_field(const struct token *t, const struct date_fields *b, struct
             put_number(t, (b->month - 1) / 3 + 1, 1, out);
         }
         return true;
+    case P_RM:
+        /* A negative interval counts back from December, and a whole number of years counts as 12 months. */
+        if (b->month != 0) {
+            put_name(t, romans[b->month > 0 ? b->month - 1 : 12 + b->month], 4, out);
+        } else if (b->year != 0) {
+            put_name(t, romans[b->year > 0 ? 11 : 0], 4, out);
+        }
+        return true;
     case P_MONTH:
     case P_MON:
-    case P_RM:
-        if (b->month >= 1 && p == P_MON) {
+        if (b->interval) {
+            return false;
+        }
+        if (p == P_MON) {
             put_abbreviation(t, months[b->month - 1], out);
-        } else if (b->month >= 1) {
-            put_name(t, p == P_RM ? romans[b->month - 1] : months[b->month - 1], p == P_RM ? 4 : 9, out);
+        } else {
+            put_name(t, months[b->month - 1], 9, out);
         }
         return true;
     case P_AD:
@@ -437,10 +447,13 @@ static bool is_separator(char c) {
     return !is_digit(c) && !((c | 32) >= 'a' && (c | 32) <= 'z') && (unsigned char)c < 0x80 && !is_space(c);
 }
 
-static void skip_spaces(struct kl_slice *s) {
-    while (s->len > 0 && is_space(*s->ptr)) {
+/* Skips whitespace, and returns its length. */
+static int64_t skip_spaces(struct kl_slice *s) {
+    int64_t n = 0;
+    for (; s->len > 0 && is_space(*s->ptr); n++) {
         *s = kl_slice_from(*s, 1);
     }
+    return n;
 }
 
 static enum kl_rc bad_field(const struct token *t, struct kl_slice s, struct kl_err *err) {
@@ -597,7 +610,6 @@ static enum kl_rc read_field(
     int64_t v;
     int digits;
     struct kl_slice input = *s;
-    skip_spaces(s);
     KL_TRY(read_word(t, s, f, err));
     if (is_word(t->word->pattern)) {
         return KL_OK;
@@ -669,20 +681,16 @@ static enum kl_rc compose(const struct fields *f, struct kl_slice text, int64_t 
     return kl_temporal_fits(KL_T_TIMESTAMP, *ret) ? KL_OK : out_of_range(text, err);
 }
 
-/* Skips the input that corresponds to a literal in the format. A space matches any whitespace, a separator matches one
- * optional separator, and any other character matches exactly one character. */
-static void skip_literal(const struct token *t, struct kl_slice *s) {
-    if (t->literal.len == 1 && is_space(*t->literal.ptr)) {
-        skip_spaces(s);
-    } else if (t->quoted || !is_separator(*t->literal.ptr)) {
-        if (s->len > 0) {
-            *s = kl_slice_from(*s, kl_utf8_char(*s, NULL));
-        }
+/* Skips the input that corresponds to a literal in the format. A space or separator matches one optional space or
+ * separator, and any other literal matches any character. *surplus is the number of characters skipped since the last
+ * field, minus the number of literals. */
+static void skip_literal(const struct token *t, struct kl_slice *s, int64_t *surplus) {
+    bool separates = !t->quoted && (is_space(*t->literal.ptr) || is_separator(*t->literal.ptr));
+    bool consumes = separates ? is_space(*s->ptr) || is_separator(*s->ptr) : *surplus <= 0;
+    if (consumes) {
+        *s = kl_slice_from(*s, kl_utf8_char(*s, NULL));
     } else {
-        skip_spaces(s);
-        if (s->len > 0 && is_separator(*s->ptr)) {
-            *s = kl_slice_from(*s, 1);
-        }
+        --*surplus;
     }
 }
 
@@ -705,19 +713,21 @@ static enum kl_rc read_text(struct kl_time_settings time, struct kl_slice text, 
     struct kl_slice s = text;
     struct token t;
     bool in_quotes = false;
-    skip_spaces(&s);
+    int64_t surplus = skip_spaces(&s);
     while (next_token(&format, &in_quotes, &t)) {
         KL_TRY(kl_steps_spend(TOKEN_STEPS, err));
         if (s.len == 0) {
             break; /* the input has ended, so the remaining fields keep their defaults */
         }
         if (t.word) {
-            if (t.word->pattern != P_TZH && s.len > 0 && is_separator(*s.ptr) && *s.ptr != '-' && *s.ptr != '+') {
-                s = kl_slice_from(s, 1);
+            surplus += skip_spaces(&s);
+            if (t.word->pattern == P_TZH && surplus > 0 && s.ptr[-1] == '-' && s.len > 0 && is_digit(*s.ptr)) {
+                s = kl_slice(s.ptr - 1, s.len + 1); /* the format has no separator left for it, so it is the sign */
             }
             KL_TRY(read_field(&t, format.len > 0 ? word_at(format) : NULL, &s, &f, err));
+            surplus = skip_spaces(&s);
         } else {
-            skip_literal(&t, &s);
+            skip_literal(&t, &s, &surplus);
         }
     }
     KL_TRY(compose(&f, text, ret, err));

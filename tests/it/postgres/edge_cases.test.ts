@@ -43,6 +43,13 @@ const cases: Record<string, string[]> = {
     ['2024039', 'YYYYMMDD'],
     ['9Mar2024 3PM', 'DDMonYYYY HHAM'],
     ['2024 3+02', 'YYYY HH24TZH'],
+    ['2024 3 -02', 'YYYY HH24 TZH'],
+    ['2024 3 -02', 'YYYY HH24  TZH'],
+    ['2024 3 -02', 'YYYY HH24TZH'],
+    ['2024/03/09', 'YYYY MM DD'],
+    ['2024/Mar', 'YYYYMon'],
+    ['2024 at 3', 'YYYY "at" HH24'],
+    ['2024 - 03', 'YYYY-MM'],
   ].map(([text, format]) => `SELECT to_timestamp('${text}', '${format}')`),
   'repeated, meaningless and ambiguous options': [
     'COPY (SELECT 1) TO STDOUT (HEADER, FORMAT csv, HEADER false)',
@@ -66,6 +73,7 @@ const cases: Record<string, string[]> = {
   'current_schema is the first schema that exists': ['public', 'absent', "''", 'absent, pg_catalog, public'].flatMap(
     (path) => [`SET search_path = ${path}`, 'SELECT current_schema'],
   ),
+  'Roman months of intervals': ["SELECT to_char(n * INTERVAL '4 months', 'RM') FROM generate_series(-4, 4) n"],
   'quotes and separators of to_char': [`SELECT to_char(27, '99\\"FM'), to_char(0.1234, '9.99,99')`],
   'phrases over words without positions': [
     '!cat <-> !dog',
