@@ -616,7 +616,7 @@ static enum kl_rc use_index(struct next_version *n, const struct kl_alter *alter
     return rename_constraint(n, alter, err);
 }
 
-/* Sets or removes the comment on the table or on one column, without adding a schema version. */
+/* Sets or removes the comment on the table, a column or an index, without adding a schema version. */
 static enum kl_rc set_comment(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
     const char **at = &n->spec.comment;
     if (alter->comment.len > KL_CATALOG_COMMENT_MAX ||
@@ -627,6 +627,13 @@ static enum kl_rc set_comment(struct next_version *n, const struct kl_alter *alt
         int i;
         KL_TRY(find_user_column(n, "modify", alter->column, &i, err));
         at = &n->cols[i].comment;
+    } else if (alter->index_id != 0) {
+        KL_TRY(kl_catalog__reserve(&n->spec, 0, 0, n->arena, err));
+        const struct kl_index *x = kl_table_index(&n->spec, alter->index_id);
+        if (x == NULL) {
+            return KL_E_STALE_PLAN;
+        }
+        at = &n->spec.indexes[x - n->spec.indexes].comment;
     }
     const char *text = alter->comment.len ? kl_catalog__text(n->arena, alter->comment) : NULL;
     if (alter->comment.len && !text) {

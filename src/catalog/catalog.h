@@ -177,6 +177,7 @@ struct kl_index {
     uint16_t cols[KL_INDEX_COLS_MAX];
     /* clauses of CREATE INDEX (index.h), or NULL if the fields above describe the index completely */
     const struct kl_index_declaration *declared;
+    const char *comment; /* text set by COMMENT ON, or NULL */
 };
 struct kl_check {
     const char *name; /* constraint name, unique within the table */
@@ -657,6 +658,7 @@ struct kl_alter {
     struct kl_default def;   /* KL_ALTER_SET_DEFAULT: the new default */
     struct kl_slice check;   /* KL_ALTER_ADD_CHECK: SQL text of the condition */
     struct kl_slice comment; /* KL_ALTER_COMMENT: the new comment */
+    uint32_t index_id;       /* KL_ALTER_COMMENT: the index that gets the comment, or 0 */
     const struct kl_foreign_key_def *foreign_key;
     const struct kl_enum *old_enum;
     const char *old_policy;
@@ -680,6 +682,7 @@ struct kl_index_def {
     bool unique, constraint;
     enum kl_index_method method;
     struct kl_slice options;
+    const char *comment; /* may be NULL */
 };
 struct kl_check_def {
     struct kl_slice name, expr; /* constraint name (generated if empty) and SQL text of the condition */

@@ -210,6 +210,7 @@ enum kl_rc kl_catalog__add_index(struct kl_catalog *c, struct kl_table *spec, co
         .state = KL_INDEX_BUILDING,
         .method = def->method,
         .declared = def->declared,
+        .comment = def->comment,
         .options = kl_catalog__text(arena, def->options),
         .created_us = spec->updated_us};
     struct kl_buf joined;

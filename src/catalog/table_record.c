@@ -16,10 +16,11 @@
  *           | s owner table] | value (`missing`) | [s comment]
  *           | [enum type: see enum_record.c]
  *   | v indexes, each:
- *       u32 ID | s name | u8 flags (1 unique, 2 constraint, 4 has method, 8 declared) | u8 state | i64 created
- *       | v columns, each: v column ID, or 0 for an expression | [u8 method | s method options]
+ *       u32 ID | s name | u8 flags (1 unique, 2 constraint, 4 has method, 8 declared, 16 has comment) | u8 state
+ *       | i64 created | v columns, each: v column ID, or 0 for an expression | [u8 method | s method options]
  *       | [declaration: u8 access method | s predicate | s storage parameters
  *       | v key parts | v parts, each: s name | s expression | u8 order | u8 collation | u8 operator class]
+ *       | [s comment]
  *   | v checks, each: s name | s condition
  *   | optional sections in ascending order of their tags, each: u8 tag | s content; see enum section
  *   | u8 0
@@ -54,7 +55,7 @@ enum section {
 };
 enum table_flag { TABLE_USER_STORAGE = 1, TABLE_SHARED_SCOPE = 2 };
 enum column_flag { COLUMN_NULLABLE = 1, COLUMN_COMMENT = 2, COLUMN_UNCHANGED = 4, COLUMN_ENUM = 8 };
-enum index_flag { INDEX_UNIQUE = 1, INDEX_CONSTRAINT = 2, INDEX_METHOD = 4, INDEX_DECLARED = 8 };
+enum index_flag { INDEX_UNIQUE = 1, INDEX_CONSTRAINT = 2, INDEX_METHOD = 4, INDEX_DECLARED = 8, INDEX_COMMENT = 16 };
 #define INDEX_OPTIONS_MAX 64
 
 /* ---- values ---- */
@@ -188,7 +189,8 @@ static void encode_index(struct kl_buf *out, const struct kl_index *x) {
     kl_buf_le32(out, x->id);
     kl_buf_lstr(out, kl_slice_str(x->name));
     kl_buf_u8(out, (x->unique ? INDEX_UNIQUE : 0) | (x->constraint ? INDEX_CONSTRAINT : 0) |
-                       (x->method != KL_INDEX_BTREE ? INDEX_METHOD : 0) | (x->declared ? INDEX_DECLARED : 0));
+                       (x->method != KL_INDEX_BTREE ? INDEX_METHOD : 0) | (x->declared ? INDEX_DECLARED : 0) |
+                       (x->comment ? INDEX_COMMENT : 0));
     kl_buf_u8(out, (uint8_t)x->state);
     kl_buf_le64(out, (uint64_t)x->created_us);
     kl_buf_varint(out, x->n_cols);
@@ -201,6 +203,9 @@ static void encode_index(struct kl_buf *out, const struct kl_index *x) {
     }
     if (x->declared) {
         encode_declaration(out, x->declared);
+    }
+    if (x->comment) {
+        kl_buf_lstr(out, kl_slice_str(x->comment));
     }
 }
 
@@ -655,10 +660,11 @@ static bool decode_index(struct decoder *d, struct kl_index *x) {
     x->method = flags & INDEX_METHOD ? (enum kl_index_method)decode_number(d, KL_INDEX_TEXT, KL_INDEX_NONE) : 0;
     x->options = flags & INDEX_METHOD ? decode_text(d, INDEX_OPTIONS_MAX) : "";
     x->declared = flags & INDEX_DECLARED ? decode_declaration(d) : NULL;
+    x->comment = flags & INDEX_COMMENT ? decode_text(d, KL_CATALOG_COMMENT_MAX) : NULL;
     d->reader.failed |= (x->n_cols == 0) != (x->method == KL_INDEX_NONE);
     return !d->reader.failed && !d->full && x->id != 0 && x->id < KL_SYS_TABLE_BASE && x->name[0] != 0 &&
-           flags <= (INDEX_UNIQUE | INDEX_CONSTRAINT | INDEX_METHOD | INDEX_DECLARED) && state >= KL_INDEX_BUILDING &&
-           state <= KL_INDEX_READY && map_index_columns(d->table, x);
+           flags <= (INDEX_UNIQUE | INDEX_CONSTRAINT | INDEX_METHOD | INDEX_DECLARED | INDEX_COMMENT) &&
+           state >= KL_INDEX_BUILDING && state <= KL_INDEX_READY && map_index_columns(d->table, x);
 }
 
 static bool decode_indexes(struct decoder *d) {

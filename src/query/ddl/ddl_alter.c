@@ -616,6 +616,8 @@ enum kl_rc kl__ddl_comment(struct kl__ddl *d, struct kl_err *err) {
     const char *kind = "table";
     if (a->column.len > 0) {
         kind = "column";
+    } else if (a->index_id != 0) {
+        kind = "an index of";
     } else if (t->type == KL_TABLE_VIEW) {
         kind = "view";
     }

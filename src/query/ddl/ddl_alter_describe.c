@@ -7,6 +7,9 @@ static const char *comment_target(const struct kl_table *t, const struct kl_alte
     if (a->column.len > 0) {
         return "COLUMN";
     }
+    if (a->index_id != 0) {
+        return "INDEX OF";
+    }
     if (kl_table_is_sequence(t)) {
         return "SEQUENCE";
     }

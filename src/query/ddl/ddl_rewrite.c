@@ -198,6 +198,7 @@ static enum kl_rc create_index_op(struct kl__ddl *d, struct kl_err *err) {
         .constraint = old->constraint,
         .declared = old->declared,
         .method = old->method,
+        .comment = old->comment,
         .options = kl_slice_str(old->options)};
     uint32_t id;
     KL_TRY(kl_cat_create_index(

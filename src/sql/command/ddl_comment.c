@@ -1,4 +1,4 @@
-/* Parses COMMENT. Only the comments of tables, views and columns are stored. */
+/* Parses COMMENT. Only the comments of tables, views, columns and secondary indexes are stored. */
 #include "sql/command/parse.h"
 #include "sql/settings/database.h"
 
@@ -107,6 +107,23 @@ static enum kl_rc take_other_object(struct kl_parser *p, struct kl_alter *a) {
     return exists ? KL_OK : kl_fail_state_at(p->err, KL_E_NOT_FOUND, state, at, "the object of COMMENT does not exist");
 }
 
+/* Consumes `INDEX name` if it names a secondary index, and returns the name of its table in *ret. */
+static bool take_index(struct kl_parser *p, struct kl_alter *a, struct kl_table_name *ret) {
+    struct kl_parser ahead = *p;
+    if (!kl_sql__take(&ahead, "index") || kl_sql__take_table(&ahead, ret) != KL_OK) {
+        return false;
+    }
+    struct kl_table *t;
+    const struct kl_index *x = kl_cat_index(p->ctx->cat, ret->ns, ret->name, &t);
+    if (x == NULL) {
+        return false;
+    }
+    a->index_id = x->id;
+    ret->name = kl_slice_str(t->name);
+    *p = ahead;
+    return true;
+}
+
 enum kl_rc kl_sql__parse_comment(struct kl_parser *p) {
     struct kl_table_name name;
     struct kl_table *t;
@@ -125,9 +142,9 @@ enum kl_rc kl_sql__parse_comment(struct kl_parser *p) {
         KL_TRY(comment_column(p, &name, a, &at[1]));
     } else if (kl_sql__take(p, "table") || (view = kl_sql__take(p, "view"))) {
         KL_TRY(kl_sql__take_table(p, &name));
-    } else {
+    } else if (!take_index(p, a, &name)) {
         KL_TRY(take_other_object(p, a));
-        kl_sql__plan_no_op(p, "COMMENT", "comments are stored only for tables, views and columns");
+        kl_sql__plan_no_op(p, "COMMENT", "comments are stored only for tables, views, columns and secondary indexes");
         return comment_text(p, a);
     }
     at[0] = name.position;

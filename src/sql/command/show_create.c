@@ -165,7 +165,7 @@ static void put_options(struct kl_buf *out, const struct kl_table *t) {
     kl_buf_puts(out, o->use_user_storage ? ", USE_USER_STORAGE = TRUE)" : ")");
 }
 
-/* Prints a COMMENT ON statement for the relation and for each of its columns that has a comment. */
+/* Prints a COMMENT ON statement for the relation and for each of its columns and indexes that has a comment. */
 static void put_comments(struct kl_buf *out, const struct kl_table *t) {
     if (t->comment) {
         kl_buf_puts(out, t->type == KL_TABLE_VIEW ? ";\nCOMMENT ON VIEW " : ";\nCOMMENT ON TABLE ");
@@ -181,6 +181,16 @@ static void put_comments(struct kl_buf *out, const struct kl_table *t) {
             put_name(out, t->cols[i].name);
             kl_buf_puts(out, " IS ");
             kl_text_to_sql(kl_slice_str(t->cols[i].comment), out);
+        }
+    }
+    for (size_t i = 0; i < t->n_indexes; i++) {
+        if (t->indexes[i].comment) {
+            kl_buf_puts(out, ";\nCOMMENT ON INDEX ");
+            put_name(out, t->ns);
+            kl_buf_putc(out, '.');
+            put_name(out, t->indexes[i].name);
+            kl_buf_puts(out, " IS ");
+            kl_text_to_sql(kl_slice_str(t->indexes[i].comment), out);
         }
     }
 }

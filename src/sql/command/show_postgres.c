@@ -289,6 +289,11 @@ static void put_index(struct kl_buf *out, const struct kl_table *t, const struct
     } else {
         put_columns(out, t, x->cols, x->n_cols, true);
     }
+    if (x->comment) {
+        put_table(out, ";\nCOMMENT ON INDEX ", &(struct kl_table){.ns = t->ns, .name = x->name});
+        kl_buf_puts(out, " IS ");
+        kl_text_to_sql(kl_slice_str(x->comment), out);
+    }
     kl_buf_puts(out, ";\n");
 }
 

@@ -198,9 +198,13 @@ static enum kl_rc return_text(struct kl__pg_call *f, const char *text) {
 enum kl_rc kl__pg_call_obj_description(struct kl__pg_call *f) {
     const struct kl__pg_object *o;
     KL_TRY(kl__pg_argument(f, 0, KL__PG_CLASS, &o));
-    bool is_table_comment =
-        o != NULL && kl__pg_is_table(o) && (f->n == 1 || kl_slice_eq_str(text_at(f, 1), "pg_class"));
-    return return_text(f, is_table_comment ? o->table->comment : NULL);
+    if (o == NULL || (f->n > 1 && !kl_slice_eq_str(text_at(f, 1), "pg_class"))) {
+        return return_text(f, NULL);
+    }
+    if (o->letter == 'i' && o->index != NULL) {
+        return return_text(f, o->index->comment);
+    }
+    return return_text(f, kl__pg_is_table(o) ? o->table->comment : NULL);
 }
 
 enum kl_rc kl__pg_call_col_description(struct kl__pg_call *f) {

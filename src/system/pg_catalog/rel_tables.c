@@ -321,7 +321,7 @@ static enum kl_rc fill_rewrite(struct kl__pg_rows *r, struct kl_err *err) {
 
 /* ---- comments ---- */
 
-/* Lists the comments on tables and columns, and the description of PL/pgSQL. */
+/* Lists the comments on tables, columns and indexes, and the description of PL/pgSQL. */
 static enum kl_rc fill_description(struct kl__pg_rows *r, struct kl_err *err) {
     ROW(r, COL(objoid, KL__OID_PLPGSQL), COL(classoid, kl__pg_oid_of_relation("pg_language")),
         COL(description, "PL/pgSQL procedural language"));
@@ -332,6 +332,9 @@ static enum kl_rc fill_description(struct kl__pg_rows *r, struct kl_err *err) {
 
     uint32_t pg_class = kl__pg_oid_of_relation("pg_class");
     KL__PG_EACH(o, r->catalog, KL__PG_CLASS) {
+        if (o->letter == 'i' && o->index != NULL && o->index->comment != NULL) {
+            ROW(r, COL(objoid, o->oid), COL(classoid, pg_class), COL(description, o->index->comment));
+        }
         for (size_t i = 0; kl__pg_is_table(o) && i <= o->table->n_cols; i++) {
             const struct kl_column *col = i > 0 ? &o->table->cols[i - 1] : NULL;
             const char *comment = col != NULL ? col->comment : o->table->comment;

@@ -74,6 +74,16 @@ const cases: Record<string, string[]> = {
     (path) => [`SET search_path = ${path}`, 'SELECT current_schema'],
   ),
   'Roman months of intervals': ["SELECT to_char(n * INTERVAL '4 months', 'RM') FROM generate_series(-4, 4) n"],
+  'comments on indexes': [
+    "CREATE TABLE t (n INT); CREATE INDEX by_n ON t (n); COMMENT ON INDEX by_n IS 'for reports'",
+    'REINDEX INDEX by_n',
+    'ALTER TABLE t ALTER n TYPE BIGINT',
+    'COMMENT ON INDEX by_n IS NULL',
+  ].flatMap((sql) => [
+    sql,
+    "SELECT obj_description('by_n'::regclass, 'pg_class'), obj_description('t'::regclass, 'pg_class')",
+    "SELECT objsubid, description FROM pg_description WHERE objoid = 'by_n'::regclass",
+  ]),
   'quotes and separators of to_char': [`SELECT to_char(27, '99\\"FM'), to_char(0.1234, '9.99,99')`],
   'phrases over words without positions': [
     '!cat <-> !dog',
