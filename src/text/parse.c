@@ -141,13 +141,16 @@ static enum kl_rc parse_web(struct kl_text__builder *b, struct kl_text__part *re
             has_left = false;
             continue;
         }
-        bool negated = next(b) == '-';
-        b->at += negated;
+        size_t negations = 0;
+        for (; next(b) == '-' && negations < (b->syntax == KL_TEXT_WEB ? KL_TEXT__MAX_DEPTH / 2 : 1); b->at++) {
+            negations++;
+        }
+        bool negated = negations > 0;
         while (is_separator(next(b)) && !is_blank(next(b))) { /* as in -(word) */
             b->at++;
         }
         KL_TRY(web_operand(b, &one));
-        if (negated) {
+        for (; negations > 0; negations--) {
             KL_TRY(kl_text__negate(b, one, &one));
         }
         struct kl_text__part *to = any && negated ? &ruled_out : &all;

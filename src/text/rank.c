@@ -35,6 +35,7 @@ struct hit {
     uint32_t position;
     uint32_t lexeme; /* the number of the lexeme in the tsvector */
     uint32_t term;
+    uint8_t label; /* from 0 for D to 3 for A */
     float weight;
 };
 struct ranking {
@@ -63,8 +64,8 @@ static enum kl_rc collect_hits(struct ranking *k, struct kl_slice vector, struct
                 return kl_fail(err, KL_E_TOO_LARGE, "cannot rank a document with more than %d matches", HITS_MAX);
             }
             KL_GROW(k->hits, k->cap, k->n + 1);
-            k->hits[k->n++] =
-                (struct hit){w.position, k->lexemes, (uint32_t)(t - k->query->terms), k->how.weights[w.weight]};
+            k->hits[k->n++] = (struct hit){
+                w.position, k->lexemes, (uint32_t)(t - k->query->terms), w.weight, k->how.weights[w.weight]};
         }
     }
     return kl_steps_charge(k->steps, PAIR_STEPS * (uint64_t)k->n, err);
@@ -72,7 +73,10 @@ static enum kl_rc collect_hits(struct ranking *k, struct kl_slice vector, struct
 
 static int by_position(const void *x, const void *y) {
     const struct hit *a = x, *b = y;
-    return a->position != b->position ? (int)a->position - (int)b->position : (int)a->lexeme - (int)b->lexeme;
+    if (a->position != b->position) {
+        return (int)a->position - (int)b->position;
+    }
+    return a->label != b->label ? a->label - b->label : (int)a->lexeme - (int)b->lexeme;
 }
 
 static int by_term(const void *x, const void *y) {

@@ -84,6 +84,10 @@ const cases: Record<string, string[]> = {
     "SELECT obj_description('by_n'::regclass, 'pg_class'), obj_description('t'::regclass, 'pg_class')",
     "SELECT objsubid, description FROM pg_description WHERE objoid = 'by_n'::regclass",
   ]),
+  'repeated negations, and words that share a position': [
+    "SELECT websearch_to_tsquery('simple', 'owl --cat ---dog')",
+    "SELECT ts_rank_cd('red:1 car:2B cat:2C'::tsvector, 'red <-> ca:*')",
+  ],
   'quotes and separators of to_char': [`SELECT to_char(27, '99\\"FM'), to_char(0.1234, '9.99,99')`],
   'phrases over words without positions': [
     '!cat <-> !dog',
