@@ -71,6 +71,8 @@ struct kl_text__term *kl_text__find_term(
 /* Starts matching a new document (match.c). The caller then feeds the words to the query one by one, and finally calls
  * kl_text__matches or kl_text__end. `positions` forces word positions to be recorded. */
 void kl_text__begin(struct kl_text_query *q, bool positions);
+/* Records one occurrence of a term. `position` is 0 if it is unknown. */
+void kl_text__feed_term(struct kl_text_query *q, struct kl_text__term *t, uint32_t position);
 /* Records one word of the document. Returns true if it matches any term. */
 bool kl_text__feed_word(struct kl_text_query *q, const struct kl_text_word *w);
 /* Returns true if the words fed so far match the query. */

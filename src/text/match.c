@@ -53,6 +53,15 @@ void kl_text__begin(struct kl_text_query *q, bool positions) {
     }
 }
 
+void kl_text__feed_term(struct kl_text_query *q, struct kl_text__term *t, uint32_t position) {
+    t->count++;
+    if (q->track_positions && position > 0) {
+        KL_GROW(t->positions.at, t->positions.cap, t->positions.n + 1);
+        t->positions.at[t->positions.n++] = position;
+        q->n_positions++;
+    }
+}
+
 bool kl_text__feed_word(struct kl_text_query *q, const struct kl_text_word *w) {
     bool any = false;
     for (struct kl_text__term *t = NULL; (t = kl_text__find_term(q, w, t)) != NULL;) {
@@ -60,12 +69,7 @@ bool kl_text__feed_word(struct kl_text_query *q, const struct kl_text_word *w) {
             continue;
         }
         any = true;
-        t->count++;
-        if (q->track_positions && w->position > 0) {
-            KL_GROW(t->positions.at, t->positions.cap, t->positions.n + 1);
-            t->positions.at[t->positions.n++] = w->position;
-            q->n_positions++;
-        }
+        kl_text__feed_term(q, t, w->position);
     }
     return any;
 }

@@ -155,10 +155,14 @@ bool kl_text_read_id(struct kl_reader *r, int64_t *id);
 struct kl_text_marks {
     struct kl_slice before, after; /* strings to insert around each matching word */
     uint32_t max_words;            /* maximum number of words in the excerpt; 0 means the whole document */
-    bool html;                     /* escape the document's < > & " as HTML entities */
+    bool html;                     /* escape the document's < > & " as HTML entities; only for kl_text_highlight */
+    uint32_t min_words;            /* at least 1 and less than max_words; only for kl_text_headline */
 };
 /* Appends the excerpt of a document that best matches the query, with the matching words marked. */
 enum kl_rc kl_text_highlight(struct kl_text_query *q, int language, struct kl_slice text, const struct kl_text_marks *m,
+    struct kl_steps *steps, struct kl_buf *out, struct kl_err *err);
+/* Works like kl_text_highlight, but selects the excerpt as PostgreSQL's ts_headline does. */
+enum kl_rc kl_text_headline(struct kl_text_query *q, int language, struct kl_slice text, const struct kl_text_marks *m,
     struct kl_steps *steps, struct kl_buf *out, struct kl_err *err);
 
 #endif

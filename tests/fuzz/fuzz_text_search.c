@@ -43,7 +43,7 @@ static bool has_accents(struct kl_slice text) {
 
 /* Matches, ranks and highlights the text. If `same` is set, the text and its vector must give the same match result. */
 static void search(struct kl_text_query *q, int language, struct kl_slice text, bool same) {
-    static const struct kl_text_marks marks = {KL_S("<"), KL_S(">"), 5, false};
+    static const struct kl_text_marks marks = {KL_S("<"), KL_S(">"), 5, false, 2};
     struct kl_buf vector = {0}, passage = {0};
     struct kl_err err = {0};
     bool is, is_vector;
@@ -59,6 +59,9 @@ static void search(struct kl_text_query *q, int language, struct kl_slice text, 
     how.cover_density = text.len % 2;
     KL_ASSERT(kl_text_ts_rank(q, kl_buf_view(&vector), how, NULL, &ts_rank, &err) == KL_OK);
     KL_ASSERT(kl_text_highlight(q, language, text, &marks, NULL, &passage, &err) == KL_OK);
+    KL_ASSERT(passage.len <= 3 * text.len && kl_utf8_valid(kl_buf_view(&passage)));
+    kl_buf_clear(&passage);
+    KL_ASSERT(kl_text_headline(q, language, text, &marks, NULL, &passage, &err) == KL_OK);
     KL_ASSERT(passage.len <= 3 * text.len && kl_utf8_valid(kl_buf_view(&passage)));
     kl_buf_deinit(&vector);
     kl_buf_deinit(&passage);

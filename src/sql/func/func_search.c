@@ -215,7 +215,8 @@ enum kl_rc kl_func__rank_vector(KL_FUNC_ARGS) {
 static enum kl_rc highlight(struct kl_eval *ev, struct kl_text_query *q, int language, const struct kl_val *text,
     const struct kl_text_marks *m, struct kl_val *ret, struct kl_err *err) {
     struct kl_buf out = kl_func__buf(ev);
-    enum kl_rc rc = kl_text_highlight(q, language, kl_val_slice(text), m, ev->steps, &out, err);
+    enum kl_rc rc = m->html ? kl_text_highlight(q, language, kl_val_slice(text), m, ev->steps, &out, err)
+                            : kl_text_headline(q, language, kl_val_slice(text), m, ev->steps, &out, err);
     if (rc != KL_OK) {
         kl_buf_deinit(&out);
         return rc;
@@ -225,7 +226,7 @@ static enum kl_rc highlight(struct kl_eval *ev, struct kl_text_query *q, int lan
 
 /* Implements highlight(). The input text is HTML-escaped, so the result is safe to display. */
 static enum kl_rc highlight_html(KL_FUNC_ARGS, bool stored) {
-    static const struct kl_text_marks marks = {KL_S("<mark>"), KL_S("</mark>"), 35, true};
+    static const struct kl_text_marks marks = {KL_S("<mark>"), KL_S("</mark>"), 35, true, 0};
     struct kl_text_query *q;
     int language;
     KL_TRY(query_of(e, args, stored, &language, &q, err));
@@ -259,9 +260,9 @@ static bool read_option(struct kl_slice name, struct kl_slice value, struct kl_t
 }
 
 /* Parses the options of ts_headline, such as "StartSel=<b>, StopSel=</b>, MaxWords=35, MinWords=15,
- * HighlightAll=false". MinWords is only validated, because an excerpt always has as many words as MaxWords allows. */
+ * HighlightAll=false". */
 static enum kl_rc read_options(struct kl_slice s, struct kl_text_marks *m, struct kl_err *err) {
-    int64_t min_words = 0;
+    int64_t min_words = m->min_words;
     while (s.len > 0) {
         const char *comma = memchr(s.ptr, ',', s.len);
         struct kl_slice one = kl_slice(s.ptr, comma ? (size_t)(comma - s.ptr) : s.len);
@@ -277,15 +278,17 @@ static enum kl_rc read_options(struct kl_slice s, struct kl_text_marks *m, struc
         }
         s = kl_slice_from(s, one.len + (comma != NULL));
     }
-    if (m->max_words && min_words >= m->max_words) {
-        return kl_fail(err, KL_E_EXEC, "MinWords should be less than MaxWords");
+    if (m->max_words && (min_words < 1 || min_words >= m->max_words)) {
+        return kl_fail_state(
+            err, KL_E_EXEC, KL_STATE_INVALID_PARAMETER_VALUE, "MinWords must be positive and less than MaxWords");
     }
+    m->min_words = (uint32_t)min_words;
     return KL_OK;
 }
 
 static enum kl_rc headline(struct kl_eval *ev, const struct kl_val *language, const struct kl_val *args, bool options,
     struct kl_val *ret, struct kl_err *err) {
-    struct kl_text_marks marks = {KL_S("<b>"), KL_S("</b>"), 35, false};
+    struct kl_text_marks marks = {.before = KL_S("<b>"), .after = KL_S("</b>"), .max_words = 35, .min_words = 15};
     struct kl_text_query *q;
     int lang;
     KL_TRY(language_of(language, &lang, err));

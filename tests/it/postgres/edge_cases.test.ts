@@ -88,6 +88,14 @@ const cases: Record<string, string[]> = {
     "SELECT websearch_to_tsquery('simple', 'owl --cat ---dog')",
     "SELECT ts_rank_cd('red:1 car:2B cat:2C'::tsvector, 'red <-> ca:*')",
   ],
+  'the excerpt of ts_headline': ['fox', 'owl & barn', 'old <-> barn', 'fox & night', 'owl & !fox', 'elk', 'night | red']
+    .flatMap((words) => [2, 4, 7, 12, 40].map((max) => [words, `MaxWords=${max}, MinWords=${max >> 1}`]))
+    .concat([['fox', 'HighlightAll=true']], [['fox', 'MaxWords=5']])
+    .map(
+      ([words, options]) => `SELECT ts_headline('english', ' A red fox ran to the <a href="fox">old barn</a>, where an
+        owl had slept since 2019. The fox is shy, but the owl is not, and leaves the barn at night.',
+        to_tsquery('english', '${words}'), '${options}')`,
+    ),
   'quotes and separators of to_char': [`SELECT to_char(27, '99\\"FM'), to_char(0.1234, '9.99,99')`],
   'phrases over words without positions': [
     '!cat <-> !dog',
