@@ -28,7 +28,7 @@ const TOP_LEVEL = /^(vacuum|discard|lock|declare)\b|\bconcurrently\b/i;
 const TABLE_DEFINITION = /^create table \w+\s*\(/i;
 const INCOMPARABLE = [
   /^(explain|prepare\s+transaction)\b/i,
-  /\b(from|join|update)\s+(pg_|information_schema\.)|\bpg_(get_\w+|\w+_size|backend_pid)\b/i,
+  /\b(from|join|update)\s+(pg_|information_schema\.)|\bpg_(get_\w+|\w+_size|backend_pid|my_temp_schema)\b/i,
   /\b(random|now|clock_timestamp|gen_random_uuid|version)\s*\(|'(now|today|tomorrow|yesterday)\b/i,
   /\b(current_(time|timestamp|date)|localtime|localtimestamp)\b/i,
 ];
@@ -39,6 +39,8 @@ const FLOAT_DIGITS: Record<number, number> = { 700: 6, 701: 13 };
 const JSON_TYPES = [114, 3802];
 const NUMERIC = 1700;
 const HANG_MS = 60_000;
+const SHUFFLES_MAX = 2000;
+const SHUFFLES_WITHOUT_EFFECT_MAX = 20;
 
 class Session {
   state = 'I'; // the transaction status of the last ReadyForQuery
@@ -158,7 +160,9 @@ export class Comparison {
       for (const sql of [...sequences, ...prepared]) await this.there.runAndKeep({ ...statement, sql });
     }
 
-    const isTie = verdict === 'different' && (await this.agreeWithoutTies(statement, there.types.length));
+    const isTie =
+      verdict === 'different' &&
+      ((await this.agreeWithoutTies(statement, there.types.length)) || (await this.agreeAfterShuffle(statement, here)));
     return { verdict: isTie ? 'equal' : verdict, here, there };
   }
 
@@ -173,12 +177,37 @@ export class Comparison {
   // Repeats a query with all output columns as additional sort keys, because the order of ties is unspecified.
   private async agreeWithoutTies(statement: Statement, columns: number): Promise<boolean> {
     const end = statement.outline.search(/\b(limit|offset|fetch|for)\b|$/i);
-    const hasTies = isOrdered(statement) || end < statement.outline.length;
+    const distinctKeys = /^select\s+distinct\s+on\s*\(([^()]*)\)/i.exec(statement.sql)?.[1];
+    const hasTies = isOrdered(statement) || distinctKeys || end < statement.outline.length;
     if (!hasTies || /\b(insert|update \w+ set|delete|nextval)\b/i.test(statement.sql)) return false;
 
-    const keys = `${isOrdered(statement) ? ',' : 'ORDER BY'} ${Array.from({ length: columns }, (_, i) => i + 1)}`;
+    const clause = distinctKeys ? `ORDER BY ${distinctKeys},` : 'ORDER BY';
+    const keys = `${isOrdered(statement) ? ',' : clause} ${Array.from({ length: columns }, (_, i) => i + 1)}`;
     const sorted = { ...statement, sql: `${statement.sql.slice(0, end)}\n${keys} ${statement.sql.slice(end)}` };
     const [here, there] = await Promise.all([this.here.runAndUndo(sorted), this.there.runAndUndo(sorted)]);
     return !here.code && classify(here, there, true) === 'equal';
+  }
+
+  // Returns true if PostgreSQL returns exactly `here` for some order of a window query's input. Additional sort keys
+  // cannot break the ties of a window, because they would change its frames.
+  private async agreeAfterShuffle(statement: Statement, here: Result): Promise<boolean> {
+    const { sql, outline } = statement;
+    if (!/^select\b[^]*\bover\b/i.test(sql) || /\b(into|nextval)\b/i.test(sql)) return false;
+
+    // The input is a table without an alias, or else an unordered subquery, which is blank in the outline.
+    const input = /(?<=\bfrom)\s+(\w+)(?=\s*(\)|where\b|window\b|$))/i;
+    const match = input.exec(sql) ?? input.exec(outline);
+    if (!match) return false;
+    const [start, end, name] = [match.index, match.index + match[0].length, match[1]];
+    if (/\border\s+by\b/i.test(sql.slice(start, end))) return false;
+
+    const results = new Set<string>();
+    for (let seed = 0; seed < (results.size > 1 ? SHUFFLES_MAX : SHUFFLES_WITHOUT_EFFECT_MAX); seed++) {
+      const rows = `(SELECT * FROM ${sql.slice(start, end)} ORDER BY md5(${name}::text || ${seed})) ${name}`;
+      const there = await this.there.runAndUndo({ ...statement, sql: sql.slice(0, start) + rows + sql.slice(end) });
+      if (classify(here, there, isOrdered(statement)) === 'equal') return true;
+      results.add(JSON.stringify(there.rows));
+    }
+    return false;
   }
 }
