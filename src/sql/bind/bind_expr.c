@@ -614,6 +614,13 @@ static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, str
     if (to.id == KL_T_TEXT) {
         KL_TRY(kl_expr_catalog_vector_text(&b->eb, &arg, err));
     }
+    if (to.pg == KL_PG_CHAR && arg->type.pg != KL_PG_CHAR) {
+        if (arg->type.id != KL_T_TEXT && arg->type.id != KL_T_NULL) {
+            return unsupported(b, c->location, err, "a cast of this type to \"char\"");
+        }
+        KL_TRY(kl_expr_cast(&b->eb, arg, to, at, &arg, err)); /* gives a parameter its type */
+        KL_TRY(kl_expr_call(&b->eb, KL_S(":single_byte"), &arg, 1, at, &arg, err));
+    }
     if (b->narrow && to.id == KL_T_TIMESTAMP && arg->type.id == KL_T_TEXT && !c->type_name->pct_type) {
         KL_TRY(kl_expr_call(&b->eb, KL_S(":read_local"), &arg, 1, at, &arg, err));
     }

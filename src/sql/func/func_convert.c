@@ -20,6 +20,25 @@ enum kl_rc kl_func__read_local(KL_FUNC_ARGS) {
     return kl_val_parse_in(e->time, e->type, kl_timestamp_without_zone(kl_val_slice(&args[0])), ev->arena, ret, err);
 }
 
+/* Casts a string to "char", which is its first byte. A backslash and three octal digits also denote a byte, and are the
+ * text form of one that is not ASCII. */
+enum kl_rc kl_func__single_byte(KL_FUNC_ARGS) {
+    const struct kl_slice s = kl_val_slice(&args[0]);
+    uint8_t byte = s.len > 0 ? (uint8_t)s.ptr[0] : 0, escaped = 0;
+    bool is_escape = s.len == 4 && byte == '\\';
+    for (size_t i = 1; is_escape && i < s.len; i++) {
+        is_escape = s.ptr[i] >= '0' && s.ptr[i] <= '7';
+        escaped = (uint8_t)(escaped * 8 + s.ptr[i] - '0');
+    }
+    byte = is_escape ? escaped : byte;
+
+    struct kl_buf out = kl_func__buf(ev);
+    if (byte != 0) {
+        kl_buf_printf(&out, byte < 0x80 ? "%c" : "\\%o", byte);
+    }
+    return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
+}
+
 enum kl_rc kl_func__to_hex(KL_FUNC_ARGS) {
     struct kl_buf out = kl_func__buf(ev);
     kl_buf_printf(&out, "%llx", (unsigned long long)args[0].i);

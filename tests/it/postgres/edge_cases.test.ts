@@ -96,6 +96,7 @@ const cases: Record<string, string[]> = {
         owl had slept since 2019. The fox is shy, but the owl is not, and leaves the barn at night.',
         to_tsquery('english', '${words}'), '${options}')`,
     ),
+  'a cast to "char"': [`SELECT v::"char", 'xy'::"char" FROM unnest(ARRAY['abc', '', 'é', '\\142', '\\149', NULL]) v`],
   'quotes and separators of to_char': [`SELECT to_char(27, '99\\"FM'), to_char(0.1234, '9.99,99')`],
   'phrases over words without positions': [
     '!cat <-> !dog',
