@@ -104,6 +104,9 @@ enum kl_rc kl_agg_type(enum kl_agg_kind kind, struct kl_type arg, struct kl_type
         }
         return KL_OK;
     case KL_AGG_ARRAY:
+        if (kl_array_is_catalog_vector(arg)) {
+            return kl_fail(err, KL_E_UNSUPPORTED, "arrays of int2vector and oidvector are not supported");
+        }
         *ret = kl_array_type(arg);
         return KL_OK;
     case KL_AGG_JSON:

@@ -107,6 +107,9 @@ enum kl_rc kl_expr_array(struct kl_expr_builder *b, struct kl_expr **items, size
                 kl_type_ops(type.id)->name, kl_type_ops(items[i]->type.id)->name);
         }
     }
+    if (kl_array_is_catalog_vector(type)) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "arrays of int2vector and oidvector are not supported");
+    }
     const uint8_t params[] = {is_nested ? KL_SIG_ANY_ARRAY : KL_SIG_ELEMENT, KL_SIG_REPEATED, KL_SIG_END};
     KL_TRY(kl_expr_unify_arrays(b, params, items, n, position, err));
     type = kl_type_has_records(type) ? items[0]->type : type;

@@ -126,6 +126,9 @@ static enum kl_rc parse_accessors(struct parser *p, const struct kl_jsonpath **p
             n.kind = take(p, "*") ? KL_JSONPATH_ELEMENTS : KL_JSONPATH_ELEMENT;
             if (n.kind == KL_JSONPATH_ELEMENT && !take_keyword(p, "last")) {
                 KL_TRY(require(p, kl_parse_i64(take_bytes(p, name_length(p->rest)), &n.index)));
+                if (n.index > INT32_MAX) {
+                    return kl_fail(p->err, KL_E_UNSUPPORTED, "a jsonpath subscript can be at most %d", INT32_MAX);
+                }
             }
             KL_TRY(require(p, take(p, "]")));
         } else if (take(p, "?")) {

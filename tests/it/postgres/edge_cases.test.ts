@@ -159,6 +159,19 @@ describe('edge cases', { skip: Postgres.missing() }, () => {
     await same(pair, 'INSERT INTO t DEFAULT VALUES; SELECT * FROM t ORDER BY id');
   });
 
+  test('expressions whose result would differ are rejected', async () => {
+    const pair = await servers.connect('rejected');
+    for (const sql of [
+      "SELECT ARRAY['4 5'::int2vector]",
+      "SELECT array_agg('4 5'::oidvector)",
+      "SELECT '[]'::jsonb @? '$[3000000000]'",
+      'SELECT 70::"char"',
+      'SET search_path = pg_temp; SELECT current_schema',
+    ]) {
+      await assert.rejects(pair.here.rows(sql), /0A000/, sql);
+    }
+  });
+
   test('a write rejects a * that it cannot expand as PostgreSQL does', async () => {
     const pair = await servers.connect('stars');
     await pair.ok('CREATE TABLE t (a INT, b INT); INSERT INTO t VALUES (1, 2)');
