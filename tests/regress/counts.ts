@@ -24,6 +24,12 @@ export function readCounts(): Map<string, Counts> {
   return new Map(rows.map(([name, ...cells]) => [name, countsOf((_, column) => Number(cells[column]))]));
 }
 
+/** Returns the lines of the file `name` for which differences.txt gives a reason. */
+export function listedDifferences(name: string): Set<number> {
+  const entries = readFileSync(join(import.meta.dirname, 'differences.txt'), 'utf8').matchAll(/^(\w+) +(\d+) +\S/gm);
+  return new Set([...entries].filter(([, file]) => file === name).map(([, , line]) => Number(line)));
+}
+
 export function writeCounts(files: Map<string, Counts>): void {
   const lines = [...files].map(([name, counts]) => formatLine(name, counts)).sort();
   writeFileSync(table, [formatLine('file'), ...lines, ''].join('\n'));

@@ -1,12 +1,12 @@
-// Runs files of PostgreSQL's regression suite on KalamDB and on PostgreSQL, and fails if the server crashes or a file's
-// counts are worse than the recorded ones. README.md describes the options.
+// Runs files of PostgreSQL's regression suite on KalamDB and on PostgreSQL, and fails if the server crashes, a file's
+// counts are worse than the recorded ones, or differences.txt is out of date. README.md describes the options.
 import { parseArgs } from 'node:util';
 import { Postgres } from '../it/lib/pg.js';
 import { Pair } from '../it/lib/pgpair.js';
 import { Server } from '../it/lib/server.js';
 import { Wire } from '../it/lib/wire.js';
 import { Comparison, normalRows, type Outcome } from './compare.js';
-import { countsOf, formatLine, readCounts, total, writeCounts, type Counts } from './counts.js';
+import { countsOf, formatLine, listedDifferences, readCounts, total, writeCounts, type Counts } from './counts.js';
 import { readScript, type Statement } from './script.js';
 
 const { values: options, positionals } = parseArgs({
@@ -51,7 +51,7 @@ async function createTables(comparison: Comparison, pair: Pair, file: string, st
 }
 
 // Runs a file on a new server and in a new database. Throws if the server crashes, hangs or does not stop cleanly.
-async function runFile(postgres: Postgres, name: string): Promise<Counts> {
+async function runFile(postgres: Postgres, name: string): Promise<{ counts: Counts; different: Set<number> }> {
   const statements = readScript(name);
   const server = await Server.start();
   await server.createUser('ada', 'dba');
@@ -63,6 +63,7 @@ async function runFile(postgres: Postgres, name: string): Promise<Counts> {
   try {
     const comparison = new Comparison(pair);
     const counts = countsOf(() => 0);
+    const different = new Set<number>();
     await createTables(comparison, pair, name, statements);
     for (const statement of statements) {
       const outcome = await comparison.run(statement).catch((error) => {
@@ -71,11 +72,12 @@ async function runFile(postgres: Postgres, name: string): Promise<Counts> {
       });
       if (!outcome) continue;
       counts[outcome.verdict]++;
+      if (outcome.verdict === 'different') different.add(statement.line);
       if (outcome.verdict === 'rejected' ? options.rejected : options.show && outcome.verdict !== 'equal') {
         show(name, statement, outcome);
       }
     }
-    return counts;
+    return { counts, different };
   } finally {
     pair.here.close();
     pair.there.close();
@@ -88,7 +90,7 @@ const isWorse = (now: Counts, before: Counts) =>
 
 const recorded = readCounts();
 const measured = new Map<string, Counts>();
-const failed: string[] = [];
+const failed = new Set<string>();
 const postgres = await Postgres.start();
 const admin = await postgres.connect();
 await admin.ok('CREATE USER ada SUPERUSER');
@@ -97,16 +99,23 @@ console.log(formatLine('file'));
 for (const name of positionals.length > 0 ? positionals : recorded.keys()) {
   await admin.ok('CREATE DATABASE kalam');
   try {
-    const [counts, before] = [await runFile(postgres, name), recorded.get(name)];
+    const [{ counts, different }, before] = [await runFile(postgres, name), recorded.get(name)];
     measured.set(name, counts);
     console.log(formatLine(name, counts));
     if (before && isWorse(counts, before)) {
       console.log(formatLine('  is worse than', before));
-      if (!options.record) failed.push(name);
+      if (!options.record) failed.add(name);
+    }
+    const listed = listedDifferences(name);
+    for (const line of [...different, ...listed].filter((n) => different.has(n) !== listed.has(n))) {
+      console.log(
+        `  line ${line} ${listed.has(line) ? 'does not differ, but is' : 'differs, but is not'} in differences.txt`,
+      );
+      failed.add(name);
     }
   } catch (error) {
     console.log(`${name} failed: ${error}`);
-    failed.push(name);
+    failed.add(name);
   }
   await admin.ok('DROP DATABASE kalam WITH (FORCE)');
 }
@@ -114,7 +123,9 @@ await postgres.stop();
 
 console.log(formatLine('total', total(measured)));
 if (options.record) writeCounts(new Map([...recorded, ...measured]));
-if (failed.length > 0) {
-  console.log(`To list the statements of the failed files, run: scripts/test-regress.sh --show ${failed.join(' ')}`);
+if (failed.size > 0) {
+  console.log(
+    `To list the statements of the failed files, run: scripts/test-regress.sh --show ${[...failed].join(' ')}`,
+  );
   process.exitCode = 1;
 }
