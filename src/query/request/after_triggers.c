@@ -41,7 +41,7 @@ static enum kl_rc fire_queue(
     struct kl__txn *txn, const struct kl__trigger_queue *queue, unsigned depth, struct kl_err *err);
 
 static enum kl_rc call_function(
-    struct firing *caller, const struct kl_bound *b, struct kl_val *ret, struct kl_err *err);
+    struct firing *caller, const struct kl_bound *b, struct kl_val **ret, struct kl_err *err);
 
 /* Returns the subject of an error about a restriction. */
 static const char *describe(const struct firing *f) {
@@ -205,9 +205,8 @@ static enum kl_rc run_statement(
     }
     KL_TRY(check_ambiguity(f, err));
     if (f->is_function && kl_sql_statement_call(b->plan) != NULL) {
-        *ret = (struct kl_routine_result){
-            .first_row = KL_ARENA_NEW(&f->arena, struct kl_val), .n_columns = 1, .n_rows = 1, .returns_rows = true};
-        return ret->first_row != NULL ? call_function(f, b, ret->first_row, err) : fail_too_large(err);
+        *ret = (struct kl_routine_result){.n_columns = b->plan->select->n_output, .n_rows = 1, .returns_rows = true};
+        return call_function(f, b, &ret->first_row, err);
     }
     KL_TRY(open_tables(f, b->plan, err));
     r->row_locker = kl__plan_locks_rows(b->plan) ? &f->txn->row_locker : NULL;
@@ -303,9 +302,9 @@ static enum kl_rc run_frame(struct firing *f, const char *search_path, bool is_d
     return rc;
 }
 
-/* Runs the call that the statement `b` consists of. The result is allocated in the caller's arena. */
+/* Runs the call that the statement `b` consists of. Its row is allocated in the caller's arena. */
 static enum kl_rc call_function(
-    struct firing *caller, const struct kl_bound *b, struct kl_val *ret, struct kl_err *err) {
+    struct firing *caller, const struct kl_bound *b, struct kl_val **ret, struct kl_err *err) {
     const struct kl_routine_call *call = kl_sql_statement_call(b->plan);
     if (caller->depth >= DEPTH_MAX) {
         return kl_fail(err, KL_E_TOO_LARGE, "nested function calls and recursion are limited to %d levels", DEPTH_MAX);
@@ -326,8 +325,8 @@ static enum kl_rc call_function(
     if (rc == KL_E_CROSS_SHARD) {
         kl_err_prefix(err, "in function %s", call->func.name);
     }
-    if (rc == KL_OK && !kl_val_dup(&caller->arena, &f.frame.values[call->statements->result], ret)) {
-        rc = fail_too_large(err);
+    if (rc == KL_OK) {
+        rc = kl_sql_call_row(b->plan, &f.frame.values[call->statements->result], &caller->arena, ret, err);
     }
     kl_arena_deinit(&f.arena);
     return rc;
@@ -340,16 +339,16 @@ enum kl_rc kl__txn_call_function(struct kl__txn *x, const struct kl_bound *call,
     }
     struct kl_sink *to = x->run->request->sink;
     struct firing client = {.txn = x};
-    struct kl_val result;
+    struct kl_val *result = NULL;
     kl_arena_init(&client.arena, 0);
     client.arena.charge = x->triggers->arena.charge;
 
     enum kl_rc rc = call_function(&client, call, &result, err);
     if (rc == KL_OK) {
-        rc = to->begin(to, call->plan->select->cols, 1, err);
+        rc = to->begin(to, call->plan->select->cols, call->plan->select->n_output, err);
     }
     if (rc == KL_OK) {
-        rc = to->row(to, &result, err);
+        rc = to->row(to, result, err);
     }
     if (rc == KL_OK) {
         to->end(to, 1);

@@ -25,7 +25,8 @@ struct kl__compound_results {
     struct kl__call_retries retries;
     struct kl_arena attempt; /* the variables of a block that can restart */
     /* the withheld result of a call that can restart; borrowed from its plan and from `attempt` */
-    const struct kl_sink_col *column;
+    const struct kl_sink_col *columns;
+    size_t n_columns;
     const struct kl_val *value;
 };
 
@@ -40,8 +41,8 @@ static void collect_message(struct kl_sink *s, uint64_t row_count, struct kl_sli
 static enum kl_rc forward_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct kl__compound_results *g = KL_CONTAINER_OF(s, struct kl__compound_results, sink);
     if (g->can_restart) {
-        KL_ASSERT(n == 1);
-        g->column = cols;
+        g->n_columns = n;
+        g->columns = cols;
         return KL_OK;
     }
     return g->to->begin(g->to, cols, n, err);
@@ -128,7 +129,7 @@ struct kl_arena *kl__compound_arena(struct kl__run *r) {
 
 static void send_value(struct kl__run *r) {
     struct kl__compound_results *g = r->compound_results;
-    r->rc = g->to->begin(g->to, g->column, 1, r->err);
+    r->rc = g->to->begin(g->to, g->columns, g->n_columns, r->err);
     if (r->rc == KL_OK) {
         r->rc = g->to->row(g->to, g->value, r->err);
     }
@@ -141,7 +142,7 @@ static void send_value(struct kl__run *r) {
 bool kl__compound_send_row(struct kl__run *r) {
     const struct kl_val *value = r->compound_results->value;
     if (value != NULL) {
-        kl__run_send(r, kl_row_output_steps(value, 1), send_value, r->resume);
+        kl__run_send(r, kl_row_output_steps(value, r->compound_results->n_columns), send_value, r->resume);
     }
     return value != NULL;
 }

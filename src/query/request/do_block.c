@@ -145,9 +145,12 @@ static void pass_arguments(struct kl__run *r, struct kl__do_block *block) {
 
 static enum kl_rc send_return_value(struct kl__run *r, const struct kl__do_block *block) {
     struct kl_sink *to = block->outer.sink;
-    KL_TRY(to->begin(to, block->call->plan->select->cols, 1, r->err));
+    const struct kl_plan *plan = block->call->plan;
+    struct kl_val *row;
+    KL_TRY(kl_sql_call_row(plan, &block->frame.values[block->frame.routine->result], block->frame.arena, &row, r->err));
+    KL_TRY(to->begin(to, plan->select->cols, plan->select->n_output, r->err));
     struct kl_steps steps = kl_steps_with_deadline(r->ctx.until), *outer = kl_steps_enter(&steps);
-    return kl_steps_leave(outer, to->row(to, &block->frame.values[block->frame.routine->result], r->err), r->err);
+    return kl_steps_leave(outer, to->row(to, row, r->err), r->err);
 }
 
 /* Restores the request's own statements, and resumes it with r->rc. Runs on the event loop. */

@@ -8,6 +8,7 @@
 #include "auth/privilege.h"
 #include "base/steps_scope.h"
 #include "sql/expr/uses.h"
+#include "sql/expr/record.h"
 
 /* The functions that this thread is compiling, outermost first. */
 static _Thread_local const struct kl_function *callers[KL_CALL_DEPTH_MAX];
@@ -52,7 +53,14 @@ static enum kl_rc compile_sql_body(struct kl_compiler *c, bool is_void) {
 /* Describes an argument or the result. As in PostgreSQL, a length or a number of fractional seconds is ignored. */
 static enum kl_rc signature_variable(
     struct kl_compiler *c, const char *name, const char *type, struct kl_variable *ret) {
-    KL_TRY(kl_compiler__typed(c, name, type, ret));
+    const struct kl_table *t = c->ns != NULL ? kl_sql_signature_table(c->ctx->cat, c->ns, type) : NULL;
+    if (t != NULL) {
+        type = kl_arena_printf(c->arena, "\"%s\".\"%s\"%s", t->ns, t->name, strstr(type, "[]") != NULL ? "[]" : "");
+    }
+    KL_TRY(type != NULL ? kl_compiler__typed(c, name, type, ret) : kl_sql__no_memory(c->err));
+    if (c->ns != NULL && t == NULL && kl_type_has_records(ret->column.type)) {
+        return kl_sql__unavailable(c->err, "an unqualified row type from another namespace");
+    }
     ret->column.type = kl_type_unmodified(ret->column.type);
     if (kl_type_is_bpchar(ret->column.type)) {
         ret->cast = ret->column.type.id == KL_T_ARRAY ? "bpchar[]" : "bpchar";
@@ -130,6 +138,7 @@ enum kl_rc kl_compiler__body(struct kl_compiler *c) {
     return kl_compiler__defer(c, in, KL_E_EXEC);
 }
 
+/* Returns the namespace of a function, or NULL if it is being checked before its creation. */
 static const char *namespace_of(const struct kl_cat *cat, const struct kl_function *f) {
     for (size_t i = 0; i < kl_cat_n_namespaces(cat); i++) {
         const char *ns = kl_cat_namespace_at(cat, i)->name;
@@ -137,7 +146,7 @@ static const char *namespace_of(const struct kl_cat *cat, const struct kl_functi
             return ns;
         }
     }
-    KL_UNREACHABLE();
+    return NULL;
 }
 
 void kl_sql_enter_function(struct kl_session *session, const char *search_path, bool is_definer) {
@@ -151,11 +160,13 @@ void kl_sql_enter_function(struct kl_session *session, const char *search_path, 
 enum kl_rc kl_compiler__function(
     struct kl_compiler *c, const struct kl_function *f, struct kl_function_header *header) {
     c->name = f->name;
+    c->ns = namespace_of(c->ctx->cat, f);
     c->header = header;
     KL_TRY(kl_sql_function_header(f->definition, c->arena, header, c->err));
     if (header->is_security_definer && header->search_path == NULL) {
         /* The caller's search path could redirect the function to tables that the caller may not access. */
-        header->search_path = kl_arena_dup(c->arena, kl_slice_str(namespace_of(c->ctx->cat, f))).ptr;
+        KL_ASSERT(c->ns != NULL);
+        header->search_path = kl_arena_dup(c->arena, kl_slice_str(c->ns)).ptr;
         if (header->search_path == NULL) {
             return kl_sql__no_memory(c->err);
         }
@@ -189,7 +200,10 @@ enum kl_rc kl_compiler__function(
 
 /* ---- calls ---- */
 
+static kl_expr_eval_fn eval_call;
+
 enum kl_rc kl_sql_pass_arguments(const struct kl_expr *e, struct kl_eval *ev, struct kl_frame *f, struct kl_err *err) {
+    e = e->eval == eval_call ? e : e->args[0];
     for (size_t i = 0; i < e->n_args; i++) {
         struct kl_val value;
         KL_TRY(kl_expr_eval(e->args[i], ev, &value, err));
@@ -262,6 +276,9 @@ const struct kl_err *kl_compiler__unsupported(const struct kl_instruction *in) {
 /* Returns true if an argument is converted implicitly. Integers may narrow, because HTTP literals are BIGINT. */
 static bool accepts_argument(struct kl_type from, struct kl_type to) {
     struct kl_type common;
+    if (kl_type_fields(from) != NULL && kl_type_fields(to) != NULL && from.fields->name != NULL) {
+        return from.id == to.id && strcmp(from.fields->name, to.fields->name) == 0;
+    }
     return from.id == KL_T_NULL || from.id == to.id || (kl_type_is_integer(from.id) && kl_type_is_number(to.id)) ||
            (from.id == KL_T_DECIMAL && kl_type_is_float(to.id)) ||
            (kl_type_common(from, to, &common) && common.id == to.id);
@@ -432,6 +449,16 @@ static enum kl_rc make_call(struct kl_call *call, struct kl_binder *b, struct kl
     return KL_OK;
 }
 
+/* Returns true if the body declares a row. INTO assigns its fields, which a scalar subquery cannot express. */
+static bool has_row_variable(const struct kl_compiler *c) {
+    for (size_t i = c->header->n_arguments; i < c->routine->n_variables; i++) {
+        if (i != c->routine->result && c->routine->variables[i].column.type.id == KL_T_RECORD) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* Binds a call of a user-defined function. The call is volatile if the body is, or if the function is declared so. A
  * table's definition ignores the declaration, because VOLATILE is the default and PostgreSQL accepts it there. */
 static enum kl_rc bind_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, const PgQuery__FuncCall *node,
@@ -455,7 +482,7 @@ static enum kl_rc bind_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, con
 
     /* A plan has the privileges of one session, except that the subqueries of policies need none. */
     may_inline = b->bind_body != NULL || (may_inline && !call->header.is_security_definer);
-    if (may_inline && call->query.sql != NULL) {
+    if (may_inline && call->query.sql != NULL && !has_row_variable(c)) {
         b->uses |= declared;
         return kl_call__inline(call, b, ret);
     }
@@ -497,10 +524,55 @@ enum kl_rc kl_sql__plan_routine_call(struct kl_binder *b, kl_sql__bind_fn *bind_
 /* Returns the incomplete call that is a plan's only output, if its arguments can be evaluated on their own. */
 static struct kl_routine_call *only_call(const struct kl_plan *p) {
     if (p->kind != KL_PLAN_SELECT || !(p->uses & KL_USES_ROUTINE) || p->uses & KL_USES_SEQUENCE || p->n_steps > 0 ||
-        p->n_queries > 0 || p->select->n_output != 1 || p->select->n_aggs > 0 || p->select->stages != NULL) {
+        p->n_queries > 0 || p->select->n_output == 0 || p->select->n_aggs > 0 || p->select->stages != NULL) {
         return NULL;
     }
-    return incomplete_call(p->select->output[0]);
+    const struct kl_expr *first = p->select->output[0];
+    struct kl_routine_call *inner = first->n_args > 0 ? incomplete_call(first->args[0]) : NULL;
+    if (inner != NULL && inner->is_expanded) {
+        return inner;
+    }
+    return p->select->n_output == 1 ? incomplete_call(first) : NULL;
+}
+
+enum kl_rc kl_sql__expand_call(struct kl_plan *plan, const char *first_name, struct kl_err *err) {
+    struct kl_expr_builder eb = {.arena = &plan->arena};
+    struct kl_select *sel = (struct kl_select *)plan->select;
+    struct kl_expr *record = (struct kl_expr *)sel->output[0];
+    const struct kl_fields *fields = record->type.fields;
+    if (fields->n == 0) {
+        return kl_sql__unavailable(err, "a function that returns a row without fields");
+    }
+    struct kl_expr **output = KL_ARENA_ARRAY(eb.arena, struct kl_expr *, fields->n);
+    struct kl_sink_col *cols = KL_ARENA_ARRAY(eb.arena, struct kl_sink_col, fields->n);
+    if (output == NULL || cols == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    for (size_t i = 0; i < fields->n; i++) {
+        KL_TRY(kl_expr_field(&eb, record, i, &output[i], err));
+        cols[i] = (struct kl_sink_col){.name = fields->items[i].name, .type = output[i]->type};
+    }
+
+    only_call(plan)->is_expanded = true;
+    sel->output = (const struct kl_expr **)output;
+    sel->cols = cols;
+    sel->n_output = fields->n;
+    return first_name != NULL ? kl_sql__plan_dup(plan, kl_slice_str(first_name), &cols[0].name, err) : KL_OK;
+}
+
+enum kl_rc kl_sql_call_row(const struct kl_plan *plan, const struct kl_val *result, struct kl_arena *arena,
+    struct kl_val **ret, struct kl_err *err) {
+    struct kl_val *row = *ret = KL_ARENA_ARRAY(arena, struct kl_val, plan->select->n_output);
+    if (row == NULL || !kl_val_dup(arena, result, row)) {
+        return kl_sql__no_memory(err);
+    }
+    if (only_call(plan)->is_expanded) {
+        struct kl_reader r = kl_record_read(row);
+        for (size_t i = 0; i < plan->select->n_output; i++) {
+            KL_TRY(kl_record_next_as(&r, plan->select->cols[i].type, arena, &row[i], err));
+        }
+    }
+    return KL_OK;
 }
 
 enum kl_rc kl_sql__attach_statements(

@@ -40,6 +40,8 @@ enum kl_rc kl_sql_function_header(
 static inline bool kl_function_returns_rows(const struct kl_function_header *h) {
     return h->returns_set || h->n_outputs > 1;
 }
+/* Returns the table whose row type, or array of it, a type in the header of a function of `ns` names, or NULL. */
+struct kl_table *kl_sql_signature_table(const struct kl_cat *cat, const char *ns, const char *type);
 /* Returns the table or view whose rows a function of the namespace `ns` returns, or NULL. The snapshot owns it. */
 struct kl_table *kl_sql_result_table(const struct kl_cat *cat, const char *ns, const struct kl_function_header *h);
 /* Fails if CREATE OR REPLACE would change the result of a function or remove a default. */

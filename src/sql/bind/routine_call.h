@@ -15,13 +15,18 @@ struct kl_routine_call {
     const struct kl_routine *statements; /* the body for a driver that runs SQL, or NULL */
     const char *search_path;             /* the namespace of the function's SET search_path, or NULL */
     bool is_definer, is_strict, needs_statements;
+    bool is_expanded; /* true if the outputs of the plan are the fields of the result */
 };
 
 /* Changes a session to the one in which a function's body runs. `search_path` is borrowed, and may be NULL. */
 void kl_sql_enter_function(struct kl_session *session, const char *search_path, bool is_definer);
 /* Returns the call if the plan consists of one whose `statements` are set, and otherwise NULL. */
 const struct kl_routine_call *kl_sql_statement_call(const struct kl_plan *plan);
-/* Evaluates the arguments of the call `e` into a new frame. If a STRICT function receives NULL, ends the frame. */
+/* Converts the result of such a plan's call to the plan's only row, which is allocated in the arena. */
+enum kl_rc kl_sql_call_row(const struct kl_plan *plan, const struct kl_val *result, struct kl_arena *arena,
+    struct kl_val **ret, struct kl_err *err);
+/* Evaluates the arguments of the call `e`, or of the call whose field `e` selects, into a new frame. If a STRICT
+ * function receives NULL, ends the frame. */
 enum kl_rc kl_sql_pass_arguments(const struct kl_expr *e, struct kl_eval *ev, struct kl_frame *f, struct kl_err *err);
 
 #endif

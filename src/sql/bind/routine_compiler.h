@@ -18,6 +18,7 @@ struct kl_compiler {
     struct kl_err *err;
     kl_sql__bind_fn *bind_expr;              /* the expression binder, which in turn calls this compiler */
     const char *name;                        /* name of the function, or NULL */
+    const char *ns;                          /* namespace of a stored function, or NULL */
     const struct kl_function_header *header; /* NULL for a WHEN condition */
     const struct kl_table *table;            /* table of a trigger; NULL while its function is only checked */
     enum kl_trigger_type event;
@@ -53,6 +54,9 @@ enum kl_rc kl_sql__plan_routine_call(struct kl_binder *b, kl_sql__bind_fn *bind_
 /* Attaches the statements of `f` to the plan of a statement that only calls it, if the call needs them. */
 enum kl_rc kl_sql__attach_statements(
     const struct kl_sql_ctx *ctx, const struct kl_function *f, struct kl_plan *plan, struct kl_err *err);
+/* Replaces the output of a plan that calls a function as a statement with the fields of the record that it returns.
+ * `first_name` renames the first column, unless it is NULL. */
+enum kl_rc kl_sql__expand_call(struct kl_plan *plan, const char *first_name, struct kl_err *err);
 
 /* ---- routine_statement.c ---- */
 /* Compiles f, which may be NULL, as a trigger's function for c->event. If that fails, the routine raises the error when

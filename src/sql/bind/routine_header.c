@@ -205,16 +205,35 @@ enum kl_rc kl_sql_function_header(
     return rc;
 }
 
-struct kl_table *kl_sql_result_table(const struct kl_cat *cat, const char *ns, const struct kl_function_header *h) {
-    struct kl_slice name = kl_pg__slice(h->row_type.name);
-    if (h->row_type.ns != NULL) {
-        return kl_cat_table(cat, kl_cat_resolve_namespace(cat, kl_slice_str(h->row_type.ns)), name);
+/* Finds the table that a type of a function of `ns` names. The result does not depend on the caller's search path. */
+static struct kl_table *find_table(
+    const struct kl_cat *cat, const char *ns, struct kl_slice qualifier, struct kl_slice name) {
+    if (qualifier.len > 0) {
+        return kl_cat_table(cat, kl_cat_resolve_namespace(cat, qualifier), name);
     }
-    if (kl_pg_type_named(name) != 0) {
+    if (kl_pg_type_named(name) != 0 || kl_cat_enum(cat, kl_slice_str(ns), name) != NULL) {
         return NULL;
     }
     struct kl_table *t = kl_cat_table(cat, kl_slice_str(ns), name);
     return t != NULL ? t : kl_cat_table(cat, kl_cat_resolve_namespace(cat, KL_S("public")), name);
+}
+
+struct kl_table *kl_sql_result_table(const struct kl_cat *cat, const char *ns, const struct kl_function_header *h) {
+    return find_table(cat, ns, kl_pg__slice(h->row_type.ns), kl_pg__slice(h->row_type.name));
+}
+
+struct kl_table *kl_sql_signature_table(const struct kl_cat *cat, const char *ns, const char *type) {
+    struct kl_lexer lexer;
+    struct kl_tok first, second;
+    kl_sql__scan_init(&lexer, kl_slice_str(type));
+    kl_sql__scan(&lexer, &first);
+    struct kl_slice name = kl_sql__tok_body(&first);
+    if (kl_sql__scan_punct(&lexer, '.')) {
+        kl_sql__scan(&lexer, &second);
+        return find_table(cat, ns, name, kl_sql__tok_body(&second));
+    }
+    struct kl_table *t = find_table(cat, ns, KL_SLICE_NONE, name);
+    return t != NULL && kl_type_parse(name, &(struct kl_type){0}, &(struct kl_err){0}) != KL_OK ? t : NULL;
 }
 
 /* Returns true if two functions with the same number of outputs give them the same names and types. */

@@ -7,6 +7,7 @@
 #include "sql/expr/slots.h"
 #include "sql/expr/node.h"
 #include "sql/expr/uses.h"
+#include "sql/expr/record.h"
 
 static _Thread_local unsigned depth; /* the number of nested bodies that this thread is binding */
 
@@ -43,7 +44,7 @@ static enum kl_rc convert(struct kl_binder *b, struct kl_type type, struct kl_ex
     if (type.id == (*e)->type.id && (type.id == KL_T_DECIMAL || kl_type_is_vector(type.id))) {
         return KL_OK;
     }
-    return kl_expr_cast(&b->eb, *e, type, 0, e, err);
+    return kl_expr_convert(&b->eb, e, type, kl_type_has_records(type) ? KL_CAST_ASSIGN : KL_CAST_EXPLICIT, 0, err);
 }
 
 enum kl_rc kl_call__convert_arguments(struct kl_call *call, struct kl_binder *b) {
@@ -116,6 +117,28 @@ enum kl_rc kl_call__variables(struct kl_call *call, struct kl_binder *b, struct 
     return KL_OK;
 }
 
+/* Makes the fields of an argument visible as argument.field, but not without the qualifier. */
+static enum kl_rc add_fields(struct kl_select_scope *s, const struct kl_scope_column *argument) {
+    struct kl_planner *p = s->planner;
+    const struct kl_fields *fields = argument->expr->type.fields;
+    struct kl_scope_item item = {.name = argument->result_col.name.ptr,
+        .columns = KL_ARENA_ARRAY(&p->scratch, struct kl_scope_column, fields->n + 1),
+        .marker = argument->expr};
+    if (item.columns == NULL) {
+        return kl_sql__no_memory(p->err);
+    }
+    for (size_t i = 0; i < fields->n; i++) {
+        struct kl_expr *field;
+        KL_TRY(kl_expr_field(p->eb, argument->expr, i, &field, p->err));
+        add_name(&item, fields->items[i].name.ptr, field);
+    }
+
+    size_t n_visible = s->n_columns;
+    KL_TRY(kl_scope__add(s, &item));
+    s->n_columns = n_visible;
+    return KL_OK;
+}
+
 enum kl_rc kl_call__open_scope(struct kl_call *call, struct kl_select_scope *caller, struct kl_select_scope **ret) {
     struct kl_planner *p = caller->planner;
     struct kl_select_scope *s = *ret = KL_ARENA_NEW(&p->scratch, struct kl_select_scope);
@@ -138,6 +161,11 @@ enum kl_rc kl_call__open_scope(struct kl_call *call, struct kl_select_scope *cal
     struct kl_scope_item item;
     KL_TRY(kl_planner__charge(p, strlen(call->query.sql)));
     KL_TRY(kl_call__variables(call, &s->binder, &item));
+    for (size_t i = 0; i < item.n_columns; i++) {
+        if (item.columns[i].expr->type.id == KL_T_RECORD && item.columns[i].result_col.name.len > 0) {
+            KL_TRY(add_fields(s, &item.columns[i]));
+        }
+    }
     return kl_scope__add(s, &item);
 }
 
@@ -195,12 +223,20 @@ enum kl_rc kl_call__inline(struct kl_call *call, struct kl_binder *b, struct kl_
         return kl_fail(c->err, KL_E_UNSUPPORTED, "function %s() reads tables, which is not supported here", c->name);
     }
     KL_TRY(kl_call__convert_arguments(call, b));
-    KL_TRY(kl_call__enter(call, kl_arena_printf(c->arena, "SELECT (%s)", call->query.sql)));
+
+    /* The query of an SQL function that returns a row has either its fields or the record as columns. */
+    struct kl_type result = c->routine->variables[c->routine->result].column.type;
+    bool is_row = result.id == KL_T_RECORD && strcmp(call->header.language, "sql") == 0;
+    KL_TRY(kl_call__enter(call,
+        kl_arena_printf(c->arena, is_row ? "SELECT (SELECT ROW(r.*) FROM (%s) r)" : "SELECT (%s)", call->query.sql)));
     const PgQuery__SubLink *link = call->tree->stmts[0]->stmt->select_stmt->target_list[0]->res_target->val->sub_link;
     enum kl_rc rc = b->bind_body != NULL ? b->bind_body(b, call, link, ret) : bind_subquery(b, call, link, ret);
     kl_call__leave(call);
     KL_TRY(rc);
-    KL_TRY(convert(b, c->routine->variables[c->routine->result].column.type, ret, c->err));
+    if (is_row && (*ret)->type.fields->n == 1 && (*ret)->type.fields->items[0].type.id == KL_T_RECORD) {
+        KL_TRY(kl_expr_field(&b->eb, *ret, 0, ret, c->err));
+    }
+    KL_TRY(convert(b, result, ret, c->err));
     if (!call->header.is_strict) {
         return KL_OK;
     }

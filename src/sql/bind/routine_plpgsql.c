@@ -508,7 +508,10 @@ enum kl_rc kl_compiler__plpgsql(struct kl_compiler *c) {
     enum kl_rc rc = wrap_body(c, &text);
     if (rc == KL_OK) {
         PgQueryPlpgsqlParseResult parsed = pg_query_parse_plpgsql(kl_buf_view(&text).ptr);
-        if (parsed.error != NULL) {
+        /* libpg_query has no catalog, so it takes a variable of a row type for a scalar. */
+        if (parsed.error != NULL && kl_slice_eq_str(kl_pg__slice(parsed.error->funcname), "cword_is_not_variable")) {
+            rc = reject(c, "assignment to a field of a variable");
+        } else if (parsed.error != NULL) {
             /* libpg_query does not return the SQLSTATE, only the name of the function that raised the error. */
             bool is_condition = parsed.error->funcname != NULL && strstr(parsed.error->funcname, "_err_condition");
             rc = kl_fail(c->err, is_condition ? KL_E_NOT_FOUND : KL_E_INVALID_SQL, "%s", parsed.error->message);

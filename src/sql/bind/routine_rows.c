@@ -97,6 +97,12 @@ static void write_query(const struct kl_call *call, bool is_numbered, struct kl_
 static enum kl_rc convert_outputs(struct kl_call *call, struct kl_select_scope *inner, bool is_numbered) {
     struct kl_compiler *c = &call->compiler;
     struct kl_select *sel = &inner->query->select;
+    if (!call->is_scalar && sel->n_output == 1u + is_numbered && sel->output[0]->type.id == KL_T_RECORD) {
+        kl_fail(
+            c->err, KL_E_UNSUPPORTED, "the query of function %s() must return columns instead of a record", c->name);
+        kl_err_hint(c->err, "Select t.* instead of t.");
+        return KL_E_UNSUPPORTED;
+    }
     if (sel->n_output != call->n_columns + is_numbered) {
         return kl_fail_state(c->err, KL_E_EXEC, KL_STATE_DATATYPE_MISMATCH,
             "the query of function %s() returns %zu columns instead of %zu", c->name,

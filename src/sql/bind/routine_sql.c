@@ -90,10 +90,10 @@ static enum kl_rc resolve_type(struct kl_compiler *c, const PgQuery__TypeName *t
         ret->cast = cast; /* A NULL does not record its element type. */
         return KL_OK;
     }
-    struct kl_binder b = {.ctx = c->ctx, .eb.arena = c->arena};
+    struct kl_binder b = {.ctx = c->ctx, .eb.arena = c->arena, .in_definition = c->in_definition};
     struct kl_column *column = &ret->column;
     if (kl_sql__bind_type(&b, type, &column->type, c->err) != KL_OK || kl_pg_is_reg(column->type) ||
-        column->type.id == KL_T_RECORD) {
+        (column->type.id == KL_T_RECORD && column->type.fields == NULL)) {
         return kl_fail(c->err, KL_E_UNSUPPORTED, "type %s is not supported in functions and DO blocks", ret->cast);
     }
     uint8_t id = column->type.id;
@@ -101,7 +101,7 @@ static enum kl_rc resolve_type(struct kl_compiler *c, const PgQuery__TypeName *t
     if (id == KL_T_DECIMAL && type->n_typmods == 0) {
         column->type = KL_TYPE(DECIMAL); /* each value keeps its own scale */
     }
-    if (column->type.labels == NULL && !kl_type_is_bpchar(column->type)) {
+    if (id != KL_T_RECORD && column->type.labels == NULL && !kl_type_is_bpchar(column->type)) {
         ret->cast = NULL; /* the parameter already has this type */
     }
     return KL_OK;
@@ -289,7 +289,21 @@ static enum kl_rc put_reference(struct kl_compiler *c, const PgQuery__ColumnRef 
     }
     if (variable != SIZE_MAX) {
         put_parameter(c, variable, out);
+        return KL_OK;
     }
+
+    if (ref->n_fields == 2) {
+        KL_TRY(kl_compiler__lookup(c, NULL, first, &variable));
+    }
+    if (variable == SIZE_MAX || c->routine->variables[variable].column.type.id != KL_T_RECORD) {
+        return KL_OK;
+    }
+    if (last == NULL) {
+        return kl_fail(c->err, KL_E_UNSUPPORTED, "%s.* is not supported here; write (%s).* instead", first, first);
+    }
+    put_parameter(c, variable, out);
+    kl_buf_putc(out, '.');
+    kl_name_to_sql(kl_slice_str(last), out);
     return KL_OK;
 }
 
@@ -316,6 +330,12 @@ static void note_record_name(void *ctx, ProtobufCMessage *m) {
     *(bool *)ctx |= strcmp(name, "new") == 0 || strcmp(name, "old") == 0;
 }
 
+/* Returns true if parameter $number holds records. It then needs a cast, which supplies their fields. */
+static bool is_row_argument(const struct kl_compiler *c, int64_t number) {
+    return c->header != NULL && number >= 1 && (size_t)number <= c->header->n_arguments &&
+           kl_type_has_records(c->routine->variables[number - 1].column.type);
+}
+
 /* Writes in->sql to `out` with parameters in place of variables, and records the replacements in in->uses. */
 static enum kl_rc replace_variables(
     struct kl_compiler *c, struct kl_instruction *in, PgQuery__ParseResult *tree, struct kl_buf *out) {
@@ -336,6 +356,13 @@ static enum kl_rc replace_variables(
     for (kl_sql__scan(&lexer, &token); token.kind != KL_TOK_END; kl_sql__scan(&lexer, &token)) {
         const PgQuery__ColumnRef *ref = by_offset[token.text.ptr - text.ptr];
         bool as_json = is_json[token.text.ptr - text.ptr];
+        int64_t number;
+        if (token.kind == KL_TOK_PARAM && kl_parse_i64(kl_slice_from(token.text, 1), &number) &&
+            is_row_argument(c, number)) {
+            kl_buf_slice(out, kl_slice(copied, (size_t)(token.text.ptr - copied)));
+            put_parameter(c, (size_t)number - 1, out);
+            copied = token.text.ptr + token.text.len;
+        }
         if (ref == NULL && !as_json) {
             continue;
         }

@@ -16,8 +16,9 @@ enum kl_rc kl_sql__require_fields(struct kl_type t, struct kl_err *err) {
         return kl_fail_state(
             err, KL_E_TYPE, KL_STATE_WRONG_OBJECT_TYPE, "type %s is not composite", kl_type_ops(t.id)->name);
     }
-    return t.fields != NULL ? KL_OK
-                            : kl_fail(err, KL_E_UNSUPPORTED, "the rows in one column must have the same fields");
+    return t.fields != NULL
+               ? KL_OK
+               : kl_fail(err, KL_E_UNSUPPORTED, "the fields of this record are unknown, or differ between rows");
 }
 
 void kl_sql__record_field_use(const struct kl_binder *b, const struct kl_field *f) {

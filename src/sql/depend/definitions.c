@@ -250,6 +250,12 @@ bool kl_view_names_its_columns(const struct kl_table *view) {
     return does;
 }
 
+static void add_row_type(const struct kl_table *t) {
+    if (t != NULL) {
+        kl_uses__add(&(struct kl_use){.kind = KL_USE_RELATION, .location = -1, .name = t->name, .table = t});
+    }
+}
+
 /* Resolves the enum and row types of a function's arguments and result. `text` follows the name in CREATE FUNCTION. */
 static enum kl_rc bind_signature(
     const struct kl_sql_ctx *ctx, const char *text, struct kl_arena *arena, struct kl_err *err) {
@@ -272,9 +278,13 @@ static enum kl_rc bind_signature(
 
     struct kl_function_header header;
     KL_TRY(kl_sql_function_header(plain, arena, &header, err));
-    const struct kl_table *t = kl_sql_result_table(ctx->cat, ctx->session->ns.ptr, &header);
-    if (t != NULL) {
-        kl_uses__add(&(struct kl_use){.kind = KL_USE_RELATION, .location = -1, .name = t->name, .table = t});
+    const char *ns = ctx->session->ns.ptr;
+    add_row_type(kl_sql_result_table(ctx->cat, ns, &header));
+    if (header.result != NULL && !header.returns_set) {
+        add_row_type(kl_sql_signature_table(ctx->cat, ns, header.result));
+    }
+    for (size_t i = 0; i < header.n_parameters; i++) {
+        add_row_type(kl_sql_signature_table(ctx->cat, ns, header.parameters[i].type));
     }
     return KL_OK;
 }

@@ -4,6 +4,7 @@
 #include "sql/exec/trigger_session.h"
 #include "base/steps_scope.h"
 #include "types/cost.h"
+#include "types/composite.h"
 
 #define INSTRUCTION_STEPS 50
 #define NOTICES_BYTES 8000
@@ -43,6 +44,20 @@ static bool converts_as_text(uint8_t from, uint8_t to) {
            (kl_type_is_point(other) || other == KL_T_TIME || other == KL_T_BOOLEAN);
 }
 
+/* Casts a value for an assignment. The caller fits the result, except for the fields of a record. */
+static enum kl_rc cast_value(
+    struct kl_frame *f, struct kl_val value, struct kl_type to, struct kl_val *ret, struct kl_err *err) {
+    if (converts_as_text(value.type, to.id)) {
+        KL_TRY(kl_val_cast_in(f->routine->time, &value, KL_TYPE(TEXT), KL_CAST_EXPLICIT, f->arena, ret, err));
+        value = *ret;
+    }
+    if (value.type != to.id) {
+        KL_TRY(kl_steps_spend(kl_val_cast_steps(&value, to.id), err));
+    }
+    enum kl_cast mode = kl_type_has_records(to) ? KL_CAST_ASSIGN : KL_CAST_EXPLICIT;
+    return kl_val_cast_in(f->routine->time, &value, to, mode, f->arena, ret, err);
+}
+
 enum kl_rc kl_routine_assign(struct kl_frame *f, size_t variable, struct kl_val value, struct kl_err *err) {
     const struct kl_column *column = &f->routine->variables[variable].column;
     struct kl_val converted;
@@ -51,14 +66,7 @@ enum kl_rc kl_routine_assign(struct kl_frame *f, size_t variable, struct kl_val 
             "null value cannot be assigned to variable \"%s\" declared NOT NULL", column->name);
     }
 
-    if (converts_as_text(value.type, column->type.id)) {
-        KL_TRY(kl_val_cast_in(f->routine->time, &value, KL_TYPE(TEXT), KL_CAST_EXPLICIT, f->arena, &converted, err));
-        value = converted;
-    }
-    if (value.type != column->type.id) {
-        KL_TRY(kl_steps_spend(kl_val_cast_steps(&value, column->type.id), err));
-    }
-    KL_TRY(kl_val_cast_in(f->routine->time, &value, column->type, KL_CAST_EXPLICIT, f->arena, &converted, err));
+    KL_TRY(cast_value(f, value, column->type, &converted, err));
     if (f->routine->variables[variable].source == KL_VARIABLE_NEW) {
         KL_TRY(kl_column_fit(column->type, f->arena, &converted, err));
     } else {
@@ -129,13 +137,54 @@ static enum kl_rc raise_message(struct kl_frame *f, const struct kl_routine_resu
     return rc;
 }
 
+/* Assigns the columns of the first row to the fields of a record. As in PL/pgSQL, missing ones are NULL. */
+static enum kl_rc assign_fields(
+    struct kl_frame *f, size_t variable, const struct kl_routine_result *result, struct kl_err *err) {
+    const struct kl_fields *fields = f->routine->variables[variable].column.type.fields;
+    struct kl_val *vals = KL_ARENA_ARRAY(f->arena, struct kl_val, fields->n + 1);
+    if (vals == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    for (size_t i = 0; i < fields->n; i++) {
+        bool exists = result->n_rows > 0 && i < result->n_columns;
+        struct kl_type type = fields->items[i].type;
+        KL_TRY(cast_value(f, exists ? result->first_row[i] : kl_val_null(KL_T_NULL), type, &vals[i], err));
+        KL_TRY(kl_val_fit(type, KL_CAST_ASSIGN, f->arena, &vals[i], err));
+    }
+    return kl_record_build(fields, vals, f->arena, &f->values[variable], err);
+}
+
+/* Stores the result of an SQL function that returns a row. Its last statement returns the record or its fields. */
+static enum kl_rc return_row(struct kl_frame *f, const struct kl_routine_result *result, struct kl_err *err) {
+    size_t variable = f->routine->result, n = f->routine->variables[variable].column.type.fields->n;
+    if (result->returns_rows && result->n_rows == 0) {
+        return KL_OK;
+    }
+    if (result->n_columns == 1 && result->first_row[0].type == KL_T_RECORD) {
+        return kl_routine_assign(f, variable, result->first_row[0], err);
+    }
+
+    /* Over HTTP, `*` ends with _seq and _deleted. */
+    bool has_system_columns = result->n_columns == n + 2 && result->first_row[n].type == KL_T_BIGINT &&
+                              result->first_row[n + 1].type == KL_T_BOOLEAN;
+    if (result->n_columns != n && !has_system_columns) {
+        return kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_INVALID_FUNCTION_DEFINITION,
+            "the last statement of the function must return a row or %zu columns", n);
+    }
+    return assign_fields(f, variable, result, err);
+}
+
 /* Checks the result of an SQL statement, and stores it in the INTO variables and in FOUND. */
 static enum kl_rc finish_statement(struct kl_frame *f, const struct kl_routine_result *result, struct kl_err *err) {
     const struct kl_instruction *in = f->at;
     if (result->returns_rows && in->n_targets == 0 && !in->discards_rows) {
         return kl_fail(err, KL_E_INVALID_SQL, "query has no destination for result data");
     }
-    if (in->n_targets > 0 && in->targets[0] == f->routine->result && result->n_columns != 1) {
+    bool is_row = in->n_targets == 1 && f->routine->variables[in->targets[0]].column.type.id == KL_T_RECORD;
+    if (is_row && in->targets == &f->routine->result) {
+        return return_row(f, result, err);
+    }
+    if (!is_row && in->n_targets > 0 && in->targets[0] == f->routine->result && result->n_columns != 1) {
         return kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_INVALID_FUNCTION_DEFINITION,
             "the last statement of an SQL function must return exactly one column");
     }
@@ -151,6 +200,9 @@ static enum kl_rc finish_statement(struct kl_frame *f, const struct kl_routine_r
     }
     if (in->rejects_many_rows && result->n_rows > 1) {
         return kl_fail_state(err, KL_E_EXEC, KL_STATE_TOO_MANY_ROWS, "query returned more than one row");
+    }
+    if (is_row) {
+        return assign_fields(f, in->targets[0], result, err);
     }
     for (size_t i = 0; i < in->n_targets; i++) {
         bool exists = result->n_rows > 0 && i < result->n_columns;

@@ -27,7 +27,7 @@ enum kl_rc kl_eval_cast(struct kl_eval *ev, struct kl_time_settings time, struct
 
 enum kl_rc kl_eval_convert(struct kl_eval *ev, struct kl_time_settings time, struct kl_type to, enum kl_cast mode,
     struct kl_val *v, struct kl_err *err) {
-    KL_TRY(kl_eval_cast(ev, time, to, KL_CAST_EXPLICIT, v, err));
+    KL_TRY(kl_eval_cast(ev, time, to, kl_type_fields(to) != NULL ? mode : KL_CAST_EXPLICIT, v, err));
     if (!kl_type_needs_fit(to)) {
         return KL_OK;
     }
@@ -435,12 +435,14 @@ enum kl_rc kl_expr_convert(struct kl_expr_builder *b, struct kl_expr **e, struct
     if (context == KL_CAST_IMPLICIT && !kl_expr__is_catalog_cast(from, to)) {
         return cast_implicitly(b, *e, to, position, e, err);
     }
-    if (context != KL_CAST_ASSIGN || to.modifier == 0 || kl_type_scalar(to).id != KL_T_TEXT) {
+    bool converts_fields = kl_type_has_records(from) && kl_type_has_records(to) && !kl_type_identical(from, to);
+    if (context != KL_CAST_ASSIGN || (!converts_fields && (to.modifier == 0 || kl_type_scalar(to).id != KL_T_TEXT))) {
         return cast_explicitly(b, *e, to, position, e, err);
     }
 
     /* An assignment differs from an explicit cast only in how it applies a length. */
-    KL_TRY(cast_explicitly(b, *e, kl_type_unmodified(to), position, e, err));
+    KL_TRY(converts_fields ? kl_expr_type_fields(b, e, to.fields, err)
+                           : cast_explicitly(b, *e, kl_type_unmodified(to), position, e, err));
     KL_TRY(kl_expr__node(b, KL_EXPR_KIND_CAST, to, e, 1, e, err));
     (*e)->eval = eval_cast;
     (*e)->op = KL_EXPR_CAST_ASSIGN;

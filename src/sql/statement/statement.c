@@ -4,6 +4,7 @@
 #include "sql/statement/each_user.h"
 #include "sql/settings/database.h"
 #include "sql/bind/postgres_rules.h"
+#include "sql/bind/routine_call.h"
 
 /* Replaces the `*` of SELECT * FROM f(..) with the call. Returns false if `target` or `from` has another form. */
 static bool select_from_function(const PgQuery__Node *from, PgQuery__ResTarget *target) {
@@ -56,7 +57,18 @@ static enum kl_rc bind_select(struct kl_binder *b, PgQuery__Node *n, struct kl_e
         rc = kl_sql__plan_routine_call(b, kl_sql__bind_expr, target.val->func_call,
             kl_pg__slice(target.name).len > 0 ? target.name : f->name, err);
     }
-    return rc == KL_OK ? kl_sql__attach_statements(b->ctx, f, b->plan, err) : rc;
+    KL_TRY(rc);
+    KL_TRY(kl_sql__attach_statements(b->ctx, f, b->plan, err));
+    if (s->n_from_clause == 0 || b->plan->select->cols[0].type.id != KL_T_RECORD) {
+        return KL_OK;
+    }
+
+    /* In FROM, the fields of a record are the columns. */
+    if (kl_sql_statement_call(b->plan) != NULL) {
+        return kl_sql__expand_call(b->plan, alias != NULL && alias->n_colnames > 0 ? target.name : NULL, err);
+    }
+    kl_sql__plan_reset(b->plan, KL_PLAN_SELECT);
+    return kl_sql__plan_select(b->ctx, b->in, s, b->plan, err);
 }
 
 /* Calls the binder for the statement's kind. For a subscription, only SELECT is accepted. */

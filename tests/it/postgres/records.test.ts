@@ -12,7 +12,19 @@ const SCHEMA = `
     (3, NULL, NULL, NULL, NULL, NULL);
   CREATE TABLE edge (a int NOT NULL, b int NOT NULL, PRIMARY KEY (a, b));
   INSERT INTO edge VALUES (1, 2), (2, 3), (3, 1);
-  CREATE VIEW v AS SELECT id, t FROM t`;
+  CREATE VIEW v AS SELECT id, t FROM t;
+  CREATE FUNCTION span(e edge) RETURNS int LANGUAGE sql AS 'SELECT e.b - $1.a';
+  CREATE FUNCTION flip(e edge) RETURNS edge LANGUAGE sql IMMUTABLE STRICT AS 'SELECT e.b, (e).a';
+  CREATE FUNCTION follow(e edge) RETURNS edge LANGUAGE sql STABLE AS 'SELECT * FROM edge WHERE a = e.b';
+  CREATE FUNCTION start(edge) RETURNS t LANGUAGE sql STABLE AS 'SELECT t FROM t WHERE id = $1.a';
+  CREATE FUNCTION ends(e edge[]) RETURNS SETOF int LANGUAGE sql STABLE AS 'SELECT b FROM unnest(e)';
+  CREATE FUNCTION link(e edge) RETURNS edge LANGUAGE sql AS 'INSERT INTO edge VALUES ($1.a, e.b) RETURNING *';
+  CREATE FUNCTION named(s text) RETURNS t LANGUAGE sql STABLE AS 'SELECT id, s, code, m, doc, tags FROM t WHERE id = 1';
+  CREATE FUNCTION retitle(n int) RETURNS t LANGUAGE plpgsql AS $$ DECLARE r t; e edge; BEGIN
+    SELECT * INTO e FROM link((n, 9));
+    UPDATE t SET name = e.b WHERE id = e.a RETURNING * INTO r;
+    RETURN r;
+  END $$`;
 
 const STATEMENTS = {
   output: [
@@ -58,6 +70,22 @@ const STATEMENTS = {
     'SELECT ROW(1)::edge',
     'SELECT (1, now())::edge',
   ],
+  functions: [
+    'SELECT span(e), flip(e), follow(e), (start(e)).code, span(follow(flip(e))) FROM edge e ORDER BY a',
+    "SELECT span((1, 5)), span('(1,)'), flip(NULL), follow((0, 0)), follow((0, 0)) IS NULL",
+    'SELECT * FROM flip((1, 2))',
+    'SELECT * FROM follow((1, 2))',
+    'SELECT n.b, s.code FROM edge e, follow(e) n, start(n) s ORDER BY e.a',
+    'SELECT * FROM ends(ARRAY(SELECT e FROM edge e)) ORDER BY 1',
+    'SELECT span(t) FROM t',
+    "SELECT named('short')",
+    "SELECT named('much too long')",
+    ...['link((7, 8))', '* FROM link((7, 8))', '* FROM retitle(1)', 'retitle(5)'].map(
+      (s) => `BEGIN; SELECT ${s}; ROLLBACK`,
+    ),
+    'BEGIN; SET LOCAL search_path = public; SELECT records.flip((1, 2)); ROLLBACK',
+    'DROP TABLE edge',
+  ],
   populate: [
     `SELECT * FROM json_populate_record(NULL::t, '{"id":"1","code":"a","doc":"s","tags":["x",null],"other":0}')`,
     `SELECT jsonb_populate_record(t, '{"name":[1,2],"m":null}'), json_populate_record(t, NULL) FROM t ORDER BY id`,
@@ -96,10 +124,26 @@ describe('records', { skip: Postgres.missing() }, () => {
     assert.deepEqual([here.error, here.rows], [undefined, there.rows]);
   });
 
+  test('are returned by a function that writes, also over HTTP', async () => {
+    await pair.ok(`CREATE TABLE log (n int PRIMARY KEY, s text);
+      CREATE FUNCTION append(int) RETURNS log LANGUAGE sql AS $$ INSERT INTO records.log VALUES ($1, 'x') RETURNING * $$`);
+    const [here, there] = await pair.runQuery({ sql: 'SELECT * FROM append($1)', values: ['1'] });
+    assert.deepEqual(here, there);
+    assert.deepEqual(await servers.server.root().rows('SELECT * FROM records.append(2)'), [[2, 'x']]);
+    assert.deepEqual(await servers.server.root().rows('SELECT records.append(3)'), [['{"n":3,"s":"x"}']]);
+  });
+
+  test('report the missing features of functions as unsupported', async () => {
+    await pair.ok("CREATE FUNCTION edges() RETURNS SETOF edge LANGUAGE sql AS 'SELECT e FROM edge e'");
+    assert.equal(await stateOf('SELECT * FROM edges()'), '0A000');
+    assert.equal(await stateOf('DO $$ DECLARE e edge; BEGIN e.a := 1; END $$'), '0A000');
+  });
+
   test('are not stored, and have a limited depth', async () => {
     assert.equal(await stateOf('CREATE TABLE copied AS SELECT t FROM t'), '0A000');
     assert.equal(await stateOf('CREATE POLICY p ON t USING ((NULL::edge).a = id)'), '0A000');
     assert.notEqual(await stateOf('CREATE TABLE checked (n int CHECK ((NULL::edge).a = n))'), undefined);
+    assert.notEqual(await stateOf('CREATE UNIQUE INDEX ON edge ((ROW(a, b)))'), undefined);
     const nested = 'WITH RECURSIVE w(r) AS (SELECT NULL::record UNION ALL SELECT ROW(r) FROM w) SELECT count(r) FROM w';
     assert.equal(await stateOf(nested), '54000');
   });
