@@ -559,8 +559,10 @@ enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
     for (size_t i = 0; rc == KL_OK && i < r->n_stmts; i++) {
         struct kl__stmt *s = &r->stmts[i];
         rc = kl__run_bind(r, s, cache);
+        /* An unknown type in a query may be the row type of a table that the request creates. */
+        bool lacks_type = rc != KL_OK && r->err->state == KL_STATE_UNDEFINED_OBJECT && !kl_sql_is_command(s->text.text);
         if (rc != KL_OK && ddl_before &&
-            may_defer_error(rc, altered_before, in_transaction || defers_all || s->piece > 0)) {
+            (lacks_type || may_defer_error(rc, altered_before, in_transaction || defers_all || s->piece > 0))) {
             defers_all |= kl_sql_defines_function(s->text.text); /* later statements may call it */
             rc = KL_OK;
             continue;
