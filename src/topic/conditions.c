@@ -21,7 +21,8 @@ static struct kl_topic__condition *compile(struct kl_table *table, const char *t
     c->table = table;
     kl_table_ref(table);
     kl_arena_init(&c->arena, 0);
-    if (kl_sql_bind_check(KL_TIME_DEFAULTS, table, kl_slice_str(text), &c->arena, &c->expr, err) != KL_OK) {
+    if (kl_sql_bind_check((struct kl_stored_ctx){.time = KL_TIME_DEFAULTS}, table, kl_slice_str(text), &c->arena,
+            &c->expr, err) != KL_OK) {
         kl_topic__condition_unref(c);
         return NULL;
     }

@@ -248,7 +248,11 @@ static enum kl_rc check_new_column(struct row_check *p, struct kl_alter *a, stru
     kl__eval_init(d->run, &d->stmt->bound, d->run->request->arena, &ev);
     struct kl_expr *e = NULL;
     if (c.def.kind == KL_DEFAULT_EXPR) {
-        KL_TRY(kl_sql_bind_default(ev.time, &c, ev.arena, &e, err));
+        struct kl_cat *cat = kl_catalog_acquire(kl__run_catalog(d->run));
+        const struct kl_stored_ctx ctx = {ev.time, cat, &d->stmt->session};
+        enum kl_rc rc = kl_sql_bind_default(ctx, p->table, &c, ev.arena, &e, err);
+        kl_cat_release(cat);
+        KL_TRY(rc);
     }
     return kl_sql_eval_default(&c, e, &ev, &a->missing, err);
 }
@@ -284,8 +288,11 @@ static enum kl_rc choose_row_check(struct row_check *p, struct kl_err *err) {
         p->check_row = NULL;
     } else if (a->op == KL_ALTER_ADD_CHECK) {
         struct kl_expr *e;
-        KL_TRY(kl_sql_bind_check(
-            p->ddl->stmt->bound.plan->time, p->table, a->check, p->ddl->run->request->arena, &e, err));
+        struct kl_cat *cat = kl_catalog_acquire(kl__run_catalog(p->ddl->run));
+        const struct kl_stored_ctx ctx = {p->ddl->stmt->bound.plan->time, cat, &p->ddl->stmt->session};
+        enum kl_rc rc = kl_sql_bind_check(ctx, p->table, a->check, p->ddl->run->request->arena, &e, err);
+        kl_cat_release(cat);
+        KL_TRY(rc);
         p->check = e;
         p->check_row = check_condition;
         p->vals = KL_ARENA_ARRAY(p->ddl->run->request->arena, struct kl_val, p->table->n_cols + 1);
@@ -491,10 +498,10 @@ static enum kl_rc drop_unique(
 /* Binds the table's CHECK conditions and DEFAULT expressions again before the change is committed. They are stored as
  * text, which a type change may invalidate. */
 static enum kl_rc check_expressions(struct kl__ddl *d, const struct kl_table *t, struct kl_err *err) {
+    const struct kl_stored_ctx ctx = {.time = KL_TIME_DEFAULTS, .cat = kl_catalog_draft(d->catalog)};
     for (size_t i = 0; i < t->n_checks; i++) {
         struct kl_expr *e;
-        enum kl_rc rc =
-            kl_sql_bind_check(KL_TIME_DEFAULTS, t, kl_slice_str(t->checks[i].expr), d->run->request->arena, &e, err);
+        enum kl_rc rc = kl_sql_bind_check(ctx, t, kl_slice_str(t->checks[i].expr), d->run->request->arena, &e, err);
         if (rc != KL_OK) {
             kl_err_prefix(err, "check constraint \"%s\"", t->checks[i].name);
             err->position = 0;
@@ -504,9 +511,8 @@ static enum kl_rc check_expressions(struct kl__ddl *d, const struct kl_table *t,
     for (size_t i = 0; i < t->n_cols; i++) {
         const struct kl_column *c = &t->cols[i];
         struct kl_expr *e;
-        enum kl_rc rc = c->def.kind == KL_DEFAULT_EXPR
-                            ? kl_sql_bind_default(KL_TIME_DEFAULTS, c, d->run->request->arena, &e, err)
-                            : KL_OK;
+        enum kl_rc rc =
+            c->def.kind == KL_DEFAULT_EXPR ? kl_sql_bind_default(ctx, t, c, d->run->request->arena, &e, err) : KL_OK;
         if (rc != KL_OK) {
             kl_err_prefix(err, "the default of column \"%s\" is not valid for its new type", c->name);
             kl_err_hint(err, "Run ALTER COLUMN %s DROP DEFAULT first.", c->name);

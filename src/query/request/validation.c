@@ -52,6 +52,11 @@ enum kl_rc kl__check_no_lost_rows(struct kl_engine *e, const struct kl_table *t,
 
 enum kl_rc kl__validation_add(struct kl__run *r, const struct kl_table *committed, const struct kl_cat *draft,
     struct kl__validation **v, struct kl_err *err) {
+    struct kl_cat *cat = kl_catalog_acquire(r->engine->options.catalog);
+    enum kl_rc rc = kl__proposal_check_functions(committed, cat, draft, err);
+    kl_cat_release(cat);
+    KL_TRY(rc);
+
     if (*v == NULL) {
         *v = kl_xmalloc(sizeof(**v));
         **v = (struct kl__validation){.run = r, .first_id = r->engine->first_id};

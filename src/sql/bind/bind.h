@@ -47,12 +47,17 @@ int kl_sql__column(const struct kl_table *t, struct kl_slice name);
 struct kl_sink_col kl_sql__sink_col(const struct kl_table *t, int col);
 
 /* ---- expressions that the catalog stores as text ---- */
+struct kl_stored_ctx {
+    struct kl_time_settings time;
+    const struct kl_cat *cat;         /* has the functions that the expression may call; NULL if it may call none */
+    const struct kl_session *session; /* needs their EXECUTE privilege; NULL if the expression is only validated */
+};
 /* Binds the DEFAULT expression of a column and casts it to the column's type. The result is allocated in `arena`. */
-enum kl_rc kl_sql_bind_default(struct kl_time_settings time, const struct kl_column *c, struct kl_arena *arena,
-    struct kl_expr **ret, struct kl_err *err);
+enum kl_rc kl_sql_bind_default(struct kl_stored_ctx ctx, const struct kl_table *t, const struct kl_column *c,
+    struct kl_arena *arena, struct kl_expr **ret, struct kl_err *err);
 /* Binds the condition of a CHECK constraint over the table's columns, for example to validate existing rows. The
  * condition expects the row layout of kl_plan_dml. The result is allocated in `arena`. */
-enum kl_rc kl_sql_bind_check(struct kl_time_settings time, const struct kl_table *t, struct kl_slice expr,
+enum kl_rc kl_sql_bind_check(struct kl_stored_ctx ctx, const struct kl_table *t, struct kl_slice expr,
     struct kl_arena *arena, struct kl_expr **ret, struct kl_err *err);
 /* Checks that the condition of a topic source is accepted by kl_sql_bind_check and does not depend on the session, so
  * that it can be evaluated for each row of the table. */

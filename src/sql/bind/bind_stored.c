@@ -5,6 +5,7 @@
 #include "sql/expr/uses.h"
 #include "sql/bind/routine_compiler.h"
 #include "sql/bind/table_expressions.h"
+#include "sql/expr/node.h"
 
 /* Returns the expression if the tree is exactly `SELECT (expression)`, and otherwise NULL. This prevents the stored
  * text from escaping the parentheses. */
@@ -86,9 +87,25 @@ static enum kl_rc bind_text(
     return rc;
 }
 
-enum kl_rc kl_sql_bind_check(struct kl_time_settings time, const struct kl_table *t, struct kl_slice expr,
+/* Returns a binder for a default or a check constraint of a table in `ns`. The binder borrows *ret_ctx. */
+static struct kl_binder stored_binder(
+    struct kl_stored_ctx ctx, const char *ns, struct kl_arena *arena, struct kl_sql_ctx *ret_ctx) {
+    static const struct kl_session admin = {.role = KL_ROLE_SYSTEM, .actor_role = KL_ROLE_SYSTEM};
+    *ret_ctx =
+        (struct kl_sql_ctx){.cat = (struct kl_cat *)ctx.cat, .session = ctx.session != NULL ? ctx.session : &admin};
+    return (struct kl_binder){
+        .eb = {.arena = arena, .time = ctx.time}, .in_definition = true, .definition_ns = ns, .call_ctx = ret_ctx};
+}
+
+static struct kl_stored_ctx statement_ctx(const struct kl_binder *b) {
+    return (struct kl_stored_ctx){b->eb.time, b->ctx->cat, b->ctx->session};
+}
+
+enum kl_rc kl_sql_bind_check(struct kl_stored_ctx ctx, const struct kl_table *t, struct kl_slice expr,
     struct kl_arena *arena, struct kl_expr **ret, struct kl_err *err) {
-    struct kl_binder b = {.table = (struct kl_table *)t, .eb = {.arena = arena, .time = time}};
+    struct kl_sql_ctx calls;
+    struct kl_binder b = stored_binder(ctx, t->ns, arena, &calls);
+    b.table = (struct kl_table *)t;
     return bind_text(&b, expr, KL_STORED_CHECK, ret, err);
 }
 
@@ -112,7 +129,7 @@ enum kl_rc kl_sql__bind_checks(struct kl_binder *b, struct kl_plan_write *write,
     }
     for (size_t i = 0; i < t->n_checks; i++) {
         struct kl_expr *e;
-        enum kl_rc rc = kl_sql_bind_check(b->eb.time, t, kl_slice_str(t->checks[i].expr), b->eb.arena, &e, err);
+        enum kl_rc rc = kl_sql_bind_check(statement_ctx(b), t, kl_slice_str(t->checks[i].expr), b->eb.arena, &e, err);
         if (rc != KL_OK) {
             kl_err_prefix(err, "check constraint \"%s\"", t->checks[i].name);
             return rc;
@@ -164,25 +181,47 @@ enum kl_rc kl_sql_bind_immutable(const struct kl_table *t, const char *sql, enum
 }
 
 /* ---- DEFAULT ---- */
-enum kl_rc kl_sql__bind_default(struct kl_time_settings time, const char *select, bool plain, struct kl_arena *arena,
+enum kl_rc kl_sql__bind_default(struct kl_stored_ctx ctx, const char *ns, const char *select, struct kl_arena *arena,
     struct kl_expr **ret, struct kl_err *err) {
     PgQuery__ParseResult *tree;
-    KL_TRY(kl_pg__parse(select, plain, &tree, err));
+    KL_TRY(kl_pg__parse(select, true, &tree, err));
     const PgQuery__Node *n = only_output(tree);
-    struct kl_binder b = {.plain = plain, .no_columns = "DEFAULT", .eb = {.arena = arena, .time = time}};
+    struct kl_sql_ctx calls;
+    struct kl_binder b = stored_binder(ctx, ns, arena, &calls);
+    b.plain = true;
+    b.no_columns = "DEFAULT";
     enum kl_rc rc = n ? kl_sql__bind_expr(&b, n, ret, err)
                       : kl_fail(err, KL_E_INVALID_SQL, "a default must be a single expression");
     pg_query__parse_result__free_unpacked(tree, NULL);
     return rc;
 }
 
-enum kl_rc kl_sql_bind_default(struct kl_time_settings time, const struct kl_column *c, struct kl_arena *arena,
-    struct kl_expr **ret, struct kl_err *err) {
-    struct kl_expr_builder eb = {.arena = arena, .time = time};
+static const struct kl_func denied_default = {.name = "default", .flags = KL_FUNC_VOLATILE};
+
+static enum kl_rc eval_denied(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
+    return kl_fail(err, KL_E_PERMISSION_DENIED,
+        "permission denied for the function of a default: the EXECUTE privilege is required");
+}
+
+enum kl_rc kl_sql_bind_default(struct kl_stored_ctx ctx, const struct kl_table *t, const struct kl_column *c,
+    struct kl_arena *arena, struct kl_expr **ret, struct kl_err *err) {
+    struct kl_expr_builder eb = {.arena = arena, .time = ctx.time};
     struct kl_expr *e;
     char *text;
     KL_TRY(as_select(kl_val_slice(&c->def.value), arena, &text, err));
-    KL_TRY(kl_sql__bind_default(time, text, false, arena, &e, err));
+    enum kl_rc rc = kl_sql__bind_default(ctx, t->ns, text, arena, &e, err);
+    if (rc == KL_E_PERMISSION_DENIED) { /* only the rows that use the default need the privilege */
+        kl_err_clear(err);
+        KL_TRY(kl_expr__node(&eb, KL_EXPR_KIND_CALL, c->type, NULL, 0, ret, err));
+        (*ret)->func = &denied_default;
+        (*ret)->eval = eval_denied;
+        (*ret)->flags |= KL_EXPR_VOLATILE;
+        return KL_OK;
+    }
+    if (rc != KL_OK && err != NULL) {
+        err->position = 0;
+    }
+    KL_TRY(rc);
     return kl_expr_cast(&eb, e, c->type, 0, ret, err);
 }
 
@@ -199,7 +238,7 @@ enum kl_rc kl_sql__bind_defaults(struct kl_binder *b, struct kl_plan_write *writ
         if (!write->defaults) {
             return kl_sql__no_memory(err);
         }
-        enum kl_rc rc = kl_sql_bind_default(b->eb.time, &t->cols[i], b->eb.arena, &e, err);
+        enum kl_rc rc = kl_sql_bind_default(statement_ctx(b), t, &t->cols[i], b->eb.arena, &e, err);
         if (rc != KL_OK) {
             kl_err_prefix(err, "DEFAULT of column \"%s\"", t->cols[i].name);
             return rc;

@@ -62,7 +62,14 @@ struct kl_binder {
     bool in_definition; /* true in an expression that a table stores, and in the functions that it calls */
     /* the namespace of that table, which replaces the search path for calls; NULL inside a function */
     const char *definition_ns;
+    const struct kl_sql_ctx
+        *call_ctx; /* replaces `ctx` for calls in a default or a check constraint, which have none */
 };
+
+/* Returns the context in which calls of user-defined functions are resolved, or NULL. */
+static inline const struct kl_sql_ctx *kl_sql__call_ctx(const struct kl_binder *b) {
+    return b->ctx != NULL ? b->ctx : b->call_ctx;
+}
 
 /* Converts a 0-based parse tree location to a 1-based error position. Returns 0 if the location is unknown or the text
  * is not what the client wrote. */
@@ -232,9 +239,9 @@ enum kl_rc kl_sql__parse_stored(struct kl_slice expr, struct kl_arena *arena, Pg
 enum kl_rc kl_sql__bind_checks(struct kl_binder *b, struct kl_plan_write *write, struct kl_err *err);
 /* Binds the DEFAULT expressions of b->table into write->defaults, which stays NULL if no column has one. */
 enum kl_rc kl_sql__bind_defaults(struct kl_binder *b, struct kl_plan_write *write, struct kl_err *err);
-/* Binds a DEFAULT expression that is passed as "SELECT (expression)", without casting it to a column type. If `plain`
- * is set, errors include their position in `select`. */
-enum kl_rc kl_sql__bind_default(struct kl_time_settings time, const char *select, bool plain, struct kl_arena *arena,
+/* Binds a DEFAULT expression that is passed as "SELECT (expression)", without casting it to a column type. `ns` is
+ * the namespace of its table. Errors include their position in `select`. */
+enum kl_rc kl_sql__bind_default(struct kl_stored_ctx ctx, const char *ns, const char *select, struct kl_arena *arena,
     struct kl_expr **ret, struct kl_err *err);
 
 /* ---- bind_lock.c ---- */

@@ -328,7 +328,7 @@ static enum kl_rc bind_default(struct kl_call *call, struct kl_binder *caller, s
         return KL_OK;
     }
 
-    struct kl_session session = *caller->ctx->session;
+    struct kl_session session = *kl_sql__call_ctx(caller)->session;
     kl_sql_enter_function(&session, call->ns, false);
     const struct kl_sql_ctx ctx = {.cat = call->ctx.cat, .session = &session, .live = call->ctx.live};
     struct kl_binder b = {
@@ -377,7 +377,8 @@ enum kl_rc kl_call__resolve(struct kl_call *call, struct kl_binder *b, kl_sql__b
     if (f == NULL) {
         return KL_OK;
     }
-    if (strcmp(name.ns, "dba") == 0 && !kl_role_is_admin(b->ctx->session->role)) {
+    const struct kl_sql_ctx *ctx = kl_sql__call_ctx(b);
+    if (strcmp(name.ns, "dba") == 0 && !kl_role_is_admin(ctx->session->role)) {
         return kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied for function %s", f->name);
     }
     if (strcmp(f->result, "trigger") == 0) {
@@ -385,7 +386,7 @@ enum kl_rc kl_call__resolve(struct kl_call *call, struct kl_binder *b, kl_sql__b
             err, KL_E_EXEC, KL_STATE_FEATURE_NOT_SUPPORTED, "trigger functions can only be called as triggers");
     }
 
-    *call = (struct kl_call){.function = f, .ns = name.ns, .session = *b->ctx->session, .ctx = *b->ctx};
+    *call = (struct kl_call){.function = f, .ns = name.ns, .session = *ctx->session, .ctx = *ctx};
     call->ctx.session = &call->session;
     call->ctx.n_cte_results = 0;
     call->ctx.users = kl_users_nested(call->ctx.users);
@@ -399,7 +400,7 @@ enum kl_rc kl_call__resolve(struct kl_call *call, struct kl_binder *b, kl_sql__b
         .in_policy = b->eb.in_policy};
     KL_TRY(kl_compiler__begin(c));
     enum kl_rc rc = kl_compiler__function(c, f, &call->header);
-    if (!kl_auth_may_execute(b->ctx->session, kl_sql_function_roles(f, &call->header))) {
+    if (!kl_auth_may_execute(ctx->session, kl_sql_function_roles(f, &call->header))) {
         kl_err_clear(err);
         return kl_fail(err, KL_E_PERMISSION_DENIED,
             "permission denied for function %s: the EXECUTE privilege is required", f->name);
@@ -473,6 +474,9 @@ static enum kl_rc bind_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, con
     if (kl_function_returns_rows(&call->header)) {
         return kl_fail(
             err, KL_E_UNSUPPORTED, "function %s() returns rows, which is not supported outside FROM", c->name);
+    }
+    if (b->in_definition && c->uses & KL_USES_CATALOG) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "function %s() reads the catalog, which is not supported here", c->name);
     }
     uint16_t declared = call->header.volatility == 'v' && !b->in_definition ? KL_USES_RANDOM : 0;
     c->uses |= declared;

@@ -298,11 +298,12 @@ bool kl_sql__is_function_hidden(const struct kl_sql_ctx *ctx, struct kl_slice na
 
 const struct kl_function *kl_sql__find_called(
     const struct kl_binder *b, const PgQuery__FuncCall *node, struct kl_qualified *ret) {
+    const struct kl_sql_ctx *ctx = kl_sql__call_ctx(b);
     ret->name = kl_pg__string(node->funcname[node->n_funcname - 1]);
     ret->ns = node->n_funcname == 2 ? kl_pg__string(node->funcname[0]) : b->definition_ns;
-    if (b->ctx == NULL || b->ctx->cat == NULL || node->n_funcname > 2 ||
+    if (ctx == NULL || ctx->cat == NULL || node->n_funcname > 2 ||
         (b->definition_ns != NULL && kl_expr_has_function(kl_sql__func_name(node)))) {
         return NULL;
     }
-    return kl_sql__find_function(b->ctx, ret);
+    return kl_sql__find_function(ctx, ret);
 }

@@ -49,6 +49,7 @@ static bool copy_statement(struct reader *r, struct kl_buf *out) {
     static const char *const excluded[] = {
         "insert", "update", "delete", "into", "share", "_seq", "\"_seq\"", "_deleted", "\"_deleted\""};
     int depth = 0;
+    bool needs_one_output = r->needs_into; /* INTO ignores further outputs, but a subquery rejects them */
     r->limit = LIMIT_NONE;
     for (const char *copied = r->token.text.ptr; r->token.kind != KL_TOK_END && !take(r, ";"); advance(r)) {
         kl_buf_slice(out, kl_slice(copied, (size_t)(r->token.text.ptr - copied)));
@@ -64,6 +65,10 @@ static bool copy_statement(struct reader *r, struct kl_buf *out) {
 
         depth += (r->token.punct == '(') - (r->token.punct == ')');
         bool is_valid = depth >= 0 && r->token.kind != KL_TOK_BAD;
+        if (needs_one_output && depth == 0) {
+            is_valid &= !is_at(r, ",") && !is_at(r, "*");
+            needs_one_output = !is_at(r, "from");
+        }
         for (size_t i = 0; i < KL_LEN(excluded); i++) {
             is_valid &= !is_at(r, excluded[i]);
         }

@@ -36,7 +36,8 @@ static enum kl_rc missing_value(
         return KL_OK;
     }
     if (kind == KL_DEFAULT_EXPR) {
-        KL_TRY(kl_sql_bind_default(p->plan->time, &as_column, p->arena, &e, p->err));
+        const struct kl_stored_ctx ctx = {p->plan->time, p->ctx->cat, p->ctx->session};
+        KL_TRY(kl_sql_bind_default(ctx, t, &as_column, p->arena, &e, p->err));
     }
     if (kind == KL_DEFAULT_SNOWFLAKE || kind == KL_DEFAULT_UUID_V7 || kind == KL_DEFAULT_ULID ||
         kind == KL_DEFAULT_SEQUENCE || kind == KL_DEFAULT_NEXTVAL || kind == KL_DEFAULT_GENERATED ||
@@ -743,6 +744,7 @@ enum kl_rc kl_sql__parse_alter_table(struct kl_parser *p) {
         KL_TRY(kl_sql__may_alter(p, t));
         KL_TRY(kl_sql__need_table(p, t, name.position));
     }
+    p->table_ns = kl_slice_str(t->ns);
     KL_TRY(parse_operation(p, t, a));
     KL_TRY(need_action_end(p));
     kl_sql__plan_set_table(p->plan, t);

@@ -178,6 +178,11 @@ enum kl_rc kl_sql__parse_create_function(struct kl_parser *p) {
         return kl_fail_state(p->err, KL_E_INVALID_SQL, KL_STATE_INVALID_FUNCTION_DEFINITION,
             "trigger functions cannot have declared arguments");
     }
+    if (header.n_outputs > 1 && strcmp(header.result, "record") != 0) {
+        return kl_fail_state(p->err, KL_E_INVALID_SQL, KL_STATE_INVALID_FUNCTION_DEFINITION,
+            "a function with several OUT arguments must return record");
+    }
+
     bool needs_default = false;
     for (const struct kl_function_parameter *a = header.parameters; a < header.parameters + header.n_parameters; a++) {
         bool is_input = a->mode != 'o' && a->mode != 't';

@@ -243,7 +243,8 @@ enum kl_rc kl_sql__take_check(struct kl_parser *p, struct kl_slice *ret) {
 
 enum kl_rc kl_sql__validate_check(struct kl_parser *p, const struct kl_table *t, struct kl_slice cond, int position) {
     struct kl_expr *e;
-    enum kl_rc rc = kl_sql_bind_check(p->plan->time, t, cond, p->arena, &e, p->err);
+    const struct kl_stored_ctx ctx = {p->plan->time, p->ctx->cat, p->ctx->session};
+    enum kl_rc rc = kl_sql_bind_check(ctx, t, cond, p->arena, &e, p->err);
     if (rc != KL_OK && p->err && p->err->position == 0) {
         p->err->position = position;
     }
@@ -345,7 +346,7 @@ static enum kl_rc fold_default(
 }
 
 /* Removes a final cast to an array of an enum from the expression that `ahead` is at, as in ARRAY['USER']::"Role"[].
- * Defaults are bound without the catalog, and the column's type determines the valid labels. */
+ * Defaults are bound without the catalog's types, and the column's type determines the valid labels. */
 static struct kl_slice without_enum_cast(struct kl_parser ahead, struct kl_slice piece) {
     const char *end = piece.ptr + piece.len;
     for (; ahead.tok.kind != KL_TOK_END && ahead.tok.kind != KL_TOK_BAD && ahead.tok.text.ptr < end;
@@ -369,7 +370,12 @@ enum kl_rc kl_sql__take_default_expr(struct kl_parser *p, struct kl_type type, s
         return kl_sql__syntax_error(p);
     }
     KL_TRY(pad_to_position(p, piece, "SELECT (", ")", &text));
-    enum kl_rc rc = kl_sql__bind_default(p->plan->time, text, true, p->arena, &e, p->err);
+    const char *ns = kl_arena_dup(p->arena, p->table_ns).ptr;
+    if (ns == NULL) {
+        return no_memory(p);
+    }
+    const struct kl_stored_ctx ctx = {p->plan->time, p->ctx->cat, p->ctx->session};
+    enum kl_rc rc = kl_sql__bind_default(ctx, ns, text, p->arena, &e, p->err);
     if (rc != KL_OK) {
         /* Clamp the error position to the expression, because the enclosing "SELECT (" and ")" are not part of the
          * statement. */

@@ -20,6 +20,7 @@ struct kl_parser {
     struct kl_plan *plan;
     struct kl_arena *arena; /* arena for parsed values; the plan's arena if there is a plan */
     struct kl_params params;
+    struct kl_slice table_ns; /* namespace of the table that is being created or altered */
     struct kl_err *err;
 };
 

@@ -266,7 +266,7 @@ static void hint_syntax(const struct kl_parser *p) {
 }
 
 /* Rejects an unqualified call of a hidden function in the definition of a table, policy or index. Their expressions
- * are bound without the application's functions, so they would call the built-in one. */
+ * would call the built-in one, because a later function must not change their meaning. */
 static enum kl_rc reject_hidden_calls(const struct kl_parser *p) {
     enum kl_plan_kind kind = p->plan->kind;
     if (kind != KL_PLAN_CREATE_TABLE && kind != KL_PLAN_ALTER_TABLE && kind != KL_PLAN_CREATE_INDEX) {

@@ -294,6 +294,7 @@ static enum kl_rc bind_definition(
     const struct kl_sql_ctx *ctx, const struct kl_definition *d, struct kl_arena *arena, struct kl_err *err) {
     const struct kl_table *t = d->table;
     const char *text = kl_arena_dup(arena, d->text).ptr;
+    const struct kl_stored_ctx stored = {.time = KL_TIME_DEFAULTS, .cat = ctx->cat};
     struct kl_use use = {.location = -1, .name = text};
     struct kl_expr *e;
     if (text == NULL) {
@@ -317,12 +318,12 @@ static enum kl_rc bind_definition(
             kl_uses__add_sequence(text);
             return KL_OK;
         }
-        return kl_sql_bind_default(KL_TIME_DEFAULTS, d->column, arena, &e, err);
+        return kl_sql_bind_default(stored, t, d->column, arena, &e, err);
     case KL_DEFINITION_GENERATED:
         return kl_sql_bind_generated(t, text, d->column->type, arena, &e, err);
     case KL_DEFINITION_CHECK:
     case KL_DEFINITION_TOPIC:
-        return kl_sql_bind_check(KL_TIME_DEFAULTS, t, d->text, arena, &e, err);
+        return kl_sql_bind_check(stored, t, d->text, arena, &e, err);
     case KL_DEFINITION_INDEX:
         return kl_sql_bind_immutable(
             t, text, d->part == KL_PART_PREDICATE ? KL_STORED_PREDICATE : KL_STORED_KEY, arena, &e, err);

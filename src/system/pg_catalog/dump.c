@@ -5,6 +5,7 @@
 #include "base/json.h"
 #include "catalog/privilege.h"
 #include "catalog/sequence.h"
+#include "sql/bind/routine.h"
 #include "sql/command/show_create.h"
 #include "sql/depend/depend.h"
 
@@ -98,9 +99,33 @@ static void add_types(struct kl__dump *d, const struct kl_namespace *ns) {
     }
 }
 
-/* Adds the functions of a namespace. They are unchecked, because a body may use a later or a dropped object. */
-static void add_functions(struct kl__dump *d, const struct kl_namespace *ns) {
+static bool has_default_with_call(const struct kl_cat *cat) {
+    __attribute__((cleanup(kl_definitions_deinit))) struct kl_definitions list = {0};
+    kl_definitions_list(&list, cat);
+    for (size_t i = 0; i < list.n; i++) {
+        struct kl_definition *d = &list.items[i];
+        if (d->kind == KL_DEFINITION_DEFAULT && kl_definition_uses(d, cat, &d->uses, &(struct kl_err){0}) == KL_OK &&
+            kl_definition_embeds_function(d)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static bool returns_set(const struct kl_function *f) {
+    __attribute__((cleanup(kl_arena_deinit))) struct kl_arena arena;
+    struct kl_function_header header;
+    kl_arena_init(&arena, 0);
+    return kl_sql_function_header(f->definition, &arena, &header, &(struct kl_err){0}) == KL_OK && header.returns_set;
+}
+
+/* Adds the functions of a namespace that do or do not return sets. They are unchecked, because
+ * a body may use a later or a dropped object. */
+static void add_some_functions(struct kl__dump *d, const struct kl_namespace *ns, bool sets) {
     for (size_t i = 0; ns->functions != NULL && i < ns->functions->n; i++) {
+        if (returns_set(&ns->functions->all[i]) != sets) {
+            continue;
+        }
         struct kl_buf sql = {0};
         kl_sql_print_function(d->cat, ns->name, &ns->functions->all[i], &sql);
         d->text->failed |= sql.failed;
@@ -113,6 +138,12 @@ static void add_functions(struct kl__dump *d, const struct kl_namespace *ns) {
     }
 }
 
+static void add_scalar_functions(struct kl__dump *d, const struct kl_namespace *ns) {
+    add_some_functions(d, ns, false);
+}
+
+static void add_set_functions(struct kl__dump *d, const struct kl_namespace *ns) { add_some_functions(d, ns, true); }
+
 static enum kl_rc each_namespace(struct kl__dump *d, void (*add)(struct kl__dump *d, const struct kl_namespace *ns)) {
     for (size_t i = 0; i < kl_cat_n_namespaces(d->cat); i++) {
         const struct kl_namespace *ns = kl_cat_namespace_at(d->cat, i);
@@ -121,6 +152,15 @@ static enum kl_rc each_namespace(struct kl__dump *d, void (*add)(struct kl__dump
         }
     }
     return KL_OK;
+}
+
+/* Adds the functions that precede or follow the tables. They precede them only if a default needs that,
+ * because they can hide built-in functions that a table uses. SETOF can depend on a table. */
+static enum kl_rc add_functions(struct kl__dump *d, bool before_tables) {
+    if (has_default_with_call(d->cat) == before_tables) {
+        KL_TRY(each_namespace(d, add_scalar_functions));
+    }
+    return before_tables ? KL_OK : each_namespace(d, add_set_functions);
 }
 
 /* ---- sequences and tables ---- */

@@ -89,6 +89,13 @@ static void add_calls(struct kl__pg_rows *r, const struct kl__pg_object *o, cons
     }
 }
 
+static void add_expression_calls(struct kl__pg_rows *r, const struct kl__pg_object *o, struct kl_definition d) {
+    struct kl_uses uses;
+    (void)!kl_definition_uses(&d, r->catalog->cat, &uses, &(struct kl_err){0});
+    add_calls(r, o, &uses);
+    kl_uses_deinit(&uses);
+}
+
 /* Appends the dependencies of a function on its schema and on the types of its signature. */
 static enum kl_rc add_function_dependencies(struct kl__pg_rows *r, const struct kl__pg_object *o, struct kl_err *err) {
     struct kl_function_header h;
@@ -119,11 +126,7 @@ static void add_default_dependencies(struct kl__pg_rows *r, const struct kl__pg_
             add_dependency(r, o, s, 0, 'n');
         }
     } else if (d->kind == KL_DEFAULT_EXPR) {
-        const struct kl_definition expression = kl__pg_definition(o, KL_DEFINITION_DEFAULT, 0, d->value.s);
-        struct kl_uses uses;
-        (void)!kl_definition_uses(&expression, r->catalog->cat, &uses, &(struct kl_err){0});
-        add_calls(r, o, &uses);
-        kl_uses_deinit(&uses);
+        add_expression_calls(r, o, kl__pg_definition(o, KL_DEFINITION_DEFAULT, 0, d->value.s));
     }
 }
 
@@ -203,9 +206,18 @@ enum kl_rc kl__pg_fill_depend(struct kl__pg_rows *r, struct kl_err *err) {
             KL_TRY(add_function_dependencies(r, o, err));
         }
     }
-    KL__PG_EACH(o, r->catalog, KL__PG_CONSTRAINT) { add_constraint_dependencies(r, o); }
+    KL__PG_EACH(o, r->catalog, KL__PG_CONSTRAINT) {
+        add_constraint_dependencies(r, o);
+        if (o->letter == 'c') {
+            add_expression_calls(r, o, kl__pg_definition(o, KL_DEFINITION_CHECK, 0, o->check->expr));
+        }
+    }
     KL__PG_EACH(o, r->catalog, KL__PG_DEFAULT) { add_default_dependencies(r, o); }
-    KL__PG_EACH(o, r->catalog, KL__PG_POLICY) { add_dependency(r, o, o->relation, 0, 'a'); }
+    KL__PG_EACH(o, r->catalog, KL__PG_POLICY) {
+        add_dependency(r, o, o->relation, 0, 'a');
+        add_expression_calls(r, o, kl__pg_definition(o, KL_DEFINITION_POLICY, KL_PART_USING, o->policy->using));
+        add_expression_calls(r, o, kl__pg_definition(o, KL_DEFINITION_POLICY, KL_PART_CHECK, o->policy->check));
+    }
     KL__PG_EACH(o, r->catalog, KL__PG_RULE) { KL_TRY(add_rule_dependencies(r, o, err)); }
     return KL_OK;
 }

@@ -339,18 +339,19 @@ static enum kl_rc bind_expressions(struct acting *a) {
     const struct kl_table *t = a->reference->child;
     struct kl_arena *arena = &a->dml->keys->arena;
     struct kl_expr *e = NULL;
+    const struct kl_stored_ctx ctx = {a->dml->ev.time, a->dml->writer->cat, a->dml->cmd->ctx->session};
     a->checks.checks = KL_ARENA_ARRAY(arena, const struct kl_expr *, t->n_checks + 1);
     if (a->checks.checks == NULL) {
         return fail_too_large(a->dml);
     }
     for (size_t i = 0; i < t->n_checks; i++) {
-        KL_TRY(kl_sql_bind_check(a->dml->ev.time, t, kl_slice_str(t->checks[i].expr), arena, &e, a->dml->err));
+        KL_TRY(kl_sql_bind_check(ctx, t, kl_slice_str(t->checks[i].expr), arena, &e, a->dml->err));
         a->checks.checks[a->checks.n_checks++] = e;
     }
     for (size_t i = 0; i < a->reference->key->n_cols; i++) {
         const struct kl_column *c = &t->cols[a->reference->cols[i]];
         if (c->def.kind == KL_DEFAULT_EXPR) {
-            KL_TRY(kl_sql_bind_default(a->dml->ev.time, c, arena, &e, a->dml->err));
+            KL_TRY(kl_sql_bind_default(ctx, t, c, arena, &e, a->dml->err));
         }
         a->defaults[i] = e;
     }

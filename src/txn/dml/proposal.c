@@ -2,6 +2,7 @@
 #include "catalog/reference.h"
 #include "storage/jobs/tasks.h"
 #include "txn/dml/proposal.h"
+#include "catalog/compare.h"
 
 #include <stdlib.h>
 
@@ -65,14 +66,37 @@ static bool has_same_columns(const struct kl__proposal *p) {
     return true;
 }
 
+enum kl_rc kl__proposal_check_functions(
+    const struct kl_table *committed, const struct kl_cat *cat, const struct kl_cat *draft, struct kl_err *err) {
+    if (!kl_cat_functions_differ(cat, draft)) {
+        return KL_OK;
+    }
+    const struct kl_stored_ctx no_functions = {.time = KL_TIME_DEFAULTS};
+    const struct kl_table *t = kl_cat_table_by_id(draft, committed->id);
+    __attribute__((cleanup(kl_arena_deinit))) struct kl_arena arena;
+    kl_arena_init(&arena, SCRATCH_BYTES);
+    for (const struct kl_check *c = t->checks; c < t->checks + t->n_checks; c++) {
+        struct kl_expr *e;
+        if (!has_check(committed, c) &&
+            kl_sql_bind_check(no_functions, t, kl_slice_str(c->expr), &arena, &e, err) != KL_OK) {
+            kl_fail(err, KL_E_UNSUPPORTED,
+                "with several groups, a transaction that changes functions cannot add check constraint \"%s\"",
+                c->name);
+            kl_err_hint(err, "Commit the functions first.");
+            return KL_E_UNSUPPORTED;
+        }
+    }
+    return KL_OK;
+}
+
 /* Binds the constraints that the committed table does not guarantee. */
-static enum kl_rc bind_constraints(struct kl__proposal *p, struct kl_err *err) {
+static enum kl_rc bind_constraints(struct kl__proposal *p, const struct kl_cat *cat, struct kl_err *err) {
+    const struct kl_stored_ctx ctx = {.time = KL_TIME_DEFAULTS, .cat = cat};
     struct kl_table *t = p->table;
     p->checks = kl_xcalloc(t->n_checks + 1, sizeof(*p->checks));
     for (size_t i = 0; i < t->n_checks; i++) {
         if (!has_check(p->committed, &t->checks[i]) || !has_same_columns(p)) {
-            KL_TRY(
-                kl_sql_bind_check(KL_TIME_DEFAULTS, t, kl_slice_str(t->checks[i].expr), &p->arena, &p->checks[i], err));
+            KL_TRY(kl_sql_bind_check(ctx, t, kl_slice_str(t->checks[i].expr), &p->arena, &p->checks[i], err));
         }
     }
     for (size_t i = 0; i < t->n_foreign_keys; i++) {
@@ -107,7 +131,7 @@ enum kl_rc kl__proposals_decode(
         p->committed = committed;
         p->next = *list;
         *list = p;
-        KL_TRY(bind_constraints(p, err));
+        KL_TRY(bind_constraints(p, cat, err));
     }
     return KL_OK;
 }

@@ -26,6 +26,10 @@ struct kl__proposal {
 /* Appends the proposal to replace a table with its definition in `draft`. */
 enum kl_rc kl__proposal_encode(
     const struct kl_table *committed, const struct kl_cat *draft, struct kl_buf *out, struct kl_err *err);
+/* Fails if a new check constraint calls a function while `draft` has other functions than the committed catalog `cat`,
+ * with which the other groups would validate it. */
+enum kl_rc kl__proposal_check_functions(
+    const struct kl_table *committed, const struct kl_cat *cat, const struct kl_cat *draft, struct kl_err *err);
 /* Adds proposals to a list, which the caller frees in any case. Omits those whose table has changed in `cat`, because
  * they have been committed or never will be. */
 enum kl_rc kl__proposals_decode(

@@ -85,7 +85,7 @@ async function testRestore(t: TestContext, from: Server, original: State) {
 }
 
 test('each kind of object is listed and has a sample', () => {
-  assert.deepEqual(Object.keys(SAMPLES).sort(), [...KINDS].sort());
+  assert.deepEqual(Object.keys(SAMPLES).sort(), [...new Set(KINDS)].sort());
   const required = [
     ...namesIn('api/statements.def', /^KL_STATEMENT\(CREATE_(?!TABLE_AS)(\w+)/gm),
     ...namesIn('src/sql/depend/depend.h', /^ +KL_DEFINITION_(?!COLUMN)(\w+),/gm),

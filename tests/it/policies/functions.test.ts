@@ -1,11 +1,13 @@
 // Tests inlined functions in queries, policies and live queries, with the privileges of ordinary users.
 import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
 import { after, before, test } from 'node:test';
+import { awaitJob, jobOf } from '../lib/cold.js';
 import { Copy } from '../lib/copy.js';
 import type { Client } from '../lib/http.js';
 import { Agent } from '../lib/mcp.js';
 import { eventually } from '../lib/random.js';
-import { Server } from '../lib/server.js';
+import { cleanEnv, cliBinary, Server } from '../lib/server.js';
 import { Wire } from '../lib/wire.js';
 
 let server: Server;
@@ -156,4 +158,35 @@ test("the caller's search path and settings do not reach a function in a policy"
   const wire = await Wire.connect(server, { user: 'token', password: ann.token });
   await wire.rows("SET search_path = other; SET app.room = '8'");
   assert.equal(await text(wire, 'SELECT id FROM app.guarded'), '1');
+});
+
+test('defaults and checks need EXECUTE, and cannot read tables', async () => {
+  await root.all(`CREATE FUNCTION app.secret() RETURNS INT SECURITY DEFINER RETURN 42;
+    CREATE FUNCTION app.positive(n INT) RETURNS BOOL RETURN n > 0;
+    CREATE USER TABLE app.codes (n INT DEFAULT secret() CHECK (positive(n)))`);
+  await ann.ok('INSERT INTO app.codes VALUES (1)');
+  assert.equal(await state('INSERT INTO app.codes DEFAULT VALUES', ann), '42501');
+  assert.equal(await state('ALTER TABLE app.codes ADD CHECK (plain(n))'), '0A000');
+  assert.equal(await state('ALTER TABLE app.codes ADD b BOOL DEFAULT seen(1)'), '0A000');
+  assert.equal(await state('CREATE INDEX ON app.codes (app.positive(n))'), '0A000');
+  assert.equal(await state('CREATE OR REPLACE FUNCTION app.positive(n INT) RETURNS BOOL RETURN app.plain(n)'), '2BP01');
+});
+
+test('dumps and backups restore the definitions that call functions', async () => {
+  const kalam = (args: string[], input?: string) =>
+    execFileSync(cliBinary, ['-p', String(server.port), ...args], { input, stdio: 'pipe', env: cleanEnv(server.dir) });
+  const job = async (sql: string) => {
+    const result = await awaitJob(root, jobOf(await root.message(sql))!);
+    assert.equal(result.status, 'completed', JSON.stringify(result));
+  };
+  await root.ok('DROP TABLE app.passages');
+  const dump = String(kalam(['dump', 'app']));
+  await job("BACKUP DATABASE app TO 'b/app'");
+  for (const restore of [async () => kalam([], dump), () => job("RESTORE DATABASE app FROM 'b/app'")]) {
+    await root.ok('DROP NAMESPACE app CASCADE');
+    await restore();
+    assert.equal(await text(ann, 'SELECT id, n FROM app.guarded, app.codes'), '1,1');
+    assert.equal(await text(root, 'INSERT INTO app.codes DEFAULT VALUES RETURNING n'), '42');
+    assert.equal(await state('INSERT INTO app.codes VALUES (0)', ann), '23514');
+  }
 });

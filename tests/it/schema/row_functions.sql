@@ -49,6 +49,9 @@ SELECT parity(id) + 1, count(*) FROM book GROUP BY parity(id) ORDER BY 1
 CREATE FUNCTION is_full(s int) RETURNS bool LANGUAGE plpgsql
   AS 'DECLARE n int; BEGIN SELECT count(*) INTO n FROM book WHERE shelf = s; RETURN n > 1; END'
 SELECT id, is_full(shelf) FROM book ORDER BY id
+CREATE FUNCTION lowest() RETURNS int LANGUAGE plpgsql
+  AS 'DECLARE n int; BEGIN SELECT id, title INTO n FROM book ORDER BY id; RETURN n; END'; SELECT lowest()
+CREATE FUNCTION pair(OUT a int, OUT b int) RETURNS int LANGUAGE sql AS 'SELECT 1, 2'
 CREATE FUNCTION moods(m mood) RETURNS TABLE (v mood, n numeric) LANGUAGE sql AS $$ VALUES (m, 1.25), ('sad', 2.25) $$
 SELECT * FROM moods('happy') ORDER BY v
 CREATE VIEW first_shelf AS SELECT * FROM on_shelf(); CREATE VIEW two_ids AS SELECT ids(2)
@@ -59,3 +62,21 @@ DROP FUNCTION ids
 DROP TABLE book
 DROP TABLE book CASCADE
 SELECT * FROM first_shelf
+CREATE TABLE odd (id int PRIMARY KEY, n int DEFAULT parity(3) CHECK (parity(n) = 1))
+INSERT INTO odd (id) VALUES (1) RETURNING n
+UPDATE odd SET n = 2 WHERE id = 1
+CREATE FUNCTION code() RETURNS text RETURN md5(random()::text); INSERT INTO odd VALUES (2, 3)
+ALTER TABLE odd ADD c text DEFAULT code(), ADD d int DEFAULT doubled()
+SELECT count(DISTINCT c), sum(d) FROM odd
+ALTER TABLE odd ADD CHECK (parity(id) = 1)
+BEGIN; CREATE FUNCTION small(k int) RETURNS bool RETURN k < 9; ALTER TABLE odd ADD CHECK (small(id));
+  ALTER TABLE odd ADD e bool DEFAULT small(1); COMMIT
+ALTER TABLE odd RENAME n TO parity; ALTER TABLE odd ALTER d TYPE bigint, ALTER d SET DEFAULT doubled(1)
+INSERT INTO odd (id) VALUES (9)
+CREATE OR REPLACE FUNCTION small(k int) RETURNS bool RETURN k < 99
+INSERT INTO odd (id) VALUES (9) RETURNING parity, d, e
+CREATE TABLE kid (up int DEFAULT parity(1) CHECK (small(up)) REFERENCES odd ON DELETE SET DEFAULT)
+INSERT INTO kid VALUES (9); DELETE FROM odd WHERE id = 9; SELECT * FROM kid
+ALTER TABLE IF EXISTS absent ADD x int DEFAULT parity(1) + 1
+DROP FUNCTION small
+DROP FUNCTION code

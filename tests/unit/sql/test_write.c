@@ -476,7 +476,8 @@ static void checks(void **state) {
     for (size_t i = 0; i < KL_LEN(bad); i++) {
         struct kl_expr *e;
         kl_err_clear(&db.err);
-        enum kl_rc rc = kl_sql_bind_check(KL_TIME_DEFAULTS, t, kl_slice_str(bad[i].expr), &db.arena, &e, &db.err);
+        enum kl_rc rc = kl_sql_bind_check(
+            (struct kl_stored_ctx){.time = KL_TIME_DEFAULTS}, t, kl_slice_str(bad[i].expr), &db.arena, &e, &db.err);
         if (rc != bad[i].rc || !strstr(db.err.msg, bad[i].msg)) {
             fail_msg("%s: %s \"%s\"", bad[i].expr, kl_rc_name(rc), db.err.msg);
         }
