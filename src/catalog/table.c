@@ -253,12 +253,12 @@ enum kl_rc kl_table_encode_pk(
     return kl_pk_encode(key, t->n_pk, kl_table_any_scale(t, t->pk, t->n_pk), out, err);
 }
 
-/* Returns the type that a column has instead of a PostgreSQL type that cannot be declared, such as name or oid. */
+/* Returns the type that a column has instead of one that cannot be declared, such as oid or that of _seq. */
 static struct kl_type declarable(struct kl_type t) {
     if (t.pg != KL_PG_VARCHAR && t.pg != KL_PG_BPCHAR && t.pg != KL_PG_JSON) {
         t.pg = KL_PG_DEFAULT;
     }
-    return t;
+    return kl_type_is_integer(t.id) ? kl_type_unmodified(t) : t;
 }
 
 /* Returns the column type for a query's arrays, which is TEXT if no array column can hold them. */

@@ -55,7 +55,7 @@ static enum kl_rc find_label(const struct operation *o, const struct kl_val *v, 
 
 int32_t kl_type_pg_modifier(struct kl_type t) {
     uint8_t id = kl_type_scalar(t).id;
-    if (t.modifier == 0) {
+    if (t.modifier == 0 || kl_type_is_integer(id)) {
         return -1;
     }
     if (kl_type_is_temporal(id)) {

@@ -51,7 +51,7 @@ static struct kl_type common_decimal(struct kl_type a, struct kl_type b) {
 
 static struct kl_type common_number(struct kl_type a, struct kl_type b) {
     if (kl_type_is_integer(a.id) && kl_type_is_integer(b.id)) {
-        return rank(a.id) > rank(b.id) ? a : b;
+        return kl_type_unmodified(rank(a.id) > rank(b.id) ? a : b);
     }
     bool exact =
         (kl_type_is_integer(a.id) || a.id == KL_T_DECIMAL) && (kl_type_is_integer(b.id) || b.id == KL_T_DECIMAL);

@@ -17,6 +17,7 @@
 #include "sql/settings/settings.h"
 #include "storage/shard/peer_requests.h"
 #include "storage/shard/pool.h"
+#include "sql/expr/seq.h"
 
 #include <stdlib.h>
 
@@ -56,7 +57,7 @@ static enum kl_rc query_begin(struct kl_sink *s, const struct kl_sink_col *cols,
     c->n_query_cols = n;
     for (size_t i = 0; i < n; i++) {
         c->keep[i] = !kl_slice_eq_str(cols[i].name, "_seq") && !kl_slice_eq_str(cols[i].name, "_deleted");
-        c->is_seq[i] = kl_plan_output_is_seq(c->ddl->stmt->bound.plan->query, cols, n, i);
+        c->is_seq[i] = kl_type_is_seq(cols[i].type);
         if (c->keep[i]) {
             c->cols[c->n_table_cols++] = cols[i];
         }

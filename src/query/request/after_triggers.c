@@ -108,13 +108,13 @@ static enum kl_rc check_tables(const struct firing *f, const struct kl_plan *p, 
 /* ---- statements ---- */
 
 /* Describes the rows of a statement in *ret, with a copy of the first row. */
-static enum kl_rc keep_result(struct firing *f, const struct kl_plan *p, const struct kl__rows *rows,
-    struct kl_routine_result *ret, struct kl_err *err) {
+static enum kl_rc keep_result(
+    struct firing *f, const struct kl__rows *rows, struct kl_routine_result *ret, struct kl_err *err) {
     *ret = (struct kl_routine_result){.n_rows = rows->n, .returns_rows = true};
     if (f->frame.at->discards_rows) {
         return KL_OK;
     }
-    KL_TRY(kl__check_stored_seqs(p, rows, err));
+    KL_TRY(kl__check_stored_seqs(rows, 0, err));
     const struct kl_val *first = kl__rows_next(rows, &(struct kl__rows_pos){0});
     ret->n_columns = rows->n_cols;
     ret->first_row = KL_ARENA_ARRAY(&f->arena, struct kl_val, rows->n_cols + 1);
@@ -134,7 +134,7 @@ static enum kl_rc run_query(
     struct kl__rows *rows = kl__rows_new(r->ctx.charge);
     enum kl_rc rc = kl__read(r, b, &rows->sink, kl__run_worker(r), err);
     if (rc == KL_OK) {
-        rc = keep_result(f, b->plan, rows, ret, err);
+        rc = keep_result(f, rows, ret, err);
     }
     kl__rows_free(rows);
     return rc;
@@ -157,7 +157,7 @@ static enum kl_rc run_write(
     KL_TRY(rc);
     ret->n_rows = write->affected + write->unchanged;
     if (write->returning != NULL) {
-        KL_TRY(keep_result(f, p, write->returning, ret, err));
+        KL_TRY(keep_result(f, write->returning, ret, err));
     }
     return fire_queue(f->txn, write->triggers, f->depth + 1, err);
 }

@@ -4,13 +4,13 @@
 #include "query/request/run.h"
 #include "txn/txn.h"
 #include "types/cost.h"
+#include "sql/expr/seq.h"
 
 struct kl__buffered_result {
     struct kl__buffered_result *next;
     size_t statement;
     struct kl_slice as_user;
-    struct kl__rows *rows;      /* the result's rows, or NULL if the result is a message */
-    const struct kl_plan *plan; /* plan that produced the rows; borrowed from the statement */
+    struct kl__rows *rows; /* the result's rows, or NULL if the result is a message */
     uint64_t n;
     struct kl_slice message;
     struct kl_result_fields fields;
@@ -34,8 +34,6 @@ static enum kl_rc results_begin(struct kl_sink *s, const struct kl_sink_col *col
         return kl_fail_memory_limit(err);
     }
     r->rows = kl__rows_new(a->request->charge);
-    const struct kl__run *run = a->request->run;
-    r->plan = run->stmts[run->current].bound.plan;
     return r->rows->sink.begin(&r->rows->sink, cols, n, err);
 }
 
@@ -113,12 +111,12 @@ static void replace_seqs(const struct kl__rows *rows, size_t column, const struc
     }
 }
 
-enum kl_rc kl__send_result_rows(const struct kl__rows *rows, const struct kl_plan *plan, const struct kl__workspace *ws,
-    struct kl_sink *to, struct kl_err *err) {
+enum kl_rc kl__send_result_rows(
+    const struct kl__rows *rows, const struct kl__workspace *ws, struct kl_sink *to, struct kl_err *err) {
     struct kl__rows_pos pos = {0};
     const struct kl_val *vals;
     for (size_t i = 0; ws != NULL && i < rows->n_cols; i++) {
-        if (kl_plan_output_is_seq(plan, rows->cols, rows->n_cols, i)) {
+        if (kl_type_is_seq(rows->cols[i].type)) {
             replace_seqs(rows, i, ws);
         }
     }
@@ -139,7 +137,7 @@ enum kl_rc kl__results_send(const struct kl__results *a, const struct kl__worksp
             a->request->result = r->fields;
             to->message(to, r->n, r->message);
         } else {
-            KL_TRY(kl__send_result_rows(r->rows, r->plan, ws, to, err));
+            KL_TRY(kl__send_result_rows(r->rows, ws, to, err));
         }
     }
     return KL_OK;

@@ -27,9 +27,8 @@ void kl__results_clear(struct kl__results *a);
 /* Sends the buffered results to the request's sink in their original order. If the transaction's workspace ws is not
  * NULL, its provisional _seq values are replaced with the committed values, or with NULL if it has not committed. */
 enum kl_rc kl__results_send(const struct kl__results *a, const struct kl__workspace *ws, struct kl_err *err);
-/* Sends the rows of one statement to `to`, replacing provisional _seq values as kl__results_send does. The plan
- * identifies the columns that hold a _seq. */
-enum kl_rc kl__send_result_rows(const struct kl__rows *rows, const struct kl_plan *plan, const struct kl__workspace *ws,
-    struct kl_sink *to, struct kl_err *err);
+/* Sends the rows of one statement to `to`, replacing provisional _seq values as kl__results_send does. */
+enum kl_rc kl__send_result_rows(
+    const struct kl__rows *rows, const struct kl__workspace *ws, struct kl_sink *to, struct kl_err *err);
 
 #endif

@@ -304,7 +304,7 @@ void kl__write_init(struct kl__run *r, const struct kl_bound *b, struct kl__writ
 enum kl_rc kl__write_query(
     struct kl__run *r, struct kl__write *x, struct kl__worker *w, struct kl_arena *arena, struct kl_err *err);
 /* Fails if rows that may be stored contain the _seq of an uncommitted row, which is only provisional. */
-enum kl_rc kl__check_stored_seqs(const struct kl_plan *query, const struct kl__rows *rows, struct kl_err *err);
+enum kl_rc kl__check_stored_seqs(const struct kl__rows *rows, size_t first_col, struct kl_err *err);
 /* Sends the result of a write: its RETURNING rows or the number of changed rows. ws is the workspace of the committed
  * optimistic transaction in which x ran, or NULL. */
 enum kl_rc kl__write_send_result(

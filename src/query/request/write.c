@@ -30,7 +30,7 @@ enum kl_rc kl__write_send_result(
     struct kl__run *r, const struct kl__write *x, const struct kl__workspace *ws, struct kl_err *err) {
     const struct kl_plan *p = x->bound->plan;
     if (p->write->n_returning > 0) {
-        return kl__send_result_rows(x->returning, p, ws, r->request->sink, err);
+        return kl__send_result_rows(x->returning, ws, r->request->sink, err);
     }
     const char *verb = "Deleted";
     if (p->kind == KL_PLAN_INSERT) {

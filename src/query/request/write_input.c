@@ -2,16 +2,17 @@
 #include "query/request/cross_shard.h"
 #include "query/request/run.h"
 #include "storage/shard/pool.h"
+#include "sql/expr/seq.h"
 
 void kl__write_init(struct kl__run *r, const struct kl_bound *b, struct kl__write *x) {
     *x = (struct kl__write){.ctx = &r->ctx, .bound = b};
 }
 
-enum kl_rc kl__check_stored_seqs(const struct kl_plan *query, const struct kl__rows *rows, struct kl_err *err) {
-    for (size_t i = 0; i < rows->n_cols; i++) {
+enum kl_rc kl__check_stored_seqs(const struct kl__rows *rows, size_t first_col, struct kl_err *err) {
+    for (size_t i = first_col; i < rows->n_cols; i++) {
         struct kl__rows_pos pos = {0};
         const struct kl_val *vals;
-        bool is_seq = kl_plan_output_is_seq(query, rows->cols, rows->n_cols, i);
+        bool is_seq = kl_type_is_seq(rows->cols[i].type);
         while (is_seq && (vals = kl__rows_next(rows, &pos)) != NULL) {
             if (!vals[i].null) {
                 KL_TRY(kl_check_committed_seq(vals[i].i, err));
@@ -40,5 +41,6 @@ enum kl_rc kl__write_query(
             p->table->qualified.ptr);
         return KL_E_INVALID_SQL;
     }
-    return kl__check_stored_seqs(q.plan, x->input_rows, err);
+    /* For UPDATE and DELETE, the first column only identifies the row. */
+    return kl__check_stored_seqs(x->input_rows, p->kind == KL_PLAN_INSERT ? 0 : 1, err);
 }

@@ -7,6 +7,7 @@
 #include "sql/expr/key.h"
 #include "sql/expr/record.h"
 #include "sql/expr/catalog.h"
+#include "sql/expr/seq.h"
 
 #define GROUPING_ARGS_MAX 31
 
@@ -265,6 +266,10 @@ static enum kl_rc bind_arguments(
                 converts_row ? kl_expr_record_json(&b->eb, &args[i], err) : kl_expr_oid_as_name(&b->eb, &args[i], err));
         }
         KL_TRY(agg->distinct ? kl_type_check_comparable(args[i]->type, err) : KL_OK);
+        if (agg->kind != KL_AGG_COUNT && agg->kind != KL_AGG_MIN && agg->kind != KL_AGG_MAX &&
+            agg->kind != KL_AGG_ANY_VALUE) {
+            KL_TRY(kl_expr_committed_seq(&b->eb, &args[i], err));
+        }
         KL_TRY(coerce_argument(b, f, agg->kind, args, i, err));
     }
     agg->arg = args[0];
@@ -296,10 +301,10 @@ static enum kl_rc bind_type(struct kl_binder *b, const PgQuery__FuncCall *f, str
     }
     KL_TRY(rc);
 
-    /* As in PostgreSQL, a varchar result becomes text, and a modifier is lost. The values of CHAR(n) need theirs. */
+    /* As in PostgreSQL, a varchar result becomes text, and a modifier is lost. CHAR(n) and _seq need theirs. */
     if (agg->type.pg == KL_PG_VARCHAR) {
         agg->type = KL_TYPE(TEXT);
-    } else if (agg->type.id != KL_T_ARRAY && !kl_type_is_padded(agg->type)) {
+    } else if (agg->type.id != KL_T_ARRAY && !kl_type_is_padded(agg->type) && !kl_type_is_seq(agg->type)) {
         agg->type = kl_type_unmodified(agg->type);
     }
     if (kl_agg_is_ordered_set(agg->kind) && agg->second != NULL && agg->second->type.id == KL_T_ARRAY) {
@@ -333,7 +338,7 @@ static enum kl_rc bind_ordered_set(
     }
     KL_TRY(bind_direction(b, sort, &sorted, &key, err));
     KL_TRY(kl_sql__bind_expr(b, sort->node, &value, err));
-    KL_TRY(kl_type_check_comparable(value->type, err));
+    KL_TRY(kl_expr_committed_seq(&b->eb, &value, err));
     bool has_array = false;
     if (f->n_args > 0) {
         KL_TRY(kl_sql__bind_expr(b, f->args[0], &fraction, err));

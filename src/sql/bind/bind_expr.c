@@ -108,7 +108,8 @@ enum kl_rc kl_sql__bind_slot(struct kl_binder *b, int col, struct kl_expr **ret,
         type = t->cols[col].type;
     } else if (col == KL_COL_SEQ) {
         index = t->n_cols;
-        type = KL_TYPE(BIGINT);
+        /* Constraints and policies only test the value, and must also accept uncommitted rows. */
+        type = b->ctx == NULL || b->eb.in_policy ? KL_TYPE(BIGINT) : kl_sql__sink_col(t, col).type;
     } else {
         index = t->n_cols + 1;
         type = KL_TYPE(BOOLEAN);

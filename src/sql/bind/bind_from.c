@@ -163,7 +163,7 @@ static enum kl_rc bind_view(
         return kl_fail(p->err, KL_E_INVALID_SQL, "views are nested too deeply (at most %d levels)", VIEWS_MAX);
     }
     KL_TRY(kl_planner__charge(p, strlen(view->view_sql)));
-    KL_TRY(kl_sql__parse_view(to->scope->binder.ctx, view, &tree, p->err));
+    KL_TRY(kl_pg__parse(view->view_sql, false, &tree, p->err));
     p->changed_us = 0;
     p->view_depth++;
     kl_uses__add_view_depth(p->view_depth);

@@ -16,6 +16,7 @@
 #include "sql/expr/slots.h"
 #include "sql/expr/key.h"
 #include "sql/bind/bind_rows.h"
+#include "sql/expr/seq.h"
 
 #define KEYS_MAX 128 /* maximum number of columns that one subquery comparison can have */
 
@@ -212,7 +213,8 @@ static enum kl_rc bind_array(struct kl_select_scope *s, const PgQuery__SubLink *
     KL_TRY(kl_planner__new_relation(p, NULL, l.query, &r));
     KL_TRY(kl_query__add(p, &all, r, false));
     KL_TRY(kl_planner__variable(p, r, 0, l.query->select.output[0]->type, true, &element));
-    KL_TRY(kl_agg_type(KL_AGG_ARRAY, l.query->select.cols[0].type, &agg.type, p->err));
+    KL_TRY(kl_expr_committed_seq(p->eb, &element, p->err));
+    KL_TRY(kl_agg_type(KL_AGG_ARRAY, element->type, &agg.type, p->err));
     KL_TRY(kl_expr_result(p->eb, 0, agg.type, true, &result, p->err));
     agg.arg = element;
     all.select = (struct kl_select){.output = (const struct kl_expr **)&result,

@@ -5,6 +5,7 @@
 #include "sql/bind/binder.h"
 #include "sql/bind/search_path.h"
 #include "auth/privilege.h"
+#include "sql/expr/seq.h"
 
 #define MAX_DEPTH 512 /* maximum expression depth that is searched for a result column's name */
 
@@ -311,7 +312,8 @@ int kl_sql__column(const struct kl_table *t, struct kl_slice name) {
 
 struct kl_sink_col kl_sql__sink_col(const struct kl_table *t, int col) {
     if (col == KL_COL_SEQ) {
-        return (struct kl_sink_col){.name = KL_S("_seq"), .type = KL_TYPE(BIGINT), .flags = KL_COL_NOT_NULL};
+        struct kl_type type = kl_table_is_stored(t) ? KL_TYPE_SEQ : KL_TYPE(BIGINT);
+        return (struct kl_sink_col){.name = KL_S("_seq"), .type = type, .flags = KL_COL_NOT_NULL};
     }
     if (col == KL_COL_DELETED) {
         return (struct kl_sink_col){.name = KL_S("_deleted"), .type = KL_TYPE(BOOLEAN), .flags = KL_COL_NOT_NULL};
@@ -430,11 +432,6 @@ static const char *name_of(const PgQuery__Node *n, int *strength, unsigned depth
         name = last_string(n->a_indirection->indirection, n->a_indirection->n_indirection);
         return name ? name : name_of(n->a_indirection->arg, strength, depth + 1);
     case PG_QUERY__NODE__NODE_FUNC_CALL:
-        if (n->func_call->n_args == 1 && kl_slice_eq_str(kl_sql__func_name(n->func_call), KL_COMMITTED_SEQ)) {
-            /* name the column after the argument, because seq_columns.c added this internal :committed_seq call to the
-             * client's statement */
-            return name_of(n->func_call->args[0], strength, depth + 1);
-        }
         name = last_string(n->func_call->funcname, n->func_call->n_funcname);
         break;
     case PG_QUERY__NODE__NODE_A_EXPR:

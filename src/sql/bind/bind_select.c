@@ -13,6 +13,7 @@
 #include "sql/bind/table_expressions.h"
 #include "sql/expr/uses.h"
 #include "sql/expr/key.h"
+#include "sql/expr/seq.h"
 
 /* Returns the error on which the caller binds the query again with kl_sql__bind_joins, if its context allows joins. */
 static enum kl_rc needs_joins(struct kl_err *err, const char *what) {
@@ -341,6 +342,7 @@ static enum kl_rc bind_count(
     enum kl_rc rc = kl_sql__bind_expr(b, n, &e, err);
     b->no_columns = NULL;
     KL_TRY(rc);
+    KL_TRY(kl_expr_committed_seq(&b->eb, &e, err));
     if (kl_expr_type(e).id != KL_T_BIGINT) {
         KL_TRY(kl_expr_cast(&b->eb, e, KL_TYPE(BIGINT), 0, &e, err));
     }

@@ -271,25 +271,6 @@ enum kl_rc kl_sql__check_deleted(struct kl_binder *b, const PgQuery__Node *where
 /* Applies kl_sql__check_deleted to a SELECT, including the queries in its FROM, WITH and set operations. */
 enum kl_rc kl_sql__check_deleted_select(struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_err *err);
 
-/* ---- seq_columns.c ---- */
-#define KL_COMMITTED_SEQ                                                                                               \
-    ":committed_seq" /* internal function that fails on the provisional _seq (row version) of an uncommitted row */
-struct kl_seq_outputs {
-    /* the result columns that hold a row version (_seq): those of the SELECT or RETURNING list, and those of an
-     * INSERT's source query */
-    const struct kl_seq_output *result, *source;
-    size_t n_result, n_source;
-};
-/* Finds the result columns of a statement that hold a row version (_seq). Wherever a _seq is stored or computed with,
- * adds a call to the tree that rejects the provisional _seq of an uncommitted row. The lists in *ret are allocated in
- * `arena`. */
-enum kl_rc kl_sql__track_seq(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__Node *statement,
-    struct kl_arena *arena, struct kl_seq_outputs *ret, struct kl_err *err);
-/* Parses the query of a view and adds the checks against provisional _seq values, as kl_sql__track_seq does. The caller
- * frees the tree as for kl_pg__parse. */
-enum kl_rc kl_sql__parse_view(
-    const struct kl_sql_ctx *ctx, const struct kl_table *view, PgQuery__ParseResult **ret, struct kl_err *err);
-
 /* ---- bind_star.c ---- */
 struct kl_star_column {
     const char *rel; /* relation name that qualifies the column, or NULL if it has no qualifier */

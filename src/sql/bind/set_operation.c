@@ -2,6 +2,7 @@
 #include "sql/bind/bind_item.h"
 #include "sql/bind/bind_rows.h"
 #include "types/array.h"
+#include "sql/expr/seq.h"
 
 struct arms {
     struct kl_select_scope *scope;
@@ -96,8 +97,8 @@ static enum kl_rc unify_columns(struct arms *a) {
 
 /* Returns the type of a column of a recursion, in which a scale or a length may change from row to row. */
 static struct kl_type carried_type(struct kl_type t) {
-    if (kl_type_is_padded(t)) {
-        return t; /* the values of the initial query depend on the length */
+    if (kl_type_is_padded(t) || kl_type_is_seq(t)) {
+        return t; /* the values of the initial query depend on the modifier */
     }
     return t.id == KL_T_DECIMAL ? KL_TYPE(DECIMAL) : kl_type_unmodified(t);
 }
@@ -171,6 +172,12 @@ static enum kl_rc cast_recursive_column(struct arms *a, size_t c, const char *na
     struct kl_planner *p = a->scope->planner;
     struct kl_scope_column *first = &a->items[0].columns[c];
     struct kl_expr *e = a->items[1].columns[c].expr;
+    if (kl_type_is_seq(first->expr->type) && !kl_type_is_seq(e->type)) {
+        KL_TRY(kl_expr_committed_seq(p->eb, &first->expr, p->err));
+        a->queries[0]->select.output[c] = first->expr;
+        first->result_col.type = first->expr->type;
+    }
+
     struct kl_type type = carried_type(first->expr->type), common = type;
     KL_TRY(kl_expr__check_enums(type, e->type, "UNION", p->err));
     bool fits = kl_type_is_padded(type) ? kl_type_identical(type, e->type) : kl_type_common(type, e->type, &common);

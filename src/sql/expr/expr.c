@@ -12,6 +12,7 @@
 #include "sql/expr/node.h"
 #include "types/array.h"
 #include "types/cost.h"
+#include "sql/expr/seq.h"
 
 /* maximum number of nodes in an expression, counting a shared node at each use; sharing, as of the row operand of IN,
  * multiplies the count at each nesting level */
@@ -51,11 +52,15 @@ enum kl_rc kl_expr__node(struct kl_expr_builder *b, enum kl_expr_kind kind, stru
     }
     unsigned deepest = 0;
     uint64_t size = 1;
+    bool computes = kind == KL_EXPR_KIND_OP || kind == KL_EXPR_KIND_CAST || kind == KL_EXPR_KIND_CALL;
     for (size_t i = 0; i < n; i++) {
         e->args[i] = args[i];
-        e->flags |= args[i]->flags;
-        deepest = KL_MAX(deepest, args[i]->depth);
-        size += args[i]->size;
+        if (computes && !kl_type_is_seq(e->type)) {
+            KL_TRY(kl_expr_committed_seq(b, &e->args[i], err));
+        }
+        e->flags |= e->args[i]->flags;
+        deepest = KL_MAX(deepest, e->args[i]->depth);
+        size += e->args[i]->size;
     }
     if (size > MAX_SIZE) {
         return kl_fail(err, KL_E_TOO_LARGE, "expression is too large: it expands to more than %d nodes", MAX_SIZE);

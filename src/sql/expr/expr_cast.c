@@ -14,6 +14,7 @@
 #include "sql/expr/key.h"
 #include "sql/expr/uses.h"
 #include "sql/expr/record.h"
+#include "sql/expr/seq.h"
 
 /* ---- evaluating ---- */
 
@@ -426,6 +427,12 @@ enum kl_rc kl_expr_convert(struct kl_expr_builder *b, struct kl_expr **e, struct
     if (to.id == KL_T_NULL) {
         return KL_OK;
     }
+    if (kl_type_is_seq(from)) {
+        if (kl_type_is_seq(to) || (context == KL_CAST_EXPLICIT && kl_type_identical(to, KL_TYPE(BIGINT)))) {
+            return KL_OK;
+        }
+        KL_TRY(kl_expr_committed_seq(b, e, err));
+    }
     if (context == KL_CAST_IMPLICIT && (from.id != to.id || from.pg != to.pg || from.modifier != to.modifier)) {
         to = kl_type_unmodified(to);
     }
@@ -496,6 +503,19 @@ enum kl_rc kl_expr__check_enums(struct kl_type a, struct kl_type b, const char *
     return KL_E_TYPE;
 }
 
+/* Returns true if the expressions are _seq values, apart from constants and parameters, as in COALESCE(_seq, 0). */
+static bool chooses_seq(struct kl_expr *const *list, size_t n) {
+    bool has_seq = false;
+    for (size_t i = 0; i < n; i++) {
+        if (kl_type_is_seq(list[i]->type)) {
+            has_seq = true;
+        } else if (!kl_expr__is_const(list[i]) && list[i]->kind != KL_EXPR_KIND_PARAM) {
+            return false;
+        }
+    }
+    return has_seq;
+}
+
 enum kl_rc kl_expr__unify(struct kl_expr_builder *b, struct kl_expr **list, size_t n, const char *construct,
     int position, struct kl_type *ret, struct kl_err *err) {
     struct kl_type common = KL_TYPE(NULL);
@@ -521,6 +541,8 @@ enum kl_rc kl_expr__unify(struct kl_expr_builder *b, struct kl_expr **list, size
     }
     if (common.id == KL_T_NULL) {
         common = KL_TYPE(TEXT);
+    } else if (common.id == KL_T_BIGINT && chooses_seq(list, n)) {
+        common = KL_TYPE_SEQ;
     } else if (has_untyped) {
         common = kl_type_unmodified(common);
     }
@@ -535,7 +557,7 @@ enum kl_rc kl_expr__unify(struct kl_expr_builder *b, struct kl_expr **list, size
         struct kl_type from = list[i]->type;
         KL_TRY(kl_expr__coerce(b, list[i], common, position, &list[i], err));
         if (kl_type_is_oid_alias(common) || kl_type_is_oid_alias(from) || kl_type_scalar(common).id == KL_T_TEXT ||
-            (from.modifier != 0 && common.modifier == 0)) {
+            kl_type_is_seq(common) || (from.modifier != 0 && common.modifier == 0)) {
             KL_TRY(relabel(b, common, &list[i], err));
         }
         if (common.id == KL_T_DECIMAL && from.id == KL_T_DECIMAL &&

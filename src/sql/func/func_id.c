@@ -64,19 +64,3 @@ enum kl_rc kl_func__ulid(KL_FUNC_ARGS) {
     kl_ulid(ev->ids, text);
     return return_untyped_text(ev, text, 26, ret, err);
 }
-
-enum kl_rc kl_check_committed_seq(int64_t seq, struct kl_err *err) {
-    if (seq < KL_PROVISIONAL_SEQ || seq - KL_PROVISIONAL_SEQ > UINT32_MAX) {
-        return KL_OK;
-    }
-    kl_fail(err, KL_E_UNSUPPORTED, "the _seq of an uncommitted row cannot be stored or used in an expression");
-    kl_err_hint(err, "The commit assigns the final _seq. Select the column unchanged, or use it after the commit.");
-    return KL_E_UNSUPPORTED;
-}
-
-/* Returns its argument, a _seq value, or fails if that value is provisional because its row is not committed.
- * bind/seq_columns.c inserts the calls. */
-enum kl_rc kl_func__committed_seq(KL_FUNC_ARGS) {
-    *ret = args[0];
-    return kl_check_committed_seq(args[0].i, err);
-}

@@ -90,6 +90,7 @@ static enum kl_rc eval_in_array(const struct kl_expr *e, struct kl_eval *ev, str
 enum kl_rc kl_expr_in_array(
     struct kl_expr_builder *b, struct kl_expr *value, struct kl_expr *array, struct kl_expr **ret, struct kl_err *err) {
     KL_TRY(kl_expr__node(b, KL_EXPR_KIND_CALL, KL_TYPE(BOOLEAN), (struct kl_expr *[]){value, array}, 2, ret, err));
+    (*ret)->args[0] = value; /* a _seq needs no check to be compared */
     (*ret)->flags |= KL_EXPR_NULLABLE;
     (*ret)->func = &in_array;
     (*ret)->eval = eval_in_array;

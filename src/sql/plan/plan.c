@@ -99,17 +99,6 @@ struct kl_table *kl_plan_next_table(const struct kl_plan *p, size_t *position) {
     return t;
 }
 
-bool kl_plan_output_is_seq(const struct kl_plan *p, const struct kl_sink_col *cols, size_t n, size_t i) {
-    for (size_t k = 0; k < p->n_seq_outputs && cols[i].type.id == KL_T_BIGINT; k++) {
-        const struct kl_seq_output *o = &p->seq_outputs[k];
-        int position = o->position < 0 ? o->position + (int)n : o->position;
-        if (o->name != NULL ? kl_slice_ieq_str(cols[i].name, o->name) : position == (int)i) {
-            return true;
-        }
-    }
-    return false;
-}
-
 void kl_plan_ref(struct kl_plan *p) { atomic_fetch_add_explicit(&p->refs, 1, memory_order_relaxed); }
 
 void kl_plan_unref(struct kl_plan *p) {

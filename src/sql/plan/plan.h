@@ -442,12 +442,6 @@ struct kl_plan_constraints {
     bool deferred;
 };
 
-/* A result column that holds a _seq, which is provisional for rows that the transaction has written. */
-struct kl_seq_output {
-    const char *name; /* name of a column that * expands to; if NULL, `position` identifies the column */
-    int position;     /* 0-based column index; a negative index counts from the end */
-};
-
 struct kl_plan {
     _Atomic uint32_t refs;
     enum kl_plan_kind kind;
@@ -498,8 +492,6 @@ struct kl_plan {
     const struct kl_plan_file *file; /* output file of COPY_TO */
     const struct kl_slice *columns;  /* explicit column names of CREATE VIEW or CREATE TABLE AS */
     size_t n_columns;
-    const struct kl_seq_output *seq_outputs; /* _seq columns of SELECT or RETURNING; use kl_plan_output_is_seq */
-    size_t n_seq_outputs;
     uint32_t index_id;
     struct kl_plan_duck *duck; /* the accelerated form of a SELECT, or NULL */
     union {
@@ -556,8 +548,6 @@ static inline bool kl_plan_has_steps(const struct kl_plan *p) { return p->n_step
 struct kl_table *kl_plan_next_table(const struct kl_plan *p, size_t *position);
 /* Returns true if one of the tables of kl_plan_next_table covers all users. */
 bool kl_plan_reads_all_users(const struct kl_plan *p);
-/* Returns true if column i of the plan's n result columns holds a _seq. */
-bool kl_plan_output_is_seq(const struct kl_plan *p, const struct kl_sink_col *cols, size_t n, size_t i);
 /* Returns a static lowercase name for the kind of statement, for use in messages. */
 const char *kl_plan_kind_name(enum kl_plan_kind k);
 

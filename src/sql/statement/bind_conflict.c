@@ -2,6 +2,7 @@
  * which UPDATE shares. */
 #include "sql/statement/write.h"
 #include "sql/bind/table_expressions.h"
+#include "sql/expr/seq.h"
 #include <stdio.h>
 
 static enum kl_rc no_arbiter(struct kl_binder *b, int location, struct kl_err *err) {
@@ -234,6 +235,7 @@ enum kl_rc kl_sql__bind_set_exprs(
             return kl_sql__may_assign(&b->table->cols[col], err);
         }
         kl_expr_expect(&b->eb, e, col >= 0 ? b->table->cols[col].type : KL_TYPE(NULL));
+        KL_TRY(kl_expr_committed_seq(&b->eb, &e, err));
         exprs[i] = e;
     }
     *ret = exprs;

@@ -10,6 +10,7 @@
  * that reads it. Sets of items are bit masks over their positions. */
 #include "sql/bind/scope.h"
 #include "sql/statement/write.h"
+#include "sql/expr/seq.h"
 
 #define MAX_ITEMS 64
 #define BIT(i) (UINT64_C(1) << (i))
@@ -313,5 +314,11 @@ enum kl_rc kl_sql_cte_result_table(
         }
         cols[i].name = i < step->n_cols ? step->cols[i] : cols[i].name;
     }
-    return kl_table_of_rows(id, step->name, cols, n, ret, err);
+    KL_TRY(kl_table_of_rows(id, step->name, cols, n, ret, err));
+    for (size_t i = 0; i < n; i++) {
+        if (kl_type_is_seq(cols[i].type)) { /* Unlike a stored column, this one can hold a provisional value. */
+            (*ret)->cols[i].type = KL_TYPE_SEQ;
+        }
+    }
+    return KL_OK;
 }

@@ -100,47 +100,14 @@ static enum kl_rc bind_node(const struct kl_sql_ctx *ctx, const struct kl_query_
     }
 }
 
-/* Copies into the plan the list of result columns that hold a _seq. */
-static enum kl_rc keep_seq_outputs(
-    struct kl_plan *plan, const struct kl_seq_output *list, size_t n, struct kl_err *err) {
-    struct kl_seq_output *copy = KL_ARENA_ARRAY(&plan->arena, struct kl_seq_output, n + 1);
-    if (copy == NULL) {
-        return kl_sql__no_memory(err);
-    }
-    for (size_t i = 0; i < n; i++) {
-        copy[i] = list[i];
-        if (list[i].name != NULL && (copy[i].name = kl_arena_printf(&plan->arena, "%s", list[i].name)) == NULL) {
-            return kl_sql__no_memory(err);
-        }
-    }
-    plan->seq_outputs = copy;
-    plan->n_seq_outputs = n;
-    return KL_OK;
-}
-
 enum kl_rc kl_sql__bind_statement(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__Node *n,
     struct kl_plan *plan, struct kl_err *err) {
-    struct kl_seq_outputs seq;
-    struct kl_arena scratch;
-    kl_arena_init(&scratch, 0);
-    enum kl_rc rc = kl_sql__track_seq(ctx, in, n, &scratch, &seq, err);
-    if (rc == KL_OK) {
-        rc = bind_node(ctx, in, n, plan, err);
+    KL_TRY(bind_node(ctx, in, n, plan, err));
+    if (plan->write == NULL) {
+        return KL_OK;
     }
-    if (rc == KL_OK && plan->write != NULL) {
-        rc = kl_sql__check_assignments(ctx->session, plan, err);
-    }
-    if (rc == KL_OK && plan->write != NULL) {
-        rc = kl_sql__bind_write_triggers(ctx, plan, err);
-    }
-    if (rc == KL_OK) {
-        rc = keep_seq_outputs(plan, seq.result, seq.n_result, err);
-    }
-    if (rc == KL_OK && plan->kind == KL_PLAN_INSERT && plan->write->query != NULL) {
-        rc = keep_seq_outputs(plan->write->query, seq.source, seq.n_source, err);
-    }
-    kl_arena_deinit(&scratch);
-    return rc;
+    KL_TRY(kl_sql__check_assignments(ctx->session, plan, err));
+    return kl_sql__bind_write_triggers(ctx, plan, err);
 }
 
 /* Binds a write of EXECUTE AS ALL USERS for a single partition, because the engine runs it once for each user. */
