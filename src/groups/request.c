@@ -32,21 +32,13 @@ static bool needs_current_data(const struct kl__run *r, enum kl_table_type type)
     return false;
 }
 
-static bool has_after_trigger(const struct kl_table *t) {
-    for (size_t i = 0; i < t->n_triggers; i++) {
-        if (!(t->triggers[i].type & KL_TRIGGER_BEFORE)) {
-            return true;
-        }
-    }
-    return false;
-}
-
-/* Returns false if neither the statement nor its foreign key actions can fire an AFTER trigger. */
+/* Returns false if neither the statement nor its foreign key actions can fire a trigger that accesses tables. */
 static bool may_fire_triggers(struct kl_engine *e, const struct kl_plan *p) {
     if (!kl__is_dml(p)) {
-        return p->kind == KL_PLAN_COPY && has_after_trigger(p->table);
+        return p->kind == KL_PLAN_COPY && p->table->n_triggers > 0;
     }
-    bool fires = p->write->after_insert != NULL || p->write->after_update != NULL || p->write->after_delete != NULL;
+    bool fires = p->write->after_insert != NULL || p->write->after_update != NULL || p->write->after_delete != NULL ||
+                 kl_triggers_need_host(p->write);
     if (fires || (p->kind == KL_PLAN_INSERT && p->insert->conflict == NULL)) {
         return fires;
     }
@@ -54,7 +46,7 @@ static bool may_fire_triggers(struct kl_engine *e, const struct kl_plan *p) {
     bool is_referenced = kl_cat_next_referencing(cat, p->table, &(struct kl_referencing){0});
     for (size_t i = 0; is_referenced && !fires && i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
-        fires = t->type == p->table->type && t->n_foreign_keys > 0 && has_after_trigger(t);
+        fires = t->type == p->table->type && t->n_foreign_keys > 0 && t->n_triggers > 0;
     }
     kl_cat_release(cat);
     return fires;

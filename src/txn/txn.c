@@ -269,6 +269,35 @@ void kl__workspace_mark(struct kl__workspace *ws, bool set) {
     }
 }
 
+struct kl__read_mark {
+    bool was_set;
+    size_t n_shards;
+    struct kl_batch *before[];
+};
+
+struct kl__read_mark *kl__workspace_push_mark(struct kl__workspace *ws) {
+    struct kl__read_mark *previous = kl_xmalloc(sizeof(*previous) + ws->writer.n_own * sizeof(struct kl_batch *));
+    *previous = (struct kl__read_mark){ws->writer.reads_before, ws->writer.n_own};
+    for (size_t i = 0; i < previous->n_shards; i++) {
+        previous->before[i] = ws->shards[i].before;
+        ws->shards[i].before = NULL;
+    }
+    kl__workspace_mark(ws, true);
+    return previous;
+}
+
+void kl__workspace_pop_mark(struct kl__workspace *ws, struct kl__read_mark *previous) {
+    if (previous == NULL) {
+        return;
+    }
+    kl__workspace_mark(ws, false);
+    ws->writer.reads_before = previous->was_set;
+    for (size_t i = 0; i < previous->n_shards; i++) {
+        ws->shards[i].before = previous->before[i];
+    }
+    free(previous);
+}
+
 size_t kl__workspace_bytes(const struct kl__workspace *ws) {
     size_t n = 0;
     for (size_t i = 0; i < ws->writer.n_own; i++) {

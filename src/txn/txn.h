@@ -68,6 +68,10 @@ void kl__workspace_leave(struct kl__workspace *ws);
 /* If `set` is true, makes queries see only the changes made so far, until it is called again with false. This keeps the
  * steps of one statement from seeing each other's writes. */
 void kl__workspace_mark(struct kl__workspace *ws, bool set);
+/* Sets a mark for a nested statement, and returns the previous one, through which scans may still be reading. */
+struct kl__read_mark *kl__workspace_push_mark(struct kl__workspace *ws);
+/* Restores and frees the result of kl__workspace_push_mark. Does nothing if it is NULL. */
+void kl__workspace_pop_mark(struct kl__workspace *ws, struct kl__read_mark *previous);
 /* Returns the size of the transaction's uncommitted changes in bytes. */
 size_t kl__workspace_bytes(const struct kl__workspace *ws);
 /* Returns true if the changes are so large that other writes should not wait for them to reach the disk. */

@@ -145,12 +145,9 @@ static void pass_arguments(struct kl__run *r, struct kl__do_block *block) {
 
 static enum kl_rc send_return_value(struct kl__run *r, const struct kl__do_block *block) {
     struct kl_sink *to = block->outer.sink;
-    const struct kl_plan *plan = block->call->plan;
-    struct kl_val *row;
-    KL_TRY(kl_sql_call_row(plan, &block->frame.values[block->frame.routine->result], block->frame.arena, &row, r->err));
-    KL_TRY(to->begin(to, plan->select->cols, plan->select->n_output, r->err));
+    KL_TRY(to->begin(to, block->call->plan->select->cols, 1, r->err));
     struct kl_steps steps = kl_steps_with_deadline(r->ctx.until), *outer = kl_steps_enter(&steps);
-    return kl_steps_leave(outer, to->row(to, row, r->err), r->err);
+    return kl_steps_leave(outer, to->row(to, &block->frame.values[block->frame.routine->result], r->err), r->err);
 }
 
 /* Restores the request's own statements, and resumes it with r->rc. Runs on the event loop. */
@@ -242,8 +239,8 @@ void kl__do_start(struct kl__run *r, void (*run)(struct kl__run *r)) {
     if (block == NULL) {
         r->rc = kl_fail_memory_limit(r->err);
     } else if (depth > DEPTH_MAX) {
-        r->rc =
-            kl_fail(r->err, KL_E_TOO_LARGE, "nested function calls and recursion are limited to %d levels", DEPTH_MAX);
+        r->rc = kl_fail_state(r->err, KL_E_TOO_LARGE, KL_STATE_STATEMENT_TOO_COMPLEX,
+            "nested function calls and recursion are limited to %d levels", DEPTH_MAX);
     } else if (s->inner.ptr != s->text.text.ptr) {
         r->rc = kl_fail(r->err, KL_E_UNSUPPORTED, "EXECUTE AS USER cannot wrap DO");
     } else {
@@ -271,7 +268,7 @@ void kl__do_start(struct kl__run *r, void (*run)(struct kl__run *r)) {
     r->open->locks_writes |= has_own_transaction || !r->request->keep_transaction;
 
     if (call != NULL) {
-        kl_sql_enter_function(&r->request->session, call->search_path, call->is_definer);
+        kl_sql_enter_function(&r->request->session, call->routine->search_path, call->routine->is_definer);
     }
     block->frame.notices = &block->notices;
     r->do_block = block;

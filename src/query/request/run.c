@@ -262,6 +262,7 @@ void kl__eval_init(struct kl__run *r, const struct kl_bound *b, struct kl_arena 
         .until_change_us = r->turns_us,
         .reads = r->reads,
         .row_locker = r->row_locker,
+        .routines = r->ctx.routines,
         .catalog = r->pg_catalog != NULL ? kl__pg_catalog_calls(r->pg_catalog) : NULL,
     };
     if (r->engine->options.random_path_seed != 0) {

@@ -92,10 +92,8 @@ enum kl_rc kl__txn_note_read(struct kl__txn *x, const struct kl_bound *b, struct
 enum kl_rc kl__txn_note_write(
     struct kl__txn *x, const struct kl__write *w, struct kl_arena *scratch, struct kl_err *err);
 /* Fires the triggers in x->triggers through r->writer, and empties the queue. After an error, the caller
- * must roll back the statement. Defined in after_triggers.c. */
+ * must roll back the statement. Defined in routine_host.c. */
 enum kl_rc kl__txn_fire_triggers(struct kl__txn *x, struct kl_err *err);
-/* Runs a function call (function_call.h) in the transaction's workspace, and sends its result. */
-enum kl_rc kl__txn_call_function(struct kl__txn *x, const struct kl_bound *call, struct kl_err *err);
 
 /* Creates a transaction for the statements from `from` up to `to`, and stores it in r->txn. Returns NULL if the
  * request's memory is exhausted. */

@@ -132,7 +132,7 @@ static enum kl_rc check_statement(struct kl__txn *x, const struct kl__stmt *s, s
     const struct kl_plan *p = s->bound.plan;
     bool dml = kl__is_dml(p);
     if (s->bound.explain != KL_EXPLAIN_NONE &&
-        (dml || kl__plan_locks_rows(p) || (p->uses & KL_USES_NOTIFY) || kl_sql_statement_call(p) != NULL)) {
+        (dml || kl__plan_locks_rows(p) || p->uses & (KL_USES_NOTIFY | KL_USES_STATEMENTS))) {
         kl_fail(
             err, KL_E_EXEC, "EXPLAIN of a statement that writes or locks rows is not supported in this transaction");
         kl_err_hint(err, "Send it before BEGIN or after COMMIT.");
@@ -209,10 +209,7 @@ static enum kl_rc check_statement(struct kl__txn *x, const struct kl__stmt *s, s
         }
         x->writes = true;
     }
-    if (kl__is_function_call(s)) {
-        if (x->read_only || x->run->request->block.read_only) {
-            return kl_fail(err, KL_E_UNSUPPORTED, "this function call is not supported in a read-only transaction");
-        }
+    if (kl__is_function_call(s)) { /* It needs a workspace even in a read-only transaction. */
         if (x->run->engine->follows) {
             return kl__fail_not_leader(x->run->engine, err);
         }

@@ -17,8 +17,9 @@ enum kl_rc kl__txn_open_plan(
 static bool depends_on_reads(const struct kl__txn *x) { return x->ws != NULL && !x->read_committed; }
 
 static bool reads_by_key(const struct kl_plan *p) {
-    /* A key that calls a catalog function cannot be evaluated after the query has ended. */
-    return p->access.pk != NULL && !(p->uses & KL_USES_CATALOG) && kl__table_is_transactional(p->table);
+    /* A key that calls such a function cannot be evaluated after the query has ended. */
+    return p->access.pk != NULL && !(p->uses & (KL_USES_CATALOG | KL_USES_STATEMENTS)) &&
+           kl__table_is_transactional(p->table);
 }
 
 static enum kl_rc note_key(struct kl__txn *x, const struct kl_bound *b, struct kl_arena *scratch, struct kl_err *err) {
@@ -72,7 +73,7 @@ enum kl_rc kl__txn_note_write(
     if (p->write->query != NULL) {
         note_query(x, p->write->query);
     }
-    if (p->kind != KL_PLAN_INSERT || w->affected < n_input_rows) {
+    if (p->kind != KL_PLAN_INSERT || w->affected < n_input_rows || w->stream_input != NULL) {
         kl__workspace_reads(x->ws, p->table, x->run->ctx.session->user);
     }
     return KL_OK;

@@ -3,7 +3,6 @@
 #include "modules/undo/undo.h"
 #include "query/request/attempt.h"
 #include "query/request/each_user.h"
-#include "query/request/function_call.h"
 #include "query/request/migration.h"
 #include "query/request/shared_write.h"
 #include "query/request/txn.h"
@@ -13,6 +12,7 @@
 #include "txn/dml/trigger_queue.h"
 #include "txn/open.h"
 #include "txn/validate.h"
+#include "query/request/routine_host.h"
 
 /* limit on expression evaluation steps plus bytes written, for a transaction's INSERT statements on a writer thread */
 #define SHORT_STEPS ((uint64_t)4 << 20)
@@ -200,9 +200,6 @@ static enum kl_rc run_statement(
         kl__run_message(x->run, 0, "SET CONSTRAINTS");
         return KL_OK;
     case KL_PLAN_SELECT:
-        if (kl__is_function_call(s)) {
-            return kl__txn_call_function(x, &s->bound, err);
-        }
         return run_read(x, s, q, err);
     case KL_PLAN_UNDO:
     case KL_PLAN_SHOW_CHANGE:
@@ -224,7 +221,9 @@ static enum kl_rc run_timed(
     struct kl__run *r = x->run;
     r->started_ns = kl_clock_mono_ns();
     r->row_locker = x->ws != NULL && kl__statement_takes_locks(s) ? &x->row_locker : NULL;
+    struct kl__read_mark *mark = kl__txn_isolate_reads(x, &s->bound);
     enum kl_rc rc = run_statement(x, s, w, q, err);
+    kl__workspace_pop_mark(x->ws, mark);
     r->row_locker = NULL;
     kl__slow_check(r, s, rc);
     r->started_ns = kl_clock_mono_ns();
@@ -341,7 +340,10 @@ enum kl_rc kl__txn_run(struct kl__txn *x, struct kl__writer *w, struct kl__worke
     struct kl__trigger_queue triggers;
     kl__trigger_queue_init(&triggers, w->scratch.charge);
     x->triggers = &triggers;
+    struct kl__routine_host host;
+    kl__routine_host_begin(&host, x);
     enum kl_rc rc = run_all(x, w, q, err);
+    kl__routine_host_end(&host);
     x->triggers = NULL;
     kl__trigger_queue_clear(&triggers);
     r->txn_started_us = 0;

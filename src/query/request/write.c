@@ -23,6 +23,7 @@
 #include "txn/dml/foreign_keys.h"
 #include "txn/dml/trigger_queue.h"
 #include "query/request/results.h"
+#include "query/request/routine_host.h"
 
 #define BYPASSED_WRITES 32 /* see kl_engine_loop.costly_triggers */
 
@@ -108,12 +109,17 @@ static enum kl_rc write_with_triggers(
         .run = r, .ws = ws, .read_committed = true, .row_locker.lock = kl__txn_lock_row, .triggers = &triggers};
     kl__trigger_queue_init(&triggers, w->scratch.charge);
     x->triggers = &triggers;
+    struct kl__routine_host host;
+    kl__routine_host_begin(&host, &txn);
+    r->writer = w;
+
     enum kl_rc rc = kl__dml_run(x, w, kl__writer_shard(w, scope.shard), err);
     if (rc == KL_OK) {
-        r->writer = w;
         rc = kl__txn_fire_triggers(&txn, err);
-        r->writer = NULL;
     }
+
+    r->writer = NULL;
+    kl__routine_host_end(&host);
     x->triggers = NULL;
     kl__trigger_queue_clear(&triggers);
     return rc == KL_OK && ws != NULL ? kl__keys_check_deferred(w, x->ctx, true, err) : rc;
@@ -356,7 +362,8 @@ void kl__write_start(struct kl__run *r) {
     const struct kl_scope scope = kl_table_scope(b->plan->table, r->ctx.session->user, r->engine->user_shards);
     const struct kl_plan_write *write = b->plan->write;
     bool has_query = write->query != NULL;
-    bool has_triggers = write->after_insert != NULL || write->after_update != NULL || write->after_delete != NULL;
+    bool has_triggers = write->after_insert != NULL || write->after_update != NULL || write->after_delete != NULL ||
+                        (kl_table_is_stored(b->plan->table) && kl_triggers_need_host(write));
     kl__write_init(r, b, &r->write);
     r->write.cmd = (struct kl__cmd){.engine = r->engine,
         .loop = r->engine_loop->loop,

@@ -149,14 +149,6 @@ static const char *namespace_of(const struct kl_cat *cat, const struct kl_functi
     return NULL;
 }
 
-void kl_sql_enter_function(struct kl_session *session, const char *search_path, bool is_definer) {
-    if (search_path != NULL) {
-        session->ns = kl_slice_str(search_path);
-        session->in_view = true; /* ignores the connection's search path and temporary tables */
-    }
-    session->in_definer |= is_definer;
-}
-
 enum kl_rc kl_compiler__function(
     struct kl_compiler *c, const struct kl_function *f, struct kl_function_header *header) {
     c->name = f->name;
@@ -171,9 +163,12 @@ enum kl_rc kl_compiler__function(
             return kl_sql__no_memory(c->err);
         }
     }
+    c->routine->search_path = header->search_path;
+    c->routine->is_definer = header->is_security_definer;
+    c->routine->is_stable = header->volatility != 'v';
     for (size_t i = 0; i < n_callers; i++) {
         if (callers[i] == f) {
-            return kl_sql__unavailable(c->err, "recursion");
+            return kl_sql__unavailable(c->err, "recursion"); /* the host binds the call when it is reached */
         }
     }
     if (n_callers == KL_CALL_DEPTH_MAX) {
@@ -203,7 +198,6 @@ enum kl_rc kl_compiler__function(
 static kl_expr_eval_fn eval_call;
 
 enum kl_rc kl_sql_pass_arguments(const struct kl_expr *e, struct kl_eval *ev, struct kl_frame *f, struct kl_err *err) {
-    e = e->eval == eval_call ? e : e->args[0];
     for (size_t i = 0; i < e->n_args; i++) {
         struct kl_val value;
         KL_TRY(kl_expr_eval(e->args[i], ev, &value, err));
@@ -225,7 +219,11 @@ static enum kl_rc eval_call(const struct kl_expr *e, struct kl_eval *ev, struct 
     struct kl_frame frame;
     KL_TRY(kl_routine_start(&frame, call->routine, ev->arena, err));
     KL_TRY(kl_sql_pass_arguments(e, ev, &frame, err));
-    KL_TRY(kl_routine_eval(&frame, ev, err));
+    enum kl_rc rc = kl_routine_eval(&frame, ev, err);
+    if (rc == KL_E_CROSS_SHARD) {
+        kl_err_prefix(err, "in function %s", call->func.name);
+    }
+    KL_TRY(rc);
     *ret = frame.values[call->routine->result];
     return KL_OK;
 }
@@ -238,12 +236,11 @@ static struct kl_routine_call *incomplete_call(const struct kl_expr *e) {
 
 static bool needs_statements(const struct kl_routine *routine) {
     for (const struct kl_instruction *in = routine->first; in != NULL; in = in->next) {
-        if (in->error != NULL ? in->error->rc == KL_E_UNSUPPORTED
-                              : in->n_exprs == 1 && incomplete_call(in->exprs[0]) != NULL) {
+        if (in->error != NULL && in->error->rc == KL_E_UNSUPPORTED) {
             return true;
         }
     }
-    return false;
+    return routine->needs_host;
 }
 
 /* Applies kl_compiler__unsupported to the functions that an expression calls. */
@@ -432,8 +429,6 @@ static enum kl_rc make_call(struct kl_call *call, struct kl_binder *b, struct kl
     }
     *bound = (struct kl_routine_call){.func = {.name = label, .flags = c->uses & KL_USES_CLOCK ? KL_FUNC_STABLE : 0},
         .routine = c->routine,
-        .search_path = call->header.search_path,
-        .is_definer = call->header.is_security_definer,
         .is_strict = call->header.is_strict,
         .needs_statements = needs_statements(c->routine)};
     KL_TRY(kl_expr__node(&b->eb, KL_EXPR_KIND_CALL, c->routine->variables[c->routine->result].column.type, call->args,
@@ -450,6 +445,10 @@ static enum kl_rc make_call(struct kl_call *call, struct kl_binder *b, struct kl
     return KL_OK;
 }
 
+static _Thread_local uint64_t n_inlined;
+
+uint64_t kl_call__count_inlined(void) { return n_inlined; }
+
 /* Returns true if the body declares a row. INTO assigns its fields, which a scalar subquery cannot express. */
 static bool has_row_variable(const struct kl_compiler *c) {
     for (size_t i = c->header->n_arguments; i < c->routine->n_variables; i++) {
@@ -458,6 +457,13 @@ static bool has_row_variable(const struct kl_compiler *c) {
         }
     }
     return false;
+}
+
+/* Returns true for a VOLATILE function in a write. Unlike a subquery, it sees the rows written so far. */
+static bool must_see_writes(const struct kl_call *call, const struct kl_binder *b) {
+    const struct kl_binder *top = b->scope != NULL ? b->scope->planner->top : b;
+    bool is_in_write = top->plan != NULL && (top->plan->write != NULL || (top->in != NULL && top->in->target != NULL));
+    return (is_in_write || top->ctx->n_cte_results > 0) && call->header.volatility == 'v';
 }
 
 /* Binds a call of a user-defined function. The call is volatile if the body is, or if the function is declared so. A
@@ -485,16 +491,28 @@ static enum kl_rc bind_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, con
     }
 
     /* A plan has the privileges of one session, except that the subqueries of policies need none. */
-    may_inline = b->bind_body != NULL || (may_inline && !call->header.is_security_definer);
+    bool prefers_call = !b->in_definition && b->ctx != NULL && !kl_call__is_inlining() &&
+                        (b->ctx->avoids_inlining || must_see_writes(call, b));
+    may_inline &= !call->header.is_security_definer && !prefers_call;
+    may_inline |= b->bind_body != NULL;
     if (may_inline && call->query.sql != NULL && !has_row_variable(c)) {
         b->uses |= declared;
+        n_inlined++;
         return kl_call__inline(call, b, ret);
     }
     if (b->in_definition || kl_call__is_inlining()) {
         return kl_fail(err, KL_E_UNSUPPORTED,
             "function %s() accesses tables and cannot be inlined, which is not supported here", c->name);
     }
-    c->uses |= kl_uses__may_inline() ? KL_USES_RANDOM : 0;
+
+    /* The planner does not see the tables, so it relies on the declared volatility. */
+    c->uses = declared;
+    if (kl_uses__may_inline()) {
+        b->uses |= KL_USES_STATEMENTS | KL_USES_SEQUENCE | KL_USES_RANDOM;
+        if (b->plan != NULL) { /* the plan of a write does not take the flags of its binders */
+            b->plan->uses |= KL_USES_STATEMENTS;
+        }
+    }
     return make_call(call, b, ret);
 }
 
@@ -525,58 +543,26 @@ enum kl_rc kl_sql__plan_routine_call(struct kl_binder *b, kl_sql__bind_fn *bind_
     return kl_sql__plan_dup(b->plan, kl_slice_str(name), &column->name, err);
 }
 
-/* Returns the incomplete call that is a plan's only output, if its arguments can be evaluated on their own. */
-static struct kl_routine_call *only_call(const struct kl_plan *p) {
-    if (p->kind != KL_PLAN_SELECT || !(p->uses & KL_USES_ROUTINE) || p->uses & KL_USES_SEQUENCE || p->n_steps > 0 ||
-        p->n_queries > 0 || p->select->n_output == 0 || p->select->n_aggs > 0 || p->select->stages != NULL) {
-        return NULL;
-    }
-    const struct kl_expr *first = p->select->output[0];
-    struct kl_routine_call *inner = first->n_args > 0 ? incomplete_call(first->args[0]) : NULL;
-    if (inner != NULL && inner->is_expanded) {
-        return inner;
-    }
-    return p->select->n_output == 1 ? incomplete_call(first) : NULL;
-}
-
-enum kl_rc kl_sql__expand_call(struct kl_plan *plan, const char *first_name, struct kl_err *err) {
-    struct kl_expr_builder eb = {.arena = &plan->arena};
-    struct kl_select *sel = (struct kl_select *)plan->select;
-    struct kl_expr *record = (struct kl_expr *)sel->output[0];
-    const struct kl_fields *fields = record->type.fields;
-    if (fields->n == 0) {
-        return kl_sql__unavailable(err, "a function that returns a row without fields");
-    }
-    struct kl_expr **output = KL_ARENA_ARRAY(eb.arena, struct kl_expr *, fields->n);
-    struct kl_sink_col *cols = KL_ARENA_ARRAY(eb.arena, struct kl_sink_col, fields->n);
-    if (output == NULL || cols == NULL) {
-        return kl_sql__no_memory(err);
-    }
-    for (size_t i = 0; i < fields->n; i++) {
-        KL_TRY(kl_expr_field(&eb, record, i, &output[i], err));
-        cols[i] = (struct kl_sink_col){.name = fields->items[i].name, .type = output[i]->type};
-    }
-
-    only_call(plan)->is_expanded = true;
-    sel->output = (const struct kl_expr **)output;
-    sel->cols = cols;
-    sel->n_output = fields->n;
-    return first_name != NULL ? kl_sql__plan_dup(plan, kl_slice_str(first_name), &cols[0].name, err) : KL_OK;
-}
-
-enum kl_rc kl_sql_call_row(const struct kl_plan *plan, const struct kl_val *result, struct kl_arena *arena,
-    struct kl_val **ret, struct kl_err *err) {
-    struct kl_val *row = *ret = KL_ARENA_ARRAY(arena, struct kl_val, plan->select->n_output);
-    if (row == NULL || !kl_val_dup(arena, result, row)) {
-        return kl_sql__no_memory(err);
-    }
-    if (only_call(plan)->is_expanded) {
-        struct kl_reader r = kl_record_read(row);
-        for (size_t i = 0; i < plan->select->n_output; i++) {
-            KL_TRY(kl_record_next_as(&r, plan->select->cols[i].type, arena, &row[i], err));
+/* Returns true if an argument of e, at any depth, advances a sequence or runs statements. */
+static bool has_effect_in_arguments(const struct kl_expr *e) {
+    for (size_t i = 0; i < e->n_args; i++) {
+        const struct kl_expr *arg = e->args[i];
+        bool advances = arg->kind == KL_EXPR_KIND_CALL && arg->func->flags & KL_FUNC_SEQUENCE;
+        if (advances || incomplete_call(arg) != NULL || has_effect_in_arguments(arg)) {
+            return true;
         }
     }
-    return KL_OK;
+    return false;
+}
+
+/* Returns the incomplete call that is a plan's only output, if its arguments can be evaluated on their own. */
+static struct kl_routine_call *only_call(const struct kl_plan *p) {
+    if (p->kind != KL_PLAN_SELECT || !(p->uses & KL_USES_ROUTINE) || p->uses & KL_USES_NOTIFY || p->n_steps > 0 ||
+        p->n_queries > 0 || p->select->n_output != 1 || p->select->n_aggs > 0 || p->select->stages != NULL) {
+        return NULL;
+    }
+    const struct kl_expr *e = p->select->output[0];
+    return has_effect_in_arguments(e) ? NULL : incomplete_call(e);
 }
 
 enum kl_rc kl_sql__attach_statements(

@@ -23,7 +23,7 @@ struct kl_compiler {
     const struct kl_table *table;            /* table of a trigger; NULL while its function is only checked */
     enum kl_trigger_type event;
     bool is_trigger, is_per_statement;
-    bool runs_statements; /* true if the driver binds and runs the SQL, so that it may access tables */
+    bool runs_statements; /* true if no expression is bound in advance, because the body may run DDL */
     struct kl_routine *routine;
     size_t capacity;            /* capacity of routine->variables */
     struct kl_instruction *end; /* the empty instruction that kl_compiler__emit fills next, for use as a jump target */
@@ -54,15 +54,11 @@ enum kl_rc kl_sql__plan_routine_call(struct kl_binder *b, kl_sql__bind_fn *bind_
 /* Attaches the statements of `f` to the plan of a statement that only calls it, if the call needs them. */
 enum kl_rc kl_sql__attach_statements(
     const struct kl_sql_ctx *ctx, const struct kl_function *f, struct kl_plan *plan, struct kl_err *err);
-/* Replaces the output of a plan that calls a function as a statement with the fields of the record that it returns.
- * `first_name` renames the first column, unless it is NULL. */
-enum kl_rc kl_sql__expand_call(struct kl_plan *plan, const char *first_name, struct kl_err *err);
 
 /* ---- routine_statement.c ---- */
 /* Compiles f, which may be NULL, as a trigger's function for c->event. If that fails, the routine raises the error when
  * the trigger fires. */
-enum kl_rc kl_compiler__trigger(struct kl_compiler *c, const struct kl_trigger *trigger, const struct kl_function *f,
-    struct kl_bound_trigger *bound);
+enum kl_rc kl_compiler__trigger(struct kl_compiler *c, const struct kl_trigger *trigger, const struct kl_function *f);
 
 /* ---- routine_sql.c ---- */
 /* Appends an instruction. */

@@ -185,7 +185,8 @@ static bool is_written_before(const struct kl_select_scope *caller, const struct
 
 enum kl_rc kl_call__check_reads(const struct kl_call *call, const struct kl_select_scope *caller, unsigned first) {
     const struct kl_compiler *c = &call->compiler;
-    const struct kl_planner *p = caller->planner;
+    struct kl_planner *p = caller->planner;
+    p->uses |= c->header->volatility == 'v' ? KL_USES_INLINED_VOLATILE : 0;
     for (unsigned i = first; c->header->volatility == 'v' && i < p->n_relations; i++) {
         const struct kl_table *target = p->relations[i]->table;
         if (target != NULL && is_written_before(caller, target)) {

@@ -402,6 +402,13 @@ static enum kl_rc replace_variables(
 
 static void note_subquery(void *ctx, ProtobufCMessage *m) { *(bool *)ctx = m != NULL; }
 
+/* Returns true for a SELECT that has only a select list, and no subquery. */
+static bool only_computes(PgQuery__ParseResult *tree) {
+    bool has_subquery = false;
+    kl_pg__each(tree, &pg_query__sub_link__descriptor, note_subquery, &has_subquery);
+    return !has_subquery && kl_pg__is_bare_select(tree->stmts[0]->stmt);
+}
+
 static void note_writing_cte(void *ctx, ProtobufCMessage *m) {
     *(bool *)ctx |= ((PgQuery__CommonTableExpr *)m)->ctequery->node_case != PG_QUERY__NODE__NODE_SELECT_STMT;
 }
@@ -431,14 +438,6 @@ static enum kl_rc prepare_statement(struct kl_compiler *c, struct kl_instruction
         return kl_sql__unavailable(c->err, "an SQL function that does not have exactly one statement");
     }
     const PgQuery__Node *n = tree->stmts[0]->stmt;
-    bool uses_tables = !kl_pg__is_bare_select(n);
-    kl_pg__each(tree, &pg_query__sub_link__descriptor, note_subquery, &uses_tables);
-    if (uses_tables && !c->runs_statements) {
-        kl_fail(c->err, KL_E_UNSUPPORTED, "a subquery or a statement that accesses tables is not supported in %s",
-            c->is_trigger ? "a BEFORE trigger or WHEN condition" : "this call");
-        kl_err_hint(c->err, "Use an AFTER trigger, or call the function as a whole statement: SELECT f(..).");
-        return KL_E_UNSUPPORTED;
-    }
     bool changes_settings = false;
     kl_pg__each(tree, &pg_query__func_call__descriptor, note_set_config, &changes_settings);
     if (changes_settings) {
@@ -457,6 +456,10 @@ static enum kl_rc prepare_statement(struct kl_compiler *c, struct kl_instruction
     case PG_QUERY__NODE__NODE_INSERT_STMT:
     case PG_QUERY__NODE__NODE_UPDATE_STMT:
     case PG_QUERY__NODE__NODE_DELETE_STMT:
+        if (c->routine->is_stable) {
+            return kl_fail_state(
+                c->err, KL_E_EXEC, KL_STATE_FEATURE_NOT_SUPPORTED, "a write is not allowed in a non-volatile function");
+        }
         in->rejects_many_rows = in->n_targets > 0;
         break;
     case PG_QUERY__NODE__NODE_SELECT_STMT:
@@ -490,7 +493,7 @@ static enum kl_rc prepare_statement(struct kl_compiler *c, struct kl_instruction
     struct kl_buf out = {0};
     enum kl_rc rc = replace_variables(c, in, tree, &out);
     kl_buf_deinit(&out);
-    if (!uses_tables) {
+    if (only_computes(tree)) {
         in->uses = NULL;
     }
     return rc;
@@ -517,9 +520,10 @@ static enum kl_rc bind_outputs(struct kl_compiler *c, struct kl_instruction *in,
     for (size_t i = 0; i < in->n_exprs; i++) {
         KL_TRY(c->bind_expr(&b, select->target_list[i]->res_target->val, &in->exprs[i], c->err));
     }
-    if (b.uses & KL_USES_SEQUENCE) {
-        return kl_sql__unavailable(c->err, "pg_notify() or advancing a sequence in a function or BEFORE trigger");
+    if (b.uses & KL_USES_NOTIFY || (b.uses & KL_USES_SEQUENCE && !(b.uses & KL_USES_STATEMENTS))) {
+        return KL_E_UNSUPPORTED; /* the host decides on which thread and partition these functions run */
     }
+    c->routine->needs_host |= (b.uses & KL_USES_STATEMENTS) != 0;
     c->uses |= b.uses;
     return KL_OK;
 }
@@ -535,8 +539,15 @@ enum kl_rc kl_compiler__sql(struct kl_compiler *c, struct kl_instruction *in, co
     pg_query__parse_result__free_unpacked(tree, NULL);
     if (rc == KL_OK && !c->runs_statements) {
         KL_TRY(kl_pg__parse(in->sql, false, &tree, c->err));
-        rc = bind_outputs(c, in, tree->stmts[0]->stmt->select_stmt);
+        rc = only_computes(tree) ? bind_outputs(c, in, tree->stmts[0]->stmt->select_stmt) : KL_E_UNSUPPORTED;
         pg_query__parse_result__free_unpacked(tree, NULL);
+        if (rc == KL_E_UNSUPPORTED) { /* The host binds it as a whole statement, and reports any error. */
+            kl_err_clear(c->err);
+            in->exprs = NULL;
+            in->n_exprs = 0;
+            c->routine->needs_host = true;
+            return KL_OK;
+        }
     }
     return kl_compiler__defer(c, in, rc);
 }

@@ -57,6 +57,10 @@ enum kl_rc kl_sql__check_trigger(const struct kl_sql_ctx *ctx, const struct kl_t
         *err = *c.routine->first->error;
         return err->rc;
     }
+    if (c.routine->needs_host) {
+        return kl_sql__unavailable(
+            err, "a subquery, or a function that is unknown or has side effects, in a WHEN condition");
+    }
     if (c.uses & KL_USES_ROUTINE) {
         return kl_sql__unavailable(err, "a user-defined function in a WHEN condition");
     }
@@ -86,8 +90,7 @@ enum kl_rc kl_sql__check_trigger(const struct kl_sql_ctx *ctx, const struct kl_t
     return KL_OK;
 }
 
-enum kl_rc kl_compiler__trigger(struct kl_compiler *c, const struct kl_trigger *trigger, const struct kl_function *f,
-    struct kl_bound_trigger *bound) {
+enum kl_rc kl_compiler__trigger(struct kl_compiler *c, const struct kl_trigger *trigger, const struct kl_function *f) {
     static const char *const operations[] = {
         [KL_TRIGGER_INSERT] = "INSERT", [KL_TRIGGER_DELETE] = "DELETE", [KL_TRIGGER_UPDATE] = "UPDATE"};
     const char *const variables[][2] = {{"tg_op", operations[c->event]}, {"tg_name", trigger->name},
@@ -104,8 +107,6 @@ enum kl_rc kl_compiler__trigger(struct kl_compiler *c, const struct kl_trigger *
     if (f != NULL && strcmp(f->result, "trigger") == 0) {
         rc = kl_compiler__function(c, f, &header);
         c->header = NULL;
-        bound->search_path = header.search_path;
-        bound->is_definer = header.is_security_definer;
     } else {
         rc = kl_fail_state(c->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_FUNCTION,
             "function %s.%s() of trigger \"%s\" does not exist", trigger->function.ns, trigger->function.name,
@@ -149,11 +150,10 @@ static enum kl_rc bind_triggers(const struct kl_sql_ctx *ctx, const struct kl_tr
         if (trigger->when[0] != '\0') {
             KL_TRY(compile_when(&when, trigger));
         }
-        body.runs_statements = !(trigger->type & KL_TRIGGER_BEFORE);
-        const struct kl_bound_trigger **list = body.runs_statements ? ret_after : ret_before;
+        const struct kl_bound_trigger **list = trigger->type & KL_TRIGGER_BEFORE ? ret_before : ret_after;
         *bound = (struct kl_bound_trigger){
             .next = *list, .when = when.routine, .is_per_row = trigger->type & KL_TRIGGER_ROW};
-        KL_TRY(kl_compiler__trigger(&body, trigger, kl_cat_function(ctx->cat, trigger->function), bound));
+        KL_TRY(kl_compiler__trigger(&body, trigger, kl_cat_function(ctx->cat, trigger->function)));
         bound->body = body.routine;
         *list = bound;
     }

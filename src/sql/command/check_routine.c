@@ -23,8 +23,8 @@ static bool is_query(const struct kl_instruction *in) {
 
 /* ---- triggers ---- */
 
-/* Fails if one of the statements of an AFTER trigger is not supported. As in PostgreSQL, names need not exist yet. */
-static enum kl_rc check_after_statement(
+/* Fails if one of the statements of a trigger is not supported. As in PostgreSQL, names need not exist yet. */
+static enum kl_rc check_statement(
     const struct kl_compiler *c, const char *search_path, const struct kl_instruction *in) {
     struct kl_plan *plan;
     enum kl_rc rc = kl_sql__bind_instruction(c, search_path, in, &plan);
@@ -32,9 +32,6 @@ static enum kl_rc check_after_statement(
         return strcmp(kl_err_sqlstate(c->err, rc), "0A000") == 0 ? rc : KL_OK;
     }
 
-    if (kl_sql_statement_call(plan) != NULL) {
-        rc = kl_sql__unavailable(c->err, "calling a function that accesses tables from a trigger");
-    }
     for (const struct kl_plan *part = plan; part != NULL; part = part->write != NULL ? part->write->query : NULL) {
         const struct kl_table *t;
         for (size_t i = 0; (t = kl_plan_next_table(part, &i)) != NULL;) {
@@ -61,10 +58,8 @@ static enum kl_rc check_trigger(
         .table = t,
         .event = KL_TRIGGER_UPDATE,
         .is_trigger = true,
-        .is_per_statement = !(trigger->type & KL_TRIGGER_ROW),
-        .runs_statements = !(trigger->type & KL_TRIGGER_BEFORE)};
-    struct kl_bound_trigger bound = {0};
-    enum kl_rc rc = kl_compiler__trigger(&c, trigger, f, &bound);
+        .is_per_statement = !(trigger->type & KL_TRIGGER_ROW)};
+    enum kl_rc rc = kl_compiler__trigger(&c, trigger, f);
 
     for (const struct kl_instruction *in = rc == KL_OK ? c.routine->first : NULL; rc == KL_OK && in != NULL;
          in = in->next) {
@@ -72,9 +67,12 @@ static enum kl_rc check_trigger(
         if (problem != NULL) {
             cause = *problem;
             rc = KL_E_UNSUPPORTED;
-        } else if (c.runs_statements && in->error == NULL && in->sql != NULL) {
-            rc = check_after_statement(&c, bound.search_path, in);
+        } else if (in->exprs == NULL && in->error == NULL && in->sql != NULL) {
+            rc = check_statement(&c, c.routine->search_path, in);
         }
+    }
+    if (rc == KL_OK && c.routine->needs_host && !kl_table_is_stored(t)) {
+        rc = kl_sql__unavailable(&cause, "accessing tables in a trigger of a STREAM table");
     }
     kl_arena_deinit(&scratch);
 

@@ -6,6 +6,7 @@
 #include "types/cost.h"
 #include "types/composite.h"
 
+#define DEPTH_MAX 64 /* maximum number of nested routines that run statements */
 #define INSTRUCTION_STEPS 50
 #define NOTICES_BYTES 8000
 
@@ -301,9 +302,41 @@ bool kl_routine_catch(struct kl_frame *f, enum kl_rc rc, const struct kl_err *er
     return true;
 }
 
-/* Evaluates the expressions of the current instruction, and executes it. */
-static enum kl_rc eval_instruction(struct kl_frame *f, struct kl_eval *ev, struct kl_err *err) {
+void kl_sql_enter_function(struct kl_session *session, const char *search_path, bool is_definer) {
+    if (search_path != NULL) {
+        session->ns = kl_slice_str(search_path);
+        session->in_view = true; /* ignores the connection's search path and temporary tables */
+    }
+    session->in_definer |= is_definer;
+}
+
+/* Computes the result of the current instruction's SQL. `ret->first_row` has space for one value. */
+static enum kl_rc run_sql(struct kl_frame *f, struct kl_eval *ev, struct kl_routine_result *ret, struct kl_err *err) {
     const struct kl_instruction *in = f->at;
+    if (in->exprs == NULL && ev->routines != NULL) {
+        return ev->routines->run(ev->routines, f, ev->session, ret, err);
+    }
+    if (in->exprs == NULL) {
+        return kl_fail(err, ev->steps != NULL && ev->steps->brief ? KL_E_COSTLY : KL_E_UNSUPPORTED,
+            "a function or trigger that accesses tables is not supported in this statement");
+    }
+
+    if (in->n_exprs > 1) {
+        ret->first_row = KL_ARENA_ARRAY(f->arena, struct kl_val, in->n_exprs);
+    }
+    if (ret->first_row == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    for (size_t i = 0; i < in->n_exprs; i++) {
+        KL_TRY(kl_expr_eval(in->exprs[i], ev, &ret->first_row[i], err));
+    }
+    return KL_OK;
+}
+
+/* Executes the current instruction. *n_blocks counts the savepoints that the frame has set. */
+static enum kl_rc eval_instruction(struct kl_frame *f, struct kl_eval *ev, size_t *n_blocks, struct kl_err *err) {
+    const struct kl_instruction *in = f->at;
+    struct kl_routine_host *host = ev->routines;
     struct kl_val single;
     struct kl_routine_result result = {&single, in->n_exprs, 1, true};
     KL_TRY(kl_eval_charge(ev, INSTRUCTION_STEPS, err));
@@ -311,35 +344,65 @@ static enum kl_rc eval_instruction(struct kl_frame *f, struct kl_eval *ev, struc
         *err = *in->error;
         return err->rc;
     }
-    if (in->n_exprs > 1) {
-        result.first_row = KL_ARENA_ARRAY(f->arena, struct kl_val, in->n_exprs);
-    }
-    if (result.first_row == NULL) {
-        return kl_sql__no_memory(err);
-    }
-    for (size_t i = 0; i < in->n_exprs; i++) {
-        KL_TRY(kl_expr_eval(in->exprs[i], ev, &result.first_row[i], err));
+
+    if (in->sql != NULL) {
+        KL_TRY(run_sql(f, ev, &result, err));
+    } else if (host != NULL && in->op == KL_DO_TRY) {
+        KL_TRY(host->begin_block(host, err));
+        ++*n_blocks;
+    } else if (host != NULL && (in->op == KL_DO_CATCH || in->op == KL_DO_END_TRY)) {
+        host->end_block(host, in->op == KL_DO_END_TRY);
+        --*n_blocks;
     }
     return kl_routine_step(f, &result, ev->steps, err);
 }
 
-enum kl_rc kl_routine_eval(struct kl_frame *f, const struct kl_eval *caller, struct kl_err *err) {
+/* Runs instructions until the routine returns, or raises an error that it does not handle. */
+static enum kl_rc run_instructions(struct kl_frame *f, struct kl_eval *ev, struct kl_err *err) {
     struct kl_err own; /* handlers need the error even if the caller does not */
+    size_t n_blocks = 0;
+    enum kl_rc rc = KL_OK;
+    while (f->at != NULL && (rc == KL_OK || kl_routine_catch(f, rc, &own))) {
+        kl_err_clear(&own);
+        rc = eval_instruction(f, ev, &n_blocks, &own);
+    }
+
+    /* After an error, an outer handler or the failure of the statement rolls the changes back. */
+    for (; n_blocks > 0; n_blocks--) {
+        ev->routines->end_block(ev->routines, true);
+    }
+    if (rc != KL_OK && err != NULL) {
+        *err = own;
+    }
+    return rc;
+}
+
+enum kl_rc kl_routine_eval(struct kl_frame *f, const struct kl_eval *caller, struct kl_err *err) {
+    struct kl_routine_host *host = f->routine->needs_host ? caller->routines : NULL;
     struct kl_eval ev = *caller;
     ev.params = f->values;
     ev.n_params = f->routine->n_variables;
     ev.sets = NULL; /* unlike a statement's parameters, variables change, so IN lists must not be cached */
-    while (f->at != NULL) {
-        kl_err_clear(&own);
-        enum kl_rc rc = eval_instruction(f, &ev, &own);
-        if (rc != KL_OK && !kl_routine_catch(f, rc, &own)) {
-            if (err != NULL) {
-                *err = own;
-            }
-            return rc;
-        }
+    ev.routines = host;
+    if (host == NULL) {
+        return run_instructions(f, &ev, err);
     }
-    return KL_OK;
+    if (host->depth == DEPTH_MAX) {
+        return kl_fail_state(err, KL_E_TOO_LARGE, KL_STATE_STATEMENT_TOO_COMPLEX,
+            "nested function calls and recursion are limited to %d levels", DEPTH_MAX);
+    }
+
+    struct kl_session session = *caller->session;
+    kl_sql_enter_function(&session, f->routine->search_path, f->routine->is_definer);
+    ev.session = &session;
+
+    bool saw_writes = host->sees_writes;
+    host->sees_writes |= !f->routine->is_stable;
+    host->depth++;
+    enum kl_rc rc = run_instructions(f, &ev, err);
+    host->depth--;
+    host->sees_writes = saw_writes;
+    return rc;
 }
 
 /* A name resolves to a column if the statement binds with the name in place of the parameter. A type error can only
@@ -377,6 +440,18 @@ enum kl_rc kl_routine_start_trigger(struct kl_frame *f, const struct kl_routine 
         }
     }
     return KL_OK;
+}
+
+bool kl_triggers_need_host(const struct kl_plan_write *write) {
+    const struct kl_bound_trigger *lists[] = {write->before_insert, write->before_update, write->before_delete};
+    for (size_t i = 0; i < KL_LEN(lists); i++) {
+        for (const struct kl_bound_trigger *t = lists[i]; t != NULL; t = t->next) {
+            if (t->body->needs_host) {
+                return true;
+            }
+        }
+    }
+    return false;
 }
 
 enum kl_rc kl_sql_test_trigger(const struct kl_bound_trigger *trigger, const struct kl_trigger_row *row,

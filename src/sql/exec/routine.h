@@ -1,13 +1,11 @@
 /* The interpreter for DO blocks, functions and triggers.
  *
  * A body is compiled (bind/routine.h) into a flat list of instructions, whose jumps all lead forward. An instruction
- * has at most one SQL statement, in which variable i appears as the parameter $(i + 1). The interpreter executes no SQL
- * itself: a driver computes the result of the current instruction and passes it to kl_routine_step, so execution can
- * pause and change threads between instructions. There are three drivers:
+ * has at most one SQL statement, in which variable i appears as the parameter $(i + 1). If the statement only computes
+ * values, it is bound in advance. kl_routine_eval evaluates those, and passes all other statements to a host.
  *
- * - kl_routine_eval evaluates bound expressions, for functions and BEFORE triggers.
- * - query/request/do_block.c runs each statement in the request's transaction.
- * - query/request/after_triggers.c runs each statement in the workspace of the write that fired the trigger.
+ * DDL cannot run inside another statement. For DO and for a call that is a whole statement, query/request/do_block.c
+ * therefore sends each statement through the request, and passes its result to kl_routine_step.
  *
  * A compiled routine is immutable. A frame is used by one thread at a time. */
 #ifndef KL_SQL_EXEC_ROUTINE_H
@@ -55,7 +53,7 @@ struct kl_instruction {
     const struct kl_instruction *handler; /* KL_DO_CATCH of the innermost enclosing block that has one, or NULL */
     const char *sql;
     const struct kl_variable_use *uses; /* references that could also be column names */
-    struct kl_expr **exprs;             /* the bound select list of `sql`; only for kl_routine_eval */
+    struct kl_expr **exprs;             /* the bound select list of `sql`, or NULL if a host must run it */
     size_t n_exprs;
     const struct kl_err *error; /* a binding error, which is raised only if the instruction is reached */
     size_t variable, *targets, n_targets;
@@ -71,6 +69,10 @@ struct kl_routine {
     size_t n_variables;
     struct kl_time_settings time; /* the settings that the routine was compiled for */
     size_t found, result;         /* indexes of FOUND and of the variable that holds the return value */
+    const char *search_path;      /* the namespace of SET search_path, or NULL */
+    bool is_definer;
+    bool is_stable;  /* declared STABLE or IMMUTABLE, so it cannot write, and reads the caller's snapshot */
+    bool needs_host; /* the routine, or a function that it calls, has an instruction without bound expressions */
 };
 
 /* One execution of a routine. */
@@ -91,6 +93,25 @@ struct kl_routine_result {
     bool returns_rows;
 };
 
+/* Runs statements on behalf of routines, within the statement that has called them (query/request/routine_host.c). */
+struct kl_routine_host {
+    /* Runs the SQL of the frame's current instruction in `session`. The result is allocated in the frame's arena. */
+    enum kl_rc (*run)(struct kl_routine_host *host, struct kl_frame *f, const struct kl_session *session,
+        struct kl_routine_result *ret, struct kl_err *err);
+    /* Sets a savepoint for a block with exception handlers. */
+    enum kl_rc (*begin_block)(struct kl_routine_host *host, struct kl_err *err);
+    /* Releases the innermost savepoint, or rolls back to it. */
+    void (*end_block)(struct kl_routine_host *host, bool keeps_changes);
+    unsigned depth;    /* number of routines that are running and need the host */
+    uint64_t n_writes; /* number of INSERT, UPDATE and DELETE statements that it has started */
+    /* True inside a VOLATILE routine, which sees the rows that the calling statement has written so far. */
+    bool sees_writes;
+    /* The UPDATE or DELETE whose query is running, and whose rows are written only afterward, or NULL. */
+    const struct kl__write *delayed_write;
+};
+
+/* Changes a session to the one in which a function's body runs. `search_path` is borrowed, and may be NULL. */
+void kl_sql_enter_function(struct kl_session *session, const char *search_path, bool is_definer);
 /* Initializes a frame at the first instruction. Its memory is allocated in `arena`. */
 enum kl_rc kl_routine_start(
     struct kl_frame *f, const struct kl_routine *routine, struct kl_arena *arena, struct kl_err *err);
@@ -101,7 +122,8 @@ enum kl_rc kl_routine_step(
 bool kl_routine_catch(struct kl_frame *f, enum kl_rc rc, const struct kl_err *err);
 /* Converts a value to the variable's type and stores it. */
 enum kl_rc kl_routine_assign(struct kl_frame *f, size_t variable, struct kl_val value, struct kl_err *err);
-/* Runs a routine with bound expressions to its end, on the budget of the calling statement. */
+/* Runs a routine to its end, on the calling statement's budget. If it needs a host and the caller has none, returns
+ * KL_E_COSTLY on a thread that must not block, and otherwise KL_E_UNSUPPORTED. */
 enum kl_rc kl_routine_eval(struct kl_frame *f, const struct kl_eval *caller, struct kl_err *err);
 /* Binds `sql` with the frame's variables as parameters, and discards the plan. */
 typedef enum kl_rc kl_routine_probe(void *ctx, struct kl_slice sql, struct kl_err *err);
@@ -116,8 +138,7 @@ const char *kl_routine_condition(struct kl_slice name);
 struct kl_bound_trigger {
     const struct kl_bound_trigger *next;
     const struct kl_routine *when, *body; /* `when` is NULL if there is no condition */
-    const char *search_path;              /* the namespace of the function's SET search_path, or NULL */
-    bool is_per_row, is_definer;
+    bool is_per_row;
 };
 struct kl_trigger_row {
     const struct kl_val *old_values; /* NULL for INSERT */
@@ -127,6 +148,8 @@ struct kl_trigger_row {
 /* Initializes a frame for a trigger's condition or function, with the fields of NEW and OLD that it uses. */
 enum kl_rc kl_routine_start_trigger(struct kl_frame *f, const struct kl_routine *routine,
     const struct kl_trigger_row *row, struct kl_arena *arena, struct kl_err *err);
+/* Returns true if one of the BEFORE triggers of a write needs a host. */
+bool kl_triggers_need_host(const struct kl_plan_write *write);
 /* Sets *ret to true if the trigger has no WHEN condition, or the row satisfies it. */
 enum kl_rc kl_sql_test_trigger(const struct kl_bound_trigger *trigger, const struct kl_trigger_row *row,
     struct kl_eval *ev, bool *ret, struct kl_err *err);

@@ -351,6 +351,9 @@ enum kl_plan_uses {
     KL_USES_NOTIFY = 256,  /* calls pg_notify(); set with KL_USES_SEQUENCE, because it must not restart either */
     KL_USES_CATALOG = 512, /* relations or functions of PostgreSQL's catalog; set with KL_USES_SESSION */
     KL_USES_FILES = 1024,  /* reads data files, so the plan is valid only in its request and is never cached */
+    /* calls a function that runs SQL statements; set with KL_USES_SEQUENCE, because it must not restart either */
+    KL_USES_STATEMENTS = 2048,
+    KL_USES_INLINED_VOLATILE = 4096, /* contains the query of a VOLATILE function */
 };
 
 /* The types below describe statements about topics. Options that were not specified are zero. */
@@ -591,10 +594,11 @@ struct kl_sql_ctx {
     enum kl_executor executor; /* NATIVE accelerates no query, and DUCKDB every query that it can */
     bool forbids_source_query; /* rejects DML that needs a query to supply its rows, such as UPDATE with a subquery */
     enum kl_users_mode users;
-    bool live;           /* set by kl_sql_bind_live: the query is bound for a subscription */
-    bool restores;       /* the statement belongs to a restore, which treats a sequence as a table without rows */
-    bool as_of;          /* the query reads past rows (AS OF), so indexes cannot be used to order or count them */
-    bool skips_triggers; /* set for the writes of restores, erasure and ALTER TABLE */
+    bool live;            /* set by kl_sql_bind_live: the query is bound for a subscription */
+    bool restores;        /* the statement belongs to a restore, which treats a sequence as a table without rows */
+    bool as_of;           /* the query reads past rows (AS OF), so indexes cannot be used to order or count them */
+    bool skips_triggers;  /* set for the writes of restores, erasure and ALTER TABLE */
+    bool avoids_inlining; /* scalar functions that read tables are called */
     /* An optional array with one type per parameter. Each KL_T_NULL element receives the type that the parameter's
      * context implies, if any. A plan that is bound this way must not be executed. */
     struct kl_type *inferred;

@@ -64,9 +64,6 @@ static enum kl_rc bind_select(struct kl_binder *b, PgQuery__Node *n, struct kl_e
     }
 
     /* In FROM, the fields of a record are the columns. */
-    if (kl_sql_statement_call(b->plan) != NULL) {
-        return kl_sql__expand_call(b->plan, alias != NULL && alias->n_colnames > 0 ? target.name : NULL, err);
-    }
     kl_sql__plan_reset(b->plan, KL_PLAN_SELECT);
     return kl_sql__plan_select(b->ctx, b->in, s, b->plan, err);
 }
@@ -100,11 +97,44 @@ static enum kl_rc bind_node(const struct kl_sql_ctx *ctx, const struct kl_query_
     }
 }
 
+/* Returns true if an inlined VOLATILE function would miss the writes of a function that is called. */
+static bool hides_writes(const struct kl_plan *plan) {
+    return plan->uses & KL_USES_INLINED_VOLATILE && plan->uses & KL_USES_STATEMENTS;
+}
+
+/* Like bind_node, but if inlining has failed or changed the meaning of a query, calls its scalar functions instead. */
+static enum kl_rc bind_with_functions(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__Node *n,
+    struct kl_plan *plan, struct kl_err *err) {
+    uint64_t n_inlined = kl_call__count_inlined();
+    enum kl_rc rc = bind_node(ctx, in, n, plan, err);
+    bool has_failed = rc == KL_E_UNSUPPORTED && kl_call__count_inlined() != n_inlined;
+    if (n->node_case == PG_QUERY__NODE__NODE_SELECT_STMT && !ctx->live &&
+        (has_failed || (rc == KL_OK && hides_writes(plan)))) {
+        struct kl_sql_ctx calling = *ctx;
+        calling.avoids_inlining = true;
+        kl_err_clear(err);
+        kl_sql__plan_reset(plan, KL_PLAN_SELECT);
+        rc = bind_node(&calling, in, n, plan, err);
+    }
+    KL_TRY(rc);
+
+    if (hides_writes(plan->write != NULL && plan->write->query != NULL ? plan->write->query : plan)) {
+        kl_fail(err, KL_E_UNSUPPORTED,
+            "a volatile function that returns rows cannot be combined with a function that may write");
+        kl_err_hint(err, "Declare the function that returns rows STABLE.");
+        return KL_E_UNSUPPORTED;
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl_sql__bind_statement(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__Node *n,
     struct kl_plan *plan, struct kl_err *err) {
-    KL_TRY(bind_node(ctx, in, n, plan, err));
+    KL_TRY(bind_with_functions(ctx, in, n, plan, err));
     if (plan->write == NULL) {
         return KL_OK;
+    }
+    if (plan->write->query != NULL) {
+        plan->uses |= plan->write->query->uses & KL_USES_STATEMENTS;
     }
     KL_TRY(kl_sql__check_assignments(ctx->session, plan, err));
     return kl_sql__bind_write_triggers(ctx, plan, err);

@@ -16,6 +16,7 @@
 #include "txn/dml/proposal.h"
 #include "txn/dml/work_limit.h"
 #include "sql/bind/table_expressions.h"
+#include "sql/exec/routine.h"
 
 #define PK_VALUE_BYTES 9
 #define TOMBSTONE_VALUE_BYTES 256 /* longer values become NULL when a tombstone is shortened */
@@ -188,6 +189,32 @@ enum kl_rc kl__dml_get_row(struct kl__dml *d, int64_t seq, struct kl_slice *ret)
     }
     *ret = kl_buf_view(&d->writer->old);
     return rc == KL_OK ? count_bytes(d, ret->len) : rc;
+}
+
+uint64_t kl__dml_nested_writes(const struct kl__dml *d) {
+    return d->ev.routines != NULL ? d->ev.routines->n_writes - d->cmd->earlier_nested_writes : 0;
+}
+
+enum kl_rc kl__dml_check_unchanged(struct kl__dml *d, int64_t seq) {
+    if (kl__dml_nested_writes(d) == 0) {
+        return KL_OK;
+    }
+
+    /* The caller may still be using the contents of the buffer. */
+    struct kl_buf in_use = d->writer->old;
+    struct kl_slice bytes;
+    d->writer->old = (struct kl_buf){0};
+    enum kl_rc rc = kl__dml_get_row(d, seq, &bytes);
+    kl_buf_deinit(&d->writer->old);
+    d->writer->old = in_use;
+    if (rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
+
+    kl_fail_state(d->err, KL_E_EXEC, KL_STATE_TRIGGERED_DATA_CHANGE_VIOLATION,
+        "a function or trigger has already changed a row of table \"%s\" that its statement changes", d->table->name);
+    kl_err_hint(d->err, "Use an AFTER trigger to change other rows of the same table.");
+    return KL_E_EXEC;
 }
 
 enum kl_rc kl__dml_remove_version(struct kl__dml *d, int64_t seq) {
@@ -433,6 +460,7 @@ enum kl_rc kl__dml_replace(struct kl__dml *d, struct kl_slice old_bytes, const s
     struct kl_key k;
     size_t seq_slot = d->table->n_cols;
     int64_t old_seq = old_vals[seq_slot].i;
+    KL_TRY(kl__dml_check_unchanged(d, old_seq));
     KL_TRY(kl__dml_finish_row(d, d->cmd->bound->plan->write->update_policy_filter, vals));
     KL_TRY(kl__dml_check_files(d, old_vals, vals));
     if (d->table->n_pk > 0) {

@@ -28,6 +28,7 @@ struct kl__context {
     struct kl__locker *locker;
     bool holds_locks;      /* writes lock their rows until the transaction ends, and not only for its commit */
     struct kl_steps steps; /* limit on the work that evaluating expressions may do */
+    struct kl_routine_host *routines; /* runs the statements of functions and triggers, or NULL */
 };
 
 /* The input rows that an INSERT rejected as invalid and skipped, as COPY allows. */
@@ -61,7 +62,10 @@ struct kl__write {
     struct kl__context *ctx;
     const struct kl_bound *bound;
     struct kl__rows *input_rows; /* input rows from the statement's query or from COPY, or NULL; owned */
-    struct kl__rows *returning;  /* result rows of RETURNING, created if the statement has that clause; owned */
+    /* If set, an INSERT calls it to receive its input rows one at a time, so that the functions of its query see the
+ * earlier rows. `input_rows` is then empty. */
+    enum kl_rc (*stream_input)(struct kl__write *x, struct kl_sink *to, struct kl_err *err);
+    struct kl__rows *returning; /* result rows of RETURNING, created if the statement has that clause; owned */
     /* Rows with this _seq or higher were written by the current statement, which must not see them. 0 if there are no
      * such rows. */
     int64_t unseen_seq;
@@ -72,6 +76,7 @@ struct kl__write {
      * NULL. Borrowed. */
     const struct kl_row_head *restored_heads;
     enum kl__keys_time keys;
+    uint64_t earlier_nested_writes; /* kl_routine_host.n_writes when kl__dml_run was called */
     /* Receives the events for AFTER triggers, which the caller must fire. If NULL, a write that has any fails. */
     struct kl__trigger_queue *triggers;
     uint64_t affected, unchanged; /* out: numbers of rows written, and of rows that an update left unchanged */
@@ -131,6 +136,10 @@ enum kl_rc kl__dml_put_tombstone(struct kl__dml *d, const struct kl_val *row, in
 /* Returns the bytes of a stored row, valid until the writer's buffer `old` is next used. Returns KL_E_NOT_FOUND if the
  * row was replaced or deleted. Returns KL_E_ARCHIVED if reading it from a file would block the writer thread. */
 enum kl_rc kl__dml_get_row(struct kl__dml *d, int64_t seq, struct kl_slice *ret);
+/* Returns the number of writes that the statement's functions and BEFORE triggers have started so far. */
+uint64_t kl__dml_nested_writes(const struct kl__dml *d);
+/* Fails if a function or trigger has replaced or deleted a row version that the statement is about to change. */
+enum kl_rc kl__dml_check_unchanged(struct kl__dml *d, int64_t seq);
 /* Like kl__dml_get_row, but returns KL_E_NOT_FOUND for archived rows. */
 enum kl_rc kl__dml_get_hot(struct kl__dml *d, int64_t seq, struct kl_slice *ret);
 /* Removes a row version that is being replaced or deleted. If the version may be archived, adds a marker that hides it

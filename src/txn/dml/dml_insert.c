@@ -6,6 +6,7 @@
 #include "txn/dml/proposal.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/dml/trigger_queue.h"
+#include "sql/expr/seq.h"
 
 #include <stdlib.h>
 
@@ -91,6 +92,18 @@ static enum kl_rc find_conflict(const struct inserting *in, int64_t by_key, int6
     return rc;
 }
 
+static struct kl__max_key *max_key_of(const struct kl__dml *d, size_t rows) {
+    bool many = rows >= MAX_KEY_ROWS;
+    struct kl_key partition;
+    if (d->table->n_pk == 0 || d->table->type == KL_TABLE_STREAM || (d->shard->max_keys == NULL && !many)) {
+        return NULL;
+    }
+    kl_key_partition(&partition, &d->scope, d->table->id);
+    struct kl__max_key *c = kl__max_key_find(d->shard, kl_key_view(&partition));
+    bool should_load = c == NULL && many && kl_batch_count(d->shard->batch) <= MAX_KEY_OPS * rows;
+    return should_load ? kl__max_key_load(d->writer, d->shard, kl_key_view(&partition)) : c;
+}
+
 /* Executes ON CONFLICT DO UPDATE on the existing row old_seq. */
 static enum kl_rc update_on_conflict(struct inserting *in, int64_t old_seq) {
     struct kl__dml *d = in->dml;
@@ -129,6 +142,9 @@ static enum kl_rc update_on_conflict(struct inserting *in, int64_t old_seq) {
         KL_TRY(kl_sql_fire_triggers(triggers, d->table, &ev, &fired, d->err));
         chosen = !fired.is_skipped;
         changed = fired.is_changed;
+    }
+    if (kl__dml_nested_writes(d) > 0) {
+        d->max_key = max_key_of(d, 1);
     }
     if (chosen && changed) {
         KL_TRY(kl__dml_replace(d, bytes, &view, in->wide, in->vals));
@@ -205,6 +221,9 @@ static enum kl_rc insert_stored_row(struct inserting *in) {
     struct kl__dml *d = in->dml;
     const struct kl_plan_conflict *c = in->plan->conflict;
     int64_t seq, by_key = 0;
+    if (kl__dml_nested_writes(d) > 0) { /* they may have replaced the cached bound */
+        d->max_key = max_key_of(d, 1);
+    }
     enum kl_rc rc = d->table->n_pk > 0 ? find_key(in, &by_key) : KL_E_NOT_FOUND;
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         return rc;
@@ -284,13 +303,14 @@ static bool skip_row(struct inserting *in, size_t row) {
 static enum kl_rc try_input_row(struct inserting *in, const struct kl_val *input, size_t r) {
     struct kl__dml *d = in->dml;
     size_t changes = d->writer->n_changes, stream = in->n_stream;
+    uint64_t nested_writes = kl__dml_nested_writes(d);
     kl_batch_save_point(d->shard->batch);
     /* If invalid rows may be skipped, pass the row number 0, which omits the number from error messages. The caller
      * numbers skipped rows differently. */
     size_t number = d->cmd->rejected_rows != NULL ? 0 : r + 1;
     enum kl_rc rc = kl_sql_insert_query_row(d->cmd->bound, input, number, &d->ev, in->vals, d->err);
     rc = rc == KL_OK ? insert_row(in, r) : rc;
-    if (!may_skip(in, rc)) {
+    if (!may_skip(in, rc) || kl__dml_nested_writes(d) > nested_writes) { /* a trigger's writes cannot be skipped */
         kl_batch_release_save_point(d->shard->batch);
         return rc;
     }
@@ -338,16 +358,38 @@ static enum kl_rc insert_input_rows(struct inserting *in) {
     return KL_OK;
 }
 
-static struct kl__max_key *max_key_of(const struct kl__dml *d, size_t rows) {
-    bool many = rows >= MAX_KEY_ROWS;
-    struct kl_key partition;
-    if (d->table->n_pk == 0 || d->table->type == KL_TABLE_STREAM || (d->shard->max_keys == NULL && !many)) {
-        return NULL;
+/* The sink for kl__write.stream_input. */
+struct streamed_input {
+    struct kl_sink sink;
+    struct inserting *in;
+    size_t n;
+};
+
+static enum kl_rc begin_input(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
+    KL_ASSERT(n == KL_CONTAINER_OF(s, struct streamed_input, sink)->in->plan->n_targets);
+    return KL_OK;
+}
+
+/* Inserts one row of the statement's query. `err` is the statement's error. */
+static enum kl_rc insert_streamed_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
+    struct streamed_input *input = KL_CONTAINER_OF(s, struct streamed_input, sink);
+    struct kl__dml *d = input->in->dml;
+    const struct kl_select *query = d->cmd->bound->plan->write->query->select;
+    for (size_t i = 0; i < query->n_output; i++) {
+        if (kl_type_is_seq(query->cols[i].type) && !vals[i].null) {
+            KL_TRY(kl_check_committed_seq(vals[i].i, err));
+        }
     }
-    kl_key_partition(&partition, &d->scope, d->table->id);
-    struct kl__max_key *c = kl__max_key_find(d->shard, kl_key_view(&partition));
-    bool should_load = c == NULL && many && kl_batch_count(d->shard->batch) <= MAX_KEY_OPS * rows;
-    return should_load ? kl__max_key_load(d->writer, d->shard, kl_key_view(&partition)) : c;
+
+    struct kl_arena_mark mark = kl_arena_mark(&d->writer->scratch);
+    KL_TRY(kl__dml_check_stop(d, input->n));
+    KL_TRY(try_input_row(input->in, vals, input->n++));
+    kl_arena_rewind(&d->writer->scratch, mark);
+    return KL_OK;
+}
+
+static void end_input(struct kl_sink *s, uint64_t row_count) {
+    KL_ASSERT(row_count == KL_CONTAINER_OF(s, struct streamed_input, sink)->n);
 }
 
 enum kl_rc kl__dml_insert(struct kl__dml *d) {
@@ -373,7 +415,10 @@ enum kl_rc kl__dml_insert(struct kl__dml *d) {
         KL_TRY(kl__stream_check_count(d->shard->streams, &rows, d->err));
     }
     d->max_key = max_key_of(d, n);
-    if (d->cmd->input_rows != NULL) {
+    if (d->cmd->stream_input != NULL) {
+        struct streamed_input input = {{begin_input, insert_streamed_row, end_input, NULL}, &in, 0};
+        KL_TRY(d->cmd->stream_input(d->cmd, &input.sink, d->err));
+    } else if (d->cmd->input_rows != NULL) {
         KL_TRY(insert_input_rows(&in));
     } else {
         KL_TRY(insert_values(&in));

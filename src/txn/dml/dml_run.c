@@ -80,7 +80,7 @@ static enum kl_rc write_with_policies(struct kl__dml *d) {
     d->policy_state = &g;
     bool is_single_row;
     if (d->cmd->input_rows != NULL) {
-        is_single_row = d->cmd->input_rows->n <= 1;
+        is_single_row = d->cmd->input_rows->n <= 1 && d->cmd->stream_input == NULL;
     } else if (p->kind == KL_PLAN_INSERT) {
         is_single_row = b->n_rows == 1;
     } else {
@@ -173,13 +173,15 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
             /* IN lists with parameters are sorted once per statement, except for INSERT, where each row has its own
              * values */
             .sets = plan->kind != KL_PLAN_INSERT ? &sets : NULL,
-            .steps = &x->ctx->steps},
+            .steps = &x->ctx->steps,
+            .routines = x->ctx->routines},
     };
     if (plan->truncate) {
         KL_TRY(kl__dml_check_truncate(&d, t));
         KL_TRY(kl__lock_for_truncate(x->ctx->locker, x->ctx->session, t));
     }
     x->affected = x->unchanged = 0;
+    x->earlier_nested_writes = x->ctx->routines != NULL ? x->ctx->routines->n_writes : 0;
     w->engine->stats.writes++;
     bool has_policy = plan->policy_filter != NULL || plan->write->insert_policy_filter != NULL ||
                       plan->write->file_policy_filter != NULL;

@@ -178,12 +178,22 @@ static enum kl_rc collect_stored(struct kl__dml *d, struct kl_val *row, struct m
         .bypass_policies = p->policy_filter == NULL,
         .policy_state = d->policy_state,
     };
-    KL_TRY(p->access.search != NULL ? kl__text_open(d->writer->engine, &scan, &p->access, &d->ev, &src, d->err)
-                                    : kl__open_path(d->writer->engine, &scan, &p->access, &d->ev, NULL, &src, d->err));
-    enum kl_rc rc = collect_seqs(d, src, row, m);
-    src->close(src);
+
+    /* A batch must not change while it is scanned, but a function in WHERE can write. */
+    struct kl_batch *copy = p->uses & KL_USES_STATEMENTS ? kl_batch_copy(scan.batch) : NULL;
+    scan.batch = copy != NULL ? copy : scan.batch;
+    enum kl_rc rc = p->access.search != NULL
+                        ? kl__text_open(d->writer->engine, &scan, &p->access, &d->ev, &src, d->err)
+                        : kl__open_path(d->writer->engine, &scan, &p->access, &d->ev, NULL, &src, d->err);
+    if (rc == KL_OK) {
+        rc = collect_seqs(d, src, row, m);
+        src->close(src);
+    }
+    kl_batch_free(copy);
+
     for (struct match *x = m->first; rc == KL_OK && x != NULL; x = x->next) {
         struct kl_slice bytes;
+        KL_TRY(kl__dml_check_unchanged(d, x->seq));
         rc = kl__dml_get_row(d, x->seq, &bytes);
         if (rc == KL_E_NOT_FOUND) {
             return kl_fail(
@@ -227,6 +237,7 @@ static int find_seq(const void *seq, const void *row) {
     return a < b ? -1 : a > b;
 }
 
+/* Looks up the row that one result of the statement's query identifies, and collects it. */
 static enum kl_rc collect_input_row(struct kl__dml *d, const struct kl_val *input, const struct kl__stream_row *stream,
     size_t n_stream, struct matches *m) {
     struct kl_slice bytes;
@@ -237,6 +248,10 @@ static enum kl_rc collect_input_row(struct kl__dml *d, const struct kl_val *inpu
     }
     enum kl_rc rc = kl__dml_get_row(d, input->i, &bytes);
     if (rc == KL_E_NOT_FOUND) { /* a row that this statement has already changed is not changed again */
+        if (d->cmd->unseen_seq == 0 && d->cmd->bound->plan->uses & KL_USES_STATEMENTS) {
+            return kl_fail_state(d->err, KL_E_EXEC, KL_STATE_TRIGGERED_DATA_CHANGE_VIOLATION,
+                "a function has already changed a row of table \"%s\" that its statement changes", d->table->name);
+        }
         return d->cmd->unseen_seq > 0 ? KL_OK : KL_E_CONFLICT;
     }
     return rc == KL_OK ? consider_row(d, bytes, input->i, input, m) : rc;
@@ -337,6 +352,7 @@ static enum kl_rc update_one(struct kl__dml *d, const struct match *x, struct kl
         KL_TRY(kl__dml_replace(d, x->bytes, &view, row, vals));
     } else {
         d->cmd->unchanged++;
+        KL_TRY(kl__dml_check_unchanged(d, x->seq));
         KL_TRY(kl__dml_keep_row(d, &view.head));
         KL_TRY(kl_policy_filter_check(d->cmd->bound->plan->write->update_policy_filter, false, &d->ev, d->err));
     }
@@ -370,6 +386,7 @@ static enum kl_rc encode_tombstone(struct kl__dml *d, const struct match *x, str
 }
 
 static enum kl_rc delete_one(struct kl__dml *d, const struct match *x, struct kl_val *row) {
+    KL_TRY(kl__dml_check_unchanged(d, x->seq));
     int64_t seq = kl__writer_seq(d->writer, d->shard);
     KL_TRY(encode_tombstone(d, x, row, seq));
     if (d->table->type != KL_TABLE_STREAM) {
@@ -421,6 +438,17 @@ static enum kl_rc return_deleted(struct kl__dml *d, const struct matches *m, str
     return KL_OK;
 }
 
+/* Fires the triggers for a stored row, deletes it and returns it. They see the deletions of the earlier rows. */
+static enum kl_rc delete_with_triggers(struct kl__dml *d, const struct match *x, struct kl_val *row) {
+    struct matches one = {.first = &(struct match){.seq = x->seq, .bytes = x->bytes}, .n = 1};
+    KL_TRY(fire_before_delete(d, &one, row));
+    if (one.n == 0) {
+        return KL_OK;
+    }
+    KL_TRY(delete_one(d, x, row));
+    return return_deleted(d, &one, row);
+}
+
 /* Returns true if the statement deletes all rows of a STREAM partition, and nothing requires the individual rows. */
 static bool clears_stream(struct kl__dml *d) {
     const struct kl_plan *p = d->cmd->bound->plan;
@@ -465,7 +493,7 @@ enum kl_rc kl__dml_update_delete(struct kl__dml *d) {
     if (in_stream) {
         KL_TRY(kl__allowance_reserve(d->cmd->ctx->session->allowance, m.n, d->err));
     }
-    if (plan->kind == KL_PLAN_DELETE) {
+    if (plan->kind == KL_PLAN_DELETE && in_stream) {
         KL_TRY(fire_before_delete(d, &m, row));
         KL_TRY(return_deleted(d, &m, row));
     }
@@ -475,8 +503,10 @@ enum kl_rc kl__dml_update_delete(struct kl__dml *d) {
         KL_TRY(kl__dml_check_stop(d, i++));
         if (plan->kind == KL_PLAN_UPDATE) {
             KL_TRY(update_one(d, x, row, vals));
-        } else {
+        } else if (in_stream) {
             KL_TRY(delete_one(d, x, row));
+        } else {
+            KL_TRY(delete_with_triggers(d, x, row));
         }
         kl_arena_rewind(&d->writer->scratch, mark);
     }

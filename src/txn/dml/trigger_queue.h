@@ -1,4 +1,4 @@
-/* The events that a statement has queued for its AFTER triggers. request/after_triggers.c fires them when the statement
+/* The events that a statement has queued for its AFTER triggers. request/routine_host.c fires them when the statement
  * ends. A queue belongs to the thread that runs the statement. */
 #ifndef KL_TXN_DML_TRIGGER_QUEUE_H
 #define KL_TXN_DML_TRIGGER_QUEUE_H

@@ -37,7 +37,8 @@ export function compareNative(
           const replies = await Promise.all(wires.map((wire) => wire.exec(sql)));
           // A row description may precede an error.
           [wanted[sql], actual[sql]] = replies.map((reply) => (statements === errors ? reply.slice(-2) : reply));
-          await (statements === errors ? assert.rejects(wires[0].rows(sql)) : wires[0].rows(sql));
+          const failed = replies[0].some((message) => message.startsWith('E '));
+          assert.equal(failed, statements === errors, `${sql}: ${replies[0]}`);
         }
         assert.deepEqual(actual, wanted);
       });

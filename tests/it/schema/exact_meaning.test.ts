@@ -199,16 +199,11 @@ test('the names in an SQL function must exist', async () => {
 test('a trigger that cannot run is rejected', async () => {
   const action = (body: string) =>
     `CREATE OR REPLACE FUNCTION act() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN ${body}; RETURN NEW; END $$`;
-  await expect(
-    'ok',
-    `CREATE TABLE notes (id INT); CREATE TABLE log (id INT);
-    CREATE FUNCTION note() RETURNS int LANGUAGE sql AS 'INSERT INTO log VALUES (1) RETURNING id'`,
-  );
+  await expect('ok', 'CREATE TABLE notes (id INT); CREATE TABLE log (id INT)');
   for (const [when, body] of [
-    ['BEFORE', 'PERFORM 1 FROM log'],
-    ['BEFORE', 'NEW.id := note() + 1'],
+    ['BEFORE', 'PERFORM 1 FROM pg_class'],
+    ['BEFORE', 'DROP TABLE log'],
     ['AFTER', 'LOOP END LOOP'],
-    ['AFTER', 'PERFORM note()'],
     ['AFTER', 'PERFORM 1 FROM pg_class'],
   ]) {
     const trigger = `CREATE TRIGGER g ${when} INSERT ON notes FOR EACH ROW EXECUTE FUNCTION act()`;

@@ -70,13 +70,8 @@ test('unsupported constructs are rejected by name, and handlers cannot hide them
     assert.match(error.message, new RegExp(name));
   }
   assert.equal(await state('USE never'), '3F000');
-  for (const [body, name] of [
-    ['PERFORM 1; RETURN (SELECT 1);', /subquery/],
-    ['RETURN later();', /recursion/],
-  ] as const) {
-    await root.ok(`CREATE OR REPLACE FUNCTION later() RETURNS int LANGUAGE plpgsql AS 'BEGIN ${body} END'`);
-    assert.match((await root.sql('SELECT later() + 1')).error!.message, name);
-  }
+  await root.ok("CREATE FUNCTION later() RETURNS int LANGUAGE plpgsql AS 'BEGIN RETURN later(); END'");
+  assert.equal(await state('SELECT later() + 1'), '54001');
   assert.match((await root.sql('SELECT later()')).error!.message, /recursion/);
   assert.match((await root.sql('SELECT later() FROM pg_class')).error!.message, /recursion/);
   assert.equal(await state(`DO $$ ${'BEGIN '.repeat(100)}${'END; '.repeat(100)} $$`), '54000');
@@ -203,20 +198,20 @@ test('a function accesses tables atomically, and only as its caller may', async 
     assert.ok(await state('SELECT fn.peek() + 1', client));
   }
   for (const sql of [
-    'SELECT fn.add(5), 1',
-    'SELECT fn.add(5) FROM fn.t',
     'EXPLAIN ANALYZE SELECT fn.add(5)',
     'EXECUTE AS ALL USERS (SELECT fn.add(5))',
     'CREATE TABLE fn.copy AS SELECT fn.add(5)',
   ]) {
-    assert.match((await root.sql(sql)).error?.message ?? sql, /function add\(\).*not supported/);
+    assert.match((await root.sql(sql)).error?.message ?? sql, /accesses tables.*not supported/);
   }
   assert.ok(await state('SUBSCRIBE TO (SELECT n, fn.size() FROM fn.t)', eve));
   await root.ok("CREATE FUNCTION fn.roll() RETURNS float8 LANGUAGE sql AS 'SELECT random() FROM fn.t'");
-  assert.deepEqual([await state('SELECT fn.roll()'), await state('SELECT fn.roll() FROM fn.t')], [undefined, '0A000']);
-  assert.equal(await state('SELECT fn.add((SELECT 5))'), '0A000');
+  assert.deepEqual(
+    [await state('SELECT fn.roll()'), await state('SELECT fn.roll() FROM fn.t')],
+    [undefined, undefined],
+  );
   const agent = await Agent.create(eve);
-  assert.match(await agent.fails('query', { sql: 'SELECT fn.add(5)' }), /not supported in a read-only transaction/);
+  assert.match(await agent.fails('query', { sql: 'SELECT fn.add(5)' }), /use the write tool/);
   assert.deepEqual(await agent.rows('SELECT fn.size()'), [[2]]);
   assert.deepEqual(await Promise.all([eve, root].map((client) => client.value('SELECT fn.size()'))), [2, 1]);
 });
@@ -245,8 +240,8 @@ test('a function writes exactly once with an Idempotency-Key, an agent or EXECUT
   assert.deepEqual(results.sort().join(''), '111222333');
   assert.equal(await call('d', 'nothing'), '0');
   assert.match(await call('e', 'secret'), /denied/);
-  assert.match(await call('e', 'loop'), /limited to 16 levels/);
-  assert.match(await call('e', 'ddl', root), /not supported in a function call/);
+  assert.match(await call('e', 'loop'), /limited to 64 levels/);
+  assert.match(await call('e', 'ddl', root), /not supported in this function call/);
   for (const args of ["k => 1, 's'", '1, k => 2', "k => 1, z => 's'"]) {
     await kim.fail(`SELECT once.put(${args})`, undefined, /does not accept these arguments/);
   }
@@ -366,24 +361,15 @@ test("a trigger's statement waits for a row lock, and loses no update", async ()
   assert.equal(await root.value('SELECT n FROM total'), 12);
 });
 
-test('a volatile function cannot read the table that its statement writes', async () => {
-  const body = "AS 'SELECT coalesce(max(place), 0) + 1 FROM deck'";
-  await root.all(`CREATE TABLE deck (place INT); CREATE FUNCTION next_place() RETURNS INT LANGUAGE sql ${body};
-    CREATE FUNCTION stable_place() RETURNS INT LANGUAGE sql STABLE ${body}`);
-  for (const sql of [
-    'INSERT INTO deck SELECT next_place() FROM generate_series(1, 3)',
-    'INSERT INTO deck VALUES (next_place()), (next_place())',
-    'INSERT INTO deck VALUES (next_place()) UNION ALL VALUES (next_place())',
-    'UPDATE deck SET place = next_place() WHERE TRUE',
-    'WITH added AS (INSERT INTO deck VALUES (1) RETURNING place) SELECT next_place() FROM added',
-    'DELETE FROM deck WHERE place = next_place() - 1',
-  ]) {
-    const error = await root.fail(sql, undefined, /which its statement writes/);
-    assert.equal(error.sqlstate, '0A000');
-  }
-  await root.ok('INSERT INTO deck VALUES (next_place())');
-  await root.ok('INSERT INTO deck VALUES (stable_place()), (stable_place())');
-  assert.deepEqual(await root.rows('SELECT place FROM deck ORDER BY 1'), [[1], [2], [2]]);
+test('a volatile function cannot read a table whose changes are delayed by a join', async () => {
+  await root.all(`CREATE TABLE deck (place INT); INSERT INTO deck VALUES (1), (2);
+    CREATE FUNCTION next_place() RETURNS INT LANGUAGE sql AS 'SELECT max(place) + 1 FROM deck'`);
+  assert.equal(
+    await state('UPDATE deck SET place = next_place() FROM generate_series(1, 2) i WHERE place = i'),
+    '0A000',
+  );
+  assert.equal(await state('INSERT INTO deck VALUES (next_place()) UNION ALL VALUES (next_place())'), '0A000');
+  assert.deepEqual(await root.rows('SELECT place FROM deck ORDER BY 1'), [[1], [2]]);
 });
 
 test('a volatile subquery cannot be assigned to several columns', async () => {

@@ -213,7 +213,7 @@ test('statements that cannot cover all users are rejected', async () => {
     'EXPLAIN (POLICIES) SELECT * FROM app.messages',
     'SUBSCRIBE TO app.messages',
   ]) {
-    const error = /all users|total\(\).* is not supported/i;
+    const error = /all users|accesses tables is not supported/i;
     await root.fail(all(sql), undefined, error);
     await assert.rejects(wire.rows(sql), error, sql);
   }
