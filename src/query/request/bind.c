@@ -18,6 +18,7 @@
 #include "storage/shard/pool.h"
 #include "txn/open.h"
 #include "sql/command/routine_syntax.h"
+#include "query/request/do_block.h"
 
 #define BIND_ON_LOOP_BYTES 32768 /* longer SQL text is bound in the query pool */
 #define BIND_ON_LOOP_STMTS 16
@@ -92,7 +93,8 @@ static enum kl_rc explain_shared_write(struct kl__run *r, struct kl__stmt *s, st
     all.role = r->request->session.role;
     ctx.session = &all;
     ctx.cache = NULL;
-    enum kl_rc again = kl_sql_bind(&ctx, s->inner, s->part->params, s->part->n_params, r->request->arena, &b, &other);
+    enum kl_rc again =
+        kl_sql_bind(&ctx, s->inner, s->part->params, s->part->n_params, kl__statement_arena(r), &b, &other);
     if (again == KL_OK) {
         kl_bound_release(&b);
         return rc;
@@ -118,7 +120,7 @@ static enum kl_rc explain_file_call(struct kl__run *r, const struct kl__stmt *s,
 /* Makes the RETURNING tables of the earlier items of a data-modifying WITH available to the binder, and disables the
  * plan cache. */
 static enum kl_rc list_step_results(struct kl__run *r, const struct kl__stmt *s, struct kl_sql_ctx *ctx) {
-    struct kl_cte_result *list = KL_ARENA_ARRAY(r->request->arena, struct kl_cte_result, s->step_index + 1);
+    struct kl_cte_result *list = KL_ARENA_ARRAY(kl__statement_arena(r), struct kl_cte_result, s->step_index + 1);
     if (list == NULL) {
         return kl_fail_memory_limit(r->err);
     }
@@ -171,7 +173,7 @@ static enum kl_rc fit_snapshot(
     kl_bound_release(&s->bound);
     ctx.cat = kl_cat_hide_later_indexes(ctx.cat, kl__workspace_cat(ws));
     ctx.cache = NULL;
-    enum kl_rc rc = kl_sql_bind(&ctx, s->inner, params->vals, params->n, r->request->arena, &s->bound, r->err);
+    enum kl_rc rc = kl_sql_bind(&ctx, s->inner, params->vals, params->n, kl__statement_arena(r), &s->bound, r->err);
     kl_cat_release(ctx.cat);
     return rc;
 }
@@ -284,7 +286,7 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
     }
     if (r->request->role.len > 0) {
         KL_TRY(kl_engine_check_can_audit(r->engine, r->err));
-        KL_TRY(kl_engine_act_as(r->engine, &s->session, r->request->role, r->request->arena, r->err));
+        KL_TRY(kl_engine_act_as(r->engine, &s->session, r->request->role, kl__statement_arena(r), r->err));
     }
     enum kl_users_mode users = KL_USERS_OWN;
     if (target.ptr != NULL) {
@@ -326,7 +328,8 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
         ctx.step = s->step;
         rc = list_step_results(r, s, &ctx);
     }
-    rc = rc != KL_OK ? rc : kl_sql_bind(&ctx, s->inner, params.vals, params.n, r->request->arena, &s->bound, r->err);
+    rc = rc != KL_OK ? rc
+                     : kl_sql_bind(&ctx, s->inner, params.vals, params.n, kl__statement_arena(r), &s->bound, r->err);
     if (rc == KL_E_PERMISSION_DENIED && target.ptr != NULL) {
         rc = explain_shared_write(r, s, ctx, rc);
     }
@@ -357,7 +360,7 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
         rc = check_dump(r, s);
     }
     if (rc == KL_OK && policy_table != NULL) {
-        rc = check_row_security(&s->session, s->bound.plan, policy_table, r->request->arena, r->err);
+        rc = check_row_security(&s->session, s->bound.plan, policy_table, kl__statement_arena(r), r->err);
     }
     if (rc != KL_OK) {
         kl_bound_release(&s->bound);
@@ -448,7 +451,7 @@ static enum kl_rc add_statement(struct kl__run *r, const struct kl__stmt *s) {
     }
     if (r->n_stmts == r->cap_stmts) {
         r->cap_stmts = r->cap_stmts > 0 ? r->cap_stmts * 4 : 1;
-        struct kl__stmt *stmts = KL_ARENA_ARRAY(r->request->arena, struct kl__stmt, r->cap_stmts);
+        struct kl__stmt *stmts = KL_ARENA_ARRAY(kl__statement_arena(r), struct kl__stmt, r->cap_stmts);
         if (stmts == NULL) {
             return kl_fail(r->err, KL_E_TOO_LARGE, "the statements of the request exceed its memory limit");
         }
@@ -463,7 +466,7 @@ static enum kl_rc add_statement(struct kl__run *r, const struct kl__stmt *s) {
 
 static enum kl_rc add_pieces(struct kl__run *r, struct kl__stmt s) {
     struct kl_sql_piece *pieces;
-    KL_TRY(kl_sql_split_compound(s.text.text, r->request->arena, &pieces, &s.n_pieces, r->err));
+    KL_TRY(kl_sql_split_compound(s.text.text, kl__statement_arena(r), &pieces, &s.n_pieces, r->err));
     for (s.piece = 0; s.piece < s.n_pieces; s.piece++) {
         s.text.text = pieces[s.piece].text;
         s.action = pieces[s.piece].action != NULL ? &pieces[s.piece] : NULL;
@@ -496,7 +499,7 @@ static enum kl_rc add_text(struct kl__run *r, struct kl__stmt s) {
     if ((c == 'e' || c == 'w') && inner.len > 0) {
         struct kl_sql_budget in_pool = kl__run_pool_budget(r);
         struct kl_sql_budget *budget = kl_pool_thread_state() != NULL ? &in_pool : &r->binding;
-        KL_TRY(kl_sql_steps(inner, budget, r->request->arena, &steps, &n, r->err));
+        KL_TRY(kl_sql_steps(inner, budget, kl__statement_arena(r), &steps, &n, r->err));
     }
     s.n_steps = n;
     for (size_t i = 0; i < n; i++) {
@@ -511,7 +514,7 @@ enum kl_rc kl__run_split(struct kl__run *r, const struct kl_exec_part *parts, si
     struct kl_stmt_text *texts;
     size_t n, number = 0;
     for (size_t i = 0; i < n_parts; i++) {
-        KL_TRY(kl_sql_split(parts[i].sql, r->request->arena, &texts, &n, r->err));
+        KL_TRY(kl_sql_split(parts[i].sql, kl__statement_arena(r), &texts, &n, r->err));
         for (size_t k = 0; k < n; k++) {
             KL_TRY(add_text(r, (struct kl__stmt){.text = texts[k], .part = &parts[i], .number = ++number}));
         }

@@ -2,7 +2,8 @@
  *
  * While the block runs, the request's statement list is replaced with the SQL of the current instruction, and its sink
  * with one that keeps the first row. The SQL is therefore authorized, audited and executed exactly as if the client had
- * sent it in a transaction. The interpreter itself advances in the query pool. */
+ * sent it in a transaction. The interpreter advances in the query pool, where it also runs ordinary queries and writes.
+ * It is suspended only for lock waits and for statements that need the event loop, such as DDL. */
 #include "query/request/do_block.h"
 #include "sql/bind/routine_call.h"
 #include "storage/shard/pool.h"
@@ -11,30 +12,6 @@
 
 #define DEPTH_MAX 16
 #define SAVEPOINT KL_S("") /* a name that SQL cannot specify */
-
-struct kl__do_block {
-    const struct kl_bound *call; /* the statement that calls the function; NULL for DO */
-    bool needs_arguments;
-    unsigned depth;
-    struct kl_frame frame;
-    struct kl_sink sink;
-    struct kl_routine_result result;
-    struct kl_exec_part part;
-    struct kl_buf notices;
-    size_t n_savepoints;
-    bool awaits_result; /* true if the current instruction's SQL has been started */
-    void (*run)(struct kl__run *r);
-    struct {
-        struct kl__stmt *stmts;
-        size_t n, cap, i;
-        int64_t started_ns;
-        struct kl_sink *sink;
-        struct kl__compound_results *compound_results;
-        struct kl__do_block *block;
-        struct kl_slice ns;
-        bool in_view, in_definer;
-    } outer; /* the state of the request or of the calling block */
-};
 
 /* ---- the sink ---- */
 
@@ -80,14 +57,19 @@ static enum kl_rc probe_statement(void *ctx, struct kl_slice sql, struct kl_err 
 }
 
 static enum kl_rc check_ambiguity(struct kl__run *r, const struct kl_instruction *in) {
-    struct kl__worker *worker = kl_pool_thread_state();
-    if (in->uses != NULL && r->stmts[0].step != NULL) {
+    if (in->uses == NULL) {
+        return KL_OK;
+    }
+    if (r->stmts[0].step != NULL) {
         return kl_fail(r->err, KL_E_UNSUPPORTED, "variables are not supported in a data-modifying WITH statement");
     }
-    if (in->uses != NULL) {
-        KL_TRY(kl__run_bind(r, &r->stmts[0], worker->cache));
+    uint64_t hash = kl_slice_hash(r->do_block->part.sql) ^ (uintptr_t)in ^ kl_catalog_version(kl__run_catalog(r));
+    uint64_t *slot = &r->do_block->checked[hash % KL_LEN(r->do_block->checked)];
+    if (*slot != hash) {
+        KL_TRY(kl_routine_check_ambiguity(in, probe_statement, r, r->err));
+        *slot = hash;
     }
-    return kl_routine_check_ambiguity(in, probe_statement, r, r->err);
+    return KL_OK;
 }
 
 static enum kl_rc release_savepoint(struct kl__run *r) {
@@ -98,6 +80,33 @@ static enum kl_rc release_savepoint(struct kl__run *r) {
 static enum kl_rc complete_instruction(struct kl__run *r) {
     struct kl_steps steps = kl_steps_with_deadline(r->ctx.until);
     return kl_routine_step(&r->do_block->frame, &r->do_block->result, &steps, r->err);
+}
+
+/* Makes block->part the request's statement list. Completes the instruction if it can run on this thread, and otherwise
+ * sets block->awaits_result. For KL_E_LOCKED, see kl__open_run_in_place. */
+static enum kl_rc start_statement(struct kl__run *r, struct kl__do_block *block) {
+    struct kl__worker *worker = kl_pool_thread_state();
+    kl__run_release_statements(r);
+    r->n_stmts = r->cap_stmts = r->current = 0;
+    r->ctx.session = &block->outer.stmts[block->outer.i].session;
+    r->txn = NULL;
+    kl_arena_reset(&block->arena);
+
+    KL_TRY(kl__run_split(r, &block->part, 1));
+    bool is_single = r->n_stmts == 1 && r->stmts[0].step == NULL && r->stmts[0].n_pieces == 0;
+    if (is_single) {
+        KL_TRY(kl__run_bind(r, &r->stmts[0], worker->cache));
+    }
+    KL_TRY(check_ambiguity(r, block->frame.at));
+
+    block->awaits_result = true;
+    enum kl_rc rc = is_single ? kl__open_run_in_place(r) : KL_E_DECLINED;
+    if (rc == KL_E_DECLINED || rc == KL_E_LOCKED) {
+        return rc == KL_E_LOCKED ? rc : KL_OK;
+    }
+    block->awaits_result = false;
+    KL_TRY(rc);
+    return complete_instruction(r);
 }
 
 /* Executes the current instruction or, if it has SQL, makes that the request's statement list. */
@@ -113,12 +122,7 @@ static enum kl_rc start_instruction(struct kl__run *r) {
     if (in->sql != NULL) {
         block->part =
             (struct kl_exec_part){kl_slice_str(in->sql), block->frame.values, block->frame.routine->n_variables};
-        kl__run_release_statements(r);
-        r->n_stmts = r->current = 0;
-        KL_TRY(kl__run_split(r, &block->part, 1));
-        KL_TRY(check_ambiguity(r, in));
-        block->awaits_result = true;
-        return KL_OK;
+        return start_statement(r, block);
     }
     if (in->op == KL_DO_TRY) {
         KL_TRY(kl__open_savepoint(r->open, SAVEPOINT, r->err));
@@ -179,6 +183,8 @@ static void finish(struct kl__run *r) {
         r->request->sink->message(
             r->request->sink, 0, block->notices.len > 0 ? kl_buf_view(&block->notices) : KL_S("DO"));
     }
+    r->txn = NULL;
+    kl_arena_deinit(&block->arena);
     kl_buf_deinit(&block->notices);
     r->resume(r);
 }
@@ -196,7 +202,11 @@ static void advance(struct kl__run *r) {
     while (!block->awaits_result && block->frame.at != NULL &&
            (r->rc == KL_OK || kl_routine_catch(&block->frame, r->rc, r->err))) {
         kl_err_clear(r->err);
-        r->rc = start_instruction(r);
+        enum kl_rc rc = start_instruction(r);
+        if (rc == KL_E_LOCKED) {
+            return;
+        }
+        r->rc = rc;
     }
     while (block->frame.at == NULL && r->rc == KL_OK && block->n_savepoints > 0) {
         r->rc = release_savepoint(r);
@@ -235,7 +245,7 @@ void kl__do_start(struct kl__run *r, void (*run)(struct kl__run *r)) {
     const struct kl__stmt *s = &r->stmts[r->current];
     const struct kl_routine_call *call = kl_sql_statement_call(s->bound.plan);
     unsigned depth = (r->do_block != NULL ? r->do_block->depth : 0) + (call != NULL);
-    struct kl__do_block *block = KL_ARENA_NEW(r->request->arena, struct kl__do_block);
+    struct kl__do_block *block = KL_ARENA_NEW(kl__statement_arena(r), struct kl__do_block);
     if (block == NULL) {
         r->rc = kl_fail_memory_limit(r->err);
     } else if (depth > DEPTH_MAX) {
@@ -248,6 +258,7 @@ void kl__do_start(struct kl__run *r, void (*run)(struct kl__run *r)) {
             .call = call != NULL ? &s->bound : NULL,
             .needs_arguments = call != NULL,
             .depth = depth,
+            .arena = {.limit = r->request->arena->limit, .charge = r->ctx.charge},
             .run = run,
             .outer = {r->stmts, r->n_stmts, r->cap_stmts, r->current, r->started_ns, r->request->sink,
                 r->compound_results, r->do_block, r->request->session.ns, r->request->session.in_view,

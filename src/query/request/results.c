@@ -17,7 +17,7 @@ struct kl__buffered_result {
 };
 
 static struct kl__buffered_result *new_result(struct kl__results *a) {
-    struct kl__buffered_result *r = KL_ARENA_NEW(a->request->arena, struct kl__buffered_result);
+    struct kl__buffered_result *r = KL_ARENA_NEW(a->arena, struct kl__buffered_result);
     if (r != NULL) {
         r->statement = a->request->statement;
         r->as_user = a->request->as_user;
@@ -51,14 +51,19 @@ static void results_message(struct kl_sink *s, uint64_t n, struct kl_slice messa
     struct kl__buffered_result *r = new_result(a);
     if (r != NULL) {
         r->n = n;
-        r->message = kl_arena_dup(a->request->arena, message);
+        r->message = kl_arena_dup(a->arena, message);
         r->fields = a->request->result;
     }
     a->request->result = (struct kl_result_fields){0};
 }
 
-void kl__results_init(struct kl__results *a, struct kl_exec *x) {
-    *a = (struct kl__results){.sink = {results_begin, results_row, results_end, results_message}, .request = x};
+const struct kl__rows *kl__results_last_rows(const struct kl__results *a) {
+    return a->first != NULL ? KL_CONTAINER_OF(a->end, struct kl__buffered_result, next)->rows : NULL;
+}
+
+void kl__results_init(struct kl__results *a, struct kl_exec *x, struct kl_arena *arena) {
+    *a = (struct kl__results){
+        .sink = {results_begin, results_row, results_end, results_message}, .request = x, .arena = arena};
     a->end = &a->first;
 }
 

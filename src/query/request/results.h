@@ -12,13 +12,16 @@ struct kl__workspace;
 struct kl__results {
     struct kl_sink sink;
     struct kl_exec *request;
+    struct kl_arena *arena;
     struct kl__buffered_result *first, **end;
 };
-/* Initializes an empty result buffer for the request x. */
-void kl__results_init(struct kl__results *a, struct kl_exec *x);
+/* Initializes an empty result buffer for the request x. The arena must outlive it. */
+void kl__results_init(struct kl__results *a, struct kl_exec *x, struct kl_arena *arena);
 /* Returns the number of bytes of plain text that take as long to send as `rows`, which may be NULL. Stops counting
  * above KL__LOOP_BYTES_MAX. */
 size_t kl__result_weight(const struct kl__rows *rows);
+/* Returns the rows of the last result, or NULL if it has none. */
+const struct kl__rows *kl__results_last_rows(const struct kl__results *a);
 /* Returns the sum of kl__result_weight over the buffered results. */
 size_t kl__results_weight(const struct kl__results *a);
 size_t kl__results_bytes(const struct kl__results *a); /* Returns the number of bytes that the buffered rows occupy. */

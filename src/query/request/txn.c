@@ -34,6 +34,7 @@
 #include "storage/shard/shard_map.h"
 #include "txn/dml/allowance.h"
 #include "txn/open.h"
+#include "query/request/do_block.h"
 
 static void enter_stage(struct kl__txn *x, enum kl__txn_stage stage) {
 #define MAY(s) (1u << KL__STAGE_##s)
@@ -376,8 +377,8 @@ static bool may_be_short(const struct kl__txn *x) {
 }
 
 struct kl__txn *kl__txn_new(struct kl__run *r, size_t from, size_t to) {
-    struct kl__txn *x = KL_ARENA_NEW(r->request->arena, struct kl__txn);
-    struct kl__txn_shard *shards = kl_arena_alloc(r->request->arena, r->engine->n_shards * sizeof(*shards));
+    struct kl__txn *x = KL_ARENA_NEW(kl__statement_arena(r), struct kl__txn);
+    struct kl__txn_shard *shards = kl_arena_alloc(kl__statement_arena(r), r->engine->n_shards * sizeof(*shards));
     if (x == NULL || shards == NULL) {
         return NULL;
     }
@@ -387,7 +388,7 @@ struct kl__txn *kl__txn_new(struct kl__run *r, size_t from, size_t to) {
     x->to = to;
     x->shards = shards;
     x->row_locker.lock = kl__txn_lock_row;
-    kl__results_init(&x->results, r->request);
+    kl__results_init(&x->results, r->request, kl__statement_arena(r));
     kl_uuid_v7(r->engine->options.ids, uuid);
     kl_uuid_format(uuid, x->id);
     r->txn = x;

@@ -9,6 +9,7 @@
 #include "query/request/write_reach.h"
 #include "storage/shard/replicate.h"
 #include "storage/shard/shard_map.h"
+#include "query/request/do_block.h"
 
 struct kl__txn_table {
     uint32_t id;
@@ -45,7 +46,7 @@ static enum kl_rc count_table(struct kl__txn *x, uint32_t id, struct kl_err *err
             return KL_OK;
         }
     }
-    struct kl__txn_table *t = KL_ARENA_NEW(x->run->request->arena, struct kl__txn_table);
+    struct kl__txn_table *t = KL_ARENA_NEW(kl__statement_arena(x->run), struct kl__txn_table);
     if (t == NULL) {
         return kl_fail_memory_limit(err);
     }

@@ -28,6 +28,8 @@
 #include "txn/open.h"
 #include "txn/validate.h"
 #include "base/steps_scope.h"
+#include "query/request/do_block.h"
+#include "query/request/routine_host.h"
 
 #define LOOP_NS 2000000
 #define YIELD_NS 250000 /* after a longer statement, other connections run before the next one of a pipeline */
@@ -208,7 +210,9 @@ static enum kl_rc run_statement(struct kl__run *r, struct kl__workspace *ws, str
         }
     }
     KL_TRY(kl__txn_open_tables(x, err));
-    return kl__txn_run(x, r->writer, kl__run_worker(r), err);
+    KL_TRY(kl__txn_run(x, r->writer, kl__run_worker(r), err));
+    return r->do_block != NULL ? kl__check_assigned_seqs(&r->do_block->frame, kl__results_last_rows(&x->results), err)
+                               : KL_OK;
 }
 
 static void statement_done(struct kl__run *r);
@@ -354,8 +358,8 @@ static void start_statement(struct kl__run *r) {
     }
 }
 
-/* Checks and starts the statement. If the result is KL_OK, the caller no longer owns the request's state. */
-static enum kl_rc check_and_start(struct kl__run *r) {
+/* Creates r->txn for the current statement, and checks that the transaction can run it. */
+static enum kl_rc prepare_statement(struct kl__run *r) {
     size_t n = KL_MAX(r->stmts[r->current].n_steps, 1u);
     struct kl__txn *x = kl__txn_new(r, r->current, r->current + n);
     if (x == NULL) {
@@ -368,6 +372,14 @@ static enum kl_rc check_and_start(struct kl__run *r) {
     x->ws = r->open->ws;
     KL_TRY(kl__txn_check(x));
     r->current = x->from;
+    r->open->entry.tables = KL_MAX(r->open->entry.tables, x->entry.tables);
+    return KL_OK;
+}
+
+/* Checks and starts the statement. If the result is KL_OK, the caller no longer owns the request's state. */
+static enum kl_rc check_and_start(struct kl__run *r) {
+    KL_TRY(prepare_statement(r));
+    const struct kl__txn *x = r->txn;
     if (kl__lock_is_waiting(&r->open->locker)) { /* a forwarded statement has been sent again */
         kl__run_resume_lock_wait(r, run_after_wait);
         return KL_OK;
@@ -375,9 +387,45 @@ static enum kl_rc check_and_start(struct kl__run *r) {
     for (size_t i = x->from; i < x->to && r->retries == 0; i++) {
         kl__run_audit(r, &r->stmts[i]);
     }
-    r->open->entry.tables = KL_MAX(r->open->entry.tables, x->entry.tables);
     start_statement(r);
     return KL_OK;
+}
+
+/* ---- the statements of a block, in the query pool ---- */
+
+/* Returns true for a query or a write that needs nothing from the event loop or from another group. */
+static bool may_run_in_place(struct kl__run *r, const struct kl__stmt *s) {
+    const struct kl_plan *p = s->bound.plan;
+    return (kl__is_dml(p) || p->kind == KL_PLAN_SELECT) && r->open->state == KL__OPEN && kl__open_includes(r, s) &&
+           s->bound.explain == KL_EXPLAIN_NONE && !s->all_users && !kl__is_block_call(r, s) &&
+           !kl__is_sharded(r->engine) && !r->request->block.read_only && r->request->role.len == 0 &&
+           s->inner.ptr == s->text.text.ptr;
+}
+
+enum kl_rc kl__open_run_in_place(struct kl__run *r) {
+    if (!may_run_in_place(r, &r->stmts[0])) {
+        return KL_E_DECLINED;
+    }
+    kl__run_begin_statement(r, 0);
+    r->bound_until = 1; /* prevents binding with the event loop's cache */
+    enum kl_rc rc = prepare_statement(r);
+    r->bound_until = 0;
+    KL_TRY(rc);
+
+    r->rc = lock_and_run(r);
+    if (r->rc == KL_E_LOCKED) {
+        kl__run_wait_for_lock(r, run_after_wait);
+        return KL_E_LOCKED;
+    }
+    release_leftovers(r);
+
+    if (r->rc == KL_OK) {
+        r->open->entry.writes += r->txn->entry.writes;
+        send_results(r);
+    }
+    kl__results_clear(&r->txn->results);
+    r->current = 0;
+    return r->rc == KL_E_STALE_PLAN ? KL_E_DECLINED : r->rc;
 }
 
 /* ---- ending the transaction ---- */

@@ -13,6 +13,7 @@
 #include "txn/open.h"
 #include "txn/validate.h"
 #include "query/request/routine_host.h"
+#include "query/request/do_block.h"
 
 /* limit on expression evaluation steps plus bytes written, for a transaction's INSERT statements on a writer thread */
 #define SHORT_STEPS ((uint64_t)4 << 20)
@@ -66,7 +67,8 @@ static enum kl_rc run_write(
     write.triggers = x->triggers;
     write.unseen_seq = x->unseen_seq;
     write.keys = s->step != NULL || s->n_pieces > 0 ? KL__KEYS_LATER : KL__KEYS_AS_DECLARED;
-    enum kl_rc rc = s->bound.plan->write->query != NULL ? kl__write_query(r, &write, q, r->request->arena, err) : KL_OK;
+    enum kl_rc rc =
+        s->bound.plan->write->query != NULL ? kl__write_query(r, &write, q, kl__statement_arena(r), err) : KL_OK;
     if (rc == KL_OK) {
         rc = kl__dml_run(&write, w, kl__writer_shard(w, scope.shard), err);
     }

@@ -372,6 +372,17 @@ test('a volatile function cannot read a table whose changes are delayed by a joi
   assert.deepEqual(await root.rows('SELECT place FROM deck ORDER BY 1'), [[1], [2]]);
 });
 
+test('a block cannot assign the _seq of an uncommitted row', async () => {
+  await root.ok('CREATE TABLE stamped (n BIGINT)');
+  for (const rest of [
+    'RETURNING _seq INTO x',
+    '; SELECT _seq INTO x FROM stamped',
+    '; x := (SELECT max(_seq) FROM stamped)',
+  ]) {
+    assert.equal(await state(`DO $$ DECLARE x BIGINT; BEGIN INSERT INTO stamped VALUES (1) ${rest}; END $$`), '0A000');
+  }
+});
+
 test('a volatile subquery cannot be assigned to several columns', async () => {
   await root.ok('CREATE TABLE drawn (a DOUBLE, b DOUBLE)');
   for (const query of ['SELECT random(), drawn.a', 'SELECT x, x FROM (SELECT random() AS x) s']) {
