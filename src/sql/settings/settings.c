@@ -211,6 +211,9 @@ static enum kl_rc check_name(struct kl_slice name, const struct kl_setting_def *
     if (d == NULL && (name.len < 3 || name.len > NAME_MAX_BYTES || !memchr(name.ptr, '.', name.len))) {
         return unknown(name, err);
     }
+    if (kl_slice_ieq_str(kl_slice_head(name, 8), "plpgsql.")) { /* as a custom setting, it would have no effect */
+        return kl_fail(err, KL_E_UNSUPPORTED, "parameter \"%.*s\" is not supported", KL_FMT(name));
+    }
     /* the request.jwt settings come only from the login token */
     bool is_claim = kl_slice_ieq_str(kl_slice_head(name, 11), "request.jwt");
     if (is_claim || (d != NULL && (d->flags & KL_SETTING_FIXED) && !by_server)) {

@@ -372,6 +372,11 @@ test('a volatile function cannot read a table whose changes are delayed by a joi
   assert.deepEqual(await root.rows('SELECT place FROM deck ORDER BY 1'), [[1], [2]]);
 });
 
+test('the settings of PL/pgSQL are rejected instead of ignored', async () => {
+  const wire = await connect();
+  assert.deepEqual(await wire.exec("SET plpgsql.extra_errors = 'all'"), ['E 0A000', 'Z I']);
+});
+
 test('a block cannot assign the _seq of an uncommitted row', async () => {
   await root.ok('CREATE TABLE stamped (n BIGINT)');
   for (const rest of [
