@@ -88,6 +88,7 @@ struct kl__workspace {
     size_t n_parents; /* number of entries ever added to the partitions' needed_keys and needed_unique */
     /* number of row changes when the transaction last stopped running statements (kl__workspace_leave) */
     size_t n_left;
+    bool is_stale;                  /* see kl__workspace_require_fresh */
     bool needs_prepare;             /* see kl__workspace_needs_prepare */
     bool prepared;                  /* true if nothing has been written since kl__workspace_prepare */
     struct kl_snowflake_block seqs; /* final _seq values of the transaction's rows; n is 0 before the commit */

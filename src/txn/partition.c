@@ -122,6 +122,24 @@ bool kl__txn_has_written(struct kl__writer *w, const struct kl_table *t, struct 
     return written && kl_batch_count(kl__writer_shard(w, shard)->batch) > 0;
 }
 
+enum kl_rc kl__workspace_require_fresh(
+    struct kl__workspace *ws, const struct kl_table *t, struct kl_slice user, struct kl_err *err) {
+    const struct kl__txn_partition *p = find_partition(ws, t->id, user);
+    KL_ASSERT(p != NULL);
+    const struct kl__partition then = kl__txn_partition(ws, p, ws->snap), now = kl__txn_partition(ws, p, NULL);
+    int64_t seen, newest;
+    KL_TRY(kl__newest_seq(&then, &seen, err));
+    KL_TRY(kl__newest_seq(&now, &newest, err));
+    ws->is_stale |= newest != seen;
+    return KL_OK;
+}
+
+bool kl__workspace_take_stale(struct kl__workspace *ws) {
+    bool was_stale = ws->is_stale;
+    ws->is_stale = false;
+    return was_stale;
+}
+
 void kl__workspace_reads(struct kl__workspace *ws, const struct kl_table *t, struct kl_slice user) {
     struct kl__txn_partition *p = find_partition(ws, t->id, user);
     KL_ASSERT(p != NULL);

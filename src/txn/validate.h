@@ -20,4 +20,10 @@ enum kl_rc kl__workspace_check_overwrite(const struct kl__workspace *ws, uint32_
  * that row is newer than an earlier statement that used the table. Call before kl__workspace_leave. */
 enum kl_rc kl__workspace_check_altered(const struct kl__workspace *ws, struct kl_err *err);
 
+/* Marks the snapshot as stale if another transaction has since written to the user's partition of t. */
+enum kl_rc kl__workspace_require_fresh(
+    struct kl__workspace *ws, const struct kl_table *t, struct kl_slice user, struct kl_err *err);
+/* Returns true if that has happened, so that the statement must run again, and clears the mark. */
+bool kl__workspace_take_stale(struct kl__workspace *ws);
+
 #endif

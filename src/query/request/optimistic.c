@@ -11,6 +11,7 @@
  * execution.transaction_timeout_ms has passed. For an untrusted account, that time is at most KL__LOCK_CONTENDED_MS. */
 #include "query/request/run.h"
 #include "txn/state.h"
+#include "txn/validate.h"
 
 #define CONFLICTS_MAX 8
 #define HOLD_AFTER 3
@@ -165,6 +166,9 @@ static enum kl_rc run_write(struct kl__run *r, struct kl_err *err) {
     enum kl_rc rc = b->write(r, b->ws, kl_pool_thread_state(), err);
     r->snap = NULL;
     kl__workspace_pause(b->ws);
+    if (kl__workspace_take_stale(b->ws) && rc != KL_E_LOCKED) {
+        return KL_E_CONFLICT;
+    }
     rc = rc == KL_OK ? kl__workspace_prepare(b->ws, err) : rc;
     return kl__workspace_error(b->ws, rc, err);
 }

@@ -18,6 +18,8 @@
 #include "storage/shard/exclusive.h"
 #include "txn/dml/trigger_queue.h"
 #include "sql/expr/seq.h"
+#include "sql/bind/routine_call.h"
+#include "txn/validate.h"
 
 #define TRIGGER_DEPTH_MAX 16
 
@@ -100,10 +102,11 @@ static enum kl_rc check_tables(struct nested *n, const struct kl_plan *p, struct
             return fail_restricted(n, feature, err);
         }
         if (n->sees_writes && delayed != NULL &&
-            (delayed->input_rows->n > 0 || delayed->bound->plan->kind == KL_PLAN_INSERT) &&
+            (delayed->input_rows == NULL || delayed->input_rows->n > 0 ||
+                delayed->bound->plan->kind == KL_PLAN_INSERT) &&
             delayed->bound->plan->table->id == t->id) {
             kl_fail(err, KL_E_UNSUPPORTED,
-                "a volatile function cannot access table %s while a statement with a join or subquery changes it",
+                "a volatile function cannot access table %s while its statement searches for rows to write",
                 t->qualified.ptr);
             kl_err_hint(err, "Declare the function STABLE if it does not need to see the statement's own changes.");
             return KL_E_UNSUPPORTED;
@@ -239,18 +242,72 @@ static enum kl_rc open_tables(struct nested *n, const struct kl_plan *p, struct 
     return kl__txn_open_plan(n->txn->ws, r->ctx.session->user, p, err);
 }
 
-struct kl__read_mark *kl__txn_isolate_reads(struct kl__txn *x, const struct kl_bound *b) {
-    const struct kl_plan *p = b->plan;
-    if (!(p->uses & KL_USES_STATEMENTS) || x->ws == NULL || x->run->writer->reads_before) {
-        return NULL;
+static size_t count_calls(const struct kl_expr *e) {
+    size_t n = kl_sql_runs_statements(e);
+    for (size_t i = 0; i < e->n_args; i++) {
+        n += count_calls(e->args[i]);
+    }
+    return n;
+}
+
+/* Returns true if a plan may read, or call a STABLE routine, after it or one of its routines has written. */
+static bool needs_isolation(const struct kl_plan *p) {
+    if (p->uses & KL_USES_STATEMENTS) {
+        bool is_expression = p->kind == KL_PLAN_SELECT && p->table == NULL && !kl_plan_has_steps(p) &&
+                             p->select->n_output == 1 && p->select->filter == NULL;
+        return !is_expression || count_calls(p->select->output[0]) > 1;
+    }
+    if (!kl__is_dml(p)) {
+        return false;
     }
 
-    /* A mark copies the transaction's changes, so it is omitted if the statement is one call or inserts one row. */
-    bool is_single = p->kind == KL_PLAN_SELECT && p->table == NULL && p->n_steps == 0 && p->select->n_output == 1;
-    if (p->kind == KL_PLAN_INSERT) {
-        is_single = b->n_rows == 1 && p->write->query == NULL && p->write->n_returning == 0;
+    const struct kl_bound_trigger *lists[] = {
+        p->write->before_insert, p->write->before_update, p->write->before_delete};
+    for (size_t i = 0; i < KL_LEN(lists); i++) {
+        for (const struct kl_bound_trigger *t = lists[i]; t != NULL; t = t->next) {
+            if (t->body->needs_host && (t->body->is_stable || p->n_subqueries > 0)) {
+                return true;
+            }
+        }
     }
-    return is_single ? NULL : kl__workspace_push_mark(x->ws);
+    return false;
+}
+
+enum kl_rc kl__txn_isolate_reads(
+    struct kl__txn *x, const struct kl_plan *p, struct kl__isolation *ret, struct kl_err *err) {
+    *ret = (struct kl__isolation){0};
+    if (x->ws == NULL || !needs_isolation(p)) {
+        return KL_OK;
+    }
+
+    /* A write makes further copies for its own scan and for its policies. */
+    struct kl_charge *charge = x->run->writer->scratch.charge;
+    size_t bytes = kl__workspace_bytes(x->ws) * (1 + kl__is_dml(p) + (p->n_subqueries > 0));
+    if (!kl_charge_add(charge, bytes)) {
+        return kl_charge_error(charge, err);
+    }
+    *ret = (struct kl__isolation){x->run->writer->reads_before ? NULL : kl__workspace_push_mark(x->ws), bytes};
+    return KL_OK;
+}
+
+void kl__txn_end_isolation(struct kl__txn *x, const struct kl__isolation *isolation) {
+    kl__workspace_pop_mark(x->ws, isolation->previous);
+    if (isolation->bytes > 0) {
+        kl_charge_sub(x->run->writer->scratch.charge, isolation->bytes);
+    }
+}
+
+/* A routine that locks a row expects to read what the previous holder has committed, which the statement's snapshot may
+ * lack. In that case, the statement runs again with its locks. */
+static enum kl_rc check_fresh(struct nested *n, const struct kl_plan *p, struct kl_err *err) {
+    if (!n->host->has_new_lock || !n->txn->read_committed) {
+        return KL_OK;
+    }
+    const struct kl_table *t;
+    for (size_t i = 0; p->kind != KL_PLAN_INSERT && (t = kl_plan_next_table(p, &i)) != NULL;) {
+        KL_TRY(kl__workspace_require_fresh(n->txn->ws, t, n->txn->run->ctx.session->user, err));
+    }
+    return kl__is_dml(p) && p->write->query != NULL ? check_fresh(n, p->write->query, err) : KL_OK;
 }
 
 /* Checks and runs the bound SQL of the current instruction. */
@@ -266,11 +323,19 @@ static enum kl_rc run_bound(
         return kl_fail_state(err, KL_E_EXEC, KL_STATE_READ_ONLY_SQL_TRANSACTION,
             "a function cannot write or lock rows in a read-only transaction");
     }
+    if (writes && n->host->base.n_eager_queries > 0) {
+        kl_fail(
+            err, KL_E_UNSUPPORTED, "a function cannot write in a subquery or view whose rows are limited or filtered");
+        kl_err_hint(err, "Call the function in the outermost query, or use COALESCE to call it conditionally.");
+        return KL_E_UNSUPPORTED;
+    }
     KL_TRY(check_ambiguity(n, err));
     KL_TRY(open_tables(n, p, err));
+    KL_TRY(check_fresh(n, p, err));
 
     r->row_locker = kl__plan_locks_rows(p) ? &n->txn->row_locker : NULL;
-    struct kl__read_mark *mark = kl__txn_isolate_reads(n->txn, b);
+    struct kl__isolation isolation;
+    KL_TRY(kl__txn_isolate_reads(n->txn, p, &isolation, err));
     enum kl_rc rc;
     if (kl__is_dml(p)) {
         struct kl__trigger_queue triggers;
@@ -280,9 +345,11 @@ static enum kl_rc run_bound(
         kl__trigger_queue_clear(&triggers);
         kl__write_deinit(&write);
     } else {
+        uint64_t n_locks = r->ctx.locker->n_acquired;
         rc = run_query(n, b, ret, err);
+        n->host->has_new_lock |= n->txn->ws != NULL && r->ctx.locker->n_acquired != n_locks;
     }
-    kl__workspace_pop_mark(n->txn->ws, mark);
+    kl__txn_end_isolation(n->txn, &isolation);
     return rc;
 }
 

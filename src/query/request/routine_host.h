@@ -11,6 +11,7 @@ struct kl__routine_host {
     struct kl__block_savepoint *savepoint; /* savepoint of the innermost block with exception handlers, or NULL */
     unsigned trigger_depth;                /* number of nested queues of AFTER triggers that are firing */
     bool is_between_statements;            /* true while an AFTER trigger runs, except within its own statements */
+    bool has_new_lock;                     /* true if a query has taken a lock since the snapshot */
     /* hashes of instructions that have no ambiguous names, so that the check is not repeated for every row */
     uint64_t checked[64];
 };
@@ -20,9 +21,16 @@ void kl__routine_host_begin(struct kl__routine_host *host, struct kl__txn *x);
 /* Detaches the host from its request. */
 void kl__routine_host_end(struct kl__routine_host *host);
 
-/* Hides the writes of a plan's functions from the plan's own reads, if necessary. The result, which may be NULL, must
- * be passed to kl__workspace_pop_mark after the statement. */
-struct kl__read_mark *kl__txn_isolate_reads(struct kl__txn *x, const struct kl_bound *b);
+struct kl__isolation {
+    struct kl__read_mark *previous;
+    size_t bytes; /* memory that has been charged for copies of the transaction's changes */
+};
+
+/* Hides the writes of a plan's routines from the plan's own reads, if necessary. Fails if the memory is exhausted. */
+enum kl_rc kl__txn_isolate_reads(
+    struct kl__txn *x, const struct kl_plan *p, struct kl__isolation *ret, struct kl_err *err);
+/* Ends the effect of a successful kl__txn_isolate_reads. */
+void kl__txn_end_isolation(struct kl__txn *x, const struct kl__isolation *isolation);
 
 /* Fails if the frame's current instruction would assign a provisional _seq from `rows`, which may be NULL. */
 enum kl_rc kl__check_assigned_seqs(const struct kl_frame *f, const struct kl__rows *rows, struct kl_err *err);

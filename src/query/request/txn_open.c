@@ -168,7 +168,10 @@ static enum kl_rc attempt_step(struct kl__run *r, kl__step_in_open *step, bool *
     if (has_old_policies) {
         rc = check_access(ws, rc, err);
     }
-    if (rc == KL_OK && !shares) {
+    if (kl__workspace_take_stale(ws) && rc != KL_E_LOCKED && !kl__needs_pool(rc)) {
+        rc = KL_OK;
+        *ret_outdated = true;
+    } else if (rc == KL_OK && !shares) {
         rc = kl__workspace_check_outdated(ws, locker, locker->n_acquired != n_acquired, ret_outdated);
     }
     if (rc == KL_E_LOCKED || kl__needs_pool(rc) || *ret_outdated) {

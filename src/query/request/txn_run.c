@@ -222,10 +222,11 @@ static enum kl_rc run_timed(
     struct kl__txn *x, struct kl__stmt *s, struct kl__writer *w, struct kl__worker *q, struct kl_err *err) {
     struct kl__run *r = x->run;
     r->started_ns = kl_clock_mono_ns();
+    struct kl__isolation isolation;
+    KL_TRY(kl__txn_isolate_reads(x, s->bound.plan, &isolation, err));
     r->row_locker = x->ws != NULL && kl__statement_takes_locks(s) ? &x->row_locker : NULL;
-    struct kl__read_mark *mark = kl__txn_isolate_reads(x, &s->bound);
     enum kl_rc rc = run_statement(x, s, w, q, err);
-    kl__workspace_pop_mark(x->ws, mark);
+    kl__txn_end_isolation(x, &isolation);
     r->row_locker = NULL;
     kl__slow_check(r, s, rc);
     r->started_ns = kl_clock_mono_ns();

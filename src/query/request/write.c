@@ -113,7 +113,12 @@ static enum kl_rc write_with_triggers(
     kl__routine_host_begin(&host, &txn);
     r->writer = w;
 
-    enum kl_rc rc = kl__dml_run(x, w, kl__writer_shard(w, scope.shard), err);
+    struct kl__isolation isolation;
+    enum kl_rc rc = kl__txn_isolate_reads(&txn, x->bound->plan, &isolation, err);
+    if (rc == KL_OK) {
+        rc = kl__dml_run(x, w, kl__writer_shard(w, scope.shard), err);
+        kl__txn_end_isolation(&txn, &isolation);
+    }
     if (rc == KL_OK) {
         rc = kl__txn_fire_triggers(&txn, err);
     }

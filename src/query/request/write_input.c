@@ -54,7 +54,9 @@ static enum kl_rc stream_query(struct kl__write *x, struct kl_sink *to, struct k
     KL_TRY(kl_sql_query_values(x->bound, x->bound->plan->write->query, &r->writer->scratch, &q, err));
 
     struct kl__worker worker = {.engine = r->engine}; /* an outer query may be using the thread's scratch arena */
+    r->ctx.routines->n_streams++;
     enum kl_rc rc = kl__read(r, &q, to, &worker, err);
+    r->ctx.routines->n_streams--;
     kl_arena_deinit(&worker.scratch);
     return rc;
 }

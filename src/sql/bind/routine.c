@@ -234,6 +234,8 @@ static struct kl_routine_call *incomplete_call(const struct kl_expr *e) {
     return call != NULL && call->needs_statements ? call : NULL;
 }
 
+bool kl_sql_runs_statements(const struct kl_expr *e) { return incomplete_call(e) != NULL; }
+
 static bool needs_statements(const struct kl_routine *routine) {
     for (const struct kl_instruction *in = routine->first; in != NULL; in = in->next) {
         if (in->error != NULL && in->error->rc == KL_E_UNSUPPORTED) {

@@ -18,6 +18,8 @@ struct kl_routine_call {
 
 /* Returns the number of scalar calls that this thread has tried to inline. */
 uint64_t kl_call__count_inlined(void);
+/* Returns true if e itself calls a function that runs statements. */
+bool kl_sql_runs_statements(const struct kl_expr *e);
 /* Returns the call if the plan consists of one whose `statements` are set, and otherwise NULL. */
 const struct kl_routine_call *kl_sql_statement_call(const struct kl_plan *plan);
 /* Evaluates the arguments of the call `e` into a new frame. If a STRICT function receives NULL, ends the frame. */

@@ -16,6 +16,7 @@
 #include "sql/exec/rows.h"
 #include "sql/exec/reads.h"
 #include "sql/expr/slots.h"
+#include "sql/exec/routine.h"
 
 #define ROW_STEPS 100           /* CPU steps (struct kl_steps) per row, so that long joins check their deadline */
 #define MATERIALIZE_MIN_COST 64 /* minimum cost that a join step must incur before its rows may be materialized */
@@ -329,12 +330,29 @@ static struct kl_step_queries queries_of(const struct loop *l) {
     return (struct kl_step_queries){l->step, l->run, l->ev, l->row + l->step->first, kl_joins__run_inner, false};
 }
 
+/* Returns true if PostgreSQL may compute fewer rows of the step, because of an outer LIMIT or condition. */
+static bool is_eager(const struct loop *l) {
+    const struct kl_select *sel = l->join->sel;
+    bool has_many_rows = l->step->query->n_steps > 0 || l->step->n_more > 0;
+    bool stops_early = sel->limit != NULL && sel->n_order == 0 && sel->n_aggs == 0;
+    return has_many_rows && (stops_early || (l->step->on != NULL && l->step->shared == NULL));
+}
+
+/* Runs the step's queries, and materializes their rows. */
 static enum kl_rc run_query(const struct loop *l, bool by_keys, struct kl_err *err) {
     struct materializing_sink k = {kl_joins__sink(materialize_query_row), l, by_keys, UINT64_MAX};
     KL_TRY(count_wanted_rows(l, &k.n_wanted, err));
     kl_materialized_clear(&l->run->materialized);
     const struct kl_step_queries queries = queries_of(l);
-    KL_TRY(kl_joins__run_queries(&queries, &k.sink, err));
+    struct kl_routine_host *host = l->ev->routines != NULL && is_eager(l) ? l->ev->routines : NULL;
+    if (host != NULL) {
+        host->n_eager_queries++;
+    }
+    enum kl_rc rc = kl_joins__run_queries(&queries, &k.sink, err);
+    if (host != NULL) {
+        host->n_eager_queries--;
+    }
+    KL_TRY(rc);
     return !by_keys || kl_materialized_build_index(&l->run->materialized) ? KL_OK : kl_joins__out_of_memory(l->ev, err);
 }
 

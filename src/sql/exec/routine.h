@@ -106,8 +106,10 @@ struct kl_routine_host {
     uint64_t n_writes; /* number of INSERT, UPDATE and DELETE statements that it has started */
     /* True inside a VOLATILE routine, which sees the rows that the calling statement has written so far. */
     bool sees_writes;
-    /* The UPDATE or DELETE whose query is running, and whose rows are written only afterward, or NULL. */
+    /* The statement that is collecting rows, and will write them only afterward, or NULL. */
     const struct kl__write *delayed_write;
+    unsigned n_streams;       /* number of running queries whose rows are inserted one at a time */
+    unsigned n_eager_queries; /* number of running queries that compute rows which the statement may not need */
 };
 
 /* Changes a session to the one in which a function's body runs. `search_path` is borrowed, and may be NULL. */

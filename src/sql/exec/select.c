@@ -20,6 +20,7 @@
 #include "sql/exec/stages.h"
 #include "base/steps_scope.h"
 #include "types/cost.h"
+#include "sql/exec/routine.h"
 
 #include <stdlib.h>
 
@@ -325,6 +326,10 @@ static enum kl_rc project_late(struct run *r, const struct kl_val *early, struct
 static enum kl_rc send_late(struct run *r, const struct kl_sorter *s, struct kl_sorter *done, struct kl_err *err) {
     r->ev->row = r->row;
     r->ev->results = r->row + r->sel->n_slots;
+
+    /* The sink may insert a row that a function must see when it computes the next one. */
+    bool sends_at_once = r->ev->routines != NULL && r->limits->max_scan_rows == 0 && r->ev->routines->n_streams > 0;
+    KL_TRY(sends_at_once ? begin(r, err) : KL_OK);
     for (size_t i = 0; i < s->n && (done->n < r->offset || done->n - r->offset < r->limit); i++) {
         const struct kl_val *early = s->rows[i]->vals + s->n_keys;
         bool is_locked;
@@ -335,10 +340,13 @@ static enum kl_rc send_late(struct run *r, const struct kl_sorter *s, struct kl_
         if (!is_locked) {
             KL_TRY(project_late(r, early, done, err));
         }
+        if (sends_at_once && !is_locked && done->n > r->offset) {
+            KL_TRY(send(r, done->rows[done->n - 1]->vals, err));
+        }
     }
 
-    KL_TRY(begin(r, err));
-    for (uint64_t i = r->offset; i < done->n; i++) {
+    KL_TRY(sends_at_once ? KL_OK : begin(r, err));
+    for (uint64_t i = r->offset; !sends_at_once && i < done->n; i++) {
         if (i % CHECK_EVERY == 0) {
             KL_TRY(kl_deadline_check(&r->limits->until, err));
         }

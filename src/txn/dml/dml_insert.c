@@ -155,6 +155,7 @@ static enum kl_rc update_on_conflict(struct inserting *in, int64_t old_seq) {
     if (!chosen) {
         return KL_OK;
     }
+    KL_TRY(kl__dml_check_unchanged(d, old_seq));
     d->cmd->unchanged++;
     KL_TRY(kl__triggers_queue_row(d, in->wide, in->vals));
     KL_TRY(kl_policy_filter_check(d->cmd->bound->plan->write->update_policy_filter, false, &ev, d->err));

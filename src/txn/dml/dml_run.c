@@ -10,6 +10,7 @@
 #include "txn/dml/foreign_keys.h"
 #include "txn/dml/trigger_queue.h"
 #include "txn/dml/work_limit.h"
+#include "sql/exec/routine.h"
 
 static size_t bytes_of_values(const struct kl_bound *b) {
     size_t bytes = 0;
@@ -61,6 +62,22 @@ static enum kl_rc write_rows(struct kl__dml *d) {
     return kl__triggers_queue_statement(d);
 }
 
+/* Returns a copy of the transaction's changes to SHARED tables, if functions or triggers may add to them while the
+ * policies of a write still need the earlier state. Otherwise returns NULL. */
+static struct kl_batch *copy_policy_batch(const struct kl__dml *d) {
+    const struct kl_plan *p = d->cmd->bound->plan;
+    bool runs_statements = p->uses & KL_USES_STATEMENTS || kl_triggers_need_host(p->write);
+    if (p->n_subqueries == 0 || !runs_statements || !kl__writer_may_wait(d->writer)) {
+        return NULL;
+    }
+    for (size_t i = 0; i < d->writer->n_own; i++) {
+        if (d->writer->own[i].id == KL_SHARD_SHARED) {
+            return kl_batch_copy(d->writer->own[i].batch);
+        }
+    }
+    return kl_batch_copy(d->shard->batch); /* it has no SHARED rows, and supplies only the snapshot */
+}
+
 /* Writes the rows under the plan's policies, which must see the tables as they were before the statement. New rows are
  * hidden by their _seq, but replaced rows disappear from the batch. Therefore, subqueries on the same table are
  * evaluated in advance if the statement may update several rows. */
@@ -70,8 +87,9 @@ static enum kl_rc write_with_policies(struct kl__dml *d) {
     struct kl_policy_state g;
     kl_policy_state_init(&g, d->writer->engine, p, &d->ev);
     g.writer = d->writer;
-    g.uses_shared_batch = d->table->type == KL_TABLE_USER;
-    g.base_scan = (struct kl_scan){.batch = d->shard->batch,
+    struct kl_batch *before = copy_policy_batch(d);
+    g.uses_shared_batch = d->table->type == KL_TABLE_USER && before == NULL;
+    g.base_scan = (struct kl_scan){.batch = before != NULL ? before : d->shard->batch,
         .plan_checked = d->writer->kind == KL__PRIVATE,
         .limit_reads = d->writer->is_on_loop,
         .until = &d->cmd->ctx->until};
@@ -91,6 +109,7 @@ static enum kl_rc write_with_policies(struct kl__dml *d) {
     enum kl_rc rc = checks_updates && !is_single_row ? kl_subqueries_read(&d->ev, d->table, d->err) : KL_OK;
     rc = rc == KL_OK ? write_rows(d) : rc;
     kl_policy_state_deinit(&g);
+    kl_batch_free(before);
     return rc;
 }
 

@@ -81,6 +81,8 @@ static enum kl_rc collect_seqs(struct kl__dml *d, struct kl_source *src, struct 
     const struct kl_expr *filter = d->cmd->bound->plan->dml->filter;
     enum kl_rc rc = KL_OK;
     int64_t unseen = d->cmd->unseen_seq > 0 ? d->cmd->unseen_seq : INT64_MAX;
+    struct kl_routine_host *host = d->ev.routines;
+    const struct kl__write *outer = host != NULL ? host->delayed_write : NULL;
     for (size_t i = 0; rc == KL_OK; i++) {
         struct kl_arena_mark mark = kl_arena_mark(&d->writer->scratch);
         bool hit = false;
@@ -90,7 +92,13 @@ static enum kl_rc collect_seqs(struct kl__dml *d, struct kl_source *src, struct 
         kl_arena_rewind(&d->writer->scratch, mark);
         if (rc == KL_OK && hit && row[d->table->n_cols].i < unseen) {
             rc = add_match(d, KL_SLICE_NONE, row[d->table->n_cols].i, NULL, m);
+            if (host != NULL) {
+                host->delayed_write = d->cmd;
+            }
         }
+    }
+    if (host != NULL) {
+        host->delayed_write = outer;
     }
     return rc == KL_E_END ? KL_OK : rc;
 }
@@ -337,6 +345,7 @@ static enum kl_rc update_one(struct kl__dml *d, const struct match *x, struct kl
     KL_TRY(old_for_triggers(d, row, document, &old));
     const struct kl_bound_trigger *triggers = d->cmd->bound->plan->write->before_update;
     if (triggers != NULL) {
+        KL_TRY(kl__dml_check_unchanged(d, x->seq));
         struct kl_trigger_row fired = {.old_values = old, .new_values = vals};
         KL_TRY(kl_sql_fire_triggers(triggers, d->table, &d->ev, &fired, d->err));
         if (fired.is_skipped || edited_document(d, vals) != document) {

@@ -439,6 +439,7 @@ static enum kl_rc write_child(struct acting *a, const struct child_row *x) {
     struct kl_val *row = KL_ARENA_ARRAY(&d->writer->scratch, struct kl_val, 2 * width), *vals = row + width;
     struct kl_row_view view;
     struct kl_slice bytes;
+    KL_TRY(kl__dml_check_unchanged(d, x->seq));
     enum kl_rc rc = kl__dml_get_row(d, x->seq, &bytes);
     if (rc == KL_E_NOT_FOUND) {
         return kl_fail(d->err, KL_E_CORRUPT, "an entry of table \"%s\" points to a missing row", d->table->name);
