@@ -13,6 +13,7 @@
  * If the query does not select the whole primary key, old_values also contains _prev_seq. That is the _seq of the
  * replaced or removed version, by which a client finds the row. */
 #include "live/internal.h"
+#include "live/order.h"
 #include "messages/messages.h"
 
 /* ---- members of a row object; `out` must end with '{' or a previous member ---- */
@@ -182,28 +183,14 @@ static struct kl_msg_batch_control batch_control(uint32_t num, bool has_more, in
         .batch_num = num, .has_more = has_more, .status = status, .last_seq_id = last_seq};
 }
 
-/* Returns the result column that `o` refers to by name or position. Returns NULL if there is none, for example because
- * the columns belong to another version of the query. */
-static const struct kl_sink_col *find_column(const struct kl_live__ack *ack, const struct kl_live_order *o) {
-    if (o->name.len == 0) {
-        int position = o->position < 0 ? (int)ack->n_cols + o->position : o->position;
-        return position >= 0 && (size_t)position < ack->n_cols ? &ack->cols[position] : NULL;
-    }
-    for (size_t i = 0; i < ack->n_cols; i++) {
-        if (kl_slice_eq(ack->cols[i].name, o->name)) {
-            return &ack->cols[i];
-        }
-    }
-    return NULL;
-}
-
 /* Returns a copy of the columns in which those that exist only for sorting are flagged as hidden. The caller frees the
  * copy. */
-static struct kl_sink_col *mark_hidden(const struct kl_live__ack *ack) {
+static struct kl_sink_col *mark_hidden(const struct kl_live__ack *ack, const struct kl_live_order *order) {
     struct kl_sink_col *cols = kl_xcalloc(ack->n_cols + 1, sizeof(*cols));
     memcpy(cols, ack->cols, ack->n_cols * sizeof(*cols));
     for (size_t i = 0; i < ack->plan->n_order; i++) {
-        const struct kl_sink_col *col = ack->plan->order[i].hidden ? find_column(ack, &ack->plan->order[i]) : NULL;
+        const struct kl_sink_col *col =
+            order[i].hidden ? kl_live__order_column(&order[i], ack->cols, ack->n_cols) : NULL;
         if (col != NULL) {
             cols[col - ack->cols].flags |= KL_COL_HIDDEN;
         }
@@ -212,13 +199,14 @@ static struct kl_sink_col *mark_hidden(const struct kl_live__ack *ack) {
 }
 
 /* Returns the sort keys, which the caller frees. Sets *ret_n to 0 if any key has no column in the result. */
-static struct kl_msg_order_key *list_order(const struct kl_live__ack *ack, size_t *ret_n) {
+static struct kl_msg_order_key *list_order(
+    const struct kl_live__ack *ack, const struct kl_live_order *order, size_t *ret_n) {
     size_t n = ack->plan->n_order;
     struct kl_msg_order_key *keys = kl_xcalloc(n + 1, sizeof(*keys));
     *ret_n = n;
     for (size_t i = 0; i < n; i++) {
-        const struct kl_live_order *o = &ack->plan->order[i];
-        const struct kl_sink_col *col = find_column(ack, o);
+        const struct kl_live_order *o = &order[i];
+        const struct kl_sink_col *col = kl_live__order_column(o, ack->cols, ack->n_cols);
         keys[i] = (struct kl_msg_order_key){.column = col != NULL ? col->name : KL_SLICE_NONE,
             .desc = o->descending,
             .nulls_first = o->nulls_first,
@@ -254,7 +242,7 @@ static void put_defaults(struct kl_buf *out, const struct kl_live__ack *ack) {
     const struct kl_table *t = p->table != NULL || p->query == NULL ? p->table : p->query->table;
     for (size_t i = 0; t != NULL && i < t->n_cols; i++) {
         const struct kl_live_order name = {.name = kl_slice_str(t->cols[i].name)};
-        const struct kl_sink_col *col = find_column(ack, &name);
+        const struct kl_sink_col *col = kl_live__order_column(&name, ack->cols, ack->n_cols);
         if (col != NULL && col->type.id == t->cols[i].type.id) {
             put_default(out, &t->cols[i]);
         }
@@ -267,9 +255,10 @@ static void put_defaults(struct kl_buf *out, const struct kl_live__ack *ack) {
 /* total_rows is always 0, because the rows have not been counted at this point. */
 void kl_live__encode_ack(struct kl_buf *out, struct kl_slice id, const struct kl_live__ack *ack) {
     const struct kl_msg_batch_control control = batch_control(0, ack->loading, ack->last_seq);
+    kl_autofree struct kl_live_order *keys = kl_live__client_order(ack->plan);
     size_t n_order;
-    struct kl_msg_order_key *order = list_order(ack, &n_order);
-    struct kl_sink_col *cols = mark_hidden(ack);
+    struct kl_msg_order_key *order = list_order(ack, keys, &n_order);
+    struct kl_sink_col *cols = mark_hidden(ack, keys);
     struct kl_buf defaults = {0};
     put_defaults(&defaults, ack);
     const struct kl_msg_subscription_ack m = {.subscription_id = id,

@@ -26,6 +26,7 @@
  * Each pending timer, queue entry, run and writer reply has a hold on the group. */
 #include "live/registry.h"
 
+#include "live/order.h"
 #include "live/result.h"
 
 /* interval between checks for results that must be freed because their user is evicted from the memory budget */
@@ -193,9 +194,10 @@ static void run_query(struct kl_task *t) {
     struct kl_session session = kl_live__query_session(q);
     struct kl_bound bound = {.plan = q->plan->query, .vals = q->vals, .n_vals = q->n_vals};
     struct kl_reads reads = {.clock_adds_rows = q->plan->uses & KL_USES_CLOCK && !q->plan->is_window};
+    struct kl_live__key_sink keys;
     struct kl_query_run run = {.session = &session,
         .bound = &bound,
-        .sink = kl_live__result_sink(r->result),
+        .sink = kl_live__key_sink_init(&keys, q->plan, kl_live__result_sink(r->result)),
         .turns_us = &r->until_change_us,
         .reads = &reads};
     int64_t seq = kl_engine_cursor(e, KL_TABLE_USER);
@@ -208,6 +210,7 @@ static void run_query(struct kl_task *t) {
     kl_err_clear(&r->err);
     kl_live__result_expect_seq(r->result, q->plan->has_row_seq);
     r->rc = kl_engine_query(e, &run, &r->err);
+    kl_live__key_sink_deinit(&keys);
     if (r->rc == KL_OK) {
         r->renewed = kl_live__result_renewed(r->result);
         if (r->renewed) {

@@ -391,6 +391,18 @@ static enum kl_rc bind_rerun(const struct kl_sql_ctx *ctx, const struct kl_query
     return kl_table_is_stored(b.table) && !renamed ? find_row_key(&b, s, plan, err) : KL_OK;
 }
 
+/* Returns true if clients need comparison keys to sort the rows of plan->live. Only a re-run query sends them, because
+ * a new enum label changes the keys of rows that have not been written. */
+static bool sorts_by_key(const struct kl_plan *plan) {
+    for (size_t i = 0; i < plan->n_order; i++) {
+        struct kl_type type = plan->live->desc[plan->order[i].position].type;
+        if (kl_type_has_key(type, KL_KEY_ORDER)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 enum kl_rc kl_sql__bind_live(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__SelectStmt *s,
     struct kl_plan *plan, struct kl_err *err) {
     struct kl_binder b;
@@ -400,7 +412,7 @@ enum kl_rc kl_sql__bind_live(const struct kl_sql_ctx *ctx, const struct kl_query
     kl_sql__plan_reset(plan, KL_PLAN_SUBSCRIBE);
     kl_sql__binder_init(&b, ctx, in, plan);
     enum kl_rc rc = bind_rows(&b, s, err);
-    if (rc == KL_OK && !(plan->uses & KL_USES_CLOCK)) {
+    if (rc == KL_OK && !(plan->uses & KL_USES_CLOCK) && !sorts_by_key(plan)) {
         return check_uses(plan, err);
     }
     if (rc != KL_OK && rc != KL_E_UNSUPPORTED) {
@@ -408,7 +420,7 @@ enum kl_rc kl_sql__bind_live(const struct kl_sql_ctx *ctx, const struct kl_query
     }
     kl_err_clear(err);
     kl_sql__plan_reset(plan, KL_PLAN_SUBSCRIBE);
-    /* set if the query could be maintained row by row, except that it reads the clock */
+    /* set if the query could be maintained row by row, except that it reads the clock or sorts by a key */
     plan->has_row_seq = rc == KL_OK && s->n_target_list > 0;
     return bind_rerun(ctx, in, s, plan, err);
 }

@@ -14,6 +14,10 @@ before(async () => {
     CREATE TABLE o.t (id INT PRIMARY KEY, name TEXT, score INT, kind TEXT) WITH (TYPE = 'SHARED');
     CREATE TABLE o.u (id INT PRIMARY KEY, score INT) WITH (TYPE = 'SHARED');
     INSERT INTO o.t VALUES (1, 'c', 5, 'x'), (2, 'a', NULL, 'y'), (3, 'B', 9, 'x'), (4, NULL, 7, 'x'), (5, 'b', 1, 'y');
+    CREATE TYPE o.level AS ENUM ('low', 'mid', 'high');
+    CREATE TABLE o.k (id INT PRIMARY KEY, e o.level, j JSONB, b BPCHAR, n INT) WITH (TYPE = 'SHARED');
+    INSERT INTO o.k VALUES (1, 'high', '{"s": 100}', 'a ', 10), (2, 'low', '{"s": 9}', 'a', 9),
+      (3, 'mid', '{"s": "x"}', '', -1), (4, NULL, NULL, NULL, NULL);
     INSERT INTO o.u VALUES (1, 3), (3, 1), (4, 2)`);
 });
 after(async () => {
@@ -22,10 +26,18 @@ after(async () => {
 
 type Order = NonNullable<Ack['order']>;
 
+/** Converts bytes and decimal strings to values that `<` can compare. */
+function comparable(cell: unknown) {
+  if (Array.isArray(cell)) {
+    return Buffer.from(cell).toString('hex');
+  }
+  return typeof cell === 'string' && /^-?\d+$/.test(cell) ? BigInt(cell) : (cell as number | null);
+}
+
 function sort(rows: Row[], order: Order): Row[] {
   const compare = (a: Row, b: Row) => {
     for (const { column, desc, nulls_first } of order) {
-      const [x, y] = [a[column] as number | null, b[column] as number | null];
+      const [x, y] = [comparable(a[column]), comparable(b[column])];
       if (x !== y) {
         if (x === null || y === null) {
           return (x === null) === nulls_first ? -1 : 1;
@@ -65,6 +77,15 @@ const cases: [string, string][] = [
   ['SELECT DISTINCT name FROM o.t ORDER BY name DESC', '-name'],
   ['SELECT id FROM o.t UNION SELECT score FROM o.u ORDER BY id DESC', '-id'],
   ['SELECT id, name FROM o.t ORDER BY lower(name) || id LIMIT 9', '(_order_1)'],
+  // Queries that sort by comparison keys.
+  ['SELECT * FROM o.k ORDER BY e', '(_order_1)'],
+  ['SELECT id FROM o.k ORDER BY j DESC', '-(_order_1)'],
+  ['SELECT b, j FROM o.k ORDER BY 1, id, j', '(_order_2), (_order_1), (_order_3)'],
+  ["SELECT id FROM o.k ORDER BY j->'s' LIMIT 3", '(_order_1)'],
+  ['SELECT id FROM o.k ORDER BY ROW(e, id) LIMIT 3', '(_order_1)'],
+  ["SELECT id, n * INTERVAL '1 day' AS wait FROM o.k ORDER BY wait", '(_order_1)'],
+  ['SELECT DISTINCT e FROM o.k ORDER BY e', '(_order_1)'],
+  ['SELECT e FROM o.k UNION SELECT e FROM o.k ORDER BY e DESC', '-(_order_1)'],
   // Queries whose ack reports no sort columns.
   ['SELECT id, name FROM o.t ORDER BY lower(name)', ''],
   ['SELECT id FROM o.t', ''],
@@ -115,5 +136,14 @@ test('an ORDER BY position outside the select list is rejected', async () => {
   socket.subscribe('s', 'SELECT id, name FROM o.t ORDER BY 3', {});
   const error = await socket.find((m) => m.type === 'error');
   assert.match(String(error.message), /ORDER BY position 3 is not in select list/);
+  await socket.close();
+});
+
+test('a new enum label updates the sort keys of existing rows', async () => {
+  const socket = await Socket.open(root);
+  socket.subscribe('s', 'SELECT id, e FROM o.k WHERE id = 1 ORDER BY e', {});
+  await socket.take(2, 's');
+  await root.ok("ALTER TYPE o.level ADD VALUE 'none' BEFORE 'low'");
+  await socket.find((m) => (m.rows as Row[] | undefined)?.[0]?._order_1 === 3);
   await socket.close();
 });
