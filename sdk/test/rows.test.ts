@@ -217,3 +217,11 @@ test('IP addresses sort in the same order as on the server', () => {
   const rows: Row[] = rising.map((ip) => ({ ip }));
   assert.deepEqual([...rows].reverse().sort(by), rows);
 });
+
+test('decimals of different scales are sorted by value', () => {
+  const type = { Decimal: { precision: 38, scale: 10 } };
+  const by = compareRows([{ column: 'n', desc: false, nulls_first: false }], [column('n', type)]);
+  const rows: Row[] = ['-10', '-9.99', '-0.5', '0', '1.00000000000000000001', '2.0', '9.99', '10'].map((n) => ({ n }));
+  assert.deepEqual([...rows].reverse().sort(by), rows);
+  assert.equal(by({ n: '1.0' }, { n: '1' }), 0);
+});

@@ -39,6 +39,7 @@ static void read_keys(struct sorting *s, const json_t *schema, const json_t *ord
     }
 }
 
+/* Returns the value of a sort key in the arena, or NULL if the cell cannot be parsed. */
 static struct kl_val value_of(struct sorting *s, const struct key *k, const json_t *row) {
     const json_t *cell = json_object_get(row, k->name);
     struct kl_val ret = kl_val_null(k->type.id), text;
@@ -47,6 +48,7 @@ static struct kl_val value_of(struct sorting *s, const struct key *k, const json
         kl_cli__cell_text(cell, k->type, &buf);
         text = kl_val_text(kl_arena_dup(&s->arena, kl_buf_view(&buf)));
         struct kl_type type = k->type.id == KL_T_DECIMAL ? KL_TYPE_NUMERIC : k->type;
+        type.precision = type.scale = 0; /* The decimals in an array must not be rounded either. */
         if (kl_val_cast(&text, type, KL_CAST_EXPLICIT, &s->arena, &ret, NULL) != KL_OK) {
             ret = kl_val_null(k->type.id);
         }

@@ -24,6 +24,15 @@ export function compareDigits(a: string, b: string): number {
   return sign * (a.length - b.length || (a < b ? -1 : 1));
 }
 
+/** Compares decimal strings whose numbers of fractional digits may differ. */
+function compareDecimals(a: string, b: string): number {
+  const [x, y] = [a, b].map((text) => {
+    const [whole, fraction = ''] = text.split('.') as [string, string?];
+    return BigInt(whole + fraction.padEnd(a.length + b.length, '0'));
+  });
+  return Number(x - y);
+}
+
 /**
  * Compares numerically, with NaN above every number. Timestamps that a number cannot hold exactly arrive as strings,
  * and may compare as equal after rounding.
@@ -72,7 +81,10 @@ function comparison(type: Column['data_type'] | undefined): (a: never, b: never)
   if (type === 'Inet') {
     return (a: string, b: string) => (inetKey(a) < inetKey(b) ? -1 : 1);
   }
-  return type === 'BigInt' || typeof type === 'object' ? compareDigits : compareNumbers;
+  if (typeof type === 'object') {
+    return 'Decimal' in type ? compareDecimals : comparison({ Array: 'Float' });
+  }
+  return type === 'BigInt' ? compareDigits : compareNumbers;
 }
 
 /** Returns a function that compares rows by the ORDER BY columns. It returns 0 for rows that are tied. */
