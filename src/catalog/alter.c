@@ -328,17 +328,24 @@ static bool is_timestamp(struct kl_type t) { return t.id == KL_T_TIMESTAMP || t.
 
 bool kl_table_type_needs_rebuild(const struct kl_table *t, const struct kl_column *c, struct kl_type type) {
     bool same_keys = is_timestamp(c->type) && is_timestamp(type); /* these types have the same values and encoding */
-    bool needs = c->pk_pos > 0 && !same_keys;
+    bool changes_values = !same_keys && !kl_type_same(c->type, type);
+    bool changes_equality = kl_type_has_key(c->type, KL_KEY_EQUALITY) != kl_type_has_key(type, KL_KEY_EQUALITY);
+    bool changes_expressions =
+        !kl_enum_is_same_type(c->type.labels, type.labels) ||
+        ((kl_type_is_bpchar(c->type) || kl_type_is_bpchar(type)) && !kl_type_identical(c->type, type));
+
     for (size_t i = 0; i < t->n_indexes; i++) {
-        if (kl_index_is_computed(&t->indexes[i]) && kl_index_uses_column(&t->indexes[i], c)) {
-            return true; /* even the declared type, such as an enum, can change the value of an expression */
+        const struct kl_index *x = &t->indexes[i];
+        if (kl_index_uses_column(x, c) && (changes_values || changes_equality || kl_index_is_computed(x))) {
+            return true;
         }
-        needs |= !same_keys && kl_index_uses_column(&t->indexes[i], c);
     }
-    for (size_t i = 0; i < t->n_checks; i++) {
-        needs |= !same_keys && kl_catalog__expr_uses_column(t->checks[i].expr, kl_slice_str(c->name));
+    for (size_t i = 0; (changes_values || changes_expressions) && i < t->n_checks; i++) {
+        if (kl_catalog__expr_uses_column(t->checks[i].expr, kl_slice_str(c->name))) {
+            return true;
+        }
     }
-    return needs && !kl_type_same(c->type, type);
+    return c->pk_pos > 0 && changes_values;
 }
 
 /* Changes a column's base type. Casts its default to the new type, and also `missing`, the value for rows that predate

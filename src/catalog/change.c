@@ -238,9 +238,9 @@ static enum kl_rc check_primary_key(const struct kl_table_def *def, struct kl_er
         if (c->pk_pos > KL_PK_COLS_MAX) {
             return kl_fail(err, KL_E_INVALID_SQL, "a PRIMARY KEY can have at most %d columns", KL_PK_COLS_MAX);
         }
-        if (!kl_type_ops(c->type.id)->is_key) {
+        if (!kl_type_ops(c->type.id)->is_key || kl_type_has_key(c->type, KL_KEY_EQUALITY)) {
             struct kl_buf type = {0};
-            kl_type_sql_name(c->type, &type);
+            kl_column_type_text(c->type, &type);
             enum kl_rc rc =
                 kl_fail(err, KL_E_INVALID_SQL, "column \"%.*s\" of type %.*s cannot be part of a PRIMARY KEY",
                     KL_FMT(c->name), (int)type.len, type.data);

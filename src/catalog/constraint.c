@@ -138,11 +138,11 @@ static enum kl_rc check_index_column(const struct kl_index *x, const struct kl_c
             return kl_fail(err, KL_E_INVALID_SQL, "column \"%s\" appears twice in one index", c->name);
         }
     }
-    if (x->method == KL_INDEX_HNSW || kl_type_ops(c->type.id)->is_key) {
+    if (x->method == KL_INDEX_HNSW || (kl_type_ops(c->type.id)->is_key && !kl_type_has_key(c->type, KL_KEY_EQUALITY))) {
         return KL_OK;
     }
     struct kl_buf type = {0};
-    kl_type_sql_name(c->type, &type);
+    kl_column_type_text(c->type, &type);
     enum kl_rc rc = kl_fail(
         err, KL_E_INVALID_SQL, "column \"%s\" of type %.*s cannot be indexed", c->name, KL_FMT(kl_buf_view(&type)));
     kl_buf_deinit(&type);

@@ -106,7 +106,8 @@ enum kl_rc kl_sql_table_expressions(
 }
 
 bool kl_sql_is_key_type(struct kl_type t) {
-    return kl_type_ops(t.id)->is_key && (t.id == KL_T_DECIMAL || t.precision == 0);
+    return kl_type_ops(t.id)->is_key && !kl_type_has_key(t, KL_KEY_EQUALITY) &&
+           (t.id == KL_T_DECIMAL || t.precision == 0);
 }
 
 struct kl_type kl_sql_index_type(const struct kl_table *t, const struct kl_index *x, size_t i) {

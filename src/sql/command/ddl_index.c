@@ -17,7 +17,7 @@ enum kl_rc kl_sql__may_index(struct kl_parser *p, struct kl_slice column, struct
         return KL_OK;
     }
     struct kl_buf name = {0};
-    kl_type_sql_name(type, &name);
+    kl_column_type_text(type, &name);
     enum kl_rc rc = kl_fail_at(p->err, KL_E_TYPE, position, "column \"%.*s\" of type %.*s cannot be part of an index",
         KL_FMT(column), (int)name.len, name.data);
     kl_buf_deinit(&name);

@@ -352,6 +352,9 @@ static enum kl_rc choose_method(struct kl_parser *p, struct clauses *c) {
         return kl_sql__set_hnsw(p, &c->def, c->hnsw);
     }
     if (c->def.unique && c->has_unsortable) {
+        if (c->expr != NULL && c->expr->type.pg == KL_PG_BPCHAR) {
+            KL_TRY(kl_sql__may_index(p, KL_S("expr"), c->expr->type, 0));
+        }
         kl_fail(p->err, KL_E_TYPE, "a value of this type cannot be part of an index that is UNIQUE");
         kl_err_hint(p->err, "Cast the value to TEXT, or to a DECIMAL with a precision.");
         return KL_E_TYPE;

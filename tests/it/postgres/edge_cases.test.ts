@@ -172,6 +172,27 @@ describe('edge cases', { skip: Postgres.missing() }, () => {
     }
   });
 
+  test('no statement puts a BPCHAR without a length into a key', async () => {
+    const pair = await servers.connect('bpchar_keys');
+    await pair.ok('CREATE TABLE t (v TEXT UNIQUE)');
+    for (const sql of [
+      'CREATE TABLE u (k BPCHAR PRIMARY KEY)',
+      'ALTER TABLE t ALTER v TYPE BPCHAR',
+      'CREATE UNIQUE INDEX ON t ((v::BPCHAR))',
+    ]) {
+      await assert.rejects(pair.here.rows(sql), /of type BPCHAR cannot/, sql);
+    }
+  });
+
+  test('a change to an enum validates CHECK constraints and partial indexes again', async () => {
+    const pair = await servers.connect('enum_checks');
+    await pair.ok(`CREATE TYPE level AS ENUM ('low', 'mid', 'high');
+      CREATE TABLE a (v TEXT CHECK (v < 'mid')); INSERT INTO a VALUES ('high');
+      CREATE TABLE b (v TEXT); INSERT INTO b VALUES ('high'), ('high'); CREATE UNIQUE INDEX ON b (v) WHERE v > 'mid'`);
+    await assert.rejects(pair.here.rows('ALTER TABLE a ALTER v TYPE level USING v::level'), /23514/);
+    await assert.rejects(pair.here.rows('ALTER TABLE b ALTER v TYPE level USING v::level'), /23505/);
+  });
+
   test('a write rejects a * that it cannot expand as PostgreSQL does', async () => {
     const pair = await servers.connect('stars');
     await pair.ok('CREATE TABLE t (a INT, b INT); INSERT INTO t VALUES (1, 2)');

@@ -234,7 +234,7 @@ static void create_errors(void **state) {
     d.cols = json;
     d.n_cols = 1;
     assert_int_equal(try_create(d), KL_E_INVALID_SQL);
-    assert_err("column \"a\" of type JSON cannot be part of a PRIMARY KEY");
+    assert_err("column \"a\" of type JSONB cannot be part of a PRIMARY KEY");
     struct kl_column_def bad[] = {col("a", KL_TYPE(INT), 0)};
     bad[0].def = (struct kl_default){.kind = KL_DEFAULT_LITERAL, .value = kl_val_i64(1LL << 40)};
     d = def;

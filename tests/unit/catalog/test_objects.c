@@ -92,7 +92,7 @@ static void invalid_indexes_are_rejected(void **state) {
     assert_err("Column 'nope' does not exist");
     assert_int_equal(index_on("y", "a", "a", false, &id), KL_E_INVALID_SQL);
     assert_int_equal(index_on("y", "j", NULL, false, &id), KL_E_INVALID_SQL);
-    assert_err("column \"j\" of type JSON cannot be indexed");
+    assert_err("column \"j\" of type JSONB cannot be indexed");
     struct kl_column_def cols[] = {col("id", KL_TYPE(BIGINT), 1)};
     OK(make_table_of(KL_TABLE_STREAM, "app", "s", cols, 1, NULL));
     struct kl_slice on[] = {S("id")};
