@@ -82,12 +82,32 @@ static enum kl_rc fail_cast(struct row_check *p, const struct kl_val *val, struc
     return rc;
 }
 
+/* Fails if a string or an array of strings fits its new length only without its trailing spaces. Removing them would
+ * require a rewrite. */
+static enum kl_rc reject_excess_spaces(struct row_check *p, const struct kl_val *val, struct kl_err *err) {
+    struct kl_type to = p->alter->type;
+    struct kl_val fitted;
+    if (val->null || kl_type_scalar(to).id != KL_T_TEXT || to.modifier == 0 ||
+        kl_val_cast(val, to, KL_CAST_EXPLICIT, &p->arena, &fitted, NULL) != KL_OK) {
+        return KL_OK;
+    }
+    uint32_t len = fitted.len;
+    if (kl_val_fit(to, KL_CAST_ASSIGN, &p->arena, &fitted, NULL) != KL_OK || fitted.len == len) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_UNSUPPORTED, "column \"%s\" of table \"%s\" has trailing spaces that do not fit its new type",
+        p->table->cols[p->col].name, p->table->qualified.ptr);
+    kl_err_hint(err, "Remove the spaces in a USING clause, for example with rtrim().");
+    return KL_E_UNSUPPORTED;
+}
+
 /* Checks that a row's value can be cast to the column's new type and satisfies its enum labels, length limit and NOT
  * NULL constraint. */
 static enum kl_rc check_cast(struct row_check *p, const struct kl_row_view *v, struct kl_err *err) {
     struct kl_val val, converted;
     struct kl_err cause;
     KL_TRY(kl_table_get(p->table, v, p->col, &p->arena, &val));
+    KL_TRY(reject_excess_spaces(p, &val, err));
     kl_err_clear(&cause);
     if (kl_val_cast(&val, p->alter->type, KL_CAST_EXPLICIT, &p->arena, &converted, &cause) != KL_OK ||
         (converted.type == KL_T_ARRAY && kl_column_fit(p->alter->type, &p->arena, &converted, &cause) != KL_OK)) {

@@ -151,12 +151,20 @@ static enum kl_rc convert_default(
     return alter(x, set);
 }
 
-/* Runs ALTER COLUMN ... TYPE ... USING. The column is updated in place if its base type stays the same and is not
- * DECIMAL or EMBEDDING. Otherwise the values pass through a temporary column. */
+/* Returns true if USING has the same result when the column already has its new type. */
+static bool can_update_in_place(struct kl_type from, struct kl_type to) {
+    if (kl_type_is_bpchar(from) || kl_type_is_bpchar(to)) {
+        return kl_type_identical(from, to);
+    }
+    return kl_type_same(from, to) && kl_enum_is_same_type(from.labels, to.labels) && from.id != KL_T_DECIMAL &&
+           from.id != KL_T_EMBEDDING;
+}
+
+/* Runs ALTER COLUMN ... TYPE ... USING, either in place or through a temporary column. */
 static enum kl_rc change_type(struct rewrite *x, const struct kl_alter *a, struct kl_slice using, struct kl_err *err) {
     struct kl_arena *arena = x->ddl->run->request->arena;
     const struct kl_column *c = &x->table->cols[kl_table_col(x->table, a->column)];
-    if (kl_type_same(c->type, a->type) && c->type.id != KL_T_DECIMAL && c->type.id != KL_T_EMBEDDING) {
+    if (can_update_in_place(c->type, a->type)) {
         KL_TRY(alter(x, *a));
         return update(x, kl_arena_printf(arena, "\"%s\" = (%.*s)", c->name, KL_FMT(using)), err);
     }

@@ -544,8 +544,9 @@ static bool fit_changes_values(struct kl_type from, struct kl_type to) {
 /* Adds a USING expression if the values of column c must be rounded, trimmed or normalized for their new type. */
 static enum kl_rc rewrite_to_fit(
     struct kl_parser *p, const struct kl_table *t, const struct kl_column *c, struct kl_type to) {
-    bool changes_spaces =
-        kl_type_is_bpchar(c->type) && kl_type_has_key(c->type, KL_KEY_EQUALITY) != kl_type_has_key(to, KL_KEY_EQUALITY);
+    bool changes_spaces = kl_type_is_bpchar(c->type) &&
+                          ((c->type.id == KL_T_ARRAY && to.id != KL_T_ARRAY) ||
+                              kl_type_has_key(c->type, KL_KEY_EQUALITY) != kl_type_has_key(to, KL_KEY_EQUALITY));
     if (p->plan->text.len > 0 || !kl_table_is_stored(t) || !(changes_spaces || fit_changes_values(c->type, to))) {
         return KL_OK;
     }

@@ -33,6 +33,18 @@ const cases: Record<string, string[]> = {
     `CREATE FUNCTION f${i}() RETURNS ${type} LANGUAGE plpgsql AS $$ BEGIN RETURN ${value}; END $$`,
     `SELECT f${i}()`,
   ]),
+  'ALTER COLUMN TYPE reads the column with its old type': [
+    ['BPCHAR', 'a ', 'TEXT'],
+    ['CHAR(3)', 'a', 'BPCHAR'],
+    ['CHAR(3)[]', '{a}', 'TEXT'],
+    ['CHAR(3)[]', '{a}', 'BPCHAR[]'],
+    ['TEXT', 'a ', 'CHAR(3)'],
+    ['TEXT', 'a ', "BPCHAR USING v || 'b'"],
+  ].flatMap(([from, value, to], i) => [
+    `CREATE TABLE t${i} (v ${from} NOT NULL); INSERT INTO t${i} VALUES ('${value}')`,
+    `ALTER TABLE t${i} ALTER v TYPE ${to}`,
+    `SELECT v FROM t${i}`,
+  ]),
   'conflicting and short fields of to_timestamp': [
     ['2024-03-09 10:11', 'YYYY-MM-DD HH24:MM'],
     ['2024-03 Mar', 'YYYY-MM Mon'],
@@ -191,6 +203,14 @@ describe('edge cases', { skip: Postgres.missing() }, () => {
       CREATE TABLE b (v TEXT); INSERT INTO b VALUES ('high'), ('high'); CREATE UNIQUE INDEX ON b (v) WHERE v > 'mid'`);
     await assert.rejects(pair.here.rows('ALTER TABLE a ALTER v TYPE level USING v::level'), /23514/);
     await assert.rejects(pair.here.rows('ALTER TABLE b ALTER v TYPE level USING v::level'), /23505/);
+  });
+
+  test('a shorter VARCHAR does not keep excess spaces', async () => {
+    const pair = await servers.connect('excess_spaces');
+    await pair.ok(`CREATE TABLE t (v VARCHAR(5), a VARCHAR(5)[]); INSERT INTO t VALUES ('a   ', '{"a   "}')`);
+    await assert.rejects(pair.here.rows('ALTER TABLE t ALTER v TYPE VARCHAR(2)'), /0A000/);
+    await assert.rejects(pair.here.rows('ALTER TABLE t ALTER a TYPE VARCHAR(2)[]'), /0A000/);
+    await pair.ok('ALTER TABLE t ALTER v TYPE VARCHAR(2) USING rtrim(v)');
   });
 
   test('a write rejects a * that it cannot expand as PostgreSQL does', async () => {
