@@ -105,6 +105,7 @@ enum kl_rc kl_cat_reference(const struct kl_cat *cat, struct kl_table *child, co
         child->qualified.ptr);
 }
 
+/* Checks that each referencing column can be compared with its referenced column. */
 static enum kl_rc check_types(const struct kl_reference *r, struct kl_err *err) {
     for (size_t i = 0; i < r->key->n_cols; i++) {
         const struct kl_column *a = &r->child->cols[r->cols[i]], *b = &r->parent->cols[r->parent_cols[i]];
@@ -113,6 +114,10 @@ static enum kl_rc check_types(const struct kl_reference *r, struct kl_err *err) 
                 "foreign key constraint \"%s\" cannot be implemented: Key columns \"%s\" and \"%s\" are of "
                 "incompatible types: %s and %s",
                 r->key->name, a->name, b->name, kl_type_ops(a->type.id)->name, kl_type_ops(b->type.id)->name);
+        }
+        if (kl_type_is_bpchar(a->type) && !kl_type_is_padded(a->type)) {
+            return kl_fail(err, KL_E_UNSUPPORTED,
+                "column \"%s\" of type BPCHAR needs a length to be part of a foreign key", a->name);
         }
     }
     return KL_OK;

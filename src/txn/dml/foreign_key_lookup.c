@@ -120,6 +120,14 @@ enum kl_rc kl__fail_no_parent(const struct kl_reference *r, const struct kl_val 
     bool mixed = false;
     for (size_t i = 0; vals != NULL && i < r->key->n_cols; i++) {
         mixed |= vals[i].null;
+        /* PostgreSQL ignores these spaces, but a lookup of the parent's children would miss the row. */
+        if (!vals[i].null && kl_type_is_padded(r->parent->cols[r->parent_cols[i]].type) && vals[i].len > 0 &&
+            vals[i].s[vals[i].len - 1] == ' ') {
+            kl_fail(err, KL_E_UNSUPPORTED, "column \"%s\" references a CHAR(n) column and cannot have trailing spaces",
+                r->child->cols[r->cols[i]].name);
+            kl_err_hint(err, "Remove the spaces, or give both columns the same type.");
+            return KL_E_UNSUPPORTED;
+        }
     }
     if (mixed) {
         kl_buf_puts(&detail, "MATCH FULL does not allow mixing of null and nonnull key values");

@@ -213,6 +213,15 @@ describe('edge cases', { skip: Postgres.missing() }, () => {
     await pair.ok('ALTER TABLE t ALTER v TYPE VARCHAR(2) USING rtrim(v)');
   });
 
+  test('a foreign key rejects trailing spaces that it would have to ignore', async () => {
+    const pair = await servers.connect('char_references');
+    await pair.ok(`CREATE TABLE p (k CHAR(3) PRIMARY KEY); CREATE TABLE c (v VARCHAR(3) REFERENCES p);
+      INSERT INTO p VALUES ('a '); INSERT INTO c VALUES ('a')`);
+    await assert.rejects(pair.here.rows("INSERT INTO c VALUES ('a ')"), /0A000/);
+    await assert.rejects(pair.here.rows('CREATE TABLE d (v BPCHAR REFERENCES p)'), /0A000/);
+    await same(pair, 'DELETE FROM p');
+  });
+
   test('a write rejects a * that it cannot expand as PostgreSQL does', async () => {
     const pair = await servers.connect('stars');
     await pair.ok('CREATE TABLE t (a INT, b INT); INSERT INTO t VALUES (1, 2)');
