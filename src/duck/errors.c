@@ -10,25 +10,26 @@ struct kind {
     const char *prefix;
     enum kl_rc rc;
     const char *replacement; /* replaces DuckDB's message, unless it is NULL */
+    enum kl_sqlstate state;  /* the condition of the replacement */
 };
 static const struct kind kinds[] = {
-    {"Out of Range Error: ", KL_E_TYPE, NULL},
-    {"Conversion Error: ", KL_E_TYPE, NULL},
-    {"Invalid type Error: ", KL_E_TYPE, NULL},
-    {"Mismatch Type Error: ", KL_E_TYPE, NULL},
-    {"Divide by Zero Error: ", KL_E_EXEC, "division by zero"},
-    {"Out of Memory Error: ", KL_E_TOO_LARGE, KL_DUCK__TOO_LARGE},
-    {"INTERRUPT Error: ", KL_E_CANCELLED, "canceling statement due to user request"},
-    {"Not implemented Error: ", KL_E_UNSUPPORTED, NULL},
-    {"Permission Error: ", KL_E_UNSUPPORTED, "the statement uses a feature that is not permitted"},
-    {"IO Error: ", KL_E_EXEC, "the query failed while spilling to disk"},
-    {"FATAL Error: ", KL_E_INTERNAL, "the analytical engine failed"},
-    {"INTERNAL Error: ", KL_E_INTERNAL, "the analytical engine failed"},
-    {"Binder Error: ", KL_E_EXEC, NULL},
-    {"Catalog Error: ", KL_E_EXEC, NULL},
-    {"Parser Error: ", KL_E_EXEC, NULL},
-    {"Invalid Input Error: ", KL_E_EXEC, NULL},
-    {"Invalid Error: ", KL_E_EXEC, NULL},
+    {"Out of Range Error: ", .rc = KL_E_TYPE},
+    {"Conversion Error: ", .rc = KL_E_TYPE},
+    {"Invalid type Error: ", .rc = KL_E_TYPE},
+    {"Mismatch Type Error: ", .rc = KL_E_TYPE},
+    {"Divide by Zero Error: ", .rc = KL_E_EXEC, .replacement = "division by zero", .state = KL_STATE_DIVISION_BY_ZERO},
+    {"Out of Memory Error: ", .rc = KL_E_TOO_LARGE, .replacement = KL_DUCK__TOO_LARGE},
+    {"INTERRUPT Error: ", .rc = KL_E_CANCELLED, .replacement = "canceling statement due to user request"},
+    {"Not implemented Error: ", .rc = KL_E_UNSUPPORTED},
+    {"Permission Error: ", .rc = KL_E_UNSUPPORTED, .replacement = "the statement uses a feature that is not permitted"},
+    {"IO Error: ", .rc = KL_E_EXEC, .replacement = "the query failed while spilling to disk"},
+    {"FATAL Error: ", .rc = KL_E_INTERNAL, .replacement = "the analytical engine failed"},
+    {"INTERNAL Error: ", .rc = KL_E_INTERNAL, .replacement = "the analytical engine failed"},
+    {"Binder Error: ", .rc = KL_E_EXEC},
+    {"Catalog Error: ", .rc = KL_E_EXEC},
+    {"Parser Error: ", .rc = KL_E_EXEC},
+    {"Invalid Input Error: ", .rc = KL_E_EXEC},
+    {"Invalid Error: ", .rc = KL_E_EXEC},
 };
 
 bool kl_duck__error_is_fatal(const char *text) {
@@ -40,30 +41,30 @@ bool kl_duck__error_is_fatal(const char *text) {
 static const struct {
     const char *contains, *replacement;
     enum kl_rc rc;
+    enum kl_sqlstate state;
 } phrases[] = {
-    {"abs(-32768)", "smallint out of range", KL_E_TYPE},
-    {"abs(-2147483648)", "integer out of range", KL_E_TYPE},
-    {"abs(-9223372036854775808)", "bigint out of range", KL_E_TYPE},
-    {"in INT16 ", "smallint out of range", KL_E_TYPE},
-    {"of INT16 ", "smallint out of range", KL_E_TYPE},
-    {"of INT32 ", "integer out of range", KL_E_TYPE},
-    {"of INT64 ", "bigint out of range", KL_E_TYPE},
-    {"of INT128 ", "numeric field overflow", KL_E_TYPE},
-    {"of DECIMAL(", "numeric field overflow", KL_E_TYPE},
-    {"in HUGEINT", "numeric field overflow", KL_E_TYPE},
+    {"abs(-32768)", "smallint out of range", KL_E_TYPE, KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE},
+    {"abs(-2147483648)", "integer out of range", KL_E_TYPE, KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE},
+    {"abs(-9223372036854775808)", "bigint out of range", KL_E_TYPE, KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE},
+    {"in INT16 ", "smallint out of range", KL_E_TYPE, KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE},
+    {"of INT16 ", "smallint out of range", KL_E_TYPE, KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE},
+    {"of INT32 ", "integer out of range", KL_E_TYPE, KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE},
+    {"of INT64 ", "bigint out of range", KL_E_TYPE, KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE},
+    {"of INT128 ", "numeric field overflow", KL_E_TYPE, KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE},
+    {"of DECIMAL(", "numeric field overflow", KL_E_TYPE, KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE},
+    {"in HUGEINT", "numeric field overflow", KL_E_TYPE, KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE},
     {"More than one row returned by a subquery", "more than one row returned by a subquery used as an expression",
-        KL_E_EXEC},
-    {"Maximum recursion level", "the statement is nested too deeply", KL_E_UNSUPPORTED},
-    {"Max expression depth", "the statement is nested too deeply", KL_E_UNSUPPORTED},
+        KL_E_EXEC, KL_STATE_CARDINALITY_VIOLATION},
+    {"Maximum recursion level", "the statement is nested too deeply", KL_E_UNSUPPORTED, KL_STATE_DEFAULT},
+    {"Max expression depth", "the statement is nested too deeply", KL_E_UNSUPPORTED, KL_STATE_DEFAULT},
 };
 
-/* The conditions of DuckDB's errors, which arrive only as text. The first entry whose phrases both occur in the
- * translated message, in that order, applies. */
+/* The conditions of DuckDB's errors, which arrive only as text. The first entry whose phrases both occur in
+ * DuckDB's own message, in that order, applies. */
 static const struct {
     enum kl_sqlstate state;
     const char *phrase, *later_phrase;
 } conditions[] = {
-    {KL_STATE_CARDINALITY_VIOLATION, "more than one row returned by a subquery", ""},
     {KL_STATE_DUPLICATE_COLUMN, "Duplicate column name", ""},
     {KL_STATE_DIVISION_BY_ZERO, "division by zero", ""},
     {KL_STATE_CHARACTER_NOT_IN_REPERTOIRE, "invalid byte sequence", ""},
@@ -80,18 +81,15 @@ static const struct {
     {KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE, "overflow", ""},
 };
 
-/* Sets *err to a translated message and the condition that the message indicates. Returns rc. */
-static enum kl_rc fail_with_text(enum kl_rc rc, struct kl_slice message, struct kl_err *err) {
-    kl_fail(err, rc, "%.*s", KL_FMT(message));
-    for (size_t i = 0; err && i < KL_LEN(conditions); i++) {
-        const char *at = memmem(message.ptr, message.len, conditions[i].phrase, strlen(conditions[i].phrase));
+static enum kl_sqlstate condition_of(struct kl_slice line) {
+    for (size_t i = 0; i < KL_LEN(conditions); i++) {
+        const char *at = memmem(line.ptr, line.len, conditions[i].phrase, strlen(conditions[i].phrase));
         const char *later = conditions[i].later_phrase;
-        if (at && memmem(at, message.len - (size_t)(at - message.ptr), later, strlen(later))) {
-            err->state = conditions[i].state;
-            break;
+        if (at && memmem(at, line.len - (size_t)(at - line.ptr), later, strlen(later))) {
+            return conditions[i].state;
         }
     }
-    return rc;
+    return KL_STATE_DEFAULT;
 }
 
 /* Appends a message, replacing kl_scan_n() with "table" and removing the kl_ prefix from function names. */
@@ -137,7 +135,7 @@ static bool bad_text(struct kl_slice line, struct kl_err *err) {
 static enum kl_rc translate(enum kl_rc rc, struct kl_slice line, struct kl_err *err) {
     for (size_t i = 0; i < KL_LEN(phrases); i++) {
         if (memmem(line.ptr, line.len, phrases[i].contains, strlen(phrases[i].contains))) {
-            return fail_with_text(phrases[i].rc, kl_slice_str(phrases[i].replacement), err);
+            return kl_fail_state(err, phrases[i].rc, phrases[i].state, "%s", phrases[i].replacement);
         }
     }
     if (bad_text(line, err)) {
@@ -150,7 +148,7 @@ static enum kl_rc translate(enum kl_rc rc, struct kl_slice line, struct kl_err *
     while (message.len && (message.ptr[message.len - 1] == '!' || message.ptr[message.len - 1] == ' ')) {
         message.len--;
     }
-    fail_with_text(rc, message, err);
+    kl_fail_state(err, rc, condition_of(line), "%.*s", KL_FMT(message));
     kl_buf_deinit(&buf);
     return rc;
 }
@@ -166,7 +164,7 @@ enum kl_rc kl_duck__error(const struct kl_duck *d, const char *text, struct kl_e
         return kl_fail(err, KL_E_MEMORY_LOW, KL_DUCK__MEMORY_LOW);
     }
     if (d->temp_dir == NULL && !d->options.copy_only && kl_slice_starts_with(line, KL_S("Out of Memory Error: "))) {
-        fail_with_text(KL_E_TOO_LARGE, KL_S(KL_DUCK__TOO_LARGE), err);
+        kl_fail(err, KL_E_TOO_LARGE, "%s", KL_DUCK__TOO_LARGE);
         kl_err_hint(err, "Raise execution.query_memory_bytes, or set encryption.spill_path to allow spilling to disk.");
         return KL_E_TOO_LARGE;
     }
@@ -177,7 +175,7 @@ enum kl_rc kl_duck__error(const struct kl_duck *d, const char *text, struct kl_e
         struct kl_slice prefix = kl_slice_str(kinds[i].prefix);
         if (kl_slice_starts_with(line, prefix)) {
             if (kinds[i].replacement) {
-                return fail_with_text(kinds[i].rc, kl_slice_str(kinds[i].replacement), err);
+                return kl_fail_state(err, kinds[i].rc, kinds[i].state, "%s", kinds[i].replacement);
             }
             return translate(kinds[i].rc, kl_slice_from(line, prefix.len), err);
         }
