@@ -144,7 +144,7 @@ enum kl_rc kl_sql__bind_catalog_call(
     }
     kl_sql__use_catalog(b);
     KL_TRY(kl_expr_catalog_call(&b->eb, fn->name, args, f->n_args, ret, err));
-    if (strcmp(fn->name, "pg_cancel_backend") == 0) {
+    if ((*ret)->func->flags & KL_FUNC_VOLATILE) {
         (*ret)->flags |= KL_EXPR_VOLATILE;
         b->uses |= KL_USES_RANDOM;
     }

@@ -6,7 +6,7 @@
 #include <ctype.h>
 
 static const struct kl_pg_function functions[] = {
-#define CALL(name, min, max, result, fn) {#name, min, max, result, NULL},
+#define CALL(name, min, max, result, fn, ...) {#name, min, max, result, NULL},
 #define MACRO(name, min, max, result, template) {#name, min, max, result, template},
 #include "sql/expr/pg_functions.def"
 };

@@ -12,7 +12,8 @@ static const struct entry {
     struct kl_func func;
     const char *result;
 } entries[] = {
-#define CALL(called, min, max, result, fn) {{.name = #called, .flags = KL_FUNC_STABLE | KL_FUNC_SESSION}, result},
+#define CALL(called, min, max, result, fn, ...)                                                                        \
+    {{.name = #called, .flags = KL_FUNC_STABLE | KL_FUNC_SESSION | (__VA_ARGS__ + 0)}, result},
 #define MACRO(...) {.result = NULL},
 #include "sql/expr/pg_functions.def"
 };

@@ -365,7 +365,7 @@ static inline enum kl_rc kl__pg_return_bool(struct kl__pg_call *f, bool yes) {
     kl_buf_puts(&f->out, yes ? "true" : "false");
     return KL_OK;
 }
-#define CALL(name, min, max, result, fn) enum kl_rc kl__pg_call_##fn(struct kl__pg_call *f);
+#define CALL(name, min, max, result, fn, ...) enum kl_rc kl__pg_call_##fn(struct kl__pg_call *f);
 #define MACRO(name, min, max, result, template)
 #include "sql/expr/pg_functions.def"
 #include "catalog/index.h"

@@ -68,7 +68,7 @@ enum kl_rc kl__pg_catalog_scan(struct kl__pg_catalog *c, const struct kl_table *
 enum kl_rc kl__pg_catalog_call(struct kl__pg_catalog *c, const struct kl_val *args, size_t n, struct kl_arena *arena,
     struct kl_val *ret, struct kl_err *err) {
     static enum kl_rc (*const functions[])(struct kl__pg_call * f) = {
-#define CALL(name, min, max, result, fn) kl__pg_call_##fn,
+#define CALL(name, min, max, result, fn, ...) kl__pg_call_##fn,
 #define MACRO(name, min, max, result, template) NULL,
 #include "sql/expr/pg_functions.def"
     };
