@@ -89,17 +89,24 @@ static enum kl_rc fit_length(const struct operation *o, struct kl_val *v) {
     return is_padded ? trim_spaces(v, o->err) : KL_OK;
 }
 
-/* Rounds a time, but not beyond its type's range. As in PostgreSQL, a tie is rounded away from the year 2000. */
-static void round_seconds(unsigned digits, struct kl_val *v) {
+/* Rounds a time. As in PostgreSQL, a tie is rounded away from the year 2000. Fails if a timestamp leaves its range.
+ * A TIME is rounded down instead of becoming 24:00, so that storing the current time cannot fail. */
+static enum kl_rc round_seconds(unsigned digits, struct kl_val *v, struct kl_err *err) {
     static const int64_t units_us[] = {1000000, 100000, 10000, 1000, 100, 10, 1};
     const int64_t year_2000_us = 10957 * KL_US_PER_DAY;
     int64_t unit = units_us[digits], excess = (v->i % unit + unit) % unit;
     bool tie_rounds_up = v->type == KL_T_TIME || v->i >= year_2000_us;
 
     v->i -= excess;
-    if (2 * excess + tie_rounds_up > unit && kl_temporal_fits(v->type, v->i + unit)) {
-        v->i += unit;
+    if (2 * excess + tie_rounds_up <= unit) {
+        return KL_OK;
     }
+    if (kl_temporal_fits(v->type, v->i + unit)) {
+        v->i += unit;
+    } else if (v->type != KL_T_TIME) {
+        return kl_fail_state(err, KL_E_TYPE, KL_STATE_DATETIME_FIELD_OVERFLOW, "timestamp out of range");
+    }
+    return KL_OK;
 }
 
 static enum kl_rc fit_scalar(const struct operation *o, struct kl_val *v) {
@@ -113,8 +120,7 @@ static enum kl_rc fit_scalar(const struct operation *o, struct kl_val *v) {
     if (o->type.id == KL_T_TEXT) {
         return fit_length(o, v);
     }
-    round_seconds(kl_type_seconds_digits(o->type), v);
-    return KL_OK;
+    return round_seconds(kl_type_seconds_digits(o->type), v, o->err);
 }
 
 /* kl_val_cast applies the modifiers of decimals and embeddings, and normalizes the elements of jsonb[]. */

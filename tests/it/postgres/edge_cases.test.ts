@@ -222,6 +222,11 @@ describe('edge cases', { skip: Postgres.missing() }, () => {
     await same(pair, 'DELETE FROM p');
   });
 
+  test('a timestamp that would be rounded beyond the year 9999 is rejected', async () => {
+    const pair = await servers.connect('last_second');
+    await assert.rejects(pair.here.rows("SELECT '9999-12-31 23:59:59.9'::TIMESTAMP(0)"), /22008/);
+  });
+
   test('a write rejects a * that it cannot expand as PostgreSQL does', async () => {
     const pair = await servers.connect('stars');
     await pair.ok('CREATE TABLE t (a INT, b INT); INSERT INTO t VALUES (1, 2)');
