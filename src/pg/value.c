@@ -227,8 +227,10 @@ static enum kl_rc read_scalar(struct kl_time_settings time, struct kl_type t, bo
     if (is_oid(pg)) {
         return read_oid(pg, binary, bytes, ret, err);
     }
-    if (pg == KL_PG_BIT || pg == KL_PG_RECORD ||
-        (binary && (pg == KL_PG_TSQUERY || pg == KL_PG_REGCONFIG || pg == KL_PG_JSONPATH))) {
+    if (pg == KL_PG_BIT || pg == KL_PG_RECORD) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "a parameter of type %s is not supported", kl_pg_types[pg].name);
+    }
+    if (binary && (pg == KL_PG_TSQUERY || pg == KL_PG_REGCONFIG || pg == KL_PG_JSONPATH)) {
         return kl_fail(err, KL_E_UNSUPPORTED, "a parameter of type %s must be sent as text", kl_pg_types[pg].name);
     }
     if (binary && pg == KL_PG_JSONB) {

@@ -61,8 +61,9 @@ static enum kl_rc match_records(
         KL_TRY(kl_sql__work(type.fields != NULL ? KL_RECORD_FIELD_STEPS * type.fields->n_nested : 0, err));
         KL_TRY(kl_type_check_comparable(own, err));
         if (!kl_type_merge(type, own, b->arena, &type)) {
-            return kl_fail_state(err, KL_E_TYPE, KL_STATE_UNDEFINED_FUNCTION, "cannot compare type record with type %s",
-                kl_type_ops(own.id)->name);
+            return kl_fail_state(err, KL_E_TYPE, KL_STATE_UNDEFINED_FUNCTION,
+                "cannot compare type record%s with type %s%s", type.id == KL_T_ARRAY ? "[]" : "",
+                kl_type_ops(kl_type_scalar(own).id)->name, own.id == KL_T_ARRAY ? "[]" : "");
         }
     }
     if (kl_type_check_comparable(type, NULL) != KL_OK) {
