@@ -19,6 +19,9 @@ static enum kl_rc begin_rows(struct kl_sink *sink, const struct kl_sink_col *col
     if (copy == NULL) {
         return kl_fail(err, KL_E_TOO_LARGE, "the result has too many columns");
     }
+    for (size_t i = 0; i < n; i++) {
+        copy[i].type.labels = NULL; /* The result outlives the plan that owns the labels or fields. */
+    }
     r->has_rows = true;
     r->cols = copy;
     r->n_cols = n;
