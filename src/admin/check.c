@@ -89,7 +89,7 @@ static void check_key(struct check *c, int64_t seq, struct kl_err *err) {
 
 /* Verifies a row's entry in one index, or counts the row as omitted if a partial index does not cover it. */
 static void check_entry(struct check *c, const struct kl_index *ix, const struct kl_row_view *row, struct kl_err *err) {
-    const struct kl__indexer in = {c->table, c->scope, &c->arena, &c->tmp};
+    const struct kl__indexer in = {.table = c->table, .scope = c->scope, .arena = &c->arena, .tmp = &c->tmp};
     struct kl__index_entry expected;
     struct kl_pinned entry;
     int64_t seq = row->head.seq;

@@ -292,7 +292,8 @@ static enum kl_rc raise_sequences(struct replace *r, const struct kl_scope *scop
             const struct kl_column *c = &t->cols[i];
             bool matches = r->table == t ? c->id == old->id : kl_slice_ieq_str(kl_slice_str(c->name), old->name);
             if (matches && c->def.kind == KL_DEFAULT_SEQUENCE) {
-                const struct kl__counter_ref to = {t, c, *scope}, from = {r->loaded, old, *scope};
+                const struct kl__counter_ref to = {.table = t, .column = c, .scope = *scope};
+                const struct kl__counter_ref from = {.table = r->loaded, .column = old, .scope = *scope};
                 KL_TRY(kl__counter_raise(r->run->engine, &to, &from, &r->writer->counters, err));
             }
         }

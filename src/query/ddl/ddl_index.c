@@ -67,7 +67,7 @@ static enum kl_rc add_row(void *ctx, struct kl_slice bytes, int64_t seq, struct 
         return kl_fail(err, rc, "a row of table %s cannot be read", e->table->qualified.ptr);
     }
     if (e->ix != NULL) {
-        const struct kl__indexer in = {e->table, e->scope, &w->scratch, &w->idx};
+        const struct kl__indexer in = {.table = e->table, .scope = e->scope, .arena = &w->scratch, .tmp = &w->idx};
         KL_TRY(kl__index_entry_of(&in, e->ix, &view, &entry, err));
     } else {
         KL_TRY(primary_key(e, &view, &entry.key, err));

@@ -203,7 +203,7 @@ static enum kl_rc add_row(void *ctx, struct kl_slice bytes, int64_t seq, struct 
     struct build *b = ctx;
     struct kl__walk *walk = &b->rows.walk;
     struct kl_row_view view;
-    const struct kl__indexer in = {b->t, &walk->scope, &b->arena, &b->tmp};
+    const struct kl__indexer in = {.table = b->t, .scope = &walk->scope, .arena = &b->arena, .tmp = &b->tmp};
     struct kl__index_entry entry;
     struct kl_key row;
     if (b->engine->stopping) {

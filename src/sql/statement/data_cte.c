@@ -302,7 +302,7 @@ enum kl_rc kl_sql_cte_result_table(
     }
 
     size_t n = p->write != NULL ? p->write->n_returning : p->select->n_output;
-    struct kl_sink_col cols[KL_ROW_MAX_COLS];
+    struct kl_sink_col cols[KL_ROW_MAX_COLS] = {0};
     if (n > KL_ROW_MAX_COLS || step->n_cols > n) {
         return kl_fail(err, KL_E_INVALID_SQL, "WITH query \"%.*s\" has %zu columns available but %zu columns specified",
             KL_FMT(step->name), n, step->n_cols);

@@ -60,7 +60,8 @@ enum kl_rc kl__index_entry_of(const struct kl__indexer *in, const struct kl_inde
 /* Computes the entry of a row that the statement writes or replaces. */
 static enum kl_rc entry_of_values(
     struct kl__dml *d, const struct kl_index *ix, const struct kl_val *vals, int64_t seq, struct kl__index_entry *ret) {
-    const struct kl__indexer in = {d->table, &d->scope, &d->writer->scratch, &d->writer->idx};
+    const struct kl__indexer in = {
+        .table = d->table, .scope = &d->scope, .arena = &d->writer->scratch, .tmp = &d->writer->idx};
     struct kl_eval ev = {.row = vals, .arena = in.arena, .steps = d->ev.steps};
     return compute_entry(&in, ix, &ev, seq, ret, d->err);
 }

@@ -130,7 +130,8 @@ static void agrees_with_iterators_during_commits(void **state) {
         snaps[round % KL_LEN(snaps)] = kl_snapshot_take(s);
         struct kl_key k;
         uint32_t table = (uint32_t)below(PARTITIONS);
-        const struct kl_iter_options o = {KL_CF_ROW, prefix_of(&k, table), snaps[below(KL_LEN(snaps))]};
+        const struct kl_iter_options o = {
+            .cf = KL_CF_ROW, .prefix = prefix_of(&k, table), .snap = snaps[below(KL_LEN(snaps))]};
         struct kl_iter *it = kl_iter_new(s, &o);
         kl_iter_seek_last(it);
         assert_int_equal(last_seq(s, o.snap, table), kl_iter_valid(it) ? kl_key_row_seq(kl_iter_key(it)) : 0);
