@@ -147,6 +147,8 @@ static enum kl_rc call_node(struct kl_expr_builder *b, const struct kl_func *f, 
             to = KL_TYPE(DATETIME);
         } else if (i == 0 && f->flags & KL_FUNC_PADS && kl_type_is_bpchar(inputs[i]->type)) {
             to = kl_pg_type(KL_PG_BPCHAR);
+        } else if (param == KL_SIG_JSONB && f->result == KL_SIG_TEXT && kl_expr__is_unknown(inputs[i])) {
+            to = kl_sig_type(param); /* The result can show whether the argument was normalized. */
         }
         args[i] = inputs[i];
         kl_expr_expect(b, inputs[i], kl_sig_client_type(param));

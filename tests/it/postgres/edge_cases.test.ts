@@ -45,6 +45,9 @@ const cases: Record<string, string[]> = {
     `ALTER TABLE t${i} ALTER v TYPE ${to}`,
     `SELECT v FROM t${i}`,
   ]),
+  'an untyped argument of a jsonb function is normalized': [
+    `SELECT jsonb_extract_path_text('{"a":{"c":1,"b":1e1}}', 'a')`,
+  ],
   'conflicting and short fields of to_timestamp': [
     ['2024-03-09 10:11', 'YYYY-MM-DD HH24:MM'],
     ['2024-03 Mar', 'YYYY-MM Mon'],
