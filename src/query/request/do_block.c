@@ -1,11 +1,12 @@
 /* Drives the interpreter (sql/exec/routine.h) for a DO statement, or a SELECT that only calls a function.
  *
  * While the block runs, the request's statement list is replaced with the SQL of the current instruction, and its sink
- * with one that keeps the first row. The SQL is therefore authorized, audited and executed exactly as if the client had
+ * with one that fills the frame. The SQL is therefore authorized, audited and executed exactly as if the client had
  * sent it in a transaction. The interpreter advances in the query pool, where it also runs ordinary queries and writes.
  * It is suspended only for lock waits and for statements that need the event loop, such as DDL. */
 #include "query/request/do_block.h"
 #include "sql/bind/routine_call.h"
+#include "sql/bind/routine_dynamic.h"
 #include "storage/shard/pool.h"
 #include "txn/open.h"
 #include "base/steps_scope.h"
@@ -17,19 +18,12 @@
 
 static enum kl_rc begin_rows(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct kl__do_block *block = KL_CONTAINER_OF(s, struct kl__do_block, sink);
-    block->result = (struct kl_routine_result){KL_ARENA_ARRAY(block->frame.arena, struct kl_val, n + 1), n, 0, true};
-    return block->result.first_row != NULL ? KL_OK : kl_fail_memory_limit(err);
+    return kl_routine_begin_rows(&block->frame, cols, n, &block->result, err);
 }
 
 static enum kl_rc add_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
     struct kl__do_block *block = KL_CONTAINER_OF(s, struct kl__do_block, sink);
-    for (size_t i = 0; block->result.n_rows == 0 && i < block->result.n_columns; i++) {
-        if (!kl_val_dup(block->frame.arena, &vals[i], &block->result.first_row[i])) {
-            return kl_fail_memory_limit(err);
-        }
-    }
-    block->result.n_rows++;
-    return KL_OK;
+    return kl_routine_add_row(&block->frame, vals, &block->result, err);
 }
 
 static void end_rows(struct kl_sink *s, uint64_t row_count) {
@@ -66,7 +60,7 @@ static enum kl_rc check_ambiguity(struct kl__run *r, const struct kl_instruction
     uint64_t hash = kl_slice_hash(r->do_block->part.sql) ^ (uintptr_t)in ^ kl_catalog_version(kl__run_catalog(r));
     uint64_t *slot = &r->do_block->checked[hash % KL_LEN(r->do_block->checked)];
     if (*slot != hash) {
-        KL_TRY(kl_routine_check_ambiguity(in, probe_statement, r, r->err));
+        KL_TRY(kl_routine_check_ambiguity(&r->do_block->frame, probe_statement, r, r->err));
         *slot = hash;
     }
     return KL_OK;
@@ -120,8 +114,10 @@ static enum kl_rc start_instruction(struct kl__run *r) {
         return r->err->rc;
     }
     if (in->sql != NULL) {
-        block->part =
-            (struct kl_exec_part){kl_slice_str(in->sql), block->frame.values, block->frame.routine->n_variables};
+        struct kl_sql_budget budget = kl__run_pool_budget(r);
+        const struct kl_params params = kl_routine_parameters(&block->frame);
+        block->part = (struct kl_exec_part){.params = params.vals, .n_params = params.n};
+        KL_TRY(kl_routine_statement(&block->frame, &budget, &block->part.sql, r->err));
         return start_statement(r, block);
     }
     if (in->op == KL_DO_TRY) {
@@ -185,6 +181,7 @@ static void finish(struct kl__run *r) {
     }
     r->txn = NULL;
     kl_arena_deinit(&block->arena);
+    kl_routine_release(&block->frame);
     kl_buf_deinit(&block->notices);
     r->resume(r);
 }
@@ -282,6 +279,7 @@ void kl__do_start(struct kl__run *r, void (*run)(struct kl__run *r)) {
         kl_sql_enter_function(&r->request->session, call->routine->search_path, call->routine->is_definer);
     }
     block->frame.notices = &block->notices;
+    block->frame.outer_bytes = r->do_block != NULL ? kl_routine_held_bytes(&r->do_block->frame) : 0;
     r->do_block = block;
     r->request->sink = &block->sink;
     r->compound_results = NULL;

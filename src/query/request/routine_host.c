@@ -14,10 +14,11 @@
 #include "query/request/attempt.h"
 #include "query/request/cross_shard.h"
 #include "query/request/home.h"
+#include "sql/bind/routine_dynamic.h"
+#include "sql/expr/seq.h"
 #include "sql/statement/statement.h"
 #include "storage/shard/exclusive.h"
 #include "txn/dml/trigger_queue.h"
-#include "sql/expr/seq.h"
 #include "sql/bind/routine_call.h"
 #include "txn/validate.h"
 
@@ -53,14 +54,11 @@ static enum kl_rc fail_restricted(const struct nested *n, const char *feature, s
     return KL_E_UNSUPPORTED;
 }
 
-static enum kl_rc fail_too_large(struct kl_err *err) {
-    return kl_fail(err, KL_E_TOO_LARGE, "a trigger or function exceeds its memory limit");
-}
-
 /* ---- binding ---- */
 
 static enum kl_rc bind_sql(struct nested *n, struct kl_slice sql, struct kl_bound *ret, struct kl_err *err) {
-    const struct kl_exec_part part = {sql, n->frame->values, n->frame->routine->n_variables};
+    const struct kl_params params = kl_routine_parameters(n->frame);
+    const struct kl_exec_part part = {sql, params.vals, params.n};
     struct kl_sql_budget budget = kl__run_nested_budget(n->txn->run);
     struct kl_sql_step *steps;
     size_t n_steps;
@@ -69,6 +67,13 @@ static enum kl_rc bind_sql(struct nested *n, struct kl_slice sql, struct kl_boun
         return fail_restricted(n, "a data-modifying WITH", err);
     }
     return kl__run_bind_nested(n->txn->run, &part, &n->arena, ret, err);
+}
+
+static enum kl_rc bind_instruction(struct nested *n, struct kl_bound *ret, struct kl_err *err) {
+    struct kl_sql_budget budget = kl__run_nested_budget(n->txn->run);
+    struct kl_slice sql;
+    KL_TRY(kl_routine_statement(n->frame, &budget, &sql, err));
+    return bind_sql(n, sql, ret, err);
 }
 
 static enum kl_rc probe_statement(void *ctx, struct kl_slice sql, struct kl_err *err) {
@@ -86,7 +91,7 @@ static enum kl_rc check_ambiguity(struct nested *n, struct kl_err *err) {
     uint64_t hash = kl_slice_hash(kl_slice_str(in->sql)) ^ (uintptr_t)in;
     uint64_t *slot = &n->host->checked[hash % KL_LEN(n->host->checked)];
     if (*slot != hash) {
-        KL_TRY(kl_routine_check_ambiguity(in, probe_statement, n, err));
+        KL_TRY(kl_routine_check_ambiguity(n->frame, probe_statement, n, err));
         *slot = hash;
     }
     return KL_OK;
@@ -121,38 +126,26 @@ enum kl_rc kl__check_assigned_seqs(const struct kl_frame *f, const struct kl__ro
     if (rows == NULL || f->at->discards_rows) {
         return KL_OK;
     }
-
-    /* Over HTTP, `*` ends with _seq and _deleted, for which there is usually no variable. */
-    size_t n = rows->n_cols;
-    if (n >= f->at->n_targets + 2 && kl_slice_eq(rows->cols[n - 1].name, KL_S("_deleted")) &&
-        kl_slice_eq(rows->cols[n - 2].name, KL_S("_seq"))) {
-        n -= 2;
-    }
-    for (size_t i = 0; i < n; i++) {
+    for (size_t i = 0; i < rows->n_cols; i++) {
         struct kl__rows_pos pos = {0};
         const struct kl_val *row;
-        while (kl_type_is_seq(rows->cols[i].type) && (row = kl__rows_next(rows, &pos)) != NULL) {
+        bool is_seq =
+            kl_type_is_seq(rows->cols[i].type) && !kl_routine_ignores_columns(f, rows->cols + i, rows->n_cols - i);
+        while (is_seq && (row = kl__rows_next(rows, &pos)) != NULL) {
             KL_TRY(row[i].null ? KL_OK : kl_check_committed_seq(row[i].i, err));
         }
     }
     return KL_OK;
 }
 
-/* Describes the rows of a statement in *ret, with a copy of the first row in the frame's arena. */
+/* Describes the rows of a statement in *ret, and copies those that the instruction needs. */
 static enum kl_rc keep_result(
     struct kl_frame *f, const struct kl__rows *rows, struct kl_routine_result *ret, struct kl_err *err) {
-    *ret = (struct kl_routine_result){.n_rows = rows->n, .returns_rows = true};
-    if (f->at->discards_rows) {
-        return KL_OK;
-    }
+    struct kl__rows_pos pos = {0};
     KL_TRY(kl__check_assigned_seqs(f, rows, err));
-    const struct kl_val *first = kl__rows_next(rows, &(struct kl__rows_pos){0});
-    ret->n_columns = rows->n_cols;
-    ret->first_row = KL_ARENA_ARRAY(f->arena, struct kl_val, rows->n_cols + 1);
-    for (size_t i = 0; first != NULL && i < rows->n_cols; i++) {
-        if (ret->first_row == NULL || !kl_val_dup(f->arena, &first[i], &ret->first_row[i])) {
-            return fail_too_large(err);
-        }
+    KL_TRY(kl_routine_begin_rows(f, rows->cols, rows->n_cols, ret, err));
+    for (size_t i = 0; i < rows->n; i++) {
+        KL_TRY(kl_routine_add_row(f, kl__rows_next(rows, &pos), ret, err));
     }
     return KL_OK;
 }
@@ -410,7 +403,7 @@ static enum kl_rc run_statement(struct kl_routine_host *base, struct kl_frame *f
         .session = session, .steps = r->ctx.steps, .reads_before = r->writer->reads_before && !base->sees_writes};
     struct kl_bound bound;
     exchange(host, &other);
-    enum kl_rc rc = bind_sql(&n, kl_slice_str(f->at->sql), &bound, err);
+    enum kl_rc rc = bind_instruction(&n, &bound, err);
     if (rc == KL_OK) {
         rc = run_bound(&n, &bound, ret, err);
         kl_bound_release(&bound);

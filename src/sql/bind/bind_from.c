@@ -330,8 +330,12 @@ static enum kl_rc bind_body(struct kl_select_scope *outer, const PgQuery__Node *
     return bind_scope(*ret);
 }
 
-/* Binds a call of a user-defined function that returns rows as a derived table. */
+/* Binds a call of a user-defined function that returns rows, as a derived table if possible. */
 static enum kl_rc bind_row_function(const struct kl_from_side *to, const PgQuery__RangeFunction *f) {
+    if (kl_sql__interprets_rows(&to->scope->binder, f->functions[0]->list->items[0])) {
+        return kl_from__add_function(to, f);
+    }
+
     struct kl_select_scope *s = to->scope, *inner;
     struct kl_call *call = KL_ARENA_NEW(&s->planner->scratch, struct kl_call);
     struct kl_scope_item item = {0};
@@ -358,7 +362,8 @@ static enum kl_rc move_call_to_from(struct kl_select_scope *s) {
         return KL_OK;
     }
     PgQuery__ResTarget *target = stmt->target_list[0]->res_target;
-    PgQuery__Node list = {.list = &(PgQuery__List){.n_items = 1, .items = &target->val}}, *functions = &list;
+    PgQuery__Node no_definitions = PG_QUERY__NODE__INIT, *items[] = {target->val, &no_definitions};
+    PgQuery__Node list = {.list = &(PgQuery__List){.n_items = KL_LEN(items), .items = items}}, *functions = &list;
     PgQuery__Alias alias = {.aliasname = (char *)":result"};
     KL_TRY(bind_row_function(&(struct kl_from_side){.scope = s, .block = s->query},
         &(PgQuery__RangeFunction){.n_functions = 1, .functions = &functions, .alias = &alias}));

@@ -4,6 +4,7 @@
  * into many rows. */
 #include "sql/bind/bind_list.h"
 #include "sql/bind/bind_rows.h"
+#include "sql/bind/routine_call.h"
 #include "sql/bind/routine_inline.h"
 
 #define CELLS_MAX 250000
@@ -176,12 +177,42 @@ static enum kl_rc expand_fields(struct kl_select_scope *s, const PgQuery__List *
     return KL_OK;
 }
 
+/* Binds a user-defined function that returns rows and is not inlined. Its set is an array, which the step unnests. */
+static enum kl_rc bind_routine(
+    struct kl_select_scope *s, const PgQuery__FuncCall *call, const PgQuery__List *defs, struct kl_list *ret) {
+    struct kl_planner *p = s->planner;
+    struct kl_expr *rows;
+    KL_TRY(kl_sql__bind_rows_call(&s->binder, kl_sql__bind_expr, call, &rows, p->err));
+    if (defs->n_items > 0) {
+        return kl_fail(
+            p->err, KL_E_INVALID_SQL, "a function that declares its columns needs no column definition list");
+    }
+
+    const struct kl_routine *routine = ((const struct kl_routine_call *)rows->func)->routine;
+    if (routine->returns_set) {
+        KL_TRY(kl_sql__build_list(s, kl_sql__list_function_named(KL_S("unnest")), &rows, 1, ret));
+    } else {
+        KL_TRY(new_cells(p, 1, 1, ret));
+        ret->args[0] = rows;
+        ret->call.types[0] = rows->type;
+    }
+    KL_TRY(expand_fields(s, defs, ret));
+    if (routine->returns_scalars) {
+        ret->names = NULL;
+        ret->is_row = false;
+    }
+    return KL_OK;
+}
+
 /* Binds one call and its column definitions. A scalar function returns one row. */
 static enum kl_rc bind_function(
     struct kl_select_scope *s, const PgQuery__Node *call, const PgQuery__List *defs, struct kl_list *ret) {
     struct kl_planner *p = s->planner;
     const struct kl_list_function *fn =
         call->node_case == PG_QUERY__NODE__NODE_FUNC_CALL ? kl_sql__list_function(call->func_call) : NULL;
+    if (kl_sql__interprets_rows(&s->binder, call)) {
+        return bind_routine(s, call->func_call, defs, ret);
+    }
     if (fn == NULL) {
         KL_TRY(new_cells(p, 1, 1, ret));
         KL_TRY(kl_sql__bind_expr(&s->binder, call, ret->args, p->err));

@@ -29,6 +29,8 @@ struct kl_list_function {
 };
 /* Returns the set-returning function that f calls, or NULL if f is not a plain call of such a function. */
 const struct kl_list_function *kl_sql__list_function(const PgQuery__FuncCall *f);
+/* Returns the set-returning function with this name, or NULL. */
+const struct kl_list_function *kl_sql__list_function_named(struct kl_slice name);
 /* Binds the arguments of a call with `bind`, into an array with space for one more in the scratch arena. */
 enum kl_rc kl_sql__bind_list_args(
     struct kl_select_scope *s, kl_sql__bind_fn *bind, const PgQuery__FuncCall *f, struct kl_expr ***ret, size_t *ret_n);

@@ -559,6 +559,9 @@ static enum kl_rc compare_with_call(
     kl_autofree struct kl_call *call = c.call = kl_xmalloc(sizeof(*call));
     struct kl_expr *both[2];
     KL_TRY(kl_call__resolve(call, b, kl_sql__bind_expr, node, err));
+    if (call->query.sql == NULL) {
+        return unsupported(err, "a function that returns rows and is not one query");
+    }
     KL_TRY(kl_call__describe(call));
     if (!call->is_scalar) {
         return unsupported(err, "a function that returns several columns");

@@ -222,7 +222,11 @@ const struct kl_list_function *kl_sql__list_function(const PgQuery__FuncCall *f)
         kl_pg__string(f->funcname[1])[0] == '_') {
         name = kl_slice_str(kl_pg__string(f->funcname[1]));
     }
-    for (size_t i = 0; is_plain && i < KL_LEN(functions); i++) {
+    return is_plain ? kl_sql__list_function_named(name) : NULL;
+}
+
+const struct kl_list_function *kl_sql__list_function_named(struct kl_slice name) {
+    for (size_t i = 0; i < KL_LEN(functions); i++) {
         if (kl_slice_eq_str(name, functions[i].func.name)) {
             return &functions[i];
         }

@@ -16,128 +16,6 @@ static _Thread_local size_t n_callers;
 
 /* ---- bodies ---- */
 
-enum kl_rc kl_compiler__begin(struct kl_compiler *c) {
-    c->routine = KL_ARENA_NEW(c->arena, struct kl_routine);
-    c->end = KL_ARENA_NEW(c->arena, struct kl_instruction);
-    if (c->routine == NULL || c->end == NULL) {
-        kl_sql__no_memory(c->err);
-        return KL_E_TOO_LARGE;
-    }
-    c->routine->time = kl_sql__plan_time(c->ctx);
-    c->routine->first = c->end;
-    return KL_OK;
-}
-
-/* Compiles the statements of an SQL function. The result is the first row of the last one. */
-static enum kl_rc compile_sql_body(struct kl_compiler *c, bool is_void) {
-    struct kl_stmt_text *texts;
-    struct kl_instruction *in;
-    size_t n;
-    enum kl_rc rc = kl_sql_split(kl_slice_str(c->header->body), c->arena, &texts, &n, c->err);
-    if (rc != KL_OK) {
-        return rc == KL_E_EMPTY_SQL ? kl_sql__unavailable(c->err, "an SQL function without statements") : rc;
-    }
-    for (size_t i = 0; i < n; i++) {
-        KL_TRY(kl_compiler__emit(c, KL_DO_STATEMENT, &in));
-        char *plain; /* in PostgreSQL's syntax, which has no CURRENT_USER() */
-        KL_TRY(kl_sql__plain_text(texts[i].text, c->arena, &plain, c->err));
-        KL_TRY(kl_compiler__sql(c, in, "", plain));
-        in->sets_found = false;
-        in->discards_rows = is_void || i + 1 < n;
-        in->targets = &c->routine->result;
-        in->n_targets = in->discards_rows ? 0 : 1;
-    }
-    return kl_compiler__emit(c, KL_DO_RETURN, &in);
-}
-
-/* Describes an argument or the result. As in PostgreSQL, a length or a number of fractional seconds is ignored. */
-static enum kl_rc signature_variable(
-    struct kl_compiler *c, const char *name, const char *type, struct kl_variable *ret) {
-    const struct kl_table *t = c->ns != NULL ? kl_sql_signature_table(c->ctx->cat, c->ns, type) : NULL;
-    if (t != NULL) {
-        type = kl_arena_printf(c->arena, "\"%s\".\"%s\"%s", t->ns, t->name, strstr(type, "[]") != NULL ? "[]" : "");
-    }
-    KL_TRY(type != NULL ? kl_compiler__typed(c, name, type, ret) : kl_sql__no_memory(c->err));
-    if (c->ns != NULL && t == NULL && kl_type_has_records(ret->column.type)) {
-        return kl_sql__unavailable(c->err, "an unqualified row type from another namespace");
-    }
-    ret->column.type = kl_type_unmodified(ret->column.type);
-    if (kl_type_is_bpchar(ret->column.type)) {
-        ret->cast = ret->column.type.id == KL_T_ARRAY ? "bpchar[]" : "bpchar";
-    }
-    return KL_OK;
-}
-
-/* Checks the body of a function that returns rows. Every call inlines it, so its instructions never run. */
-static enum kl_rc check_row_body(struct kl_compiler *c) {
-    struct kl_function_query query;
-    KL_TRY(kl_sql__function_query(c->header, c->arena, &query, c->err));
-    if (query.sql == NULL) {
-        return kl_sql__unavailable(c->err, "returning rows from a body other than one read-only query or RETURN QUERY");
-    }
-    return c->runs_statements && strcmp(c->header->language, "sql") == 0 ? compile_sql_body(c, true) : KL_OK;
-}
-
-/* Declares the variable that holds the result. In PL/pgSQL, that is the OUT or INOUT argument if there is one. */
-static enum kl_rc declare_result(struct kl_compiler *c) {
-    const struct kl_function_header *h = c->header;
-    bool is_argument = h->n_outputs == 1 && strcmp(h->language, "plpgsql") == 0;
-    for (size_t i = 0; is_argument && i < h->n_parameters; i++) {
-        if (h->parameters[i].mode == 'b') {
-            c->routine->result = i;
-            return KL_OK;
-        }
-    }
-    struct kl_variable variable;
-    KL_TRY(signature_variable(c, is_argument ? h->output_name : "", h->result, &variable));
-    return kl_compiler__declare(c, variable, &c->routine->result);
-}
-
-enum kl_rc kl_compiler__body(struct kl_compiler *c) {
-    const struct kl_function_header *h = c->header;
-    struct kl_variable variable;
-    struct kl_instruction *in;
-    size_t index;
-    if (h->result == NULL || h->language == NULL || h->body == NULL) {
-        return kl_fail_state(c->err, KL_E_INVALID_SQL, KL_STATE_INVALID_FUNCTION_DEFINITION,
-            "a function must have a result type, a language and a body");
-    }
-    if (h->unsupported != NULL) {
-        return kl_sql__unavailable(c->err, h->unsupported);
-    }
-    for (size_t i = 0; i < h->n_arguments; i++) {
-        KL_TRY(signature_variable(c, h->names[i], h->types[i], &variable));
-        KL_TRY(kl_compiler__declare(c, variable, &index));
-    }
-    bool is_void = strcmp(h->result, "void") == 0;
-    if (is_void || c->is_trigger || kl_function_returns_rows(h)) {
-        struct kl_val nothing = strcmp(h->language, "sql") == 0 ? kl_val_null(KL_T_TEXT) : kl_val_text(KL_S(""));
-        KL_TRY(kl_compiler__declare_value(c, "", nothing, &c->routine->result));
-    } else {
-        KL_TRY(declare_result(c));
-    }
-
-    if (kl_function_returns_rows(h)) {
-        return c->is_trigger ? kl_sql__unavailable(c->err, "SETOF trigger") : check_row_body(c);
-    }
-    if (strcmp(h->language, "sql") == 0 && !c->is_trigger) {
-        return compile_sql_body(c, is_void);
-    }
-    if (strcmp(h->language, "plpgsql") != 0) {
-        return kl_fail(c->err, KL_E_UNSUPPORTED, "language \"%s\" is not supported for the result type %s", h->language,
-            h->result);
-    }
-    KL_TRY(kl_compiler__declare_value(c, "found", kl_val_bool(false), &c->routine->found));
-    KL_TRY(kl_compiler__plpgsql(c));
-    KL_TRY(kl_compiler__emit(c, KL_DO_RETURN, &in));
-    if (is_void || h->n_outputs == 1) {
-        return KL_OK;
-    }
-    kl_fail_state(c->err, KL_E_EXEC, KL_STATE_FUNCTION_EXECUTED_NO_RETURN_STATEMENT,
-        "control reached end of function without RETURN");
-    return kl_compiler__defer(c, in, KL_E_EXEC);
-}
-
 /* Returns the namespace of a function, or NULL if it is being checked before its creation. */
 static const char *namespace_of(const struct kl_cat *cat, const struct kl_function *f) {
     for (size_t i = 0; i < kl_cat_n_namespaces(cat); i++) {
@@ -468,10 +346,12 @@ static bool must_see_writes(const struct kl_call *call, const struct kl_binder *
     return (is_in_write || top->ctx->n_cte_results > 0) && call->header.volatility == 'v';
 }
 
+enum call_form { CALL_OR_INLINE, CALL_SCALAR, CALL_ROWS };
+
 /* Binds a call of a user-defined function. The call is volatile if the body is, or if the function is declared so. A
  * table's definition ignores the declaration, because VOLATILE is the default and PostgreSQL accepts it there. */
 static enum kl_rc bind_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, const PgQuery__FuncCall *node,
-    bool may_inline, struct kl_expr **ret, struct kl_err *err) {
+    enum call_form form, struct kl_expr **ret, struct kl_err *err) {
     kl_autofree struct kl_call *call = kl_xmalloc(sizeof(*call)); /* too large for the stack of nested calls */
     *ret = NULL;
     KL_TRY(kl_call__resolve(call, b, bind_expr, node, err));
@@ -479,7 +359,7 @@ static enum kl_rc bind_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, con
         return KL_OK;
     }
     struct kl_compiler *c = &call->compiler;
-    if (kl_function_returns_rows(&call->header)) {
+    if (kl_function_returns_rows(&call->header) && (form != CALL_ROWS || c->in_policy)) {
         return kl_fail(
             err, KL_E_UNSUPPORTED, "function %s() returns rows, which is not supported outside FROM", c->name);
     }
@@ -495,8 +375,8 @@ static enum kl_rc bind_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, con
     /* A plan has the privileges of one session, except that the subqueries of policies need none. */
     bool prefers_call = !b->in_definition && b->ctx != NULL && !kl_call__is_inlining() &&
                         (b->ctx->avoids_inlining || must_see_writes(call, b));
-    may_inline &= !call->header.is_security_definer && !prefers_call;
-    may_inline |= b->bind_body != NULL;
+    bool may_inline = form == CALL_OR_INLINE && !call->header.is_security_definer && !prefers_call;
+    may_inline |= b->bind_body != NULL && form != CALL_ROWS;
     if (may_inline && call->query.sql != NULL && !has_row_variable(c)) {
         b->uses |= declared;
         n_inlined++;
@@ -521,7 +401,12 @@ static enum kl_rc bind_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, con
 enum kl_rc kl_sql__bind_routine_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, const PgQuery__FuncCall *call,
     struct kl_expr **ret, struct kl_err *err) {
     /* A definition does not depend on the objects in a function's body. */
-    return bind_call(b, bind_expr, call, kl_uses__may_inline(), ret, err);
+    return bind_call(b, bind_expr, call, kl_uses__may_inline() ? CALL_OR_INLINE : CALL_SCALAR, ret, err);
+}
+
+enum kl_rc kl_sql__bind_rows_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, const PgQuery__FuncCall *call,
+    struct kl_expr **ret, struct kl_err *err) {
+    return bind_call(b, bind_expr, call, CALL_ROWS, ret, err);
 }
 
 /* ---- calls that are whole statements ---- */
@@ -534,7 +419,7 @@ enum kl_rc kl_sql__plan_routine_call(struct kl_binder *b, kl_sql__bind_fn *bind_
     if (select == NULL || column == NULL || output == NULL) {
         return kl_sql__no_memory(err);
     }
-    KL_TRY(bind_call(b, bind_expr, call, false, output, err));
+    KL_TRY(bind_call(b, bind_expr, call, CALL_SCALAR, output, err));
     if (*output == NULL) {
         return kl_sql__unavailable(err, "this function call");
     }

@@ -2,7 +2,6 @@
 #ifndef KL_SQL_BIND_ROUTINE_COMPILER_H
 #define KL_SQL_BIND_ROUTINE_COMPILER_H
 
-#include "base/json.h"
 #include "sql/bind/binder.h"
 #include "sql/bind/routine.h"
 
@@ -10,6 +9,7 @@
 struct kl_visible_variable {
     const struct kl_visible_variable *next;
     size_t variable;
+    const char *label; /* the label of its block or loop, or NULL */
 };
 
 struct kl_compiler {
@@ -27,22 +27,15 @@ struct kl_compiler {
     struct kl_routine *routine;
     size_t capacity;            /* capacity of routine->variables */
     struct kl_instruction *end; /* the empty instruction that kl_compiler__emit fills next, for use as a jump target */
-    const struct kl_visible_variable *visible;
+    struct kl_visible_variable *visible;
     const struct kl_instruction *handler,
-        *caught;                      /* KL_DO_CATCH of the enclosing block, and of the enclosing handler */
-    struct kl_slice datums;           /* JSON array of all PL/pgSQL variables */
-    struct kl_json_walk declarations; /* the datums that no block has declared yet */
-    unsigned depth;
+        *caught;   /* KL_DO_CATCH of the enclosing block, and of the enclosing handler */
     uint16_t uses; /* enum kl_plan_uses flags of the bound expressions */
     bool has_notices;
     bool in_definition, in_policy; /* copied from the binder of the call */
 };
 
 /* ---- routine.c ---- */
-/* Allocates an empty c->routine. */
-enum kl_rc kl_compiler__begin(struct kl_compiler *c);
-/* Declares the arguments and the result, and compiles the body of c->header. */
-enum kl_rc kl_compiler__body(struct kl_compiler *c);
 /* Compiles a stored function with its own search path, if it has one. Fills *header, which c->header then borrows. */
 enum kl_rc kl_compiler__function(struct kl_compiler *c, const struct kl_function *f, struct kl_function_header *header);
 /* Returns the error for a missing feature that the instruction, or a function that it calls, can raise, or NULL. */
@@ -73,8 +66,22 @@ enum kl_rc kl_compiler__declare_value(struct kl_compiler *c, const char *name, s
 enum kl_rc kl_compiler__typed(struct kl_compiler *c, const char *name, const char *type, struct kl_variable *ret);
 /* Finds a variable or a field of NEW or OLD. `qualifier` may be NULL. Sets *ret to SIZE_MAX if there is none. */
 enum kl_rc kl_compiler__lookup(struct kl_compiler *c, const char *qualifier, const char *name, size_t *ret);
+/* Finds or adds the variable that stands for a field of a record. Sets *ret to SIZE_MAX if there is no such record. */
+enum kl_rc kl_compiler__field(struct kl_compiler *c, size_t record, const char *name, size_t *ret);
 /* Sets the SQL of an instruction to `prefix` and `text`, with parameters in place of variables. */
 enum kl_rc kl_compiler__sql(struct kl_compiler *c, struct kl_instruction *in, const char *prefix, const char *text);
+
+/* ---- routine_dynamic.c ---- */
+/* Checks that the routine may contain a statement. Sets in->sets_found if it is a query or a write. */
+enum kl_rc kl_compiler__check_statement(struct kl_compiler *c, struct kl_instruction *in, PgQuery__ParseResult *tree);
+/* Returns the SQL type to which a parameter must be cast because its value does not determine `type`, or NULL. */
+enum kl_rc kl_sql__parameter_cast(struct kl_type type, struct kl_arena *arena, const char **ret, struct kl_err *err);
+
+/* ---- routine_body.c ---- */
+/* Allocates an empty c->routine. */
+enum kl_rc kl_compiler__begin(struct kl_compiler *c);
+/* Declares the arguments and the result, and compiles the body of c->header. */
+enum kl_rc kl_compiler__body(struct kl_compiler *c);
 
 /* Compiles the PL/pgSQL body of c->header. Defined in routine_plpgsql.c. */
 enum kl_rc kl_compiler__plpgsql(struct kl_compiler *c);

@@ -47,6 +47,9 @@ enum kl_rc kl_sql__function_query(
  * call->function to NULL if there is no such function. */
 enum kl_rc kl_call__resolve(struct kl_call *call, struct kl_binder *b, kl_sql__bind_fn *bind_expr,
     const PgQuery__FuncCall *node, struct kl_err *err);
+/* Binds a call for which kl_sql__interprets_rows is true. It returns a record, or a set as an array of records. */
+enum kl_rc kl_sql__bind_rows_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, const PgQuery__FuncCall *call,
+    struct kl_expr **ret, struct kl_err *err);
 
 /* ---- routine_inline.c ---- */
 /* Parses `sql` into call->tree, so that the caller can bind it as a part of the function. Fails if calls nest too
@@ -77,6 +80,8 @@ enum kl_rc kl_call__inline(struct kl_call *call, struct kl_binder *b, struct kl_
 const struct kl_function *kl_sql__called_function(const struct kl_binder *b, const PgQuery__Node *n);
 /* Returns true if `n` calls a user-defined function that returns a set or a row. */
 bool kl_sql__calls_row_function(const struct kl_binder *b, const PgQuery__Node *n);
+/* Returns true if `n` calls such a function, and a query cannot inline it. */
+bool kl_sql__interprets_rows(const struct kl_binder *b, const PgQuery__Node *n);
 /* Returns the name of the OUT argument of the user-defined function that `n` calls, or NULL. */
 const char *kl_sql__output_argument(const struct kl_binder *b, const PgQuery__Node *n);
 /* Sets the result columns of a function that returns a set or a row. */

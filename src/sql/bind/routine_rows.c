@@ -31,6 +31,14 @@ bool kl_sql__calls_row_function(const struct kl_binder *b, const PgQuery__Node *
     return read_called_header(b, n, &h) && kl_function_returns_rows(&h);
 }
 
+bool kl_sql__interprets_rows(const struct kl_binder *b, const PgQuery__Node *n) {
+    struct kl_function_header h;
+    struct kl_function_query query;
+    return read_called_header(b, n, &h) && kl_function_returns_rows(&h) &&
+           kl_sql__function_query(&h, b->eb.arena, &query, &(struct kl_err){0}) == KL_OK &&
+           (query.sql == NULL || h.is_security_definer);
+}
+
 const char *kl_sql__output_argument(const struct kl_binder *b, const PgQuery__Node *n) {
     struct kl_function_header h;
     return read_called_header(b, n, &h) && h.n_outputs == 1 && h.output_name[0] != '\0' ? h.output_name : NULL;
@@ -132,8 +140,8 @@ enum kl_rc kl_call__bind_rows(struct kl_call *call, struct kl_select_scope *call
     struct kl_planner *p = caller->planner;
     KL_TRY(
         kl_call__resolve(call, &caller->binder, kl_sql__bind_expr, f->functions[0]->list->items[0]->func_call, p->err));
-    if (call->header.is_security_definer) { /* a plan has the privileges of one session */
-        return kl_planner__decline(p, "outside a policy, a SECURITY DEFINER function that returns rows");
+    if (call->header.is_security_definer || call->query.sql == NULL) {
+        return kl_planner__decline(p, "inlining this function");
     }
     if (f->n_coldeflist > 0 || f->is_rowsfrom) {
         return kl_planner__decline(p, "a user-defined function with ROWS FROM or a column definition list");

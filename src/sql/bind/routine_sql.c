@@ -67,7 +67,7 @@ enum kl_rc kl_compiler__declare(struct kl_compiler *c, struct kl_variable variab
     if (visible == NULL) {
         return kl_sql__no_memory(c->err);
     }
-    *visible = (struct kl_visible_variable){c->visible, *ret};
+    *visible = (struct kl_visible_variable){.next = c->visible, .variable = *ret};
     c->visible = visible;
     return KL_OK;
 }
@@ -146,23 +146,9 @@ static enum kl_rc lookup_field(struct kl_compiler *c, const char *record, const 
         }
     }
     struct kl_variable field = {.column = c->table->cols[position], .source = source, .position = (size_t)position};
-    const struct kl_enum *labels = field.column.type.labels;
     field.column.nullable = true;
     field.initial = kl_val_null(field.column.type.id);
-    bool is_array = field.column.type.id == KL_T_ARRAY;
-    if (is_array || labels != NULL) {
-        field.cast = is_array ? kl_arena_printf(c->arena, "%s[]", kl_pg_types[field.column.type.pg & ~KL_PG_ARRAY].name)
-                              : kl_arena_printf(c->arena, "\"%s\".\"%s\"", labels->ns, labels->name);
-        if (field.cast == NULL) {
-            return kl_sql__no_memory(c->err);
-        }
-    } else if (kl_type_is_bpchar(field.column.type)) {
-        uint32_t length = field.column.type.modifier;
-        field.cast = kl_arena_printf(c->arena, length > 0 ? "char(%u)" : "bpchar", length);
-        if (field.cast == NULL) {
-            return kl_sql__no_memory(c->err);
-        }
-    }
+    KL_TRY(kl_sql__parameter_cast(field.column.type, c->arena, &field.cast, c->err));
     return kl_compiler__declare(c, field, ret);
 }
 
@@ -174,12 +160,32 @@ enum kl_rc kl_compiler__lookup(struct kl_compiler *c, const char *qualifier, con
     }
     bool is_argument = qualifier != NULL && c->name != NULL && strcmp(qualifier, c->name) == 0;
     for (const struct kl_visible_variable *v = c->visible; v != NULL && *ret == SIZE_MAX; v = v->next) {
-        if ((qualifier == NULL || (is_argument && v->variable < c->header->n_arguments)) &&
+        if ((qualifier == NULL || (is_argument && v->variable < KL_MAX(c->header->n_arguments, c->routine->found)) ||
+                (v->label != NULL && strcmp(v->label, qualifier) == 0)) &&
             strcmp(c->routine->variables[v->variable].column.name, name) == 0) {
             *ret = v->variable;
         }
     }
     return KL_OK;
+}
+
+enum kl_rc kl_compiler__field(struct kl_compiler *c, size_t record, const char *name, size_t *ret) {
+    struct kl_variable field = {
+        .column.nullable = true, .source = KL_VARIABLE_FIELD, .position = record, .initial = kl_val_null(KL_T_TEXT)};
+    const struct kl_variable *all = c->routine->variables;
+    if (record == SIZE_MAX || all[record].column.type.id != KL_T_RECORD) {
+        *ret = SIZE_MAX;
+        return KL_OK;
+    }
+    for (*ret = 0; *ret < c->routine->n_variables; ++*ret) {
+        const struct kl_variable *v = &all[*ret];
+        if (v->source == KL_VARIABLE_FIELD && v->position == record && strcmp(v->column.name, name) == 0) {
+            return KL_OK;
+        }
+    }
+    field.is_constant = all[record].is_constant;
+    field.column.name = kl_arena_dup(c->arena, kl_slice_str(name)).ptr;
+    return field.column.name != NULL ? kl_compiler__declare(c, field, ret) : kl_sql__no_memory(c->err);
 }
 
 /* ---- SQL ---- */
@@ -272,7 +278,8 @@ static enum kl_rc put_json_row(struct kl_compiler *c, const char *record, struct
 }
 
 /* Appends the replacement of a column reference, or nothing if it does not name a variable. */
-static enum kl_rc put_reference(struct kl_compiler *c, const PgQuery__ColumnRef *ref, struct kl_buf *out) {
+static enum kl_rc put_reference(
+    struct kl_compiler *c, struct kl_instruction *in, const PgQuery__ColumnRef *ref, struct kl_buf *out) {
     const char *first = kl_pg__string(ref->fields[0]), *last = kl_pg__string(ref->fields[ref->n_fields - 1]);
     size_t variable = SIZE_MAX;
     if (c->table != NULL && is_whole_row(c, ref)) {
@@ -284,7 +291,7 @@ static enum kl_rc put_reference(struct kl_compiler *c, const PgQuery__ColumnRef 
         kl_buf_putc(out, ')');
         return KL_OK;
     }
-    if (last != NULL) {
+    if (last != NULL && ref->n_fields <= 2) {
         KL_TRY(kl_compiler__lookup(c, ref->n_fields == 2 ? first : NULL, last, &variable));
     }
     if (variable != SIZE_MAX) {
@@ -294,12 +301,20 @@ static enum kl_rc put_reference(struct kl_compiler *c, const PgQuery__ColumnRef 
 
     if (ref->n_fields == 2) {
         KL_TRY(kl_compiler__lookup(c, NULL, first, &variable));
+    } else if (ref->n_fields == 3 && !is_record(c, first)) {
+        KL_TRY(kl_compiler__lookup(c, first, kl_pg__string(ref->fields[1]), &variable));
     }
     if (variable == SIZE_MAX || c->routine->variables[variable].column.type.id != KL_T_RECORD) {
         return KL_OK;
     }
     if (last == NULL) {
         return kl_fail(c->err, KL_E_UNSUPPORTED, "%s.* is not supported here; write (%s).* instead", first, first);
+    }
+    if (kl_variable_is_untyped_record(&c->routine->variables[variable])) {
+        KL_TRY(kl_compiler__field(c, variable, last, &variable));
+        put_parameter(c, variable, out);
+        in->reads_fields = true;
+        return KL_OK;
     }
     put_parameter(c, variable, out);
     kl_buf_putc(out, '.');
@@ -309,8 +324,29 @@ static enum kl_rc put_reference(struct kl_compiler *c, const PgQuery__ColumnRef 
 
 static void note_reference(void *ctx, ProtobufCMessage *m) {
     const PgQuery__ColumnRef **by_offset = ctx, *ref = (const PgQuery__ColumnRef *)m;
-    if (ref->location >= 0 && ref->n_fields <= 2) {
+    if (ref->location >= 0 && ref->n_fields <= 3) {
         by_offset[ref->location] = ref;
+    }
+}
+
+/* Removes the items of ORDER BY that name an output column, which takes precedence over a variable. */
+static void forget_sort_names(void *ctx, ProtobufCMessage *m) {
+    const PgQuery__ColumnRef **by_offset = ctx;
+    const PgQuery__SelectStmt *s = (const PgQuery__SelectStmt *)m;
+    for (size_t i = 0; i < s->n_sort_clause && kl_sql__work(20 * s->n_target_list, NULL) == KL_OK; i++) {
+        const PgQuery__Node *n = s->sort_clause[i]->sort_by->node;
+        if (n->node_case != PG_QUERY__NODE__NODE_COLUMN_REF || n->column_ref->n_fields != 1) {
+            continue;
+        }
+        bool is_output = s->larg != NULL;
+        for (size_t k = 0; !is_output && k < s->n_target_list; k++) {
+            const PgQuery__ResTarget *t = s->target_list[k]->res_target;
+            const char *name = kl_pg__slice(t->name).len > 0 ? t->name : kl_sql__output_name(t->val);
+            is_output = kl_slice_eq(kl_pg__slice(name), kl_pg__slice(kl_pg__string(n->column_ref->fields[0])));
+        }
+        if (is_output) {
+            by_offset[n->column_ref->location] = NULL;
+        }
     }
 }
 
@@ -330,10 +366,10 @@ static void note_record_name(void *ctx, ProtobufCMessage *m) {
     *(bool *)ctx |= strcmp(name, "new") == 0 || strcmp(name, "old") == 0;
 }
 
-/* Returns true if parameter $number holds records. It then needs a cast, which supplies their fields. */
-static bool is_row_argument(const struct kl_compiler *c, int64_t number) {
+/* Returns true if parameter $number is an argument whose value does not determine its type. */
+static bool needs_cast(const struct kl_compiler *c, int64_t number) {
     return c->header != NULL && number >= 1 && (size_t)number <= c->header->n_arguments &&
-           kl_type_has_records(c->routine->variables[number - 1].column.type);
+           c->routine->variables[number - 1].cast != NULL;
 }
 
 /* Writes in->sql to `out` with parameters in place of variables, and records the replacements in in->uses. */
@@ -345,6 +381,7 @@ static enum kl_rc replace_variables(
     struct kl_lexer lexer;
     struct kl_tok token;
     kl_pg__each(tree, &pg_query__column_ref__descriptor, note_reference, by_offset);
+    kl_pg__each(tree, &pg_query__select_stmt__descriptor, forget_sort_names, by_offset);
     kl_autofree bool *is_json = kl_xcalloc(text.len + 1, sizeof(*is_json));
     kl_pg__each(tree, &pg_query__func_call__descriptor, note_json_row, &(struct json_rows){c, is_json});
     kl_autofree bool *is_output = kl_xcalloc(text.len + 1, sizeof(*is_output));
@@ -358,7 +395,7 @@ static enum kl_rc replace_variables(
         bool as_json = is_json[token.text.ptr - text.ptr];
         int64_t number;
         if (token.kind == KL_TOK_PARAM && kl_parse_i64(kl_slice_from(token.text, 1), &number) &&
-            is_row_argument(c, number)) {
+            needs_cast(c, number)) {
             kl_buf_slice(out, kl_slice(copied, (size_t)(token.text.ptr - copied)));
             put_parameter(c, (size_t)number - 1, out);
             copied = token.text.ptr + token.text.len;
@@ -374,7 +411,7 @@ static enum kl_rc replace_variables(
             continue;
         }
         size_t from = out->len;
-        KL_TRY(as_json ? put_json_row(c, kl_pg__string(ref->fields[0]), out) : put_reference(c, ref, out));
+        KL_TRY(as_json ? put_json_row(c, kl_pg__string(ref->fields[0]), out) : put_reference(c, in, ref, out));
         if (out->len == from) {
             continue;
         }
@@ -409,76 +446,12 @@ static bool only_computes(PgQuery__ParseResult *tree) {
     return !has_subquery && kl_pg__is_bare_select(tree->stmts[0]->stmt);
 }
 
-static void note_writing_cte(void *ctx, ProtobufCMessage *m) {
-    *(bool *)ctx |= ((PgQuery__CommonTableExpr *)m)->ctequery->node_case != PG_QUERY__NODE__NODE_SELECT_STMT;
-}
-
-static void note_set_config(void *ctx, ProtobufCMessage *m) {
-    const PgQuery__FuncCall *call = (const PgQuery__FuncCall *)m;
-    *(bool *)ctx |= kl_slice_ieq_str(kl_pg__slice(kl_pg__string(call->funcname[call->n_funcname - 1])), "set_config");
-}
-
-/* Replaces a NOTIFY statement with a call of pg_notify(). */
-static enum kl_rc prepare_notify(struct kl_compiler *c, struct kl_instruction *in, const PgQuery__NotifyStmt *s) {
-    struct kl_buf sql = {0};
-    kl_buf_puts(&sql, "SELECT pg_notify(");
-    kl_text_to_sql(kl_pg__slice(s->conditionname), &sql);
-    kl_buf_putc(&sql, ',');
-    kl_text_to_sql(kl_pg__slice(s->payload), &sql);
-    kl_buf_putc(&sql, ')');
-    in->sql = sql.failed ? NULL : kl_arena_dup(c->arena, kl_buf_view(&sql)).ptr;
-    in->discards_rows = true;
-    kl_buf_deinit(&sql);
-    return in->sql != NULL ? KL_OK : kl_sql__no_memory(c->err);
-}
-
 /* Checks that the routine may contain the statement, and replaces its variables if it accepts parameters. */
 static enum kl_rc prepare_statement(struct kl_compiler *c, struct kl_instruction *in, PgQuery__ParseResult *tree) {
-    if (tree->n_stmts != 1) {
-        return kl_sql__unavailable(c->err, "an SQL function that does not have exactly one statement");
-    }
-    const PgQuery__Node *n = tree->stmts[0]->stmt;
-    bool changes_settings = false;
-    kl_pg__each(tree, &pg_query__func_call__descriptor, note_set_config, &changes_settings);
-    if (changes_settings) {
-        return kl_sql__unavailable(c->err, "set_config() in a function or DO block");
-    }
-    switch (n->node_case) {
-    case PG_QUERY__NODE__NODE_TRANSACTION_STMT:
-        return kl_sql__unavailable(c->err, "transaction control in PL/pgSQL");
-    case PG_QUERY__NODE__NODE_VARIABLE_SET_STMT:
-        return kl_sql__unavailable(c->err, "SET in PL/pgSQL");
-    case PG_QUERY__NODE__NODE_COPY_STMT:
-        return kl_sql__unavailable(c->err, "COPY in PL/pgSQL");
-    case PG_QUERY__NODE__NODE_DO_STMT:
-    case PG_QUERY__NODE__NODE_EXECUTE_STMT:
-        return kl_sql__unavailable(c->err, "DO or EXECUTE in PL/pgSQL");
-    case PG_QUERY__NODE__NODE_INSERT_STMT:
-    case PG_QUERY__NODE__NODE_UPDATE_STMT:
-    case PG_QUERY__NODE__NODE_DELETE_STMT:
-        if (c->routine->is_stable) {
-            return kl_fail_state(
-                c->err, KL_E_EXEC, KL_STATE_FEATURE_NOT_SUPPORTED, "a write is not allowed in a non-volatile function");
-        }
-        in->rejects_many_rows = in->n_targets > 0;
-        break;
-    case PG_QUERY__NODE__NODE_SELECT_STMT:
-        break;
-    case PG_QUERY__NODE__NODE_NOTIFY_STMT:
-        return prepare_notify(c, in, n->notify_stmt);
-    default:
-        if (c->is_trigger) {
-            return kl_sql__unavailable(
-                c->err, "a statement other than SELECT, INSERT, UPDATE, DELETE or NOTIFY in a trigger");
-        }
+    KL_TRY(kl_compiler__check_statement(c, in, tree));
+    if (!in->sets_found) {
         return KL_OK;
     }
-    bool has_writing_cte = false;
-    kl_pg__each(tree, &pg_query__common_table_expr__descriptor, note_writing_cte, &has_writing_cte);
-    if (has_writing_cte && c->is_trigger) {
-        return kl_sql__unavailable(c->err, "a data-modifying WITH in a trigger");
-    }
-    in->sets_found = true;
     size_t highest = kl_sql_count_params(kl_slice_str(in->sql));
     if (highest > (c->header != NULL ? c->header->n_arguments : 0)) {
         return kl_fail_state(c->err, KL_E_EXEC, KL_STATE_UNDEFINED_PARAMETER, "there is no parameter $%zu", highest);
@@ -528,6 +501,12 @@ static enum kl_rc bind_outputs(struct kl_compiler *c, struct kl_instruction *in,
     return KL_OK;
 }
 
+/* Returns true if the instruction depends on types that are known only at run time, or needs a whole result. */
+static bool needs_late_binding(const struct kl_compiler *c, const struct kl_instruction *in) {
+    return in->reads_fields || kl_instruction_keeps_rows(in) ||
+           (in->n_targets == 1 && kl_variable_is_untyped_record(&c->routine->variables[in->targets[0]]));
+}
+
 enum kl_rc kl_compiler__sql(struct kl_compiler *c, struct kl_instruction *in, const char *prefix, const char *text) {
     PgQuery__ParseResult *tree;
     in->sql = text != NULL ? kl_arena_printf(c->arena, "%s%s", prefix, text) : NULL;
@@ -539,7 +518,8 @@ enum kl_rc kl_compiler__sql(struct kl_compiler *c, struct kl_instruction *in, co
     pg_query__parse_result__free_unpacked(tree, NULL);
     if (rc == KL_OK && !c->runs_statements) {
         KL_TRY(kl_pg__parse(in->sql, false, &tree, c->err));
-        rc = only_computes(tree) ? bind_outputs(c, in, tree->stmts[0]->stmt->select_stmt) : KL_E_UNSUPPORTED;
+        rc = only_computes(tree) && !needs_late_binding(c, in) ? bind_outputs(c, in, tree->stmts[0]->stmt->select_stmt)
+                                                               : KL_E_UNSUPPORTED;
         pg_query__parse_result__free_unpacked(tree, NULL);
         if (rc == KL_E_UNSUPPORTED) { /* The host binds it as a whole statement, and reports any error. */
             kl_err_clear(c->err);

@@ -67,7 +67,7 @@ static enum kl_rc check_trigger(
         if (problem != NULL) {
             cause = *problem;
             rc = KL_E_UNSUPPORTED;
-        } else if (in->exprs == NULL && in->error == NULL && in->sql != NULL) {
+        } else if (in->exprs == NULL && in->error == NULL && in->sql != NULL && !in->is_dynamic && !in->reads_fields) {
             rc = check_statement(&c, c.routine->search_path, in);
         }
     }

@@ -1,14 +1,15 @@
 /* Executes the instructions of DO blocks, functions and triggers. See routine.h. Any thread. */
-#include "sql/exec/routine.h"
+#include "sql/exec/routine_frame.h"
 #include "sql/exec/exec.h"
 #include "sql/exec/trigger_session.h"
 #include "base/steps_scope.h"
-#include "types/cost.h"
-#include "types/composite.h"
 
 #define DEPTH_MAX 64 /* maximum number of nested routines that run statements */
 #define INSTRUCTION_STEPS 50
 #define NOTICES_BYTES 8000
+#define UNBOUNDED_CALLER_STEPS 10000000
+
+static _Thread_local const struct kl_frame *running; /* the innermost frame that waits for a result on this thread */
 
 const char *kl_routine_condition(struct kl_slice name) {
     static const char *const conditions[][2] = {
@@ -27,6 +28,7 @@ const char *kl_routine_condition(struct kl_slice name) {
 enum kl_rc kl_routine_start(
     struct kl_frame *f, const struct kl_routine *routine, struct kl_arena *arena, struct kl_err *err) {
     *f = (struct kl_frame){.routine = routine, .at = routine->first, .arena = arena};
+    f->outer_bytes = running != NULL ? kl_routine_held_bytes(running) : 0;
     f->values = KL_ARENA_ARRAY(arena, struct kl_val, routine->n_variables + 1);
     if (f->values == NULL) {
         return kl_sql__no_memory(err);
@@ -34,46 +36,6 @@ enum kl_rc kl_routine_start(
     for (size_t i = 0; i < routine->n_variables; i++) {
         f->values[i] = routine->variables[i].initial;
     }
-    return KL_OK;
-}
-
-/* Returns true if the cast between the types is only for explicit use, like that of an integer to a timestamp. PL/pgSQL
- * parses the text of the value instead. */
-static bool converts_as_text(uint8_t from, uint8_t to) {
-    uint8_t other = kl_type_is_number(from) ? to : from;
-    return (kl_type_is_number(from) || kl_type_is_number(to)) &&
-           (kl_type_is_point(other) || other == KL_T_TIME || other == KL_T_BOOLEAN);
-}
-
-/* Casts a value for an assignment. The caller fits the result, except for the fields of a record. */
-static enum kl_rc cast_value(
-    struct kl_frame *f, struct kl_val value, struct kl_type to, struct kl_val *ret, struct kl_err *err) {
-    if (converts_as_text(value.type, to.id)) {
-        KL_TRY(kl_val_cast_in(f->routine->time, &value, KL_TYPE(TEXT), KL_CAST_EXPLICIT, f->arena, ret, err));
-        value = *ret;
-    }
-    if (value.type != to.id) {
-        KL_TRY(kl_steps_spend(kl_val_cast_steps(&value, to.id), err));
-    }
-    enum kl_cast mode = kl_type_has_records(to) ? KL_CAST_ASSIGN : KL_CAST_EXPLICIT;
-    return kl_val_cast_in(f->routine->time, &value, to, mode, f->arena, ret, err);
-}
-
-enum kl_rc kl_routine_assign(struct kl_frame *f, size_t variable, struct kl_val value, struct kl_err *err) {
-    const struct kl_column *column = &f->routine->variables[variable].column;
-    struct kl_val converted;
-    if (value.null && !column->nullable) {
-        return kl_fail_state(err, KL_E_EXEC, KL_STATE_NULL_VALUE_NOT_ALLOWED,
-            "null value cannot be assigned to variable \"%s\" declared NOT NULL", column->name);
-    }
-
-    KL_TRY(cast_value(f, value, column->type, &converted, err));
-    if (f->routine->variables[variable].source == KL_VARIABLE_NEW) {
-        KL_TRY(kl_column_fit(column->type, f->arena, &converted, err));
-    } else {
-        KL_TRY(kl_val_fit(column->type, KL_CAST_ASSIGN, f->arena, &converted, err));
-    }
-    f->values[variable] = converted;
     return KL_OK;
 }
 
@@ -138,23 +100,6 @@ static enum kl_rc raise_message(struct kl_frame *f, const struct kl_routine_resu
     return rc;
 }
 
-/* Assigns the columns of the first row to the fields of a record. As in PL/pgSQL, missing ones are NULL. */
-static enum kl_rc assign_fields(
-    struct kl_frame *f, size_t variable, const struct kl_routine_result *result, struct kl_err *err) {
-    const struct kl_fields *fields = f->routine->variables[variable].column.type.fields;
-    struct kl_val *vals = KL_ARENA_ARRAY(f->arena, struct kl_val, fields->n + 1);
-    if (vals == NULL) {
-        return kl_sql__no_memory(err);
-    }
-    for (size_t i = 0; i < fields->n; i++) {
-        bool exists = result->n_rows > 0 && i < result->n_columns;
-        struct kl_type type = fields->items[i].type;
-        KL_TRY(cast_value(f, exists ? result->first_row[i] : kl_val_null(KL_T_NULL), type, &vals[i], err));
-        KL_TRY(kl_val_fit(type, KL_CAST_ASSIGN, f->arena, &vals[i], err));
-    }
-    return kl_record_build(fields, vals, f->arena, &f->values[variable], err);
-}
-
 /* Stores the result of an SQL function that returns a row. Its last statement returns the record or its fields. */
 static enum kl_rc return_row(struct kl_frame *f, const struct kl_routine_result *result, struct kl_err *err) {
     size_t variable = f->routine->result, n = f->routine->variables[variable].column.type.fields->n;
@@ -172,7 +117,7 @@ static enum kl_rc return_row(struct kl_frame *f, const struct kl_routine_result 
         return kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_INVALID_FUNCTION_DEFINITION,
             "the last statement of the function must return a row or %zu columns", n);
     }
-    return assign_fields(f, variable, result, err);
+    return kl_frame__assign_fields(f, variable, result, err);
 }
 
 /* Checks the result of an SQL statement, and stores it in the INTO variables and in FOUND. */
@@ -185,7 +130,7 @@ static enum kl_rc finish_statement(struct kl_frame *f, const struct kl_routine_r
     if (is_row && in->targets == &f->routine->result) {
         return return_row(f, result, err);
     }
-    if (!is_row && in->n_targets > 0 && in->targets[0] == f->routine->result && result->n_columns != 1) {
+    if (!is_row && in->n_targets > 0 && in->targets == &f->routine->result && result->n_columns != 1) {
         return kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_INVALID_FUNCTION_DEFINITION,
             "the last statement of an SQL function must return exactly one column");
     }
@@ -202,13 +147,66 @@ static enum kl_rc finish_statement(struct kl_frame *f, const struct kl_routine_r
     if (in->rejects_many_rows && result->n_rows > 1) {
         return kl_fail_state(err, KL_E_EXEC, KL_STATE_TOO_MANY_ROWS, "query returned more than one row");
     }
-    if (is_row) {
-        return assign_fields(f, in->targets[0], result, err);
+    return kl_frame__assign_targets(f, result, err);
+}
+
+/* Keeps the text and the parameters of EXECUTE for the next instruction. */
+static enum kl_rc prepare(struct kl_frame *f, const struct kl_routine_result *result, struct kl_err *err) {
+    if (result->n_rows == 0 || result->first_row[0].null) {
+        return kl_fail_state(
+            err, KL_E_EXEC, KL_STATE_NULL_VALUE_NOT_ALLOWED, "query string argument of EXECUTE is null");
     }
-    for (size_t i = 0; i < in->n_targets; i++) {
-        bool exists = result->n_rows > 0 && i < result->n_columns;
-        KL_TRY(kl_routine_assign(f, in->targets[i], exists ? result->first_row[i] : kl_val_null(KL_T_NULL), err));
+    struct kl_routine_result *copy = KL_ARENA_NEW(f->arena, struct kl_routine_result);
+    struct kl_val *values = KL_ARENA_ARRAY(f->arena, struct kl_val, result->n_columns);
+    if (copy == NULL || values == NULL || !kl_val_dup(f->arena, result->first_row, values)) {
+        return kl_sql__no_memory(err);
     }
+    for (size_t i = 1; i < result->n_columns; i++) {
+        values[i] = result->first_row[i];
+        values[i].flags = 0; /* an untyped literal becomes TEXT */
+    }
+    *copy = *result;
+    copy->first_row = values;
+    f->prepared = copy;
+    return KL_OK;
+}
+
+/* Checks that the expressions of an instruction have returned one value each. */
+static enum kl_rc check_values(
+    const struct kl_instruction *in, const struct kl_routine_result *result, struct kl_err *err) {
+    if (in->op == KL_DO_STATEMENT || kl_instruction_keeps_rows(in)) {
+        return KL_OK;
+    }
+    if (result->n_rows > 1 || (in->op == KL_DO_RAISE && result->n_rows == 0)) {
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_CARDINALITY_VIOLATION, "query did not return exactly one row");
+    }
+    if (result->n_columns > 1 && in->op != KL_DO_RAISE && in->op != KL_DO_PREPARE && in->op != KL_DO_OPEN_RANGE) {
+        return kl_fail(err, KL_E_INVALID_SQL, "query returned %zu columns", result->n_columns);
+    }
+    return KL_OK;
+}
+
+/* Executes an instruction that belongs to a loop. */
+static enum kl_rc step_loop(struct kl_frame *f, const struct kl_routine_result *result, struct kl_err *err) {
+    const struct kl_instruction *in = f->at;
+    bool continues = in->op != KL_DO_REPEAT;
+    switch (in->op) {
+    case KL_DO_REPEAT:
+        KL_TRY(kl_frame__repeat(f, err));
+        break;
+    case KL_DO_CLOSE:
+        f->values[f->routine->found] = f->values[in->variable + KL_LOOP_FOUND];
+        f->values[in->variable + KL_LOOP_POSITION] = kl_val_null(KL_T_INT);
+        break;
+    case KL_DO_NEXT_INTEGER:
+    case KL_DO_NEXT_ROW:
+    case KL_DO_NEXT_ELEMENT:
+        KL_TRY(kl_frame__next(f, &continues, err));
+        break;
+    default:
+        KL_TRY(kl_frame__open(f, result, err));
+    }
+    f->at = continues ? in->next : in->jump;
     return KL_OK;
 }
 
@@ -217,15 +215,11 @@ static enum kl_rc step(struct kl_frame *f, const struct kl_routine_result *resul
     const struct kl_instruction *in = f->at, *next = in->next;
     struct kl_val value = result->n_rows > 0 && result->n_columns > 0 ? result->first_row[0] : kl_val_null(KL_T_NULL),
                   test;
-    if (in->op != KL_DO_STATEMENT && (result->n_rows > 1 || (in->op == KL_DO_RAISE && result->n_rows == 0))) {
-        return kl_fail_state(err, KL_E_EXEC, KL_STATE_CARDINALITY_VIOLATION, "query did not return exactly one row");
-    }
-    if (in->op != KL_DO_STATEMENT && in->op != KL_DO_RAISE && result->n_columns > 1) {
-        return kl_fail(err, KL_E_INVALID_SQL, "query returned %zu columns", result->n_columns);
-    }
+    KL_TRY(check_values(in, result, err));
     switch (in->op) {
     case KL_DO_ASSIGN:
-        KL_TRY(kl_routine_assign(f, in->variable, value, err));
+        KL_TRY(kl_frame__assign(f, in->variable, value,
+            value.type == KL_T_RECORD ? kl_type_fields(kl_routine_column_type(result, 0)) : NULL, err));
         break;
     case KL_DO_STATEMENT:
         KL_TRY(finish_statement(f, result, err));
@@ -250,6 +244,7 @@ static enum kl_rc step(struct kl_frame *f, const struct kl_routine_result *resul
         if (in->sql != NULL) {
             KL_TRY(kl_routine_assign(f, f->routine->result, value, err));
         }
+        KL_TRY(kl_frame__return(f, err));
         f->row = in->row;
         next = NULL;
         break;
@@ -264,6 +259,19 @@ static enum kl_rc step(struct kl_frame *f, const struct kl_routine_result *resul
     case KL_DO_TRY:
     case KL_DO_CATCH:
         break;
+    case KL_DO_NO_CASE:
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_CASE_NOT_FOUND, "case not found");
+    case KL_DO_PREPARE:
+        KL_TRY(prepare(f, result, err));
+        break;
+    case KL_DO_RETURN_NEXT:
+        KL_TRY(kl_frame__return_next(f, result, err));
+        break;
+    case KL_DO_RETURN_QUERY:
+        KL_TRY(kl_frame__return_query(f, result, err));
+        break;
+    case KL_DO_REPEAT ... KL_DO_CLOSE:
+        return step_loop(f, result, err);
     }
     f->at = next;
     return KL_OK;
@@ -338,7 +346,8 @@ static enum kl_rc eval_instruction(struct kl_frame *f, struct kl_eval *ev, size_
     const struct kl_instruction *in = f->at;
     struct kl_routine_host *host = ev->routines;
     struct kl_val single;
-    struct kl_routine_result result = {&single, in->n_exprs, 1, true};
+    struct kl_routine_result result = {&single, in->n_exprs, 1, true, NULL, in->exprs};
+    ev->arena = f->arena;
     KL_TRY(kl_eval_charge(ev, INSTRUCTION_STEPS, err));
     if (in->error != NULL) {
         *err = *in->error;
@@ -346,7 +355,11 @@ static enum kl_rc eval_instruction(struct kl_frame *f, struct kl_eval *ev, size_
     }
 
     if (in->sql != NULL) {
-        KL_TRY(run_sql(f, ev, &result, err));
+        const struct kl_frame *outer = running;
+        running = f;
+        enum kl_rc rc = run_sql(f, ev, &result, err);
+        running = outer;
+        KL_TRY(rc);
     } else if (host != NULL && in->op == KL_DO_TRY) {
         KL_TRY(host->begin_block(host, err));
         ++*n_blocks;
@@ -371,10 +384,22 @@ static enum kl_rc run_instructions(struct kl_frame *f, struct kl_eval *ev, struc
     for (; n_blocks > 0; n_blocks--) {
         ev->routines->end_block(ev->routines, true);
     }
+    kl_routine_release(f);
     if (rc != KL_OK && err != NULL) {
         *err = own;
     }
     return rc;
+}
+
+/* Runs a routine with loops on a fixed budget, for a caller that has no means to stop it. */
+static enum kl_rc run_bounded(struct kl_frame *f, struct kl_eval ev, struct kl_err *err) {
+    ev.steps = &(struct kl_steps){.left = UNBOUNDED_CALLER_STEPS, .brief = true};
+    enum kl_rc rc = run_instructions(f, &ev, err);
+    return rc == KL_E_COSTLY ? kl_fail(err, KL_E_TOO_LARGE, "a loop runs too long for this context") : rc;
+}
+
+static bool can_stop(const struct kl_steps *s) {
+    return s != NULL && (s->brief || s->until.deadline_ns != 0 || s->until.cancelled != NULL);
 }
 
 enum kl_rc kl_routine_eval(struct kl_frame *f, const struct kl_eval *caller, struct kl_err *err) {
@@ -385,7 +410,7 @@ enum kl_rc kl_routine_eval(struct kl_frame *f, const struct kl_eval *caller, str
     ev.sets = NULL; /* unlike a statement's parameters, variables change, so IN lists must not be cached */
     ev.routines = host;
     if (host == NULL) {
-        return run_instructions(f, &ev, err);
+        return f->routine->has_loops && !can_stop(ev.steps) ? run_bounded(f, ev, err) : run_instructions(f, &ev, err);
     }
     if (host->depth == DEPTH_MAX) {
         return kl_fail_state(err, KL_E_TOO_LARGE, KL_STATE_STATEMENT_TOO_COMPLEX,
@@ -405,28 +430,6 @@ enum kl_rc kl_routine_eval(struct kl_frame *f, const struct kl_eval *caller, str
     return rc;
 }
 
-/* A name resolves to a column if the statement binds with the name in place of the parameter. A type error can only
- * come from a column of another type. Without this check, `WHERE id = id` would match every row. */
-enum kl_rc kl_routine_check_ambiguity(
-    const struct kl_instruction *in, kl_routine_probe *probe, void *ctx, struct kl_err *err) {
-    for (const struct kl_variable_use *use = in->uses; use != NULL; use = use->next) {
-        kl_autofree char *sql = kl_xprintf("%.*s%.*s%s", (int)use->from, in->sql, KL_FMT(use->name), in->sql + use->to);
-        enum kl_rc rc = probe(ctx, kl_slice_str(sql), err);
-        if (rc == KL_OK || rc == KL_E_TYPE || err->state == KL_STATE_GROUPING_ERROR ||
-            err->state == KL_STATE_AMBIGUOUS_COLUMN) {
-            kl_fail_state(
-                err, KL_E_EXEC, KL_STATE_AMBIGUOUS_COLUMN, "column reference \"%.*s\" is ambiguous", KL_FMT(use->name));
-            kl_err_hint(err, "It could refer to either a PL/pgSQL variable or a table column.");
-            return KL_E_EXEC;
-        }
-        if (rc == KL_E_TOO_LARGE || rc == KL_E_TIMEOUT || rc == KL_E_CANCELLED || rc == KL_E_COSTLY) {
-            return rc;
-        }
-        kl_err_clear(err);
-    }
-    return KL_OK;
-}
-
 /* ---- triggers ---- */
 
 enum kl_rc kl_routine_start_trigger(struct kl_frame *f, const struct kl_routine *routine,
@@ -435,7 +438,7 @@ enum kl_rc kl_routine_start_trigger(struct kl_frame *f, const struct kl_routine 
     for (size_t i = 0; i < routine->n_variables; i++) {
         const struct kl_variable *v = &routine->variables[i];
         const struct kl_val *values = v->source == KL_VARIABLE_NEW ? row->new_values : row->old_values;
-        if (v->source != KL_VARIABLE_LOCAL && values != NULL) {
+        if (kl_variable_is_trigger_field(v) && values != NULL) {
             f->values[i] = values[v->position];
         }
     }

@@ -1,8 +1,8 @@
 /* The interpreter for DO blocks, functions and triggers.
  *
- * A body is compiled (bind/routine.h) into a flat list of instructions, whose jumps all lead forward. An instruction
- * has at most one SQL statement, in which variable i appears as the parameter $(i + 1). If the statement only computes
- * values, it is bound in advance. kl_routine_eval evaluates those, and passes all other statements to a host.
+ * A body is compiled (bind/routine.h) into a flat list of instructions, in which only KL_DO_REPEAT jumps backward. An
+ * instruction has at most one SQL statement, in which variable i appears as the parameter $(i + 1). If the statement
+ * only computes values, it is bound in advance. kl_routine_eval evaluates those, and passes the others to a host.
  *
  * DDL cannot run inside another statement. For DO and for a call that is a whole statement, query/request/do_block.c
  * therefore sends each statement through the request, and passes its result to kl_routine_step.
@@ -18,10 +18,20 @@ struct kl_variable {
     struct kl_column column; /* name, type and nullability */
     const char *cast;        /* SQL type to which references are cast, or NULL */
     bool is_constant;
-    enum kl_variable_source { KL_VARIABLE_LOCAL, KL_VARIABLE_NEW, KL_VARIABLE_OLD } source;
-    size_t position; /* for a field of NEW or OLD, the index of the table's column */
+    bool holds_error; /* the value points to a struct kl_err; see kl_routine_catch */
+    enum kl_variable_source { KL_VARIABLE_LOCAL, KL_VARIABLE_NEW, KL_VARIABLE_OLD, KL_VARIABLE_FIELD } source;
+    /* For a field of NEW or OLD, the index of the table's column. For another field, the variable of its record. */
+    size_t position;
     struct kl_val initial;
 };
+/* Returns true for a field of NEW or OLD. */
+static inline bool kl_variable_is_trigger_field(const struct kl_variable *v) {
+    return v->source == KL_VARIABLE_NEW || v->source == KL_VARIABLE_OLD;
+}
+/* Returns true for a variable that is declared RECORD, whose fields change with each assignment. */
+static inline bool kl_variable_is_untyped_record(const struct kl_variable *v) {
+    return v->column.type.id == KL_T_RECORD && v->column.type.fields == NULL;
+}
 
 /* A reference to a variable in an instruction's SQL. */
 struct kl_variable_use {
@@ -41,9 +51,26 @@ enum kl_instruction_op {
     KL_DO_TRY,     /* begins a block with exception handlers; a driver that writes sets a savepoint */
     KL_DO_END_TRY, /* ends that block, and continues at `jump` */
     KL_DO_CATCH,   /* starts the handlers; three variables from `variable` on receive SQLSTATE, SQLERRM and the error */
-    KL_DO_MATCH,   /* continues at `jump` if the SQLSTATE in `variable` starts with `text` */
+    KL_DO_MATCH,   /* continues at `jump` if the string in `variable` starts with `text` */
     KL_DO_RERAISE, /* raises the error that was caught into `variable` again */
+    KL_DO_NO_CASE, /* fails because no branch of CASE applies */
+    KL_DO_PREPARE, /* the values are the text and the parameters of the next instruction, which is dynamic */
+
+    KL_DO_RETURN_NEXT,  /* adds the value, or the OUT arguments, to the function's set */
+    KL_DO_RETURN_QUERY, /* adds all rows to the function's set */
+
+    KL_DO_REPEAT, /* checks the limits, frees unused memory, and continues at `jump` */
+    /* These begin a loop, whose state is in the KL_LOOP_VARIABLES variables from `variable` on. */
+    KL_DO_OPEN_RANGE,
+    KL_DO_OPEN_QUERY,
+    KL_DO_OPEN_ARRAY,
+    /* These store the loop's next item in `targets`, or continue at `jump` if there is none. */
+    KL_DO_NEXT_INTEGER,
+    KL_DO_NEXT_ROW,
+    KL_DO_NEXT_ELEMENT,
+    KL_DO_CLOSE, /* ends the loop, and sets FOUND */
 };
+enum { KL_LOOP_FOUND, KL_LOOP_POSITION, KL_LOOP_REMAINING, KL_LOOP_STEP, KL_LOOP_VARIABLES };
 enum { KL_RAISE_CONDITION, KL_RAISE_MESSAGE, KL_RAISE_DETAIL, KL_RAISE_HINT, KL_RAISE_ARGUMENTS };
 enum kl_returned_row { KL_RETURN_NULL, KL_RETURN_NEW, KL_RETURN_OLD, KL_RETURN_NEW_OR_OLD };
 
@@ -61,7 +88,15 @@ struct kl_instruction {
     enum kl_raise_level { KL_RAISE_LOG, KL_RAISE_NOTICE, KL_RAISE_ERROR } level;
     enum kl_returned_row row;
     bool sets_found, discards_rows, needs_row, rejects_many_rows;
+    bool is_dynamic;   /* EXECUTE, whose `sql` is empty */
+    bool reads_fields; /* `sql` refers to a field of a RECORD variable, whose type is not known in advance */
+    bool is_reverse;   /* for KL_DO_OPEN_RANGE */
+    unsigned slice;    /* for KL_DO_OPEN_ARRAY */
 };
+/* Returns true if the instruction uses all rows of its statement. */
+static inline bool kl_instruction_keeps_rows(const struct kl_instruction *in) {
+    return in->op == KL_DO_OPEN_QUERY || in->op == KL_DO_RETURN_QUERY;
+}
 
 struct kl_routine {
     const struct kl_instruction *first;
@@ -73,6 +108,12 @@ struct kl_routine {
     bool is_definer;
     bool is_stable;  /* declared STABLE or IMMUTABLE, so it cannot write, and reads the caller's snapshot */
     bool needs_host; /* the routine, or a function that it calls, has an instruction without bound expressions */
+    bool has_loops, is_trigger, is_sql;
+
+    /* A set is returned as an array of records, which have one field if `returns_scalars` is true. */
+    bool returns_set, returns_scalars;
+    size_t result_row;     /* the variable in which a row of the result is built */
+    const size_t *outputs; /* the OUT arguments that supply the fields of that row, or NULL */
 };
 
 /* One execution of a routine. */
@@ -80,7 +121,11 @@ struct kl_frame {
     const struct kl_routine *routine;
     const struct kl_instruction *at; /* the current instruction, or NULL after RETURN */
     struct kl_val *values;           /* values of the variables */
-    struct kl_arena *arena;
+    struct kl_arena *arena;          /* any instruction may replace it, and KL_DO_REPEAT keeps only the variables */
+    struct kl_frame_memory *memory;  /* owned; see kl_routine_release */
+    size_t outer_bytes;              /* the memory that calling routines hold, which counts against the same limit */
+    const struct kl_fields **fields; /* the current fields of each RECORD variable; may be NULL */
+    const struct kl_routine_result *prepared; /* the result of the last KL_DO_PREPARE */
     uint64_t row_count;
     enum kl_returned_row row;
     struct kl_buf *notices; /* receives the messages of RAISE NOTICE; may be NULL */
@@ -91,7 +136,20 @@ struct kl_routine_result {
     size_t n_columns;
     uint64_t n_rows;
     bool returns_rows;
+    /* One of these describes the columns. The `column` of a field is its position in the statement's own rows. */
+    const struct kl_fields *fields;
+    struct kl_expr *const *exprs;
 };
+/* Returns true if `cols` starts with the two system columns that `*` adds over HTTP, which a result omits. */
+bool kl_routine_ignores_columns(const struct kl_frame *f, const struct kl_sink_col *cols, size_t n);
+/* Starts the result of the current instruction's statement, in the frame's arena. */
+enum kl_rc kl_routine_begin_rows(
+    struct kl_frame *f, const struct kl_sink_col *cols, size_t n, struct kl_routine_result *ret, struct kl_err *err);
+/* Counts a row of that result, and copies it if the instruction needs it. */
+enum kl_rc kl_routine_add_row(
+    struct kl_frame *f, const struct kl_val *vals, struct kl_routine_result *result, struct kl_err *err);
+/* Returns the type of a column of a result. */
+struct kl_type kl_routine_column_type(const struct kl_routine_result *result, size_t i);
 
 /* Runs statements on behalf of routines, within the statement that has called them (query/request/routine_host.c). */
 struct kl_routine_host {
@@ -117,6 +175,12 @@ void kl_sql_enter_function(struct kl_session *session, const char *search_path, 
 /* Initializes a frame at the first instruction. Its memory is allocated in `arena`. */
 enum kl_rc kl_routine_start(
     struct kl_frame *f, const struct kl_routine *routine, struct kl_arena *arena, struct kl_err *err);
+/* Frees the memory of a frame that has not reached RETURN. Does nothing for any other frame. */
+void kl_routine_release(struct kl_frame *f);
+/* Returns the number of bytes that the frame and its callers hold for loops and sets. */
+size_t kl_routine_held_bytes(const struct kl_frame *f);
+/* Loads the current value of a variable of the kind KL_VARIABLE_FIELD from its record, and returns its type. */
+enum kl_rc kl_routine_load_field(struct kl_frame *f, size_t variable, struct kl_type *ret, struct kl_err *err);
 /* Completes the current instruction and advances the frame. After an error, the frame stays at the instruction. */
 enum kl_rc kl_routine_step(
     struct kl_frame *f, const struct kl_routine_result *result, struct kl_steps *steps, struct kl_err *err);
@@ -127,12 +191,6 @@ enum kl_rc kl_routine_assign(struct kl_frame *f, size_t variable, struct kl_val 
 /* Runs a routine to its end, on the calling statement's budget. If it needs a host and the caller has none, returns
  * KL_E_COSTLY on a thread that must not block, and otherwise KL_E_UNSUPPORTED. */
 enum kl_rc kl_routine_eval(struct kl_frame *f, const struct kl_eval *caller, struct kl_err *err);
-/* Binds `sql` with the frame's variables as parameters, and discards the plan. */
-typedef enum kl_rc kl_routine_probe(void *ctx, struct kl_slice sql, struct kl_err *err);
-/* Fails if the name of a variable in the instruction also resolves to a column. The instruction's own SQL must have
- * been bound successfully. */
-enum kl_rc kl_routine_check_ambiguity(
-    const struct kl_instruction *in, kl_routine_probe *probe, void *ctx, struct kl_err *err);
 /* Returns the SQLSTATE for the name of a condition in api/sqlstates.def, or NULL. */
 const char *kl_routine_condition(struct kl_slice name);
 

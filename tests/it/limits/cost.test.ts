@@ -7,6 +7,7 @@ import assert from 'node:assert/strict';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { after, before, describe, test } from 'node:test';
 import { expression, fillersFor, readForms, samples, samplesFor, type Form, type Sample } from '../lib/costly.js';
+import { Agent } from '../lib/mcp.js';
 import { eventually, long, seeded } from '../lib/random.js';
 import { isSanitized, Server } from '../lib/server.js';
 import { bind, copyData, copyDone, execute, int16, int32, parse, PASSWORD, query, sync, Wire } from '../lib/wire.js';
@@ -266,5 +267,84 @@ describe('known expensive work', () => {
     const select = `SELECT ${await read(named('empty_strings'), 1_000_000)}`;
     await assertWithinLimits(0, succeeds, query(`COPY (${select}) TO STDOUT BINARY`));
     await assertWithinLimits(0, succeeds, query(`BEGIN; DECLARE c BINARY CURSOR FOR ${select}; FETCH c; COMMIT`));
+  });
+});
+
+describe('routines', () => {
+  const bodies = {
+    spin: 'LOOP END LOOP',
+    stubborn: 'LOOP BEGIN PERFORM 1 / (a - a); EXCEPTION WHEN OTHERS THEN CONTINUE; END; END LOOP',
+    branching: 'IF a < 12 THEN FOR i IN 1..9 LOOP PERFORM branching(a + 1); END LOOP; END IF',
+    dynamic: "LOOP EXECUTE 'SELECT count(*) FROM spun WHERE id = $1' USING a; END LOOP",
+  };
+  const plpgsql = (header: string, body: string) =>
+    `CREATE FUNCTION ${header} LANGUAGE plpgsql AS $$ DECLARE s text; BEGIN ${body}; END $$`;
+  const schema = [
+    'CREATE USER TABLE spun (id INT PRIMARY KEY, v INT)',
+    ...Object.entries(bodies).map(([name, body]) => plpgsql(`${name}(a int) RETURNS int`, `${body}; RETURN 1`)),
+    plpgsql('flood() RETURNS SETOF text', "LOOP RETURN NEXT repeat('x', 100000); END LOOP"),
+    plpgsql('deep() RETURNS int', "EXECUTE 'SELECT deep() + 1'; RETURN 1"),
+    plpgsql('hoard(a int) RETURNS int', "FOR i IN 1..3 LOOP s := repeat('x', a); END LOOP; RETURN hoard(a) + 1"),
+    plpgsql('churn(a int) RETURNS int', "FOR i IN 1..2000 LOOP s := repeat('0123456789', a); END LOOP; RETURN 1"),
+    plpgsql('spin_row() RETURNS trigger', 'LOOP END LOOP'),
+    'CREATE TRIGGER b BEFORE INSERT ON spun FOR EACH ROW WHEN (NEW.id = 1) EXECUTE FUNCTION spin_row()',
+    'CREATE TRIGGER a AFTER INSERT ON spun FOR EACH ROW WHEN (NEW.id = 2) EXECUTE FUNCTION spin_row()',
+    'CREATE USER TABLE checked (id INT PRIMARY KEY CHECK (spin(id) = 1), v INT DEFAULT spin(1))',
+    'CREATE TABLE guarded (id INT PRIMARY KEY); INSERT INTO guarded VALUES (1)',
+    'CREATE POLICY p ON guarded USING (spin(id) = 1)',
+  ].join(';');
+  const calls = Object.keys(bodies).flatMap((name) => [`SELECT ${name}(1)`, `INSERT INTO spun VALUES (0, ${name}(1))`]);
+  before(() => server.root().all(schema));
+
+  async function expect(timeoutMs: number, state: RegExp, sql: string) {
+    const result = await measure(timeoutMs, () => send(query(sql)));
+    assert.equal(result.excess, '', sql);
+    assert.match(result.state, state, sql);
+  }
+
+  test('an endless loop stops at the timeout, and does not hold a shared thread', async () => {
+    const rows = [
+      'spun VALUES (1)',
+      'spun VALUES (2)',
+      'checked VALUES (1)',
+      'checked VALUES (1, 1)',
+      'guarded VALUES (2)',
+    ];
+    const blocks = Object.values(bodies).map((body) => `DO $$ DECLARE a int := 1; BEGIN ${body}; END $$`);
+    for (const sql of [...calls, ...rows.map((row) => `INSERT INTO ${row}`), ...blocks, 'SELECT * FROM guarded']) {
+      await expect(60, /57014/, sql);
+    }
+  });
+
+  test('iterations release their memory, and nested calls share one limit', async () => {
+    await expect(0, /^$/, 'SELECT churn(10000)');
+    await expect(
+      0,
+      /^$/,
+      "DO $$ DECLARE s text; BEGIN FOR i IN 1..2000 LOOP s := repeat('0123456789', 9000 + i); END LOOP; END $$",
+    );
+    await expect(0, /54000|53200/, 'SELECT count(*) FROM flood()');
+    await expect(0, /54000|53200/, 'SELECT hoard(4000000) + 1');
+    await expect(0, /54001/, 'SELECT deep()');
+  });
+
+  test("the timeout also applies to an agent and to a tenant's service account", async (t) => {
+    const other = await Server.start();
+    t.after(() => other.stop());
+    await other.root().all(schema);
+    const agent = await Agent.create(await other.createUser('acme-eve'));
+    await other.createUser('acme', 'service');
+    await other.root().ok("ALTER USER acme FOR 'acme-%'");
+    other.configure({ 'execution.statement_timeout_ms': 50 });
+    await other.restart();
+    const tenant = await other.login('acme');
+    for (const sql of calls) {
+      await assert.rejects(
+        sql === 'SELECT spin(1)' || sql === 'SELECT stubborn(1)' ? agent.rows(sql) : agent.write(sql),
+        /timeout/i,
+        sql,
+      );
+      assert.equal((await tenant.sql(`EXECUTE AS USER 'acme-eve' (${sql})`)).error?.sqlstate, '57014', sql);
+    }
   });
 });

@@ -41,7 +41,7 @@ test('a function returns only the rows that its caller can read', async () => {
   const mine = 'SELECT * FROM app.mine() ORDER BY id';
   assert.deepEqual([await text(ann, mine), await text(await Agent.create(bob), mine)], ['1 2', '3']);
   assert.equal(await state('SELECT * FROM app.peek()', ann), '42501');
-  assert.equal(await state('SELECT * FROM app.pry()', ann), '0A000');
+  assert.equal(await text(ann, 'SELECT * FROM app.pry()'), await text(root, 'SELECT * FROM app.peek()'));
   assert.ok(await state(`EXECUTE AS ALL USERS (${mine})`));
 
   // A cached plan must notice changes to a table that only the function names.

@@ -571,6 +571,49 @@ test('the error names the Idempotency-Key if it prevents a data-modifying WITH i
   assert.equal(await ann.value('SELECT d.add()'), 5);
 });
 
+test('loops, nested calls and EXECUTE have the rights of a static statement', async () => {
+  await server.createUser('acme-bo');
+  await server.createUser('acme', 'service');
+  await root.all(`ALTER USER acme FOR 'acme-%'; CREATE NAMESPACE dyn;
+    CREATE TABLE dyn.t (id INT, owner TEXT); CREATE POLICY own ON dyn.t USING (owner = current_user);
+    CREATE TABLE dyn.secret (id INT); REVOKE ALL ON dyn.secret FROM PUBLIC;
+    INSERT INTO dyn.t VALUES (1, 'ann'), (1, 'acme-bo'), (1, 'other');
+    CREATE FUNCTION dyn.run(q TEXT) RETURNS INT LANGUAGE plpgsql AS 'BEGIN EXECUTE q; RETURN 1; END';
+    CREATE FUNCTION dyn.nested(q TEXT) RETURNS SETOF INT LANGUAGE plpgsql
+      AS 'BEGIN FOR i IN 1..2 LOOP RETURN NEXT dyn.run(q); END LOOP; END';
+    CREATE FUNCTION dyn.everyone() RETURNS SETOF dyn.t LANGUAGE sql SECURITY DEFINER AS 'SELECT * FROM dyn.t'`);
+  const tenant = await server.login('acme');
+  const shared = await Agent.create(ann, 'shared', "SCOPE = 'read, write, write:shared'");
+  const forBo = (sql: string) => tenant.ok(`EXECUTE AS USER 'acme-bo' (${sql})`);
+  const forms = (sql: string) => [`SELECT dyn.run($q$${sql}$q$)`, `SELECT * FROM dyn.nested($q$${sql}$q$)`];
+  const forbidden = {
+    "INSERT INTO dyn.t VALUES (2, 'other')": /policy/,
+    'SELECT * FROM dyn.secret': /privilege|read denied/,
+    'SELECT * FROM dyn.everyone()': /EXECUTE privilege/,
+    'DROP TABLE dyn.t': /PERMISSION_DENIED|Insufficient privileges/,
+    'SET ROLE root': /SET in PL/,
+    "SELECT set_config('role', 'root', true)": /set_config\(\) in a/,
+    "EXECUTE AS USER 'root' (SELECT 1)": /syntax error/,
+    'SELECT 1; COMMIT': /exactly one statement/,
+    COMMIT: /transaction control/,
+  };
+  for (const run of [(sql: string) => ann.ok(sql), (sql: string) => shared.write(sql), forBo]) {
+    for (const [sql, message] of Object.entries(forbidden)) {
+      for (const form of forms(sql)) {
+        await assert.rejects(run(form), message);
+      }
+    }
+    await run(forms('UPDATE dyn.t SET id = id + 1 WHERE id > 0')[1]);
+  }
+  await tenant.fail(forms('CREATE TABLE dyn.mine (id INT)')[0], 'PERMISSION_DENIED');
+  await assert.rejects(agent.write(forms('DELETE FROM dyn.t WHERE id > 0')[1]), /scope/);
+  await shared.fails('query', { sql: forms('DELETE FROM dyn.t WHERE id > 0')[1] });
+
+  await root.ok('GRANT EXECUTE ON FUNCTION dyn.everyone TO authenticated');
+  const counts = 'SELECT e.*, (SELECT count(*) FROM dyn.t) FROM dyn.everyone() e ORDER BY id';
+  assert.equal(await text(ann, counts), '1,other,1 3,acme-bo,1 5,ann,1');
+});
+
 test('the rules survive a dump, a restore and a restart', async () => {
   await root.ok('DROP TOPIC app.wake');
   const dump = () => kalam('dump', 'app');

@@ -136,7 +136,7 @@ describe('records', { skip: Postgres.missing() }, () => {
   test('report the missing features of functions as unsupported', async () => {
     await pair.ok("CREATE FUNCTION edges() RETURNS SETOF edge LANGUAGE sql AS 'SELECT e FROM edge e'");
     assert.equal(await stateOf('SELECT * FROM edges()'), '0A000');
-    assert.equal(await stateOf('DO $$ DECLARE e edge; BEGIN e.a := 1; END $$'), '0A000');
+    assert.equal(await stateOf('DO $$ DECLARE e edge; BEGIN PERFORM e.*; END $$'), '0A000');
   });
 
   test('are not stored, and have a limited depth', async () => {

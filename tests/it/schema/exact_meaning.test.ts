@@ -55,7 +55,7 @@ test('handlers catch mistakes, but not missing features', async () => {
     "PERFORM '09:00+09'::timetz",
     "PERFORM 'NaN'::numeric",
     "PERFORM jsonb_path_exists('[]', '$.size()')",
-    'PERFORM many()',
+    'PERFORM many() + 1',
   ];
   await expect('0A000', ...missing.map(handled));
   await expect(
@@ -203,7 +203,7 @@ test('a trigger that cannot run is rejected', async () => {
   for (const [when, body] of [
     ['BEFORE', 'PERFORM 1 FROM pg_class'],
     ['BEFORE', 'DROP TABLE log'],
-    ['AFTER', 'LOOP END LOOP'],
+    ['AFTER', 'COMMIT'],
     ['AFTER', 'PERFORM 1 FROM pg_class'],
   ]) {
     const trigger = `CREATE TRIGGER g ${when} INSERT ON notes FOR EACH ROW EXECUTE FUNCTION act()`;

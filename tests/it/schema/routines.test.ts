@@ -56,11 +56,11 @@ test('rows, command tags and SQLSTATEs match PostgreSQL', { skip: Postgres.missi
 
 test('unsupported constructs are rejected by name, and handlers cannot hide them', async () => {
   for (const [body, name] of [
-    ['LOOP END LOOP;', 'LOOP'],
-    ["EXECUTE 'SELECT 1';", 'EXECUTE'],
+    ['ASSERT true;', 'ASSERT'],
+    ["EXECUTE 'SELECT 1; SELECT 2';", 'EXECUTE'],
     ['COMMIT;', 'COMMIT'],
     ['SAVEPOINT s;', 'transaction control'],
-    ['DECLARE r record; BEGIN END;', 'RECORD'],
+    ['DECLARE c CURSOR FOR SELECT 1; BEGIN END;', 'CURSOR'],
     ['GRANT a TO b;', 'GRANT'],
     ['DECLARE a int[]; BEGIN a[1] := 1; END;', 'part of a value'],
     ["PERFORM set_config('role', 'ann', true);", 'set_config'],
@@ -294,7 +294,7 @@ test("the guide's unread count is live, stays in its partition, and survives a r
 
   await root.ok('CREATE SHARED TABLE chat.secrets (n INT)');
   for (const [body, sqlstate] of [
-    ["EXECUTE AS USER 'dan' (DELETE FROM chat.conversations WHERE true)", '0A000'],
+    ["EXECUTE $q$EXECUTE AS USER 'dan' (DELETE FROM chat.conversations WHERE true)$q$", '42601'],
     ['SET ROLE dan', '0A000'],
     ['INSERT INTO chat.secrets VALUES (1)', '42501'],
     ['PERFORM * FROM system.routines', '42501'],
