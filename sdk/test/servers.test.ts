@@ -152,6 +152,29 @@ test('writes and transactions are applied once when their responses are lost', a
   await client.query('INSERT INTO sdk.t SELECT -4, count(*) FROM system.users');
 });
 
+test('after a lost response, the server repeats only a query that cannot write', async () => {
+  const client = create();
+  await client.query(`CREATE FUNCTION sdk.claim(k INT) RETURNS BOOLEAN LANGUAGE plpgsql AS $$ BEGIN
+    IF EXISTS (SELECT FROM sdk.t WHERE id = k) THEN RETURN false; END IF;
+    INSERT INTO sdk.t VALUES (k, 0); RETURN true; END $$`);
+  const lose = (sql: string) => withLostResponse(/sql/, () => client.sql(sql));
+  const add = 'UPDATE sdk.t SET n = n + 1 WHERE id = -20';
+  for (const sql of [
+    'SELECT g, sdk.claim(g) FROM generate_series(-20, -20) g',
+    'SELECT sdk.claim(-21)',
+    `/* hidden */ ${add}`,
+    `SELECT 1; ${add}`,
+    `BEGIN; ${add}; COMMIT`,
+    `WITH u AS (${add} RETURNING n) SELECT * FROM u`,
+    `DO $$ BEGIN ${add}; END $$`,
+    'DROP FUNCTION sdk.claim',
+  ]) {
+    await assert.rejects(lose(sql), { code: 'NETWORK' }, sql);
+  }
+  assert.deepEqual(await lose('WITH r AS (SELECT n FROM sdk.t WHERE id = -20) SELECT max(n) n FROM r'), [{ n: 5 }]);
+  assert.ok((await lose('SHOW TABLES')).length > 0);
+});
+
 test('a transaction restarts after a conflict, without retrying its COMMIT', async () => {
   const client = create();
   const { fetch } = globalThis;

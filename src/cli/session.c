@@ -290,42 +290,6 @@ static enum kl_rc send_query(struct kl_cli *cli, struct kl_query query, const st
     }
 }
 
-/* Removes white space, and then `prefix` if it follows, from the start of *sql. Returns true if it followed. */
-static bool skip_prefix(struct kl_slice *sql, const char *prefix) {
-    size_t n = strlen(prefix);
-    *sql = kl_slice_trim(*sql);
-    bool follows = sql->len >= n && kl_slice_ieq_str(kl_slice(sql->ptr, n), prefix);
-    if (follows) {
-        *sql = kl_slice_from(*sql, n);
-    }
-    return follows;
-}
-
-/* Returns true for a SELECT that may only call a user-defined function, which can write. */
-static bool may_call_function(struct kl_slice sql) {
-    if (!skip_prefix(&sql, "select") || (skip_prefix(&sql, "*") && !skip_prefix(&sql, "from")) ||
-        skip_prefix(&sql, "count(")) {
-        return false;
-    }
-    while (sql.len > 0 && strchr(" \t\r\n(,-/", sql.ptr[0]) == NULL) {
-        sql = kl_slice_from(sql, 1);
-    }
-    return skip_prefix(&sql, "(") || skip_prefix(&sql, "--") || skip_prefix(&sql, "/*");
-}
-
-/* Returns true if the SQL is a single SELECT, SHOW, DESCRIBE or VALUES statement, which is assumed to be read-only. */
-static bool is_read_only(struct kl_slice sql) {
-    static const char *const words[] = {"select", "show", "describe", "values"};
-    const char *end = sql.len > 0 ? memchr(sql.ptr, ';', sql.len) : NULL;
-    for (size_t i = 0; i < KL_LEN(words); i++) {
-        size_t n = strlen(words[i]);
-        if (sql.len > n && kl_slice_ieq_str(kl_slice(sql.ptr, n), words[i])) {
-            return end == NULL || end == sql.ptr + sql.len - 1;
-        }
-    }
-    return false;
-}
-
 /* Sends one request and uploads the local files that it references. `in_session` continues the open transaction. */
 static enum kl_rc query(
     struct kl_cli *cli, struct kl_slice sql, bool in_session, struct kl_reply *ret, struct kl_err *err) {
@@ -333,7 +297,7 @@ static enum kl_rc query(
     kl_cli__find_files(sql, &files);
     struct kl_query q = {.sql = files.n > 0 ? kl_buf_view(&files.sql) : sql,
         .namespace_id = cli->namespace_id,
-        .read_only = cli->transaction == NULL && is_read_only(sql) && !may_call_function(sql),
+        .retries_reads = cli->transaction == NULL,
         .keep_transaction = in_session,
         .transaction_id = in_session ? cli->transaction : NULL};
     enum kl_rc rc =

@@ -345,12 +345,14 @@ static enum kl_rc send_with_token(struct kl_client *client, const char *path, co
     return send_request(client, method, path, client->token, p, ret, err);
 }
 
+static bool is_gateway_error(int status) { return status >= 502 && status <= 504; }
+
 static enum kl_rc post(struct kl_client *client, const char *path, const struct payload *p,
     struct kl_client_response *ret, struct kl_err *err) {
     for (size_t i = 0;; i++) {
         KL_TRY(kl_client_connect(client, err)); /* connecting fails only if none of the server addresses is reachable */
         enum kl_rc rc = send_with_token(client, path, p, ret, err);
-        bool unavailable = rc == KL_E_IO || (rc == KL_OK && ret->status >= 502 && ret->status <= 504);
+        bool unavailable = rc == KL_E_IO || (rc == KL_OK && is_gateway_error(ret->status));
         if (unavailable) {
             kl_client__fail_over(client);
         }
@@ -386,7 +388,7 @@ enum kl_rc kl_client__post_body(struct kl_client *client, const char *path, cons
 
 /* ---- SQL ---- */
 
-static enum kl_rc write_query(const struct kl_query *query, struct kl_buf *body, struct kl_err *err) {
+static enum kl_rc write_query(const struct kl_query *query, bool read_only, struct kl_buf *body, struct kl_err *err) {
     if (!kl_utf8_valid(query->sql)) {
         return kl_fail(err, KL_E_INVALID_INPUT, "the statement is not valid UTF-8");
     }
@@ -394,21 +396,47 @@ static enum kl_rc write_query(const struct kl_query *query, struct kl_buf *body,
                                      .params = {.json = query->params_json},
                                      .namespace_id = kl_slice_str(query->namespace_id),
                                      .keep_transaction = query->keep_transaction,
+                                     .read_only = read_only,
                                      .transaction_id = kl_slice_str(query->transaction_id)});
     return body->failed ? kl_fail(err, KL_E_TOO_LARGE, "the statement is larger than 64 MiB") : KL_OK;
 }
 
-enum kl_rc kl_client_query(
-    struct kl_client *client, const struct kl_query *query, struct kl_reply *ret, struct kl_err *err) {
+static enum kl_rc send_query(
+    struct kl_client *client, const struct kl_query *query, bool read_only, struct kl_reply *ret, struct kl_err *err) {
     struct kl_buf body;
     struct kl_client_response response;
     kl_buf_init(&body, MAX_REQUEST);
-    enum kl_rc rc = write_query(query, &body, err);
+    enum kl_rc rc = write_query(query, read_only, &body, err);
     client->key = query->key;
-    client->repeatable = query->read_only || query->key != NULL;
+    client->repeatable = read_only || query->key != NULL;
     rc = rc == KL_OK ? kl_client_post(client, "/v1/api/sql", kl_buf_view(&body), &response, err) : rc;
     client->key = NULL;
     client->repeatable = false;
     kl_buf_deinit(&body);
     return rc == KL_OK ? kl_reply_parse(response.body, response.status, ret, err) : rc;
+}
+
+enum kl_rc kl_client_query(
+    struct kl_client *client, const struct kl_query *query, struct kl_reply *ret, struct kl_err *err) {
+    enum kl_rc rc = send_query(client, query, false, ret, err);
+    bool is_unavailable = rc == KL_E_IO || (rc == KL_OK && is_gateway_error(ret->http_status));
+    if (!is_unavailable || !query->retries_reads || query->key != NULL || client->options.n_others == 0) {
+        return rc;
+    }
+
+    /* If the retry is rejected, the first error is reported, because that attempt may have written. */
+    struct kl_reply second;
+    if (send_query(client, query, true, &second, &(struct kl_err){0}) != KL_OK) {
+        return rc;
+    }
+    if (second.failed) {
+        kl_reply_deinit(&second);
+        return rc;
+    }
+    if (rc == KL_OK) {
+        kl_reply_deinit(ret);
+    }
+    kl_err_clear(err);
+    *ret = second;
+    return KL_OK;
 }

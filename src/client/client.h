@@ -115,7 +115,7 @@ struct kl_query {
     struct kl_slice params_json; /* parameters as a JSON array, or empty */
     const char *namespace_id;    /* default namespace; NULL for the server's default */
     const char *key;             /* Idempotency-Key, which makes the request safe to retry; NULL for none */
-    bool read_only;              /* true if the query is safe to retry at the next address after a failure */
+    bool retries_reads;          /* after a failure, the next address may run the query if it cannot write */
     bool keep_transaction; /* keep an unfinished transaction open after the request; ignored by kl_client_query_files */
     const char *transaction_id; /* id of the open transaction to continue, or NULL */
 };
@@ -138,8 +138,8 @@ struct kl_reply {
     size_t statement;       /* 1-based number of the failed statement if the request had several; otherwise 0 */
 };
 
-/* Runs SQL by posting it to /v1/api/sql with kl_client_post. If the server is unavailable and the query has `read_only`
- * or `key` set, retries at the next address. */
+/* Runs SQL by posting it to /v1/api/sql with kl_client_post. If the server is unavailable and the query has `key` or
+ * `retries_reads` set, retries at the next address. */
 enum kl_rc kl_client_query(
     struct kl_client *client, const struct kl_query *query, struct kl_reply *ret, struct kl_err *err);
 /* A local file to upload with a statement, which refers to it as FILE('key'). */

@@ -97,8 +97,6 @@ export interface Core {
   logout(): Promise<void>;
 }
 
-/** Matches a single read-only statement. `SELECT f(…)` and `SELECT * FROM f(…)` can write, and do not match. */
-const READS = /^\s*(select|show|describe|values)\b(?!\W*(from\s*)?\S*\s*\([^*])[^;]*;?\s*$/i;
 /** The maximum number of statements that are remembered as not accepting an idempotency key. */
 const KEYLESS_MAX = 100;
 // Matches a single statement that changes rows.
@@ -140,8 +138,14 @@ export function createCore(options: CoreOptions, account?: Credentials): Core {
     const ownKey =
       !more?.idempotencyKey && (options.repeatWrites ?? servers.others) && (more?.isCall || WRITES.test(sql));
     const send = async (idempotencyKey?: string) => {
-      const repeatable = READS.test(sql) || undefined;
-      const response = await request<SqlResponse>('/v1/api/sql', body, { repeatable, ...more, idempotencyKey });
+      // The server decides whether a statement can be repeated. It would certainly reject a batch or a plain write.
+      const readRetry: PostOptions['readRetry'] = sql && !WRITES.test(sql) ? {} : undefined;
+      const response = await request<SqlResponse>('/v1/api/sql', body, { ...more, idempotencyKey, readRetry }).catch(
+        (error: KalamError) => {
+          // The failure of a retry reveals nothing about the outcome of the first attempt.
+          throw error.code === 'ABORTED' ? error : (readRetry?.after ?? error);
+        },
+      );
       await keys?.confirm(body);
       return response;
     };

@@ -31,6 +31,11 @@ export interface PostOptions extends RequestOptions {
   token?: string;
   /** Whether the request may be retried automatically. The default is true if the request has an idempotency key. */
   repeatable?: boolean;
+  /**
+   * Lets an SQL request that may already have run be retried as `read_only`, so that the server runs it only if it
+   * cannot write. `after` receives the error of the last attempt that could have written. @internal
+   */
+  readRetry?: { after?: KalamError };
   /** Replaces the global fetch(). */
   fetch?: typeof fetch;
 }
@@ -136,12 +141,14 @@ const isUnsent = ({ cause }: KalamError): boolean =>
  * unreachable or unavailable, the client switches to the next one, and retries the request if that is safe.
  */
 export async function post<T>(servers: Servers, path: string, body: unknown, options: PostOptions = {}): Promise<T> {
+  const { readRetry } = options;
   for (let repeat = 0; ; repeat++) {
+    const content = readRetry?.after ? { ...(body as SqlRequest), read_only: true } : body;
     const { url, others, prefix } = servers;
     const isRouted = path === '/v1/api/sql';
     const learn = (headers: Headers) => isRouted && servers.learn(prefix, headers);
     try {
-      return await send<T>(url + (isRouted ? prefix : '') + path + servers.query, body, options, learn);
+      return await send<T>(url + (isRouted ? prefix : '') + path + servers.query, content, options, learn);
     } catch (cause) {
       const error = cause as KalamError;
       const { retryable, retryAfterMs = 250 * 2 ** repeat * (1 + Math.random()) } = error;
@@ -152,8 +159,12 @@ export async function post<T>(servers: Servers, path: string, body: unknown, opt
       if (isUnavailable(error)) {
         servers.leave(url);
       }
-      if (!retryable || !may || isLost || repeat === RETRIES + others || (!hasNext && retryAfterMs > MAX_WAIT_MS)) {
+      const isLast = repeat === RETRIES + others || (!hasNext && retryAfterMs > MAX_WAIT_MS);
+      if (!retryable || !(may || readRetry) || isLost || isLast) {
         throw error;
+      }
+      if (readRetry && !may) {
+        readRetry.after ??= error;
       }
       await pause(hasNext ? 0 : retryAfterMs, options.signal);
     }

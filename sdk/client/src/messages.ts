@@ -69,6 +69,11 @@ export interface SqlRequest {
   keep_transaction?: boolean;
   /** The id of the open transaction in which to run the statements. */
   transaction_id?: string;
+  /**
+   * If true, the request fails with SQLSTATE `25006` unless it is one query that cannot write. Set it to retry any
+   * request safely.
+   */
+  read_only?: boolean;
   /** If true, a string parameter for a JSON column is stored as a JSON string. Otherwise, it is parsed as JSON. */
   json_strings?: boolean;
   /**

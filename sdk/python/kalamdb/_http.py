@@ -58,6 +58,13 @@ def network_error(url: str, cause: object) -> KalamError:
     return KalamError("NETWORK", f"cannot reach {url}: {str(cause) or 'timed out'}", retryable=True)
 
 
+def read_retry_delay(error: KalamError) -> float | None:
+    """Returns the seconds to wait before a failed statement is sent again as a read, or None if that is futile."""
+    delay = error.retry_after or 0
+    was_retried = isinstance(error.__cause__, _UNSENT_ERRORS)
+    return delay if error.retryable and not was_retried and delay <= _MAX_WAIT_SECONDS else None
+
+
 async def through_outage(request: Callable[[], Awaitable[T]]) -> T:
     """Repeats an idempotent request for up to ten minutes while the server is unavailable, as during a restart."""
     clock = asyncio.get_running_loop().time

@@ -1,10 +1,11 @@
 """Access to the database as one user."""
 
+import asyncio
 import mimetypes
 import re
 import secrets
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
-from contextlib import AbstractAsyncContextManager, asynccontextmanager
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from urllib.parse import quote
@@ -13,14 +14,12 @@ import aiohttp
 import msgspec
 
 from ._errors import KalamError
-from ._http import Login, Request, T
+from ._http import Login, Request, T, read_retry_delay
 from ._live import AsyncWatch, open_watch
 from ._sql import SQL_PATH, AsyncBatch, AsyncQueries, AsyncTransaction, Attempt, Statements, name_parts, statement
 from ._streams import AsyncStreamWriter, open_writer, read_text, stream_url
 from ._values import FileRef, Json, Model, read_rows
 
-# A single read-only statement. `SELECT f(...)` and `SELECT * FROM f(...)` can write, and do not match.
-_READS = re.compile(r"\s*(select|show|describe|values)\b(?!\W*(from\s*)?\S*\s*\([^*])[^;]*(;\s*)?", re.IGNORECASE)
 _WRITES = re.compile(r"\s*(insert|update|delete)\b[^;]*(;\s*)?", re.IGNORECASE)
 
 
@@ -49,7 +48,16 @@ class AsyncSession(AsyncQueries):
                 # STREAM tables and large responses do not support a key. A rejected request has written nothing.
                 if error.unavailable or not (error.key_unsupported or error.key_rejected):
                     raise
-        return await self._login.post(SQL_PATH, body, repeatable=bool(_READS.fullmatch(sql)))
+        try:
+            return await self._login.post(SQL_PATH, body)
+        except KalamError as error:
+            if (delay := read_retry_delay(error)) is None or _WRITES.fullmatch(sql):
+                raise
+            await asyncio.sleep(delay)
+            # The server repeats the statement only if it cannot write. Otherwise, its outcome remains unknown.
+            with suppress(KalamError):
+                return await self._login.post(SQL_PATH, {**body, "read_only": True}, repeatable=True)
+            raise
 
     def transaction(self) -> AbstractAsyncContextManager[AsyncTransaction]:
         """Commits when the block ends, or rolls back if it raises. A conflict raises SQLSTATE 40001."""

@@ -129,6 +129,18 @@ async def test_a_lost_response_never_repeats_a_write(proxy: Proxy, table: str, a
         assert await db.execute(f"INSERT INTO {table}_s VALUES (1)") == 1
 
 
+async def test_the_server_repeats_only_queries_that_cannot_write(proxy: Proxy, table: str, admin: Kalam) -> None:
+    admin.execute(
+        f"CREATE FUNCTION {table}_add() RETURNS INT LANGUAGE sql AS 'INSERT INTO {table} DEFAULT VALUES RETURNING 1'"
+    )
+    async with AsyncKalam(proxy.url) as db:
+        proxy.lose_response_to = b"SELECT"
+        with pytest.raises(KalamError, match="NETWORK"):
+            await db.sql(f"SELECT 1 AS n, {table}_add()")
+        proxy.lose_response_to = b"SELECT"
+        assert await db.value(f"SELECT abs(count(*)) FROM {table}") == 1
+
+
 async def test_a_conflict_runs_the_transaction_again(db: AsyncKalam, table: str) -> None:
     await db.insert(table, body="a")
 

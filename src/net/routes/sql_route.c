@@ -150,6 +150,7 @@ static enum kl_rc set_statements(struct kl_net__request *r, const struct kl_msg_
     x->transaction = body->transaction;
     x->keep_transaction = body->keep_transaction;
     x->transaction_id = body->transaction_id;
+    x->must_be_repeatable = body->read_only;
     return KL_OK;
 }
 

@@ -33,9 +33,21 @@ static bool needs_open(const struct kl_exec_block *b, const struct kl__stmt *s) 
     return !b->implicit && kl_plan_is_write(p);
 }
 
+/* Returns true if the request is one query that cannot have had an effect in an earlier attempt. It would not suffice
+ * to reject a function's first write, because the function could see its earlier changes and return another result. */
+static bool is_repeatable_query(const struct kl__run *r, const struct kl_plan *p) {
+    bool reads = is_query(p) || p->kind == KL_PLAN_DESCRIBE || p->kind == KL_PLAN_DESCRIBE_HISTORY ||
+                 p->kind == KL_PLAN_SHOW_STATS || p->kind == KL_PLAN_SHOW_CHANGE;
+    return reads && r->n_stmts == 1 && !(p->uses & (KL_USES_STATEMENTS | KL_USES_SEQUENCE | KL_USES_NOTIFY));
+}
+
 enum kl_rc kl__block_enter(struct kl__run *r, const struct kl__stmt *s) {
     struct kl_exec *x = r->request;
     const struct kl_plan *p = s->bound.plan;
+    if (x->must_be_repeatable && !is_repeatable_query(r, p)) {
+        return kl_fail_state(r->err, KL_E_EXEC, KL_STATE_READ_ONLY_SQL_TRANSACTION,
+            "a read_only request must consist of one query that cannot write");
+    }
     if (x->block.read_only && s->bound.explain == KL_EXPLAIN_NONE && kl_plan_is_write(p)) {
         const char *verb = kl_plan_kind_name(p->kind);
         if (p->kind == KL_PLAN_INSERT) {

@@ -84,8 +84,9 @@ struct kl_exec {
     /* input fields */
     struct kl_session session; /* user, role, actor and namespace; USE changes the namespace for later statements */
     const struct kl_exec_part *parts;
-    size_t n_parts;   /* number of SQL texts in `parts`; at least 1 */
-    bool transaction; /* runs all statements as one transaction, without a BEGIN */
+    size_t n_parts;          /* number of SQL texts in `parts`; at least 1 */
+    bool transaction;        /* runs all statements as one transaction, without a BEGIN */
+    bool must_be_repeatable; /* rejects the request unless it is one query that cannot write */
     /* If true, a transaction that is open at the end of the request stays open for later requests of the same actor.
      * Otherwise it is rolled back and the request fails. */
     bool keep_transaction;

@@ -275,12 +275,16 @@ static void the_next_address_is_used(void **state) {
     assert_false(reply.failed);
     kl_reply_deinit(&reply);
     assert_int_equal(kl_client_url(client)->port, servers[3].port);
-    fake_stop(&servers[3]);
-    query = (struct kl_query){.sql = KL_S("SELECT"), .read_only = true};
+    kl_client_free(client);
+
+    client = kl_client_new(&options);
+    query = (struct kl_query){.sql = KL_S("SELECT"), .namespace_id = "app", .retries_reads = true};
     assert_int_equal(kl_client_query(client, &query, &reply, NULL), KL_OK);
-    /* the error comes from the server that is shutting down, because no other server responds */
-    assert_true(reply.failed);
+    assert_false(reply.failed);
     kl_reply_deinit(&reply);
+    fake_stop(&servers[3]);
+    /* The lost response is reported, because the status 503 of the retry would imply that nothing has run. */
+    assert_int_equal(kl_client_query(client, &query, &reply, NULL), KL_E_IO);
     kl_client_free(client);
     fake_stop(&servers[1]);
     fake_stop(&servers[2]);
