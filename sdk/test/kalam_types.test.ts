@@ -30,6 +30,9 @@ before(async () => {
     CREATE TABLE shop.people (id TEXT PRIMARY KEY, name TEXT NOT NULL) WITH (TYPE = 'SHARED');
     CREATE TABLE shop.people_new (id TEXT PRIMARY KEY) WITH (TYPE = 'SHARED');
     CREATE FUNCTION shop.buy(item TEXT, n INTEGER) RETURNS BIGINT LANGUAGE sql AS 'SELECT 1';
+    CREATE FUNCTION shop.sizes(most INT DEFAULT 2) RETURNS TABLE (n INT, "a ""tag""" TEXT[]) LANGUAGE sql
+      AS 'SELECT g, ARRAY[g::text] FROM generate_series(1, most) g';
+    CREATE FUNCTION shop.recent() RETURNS SETOF shop.orders LANGUAGE sql AS 'SELECT * FROM shop.orders';
     CREATE VIEW shop.cheap AS SELECT id, item FROM shop.orders WHERE price < 5`);
 });
 after(async () => {
@@ -128,6 +131,10 @@ const bought: string | null = await typed.call('shop.buy', { item: 'tea', n: 1 }
 await typed.call('shop.buy', { item: 'tea', n: 'one' }); // wrong
 await typed.call('shop.buy', { item: 'tea' }); // wrong
 await typed.call('shop.orders', {}); // wrong
+const sizes: { n: number | null; 'a "tag"': string[] | null }[] = await typed.callRows('shop.sizes', {});
+const recent: { price: string | null; at: Date | null }[] = await typed.callRows('shop.recent', {});
+await typed.callRows('shop.sizes', { most: 'two' }); // wrong
+(await typed.callRows('shop.sizes', { most: 1 }))[0]!.missing; // wrong
 typed.watch('shop.buy()'); // wrong
 
 // A typed client still accepts any SQL, including computed strings.
@@ -221,4 +228,10 @@ test('invalid queries and options are reported with an exit status and a message
   assert.match(fail('--namespace', 'shop'), /^2 .*are options of kalam types/);
   assert.match(fail('types', '--namespace', 'nope'), /^1 .*namespace "nope" has no tables/);
   assert.match(fail('types', '-o', 'no/such/folder.ts'), /^1 .*No such file/s);
+});
+
+test('a function that returns rows can be called, and has a Python model', async () => {
+  assert.deepEqual(await client.callRows('shop.sizes', { most: 1 }), [{ n: 1, 'a "tag"': ['1'] }]);
+  assert.deepEqual(await client.callRows('shop.sizes', { most: 0 }), []);
+  assert.match(types('--format', 'python'), /ShopSizesRow = TypedDict\([^)]*"n": int \| None,[^)]*list\[str\]/);
 });

@@ -3,6 +3,7 @@
  *
  * With --watch, it checks again every second and rewrites the output if anything has changed. */
 #include "cli/types.h"
+#include "types/array.h"
 
 #include <errno.h>
 #include <stdlib.h>
@@ -140,6 +141,65 @@ static enum kl_rc read_tables(struct work *w, struct kl_err *err) {
 
 /* ---- functions ---- */
 
+/* Returns the definition of a nullable column. It has no data type if the SQL type is user-defined. */
+static json_t *new_column(struct kl_slice name, struct kl_slice sql_type) {
+    json_t *column = json_pack("{ss%sb}", "column_name", name.ptr, name.len, "is_nullable", true);
+    bool is_array = sql_type.len > 2 && sql_type.ptr[sql_type.len - 1] == ']';
+    struct kl_type type;
+    sql_type.len -= is_array ? 2 : 0;
+    if (kl_type_parse(sql_type, &type, &(struct kl_err){0}) == KL_OK) {
+        struct kl_buf json = {0};
+        kl_type_json_name(is_array ? kl_array_type(type) : type, &json);
+        json_object_set_new(column, "data_type", json_loadb(json.data, json.len, JSON_DECODE_ANY, NULL));
+        kl_buf_deinit(&json);
+    }
+    return column;
+}
+
+/* Parses the columns of a result type such as TABLE("id" int4, "body" text). Returns NULL if it has none. */
+static json_t *result_columns(const char *result) {
+    const char *at = strstr(result, "(\"");
+    json_t *columns = at != NULL ? json_array() : NULL;
+    while (at != NULL) {
+        struct kl_buf name = {0};
+        for (at = strchr(at, '"') + 1; *at != '\0' && (*at != '"' || at[1] == '"'); at += *at == '"' ? 2 : 1) {
+            kl_buf_putc(&name, *at);
+        }
+        const char *next = strstr(at, ", \""), *end = next != NULL ? next : strrchr(at, ')');
+        if (end != NULL) {
+            struct kl_slice type = kl_slice_trim(kl_slice(at + 1, (size_t)(end - at) - 1));
+            json_array_append_new(columns, new_column(kl_buf_view(&name), type));
+        }
+        kl_buf_deinit(&name);
+        at = next;
+    }
+    return columns;
+}
+
+static bool has_row_type(const struct kl_types *t, const char *name) {
+    const char *key;
+    json_t *function;
+    bool exists = false;
+    for (size_t i = 0; i < t->n_tables; i++) {
+        exists |= strcmp(t->tables[i].type, name) == 0;
+    }
+    json_object_foreach(t->functions, key, function) {
+        exists |= kl_slice_eq_str(kl_slice_str(kl_types__result(function).type), name);
+    }
+    return exists;
+}
+
+/* Returns an unused name for the type of a function's rows, such as ShopSearchRow. The caller frees it. */
+static char *name_result_type(const struct kl_types *t, const char *ns, const char *function) {
+    kl_autofree char *qualified = kl_xprintf("%s.%s_row", ns, function);
+    kl_autofree char *variable = kl_types__variable(qualified);
+    char *name = kl_types__type(variable);
+    while (has_row_type(t, name)) {
+        name = append_underscore(name);
+    }
+    return name;
+}
+
 /* Fetches the functions that can be called with named arguments. There are none if the account may not read
  * system.routines, or the server is too old to describe them. */
 static enum kl_rc read_functions(struct work *w, struct kl_err *err) {
@@ -161,8 +221,11 @@ static enum kl_rc read_functions(struct work *w, struct kl_err *err) {
         const char *type = json_string_value(kl_cli__cell_of(result, row, "result_type"));
         if (ns && name && arguments && type && strcmp(type, "trigger") != 0 && is_wanted(w->cli, ns)) {
             char *key = kl_xprintf("%s.%s()", ns, name);
+            json_t *columns = result_columns(type);
+            kl_autofree char *row_type = columns != NULL ? name_result_type(&w->types, ns, name) : NULL;
             json_object_set_new(w->types.functions, key,
-                json_pack("{soss}", "arguments", json_loads(arguments, 0, NULL), "result", type));
+                json_pack("{so ss so* ss*}", "arguments", json_loads(arguments, 0, NULL), "result", type, "columns",
+                    columns, "type", row_type));
             free(key);
         }
     }
@@ -364,7 +427,7 @@ static enum kl_rc write_types(struct work *w, uint64_t *seen, struct kl_err *err
     const char *path = w->cli->options.types.output;
     struct kl_buf out = {0};
     KL_TRY(read_tables(w, err));
-    if (w->cli->options.types.format == KL_TYPES_TS) {
+    if (w->cli->options.types.format == KL_TYPES_TS || w->cli->options.types.format == KL_TYPES_PYTHON) {
         KL_TRY(read_functions(w, err));
     }
     for (size_t i = 0; i < w->cli->options.types.n_queries; i++) {

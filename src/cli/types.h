@@ -30,9 +30,16 @@ struct kl_types {
     size_t n_tables;
     struct kl_types_query *queries; /* sorted by SQL text */
     size_t n_queries;
-    json_t *functions;  /* maps "ns.name()" to {"arguments": {name: type}, "result": type}; may be NULL */
+    /* Maps "ns.name()" to {"arguments": {name: type}, "result": type}, and may be NULL. A function that returns rows
+     * also has "columns", like those of a table, and "type", which is the name of their generated type. */
+    json_t *functions;
     const char *bigint; /* TypeScript type for BIGINT: "string", "bigint" or "number" */
 };
+/* Describes the result of a function as a table, which borrows from it. `columns` is NULL for a single value. */
+static inline struct kl_types_table kl_types__result(const json_t *function) {
+    return (struct kl_types_table){.type = (char *)json_string_value(json_object_get(function, "type")),
+        .columns = json_object_get(function, "columns")};
+}
 /* Appends TypeScript declarations for the tables and queries. */
 void kl_types__typescript(const struct kl_types *t, struct kl_buf *out);
 /* Appends a JSON Schema document with one definition per table. */

@@ -185,7 +185,7 @@ static const char *type_named(const char *name, const char *bigint) {
         {"bytea", "Uint8Array"}, {"text", "string"}, {"varchar", "string"}, {"bpchar", "string"}, {"uuid", "string"},
         {"numeric", "string"}, {"date", "string"}, {"time", "string"}, {"inet", "string"}};
     for (size_t i = 0; i < KL_LEN(types); i++) {
-        if (strcmp(name, types[i][0]) == 0) {
+        if (kl_slice_eq_str(kl_slice(name, strcspn(name, " ")), types[i][0])) {
             return types[i][1];
         }
     }
@@ -200,11 +200,16 @@ static void put_functions(const struct kl_types *t, struct kl_buf *out) {
         json_t *arguments = json_object_get(function, "arguments");
         kl_buf_puts(out, "  ");
         kl_types__quoted(out, key);
-        kl_buf_printf(
-            out, ": { row: { result: %s | null }; new: {", type_named(text_of(function, "result"), t->bigint));
+        if (kl_types__result(function).columns != NULL) {
+            kl_buf_printf(out, ": { row: { rows: %s[] }; new: {", text_of(function, "type"));
+        } else {
+            kl_buf_printf(
+                out, ": { row: { result: %s | null }; new: {", type_named(text_of(function, "result"), t->bigint));
+        }
         json_object_foreach(arguments, name, type) {
             kl_buf_putc(out, ' ');
             kl_types__key(out, name);
+            kl_buf_puts(out, strstr(text_of(arguments, name), " DEFAULT") != NULL ? "?" : "");
             kl_buf_printf(out, ": %s | null;", type_named(text_of(arguments, name), t->bigint));
         }
         kl_buf_puts(out, " } };\n");
@@ -278,6 +283,7 @@ static void put_queries(const struct kl_types *t, struct kl_buf *out) {
     }
 }
 
+/* Returns true if a generated type refers to FileRef. */
 static bool has_files(const struct kl_types *t) {
     size_t i;
     json_t *column;
@@ -287,6 +293,13 @@ static bool has_files(const struct kl_types *t) {
     }
     for (size_t k = 0; k < t->n_queries; k++) {
         json_array_foreach(t->queries[k].schema, i, column) { has |= kl_cli__column_type(column).id == KL_T_FILE; }
+    }
+    const char *key;
+    json_t *function;
+    json_object_foreach(t->functions, key, function) {
+        json_array_foreach(kl_types__result(function).columns, i, column) {
+            has |= kl_cli__column_type(column).id == KL_T_FILE;
+        }
     }
     return has;
 }
@@ -302,6 +315,15 @@ void kl_types__typescript(const struct kl_types *t, struct kl_buf *out) {
         if (!kl_types__is_view(&t->tables[i])) {
             put_new(t, &t->tables[i], out);
         } else {
+            kl_buf_putc(out, '\n');
+        }
+    }
+    const char *key;
+    json_t *function;
+    json_object_foreach(t->functions, key, function) {
+        const struct kl_types_table result = kl_types__result(function);
+        if (result.columns != NULL) {
+            put_table(t, &result, out);
             kl_buf_putc(out, '\n');
         }
     }

@@ -132,6 +132,14 @@ void kl_types__python(const struct kl_types *t, struct kl_buf *out) {
     for (size_t i = 0; i < t->n_tables; i++) {
         put_table(&m, &t->tables[i]);
     }
+    const char *key;
+    json_t *function;
+    json_object_foreach(t->functions, key, function) {
+        const struct kl_types_table result = kl_types__result(function);
+        if (result.columns != NULL) {
+            put_table(&m, &result);
+        }
+    }
 
     const char *previous = "";
     kl_buf_puts(out, "# Written by `kalam types`; do not edit.");

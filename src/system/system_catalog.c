@@ -77,20 +77,19 @@ static void put_sequences(struct kl__sys *r) {
 
 /* ---- functions and triggers ---- */
 
-/* Appends the column `arguments` of a function. */
-static void put_arguments(struct kl__sys *r, const struct kl_function *f) {
-    struct kl_function_header header;
-    struct kl_err ignored;
+/* Appends the column `arguments` of a function. The type of an optional argument is followed by DEFAULT. */
+static void put_arguments(struct kl__sys *r, const struct kl_function_header *h) {
     struct kl_buf json = {0};
-    bool has_names = kl_sql_function_header(f->definition, r->arena, &header, &ignored) == KL_OK;
+    bool has_names = true;
     kl_buf_putc(&json, '{');
-    for (size_t i = 0; has_names && i < header.n_arguments; i++) {
-        struct kl_slice name = kl_slice_str(header.names[i]);
+    for (size_t i = 0; has_names && i < h->n_arguments; i++) {
+        struct kl_slice name = kl_slice_str(h->names[i]);
         has_names = name.len > 0;
         kl_buf_puts(&json, i > 0 ? "," : "");
         kl_json_str(&json, name);
         kl_buf_putc(&json, ':');
-        kl_json_str(&json, kl_slice_str(header.types[i]));
+        kl_autofree char *type = kl_xprintf("%s%s", h->types[i], i + h->n_defaults >= h->n_arguments ? " DEFAULT" : "");
+        kl_json_str(&json, kl_slice_str(type));
     }
     kl_buf_putc(&json, '}');
     if (has_names) {
@@ -99,6 +98,59 @@ static void put_arguments(struct kl__sys *r, const struct kl_function *f) {
         kl__sys_null(r, KL_T_JSON);
     }
     kl_buf_deinit(&json);
+}
+
+/* Appends the quoted name of the column at `position`, which follows either a parenthesis or a comma. */
+static void put_result_column(size_t position, const char *name, struct kl_buf *out) {
+    kl_buf_puts(out, position == 0 ? "(" : ", ");
+    kl_name_to_sql(kl_slice_str(name), out);
+    kl_buf_putc(out, ' ');
+}
+
+/* Appends a function's result type. A set is written as TABLE("name" type, ...), and a single row as ROW(...). */
+static void put_result(
+    const struct kl_cat *cat, struct kl_qualified name, const struct kl_function_header *h, struct kl_buf *out) {
+    bool may_be_table = h->n_outputs <= 1 && strstr(h->result, "[]") == NULL;
+    const struct kl_table *t = may_be_table ? kl_sql_signature_table(cat, name.ns, h->result) : NULL;
+    if (t == NULL && !kl_function_returns_rows(h)) {
+        kl_buf_puts(out, h->result);
+        return;
+    }
+
+    size_t n = 0;
+    kl_buf_puts(out, h->returns_set ? "TABLE" : "ROW");
+    for (; t != NULL && n < t->n_cols; n++) {
+        put_result_column(n, t->cols[n].name, out);
+        kl_type_sql_name(t->cols[n].type, out);
+    }
+    for (size_t i = 0; t == NULL && i < h->n_parameters; i++) {
+        const struct kl_function_parameter *p = &h->parameters[i];
+        if (kl_parameter_is_output(p)) {
+            kl_autofree char *unnamed = h->n_outputs > 1 ? kl_xprintf("column%zu", n + 1) : kl_xstrdup(name.name);
+            put_result_column(n++, p->name[0] != '\0' ? p->name : unnamed, out);
+            kl_buf_puts(out, p->type);
+        }
+    }
+    if (n == 0) {
+        put_result_column(0, name.name, out);
+        kl_buf_puts(out, h->result);
+    }
+    kl_buf_putc(out, ')');
+}
+
+/* Appends the columns `arguments` and `result_type` of a function. */
+static void put_signature(struct kl__sys *r, const char *ns, const struct kl_function *f) {
+    struct kl_function_header header;
+    if (kl_sql_function_header(f->definition, r->arena, &header, &(struct kl_err){0}) != KL_OK) {
+        kl__sys_null(r, KL_T_JSON);
+        kl__sys_copy(r, KL_T_TEXT, kl_slice_str(f->result));
+        return;
+    }
+    struct kl_buf result = {0};
+    put_arguments(r, &header);
+    put_result(r->cat, (struct kl_qualified){ns, f->name}, &header, &result);
+    kl__sys_buf(r, KL_T_TEXT, &result);
+    kl_buf_deinit(&result);
 }
 
 /* Lists the functions, and then the triggers. */
@@ -112,8 +164,7 @@ static void put_routines(struct kl__sys *r) {
             kl__sys_null(r, KL_T_TEXT);
             kl_sql_print_function(r->cat, ns->name, &ns->functions->all[k], &text);
             kl__sys_buf(r, KL_T_TEXT, &text);
-            put_arguments(r, &ns->functions->all[k]);
-            kl__sys_copy(r, KL_T_TEXT, kl_slice_str(ns->functions->all[k].result));
+            put_signature(r, ns->name, &ns->functions->all[k]);
         }
     }
     for (size_t i = 0; i < kl_cat_n_tables(r->cat); i++) {

@@ -3,7 +3,15 @@
 import type { Core } from './core.js';
 import { newKey, type RequestOptions } from './http.js';
 import type { Column, SqlError, SqlRequest, SqlResponse, SqlResult } from './messages.js';
-import type { AnyTables, FunctionArguments, FunctionName, FunctionResult, TableName, Tables } from './schema.js';
+import type {
+  AnyTables,
+  FunctionArguments,
+  FunctionName,
+  FunctionResult,
+  FunctionRows,
+  TableName,
+  Tables,
+} from './schema.js';
 import { quote, quoteTable, tableParts } from './statements.js';
 import { inTransaction, type TransactionOptions } from './transaction.js';
 import { toColumnValues, wrapper, type JsonValue, type RowData } from './values/cell.js';
@@ -79,6 +87,12 @@ export interface QueryCalls<S extends Tables<S> = AnyTables> {
     args: FunctionArguments<S, Name>,
     options?: RequestOptions,
   ): Promise<FunctionResult<S, Name>>;
+  /** Works like `call`, for a function that returns a set or a row. Returns the rows as plain objects. */
+  callRows<Name extends FunctionName<S>>(
+    name: Name,
+    args: FunctionArguments<S, Name>,
+    options?: RequestOptions,
+  ): Promise<FunctionRows<S, Name>>;
   /** Inserts one row. Properties that are undefined are omitted, so their columns get their defaults. */
   insert<Name extends TableName<S>>(table: Name, row: S[Name]['new'], options?: RequestOptions): Promise<Reply>;
   /** Updates the row whose column `id` has this value. Rejects with a `TypeError` if `changes` is empty. */
@@ -177,6 +191,13 @@ export function createQueryCalls<S extends Tables<S>>(
   const read = <T>(schema: readonly Column[]) => plain<T>(schema, options);
   const queryAll: QueryCalls['queryAll'] = (...call) => rows(wrapper, query(...call));
 
+  /** Runs the query that `select` builds from the SQL of a function call. */
+  function invoke<T>(select: (call: string) => string, name: string, args: unknown, more?: RequestOptions) {
+    const values = toColumnValues(args as object);
+    const sql = select(`${quoteTable(name)}(${Object.keys(values).map((key, i) => `${quote(key)} => $${i + 1}`)})`);
+    return rows(read<T>, send({ sql, params: Object.values(values), json_strings: true }, { ...more, isCall: true }));
+  }
+
   function contextOf(table: string) {
     const parts = tableParts(table);
     return { baseUrl: servers.url, namespace: parts.at(-2) ?? namespace, table: parts.at(-1)! };
@@ -206,12 +227,8 @@ export function createQueryCalls<S extends Tables<S>>(
       return query(`EXECUTE AS USER '${user.trim().replaceAll("'", "''")}' STRICT (${sql}\n)`, params, more);
     },
 
-    async call(name, args, more) {
-      const values = toColumnValues(args as object);
-      const sql = `SELECT ${quoteTable(name)}(${Object.keys(values).map((key, i) => `${quote(key)} => $${i + 1}`)}) r`;
-      const request = { sql, params: Object.values(values), json_strings: true };
-      return (await rows(read<{ r: never }>, send(request, { ...more, isCall: true })))[0]!.r;
-    },
+    call: async (...call) => (await invoke<{ r: never }>((f) => `SELECT ${f} r`, ...call))[0]!.r,
+    callRows: async (...call) => (await invoke((f) => `SELECT * FROM ${f}`, ...call)) as never,
 
     insert: async (table, row, more) => write('insert', table, row, {}, more),
     update: async (table, id, changes, more) => write('update', table, changes, { id }, more),

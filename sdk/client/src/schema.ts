@@ -5,7 +5,7 @@
 
 /**
  * Maps each table name to the type of its rows (`row`) and the type that an INSERT accepts (`new`). The key of a
- * function ends in `()`. Its `new` has the arguments, and its `row` has the member `result`.
+ * function ends in `()`. Its `new` has the arguments, and its `row` has the member `result` or `rows`.
  */
 export type Tables<S> = { [Name in keyof S]: { row: object; new: object } };
 
@@ -20,6 +20,8 @@ export type FunctionArguments<S, Name extends string> =
   S extends Record<`${Name}()`, { new: infer Arguments }> ? Arguments : object;
 export type FunctionResult<S, Name extends string> =
   S extends Record<`${Name}()`, { row: { result: infer Result } }> ? Result : unknown;
+export type FunctionRows<S, Name extends string> =
+  S extends Record<`${Name}()`, { row: { rows: infer Rows } }> ? Rows : Record<string, unknown>[];
 
 /**
  * A string that can be SQL. If the schema is known, a string without whitespace is excluded, because it would be a

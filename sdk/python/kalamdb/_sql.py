@@ -47,6 +47,11 @@ def _insert_sql(table: str, columns: Iterable[str]) -> str:
     return f"INSERT INTO {_qualified(table)} ({', '.join(names)}) VALUES ({markers})"
 
 
+def _call_sql(function: str, arguments: Iterable[str]) -> str:
+    named = ", ".join(f"{quote(name)} => ${i + 1}" for i, name in enumerate(arguments))
+    return f"{_qualified(function)}({named})"
+
+
 def statement(sql: str, params: Sequence[object], user: str | None) -> Json:
     """Returns a statement in the format of the HTTP API, which runs as `user` unless that is None."""
     values = [to_param(value) for value in params]
@@ -89,8 +94,11 @@ class AsyncQueries(ABC):
 
     async def call(self, function: str, /, **arguments: object) -> Any:
         """Calls an SQL function with named arguments, and returns its result."""
-        named = ", ".join(f"{quote(name)} => ${i + 1}" for i, name in enumerate(arguments))
-        return await self.value(f"SELECT {_qualified(function)}({named})", *arguments.values())
+        return await self.value(f"SELECT {_call_sql(function, arguments)}", *arguments.values())
+
+    async def call_rows(self, function: str, model: type[Model] | None = None, /, **arguments: object) -> list[Model]:
+        """Calls an SQL function that returns a set or a row. Returns dicts or instances of `model`."""
+        return await self.sql(f"SELECT * FROM {_call_sql(function, arguments)}", *arguments.values(), model=model)
 
 
 class Attempt:

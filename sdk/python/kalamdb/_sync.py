@@ -94,6 +94,7 @@ class Queries:
     execute = _blocking(AsyncQueries.execute)
     insert = _blocking(AsyncQueries.insert)
     call = _blocking(AsyncQueries.call)
+    call_rows = _blocking(AsyncQueries.call_rows)
 
 
 class Transaction(Queries):

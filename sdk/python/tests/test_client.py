@@ -179,6 +179,8 @@ def test_batches_and_functions(admin: Kalam, table: str) -> None:
         f"CREATE FUNCTION {table}_f(n BIGINT) RETURNS BIGINT LANGUAGE sql AS 'SELECT n + count(*) FROM {table}'"
     )
     assert admin.call(f"{table}_f", n=10) == 12
+    admin.execute(f"CREATE FUNCTION {table}_r(model INT) RETURNS TABLE (n INT) LANGUAGE sql AS 'VALUES (1), (model)'")
+    assert admin.call_rows(f"{table}_r", model=2) == [{"n": 1}, {"n": 2}]
 
 
 async def test_opentelemetry(proxy: Proxy) -> None:
