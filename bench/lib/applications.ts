@@ -174,7 +174,7 @@ export const WORKLOADS: Record<string, Workload> = {
 };
 
 /** Starts KalamDB with the workload's tables. They are archived now, which would otherwise happen after a minute. */
-export async function startKalamDB(workload: Workload, binary = releaseBinary) {
+export async function startKalamDB(workload: Pick<Workload, 'setUp'>, binary = releaseBinary) {
   const config = { 'flush.default_row_limit': FLUSH_ROWS, 'flush.default_time_interval': 3600 };
   const server = await Server.start({ binary, config });
   await server.createUser('postgres', 'dba');
@@ -193,7 +193,7 @@ export async function startKalamDB(workload: Workload, binary = releaseBinary) {
 }
 
 /** Starts PostgreSQL with the workload's tables. */
-export async function startPostgres(workload: Workload) {
+export async function startPostgres(workload: Pick<Workload, 'setUp'>) {
   const { peer: server, port } = await startPeer();
   const target = { isKalamDB: false, port, admin: await Wire.connect(server.socket, { user: 'postgres' }), server };
   await workload.setUp(target);

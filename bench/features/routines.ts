@@ -1,0 +1,41 @@
+// Measures a PL/pgSQL loop with 10,000 inserts in KalamDB and PostgreSQL. The target is 1.5 times PostgreSQL's time.
+//
+//   make bench NAME=routines
+import assert from 'node:assert/strict';
+import { startKalamDB, startPostgres, type Target } from '../lib/applications.js';
+import { median } from '../lib/compare.js';
+
+const ROWS = 10_000;
+const ROUNDS = 9;
+const LOOP = `FOR i IN 1..${ROWS} LOOP INSERT INTO lines (n, body) VALUES (i, 'line ' || i); END LOOP;`;
+const FORMS = {
+  'DO block': `DO $$ BEGIN ${LOOP} END $$`,
+  'call as a statement': 'SELECT fill()',
+  'call in an expression': 'SELECT fill() + 1',
+};
+
+const setUp = ({ admin }: Target) =>
+  admin.rows(`CREATE TABLE lines (id BIGSERIAL PRIMARY KEY, n INT, body TEXT);
+    CREATE FUNCTION fill() RETURNS INT LANGUAGE plpgsql AS $$ BEGIN ${LOOP} RETURN 0; END $$`);
+const targets = await Promise.all([startKalamDB({ setUp }), startPostgres({ setUp })]);
+
+for (const [title, sql] of Object.entries(FORMS)) {
+  const times = targets.map((): number[] => []);
+  for (let round = 0; round < ROUNDS; round++) {
+    for (const [i, { admin }] of targets.entries()) {
+      const start = performance.now();
+      await admin.rows(sql);
+      times[i]!.push(performance.now() - start);
+    }
+  }
+  const [ours, theirs] = [median(times[0]!), median(times[1]!)];
+  console.log(
+    `${title}: ${ours.toFixed(1)} ms, PostgreSQL ${theirs.toFixed(1)} ms, ratio ${(ours / theirs).toFixed(2)}`,
+  );
+}
+
+for (const { admin, server } of targets) {
+  assert.equal(Number(await admin.value('SELECT count(*) FROM lines')), ROWS * ROUNDS * Object.keys(FORMS).length);
+  admin.close();
+  await server.stop();
+}
