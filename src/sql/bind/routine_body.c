@@ -30,10 +30,10 @@ static enum kl_rc compile_sql_body(struct kl_compiler *c, bool is_void) {
         KL_TRY(kl_compiler__emit(c, returns_set ? KL_DO_RETURN_QUERY : KL_DO_STATEMENT, &in));
         char *plain; /* in PostgreSQL's syntax, which has no CURRENT_USER() */
         KL_TRY(kl_sql__plain_text(texts[i].text, c->arena, &plain, c->err));
-        KL_TRY(kl_compiler__sql(c, in, "", plain));
-        in->sets_found = false;
         in->discards_rows = is_void || i + 1 < n;
         in->targets = &c->routine->result;
+        KL_TRY(kl_compiler__sql(c, in, "", plain));
+        in->sets_found = false;
         in->n_targets = in->discards_rows ? 0 : 1;
     }
     return kl_compiler__emit(c, KL_DO_RETURN, &in);

@@ -446,6 +446,21 @@ static bool only_computes(PgQuery__ParseResult *tree) {
     return !has_subquery && kl_pg__is_bare_select(tree->stmts[0]->stmt);
 }
 
+static void note_call(void *ctx, ProtobufCMessage *m) { *(bool *)ctx |= !((PgQuery__FuncCall *)m)->agg_star; }
+
+/* Returns true for a query of which only the first row is used, if further rows could take locks or have effects. */
+static bool must_stop_at_first_row(const struct kl_instruction *in, PgQuery__ParseResult *tree) {
+    const PgQuery__Node *n = tree->stmts[0]->stmt;
+    if (in->op != KL_DO_STATEMENT || in->targets == NULL || in->discards_rows || in->rejects_many_rows ||
+        n->node_case != PG_QUERY__NODE__NODE_SELECT_STMT || kl_pg__is_bare_select(n) ||
+        n->select_stmt->limit_count != NULL) {
+        return false;
+    }
+    bool has_effects = n->select_stmt->n_locking_clause > 0;
+    kl_pg__each(tree, &pg_query__func_call__descriptor, note_call, &has_effects);
+    return has_effects;
+}
+
 /* Checks that the routine may contain the statement, and replaces its variables if it accepts parameters. */
 static enum kl_rc prepare_statement(struct kl_compiler *c, struct kl_instruction *in, PgQuery__ParseResult *tree) {
     KL_TRY(kl_compiler__check_statement(c, in, tree));
@@ -469,7 +484,10 @@ static enum kl_rc prepare_statement(struct kl_compiler *c, struct kl_instruction
     if (only_computes(tree)) {
         in->uses = NULL;
     }
-    return rc;
+    if (rc == KL_OK && must_stop_at_first_row(in, tree)) {
+        in->sql = kl_arena_printf(c->arena, "%s\nLIMIT 1", in->sql);
+    }
+    return in->sql != NULL ? rc : kl_sql__no_memory(c->err);
 }
 
 /* Binds the select list of an instruction, with the routine's variables as parameters. */

@@ -50,6 +50,7 @@ const queries = {
     'SELECT sum(logged(v))::int AS x FROM t WHERE id > 1',
     'SELECT logged(logged(1) + (SELECT min(v) FROM t)) AS x',
     'SELECT * FROM new_entry()',
+    'DO $$ DECLARE n INT; BEGIN SELECT logged(id) INTO n FROM t ORDER BY id FOR UPDATE; END $$',
     'SELECT entries(logged(1)) AS x',
     'INSERT INTO once VALUES (logged(20) + entries(0)) RETURNING id',
     'SELECT CASE WHEN id = 1 THEN logged(-1) END AS x FROM t ORDER BY id',
