@@ -4,12 +4,15 @@
  * kl_fail(err, rc, "open: %s", err->msg). A message that does not fit is truncated at a character boundary, because it
  * is sent to clients as JSON and must remain valid UTF-8. There is no shared state. Any thread. */
 #include "base/err.h"
+#include "base/err_custom.h"
 #include "base/internal.h"
 #include "base/text.h"
 
 #include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
+
+#define CUSTOM_SQLSTATE ((enum kl_err_field)'C')
 
 struct rc_info {
     const char *name, *wire;
@@ -48,7 +51,8 @@ const char *kl_err_sqlstate(const struct kl_err *err, enum kl_rc rc) {
         return rc_info(rc)->state;
     }
     KL_ASSERT((unsigned)err->state < KL_LEN(sqlstates));
-    return sqlstates[err->state];
+    struct kl_slice custom = kl_err_field(err, CUSTOM_SQLSTATE);
+    return custom.len > 0 ? custom.ptr : sqlstates[err->state];
 }
 
 enum kl_sqlstate kl_sqlstate_parse(struct kl_slice code) {
@@ -219,6 +223,22 @@ struct kl_slice kl_err_field(const struct kl_err *err, enum kl_err_field field) 
         }
     }
     return KL_S("");
+}
+
+bool kl_err_set_sqlstate(struct kl_err *err, struct kl_slice code) {
+    char text[6];
+    snprintf(text, sizeof text, "%.*s", KL_FMT(code));
+    if (code.len != 5 || strspn(text, "0123456789ABCDEFGHIJKLMNOPQRSTUVWXYZ") != 5) {
+        return false;
+    }
+    enum kl_sqlstate state = kl_sqlstate_parse(code);
+    if (err != NULL) {
+        err->state = state != KL_STATE_DEFAULT ? state : KL_STATE_RAISE_EXCEPTION;
+    }
+    if (state == KL_STATE_DEFAULT && strcmp(text, "00000") != 0) { /* an error cannot have the code for success */
+        add_field(err, CUSTOM_SQLSTATE, text);
+    }
+    return true;
 }
 
 void kl_err_set_constraint(struct kl_err *err, const char *ns, const char *table, const char *constraint) {

@@ -10,7 +10,8 @@ void kl_err_encode(const struct kl_err *err, enum kl_rc rc, struct kl_buf *out) 
     }
 
     /* The default SQLSTATE is omitted, because it must change if the receiver changes the result code. */
-    kl_buf_lstr(out, kl_slice_str(err->state != KL_STATE_DEFAULT ? kl_err_sqlstate(err, rc) : ""));
+    const struct kl_err condition = {.state = err->state}; /* a custom code is among the fields */
+    kl_buf_lstr(out, kl_slice_str(err->state != KL_STATE_DEFAULT ? kl_err_sqlstate(&condition, rc) : ""));
     kl_buf_u8(out, (uint8_t)err->mark);
     kl_buf_u8(out, err->is_syntax);
     kl_buf_varint(out, (uint32_t)err->position);

@@ -100,6 +100,32 @@ static enum kl_rc compile_execute(struct kl_pl *p) {
     return kl_pl__execute(p, KL_DO_STATEMENT, &in);
 }
 
+/* Compiles one item of GET STACKED DIAGNOSTICS. */
+static enum kl_rc compile_error_item(struct kl_pl *p, struct kl_pl_target *target) {
+    static const char *const tags[][2] = {{"returned_sqlstate", "C"}, {"message_text", "M"},
+        {"pg_exception_detail", "D"}, {"pg_exception_hint", "H"}, {"schema_name", "s"}, {"table_name", "t"},
+        {"column_name", "c"}, {"constraint_name", "n"}, {"pg_datatype_name", "d"}};
+    struct kl_instruction *in;
+    struct kl_compiler *c = p->c;
+    KL_TRY(kl_compiler__emit(c, KL_DO_ERROR_ITEM, &in));
+    for (size_t i = 0; in->text == NULL && i < KL_LEN(tags); i++) {
+        if (kl_pl__take(p, tags[i][0])) {
+            in->text = tags[i][1];
+        }
+    }
+    if (in->text == NULL) {
+        return kl_pl__is_at(p, "pg_exception_context pg_context") ? kl_pl__reject(p, "the call stack")
+                                                                  : kl_pl__syntax_error(p);
+    }
+    if (c->caught == NULL) {
+        kl_fail_state(c->err, KL_E_EXEC, KL_STATE_STACKED_DIAGNOSTICS_ACCESSED_WITHOUT_ACTIVE_HANDLER,
+            "GET STACKED DIAGNOSTICS requires an exception handler");
+        return kl_compiler__defer(c, in, KL_E_EXEC);
+    }
+    in->variable = c->caught->variable;
+    return kl_pl__set_targets(p, in, target);
+}
+
 /* Compiles GET DIAGNOSTICS. */
 static enum kl_rc compile_diagnostics(struct kl_pl *p) {
     bool is_stacked = kl_pl__is_at(p, "stacked");
@@ -110,7 +136,11 @@ static enum kl_rc compile_diagnostics(struct kl_pl *p) {
         struct kl_instruction *in;
         KL_TRY(kl_pl__targets(p, &target));
         KL_TRY(target->next == NULL ? kl_pl__expect(p, ":= =") : kl_pl__syntax_error(p));
-        if (is_stacked || !kl_pl__take(p, "row_count")) {
+        if (is_stacked) {
+            KL_TRY(compile_error_item(p, target));
+            continue;
+        }
+        if (!kl_pl__take(p, "row_count")) {
             return kl_pl__reject(p, "GET DIAGNOSTICS other than ROW_COUNT");
         }
         KL_TRY(kl_compiler__emit(p->c, KL_DO_ROW_COUNT, &in));

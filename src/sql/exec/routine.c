@@ -2,6 +2,7 @@
 #include "sql/exec/routine_frame.h"
 #include "sql/exec/exec.h"
 #include "sql/exec/trigger_session.h"
+#include "base/err_custom.h"
 #include "base/steps_scope.h"
 
 #define DEPTH_MAX 64 /* maximum number of nested routines that run statements */
@@ -67,7 +68,6 @@ static enum kl_rc raise_message(struct kl_frame *f, const struct kl_routine_resu
     struct kl_slice condition =
         values[KL_RAISE_CONDITION].null ? KL_S("P0001") : kl_val_slice(&values[KL_RAISE_CONDITION]);
     const char *code = kl_routine_condition(condition);
-    enum kl_sqlstate state = kl_sqlstate_parse(code != NULL ? kl_slice_str(code) : condition);
     if (f->at->level != KL_RAISE_ERROR &&
         (f->at->level == KL_RAISE_LOG || f->notices == NULL || f->notices->len >= NOTICES_BYTES)) {
         return KL_OK;
@@ -84,11 +84,12 @@ static enum kl_rc raise_message(struct kl_frame *f, const struct kl_routine_resu
     enum kl_rc rc = KL_OK;
     if (f->at->level == KL_RAISE_NOTICE) {
         kl_buf_printf(f->notices, "%s%.*s", f->notices->len > 0 ? "\n" : "", KL_FMT(message));
-    } else if (state == KL_STATE_DEFAULT) {
-        rc = kl_fail(err, KL_E_UNSUPPORTED, "RAISE with the condition \"%.*s\" is not supported: %.*s",
-            KL_FMT(condition), KL_FMT(message));
     } else {
-        rc = kl_fail_state(err, KL_E_EXEC, state, "%.*s", KL_FMT(message));
+        rc = kl_fail(err, KL_E_EXEC, "%.*s", KL_FMT(message));
+        if (!kl_err_set_sqlstate(err, code != NULL ? kl_slice_str(code) : condition)) {
+            rc = kl_fail(err, KL_E_UNSUPPORTED, "RAISE with the condition \"%.*s\" is not supported: %.*s",
+                KL_FMT(condition), KL_FMT(message));
+        }
         if (!detail->null) {
             kl_err_set_detail(err, "%.*s", KL_FMT(kl_val_slice(detail)));
         }
@@ -210,6 +211,37 @@ static enum kl_rc step_loop(struct kl_frame *f, const struct kl_routine_result *
     return KL_OK;
 }
 
+/* Returns true if a handler's prefix matches a SQLSTATE. OTHERS excludes query_canceled and assert_failure. */
+static bool handles(const char *prefix, const char *code) {
+    return prefix[0] != '\0' ? strncmp(code, prefix, strlen(prefix)) == 0
+                             : strncmp(code, "57014", 5) != 0 && strncmp(code, "P0004", 5) != 0;
+}
+
+/* Returns the part of a caught error that has this tag in PostgreSQL's ErrorResponse. It borrows from the error. */
+static struct kl_slice error_item(const struct kl_err *caught, char tag) {
+    switch (tag) {
+    case 'C':
+        return kl_slice_str(kl_err_sqlstate(caught, caught->rc));
+    case 'M':
+        return kl_err_primary_message(caught);
+    case 'H':
+        return kl_slice_str(caught->hint);
+    case KL_ERR_NAMESPACE: {
+        struct kl_slice ns = kl_err_field(caught, KL_ERR_NAMESPACE);
+        return kl_slice_eq_str(ns, "default") ? KL_S("public") : ns;
+    }
+    default:
+        return kl_err_field(caught, (enum kl_err_field)tag);
+    }
+}
+
+static enum kl_rc assign_error_item(struct kl_frame *f, struct kl_err *err) {
+    struct kl_err caught; /* the variable's bytes may be unaligned */
+    memcpy(&caught, f->values[f->at->variable + 2].s, sizeof(caught));
+    struct kl_slice item = kl_arena_dup(f->arena, error_item(&caught, f->at->text[0]));
+    return item.ptr != NULL ? kl_routine_assign(f, f->at->targets[0], kl_val_text(item), err) : kl_sql__no_memory(err);
+}
+
 /* Implements kl_routine_step within the scope of its CPU budget. */
 static enum kl_rc step(struct kl_frame *f, const struct kl_routine_result *result, struct kl_err *err) {
     const struct kl_instruction *in = f->at, *next = in->next;
@@ -249,9 +281,12 @@ static enum kl_rc step(struct kl_frame *f, const struct kl_routine_result *resul
         next = NULL;
         break;
     case KL_DO_MATCH:
-        if (strncmp(f->values[in->variable].s, in->text, strlen(in->text)) == 0) {
+        if (handles(in->text, f->values[in->variable].s)) {
             next = in->jump;
         }
+        break;
+    case KL_DO_ERROR_ITEM:
+        KL_TRY(assign_error_item(f, err));
         break;
     case KL_DO_RERAISE:
         memcpy(err, f->values[in->variable + 2].s, sizeof(*err));

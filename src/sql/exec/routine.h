@@ -53,6 +53,8 @@ enum kl_instruction_op {
     KL_DO_CATCH,   /* starts the handlers; three variables from `variable` on receive SQLSTATE, SQLERRM and the error */
     KL_DO_MATCH,   /* continues at `jump` if the string in `variable` starts with `text` */
     KL_DO_RERAISE, /* raises the error that was caught into `variable` again */
+    /* stores the part of that error whose tag is `text` in the only target */
+    KL_DO_ERROR_ITEM,
     KL_DO_NO_CASE, /* fails because no branch of CASE applies */
     KL_DO_PREPARE, /* the values are the text and the parameters of the next instruction, which is dynamic */
 

@@ -289,8 +289,11 @@ static bool may_skip(const struct inserting *in, enum kl_rc rc) {
 static bool skip_row(struct inserting *in, size_t row) {
     struct kl__rejected_rows *f = in->dml->cmd->rejected_rows;
     KL_GROW(f->all, f->cap, f->n + 1);
-    f->all[f->n++] =
-        (struct kl__rejected_row){row, kl_err_sqlstate(in->dml->err, in->dml->err->rc), kl_xstrdup(in->dml->err->msg)};
+    /* A custom SQLSTATE is not a static string, so the code is stored after the message. */
+    const struct kl_err *err = in->dml->err;
+    char *message = kl_xprintf("%s %s", err->msg, kl_err_sqlstate(err, err->rc)), *end = message + strlen(err->msg);
+    *end = '\0';
+    f->all[f->n++] = (struct kl__rejected_row){row, end + 1, message};
     f->ended = f->n > f->max;
     if (f->ended) {
         f->last_error = *in->dml->err;

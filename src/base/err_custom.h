@@ -1,0 +1,11 @@
+/* SQLSTATEs that an application defines with RAISE. Such a code is stored among the fields of the error, so the result
+ * of kl_err_sqlstate then borrows from the error. Implemented in err.c. */
+#ifndef KL_BASE_ERR_CUSTOM_H
+#define KL_BASE_ERR_CUSTOM_H
+
+#include "base/err.h"
+
+/* Sets the SQLSTATE of err, directly after kl_fail. Returns false unless `code` has five digits or capital letters. */
+bool kl_err_set_sqlstate(struct kl_err *err, struct kl_slice code);
+
+#endif
