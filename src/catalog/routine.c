@@ -84,11 +84,25 @@ void kl_trigger_text(const struct kl_cat *cat, const struct kl_table *t, const s
     }
     kl_buf_puts(out, " ON ");
     put_qualified(cat, (struct kl_qualified){t->ns, t->name}, write_name, out);
+    kl_buf_puts(out, kl_trigger_has_transition(trigger) ? " REFERENCING" : "");
+    if (trigger->old_table[0] != '\0') {
+        kl_buf_puts(out, " OLD TABLE AS ");
+        write_name(trigger->old_table, out);
+    }
+    if (trigger->new_table[0] != '\0') {
+        kl_buf_puts(out, " NEW TABLE AS ");
+        write_name(trigger->new_table, out);
+    }
     kl_buf_puts(out, trigger->type & KL_TRIGGER_ROW ? " FOR EACH ROW" : " FOR EACH STATEMENT");
     if (trigger->when[0] != '\0') {
         kl_buf_printf(out, " WHEN (%s%s)", trigger->when, strstr(trigger->when, "--") != NULL ? "\n" : "");
     }
     kl_buf_puts(out, " EXECUTE FUNCTION ");
     put_qualified(cat, trigger->function, write_name, out);
-    kl_buf_puts(out, "()");
+    kl_buf_putc(out, '(');
+    for (size_t i = 0; i < trigger->n_arguments; i++) {
+        kl_buf_puts(out, i > 0 ? ", " : "");
+        kl_text_to_sql(kl_slice_str(trigger->arguments[i]), out);
+    }
+    kl_buf_putc(out, ')');
 }

@@ -10,6 +10,7 @@
 
 #define KL_FUNCTIONS_MAX 1000 /* maximum number of functions per namespace */
 #define KL_TRIGGERS_MAX 64    /* maximum number of triggers per table */
+#define KL_TRIGGER_ARGUMENTS_MAX 100
 
 struct kl_function {
     const char *name;
@@ -44,6 +45,9 @@ struct kl_trigger {
     const char *when;     /* SQL text of the WHEN condition; empty if absent */
     uint32_t *column_ids; /* columns of UPDATE OF */
     size_t n_columns;
+    const char **arguments;
+    size_t n_arguments;
+    const char *old_table, *new_table; /* names of the transition tables; empty if absent */
 };
 
 /* Returns the function with exactly this name, borrowed from the snapshot, or NULL. */
@@ -52,6 +56,10 @@ const struct kl_function *kl_cat_function(const struct kl_cat *cat, struct kl_qu
 const struct kl_trigger *kl_table_trigger(const struct kl_table *t, const char *name);
 /* Returns true if the trigger's UPDATE OF clause lists the column. */
 bool kl_trigger_lists_column(const struct kl_trigger *trigger, uint32_t column_id);
+/* Returns true if the trigger has a REFERENCING clause. */
+static inline bool kl_trigger_has_transition(const struct kl_trigger *trigger) {
+    return trigger->old_table[0] != '\0' || trigger->new_table[0] != '\0';
+}
 /* Appends an identifier as SQL. */
 typedef void kl_write_name(const char *name, struct kl_buf *out);
 /* Appends the statement that creates a function of the namespace `ns`. */

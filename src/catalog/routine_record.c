@@ -4,6 +4,7 @@
  *               | [for each function: u8 granted roles | u8 revoked roles]; omitted if all are 0
  *   triggers:   v count, each: s name | v type | s function's namespace | s function's name | s WHEN
  *               | v columns, each: u32 column ID; the type of a disabled trigger includes TRIGGER_DISABLED
+ *               | [s old table | s new table | v arguments, each: s value]; only if the type includes TRIGGER_INPUTS
  *
  * Any thread. */
 #include "catalog/routine.h"
@@ -22,6 +23,7 @@ static enum kl_rc decode_text(struct kl_reader *r, struct kl_arena *arena, const
 /* ---- triggers ---- */
 
 #define TRIGGER_DISABLED UINT64_C(1024)
+#define TRIGGER_INPUTS UINT64_C(2048)
 
 const struct kl_trigger *kl_table_trigger(const struct kl_table *t, const char *name) {
     for (size_t i = 0; i < t->n_triggers; i++) {
@@ -45,8 +47,10 @@ void kl_catalog__triggers_encode(struct kl_buf *out, const struct kl_table *t) {
     kl_buf_varint(out, t->n_triggers);
     for (size_t i = 0; i < t->n_triggers; i++) {
         const struct kl_trigger *trigger = &t->triggers[i];
+        bool has_inputs = trigger->n_arguments > 0 || kl_trigger_has_transition(trigger);
         kl_buf_lstr(out, kl_slice_str(trigger->name));
-        kl_buf_varint(out, trigger->type | (trigger->is_disabled ? TRIGGER_DISABLED : 0));
+        kl_buf_varint(
+            out, trigger->type | (trigger->is_disabled ? TRIGGER_DISABLED : 0) | (has_inputs ? TRIGGER_INPUTS : 0));
         kl_buf_lstr(out, kl_slice_str(trigger->function.ns));
         kl_buf_lstr(out, kl_slice_str(trigger->function.name));
         kl_buf_lstr(out, kl_slice_str(trigger->when));
@@ -54,7 +58,33 @@ void kl_catalog__triggers_encode(struct kl_buf *out, const struct kl_table *t) {
         for (size_t k = 0; k < trigger->n_columns; k++) {
             kl_buf_le32(out, trigger->column_ids[k]);
         }
+        if (has_inputs) {
+            kl_buf_lstr(out, kl_slice_str(trigger->old_table));
+            kl_buf_lstr(out, kl_slice_str(trigger->new_table));
+            kl_buf_varint(out, trigger->n_arguments);
+        }
+        for (size_t k = 0; k < trigger->n_arguments; k++) {
+            kl_buf_lstr(out, kl_slice_str(trigger->arguments[k]));
+        }
     }
+}
+
+/* Decodes the names of a trigger's transition tables, and its arguments. */
+static enum kl_rc decode_inputs(struct kl_reader *r, struct kl_arena *arena, struct kl_trigger *trigger) {
+    KL_TRY(decode_text(r, arena, &trigger->old_table));
+    KL_TRY(decode_text(r, arena, &trigger->new_table));
+    trigger->n_arguments = kl_read_varint(r);
+    if (trigger->n_arguments > KL_TRIGGER_ARGUMENTS_MAX) {
+        return KL_E_CORRUPT;
+    }
+    trigger->arguments = KL_ARENA_ARRAY(arena, const char *, trigger->n_arguments + 1);
+    if (trigger->arguments == NULL) {
+        return KL_E_TOO_LARGE;
+    }
+    for (size_t i = 0; i < trigger->n_arguments; i++) {
+        KL_TRY(decode_text(r, arena, &trigger->arguments[i]));
+    }
+    return KL_OK;
 }
 
 enum kl_rc kl_catalog__triggers_decode(struct kl_reader *r, struct kl_table *t) {
@@ -71,7 +101,8 @@ enum kl_rc kl_catalog__triggers_decode(struct kl_reader *r, struct kl_table *t) 
         KL_TRY(kl_catalog__name_decode(r, &t->arena, &trigger->name));
         uint64_t type = kl_read_varint(r);
         trigger->is_disabled = type & TRIGGER_DISABLED;
-        type &= ~TRIGGER_DISABLED;
+        bool has_inputs = type & TRIGGER_INPUTS;
+        type &= ~(TRIGGER_DISABLED | TRIGGER_INPUTS);
         KL_TRY(kl_catalog__name_decode(r, &t->arena, &trigger->function.ns));
         KL_TRY(kl_catalog__name_decode(r, &t->arena, &trigger->function.name));
         KL_TRY(decode_text(r, &t->arena, &trigger->when));
@@ -88,6 +119,10 @@ enum kl_rc kl_catalog__triggers_decode(struct kl_reader *r, struct kl_table *t) 
         }
         for (size_t k = 0; k < trigger->n_columns; k++) {
             trigger->column_ids[k] = kl_read_le32(r);
+        }
+        trigger->old_table = trigger->new_table = "";
+        if (has_inputs) {
+            KL_TRY(decode_inputs(r, &t->arena, trigger));
         }
     }
     t->triggers = list;

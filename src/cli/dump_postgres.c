@@ -241,7 +241,7 @@ static void put_definer(struct kl_buf *out, struct kl_slice name, const char *sq
 
 /* Appends a definition from system.routines. `definers` lists the SECURITY DEFINER functions. */
 static void put_routine(const struct kl_reply *definers, const char *sql, struct kl_buf *out) {
-    size_t i, length = strlen(sql), start = out->len;
+    size_t i, start = out->len;
     json_t *row;
     KL_DUMP_EACH_ROW(definers, i, row) {
         struct kl_buf name = {0};
@@ -249,10 +249,10 @@ static void put_routine(const struct kl_reply *definers, const char *sql, struct
         kl_buf_putc(&name, '.');
         kl_name_to_sql(kl_slice_str(kl_dump__text(definers, row, "proname")), &name);
         kl_autofree char *create = kl_xprintf("CREATE OR REPLACE FUNCTION %.*s(", KL_FMT(kl_buf_view(&name)));
-        kl_autofree char *execute = kl_xprintf(" EXECUTE FUNCTION %.*s()", KL_FMT(kl_buf_view(&name)));
+        kl_autofree char *execute = kl_xprintf(" EXECUTE FUNCTION %.*s(", KL_FMT(kl_buf_view(&name)));
         if (strncmp(sql, create, strlen(create)) == 0) {
             put_definer(out, kl_buf_view(&name), sql);
-        } else if (length > strlen(execute) && strcmp(sql + length - strlen(execute), execute) == 0) {
+        } else if (kl_slice_starts_with(kl_slice_str(sql), KL_S("CREATE TRIGGER ")) && strstr(sql, execute) != NULL) {
             put_disabled(out, "trigger", sql); /* a trigger runs its function without the EXECUTE privilege */
         }
         out->failed |= name.failed;

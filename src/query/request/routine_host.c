@@ -462,8 +462,8 @@ void kl__routine_host_end(struct kl__routine_host *host) {
 /* ---- AFTER triggers ---- */
 
 /* Runs the triggers of one event. */
-static enum kl_rc fire_event(
-    struct kl__run *r, const struct kl__trigger_event *event, struct kl_arena *arena, struct kl_err *err) {
+static enum kl_rc fire_event(struct kl__run *r, const struct kl__trigger_queue *queue,
+    const struct kl__trigger_event *event, struct kl_arena *arena, struct kl_err *err) {
     const struct kl_bound_trigger *trigger = event->triggers;
     for (uint64_t mask = event->mask; mask != 0; mask >>= 1, trigger = trigger->next) {
         if (!(mask & 1)) {
@@ -474,6 +474,7 @@ static enum kl_rc fire_event(
         KL_TRY(kl_deadline_check(&r->ctx.until, err));
         kl__eval_init(r, &(struct kl_bound){0}, arena, &ev);
         KL_TRY(kl_routine_start_trigger(&frame, trigger->body, &event->row, arena, err));
+        KL_TRY(kl__triggers_fill_tables(queue, event, &frame, err));
         KL_TRY(kl_routine_eval(&frame, &ev, err));
         kl_arena_reset(arena);
     }
@@ -495,7 +496,7 @@ static enum kl_rc fire_queue(struct kl__routine_host *host, const struct kl__tri
     host->trigger_depth++;
     host->is_between_statements = true;
     for (const struct kl__trigger_event *event = queue->first; rc == KL_OK && event != NULL; event = event->next) {
-        rc = fire_event(host->txn->run, event, &arena, err);
+        rc = fire_event(host->txn->run, queue, event, &arena, err);
     }
     host->is_between_statements = false;
     host->trigger_depth--;

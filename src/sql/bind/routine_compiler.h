@@ -21,6 +21,7 @@ struct kl_compiler {
     const char *ns;                          /* namespace of a stored function, or NULL */
     const struct kl_function_header *header; /* NULL for a WHEN condition */
     const struct kl_table *table;            /* table of a trigger; NULL while its function is only checked */
+    const struct kl_trigger *trigger;        /* the trigger whose function is compiled, or NULL */
     enum kl_trigger_type event;
     bool is_trigger, is_per_statement;
     bool runs_statements; /* true if no expression is bound in advance, because the body may run DDL */
@@ -52,6 +53,12 @@ enum kl_rc kl_sql__attach_statements(
 /* Compiles f, which may be NULL, as a trigger's function for c->event. If that fails, the routine raises the error when
  * the trigger fires. */
 enum kl_rc kl_compiler__trigger(struct kl_compiler *c, const struct kl_trigger *trigger, const struct kl_function *f);
+
+/* ---- trigger_inputs.c ---- */
+/* Declares the variables for the arguments and the transition tables of c->trigger, whose function is f. */
+enum kl_rc kl_compiler__trigger_inputs(struct kl_compiler *c, const struct kl_function *f);
+/* Replaces the transition tables in in->sql with expressions that read their variables. */
+enum kl_rc kl_compiler__transition_tables(struct kl_compiler *c, struct kl_instruction *in);
 
 /* ---- routine_sql.c ---- */
 /* Appends an instruction. */

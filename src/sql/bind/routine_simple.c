@@ -83,6 +83,9 @@ enum kl_rc kl_pl__execute(struct kl_pl *p, enum kl_instruction_op op, struct kl_
     }
 
     struct kl_instruction *in;
+    if (p->c->trigger != NULL && kl_trigger_has_transition(p->c->trigger)) {
+        return kl_pl__reject(p, "EXECUTE in a trigger with transition tables");
+    }
     KL_TRY(kl_compiler__emit(p->c, KL_DO_PREPARE, &in));
     KL_TRY(kl_pl__select(p, in, &list));
     KL_TRY(kl_compiler__emit(p->c, op, &in));

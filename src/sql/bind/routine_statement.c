@@ -105,7 +105,11 @@ enum kl_rc kl_compiler__trigger(struct kl_compiler *c, const struct kl_trigger *
     struct kl_function_header header;
     enum kl_rc rc;
     if (f != NULL && strcmp(f->result, "trigger") == 0) {
-        rc = kl_compiler__function(c, f, &header);
+        c->trigger = trigger;
+        rc = kl_compiler__trigger_inputs(c, f);
+        if (rc == KL_OK) {
+            rc = kl_compiler__function(c, f, &header);
+        }
         c->header = NULL;
     } else {
         rc = kl_fail_state(c->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_FUNCTION,

@@ -348,10 +348,60 @@ static enum kl_rc take_events(struct kl_parser *p, struct kl_trigger *trigger) {
     return columns.plan != NULL ? take_columns(&columns, trigger) : KL_OK;
 }
 
+/* Consumes the items that follow REFERENCING. */
+static enum kl_rc take_transition_tables(struct kl_parser *p, struct kl_trigger *trigger) {
+    unsigned events = trigger->type & (KL_TRIGGER_INSERT | KL_TRIGGER_UPDATE | KL_TRIGGER_DELETE);
+    if ((events & (events - 1)) != 0 || trigger->n_columns > 0) {
+        return kl_sql__unavailable(p->err, "REFERENCING with several events or with UPDATE OF");
+    }
+    do {
+        bool is_old = kl_sql__take(p, "old");
+        KL_TRY(kl_sql__need(p, is_old ? "table" : "new table"));
+        kl_sql__take(p, "as");
+        const char **name = is_old ? &trigger->old_table : &trigger->new_table;
+        bool is_repeated = **name != '\0';
+        KL_TRY(take_name(p, name));
+        if (is_repeated || strcmp(trigger->old_table, trigger->new_table) == 0) {
+            return kl_fail_state(p->err, KL_E_INVALID_SQL, KL_STATE_INVALID_OBJECT_DEFINITION,
+                "each transition table must have one name of its own");
+        }
+        if (trigger->type & KL_TRIGGER_BEFORE || events == (is_old ? KL_TRIGGER_INSERT : KL_TRIGGER_DELETE)) {
+            return kl_fail_state(p->err, KL_E_INVALID_SQL, KL_STATE_INVALID_OBJECT_DEFINITION,
+                "%s TABLE requires an AFTER trigger for UPDATE or %s", is_old ? "OLD" : "NEW",
+                is_old ? "DELETE" : "INSERT");
+        }
+    } while (kl_sql__at_word(p, "old") || kl_sql__at_word(p, "new"));
+    return KL_OK;
+}
+
+/* Consumes a trigger's arguments and the closing parenthesis. Names and numbers become strings. */
+static enum kl_rc take_trigger_arguments(struct kl_parser *p, struct kl_trigger *trigger) {
+    trigger->arguments = KL_ARENA_ARRAY(p->arena, const char *, KL_TRIGGER_ARGUMENTS_MAX);
+    if (trigger->arguments == NULL) {
+        return kl_sql__no_memory(p->err);
+    }
+    do {
+        if (trigger->n_arguments == KL_TRIGGER_ARGUMENTS_MAX) {
+            return kl_fail(p->err, KL_E_TOO_LARGE, "a trigger can have at most %d arguments", KL_TRIGGER_ARGUMENTS_MAX);
+        }
+        struct kl_slice text = p->tok.text;
+        if (p->tok.kind == KL_TOK_INT || p->tok.kind == KL_TOK_NUMBER) {
+            while (p->tok.kind == KL_TOK_INT && text.len > 1 && text.ptr[0] == '0') {
+                text = kl_slice_from(text, 1);
+            }
+            kl_sql__advance(p);
+        } else {
+            KL_TRY(p->tok.kind == KL_TOK_STRING ? kl_sql__take_string(p, &text) : kl_sql__take_spelled_name(p, &text));
+        }
+        KL_TRY(store_text(p, text, &trigger->arguments[trigger->n_arguments++]));
+    } while (kl_sql__take_punct(p, ','));
+    return kl_sql__need_punct(p, ')');
+}
+
 enum kl_rc kl_sql__parse_create_trigger(struct kl_parser *p) {
     KL_TRY(begin_definition(p, KL_PLAN_CREATE_TRIGGER));
     struct kl_trigger *trigger = &p->plan->routine->trigger;
-    *trigger = (struct kl_trigger){.when = ""};
+    *trigger = (struct kl_trigger){.when = "", .old_table = "", .new_table = ""};
     KL_TRY(take_name(p, &trigger->name));
     if (kl_sql__at_word(p, "instead")) {
         return kl_sql__unavailable(p->err, "an INSTEAD OF trigger");
@@ -364,8 +414,8 @@ enum kl_rc kl_sql__parse_create_trigger(struct kl_parser *p) {
     if (!(trigger->type & KL_TRIGGER_BEFORE) && strcmp(p->plan->table->ns, "dba") == 0) {
         return kl_sql__unavailable(p->err, "an AFTER trigger in the namespace dba"); /* the server writes there */
     }
-    if (kl_sql__at_word(p, "referencing")) {
-        return kl_sql__unavailable(p->err, "a trigger with REFERENCING");
+    if (kl_sql__take(p, "referencing")) {
+        KL_TRY(take_transition_tables(p, trigger));
     }
     if (kl_sql__take(p, "for each row") || kl_sql__take(p, "for row")) {
         trigger->type |= KL_TRIGGER_ROW;
@@ -373,6 +423,9 @@ enum kl_rc kl_sql__parse_create_trigger(struct kl_parser *p) {
         return kl_sql__unavailable(p->err, "a BEFORE trigger without FOR EACH ROW");
     } else if (!kl_sql__take(p, "for each statement")) {
         kl_sql__take(p, "for statement");
+    }
+    if (trigger->type & KL_TRIGGER_ROW && kl_trigger_has_transition(trigger)) {
+        return kl_sql__unavailable(p->err, "a row-level trigger with REFERENCING");
     }
     if (kl_sql__take(p, "when")) {
         struct kl_slice condition;
@@ -389,7 +442,7 @@ enum kl_rc kl_sql__parse_create_trigger(struct kl_parser *p) {
     KL_TRY(take_function(p, &trigger->function));
     KL_TRY(kl_sql__need_punct(p, '('));
     if (!kl_sql__take_punct(p, ')')) {
-        return kl_sql__unavailable(p->err, "a trigger with arguments");
+        KL_TRY(take_trigger_arguments(p, trigger));
     }
     KL_TRY(kl_sql__need_end(p));
     return kl_sql__check_new_trigger(p);

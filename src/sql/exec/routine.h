@@ -107,6 +107,7 @@ struct kl_routine {
     struct kl_time_settings time; /* the settings that the routine was compiled for */
     size_t found, result;         /* indexes of FOUND and of the variable that holds the return value */
     const char *search_path;      /* the namespace of SET search_path, or NULL */
+    size_t old_table, new_table;  /* indexes of the arrays that hold a trigger's transition tables, or 0 */
     bool is_definer;
     bool is_stable;  /* declared STABLE or IMMUTABLE, so it cannot write, and reads the caller's snapshot */
     bool needs_host; /* the routine, or a function that it calls, has an instruction without bound expressions */

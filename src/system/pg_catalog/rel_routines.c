@@ -1,5 +1,5 @@
-/* Describes user-defined functions and triggers. Like the queries of views, function bodies and WHEN conditions can
- * contain secrets, so only roles that may create views see them. */
+/* Describes user-defined functions and triggers. Like the queries of views, function bodies, WHEN conditions and
+ * trigger arguments can contain secrets, so only roles that may create views see them. */
 #include "sql/bind/routine.h"
 #include "system/pg_catalog/internal.h"
 
@@ -93,7 +93,14 @@ enum kl_rc kl__pg_fill_trigger(struct kl__pg_rows *r, struct kl_err *err) {
         }
         ROW(r, COL(oid, o->oid), COL(tgrelid, o->relation->oid), COL(tgname, o->name),
             COL(tgfoid, kl__pg_oid(function)), COL(tgtype, trigger->type),
-            COL(tgenabled, (char)(trigger->is_disabled ? 'D' : 'O')), COL(tgattr, kl__pg_numbers(r, columns, n)));
+            COL(tgenabled, (char)(trigger->is_disabled ? 'D' : 'O')), COL(tgattr, kl__pg_numbers(r, columns, n)),
+            COL(tgnargs, trigger->n_arguments));
+        if (trigger->old_table[0] != '\0') {
+            SET(r, COL(tgoldtable, trigger->old_table));
+        }
+        if (trigger->new_table[0] != '\0') {
+            SET(r, COL(tgnewtable, trigger->new_table));
+        }
     }
     return KL_OK;
 }
@@ -102,7 +109,8 @@ enum kl_rc kl__pg_call_trigger_definition(struct kl__pg_call *f) {
     int64_t oid;
     bool is_oid = kl_parse_i64(kl_val_slice(&f->args[0]), &oid);
     const struct kl__pg_object *o = is_oid ? kl__pg_by_oid(f->catalog, KL__PG_TRIGGER, (uint32_t)oid) : NULL;
-    f->is_null = o == NULL || (o->trigger->when[0] != '\0' && !kl__pg_sees_views(f->catalog));
+    f->is_null =
+        o == NULL || ((o->trigger->when[0] != '\0' || o->trigger->n_arguments > 0) && !kl__pg_sees_views(f->catalog));
     if (!f->is_null) {
         struct kl_trigger trigger = *o->trigger;
         const struct kl__pg_object *visible =

@@ -1,6 +1,8 @@
 /* Queues the events of AFTER triggers. See trigger_queue.h. */
 #include "sql/exec/trigger_session.h"
 #include "txn/dml/trigger_queue.h"
+#include "types/array.h"
+#include "types/composite.h"
 
 #define QUEUE_BYTES ((size_t)512 << 20)
 
@@ -43,21 +45,23 @@ static bool copy_row(struct kl__dml *d, const struct kl_val *vals, struct kl_val
     return true;
 }
 
-/* Evaluates the WHEN conditions of an event, and appends a copy of it to the queue if any trigger fires. */
+/* Evaluates the WHEN conditions of an event, and appends a copy of it to the queue if any trigger needs it. */
 static enum kl_rc add_event(struct kl__dml *d, struct kl__trigger_event event, bool is_row) {
     struct kl__trigger_queue *queue = d->cmd->triggers;
     struct kl_session session;
     struct kl_eval ev = d->ev;
     ev.session = kl_trigger_session(ev.session, d->table, &session);
     unsigned i = 0;
+    bool is_in_transition_table = false;
     for (const struct kl_bound_trigger *trigger = event.triggers; trigger != NULL; trigger = trigger->next, i++) {
         bool fires = false;
         if (trigger->is_per_row == is_row) {
             KL_TRY(kl_sql_test_trigger(trigger, &event.row, &ev, &fires, d->err));
         }
         event.mask |= (uint64_t)fires << i;
+        is_in_transition_table |= is_row && (trigger->body->old_table != 0 || trigger->body->new_table != 0);
     }
-    if (event.mask == 0) {
+    if (event.mask == 0 && !is_in_transition_table) {
         return KL_OK;
     }
 
@@ -90,14 +94,17 @@ static enum kl_rc add_event(struct kl__dml *d, struct kl__trigger_event event, b
 
 enum kl_rc kl__triggers_queue_row(struct kl__dml *d, const struct kl_val *old_vals, const struct kl_val *vals) {
     const struct kl_bound_trigger *triggers = d->after_insert;
+    enum kl_trigger_type type = KL_TRIGGER_INSERT;
     if (old_vals != NULL) {
+        type = vals != NULL ? KL_TRIGGER_UPDATE : KL_TRIGGER_DELETE;
         triggers = vals != NULL ? d->after_update : d->after_delete;
     }
     if (triggers == NULL) {
         return KL_OK;
     }
     const struct kl_trigger_row row = {.old_values = old_vals, .new_values = (struct kl_val *)vals};
-    return add_event(d, (struct kl__trigger_event){.triggers = triggers, .row = row}, true);
+    return add_event(
+        d, (struct kl__trigger_event){.triggers = triggers, .row = row, .table = d->table->id, .type = type}, true);
 }
 
 static enum kl_rc add_statement(struct kl__dml *d, const struct kl_bound_trigger *triggers, enum kl_trigger_type type) {
@@ -111,4 +118,30 @@ enum kl_rc kl__triggers_queue_statement(struct kl__dml *d) {
     KL_TRY(add_statement(d, d->after_delete, KL_TRIGGER_DELETE));
     KL_TRY(add_statement(d, d->after_update, KL_TRIGGER_UPDATE));
     return add_statement(d, d->after_insert, KL_TRIGGER_INSERT);
+}
+
+/* Builds the array of the old or new rows that have the table and the type of a statement-level event. */
+static enum kl_rc fill_table(const struct kl__trigger_queue *queue, const struct kl__trigger_event *statement,
+    struct kl_frame *f, size_t variable, struct kl_err *err) {
+    const struct kl_fields *fields = f->routine->variables[variable].column.type.fields;
+    struct kl_array_builder rows = {.arena = f->arena, .element = KL_T_RECORD};
+    kl_autofree struct kl_val *padded = kl_xcalloc(fields->n + 1, sizeof(*padded));
+    for (const struct kl__trigger_event *e = queue->first; e != NULL; e = e->next) {
+        const struct kl_val *values = variable == f->routine->old_table ? e->row.old_values : e->row.new_values;
+        if (values != NULL && e->table == statement->table && e->type == statement->type) {
+            struct kl_val record;
+            memcpy(padded, values, fields->n * sizeof(*padded));
+            KL_TRY(kl_record_build(fields, padded, f->arena, &record, err));
+            kl_array_add(&rows, &record);
+        }
+    }
+    return kl_array_finish(&rows, NULL, &f->values[variable], err);
+}
+
+enum kl_rc kl__triggers_fill_tables(const struct kl__trigger_queue *queue, const struct kl__trigger_event *event,
+    struct kl_frame *f, struct kl_err *err) {
+    if (f->routine->old_table != 0) {
+        KL_TRY(fill_table(queue, event, f, f->routine->old_table, err));
+    }
+    return f->routine->new_table != 0 ? fill_table(queue, event, f, f->routine->new_table, err) : KL_OK;
 }

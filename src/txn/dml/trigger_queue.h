@@ -12,8 +12,7 @@ struct kl__trigger_event {
     const struct kl_bound_trigger *triggers; /* borrowed from the statement's plan, or stored in the queue's arena */
     uint64_t mask;                           /* bit i is set if the i-th trigger fires */
     struct kl_trigger_row row;
-    /* only for statement-level events */
-    struct kl__trigger_event *previous_statement;
+    struct kl__trigger_event *previous_statement; /* only for statement-level events */
     uint32_t table;
     enum kl_trigger_type type;
 };
@@ -34,5 +33,8 @@ enum kl_rc kl__triggers_begin(const struct kl__dml *d);
 enum kl_rc kl__triggers_queue_row(struct kl__dml *d, const struct kl_val *old_vals, const struct kl_val *vals);
 /* Queues the statement-level triggers of a write that has written all of its rows. */
 enum kl_rc kl__triggers_queue_statement(struct kl__dml *d);
+/* Stores the queued rows in the transition tables, if any, of the trigger that the frame runs for `event`. */
+enum kl_rc kl__triggers_fill_tables(const struct kl__trigger_queue *queue, const struct kl__trigger_event *event,
+    struct kl_frame *f, struct kl_err *err);
 
 #endif

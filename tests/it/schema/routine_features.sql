@@ -20,3 +20,31 @@ CREATE FUNCTION pack(k int, l text, OUT d text) LANGUAGE plpgsql AS $$ DECLARE s
 SELECT pack(1, 'a'), pack(1, 'b'), pack(2, NULL)
 SELECT pack(1, 'b')
 DO $$ DECLARE m text; BEGIN GET STACKED DIAGNOSTICS m = MESSAGE_TEXT; END $$
+CREATE FUNCTION stamp_crate() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+  NEW.label := concat(NEW.label, '/', TG_NARGS, TG_ARGV[0], TG_ARGV[9], TG_ARGV::text); RETURN NEW; END $$
+CREATE TRIGGER stamp_a BEFORE INSERT ON crate FOR EACH ROW EXECUTE FUNCTION stamp_crate('it''s', Word, 007, 1.50, '')
+CREATE TRIGGER stamp_b BEFORE INSERT ON crate FOR EACH ROW EXECUTE FUNCTION stamp_crate()
+INSERT INTO crate VALUES (2) RETURNING label
+CREATE TABLE jar (id int PRIMARY KEY, crate int REFERENCES crate ON DELETE CASCADE, kg numeric(4,1), tags text[])
+CREATE TABLE jar_log (n serial PRIMARY KEY, what text)
+CREATE FUNCTION log_jars() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+  IF TG_OP = 'INSERT' THEN INSERT INTO jar_log (what) SELECT concat(count(*), '+', sum(added.kg)) FROM added;
+  ELSIF TG_OP = 'DELETE' THEN INSERT INTO jar_log (what) SELECT r::text FROM removed r ORDER BY id;
+  ELSE INSERT INTO jar_log (what) SELECT o.kg || '>' || added.kg FROM removed AS o JOIN added USING (id) ORDER BY id;
+  END IF; RETURN NULL; END $$
+CREATE TRIGGER jar_i AFTER INSERT ON jar REFERENCING NEW TABLE added EXECUTE FUNCTION log_jars()
+CREATE TRIGGER jar_u AFTER UPDATE ON jar REFERENCING NEW TABLE added OLD TABLE AS removed EXECUTE FUNCTION log_jars()
+CREATE TRIGGER jar_d AFTER DELETE ON jar REFERENCING OLD TABLE AS removed EXECUTE FUNCTION log_jars()
+CREATE TRIGGER bad AFTER INSERT ON jar REFERENCING OLD TABLE removed EXECUTE FUNCTION log_jars()
+CREATE TRIGGER bad AFTER INSERT OR UPDATE ON jar REFERENCING NEW TABLE added EXECUTE FUNCTION log_jars()
+CREATE TRIGGER bad AFTER UPDATE ON jar REFERENCING NEW TABLE a OLD TABLE a EXECUTE FUNCTION log_jars()
+INSERT INTO jar VALUES (1, 1, 1.5, '{a,b}'), (2, 2, 2, NULL)
+INSERT INTO jar SELECT * FROM jar WHERE false
+INSERT INTO jar VALUES (2, 2, 5), (3, 1, 7) ON CONFLICT (id) DO UPDATE SET kg = excluded.kg
+WITH a AS (INSERT INTO jar VALUES (4, 2, 1)) INSERT INTO jar VALUES (5, 2, 1)
+ALTER TABLE jar ADD COLUMN lid char(3) DEFAULT 'x'
+UPDATE jar SET kg = kg WHERE id < 3
+DELETE FROM crate WHERE id = 1
+SELECT what FROM jar_log ORDER BY n
+SELECT pg_get_triggerdef(oid), tgnargs, tgoldtable, tgnewtable FROM pg_trigger
+  WHERE tgname IN ('stamp_a', 'jar_u') ORDER BY tgname
