@@ -16,6 +16,7 @@
 #include "query/request/home.h"
 #include "sql/bind/routine_dynamic.h"
 #include "sql/expr/seq.h"
+#include "sql/exec/trigger_depth.h"
 #include "sql/statement/statement.h"
 #include "storage/shard/exclusive.h"
 #include "txn/dml/trigger_queue.h"
@@ -475,7 +476,8 @@ static enum kl_rc fire_event(struct kl__run *r, const struct kl__trigger_queue *
         kl__eval_init(r, &(struct kl_bound){0}, arena, &ev);
         KL_TRY(kl_routine_start_trigger(&frame, trigger->body, &event->row, arena, err));
         KL_TRY(kl__triggers_fill_tables(queue, event, &frame, err));
-        KL_TRY(kl_routine_eval(&frame, &ev, err));
+        kl_trigger_enter();
+        KL_TRY(kl_trigger_leave(kl_routine_eval(&frame, &ev, err)));
         kl_arena_reset(arena);
     }
     return KL_OK;

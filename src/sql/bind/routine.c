@@ -4,6 +4,7 @@
  * tables with different columns. */
 #include "sql/bind/routine_call.h"
 #include "sql/bind/routine_inline.h"
+#include "sql/exec/trigger_depth.h"
 #include "sql/expr/node.h"
 #include "auth/privilege.h"
 #include "base/steps_scope.h"
@@ -400,6 +401,12 @@ static enum kl_rc bind_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, con
 
 enum kl_rc kl_sql__bind_routine_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, const PgQuery__FuncCall *call,
     struct kl_expr **ret, struct kl_err *err) {
+    bool is_stored = b->ctx == NULL || b->in_definition;
+    if (!is_stored && call->n_args == 0 && kl_slice_eq_str(kl_sql__func_name(call), "pg_trigger_depth")) {
+        b->uses |= b->scope != NULL ? KL_USES_ROUTINE : 0; /* DuckDB must not run the query */
+        return kl_trigger_depth_call(&b->eb, ret, err);
+    }
+
     /* A definition does not depend on the objects in a function's body. */
     return bind_call(b, bind_expr, call, kl_uses__may_inline() ? CALL_OR_INLINE : CALL_SCALAR, ret, err);
 }

@@ -1,6 +1,7 @@
 /* Executes the instructions of DO blocks, functions and triggers. See routine.h. Any thread. */
 #include "sql/exec/routine_frame.h"
 #include "sql/exec/exec.h"
+#include "sql/exec/trigger_depth.h"
 #include "sql/exec/trigger_session.h"
 #include "base/err_custom.h"
 #include "base/steps_scope.h"
@@ -518,7 +519,8 @@ enum kl_rc kl_sql_fire_triggers(const struct kl_bound_trigger *list, const struc
             continue;
         }
         KL_TRY(kl_routine_start_trigger(&f, trigger->body, row, ev->arena, err));
-        KL_TRY(kl_routine_eval(&f, &in_trigger, err));
+        kl_trigger_enter();
+        KL_TRY(kl_trigger_leave(kl_routine_eval(&f, &in_trigger, err)));
 
         bool is_old = f.row == KL_RETURN_OLD || (f.row == KL_RETURN_NEW_OR_OLD && row->new_values == NULL);
         if (f.row == KL_RETURN_NULL || (is_old ? row->old_values : row->new_values) == NULL) {

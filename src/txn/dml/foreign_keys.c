@@ -4,6 +4,7 @@
  * Actions use the code of UPDATE and DELETE, so indexes, files, live queries and topics are maintained as usual. Their
  * rows count toward the statement's work limit, so on a writer thread it fails with KL_E_COSTLY if there are many. */
 #include "sql/bind/routine.h"
+#include "sql/exec/trigger_depth.h"
 #include "sql/exec/trigger_session.h"
 #include "storage/shard/exclusive.h"
 #include "txn/dml/foreign_keys.h"
@@ -504,11 +505,13 @@ static enum kl_rc write_children(struct kl__dml *d, const struct kl_reference *r
     for (const struct child_row *x = a.first; x != NULL; x = x->next) {
         struct kl_arena_mark mark = kl_arena_mark(&d->writer->scratch);
         KL_TRY(kl__dml_check_stop(d, ++d->keys->rows));
-        KL_TRY(write_child(&a, x));
+        kl_trigger_enter();
+        KL_TRY(kl_trigger_leave(write_child(&a, x)));
         kl_arena_rewind(&d->writer->scratch, mark);
     }
     d->bytes = a.child.bytes;
-    return kl__triggers_queue_statement(&a.child);
+    kl_trigger_enter();
+    return kl_trigger_leave(kl__triggers_queue_statement(&a.child));
 }
 
 /* Runs the referential action for each removed key value, or queues the value for a later check. */

@@ -48,3 +48,14 @@ DELETE FROM crate WHERE id = 1
 SELECT what FROM jar_log ORDER BY n
 SELECT pg_get_triggerdef(oid), tgnargs, tgoldtable, tgnewtable FROM pg_trigger
   WHERE tgname IN ('stamp_a', 'jar_u') ORDER BY tgname
+TRUNCATE jar_log
+CREATE FUNCTION log_depth() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+  INSERT INTO jar_log (what) VALUES (TG_NAME || pg_trigger_depth());
+  IF TG_OP = 'UPDATE' THEN UPDATE jar SET kg = pg_trigger_depth() WHERE id = NEW.id; END IF; RETURN OLD; END $$
+CREATE TRIGGER again AFTER UPDATE ON jar FOR EACH ROW WHEN (pg_trigger_depth() < 2) EXECUTE FUNCTION log_depth()
+CREATE TRIGGER early BEFORE DELETE ON jar FOR EACH ROW EXECUTE FUNCTION log_depth()
+CREATE TRIGGER late AFTER DELETE ON jar FOR EACH ROW WHEN (pg_trigger_depth() = 1) EXECUTE FUNCTION log_depth()
+UPDATE jar SET kg = 9 WHERE id = 2
+DELETE FROM jar WHERE id = 2
+DELETE FROM crate WHERE id = 2
+SELECT what, pg_catalog.pg_trigger_depth() FROM jar_log ORDER BY n
