@@ -80,7 +80,7 @@ static void put_sequences(struct kl__sys *r) {
 /* Appends the column `arguments` of a function. The type of an optional argument is followed by DEFAULT. */
 static void put_arguments(struct kl__sys *r, const struct kl_function_header *h) {
     struct kl_buf json = {0};
-    bool has_names = true;
+    bool has_names = !h->is_variadic; /* the values of a VARIADIC argument have no names */
     kl_buf_putc(&json, '{');
     for (size_t i = 0; has_names && i < h->n_arguments; i++) {
         struct kl_slice name = kl_slice_str(h->names[i]);

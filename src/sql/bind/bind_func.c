@@ -222,9 +222,9 @@ enum kl_rc kl_sql__bind_call(
     bool plain = !f->over && !f->agg_filter && f->n_agg_order == 0 && !f->agg_distinct;
     bool window = f->over;
     bool is_builtin = kl_expr_has_function(name) && !(f->n_funcname == 1 && kl_sql__is_function_hidden(b->ctx, name));
-    if (plain && !aggregate && !f->agg_star && !f->func_variadic && !is_builtin) {
+    if (plain && !aggregate && !f->agg_star && !is_builtin) {
         KL_TRY(kl_sql__bind_routine_call(b, kl_sql__bind_expr, f, ret, err));
-        if (*ret == NULL) {
+        if (*ret == NULL && !f->func_variadic) {
             KL_TRY(kl_sql__bind_catalog_call(b, kl_sql__bind_expr, f, ret, err));
         }
         if (*ret != NULL) {

@@ -10,6 +10,8 @@
 #include "base/steps_scope.h"
 #include "sql/expr/uses.h"
 #include "sql/expr/record.h"
+#include "sql/func/array.h"
+#include "types/array.h"
 
 /* The functions that this thread is compiling, outermost first. */
 static _Thread_local const struct kl_function *callers[KL_CALL_DEPTH_MAX];
@@ -167,11 +169,17 @@ static bool accepts_argument(struct kl_type from, struct kl_type to) {
 static bool order_arguments(
     const PgQuery__FuncCall *call, const struct kl_function_header *header, PgQuery__Node **ret) {
     bool has_named = false;
-    if (call->n_args > header->n_arguments) {
+    bool is_expanded = header->is_variadic && !call->func_variadic;
+    for (size_t i = 0; is_expanded && i < call->n_args; i++) {
+        if (call->args[i]->node_case == PG_QUERY__NODE__NODE_NAMED_ARG_EXPR) {
+            return false;
+        }
+    }
+    if (call->n_args > header->n_arguments && !is_expanded) {
         return false;
     }
     memset(ret, 0, header->n_arguments * sizeof(PgQuery__Node *));
-    for (size_t i = 0; i < call->n_args; i++) {
+    for (size_t i = 0; i < KL_MIN(call->n_args, header->n_arguments); i++) {
         if (call->args[i]->node_case != PG_QUERY__NODE__NODE_NAMED_ARG_EXPR) {
             if (has_named) {
                 return false;
@@ -219,6 +227,29 @@ static enum kl_rc bind_default(struct kl_call *call, struct kl_binder *caller, s
     return rc;
 }
 
+/* Binds the values of a VARIADIC argument as an array. Sets *ret to NULL if one of them has the wrong type. */
+static enum kl_rc bind_variadic(
+    struct kl_call *call, struct kl_binder *b, const PgQuery__FuncCall *node, struct kl_expr **ret) {
+    struct kl_compiler *c = &call->compiler;
+    size_t first = call->header.n_arguments - 1, n = node->n_args - first;
+    struct kl_type type = kl_type_scalar(c->routine->variables[first].column.type);
+    struct kl_expr **items = KL_ARENA_ARRAY(c->arena, struct kl_expr *, n);
+    *ret = NULL;
+    if (items == NULL) {
+        return kl_sql__no_memory(c->err);
+    }
+    for (size_t i = 0; i < n; i++) {
+        KL_TRY(c->bind_expr(b, node->args[first + i], &items[i], c->err));
+        kl_uses__mark_label(items[i], kl_type_enum(type));
+        kl_expr_expect(&b->eb, items[i], type);
+        if (!accepts_argument(items[i]->type, type)) {
+            return KL_OK;
+        }
+        KL_TRY(kl_expr_convert(&b->eb, &items[i], type, KL_CAST_EXPLICIT, 0, c->err));
+    }
+    return kl_expr_array(&b->eb, items, n, 0, ret, c->err);
+}
+
 /* Binds the arguments of a call and the defaults of the omitted ones into call->args, and checks their types. */
 static enum kl_rc bind_arguments(struct kl_call *call, struct kl_binder *b, const PgQuery__FuncCall *node) {
     struct kl_compiler *c = &call->compiler;
@@ -227,7 +258,13 @@ static enum kl_rc bind_arguments(struct kl_call *call, struct kl_binder *b, cons
     for (size_t i = 0; matches && i < call->header.n_arguments; i++) {
         struct kl_type type = c->routine->variables[i].column.type;
         struct kl_expr *e;
-        KL_TRY(nodes[i] != NULL ? c->bind_expr(b, nodes[i], &e, c->err) : bind_default(call, b, i, &e));
+        if (nodes[i] == NULL) {
+            KL_TRY(bind_default(call, b, i, &e));
+        } else if (call->header.is_variadic && !node->func_variadic && i + 1 == call->header.n_arguments) {
+            KL_TRY(bind_variadic(call, b, node, &e));
+        } else {
+            KL_TRY(c->bind_expr(b, nodes[i], &e, c->err));
+        }
         if (e == NULL) {
             matches = false;
             break;

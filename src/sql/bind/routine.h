@@ -31,7 +31,7 @@ struct kl_function_header {
     const char **settings;        /* the SET clauses, as in pg_proc.proconfig */
     size_t n_settings;
     char volatility; /* as in pg_proc.provolatile */
-    bool is_strict, is_security_definer, returns_set;
+    bool is_strict, is_security_definer, returns_set, is_variadic;
 };
 /* Parses the text of CREATE FUNCTION that follows the name. Clauses that are absent are NULL. */
 enum kl_rc kl_sql_function_header(

@@ -148,6 +148,10 @@ enum kl_rc kl_compiler__body(struct kl_compiler *c) {
         KL_TRY(signature_variable(c, h->names[i], h->types[i], &variable));
         KL_TRY(kl_compiler__declare(c, variable, &index));
     }
+    if (h->is_variadic && c->routine->variables[c->routine->n_variables - 1].column.type.id != KL_T_ARRAY) {
+        return kl_fail_state(c->err, KL_E_INVALID_SQL, KL_STATE_INVALID_FUNCTION_DEFINITION,
+            "a VARIADIC argument must have an array type");
+    }
     bool is_void = strcmp(h->result, "void") == 0;
     bool returns_rows = kl_function_returns_rows(h);
     struct kl_function_query query = {0};

@@ -120,9 +120,6 @@ static enum kl_rc read_header(
     for (size_t i = 0; i < s->n_parameters; i++) {
         const PgQuery__FunctionParameter *p = s->parameters[i]->function_parameter;
         KL_TRY(add_parameter(p, arena, h, err));
-        if (h->parameters[i].mode == 'v') {
-            h->unsupported = "a VARIADIC argument";
-        }
         if (kl_parameter_is_output(&h->parameters[i])) {
             h->result = h->n_outputs++ == 0 ? h->parameters[i].type : "record";
             h->output_name = h->parameters[i].name;
@@ -131,6 +128,11 @@ static enum kl_rc read_header(
             p->mode == PG_QUERY__FUNCTION_PARAMETER_MODE__FUNC_PARAM_TABLE) {
             continue;
         }
+        if (h->is_variadic) {
+            return kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_INVALID_FUNCTION_DEFINITION,
+                "no input argument can follow a VARIADIC argument");
+        }
+        h->is_variadic = h->parameters[i].mode == 'v';
         h->n_defaults += p->defexpr != NULL;
         has_early_output |= i != h->n_arguments;
         const char *type = h->parameters[i].type;

@@ -10,7 +10,7 @@ const struct kl_function *kl_sql__called_function(const struct kl_binder *b, con
     const PgQuery__FuncCall *f = n->node_case == PG_QUERY__NODE__NODE_FUNC_CALL ? n->func_call : NULL;
     enum kl_agg_kind kind;
     if (f == NULL || f->over || f->agg_filter || f->n_agg_order > 0 || f->agg_distinct || f->agg_star ||
-        f->func_variadic || kl_sql__aggregate_kind(f, &kind) || kl_sql__list_function(f) != NULL) {
+        kl_sql__aggregate_kind(f, &kind) || kl_sql__list_function(f) != NULL) {
         return NULL;
     }
     struct kl_slice builtin = kl_sql__func_name(f);

@@ -67,6 +67,11 @@ enum kl_rc kl__pg_describe_function(struct kl__pg_rows *r, const struct kl__pg_o
         COL(proargtypes, kl__pg_numbers(r, types, h.n_arguments)), COL(prorows, h.returns_set ? 1000 : 0),
         COL(pronargdefaults, h.n_defaults), COL(prosrc, ""));
     SET(r, COL(proconfig, settings_of(r, o, &h)), COL(proacl, acl_of(r, kl_sql_function_roles(function, &h))));
+    if (h.is_variadic) {
+        const char *array = h.types[h.n_arguments - 1];
+        kl_autofree char *element = kl_xprintf("%.*s", (int)strcspn(array, "["), array);
+        SET(r, COL(provariadic, kl__pg_oid(kl__pg_signature_type(r->catalog, o, element))));
+    }
 
     if (kl__pg_sees_views(r->catalog) && h.body != NULL && h.body[0] != '\0') {
         kl__pg_write_body(r->catalog, o, kl_slice_str(h.body), h.is_security_definer, &r->text);

@@ -59,3 +59,16 @@ UPDATE jar SET kg = 9 WHERE id = 2
 DELETE FROM jar WHERE id = 2
 DELETE FROM crate WHERE id = 2
 SELECT what, pg_catalog.pg_trigger_depth() FROM jar_log ORDER BY n
+CREATE FUNCTION joined(glue text, VARIADIC parts numeric[]) RETURNS text LANGUAGE plpgsql
+  AS $$ BEGIN RETURN array_to_string(parts, glue, '?'); END $$
+SELECT joined('-', 1), joined('-', 1, 2.50, NULL, '3.125'), joined('+', VARIADIC ARRAY[1, 2])
+SELECT joined(glue => '+', VARIADIC parts => '{4,5}')
+SELECT joined('-')
+SELECT joined('-', ARRAY[1])
+SELECT joined('-', 1, true)
+SELECT joined(glue => '-', parts => 1)
+CREATE FUNCTION spread(VARIADIC words text[] DEFAULT '{none}') RETURNS SETOF text LANGUAGE sql AS 'SELECT unnest(words)'
+SELECT * FROM spread('a', 'b') a, spread() b, spread(VARIADIC '{c}') c ORDER BY 1
+SELECT provariadic, pg_get_function_arguments(oid) FROM pg_proc WHERE proname = 'joined'
+CREATE FUNCTION misplaced(VARIADIC a int[], b int) RETURNS int LANGUAGE sql AS 'SELECT 1'
+CREATE FUNCTION misplaced(VARIADIC a int) RETURNS int LANGUAGE sql AS 'SELECT 1'
