@@ -12,7 +12,7 @@ static bool has_namespaces_of(const struct kl_cat *cat, const struct kl_cat *oth
     for (size_t i = 0; i < other->n_ns; i++) {
         const struct kl_namespace *ns = &other->ns[i]->pub, *own = kl_cat_namespace(cat, kl_slice_str(ns->name));
         if (own != NULL ? own->enums != ns->enums || own->functions != ns->functions
-                        : ns->enums != NULL || !kl_temporary_number(kl_slice_str(ns->name))) {
+                        : ns->enums != NULL || ns->functions != NULL || !kl_temporary_number(kl_slice_str(ns->name))) {
             return false;
         }
     }

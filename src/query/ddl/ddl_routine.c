@@ -38,6 +38,10 @@ enum kl_rc kl__ddl_change_function(struct kl__ddl *d, struct kl_err *err) {
             function.granted = old->granted;
             function.revoked = old->revoked;
         }
+        struct kl_slice ns = kl_slice_str(name.ns);
+        if (kl_temporary_number(ns) != 0 && kl_cat_namespace(cat, ns) == NULL) {
+            KL_TRY(kl__ddl_ensure_temporary_namespace(d, ns, err));
+        }
         verb = "created";
     } else if (old == NULL || (written->signature != NULL && strcmp(written->signature, old->signature) != 0)) {
         kl__ddl_set_notice(d, "Function %.*s does not exist (skipped)", KL_FMT(p->name));

@@ -296,6 +296,10 @@ enum kl_rc kl_call__resolve(struct kl_call *call, struct kl_binder *b, kl_sql__b
     if (strcmp(name.ns, "dba") == 0 && !kl_role_is_admin(ctx->session->role)) {
         return kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied for function %s", f->name);
     }
+    if (kl_temporary_number(kl_slice_str(name.ns)) != 0 &&
+        (b->in_definition || b->eb.in_policy || ctx->live || kl_uses__is_active())) {
+        return kl_sql__unavailable(err, "a temporary function in a stored definition or a live query");
+    }
     if (strcmp(f->result, "trigger") == 0) {
         return kl_fail_state(
             err, KL_E_EXEC, KL_STATE_FEATURE_NOT_SUPPORTED, "trigger functions can only be called as triggers");

@@ -282,6 +282,11 @@ const struct kl_function *kl_sql__find_function(const struct kl_sql_ctx *ctx, st
     }
     for (size_t i = 0; i <= path.n; i++) {
         struct kl_slice written = i == 0 ? first : kl_slice_str(path.names[i - 1]);
+        if (name->ns != NULL) { /* only a qualified name finds a temporary function, and only in its own connection */
+            written = kl_sql_namespace_of(ctx->cat, ctx->session, written, kl_slice_str(name->name));
+        } else if (kl_temporary_number(written) != 0) {
+            continue;
+        }
         const struct kl_namespace *ns = kl_cat_namespace(ctx->cat, kl_cat_resolve_namespace(ctx->cat, written));
         const struct kl_function *f =
             ns != NULL ? kl_cat_function(ctx->cat, (struct kl_qualified){ns->name, name->name}) : NULL;

@@ -54,6 +54,22 @@ static enum kl_rc take_name(struct kl_parser *p, const char **ret) {
     return name.len > 0 ? store_text(p, kl_utf8_cut(name, NAME_BYTES), ret) : kl_sql__syntax_error(p);
 }
 
+/* Replaces *ns, which is pg_temp or a temporary namespace, with the name of the connection's temporary namespace. */
+static enum kl_rc resolve_temporary(struct kl_parser *p, struct kl_slice *ns) {
+    struct kl_connection *c = (struct kl_connection *)p->ctx->session->connection;
+    uint64_t number = kl_temporary_number(*ns);
+    if (c == NULL || (number != 0 && number != c->temporary)) {
+        return kl_sql__unavailable(p->err, "a temporary function outside its own PostgreSQL connection");
+    }
+    if (p->plan->kind == KL_PLAN_CREATE_TRIGGER) {
+        return kl_sql__unavailable(p->err, "a trigger with a temporary function");
+    }
+    char name[KL_TEMPORARY_NAME_BYTES];
+    c->temporary = c->temporary != 0 ? c->temporary : kl_random_u64() >> 1 | 1;
+    kl_temporary_name(c->temporary, name);
+    return kl_sql__plan_dup(p->plan, kl_slice_str(name), ns, p->err);
+}
+
 /* Consumes a function's name and resolves its namespace. The function need not exist. */
 static enum kl_rc take_function(struct kl_parser *p, struct kl_qualified *ret) {
     KL_TRY(take_name(p, &ret->name));
@@ -66,7 +82,7 @@ static enum kl_rc take_function(struct kl_parser *p, struct kl_qualified *ret) {
     }
     struct kl_slice ns = ret->ns != NULL ? kl_slice_str(ret->ns) : p->ctx->session->ns;
     if (kl_slice_eq_str(ns, "pg_temp") || kl_temporary_number(ns) != 0) {
-        return kl_sql__unavailable(p->err, "a temporary function");
+        KL_TRY(resolve_temporary(p, &ns));
     }
     KL_TRY(store_text(p, kl_cat_resolve_namespace(p->ctx->cat, ns), &ret->ns));
     p->plan->name = kl_slice_str(kl_arena_printf(p->arena, "%s.%s", ret->ns, ret->name));
@@ -181,6 +197,11 @@ enum kl_rc kl_sql__parse_create_function(struct kl_parser *p) {
     if (header.n_outputs > 1 && strcmp(header.result, "record") != 0) {
         return kl_fail_state(p->err, KL_E_INVALID_SQL, KL_STATE_INVALID_FUNCTION_DEFINITION,
             "a function with several OUT arguments must return record");
+    }
+
+    if (header.is_security_definer && header.search_path == NULL &&
+        kl_temporary_number(kl_slice_str(routine->name.ns)) != 0) {
+        return kl_sql__unavailable(p->err, "a temporary SECURITY DEFINER function without SET search_path");
     }
 
     bool needs_default = false;

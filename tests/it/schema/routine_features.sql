@@ -72,3 +72,16 @@ SELECT * FROM spread('a', 'b') a, spread() b, spread(VARIADIC '{c}') c ORDER BY 
 SELECT provariadic, pg_get_function_arguments(oid) FROM pg_proc WHERE proname = 'joined'
 CREATE FUNCTION misplaced(VARIADIC a int[], b int) RETURNS int LANGUAGE sql AS 'SELECT 1'
 CREATE FUNCTION misplaced(VARIADIC a int) RETURNS int LANGUAGE sql AS 'SELECT 1'
+BEGIN
+CREATE OR REPLACE FUNCTION pg_temp.brief(k int) RETURNS crate LANGUAGE sql AS 'INSERT INTO crate VALUES (k) RETURNING *'
+SELECT id FROM pg_temp.brief(7); DROP FUNCTION IF EXISTS pg_temp.brief(int)
+COMMIT
+CREATE FUNCTION pg_temp.brief() RETURNS int RETURN 1; SELECT pg_temp.brief()
+SELECT brief()
+CREATE OR REPLACE FUNCTION pg_temp.brief() RETURNS int RETURN 2
+SELECT pg_temp.brief()
+DROP FUNCTION pg_temp.brief
+SELECT pg_temp.brief()
+CREATE FUNCTION pg_temp.brief() RETURNS int RETURN 3
+DISCARD TEMP
+SELECT pg_temp.brief()

@@ -54,6 +54,26 @@ test('rows, command tags and SQLSTATEs match PostgreSQL', { skip: Postgres.missi
   assert.ok(differences.length === 0, differences.join('\n'));
 });
 
+test('a temporary function is private to its connection, and no definition can depend on it', async () => {
+  const [own, other] = [await connect(), await connect()];
+  await outcome(own, 'CREATE FUNCTION pg_temp.mine() RETURNS int RETURN 41; CREATE SHARED TABLE lasting (n int)');
+  const { text } = await outcome(own, "SELECT namespace_id FROM system.routines WHERE name = 'mine'");
+  for (const call of ['pg_temp.mine()', `${/pg_temp_\d+/.exec(text)![0]}.mine()`]) {
+    assert.match((await outcome(own, `SELECT ${call}`)).text, /41/);
+    assert.match((await outcome(other, `SELECT ${call}`)).text, /42883|3F000/);
+    for (const sql of [
+      `CREATE VIEW outliving AS SELECT ${call}`,
+      `CREATE TABLE outliving (n int DEFAULT ${call})`,
+      `ALTER TABLE lasting ADD CHECK (n > ${call})`,
+      `CREATE POLICY outliving ON lasting USING (n = ${call})`,
+      `CREATE TRIGGER outliving AFTER INSERT ON lasting EXECUTE FUNCTION ${call}`,
+    ]) {
+      assert.match((await outcome(own, sql)).text, /0A000|42883/, sql);
+    }
+  }
+  assert.deepEqual(await root.rows("SELECT name FROM system.routines WHERE name = 'mine'"), []);
+});
+
 test('unsupported constructs are rejected by name, and handlers cannot hide them', async () => {
   for (const [body, name] of [
     ['ASSERT true;', 'ASSERT'],
