@@ -62,7 +62,8 @@ enum kl_rc kl_call__describe(struct kl_call *call) {
     struct kl_compiler *c = &call->compiler;
     struct kl_table *t = kl_sql_result_table(call->ctx.cat, call->ns, h);
     call->is_scalar = t == NULL && h->n_outputs <= 1;
-    call->columns = KL_ARENA_ARRAY(c->arena, struct kl_sink_col, (t != NULL ? t->n_cols : h->n_outputs) + 1);
+    size_t n = t != NULL ? t->n_cols : KL_MAX(h->n_outputs, (size_t)1);
+    call->columns = KL_ARENA_ARRAY(c->arena, struct kl_sink_col, n + 1); /* one more for WITH ORDINALITY */
     if (call->columns == NULL) {
         return kl_sql__no_memory(c->err);
     }
