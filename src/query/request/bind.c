@@ -109,7 +109,7 @@ static enum kl_rc explain_file_call(struct kl__run *r, const struct kl__stmt *s,
     struct kl_file_call *calls;
     struct kl_err ignored;
     size_t n;
-    if (kl_sql_file_calls(s->inner, r->request->arena, &calls, &n, &ignored) != KL_OK || n == 0) {
+    if (kl_sql_file_calls(s->inner, kl__statement_arena(r), &calls, &n, &ignored) != KL_OK || n == 0) {
         return rc;
     }
     kl_fail(r->err, KL_E_INVALID_INPUT, "FILE placeholders require multipart/form-data");

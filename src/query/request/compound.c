@@ -6,6 +6,7 @@
  *
  * Over HTTP, the own transaction of a DO block or function call is serializable, and restarts after a conflict. It
  * locks the rows that it writes, and keeps the locks for its next attempt, so calls on one row take turns. */
+#include "query/request/do_block.h"
 #include "query/request/function_call.h"
 #include "storage/shard/replicate.h"
 #include "txn/open.h"
@@ -66,7 +67,7 @@ static void collect_end(struct kl_sink *s, uint64_t row_count) {
 }
 
 enum kl_rc kl__compound_begin(struct kl__run *r) {
-    struct kl__compound_results *g = KL_ARENA_NEW(r->request->arena, struct kl__compound_results);
+    struct kl__compound_results *g = KL_ARENA_NEW(kl__statement_arena(r), struct kl__compound_results);
     if (g == NULL) {
         return kl_fail_memory_limit(r->err);
     }

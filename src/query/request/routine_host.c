@@ -411,6 +411,7 @@ static enum kl_rc run_statement(struct kl_routine_host *base, struct kl_frame *f
     }
     exchange(host, &other);
 
+    n.worker.scratch.charge = r->ctx.charge; /* the chunk that kl__worker_end has kept is still charged */
     kl_arena_deinit(&n.worker.scratch);
     kl_arena_deinit(&n.arena);
     err->position = 0; /* it does not refer to the client's statement */

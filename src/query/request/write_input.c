@@ -57,6 +57,7 @@ static enum kl_rc stream_query(struct kl__write *x, struct kl_sink *to, struct k
     r->ctx.routines->n_streams++;
     enum kl_rc rc = kl__read(r, &q, to, &worker, err);
     r->ctx.routines->n_streams--;
+    worker.scratch.charge = r->ctx.charge; /* the chunk that kl__worker_end has kept is still charged */
     kl_arena_deinit(&worker.scratch);
     return rc;
 }
