@@ -13,6 +13,7 @@ enum kl_rc kl_compiler__begin(struct kl_compiler *c) {
     c->routine->time = kl_sql__plan_time(c->ctx);
     c->routine->first = c->end;
     c->routine->is_trigger = c->is_trigger;
+    c->routine->needs_deadline = c->in_definition || c->in_policy;
     return KL_OK;
 }
 

@@ -431,11 +431,13 @@ static enum kl_rc run_instructions(struct kl_frame *f, struct kl_eval *ev, struc
 static enum kl_rc run_bounded(struct kl_frame *f, struct kl_eval ev, struct kl_err *err) {
     ev.steps = &(struct kl_steps){.left = UNBOUNDED_CALLER_STEPS, .brief = true};
     enum kl_rc rc = run_instructions(f, &ev, err);
-    return rc == KL_E_COSTLY ? kl_fail(err, KL_E_TOO_LARGE, "a loop runs too long for this context") : rc;
+    return rc == KL_E_COSTLY ? kl_fail(err, KL_E_TOO_LARGE, "a loop exceeds the CPU limit for work that has no timeout")
+                             : rc;
 }
 
-static bool can_stop(const struct kl_steps *s) {
-    return s != NULL && (s->brief || s->until.deadline_ns != 0 || s->until.cancelled != NULL);
+static bool can_stop(const struct kl_routine *routine, const struct kl_steps *s) {
+    return s != NULL &&
+           (s->brief || s->until.deadline_ns != 0 || (s->until.cancelled != NULL && !routine->needs_deadline));
 }
 
 enum kl_rc kl_routine_eval(struct kl_frame *f, const struct kl_eval *caller, struct kl_err *err) {
@@ -446,7 +448,8 @@ enum kl_rc kl_routine_eval(struct kl_frame *f, const struct kl_eval *caller, str
     ev.sets = NULL; /* unlike a statement's parameters, variables change, so IN lists must not be cached */
     ev.routines = host;
     if (host == NULL) {
-        return f->routine->has_loops && !can_stop(ev.steps) ? run_bounded(f, ev, err) : run_instructions(f, &ev, err);
+        return f->routine->has_loops && !can_stop(f->routine, ev.steps) ? run_bounded(f, ev, err)
+                                                                        : run_instructions(f, &ev, err);
     }
     if (host->depth == DEPTH_MAX) {
         return kl_fail_state(err, KL_E_TOO_LARGE, KL_STATE_STATEMENT_TOO_COMPLEX,

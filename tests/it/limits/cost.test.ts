@@ -286,6 +286,8 @@ describe('routines', () => {
     plpgsql('deep() RETURNS int', "EXECUTE 'SELECT deep() + 1'; RETURN 1"),
     plpgsql('hoard(a int) RETURNS int', "FOR i IN 1..3 LOOP s := repeat('x', a); END LOOP; RETURN hoard(a) + 1"),
     plpgsql('churn(a int) RETURNS int', "FOR i IN 1..2000 LOOP s := repeat('0123456789', a); END LOOP; RETURN 1"),
+    plpgsql('forget(a int) RETURNS int', 'DELETE FROM spun WHERE id = a; RETURN 1'),
+    plpgsql('poll() RETURNS int', 'FOR i IN 1..30000 LOOP PERFORM count(*) FROM spun WHERE id = 1; END LOOP; RETURN 1'),
     plpgsql('spin_row() RETURNS trigger', 'LOOP END LOOP'),
     'CREATE TRIGGER b BEFORE INSERT ON spun FOR EACH ROW WHEN (NEW.id = 1) EXECUTE FUNCTION spin_row()',
     'CREATE TRIGGER a AFTER INSERT ON spun FOR EACH ROW WHEN (NEW.id = 2) EXECUTE FUNCTION spin_row()',
@@ -316,6 +318,16 @@ describe('routines', () => {
     }
   });
 
+  test('an endless loop fails where no timeout applies', async () => {
+    assert.equal((await server.root().sql('ALTER TABLE guarded ADD CHECK (spin(id) = 1)')).error?.sqlstate, '23514');
+    const socket = await Socket.open(await server.login('eve'));
+    const messages: string[] = [];
+    socket.onMessage = (message) => void messages.push(JSON.stringify(message));
+    socket.subscribe('s', 'SELECT * FROM guarded', { last_rows: 1 });
+    await eventually(() => assert.match(messages.join(), /CPU limit/));
+    socket.drop();
+  });
+
   test('iterations release their memory, and nested calls share one limit', async () => {
     await expect(0, /^$/, 'SELECT churn(10000)');
     await expect(
@@ -325,6 +337,8 @@ describe('routines', () => {
     );
     await expect(0, /54000|53200/, 'SELECT count(*) FROM flood()');
     await expect(0, /54000|53200/, 'SELECT hoard(4000000) + 1');
+    assert.equal(await send(query('DO $$ BEGIN FOR i IN 1..2500 LOOP PERFORM forget(i); END LOOP; END $$')), '');
+    await expect(0, /^$/, 'SELECT poll() + 1');
     await expect(0, /54001/, 'SELECT deep()');
   });
 
