@@ -1,7 +1,7 @@
 /* Compiles the arguments and the transition tables of a trigger. See routine_compiler.h.
  *
  * A transition table is a hidden variable that holds an array of the table's row type. Each reference to it is replaced
- * with a call of unnest(). txn/dml/trigger_queue.c fills the array when the trigger fires. */
+ * with a subquery over unnest(). txn/dml/trigger_queue.c fills the array when the trigger fires. */
 #include "sql/bind/routine_compiler.h"
 #include "types/array.h"
 
@@ -50,6 +50,7 @@ enum kl_rc kl_compiler__trigger_inputs(struct kl_compiler *c, const struct kl_fu
 /* ---- references to transition tables ---- */
 
 struct references {
+    const struct kl_table *table;
     const struct kl_trigger *trigger;
     const PgQuery__RangeVar **by_offset;
     bool is_hidden; /* a WITH query has the name of a transition table */
@@ -73,11 +74,21 @@ static void note_cte(void *ctx, ProtobufCMessage *m) {
     r->is_hidden |= is_transition_table(r->trigger, ((const PgQuery__CommonTableExpr *)m)->ctename);
 }
 
-/* Returns true if a table that follows these two tokens is only read, and a function could take its place. */
+/* Returns true if a table that follows these two tokens is only read, and a subquery could take its place. */
 static bool starts_from_item(const struct kl_tok *first, const struct kl_tok *second) {
     return second->punct == ',' || second->punct == '(' || kl_slice_ieq_str(second->text, "join") ||
            kl_slice_ieq_str(second->text, "using") ||
            (kl_slice_ieq_str(second->text, "from") && !kl_slice_ieq_str(first->text, "delete"));
+}
+
+/* Appends the query of a transition table. It lists the columns, because * may be expanded before types are known. */
+static void put_query(const struct kl_table *t, const char *variable, struct kl_buf *out) {
+    kl_buf_puts(out, " (SELECT ");
+    for (size_t i = 0; i < t->n_cols; i++) {
+        kl_buf_printf(out, "%s\":row\".", i > 0 ? ", " : "");
+        kl_name_to_sql(kl_slice_str(t->cols[i].name), out);
+    }
+    kl_buf_printf(out, " FROM unnest(\"%s\") \":row\") ", variable);
 }
 
 /* Copies `sql` to `out`, and replaces the references. */
@@ -94,8 +105,7 @@ static enum kl_rc replace_tables(const struct references *r, const char *sql, st
                     err, KL_E_UNSUPPORTED, "this use of transition table \"%s\" is not supported", table->relname);
             }
             kl_buf_slice(out, kl_slice(copied, (size_t)(token.text.ptr - copied)));
-            kl_buf_printf(
-                out, " unnest(\"%s\") ", strcmp(table->relname, r->trigger->old_table) == 0 ? OLD_ROWS : NEW_ROWS);
+            put_query(r->table, strcmp(table->relname, r->trigger->old_table) == 0 ? OLD_ROWS : NEW_ROWS, out);
             copied = token.text.ptr + (table->alias != NULL ? token.text.len : 0); /* the name is the default alias */
         }
         earlier = previous;
@@ -112,7 +122,7 @@ enum kl_rc kl_compiler__transition_tables(struct kl_compiler *c, struct kl_instr
     PgQuery__ParseResult *tree;
     KL_TRY(kl_pg__parse(in->sql, false, &tree, c->err));
     kl_autofree const PgQuery__RangeVar **by_offset = kl_xcalloc(strlen(in->sql) + 1, sizeof(*by_offset));
-    struct references references = {.trigger = c->trigger, .by_offset = by_offset};
+    struct references references = {.table = c->table, .trigger = c->trigger, .by_offset = by_offset};
     kl_pg__each(tree, &pg_query__range_var__descriptor, note_table, &references);
     kl_pg__each(tree, &pg_query__common_table_expr__descriptor, note_cte, &references);
 

@@ -85,3 +85,11 @@ SELECT pg_temp.brief()
 CREATE FUNCTION pg_temp.brief() RETURNS int RETURN 3
 DISCARD TEMP
 SELECT pg_temp.brief()
+CREATE TABLE tin (a int, b text); CREATE TABLE tin_copy (a int, b text)
+CREATE FUNCTION copy_tins() RETURNS trigger LANGUAGE plpgsql AS $$ DECLARE r record; BEGIN
+  INSERT INTO tin_copy SELECT * FROM added; UPDATE tin_copy c SET b = to_jsonb(n) FROM added n WHERE n.a = c.a;
+  DELETE FROM tin_copy USING added WHERE added.a + 1 = tin_copy.a;
+  FOR r IN SELECT * FROM added LOOP INSERT INTO tin_copy VALUES (-r.a, r.b); END LOOP; RETURN NULL; END $$
+CREATE TRIGGER copy_tins AFTER INSERT ON tin REFERENCING NEW TABLE added EXECUTE FUNCTION copy_tins()
+INSERT INTO tin VALUES (1, 'x'), (2, NULL)
+SELECT * FROM tin_copy ORDER BY a
