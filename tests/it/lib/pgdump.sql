@@ -58,7 +58,7 @@ CREATE FUNCTION note() RETURNS trigger SECURITY DEFINER LANGUAGE plpgsql
   AS $$ BEGIN INSERT INTO log VALUES (auth.uid() || NEW.id); RETURN NULL; END $$;
 CREATE TRIGGER note AFTER INSERT OR UPDATE OF team ON posts FOR EACH ROW WHEN (NEW.state = 'new'::state)
   EXECUTE FUNCTION note();
-CREATE TRIGGER disabled AFTER INSERT ON posts FOR EACH ROW EXECUTE FUNCTION note();
+CREATE TRIGGER disabled AFTER INSERT ON posts REFERENCING NEW TABLE added EXECUTE FUNCTION note('it''s', 1);
 ALTER TABLE posts DISABLE TRIGGER disabled;
 CREATE VIEW visible AS SELECT * FROM posts;
 CREATE VIEW counted (team, how_many) AS SELECT teams.name, count(*) FROM teams JOIN visible v ON v.team = teams.id

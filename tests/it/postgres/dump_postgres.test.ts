@@ -61,7 +61,7 @@ test('PostgreSQL loads the dump and has the same rows, constraints and policies'
     GRANT EXECUTE ON FUNCTION app.total TO authenticated; GRANT EXECUTE ON FUNCTION one TO PUBLIC;
     CREATE FUNCTION wipe() RETURNS trigger SECURITY DEFINER SET search_path = app LANGUAGE plpgsql
       AS 'BEGIN DELETE FROM items WHERE true; RETURN NULL; END';
-    CREATE TRIGGER wipe AFTER INSERT ON app.lists FOR EACH ROW WHEN (NEW.id\n> 0) EXECUTE FUNCTION wipe()`);
+    CREATE TRIGGER wipe AFTER INSERT ON app.lists FOR EACH ROW WHEN (NEW.id\n> 0) EXECUTE FUNCTION wipe('all')`);
   await root.all(`CREATE USER TABLE hidden (id SERIAL PRIMARY KEY);
     EXECUTE AS USER 'ann' (INSERT INTO hidden VALUES (DEFAULT), (DEFAULT));
     EXECUTE AS USER 'ann' (DELETE FROM hidden WHERE id = 2);
