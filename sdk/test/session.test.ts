@@ -97,11 +97,13 @@ test('queries and subscriptions fail immediately with invalid credentials', asyn
 
 // Starts an HTTP server that replies to each request with the next of `responses`, and records the requests.
 async function scripted(responses: [status: number, body: unknown, headers?: Record<string, string>][]) {
-  const calls: { request: IncomingMessage; atMs: number }[] = [];
+  const calls: { request: IncomingMessage; atMs: number; body: string }[] = [];
   const listener = createServer((request, response) => {
-    calls.push({ request, atMs: Date.now() });
+    const call = { request, atMs: Date.now(), body: '' };
+    calls.push(call);
+    request.on('data', (chunk) => (call.body += chunk));
     const [status, body, headers] = responses.shift() ?? [200, { status: 'success', results: [], took: 1 }];
-    request.resume().on('end', () => response.writeHead(status, headers).end(JSON.stringify(body)));
+    request.on('end', () => response.writeHead(status, headers).end(JSON.stringify(body)));
   });
   await new Promise<void>((done) => listener.listen(0, '127.0.0.1', done));
   const url = `http://127.0.0.1:${(listener.address() as AddressInfo).port}`;
@@ -130,15 +132,19 @@ test('reads and writes with an idempotency key are retried after a 503, but othe
   close();
 });
 
-test('a function call is not retried, because it can write', async () => {
+test('a function call is retried only as a read, and fails with its first error if it can write', async (t) => {
+  const writes = { status: 'error', error: { code: 'SQL_EXECUTION_ERROR', sqlstate: '25006', message: 'It writes' } };
   const { calls, client, close } = await scripted([
     [503, overloaded],
+    [400, writes],
     [503, overloaded],
+    [400, writes],
   ]);
+  t.after(close);
   await assert.rejects(client.query('SELECT app.pay(1)'), { code: 'OVERLOADED' });
   await assert.rejects(client.query('select * from "pay" (1)'), { code: 'OVERLOADED' });
-  assert.equal(calls.length, 2);
-  close();
+  const marks = calls.map(({ body }) => JSON.parse(body).read_only);
+  assert.deepEqual(marks, [undefined, true, undefined, true]);
 });
 
 test('after disconnect(), neither the old token nor a pending token request is reused', async () => {
