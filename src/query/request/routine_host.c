@@ -244,6 +244,16 @@ static size_t count_calls(const struct kl_expr *e) {
     return n;
 }
 
+/* Returns true for a write of one row whose only call precedes that write, and which reads nothing after the call. */
+static bool calls_before_writing(const struct kl_bound *b) {
+    const struct kl_plan *p = b->plan;
+    if (!kl__is_dml(p) || p->uses & KL_USES_SEVERAL_CALLS || p->n_subqueries > 0 || p->write->query != NULL ||
+        p->write->n_returning > 0 || kl_triggers_need_host(p->write)) {
+        return false;
+    }
+    return p->kind == KL_PLAN_INSERT ? b->n_rows == 1 : p->access.pk != NULL;
+}
+
 /* Returns true if a plan may read, or call a STABLE routine, after it or one of its routines has written. */
 static bool needs_isolation(const struct kl_plan *p) {
     if (p->uses & KL_USES_STATEMENTS) {
@@ -268,9 +278,10 @@ static bool needs_isolation(const struct kl_plan *p) {
 }
 
 enum kl_rc kl__txn_isolate_reads(
-    struct kl__txn *x, const struct kl_plan *p, struct kl__isolation *ret, struct kl_err *err) {
+    struct kl__txn *x, const struct kl_bound *b, struct kl__isolation *ret, struct kl_err *err) {
+    const struct kl_plan *p = b->plan;
     *ret = (struct kl__isolation){0};
-    if (x->ws == NULL || !needs_isolation(p)) {
+    if (x->ws == NULL || !needs_isolation(p) || calls_before_writing(b)) {
         return KL_OK;
     }
 
@@ -329,7 +340,7 @@ static enum kl_rc run_bound(
 
     r->row_locker = kl__plan_locks_rows(p) ? &n->txn->row_locker : NULL;
     struct kl__isolation isolation;
-    KL_TRY(kl__txn_isolate_reads(n->txn, p, &isolation, err));
+    KL_TRY(kl__txn_isolate_reads(n->txn, b, &isolation, err));
     enum kl_rc rc;
     if (kl__is_dml(p)) {
         struct kl__trigger_queue triggers;

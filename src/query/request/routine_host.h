@@ -28,7 +28,7 @@ struct kl__isolation {
 
 /* Hides the writes of a plan's routines from the plan's own reads, if necessary. Fails if the memory is exhausted. */
 enum kl_rc kl__txn_isolate_reads(
-    struct kl__txn *x, const struct kl_plan *p, struct kl__isolation *ret, struct kl_err *err);
+    struct kl__txn *x, const struct kl_bound *b, struct kl__isolation *ret, struct kl_err *err);
 /* Ends the effect of a successful kl__txn_isolate_reads. */
 void kl__txn_end_isolation(struct kl__txn *x, const struct kl__isolation *isolation);
 

@@ -223,7 +223,7 @@ static enum kl_rc run_timed(
     struct kl__run *r = x->run;
     r->started_ns = kl_clock_mono_ns();
     struct kl__isolation isolation;
-    KL_TRY(kl__txn_isolate_reads(x, s->bound.plan, &isolation, err));
+    KL_TRY(kl__txn_isolate_reads(x, &s->bound, &isolation, err));
     r->row_locker = x->ws != NULL && kl__statement_takes_locks(s) ? &x->row_locker : NULL;
     enum kl_rc rc = run_statement(x, s, w, q, err);
     kl__txn_end_isolation(x, &isolation);

@@ -114,7 +114,7 @@ static enum kl_rc write_with_triggers(
     r->writer = w;
 
     struct kl__isolation isolation;
-    enum kl_rc rc = kl__txn_isolate_reads(&txn, x->bound->plan, &isolation, err);
+    enum kl_rc rc = kl__txn_isolate_reads(&txn, x->bound, &isolation, err);
     if (rc == KL_OK) {
         rc = kl__dml_run(x, w, kl__writer_shard(w, scope.shard), err);
         kl__txn_end_isolation(&txn, &isolation);

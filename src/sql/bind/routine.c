@@ -434,7 +434,7 @@ static enum kl_rc bind_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, con
     if (kl_uses__may_inline()) {
         b->uses |= KL_USES_STATEMENTS | KL_USES_SEQUENCE | KL_USES_RANDOM;
         if (b->plan != NULL) { /* the plan of a write does not take the flags of its binders */
-            b->plan->uses |= KL_USES_STATEMENTS;
+            b->plan->uses |= b->plan->uses & KL_USES_STATEMENTS ? KL_USES_SEVERAL_CALLS : KL_USES_STATEMENTS;
         }
     }
     return make_call(call, b, ret);

@@ -354,6 +354,7 @@ enum kl_plan_uses {
     /* calls a function that runs SQL statements; set with KL_USES_SEQUENCE, because it must not restart either */
     KL_USES_STATEMENTS = 2048,
     KL_USES_INLINED_VOLATILE = 4096, /* contains the query of a VOLATILE function */
+    KL_USES_SEVERAL_CALLS = 8192,    /* a write has more than one call that runs statements */
 };
 
 /* The types below describe statements about topics. Options that were not specified are zero. */
