@@ -456,6 +456,12 @@ static bool must_stop_at_first_row(const struct kl_instruction *in, PgQuery__Par
         n->select_stmt->limit_count != NULL) {
         return false;
     }
+    if (n->select_stmt->n_from_clause == 1 &&
+        n->select_stmt->from_clause[0]->node_case == PG_QUERY__NODE__NODE_RANGE_FUNCTION &&
+        n->select_stmt->n_target_list == 1 &&
+        n->select_stmt->target_list[0]->res_target->val->node_case == PG_QUERY__NODE__NODE_COLUMN_REF) {
+        return false; /* SELECT * FROM f() must remain a whole statement, which can run DDL. */
+    }
     bool has_effects = n->select_stmt->n_locking_clause > 0;
     kl_pg__each(tree, &pg_query__func_call__descriptor, note_call, &has_effects);
     return has_effects;
