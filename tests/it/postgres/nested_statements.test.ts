@@ -85,6 +85,13 @@ const queries = {
     all('t'),
     log,
   ],
+  'an AFTER trigger writes in a loop': [
+    'CREATE TABLE posts (tags INT[])',
+    plpgsql('on_posts() RETURNS trigger', 'FOREACH n IN ARRAY NEW.tags LOOP PERFORM logged(n); END LOOP; RETURN NULL;'),
+    'CREATE TRIGGER t AFTER INSERT ON posts FOR EACH ROW EXECUTE FUNCTION on_posts()',
+    "INSERT INTO posts VALUES ('{41,42}'), ('{}')",
+    log,
+  ],
   'BEFORE triggers read and write tables': [
     'INSERT INTO numbered VALUES (4)',
     'INSERT INTO numbered VALUES (5), (6)',
