@@ -322,6 +322,8 @@ static enum kl_rc check_structure(const struct kl_frame *f, const struct kl_fiel
         uint8_t from = own->items[i].type.id, to = declared->items[i].type.id;
         matches = from == to || from == KL_T_NULL || (kl_type_is_number(from) && kl_type_is_number(to)) ||
                   (kl_type_is_point(from) && kl_type_is_point(to));
+        bool rounds = (kl_type_is_integer(to) && !kl_type_is_integer(from)) || (to == KL_T_DATE && from != to);
+        matches &= !rounds || from == KL_T_NULL;
     }
     return matches ? KL_OK
                    : kl_fail_state(err, KL_E_EXEC, KL_STATE_DATATYPE_MISMATCH,

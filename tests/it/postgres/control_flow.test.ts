@@ -6,6 +6,7 @@ const plpgsql = (header: string, body: string) =>
   `CREATE FUNCTION ${header} LANGUAGE plpgsql AS $$ DECLARE ${variables} BEGIN ${body}; END $$`;
 
 const tables = [
+  "CREATE FUNCTION rounded() RETURNS SETOF int LANGUAGE plpgsql AS 'BEGIN NULL; RETURN QUERY SELECT 1.6; END'",
   "CREATE TYPE mood AS ENUM ('sad', 'happy')",
   'CREATE TABLE t (id INT PRIMARY KEY, code VARCHAR(3), feel mood, tags TEXT[], doc JSONB, price NUMERIC(5, 2))',
   `INSERT INTO t VALUES (1, 'a', 'sad', '{x,y}', '{"k": 1}', 1.5), (2, 'b', 'happy', NULL, NULL, NULL)`,
@@ -141,6 +142,7 @@ const errors = [
     "EXECUTE 'COMMIT'",
   ),
   'SELECT * FROM mismatch()',
+  'SELECT * FROM rounded()',
   'SELECT stable_write()',
 ];
 
