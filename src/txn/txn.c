@@ -307,7 +307,8 @@ size_t kl__workspace_bytes(const struct kl__workspace *ws) {
 }
 
 bool kl__workspace_is_large(const struct kl__workspace *ws) {
-    return ws->bulks != NULL || kl__workspace_bytes(ws) > LARGE_BYTES;
+    /* The arena also holds the rows of changes that were rolled back. */
+    return ws->bulks != NULL || kl__workspace_bytes(ws) > LARGE_BYTES || ws->writer.drain.used > 16 * LARGE_BYTES;
 }
 
 /* ---- state needed for the commit ---- */
