@@ -16,7 +16,7 @@ const mistakes: [sql: string, hint: RegExp][] = [
   ['SELECT * FROM public.cards', /Perhaps you meant b\.cards\. Use the qualified name/],
   [policy('FOR SELECT, UPDATE USING (TRUE)'), /separate policy for each/],
   [policy('FOR INSERT USING (TRUE)'), /WITH CHECK applies to rows that are being written/],
-  [policy('USING (is_member(id))'), /User-defined functions are not supported/],
+  [policy('USING (is_member(id))'), /does not exist.*qualify a user-defined function/],
   [policy("USING (title <> auth.jwt() -> 'email')"), /->> to get text/],
   [policy("USING (id IN (SELECT id FROM cards WHERE title = auth.jwt() -> 'email'))"), /->> to get text/],
   ["EXECUTE AS USER 'ann@example.org' (SELECT 1)", /id, not the email address/],
