@@ -3,6 +3,7 @@
  * determines their types. The traversal is limited in depth and in total steps. */
 #include "sql/bind/binder.h"
 #include "sql/bind/routine_inline.h"
+#include "sql/bind/bind_list.h"
 
 #define MAX_NESTING 32
 #define MAX_COLUMNS 4096
@@ -205,6 +206,20 @@ static enum kl_rc join_columns(struct kl_binder *b, const struct kl_withs *w, co
     return j->alias ? rename_columns(j->alias->colnames, j->alias->n_colnames, from, out, err) : KL_OK;
 }
 
+/* Returns true for a built-in function whose result can have several columns. */
+static bool may_return_rows(const PgQuery__FuncCall *fn) {
+    static const char *const names[] = {
+        "json_populate_record", "jsonb_populate_record", "json_populate_recordset", "jsonb_populate_recordset"};
+    for (size_t i = 0; i < KL_LEN(names); i++) {
+        if (kl_slice_eq_str(kl_sql__func_name(fn), names[i])) {
+            return true;
+        }
+    }
+    const struct kl_list_function *set = kl_sql__list_function(fn);
+    bool has_arrays = fn->n_args > 1 && kl_slice_eq_str(kl_sql__func_name(fn), "unnest");
+    return has_arrays || (set != NULL && set->columns[1] != NULL);
+}
+
 /* Appends the columns of one FROM item. Sets b->any_width and fails if the item is a function whose columns only
  * binding can determine. */
 static enum kl_rc item_columns(
@@ -236,9 +251,8 @@ static enum kl_rc item_columns(
                                         : NULL;
         const PgQuery__FuncCall *fn =
             call && call->node_case == PG_QUERY__NODE__NODE_FUNC_CALL ? call->func_call : NULL;
-        bool arrays = fn && fn->n_args > 1 && kl_slice_eq_str(kl_sql__func_name(fn), "unnest");
-        if (!a || a->n_colnames > 1 || f->ordinality || f->n_coldeflist || arrays ||
-            (fn && (kl_pg__reads_files(fn, NULL) || kl_sql__called_function(b, call) != NULL))) {
+        if (!a || a->n_colnames > 1 || f->ordinality || f->n_coldeflist ||
+            (fn && (may_return_rows(fn) || kl_pg__reads_files(fn, NULL) || kl_sql__called_function(b, call) != NULL))) {
             b->any_width = true;
             return unknown_columns(err);
         }

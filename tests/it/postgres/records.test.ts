@@ -133,6 +133,18 @@ describe('records', { skip: Postgres.missing() }, () => {
     assert.deepEqual(await servers.server.root().rows('SELECT records.append(3)'), [['{"n":3,"s":"x"}']]);
   });
 
+  test('are expanded by * in INSERT', async () => {
+    await pair.ok('CREATE TABLE loaded (k text, v text)');
+    for (const source of [
+      `jsonb_populate_recordset(NULL::loaded, '[{"k":"a","v":"b"}]') q`,
+      `jsonb_each_text('{"a":"b"}') q(x)`,
+      "unnest(ARRAY['a']) q, (SELECT 'b') r",
+    ]) {
+      const [here, there] = await pair.runQuery({ sql: `INSERT INTO loaded SELECT * FROM ${source} RETURNING k, v` });
+      assert.deepEqual(here, there, source);
+    }
+  });
+
   test('report the missing features of functions as unsupported', async () => {
     await pair.ok("CREATE FUNCTION edges() RETURNS SETOF edge LANGUAGE sql AS 'SELECT e FROM edge e'");
     assert.equal(await stateOf('SELECT * FROM edges()'), '0A000');
