@@ -146,7 +146,7 @@ test('a large transaction becomes visible atomically to key lookups and scans', 
 
 // The CHECK of this column evaluates an expensive regular expression, so inserting 5,000 rows takes several seconds.
 const slow = "TEXT CHECK (repeat(v, 1000) !~ '(a|b)*c')";
-const fillSlowly = (table: string, n = 5000) =>
+const fillSlowly = (table: string, n = 20_000) =>
   `INSERT INTO w.${table} SELECT g, 'ab' FROM generate_series(1, ${n}) AS a(g)`;
 async function waitUntilRunning(root: Client, table: string): Promise<void> {
   await eventually(async () =>
