@@ -148,6 +148,8 @@ struct kl_exec {
     struct kl_err err;
     struct kl_slice failed_sql;        /* text of the statement that failed */
     struct kl__deliveries *deliveries; /* topic messages that the response delivers to a consumer group, or NULL */
+    /* The notices that functions have raised (sql/exec/notices.h), or NULL. Also valid while a sink callback runs. */
+    struct kl_notices *notices;
     /* private to the engine */
     void *run;
 };

@@ -263,6 +263,7 @@ void kl__eval_init(struct kl__run *r, const struct kl_bound *b, struct kl_arena 
         .reads = r->reads,
         .row_locker = r->row_locker,
         .routines = r->ctx.routines,
+        .notices = r->ctx.notices,
         .catalog = r->pg_catalog != NULL ? kl__pg_catalog_calls(r->pg_catalog) : NULL,
     };
     if (r->engine->options.random_path_seed != 0) {

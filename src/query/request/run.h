@@ -44,6 +44,7 @@ struct kl__stmt {
     struct kl_session session; /* session in which the statement runs */
     struct kl_bound bound;
     bool is_bound;
+    uint64_t serial;          /* orders the statements of a request by their first attempt; 0 before that */
     bool all_users;           /* the statement runs over all users, and the session is permitted to do that */
     struct kl_slice acts_for; /* if all_users is set: the FOR pattern of the session's account */
 };

@@ -69,6 +69,7 @@ struct kl_eval {
     struct kl_row_locker *row_locker;  /* locks rows (exec/exec.h); if NULL, locking clauses have no effect */
     struct kl_catalog_calls *catalog;  /* evaluates catalog functions (catalog.h); if NULL, they fail */
     struct kl_routine_host *routines;  /* runs the statements of functions (exec/routine.h); if NULL, they fail */
+    struct kl_notices *notices;        /* receives the messages of RAISE NOTICE; if NULL, they are discarded */
 };
 /* Returns the value of statement_timestamp(), which is never earlier than now(). */
 static inline int64_t kl_eval_statement_us(const struct kl_eval *ev) { return KL_MAX(ev->now_us, ev->statement_us); }

@@ -31,6 +31,7 @@ struct kl_use {
     size_t star_position; /* 1-based position among the columns of a `*`, or 0 */
     const char *name;
     const char *qualifier; /* the FROM item of a column, or the namespace of a function; may be empty */
+    const char *signature; /* the argument types of a function, as in struct kl_function; otherwise NULL */
     unsigned depth;        /* nesting depth of the query that has the column's FROM item */
     bool has_alias;        /* for an output or a relation */
     /* Both are NULL for a column of a subquery. For a sequence, they identify the column that has the counter. */

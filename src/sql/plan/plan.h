@@ -461,6 +461,7 @@ struct kl_plan {
     bool restart;  /* set for TRUNCATE ... RESTART IDENTITY */
     bool cascade;  /* set for DROP or TRUNCATE with CASCADE */
     bool drop_on_commit; /* for CREATE TEMPORARY TABLE: drop the table at commit */
+    bool is_call;        /* for a SELECT: the statement was written as CALL */
     bool replace, with_data, read_only, extended, force;
     /* Object name whose meaning depends on the plan kind, such as a namespace or a live query ID. */
     struct kl_slice name;

@@ -29,6 +29,7 @@ struct kl__context {
     bool holds_locks;      /* writes lock their rows until the transaction ends, and not only for its commit */
     struct kl_steps steps; /* limit on the work that evaluating expressions may do */
     struct kl_routine_host *routines; /* runs the statements of functions and triggers, or NULL */
+    struct kl_notices *notices;       /* receives the messages of RAISE NOTICE, or NULL */
 };
 
 /* The input rows that an INSERT rejected as invalid and skipped, as COPY allows. */

@@ -193,7 +193,8 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
              * values */
             .sets = plan->kind != KL_PLAN_INSERT ? &sets : NULL,
             .steps = &x->ctx->steps,
-            .routines = x->ctx->routines},
+            .routines = x->ctx->routines,
+            .notices = x->ctx->notices},
     };
     if (plan->truncate) {
         KL_TRY(kl__dml_check_truncate(&d, t));
