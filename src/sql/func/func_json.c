@@ -2,6 +2,7 @@
  * is the document. Extraction returns NULL if the path does not exist or the value is not of the requested type. */
 #include "sql/func/family.h"
 #include "types/array.h"
+#include "types/jsonb.h"
 
 #include <stdlib.h>
 
@@ -284,16 +285,21 @@ static void fail_too_large(struct comparison *m) {
 
 static bool value_contains(struct comparison *m, struct kl_slice a, struct kl_slice b, bool top);
 
-static int compare_numbers(struct kl_slice x, struct kl_slice y) {
-    struct kl_val u = {0}, v = {0};
-    __int128 p, q;
-    uint8_t digits;
-    if (kl_dec_parse(x, &p, &u.scale, &digits) == KL_OK && kl_dec_parse(y, &q, &v.scale, &digits) == KL_OK) {
-        u = kl_val_decimal(p, u.scale);
-        v = kl_val_decimal(q, v.scale);
-        return kl_val_cmp(&u, &v);
+/* Compares two numbers exactly, whatever their number of digits. */
+static int compare_numbers(struct comparison *m, struct kl_slice x, struct kl_slice y) {
+    int64_t i, j;
+    if (kl_parse_i64(x, &i) && kl_parse_i64(y, &j)) {
+        return (i > j) - (i < j);
     }
-    return kl_parse_double(x, &u.d) && kl_parse_double(y, &v.d) ? (u.d > v.d) - (u.d < v.d) : kl_slice_cmp(x, y);
+    struct kl_arena_mark mark = kl_arena_mark(m->arena);
+    struct kl_val u, v;
+    if (kl_jsonb_key(x, NULL, m->arena, &u, NULL) != KL_OK || kl_jsonb_key(y, NULL, m->arena, &v, NULL) != KL_OK) {
+        fail_too_large(m);
+        return 1;
+    }
+    int order = kl_val_cmp(&u, &v);
+    kl_arena_rewind(m->arena, mark);
+    return order;
 }
 
 /* Compares two scalars, or two values of different JSON types, in jsonb order. Returns a negative number, zero or a
@@ -315,7 +321,7 @@ static int compare_scalars(struct comparison *m, struct kl_slice a, struct kl_sl
         }
         return kl_slice_cmp(x, y);
     }
-    return kind == KL_JSON_NUMBER && other == kind ? compare_numbers(kl_slice_trim(a), kl_slice_trim(b))
+    return kind == KL_JSON_NUMBER && other == kind ? compare_numbers(m, kl_slice_trim(a), kl_slice_trim(b))
                                                    : rank[kind] - rank[other];
 }
 
