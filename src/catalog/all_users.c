@@ -1,5 +1,6 @@
 /* Derives the definition that a USER table has in queries over all users (ADR 098). Any thread. */
 #include "catalog/internal.h"
+#include "catalog/index.h"
 
 #include <stdlib.h>
 
@@ -47,7 +48,7 @@ struct kl_table *kl_table_all_users(struct kl_table *t) {
     all->n_indexes = 0;
     all->indexes = (void *)(all->cols + all->n_cols);
     for (size_t i = 0; i < t->n_indexes; i++) {
-        if (t->indexes[i].method == KL_INDEX_TEXT) {
+        if (kl_index_has_words(&t->indexes[i])) {
             all->indexes[all->n_indexes++] = t->indexes[i];
         }
     }

@@ -125,6 +125,9 @@ static const struct kl_column *find_column(const struct kl_column *cols, size_t 
 
 /* Checks that the column's type suits the index method, and that the index does not already contain the column. */
 static enum kl_rc check_index_column(const struct kl_index *x, const struct kl_column *c, struct kl_err *err) {
+    if (kl_index_is_gin(x)) {
+        return kl_index_check_operand(x, x->n_cols, c->type, err);
+    }
     if (x->method == KL_INDEX_TEXT && c->type.id != KL_T_TEXT) {
         return kl_fail(
             err, KL_E_INVALID_SQL, "a text index requires a TEXT column, but column \"%s\" has another type", c->name);
@@ -213,6 +216,9 @@ enum kl_rc kl_catalog__add_index(struct kl_catalog *c, struct kl_table *spec, co
         .comment = def->comment,
         .options = kl_catalog__text(arena, def->options),
         .created_us = spec->updated_us};
+    if (!x.options) {
+        return kl_catalog__too_large(err);
+    }
     struct kl_buf joined;
     kl_buf_init(&joined, 4096);
     enum kl_rc rc = resolve_columns(&x, cols, n_cols, def, &joined, err);
@@ -221,9 +227,6 @@ enum kl_rc kl_catalog__add_index(struct kl_catalog *c, struct kl_table *spec, co
     }
     kl_buf_deinit(&joined);
     KL_TRY(rc);
-    if (!x.options) {
-        return kl_catalog__too_large(err);
-    }
     KL_TRY(kl_cat_allocate_ids(c, 1, &x.id, err));
     spec->indexes[spec->n_indexes++] = x;
     return KL_OK;

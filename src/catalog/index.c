@@ -5,26 +5,6 @@
 const char *const kl_access_method_names[] = {"btree", "text", "hnsw", "hash", "gin", "gist", "brin", "ivfflat"};
 const char *const kl_collation_names[] = {"default", "C", "POSIX"};
 
-const struct kl_operator_class kl_operator_classes[] = {
-    {"", KL_USING_BTREE, KL_OPERAND_SCALAR, true, 0},
-    {"text_pattern_ops", KL_USING_BTREE, KL_OPERAND_TEXT, false, 0},
-    {"varchar_pattern_ops", KL_USING_BTREE, KL_OPERAND_TEXT, false, 0},
-    {"bpchar_pattern_ops", KL_USING_BTREE, KL_OPERAND_TEXT, false, 0},
-    {"jsonb_ops", KL_USING_GIN, KL_OPERAND_JSON, true, 0},
-    {"jsonb_path_ops", KL_USING_GIN, KL_OPERAND_JSON, false, 0},
-    {"array_ops", KL_USING_GIN, KL_OPERAND_ARRAY, true, 0},
-    {"tsvector_ops", KL_USING_GIN, KL_OPERAND_TSVECTOR, true, 0},
-    {"gin_trgm_ops", KL_USING_GIN, KL_OPERAND_TEXT, false, 0},
-    {"tsvector_ops", KL_USING_GIST, KL_OPERAND_TSVECTOR, true, 0},
-    {"gist_trgm_ops", KL_USING_GIST, KL_OPERAND_TEXT, false, 0},
-    {"vector_cosine_ops", KL_USING_HNSW, KL_OPERAND_VECTOR, false, KL_METRIC_COSINE},
-    {"vector_l2_ops", KL_USING_HNSW, KL_OPERAND_VECTOR, false, KL_METRIC_L2},
-    {"vector_ip_ops", KL_USING_HNSW, KL_OPERAND_VECTOR, false, KL_METRIC_DOT},
-    {"vector_l2_ops", KL_USING_IVFFLAT, KL_OPERAND_VECTOR, true, KL_METRIC_L2},
-    {"vector_cosine_ops", KL_USING_IVFFLAT, KL_OPERAND_VECTOR, false, KL_METRIC_COSINE},
-    {"vector_ip_ops", KL_USING_IVFFLAT, KL_OPERAND_VECTOR, false, KL_METRIC_DOT},
-};
-
 bool kl_catalog__index_lists_column(const struct kl_index *x, const struct kl_column *c) {
     const struct kl_index_declaration *d = x->declared;
     bool lists = false;
@@ -97,14 +77,6 @@ struct kl_index_declaration kl_index_declaration(const struct kl_table *t, const
         }
     }
     return d;
-}
-
-const char *kl_operator_class_extension(unsigned operator_class) {
-    const struct kl_operator_class *k = &kl_operator_classes[operator_class];
-    if (k->operand == KL_OPERAND_VECTOR) {
-        return "vector";
-    }
-    return k->operand == KL_OPERAND_TEXT && k->method != KL_USING_BTREE ? "pg_trgm" : NULL;
 }
 
 void kl_index_print(const struct kl_index_declaration *d, bool pretty, const char *extension_prefix,

@@ -1,9 +1,9 @@
 /* The declaration of an index: the clauses of its CREATE INDEX statement.
  *
  * A struct kl_index describes what the server stores, and its declaration what the user requested. They can differ: a
- * hash index is a B-tree, and a GIN index is a text index or has no entries at all. Only the expressions and the
- * predicate of a B-tree affect stored entries. The catalog shows the rest, so that migration tools find the index that
- * they created. Any thread. */
+ * hash index is a B-tree, and a BRIN index has no entries at all. Only expressions, the predicate of a B-tree and the
+ * operator classes of a GIN index affect stored entries. The catalog shows the rest, so that migration tools find the
+ * index that they created. Any thread. */
 #ifndef KL_CATALOG_INDEX_H
 #define KL_CATALOG_INDEX_H
 
@@ -36,6 +36,8 @@ enum kl_operand {
     KL_OPERAND_TSVECTOR,
     KL_OPERAND_VECTOR
 };
+/* Classifies a type for the choice of an operator class. */
+enum kl_operand kl_operand_of(struct kl_type t);
 struct kl_operator_class {
     const char *name;
     enum kl_access_method method;
@@ -62,6 +64,19 @@ struct kl_index_declaration {
     struct kl_index_part parts[KL_INDEX_PARTS_MAX]; /* n_keys parts of the key, and then those of INCLUDE */
 };
 
+/* A GIN index is stored like a text index, and has this option in place of a language. Its terms are not words, but are
+ * defined by the operator class of each part of its key (sql/plan/gin.h). */
+#define KL_GIN_OPTION "gin"
+/* Returns true if the index has the terms of its operator classes. */
+static inline bool kl_index_is_gin(const struct kl_index *x) {
+    return x->method == KL_INDEX_TEXT && strcmp(x->options, KL_GIN_OPTION) == 0;
+}
+/* Returns true if the index has the words of string columns. */
+static inline bool kl_index_has_words(const struct kl_index *x) {
+    return x->method == KL_INDEX_TEXT && !kl_index_is_gin(x);
+}
+/* Returns KL_E_TYPE unless the operator class of part i of a GIN index accepts the type. */
+enum kl_rc kl_index_check_operand(const struct kl_index *x, size_t i, struct kl_type type, struct kl_err *err);
 /* Returns true if the index is a B-tree that has entries only for the rows that satisfy a predicate. */
 static inline bool kl_index_is_partial(const struct kl_index *x) {
     return x->method == KL_INDEX_BTREE && x->declared != NULL && x->declared->predicate != NULL;

@@ -601,8 +601,13 @@ static bool decode_head(struct decoder *d) {
 
 /* Sets x->cols to the positions of the indexed columns in the current version. Returns false if a column is missing. */
 static bool map_index_columns(const struct kl_table *t, struct kl_index *x) {
+    bool is_gin = kl_index_is_gin(x);
+    if (is_gin && (x->declared == NULL || x->declared->n_keys != x->n_cols)) {
+        return false;
+    }
     for (size_t i = 0; i < x->n_cols; i++) {
-        if (x->column_ids[i] == 0 && x->method == KL_INDEX_BTREE && x->declared && x->declared->parts[i].expr) {
+        if (x->column_ids[i] == 0 && (x->method == KL_INDEX_BTREE || is_gin) && x->declared &&
+            x->declared->parts[i].expr) {
             x->cols[i] = KL_INDEX_EXPRESSION;
             continue;
         }

@@ -52,7 +52,7 @@ static enum kl_rc find_table(struct kl_mcp__call *c, struct kl_table **ret) {
 
 static const struct kl_index *text_index(const struct kl_table *t) {
     for (size_t i = 0; i < t->n_indexes; i++) {
-        if (t->indexes[i].method == KL_INDEX_TEXT) {
+        if (kl_index_has_words(&t->indexes[i])) {
             return &t->indexes[i];
         }
     }

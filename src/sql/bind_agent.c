@@ -91,7 +91,8 @@ static enum kl_rc check_new_index(const struct kl_session *s, const struct kl_pl
     }
     const struct kl_index_declaration *d = p->index->declared;
     for (size_t i = 0; i < p->index->n_cols; i++) {
-        if (p->index->method == KL_INDEX_BTREE && d != NULL && (d->predicate != NULL || d->parts[i].expr != NULL)) {
+        bool is_partial = p->index->method == KL_INDEX_BTREE && d != NULL && d->predicate != NULL;
+        if (is_partial || p->index->cols[i].len == 0) {
             return kl_agent_reject(s, "creating an index with an expression, which can fail for any user's row,", err);
         }
         bytes += max_entry_bytes(&p->table->cols[kl_sql__column(p->table, p->index->cols[i])]);

@@ -2,6 +2,7 @@
  * execution the output also shows which alternatives were used and which were not. */
 #include "sql/explain_path.h"
 #include "sql/expr/node.h"
+#include "sql/plan/gin.h"
 #include "sql/plan/policy_filter.h"
 #include "sql/plan/skip.h"
 #include "catalog/index.h"
@@ -200,7 +201,20 @@ static void alternatives(const struct kl_path_print *p, const struct kl_access_p
     }
 }
 
-/* Prints a text or vector search, and the scans that replaced it because the index could not serve the query. */
+static void gin_condition(const struct kl_path_print *p, const struct kl_gin_condition *c) {
+    if (c->operator!= NULL) {
+        expr(p, c->expr);
+        return;
+    }
+    const char *separator = c->expr->op == KL_EXPR_AND ? " AND " : " OR ";
+    text(p, "(");
+    for (const struct kl_gin_condition *operand = c->first; operand != NULL; operand = operand->next) {
+        gin_condition(p, operand);
+        text(p, operand->next != NULL ? separator : ")");
+    }
+}
+
+/* Prints a text, GIN or vector search, and the scans that replaced it because the index could not serve the query. */
 static void search(const struct kl_path_print *p, const struct kl_access_path *a) {
     const struct kl_path_stats scans = find_stats(p->path_stats, a, NULL);
     int64_t searches = find_stats(p->path_stats, a, a).times;
@@ -216,8 +230,13 @@ static void search(const struct kl_path_print *p, const struct kl_access_path *a
     const struct kl_access_search *words = a->nearest ? a->nearest->search : a->search;
     if (words) {
         const struct kl_index *x = kl_table_index(p->table, words->index_id);
-        kl_buf_printf(p->out, "%stext index %s: ", a->nearest ? "; " : "", x ? x->name : "");
-        expr(p, words->query);
+        const struct kl_gin_condition *gin = kl_gin_condition_of(words);
+        kl_buf_printf(p->out, "%s%s index %s: ", a->nearest ? "; " : "", gin ? "GIN" : "text", x ? x->name : "");
+        if (gin) {
+            gin_condition(p, gin);
+        } else {
+            expr(p, words->query);
+        }
     }
 }
 

@@ -1,89 +1,174 @@
-/* Finds the documents that may match a query, using the list of documents for each word.
+/* Finds the documents that may match a search, using the list of documents for each term (terms.h).
  *
- * AND and phrases intersect the sets of their operands, and OR takes the union. A negation cannot be evaluated from
- * word lists, so it admits every document, and so does any operator that it leaves unrestricted. The caller rechecks
- * the candidates against the query. */
+ * An intersection reads its short lists first. It then skips each list that would take longer to read than the
+ * remaining candidates take to recheck, so a rare term makes a search cheap even if its other terms are frequent. */
 #include "text/internal.h"
+#include "text/terms.h"
+
+#define SHORT_BYTES 1024  /* a list up to this size costs about as much to read as to find */
+#define RECHECK_BYTES 512 /* rechecking one document costs about as much as reading this much of a list */
+
+static enum kl_rc fail_memory(struct kl_err *err) {
+    return kl_fail(err, KL_E_TOO_LARGE, "index search exceeds the memory limit of the query");
+}
+
+/* ---- building a search ---- */
+
+enum kl_rc kl_terms_add_group(struct kl_terms *group, enum kl_terms_op op, struct kl_terms **ret, struct kl_err *err) {
+    KL_ASSERT(group->op != KL_TERMS_ONE);
+    struct kl_terms *member = KL_ARENA_NEW(group->arena, struct kl_terms);
+    if (member == NULL) {
+        return fail_memory(err);
+    }
+    *member = (struct kl_terms){.op = (uint8_t)op, .column = group->column, .arena = group->arena};
+    *(group->last != NULL ? &group->last->next : &group->first) = member;
+    group->last = *ret = member;
+    group->n_members++;
+    return KL_OK;
+}
+
+enum kl_rc kl_terms_add(struct kl_terms *group, struct kl_slice term, enum kl_text_part part, struct kl_err *err) {
+    struct kl_terms *one = NULL;
+    KL_TRY(kl_terms_add_group(group, KL_TERMS_ONE, &one, err));
+    one->part = (uint8_t)part;
+    one->term = kl_arena_dup(group->arena, term);
+    return one->term.ptr != NULL ? KL_OK : fail_memory(err);
+}
+
+static enum kl_rc add_node(struct kl_terms *group, const struct kl_text_query *q, uint32_t at, struct kl_err *err) {
+    const struct kl_text__node *n = &q->nodes[at];
+    if (n->op == KL_TEXT__WORD) {
+        return kl_terms_add(group, q->terms[n->left].stem, (enum kl_text_part)q->terms[n->left].part, err);
+    }
+    enum kl_terms_op op = n->op == KL_TEXT__OR ? KL_TERMS_ANY : KL_TERMS_ALL;
+    if (group->op != op) {
+        KL_TRY(kl_terms_add_group(group, op, &group, err));
+    }
+    if (n->op == KL_TEXT__NOT) {
+        return KL_OK;
+    }
+    KL_TRY(add_node(group, q, n->left, err));
+    return add_node(group, q, n->right, err);
+}
+
+enum kl_rc kl_terms_add_query(struct kl_terms *group, const struct kl_text_query *q, struct kl_err *err) {
+    return q->root == KL_TEXT__NONE ? kl_terms_add_group(group, KL_TERMS_ANY, &group, err)
+                                    : add_node(group, q, q->root, err);
+}
+
+/* ---- running a search ---- */
 
 struct search {
-    const struct kl_text_query *query;
-    kl_text_find_word *find;
+    kl_terms_lookup *lookup;
     void *ctx;
     struct kl_arena *arena;
     struct kl_err *err;
 };
-struct found {
-    struct kl_text_set set;
-    bool any; /* every document is a candidate */
-};
 
-/* Computes the union (if `either`) or the intersection of two sets in the arena. ret may be the same as a or b. */
-static enum kl_rc merge(const struct search *s, const struct kl_text_set *a, const struct kl_text_set *b, bool either,
-    struct kl_text_set *ret) {
-    size_t capacity = either ? a->n + b->n : KL_MIN(a->n, b->n), i = 0, j = 0, n = 0;
-    int64_t *ids = kl_arena_alloc(s->arena, (capacity + 1) * sizeof(*ids));
-    if (!ids) {
-        return kl_fail(s->err, KL_E_TOO_LARGE, "text search matches more documents than fit in its memory budget");
+static enum kl_rc find(const struct search *s, struct kl_terms *node, size_t max_bytes, struct kl_terms_found *ret);
+
+/* Removes from `a` the documents that are not in `b`. */
+static void intersect(struct kl_terms_found *a, const struct kl_terms_found *b) {
+    if (a->is_all || b->is_all) {
+        *a = a->is_all ? *b : *a;
+        return;
     }
-    while (i < a->n && j < b->n) {
+    size_t n = 0;
+    for (size_t i = 0, j = 0; i < a->n && j < b->n;) {
         int64_t x = a->ids[i], y = b->ids[j];
-        if (either || x == y) {
-            ids[n++] = KL_MIN(x, y);
+        if (x == y) {
+            a->ids[n++] = x;
         }
         i += x <= y;
         j += y <= x;
     }
-    if (either) {
-        memcpy(ids + n, a->ids + i, (a->n - i) * sizeof(*ids));
-        n += a->n - i;
-        memcpy(ids + n, b->ids + j, (b->n - j) * sizeof(*ids));
-        n += b->n - j;
+    a->n = n;
+}
+
+/* Adds the documents of `b` to `a`. */
+static enum kl_rc unite(const struct search *s, struct kl_terms_found *a, const struct kl_terms_found *b) {
+    KL_ASSERT(!a->is_all);
+    if (b->is_all || a->n == 0 || b->n == 0) {
+        *a = b->is_all || a->n == 0 ? *b : *a;
+        return KL_OK;
     }
-    *ret = (struct kl_text_set){ids, n};
+    size_t i = 0, j = 0, n = 0;
+    int64_t *ids = kl_arena_alloc(s->arena, (a->n + b->n) * sizeof(*ids));
+    if (ids == NULL) {
+        return fail_memory(s->err);
+    }
+    while (i < a->n && j < b->n) {
+        int64_t x = a->ids[i], y = b->ids[j];
+        ids[n++] = KL_MIN(x, y);
+        i += x <= y;
+        j += y <= x;
+    }
+    memcpy(ids + n, a->ids + i, (a->n - i) * sizeof(*ids));
+    n += a->n - i;
+    memcpy(ids + n, b->ids + j, (b->n - j) * sizeof(*ids));
+    *a = (struct kl_terms_found){.ids = ids, .n = n + b->n - j};
     return KL_OK;
 }
 
-/* Computes the documents that may match the query subtree at node `at`. Skips the right operand if the left one
- * determines the result. */
-static enum kl_rc find(const struct search *s, uint32_t at, struct found *ret) {
-    const struct kl_text__node *n = &s->query->nodes[at];
-    struct found l = {0}, r = {0};
-    *ret = (struct found){.any = n->op == KL_TEXT__NOT};
-    if (n->op == KL_TEXT__NOT) {
+/* Computes the union of n members from *next on, and advances *next. Uniting halves copies an ID only log n times. */
+static enum kl_rc find_any(
+    const struct search *s, struct kl_terms **next, size_t n, size_t max_bytes, struct kl_terms_found *ret) {
+    struct kl_terms_found others;
+    if (n == 1) {
+        struct kl_terms *member = *next;
+        *next = member->next;
+        return find(s, member, max_bytes, ret);
+    }
+    KL_TRY(find_any(s, next, n / 2, max_bytes, ret));
+    if (ret->is_all) {
         return KL_OK;
     }
-    if (n->op == KL_TEXT__WORD) {
-        const struct kl_text__term *t = &s->query->terms[n->left];
-        return s->find(s->ctx, t->stem, (enum kl_text_part)t->part, s->arena, &ret->set, s->err);
-    }
-    KL_TRY(find(s, n->left, &l));
-    bool either = n->op == KL_TEXT__OR, nothing = !l.any && l.set.n == 0;
-    if (either ? l.any : nothing) {
-        *ret = l;
-        return KL_OK;
-    }
-    KL_TRY(find(s, n->right, &r));
-    if (l.any || r.any) {
-        if (either) {
-            *ret = (struct found){.any = true};
-        } else {
-            *ret = l.any ? r : l;
+    KL_TRY(find_any(s, next, n - n / 2, max_bytes, &others));
+    return unite(s, ret, &others);
+}
+
+/* Computes the intersection of the members of a group. */
+static enum kl_rc find_all(
+    const struct search *s, struct kl_terms *group, size_t max_bytes, struct kl_terms_found *ret) {
+    struct kl_terms_found found;
+    *ret = (struct kl_terms_found){.is_all = true};
+    for (struct kl_terms *m = group->first; m != NULL; m = m->next) {
+        KL_TRY(find(s, m, KL_MIN(max_bytes, (size_t)SHORT_BYTES), &found));
+        m->is_deferred = found.is_all;
+        intersect(ret, &found);
+        if (!ret->is_all && ret->n == 0) {
+            return KL_OK;
         }
-        return KL_OK;
     }
-    return merge(s, &l.set, &r.set, either, &ret->set);
+
+    for (struct kl_terms *m = group->first; m != NULL; m = m->next) {
+        size_t worthwhile = ret->is_all ? max_bytes : KL_MIN(max_bytes, ret->n * RECHECK_BYTES);
+        if (m->is_deferred && worthwhile > SHORT_BYTES) {
+            KL_TRY(find(s, m, worthwhile, &found));
+            intersect(ret, &found);
+        }
+    }
+    return KL_OK;
 }
 
-enum kl_rc kl_text_candidates(const struct kl_text_query *q, kl_text_find_word *find_in, void *ctx,
-    struct kl_arena *arena, struct kl_text_set *ret, bool *ret_any, struct kl_err *err) {
-    struct search s = {q, find_in, ctx, arena, err};
-    struct found all = {0};
-    if (q->root != KL_TEXT__NONE) {
-        KL_TRY(find(&s, q->root, &all));
+static enum kl_rc find(const struct search *s, struct kl_terms *node, size_t max_bytes, struct kl_terms_found *ret) {
+    struct kl_terms *next = node->first;
+    *ret = (struct kl_terms_found){0};
+    if (node->op == KL_TERMS_ONE) {
+        return s->lookup(s->ctx, node, max_bytes, ret, s->err);
     }
-    *ret = all.set;
-    *ret_any = all.any;
-    return KL_OK;
+    if (node->n_members == 1) {
+        return find(s, node->first, max_bytes, ret);
+    }
+    if (node->op == KL_TERMS_ALL) {
+        return find_all(s, node, max_bytes, ret);
+    }
+    return node->n_members > 0 ? find_any(s, &next, node->n_members, max_bytes, ret) : KL_OK;
+}
+
+enum kl_rc kl_terms_find(
+    struct kl_terms *root, kl_terms_lookup *lookup, void *ctx, struct kl_terms_found *ret, struct kl_err *err) {
+    return find(&(struct search){lookup, ctx, root->arena, err}, root, SIZE_MAX, ret);
 }
 
 /* ---- delta-encoded ID lists ---- */

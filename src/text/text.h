@@ -126,25 +126,12 @@ struct kl_text_ranking {
 enum kl_rc kl_text_ts_rank(struct kl_text_query *q, struct kl_slice vector, struct kl_text_ranking how,
     struct kl_steps *steps, float *ret, struct kl_err *err);
 
-/* ---- index support ---- */
-/* A set of document IDs, in ascending order and without duplicates. */
-struct kl_text_set {
-    int64_t *ids;
-    size_t n;
-};
+/* ---- index support; see also terms.h ---- */
 enum kl_text_part {
     KL_TEXT_WHOLE,  /* matches this exact stem, with or without accents */
     KL_TEXT_PREFIX, /* matches stems that start with this prefix */
     KL_TEXT_WRITTEN /* matches words whose unstemmed, unaccented form starts with the search term */
 };
-/* Callback that looks up the documents that contain a word, and allocates the result in the arena. False positives are
- * allowed. */
-typedef enum kl_rc kl_text_find_word(void *ctx, struct kl_slice word, enum kl_text_part part, struct kl_arena *arena,
-    struct kl_text_set *ret, struct kl_err *err);
-/* Computes a superset of the documents that match a query, using only lookups of single words. Sets *ret_any if the
- * lookups cannot exclude any document. */
-enum kl_rc kl_text_candidates(const struct kl_text_query *q, kl_text_find_word *find, void *ctx, struct kl_arena *arena,
-    struct kl_text_set *ret, bool *ret_any, struct kl_err *err);
 /* Appends an ID to a delta-encoded list. `before` is the previous ID, which must be smaller. */
 void kl_text_put_id(struct kl_buf *out, int64_t before, int64_t id);
 /* Reads the next ID of a delta-encoded list. On input, *id is the previous ID, or 0 at the start. Returns false at the

@@ -11,7 +11,7 @@
 enum kl_rc kl_jsonb_normalize(
     struct kl_slice json, struct kl_steps *steps, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err);
 /* Like kl_jsonb_normalize, but returns BYTES that sort in the order of jsonb, and are the same for all equal values,
- * such as 1 and 1.0. Accepts every Unicode escape. Keys are never stored. */
+ * such as 1 and 1.0. Accepts every Unicode escape. GIN indexes store hashes of keys, so they must not change. */
 enum kl_rc kl_jsonb_key(
     struct kl_slice json, struct kl_steps *steps, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err);
 

@@ -9,8 +9,10 @@
 #include "types/array.h"
 #include "base/steps_scope.h"
 #include "types/cost.h"
+#include "types/stored_hash.h"
 
 #include <math.h>
+#include <xxhash.h>
 
 #define ORDER(a, b) (((a) > (b)) - ((a) < (b)))
 
@@ -184,31 +186,33 @@ bool kl_val_same(const struct kl_val *a, const struct kl_val *b) {
 
 static uint64_t hash_bytes(const void *p, size_t n) { return kl_slice_hash(kl_slice(p, n)); }
 
-static uint64_t hash_double(double d) {
+typedef uint64_t hash_fn(const void *p, size_t n);
+
+static uint64_t hash_double(double d, hash_fn *hash) {
     double canonical = d;
     if (isnan(d)) {
         canonical = (double)NAN;
     } else if (d == 0) {
         canonical = 0.0;
     }
-    return hash_bytes(&canonical, sizeof(canonical));
+    return hash(&canonical, sizeof(canonical));
 }
 
 /* Hashes a decimal without its trailing zeros, so that 1.50 and 1.5 have the same hash. */
-static uint64_t hash_decimal(const struct kl_val *v) {
+static uint64_t hash_decimal(const struct kl_val *v, hash_fn *hash) {
     __int128 m = kl_val_dec(v);
     uint8_t scale = v->scale;
     while (scale > 0 && m % 10 == 0) {
         m /= 10;
         scale--;
     }
-    return hash_bytes(&m, sizeof(m)) + scale;
+    return hash(&m, sizeof(m)) + scale;
 }
 
 static uint64_t hash_embedding(const struct kl_val *v) {
     uint64_t h = v->len;
     for (uint32_t i = 0; i < v->len / sizeof(float); i++) {
-        uint64_t pair[2] = {h, hash_double((double)kl_types__embedding_at(v, i))};
+        uint64_t pair[2] = {h, hash_double((double)kl_types__embedding_at(v, i), hash_bytes)};
         h = hash_bytes(pair, sizeof(pair));
     }
     return h;
@@ -234,29 +238,40 @@ static uint64_t hash_array(const struct kl_val *v) {
     return h;
 }
 
+/* Hashes a value that is not NULL, an array or an embedding. The bytes that it hashes are part of the stored format. */
+static inline uint64_t hash_scalar(const struct kl_val *v, hash_fn *hash) {
+    switch (kl_type_repr(v->type)) {
+    case KL_REPR_BOOL:
+        return hash(&v->b, sizeof(v->b));
+    case KL_REPR_INT16:
+    case KL_REPR_INT32:
+    case KL_REPR_INT64:
+        return hash(&v->i, sizeof(v->i));
+    case KL_REPR_FLOAT32:
+    case KL_REPR_FLOAT64:
+        return hash_double(v->d, hash);
+    case KL_REPR_DECIMAL:
+        return hash_decimal(v, hash);
+    case KL_REPR_NONE: {
+        __int128 span = kl_types__interval_span(v->iv);
+        return hash(&span, sizeof(span));
+    }
+    default:
+        return hash(v->s, v->len);
+    }
+}
+
 uint64_t kl_val_hash(const struct kl_val *v) {
     if (v->null) {
         return UINT64_C(0x9e3779b97f4a7c15);
     }
-    switch (kl_type_repr(v->type)) {
-    case KL_REPR_BOOL:
-        return hash_bytes(&v->b, sizeof(v->b));
-    case KL_REPR_INT16:
-    case KL_REPR_INT32:
-    case KL_REPR_INT64:
-        return hash_bytes(&v->i, sizeof(v->i));
-    case KL_REPR_FLOAT32:
-    case KL_REPR_FLOAT64:
-        return hash_double(v->d);
-    case KL_REPR_DECIMAL:
-        return hash_decimal(v);
-    case KL_REPR_FLOATS:
-        return hash_embedding(v);
-    case KL_REPR_NONE: {
-        __int128 span = kl_types__interval_span(v->iv);
-        return hash_bytes(&span, sizeof(span));
+    if (v->type == KL_T_ARRAY) {
+        return hash_array(v);
     }
-    default:
-        return v->type == KL_T_ARRAY ? hash_array(v) : kl_slice_hash(kl_val_slice(v));
-    }
+    return v->type == KL_T_EMBEDDING ? hash_embedding(v) : hash_scalar(v, hash_bytes);
+}
+
+uint64_t kl_val_stored_hash(const struct kl_val *v) {
+    KL_ASSERT(!v->null);
+    return hash_scalar(v, XXH3_64bits);
 }

@@ -15,6 +15,7 @@
  * It stays in state BUILDING, the COMMIT succeeds, and a timer restarts the build. */
 #include "query/ddl/ddl_groups.h"
 #include "query/ddl/ddl_internal.h"
+#include "storage/index/text.h"
 #include "storage/index/vector.h"
 #include "storage/scan/tiers.h"
 #include "storage/scan/walk_rows.h"
@@ -289,7 +290,15 @@ static enum kl_rc build_graph(void *ctx, const struct kl_scope *scope, struct kl
     return kl__vector_build(b->engine, b->t, b->ix, scope, b->until, &b->err);
 }
 
-/* Indexes the partitions of this Raft group. A text index is skipped, because searches populate it on demand. */
+/* Writes the posting lists of a text or GIN index for one partition. Later rows are added on demand. */
+static enum kl_rc build_postings(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
+    struct build *b = ctx;
+    KL_TRY(refresh_table(b));
+    enum kl_rc rc = kl__text_build(b->engine, b->t, b->ix, scope, b->until, err);
+    return b->engine->stopping ? fail_stopping(err) : rc;
+}
+
+/* Indexes the partitions of this Raft group. */
 static enum kl_rc fill(struct build *b) {
     if (b->ix->method == KL_INDEX_HNSW) {
         KL_TRY(kl__vector_available(&b->err));
@@ -298,6 +307,8 @@ static enum kl_rc fill(struct build *b) {
     KL_TRY(kl_fault_check("index.fill", &b->err));
     if (b->ix->method == KL_INDEX_BTREE) {
         KL_TRY(build_entries(b));
+    } else if (b->ix->method == KL_INDEX_TEXT && !b->is_proposed) {
+        KL_TRY(kl__each_partition(b->engine, b->table, build_postings, b, &b->err));
     }
     return b->n_entries >= FILE_ENTRIES ? kl_store_flush(b->engine->options.store, KL_CF_IDX, &b->err) : KL_OK;
 }
@@ -327,7 +338,7 @@ enum kl_rc kl__index_rebuild(struct kl_engine *e, uint32_t table, struct kl_err 
     const struct kl_table *t = kl_cat_table_by_id(cat, table);
     enum kl_rc rc = KL_OK;
     for (size_t i = 0; rc == KL_OK && t != NULL && t->type == KL_TABLE_USER && i < t->n_indexes; i++) {
-        if (t->indexes[i].state != KL_INDEX_READY || t->indexes[i].method == KL_INDEX_HNSW) {
+        if (t->indexes[i].state != KL_INDEX_READY || t->indexes[i].method != KL_INDEX_BTREE) {
             continue;
         }
         struct build *b = build_new(e);

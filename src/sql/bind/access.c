@@ -19,6 +19,7 @@
  * The conditions of a policy filter are used like those of the statement's filter. The complete filter is still
  * evaluated on every row, so a path may return extra rows but must never omit a matching one. */
 #include "sql/bind/access.h"
+#include "sql/bind/access_gin.h"
 #include "sql/exec/agg.h"
 #include "sql/expr/slots.h"
 #include "sql/plan/step.h"
@@ -666,7 +667,7 @@ static enum kl_rc try_min_max(struct kl_chooser *c, struct kl_access_path *p) {
     return KL_OK;
 }
 
-/* Chooses the access path, and replaces it with a text search or with MIN/MAX lookups where those are better. Adds the
+/* Chooses the access path, and replaces it with an index search or with MIN/MAX lookups if those are better. Adds the
  * ranges of column values that the filter implies. */
 static enum kl_rc choose_access(struct kl_chooser *c, struct kl_access_path *p) {
     const struct kl_access_input *in = c->in;
@@ -678,6 +679,9 @@ static enum kl_rc choose_access(struct kl_chooser *c, struct kl_access_path *p) 
     kl_sql__missed_constants += p->score < SCORE_UNIQUE && kl_chooser__misses_constants(c);
     if (in->filter && stored && p->score < SCORE_PREFIX) {
         KL_TRY(kl_sql__find_search(in, &search, c->err));
+        if (!search) {
+            KL_TRY(kl_sql__find_gin_search(in, &search, c->err));
+        }
     }
     if (search) {
         *p = (struct kl_access_path){.search = search, .score = SCORE_PREFIX - 1};

@@ -116,7 +116,7 @@ static bool match(struct cover c, const struct kl_expr *e, struct kl_access_sear
     const struct kl_table *t = c.in->table;
     for (size_t i = 0; i < t->n_indexes; i++) {
         c.index = &t->indexes[i];
-        if (c.index->method == KL_INDEX_TEXT && c.index->state == KL_INDEX_READY &&
+        if (kl_index_has_words(c.index) && c.index->state == KL_INDEX_READY &&
             (any_language || strcmp(c.index->options, kl_text_language_name(ret->language)) == 0) && covers(&c, text)) {
             ret->index_id = c.index->id;
             ret->query = query;

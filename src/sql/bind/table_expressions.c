@@ -27,7 +27,9 @@ static enum kl_rc bind_index(
         struct kl_expr *e;
         size_t k = 0;
         KL_TRY(kl_sql_bind_immutable(t, x->declared->parts[i].expr, KL_STORED_KEY, &all->arena, &e, err));
-        if (!kl_sql_is_key_type(e->type)) {
+        if (kl_index_is_gin(x)) {
+            KL_TRY(kl_index_check_operand(x, i, e->type, err));
+        } else if (!kl_sql_is_key_type(e->type)) {
             return kl_fail(err, KL_E_TYPE, "the type of %s cannot be indexed", x->declared->parts[i].expr);
         }
         while (k < all->n_keys && !kl_sql__same_expr(all->keys[k], e)) {

@@ -26,7 +26,7 @@ enum kl_rc kl_sql_table_expressions(
 bool kl_sql_is_key_type(struct kl_type t);
 /* Returns the type of part i of an index key. If the part is an expression, the table's expressions must be bound. */
 struct kl_type kl_sql_index_type(const struct kl_table *t, const struct kl_index *x, size_t i);
-/* Sets *ret_indexed to whether the B-tree `x` of `t` has an entry for ev->row, and if so, ret_key to its x->n_cols
+/* Sets *ret_indexed to whether the index `x` of `t` has an entry for ev->row, and if so, ret_key to its x->n_cols
  * values. They may borrow from the row and from ev->arena. */
 enum kl_rc kl_sql_index_values(const struct kl_table *t, const struct kl_index *x, struct kl_eval *ev,
     struct kl_val *ret_key, bool *ret_indexed, struct kl_err *err);

@@ -1,6 +1,7 @@
 /* Parses CREATE INDEX, ALTER INDEX, DROP INDEX and ALTER TABLE .. ADD UNIQUE. ddl_index_clauses.c parses the part of
  * CREATE INDEX after the table's name. */
 #include "sql/command/parse.h"
+#include "catalog/index.h"
 #include "sql/bind/postgres_rules.h"
 
 #define UNSUPPORTED(p, feature) kl_sql__unsupported_here(p, feature, NULL)
@@ -77,7 +78,8 @@ enum kl_rc kl_sql__plan_index(
             return kl_fail_at(p->err, KL_E_INVALID_SQL, key->positions[i],
                 "system column \"%.*s\" cannot be part of an index", KL_FMT(key->names[i]));
         }
-        if (def.method != KL_INDEX_HNSW || t->cols[col].type.id != KL_T_EMBEDDING) {
+        bool is_vector = def.method == KL_INDEX_HNSW && t->cols[col].type.id == KL_T_EMBEDDING;
+        if (!is_vector && !kl_slice_eq_str(def.options, KL_GIN_OPTION)) {
             KL_TRY(kl_sql__may_index(p, key->names[i], t->cols[col].type, key->positions[i]));
         }
         cols[i] = key->names[i];

@@ -4,6 +4,7 @@
  *     btree, hash                        a B-tree
  *     hnsw, ivfflat on a column          a vector index over all rows
  *     text; gin, gist on to_tsvector()   a text index over all rows
+ *     gin, gist with an extractor        a GIN index over all rows (sql/plan/gin.h)
  *     anything else                      none; the index is only recorded, with a notice
  *
  * A B-tree is always ascending with NULLs last, and can be scanned in either direction. Strings are ordered bytewise,
@@ -11,7 +12,7 @@
 #include "sql/bind/table_expressions.h"
 #include "sql/command/parse.h"
 #include "sql/expr/node.h"
-#include "text/text.h"
+#include "sql/plan/gin.h"
 
 #include <ctype.h>
 
@@ -26,6 +27,7 @@ struct clauses {
     const struct kl_expr *expr; /* the last expression of the key, or NULL */
     struct kl_hnsw hnsw;
     bool has_unsortable; /* the key has a part that PostgreSQL's B-trees can store, but ours cannot */
+    bool lacks_terms;    /* the key has a part that a GIN index cannot store */
 };
 
 static bool is_vector_method(enum kl_access_method m) { return m == KL_USING_HNSW || m == KL_USING_IVFFLAT; }
@@ -55,25 +57,6 @@ static enum kl_rc take_method(struct kl_parser *p, struct clauses *c) {
 }
 
 /* ---- the key ---- */
-
-/* Classifies a type for the choice of an operator class. */
-static enum kl_operand operand_of(struct kl_type t) {
-    if (kl_expr__is_tsvector(t)) {
-        return KL_OPERAND_TSVECTOR;
-    }
-    switch (t.id) {
-    case KL_T_TEXT:
-        return KL_OPERAND_TEXT;
-    case KL_T_JSON:
-        return KL_OPERAND_JSON;
-    case KL_T_ARRAY:
-        return KL_OPERAND_ARRAY;
-    case KL_T_EMBEDDING:
-        return KL_OPERAND_VECTOR;
-    default:
-        return KL_OPERAND_SCALAR;
-    }
-}
 
 static enum kl_rc take_column(struct kl_parser *p, const struct kl_table *t, int at, const struct kl_column **ret) {
     struct kl_slice name;
@@ -118,7 +101,7 @@ static enum kl_rc take_value(struct kl_parser *p, struct clauses *c, struct kl_i
         KL_TRY(take_column(&start, c->table, at, &column));
         part->name = column->name;
         *ret = column->type;
-        c->has_unsortable |= kl_type_is_jsonb(column->type) || operand_of(*ret) == KL_OPERAND_ARRAY;
+        c->has_unsortable |= kl_type_is_jsonb(column->type) || kl_operand_of(*ret) == KL_OPERAND_ARRAY;
         return KL_OK;
     }
     bool is_call =
@@ -166,7 +149,7 @@ static enum kl_rc take_operator_class(
     bool is_vector = is_vector_method(method);
     for (uint8_t i = 1; i < KL_OPERATOR_CLASSES; i++) {
         const struct kl_operator_class *k = &kl_operator_classes[i];
-        if (k->method == method && (k->operand == operand_of(type) || (is_vector && !part->expr)) &&
+        if (k->method == method && (k->operand == kl_operand_of(type) || (is_vector && !part->expr)) &&
             (name.len > 0 ? kl_slice_eq_str(name, k->name) : k->is_default || is_vector)) {
             part->operator_class = i;
             return KL_OK;
@@ -210,6 +193,7 @@ static enum kl_rc take_key_part(struct kl_parser *p, struct clauses *c) {
         KL_TRY(take_collation(p, part));
     }
     KL_TRY(take_operator_class(p, d->method, type, part));
+    c->lacks_terms |= kl_gin_extractor_of(part) == NULL;
     bool descending = !kl_sql__take(p, "asc") && kl_sql__take(p, "desc");
     bool nulls_first = kl_sql__take(p, "nulls first") || (!kl_sql__take(p, "nulls last") && descending);
     part->order = (descending ? KL_INDEX_DESC : 0) | (nulls_first ? KL_INDEX_NULLS_FIRST : 0);
@@ -359,11 +343,25 @@ static enum kl_rc choose_method(struct kl_parser *p, struct clauses *c) {
         kl_err_hint(p->err, "Cast the value to TEXT, or to a DECIMAL with a precision.");
         return KL_E_TYPE;
     }
-    if (d->method == KL_USING_BTREE || d->method == KL_USING_HASH ? c->has_unsortable : !define_text_index(c)) {
-        c->def.method = KL_INDEX_NONE;
-        c->key.n = 0;
-        p->plan->notice = "this kind of index is only recorded in the catalog; queries will scan the rows";
+    if ((d->method == KL_USING_BTREE || d->method == KL_USING_HASH) && !c->has_unsortable) {
+        return KL_OK;
     }
+
+    /* A text index is preferred for a single to_tsvector(), because it serves more forms of conditions. */
+    const struct kl_key_columns key = c->key;
+    bool is_inverted = d->method != KL_USING_BTREE && d->method != KL_USING_HASH;
+    if (is_inverted && (d->n_keys == 1 || c->lacks_terms) && define_text_index(c)) {
+        return KL_OK;
+    }
+    if (!c->lacks_terms) {
+        c->def.method = KL_INDEX_TEXT;
+        c->def.options = KL_S(KL_GIN_OPTION);
+        c->key = key;
+        return KL_OK;
+    }
+    c->def.method = KL_INDEX_NONE;
+    c->key.n = 0;
+    p->plan->notice = "this kind of index is only recorded in the catalog; queries will scan the rows";
     return KL_OK;
 }
 

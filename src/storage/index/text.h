@@ -1,9 +1,8 @@
-/* Full-text indexes, which map each word to the rows of a partition that contain it. */
+/* Text and GIN indexes, which map each word or term to the rows of a partition that contain it. */
 #ifndef KL_STORAGE_INDEX_TEXT_H
 #define KL_STORAGE_INDEX_TEXT_H
 
 #include "storage/scan/scan.h"
-#include "text/text.h"
 
 struct kl__text_indexing; /* an engine's set of text indexes to which background tasks are currently adding rows */
 /* Creates an engine's text indexing state. Free it with kl__text_indexing_free. */
@@ -13,6 +12,11 @@ void kl__text_indexing_free(struct kl__text_indexing *x);
 /* Handles a follower's request to add unindexed rows to a text index, which it sends when a search finds many such
  * rows. */
 extern const struct kl_peer_source kl__text_extend_requests;
+
+/* Indexes the rows of one partition on the calling thread, which waits for the writer. A partition with few rows gets
+ * no entries. `until` may be NULL. Sets no message for KL_E_SHUTTING_DOWN. */
+enum kl_rc kl__text_build(struct kl_engine *e, struct kl_table *t, const struct kl_index *ix,
+    const struct kl_scope *scope, const struct kl_deadline *until, struct kl_err *err);
 
 /* Finds the candidate rows of scan->table for a text search: the _seq values that the index lists, in ascending order,
  * plus all rows after ret->upto, which are not indexed yet. Requires scan->snap or scan->batch. If many rows are not

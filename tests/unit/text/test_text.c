@@ -6,7 +6,7 @@
 #include <stdint.h>
 #include <cmocka.h>
 
-#include "text/text.h"
+#include "text/terms.h"
 
 #include <math.h>
 #include <stdio.h>
@@ -228,12 +228,14 @@ static void highlights_show_the_best_passage(void **state) {
 static struct kl_buf texts[TEXTS];
 
 /* Simulates an index lookup: returns the IDs of the texts that contain the word, by scanning every text. */
-static enum kl_rc find_word(void *ctx, struct kl_slice word, enum kl_text_part part, struct kl_arena *arena,
-    struct kl_text_set *ret, struct kl_err *err) {
+static enum kl_rc find_word(
+    void *ctx, const struct kl_terms *one, size_t max_bytes, struct kl_terms_found *ret, struct kl_err *err) {
+    const struct kl_slice word = one->term;
+    const enum kl_text_part part = one->part;
     struct kl_buf list = {0};
     struct kl_reader reader;
     int64_t last = 0, id = 0;
-    ret->ids = kl_arena_alloc(arena, TEXTS * sizeof(int64_t));
+    ret->ids = kl_arena_alloc(one->arena, TEXTS * sizeof(int64_t));
     for (int i = 0; i < TEXTS; i++) {
         struct kl_text_reader r;
         struct kl_text_word w;
@@ -280,10 +282,13 @@ static void candidates_include_every_match(void **state) {
     kl_arena_init(&arena, 0);
     for (size_t k = 0; k < KL_LEN(queries); k++) {
         struct kl_text_query *q;
-        struct kl_text_set set;
-        bool any, ordered = strpbrk(queries[k], "-\"") != NULL;
+        struct kl_terms terms = {.op = KL_TERMS_ALL, .arena = &arena};
+        struct kl_terms_found set;
+        bool ordered = strpbrk(queries[k], "-\"") != NULL;
         assert_int_equal(kl_text_query_new(en, KL_TEXT_SEARCH, kl_slice_str(queries[k]), &q, NULL), KL_OK);
-        assert_int_equal(kl_text_candidates(q, find_word, NULL, &arena, &set, &any, NULL), KL_OK);
+        assert_int_equal(kl_terms_add_query(&terms, q, NULL), KL_OK);
+        assert_int_equal(kl_terms_find(&terms, find_word, NULL, &set, NULL), KL_OK);
+        bool any = set.is_all;
         size_t at = 0;
         for (int i = 0; i < TEXTS; i++) {
             bool is, there = at < set.n && set.ids[at] == 7 * i + 1;

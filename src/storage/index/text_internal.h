@@ -1,0 +1,39 @@
+/* Declarations that text.c and text_extend.c share. text.c describes the format. */
+#ifndef KL_STORAGE_INDEX_TEXT_INTERNAL_H
+#define KL_STORAGE_INDEX_TEXT_INTERNAL_H
+
+#include "storage/index/text.h"
+#include "storage/scan/tiers.h"
+#include "text/text.h"
+
+#define KL__TEXT_VERSION 3
+/* These key bytes mark an index entry as a word's postings or as a written form's stem. */
+#define KL__TEXT_WORD 1
+#define KL__TEXT_WRITTEN 2
+#define KL__TEXT_TAIL_ROWS 256        /* a search that finds this many unindexed rows starts a task that indexes them */
+#define KL__TEXT_FAILED_ROWS KL_S("") /* the word of the rows for which an expression of a GIN index fails */
+
+struct kl__text_state {
+    int64_t upto; /* last indexed _seq; 0 if the index is empty or has a different format version */
+    /* number of rows added, and the value of `added` at which live rows are next counted */
+    uint64_t added, recount_at;
+};
+
+/* Builds the key of the state record. */
+void kl__text_state_key(struct kl_key *k, const struct kl_scope *scope, uint32_t index);
+/* Reads the index's state record. Returns a zeroed state if the record is missing, malformed or has a different
+ * version. */
+enum kl_rc kl__text_read_state(
+    const struct kl__partition *p, uint32_t index, struct kl__text_state *ret, struct kl_err *err);
+/* Builds the key of a word or written form. If `whole` is false, the terminator is omitted, so the key is a prefix of
+ * all words that start with `word`. */
+void kl__text_word_key(struct kl_key *k, const struct kl_scope *scope, uint32_t index, char kind, struct kl_slice word,
+    bool whole, int64_t seq);
+/* Returns the word under which a GIN index lists a term, in `storage`. A long term is truncated. */
+struct kl_slice kl__text_gin_word(uint8_t column, struct kl_slice term, char storage[KL_TEXT_STEM_BYTES]);
+
+/* Starts a task that indexes the new rows of a partition, or requests the leader to start it. Does nothing if too many
+ * are running. Any thread. */
+void kl__text_extend(struct kl_engine *e, struct kl_table *t, const struct kl_scope *scope, uint32_t index);
+
+#endif
