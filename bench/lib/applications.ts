@@ -6,6 +6,7 @@ import { promisify } from 'node:util';
 import { flush } from '../../tests/it/lib/cold.js';
 import { makeTempDir, releaseBinary, Server } from '../../tests/it/lib/server.js';
 import { PASSWORD, Wire } from '../../tests/it/lib/wire.js';
+import { GIN_WORKLOADS } from './gin.js';
 import { type Load, pgbench, pgbenchTables, startPeer } from './pgbench.js';
 
 const FLUSH_ROWS = 10_000; // the default of flush.default_row_limit, which test servers disable
@@ -171,6 +172,7 @@ export const WORKLOADS: Record<string, Workload> = {
     run: (target, load) => sendMessages(target, target.isKalamDB ? 'role' : 'app.user', load),
     invariant: ({ isKalamDB }) => (isKalamDB ? `EXECUTE AS ALL USERS (${MESSAGE_COUNTS})` : MESSAGE_COUNTS),
   },
+  ...GIN_WORKLOADS,
 };
 
 /** Starts KalamDB with the workload's tables. They are archived now, which would otherwise happen after a minute. */
