@@ -6,7 +6,7 @@
 #include "text/terms.h"
 
 #define SHORT_BYTES 1024  /* a list up to this size costs about as much to read as to find */
-#define RECHECK_BYTES 512 /* rechecking one document costs about as much as reading this much of a list */
+#define RECHECK_BYTES 256 /* rechecking one document costs about as much as reading this much of a list */
 
 static enum kl_rc fail_memory(struct kl_err *err) {
     return kl_fail(err, KL_E_TOO_LARGE, "index search exceeds the memory limit of the query");

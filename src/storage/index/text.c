@@ -137,12 +137,31 @@ static bool add_block(struct ids *ids, struct kl_slice block, int64_t upto) {
     return !r.failed;
 }
 
+/* Returns true if the first LOOP_BLOCKS blocks of the iterator fit in l->bytes_left, and then rewinds it. This
+ * is much cheaper than decoding blocks of a list that turns out to be too long. */
+static bool all_blocks_fit(const struct lookup *l, struct kl_iter *it) {
+    size_t bytes = 0, n = 0;
+    for (; kl_iter_valid(it) && n < LOOP_BLOCKS; kl_iter_next(it), n++) {
+        bytes += kl_iter_value(it).len;
+        if (bytes > l->bytes_left) {
+            return false;
+        }
+    }
+    kl_iter_seek_first(it);
+    return true;
+}
+
 /* Adds the row ids from all blocks of the iterator to `ids`, sorted and deduplicated. A prefix search finds a row once
  * for each matching word, so duplicates are also removed periodically to limit memory use. Returns KL_E_DECLINED if the
  * blocks exceed l->bytes_left. */
 static enum kl_rc read_blocks(struct lookup *l, struct kl_iter *it, struct ids *ids, struct kl_err *err) {
     size_t dedup_at = SORT_IDS;
-    for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
+    kl_iter_seek_first(it);
+    bool is_long = kl_iter_valid(it) && kl_iter_value(it).len >= KL__TEXT_BLOCK_BYTES;
+    if (is_long && !all_blocks_fit(l, it)) {
+        return KL_E_DECLINED;
+    }
+    for (; kl_iter_valid(it); kl_iter_next(it)) {
         if (kl_iter_value(it).len > l->bytes_left) {
             return KL_E_DECLINED;
         }

@@ -16,7 +16,6 @@
 #include <unistd.h>
 
 #define TARGET "index"
-#define BLOCK_BYTES 4096
 #define ROWS_MAX 50000 /* maximum rows that one step of an indexing task adds */
 #define WORDS_MAX ((size_t)48 << 20)
 #define WORD_BYTES 100 /* estimated memory for each distinct word in the maps */
@@ -317,7 +316,7 @@ static enum kl_rc last_block(struct extension *x, struct kl_iter *it, struct kl_
     if (!kl_iter_valid(it) || !kl_slice_starts_with(kl_iter_key(it), kl_key_view(&all))) {
         return kl_iter_status(it, &x->err);
     }
-    if (kl_iter_value(it).len >= BLOCK_BYTES) {
+    if (kl_iter_value(it).len >= KL__TEXT_BLOCK_BYTES) {
         return KL_OK;
     }
     int64_t seq = 0;
@@ -339,7 +338,7 @@ static enum kl_rc put_word(
     KL_TRY(last_block(x, it, word, block, &first, &last));
     for (; posting; posting = x->postings[posting].next) {
         int64_t seq = x->rows[x->postings[posting].row];
-        if (block->len >= BLOCK_BYTES) {
+        if (block->len >= KL__TEXT_BLOCK_BYTES) {
             kl__text_word_key(&key, &x->scope, x->index, KL__TEXT_WORD, word, true, first);
             KL_TRY(put(x, &key, kl_buf_view(block)));
             kl_buf_clear(block);

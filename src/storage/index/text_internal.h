@@ -10,6 +10,7 @@
 /* These key bytes mark an index entry as a word's postings or as a written form's stem. */
 #define KL__TEXT_WORD 1
 #define KL__TEXT_WRITTEN 2
+#define KL__TEXT_BLOCK_BYTES 4096     /* a posting list continues in a new block after this size */
 #define KL__TEXT_TAIL_ROWS 256        /* a search that finds this many unindexed rows starts a task that indexes them */
 #define KL__TEXT_FAILED_ROWS KL_S("") /* the word of the rows for which an expression of a GIN index fails */
 
