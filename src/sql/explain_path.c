@@ -15,6 +15,31 @@ static void text(const struct kl_path_print *p, const char *s) { kl_buf_puts(p->
 
 static void expr(const struct kl_path_print *p, const struct kl_expr *e) { kl_expr_print_with(e, p->names, p->out); }
 
+static void gin_condition(const struct kl_path_print *p, const struct kl_gin_condition *c) {
+    if (c->operator!= NULL) {
+        expr(p, c->expr);
+        return;
+    }
+    const char *separator = c->expr->op == KL_EXPR_AND ? " AND " : " OR ";
+    text(p, "(");
+    for (const struct kl_gin_condition *operand = c->first; operand != NULL; operand = operand->next) {
+        gin_condition(p, operand);
+        text(p, operand->next != NULL ? separator : ")");
+    }
+}
+
+/* Prints a search of a text or GIN index. */
+static void inverted(const struct kl_path_print *p, const struct kl_access_search *words) {
+    const struct kl_index *x = kl_table_index(p->table, words->index_id);
+    const struct kl_gin_condition *gin = kl_gin_condition_of(words);
+    kl_buf_printf(p->out, "%s index %s: ", gin ? "GIN" : "text", x ? x->name : "");
+    if (gin) {
+        gin_condition(p, gin);
+    } else {
+        expr(p, words->query);
+    }
+}
+
 static const char *partition(const struct kl_table *t) {
     switch (t->type) {
     case KL_TABLE_USER:
@@ -82,6 +107,10 @@ static void bounds(
 
 /* Prints the index or primary key of an access path with its range conditions, including those of each OR arm. */
 static void ranges(const struct kl_path_print *p, const struct kl_access_path *a) {
+    if (a->search) {
+        inverted(p, a->search);
+        return;
+    }
     if (!a->index_id && !a->by_key) {
         for (size_t i = 0; i < a->n_arms; i++) {
             text(p, i > 0 ? "; and " : "");
@@ -201,19 +230,6 @@ static void alternatives(const struct kl_path_print *p, const struct kl_access_p
     }
 }
 
-static void gin_condition(const struct kl_path_print *p, const struct kl_gin_condition *c) {
-    if (c->operator!= NULL) {
-        expr(p, c->expr);
-        return;
-    }
-    const char *separator = c->expr->op == KL_EXPR_AND ? " AND " : " OR ";
-    text(p, "(");
-    for (const struct kl_gin_condition *operand = c->first; operand != NULL; operand = operand->next) {
-        gin_condition(p, operand);
-        text(p, operand->next != NULL ? separator : ")");
-    }
-}
-
 /* Prints a text, GIN or vector search, and the scans that replaced it because the index could not serve the query. */
 static void search(const struct kl_path_print *p, const struct kl_access_path *a) {
     const struct kl_path_stats scans = find_stats(p->path_stats, a, NULL);
@@ -229,14 +245,8 @@ static void search(const struct kl_path_print *p, const struct kl_access_path *a
     }
     const struct kl_access_search *words = a->nearest ? a->nearest->search : a->search;
     if (words) {
-        const struct kl_index *x = kl_table_index(p->table, words->index_id);
-        const struct kl_gin_condition *gin = kl_gin_condition_of(words);
-        kl_buf_printf(p->out, "%s%s index %s: ", a->nearest ? "; " : "", gin ? "GIN" : "text", x ? x->name : "");
-        if (gin) {
-            gin_condition(p, gin);
-        } else {
-            expr(p, words->query);
-        }
+        text(p, a->nearest ? "; " : "");
+        inverted(p, words);
     }
 }
 

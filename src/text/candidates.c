@@ -166,9 +166,9 @@ static enum kl_rc find(const struct search *s, struct kl_terms *node, size_t max
     return node->n_members > 0 ? find_any(s, &next, node->n_members, max_bytes, ret) : KL_OK;
 }
 
-enum kl_rc kl_terms_find(
-    struct kl_terms *root, kl_terms_lookup *lookup, void *ctx, struct kl_terms_found *ret, struct kl_err *err) {
-    return find(&(struct search){lookup, ctx, root->arena, err}, root, SIZE_MAX, ret);
+enum kl_rc kl_terms_find(struct kl_terms *root, size_t max_bytes, kl_terms_lookup *lookup, void *ctx,
+    struct kl_terms_found *ret, struct kl_err *err) {
+    return find(&(struct search){lookup, ctx, root->arena, err}, root, max_bytes, ret);
 }
 
 /* ---- delta-encoded ID lists ---- */

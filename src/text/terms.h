@@ -38,8 +38,8 @@ struct kl_terms_found {
  * are allowed. It may set ret->is_all instead of reading more than max_bytes of lists. */
 typedef enum kl_rc kl_terms_lookup(
     void *ctx, const struct kl_terms *one, size_t max_bytes, struct kl_terms_found *ret, struct kl_err *err);
-/* Computes the candidates of a search in its arena. */
-enum kl_rc kl_terms_find(
-    struct kl_terms *root, kl_terms_lookup *lookup, void *ctx, struct kl_terms_found *ret, struct kl_err *err);
+/* Computes the candidates of a search in its arena. max_bytes limits each lookup, and may be SIZE_MAX. */
+enum kl_rc kl_terms_find(struct kl_terms *root, size_t max_bytes, kl_terms_lookup *lookup, void *ctx,
+    struct kl_terms_found *ret, struct kl_err *err);
 
 #endif

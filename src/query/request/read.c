@@ -124,7 +124,7 @@ static enum kl_rc open_rows(struct kl__run *r, struct kl_table *t, const struct 
         kl__record_search(scan, path, false);
         return kl__as_of_open(r->as_of, scan, path, ev, ret, err);
     }
-    if (path->search != NULL && (scan->snap != NULL || scan->batch != NULL)) {
+    if ((path->search != NULL || kl__search_alternative(path) != NULL) && (scan->snap != NULL || scan->batch != NULL)) {
         return kl__text_open(r->engine, scan, path, ev, ret, err);
     }
     if (path->nearest != NULL) {

@@ -407,6 +407,20 @@ static enum kl_rc add_alternatives(
     return KL_OK;
 }
 
+static enum kl_rc append_alternative(
+    const struct kl_chooser *c, struct kl_access_path *p, const struct kl_access_path *other) {
+    struct kl_access_path *others = KL_ARENA_ARRAY(c->in->arena, struct kl_access_path, p->n_alternatives + 1);
+    if (!others) {
+        return kl_sql__no_memory(c->err);
+    }
+    for (size_t i = 0; i < p->n_alternatives; i++) {
+        others[i] = p->alternatives[i];
+    }
+    others[p->n_alternatives++] = *other;
+    p->alternatives = others;
+    return KL_OK;
+}
+
 /* Attaches the most selective skip scan that uses a condition that no candidate access path uses. A path with an
  * equality needs none, because it already reads few rows. */
 static enum kl_rc add_skip_scan(const struct kl_chooser *c, const struct candidates *all, struct kl_access_path *p) {
@@ -429,16 +443,10 @@ static enum kl_rc add_skip_scan(const struct kl_chooser *c, const struct candida
     if (!best) {
         return KL_OK;
     }
-    struct kl_access_path *others = KL_ARENA_ARRAY(c->in->arena, struct kl_access_path, p->n_alternatives + 1);
-    if (!others) {
-        return kl_sql__no_memory(c->err);
-    }
-    for (size_t i = 0; i < p->n_alternatives; i++) {
-        others[i] = p->alternatives[i];
-    }
-    p->alternatives = others;
+    struct kl_access_path skipping = {0};
     take_columns(c, best, NULL, &any, &b);
-    return copy_box_path(c, &b, &others[p->n_alternatives++]);
+    KL_TRY(copy_box_path(c, &b, &skipping));
+    return append_alternative(c, p, &skipping);
 }
 
 /* ---- the residual filter ---- */
@@ -667,6 +675,20 @@ static enum kl_rc try_min_max(struct kl_chooser *c, struct kl_access_path *p) {
     return KL_OK;
 }
 
+/* Sets *ret to a search of a GIN index that replaces the path, if there is one. A path that can stop at the LIMIT is
+ * faster if most rows match, so it stays, and the search becomes its last alternative. */
+static enum kl_rc add_gin_search(struct kl_chooser *c, struct kl_access_path *p, const struct kl_access_search **ret) {
+    KL_TRY(kl_sql__find_gin_search(c->in, ret, c->err));
+    bool stops_early = p->ordered && p->limit && kl_access_reads_entries(p) && p->residual && p->residual->test;
+    if (!*ret || !stops_early || c->in->filter->flags & KL_EXPR_OUTER_PARAM) {
+        return KL_OK;
+    }
+
+    const struct kl_access_path searching = {.search = *ret};
+    *ret = NULL;
+    return append_alternative(c, p, &searching);
+}
+
 /* Chooses the access path, and replaces it with an index search or with MIN/MAX lookups if those are better. Adds the
  * ranges of column values that the filter implies. */
 static enum kl_rc choose_access(struct kl_chooser *c, struct kl_access_path *p) {
@@ -680,7 +702,7 @@ static enum kl_rc choose_access(struct kl_chooser *c, struct kl_access_path *p) 
     if (in->filter && stored && p->score < SCORE_PREFIX) {
         KL_TRY(kl_sql__find_search(in, &search, c->err));
         if (!search) {
-            KL_TRY(kl_sql__find_gin_search(in, &search, c->err));
+            KL_TRY(add_gin_search(c, p, &search));
         }
     }
     if (search) {

@@ -29,8 +29,10 @@
 
 #include <stdlib.h>
 
-#define TASK_COST_ROWS 512           /* an indexing task costs about as much as scanning this many rows */
-#define SEEK_STEPS 2000              /* CPU steps charged for finding a posting list */
+#define TASK_COST_ROWS 512 /* an indexing task costs about as much as scanning this many rows */
+#define SEEK_STEPS 2000    /* CPU steps charged for finding a posting list */
+/* A term with longer lists is so frequent that an ordered index scan is likely to reach its LIMIT sooner. */
+#define ORDERED_BYTES ((size_t)16 << 10)
 #define LOOP_BLOCKS 16               /* maximum blocks that a search may read on an event loop or a writer */
 #define SORT_IDS ((size_t)256 << 10) /* number of row ids that a prefix search collects before it removes duplicates */
 
@@ -280,8 +282,9 @@ static bool needs_extension(const struct kl__partition *p, int64_t upto) {
     return kl__is_tail_long(p, upto, KL_MIN(rows, (size_t)KL__TEXT_TAIL_ROWS));
 }
 
-enum kl_rc kl__text_find(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_search *search,
-    struct kl_eval *ev, struct kl__found *ret, struct kl_err *err) {
+/* Works like kl__text_find, but treats a term whose lists exceed max_bytes as if every row had it. */
+static enum kl_rc find_within(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_search *search,
+    size_t max_bytes, struct kl_eval *ev, struct kl__found *ret, struct kl_err *err) {
     bool others_wait = scan->batch != NULL && !kl__writer_may_wait(kl__writer_current());
     struct lookup l = {.partition = kl__partition_of(e, scan),
         .index = search->index_id,
@@ -297,7 +300,7 @@ enum kl_rc kl__text_find(struct kl_engine *e, const struct kl_scan *scan, const 
     l.upto = state.upto;
     if (l.upto > 0) {
         KL_TRY(add_terms(&terms, scan->table, search, ev, err));
-        KL_TRY(kl_terms_find(&terms, find_term, &l, &set, err));
+        KL_TRY(kl_terms_find(&terms, max_bytes, find_term, &l, &set, err));
     }
 
     /* Only committed rows can be indexed, so the batch is left out. */
@@ -309,12 +312,25 @@ enum kl_rc kl__text_find(struct kl_engine *e, const struct kl_scan *scan, const 
     return set.is_all ? KL_E_NOT_FOUND : KL_OK;
 }
 
+enum kl_rc kl__text_find(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_search *search,
+    struct kl_eval *ev, struct kl__found *ret, struct kl_err *err) {
+    return find_within(e, scan, search, SIZE_MAX, ev, ret, err);
+}
+
 enum kl_rc kl__text_open(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
     struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
     struct kl__found *found = KL_ARENA_NEW(scan->arena, struct kl__found);
     if (!found) {
         return kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
     }
+    if (path->search == NULL) {
+        enum kl_rc rc = find_within(e, scan, kl__search_alternative(path)->search, ORDERED_BYTES, ev, found, err);
+        if (rc == KL_OK && found->upto > 0) {
+            return kl__scan_ranges_or_found(e, scan, path, ev, found, ret, err);
+        }
+        return rc == KL_OK || rc == KL_E_NOT_FOUND ? kl__open_path(e, scan, path, ev, NULL, ret, err) : rc;
+    }
+
     enum kl_rc rc = kl__text_find(e, scan, path->search, ev, found, err);
     kl__record_search(scan, path, rc == KL_OK);
     if (rc != KL_OK) {

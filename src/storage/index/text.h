@@ -2,7 +2,7 @@
 #ifndef KL_STORAGE_INDEX_TEXT_H
 #define KL_STORAGE_INDEX_TEXT_H
 
-#include "storage/scan/scan.h"
+#include "storage/scan/scan_search.h"
 
 struct kl__text_indexing; /* an engine's set of text indexes to which background tasks are currently adding rows */
 /* Creates an engine's text indexing state. Free it with kl__text_indexing_free. */
@@ -25,7 +25,7 @@ enum kl_rc kl__text_build(struct kl_engine *e, struct kl_table *t, const struct 
 enum kl_rc kl__text_find(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_search *search,
     struct kl_eval *ev, struct kl__found *ret, struct kl_err *err);
 /* Opens a source over the rows that kl__text_find returns for path->search, or over all rows if the index cannot help.
- * The caller closes it. */
+ * The search may also be the alternative of an ordered path. The caller closes the source. */
 enum kl_rc kl__text_open(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
     struct kl_eval *ev, struct kl_source **ret, struct kl_err *err);
 

@@ -100,6 +100,7 @@ struct kl__sort_options {
         struct kl_eval *ev, struct kl_source **ret, struct kl_err *err);
     const struct kl_access_path *path; /* the planned path, which supplies the sort order and the residual filter */
     const struct kl_access_path *by; /* the path by which rows are actually read, or NULL to scan the whole partition */
+    const struct kl__found *found;   /* if `by` is a search: its result, which is read instead of calling `open` */
     /* the last entry that the index scan has already returned, or NULL if there is none */
     const struct kl__entry *after;
 };

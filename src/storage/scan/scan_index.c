@@ -15,6 +15,7 @@
 #include "storage/scan/path_entries.h"
 #include "storage/scan/path_stats.h"
 #include "storage/scan/scan_internal.h"
+#include "storage/scan/scan_search.h"
 
 #include <stdlib.h>
 
@@ -66,6 +67,7 @@ struct range_scan {
     struct kl__path_entries *alternatives;
     /* bitmasks of the alternative access paths that were opened, and of those that failed to open */
     unsigned alternatives_opened, alternatives_failed;
+    const struct kl__found *found; /* the result of the alternative that is a search, or NULL if it is unavailable */
     struct kl_source *delegate;
     struct kl__heap heap; /* the heap in SORTED mode, or the list sorted by _seq in LISTING mode */
     size_t listed, list_max;
@@ -126,9 +128,12 @@ static struct candidate estimate_path(
 }
 
 /* Opens alternative path number i on first use, and returns its entries. Returns NULL if its index has been dropped, or
- * if its values cannot be evaluated, which the statement's filter will report. */
+ * if its values cannot be evaluated, which the statement's filter will report. A search has no entries either. */
 static struct kl__path_entries *open_alternative(struct range_scan *s, size_t i) {
     const struct kl_access_path *p = s->planned.path;
+    if (p->alternatives[i].search != NULL) {
+        return NULL;
+    }
     if (s->alternatives == NULL) {
         s->alternatives = kl_xcalloc(p->n_alternatives, sizeof(*s->alternatives));
         for (size_t k = 0; k < p->n_alternatives; k++) {
@@ -150,6 +155,9 @@ static struct kl__path_entries *open_alternative(struct range_scan *s, size_t i)
 /* Replaces *best with the cheapest alternative path, if one costs less. Skip scans are expensive to count, so they are
  * ignored until an ordered index scan has read some entries. */
 static void consider_alternatives(struct range_scan *s, uint64_t store_max, struct candidate *best) {
+    if (s->found != NULL && s->found->n * entry_cost(s) < best->cost) {
+        *best = (struct candidate){kl__search_alternative(s->planned.path), s->found->n, s->found->n * entry_cost(s)};
+    }
     for (size_t i = 0; i < s->planned.path->n_alternatives && (best->cost == NEVER || best->rows > FEW_ENTRIES); i++) {
         bool postponed =
             s->n_read == 0 && has_order(s->planned.path) && kl_access_skips(&s->planned.path->alternatives[i]);
@@ -370,6 +378,7 @@ static enum kl_rc sort_rest(struct range_scan *s, struct candidate w, struct kl_
     struct kl__sort_options options = {.open = open_candidate,
         .path = s->planned.path,
         .by = w.path,
+        .found = w.path != NULL && w.path->search != NULL ? s->found : NULL,
         .after = s->n_read > 0 ? &s->planned.last : NULL};
     if (s->scan.limit_reads && w.rows > KL__LOOP_ENTRIES_MAX) {
         return KL_E_COSTLY;
@@ -702,6 +711,17 @@ enum kl_rc kl__scan_ranges(struct kl_engine *e, const struct kl_scan *scan, cons
     struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
     struct range_scan *s;
     KL_TRY(open_ranges(e, scan, path, ev, &s, err));
+    *ret = &s->base.source;
+    return KL_OK;
+}
+
+enum kl_rc kl__scan_ranges_or_found(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
+    struct kl_eval *ev, const struct kl__found *found, struct kl_source **ret, struct kl_err *err) {
+    struct range_scan *s;
+    KL_ASSERT(path->ordered && kl__search_alternative(path) != NULL);
+    KL_TRY(open_ranges(e, scan, path, ev, &s, err));
+    s->found = found;
+    s->base.source.rescan = NULL; /* the search depends on the parameters */
     *ret = &s->base.source;
     return KL_OK;
 }

@@ -66,7 +66,11 @@ static enum kl_rc collect_rows(
     const struct kl_select_limits limits = {.until = scan->until != NULL ? *scan->until : (struct kl_deadline){0}};
     struct kl_source *rows;
     uint64_t n_read = 0;
-    KL_TRY(c->options->open(e, scan, c->options->by, ev, &rows, err));
+    if (c->options->found != NULL) {
+        KL_TRY(kl__scan_found(e, scan, c->options->found, &rows, err));
+    } else {
+        KL_TRY(c->options->open(e, scan, c->options->by, ev, &rows, err));
+    }
     rows = scan->scanned != NULL ? kl__count_rows(rows, &n_read) : rows;
     enum kl_rc rc = kl_select_run(&select, ev, rows, &c->sink, &limits, err);
     rows->close(rows);

@@ -190,6 +190,8 @@ test('CREATE INDEX fills the index, and a search reads only its candidates', asy
     [`tags && '{t7,t8}' AND id + 1 > 0`, 'by_tags', 2],
     [`words @@ to_tsquery('simple', 'item & w199:*')`, 'by_words', 11],
     [`doc @> '{}'`, undefined, 2000],
+    [`tags && '{t7,t8}' ORDER BY id DESC LIMIT 5`, 'by_tags', 4], // read for sorting, and again in order
+    [`tags && '{item}' ORDER BY id DESC LIMIT 5`, undefined, 5],
     [`NOT doc ? 'k1'`, undefined, 2000],
     [`(doc ? 'k1') IS TRUE`, undefined, 2000],
     [`doc ? 'k1' OR id + 1 = 0`, undefined, 2000],

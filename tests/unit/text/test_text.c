@@ -287,7 +287,7 @@ static void candidates_include_every_match(void **state) {
         bool ordered = strpbrk(queries[k], "-\"") != NULL;
         assert_int_equal(kl_text_query_new(en, KL_TEXT_SEARCH, kl_slice_str(queries[k]), &q, NULL), KL_OK);
         assert_int_equal(kl_terms_add_query(&terms, q, NULL), KL_OK);
-        assert_int_equal(kl_terms_find(&terms, find_word, NULL, &set, NULL), KL_OK);
+        assert_int_equal(kl_terms_find(&terms, SIZE_MAX, find_word, NULL, &set, NULL), KL_OK);
         bool any = set.is_all;
         size_t at = 0;
         for (int i = 0; i < TEXTS; i++) {
