@@ -40,7 +40,7 @@ struct nested {
     bool sees_writes;         /* see kl_routine_host */
 };
 
-static enum kl_rc fire_queue(struct kl__routine_host *host, const struct kl__trigger_queue *queue, struct kl_err *err);
+static enum kl_rc fire_queue(struct kl__routine_host *host, struct kl__trigger_queue *queue, struct kl_err *err);
 
 /* Rejects a feature that only do_block.c provides. Omitting the Idempotency-Key may make a function run there. */
 static enum kl_rc fail_restricted(const struct nested *n, const char *feature, struct kl_err *err) {
@@ -475,8 +475,8 @@ void kl__routine_host_end(struct kl__routine_host *host) {
 /* ---- AFTER triggers ---- */
 
 /* Runs the triggers of one event. */
-static enum kl_rc fire_event(struct kl__run *r, const struct kl__trigger_queue *queue,
-    const struct kl__trigger_event *event, struct kl_arena *arena, struct kl_err *err) {
+static enum kl_rc fire_event(struct kl__run *r, struct kl__trigger_queue *queue, const struct kl__trigger_event *event,
+    struct kl_arena *arena, struct kl_err *err) {
     const struct kl_bound_trigger *trigger = event->triggers;
     for (uint64_t mask = event->mask; mask != 0; mask >>= 1, trigger = trigger->next) {
         if (!(mask & 1)) {
@@ -496,7 +496,7 @@ static enum kl_rc fire_event(struct kl__run *r, const struct kl__trigger_queue *
 }
 
 /* Fires the events of a finished statement in order. */
-static enum kl_rc fire_queue(struct kl__routine_host *host, const struct kl__trigger_queue *queue, struct kl_err *err) {
+static enum kl_rc fire_queue(struct kl__routine_host *host, struct kl__trigger_queue *queue, struct kl_err *err) {
     if (queue->first == NULL) {
         return KL_OK;
     }

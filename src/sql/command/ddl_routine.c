@@ -445,9 +445,6 @@ enum kl_rc kl_sql__parse_create_trigger(struct kl_parser *p) {
     } else if (!kl_sql__take(p, "for each statement")) {
         kl_sql__take(p, "for statement");
     }
-    if (trigger->type & KL_TRIGGER_ROW && kl_trigger_has_transition(trigger)) {
-        return kl_sql__unavailable(p->err, "a row-level trigger with REFERENCING");
-    }
     if (kl_sql__take(p, "when")) {
         struct kl_slice condition;
         KL_TRY(kl_sql__take_check(p, &condition));

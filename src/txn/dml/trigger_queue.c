@@ -8,6 +8,12 @@
 
 _Static_assert(KL_TRIGGERS_MAX <= 64, "an event has one bit per trigger");
 
+struct kl__transition_table {
+    struct kl__transition_table *next;
+    const struct kl_variable *variable; /* identifies the trigger, and whether the rows are old or new */
+    struct kl_val rows;
+};
+
 void kl__trigger_queue_init(struct kl__trigger_queue *queue, struct kl_charge *charge) {
     *queue = (struct kl__trigger_queue){0};
     kl_arena_init(&queue->arena, QUEUE_BYTES);
@@ -17,6 +23,7 @@ void kl__trigger_queue_init(struct kl__trigger_queue *queue, struct kl_charge *c
 void kl__trigger_queue_clear(struct kl__trigger_queue *queue) {
     kl_arena_deinit(&queue->arena);
     queue->first = queue->last = queue->last_statement = NULL;
+    queue->tables = NULL;
 }
 
 enum kl_rc kl__triggers_begin(const struct kl__dml *d) {
@@ -120,26 +127,42 @@ enum kl_rc kl__triggers_queue_statement(struct kl__dml *d) {
     return add_statement(d, d->after_insert, KL_TRIGGER_INSERT);
 }
 
-/* Builds the array of the old or new rows that have the table and the type of a statement-level event. */
-static enum kl_rc fill_table(const struct kl__trigger_queue *queue, const struct kl__trigger_event *statement,
-    struct kl_frame *f, size_t variable, struct kl_err *err) {
-    const struct kl_fields *fields = f->routine->variables[variable].column.type.fields;
-    struct kl_array_builder rows = {.arena = f->arena, .element = KL_T_RECORD};
+/* Stores in a variable the array of all old or new rows that have the table and the type of `event`. */
+static enum kl_rc fill_table(struct kl__trigger_queue *queue, const struct kl__trigger_event *event, struct kl_frame *f,
+    size_t variable, struct kl_err *err) {
+    const struct kl_variable *declared = &f->routine->variables[variable];
+    for (const struct kl__transition_table *built = queue->tables; built != NULL; built = built->next) {
+        if (built->variable == declared) {
+            f->values[variable] = built->rows;
+            return KL_OK;
+        }
+    }
+
+    const struct kl_fields *fields = declared->column.type.fields;
+    struct kl_array_builder rows = {.arena = &queue->arena, .element = KL_T_RECORD};
     kl_autofree struct kl_val *padded = kl_xcalloc(fields->n + 1, sizeof(*padded));
     for (const struct kl__trigger_event *e = queue->first; e != NULL; e = e->next) {
         const struct kl_val *values = variable == f->routine->old_table ? e->row.old_values : e->row.new_values;
-        if (values != NULL && e->table == statement->table && e->type == statement->type) {
+        if (values != NULL && e->table == event->table && e->type == event->type) {
             struct kl_val record;
             memcpy(padded, values, fields->n * sizeof(*padded));
             KL_TRY(kl_record_build(fields, padded, f->arena, &record, err));
             kl_array_add(&rows, &record);
         }
     }
-    return kl_array_finish(&rows, NULL, &f->values[variable], err);
+    KL_TRY(kl_array_finish(&rows, NULL, &f->values[variable], err));
+
+    struct kl__transition_table *table = KL_ARENA_NEW(&queue->arena, struct kl__transition_table);
+    if (table == NULL) {
+        return kl_fail_memory_limit(err);
+    }
+    *table = (struct kl__transition_table){queue->tables, declared, f->values[variable]};
+    queue->tables = table;
+    return KL_OK;
 }
 
-enum kl_rc kl__triggers_fill_tables(const struct kl__trigger_queue *queue, const struct kl__trigger_event *event,
-    struct kl_frame *f, struct kl_err *err) {
+enum kl_rc kl__triggers_fill_tables(
+    struct kl__trigger_queue *queue, const struct kl__trigger_event *event, struct kl_frame *f, struct kl_err *err) {
     if (f->routine->old_table != 0) {
         KL_TRY(fill_table(queue, event, f, f->routine->old_table, err));
     }

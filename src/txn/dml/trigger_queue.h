@@ -20,6 +20,7 @@ struct kl__trigger_event {
 struct kl__trigger_queue {
     struct kl_arena arena;
     struct kl__trigger_event *first, *last, *last_statement;
+    struct kl__transition_table *tables; /* those that have been built, because each row's trigger needs them */
 };
 
 /* Initializes an empty queue whose memory is accounted to `charge`. */
@@ -34,7 +35,7 @@ enum kl_rc kl__triggers_queue_row(struct kl__dml *d, const struct kl_val *old_va
 /* Queues the statement-level triggers of a write that has written all of its rows. */
 enum kl_rc kl__triggers_queue_statement(struct kl__dml *d);
 /* Stores the queued rows in the transition tables, if any, of the trigger that the frame runs for `event`. */
-enum kl_rc kl__triggers_fill_tables(const struct kl__trigger_queue *queue, const struct kl__trigger_event *event,
-    struct kl_frame *f, struct kl_err *err);
+enum kl_rc kl__triggers_fill_tables(
+    struct kl__trigger_queue *queue, const struct kl__trigger_event *event, struct kl_frame *f, struct kl_err *err);
 
 #endif

@@ -93,3 +93,15 @@ CREATE FUNCTION copy_tins() RETURNS trigger LANGUAGE plpgsql AS $$ DECLARE r rec
 CREATE TRIGGER copy_tins AFTER INSERT ON tin REFERENCING NEW TABLE added EXECUTE FUNCTION copy_tins()
 INSERT INTO tin VALUES (1, 'x'), (2, NULL)
 SELECT * FROM tin_copy ORDER BY a
+CREATE TABLE vote (id int PRIMARY KEY, weight int)
+CREATE TABLE share (id int, part text)
+CREATE FUNCTION note_share() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+  INSERT INTO share SELECT NEW.id, NEW.weight || '/' || sum(a.weight) || '/' || sum(r.weight)
+    FROM added a JOIN removed r USING (id);
+  RETURN NULL; END $$
+CREATE TRIGGER note_share AFTER UPDATE ON vote REFERENCING NEW TABLE added OLD TABLE removed
+  FOR EACH ROW WHEN (NEW.id > 1) EXECUTE FUNCTION note_share()
+INSERT INTO vote VALUES (1, 1), (2, 2), (3, 3)
+UPDATE vote SET weight = weight * 10 WHERE true
+UPDATE vote SET weight = 7 WHERE id = 3
+SELECT * FROM share ORDER BY id, part
