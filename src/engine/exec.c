@@ -17,6 +17,7 @@
 #include "query/request/idempotency.h"
 #include "query/request/remote_rows.h"
 #include "storage/shard/pool.h"
+#include "query/request/notices.h"
 #include "storage/shard/replicate.h"
 #include "txn/dml/allowance.h"
 #include "txn/open.h"
@@ -26,6 +27,7 @@
 
 static void read_in_pool(struct kl__run *r) {
     struct kl__empty_watch watch;
+    kl__run_reset_notices(r);
     kl__empty_watch_start(r, &watch);
     r->rc = kl__read(r, &r->stmts[r->current].bound, r->request->sink, kl_pool_thread_state(), r->err);
     if (kl__empty_watch_stop(r, &watch)) {
@@ -474,6 +476,7 @@ static void run_statements(struct kl__run *r) {
             return;
         }
         kl__run_begin_statement(r, r->current);
+        kl__run_reset_notices(r);
         r->is_repeatable = (kl__is_dml(s->bound.plan) || s->bound.plan->kind == KL_PLAN_SELECT) &&
                            r->compound_results == NULL && r->do_block == NULL;
         if (r->retries == 0) {

@@ -218,6 +218,8 @@ void kl_wire__put_complete(struct kl_pg *s, const char *tag);
 void kl_wire__put_error(struct kl_pg *s, const char *severity);
 /* Writes a NoticeResponse, unless client_min_messages suppresses notices. */
 void kl_wire__put_notice(struct kl_pg *s, struct kl_slice message);
+/* Writes a NoticeResponse for each notice of a request that client_min_messages allows. `list` may be NULL. */
+void kl_wire__put_notices(struct kl_pg *s, const struct kl_notices *list);
 /* Marks all buffered output as ready to be sent. */
 static inline void kl_wire__flush(struct kl_pg *s) { s->out_flushed = s->out.len; }
 /* Reads a NUL-terminated string. If there is no terminator, marks the reader as failed and returns an empty string. */

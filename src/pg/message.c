@@ -1,6 +1,7 @@
 /* Writes backend messages and reads frontend messages. A message consists of a type byte, a four-byte length that
  * includes itself, and a body. Integers are big-endian, and strings are NUL-terminated. */
 #include "pg/internal.h"
+#include "sql/exec/notices.h"
 
 #include <stdio.h>
 
@@ -79,7 +80,11 @@ static void put_report(struct kl_buf *out, char type, const char *severity, cons
     put_field(out, 'S', kl_slice_str(severity));
     put_field(out, 'V', kl_slice_str(severity));
     put_field(out, 'C', kl_slice_str(e->sqlstate));
-    put_field(out, 'M', e->message.len > 0 ? e->message : KL_S("the statement failed"));
+    if (e->message.len == 0 && type == 'N') {
+        kl_buf_append(out, "M", 2); /* the field is mandatory */
+    } else {
+        put_field(out, 'M', e->message.len > 0 ? e->message : KL_S("the statement failed"));
+    }
     put_field(out, 'D', e->detail);
     put_field(out, 'H', e->hint);
     if (e->position > 0) {
@@ -120,6 +125,24 @@ void kl_wire__put_error(struct kl_pg *s, const char *severity) {
 void kl_wire__put_notice(struct kl_pg *s, struct kl_slice message) {
     if (s->current.notices) {
         put_report(&s->out, 'N', "NOTICE", &(struct kl_pg_error){.sqlstate = "00000", .message = message});
+    }
+}
+
+void kl_wire__put_notices(struct kl_pg *s, const struct kl_notices *list) {
+    if (list == NULL) {
+        return;
+    }
+    static const char *const severities[] = {"INFO", "NOTICE", "WARNING"};
+    const bool is_wanted[] = {true, s->current.notices, s->current.warnings};
+    struct kl_reader entries;
+    struct kl_notice n;
+    for (kl_reader_init(&entries, kl_buf_view(&list->entries)); kl_notices_next(&entries, &n);) {
+        if (is_wanted[n.severity]) {
+            char sqlstate[6] = "";
+            memcpy(sqlstate, n.sqlstate.ptr, 5);
+            put_report(&s->out, 'N', severities[n.severity],
+                &(struct kl_pg_error){.sqlstate = sqlstate, .message = n.message, .detail = n.detail, .hint = n.hint});
+        }
     }
 }
 

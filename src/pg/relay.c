@@ -6,7 +6,8 @@
  *            | with HAS_START: i64 start time of the transaction
  *            | s sql | u16 n | values | with DESCRIBES: u16 n, types; else: u8 described, columns, u8 binary per column
  *   response u8 format 3 | error (base/err_codec.h) | s SQLSTATE | s transaction | s namespace
- *            | state | on success, with DESCRIBES: u16 n, types, columns; else: columns | s tag | s notice | s rows
+ *            | state | s notices (sql/exec/notices.h)
+ *            | on success, with DESCRIBES: u16 n, types, columns; else: columns | s tag | s notice | s rows
  *   state    s settings | u64 temporary namespace | last generated ids: 16 times varint table, column, value
  *            | queried tables: u8 overflowed, u8 n, n times u32 table, u8 over all users
  *   columns  u8 has rows | u16 n | per column: u8 flags, s name, type
@@ -17,11 +18,12 @@
  * lengths are validated but values are not. */
 #include "base/err_codec.h"
 #include "pg/internal.h"
+#include "sql/exec/notices.h"
 
 #include <stdio.h>
 #include <stdlib.h>
 
-#define FORMAT 3
+#define FORMAT 4
 
 enum {
     ACTS_FOR_ALL = 1,
@@ -327,6 +329,7 @@ void kl_pg_response_encode(const struct kl_pg_request *r, struct kl_buf *out) {
     kl_buf_lstr(out, x->transaction_id);
     kl_buf_lstr(out, x->session.ns);
     put_state(out, x);
+    kl_buf_lstr(out, x->notices != NULL ? kl_buf_view(&x->notices->entries) : KL_SLICE_NONE);
     if (x->rc == KL_OK && x->describe != NULL) {
         put_types(out, x->describe);
         put_columns(out, x->describe->has_rows, x->describe->cols, x->describe->n_cols);
@@ -360,6 +363,17 @@ static void read_result(struct source *from, struct kl_pg_result *r) {
     from->reader.failed |= r->rows.failed || !has_valid_framing(rows);
 }
 
+/* Returns a list in the arena, or NULL if that is full. Its entries are validated when they are read. */
+static struct kl_notices *read_notices(struct source *from) {
+    struct kl_slice entries = kl_read_lstr(&from->reader);
+    struct kl_notices *list = KL_ARENA_NEW(from->arena, struct kl_notices);
+    if (list != NULL) {
+        kl_buf_slice(&list->entries, entries);
+        kl_notices_finish(list, from->arena);
+    }
+    return list;
+}
+
 bool kl_pg_response_decode(struct kl_pg_request *r, struct kl_slice bytes) {
     struct kl_exec *x = &r->request;
     struct source from = {.arena = x->arena};
@@ -370,6 +384,7 @@ bool kl_pg_response_decode(struct kl_pg_request *r, struct kl_slice bytes) {
     struct kl_slice id = read_text(&from), ns = read_text(&from);
     /* casting away const is safe, because a running request has exclusive use of its connection state */
     read_state(&from.reader, (struct kl_connection *)x->session.connection, &x->queried);
+    x->notices = read_notices(&from);
     if (from.reader.failed) {
         return false;
     }

@@ -30,6 +30,7 @@ static void on_done(struct kl_exec *x) {
     s->rc = x->rc;
     s->sqlstate = x->rc != KL_OK && s->request.sqlstate[0] != '\0' ? s->request.sqlstate : NULL;
     s->charge.refused = 0;
+    kl_wire__put_notices(s, x->notices);
     if (result != NULL) {
         result->request = NULL;
         s->changes += !only_touches_rows(result->tag);
@@ -83,6 +84,7 @@ static struct kl_pg_request *new_request(struct kl_pg *s, struct kl_slice sql) {
     x->rows = 0;
     x->rows_so_far = 0;
     x->deliveries = NULL;
+    x->notices = NULL;
     return r;
 }
 

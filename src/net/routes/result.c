@@ -2,6 +2,7 @@
  * thread produces them. Only one thread writes at a time, and the request is held meanwhile. The format is sql_response
  * of api/messages.def. */
 #include "net/routes/routes.h"
+#include "sql/exec/notices.h"
 
 static struct kl_net__request *owner(struct kl_sink *s) { return KL_CONTAINER_OF(s, struct kl_net__request, sink); }
 
@@ -83,9 +84,12 @@ static struct kl_slice user_of(const struct kl_exec *x) { return x->as_user.ptr 
 static void sink_end(struct kl_sink *s, uint64_t row_count) {
     struct kl_net__request *r = owner(s);
     r->exec.rows = row_count;
-    kl_msg_put_rows_result_after_rows(
-        &r->out, &(struct kl_msg_rows_result){
-                     .row_count = (int64_t)row_count, .as_user = user_of(&r->exec), .notice = r->exec.notice});
+
+    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf raised = {0};
+    kl_notices_join(r->exec.notices, r->exec.statement, &raised);
+    struct kl_slice notice = raised.len > 0 ? kl_buf_view(&raised) : r->exec.notice;
+    kl_msg_put_rows_result_after_rows(&r->out,
+        &(struct kl_msg_rows_result){.row_count = (int64_t)row_count, .as_user = user_of(&r->exec), .notice = notice});
     r->exec.result = (struct kl_result_fields){0};
 }
 
@@ -107,6 +111,13 @@ static void sink_message(struct kl_sink *s, uint64_t row_count, struct kl_slice 
     struct kl_net__request *r = owner(s);
     r->exec.rows = row_count;
     begin_result(r);
+
+    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf raised = {0}, extended = {0};
+    kl_notices_join(r->exec.notices, r->exec.statement, &raised);
+    if (raised.len > 0) {
+        kl_buf_printf(&extended, "%.*s. Notice: %.*s", KL_FMT(message), KL_FMT(kl_buf_view(&raised)));
+        message = kl_buf_view(&extended);
+    }
 
     struct kl_result_fields *fields = &r->exec.result;
     struct kl_buf job_ids = {0}, warnings = {0};

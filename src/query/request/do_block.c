@@ -1,4 +1,4 @@
-/* Drives the interpreter (sql/exec/routine.h) for a DO statement, or a SELECT that only calls a function.
+/* The interpreter's host (sql/exec/routine.h) for a DO statement, or a SELECT that only calls a function.
  *
  * While the block runs, the request's statement list is replaced with the SQL of the current instruction, and its sink
  * with one that fills the frame. The SQL is therefore authorized, audited and executed exactly as if the client had
@@ -6,7 +6,6 @@
  * It is suspended only for lock waits and for statements that need the event loop, such as DDL. */
 #include "query/request/do_block.h"
 #include "sql/bind/routine_call.h"
-#include "sql/bind/routine_dynamic.h"
 #include "storage/shard/pool.h"
 #include "txn/open.h"
 #include "base/steps_scope.h"
@@ -50,36 +49,25 @@ static enum kl_rc probe_statement(void *ctx, struct kl_slice sql, struct kl_err 
     return rc;
 }
 
-static enum kl_rc check_ambiguity(struct kl__run *r, const struct kl_instruction *in) {
-    if (in->uses == NULL) {
-        return KL_OK;
-    }
-    if (r->stmts[0].step != NULL) {
+static enum kl_rc check_ambiguity(struct kl__run *r, struct kl__do_block *block) {
+    if (block->frame.at->uses != NULL && r->stmts[0].step != NULL) {
         return kl_fail(r->err, KL_E_UNSUPPORTED, "variables are not supported in a data-modifying WITH statement");
     }
-    uint64_t hash = kl_slice_hash(r->do_block->part.sql) ^ (uintptr_t)in ^ kl_catalog_version(kl__run_catalog(r));
-    uint64_t *slot = &r->do_block->checked[hash % KL_LEN(r->do_block->checked)];
-    if (*slot != hash) {
-        KL_TRY(kl_routine_check_ambiguity(&r->do_block->frame, probe_statement, r, r->err));
-        *slot = hash;
+    uint64_t version = kl_catalog_version(kl__run_catalog(r));
+    if (version != block->checked_catalog) {
+        block->ambiguity = (struct kl_ambiguity_checker){.probe = probe_statement};
+        block->checked_catalog = version;
     }
-    return KL_OK;
+    return kl_routine_check_ambiguity(&block->ambiguity, &block->frame, block->part.sql, r, r->err);
 }
 
-static enum kl_rc release_savepoint(struct kl__run *r) {
-    r->do_block->n_savepoints--;
-    return kl__open_release_savepoint(r->open, SAVEPOINT, r->err);
-}
+/* Makes the SQL of the current instruction the request's statement list, and binds it if it is one plain statement. */
+static enum kl_rc load_statement(struct kl__run *r, struct kl__do_block *block, bool *ret_is_bound) {
+    struct kl_sql_budget budget = kl__run_pool_budget(r);
+    const struct kl_params params = kl_routine_parameters(&block->frame);
+    block->part = (struct kl_exec_part){.params = params.vals, .n_params = params.n};
+    KL_TRY(kl_routine_statement(&block->frame, &budget, &block->part.sql, r->err));
 
-static enum kl_rc complete_instruction(struct kl__run *r) {
-    struct kl_steps steps = kl_steps_with_deadline(r->ctx.until);
-    return kl_routine_step(&r->do_block->frame, &r->do_block->result, &steps, r->err);
-}
-
-/* Makes block->part the request's statement list. Completes the instruction if it can run on this thread, and otherwise
- * sets block->awaits_result. For KL_E_LOCKED, see kl__open_run_in_place. */
-static enum kl_rc start_statement(struct kl__run *r, struct kl__do_block *block) {
-    struct kl__worker *worker = kl_pool_thread_state();
     kl__run_release_statements(r);
     r->n_stmts = r->cap_stmts = r->current = 0;
     r->ctx.session = &block->outer.stmts[block->outer.i].session;
@@ -87,49 +75,44 @@ static enum kl_rc start_statement(struct kl__run *r, struct kl__do_block *block)
     kl_arena_reset(&block->arena);
 
     KL_TRY(kl__run_split(r, &block->part, 1));
-    bool is_single = r->n_stmts == 1 && r->stmts[0].step == NULL && r->stmts[0].n_pieces == 0;
-    if (is_single) {
+    *ret_is_bound = r->n_stmts == 1 && r->stmts[0].step == NULL && r->stmts[0].n_pieces == 0;
+    if (*ret_is_bound) {
+        struct kl__worker *worker = kl_pool_thread_state();
         KL_TRY(kl__run_bind(r, &r->stmts[0], worker->cache));
     }
-    KL_TRY(check_ambiguity(r, block->frame.at));
-
-    block->awaits_result = true;
-    enum kl_rc rc = is_single ? kl__open_run_in_place(r) : KL_E_DECLINED;
-    if (rc == KL_E_DECLINED || rc == KL_E_LOCKED) {
-        return rc == KL_E_LOCKED ? rc : KL_OK;
-    }
-    block->awaits_result = false;
-    KL_TRY(rc);
-    return complete_instruction(r);
+    return check_ambiguity(r, block);
 }
 
-/* Executes the current instruction or, if it has SQL, makes that the request's statement list. */
-static enum kl_rc start_instruction(struct kl__run *r) {
-    struct kl__do_block *block = r->do_block;
-    const struct kl_instruction *in = block->frame.at;
+/* Implements kl_routine_host.run. Sets block->awaits_result if the statement cannot complete on this thread. */
+static enum kl_rc run_statement(struct kl_routine_host *host, struct kl_frame *f, const struct kl_session *session,
+    struct kl_routine_result *ret, struct kl_err *err) {
+    struct kl__do_block *block = KL_CONTAINER_OF(host, struct kl__do_block, host);
+    struct kl__run *r = block->request;
+    KL_ASSERT(f == &block->frame && session == &r->request->session && err == r->err);
+    bool is_bound;
+    KL_TRY(kl_deadline_check(&r->ctx.until, err));
+    KL_TRY(load_statement(r, block, &is_bound));
+
     block->result = (struct kl_routine_result){0};
-    KL_TRY(kl_deadline_check(&r->ctx.until, r->err));
-    if (in->error != NULL) {
-        *r->err = *in->error;
-        return r->err->rc;
+    block->awaits_result = true;
+    enum kl_rc rc = is_bound ? kl__open_run_in_place(r) : KL_E_DECLINED;
+    if (rc != KL_E_DECLINED && rc != KL_E_LOCKED) {
+        block->awaits_result = false;
+        *ret = block->result;
     }
-    if (in->sql != NULL) {
-        struct kl_sql_budget budget = kl__run_pool_budget(r);
-        const struct kl_params params = kl_routine_parameters(&block->frame);
-        block->part = (struct kl_exec_part){.params = params.vals, .n_params = params.n};
-        KL_TRY(kl_routine_statement(&block->frame, &budget, &block->part.sql, r->err));
-        return start_statement(r, block);
+    return rc;
+}
+
+static enum kl_rc begin_block(struct kl_routine_host *host, struct kl_err *err) {
+    return kl__open_savepoint(KL_CONTAINER_OF(host, struct kl__do_block, host)->request->open, SAVEPOINT, err);
+}
+
+static enum kl_rc end_block(struct kl_routine_host *host, bool keeps_changes, struct kl_err *err) {
+    struct kl__open_txn *txn = KL_CONTAINER_OF(host, struct kl__do_block, host)->request->open;
+    if (!keeps_changes) {
+        KL_TRY(kl__open_rollback_to(txn, SAVEPOINT, err));
     }
-    if (in->op == KL_DO_TRY) {
-        KL_TRY(kl__open_savepoint(r->open, SAVEPOINT, r->err));
-        block->n_savepoints++;
-    } else if (in->op == KL_DO_CATCH) {
-        KL_TRY(kl__open_rollback_to(r->open, SAVEPOINT, r->err));
-        KL_TRY(release_savepoint(r));
-    } else if (in->op == KL_DO_END_TRY) {
-        KL_TRY(release_savepoint(r));
-    }
-    return complete_instruction(r);
+    return kl__open_release_savepoint(txn, SAVEPOINT, err);
 }
 
 /* Evaluates the arguments of the call. An error ends the frame, because the function's handlers must not catch it. */
@@ -175,39 +158,34 @@ static void finish(struct kl__run *r) {
     if (r->rc == KL_OK && block->call != NULL) {
         r->request->sink->end(r->request->sink, 1);
     } else if (r->rc == KL_OK) {
-        r->request->result.has_notice = block->notices.len > 0;
-        r->request->sink->message(
-            r->request->sink, 0, block->notices.len > 0 ? kl_buf_view(&block->notices) : KL_S("DO"));
+        r->request->sink->message(r->request->sink, 0, KL_S("DO"));
     }
     r->txn = NULL;
     kl_arena_deinit(&block->arena);
     kl_routine_release(&block->frame);
-    kl_buf_deinit(&block->notices);
     r->resume(r);
 }
 
-/* Runs instructions until one needs the result of its SQL, or the block ends. */
+/* Runs instructions until one must wait for the result of its SQL, or the block ends. */
 static void advance(struct kl__run *r) {
     struct kl__do_block *block = r->do_block;
+    struct kl_steps steps = kl_steps_with_deadline(r->ctx.until);
+    struct kl_eval ev = {
+        .session = &r->request->session, .steps = &steps, .routines = &block->host, .notices = r->ctx.notices};
     if (block->needs_arguments) {
         pass_arguments(r, block);
     }
     if (block->awaits_result && r->rc == KL_OK) {
-        r->rc = complete_instruction(r);
+        r->rc = kl_routine_step(&block->frame, &block->result, &ev, r->err);
     }
     block->awaits_result = false;
-    while (!block->awaits_result && block->frame.at != NULL &&
-           (r->rc == KL_OK || kl_routine_catch(&block->frame, r->rc, r->err))) {
-        kl_err_clear(r->err);
-        enum kl_rc rc = start_instruction(r);
-        if (rc == KL_E_LOCKED) {
-            return;
-        }
-        r->rc = rc;
+
+    KL_ASSERT(r->rc != KL_E_LOCKED); /* a statement waits for its locks before it ends */
+    enum kl_rc rc = kl_routine_resume(&block->frame, &ev, r->rc, r->err);
+    if (rc == KL_E_LOCKED) {
+        return; /* the lock's callback now owns the request */
     }
-    while (block->frame.at == NULL && r->rc == KL_OK && block->n_savepoints > 0) {
-        r->rc = release_savepoint(r);
-    }
+    r->rc = block->awaits_result ? KL_OK : rc;
 
     if (!block->awaits_result && r->rc == KL_OK && block->call != NULL) {
         r->rc = send_return_value(r, block);
@@ -251,15 +229,19 @@ void kl__do_start(struct kl__run *r, void (*run)(struct kl__run *r)) {
     } else if (s->inner.ptr != s->text.text.ptr) {
         r->rc = kl_fail(r->err, KL_E_UNSUPPORTED, "EXECUTE AS USER cannot wrap DO");
     } else {
-        *block = (struct kl__do_block){.sink = {begin_rows, add_row, end_rows, count_rows},
-            .call = call != NULL ? &s->bound : NULL,
-            .needs_arguments = call != NULL,
-            .depth = depth,
-            .arena = {.limit = r->request->arena->limit, .charge = r->ctx.charge},
-            .run = run,
-            .outer = {r->stmts, r->n_stmts, r->cap_stmts, r->current, r->started_ns, r->request->sink,
-                r->compound_results, r->do_block, r->request->session.ns, r->request->session.in_view,
-                r->request->session.in_definer}};
+        *block =
+            (struct kl__do_block){.host = {.run = run_statement, .begin_block = begin_block, .end_block = end_block},
+                .request = r,
+                .ambiguity.probe = probe_statement,
+                .sink = {begin_rows, add_row, end_rows, count_rows},
+                .call = call != NULL ? &s->bound : NULL,
+                .needs_arguments = call != NULL,
+                .depth = depth,
+                .arena = {.limit = r->request->arena->limit, .charge = r->ctx.charge},
+                .run = run,
+                .outer = {r->stmts, r->n_stmts, r->cap_stmts, r->current, r->started_ns, r->request->sink,
+                    r->compound_results, r->do_block, r->request->session.ns, r->request->session.in_view,
+                    r->request->session.in_definer}};
         struct kl_arena *arena = r->do_block != NULL ? r->do_block->frame.arena : kl__compound_arena(r);
         r->rc = kl_routine_start(&block->frame, call != NULL ? call->statements : s->bound.plan->block, arena, r->err);
     }
@@ -278,7 +260,6 @@ void kl__do_start(struct kl__run *r, void (*run)(struct kl__run *r)) {
     if (call != NULL) {
         kl_sql_enter_function(&r->request->session, call->routine->search_path, call->routine->is_definer);
     }
-    block->frame.notices = &block->notices;
     block->frame.outer_bytes = r->do_block != NULL ? kl_routine_held_bytes(&r->do_block->frame) : 0;
     r->do_block = block;
     r->request->sink = &block->sink;

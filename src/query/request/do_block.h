@@ -4,9 +4,11 @@
 #define KL_QUERY_REQUEST_DO_BLOCK_H
 
 #include "query/request/run.h"
-#include "sql/exec/routine.h"
+#include "sql/bind/routine_dynamic.h"
 
 struct kl__do_block {
+    struct kl_routine_host host;
+    struct kl__run *request;
     const struct kl_bound *call; /* the statement that calls the function; NULL for DO */
     bool needs_arguments;
     unsigned depth;
@@ -15,10 +17,9 @@ struct kl__do_block {
     struct kl_routine_result result;
     struct kl_exec_part part;
     struct kl_arena arena; /* see kl__statement_arena */
-    uint64_t checked[32];  /* hashes of the instructions that have no ambiguous names */
-    struct kl_buf notices;
-    size_t n_savepoints;
-    bool awaits_result; /* true if the current instruction's SQL has been started */
+    struct kl_ambiguity_checker ambiguity;
+    uint64_t checked_catalog; /* the catalog version for which `ambiguity` is valid */
+    bool awaits_result;       /* true if the current instruction's SQL has been started */
     void (*run)(struct kl__run *r);
     struct {
         struct kl__stmt *stmts;

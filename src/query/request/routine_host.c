@@ -14,7 +14,6 @@
 #include "query/request/attempt.h"
 #include "query/request/cross_shard.h"
 #include "query/request/home.h"
-#include "sql/bind/routine_dynamic.h"
 #include "sql/expr/seq.h"
 #include "sql/exec/trigger_depth.h"
 #include "sql/statement/statement.h"
@@ -81,20 +80,6 @@ static enum kl_rc probe_statement(void *ctx, struct kl_slice sql, struct kl_err 
     struct kl_bound bound;
     KL_TRY(bind_sql(ctx, sql, &bound, err));
     kl_bound_release(&bound);
-    return KL_OK;
-}
-
-static enum kl_rc check_ambiguity(struct nested *n, struct kl_err *err) {
-    const struct kl_instruction *in = n->frame->at;
-    if (in->uses == NULL) {
-        return KL_OK;
-    }
-    uint64_t hash = kl_slice_hash(kl_slice_str(in->sql)) ^ (uintptr_t)in;
-    uint64_t *slot = &n->host->checked[hash % KL_LEN(n->host->checked)];
-    if (*slot != hash) {
-        KL_TRY(kl_routine_check_ambiguity(n->frame, probe_statement, n, err));
-        *slot = hash;
-    }
     return KL_OK;
 }
 
@@ -334,7 +319,7 @@ static enum kl_rc run_bound(
         kl_err_hint(err, "Call the function in the outermost query, or use COALESCE to call it conditionally.");
         return KL_E_UNSUPPORTED;
     }
-    KL_TRY(check_ambiguity(n, err));
+    KL_TRY(kl_routine_check_ambiguity(&n->host->ambiguity, n->frame, kl_slice_str(n->frame->at->sql), n, err));
     KL_TRY(open_tables(n, p, err));
     KL_TRY(check_fresh(n, p, err));
 
@@ -445,7 +430,8 @@ static enum kl_rc begin_block(struct kl_routine_host *base, struct kl_err *err) 
     return KL_OK;
 }
 
-static void end_block(struct kl_routine_host *base, bool keeps_changes) {
+static enum kl_rc end_block(struct kl_routine_host *base, bool keeps_changes, struct kl_err *err) {
+    (void)err;
     struct kl__routine_host *host = KL_CONTAINER_OF(base, struct kl__routine_host, base);
     struct kl__workspace *ws = host->txn->ws;
     kl_autofree struct kl__block_savepoint *savepoint = host->savepoint;
@@ -458,12 +444,15 @@ static void end_block(struct kl_routine_host *base, bool keeps_changes) {
     }
     kl__workspace_enter(ws);
     host->savepoint = savepoint->outer;
+    return KL_OK;
 }
 
 void kl__routine_host_begin(struct kl__routine_host *host, struct kl__txn *x) {
     KL_ASSERT(x->run->ctx.routines == NULL);
-    *host = (struct kl__routine_host){
-        .base = {.run = run_statement, .begin_block = begin_block, .end_block = end_block}, .txn = x};
+    *host =
+        (struct kl__routine_host){.base = {.run = run_statement, .begin_block = begin_block, .end_block = end_block},
+            .txn = x,
+            .ambiguity.probe = probe_statement};
     x->run->ctx.routines = &host->base;
 }
 

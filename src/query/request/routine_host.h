@@ -3,7 +3,7 @@
 #define KL_QUERY_REQUEST_ROUTINE_HOST_H
 
 #include "query/request/txn.h"
-#include "sql/exec/routine.h"
+#include "sql/bind/routine_dynamic.h"
 
 struct kl__routine_host {
     struct kl_routine_host base;
@@ -12,8 +12,7 @@ struct kl__routine_host {
     unsigned trigger_depth;                /* number of nested queues of AFTER triggers that are firing */
     bool is_between_statements;            /* true while an AFTER trigger runs, except within its own statements */
     bool has_new_lock;                     /* true if a query has taken a lock since the snapshot */
-    /* hashes of instructions that have no ambiguous names, so that the check is not repeated for every row */
-    uint64_t checked[64];
+    struct kl_ambiguity_checker ambiguity;
 };
 
 /* Makes `host` serve the routines that the transaction's statements call, until kl__routine_host_end. */

@@ -11,6 +11,7 @@
 #include "query/request/connector_hook.h"
 #include "query/request/function_call.h"
 #include "query/request/idempotency.h"
+#include "query/request/notices.h"
 #include "query/request/write_reach.h"
 #include "storage/shard/pool.h"
 #include "storage/shard/replicate.h"
@@ -23,10 +24,11 @@
 
 struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*resume)(struct kl__run *r)) {
     struct kl__run *r = KL_ARENA_NEW(x->arena, struct kl__run);
+    x->notices = KL_ARENA_NEW(x->arena, struct kl_notices);
     x->failed_sql = KL_SLICE_NONE;
     x->result = (struct kl_result_fields){0};
     kl_err_clear(&x->err);
-    if (r == NULL) {
+    if (r == NULL || x->notices == NULL) {
         return NULL;
     }
     if (x->session.connection == NULL) {
@@ -46,8 +48,11 @@ struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*
     r->binding.cpu_ns = KL__TURN_NS;
     r->timeout_ms = x->sets_timeout ? x->timeout_ms : r->engine->options.statement_timeout_ms;
     r->timeout_is_explicit = x->sets_timeout;
-    r->ctx = (struct kl__context){
-        .session = &x->session, .charge = x->charge, .until.cancelled = &x->cancelled, .has_uploads = x->has_uploads};
+    r->ctx = (struct kl__context){.session = &x->session,
+        .charge = x->charge,
+        .until.cancelled = &x->cancelled,
+        .has_uploads = x->has_uploads,
+        .notices = x->notices};
     const struct kl_document_row *row = kl_document_row_of(x);
     if (row != NULL && (row->write->body.len > 0 || row->new_id != row->document.id)) { /* the content changes */
         r->ctx.document_id = row->new_id;
@@ -106,6 +111,7 @@ static void end_run(struct kl__run *r, enum kl_rc rc) {
     rc = rc != KL_OK && r->idempotency != NULL ? kl__idempotency_after_failure(r, rc) : rc;
     kl__run_release_statements(r);
     kl__running_leave(r->engine->activity.queries, &r->query.running);
+    kl_notices_finish(x->notices, x->arena);
     x->rc = x->err.rc = rc;
     x->done(x);
 }

@@ -28,6 +28,7 @@ static enum kl_rc note_key(struct kl__txn *x, const struct kl_bound *b, struct k
     struct kl_eval ev;
     bool none;
     kl__eval_init(x->run, b, scratch, &ev);
+    ev.notices = NULL; /* the statement has already evaluated these expressions */
     KL_TRY(kl_sql_point_key(p->access.pk, p->table, &ev, key, &none, err));
     enum kl_rc rc = none ? KL_OK : kl__workspace_reads_key(x->ws, p->table, x->run->ctx.session->user, key, err);
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;

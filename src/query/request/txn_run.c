@@ -4,6 +4,7 @@
 #include "query/request/attempt.h"
 #include "query/request/each_user.h"
 #include "query/request/migration.h"
+#include "query/request/notices.h"
 #include "query/request/shared_write.h"
 #include "query/request/txn.h"
 #include "storage/shard/pool.h"
@@ -286,6 +287,7 @@ static enum kl_rc run_all(struct kl__txn *x, struct kl__writer *w, struct kl__wo
     for (size_t i = x->from; i < x->to; i++) {
         struct kl__stmt *s = &r->stmts[i];
         kl__run_begin_statement(r, i);
+        kl__run_reset_notices(r);
         r->txn_started_us = r->ctx.now_us;
         if (r->request->cancelled) {
             return kl_deadline_fail(KL_E_CANCELLED, err);

@@ -22,6 +22,7 @@
 #include "storage/shard/pool.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/dml/trigger_queue.h"
+#include "query/request/notices.h"
 #include "query/request/results.h"
 #include "query/request/routine_host.h"
 
@@ -161,6 +162,7 @@ static enum kl_rc run_optimistic(
     if (!kl__plan_is_valid(kl__workspace_cat(ws), r->write.bound->plan)) {
         return KL_E_STALE_PLAN;
     }
+    kl__run_reset_notices(r);
     if (r->write.bound->plan->write->query != NULL) {
         KL_TRY(kl__lock_tables(r, &r->stmts[r->current], err));
         KL_TRY(kl__write_query(r, &r->write, q, r->request->arena, err));
@@ -276,6 +278,7 @@ static void prepare_stream_write(struct kl__run *r) {
     struct kl_expr_set *in_lists = NULL;
     struct kl_arena *scratch = &((struct kl__worker *)kl_pool_thread_state())->scratch;
     struct kl_arena_mark mark = kl_arena_mark(scratch);
+    kl__run_reset_notices(r);
     kl__eval_init(r, r->write.bound, scratch, &ev);
     ev.sets = &in_lists;
     kl_policy_state_init(&g, r->engine, r->write.bound->plan, &ev);
@@ -300,6 +303,7 @@ static void prepare_stream_write(struct kl__run *r) {
 }
 
 static void repost_after_wait(struct kl__run *r) {
+    kl__run_reset_notices(r);
     enum kl_rc rc = r->rc == KL_OK ? kl__cmd_post(&r->write.cmd) : r->rc;
     if (rc != KL_OK) {
         r->rc = rc;

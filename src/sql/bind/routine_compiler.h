@@ -30,9 +30,8 @@ struct kl_compiler {
     struct kl_instruction *end; /* the empty instruction that kl_compiler__emit fills next, for use as a jump target */
     struct kl_visible_variable *visible;
     const struct kl_instruction *handler,
-        *caught;   /* KL_DO_CATCH of the enclosing block, and of the enclosing handler */
-    uint16_t uses; /* enum kl_plan_uses flags of the bound expressions */
-    bool has_notices;
+        *caught;                   /* KL_DO_CATCH of the enclosing block, and of the enclosing handler */
+    uint16_t uses;                 /* enum kl_plan_uses flags of the bound expressions */
     bool in_definition, in_policy; /* copied from the binder of the call */
 };
 

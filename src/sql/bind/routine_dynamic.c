@@ -195,7 +195,7 @@ enum kl_rc kl_routine_statement(
 
 /* A name resolves to a column if the statement binds with the name in place of the parameter. A type error can only
  * come from a column of another type. Without this check, `WHERE id = id` would match every row. */
-enum kl_rc kl_routine_check_ambiguity(struct kl_frame *f, kl_routine_probe *probe, void *ctx, struct kl_err *err) {
+static enum kl_rc check_names(struct kl_frame *f, kl_routine_probe *probe, void *ctx, struct kl_err *err) {
     const struct kl_instruction *in = f->at;
     for (const struct kl_variable_use *use = in->uses; use != NULL; use = use->next) {
         kl_autofree char *sql = kl_xprintf("%.*s%.*s%s", (int)use->from, in->sql, KL_FMT(use->name), in->sql + use->to);
@@ -213,6 +213,20 @@ enum kl_rc kl_routine_check_ambiguity(struct kl_frame *f, kl_routine_probe *prob
             return rc;
         }
         kl_err_clear(err);
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_routine_check_ambiguity(
+    struct kl_ambiguity_checker *checker, struct kl_frame *f, struct kl_slice sql, void *ctx, struct kl_err *err) {
+    if (f->at->uses == NULL) {
+        return KL_OK;
+    }
+    uint64_t hash = kl_slice_hash(sql) ^ (uintptr_t)f->at;
+    uint64_t *slot = &checker->passed[hash % KL_LEN(checker->passed)];
+    if (*slot != hash) {
+        KL_TRY(check_names(f, checker->probe, ctx, err));
+        *slot = hash;
     }
     return KL_OK;
 }

@@ -14,8 +14,14 @@ struct kl_params kl_routine_parameters(const struct kl_frame *f);
 
 /* Binds `sql` with the frame's variables as parameters, and discards the plan. */
 typedef enum kl_rc kl_routine_probe(void *ctx, struct kl_slice sql, struct kl_err *err);
-/* Fails if the name of a variable in the instruction also resolves to a column. The instruction's own SQL must have
- * been bound successfully. */
-enum kl_rc kl_routine_check_ambiguity(struct kl_frame *f, kl_routine_probe *probe, void *ctx, struct kl_err *err);
+/* Avoids repeating the check below for each row or iteration. The owner zeroes `passed` if the catalog changes. */
+struct kl_ambiguity_checker {
+    kl_routine_probe *probe;
+    uint64_t passed[64]; /* hashes of instructions that have no ambiguous names */
+};
+/* Fails if the name of a variable in the instruction also resolves to a column. `sql` is the instruction's statement,
+ * which must have been bound successfully. `ctx` is passed to the probe. */
+enum kl_rc kl_routine_check_ambiguity(
+    struct kl_ambiguity_checker *checker, struct kl_frame *f, struct kl_slice sql, void *ctx, struct kl_err *err);
 
 #endif

@@ -332,10 +332,16 @@ static enum kl_rc compile_raise(struct kl_pl *p) {
         return KL_OK;
     }
 
-    if (kl_pl__take(p, "info notice warning")) {
-        in->level = KL_RAISE_NOTICE;
-        c->has_notices = true;
-    } else if (!kl_pl__take(p, "debug log")) {
+    in->level = KL_RAISE_NOTICE;
+    if (kl_pl__take(p, "info")) {
+        in->severity = KL_SEVERITY_INFO;
+    } else if (kl_pl__take(p, "notice")) {
+        in->severity = KL_SEVERITY_NOTICE;
+    } else if (kl_pl__take(p, "warning")) {
+        in->severity = KL_SEVERITY_WARNING;
+    } else if (kl_pl__take(p, "debug log")) {
+        in->level = KL_RAISE_LOG;
+    } else {
         kl_pl__take(p, "exception");
         in->level = KL_RAISE_ERROR;
     }

@@ -30,7 +30,7 @@ enum kl_rc kl_sql__check_function(const struct kl_sql_ctx *ctx, const struct kl_
     for (const struct kl_instruction *in = c.routine->first; problem == NULL && in != NULL; in = in->next) {
         problem = in->error != NULL && in->error->rc == KL_E_UNSUPPORTED ? in->error : NULL;
     }
-    *ret_notice = c.has_notices ? "the notices that a function raises are not sent to clients" : NULL;
+    *ret_notice = NULL;
     if (problem != NULL) {
         *ret_notice = kl_arena_printf(arena, "calls of the function will fail: %s", problem->msg);
     }

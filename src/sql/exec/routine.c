@@ -8,7 +8,6 @@
 
 #define DEPTH_MAX 64 /* maximum number of nested routines that run statements */
 #define INSTRUCTION_STEPS 50
-#define NOTICES_BYTES 8000
 #define UNBOUNDED_CALLER_STEPS 10000000
 
 static _Thread_local const struct kl_frame *running; /* the innermost frame that waits for a result on this thread */
@@ -62,44 +61,59 @@ static void format_message(
     }
 }
 
-/* Executes RAISE, which either fails or records a notice. */
-static enum kl_rc raise_message(struct kl_frame *f, const struct kl_routine_result *result, struct kl_err *err) {
+static struct kl_slice optional_text(const struct kl_val *value) {
+    return value->null ? KL_S("") : kl_val_slice(value);
+}
+
+/* Executes RAISE, which either fails or adds to `notices`. That list may be NULL. */
+static enum kl_rc raise_message(
+    struct kl_frame *f, const struct kl_routine_result *result, struct kl_notices *notices, struct kl_err *err) {
     KL_ASSERT(result->n_columns >= KL_RAISE_ARGUMENTS);
-    const struct kl_val *values = result->first_row, *hint = &values[KL_RAISE_HINT], *detail = &values[KL_RAISE_DETAIL];
-    struct kl_slice condition =
-        values[KL_RAISE_CONDITION].null ? KL_S("P0001") : kl_val_slice(&values[KL_RAISE_CONDITION]);
-    const char *code = kl_routine_condition(condition);
-    if (f->at->level != KL_RAISE_ERROR &&
-        (f->at->level == KL_RAISE_LOG || f->notices == NULL || f->notices->len >= NOTICES_BYTES)) {
+    const struct kl_instruction *in = f->at;
+    if (in->level == KL_RAISE_LOG || (in->level == KL_RAISE_NOTICE && notices == NULL)) {
         return KL_OK;
     }
 
-    struct kl_buf text;
+    const struct kl_val *values = result->first_row;
+    struct kl_slice condition = KL_S("P0001");
+    if (!values[KL_RAISE_CONDITION].null) {
+        condition = kl_val_slice(&values[KL_RAISE_CONDITION]);
+    } else if (in->level == KL_RAISE_NOTICE) {
+        condition = kl_slice_str(in->severity == KL_SEVERITY_WARNING ? "01000" : "00000");
+    }
+    const char *code = kl_routine_condition(condition);
+
+    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf text;
     kl_buf_init(&text, (size_t)1 << 20);
-    if (f->at->text != NULL) {
-        format_message(f->routine->time, f->at->text, result, &text);
+    if (in->text != NULL) {
+        format_message(f->routine->time, in->text, result, &text);
     } else {
         kl_buf_slice(&text, values[KL_RAISE_MESSAGE].null ? condition : kl_val_slice(&values[KL_RAISE_MESSAGE]));
     }
-    struct kl_slice message = text.len > 0 ? kl_utf8_cut(kl_buf_view(&text), NOTICES_BYTES) : KL_S("");
-    enum kl_rc rc = KL_OK;
-    if (f->at->level == KL_RAISE_NOTICE) {
-        kl_buf_printf(f->notices, "%s%.*s", f->notices->len > 0 ? "\n" : "", KL_FMT(message));
-    } else {
-        rc = kl_fail(err, KL_E_EXEC, "%.*s", KL_FMT(message));
-        if (!kl_err_set_sqlstate(err, code != NULL ? kl_slice_str(code) : condition)) {
-            rc = kl_fail(err, KL_E_UNSUPPORTED, "RAISE with the condition \"%.*s\" is not supported: %.*s",
-                KL_FMT(condition), KL_FMT(message));
-        }
-        if (!detail->null) {
-            kl_err_set_detail(err, "%.*s", KL_FMT(kl_val_slice(detail)));
-        }
-        if (!hint->null) {
-            kl_err_hint(err, "%.*s", KL_FMT(kl_val_slice(hint)));
-        }
+    const struct kl_notice report = {.severity = in->severity,
+        .sqlstate = code != NULL ? kl_slice_str(code) : condition,
+        .message = text.len > 0 ? kl_utf8_cut(kl_buf_view(&text), KL_NOTICE_TEXT_BYTES) : KL_S(""),
+        .detail = optional_text(&values[KL_RAISE_DETAIL]),
+        .hint = optional_text(&values[KL_RAISE_HINT])};
+
+    /* A notice is built as an error too, because that validates its SQLSTATE. */
+    kl_fail(err, KL_E_EXEC, "%.*s", KL_FMT(report.message));
+    if (!kl_err_set_sqlstate(err, report.sqlstate)) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "RAISE with the condition \"%.*s\" is not supported: %.*s",
+            KL_FMT(condition), KL_FMT(report.message));
     }
-    kl_buf_deinit(&text);
-    return rc;
+    if (in->level == KL_RAISE_NOTICE) {
+        kl_err_clear(err);
+        kl_notices_add(notices, &report);
+        return KL_OK;
+    }
+    if (report.detail.len > 0) {
+        kl_err_set_detail(err, "%.*s", KL_FMT(report.detail));
+    }
+    if (report.hint.len > 0) {
+        kl_err_hint(err, "%.*s", KL_FMT(report.hint));
+    }
+    return KL_E_EXEC;
 }
 
 /* Stores the result of an SQL function that returns a row. Its last statement returns the record or its fields. */
@@ -244,7 +258,8 @@ static enum kl_rc assign_error_item(struct kl_frame *f, struct kl_err *err) {
 }
 
 /* Implements kl_routine_step within the scope of its CPU budget. */
-static enum kl_rc step(struct kl_frame *f, const struct kl_routine_result *result, struct kl_err *err) {
+static enum kl_rc step(
+    struct kl_frame *f, const struct kl_routine_result *result, struct kl_notices *notices, struct kl_err *err) {
     const struct kl_instruction *in = f->at, *next = in->next;
     struct kl_val value = result->n_rows > 0 && result->n_columns > 0 ? result->first_row[0] : kl_val_null(KL_T_NULL),
                   test;
@@ -271,7 +286,7 @@ static enum kl_rc step(struct kl_frame *f, const struct kl_routine_result *resul
         }
         break;
     case KL_DO_RAISE:
-        KL_TRY(raise_message(f, result, err));
+        KL_TRY(raise_message(f, result, notices, err));
         break;
     case KL_DO_RETURN:
         if (in->sql != NULL) {
@@ -314,17 +329,19 @@ static enum kl_rc step(struct kl_frame *f, const struct kl_routine_result *resul
 }
 
 enum kl_rc kl_routine_step(
-    struct kl_frame *f, const struct kl_routine_result *result, struct kl_steps *steps, struct kl_err *err) {
+    struct kl_frame *f, const struct kl_routine_result *result, const struct kl_eval *ev, struct kl_err *err) {
     const struct kl_instruction *in = f->at;
-    struct kl_steps *outer = kl_steps_enter(steps);
-    enum kl_rc rc = kl_steps_leave(outer, step(f, result, err), err);
+    struct kl_steps *outer = kl_steps_enter(ev->steps);
+    enum kl_rc rc = kl_steps_leave(outer, step(f, result, ev->notices, err), err);
     f->at = rc == KL_OK ? f->at : in;
     return rc;
 }
 
-/* Only errors that the statement itself caused can be caught. A handler must not hide a limit, a conflict, a request to
+/* Moves the frame to the handlers for an error of the current instruction. Returns false if there are none.
+ *
+ * Only errors that the statement itself caused can be caught. A handler must not hide a limit, a conflict, a request to
  * restart the statement, or a feature that PostgreSQL would have executed. */
-bool kl_routine_catch(struct kl_frame *f, enum kl_rc rc, const struct kl_err *err) {
+static bool catch_error(struct kl_frame *f, enum kl_rc rc, const struct kl_err *err) {
     if (err->state == KL_STATE_FEATURE_NOT_SUPPORTED && f->at->op != KL_DO_RAISE && f->at->op != KL_DO_RERAISE) {
         return false; /* PostgreSQL would have run the statement instead of the handler */
     }
@@ -377,8 +394,8 @@ static enum kl_rc run_sql(struct kl_frame *f, struct kl_eval *ev, struct kl_rout
     return KL_OK;
 }
 
-/* Executes the current instruction. *n_blocks counts the savepoints that the frame has set. */
-static enum kl_rc eval_instruction(struct kl_frame *f, struct kl_eval *ev, size_t *n_blocks, struct kl_err *err) {
+/* Executes the current instruction. */
+static enum kl_rc eval_instruction(struct kl_frame *f, struct kl_eval *ev, struct kl_err *err) {
     const struct kl_instruction *in = f->at;
     struct kl_routine_host *host = ev->routines;
     struct kl_val single;
@@ -398,27 +415,36 @@ static enum kl_rc eval_instruction(struct kl_frame *f, struct kl_eval *ev, size_
         KL_TRY(rc);
     } else if (host != NULL && in->op == KL_DO_TRY) {
         KL_TRY(host->begin_block(host, err));
-        ++*n_blocks;
+        f->n_blocks++;
     } else if (host != NULL && (in->op == KL_DO_CATCH || in->op == KL_DO_END_TRY)) {
-        host->end_block(host, in->op == KL_DO_END_TRY);
-        --*n_blocks;
+        f->n_blocks--;
+        KL_TRY(host->end_block(host, in->op == KL_DO_END_TRY, err));
     }
-    return kl_routine_step(f, &result, ev->steps, err);
+    return kl_routine_step(f, &result, ev, err);
 }
 
-/* Runs instructions until the routine returns, or raises an error that it does not handle. */
-static enum kl_rc run_instructions(struct kl_frame *f, struct kl_eval *ev, struct kl_err *err) {
-    struct kl_err own; /* handlers need the error even if the caller does not */
-    size_t n_blocks = 0;
-    enum kl_rc rc = KL_OK;
-    while (f->at != NULL && (rc == KL_OK || kl_routine_catch(f, rc, &own))) {
-        kl_err_clear(&own);
-        rc = eval_instruction(f, ev, &n_blocks, &own);
+enum kl_rc kl_routine_resume(struct kl_frame *f, struct kl_eval *ev, enum kl_rc rc, struct kl_err *err) {
+    while (rc != KL_E_LOCKED && f->at != NULL && (rc == KL_OK || catch_error(f, rc, err))) {
+        kl_err_clear(err);
+        rc = eval_instruction(f, ev, err);
     }
 
+    /* RETURN can leave blocks that have handlers. */
+    while (rc == KL_OK && f->n_blocks > 0) {
+        f->n_blocks--;
+        rc = ev->routines->end_block(ev->routines, true, err);
+    }
+    return rc;
+}
+
+/* Runs a routine that its host cannot suspend, and releases the frame. */
+static enum kl_rc run_instructions(struct kl_frame *f, struct kl_eval *ev, struct kl_err *err) {
+    struct kl_err own; /* handlers need the error even if the caller does not */
+    enum kl_rc rc = kl_routine_resume(f, ev, KL_OK, &own);
+
     /* After an error, an outer handler or the failure of the statement rolls the changes back. */
-    for (; n_blocks > 0; n_blocks--) {
-        ev->routines->end_block(ev->routines, true);
+    for (; f->n_blocks > 0; f->n_blocks--) {
+        (void)!ev->routines->end_block(ev->routines, true, NULL);
     }
     kl_routine_release(f);
     if (rc != KL_OK && err != NULL) {

@@ -2,23 +2,24 @@
  *
  * A body is compiled (bind/routine.h) into a flat list of instructions, in which only KL_DO_REPEAT jumps backward. An
  * instruction has at most one SQL statement, in which variable i appears as the parameter $(i + 1). If the statement
- * only computes values, it is bound in advance. kl_routine_eval evaluates those, and passes the others to a host.
+ * only computes values, it is bound in advance. The interpreter evaluates those, and passes the others to a host.
  *
- * DDL cannot run inside another statement. For DO and for a call that is a whole statement, query/request/do_block.c
- * therefore sends each statement through the request, and passes its result to kl_routine_step.
+ * query/request/routine_host.c runs a statement inside the one that has called the routine. DDL cannot run there, so
+ * the host of DO and of a call that is a whole statement (query/request/do_block.c) can suspend the interpreter.
  *
  * A compiled routine is immutable. A frame is used by one thread at a time. */
 #ifndef KL_SQL_EXEC_ROUTINE_H
 #define KL_SQL_EXEC_ROUTINE_H
 
 #include "catalog/routine.h"
+#include "sql/exec/notices.h"
 #include "sql/plan/plan.h"
 
 struct kl_variable {
     struct kl_column column; /* name, type and nullability */
     const char *cast;        /* SQL type to which references are cast, or NULL */
     bool is_constant;
-    bool holds_error; /* the value points to a struct kl_err; see kl_routine_catch */
+    bool holds_error; /* the value points to a struct kl_err; see catch_error */
     enum kl_variable_source { KL_VARIABLE_LOCAL, KL_VARIABLE_NEW, KL_VARIABLE_OLD, KL_VARIABLE_FIELD } source;
     /* For a field of NEW or OLD, the index of the table's column. For another field, the variable of its record. */
     size_t position;
@@ -48,7 +49,7 @@ enum kl_instruction_op {
     KL_DO_JUMP_UNLESS, /* continues at `jump` unless the value is true */
     KL_DO_RAISE,       /* the values are the condition, message, detail and hint, and the arguments of `text` */
     KL_DO_RETURN,
-    KL_DO_TRY,     /* begins a block with exception handlers; a driver that writes sets a savepoint */
+    KL_DO_TRY,     /* begins a block with exception handlers; a host sets a savepoint */
     KL_DO_END_TRY, /* ends that block, and continues at `jump` */
     KL_DO_CATCH,   /* starts the handlers; three variables from `variable` on receive SQLSTATE, SQLERRM and the error */
     KL_DO_MATCH,   /* continues at `jump` if the string in `variable` starts with `text` */
@@ -88,6 +89,7 @@ struct kl_instruction {
     size_t variable, *targets, n_targets;
     const char *text;
     enum kl_raise_level { KL_RAISE_LOG, KL_RAISE_NOTICE, KL_RAISE_ERROR } level;
+    enum kl_severity severity; /* for KL_RAISE_NOTICE */
     enum kl_returned_row row;
     bool sets_found, discards_rows, needs_row, rejects_many_rows;
     bool is_dynamic;   /* EXECUTE, whose `sql` is empty */
@@ -132,7 +134,7 @@ struct kl_frame {
     const struct kl_routine_result *prepared; /* the result of the last KL_DO_PREPARE */
     uint64_t row_count;
     enum kl_returned_row row;
-    struct kl_buf *notices; /* receives the messages of RAISE NOTICE; may be NULL */
+    size_t n_blocks; /* the number of savepoints that the frame has set and not yet released */
 };
 /* The result of an instruction's SQL. The values must remain valid as long as the frame. */
 struct kl_routine_result {
@@ -155,15 +157,16 @@ enum kl_rc kl_routine_add_row(
 /* Returns the type of a column of a result. */
 struct kl_type kl_routine_column_type(const struct kl_routine_result *result, size_t i);
 
-/* Runs statements on behalf of routines, within the statement that has called them (query/request/routine_host.c). */
+/* Runs statements on behalf of routines, in the transaction of the statement that has called them. */
 struct kl_routine_host {
-    /* Runs the SQL of the frame's current instruction in `session`. The result is allocated in the frame's arena. */
+    /* Runs the SQL of the frame's current instruction in `session`. The result is allocated in the frame's arena. To
+     * suspend kl_routine_resume, returns KL_E_DECLINED or KL_E_LOCKED. */
     enum kl_rc (*run)(struct kl_routine_host *host, struct kl_frame *f, const struct kl_session *session,
         struct kl_routine_result *ret, struct kl_err *err);
     /* Sets a savepoint for a block with exception handlers. */
     enum kl_rc (*begin_block)(struct kl_routine_host *host, struct kl_err *err);
     /* Releases the innermost savepoint, or rolls back to it. */
-    void (*end_block)(struct kl_routine_host *host, bool keeps_changes);
+    enum kl_rc (*end_block)(struct kl_routine_host *host, bool keeps_changes, struct kl_err *err);
     unsigned depth;    /* number of routines that are running and need the host */
     uint64_t n_writes; /* number of INSERT, UPDATE and DELETE statements that it has started */
     /* True inside a VOLATILE routine, which sees the rows that the calling statement has written so far. */
@@ -187,9 +190,11 @@ size_t kl_routine_held_bytes(const struct kl_frame *f);
 enum kl_rc kl_routine_load_field(struct kl_frame *f, size_t variable, struct kl_type *ret, struct kl_err *err);
 /* Completes the current instruction and advances the frame. After an error, the frame stays at the instruction. */
 enum kl_rc kl_routine_step(
-    struct kl_frame *f, const struct kl_routine_result *result, struct kl_steps *steps, struct kl_err *err);
-/* Moves the frame to the handlers for an error of the current instruction. Returns false if there are none. */
-bool kl_routine_catch(struct kl_frame *f, enum kl_rc rc, const struct kl_err *err);
+    struct kl_frame *f, const struct kl_routine_result *result, const struct kl_eval *ev, struct kl_err *err);
+/* Runs instructions until the routine returns, raises an error that it does not handle, or is suspended by its host.
+ * `rc` and *err are the outcome of the previous instruction. After KL_E_LOCKED, the frame has not been accessed again,
+ * because the host may have passed it to another thread. */
+enum kl_rc kl_routine_resume(struct kl_frame *f, struct kl_eval *ev, enum kl_rc rc, struct kl_err *err);
 /* Converts a value to the variable's type and stores it. */
 enum kl_rc kl_routine_assign(struct kl_frame *f, size_t variable, struct kl_val value, struct kl_err *err);
 /* Runs a routine to its end, on the calling statement's budget. If it needs a host and the caller has none, returns

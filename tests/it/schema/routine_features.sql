@@ -105,3 +105,16 @@ INSERT INTO vote VALUES (1, 1), (2, 2), (3, 3)
 UPDATE vote SET weight = weight * 10 WHERE true
 UPDATE vote SET weight = 7 WHERE id = 3
 SELECT * FROM share ORDER BY id, part
+CREATE FUNCTION shout(n int) RETURNS int LANGUAGE plpgsql AS $$ BEGIN
+  RAISE INFO 'raised a %', n; RAISE NOTICE 'raised b' USING DETAIL = 'd', HINT = 'h'; RAISE WARNING 'raised c';
+  RAISE NOTICE 'raised d' USING ERRCODE = 'unique_violation'; RAISE DEBUG 'raised e'; RETURN 1 / n; END $$
+SELECT shout(n) FROM generate_series(1, 2) n
+SELECT shout(0)
+DO $$ BEGIN PERFORM shout(0); EXCEPTION WHEN division_by_zero THEN RAISE NOTICE 'raised again'; END $$
+CREATE FUNCTION shout_vote() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+  RAISE NOTICE 'raised % %', TG_WHEN, NEW.id; RETURN NEW; END $$
+CREATE TRIGGER shout_before BEFORE INSERT ON vote FOR EACH ROW EXECUTE FUNCTION shout_vote()
+CREATE TRIGGER shout_after AFTER INSERT ON vote FOR EACH ROW EXECUTE FUNCTION shout_vote()
+INSERT INTO vote VALUES (4, 1), (5, 1)
+INSERT INTO vote VALUES (6, 1), (5, 1)
+SET client_min_messages = warning; SELECT shout(1); RESET client_min_messages

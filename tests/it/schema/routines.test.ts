@@ -22,12 +22,19 @@ const connect = () => Wire.connect(server, { user: 'token', password: server.roo
 const job = async (sql: string) => await awaitJob(root, jobOf(await root.message(sql))!);
 const state = async (sql: string, client = root) => (await client.sql(sql)).error?.sqlstate;
 
-/** Returns the rows, command tags, SQLSTATE, raised message and transaction status that `sql` produces. */
+/** Returns the notices that start with "raised", the rows, tags, SQLSTATE, raised error and transaction status that `sql` produces. */
 async function outcome(wire: Wire, sql: string) {
   wire.send(query(sql), ...(sql.startsWith('COPY') ? [copyData('20\t\\N\n21\tskip\n'), copyDone] : []));
-  const messages = (await wire.until()).filter((m) => 'DCEZ'.includes(m.letter));
+  const all = await wire.until();
+  const messages = all.filter((m) => 'DCEZ'.includes(m.letter));
+  const raised = all
+    .filter((m) => m.letter === 'N')
+    .map(fieldsOf)
+    .filter((n) => n.M.startsWith('raised'))
+    .map((n) => `${[n.S, n.C, n.M, n.D, n.H].join(' ')}|`);
   const error = messages.filter((m) => m.letter === 'E').map(fieldsOf)[0];
-  return { text: messages.map(brief).join('|') + (error?.C === 'P0001' ? error.M : ''), message: error?.M };
+  const text = raised.join('') + messages.map(brief).join('|') + (error?.C === 'P0001' ? error.M : '');
+  return { text, message: error?.M };
 }
 
 test('rows, command tags and SQLSTATEs match PostgreSQL', { skip: Postgres.missing() }, async (t) => {
@@ -162,6 +169,35 @@ test('DO sends notices, works in the extended protocol, and obeys the statement 
     'E 57014',
     'Z I',
   ]);
+});
+
+test('notices are sent once, although their statement starts again, and their size is limited', async () => {
+  await root.all(`CREATE SHARED TABLE noted (id INT PRIMARY KEY, n INT); INSERT INTO noted VALUES (1, 0);
+    CREATE FUNCTION say(n INT) RETURNS INT LANGUAGE plpgsql AS $$ BEGIN RAISE NOTICE 'raised %', n; RETURN n; END $$`);
+  const [holder, waiter] = [await connect(), await connect()];
+  const count = async (sql: string) => (await outcome(waiter, sql)).text.split('raised').length - 1;
+
+  // These exceed the budgets of the event loop and the writer thread.
+  const slow = "length(repeat('x', say(1) * 30000000))";
+  assert.equal(await count(`SELECT ${slow}`), 1);
+  assert.equal(await count(`UPDATE noted SET n = ${slow} WHERE id = 1`), 1);
+  assert.equal(await count(`DO $$ BEGIN PERFORM say(0); UPDATE noted SET n = ${slow} WHERE id = 1; END $$`), 2);
+
+  for (const end of ['', '; SELECT 1']) {
+    await holder.exec('BEGIN; UPDATE noted SET n = 2 WHERE id = 1');
+    const waiting = count(`UPDATE noted SET n = say(3) WHERE id = 1${end}`);
+    await eventually(async () => assert.equal(await root.value('SELECT count(*) FROM pg_locks WHERE NOT granted'), 1));
+    await holder.exec('COMMIT');
+    assert.equal(await waiting, 1);
+  }
+
+  const flood = await waiter.exec('SELECT count(say(i)) FROM generate_series(1, 20000) i');
+  assert.equal(flood.filter((line) => line === 'N 01000').length, 1);
+  assert.ok(flood.length > 1000 && flood.length < 5000, `${flood.length} messages`);
+
+  const results = await root.all('BEGIN; SELECT say(1), say(2); UPDATE noted SET n = say(4) WHERE id = 1; COMMIT');
+  assert.equal(results[1].notice, 'raised 1\nraised 2');
+  assert.equal(results[2].message, 'Updated 1 row(s). Notice: raised 4');
 });
 
 test('routines run as the caller, and survive a restart and a restore', async () => {
