@@ -2,14 +2,24 @@
 #include "catalog/routine.h"
 #include "catalog/compare.h"
 
-const struct kl_function *kl_cat_function(const struct kl_cat *cat, struct kl_qualified name) {
+const struct kl_function *kl_cat_function(const struct kl_cat *cat, struct kl_qualified name, const char *signature) {
     const struct kl_namespace *ns = kl_cat_namespace(cat, kl_slice_str(name.ns));
     for (size_t i = 0; ns != NULL && ns->functions != NULL && i < ns->functions->n; i++) {
-        if (strcmp(ns->functions->all[i].name, name.name) == 0) {
-            return &ns->functions->all[i];
+        const struct kl_function *f = &ns->functions->all[i];
+        if (strcmp(f->name, name.name) == 0 && (signature == NULL || strcmp(f->signature, signature) == 0)) {
+            return f;
         }
     }
     return NULL;
+}
+
+size_t kl_cat_count_overloads(const struct kl_cat *cat, struct kl_qualified name) {
+    const struct kl_namespace *ns = kl_cat_namespace(cat, kl_slice_str(name.ns));
+    size_t n = 0;
+    for (size_t i = 0; ns != NULL && ns->functions != NULL && i < ns->functions->n; i++) {
+        n += strcmp(ns->functions->all[i].name, name.name) == 0;
+    }
+    return n;
 }
 
 /* Returns true if each namespace of `a` that has functions has the same ones in `b`. */
@@ -40,23 +50,38 @@ static void put_qualified(
     write_name(name.name, out);
 }
 
+static const char *keyword_of(const struct kl_function *f) {
+    return kl_function_is_procedure(f) ? "PROCEDURE" : "FUNCTION";
+}
+
 void kl_function_text(const struct kl_cat *cat, const char *ns, const struct kl_function *f, kl_write_name *write_name,
     struct kl_buf *out) {
-    kl_buf_puts(out, "CREATE OR REPLACE FUNCTION ");
+    kl_buf_printf(out, "CREATE OR REPLACE %s ", keyword_of(f));
     put_qualified(cat, (struct kl_qualified){ns, f->name}, write_name, out);
     kl_buf_puts(out, f->definition);
 }
 
-void kl_function_privileges_text(
-    const struct kl_cat *cat, struct kl_qualified name, unsigned roles, kl_write_name *write_name, struct kl_buf *out) {
+/* Appends the object of GRANT or REVOKE. It has argument types only if the name is overloaded. */
+static void put_target(const struct kl_cat *cat, const char *ns, const struct kl_function *f, kl_write_name *write_name,
+    struct kl_buf *out) {
+    const struct kl_qualified name = {ns, f->name};
+    kl_buf_printf(out, "%s ", keyword_of(f));
+    put_qualified(cat, name, write_name, out);
+    if (kl_cat_count_overloads(cat, name) > 1) {
+        kl_buf_printf(out, "(%s)", f->signature);
+    }
+}
+
+void kl_function_privileges_text(const struct kl_cat *cat, const char *ns, const struct kl_function *f, unsigned roles,
+    kl_write_name *write_name, struct kl_buf *out) {
     if (roles != KL_POLICY_TO_PUBLIC) {
-        kl_buf_puts(out, ";\nREVOKE EXECUTE ON FUNCTION ");
-        put_qualified(cat, name, write_name, out);
+        kl_buf_puts(out, ";\nREVOKE EXECUTE ON ");
+        put_target(cat, ns, f, write_name, out);
         kl_buf_puts(out, " FROM public");
     }
-    if (roles != 0 && (roles != KL_POLICY_TO_PUBLIC || kl_cat_function(cat, name)->granted == roles)) {
-        kl_buf_puts(out, ";\nGRANT EXECUTE ON FUNCTION ");
-        put_qualified(cat, name, write_name, out);
+    if (roles != 0 && (roles != KL_POLICY_TO_PUBLIC || f->granted == roles)) {
+        kl_buf_puts(out, ";\nGRANT EXECUTE ON ");
+        put_target(cat, ns, f, write_name, out);
         kl_buf_puts(out, " TO ");
         kl_policy_roles_text(roles, ", ", out);
     }

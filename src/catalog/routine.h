@@ -1,6 +1,8 @@
 /* User-defined functions and triggers. A function is stored in the record of its namespace, and a trigger in the record
  * of its table, so replication, transactions and backups cover both. The catalog stores SQL text, which sql/ compiles.
  *
+ * A function is identified by its name and its signature. A procedure is stored as a function without a result type.
+ *
  * A trigger refers to its function by name. If the function is missing, as after the restore of a single table, the
  * writes that would fire the trigger fail. */
 #ifndef KL_CATALOG_ROUTINE_H
@@ -9,17 +11,24 @@
 #include "catalog/catalog.h"
 
 #define KL_FUNCTIONS_MAX 1000 /* maximum number of functions per namespace */
+#define KL_OVERLOADS_MAX 32   /* maximum number of functions of one name per namespace */
 #define KL_TRIGGERS_MAX 64    /* maximum number of triggers per table */
 #define KL_TRIGGER_ARGUMENTS_MAX 100
 
 struct kl_function {
     const char *name;
     const char *signature;  /* normalized types of the input arguments, such as "int4, text" */
-    const char *result;     /* normalized result type, such as "trigger" */
+    const char *result;     /* normalized result type, such as "trigger"; empty for a procedure */
     const char *definition; /* text of CREATE FUNCTION after the name */
     /* Roles (enum kl_policy_role) for which EXECUTE was last granted or revoked. Others have the default. */
     uint8_t granted, revoked;
 };
+/* Returns true if f was defined with CREATE PROCEDURE. */
+static inline bool kl_function_is_procedure(const struct kl_function *f) { return f->result[0] == '\0'; }
+/* Returns "function" or "procedure", for messages. */
+static inline const char *kl_function_noun(const struct kl_function *f) {
+    return kl_function_is_procedure(f) ? "procedure" : "function";
+}
 /* Immutable, reference-counted list of a namespace's functions. */
 struct kl_functions {
     _Atomic uint32_t refs;
@@ -50,8 +59,11 @@ struct kl_trigger {
     const char *old_table, *new_table; /* names of the transition tables; empty if absent */
 };
 
-/* Returns the function with exactly this name, borrowed from the snapshot, or NULL. */
-const struct kl_function *kl_cat_function(const struct kl_cat *cat, struct kl_qualified name);
+/* Returns the function with exactly this name and signature, borrowed from the snapshot, or NULL. If `signature` is
+ * NULL, returns any function of that name. */
+const struct kl_function *kl_cat_function(const struct kl_cat *cat, struct kl_qualified name, const char *signature);
+/* Returns the number of functions that have this name. */
+size_t kl_cat_count_overloads(const struct kl_cat *cat, struct kl_qualified name);
 /* Returns the table's trigger with this name, or NULL. */
 const struct kl_trigger *kl_table_trigger(const struct kl_table *t, const char *name);
 /* Returns true if the trigger's UPDATE OF clause lists the column. */
@@ -67,16 +79,16 @@ void kl_function_text(const struct kl_cat *cat, const char *ns, const struct kl_
     struct kl_buf *out);
 /* Appends the statements that restore a function's privileges, each preceded by a semicolon and a newline. `roles` are
  * those that may call it. */
-void kl_function_privileges_text(
-    const struct kl_cat *cat, struct kl_qualified name, unsigned roles, kl_write_name *write_name, struct kl_buf *out);
+void kl_function_privileges_text(const struct kl_cat *cat, const char *ns, const struct kl_function *f, unsigned roles,
+    kl_write_name *write_name, struct kl_buf *out);
 /* Appends the statement that creates a trigger. */
 void kl_trigger_text(const struct kl_cat *cat, const struct kl_table *t, const struct kl_trigger *trigger,
     kl_write_name *write_name, struct kl_buf *out);
 
-/* Replaces the function `name`, which need not exist, with `function`. If `function` is NULL, drops the function and
- * its triggers. After an error, the caller must abort the change. */
-enum kl_rc kl_cat_change_function(struct kl_catalog *c, struct kl_qualified name, const struct kl_function *function,
-    int64_t now_us, struct kl_err *err);
+/* Replaces a function of the namespace `ns`. If `old` is NULL, adds `function`. If `function` is NULL, drops `old` and
+ * its triggers. Only the name and signature of `old` are used. After an error, the caller must abort the change. */
+enum kl_rc kl_cat_change_function(struct kl_catalog *c, const char *ns, const struct kl_function *old,
+    const struct kl_function *function, int64_t now_us, struct kl_err *err);
 /* Drops the triggers that call any function of the namespace. */
 enum kl_rc kl_cat_drop_triggers_using(struct kl_catalog *c, const char *ns, int64_t now_us, struct kl_err *err);
 

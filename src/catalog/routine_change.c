@@ -56,15 +56,20 @@ void kl_catalog__store_functions(struct kl_catalog *c, struct kl_slice ns, struc
     kl_catalog__store_namespace(c, next);
 }
 
-enum kl_rc kl_cat_change_function(struct kl_catalog *c, struct kl_qualified name, const struct kl_function *function,
-    int64_t now_us, struct kl_err *err) {
-    if (function == NULL || strcmp(function->name, name.name) != 0) {
-        KL_TRY(redirect_triggers(c, name, function != NULL ? function->name : NULL, now_us, err));
+enum kl_rc kl_cat_change_function(struct kl_catalog *c, const char *ns_name, const struct kl_function *old,
+    const struct kl_function *function, int64_t now_us, struct kl_err *err) {
+    KL_ASSERT(old != NULL || function != NULL);
+    bool loses_name = old != NULL && (function == NULL || strcmp(function->name, old->name) != 0);
+    if (loses_name && old->signature[0] == '\0') { /* only a function without arguments can have triggers */
+        KL_TRY(redirect_triggers(
+            c, (struct kl_qualified){ns_name, old->name}, function != NULL ? function->name : NULL, now_us, err));
     }
 
     const struct kl_namespace *ns;
-    KL_TRY(kl_catalog__find_namespace(c, kl_slice_str(name.ns), &ns, err));
-    const struct kl_function *old = kl_cat_function(kl_catalog__base(c), name);
+    KL_TRY(kl_catalog__find_namespace(c, kl_slice_str(ns_name), &ns, err));
+    if (old != NULL) { /* the draft has its own copy if the change has already modified the namespace */
+        old = kl_cat_function(kl_catalog__base(c), (struct kl_qualified){ns_name, old->name}, old->signature);
+    }
     size_t n_old = ns->functions != NULL ? ns->functions->n : 0, n = n_old - (old != NULL) + (function != NULL);
     struct kl_buf record, privileges = {0};
     bool has_privileges = false;
@@ -91,6 +96,6 @@ enum kl_rc kl_cat_change_function(struct kl_catalog *c, struct kl_qualified name
         return kl_fail(err, KL_E_TOO_LARGE, "a namespace can have at most %d functions, with a total size of %u MiB",
             KL_FUNCTIONS_MAX, FUNCTIONS_BYTES >> 20);
     }
-    kl_catalog__store_functions(c, kl_slice_str(name.ns), list);
+    kl_catalog__store_functions(c, kl_slice_str(ns_name), list);
     return KL_OK;
 }

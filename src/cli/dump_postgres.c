@@ -217,29 +217,33 @@ static void put_disabled(struct kl_buf *out, const char *kind, const char *sql) 
 
 /* Appends a SECURITY DEFINER function that only its owner can call. In PostgreSQL, it runs as the owner of the tables,
  * to whom the policies that separate users do not apply. `sql` ends with a REVOKE, a GRANT, or both in that order. */
-static void put_definer(struct kl_buf *out, struct kl_slice name, const char *sql) {
-    kl_autofree char *marker = kl_xprintf(";\nGRANT EXECUTE ON FUNCTION %.*s TO ", KL_FMT(name));
+static void put_definer(struct kl_buf *out, const char *kind, struct kl_slice name, const char *sql) {
+    kl_autofree char *marker = kl_xprintf(";\nGRANT EXECUTE ON %s %.*s", kind, KL_FMT(name));
     const char *grant = strstr(sql, marker);
     while (grant != NULL && strchr(grant + strlen(marker), '\n') != NULL) { /* skips matches in the body */
         grant = strstr(grant + 1, marker);
     }
     kl_buf_slice(out, kl_slice(sql, grant != NULL ? (size_t)(grant - sql) : strlen(sql)));
-    /* Supabase grants new functions to the two roles by default. */
-    kl_buf_printf(out, ";\nREVOKE ALL ON FUNCTION %.*s FROM PUBLIC, anon, authenticated;\n", KL_FMT(name));
 
-    /* The search path is the declared one, or else the function's schema. Temporary tables must come last. */
+    /* Supabase grants new functions to the two roles by default. The search path is the declared one, or else the
+     * function's schema. Temporary tables must come last. */
     kl_buf_puts(out,
-        "SELECT format('ALTER FUNCTION %s SET %s, pg_temp', oid::regprocedure, coalesce(\n"
-        "  (SELECT replace(c, '=\"\"', '=pg_catalog') FROM unnest(proconfig) c WHERE c LIKE 'search_path=%'),\n"
-        "  'search_path=' || pronamespace::regnamespace)) FROM pg_proc WHERE oid = ");
+        ";\nSELECT format('REVOKE ALL ON ROUTINE %s FROM PUBLIC, anon, authenticated', oid::regprocedure),\n"
+        "  format('ALTER ROUTINE %s SET %s, pg_temp', oid::regprocedure, coalesce(\n"
+        "  (SELECT regexp_replace(replace(c, '=\"\"', '=pg_catalog'), ', pg_temp$', '')\n"
+        "   FROM unnest(proconfig) c WHERE c LIKE 'search_path=%'),\n"
+        "  'search_path=' || pronamespace::regnamespace))\n"
+        "FROM pg_proc WHERE prosecdef AND ARRAY[pronamespace::regnamespace::text, quote_ident(proname)] =\n"
+        "  (SELECT array_agg(quote_ident(part)) FROM unnest(parse_ident(");
     kl_text_to_sql(name, out);
-    kl_buf_puts(out, "::regproc \\gexec\n");
+    kl_buf_puts(out, ")) part) \\gexec\n");
     if (grant != NULL) {
         put_disabled(out, "grant", grant + strlen(";\n"));
     }
 }
 
-/* Appends a definition from system.routines. `definers` lists the SECURITY DEFINER functions. */
+/* Appends a definition from system.routines. `definers` lists the names of the SECURITY DEFINER functions. Their
+ * other overloads lose their grants too. */
 static void put_routine(const struct kl_reply *definers, const char *sql, struct kl_buf *out) {
     size_t i, start = out->len;
     json_t *row;
@@ -248,10 +252,12 @@ static void put_routine(const struct kl_reply *definers, const char *sql, struct
         kl_name_to_sql(kl_slice_str(kl_dump__text(definers, row, "nspname")), &name);
         kl_buf_putc(&name, '.');
         kl_name_to_sql(kl_slice_str(kl_dump__text(definers, row, "proname")), &name);
-        kl_autofree char *create = kl_xprintf("CREATE OR REPLACE FUNCTION %.*s(", KL_FMT(kl_buf_view(&name)));
+        const char *kind =
+            kl_slice_starts_with(kl_slice_str(sql), KL_S("CREATE OR REPLACE P")) ? "PROCEDURE" : "FUNCTION";
+        kl_autofree char *create = kl_xprintf("CREATE OR REPLACE %s %.*s(", kind, KL_FMT(kl_buf_view(&name)));
         kl_autofree char *execute = kl_xprintf(" EXECUTE FUNCTION %.*s(", KL_FMT(kl_buf_view(&name)));
         if (strncmp(sql, create, strlen(create)) == 0) {
-            put_definer(out, kl_buf_view(&name), sql);
+            put_definer(out, kind, kl_buf_view(&name), sql);
         } else if (kl_slice_starts_with(kl_slice_str(sql), KL_S("CREATE TRIGGER ")) && strstr(sql, execute) != NULL) {
             put_disabled(out, "trigger", sql); /* a trigger runs its function without the EXECUTE privilege */
         }
@@ -272,7 +278,7 @@ static enum kl_rc put_routines(struct kl_dump *d, struct kl_err *err) {
     enum kl_rc rc = kl_dump__query(d->cli, "SELECT * FROM system.routines", &routines, err);
     if (rc == KL_OK) {
         rc = kl_dump__query(d->cli,
-            "SELECT nspname, proname FROM pg_catalog.pg_proc "
+            "SELECT DISTINCT nspname, proname FROM pg_catalog.pg_proc "
             "JOIN pg_catalog.pg_namespace n ON n.oid = pronamespace WHERE prosecdef",
             &definers, err);
     }

@@ -93,7 +93,7 @@ static void skip_statement(struct scan *s) {
         skip_token(s);
         struct kl_slice token = kl_slice(start, (size_t)(s->p - start));
         if (is_word(c) || c == ';') {
-            is_function |= kl_slice_ieq_str(token, "function") &&
+            is_function |= (kl_slice_ieq_str(token, "function") || kl_slice_ieq_str(token, "procedure")) &&
                            (kl_slice_ieq_str(previous, "create") || kl_slice_ieq_str(previous, "replace"));
             in_body |= is_function && kl_slice_ieq_str(previous, "begin") && kl_slice_ieq_str(token, "atomic");
             in_body &= !(kl_slice_eq_str(previous, ";") && kl_slice_ieq_str(token, "end"));

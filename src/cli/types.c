@@ -200,13 +200,18 @@ static char *name_result_type(const struct kl_types *t, const char *ns, const ch
     return name;
 }
 
+/* One name can have only one generated type, so overloaded functions are omitted. */
+#define FUNCTIONS_QUERY                                                                                                \
+    "SELECT * FROM (SELECT *, count(*) OVER (PARTITION BY namespace_id, name) AS overloads FROM system.routines "      \
+    "WHERE table_name IS NULL) r WHERE overloads = 1 ORDER BY namespace_id, name"
+
 /* Fetches the functions that can be called with named arguments. There are none if the account may not read
  * system.routines, or the server is too old to describe them. */
 static enum kl_rc read_functions(struct work *w, struct kl_err *err) {
     struct kl_reply reply = {0};
     size_t i;
     json_t *row;
-    KL_TRY(kl_cli__query(w->cli, KL_S("SELECT * FROM system.routines ORDER BY namespace_id, name"), &reply, err));
+    KL_TRY(kl_cli__query(w->cli, KL_S(FUNCTIONS_QUERY), &reply, err));
     enum kl_rc rc = KL_OK;
     if (reply.failed && strcmp(reply.code, "PERMISSION_DENIED") != 0 && strcmp(reply.code, "NOT_FOUND") != 0) {
         rc = kl_fail(err, KL_E_EXEC, "%s", reply.message);

@@ -28,7 +28,7 @@ struct binding {
 };
 
 /* ---- statement classification ---- */
-enum form { FORM_FINGERPRINT, FORM_PLAIN, FORM_WRAPPED, FORM_LIVE, FORM_EXPLAIN, FORM_COMMAND };
+enum form { FORM_FINGERPRINT, FORM_PLAIN, FORM_CALL, FORM_WRAPPED, FORM_LIVE, FORM_EXPLAIN, FORM_COMMAND };
 
 /* Returns true if the tokens after UPDATE are "system.users SET storage_mode" or "system.users SET storage_id". Some
  * clients send this statement instead of ALTER USER. */
@@ -53,7 +53,8 @@ static enum form form_of(struct kl_slice stmt) {
         enum form form;
     } known[] = {{"select", FORM_FINGERPRINT}, {"insert", FORM_FINGERPRINT}, {"update", FORM_FINGERPRINT},
         {"delete", FORM_FINGERPRINT}, {"with", FORM_FINGERPRINT}, {"values", FORM_PLAIN}, {"table", FORM_PLAIN},
-        {"truncate", FORM_PLAIN}, {"execute", FORM_WRAPPED}, {"subscribe", FORM_LIVE}, {"explain", FORM_EXPLAIN}};
+        {"truncate", FORM_PLAIN}, {"call", FORM_CALL}, {"execute", FORM_WRAPPED}, {"subscribe", FORM_LIVE},
+        {"explain", FORM_EXPLAIN}};
     struct kl_lexer s;
     struct kl_tok t;
     kl_sql__scan_init(&s, stmt);
@@ -464,6 +465,11 @@ static enum kl_rc bind_any(struct binding *b) {
         return bind_as_of(b, b->ctx->inferred || b->ctx->step ? bind_plain : bind_by_fingerprint);
     case FORM_PLAIN:
         return bind_as_of(b, bind_plain);
+    case FORM_CALL: {
+        char buf[PREFIX_BYTES];
+        struct kl_slice prefix = key_prefix(b->ctx, buf, sizeof(buf));
+        return b->ctx->inferred ? bind_plain(b, prefix) : bind_by_fingerprint(b, prefix);
+    }
     case FORM_WRAPPED:
         return bind_wrapped(b);
     case FORM_LIVE:

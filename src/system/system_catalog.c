@@ -141,6 +141,11 @@ static void put_result(
 /* Appends the columns `arguments` and `result_type` of a function. */
 static void put_signature(struct kl__sys *r, const char *ns, const struct kl_function *f) {
     struct kl_function_header header;
+    if (kl_function_is_procedure(f)) {
+        kl__sys_null(r, KL_T_JSON);
+        kl__sys_null(r, KL_T_TEXT);
+        return;
+    }
     if (kl_sql_function_header(f->definition, r->arena, &header, &(struct kl_err){0}) != KL_OK) {
         kl__sys_null(r, KL_T_JSON);
         kl__sys_copy(r, KL_T_TEXT, kl_slice_str(f->result));

@@ -3,7 +3,7 @@
 #include "sql/plan/grant.h"
 
 static enum kl_rc change_function(struct kl__ddl *d, const struct kl_plan_grant *g, struct kl_err *err) {
-    struct kl_function function = *kl_cat_function(kl__writer_current()->cat, g->name);
+    struct kl_function function = *kl_cat_function(kl__writer_current()->cat, g->name, g->signature);
     if (g->change.revokes) {
         function.granted &= (uint8_t)~g->change.roles;
         function.revoked |= g->change.roles;
@@ -11,7 +11,7 @@ static enum kl_rc change_function(struct kl__ddl *d, const struct kl_plan_grant 
         function.granted |= g->change.roles;
         function.revoked &= (uint8_t)~g->change.roles;
     }
-    return kl_cat_change_function(d->catalog, g->name, &function, kl__ddl_now_us(d->run->engine), err);
+    return kl_cat_change_function(d->catalog, g->name.ns, &function, &function, kl__ddl_now_us(d->run->engine), err);
 }
 
 enum kl_rc kl__ddl_change_privileges(struct kl__ddl *d, struct kl_err *err) {
@@ -20,7 +20,7 @@ enum kl_rc kl__ddl_change_privileges(struct kl__ddl *d, struct kl_err *err) {
         return KL_E_STALE_PLAN;
     }
     for (const struct kl_plan_grant *g = p->grant; g != NULL; g = g->next) {
-        if (g->is_function) {
+        if (g->signature != NULL) {
             KL_TRY(change_function(d, g, err));
             continue;
         }

@@ -2,69 +2,78 @@
 #include "query/ddl/ddl_internal.h"
 #include "sql/bind/routine.h"
 
-static enum kl_rc fail_missing(struct kl_qualified name, struct kl_err *err) {
-    return kl_fail_state(
-        err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_FUNCTION, "function %s.%s does not exist", name.ns, name.name);
-}
-
-/* Checks that `function` may be stored under a name that `old` has. */
-static enum kl_rc check_replace(
-    const struct kl_function *old, const struct kl_function *function, bool replace, struct kl_err *err) {
-    if (old == NULL) {
-        return KL_OK;
-    }
-    if (strcmp(old->signature, function->signature) != 0) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "function %s(%s) already exists, and overloading is not supported",
-            old->name, old->signature);
-    }
-    if (!replace) {
+/* Checks that a function can be added under this name. */
+static enum kl_rc check_free(
+    const struct kl_cat *cat, struct kl_qualified name, const char *signature, struct kl_err *err) {
+    if (kl_cat_function(cat, name, signature) != NULL) {
         return kl_fail_state(err, KL_E_EXISTS, KL_STATE_DUPLICATE_FUNCTION,
-            "function \"%s\" already exists with same argument types", old->name);
+            "function \"%s\" already exists with same argument types", name.name);
+    }
+    if (kl_cat_count_overloads(cat, name) >= KL_OVERLOADS_MAX) {
+        return kl_fail(
+            err, KL_E_TOO_LARGE, "at most %d functions of a namespace can have the same name", KL_OVERLOADS_MAX);
     }
     return KL_OK;
 }
 
-enum kl_rc kl__ddl_change_function(struct kl__ddl *d, struct kl_err *err) {
+/* Builds the function of a CREATE statement. Sets *ret_old to the one that it replaces, or to NULL. */
+static enum kl_rc prepare_create(
+    struct kl__ddl *d, const struct kl_function **ret_old, struct kl_function *ret, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
     const struct kl_cat *cat = kl__writer_current()->cat;
-    const struct kl_qualified name = p->routine->name;
-    const struct kl_function *old = kl_cat_function(cat, name), *written = &p->routine->function;
-    struct kl_function function = *written;
-    const char *verb = "dropped";
+    *ret = p->routine->function;
+    *ret_old = p->replace ? kl_cat_function(cat, p->routine->name, ret->signature) : NULL;
+    if (*ret_old != NULL) {
+        ret->granted = (*ret_old)->granted;
+        ret->revoked = (*ret_old)->revoked;
+        return kl_sql_check_replacement(*ret_old, ret, d->run->request->arena, err);
+    }
+
+    KL_TRY(check_free(cat, p->routine->name, ret->signature, err));
+    struct kl_slice ns = kl_slice_str(p->routine->name.ns);
+    bool needs_namespace = kl_temporary_number(ns) != 0 && kl_cat_namespace(cat, ns) == NULL;
+    return needs_namespace ? kl__ddl_ensure_temporary_namespace(d, ns, err) : KL_OK;
+}
+
+/* Builds the function that results from an ALTER statement. */
+static enum kl_rc prepare_alter(
+    struct kl__ddl *d, const struct kl_function *old, struct kl_function *ret, struct kl_err *err) {
+    const struct kl_plan_routine *routine = d->stmt->bound.plan->routine;
+    *ret = *old;
+    if (routine->function.name != NULL) {
+        ret->name = routine->function.name;
+        return check_free(
+            kl__writer_current()->cat, (struct kl_qualified){routine->name.ns, ret->name}, ret->signature, err);
+    }
+
+    /* A later SET clause overrides an earlier one. */
+    ret->definition = kl_arena_printf(d->run->request->arena, "%s %s", old->definition, routine->function.definition);
+    return ret->definition != NULL ? KL_OK : kl_fail_memory_limit(err);
+}
+
+enum kl_rc kl__ddl_change_function(struct kl__ddl *d, struct kl_err *err) {
+    const struct kl_plan *p = d->stmt->bound.plan;
+    const char *noun = p->routine->kind == KL_ROUTINE_PROCEDURE ? "Procedure" : "Function", *verb = "dropped";
+    const struct kl_function *old;
+    struct kl_function function;
     if (p->kind == KL_PLAN_CREATE_FUNCTION) {
-        KL_TRY(check_replace(old, &function, p->replace, err));
-        if (old != NULL) {
-            KL_TRY(kl_sql_check_replacement(old, &function, d->run->request->arena, err));
-            function.granted = old->granted;
-            function.revoked = old->revoked;
-        }
-        struct kl_slice ns = kl_slice_str(name.ns);
-        if (kl_temporary_number(ns) != 0 && kl_cat_namespace(cat, ns) == NULL) {
-            KL_TRY(kl__ddl_ensure_temporary_namespace(d, ns, err));
-        }
+        KL_TRY(prepare_create(d, &old, &function, err));
         verb = "created";
-    } else if (old == NULL || (written->signature != NULL && strcmp(written->signature, old->signature) != 0)) {
-        kl__ddl_set_notice(d, "Function %.*s does not exist (skipped)", KL_FMT(p->name));
-        return p->if_exists ? KL_E_UNCHANGED : fail_missing(name, err);
-    } else if (p->kind == KL_PLAN_ALTER_FUNCTION) {
-        function = *old;
-        verb = "altered";
-        if (written->name != NULL) {
-            function.name = written->name;
-            KL_TRY(check_replace(
-                kl_cat_function(cat, (struct kl_qualified){name.ns, function.name}), &function, false, err));
-        } else {
-            /* A later SET clause overrides an earlier one. */
-            function.definition =
-                kl_arena_printf(d->run->request->arena, "%s %s", old->definition, written->definition);
+    } else {
+        KL_TRY(kl_sql_named_routine(kl__writer_current()->cat, p->routine, p->if_exists, &old, err));
+        if (old == NULL) {
+            kl__ddl_set_notice(d, "%s %.*s does not exist (skipped)", noun, KL_FMT(p->name));
+            return KL_E_UNCHANGED;
         }
-        if (function.definition == NULL) {
-            return kl_fail_memory_limit(err);
+        if (p->kind == KL_PLAN_ALTER_FUNCTION) {
+            KL_TRY(prepare_alter(d, old, &function, err));
+            verb = "altered";
         }
     }
-    KL_TRY(kl_cat_change_function(
-        d->catalog, name, p->kind == KL_PLAN_DROP_FUNCTION ? NULL : &function, kl__ddl_now_us(d->run->engine), err));
-    kl__ddl_set_message(d, "Function %.*s %s successfully", KL_FMT(p->name), verb);
+
+    KL_TRY(kl_cat_change_function(d->catalog, p->routine->name.ns, old,
+        p->kind == KL_PLAN_DROP_FUNCTION ? NULL : &function, kl__ddl_now_us(d->run->engine), err));
+    kl__ddl_set_message(d, "%s %.*s %s successfully", noun, KL_FMT(p->name), verb);
     kl__ddl_add_notice(d, p->notice);
     return kl__ddl_audit(d, "");
 }
@@ -85,9 +94,10 @@ enum kl_rc kl__ddl_change_trigger(struct kl__ddl *d, struct kl_err *err) {
 
     struct kl_alter alter = {.op = KL_ALTER_TRIGGER, .column = kl_slice_str(trigger->name)};
     if (p->kind == KL_PLAN_CREATE_TRIGGER) {
-        const struct kl_function *function = kl_cat_function(cat, trigger->function);
-        if (function == NULL || function->signature[0] != '\0') {
-            return fail_missing(trigger->function, err);
+        const struct kl_function *function = kl_cat_function(cat, trigger->function, "");
+        if (function == NULL) {
+            return kl_fail_state(err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_FUNCTION, "function %s.%s does not exist",
+                trigger->function.ns, trigger->function.name);
         }
         if (strcmp(function->result, "trigger") != 0) {
             return kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_OBJECT_DEFINITION,

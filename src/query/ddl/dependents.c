@@ -137,8 +137,8 @@ static enum kl_rc drop_dependent(
     if (old->kind == KL_DEFINITION_VIEW) {
         return kl_cat_drop_table(d->catalog, kl_slice_str(old->ns), kl_slice_str(old->name), err);
     }
-    return kl_cat_change_function(
-        d->catalog, (struct kl_qualified){old->ns, old->name}, NULL, kl__ddl_now_us(d->run->engine), err);
+    const struct kl_function function = {.name = old->name, .signature = old->signature};
+    return kl_cat_change_function(d->catalog, old->ns, &function, NULL, kl__ddl_now_us(d->run->engine), err);
 }
 
 /* ---- changed objects ---- */
@@ -192,6 +192,18 @@ static bool is_redefined(const struct kl_plan *p, const struct kl_definition *ol
     }
 }
 
+/* Returns true if `uses` has the same call as `call`, at the same location. */
+static bool has_call(const struct kl_uses *uses, const struct kl_use *call) {
+    for (size_t i = 0; i < uses->n; i++) {
+        const struct kl_use *use = &uses->items[i];
+        if (use->kind == KL_USE_FUNCTION && use->location == call->location && strcmp(use->name, call->name) == 0 &&
+            strcmp(use->qualifier, call->qualifier) == 0 && strcmp(use->signature, call->signature) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* Checks that a table's definition can still call its functions after one of them has changed. A policy also gives its
  * table a new version, so that running statements and live queries bind it again. */
 static enum kl_rc follow_function(struct kl__ddl *d, const struct kl_transition *x, const struct kl_definition *old,
@@ -200,6 +212,14 @@ static enum kl_rc follow_function(struct kl__ddl *d, const struct kl_transition 
     struct kl_err reason = {0};
     if (kl_definition_uses(now, x->after, &uses, &reason) != KL_OK) {
         return fail_changed(old, reason.msg, err);
+    }
+
+    /* A new overload must not capture a call. Calls in a body have no location, and PostgreSQL resolves them again. */
+    for (size_t i = 0; i < old->uses.n; i++) {
+        const struct kl_use *use = &old->uses.items[i];
+        if (use->kind == KL_USE_FUNCTION && use->location >= 0 && !has_call(&uses, use)) {
+            return fail_changed(old, "it would call another function", err);
+        }
     }
 
     const struct kl_table *t = old->table;

@@ -80,7 +80,7 @@ static const char *counted_tag(const struct kl__stmt *s) {
         return NULL;
     }
     bool is_show = p->kind == KL_PLAN_SELECT && kl_sql_is_command(s->inner);
-    if (is_show || p->truncate || (p->kind == KL_PLAN_CREATE_TABLE_AS && !p->with_data)) {
+    if (is_show || p->is_call || p->truncate || (p->kind == KL_PLAN_CREATE_TABLE_AS && !p->with_data)) {
         return NULL;
     }
     return kl_statement_info(p->kind)->counted_tag;

@@ -8,6 +8,7 @@
  * valid as a name, a number and JSON. If that fails, they are given one that is valid as a name and a timestamp. As in
  * PostgreSQL, errors in such a statement other than syntax errors are reported only when it runs. */
 #include "query/request/describe.h"
+#include "sql/bind/routine_call.h"
 #include "types/pg_type.h"
 
 static const char placeholder_text[] = "1", placeholder_date[] = "2000-01-01";
@@ -137,7 +138,7 @@ static enum kl_rc send_columns(struct kl__run *r, const struct kl_bound *b, stru
     }
     switch (p->kind) {
     case KL_PLAN_SELECT:
-        return to->begin(to, p->select->cols, p->select->n_output, r->err);
+        return kl_sql_call_has_no_result(p) ? KL_OK : to->begin(to, p->select->cols, p->select->n_output, r->err);
     case KL_PLAN_DESCRIBE:
         return kl_sql_describe(p->table, to, r->err);
     case KL_PLAN_DESCRIBE_HISTORY:

@@ -1,4 +1,4 @@
-/* The interpreter's host (sql/exec/routine.h) for a DO statement, or a SELECT that only calls a function.
+/* The interpreter's host (sql/exec/routine.h) for DO, CALL, or a SELECT that only calls a function.
  *
  * While the block runs, the request's statement list is replaced with the SQL of the current instruction, and its sink
  * with one that fills the frame. The SQL is therefore authorized, audited and executed exactly as if the client had
@@ -126,6 +126,10 @@ static void pass_arguments(struct kl__run *r, struct kl__do_block *block) {
     }
 }
 
+static bool returns_value(const struct kl__do_block *block) {
+    return block->call != NULL && !kl_sql_call_has_no_result(block->call->plan);
+}
+
 static enum kl_rc send_return_value(struct kl__run *r, const struct kl__do_block *block) {
     struct kl_sink *to = block->outer.sink;
     KL_TRY(to->begin(to, block->call->plan->select->cols, 1, r->err));
@@ -155,10 +159,10 @@ static void finish(struct kl__run *r) {
     if (r->rc == KL_E_CROSS_SHARD && block->call != NULL) {
         kl_err_prefix(r->err, "in function %s", kl_sql_statement_call(block->call->plan)->func.name);
     }
-    if (r->rc == KL_OK && block->call != NULL) {
+    if (r->rc == KL_OK && returns_value(block)) {
         r->request->sink->end(r->request->sink, 1);
     } else if (r->rc == KL_OK) {
-        r->request->sink->message(r->request->sink, 0, KL_S("DO"));
+        r->request->sink->message(r->request->sink, 0, kl_slice_str(block->call != NULL ? "CALL" : "DO"));
     }
     r->txn = NULL;
     kl_arena_deinit(&block->arena);
@@ -187,7 +191,7 @@ static void advance(struct kl__run *r) {
     }
     r->rc = block->awaits_result ? KL_OK : rc;
 
-    if (!block->awaits_result && r->rc == KL_OK && block->call != NULL) {
+    if (!block->awaits_result && r->rc == KL_OK && returns_value(block)) {
         r->rc = send_return_value(r, block);
     }
     if (block->awaits_result) {

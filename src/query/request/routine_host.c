@@ -143,7 +143,8 @@ static enum kl_rc run_query(
     KL_TRY(kl__txn_note_read(n->txn, b, &n->arena, err));
     struct kl__rows *rows = kl__rows_new(r->ctx.charge);
     enum kl_rc rc = kl__read(r, b, &rows->sink, &n->worker, err);
-    if (rc == KL_OK) {
+    *ret = (struct kl_routine_result){0};
+    if (rc == KL_OK && !kl_sql_call_has_no_result(b->plan)) {
         rc = keep_result(n->frame, rows, ret, err);
     }
     kl__rows_free(rows);
@@ -430,6 +431,7 @@ static enum kl_rc begin_block(struct kl_routine_host *base, struct kl_err *err) 
     return KL_OK;
 }
 
+/* Implements kl_routine_host.end_block. It cannot fail. */
 static enum kl_rc end_block(struct kl_routine_host *base, bool keeps_changes, struct kl_err *err) {
     (void)err;
     struct kl__routine_host *host = KL_CONTAINER_OF(base, struct kl__routine_host, base);

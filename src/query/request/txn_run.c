@@ -15,6 +15,7 @@
 #include "txn/validate.h"
 #include "query/request/routine_host.h"
 #include "query/request/do_block.h"
+#include "sql/bind/routine_call.h"
 
 /* limit on expression evaluation steps plus bytes written, for a transaction's INSERT statements on a writer thread */
 #define SHORT_STEPS ((uint64_t)4 << 20)
@@ -108,8 +109,17 @@ static enum kl_rc run_read(struct kl__txn *x, struct kl__stmt *s, struct kl__wor
     if (s->bound.explain == KL_EXPLAIN_PLAN) {
         return kl__explain(x->run, &s->bound, err);
     }
+    bool has_no_result = kl_sql_call_has_no_result(s->bound.plan);
+    if (has_no_result) {
+        kl__rows_free(s->rows);
+        s->rows = kl__rows_new(x->run->ctx.charge);
+        sink = &s->rows->sink;
+    }
     KL_TRY(s->bound.explain == KL_EXPLAIN_NONE ? kl__read(x->run, &s->bound, sink, q, err)
                                                : kl__explain_analyze(x->run, &s->bound, q, err));
+    if (has_no_result) {
+        kl__run_message(x->run, 0, "CALL");
+    }
     enum kl_rc rc = kl__txn_note_read(x, &s->bound, &q->scratch, err);
     kl_arena_reset(&q->scratch);
     return rc;

@@ -23,7 +23,7 @@ static _Thread_local size_t n_callers;
 static const char *namespace_of(const struct kl_cat *cat, const struct kl_function *f) {
     for (size_t i = 0; i < kl_cat_n_namespaces(cat); i++) {
         const char *ns = kl_cat_namespace_at(cat, i)->name;
-        if (kl_cat_function(cat, (struct kl_qualified){ns, f->name}) == f) {
+        if (kl_cat_function(cat, (struct kl_qualified){ns, f->name}, f->signature) == f) {
             return ns;
         }
     }
@@ -153,67 +153,10 @@ const struct kl_err *kl_compiler__unsupported(const struct kl_instruction *in) {
     return problem;
 }
 
-/* Returns true if an argument is converted implicitly. Integers may narrow, because HTTP literals are BIGINT. */
-static bool accepts_argument(struct kl_type from, struct kl_type to) {
-    struct kl_type common;
-    if (kl_type_fields(from) != NULL && kl_type_fields(to) != NULL && from.fields->name != NULL) {
-        return from.id == to.id && strcmp(from.fields->name, to.fields->name) == 0;
-    }
-    return from.id == KL_T_NULL || from.id == to.id || (kl_type_is_integer(from.id) && kl_type_is_number(to.id)) ||
-           (from.id == KL_T_DECIMAL && kl_type_is_float(to.id)) ||
-           (kl_type_common(from, to, &common) && common.id == to.id);
-}
-
-/* Puts the call's arguments into `ret` in the order of the declaration. Omitted ones are NULL. Returns false if
- * one is unknown or repeated, or if a positional one follows a named one. */
-static bool order_arguments(
-    const PgQuery__FuncCall *call, const struct kl_function_header *header, PgQuery__Node **ret) {
-    bool has_named = false;
-    bool is_expanded = header->is_variadic && !call->func_variadic;
-    for (size_t i = 0; is_expanded && i < call->n_args; i++) {
-        if (call->args[i]->node_case == PG_QUERY__NODE__NODE_NAMED_ARG_EXPR) {
-            return false;
-        }
-    }
-    if (call->n_args > header->n_arguments && !is_expanded) {
-        return false;
-    }
-    memset(ret, 0, header->n_arguments * sizeof(PgQuery__Node *));
-    for (size_t i = 0; i < KL_MIN(call->n_args, header->n_arguments); i++) {
-        if (call->args[i]->node_case != PG_QUERY__NODE__NODE_NAMED_ARG_EXPR) {
-            if (has_named) {
-                return false;
-            }
-            ret[i] = call->args[i];
-            continue;
-        }
-
-        const PgQuery__NamedArgExpr *named = call->args[i]->named_arg_expr;
-        size_t at = 0;
-        while (at < header->n_arguments && (header->names[at] == NULL || strcmp(header->names[at], named->name) != 0)) {
-            at++;
-        }
-        if (at == header->n_arguments || ret[at] != NULL) {
-            return false;
-        }
-        ret[at] = named->arg;
-        has_named = true;
-    }
-    return true;
-}
-
-/* Binds the default of an argument, whose names refer to the function's namespace. Sets *ret to NULL if it has none. */
-static enum kl_rc bind_default(struct kl_call *call, struct kl_binder *caller, size_t argument, struct kl_expr **ret) {
-    const struct kl_function_parameter *p = call->header.parameters;
+/* Binds the default of a parameter, whose names refer to the function's namespace. */
+static enum kl_rc bind_default(
+    struct kl_call *call, struct kl_binder *caller, const struct kl_function_parameter *p, struct kl_expr **ret) {
     struct kl_compiler *c = &call->compiler;
-    for (; p->mode == 'o' || argument > 0; p++) {
-        argument -= p->mode != 'o';
-    }
-    *ret = NULL;
-    if (p->default_sql.len == 0) {
-        return KL_OK;
-    }
-
     struct kl_session session = *kl_sql__call_ctx(caller)->session;
     kl_sql_enter_function(&session, call->ns, false);
     const struct kl_sql_ctx ctx = {.cat = call->ctx.cat, .session = &session, .live = call->ctx.live};
@@ -227,72 +170,124 @@ static enum kl_rc bind_default(struct kl_call *call, struct kl_binder *caller, s
     return rc;
 }
 
-/* Binds the values of a VARIADIC argument as an array. Sets *ret to NULL if one of them has the wrong type. */
-static enum kl_rc bind_variadic(
-    struct kl_call *call, struct kl_binder *b, const PgQuery__FuncCall *node, struct kl_expr **ret) {
-    struct kl_compiler *c = &call->compiler;
-    size_t first = call->header.n_arguments - 1, n = node->n_args - first;
-    struct kl_type type = kl_type_scalar(c->routine->variables[first].column.type);
-    struct kl_expr **items = KL_ARENA_ARRAY(c->arena, struct kl_expr *, n);
-    *ret = NULL;
-    if (items == NULL) {
-        return kl_sql__no_memory(c->err);
-    }
-    for (size_t i = 0; i < n; i++) {
-        KL_TRY(c->bind_expr(b, node->args[first + i], &items[i], c->err));
-        kl_uses__mark_label(items[i], kl_type_enum(type));
-        kl_expr_expect(&b->eb, items[i], type);
-        if (!accepts_argument(items[i]->type, type)) {
-            return KL_OK;
-        }
-        KL_TRY(kl_expr_convert(&b->eb, &items[i], type, KL_CAST_EXPLICIT, 0, c->err));
-    }
-    return kl_expr_array(&b->eb, items, n, 0, ret, c->err);
+static enum kl_rc fail_arguments(const struct kl_function *f, struct kl_err *err) {
+    return kl_fail_state(err, KL_E_TYPE, KL_STATE_UNDEFINED_FUNCTION, "%s %s(%s) does not accept these arguments",
+        kl_function_noun(f), f->name, f->signature);
 }
 
-/* Binds the arguments of a call and the defaults of the omitted ones into call->args, and checks their types. */
-static enum kl_rc bind_arguments(struct kl_call *call, struct kl_binder *b, const PgQuery__FuncCall *node) {
-    struct kl_compiler *c = &call->compiler;
-    PgQuery__Node *nodes[KL_ROUTINE_ARGUMENTS_MAX];
-    bool matches = order_arguments(node, &call->header, nodes);
-    for (size_t i = 0; matches && i < call->header.n_arguments; i++) {
-        struct kl_type type = c->routine->variables[i].column.type;
-        struct kl_expr *e;
-        if (nodes[i] == NULL) {
-            KL_TRY(bind_default(call, b, i, &e));
-        } else if (call->header.is_variadic && !node->func_variadic && i + 1 == call->header.n_arguments) {
-            KL_TRY(bind_variadic(call, b, node, &e));
-        } else {
-            KL_TRY(c->bind_expr(b, nodes[i], &e, c->err));
-        }
-        if (e == NULL) {
-            matches = false;
-            break;
-        }
-        kl_uses__mark_label(e, kl_type_enum(type));
-        kl_expr_expect(&b->eb, e, type);
-        bool is_user_id = type.id == KL_T_UUID && e->kind == KL_EXPR_KIND_CALL && e->func->flags & KL_FUNC_USER_ID;
-        matches = nodes[i] == NULL || is_user_id || accepts_argument(e->type, type);
-        if (matches && kl_type_is_bpchar(e->type)) { /* the value alone does not determine its trailing spaces */
-            KL_TRY(kl_expr_convert(&b->eb, &e, type, KL_CAST_IMPLICIT, 0, c->err));
-        }
-        call->args[i] = e;
+/* Checks that a bound argument can be passed as `type`, which also becomes the type of an untyped parameter. */
+static enum kl_rc expect_argument(struct kl_call *call, struct kl_binder *b, struct kl_expr *e, struct kl_type type) {
+    kl_uses__mark_label(e, kl_type_enum(type));
+    kl_expr_expect(&b->eb, e, type);
+    return kl_sql__accepts_argument(e, type) ? KL_OK : fail_arguments(call->function, call->compiler.err);
+}
+
+/* Combines the values of a VARIADIC argument into an array. */
+static enum kl_rc pack_variadic(struct kl_call *call, struct kl_binder *b, struct kl_expr **items, size_t n,
+    struct kl_type array, struct kl_expr **ret) {
+    for (size_t i = 0; i < n; i++) {
+        KL_TRY(expect_argument(call, b, items[i], kl_type_scalar(array)));
+        KL_TRY(kl_expr_convert(&b->eb, &items[i], kl_type_scalar(array), KL_CAST_EXPLICIT, 0, call->compiler.err));
     }
-    if (!matches) {
-        return kl_fail_state(c->err, KL_E_TYPE, KL_STATE_UNDEFINED_FUNCTION,
-            "function %s(%s) does not accept these arguments", c->name, call->function->signature);
+    return kl_expr_array(&b->eb, items, n, 0, ret, call->compiler.err);
+}
+
+/* Puts the n bound arguments and the defaults of the omitted ones into call->args, and checks their types. As in
+ * PostgreSQL, the arguments that CALL passes for OUT parameters are not evaluated. */
+static enum kl_rc place_arguments(
+    struct kl_call *call, struct kl_binder *b, const struct kl_candidate *chosen, struct kl_expr **args, size_t n) {
+    struct kl_compiler *c = &call->compiler;
+    for (size_t input = 0, parameter = 0; input < call->header.n_arguments; parameter++) {
+        const struct kl_function_parameter *p = &call->header.parameters[parameter];
+        if (p->mode == 'o') {
+            continue;
+        }
+        size_t at = 0;
+        while (at < n && chosen->parameter_of[at] != parameter) {
+            at++;
+        }
+
+        struct kl_type type = c->routine->variables[input].column.type;
+        struct kl_expr **e = &call->args[input++];
+        if (at == n) {
+            KL_TRY(bind_default(call, b, p, e));
+            kl_uses__mark_label(*e, kl_type_enum(type));
+        } else if (p->mode == 'v' && chosen->is_expanded) {
+            KL_TRY(pack_variadic(call, b, args + at, n - at, type, e));
+        } else {
+            *e = args[at];
+            KL_TRY(expect_argument(call, b, *e, type));
+        }
+        if (kl_type_is_bpchar((*e)->type)) { /* the value alone does not determine its trailing spaces */
+            KL_TRY(kl_expr_convert(&b->eb, e, type, KL_CAST_IMPLICIT, 0, c->err));
+        }
+    }
+    return KL_OK;
+}
+
+/* Binds the arguments of a call, in the order in which they are written. */
+static enum kl_rc bind_arguments(struct kl_binder *b, kl_sql__bind_fn *bind_expr, const PgQuery__FuncCall *node,
+    struct kl_expr ***ret, struct kl_err *err) {
+    *ret = KL_ARENA_ARRAY(b->eb.arena, struct kl_expr *, node->n_args + 1);
+    if (*ret == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    for (size_t i = 0; i < node->n_args; i++) {
+        const PgQuery__Node *n = node->args[i];
+        bool is_named = n->node_case == PG_QUERY__NODE__NODE_NAMED_ARG_EXPR;
+        KL_TRY(bind_expr(b, is_named ? n->named_arg_expr->arg : n, &(*ret)[i], err));
+    }
+    return KL_OK;
+}
+
+/* Checks that a call may use the chosen function. The statement was planned for the columns of the first candidate. */
+static enum kl_rc check_choice(const PgQuery__FuncCall *node, const struct kl_candidate *chosen,
+    const struct kl_candidate *first, struct kl_err *err) {
+    const struct kl_function *f = chosen->is.function;
+    if (kl_function_is_procedure(f) != (node->funcformat == KL_PROCEDURE_FORMAT)) {
+        kl_fail_state(
+            err, KL_E_EXEC, KL_STATE_WRONG_OBJECT_TYPE, "%s(%s) is a %s", f->name, f->signature, kl_function_noun(f));
+        kl_err_hint(err, "Use CALL for a procedure, and SELECT for a function.");
+        return KL_E_EXEC;
+    }
+
+    const struct kl_function_header *a = &chosen->header, *b = &first->header;
+    bool has_same_name = (a->n_outputs == 1) == (b->n_outputs == 1) &&
+                         (a->n_outputs != 1 || strcmp(a->output_name, b->output_name) == 0);
+    if (kl_function_returns_rows(a) != kl_function_returns_rows(b) || !has_same_name) {
+        kl_fail_state(err, KL_E_EXEC, KL_STATE_FEATURE_NOT_SUPPORTED,
+            "the overloads of %s() for these arguments have different kinds of results, which is not supported",
+            f->name);
+        kl_err_hint(err, "Give their arguments different names, and call the function with named arguments.");
+        return KL_E_EXEC;
     }
     return KL_OK;
 }
 
 enum kl_rc kl_call__resolve(struct kl_call *call, struct kl_binder *b, kl_sql__bind_fn *bind_expr,
     const PgQuery__FuncCall *node, struct kl_err *err) {
-    struct kl_qualified name;
-    const struct kl_function *f = call->function = err != NULL ? kl_sql__find_called(b, node, &name) : NULL;
-    if (f == NULL) {
+    __attribute__((cleanup(kl_candidates_deinit))) struct kl_candidates candidates = {0};
+    call->function = NULL;
+    KL_TRY(err != NULL ? kl_sql__find_candidates(b, node, &candidates, err) : KL_OK);
+    if (candidates.first.function == NULL) {
         return KL_OK;
     }
     const struct kl_sql_ctx *ctx = kl_sql__call_ctx(b);
+    bool hides_signature = strcmp(candidates.first.ns, "dba") == 0 && !kl_role_is_admin(ctx->session->role);
+    if (candidates.n == 0 && hides_signature) {
+        return kl_fail(
+            err, KL_E_PERMISSION_DENIED, "permission denied for function %s", candidates.first.function->name);
+    }
+    if (candidates.n == 0) {
+        return fail_arguments(candidates.first.function, err);
+    }
+
+    struct kl_expr **args;
+    const struct kl_candidate *chosen;
+    KL_TRY(bind_arguments(b, bind_expr, node, &args, err));
+    KL_TRY(kl_sql__choose_candidate(b, &candidates, node, args, &chosen, err));
+    const struct kl_function *f = chosen->is.function;
+    const struct kl_qualified name = {chosen->is.ns, f->name};
     if (strcmp(name.ns, "dba") == 0 && !kl_role_is_admin(ctx->session->role)) {
         return kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied for function %s", f->name);
     }
@@ -300,6 +295,7 @@ enum kl_rc kl_call__resolve(struct kl_call *call, struct kl_binder *b, kl_sql__b
         (b->in_definition || b->eb.in_policy || ctx->live || kl_uses__is_active())) {
         return kl_sql__unavailable(err, "a temporary function in a stored definition or a live query");
     }
+    KL_TRY(check_choice(node, chosen, &candidates.items[0], err));
     if (strcmp(f->result, "trigger") == 0) {
         return kl_fail_state(
             err, KL_E_EXEC, KL_STATE_FEATURE_NOT_SUPPORTED, "trigger functions can only be called as triggers");
@@ -315,6 +311,7 @@ enum kl_rc kl_call__resolve(struct kl_call *call, struct kl_binder *b, kl_sql__b
         .bind_expr = bind_expr,
         .arena = b->eb.arena,
         .err = err,
+        .interprets_rows = candidates.n > 1 && kl_call__must_interpret(&candidates, b->eb.arena),
         .in_definition = b->in_definition,
         .in_policy = b->eb.in_policy};
     KL_TRY(kl_compiler__begin(c));
@@ -336,9 +333,19 @@ enum kl_rc kl_call__resolve(struct kl_call *call, struct kl_binder *b, kl_sql__b
         .location = node->location,
         .name = f->name,
         .qualifier = name.ns,
+        .signature = f->signature,
         .enum_id = result_enum != NULL ? result_enum->created_us : 0});
     b->uses |= KL_USES_ROUTINE;
-    return bind_arguments(call, b, node);
+    return place_arguments(call, b, chosen, args, node->n_args);
+}
+
+static bool has_no_result(const struct kl_call *call) {
+    return kl_function_is_procedure(call->function) && call->header.n_outputs == 0;
+}
+
+/* Returns true if a call needs a transaction. Only the code for such calls can omit the result. */
+static bool call_needs_statements(const struct kl_call *call) {
+    return needs_statements(call->compiler.routine) || has_no_result(call);
 }
 
 /* Creates the node that interprets a function. */
@@ -351,8 +358,10 @@ static enum kl_rc make_call(struct kl_call *call, struct kl_binder *b, struct kl
     }
     *bound = (struct kl_routine_call){.func = {.name = label, .flags = c->uses & KL_USES_CLOCK ? KL_FUNC_STABLE : 0},
         .routine = c->routine,
+        .function = call->function,
         .is_strict = call->header.is_strict,
-        .needs_statements = needs_statements(c->routine)};
+        .needs_statements = call_needs_statements(call),
+        .has_no_result = has_no_result(call)};
     KL_TRY(kl_expr__node(&b->eb, KL_EXPR_KIND_CALL, c->routine->variables[c->routine->result].column.type, call->args,
         call->header.n_arguments, ret, c->err));
     (*ret)->func = &bound->func;
@@ -410,7 +419,7 @@ static enum kl_rc bind_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, con
     }
     uint16_t declared = call->header.volatility == 'v' && !b->in_definition ? KL_USES_RANDOM : 0;
     c->uses |= declared;
-    if (!needs_statements(c->routine)) {
+    if (!call_needs_statements(call)) {
         return make_call(call, b, ret);
     }
 
@@ -500,8 +509,7 @@ static struct kl_routine_call *only_call(const struct kl_plan *p) {
     return has_effect_in_arguments(e) ? NULL : incomplete_call(e);
 }
 
-enum kl_rc kl_sql__attach_statements(
-    const struct kl_sql_ctx *ctx, const struct kl_function *f, struct kl_plan *plan, struct kl_err *err) {
+enum kl_rc kl_sql__attach_statements(const struct kl_sql_ctx *ctx, struct kl_plan *plan, struct kl_err *err) {
     struct kl_routine_call *call = only_call(plan);
     struct kl_compiler c = {.ctx = ctx, .arena = &plan->arena, .err = err, .runs_statements = true};
     struct kl_function_header header;
@@ -510,9 +518,9 @@ enum kl_rc kl_sql__attach_statements(
     }
     KL_TRY(kl_compiler__begin(&c));
     call->statements = c.routine;
-    enum kl_rc rc = kl_compiler__function(&c, f, &header);
+    enum kl_rc rc = kl_compiler__function(&c, call->function, &header);
     if (rc != KL_OK) {
-        kl_err_prefix(err, "function %s()", f->name);
+        kl_err_prefix(err, "function %s()", call->function->name);
     }
     return rc;
 }
@@ -520,4 +528,9 @@ enum kl_rc kl_sql__attach_statements(
 const struct kl_routine_call *kl_sql_statement_call(const struct kl_plan *plan) {
     const struct kl_routine_call *call = only_call(plan);
     return call != NULL && call->statements != NULL ? call : NULL;
+}
+
+bool kl_sql_call_has_no_result(const struct kl_plan *plan) {
+    const struct kl_routine_call *call = plan->is_call ? incomplete_call(plan->select->output[0]) : NULL;
+    return call != NULL && call->has_no_result;
 }

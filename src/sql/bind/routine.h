@@ -32,6 +32,7 @@ struct kl_function_header {
     size_t n_settings;
     char volatility; /* as in pg_proc.provolatile */
     bool is_strict, is_security_definer, returns_set, is_variadic;
+    bool has_returns_clause; /* if false and there are no outputs, `result` is "void" */
 };
 /* Parses the text of CREATE FUNCTION that follows the name. Clauses that are absent are NULL. */
 enum kl_rc kl_sql_function_header(
@@ -51,8 +52,10 @@ enum kl_rc kl_sql_check_replacement(
 static inline unsigned kl_sql_function_roles(const struct kl_function *f, const struct kl_function_header *header) {
     return header->is_security_definer ? f->granted : KL_POLICY_TO_PUBLIC & ~(unsigned)f->revoked;
 }
-/* Finds a function, and sets name->ns to its namespace. If name->ns is NULL, uses the session's search path. */
-const struct kl_function *kl_sql__find_function(const struct kl_sql_ctx *ctx, struct kl_qualified *name);
+/* Finds the routine that ALTER, DROP or GRANT names. Fails if the name is ambiguous or the kind is wrong. If there is
+ * none, fails unless `may_be_missing` is true, in which case *ret is NULL. */
+enum kl_rc kl_sql_named_routine(const struct kl_cat *cat, const struct kl_plan_routine *named, bool may_be_missing,
+    const struct kl_function **ret, struct kl_err *err);
 /* Checks the body of a new function. *ret_notice describes a construct that is not supported, or is NULL. */
 enum kl_rc kl_sql__check_function(const struct kl_sql_ctx *ctx, const struct kl_function_header *header,
     struct kl_arena *arena, const char **ret_notice, struct kl_err *err);

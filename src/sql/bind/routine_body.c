@@ -40,24 +40,6 @@ static enum kl_rc compile_sql_body(struct kl_compiler *c, bool is_void) {
     return kl_compiler__emit(c, KL_DO_RETURN, &in);
 }
 
-/* Describes an argument or the result. As in PostgreSQL, a length or a number of fractional seconds is ignored. */
-static enum kl_rc signature_variable(
-    struct kl_compiler *c, const char *name, const char *type, struct kl_variable *ret) {
-    const struct kl_table *t = c->ns != NULL ? kl_sql_signature_table(c->ctx->cat, c->ns, type) : NULL;
-    if (t != NULL) {
-        type = kl_arena_printf(c->arena, "\"%s\".\"%s\"%s", t->ns, t->name, strstr(type, "[]") != NULL ? "[]" : "");
-    }
-    KL_TRY(type != NULL ? kl_compiler__typed(c, name, type, ret) : kl_sql__no_memory(c->err));
-    if (c->ns != NULL && t == NULL && kl_type_has_records(ret->column.type)) {
-        return kl_sql__unavailable(c->err, "an unqualified row type from another namespace");
-    }
-    ret->column.type = kl_type_unmodified(ret->column.type);
-    if (kl_type_is_bpchar(ret->column.type)) {
-        ret->cast = ret->column.type.id == KL_T_ARRAY ? "bpchar[]" : "bpchar";
-    }
-    return KL_OK;
-}
-
 /* Describes the record that the OUT arguments form. In PL/pgSQL, also declares them. */
 static enum kl_rc declare_outputs(struct kl_compiler *c, struct kl_fields *fields) {
     const struct kl_function_header *h = c->header;
@@ -73,7 +55,7 @@ static enum kl_rc declare_outputs(struct kl_compiler *c, struct kl_fields *field
         }
 
         struct kl_variable variable;
-        KL_TRY(signature_variable(c, p->name, p->type, &variable));
+        KL_TRY(kl_compiler__signature_type(c, p->name, p->type, &variable));
         if (h->n_outputs == 1 && variable.column.type.id == KL_T_RECORD) {
             return kl_sql__unavailable(c->err, "a set whose only OUT argument is a row");
         }
@@ -98,7 +80,7 @@ static enum kl_rc declare_rows(struct kl_compiler *c) {
     if (h->n_outputs > 0) {
         KL_TRY(declare_outputs(c, fields));
     } else {
-        KL_TRY(signature_variable(c, "", h->result, &single));
+        KL_TRY(kl_compiler__signature_type(c, "", h->result, &single));
         fields->items[0] = (struct kl_field){.name = KL_S(""), .type = single.column.type};
     }
 
@@ -129,7 +111,7 @@ static enum kl_rc declare_result(struct kl_compiler *c) {
         }
     }
     struct kl_variable variable;
-    KL_TRY(signature_variable(c, is_argument ? h->output_name : "", h->result, &variable));
+    KL_TRY(kl_compiler__signature_type(c, is_argument ? h->output_name : "", h->result, &variable));
     return kl_compiler__declare(c, variable, &c->routine->result);
 }
 
@@ -138,15 +120,15 @@ enum kl_rc kl_compiler__body(struct kl_compiler *c) {
     struct kl_variable variable;
     struct kl_instruction *in;
     size_t index;
-    if (h->result == NULL || h->language == NULL || h->body == NULL) {
+    if (h->language == NULL || h->body == NULL) {
         return kl_fail_state(c->err, KL_E_INVALID_SQL, KL_STATE_INVALID_FUNCTION_DEFINITION,
-            "a function must have a result type, a language and a body");
+            "a function must have a language and a body");
     }
     if (h->unsupported != NULL) {
         return kl_sql__unavailable(c->err, h->unsupported);
     }
     for (size_t i = 0; i < h->n_arguments; i++) {
-        KL_TRY(signature_variable(c, h->names[i], h->types[i], &variable));
+        KL_TRY(kl_compiler__signature_type(c, h->names[i], h->types[i], &variable));
         KL_TRY(kl_compiler__declare(c, variable, &index));
     }
     if (h->is_variadic && c->routine->variables[c->routine->n_variables - 1].column.type.id != KL_T_ARRAY) {
@@ -164,7 +146,7 @@ enum kl_rc kl_compiler__body(struct kl_compiler *c) {
     }
 
     /* Only a policy inlines a SECURITY DEFINER function, because a plan has the privileges of one session. */
-    bool is_inlined = query.sql != NULL && (!h->is_security_definer || c->in_policy);
+    bool is_inlined = query.sql != NULL && (c->in_policy || (!h->is_security_definer && !c->interprets_rows));
     c->routine->is_sql = strcmp(h->language, "sql") == 0;
     if (is_void || c->is_trigger || is_inlined) {
         struct kl_val nothing = c->routine->is_sql ? kl_val_null(KL_T_TEXT) : kl_val_text(KL_S(""));

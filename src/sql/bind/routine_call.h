@@ -13,7 +13,9 @@ struct kl_routine_call {
     struct kl_func func;
     const struct kl_routine *routine;    /* the body for kl_routine_eval */
     const struct kl_routine *statements; /* the body for do_block.c, or NULL */
+    const struct kl_function *function;  /* borrowed from the catalog snapshot, so valid only during binding */
     bool is_strict, needs_statements;
+    bool has_no_result; /* a procedure without outputs */
 };
 
 /* Returns the number of scalar calls that this thread has tried to inline. */
@@ -22,6 +24,8 @@ uint64_t kl_call__count_inlined(void);
 bool kl_sql_runs_statements(const struct kl_expr *e);
 /* Returns the call if the plan consists of one whose `statements` are set, and otherwise NULL. */
 const struct kl_routine_call *kl_sql_statement_call(const struct kl_plan *plan);
+/* Returns true for the CALL of a procedure without outputs. Its plan has one row, which the client must not see. */
+bool kl_sql_call_has_no_result(const struct kl_plan *plan);
 /* Evaluates the arguments of the call `e` into a new frame. If a STRICT function receives NULL, ends the frame. */
 enum kl_rc kl_sql_pass_arguments(const struct kl_expr *e, struct kl_eval *ev, struct kl_frame *f, struct kl_err *err);
 

@@ -32,6 +32,7 @@ struct kl_compiler {
     const struct kl_instruction *handler,
         *caught;                   /* KL_DO_CATCH of the enclosing block, and of the enclosing handler */
     uint16_t uses;                 /* enum kl_plan_uses flags of the bound expressions */
+    bool interprets_rows;          /* the result of kl_sql__interprets_rows for the call */
     bool in_definition, in_policy; /* copied from the binder of the call */
 };
 
@@ -44,9 +45,8 @@ const struct kl_err *kl_compiler__unsupported(const struct kl_instruction *in);
 /* Plans a statement that only calls a function, without inlining it. `name` is the name of the result column. */
 enum kl_rc kl_sql__plan_routine_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, const PgQuery__FuncCall *call,
     const char *name, struct kl_err *err);
-/* Attaches the statements of `f` to the plan of a statement that only calls it, if the call needs them. */
-enum kl_rc kl_sql__attach_statements(
-    const struct kl_sql_ctx *ctx, const struct kl_function *f, struct kl_plan *plan, struct kl_err *err);
+/* Attaches a function's statements to the plan of a statement that only calls it, if the call needs them. */
+enum kl_rc kl_sql__attach_statements(const struct kl_sql_ctx *ctx, struct kl_plan *plan, struct kl_err *err);
 
 /* ---- routine_statement.c ---- */
 /* Compiles f, which may be NULL, as a trigger's function for c->event. If that fails, the routine raises the error when
@@ -70,6 +70,9 @@ enum kl_rc kl_compiler__declare(struct kl_compiler *c, struct kl_variable variab
 enum kl_rc kl_compiler__declare_value(struct kl_compiler *c, const char *name, struct kl_val value, size_t *ret);
 /* Describes a nullable variable of the type that the SQL text names. */
 enum kl_rc kl_compiler__typed(struct kl_compiler *c, const char *name, const char *type, struct kl_variable *ret);
+/* Describes an argument or the result. As in PostgreSQL, a length or a number of fractional seconds is ignored. */
+enum kl_rc kl_compiler__signature_type(
+    struct kl_compiler *c, const char *name, const char *type, struct kl_variable *ret);
 /* Finds a variable or a field of NEW or OLD. `qualifier` may be NULL. Sets *ret to SIZE_MAX if there is none. */
 enum kl_rc kl_compiler__lookup(struct kl_compiler *c, const char *qualifier, const char *name, size_t *ret);
 /* Finds or adds the variable that stands for a field of a record. Sets *ret to SIZE_MAX if there is no such record. */

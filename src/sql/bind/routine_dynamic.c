@@ -61,6 +61,11 @@ enum kl_rc kl_compiler__check_statement(struct kl_compiler *c, struct kl_instruc
         }
         in->rejects_many_rows = in->n_targets > 0;
         break;
+    case PG_QUERY__NODE__NODE_CALL_STMT:
+        if (c->routine->is_stable) {
+            return reject_write(c);
+        }
+        break;
     case PG_QUERY__NODE__NODE_SELECT_STMT:
         if (n->select_stmt->into_clause != NULL) {
             return kl_sql__unavailable(c->err, "SELECT INTO a table in a function or DO block");

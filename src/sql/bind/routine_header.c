@@ -1,7 +1,5 @@
-/* Reads the clauses of CREATE FUNCTION, and finds functions by name. See routine.h. */
-#include "sql/bind/builtin_names.h"
-#include "sql/bind/routine_inline.h"
-#include "sql/bind/search_path.h"
+/* Reads the clauses of CREATE FUNCTION. See routine.h. */
+#include "sql/bind/routine_compiler.h"
 
 /* Returns a type's name without modifiers, which functions ignore, or NULL if the arena is full. */
 static const char *type_text(const PgQuery__TypeName *type, struct kl_arena *arena) {
@@ -147,6 +145,7 @@ static enum kl_rc read_header(
         KL_TRY(read_option(s->options[i]->def_elem, arena, h, err));
     }
     if (s->return_type != NULL) {
+        h->has_returns_clause = true;
         h->returns_set = s->return_type->setof;
         h->result = type_text(s->return_type, arena);
         if (h->result == NULL) {
@@ -194,7 +193,7 @@ enum kl_rc kl_sql_function_header(
     const char *definition, struct kl_arena *arena, struct kl_function_header *ret, struct kl_err *err) {
     const char *text = kl_arena_printf(arena, "CREATE FUNCTION f %s", definition);
     PgQuery__ParseResult *tree;
-    *ret = (struct kl_function_header){.signature = "", .volatility = 'v'};
+    *ret = (struct kl_function_header){.signature = "", .result = "void", .volatility = 'v'};
     if (text == NULL) {
         return kl_sql__no_memory(err);
     }
@@ -257,6 +256,10 @@ static bool has_same_outputs(const struct kl_function_header *a, const struct kl
 
 enum kl_rc kl_sql_check_replacement(
     const struct kl_function *old, const struct kl_function *function, struct kl_arena *arena, struct kl_err *err) {
+    if (kl_function_is_procedure(old) != kl_function_is_procedure(function)) {
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_WRONG_OBJECT_TYPE, "cannot change routine kind: \"%s\" is a %s",
+            old->name, kl_function_noun(old));
+    }
     struct kl_function_header a, b;
     KL_TRY(kl_sql_function_header(old->definition, arena, &a, err));
     KL_TRY(kl_sql_function_header(function->definition, arena, &b, err));
@@ -270,47 +273,4 @@ enum kl_rc kl_sql_check_replacement(
             "the new definition of function %s() must keep the defaults of its arguments", old->name);
     }
     return KL_OK;
-}
-
-/* ---- finding functions ---- */
-
-const struct kl_function *kl_sql__find_function(const struct kl_sql_ctx *ctx, struct kl_qualified *name) {
-    struct kl_search_path path = {0};
-    struct kl_slice first = name->ns != NULL ? kl_slice_str(name->ns) : ctx->session->ns;
-    if (name->ns == NULL) {
-        kl_sql_search_path(ctx->cat, ctx->session, &path);
-    }
-    for (size_t i = 0; i <= path.n; i++) {
-        struct kl_slice written = i == 0 ? first : kl_slice_str(path.names[i - 1]);
-        if (name->ns != NULL) { /* only a qualified name finds a temporary function, and only in its own connection */
-            written = kl_sql_namespace_of(ctx->cat, ctx->session, written, kl_slice_str(name->name));
-        } else if (kl_temporary_number(written) != 0) {
-            continue;
-        }
-        const struct kl_namespace *ns = kl_cat_namespace(ctx->cat, kl_cat_resolve_namespace(ctx->cat, written));
-        const struct kl_function *f =
-            ns != NULL ? kl_cat_function(ctx->cat, (struct kl_qualified){ns->name, name->name}) : NULL;
-        if (f != NULL) {
-            name->ns = ns->name;
-            return f;
-        }
-    }
-    return NULL;
-}
-
-bool kl_sql__is_function_hidden(const struct kl_sql_ctx *ctx, struct kl_slice name) {
-    struct kl_qualified function = {.name = kl_sql__added_function(name)};
-    return function.name != NULL && ctx != NULL && ctx->cat != NULL && kl_sql__find_function(ctx, &function) != NULL;
-}
-
-const struct kl_function *kl_sql__find_called(
-    const struct kl_binder *b, const PgQuery__FuncCall *node, struct kl_qualified *ret) {
-    const struct kl_sql_ctx *ctx = kl_sql__call_ctx(b);
-    ret->name = kl_pg__string(node->funcname[node->n_funcname - 1]);
-    ret->ns = node->n_funcname == 2 ? kl_pg__string(node->funcname[0]) : b->definition_ns;
-    if (ctx == NULL || ctx->cat == NULL || node->n_funcname > 2 ||
-        (b->definition_ns != NULL && kl_expr_has_function(kl_sql__func_name(node)))) {
-        return NULL;
-    }
-    return kl_sql__find_function(ctx, ret);
 }

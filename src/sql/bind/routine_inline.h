@@ -4,6 +4,7 @@
 #define KL_SQL_BIND_ROUTINE_INLINE_H
 
 #include "sql/bind/routine_compiler.h"
+#include "sql/bind/routine_overload.h"
 #include "sql/bind/scope.h"
 
 #define KL_CALL_DEPTH_MAX 16
@@ -30,12 +31,6 @@ struct kl_call {
     bool is_scalar;             /* true if the only column is the result itself, rather than a field of it */
     PgQuery__ParseResult *tree; /* set between kl_call__enter and kl_call__leave */
 };
-
-/* ---- routine_header.c ---- */
-/* Finds the function that a call names. In a table's definition, the result must not depend on the session, and a
- * function that is created later must not hide a built-in one. */
-const struct kl_function *kl_sql__find_called(
-    const struct kl_binder *b, const PgQuery__FuncCall *node, struct kl_qualified *ret);
 
 /* ---- routine_query.c ---- */
 /* Converts a function's body to a query, which is allocated in `arena`. */
@@ -76,7 +71,9 @@ enum kl_rc kl_call__check_reads(const struct kl_call *call, const struct kl_sele
 enum kl_rc kl_call__inline(struct kl_call *call, struct kl_binder *b, struct kl_expr **ret);
 
 /* ---- routine_rows.c ---- */
-/* Returns the function that `n` calls, or NULL if it is not a plain call of a user-defined function. */
+/* Returns a function that `n` may call, or NULL if it is not a plain call of a user-defined function. The arguments are
+ * not bound, so this and the next functions cannot tell overloads apart by their types. kl_call__resolve fails if
+ * the overload that it chooses does not agree with their results. */
 const struct kl_function *kl_sql__called_function(const struct kl_binder *b, const PgQuery__Node *n);
 /* Returns true if `n` calls a user-defined function that returns a set or a row. */
 bool kl_sql__calls_row_function(const struct kl_binder *b, const PgQuery__Node *n);

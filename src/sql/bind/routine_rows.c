@@ -6,42 +6,44 @@
 #include "sql/bind/bind_list.h"
 #include "sql/bind/builtin_names.h"
 
-const struct kl_function *kl_sql__called_function(const struct kl_binder *b, const PgQuery__Node *n) {
+/* Lists the functions that `n` may call. Errors are ignored, because binding the call reports them. */
+static void find_candidates(const struct kl_binder *b, const PgQuery__Node *n, struct kl_candidates *ret) {
     const PgQuery__FuncCall *f = n->node_case == PG_QUERY__NODE__NODE_FUNC_CALL ? n->func_call : NULL;
     enum kl_agg_kind kind;
+    *ret = (struct kl_candidates){0};
     if (f == NULL || f->over || f->agg_filter || f->n_agg_order > 0 || f->agg_distinct || f->agg_star ||
         kl_sql__aggregate_kind(f, &kind) || kl_sql__list_function(f) != NULL) {
-        return NULL;
+        return;
     }
     struct kl_slice builtin = kl_sql__func_name(f);
-    struct kl_qualified name;
-    return kl_expr_has_function(builtin) && !kl_sql__is_function_hidden(b->ctx, builtin)
-               ? NULL
-               : kl_sql__find_called(b, f, &name);
+    if (!kl_expr_has_function(builtin) || kl_sql__is_function_hidden(b->ctx, builtin)) {
+        (void)!kl_sql__find_candidates(b, f, ret, &(struct kl_err){0});
+    }
 }
 
-/* Reads the header of the function that `n` calls. Errors are ignored, because binding the call reports them. */
-static bool read_called_header(const struct kl_binder *b, const PgQuery__Node *n, struct kl_function_header *ret) {
-    const struct kl_function *f = kl_sql__called_function(b, n);
-    return f != NULL && kl_sql_function_header(f->definition, b->eb.arena, ret, &(struct kl_err){0}) == KL_OK;
+const struct kl_function *kl_sql__called_function(const struct kl_binder *b, const PgQuery__Node *n) {
+    __attribute__((cleanup(kl_candidates_deinit))) struct kl_candidates found;
+    find_candidates(b, n, &found);
+    return found.n > 0 ? found.items[0].is.function : found.first.function;
 }
 
 bool kl_sql__calls_row_function(const struct kl_binder *b, const PgQuery__Node *n) {
-    struct kl_function_header h;
-    return read_called_header(b, n, &h) && kl_function_returns_rows(&h);
+    __attribute__((cleanup(kl_candidates_deinit))) struct kl_candidates found;
+    find_candidates(b, n, &found);
+    return found.n > 0 && kl_function_returns_rows(&found.items[0].header);
 }
 
 bool kl_sql__interprets_rows(const struct kl_binder *b, const PgQuery__Node *n) {
-    struct kl_function_header h;
-    struct kl_function_query query;
-    return read_called_header(b, n, &h) && kl_function_returns_rows(&h) &&
-           kl_sql__function_query(&h, b->eb.arena, &query, &(struct kl_err){0}) == KL_OK &&
-           (query.sql == NULL || h.is_security_definer);
+    __attribute__((cleanup(kl_candidates_deinit))) struct kl_candidates found;
+    find_candidates(b, n, &found);
+    return kl_call__must_interpret(&found, b->eb.arena);
 }
 
 const char *kl_sql__output_argument(const struct kl_binder *b, const PgQuery__Node *n) {
-    struct kl_function_header h;
-    return read_called_header(b, n, &h) && h.n_outputs == 1 && h.output_name[0] != '\0' ? h.output_name : NULL;
+    __attribute__((cleanup(kl_candidates_deinit))) struct kl_candidates found;
+    find_candidates(b, n, &found);
+    const struct kl_function_header *h = found.n > 0 ? &found.items[0].header : NULL;
+    return h != NULL && h->n_outputs == 1 && h->output_name[0] != '\0' ? h->output_name : NULL;
 }
 
 static enum kl_rc add_column(struct kl_call *call, const char *name, const char *type) {

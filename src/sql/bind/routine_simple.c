@@ -1,4 +1,5 @@
 /* Compiles the PL/pgSQL statements that contain no other statements. See routine_parser.h. */
+#include "sql/bind/routine_overload.h"
 #include "sql/bind/routine_parser.h"
 
 bool kl_pl__is_assignment(const struct kl_pl *p) {
@@ -59,6 +60,88 @@ static enum kl_rc compile_perform(struct kl_pl *p) {
     struct kl_instruction *in;
     KL_TRY(kl_pl__expression(p, "", KL_DO_STATEMENT, &in));
     in->discards_rows = true;
+    return KL_OK;
+}
+
+/* Appends the variable that an argument of CALL names to a list of targets, whose end is **end. */
+static enum kl_rc add_output(struct kl_compiler *c, const PgQuery__Node *argument, struct kl_pl_target ***end) {
+    if (argument != NULL && argument->node_case == PG_QUERY__NODE__NODE_NAMED_ARG_EXPR) {
+        argument = argument->named_arg_expr->arg;
+    }
+    bool is_name = argument != NULL && argument->node_case == PG_QUERY__NODE__NODE_COLUMN_REF;
+    const PgQuery__ColumnRef *ref = is_name ? argument->column_ref : NULL;
+    if (ref == NULL || ref->n_fields > 2 || kl_pg__string(ref->fields[ref->n_fields - 1]) == NULL) {
+        return kl_fail_state(
+            c->err, KL_E_EXEC, KL_STATE_SYNTAX_ERROR, "the argument for an output of a procedure must be a variable");
+    }
+
+    const char *first = kl_arena_printf(c->arena, "%s", kl_pg__string(ref->fields[0]));
+    const char *last = kl_arena_printf(c->arena, "%s", kl_pg__string(ref->fields[ref->n_fields - 1]));
+    struct kl_pl_target *target = KL_ARENA_NEW(c->arena, struct kl_pl_target);
+    if (first == NULL || last == NULL || target == NULL) {
+        return kl_sql__no_memory(c->err);
+    }
+    *target = (struct kl_pl_target){.qualifier = ref->n_fields == 2 ? first : NULL, .name = last};
+    **end = target;
+    *end = &target->next;
+    return KL_OK;
+}
+
+/* Stores the position of the argument for each output, or SIZE_MAX if it is omitted. Returns their number. */
+static size_t find_outputs(const struct kl_candidate *procedure, size_t n_arguments, size_t *ret) {
+    size_t n = 0;
+    for (size_t i = 0; i < procedure->header.n_parameters; i++) {
+        if (kl_parameter_is_output(&procedure->header.parameters[i])) {
+            const uint8_t *at = memchr(procedure->parameter_of, (int)i, n_arguments);
+            ret[n++] = at != NULL ? (size_t)(at - procedure->parameter_of) : SIZE_MAX;
+        }
+    }
+    return n;
+}
+
+/* Makes the variables that a call passes for the procedure's outputs the targets of its instruction. If the procedure
+ * does not exist yet, there are none, and outputs cause an error when the call runs. */
+static enum kl_rc set_call_targets(struct kl_pl *p, struct kl_instruction *in, const PgQuery__FuncCall *call) {
+    struct kl_compiler *c = p->c;
+    __attribute__((cleanup(kl_candidates_deinit))) struct kl_candidates found;
+    KL_TRY(kl_sql__find_candidates(&(struct kl_binder){.ctx = c->ctx, .eb.arena = c->arena}, call, &found, c->err));
+
+    size_t positions[KL_ROUTINE_ARGUMENTS_MAX], others[KL_ROUTINE_ARGUMENTS_MAX];
+    size_t n = found.n > 0 ? find_outputs(&found.items[0], call->n_args, positions) : 0;
+    for (size_t i = 1; i < found.n; i++) {
+        if (find_outputs(&found.items[i], call->n_args, others) != n || memcmp(positions, others, n * sizeof(n)) != 0) {
+            return kl_pl__reject(p, "CALL of overloads that have different outputs");
+        }
+    }
+
+    struct kl_pl_target *targets = NULL, **end = &targets;
+    for (size_t i = 0; i < n; i++) {
+        enum kl_rc rc = add_output(c, positions[i] != SIZE_MAX ? call->args[positions[i]] : NULL, &end);
+        if (rc != KL_OK) {
+            return kl_compiler__defer(c, in, rc);
+        }
+    }
+    KL_TRY(kl_pl__set_targets(p, in, targets));
+    bool is_row = in->n_targets == 1 && c->routine->variables[in->targets[0]].column.type.id == KL_T_RECORD;
+    return is_row ? kl_pl__reject(p, "a row as the output of CALL") : KL_OK;
+}
+
+/* Compiles CALL, which assigns the procedure's outputs and leaves FOUND unchanged. */
+static enum kl_rc compile_call(struct kl_pl *p) {
+    struct kl_instruction *in;
+    const char *text;
+    KL_TRY(kl_pl__text(p, "", &text));
+    KL_TRY(kl_compiler__emit(p->c, KL_DO_STATEMENT, &in));
+
+    kl_autofree char *sql = kl_xprintf("CALL %s", text);
+    PgQuery__ParseResult *tree;
+    KL_TRY(kl_pg__parse(sql, false, &tree, p->c->err));
+    enum kl_rc rc = set_call_targets(p, in, tree->stmts[0]->stmt->call_stmt->funccall);
+    pg_query__parse_result__free_unpacked(tree, NULL);
+    KL_TRY(rc);
+
+    KL_TRY(kl_compiler__sql(p->c, in, "", sql));
+    in->sets_found = false;
     return KL_OK;
 }
 
@@ -374,7 +457,7 @@ enum kl_rc kl_pl__simple_statement(struct kl_pl *p) {
         enum kl_rc (*compile)(struct kl_pl *p); /* NULL if the statement is not supported */
     } kinds[] = {{"RETURN", compile_return}, {"RAISE", compile_raise}, {"PERFORM", compile_perform},
         {"EXECUTE", compile_execute}, {"GET", compile_diagnostics}, {"OPEN", NULL}, {"FETCH", NULL}, {"MOVE", NULL},
-        {"CLOSE", NULL}, {"CALL", NULL}, {"DO", NULL}, {"COMMIT", NULL}, {"ROLLBACK", NULL}, {"ASSERT", NULL}};
+        {"CLOSE", NULL}, {"CALL", compile_call}, {"DO", NULL}, {"COMMIT", NULL}, {"ROLLBACK", NULL}, {"ASSERT", NULL}};
     if (kl_pl__is_assignment(p)) {
         return compile_assign(p);
     }

@@ -128,6 +128,23 @@ enum kl_rc kl_compiler__typed(struct kl_compiler *c, const char *name, const cha
     return rc;
 }
 
+enum kl_rc kl_compiler__signature_type(
+    struct kl_compiler *c, const char *name, const char *type, struct kl_variable *ret) {
+    const struct kl_table *t = c->ns != NULL ? kl_sql_signature_table(c->ctx->cat, c->ns, type) : NULL;
+    if (t != NULL) {
+        type = kl_arena_printf(c->arena, "\"%s\".\"%s\"%s", t->ns, t->name, strstr(type, "[]") != NULL ? "[]" : "");
+    }
+    KL_TRY(type != NULL ? kl_compiler__typed(c, name, type, ret) : kl_sql__no_memory(c->err));
+    if (c->ns != NULL && t == NULL && kl_type_has_records(ret->column.type)) {
+        return kl_sql__unavailable(c->err, "an unqualified row type from another namespace");
+    }
+    ret->column.type = kl_type_unmodified(ret->column.type);
+    if (kl_type_is_bpchar(ret->column.type)) {
+        ret->cast = ret->column.type.id == KL_T_ARRAY ? "bpchar[]" : "bpchar";
+    }
+    return KL_OK;
+}
+
 static bool is_record(const struct kl_compiler *c, const char *name) {
     return c->is_trigger && name != NULL && (strcmp(name, "new") == 0 || strcmp(name, "old") == 0);
 }

@@ -19,7 +19,7 @@ enum kl_rc kl_sql__compile_do(const struct kl_sql_ctx *ctx, const char *body, st
 enum kl_rc kl_sql__check_function(const struct kl_sql_ctx *ctx, const struct kl_function_header *header,
     struct kl_arena *arena, const char **ret_notice, struct kl_err *err) {
     struct kl_compiler c = {.ctx = ctx, .bind_expr = kl_sql__bind_expr, .arena = arena, .err = err, .header = header};
-    c.is_trigger = header->result != NULL && strcmp(header->result, "trigger") == 0;
+    c.is_trigger = strcmp(header->result, "trigger") == 0;
     c.runs_statements = true;
     KL_TRY(kl_compiler__begin(&c));
     enum kl_rc rc = kl_compiler__body(&c);
@@ -157,7 +157,7 @@ static enum kl_rc bind_triggers(const struct kl_sql_ctx *ctx, const struct kl_tr
         const struct kl_bound_trigger **list = trigger->type & KL_TRIGGER_BEFORE ? ret_before : ret_after;
         *bound = (struct kl_bound_trigger){
             .next = *list, .when = when.routine, .is_per_row = trigger->type & KL_TRIGGER_ROW};
-        KL_TRY(kl_compiler__trigger(&body, trigger, kl_cat_function(ctx->cat, trigger->function)));
+        KL_TRY(kl_compiler__trigger(&body, trigger, kl_cat_function(ctx->cat, trigger->function, "")));
         bound->body = body.routine;
         *list = bound;
     }

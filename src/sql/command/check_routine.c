@@ -9,9 +9,9 @@
 
 static bool is_exempt(const struct kl_parser *p) { return kl_slice_starts_with(p->stmt, KL_S(UNCHECKED)); }
 
-/* Returns true if an instruction runs a query, INSERT, UPDATE or DELETE. */
+/* Returns true if an instruction runs a query, INSERT, UPDATE, DELETE or CALL. */
 static bool is_query(const struct kl_instruction *in) {
-    static const char *const verbs[] = {"select", "insert", "update", "delete", "with", "values", "table"};
+    static const char *const verbs[] = {"select", "insert", "update", "delete", "with", "values", "table", "call"};
     struct kl_parser start;
     kl_sql__parser_init(&start, NULL, kl_slice_str(in->sql), NULL);
     bool found = start.tok.punct == '(';
@@ -85,8 +85,9 @@ static enum kl_rc check_trigger(
 
 enum kl_rc kl_sql__check_new_trigger(struct kl_parser *p) {
     const struct kl_trigger *trigger = &p->plan->routine->trigger;
-    return is_exempt(p) ? KL_OK
-                        : check_trigger(p, p->plan->table, trigger, kl_cat_function(p->ctx->cat, trigger->function));
+    return is_exempt(p)
+               ? KL_OK
+               : check_trigger(p, p->plan->table, trigger, kl_cat_function(p->ctx->cat, trigger->function, ""));
 }
 
 /* Checks f with each trigger of the function that it replaces. */
@@ -108,7 +109,7 @@ static enum kl_rc check_existing_triggers(struct kl_parser *p, const struct kl_f
 
 /* Returns true if an error from binding a statement of a new function would also occur in every call. */
 static bool is_mistake(const struct kl_compiler *c, const struct kl_instruction *in, enum kl_rc rc) {
-    if (c->err->state == KL_STATE_UNDEFINED_FUNCTION && rc == KL_E_UNSUPPORTED) {
+    if (c->err->state == KL_STATE_UNDEFINED_FUNCTION && (rc == KL_E_UNSUPPORTED || in->uses == NULL)) {
         /* The function itself is not in the catalog yet, so a recursive call cannot be bound. */
         struct kl_parser at;
         for (kl_sql__parser_init(&at, NULL, kl_slice_str(in->sql), NULL); at.tok.kind != KL_TOK_END;) {

@@ -4,6 +4,7 @@
  * scripts for PostgreSQL run. A REVOKE that could not be enforced is rejected. */
 #include "catalog/sequence.h"
 #include "sql/command/parse.h"
+#include "sql/command/routine_syntax.h"
 #include "sql/plan/grant.h"
 #include "sql/command/name_case.h"
 
@@ -13,6 +14,7 @@ enum { EXECUTE = 32, USAGE = 64, CREATE = 128, REFERENCES_OR_TRIGGER = 256, CONN
 #define USER_ROLES (KL_POLICY_TO_ANONYMOUS | KL_POLICY_TO_USER)
 
 struct grant {
+    enum kl_routine_kind routines; /* the kind that follows ON */
     struct kl_parser *parser;
     struct kl_parser privileges; /* start of the list of privileges, which is parsed again for each object */
     bool revokes;
@@ -201,11 +203,19 @@ static enum kl_rc check_function_grant(const struct grant *g) {
     return read_privileges(g, EXECUTE, NULL, NULL, &privileges);
 }
 
+static enum kl_rc add_function(struct grant *g, const char *ns, const struct kl_function *f) {
+    const char *signature = kl_arena_dup(g->parser->arena, kl_slice_str(f->signature)).ptr;
+    if (signature == NULL) {
+        return kl_sql__no_memory(g->parser->err);
+    }
+    return add_entry(g, (struct kl_plan_grant){.name = {ns, f->name}, .signature = signature});
+}
+
 static enum kl_rc take_function(struct grant *g) {
-    struct kl_plan_grant entry = {.is_function = true};
+    struct kl_overload found;
     KL_TRY(check_function_grant(g));
-    KL_TRY(kl_sql__take_existing_function(g->parser, &entry.name));
-    return add_entry(g, entry);
+    KL_TRY(kl_sql__take_existing_function(g->parser, g->routines, &found));
+    return add_function(g, found.ns, found.function);
 }
 
 static enum kl_rc take_all_functions(struct grant *g) {
@@ -213,8 +223,9 @@ static enum kl_rc take_all_functions(struct grant *g) {
     KL_TRY(check_function_grant(g));
     KL_TRY(take_namespace(g->parser, &ns));
     for (size_t i = 0; ns->functions != NULL && i < ns->functions->n; i++) {
-        KL_TRY(
-            add_entry(g, (struct kl_plan_grant){.name = {ns->name, ns->functions->all[i].name}, .is_function = true}));
+        if (kl_routine_has_kind(&ns->functions->all[i], g->routines)) {
+            KL_TRY(add_function(g, ns->name, &ns->functions->all[i]));
+        }
     }
     return KL_OK;
 }
@@ -280,9 +291,8 @@ static enum kl_rc take_objects(struct grant *g, const char *end) {
         {"routine", take_function}, {"all functions in schema", take_all_functions},
         {"all routines in schema", take_all_functions}, {"schema", take_schema}, {"sequence", take_sequence},
         {"all sequences in schema", take_all_sequences}, {"database", take_other_object}, {"type", take_other_object},
-        {"language", take_other_object}, {"procedure", take_other_object},
-        {"all procedures in schema", take_other_object}, {"domain", take_other_object},
-        {"tablespace", take_other_object}};
+        {"language", take_other_object}, {"procedure", take_function}, {"all procedures in schema", take_all_functions},
+        {"domain", take_other_object}, {"tablespace", take_other_object}};
     size_t kind = 0;
     for (size_t i = 0; i < KL_LEN(kinds); i++) {
         struct kl_parser ahead = *g->parser; /* a table may have the name of a kind */
@@ -292,6 +302,11 @@ static enum kl_rc take_objects(struct grant *g, const char *end) {
             kind = i;
             break;
         }
+    }
+    if (strstr(kinds[kind].words, "function") != NULL) {
+        g->routines = KL_ROUTINE_FUNCTION;
+    } else if (strstr(kinds[kind].words, "procedure") != NULL) {
+        g->routines = KL_ROUTINE_PROCEDURE;
     }
     do {
         KL_TRY(kinds[kind].take(g));

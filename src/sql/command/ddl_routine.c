@@ -70,23 +70,37 @@ static enum kl_rc resolve_temporary(struct kl_parser *p, struct kl_slice *ns) {
     return kl_sql__plan_dup(p->plan, kl_slice_str(name), ns, p->err);
 }
 
-/* Consumes a function's name and resolves its namespace. The function need not exist. */
-static enum kl_rc take_function(struct kl_parser *p, struct kl_qualified *ret) {
+static enum kl_rc take_qualified(struct kl_parser *p, struct kl_qualified *ret) {
+    *ret = (struct kl_qualified){0};
     KL_TRY(take_name(p, &ret->name));
-    if (kl_sql__take_punct(p, '.')) {
-        ret->ns = ret->name;
-        KL_TRY(take_name(p, &ret->name));
+    if (!kl_sql__take_punct(p, '.')) {
+        return KL_OK;
     }
-    if (p->plan->kind != KL_PLAN_CREATE_FUNCTION) {
-        kl_sql__find_function(p->ctx, ret);
-    }
-    struct kl_slice ns = ret->ns != NULL ? kl_slice_str(ret->ns) : p->ctx->session->ns;
+    ret->ns = ret->name;
+    return take_name(p, &ret->name);
+}
+
+/* Sets the namespace of a function's name to that of `found`, or else to the one in which it would be created. */
+static enum kl_rc resolve_namespace(struct kl_parser *p, struct kl_qualified *name, struct kl_overload found) {
+    const char *written = found.function != NULL ? found.ns : name->ns;
+    struct kl_slice ns = written != NULL ? kl_slice_str(written) : p->ctx->session->ns;
     if (kl_slice_eq_str(ns, "pg_temp") || kl_temporary_number(ns) != 0) {
         KL_TRY(resolve_temporary(p, &ns));
     }
-    KL_TRY(store_text(p, kl_cat_resolve_namespace(p->ctx->cat, ns), &ret->ns));
-    p->plan->name = kl_slice_str(kl_arena_printf(p->arena, "%s.%s", ret->ns, ret->name));
+    KL_TRY(store_text(p, kl_cat_resolve_namespace(p->ctx->cat, ns), &name->ns));
+    p->plan->name = kl_slice_str(kl_arena_printf(p->arena, "%s.%s", name->ns, name->name));
     return KL_OK;
+}
+
+/* Resolves the namespace of a function with these argument types, which need not exist. Sets *ret_signature to their
+ * spelling in the catalog. */
+static enum kl_rc resolve_signature(struct kl_parser *p, struct kl_qualified *name,
+    const struct kl_function_header *header, const char **ret_signature) {
+    struct kl_overload found;
+    KL_TRY(kl_sql__find_signature(p->ctx, *name, header, p->plan->kind != KL_PLAN_CREATE_FUNCTION, &found, p->err));
+    KL_TRY(resolve_namespace(p, name, found));
+    return store_text(
+        p, kl_slice_str(found.function != NULL ? found.function->signature : header->signature), ret_signature);
 }
 
 /* Consumes the rest of the statement, and returns it without trailing comments. */
@@ -105,7 +119,11 @@ static enum kl_rc take_rest(struct kl_parser *p, const char **ret) {
 bool kl_sql_defines_function(struct kl_slice stmt) {
     struct kl_parser p;
     kl_sql__parser_init(&p, NULL, stmt, NULL);
-    return kl_sql__take(&p, "create function") || kl_sql__take(&p, "create or replace function");
+    if (!kl_sql__take(&p, "create")) {
+        return false;
+    }
+    kl_sql__take(&p, "or replace");
+    return kl_sql__at_word(&p, "function") || kl_sql__at_word(&p, "procedure");
 }
 
 /* Consumes the statements and the END that follow BEGIN ATOMIC, and returns the statements. */
@@ -177,18 +195,38 @@ static enum kl_rc take_definition(struct kl_parser *p, const char **ret) {
     return take_rest(p, ret);
 }
 
-enum kl_rc kl_sql__parse_create_function(struct kl_parser *p) {
+/* Checks the clauses that only one kind of routine can have. */
+static enum kl_rc check_kind(struct kl_parser *p, const struct kl_function_header *h, enum kl_routine_kind kind) {
+    const char *problem = NULL;
+    if (kind == KL_ROUTINE_FUNCTION) {
+        problem = !h->has_returns_clause && h->n_outputs == 0 ? "a function must have a result type" : NULL;
+    } else if (h->has_returns_clause) {
+        return kl_fail(p->err, KL_E_INVALID_SQL, "a procedure cannot have a result type");
+    } else if (h->is_strict || h->volatility != 'v') {
+        problem = "a procedure cannot be STRICT, STABLE or IMMUTABLE";
+    } else if (h->is_variadic && h->parameters[h->n_parameters - 1].mode != 'v') {
+        problem = "a VARIADIC argument of a procedure must be the last one";
+    }
+    return problem != NULL
+               ? kl_fail_state(p->err, KL_E_INVALID_SQL, KL_STATE_INVALID_FUNCTION_DEFINITION, "%s", problem)
+               : KL_OK;
+}
+
+/* Parses the rest of CREATE FUNCTION or CREATE PROCEDURE. */
+static enum kl_rc parse_create(struct kl_parser *p, enum kl_routine_kind kind) {
     KL_TRY(begin_definition(p, KL_PLAN_CREATE_FUNCTION));
     struct kl_plan_routine *routine = p->plan->routine;
     struct kl_function_header header;
     const char *definition;
-    KL_TRY(take_function(p, &routine->name));
+    KL_TRY(take_qualified(p, &routine->name));
+    KL_TRY(resolve_namespace(p, &routine->name, (struct kl_overload){0}));
     KL_TRY(kl_sql__check_function_name(routine->name, p->err));
     if (p->tok.punct != '(') {
         return kl_sql__syntax_error(p);
     }
     KL_TRY(take_definition(p, &definition));
     KL_TRY(kl_sql_function_header(definition, p->arena, &header, p->err));
+    KL_TRY(check_kind(p, &header, kind));
     KL_TRY(kl_sql__check_function(p->ctx, &header, p->arena, &p->plan->notice, p->err));
     if (strcmp(header.result, "trigger") == 0 && header.n_arguments > 0) {
         return kl_fail_state(p->err, KL_E_INVALID_SQL, KL_STATE_INVALID_FUNCTION_DEFINITION,
@@ -213,18 +251,36 @@ enum kl_rc kl_sql__parse_create_function(struct kl_parser *p) {
         }
         needs_default |= a->default_sql.len > 0;
     }
-    routine->function = (struct kl_function){
-        .name = routine->name.name, .signature = header.signature, .result = header.result, .definition = definition};
+    routine->kind = kind;
+    routine->function = (struct kl_function){.name = routine->name.name,
+        .result = kind == KL_ROUTINE_PROCEDURE ? "" : header.result,
+        .definition = definition};
+    KL_TRY(resolve_signature(p, &routine->name, &header, &routine->function.signature));
     return kl_sql__check_new_function(p, &header);
 }
 
-/* Consumes a function's name and its optional argument list. */
+enum kl_rc kl_sql__parse_create_function(struct kl_parser *p) { return parse_create(p, KL_ROUTINE_FUNCTION); }
+
+enum kl_rc kl_sql__parse_create_procedure(struct kl_parser *p) { return parse_create(p, KL_ROUTINE_PROCEDURE); }
+
+/* Returns the kind of routine that the second word of ALTER or DROP names. */
+static enum kl_routine_kind kind_of_statement(const struct kl_parser *p) {
+    struct kl_parser start;
+    kl_sql__parser_init(&start, NULL, p->stmt, NULL);
+    kl_sql__advance(&start);
+    if (kl_sql__at_word(&start, "routine")) {
+        return KL_ROUTINE_ANY;
+    }
+    return kl_sql__at_word(&start, "procedure") ? KL_ROUTINE_PROCEDURE : KL_ROUTINE_FUNCTION;
+}
+
+/* Consumes a function's name and its optional argument list. The function need not exist. */
 static enum kl_rc take_signature(struct kl_parser *p, struct kl_plan_routine *ret) {
     struct kl_function_header header;
     const char *list;
-    KL_TRY(take_function(p, &ret->name));
+    KL_TRY(take_qualified(p, &ret->name));
     if (p->tok.punct != '(') {
-        return KL_OK;
+        return resolve_namespace(p, &ret->name, kl_sql__find_function(p->ctx, ret->name));
     }
     const char *from = p->tok.text.ptr, *to;
     int depth = 0;
@@ -238,24 +294,19 @@ static enum kl_rc take_signature(struct kl_parser *p, struct kl_plan_routine *re
     } while (depth > 0);
     KL_TRY(store_text(p, kl_slice(from, (size_t)(to - from)), &list));
     KL_TRY(kl_sql_function_header(list, p->arena, &header, p->err));
-    ret->function.signature = header.signature;
-    return KL_OK;
+    return resolve_signature(p, &ret->name, &header, &ret->function.signature);
 }
 
-enum kl_rc kl_sql__take_existing_function(struct kl_parser *p, struct kl_qualified *ret) {
-    struct kl_plan_routine routine = {0};
+enum kl_rc kl_sql__take_existing_function(struct kl_parser *p, enum kl_routine_kind kind, struct kl_overload *ret) {
+    struct kl_plan_routine routine = {.kind = kind};
     KL_TRY(take_signature(p, &routine));
-    const struct kl_function *f = kl_cat_function(p->ctx->cat, routine.name);
-    if (f == NULL || (routine.function.signature != NULL && strcmp(routine.function.signature, f->signature) != 0)) {
-        return kl_fail_state(p->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_FUNCTION, "function %s.%s does not exist",
-            routine.name.ns, routine.name.name);
-    }
-    *ret = routine.name;
-    return KL_OK;
+    ret->ns = routine.name.ns;
+    return kl_sql_named_routine(p->ctx->cat, &routine, false, &ret->function, p->err);
 }
 
 enum kl_rc kl_sql__parse_alter_function(struct kl_parser *p) {
     KL_TRY(begin_definition(p, KL_PLAN_ALTER_FUNCTION));
+    p->plan->routine->kind = kind_of_statement(p);
     KL_TRY(take_signature(p, p->plan->routine));
     struct kl_function *function = &p->plan->routine->function;
     if (kl_sql__take(p, "rename to")) {
@@ -284,6 +335,7 @@ enum kl_rc kl_sql__parse_alter_function(struct kl_parser *p) {
 
 enum kl_rc kl_sql__parse_drop_function(struct kl_parser *p) {
     KL_TRY(begin_definition(p, KL_PLAN_DROP_FUNCTION));
+    p->plan->routine->kind = kind_of_statement(p);
     p->plan->if_exists = kl_sql__take(p, "if exists");
     KL_TRY(take_signature(p, p->plan->routine));
     if (p->tok.punct == ',') {
@@ -457,7 +509,9 @@ enum kl_rc kl_sql__parse_create_trigger(struct kl_parser *p) {
     if (!kl_sql__take(p, "execute procedure")) {
         KL_TRY(kl_sql__need(p, "execute function"));
     }
-    KL_TRY(take_function(p, &trigger->function));
+    const char *signature;
+    KL_TRY(take_qualified(p, &trigger->function));
+    KL_TRY(resolve_signature(p, &trigger->function, &(struct kl_function_header){.signature = ""}, &signature));
     KL_TRY(kl_sql__need_punct(p, '('));
     if (!kl_sql__take_punct(p, ')')) {
         KL_TRY(take_trigger_arguments(p, trigger));

@@ -129,8 +129,6 @@ enum kl_rc kl_sql__parse_revoke(struct kl_parser *p);
 /* Consumes the name of a role and returns its bits of enum kl_policy_role. Returns 0, and consumes nothing, for any
  * other token. */
 uint8_t kl_sql__take_policy_role(struct kl_parser *p);
-/* Consumes a function's name and optional argument types. Fails with KL_E_NOT_FOUND if there is no such function. */
-enum kl_rc kl_sql__take_existing_function(struct kl_parser *p, struct kl_qualified *ret);
 /* Parses CREATE USER. */
 enum kl_rc kl_sql__parse_create_user(struct kl_parser *p);
 /* Parses ALTER USER, and checks that the caller may make the requested changes. */

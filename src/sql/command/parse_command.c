@@ -3,6 +3,7 @@
 #include "sql/bind/binder.h"
 #include "sql/command/parse.h"
 #include "sql/command/parse_undo.h"
+#include "sql/command/routine_syntax.h"
 #include "sql/bind/builtin_names.h"
 
 /* Parses CREATE of a table, view, index, function, trigger or user. Returns KL_E_DECLINED for other objects. */
@@ -27,6 +28,9 @@ static enum kl_rc parse_create(struct kl_parser *p) {
     }
     if (kl_sql__take(p, "function")) {
         return kl_sql__parse_create_function(p);
+    }
+    if (kl_sql__take(p, "procedure")) {
+        return kl_sql__parse_create_procedure(p);
     }
     if (kl_sql__take(p, "trigger")) {
         return kl_sql__parse_create_trigger(p);
@@ -88,7 +92,9 @@ static enum kl_rc dispatch(struct kl_parser *p) {
         {"alter index", kl_sql__parse_alter_index}, {"alter sequence", kl_sql__parse_alter_sequence},
         {"vacuum", kl_sql__parse_vacuum}, {"analyze", kl_sql__parse_analyze}, {"lock", kl_sql__parse_lock},
         {"do", kl_sql__parse_do}, {"alter function", kl_sql__parse_alter_function},
-        {"drop function", kl_sql__parse_drop_function}, {"drop trigger", kl_sql__parse_drop_trigger},
+        {"alter procedure", kl_sql__parse_alter_function}, {"alter routine", kl_sql__parse_alter_function},
+        {"drop function", kl_sql__parse_drop_function}, {"drop procedure", kl_sql__parse_drop_function},
+        {"drop routine", kl_sql__parse_drop_function}, {"drop trigger", kl_sql__parse_drop_trigger},
         {"drop sequence", kl_sql__parse_drop_sequence}, {"grant", kl_sql__parse_grant},
         {"revoke", kl_sql__parse_revoke}, {"alter encryption", kl_sql__parse_alter_encryption},
         {"reindex", kl_sql__parse_reindex}, {"drop extension", kl_sql__parse_drop_extension}};

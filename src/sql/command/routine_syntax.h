@@ -1,10 +1,16 @@
-/* Recognizes the definition of a function without binding it. Any thread. */
+/* Recognizes and parses parts of the statements about functions and procedures. Any thread. */
 #ifndef KL_SQL_COMMAND_ROUTINE_SYNTAX_H
 #define KL_SQL_COMMAND_ROUTINE_SYNTAX_H
 
-#include "base/base.h"
+#include "sql/bind/routine_overload.h"
 
-/* Returns true if the statement starts with CREATE [OR REPLACE] FUNCTION. Defined in ddl_routine.c. */
+struct kl_parser;
+
+/* Returns true if the statement is CREATE FUNCTION or CREATE PROCEDURE. */
 bool kl_sql_defines_function(struct kl_slice stmt);
+/* Parses the rest of CREATE PROCEDURE. */
+enum kl_rc kl_sql__parse_create_procedure(struct kl_parser *p);
+/* Consumes the name and the optional argument types of an existing routine. The result borrows from the catalog. */
+enum kl_rc kl_sql__take_existing_function(struct kl_parser *p, enum kl_routine_kind kind, struct kl_overload *ret);
 
 #endif

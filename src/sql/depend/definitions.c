@@ -26,8 +26,12 @@ static struct kl_definition of_table(
 }
 
 static struct kl_definition of_function(const char *ns, const struct kl_function *f, size_t part) {
-    return (struct kl_definition){
-        .kind = KL_DEFINITION_FUNCTION, .ns = ns, .name = f->name, .part = part, .text = kl_slice_str(f->definition)};
+    return (struct kl_definition){.kind = KL_DEFINITION_FUNCTION,
+        .ns = ns,
+        .name = f->name,
+        .signature = f->signature,
+        .part = part,
+        .text = kl_slice_str(f->definition)};
 }
 
 struct kl_definition kl_definition_of_view(const struct kl_table *view) {
@@ -141,7 +145,7 @@ static bool corresponds(const struct kl_definition *a, const struct kl_definitio
 
 bool kl_definition_find(const struct kl_definition *d, const struct kl_cat *cat, struct kl_definition *ret) {
     if (d->kind == KL_DEFINITION_FUNCTION) {
-        const struct kl_function *f = kl_cat_function(cat, (struct kl_qualified){d->ns, d->name});
+        const struct kl_function *f = kl_cat_function(cat, (struct kl_qualified){d->ns, d->name}, d->signature);
         if (f != NULL) {
             *ret = of_function(d->ns, f, d->part);
         }
@@ -280,7 +284,7 @@ static enum kl_rc bind_signature(
     KL_TRY(kl_sql_function_header(plain, arena, &header, err));
     const char *ns = ctx->session->ns.ptr;
     add_row_type(kl_sql_result_table(ctx->cat, ns, &header));
-    if (header.result != NULL && !header.returns_set) {
+    if (!header.returns_set) {
         add_row_type(kl_sql_signature_table(ctx->cat, ns, header.result));
     }
     for (size_t i = 0; i < header.n_parameters; i++) {
@@ -304,7 +308,8 @@ static enum kl_rc bind_definition(
     switch (d->kind) {
     case KL_DEFINITION_FUNCTION:
         if (d->part == KL_PART_BODY) {
-            const struct kl_function *f = kl_cat_function(ctx->cat, (struct kl_qualified){d->ns, d->name});
+            const struct kl_function *f =
+                kl_cat_function(ctx->cat, (struct kl_qualified){d->ns, d->name}, d->signature);
             return kl_sql__bind_function_body(ctx, f, arena, err);
         }
         return bind_signature(ctx, text, arena, err);
@@ -348,7 +353,7 @@ static enum kl_rc bind_definition(
         if (d->part == KL_PART_WHEN) {
             return kl_sql__check_trigger(ctx, t, trigger, arena, err);
         }
-        if (kl_cat_function(ctx->cat, trigger->function) == NULL) {
+        if (kl_cat_function(ctx->cat, trigger->function, "") == NULL) {
             return kl_fail(err, KL_E_NOT_FOUND, "function %s does not exist", text);
         }
         for (size_t i = 0; i < t->n_cols; i++) {

@@ -67,16 +67,16 @@ static const struct kl_column *follow_column(const struct kl_table *now, const s
 
 /* Returns the new name of a function, or NULL. Functions have no IDs, so a rename shows as a new name with the same
  * definition. */
-static const char *follow_function(const struct kl_transition *x, struct kl_qualified name) {
-    if (kl_cat_function(x->after, name) != NULL) {
+static const char *follow_function(const struct kl_transition *x, struct kl_qualified name, const char *signature) {
+    if (kl_cat_function(x->after, name, signature) != NULL) {
         return name.name;
     }
-    const struct kl_function *old = kl_cat_function(x->before, name);
+    const struct kl_function *old = kl_cat_function(x->before, name, signature);
     const struct kl_namespace *ns = kl_cat_namespace(x->after, kl_slice_str(name.ns));
     for (size_t i = 0; ns != NULL && ns->functions != NULL && i < ns->functions->n; i++) {
         const struct kl_function *f = &ns->functions->all[i];
         if (strcmp(f->definition, old->definition) == 0 &&
-            kl_cat_function(x->before, (struct kl_qualified){name.ns, f->name}) == NULL) {
+            kl_cat_function(x->before, (struct kl_qualified){name.ns, f->name}, signature) == NULL) {
             return f->name;
         }
     }
@@ -86,7 +86,7 @@ static const char *follow_function(const struct kl_transition *x, struct kl_qual
 bool kl_transition_follow(const struct kl_transition *x, const struct kl_use *use, struct kl_use *ret) {
     *ret = *use;
     if (use->kind == KL_USE_FUNCTION) {
-        ret->name = follow_function(x, (struct kl_qualified){use->qualifier, use->name});
+        ret->name = follow_function(x, (struct kl_qualified){use->qualifier, use->name}, use->signature);
         return ret->name != NULL;
     }
     if (use->kind == KL_USE_TYPE || use->kind == KL_USE_LABEL) {
@@ -217,7 +217,8 @@ static void add_changed_names(struct words *w, const struct kl_cat *cat, const s
         bool functions_differ = ns->functions != NULL && (peer == NULL || peer->functions != ns->functions);
         for (size_t k = 0; functions_differ && k < ns->functions->n; k++) {
             const struct kl_function *f = &ns->functions->all[k];
-            const struct kl_function *g = kl_cat_function(other, (struct kl_qualified){ns->name, f->name});
+            const struct kl_function *g =
+                kl_cat_function(other, (struct kl_qualified){ns->name, f->name}, f->signature);
             if (g == NULL || strcmp(f->definition, g->definition) != 0 || f->granted != g->granted ||
                 f->revoked != g->revoked) {
                 add_name(w, kl_slice_str(f->name));
@@ -299,7 +300,7 @@ static bool same_target(const struct kl_use *a, const struct kl_use *b) {
         return a->enum_id == b->enum_id;
     }
     if (a->kind == KL_USE_LABEL || a->kind == KL_USE_FUNCTION) {
-        return strcmp(a->name, b->name) == 0;
+        return strcmp(a->name, b->name) == 0 && strcmp(a->signature, b->signature) == 0;
     }
     return a->table != NULL || kl_name_same(kl_slice_str(a->name), kl_slice_str(b->name));
 }

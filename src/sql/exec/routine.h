@@ -226,10 +226,18 @@ enum kl_rc kl_sql_test_trigger(const struct kl_bound_trigger *trigger, const str
 enum kl_rc kl_sql_fire_triggers(const struct kl_bound_trigger *list, const struct kl_table *t, struct kl_eval *ev,
     struct kl_trigger_row *row, struct kl_err *err);
 
+/* The keyword by which a statement refers to a routine. */
+enum kl_routine_kind { KL_ROUTINE_ANY, KL_ROUTINE_FUNCTION, KL_ROUTINE_PROCEDURE };
+/* Returns true if a statement with that keyword can refer to f. */
+static inline bool kl_routine_has_kind(const struct kl_function *f, enum kl_routine_kind kind) {
+    return kind == KL_ROUTINE_ANY || kl_function_is_procedure(f) == (kind == KL_ROUTINE_PROCEDURE);
+}
+
 /* The plan of a statement that creates, alters or drops a function or trigger. */
 struct kl_plan_routine {
     struct kl_qualified name;    /* name of the function */
     struct kl_function function; /* the new function; for ALTER and DROP, only the parts that the statement specifies */
+    enum kl_routine_kind kind;
     struct kl_trigger trigger;
 };
 

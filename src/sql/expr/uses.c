@@ -106,9 +106,10 @@ void kl_uses__add(const struct kl_use *use) {
     struct kl_use copy = *use;
     copy.name = copy_string(use->name);
     copy.qualifier = copy_string(use->qualifier);
+    copy.signature = copy_string(use->signature);
     copy.location = current->n_bodies > 0 ? -1 : use->location;
     copy.order = current->n;
-    if (copy.name == NULL || copy.qualifier == NULL || current->n == USES_MAX) {
+    if (copy.name == NULL || copy.qualifier == NULL || copy.signature == NULL || current->n == USES_MAX) {
         current->is_full = true;
         return;
     }

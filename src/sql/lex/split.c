@@ -48,7 +48,7 @@ static void skip_atomic_body(struct kl_lexer *scan) {
     do {
         kl_sql__scan(&ahead, &t);
     } while (kl_slice_ieq_str(t.text, "or") || kl_slice_ieq_str(t.text, "replace"));
-    if (!kl_slice_ieq_str(t.text, "function")) {
+    if (!kl_slice_ieq_str(t.text, "function") && !kl_slice_ieq_str(t.text, "procedure")) {
         return;
     }
     for (bool in_body = false; in_body || t.punct != ';';) {

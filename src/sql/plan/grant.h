@@ -8,7 +8,7 @@
 struct kl_plan_grant {
     const struct kl_plan_grant *next;
     struct kl_qualified name;
-    bool is_function;
+    const char *signature; /* the argument types of a function, or NULL for a table */
     struct kl_privilege_change change;
 };
 

@@ -58,7 +58,7 @@ static enum kl_rc bind_select(struct kl_binder *b, PgQuery__Node *n, struct kl_e
             kl_pg__slice(target.name).len > 0 ? target.name : f->name, err);
     }
     KL_TRY(rc);
-    KL_TRY(kl_sql__attach_statements(b->ctx, f, b->plan, err));
+    KL_TRY(kl_sql__attach_statements(b->ctx, b->plan, err));
     if (s->n_from_clause == 0 || b->plan->select->cols[0].type.id != KL_T_RECORD) {
         return KL_OK;
     }
@@ -66,6 +66,37 @@ static enum kl_rc bind_select(struct kl_binder *b, PgQuery__Node *n, struct kl_e
     /* In FROM, the fields of a record are the columns. */
     kl_sql__plan_reset(b->plan, KL_PLAN_SELECT);
     return kl_sql__plan_select(b->ctx, b->in, s, b->plan, err);
+}
+
+/* Plans CALL as a query that returns the procedure's outputs. */
+static enum kl_rc bind_procedure(struct kl_binder *b, PgQuery__FuncCall *call, struct kl_err *err) {
+    call->funcformat = KL_PROCEDURE_FORMAT;
+    PgQuery__Node node = PG_QUERY__NODE__INIT;
+    node.node_case = PG_QUERY__NODE__NODE_FUNC_CALL;
+    node.func_call = call;
+    if (kl_sql__called_function(b, &node) == NULL) {
+        return kl_fail_state(err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_FUNCTION, "procedure %s does not exist",
+            kl_pg__string(call->funcname[call->n_funcname - 1]));
+    }
+
+    if (kl_sql__calls_row_function(b, &node)) {
+        PgQuery__ParseResult *tree;
+        KL_TRY(kl_pg__parse("SELECT * FROM f()", false, &tree, err));
+        PgQuery__SelectStmt *query = tree->stmts[0]->stmt->select_stmt;
+        PgQuery__Node **slot = &query->from_clause[0]->range_function->functions[0]->list->items[0],
+                      *placeholder = *slot;
+        *slot = &node;
+        enum kl_rc rc = kl_sql__plan_select(b->ctx, b->in, query, b->plan, err);
+        *slot = placeholder;
+        pg_query__parse_result__free_unpacked(tree, NULL);
+        KL_TRY(rc);
+    } else {
+        const char *output = kl_sql__output_argument(b, &node);
+        KL_TRY(kl_sql__plan_routine_call(b, kl_sql__bind_expr, call, output != NULL ? output : "column1", err));
+        KL_TRY(kl_sql__attach_statements(b->ctx, b->plan, err));
+    }
+    b->plan->is_call = true;
+    return KL_OK;
 }
 
 /* Calls the binder for the statement's kind. For a subscription, only SELECT is accepted. */
@@ -82,6 +113,8 @@ static enum kl_rc bind_node(const struct kl_sql_ctx *ctx, const struct kl_query_
     switch (n->node_case) {
     case PG_QUERY__NODE__NODE_SELECT_STMT:
         return bind_select(&b, n, err);
+    case PG_QUERY__NODE__NODE_CALL_STMT:
+        return bind_procedure(&b, n->call_stmt->funccall, err);
     case PG_QUERY__NODE__NODE_INSERT_STMT:
         return kl_sql__bind_insert(&b, n->insert_stmt, err);
     case PG_QUERY__NODE__NODE_UPDATE_STMT:

@@ -195,6 +195,11 @@ struct kl__pg_column_type {
 };
 /* Returns the PostgreSQL type and type modifier of a column. */
 struct kl__pg_column_type kl__pg_type_of(const struct kl__pg_catalog *c, const struct kl_column *col);
+/* Returns the type that a name in the signature of a function refers to, or NULL. */
+const struct kl__pg_object *kl__pg_signature_type(
+    struct kl__pg_catalog *c, const struct kl__pg_object *function, const char *name);
+/* Returns the object of a user-defined function, or NULL if f is NULL or hidden. */
+const struct kl__pg_object *kl__pg_function_object(const struct kl__pg_catalog *c, const struct kl_function *f);
 
 /* ---- definitions.c: formatting definitions as SQL ---- */
 /* Writes the default expression of o->column. */
@@ -325,9 +330,6 @@ kl__pg_fill kl__pg_fill_depend;
 
 /* ---- rel_routines.c ---- */
 kl__pg_fill kl__pg_fill_trigger;
-/* Returns the type that a name in the signature of a function refers to, or NULL. */
-const struct kl__pg_object *kl__pg_signature_type(
-    struct kl__pg_catalog *c, const struct kl__pg_object *function, const char *name);
 /* Sets the columns of the last row of pg_proc that depend on a function's definition. */
 enum kl_rc kl__pg_describe_function(struct kl__pg_rows *r, const struct kl__pg_object *o, struct kl_err *err);
 

@@ -1,4 +1,5 @@
 /* Resolves SQL names to objects, as casts to regclass and similar types do, and formats objects' names for output. */
+#include "sql/bind/routine_overload.h"
 #include "system/pg_catalog/internal.h"
 
 #include "sql/func/func.h"
@@ -56,15 +57,39 @@ static const struct kl__pg_object *find_schema(const struct kl__pg_catalog *c, s
     return kl__pg_by_name(c, KL__PG_SCHEMA, NULL, written);
 }
 
+/* Returns the name of a user-defined function in the catalog. */
+static struct kl_qualified function_name(const struct kl__pg_catalog *c, const struct kl__pg_object *o) {
+    return (struct kl_qualified){kl_cat_resolve_namespace(c->cat, kl_slice_str(o->schema->name)).ptr, o->name};
+}
+
+/* Replaces the user-defined function *o with the one of its name that has these argument types, or with NULL. */
+static enum kl_rc choose_overload(const struct kl__pg_catalog *c, struct kl_slice arguments, struct kl_arena *arena,
+    const struct kl__pg_object **o, struct kl_err *err) {
+    struct kl_plan_routine named = {.name = function_name(c, *o)};
+    struct kl_overload found;
+    if (arguments.len == 0) {
+        return kl_sql_named_routine(c->cat, &named, true, &found.function, err); /* fails if it is overloaded */
+    }
+
+    kl_autofree char *list = kl_xprintf("%.*s", KL_FMT(arguments));
+    const struct kl_sql_ctx ctx = {.cat = (struct kl_cat *)c->cat, .session = c->session};
+    struct kl_function_header wanted;
+    KL_TRY(kl_sql_function_header(list, arena, &wanted, err));
+    KL_TRY(kl_sql__find_signature(&ctx, named.name, &wanted, false, &found, err));
+    *o = kl__pg_function_object(c, found.function);
+    return KL_OK;
+}
+
 /* Finds an object by a name that may be qualified. Sets *ret to NULL if there is no such object, but fails if the
  * schema does not exist. */
 static enum kl_rc find_named(struct kl__pg_catalog *c, enum kl__pg_kind kind, struct kl_slice text,
     struct kl_arena *arena, const struct kl__pg_object **ret, struct kl_err *err) {
     struct kl__pg_name name;
+    struct kl_slice arguments = KL_SLICE_NONE; /* the parenthesized types of a regprocedure */
     if (kind == KL__PG_FUNCTION && text.len > 0 && text.ptr[text.len - 1] == ')') {
-        /* Functions are not overloaded, so the argument types of a regprocedure are not needed. */
         const char *open = memchr(text.ptr, '(', text.len);
-        text.len = open != NULL ? (size_t)(open - text.ptr) : text.len;
+        arguments = open != NULL ? kl_slice_from(text, (size_t)(open - text.ptr)) : arguments;
+        text.len -= arguments.len;
     }
     KL_TRY(kl__pg_read_name(text, arena, &name, err));
     struct kl_slice last = name.parts[name.n - 1];
@@ -80,7 +105,7 @@ static enum kl_rc find_named(struct kl__pg_catalog *c, enum kl__pg_kind kind, st
     } else {
         *ret = kl__pg_by_name(c, kind, schema, last);
     }
-    return KL_OK;
+    return *ret != NULL && (*ret)->function != NULL ? choose_overload(c, arguments, arena, ret, err) : KL_OK;
 }
 
 /* Finds a type by its name in pg_type, or by any spelling that a column definition accepts. Sets *ret to NULL if there
@@ -138,6 +163,32 @@ enum kl_rc kl__pg_find(struct kl__pg_catalog *c, enum kl__pg_kind kind, struct k
     return KL_OK;
 }
 
+const struct kl__pg_object *kl__pg_signature_type(
+    struct kl__pg_catalog *c, const struct kl__pg_object *function, const char *name) {
+    const struct kl__pg_object *type = NULL, *own = NULL;
+    struct kl_err ignored = {0};
+    if (kl__pg_find(c, KL__PG_TYPE, kl_slice_str(name), &c->arena, &type, &ignored) == KL_OK &&
+        !kl__pg_is_user_defined(type)) {
+        return type;
+    }
+
+    /* The function's schema takes precedence over the reader's search path. */
+    const char *qualified = kl_arena_printf(&c->arena, "\"%s\".%s", function->schema->name, name);
+    c->failed |= qualified == NULL;
+    return qualified != NULL && kl__pg_find(c, KL__PG_TYPE, kl_slice_str(qualified), &c->arena, &own, &ignored) == KL_OK
+               ? own
+               : type;
+}
+
+const struct kl__pg_object *kl__pg_function_object(const struct kl__pg_catalog *c, const struct kl_function *f) {
+    KL__PG_EACH(o, c, KL__PG_FUNCTION) {
+        if (f != NULL && o->function == f) {
+            return o;
+        }
+    }
+    return NULL;
+}
+
 /* ---- formatting ---- */
 
 void kl__pg_write_ident(const char *name, struct kl_buf *out) { kl_sql_quote_ident(kl_slice_str(name), out); }
@@ -176,6 +227,26 @@ void kl__pg_write_type(
     kl_buf_printf(out, "%s%s", zone != NULL ? zone : "", base != type ? "[]" : "");
 }
 
+/* Writes the argument types of a user-defined function, as in a regprocedure. */
+static void write_argument_types(struct kl__pg_catalog *c, const struct kl__pg_object *o, struct kl_buf *out) {
+    struct kl_function_header h;
+    if (kl_sql_function_header(o->function->definition, &c->arena, &h, &(struct kl_err){0}) != KL_OK) {
+        out->failed = true;
+        return;
+    }
+    kl_buf_putc(out, '(');
+    for (size_t i = 0; i < h.n_arguments; i++) {
+        const struct kl__pg_object *type = kl__pg_signature_type(c, o, h.types[i]);
+        kl_buf_puts(out, i > 0 ? "," : "");
+        if (type != NULL) {
+            kl__pg_write_type(c, type, -1, out);
+        } else {
+            kl_buf_puts(out, h.types[i]);
+        }
+    }
+    kl_buf_putc(out, ')');
+}
+
 enum kl_rc kl__pg_write_oid(
     struct kl__pg_catalog *c, enum kl__pg_kind kind, int64_t oid, struct kl_buf *out, struct kl_err *err) {
     if (kind == KL__PG_ROLE && oid != 0 && kl__pg_by_oid(c, kind, (uint32_t)oid) == NULL) {
@@ -190,6 +261,9 @@ enum kl_rc kl__pg_write_oid(
         kl__pg_write_type(c, o, -1, out);
     } else {
         kl__pg_write_name(c, o, false, out);
+        if (o->function != NULL && kl_cat_count_overloads(c->cat, function_name(c, o)) > 1) {
+            write_argument_types(c, o, out);
+        }
     }
     return KL_OK;
 }

@@ -89,7 +89,8 @@ bool kl__pg_is_visible(const struct kl__pg_catalog *c, const struct kl__pg_objec
     if (c->for_dump) {
         return kl__pg_oid(o->schema) == KL__OID_PG_CATALOG;
     }
-    return kl__pg_by_name(c, o->kind, NULL, kl_slice_str(o->name)) == o;
+    const struct kl__pg_object *found = kl__pg_by_name(c, o->kind, NULL, kl_slice_str(o->name));
+    return found == o || (found != NULL && o->function != NULL && found->schema == o->schema); /* an overload */
 }
 
 const struct kl_column *kl__pg_column_at(const struct kl_table *t, int64_t attnum) {
@@ -268,7 +269,8 @@ static void add_functions(struct kl__pg_catalog *c, const struct kl_namespace *n
     const struct kl__pg_object *schema = schema_of(c, kl_cat_schema_name(c->cat, ns->name));
     for (size_t i = 0; schema != NULL && ns->functions != NULL && i < ns->functions->n; i++) {
         const struct kl_function *f = &ns->functions->all[i];
-        ADD(c, FUNCTION, .oid = oid_of_name(KL__PG_FUNCTION, schema->oid, kl_slice_str(f->name)), .name = f->name,
+        uint32_t seed = oid_of_name(KL__PG_FUNCTION, schema->oid, kl_slice_str(f->signature));
+        ADD(c, FUNCTION, .oid = oid_of_name(KL__PG_FUNCTION, seed, kl_slice_str(f->name)), .name = f->name,
             .schema = schema, .function = f);
     }
 }

@@ -142,7 +142,7 @@ static bool put_function(struct rewriter *w, const struct name *name) {
     static const char *const of_pgvector[] = {
         "cosine_distance", "inner_product", "l2_distance", "vector_dims", "vector_norm"};
     const char *ns = w->definition->kind == KL_DEFINITION_VIEW ? w->definition->table->view_ns : w->definition->ns;
-    if (name->n == 1 && kl_cat_function(w->catalog->cat, (struct kl_qualified){ns, name->last.ptr}) != NULL) {
+    if (name->n == 1 && kl_cat_function(w->catalog->cat, (struct kl_qualified){ns, name->last.ptr}, NULL) != NULL) {
         if (use_named(w, KL_USE_FUNCTION, name->last) != NULL) {
             put_qualified(w, ns, name->last.ptr);
             return true;

@@ -94,14 +94,7 @@ enum kl_rc kl__pg_call_function_privilege(struct kl__pg_call *f) {
     struct kl_session s;
     const struct kl__pg_object *o = NULL;
     KL_TRY(resolve_role(f, 2, &s));
-    struct kl_slice name = kl_val_slice(&f->args[f->n - 2]);
-    const char *arguments = name.len > 0 ? memchr(name.ptr, '(', name.len) : NULL;
-    if (arguments != NULL) { /* names are not overloaded */
-        KL_TRY(kl__pg_find(
-            f->catalog, KL__PG_FUNCTION, kl_slice_head(name, (size_t)(arguments - name.ptr)), f->arena, &o, f->err));
-    } else {
-        KL_TRY(kl__pg_argument(f, f->n - 2, KL__PG_FUNCTION, &o));
-    }
+    KL_TRY(kl__pg_argument(f, f->n - 2, KL__PG_FUNCTION, &o));
 
     unsigned roles = KL_POLICY_TO_PUBLIC;
     if (o != NULL && o->function != NULL) {

@@ -80,8 +80,8 @@ static void add_calls(struct kl__pg_rows *r, const struct kl__pg_object *o, cons
         const struct kl_use *use = &uses->items[i];
         const struct kl__pg_object *on = kl__pg_used_sequence(c, use);
         if (use->kind == KL_USE_FUNCTION) {
-            on = kl__pg_by_name(c, KL__PG_SCHEMA, NULL, kl_slice_str(kl_cat_schema_name(c->cat, use->qualifier)));
-            on = on != NULL ? kl__pg_by_name(c, KL__PG_FUNCTION, on, kl_slice_str(use->name)) : NULL;
+            const struct kl_qualified name = {use->qualifier, use->name};
+            on = kl__pg_function_object(c, kl_cat_function(c->cat, name, use->signature));
         }
         if (on != NULL) {
             add_dependency(r, o, on, 0, 'n');
@@ -105,7 +105,7 @@ static enum kl_rc add_function_dependencies(struct kl__pg_rows *r, const struct 
     add_dependency(r, o, o->schema, 0, 'n');
     for (size_t i = 0; i <= h.n_parameters; i++) {
         const struct kl__pg_object *type =
-            kl__pg_signature_type(r->catalog, o, i < h.n_parameters ? h.parameters[i].type : o->function->result);
+            kl__pg_signature_type(r->catalog, o, i < h.n_parameters ? h.parameters[i].type : h.result);
         if (type != NULL && kl__pg_is_user_defined(type)) {
             add_dependency(r, o, type, 0, 'n');
         }

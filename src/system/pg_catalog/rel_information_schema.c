@@ -289,9 +289,11 @@ static enum kl_rc fill_triggers(struct kl__pg_rows *r, struct kl_err *err) {
 static enum kl_rc fill_routines(struct kl__pg_rows *r, struct kl_err *err) {
     KL__PG_EACH(o, r->catalog, KL__PG_FUNCTION) {
         if (o->function != NULL) {
+            const char *kind = kl_function_is_procedure(o->function) ? "PROCEDURE" : "FUNCTION";
+            kl_buf_printf(&r->text, "%s_%u", o->name, o->oid);
             ROW(r, COL(specific_catalog, r->catalog->database), COL(specific_schema, o->schema->name),
-                COL(specific_name, o->name), COL(routine_catalog, r->catalog->database),
-                COL(routine_schema, o->schema->name), COL(routine_name, o->name), COL(routine_type, "FUNCTION"));
+                COL(specific_name, kl__pg_take_text(r)), COL(routine_catalog, r->catalog->database),
+                COL(routine_schema, o->schema->name), COL(routine_name, o->name), COL(routine_type, kind));
         }
     }
     return KL_OK;

@@ -3,23 +3,6 @@
 #include "sql/bind/routine.h"
 #include "system/pg_catalog/internal.h"
 
-const struct kl__pg_object *kl__pg_signature_type(
-    struct kl__pg_catalog *c, const struct kl__pg_object *function, const char *name) {
-    const struct kl__pg_object *type = NULL, *own = NULL;
-    struct kl_err ignored = {0};
-    if (kl__pg_find(c, KL__PG_TYPE, kl_slice_str(name), &c->arena, &type, &ignored) == KL_OK &&
-        !kl__pg_is_user_defined(type)) {
-        return type;
-    }
-
-    /* The function's schema takes precedence over the reader's search path. */
-    const char *qualified = kl_arena_printf(&c->arena, "\"%s\".%s", function->schema->name, name);
-    c->failed |= qualified == NULL;
-    return qualified != NULL && kl__pg_find(c, KL__PG_TYPE, kl_slice_str(qualified), &c->arena, &own, &ignored) == KL_OK
-               ? own
-               : type;
-}
-
 /* Returns proconfig. A dump states the search path that SECURITY DEFINER implies, with temporary tables last. */
 static struct kl_val settings_of(
     struct kl__pg_rows *r, const struct kl__pg_object *o, const struct kl_function_header *h) {
@@ -66,6 +49,10 @@ enum kl_rc kl__pg_describe_function(struct kl__pg_rows *r, const struct kl__pg_o
         COL(provolatile, h.volatility), COL(proparallel, 'u'), COL(pronargs, h.n_arguments),
         COL(proargtypes, kl__pg_numbers(r, types, h.n_arguments)), COL(prorows, h.returns_set ? 1000 : 0),
         COL(pronargdefaults, h.n_defaults), COL(prosrc, ""));
+    if (kl_function_is_procedure(function)) {
+        const char *result = h.n_outputs > 0 ? "record" : "void";
+        SET(r, COL(prokind, 'p'), COL(prorettype, kl__pg_oid(kl__pg_signature_type(r->catalog, o, result))));
+    }
     SET(r, COL(proconfig, settings_of(r, o, &h)), COL(proacl, acl_of(r, kl_sql_function_roles(function, &h))));
     if (h.is_variadic) {
         const char *array = h.types[h.n_arguments - 1];
@@ -84,11 +71,8 @@ enum kl_rc kl__pg_fill_trigger(struct kl__pg_rows *r, struct kl_err *err) {
     KL__PG_EACH(o, r->catalog, KL__PG_TRIGGER) {
         const struct kl_trigger *trigger = o->trigger;
         const struct kl_table *t = o->relation->table;
-        const struct kl__pg_object *schema = kl__pg_by_name(
-            r->catalog, KL__PG_SCHEMA, NULL, kl_slice_str(kl_cat_schema_name(r->catalog->cat, trigger->function.ns)));
         const struct kl__pg_object *function =
-            schema != NULL ? kl__pg_by_name(r->catalog, KL__PG_FUNCTION, schema, kl_slice_str(trigger->function.name))
-                           : NULL;
+            kl__pg_function_object(r->catalog, kl_cat_function(r->catalog->cat, trigger->function, ""));
         int64_t columns[KL_ROW_MAX_COLS];
         size_t n = 0;
         for (size_t i = 0; i < t->n_cols; i++) {
@@ -118,10 +102,9 @@ enum kl_rc kl__pg_call_trigger_definition(struct kl__pg_call *f) {
         o == NULL || ((o->trigger->when[0] != '\0' || o->trigger->n_arguments > 0) && !kl__pg_sees_views(f->catalog));
     if (!f->is_null) {
         struct kl_trigger trigger = *o->trigger;
-        const struct kl__pg_object *visible =
-            kl__pg_by_name(f->catalog, KL__PG_FUNCTION, NULL, kl_slice_str(trigger.function.name));
-        if (visible != NULL && kl__pg_is_visible(f->catalog, visible) &&
-            visible->function == kl_cat_function(f->catalog->cat, trigger.function)) {
+        const struct kl__pg_object *function =
+            kl__pg_function_object(f->catalog, kl_cat_function(f->catalog->cat, trigger.function, ""));
+        if (function != NULL && kl__pg_is_visible(f->catalog, function)) {
             trigger.function.ns = NULL; /* the search path finds the function */
         }
 
@@ -168,7 +151,8 @@ static void put_parameters(struct kl__pg_call *f, const struct kl__pg_object *o,
         if (strchr(modes, p->mode) == NULL) {
             continue;
         }
-        kl_buf_printf(&f->out, "%s%s", separator, keywords[(unsigned char)p->mode]);
+        bool spells_in = p->mode == 'i' && kl_function_is_procedure(o->function);
+        kl_buf_printf(&f->out, "%s%s", separator, spells_in ? "IN " : keywords[(unsigned char)p->mode]);
         separator = ", ";
         if (p->name[0] != '\0') {
             kl__pg_write_ident(p->name, &f->out);
@@ -214,6 +198,7 @@ enum kl_rc kl__pg_call_function_result(struct kl__pg_call *f) {
         return KL_OK;
     }
 
+    f->is_null = kl_function_is_procedure(o->function);
     struct kl_function_header h;
     KL_TRY(kl_sql_function_header(o->function->definition, f->arena, &h, f->err));
     if (h.n_parameters > 0 && h.parameters[h.n_parameters - 1].mode == 't') {

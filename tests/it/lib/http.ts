@@ -22,6 +22,7 @@ export interface Result {
   rows?: unknown[][];
   row_count: number;
   message?: string;
+  notice?: string;
   job_ids?: string[];
   namespace_id?: string;
   as_user: string;

@@ -121,9 +121,11 @@ export const SAMPLES: Record<string, Sample> = {
   function: {
     create: [
       `CREATE FUNCTION o.twice(n INT) RETURNS INT IMMUTABLE LANGUAGE sql AS 'SELECT 2 * n';
+      CREATE FUNCTION o.twice(t TEXT) RETURNS TEXT RETURN t || t; REVOKE ALL ON FUNCTION o.twice(TEXT) FROM PUBLIC;
+      CREATE PROCEDURE o.halve(INOUT n INT) LANGUAGE sql AS 'SELECT n / 2';
       CREATE FUNCTION o.private() RETURNS INT SECURITY DEFINER LANGUAGE sql AS 'SELECT 1'`,
     ],
-    read: ['SELECT * FROM system.routines', read('SELECT o.twice(4)')],
+    read: ['SELECT * FROM system.routines', read('SELECT o.twice(4)'), read('CALL o.halve(4)')],
   },
   view: {
     create: ['CREATE VIEW o.z AS SELECT o.twice(id) AS n, body FROM o.notes; CREATE VIEW o.a AS SELECT * FROM o.z'],

@@ -30,7 +30,7 @@ const DEFINITIONS = [
   'SELECT tgname, tgtype, tgenabled FROM pg_trigger WHERE NOT tgisinternal ORDER BY 1',
   "SELECT description FROM pg_description WHERE classoid = 'pg_class'::regclass AND objoid >= 16384 ORDER BY 1",
   `SELECT proname, provolatile, proisstrict, prosecdef, pg_get_function_identity_arguments(oid),
-    pg_get_function_result(oid) FROM pg_proc WHERE pronamespace = 'app'::regnamespace ORDER BY 1`,
+    pg_get_function_result(oid) FROM pg_proc WHERE pronamespace = 'app'::regnamespace ORDER BY 1, 5`,
 ];
 
 // Declares the tests for the programs in `bin`, whose server may have pgvector.

@@ -58,7 +58,10 @@ test('PostgreSQL loads the dump and has the same rows, constraints and policies'
   await root.all(`CREATE FUNCTION app.total() RETURNS bigint SECURITY DEFINER LANGUAGE sql
       AS 'SELECT count(*) FROM items';
     CREATE FUNCTION one() RETURNS int SECURITY DEFINER SET search_path = '' LANGUAGE sql AS 'SELECT 1';
-    GRANT EXECUTE ON FUNCTION app.total TO authenticated; GRANT EXECUTE ON FUNCTION one TO PUBLIC;
+    GRANT EXECUTE ON FUNCTION app.total TO authenticated; GRANT EXECUTE ON FUNCTION one() TO PUBLIC;
+    CREATE FUNCTION one(n int) RETURNS int SECURITY DEFINER LANGUAGE sql AS 'SELECT 1';
+    CREATE PROCEDURE app.clear() SECURITY DEFINER LANGUAGE sql AS 'SELECT 1';
+    GRANT EXECUTE ON FUNCTION one(int) TO PUBLIC; GRANT EXECUTE ON PROCEDURE app.clear TO PUBLIC;
     CREATE FUNCTION wipe() RETURNS trigger SECURITY DEFINER SET search_path = app LANGUAGE plpgsql
       AS 'BEGIN DELETE FROM items WHERE true; RETURN NULL; END';
     CREATE TRIGGER wipe AFTER INSERT ON app.lists FOR EACH ROW WHEN (NEW.id\n> 0) EXECUTE FUNCTION wipe('all')`);
@@ -94,11 +97,12 @@ test('PostgreSQL loads the dump and has the same rows, constraints and policies'
 
   await pg.ok(`CREATE ROLE ann IN ROLE authenticated; GRANT USAGE ON SCHEMA app TO ann;
     GRANT ALL ON ALL TABLES IN SCHEMA app TO ann; SET ROLE ann`);
-  assert.deepEqual(load.stderr.match(/(?<=WARNING: a )\w+/g), ['grant', 'grant', 'trigger']);
+  assert.deepEqual(load.stderr.match(/(?<=WARNING: a )\w+/g), ['grant', 'grant', 'grant', 'grant', 'trigger']);
+  assert.deepEqual([await state('CALL app.clear()'), await state('SELECT one(1)')], ['42501', '42501']);
   assert.deepEqual([await state('SELECT app.total()'), await state('SELECT one()')], ['42501', '42501']);
   assert.deepEqual(
-    await rows('SELECT proconfig[1] FROM pg_proc WHERE prosecdef ORDER BY proname'),
-    ['pg_catalog', 'app', 'app'].map((path) => [`search_path=${path}, pg_temp`]),
+    await rows('SELECT proconfig[1] FROM pg_proc WHERE prosecdef ORDER BY proname, pronargs'),
+    ['app', 'pg_catalog', 'public', 'app', 'app'].map((path) => [`search_path=${path}, pg_temp`]),
   );
   assert.deepEqual(await rows('SELECT id FROM app.posts ORDER BY id'), [['1'], ['2']]);
   assert.deepEqual(await rows('SELECT how_many FROM app.counted'), [['2']]);

@@ -6,9 +6,24 @@ import { awaitJob, jobOf } from '../lib/cold.js';
 import type { Client } from '../lib/http.js';
 import { Agent } from '../lib/mcp.js';
 import { Postgres } from '../lib/pg.js';
+import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { assertUnreadCount, unreadSchema } from '../lib/trigger_guide.js';
-import { ENDLESS, Wire, brief, copyData, copyDone, fieldsOf, query, run, sync } from '../lib/wire.js';
+import {
+  ENDLESS,
+  Wire,
+  bind,
+  brief,
+  copyData,
+  copyDone,
+  describe,
+  execute,
+  fieldsOf,
+  parse,
+  query,
+  run,
+  sync,
+} from '../lib/wire.js';
 
 let server: Server;
 let root: Client;
@@ -45,9 +60,9 @@ test('rows, command tags and SQLSTATEs match PostgreSQL', { skip: Postgres.missi
   const listings = [
     `SELECT event_object_table, trigger_name, event_manipulation, action_orientation, action_timing
     FROM information_schema.triggers ORDER BY 1, 2, 3`,
-    "SELECT routine_name, routine_type FROM information_schema.routines WHERE routine_schema = 'public' ORDER BY 1",
+    "SELECT routine_name, routine_type FROM information_schema.routines WHERE routine_schema = 'public' ORDER BY 1, 2",
   ];
-  const statements = ['routines.sql', 'row_functions.sql', 'routine_features.sql']
+  const statements = ['routines.sql', 'row_functions.sql', 'routine_features.sql', 'overloads.sql']
     .map((name) => readFileSync(new URL(name, import.meta.url), 'utf8'))
     .join('')
     .trim()
@@ -186,7 +201,8 @@ test('notices are sent once, although their statement starts again, and their si
   for (const end of ['', '; SELECT 1']) {
     await holder.exec('BEGIN; UPDATE noted SET n = 2 WHERE id = 1');
     const waiting = count(`UPDATE noted SET n = say(3) WHERE id = 1${end}`);
-    await eventually(async () => assert.equal(await root.value('SELECT count(*) FROM pg_locks WHERE NOT granted'), 1));
+    const waiters = "SELECT count(*) FROM system.queries WHERE state = 'waiting' AND age_ms >= 5";
+    await eventually(async () => assert.equal(await root.value(waiters), '1'));
     await holder.exec('COMMIT');
     assert.equal(await waiting, 1);
   }
@@ -198,6 +214,48 @@ test('notices are sent once, although their statement starts again, and their si
   const results = await root.all('BEGIN; SELECT say(1), say(2); UPDATE noted SET n = say(4) WHERE id = 1; COMMIT');
   assert.equal(results[1].notice, 'raised 1\nraised 2');
   assert.equal(results[2].message, 'Updated 1 row(s). Notice: raised 4');
+});
+
+test('overloads have their own privileges, and a new one cannot capture the call of a definition', async () => {
+  await root.all(`CREATE NAMESPACE over; CREATE SHARED TABLE over.docs (id INT PRIMARY KEY);
+    INSERT INTO over.docs VALUES (1), (2);
+    CREATE FUNCTION over.may(n BIGINT) RETURNS BOOLEAN STABLE RETURN n = 1;
+    CREATE FUNCTION over.may(n TEXT) RETURNS BOOLEAN STABLE RETURN true;
+    CREATE POLICY some_rows ON over.docs USING (over.may(id));
+    REVOKE EXECUTE ON FUNCTION over.may(TEXT) FROM public`);
+  const user = await server.createUser('overloader');
+  assert.equal(await user.value('SELECT over.may(1)'), true);
+  assert.equal(await state("SELECT over.may('1')", user), '42501');
+
+  const capture = 'CREATE FUNCTION over.may(n INT) RETURNS BOOLEAN STABLE RETURN true';
+  assert.equal(await state(capture), '2BP01');
+  await root.ok('CREATE FUNCTION over.other(n INT) RETURNS BOOLEAN STABLE RETURN true');
+  assert.equal(await state('ALTER FUNCTION over.other RENAME TO may'), '2BP01');
+  assert.deepEqual(await user.rows('SELECT id FROM over.docs'), [[1]]);
+  await root.all('CREATE VIEW over.seen AS SELECT over.may(id) FROM over.docs; DROP POLICY some_rows ON over.docs');
+  assert.equal(await state(capture), '2BP01');
+
+  await root.all('DROP VIEW over.seen; CREATE FUNCTION over.may(n INT) RETURNS BOOLEAN RETURN NULL::boolean');
+  assert.deepEqual(await root.rows('SELECT over.may(1), over.may(10000000000)'), [[null, false]]);
+});
+
+test('CALL works over HTTP and in the extended protocol, with the privileges of the caller', async () => {
+  await root.all(`CREATE NAMESPACE proc; CREATE USER TABLE proc.log (n INT);
+    CREATE PROCEDURE proc.add(k INT) LANGUAGE sql AS 'INSERT INTO proc.log VALUES (k)';
+    CREATE PROCEDURE proc.sum(INOUT k BIGINT) LANGUAGE sql AS 'SELECT k + sum(n) FROM proc.log'`);
+  const user = await server.createUser('caller');
+  assert.equal(await user.message('CALL proc.add($1)', [2]), 'CALL');
+  await user.all('BEGIN; CALL proc.add(3); COMMIT');
+  assert.equal(await root.message("EXECUTE AS USER 'caller' (CALL proc.add(4))"), 'CALL');
+  assert.equal(Number(await user.value('CALL proc.sum(1)')), 10);
+
+  const wire = await connect();
+  const messages = await wire.exec(parse('CALL proc.add($1)'), bind(['7']), describe('P'), execute(), sync);
+  assert.equal(messages.join('|'), '1|2|n|C CALL|Z I');
+  await root.ok('REVOKE EXECUTE ON ALL FUNCTIONS IN SCHEMA proc FROM public');
+  await user.ok('CALL proc.add(1)');
+  await root.ok('REVOKE EXECUTE ON ALL PROCEDURES IN SCHEMA proc FROM public');
+  assert.equal(await state('CALL proc.add(1)', user), '42501');
 });
 
 test('routines run as the caller, and survive a restart and a restore', async () => {

@@ -381,12 +381,12 @@ static void backups(void **state) {
 static void unavailable(void **state) {
     static const char *const statements[] = {"SET x = 1", "PREPARE TRANSACTION 'x'", "COMMIT PREPARED 'x'",
         "COMMIT AND CHAIN", "REFRESH MATERIALIZED VIEW x", "DISCARD ALL", "GRANT ALL ON t TO u",
-        "CREATE PROCEDURE f() AS 'x' LANGUAGE sql", "LISTEN x", "MERGE INTO a USING b ON c WHEN MATCHED THEN DELETE",
+        "CREATE AGGREGATE f(int) (stype = int)", "LISTEN x", "MERGE INTO a USING b ON c WHEN MATCHED THEN DELETE",
         "SELECT 1 INTO x", "EXECUTE x"};
     for (size_t i = 0; i < KL_LEN(statements); i++) {
         FAILS(statements[i], KL_E_UNSUPPORTED, "is not available in this version");
     }
-    FAILS("CREATE PROCEDURE f() AS 'x' LANGUAGE sql", KL_E_UNSUPPORTED, "CREATE PROCEDURE is not");
+    FAILS("CREATE AGGREGATE f(int) (stype = int)", KL_E_UNSUPPORTED, "CREATE AGGREGATE is not");
     FAILS("LISTEN x", KL_E_UNSUPPORTED, "LISTEN is not");
     FAILS("COPY t FROM '/etc/passwd'", KL_E_UNSUPPORTED, "FROM STDIN or FROM STORAGE");
     FAILS("COPY t TO '/etc/passwd'", KL_E_NOT_FOUND, "");
