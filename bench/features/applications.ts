@@ -13,20 +13,27 @@ import {
   applicationsTable,
   type Measurement,
 } from '../../scripts/docs/benchmark_applications.js';
+import { archiveTable } from '../../scripts/docs/benchmark_archive.js';
 import { sleep } from '../../tests/it/lib/random.js';
 import { startKalamDB, startPostgres, WORKLOADS } from '../lib/applications.js';
+import { measureArchive } from '../lib/archive_reads.js';
 import { median } from '../lib/compare.js';
 
 const CLIENTS = 32;
 const rounds = Number(process.env.KL_BENCH_ROUNDS ?? 3);
 const seconds = Number(process.env.KL_BENCH_SECONDS ?? 5);
-const names = process.argv.length > 2 ? process.argv.slice(2) : Object.keys(WORKLOADS);
+const NAMES = [...Object.keys(WORKLOADS), 'archive'];
+const names = process.argv.length > 2 ? process.argv.slice(2) : NAMES;
 const date = new Date().toISOString().slice(0, 10);
 const data: ApplicationResults = { date, cores: availableParallelism(), rounds, seconds, results: [] };
 
 for (const name of names) {
+  if (name === 'archive') {
+    data.archive = await measureArchive(rounds, seconds);
+    continue;
+  }
   const workload = WORKLOADS[name];
-  assert.ok(workload, `unknown workload "${name}": the names are ${Object.keys(WORKLOADS).join(', ')}`);
+  assert.ok(workload, `unknown workload "${name}": the names are ${NAMES.join(', ')}`);
   console.error(`measuring ${name}`);
   const targets = await Promise.all([startKalamDB(workload), startPostgres(workload)]);
   for (const target of targets) await workload.run(target, { clients: CLIENTS, seconds }); // warms up the caches
@@ -60,3 +67,4 @@ for (const name of names) {
 mkdirSync(dirname(APPLICATIONS_OUTPUT), { recursive: true });
 writeFileSync(APPLICATIONS_OUTPUT, `${JSON.stringify(data, null, 2)}\n`);
 console.log(applicationsTable(data));
+if (data.archive) console.log(`\n${archiveTable(data.archive)}`);

@@ -61,8 +61,8 @@ export async function pgbench(
   return Number(/tps = ([\d.]+)/.exec(stdout)![1]);
 }
 
-/** Starts PostgreSQL on a TCP port, with synchronous commits. */
-export async function startPeer(): Promise<{ peer: Postgres; port: number }> {
+/** Starts PostgreSQL on a TCP port, with synchronous commits. `more` overrides its settings. */
+export async function startPeer(more: string[] = []): Promise<{ peer: Postgres; port: number }> {
   const port = await freePort();
   const settings = [
     'listen_addresses=127.0.0.1',
@@ -70,6 +70,7 @@ export async function startPeer(): Promise<{ peer: Postgres; port: number }> {
     'fsync=on',
     'shared_buffers=512MB',
     'max_wal_size=4GB',
+    ...more,
   ];
   return { peer: await Postgres.start(settings), port };
 }

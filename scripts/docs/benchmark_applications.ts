@@ -1,5 +1,6 @@
 // Generates the section of the benchmarks page that shows transactions of several statements.
 import { barChart } from './bar_chart.js';
+import { type ArchiveResult, archiveSection } from './benchmark_archive.js';
 import { table } from './reference.js';
 
 export const APPLICATIONS_OUTPUT = 'build/bench/applications.json';
@@ -20,6 +21,7 @@ export interface ApplicationResults {
   seconds: number;
   /** `target` is the lowest acceptable ratio of the throughputs, if there is one. */
   results: { title: string; clients: number; target?: number; kalamdb: Measurement; postgresql: Measurement }[];
+  archive?: ArchiveResult[];
 }
 
 const format = (value: number) => value.toLocaleString('en-US', { maximumSignificantDigits: 3 });
@@ -71,6 +73,7 @@ export function applicationsSection(data: ApplicationResults) {
       `- **Rounds.** The values are medians of ${data.rounds} alternating rounds of ${data.seconds} seconds. Clients ` +
         `and server share ${data.cores} cores. \`make bench NAME=applications\` measured them on ${data.date}.`,
     ].join('\n'),
+    ...(data.archive ? archiveSection(data.archive) : []),
   ];
   return { paragraphs, chart: { path: `docs/${CHART}`, text: barChart(caption, bars) } };
 }
