@@ -1,4 +1,4 @@
-/* Blocks, which hold the rows of one row group in memory, and their cache. Blocks are immutable and reference-counted.
+/* Blocks, which hold rows of one row group in memory, and their cache. Blocks are immutable and reference-counted.
  * The cache has a size limit in bytes and evicts the least recently used block first.
  *
  * The cache key includes the segment's storage, path and checksum, so reusing a path for a different file cannot return
@@ -7,6 +7,23 @@
 
 #include <stdlib.h>
 #include <xxhash.h>
+
+#define MAP_ENTRY_BYTES 128 /* approximate memory that a block needs in the hash table of the cache */
+
+struct kl_block *kl_cold__block_new(void) {
+    struct kl_block *b = kl_xcalloc(1, sizeof(*b));
+    atomic_init(&b->refs, 1);
+    kl_buf_init(&b->rows, KL_COLD__BLOCK_BYTES_MAX);
+    return b;
+}
+
+void kl_cold__block_shrink(struct kl_block *b) {
+    b->entries = kl_xrealloc(b->entries, b->n_rows * sizeof(*b->entries));
+    if (b->rows.len > 0) {
+        b->rows.data = kl_xrealloc(b->rows.data, b->rows.len);
+        b->rows.cap = b->rows.len;
+    }
+}
 
 void kl_block_ref(struct kl_block *b) {
     uint32_t before = atomic_fetch_add_explicit(&b->refs, 1, memory_order_relaxed);
@@ -18,6 +35,7 @@ void kl_block_release(struct kl_block *b) {
         return;
     }
     kl_buf_deinit(&b->rows);
+    ZSTD_freeDDict(b->dictionary);
     free(b->entries);
     free(b);
 }
@@ -44,13 +62,16 @@ size_t kl_block_find(const struct kl_block *b, int64_t seq) {
     return from;
 }
 
-size_t kl_block_bytes(const struct kl_block *b) { return sizeof(*b) + b->rows.cap + b->n_rows * sizeof(*b->entries); }
+size_t kl_block_bytes(const struct kl_block *b) {
+    return sizeof(*b) + MAP_ENTRY_BYTES + b->rows.cap + b->n_rows * sizeof(*b->entries) +
+           ZSTD_sizeof_DDict(b->dictionary);
+}
 
 /* ---- the cache ---- */
 
-static struct kl_cold__key key_of(const struct kl_segment *s, size_t group) {
+struct kl_cold__key kl_cold__key_of(const struct kl_segment *s, size_t group) {
     XXH128_hash_t path = XXH3_128bits_withSeed(s->path, strlen(s->path), kl_slice_hash(kl_slice_str(s->storage_id)));
-    return (struct kl_cold__key){{path.low64, path.high64}, s->checksum, group};
+    return (struct kl_cold__key){{path.low64, path.high64}, s->checksum, group, 0};
 }
 
 static struct kl_slice key_view(const struct kl_cold__key *k) { return kl_slice(k, sizeof(*k)); }
@@ -103,22 +124,33 @@ static struct kl_block *find(struct kl_cold__cache *c, const struct kl_cold__key
     return b;
 }
 
-struct kl_block *kl_cold_cached(struct kl_cold *cold, const struct kl_segment *s, size_t group) {
-    struct kl_cold__cache *c = &cold->cache;
-    struct kl_cold__key key = key_of(s, group);
+/* The counters of hits and misses include only blocks of rows. */
+static bool has_rows(const struct kl_cold__key *key) { return key->piece < KL_COLD__DIRECTORY; }
+
+struct kl_block *kl_cold__cache_get(struct kl_cold__cache *c, struct kl_cold__key key) {
     pthread_mutex_lock(&c->lock);
     struct kl_block *b = find(c, &key);
-    c->hits += b != NULL;
+    c->hits += b != NULL && has_rows(&key);
     pthread_mutex_unlock(&c->lock);
     return b;
 }
 
-struct kl_block *kl_cold__cache_put(
-    struct kl_cold__cache *c, const struct kl_segment *s, size_t group, struct kl_block *b) {
-    b->key = key_of(s, group);
+struct kl_block *kl_cold_cached(struct kl_cold *cold, const struct kl_segment *s, size_t group) {
+    return kl_cold__cache_get(&cold->cache, kl_cold__key_of(s, group));
+}
+
+bool kl_cold__cache_has_space(struct kl_cold__cache *c) {
+    pthread_mutex_lock(&c->lock);
+    bool has_space = c->bytes < c->max_bytes / 4 * 3;
+    pthread_mutex_unlock(&c->lock);
+    return has_space;
+}
+
+struct kl_block *kl_cold__cache_put(struct kl_cold__cache *c, struct kl_cold__key key, struct kl_block *b) {
+    b->key = key;
     size_t bytes = kl_block_bytes(b);
     pthread_mutex_lock(&c->lock);
-    c->misses++;
+    c->misses += has_rows(&key);
     struct kl_block *existing = find(c, &b->key);
     if (!existing && bytes <= c->max_bytes) {
         while (c->bytes + bytes > c->max_bytes) {

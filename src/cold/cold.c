@@ -1,4 +1,4 @@
-/* A pool of DuckDB instances for writing segment files.
+/* A pool of DuckDB instances for writing segment files, and a ZSTD context per thread for reading them.
  *
  * Creating an instance takes about 10 ms, and an instance serves one thread at a time, so instances are kept and reused
  * across threads. */
@@ -78,4 +78,21 @@ void kl_cold__return(struct kl_cold *c, struct kl_duck *d) {
     }
     pthread_cond_signal(&c->returned);
     pthread_mutex_unlock(&c->lock);
+}
+
+static pthread_key_t decompressor_key;
+
+static void free_decompressor(void *context) { ZSTD_freeDCtx(context); }
+
+static void create_key(void) { KL_ASSERT(pthread_key_create(&decompressor_key, free_decompressor) == 0); }
+
+ZSTD_DCtx *kl_cold__decompressor(void) {
+    static pthread_once_t once = PTHREAD_ONCE_INIT;
+    pthread_once(&once, create_key);
+    ZSTD_DCtx *context = pthread_getspecific(decompressor_key);
+    if (context == NULL) {
+        context = ZSTD_createDCtx();
+        KL_ASSERT(context != NULL && pthread_setspecific(decompressor_key, context) == 0);
+    }
+    return context;
 }

@@ -7,7 +7,7 @@
  *
  * A file has the columns `_seq` BIGINT, `_deleted` BOOLEAN, and `_origin_seq` and `_prev_seq` BIGINT (NULL if the row
  * was never updated), followed by the table's columns under the names that they had at the time of writing. It uses
- * ZSTD compression and row groups of KL_COLD_GROUP_ROWS rows, and any Parquet reader can read it.
+ * ZSTD compression and row groups of KL_COLD_GROUP_ROWS rows, and any Parquet reader can read it. See also row_copy.h.
  * If there is a key, the unchanged Parquet file is encrypted as a whole (crypto/object.h).
  *
  * The functions are thread-safe. Those that access files block, so call them only on pool threads, never on an event
@@ -37,7 +37,7 @@ struct kl_segment_col {
     struct kl_val min, max;
 };
 /* The sizes of the two byte ranges needed to read one row group: its pages and its footer entry. The last element of
- * kl_segment.parts instead holds the sizes of the footer before and after the entries, and has no checksum. */
+ * kl_segment.parts instead holds the sizes of the footer before and after the entries, and the row copy's id. */
 struct kl_segment_part {
     uint64_t bytes, footer_bytes;
     uint64_t checksum; /* 64-bit XXH3 of the pages followed by the footer entry */
@@ -94,7 +94,7 @@ struct kl_cold_write {
     const char *file;                /* path of the file to create, which must not exist */
     const _Atomic bool *cancelled;   /* optional cancellation flag */
     const struct kl_crypto_key *key; /* encrypts the file, unless it is NULL */
-    bool may_end_early;              /* an encrypted file accepts no more rows once it has KL_COLD_ENCRYPTED_BYTES */
+    bool may_end_early;              /* an encrypted file ends before it would exceed KL_COLD_ENCRYPTED_BYTES */
 };
 /* Writes rows to a new Parquet file. On KL_OK, the file is complete and synced, but its directory is not synced. *ret,
  * which points into `arena`, is filled in except for number, storage_id, path and created_us; first_seq is the _seq of
@@ -102,7 +102,7 @@ struct kl_cold_write {
 enum kl_rc kl_cold_write(struct kl_cold *c, const struct kl_cold_write *w, struct kl_arena *arena,
     struct kl_segment *ret, struct kl_err *err);
 
-/* The rows of one row group, as row bytes for kl_table_open_row. A block is immutable and reference-counted. */
+/* Consecutive rows of one row group, as row bytes for kl_table_open_row. Immutable and reference-counted. */
 struct kl_block;
 /* Adds a reference to a block that the caller already holds. */
 void kl_block_ref(struct kl_block *b);

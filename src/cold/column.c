@@ -14,7 +14,6 @@
 #include "cold/internal.h"
 
 #include <endian.h>
-#include <zstd.h>
 
 enum { PLAIN = 0, DELTA_BINARY_PACKED = 5, DELTA_LENGTH_BYTE_ARRAY = 6, BYTE_STREAM_SPLIT = 9 };
 enum { BOOLEAN, INT32, INT64, INT96, FLOAT, DOUBLE, BYTE_ARRAY, FIXED_LEN_BYTE_ARRAY };
@@ -257,7 +256,7 @@ static bool decompress_page(
     struct kl_reader *r, const struct header *h, struct kl_arena *arena, struct kl_reader *ret) {
     struct kl_slice packed = kl_read_bytes(r, h->packed_bytes);
     char *page = r->failed || h->bytes > INT32_MAX ? NULL : kl_arena_alloc(arena, h->bytes + SLACK);
-    if (!page || ZSTD_decompress(page, h->bytes, packed.ptr, packed.len) != h->bytes) {
+    if (!page || ZSTD_decompressDCtx(kl_cold__decompressor(), page, h->bytes, packed.ptr, packed.len) != h->bytes) {
         return false;
     }
     memset(page + h->bytes, 0, SLACK);

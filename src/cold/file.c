@@ -1,6 +1,6 @@
 /* Access to segment files: syncs and checksums a file after writing, and verifies the checksums when reading.
  *
- *   file:    "PAR1" | pages of each row group | footer | u32 length of the footer | "PAR1"
+ *   file:    "PAR1" | pages of each row group | [row copy] | footer | u32 length of the footer | "PAR1"
  *   footer:  head | number of row groups | one entry per row group | tail
  *
  * Each row group has a checksum over its pages and its footer entry, so it can be read on its own and verified before
@@ -20,9 +20,9 @@
 #define STEP_BYTES ((size_t)64 << 10)
 #define END_BYTES (4 + KL_COLD__MAGIC)
 
-static enum kl_rc open_file(const char *file, int *ret_fd, uint64_t *ret_bytes, struct kl_err *err) {
+static enum kl_rc open_file(const char *file, int mode, int *ret_fd, uint64_t *ret_bytes, struct kl_err *err) {
     struct stat st;
-    int fd = open(file, O_RDONLY | O_CLOEXEC);
+    int fd = open(file, mode | O_CLOEXEC);
     if (fd < 0 || fstat(fd, &st) != 0) {
         enum kl_rc rc = errno == ENOENT ? KL_E_NOT_FOUND : KL_E_IO;
         kl_fail(err, rc, "cannot open \"%s\": %s", file, strerror(errno));
@@ -55,7 +55,36 @@ static enum kl_rc read_at(int fd, uint64_t from, size_t bytes, char *out, struct
     return KL_OK;
 }
 
-/* ---- checksums of a new file ---- */
+uint64_t kl_cold__group_offset(const struct kl_segment *s, size_t group) {
+    uint64_t at = KL_COLD__MAGIC;
+    for (size_t i = 0; i < group; i++) {
+        at += s->parts[i].bytes;
+    }
+    return at;
+}
+
+/* Returns the distance from the start of a row group's footer entry to the end of the file. */
+static uint64_t entry_distance(const struct kl_segment *s, size_t group) {
+    uint64_t bytes = END_BYTES;
+    for (size_t i = group; i <= s->n_groups; i++) {
+        bytes += s->parts[i].footer_bytes;
+    }
+    return bytes;
+}
+
+/* ---- sealing a new file ---- */
+
+enum kl_rc kl_cold__draft_block(
+    const struct kl_cold__draft *d, size_t group, struct kl_block **ret, struct kl_err *err) {
+    const struct kl_segment *s = d->segment;
+    const struct kl_segment_part *part = &s->parts[group];
+    kl_autofree char *pages = kl_xmalloc(part->bytes);
+    const struct kl_cold__group bytes = {.pages = kl_slice(pages, part->bytes),
+        .entry = kl_slice(d->end.ptr + d->end.len - entry_distance(s, group), part->footer_bytes),
+        .at = kl_cold__group_offset(s, group)};
+    KL_TRY(read_at(d->fd, bytes.at, part->bytes, pages, err));
+    return kl_cold__decode_group(d->write->table, s, group, &bytes, ret, err);
+}
 
 struct sums {
     XXH3_state_t *whole, *part;
@@ -80,12 +109,9 @@ static enum kl_rc hash_range(
 }
 
 /* Computes the checksums of all row groups and of the whole file in one pass. */
-static enum kl_rc compute_checksums(const struct sums *sums, int fd, struct kl_slice footer,
-    struct kl_segment_part *parts, struct kl_segment *s, struct kl_err *err) {
-    const char *entry = footer.ptr + footer.len - parts[s->n_groups].footer_bytes;
-    for (size_t i = 0; i < s->n_groups; i++) {
-        entry -= parts[i].footer_bytes;
-    }
+static enum kl_rc compute_checksums(const struct sums *sums, int fd, struct kl_slice end, struct kl_segment_part *parts,
+    struct kl_segment *s, struct kl_err *err) {
+    const char *entry = end.ptr + end.len - entry_distance(s, 0);
     uint64_t from = KL_COLD__MAGIC;
     XXH3_64bits_reset(sums->whole);
     KL_TRY(hash_range(sums, fd, 0, from, false, err));
@@ -102,8 +128,9 @@ static enum kl_rc compute_checksums(const struct sums *sums, int fd, struct kl_s
     return KL_OK;
 }
 
-/* Reads the footer of an open file, and fills in the segment's row groups and checksums. */
-static enum kl_rc describe(int fd, struct kl_arena *arena, struct kl_segment *s, struct kl_err *err) {
+/* Reads the footer of an open file, adds the row copy, and fills in the segment's row groups and checksums. */
+static enum kl_rc describe(
+    const struct kl_cold_write *w, int fd, struct kl_arena *arena, struct kl_segment *s, struct kl_err *err) {
     char end[END_BYTES];
     uint32_t len;
     if (s->bytes < KL_COLD__MAGIC + END_BYTES) {
@@ -117,12 +144,16 @@ static enum kl_rc describe(int fd, struct kl_arena *arena, struct kl_segment *s,
     }
     uint64_t start = s->bytes - END_BYTES - len;
     struct kl_segment_part *parts;
-    kl_autofree char *footer = kl_xmalloc(len + 1);
-    KL_TRY(read_at(fd, start, len, footer, err));
+    kl_autofree char *footer = kl_xmalloc(len + END_BYTES);
+    KL_TRY(read_at(fd, start, len + END_BYTES, footer, err));
     KL_TRY(kl_cold__read_footer(kl_slice(footer, len), start, arena, s, &parts, err));
+
+    const struct kl_cold__draft draft = {w, s, fd, kl_slice(footer, len + END_BYTES)};
+    KL_TRY(kl_cold__add_row_copy(&draft, &parts[s->n_groups].checksum, &s->bytes, err));
+
     struct sums sums = {XXH3_createState(), XXH3_createState()};
     KL_ASSERT(sums.whole && sums.part);
-    enum kl_rc rc = compute_checksums(&sums, fd, kl_slice(footer, len), parts, s, err);
+    enum kl_rc rc = compute_checksums(&sums, fd, draft.end, parts, s, err);
     XXH3_freeState(sums.whole);
     XXH3_freeState(sums.part);
     return rc;
@@ -135,12 +166,13 @@ static enum kl_rc sync_file(int fd, const char *file, struct kl_err *err) {
     return KL_OK;
 }
 
-enum kl_rc kl_cold__seal(const char *file, struct kl_arena *arena, struct kl_segment *s, struct kl_err *err) {
+enum kl_rc kl_cold__seal(
+    const struct kl_cold_write *w, const char *file, struct kl_arena *arena, struct kl_segment *s, struct kl_err *err) {
     int fd;
-    KL_TRY(open_file(file, &fd, &s->bytes, err));
-    enum kl_rc rc = sync_file(fd, file, err);
+    KL_TRY(open_file(file, O_RDWR, &fd, &s->bytes, err));
+    enum kl_rc rc = describe(w, fd, arena, s, err);
     if (rc == KL_OK) {
-        rc = describe(fd, arena, s, err);
+        rc = sync_file(fd, file, err);
     }
     close(fd);
     return rc;
@@ -157,7 +189,7 @@ enum kl_rc kl_cold__encrypt(struct kl_memory_file *plain, const struct kl_cold_w
     if (s->header.ptr == NULL) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
-    KL_TRY(open_file(w->file, &fd, &s->bytes, err));
+    KL_TRY(open_file(w->file, O_RDONLY, &fd, &s->bytes, err));
     enum kl_rc rc = sync_file(fd, w->file, err);
     close(fd);
     return rc;
@@ -173,40 +205,49 @@ static enum kl_rc check_size(uint64_t actual, uint64_t expected, struct kl_err *
     return KL_OK;
 }
 
-static enum kl_rc check_sum(uint64_t actual, uint64_t expected, struct kl_err *err) {
+enum kl_rc kl_cold__check_sum(uint64_t actual, uint64_t expected, struct kl_err *err) {
     return actual == expected ? KL_OK : kl_fail(err, KL_E_CORRUPT, "the file is corrupt: checksum mismatch");
 }
 
-static enum kl_rc read_plain(
+enum kl_rc kl_cold__read_plain(
     const struct kl_crypto_reader *r, uint64_t from, size_t bytes, char *out, struct kl_err *err) {
     size_t n;
     KL_TRY(kl_crypto_read_at(r, (struct kl_crypto_range){from, bytes}, out, &n, err));
     return n == bytes ? KL_OK : kl_fail(err, KL_E_CORRUPT, "unexpected end of file");
 }
 
+enum kl_rc kl_cold__open(
+    const struct kl_segment *s, const char *file, struct kl_crypto_reader **ret, struct kl_err *err) {
+    uint64_t expected = s->bytes, size;
+    KL_ASSERT((s->header.len > 0) == (s->key != NULL));
+    if (s->key != NULL) {
+        KL_TRY(kl_crypto_plain_size(KL_CRYPTO_OBJECT, s->bytes, &expected, err));
+    }
+    KL_TRY(kl_crypto_open_file(file, s->key, s->header, ret, err));
+    KL_TRY(kl_crypto_reader_size(*ret, &size, err));
+    return check_size(size, expected, err);
+}
+
+/* Reads a row group's pages and footer entry into `out`, and verifies them. */
+static enum kl_rc read_part(
+    const struct kl_crypto_reader *r, const struct kl_segment *s, size_t group, char *out, struct kl_err *err) {
+    const struct kl_segment_part *part = &s->parts[group];
+    uint64_t size;
+    KL_TRY(kl_crypto_reader_size(r, &size, err));
+    KL_TRY(kl_cold__read_plain(r, kl_cold__group_offset(s, group), part->bytes, out, err));
+    KL_TRY(kl_cold__read_plain(r, size - entry_distance(s, group), part->footer_bytes, out + part->bytes, err));
+    return kl_cold__check_sum(XXH3_64bits(out, part->bytes + part->footer_bytes), part->checksum, err);
+}
+
 enum kl_rc kl_cold__read_group(
     const struct kl_segment *s, const char *file, size_t group, struct kl_cold__group *ret, struct kl_err *err) {
     const struct kl_segment_part *part = &s->parts[group];
-    uint64_t plain_size = s->bytes;
-    KL_ASSERT((s->header.len > 0) == (s->key != NULL));
-    if (s->key != NULL) {
-        KL_TRY(kl_crypto_plain_size(KL_CRYPTO_OBJECT, s->bytes, &plain_size, err));
+    struct kl_crypto_reader *reader = NULL;
+    char *bytes = kl_xmalloc(part->bytes + part->footer_bytes);
+    enum kl_rc rc = kl_cold__open(s, file, &reader, err);
+    if (rc == KL_OK) {
+        rc = read_part(reader, s, group, bytes, err);
     }
-    uint64_t pages = KL_COLD__MAGIC, entry = plain_size - END_BYTES - s->parts[s->n_groups].footer_bytes;
-    for (size_t i = 0; i < s->n_groups; i++) {
-        pages += i < group ? s->parts[i].bytes : 0;
-        entry -= i >= group ? s->parts[i].footer_bytes : 0;
-    }
-    struct kl_crypto_reader *reader;
-    uint64_t size;
-    KL_TRY(kl_crypto_open_file(file, s->key, s->header, &reader, err));
-    size_t n = part->bytes + part->footer_bytes;
-    char *bytes = kl_xmalloc(n);
-    enum kl_rc rc = kl_crypto_reader_size(reader, &size, err);
-    rc = rc == KL_OK ? check_size(size, plain_size, err) : rc;
-    rc = rc == KL_OK ? read_plain(reader, pages, part->bytes, bytes, err) : rc;
-    rc = rc == KL_OK ? read_plain(reader, entry, part->footer_bytes, bytes + part->bytes, err) : rc;
-    rc = rc == KL_OK ? check_sum(XXH3_64bits(bytes, n), part->checksum, err) : rc;
     kl_crypto_reader_free(reader);
     if (rc != KL_OK) {
         free(bytes);
@@ -215,7 +256,7 @@ enum kl_rc kl_cold__read_group(
     *ret = (struct kl_cold__group){.bytes = bytes,
         .pages = kl_slice(bytes, part->bytes),
         .entry = kl_slice(bytes + part->bytes, part->footer_bytes),
-        .at = pages};
+        .at = kl_cold__group_offset(s, group)};
     return KL_OK;
 }
 
@@ -228,13 +269,13 @@ static enum kl_rc verify(int fd, uint64_t bytes, uint64_t expected, struct kl_er
     enum kl_rc rc = hash_range(&sums, fd, 0, bytes, false, err);
     uint64_t actual = XXH3_64bits_digest(sums.whole);
     XXH3_freeState(sums.whole);
-    return rc == KL_OK ? check_sum(actual, expected, err) : rc;
+    return rc == KL_OK ? kl_cold__check_sum(actual, expected, err) : rc;
 }
 
 enum kl_rc kl_cold_verify(const struct kl_segment *s, const char *file, struct kl_err *err) {
     int fd;
     uint64_t size;
-    enum kl_rc rc = open_file(file, &fd, &size, err);
+    enum kl_rc rc = open_file(file, O_RDONLY, &fd, &size, err);
     if (rc == KL_OK) {
         rc = check_size(size, s->bytes, err);
         if (rc == KL_OK) {

@@ -3,15 +3,18 @@
 #define KL_COLD_INTERNAL_H
 
 #include "cold/cold.h"
+#include "crypto/file.h"
 #include "os/memory_file.h"
 #include "os/os.h"
+
+#include <zstd.h>
 
 /* ---- cold.c: a pool of DuckDB instances, each borrowed to write one file ---- */
 #define KL_COLD__INSTANCES 2
 
 struct kl_cold__cache {
     pthread_mutex_t lock;
-    struct kl_map blocks; /* decoded row groups by cache key; this and the following fields are protected by lock */
+    struct kl_map blocks;             /* blocks by cache key; this and the following fields are protected by lock */
     struct kl_block *newest, *oldest; /* ends of the LRU list */
     size_t bytes, max_bytes;
     uint64_t hits, misses;
@@ -29,6 +32,8 @@ struct kl_cold {
 enum kl_rc kl_cold__borrow(struct kl_cold *c, struct kl_duck **ret, struct kl_err *err);
 /* Returns a borrowed instance to the pool. `d` is NULL if creating the instance failed. */
 void kl_cold__return(struct kl_cold *c, struct kl_duck *d);
+/* Returns the calling thread's ZSTD context, which is reused because creating one costs more than a small frame. */
+ZSTD_DCtx *kl_cold__decompressor(void);
 
 /* The system columns that precede the table's columns in a file. */
 enum { KL_COLD__SEQ, KL_COLD__DELETED, KL_COLD__ORIGIN, KL_COLD__PREV, KL_COLD__FIRST };
@@ -62,9 +67,12 @@ bool kl_cold__stats_end(
  * `data_end` is the file offset of the footer. */
 enum kl_rc kl_cold__read_footer(struct kl_slice footer, uint64_t data_end, struct kl_arena *arena, struct kl_segment *s,
     struct kl_segment_part **ret_parts, struct kl_err *err);
-/* Syncs a newly written file, and fills in the fields of *s that derive from its contents: bytes, checksum, group_ends,
- * n_groups and parts. */
-enum kl_rc kl_cold__seal(const char *file, struct kl_arena *arena, struct kl_segment *s, struct kl_err *err);
+/* Returns the file offset of a row group's pages. For s->n_groups, returns the end of the last row group. */
+uint64_t kl_cold__group_offset(const struct kl_segment *s, size_t group);
+/* Adds the row copy to a newly written file with s->rows rows, and syncs it. Fills in the fields of *s that derive from
+ * its contents: bytes, checksum, group_ends, n_groups and parts. */
+enum kl_rc kl_cold__seal(
+    const struct kl_cold_write *w, const char *file, struct kl_arena *arena, struct kl_segment *s, struct kl_err *err);
 /* Encrypts and closes the sealed file `plain`, syncs w->file, and updates the header, bytes and checksum of *s. */
 enum kl_rc kl_cold__encrypt(struct kl_memory_file *plain, const struct kl_cold_write *w, struct kl_arena *arena,
     struct kl_segment *s, struct kl_err *err);
@@ -77,6 +85,43 @@ struct kl_cold__group {
 /* Reads a row group from a file and verifies its checksum. Error messages do not name the segment. */
 enum kl_rc kl_cold__read_group(
     const struct kl_segment *s, const char *file, size_t group, struct kl_cold__group *ret, struct kl_err *err);
+/* Opens the plaintext of a segment's file, and checks its size. The caller frees *ret, even after an error. */
+enum kl_rc kl_cold__open(
+    const struct kl_segment *s, const char *file, struct kl_crypto_reader **ret, struct kl_err *err);
+/* Reads exactly `bytes` bytes at offset `from`. Returns KL_E_CORRUPT if the file is too short. */
+enum kl_rc kl_cold__read_plain(
+    const struct kl_crypto_reader *r, uint64_t from, size_t bytes, char *out, struct kl_err *err);
+/* Returns KL_E_CORRUPT if two checksums differ. */
+enum kl_rc kl_cold__check_sum(uint64_t actual, uint64_t expected, struct kl_err *err);
+
+/* A file that DuckDB has written, but that is not sealed yet. */
+struct kl_cold__draft {
+    const struct kl_cold_write *write;
+    const struct kl_segment *segment; /* has the schema version, the number of rows and the row groups */
+    int fd;
+    struct kl_slice end; /* the bytes after the last row group: the footer, its length and the magic number */
+};
+/* Decodes a row group of a draft into a new block, which the caller releases. */
+enum kl_rc kl_cold__draft_block(
+    const struct kl_cold__draft *d, size_t group, struct kl_block **ret, struct kl_err *err);
+
+/* ---- read.c ---- */
+/* Memory limit for one decoded row group. When a file is written, `duck/` ends a row group with the row that exceeds 8
+ * MiB of long values, and 2,048 rows of 1,024 small columns add 32 MiB. */
+#define KL_COLD__BLOCK_BYTES_MAX ((size_t)128 << 20)
+/* Decodes `bytes`, which is row group `group` of the segment, into a new block, which the caller releases. */
+enum kl_rc kl_cold__decode_group(const struct kl_table *table, const struct kl_segment *s, size_t group,
+    const struct kl_cold__group *bytes, struct kl_block **ret, struct kl_err *err);
+
+/* ---- row_copy_read.c, row_copy_write.c; see row_copy.h ---- */
+/* Returns the checksum of the piece at file offset `at` of the copy with this id. */
+uint64_t kl_cold__piece_checksum(uint64_t id, uint64_t at, struct kl_slice bytes);
+/* Returns the size of the table of a segment's row copy, including its checksum. */
+size_t kl_cold__table_bytes(const struct kl_segment *s);
+/* Inserts a row copy before the footer, if it is worthwhile, and sets *ret_id to its id and *ret_bytes to the size of
+ * the file. Otherwise the file stays the same, and each output is either unchanged or describes that file. */
+enum kl_rc kl_cold__add_row_copy(
+    const struct kl_cold__draft *d, uint64_t *ret_id, uint64_t *ret_bytes, struct kl_err *err);
 
 /* ---- column.c: decoding one column of a row group ---- */
 unsigned kl_cold__physical(struct kl_type t); /* Returns the Parquet physical type that stores a column type. */
@@ -90,12 +135,18 @@ struct kl_cold__column {
 bool kl_cold__read_column(const struct kl_cold__column *c, struct kl_slice pages, struct kl_arena *arena);
 
 /* ---- block.c ---- */
-/* The cache key of a block, which holds the decoded rows of one row group. */
+#define KL_COLD__DIRECTORY (UINT64_MAX - 1)
+#define KL_COLD__HEAD UINT64_MAX
+/* The cache key of a block. */
 struct kl_cold__key {
     uint64_t path[2], checksum, group;
+    /* 0 for a whole row group; in the row copy, the number of a block from 1, KL_COLD__DIRECTORY or KL_COLD__HEAD */
+    uint64_t piece;
 };
 struct kl_block {
-    _Atomic uint32_t refs; /* reference count; the cache holds one reference while the block is cached */
+    _Atomic uint32_t refs;   /* reference count; the cache holds one reference while the block is cached */
+    _Atomic uint32_t misses; /* in a directory of the row copy, the number of uncached reads of its rows */
+    ZSTD_DDict *dictionary;  /* owned; only the head of a row copy has one */
     struct kl_buf rows;
     size_t n_rows;
     struct kl_cold__row_entry {
@@ -105,14 +156,23 @@ struct kl_block {
     struct kl_block *newer, *older; /* LRU list links; these and `key` are protected by the cache's lock */
     struct kl_cold__key key;
 };
+/* Creates an empty block with one reference. */
+struct kl_block *kl_cold__block_new(void);
+/* Frees the unused capacity of a block that has at least one entry, because it can stay in the cache for long. */
+void kl_cold__block_shrink(struct kl_block *b);
+/* Returns the cache key of a whole row group. */
+struct kl_cold__key kl_cold__key_of(const struct kl_segment *s, size_t group);
 /* Initializes an empty block cache that holds at most max_bytes. */
 void kl_cold__cache_init(struct kl_cold__cache *c, size_t max_bytes);
 /* Frees the cache and its blocks, which must have no other references. */
 void kl_cold__cache_deinit(struct kl_cold__cache *c);
 /* Adds a block to the cache, if it fits, and returns it. If another thread has already added the same block, releases
  * `b` and returns a reference to the cached block instead. */
-struct kl_block *kl_cold__cache_put(
-    struct kl_cold__cache *c, const struct kl_segment *s, size_t group, struct kl_block *b);
+struct kl_block *kl_cold__cache_put(struct kl_cold__cache *c, struct kl_cold__key key, struct kl_block *b);
+/* Returns a new reference to a cached block, or NULL. */
+struct kl_block *kl_cold__cache_get(struct kl_cold__cache *c, struct kl_cold__key key);
+/* Returns true if more than a quarter of the cache is free. */
+bool kl_cold__cache_has_space(struct kl_cold__cache *c);
 
 /* ---- thrift.c ---- */
 

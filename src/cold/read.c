@@ -6,9 +6,6 @@
 
 #include <stdlib.h>
 
-/* Memory limit for one decoded row group. When a file is written, `duck/` ends a row group with the row that exceeds 8
- * MiB of long values, and 2,048 rows of 1,024 small columns add 32 MiB. */
-#define BLOCK_BYTES_MAX ((size_t)128 << 20)
 #define ZSTD_CODEC 6
 
 const struct kl_table_version *kl_cold__version(const struct kl_table *t, uint32_t version) {
@@ -144,28 +141,22 @@ static enum kl_rc encode_rows(const struct group_reader *r, struct kl_block *b, 
         KL_TRY(kl_row_encode(&r->version->layout, &head, vals + KL_COLD__FIRST, &b->rows, err));
         b->entries[b->n_rows++] = (struct kl_cold__row_entry){head.seq, b->rows.len};
     }
-    /* shrink the buffer, because a block can stay in the cache for a long time */
-    b->rows.data = kl_xrealloc(b->rows.data, b->rows.len);
-    b->rows.cap = b->rows.len;
+    kl_cold__block_shrink(b);
     return KL_OK;
 }
 
 /* ---- loading a block ---- */
 
-/* Reads a row group from a file into a new block, which the caller releases. */
-static enum kl_rc read_group(const struct kl_table *table, const struct kl_segment *s, const char *file, size_t group,
-    struct kl_block **ret, struct kl_err *err) {
-    struct group_reader r = {.version = kl_cold__version(table, s->schema_version)};
+enum kl_rc kl_cold__decode_group(const struct kl_table *table, const struct kl_segment *s, size_t group,
+    const struct kl_cold__group *bytes, struct kl_block **ret, struct kl_err *err) {
+    struct group_reader r = {.version = kl_cold__version(table, s->schema_version), .group = *bytes};
     if (!r.version) {
         return kl_fail(err, KL_E_CORRUPT, "the archived file uses schema version %u, which the table does not have",
             s->schema_version);
     }
-    KL_TRY(kl_cold__read_group(s, file, group, &r.group, err));
-    struct kl_block *b = kl_xcalloc(1, sizeof(*b));
-    atomic_init(&b->refs, 1);
-    kl_buf_init(&b->rows, BLOCK_BYTES_MAX);
+    struct kl_block *b = kl_cold__block_new();
     r.n_cols = KL_COLD__FIRST + r.version->n_cols;
-    kl_arena_init(&r.arena, BLOCK_BYTES_MAX);
+    kl_arena_init(&r.arena, KL_COLD__BLOCK_BYTES_MAX);
     enum kl_rc rc = read_columns(&r, err);
     rc = rc == KL_OK ? encode_rows(&r, b, err) : rc;
     if (rc == KL_OK && b->entries[b->n_rows - 1].seq != s->group_ends[group]) {
@@ -173,7 +164,6 @@ static enum kl_rc read_group(const struct kl_table *table, const struct kl_segme
     }
     kl_arena_deinit(&r.arena);
     free(r.vals);
-    free(r.group.bytes);
     if (rc != KL_OK) {
         kl_block_release(b);
         return rc;
@@ -184,7 +174,12 @@ static enum kl_rc read_group(const struct kl_table *table, const struct kl_segme
 
 enum kl_rc kl_cold_read_block(const struct kl_table *table, const struct kl_segment *s, const char *file, size_t group,
     struct kl_block **ret, struct kl_err *err) {
-    enum kl_rc rc = read_group(table, s, file, group, ret, err);
+    struct kl_cold__group bytes;
+    enum kl_rc rc = kl_cold__read_group(s, file, group, &bytes, err);
+    if (rc == KL_OK) {
+        rc = kl_cold__decode_group(table, s, group, &bytes, ret, err);
+        free(bytes.bytes);
+    }
     if (rc != KL_OK) {
         kl_err_prefix(err, "segment %s", s->path);
     }
@@ -197,7 +192,7 @@ enum kl_rc kl_cold_block(struct kl_cold *c, const struct kl_table *table, const 
     struct kl_block *b = kl_cold_cached(c, s, group);
     if (!b) {
         KL_TRY(kl_cold_read_block(table, s, file, group, &b, err));
-        b = kl_cold__cache_put(&c->cache, s, group, b);
+        b = kl_cold__cache_put(&c->cache, kl_cold__key_of(s, group), b);
     }
     *ret = b;
     return KL_OK;

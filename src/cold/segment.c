@@ -8,7 +8,7 @@
  *   v number of row groups, and for each:
  *     v highest _seq minus that of the previous group (for the first group, minus the segment's first _seq)
  *     v size of its pages | v size of its footer entry | u64 checksum of both
- *   v size of the footer before the entries | v size after them | u64 0
+ *   v size of the footer before the entries | v size after them | u64 id of the row copy, or 0
  *   v number of columns, and for each:
  *     v column id minus that of the previous column | v nulls
  *     u8 type | u8 scale | u8 bounds (1 min, 2 max) | [min] | [max]

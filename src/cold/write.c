@@ -27,10 +27,11 @@ static const char *plain_path(const struct collector *c) {
     return c->write->key != NULL ? c->memory.path : c->write->file;
 }
 
+/* The row copy, which is added later, about doubles the size of the file. */
 static bool is_full(const struct collector *c) {
     struct stat st;
     return c->write->key != NULL && c->write->may_end_early && c->rows % SIZE_CHECK_ROWS == 0 &&
-           fstat(c->memory.fd, &st) == 0 && (uint64_t)st.st_size >= KL_COLD_ENCRYPTED_BYTES;
+           fstat(c->memory.fd, &st) == 0 && (uint64_t)st.st_size >= KL_COLD_ENCRYPTED_BYTES / 2;
 }
 
 /* ---- input rows ---- */
@@ -174,8 +175,6 @@ static enum kl_rc describe(
     }
     s->first_seq = collector->first_seq;
     s->last_seq = collector->last_seq;
-    s->schema_version = t->version;
-    s->rows = collector->rows;
     s->tombstones = collector->tombstones;
     s->cols = cols;
     s->n_cols = t->n_cols;
@@ -194,7 +193,9 @@ static enum kl_rc write_segment(
     if (collector->rows == 0) {
         return KL_E_END;
     }
-    KL_TRY(kl_cold__seal(plain_path(collector), arena, s, err));
+    s->schema_version = w->table->version;
+    s->rows = collector->rows;
+    KL_TRY(kl_cold__seal(w, plain_path(collector), arena, s, err));
     if (w->key != NULL) {
         KL_TRY(kl_cold__encrypt(&collector->memory, w, arena, s, err));
     }

@@ -1,4 +1,5 @@
 /* Finds a partition's segment records in the KL_CF_SEG column family, and reads the segments' blocks. */
+#include "cold/row_copy.h"
 #include "storage/scan/replicas.h"
 #include "storage/scan/tiers.h"
 #include "storage/shard/owner_key.h"
@@ -7,6 +8,7 @@
 #include <stdlib.h>
 
 #define RECORD_BYTES ((size_t)16 << 20) /* memory limit for the decoded segment records of one partition */
+#define COST_COPY_BLOCK 64              /* cost of reading a block of the row copy, in the unit of KL__COST_BLOCK */
 
 /* ---- finding segments ---- */
 
@@ -149,39 +151,51 @@ enum kl_rc kl__segment_missing(const struct kl_table *t, const struct kl_segment
         t->qualified.ptr, s->path, s->storage_id);
 }
 
-static enum kl_rc read_block(const struct kl__partition *p, const struct kl_segment *s, size_t group,
+/* In a struct kl_cold_row, requests the whole row group. */
+#define ALL_ROWS (-1)
+
+static enum kl_rc read_block(const struct kl__partition *p, const struct kl_segment *s, struct kl_cold_row row,
     struct kl_block **ret, struct kl_err *err) {
+    struct kl_cold *files = p->engine->archive.cold->files;
     char path[KL__SEGMENT_PATH_BYTES];
     enum kl_rc rc = kl__segment_file(p->engine, s, p->until, path, err);
     if (rc == KL_OK) {
-        if (p->reads_once) {
-            rc = kl_cold_read_block(p->table, s, path, group, ret, err);
+        if (row.seq != ALL_ROWS) {
+            rc = kl_cold_copy_block(files, s, path, row, ret, err);
+        } else if (p->reads_once) {
+            rc = kl_cold_read_block(p->table, s, path, row.group, ret, err);
         } else {
-            rc = kl_cold_block(p->engine->archive.cold->files, p->table, s, path, group, ret, err);
+            rc = kl_cold_block(files, p->table, s, path, row.group, ret, err);
         }
         kl__segment_file_done(p->engine, path);
     }
     return rc == KL_E_NOT_FOUND ? kl__segment_missing(p->table, s, err) : rc;
 }
 
-enum kl_rc kl__segment_block(const struct kl__partition *p, const struct kl_segment *s, size_t group,
+/* Gets a block that has the requested rows, from the cache or from the segment's file. */
+static enum kl_rc get_block(const struct kl__partition *p, const struct kl_segment *s, struct kl_cold_row row,
     struct kl_block **ret, struct kl_err *err) {
+    struct kl_cold *files = p->engine->archive.cold->files;
     const struct kl__writer *w = kl__writer_current();
     bool may_block = !p->nonblocking && (p->batch == NULL ? w == NULL || !w->is_on_loop : kl__writer_may_wait(w));
     if (may_block && p->scanned != NULL) {
         kl_map_put(&p->scanned->files, kl_slice_str(s->path), p->scanned);
     }
-    *ret = kl_cold_cached(p->engine->archive.cold->files, s, group);
+    *ret = row.seq == ALL_ROWS ? kl_cold_cached(files, s, row.group) : kl_cold_cached_row(files, s, row);
     if (*ret != NULL) {
         return KL_OK;
     }
     if (!may_block) {
         return kl_fail(err, KL_E_ARCHIVED, "the query needs archived rows that have not been read from storage yet");
     }
+
     KL_TRY(kl_fault_check("segment.read", err));
-    kl__rows_missed(p, KL__COST_BLOCK);
+    if (row.seq != ALL_ROWS && !kl_cold_prefers_copy(files, s, row.group)) {
+        row.seq = ALL_ROWS;
+    }
+    kl__rows_missed(p, row.seq == ALL_ROWS ? KL__COST_BLOCK : COST_COPY_BLOCK);
     if (s->header.len == 0) {
-        return read_block(p, s, group, ret, err);
+        return read_block(p, s, row, ret, err);
     }
 
     struct kl_crypto_key key;
@@ -189,12 +203,17 @@ enum kl_rc kl__segment_block(const struct kl__partition *p, const struct kl_segm
     const struct kl__stored_file file = kl__file_of_segment(s);
     KL_TRY(kl__header_key(p->engine, s->header, &key, err));
     encrypted.key = &key;
-    enum kl_rc rc = read_block(p, &encrypted, group, ret, err);
+    enum kl_rc rc = read_block(p, &encrypted, row, ret, err);
     if (rc == KL_E_CORRUPT && kl__replica_replace(p->engine, &file, p->until)) {
         kl_err_clear(err);
-        rc = read_block(p, &encrypted, group, ret, err);
+        rc = read_block(p, &encrypted, row, ret, err);
     }
     return rc;
+}
+
+enum kl_rc kl__segment_block(const struct kl__partition *p, const struct kl_segment *s, size_t group,
+    struct kl_block **ret, struct kl_err *err) {
+    return get_block(p, s, (struct kl_cold_row){group, ALL_ROWS}, ret, err);
 }
 
 size_t kl__segment_group(const struct kl_segment *s, int64_t seq) {
@@ -219,7 +238,7 @@ enum kl_rc kl__segment_row(const struct kl__partition *p, const struct kl_segmen
     if (group == s->n_groups) {
         return KL_E_NOT_FOUND;
     }
-    KL_TRY(kl__segment_block(p, s, group, &b, err));
+    KL_TRY(get_block(p, s, (struct kl_cold_row){group, seq}, &b, err));
     size_t i = kl_block_find(b, seq);
     if (i < kl_block_rows(b)) {
         *ret = kl_block_row(b, i, &found);

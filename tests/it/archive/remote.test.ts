@@ -33,7 +33,7 @@ interface Backend {
 type Corrupt = (table: string, mode: 'flip' | 'remove') => void;
 
 const flip = (bytes: Buffer) => {
-  bytes[bytes.length >> 1]! ^= 1;
+  bytes[bytes.length >> 2]! ^= 1; // in a row group, because scans do not read the row copy that follows
   return bytes;
 };
 const corruptInDirectory =

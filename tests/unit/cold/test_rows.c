@@ -281,15 +281,14 @@ static size_t group_of(const struct kl_segment *s, uint64_t at) {
         }
         end += s->parts[i].bytes;
     }
-    /* Skip the fixed start of the Parquet footer, and the byte that holds the number of row groups. */
-    end += ends->bytes + 1;
-    for (size_t i = 0; i < s->n_groups; i++) {
-        if (at >= end && at < end + s->parts[i].footer_bytes) {
+    /* The footer entries are located from the end of the file, because a row copy may precede the footer. */
+    end = s->bytes - 8 - ends->footer_bytes;
+    for (size_t i = s->n_groups; i-- > 0;) {
+        if (at < end && at >= end - s->parts[i].footer_bytes) {
             return i;
         }
-        end += s->parts[i].footer_bytes;
+        end -= s->parts[i].footer_bytes;
     }
-    assert_int_equal(end + ends->footer_bytes, s->bytes - 8);
     return s->n_groups;
 }
 

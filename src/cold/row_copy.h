@@ -1,0 +1,41 @@
+/* Reads single archived rows without decoding their row groups (ADR 107).
+ *
+ * A segment file may hold a *row copy* between its last row group and its footer, where Parquet readers ignore it. The
+ * copy has the segment's rows as row bytes, in small blocks that are compressed separately with one dictionary.
+ *
+ *   copy:       table | dictionary | for each row group: its blocks | its directory
+ *   table:      u64 file offset | u32 size, of each row group's directory and then of the dictionary
+ *   dictionary: in ZSTD's format
+ *   directory:  v file offset of the first block | for each block: v its highest _seq minus the previous one | v size
+ *   block:      a ZSTD frame of, for each row: v _seq minus the previous one | v length | row bytes
+ *
+ * Integers are little-endian, and `v` is a LEB128 number. The first _seq of a row group is relative to -1. Each of the
+ * four kinds of *piece* ends with a u64 XXH3 of its other bytes, which its size includes. The seed is the piece's file
+ * offset plus the copy's id, a random number in the segment's record, so a piece of another file is rejected.
+ *
+ * The functions are thread-safe. */
+#ifndef KL_COLD_ROW_COPY_H
+#define KL_COLD_ROW_COPY_H
+
+#include "cold/cold.h"
+
+/* Returns the id of the segment's row copy, or 0 if it has none. */
+static inline uint64_t kl_segment_row_copy(const struct kl_segment *s) { return s->parts[s->n_groups].checksum; }
+
+/* Identifies a row within a segment. */
+struct kl_cold_row {
+    size_t group; /* the first row group that ends at or after `seq` */
+    int64_t seq;
+};
+/* Returns a cached block that has the row if the segment has it, or NULL if no such block is cached. The caller
+ * releases the block. It does no I/O. */
+struct kl_block *kl_cold_cached_row(struct kl_cold *c, const struct kl_segment *s, struct kl_cold_row row);
+/* Returns true if a row that kl_cold_cached_row did not find should be read with kl_cold_copy_block, and false if its
+ * whole row group should be read. Counts the miss. */
+bool kl_cold_prefers_copy(struct kl_cold *c, const struct kl_segment *s, size_t group);
+/* Reads the block of the row copy that has the row if the segment has it, and caches it. The caller releases *ret.
+ * Blocks the thread, and fails like kl_cold_block. */
+enum kl_rc kl_cold_copy_block(struct kl_cold *c, const struct kl_segment *s, const char *file, struct kl_cold_row row,
+    struct kl_block **ret, struct kl_err *err);
+
+#endif
