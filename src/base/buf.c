@@ -6,6 +6,7 @@
 #include "base/buf.h"
 #include "base/mem.h"
 
+#include <endian.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -220,7 +221,10 @@ static uint64_t read_be(struct kl_reader *r, size_t n) {
     return v;
 }
 
-uint8_t kl_read_u8(struct kl_reader *r) { return (uint8_t)read_be(r, 1); }
+uint8_t kl_read_u8(struct kl_reader *r) {
+    struct kl_slice s = kl_read_bytes(r, 1);
+    return s.len > 0 ? (uint8_t)s.ptr[0] : 0;
+}
 
 uint16_t kl_read_le16(struct kl_reader *r) { return __builtin_bswap16(kl_read_be16(r)); }
 
@@ -232,7 +236,14 @@ uint16_t kl_read_be16(struct kl_reader *r) { return (uint16_t)read_be(r, 2); }
 
 uint32_t kl_read_be32(struct kl_reader *r) { return (uint32_t)read_be(r, 4); }
 
-uint64_t kl_read_be64(struct kl_reader *r) { return read_be(r, 8); }
+uint64_t kl_read_be64(struct kl_reader *r) {
+    struct kl_slice s = kl_read_bytes(r, sizeof(uint64_t));
+    uint64_t v = 0;
+    if (s.len > 0) {
+        memcpy(&v, s.ptr, sizeof(v));
+    }
+    return be64toh(v);
+}
 
 /* Rejects padded encodings and values that exceed 64 bits, so each number has exactly one valid encoding. */
 uint64_t kl_read_varint(struct kl_reader *r) {
