@@ -7,6 +7,7 @@
 #include "os/memory_file.h"
 #include "os/os.h"
 
+#include <xxhash.h>
 #include <zstd.h>
 
 /* ---- cold.c: a pool of DuckDB instances, each borrowed to write one file ---- */
@@ -114,10 +115,16 @@ enum kl_rc kl_cold__decode_group(const struct kl_table *table, const struct kl_s
     const struct kl_cold__group *bytes, struct kl_block **ret, struct kl_err *err);
 
 /* ---- row_copy_read.c, row_copy_write.c; see row_copy.h ---- */
+#define KL_COLD__CHECKSUM_BYTES 8
+#define KL_COLD__TABLE_ENTRY_BYTES 12
 /* Returns the checksum of the piece at file offset `at` of the copy with this id. */
-uint64_t kl_cold__piece_checksum(uint64_t id, uint64_t at, struct kl_slice bytes);
+static inline uint64_t kl_cold__piece_checksum(uint64_t id, uint64_t at, struct kl_slice bytes) {
+    return XXH3_64bits_withSeed(bytes.ptr, bytes.len, id + at);
+}
 /* Returns the size of the table of a segment's row copy, including its checksum. */
-size_t kl_cold__table_bytes(const struct kl_segment *s);
+static inline size_t kl_cold__table_bytes(const struct kl_segment *s) {
+    return (s->n_groups + 1) * KL_COLD__TABLE_ENTRY_BYTES + KL_COLD__CHECKSUM_BYTES;
+}
 /* Inserts a row copy before the footer, if it is worthwhile, and sets *ret_id to its id and *ret_bytes to the size of
  * the file. Otherwise the file stays the same, and each output is either unchanged or describes that file. */
 enum kl_rc kl_cold__add_row_copy(

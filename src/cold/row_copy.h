@@ -18,6 +18,7 @@
 #define KL_COLD_ROW_COPY_H
 
 #include "cold/cold.h"
+#include "crypto/file.h"
 
 /* Returns the id of the segment's row copy, or 0 if it has none. */
 static inline uint64_t kl_segment_row_copy(const struct kl_segment *s) { return s->parts[s->n_groups].checksum; }
@@ -30,12 +31,22 @@ struct kl_cold_row {
 /* Returns a cached block that has the row if the segment has it, or NULL if no such block is cached. The caller
  * releases the block. It does no I/O. */
 struct kl_block *kl_cold_cached_row(struct kl_cold *c, const struct kl_segment *s, struct kl_cold_row row);
-/* Returns true if a row that kl_cold_cached_row did not find should be read with kl_cold_copy_block, and false if its
- * whole row group should be read. Counts the miss. */
-bool kl_cold_prefers_copy(struct kl_cold *c, const struct kl_segment *s, size_t group);
+/* Counts a row that kl_cold_cached_row did not find. Returns true if it should be read from the row copy, and false if
+ * its whole row group should be read. `may_block` is false if the caller would leave the latter to another thread. */
+bool kl_cold_prefers_copy(struct kl_cold *c, const struct kl_segment *s, size_t group, bool may_block);
+
+/* A segment's file, which stays open between reads. */
+struct kl_cold_file {
+    const char *path;                /* needed, like the segment's key, only if `reader` is NULL */
+    struct kl_crypto_reader *reader; /* set by a successful read, and NULL after a failed one; the caller frees it */
+};
 /* Reads the block of the row copy that has the row if the segment has it, and caches it. The caller releases *ret.
  * Blocks the thread, and fails like kl_cold_block. */
-enum kl_rc kl_cold_copy_block(struct kl_cold *c, const struct kl_segment *s, const char *file, struct kl_cold_row row,
-    struct kl_block **ret, struct kl_err *err);
+enum kl_rc kl_cold_copy_block(struct kl_cold *c, const struct kl_segment *s, struct kl_cold_file *file,
+    struct kl_cold_row row, struct kl_block **ret, struct kl_err *err);
+/* Works like kl_cold_copy_block for a plaintext file, but never waits for a disk. Returns NULL if the path or the bytes
+ * are not in the kernel's caches, if the block is large, and after any error. */
+struct kl_block *kl_cold_try_copy_block(
+    struct kl_cold *c, const struct kl_segment *s, const char *path, struct kl_cold_row row);
 
 #endif

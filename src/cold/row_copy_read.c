@@ -7,21 +7,17 @@
 #include "cold/internal.h"
 #include "cold/row_copy.h"
 
+#include <fcntl.h>
+#include <linux/openat2.h>
 #include <stdlib.h>
-#include <xxhash.h>
+#include <sys/syscall.h>
+#include <sys/uio.h>
+#include <unistd.h>
 
-#define CHECKSUM_BYTES 8
-#define TABLE_ENTRY_BYTES 12
 /* Number of misses in a row group, including their transfers to the query pool, that cost as much as decoding it. */
 #define MISSES_PER_GROUP 16
-
-uint64_t kl_cold__piece_checksum(uint64_t id, uint64_t at, struct kl_slice bytes) {
-    return XXH3_64bits_withSeed(bytes.ptr, bytes.len, id + at);
-}
-
-size_t kl_cold__table_bytes(const struct kl_segment *s) {
-    return (s->n_groups + 1) * TABLE_ENTRY_BYTES + CHECKSUM_BYTES;
-}
+#define NO_WAIT_BYTES                                                                                                  \
+    ((size_t)64 << 10) /* limit of a piece and of a decompressed block for a thread that must not wait */
 
 /* ---- cached blocks ---- */
 
@@ -46,7 +42,7 @@ struct kl_block *kl_cold_cached_row(struct kl_cold *c, const struct kl_segment *
 
 /* A table that fits in the cache gets there much sooner in row groups than in small blocks. Once the cache is nearly
  * full, a row group would evict many rows that were requested for rows that were not. */
-bool kl_cold_prefers_copy(struct kl_cold *c, const struct kl_segment *s, size_t group) {
+bool kl_cold_prefers_copy(struct kl_cold *c, const struct kl_segment *s, size_t group, bool may_block) {
     if (kl_segment_row_copy(s) == 0) {
         return false;
     }
@@ -55,7 +51,10 @@ bool kl_cold_prefers_copy(struct kl_cold *c, const struct kl_segment *s, size_t 
     }
     struct kl_block *directory =
         kl_cold__cache_get(&c->cache, piece_key(kl_cold__key_of(s, group), KL_COLD__DIRECTORY));
-    bool is_frequent = directory != NULL && ++directory->misses % MISSES_PER_GROUP == 0;
+    bool is_frequent = directory != NULL && ++directory->misses >= MISSES_PER_GROUP;
+    if (is_frequent && may_block) {
+        directory->misses = 0; /* the row group may be too large for the cache */
+    }
     kl_block_release(directory);
     return !is_frequent;
 }
@@ -65,8 +64,10 @@ bool kl_cold_prefers_copy(struct kl_cold *c, const struct kl_segment *s, size_t 
 struct reader {
     struct kl_cold__cache *cache;
     const struct kl_segment *segment;
-    struct kl_crypto_reader *file;
-    struct kl_buf piece; /* the piece that was read last, without its checksum */
+    const struct kl_crypto_reader *file; /* NULL if the thread must not wait */
+    int fd;                              /* the file, if the thread must not wait */
+    size_t max_bytes;                    /* limit of a piece and of a decompressed block */
+    struct kl_buf piece;                 /* the piece that was read last, without its checksum */
     struct kl_block *head, *directory, *rows;
 };
 
@@ -77,14 +78,18 @@ static enum kl_rc fail_corrupt(struct kl_err *err) {
 /* Reads and verifies a piece into r->piece. */
 static enum kl_rc read_piece(struct reader *r, uint64_t at, uint64_t bytes, struct kl_err *err) {
     kl_buf_clear(&r->piece);
-    if (bytes < CHECKSUM_BYTES || bytes > r->segment->bytes || !kl_buf_reserve(&r->piece, bytes)) {
+    if (bytes < KL_COLD__CHECKSUM_BYTES || bytes > r->segment->bytes || !kl_buf_reserve(&r->piece, bytes)) {
         return fail_corrupt(err);
     }
-    KL_TRY(kl_cold__read_plain(r->file, at, bytes, r->piece.data, err));
-    r->piece.len = bytes - CHECKSUM_BYTES;
+    if (r->file != NULL) {
+        KL_TRY(kl_cold__read_plain(r->file, at, bytes, r->piece.data, err));
+    } else if (preadv2(r->fd, &(struct iovec){r->piece.data, bytes}, 1, (off_t)at, RWF_NOWAIT) != (ssize_t)bytes) {
+        return KL_E_ARCHIVED;
+    }
+    r->piece.len = bytes - KL_COLD__CHECKSUM_BYTES;
 
     struct kl_reader stored;
-    kl_reader_init(&stored, kl_slice(r->piece.data + r->piece.len, CHECKSUM_BYTES));
+    kl_reader_init(&stored, kl_slice(r->piece.data + r->piece.len, KL_COLD__CHECKSUM_BYTES));
     uint64_t actual = kl_cold__piece_checksum(kl_segment_row_copy(r->segment), at, kl_buf_view(&r->piece));
     return kl_cold__check_sum(actual, kl_read_le64(&stored), err);
 }
@@ -92,7 +97,7 @@ static enum kl_rc read_piece(struct reader *r, uint64_t at, uint64_t bytes, stru
 /* Reads the piece that has position i in the table. */
 static enum kl_rc read_listed_piece(struct reader *r, size_t i, struct kl_err *err) {
     struct kl_reader entry;
-    kl_reader_init(&entry, kl_slice_from(kl_buf_view(&r->head->rows), i * TABLE_ENTRY_BYTES));
+    kl_reader_init(&entry, kl_slice_from(kl_buf_view(&r->head->rows), i * KL_COLD__TABLE_ENTRY_BYTES));
     uint64_t at = kl_read_le64(&entry);
     return read_piece(r, at, kl_read_le32(&entry), err);
 }
@@ -169,7 +174,7 @@ static enum kl_rc load_rows(struct reader *r, size_t i, struct kl_err *err) {
     KL_TRY(read_piece(r, before.end, last.end - before.end, err));
     struct kl_block *b = r->rows = kl_cold__block_new();
     unsigned long long bytes = ZSTD_getFrameContentSize(r->piece.data, r->piece.len);
-    if (bytes == 0 || bytes > KL_COLD__BLOCK_BYTES_MAX) {
+    if (bytes == 0 || bytes > r->max_bytes) {
         return fail_corrupt(err);
     }
     b->rows.data = kl_xmalloc(bytes);
@@ -198,10 +203,8 @@ static enum kl_rc load_rows(struct reader *r, size_t i, struct kl_err *err) {
     return seq == last.seq ? KL_OK : fail_corrupt(err);
 }
 
-static enum kl_rc read_block(
-    struct reader *r, const char *file, struct kl_cold_row row, struct kl_block **ret, struct kl_err *err) {
+static enum kl_rc load_block(struct reader *r, struct kl_cold_row row, struct kl_block **ret, struct kl_err *err) {
     struct kl_cold__key key = kl_cold__key_of(r->segment, row.group);
-    KL_TRY(kl_cold__open(r->segment, file, &r->file, err));
     KL_TRY(load_head(r, key, err));
     KL_TRY(load_directory(r, key, err));
     size_t i = kl_block_find(r->directory, row.seq);
@@ -212,20 +215,49 @@ static enum kl_rc read_block(
     return KL_OK;
 }
 
-enum kl_rc kl_cold_copy_block(struct kl_cold *c, const struct kl_segment *s, const char *file, struct kl_cold_row row,
-    struct kl_block **ret, struct kl_err *err) {
+/* Reads and caches the row's block, and frees everything else that the reader has loaded. */
+static enum kl_rc read_block(struct reader *r, struct kl_cold_row row, struct kl_block **ret, struct kl_err *err) {
+    const struct kl_segment *s = r->segment;
     KL_ASSERT(kl_segment_row_copy(s) != 0 && row.group < s->n_groups);
     KL_ASSERT(row.seq >= 0 && row.seq <= s->group_ends[row.group]);
-    struct reader r = {.cache = &c->cache, .segment = s};
-    kl_buf_init(&r.piece, 2 * KL_COLD__BLOCK_BYTES_MAX);
-    enum kl_rc rc = read_block(&r, file, row, ret, err);
-    kl_block_release(r.head);
-    kl_block_release(r.directory);
-    kl_block_release(r.rows);
-    kl_buf_deinit(&r.piece);
-    kl_crypto_reader_free(r.file);
+    kl_buf_init(&r->piece, r->max_bytes);
+    enum kl_rc rc = load_block(r, row, ret, err);
+    kl_block_release(r->head);
+    kl_block_release(r->directory);
+    kl_block_release(r->rows);
+    kl_buf_deinit(&r->piece);
+    return rc;
+}
+
+enum kl_rc kl_cold_copy_block(struct kl_cold *c, const struct kl_segment *s, struct kl_cold_file *file,
+    struct kl_cold_row row, struct kl_block **ret, struct kl_err *err) {
+    enum kl_rc rc = file->reader == NULL ? kl_cold__open(s, file->path, &file->reader, err) : KL_OK;
+    if (rc == KL_OK) {
+        struct reader r = {
+            .cache = &c->cache, .segment = s, .file = file->reader, .max_bytes = KL_COLD__BLOCK_BYTES_MAX};
+        rc = read_block(&r, row, ret, err);
+    }
     if (rc != KL_OK) {
+        kl_crypto_reader_free(file->reader);
+        file->reader = NULL;
         kl_err_prefix(err, "segment %s", s->path);
     }
     return rc;
+}
+
+/* RESOLVE_CACHED needs Linux 5.12, and RWF_NOWAIT needs support from the file system. Without them, the calls fail.
+ * O_NOATIME avoids a write to the file system's journal. */
+struct kl_block *kl_cold_try_copy_block(
+    struct kl_cold *c, const struct kl_segment *s, const char *path, struct kl_cold_row row) {
+    KL_ASSERT(s->header.len == 0);
+    const struct open_how how = {.flags = O_RDONLY | O_CLOEXEC | O_NOATIME, .resolve = RESOLVE_CACHED};
+    int fd = (int)syscall(SYS_openat2, AT_FDCWD, path, &how, sizeof(how));
+    if (fd < 0) {
+        return NULL;
+    }
+    struct reader r = {.cache = &c->cache, .segment = s, .fd = fd, .max_bytes = NO_WAIT_BYTES};
+    struct kl_block *b;
+    enum kl_rc rc = read_block(&r, row, &b, NULL);
+    close(fd);
+    return rc == KL_OK ? b : NULL;
 }

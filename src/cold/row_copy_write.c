@@ -11,7 +11,7 @@
 #include <zdict.h>
 
 #define MIN_ROWS 512     /* a smaller segment has no copy, because decoding all of it is cheap */
-#define BLOCK_BYTES 2048 /* a block ends with the row that reaches this size */
+#define BLOCK_BYTES 1024 /* a block ends with the row that reaches this size */
 #define LEVEL 3
 #define SAMPLE_GROUPS 4
 #define SAMPLE_BYTES 256 /* at most this prefix of a row is used for the dictionary */

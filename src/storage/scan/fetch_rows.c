@@ -6,7 +6,7 @@
  *
  * If index keys increase with _seq, consecutive rows are adjacent in the store, and an iterator reaches the next one
  * with a single step. If that fails too often, the fetcher switches to point reads. For archived rows, it keeps the
- * most recently used segment record and block. */
+ * most recently used segment record, file and block. */
 #include "storage/scan/scan_internal.h"
 
 /* The fetcher switches to point reads once failed iterator steps outnumber successful ones by this many. */
@@ -43,6 +43,7 @@ void kl__fetch_close(struct kl__fetch *f) {
     kl_iter_free(f->rows);
     kl__cached_partition_release(f->cached);
     kl_block_release(f->block);
+    kl_crypto_reader_free(f->file.reader);
     kl_arena_deinit(&f->record);
     kl_buf_deinit(&f->bytes);
 }
@@ -138,6 +139,8 @@ static enum kl_rc fetch_stored(struct kl__fetch *f, int64_t seq, struct kl_slice
     f->block = NULL;
     f->cost += KL__COST_GET;
     if (seq < f->segment.first_seq || seq > f->segment.last_seq) {
+        kl_crypto_reader_free(f->file.reader);
+        f->file.reader = NULL;
         kl_arena_reset(&f->record);
         enum kl_rc rc = kl__segment_at(&f->partition, seq, &f->record, &f->segment, err);
         /* Invalidate f->segment: the failed lookup may have stored the segment that follows a gap, and may_match was
@@ -148,7 +151,7 @@ static enum kl_rc fetch_stored(struct kl__fetch *f, int64_t seq, struct kl_slice
         }
         f->may_match = kl__segment_may_match(&f->partition, &f->segment);
     }
-    return f->may_match ? kl__segment_row(&f->partition, &f->segment, seq, &f->block, ret, err) : KL_OK;
+    return f->may_match ? kl__fetch_archived(f, seq, ret, err) : KL_OK;
 }
 
 enum kl_rc kl__fetch_row(struct kl__fetch *f, int64_t seq, struct kl_slice *ret, struct kl_err *err) {

@@ -1,10 +1,11 @@
 /* Finds a partition's segment records in the KL_CF_SEG column family, and reads the segments' blocks. */
-#include "cold/row_copy.h"
 #include "storage/scan/replicas.h"
-#include "storage/scan/tiers.h"
+#include "storage/scan/scan_internal.h"
+#include "storage/scan/storages.h"
 #include "storage/shard/owner_key.h"
 #include "store/recent.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 
 #define RECORD_BYTES ((size_t)16 << 20) /* memory limit for the decoded segment records of one partition */
@@ -151,17 +152,29 @@ enum kl_rc kl__segment_missing(const struct kl_table *t, const struct kl_segment
         t->qualified.ptr, s->path, s->storage_id);
 }
 
-/* In a struct kl_cold_row, requests the whole row group. */
 #define ALL_ROWS (-1)
+struct request {
+    struct kl_cold_row row; /* the _seq ALL_ROWS requests the whole row group */
+    /* Keeps the file open for further rows. If it is NULL, the request is the only one of a lookup. */
+    struct kl_cold_file *file;
+};
 
-static enum kl_rc read_block(const struct kl__partition *p, const struct kl_segment *s, struct kl_cold_row row,
+/* Reads the requested block from the segment's file, which is downloaded first if necessary. */
+static enum kl_rc read_block(const struct kl__partition *p, const struct kl_segment *s, struct request r,
     struct kl_block **ret, struct kl_err *err) {
     struct kl_cold *files = p->engine->archive.cold->files;
+    const struct kl_cold_row row = r.row;
     char path[KL__SEGMENT_PATH_BYTES];
     enum kl_rc rc = kl__segment_file(p->engine, s, p->until, path, err);
     if (rc == KL_OK) {
         if (row.seq != ALL_ROWS) {
-            rc = kl_cold_copy_block(files, s, path, row, ret, err);
+            struct kl_cold_file file = {.path = path};
+            rc = kl_cold_copy_block(files, s, &file, row, ret, err);
+            if (r.file != NULL) {
+                r.file->reader = file.reader;
+            } else {
+                kl_crypto_reader_free(file.reader);
+            }
         } else if (p->reads_once) {
             rc = kl_cold_read_block(p->table, s, path, row.group, ret, err);
         } else {
@@ -172,8 +185,22 @@ static enum kl_rc read_block(const struct kl__partition *p, const struct kl_segm
     return rc == KL_E_NOT_FOUND ? kl__segment_missing(p->table, s, err) : rc;
 }
 
+/* Reads a block of the row copy on an event loop, which is cheaper than moving the statement to the query pool if the
+ * kernel has cached the file. Returns NULL if that is not possible. */
+static struct kl_block *try_block(const struct kl__partition *p, const struct kl_segment *s, struct kl_cold_row row) {
+    struct kl_engine *e = p->engine;
+    char path[KL__SEGMENT_PATH_BYTES];
+    if (s->header.len > 0 || !kl__is_local_directory(e, s->storage_id) ||
+        !kl_cold_prefers_copy(e->archive.cold->files, s, row.group, false)) {
+        return NULL;
+    }
+    kl__rows_missed(p, COST_COPY_BLOCK);
+    snprintf(path, sizeof(path), "%s/%s", e->options.storage_dir, s->path);
+    return kl_cold_try_copy_block(e->archive.cold->files, s, path, row);
+}
+
 /* Gets a block that has the requested rows, from the cache or from the segment's file. */
-static enum kl_rc get_block(const struct kl__partition *p, const struct kl_segment *s, struct kl_cold_row row,
+static enum kl_rc get_block(const struct kl__partition *p, const struct kl_segment *s, struct request r,
     struct kl_block **ret, struct kl_err *err) {
     struct kl_cold *files = p->engine->archive.cold->files;
     const struct kl__writer *w = kl__writer_current();
@@ -181,7 +208,11 @@ static enum kl_rc get_block(const struct kl__partition *p, const struct kl_segme
     if (may_block && p->scanned != NULL) {
         kl_map_put(&p->scanned->files, kl_slice_str(s->path), p->scanned);
     }
-    *ret = row.seq == ALL_ROWS ? kl_cold_cached(files, s, row.group) : kl_cold_cached_row(files, s, row);
+    bool is_row = r.row.seq != ALL_ROWS;
+    *ret = is_row ? kl_cold_cached_row(files, s, r.row) : kl_cold_cached(files, s, r.row.group);
+    if (*ret == NULL && is_row && r.file == NULL && p->nonblocking) { /* many rows would delay the loop too long */
+        *ret = try_block(p, s, r.row);
+    }
     if (*ret != NULL) {
         return KL_OK;
     }
@@ -190,12 +221,16 @@ static enum kl_rc get_block(const struct kl__partition *p, const struct kl_segme
     }
 
     KL_TRY(kl_fault_check("segment.read", err));
-    if (row.seq != ALL_ROWS && !kl_cold_prefers_copy(files, s, row.group)) {
-        row.seq = ALL_ROWS;
+    bool uses_copy = is_row && kl_cold_prefers_copy(files, s, r.row.group, true);
+    r.row.seq = uses_copy ? r.row.seq : ALL_ROWS;
+    kl__rows_missed(p, uses_copy ? COST_COPY_BLOCK : KL__COST_BLOCK);
+    /* After a failure, the file is opened again below, which reports the error or repairs the file. */
+    if (uses_copy && r.file != NULL && r.file->reader != NULL &&
+        kl_cold_copy_block(files, s, r.file, r.row, ret, NULL) == KL_OK) {
+        return KL_OK;
     }
-    kl__rows_missed(p, row.seq == ALL_ROWS ? KL__COST_BLOCK : COST_COPY_BLOCK);
     if (s->header.len == 0) {
-        return read_block(p, s, row, ret, err);
+        return read_block(p, s, r, ret, err);
     }
 
     struct kl_crypto_key key;
@@ -203,17 +238,17 @@ static enum kl_rc get_block(const struct kl__partition *p, const struct kl_segme
     const struct kl__stored_file file = kl__file_of_segment(s);
     KL_TRY(kl__header_key(p->engine, s->header, &key, err));
     encrypted.key = &key;
-    enum kl_rc rc = read_block(p, &encrypted, row, ret, err);
+    enum kl_rc rc = read_block(p, &encrypted, r, ret, err);
     if (rc == KL_E_CORRUPT && kl__replica_replace(p->engine, &file, p->until)) {
         kl_err_clear(err);
-        rc = read_block(p, &encrypted, row, ret, err);
+        rc = read_block(p, &encrypted, r, ret, err);
     }
     return rc;
 }
 
 enum kl_rc kl__segment_block(const struct kl__partition *p, const struct kl_segment *s, size_t group,
     struct kl_block **ret, struct kl_err *err) {
-    return get_block(p, s, (struct kl_cold_row){group, ALL_ROWS}, ret, err);
+    return get_block(p, s, (struct request){.row = {group, ALL_ROWS}}, ret, err);
 }
 
 size_t kl__segment_group(const struct kl_segment *s, int64_t seq) {
@@ -229,16 +264,17 @@ size_t kl__segment_group(const struct kl_segment *s, int64_t seq) {
     return from;
 }
 
-enum kl_rc kl__segment_row(const struct kl__partition *p, const struct kl_segment *s, int64_t seq,
+/* Reads the requested row like kl__segment_row. The request need not have a row group. */
+static enum kl_rc get_row(const struct kl__partition *p, const struct kl_segment *s, struct request r,
     struct kl_block **ret_block, struct kl_slice *ret, struct kl_err *err) {
     struct kl_block *b;
-    int64_t found = 0;
-    size_t group = kl__segment_group(s, seq);
+    int64_t seq = r.row.seq, found = 0;
+    r.row.group = kl__segment_group(s, seq);
     *ret_block = NULL;
-    if (group == s->n_groups) {
+    if (r.row.group == s->n_groups) {
         return KL_E_NOT_FOUND;
     }
-    KL_TRY(get_block(p, s, (struct kl_cold_row){group, seq}, &b, err));
+    KL_TRY(get_block(p, s, r, &b, err));
     size_t i = kl_block_find(b, seq);
     if (i < kl_block_rows(b)) {
         *ret = kl_block_row(b, i, &found);
@@ -249,6 +285,15 @@ enum kl_rc kl__segment_row(const struct kl__partition *p, const struct kl_segmen
     }
     *ret_block = b;
     return KL_OK;
+}
+
+enum kl_rc kl__segment_row(const struct kl__partition *p, const struct kl_segment *s, int64_t seq,
+    struct kl_block **ret_block, struct kl_slice *ret, struct kl_err *err) {
+    return get_row(p, s, (struct request){.row.seq = seq}, ret_block, ret, err);
+}
+
+enum kl_rc kl__fetch_archived(struct kl__fetch *f, int64_t seq, struct kl_slice *ret, struct kl_err *err) {
+    return get_row(&f->partition, &f->segment, (struct request){.row.seq = seq, .file = &f->file}, &f->block, ret, err);
 }
 
 static enum kl_rc find_row(

@@ -37,8 +37,13 @@ static struct kl_cold_row position_of(const struct fixture *f, size_t i) {
 static enum kl_rc check_row(const struct fixture *f, size_t i) {
     const struct kl_cold_row row = position_of(f, i);
     struct kl_block *b = kl_cold_cached_row(f->cold, &f->segment, row);
+    if (b == NULL && seeded_below(2)) {
+        b = kl_cold_try_copy_block(f->cold, &f->segment, f->file, row);
+    }
     if (b == NULL) {
-        KL_TRY(kl_cold_copy_block(f->cold, &f->segment, f->file, row, &b, &world.err));
+        struct kl_cold_file file = {.path = f->file};
+        KL_TRY(kl_cold_copy_block(f->cold, &f->segment, &file, row, &b, &world.err));
+        kl_crypto_reader_free(file.reader);
     }
     struct kl_buf want = {0};
     int64_t seq;
@@ -51,6 +56,7 @@ static enum kl_rc check_row(const struct fixture *f, size_t i) {
     return KL_OK;
 }
 
+/* Reads all rows from the copy, in order and at random, and then from the row groups. */
 static void both_representations_have_every_row_within_the_cache_limit(void **state) {
     const size_t cache_bytes = 200000;
     struct fixture f;
@@ -65,7 +71,7 @@ static void both_representations_have_every_row_within_the_cache_limit(void **st
     assert_in_range(stats.cache_bytes, cache_bytes / 2, cache_bytes);
     assert_true(stats.cache_hits > f.rows.n / 2); /* consecutive rows share a block */
     for (int i = 0; i < 100; i++) {
-        assert_true(kl_cold_prefers_copy(f.cold, &f.segment, 2)); /* the cache is full */
+        assert_true(kl_cold_prefers_copy(f.cold, &f.segment, 2, true)); /* the cache is full */
     }
     check_rows(f.cold, &f.rows, f.table, &f.segment, f.file);
     OK(kl_cold_verify(&f.segment, f.file, &world.err));
@@ -77,18 +83,18 @@ static void a_frequently_read_row_group_is_decoded_if_the_cache_has_space(void *
     size_t misses = 1;
     fixture_init(&f, 64 << 20, 3000, true);
     OK(check_row(&f, 0));
-    while (misses < 100 && kl_cold_prefers_copy(f.cold, &f.segment, 0)) {
+    while (misses < 100 && kl_cold_prefers_copy(f.cold, &f.segment, 0, true)) {
         misses++;
     }
     assert_int_equal(misses, 16);
-    assert_true(kl_cold_prefers_copy(f.cold, &f.segment, 1));
+    assert_true(kl_cold_prefers_copy(f.cold, &f.segment, 1, true));
     fixture_deinit(&f);
 }
 
 static void a_small_segment_has_no_copy(void **state) {
     struct fixture f;
     fixture_init(&f, 0, 511, true);
-    assert_false(kl_cold_prefers_copy(f.cold, &f.segment, 0));
+    assert_false(kl_cold_prefers_copy(f.cold, &f.segment, 0, true));
     fixture_deinit(&f);
 }
 
