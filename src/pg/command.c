@@ -141,31 +141,42 @@ static void complete(struct kl_pg *s, struct kl_pg_result *r) {
     kl_wire__put_complete(s, r->tag);
 }
 
+static enum kl_rc load_next_rows(struct kl_pg *s) {
+    return kl_wire__rows_load(&s->portal->result.rows, s->portal->sent, kl_wire__err(s));
+}
+
 void kl_wire__send_rows(struct kl_pg *s) {
     struct kl_wire__portal *p = s->portal;
-    struct kl_slice rows = kl_buf_view(&p->result.rows);
-    size_t from = p->sent;
-    if (s->rc != KL_OK) { /* a SUBSCRIBE failed while waiting for more rows */
+    struct kl_pg_rows *rows = &p->result.rows;
+    if (s->rc != KL_OK) { /* waiting for more rows has failed */
         p->result.has_rows = false;
         return;
     }
-    if (s->request.request.cancelled && from > 0 && from < rows.len) {
+    if (s->request.request.cancelled && p->sent > 0 && p->sent < rows->n) {
         s->rc = kl_deadline_fail(KL_E_CANCELLED, kl_wire__err(s));
         return;
     }
-    for (; p->sent < rows.len && s->rows_left > 0 && p->sent - from < KL_WIRE__OUTPUT_BYTES; s->rows_left--) {
-        uint32_t length;
-        memcpy(&length, rows.ptr + p->sent + 1, sizeof length);
-        p->sent += 1 + (size_t)__builtin_bswap32(length);
+    if (p->sent < rows->n && s->rows_left > 0 && !kl_wire__rows_has(rows, p->sent)) {
+        kl_wire__push_step(s, kl_wire__send_rows);
+        kl_wire__convert(s, true, load_next_rows);
+        return;
+    }
+
+    /* Consecutive rows are adjacent in the window. */
+    struct kl_slice messages = KL_SLICE_NONE;
+    for (; p->sent < rows->end && s->rows_left > 0 && messages.len < KL_WIRE__OUTPUT_BYTES; s->rows_left--) {
+        struct kl_slice row = kl_wire__rows_get(rows, p->sent++);
+        messages = kl_slice(row.ptr - messages.len, messages.len + row.len);
         s->rows_sent++;
     }
-    if (p->sent > from) {
-        kl_wire__put_large(s, kl_slice(rows.ptr + from, p->sent - from));
+    if (messages.len > 0) {
+        kl_wire__put_large(s, messages);
     }
+
     /* At the Execute row limit, send PortalSuspended even if no rows remain, as PostgreSQL does. */
     if (s->rows_left == 0 && s->unsent.len == 0) {
         kl_wire__put_empty(s, 's');
-    } else if (p->sent < rows.len || s->unsent.len > 0) {
+    } else if (p->sent < rows->n || s->unsent.len > 0) {
         kl_wire__push_step(s, kl_wire__send_rows);
     } else if (p == s->live) {
         kl_wire__push_step(s, kl_wire__send_rows);

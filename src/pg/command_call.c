@@ -278,13 +278,13 @@ static void on_arguments_evaluated(struct kl_pg *s) {
     if (s->rc != KL_OK) {
         return;
     }
-    const struct kl_pg_result *result = &s->helper->result;
-    if (result->rows.len == 0 || kl_wire__row_at(result, 0).len != result->rows.len) {
+    struct kl_pg_rows *rows = &s->helper->result.rows;
+    if (rows->n != 1) {
         /* Only a query that returns exactly one row is supported. */
         fail_unsupported_form(s);
         return;
     }
-    struct kl_slice row = kl_arena_dup(&s->portal->arena, kl_buf_view(&result->rows));
+    struct kl_slice row = kl_arena_dup(&s->portal->arena, kl_wire__rows_get(rows, 0));
     if (row.ptr == NULL) {
         kl_wire__no_memory(s);
         return;

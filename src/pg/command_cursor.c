@@ -7,8 +7,8 @@
 
 #include <stdio.h>
 
-#define STRIDE 64 /* the cursor stores the byte offset of every STRIDE-th row */
-#define STEP_ROWS 1024
+#define STEP_ROWS 1024 /* number of rows that the event loop copies in one step */
+#define POOL_STEPS 16  /* number of such steps that another thread performs at once */
 
 /* ---- DECLARE ---- */
 
@@ -89,44 +89,6 @@ void kl_wire__run_declare(struct kl_wire__parser *w, struct kl_wire__portal *p) 
     }
 }
 
-/* ---- access to rows by number ---- */
-
-static enum kl_rc index_rows(struct kl_pg *s, struct kl_wire__portal *p) {
-    struct kl_wire__cursor *c = &p->cursor;
-    size_t min_row_bytes = 7 + 4 * p->result.n_cols;
-    c->offsets = KL_ARENA_ARRAY(&p->arena, uint32_t, p->result.rows.len / min_row_bytes / STRIDE + 1);
-    if (c->offsets == NULL) {
-        return kl_wire__no_memory(s);
-    }
-    for (size_t at = 0; at < p->result.rows.len; at += kl_wire__row_at(&p->result, at).len, c->n_rows++) {
-        if (c->n_rows % STRIDE == 0) {
-            c->offsets[c->n_rows / STRIDE] = (uint32_t)at;
-        }
-    }
-    return KL_OK;
-}
-
-/* Returns the byte offset at which the first `n` rows of the portal's result end. */
-static size_t offset_after(const struct kl_wire__portal *p, int64_t n) {
-    if (n >= p->cursor.n_rows) {
-        return p->result.rows.len;
-    }
-    size_t at = p->cursor.offsets[n / STRIDE];
-    for (int64_t i = 0; i < n % STRIDE; i++) {
-        at += kl_wire__row_at(&p->result, at).len;
-    }
-    return at;
-}
-
-/* Returns the cursor's current position, including any rows that Execute has sent since the last FETCH. */
-static int64_t position_of(const struct kl_wire__portal *p) {
-    int64_t n = KL_MIN(p->cursor.position, p->cursor.n_rows), sent = 0;
-    for (size_t at = offset_after(p, n); at < p->sent; at += kl_wire__row_at(&p->result, at).len) {
-        sent++;
-    }
-    return p->cursor.position + sent;
-}
-
 /* ---- FETCH and MOVE ---- */
 
 #define ALL (INT64_MAX / 4) /* the count for ALL: larger than any result, but small enough not to overflow */
@@ -136,6 +98,7 @@ struct fetch {
     int64_t count; /* number of rows or target position; negative values count backward */
     struct kl_slice name;
     bool moves_only;
+    bool is_in_pool; /* the current batch is copied on another thread */
     struct kl_wire__portal *cursor;
     int64_t next, left, step; /* the next row to copy, the number of rows left, and the direction (1 or -1) */
 };
@@ -208,7 +171,8 @@ enum kl_rc kl_wire__describe_fetch(struct kl_wire__parser *w, struct kl_arena *a
  * backward. */
 static enum kl_rc move_cursor(struct kl_pg *s, struct fetch *f) {
     struct kl_wire__cursor *c = &f->cursor->cursor;
-    int64_t from = position_of(f->cursor), n = c->n_rows;
+    /* Execute may have sent rows since the last FETCH. */
+    int64_t from = KL_MAX(c->position, (int64_t)f->cursor->sent), n = (int64_t)f->cursor->result.rows.n;
     int64_t to = from + f->count;
     if (f->mode == ABSOLUTE) {
         to = f->count >= 0 ? f->count : n + 1 + f->count;
@@ -226,7 +190,7 @@ static enum kl_rc move_cursor(struct kl_pg *s, struct fetch *f) {
     f->next = f->mode == BY_COUNT && to != from ? from + f->step : to;
     f->left = (to - f->next) * f->step + (to >= 1 && to <= n);
     c->position = to;
-    f->cursor->sent = offset_after(f->cursor, to);
+    f->cursor->sent = (uint64_t)KL_MIN(to, n);
     return KL_OK;
 }
 
@@ -252,25 +216,45 @@ static enum kl_rc begin_fetched(struct kl_pg *s, struct kl_wire__portal *p, cons
     return KL_OK;
 }
 
-/* Copies a bounded batch of rows from the cursor to the FETCH result. */
-static enum kl_rc copy_batch(struct kl_pg *s) {
+/* Returns whether copying the next row of a FETCH reads or writes a temporary file. */
+static bool needs_disk(const struct kl_pg *s) {
+    const struct fetch *f = s->portal->state;
+    return !kl_wire__rows_has(&f->cursor->result.rows, (uint64_t)f->next - 1) ||
+           kl_wire__rows_are_full(&s->portal->result.rows);
+}
+
+/* Copies the next row from the cursor to the FETCH result, and adds its size to *bytes. */
+static enum kl_rc copy_row(struct kl_pg *s, size_t *bytes) {
     struct kl_pg_result *to = &s->portal->result;
     struct fetch *f = s->portal->state;
-    const struct kl_pg_result *from = &f->cursor->result;
-    size_t at = 0, until = to->rows.len + KL_WIRE__OUTPUT_BYTES;
-    for (size_t i = 0; i < STEP_ROWS && f->left > 0 && to->rows.len < until && !kl_wire__has_stopped(s); i++) {
-        at = i == 0 || f->step < 0 ? offset_after(f->cursor, f->next - 1) : at;
-        struct kl_slice row = kl_wire__row_at(from, at);
-        size_t begun = kl_wire__begin_message(&to->rows, 'D');
-        s->rc = kl_wire__put_fields(s, from, row, to->binary, &to->rows);
-        kl_wire__end_message(&to->rows, begun);
-        if (to->rows.failed) {
-            kl_wire__fail(s, "54000", "the fetched rows exceed the memory limit");
-            kl_err_hint(kl_wire__err(s), "Fetch fewer rows at a time.");
+    struct kl_pg_result *from = &f->cursor->result;
+    struct kl_buf *out = &to->rows.window;
+    KL_TRY(kl_wire__rows_load(&from->rows, (uint64_t)f->next - 1, kl_wire__err(s)));
+    KL_TRY(kl_wire__rows_make_space(&to->rows, kl_wire__err(s)));
+
+    struct kl_slice row = kl_wire__rows_get(&from->rows, (uint64_t)f->next - 1);
+    if (to->binary == NULL) {
+        kl_buf_slice(out, row);
+    } else {
+        size_t begun = kl_wire__begin_message(out, 'D');
+        KL_TRY(kl_wire__put_fields(s, from, row, to->binary, out));
+        kl_wire__end_message(out, begun);
+    }
+    *bytes += row.len;
+    f->next += f->step;
+    f->left--;
+    return kl_wire__rows_added(&to->rows, 1, kl_wire__err(s));
+}
+
+/* Copies a bounded batch of rows. On the event loop, it ends before a row that needs the disk. */
+static enum kl_rc copy_batch(struct kl_pg *s) {
+    const struct fetch *f = s->portal->state;
+    size_t steps = f->is_in_pool ? POOL_STEPS : 1, bytes = 0;
+    for (size_t i = 0; i < steps * STEP_ROWS && bytes < steps * KL_WIRE__OUTPUT_BYTES && f->left > 0; i++) {
+        if (kl_wire__has_stopped(s) || (!f->is_in_pool && needs_disk(s))) {
+            break;
         }
-        at += row.len;
-        f->next += f->step;
-        f->left--;
+        KL_TRY(copy_row(s, &bytes));
     }
     return s->rc;
 }
@@ -278,13 +262,14 @@ static enum kl_rc copy_batch(struct kl_pg *s) {
 /* Copies the remaining rows of a FETCH, one batch in each step. */
 static void copy_rows(struct kl_pg *s) {
     const struct kl_pg_result *to = &s->portal->result;
-    const struct fetch *f = s->portal->state;
+    struct fetch *f = s->portal->state;
     if (s->rc == KL_OK && f->left > 0) {
         /* count this batch as 16 requests, so that the session yields to other sessions after a few batches */
         s->requests += 16;
         kl_wire__push_step(s, copy_rows);
-        bool is_slow = to->binary != NULL && kl_wire__has_slow_column(to->cols, to->n_cols, f->cursor->result.rows.len);
-        kl_wire__convert(s, is_slow, copy_batch);
+        size_t bytes = f->cursor->result.rows.window.len;
+        f->is_in_pool = needs_disk(s) || (to->binary != NULL && kl_wire__has_slow_column(to->cols, to->n_cols, bytes));
+        kl_wire__convert(s, f->is_in_pool, copy_batch);
     }
 }
 
@@ -295,8 +280,7 @@ static void fetch_rows(struct kl_pg *s) {
         f->cursor->result.has_rows = false;
         return;
     }
-    s->rc = f->cursor->cursor.offsets == NULL ? index_rows(s, f->cursor) : KL_OK;
-    s->rc = s->rc == KL_OK && !f->moves_only ? begin_fetched(s, p, f->cursor) : s->rc;
+    s->rc = f->moves_only ? KL_OK : begin_fetched(s, p, f->cursor);
     if (s->rc == KL_OK && move_cursor(s, f) == KL_OK) {
         snprintf(p->result.tag, sizeof p->result.tag, "%s %lld", f->moves_only ? "MOVE" : "FETCH", (long long)f->left);
         f->left = f->moves_only ? 0 : f->left;

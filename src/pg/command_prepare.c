@@ -178,7 +178,7 @@ static void run_prepared(struct kl_pg *s, struct kl_slice arguments) {
 
 static void on_arguments_evaluated(struct kl_pg *s) {
     if (!helper_failed(s)) {
-        run_prepared(s, kl_buf_view(&s->helper->result.rows));
+        run_prepared(s, kl_buf_view(&s->helper->result.rows.window));
     }
 }
 

@@ -4,8 +4,8 @@
  * A line can be far longer than its row because of quoting and the NULL option. It is therefore built in a buffer that
  * is charged to the user, in steps of bounded size, and sent when it is complete. Runs on the event loop.
  *
- * A result must fit in memory, so the tables of pg_dump are read in pages, ordered by _seq. Its transaction keeps one
- * snapshot, in which every row therefore belongs to exactly one page. */
+ * The tables of pg_dump are read in pages, ordered by _seq, so that a dump needs no disk space and no long statement.
+ * Its transaction keeps one snapshot, in which every row therefore belongs to exactly one page. */
 #include "copy/copy.h"
 #include "pg/copy.h"
 
@@ -106,8 +106,7 @@ static enum kl_rc begin_line(struct kl_pg *s) {
     if (c->in_header) {
         return KL_OK;
     }
-    struct kl_slice row = kl_wire__row_at(&from->result, from->sent);
-    from->sent += row.len;
+    struct kl_slice row = kl_wire__rows_get(&from->result.rows, from->sent++);
     c->n_rows++;
     kl_wire__read_row(&c->row, row);
     if (c->binary != NULL) {
@@ -118,9 +117,13 @@ static enum kl_rc begin_line(struct kl_pg *s) {
 }
 
 static bool starts_slow_row(const struct kl_pg *s, const struct copy_out *c) {
-    const struct kl_pg_result *r = &s->helper->result;
+    struct kl_pg_result *r = &s->helper->result;
     return c->binary != NULL && !c->in_line &&
-           kl_wire__has_slow_column(r->cols, r->n_cols, kl_wire__row_at(r, s->helper->sent).len);
+           kl_wire__has_slow_column(r->cols, r->n_cols, kl_wire__rows_get(&r->rows, s->helper->sent).len);
+}
+
+static enum kl_rc load_next_rows(struct kl_pg *s) {
+    return kl_wire__rows_load(&s->helper->result.rows, s->helper->sent, kl_wire__err(s));
 }
 
 /* Adds the next part to the current line, and sends the line if it is complete. Returns the number of bytes added. */
@@ -162,7 +165,7 @@ static void end_data(struct kl_pg *s, const struct copy_out *c) {
 }
 
 static bool has_more(const struct kl_pg *s, const struct copy_out *c) {
-    return c->in_line || c->in_header || s->helper->sent < s->helper->result.rows.len;
+    return c->in_line || c->in_header || s->helper->sent < s->helper->result.rows.n;
 }
 
 /* Runs after the query of a page. Hides its last column, which is _seq, and determines the next page. */
@@ -175,18 +178,14 @@ static void finish_page(struct kl_pg *s) {
     KL_ASSERT(r->n_cols > 1);
     r->n_cols--;
 
-    struct kl_slice last = KL_SLICE_NONE;
-    size_t n = 0;
-    for (size_t at = 0; at < r->rows.len; at += last.len, n++) {
-        last = kl_wire__row_at(r, at);
-    }
+    size_t n = r->rows.n;
     if (n == 0 || n < c->page_rows) {
         c->page_rows = 0;
         return;
     }
 
     struct kl_reader row;
-    kl_wire__read_row(&row, last);
+    kl_wire__read_row(&row, kl_wire__rows_get(&r->rows, n - 1));
     for (size_t i = 0; i < r->n_cols; i++) {
         kl_wire__read_field(&row);
     }
@@ -198,13 +197,14 @@ static void finish_page(struct kl_pg *s) {
     /* Grow gradually, because a few rows are a poor sample. */
     size_t bytes = KL_MIN(PAGE_BYTES, s->options.max_result_bytes / 8);
     size_t most = KL_MIN(4 * n, (size_t)PAGE_ROWS_MAX);
-    c->page_rows = KL_MIN(n * bytes / r->rows.len + 1, most);
+    c->page_rows = KL_MIN(n * bytes / r->rows.window.len + 1, most);
 }
 
 /* Starts the query of the next page. */
 static void read_page(struct kl_pg *s, const struct copy_out *c) {
     struct kl_wire__portal *inner = kl_wire__inner_portal(s, KL_S(""), NULL, 0);
     struct kl_buf sql = {0};
+    inner->result.rows.space = NULL;
     kl_buf_printf(&sql, "SELECT %.*s, _seq FROM %.*s WHERE _seq > %lld ORDER BY _seq LIMIT %zu",
         KL_FMT(c->copy->columns), KL_FMT(c->copy->table), (long long)c->last_seq, c->page_rows);
     if (kl_wire__save_text(s, &sql, &inner->arena, &inner->text.sql) == KL_OK) {
@@ -218,6 +218,11 @@ static void send_data(struct kl_pg *s) {
     struct copy_out *c = s->portal->state;
     size_t bytes = 0;
     while (bytes < KL_WIRE__OUTPUT_BYTES && s->unsent.len == 0 && !kl_wire__has_stopped(s) && has_more(s, c)) {
+        if (!c->in_line && !c->in_header && !kl_wire__rows_has(&s->helper->result.rows, s->helper->sent)) {
+            kl_wire__push_step(s, send_data);
+            kl_wire__convert(s, true, load_next_rows);
+            return;
+        }
         if (starts_slow_row(s, c)) {
             kl_wire__push_step(s, send_data);
             kl_wire__convert(s, true, begin_line);
@@ -230,6 +235,8 @@ static void send_data(struct kl_pg *s) {
         return;
     }
     kl_buf_deinit(c->line);
+    kl_wire__rows_clear(&s->helper->result.rows); /* releases the temporary file */
+    s->helper->sent = 0;
     if (s->rc != KL_OK) {
         return;
     }
@@ -249,9 +256,6 @@ static void begin_copy(struct kl_pg *s) {
     struct copy_out *c = s->portal->state;
     const struct kl_pg_result *r = &s->helper->result;
     bool binary = c->copy->format == KL_WIRE__BINARY;
-    if (s->rc == KL_E_TOO_LARGE && r->rows.failed) {
-        kl_err_hint(kl_wire__err(s), "Copy the data in parts, by key range, or to a file with COPY ... TO STORAGE.");
-    }
     if (s->rc == KL_OK && !r->has_rows) {
         kl_wire__fail(s, "0A000", "COPY query must have a RETURNING clause");
     }
@@ -284,7 +288,7 @@ void kl_wire__copy_out(struct kl_pg *s, const struct kl_wire__copy *o) {
         kl_wire__no_memory(s);
         return;
     }
-    *c = (struct copy_out){.copy = o, .null_text = kl_slice_str(o->null_text), .line = &p->result.rows};
+    *c = (struct copy_out){.copy = o, .null_text = kl_slice_str(o->null_text), .line = &p->result.rows.window};
     kl_wire__parser_init(&w, s, o->query);
     kl_wire__push_step(s, begin_copy);
 

@@ -152,7 +152,7 @@ static void add_row(struct kl_pg *s, void *ctx, const struct event *e) {
 static bool load_rows(struct kl_pg *s, struct kl_wire__portal *p) {
     struct kl_slice message =
         kl_wire__has_stopped(s) ? KL_SLICE_NONE : s->options.ops->next_message(s->options.ctx, KL_PG_ROWS);
-    kl_buf_clear(&p->result.rows);
+    kl_wire__rows_clear(&p->result.rows);
     p->sent = 0;
     if (message.len > 0 && !handle_error_message(s, message)) {
         emit_events(s, message, add_row, &p->result.sink);
@@ -198,6 +198,7 @@ void kl_wire__subscribe(struct kl_pg *s, struct kl_wire__portal *p) {
         kl_err_hint(kl_wire__err(s), "Close the portal of the other SUBSCRIBE, or use LISTEN.");
     } else if ((s->rc = sink->begin(sink, event_columns, KL_LEN(event_columns), kl_wire__err(s))) == KL_OK) {
         s->live = p;
+        p->result.rows.space = NULL; /* the event loop appends the rows, and must not wait for the disk */
         sync_with_engine(s, start_rows);
     }
 }

@@ -42,8 +42,7 @@ struct kl_wire__statement {
 /* The cursor state of a portal: the options from DECLARE and the position after the last FETCH. */
 struct kl_wire__cursor {
     bool binary, no_scroll, with_hold;
-    int64_t position, n_rows;
-    uint32_t *offsets; /* byte offsets of every 64th row; NULL until the rows have been counted */
+    int64_t position;
 };
 
 /* A statement with bound parameter values and, once it has run, its result. */
@@ -56,7 +55,7 @@ struct kl_wire__portal {
     size_t n_params;
     bool has_run;
     struct kl_pg_result result;
-    size_t sent;     /* number of bytes of result.rows that have been sent */
+    uint64_t sent;   /* number of rows that have been sent or skipped */
     uint64_t serial; /* value of kl_pg.serial when the portal was opened */
     struct kl_wire__cursor cursor;
     void *state; /* private state that the running command keeps between its asynchronous steps */
@@ -229,8 +228,30 @@ struct kl_slice kl_wire__read_field(struct kl_reader *r);
 /* Fails with SQLSTATE 08P01 if the message was truncated or has unread bytes. */
 enum kl_rc kl_wire__read_end(struct kl_pg *s, const struct kl_reader *r);
 
+/* ==== rows.c: the rows of a result. A function with an `err` may wait for the disk ==== */
+/* Initializes empty rows, which never have more than max_bytes in memory. `space` may be NULL. */
+void kl_wire__rows_init(struct kl_pg_rows *r, size_t max_bytes, struct kl_charge *charge, struct kl_temp_space *space);
+/* Removes all rows, but keeps the window's memory. */
+void kl_wire__rows_clear(struct kl_pg_rows *r);
+/* Frees the rows. */
+void kl_wire__rows_deinit(struct kl_pg_rows *r);
+/* Returns whether the next kl_wire__rows_make_space writes to the file. */
+bool kl_wire__rows_are_full(const struct kl_pg_rows *r);
+/* Moves a full window to the file. The caller then appends messages to r->window, and calls kl_wire__rows_added. */
+enum kl_rc kl_wire__rows_make_space(struct kl_pg_rows *r, struct kl_err *err);
+/* Counts `n` appended rows. Fails if the window could not grow. */
+enum kl_rc kl_wire__rows_added(struct kl_pg_rows *r, uint64_t n, struct kl_err *err);
+/* Returns whether a row is in the window. */
+static inline bool kl_wire__rows_has(const struct kl_pg_rows *r, uint64_t row) {
+    return row >= r->first && row < r->end;
+}
+/* Brings a row into the window if it is not there. No row may be appended afterward. */
+enum kl_rc kl_wire__rows_load(struct kl_pg_rows *r, uint64_t row, struct kl_err *err);
+/* Returns the DataRow message of a row in the window. */
+struct kl_slice kl_wire__rows_get(struct kl_pg_rows *r, uint64_t row);
+
 /* ==== result.c ==== */
-/* Initializes an empty result that allocates from `arena`. The buffer r->rows is cleared and reused. */
+/* Initializes an empty result that allocates from `arena`. r->rows is cleared and reused. */
 void kl_wire__result_init(struct kl_pg_result *r, struct kl_arena *arena);
 
 /* ==== settings.c: the settings that affect the session ==== */
@@ -246,8 +267,8 @@ void kl_wire__report_settings(struct kl_pg *s);
 bool kl_wire__has_slow_param(const struct kl_description *d, size_t bytes);
 /* Returns true if converting `bytes` bytes of rows with these columns can take too long for the session's thread. */
 bool kl_wire__has_slow_column(const struct kl_sink_col *cols, size_t n, size_t bytes);
-/* Runs a conversion, on another thread if `is_slow` is set. The next step finds its result in s->rc. This must be the
- * last call of the current step. */
+/* Runs a conversion or a disk access, on another thread if `is_slow` is set. The next step finds its result in s->rc.
+ * This must be the last call of the current step. */
 void kl_wire__convert(struct kl_pg *s, bool is_slow, kl_wire__conversion *convert);
 
 /* ==== portal.c: prepared statements and portals. Functions that return NULL also set s->rc ==== */
@@ -384,8 +405,6 @@ struct kl_wire__portal *kl_wire__inner_portal(
 void kl_wire__exec_inner(struct kl_pg *s, struct kl_wire__portal *p);
 /* Describes a command's inner query `sql` into st->description, and maps error positions to the client's text. */
 void kl_wire__describe_inner(struct kl_pg *s, struct kl_wire__statement *st, struct kl_slice sql);
-/* Returns the DataRow message that starts at `offset` in the result. */
-struct kl_slice kl_wire__row_at(const struct kl_pg_result *r, size_t offset);
 /* Positions the reader at the first field of a DataRow message, for use with kl_wire__read_field. */
 void kl_wire__read_row(struct kl_reader *r, struct kl_slice row);
 /* Appends the body of a DataRow message to `out`, converting the text fields flagged in `binary` to the binary format.

@@ -87,12 +87,6 @@ void kl_wire__describe_inner(struct kl_pg *s, struct kl_wire__statement *st, str
 
 /* ---- rows ---- */
 
-struct kl_slice kl_wire__row_at(const struct kl_pg_result *r, size_t offset) {
-    uint32_t length;
-    memcpy(&length, r->rows.data + offset + 1, sizeof length);
-    return kl_slice(r->rows.data + offset, 1 + (size_t)__builtin_bswap32(length));
-}
-
 void kl_wire__read_row(struct kl_reader *r, struct kl_slice row) {
     kl_reader_init(r, kl_slice_from(row, 7)); /* skip the message type, the length and the field count */
 }

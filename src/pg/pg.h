@@ -14,10 +14,25 @@
 #include "pg/advisory.h"
 #include "pg/value.h"
 #include "query/request/request.h"
+#include "query/request/temp_file.h"
 #include "storage/jobs/connections.h"
 
 /* ---- requests to the engine ---- */
 #define KL_PG_TAG_MAX 64
+/* The rows of a result, encoded as DataRow messages and numbered from 0 (rows.c). They are appended, and then read.
+ * Large results are stored in a temporary file, in blocks of whole rows, and only one block is in memory. */
+struct kl_pg_rows {
+    struct kl_buf window;        /* the rows in memory: those after the file's last block, or one block of the file */
+    uint64_t n;                  /* number of all rows */
+    uint64_t first, end;         /* numbers of the window's first row, and of the row after its last one */
+    struct kl_temp_space *space; /* NULL if all rows must stay in memory */
+    struct kl_temp_file *file;   /* NULL until the first block is written */
+    struct kl_buf block_ends;    /* for each block, the number of the row after its last one, as uint64_t */
+    struct kl_err *refusal;      /* why the first block could not be written, or NULL; owned */
+    /* Speed up the search for a row in the window. */
+    size_t last_row, last_offset; /* position in the window of the row that was found last */
+    struct kl_buf marks;          /* offsets of every 64th row, as uint32_t; empty until they are needed */
+};
 /* The result of a statement, encoded for sending. The engine writes it, on any thread. */
 struct kl_pg_result {
     struct kl_sink sink;
@@ -29,7 +44,7 @@ struct kl_pg_result {
     const struct kl_sink_col *cols;
     size_t n_cols;
     const bool *binary; /* one flag per column, set for the binary format; NULL if all columns are text */
-    struct kl_buf rows; /* the rows, encoded as DataRow messages */
+    struct kl_pg_rows rows;
     char tag[KL_PG_TAG_MAX];
     struct kl_slice notice; /* text to send as a notice with the result; empty if there is none */
 };
@@ -56,7 +71,12 @@ struct kl_pg_relayed {
 void kl_pg_request_encode(const struct kl_pg_request *r, struct kl_buf *out);
 /* Decodes a forwarded request, whose execution is charged to `budget`. Returns NULL if the input is malformed. The
  * caller frees the result with kl_pg_relayed_free. */
-struct kl_pg_relayed *kl_pg_relayed_decode(struct kl_slice bytes, struct kl_budget *budget, size_t max_result_bytes);
+struct kl_pg_relayed *kl_pg_relayed_decode(
+    struct kl_slice bytes, struct kl_budget *budget, size_t max_result_bytes, struct kl_temp_space *temp_space);
+/* Appends one block of the result's temporary file. The leader sends all blocks before its response. */
+enum kl_rc kl_pg_block_encode(const struct kl_pg_result *r, size_t number, struct kl_buf *out, struct kl_err *err);
+/* Adds the rows that kl_pg_block_encode has appended to the result of the forwarded request. Waits for the disk. */
+enum kl_rc kl_pg_block_decode(struct kl_pg_result *r, struct kl_slice bytes, struct kl_err *err);
 /* Frees a decoded request together with its result. */
 void kl_pg_relayed_free(struct kl_pg_relayed *p);
 /* Appends the serialized outcome of a completed request to `out`, for returning to the node that forwarded it. */
@@ -141,6 +161,7 @@ struct kl_pg_options {
     const struct kl_pg_ops *ops;
     void *ctx;
     struct kl_budget *budget; /* memory budget for messages, statements and results after the login; may be NULL */
+    struct kl_temp_space *temp_space; /* for large results; if NULL, they are limited to max_result_bytes */
     size_t max_message_bytes, max_result_bytes;
     size_t max_params, max_sql_bytes; /* the engine's limits for one statement; 0 means no limit */
     size_t max_param_bytes;           /* the engine's limit for the text of a parameter; 0 means no limit */

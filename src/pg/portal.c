@@ -139,9 +139,9 @@ struct kl_wire__portal *kl_wire__portal_new(struct kl_pg *s) {
     if (p == NULL) {
         p = kl_xcalloc(1, sizeof *p);
         init_arena(s, &p->arena);
-        kl_buf_init(&p->result.rows, s->options.max_result_bytes);
-        p->result.rows.charge = &s->charge;
+        kl_wire__rows_init(&p->result.rows, s->options.max_result_bytes, &s->charge, NULL);
     }
+    p->result.rows.space = s->options.temp_space;
     kl_wire__result_init(&p->result, &p->arena);
     p->serial = ++s->serial;
     return p;
@@ -161,13 +161,14 @@ void kl_wire__portal_free(struct kl_pg *s, struct kl_wire__portal *p) {
     }
     kl_wire__end_live(s, p);
     kl_wire__statement_unref(p->statement);
-    if (s->spare_portal != NULL || p->result.rows.cap > SPARE_BYTES || s->phase != KL_WIRE__READY) {
-        kl_buf_deinit(&p->result.rows);
+    if (s->spare_portal != NULL || p->result.rows.window.cap > SPARE_BYTES || s->phase != KL_WIRE__READY) {
+        kl_wire__rows_deinit(&p->result.rows);
         kl_arena_deinit(&p->arena);
         free(p);
         return;
     }
     kl_arena_reset(&p->arena);
+    kl_wire__rows_clear(&p->result.rows);
     *p = (struct kl_wire__portal){.arena = p->arena, .result.rows = p->result.rows};
     s->spare_portal = p;
 }

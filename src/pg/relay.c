@@ -1,21 +1,23 @@
 /* Serializes requests that are forwarded to the leader of a cluster, and the leader's responses. Integers are
  * little-endian, and `s` is a LEB128 length followed by that many bytes.
  *
- *   request  u8 format 3 | s user | u8 role | s claims | s client ip | s request id | s namespace | u32 connection
+ *   request  u8 format 4 | s user | u8 role | s claims | s client ip | s request id | s namespace | u32 connection
  *            | s database | state | s transaction | s role to act as | u8 flags | i64 timeout
  *            | with HAS_START: i64 start time of the transaction
  *            | s sql | u16 n | values | with DESCRIBES: u16 n, types; else: u8 described, columns, u8 binary per column
- *   response u8 format 3 | error (base/err_codec.h) | s SQLSTATE | s transaction | s namespace
+ *   response u8 format 4 | error (base/err_codec.h) | s SQLSTATE | s transaction | s namespace
  *            | state | s notices (sql/exec/notices.h)
- *            | on success, with DESCRIBES: u16 n, types, columns; else: columns | s tag | s notice | s rows
+ *            | on success, with DESCRIBES: u16 n, types, columns; else: columns | s tag | s notice | rows
+ *   rows     u64 number of the first row | DataRow messages; preceded by their length in a response
  *   state    s settings | u64 temporary namespace | last generated ids: 16 times varint table, column, value
  *            | queried tables: u8 overflowed, u8 n, n times u32 table, u8 over all users
  *   columns  u8 has rows | u16 n | per column: u8 flags, s name, type
  *   type     u8 id | u8 precision | u8 scale | u8 pg | u16 dim
  *   value    u8 type | u8 null | u8 scale | u8 flags | unless null: s bytes, or the 16 bytes of its payload
  *
- * Rows are returned as the DataRow messages that the client will receive. The nodes of a cluster trust each other, so
- * lengths are validated but values are not. */
+ * Rows are returned as the DataRow messages that the client will receive. The response has only the last rows of a
+ * large result, and each earlier block is sent before it. The nodes of a cluster trust each other, so lengths are
+ * validated but values are not. */
 #include "base/err_codec.h"
 #include "pg/internal.h"
 #include "sql/exec/notices.h"
@@ -276,13 +278,14 @@ static void read_described_columns(struct source *from, struct kl_pg_result *r) 
     r->binary = r->described ? binary : NULL;
 }
 
-struct kl_pg_relayed *kl_pg_relayed_decode(struct kl_slice bytes, struct kl_budget *budget, size_t max_result_bytes) {
+struct kl_pg_relayed *kl_pg_relayed_decode(
+    struct kl_slice bytes, struct kl_budget *budget, size_t max_result_bytes, struct kl_temp_space *temp_space) {
     struct kl_pg_relayed *p = kl_xcalloc(1, sizeof *p);
     struct kl_pg_request *r = &p->request;
     struct source from = {.arena = &p->texts};
     kl_arena_init(&p->texts, 2 * bytes.len + ((size_t)16 << 20));
     kl_arena_init(&p->arena, 0);
-    kl_buf_init(&p->result.rows, max_result_bytes);
+    kl_wire__rows_init(&p->result.rows, max_result_bytes, &p->charge, temp_space);
     kl_wire__result_init(&p->result, &p->arena);
     p->connection.settings = kl_settings_new();
     kl_reader_init(&from.reader, bytes);
@@ -299,7 +302,8 @@ struct kl_pg_relayed *kl_pg_relayed_decode(struct kl_slice bytes, struct kl_budg
         return NULL;
     }
     kl_charge_begin(&p->charge, budget, r->request.session.user);
-    r->request.charge = p->arena.charge = p->result.rows.charge = &p->charge;
+    r->request.charge = p->arena.charge = &p->charge;
+    r->request.temp_space = temp_space;
     r->result = &p->result;
     r->result->request = &r->request;
     r->request.parts = &r->part;
@@ -311,7 +315,7 @@ struct kl_pg_relayed *kl_pg_relayed_decode(struct kl_slice bytes, struct kl_budg
 }
 
 void kl_pg_relayed_free(struct kl_pg_relayed *p) {
-    kl_buf_deinit(&p->result.rows);
+    kl_wire__rows_deinit(&p->result.rows);
     kl_arena_deinit(&p->arena);
     kl_charge_end(&p->charge);
     kl_arena_deinit(&p->texts);
@@ -337,30 +341,52 @@ void kl_pg_response_encode(const struct kl_pg_request *r, struct kl_buf *out) {
         put_columns(out, r->result->has_rows, r->result->cols, r->result->n_cols);
         kl_buf_lstr(out, kl_slice_str(r->result->tag));
         kl_buf_lstr(out, r->result->notice);
-        kl_buf_lstr(out, kl_buf_view(&r->result->rows));
+        kl_buf_varint(out, sizeof(uint64_t) + r->result->rows.window.len);
+        kl_buf_le64(out, r->result->rows.first);
+        kl_buf_slice(out, kl_buf_view(&r->result->rows.window));
     }
 }
 
-/* Returns whether `rows` is a sequence of complete messages. The session relies on their length fields when it sends
- * the rows. */
-static bool has_valid_framing(struct kl_slice rows) {
-    struct kl_reader r;
-    for (kl_reader_init(&r, rows); !r.failed && r.ptr != r.end;) {
-        kl_read_u8(&r);
-        kl_read_bytes(&r, (size_t)kl_read_be32(&r) - 4);
-    }
-    return !r.failed;
+enum kl_rc kl_pg_block_encode(const struct kl_pg_result *r, size_t number, struct kl_buf *out, struct kl_err *err) {
+    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf block = {.limit = r->rows.window.limit};
+    const uint64_t *ends = (const void *)r->rows.block_ends.data;
+    KL_TRY(kl_temp_file_read(r->rows.file, number, &block, err));
+    kl_buf_le64(out, number > 0 ? ends[number - 1] : 0);
+    kl_buf_slice(out, kl_buf_view(&block));
+    return out->failed ? kl_fail_memory_limit(err) : KL_OK;
 }
 
-static void read_result(struct source *from, struct kl_pg_result *r) {
+enum kl_rc kl_pg_block_decode(struct kl_pg_result *r, struct kl_slice bytes, struct kl_err *err) {
+    struct kl_reader from;
+    kl_reader_init(&from, bytes);
+    uint64_t first = kl_read_le64(&from), n = 0;
+    if (first == 0) {
+        kl_wire__rows_clear(&r->rows); /* an earlier attempt may have left rows */
+    }
+
+    /* The session relies on the length fields when it sends the rows. */
+    for (; !from.failed && from.ptr != from.end; n++) {
+        kl_read_u8(&from);
+        kl_read_bytes(&from, (size_t)kl_read_be32(&from) - 4);
+    }
+    if (from.failed || first != r->rows.n) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "invalid rows from another node");
+    }
+
+    KL_TRY(kl_wire__rows_make_space(&r->rows, err));
+    kl_buf_slice(&r->rows.window, kl_slice_from(bytes, sizeof first));
+    return kl_wire__rows_added(&r->rows, n, err);
+}
+
+static void read_result(struct source *from, struct kl_pg_request *request) {
+    struct kl_pg_result *r = request->result;
     from->arena = r->arena;
     r->cols = read_columns(from, &r->has_rows, &r->n_cols);
     read_into(from, r->tag, sizeof r->tag);
     r->notice = read_text(from);
-    struct kl_slice rows = kl_read_lstr(&from->reader);
-    kl_buf_clear(&r->rows);
-    kl_buf_slice(&r->rows, rows);
-    from->reader.failed |= r->rows.failed || !has_valid_framing(rows);
+    request->request.rc = kl_pg_block_decode(r, kl_read_lstr(&from->reader), &request->request.err);
+    request->sqlstate[0] = '\0';
+    from->reader.failed |= request->request.rc == KL_E_INVALID_INPUT;
 }
 
 /* Returns a list in the arena, or NULL if that is full. Its entries are validated when they are read. */
@@ -394,7 +420,7 @@ bool kl_pg_response_decode(struct kl_pg_request *r, struct kl_slice bytes) {
         read_types(&from, x->describe);
         x->describe->cols = read_columns(&from, &x->describe->has_rows, &x->describe->n_cols);
     } else if (x->rc == KL_OK) {
-        read_result(&from, r->result);
+        read_result(&from, r);
     }
     return !from.reader.failed && from.reader.ptr == from.reader.end;
 }

@@ -34,6 +34,9 @@ static void on_done(struct kl_exec *x) {
     if (result != NULL) {
         result->request = NULL;
         s->changes += !only_touches_rows(result->tag);
+        if (s->rc != KL_OK) {
+            kl_wire__rows_clear(&result->rows);
+        }
     }
     if (s->rc == KL_OK && !kl_slice_eq(x->session.ns, s->caller.ns)) {
         /* In this protocol, USE is equivalent to SET search_path. */
@@ -77,6 +80,7 @@ static struct kl_pg_request *new_request(struct kl_pg *s, struct kl_slice sql) {
     x->describe = NULL;
     x->feed = NULL;
     x->sink = NULL;
+    x->temp_space = NULL;
     x->arena = &s->arena;
     x->charge = &s->charge;
     x->done = on_done;
@@ -92,6 +96,7 @@ static void submit(struct kl_pg *s, struct kl_pg_result *result) {
     if (result != NULL) {
         result->request = &s->request.request;
         s->request.request.sink = &result->sink;
+        s->request.request.temp_space = result->rows.space;
     }
     s->request.result = result;
     s->requests++;

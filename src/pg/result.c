@@ -1,7 +1,7 @@
 /* The sink that encodes a statement's rows as DataRow messages. It runs on the thread that executes the statement.
  *
- * A result is fully materialized before its first row is sent. A client that reads slowly, or leaves many portals
- * suspended, therefore holds only memory from its user's budget, and never a thread or a snapshot. */
+ * A result is fully materialized before its first row is sent (rows.c). A client that reads slowly, or leaves many
+ * portals suspended, therefore holds only its user's memory and temporary files, and never a thread or a snapshot. */
 #include "pg/internal.h"
 
 static struct kl_pg_result *result_of(struct kl_sink *sink) { return KL_CONTAINER_OF(sink, struct kl_pg_result, sink); }
@@ -10,7 +10,7 @@ static struct kl_pg_result *result_of(struct kl_sink *sink) { return KL_CONTAINE
  * that their number is unchanged. */
 static enum kl_rc begin_rows(struct kl_sink *sink, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct kl_pg_result *r = result_of(sink);
-    kl_buf_clear(&r->rows); /* the statement may be running again with a newer plan */
+    kl_wire__rows_clear(&r->rows); /* the statement may be running again with a newer plan */
     r->time = r->request != NULL ? kl_session_time(&r->request->session) : KL_TIME_DEFAULTS;
     if (r->described) {
         return r->has_rows && n == r->n_cols ? KL_OK : kl_wire__columns_changed(err);
@@ -28,15 +28,19 @@ static enum kl_rc begin_rows(struct kl_sink *sink, const struct kl_sink_col *col
     return KL_OK;
 }
 
-/* Appends one row as a DataRow message. Returns KL_E_TOO_LARGE if the row buffer cannot grow. */
+/* Appends one row as a DataRow message. Fails if neither the memory nor the disk has space for it. */
 static enum kl_rc put_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
     struct kl_pg_result *r = result_of(sink);
-    struct kl_buf *out = &r->rows;
+    struct kl_buf *out = &r->rows.window;
+    KL_TRY(kl_wire__rows_make_space(&r->rows, err));
     size_t row = kl_wire__begin_message(out, 'D');
     kl_buf_be16(out, (uint16_t)r->n_cols);
     for (size_t i = 0; i < r->n_cols && !out->failed; i++) {
         size_t at = out->len;
-        kl_buf_be32(out, UINT32_MAX);
+        if (out->cap - at < sizeof(uint32_t) && !kl_buf_reserve(out, sizeof(uint32_t))) {
+            break;
+        }
+        out->len += sizeof(uint32_t);
         if (!vals[i].null) {
             enum kl_rc rc =
                 kl_pg_write_value(r->time, r->cols[i].type, r->binary != NULL && r->binary[i], &vals[i], out, err);
@@ -44,17 +48,11 @@ static enum kl_rc put_row(struct kl_sink *sink, const struct kl_val *vals, struc
                 return rc;
             }
         }
-        if (!vals[i].null && !out->failed) {
-            uint32_t length = __builtin_bswap32((uint32_t)(out->len - at - 4));
-            memcpy(out->data + at, &length, sizeof length);
-        }
+        uint32_t length = vals[i].null ? UINT32_MAX : __builtin_bswap32((uint32_t)(out->len - at - sizeof length));
+        memcpy(out->data + at, &length, sizeof length);
     }
     kl_wire__end_message(out, row);
-    if (out->failed) {
-        kl_fail(err, KL_E_TOO_LARGE, "the result exceeds the limit of %zu bytes (limits.max_result_bytes)", out->limit);
-        kl_err_hint(err, "Read the result in pages: WHERE id > $1 ORDER BY id LIMIT 10000.");
-        return KL_E_TOO_LARGE;
-    }
+    KL_TRY(kl_wire__rows_added(&r->rows, 1, err));
     if (r->request != NULL) {
         atomic_store_explicit(&r->request->rows_so_far, r->request->rows_so_far + 1, memory_order_relaxed);
     }
@@ -117,5 +115,5 @@ static void on_message(struct kl_sink *sink, uint64_t row_count, struct kl_slice
 
 void kl_wire__result_init(struct kl_pg_result *r, struct kl_arena *arena) {
     *r = (struct kl_pg_result){.sink = {begin_rows, put_row, end_rows, on_message}, .arena = arena, .rows = r->rows};
-    kl_buf_clear(&r->rows);
+    kl_wire__rows_clear(&r->rows);
 }

@@ -175,6 +175,13 @@ static enum kl_rc write_binary_record(struct writer *w, const struct kl_val *rec
 
 enum kl_rc kl_pg_write_value(struct kl_time_settings time, struct kl_type t, bool binary, const struct kl_val *v,
     struct kl_buf *out, struct kl_err *err) {
+    /* The most frequent values need no conversion. */
+    bool is_plain = v->type == KL_T_TEXT || v->type == KL_T_INT || v->type == KL_T_BIGINT || v->type == KL_T_DATETIME;
+    if (is_plain && !binary && v->type == t.id && t.pg == KL_PG_DEFAULT && !kl_type_is_padded(t)) {
+        kl_val_to_text_in(time, v, out);
+        return KL_OK;
+    }
+
     struct writer w = {.time = time, .binary = binary, .out = out, .err = err};
     struct kl_val shown = *v;
     enum kl_rc rc = kl_type_is_padded(t) ? kl_val_pad(t, &w.arena, &shown, err) : KL_OK;

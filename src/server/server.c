@@ -11,6 +11,7 @@
  * Only one process can use a data directory. An advisory lock, which is released when the process exits, enforces
  * this. */
 #include "server/server.h"
+#include "query/request/temp_file.h"
 #include "auth/user_keys.h"
 #include "log/format_record.h"
 #include "oidc/oidc.h"
@@ -363,6 +364,10 @@ static enum kl_rc start_engine(struct kl_server *s, struct kl_err *err) {
         .server_info = kl_server_info_callbacks(s),
     };
     KL_TRY(kl_engine_start(&o, &s->engine, err));
+    s->temp_space = kl_temp_space_new(&(struct kl_temp_space_options){.dir = s->temp_dir,
+        .store = s->store,
+        .encrypts = s->user_keys != NULL,
+        .user_bytes = (uint64_t)c->limits_user_temp_bytes});
     kl_live_attach(s->live, s->engine);
     return kl_server_is_clustered(c) ? kl_server_join(s, err) : KL_OK;
 }
@@ -445,7 +450,8 @@ static enum kl_rc start_net(struct kl_server *s, struct kl_err *err) {
             .max_connections_per_user = (uint32_t)c->postgres_max_connections_per_user,
             .statement_timeout_ms = c->execution_statement_timeout_ms,
             .max_params = (size_t)c->execution_max_parameters,
-            .max_sql_bytes = (size_t)c->limits_max_sql_bytes},
+            .max_sql_bytes = (size_t)c->limits_max_sql_bytes,
+            .temp_space = s->temp_space},
         .strict_ws_origin = c->security_strict_ws_origin_check,
         .cookie_secure = c->auth_cookie_secure,
         .allow_remote_setup = c->auth_allow_remote_setup,
@@ -651,6 +657,7 @@ void kl_server_free(struct kl_server *s) {
     }
     kl_oidc_free(s->oidc);
     kl_net_free(s->net);
+    kl_temp_space_free(s->temp_space);
     if (s->live) {
         kl_live_free(s->live);
     }

@@ -27,6 +27,7 @@ struct kl_server {
     struct kl_snowflake ids;
     struct kl_memory_trimmer *trimmer;
     struct kl_budget *budget;
+    struct kl_temp_space *temp_space;
     struct kl_live *live;
     struct kl_engine *engine;
     struct kl_net *net;

@@ -61,7 +61,7 @@ static void run_engine(struct owner *o, struct kl_pg_request *r) {
 static void finish(struct owner *o, struct kl_pg_request *r) {
     struct kl_buf bytes = {0};
     kl_pg_request_encode(r, &bytes);
-    struct kl_pg_relayed *forwarded = kl_pg_relayed_decode(kl_buf_view(&bytes), NULL, 1 << 16);
+    struct kl_pg_relayed *forwarded = kl_pg_relayed_decode(kl_buf_view(&bytes), NULL, 1 << 16, NULL);
     KL_ASSERT(forwarded != NULL);
     run_engine(o, &forwarded->request);
     kl_buf_clear(&bytes);
@@ -216,7 +216,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
         kl_advisory_free(table);
         kl__locks_free(locks);
     }
-    struct kl_pg_relayed *relayed = kl_pg_relayed_decode(in, NULL, 1 << 16);
+    struct kl_pg_relayed *relayed = kl_pg_relayed_decode(in, NULL, 1 << 16, NULL);
     if (relayed != NULL) {
         (void)kl_pg_response_decode(&relayed->request, in);
         kl_pg_relayed_free(relayed);

@@ -23,6 +23,7 @@ struct kl_net_postgres {
     uint32_t max_connections_per_user; /* 0 means no limit */
     int64_t statement_timeout_ms;      /* like max_params and max_sql_bytes, a copy of the engine's limit */
     size_t max_params, max_sql_bytes;
+    struct kl_temp_space *temp_space; /* for large results; must outlive the server */
 };
 struct kl_net_options {
     struct kl_engine *engine;

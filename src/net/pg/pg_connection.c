@@ -243,6 +243,7 @@ static struct kl_pg *new_session(struct kl_net__pg *c) {
     return kl_pg_new(&(struct kl_pg_options){.ops = &ops,
         .ctx = c,
         .budget = o->budget,
+        .temp_space = o->postgres.temp_space,
         .max_message_bytes = o->max_body_bytes,
         .max_result_bytes = o->max_result_bytes,
         .max_params = o->postgres.max_params,

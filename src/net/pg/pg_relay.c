@@ -6,9 +6,11 @@
  *
  *     loop ─> pool "pg-relay" ════> a thread of the leader ─> one of its loops ─> its engine
  *
- *     postgres/run      u8 checks | the grant: 16 session, u32 epoch | a request encoded by pg/relay.c
+ *     postgres/run      u8 checks | the grant: 16 session, u32 epoch | u64 attempt
+ *                       | a request encoded by pg/relay.c
  *     postgres/route    u64 feed position | as postgres/run; used instead of it with several Raft groups. The response
  *                       ends with u64 feed position
+ *     postgres/rows     u64 attempt | a block of rows: sent by the leader before the response with a large result
  *     postgres/stop     u32 connection: cancels the connection's statement at the leader
  *     postgres/cancel   u32 connection | u32 key: a client's cancel request that arrived at another node */
 #include "cluster/bulk.h"
@@ -24,12 +26,21 @@
 #define MARGIN_MS 30000                   /* added to the statement timeout when waiting for the leader */
 #define UNLIMITED_MS (24 * 3600 * 1000LL) /* time to wait for the leader if the statement has no timeout */
 #define NOTE_MS 2000
+#define BLOCK_MS 30000 /* time limit for sending one block of rows */
 #define RESULT_BYTES (KL_PEER_BODY_MAX - ((size_t)4 << 20))
 
 struct kl_net__pg_relay {
     struct kl_pool *statements, *notes;
-    pthread_mutex_t lock;  /* protects `running` */
+    pthread_mutex_t lock;  /* protects both maps */
+    struct kl_map waiting; /* at the session's node, maps an attempt's id to its struct attempt */
     struct kl_map running; /* at the leader, maps a connection id to its running struct kl_exec */
+};
+
+/* A forwarded statement that is waiting for its response. */
+struct attempt {
+    uint64_t id; /* random, so that a late block of an abandoned attempt is rejected */
+    struct kl_pg_request *request;
+    pthread_mutex_t lock; /* held while a block is added to the result; acquired after the lock of the maps */
 };
 
 static struct kl_cluster *cluster_of(const struct kl_net *n) { return kl_engine_cluster(n->options.engine); }
@@ -75,6 +86,20 @@ static void start_remote_statement(struct kl_task *t) {
     }
 }
 
+/* Sends the blocks of a large result to the session's node, which stores them however slowly its client reads. */
+static enum kl_rc send_blocks(
+    const struct kl_net *n, uint16_t node, uint64_t attempt, const struct kl_pg_result *result, struct kl_err *err) {
+    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf body = {0}, response = {0};
+    for (size_t i = 0; i < kl_temp_file_blocks(result->rows.file); i++) {
+        kl_buf_clear(&body);
+        kl_buf_le64(&body, attempt);
+        KL_TRY(kl_pg_block_encode(result, i, &body, err));
+        const struct kl_peer_request q = {.node = node, .name = "postgres/rows", .body = kl_buf_view(&body)};
+        KL_TRY(kl_net__pg_call_peer(n, q, BLOCK_MS, &response, err));
+    }
+    return KL_OK;
+}
+
 /* Runs a forwarded statement on one of the event loops, and blocks until it has completed. The statement is listed in
  * `running` meanwhile, so that it can be canceled. */
 static void run_on_loop(struct kl_net *n, struct kl_pg_relayed *p) {
@@ -103,16 +128,18 @@ static void run_on_loop(struct kl_net *n, struct kl_pg_relayed *p) {
 /* Decodes and runs a forwarded statement, and encodes its result. The login is checked again, because the forwarding
  * node may not know yet that it was revoked. */
 static enum kl_rc serve_run(
-    struct kl_net *n, struct kl_reader *r, bool is_routed, struct kl_buf *response, struct kl_err *err) {
+    struct kl_net *n, uint16_t from, struct kl_reader *r, bool is_routed, struct kl_buf *response, struct kl_err *err) {
     if (is_routed) { /* as for HTTP, the statement runs even if the wait fails */
         (void)kl__wait_for_feed(n->options.engine, kl_read_le64(r), err);
     }
     bool checks = kl_read_u8(r) != 0;
     struct kl_slice session = kl_read_bytes(r, 16);
     struct kl_grant grant = {.epoch = kl_read_le32(r)};
-    struct kl_pg_relayed *p = r->failed ? NULL
-                                        : kl_pg_relayed_decode(kl_slice(r->ptr, (size_t)(r->end - r->ptr)),
-                                              n->options.budget, KL_MIN(n->options.max_result_bytes, RESULT_BYTES));
+    uint64_t attempt = kl_read_le64(r);
+    struct kl_pg_relayed *p =
+        r->failed ? NULL
+                  : kl_pg_relayed_decode(kl_slice(r->ptr, (size_t)(r->end - r->ptr)), n->options.budget,
+                        KL_MIN(n->options.max_result_bytes, RESULT_BYTES), n->options.postgres.temp_space);
     if (p == NULL) {
         return kl_fail(err, KL_E_INVALID_INPUT, "invalid message from another node");
     }
@@ -124,6 +151,9 @@ static enum kl_rc serve_run(
     } else {
         run_on_loop(n, p);
     }
+    if (x->rc == KL_OK) {
+        x->rc = send_blocks(n, from, attempt, &p->result, &x->err);
+    }
     kl_pg_response_encode(&p->request, response);
     if (is_routed) {
         kl_buf_le64(response, n->options.engine->sharding->feed_position);
@@ -132,14 +162,37 @@ static enum kl_rc serve_run(
     return KL_OK;
 }
 
-/* Handles the peer requests postgres/run, postgres/cancel and postgres/stop. */
+/* Adds a block of rows to the result of a statement that this node has forwarded. */
+static enum kl_rc serve_rows(struct kl_net__pg_relay *state, struct kl_reader *r, struct kl_err *err) {
+    uint64_t id = kl_read_le64(r);
+    pthread_mutex_lock(&state->lock);
+    struct attempt *a = r->failed ? NULL : kl_map_get(&state->waiting, kl_slice(&id, sizeof id));
+    if (a != NULL) {
+        pthread_mutex_lock(&a->lock);
+    }
+    pthread_mutex_unlock(&state->lock);
+    if (a == NULL) {
+        return kl_deadline_fail(KL_E_CANCELLED, err);
+    }
+
+    enum kl_rc rc = a->request->request.cancelled || a->request->result == NULL
+                        ? kl_deadline_fail(KL_E_CANCELLED, err)
+                        : kl_pg_block_decode(a->request->result, kl_slice(r->ptr, (size_t)(r->end - r->ptr)), err);
+    pthread_mutex_unlock(&a->lock);
+    return rc;
+}
+
+/* Handles the peer requests that the top of this file lists. */
 static enum kl_rc serve_request(
     void *ctx, uint16_t from, const char *rest, struct kl_slice payload, struct kl_buf *response, struct kl_err *err) {
     struct kl_net *n = ctx;
     struct kl_reader r;
     kl_reader_init(&r, payload);
     if (strcmp(rest, "run") == 0 || strcmp(rest, "route") == 0) {
-        return serve_run(n, &r, strcmp(rest, "route") == 0, response, err);
+        return serve_run(n, from, &r, strcmp(rest, "route") == 0, response, err);
+    }
+    if (strcmp(rest, "rows") == 0) {
+        return serve_rows(n->relay, &r, err);
     }
     int32_t id = (int32_t)kl_read_le32(&r);
     if (strcmp(rest, "cancel") == 0) {
@@ -247,6 +300,31 @@ static void skip_target(const struct kl_net__pg *c) {
     }
 }
 
+/* Sends a request to the leader, and accepts blocks of rows for the attempt until the call has ended. */
+static enum kl_rc call_leader(
+    struct kl_net__pg *c, uint64_t id, struct kl_peer_request q, struct kl_buf *response, struct kl_err *err) {
+    struct kl_net__pg_relay *state = c->loop->net->relay;
+    struct attempt a = {.id = id, .request = c->request};
+    struct kl_slice key = kl_slice(&a.id, sizeof a.id);
+    pthread_mutex_init(&a.lock, NULL);
+    pthread_mutex_lock(&state->lock);
+    kl_map_put(&state->waiting, key, &a);
+    pthread_mutex_unlock(&state->lock);
+
+    int64_t timeout_ms = c->request->request.timeout_ms;
+    enum kl_rc rc =
+        kl_net__pg_call_peer(c->loop->net, q, timeout_ms > 0 ? timeout_ms + MARGIN_MS : UNLIMITED_MS, response, err);
+
+    /* After a failed call, a block may still be in progress. */
+    pthread_mutex_lock(&state->lock);
+    kl_map_del(&state->waiting, key);
+    pthread_mutex_unlock(&state->lock);
+    pthread_mutex_lock(&a.lock);
+    pthread_mutex_unlock(&a.lock);
+    pthread_mutex_destroy(&a.lock);
+    return rc;
+}
+
 /* Sends the statement to the leader and waits for the result. Runs in the forwarding pool, which owns the request in
  * the meantime, as the engine would. */
 static void forward_statement(struct kl_task *t) {
@@ -263,15 +341,15 @@ static void forward_statement(struct kl_task *t) {
     kl_buf_u8(&payload, !r->rolls_back && c->login->expires_s != INT64_MAX);
     kl_buf_append(&payload, c->login->grant.session, sizeof c->login->grant.session);
     kl_buf_le32(&payload, c->login->grant.epoch);
+    uint64_t attempt = kl_random_u64();
+    kl_buf_le64(&payload, attempt);
     kl_pg_request_encode(r, &payload);
     const struct kl_peer_request q = {
         .node = c->relayed_to, .name = is_routed ? "postgres/route" : "postgres/run", .body = kl_buf_view(&payload)};
     if (payload.failed) {
         r->request.rc =
             kl_fail(&r->request.err, KL_E_TOO_LARGE, "the statement is too large to be forwarded to the leader");
-    } else if (kl_net__pg_call_peer(c->loop->net, q,
-                   r->request.timeout_ms > 0 ? r->request.timeout_ms + MARGIN_MS : UNLIMITED_MS, &response,
-                   &problem) != KL_OK) {
+    } else if (call_leader(c, attempt, q, &response, &problem) != KL_OK) {
         fail_without_response(r, &problem);
         skip_target(c);
     } else if (is_routed ? !decode_routed(c, kl_buf_view(&response))
@@ -333,6 +411,7 @@ void kl_net__pg_relay_free(struct kl_net *n) {
         kl_pool_free(n->relay->statements);
         kl_pool_free(n->relay->notes);
         kl_map_deinit(&n->relay->running);
+        kl_map_deinit(&n->relay->waiting);
         pthread_mutex_destroy(&n->relay->lock);
         free(n->relay);
     }

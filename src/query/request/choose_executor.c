@@ -16,6 +16,7 @@
 #include "auth/directory.h"
 #include "query/request/read_parquet.h"
 #include "query/request/read_join.h"
+#include "query/request/read_sorted.h"
 #include "sql/exec/stages.h"
 #include "storage/index/vector.h"
 #include "txn/txn.h"
@@ -268,14 +269,22 @@ static bool is_duckdb_forced(const struct kl__run *r, const struct kl_plan *p) {
     return p->duck != NULL && (r->engine->options.executor == KL_EXECUTOR_DUCKDB || p->uses & KL_USES_FILES);
 }
 
+/* Files hold neither past nor uncommitted rows, and a native live query tracks the rows that it depends on. */
+static bool should_read_files(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev) {
+    return r->as_of == NULL && r->writer == NULL && r->reads == NULL && has_many_archived(r, p, ev);
+}
+
+bool kl__duckdb_filters_faster(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev) {
+    return p->duck != NULL && p->select->filter != NULL && may_use_duckdb(r) && should_read_files(r, p, ev);
+}
+
 bool kl__starts_in_duckdb(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev) {
     if (p->duck == NULL || !may_use_duckdb(r)) {
         return false;
     }
-    /* Files hold neither past nor uncommitted rows, and a native live query tracks the rows that it depends on. */
-    bool may_read_files = r->as_of == NULL && r->writer == NULL && r->reads == NULL;
+    /* DuckDB needs much more memory for a large sort than a sort in a file does. */
     return is_duckdb_forced(r, p) || kl__groups_budget(r, p, ev) == 0 ||
-           (may_read_files && has_many_archived(r, p, ev));
+           (!kl__sorts_in_file(r, p) && should_read_files(r, p, ev));
 }
 
 /* The number of rows of all users, or of those changed since an AS OF timestamp, cannot be estimated from memory. */

@@ -8,6 +8,7 @@
 #include "query/request/migration.h"
 #include "query/request/read_join.h"
 #include "query/request/read_parquet.h"
+#include "query/request/read_sorted.h"
 #include "query/request/row_limit.h"
 #include "sql/accelerate/accelerate.h"
 #include "sql/exec/reads.h"
@@ -264,8 +265,14 @@ static enum kl_rc run_select(
     struct kl_budget budget = {.limit = r->fallback_cost == 0 ? kl__groups_budget(r, p, &ev) : UINT64_MAX};
     ev.budget = budget.limit != UINT64_MAX ? &budget : NULL;
     bool may_send_early = ev.budget != NULL && p->select->stages != NULL;
-    enum kl_rc rc = may_send_early ? kl__read_groups(r, p->select, src, sink, &ev, err)
-                                   : kl_select_run(p->select, &ev, src, sink, &limits, err);
+    enum kl_rc rc;
+    if (may_send_early) {
+        rc = kl__read_groups(r, p->select, src, sink, &ev, err);
+    } else if (kl__sorts_in_file(r, p)) {
+        rc = kl__read_sorted(r, p, src, sink, &ev, err);
+    } else {
+        rc = kl_select_run(p->select, &ev, src, sink, &limits, err);
+    }
     if (rc == KL_E_COSTLY && budget.limit != UINT64_MAX) {
         r->fallback_cost = budget.spent > budget.limit ? budget.spent : KL__IMMEDIATE_FALLBACK;
     }

@@ -80,6 +80,7 @@ struct kl_result_fields {
     bool has_notice;    /* the message reports more than success, for example that the statement was skipped */
 };
 
+struct kl_temp_space; /* defined in temp_file.c */
 struct kl_exec {
     /* input fields */
     struct kl_session session; /* user, role, actor and namespace; USE changes the namespace for later statements */
@@ -120,7 +121,10 @@ struct kl_exec {
     /* Sets the request's whole response to text that get_response returned for an earlier execution. The text replaces
      * any results that the sink has received. */
     void (*set_response)(struct kl_exec *x, struct kl_slice response);
-    struct kl_sink *sink;     /* receives one result set (begin to end) or one message per statement, in order */
+    struct kl_sink *sink; /* receives one result set (begin to end) or one message per statement, in order */
+    /* Set only if the request is one statement whose result may exceed the memory. The sink must then discard its rows
+     * if the statement fails or calls `begin` again. */
+    struct kl_temp_space *temp_space;
     struct kl_arena *arena;   /* the request's arena, used by whichever thread is running the request */
     struct kl_charge *charge; /* accounts for the request's memory; NULL if it is not accounted for */
     _Atomic bool cancelled;   /* set when the client has disconnected */

@@ -10,7 +10,10 @@ struct kl__buffered_result {
     struct kl__buffered_result *next;
     size_t statement;
     struct kl_slice as_user;
-    struct kl__rows *rows; /* the result's rows, or NULL if the result is a message */
+    struct kl__rows *rows;          /* the result's rows, or NULL if the result is a message or direct */
+    const struct kl_sink_col *cols; /* the columns of a direct result, which are valid while its rows arrive */
+    size_t n_cols;
+    struct kl_val *direct_row; /* space for one row of a direct result; NULL for any other result */
     uint64_t n;
     struct kl_slice message;
     struct kl_result_fields fields;
@@ -33,15 +36,41 @@ static enum kl_rc results_begin(struct kl_sink *s, const struct kl_sink_col *col
     if (r == NULL) {
         return kl_fail_memory_limit(err);
     }
+    if (a->direct != NULL) {
+        r->cols = cols;
+        r->n_cols = n;
+        r->direct_row = KL_ARENA_ARRAY(a->arena, struct kl_val, n + 1);
+        return r->direct_row != NULL ? a->direct->begin(a->direct, cols, n, err) : kl_fail_memory_limit(err);
+    }
     r->rows = kl__rows_new(a->request->charge);
     return r->rows->sink.begin(&r->rows->sink, cols, n, err);
 }
 
+/* Replaces a provisional _seq, which a transaction assigns before its commit. */
+static void replace_seq(struct kl_val *v, const struct kl__workspace *ws) {
+    if (!v->null) {
+        int64_t seq = kl__workspace_seq(ws, v->i);
+        v->null = seq == 0 && v->i != 0;
+        v->i = seq;
+    }
+}
+
+/* Buffers a row of the last result, or passes it on if that result is direct. */
 static enum kl_rc results_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
     const struct kl__results *a = KL_CONTAINER_OF(s, struct kl__results, sink);
-    struct kl__rows *rows =
-        KL_CONTAINER_OF(a->end, struct kl__buffered_result, next)->rows; /* rows of the last result */
-    return rows->sink.row(&rows->sink, vals, err);
+    struct kl__buffered_result *last = KL_CONTAINER_OF(a->end, struct kl__buffered_result, next);
+    if (last->direct_row == NULL) {
+        return last->rows->sink.row(&last->rows->sink, vals, err);
+    }
+
+    for (size_t i = 0; i < last->n_cols; i++) {
+        last->direct_row[i] = vals[i];
+        if (kl_type_is_seq(last->cols[i].type)) {
+            replace_seq(&last->direct_row[i], a->ws);
+        }
+    }
+    last->n++;
+    return a->direct->row(a->direct, last->direct_row, err);
 }
 
 static void results_end(struct kl_sink *s, uint64_t n) { (void)s, (void)n; }
@@ -107,12 +136,7 @@ static void replace_seqs(const struct kl__rows *rows, size_t column, const struc
     struct kl__rows_pos pos = {0};
     const struct kl_val *vals;
     while ((vals = kl__rows_next(rows, &pos)) != NULL) {
-        struct kl_val *v = (struct kl_val *)&vals[column]; /* the buffer owns the rows, so they may be modified */
-        if (!v->null) {
-            int64_t seq = kl__workspace_seq(ws, v->i);
-            v->null = seq == 0 && v->i != 0;
-            v->i = seq;
-        }
+        replace_seq((struct kl_val *)&vals[column], ws); /* the buffer owns the rows, so they may be modified */
     }
 }
 
@@ -138,7 +162,9 @@ enum kl_rc kl__results_send(const struct kl__results *a, const struct kl__worksp
     for (const struct kl__buffered_result *r = a->first; r != NULL; r = r->next) {
         a->request->statement = r->statement;
         a->request->as_user = r->as_user;
-        if (r->rows == NULL) {
+        if (r->direct_row != NULL) {
+            to->end(to, r->n);
+        } else if (r->rows == NULL) {
             a->request->result = r->fields;
             to->message(to, r->n, r->message);
         } else {

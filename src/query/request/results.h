@@ -14,6 +14,9 @@ struct kl__results {
     struct kl_exec *request;
     struct kl_arena *arena;
     struct kl__buffered_result *first, **end;
+    /* If `direct` is set, rows are not buffered but passed to it, and kl__results_send only ends the result. */
+    struct kl_sink *direct;
+    const struct kl__workspace *ws; /* the transaction, if `direct` is set */
 };
 /* Initializes an empty result buffer for the request x. The arena must outlive it. */
 void kl__results_init(struct kl__results *a, struct kl_exec *x, struct kl_arena *arena);

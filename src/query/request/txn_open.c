@@ -203,6 +203,17 @@ enum kl_rc kl__open_step(struct kl__run *r, kl__step_in_open *step, struct kl_er
     }
 }
 
+/* Returns true if the rows of the current statement need no buffer, because the request's sink withholds them itself.
+ * A query on the event loop is short, and must not wait for the sink's temporary file. */
+static bool may_send_directly(const struct kl__run *r) {
+    const struct kl__stmt *s = &r->stmts[r->current];
+    const struct kl_plan *p = s->bound.plan;
+    return r->request->temp_space != NULL && r->n_stmts == 1 && r->do_block == NULL && !r->writer->is_on_loop &&
+           p->kind == KL_PLAN_SELECT && s->bound.explain == KL_EXPLAIN_NONE && !(p->uses & KL_USES_STATEMENTS) &&
+           s->step == NULL && s->n_pieces == 0;
+}
+
+/* Runs the current statement in the workspace. Returns KL_E_STALE_PLAN if it must be bound again. */
 static enum kl_rc run_statement(struct kl__run *r, struct kl__workspace *ws, struct kl_err *err) {
     struct kl__txn *x = r->txn;
     for (size_t i = x->from; i < x->to; i++) {
@@ -213,6 +224,8 @@ static enum kl_rc run_statement(struct kl__run *r, struct kl__workspace *ws, str
         }
     }
     KL_TRY(kl__txn_open_tables(x, err));
+    x->results.direct = may_send_directly(r) ? r->request->sink : NULL;
+    x->results.ws = ws;
     KL_TRY(kl__txn_run(x, r->writer, kl__run_worker(r), err));
     return r->do_block != NULL ? kl__check_assigned_seqs(&r->do_block->frame, kl__results_last_rows(&x->results), err)
                                : KL_OK;

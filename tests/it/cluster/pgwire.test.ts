@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { findLeader, makeLeader, startCluster, untilHealthy } from '../lib/cluster.js';
+import { assertSeries, readIds, resultFiles } from '../lib/large_results.js';
 import { scrape } from '../lib/metrics.js';
 import { eventually } from '../lib/random.js';
 import type { Server } from '../lib/server.js';
@@ -39,6 +40,18 @@ before(async () => {
   await leader.createUser('alice');
 });
 after(() => Promise.all(nodes.map((n) => n.stop())));
+
+test('a forwarded result can exceed the size of a message between nodes', async () => {
+  const wire = await connect(followers[0]);
+  await wire.rows('BEGIN ISOLATION LEVEL REPEATABLE READ'); // such a transaction runs on the leader
+  const { ids, bytes } = await readIds(wire, "SELECT i, repeat('x', 10000) FROM generate_series(1, 7000) g(i)");
+  assertSeries(ids, 7000);
+  assert.ok(bytes > 64 << 20);
+  assert.equal(await leader.root().value('SELECT count(*)::int FROM system.transactions'), 1);
+  await wire.rows('COMMIT');
+  await eventually(async () => assert.deepEqual(nodes.flatMap(resultFiles), []));
+  wire.close();
+});
 
 test('forwarded statements and COPY use the time zone of the session', async () => {
   const wire = await connect(followers[0]);

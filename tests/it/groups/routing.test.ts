@@ -8,6 +8,7 @@ import { CLOSE, Streams } from '../lib/durable.js';
 import { download, reference, sha256, uploadOk } from '../lib/files.js';
 import { type Sharded, startGroups, stopGroups, through } from '../lib/groups.js';
 import type { Client, Reply } from '../lib/http.js';
+import { assertSeries, readIds } from '../lib/large_results.js';
 import { Agent } from '../lib/mcp.js';
 import { eventually } from '../lib/random.js';
 import type { Server } from '../lib/server.js';
@@ -55,6 +56,18 @@ describe('routing between groups', { concurrency: false }, () => {
     assert.equal((await ann.post('/g/0/v1/api/auth/logout', {})).status, 404);
     const forged = await send(ann, { sql: 'SELECT id FROM a.u; SELECT 2' }, '', { 'x-kalam-route': '1 0 1 -1 0 0 a' });
     assert.equal(forged.results.length, 2);
+  });
+
+  test('a large PostgreSQL result arrives from another group', async () => {
+    await zero.root().ok('CREATE USER TABLE a.wide (id INT PRIMARY KEY)');
+    await ann.ok('INSERT INTO a.wide SELECT generate_series(1, 500)');
+    const sql = "SELECT id, repeat('x', 10000) FROM a.wide ORDER BY id";
+    const proxied = await Wire.connect(zero, { user: 'ann' });
+    const relayed = await Wire.connect(zero, { user: 'root', password: zero.rootToken() });
+    assertSeries((await readIds(proxied, sql)).ids, 500);
+    assertSeries((await readIds(relayed, `EXECUTE AS USER 'ann' (${sql})`)).ids, 500);
+    proxied.close();
+    relayed.close();
   });
 
   test('a batch continues in each home without repeating a statement', async () => {

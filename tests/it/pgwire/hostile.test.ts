@@ -95,7 +95,7 @@ test('a session survives randomly corrupted messages', async () => {
 test('results, portals, prepared statements and settings are limited, with a specific error', async () => {
   const wire = await mallory();
   const rows = (n: number) => `SELECT repeat('x', 100000) FROM generate_series(1, ${n})`;
-  await assert.rejects(wire.rows(rows(50)), /54000 .*limits.max_result_bytes/);
+  await assert.rejects(wire.rows(`SELECT repeat('x', ${5 * MIB})`), /54000 .*limits.max_result_bytes/);
   await wire.exec(parse(rows(20), 's'), sync);
   await wire.rows('BEGIN');
   const replies = await wire.exec(

@@ -299,17 +299,13 @@ test('under small limits, COPY uses smaller batches, and fails atomically if a r
   t.after(() => small.stop());
   await small.createUser('admin', 'dba');
   const wire = await Wire.connect(small, { user: 'admin' });
-  const hint = async (...messages: Buffer[]) => {
-    wire.send(...messages);
-    return fieldsOf((await wire.until()).find((m) => m.letter === 'E')!).H;
-  };
   const lines = (from: number, n: number) => Array.from({ length: n }, (_, i) => `${from + i}\t${'x'.repeat(1000)}\n`);
   await wire.rows('CREATE TABLE t (id INT PRIMARY KEY, v TEXT)');
   assert.equal((await wire.exec(...copy('COPY t FROM STDIN', ...lines(0, 100))))[1], 'C COPY 100');
   const endless = Array.from({ length: 100 }, () => 'x'.repeat(65536));
   assert.match((await wire.exec(...copy('COPY t FROM STDIN', ...lines(100, 100), ...endless)))[1], /^E 5/);
   assert.equal(await wire.value('SELECT count(*) FROM t'), '100');
-  assert.match(await hint(query('COPY t TO STDOUT')), /in parts/);
+  assert.equal((await wire.exec('COPY t TO STDOUT')).at(-2), 'C COPY 100');
   wire.close();
 });
 

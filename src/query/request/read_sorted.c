@@ -1,0 +1,343 @@
+/* Implements read_sorted.h (Knuth, The Art of Computer Programming, section 5.4).
+ *
+ * The query runs without its ORDER BY, and returns the sort keys before its outputs. Whenever these rows fill a
+ * buffer, they are sorted and written to a temporary file as one run. A single pass then merges all runs, with one
+ * block of each in memory. Rows with equal keys stay in the order of the source.
+ *
+ * Most rows usually arrive in order, because the default order is that of the primary key. The first run therefore has
+ * its own file, and a row that does not precede the end of that run extends it without being sorted.
+ *
+ * A block is a sequence of rows. A row is its array of struct kl_val, the bytes that they borrow, and padding to the
+ * alignment of a value. Only the process that wrote the file reads it. */
+#include "query/request/read_sorted.h"
+#include "base/steps_scope.h"
+#include "query/request/temp_file.h"
+#include "sql/exec/rows.h"
+#include "txn/txn.h"
+
+#include <stdlib.h>
+
+#define RUN_BYTES ((size_t)7 << 20)    /* with its last row, a run usually fits into a buffer of 8 MiB */
+#define BLOCK_BYTES ((size_t)28 << 10) /* with its last row, a block usually fits into a buffer of 32 KiB */
+#define ROW_BYTES_MAX ((size_t)1 << 30)
+#define SAMPLE_ROWS 2000 /* fewer than a row group has */
+#define SAMPLE_MATCHES (SAMPLE_ROWS / 16)
+
+struct sorted_run {
+    struct kl_temp_file *file;
+    size_t next_block, end_block; /* the blocks that have not been read */
+    struct kl_buf block;
+    size_t offset;      /* start of the next row in `block` */
+    struct kl_val *row; /* the current row, in `block` */
+};
+
+struct file_sort {
+    struct kl_sink sink;
+    struct kl__run *run;
+    const struct kl_select *sel;
+    struct kl_eval *ev;
+    /* The rows that are in no run yet, as one block. Separate allocations for each run would fragment the heap. */
+    struct kl_buf pending;
+    struct kl_order_item *items;
+    size_t n_pending, cap_items;
+    size_t run_bytes;                       /* size of `pending` at which it is written */
+    struct kl_temp_file *first_file, *file; /* for the first run, and for all others */
+    struct sorted_run *runs; /* until the merge, the first one's `block` and `row` are its unwritten end */
+    size_t n_runs, cap_runs;
+    /* A source that counts the first rows of `rows`. */
+    struct kl_source sampler, *rows;
+    uint64_t n_scanned;
+};
+
+bool kl__sorts_in_file(const struct kl__run *r, const struct kl_plan *p) {
+    const struct kl_select *sel = p->select;
+    if (r->request == NULL || r->request->temp_space == NULL || r->on_loop || r->reads != NULL || r->analysis != NULL ||
+        (r->writer != NULL && !kl__writer_may_wait(r->writer))) {
+        return false;
+    }
+    if (sel->n_order == 0 || sel->limit != NULL || sel->offset != NULL || sel->n_locks > 0 || sel->stages != NULL ||
+        p->table == NULL || kl_plan_has_steps(p) || p->uses & KL_USES_FILES) {
+        return false;
+    }
+
+    /* A volatile output must be evaluated once, and after the sort. */
+    for (size_t i = 0; i < sel->n_output; i++) {
+        if (sel->output[i]->flags & KL_EXPR_VOLATILE) {
+            return false;
+        }
+    }
+    return true;
+}
+
+static size_t width_of(const struct file_sort *s) { return s->sel->n_order + s->sel->n_output; }
+
+static size_t padding_after(size_t bytes) { return -bytes % _Alignof(struct kl_val); }
+
+static int compare(const struct file_sort *s, const struct kl_val *a, const struct kl_val *b) {
+    return kl_order_compare(s->sel->order, s->sel->n_order, a, b);
+}
+
+/* ---- rows in memory ---- */
+
+/* Returns the row at *offset in a block, and advances *offset. Its values then borrow from the block. */
+static struct kl_val *decode_row(const struct file_sort *s, const struct kl_buf *block, size_t *offset) {
+    struct kl_val *row = (void *)(block->data + *offset);
+    *offset += width_of(s) * sizeof *row;
+    for (struct kl_val *v = row; v < row + width_of(s); v++) {
+        size_t bytes = kl_val_borrowed(v);
+        if (bytes > 0) {
+            v->s = block->data + *offset;
+            *offset += bytes;
+        }
+    }
+    *offset += padding_after(*offset);
+    return row;
+}
+
+/* Appends a row to a block, and returns the copy, which is valid until the block grows. Returns NULL if it is full. */
+static struct kl_val *encode_row(const struct file_sort *s, const struct kl_val *row, struct kl_buf *block) {
+    size_t width = width_of(s), bytes = width * sizeof *row;
+    for (size_t i = 0; i < width; i++) {
+        bytes += kl_val_borrowed(&row[i]);
+    }
+    if (!kl_buf_reserve(block, bytes + padding_after(bytes))) {
+        return NULL;
+    }
+
+    struct kl_val *copy = memcpy(block->data + block->len, row, width * sizeof *row);
+    char *at = (char *)(copy + width);
+    for (struct kl_val *v = copy; v < copy + width; v++) {
+        size_t n = kl_val_borrowed(v);
+        if (n > 0) {
+            v->s = memcpy(at, v->s, n);
+            at += n;
+        }
+    }
+    memset(at, 0, padding_after(bytes));
+    block->len += bytes + padding_after(bytes);
+    return copy;
+}
+
+/* Sets s->items to the pending rows in sort order. */
+static enum kl_rc sort_pending(struct file_sort *s, struct kl_err *err) {
+    bool is_sorted = true;
+    KL_GROW(s->items, s->cap_items, s->n_pending);
+    for (size_t i = 0, offset = 0; i < s->n_pending; i++) {
+        s->items[i].keys = decode_row(s, &s->pending, &offset);
+        is_sorted = is_sorted && (i == 0 || compare(s, s->items[i - 1].keys, s->items[i].keys) <= 0);
+    }
+    return is_sorted ? KL_OK : kl_order_sort(s->sel->order, s->sel->n_order, s->items, s->n_pending, s->ev->steps, err);
+}
+
+/* ---- writing runs ---- */
+
+static enum kl_rc write_block(struct kl_temp_file *file, struct kl_buf *block, struct kl_err *err) {
+    KL_TRY(kl_temp_file_append(file, kl_buf_view(block), err));
+    kl_buf_clear(block);
+    return KL_OK;
+}
+
+/* Appends a row to a run. The row stays in run->block, and becomes run->row. */
+static enum kl_rc append_row(
+    const struct file_sort *s, struct sorted_run *run, const struct kl_val *row, struct kl_err *err) {
+    if (run->block.len >= BLOCK_BYTES) {
+        KL_TRY(write_block(run->file, &run->block, err));
+    }
+    run->row = encode_row(s, row, &run->block);
+    return run->row != NULL ? KL_OK : kl_fail_memory_limit(err);
+}
+
+/* Writes the pending rows as a run. After an error, they are still pending. */
+static enum kl_rc write_run(struct file_sort *s, struct kl_err *err) {
+    struct kl_charge *charge = s->run->ctx.charge;
+    struct kl_temp_file **file = s->n_runs == 0 ? &s->first_file : &s->file;
+    KL_TRY(sort_pending(s, err));
+    if (*file == NULL) {
+        *file = kl_temp_file_new(s->run->request->temp_space, s->run->request->charge->user, charge);
+    }
+
+    struct sorted_run run = {
+        .file = *file, .next_block = kl_temp_file_blocks(*file), .block = {.limit = ROW_BYTES_MAX, .charge = charge}};
+    enum kl_rc rc = KL_OK;
+    for (size_t i = 0; rc == KL_OK && i < s->n_pending; i++) {
+        rc = append_row(s, &run, s->items[i].keys, err);
+    }
+    if (rc == KL_OK && s->n_runs > 0) {
+        rc = write_block(*file, &run.block, err);
+        kl_buf_deinit(&run.block);
+    }
+    if (rc != KL_OK) {
+        kl_buf_deinit(&run.block);
+        return rc;
+    }
+
+    run.end_block = kl_temp_file_blocks(*file);
+    KL_GROW(s->runs, s->cap_runs, s->n_runs + 1);
+    s->runs[s->n_runs++] = run;
+    s->pending.len = s->n_pending = 0;
+    return KL_OK;
+}
+
+/* Writes all remaining rows, once there is a run. */
+static enum kl_rc finish_runs(struct file_sort *s, struct kl_err *err) {
+    KL_TRY(write_block(s->first_file, &s->runs[0].block, err));
+    s->runs[0].end_block = kl_temp_file_blocks(s->first_file);
+    KL_TRY(s->n_pending > 0 ? write_run(s, err) : KL_OK);
+    kl_buf_deinit(&s->pending);
+    return KL_OK;
+}
+
+static enum kl_rc ignore_columns(struct kl_sink *sink, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
+    return KL_OK;
+}
+
+/* Receives a row of the unsorted query, and adds it to the first run or to the pending rows. */
+static enum kl_rc add_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
+    struct file_sort *s = KL_CONTAINER_OF(sink, struct file_sort, sink);
+    if (s->pending.len >= s->run_bytes) {
+        enum kl_rc rc = write_run(s, err);
+        if (rc == KL_E_DISK_FULL && s->n_runs == 0) { /* the rows may still fit into the user's memory */
+            kl_err_clear(err);
+            s->run_bytes = SIZE_MAX;
+        } else if (rc != KL_OK) {
+            return rc;
+        }
+    }
+
+    /* The sort stays stable, because a row in another run precedes all rows that extend the first one later. */
+    if (s->n_runs > 0 && compare(s, vals, s->runs[0].row) >= 0) {
+        return append_row(s, &s->runs[0], vals, err);
+    }
+    s->n_pending++;
+    return encode_row(s, vals, &s->pending) != NULL ? KL_OK : kl_fail_memory_limit(err);
+}
+
+static void ignore_end(struct kl_sink *sink, uint64_t n_rows) {}
+
+/* Returns the next row of the table, or KL_E_COSTLY if the filter has rejected nearly all of the first rows. */
+static enum kl_rc next_sampled(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
+    struct file_sort *s = KL_CONTAINER_OF(source, struct file_sort, sampler);
+    if (s->n_scanned++ == SAMPLE_ROWS && s->n_runs == 0 && s->n_pending < SAMPLE_MATCHES) {
+        s->run->fallback_cost = KL__IMMEDIATE_FALLBACK;
+        return KL_E_COSTLY;
+    }
+    return s->rows->next(s->rows, row, err);
+}
+
+/* ---- merging runs ---- */
+
+/* Advances run->row. Returns KL_E_END after the last row. */
+static enum kl_rc read_row(const struct file_sort *s, struct sorted_run *run, struct kl_err *err) {
+    if (run->offset == run->block.len) {
+        if (run->next_block == run->end_block) {
+            return KL_E_END;
+        }
+        KL_TRY(kl_deadline_check(&s->run->ctx.until, err));
+        KL_TRY(kl_temp_file_read(run->file, run->next_block++, &run->block, err));
+        run->offset = 0;
+    }
+
+    run->row = decode_row(s, &run->block, &run->offset);
+    return KL_OK;
+}
+
+static bool precedes(const struct file_sort *s, const struct sorted_run *a, const struct sorted_run *b) {
+    int order = compare(s, a->row, b->row);
+    return order != 0 ? order < 0 : a < b;
+}
+
+/* Restores the order of a min-heap of n runs, in which only element i may be too large. */
+static void sift_run(const struct file_sort *s, struct sorted_run **heap, size_t n, size_t i) {
+    struct sorted_run *run = heap[i];
+    for (size_t child; (child = 2 * i + 1) < n; i = child) {
+        child += child + 1 < n && precedes(s, heap[child + 1], heap[child]);
+        if (precedes(s, run, heap[child])) {
+            break;
+        }
+        heap[i] = heap[child];
+    }
+    heap[i] = run;
+}
+
+/* Sends the rows of all runs in order, and counts them in *n_rows. */
+static enum kl_rc merge_runs(struct file_sort *s, struct kl_sink *to, uint64_t *n_rows, struct kl_err *err) {
+    size_t n = s->n_runs;
+    kl_autofree struct sorted_run **heap = kl_xmalloc(n * sizeof *heap);
+    for (size_t i = n; i-- > 0;) {
+        heap[i] = &s->runs[i];
+        KL_TRY(read_row(s, heap[i], err));
+        sift_run(s, heap, n, i);
+    }
+
+    for (; n > 0; ++*n_rows) {
+        KL_TRY(to->row(to, heap[0]->row + s->sel->n_order, err));
+        enum kl_rc rc = read_row(s, heap[0], err);
+        if (rc == KL_E_END) {
+            heap[0] = heap[--n];
+        } else if (rc != KL_OK) {
+            return rc;
+        }
+        sift_run(s, heap, n, 0);
+    }
+    return KL_OK;
+}
+
+/* Sends the result, from memory if no run was written. */
+static enum kl_rc send_sorted(struct file_sort *s, struct kl_sink *to, struct kl_err *err) {
+    uint64_t n_rows = 0;
+    KL_TRY(s->n_runs > 0 ? finish_runs(s, err) : sort_pending(s, err));
+    KL_TRY(to->begin(to, s->sel->cols, s->sel->n_output, err));
+    for (; n_rows < s->n_pending; n_rows++) {
+        if (n_rows % 256 == 0) {
+            KL_TRY(kl_deadline_check(&s->run->ctx.until, err));
+        }
+        KL_TRY(to->row(to, s->items[n_rows].keys + s->sel->n_order, err));
+    }
+    if (s->n_runs > 0) {
+        KL_TRY(merge_runs(s, to, &n_rows, err));
+    }
+    to->end(to, n_rows);
+    return KL_OK;
+}
+
+enum kl_rc kl__read_sorted(struct kl__run *r, const struct kl_plan *p, struct kl_source *rows, struct kl_sink *to,
+    struct kl_eval *ev, struct kl_err *err) {
+    const struct kl_select *sel = p->select;
+    struct file_sort s = {.sink = {ignore_columns, add_row, ignore_end, NULL},
+        .run = r,
+        .sel = sel,
+        .ev = ev,
+        .sampler = {.next = next_sampled},
+        .rows = rows,
+        .pending = {.limit = ROW_BYTES_MAX, .charge = r->ctx.charge},
+        .run_bytes = KL_MIN(RUN_BYTES, kl_charge_limit(r->ctx.charge) / 5)};
+    struct kl_select unsorted = *sel;
+    unsorted.n_order = unsorted.n_order_requested = unsorted.n_presorted = 0;
+    unsorted.n_output = width_of(&s);
+    unsorted.output = KL_ARENA_ARRAY(ev->arena, const struct kl_expr *, unsorted.n_output);
+    if (unsorted.output == NULL) {
+        return kl_fail_memory_limit(err);
+    }
+    for (size_t i = 0; i < unsorted.n_output; i++) {
+        unsorted.output[i] = i < sel->n_order ? sel->order[i].expr : sel->output[i - sel->n_order];
+    }
+
+    if (r->fallback_cost == 0 && kl__duckdb_filters_faster(r, p, ev)) {
+        rows = &s.sampler;
+    }
+    enum kl_rc rc = kl_select_run(&unsorted, ev, rows, &s.sink, &(struct kl_select_limits){.until = r->ctx.until}, err);
+    if (rc == KL_OK) {
+        struct kl_steps *outer = kl_steps_enter(ev->steps);
+        rc = kl_steps_leave(outer, send_sorted(&s, to, err), err);
+    }
+
+    for (size_t i = 0; i < s.n_runs; i++) {
+        kl_buf_deinit(&s.runs[i].block);
+    }
+    free(s.runs);
+    kl_temp_file_free(s.first_file);
+    kl_temp_file_free(s.file);
+    kl_buf_deinit(&s.pending);
+    free(s.items);
+    return rc;
+}

@@ -1,0 +1,206 @@
+// Tests results that exceed the memory limits, and are stored in temporary files.
+import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
+import { after, before, test, type TestContext } from 'node:test';
+import { flush } from '../lib/cold.js';
+import { masterKey } from '../lib/encryption.js';
+import { assertSeries, growthDuring, readIds, resultFiles } from '../lib/large_results.js';
+import { longTest } from '../lib/long.js';
+import { eventually, sleep } from '../lib/random.js';
+import { type Config, Server } from '../lib/server.js';
+import { bind, execute, parse, query, run, sync, Wire } from '../lib/wire.js';
+
+const MIB = 1 << 20;
+const ROWS = 12_000;
+const CANARY = 'qzvxjcanary';
+const LIMITS = { 'limits.max_result_bytes': 4 * MIB, 'limits.user_memory_bytes': 8 * MIB };
+/** Returns a query for about n megabytes. */
+const series = (n: number) => `SELECT i, repeat('${CANARY}', 900) FROM generate_series(1, ${n * 100}) g(i)`;
+const released = (from: Server) => eventually(async () => assert.deepEqual(resultFiles(from), []));
+
+async function start(t: TestContext, config: Config, fault = '') {
+  const own = await Server.start({ config, env: { KALAMDB_FAULT: fault } });
+  t.after(() => own.kill());
+  return own;
+}
+async function logIn(to: Server, user: string, role = 'user') {
+  await to.createUser(user, role);
+  return await Wire.connect(to, { user });
+}
+
+/** Inserts the ids 1 to n, in an order that differs from that of the key. */
+async function fill(to: Wire, table: string, n: number, body: string): Promise<void> {
+  await to.rows(`CREATE TABLE ${table} (id INT PRIMARY KEY, room INT, body TEXT)`);
+  for (let at = 0; at < n; at += 2000) {
+    await to.rows(`INSERT INTO ${table} SELECT i::bigint * 7919 % ${n} + 1, nullif(i % 7, 0), ${body}
+      FROM generate_series(${at}, ${at + 1999}) g(i)`);
+  }
+}
+
+/** The ways to read a whole query. Each returns the ids. */
+const READERS: Record<string, (from: Wire, sql: string) => Promise<number[]>> = {
+  simple: async (from, sql) => (await readIds(from, sql)).ids,
+  extended: async (from, sql) => (await readIds(from, run(sql), sync)).ids,
+  copy: async (from, sql) => (await readIds(from, `COPY (${sql}) TO STDOUT`)).ids,
+  'repeatable read': async (from, sql) =>
+    (await readIds(from, `BEGIN ISOLATION LEVEL REPEATABLE READ; ${sql}; COMMIT`)).ids,
+  portal: async (from, sql) => {
+    await readIds(from, 'BEGIN');
+    await readIds(from, parse(sql), bind([], '', 'p'), sync);
+    return await inPages(from, execute('p', 1700), sync);
+  },
+  cursor: async (from, sql) => {
+    await readIds(from, `BEGIN; DECLARE c NO SCROLL CURSOR FOR ${sql}`);
+    return await inPages(from, query('FETCH 1700 FROM c'));
+  },
+};
+async function inPages(from: Wire, ...next: Buffer[]): Promise<number[]> {
+  const ids: number[] = [];
+  for (let page; (page = (await readIds(from, ...next)).ids).length > 0; ) ids.push(...page);
+  await from.rows('COMMIT');
+  return ids;
+}
+
+let server: Server, wire: Wire;
+before(async () => {
+  server = await Server.start({ config: { ...LIMITS, 'storage.resident_bytes': 0 } });
+  wire = await logIn(server, 'admin', 'dba');
+  for (const table of ['hot', 'cold']) await fill(wire, table, ROWS, 'repeat(md5(i::text), 30)');
+  await flush(server.root(), 'public.cold');
+});
+after(() => server.stop());
+
+test('every kind of read returns a result that exceeds the memory limits', async () => {
+  for (const [i, read] of Object.values(READERS).entries()) {
+    assertSeries(await read(wire, `SELECT * FROM ${i % 2 ? 'hot ORDER BY id' : 'cold'}`), ROWS);
+  }
+  assertSeries((await readIds(wire, "SELECT * FROM cold WHERE body > '0'")).ids, ROWS);
+  assertSeries((await readIds(wire, 'SELECT * FROM cold WHERE id + 0 <= 100')).ids, 100);
+  await released(server);
+  await server.root().fail('SELECT * FROM public.hot', undefined, /max_result_bytes|user_memory_bytes/);
+});
+
+test('a sort in a file agrees with a sort in memory', async () => {
+  const order = 'ORDER BY room DESC NULLS LAST, left(body, 1)'; // has ties, which stay in the order of the table
+  const expected = await wire.rows(`SELECT id, room, left(body, 32) FROM hot WHERE id > 0 ${order} LIMIT ${ROWS}`);
+  assert.deepEqual(
+    await wire.rows(`SELECT id, room, body FROM hot WHERE id > 0 ${order}`),
+    expected.map(([id, room, hash]) => [id, room, hash!.repeat(30)]),
+  );
+});
+
+test('a large result includes the changes of its transaction', async () => {
+  await wire.rows(`BEGIN; INSERT INTO hot VALUES (${ROWS + 1}, 0, '')`);
+  const rows = await wire.rows('SELECT id, _seq, body FROM hot ORDER BY id');
+  assertSeries(
+    rows.map(([id]) => Number(id)),
+    ROWS + 1,
+  );
+  assert.deepEqual([rows[0][1] === null, rows[ROWS][1]], [false, null]);
+  assert.deepEqual(await wire.exec('SELECT body, 1 / (id - 5000) FROM hot ORDER BY id'), ['E 22012', 'Z E']);
+  await wire.rows('ROLLBACK');
+  await released(server);
+});
+
+test('a cursor scrolls through its file', async () => {
+  const fetch = async (direction: string) => (await readIds(wire, `FETCH ${direction} FROM c`)).ids;
+  await wire.rows('DECLARE c SCROLL CURSOR WITH HOLD FOR SELECT * FROM hot ORDER BY id');
+  for (const position of [ROWS, 1, 7000, 6999, 130, ROWS - 1]) {
+    assert.deepEqual(await fetch(`ABSOLUTE ${position}`), [position]);
+  }
+  assertSeries((await fetch('BACKWARD ALL')).reverse(), ROWS - 2);
+  assert.deepEqual((await readIds(wire, execute('c', 3), sync)).ids, [1, 2, 3]);
+  assertSeries([1, 2, 3, ...(await fetch('ALL'))], ROWS);
+  await wire.rows('CLOSE c');
+  await released(server);
+});
+
+test('a client that does not read holds no statement, and does not time out', async () => {
+  const slow = await logIn(server, 'slow');
+  await slow.rows('SET statement_timeout = 1500');
+  slow.socket.pause();
+  const started = Date.now();
+  const reading = readIds(slow, series(30));
+  await eventually(async () => {
+    assert.equal(resultFiles(server).length, 1);
+    assert.equal(await wire.value("SELECT count(*) FROM system.queries WHERE user_id = 'slow'"), '0');
+  });
+  await sleep(Math.max(0, started + 1600 - Date.now()));
+  slow.socket.resume();
+  assertSeries((await reading).ids, 3000);
+  slow.close();
+});
+
+test('the disk limit applies to all files of one user, and to no other user', async (t) => {
+  const own = await start(t, { ...LIMITS, 'limits.user_temp_bytes': 10 * MIB });
+  const [ann, bob] = [await logIn(own, 'ann'), await logIn(own, 'bob')];
+  const second = await Wire.connect(own, { user: 'ann' });
+  await ann.rows(`DECLARE c CURSOR WITH HOLD FOR ${series(7)}`);
+  await assert.rejects(second.rows(series(7)), /54000 .*limits.user_temp_bytes/);
+  assertSeries((await readIds(bob, series(7))).ids, 700);
+  await ann.rows('CLOSE c');
+  assertSeries((await readIds(second, series(7))).ids, 700);
+});
+
+test('if the disk is full, only results that exceed the memory limit fail', async (t) => {
+  const ann = await logIn(await start(t, LIMITS, 'temp.room:1+'), 'ann');
+  await assert.rejects(ann.rows(series(7)), /53100 .*free space/);
+  assertSeries((await readIds(ann, series(3))).ids, 300);
+});
+
+for (const encrypts of [false, true]) {
+  test(`an erasure releases the files, which are ${encrypts ? 'encrypted' : 'plain without a key'}`, async (t) => {
+    const key: Config = encrypts ? { 'encryption.master_key': masterKey('a') } : {};
+    const own = await start(t, { ...key, 'user_management.deletion_grace_period_days': 0 });
+    const holder = await logIn(own, 'ann');
+    await holder.rows(`DECLARE c CURSOR WITH HOLD FOR ${series(3)}`);
+    assertSeries((await readIds(holder, 'FETCH ALL FROM c')).ids, 300);
+    await eventually(async () => assert.equal(resultFiles(own).length, 1));
+    const content = readFileSync(resultFiles(own)[0]);
+    assert.deepEqual([content.length > 2 * MIB, content.includes(CANARY)], [true, !encrypts]);
+
+    const stalled = await Wire.connect(own, { user: 'ann' });
+    stalled.socket.pause();
+    stalled.send(query(series(30)));
+    await eventually(async () => assert.equal(resultFiles(own).length, 2));
+    await own.root().ok('DROP USER ann');
+    await released(own);
+    stalled.close();
+  });
+}
+
+for (const encrypts of [false, true]) {
+  longTest(`1 GB takes 32 MB of memory${encrypts ? ', with encryption' : ''}`, { timeout: 900_000 }, async (t) => {
+    const rows = 250_000;
+    const own = await start(t, {
+      ...(encrypts && { 'encryption.master_key': masterKey('a') }),
+      'storage.resident_bytes': 0,
+      'storage.cold_cache_bytes': 0,
+      'execution.statement_timeout_ms': 0,
+      'execution.transaction_timeout_ms': 0,
+    });
+    const admin = await logIn(own, 'admin', 'dba');
+    await fill(admin, 't', rows, 'repeat(md5(i::text), 128)');
+
+    const excessive: string[] = [];
+    for (const tier of ['hot', 'archived']) {
+      if (tier === 'archived') await flush(own.root(), 'public.t', 300_000);
+      await admin.rows('SELECT max(body) FROM t'); // fills the caches, and loads DuckDB
+      const readers = tier === 'hot' ? ['extended', 'portal', 'repeatable read'] : ['cursor', 'copy'];
+      const reads = [
+        ...(encrypts ? [] : readers).map((reader) => [reader, 'SELECT * FROM t']),
+        ['simple', "SELECT * FROM t WHERE body > '0' ORDER BY id"],
+      ];
+      for (const [reader, sql] of reads) {
+        const growth = await growthDuring(own, async () => {
+          const ids = await READERS[reader](admin, sql);
+          assertSeries(ids, rows);
+        });
+        const line = `${tier}, ${reader}, ${sql}: ${(growth / 1e6).toFixed(1)} MB`;
+        console.log(line);
+        if (growth > 32e6) excessive.push(line);
+      }
+    }
+    assert.deepEqual(excessive, []);
+  });
+}
