@@ -38,7 +38,7 @@ for (const name of names) {
   const targets = await Promise.all([startKalamDB(workload), startPostgres(workload)]);
   for (const target of targets) await workload.run(target, { clients: CLIENTS, seconds }); // warms up the caches
 
-  for (const clients of [CLIENTS, 1]) {
+  for (const clients of workload.clients ?? [CLIENTS, 1]) {
     const measured = targets.map((): Measurement[] => []);
     for (let round = 0; round < rounds; round++) {
       for (const [i, target] of targets.entries()) {
@@ -53,7 +53,8 @@ for (const name of names) {
       cpu_us: Math.round(median(all.map((m) => m.cpu_us))),
     }));
     const target = clients === CLIENTS ? workload.target : undefined;
-    data.results.push({ title: workload.title, clients, target, kalamdb: kalamdb!, postgresql: postgresql! });
+    const { title, cpuTarget: cpu_target } = workload;
+    data.results.push({ title, clients, target, cpu_target, kalamdb: kalamdb!, postgresql: postgresql! });
   }
 
   for (const target of targets) {

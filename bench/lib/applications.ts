@@ -4,9 +4,10 @@ import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { flush } from '../../tests/it/lib/cold.js';
-import { makeTempDir, releaseBinary, Server } from '../../tests/it/lib/server.js';
+import { type Config, makeTempDir, releaseBinary, Server } from '../../tests/it/lib/server.js';
 import { PASSWORD, Wire } from '../../tests/it/lib/wire.js';
 import { GIN_WORKLOADS } from './gin.js';
+import { LARGE_RESULT } from './large_result.js';
 import { type Load, pgbench, pgbenchTables, startPeer } from './pgbench.js';
 
 const FLUSH_ROWS = 10_000; // the default of flush.default_row_limit, which test servers disable
@@ -26,7 +27,13 @@ export interface Target {
 export interface Workload {
   title: string;
   /** The lowest acceptable throughput with many clients, relative to PostgreSQL's. */
-  target: number;
+  target?: number;
+  /** The highest acceptable CPU time, relative to PostgreSQL's. */
+  cpuTarget?: number;
+  /** The numbers of clients, if they differ from the default. */
+  clients?: number[];
+  /** Settings of KalamDB that differ from the defaults. */
+  config?: Config;
   setUp(target: Target): Promise<unknown>;
   /** Returns the transactions per second. */
   run(target: Target, load: Load): Promise<number>;
@@ -173,11 +180,12 @@ export const WORKLOADS: Record<string, Workload> = {
     invariant: ({ isKalamDB }) => (isKalamDB ? `EXECUTE AS ALL USERS (${MESSAGE_COUNTS})` : MESSAGE_COUNTS),
   },
   ...GIN_WORKLOADS,
+  'large-result': LARGE_RESULT,
 };
 
 /** Starts KalamDB with the workload's tables. They are archived now, which would otherwise happen after a minute. */
-export async function startKalamDB(workload: Pick<Workload, 'setUp'>, binary = releaseBinary) {
-  const config = { 'flush.default_row_limit': FLUSH_ROWS, 'flush.default_time_interval': 3600 };
+export async function startKalamDB(workload: Pick<Workload, 'setUp' | 'config'>, binary = releaseBinary) {
+  const config = { 'flush.default_row_limit': FLUSH_ROWS, 'flush.default_time_interval': 3600, ...workload.config };
   const server = await Server.start({ binary, config });
   await server.createUser('postgres', 'dba');
   const target = {

@@ -19,14 +19,30 @@ export interface ApplicationResults {
   cores: number;
   rounds: number;
   seconds: number;
-  /** `target` is the lowest acceptable ratio of the throughputs, if there is one. */
-  results: { title: string; clients: number; target?: number; kalamdb: Measurement; postgresql: Measurement }[];
+  /** `target` is the lowest acceptable ratio of the throughputs, and `cpu_target` the highest of the CPU times. */
+  results: {
+    title: string;
+    clients: number;
+    target?: number;
+    cpu_target?: number;
+    kalamdb: Measurement;
+    postgresql: Measurement;
+  }[];
   archive?: ArchiveResult[];
 }
 
 const format = (value: number) => value.toLocaleString('en-US', { maximumSignificantDigits: 3 });
 const ratioOf = ({ kalamdb, postgresql }: ApplicationResults['results'][number]) =>
   kalamdb.per_second / postgresql.per_second;
+
+const cpuRatioOf = ({ kalamdb, postgresql }: ApplicationResults['results'][number]) =>
+  kalamdb.cpu_us / postgresql.cpu_us;
+
+function verdict(result: ApplicationResults['results'][number]): string {
+  const { target, cpu_target } = result;
+  if (cpu_target) return `CPU time ${cpu_target}×, ${cpuRatioOf(result) <= cpu_target ? 'met' : 'missed'}`;
+  return target ? `${target}×, ${ratioOf(result) >= target ? 'met' : 'missed'}` : 'None';
+}
 
 export function applicationsTable({ results }: ApplicationResults): string {
   return table(
@@ -39,8 +55,8 @@ export function applicationsTable({ results }: ApplicationResults): string {
         format(result.kalamdb.per_second),
         format(result.postgresql.per_second),
         `${ratioOf(result).toFixed(2)}×`,
-        result.target ? `${result.target}×, ${ratioOf(result) >= result.target ? 'met' : 'missed'}` : 'None',
-        `${(result.kalamdb.cpu_us / result.postgresql.cpu_us).toFixed(2)}×`,
+        verdict(result),
+        `${cpuRatioOf(result).toFixed(2)}×`,
       ]),
   );
 }
