@@ -8,6 +8,10 @@
 
 #include <stdlib.h>
 
+/* A scan adds at most this many bytes of rows to the block cache. More would evict the blocks of other users, and the
+ * constant replacement of blocks fragments the heap. */
+#define CACHED_BYTES ((uint64_t)8 << 20)
+
 struct row_scan {
     struct kl__row_source base;
     struct kl_iter *it;
@@ -15,6 +19,7 @@ struct row_scan {
     bool newest_first, tombstones, started;
     struct kl__partition partition;
     uint64_t cost;
+    uint64_t cacheable_bytes; /* remaining bytes until the scan stops filling the block cache; 0 if it never stops */
     struct kl_buf full_tombstone; /* buffer for a tombstone whose values were restored from the archived row */
     int16_t slots[];
 };
@@ -51,6 +56,29 @@ static void seek_start(struct row_scan *s, struct kl_slice partition) {
     } else {
         kl_iter_seek(s->it, kl_key_view(&key));
     }
+}
+
+/* Replaces the iterator with one at the same row of the same snapshot that does not fill the block cache. */
+static enum kl_rc stop_caching(struct row_scan *s, struct kl_err *err) {
+    struct kl_key partition, from;
+    kl_key_partition(&partition, &s->partition.scope, s->base.table->id);
+    kl_key_row(&from, &s->partition.scope, s->base.table->id, s->after + 1);
+    const struct kl_iter_options o = {.cf = KL_CF_ROW,
+        .prefix = kl_key_view(&partition),
+        .snap = s->partition.snap,
+        .from = s->after > 0 ? kl_key_view(&from) : KL_SLICE_NONE,
+        .reads_once = true};
+    struct kl_iter *it = kl_iter_new(s->partition.engine->options.store, &o);
+    kl_iter_seek(it, kl_iter_key(s->it));
+    kl_iter_free(s->it);
+    s->it = it;
+    s->cacheable_bytes = 0;
+    if (!kl_iter_valid(it)) {
+        KL_TRY(kl_iter_status(it, err));
+        return kl_fail(
+            err, KL_E_CORRUPT, "a row of table \"%s\" is missing from its snapshot", s->base.table->qualified.ptr);
+    }
+    return KL_OK;
 }
 
 static void move_iter(struct row_scan *s) {
@@ -100,6 +128,12 @@ static enum kl_rc row_scan_next(struct kl_source *source, struct kl_val *row, st
             return KL_E_END;
         }
         struct kl_slice bytes = kl_iter_value(s->it);
+        if (s->cacheable_bytes > bytes.len) {
+            s->cacheable_bytes -= bytes.len;
+        } else if (s->cacheable_bytes > 0) {
+            KL_TRY(stop_caching(s, err));
+            bytes = kl_iter_value(s->it);
+        }
         if (s->tombstones) {
             KL_TRY(complete_tombstone(s, seq, &bytes, err));
         }
@@ -139,6 +173,8 @@ enum kl_rc kl__scan_rows(struct kl_engine *e, const struct kl_scan *scan, struct
         kl_key_row(&from, &s->partition.scope, scan->table->id, s->after + 1);
         o.from = kl_key_view(&from);
     }
+    bool can_reopen = scan->snap != NULL && scan->batch == NULL && o.max_deleted == 0;
+    s->cacheable_bytes = can_reopen ? CACHED_BYTES : 0;
     s->it = scan->batch ? kl_batch_iter(scan->batch, &o) : kl_iter_new(e->options.store, &o);
     seek_start(s, kl_key_view(&partition));
     *ret = &s->base.source;
