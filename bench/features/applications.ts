@@ -43,9 +43,11 @@ for (const name of names) {
     for (let round = 0; round < rounds; round++) {
       for (const [i, target] of targets.entries()) {
         const before = target.server.cpuMs();
+        const started = performance.now();
         const rate = await workload.run(target, { clients, seconds });
+        const elapsed = workload.overruns ? (performance.now() - started) / 1000 : seconds;
         await sleep(200); // PostgreSQL's backends exit, and their time passes to the postmaster
-        measured[i]!.push({ per_second: rate, cpu_us: ((target.server.cpuMs() - before) * 1000) / (rate * seconds) });
+        measured[i]!.push({ per_second: rate, cpu_us: ((target.server.cpuMs() - before) * 1000) / (rate * elapsed) });
       }
     }
     const [kalamdb, postgresql] = measured.map((all) => ({

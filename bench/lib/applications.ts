@@ -32,6 +32,8 @@ export interface Workload {
   cpuTarget?: number;
   /** The numbers of clients, if they differ from the default. */
   clients?: number[];
+  /** True if one transaction takes so long that the last one ends well after the requested time. */
+  overruns?: boolean;
   /** Settings of KalamDB that differ from the defaults. */
   config?: Config;
   setUp(target: Target): Promise<unknown>;

@@ -12,6 +12,7 @@ const ROOMS = 2500;
 export const LARGE_RESULT: Workload = {
   title: 'A large result from archived rows, per 1,000 rows',
   clients: [1],
+  overruns: true,
   cpuTarget: 1.5,
   // The table does not fit into the caches, so every query reads its files.
   config: { 'storage.resident_bytes': 8 << 20, 'storage.cold_cache_bytes': 8 << 20 },
