@@ -1,6 +1,5 @@
 /* Implements routine_overload.h. */
 #include "sql/bind/routine_overload.h"
-#include "base/err_custom.h"
 #include "sql/bind/builtin_names.h"
 #include "sql/bind/routine_inline.h"
 #include "sql/bind/search_path.h"
@@ -166,8 +165,7 @@ bool kl_sql__accepts_argument(const struct kl_expr *argument, struct kl_type to)
 /* ---- signatures ---- */
 
 static enum kl_rc fail_not_unique(const char *name, struct kl_err *err) {
-    kl_fail(err, KL_E_TYPE, "function name \"%s\" is not unique", name);
-    kl_err_set_sqlstate(err, KL_S("42725"));
+    kl_fail_state(err, KL_E_TYPE, KL_STATE_AMBIGUOUS_FUNCTION, "function name \"%s\" is not unique", name);
     kl_err_hint(err, "Specify the types of the arguments.");
     return KL_E_TYPE;
 }

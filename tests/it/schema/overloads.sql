@@ -28,6 +28,8 @@ CREATE OR REPLACE FUNCTION pick(x public.tone) RETURNS text RETURN 'replaced'
 SELECT pick(e), pick(i) FROM typed
 SELECT 'pick(int4)'::regprocedure::text, 'pick(tone)'::regprocedure::text
 SELECT 'pick(uuid)'::regprocedure
+SELECT to_regprocedure('pick(uuid)') IS NULL, to_regprocedure('pick(text)') IS NULL
+DO $$ BEGIN DROP FUNCTION pick; EXCEPTION WHEN ambiguous_function THEN RAISE NOTICE 'raised ambiguous'; END $$
 SELECT count(DISTINCT oid), bool_and(pg_function_is_visible(oid)) FROM pg_proc WHERE proname = 'pick'
 SELECT 'pick'::regproc
 DROP FUNCTION pick
