@@ -510,7 +510,20 @@ static enum kl_rc add_check(struct next_version *n, const struct kl_alter *alter
     struct kl_check_def def = {.name = alter->new_name, .expr = alter->check};
     KL_TRY(kl_catalog__reserve(&n->spec, 0, 1, n->arena, err));
     n->changed = true;
-    return kl_catalog__add_check(n->catalog, &n->spec, &def, n->arena, err);
+    KL_TRY(kl_catalog__add_check(n->catalog, &n->spec, &def, n->arena, err));
+    n->spec.checks[n->spec.n_checks - 1].not_valid = alter->not_valid;
+    return KL_OK;
+}
+
+/* Marks a CHECK constraint as validated. Does nothing for a unique constraint, which is always valid. */
+static enum kl_rc validate_check(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
+    KL_TRY(kl_catalog__reserve(&n->spec, 0, 0, n->arena, err));
+    const struct kl_check *check = kl_table_check(&n->spec, alter->column);
+    if (check != NULL && check->not_valid) {
+        n->spec.checks[check - n->spec.checks].not_valid = false;
+        n->changed = true;
+    }
+    return KL_OK;
 }
 
 /* Drops a foreign key or marks it as validated. The key must exist. */
@@ -722,8 +735,11 @@ static enum kl_rc apply(struct next_version *n, const struct kl_alter *alter, st
             return change_foreign_key(n, alter, err);
         }
         return drop_check(n, alter, err);
-    case KL_ALTER_VALIDATE: /* only foreign keys can be NOT VALID */
-        return kl_table_foreign_key(&n->spec, alter->column) ? change_foreign_key(n, alter, err) : KL_OK;
+    case KL_ALTER_VALIDATE:
+        if (kl_table_foreign_key(&n->spec, alter->column)) {
+            return change_foreign_key(n, alter, err);
+        }
+        return validate_check(n, alter, err);
     case KL_ALTER_ADD_FOREIGN_KEY:
         n->changed = true;
         return kl_catalog__add_foreign_key(n->catalog, &n->spec, alter->foreign_key, n->arena, err);

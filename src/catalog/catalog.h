@@ -182,6 +182,7 @@ struct kl_index {
 struct kl_check {
     const char *name; /* constraint name, unique within the table */
     const char *expr; /* SQL text of the condition, as the user wrote it */
+    bool not_valid;   /* NOT VALID: rows that predate the constraint have not been checked */
 };
 
 /* Row-level security, modeled on PostgreSQL. The values of the following enums are stored on disk. */
@@ -606,11 +607,11 @@ enum kl_alter_op {
     KL_ALTER_DROP_DEFAULT,  /* removes the default of `column`, or its generation expression with `force` */
     KL_ALTER_RENAME_TABLE,  /* renames the table to `new_name` */
     /* Adds the CHECK constraint `check` under the name `new_name`, which is generated if empty. The caller has verified
-     * that no row violates the constraint. */
+     * that no row violates the constraint, unless `not_valid` is set. */
     KL_ALTER_ADD_CHECK,
     KL_ALTER_DROP_CHECK,      /* drops the CHECK constraint or foreign key whose name is `column` */
     KL_ALTER_ADD_FOREIGN_KEY, /* adds `foreign_key`; the caller has verified the rows, unless it is NOT VALID */
-    KL_ALTER_VALIDATE, /* marks the foreign key whose name is `column` as valid; the caller has verified the rows */
+    KL_ALTER_VALIDATE, /* marks the constraint whose name is `column` as valid; the caller has verified the rows */
     /* Sets `comment` on the table or view, or on `column`. An empty comment removes it. Creates no schema version. */
     KL_ALTER_COMMENT,
     /* Removes `old_policy` and adds `policy`; either may be NULL. The caller has validated the policy's conditions. */
@@ -668,6 +669,7 @@ struct kl_alter {
     enum kl_row_security row_security;
     bool force;
     bool disables;
+    bool not_valid;    /* KL_ALTER_ADD_CHECK: the constraint applies only to rows that are written later */
     bool changes_keys; /* KL_ALTER_TYPE, KL_ALTER_DROP: the caller rebuilds or deletes the entries of keys */
     uint32_t history_seconds;
     struct kl_table_quotas quotas;
@@ -684,6 +686,8 @@ struct kl_index_def {
     struct kl_slice options;
     const char *comment; /* may be NULL */
 };
+/* Returns the table's CHECK constraint with this name, or NULL. */
+const struct kl_check *kl_table_check(const struct kl_table *t, struct kl_slice name);
 struct kl_check_def {
     struct kl_slice name, expr; /* constraint name (generated if empty) and SQL text of the condition */
 };

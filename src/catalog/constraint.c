@@ -343,6 +343,15 @@ static struct kl_slice only_column(const struct kl_table_version *t, const char 
     return n == 1 ? name : KL_SLICE_NONE;
 }
 
+const struct kl_check *kl_table_check(const struct kl_table *t, struct kl_slice name) {
+    for (size_t i = 0; i < t->n_checks; i++) {
+        if (kl_slice_ieq_str(name, t->checks[i].name)) {
+            return &t->checks[i];
+        }
+    }
+    return NULL;
+}
+
 enum kl_rc kl_catalog__add_check(struct kl_catalog *c, struct kl_table *spec, const struct kl_check_def *def,
     struct kl_arena *arena, struct kl_err *err) {
     struct kl_check k = {0};

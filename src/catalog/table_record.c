@@ -50,7 +50,8 @@ enum section {
     SECTION_ROW_SECURITY = 9, /* u8 enum kl_row_security | u8 forced */
     /* v policies, each: s name | u8 commands | u8 roles | u8 restrictive | s USING | s WITH CHECK */
     SECTION_POLICIES = 10,
-    SECTION_PRIVILEGES = 11, /* see privilege_record.c */
+    SECTION_PRIVILEGES = 11,  /* see privilege_record.c */
+    SECTION_UNVALIDATED = 12, /* for each CHECK constraint that is NOT VALID: v position */
     N_SECTIONS
 };
 enum table_flag { TABLE_USER_STORAGE = 1, TABLE_SHARED_SCOPE = 2 };
@@ -254,6 +255,12 @@ static void encode_section(struct kl_buf *out, const struct kl_table *t, enum se
         encode_policies(out, t);
     } else if (tag == SECTION_PRIVILEGES && kl_table_has_revoked(t)) {
         kl_catalog__privileges_encode(out, t);
+    } else if (tag == SECTION_UNVALIDATED) {
+        for (size_t i = 0; i < t->n_checks; i++) {
+            if (t->checks[i].not_valid) {
+                kl_buf_varint(out, i);
+            }
+        }
     }
 }
 
@@ -782,6 +789,11 @@ static bool decode_section(struct decoder *d, enum section tag) {
         return decode_policies(d) && (kl_table_is_shared(t) || t->type == KL_TABLE_USER);
     case SECTION_PRIVILEGES:
         return accept_result(d, kl_catalog__privileges_decode(&d->reader, t));
+    case SECTION_UNVALIDATED:
+        while (t->n_checks > 0 && !d->reader.failed && d->reader.ptr != d->reader.end) {
+            t->checks[decode_number(d, 0, t->n_checks - 1)].not_valid = true;
+        }
+        return t->n_checks > 0;
     case SECTION_END:
     case N_SECTIONS:
         break;

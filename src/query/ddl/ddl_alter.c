@@ -142,10 +142,11 @@ static enum kl_rc check_condition(struct row_check *p, const struct kl_row_view 
     kl_err_clear(&cause);
     bool fails = kl_expr_eval(p->check, &p->ev, &ok, &cause) != KL_OK;
     if (fails || (!ok.null && !ok.b)) {
+        struct kl_slice constraint = p->alter->op == KL_ALTER_VALIDATE ? p->alter->column : p->alter->new_name;
         kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_CHECK_VIOLATION, "check constraint \"%.*s\" of table %s %s",
-            KL_FMT(p->alter->new_name), p->table->qualified.ptr,
+            KL_FMT(constraint), p->table->qualified.ptr,
             fails ? "cannot be evaluated for some row" : "is violated by some row");
-        kl_autofree char *name = kl_xprintf("%.*s", KL_FMT(p->alter->new_name));
+        kl_autofree char *name = kl_xprintf("%.*s", KL_FMT(constraint));
         kl_err_set_constraint(err, p->table->ns, p->table->name, name);
         return KL_E_CONSTRAINT;
     }
@@ -291,6 +292,7 @@ static enum kl_rc choose_row_check(struct row_check *p, struct kl_err *err) {
     int col = kl_table_col(p->table, a->column);
     bool may_be_null = col >= 0 && p->table->cols[col].nullable;
     p->col = col >= 0 ? (unsigned)col : 0;
+    const struct kl_check *validated = a->op == KL_ALTER_VALIDATE ? kl_table_check(p->table, a->column) : NULL;
     if (a->op == KL_ALTER_SET_NOT_NULL) {
         p->check_row = may_be_null ? check_not_null : NULL;
     } else if (a->op == KL_ALTER_TYPE && col >= 0) {
@@ -304,13 +306,14 @@ static enum kl_rc choose_row_check(struct row_check *p, struct kl_err *err) {
         } else {
             p->check_row = NULL;
         }
-    } else if (a->op == KL_ALTER_ADD_CHECK && is_unchecked(p->ddl->stmt)) {
+    } else if (a->op == KL_ALTER_ADD_CHECK && (a->not_valid || is_unchecked(p->ddl->stmt))) {
         p->check_row = NULL;
-    } else if (a->op == KL_ALTER_ADD_CHECK) {
+    } else if (a->op == KL_ALTER_ADD_CHECK || (validated != NULL && validated->not_valid)) {
+        struct kl_slice condition = validated != NULL ? kl_slice_str(validated->expr) : a->check;
         struct kl_expr *e;
         struct kl_cat *cat = kl_catalog_acquire(kl__run_catalog(p->ddl->run));
         const struct kl_stored_ctx ctx = {p->ddl->stmt->bound.plan->time, cat, &p->ddl->stmt->session};
-        enum kl_rc rc = kl_sql_bind_check(ctx, p->table, a->check, p->ddl->run->request->arena, &e, err);
+        enum kl_rc rc = kl_sql_bind_check(ctx, p->table, condition, p->ddl->run->request->arena, &e, err);
         kl_cat_release(cat);
         KL_TRY(rc);
         p->check = e;
@@ -434,12 +437,8 @@ static bool nothing_to_do(const struct kl_plan *p, const struct kl_table *t, con
     case KL_ALTER_DROP:
         return p->if_exists && kl_table_col(t, a->column) < 0;
     case KL_ALTER_DROP_CHECK:
-        for (size_t i = 0; i < t->n_checks; i++) {
-            if (kl_slice_ieq_str(a->column, t->checks[i].name)) {
-                return false;
-            }
-        }
-        return p->if_exists && named_unique(t, a) == NULL && kl_table_foreign_key(t, a->column) == NULL;
+        return p->if_exists && kl_table_check(t, a->column) == NULL && named_unique(t, a) == NULL &&
+               kl_table_foreign_key(t, a->column) == NULL;
     case KL_ALTER_POLICY:
         return p->if_exists ? kl_table_policy(t, a->old_policy) == NULL
                             : p->if_not_exists && kl_table_policy(t, a->policy->name) != NULL;

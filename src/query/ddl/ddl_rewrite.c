@@ -214,15 +214,6 @@ static enum kl_rc create_index_op(struct kl__ddl *d, struct kl_err *err) {
     return kl__ddl_build_in_transaction(d, x->table->id, id, err);
 }
 
-static bool has_check(const struct kl_table *t, const char *name) {
-    for (size_t i = 0; i < t->n_checks; i++) {
-        if (strcmp(t->checks[i].name, name) == 0) {
-            return true;
-        }
-    }
-    return false;
-}
-
 /* Creates the primary key, indexes and CHECK constraints of x->table that the statement has dropped. */
 static enum kl_rc restore_dependents(struct rewrite *x, struct kl_err *err) {
     const struct kl_table *t = x->table;
@@ -247,8 +238,9 @@ static enum kl_rc restore_dependents(struct rewrite *x, struct kl_err *err) {
     for (size_t i = 0; i < t->n_checks; i++) {
         const struct kl_alter add = {.op = KL_ALTER_ADD_CHECK,
             .new_name = kl_slice_str(t->checks[i].name),
-            .check = kl_slice_str(t->checks[i].expr)};
-        if (!has_check(current_table(x), t->checks[i].name)) {
+            .check = kl_slice_str(t->checks[i].expr),
+            .not_valid = t->checks[i].not_valid};
+        if (kl_table_check(current_table(x), add.new_name) == NULL) {
             KL_TRY(check_and_alter(x, add, err));
         }
     }

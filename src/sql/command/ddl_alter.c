@@ -121,6 +121,7 @@ static enum kl_rc add_constraint(
         int at = kl_sql__here(p);
         a->op = KL_ALTER_ADD_CHECK;
         KL_TRY(kl_sql__take_check(p, &a->check));
+        a->not_valid = !is_inline && kl_sql__take(p, "not valid");
         KL_TRY(kl_sql__constraint_tail(p));
         return kl_sql__validate_check(p, t, a->check, at);
     }
@@ -237,13 +238,8 @@ static enum kl_rc drop_constraint(struct kl_parser *p, struct kl_table *t, struc
     KL_TRY(kl_sql__take_name(p, &a->column));
     kl_sql__take_cascade(p);
     a->op = KL_ALTER_DROP_CHECK;
-    if (kl_table_foreign_key(t, a->column)) {
+    if (kl_table_foreign_key(t, a->column) || kl_table_check(t, a->column)) {
         return KL_OK;
-    }
-    for (size_t i = 0; i < t->n_checks; i++) {
-        if (kl_slice_ieq_str(a->column, t->checks[i].name)) {
-            return KL_OK;
-        }
     }
     for (size_t i = 0; i < t->n_indexes; i++) {
         if (t->indexes[i].constraint && kl_slice_ieq_str(a->column, t->indexes[i].name)) {

@@ -94,10 +94,7 @@ enum kl_rc kl_sql__take_foreign_key(struct kl_parser *p, struct kl_slice name, s
 /* ---- Statements that refer to constraints by name ---- */
 
 static bool has_other_constraint(const struct kl_table *t, struct kl_slice name) {
-    bool has = false;
-    for (size_t i = 0; i < t->n_checks; i++) {
-        has |= kl_slice_ieq_str(name, t->checks[i].name);
-    }
+    bool has = kl_table_check(t, name) != NULL;
     for (size_t i = 0; i < t->n_indexes; i++) {
         has |= t->indexes[i].constraint && kl_slice_ieq_str(name, t->indexes[i].name);
     }

@@ -195,6 +195,7 @@ static enum kl_rc table_constraint(struct kl_parser *p, struct columns *c, bool 
         struct kl_check_def check = {.name = name};
         KL_TRY(kl_sql__take_check(p, &check.expr));
         KL_TRY(push_check(p, c, KL_S(""), &check, at));
+        kl_sql__take(p, "not valid"); /* a new table has no rows, so the constraint is valid */
         return kl_sql__constraint_tail(p);
     }
     if (kl_sql__take(p, "foreign key")) {

@@ -115,7 +115,7 @@ static void put_checks(struct kl_buf *out, const struct kl_table *t) {
     for (size_t i = 0; i < t->n_checks; i++) {
         kl_buf_puts(out, ",\n  CONSTRAINT ");
         put_name(out, t->checks[i].name);
-        kl_buf_printf(out, " CHECK (%s)", t->checks[i].expr);
+        kl_buf_printf(out, " CHECK (%s)%s", t->checks[i].expr, t->checks[i].not_valid ? " NOT VALID" : "");
     }
 }
 

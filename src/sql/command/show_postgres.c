@@ -438,7 +438,7 @@ static void put_expressions(struct kl_buf *out, const struct kl_table *t) {
     for (size_t i = 0; i < t->n_checks; i++) {
         put_constraint(out, t, t->checks[i].name, "CHECK");
         put_condition(out, " ", t->checks[i].expr);
-        kl_buf_puts(out, ";\n");
+        kl_buf_puts(out, t->checks[i].not_valid ? " NOT VALID;\n" : ";\n");
     }
     for (size_t i = 0; i < t->n_indexes; i++) {
         if (may_be_unportable(&t->indexes[i])) {

@@ -174,6 +174,7 @@ void kl__pg_write_constraint(
         kl_buf_puts(out, pretty ? "CHECK (" : "CHECK ((");
         kl__pg_write_sql(c, kl__pg_definition(o, KL_DEFINITION_CHECK, 0, o->check->expr), out);
         kl_buf_puts(out, pretty ? ")" : "))");
+        kl_buf_puts(out, o->check->not_valid ? " NOT VALID" : "");
         return;
     }
     if (o->letter == 'p') {

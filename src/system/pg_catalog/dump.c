@@ -263,7 +263,7 @@ static void add_checks(struct kl__dump *d, const struct kl_table *t) {
         kl__dump_name(d, KL_SQL_ALTER_UNCHECKED " TABLE ", t->ns, t->name);
         kl_buf_puts(d->text, " ADD CONSTRAINT ");
         kl_name_print(t->checks[i].name, d->text);
-        kl_buf_printf(d->text, " CHECK (%s)", t->checks[i].expr);
+        kl_buf_printf(d->text, " CHECK (%s)%s", t->checks[i].expr, t->checks[i].not_valid ? " NOT VALID" : "");
         kl__dump_add(d, t->ns, t->name);
     }
 }

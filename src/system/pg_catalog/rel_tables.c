@@ -237,7 +237,7 @@ static enum kl_rc fill_constraint(struct kl__pg_rows *r, struct kl_err *err) {
             COL(connoinherit, o->letter != 'c'), COL(conkey, kl__pg_attnums(r, o->table, o->cols, o->n_cols)));
         if (o->letter == 'c') {
             kl__pg_write_condition(o->check->expr, &r->text);
-            SET(r, COL(conbin, kl__pg_take_text(r)));
+            SET(r, COL(conbin, kl__pg_take_text(r)), COL(convalidated, !o->check->not_valid));
         } else if (o->letter == 'f') {
             set_reference(r, o);
         }

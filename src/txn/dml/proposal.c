@@ -46,13 +46,10 @@ bool kl__key_is_enforced(const struct kl_table *committed, const struct kl_forei
            memcmp(known->parent_column_ids, key->parent_column_ids, sizeof(key->column_ids)) == 0;
 }
 
+/* Returns true if all rows of the committed table t are known to satisfy the constraint. */
 static bool has_check(const struct kl_table *t, const struct kl_check *check) {
-    for (size_t i = 0; i < t->n_checks; i++) {
-        if (strcmp(t->checks[i].name, check->name) == 0 && strcmp(t->checks[i].expr, check->expr) == 0) {
-            return true;
-        }
-    }
-    return false;
+    const struct kl_check *known = kl_table_check(t, kl_slice_str(check->name));
+    return known != NULL && !known->not_valid && strcmp(known->expr, check->expr) == 0;
 }
 
 /* Returns true if the table's earlier columns have kept their names, so that the same text is the same condition. */
@@ -77,7 +74,7 @@ enum kl_rc kl__proposal_check_functions(
     kl_arena_init(&arena, SCRATCH_BYTES);
     for (const struct kl_check *c = t->checks; c < t->checks + t->n_checks; c++) {
         struct kl_expr *e;
-        if (!has_check(committed, c) &&
+        if (!c->not_valid && !has_check(committed, c) &&
             kl_sql_bind_check(no_functions, t, kl_slice_str(c->expr), &arena, &e, err) != KL_OK) {
             kl_fail(err, KL_E_UNSUPPORTED,
                 "with several groups, a transaction that changes functions cannot add check constraint \"%s\"",
@@ -95,7 +92,7 @@ static enum kl_rc bind_constraints(struct kl__proposal *p, const struct kl_cat *
     struct kl_table *t = p->table;
     p->checks = kl_xcalloc(t->n_checks + 1, sizeof(*p->checks));
     for (size_t i = 0; i < t->n_checks; i++) {
-        if (!has_check(p->committed, &t->checks[i]) || !has_same_columns(p)) {
+        if (!t->checks[i].not_valid && (!has_check(p->committed, &t->checks[i]) || !has_same_columns(p))) {
             KL_TRY(kl_sql_bind_check(ctx, t, kl_slice_str(t->checks[i].expr), &p->arena, &p->checks[i], err));
         }
     }
