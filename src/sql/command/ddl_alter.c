@@ -619,7 +619,10 @@ static enum kl_rc alter_column(struct kl_parser *p, struct kl_table *t, struct k
         return take_new_type(p, t, a);
     }
     at = kl_sql__here(p);
-    enum kl_rc rc = kl_sql__alter_identity(p, t, column_of(t, a->column), a);
+    enum kl_rc rc = kl_sql__take_column_hint(p);
+    if (rc == KL_E_DECLINED) {
+        rc = kl_sql__alter_identity(p, t, column_of(t, a->column), a);
+    }
     if (rc != KL_E_DECLINED) {
         return rc;
     }
@@ -633,17 +636,14 @@ static enum kl_rc alter_column(struct kl_parser *p, struct kl_table *t, struct k
 static enum kl_rc reject_operation(struct kl_parser *p) {
     static const struct {
         const char *words, *feature;
-    } known[] = {{"owner to", "ALTER TABLE ... OWNER TO"}, {"enable", "ALTER TABLE ... ENABLE"},
-        {"disable", "ALTER TABLE ... DISABLE"}, {"inherit", "ALTER TABLE ... INHERIT"},
-        {"attach partition", "ALTER TABLE ... ATTACH PARTITION"},
+    } known[] = {{"enable", "ALTER TABLE ... ENABLE"}, {"disable", "ALTER TABLE ... DISABLE"},
+        {"inherit", "ALTER TABLE ... INHERIT"}, {"attach partition", "ALTER TABLE ... ATTACH PARTITION"},
         {"detach partition", "ALTER TABLE ... DETACH PARTITION"}, {"cluster on", "CLUSTER ON"},
         {"reset", "ALTER TABLE ... RESET"}, {"force", "ALTER TABLE ... FORCE"}};
     for (size_t i = 0; i < KL_LEN(known); i++) {
         struct kl_parser ahead = *p;
         if (kl_sql__take(&ahead, known[i].words)) {
-            bool owner = kl_sql__at_word(p, "owner");
-            return kl_sql__unsupported_here(
-                p, known[i].feature, owner ? "Tables have no owner. Omit this statement." : NULL);
+            return kl_sql__unsupported_here(p, known[i].feature, NULL);
         }
     }
     return kl_sql__syntax_error(p);
@@ -716,6 +716,7 @@ enum kl_rc kl_sql__parse_alter_table(struct kl_parser *p) {
         return kl_sql__no_memory(p->err);
     }
     kl_sql__start_plan(p, KL_PLAN_ALTER_TABLE);
+    const struct kl_parser start = *p;
     bool if_exists = kl_sql__take(p, "if exists");
     struct kl_parser before = *p;
     if (kl_sql__take(p, "only") && p->tok.punct == '.') {
@@ -727,6 +728,11 @@ enum kl_rc kl_sql__parse_alter_table(struct kl_parser *p) {
         return kl_fail(p->err, KL_E_PERMISSION_DENIED, "Insufficient privileges to alter table");
     }
     KL_TRY(kl_sql__table_label(p, &name, &p->plan->name));
+    struct kl_table *sequence_owner;
+    if (kl_cat_sequence(p->ctx->cat, name.ns, name.name, &sequence_owner) != NULL) {
+        *p = start; /* as in PostgreSQL, ALTER TABLE also accepts a sequence */
+        return kl_sql__parse_alter_sequence(p);
+    }
     if (if_exists && !kl_cat_table(p->ctx->cat, name.ns, name.name)) {
         return KL_OK; /* the rest of the statement cannot be validated without the table */
     }
@@ -735,7 +741,7 @@ enum kl_rc kl_sql__parse_alter_table(struct kl_parser *p) {
         seek(p, p->ctx->action->action);
     }
     struct kl_parser ahead = *p;
-    if (t->type == KL_TABLE_VIEW && kl_sql__take(&ahead, "rename to")) {
+    if (t->type == KL_TABLE_VIEW && (kl_sql__take(&ahead, "rename to") || kl_sql__take(&ahead, "owner to"))) {
         KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_CREATE_VIEW, p->err));
     } else {
         KL_TRY(kl_sql__may_alter(p, t));

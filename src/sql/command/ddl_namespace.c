@@ -143,6 +143,9 @@ enum kl_rc kl_sql__parse_alter_namespace(struct kl_parser *p) {
     KL_TRY(check_role(p));
     kl_sql__start_plan(p, KL_PLAN_ALTER_NAMESPACE);
     KL_TRY(kl_sql__take_namespace(p, &p->plan->name));
+    if (kl_cat_namespace(p->ctx->cat, p->plan->name) != NULL && kl_sql__take_owner(p, "ALTER SCHEMA") == KL_OK) {
+        return kl_sql__need_end(p);
+    }
     if (!kl_sql__take(p, "set options")) {
         return kl_fail_at(p->err, KL_E_INVALID_SQL, kl_sql__here(p), "Expected SET OPTIONS clause");
     }

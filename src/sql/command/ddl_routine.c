@@ -304,11 +304,34 @@ enum kl_rc kl_sql__take_existing_function(struct kl_parser *p, enum kl_routine_k
     return kl_sql_named_routine(p->ctx->cat, &routine, false, &ret->function, p->err);
 }
 
+/* Parses OWNER TO. In PostgreSQL, it determines the privileges of a SECURITY DEFINER function, which here are fixed. */
+static enum kl_rc alter_owner(struct kl_parser *p) {
+    const struct kl_function *f;
+    struct kl_function_header header;
+    KL_TRY(kl_sql_named_routine(p->ctx->cat, p->plan->routine, false, &f, p->err));
+    KL_TRY(kl_sql_function_header(f->definition, p->arena, &header, p->err));
+
+    struct kl_parser ahead = *p;
+    struct kl_slice owner;
+    KL_TRY(kl_sql__need(&ahead, "owner to"));
+    KL_TRY(kl_sql__take_name(&ahead, &owner));
+    bool is_administrator = kl_slice_eq(owner, p->ctx->session->user) || kl_slice_eq_str(owner, "postgres") ||
+                            kl_slice_eq_str(owner, "current_user");
+    if (header.is_security_definer && !is_administrator) {
+        return kl_sql__unavailable(p->err, "another owner than postgres or the caller for a SECURITY DEFINER function");
+    }
+    KL_TRY(kl_sql__take_owner(p, "ALTER FUNCTION"));
+    return kl_sql__need_end(p);
+}
+
 enum kl_rc kl_sql__parse_alter_function(struct kl_parser *p) {
     KL_TRY(begin_definition(p, KL_PLAN_ALTER_FUNCTION));
     p->plan->routine->kind = kind_of_statement(p);
     KL_TRY(take_signature(p, p->plan->routine));
     struct kl_function *function = &p->plan->routine->function;
+    if (kl_sql__at_word(p, "owner")) {
+        return alter_owner(p);
+    }
     if (kl_sql__take(p, "rename to")) {
         KL_TRY(take_name(p, &function->name));
         KL_TRY(kl_sql__check_function_name((struct kl_qualified){p->plan->routine->name.ns, function->name}, p->err));
@@ -316,7 +339,7 @@ enum kl_rc kl_sql__parse_alter_function(struct kl_parser *p) {
     }
     struct kl_parser ahead = *p;
     if (!kl_sql__take(&ahead, "set search_path") || !(kl_sql__take(&ahead, "to") || kl_sql__take_op(&ahead, "="))) {
-        return kl_sql__unavailable(p->err, "ALTER FUNCTION other than RENAME TO and SET search_path");
+        return kl_sql__unavailable(p->err, "ALTER FUNCTION other than RENAME TO, OWNER TO and SET search_path");
     }
     do {
         kl_sql__advance(&ahead);

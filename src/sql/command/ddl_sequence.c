@@ -267,6 +267,9 @@ enum kl_rc kl_sql__parse_alter_sequence(struct kl_parser *p) {
     if (kl_table_is_sequence(t) && kl_cat_sequence_owner(p->ctx->cat, t, &owner) != NULL) {
         KL_TRY(kl_sql__may_alter(p, owner));
     }
+    if (kl_sql__take_owner(p, "ALTER SEQUENCE") == KL_OK) {
+        return kl_sql__need_end(p);
+    }
     kl_sql__plan_set_table(p->plan, t);
     p->plan->alter = a;
     if (kl_table_is_sequence(t) && kl_sql__take(p, "rename to")) {

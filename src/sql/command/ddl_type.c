@@ -85,7 +85,9 @@ static enum kl_rc may_replace_labels(struct kl_parser *p) {
 enum kl_rc kl_sql__parse_alter_type(struct kl_parser *p) {
     KL_TRY(begin_statement(p, KL_PLAN_ALTER_TYPE, KL_ENUM_ADD_VALUE));
     struct kl_enum_change *x = p->plan->enum_change;
-    if (kl_sql__take(p, "add value")) {
+    if (kl_sql__at_word(p, "owner") && kl_cat_enum(p->ctx->cat, x->ns, x->name) != NULL) {
+        KL_TRY(kl_sql__take_owner(p, "ALTER TYPE"));
+    } else if (kl_sql__take(p, "add value")) {
         p->plan->if_not_exists = kl_sql__take(p, "if not exists");
         KL_TRY(take_label(p, &x->label));
         x->before = kl_sql__take(p, "before");

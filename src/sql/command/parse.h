@@ -347,7 +347,11 @@ enum kl_rc kl_sql__parse_drop_extension(struct kl_parser *p);
 /* Parses a statement on publications, or DROP .. IF EXISTS of a kind of object that cannot exist. Returns KL_E_DECLINED
  * and consumes nothing for other statements. */
 enum kl_rc kl_sql__parse_no_op(struct kl_parser *p);
-/* Consumes REPLICA IDENTITY, or SET or RESET of storage parameters. Returns KL_E_DECLINED for other actions. */
+/* Consumes OWNER TO and a role, which has no effect. Returns KL_E_DECLINED if something else is next. */
+enum kl_rc kl_sql__take_owner(struct kl_parser *p, const char *statement);
+/* Consumes an action of ALTER COLUMN that only tunes PostgreSQL. Returns KL_E_DECLINED for other actions. */
+enum kl_rc kl_sql__take_column_hint(struct kl_parser *p);
+/* Consumes an action of ALTER TABLE that has no effect, such as SET UNLOGGED. Returns KL_E_DECLINED for others. */
 enum kl_rc kl_sql__take_no_op_action(struct kl_parser *p);
 /* Returns true if an index or a primary key has this name. */
 bool kl_sql__index_exists(const struct kl_cat *cat, const struct kl_table_name *name);

@@ -70,6 +70,9 @@ enum kl_rc kl_sql__parse_create_extension(struct kl_parser *p) {
         KL_TRY(kl_sql__take_text(p, &ignored));
     }
     kl_sql__take(p, "cascade");
+    if (kl_slice_eq_str(name, "plpgsql")) {
+        return plan_no_op(p, "CREATE EXTENSION", "PL/pgSQL is built in");
+    }
     const struct kl_pg_extension *extension = find_extension(name);
     if (extension != NULL) {
         return plan_no_op(p, "CREATE EXTENSION", extension->comment);
@@ -181,7 +184,70 @@ static enum kl_rc take_replica_identity(struct kl_parser *p) {
     return kl_sql__take_name(p, &index);
 }
 
+enum kl_rc kl_sql__take_owner(struct kl_parser *p, const char *statement) {
+    struct kl_slice role;
+    if (!kl_sql__take(p, "owner to")) {
+        return KL_E_DECLINED;
+    }
+    KL_TRY(kl_sql__take_name(p, &role));
+    kl_sql__plan_no_op(p, statement, "objects have no owner, so all privileges stay the same");
+    return KL_OK;
+}
+
+/* Consumes the parenthesized options of a column, which are estimates for PostgreSQL's planner. */
+static enum kl_rc take_column_options(struct kl_parser *p, bool has_values) {
+    KL_TRY(kl_sql__need_punct(p, '('));
+    do {
+        if (!kl_sql__take(p, "n_distinct") && !kl_sql__take(p, "n_distinct_inherited")) {
+            return kl_fail_state_at(p->err, KL_E_EXEC, KL_STATE_INVALID_PARAMETER_VALUE, kl_sql__here(p),
+                "unrecognized parameter \"%.*s\"", KL_FMT(kl_utf8_cut(p->tok.text, 64)));
+        }
+        while (has_values && p->tok.punct != ',' && p->tok.punct != ')') {
+            if (p->tok.kind == KL_TOK_END || p->tok.kind == KL_TOK_BAD) {
+                return kl_sql__syntax_error(p);
+            }
+            kl_sql__advance(p);
+        }
+    } while (kl_sql__take_punct(p, ','));
+    return kl_sql__need_punct(p, ')');
+}
+
+enum kl_rc kl_sql__take_column_hint(struct kl_parser *p) {
+    static const char *const methods[] = {"set storage plain", "set storage main", "set storage external",
+        "set storage extended", "set compression pglz", "set compression lz4", "set compression default"};
+    for (size_t i = 0; i < KL_LEN(methods); i++) {
+        if (kl_sql__take(p, methods[i])) {
+            kl_sql__plan_no_op(p, "ALTER TABLE", "all values are compressed automatically");
+            return KL_OK;
+        }
+    }
+
+    struct kl_parser ahead = *p;
+    bool sets = kl_sql__take(&ahead, "set");
+    if (sets && kl_sql__take(&ahead, "statistics")) {
+        kl_sql__take_op(&ahead, "-");
+        if (ahead.tok.kind != KL_TOK_INT) {
+            return kl_sql__syntax_error(&ahead);
+        }
+        kl_sql__advance(&ahead);
+    } else if ((sets || kl_sql__take(&ahead, "reset")) && ahead.tok.punct == '(') {
+        KL_TRY(take_column_options(&ahead, sets));
+    } else {
+        return KL_E_DECLINED;
+    }
+    *p = ahead;
+    kl_sql__plan_no_op(p, "ALTER TABLE", "the planner does not use statistics");
+    return KL_OK;
+}
+
 enum kl_rc kl_sql__take_no_op_action(struct kl_parser *p) {
+    if (kl_sql__take(p, "set logged") || kl_sql__take(p, "set unlogged")) {
+        kl_sql__plan_no_op(p, "ALTER TABLE", "the changes of every table are logged");
+        return KL_OK;
+    }
+    if (kl_sql__at_word(p, "owner")) {
+        return kl_sql__take_owner(p, "ALTER TABLE");
+    }
     if (kl_sql__take(p, "replica identity")) {
         return take_replica_identity(p);
     }

@@ -97,6 +97,29 @@ enum kl_rc kl__pg_call_format_type(struct kl__pg_call *f) {
     return KL_OK;
 }
 
+/* Implements oidvectortypes(). The argument arrives as text, either as '23 25' or as the array '[0:1]={23,25}'. */
+enum kl_rc kl__pg_call_oidvectortypes(struct kl__pg_call *f) {
+    struct kl_slice rest = text_at(f, 0);
+    const char *elements = rest.len > 0 ? memchr(rest.ptr, '{', rest.len) : NULL;
+    if (elements != NULL) {
+        rest = kl_slice_from(rest, (size_t)(elements - rest.ptr));
+    }
+    for (const char *separator = ""; rest.len > 0;) {
+        size_t n = 0;
+        while (n < rest.len && rest.ptr[n] >= '0' && rest.ptr[n] <= '9') {
+            n++;
+        }
+        uint32_t oid;
+        if (n > 0 && read_oid(kl_slice_head(rest, n), &oid)) {
+            kl_buf_puts(&f->out, separator);
+            KL_TRY(kl__pg_write_oid(f->catalog, KL__PG_TYPE, oid, &f->out, f->err));
+            separator = ", ";
+        }
+        rest = kl_slice_from(rest, KL_MAX(n, (size_t)1));
+    }
+    return KL_OK;
+}
+
 /* Returns true if a single pair of parentheses encloses the whole expression. */
 static bool is_enclosed(struct kl_slice sql) {
     int depth = 0;

@@ -13,3 +13,18 @@ SELECT conname, convalidated FROM pg_constraint WHERE conrelid = 'person'::regcl
 DELETE FROM person WHERE id = 1
 ALTER TABLE person VALIDATE CONSTRAINT named
 SELECT conname, convalidated FROM pg_constraint WHERE conrelid = 'person'::regclass AND contype = 'c' ORDER BY 1
+CREATE EXTENSION IF NOT EXISTS plpgsql WITH SCHEMA pg_catalog
+ALTER TABLE person ALTER age SET (n_distinct = -0.1), ALTER name SET STATISTICS 500, ADD nick text
+ALTER TABLE person ALTER age RESET (n_distinct), ALTER nick SET STORAGE EXTERNAL
+ALTER TABLE person ALTER age SET (n_district = 1)
+ALTER TABLE person ALTER missing SET STATISTICS 1
+ALTER TABLE person SET UNLOGGED
+ALTER TABLE person SET LOGGED
+CREATE SEQUENCE badge; CREATE VIEW people AS SELECT id FROM person
+ALTER TABLE person OWNER TO postgres; ALTER TABLE badge OWNER TO postgres; ALTER VIEW people OWNER TO CURRENT_USER
+ALTER SCHEMA further OWNER TO postgres; ALTER TYPE tone OWNER TO postgres; ALTER FUNCTION many(int) OWNER TO postgres
+ALTER TABLE nobody OWNER TO postgres
+ALTER FUNCTION many(uuid) OWNER TO postgres
+ALTER TABLE badge RENAME TO ticket
+SELECT nextval('ticket')
+SELECT oidvectortypes(proargtypes) FROM pg_proc WHERE proname IN ('pair', 'still') ORDER BY 1
