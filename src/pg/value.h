@@ -2,7 +2,7 @@
  * never block.
  *
  * Each struct kl_type maps to one PostgreSQL type, which may be an array type (types/pg_type.h). Output uses DateStyle
- * ISO and bytea_output hex. Floats are written with the fewest digits that preserve their value. */
+ * ISO. Floats are written with the fewest digits that preserve their value. */
 #ifndef KL_PG_VALUE_H
 #define KL_PG_VALUE_H
 

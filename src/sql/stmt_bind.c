@@ -319,8 +319,9 @@ static struct kl_slice key_prefix(const struct kl_sql_ctx *ctx, char *buf, size_
         buf[n] = (char)('0' + fields[n]);
     }
     const struct kl_time_settings time = kl_sql__plan_time(ctx);
-    if (!kl_time_is_utc(time) || time.iso_intervals) {
-        n += (size_t)snprintf(buf + n, cap - n, "\4%u%+d,%d", time.zone, time.offset_minutes, time.iso_intervals);
+    if (!kl_time_is_utc(time) || time.iso_intervals || time.escapes_bytes) {
+        int styles = time.iso_intervals | time.escapes_bytes << 1;
+        n += (size_t)snprintf(buf + n, cap - n, "\4%u%+d,%d", time.zone, time.offset_minutes, styles);
     }
 
     size_t ns_len = KL_MIN(s->ns.len, cap - n - 3 - KL_TEMPORARY_NAME_BYTES - PATH_BYTES);

@@ -69,6 +69,25 @@ static void to_text(const struct kl_val *v, struct kl_buf *out) {
     kl_hex_encode(out, kl_val_slice(v));
 }
 
+/* Writes the escape format if the session has selected it. Only printable ASCII characters stand for themselves. */
+static void to_text_in(struct kl_time_settings time, const struct kl_val *v, struct kl_buf *out) {
+    if (!time.escapes_bytes) {
+        to_text(v, out);
+        return;
+    }
+    for (uint32_t i = 0; i < v->len && kl_steps_may_append(out, 4); i++) {
+        uint8_t c = (uint8_t)v->s[i];
+        if (c == '\\') {
+            kl_buf_puts(out, "\\\\");
+        } else if (c >= ' ' && c <= '~') {
+            kl_buf_putc(out, (char)c);
+        } else {
+            const char octal[] = {'\\', (char)('0' + (c >> 6)), (char)('0' + (c >> 3 & 7)), (char)('0' + (c & 7))};
+            kl_buf_append(out, octal, sizeof(octal));
+        }
+    }
+}
+
 static void to_json(const struct kl_val *v, struct kl_buf *out) {
     char text[4];
     kl_buf_putc(out, '[');
@@ -136,6 +155,7 @@ const struct kl_type_ops kl_types__BYTES = {.name = "bytes",
     .to_binary = kl_types__put_slice,
     .from_binary = from_binary,
     .to_text = to_text,
+    .to_text_in = to_text_in,
     .to_json = to_json,
     .to_sql = to_sql,
     .cast = cast};

@@ -62,7 +62,8 @@ void kl_val_to_text_in(struct kl_time_settings time, const struct kl_val *v, str
 
 bool kl_time_affects(struct kl_time_settings time, struct kl_type t) {
     uint8_t id = kl_type_scalar(t).id;
-    return (id == KL_T_DATETIME && !kl_time_is_utc(time)) || (id == KL_T_INTERVAL && time.iso_intervals);
+    return (id == KL_T_DATETIME && !kl_time_is_utc(time)) || (id == KL_T_INTERVAL && time.iso_intervals) ||
+           (id == KL_T_BYTES && time.escapes_bytes);
 }
 
 void kl_types__result_json(struct kl_time_settings time, const struct kl_val *v, struct kl_buf *out) {

@@ -183,6 +183,7 @@ static bool depends_on_session(const struct kl_expr *e) {
     }
     struct kl_time_settings time = e->time;
     time.iso_intervals &= kl_type_is_text(kl_type_scalar(e->type).id);
+    time.escapes_bytes &= kl_type_is_text(kl_type_scalar(e->type).id);
     bool depends = kl_time_affects(time, e->type);
     for (uint32_t i = 0; i < e->n_args; i++) {
         depends |= kl_time_affects(time, e->args[i]->type);

@@ -17,7 +17,7 @@
 
 const struct kl_setting_def kl_setting_list[] = {
     {"application_name", "", TEXT, REPORTED, NULL, "The name of the client application, shown in pg_stat_activity."},
-    {"bytea_output", "hex", ENUM, 0, "hex", "The output format for binary strings."},
+    {"bytea_output", "hex", ENUM, 0, "hex|escape", "The output format for binary strings."},
     {"check_function_bodies", "on", BOOL, 0, NULL, "Whether CREATE FUNCTION resolves the names in an SQL body."},
     {"client_encoding", "UTF8", TEXT, REPORTED, "UTF8|SQL_ASCII", "The client's character set."},
     {"client_min_messages", "notice", ENUM, 0, "debug5|debug4|debug3|debug2|debug1|debug|log|info|notice|warning|error",

@@ -100,7 +100,9 @@ bool kl_session_is_dump(const struct kl_session *session) {
 static bool parse_time_settings(struct kl_settings *s) {
     const char *zone = changed_value(s, KL_S("TimeZone"), KL_SETTING_LOCAL);
     const char *style = changed_value(s, KL_S("IntervalStyle"), KL_SETTING_LOCAL);
-    s->time = (struct kl_time_settings){.iso_intervals = style != NULL && strcmp(style, "iso_8601") == 0};
+    const char *bytes = changed_value(s, KL_S("bytea_output"), KL_SETTING_LOCAL);
+    s->time = (struct kl_time_settings){.iso_intervals = style != NULL && strcmp(style, "iso_8601") == 0,
+        .escapes_bytes = bytes != NULL && strcmp(bytes, "escape") == 0};
     s->time_version = s->version;
     return zone == NULL || kl_time_set_zone(&s->time, kl_slice_str(zone));
 }

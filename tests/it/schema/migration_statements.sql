@@ -28,3 +28,8 @@ ALTER FUNCTION many(uuid) OWNER TO postgres
 ALTER TABLE badge RENAME TO ticket
 SELECT nextval('ticket')
 SELECT oidvectortypes(proargtypes) FROM pg_proc WHERE proname IN ('pair', 'still') ORDER BY 1
+CREATE TABLE blob (b bytea); INSERT INTO blob VALUES ('\x005c41277f80ff')
+SELECT b, b::text, ARRAY[b], concat(b) FROM blob
+SET bytea_output = escape
+SELECT b, b::text, ARRAY[b], concat(b), ROW(b) FROM blob
+RESET bytea_output
