@@ -204,6 +204,35 @@ static enum kl_rc check_call(
         "%.*s(%s) is not an aggregate function", KL_FMT(name), f->agg_star ? "*" : "");
 }
 
+/* Returns true if a call qualifies a function of an extension with a schema in which that is commonly installed. */
+static bool names_extension_function(const PgQuery__FuncCall *f) {
+    static const char *const names[] = {"uuid_generate_v4", "gen_random_uuid", "cosine_distance", "inner_product",
+        "l2_distance", "vector_dims", "vector_norm", "similarity", "word_similarity", "show_trgm", "unaccent"};
+    const char *schema = f->n_funcname == 2 ? kl_pg__string(f->funcname[0]) : NULL;
+    if (schema == NULL || (strcmp(schema, "public") != 0 && strcmp(schema, "extensions") != 0)) {
+        return false;
+    }
+    for (size_t i = 0; i < KL_LEN(names); i++) {
+        if (strcmp(kl_pg__string(f->funcname[1]), names[i]) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Replaces *f with a copy whose name is not qualified. */
+static enum kl_rc drop_qualifier(struct kl_binder *b, const PgQuery__FuncCall **f, struct kl_err *err) {
+    PgQuery__FuncCall *copy = KL_ARENA_NEW(b->eb.arena, PgQuery__FuncCall);
+    if (copy == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    *copy = **f;
+    copy->funcname += copy->n_funcname - 1;
+    copy->n_funcname = 1;
+    *f = copy;
+    return KL_OK;
+}
+
 enum kl_rc kl_sql__bind_call(
     struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_expr **ret, struct kl_err *err) {
     int at = kl_sql__at(b, f->location);
@@ -230,6 +259,10 @@ enum kl_rc kl_sql__bind_call(
         if (*ret != NULL) {
             return KL_OK;
         }
+    }
+    if (names_extension_function(f)) {
+        KL_TRY(drop_qualifier(b, &f, err));
+        name = kl_sql__func_name(f);
     }
     KL_TRY(check_call(b, f, aggregate, plain, err));
     if (window || aggregate) {

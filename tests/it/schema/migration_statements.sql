@@ -33,3 +33,7 @@ SELECT b, b::text, ARRAY[b], concat(b) FROM blob
 SET bytea_output = escape
 SELECT b, b::text, ARRAY[b], concat(b), ROW(b) FROM blob
 RESET bytea_output
+CREATE EXTENSION IF NOT EXISTS "uuid-ossp" WITH SCHEMA public
+CREATE TABLE team (id uuid DEFAULT public.uuid_generate_v4() NOT NULL, name text)
+INSERT INTO team (name) VALUES ('a'), ('b') RETURNING length(id::text)
+SELECT count(DISTINCT id), bool_and(public.uuid_generate_v4() <> id) FROM team
