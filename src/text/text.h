@@ -144,6 +144,10 @@ struct kl_text_marks {
     uint32_t max_words;            /* maximum number of words in the excerpt; 0 means the whole document */
     bool html;                     /* escape the document's < > & " as HTML entities; only for kl_text_highlight */
     uint32_t min_words;            /* at least 1 and less than max_words; only for kl_text_headline */
+    /* The remaining fields are also only for kl_text_headline. */
+    uint32_t short_word;       /* an excerpt avoids ending in a word of at most this many bytes */
+    uint32_t max_fragments;    /* if not 0, returns up to this many excerpts; requires max_words */
+    struct kl_slice delimiter; /* separates those excerpts */
 };
 /* Appends the excerpt of a document that best matches the query, with the matching words marked. */
 enum kl_rc kl_text_highlight(struct kl_text_query *q, int language, struct kl_slice text, const struct kl_text_marks *m,

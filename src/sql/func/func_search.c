@@ -226,7 +226,8 @@ static enum kl_rc highlight(struct kl_eval *ev, struct kl_text_query *q, int lan
 
 /* Implements highlight(). The input text is HTML-escaped, so the result is safe to display. */
 static enum kl_rc highlight_html(KL_FUNC_ARGS, bool stored) {
-    static const struct kl_text_marks marks = {KL_S("<mark>"), KL_S("</mark>"), 35, true, 0};
+    static const struct kl_text_marks marks = {
+        .before = KL_S("<mark>"), .after = KL_S("</mark>"), .max_words = 35, .html = true};
     struct kl_text_query *q;
     int language;
     KL_TRY(query_of(e, args, stored, &language, &q, err));
@@ -251,6 +252,13 @@ static bool read_option(struct kl_slice name, struct kl_slice value, struct kl_t
             return false;
         }
         m->max_words = m->max_words ? (uint32_t)n : 0;
+    } else if (kl_slice_ieq_str(name, "FragmentDelimiter")) {
+        m->delimiter = value;
+    } else if (kl_slice_ieq_str(name, "MaxFragments") || kl_slice_ieq_str(name, "ShortWord")) {
+        if (!kl_parse_i64(value, &n) || n < 0 || n > INT32_MAX) {
+            return false;
+        }
+        *(kl_slice_ieq_str(name, "ShortWord") ? &m->short_word : &m->max_fragments) = (uint32_t)n;
     } else if (kl_slice_ieq_str(name, "MinWords")) {
         return kl_parse_i64(value, min_words);
     } else {
@@ -282,13 +290,21 @@ static enum kl_rc read_options(struct kl_slice s, struct kl_text_marks *m, struc
         return kl_fail_state(
             err, KL_E_EXEC, KL_STATE_INVALID_PARAMETER_VALUE, "MinWords must be positive and less than MaxWords");
     }
+    if (m->max_words == 0 && m->max_fragments > 0) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "HighlightAll cannot be combined with MaxFragments");
+    }
     m->min_words = (uint32_t)min_words;
     return KL_OK;
 }
 
 static enum kl_rc headline(struct kl_eval *ev, const struct kl_val *language, const struct kl_val *args, bool options,
     struct kl_val *ret, struct kl_err *err) {
-    struct kl_text_marks marks = {.before = KL_S("<b>"), .after = KL_S("</b>"), .max_words = 35, .min_words = 15};
+    struct kl_text_marks marks = {.before = KL_S("<b>"),
+        .after = KL_S("</b>"),
+        .max_words = 35,
+        .min_words = 15,
+        .short_word = 3,
+        .delimiter = KL_S(" ... ")};
     struct kl_text_query *q;
     int lang;
     KL_TRY(language_of(language, &lang, err));

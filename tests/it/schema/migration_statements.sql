@@ -37,3 +37,10 @@ CREATE EXTENSION IF NOT EXISTS "uuid-ossp" WITH SCHEMA public
 CREATE TABLE team (id uuid DEFAULT public.uuid_generate_v4() NOT NULL, name text)
 INSERT INTO team (name) VALUES ('a'), ('b') RETURNING length(id::text)
 SELECT count(DISTINCT id), bool_and(public.uuid_generate_v4() <> id) FROM team
+CREATE TABLE tale (body text); INSERT INTO tale VALUES ('tea'), ('No such drink is mentioned in this sentence at all.'),
+  ('Green tea grows on the hills, and a cup of it costs 3 coins. Many years later, the old merchant sold black tea to '
+  'sailors who wanted green limes, so he kept the tea for himself and drank it by the sea until the very end of his days.')
+SELECT ts_headline('english', body, to_tsquery('english', q), o) FROM tale,
+  unnest(ARRAY['tea', 'green & tea', 'tea | lime', 'merchant & sea', 'black <-> tea']) q,
+  unnest(ARRAY['MaxFragments=1', 'MaxFragments=2, MaxWords=6, MinWords=2', 'MaxFragments=9, MaxWords=3, MinWords=1',
+    'MaxFragments=3, MaxWords=9, MinWords=4, ShortWord=0, FragmentDelimiter=|']) o ORDER BY body, q, o
