@@ -26,6 +26,16 @@ struct kl_table *kl_pg_relation_of_function(struct kl_slice name);
 static inline bool kl_table_is_pg_relation(const struct kl_table *t) {
     return t->id >= KL_PG_TABLE_BASE && t->id < KL_ROWS_TABLE_BASE;
 }
+#define KL_PG_FIRST_USER_OID 16384 /* lower OIDs belong to built-in objects */
+#define KL_PG_OIDS_PER_ID 8
+/* Returns the first of the OIDs that belong to the table or enum with this catalog ID, which is its own. */
+static inline uint32_t kl_pg_oid_of_id(uint32_t id) {
+    return KL_PG_FIRST_USER_OID + id % (1u << 26) * KL_PG_OIDS_PER_ID;
+}
+/* Returns a column's number in pg_attribute, which omits the two system columns. */
+static inline int kl_pg_attnum(const struct kl_table *t, const struct kl_column *col) {
+    return t->system_ordinal > 0 && col->ordinal > t->system_ordinal ? col->ordinal - 2 : col->ordinal;
+}
 /* Parses a type name as written in pg_catalog.def and pg_information_schema.def, such as "int4" or "name[]". The type
  * must exist. */
 struct kl_type kl_pg_relation_type(struct kl_slice spelling);

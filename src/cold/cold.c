@@ -7,10 +7,10 @@
 #include <stdlib.h>
 
 const struct kl_sink_col kl_cold__head[KL_COLD__FIRST] = {
-    [KL_COLD__SEQ] = {{"_seq", 4}, {.id = KL_T_BIGINT}, KL_COL_NOT_NULL},
-    [KL_COLD__DELETED] = {{"_deleted", 8}, {.id = KL_T_BOOLEAN}, KL_COL_NOT_NULL},
-    [KL_COLD__ORIGIN] = {{"_origin_seq", 11}, {.id = KL_T_BIGINT}, 0},
-    [KL_COLD__PREV] = {{"_prev_seq", 9}, {.id = KL_T_BIGINT}, 0},
+    [KL_COLD__SEQ] = {.name = {"_seq", 4}, .type = {.id = KL_T_BIGINT}, .flags = KL_COL_NOT_NULL},
+    [KL_COLD__DELETED] = {.name = {"_deleted", 8}, .type = {.id = KL_T_BOOLEAN}, .flags = KL_COL_NOT_NULL},
+    [KL_COLD__ORIGIN] = {.name = {"_origin_seq", 11}, .type = {.id = KL_T_BIGINT}},
+    [KL_COLD__PREV] = {.name = {"_prev_seq", 9}, .type = {.id = KL_T_BIGINT}},
 };
 
 struct kl_cold *kl_cold_new(const struct kl_cold_options *o) {

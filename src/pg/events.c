@@ -119,10 +119,10 @@ static void start_query(struct kl_pg *s, enum kl_pg_feed feed, struct kl_pg_subs
 /* ---- SUBSCRIBE ---- */
 
 static const struct kl_sink_col event_columns[] = {
-    {KL_S("change"), {.id = KL_T_TEXT}, KL_COL_NOT_NULL},
-    {KL_S("_seq"), {.id = KL_T_BIGINT}, 0},
-    {KL_S("row"), {.id = KL_T_JSON, .pg = KL_PG_JSON}, 0},
-    {KL_S("old"), {.id = KL_T_JSON, .pg = KL_PG_JSON}, 0},
+    {.name = KL_S("change"), .type = {.id = KL_T_TEXT}, .flags = KL_COL_NOT_NULL},
+    {.name = KL_S("_seq"), .type = {.id = KL_T_BIGINT}},
+    {.name = KL_S("row"), .type = {.id = KL_T_JSON, .pg = KL_PG_JSON}},
+    {.name = KL_S("old"), .type = {.id = KL_T_JSON, .pg = KL_PG_JSON}},
 };
 
 enum kl_rc kl_wire__describe_subscribe(struct kl_wire__parser *w, struct kl_arena *arena, struct kl_description *ret) {

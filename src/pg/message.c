@@ -41,8 +41,8 @@ void kl_wire__put_columns(struct kl_pg *s, const struct kl_sink_col *cols, size_
     for (size_t i = 0; i < n; i++) {
         struct kl_pg_field field = kl_pg_field_of(cols[i].type);
         kl_wire__put_string(out, cols[i].name);
-        kl_buf_be32(out, 0); /* the source table OID and column number are not reported */
-        kl_buf_be16(out, 0);
+        kl_buf_be32(out, cols[i].table_oid);
+        kl_buf_be16(out, cols[i].attnum);
         kl_buf_be32(out, field.oid);
         kl_buf_be16(out, (uint16_t)field.len);
         kl_buf_be32(out, (uint32_t)field.modifier);

@@ -84,6 +84,8 @@ static void put_columns(struct kl_buf *out, bool has_rows, const struct kl_sink_
     kl_buf_le16(out, (uint16_t)n);
     for (size_t i = 0; i < n; i++) {
         kl_buf_u8(out, cols[i].flags);
+        kl_buf_le32(out, cols[i].table_oid);
+        kl_buf_le16(out, cols[i].attnum);
         kl_buf_lstr(out, cols[i].name);
         kl_type_encode(cols[i].type, out);
     }
@@ -95,6 +97,8 @@ static const struct kl_sink_col *read_columns(struct source *from, bool *ret_has
     struct kl_sink_col *cols = read_array(from, n, sizeof *cols);
     for (size_t i = 0; i < n && !from->reader.failed; i++) {
         cols[i].flags = kl_read_u8(&from->reader);
+        cols[i].table_oid = kl_read_le32(&from->reader);
+        cols[i].attnum = kl_read_le16(&from->reader);
         cols[i].name = read_text(from);
         cols[i].type = kl_type_decode(&from->reader);
     }

@@ -44,6 +44,9 @@ struct kl_sink_col {
     struct kl_slice name;
     struct kl_type type;
     uint8_t flags; /* enum kl_col_flag */
+    /* The table column that is returned unchanged, as pg_attribute identifies it. Both are 0 if there is none. */
+    uint16_t attnum;
+    uint32_t table_oid;
 };
 /* Copies columns and their names into the arena. Returns NULL if the arena is full. */
 struct kl_sink_col *kl_sink_cols_dup(struct kl_arena *arena, const struct kl_sink_col *cols, size_t n);

@@ -2,11 +2,11 @@
  * can be described before it runs. */
 #include "query/request/run.h"
 
-#define COLUMN(name, type)                                                                                             \
-    { KL_S(name), KL_TYPE(type), 0 }
+#define COLUMN(title, kind)                                                                                            \
+    { .name = KL_S(title), .type = KL_TYPE(kind) }
 #define COLUMNS(list) ((struct kl__columns){list, KL_LEN(list)})
 
-static const struct kl_sink_col explain[] = {{KL_S("plan"), KL_TYPE(TEXT), KL_COL_NOT_NULL}};
+static const struct kl_sink_col explain[] = {{.name = KL_S("plan"), .type = KL_TYPE(TEXT), .flags = KL_COL_NOT_NULL}};
 static const struct kl_sink_col subscribe[] = {
     COLUMN("status", TEXT), COLUMN("ws_url", TEXT), COLUMN("subscription", JSON), COLUMN("message", TEXT)};
 static const struct kl_sink_col stats[] = {COLUMN("table_name", TEXT), COLUMN("namespace", TEXT),

@@ -59,10 +59,10 @@ static void advance(struct kl__copy *c);
 /* ---- ending the import ---- */
 
 static const struct kl_sink_col skipped_columns[] = {
-    {KL_S("row"), {.id = KL_T_BIGINT}, KL_COL_NOT_NULL},
-    {KL_S("line"), {.id = KL_T_BIGINT}, KL_COL_NOT_NULL},
-    {KL_S("reason"), {.id = KL_T_TEXT}, KL_COL_NOT_NULL},
-    {KL_S("sqlstate"), {.id = KL_T_TEXT}, KL_COL_NOT_NULL},
+    {.name = KL_S("row"), .type = {.id = KL_T_BIGINT}, .flags = KL_COL_NOT_NULL},
+    {.name = KL_S("line"), .type = {.id = KL_T_BIGINT}, .flags = KL_COL_NOT_NULL},
+    {.name = KL_S("reason"), .type = {.id = KL_T_TEXT}, .flags = KL_COL_NOT_NULL},
+    {.name = KL_S("sqlstate"), .type = {.id = KL_T_TEXT}, .flags = KL_COL_NOT_NULL},
 };
 
 static int by_row(const void *a, const void *b) {

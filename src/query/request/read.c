@@ -500,7 +500,7 @@ static uint64_t text_id(const struct kl_plan_duck *p, struct kl_slice sql) {
 
 /* Runs a query in DuckDB and sends its rows to `to`. The statement's snapshot has already been taken. */
 static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_sink *to, struct kl_err *err) {
-    static const struct kl_sink_col seq[] = {{KL_S("_seq"), KL_TYPE(BIGINT), KL_COL_NOT_NULL}};
+    static const struct kl_sink_col seq[] = {{.name = KL_S("_seq"), .type = KL_TYPE(BIGINT), .flags = KL_COL_NOT_NULL}};
     const struct kl_plan_duck *p = d->bound->plan->duck;
     struct kl__run *r = d->run;
     KL_TRY(check_plan(r, d->bound->plan));

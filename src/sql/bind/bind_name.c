@@ -323,7 +323,12 @@ struct kl_sink_col kl_sql__sink_col(const struct kl_table *t, int col) {
     if (c->pk_pos > 0) {
         flags |= (uint8_t)(KL_COL_PK | KL_COL_NOT_NULL | (t->n_pk == 1 ? KL_COL_UNIQUE : 0));
     }
-    return (struct kl_sink_col){.name = kl_slice_str(c->name), .type = c->type, .flags = flags};
+    struct kl_sink_col result = {.name = kl_slice_str(c->name), .type = c->type, .flags = flags};
+    if (t->id < KL_SYS_TABLE_BASE) {
+        result.table_oid = kl_pg_oid_of_id(t->id);
+        result.attnum = (uint16_t)kl_pg_attnum(t, c);
+    }
+    return result;
 }
 
 enum kl_rc kl_sql__no_column(

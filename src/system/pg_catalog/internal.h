@@ -30,7 +30,6 @@ enum {
     KL__OID_C_COLLATION = 950,
     KL__OID_TABLESPACE = 1663,
     KL__OID_VECTOR_EXTENSION = 8000, /* in the range of built-in objects, which pg_dump omits */
-    KL__OID_FIRST_USER = 16384,      /* lower OIDs belong to built-in objects */
 };
 #define KL__PG_OWNER "dba"
 #define KL__PG_UTF8 6
@@ -132,15 +131,10 @@ static inline bool kl__pg_is_table(const struct kl__pg_object *o) { return o->le
 /* Returns true if the object is not built in. */
 static inline bool kl__pg_is_user_defined(const struct kl__pg_object *o) {
     const struct kl_pg_type *vector = &kl_pg_types[KL_PG_VECTOR];
-    return o->oid >= KL__OID_FIRST_USER && o->oid != vector->oid && o->oid != vector->array_oid;
+    return o->oid >= KL_PG_FIRST_USER_OID && o->oid != vector->oid && o->oid != vector->array_oid;
 }
 /* Returns the object's OID, or 0 if o is NULL. */
 static inline uint32_t kl__pg_oid(const struct kl__pg_object *o) { return o != NULL ? o->oid : 0; }
-/* Returns a column's attribute number. `_seq` and `_deleted` are not listed, so later columns are renumbered to close
- * the gap. */
-static inline int kl__pg_attnum(const struct kl_table *t, const struct kl_column *col) {
-    return t->system_ordinal > 0 && col->ordinal > t->system_ordinal ? col->ordinal - 2 : col->ordinal;
-}
 /* Returns the column with this attribute number, or NULL. */
 const struct kl_column *kl__pg_column_at(const struct kl_table *t, int64_t attnum);
 /* Returns true for an identity column. A SERIAL column is not one. */

@@ -21,9 +21,10 @@
 #define OID_FIRST_HASHED (1u << 30)
 #define NAME_KEY_BYTES 160
 
-enum part { ITSELF, ROW_TYPE, ARRAY_TYPE, KEY_INDEX, CONSTRAINT, RULE, PARTS = 8 };
+enum part { ITSELF, ROW_TYPE, ARRAY_TYPE, KEY_INDEX, CONSTRAINT, RULE, PARTS };
+_Static_assert(PARTS <= KL_PG_OIDS_PER_ID, "each part needs an OID");
 
-static uint32_t oid_of_id(uint32_t id, enum part part) { return KL__OID_FIRST_USER + id % (1u << 26) * PARTS + part; }
+static uint32_t oid_of_id(uint32_t id, enum part part) { return kl_pg_oid_of_id(id) + part; }
 
 static uint32_t oid_of_name(enum kl__pg_kind kind, uint32_t parent, struct kl_slice name) {
     return OID_FIRST_HASHED + (uint32_t)(XXH3_64bits_withSeed(name.ptr, name.len, (uint64_t)parent << 8 | kind) >> 35);
@@ -95,7 +96,7 @@ bool kl__pg_is_visible(const struct kl__pg_catalog *c, const struct kl__pg_objec
 
 const struct kl_column *kl__pg_column_at(const struct kl_table *t, int64_t attnum) {
     for (size_t i = 0; i < t->n_cols; i++) {
-        if (kl__pg_attnum(t, &t->cols[i]) == attnum) {
+        if (kl_pg_attnum(t, &t->cols[i]) == attnum) {
             return &t->cols[i];
         }
     }

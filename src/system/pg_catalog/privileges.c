@@ -52,7 +52,7 @@ static int find_column(const struct kl_table *t, struct kl_slice name) {
     int64_t number;
     bool is_number = kl_parse_i64(name, &number);
     for (size_t i = 0; i < t->n_cols; i++) {
-        if (is_number ? kl__pg_attnum(t, &t->cols[i]) == number : kl_slice_ieq_str(name, t->cols[i].name)) {
+        if (is_number ? kl_pg_attnum(t, &t->cols[i]) == number : kl_slice_ieq_str(name, t->cols[i].name)) {
             return (int)i;
         }
     }

@@ -22,7 +22,7 @@ static void add_dependency(
 
 static void add_column_dependencies(struct kl__pg_rows *r, const struct kl__pg_object *o, char dep_type) {
     for (size_t i = 0; i < o->n_cols; i++) {
-        add_dependency(r, o, o->relation, kl__pg_attnum(o->table, &o->table->cols[o->cols[i]]), dep_type);
+        add_dependency(r, o, o->relation, kl_pg_attnum(o->table, &o->table->cols[o->cols[i]]), dep_type);
     }
 }
 
@@ -35,7 +35,7 @@ static void add_constraint_dependencies(struct kl__pg_rows *r, const struct kl__
         add_dependency(r, o, o->partner, 0, 'n');
         for (size_t i = 0; i < o->n_cols; i++) {
             const struct kl_column *col = &parent->cols[o->reference->parent_cols[i]];
-            add_dependency(r, o, o->partner->relation, kl__pg_attnum(parent, col), 'n');
+            add_dependency(r, o, o->partner->relation, kl_pg_attnum(parent, col), 'n');
         }
     }
 }
@@ -47,7 +47,7 @@ static void add_class_dependencies(struct kl__pg_rows *r, const struct kl__pg_ob
     } else if (o->letter == 'i') {
         for (const struct kl_column *col = o->table->cols; col < o->table->cols + o->table->n_cols; col++) {
             if (kl_index_uses_column(o->index, col)) {
-                add_dependency(r, o, o->relation, kl__pg_attnum(o->table, col), 'a');
+                add_dependency(r, o, o->relation, kl_pg_attnum(o->table, col), 'a');
             }
         }
     } else {
@@ -57,7 +57,7 @@ static void add_class_dependencies(struct kl__pg_rows *r, const struct kl__pg_ob
         const struct kl_column *col = &o->table->cols[i];
         if (col->type.labels != NULL) {
             add_dependency(r, o, kl__pg_type_of(r->catalog, col).type, 0, 'n');
-            SET(r, COL(objsubid, kl__pg_attnum(o->table, col)));
+            SET(r, COL(objsubid, kl_pg_attnum(o->table, col)));
         }
     }
     if (o->letter == 'S' && kl_table_is_sequence(o->table)) {
@@ -65,11 +65,10 @@ static void add_class_dependencies(struct kl__pg_rows *r, const struct kl__pg_ob
         const struct kl_column *column = kl_cat_sequence_owner(r->catalog->cat, o->table, &t);
         const struct kl__pg_object *owner = column != NULL ? kl__pg_object_of(r->catalog, t) : NULL;
         if (owner != NULL) {
-            add_dependency(r, o, owner, kl__pg_attnum(t, column), 'a');
+            add_dependency(r, o, owner, kl_pg_attnum(t, column), 'a');
         }
     } else if (o->letter == 'S') {
-        add_dependency(
-            r, o, o->relation, kl__pg_attnum(o->table, o->column), kl__pg_is_identity(o->column) ? 'i' : 'a');
+        add_dependency(r, o, o->relation, kl_pg_attnum(o->table, o->column), kl__pg_is_identity(o->column) ? 'i' : 'a');
     }
 }
 
@@ -116,7 +115,7 @@ static enum kl_rc add_function_dependencies(struct kl__pg_rows *r, const struct 
 /* Appends the dependencies of a column default: its column, and its sequence if it has one. */
 static void add_default_dependencies(struct kl__pg_rows *r, const struct kl__pg_object *o) {
     const struct kl_default *d = &o->column->def;
-    add_dependency(r, o, o->relation, kl__pg_attnum(o->table, o->column), 'a');
+    add_dependency(r, o, o->relation, kl_pg_attnum(o->table, o->column), 'a');
     if (d->kind == KL_DEFAULT_SEQUENCE) {
         add_dependency(r, o, kl__pg_by_name(r->catalog, KL__PG_CLASS, o->schema, kl_val_slice(&d->value)), 0, 'n');
     } else if (d->kind == KL_DEFAULT_NEXTVAL) {
@@ -143,7 +142,7 @@ static void add_relation_uses(
         const struct kl_use *use = &uses->items[i];
         if (use->kind == KL_USE_COLUMN && use->table == t && !is_listed[use->column - t->cols]) {
             is_listed[use->column - t->cols] = has_columns = true;
-            add_dependency(r, rule, relation, kl__pg_attnum(t, use->column), 'n');
+            add_dependency(r, rule, relation, kl_pg_attnum(t, use->column), 'n');
         }
     }
     if (!has_columns) {

@@ -111,7 +111,7 @@ static struct kl_val digits_of(struct kl__pg_rows *r, int64_t i) {
 
 /* Appends the row of information_schema.columns for one column. */
 static void column_row(struct kl__pg_rows *r, const struct kl__pg_object *table, const struct kl_column *col) {
-    int attnum = kl__pg_attnum(table->table, col);
+    int attnum = kl_pg_attnum(table->table, col);
     table_row(r, table);
     if (kl__pg_has_default(col)) {
         kl__pg_write_default(r->catalog, &(struct kl__pg_object){.relation = table, .column = col}, &r->text);

@@ -77,7 +77,7 @@ enum kl_rc kl__pg_fill_trigger(struct kl__pg_rows *r, struct kl_err *err) {
         size_t n = 0;
         for (size_t i = 0; i < t->n_cols; i++) {
             if (kl_trigger_lists_column(trigger, t->cols[i].id)) {
-                columns[n++] = kl__pg_attnum(t, &t->cols[i]);
+                columns[n++] = kl_pg_attnum(t, &t->cols[i]);
             }
         }
         ROW(r, COL(oid, o->oid), COL(tgrelid, o->relation->oid), COL(tgname, o->name),

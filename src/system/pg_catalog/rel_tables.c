@@ -32,7 +32,7 @@ static enum kl_rc set_table(struct kl__pg_rows *r, const struct kl__pg_object *o
     }
     SET(r, COL(reltype, kl__pg_oid(o->partner)), COL(relam, table ? KL__OID_HEAP : 0),
         COL(relpages, KL_MIN((size.bytes + PAGE_BYTES - 1) / PAGE_BYTES, INT32_MAX)), COL(reltuples, size.rows),
-        COL(relhasindex, has_index(t)), COL(relnatts, t->n_cols > 0 ? kl__pg_attnum(t, &t->cols[t->n_cols - 1]) : 0),
+        COL(relhasindex, has_index(t)), COL(relnatts, t->n_cols > 0 ? kl_pg_attnum(t, &t->cols[t->n_cols - 1]) : 0),
         COL(relchecks, t->n_checks), COL(relhasrules, !table), COL(relhastriggers, has_triggers(t)),
         COL(relrowsecurity, kl_table_has_row_security(t)), COL(relforcerowsecurity, t->options.force_row_security),
         COL(relreplident, table ? 'd' : 'n'));
@@ -107,7 +107,7 @@ static void attribute_row(
 /* Appends rows for the dropped columns that directly precede column i, because pg_dump rejects gaps in attnum. */
 static void add_dropped_before(struct kl__pg_rows *r, const struct kl__pg_object *o, size_t i) {
     const struct kl_table *t = o->table;
-    for (int n = i > 0 ? kl__pg_attnum(t, &t->cols[i - 1]) + 1 : 1; n < kl__pg_attnum(t, &t->cols[i]); n++) {
+    for (int n = i > 0 ? kl_pg_attnum(t, &t->cols[i - 1]) + 1 : 1; n < kl_pg_attnum(t, &t->cols[i]); n++) {
         kl_buf_printf(&r->text, "........pg.dropped.%d........", n);
         ROW(r, COL(attrelid, o->oid), COL(attname, kl__pg_take_text(r)), COL(attnum, n), COL(attisdropped, true));
     }
@@ -121,7 +121,7 @@ static enum kl_rc fill_attribute(struct kl__pg_rows *r, struct kl_err *err) {
             if (r->catalog->for_dump) {
                 add_dropped_before(r, o, i);
             }
-            attribute_row(r, o, &t->cols[i], kl__pg_attnum(t, &t->cols[i]));
+            attribute_row(r, o, &t->cols[i], kl_pg_attnum(t, &t->cols[i]));
         }
         if (o->letter != 'i') {
             continue;
@@ -138,7 +138,7 @@ static enum kl_rc fill_attribute(struct kl__pg_rows *r, struct kl_err *err) {
 static enum kl_rc fill_attrdef(struct kl__pg_rows *r, struct kl_err *err) {
     KL__PG_EACH(o, r->catalog, KL__PG_DEFAULT) {
         kl__pg_write_default(r->catalog, o, &r->text);
-        ROW(r, COL(oid, o->oid), COL(adrelid, o->relation->oid), COL(adnum, kl__pg_attnum(o->table, o->column)),
+        ROW(r, COL(oid, o->oid), COL(adrelid, o->relation->oid), COL(adnum, kl_pg_attnum(o->table, o->column)),
             COL(adbin, kl__pg_take_text(r)));
     }
     return KL_OK;
@@ -182,7 +182,7 @@ static void index_row(struct kl__pg_rows *r, const struct kl__pg_object *o) {
         const struct kl_index_part *p = &d.parts[i];
         const struct kl_column col = column_of_part(o, &d, i);
         const struct kl__pg_object *type = kl__pg_type_of(r->catalog, &col).type;
-        attnums[i] = p->expr != NULL ? 0 : kl__pg_attnum(o->table, &col);
+        attnums[i] = p->expr != NULL ? 0 : kl_pg_attnum(o->table, &col);
         collations[i] = p->collation != KL_COLLATE_DEFAULT ? KL__OID_C_COLLATION + p->collation - 1u
                                                            : kl__pg_storage_of(type).collation;
         classes[i] =
@@ -340,7 +340,7 @@ static enum kl_rc fill_description(struct kl__pg_rows *r, struct kl_err *err) {
             const char *comment = col != NULL ? col->comment : o->table->comment;
             if (comment != NULL) {
                 ROW(r, COL(objoid, o->oid), COL(classoid, pg_class),
-                    COL(objsubid, col != NULL ? kl__pg_attnum(o->table, col) : 0), COL(description, comment));
+                    COL(objsubid, col != NULL ? kl_pg_attnum(o->table, col) : 0), COL(description, comment));
             }
         }
     }

@@ -143,8 +143,7 @@ struct kl_val kl__pg_numbers(struct kl__pg_rows *r, const int64_t *numbers, size
 
 struct kl_val kl__pg_attnums(struct kl__pg_rows *r, const struct kl_table *t, const uint16_t *cols, size_t n) {
     for (size_t i = 0; i < n; i++) {
-        kl_buf_printf(
-            &r->text, "%c%d%s", i > 0 ? ',' : '[', kl__pg_attnum(t, &t->cols[cols[i]]), i + 1 == n ? "]" : "");
+        kl_buf_printf(&r->text, "%c%d%s", i > 0 ? ',' : '[', kl_pg_attnum(t, &t->cols[cols[i]]), i + 1 == n ? "]" : "");
     }
     return kl__pg_take_text(r);
 }

@@ -6,6 +6,7 @@ import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Postgres } from '../lib/pg.js';
 import { ServerPair, runQuery, type PgResult, type PgRequest, type Pair, type Value } from '../lib/pgpair.js';
+import { query, type Wire } from '../lib/wire.js';
 
 const skip = Postgres.missing();
 let servers: ServerPair;
@@ -480,4 +481,27 @@ test('errors have the codes, positions and names of PostgreSQL', { skip }, async
     req('SELECT $1::int[]', '{1'),
     req('SELECT $1::int2', '99999'),
   ]);
+});
+
+test('a result column identifies the table column that it returns unchanged', { skip }, async () => {
+  const origins = async (wire: Wire, sql: string) => {
+    wire.send(query(sql));
+    const { body } = (await wire.until()).find((m) => m.letter === 'T')!;
+    const found = [];
+    for (let at = body.indexOf(0, 2) + 1; at > 0; at = body.indexOf(0, at + 18) + 1) {
+      const column = `attrelid = ${body.readUInt32BE(at)} AND attnum = ${body.readInt16BE(at + 4)}`;
+      found.push(await wire.rows(`SELECT attrelid::regclass, attname FROM pg_attribute WHERE ${column}`));
+    }
+    return found;
+  };
+  const pair = await withTables('origins');
+  await assertSame(pair, ['CREATE TABLE c (id int PRIMARY KEY, old int, n int)', 'ALTER TABLE c DROP old']);
+  for (const sql of [
+    'SELECT *, n AS m, n + 1 FROM c',
+    'SELECT a.price, x.n FROM a, c x',
+    'SELECT n FROM c UNION SELECT n FROM c',
+    'INSERT INTO c VALUES (1, 1) RETURNING n, 1',
+  ]) {
+    assert.deepEqual(await origins(pair.here, sql), await origins(pair.there, sql), sql);
+  }
 });

@@ -137,26 +137,26 @@ static __int128 number_for_kind(int kind, int64_t mix, __int128 min, __int128 ma
 
 #define N_TYPES 20
 static const struct kl_sink_col every_type[N_TYPES] = {
-    {KL_S("b"), KL_TYPE(BOOLEAN), 0},
-    {KL_S("i2"), KL_TYPE(SMALLINT), 0},
-    {KL_S("i4"), KL_TYPE(INT), 0},
-    {KL_S("i8"), KL_TYPE(BIGINT), 0},
-    {KL_S("f4"), KL_TYPE(FLOAT), 0},
-    {KL_S("f8"), KL_TYPE(DOUBLE), 0},
-    {KL_S("t"), KL_TYPE(TEXT), 0},
-    {KL_S("j"), KL_TYPE(JSON), 0},
-    {KL_S("file"), KL_TYPE(FILE), 0},
-    {KL_S("by"), KL_TYPE(BYTES), 0},
-    {KL_S("u"), KL_TYPE(UUID), 0},
-    {KL_S("ts"), KL_TYPE(TIMESTAMP), 0},
-    {KL_S("tz"), KL_TYPE(DATETIME), 0},
-    {KL_S("d"), KL_TYPE(DATE), 0},
-    {KL_S("tm"), KL_TYPE(TIME), 0},
-    {KL_S("d4"), {.id = KL_T_DECIMAL, .precision = 4, .scale = 2}, 0},
-    {KL_S("d9"), {.id = KL_T_DECIMAL, .precision = 9, .scale = 0}, 0},
-    {KL_S("d18"), {.id = KL_T_DECIMAL, .precision = 18, .scale = 6}, 0},
-    {KL_S("d38"), {.id = KL_T_DECIMAL, .precision = 38, .scale = 10}, 0},
-    {KL_S("e"), {.id = KL_T_EMBEDDING, .dim = 3}, 0},
+    {.name = KL_S("b"), .type = KL_TYPE(BOOLEAN)},
+    {.name = KL_S("i2"), .type = KL_TYPE(SMALLINT)},
+    {.name = KL_S("i4"), .type = KL_TYPE(INT)},
+    {.name = KL_S("i8"), .type = KL_TYPE(BIGINT)},
+    {.name = KL_S("f4"), .type = KL_TYPE(FLOAT)},
+    {.name = KL_S("f8"), .type = KL_TYPE(DOUBLE)},
+    {.name = KL_S("t"), .type = KL_TYPE(TEXT)},
+    {.name = KL_S("j"), .type = KL_TYPE(JSON)},
+    {.name = KL_S("file"), .type = KL_TYPE(FILE)},
+    {.name = KL_S("by"), .type = KL_TYPE(BYTES)},
+    {.name = KL_S("u"), .type = KL_TYPE(UUID)},
+    {.name = KL_S("ts"), .type = KL_TYPE(TIMESTAMP)},
+    {.name = KL_S("tz"), .type = KL_TYPE(DATETIME)},
+    {.name = KL_S("d"), .type = KL_TYPE(DATE)},
+    {.name = KL_S("tm"), .type = KL_TYPE(TIME)},
+    {.name = KL_S("d4"), .type = {.id = KL_T_DECIMAL, .precision = 4, .scale = 2}},
+    {.name = KL_S("d9"), .type = {.id = KL_T_DECIMAL, .precision = 9, .scale = 0}},
+    {.name = KL_S("d18"), .type = {.id = KL_T_DECIMAL, .precision = 18, .scale = 6}},
+    {.name = KL_S("d38"), .type = {.id = KL_T_DECIMAL, .precision = 38, .scale = 10}},
+    {.name = KL_S("e"), .type = {.id = KL_T_EMBEDDING, .dim = 3}},
 };
 
 /* Fills a row with one value of every type. `kind` selects the values: 0 for the lowest, 1 for the highest, 2 for
@@ -275,7 +275,8 @@ static void test_result_types(void **state) {
 }
 
 /* ---- plans ---- */
-static const struct kl_sink_col ab[] = {{KL_S("a"), KL_TYPE(BIGINT), 0}, {KL_S("b"), KL_TYPE(TEXT), 0}};
+static const struct kl_sink_col ab[] = {
+    {.name = KL_S("a"), .type = KL_TYPE(BIGINT)}, {.name = KL_S("b"), .type = KL_TYPE(TEXT)}};
 
 /* Checks that a prepared plan reads the tables of its current caller, and opens each scan only once per run. */
 static void test_a_plan_serves_many_callers(void **state) {

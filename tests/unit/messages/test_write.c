@@ -41,8 +41,9 @@ static void writes_null_and_zero(void **state) {
 }
 
 static void writes_lists_in_parts(void **state) {
-    const struct kl_sink_col cols[] = {{KL_S("id"), KL_TYPE(BIGINT), KL_COL_PK | KL_COL_NOT_NULL | KL_COL_UNIQUE},
-        {KL_S("v"), {.id = KL_T_EMBEDDING, .dim = 8192}, 0}};
+    const struct kl_sink_col cols[] = {
+        {.name = KL_S("id"), .type = KL_TYPE(BIGINT), .flags = KL_COL_PK | KL_COL_NOT_NULL | KL_COL_UNIQUE},
+        {.name = KL_S("v"), .type = {.id = KL_T_EMBEDDING, .dim = 8192}}};
     kl_msg_put_sql_response(&out, NULL);
     kl_msg_put_rows_result(&out, NULL);
     kl_msg_put_columns(&out, cols, KL_LEN(cols));

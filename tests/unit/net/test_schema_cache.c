@@ -29,9 +29,9 @@ static void check(struct kl_schema_cache *c, const struct kl_sink_col *cols, siz
 /* Checks the exact JSON for a set of columns, on the first call and on cache hits. */
 static void writes_expected_json(void **state) {
     const struct kl_sink_col cols[] = {
-        {KL_S("id"), KL_TYPE(BIGINT), KL_COL_PK | KL_COL_NOT_NULL},
-        {KL_S("a \"b\""), KL_TYPE(TEXT), 0},
-        {KL_S("n"), {.id = KL_T_DECIMAL, .precision = 10, .scale = 2}, KL_COL_UNIQUE},
+        {.name = KL_S("id"), .type = KL_TYPE(BIGINT), .flags = KL_COL_PK | KL_COL_NOT_NULL},
+        {.name = KL_S("a \"b\""), .type = KL_TYPE(TEXT)},
+        {.name = KL_S("n"), .type = {.id = KL_T_DECIMAL, .precision = 10, .scale = 2}, .flags = KL_COL_UNIQUE},
     };
     struct kl_schema_cache *c = kl_schema_cache_new();
     for (int i = 0; i < 3; i++) {
@@ -54,7 +54,8 @@ static void writes_expected_json(void **state) {
 static void distinguishes_columns(void **state) {
     struct kl_schema_cache *c = kl_schema_cache_new();
     char name[4] = "abc";
-    struct kl_sink_col cols[2] = {{kl_slice(name, 3), KL_TYPE(DECIMAL), 0}, {KL_S("second"), KL_TYPE(TEXT), 0}};
+    struct kl_sink_col cols[2] = {
+        {.name = kl_slice(name, 3), .type = KL_TYPE(DECIMAL)}, {.name = KL_S("second"), .type = KL_TYPE(TEXT)}};
     unsigned seed = unit_seed();
     for (int i = 0; i < 20000; i++) {
         unsigned v = (unsigned)rand_r(&seed);
@@ -106,7 +107,7 @@ static void limits(void **state) {
     memset(long_name, 'x', sizeof long_name);
     assert_non_null(cols);
     for (size_t i = 0; i < MANY; i++) {
-        cols[i] = (struct kl_sink_col){KL_S("c"), KL_TYPE(INT), 0};
+        cols[i] = (struct kl_sink_col){.name = KL_S("c"), .type = KL_TYPE(INT)};
     }
     for (size_t n = 0; n <= MANY; n += 40) {
         check(c, cols, n);
