@@ -200,7 +200,8 @@ struct kl_plan_write {
      * filter. It uses the statement's values; bind them with kl_sql_query_values. Its output columns are:
      * - INSERT: one per target column.
      * - UPDATE: the target row's _seq (BIGINT), then one per assigned column. The first row for each _seq wins.
-     * - DELETE: the target row's _seq. */
+     * - DELETE: the target row's _seq.
+     * Any further columns of UPDATE and DELETE are outer parameters of the RETURNING expressions. */
     struct kl_plan *query;
     /* Policy filters that an inserted row and an updated row must pass, or NULL. */
     const struct kl_policy_filter *insert_policy_filter, *update_policy_filter;

@@ -116,22 +116,6 @@ static enum kl_rc reject_repeated_volatile(
     return KL_OK;
 }
 
-/* Fails for RETURNING * with FROM or USING, where the * would also have to return the columns of the other tables. */
-static enum kl_rc reject_joined_star(struct kl_binder *b, const struct kl_change_parts *parts, struct kl_err *err) {
-    const PgQuery__ColumnRef *star;
-    for (size_t i = 0; parts->n_from > 0 && i < parts->n_returning; i++) {
-        if (kl_pg__is_star(parts->returning[i]->res_target->val, &star) && star->n_fields == 1) {
-            const PgQuery__RangeVar *target = parts->relation;
-            kl_fail_at(err, KL_E_UNSUPPORTED, kl_sql__at(b, star->location), "RETURNING * is not supported with %s",
-                parts->set ? "FROM" : "USING");
-            kl_err_hint(err, "Write RETURNING \"%s\".* to return the columns of the target table.",
-                target->alias ? target->alias->aliasname : target->relname);
-            return KL_E_UNSUPPORTED;
-        }
-    }
-    return KL_OK;
-}
-
 /* Binds an UPDATE or DELETE directly if possible, and otherwise with a query that selects its rows and values. */
 static enum kl_rc bind_change(
     struct kl_binder *b, const struct kl_change_parts *parts, struct kl_plan_dml *dml, struct kl_err *err) {
@@ -154,6 +138,7 @@ static enum kl_rc bind_change(
         b->plan->n_derived = 0;
         KL_TRY(mark_defaults(b, parts, dml, err));
         KL_TRY(kl_sql__change_source(b, parts, dml->set_cols, &s, err));
+        KL_TRY(kl_sql__select_joined_columns(b, parts, s, err));
         KL_TRY(kl_sql__bind_subplan(b, s, &b->plan->write->query, err));
         KL_TRY(reject_repeated_volatile(parts, b->plan->write->query, err));
     } else if (rc != KL_OK) {
@@ -167,8 +152,11 @@ static enum kl_rc bind_change(
             KL_TRY(kl_sql__may_assign(&b->table->cols[dml->set_cols[i]], err));
         }
     }
-    KL_TRY(reject_joined_star(b, parts, err));
-    KL_TRY(kl_sql__bind_returning(b, parts->returning, parts->n_returning, err));
+    if (parts->n_from > 0 && parts->n_returning > 0) {
+        KL_TRY(kl_sql__bind_joined_returning(b, parts, err));
+    } else {
+        KL_TRY(kl_sql__bind_returning(b, parts->returning, parts->n_returning, err));
+    }
     KL_TRY(kl_sql__bind_write_policies(b, err));
     return b->plan->write->query ? KL_OK : choose_access(b, dml, err);
 }

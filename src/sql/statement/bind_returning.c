@@ -14,8 +14,6 @@ static enum kl_rc bind_list(
     enum kl_rc rc = kl_sql__bind_outputs(b, list, n, &o, err);
     if (rc == KL_E_UNSUPPORTED) {
         kl_err_prefix(err, "RETURNING");
-    } else if (rc == KL_E_EXEC && write->query && b->plan->kind != KL_PLAN_INSERT && err && !err->hint[0]) {
-        kl_err_hint(err, "RETURNING can only refer to columns of the target table.");
     }
     KL_TRY(rc);
     write->returning = o.exprs;

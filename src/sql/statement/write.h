@@ -85,6 +85,13 @@ enum kl_rc kl_sql__insert_source(struct kl_binder *b, const PgQuery__InsertStmt 
 enum kl_rc kl_sql__change_source(struct kl_binder *b, const struct kl_change_parts *parts, const uint16_t *set_cols,
     PgQuery__SelectStmt **ret, struct kl_err *err);
 
+/* ---- bind_joined_returning.c ---- */
+/* Appends to the select list of the source query `s` what RETURNING needs from the tables of FROM or USING. */
+enum kl_rc kl_sql__select_joined_columns(
+    struct kl_binder *b, const struct kl_change_parts *parts, PgQuery__SelectStmt *s, struct kl_err *err);
+/* Works like kl_sql__bind_returning, after that query has been bound. */
+enum kl_rc kl_sql__bind_joined_returning(struct kl_binder *b, const struct kl_change_parts *parts, struct kl_err *err);
+
 /* ---- vector_search.c: SELECT .. FROM vector_search(..) ---- */
 /* Returns true if the only FROM item of s is a call of vector_search(). */
 bool kl_sql__is_vector_search(const PgQuery__SelectStmt *s);

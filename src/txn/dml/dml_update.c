@@ -366,6 +366,7 @@ static enum kl_rc update_one(struct kl__dml *d, const struct match *x, struct kl
         KL_TRY(kl_policy_filter_check(d->cmd->bound->plan->write->update_policy_filter, false, &d->ev, d->err));
     }
     KL_TRY(kl__triggers_queue_row(d, old, vals));
+    d->ev.outer_params = x->input;
     return kl__dml_return(d, vals);
 }
 
@@ -441,6 +442,7 @@ static enum kl_rc return_deleted(struct kl__dml *d, const struct matches *m, str
     for (const struct match *x = m->first; x != NULL; x = x->next) {
         struct kl_arena_mark mark = kl_arena_mark(&d->writer->scratch);
         KL_TRY(kl__dml_open_row(d, x->bytes, x->seq, &view, row));
+        d->ev.outer_params = x->input;
         KL_TRY(kl__dml_return(d, row));
         kl_arena_rewind(&d->writer->scratch, mark);
     }
@@ -449,7 +451,7 @@ static enum kl_rc return_deleted(struct kl__dml *d, const struct matches *m, str
 
 /* Fires the triggers for a stored row, deletes it and returns it. They see the deletions of the earlier rows. */
 static enum kl_rc delete_with_triggers(struct kl__dml *d, const struct match *x, struct kl_val *row) {
-    struct matches one = {.first = &(struct match){.seq = x->seq, .bytes = x->bytes}, .n = 1};
+    struct matches one = {.first = &(struct match){.seq = x->seq, .bytes = x->bytes, .input = x->input}, .n = 1};
     KL_TRY(fire_before_delete(d, &one, row));
     if (one.n == 0) {
         return KL_OK;

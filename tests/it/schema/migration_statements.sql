@@ -44,3 +44,16 @@ SELECT ts_headline('english', body, to_tsquery('english', q), o) FROM tale,
   unnest(ARRAY['tea', 'green & tea', 'tea | lime', 'merchant & sea', 'black <-> tea']) q,
   unnest(ARRAY['MaxFragments=1', 'MaxFragments=2, MaxWords=6, MinWords=2', 'MaxFragments=9, MaxWords=3, MinWords=1',
     'MaxFragments=3, MaxWords=9, MinWords=4, ShortWord=0, FragmentDelimiter=|']) o ORDER BY body, q, o
+CREATE TABLE job (id int PRIMARY KEY, queue text, tries int); CREATE TABLE queue (name text, tries int, mood tone)
+INSERT INTO job VALUES (1, 'mail', 0), (2, 'sms', 0), (3, 'fax', 0); INSERT INTO queue VALUES ('mail', 3, 'calm'), ('sms', 5, NULL)
+UPDATE job SET tries = job.tries + 1 FROM queue WHERE name = job.queue AND id = 1 RETURNING *
+UPDATE job j SET tries = q.tries FROM queue q WHERE name = queue AND id = 2 RETURNING q.*, j.*, q.tries - j.tries AS d, name n
+UPDATE job SET tries = 9 FROM queue q WHERE name = queue AND id = 1 RETURNING mood < 'loud', upper(name) || id, q
+UPDATE job SET tries = 9 FROM queue q WHERE name = queue RETURNING tries
+UPDATE job SET tries = 9 FROM queue q WHERE name = queue RETURNING q.nothing
+UPDATE job SET tries = old.tries + 1 FROM job old WHERE old.id = job.id AND job.id = 1 RETURNING old.tries, job.tries
+UPDATE job SET tries = 0 FROM (VALUES (3)) v (id) LEFT JOIN queue ON false WHERE v.id = job.id RETURNING *, v.id
+CREATE FUNCTION let_go() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM count(*) FROM queue; RETURN OLD; END'
+DELETE FROM job USING queue q WHERE name = queue AND id = 1 RETURNING *
+CREATE TRIGGER let_go BEFORE DELETE ON job FOR EACH ROW EXECUTE FUNCTION let_go()
+WITH gone AS (DELETE FROM job USING queue q WHERE name = queue RETURNING id, q.tries) SELECT * FROM gone
