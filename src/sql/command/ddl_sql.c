@@ -288,7 +288,7 @@ enum kl_rc kl_sql__validate_checks(struct kl_parser *p, const struct kl_table_de
     for (size_t i = 0; i < def->n_checks; i++) {
         enum kl_rc rc = kl_sql__validate_check(p, &t, def->checks[i].expr, 0);
         if (rc != KL_OK) {
-            kl_err_prefix(p->err, "CHECK constraint \"%.*s\"", KL_FMT(def->checks[i].name));
+            kl_err_prefix(p->err, "CHECK (%.*s)", KL_FMT(kl_utf8_cut(def->checks[i].expr, 60)));
             return rc;
         }
     }

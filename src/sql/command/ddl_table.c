@@ -7,7 +7,6 @@
 /* ---- CREATE: columns and constraints ---- */
 #define CHECKS_MAX 64
 struct columns {
-    struct kl_slice table; /* name of the table, used to generate constraint names */
     struct kl_column_def *list;
     size_t n, cap;
     struct kl_index_def uniques[KL_INDEXES_MAX];
@@ -122,41 +121,15 @@ static bool check_name_taken(const struct columns *c, struct kl_slice name) {
     return false;
 }
 
-/* Generates an unused name for a CHECK constraint as PostgreSQL does: table_column_check or table_check, followed by a
- * number if necessary. The parts are truncated so that the result is a valid name. */
-static enum kl_rc make_check_name(
-    struct kl_parser *p, const struct columns *c, struct kl_slice column, struct kl_slice *ret) {
-    int table = (int)KL_MIN(c->table.len, (size_t)26), col = (int)KL_MIN(column.len, (size_t)26);
-    for (unsigned n = 0;; n++) {
-        char number[12] = "";
-        if (n > 0) {
-            snprintf(number, sizeof(number), "%u", n);
-        }
-        char *s = kl_arena_printf(p->arena, "%.*s%s%.*s_check%s", table, c->table.ptr, col > 0 ? "_" : "", col,
-            col > 0 ? column.ptr : "", number);
-        if (!s) {
-            return kl_sql__no_memory(p->err);
-        }
-        kl_name_sanitize(s);
-        *ret = kl_slice_str(s);
-        if (!check_name_taken(c, *ret)) {
-            return KL_OK;
-        }
-    }
-}
-
-static enum kl_rc push_check(
-    struct kl_parser *p, struct columns *c, struct kl_slice column, const struct kl_check_def *def, int at) {
-    struct kl_check_def check = *def;
+/* Appends a CHECK constraint to *c. If it has no name, the catalog derives one from the columns that it uses. */
+static enum kl_rc push_check(struct kl_parser *p, struct columns *c, const struct kl_check_def *check, int at) {
     if (c->n_checks == CHECKS_MAX) {
         return kl_sql__bad_table(p, at, "a table may have at most %d CHECK constraints", CHECKS_MAX);
     }
-    if (check.name.len == 0) {
-        KL_TRY(make_check_name(p, c, column, &check.name));
-    } else if (check_name_taken(c, check.name)) {
-        return kl_sql__bad_table(p, at, "constraint \"%.*s\" is specified twice", KL_FMT(check.name));
+    if (check->name.len > 0 && check_name_taken(c, check->name)) {
+        return kl_sql__bad_table(p, at, "constraint \"%.*s\" is specified twice", KL_FMT(check->name));
     }
-    c->checks[c->n_checks++] = check;
+    c->checks[c->n_checks++] = *check;
     return KL_OK;
 }
 
@@ -194,7 +167,7 @@ static enum kl_rc table_constraint(struct kl_parser *p, struct columns *c, bool 
         kl_sql__advance(p);
         struct kl_check_def check = {.name = name};
         KL_TRY(kl_sql__take_check(p, &check.expr));
-        KL_TRY(push_check(p, c, KL_S(""), &check, at));
+        KL_TRY(push_check(p, c, &check, at));
         kl_sql__take(p, "not valid"); /* a new table has no rows, so the constraint is valid */
         return kl_sql__constraint_tail(p);
     }
@@ -231,7 +204,7 @@ static enum kl_rc take_column(struct kl_parser *p, struct columns *c) {
         KL_TRY(push_unique(p, c, col.unique_name, &key, at));
     }
     for (size_t i = 0; i < col.n_checks; i++) {
-        KL_TRY(push_check(p, c, col.def.name, &col.checks[i], at));
+        KL_TRY(push_check(p, c, &col.checks[i], at));
     }
     return col.references.n_cols > 0 ? push_foreign_key(p, c, &col.references, at) : KL_OK;
 }
@@ -461,7 +434,6 @@ static enum kl_rc create_table(struct kl_parser *p, enum kl_table_type prefix, b
     }
     temporary = kl_temporary_number(name.ns) != 0;
     clauses.type = temporary && prefix == 0 ? KL_TABLE_USER : prefix;
-    cols->table = name.name;
     p->table_ns = name.ns;
     p->plan->create->ns = name.ns; /* set early so that a foreign key can reference the new table itself */
     p->plan->create->name = name.name;
