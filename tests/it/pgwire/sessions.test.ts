@@ -92,7 +92,7 @@ test('common unsupported PostgreSQL statements fail with a hint that names the a
   const hints: [string, RegExp][] = [
     ['CREATE ROLE carol', /CREATE USER/],
     ['CREATE TABLE t (took INTERVAL)', /seconds/],
-    ['ALTER TABLE notes OWNER TO admin', /Omit this statement/],
+    ['CREATE EXTENSION postgis', /Omit this statement/],
   ];
   for (const [sql, hint] of hints) {
     a.send(query(sql));

@@ -7,6 +7,9 @@ INSERT INTO person VALUES (3, NULL, 3)
 UPDATE person SET age = 1 WHERE id = 1
 ALTER TABLE person VALIDATE CONSTRAINT named
 ALTER TABLE person ALTER age TYPE bigint USING age * 2
+ALTER TABLE person ADD luck float8 DEFAULT random()
+CREATE TABLE span (CHECK (a > 0), a int CHECK (a < b), b int CHECK (a < 9) CHECK (b > 0), CHECK (true))
+SELECT conname FROM pg_constraint WHERE conrelid = 'span'::regclass AND contype = 'c' ORDER BY 1
 ALTER TABLE person RENAME CONSTRAINT born TO aged
 BEGIN; UPDATE person SET name = 'a', age = 0 WHERE id = 1; ALTER TABLE person VALIDATE CONSTRAINT named; ROLLBACK
 SELECT conname, convalidated FROM pg_constraint WHERE conrelid = 'person'::regclass AND contype = 'c' ORDER BY 1

@@ -60,9 +60,16 @@ test('rows, command tags and SQLSTATEs match PostgreSQL', { skip: Postgres.missi
   const listings = [
     `SELECT event_object_table, trigger_name, event_manipulation, action_orientation, action_timing
     FROM information_schema.triggers ORDER BY 1, 2, 3`,
-    "SELECT routine_name, routine_type FROM information_schema.routines WHERE routine_schema = 'public' ORDER BY 1, 2",
+    `SELECT routine_name, routine_type FROM information_schema.routines
+    WHERE routine_schema = 'public' AND routine_name NOT LIKE 'uuid%' ORDER BY 1, 2`,
   ];
-  const statements = ['routines.sql', 'row_functions.sql', 'routine_features.sql', 'overloads.sql', 'migration_statements.sql']
+  const statements = [
+    'routines.sql',
+    'row_functions.sql',
+    'routine_features.sql',
+    'overloads.sql',
+    'migration_statements.sql',
+  ]
     .map((name) => readFileSync(new URL(name, import.meta.url), 'utf8'))
     .join('')
     .trim()

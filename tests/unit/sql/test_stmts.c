@@ -232,11 +232,9 @@ static void constraints(void **state) {
     IS(d->uniques[3].cols[1], "a");
     assert_true(d->uniques[3].unique && d->uniques[3].constraint);
     assert_int_equal(d->n_checks, 4);
-    IS(d->checks[0].name, "t_b_check");
+    assert_int_equal(d->checks[0].name.len, 0);
     IS(d->checks[0].expr, "b <> ''");
-    IS(d->checks[1].name, "t_b_check1");
     IS(d->checks[2].name, "pos");
-    IS(d->checks[3].name, "t_check");
     IS(d->checks[3].expr, "a > c OR c IS NULL");
     assert_int_equal(d->cols[0].pk_pos, 2);
     assert_int_equal(d->cols[2].pk_pos, 1);
@@ -252,7 +250,7 @@ static void constraints(void **state) {
     FAILS("CREATE TABLE app.x (a INT CHECK ((SELECT true)))", KL_E_UNSUPPORTED, "CHECK");
     FAILS("CREATE TABLE app.x (a INT CHECK (count(*) > 1))", KL_E_INVALID_SQL, "aggregate");
     FAILS("CREATE TABLE app.x (a INT CHECK (_seq > 1))", KL_E_INVALID_SQL, "_seq");
-    FAILS("CREATE TABLE app.x (a INT, CHECK (a > 0) NOT VALID)", KL_E_UNSUPPORTED, "NOT VALID");
+    FAILS("CREATE TABLE app.x (a INT, UNIQUE (a) NOT VALID)", KL_E_UNSUPPORTED, "NOT VALID");
     FAILS("CREATE TABLE app.x (a INT UNIQUE DEFERRABLE)", KL_E_UNSUPPORTED, "deferred");
     FAILS("CREATE TABLE app.x (a INT, UNIQUE NULLS NOT DISTINCT (a))", KL_E_UNSUPPORTED, "NULLS");
     FAILS_AT(
@@ -462,10 +460,10 @@ static void alters(void **state) {
     FAILS("ALTER TABLE app.m ALTER n TYPE BIGINT USING n + 1)", KL_E_INVALID_SQL, "syntax error");
     FAILS("ALTER TABLE app.m ALTER n TYPE SERIAL", KL_E_INVALID_SQL, "SERIAL");
     FAILS("ALTER TABLE app.m ALTER n TYPE WHATEVER", KL_E_INVALID_SQL, "Unsupported data type");
-    FAILS("ALTER TABLE app.m ALTER n SET STATISTICS 5", KL_E_UNSUPPORTED, "Unsupported ALTER COLUMN operation");
+    FAILS("ALTER TABLE app.m ALTER n OPTIONS (a 1)", KL_E_UNSUPPORTED, "Unsupported ALTER COLUMN operation");
     FAILS("ALTER TABLE app.m ALTER n SET DEFAULT 'x'", KL_E_TYPE, "DEFAULT of column \"n\"");
     FAILS("ALTER TABLE app.m ADD CHECK (nope > 0)", KL_E_EXEC, "\"nope\" does not exist");
-    FAILS("ALTER TABLE app.m ADD CHECK (n > 0) NOT VALID", KL_E_UNSUPPORTED, "NOT VALID");
+    FAILS("ALTER TABLE app.m ADD CHECK (n > 0) NO INHERIT", KL_E_UNSUPPORTED, "NO INHERIT");
     FAILS("ALTER TABLE app.m ADD PRIMARY KEY (j)", KL_E_TYPE, "cannot be part");
     FAILS("ALTER TABLE app.m ADD COLUMN IF NOT EXISTS z INT UNIQUE", KL_E_UNSUPPORTED, "a constraint");
     HINT("Add the column first");
@@ -474,7 +472,7 @@ static void alters(void **state) {
     FAILS("ALTER TABLE app.m RENAME TO app.x", KL_E_INVALID_SQL, "at or near \".\"");
     RUN("ALTER TABLE app.m RENAME TO system_");
     FAILS("ALTER TABLE app.system_ SET (FLUSH_POLICY = 'rows:5')", KL_E_UNSUPPORTED, "ALTER TABLE ... SET");
-    FAILS("ALTER TABLE app.system_ OWNER TO bob", KL_E_UNSUPPORTED, "OWNER TO");
+    FAILS("ALTER TABLE app.system_ INHERIT app.m", KL_E_UNSUPPORTED, "INHERIT");
     FAILS("ALTER TABLE app.system_ DROP VECTOR INDEX v", KL_E_NOT_FOUND, "has no vector index");
     p = plan("ALTER TABLE IF EXISTS app.m ADD a INT");
     assert_true(p->kind == KL_PLAN_ALTER_TABLE && !p->table);

@@ -606,9 +606,8 @@ static void invalid_source_queries(void **state) {
     tables();
     REJECTED("UPDATE app.kv SET v = s.id FROM app.src s", KL_E_INVALID_SQL, "UPDATE requires a WHERE clause");
     REJECTED("DELETE FROM app.kv USING app.src s", KL_E_INVALID_SQL, "DELETE requires a WHERE clause");
-    REJECTED("DELETE FROM app.kv USING app.src s WHERE s.name = kv.k RETURNING s.id", KL_E_EXEC,
-        "missing FROM-clause entry for table \"s\"");
-    assert_string_equal(db.err.hint, "RETURNING can only refer to columns of the target table.");
+    REJECTED("DELETE FROM app.kv USING app.src s WHERE s.name = kv.k RETURNING t.id", KL_E_EXEC,
+        "missing FROM-clause entry for table \"t\"");
     REJECTED("UPDATE app.kv SET (v, note) = (SELECT 1) WHERE k = 'a'", KL_E_INVALID_SQL,
         "number of columns does not match number of values");
     REJECTED("INSERT INTO app.kv (k) VALUES ((SELECT 'a')), (DEFAULT)", KL_E_UNSUPPORTED,
