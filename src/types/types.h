@@ -104,7 +104,7 @@ struct kl_val {
 /* Marks a literal of a stored definition, such as a view: without an offset it is in UTC for every session. */
 #define KL_VAL_UTC 16
 
-/* A session's TimeZone, IntervalStyle and bytea_output, which affect casts and text forms. Valid only in this process. */
+/* A session's TimeZone, IntervalStyle and bytea_output, which affect casts and output. Valid only in this process. */
 struct kl_time_settings {
     uint16_t zone;          /* number of a zone in the database (zone.h), or 0 for a fixed offset */
     int16_t offset_minutes; /* the fixed offset, east of Greenwich */

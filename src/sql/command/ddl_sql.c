@@ -387,3 +387,19 @@ enum kl_rc kl_sql__take_default_expr(struct kl_parser *p, struct kl_type type, s
     }
     return fold_default(p, piece, e, type, ret);
 }
+
+void kl_sql__plan_no_op(struct kl_parser *p, const char *statement, const char *notice) {
+    kl_sql__start_plan(p, KL_PLAN_NO_OP);
+    p->plan->name = kl_slice_str(statement);
+    p->plan->notice = notice;
+}
+
+enum kl_rc kl_sql__take_owner(struct kl_parser *p, const char *statement) {
+    struct kl_slice role;
+    if (!kl_sql__take(p, "owner to")) {
+        return KL_E_DECLINED;
+    }
+    KL_TRY(kl_sql__take_name(p, &role));
+    kl_sql__plan_no_op(p, statement, "objects have no owner, so all privileges stay the same");
+    return KL_OK;
+}

@@ -5,12 +5,6 @@
 #include "sql/command/parse.h"
 #include "sql/settings/settings.h"
 
-void kl_sql__plan_no_op(struct kl_parser *p, const char *statement, const char *notice) {
-    kl_sql__start_plan(p, KL_PLAN_NO_OP);
-    p->plan->name = kl_slice_str(statement);
-    p->plan->notice = notice;
-}
-
 static enum kl_rc plan_no_op(struct kl_parser *p, const char *statement, const char *notice) {
     kl_sql__plan_no_op(p, statement, notice);
     return kl_sql__need_end(p);
@@ -182,16 +176,6 @@ static enum kl_rc take_replica_identity(struct kl_parser *p) {
     }
     KL_TRY(kl_sql__need(p, "using index"));
     return kl_sql__take_name(p, &index);
-}
-
-enum kl_rc kl_sql__take_owner(struct kl_parser *p, const char *statement) {
-    struct kl_slice role;
-    if (!kl_sql__take(p, "owner to")) {
-        return KL_E_DECLINED;
-    }
-    KL_TRY(kl_sql__take_name(p, &role));
-    kl_sql__plan_no_op(p, statement, "objects have no owner, so all privileges stay the same");
-    return KL_OK;
 }
 
 /* Consumes the parenthesized options of a column, which are estimates for PostgreSQL's planner. */

@@ -297,6 +297,7 @@ static enum kl_rc read_options(struct kl_slice s, struct kl_text_marks *m, struc
     return KL_OK;
 }
 
+/* Implements ts_headline(). `args` are the document, the query and, if `options` is set, the options. */
 static enum kl_rc headline(struct kl_eval *ev, const struct kl_val *language, const struct kl_val *args, bool options,
     struct kl_val *ret, struct kl_err *err) {
     struct kl_text_marks marks = {.before = KL_S("<b>"),

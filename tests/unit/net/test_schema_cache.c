@@ -89,7 +89,7 @@ static void distinguishes_columns(void **state) {
 
 static void distinguishes_array_elements(void **state) {
     struct kl_schema_cache *c = kl_schema_cache_new();
-    struct kl_sink_col col = {KL_S("v"), kl_array_type(KL_TYPE(BIGINT)), 0};
+    struct kl_sink_col col = {.name = KL_S("v"), .type = kl_array_type(KL_TYPE(BIGINT))};
     check(c, &col, 1);
     check(c, &col, 1);
 
