@@ -241,6 +241,10 @@ bool kl_wire__rows_are_full(const struct kl_pg_rows *r);
 enum kl_rc kl_wire__rows_make_space(struct kl_pg_rows *r, struct kl_err *err);
 /* Counts `n` appended rows. Fails if the window could not grow. */
 enum kl_rc kl_wire__rows_added(struct kl_pg_rows *r, uint64_t n, struct kl_err *err);
+/* Moves all rows, of which there must be at least one, to r->aside. */
+void kl_wire__rows_set_aside(struct kl_pg_rows *r);
+/* Appends the next row of r->aside, which is freed after its last row. */
+enum kl_rc kl_wire__rows_restore(struct kl_pg_rows *r, struct kl_err *err);
 /* Returns whether a row is in the window. */
 static inline bool kl_wire__rows_has(const struct kl_pg_rows *r, uint64_t row) {
     return row >= r->first && row < r->end;

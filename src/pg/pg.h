@@ -13,6 +13,7 @@
 
 #include "pg/advisory.h"
 #include "pg/value.h"
+#include "query/request/merging_sink.h"
 #include "query/request/request.h"
 #include "query/request/temp_file.h"
 #include "storage/jobs/connections.h"
@@ -29,13 +30,18 @@ struct kl_pg_rows {
     struct kl_temp_file *file;   /* NULL until the first block is written */
     struct kl_buf block_ends;    /* for each block, the number of the row after its last one, as uint64_t */
     struct kl_err *refusal;      /* why the first block could not be written, or NULL; owned */
+    struct kl_pg_rows *aside;    /* the rows that a sort has set aside, or NULL; owned */
+    uint64_t n_restored;         /* number of rows in `aside` that have been appended again */
     /* Speed up the search for a row in the window. */
     size_t last_row, last_offset; /* position in the window of the row that was found last */
     struct kl_buf marks;          /* offsets of every 64th row, as uint32_t; empty until they are needed */
 };
 /* The result of a statement, encoded for sending. The engine writes it, on any thread. */
 struct kl_pg_result {
-    struct kl_sink sink;
+    union {
+        struct kl_merging_sink merging;
+        struct kl_sink sink; /* short for merging.sink */
+    };
     struct kl_exec *request; /* the request that produces the result; set only while it runs */
     struct kl_arena *arena;  /* provides the memory for `cols` and `notice` */
     bool described;          /* the columns were fixed by Bind; if false, the statement sets them when it runs */

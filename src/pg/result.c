@@ -59,6 +59,12 @@ static enum kl_rc put_row(struct kl_sink *sink, const struct kl_val *vals, struc
     return KL_OK;
 }
 
+static void set_aside(struct kl_sink *sink) { kl_wire__rows_set_aside(&result_of(sink)->rows); }
+
+static enum kl_rc restore_row(struct kl_sink *sink, struct kl_err *err) {
+    return kl_wire__rows_restore(&result_of(sink)->rows, err);
+}
+
 static void set_tag(struct kl_sink *sink, uint64_t row_count) {
     struct kl_pg_result *r = result_of(sink);
     struct kl_buf tag = kl_buf_on(r->tag, sizeof r->tag);
@@ -114,6 +120,8 @@ static void on_message(struct kl_sink *sink, uint64_t row_count, struct kl_slice
 }
 
 void kl_wire__result_init(struct kl_pg_result *r, struct kl_arena *arena) {
-    *r = (struct kl_pg_result){.sink = {begin_rows, put_row, end_rows, on_message}, .arena = arena, .rows = r->rows};
+    static const struct kl_merging_ops ops = {begin_rows, set_aside, restore_row};
+    *r = (struct kl_pg_result){
+        .merging = {{kl_merging_sink_begin, put_row, end_rows, on_message}, &ops}, .arena = arena, .rows = r->rows};
     kl_wire__rows_clear(&r->rows);
 }

@@ -21,7 +21,16 @@ static void set_window(struct kl_pg_rows *r, uint64_t first, uint64_t end) {
     r->last_row = r->last_offset = r->marks.len = 0;
 }
 
+static void free_aside(struct kl_pg_rows *r) {
+    kl_wire__rows_deinit(r->aside);
+    free(r->aside);
+    r->aside = NULL;
+}
+
 void kl_wire__rows_clear(struct kl_pg_rows *r) {
+    if (r->aside != NULL) {
+        free_aside(r);
+    }
     if (r->file != NULL || r->refusal != NULL || r->marks.data != NULL) {
         kl_temp_file_free(r->file);
         free(r->refusal);
@@ -169,4 +178,24 @@ struct kl_slice kl_wire__rows_get(struct kl_pg_rows *r, uint64_t row) {
         r->last_offset += message_bytes(r, r->last_offset);
     }
     return kl_slice(r->window.data + r->last_offset, message_bytes(r, r->last_offset));
+}
+
+/* ---- merging ---- */
+
+void kl_wire__rows_set_aside(struct kl_pg_rows *r) {
+    KL_ASSERT(r->aside == NULL && r->n > 0);
+    struct kl_pg_rows *aside = kl_xmalloc(sizeof *aside);
+    *aside = *r;
+    kl_wire__rows_init(r, aside->window.limit, aside->window.charge, aside->space);
+    r->aside = aside;
+}
+
+enum kl_rc kl_wire__rows_restore(struct kl_pg_rows *r, struct kl_err *err) {
+    KL_TRY(kl_wire__rows_load(r->aside, r->n_restored, err));
+    KL_TRY(kl_wire__rows_make_space(r, err));
+    kl_buf_slice(&r->window, kl_wire__rows_get(r->aside, r->n_restored++));
+    if (r->n_restored == r->aside->n) {
+        free_aside(r);
+    }
+    return kl_wire__rows_added(r, 1, err);
 }

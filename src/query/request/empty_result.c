@@ -43,6 +43,10 @@ void kl__empty_watch_start(struct kl__run *r, struct kl__empty_watch *watch) {
     }
 }
 
+struct kl_sink *kl__empty_watch_target(struct kl_sink *s) {
+    return s->begin == forward_begin ? KL_CONTAINER_OF(s, struct kl__empty_watch, sink)->to : s;
+}
+
 bool kl__empty_watch_stop(struct kl__run *r, const struct kl__empty_watch *watch) {
     r->request->sink = watch->to;
     return watch->is_held;

@@ -19,5 +19,7 @@ void kl__empty_watch_start(struct kl__run *r, struct kl__empty_watch *watch);
 bool kl__empty_watch_stop(struct kl__run *r, const struct kl__empty_watch *watch);
 /* Ends the empty result, with the notice if it applies, and resumes the request. Called in the query pool. */
 void kl__empty_result_end(struct kl__run *r);
+/* Returns the sink to which `s` passes its columns and rows if `s` belongs to a watch, and otherwise `s`. */
+struct kl_sink *kl__empty_watch_target(struct kl_sink *s);
 
 #endif

@@ -5,26 +5,32 @@
  * block of each in memory. Rows with equal keys stay in the order of the source.
  *
  * Most rows usually arrive in order, because the default order is that of the primary key. The first run therefore has
- * its own file, and a row that does not precede the end of that run extends it without being sorted.
+ * its own file, and a row that does not precede the end of that run extends it without being sorted. If the result goes
+ * to a merging sink, that sink receives the rows of the first run at once, and the file stores only their keys. Input
+ * that is entirely in order then needs no merge.
  *
  * A block is a sequence of rows. A row is its array of struct kl_val, the bytes that they borrow, and padding to the
  * alignment of a value. Only the process that wrote the file reads it. */
 #include "query/request/read_sorted.h"
 #include "base/steps_scope.h"
+#include "query/request/empty_result.h"
+#include "query/request/merging_sink.h"
 #include "query/request/temp_file.h"
 #include "sql/exec/rows.h"
 #include "txn/txn.h"
 
 #include <stdlib.h>
 
-#define RUN_BYTES ((size_t)7 << 20)    /* with its last row, a run usually fits into a buffer of 8 MiB */
-#define BLOCK_BYTES ((size_t)28 << 10) /* with its last row, a block usually fits into a buffer of 32 KiB */
+#define RUN_BYTES ((size_t)7 << 19) /* with its last row, a run usually fits into a buffer of 4 MiB */
+#define BLOCK_BYTES ((size_t)16000) /* a block is larger only if it has a single row */
 #define ROW_BYTES_MAX ((size_t)1 << 30)
 #define SAMPLE_ROWS 2000 /* fewer than a row group has */
 #define SAMPLE_MATCHES (SAMPLE_ROWS / 16)
 
 struct sorted_run {
     struct kl_temp_file *file;
+    struct kl_merging_sink *sink; /* has the run's rows if `file` has only their keys; otherwise NULL */
+    size_t width;                 /* number of values in each stored row */
     size_t next_block, end_block; /* the blocks that have not been read */
     struct kl_buf block;
     size_t offset;      /* start of the next row in `block` */
@@ -36,6 +42,8 @@ struct file_sort {
     struct kl__run *run;
     const struct kl_select *sel;
     struct kl_eval *ev;
+    struct kl_merging_sink *merging; /* the destination of the result, or NULL if it is another kind of sink */
+    uint64_t n_rows;                 /* number of rows that the unsorted query has returned */
     /* The rows that are in no run yet, as one block. Separate allocations for each run would fragment the heap. */
     struct kl_buf pending;
     struct kl_order_item *items;
@@ -69,6 +77,16 @@ bool kl__sorts_in_file(const struct kl__run *r, const struct kl_plan *p) {
     return true;
 }
 
+enum kl_rc kl_merging_sink_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
+    return KL_CONTAINER_OF(s, struct kl_merging_sink, sink)->ops->begin(s, cols, n, err);
+}
+
+/* Returns the merging sink that receives all rows of `to` unchanged, or NULL. */
+static struct kl_merging_sink *merging_sink_of(struct kl_sink *to) {
+    to = kl__empty_watch_target(to);
+    return to->begin == kl_merging_sink_begin ? KL_CONTAINER_OF(to, struct kl_merging_sink, sink) : NULL;
+}
+
 static size_t width_of(const struct file_sort *s) { return s->sel->n_order + s->sel->n_output; }
 
 static size_t padding_after(size_t bytes) { return -bytes % _Alignof(struct kl_val); }
@@ -80,10 +98,10 @@ static int compare(const struct file_sort *s, const struct kl_val *a, const stru
 /* ---- rows in memory ---- */
 
 /* Returns the row at *offset in a block, and advances *offset. Its values then borrow from the block. */
-static struct kl_val *decode_row(const struct file_sort *s, const struct kl_buf *block, size_t *offset) {
+static struct kl_val *decode_row(size_t width, const struct kl_buf *block, size_t *offset) {
     struct kl_val *row = (void *)(block->data + *offset);
-    *offset += width_of(s) * sizeof *row;
-    for (struct kl_val *v = row; v < row + width_of(s); v++) {
+    *offset += width * sizeof *row;
+    for (struct kl_val *v = row; v < row + width; v++) {
         size_t bytes = kl_val_borrowed(v);
         if (bytes > 0) {
             v->s = block->data + *offset;
@@ -94,12 +112,18 @@ static struct kl_val *decode_row(const struct file_sort *s, const struct kl_buf 
     return row;
 }
 
-/* Appends a row to a block, and returns the copy, which is valid until the block grows. Returns NULL if it is full. */
-static struct kl_val *encode_row(const struct file_sort *s, const struct kl_val *row, struct kl_buf *block) {
-    size_t width = width_of(s), bytes = width * sizeof *row;
+/* Returns the size of a row in a block, without its padding. */
+static size_t row_bytes(size_t width, const struct kl_val *row) {
+    size_t bytes = width * sizeof *row;
     for (size_t i = 0; i < width; i++) {
         bytes += kl_val_borrowed(&row[i]);
     }
+    return bytes;
+}
+
+/* Appends a row to a block, and returns the copy, which is valid until the block grows. Returns NULL if it is full. */
+static struct kl_val *encode_row(size_t width, const struct kl_val *row, struct kl_buf *block) {
+    size_t bytes = row_bytes(width, row);
     if (!kl_buf_reserve(block, bytes + padding_after(bytes))) {
         return NULL;
     }
@@ -123,7 +147,7 @@ static enum kl_rc sort_pending(struct file_sort *s, struct kl_err *err) {
     bool is_sorted = true;
     KL_GROW(s->items, s->cap_items, s->n_pending);
     for (size_t i = 0, offset = 0; i < s->n_pending; i++) {
-        s->items[i].keys = decode_row(s, &s->pending, &offset);
+        s->items[i].keys = decode_row(width_of(s), &s->pending, &offset);
         is_sorted = is_sorted && (i == 0 || compare(s, s->items[i - 1].keys, s->items[i].keys) <= 0);
     }
     return is_sorted ? KL_OK : kl_order_sort(s->sel->order, s->sel->n_order, s->items, s->n_pending, s->ev->steps, err);
@@ -140,11 +164,17 @@ static enum kl_rc write_block(struct kl_temp_file *file, struct kl_buf *block, s
 /* Appends a row to a run. The row stays in run->block, and becomes run->row. */
 static enum kl_rc append_row(
     const struct file_sort *s, struct sorted_run *run, const struct kl_val *row, struct kl_err *err) {
-    if (run->block.len >= BLOCK_BYTES) {
+    /* A file's first block has one row, so that a full disk is noticed while all rows are still in memory. */
+    bool is_full = run->block.len + row_bytes(run->width, row) > BLOCK_BYTES || kl_temp_file_blocks(run->file) == 0;
+    if (is_full && run->block.len > 0) {
         KL_TRY(write_block(run->file, &run->block, err));
     }
-    run->row = encode_row(s, row, &run->block);
-    return run->row != NULL ? KL_OK : kl_fail_memory_limit(err);
+
+    run->row = encode_row(run->width, row, &run->block);
+    if (run->row == NULL) {
+        return kl_fail_memory_limit(err);
+    }
+    return run->sink != NULL ? run->sink->sink.row(&run->sink->sink, row + s->sel->n_order, err) : KL_OK;
 }
 
 /* Writes the pending rows as a run. After an error, they are still pending. */
@@ -156,8 +186,16 @@ static enum kl_rc write_run(struct file_sort *s, struct kl_err *err) {
         *file = kl_temp_file_new(s->run->request->temp_space, s->run->request->charge->user, charge);
     }
 
-    struct sorted_run run = {
-        .file = *file, .next_block = kl_temp_file_blocks(*file), .block = {.limit = ROW_BYTES_MAX, .charge = charge}};
+    struct sorted_run run = {.file = *file,
+        .width = width_of(s),
+        .next_block = kl_temp_file_blocks(*file),
+        .block = {.limit = ROW_BYTES_MAX, .charge = charge}};
+    if (s->n_runs == 0 && s->merging != NULL) {
+        run.sink = s->merging;
+        run.width = s->sel->n_order;
+        KL_TRY(kl_merging_sink_begin(&run.sink->sink, s->sel->cols, s->sel->n_output, err));
+    }
+
     enum kl_rc rc = KL_OK;
     for (size_t i = 0; rc == KL_OK && i < s->n_pending; i++) {
         rc = append_row(s, &run, s->items[i].keys, err);
@@ -204,12 +242,14 @@ static enum kl_rc add_row(struct kl_sink *sink, const struct kl_val *vals, struc
         }
     }
 
+    s->n_rows++;
+
     /* The sort stays stable, because a row in another run precedes all rows that extend the first one later. */
     if (s->n_runs > 0 && compare(s, vals, s->runs[0].row) >= 0) {
         return append_row(s, &s->runs[0], vals, err);
     }
     s->n_pending++;
-    return encode_row(s, vals, &s->pending) != NULL ? KL_OK : kl_fail_memory_limit(err);
+    return encode_row(width_of(s), vals, &s->pending) != NULL ? KL_OK : kl_fail_memory_limit(err);
 }
 
 static void ignore_end(struct kl_sink *sink, uint64_t n_rows) {}
@@ -237,7 +277,7 @@ static enum kl_rc read_row(const struct file_sort *s, struct sorted_run *run, st
         run->offset = 0;
     }
 
-    run->row = decode_row(s, &run->block, &run->offset);
+    run->row = decode_row(run->width, &run->block, &run->offset);
     return KL_OK;
 }
 
@@ -259,8 +299,17 @@ static void sift_run(const struct file_sort *s, struct sorted_run **heap, size_t
     heap[i] = run;
 }
 
-/* Sends the rows of all runs in order, and counts them in *n_rows. */
-static enum kl_rc merge_runs(struct file_sort *s, struct kl_sink *to, uint64_t *n_rows, struct kl_err *err) {
+/* Sends the rows of all runs in order. */
+static enum kl_rc merge_runs(struct file_sort *s, struct kl_sink *to, struct kl_err *err) {
+    KL_TRY(finish_runs(s, err));
+    if (s->merging == NULL) {
+        KL_TRY(to->begin(to, s->sel->cols, s->sel->n_output, err));
+    } else if (s->n_runs == 1) {
+        return KL_OK; /* the sink already has all rows */
+    } else {
+        s->merging->ops->set_aside(&s->merging->sink);
+    }
+
     size_t n = s->n_runs;
     kl_autofree struct sorted_run **heap = kl_xmalloc(n * sizeof *heap);
     for (size_t i = n; i-- > 0;) {
@@ -269,8 +318,12 @@ static enum kl_rc merge_runs(struct file_sort *s, struct kl_sink *to, uint64_t *
         sift_run(s, heap, n, i);
     }
 
-    for (; n > 0; ++*n_rows) {
-        KL_TRY(to->row(to, heap[0]->row + s->sel->n_order, err));
+    while (n > 0) {
+        if (heap[0]->sink != NULL) {
+            KL_TRY(heap[0]->sink->ops->restore_row(&heap[0]->sink->sink, err));
+        } else {
+            KL_TRY(to->row(to, heap[0]->row + s->sel->n_order, err));
+        }
         enum kl_rc rc = read_row(s, heap[0], err);
         if (rc == KL_E_END) {
             heap[0] = heap[--n];
@@ -282,21 +335,22 @@ static enum kl_rc merge_runs(struct file_sort *s, struct kl_sink *to, uint64_t *
     return KL_OK;
 }
 
-/* Sends the result, from memory if no run was written. */
-static enum kl_rc send_sorted(struct file_sort *s, struct kl_sink *to, struct kl_err *err) {
-    uint64_t n_rows = 0;
-    KL_TRY(s->n_runs > 0 ? finish_runs(s, err) : sort_pending(s, err));
+/* Sends the rows of a result for which no run was written. */
+static enum kl_rc send_pending(struct file_sort *s, struct kl_sink *to, struct kl_err *err) {
+    KL_TRY(sort_pending(s, err));
     KL_TRY(to->begin(to, s->sel->cols, s->sel->n_output, err));
-    for (; n_rows < s->n_pending; n_rows++) {
-        if (n_rows % 256 == 0) {
+    for (size_t i = 0; i < s->n_pending; i++) {
+        if (i % 256 == 0) {
             KL_TRY(kl_deadline_check(&s->run->ctx.until, err));
         }
-        KL_TRY(to->row(to, s->items[n_rows].keys + s->sel->n_order, err));
+        KL_TRY(to->row(to, s->items[i].keys + s->sel->n_order, err));
     }
-    if (s->n_runs > 0) {
-        KL_TRY(merge_runs(s, to, &n_rows, err));
-    }
-    to->end(to, n_rows);
+    return KL_OK;
+}
+
+static enum kl_rc send_sorted(struct file_sort *s, struct kl_sink *to, struct kl_err *err) {
+    KL_TRY(s->n_runs > 0 ? merge_runs(s, to, err) : send_pending(s, to, err));
+    to->end(to, s->n_rows);
     return KL_OK;
 }
 
@@ -307,6 +361,7 @@ enum kl_rc kl__read_sorted(struct kl__run *r, const struct kl_plan *p, struct kl
         .run = r,
         .sel = sel,
         .ev = ev,
+        .merging = merging_sink_of(to),
         .sampler = {.next = next_sampled},
         .rows = rows,
         .pending = {.limit = ROW_BYTES_MAX, .charge = r->ctx.charge},
