@@ -11,4 +11,10 @@ if [ $# -eq 0 ]; then
     mapfile -t files < <(git ls-files '*.c' '*.cc' '*.h')
     set -- "${files[@]}"
 fi
+for file in "$@"; do
+    if [[ ! $file =~ \.(c|cc|h)$ ]]; then
+        echo "$file is not a C file: format TypeScript with 'node_modules/.bin/biome check --write FILE...'" >&2
+        exit 2
+    fi
+done
 exec clang-format "${options[@]}" "$@"
