@@ -200,6 +200,7 @@ static enum kl_rc begin_fetched(struct kl_pg *s, struct kl_wire__portal *p, cons
     const struct kl_pg_result *from = &cursor->result;
     struct kl_pg_result *to = &p->result;
     KL_TRY(to->sink.begin(&to->sink, from->cols, from->n_cols, kl_wire__err(s)));
+    p->origin = cursor->origin;
     if (!to->described && cursor->cursor.binary && (to->binary = kl_wire__all_binary(&p->arena, to->n_cols)) == NULL) {
         return kl_wire__no_memory(s);
     }

@@ -236,6 +236,7 @@ static void send_data(struct kl_pg *s) {
     }
     kl_buf_deinit(c->line);
     kl_wire__rows_clear(&s->helper->result.rows); /* releases the temporary file */
+    s->helper->origin.is_recorded = false;
     s->helper->sent = 0;
     if (s->rc != KL_OK) {
         return;

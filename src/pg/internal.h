@@ -45,6 +45,13 @@ struct kl_wire__cursor {
     int64_t position;
 };
 
+/* The user whose rows a result holds. It is recorded only for a temporary file that was read as another user. */
+struct kl_wire__origin {
+    bool is_recorded;
+    int64_t started_ns;            /* start of the statement (kl_clock_mono_ns) */
+    char user[KL_USER_ID_MAX + 1]; /* empty for all users */
+};
+
 /* A statement with bound parameter values and, once it has run, its result. */
 struct kl_wire__portal {
     struct kl_arena arena;
@@ -55,6 +62,7 @@ struct kl_wire__portal {
     size_t n_params;
     bool has_run;
     struct kl_pg_result result;
+    struct kl_wire__origin origin;
     uint64_t sent;   /* number of rows that have been sent or skipped */
     uint64_t serial; /* value of kl_pg.serial when the portal was opened */
     struct kl_wire__cursor cursor;
@@ -144,6 +152,7 @@ struct kl_pg {
     struct kl_map statements, portals;
     struct kl_wire__statement *unnamed_statement;
     struct kl_wire__portal *unnamed_portal, *spare_portal;
+    bool has_origins; /* a portal's origin has been recorded at some time */
     uint64_t changes; /* incremented when a session-local change may affect name resolution */
     struct kl_wire__transaction transaction;
     uint64_t serial;              /* incremented for each portal and lock, so that a rollback can identify newer ones */

@@ -147,6 +147,9 @@ struct kl_pg_ops {
     void (*exec)(void *ctx, struct kl_pg_request *r);
     uint64_t (*catalog_version)(void *ctx);
     bool (*has_namespace)(void *ctx, struct kl_slice name);
+    /* Returns whether the user was erased after since_ns (kl_clock_mono_ns). An empty name stands for every user whom
+     * the session's account may read. Called only by kl_pg_end_if_erased. */
+    bool (*was_erased)(void *ctx, struct kl_slice user, int64_t since_ns);
     /* Called when the session has work to do outside kl_pg_run, such as after an asynchronous operation completes. The
      * owner calls kl_pg_run, and may free the session. */
     void (*wake)(void *ctx);
@@ -211,6 +214,9 @@ bool kl_pg_end_if_idle(struct kl_pg *s, int64_t now_us);
  * client: cursors, unread results, statements or an incomplete message. The engine must not be running the session's
  * statement. */
 bool kl_pg_end_if_evicted(struct kl_pg *s);
+/* Ends the session, and returns true, if one of its temporary files may hold the rows of another user who has since
+ * been erased. */
+bool kl_pg_end_if_erased(struct kl_pg *s);
 
 /* Ends the session with a FATAL error, or silently if `sqlstate` is NULL. Cancels the running statement; kl_pg_run then
  * rolls back the transaction. Repeated calls have no effect. */

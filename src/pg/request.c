@@ -4,6 +4,7 @@
  * (struct kl_exec_block), and the engine opens a transaction when the first statement needs one. A read-only
  * transaction at READ COMMITTED therefore has no overhead, and can run on any node of a cluster. */
 #include "pg/internal.h"
+#include "sql/sql.h"
 
 #include <stdio.h>
 
@@ -15,6 +16,25 @@ static bool only_touches_rows(const char *tag) {
         }
     }
     return false;
+}
+
+/* Records whose rows the statement of a portal has read, unless they are those of the session's own user. */
+static void record_origin(struct kl_pg *s, struct kl_wire__portal *p) {
+    struct kl_slice user, inner;
+    struct kl_params params = {p->params, p->n_params};
+    struct kl_err ignored = {0};
+
+    /* The statement has succeeded, so the parser can reject it only for EXECUTE AS ALL USERS. */
+    if (kl_sql_execute_as(p->text.sql, params, &s->arena, &user, &inner, &ignored) != KL_OK) {
+        user = KL_S("");
+    } else if (user.ptr == NULL) {
+        user = s->request.request.role;
+        if (user.len == 0 && !kl_settings_all_users(s->connection.settings)) {
+            return;
+        }
+    }
+    p->origin.is_recorded = s->has_origins = true;
+    snprintf(p->origin.user, sizeof p->origin.user, "%.*s", KL_FMT(user.len > 0 ? user : KL_S("")));
 }
 
 /* Handles the completion of an engine request. Copies the transaction id, result code and namespace to the session, and
@@ -36,6 +56,8 @@ static void on_done(struct kl_exec *x) {
         s->changes += !only_touches_rows(result->tag);
         if (s->rc != KL_OK) {
             kl_wire__rows_clear(&result->rows);
+        } else if (result->rows.file != NULL) {
+            record_origin(s, KL_CONTAINER_OF(result, struct kl_wire__portal, result));
         }
     }
     if (s->rc == KL_OK && !kl_slice_eq(x->session.ns, s->caller.ns)) {
@@ -110,6 +132,7 @@ void kl_wire__exec(struct kl_pg *s, struct kl_wire__portal *p) {
     r->part.n_params = p->n_params;
     r->request.role =
         p->text.command == NULL ? r->request.role : KL_SLICE_NONE; /* savepoint commands do not run under SET ROLE */
+    p->origin.started_ns = kl_clock_mono_ns();
     s->transaction.has_run = true;
     s->transaction.read_committed = r->request.block.read_committed;
     submit(s, &p->result);

@@ -83,6 +83,26 @@ bool kl_pg_end_if_evicted(struct kl_pg *s) {
     return true;
 }
 
+static bool has_erased_rows(const struct kl_pg *s, const struct kl_wire__portal *p) {
+    return p != NULL && p->origin.is_recorded &&
+           s->options.ops->was_erased(s->options.ctx, kl_slice_str(p->origin.user), p->origin.started_ns);
+}
+
+bool kl_pg_end_if_erased(struct kl_pg *s) {
+    if (s->phase != KL_WIRE__READY || !s->has_origins) {
+        return false;
+    }
+    bool any = has_erased_rows(s, s->unnamed_portal) || has_erased_rows(s, s->helper);
+    const struct kl_map_entry *e;
+    for (size_t it = 0; !any && (e = kl_map_next(&s->portals, &it)) != NULL;) {
+        any = has_erased_rows(s, e->value);
+    }
+    if (any) {
+        kl_pg_end(s, "57P01", "terminating connection: an open result may hold the rows of an erased user");
+    }
+    return any;
+}
+
 /* ---- input and output buffers ---- */
 
 /* Removes the first `n` bytes of the buffer if they are at least half of its contents, and frees a large buffer that

@@ -34,6 +34,7 @@
 #include "storage/quota/file_records.h"
 #include "storage/scan/storages.h"
 #include "storage/scan/user_records.h"
+#include "storage/shard/erased.h"
 #include "storage/shard/module.h"
 #include "storage/shard/peer_requests.h"
 #include "storage/shard/ranges.h"
@@ -319,6 +320,7 @@ void kl__erasure_drop_caches(struct kl_engine *e, struct kl_slice user) {
         m->forget_user(e, user);
     }
     kl__keys_invalidate_all(e->cache.key_stamps);
+    kl__erased_mark_removed(e, user);
 }
 
 static enum kl_rc empty_store(struct kl__erase *x, struct kl_err *err) {

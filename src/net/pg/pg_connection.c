@@ -5,6 +5,7 @@
  * connection. After a client disconnects, its session remains until the current statement has ended and its transaction
  * has been rolled back. */
 #include "net/pg/pg.h"
+#include "storage/shard/erased.h"
 
 #include <stdlib.h>
 
@@ -144,6 +145,26 @@ static bool has_namespace(void *ctx, struct kl_slice name) {
     return has;
 }
 
+/* Implements kl_pg_ops.was_erased. Reads the account only if some user has been erased. */
+static bool was_erased(void *ctx, struct kl_slice user, int64_t since_ns) {
+    const struct kl_net__pg *c = ctx;
+    const struct kl_engine *e = c->loop->net->options.engine;
+    if (user.len > 0) {
+        return kl__is_erased_since(e, user, since_ns);
+    }
+    if (!kl__any_erased_since(e, KL_SLICE_NONE, since_ns)) {
+        return false;
+    }
+
+    /* An erasure in one tenant must not end the connections of another tenant's service account. */
+    __attribute__((cleanup(kl_arena_deinit))) struct kl_arena arena;
+    const struct kl_session account = {.user = kl_pg_activity(c->session)->user, .role = c->login->grant.role};
+    struct kl_slice pattern;
+    kl_arena_init(&arena, 0);
+    return kl_acts_for(e->options.store, &account, &arena, &pattern, &(struct kl_err){0}) != KL_OK ||
+           kl__any_erased_since(e, pattern, since_ns);
+}
+
 static void wake(void *ctx) { advance(ctx); }
 
 static void on_converted(struct kl_task *t) {
@@ -193,7 +214,7 @@ static bool check_connection(struct kl_net__pg *c, int64_t now_ms, int64_t now_u
         kl_pg_end(c->session, "57014", "canceling authentication due to timeout");
     } else {
         return l->phase != KL_NET_SERVING || !kl_net__pg_check_locks(c) || kl_pg_is_interrupted(c->session) ||
-               (!kl_pg_is_waiting(c->session) && kl_pg_end_if_evicted(c->session)) ||
+               (!kl_pg_is_waiting(c->session) && kl_pg_end_if_evicted(c->session)) || kl_pg_end_if_erased(c->session) ||
                (c->registered && (!kl_net__pg_check_login(c) || kl_pg_end_if_idle(c->session, now_us)));
     }
     return true;
@@ -233,6 +254,7 @@ static struct kl_pg *new_session(struct kl_net__pg *c) {
         .exec = kl_net__pg_exec,
         .catalog_version = catalog_version,
         .has_namespace = has_namespace,
+        .was_erased = was_erased,
         .wake = wake,
         .lock = kl_net__pg_lock,
         .subscribe = kl_net__pg_subscribe,

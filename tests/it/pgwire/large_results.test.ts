@@ -1,8 +1,10 @@
 // Tests results that exceed the memory limits, and are stored in temporary files.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
+import { join } from 'node:path';
 import { after, before, test, type TestContext } from 'node:test';
 import { flush } from '../lib/cold.js';
+import { SmallDisk, withoutSmallDisks } from '../lib/disks.js';
 import { masterKey } from '../lib/encryption.js';
 import { assertSeries, growthDuring, readIds, resultFiles } from '../lib/large_results.js';
 import { longTest } from '../lib/long.js';
@@ -89,6 +91,25 @@ test('a sort in a file agrees with a sort in memory', async () => {
   );
 });
 
+test('rows that arrive in order are merged with the few that do not', async () => {
+  await wire.rows('CREATE TABLE ordered (id INT PRIMARY KEY, body TEXT)');
+  for (let at = 0; at < 6000; at += 2000) {
+    await wire.rows(
+      `INSERT INTO ordered SELECT i, repeat('x', 1000) FROM generate_series(${at + 1}, ${at + 2000}) g(i)`,
+    );
+  }
+  assertSeries((await readIds(wire, 'SELECT * FROM ordered')).ids, 6000);
+
+  await wire.rows("UPDATE ordered SET body = 'new' WHERE id IN (1, 2999, 5999)");
+  const rows = await wire.rows('SELECT * FROM ordered');
+  const body = (id: number) => ([1, 2999, 5999].includes(id) ? 'new' : 'x'.repeat(1000));
+  assert.deepEqual(
+    rows,
+    Array.from({ length: 6000 }, (_, i) => [String(i + 1), body(i + 1)]),
+  );
+  await released(server);
+});
+
 test('a large result includes the changes of its transaction', async () => {
   await wire.rows(`BEGIN; INSERT INTO hot VALUES (${ROWS + 1}, 0, '')`);
   const rows = await wire.rows('SELECT id, _seq, body FROM hot ORDER BY id');
@@ -146,6 +167,82 @@ test('if the disk is full, only results that exceed the memory limit fail', asyn
   const ann = await logIn(await start(t, LIMITS, 'temp.room:1+'), 'ann');
   await assert.rejects(ann.rows(series(7)), /53100 .*free space/);
   assertSeries((await readIds(ann, series(3))).ids, 300);
+});
+
+test('a result that fills a small disk fails alone', { skip: withoutSmallDisks() }, async (t) => {
+  const disk = new SmallDisk(128);
+  const config = { ...LIMITS, 'storage.write_buffer_bytes': 4 * MIB };
+  const own = await Server.start({ dataDir: join(disk.path, 'data'), config });
+  t.after(async () => {
+    await own.kill();
+    disk.unmount();
+  });
+  const [admin, ann] = [await logIn(own, 'admin', 'dba'), await logIn(own, 'ann')];
+  await fill(admin, 't', 2000, 'repeat(md5(i::text), 4)');
+  await ann.rows(`DECLARE c CURSOR WITH HOLD FOR ${series(3)}`);
+  assertSeries((await readIds(ann, 'FETCH 100 FROM c')).ids, 100);
+
+  // Neither a result's file nor a sort's may take the space that writes need.
+  for (const sql of [series(200), 'SELECT id, repeat(body, 800) FROM t ORDER BY room']) {
+    await assert.rejects(admin.rows(sql), /53100 .*free space/);
+    await eventually(async () => assert.equal(resultFiles(own).length, 1));
+    await admin.rows('UPDATE t SET room = 9 WHERE id = 1');
+    assertSeries((await readIds(admin, series(7))).ids, 700);
+  }
+
+  // If another process takes the space, results that exist or fit into memory are still sent.
+  await disk.fill(MIB);
+  await assert.rejects(admin.rows(series(7)), /53100 .*free space/);
+  assertSeries((await readIds(admin, 'SELECT id, repeat(body, 7) FROM t')).ids, 2000);
+  assert.deepEqual((await readIds(ann, 'FETCH LAST FROM c')).ids, [300]);
+  disk.removeFiller();
+  await eventually(async () => assertSeries((await readIds(admin, series(7))).ids, 700));
+});
+
+test("an erasure ends the connections whose files may hold the user's rows, and no others", async (t) => {
+  const own = await start(t, {});
+  await own.createUser('a_ann', 'user');
+  await own.createUser('b_bob', 'user');
+  for (const tenant of ['a', 'b']) {
+    await own.createUser(tenant, 'service');
+    await own.root().ok(`ALTER USER ${tenant} FOR '${tenant}_%'`);
+    await own.root().ok(`ALTER USER ${tenant} ALL USERS READ`);
+  }
+  await own.createUser('backend', 'service');
+  await own.root().ok("CREATE TABLE public.notes (id INT PRIMARY KEY, body TEXT) WITH (TYPE = 'USER')");
+  for (const user of ['a_ann', 'b_bob']) {
+    await own.root().ok(`EXECUTE AS USER '${user}' (INSERT INTO public.notes ${series(2)})`);
+  }
+
+  const select = 'SELECT * FROM notes';
+  const declare = `DECLARE c CURSOR WITH HOLD FOR ${select}`;
+  const suspend = (sql: string) => [parse(sql), bind([], '', 'p'), execute('p', 1), sync];
+  const open = async (user: string, setUp: string, ...messages: (Buffer | string)[]) => {
+    const holder = await Wire.connect(own, { user });
+    await holder.rows(setUp);
+    await readIds(holder, ...messages);
+    return holder;
+  };
+  const holders = async (user: string, tenant: string) => [
+    await open('backend', `SET ROLE ${user}`, `${declare}; RESET ROLE`),
+    await open('backend', 'BEGIN', ...suspend(`EXECUTE AS USER '${user}' (${select})`)),
+    await open('backend', `BEGIN; SET ROLE ${user}; ${declare}`, ...suspend('FETCH ALL FROM c')),
+    await open(tenant, 'BEGIN', ...suspend(`EXECUTE AS ALL USERS (${select})`)),
+    await open(tenant, "SET kalam.users = 'all'", declare),
+  ];
+  const [ended, spared] = [await holders('a_ann', 'a'), await holders('b_bob', 'b')];
+  await ended[2].rows('CLOSE c'); // the portal of the FETCH has a copy
+  await spared[2].rows('CLOSE c');
+  spared.push(await open('backend', 'BEGIN; SET ROLE a_ann', `COPY (${select}) TO STDOUT`));
+  await eventually(async () => assert.equal(resultFiles(own).length, 10));
+
+  await own.root().ok('DROP USER a_ann IMMEDIATELY');
+  for (const holder of ended) assert.match(String((await holder.next())?.body), /57P01.*erased user/);
+  await eventually(async () => {
+    assert.equal((await own.root().rows('SELECT 1 FROM system.erasures WHERE done_at IS NOT NULL')).length, 1);
+  });
+  assert.equal(resultFiles(own).length, 5);
+  for (const holder of spared) await holder.rows('ROLLBACK');
 });
 
 for (const encrypts of [false, true]) {
