@@ -177,6 +177,11 @@ struct kl_slice kl_wire__rows_get(struct kl_pg_rows *r, uint64_t row) {
     for (; r->last_row < position; r->last_row++) {
         r->last_offset += message_bytes(r, r->last_offset);
     }
+
+    /* Each row's address depends on the previous row, and another core has usually filled the window. */
+    for (size_t ahead = 1024; ahead < 1280 && r->last_offset + ahead < r->window.len; ahead += 64) {
+        __builtin_prefetch(r->window.data + r->last_offset + ahead);
+    }
     return kl_slice(r->window.data + r->last_offset, message_bytes(r, r->last_offset));
 }
 
