@@ -11,20 +11,22 @@ const VALUES = 2000; // the number of distinct values that are searched for
 interface Search {
   title: string;
   type: string;
+  operatorClass?: string;
   /** The value of the indexed column in row i. */
   value: string;
   /** Returns the condition that selects the rows with i % VALUES = n, which is an SQL expression. */
   condition(n: string): string;
 }
 
-function searching({ title, type, value, condition }: Search): Workload {
+function searching({ title, type, operatorClass = '', value, condition }: Search): Workload {
   return {
     title,
     target: 1,
     async setUp({ admin }) {
       await admin.rows(`CREATE TABLE items (id INT PRIMARY KEY, name TEXT, value ${type})`);
       await admin.rows(`INSERT INTO items SELECT i, 'item ' || i, ${value} FROM generate_series(1, ${ROWS}) AS g(i)`);
-      await admin.rows('CREATE INDEX ON items USING gin (value)');
+      if (operatorClass) await admin.rows('CREATE EXTENSION IF NOT EXISTS pg_trgm');
+      await admin.rows(`CREATE INDEX ON items USING gin (value ${operatorClass})`);
     },
     run({ port }, load) {
       const script = join(makeTempDir(), 'search.sql');
@@ -55,5 +57,12 @@ export const GIN_WORKLOADS: Record<string, Workload> = {
     type: 'TEXT[]',
     value: `ARRAY['t' || i % ${VALUES}, 'g' || i % 7, 'h' || i % 31]`,
     condition: (n) => `value && ARRAY['t' || ${n}]`,
+  }),
+  'gin-trigram': searching({
+    title: 'GIN search, trigrams',
+    type: 'TEXT',
+    operatorClass: 'gin_trgm_ops',
+    value: `'Invoice ' || upper(left(md5((i % ${VALUES})::text), 10)) || ' for customer ' || left(md5((-i)::text), 6)`,
+    condition: (n) => `value ILIKE '%' || left(md5((${n})::int::text), 8) || '%'`,
   }),
 };

@@ -309,7 +309,7 @@ static void put_indexes(struct kl__sys *r) {
             const struct kl_index *ix = &t->indexes[k];
             index_row(r, t, ix->name, ix);
             index_state(r, ix->unique, false, states[ix->state], ix->created_us);
-            kl__sys_text(r, kl_index_method_name(ix->method));
+            kl__sys_text(r, kl_index_is_gin(ix) ? KL_GIN_OPTION : kl_index_method_name(ix->method));
         }
     }
 }

@@ -85,8 +85,8 @@ static void intersect(struct kl_terms_found *a, const struct kl_terms_found *b) 
     a->n = n;
 }
 
-/* Adds the documents of `b` to `a`. */
-static enum kl_rc unite(const struct search *s, struct kl_terms_found *a, const struct kl_terms_found *b) {
+/* Adds the documents of `b` to `a`. If `counts` is true, a document is repeated for each list that has it. */
+static enum kl_rc unite(const struct search *s, bool counts, struct kl_terms_found *a, const struct kl_terms_found *b) {
     KL_ASSERT(!a->is_all);
     if (b->is_all || a->n == 0 || b->n == 0) {
         *a = b->is_all || a->n == 0 ? *b : *a;
@@ -101,7 +101,7 @@ static enum kl_rc unite(const struct search *s, struct kl_terms_found *a, const 
         int64_t x = a->ids[i], y = b->ids[j];
         ids[n++] = KL_MIN(x, y);
         i += x <= y;
-        j += y <= x;
+        j += counts ? y < x : y <= x;
     }
     memcpy(ids + n, a->ids + i, (a->n - i) * sizeof(*ids));
     n += a->n - i;
@@ -111,20 +111,39 @@ static enum kl_rc unite(const struct search *s, struct kl_terms_found *a, const 
 }
 
 /* Computes the union of n members from *next on, and advances *next. Uniting halves copies an ID only log n times. */
-static enum kl_rc find_any(
-    const struct search *s, struct kl_terms **next, size_t n, size_t max_bytes, struct kl_terms_found *ret) {
+static enum kl_rc find_any(const struct search *s, bool counts, struct kl_terms **next, size_t n, size_t max_bytes,
+    struct kl_terms_found *ret) {
     struct kl_terms_found others;
     if (n == 1) {
         struct kl_terms *member = *next;
         *next = member->next;
         return find(s, member, max_bytes, ret);
     }
-    KL_TRY(find_any(s, next, n / 2, max_bytes, ret));
+    KL_TRY(find_any(s, counts, next, n / 2, max_bytes, ret));
     if (ret->is_all) {
         return KL_OK;
     }
-    KL_TRY(find_any(s, next, n - n / 2, max_bytes, &others));
-    return unite(s, ret, &others);
+    KL_TRY(find_any(s, counts, next, n - n / 2, max_bytes, &others));
+    return unite(s, counts, ret, &others);
+}
+
+/* Finds the documents that are in at least group->min_members members. */
+static enum kl_rc find_several(
+    const struct search *s, struct kl_terms *group, size_t max_bytes, struct kl_terms_found *ret) {
+    struct kl_terms *next = group->first;
+    KL_TRY(find_any(s, true, &next, group->n_members, max_bytes, ret));
+
+    size_t n = 0, repeats = 0;
+    int64_t previous = 0;
+    for (size_t i = 0; !ret->is_all && i < ret->n; i++) {
+        repeats = ret->ids[i] == previous ? repeats + 1 : 1;
+        previous = ret->ids[i];
+        if (repeats == group->min_members) {
+            ret->ids[n++] = previous;
+        }
+    }
+    ret->n = n;
+    return KL_OK;
 }
 
 /* Computes the intersection of the members of a group. */
@@ -151,11 +170,15 @@ static enum kl_rc find_all(
     return KL_OK;
 }
 
+/* Computes the documents of a term or a group. */
 static enum kl_rc find(const struct search *s, struct kl_terms *node, size_t max_bytes, struct kl_terms_found *ret) {
     struct kl_terms *next = node->first;
     *ret = (struct kl_terms_found){0};
     if (node->op == KL_TERMS_ONE) {
         return s->lookup(s->ctx, node, max_bytes, ret, s->err);
+    }
+    if (node->min_members > 1) {
+        return node->n_members >= node->min_members ? find_several(s, node, max_bytes, ret) : KL_OK;
     }
     if (node->n_members == 1) {
         return find(s, node->first, max_bytes, ret);
@@ -163,12 +186,22 @@ static enum kl_rc find(const struct search *s, struct kl_terms *node, size_t max
     if (node->op == KL_TERMS_ALL) {
         return find_all(s, node, max_bytes, ret);
     }
-    return node->n_members > 0 ? find_any(s, &next, node->n_members, max_bytes, ret) : KL_OK;
+    return node->n_members > 0 ? find_any(s, false, &next, node->n_members, max_bytes, ret) : KL_OK;
 }
 
 enum kl_rc kl_terms_find(struct kl_terms *root, size_t max_bytes, kl_terms_lookup *lookup, void *ctx,
     struct kl_terms_found *ret, struct kl_err *err) {
-    return find(&(struct search){lookup, ctx, root->arena, err}, root, max_bytes, ret);
+    struct kl_arena_mark mark = kl_arena_mark(root->arena);
+    enum kl_rc rc = find(&(struct search){lookup, ctx, root->arena, err}, root, max_bytes, ret);
+    if (rc != KL_E_TOO_LARGE) {
+        return rc;
+    }
+
+    /* A scan needs no memory for lists. */
+    kl_arena_rewind(root->arena, mark);
+    kl_err_clear(err);
+    *ret = (struct kl_terms_found){.is_all = true};
+    return KL_OK;
 }
 
 /* ---- delta-encoded ID lists ---- */

@@ -20,6 +20,7 @@ struct kl_terms {
     struct kl_arena *arena;
     struct kl_terms *first, *last, *next; /* the members of a group, and the next member of this node's group */
     size_t n_members;
+    size_t min_members; /* if it exceeds 1, a KL_TERMS_ANY requires this many of its members */
 };
 /* Adds an empty group to a group. Like the next two functions, it returns KL_E_TOO_LARGE if the arena is full. */
 enum kl_rc kl_terms_add_group(struct kl_terms *group, enum kl_terms_op op, struct kl_terms **ret, struct kl_err *err);
@@ -38,7 +39,8 @@ struct kl_terms_found {
  * are allowed. It may set ret->is_all instead of reading more than max_bytes of lists. */
 typedef enum kl_rc kl_terms_lookup(
     void *ctx, const struct kl_terms *one, size_t max_bytes, struct kl_terms_found *ret, struct kl_err *err);
-/* Computes the candidates of a search in its arena. max_bytes limits each lookup, and may be SIZE_MAX. */
+/* Computes the candidates of a search in its arena. max_bytes limits each lookup, and may be SIZE_MAX. If the
+ * lists do not fit in the arena, every document is a candidate. */
 enum kl_rc kl_terms_find(struct kl_terms *root, size_t max_bytes, kl_terms_lookup *lookup, void *ctx,
     struct kl_terms_found *ret, struct kl_err *err);
 

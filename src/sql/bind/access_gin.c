@@ -41,9 +41,15 @@ static bool is_indexed(const struct chooser *c, size_t i, const struct kl_expr *
 
 /* Returns true if e applies the operator to an operand that is known before the table is read. */
 static bool applies(const struct kl_gin_operator *op, const struct kl_expr *e) {
-    return e->kind == op->kind && !e->negate && e->n_args == 2 &&
-           (op->name == NULL || strcmp(e->func->name, op->name) == 0) &&
-           !(e->args[!op->indexed]->flags & (KL_EXPR_ROW | KL_EXPR_VOLATILE));
+    bool has_escape = e->kind == KL_EXPR_KIND_LIKE && e->n_args == 3;
+    if (e->kind != op->kind || e->negate || (e->n_args != 2 && !has_escape)) {
+        return false;
+    }
+    if (e->kind == KL_EXPR_KIND_CMP && (e->op != KL_OP_EQ || e->args[!op->indexed]->type.id != KL_T_TEXT)) {
+        return false;
+    }
+    unsigned flags = e->args[!op->indexed]->flags | (has_escape ? e->args[2]->flags : 0);
+    return (op->name == NULL || strcmp(e->func->name, op->name) == 0) && !(flags & (KL_EXPR_ROW | KL_EXPR_VOLATILE));
 }
 
 /* Sets the operator and the column of a condition. Returns false if the index does not serve it. */

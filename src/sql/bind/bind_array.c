@@ -189,6 +189,7 @@ enum kl_rc kl_sql__bind_quantified(struct kl_binder *b, kl_sql__bind_fn *bind, c
         return kl_fail_at(err, KL_E_UNSUPPORTED, at, "this array is not supported here");
     }
     if (!is_in || !kl_in_array_fits(value->type, element)) {
+        b->uses |= kl_func__flags(op) & KL_FUNC_SESSION ? KL_USES_SESSION : 0;
         return kl_expr_quantified(&b->eb, op, all, (struct kl_expr *[]){value, array}, ret, err);
     }
     KL_TRY(kl_expr_in_array(&b->eb, value, array, ret, err));

@@ -306,7 +306,11 @@ static enum kl_rc bind_op(struct kl_binder *b, const PgQuery__AExpr *e, struct k
     if (l && kl_slice_eq_str(op_name(e), "@@")) {
         return kl_sql__bind_search(b, op_name(e), l, r, kl_sql__at(b, e->location), ret, err);
     }
-    return kl_expr_op(&b->eb, op_name(e), l, r, kl_sql__at(b, e->location), ret, err);
+    KL_TRY(kl_expr_op(&b->eb, op_name(e), l, r, kl_sql__at(b, e->location), ret, err));
+    if ((*ret)->kind == KL_EXPR_KIND_CALL && (*ret)->func->flags & KL_FUNC_SESSION) {
+        b->uses |= KL_USES_SESSION;
+    }
+    return KL_OK;
 }
 
 bool kl_sql__is_in_constants(const PgQuery__AExpr *e) {

@@ -53,16 +53,18 @@ uint16_t kl_sql__func_uses(struct kl_slice name, size_t n_args) {
     return uses;
 }
 
-/* Returns true for a sequence function with a 'name'::regclass argument. The native functions take the name
- * without the cast. */
-static bool names_sequence(const PgQuery__FuncCall *f) {
-    struct kl_slice name = kl_sql__func_name(f);
-    if (f->n_args == 0 || f->args[0]->node_case != PG_QUERY__NODE__NODE_TYPE_CAST ||
-        !(kl_func__flags(name) & KL_FUNC_NAMES_SEQUENCE)) {
+/* Returns true for a sequence function with a 'name'::regclass argument, and for unaccent() with a
+ * 'name'::regdictionary. The native functions take the name without the cast. */
+static bool casts_name(const PgQuery__FuncCall *f) {
+    if (f->n_args == 0 || f->args[0]->node_case != PG_QUERY__NODE__NODE_TYPE_CAST) {
         return false;
     }
     const PgQuery__TypeName *type = f->args[0]->type_cast->type_name;
-    return strcmp(kl_pg__string(type->names[type->n_names - 1]), "regclass") == 0;
+    const char *type_name = kl_pg__string(type->names[type->n_names - 1]);
+    if (strcmp(type_name, "regdictionary") == 0) {
+        return f->n_args == 2 && strcmp(kl_pg__string(f->funcname[f->n_funcname - 1]), "unaccent") == 0;
+    }
+    return strcmp(type_name, "regclass") == 0 && kl_func__flags(kl_sql__func_name(f)) & KL_FUNC_NAMES_SEQUENCE;
 }
 
 /* In a call such as make_interval(days => 10), the omitted arguments default to 0. */
@@ -72,7 +74,7 @@ enum kl_rc kl_sql__named_args(const PgQuery__FuncCall *f, struct kl_arena *arena
     bool named = f->n_args > 0 && f->args[f->n_args - 1]->node_case == PG_QUERY__NODE__NODE_NAMED_ARG_EXPR;
     *ret = f->args;
     *ret_n = f->n_args;
-    if (names_sequence(f)) {
+    if (casts_name(f)) {
         if (!(*ret = KL_ARENA_ARRAY(arena, PgQuery__Node *, f->n_args))) {
             return kl_sql__no_memory(err);
         }
@@ -206,18 +208,13 @@ static enum kl_rc check_call(
 
 /* Returns true if a call qualifies a function of an extension with a schema in which that is commonly installed. */
 static bool names_extension_function(const PgQuery__FuncCall *f) {
-    static const char *const names[] = {"uuid_generate_v4", "gen_random_uuid", "cosine_distance", "inner_product",
-        "l2_distance", "vector_dims", "vector_norm", "similarity", "word_similarity", "show_trgm", "unaccent"};
     const char *schema = f->n_funcname == 2 ? kl_pg__string(f->funcname[0]) : NULL;
     if (schema == NULL || (strcmp(schema, "public") != 0 && strcmp(schema, "extensions") != 0)) {
         return false;
     }
-    for (size_t i = 0; i < KL_LEN(names); i++) {
-        if (strcmp(kl_pg__string(f->funcname[1]), names[i]) == 0) {
-            return true;
-        }
-    }
-    return false;
+    const char *name = kl_pg__string(f->funcname[1]);
+    return strcmp(name, "uuid_generate_v4") == 0 || strcmp(name, "gen_random_uuid") == 0 ||
+           kl_sql__extension_of(kl_slice_str(name)) != NULL;
 }
 
 /* Replaces *f with a copy whose name is not qualified. */

@@ -7,11 +7,17 @@ static const char *const reserved_types[] = {
     "bytes", "datetime", "document", "double", "embedding", "encrypted", "file", "vector", NULL};
 static const char *const added_functions[] = {"cosine_distance", "current_user_id", "dot_product", "file_url",
     "inner_product", "json_as_text", "json_contains", "json_get", "json_get_bool", "json_get_float", "json_get_int",
-    "json_get_json", "json_get_str", "json_length", "l2_distance", "log2", "snowflake_id", "ulid", "uuid_generate_v4",
-    "uuid_v7", "vector_dims", "vector_norm", NULL};
+    "json_get_json", "json_get_str", "json_length", "l2_distance", "log2", "set_limit", "show_limit", "show_trgm",
+    "similarity", "snowflake_id", "strict_word_similarity", "ulid", "unaccent", "uuid_generate_v4", "uuid_v7",
+    "vector_dims", "vector_norm", "word_similarity", NULL};
 static const char *const reserved_functions[] = {"any_value", "highlight", "hybrid", "kdb_current_user",
     "question_to_tsquery", "sequence_state", "similar_to", "try_cast", NULL};
 static const char *const auth_functions[] = {"actor", "email", "jwt", "role", "uid", NULL};
+
+static const char *const of_vector[] = {
+    "<#>", "<=>", "cosine_distance", "inner_product", "l2_distance", "vector_dims", "vector_norm", NULL};
+static const char *const of_trgm[] = {"%>", "%>>", "<%", "<->>", "<->>>", "<<%", "<<->", "<<<->", "set_limit",
+    "show_limit", "show_trgm", "similarity", "strict_word_similarity", "word_similarity", NULL};
 
 static const char *find(const char *const *list, struct kl_slice name) {
     while (*list != NULL && !kl_slice_eq_str(name, *list)) {
@@ -32,6 +38,16 @@ bool kl_sql__prefers_builtin_type(struct kl_slice written, const struct kl_enum 
 }
 
 const char *kl_sql__added_function(struct kl_slice name) { return find(added_functions, name); }
+
+const char *kl_sql__extension_of(struct kl_slice name) {
+    if (find(of_vector, name) != NULL) {
+        return "vector";
+    }
+    if (find(of_trgm, name) != NULL) {
+        return "pg_trgm";
+    }
+    return kl_slice_eq_str(name, "unaccent") ? "unaccent" : NULL;
+}
 
 bool kl_sql__is_added_type(struct kl_slice name) {
     return find(type_aliases, name) != NULL || find(reserved_types, name) != NULL;

@@ -12,6 +12,8 @@
 bool kl_sql__prefers_builtin_type(struct kl_slice written, const struct kl_enum *e);
 /* Returns a static copy of `name` if it is a built-in function that can be hidden, and otherwise NULL. */
 const char *kl_sql__added_function(struct kl_slice name);
+/* Returns the extension that PostgreSQL needs for a function or operator, or NULL if the name alone implies none. */
+const char *kl_sql__extension_of(struct kl_slice name);
 /* Returns true if the lowercase name is that of a built-in type which PostgreSQL lacks or spells differently. */
 bool kl_sql__is_added_type(struct kl_slice name);
 /* Returns true if a function in the search path hides the built-in function `name`. `ctx` may be NULL. Defined in

@@ -166,7 +166,7 @@ enum kl_rc kl_expr_quantified(struct kl_expr_builder *b, struct kl_slice op, boo
     KL_TRY(kl_expr_const(b, kl_val_text(op), &args[2], err));
     KL_TRY(kl_expr__node(b, KL_EXPR_KIND_CALL, KL_TYPE(BOOLEAN), args, 3, ret, err));
     (*ret)->args[0] = args[0]; /* the test checks a _seq if necessary */
-    (*ret)->flags |= KL_EXPR_NULLABLE;
+    (*ret)->flags |= KL_EXPR_NULLABLE | (test->flags & KL_EXPR_STATEMENT);
     (*ret)->func = all ? &all_of : &any_of;
     (*ret)->element_test = test;
     (*ret)->eval = eval_quantified;

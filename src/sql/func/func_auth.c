@@ -1,7 +1,7 @@
 /* Functions that identify the caller, under the names that Supabase policies use, and functions that read or change the
  * settings of the caller's connection. */
 #include "sql/func/family.h"
-#include "sql/settings/settings.h"
+#include "sql/func/settings.h"
 
 /* Returns the caller's session, or NULL if the caller is anonymous. */
 static const struct kl_session *caller(const struct kl_eval *ev) {
@@ -65,10 +65,6 @@ static enum kl_rc claim_text(struct kl_eval *ev, struct kl_slice name, struct kl
 
 enum kl_rc kl_func__auth_email(KL_FUNC_ARGS) { return claim_text(ev, KL_S("email"), ret, err); }
 
-static struct kl_settings *settings_of(const struct kl_eval *ev) {
-    return ev->session != NULL && ev->session->connection != NULL ? ev->session->connection->settings : NULL;
-}
-
 enum kl_rc kl_func__current_setting(KL_FUNC_ARGS) {
     const struct kl_slice name = kl_val_slice(&args[0]), claim_prefix = KL_S("request.jwt.claim.");
     if (kl_slice_ieq_str(name, "request.jwt.claims")) {
@@ -79,13 +75,8 @@ enum kl_rc kl_func__current_setting(KL_FUNC_ARGS) {
         return claim_text(ev, kl_slice_from(name, claim_prefix.len), ret, err);
     }
     bool missing_ok = e->n_args > 1 && args[1].b;
-    struct kl_settings *settings = settings_of(ev);
-    if (settings != NULL && e->in_policy && !kl_auth_trusts_settings(ev->session)) {
-        /* a policy ignores the settings of an untrusted caller, who could otherwise choose the value that it tests */
-        settings = NULL;
-    }
     struct kl_slice value;
-    enum kl_rc rc = kl_settings_get(settings, name, ev->arena, &value, err);
+    enum kl_rc rc = kl_settings_get(kl_func__visible_settings(e, ev), name, ev->arena, &value, err);
     if (rc == KL_OK) {
         *ret = kl_val_text(value);
     }
@@ -93,7 +84,7 @@ enum kl_rc kl_func__current_setting(KL_FUNC_ARGS) {
 }
 
 enum kl_rc kl_func__set_config(KL_FUNC_ARGS) {
-    struct kl_settings *settings = settings_of(ev);
+    struct kl_settings *settings = kl_func__settings(ev);
     if (settings == NULL) {
         return kl_fail(err, KL_E_UNSUPPORTED, "set_config() requires a PostgreSQL protocol connection");
     }

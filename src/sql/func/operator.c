@@ -42,6 +42,8 @@ static bool is_pair_of(uint8_t type, const struct kl_expr *l, const struct kl_ex
     return (l_has && (r_has || kl_expr__is_unknown(r))) || (r_has && kl_expr__is_unknown(l));
 }
 
+static bool may_be_string(const struct kl_expr *e) { return e->type.id == KL_T_TEXT || kl_expr__is_unknown(e); }
+
 static bool is_tsquery_pair(const struct kl_expr *l, const struct kl_expr *r) {
     struct kl_type ignored;
     return is_pair_of(KL_T_TEXT, l, r) && kl_sig_accepts(KL_SIG_TSQUERY, l->type, &ignored) &&
@@ -69,6 +71,9 @@ enum kl_rc kl_expr_op(struct kl_expr_builder *b, struct kl_slice text, struct kl
         /* A JSON operand is treated as an array of keys, because HTTP clients send arrays as JSON. */
         bool is_array = kl_pg_is_array(right->type) || right->type.id == KL_T_JSON;
         return call_operator(b, is_array ? ":json_delete_keys" : "-", left, right, position, ret, err);
+    }
+    if (op == KL_OP_MOD && may_be_string(left) && may_be_string(right)) {
+        return call_operator(b, "%", left, right, position, ret, err);
     }
     switch (op) {
     case KL_OP_ADD:

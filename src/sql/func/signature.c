@@ -27,6 +27,7 @@ static const struct {
     [KL_SIG_TIMESTAMPTZ] = {.type = KL_T_DATETIME},
     [KL_SIG_TYPED_BYTES] = {.type = KL_T_BYTES},
     [KL_SIG_TYPED_JSON] = {.type = KL_T_JSON},
+    [KL_SIG_TYPED_TEXT] = {.type = KL_T_TEXT},
     [KL_SIG_TSQUERY] = {.name = "tsquery"},
     [KL_SIG_TYPED_TSQUERY] = {.name = "tsquery"},
     [KL_SIG_ANY_ARRAY] = {.name = "array"},
@@ -98,6 +99,9 @@ bool kl_sig_accepts(enum kl_sig param, struct kl_type t, struct kl_type *ret_to)
     case KL_SIG_TEXT:
         *ret_to = KL_TYPE(TEXT);
         return untyped || kl_type_is_text(t.id);
+    case KL_SIG_TYPED_TEXT:
+        *ret_to = own;
+        return t.id == own.id;
     case KL_SIG_KEY_LIST:
     case KL_SIG_WEIGHT_LIST:
         *ret_to = KL_TYPE(TEXT);

@@ -42,6 +42,7 @@ enum kl_sig {
     KL_SIG_ANY_TIMESTAMP, /* a date, or a timestamp with or without a time zone */
     KL_SIG_TYPED_BYTES,
     KL_SIG_TYPED_JSON,
+    KL_SIG_TYPED_TEXT,
     KL_SIG_TYPED_TSQUERY,
     KL_SIG_JSON_KEY,    /* text or an integer */
     KL_SIG_KEY_LIST,    /* a text[], which is passed as text */

@@ -4,6 +4,7 @@
  *   array_ops        a hash of each element that is not NULL, or a special term if the array is empty
  *   jsonb_path_ops   a hash of each scalar together with the keys on its path; positions in arrays are ignored
  *   jsonb_ops        the same, and each top-level key as if it were a top-level string, which is all that ? tests
+ *   gin_trgm_ops     each trigram (text/trigram.h), as four bytes of six bits each; gist_trgm_ops is the same
  *
  * Hashes are computed from comparison keys, so equal numbers such as 1 and 1.0 have the same term. */
 #include "sql/plan/gin.h"
@@ -11,6 +12,8 @@
 #include "sql/expr/key.h"
 #include "sql/expr/node.h"
 #include "sql/func/family.h"
+#include "sql/func/trigram.h"
+#include "text/trigram.h"
 #include "types/array.h"
 #include "types/jsonb.h"
 #include "types/stored_hash.h"
@@ -146,6 +149,60 @@ static enum kl_rc add_paths_and_keys(struct kl_gin_sink *sink, const struct kl_v
     return add_paths(sink, v);
 }
 
+/* ---- trigrams ---- */
+
+static struct kl_trigram_ctx trigram_ctx(const struct kl_gin_sink *sink) {
+    return (struct kl_trigram_ctx){sink->ev->arena, sink->ev->steps, sink->err};
+}
+
+static enum kl_rc add_trigram_list(struct kl_gin_sink *sink, struct kl_trigrams list) {
+    for (size_t i = 0; i < list.n; i++) {
+        char term[4];
+        for (size_t k = 0; k < sizeof(term); k++) {
+            term[k] = (char)(0x40 | (list.items[i] >> (18 - 6 * k) & 0x3F));
+        }
+        KL_TRY(kl_eval_charge(sink->ev, TERM_STEPS, sink->err));
+        KL_TRY(sink->add(sink, kl_slice(term, sizeof(term))));
+    }
+    return KL_OK;
+}
+
+static enum kl_rc add_trigrams(struct kl_gin_sink *sink, const struct kl_val *v) {
+    const struct kl_trigram_ctx c = trigram_ctx(sink);
+    struct kl_trigrams list;
+    KL_TRY(kl_trigrams_of(&c, kl_val_slice(v), &list));
+    return add_trigram_list(sink, list);
+}
+
+/* Adds the trigrams that LIKE or ILIKE requires. Adds none if the escape is invalid, so that the filter rejects it. */
+static enum kl_rc add_pattern(struct kl_gin_sink *sink, const struct kl_val *v) {
+    struct kl_val escape = kl_val_text(KL_S("\\"));
+    if (sink->condition->n_args > 2) {
+        KL_TRY(kl_expr_eval(sink->condition->args[2], sink->ev, &escape, sink->err));
+    }
+    if (escape.null || kl_utf8_char(kl_val_slice(&escape), NULL) != escape.len) {
+        return KL_OK;
+    }
+
+    const struct kl_trigram_ctx c = trigram_ctx(sink);
+    struct kl_trigrams list;
+    KL_TRY(kl_trigrams_of_pattern(&c, kl_val_slice(v), kl_val_slice(&escape), &list));
+    return add_trigram_list(sink, list);
+}
+
+/* Adds the trigrams of a query, and the number of them that a similar string must have. */
+static enum kl_rc add_similar(struct kl_gin_sink *sink, const struct kl_val *v) {
+    double threshold;
+    KL_TRY(kl_func__similarity_threshold(sink->condition, sink->ev, &threshold, sink->err));
+    if (threshold == 0) {
+        sink->group->op = KL_TERMS_ALL; /* every string is similar enough */
+        return KL_OK;
+    }
+    KL_TRY(add_trigrams(sink, v));
+    sink->group->min_members = kl_similarity_min_shared(sink->group->n_members, threshold);
+    return KL_OK;
+}
+
 /* ---- operator classes ---- */
 
 static const struct kl_gin_operator tsvector_operators[] = {
@@ -171,11 +228,25 @@ static const struct kl_gin_operator jsonb_operators[] = {
     {KL_EXPR_KIND_CALL, "<@", 1, KL_TERMS_ALL, add_paths},
     {0},
 };
+static const struct kl_gin_operator trigram_operators[] = {
+    {KL_EXPR_KIND_LIKE, NULL, 0, KL_TERMS_ALL, add_pattern},
+    {KL_EXPR_KIND_CMP, NULL, 0, KL_TERMS_ALL, add_trigrams},
+    {KL_EXPR_KIND_CMP, NULL, 1, KL_TERMS_ALL, add_trigrams},
+    {KL_EXPR_KIND_CALL, "%", 0, KL_TERMS_ANY, add_similar},
+    {KL_EXPR_KIND_CALL, "%", 1, KL_TERMS_ANY, add_similar},
+    {KL_EXPR_KIND_CALL, "<%", 1, KL_TERMS_ANY, add_similar},
+    {KL_EXPR_KIND_CALL, "%>", 0, KL_TERMS_ANY, add_similar},
+    {KL_EXPR_KIND_CALL, "<<%", 1, KL_TERMS_ANY, add_similar},
+    {KL_EXPR_KIND_CALL, "%>>", 0, KL_TERMS_ANY, add_similar},
+    {0},
+};
 static const struct kl_gin_extractor extractors[] = {
     {"tsvector_ops", add_lexemes, tsvector_operators},
     {"array_ops", add_array, array_operators},
     {"jsonb_ops", add_paths_and_keys, jsonb_operators},
     {"jsonb_path_ops", add_paths, jsonb_operators + N_KEY_OPERATORS},
+    {"gin_trgm_ops", add_trigrams, trigram_operators},
+    {"gist_trgm_ops", add_trigrams, trigram_operators},
 };
 
 const struct kl_gin_extractor *kl_gin_extractor_of(const struct kl_index_part *part) {

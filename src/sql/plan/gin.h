@@ -26,11 +26,12 @@ struct kl_gin_sink {
 /* Passes the terms of a value that is not NULL to a sink. */
 typedef enum kl_rc kl_gin_extract(struct kl_gin_sink *sink, const struct kl_val *v);
 
-/* A condition with two arguments that an index can serve. It must not be true if an argument is NULL. */
+/* A condition that an index can serve. It must not be true if one of its first two arguments is NULL. The only
+ * comparison (KL_EXPR_KIND_CMP) is the equality of strings. */
 struct kl_gin_operator {
     uint8_t kind;            /* enum kl_expr_kind of the condition */
     const char *name;        /* the function of a KL_EXPR_KIND_CALL, otherwise NULL */
-    uint8_t indexed;         /* position of the indexed argument; the other one is the operand */
+    uint8_t indexed;         /* position of the indexed argument; the other of the first two is the operand */
     enum kl_terms_op op;     /* whether a matching value has all terms of the operand, or at least one */
     kl_gin_extract *extract; /* extracts the terms of the operand; NULL ends a list of operators */
 };

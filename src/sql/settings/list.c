@@ -12,6 +12,7 @@
 #define ENUM KL_SETTING_ENUM
 #define INTEGER KL_SETTING_INTEGER
 #define DURATION KL_SETTING_DURATION
+#define FRACTION KL_SETTING_FRACTION
 #define LEVELS "read committed|serializable|repeatable read|read uncommitted"
 #define NO_EFFECT "Accepted for compatibility with PostgreSQL; has no effect."
 
@@ -85,6 +86,11 @@ const struct kl_setting_def kl_setting_list[] = {
     {"parallel_tuple_cost", "0.1", TEXT, 0, NULL, NO_EFFECT},
     {"password_encryption", "scram-sha-256", ENUM, 0, "scram-sha-256",
         "The algorithm that is used to verify passwords."},
+    {"pg_trgm.similarity_threshold", "0.3", FRACTION, 0, NULL, "The similarity that the operator % requires."},
+    {"pg_trgm.strict_word_similarity_threshold", "0.5", FRACTION, 0, NULL,
+        "The strict word similarity that the operators <<% and %>> require."},
+    {"pg_trgm.word_similarity_threshold", "0.6", FRACTION, 0, NULL,
+        "The word similarity that the operators <% and %> require."},
     {"random_page_cost", "4", TEXT, 0, NULL, NO_EFFECT},
     {"role", "none", TEXT, 0, NULL, "The user that statements run as, as with EXECUTE AS USER."},
     {"row_security", "on", BOOL, 0, NULL, "If off, a statement fails if row-level security policies apply to it."},
@@ -220,6 +226,8 @@ static enum kl_rc reject_value(const struct kl_setting_def *d, struct kl_slice v
             err, "Use a name from pg_timezone_names, such as 'Europe/Paris', or hours east of UTC, such as -8.");
     } else if (d->type == DURATION) {
         kl_err_hint(err, "Specify a number of milliseconds, or a string such as '5s' or '2min'.");
+    } else if (d->type == FRACTION) {
+        kl_err_hint(err, "Specify a number from 0 to 1.");
     } else {
         kl_err_hint(err, "Available values: %s.", d->values != NULL ? d->values : "on|off");
     }
@@ -278,6 +286,14 @@ enum kl_rc kl_setting__check(
             return reject_value(d, value, err);
         }
         put_duration(ms, out);
+        return KL_OK;
+    }
+    if (d->type == FRACTION) {
+        struct kl_val v;
+        if (kl_val_parse(KL_TYPE(DOUBLE), value, NULL, &v, NULL) != KL_OK || !(v.d >= 0 && v.d <= 1)) {
+            return reject_value(d, value, err);
+        }
+        kl_val_to_text(&v, out);
         return KL_OK;
     }
     const char *values = d->values;

@@ -12,7 +12,14 @@
 
 #define KL_SETTING_VALUE_MAX 8192 /* maximum length of a value in bytes */
 
-enum kl_setting_type { KL_SETTING_TEXT, KL_SETTING_BOOL, KL_SETTING_ENUM, KL_SETTING_INTEGER, KL_SETTING_DURATION };
+enum kl_setting_type {
+    KL_SETTING_TEXT,
+    KL_SETTING_BOOL,
+    KL_SETTING_ENUM,
+    KL_SETTING_INTEGER,
+    KL_SETTING_DURATION,
+    KL_SETTING_FRACTION /* a real number from 0 to 1 */
+};
 enum kl_setting_flag {
     KL_SETTING_REPORTED = 1,    /* the value and each change to it are reported to the client */
     KL_SETTING_FIXED = 2,       /* clients cannot change the value */

@@ -90,14 +90,14 @@ static const struct kl_use *use_at(struct rewriter *w, const struct kl_tok *toke
     return NULL;
 }
 
-/* Returns true if the operator belongs to pgvector. Text search has a <-> too. */
-static bool is_vector_operator(const struct rewriter *w, struct kl_slice op) {
+/* Returns true if the operator belongs to an extension. Text search has a <-> too. */
+static bool is_extension_operator(const struct rewriter *w, struct kl_slice op) {
     for (size_t i = 0; kl_slice_eq_str(op, "<->") && i < w->uses.n; i++) {
         if (w->uses.items[i].column != NULL && kl_type_is_vector(w->uses.items[i].column->type.id)) {
             return true;
         }
     }
-    return kl_slice_eq_str(op, "<=>") || kl_slice_eq_str(op, "<#>");
+    return kl_sql__extension_of(op) != NULL;
 }
 
 /* ---- names ---- */
@@ -139,8 +139,6 @@ static bool put_type(struct rewriter *w, const struct name *name) {
 
 /* Writes the qualified name of a function, or replaces the whole call. Returns false if neither is necessary. */
 static bool put_function(struct rewriter *w, const struct name *name) {
-    static const char *const of_pgvector[] = {
-        "cosine_distance", "inner_product", "l2_distance", "vector_dims", "vector_norm"};
     const char *ns = w->definition->kind == KL_DEFINITION_VIEW ? w->definition->table->view_ns : w->definition->ns;
     if (name->n == 1 && kl_cat_function(w->catalog->cat, (struct kl_qualified){ns, name->last.ptr}, NULL) != NULL) {
         if (use_named(w, KL_USE_FUNCTION, name->last) != NULL) {
@@ -162,11 +160,9 @@ static bool put_function(struct rewriter *w, const struct name *name) {
             return true;
         }
     }
-    for (size_t i = 0; name->n == 1 && i < KL_LEN(of_pgvector); i++) {
-        if (kl_slice_eq_str(name->last, of_pgvector[i])) {
-            put_qualified(w, "public", of_pgvector[i]);
-            return true;
-        }
+    if (name->n == 1 && kl_sql__extension_of(name->last) != NULL) {
+        put_qualified(w, "public", name->last.ptr);
+        return true;
     }
     return false;
 }
@@ -243,7 +239,7 @@ static void put_token(struct rewriter *w, const struct kl_tok *token) {
     const struct kl__pg_object *sequence = kl__pg_used_sequence(w->catalog, use_at(w, token));
     if (sequence != NULL) {
         kl__pg_write_regclass(w->catalog, sequence, w->out);
-    } else if (token->kind == KL_TOK_OP && is_vector_operator(w, token->text)) {
+    } else if (token->kind == KL_TOK_OP && is_extension_operator(w, token->text)) {
         kl_buf_printf(w->out, " OPERATOR(public.%.*s)", KL_FMT(token->text));
     } else if (token->kind == KL_TOK_BYTES) {
         kl_buf_printf(w->out, "'\\x%.*s'::bytea", KL_FMT(kl_sql__tok_body(token)));

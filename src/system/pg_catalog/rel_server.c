@@ -148,7 +148,8 @@ static enum kl_rc fill_settings(struct kl__pg_rows *r, struct kl_err *err) {
         [KL_SETTING_BOOL] = "bool",
         [KL_SETTING_ENUM] = "enum",
         [KL_SETTING_INTEGER] = "integer",
-        [KL_SETTING_DURATION] = "integer"};
+        [KL_SETTING_DURATION] = "integer",
+        [KL_SETTING_FRACTION] = "real"};
     const struct kl_connection *own = r->catalog->session->connection;
     for (const struct kl_setting_def *d = kl_setting_list; d < kl_setting_list + kl_setting_count; d++) {
         struct kl_slice value;

@@ -1,7 +1,10 @@
 /* Fills the pg_catalog relations that describe types and other built-in objects, such as functions, access methods and
  * collations. */
+#include "sql/bind/builtin_names.h"
+#include "sql/lex/lex.h"
 #include "system/pg_catalog/dump.h"
 
+#include <ctype.h>
 #include <stdio.h>
 
 #define OID_FIRST_OPCLASS 10000
@@ -109,7 +112,27 @@ static enum kl_rc fill_type(struct kl__pg_rows *r, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Returns true if PostgreSQL needs the extension for a column or an index. */
+/* Returns true if a definition names an operator of the extension, or calls a function of it that no user's hides. */
+static bool names_extension(const struct kl_cat *cat, const struct kl_definition *d, const char *extension) {
+    struct kl_lexer lexer;
+    struct kl_tok token;
+    kl_sql__scan_init(&lexer, d->text);
+    for (kl_sql__scan(&lexer, &token); token.kind != KL_TOK_END; kl_sql__scan(&lexer, &token)) {
+        char name[32] = "";
+        for (size_t i = 0; token.text.len < sizeof(name) && i < token.text.len; i++) {
+            name[i] = (char)tolower((unsigned char)token.text.ptr[i]);
+        }
+        const char *needed = kl_sql__extension_of(kl_slice_str(name));
+        if (needed != NULL && strcmp(needed, extension) == 0 &&
+            (token.kind == KL_TOK_OP || kl_sql__scan_punct(&lexer, '(')) &&
+            kl_cat_function(cat, (struct kl_qualified){d->ns, name}, NULL) == NULL) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Returns true if PostgreSQL needs the extension for a column, an index or a definition. */
 static bool is_needed(const struct kl__pg_catalog *c, const char *extension) {
     bool is_vector = strcmp(extension, "vector") == 0;
     KL__PG_EACH(o, c, KL__PG_CLASS) {
@@ -126,7 +149,15 @@ static bool is_needed(const struct kl__pg_catalog *c, const char *extension) {
             }
         }
     }
-    return false;
+
+    struct kl_definitions all = {0};
+    bool is_named = false;
+    kl_definitions_list(&all, c->cat);
+    for (size_t i = 0; !is_named && i < all.n; i++) {
+        is_named = names_extension(c->cat, &all.items[i], extension);
+    }
+    kl_definitions_deinit(&all);
+    return is_named;
 }
 
 /* pg_dump creates only the extensions with the OID of a user's object. objects.c assigns none of the OIDs that follow

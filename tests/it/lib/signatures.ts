@@ -18,6 +18,7 @@ const LETTERS: Record<string, string> = {
   DOUBLE: 'd',
   ANY_NUMBER: 'n',
   TEXT: 't',
+  TYPED_TEXT: 't',
   KEY_LIST: 't',
   WEIGHT_LIST: 't',
   JSON: 'j',
