@@ -203,7 +203,22 @@ static enum kl_rc move_entry(struct kl__dml *d, const struct kl_index *ix, const
 /* Returns true if writers maintain the index. Search indexes are updated later instead (storage/index/). */
 static bool has_entries(const struct kl_index *ix) { return ix->method == KL_INDEX_BTREE; }
 
+/* Rejects a row for which an expression of a GIN index fails, because that row would make every search of the
+ * expression fail. An index that was declared with WHERE is exempt, because its predicate may exclude the row. */
+static enum kl_rc check_gin_expressions(struct kl__dml *d, const struct kl_val *vals) {
+    for (const struct kl_index *ix = d->table->indexes; ix < d->table->indexes + d->table->n_indexes; ix++) {
+        if (kl_index_is_gin(ix) && kl_index_has_expressions(ix) && ix->declared->predicate == NULL) {
+            struct kl_eval ev = {.row = vals, .arena = &d->writer->scratch, .steps = d->ev.steps};
+            struct kl_val key[KL_INDEX_COLS_MAX];
+            bool is_indexed;
+            KL_TRY(kl_sql_index_values(d->table, ix, &ev, key, &is_indexed, d->err));
+        }
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl__index_row_added(struct kl__dml *d, const struct kl_val *vals, int64_t seq) {
+    KL_TRY(check_gin_expressions(d, vals));
     for (size_t i = 0; i < d->table->n_indexes; i++) {
         if (has_entries(&d->table->indexes[i])) {
             KL_TRY(move_entry(d, &d->table->indexes[i], NULL, 0, vals, seq));
@@ -214,6 +229,7 @@ enum kl_rc kl__index_row_added(struct kl__dml *d, const struct kl_val *vals, int
 
 enum kl_rc kl__index_row_changed(
     struct kl__dml *d, const struct kl_val *old_vals, int64_t old_seq, const struct kl_val *vals, int64_t seq) {
+    KL_TRY(check_gin_expressions(d, vals));
     for (size_t i = 0; i < d->table->n_indexes; i++) {
         if (has_entries(&d->table->indexes[i])) {
             KL_TRY(move_entry(d, &d->table->indexes[i], old_vals, old_seq, vals, seq));
