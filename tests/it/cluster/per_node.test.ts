@@ -193,7 +193,7 @@ describe('each node of a cluster', { concurrency: false }, () => {
     await eventually(() => Promise.all(nodes.map((n) => at(n).ok('DELETE FROM e.t WHERE TRUE'))), 30_000);
   });
 
-  test('uses text and vector indexes, also after a leader change', { timeout: 300_000 }, async () => {
+  test('uses text, GIN and vector indexes, also after a leader change', { timeout: 300_000 }, async () => {
     const vector = () => `[${Array.from({ length: 4 }, () => random.next().toFixed(4))}]`;
     const root = nodes[0].root();
     let n = 0;
@@ -205,6 +205,7 @@ describe('each node of a cluster', { concurrency: false }, () => {
         )}`,
       );
     const text = "SELECT id FROM e.docs WHERE body @@ 'rare' ORDER BY id";
+    const like = "SELECT id FROM e.docs WHERE body ILIKE '%RAR%' ORDER BY id";
     const near = 'SELECT id FROM e.docs ORDER BY e <-> $1 LIMIT 1';
     const rowsRead = async (node: Server, sql: string, params?: unknown[]) =>
       Number(/Rows read: (\d+)/.exec(String(await node.root().rows(`EXPLAIN ANALYZE ${sql}`, params)))?.[1]);
@@ -212,16 +213,19 @@ describe('each node of a cluster', { concurrency: false }, () => {
       await eventually(async () => {
         // the searches themselves trigger the index updates
         assert.ok((await rowsRead(node, text)) < 300 && (await rowsRead(node, near, [vector()])) < 1000);
+        assert.ok((await rowsRead(node, like)) < 300);
       }, 60_000);
       const rare = Array.from({ length: n / 500 }, (_, i) => (i + 1) * 500).filter((id) => !removed.includes(id));
       assert.deepEqual((await node.root().rows(text)).flat(), rare);
+      assert.deepEqual((await node.root().rows(like)).flat(), rare);
       for (const id of [1, n - 1]) {
         const e = await node.root().value(`SELECT e FROM e.docs WHERE id = ${id}`);
         assert.deepEqual(await node.root().rows(near, [e]), [[id]]);
       }
     };
     await root.all(`CREATE TABLE e.docs (id INT PRIMARY KEY, body TEXT, e EMBEDDING(4)) WITH (TYPE = 'SHARED');
-      CREATE INDEX ON e.docs USING text (body); CREATE INDEX ON e.docs USING hnsw (e vector_l2_ops)`);
+      CREATE INDEX ON e.docs USING text (body); CREATE INDEX ON e.docs USING hnsw (e vector_l2_ops);
+      CREATE INDEX ON e.docs USING gin (body gin_trgm_ops)`);
     await add(4500);
     const { leader, others } = await roles();
     await check(others[0], []);

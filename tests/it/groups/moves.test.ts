@@ -67,6 +67,18 @@ describe('shard moves', { concurrency: false }, () => {
     }
   });
 
+  test('a GIN index serves searches in the new group', async () => {
+    await ann.all(`CREATE USER TABLE a.names (id INT PRIMARY KEY, name TEXT);
+      INSERT INTO a.names SELECT i, md5(i::text) FROM generate_series(1, 500) i`);
+    await ann.ok('CREATE INDEX ON a.names USING gin (name gin_trgm_ops)');
+    const similar = "SELECT id FROM a.names WHERE name % md5('7')";
+    for (const group of [1, 0]) {
+      await move(group);
+      assert.deepEqual(await ann.rows(similar), [[7]]);
+      assert.match(`${await ann.rows(`EXPLAIN ANALYZE ${similar}`)}`, /GIN index.*Rows read: 1\b/s);
+    }
+  });
+
   test('searches and quotas continue in the new group', async () => {
     const bob = await first.createUser('bob');
     const insert = (id: number) => bob.ok(`INSERT INTO a.notes VALUES (${id}, 'tea', '[${id}, 0]')`);

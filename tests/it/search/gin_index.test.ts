@@ -50,6 +50,14 @@ function tsquery(r: Random, depth = 2): string {
   return `(${tsquery(r, depth - 1)} ${r.pick(['&', '|', '<->'])} ${tsquery(r, depth - 1)})`;
 }
 
+const PIECES = ['cat', 'CAT', 'rat', 'at', 'a', 'k', '\u212a', 'é', 'É', '7', ' ', ' ', '-', '%', '_', '\\', '!'];
+const phrase = (r: Random) => some(r, 4, () => r.pick(PIECES)).join('');
+function pattern(r: Random, escape = '\\'): string {
+  const literally = (piece: string) => (['%', '_', escape].includes(piece) ? escape + piece : piece);
+  const middle = some(r, 3, () => (r.chance(0.2) ? r.pick(['%', '_']) : literally(r.pick(PIECES))));
+  return r.pick(['', '%', '%']) + middle.join('') + r.pick(['', '%', '%']);
+}
+
 const document = (r: Random) => json(r, 3);
 const VALUES = {
   doc: document,
@@ -60,10 +68,18 @@ const VALUES = {
   decimals,
   floats,
   words: vector,
+  name: phrase,
+  title: phrase,
 };
 const COLUMNS = `id INT PRIMARY KEY, doc JSONB, paths JSONB, raw JSON, tags TEXT[], integers INT[], decimals NUMERIC[],
-  floats FLOAT8[], words TSVECTOR`;
-const INDEXES = ['doc', 'paths jsonb_path_ops', 'raw', "(paths -> 'a')", 'tags, integers, decimals, floats', 'words'];
+  floats FLOAT8[], words TSVECTOR, name TEXT, title VARCHAR(20)`;
+const INDEXES = [
+  ...['doc', 'paths jsonb_path_ops', 'raw', "(paths -> 'a')", 'tags, integers, decimals, floats', 'words'].map(
+    (key) => `gin (${key})`,
+  ),
+  'gin (name gin_trgm_ops, unaccent(title) gin_trgm_ops)',
+  'gist (title gist_trgm_ops)',
+];
 const literal = (r: Random, make: (r: Random) => string) => (r.chance(0.05) ? 'NULL' : `'${make(r)}'`);
 
 /** The conditions that an index serves. `$` stands for the operand. */
@@ -86,6 +102,13 @@ const CONDITIONS: [string, (r: Random) => string][] = [
   ]),
   ['words @@ $::tsquery', tsquery],
   ['$::tsquery @@ words', tsquery],
+  ...['name LIKE $', 'name ILIKE $', 'title ILIKE $', 'unaccent(title) ILIKE unaccent($)'].map(
+    (sql): [string, (r: Random) => string] => [sql, pattern],
+  ),
+  ...['!', 'a', 'é'].map((e): [string, (r: Random) => string] => [`name LIKE $ ESCAPE '${e}'`, (r) => pattern(r, e)]),
+  ...['name = $', '$ = title', 'name % $', '$ % title', '$ <% name', 'name %> $', '$ <<% name', 'title %>> $'].map(
+    (sql): [string, (r: Random) => string] => [sql, phrase],
+  ),
 ];
 
 function search(r: Random): { condition: string; params: string[] } {
@@ -138,7 +161,7 @@ test('searches with an index return the same rows as a scan', async () => {
     while (Number(await client.value(`SELECT count(*) FROM ${table}`)) < 300) await write(r, table, client);
   }
   for (const table of ['own', 'common']) {
-    for (const index of INDEXES) await root.ok(`CREATE INDEX ON ${table} USING gin (${index})`);
+    for (const index of INDEXES) await root.ok(`CREATE INDEX ON ${table} USING ${index}`);
   }
   for (const [sql, make] of CONDITIONS) {
     const plan = await root.rows(`EXPLAIN SELECT id FROM own WHERE ${sql.replace('$', `'${make(r)}'`)}`);
@@ -157,7 +180,7 @@ test('searches with an index return the same rows as a scan', async () => {
       await write(r, table, client);
     }
     if (r.chance(0.2)) await r.pick([flush, flush, compact])(root, `default.${table}`);
-    for (let n = 0; n < 12; n++) found += await compare(r, table, r.pick([client, ann]));
+    for (let n = 0; n < 16; n++) found += await compare(r, table, r.pick([client, ann]));
     if (i % 15 === 9) {
       await (r.chance(0.5) ? server.kill() : server.stop());
       await server.restart();
@@ -201,6 +224,46 @@ test('CREATE INDEX fills the index, and a search reads only its candidates', asy
   assert.equal(await root.value(`EXECUTE AS ALL USERS (SELECT count(*) FROM items WHERE doc ? 'k7')`), '2');
 });
 
+test('a trigram index reads only the rows that have enough trigrams', async () => {
+  const root = server.root();
+  await server.createUser('tuner', 'dba');
+  await root.all(`CREATE SHARED TABLE names (id INT PRIMARY KEY, name TEXT);
+    INSERT INTO names SELECT i, 'Item ' || md5(i::text) FROM generate_series(1, 1000) g(i);
+    CREATE INDEX by_name ON names USING gin (name gin_trgm_ops)`);
+  assert.ok((await root.rows("SELECT * FROM system.indexes WHERE index_name = 'by_name'"))[0]!.includes('gin'));
+  const hash = `${await root.value(`SELECT md5('7')`)}`;
+  for (const [condition, index, rows] of [
+    [`name ILIKE '%${hash.slice(3, 12).toUpperCase()}%'`, 'by_name', 1],
+    [`name LIKE '%#${hash.slice(3, 12)}%' ESCAPE '#'`, 'by_name', 1],
+    [`name = 'Item ${hash}'`, 'by_name', 1],
+    [`name % 'item ${hash.slice(0, 25)}'`, 'by_name', 1],
+    [`'${hash.slice(0, 12)}x' <% name`, 'by_name', 1],
+    [`name % '?'`, 'by_name', 0],
+    [`name LIKE '%ab%'`, undefined, 1000],
+    [`name NOT LIKE '%${hash}%'`, undefined, 1000],
+    [`name LIKE '%${hash}%' ESCAPE left(name, 1)`, undefined, 1000],
+    [`name > '${hash}'`, undefined, 1000],
+  ] as const) {
+    assert.deepEqual(await explain(root, 'names', condition), { index, rows }, condition);
+  }
+  await root.fail(`SELECT id FROM names WHERE name LIKE '%none%' ESCAPE 'ab'`, undefined, /invalid escape string/);
+
+  // The same cached plan searches with each threshold.
+  const wire = await Wire.connect(server, { user: 'tuner' });
+  const counts = new Set<string>();
+  for (const threshold of [0, 0.05, 0.13, 0.15, 0.3, 1]) {
+    await wire.rows(`SET pg_trgm.similarity_threshold = ${threshold}`);
+    const count = (where: string) => wire.rows(`SELECT count(*) FROM names WHERE ${where}`);
+    for (const query of [`'item ${hash.slice(0, 16)}'`, "''"]) {
+      const found = await count(`name % ${query}`);
+      assert.deepEqual(found, await count(`similarity(name, ${query}) >= ${threshold}`), `${threshold}`);
+      counts.add(`${found}`);
+    }
+  }
+  assert.ok(counts.size >= 4);
+  wire.close();
+});
+
 test('cached plans, parameters and joins use an expression index only for the same expression', async () => {
   const root = server.root();
   await server.createUser('dba', 'dba');
@@ -220,7 +283,7 @@ test('cached plans, parameters and joins use an expression index only for the sa
   assert.deepEqual(await root.rows(join), [[2], [3]]);
 });
 
-test('a row for which the expression fails is a candidate of every search', async () => {
+test('a row for which the expression fails is rejected, or else is a candidate of every search', async () => {
   const root = server.root();
   await root.all(`CREATE SHARED TABLE texts (id INT PRIMARY KEY, body TEXT);
     INSERT INTO texts SELECT i, CASE i WHEN 7 THEN 'broken' ELSE '[' || i || ']' END FROM generate_series(1, 500) g(i);
@@ -228,6 +291,10 @@ test('a row for which the expression fails is a candidate of every search', asyn
   await root.fail(`SELECT id FROM texts WHERE body::jsonb @> '9'`, undefined, /json/i);
   await root.ok('DELETE FROM texts WHERE id = 7');
   assert.equal((await explain(root, 'texts', `body::jsonb @> '9'`)).rows, 1);
+  await root.fail("INSERT INTO texts VALUES (7, 'broken')", undefined, /json/i);
+  await root.fail("UPDATE texts SET body = 'broken' WHERE id = 8", undefined, /json/i);
+  await root.all(`CREATE SHARED TABLE mixed (id INT PRIMARY KEY, body TEXT);
+    CREATE INDEX ON mixed USING gin ((body::jsonb)) WHERE id > 0; INSERT INTO mixed VALUES (0, 'plain')`);
 });
 
 test('an index follows changes of its table', async () => {
