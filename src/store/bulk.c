@@ -16,6 +16,8 @@
  *                     Replaying operations that were already ingested is harmless, because nothing was committed
  *                     after them.
  *
+ * The amendments of ingest.h are the last batch of the operations file. Step 3 writes them after the table files.
+ *
  * The files are in the "bulk" directory of the database:
  *
  *   NUMBER.ops             a series of pieces: u32 length | u64 XXH3 of the batch | batch in RocksDB's format
@@ -25,6 +27,7 @@
  * therefore retained as long as the log. */
 #include "store/internal.h"
 #include "os/os.h"
+#include "store/ingest.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -45,8 +48,10 @@
 /* size limit when reading one batch of the operations file; a large operation can make it exceed PIECE_BYTES */
 #define PIECE_MAX ((size_t)64 << 20)
 #define PIECE_HEAD 12
+#define LEVEL0_FILES_MAX 32 /* half of the number at which RocksDB delays all writes */
 
 enum state {
+    WRITING,
     WRITTEN,
     RECORDED, /* the commit record is on disk or about to be written, so recovery may need the operations file */
     COMMITTED,
@@ -56,8 +61,12 @@ struct kl_bulk {
     uint64_t number;
     char name[32]; /* key of the commit record in the "default" column family */
     enum state state;
-    uint64_t position;          /* log position at or after this commit; set once the commit record is written */
-    struct kl_batch *remainder; /* the operations that are not written to table files */
+    uint64_t position;            /* log position at or after this commit; set once the commit record is written */
+    struct kl_batch *remainder;   /* the operations that are not written to table files */
+    struct kl_crypto_writer file; /* the operations file, which is open while `has_file` is set */
+    bool has_file;
+    struct kl_batch *piece; /* operations not yet written to that file; at the end, the amendments */
+    bool is_derived;        /* comes from kl_bulk_from_sorted */
     struct tables {
         char **paths;
         size_t n, cap;
@@ -79,35 +88,76 @@ struct bulk_writer {
     struct kl_bulk *bulk;
     const struct kl_batch *from;
     const struct kl_snowflake_block *seqs;
-    struct kl_crypto_writer file; /* the operations file */
-    struct kl_batch *piece;       /* operations not yet written to the operations file */
     enum kl_cf cf;
     rocksdb_envoptions_t *env;
     rocksdb_options_t *options; /* options for the table files of column family cf */
     rocksdb_sstfilewriter_t *table;
 };
 
-static enum kl_rc append(struct bulk_writer *w, struct kl_slice bytes, struct kl_err *err) {
-    bool ok = kl_fault("bulk.write") ? (errno = ENOSPC, false) : kl_crypto_write(&w->file, bytes);
+static enum kl_rc append(struct kl_bulk *b, struct kl_slice bytes, struct kl_err *err) {
+    bool ok = kl_fault("bulk.write") ? (errno = ENOSPC, false) : kl_crypto_write(&b->file, bytes);
     return ok ? KL_OK : fail_file("write", err);
 }
 
+/* Returns the batch of pending operations, which starts with the mark that log readers expect. */
+static struct kl_batch *pending_piece(struct kl_bulk *b) {
+    if (kl_batch_count(b->piece) == 0) {
+        kl_batch_put(b->piece, KL_CF_COUNT, KL_S(KL_STORE__REPLAY), KL_SLICE_NONE);
+    }
+    return b->piece;
+}
+
 /* Appends the pending operations, if there are any, to the operations file as one batch. */
-static enum kl_rc end_piece(struct bulk_writer *w, struct kl_err *err) {
-    struct kl_slice rep = kl_batch__rep(w->piece);
-    uint64_t hash = XXH3_64bits(rep.ptr, rep.len);
+static enum kl_rc write_piece(struct kl_bulk *b, struct kl_err *err) {
+    struct kl_slice rep = kl_batch__rep(b->piece);
     char head[PIECE_HEAD];
-    struct kl_buf b = kl_buf_on(head, sizeof(head) + 1);
-    if (kl_batch_count(w->piece) == 0) {
+    struct kl_buf out = kl_buf_on(head, sizeof(head) + 1);
+    if (kl_batch_count(b->piece) == 0) {
         return KL_OK;
     }
-    kl_buf_le32(&b, (uint32_t)rep.len);
-    kl_buf_le64(&b, hash);
-    KL_TRY(append(w, kl_slice(head, sizeof(head)), err));
-    KL_TRY(append(w, rep, err));
-    kl_batch_clear(w->piece);
+    kl_buf_le32(&out, (uint32_t)rep.len);
+    kl_buf_le64(&out, XXH3_64bits(rep.ptr, rep.len));
+    KL_TRY(append(b, kl_slice(head, sizeof(head)), err));
+    return append(b, rep, err);
+}
+
+static enum kl_rc end_piece(struct kl_bulk *b, struct kl_err *err) {
+    KL_TRY(write_piece(b, err));
+    kl_batch_clear(b->piece);
     /* Start writeback now, because a concurrent sync of the write-ahead log may have to wait for all pending writes. */
-    (void)sync_file_range(w->file.fd, 0, 0, SYNC_FILE_RANGE_WRITE);
+    (void)sync_file_range(b->file.fd, 0, 0, SYNC_FILE_RANGE_WRITE);
+    return KL_OK;
+}
+
+static enum kl_rc create_ops_file(struct kl_bulk *b, struct kl_err *err) {
+    kl_autofree char *path = ops_file_path(b->store, b->number);
+    int fd = open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
+    if (fd < 0) {
+        return fail_file("create", err);
+    }
+    kl_crypto_writer_init(&b->file, fd, kl_keyset_newest(b->store->keys, &(struct kl_crypto_key){0}));
+    b->has_file = true;
+    return KL_OK;
+}
+
+static void close_ops_file(struct kl_bulk *b) {
+    if (b->has_file) {
+        close(b->file.fd);
+        kl_crypto_writer_deinit(&b->file);
+        b->has_file = false;
+    }
+}
+
+/* Completes and syncs the operations file, after which the commit can be recorded. */
+static enum kl_rc finish_ops_file(struct kl_bulk *b, struct kl_err *err) {
+    if (!kl_crypto_writer_finish(&b->file)) {
+        return fail_file("write", err);
+    }
+    if (fdatasync(b->file.fd) != 0) {
+        return fail_file("sync", err);
+    }
+    close_ops_file(b);
+    b->state = WRITTEN;
     return KL_OK;
 }
 
@@ -138,14 +188,14 @@ static enum kl_rc end_table(struct bulk_writer *w, struct kl_err *err) {
     return error ? kl_store__error(error, "cannot write a staging file for a large commit", err) : KL_OK;
 }
 
-/* Writes an operation to the current table file, and adds it to the pending batch for the operations file. Finishes the
- * table file or writes that batch when it reaches its size limit. */
-static enum kl_rc write_op(struct bulk_writer *w, const struct kl_batch__op *op, struct kl_err *err) {
-    if (kl_batch_count(w->piece) == 0) {
-        kl_batch_put(w->piece, KL_CF_COUNT, KL_S(KL_STORE__REPLAY), KL_SLICE_NONE);
-    }
-    const struct kl_batch__op *copy = kl_batch__append_op(w->piece, w->from, op, w->seqs);
-    struct kl_slice key = kl_batch__key(w->piece, copy), value = kl_batch__value(w->piece, copy);
+/* Writes the newest pending operation to the current table file. Finishes the table file or writes the pending
+ * operations when they reach their size limit. */
+static enum kl_rc write_newest_op(struct bulk_writer *w, struct kl_err *err) {
+    const struct kl_batch *piece = w->bulk->piece;
+    size_t n;
+    const struct kl_batch__op *copy = kl_batch__ops(piece, &n);
+    copy += n - 1;
+    struct kl_slice key = kl_batch__key(piece, copy), value = kl_batch__value(piece, copy);
     uint64_t bytes = 0;
     char *error = NULL;
     if (!w->table) {
@@ -163,7 +213,24 @@ static enum kl_rc write_op(struct bulk_writer *w, const struct kl_batch__op *op,
     if (bytes >= TABLE_BYTES) {
         KL_TRY(end_table(w, err));
     }
-    return kl_batch_bytes(w->piece) >= PIECE_BYTES ? end_piece(w, err) : KL_OK;
+    return kl_batch_bytes(piece) >= PIECE_BYTES ? end_piece(w->bulk, err) : KL_OK;
+}
+
+static void begin_run(struct bulk_writer *w, enum kl_cf cf) {
+    w->cf = cf;
+    w->env = rocksdb_envoptions_create();
+    w->options = kl_store__table_options(w->bulk->store, cf);
+}
+
+/* Finishes the last table file if `rc`, the result of writing the run, is KL_OK. */
+static enum kl_rc end_run(struct bulk_writer *w, enum kl_rc rc, struct kl_err *err) {
+    if (rc == KL_OK) {
+        rc = end_table(w, err);
+    }
+    drop_table(w);
+    rocksdb_options_destroy(w->options);
+    rocksdb_envoptions_destroy(w->env);
+    return rc;
 }
 
 /* Writes the sorted operations of one table or index to table files. Only the last operation for each key is
@@ -171,16 +238,14 @@ static enum kl_rc write_op(struct bulk_writer *w, const struct kl_batch__op *op,
 static enum kl_rc write_run(
     struct bulk_writer *w, const struct kl_batch__op *op, const struct kl_batch__op *end, struct kl_err *err) {
     enum kl_rc rc = KL_OK;
-    w->cf = op->cf;
-    w->options = kl_store__table_options(w->bulk->store, op->cf);
+    begin_run(w, op->cf);
     for (; rc == KL_OK && op < end; op++) {
-        bool last = op + 1 == end || !kl_slice_eq(kl_batch__key(w->from, op), kl_batch__key(w->from, op + 1));
-        rc = last ? write_op(w, op, err) : KL_OK;
+        if (op + 1 == end || !kl_slice_eq(kl_batch__key(w->from, op), kl_batch__key(w->from, op + 1))) {
+            kl_batch__append_op(pending_piece(w->bulk), w->from, op, w->seqs);
+            rc = write_newest_op(w, err);
+        }
     }
-    rc = rc == KL_OK ? end_table(w, err) : rc;
-    drop_table(w);
-    rocksdb_options_destroy(w->options);
-    return rc;
+    return end_run(w, rc, err);
 }
 
 /* Returns the end of the run of operations that have the same column family, scope and table as `op`. */
@@ -222,40 +287,36 @@ static enum kl_rc write_runs(struct bulk_writer *w, struct kl_err *err) {
             kl_batch__append_op(w->bulk->remainder, w->from, op, w->seqs);
         }
     }
-    KL_TRY(end_piece(w, err));
-    return kl_crypto_writer_finish(&w->file) ? KL_OK : fail_file("write", err);
+    KL_TRY(end_piece(w->bulk, err));
+    return finish_ops_file(w->bulk, err);
 }
 
-/* Flushes the column families that will ingest files. If a file's keys overlapped a memtable, the commit would have to
- * wait for that flush. */
-static enum kl_rc flush_memtables(const struct kl_bulk *b, struct kl_err *err) {
+/* Writes the keys to table files and to the operations file, which stays open for the amendments. */
+static enum kl_rc write_sorted(struct bulk_writer *w, const struct kl_sorted_keys *keys, struct kl_err *err) {
+    struct kl_bulk *b = w->bulk;
+    struct kl_slice key, value;
+    enum kl_rc rc = KL_OK;
+    begin_run(w, keys->cf);
+    while (rc == KL_OK && keys->next(keys->ctx, &key, &value)) {
+        kl_batch_put(pending_piece(b), keys->cf, key, value);
+        rc = write_newest_op(w, err);
+    }
+    KL_TRY(end_run(w, rc, err));
+    KL_TRY(end_piece(b, err));
+    return fdatasync(b->file.fd) == 0 ? KL_OK : fail_file("sync", err);
+}
+
+/* Syncs the directory, and flushes the column families that will ingest files. If a file's keys overlapped a memtable,
+ * the commit would have to wait for that flush. */
+static enum kl_rc prepare_ingestion(const struct kl_bulk *b, struct kl_err *err) {
+    kl_autofree char *path = ops_file_path(b->store, b->number);
+    KL_TRY(kl_file_sync_parent(path, err));
     for (int i = 0; i < KL_CF_COUNT; i++) {
         if (b->tables[i].n > 0) {
             KL_TRY(kl_store_flush(b->store, i, err));
         }
     }
     return KL_OK;
-}
-
-/* Writes and syncs the table files and the operations file of a large commit, and flushes the affected memtables. */
-static enum kl_rc write_files(struct bulk_writer *w, struct kl_err *err) {
-    kl_autofree char *path = ops_file_path(w->bulk->store, w->bulk->number);
-    int fd = open(path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600);
-    if (fd < 0) {
-        return fail_file("create", err);
-    }
-    kl_crypto_writer_init(&w->file, fd, kl_keyset_newest(w->bulk->store->keys, &(struct kl_crypto_key){0}));
-    w->env = rocksdb_envoptions_create();
-    w->piece = kl_batch_new(w->bulk->store);
-    enum kl_rc rc = write_runs(w, err);
-    rc = rc == KL_OK && fdatasync(fd) != 0 ? fail_file("sync", err) : rc;
-    kl_batch_free(w->piece);
-    rocksdb_envoptions_destroy(w->env);
-    kl_crypto_writer_deinit(&w->file);
-    close(fd);
-    KL_TRY(rc);
-    KL_TRY(kl_file_sync_parent(path, err));
-    return flush_memtables(w->bulk, err);
 }
 
 /* ---- operations files retained for log readers ---- */
@@ -310,17 +371,25 @@ bool kl_batch_is_large(const struct kl_batch *b) {
     return (is_wide || 2 * rows >= min) && !ranges;
 }
 
-enum kl_rc kl_bulk_new(
-    const struct kl_batch *from, const struct kl_snowflake_block *seqs, struct kl_bulk **ret, struct kl_err *err) {
-    struct kl_store *s = kl_batch__store(from);
-    KL_ASSERT(kl_batch_is_large(from));
-    KL_TRY(kl_store_check_commit(s, kl_batch_bytes(from), err));
+/* Prepares a large commit from `keys`, or from the batch of `w` if `keys` is NULL. */
+static enum kl_rc new_bulk(struct kl_store *s, struct bulk_writer *w, const struct kl_sorted_keys *keys,
+    struct kl_bulk **ret, struct kl_err *err) {
     struct kl_bulk *b = kl_xcalloc(1, sizeof(*b));
     b->store = s;
     b->number = atomic_fetch_add(&s->last_bulk, 1) + 1;
     snprintf(b->name, sizeof(b->name), KL_STORE__BULK "%llu", (unsigned long long)b->number);
     b->remainder = kl_batch_new(s);
-    enum kl_rc rc = write_files(&(struct bulk_writer){.bulk = b, .from = from, .seqs = seqs}, err);
+    b->piece = kl_batch_new(s);
+    b->is_derived = keys != NULL;
+    w->bulk = b;
+
+    enum kl_rc rc = create_ops_file(b, err);
+    if (rc == KL_OK) {
+        rc = keys != NULL ? write_sorted(w, keys, err) : write_runs(w, err);
+    }
+    if (rc == KL_OK) {
+        rc = prepare_ingestion(b, err);
+    }
     if (rc != KL_OK) {
         kl_bulk_free(b);
         return rc;
@@ -329,10 +398,50 @@ enum kl_rc kl_bulk_new(
     return KL_OK;
 }
 
+enum kl_rc kl_bulk_new(
+    const struct kl_batch *from, const struct kl_snowflake_block *seqs, struct kl_bulk **ret, struct kl_err *err) {
+    struct kl_store *s = kl_batch__store(from);
+    KL_ASSERT(kl_batch_is_large(from));
+    KL_TRY(kl_store_check_commit(s, kl_batch_bytes(from), err));
+    return new_bulk(s, &(struct bulk_writer){.from = from, .seqs = seqs}, NULL, ret, err);
+}
+
+bool kl_store_can_ingest(struct kl_store *s, enum kl_cf cf) {
+    if (s->no_log || kl_store__background_errors(s) > 0) {
+        return false;
+    }
+    char *files = rocksdb_property_value_cf(s->db, s->cf[cf], "rocksdb.num-files-at-level0");
+    bool has_space = files != NULL && strtoul(files, NULL, 10) < LEVEL0_FILES_MAX;
+    rocksdb_free(files);
+    return has_space;
+}
+
+enum kl_rc kl_bulk_from_sorted(
+    struct kl_store *s, const struct kl_sorted_keys *keys, struct kl_bulk **ret, struct kl_err *err) {
+    KL_ASSERT(!s->no_log);
+    KL_TRY(kl_store_check_commit(s, keys->bytes, err));
+    return new_bulk(s, &(struct bulk_writer){0}, keys, ret, err);
+}
+
+enum kl_rc kl_bulk_amend(struct kl_bulk *b, const struct kl_batch *amendments, struct kl_err *err) {
+    KL_ASSERT(b->state == WRITING && kl_batch_bytes(amendments) < PIECE_MAX / 2);
+    if (kl_batch_count(amendments) > 0) {
+        kl_batch_append(pending_piece(b), amendments, NULL);
+        KL_TRY(write_piece(b, err));
+    }
+    return finish_ops_file(b, err);
+}
+
+bool kl_batch_has_unlisted_keys(const struct kl_batch *b, enum kl_cf cf) {
+    const struct kl_bulk *bulk = kl_batch__bulk(b);
+    return bulk != NULL && !bulk->is_derived && bulk->tables[cf].n > 0;
+}
+
 void kl_bulk_free(struct kl_bulk *b) {
     if (!b) {
         return;
     }
+    close_ops_file(b);
     if (b->state == COMMITTED && b->store->log_has_reader) {
         retain_file(b->store, b->number, b->position);
     } else if (b->state != RECORDED) {
@@ -347,12 +456,14 @@ void kl_bulk_free(struct kl_bulk *b) {
         free(b->tables[i].paths);
     }
     kl_batch_free(b->remainder);
+    kl_batch_free(b->piece);
     free(b);
 }
 
 void kl_batch_append_bulk(struct kl_batch *to, struct kl_bulk *from) {
     /* An empty block of ids, because the _seq values need no renumbering. */
     static const struct kl_snowflake_block none;
+    KL_ASSERT(from->state != WRITING);
     kl_batch_append(to, from->remainder, &none);
     kl_batch__attach_bulk(to, from, kl_slice_str(from->name));
 }
@@ -421,6 +532,8 @@ static enum kl_rc end_bulk(struct kl_store *s, struct kl_bulk *b, bool ingested,
     struct kl_slice name = kl_slice_str(b->name);
     if (!ingested) {
         KL_TRY(replay_ops(s, kl_slice_from(name, sizeof(KL_STORE__BULK) - 1), err));
+    } else if (kl_batch_count(b->piece) > 0) {
+        KL_TRY(kl_store__write(s, kl_batch__rep(b->piece), s->write_unsynced, err));
     }
     KL_TRY(kl_fault_check("bulk.end", err));
     KL_TRY(remove_record(s, name, err));

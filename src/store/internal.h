@@ -73,6 +73,8 @@ struct kl_store {
     pthread_mutex_t before_lock;
     struct kl_snapshot *before; /* snapshot taken just before the large commit in progress; protected by before_lock */
     _Atomic uint64_t keys_visited; /* see counters.h */
+    pthread_mutex_t watches_lock;
+    struct kl_commit_watch *watches; /* see ingest.h; protected by watches_lock */
     struct kl_store__recent *recent;
     _Atomic uint64_t finished_commit; /* all commits up to this number (recent.h) have finished */
 };

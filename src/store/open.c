@@ -113,6 +113,7 @@ enum kl_rc kl_store_open(const struct kl_store_options *options, struct kl_store
     s->recent = kl_store__recent_new();
     pthread_mutex_init(&s->keys_lock, NULL);
     pthread_mutex_init(&s->retained_lock, NULL);
+    pthread_mutex_init(&s->watches_lock, NULL);
     init_commit_lock(&s->commits);
     s->no_log = options->no_log;
     s->reclaimer = kl_pool_new(&(struct kl_pool_options){.name = "reclaim", .threads = 1, .capacity = 1});
@@ -191,6 +192,7 @@ void kl_store_close(struct kl_store *s) {
     kl_store__recent_free(s->recent);
     pthread_mutex_destroy(&s->keys_lock);
     pthread_mutex_destroy(&s->retained_lock);
+    pthread_mutex_destroy(&s->watches_lock);
     free(s->retained);
     free(s->path);
     free(s);

@@ -10,6 +10,7 @@
  *
  * The functions can be called from any thread. */
 #include "store/internal.h"
+#include "store/ingest.h"
 #include <stdlib.h>
 
 /* Makes the store read-only and stops RocksDB's background work. Otherwise, RocksDB would try to recover once there is
@@ -213,6 +214,34 @@ static enum kl_rc commit_bulks(struct kl_store *s, struct kl_batch *const *batch
     return rc;
 }
 
+void kl_commit_watch_start(struct kl_store *s, struct kl_commit_watch *w) {
+    pthread_mutex_lock(&s->watches_lock);
+    w->next = s->watches;
+    s->watches = w;
+    pthread_mutex_unlock(&s->watches_lock);
+}
+
+void kl_commit_watch_stop(struct kl_store *s, struct kl_commit_watch *w) {
+    pthread_mutex_lock(&s->watches_lock);
+    struct kl_commit_watch **link = &s->watches;
+    while (*link != w) {
+        link = &(*link)->next;
+    }
+    *link = w->next;
+    pthread_mutex_unlock(&s->watches_lock);
+}
+
+/* Reports a commit after it has become visible, so that a watch that starts too late for it can read it instead. */
+static void notify_watches(struct kl_store *s, struct kl_batch *const *batches, size_t n) {
+    pthread_mutex_lock(&s->watches_lock);
+    for (struct kl_commit_watch *w = s->watches; w != NULL; w = w->next) {
+        for (size_t i = 0; i < n; i++) {
+            w->committed(w, batches[i]);
+        }
+    }
+    pthread_mutex_unlock(&s->watches_lock);
+}
+
 enum kl_rc kl_store_commit(
     struct kl_store *s, struct kl_batch *const *batches, size_t n, bool sync, struct kl_err *err) {
     bool large = false;
@@ -234,7 +263,9 @@ enum kl_rc kl_store_commit(
     }
     kl_store__commit_end(s, &recorded, rc == KL_OK);
 
-    if (rc != KL_OK && rc != KL_E_DISK_FULL) {
+    if (rc == KL_OK) {
+        notify_watches(s, batches, n);
+    } else if (rc != KL_E_DISK_FULL) {
         mark_failed(s);
     }
     return rc;

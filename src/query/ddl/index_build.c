@@ -3,7 +3,8 @@
  *   BUILDING   set by a catalog change while the writers are paused; from then on, every writer maintains the index
  *      |       for the rows that it writes
  *      |       A background thread walks all partitions (walk.h) and encodes the entries. The shard's writer stores
- *      |       those whose row still exists, one chunk per command, interleaved with other commands.
+ *      |       those whose row still exists, one chunk per command, interleaved with other commands. If the store
+ *      |       can ingest files, the chunks are large, and are sorted and written to files first (index_run.h).
  *   READY      set by a second catalog change; from then on, plans use the index
  *
  * Only the statement itself waits for the build. An entry may be written twice, by the writer that changed its row and
@@ -15,23 +16,21 @@
  * It stays in state BUILDING, the COMMIT succeeds, and a timer restarts the build. */
 #include "query/ddl/ddl_groups.h"
 #include "query/ddl/ddl_internal.h"
+#include "query/ddl/index_run.h"
 #include "storage/index/text.h"
 #include "storage/index/vector.h"
 #include "storage/scan/tiers.h"
 #include "storage/scan/walk_rows.h"
 #include "storage/shard/shard_map.h"
+#include "store/ingest.h"
 
 #include <stdlib.h>
 
 #define TARGET "index"
-#define FILE_ENTRIES 10000 /* a build that writes at least this many entries flushes them to an SST file */
-
-/* An item of the walk, encoded as flags u8 | s row key | s entry key. */
-struct entry {
-    char *flags;
-    struct kl_slice row, key;
-};
-enum { IS_UNIQUE = 1, IS_ARCHIVED = 2, IS_LIVE = 4 };
+#define FILE_ENTRIES 10000 /* a build that writes at least this many entries in batches flushes them to an SST file */
+#define RUN_BYTES ((size_t)30 << 20) /* size of the entries that are sorted together */
+#define CONFLICTS_MAX 2              /* after this many abandoned runs, the build stops sorting */
+#define ROWS_PER_CHECK 4096          /* the deadline is checked once per this many rows */
 
 /* State of one index build, started by a statement or resumed in the background. */
 struct build {
@@ -50,8 +49,12 @@ struct build {
     struct kl_table *t; /* newest table definition as of the start of the current partition; holds a reference */
     const struct kl_index *ix;
     struct kl__row_walk rows;
-    struct kl_arena arena; /* memory for the current row */
-    size_t n_entries;      /* number of entries sent to the writer so far */
+    struct kl_arena arena;     /* memory for the current row */
+    size_t n_rows;             /* number of rows visited so far */
+    size_t n_entries;          /* number of entries written in batches so far */
+    struct kl__index_run *run; /* NULL unless the current step has large commits */
+    bool is_sorted;            /* the next commit ingests `run` */
+    unsigned n_conflicts;
     struct kl_buf tmp;
     struct kl__wait writer;
 };
@@ -113,91 +116,136 @@ enum kl_rc kl__index_fail_duplicate(const struct kl_table *t, const struct kl_in
     return KL_E_CONSTRAINT;
 }
 
-static struct entry read_entry(struct kl_reader *r) {
-    struct entry en = {.flags = (char *)kl_read_bytes(r, 1).ptr};
-    en.row = kl_read_lstr(r);
-    en.key = kl_read_lstr(r);
-    return en;
+/* The state of a command that stores entries. */
+struct applying {
+    struct build *build;
+    struct kl__writer *writer;
+    struct kl__shard *shard;
+};
+
+static int64_t seq_of(const struct kl__built_entry *en) { return (int64_t)__builtin_bswap64(en->seq_be); }
+
+static struct kl_scope scope_of(const struct kl__built_entry *en) {
+    struct kl_scope scope;
+    struct kl_slice rest;
+    uint32_t id;
+    enum kl_rc rc = kl_key_parse(kl__built_key(en), &scope, &id, &rest);
+    KL_ASSERT(rc == KL_OK);
+    return scope;
+}
+
+static struct kl_slice row_key(const struct build *b, const struct kl__built_entry *en, struct kl_key *out) {
+    const struct kl_scope scope = scope_of(en);
+    kl_key_row(out, &scope, b->table, seq_of(en));
+    return kl_key_view(out);
 }
 
 /* Marks the entries whose hot rows still exist, because one iterator is much cheaper than a lookup for each row. It may
  * stop early. */
-static void mark_live_entries(struct kl__walk *walk, struct kl__shard *s) {
+static void mark_live_entries(struct build *b, struct kl__shard *s) {
     struct kl_iter *it =
         kl_batch_iter(s->batch, &(struct kl_iter_options){.cf = KL_CF_ROW, .max_deleted = KL__DELETED_MAX});
-    struct kl_reader r;
-    kl_reader_init(&r, kl_buf_view(&walk->items));
-    for (bool is_first = true; r.ptr != r.end && (is_first || kl_iter_valid(it)); is_first = false) {
-        struct entry en = read_entry(&r);
-        if (*en.flags & IS_ARCHIVED) {
-            break;
+    struct kl__built_entry *en = kl__built_next(&b->rows.walk.items, NULL);
+    for (bool is_first = true; en != NULL && !en->is_archived && (is_first || kl_iter_valid(it)); is_first = false) {
+        struct kl_key key;
+        struct kl_slice row = row_key(b, en, &key);
+        if (is_first || kl_slice_cmp(kl_iter_key(it), row) < 0) {
+            kl_iter_seek(it, row);
         }
-        if (is_first || kl_slice_cmp(kl_iter_key(it), en.row) < 0) {
-            kl_iter_seek(it, en.row);
-        }
-        if (kl_iter_valid(it) && kl_slice_eq(kl_iter_key(it), en.row)) {
-            *en.flags |= IS_LIVE;
+        if (kl_iter_valid(it) && kl_slice_eq(kl_iter_key(it), row)) {
+            en->is_live = true;
             kl_iter_next(it);
         }
+        en = kl__built_next(&b->rows.walk.items, en);
     }
     kl_iter_free(it);
 }
 
 /* Returns KL_OK if the row still exists, or KL_E_NOT_FOUND if it was replaced or deleted after it was read. For an
  * archived row, that is the case if it is marked as dead. No rows are archived during a step of the walk. */
-static enum kl_rc is_live(
-    struct build *b, struct kl__writer *w, struct kl__shard *s, const struct entry *en, struct kl_err *err) {
-    if (!(*en->flags & IS_ARCHIVED)) {
-        return *en->flags & IS_LIVE ? KL_OK : kl_batch_get(s->batch, KL_CF_ROW, en->row, &w->old, err);
+static enum kl_rc is_live(const struct applying *a, const struct kl__built_entry *en, struct kl_err *err) {
+    const struct build *b = a->build;
+    struct kl_key key;
+    if (en->is_live) {
+        return KL_OK;
     }
-    struct kl__partition p = {.engine = b->engine, .table = b->t, .batch = s->batch};
-    struct kl_slice rest;
-    uint32_t id;
-    KL_TRY(kl_key_parse(en->row, &p.scope, &id, &rest));
-    enum kl_rc rc = kl__cold_is_dead(&p, kl_key_row_seq(en->row), err);
+    if (!en->is_archived) {
+        return kl_batch_get(a->shard->batch, KL_CF_ROW, row_key(b, en, &key), &a->writer->old, err);
+    }
+    const struct kl__partition p = {
+        .engine = b->engine, .table = b->t, .scope = scope_of(en), .batch = a->shard->batch};
+    enum kl_rc rc = kl__cold_is_dead(&p, seq_of(en), err);
     if (rc == KL_OK) {
         return KL_E_NOT_FOUND;
     }
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
-/* Writes one index entry if its row still exists. Fails if the entry is unique and its key belongs to another row. */
-static enum kl_rc put_entry(
-    struct build *b, struct kl__writer *w, struct kl__shard *s, const struct entry *en, struct kl_err *err) {
-    struct kl_key key = {.len = (uint16_t)en->key.len};
-    int64_t owner, seq = kl_key_row_seq(en->row);
-    enum kl_rc rc = is_live(b, w, s, en, err);
-    if (rc != KL_OK) {
-        /* the write that replaced or deleted the row has already updated the index */
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
-    }
-    memcpy(key.data, en->key.ptr, en->key.len);
-    if (*en->flags & IS_UNIQUE) {
-        rc = kl__index_owner(s->batch, &key, &w->value, &owner, err);
-        if (rc != KL_E_NOT_FOUND && (rc != KL_OK || owner != seq)) {
-            return rc == KL_OK ? kl__index_fail_duplicate(b->t, b->ix, err) : rc;
-        }
-    }
-    kl__index_put(s->batch, &key, *en->flags & IS_UNIQUE, seq);
-    return KL_OK;
+static const struct kl_key *entry_key(const struct kl__built_entry *en, struct kl_key *out) {
+    out->len = en->key_len;
+    memcpy(out->data, en->key, en->key_len);
+    return out;
 }
 
+/* Implements kl__check_entry. Fails if the entry is unique and its key belongs to another row. */
+static enum kl_rc check_entry(void *ctx, const struct kl__built_entry *en, struct kl_err *err) {
+    const struct applying *a = ctx;
+    struct kl_key key;
+    int64_t owner;
+    KL_TRY(is_live(a, en, err));
+    if (!en->is_unique) {
+        return KL_OK;
+    }
+    enum kl_rc rc = kl__index_owner(a->shard->batch, entry_key(en, &key), &a->writer->value, &owner, err);
+    if (rc == KL_OK && owner != seq_of(en)) {
+        return kl__index_fail_duplicate(a->build->t, a->build->ix, err);
+    }
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
+/* Adds the sorted run to the shard's batch, or else each entry whose row still exists. */
 static enum kl_rc apply_entries(struct kl__walk *walk, struct kl__writer *w, struct kl__shard *s, struct kl_err *err) {
     struct build *b = KL_CONTAINER_OF(walk, struct build, rows.walk);
     struct kl_table *t = kl_cat_table_by_id(w->cat, b->table);
-    struct kl_reader r;
+    struct applying a = {.build = b, .writer = w, .shard = s};
     if (t == NULL || (kl_table_index(t, b->index) == NULL && !b->is_proposed)) {
         return kl_fail(err, KL_E_NOT_FOUND, "the index or its table was dropped while the index was being built");
     }
-    mark_live_entries(walk, s);
-    for (kl_reader_init(&r, kl_buf_view(&walk->items)); r.ptr != r.end;) {
-        const struct entry en = read_entry(&r);
-        KL_TRY(put_entry(b, w, s, &en, err));
+    if (b->is_sorted) {
+        KL_TRY(kl__index_run_apply(b->run, s->batch, check_entry, &a, err));
+        w->bytes += KL__BATCH_BYTES; /* ends the batch, because later commands would not see the run */
+        return KL_OK;
+    }
+
+    mark_live_entries(b, s);
+    for (struct kl__built_entry *en = NULL; (en = kl__built_next(&walk->items, en)) != NULL;) {
+        struct kl_key key;
+        enum kl_rc rc = check_entry(&a, en, err);
+        if (rc == KL_E_NOT_FOUND) {
+            continue; /* the write that replaced or deleted the row has already updated the index */
+        }
+        KL_TRY(rc);
+        kl__index_put(s->batch, entry_key(en, &key), en->is_unique, seq_of(en));
+        b->n_entries++;
     }
     return KL_OK;
 }
 
 /* ---- in the background ---- */
+
+/* Sorts the entries and writes them to files, unless they fit into an ordinary commit. */
+static enum kl_rc prepare_entries(struct kl__walk *walk, struct kl_err *err) {
+    struct build *b = KL_CONTAINER_OF(walk, struct build, rows.walk);
+    b->is_sorted = b->run != NULL && kl__walk_fills_commit(walk);
+    if (!b->is_sorted) {
+        return KL_OK;
+    }
+    if (!kl_store_can_ingest(b->engine->options.store, KL_CF_IDX)) {
+        return kl_fail(err, KL_E_CONFLICT, "the store cannot ingest more index entries now");
+    }
+    enum kl_rc rc = kl__index_run_prepare(b->run, &walk->items, err);
+    return rc == KL_E_EXISTS ? kl__index_fail_duplicate(b->t, b->ix, err) : rc;
+}
 
 /* Encodes a row's index entry, and adds it to the walk's next commit. */
 static enum kl_rc add_row(void *ctx, struct kl_slice bytes, int64_t seq, struct kl_err *err) {
@@ -206,9 +254,11 @@ static enum kl_rc add_row(void *ctx, struct kl_slice bytes, int64_t seq, struct 
     struct kl_row_view view;
     const struct kl__indexer in = {.table = b->t, .scope = &walk->scope, .arena = &b->arena, .tmp = &b->tmp};
     struct kl__index_entry entry;
-    struct kl_key row;
     if (b->engine->stopping) {
         return fail_stopping(err);
+    }
+    if (++b->n_rows % ROWS_PER_CHECK == 0 && b->until != NULL) {
+        KL_TRY(kl_deadline_check(b->until, err));
     }
     kl_arena_reset(&b->arena);
     if (kl_table_open_row(b->t, bytes, seq, &view) != KL_OK) {
@@ -219,12 +269,13 @@ static enum kl_rc add_row(void *ctx, struct kl_slice bytes, int64_t seq, struct 
         return KL_OK;
     }
 
-    kl_key_row(&row, &walk->scope, b->table, seq);
-    kl_buf_u8(&walk->items, (entry.sole ? IS_UNIQUE : 0) | (seq <= b->rows.watermark ? IS_ARCHIVED : 0));
-    kl_buf_lstr(&walk->items, kl_key_view(&row));
-    kl_buf_lstr(&walk->items, kl_key_view(&entry.key));
+    const struct kl__built_entry head = {.seq_be = __builtin_bswap64((uint64_t)seq),
+        .key_len = entry.key.len,
+        .is_unique = entry.sole,
+        .is_archived = seq <= b->rows.watermark};
+    kl_buf_append(&walk->items, &head, sizeof(head));
+    kl_buf_slice(&walk->items, kl_key_view(&entry.key));
     walk->n_operations++;
-    b->n_entries++;
     return KL_OK;
 }
 
@@ -259,8 +310,19 @@ static enum kl_rc step_with_lock(struct kl__walk *walk, struct kl_err *err) {
         return fail_stopping(err);
     }
     kl__cold_lock_exclusive(b->engine, b->table);
+    struct kl_store *store = b->engine->options.store;
+    bool sorts = b->n_conflicts < CONFLICTS_MAX && kl_store_can_ingest(store, KL_CF_IDX);
+    b->run = sorts ? kl__index_run_new(store, b->index) : NULL;
+    walk->large_commit_bytes = sorts ? RUN_BYTES : 0;
     enum kl_rc rc = kl__walk_step(walk, err);
+    kl__index_run_free(b->run);
     kl__cold_unlock(b->engine, b->table);
+
+    if (rc == KL_E_CONFLICT && sorts) { /* the walk repeats the step from its saved position */
+        b->n_conflicts++;
+        kl_err_clear(err);
+        return KL_OK;
+    }
     return rc;
 }
 
@@ -272,6 +334,7 @@ static enum kl_rc build_entries(struct build *b) {
         .number = b->index,
         .until = b->until,
         .step = step_with_lock,
+        .prepare = prepare_entries,
         .apply = apply_entries};
     enum kl_rc rc = kl__walk_rows(&b->rows, &b->err);
     if (rc == KL_E_TIMEOUT) {

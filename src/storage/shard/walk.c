@@ -5,7 +5,8 @@
 
 #define STEP_OPERATIONS 4096
 #define STEP_BYTES ((size_t)1 << 20)
-#define STEP_VISITS 8192     /* maximum number of callbacks and seeks in a step */
+#define STEP_VISITS 8192 /* maximum number of callbacks and seeks in a step */
+#define LARGE_STEP_VISITS ((size_t)1 << 20)
 #define UNSAVED_STEPS_MAX 64 /* the position is saved after this many steps without work */
 /* A smaller partition is deleted key by key, because RocksDB sorts all range deletions of a memtable again for the
  * first reader after each new one. */
@@ -96,9 +97,13 @@ static bool has_work(const struct kl__walk *walk) {
     return walk->items.len > 0 || walk->items.failed || kl_batch_count(walk->batch) > 0;
 }
 
-static bool is_full(const struct kl__walk *walk) {
+bool kl__walk_fills_commit(const struct kl__walk *walk) {
     return walk->n_operations + kl_batch_count(walk->batch) >= STEP_OPERATIONS ||
            walk->items.len + kl_batch_bytes(walk->batch) >= STEP_BYTES;
+}
+
+static bool is_full(const struct kl__walk *walk) {
+    return walk->large_commit_bytes > 0 ? walk->items.len >= walk->large_commit_bytes : kl__walk_fills_commit(walk);
 }
 
 /* Commits and clears the collected work, if there is any. */
@@ -109,6 +114,9 @@ static enum kl_rc commit_work(struct kl__walk *walk, uint16_t shard, struct kl_e
     }
     if (walk->items.failed) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
+    if (walk->prepare != NULL) {
+        KL_TRY(walk->prepare(walk, err));
     }
     KL_TRY(kl_fault_check("walk.commit", err));
     kl__awaited_init(&c.awaited, walk->engine, shard, apply_work);
@@ -186,8 +194,9 @@ static void skip_keys(struct kl__walk *walk, bool is_ahead) {
 /* Visits keys from the cursor on until the step is full, and moves the cursor. It is empty at the end of the shard. */
 static enum kl_rc visit_keys(struct kl__walk *walk, const struct kl__walk_phase *phase, struct kl_err *err) {
     bool has_visited = false;
+    size_t max_visits = walk->large_commit_bytes > 0 ? LARGE_STEP_VISITS : STEP_VISITS;
     kl_iter_seek(walk->it, kl_key_view(&walk->cursor));
-    for (size_t n = 0; n < STEP_VISITS && !is_full(walk) && !walk->has_committed && kl_iter_valid(walk->it); n++) {
+    for (size_t n = 0; n < max_visits && !is_full(walk) && !walk->has_committed && kl_iter_valid(walk->it); n++) {
         walk->is_first_key = !has_visited || !is_in_partition(walk);
         if (walk->is_first_key) {
             KL_TRY(enter_scope(walk, phase, err));
@@ -221,8 +230,10 @@ static enum kl_rc read_step(struct kl__walk *walk, const struct kl__walk_phase *
         return KL_OK;
     }
     walk->snap = walk->fixed_snap != NULL ? walk->fixed_snap : kl_snapshot_take(store);
-    walk->it = kl_iter_new(
-        store, &(struct kl_iter_options){.cf = phase->cf, .prefix = {shard, sizeof(shard)}, .snap = walk->snap});
+    walk->it = kl_iter_new(store, &(struct kl_iter_options){.cf = phase->cf,
+                                      .prefix = {shard, sizeof(shard)},
+                                      .snap = walk->snap,
+                                      .reads_once = walk->large_commit_bytes > 0});
     enum kl_rc rc = kl_iter_end(walk->it, visit_keys(walk, phase, err), err);
     if (walk->fixed_snap == NULL) {
         kl_snapshot_release(store, walk->snap);

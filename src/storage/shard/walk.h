@@ -39,6 +39,10 @@ struct kl__walk {
     struct kl_snapshot *fixed_snap;  /* snapshot for all steps, or NULL */
     /* Runs in place of kl__walk_step and calls it, for example to hold a lock or to report progress. */
     kl__walk_fn *step;
+    /* Runs before each commit, on the walk's thread. */
+    kl__walk_fn *prepare;
+    /* If not 0, a commit has up to this many bytes, and a step reads many more keys. May change between steps. */
+    size_t large_commit_bytes;
     /* Adds `items` to the commit, before `batch`. Runs on the shard's writer thread. */
     enum kl_rc (*apply)(struct kl__walk *walk, struct kl__writer *w, struct kl__shard *s, struct kl_err *err);
 
@@ -61,6 +65,8 @@ struct kl__walk {
     unsigned unsaved_steps;
 };
 
+/* Returns true if the collected work fills a commit of the ordinary size. */
+bool kl__walk_fills_commit(const struct kl__walk *walk);
 /* Runs all remaining steps. */
 enum kl_rc kl__walk_run(struct kl__walk *walk, struct kl_err *err);
 /* Runs one step. Returns KL_E_END if the walk is complete. After an error, it resumes at its saved position. */
