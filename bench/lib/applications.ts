@@ -6,6 +6,7 @@ import { promisify } from 'node:util';
 import { flush } from '../../tests/it/lib/cold.js';
 import { type Config, makeTempDir, releaseBinary, Server } from '../../tests/it/lib/server.js';
 import { PASSWORD, Wire } from '../../tests/it/lib/wire.js';
+import { INDEX_WORKLOADS } from './create_index.js';
 import { GIN_WORKLOADS } from './gin.js';
 import { LARGE_RESULT } from './large_result.js';
 import { type Load, pgbench, pgbenchTables, startPeer } from './pgbench.js';
@@ -34,6 +35,8 @@ export interface Workload {
   clients?: number[];
   /** True if one transaction takes so long that the last one ends well after the requested time. */
   overruns?: boolean;
+  /** True if KalamDB does not archive the large tables first. */
+  staysHot?: boolean;
   /** Settings of KalamDB that differ from the defaults. */
   config?: Config;
   setUp(target: Target): Promise<unknown>;
@@ -183,10 +186,11 @@ export const WORKLOADS: Record<string, Workload> = {
   },
   ...GIN_WORKLOADS,
   'large-result': LARGE_RESULT,
+  ...INDEX_WORKLOADS,
 };
 
 /** Starts KalamDB with the workload's tables. They are archived now, which would otherwise happen after a minute. */
-export async function startKalamDB(workload: Pick<Workload, 'setUp' | 'config'>, binary = releaseBinary) {
+export async function startKalamDB(workload: Pick<Workload, 'setUp' | 'config' | 'staysHot'>, binary = releaseBinary) {
   const config = { 'flush.default_row_limit': FLUSH_ROWS, 'flush.default_time_interval': 3600, ...workload.config };
   const server = await Server.start({ binary, config });
   await server.createUser('postgres', 'dba');
@@ -199,7 +203,7 @@ export async function startKalamDB(workload: Pick<Workload, 'setUp' | 'config'>,
   await workload.setUp(target);
   for (const [table] of await target.admin.rows("SELECT tablename FROM pg_tables WHERE schemaname = 'public'")) {
     const rows = Number(await target.admin.value(`SELECT count(*) FROM ${table}`));
-    if (rows >= FLUSH_ROWS) await flush(server.root(), `public.${table}`, 300_000);
+    if (rows >= FLUSH_ROWS && !workload.staysHot) await flush(server.root(), `public.${table}`, 300_000);
   }
   return target;
 }

@@ -5,7 +5,7 @@ import { makeTempDir } from '../../tests/it/lib/server.js';
 import type { Workload } from './applications.js';
 import { pgbench } from './pgbench.js';
 
-const ROWS = 500_000;
+export const ROWS = 500_000;
 const BATCH = 50_000;
 const ROOMS = 2500;
 
