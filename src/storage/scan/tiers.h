@@ -17,9 +17,9 @@
  *
  * A scan skips every segment whose statistics show that it has no matching row (kl__segment_may_match).
  *
- * Archived rows are read in blocks, each of which is one row group in memory (cold/). Query pool threads read blocks
- * from disk. Event loops and writer threads must not block, so for them an uncached block results in KL_E_ARCHIVED, and
- * the statement moves to the query pool. */
+ * Archived rows are read in blocks (cold/): a decoded row group, or a few rows of a segment's row copy. Event loops and
+ * writer threads must not wait for a disk. For them an uncached block results in KL_E_ARCHIVED, and the statement moves
+ * to the query pool, unless an event loop finds a single row in the kernel's cache (cold/row_copy.h). */
 #ifndef KL_STORAGE_SCAN_TIERS_H
 #define KL_STORAGE_SCAN_TIERS_H
 
