@@ -182,7 +182,7 @@ enum kl_rc kl_cold__encrypt(struct kl_memory_file *plain, const struct kl_cold_w
     struct kl_segment *s, struct kl_err *err) {
     struct kl_crypto_stored stored;
     int fd;
-    KL_TRY(kl_crypto_encrypt_file(plain->path, NULL, w->file, w->key, &stored, err));
+    KL_TRY(kl_crypto_encrypt_table(plain->path, w->file, w->key, &stored, err));
     kl_memory_file_deinit(plain); /* many threads may wait for the disk at once */
     s->checksum = stored.checksum;
     s->header = kl_arena_dup(arena, kl_slice(stored.header, sizeof(stored.header)));
@@ -221,7 +221,7 @@ enum kl_rc kl_cold__open(
     uint64_t expected = s->bytes, size;
     KL_ASSERT((s->header.len > 0) == (s->key != NULL));
     if (s->key != NULL) {
-        KL_TRY(kl_crypto_plain_size(KL_CRYPTO_OBJECT, s->bytes, &expected, err));
+        KL_TRY(kl_crypto_plain_size(kl_crypto_file_form(s->header), s->bytes, &expected, err));
     }
     KL_TRY(kl_crypto_open_file(file, s->key, s->header, ret, err));
     KL_TRY(kl_crypto_reader_size(*ret, &size, err));

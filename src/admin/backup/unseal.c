@@ -20,7 +20,7 @@ static enum kl_rc open_file(
     enum kl_rc rc = kl_crypto_read(raw, sizeof(bytes), bytes, &n, err);
     kl_crypto_reader_free(raw);
     KL_TRY(rc);
-    if (kl_crypto_header_decode(kl_slice(bytes, n), &header, NULL) != KL_OK || header.form != KL_CRYPTO_OBJECT) {
+    if (kl_crypto_header_decode(kl_slice(bytes, n), &header, NULL) != KL_OK || header.form == KL_CRYPTO_LOG) {
         return kl_fail(err, KL_E_INVALID_INPUT, "%s is not an encrypted Parquet file, upload or export", path);
     }
 
@@ -28,7 +28,7 @@ static enum kl_rc open_file(
     struct kl_crypto_key key;
     KL_TRY(kl__backup_keys_read(&keys, NULL, keyring->master, keyring->path, NULL, err));
     KL_TRY(kl__backup_keys_get(&keys, header.key, &key, err));
-    return kl_crypto_open_file(path, &key, KL_SLICE_NONE, ret, err);
+    return kl_crypto_open_file(path, &key, kl_slice(bytes, n), ret, err);
 }
 
 /* Writes the plaintext, except for the label at the end of an export. */

@@ -36,6 +36,7 @@ struct item {
     struct kl_segment segment; /* the decoded record is in this field or the next */
     struct kl_file upload;
     struct kl__stored_file old;
+    enum kl_crypto_form form;     /* form of the copy */
     const char *path;             /* path of the copy, which this thread has claimed, or NULL */
     struct kl_crypto_stored copy; /* valid if is_copied is set */
     bool is_copied;
@@ -56,6 +57,7 @@ struct batch {
 
 /* Decodes a record into the arena, and sets *ret_is_plain. */
 static enum kl_rc decode_item(struct batch *b, struct item *item, bool *ret_is_plain, struct kl_err *err) {
+    item->form = b->family == KL_CF_SEG ? KL_CRYPTO_TABLE : KL_CRYPTO_OBJECT;
     if (b->family == KL_CF_SEG) {
         if (kl_segment_decode(item->record, kl_key_row_seq(item->key), &b->arena, &item->segment) != KL_OK) {
             return kl_fail(
@@ -171,7 +173,7 @@ static enum kl_rc encrypt_content(struct kl_blob *blob, struct item *item, const
     __attribute__((cleanup(free_digest))) XXH3_state_t *before = XXH3_createState(), *after = XXH3_createState();
     __attribute__((cleanup(kl_encryptor_deinit))) struct kl_encryptor encryptor;
     scoped_buf plain = {.limit = 2 * READ_BYTES}, encrypted = {.limit = 2 * READ_BYTES};
-    kl_encryptor_init(&encryptor, key, KL_CRYPTO_OBJECT, &encrypted);
+    kl_encryptor_init(&encryptor, key, item->form, &encrypted);
     KL_ASSERT(before != NULL && after != NULL && !encrypted.failed);
     XXH3_64bits_reset(before);
     XXH3_64bits_reset(after);

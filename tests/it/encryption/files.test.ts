@@ -80,11 +80,14 @@ async function erase(root: Client, user: string) {
 }
 
 // Calls `check` while the file is modified, truncated, or replaced with each of the others, and then restores it.
-async function tamper(file: string, others: string[], check: () => Promise<unknown>) {
+// With `chunkBytes`, the modification affects every chunk, because a reader verifies only those that it needs.
+async function tamper(file: string, others: string[], check: () => Promise<unknown>, chunkBytes = Infinity) {
   const original = readFileSync(file);
   for (const change of [
     () => flipBit(file, 30),
-    () => flipBit(file, -20),
+    () => {
+      for (let at = 20; at < original.length - 56; at += chunkBytes) flipBit(file, -at);
+    },
     () => writeFileSync(file, original.subarray(0, -1)),
     () => writeFileSync(file, Buffer.alloc(original.length)),
     ...others.map((other) => () => copyFileSync(other, file)),
@@ -186,13 +189,15 @@ describe('encrypted files', { concurrency: 3 }, () => {
       segments.push(await added(() => flush(root, 'default.t', WAIT_MS)));
     }
     await user.ok(AGGREGATE);
-    await tamper(segments[0]!, segments.slice(1), async () => {
+    await tamper(segments[0]!, [], async () => assert.equal((await user.sql(AGGREGATE)).error?.sqlstate, 'XX001'));
+    const check = async () => {
       for (const sql of [AGGREGATE, 'SELECT v FROM t WHERE id = 1']) {
         const { error } = await user.sql(sql);
         assert.equal(error?.sqlstate, 'XX001');
         assert.ok((error.message + server.log()).includes(basename(segments[0]!)));
       }
-    });
+    };
+    await tamper(segments[0]!, segments.slice(1), check, 4096);
     await tamper(uploads[0]!, uploads.slice(1), async () => assert.equal((await get(user, 0)).status, 500));
 
     const own = await added(() => runJob(root, 'EXPORT USER DATA', user));

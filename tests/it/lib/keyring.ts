@@ -6,13 +6,14 @@ import { join } from 'node:path';
 const derive = (key: Buffer, object: Buffer) =>
   Buffer.from(hkdfSync('sha256', key, object.subarray(17, 49), object.subarray(0, 16), 32));
 
-/** Decrypts an object with chunks of 64 KiB. Throws if the key is wrong. */
+/** Decrypts an object of any form but a log. Throws if the key is wrong. */
 export function decrypt(key: Buffer, object: Buffer): Buffer {
   const derived = derive(key, object);
+  const chunkBytes = object[4] === 1 ? 4096 : 65536;
   const parts = [],
     nonce = Buffer.concat([object.subarray(49, 56)], 12);
   for (let i = 0, at = 56; at < object.length; i++) {
-    const chunk = object.subarray(at, 16 + 65536 * (i + 1));
+    const chunk = object.subarray(at, 16 + chunkBytes * (i + 1));
     at += chunk.length;
     nonce.writeUInt32BE(i, 7);
     nonce[11] = Number(at === object.length);
