@@ -3,6 +3,7 @@
  * The rows are encoded with the segment's schema version, exactly as they were in the hot store, so readers do not need
  * to know where a row came from. */
 #include "cold/internal.h"
+#include "cold/projection.h"
 
 #include <stdlib.h>
 
@@ -55,6 +56,7 @@ struct group_reader {
     struct kl_cold__group group;
     struct kl_arena arena; /* holds the decompressed pages */
     size_t n_cols, n_rows;
+    bool is_skipped[KL_COLD__FIRST + KL_ROW_MAX_COLS]; /* the column is not decoded, and is NULL in the rows */
     struct kl_val *vals; /* values in column-major order, followed by scratch space for one row */
 };
 
@@ -67,12 +69,17 @@ static enum kl_rc fail_corrupt_entry(struct kl_err *err) {
     return kl_fail(err, KL_E_CORRUPT, "the row group's entry in the footer is corrupt");
 }
 
+/* Verifies the name and type of column i, and decodes its values unless it is skipped. */
 static enum kl_rc read_column(struct group_reader *r, const struct chunk *c, size_t i, struct kl_err *err) {
     const struct kl_column *def = i < KL_COLD__FIRST ? NULL : &r->version->cols[i - KL_COLD__FIRST];
     struct kl_sink_col col =
         def ? (struct kl_sink_col){.name = kl_slice_str(def->name), .type = def->type} : kl_cold__head[i];
     if (!kl_slice_eq(c->name, col.name) || c->physical != kl_cold__physical(col.type)) {
         return fail_column_mismatch(r, err);
+    }
+    if (r->is_skipped[i]) {
+        r->vals[r->n_rows * r->n_cols + i] = kl_val_null(col.type.id);
+        return KL_OK;
     }
     uint64_t from = c->at - r->group.at, available = r->group.pages.len;
     struct kl_cold__column column = {.type = col.type, .n_rows = r->n_rows, .vals = r->vals + i * r->n_rows};
@@ -133,7 +140,9 @@ static enum kl_rc encode_rows(const struct group_reader *r, struct kl_block *b, 
     for (size_t i = 0; i < r->n_rows; i++) {
         struct kl_row_head head;
         for (size_t c = 0; c < r->n_cols; c++) {
-            vals[c] = r->vals[c * r->n_rows + i];
+            if (!r->is_skipped[c]) {
+                vals[c] = r->vals[c * r->n_rows + i];
+            }
         }
         if (!read_head(r, vals, &head) || (i > 0 && b->entries[i - 1].seq >= head.seq)) {
             return kl_fail(err, KL_E_CORRUPT, "row %lld is corrupt", (long long)vals[KL_COLD__SEQ].i);
@@ -147,15 +156,27 @@ static enum kl_rc encode_rows(const struct group_reader *r, struct kl_block *b, 
 
 /* ---- loading a block ---- */
 
-enum kl_rc kl_cold__decode_group(const struct kl_table *table, const struct kl_segment *s, size_t group,
+static void skip_other_columns(struct group_reader *r, const struct kl_cold_projection *p) {
+    for (size_t i = 0; p->cols != NULL && i < r->version->n_cols; i++) {
+        bool is_needed = false;
+        for (size_t k = 0; k < p->n_cols; k++) {
+            is_needed |= p->table->cols[p->cols[k]].id == r->version->cols[i].id;
+        }
+        r->is_skipped[KL_COLD__FIRST + i] = !is_needed;
+    }
+}
+
+/* Decodes the projected columns of a row group into a new block. */
+static enum kl_rc decode_group(const struct kl_cold_projection *p, const struct kl_segment *s, size_t group,
     const struct kl_cold__group *bytes, struct kl_block **ret, struct kl_err *err) {
-    struct group_reader r = {.version = kl_cold__version(table, s->schema_version), .group = *bytes};
+    struct group_reader r = {.version = kl_cold__version(p->table, s->schema_version), .group = *bytes};
     if (!r.version) {
         return kl_fail(err, KL_E_CORRUPT, "the archived file uses schema version %u, which the table does not have",
             s->schema_version);
     }
     struct kl_block *b = kl_cold__block_new();
     r.n_cols = KL_COLD__FIRST + r.version->n_cols;
+    skip_other_columns(&r, p);
     kl_arena_init(&r.arena, KL_COLD__BLOCK_BYTES_MAX);
     enum kl_rc rc = read_columns(&r, err);
     rc = rc == KL_OK ? encode_rows(&r, b, err) : rc;
@@ -172,18 +193,28 @@ enum kl_rc kl_cold__decode_group(const struct kl_table *table, const struct kl_s
     return KL_OK;
 }
 
-enum kl_rc kl_cold_read_block(const struct kl_table *table, const struct kl_segment *s, const char *file, size_t group,
-    struct kl_block **ret, struct kl_err *err) {
+enum kl_rc kl_cold__decode_group(const struct kl_table *table, const struct kl_segment *s, size_t group,
+    const struct kl_cold__group *bytes, struct kl_block **ret, struct kl_err *err) {
+    return decode_group(&(struct kl_cold_projection){.table = table}, s, group, bytes, ret, err);
+}
+
+enum kl_rc kl_cold_read_projection(const struct kl_cold_projection *p, const struct kl_segment *s, const char *file,
+    size_t group, struct kl_block **ret, struct kl_err *err) {
     struct kl_cold__group bytes;
     enum kl_rc rc = kl_cold__read_group(s, file, group, &bytes, err);
     if (rc == KL_OK) {
-        rc = kl_cold__decode_group(table, s, group, &bytes, ret, err);
+        rc = decode_group(p, s, group, &bytes, ret, err);
         free(bytes.bytes);
     }
     if (rc != KL_OK) {
         kl_err_prefix(err, "segment %s", s->path);
     }
     return rc;
+}
+
+enum kl_rc kl_cold_read_block(const struct kl_table *table, const struct kl_segment *s, const char *file, size_t group,
+    struct kl_block **ret, struct kl_err *err) {
+    return kl_cold_read_projection(&(struct kl_cold_projection){.table = table}, s, file, group, ret, err);
 }
 
 enum kl_rc kl_cold_block(struct kl_cold *c, const struct kl_table *table, const struct kl_segment *s, const char *file,

@@ -14,6 +14,7 @@
  *
  * An index that a transaction has already committed is not dropped because of a transient error, such as a full disk.
  * It stays in state BUILDING, the COMMIT succeeds, and a timer restarts the build. */
+#include "catalog/index.h"
 #include "query/ddl/ddl_groups.h"
 #include "query/ddl/ddl_internal.h"
 #include "query/ddl/index_run.h"
@@ -300,7 +301,12 @@ static enum kl_rc refresh_table(struct build *b) {
 
 static enum kl_rc enter_partition(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     struct build *b = ctx;
-    return b->is_proposed ? KL_OK : refresh_table(b);
+    if (!b->is_proposed) {
+        KL_TRY(refresh_table(b));
+    }
+    b->rows.cols = kl_index_is_computed(b->ix) ? NULL : b->ix->cols;
+    b->rows.n_cols = b->ix->n_cols;
+    return KL_OK;
 }
 
 /* Runs a step of the walk while preventing the table's rows from being archived. */

@@ -1,5 +1,6 @@
 /* Row sources for partitions that have segments: one reads the archived rows, and one concatenates archived and hot
  * rows. */
+#include "storage/scan/projection.h"
 #include "storage/scan/scan_internal.h"
 #include "storage/scan/tiers.h"
 
@@ -15,6 +16,7 @@ struct cold_scan {
     struct kl__partition partition;
     int64_t after, upto; /* the scan returns rows with after < _seq <= upto */
     bool backward, tombstones;
+    const struct kl_cold_projection *projection; /* NULL for all columns */
     struct kl_iter *segments, *marks;
     int64_t mark; /* _seq of the delete marker at the `marks` iterator; 0 at the end, and -1 if not read yet */
     struct kl_arena arena;
@@ -93,7 +95,7 @@ static enum kl_rc cold_next(struct kl_source *source, struct kl_val *row, struct
     for (;;) {
         if (s->block == NULL) {
             KL_TRY(next_group(s, err));
-            KL_TRY(kl__segment_block(&s->partition, &s->segment, s->group, &s->block, err));
+            KL_TRY(kl__segment_projection(&s->partition, &s->segment, s->group, s->projection, &s->block, err));
             s->i = kl_block_find(s->block, s->backward ? s->upto + 1 : s->after + 1);
         }
         if (s->backward ? s->i == 0 : s->i == kl_block_rows(s->block)) {
@@ -370,6 +372,15 @@ enum kl_rc kl__each_archived_change(
         .bypass_policies = true};
     KL_ASSERT(!p->may_use_cache); /* the cache has no tombstones */
     return visit_all(kl__scan_archived(p, &scan, upto), visit, ctx, err);
+}
+
+enum kl_rc kl__each_archived_row(const struct kl__partition *p, int64_t upto,
+    const struct kl_cold_projection *projection, kl__visit_row *visit, void *ctx, struct kl_err *err) {
+    static const int16_t slots[] = {KL_COL_SEQ};
+    const struct kl_scan scan = {.table = p->table, .slots = slots, .n_slots = 1, .bypass_policies = true};
+    struct kl_source *source = kl__scan_archived(p, &scan, upto);
+    KL_CONTAINER_OF(source, struct cold_scan, base.source)->projection = projection;
+    return visit_all(source, visit, ctx, err);
 }
 
 enum kl_rc kl__visit_row_at(

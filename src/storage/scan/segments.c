@@ -3,6 +3,7 @@
 #include "storage/scan/scan_internal.h"
 #include "storage/scan/storages.h"
 #include "storage/shard/owner_key.h"
+#include "storage/scan/projection.h"
 #include "store/recent.h"
 
 #include <stdio.h>
@@ -157,6 +158,7 @@ struct request {
     struct kl_cold_row row; /* the _seq ALL_ROWS requests the whole row group */
     /* Keeps the file open for further rows. If it is NULL, the request is the only one of a lookup. */
     struct kl_cold_file *file;
+    const struct kl_cold_projection *projection; /* optional; the columns that are needed of a whole row group */
 };
 
 /* Reads the requested block from the segment's file, which is downloaded first if necessary. */
@@ -175,6 +177,8 @@ static enum kl_rc read_block(const struct kl__partition *p, const struct kl_segm
             } else {
                 kl_crypto_reader_free(file.reader);
             }
+        } else if (r.projection != NULL) {
+            rc = kl_cold_read_projection(r.projection, s, path, row.group, ret, err);
         } else if (p->reads_once) {
             rc = kl_cold_read_block(p->table, s, path, row.group, ret, err);
         } else {
@@ -249,6 +253,11 @@ static enum kl_rc get_block(const struct kl__partition *p, const struct kl_segme
 enum kl_rc kl__segment_block(const struct kl__partition *p, const struct kl_segment *s, size_t group,
     struct kl_block **ret, struct kl_err *err) {
     return get_block(p, s, (struct request){.row = {group, ALL_ROWS}}, ret, err);
+}
+
+enum kl_rc kl__segment_projection(const struct kl__partition *p, const struct kl_segment *s, size_t group,
+    const struct kl_cold_projection *projection, struct kl_block **ret, struct kl_err *err) {
+    return get_block(p, s, (struct request){.row = {group, ALL_ROWS}, .projection = projection}, ret, err);
 }
 
 size_t kl__segment_group(const struct kl_segment *s, int64_t seq) {

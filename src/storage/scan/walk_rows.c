@@ -1,14 +1,19 @@
 /* Visits the live rows of all partitions of a table; see walk_rows.h. */
-#include "storage/scan/tiers.h"
+#include "storage/scan/projection.h"
 #include "storage/scan/walk_rows.h"
+
+static struct kl__partition partition_of(const struct kl__row_walk *rows) {
+    const struct kl__walk *walk = &rows->walk;
+    return (struct kl__partition){
+        .engine = walk->engine, .table = rows->table, .scope = walk->scope, .snap = walk->snap};
+}
 
 static enum kl_rc enter_partition(struct kl__row_walk *rows, struct kl_err *err) {
     const struct kl__walk *walk = &rows->walk;
     if (rows->enter != NULL) {
         KL_TRY(rows->enter(rows->ctx, &walk->scope, err));
     }
-    const struct kl__partition p = {
-        .engine = walk->engine, .table = rows->table, .scope = walk->scope, .snap = walk->snap};
+    const struct kl__partition p = partition_of(rows);
     rows->watermark = 0;
     return kl__may_have_segments(walk->engine, rows->table->id) ? kl__watermark(&p, &rows->watermark, err) : KL_OK;
 }
@@ -30,9 +35,6 @@ static enum kl_rc visit_hot_row(struct kl__walk *walk, struct kl_err *err) {
 
 static enum kl_rc visit_archived_row(void *ctx, struct kl_slice bytes, int64_t seq, struct kl_err *err) {
     struct kl__row_walk *rows = ctx;
-    if (seq > rows->watermark) {
-        return KL_E_END;
-    }
     /* Committing before the row leaves work for the end of the step, which then saves the position. */
     KL_TRY(kl__walk_commit_if_full(&rows->walk, err));
     return rows->visit(rows->ctx, bytes, seq, err);
@@ -41,8 +43,9 @@ static enum kl_rc visit_archived_row(void *ctx, struct kl_slice bytes, int64_t s
 static enum kl_rc visit_segments(struct kl__walk *walk, struct kl_err *err) {
     struct kl__row_walk *rows = KL_CONTAINER_OF(walk, struct kl__row_walk, walk);
     KL_TRY(enter_partition(rows, err));
-    const struct kl__partition_at at = {.table = rows->table, .scope = &walk->scope, .snap = walk->snap};
-    return kl__each_row(walk->engine, &at, visit_archived_row, rows, err);
+    const struct kl__partition p = partition_of(rows);
+    const struct kl_cold_projection projection = {rows->table, rows->cols, rows->n_cols};
+    return kl__each_archived_row(&p, rows->watermark, &projection, visit_archived_row, rows, err);
 }
 
 enum kl_rc kl__walk_rows(struct kl__row_walk *rows, struct kl_err *err) {

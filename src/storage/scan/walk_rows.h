@@ -11,6 +11,9 @@ struct kl__row_walk {
     struct kl_table *table;
     /* Optional. Runs before the rows of a partition, after the snapshot was taken, and may replace `table`. */
     kl__visit_partition *enter;
+    /* Optional. The only columns that `visit` reads, as positions in `table`. `enter` may replace them too. */
+    const uint16_t *cols;
+    size_t n_cols;
     kl__visit_row *visit;
     void *ctx;
     int64_t watermark; /* output: the current partition's rows up to this _seq are archived */

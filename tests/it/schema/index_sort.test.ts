@@ -85,7 +85,7 @@ describe('a sorted index build', { concurrency: true, timeout: 180_000 }, () => 
     });
   }
 
-  test('finds duplicates within a run and between runs', async (t) => {
+  test('finds duplicates within and between runs, and reads older schema versions', async (t) => {
     const { root, staged, assertMatches } = await start(t, 'SHARED');
     for (const other of [ROWS - 1, 1]) {
       await root.ok(`UPDATE t SET u = ${other} WHERE id = ${ROWS}`);
@@ -94,6 +94,10 @@ describe('a sorted index build', { concurrency: true, timeout: 180_000 }, () => 
     }
     await root.all(`UPDATE t SET u = NULL WHERE id > ${ROWS - 3}; CREATE UNIQUE INDEX by_u ON t (u)`);
     await assertMatches('u');
+
+    // The build decodes only the indexed columns of the segment, in which they now have other positions.
+    await root.all('ALTER TABLE t DROP u; ALTER TABLE t ADD n INT DEFAULT 7; CREATE INDEX by_k ON t (k, n)');
+    await assertMatches('k');
   });
 
   // The second run has the archived rows. Without "!", the ingestion fails, and the commit replays its operations.
