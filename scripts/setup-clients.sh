@@ -71,13 +71,13 @@ install_set() {
 
 [ $# -gt 0 ] || set -- node python mcp mcp-python mcp-python1 durable-streams prisma prisma6 dbt pgx sqlx jdbc \
     psql17 postgres18 kafka flink tink aws python-sdk assistant-web programs-node programs-python lobehub activerecord \
-    react-native
+    react-native synapse
 for name in "$@"; do
     case "$name" in
     node | mcp | durable-streams | prisma | prisma6 | assistant-web | programs-node | react-native)
         install_set "$name" npm from_npm
         ;;
-    python | python-sdk | dbt | mcp-python | mcp-python1 | tink | aws | programs-python)
+    python | python-sdk | dbt | mcp-python | mcp-python1 | tink | aws | programs-python | synapse)
         install_set "$name" python3 from_pypi
         ;;
     lobehub) install_set lobehub npm from_npm_archive ;;
