@@ -40,7 +40,7 @@ static void writes_null_and_zero(void **state) {
         "{\"batch_num\":0,\"has_more\":true,\"status\":\"loading\",\"last_seq_id\":\"9223372036854775807\"}");
 }
 
-/* A long list gives the same text, whether it is written at once or in parts. */
+/* A message can be written in parts, between which the caller appends its lists. */
 static void writes_lists_in_parts(void **state) {
     const struct kl_sink_col cols[] = {
         {.name = KL_S("id"), .type = KL_TYPE(BIGINT), .flags = KL_COL_PK | KL_COL_NOT_NULL | KL_COL_UNIQUE},
