@@ -195,19 +195,22 @@ enum kl_rc kl_sql__find_signature(const struct kl_sql_ctx *ctx, struct kl_qualif
     kl_arena_init(&arena, 0);
     *ret = (struct kl_overload){0};
 
+    by_outputs = by_outputs && wanted->n_parameters == wanted->n_arguments;
+
+    /* The first namespace with a match decides. */
     struct overloads all;
     overloads_init(&all, ctx, name);
-    for (struct kl_overload o; overloads_next(&all, &o);) {
+    for (struct kl_overload o; overloads_next(&all, &o) && (ret->function == NULL || ret->ns == o.ns);) {
         struct kl_function_header h;
         KL_TRY(kl_sql_function_header(o.function->definition, &arena, &h, err));
-        if (has_types(ctx, o.ns, &h, false, wanted, &arena)) {
-            *ret = o;
-            return KL_OK;
+        if (!has_types(ctx, o.ns, &h, false, wanted, &arena) &&
+            !(by_outputs && kl_function_is_procedure(o.function) && has_types(ctx, o.ns, &h, true, wanted, &arena))) {
+            continue;
         }
-        if (ret->function == NULL && by_outputs && kl_function_is_procedure(o.function) &&
-            has_types(ctx, o.ns, &h, true, wanted, &arena)) {
-            *ret = o;
+        if (ret->function != NULL) {
+            return fail_not_unique(name.name, err);
         }
+        *ret = o;
     }
     return kl_sql__work(0, err); /* resolve_type ignores errors, including an exhausted budget */
 }

@@ -127,6 +127,11 @@ DROP PROCEDURE many(int)
 ALTER PROCEDURE idle RENAME TO lazy
 GRANT EXECUTE ON PROCEDURE lazy TO public
 DROP ROUTINE lazy
+CREATE PROCEDURE twin(a int, OUT b int) LANGUAGE sql AS 'SELECT a'
+CREATE PROCEDURE twin(a int, b int) LANGUAGE sql AS 'SELECT a'
+DROP PROCEDURE twin(int, int)
+DROP PROCEDURE twin(int, OUT int)
+DROP PROCEDURE twin(int, int)
 DROP PROCEDURE IF EXISTS lazy
 DROP PROCEDURE IF EXISTS total(int, bigint, bigint)
 CALL total(1, NULL, NULL)
