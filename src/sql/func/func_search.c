@@ -240,6 +240,9 @@ enum kl_rc kl_func__highlight_query(KL_FUNC_ARGS) { return highlight_html(e, ev,
 /* Applies one ts_headline option. Returns false if the name is unknown or the value is invalid. */
 static bool read_option(struct kl_slice name, struct kl_slice value, struct kl_text_marks *m, int64_t *min_words) {
     int64_t n = 0;
+    if (value.len > INT16_MAX) {
+        return false;
+    }
     if (kl_slice_ieq_str(name, "StartSel")) {
         m->before = value;
     } else if (kl_slice_ieq_str(name, "StopSel")) {
@@ -282,7 +285,7 @@ static enum kl_rc read_options(struct kl_slice s, struct kl_text_marks *m, struc
             value = kl_slice(value.ptr + 1, value.len - 2);
         }
         if (!read_option(name, value, m, &min_words)) {
-            return kl_fail(err, KL_E_EXEC, "unrecognized headline parameter: \"%.*s\"", KL_FMT(one));
+            return kl_fail(err, KL_E_EXEC, "unrecognized headline parameter: \"%.*s\"", KL_FMT(kl_utf8_cut(one, 64)));
         }
         s = kl_slice_from(s, one.len + (comma != NULL));
     }
