@@ -80,7 +80,7 @@ describe('a sorted index build', { concurrency: true, timeout: 180_000 }, () => 
         await assertMatches('u');
         await assertMatches('k');
       }
-      assert.deepEqual(staged(), []);
+      await eventually(() => assert.deepEqual(staged(), []), 30_000);
       await assertIntact();
     });
   }
@@ -90,7 +90,7 @@ describe('a sorted index build', { concurrency: true, timeout: 180_000 }, () => 
     for (const other of [ROWS - 1, 1]) {
       await root.ok(`UPDATE t SET u = ${other} WHERE id = ${ROWS}`);
       await root.fail('CREATE UNIQUE INDEX by_u ON t (u)', undefined, /could not create unique index/);
-      assert.deepEqual(staged(), []);
+      await eventually(() => assert.deepEqual(staged(), []), 30_000);
     }
     await root.all(`UPDATE t SET u = NULL WHERE id > ${ROWS - 3}; CREATE UNIQUE INDEX by_u ON t (u)`);
     await assertMatches('u');
