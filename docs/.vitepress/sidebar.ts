@@ -56,6 +56,7 @@ const sections: [string, string, string[]][] = [
       'schema-changes',
       'migrations',
       'testing',
+      'test-databases',
       'query-performance',
       'console',
       'embedding',

@@ -32,6 +32,8 @@ static const struct kl_wire__command commands[] = {
     {"notify", kl_wire__run_notify, .tag = "NOTIFY"},
     {"subscribe", kl_wire__run_subscribe, .tag = "SUBSCRIBE", .describe = kl_wire__describe_subscribe,
         .query = kl_wire__query_of_subscribe},
+    {"create database", kl_wire__run_database, .tag = "CREATE DATABASE"},
+    {"drop database", kl_wire__run_database, .tag = "DROP DATABASE"},
     {"select", kl_wire__run_call, .tag = "SELECT 1", .matches = kl_wire__is_call, .describe = kl_wire__describe_call,
         .query = kl_wire__query_of_call},
     {"with", kl_wire__run_call, .tag = "SELECT 1", .matches = kl_wire__is_call, .describe = kl_wire__describe_call,

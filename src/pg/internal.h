@@ -468,6 +468,7 @@ struct kl_wire__command {
 };
 typedef void kl_wire__run_command(struct kl_wire__parser *w, struct kl_wire__portal *p);
 kl_wire__run_command kl_wire__run_transaction, kl_wire__run_set, kl_wire__run_show, kl_wire__run_discard;
+kl_wire__run_command kl_wire__run_database;
 /* Returns whether the session runs this SET statement, which it does for all but SET CONSTRAINTS. */
 bool kl_wire__is_set(struct kl_wire__parser *w);
 /* Returns whether this SHOW statement refers to settings, as opposed to a listing such as SHOW TABLES. */

@@ -127,6 +127,7 @@ struct kl_pg_subscription {
 
 /* ---- sessions ---- */
 struct kl_pg;
+struct kl_database_request;
 struct kl_pg_login {
     struct kl_slice user;
     struct kl_slice password; /* the cleartext password; ptr is NULL if the client used SCRAM */
@@ -165,6 +166,8 @@ struct kl_pg_ops {
     /* Calls kl_pg_convert on another thread on behalf of `user`, and then kl_pg_convert_done on the session's thread.
      * If this pointer is NULL, the session converts all values itself. */
     void (*convert)(void *ctx, struct kl_slice user);
+    /* Runs CREATE DATABASE or DROP DATABASE. The owner completes it with kl_pg_database_done. May be NULL. */
+    void (*manage_database)(void *ctx, struct kl_database_request *r);
 };
 struct kl_pg_options {
     const struct kl_pg_ops *ops;
@@ -202,6 +205,8 @@ void kl_pg_wake(struct kl_pg *s);
 void kl_pg_convert(struct kl_pg *s);
 /* Completes an ops->convert request. May call ops->wake. */
 void kl_pg_convert_done(struct kl_pg *s);
+/* Completes an ops->manage_database request. May call ops->wake. */
+void kl_pg_database_done(struct kl_pg *s);
 /* Completes an ops->lock request. May call ops->wake. */
 void kl_pg_lock_done(struct kl_pg *s);
 /* Returns whether a statement that is waiting for subscription messages was canceled. The session handles the

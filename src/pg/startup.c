@@ -8,6 +8,7 @@
  * unsupported setting in the StartupMessage causes only a warning, because drivers send settings there that their
  * users did not choose. */
 #include "pg/internal.h"
+#include "sql/settings/created_database.h"
 #include "sql/settings/database.h"
 
 #include <openssl/crypto.h>
@@ -19,7 +20,6 @@
 #define GSSENC_REQUEST 80877104
 #define NONCE_BYTES 18
 #define WARNINGS_MAX 8
-#define DATABASE_NAME_MAX 63 /* longer names are truncated, as in PostgreSQL */
 
 enum { AUTH_OK = 0, AUTH_CLEAR = 3, AUTH_SASL = 10, AUTH_SASL_CONTINUE = 11, AUTH_SASL_FINAL = 12 };
 
@@ -111,10 +111,11 @@ static void handle_startup(struct kl_pg *s, uint32_t version, struct kl_slice me
         kl_pg_end(s, "0A000", "PostgreSQL replication is not supported; use a topic to receive the changes of a table");
     } else if (kl_slice_eq_str(program, "pg_dumpall")) {
         kl_pg_end(s, "0A000",
-            "pg_dumpall is not supported because a server has only one database; use pg_dump or kalam dump --postgres");
+            "pg_dumpall is not supported because a server has only one main database; use pg_dump or kalam dump "
+            "--postgres");
     } else {
         s->connection.database =
-            kl_utf8_cut(s->connection.database.len > 0 ? s->connection.database : u->login.user, DATABASE_NAME_MAX);
+            kl_utf8_cut(s->connection.database.len > 0 ? s->connection.database : u->login.user, KL_DATABASE_NAME_MAX);
         if ((version & 0xffff) != 0 || n_extensions > 0) {
             negotiate(s, n_extensions);
         }
@@ -411,11 +412,12 @@ static void ready_unless_failed(struct kl_pg *s) {
  * because drivers send it by default. */
 static bool check_database(struct kl_pg *s) {
     struct kl_slice name = s->connection.database;
-    if (kl_database_has_name(name) || kl_slice_eq(name, kl_utf8_cut(s->startup->login.user, DATABASE_NAME_MAX))) {
+    if (kl_database_has_name(name) || kl_slice_eq(name, kl_utf8_cut(s->startup->login.user, KL_DATABASE_NAME_MAX))) {
         return true;
     }
     kl_wire__fail(s, "3D000", "database \"%.*s\" does not exist", KL_FMT(name));
-    kl_err_hint(kl_wire__err(s), "The server has one database. The setting postgres.database_names lists its names.");
+    kl_err_hint(kl_wire__err(s), "The setting postgres.database_names lists the names of the main database. CREATE "
+                                 "DATABASE adds a test database.");
     kl_wire__put_error(s, "FATAL");
     kl_pg_end(s, NULL, NULL);
     return false;

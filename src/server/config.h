@@ -103,7 +103,14 @@ bool kl_config_provider_key(
 void kl_config_show(const struct kl_config *c, const struct kl_config_key *key, struct kl_buf *out);
 
 /* ---- command line ---- */
-enum kl_config_action { KL_CONFIG_RUN, KL_CONFIG_HELP, KL_CONFIG_VERSION, KL_CONFIG_CHECK, KL_CONFIG_RECOVER };
+enum kl_config_action {
+    KL_CONFIG_RUN,
+    KL_CONFIG_HELP,
+    KL_CONFIG_VERSION,
+    KL_CONFIG_CHECK,
+    KL_CONFIG_RECOVER,
+    KL_CONFIG_CHILD, /* serve a created database; only the server itself uses this option (child.h) */
+};
 struct kl_config_args {
     enum kl_config_action action;
     const char *backup;                     /* path given with --verify-backup, or NULL */

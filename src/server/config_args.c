@@ -53,6 +53,7 @@ enum kl_rc kl_config_args_parse(int argc, char *const *argv, struct kl_config_ar
         {"-h", NULL, KL_CONFIG_HELP},
         {"--check", NULL, KL_CONFIG_CHECK},
         {"--cluster-recover", NULL, KL_CONFIG_RECOVER},
+        {"--child", NULL, KL_CONFIG_CHILD},
         {"--version", NULL, KL_CONFIG_VERSION},
         {"-V", NULL, KL_CONFIG_VERSION},
     };

@@ -6,6 +6,7 @@
  *
  * SIGHUP reopens the log and reloads the configuration. SIGUSR1 and SIGUSR2 are ignored. A cluster node can also
  * restart itself; see restart.c. */
+#include "server/child.h"
 #include "server/server.h"
 #include "sql/sql.h"
 
@@ -59,10 +60,19 @@ static int report_error(const struct kl_err *err, int code) {
     return code;
 }
 
+/* Logs a step of the shutdown. A child, which has no `source`, shares the parent's log and names its database. */
+static void log_state(const struct kl_config *c, const struct kl_config_source *source, const char *state) {
+    if (source != NULL) {
+        kl_log_info("server", "%s", state);
+    } else {
+        kl_log_info("databases", "%s the server of database \"%s\"", state, c->postgres_database_names.items[0]);
+    }
+}
+
 struct signal_wait {
     char **argv;
     struct kl_server *server;
-    const struct kl_config_source *source;
+    const struct kl_config_source *source; /* NULL in a child, whose configuration cannot be reloaded */
     bool ends_with_terminal;
     bool restarts;
     struct kl_buf listeners; /* listening sockets to keep open across a restart */
@@ -91,7 +101,7 @@ static void *wait_for_signals(void *arg) {
     int signo = 0;
     kl_thread_name("signals");
     while (sigwait(&handled, &signo) != 0 || (signo == SIGHUP && (!w->ends_with_terminal || has_terminal()))) {
-        if (signo == SIGHUP) {
+        if (signo == SIGHUP && w->source != NULL) {
             kl_server_reload(w->server, w->source);
         }
     }
@@ -103,7 +113,7 @@ static void *wait_for_signals(void *arg) {
     } else {
         signal(signo, SIG_DFL);
         pthread_sigmask(SIG_UNBLOCK, &stop, NULL);
-        kl_log_info("server", "stopping");
+        log_state(w->server->config, w->source, "stopping");
         kl_server_notify("STOPPING=1");
     }
     if (kl_engine_cluster(w->server->engine) != NULL && kl_store_is_stalled(w->server->store)) {
@@ -130,17 +140,23 @@ static void print_ready(const struct kl_server *s) {
     fflush(stdout);
 }
 
-/* Starts the server and runs it until it is stopped or restarts itself. Returns the exit status. */
+/* Starts the server and runs it until it is stopped or restarts itself. `source` is NULL for the server of a
+ * created database. Returns the exit status. */
 static int serve(const struct kl_config *config, const struct kl_config_source *source, char **argv) {
     struct kl_server server;
     struct signal_wait wait = {
         .argv = argv, .server = &server, .source = source, .ends_with_terminal = ends_with_terminal()};
     struct kl_err err = {0};
     pthread_t signals;
-    if (kl_server_start(&server, config, KL_SERVER_PROGRAM, &err) != KL_OK) {
+    bool is_child = source == NULL;
+    enum kl_rc rc = kl_server_start(&server, config, is_child ? KL_SERVER_CHILD : KL_SERVER_PROGRAM, &err);
+    if (rc != KL_OK) {
+        if (is_child) {
+            kl_child_report(rc, &err);
+        }
         return report_error(&err, 1);
     }
-    if (!kl_server_inherited()) {
+    if (!is_child && !kl_server_inherited()) {
         print_ready(&server);
     }
     if (pthread_create(&signals, NULL, wait_for_signals, &wait) != 0) {
@@ -158,7 +174,21 @@ static int serve(const struct kl_config *config, const struct kl_config_source *
         code = report_error(&err, 1);
     }
     kl_buf_deinit(&wait.listeners);
-    kl_log_info("server", "stopped");
+    log_state(config, source, "stopped");
+    return code;
+}
+
+/* Serves a created database with the configuration that the parent sends. Returns the exit status. */
+static int run_child(char **argv) {
+    struct kl_config config;
+    struct kl_err err = {0};
+    enum kl_rc rc = kl_child_load_config(&config, &err);
+    if (rc != KL_OK) {
+        kl_child_report(rc, &err);
+        return report_error(&err, 1);
+    }
+    int code = serve(&config, NULL, argv);
+    kl_config_deinit(&config);
     return code;
 }
 
@@ -229,5 +259,5 @@ int main(int argc, char **argv) {
     pthread_sigmask(SIG_BLOCK, &set, NULL);
     raise_file_limit();
     kl_server_inherit(argv[0]);
-    return run(&args, argv);
+    return args.action == KL_CONFIG_CHILD ? run_child(argv) : run(&args, argv);
 }

@@ -15,6 +15,8 @@
 #include "auth/user_keys.h"
 #include "log/format_record.h"
 #include "oidc/oidc.h"
+#include "server/child.h"
+#include "server/databases.h"
 #include "server/local_storage.h"
 #include "sql/settings/database.h"
 
@@ -535,8 +537,14 @@ static enum kl_rc start(struct kl_server *s, struct kl_err *err) {
     create_budget(s);
     create_live(s);
     start_file_links(s);
+    if (s->mode == KL_SERVER_PROGRAM && !kl_server_is_clustered(c)) {
+        KL_TRY(kl_databases_new(s, &s->databases, err));
+    }
     KL_TRY(start_engine(s, err));
     KL_TRY(start_net(s, err));
+    if (s->mode == KL_SERVER_CHILD) {
+        return kl_child_listen(s, err);
+    }
     return s->mode == KL_SERVER_PROGRAM ? kl_server_listen(s, c->server_host, (int)c->server_port, err) : KL_OK;
 }
 
@@ -646,7 +654,11 @@ void kl_server_stop(struct kl_server *s) {
     kl_server_transfer_leadership(s);
     kl_net_move(s->net);
     kl_oidc_stop(s->oidc);
+    if (s->mode == KL_SERVER_CHILD) {
+        kl_child_stop_listening();
+    }
     kl_net_stop(s->net);
+    kl_databases_stop(s->databases);
     kl_engine_stop(s->engine);
     kl_net_finish(s->net, FINISH_MS);
 }
@@ -662,6 +674,7 @@ void kl_server_free(struct kl_server *s) {
         kl_live_free(s->live);
     }
     kl_engine_free(s->engine);
+    kl_databases_free(s->databases);
     kl_tokens_free(s->tokens);
     if (s->catalog) {
         kl_catalog_close(s->catalog);

@@ -11,6 +11,7 @@
 enum kl_server_mode {
     KL_SERVER_PROGRAM,  /* listens at the configured address */
     KL_SERVER_EMBEDDED, /* listens only after kl_server_listen */
+    KL_SERVER_CHILD,    /* serves a created database, and receives its connections from the parent (child.h) */
 };
 
 struct kl_server {
@@ -31,6 +32,7 @@ struct kl_server {
     struct kl_live *live;
     struct kl_engine *engine;
     struct kl_net *net;
+    struct kl_databases *databases; /* NULL unless the server is a standalone KL_SERVER_PROGRAM */
     char *cors_methods, *cors_headers, *cors_expose;
     const char *_Atomic host;
     _Atomic int port;    /* 0 until the server listens */

@@ -10,6 +10,7 @@
 #include "modules/standing/standing.h"
 #include "modules/state.h"
 #include "modules/users/keyring.h"
+#include "sql/settings/created_database.h"
 #include "storage/jobs/jobs.h"
 #include "storage/scan/storages.h"
 #include "storage/shard/group_requests.h"
@@ -59,7 +60,8 @@ static const struct {
     [KL_PROBLEM_BACKUP_FAILED] = {"backup_failed", true, "Fix the cause. The schedule retries automatically."},
     [KL_PROBLEM_BACKUP_LATE] = {"backup_late", true,
         "Check whether other jobs or a slow storage are delaying the backup."},
-    [KL_PROBLEM_NO_BACKUP] = {"no_backup", false, "Use CREATE BACKUP SCHEDULE to create backups automatically."},
+    [KL_PROBLEM_NO_BACKUP] = {"no_backup", false,
+        "Use CREATE BACKUP SCHEDULE to create backups automatically. They cover only the main database."},
     [KL_PROBLEM_STORAGE_UNREACHABLE] = {"storage_away", true,
         "Archived rows in this storage cannot be read. Mount its disk or check its network and credentials, then run "
         "STORAGE CHECK."},
@@ -422,6 +424,8 @@ static enum kl_rc check_schedule(void *ctx, const struct kl_backup_schedule *s, 
     return KL_OK;
 }
 
+static void count_database(void *ctx, uint32_t id, struct kl_slice name) { ++*(size_t *)ctx; }
+
 /* Reports problems of backup schedules, and the lack of a recent backup if no schedule is active. backup_us is the time
  * of the newest manual or scheduled backup. */
 static void check_backups(struct checker *l, int64_t backup_us) {
@@ -445,6 +449,16 @@ static void check_backups(struct checker *l, int64_t backup_us) {
         kl_buf_puts(&l->page, "backups");
         kl_buf_puts(&l->sql, "SELECT * FROM system.jobs WHERE job_type = 'backup'");
         report(l, KL_PROBLEM_NO_BACKUP, KL_SLICE_NONE, backup_us > 0 ? backup_us : first_us);
+    }
+
+    size_t n_databases = 0;
+    kl_database_each(count_database, &n_databases);
+    if (n_databases > 0 && l->has_schedule) {
+        kl_buf_printf(
+            &l->message, "Backups do not include the test databases, of which the server has %zu", n_databases);
+        kl_buf_puts(&l->page, "backups");
+        kl_buf_puts(&l->sql, "SELECT datname FROM pg_database WHERE datname <> current_database()");
+        report(l, KL_PROBLEM_NO_BACKUP, KL_S("databases"), 0);
     }
 }
 

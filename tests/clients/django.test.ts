@@ -56,6 +56,19 @@ async function useAdmin(browser: Browser): Promise<void> {
   assert.match(await browser.open(''), /deletelink[^]*bob/);
 }
 
+const groupTests = `
+from django.contrib.auth.models import Group
+from django.test import TestCase, TransactionTestCase
+
+class Groups:
+    def test_create(self):
+        Group.objects.create(name='Testers')
+        self.assertEqual(Group.objects.count(), 1)
+
+class RolledBack(Groups, TestCase): pass
+class Truncated(Groups, TransactionTestCase): pass
+`;
+
 testExample('Django', { skip: missing('python') }, async (example) => {
   example.addToPath(installed('python', 'bin'));
   await example.run();
@@ -77,6 +90,11 @@ testExample('Django', { skip: missing('python') }, async (example) => {
   }
   const counts = 'SELECT (SELECT count(*) FROM django_admin_log), (SELECT count(*) FROM auth_user_groups)';
   assert.equal(await example.shell(`psql -Atc '${counts}'`), '4|0');
+
+  // The test runner creates, copies and empties its own databases.
+  example.write('test_groups.py', groupTests);
+  assert.match(await example.shell('python manage.py test --parallel 2 test_groups 2>&1'), /Ran 2 tests[^]*\nOK\n/);
+  assert.equal(await example.shell(`psql -Atc 'SELECT name FROM auth_group'`), 'Editors');
 
   // Roll back the migrations.
   await example.shell('python manage.py migrate contenttypes zero');

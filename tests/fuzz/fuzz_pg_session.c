@@ -161,7 +161,7 @@ static void run_until_idle(struct owner *o) {
  * frees the buffer. */
 static struct kl_buf run_session(uint8_t mode, struct kl_slice in, size_t step) {
     static const struct kl_pg_ops ops = {start_tls, cancel, find_account, log_in, exec, catalog_version, has_namespace,
-        NULL, wake, lock, subscribe, unsubscribe, next_message, NULL};
+        NULL, wake, lock, subscribe, unsubscribe, next_message, NULL, NULL};
     struct kl__locks *locks = kl__locks_new(0);
     struct owner o = {.scram = (mode & 3) == 2, .deferred = step == 1, .table = kl_advisory_new(locks)};
     o.session = kl_pg_new(

@@ -14,8 +14,9 @@
 struct provision {
     struct kl__awaited awaited;
     struct kl_user user;
-    int64_t issued_us; /* issue time of the token; if 0, an existing account is left unchanged */
-    bool updated;      /* set if the email address of an existing account was changed */
+    const char *details; /* for the audit log */
+    int64_t issued_us;   /* issue time of the token; if 0, an existing account is left unchanged */
+    bool updated;        /* set if the email address of an existing account was changed */
 };
 
 /* Creates the account, or updates its address. Runs on the metadata writer. */
@@ -40,7 +41,7 @@ static enum kl_rc apply_provision(struct kl__cmd *c, struct kl__writer *w, struc
         kl__audit(s->batch, &(struct kl__audit_entry){.actor = u->id,
                                 .action = KL_S("CREATE_USER"),
                                 .target = kl_slice_str(kl_arena_printf(&w->scratch, "user:%.*s", KL_FMT(u->id))),
-                                .details = KL_S("role user, by an identity provider"),
+                                .details = kl_slice_str(p->details),
                                 .subject = u->id});
     }
     return KL_OK;
@@ -51,7 +52,7 @@ static enum kl_rc handle_provision(
     void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
     struct kl_engine *e = ctx;
     int64_t now_us = kl_clock_wall_us();
-    struct provision p = {
+    struct provision p = {.details = "role user, by an identity provider",
         .user = {.role = KL_ROLE_USER, .auth_type = KL_AUTH_OAUTH, .created_us = now_us, .updated_us = now_us}};
     struct kl_reader r;
     /* The account is marked as a self-service sign-up, because anyone can cause such an account to be created. */
@@ -88,6 +89,18 @@ static bool has_account(struct kl_engine *e, struct kl_slice id) {
     bool has = kl_user_get(e->options.store, id, &arena, &user, NULL) == KL_OK && user.deleted_us == 0;
     kl_arena_deinit(&arena);
     return has;
+}
+
+enum kl_rc kl_engine_provision_admin(struct kl_engine *e, struct kl_slice id, enum kl_role role, struct kl_err *err) {
+    KL_ASSERT(e->cluster == NULL);
+    if (has_account(e, id)) {
+        return KL_OK;
+    }
+    int64_t now_us = kl_clock_wall_us();
+    struct provision p = {.details = "an administrator of the main database",
+        .user = {.id = id, .role = role, .auth_type = KL_AUTH_PASSWORD, .created_us = now_us, .updated_us = now_us}};
+    kl__awaited_init(&p.awaited, e, KL_SHARD_META, apply_provision);
+    return kl__awaited_end(&p.awaited, kl__cmd_post(&p.awaited.cmd), err);
 }
 
 /* Sends the request to group 0, and waits until the account has arrived through the feed. */

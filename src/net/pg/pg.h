@@ -74,11 +74,14 @@ void kl_net__pg_relay_stop(struct kl_net__pg *c);
 /* Forwards a client's cancel request to the node that has the connection `id`. Does not wait for the result. */
 void kl_net__pg_relay_cancel(const struct kl_net *n, int32_t id, uint32_t key);
 
-/* ==== pg_proxy.c: connections that another Raft group serves ==== */
+/* ==== pg_proxy.c: connections that another Raft group or a created database serves ==== */
 #define KL_NET__PG_PROXY_PATH "/v1/internal/postgres"
 /* Hands a connection whose login is valid over to the group, and releases its hold on the loop. Calls `serve_here`
  * instead if the group cannot be reached. */
 void kl_net__pg_proxy_start(struct kl_net__pg *c, uint16_t group, void (*serve_here)(struct kl_net__pg *c));
+/* Hands a connection whose login is valid over to a created database, like kl_net__pg_proxy_start. `fd` and `id` are
+ * the result of KL_DATABASE_CONNECT, and are released even if the call fails. */
+enum kl_rc kl_net__pg_proxy_to_database(struct kl_net__pg *c, int fd, uint32_t id, struct kl_err *err);
 /* Returns the login in another node's handshake, or NULL for any other request. The caller frees it. */
 struct kl_net__login *kl_net__pg_proxy_login(const struct kl_net__request *r);
 
@@ -89,10 +92,21 @@ void kl_net__pg_find_account(void *ctx, struct kl_slice user);
 /* Checks the client's SCRAM result, password or token, and accepts or rejects the session. Implements
  * kl_pg_ops.log_in. */
 void kl_net__pg_log_in(void *ctx, const struct kl_pg_login *l);
+/* Rejects the login and releases its hold on the loop. Resumes the session, which may free the connection. */
+void kl_net__pg_reject(struct kl_net__pg *c, enum kl_rc rc, const struct kl_err *err);
+/* Returns the message with which a session must end because its login is no longer valid, or NULL if it is valid. */
+const char *kl_net__pg_login_problem(struct kl_net__loop *l, struct kl_net__login *login);
 /* Frees the state of a login in progress, if there is one. */
 void kl_net__pg_login_free(struct kl_net__pg *c);
 /* Returns true if the login is still valid and has not expired. Otherwise ends the session and returns false. */
 bool kl_net__pg_check_login(struct kl_net__pg *c);
+
+/* ==== pg_databases.c: created databases ==== */
+/* Returns false if the client has not requested a created database. Otherwise completes the valid login, by handing the
+ * connection over to that database or by rejecting it. */
+bool kl_net__pg_enter_database(struct kl_net__pg *c);
+/* Submits CREATE DATABASE or DROP DATABASE to the database manager. Implements kl_pg_ops.manage_database. */
+void kl_net__pg_manage_database(void *ctx, struct kl_database_request *r);
 
 /* ==== pg_locks.c ==== */
 /* Creates the advisory lock table and, in a cluster, starts serving other nodes' lock requests. Call it just before the

@@ -4,6 +4,7 @@
  * Every event on a connection ends with advance(), which runs the session, sends its output and eventually frees the
  * connection. After a client disconnects, its session remains until the current statement has ended and its transaction
  * has been rolled back. */
+#include "net/pg/adopt.h"
 #include "net/pg/pg.h"
 #include "storage/shard/erased.h"
 
@@ -260,7 +261,8 @@ static struct kl_pg *new_session(struct kl_net__pg *c) {
         .subscribe = kl_net__pg_subscribe,
         .unsubscribe = kl_net__pg_unsubscribe,
         .next_message = kl_net__pg_next_message,
-        .convert = convert};
+        .convert = convert,
+        .manage_database = kl_net__pg_manage_database};
     const struct kl_net_options *o = &c->loop->net->options;
     return kl_pg_new(&(struct kl_pg_options){.ops = &ops,
         .ctx = c,
@@ -320,6 +322,37 @@ void kl_net__pg_upgrade(struct kl_net__request *r) {
         kl_net__start_response(r, 101, NULL, 0);
         kl_net__send(r, KL_SLICE_NONE, false);
     }
+}
+
+/* A connection from the parent server, on its way to an event loop. */
+struct adoption {
+    struct kl_task task;
+    struct kl_net__loop *loop;
+    int fd;
+    struct kl_ip ip;
+    struct kl_net__login *login;
+};
+
+static void on_adopted(struct kl_task *t) {
+    kl_autofree struct adoption *a = KL_CONTAINER_OF(t, struct adoption, task);
+    struct kl_net__conn *from = kl_net__conn_open(a->loop, a->fd, &a->ip, NULL);
+    if (from == NULL) {
+        free(a->login);
+        return;
+    }
+    take_over(from)->login = a->login;
+}
+
+/* The login never expires and is never checked here, because the parent checks the real one (pg_proxy.c). */
+void kl_net_adopt_postgres(struct kl_net *n, int fd, const struct kl_session *caller) {
+    const struct kl_net__identity identity = {.user = caller->user,
+        .claims = caller->claims,
+        .grant = {.role = (uint8_t)caller->role, .acts_for_all = caller->acts_for_all},
+        .expires_s = INT64_MAX};
+    struct adoption *a = kl_xmalloc(sizeof *a);
+    *a = (struct adoption){.task.run = on_adopted, .loop = n->loops, .fd = fd, .login = kl_net__login_of(&identity, 0)};
+    KL_ASSERT(kl_ip_parse(caller->client_ip, &a->ip));
+    kl_loop_post(a->loop->loop, &a->task);
 }
 
 void kl_net__pg_open(struct kl_net__conn *from, struct kl_slice input) {

@@ -7,6 +7,7 @@
  *     this node is not the leader               at the leader (pg_relay.c), waiting a limited time for an election
  *     another Raft group has the data           at the leader of that group, waiting as long for a frozen shard */
 #include "net/pg/pg.h"
+#include "sql/settings/created_database.h"
 
 #define RATE_WAIT_MS 10
 #define LOCK_WAIT_MS 8 /* maximum delay before retrying a forwarded statement that is waiting for a row lock */
@@ -224,6 +225,10 @@ void kl_net__pg_cancel(void *ctx, int32_t id, uint32_t key) {
     if (!kl_net__admit_auth(c->loop, &c->ip, false)) {
         kl_count(&c->loop->counts.pg_refused_cancels, 1);
     } else if (!kl_engine_cancel(n->options.engine, id, key)) {
+        struct kl_database_manager *databases = kl_database_manager();
+        if (databases != NULL) {
+            databases->cancel(databases, id, key);
+        }
         kl_net__pg_relay_cancel(n, id, key);
     }
 }

@@ -32,14 +32,14 @@ void kl_net__pg_login_free(struct kl_net__pg *c) {
     }
 }
 
-/* Rejects the login. Like challenge() and admit(), it resumes the session, which may free the connection. */
-static void reject(struct kl_net__pg *c, enum kl_rc rc, const struct kl_err *err) {
+void kl_net__pg_reject(struct kl_net__pg *c, enum kl_rc rc, const struct kl_err *err) {
     struct kl_net__loop *l = c->loop;
     kl_count(&l->counts.pg_refused, 1);
     kl_pg_reject(c->session, rc, err);
     kl_net__loop_release(l);
 }
 
+/* Requests the client's credentials. Like admit(), it resumes the session, which may free the connection. */
 static void challenge(struct kl_net__pg *c, const struct kl_scram *verifier) {
     struct kl_net__loop *l = c->loop;
     uint8_t buffer[64];
@@ -58,7 +58,7 @@ static void admit(struct kl_net__pg *c) {
     a->client_ip = kl_slice_str(c->ip_text);
     enum kl_rc rc = kl_engine_connect(o->engine, a, o->postgres.max_connections_per_user, &err);
     if (rc != KL_OK) {
-        reject(c, rc, &err);
+        kl_net__pg_reject(c, rc, &err);
         return;
     }
     c->registered = true;
@@ -73,8 +73,12 @@ static void admit(struct kl_net__pg *c) {
     kl_net__loop_release(l);
 }
 
-/* Starts the session here, or in the Raft group of its user. */
+/* Starts the session here, in a created database, or in the Raft group of its user. */
 static void route_session(struct kl_net__pg *c) {
+    if (kl_net__pg_enter_database(c)) {
+        return;
+    }
+
     struct kl_engine *e = c->loop->net->options.engine;
     uint16_t group = kl__has_other_groups(e) ? kl__group_of_user(e, kl_net__login_user(c->login)) : 0;
     if (group == kl__own_group(e)) {
@@ -88,7 +92,7 @@ static void reject_password(struct kl_net__pg_login *in) {
     struct kl_err err;
     kl_fail(&err, KL_E_INVALID_CREDENTIALS, "password authentication failed for user \"%.*s\"",
         KL_FMT(kl_utf8_cut(in->credentials.user, KL_USER_ID_MAX)));
-    reject(in->connection, KL_E_INVALID_CREDENTIALS, &err);
+    kl_net__pg_reject(in->connection, KL_E_INVALID_CREDENTIALS, &err);
 }
 
 /* ---- choosing the authentication method ---- */
@@ -104,13 +108,13 @@ static void choose_challenge(struct kl_task *t) {
     bool is_private = c->transport.tls != NULL || c->local,
          by_token = kl_slice_eq_str(in->credentials.user, TOKEN_USER);
     if (!in->caught_up) {
-        reject(c, kl_engine_read_barrier_error(o->engine, false, &err), &err);
+        kl_net__pg_reject(c, kl_engine_read_barrier_error(o->engine, false, &err), &err);
         return;
     }
     if (by_token && !is_private) {
         kl_fail(&err, KL_E_REMOTE_ACCESS_DENIED, "token authentication over a network requires TLS");
         kl_err_hint(&err, "Connect with TLS. The server must have server.tls_cert and server.tls_key set.");
-        reject(c, KL_E_REMOTE_ACCESS_DENIED, &err);
+        kl_net__pg_reject(c, KL_E_REMOTE_ACCESS_DENIED, &err);
         return;
     }
     /* compute the mock SCRAM verifier for every user name, so that timing does not reveal which accounts exist */
@@ -141,9 +145,10 @@ void kl_net__pg_find_account(void *ctx, struct kl_slice user) {
     if (c->login != NULL) { /* a proxy has checked the client */
         admit(c);
     } else if ((o->require_tls || o->postgres.require_tls) && c->transport.tls == NULL && !c->local) {
-        reject(c, kl_fail(&err, KL_E_REMOTE_ACCESS_DENIED, "this server requires TLS: use sslmode=require"), &err);
+        kl_net__pg_reject(
+            c, kl_fail(&err, KL_E_REMOTE_ACCESS_DENIED, "this server requires TLS: use sslmode=require"), &err);
     } else if (!kl_engine_is_ready(o->engine)) {
-        reject(c, kl_fail(&err, KL_E_CLUSTER_UNAVAILABLE, "the database system is starting up"), &err);
+        kl_net__pg_reject(c, kl_fail(&err, KL_E_CLUSTER_UNAVAILABLE, "the database system is starting up"), &err);
     } else if (!kl__owns_global_data(o->engine)) { /* the account may be new, and arrives through the feed */
         in->task.run = start_read_barrier;
         kl_feed_await(
@@ -176,7 +181,7 @@ static void on_checked(struct kl_auth_op *op) {
     } else if (rc == KL_E_INVALID_CREDENTIALS) {
         reject_password(in);
     } else {
-        reject(c, rc, &op->err);
+        kl_net__pg_reject(c, rc, &op->err);
     }
 }
 
@@ -206,7 +211,7 @@ static void log_in_with_scram(struct kl_net__pg_login *in) {
     enum kl_rc rc = kl_engine_record_login_attempt(
         c->loop->net->options.engine, kl_ip_limit_key(&c->ip), in->credentials.user, is_correct, &err);
     if (rc != KL_OK) {
-        reject(c, rc, &err);
+        kl_net__pg_reject(c, rc, &err);
     } else if (!is_correct) {
         reject_password(in);
     } else {
@@ -223,7 +228,7 @@ static void on_resolved(struct kl_net__oidc_task *task) {
     if (task->job.rc == KL_OK) {
         log_in_with_token(in);
     } else {
-        reject(in->connection, task->job.rc, &task->job.err);
+        kl_net__pg_reject(in->connection, task->job.rc, &task->job.err);
     }
 }
 
@@ -243,7 +248,7 @@ static void log_in_with_token(struct kl_net__pg_login *in) {
     } else if (rc == KL_OK || rc == KL_E_INVALID_CREDENTIALS) {
         reject_password(in);
     } else {
-        reject(c, rc, &err);
+        kl_net__pg_reject(c, rc, &err);
     }
 }
 
@@ -263,23 +268,28 @@ void kl_net__pg_log_in(void *ctx, const struct kl_pg_login *l) {
     } else if (kl_net__admit_auth(c->loop, &c->ip, false)) {
         submit_login(in, NULL);
     } else {
-        reject(c, kl_fail(&err, KL_E_RATE_LIMIT, "too many login attempts from this address; try again"), &err);
+        kl_net__pg_reject(
+            c, kl_fail(&err, KL_E_RATE_LIMIT, "too many login attempts from this address; try again"), &err);
     }
 }
 
 /* ---- after the login ---- */
 
-bool kl_net__pg_check_login(struct kl_net__pg *c) {
-    enum kl_grant_state state = kl_net__login_check(c->loop, c->login);
-    bool expired = c->login->expires_s < INT64_MAX - 1 && kl_clock_wall_us() / KL_US_PER_SEC >= c->login->expires_s;
-    if (state != KL_GRANT_VALID || expired) {
-        const char *message = "terminating connection: its login was revoked or the user was dropped";
-        if (expired) {
-            message = "terminating connection: its token has expired";
-        } else if (state == KL_GRANT_STALE) {
-            message = "terminating connection: the user's role or password was changed";
-        }
-        kl_pg_end(c->session, "28000", message);
+const char *kl_net__pg_login_problem(struct kl_net__loop *l, struct kl_net__login *login) {
+    if (login->expires_s < INT64_MAX - 1 && kl_clock_wall_us() / KL_US_PER_SEC >= login->expires_s) {
+        return "terminating connection: its token has expired";
     }
-    return state == KL_GRANT_VALID && !expired;
+    enum kl_grant_state state = kl_net__login_check(l, login);
+    if (state == KL_GRANT_STALE) {
+        return "terminating connection: the user's role or password was changed";
+    }
+    return state == KL_GRANT_VALID ? NULL : "terminating connection: its login was revoked or the user was dropped";
+}
+
+bool kl_net__pg_check_login(struct kl_net__pg *c) {
+    const char *problem = kl_net__pg_login_problem(c->loop, c->login);
+    if (problem != NULL) {
+        kl_pg_end(c->session, "28000", problem);
+    }
+    return problem == NULL;
 }

@@ -2,11 +2,15 @@
  * terminates TLS and checks the login. It then upgrades a forwarded HTTP request, and copies bytes in both directions.
  * One side is read only while the other has no unsent output. Runs on the connection's event loop.
  *
+ * A connection to a created database is relayed in the same way, over a socket that needs no handshake. That server
+ * does not know the main database's accounts, so the proxy keeps checking the login.
+ *
  * The request's Authorization header, which the signature covers, is the login in base64:
  *
  *     s user | s claims | 16 session | epoch u32 | role u8 | acts for all u8 | expiry i64 */
 #include "net/core/routing.h"
 #include "net/pg/pg.h"
+#include "sql/settings/created_database.h"
 
 #include <stdlib.h>
 
@@ -23,6 +27,8 @@ struct side {
 struct proxy {
     struct side client, server;
     struct kl_delayed timer;
+    uint32_t database;           /* id of the created database, or 0 for a Raft group */
+    struct kl_net__login *login; /* the client's login if `database` is set; owned */
     /* The handshake. The connection's session waits for it, so the connection cannot be freed. */
     struct kl_net__pg *connection;
     void (*serve_here)(struct kl_net__pg *c);
@@ -32,6 +38,7 @@ struct proxy {
 
 /* ---- copying bytes ---- */
 
+/* Closes both connections, frees the proxy, and releases its hold on the loop. */
 static void destroy(struct proxy *p) {
     struct kl_net__loop *l = p->call.loop;
     kl_loop_cancel(l->loop, &p->timer);
@@ -39,8 +46,13 @@ static void destroy(struct proxy *p) {
     kl_net__transport_close(&p->server.transport);
     kl_buf_deinit(&p->client.unsent);
     kl_buf_deinit(&p->server.unsent);
+    if (p->database != 0) {
+        kl_database_manager()->disconnect(kl_database_manager(), p->database);
+    } else {
+        l->counts.piped--;
+    }
+    free(p->login);
     free(p);
-    l->counts.piped--;
     kl_net__loop_release(l);
 }
 
@@ -62,7 +74,15 @@ static bool flush(struct side *s) {
 
 static struct side *side_of(struct kl_net__transport *w) { return KL_CONTAINER_OF(w, struct side, transport); }
 
+static bool is_revoked(const struct proxy *p) {
+    return p->login != NULL && kl_net__pg_login_problem(p->call.loop, p->login) != NULL;
+}
+
 static void on_input(struct kl_net__transport *w, const char *bytes, size_t n) {
+    if (is_revoked(side_of(w)->proxy)) {
+        destroy(side_of(w)->proxy);
+        return;
+    }
     kl_buf_append(&side_of(w)->other->unsent, bytes, n);
     flush(side_of(w)->other);
 }
@@ -71,13 +91,53 @@ static void on_writable(struct kl_net__transport *w) { flush(side_of(w)); }
 
 static void on_gone(struct kl_net__transport *w) { destroy(side_of(w)->proxy); }
 
-static void poll_shutdown(struct kl_task *t) {
+static void poll_state(struct kl_task *t) {
     struct proxy *p = KL_CONTAINER_OF(t, struct proxy, timer.task);
-    if (p->call.loop->phase == KL_NET_SERVING) {
+    if (p->call.loop->phase == KL_NET_SERVING && !is_revoked(p)) {
         kl_loop_post_later(p->call.loop->loop, &p->timer, POLL_MS);
     } else {
         destroy(p);
     }
+}
+
+/* Takes over the transports of the connection and of the server, which has already sent `input`. Ends the local
+ * session. */
+static void start_copying(struct proxy *p, struct kl_net__transport *server, struct kl_slice input) {
+    static const struct kl_net__transport_ops ops = {
+        .input = on_input, .writable = on_writable, .gone = on_gone, .request_response = true, .half_close = true};
+    struct kl_net__pg *c = p->connection;
+    p->client = (struct side){.transport = {.loop = c->loop, .ops = &ops}, .proxy = p, .other = &p->server};
+    p->server = (struct side){.transport = {.loop = c->loop, .ops = &ops}, .proxy = p, .other = &p->client};
+    kl_net__transport_move(&p->client.transport, &c->transport);
+    kl_net__transport_move(&p->server.transport, server);
+    c->closed = true;
+    p->connection = NULL;
+    kl_pg_hand_over(c->session, &p->client.unsent, &p->server.unsent);
+    kl_buf_slice(&p->client.unsent, input);
+
+    p->timer.task.run = poll_state;
+    if (flush(&p->client) && flush(&p->server)) {
+        poll_state(&p->timer.task);
+    }
+}
+
+enum kl_rc kl_net__pg_proxy_to_database(struct kl_net__pg *c, int fd, uint32_t id, struct kl_err *err) {
+    struct kl_net__transport server = {.loop = c->loop, .ops = c->transport.ops};
+    bool is_open = kl_net__transport_accept(&server, fd);
+    if (is_open && c->closed) {
+        kl_net__transport_close(&server);
+    }
+    if (!is_open || c->closed) {
+        kl_database_manager()->disconnect(kl_database_manager(), id);
+        return kl_fail(err, KL_E_OVERLOADED, "cannot relay the connection to its database");
+    }
+    server.state = KL_TRANSPORT_OPEN; /* the child never starts TLS */
+
+    struct proxy *p = kl_xmalloc(sizeof *p);
+    *p = (struct proxy){.database = id, .login = c->login, .connection = c, .call.loop = c->loop};
+    c->login = NULL;
+    start_copying(p, &server, KL_SLICE_NONE);
+    return KL_OK;
 }
 
 /* ---- the handshake ---- */
@@ -96,34 +156,18 @@ static void on_rejected(struct kl_net__call *call, enum kl_rc rc, const struct k
     kl_loop_post_later(call->loop->loop, &p->timer, 0);
 }
 
-/* Takes over both transports, and ends the local session. */
 static void on_upgraded(struct kl_net__call *call, struct kl_net__transport *from, struct kl_slice input) {
-    static const struct kl_net__transport_ops ops = {
-        .input = on_input, .writable = on_writable, .gone = on_gone, .request_response = true, .half_close = true};
     struct proxy *p = KL_CONTAINER_OF(call, struct proxy, call);
-    struct kl_net__pg *c = p->connection;
-    if (c->closed) {
+    if (p->connection->closed) {
         kl_net__transport_close(from);
         on_rejected(call, KL_E_CANCELLED, NULL);
         return;
     }
 
-    p->client = (struct side){.transport = {.loop = c->loop, .ops = &ops}, .proxy = p, .other = &p->server};
-    p->server = (struct side){.transport = {.loop = c->loop, .ops = &ops}, .proxy = p, .other = &p->client};
-    kl_net__transport_move(&p->client.transport, &c->transport);
-    kl_net__transport_move(&p->server.transport, from);
-    c->loop->counts.piped++;
-    c->closed = true;
-    p->connection = NULL;
-    kl_pg_hand_over(c->session, &p->client.unsent, &p->server.unsent);
-    kl_buf_slice(&p->client.unsent, input);
-
+    call->loop->counts.piped++;
     kl_buf_deinit(&p->head);
     kl_loop_cancel(call->loop->loop, &p->timer);
-    p->timer.task.run = poll_shutdown;
-    if (flush(&p->client) && flush(&p->server)) {
-        poll_shutdown(&p->timer.task);
-    }
+    start_copying(p, from, input);
 }
 
 /* Writes the upgrade request with the connection's login. */

@@ -5,6 +5,7 @@
 #include "sql/command/parse_undo.h"
 #include "sql/command/routine_syntax.h"
 #include "sql/bind/builtin_names.h"
+#include "sql/settings/created_database.h"
 
 /* Parses CREATE of a table, view, index, function, trigger or user. Returns KL_E_DECLINED for other objects. */
 static enum kl_rc parse_create(struct kl_parser *p) {
@@ -129,8 +130,7 @@ static const struct {
 static enum kl_rc reject_statement(const char *name, struct kl_err *err) {
     static const char
         rights[] = "A new table has all privileges. Use REVOKE on each table that should have fewer.",
-        database[] =
-            "Use CREATE NAMESPACE instead. For `prisma migrate dev`, set shadowDatabaseUrl to a second server.",
+        database[] = "Use CREATE NAMESPACE instead. Test databases are available only over a PostgreSQL connection.",
         account[] = "Manage accounts with CREATE USER, ALTER USER and DROP USER.";
     static const struct {
         const char *name, *hint;
@@ -301,6 +301,20 @@ static enum kl_rc reject_hidden_calls(const struct kl_parser *p) {
     return KL_OK;
 }
 
+/* Rejects the statements with which a created database could write outside its own directory. A migration that runs in
+ * both databases would otherwise make them share a storage, a backup, a keyring or a receiver. */
+static enum kl_rc reject_external_effects(const struct kl_parser *p) {
+    static const enum kl_plan_kind external[] = {KL_PLAN_CREATE_STORAGE, KL_PLAN_ALTER_STORAGE, KL_PLAN_BACKUP,
+        KL_PLAN_RESTORE, KL_PLAN_RESTORE_TABLE, KL_PLAN_CREATE_BACKUP_SCHEDULE, KL_PLAN_CREATE_CONNECTOR,
+        KL_PLAN_ALTER_ENCRYPTION};
+    for (size_t i = 0; i < KL_LEN(external); i++) {
+        if (p->plan->kind == external[i]) {
+            return kl_database_require_main(kl_plan_kind_name(external[i]), p->err);
+        }
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl_sql__bind_command(const struct kl_sql_ctx *ctx, struct kl_slice stmt, struct kl_params params,
     struct kl_plan **ret, struct kl_err *err) {
     struct kl_parser p;
@@ -319,6 +333,9 @@ enum kl_rc kl_sql__bind_command(const struct kl_sql_ctx *ctx, struct kl_slice st
     }
     if (rc == KL_OK) {
         rc = reject_hidden_calls(&p);
+    }
+    if (rc == KL_OK) {
+        rc = reject_external_effects(&p);
     }
     /* A missing privilege takes precedence over other errors in the statement. */
     if (rc != KL_E_PERMISSION_DENIED && !kl_statement_has(p.plan->kind, KL_STATEMENT_TENANT) &&

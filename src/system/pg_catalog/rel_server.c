@@ -1,14 +1,32 @@
 /* Fills the pg_catalog relations that describe the database, accounts, connections and settings. Only administrators
  * see accounts other than their own, and password hashes are never shown. */
+#include "sql/settings/created_database.h"
 #include "sql/settings/settings.h"
 #include "storage/jobs/connections.h"
 #include "system/pg_catalog/internal.h"
 #include "types/zone.h"
 
-static enum kl_rc fill_database(struct kl__pg_rows *r, struct kl_err *err) {
-    ROW(r, COL(oid, KL__OID_DATABASE), COL(datname, r->catalog->database), COL(datdba, KL__OID_OWNER),
-        COL(encoding, KL__PG_UTF8), COL(datlocprovider, 'c'), COL(datallowconn, true), COL(datconnlimit, -1),
+#define FIRST_USER_OID 16384
+
+static void database_row(struct kl__pg_rows *r, int64_t oid, struct kl_slice name) {
+    ROW(r, COL(oid, oid), COL(datname, kl__pg_copy(r, name)), COL(datdba, KL__OID_OWNER), COL(encoding, KL__PG_UTF8),
+        COL(datlocprovider, 'c'), COL(datallowconn, true), COL(datconnlimit, -1),
         COL(dattablespace, KL__OID_TABLESPACE), COL(datcollate, "C"), COL(datctype, "C.UTF-8"));
+}
+
+static void created_database_row(void *ctx, uint32_t id, struct kl_slice name) {
+    struct kl__pg_rows *r = ctx;
+    if (!kl_slice_eq_str(name, r->catalog->database)) { /* a login name, which the connection had already used */
+        database_row(r, (int64_t)FIRST_USER_OID + id, name);
+    }
+}
+
+/* Lists the current database, and for administrators also the created ones. */
+static enum kl_rc fill_database(struct kl__pg_rows *r, struct kl_err *err) {
+    database_row(r, KL__OID_DATABASE, kl_slice_str(r->catalog->database));
+    if (kl_role_is_admin(r->catalog->session->role)) {
+        kl_database_each(created_database_row, r);
+    }
     return KL_OK;
 }
 

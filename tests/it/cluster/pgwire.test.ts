@@ -41,6 +41,13 @@ before(async () => {
 });
 after(() => Promise.all(nodes.map((n) => n.stop())));
 
+test('a cluster has no test databases', async () => {
+  const wire = await connect(leader);
+  await assert.rejects(wire.rows('CREATE DATABASE test_x'), /0A000.*cluster/);
+  await assert.rejects(wire.rows('DROP DATABASE IF EXISTS test_x'), /0A000.*cluster/);
+  wire.close();
+});
+
 test('a forwarded result can exceed the size of a message between nodes', async () => {
   const wire = await connect(followers[0]);
   await wire.rows('BEGIN ISOLATION LEVEL REPEATABLE READ'); // such a transaction runs on the leader

@@ -83,8 +83,8 @@ test('ADD PRIMARY KEY and LOCK conflict with concurrent writes after their locks
   await assert.rejects(a.rows('COMMIT'), state('40001'));
   await a.rows('ALTER TABLE locked ADD v VARCHAR(1), ADD PRIMARY KEY (id)');
   await assert.rejects(a.rows("INSERT INTO locked VALUES (2, 'ab')"), state('22001'));
-  const hinted = (e: { fields: { H: string } }) => /shadowDatabaseUrl/.test(e.fields.H);
-  await assert.rejects(a.rows('CREATE DATABASE shadow'), hinted);
+  const hinted = (e: { fields: { H: string } }) => /postgres.database_names/.test(e.fields.H);
+  await assert.rejects(a.rows('CREATE DATABASE shop'), hinted);
   a.close();
 });
 
