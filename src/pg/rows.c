@@ -1,7 +1,10 @@
 /* Stores the rows of a result: in memory, and in a temporary file once they exceed one block.
  *
  * If the first block cannot be written, for example because the disk is full, the result stays in memory and fails only
- * at the memory limit. Queries of moderate size therefore do not depend on the disk. */
+ * at the memory limit. Queries of moderate size therefore do not depend on the disk.
+ *
+ * The rows that a committed write returns always stay in memory, because a failure to store them would make the write
+ * appear to have failed. The engine marks them by forcing their charge. */
 #include "pg/internal.h"
 
 #include <stdlib.h>
@@ -82,7 +85,7 @@ static enum kl_rc write_block(struct kl_pg_rows *r, struct kl_err *err) {
 }
 
 bool kl_wire__rows_are_full(const struct kl_pg_rows *r) {
-    return r->window.len >= KL_MIN(BLOCK_BYTES, r->window.limit / 2) && r->space != NULL &&
+    return r->window.len >= KL_MIN(BLOCK_BYTES, r->window.limit / 2) && r->space != NULL && !r->window.charge->forced &&
            (r->refusal == NULL || r->file != NULL);
 }
 

@@ -153,6 +153,9 @@ static enum kl_rc serve_run(
     }
     if (x->rc == KL_OK) {
         x->rc = send_blocks(n, from, attempt, &p->result, &x->err);
+        if (x->rc == KL_E_NOT_LEADER) { /* this code would make the session's node run the statement again */
+            x->rc = kl_fail(&x->err, KL_E_FORWARD_FAILED, "the statement was executed, but its result cannot be sent");
+        }
     }
     kl_pg_response_encode(&p->request, response);
     if (is_routed) {

@@ -163,6 +163,12 @@ test('the disk limit applies to all files of one user, and to no other user', as
   assertSeries((await readIds(second, series(7))).ids, 700);
 });
 
+test('the rows of a committed write need no temporary space', async (t) => {
+  const admin = await logIn(await start(t, { ...LIMITS, 'limits.user_temp_bytes': MIB }), 'admin', 'dba');
+  await fill(admin, 't', 2000, "repeat('x', 1300)");
+  assert.equal((await readIds(admin, 'UPDATE t SET room = 1 RETURNING id, body')).ids.length, 2000);
+});
+
 test('if the disk is full, only results that exceed the memory limit fail', async (t) => {
   const ann = await logIn(await start(t, LIMITS, 'temp.room:1+'), 'ann');
   await assert.rejects(ann.rows(series(7)), /53100 .*free space/);
