@@ -234,7 +234,8 @@ static enum kl_rc add_row(struct kl_sink *sink, const struct kl_val *vals, struc
     struct file_sort *s = KL_CONTAINER_OF(sink, struct file_sort, sink);
     if (s->pending.len >= s->run_bytes) {
         enum kl_rc rc = write_run(s, err);
-        if (rc == KL_E_DISK_FULL && s->n_runs == 0) { /* the rows may still fit into the user's memory */
+        bool is_refused = rc == KL_E_DISK_FULL || rc == KL_E_OVERLOADED || rc == KL_E_TOO_LARGE;
+        if (is_refused && s->n_runs == 0) { /* the rows may still fit into the user's memory */
             kl_err_clear(err);
             s->run_bytes = SIZE_MAX;
         } else if (rc != KL_OK) {
