@@ -11,7 +11,7 @@
  *   rows     u64 number of the first row | DataRow messages; preceded by their length in a response
  *   state    s settings | u64 temporary namespace | last generated ids: 16 times varint table, column, value
  *            | queried tables: u8 overflowed, u8 n, n times u32 table, u8 over all users
- *   columns  u8 has rows | u16 n | per column: u8 flags, s name, type
+ *   columns  u8 has rows | u16 n | per column: u8 flags, u32 table OID, u16 column number, s name, type
  *   type     u8 id | u8 precision | u8 scale | u8 pg | u16 dim
  *   value    u8 type | u8 null | u8 scale | u8 flags | unless null: s bytes, or the 16 bytes of its payload
  *
