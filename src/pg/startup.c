@@ -409,10 +409,11 @@ static void ready_unless_failed(struct kl_pg *s) {
 }
 
 /* Ends the session and returns false if the client has requested an unknown database. The login name is accepted,
- * because drivers send it by default. */
+ * because drivers send it by default, unless a test runner could take it for a test database. */
 static bool check_database(struct kl_pg *s) {
     struct kl_slice name = s->connection.database;
-    if (kl_database_has_name(name) || kl_slice_eq(name, kl_utf8_cut(s->startup->login.user, KL_DATABASE_NAME_MAX))) {
+    bool is_login = kl_slice_eq(name, kl_utf8_cut(s->startup->login.user, KL_DATABASE_NAME_MAX));
+    if (kl_database_has_name(name) || (is_login && !kl_database_is_test_name(name))) {
         return true;
     }
     kl_wire__fail(s, "3D000", "database \"%.*s\" does not exist", KL_FMT(name));

@@ -1,4 +1,4 @@
-/* Manages the created databases (ADR 108): creates and drops them, starts the server of a database for its first
+/* Manages the created databases (ADR 109): creates and drops them, starts the server of a database for its first
  * connection, and stops that server when it is idle.
  *
  * One thread, which starts with the first request, runs all requests in turn. A database therefore cannot start while
@@ -12,7 +12,6 @@
 #include "sql/settings/database.h"
 
 #include <ctype.h>
-#include <fnmatch.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -194,12 +193,8 @@ static enum kl_rc check_new_name(const struct kl_databases *m, struct kl_databas
             "must not contain control characters, or start or end with a space");
     }
 
-    const struct kl_config_list *patterns = &m->server->config->postgres_test_databases;
-    kl_autofree char *name = kl_xprintf("%.*s", KL_FMT(r->name));
-    for (size_t i = 0; i < patterns->count; i++) {
-        if (fnmatch(patterns->items[i], name, 0) == 0) {
-            return KL_OK;
-        }
+    if (kl_database_is_test_name(r->name)) {
+        return KL_OK;
     }
     enum kl_rc rc = fail(&r->err, "0A000", "only test databases can be created, and the name", r->name,
         "does not match postgres.test_databases");

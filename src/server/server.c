@@ -524,6 +524,7 @@ static enum kl_rc start(struct kl_server *s, struct kl_err *err) {
         kl_log_warn("config", "%s", c->warnings.items[i]);
     }
     kl_database_set_names(c->postgres_database_names.items, c->postgres_database_names.count);
+    kl_database_set_test_patterns(c->postgres_test_databases.items, c->postgres_test_databases.count);
     KL_TRY(kl_server_check_peers(c, err));
     KL_TRY(open_data_dir(s, err));
     KL_TRY(kl_server_check_storage(s, err)); /* a new store records its group, so this check comes first */

@@ -155,6 +155,12 @@ test('only administrators reach a test database, and only through the main serve
   await admin.rows(`DROP DATABASE ${quoted}`);
 });
 
+test('a login name that could name a test database does not refer to the main database', async () => {
+  await server.createUser('shop_test', 'dba');
+  await assert.rejects(connect(server, 'shop_test', 'shop_test'), /3D000/);
+  (await connect(server, 'kalam', 'shop_test')).close();
+});
+
 test('a test database cannot reach the main database or write outside its directory', async () => {
   await admin.rows('CREATE TABLE kept (id INT PRIMARY KEY); INSERT INTO kept VALUES (1)');
   await admin.rows('CREATE DATABASE test_apart');
