@@ -214,32 +214,6 @@ static enum kl_rc create_index_op(struct kl__ddl *d, struct kl_err *err) {
     return kl__ddl_build_in_transaction(d, x->table->id, id, err);
 }
 
-/* Drops the CHECK constraints that are NOT VALID, because a rewrite must keep the rows that violate them. */
-static enum kl_rc drop_unvalidated_checks(struct rewrite *x, struct kl_err *err) {
-    for (size_t i = 0; i < x->table->n_checks; i++) {
-        const struct kl_check *check = &x->table->checks[i];
-        if (check->not_valid) {
-            KL_TRY(alter(x, (struct kl_alter){.op = KL_ALTER_DROP_CHECK, .column = kl_slice_str(check->name)}));
-        }
-    }
-    return KL_OK;
-}
-
-/* Creates the CHECK constraints of x->table that the statement has dropped. */
-static enum kl_rc restore_checks(struct rewrite *x, struct kl_err *err) {
-    const struct kl_table *t = x->table;
-    for (size_t i = 0; i < t->n_checks; i++) {
-        const struct kl_alter add = {.op = KL_ALTER_ADD_CHECK,
-            .new_name = kl_slice_str(t->checks[i].name),
-            .check = kl_slice_str(t->checks[i].expr),
-            .not_valid = t->checks[i].not_valid};
-        if (kl_table_check(current_table(x), add.new_name) == NULL) {
-            KL_TRY(check_and_alter(x, add, err));
-        }
-    }
-    return KL_OK;
-}
-
 /* Creates the primary key, indexes and CHECK constraints of x->table that the statement has dropped. */
 static enum kl_rc restore_dependents(struct rewrite *x, struct kl_err *err) {
     const struct kl_table *t = x->table;
@@ -261,7 +235,16 @@ static enum kl_rc restore_dependents(struct rewrite *x, struct kl_err *err) {
             KL_TRY(x->ddl->rc);
         }
     }
-    return restore_checks(x, err);
+    for (size_t i = 0; i < t->n_checks; i++) {
+        const struct kl_alter add = {.op = KL_ALTER_ADD_CHECK,
+            .new_name = kl_slice_str(t->checks[i].name),
+            .check = kl_slice_str(t->checks[i].expr),
+            .not_valid = t->checks[i].not_valid};
+        if (kl_table_check(current_table(x), add.new_name) == NULL) {
+            KL_TRY(check_and_alter(x, add, err));
+        }
+    }
+    return KL_OK;
 }
 
 /* Fails if an index on the column is being built, because replacing the index would abort that build. An index that
@@ -305,7 +288,6 @@ static enum kl_rc change_type_and_keys(
     }
     const struct kl_column *c = &x->table->cols[kl_table_col(x->table, a->column)];
     KL_TRY(reject_running_build(x, c, err));
-    KL_TRY(drop_unvalidated_checks(x, err));
     KL_TRY(alter(x, (struct kl_alter){.op = KL_ALTER_DROP_DEPENDENTS, .column = a->column}));
     /* A cast between integers preserves the values, so the primary key and the foreign keys to it can stay. */
     bool keeps_values = using.len == 0 && kl_type_is_integer(c->type.id) && kl_type_is_integer(a->type.id);
@@ -343,10 +325,8 @@ static enum kl_rc run_steps(struct rewrite *x, struct kl_err *err) {
             d, "Table %s unchanged: column %.*s already exists", x->table->qualified.ptr, KL_FMT(a->add.name));
         return KL_OK;
     } else {
-        KL_TRY(drop_unvalidated_checks(x, err));
         KL_TRY(alter(x, *a));
         KL_TRY(update(x, kl_arena_printf(d->run->request->arena, "\"%.*s\" = DEFAULT", KL_FMT(a->add.name)), err));
-        KL_TRY(restore_checks(x, err));
     }
 
     kl__ddl_set_message(d, "Table %s altered successfully: column %.*s was written for every row",

@@ -128,8 +128,11 @@ enum kl_rc kl_sql__bind_checks(struct kl_binder *b, struct kl_plan_write *write,
         return kl_sql__no_memory(err);
     }
     for (size_t i = 0; i < t->n_checks; i++) {
+        /* A restore, an erasure or a rewrite must also handle the old rows that violate a NOT VALID constraint. */
+        bool is_exempt = t->checks[i].not_valid && b->ctx->skips_triggers;
+        struct kl_slice condition = is_exempt ? KL_S("TRUE") : kl_slice_str(t->checks[i].expr);
         struct kl_expr *e;
-        enum kl_rc rc = kl_sql_bind_check(statement_ctx(b), t, kl_slice_str(t->checks[i].expr), b->eb.arena, &e, err);
+        enum kl_rc rc = kl_sql_bind_check(statement_ctx(b), t, condition, b->eb.arena, &e, err);
         if (rc != KL_OK) {
             kl_err_prefix(err, "check constraint \"%s\"", t->checks[i].name);
             return rc;

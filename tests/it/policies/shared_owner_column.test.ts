@@ -120,7 +120,7 @@ describe("a user's rows in SHARED tables", () => {
     assert.deepEqual(stored(), ['forwarded', 'his']);
   });
 
-  test('ON_ERASE with SET NULL and KEEP works on a UUID column', async () => {
+  test('ON_ERASE with SET NULL and KEEP works on a UUID column, despite NOT VALID constraints', async () => {
     const id = randomUUID(),
       other = randomUUID();
     await server.createUser(id);
@@ -132,10 +132,16 @@ describe("a user's rows in SHARED tables", () => {
           WITH (OWNER_COLUMN = 'author', ON_ERASE = '${onErase}');
         INSERT INTO l.${table} VALUES (1, '${id}'), (2, '${other}'), (3, NULL)`);
     }
+    await root.all(`ALTER TABLE l.nulled ADD CHECK (id > 1) NOT VALID;
+      CREATE TABLE l.asked (id INT PRIMARY KEY, author UUID) WITH (OWNER_COLUMN = 'author');
+      CREATE TABLE l.replied (id INT PRIMARY KEY, question INT REFERENCES l.asked ON DELETE SET NULL);
+      INSERT INTO l.asked VALUES (1, '${id}'); INSERT INTO l.replied VALUES (1, 1);
+      ALTER TABLE l.replied ADD CHECK (id > 1) NOT VALID`);
     await flush(root, 'l.nulled');
     await erase(id);
     assert.deepEqual((await root.rows('SELECT author FROM l.nulled ORDER BY id')).flat(), [null, other, null]);
     assert.deepEqual((await root.rows('SELECT author FROM l.kept ORDER BY id')).flat(), [id, other, null]);
+    assert.deepEqual(await root.rows('SELECT question FROM l.replied'), [[null]]);
   });
 
   test('an erasure that fails halfway resumes after a crash', async () => {
