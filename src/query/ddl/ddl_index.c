@@ -192,6 +192,10 @@ enum kl_rc kl__ddl_build_in_transaction(struct kl__ddl *d, uint32_t table, uint3
     /* A build that fails after the commit drops its index, and can no longer fail the transaction. */
     bool may_fail = ix->unique || kl_index_is_computed(ix) || d->stmt->bound.plan->kind == KL_PLAN_ALTER_TABLE ||
                     d->stmt->bound.plan->replace;
+    if (kl__index_checks_expressions(ix)) {
+        struct entries e = {.ddl = d, .table = t, .ix = ix, .only_checks = true};
+        return kl__workspace_each_partition(d->ws, t->id, check_partition, &e, err);
+    }
     if (ix->method != KL_INDEX_BTREE) {
         return ix->method == KL_INDEX_HNSW ? kl__vector_available(err) : KL_OK;
     }

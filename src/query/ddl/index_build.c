@@ -374,9 +374,10 @@ static enum kl_rc fill(struct build *b) {
         return kl__each_partition(b->engine, b->table, build_graph, b, &b->err);
     }
     KL_TRY(kl_fault_check("index.fill", &b->err));
-    if (b->ix->method == KL_INDEX_BTREE) {
+    if (b->ix->method == KL_INDEX_BTREE || kl__index_checks_expressions(b->ix)) {
         KL_TRY(build_entries(b));
-    } else if (b->ix->method == KL_INDEX_TEXT && !b->is_proposed) {
+    }
+    if (b->ix->method == KL_INDEX_TEXT && !b->is_proposed) {
         KL_TRY(kl__each_partition(b->engine, b->table, build_postings, b, &b->err));
     }
     return b->n_entries >= FILE_ENTRIES ? kl_store_flush(b->engine->options.store, KL_CF_IDX, &b->err) : KL_OK;

@@ -294,6 +294,9 @@ struct kl__indexer {
 /* Computes the entry of a stored row. The row may belong to any user, so errors do not quote a USER table's values. */
 enum kl_rc kl__index_entry_of(const struct kl__indexer *in, const struct kl_index *ix, const struct kl_row_view *row,
     struct kl__index_entry *ret, struct kl_err *err);
+/* Returns true for a GIN index whose expressions must succeed for all rows, because one failing row would make every
+ * search fail. An index with WHERE is exempt. kl__index_entry_of checks a row, and finds no entry. */
+bool kl__index_checks_expressions(const struct kl_index *ix);
 /* Adds an index entry to the batch. k and sole are the fields of a struct kl__index_entry. */
 void kl__index_put(struct kl_batch *b, const struct kl_key *k, bool sole, int64_t seq);
 /* Returns the _seq stored in the value of a unique index entry, or KL_E_NOT_FOUND. */

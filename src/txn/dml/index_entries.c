@@ -15,6 +15,7 @@ static enum kl_rc compute_entry(const struct kl__indexer *in, const struct kl_in
     int64_t seq, struct kl__index_entry *ret, struct kl_err *err) {
     struct kl_val key[KL_INDEX_COLS_MAX];
     KL_TRY(kl_sql_index_values(in->table, ix, ev, key, &ret->exists, err));
+    ret->exists &= ix->method == KL_INDEX_BTREE; /* the expressions of a GIN index are only checked */
     ret->sole = ix->unique && ret->exists;
     if (!ret->exists) {
         return KL_OK;
@@ -203,15 +204,15 @@ static enum kl_rc move_entry(struct kl__dml *d, const struct kl_index *ix, const
 /* Returns true if writers maintain the index. Search indexes are updated later instead (storage/index/). */
 static bool has_entries(const struct kl_index *ix) { return ix->method == KL_INDEX_BTREE; }
 
-/* Rejects a row for which an expression of a GIN index fails, because that row would make every search of the
- * expression fail. An index that was declared with WHERE is exempt, because its predicate may exclude the row. */
+bool kl__index_checks_expressions(const struct kl_index *ix) {
+    return kl_index_is_gin(ix) && kl_index_has_expressions(ix) && ix->declared->predicate == NULL;
+}
+
 static enum kl_rc check_gin_expressions(struct kl__dml *d, const struct kl_val *vals) {
     for (const struct kl_index *ix = d->table->indexes; ix < d->table->indexes + d->table->n_indexes; ix++) {
-        if (kl_index_is_gin(ix) && kl_index_has_expressions(ix) && ix->declared->predicate == NULL) {
-            struct kl_eval ev = {.row = vals, .arena = &d->writer->scratch, .steps = d->ev.steps};
-            struct kl_val key[KL_INDEX_COLS_MAX];
-            bool is_indexed;
-            KL_TRY(kl_sql_index_values(d->table, ix, &ev, key, &is_indexed, d->err));
+        if (kl__index_checks_expressions(ix)) {
+            struct kl__index_entry none;
+            KL_TRY(entry_of_values(d, ix, vals, 0, &none));
         }
     }
     return KL_OK;

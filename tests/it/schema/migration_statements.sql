@@ -5,6 +5,7 @@ SELECT conname, convalidated, pg_get_constraintdef(oid) LIKE '%NOT VALID' FROM p
   WHERE conrelid = 'person'::regclass AND contype = 'c' ORDER BY 1
 INSERT INTO person VALUES (3, NULL, 3)
 UPDATE person SET age = 1 WHERE id = 1
+UPDATE person SET age = age
 ALTER TABLE person VALIDATE CONSTRAINT named
 ALTER TABLE person ALTER age TYPE bigint USING age * 2
 ALTER TABLE person ADD luck float8 DEFAULT random()
@@ -60,3 +61,8 @@ CREATE FUNCTION let_go() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN PERFORM coun
 DELETE FROM job USING queue q WHERE name = queue AND id = 1 RETURNING *
 CREATE TRIGGER let_go BEFORE DELETE ON job FOR EACH ROW EXECUTE FUNCTION let_go()
 WITH gone AS (DELETE FROM job USING queue q WHERE name = queue RETURNING id, q.tries) SELECT * FROM gone
+CREATE TABLE tally (j jsonb); INSERT INTO tally VALUES ('{"n": "1"}'), ('{"n": "many"}')
+CREATE INDEX ON tally USING gin ((ARRAY[(j->>'n')::int]))
+BEGIN; CREATE INDEX ON tally USING gin ((ARRAY[(j->>'n')::int])); COMMIT
+ROLLBACK
+SELECT count(*) FROM pg_indexes WHERE tablename = 'tally'

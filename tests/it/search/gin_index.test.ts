@@ -287,9 +287,10 @@ test('a row for which the expression fails is rejected, or else is a candidate o
   const root = server.root();
   await root.all(`CREATE SHARED TABLE texts (id INT PRIMARY KEY, body TEXT);
     INSERT INTO texts SELECT i, CASE i WHEN 7 THEN 'broken' ELSE '[' || i || ']' END FROM generate_series(1, 500) g(i);
-    CREATE INDEX ON texts USING gin ((body::jsonb))`);
+    CREATE INDEX partial ON texts USING gin ((body::jsonb)) WHERE id > 0`);
   await root.fail(`SELECT id FROM texts WHERE body::jsonb @> '9'`, undefined, /json/i);
-  await root.ok('DELETE FROM texts WHERE id = 7');
+  await root.fail('CREATE INDEX ON texts USING gin ((body::jsonb))', undefined, /json/i);
+  await root.all('DELETE FROM texts WHERE id = 7; CREATE INDEX ON texts USING gin ((body::jsonb))');
   assert.equal((await explain(root, 'texts', `body::jsonb @> '9'`)).rows, 1);
   await root.fail("INSERT INTO texts VALUES (7, 'broken')", undefined, /json/i);
   await root.fail("UPDATE texts SET body = 'broken' WHERE id = 8", undefined, /json/i);
