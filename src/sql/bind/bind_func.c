@@ -6,6 +6,7 @@
 #include "sql/bind/bind_catalog.h"
 #include "sql/func/func.h"
 #include "sql/bind/routine_compiler.h"
+#include "sql/bind/routine_overload.h"
 #include "sql/bind/builtin_names.h"
 #include "sql/expr/uses.h"
 #include "sql/func/signature.h"
@@ -248,7 +249,7 @@ enum kl_rc kl_sql__bind_call(
     bool plain = !f->over && !f->agg_filter && f->n_agg_order == 0 && !f->agg_distinct;
     bool window = f->over;
     bool is_builtin = kl_expr_has_function(name) && !(f->n_funcname == 1 && kl_sql__is_function_hidden(b->ctx, name));
-    if (plain && !aggregate && !f->agg_star && !is_builtin) {
+    if (plain && !aggregate && !f->agg_star && (!is_builtin || f->funcformat == KL_PROCEDURE_FORMAT)) {
         KL_TRY(kl_sql__bind_routine_call(b, kl_sql__bind_expr, f, ret, err));
         if (*ret == NULL && !f->func_variadic) {
             KL_TRY(kl_sql__bind_catalog_call(b, kl_sql__bind_expr, f, ret, err));

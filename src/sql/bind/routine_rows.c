@@ -16,7 +16,8 @@ static void find_candidates(const struct kl_binder *b, const PgQuery__Node *n, s
         return;
     }
     struct kl_slice builtin = kl_sql__func_name(f);
-    if (!kl_expr_has_function(builtin) || kl_sql__is_function_hidden(b->ctx, builtin)) {
+    if (f->funcformat == KL_PROCEDURE_FORMAT || !kl_expr_has_function(builtin) ||
+        kl_sql__is_function_hidden(b->ctx, builtin)) {
         (void)!kl_sql__find_candidates(b, f, ret, &(struct kl_err){0});
     }
 }

@@ -132,6 +132,10 @@ CREATE PROCEDURE twin(a int, b int) LANGUAGE sql AS 'SELECT a'
 DROP PROCEDURE twin(int, int)
 DROP PROCEDURE twin(int, OUT int)
 DROP PROCEDURE twin(int, int)
+CREATE PROCEDURE log(INOUT line text) LANGUAGE sql AS $$SELECT line || '!'$$
+CALL log('a'::text)
+SELECT log(100.0) = 2
+DROP PROCEDURE public.log(text)
 DROP PROCEDURE IF EXISTS lazy
 DROP PROCEDURE IF EXISTS total(int, bigint, bigint)
 CALL total(1, NULL, NULL)
