@@ -21,11 +21,16 @@ static const char head[] =
     "SET TIME ZONE 'UTC';\n"
     "BEGIN;\n";
 
+#define TRIGRAMS "CREATE EXTENSION pg_trgm WITH SCHEMA public"
+
 /* Objects that dumped expressions may depend on. Each one is created if an expression contains its `word`, unless it
  * already exists, as it does on Supabase. */
 static const struct {
     const char *word, *sql;
 } needed[] = {
+    {"_trgm_ops", TRIGRAMS},
+    {"similarity(", TRIGRAMS},
+    {"unaccent(", "CREATE EXTENSION unaccent WITH SCHEMA public"},
     {" anon", "CREATE ROLE anon"},
     {" authenticated", "CREATE ROLE authenticated"},
     {" service_role", "CREATE ROLE service_role"},

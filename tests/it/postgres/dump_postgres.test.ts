@@ -31,6 +31,7 @@ const schema = `CREATE TYPE "Mood" AS ENUM ('sad', 'it''s fine');
   CREATE TABLE dba.codes (code CHAR(3) PRIMARY KEY); INSERT INTO dba.codes VALUES ('a'), ('b ');
   ALTER TABLE all_types ADD moods "Mood"[] DEFAULT '{sad}', ADD days DATE[], ADD texts VARCHAR(50)[];
   UPDATE all_types SET days = ARRAY[day, NULL], texts = ARRAY["Body"] WHERE true;
+  CREATE INDEX similar_words ON all_types USING gin ("Body" gin_trgm_ops);
   CREATE INDEX words ON all_types USING text ("Body"); COMMENT ON COLUMN all_types.small IS 'it''s';
   CREATE USER TABLE app.items (id SERIAL PRIMARY KEY, list INT, owner TEXT DEFAULT CURRENT_USER(), n INT DEFAULT 1);
   CREATE USER TABLE app.lists (id INT GENERATED ALWAYS AS IDENTITY PRIMARY KEY, name TEXT UNIQUE CHECK (name <> ''));
