@@ -285,7 +285,8 @@ static enum kl_rc read_options(struct kl_slice s, struct kl_text_marks *m, struc
             value = kl_slice(value.ptr + 1, value.len - 2);
         }
         if (!read_option(name, value, m, &min_words)) {
-            return kl_fail(err, KL_E_EXEC, "unrecognized headline parameter: \"%.*s\"", KL_FMT(kl_utf8_cut(one, 64)));
+            return kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_PARAMETER_VALUE,
+                "unrecognized or invalid headline parameter: \"%.*s\"", KL_FMT(kl_utf8_cut(one, 64)));
         }
         s = kl_slice_from(s, one.len + (comma != NULL));
     }
