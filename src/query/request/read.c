@@ -452,7 +452,11 @@ static enum kl_rc run_pooled(struct kl_engine *e, const struct kl_plan_duck *p, 
         if (kind == KL__DUCK_FILES) {
             o.directories = kl__cold_dirs(e, &o.n_directories);
         }
-        KL_TRY(kl_duck_new(&o, &duck, err));
+        enum kl_rc rc = kl_duck_new(&o, &duck, err);
+        if (rc != KL_OK) {
+            kl__duck_pool_put(e->duck_pool, kind, NULL);
+            return rc;
+        }
     }
     enum kl_rc rc = kl_duck_run(duck, q, to, err);
     if (kind == KL__DUCK_FILES && e->options.user_keys != NULL) {

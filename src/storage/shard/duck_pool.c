@@ -2,9 +2,12 @@
 #include "storage/shard/duck_pool.h"
 
 #include <stdlib.h>
+#include <time.h>
 
-#define IDLE_MS 2000 /* creating an instance takes 10 ms, which is negligible at this interval */
-#define FILE_PLANS 8 /* a statement over files is specific to one partition, and is obsolete after its next flush */
+#define IDLE_MS 2000   /* creating an instance takes 10 ms, which is negligible at this interval */
+#define FILE_PLANS 8   /* a statement over files is specific to one partition, and is obsolete after its next flush */
+#define PATIENCE_MS 50 /* if no instance is returned for this long, the others run long queries */
+#define WAIT_MAX_MS 500
 
 struct idle {
     struct idle *older;
@@ -16,8 +19,13 @@ struct kl__duck_pool {
     struct kl_engine *engine;
     struct kl_task prepare;
     _Atomic bool is_prepared;
-    pthread_mutex_t lock;                /* leaf lock */
-    struct idle *newest[KL__DUCK_KINDS]; /* protected by lock */
+    pthread_mutex_t lock; /* leaf lock */
+    struct kind {         /* protected by lock */
+        struct idle *newest;
+        unsigned n_taken;
+        int64_t returned_ms;
+        pthread_cond_t returned;
+    } kinds[KL__DUCK_KINDS];
 };
 
 static void free_instances(struct idle *list) {
@@ -28,6 +36,22 @@ static void free_instances(struct idle *list) {
     }
 }
 
+/* Adds an idle instance, and frees the others of its kind that have not been used for a while. */
+static void add_idle(struct kl__duck_pool *p, enum kl__duck_kind kind, struct kl_duck *d) {
+    struct idle *last = kl_xmalloc(sizeof(*last));
+    const int64_t now_ms = kl_clock_mono_ms();
+    pthread_mutex_lock(&p->lock);
+    *last = (struct idle){.older = p->kinds[kind].newest, .duck = d, .since_ms = now_ms};
+    p->kinds[kind].newest = last;
+    while (last->older != NULL && now_ms - last->older->since_ms < IDLE_MS) {
+        last = last->older;
+    }
+    struct idle *expired = last->older;
+    last->older = NULL;
+    pthread_mutex_unlock(&p->lock);
+    free_instances(expired);
+}
+
 /* Runs on the background thread. After a failure, the next statement that needs an instance reports the error. */
 static void create_first(struct kl_task *task) {
     struct kl__duck_pool *p = KL_CONTAINER_OF(task, struct kl__duck_pool, prepare);
@@ -35,7 +59,7 @@ static void create_first(struct kl_task *task) {
     struct kl_err ignored = {0};
     struct kl_duck *d;
     if (!p->engine->stopping && kl_duck_new(&o, &d, &ignored) == KL_OK) {
-        kl__duck_pool_put(p, KL__DUCK_REGULAR, d);
+        add_idle(p, KL__DUCK_REGULAR, d);
     }
 }
 
@@ -44,6 +68,9 @@ struct kl__duck_pool *kl__duck_pool_new(struct kl_engine *e) {
     p->engine = e;
     p->prepare.run = create_first;
     pthread_mutex_init(&p->lock, NULL);
+    for (int kind = 0; kind < KL__DUCK_KINDS; kind++) {
+        pthread_cond_init(&p->kinds[kind].returned, NULL);
+    }
     return p;
 }
 
@@ -52,7 +79,8 @@ void kl__duck_pool_free(struct kl__duck_pool *p) {
         return;
     }
     for (int kind = 0; kind < KL__DUCK_KINDS; kind++) {
-        free_instances(p->newest[kind]);
+        free_instances(p->kinds[kind].newest);
+        pthread_cond_destroy(&p->kinds[kind].returned);
     }
     pthread_mutex_destroy(&p->lock);
     free(p);
@@ -76,25 +104,49 @@ void kl__duck_pool_prepare(struct kl__duck_pool *p) {
     }
 }
 
+/* Returns the time of the clock that timed waits use, which tests cannot replace. */
+static int64_t monotonic_ms(void) {
+    struct timespec now;
+    KL_ASSERT(clock_gettime(CLOCK_MONOTONIC, &now) == 0);
+    return now.tv_sec * 1000 + now.tv_nsec / 1000000;
+}
+
+/* Waits for an idle instance while short queries occupy all cores. Another instance would not finish the work sooner,
+ * and every spare thread would soon have one. The caller holds the lock. */
+static void await_idle(struct kl__duck_pool *p, struct kind *k) {
+    const unsigned cores = p->engine->options.query_threads > 0 ? p->engine->options.query_threads : kl_cpu_count();
+    const int64_t start_ms = monotonic_ms();
+    while (k->newest == NULL && k->n_taken >= cores) {
+        int64_t end_ms = KL_MIN(KL_MAX(start_ms, k->returned_ms) + PATIENCE_MS, start_ms + WAIT_MAX_MS);
+        if (monotonic_ms() >= end_ms) {
+            return;
+        }
+        const struct timespec end = {.tv_sec = end_ms / 1000, .tv_nsec = end_ms % 1000 * 1000000};
+        pthread_cond_clockwait(&k->returned, &p->lock, CLOCK_MONOTONIC, &end);
+    }
+}
+
 struct kl_duck *kl__duck_pool_take(struct kl__duck_pool *p, enum kl__duck_kind kind) {
+    struct kind *k = &p->kinds[kind];
     pthread_mutex_lock(&p->lock);
-    kl_autofree struct idle *idle = p->newest[kind];
-    p->newest[kind] = idle != NULL ? idle->older : NULL;
+    await_idle(p, k);
+    kl_autofree struct idle *idle = k->newest;
+    k->newest = idle != NULL ? idle->older : NULL;
+    k->n_taken++;
     pthread_mutex_unlock(&p->lock);
     return idle != NULL ? idle->duck : NULL;
 }
 
 void kl__duck_pool_put(struct kl__duck_pool *p, enum kl__duck_kind kind, struct kl_duck *d) {
-    struct idle *last = kl_xmalloc(sizeof(*last));
-    const int64_t now_ms = kl_clock_mono_ms();
-    pthread_mutex_lock(&p->lock);
-    *last = (struct idle){.older = p->newest[kind], .duck = d, .since_ms = now_ms};
-    p->newest[kind] = last;
-    while (last->older != NULL && now_ms - last->older->since_ms < IDLE_MS) {
-        last = last->older;
+    struct kind *k = &p->kinds[kind];
+    if (d != NULL) {
+        add_idle(p, kind, d);
     }
-    struct idle *expired = last->older;
-    last->older = NULL;
+
+    pthread_mutex_lock(&p->lock);
+    KL_ASSERT(k->n_taken > 0);
+    k->n_taken--;
+    k->returned_ms = monotonic_ms();
+    pthread_cond_signal(&k->returned);
     pthread_mutex_unlock(&p->lock);
-    free_instances(expired);
 }

@@ -25,9 +25,10 @@ struct kl_duck_options kl__duck_options(const struct kl_engine *e, enum kl__duck
 const char *kl__duck_spill_dir(const struct kl_engine *e);
 /* Creates the first regular instance in the background, because that takes 30 ms or more. Later calls do nothing. */
 void kl__duck_pool_prepare(struct kl__duck_pool *p);
-/* Removes and returns the most recently used instance of this kind, or NULL if none is idle. The caller owns it. */
+/* Removes and returns the most recently used instance of this kind, or NULL if the caller must create one. May wait for
+ * up to half a second. In both cases, the caller must call kl__duck_pool_put. */
 struct kl_duck *kl__duck_pool_take(struct kl__duck_pool *p, enum kl__duck_kind kind);
-/* Takes ownership of an idle instance, and frees the others of its kind that have not been used for a while. */
+/* Takes ownership of the caller's instance, which is NULL if it could not be created. */
 void kl__duck_pool_put(struct kl__duck_pool *p, enum kl__duck_kind kind, struct kl_duck *d);
 
 #endif
