@@ -110,8 +110,16 @@ static void put_writer_queues(struct kl_buf *b, const char *name, const struct s
     }
 }
 
+/* Returns the resident part of the C library's free memory. Its own figure includes pages that it has released. */
+static uint64_t retained_bytes(const struct kl_process_stats *process, uint64_t analytics) {
+    const struct mallinfo2 heap = mallinfo2();
+    uint64_t used = process->code_bytes + analytics + heap.uordblks + heap.hblkhd;
+    return KL_MIN((uint64_t)heap.fordblks, process->rss_bytes - KL_MIN(used, process->rss_bytes));
+}
+
 /* Writes the memory of each component that tracks its size, and then the unaccounted rest of the resident memory. */
 static void put_memory(struct kl_buf *b, const char *name, const struct scrape *f) {
+    uint64_t analytics = kl_duck_memory_bytes();
     const struct {
         const char *part;
         uint64_t bytes;
@@ -119,8 +127,8 @@ static void put_memory(struct kl_buf *b, const char *name, const struct scrape *
         {"store_memtables", f->store.memtable_bytes}, {"store_cache", f->store.cache_bytes},
         {"row_cache", f->engine.row_cache_bytes}, {"resident_partitions", f->engine.resident_bytes},
         {"cold_cache", f->engine.cold_cache_bytes}, {"streams", f->engine.stream_bytes},
-        {"vector_indexes", f->engine.vector_bytes}, {"live_output", f->live.queued_bytes},
-        {"analytics", kl_duck_memory_bytes()}, {"allocator", mallinfo2().fordblks}};
+        {"vector_indexes", f->engine.vector_bytes}, {"live_output", f->live.queued_bytes}, {"analytics", analytics},
+        {"allocator", retained_bytes(&f->process, analytics)}};
     uint64_t unaccounted = f->process.rss_bytes;
     char labels[64];
     for (size_t i = 0; i < KL_LEN(parts); i++) {
