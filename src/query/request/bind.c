@@ -22,6 +22,7 @@
 
 #define BIND_ON_LOOP_BYTES 32768 /* longer SQL text is bound in the query pool */
 #define BIND_ON_LOOP_STMTS 16
+#define BIND_ON_LOOP_PARAM_BYTES 131072 /* casting a longer parameter could use up the budget of an event loop */
 
 /* ---- limits ---- */
 
@@ -604,11 +605,24 @@ enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
     return rc;
 }
 
+static bool has_long_param(const struct kl_exec_part *x) {
+    for (size_t i = 0; i < x->n_params; i++) {
+        const struct kl_val *v = &x->params[i];
+        if (v->type == KL_T_TEXT && !v->null && v->len > BIND_ON_LOOP_PARAM_BYTES) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* Statements are counted as well as bytes, because many short statements delay the event loop as much as one long
  * text. */
 bool kl__must_bind_in_pool(const struct kl__run *r) {
     size_t bytes = 0, semicolons = r->request->n_parts - 1;
     for (size_t p = 0; p < r->request->n_parts; p++) {
+        if (has_long_param(&r->request->parts[p])) {
+            return true;
+        }
         struct kl_slice sql = r->request->parts[p].sql;
         bytes += sql.len;
         const char *end = sql.ptr + sql.len, *at = sql.ptr;
