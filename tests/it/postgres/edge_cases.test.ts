@@ -236,11 +236,11 @@ describe('edge cases', { skip: Postgres.missing() }, () => {
     for (const sql of [
       'UPDATE t SET a = s.*, b = 0 FROM (SELECT 8 x, 9 y) s',
       'UPDATE t SET a = (s).*, b = 0 FROM (SELECT 8 x, 9 y) s',
-      'UPDATE t SET a = x FROM (SELECT 8 x) s RETURNING *',
-      'DELETE FROM t USING (SELECT 8 x) s RETURNING a, *',
     ]) {
       await assert.rejects(pair.here.rows(sql), /0A000/, sql);
     }
     await same(pair, 'UPDATE t SET a = a + x FROM (SELECT 8 x) s RETURNING t.*');
+    await same(pair, 'UPDATE t SET a = x FROM (SELECT 8 x) s RETURNING *');
+    await same(pair, 'DELETE FROM t USING (SELECT 8 x) s RETURNING a, *');
   });
 });
