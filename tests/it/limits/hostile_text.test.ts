@@ -82,7 +82,7 @@ describe("the writer's budget counts the work of", () => {
     'replacements that produce nothing': "regexp_replace(left(b, 2000), '(x)?', repeat('\\1', 10000), 'g')",
     'the matches that a replacement repeats': "regexp_replace(left(b, 2000), '.*', repeat('\\&', 40000))",
     'the marks of a headline':
-      "ts_headline(replace(left(b, 2000), '1,', 'ab '), to_tsquery('ab'), 'StartSel=' || repeat('x', 50000))",
+      "ts_headline(replace(left(b, 2000), '1,', 'ab '), to_tsquery('ab'), 'StartSel=' || repeat('x', 32000))",
     'each key that is searched in JSON': `b::JSON ?| ARRAY[${times(60, "'z'", ', ')}]`,
   };
   for (const [name, expression] of Object.entries(expressions)) {
