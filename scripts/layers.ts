@@ -5,7 +5,7 @@
 // The layer order is that of `foreach(folder ..)` in src/CMakeLists.txt, and within a directory that of `set(folders
 // ..)` in its own CMakeLists.txt. Files directly in such a directory rank above its subdirectories, except for state.h.
 // Calls are read from the object files, so build first. Calling a function that is restricted to another directory
-// also counts as a violation.
+// also counts as a violation, and so does a function that two files define.
 //
 // The script prints the first 40 violations and the first 40 large cycles, or all of them with --all. It exits with
 // status 1 if there are any, or more than --allow permits.
@@ -87,6 +87,9 @@ for (const line of nm.split('\n')) {
   if (!m) continue;
   const file = join('src', m[1], m[2]);
   if (!existsSync(file)) continue; // stale object file of a source that has moved
+  // With two definitions, the callee would depend on the order in which the files were compiled.
+  if (m[3] === 'T' && m[4] !== 'main' && owner.has(m[4]))
+    upward.push(`${file} and ${owner.get(m[4])} both define ${m[4]}`);
   if (m[3] === 'U') needs.set(file, (needs.get(file) ?? new Set()).add(m[4]));
   else owner.set(m[4], file);
   if (/[BDR]/.test(m[3])) data.add(m[4]);

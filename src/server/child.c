@@ -82,7 +82,7 @@ static bool wait_for(int channel, short events, int timeout_ms) {
 
 /* Sends a request to the child, and returns the result in its response. Shuts the channel down if there is none,
  * because a late response would be taken for that of the next request. */
-static enum kl_rc call(const struct kl_child *c, const struct kl_buf *request, int fd, struct kl_err *err) {
+static enum kl_rc call(const struct kl_child_server *c, const struct kl_buf *request, int fd, struct kl_err *err) {
     kl_secret struct kl_buf response = {0};
     int no_fd;
     if (!wait_for(c->channel, POLLOUT, RESPONSE_MS) || !send_message(c->channel, request, fd) ||
@@ -178,13 +178,13 @@ static int spawn(int channel, pid_t *ret) {
     return error;
 }
 
-enum kl_rc kl_child_start(
-    const struct kl_config *config, const char *name, const char *dir, struct kl_child *ret, struct kl_err *err) {
+enum kl_rc kl_child_server_start(const struct kl_config *config, const char *name, const char *dir,
+    struct kl_child_server *ret, struct kl_err *err) {
     int ends[2];
     if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, ends) != 0) {
         return kl_fail(err, KL_E_IO, "cannot create a socket pair: %s", strerror(errno));
     }
-    struct kl_child c = {.channel = ends[0]};
+    struct kl_child_server c = {.channel = ends[0]};
     int error = spawn(ends[1], &c.pid);
     close(ends[1]);
     if (error != 0) {
@@ -196,15 +196,15 @@ enum kl_rc kl_child_start(
     put_config(config, name, dir, &text);
     enum kl_rc rc = call(&c, &text, -1, err);
     if (rc != KL_OK) {
-        kl_child_stop(&c, 0);
+        kl_child_server_stop(&c, 0);
         return rc;
     }
     *ret = c;
     return KL_OK;
 }
 
-enum kl_rc kl_child_connect(
-    const struct kl_child *c, const struct kl_session *caller, int *ret_fd, struct kl_err *err) {
+enum kl_rc kl_child_server_connect(
+    const struct kl_child_server *c, const struct kl_session *caller, int *ret_fd, struct kl_err *err) {
     int ends[2];
     if (socketpair(AF_UNIX, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0, ends) != 0) {
         return kl_fail(err, KL_E_IO, "cannot create a socket pair: %s", strerror(errno));
@@ -227,7 +227,7 @@ enum kl_rc kl_child_connect(
     return KL_OK;
 }
 
-void kl_child_cancel(const struct kl_child *c, int32_t connection, uint32_t key) {
+void kl_child_server_cancel(const struct kl_child_server *c, int32_t connection, uint32_t key) {
     char storage[16];
     struct kl_buf request = kl_buf_on(storage, sizeof storage);
     kl_buf_putc(&request, 'X');
@@ -237,11 +237,11 @@ void kl_child_cancel(const struct kl_child *c, int32_t connection, uint32_t key)
 }
 
 /* poll() reports a hangup even if no event is requested. */
-bool kl_child_is_usable(const struct kl_child *c) { return !wait_for(c->channel, 0, 0); }
+bool kl_child_server_is_usable(const struct kl_child_server *c) { return !wait_for(c->channel, 0, 0); }
 
 /* The channel hangs up when the process exits. The process id stays reserved until waitpid, so the signals cannot reach
  * another process. */
-void kl_child_stop(const struct kl_child *c, int grace_ms) {
+void kl_child_server_stop(const struct kl_child_server *c, int grace_ms) {
     KL_ASSERT(c->pid > 0);
     if (grace_ms > 0) {
         kill(c->pid, SIGTERM);

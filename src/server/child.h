@@ -7,22 +7,23 @@
 #include <sys/types.h>
 
 /* ---- in the parent; one thread starts, connects to and stops all children ---- */
-struct kl_child {
+struct kl_child_server {
     pid_t pid; /* 0 if no process has been started */
     int channel;
 };
 /* Starts a server for the database `name` in `dir`, with the limits of `config`, and waits until it is ready. The
  * kernel kills the child when the calling thread exits. */
-enum kl_rc kl_child_start(
-    const struct kl_config *config, const char *name, const char *dir, struct kl_child *ret, struct kl_err *err);
+enum kl_rc kl_child_server_start(
+    const struct kl_config *config, const char *name, const char *dir, struct kl_child_server *ret, struct kl_err *err);
 /* Opens a session for an authenticated administrator. The caller closes the nonblocking socket *ret_fd. */
-enum kl_rc kl_child_connect(const struct kl_child *c, const struct kl_session *caller, int *ret_fd, struct kl_err *err);
+enum kl_rc kl_child_server_connect(
+    const struct kl_child_server *c, const struct kl_session *caller, int *ret_fd, struct kl_err *err);
 /* Sends a CancelRequest, unless the channel is full. Does not block, and may be called from any thread. */
-void kl_child_cancel(const struct kl_child *c, int32_t connection, uint32_t key);
+void kl_child_server_cancel(const struct kl_child_server *c, int32_t connection, uint32_t key);
 /* Returns false if the process has exited, or its channel cannot be used anymore. */
-bool kl_child_is_usable(const struct kl_child *c);
+bool kl_child_server_is_usable(const struct kl_child_server *c);
 /* Stops the process and waits for it. Kills it if it has not shut down within grace_ms. */
-void kl_child_stop(const struct kl_child *c, int grace_ms);
+void kl_child_server_stop(const struct kl_child_server *c, int grace_ms);
 
 /* ---- in the child, on its main thread ---- */
 /* Receives and loads the configuration, and makes the process die with its parent. */

@@ -28,7 +28,7 @@ struct database {
     struct database *next;
     uint32_t id;
     char name[KL_DATABASE_NAME_MAX + 1];
-    struct kl_child child;
+    struct kl_child_server child;
     unsigned connections; /* protected by the lock, like used_us */
     int64_t used_us;      /* time at which a connection was last closed, or the child was started */
 };
@@ -108,7 +108,7 @@ static unsigned count_connections(struct kl_databases *m, const struct database 
 
 /* ---- child servers ---- */
 
-static void set_child(struct kl_databases *m, struct database *d, struct kl_child child) {
+static void set_child(struct kl_databases *m, struct database *d, struct kl_child_server child) {
     pthread_mutex_lock(&m->lock);
     d->child = child;
     d->used_us = kl_clock_wall_us();
@@ -116,10 +116,10 @@ static void set_child(struct kl_databases *m, struct database *d, struct kl_chil
 }
 
 static void stop_child(struct kl_databases *m, struct database *d, int grace_ms) {
-    const struct kl_child child = d->child;
+    const struct kl_child_server child = d->child;
     if (child.pid != 0) {
-        set_child(m, d, (struct kl_child){0}); /* first, so that no cancel request uses a closed channel */
-        kl_child_stop(&child, grace_ms);
+        set_child(m, d, (struct kl_child_server){0}); /* first, so that no cancel request uses a closed channel */
+        kl_child_server_stop(&child, grace_ms);
     }
 }
 
@@ -131,7 +131,7 @@ static bool stop_unused_children(struct kl_databases *m) {
         bool is_idle = d->connections == 0 && llabs(kl_clock_wall_us() - d->used_us) >= IDLE_US;
         pthread_mutex_unlock(&m->lock);
 
-        if (d->child.pid != 0 && !kl_child_is_usable(&d->child)) {
+        if (d->child.pid != 0 && !kl_child_server_is_usable(&d->child)) {
             kl_log_warn("databases", "the server of database \"%s\" has exited or is not responding", d->name);
             stop_child(m, d, 0);
         } else if (is_idle) {
@@ -301,11 +301,11 @@ static enum kl_rc drop(struct kl_databases *m, struct kl_database_request *r) {
 static enum kl_rc open_session(struct kl_databases *m, struct database *d, struct kl_database_request *r) {
     if (d->child.pid == 0) {
         kl_autofree char *dir = kl_database_path(m->root, d->id);
-        struct kl_child child;
-        KL_TRY(kl_child_start(m->server->config, d->name, dir, &child, &r->err));
+        struct kl_child_server child;
+        KL_TRY(kl_child_server_start(m->server->config, d->name, dir, &child, &r->err));
         set_child(m, d, child);
     }
-    return kl_child_connect(&d->child, &r->caller, &r->fd, &r->err);
+    return kl_child_server_connect(&d->child, &r->caller, &r->fd, &r->err);
 }
 
 /* Opens a session in a database, whose server is started or restarted if necessary, and counts the connection. */
@@ -315,7 +315,7 @@ static enum kl_rc connect_to(struct kl_databases *m, struct kl_database_request 
         return fail(&r->err, "3D000", "database", r->name, "does not exist");
     }
     enum kl_rc rc = open_session(m, d, r);
-    if (rc != KL_OK && d->child.pid != 0 && !kl_child_is_usable(&d->child)) { /* it has crashed, so restart it */
+    if (rc != KL_OK && d->child.pid != 0 && !kl_child_server_is_usable(&d->child)) { /* it has crashed, so restart it */
         stop_child(m, d, 0);
         rc = open_session(m, d, r);
     }
@@ -415,7 +415,7 @@ static void cancel(struct kl_database_manager *api, int32_t connection, uint32_t
     pthread_mutex_lock(&m->lock);
     for (const struct database *d = m->first; d != NULL; d = d->next) {
         if (d->child.pid != 0 && d->connections > 0) {
-            kl_child_cancel(&d->child, connection, key);
+            kl_child_server_cancel(&d->child, connection, key);
         }
     }
     pthread_mutex_unlock(&m->lock);
