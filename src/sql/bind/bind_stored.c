@@ -121,6 +121,10 @@ enum kl_rc kl_sql__check_filter(
     return KL_OK;
 }
 
+struct kl_slice kl_sql_check_condition(const struct kl_plan_write *write, const struct kl_table *t, size_t i) {
+    return t->checks[i].not_valid && write->skips_unvalidated_checks ? KL_S("TRUE") : kl_slice_str(t->checks[i].expr);
+}
+
 enum kl_rc kl_sql__bind_checks(struct kl_binder *b, struct kl_plan_write *write, struct kl_err *err) {
     const struct kl_table *t = b->table;
     write->checks = KL_ARENA_ARRAY(b->eb.arena, const struct kl_expr *, t->n_checks + 1);
@@ -128,9 +132,7 @@ enum kl_rc kl_sql__bind_checks(struct kl_binder *b, struct kl_plan_write *write,
         return kl_sql__no_memory(err);
     }
     for (size_t i = 0; i < t->n_checks; i++) {
-        /* A restore, an erasure or a rewrite must also handle the old rows that violate a NOT VALID constraint. */
-        bool is_exempt = t->checks[i].not_valid && b->ctx->skips_triggers;
-        struct kl_slice condition = is_exempt ? KL_S("TRUE") : kl_slice_str(t->checks[i].expr);
+        struct kl_slice condition = kl_sql_check_condition(write, t, i);
         struct kl_expr *e;
         enum kl_rc rc = kl_sql_bind_check(statement_ctx(b), t, condition, b->eb.arena, &e, err);
         if (rc != KL_OK) {

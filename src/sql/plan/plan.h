@@ -212,6 +212,9 @@ struct kl_plan_write {
     const struct kl_bound_trigger *before_insert, *before_update, *before_delete;
     const struct kl_bound_trigger *after_insert, *after_update, *after_delete; /* the AFTER triggers, or NULL */
     bool fires_triggers; /* true if the statement's foreign key actions fire triggers */
+    /* True if the statement and its foreign key actions ignore NOT VALID checks. A restore, an erasure or a rewrite
+     * must also handle the old rows that violate them. */
+    bool skips_unvalidated_checks;
 };
 /* The ON CONFLICT clause of an INSERT. */
 struct kl_plan_conflict {

@@ -346,9 +346,7 @@ static enum kl_rc bind_expressions(struct acting *a) {
         return fail_too_large(a->dml);
     }
     for (size_t i = 0; i < t->n_checks; i++) {
-        /* As in kl_sql__bind_checks, a NOT VALID constraint must not prevent an erasure. */
-        bool is_exempt = t->checks[i].not_valid && !a->dml->cmd->bound->plan->write->fires_triggers;
-        struct kl_slice condition = is_exempt ? KL_S("TRUE") : kl_slice_str(t->checks[i].expr);
+        struct kl_slice condition = kl_sql_check_condition(a->dml->cmd->bound->plan->write, t, i);
         KL_TRY(kl_sql_bind_check(ctx, t, condition, arena, &e, a->dml->err));
         a->checks.checks[a->checks.n_checks++] = e;
     }
