@@ -84,7 +84,7 @@ static bool is_any(struct kl_slice word, const char *const *names) {
 /* Returns true if the SQL has several statements, or has an INSERT, UPDATE or DELETE directly after a parenthesis, as
  * in WITH x AS (DELETE ...) or WITH x AS (...) INSERT. */
 static bool may_change_rows(struct kl_slice sql) {
-    static const char *const writes[] = {"insert", "update", "delete", NULL};
+    static const char *const writes[] = {"insert", "update", "delete", "merge", NULL};
     struct words w = {.all = sql, .inside = true};
     struct kl_slice word;
     bool after_bracket = false;
@@ -147,7 +147,7 @@ static void probe_write(struct kl_slice sql, struct kl_types_probe *ret) {
 
 void kl_types__probe(struct kl_slice sql, struct kl_types_probe *ret) {
     static const char *const reads[] = {"select", "with", "values", "table", "(", NULL};
-    static const char *const writes[] = {"insert", "update", "delete", NULL};
+    static const char *const writes[] = {"insert", "update", "delete", "merge", NULL};
     while (sql.len > 0 && (sql.ptr[sql.len - 1] == ';' || isspace((unsigned char)sql.ptr[sql.len - 1]))) {
         sql.len--;
     }

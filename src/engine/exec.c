@@ -206,6 +206,7 @@ static bool start_statement(struct kl__run *r, struct kl__stmt *s) {
     case KL_PLAN_INSERT:
     case KL_PLAN_UPDATE:
     case KL_PLAN_DELETE:
+    case KL_PLAN_MERGE:
         if (kl__write_reach(s) == KL__REACH_ALL) {
             return start_in_pool(r, kl__all_users_job_start);
         }
@@ -477,7 +478,7 @@ static void run_statements(struct kl__run *r) {
         }
         kl__run_begin_statement(r, r->current);
         kl__run_reset_notices(r);
-        r->is_repeatable = (kl__is_dml(s->bound.plan) || s->bound.plan->kind == KL_PLAN_SELECT) &&
+        r->is_repeatable = (kl_plan_is_dml(s->bound.plan) || s->bound.plan->kind == KL_PLAN_SELECT) &&
                            r->compound_results == NULL && r->do_block == NULL;
         if (r->retries == 0) {
             r->started_ns = kl_clock_mono_ns();

@@ -34,7 +34,7 @@ static bool needs_current_data(const struct kl__run *r, enum kl_table_type type)
 
 /* Returns false if neither the statement nor its foreign key actions can fire a trigger that accesses tables. */
 static bool may_fire_triggers(struct kl_engine *e, const struct kl_plan *p) {
-    if (!kl__is_dml(p)) {
+    if (!kl_plan_is_dml(p)) {
         return p->kind == KL_PLAN_COPY && p->table->n_triggers > 0;
     }
     bool fires = p->write->after_insert != NULL || p->write->after_update != NULL || p->write->after_delete != NULL ||
@@ -143,7 +143,7 @@ static bool changes_definitions(const struct kl_plan *p) {
     case KL_PLAN_KILL_SESSION:
         return true;
     default:
-        return kl_plan_is_write(p) && !kl__is_dml(p);
+        return kl_plan_is_write(p) && !kl_plan_is_dml(p);
     }
 }
 

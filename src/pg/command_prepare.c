@@ -71,7 +71,7 @@ static void on_types_resolved(struct kl_pg *s) {
 /* Parses a PREPARE statement, and creates the new statement in s->statement. If parameter types are declared, writes
  * the helper query that resolves them to `types`. */
 static enum kl_rc parse_prepare(struct kl_wire__parser *w, struct kl_wire__portal *p, struct kl_buf *types) {
-    static const char *const verbs[] = {"insert", "update", "delete"};
+    static const char *const verbs[] = {"insert", "update", "delete", "merge"};
     struct kl_pg *s = w->session;
     struct kl_slice name;
     KL_TRY(kl_wire__parse_name(w, &p->arena, &name));

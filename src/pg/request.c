@@ -9,7 +9,7 @@
 #include <stdio.h>
 
 static bool only_touches_rows(const char *tag) {
-    static const char *const verbs[] = {"SELECT", "INSERT", "UPDATE", "DELETE", "COMMIT"};
+    static const char *const verbs[] = {"SELECT", "INSERT", "UPDATE", "DELETE", "MERGE ", "COMMIT"};
     for (size_t i = 0; i < KL_LEN(verbs); i++) {
         if (strncmp(tag, verbs[i], 6) == 0) {
             return true;

@@ -80,7 +80,7 @@ static bool needs_notice(const char *tag, const struct kl_result_fields *fields)
     static const char *const plain[] = {"INSERT", "SELECT", "COMMIT", "ROLLBACK", "SAVEPOINT", "RELEASE", "SET",
         "REVOKE", "VACUUM", "ANALYZE", "LOCK", "CALL"};
     static const char *const standard[] = {
-        "CREATE", "ALTER", "DROP", "UPDATE", "DELETE", "TRUNCATE", "COMMENT", "GRANT", "COPY", "DO"};
+        "CREATE", "ALTER", "DROP", "UPDATE", "DELETE", "MERGE", "TRUNCATE", "COMMENT", "GRANT", "COPY", "DO"};
     struct kl_slice verb = kl_slice(tag, strcspn(tag, " "));
     if (fields->n_warnings > 0) {
         return true;

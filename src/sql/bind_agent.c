@@ -156,7 +156,7 @@ static enum kl_rc check_plan(const struct kl_session *s, const struct kl_plan *p
     if (info->agent_scope == 0) {
         return kl_agent_reject(s, action, err);
     }
-    if (p->kind == KL_PLAN_INSERT || p->kind == KL_PLAN_UPDATE || p->kind == KL_PLAN_DELETE) {
+    if (kl_plan_is_dml(p)) {
         return check_write(s, p, err); /* the scope depends on the table */
     }
     KL_TRY(

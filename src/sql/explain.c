@@ -473,6 +473,8 @@ static void write_plan(struct print *p, const struct kl_plan *plan, struct kl_ar
         verb = "Insert into ";
     } else if (plan->kind == KL_PLAN_UPDATE) {
         verb = "Update ";
+    } else if (plan->kind == KL_PLAN_MERGE) {
+        verb = "Merge into ";
     }
     const struct kl_plan_write *w = plan->write;
     line(p, verb);
@@ -519,6 +521,7 @@ static void any_plan(struct print *p, const struct kl_plan *plan, struct kl_aren
     case KL_PLAN_INSERT:
     case KL_PLAN_UPDATE:
     case KL_PLAN_DELETE:
+    case KL_PLAN_MERGE:
         write_plan(p, plan, arena);
         break;
     default:

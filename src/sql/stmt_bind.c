@@ -52,9 +52,9 @@ static enum form form_of(struct kl_slice stmt) {
         const char *word;
         enum form form;
     } known[] = {{"select", FORM_FINGERPRINT}, {"insert", FORM_FINGERPRINT}, {"update", FORM_FINGERPRINT},
-        {"delete", FORM_FINGERPRINT}, {"with", FORM_FINGERPRINT}, {"values", FORM_PLAIN}, {"table", FORM_PLAIN},
-        {"truncate", FORM_PLAIN}, {"call", FORM_CALL}, {"execute", FORM_WRAPPED}, {"subscribe", FORM_LIVE},
-        {"explain", FORM_EXPLAIN}};
+        {"delete", FORM_FINGERPRINT}, {"merge", FORM_FINGERPRINT}, {"with", FORM_FINGERPRINT}, {"values", FORM_PLAIN},
+        {"table", FORM_PLAIN}, {"truncate", FORM_PLAIN}, {"call", FORM_CALL}, {"execute", FORM_WRAPPED},
+        {"subscribe", FORM_LIVE}, {"explain", FORM_EXPLAIN}};
     struct kl_lexer s;
     struct kl_tok t;
     kl_sql__scan_init(&s, stmt);
@@ -414,8 +414,7 @@ static enum kl_rc bind_wrapped(struct binding *b) {
 static enum kl_rc check_impersonation(struct binding *b) {
     const struct kl_plan *p = b->ret->plan;
     const struct kl_session *s = b->ctx->session;
-    bool dml =
-        p->kind == KL_PLAN_INSERT || p->kind == KL_PLAN_UPDATE || p->kind == KL_PLAN_DELETE || p->kind == KL_PLAN_COPY;
+    bool dml = kl_plan_is_dml(p) || p->kind == KL_PLAN_COPY;
     bool as = b->ret->as_user.ptr || (s->actor.ptr && !kl_slice_eq(s->actor, s->user));
     if (!dml || !as || s->in_definer || !kl_table_is_shared(p->table) || kl_table_has_row_security(p->table)) {
         return KL_OK;

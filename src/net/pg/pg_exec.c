@@ -150,8 +150,8 @@ static void wait_for_rate(struct kl_net__pg *c) {
 static bool is_for_leader(const struct kl_net__pg *c) {
     const struct kl_pg_request *r = c->request;
     struct kl_slice verb = kl_slice_head(r->part.sql, 6);
-    bool writes =
-        kl_slice_ieq_str(verb, "insert") || kl_slice_ieq_str(verb, "update") || kl_slice_ieq_str(verb, "delete");
+    bool writes = kl_slice_ieq_str(verb, "insert") || kl_slice_ieq_str(verb, "update") ||
+                  kl_slice_ieq_str(verb, "delete") || kl_slice_ieq_str(verb, "merge ");
     return c->group != kl__own_group(c->loop->net->options.engine) || c->leader_deadline_ms != 0 ||
            c->transaction[0] != '\0' || (writes && r->request.describe == NULL);
 }

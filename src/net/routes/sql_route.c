@@ -212,8 +212,8 @@ enum kl_rc kl_net__sql_prepare(struct kl_net__request *r, const struct kl_msg_sq
 /* Returns true if the request obviously needs the leader. Other requests are tried locally first, and are forwarded if
  * the engine rejects them. */
 static bool is_for_leader(const struct kl_msg_sql_request *body) {
-    static const char *const words[] = {
-        "insert", "update", "delete", "create", "drop", "alter", "truncate", "begin", "start", "grant", "revoke"};
+    static const char *const words[] = {"insert", "update", "delete", "merge", "create", "drop", "alter", "truncate",
+        "begin", "start", "grant", "revoke"};
     struct kl_slice sql = kl_slice_trim(body->n_statements > 0 ? body->statements[0].sql : body->sql);
     bool found = body->transaction_id.len > 0;
     for (size_t i = 0; i < KL_LEN(words) && !found; i++) {

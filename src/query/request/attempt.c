@@ -40,6 +40,6 @@ enum kl_rc kl__deadline_restore(struct kl__context *ctx, int64_t deadline_ns, en
 bool kl__plan_may_be_short(const struct kl_plan *p) {
     bool joins = p->kind == KL_PLAN_SELECT && (p->n_steps > 0 || p->select->stages != NULL);
     return !joins && p->kind != KL_PLAN_SET_CONSTRAINTS && p->kind != KL_PLAN_UNDO && p->kind != KL_PLAN_SHOW_CHANGE &&
-           !(kl__is_dml(p) && p->write->query != NULL) && !kl__plan_locks_rows(p) &&
+           !(kl_plan_is_dml(p) && kl_write_runs_queries(p)) && !kl__plan_locks_rows(p) &&
            !(p->uses & (KL_USES_NOTIFY | KL_USES_FILES | KL_USES_CATALOG));
 }

@@ -201,7 +201,7 @@ static const struct kl_table *find_policy_table(const struct kl_session *s, cons
  * whose policies apply. */
 static enum kl_rc check_row_security(const struct kl_session *s, const struct kl_plan *p, const struct kl_table *t,
     struct kl_arena *arena, struct kl_err *err) {
-    bool accesses_rows = kl__is_dml(p) || p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_COPY ||
+    bool accesses_rows = kl_plan_is_dml(p) || p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_COPY ||
                          p->kind == KL_PLAN_COPY_TO || p->kind == KL_PLAN_CREATE_TABLE_AS;
     if (!accesses_rows || s->connection == NULL) {
         return KL_OK;
@@ -431,7 +431,7 @@ enum kl_rc kl__run_bind_ahead(struct kl__run *r, struct kl_plan_cache *cache) {
 }
 
 static bool changes_definitions(const struct kl_plan *p) {
-    return kl_plan_is_write(p) && !kl__is_dml(p) && p->kind != KL_PLAN_UNDO;
+    return kl_plan_is_write(p) && !kl_plan_is_dml(p) && p->kind != KL_PLAN_UNDO;
 }
 
 /* Returns true if a binding error may disappear once the request's earlier DDL has run. CREATE can supply a missing

@@ -9,7 +9,7 @@ static bool is_query(const struct kl_plan *p) { return p->kind == KL_PLAN_SELECT
 
 static bool can_roll_back(const struct kl_plan *p) {
     return kl__is_transactional_ddl(p) || p->kind == KL_PLAN_ACK || p->kind == KL_PLAN_PUBLISH ||
-           ((kl__is_dml(p) || p->kind == KL_PLAN_COPY) && kl__table_is_transactional(p->table));
+           ((kl_plan_is_dml(p) || p->kind == KL_PLAN_COPY) && kl__table_is_transactional(p->table));
 }
 
 /* Returns true if a statement in a transaction block requires an open transaction in the engine. */
@@ -49,14 +49,7 @@ enum kl_rc kl__block_enter(struct kl__run *r, const struct kl__stmt *s) {
             "a read_only request must consist of one query that cannot write");
     }
     if (x->block.read_only && s->bound.explain == KL_EXPLAIN_NONE && kl_plan_is_write(p)) {
-        const char *verb = kl_plan_kind_name(p->kind);
-        if (p->kind == KL_PLAN_INSERT) {
-            verb = "INSERT";
-        } else if (p->kind == KL_PLAN_UPDATE) {
-            verb = "UPDATE";
-        } else if (p->kind == KL_PLAN_DELETE) {
-            verb = "DELETE";
-        }
+        const char *verb = kl_plan_is_dml(p) ? kl_write_keyword(p) : kl_plan_kind_name(p->kind);
         return kl_fail_state(r->err, KL_E_EXEC, KL_STATE_READ_ONLY_SQL_TRANSACTION,
             "cannot execute %s in a read-only transaction", verb);
     }
@@ -67,7 +60,7 @@ enum kl_rc kl__block_enter(struct kl__run *r, const struct kl__stmt *s) {
     if (r->open != NULL) {
         kl__open_expire_snapshot(r->open); /* the sweep cannot do this while requests keep the transaction busy */
     }
-    if (r->open != NULL && kl__lock_is_waiting(&r->open->locker) && !kl__is_dml(p) && !is_query(p) &&
+    if (r->open != NULL && kl__lock_is_waiting(&r->open->locker) && !kl_plan_is_dml(p) && !is_query(p) &&
         (!kl__is_transactional_ddl(p) || p->kind == KL_PLAN_DO)) {
         /* A forwarded statement was waiting for a lock, but has not been sent again. */
         kl__locks_release_after(&r->open->locker, r->open->locker.n_locks - 1);

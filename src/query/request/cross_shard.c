@@ -39,7 +39,7 @@ static void add_table(struct access *a, const struct kl_table *t, struct kl_slic
 
 /* Adds the tables of a query or a write. Other plans access no rows. */
 static void add_plan(struct access *a, const struct kl_plan *p, struct kl_slice user) {
-    bool writes = kl__is_dml(p) || p->kind == KL_PLAN_COPY;
+    bool writes = kl_plan_is_dml(p) || p->kind == KL_PLAN_COPY;
     if (!writes && p->kind != KL_PLAN_SELECT) {
         return;
     }
@@ -47,7 +47,7 @@ static void add_plan(struct access *a, const struct kl_plan *p, struct kl_slice 
     for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
         add_table(a, t, user, writes && t == p->table);
     }
-    if (kl__is_dml(p) && p->write->query != NULL) {
+    if (kl_plan_is_dml(p) && p->write->query != NULL) {
         add_plan(a, p->write->query, user);
     }
 }

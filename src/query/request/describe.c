@@ -144,7 +144,7 @@ static enum kl_rc send_columns(struct kl__run *r, const struct kl_bound *b, stru
     case KL_PLAN_DESCRIBE_HISTORY:
         return kl_sql_describe_history(p->table, to, r->err);
     default:
-        return kl__is_dml(p) && p->write->n_returning > 0
+        return kl_plan_is_dml(p) && p->write->n_returning > 0
                    ? to->begin(to, p->write->ret_cols, p->write->n_returning, r->err)
                    : KL_OK;
     }

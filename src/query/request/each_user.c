@@ -221,11 +221,10 @@ static enum kl_rc run_for_owners(struct each_user *x, struct kl_err *err) {
 /* ---- the statement ---- */
 
 void kl__each_user_send_count(struct kl__run *r, const struct kl__all_users_progress *totals) {
-    static const char *const verbs[] = {
-        [KL_PLAN_INSERT] = "Inserted", [KL_PLAN_UPDATE] = "Updated", [KL_PLAN_DELETE] = "Deleted"};
     uint64_t n = totals->affected + (r->request->session.connection != NULL ? totals->unchanged : 0);
     r->request->result.has_notice = totals->skipped > 0;
-    kl__run_message(r, n, "%s %llu row(s)%s", verbs[r->stmts[r->current].bound.plan->kind], (unsigned long long)n,
+    kl__run_message(r, n, "%s %llu row(s)%s", kl_write_result_verb(r->stmts[r->current].bound.plan),
+        (unsigned long long)n,
         totals->skipped > 0 ? ". Notice: administrators and other service accounts were skipped" : "");
 }
 

@@ -8,7 +8,7 @@
 /* Returns true for such a statement, which needs a transaction. In the excluded cases, the function has no host. */
 static inline bool kl__is_function_call(const struct kl__stmt *s) {
     return s->is_bound && s->bound.plan->uses & KL_USES_STATEMENTS &&
-           (s->bound.plan->kind == KL_PLAN_SELECT || kl__is_dml(s->bound.plan)) &&
+           (s->bound.plan->kind == KL_PLAN_SELECT || kl_plan_is_dml(s->bound.plan)) &&
            s->bound.explain == KL_EXPLAIN_NONE && s->bound.as_of_us == 0 && !s->all_users;
 }
 

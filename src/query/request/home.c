@@ -51,6 +51,7 @@ static int home_of(const struct kl_engine *e, const struct kl__stmt *s) {
     case KL_PLAN_INSERT:
     case KL_PLAN_UPDATE:
     case KL_PLAN_DELETE:
+    case KL_PLAN_MERGE:
     case KL_PLAN_COPY:
     case KL_PLAN_LOCK:
         return s->all_users ? ANYWHERE : kl_table_scope(p->table, user, e->user_shards).shard;
@@ -94,7 +95,7 @@ bool kl__plan_may_read_shared(const struct kl_plan *p, enum kl_table_type type) 
             (p->kind == KL_PLAN_UNDO || p->kind == KL_PLAN_SHOW_CHANGE || p->n_subqueries > 0))) {
         return true;
     }
-    if (kl__is_dml(p) && p->write->query != NULL && kl__plan_may_read_shared(p->write->query, type)) {
+    if (kl_plan_is_dml(p) && p->write->query != NULL && kl__plan_may_read_shared(p->write->query, type)) {
         return true;
     }
     const struct kl_table *t;

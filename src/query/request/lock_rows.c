@@ -14,7 +14,7 @@ struct locking {
 };
 
 bool kl__plan_locks_rows(const struct kl_plan *p) {
-    const struct kl_plan *query = kl__is_dml(p) ? p->write->query : p;
+    const struct kl_plan *query = kl_plan_is_dml(p) ? p->write->query : p;
     return query != NULL && query->uses & KL_USES_LOCKS;
 }
 
@@ -32,7 +32,7 @@ bool kl__statement_takes_locks(const struct kl__stmt *s) {
 }
 
 enum kl_rc kl__check_locking_clause(const struct kl__stmt *s, struct kl_err *err) {
-    const struct kl_plan *p = s->bound.plan, *query = kl__is_dml(p) ? p->write->query : p;
+    const struct kl_plan *p = s->bound.plan, *query = kl_plan_is_dml(p) ? p->write->query : p;
     bool copies = p->kind == KL_PLAN_CREATE_TABLE_AS || p->kind == KL_PLAN_COPY_TO;
     if (copies) {
         query = p->query;

@@ -153,7 +153,7 @@ enum kl_rc kl__lock_tables(struct kl__run *r, const struct kl__stmt *s, struct k
     const struct kl_plan *p = s->bound.plan;
     if (p->kind == KL_PLAN_LOCK) {
         KL_TRY(lock_explicitly(r, s, err));
-    } else if (kl__is_dml(p) || p->kind == KL_PLAN_SELECT) {
+    } else if (kl_plan_is_dml(p) || p->kind == KL_PLAN_SELECT) {
         KL_TRY(lock_for_rows(r, s));
     } else if (kl_statement_has(p->kind, KL_STATEMENT_TXN_DDL)) {
         KL_TRY(lock_for_ddl(r, p));

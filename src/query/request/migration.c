@@ -351,6 +351,7 @@ static enum kl_rc add_statement(const struct check *c, const struct kl__stmt *s)
     case KL_PLAN_INSERT:
     case KL_PLAN_UPDATE:
     case KL_PLAN_DELETE:
+    case KL_PLAN_MERGE:
         return add_write(c, s);
     case KL_PLAN_DROP_TYPE:
         return p->cascade ? add_types(c, p->enum_change->ns, p->enum_change->name) : KL_OK;
@@ -390,7 +391,7 @@ static const struct kl__stmt *previous_write(const struct kl__run *r, const stru
         }
         enum kl_plan_kind kind = x->bound.plan->kind;
         is_rolled_back = kind == KL_PLAN_ROLLBACK || (is_rolled_back && kind != KL_PLAN_BEGIN);
-        if (!is_rolled_back && kl__is_dml(x->bound.plan)) {
+        if (!is_rolled_back && kl_plan_is_dml(x->bound.plan)) {
             return x;
         }
     }
@@ -455,7 +456,7 @@ static const struct kl_table *find_user_table(const struct kl_plan *p) {
             return t;
         }
     }
-    return find_user_table(kl__is_dml(p) ? p->write->query : p->query);
+    return find_user_table(kl_plan_is_dml(p) ? p->write->query : p->query);
 }
 
 bool kl__migration_is_marked(const struct kl__run *r) {
@@ -468,7 +469,7 @@ enum kl_rc kl__migration_check_marked(const struct kl__run *r, const struct kl__
         return KL_OK;
     }
     const struct kl_plan *p = s->bound.plan;
-    bool uses_rows = kl__is_dml(p) || p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_COPY ||
+    bool uses_rows = kl_plan_is_dml(p) || p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_COPY ||
                      p->kind == KL_PLAN_COPY_TO || (p->kind == KL_PLAN_CREATE_TABLE_AS && p->with_data);
     bool names_users = s->all_users || s->inner.ptr != s->text.text.ptr;
     const struct kl_table *t = uses_rows && !names_users ? find_user_table(p) : NULL;

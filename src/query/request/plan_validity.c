@@ -61,7 +61,7 @@ static bool all_fit(const struct kl_cat *cat, const struct kl_plan *p, table_tes
         const struct kl_subquery *q = p->subqueries[i];
         valid = fits(cat, q->table, &q->lookup) && fits(cat, q->table, &q->all);
     }
-    bool reads = p->kind == KL_PLAN_INSERT || p->kind == KL_PLAN_UPDATE || p->kind == KL_PLAN_DELETE;
+    bool reads = kl_plan_is_dml(p);
     return valid && (!reads || p->write->query == NULL || all_fit(cat, p->write->query, fits));
 }
 

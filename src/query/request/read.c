@@ -4,6 +4,7 @@
  * An executor can read only the sources that this file opens, and each of them is restricted to the caller's own
  * partition, unless the statement is authorized to read all users (all_users.h). */
 #include "duck/prepared.h"
+#include "query/request/cross_shard.h"
 #include "query/request/data_files.h"
 #include "query/request/migration.h"
 #include "query/request/read_join.h"
@@ -347,6 +348,14 @@ enum kl_rc kl__read_on_loop(struct kl__run *r, const struct kl_bound *b, struct 
     return rc;
 }
 
+/* Creates r->pg_catalog if the plan uses PostgreSQL's catalog. */
+static void begin_catalog(struct kl__run *r, const struct kl_plan *p) {
+    if (p->uses & KL_USES_CATALOG) {
+        const struct kl__system_reader reader = {r->engine, kl__run_catalog(r), r->ctx.session, NULL};
+        r->pg_catalog = kl__pg_catalog_new(&reader, &r->ctx.until, r->ctx.charge);
+    }
+}
+
 /* Runs a native plan in the query pool, with a snapshot and the PostgreSQL catalog emulation if it needs them. */
 static enum kl_rc read_native(
     struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl_arena *scratch, struct kl_err *err) {
@@ -355,14 +364,36 @@ static enum kl_rc read_native(
     if ((p->table != NULL && kl_table_is_stored(p->table)) || p->n_steps > 0 || p->n_subqueries > 0) {
         begin_view(r, &view);
     }
-    if (p->uses & KL_USES_CATALOG) {
-        const struct kl__system_reader reader = {r->engine, kl__run_catalog(r), r->ctx.session, NULL};
-        r->pg_catalog = kl__pg_catalog_new(&reader, &r->ctx.until, r->ctx.charge);
-    }
+    begin_catalog(r, p);
     enum kl_rc rc = select_rows(r, b, to, scratch, err);
     kl__pg_catalog_free(r->pg_catalog);
     r->pg_catalog = NULL;
     end_view(r);
+    return rc;
+}
+
+enum kl_rc kl__write_with_subqueries(struct kl__dml *d, enum kl_rc (*write)(struct kl__dml *d)) {
+    struct kl__run *r = KL_CONTAINER_OF(d->cmd->ctx, struct kl__run, ctx);
+    const struct kl_plan *p = d->cmd->bound->plan;
+    if (!kl__writer_may_wait(d->writer)) {
+        return KL_E_COSTLY;
+    }
+    KL_ASSERT(r->writer->reads_before || p->n_steps == 0);
+    KL_ASSERT(r->policy_state == NULL && r->pg_catalog == NULL); /* the source query has ended */
+    KL_TRY(kl__footprint_add_plan(r, p, d->err));
+
+    struct kl_policy_state policy_state;
+    struct kl_eval ev = d->ev;
+    begin_policies(r, p, &ev, &policy_state);
+    begin_catalog(r, p);
+    d->ev.catalog = r->pg_catalog != NULL ? kl__pg_catalog_calls(r->pg_catalog) : NULL;
+    const struct kl__steps_read in = {.plan = p, .open = open_counted, .count = count_path};
+    enum kl_rc rc = kl__write_with_steps(r, &in, d, write);
+
+    d->ev.catalog = NULL;
+    kl__pg_catalog_free(r->pg_catalog);
+    r->pg_catalog = NULL;
+    end_policies(r);
     return rc;
 }
 

@@ -198,3 +198,20 @@ enum kl_rc kl__read_steps(struct kl__run *r, const struct kl__steps_read *in, st
     kl_joins_deinit(&joins);
     return rc;
 }
+
+enum kl_rc kl__write_with_steps(
+    struct kl__run *r, const struct kl__steps_read *in, struct kl__dml *d, enum kl_rc (*write)(struct kl__dml *d)) {
+    struct tables tables = {.opener = {open_step, step_costs, size_step, count_step}, .run = r, .in = in};
+    struct kl_budget budget = {.limit = UINT64_MAX};
+    struct kl_joins joins;
+    enum kl_rc rc = kl_joins_init(&joins, in->plan, &tables.opener, r->ctx.charge, d->err);
+    if (rc == KL_OK) {
+        d->ev.joins = &joins;
+        d->ev.budget = &budget;
+        rc = write(d);
+        d->ev.joins = NULL;
+        d->ev.budget = NULL;
+    }
+    kl_joins_deinit(&joins);
+    return rc;
+}

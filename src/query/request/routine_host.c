@@ -103,7 +103,7 @@ static enum kl_rc check_tables(struct nested *n, const struct kl_plan *p, struct
             return KL_E_UNSUPPORTED;
         }
     }
-    return kl__is_dml(p) && p->write->query != NULL ? check_tables(n, p->write->query, err) : KL_OK;
+    return kl_plan_is_dml(p) && p->write->query != NULL ? check_tables(n, p->write->query, err) : KL_OK;
 }
 
 /* ---- statements ---- */
@@ -233,7 +233,7 @@ static size_t count_calls(const struct kl_expr *e) {
 /* Returns true for a write of one row whose only call precedes that write, and which reads nothing after the call. */
 static bool calls_before_writing(const struct kl_bound *b) {
     const struct kl_plan *p = b->plan;
-    if (!kl__is_dml(p) || p->uses & KL_USES_SEVERAL_CALLS || p->n_subqueries > 0 || p->write->query != NULL ||
+    if (!kl_plan_is_dml(p) || p->uses & KL_USES_SEVERAL_CALLS || p->n_subqueries > 0 || kl_write_runs_queries(p) ||
         p->write->n_returning > 0 || kl_triggers_need_host(p->write)) {
         return false;
     }
@@ -247,8 +247,11 @@ static bool needs_isolation(const struct kl_plan *p) {
                              p->select->n_output == 1 && p->select->filter == NULL;
         return !is_expression || count_calls(p->select->output[0]) > 1;
     }
-    if (!kl__is_dml(p)) {
+    if (!kl_plan_is_dml(p)) {
         return false;
+    }
+    if (p->n_steps > 0) {
+        return true;
     }
 
     const struct kl_bound_trigger *lists[] = {
@@ -273,7 +276,7 @@ enum kl_rc kl__txn_isolate_reads(
 
     /* A write makes further copies for its own scan and for its policies. */
     struct kl_charge *charge = x->run->writer->scratch.charge;
-    size_t bytes = kl__workspace_bytes(x->ws) * (1 + kl__is_dml(p) + (p->n_subqueries > 0));
+    size_t bytes = kl__workspace_bytes(x->ws) * (1 + kl_plan_is_dml(p) + (p->n_subqueries > 0));
     if (!kl_charge_add(charge, bytes)) {
         return kl_charge_error(charge, err);
     }
@@ -295,10 +298,10 @@ static enum kl_rc check_fresh(struct nested *n, const struct kl_plan *p, struct 
         return KL_OK;
     }
     const struct kl_table *t;
-    for (size_t i = 0; p->kind != KL_PLAN_INSERT && (t = kl_plan_next_table(p, &i)) != NULL;) {
+    for (size_t i = 0; (p->kind != KL_PLAN_INSERT || p->n_steps > 0) && (t = kl_plan_next_table(p, &i)) != NULL;) {
         KL_TRY(kl__workspace_require_fresh(n->txn->ws, t, n->txn->run->ctx.session->user, err));
     }
-    return kl__is_dml(p) && p->write->query != NULL ? check_fresh(n, p->write->query, err) : KL_OK;
+    return kl_plan_is_dml(p) && p->write->query != NULL ? check_fresh(n, p->write->query, err) : KL_OK;
 }
 
 /* Checks and runs the bound SQL of the current instruction. */
@@ -306,10 +309,10 @@ static enum kl_rc run_bound(
     struct nested *n, const struct kl_bound *b, struct kl_routine_result *ret, struct kl_err *err) {
     struct kl__run *r = n->txn->run;
     const struct kl_plan *p = b->plan;
-    if ((!kl__is_dml(p) && p->kind != KL_PLAN_SELECT) || b->explain != KL_EXPLAIN_NONE) {
+    if ((!kl_plan_is_dml(p) && p->kind != KL_PLAN_SELECT) || b->explain != KL_EXPLAIN_NONE) {
         return fail_restricted(n, b->explain != KL_EXPLAIN_NONE ? "EXPLAIN" : kl_plan_kind_name(p->kind), err);
     }
-    bool writes = kl__is_dml(p) || kl__plan_locks_rows(p) || p->uses & KL_USES_NOTIFY;
+    bool writes = kl_plan_is_dml(p) || kl__plan_locks_rows(p) || p->uses & KL_USES_NOTIFY;
     if (writes && (n->txn->read_only || r->request->block.read_only)) {
         return kl_fail_state(err, KL_E_EXEC, KL_STATE_READ_ONLY_SQL_TRANSACTION,
             "a function cannot write or lock rows in a read-only transaction");
@@ -328,9 +331,12 @@ static enum kl_rc run_bound(
     struct kl__isolation isolation;
     KL_TRY(kl__txn_isolate_reads(n->txn, b, &isolation, err));
     enum kl_rc rc;
-    if (kl__is_dml(p)) {
+    if (kl_plan_is_dml(p)) {
         struct kl__trigger_queue triggers;
-        struct kl__write write = {.ctx = &r->ctx, .bound = b, .keys = KL__KEYS_AS_DECLARED, .triggers = &triggers};
+        struct kl__write write;
+        kl__write_init(r, b, &write);
+        write.keys = KL__KEYS_AS_DECLARED;
+        write.triggers = &triggers;
         kl__trigger_queue_init(&triggers, n->arena.charge);
         rc = run_write(n, &write, ret, err);
         kl__trigger_queue_clear(&triggers);

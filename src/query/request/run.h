@@ -201,6 +201,9 @@ void kl__eval_init(struct kl__run *r, const struct kl_bound *b, struct kl_arena 
 /* Logs the statement that has just ended if it exceeded the slow statement threshold. Defined in slow_log.c. */
 void kl__slow_check(struct kl__run *r, const struct kl__stmt *s, enum kl_rc rc);
 
+/* Implements kl__write.with_subqueries. The subqueries read the state from before the statement. Defined in read.c. */
+enum kl_rc kl__write_with_subqueries(struct kl__dml *d, enum kl_rc (*write)(struct kl__dml *d));
+
 /* ---- row locks (lock_wait.c, lock_rows.c) ---- */
 /* Waits for the lock that made the current statement fail with KL_E_LOCKED, and then calls `then` on the event loop.
  * r->rc is KL_OK if the lock was granted, and otherwise the error that the statement must fail with. */
@@ -255,7 +258,6 @@ static inline struct kl__worker *kl__run_worker(const struct kl__run *r) {
 /* Returns the catalog against which statements are bound: the open transaction's own catalog if it has one, or else the
  * engine's. */
 struct kl_catalog *kl__run_catalog(const struct kl__run *r);
-bool kl__is_dml(const struct kl_plan *p); /* Returns true for an INSERT, UPDATE or DELETE plan. */
 /* Returns true if the plan is valid in `cat`: its tables have the schema versions that it was bound with, and its
  * indexes are ready. Defined in plan_validity.c. */
 bool kl__plan_is_valid(const struct kl_cat *cat, const struct kl_plan *p);

@@ -149,7 +149,7 @@ static enum kl_rc check_rules(
 static const struct kl_table *table_on_writer(const struct kl__run *r) {
     const struct kl_plan *p = r->current < r->n_stmts ? r->stmts[r->current].bound.plan : NULL;
     const struct kl__writer *w = kl__writer_current();
-    bool is_writing = w != NULL && w->kind == KL__ON_WRITER && p != NULL && kl__is_dml(p);
+    bool is_writing = w != NULL && w->kind == KL__ON_WRITER && p != NULL && kl_plan_is_dml(p);
     return is_writing && kl_table_is_stored(p->table) ? p->table : NULL;
 }
 

@@ -395,7 +395,7 @@ enum kl_rc kl__topic_in_transaction(
 /* ---- pg_notify() ---- */
 
 bool kl__statement_notifies(const struct kl__stmt *s) {
-    const struct kl_plan *p = s->bound.plan, *query = kl__is_dml(p) ? p->write->query : p;
+    const struct kl_plan *p = s->bound.plan, *query = kl_plan_is_dml(p) ? p->write->query : p;
     return query != NULL && query->uses & KL_USES_NOTIFY && s->bound.explain == KL_EXPLAIN_NONE;
 }
 

@@ -137,7 +137,7 @@ static bool is_closed(const struct kl__txn_command *c, uint16_t *ret_shard) {
     const struct kl__run *r = x->run;
     for (size_t i = x->from; i < x->to; i++) {
         const struct kl__stmt *s = &r->stmts[i];
-        if (s->is_bound && kl__is_dml(s->bound.plan)) {
+        if (s->is_bound && kl_plan_is_dml(s->bound.plan)) {
             const struct kl_table *t = s->bound.plan->table;
             const struct kl_scope scope = kl_table_scope(t, s->session.user, r->engine->user_shards);
             *ret_shard = scope.shard;

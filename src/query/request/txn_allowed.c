@@ -105,7 +105,7 @@ static enum kl_rc add_tables(struct kl__txn *x, const struct kl__stmt *s, const 
     for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
         KL_TRY(add_table(x, t, s, err));
     }
-    return kl__is_dml(p) && p->write->query != NULL ? add_tables(x, s, p->write->query, err) : KL_OK;
+    return kl_plan_is_dml(p) && p->write->query != NULL ? add_tables(x, s, p->write->query, err) : KL_OK;
 }
 
 bool kl__is_transactional_ddl(const struct kl_plan *p) {
@@ -131,7 +131,7 @@ static enum kl_rc check_undo(struct kl__txn *x, struct kl_err *err) {
 /* Checks that a statement is allowed in the transaction, and records its tables and whether it writes. */
 static enum kl_rc check_statement(struct kl__txn *x, const struct kl__stmt *s, struct kl_err *err) {
     const struct kl_plan *p = s->bound.plan;
-    bool dml = kl__is_dml(p);
+    bool dml = kl_plan_is_dml(p);
     if (s->bound.explain != KL_EXPLAIN_NONE &&
         (dml || kl__plan_locks_rows(p) || p->uses & (KL_USES_NOTIFY | KL_USES_STATEMENTS))) {
         kl_fail(
@@ -148,14 +148,8 @@ static enum kl_rc check_statement(struct kl__txn *x, const struct kl__stmt *s, s
         return p->kind == KL_PLAN_UNDO ? check_undo(x, err) : KL_OK;
     }
     if (dml && x->read_only) {
-        const char *verb = "DELETE";
-        if (p->kind == KL_PLAN_INSERT) {
-            verb = "INSERT";
-        } else if (p->kind == KL_PLAN_UPDATE) {
-            verb = "UPDATE";
-        }
-        return kl_fail_state(
-            err, KL_E_EXEC, KL_STATE_READ_ONLY_SQL_TRANSACTION, "cannot execute %s in a read-only transaction", verb);
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_READ_ONLY_SQL_TRANSACTION,
+            "cannot execute %s in a read-only transaction", kl_write_keyword(p));
     }
     if (p->kind == KL_PLAN_ACK || p->kind == KL_PLAN_PUBLISH) {
         x->writes = true;

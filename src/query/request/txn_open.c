@@ -316,7 +316,7 @@ static bool may_run_on_loop(const struct kl__run *r) {
     if (r->txn->needs_pool || s->step != NULL || s->n_pieces > 0 || s->all_users || kl__is_function_call(s)) {
         return false;
     }
-    if (kl__is_dml(p) ? p->truncate || kl__write_reach(s) != KL__REACH_ONE : !kl__runs_on_loop(r, &s->bound)) {
+    if (kl_plan_is_dml(p) ? p->truncate || kl__write_reach(s) != KL__REACH_ONE : !kl__runs_on_loop(r, &s->bound)) {
         return false;
     }
     /* The version differs while a catalog change is being committed, for which the statement would wait. */
@@ -412,7 +412,7 @@ static enum kl_rc check_and_start(struct kl__run *r) {
 /* Returns true for a query or a write that needs nothing from the event loop or from another group. */
 static bool may_run_in_place(struct kl__run *r, const struct kl__stmt *s) {
     const struct kl_plan *p = s->bound.plan;
-    return (kl__is_dml(p) || p->kind == KL_PLAN_SELECT) && r->open->state == KL__OPEN && kl__open_includes(r, s) &&
+    return (kl_plan_is_dml(p) || p->kind == KL_PLAN_SELECT) && r->open->state == KL__OPEN && kl__open_includes(r, s) &&
            s->bound.explain == KL_EXPLAIN_NONE && !s->all_users && !kl__is_block_call(r, s) &&
            !kl__is_sharded(r->engine) && !r->request->block.read_only && r->request->role.len == 0 &&
            s->inner.ptr == s->text.text.ptr;

@@ -10,7 +10,7 @@ enum kl_rc kl__txn_open_plan(
             KL_TRY(kl__workspace_open(ws, t, user, err));
         }
     }
-    return kl__is_dml(p) && p->write->query != NULL ? kl__txn_open_plan(ws, user, p->write->query, err) : KL_OK;
+    return kl_plan_is_dml(p) && p->write->query != NULL ? kl__txn_open_plan(ws, user, p->write->query, err) : KL_OK;
 }
 
 /* Returns true if the rows that a statement reads belong in the read set. */
@@ -66,6 +66,9 @@ enum kl_rc kl__txn_note_write(
     const struct kl_plan *p = w->bound->plan;
     if (!depends_on_reads(x)) {
         return KL_OK;
+    }
+    if (p->n_steps > 0) {
+        note_query(x, p);
     }
     if (p->write->query == NULL && p->kind != KL_PLAN_INSERT && reads_by_key(p)) {
         return note_key(x, w->bound, scratch, err);

@@ -34,12 +34,7 @@ enum kl_rc kl__write_send_result(
     if (p->write->n_returning > 0) {
         return kl__send_result_rows(x->returning, ws, r->request->sink, err);
     }
-    const char *verb = "Deleted";
-    if (p->kind == KL_PLAN_INSERT) {
-        verb = "Inserted";
-    } else if (p->kind == KL_PLAN_UPDATE) {
-        verb = "Updated";
-    }
+    const char *verb = kl_write_result_verb(p);
     /* PostgreSQL clients expect the number of matched rows, including unchanged ones. */
     uint64_t n = x->affected + (r->request->session.connection != NULL ? x->unchanged : 0);
     if (x->skipped_other_users) {
@@ -163,8 +158,10 @@ static enum kl_rc run_optimistic(
         return KL_E_STALE_PLAN;
     }
     kl__run_reset_notices(r);
-    if (r->write.bound->plan->write->query != NULL) {
+    if (kl_write_runs_queries(r->write.bound->plan)) {
         KL_TRY(kl__lock_tables(r, &r->stmts[r->current], err));
+    }
+    if (r->write.bound->plan->write->query != NULL) {
         KL_TRY(kl__write_query(r, &r->write, q, r->request->arena, err));
     }
     return kl__write_in_workspace(r, ws, &r->write, err);
@@ -370,7 +367,7 @@ void kl__write_start(struct kl__run *r) {
     const struct kl_bound *b = &r->stmts[r->current].bound;
     const struct kl_scope scope = kl_table_scope(b->plan->table, r->ctx.session->user, r->engine->user_shards);
     const struct kl_plan_write *write = b->plan->write;
-    bool has_query = write->query != NULL;
+    bool has_query = kl_write_runs_queries(b->plan);
     bool has_triggers = write->after_insert != NULL || write->after_update != NULL || write->after_delete != NULL ||
                         (kl_table_is_stored(b->plan->table) && kl_triggers_need_host(write));
     kl__write_init(r, b, &r->write);

@@ -8,7 +8,7 @@
 #include "sql/expr/node.h"
 
 void kl__write_init(struct kl__run *r, const struct kl_bound *b, struct kl__write *x) {
-    *x = (struct kl__write){.ctx = &r->ctx, .bound = b};
+    *x = (struct kl__write){.ctx = &r->ctx, .bound = b, .with_subqueries = kl__write_with_subqueries};
 }
 
 enum kl_rc kl__check_stored_seqs(const struct kl__rows *rows, size_t first_col, struct kl_err *err) {
@@ -87,7 +87,8 @@ enum kl_rc kl__write_query(
 
     const struct kl_plan *p = x->bound->plan;
     if (p->kind == KL_PLAN_INSERT && p->write->query->uses & KL_USES_STATEMENTS && r->ctx.routines != NULL &&
-        p->write->query->select->n_output == p->insert->n_targets && !has_volatile_step(p->write->query)) {
+        p->write->query->select->n_output == p->insert->n_targets && !has_volatile_step(p->write->query) &&
+        !kl_write_has_subqueries(p)) {
         x->stream_input = stream_query;
         return KL_OK;
     }

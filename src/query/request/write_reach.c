@@ -3,13 +3,9 @@
 
 #include "sql/plan/insert_owners.h"
 
-bool kl__is_dml(const struct kl_plan *p) {
-    return p->kind == KL_PLAN_INSERT || p->kind == KL_PLAN_UPDATE || p->kind == KL_PLAN_DELETE;
-}
-
 enum kl__write_reach kl__write_reach(const struct kl__stmt *s) {
     const struct kl_plan *p = s->bound.plan;
-    if (!s->all_users || p == NULL || !kl__is_dml(p) || !kl_table_has_owners(p->table)) {
+    if (!s->all_users || p == NULL || !kl_plan_is_dml(p) || !kl_table_has_owners(p->table)) {
         return KL__REACH_ONE;
     }
     if (p->kind != KL_PLAN_INSERT || kl_insert_owners(p)->selects) {

@@ -164,6 +164,7 @@ enum kl_rc kl_sql__bind_column(struct kl_binder *b, const PgQuery__ColumnRef *re
         return unsupported(b, ref->location, err, "a whole row as a value");
     }
     if (col == KL_COL_NONE) {
+        KL_TRY(kl_sql__reject_pg_column(parts[n - 1], at, err));
         return kl_sql__no_column(b->table, n > 1 ? parts[n - 2] : KL_SLICE_NONE, parts[n - 1], at, err);
     }
     kl_uses__add_column(b->table, col, ref->location);
@@ -295,6 +296,10 @@ static enum kl_rc bind_op(struct kl_binder *b, const PgQuery__AExpr *e, struct k
         link.oper_name = e->name;
         link.n_oper_name = e->n_name;
         return b->bind_link(b, &link, ret, err);
+    }
+    KL_TRY(kl_sql__bind_xmax_test(b, e, ret, err));
+    if (*ret != NULL) {
+        return KL_OK;
     }
     if (e->lexpr) {
         KL_TRY(kl_sql__bind_expr(b, e->lexpr, &l, err));
@@ -729,6 +734,12 @@ enum kl_rc kl_sql__bind_expr(struct kl_binder *b, const PgQuery__Node *n, struct
     case PG_QUERY__NODE__NODE_SUB_LINK:
         return b->bind_link ? b->bind_link(b, n->sub_link, ret, err)
                             : unsupported(b, n->sub_link->location, err, "a subquery");
+    case PG_QUERY__NODE__NODE_MULTI_ASSIGN_REF: { /* one column of SET (a, b) = (SELECT ..) */
+        PgQuery__SubLink link = *n->multi_assign_ref->source->sub_link;
+        link.sub_link_type = PG_QUERY__SUB_LINK_TYPE__MULTIEXPR_SUBLINK;
+        link.testexpr = (PgQuery__Node *)n;
+        return b->bind_link ? b->bind_link(b, &link, ret, err) : unsupported(b, link.location, err, "a subquery");
+    }
     default:
         return unsupported(b, -1, err, "this expression");
     }

@@ -288,6 +288,9 @@ static enum kl_rc bind_name(const struct kl_from_side *to, const PgQuery__RangeV
     struct kl_rel_name name = kl_sql__rel_name(&s->binder, v);
     struct kl_from_naming n = {.name = v->relname, .alias = v->alias};
     struct kl_table *t;
+    if (v == s->planner->target_item) { /* No WITH item hides it, and the write checks the privileges. */
+        return kl_from__add_table(to, s->planner->target, &n);
+    }
     for (const struct kl_scope_with *w = s->withs; w != NULL && name.ns.len == 0; w = w->next) {
         if (strcmp(w->item->ctename, v->relname) == 0) {
             n.with = w->item;
@@ -581,4 +584,16 @@ enum kl_rc kl_sql__bind_nested(
     }
     *ret = s->query;
     return KL_OK;
+}
+
+enum kl_rc kl_sql__bind_top(struct kl_planner *p, const PgQuery__SelectStmt *stmt, struct kl_select_scope **ret) {
+    PgQuery__Node n = {.node_case = PG_QUERY__NODE__NODE_SELECT_STMT, .select_stmt = (PgQuery__SelectStmt *)stmt};
+    KL_TRY(open_scope(p, NULL, NULL, &n, ret));
+    return bind_scope(*ret);
+}
+
+enum kl_rc kl_sql__open_top(struct kl_planner *p, const PgQuery__SelectStmt *stmt, struct kl_select_scope **ret) {
+    PgQuery__Node n = {.node_case = PG_QUERY__NODE__NODE_SELECT_STMT, .select_stmt = (PgQuery__SelectStmt *)stmt};
+    KL_TRY(open_scope(p, NULL, NULL, &n, ret));
+    return stmt->with_clause != NULL ? add_withs(*ret) : KL_OK;
 }

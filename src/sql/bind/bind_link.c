@@ -227,12 +227,50 @@ static enum kl_rc bind_array(struct kl_select_scope *s, const PgQuery__SubLink *
     return kl_expr_call(p->eb, KL_S("coalesce"), args, 2, 0, ret, p->err);
 }
 
+/* Binds the value that one column receives from SET (a, b) = (SELECT x, y ..). The query runs once for each column. */
+static enum kl_rc bind_assigned_column(struct kl_select_scope *s, const PgQuery__SubLink *from, struct kl_expr **ret) {
+    struct kl_planner *p = s->planner;
+    const PgQuery__MultiAssignRef *assignment = from->testexpr->multi_assign_ref;
+    struct link l = {.kind = KL_QUERY_VALUE};
+    KL_TRY(kl_sql__bind_nested(p, s, from->subselect->select_stmt, &l.query));
+    struct kl_select *sel = &l.query->select;
+    size_t n = sel->n_output, wanted = (size_t)assignment->colno - 1;
+    if (n != (size_t)assignment->ncolumns) {
+        return kl_scope__fail(
+            s, KL_STATE_SYNTAX_ERROR, from->location, "number of columns does not match number of values");
+    }
+    if (n > 1 && l.query->is_volatile) {
+        kl_fail(p->err, KL_E_UNSUPPORTED, "cannot assign a subquery with a volatile function to several columns");
+        kl_err_hint(p->err, "Assign each column separately, or use UPDATE ... FROM.");
+        return KL_E_UNSUPPORTED;
+    }
+
+    /* A subquery node returns the first output. If LIMIT chooses the row, the query retains all of its outputs, so that
+     * each run has the same plan and chooses the same row. */
+    const struct kl_expr **output = KL_ARENA_ARRAY(p->eb->arena, const struct kl_expr *, n + 1);
+    struct kl_sink_col *cols = KL_ARENA_ARRAY(p->eb->arena, struct kl_sink_col, n + 1);
+    if (output == NULL || cols == NULL) {
+        return kl_sql__no_memory(p->err);
+    }
+    for (size_t i = 0; i < n; i++) {
+        output[i] = sel->output[(wanted + i) % n];
+        cols[i] = sel->cols[(wanted + i) % n];
+    }
+    sel->output = output;
+    sel->cols = cols;
+    sel->n_output = sel->limit != NULL || sel->offset != NULL ? n : 1;
+    return make_node(p, &l, ret);
+}
+
 /* Implements kl_binder.bind_link for all kinds of subqueries. */
 static enum kl_rc bind_link(
     struct kl_binder *b, const PgQuery__SubLink *from, struct kl_expr **ret, struct kl_err *err) {
     struct link l;
     if (from->sub_link_type == PG_QUERY__SUB_LINK_TYPE__ROWCOMPARE_SUBLINK) {
         return bind_row_comparison(b->scope, from, ret);
+    }
+    if (from->sub_link_type == PG_QUERY__SUB_LINK_TYPE__MULTIEXPR_SUBLINK) {
+        return bind_assigned_column(b->scope, from, ret);
     }
     if (from->sub_link_type == PG_QUERY__SUB_LINK_TYPE__ARRAY_SUBLINK) {
         return bind_array(b->scope, from, ret);
@@ -421,23 +459,31 @@ static enum kl_rc bind_where(struct kl_select_scope *s, const PgQuery__Node *n) 
 
 /* ---- the statement ---- */
 
-/* Binds the top-level query and converts it to the plan's join steps. */
-static enum kl_rc plan_statement(struct kl_planner *p, const PgQuery__SelectStmt *s, kl_sql__planned_fn *then) {
-    struct kl_query_block *q;
-    KL_TRY(kl_sql__bind_nested(p, NULL, s, &q));
-    KL_TRY(kl_sql__output_oid_names(p->top, &q->select, p->err));
+void kl_planner__init(struct kl_planner *p, struct kl_binder *b, struct kl_err *err) {
+    *p = (struct kl_planner){
+        .top = b, .eb = &b->eb, .err = err, .stack = __builtin_frame_address(0), .bind_where = bind_where};
+    b->bind_link = bind_link;
+    kl_arena_init(&p->scratch, KL_PLANNER_BYTES);
+}
+
+enum kl_rc kl_planner__finish(struct kl_planner *p, const struct kl_query_block *q, kl_sql__planned_fn *then) {
     KL_TRY(kl_sql__lay_out_plan(p, q));
     p->top->plan->uses = p->uses;
     KL_TRY(kl_planner__charge(p, 0));
     return then(p, q);
 }
 
+static enum kl_rc plan_statement(struct kl_planner *p, const PgQuery__SelectStmt *s, kl_sql__planned_fn *then) {
+    struct kl_query_block *q;
+    KL_TRY(kl_sql__bind_nested(p, NULL, s, &q));
+    KL_TRY(kl_sql__output_oid_names(p->top, &q->select, p->err));
+    return kl_planner__finish(p, q, then);
+}
+
 enum kl_rc kl_sql__bind_joins(
     struct kl_binder *b, const PgQuery__SelectStmt *s, kl_sql__planned_fn *then, struct kl_err *err) {
-    struct kl_planner p = {
-        .top = b, .eb = &b->eb, .err = err, .stack = __builtin_frame_address(0), .bind_where = bind_where};
-    b->bind_link = bind_link;
-    kl_arena_init(&p.scratch, KL_PLANNER_BYTES);
+    struct kl_planner p;
+    kl_planner__init(&p, b, err);
     enum kl_rc rc = plan_statement(&p, s, then);
     kl_arena_deinit(&p.scratch);
     return rc;

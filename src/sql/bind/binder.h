@@ -47,6 +47,7 @@ struct kl_binder {
     struct kl_stage_binder *stages;
     uint16_t uses;              /* enum kl_plan_uses flags of the expressions bound so far */
     const PgQuery__Node *where; /* WHERE clause of the current SELECT; RANK() uses the text search in it */
+    const char *inserted_name;  /* in RETURNING of an INSERT: the name of its table, whose xmax can be tested */
     bool reads_columns;         /* true if a column of the table in scope has been referenced */
     /* name scope that replaces `table` in a statement with joins or subqueries (scope.h) */
     struct kl_select_scope *scope;
@@ -147,6 +148,13 @@ enum kl_rc kl_sql__bind_type(struct kl_binder *b, const PgQuery__TypeName *n, st
 /* Resolves a column reference against the table in scope, and stores the column index in *ret_col. Fails with
  * KL_E_UNSUPPORTED for t.* and for whole-row references. */
 enum kl_rc kl_sql__bind_column(struct kl_binder *b, const PgQuery__ColumnRef *ref, int *ret_col, struct kl_err *err);
+
+/* ---- system_columns.c ---- */
+/* Binds e if it compares xmax with zero where b->inserted_name permits that. Otherwise sets *ret to NULL. */
+enum kl_rc kl_sql__bind_xmax_test(
+    struct kl_binder *b, const PgQuery__AExpr *e, struct kl_expr **ret, struct kl_err *err);
+/* Fails with SQLSTATE 0A000 if a name that matches no column is that of a system column of PostgreSQL. */
+enum kl_rc kl_sql__reject_pg_column(struct kl_slice name, int position, struct kl_err *err);
 
 /* ---- row_value.c ---- */
 /* Callback that binds one field of a row constructor. */

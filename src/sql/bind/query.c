@@ -29,6 +29,9 @@ enum kl_rc kl_planner__charge(struct kl_planner *p, size_t work) {
 }
 
 void kl_planner__count_repeated(struct kl_planner *p, const struct kl_expr *e) {
+    if (e->kind == KL_EXPR_KIND_SLOT) {
+        p->referenced |= (kl_relation_set)1 << kl_variable_relation(e->index);
+    }
     for (uint32_t i = 0; i < e->n_args && ++p->repeated <= REPEATED_MAX; i++) {
         kl_planner__count_repeated(p, e->args[i]);
     }

@@ -114,6 +114,10 @@ struct kl_planner {
     size_t repeated; /* number of expression nodes that have been substituted for column references */
     uint16_t uses;   /* enum kl_plan_uses flags of the statement */
     const struct kl_subquery_block *subqueries;
+    kl_relation_set referenced; /* the relations whose columns the statement has named */
+    /* In the source query of a write: the FROM item for the written table, and that table. Otherwise NULL. */
+    const PgQuery__RangeVar *target_item;
+    struct kl_table *target;
     unsigned n_shared;
     unsigned view_depth;
     int64_t changed_us; /* time of the latest change to the tables and views that the current view has read so far */
@@ -122,6 +126,12 @@ struct kl_planner {
      * own, which makes bind_from.c and bind_link.c mutually recursive. */
     enum kl_rc (*bind_where)(struct kl_select_scope *s, const PgQuery__Node *where);
 };
+
+/* ---- bind_link.c ---- */
+/* Initializes a planner for the plan of b, and lets b bind subqueries. The caller must free p->scratch. */
+void kl_planner__init(struct kl_planner *p, struct kl_binder *b, struct kl_err *err);
+/* Converts the statement's top-level query to the plan's join steps, and then calls `then`. */
+enum kl_rc kl_planner__finish(struct kl_planner *p, const struct kl_query_block *q, kl_sql__planned_fn *then);
 
 /* ---- query.c ---- */
 /* Fails with KL_E_TOO_LARGE because `holder`, such as "a query", has more than `limit` of `what`. */

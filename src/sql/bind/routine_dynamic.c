@@ -56,6 +56,7 @@ enum kl_rc kl_compiler__check_statement(struct kl_compiler *c, struct kl_instruc
     case PG_QUERY__NODE__NODE_INSERT_STMT:
     case PG_QUERY__NODE__NODE_UPDATE_STMT:
     case PG_QUERY__NODE__NODE_DELETE_STMT:
+    case PG_QUERY__NODE__NODE_MERGE_STMT:
         if (c->routine->is_stable) {
             return reject_write(c);
         }

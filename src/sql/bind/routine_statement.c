@@ -1,6 +1,7 @@
 /* Compiles the routines that a statement defines or fires: DO blocks, new functions, and triggers. See routine.h. */
 #include "sql/bind/routine_compiler.h"
 #include "sql/expr/uses.h"
+#include "sql/plan/merge.h"
 
 enum kl_rc kl_sql__compile_do(const struct kl_sql_ctx *ctx, const char *body, struct kl_arena *arena,
     const struct kl_routine **ret, struct kl_err *err) {
@@ -171,12 +172,46 @@ enum kl_rc kl_sql_bind_triggers(const struct kl_sql_ctx *ctx, const struct kl_tr
     return kl_sql__budget_leave(previous, bind_triggers(ctx, event, arena, ret_before, ret_after, err), err);
 }
 
+/* Binds the triggers for each kind of action of a MERGE. As in PostgreSQL, UPDATE OF considers the columns of all
+ * UPDATE actions. */
+static enum kl_rc bind_merge_triggers(const struct kl_sql_ctx *ctx, struct kl_plan *plan, struct kl_err *err) {
+    struct kl_plan_write *write = plan->write;
+    bool has[KL_PLAN_MERGE] = {0}, is_assigned[KL_ROW_MAX_COLS] = {0};
+    uint16_t columns[KL_ROW_MAX_COLS];
+    size_t n = 0;
+    for (size_t i = 0; i < plan->merge->n_actions; i++) {
+        const struct kl_merge_action *action = &plan->merge->actions[i];
+        has[action->kind] |= !action->does_nothing;
+        for (size_t k = 0; action->dml != NULL && k < action->dml->n_set; k++) {
+            uint16_t col = action->dml->set_cols[k];
+            if (!is_assigned[col]) {
+                is_assigned[col] = true;
+                columns[n++] = col;
+            }
+        }
+    }
+
+    struct kl_trigger_event event = {.table = plan->table, .type = KL_TRIGGER_INSERT};
+    if (has[KL_PLAN_INSERT]) {
+        KL_TRY(bind_triggers(ctx, &event, &plan->arena, &write->before_insert, &write->after_insert, err));
+    }
+    event.type = KL_TRIGGER_DELETE;
+    if (has[KL_PLAN_DELETE]) {
+        KL_TRY(bind_triggers(ctx, &event, &plan->arena, &write->before_delete, &write->after_delete, err));
+    }
+    event = (struct kl_trigger_event){plan->table, KL_TRIGGER_UPDATE, columns, n};
+    return n > 0 ? bind_triggers(ctx, &event, &plan->arena, &write->before_update, &write->after_update, err) : KL_OK;
+}
+
 enum kl_rc kl_sql__bind_write_triggers(const struct kl_sql_ctx *ctx, struct kl_plan *plan, struct kl_err *err) {
     struct kl_plan_write *write = plan->write;
     struct kl_trigger_event event = {.table = plan->table};
     write->fires_triggers = !ctx->skips_triggers && !plan->truncate;
     if (!write->fires_triggers) {
         return KL_OK;
+    }
+    if (plan->kind == KL_PLAN_MERGE) {
+        return bind_merge_triggers(ctx, plan, err);
     }
     if (plan->kind == KL_PLAN_DELETE) {
         event.type = KL_TRIGGER_DELETE;

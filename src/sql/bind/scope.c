@@ -315,6 +315,11 @@ static enum kl_rc fail_reference(const struct kl_select_scope *s, const PgQuery_
         return kl_fail_state_at(
             err, KL_E_EXEC, KL_STATE_AMBIGUOUS_COLUMN, at, "column reference \"%s\" is ambiguous", name);
     }
+    for (unsigned i = 0; i < s->planner->n_relations; i++) {
+        if (s->planner->relations[i]->table != NULL) {
+            KL_TRY(kl_sql__reject_pg_column(kl_slice_str(name), at, err));
+        }
+    }
     if (table != NULL) {
         kl_fail_state_at(err, KL_E_EXEC, KL_STATE_UNDEFINED_COLUMN, at, "column %s.%s does not exist", table, name);
     } else {

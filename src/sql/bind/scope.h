@@ -125,5 +125,9 @@ void kl_pg__count_with_names(const ProtobufCMessage *tree, const PgQuery__WithCl
  * *ret is allocated in the scratch arena. */
 enum kl_rc kl_sql__bind_nested(
     struct kl_planner *p, struct kl_select_scope *outer, const PgQuery__SelectStmt *stmt, struct kl_query_block **ret);
+/* Binds a top-level SELECT, and returns its scope, whose names remain valid while the planner exists. */
+enum kl_rc kl_sql__bind_top(struct kl_planner *p, const PgQuery__SelectStmt *stmt, struct kl_select_scope **ret);
+/* Creates a top-level scope that has only the WITH items of `stmt`. The caller adds the FROM items. */
+enum kl_rc kl_sql__open_top(struct kl_planner *p, const PgQuery__SelectStmt *stmt, struct kl_select_scope **ret);
 
 #endif

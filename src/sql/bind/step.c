@@ -147,23 +147,6 @@ enum kl_rc kl_sql__add_step(struct kl_plan *plan, struct kl_step *step, struct k
     return KL_OK;
 }
 
-/* ---- outer parameters ---- */
-
-static enum kl_rc eval_outer_param(
-    const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
-    *ret = ev->outer_params[e->index];
-    return KL_OK;
-}
-
-enum kl_rc kl_sql__outer_param(struct kl_expr_builder *b, unsigned index, struct kl_type type, bool nullable,
-    struct kl_expr **ret, struct kl_err *err) {
-    KL_TRY(kl_expr__node(b, KL_EXPR_KIND_OUTER_PARAM, type, NULL, 0, ret, err));
-    (*ret)->eval = eval_outer_param;
-    (*ret)->index = index;
-    (*ret)->flags = KL_EXPR_STATEMENT | KL_EXPR_OUTER_PARAM | (nullable ? KL_EXPR_NULLABLE : 0);
-    return KL_OK;
-}
-
 /* ---- subqueries ---- */
 
 /* Builds the comparison of an ANY or ALL subquery in q->test. The expressions in `left` are updated in place, because

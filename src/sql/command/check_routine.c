@@ -9,9 +9,10 @@
 
 static bool is_exempt(const struct kl_parser *p) { return kl_slice_starts_with(p->stmt, KL_S(UNCHECKED)); }
 
-/* Returns true if an instruction runs a query, INSERT, UPDATE, DELETE or CALL. */
+/* Returns true if an instruction runs a query, INSERT, UPDATE, DELETE, MERGE or CALL. */
 static bool is_query(const struct kl_instruction *in) {
-    static const char *const verbs[] = {"select", "insert", "update", "delete", "with", "values", "table", "call"};
+    static const char *const verbs[] = {
+        "select", "insert", "update", "delete", "merge", "with", "values", "table", "call"};
     struct kl_parser start;
     kl_sql__parser_init(&start, NULL, kl_slice_str(in->sql), NULL);
     bool found = start.tok.punct == '(';

@@ -123,7 +123,6 @@ static const struct {
     {"refresh materialized view", "REFRESH MATERIALIZED VIEW", KL_MAY_CREATE_VIEW},
     {"reindex", "REINDEX", ANYONE},
     {"truncate", "TRUNCATE", ANYONE},
-    {"merge", "MERGE", ANYONE},
 };
 
 /* Fails with KL_E_UNSUPPORTED for the named statement, and adds a hint if there is an alternative. */
@@ -136,8 +135,7 @@ static enum kl_rc reject_statement(const char *name, struct kl_err *err) {
         const char *name, *hint;
     } alternatives[] = {{"CREATE DATABASE", database}, {"DROP DATABASE", database}, {"ALTER DEFAULT", rights},
         {"CREATE ROLE", account}, {"ALTER ROLE", account}, {"DROP ROLE", account},
-        {"CREATE DOMAIN", "Declare the base type and a CHECK constraint on each column."},
-        {"MERGE", "Use INSERT .. ON CONFLICT DO UPDATE, or UPDATE .. FROM."}};
+        {"CREATE DOMAIN", "Declare the base type and a CHECK constraint on each column."}};
     enum kl_rc rc = kl_sql__unavailable(err, name);
     for (size_t i = 0; i < KL_LEN(alternatives); i++) {
         if (strcmp(name, alternatives[i].name) == 0) {

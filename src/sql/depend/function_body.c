@@ -2,6 +2,7 @@
 #include "sql/depend/function_body.h"
 #include "sql/bind/routine_call.h"
 #include "sql/expr/uses.h"
+#include "sql/plan/merge.h"
 #include "sql/statement/statement.h"
 
 enum kl_rc kl_sql__bind_instruction(
@@ -23,14 +24,21 @@ enum kl_rc kl_sql__bind_instruction(
     return rc;
 }
 
+static void record_assignments(const struct kl_table *t, const struct kl_plan_dml *dml) {
+    for (size_t i = 0; dml != NULL && i < dml->n_set; i++) {
+        kl_uses__add_column(t, dml->set_cols[i], -1);
+    }
+}
+
 /* Records the table of a simple statement and the columns that it assigns, which no other definition has. */
 static void record_target(const struct kl_plan *p) {
     if (p->table == NULL) {
         return;
     }
     kl_uses__add(&(struct kl_use){.kind = KL_USE_RELATION, .location = -1, .name = p->table->name, .table = p->table});
-    for (size_t i = 0; p->kind == KL_PLAN_UPDATE && i < p->dml->n_set; i++) {
-        kl_uses__add_column(p->table, p->dml->set_cols[i], -1);
+    record_assignments(p->table, p->kind == KL_PLAN_UPDATE ? p->dml : NULL);
+    for (size_t i = 0; p->kind == KL_PLAN_MERGE && i < p->merge->n_actions; i++) {
+        record_assignments(p->table, p->merge->actions[i].dml);
     }
 }
 

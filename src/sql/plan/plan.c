@@ -149,3 +149,20 @@ bool kl_plan_reads_all_users(const struct kl_plan *p) {
 bool kl_plan_is_write(const struct kl_plan *p) { return kl_statement_has(p->kind, KL_STATEMENT_WRITES); }
 
 const char *kl_plan_kind_name(enum kl_plan_kind k) { return kl_statement_info(k)->name; }
+
+static const struct {
+    const char *keyword, *result_verb;
+} write_words[] = {[KL_PLAN_INSERT] = {"INSERT", "Inserted"},
+    [KL_PLAN_UPDATE] = {"UPDATE", "Updated"},
+    [KL_PLAN_DELETE] = {"DELETE", "Deleted"},
+    [KL_PLAN_MERGE] = {"MERGE", "Merged"}};
+
+const char *kl_write_keyword(const struct kl_plan *p) {
+    KL_ASSERT(kl_plan_is_dml(p));
+    return write_words[p->kind].keyword;
+}
+
+const char *kl_write_result_verb(const struct kl_plan *p) {
+    KL_ASSERT(kl_plan_is_dml(p));
+    return write_words[p->kind].result_verb;
+}

@@ -185,14 +185,15 @@ static inline bool kl_access_reads_all(const struct kl_access_path *p) {
            p->upto_seq == NULL;
 }
 
-/* The parts of a plan that INSERT, UPDATE and DELETE share. Its expressions read the slots of struct kl_plan_dml: all
+/* The parts of a plan that all writes of rows share. Its expressions read the slots of struct kl_plan_dml: all
  * columns in order, then _seq. These hold the new row or, for DELETE, the deleted row. */
 struct kl_plan_write {
     /* CHECK constraints, in the order of table->checks. FALSE is a violation, but NULL is not. */
     const struct kl_expr **checks;
     size_t n_checks;
     const struct kl_expr **defaults; /* DEFAULT expressions indexed by column, or NULL if no column has one */
-    /* One RETURNING expression per output column, evaluated after the row is written. */
+    /* One RETURNING expression per output column, evaluated after the row is written. In an INSERT, outer parameter 0
+     * is true if ON CONFLICT has updated the row. */
     const struct kl_expr **returning;
     const struct kl_sink_col *ret_cols;
     size_t n_returning; /* number of RETURNING columns; if 0, the statement returns a row count */
@@ -201,7 +202,8 @@ struct kl_plan_write {
      * - INSERT: one per target column.
      * - UPDATE: the target row's _seq (BIGINT), then one per assigned column. The first row for each _seq wins.
      * - DELETE: the target row's _seq.
-     * Any further columns of UPDATE and DELETE are outer parameters of the RETURNING expressions. */
+     * - MERGE: the target row's _seq, or NULL for a source row without a match.
+     * Except in an INSERT, any further columns are outer parameters of RETURNING and of the WHEN clauses. */
     struct kl_plan *query;
     /* Policy filters that an inserted row and an updated row must pass, or NULL. */
     const struct kl_policy_filter *insert_policy_filter, *update_policy_filter;
@@ -477,12 +479,12 @@ struct kl_plan {
         *policy_filter;                    /* policy filter for `table`, or NULL if the user may access every row */
     const struct kl_subquery **subqueries; /* subqueries of all policy filters of the plan, innermost first */
     size_t n_subqueries;
-    /* For SELECT, the join steps (one per FROM item, see step.h) of all its queries, indexed by step number. The plan
-     * holds references to their tables. */
+    /* The join steps (one per FROM item, see step.h) of all queries of a SELECT, or of the subqueries that a write
+     * evaluates for each row, indexed by step number. The plan holds references to their tables. */
     const struct kl_step **steps;
     size_t n_steps;
-    size_t n_queries;            /* for SELECT: number of subqueries in its expressions */
-    struct kl_plan_write *write; /* set for INSERT, UPDATE and DELETE */
+    size_t n_queries;            /* number of subqueries in its expressions */
+    struct kl_plan_write *write; /* set for INSERT, UPDATE, DELETE and MERGE */
     /* An owned reference to a nested plan: a SELECT plan for CREATE VIEW, CREATE TABLE AS, SUBSCRIBE and
      * COPY_TO, or an INSERT for COPY. */
     struct kl_plan *query;
@@ -520,6 +522,7 @@ struct kl_plan {
         struct kl_plan_cluster *cluster;
         struct kl_enum_change *enum_change;
         struct kl_plan_constraints *constraints;
+        struct kl_plan_merge *merge;         /* defined in sql/plan/merge.h */
         struct kl_plan_token *token;         /* defined in sql/plan/token.h */
         struct kl_plan_undo *undo;           /* defined in sql/plan/undo.h */
         struct kl_plan_standing *standing;   /* defined in sql/plan/standing.h */
@@ -551,6 +554,23 @@ void kl_plan_unref(struct kl_plan *p);
 bool kl_plan_is_write(const struct kl_plan *p); /* Returns true if the statement is DML or DDL. */
 /* Returns true if the plan has join steps or subqueries, and so must be run through exec/join.h. */
 static inline bool kl_plan_has_steps(const struct kl_plan *p) { return p->n_steps > 0 || p->n_queries > 0; }
+/* Returns true for INSERT, UPDATE, DELETE and MERGE. */
+static inline bool kl_plan_is_dml(const struct kl_plan *p) {
+    return p->kind == KL_PLAN_INSERT || p->kind == KL_PLAN_UPDATE || p->kind == KL_PLAN_DELETE ||
+           p->kind == KL_PLAN_MERGE;
+}
+/* Returns true if the expressions that a write evaluates for each row read tables or the catalog. */
+static inline bool kl_write_has_subqueries(const struct kl_plan *p) {
+    return kl_plan_has_steps(p) || p->uses & KL_USES_CATALOG;
+}
+/* Returns true if a write has a source query or such expressions, which cannot run on a writer thread. */
+static inline bool kl_write_runs_queries(const struct kl_plan *p) {
+    return p->write->query != NULL || kl_write_has_subqueries(p);
+}
+/* Returns the keyword of a write, such as "INSERT". */
+const char *kl_write_keyword(const struct kl_plan *p);
+/* Returns the verb with which the result of a write reports its row count, such as "Inserted". */
+const char *kl_write_result_verb(const struct kl_plan *p);
 /* Returns the next table that the plan references, or NULL after the last one. A table may be returned more than once.
  * Use it as `for (size_t i = 0; (t = kl_plan_next_table(p, &i));)`. Includes the tables of a native SELECT's DuckDB
  * fallback, but not those of policies or of a write's query. */

@@ -1,9 +1,6 @@
-/* Binds ON CONFLICT: the unique key that it targets, and the action to take on the existing row. Also binds SET lists,
- * which UPDATE shares. */
+/* Binds ON CONFLICT: the unique key that it targets, and the action to take on the existing row. */
 #include "sql/statement/write.h"
 #include "sql/bind/table_expressions.h"
-#include "sql/expr/seq.h"
-#include <stdio.h>
 
 static enum kl_rc no_arbiter(struct kl_binder *b, int location, struct kl_err *err) {
     return kl_fail_state_at(err, KL_E_INVALID_SQL, KL_STATE_INVALID_COLUMN_REFERENCE, kl_sql__at(b, location),
@@ -113,159 +110,63 @@ static enum kl_rc arbiter_by_name(
         "constraint \"%.*s\" for table \"%s\" does not exist", KL_FMT(name), t->name);
 }
 
-/* ---- SET lists, also used by UPDATE ---- */
-static enum kl_rc assigned_column(struct kl_binder *b, const PgQuery__ResTarget *r, uint16_t *ret, struct kl_err *err) {
-    struct kl_slice name = kl_pg__slice(r->name);
-    int at = kl_sql__at(b, r->location), col = kl_sql__column(b->table, name);
-    bool is_element = r->n_indirection == 1 && r->indirection[0]->node_case == PG_QUERY__NODE__NODE_A_INDICES &&
-                      !r->indirection[0]->a_indices->is_slice && col >= 0 &&
-                      b->table->cols[col].type.id == KL_T_ARRAY &&
-                      r->val->node_case != PG_QUERY__NODE__NODE_MULTI_ASSIGN_REF && !kl_pg__is_default(r->val);
-    if (r->n_indirection > 0 && !is_element) {
-        return kl_fail_at(err, KL_E_UNSUPPORTED, at, "assignment to a part of a column is not supported");
-    }
-    if (col < 0 && kl_column_is_reserved(name)) {
-        return kl_fail_at(
-            err, KL_E_INVALID_SQL, at, "column \"%.*s\" is a system column and cannot be written", KL_FMT(name));
-    }
-    if (col < 0) {
-        return kl_sql__no_column(b->table, KL_SLICE_NONE, name, at, err);
-    }
-    *ret = (uint16_t)col;
-    return KL_OK;
+/* ---- The ON CONFLICT clause ---- */
+static enum kl_rc bind_action(struct kl_binder *b, const struct kl_set_list *set, const PgQuery__Node *where,
+    struct kl_plan_conflict *c, struct kl_err *err) {
+    KL_TRY(kl_sql__bind_set_exprs(b, set, &c->set_exprs, err));
+    return where != NULL ? kl_sql__bind_condition(b, where, "WHERE", (struct kl_expr **)&c->filter, err) : KL_OK;
 }
 
-enum kl_rc kl_sql__may_assign(const struct kl_column *c, struct kl_err *err) {
-    if (c->def.kind == KL_DEFAULT_GENERATED) {
-        return kl_fail_state(err, KL_E_EXEC, KL_STATE_GENERATED_ALWAYS,
-            "column \"%s\" is a generated column: only DEFAULT can be assigned", c->name);
-    }
-    if (c->def.kind != KL_DEFAULT_SEQUENCE || c->def.sequence.kind != KL_SEQUENCE_ALWAYS) {
-        return KL_OK;
-    }
-    kl_fail_state(err, KL_E_EXEC, KL_STATE_GENERATED_ALWAYS,
-        "column \"%s\" is an identity column defined as GENERATED ALWAYS: only DEFAULT can be assigned", c->name);
-    kl_err_hint(err, "Use INSERT with OVERRIDING SYSTEM VALUE to supply a value.");
-    return KL_E_EXEC;
-}
-
-enum kl_rc kl_sql__bind_set_cols(
-    struct kl_binder *b, PgQuery__Node *const *list, size_t n, uint16_t **ret, struct kl_err *err) {
-    uint16_t *cols = KL_ARENA_ARRAY(b->eb.arena, uint16_t, n + 1);
-    if (!cols) {
-        return kl_sql__no_memory(err);
-    }
-    for (size_t i = 0; i < n; i++) {
-        const PgQuery__ResTarget *r = list[i]->res_target;
-        KL_TRY(assigned_column(b, r, &cols[i], err));
-        for (size_t j = 0; j < i; j++) {
-            if (cols[j] == cols[i]) {
-                return kl_fail_at(err, KL_E_INVALID_SQL, kl_sql__at(b, r->location),
-                    "multiple assignments to same column \"%s\"", r->name);
+/* Returns true if a subquery reads the rows of a WITH item that writes the same table. PostgreSQL may run such an item
+ * only after it has found the conflicting row, but here the item runs first. */
+static bool reads_own_writer(const struct kl_binder *b) {
+    for (size_t i = 0; i < b->ctx->n_cte_results; i++) {
+        const struct kl_cte_result *item = &b->ctx->cte_results[i];
+        bool writes_table = kl_plan_is_dml(item->plan) && item->plan->table->id == b->table->id;
+        for (size_t k = 0; writes_table && k < b->plan->n_steps; k++) {
+            if (item->table != NULL && b->plan->steps[k]->table == item->table) {
+                return true;
             }
         }
     }
-    *ret = cols;
-    return KL_OK;
+    return false;
 }
 
-/* Builds the column's new value for `SET column[i] = value`. Returns NULL if the arena is full. */
-static const PgQuery__Node *with_element(struct kl_binder *b, const PgQuery__ResTarget *r) {
-    struct kl_arena *arena = b->eb.arena;
-    const char *table = b->has_alias ? kl_arena_dup(arena, b->alias).ptr : b->table->name;
-    PgQuery__Node *column = table != NULL ? kl_pg__column_node(arena, table, r->name, r->location) : NULL;
-    PgQuery__Node *call = column != NULL ? kl_pg__call_node(arena, ":assign", column, r->val, r->location) : NULL;
-    PgQuery__Node **args = KL_ARENA_ARRAY(arena, PgQuery__Node *, 3);
-    if (call == NULL || args == NULL) {
-        return NULL;
-    }
-    args[0] = column;
-    args[1] = r->indirection[0]->a_indices->uidx;
-    args[2] = r->val;
-    call->func_call->args = args;
-    call->func_call->n_args = 3;
-    return call;
-}
-
-enum kl_rc kl_sql__set_value(
-    struct kl_binder *b, const PgQuery__ResTarget *r, const PgQuery__Node **ret, struct kl_err *err) {
-    if (r->n_indirection > 0) {
-        *ret = with_element(b, r);
-        return *ret != NULL ? KL_OK : kl_sql__no_memory(err);
-    }
-    const PgQuery__MultiAssignRef *m =
-        r->val && r->val->node_case == PG_QUERY__NODE__NODE_MULTI_ASSIGN_REF ? r->val->multi_assign_ref : NULL;
-    if (!m || (m->source && m->source->node_case == PG_QUERY__NODE__NODE_SUB_LINK)) {
-        *ret = r->val; /* a single value, or a subquery that supplies several columns */
-        return KL_OK;
-    }
-    if (!m->source || m->source->node_case != PG_QUERY__NODE__NODE_ROW_EXPR) {
-        return kl_fail_at(err, KL_E_INVALID_SQL, kl_sql__at(b, r->location),
-            "source for a multiple-column UPDATE item must be a sub-SELECT or ROW() expression");
-    }
-    const PgQuery__RowExpr *row = m->source->row_expr;
-    if ((size_t)m->ncolumns != row->n_args || m->colno < 1 || m->colno > m->ncolumns) {
-        return kl_fail_at(
-            err, KL_E_INVALID_SQL, kl_sql__at(b, row->location), "number of columns does not match number of values");
-    }
-    *ret = row->args[m->colno - 1];
-    return KL_OK;
-}
-
-enum kl_rc kl_sql__bind_set_exprs(
-    struct kl_binder *b, PgQuery__Node *const *list, size_t n, const struct kl_expr ***ret, struct kl_err *err) {
-    const struct kl_expr **exprs = KL_ARENA_ARRAY(b->eb.arena, const struct kl_expr *, n + 1);
-    if (!exprs) {
-        return kl_sql__no_memory(err);
-    }
-    for (size_t i = 0; i < n; i++) {
-        const PgQuery__Node *val;
-        struct kl_expr *e;
-        KL_TRY(kl_sql__set_value(b, list[i]->res_target, &val, err));
-        if (kl_pg__is_default(val)) {
-            continue;
-        }
-        if (kl_sql__has_aggregate(val)) {
-            return kl_fail_state_at(err, KL_E_INVALID_SQL, KL_STATE_GROUPING_ERROR,
-                kl_sql__at(b, list[i]->res_target->location), "aggregate functions are not allowed in UPDATE");
-        }
-        KL_TRY(kl_sql__bind_expr(b, val, &e, err));
-        int col = kl_sql__column(b->table, kl_pg__slice(list[i]->res_target->name));
-        if (col >= 0 && b->table->cols[col].def.kind == KL_DEFAULT_GENERATED) {
-            return kl_sql__may_assign(&b->table->cols[col], err);
-        }
-        kl_expr_expect(&b->eb, e, col >= 0 ? b->table->cols[col].type : KL_TYPE(NULL));
-        KL_TRY(kl_expr_committed_seq(&b->eb, &e, err));
-        exprs[i] = e;
-    }
-    *ret = exprs;
-    return KL_OK;
-}
-
-/* ---- The ON CONFLICT clause ---- */
+/* Binds DO UPDATE. A row scope is used only if an expression needs it, because it is slower to bind. */
 static enum kl_rc bind_update(
-    struct kl_binder *b, const PgQuery__OnConflictClause *o, struct kl_plan_conflict *c, struct kl_err *err) {
-    PgQuery__Node **list = o->target_list;
-    size_t n = o->n_target_list;
-    KL_TRY(kl_sql__bind_set_cols(b, list, n, &c->set_cols, err));
-    b->excluded = true;
-    enum kl_rc rc = kl_sql__bind_set_exprs(b, list, n, &c->set_exprs, err);
-    if (rc == KL_OK && o->where_clause) {
-        struct kl_expr *filter;
-        rc = kl_sql__bind_condition(b, o->where_clause, "WHERE", &filter, err);
-        c->filter = rc == KL_OK ? filter : NULL;
-    }
-    b->excluded = false;
-    if (rc == KL_E_UNSUPPORTED) {
-        kl_err_prefix(err, "ON CONFLICT DO UPDATE");
-    }
-    c->n_set = n;
+    struct kl_binder *b, const PgQuery__InsertStmt *s, struct kl_plan_conflict *c, struct kl_err *err) {
+    const PgQuery__OnConflictClause *o = s->on_conflict_clause;
+    struct kl_set_list set;
+    KL_TRY(kl_sql__resolve_set(b, o->target_list, o->n_target_list, &set, err));
+    c->set_cols = set.cols;
+    c->n_set = set.n;
     c->update = true;
-    return rc;
+
+    b->excluded = true;
+    enum kl_rc rc = bind_action(b, &set, o->where_clause, c, err);
+    b->excluded = false;
+    if (rc != KL_E_UNSUPPORTED) {
+        return rc;
+    }
+
+    kl_err_clear(err);
+    __attribute__((cleanup(kl_row_scope__deinit))) struct kl_row_scope row = {0};
+    KL_TRY(kl_row_scope__open(&row, b, s->with_clause, err));
+    KL_TRY(kl_row_scope__add_row(&row, b->has_alias ? b->alias.ptr : NULL));
+    KL_TRY(kl_row_scope__add_row(&row, "excluded"));
+    KL_TRY(bind_action(&row.scope->binder, &set, o->where_clause, c, err));
+    KL_TRY(kl_row_scope__convert(&row, c->set_exprs, c->n_set));
+    KL_TRY(kl_row_scope__convert(&row, &c->filter, 1));
+    if (reads_own_writer(b)) {
+        return kl_fail(
+            err, KL_E_UNSUPPORTED, "ON CONFLICT DO UPDATE cannot read a WITH query that writes the same table");
+    }
+    return kl_row_scope__close(&row, "ON CONFLICT DO UPDATE");
 }
 
 enum kl_rc kl_sql__bind_conflict(
-    struct kl_binder *b, const PgQuery__OnConflictClause *o, struct kl_plan_conflict **ret, struct kl_err *err) {
+    struct kl_binder *b, const PgQuery__InsertStmt *s, struct kl_plan_conflict **ret, struct kl_err *err) {
+    const PgQuery__OnConflictClause *o = s->on_conflict_clause;
     struct kl_plan_conflict *c = KL_ARENA_NEW(b->eb.arena, struct kl_plan_conflict);
     bool update = o->action == PG_QUERY__ON_CONFLICT_ACTION__ONCONFLICT_UPDATE;
     if (!c) {
@@ -290,7 +191,7 @@ enum kl_rc kl_sql__bind_conflict(
         }
     }
     if (update) {
-        KL_TRY(bind_update(b, o, c, err));
+        KL_TRY(bind_update(b, s, c, err));
     }
     *ret = c;
     return KL_OK;

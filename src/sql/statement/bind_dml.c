@@ -15,6 +15,8 @@ enum kl_rc kl_sql__may_write(struct kl_binder *b, struct kl_table *t, const char
             action = "insert into";
         } else if (strcmp(verb, "delete") == 0) {
             action = "delete from";
+        } else if (strcmp(verb, "merge") == 0) {
+            return kl_fail(err, KL_E_UNSUPPORTED, "cannot execute MERGE on view \"%s\"", t->name);
         }
         return kl_fail(err, KL_E_EXEC, "cannot %s view \"%s\"", action, t->name);
     }
@@ -25,19 +27,22 @@ enum kl_rc kl_sql__may_write(struct kl_binder *b, struct kl_table *t, const char
     return kl_sql_may_change_policy_source(b->ctx, t, err);
 }
 
-/* Resolves the target table, checks that the caller may write to it, brings its columns into scope and creates
- * plan->dml. */
-static enum kl_rc open_target(
-    struct kl_binder *b, const PgQuery__RangeVar *v, const char *verb, struct kl_plan_dml **ret, struct kl_err *err) {
+enum kl_rc kl_sql__open_target(struct kl_binder *b, const PgQuery__RangeVar *v, const char *verb, struct kl_err *err) {
     struct kl_rel_name name = kl_sql__rel_name(b, v);
     struct kl_table *t;
+    KL_TRY(kl_sql__find_table(b->ctx, &name, &t, err));
+    KL_TRY(kl_sql__may_write(b, t, verb, err));
+    return kl_sql__binder_scope(b, t, v->alias, true, err);
+}
+
+/* Opens the target table, and creates plan->dml. */
+static enum kl_rc open_target(
+    struct kl_binder *b, const PgQuery__RangeVar *v, const char *verb, struct kl_plan_dml **ret, struct kl_err *err) {
     struct kl_plan_dml *dml = KL_ARENA_NEW(b->eb.arena, struct kl_plan_dml);
     if (!dml) {
         return kl_sql__no_memory(err);
     }
-    KL_TRY(kl_sql__find_table(b->ctx, &name, &t, err));
-    KL_TRY(kl_sql__may_write(b, t, verb, err));
-    KL_TRY(kl_sql__binder_scope(b, t, v->alias, true, err));
+    KL_TRY(kl_sql__open_target(b, v, verb, err));
     dml->slots = b->slots;
     dml->n_slots = b->n_slots;
     b->plan->dml = dml;
@@ -49,19 +54,19 @@ static enum kl_rc open_target(
 static enum kl_rc bind_native(
     struct kl_binder *b, const struct kl_change_parts *parts, struct kl_plan_dml *dml, struct kl_err *err) {
     if (parts->with || parts->n_from > 0) {
-        const char *from_keyword = parts->set ? "FROM" : "USING";
-        return kl_fail(err, KL_E_UNSUPPORTED, "%s with %s is not supported here", parts->verb,
+        const char *from_keyword = b->plan->kind == KL_PLAN_UPDATE ? "FROM" : "USING";
+        return kl_fail(err, KL_E_UNSUPPORTED, "%s with %s is not supported here", kl_write_keyword(b->plan),
             parts->with ? "WITH" : from_keyword);
     }
     struct kl_expr *filter = NULL;
-    enum kl_rc rc = parts->set ? kl_sql__bind_set_exprs(b, parts->set, parts->n_set, &dml->set_exprs, err) : KL_OK;
+    enum kl_rc rc = kl_sql__bind_set_exprs(b, &parts->set, &dml->set_exprs, err);
     if (rc == KL_E_UNSUPPORTED) {
         kl_err_prefix(err, "SET of UPDATE");
     }
     KL_TRY(rc);
     rc = parts->where ? kl_sql__bind_condition(b, parts->where, "WHERE", &filter, err) : KL_OK;
     if (rc == KL_E_UNSUPPORTED) {
-        kl_err_prefix(err, "WHERE of %s", parts->verb);
+        kl_err_prefix(err, "WHERE of %s", kl_write_keyword(b->plan));
     }
     KL_TRY(rc);
     dml->filter = filter;
@@ -86,87 +91,66 @@ static enum kl_rc mark_defaults(
     struct kl_binder *b, const struct kl_change_parts *parts, struct kl_plan_dml *dml, struct kl_err *err) {
     struct kl_expr *placeholder;
     KL_TRY(kl_expr_const(&b->eb, kl_val_null(KL_T_NULL), &placeholder, err));
-    dml->set_exprs = KL_ARENA_ARRAY(b->eb.arena, const struct kl_expr *, parts->n_set + 1);
+    dml->set_exprs = KL_ARENA_ARRAY(b->eb.arena, const struct kl_expr *, parts->set.n + 1);
     if (!dml->set_exprs) {
         return kl_sql__no_memory(err);
     }
-    for (size_t i = 0; i < parts->n_set; i++) {
-        const PgQuery__Node *val;
-        KL_TRY(kl_sql__set_value(b, parts->set[i]->res_target, &val, err));
-        dml->set_exprs[i] = kl_pg__is_default(val) ? NULL : placeholder;
+    for (size_t i = 0; i < parts->set.n; i++) {
+        dml->set_exprs[i] = parts->set.values[i] != NULL ? placeholder : NULL;
     }
     return KL_OK;
+}
+
+/* Binds the source query, and RETURNING, which can add outputs to it. */
+static enum kl_rc bind_by_query(
+    struct kl_binder *b, const struct kl_change_parts *parts, struct kl_returning returning, struct kl_err *err) {
+    __attribute__((cleanup(kl_write_source__deinit))) struct kl_write_source source = {0};
+    PgQuery__SelectStmt *s;
+    KL_TRY(mark_defaults(b, parts, b->plan->dml, err));
+    KL_TRY(kl_sql__change_source(b, parts, &s, err));
+    KL_TRY(kl_write_source__open(&source, b, s, parts->relation, err));
+    returning.joined = parts->n_from > 0 ? &source : NULL;
+    KL_TRY(kl_sql__bind_returning(b, &returning, err));
+    return kl_write_source__close(&source);
 }
 
 /* ---- UPDATE, DELETE and TRUNCATE ---- */
-
-/* Fails if the source query is volatile and SET has the form (a, b) = (SELECT ...), which runs once for each column. */
-static enum kl_rc reject_repeated_volatile(
-    const struct kl_change_parts *parts, const struct kl_plan *query, struct kl_err *err) {
-    for (size_t i = 0; query->uses & KL_USES_RANDOM && i < parts->n_set; i++) {
-        const PgQuery__Node *value = parts->set[i]->res_target->val;
-        if (value->node_case == PG_QUERY__NODE__NODE_MULTI_ASSIGN_REF && value->multi_assign_ref->ncolumns > 1 &&
-            value->multi_assign_ref->source->node_case == PG_QUERY__NODE__NODE_SUB_LINK) {
-            kl_fail(err, KL_E_UNSUPPORTED,
-                "cannot combine a volatile function with the assignment of a subquery to several columns");
-            kl_err_hint(err, "Assign each column separately, or use UPDATE ... FROM.");
-            return KL_E_UNSUPPORTED;
-        }
-    }
-    return KL_OK;
-}
 
 /* Binds an UPDATE or DELETE directly if possible, and otherwise with a query that selects its rows and values. */
 static enum kl_rc bind_change(
     struct kl_binder *b, const struct kl_change_parts *parts, struct kl_plan_dml *dml, struct kl_err *err) {
     struct kl_err native = {0};
     if (!parts->where && !b->ctx->session->connection) {
-        kl_fail(err, KL_E_INVALID_SQL, "%s requires a WHERE clause", parts->verb);
+        kl_fail(err, KL_E_INVALID_SQL, "%s requires a WHERE clause", kl_write_keyword(b->plan));
         kl_err_hint(err, "To affect every row, use WHERE TRUE.");
         return KL_E_INVALID_SQL;
     }
-    if (parts->set) {
-        KL_TRY(kl_sql__bind_set_cols(b, parts->set, parts->n_set, &dml->set_cols, err));
-        dml->n_set = parts->n_set;
-    }
+    dml->set_cols = parts->set.cols;
+    dml->n_set = parts->set.n;
     KL_TRY(kl_sql__check_deleted(b, parts->where, err));
     KL_TRY(kl_sql__open_write(b, err));
+
+    const struct kl_returning returning = {.list = parts->returning, .n = parts->n_returning, .with = parts->with};
     enum kl_rc rc = bind_native(b, parts, dml, &native);
     if (rc == KL_E_UNSUPPORTED && !b->ctx->forbids_source_query) {
-        PgQuery__SelectStmt *s;
-        dml->filter = NULL; /* discard the state left by the failed attempt */
-        b->plan->n_derived = 0;
-        KL_TRY(mark_defaults(b, parts, dml, err));
-        KL_TRY(kl_sql__change_source(b, parts, dml->set_cols, &s, err));
-        KL_TRY(kl_sql__select_joined_columns(b, parts, s, err));
-        KL_TRY(kl_sql__bind_subplan(b, s, &b->plan->write->query, err));
-        KL_TRY(reject_repeated_volatile(parts, b->plan->write->query, err));
-    } else if (rc != KL_OK) {
+        b->plan->n_derived = 0; /* discard the state left by the failed attempt */
+        KL_TRY(bind_by_query(b, parts, returning, err));
+        return kl_sql__bind_write_policies(b, err);
+    }
+    if (rc != KL_OK) {
         if (err) {
             *err = native;
         }
         return rc;
     }
-    for (size_t i = 0; i < dml->n_set; i++) {
-        if (dml->set_exprs[i]) {
-            KL_TRY(kl_sql__may_assign(&b->table->cols[dml->set_cols[i]], err));
-        }
-    }
-    if (parts->n_from > 0 && parts->n_returning > 0) {
-        KL_TRY(kl_sql__bind_joined_returning(b, parts, err));
-    } else {
-        KL_TRY(kl_sql__bind_returning(b, parts->returning, parts->n_returning, err));
-    }
+    KL_TRY(kl_sql__bind_returning(b, &returning, err));
     KL_TRY(kl_sql__bind_write_policies(b, err));
-    return b->plan->write->query ? KL_OK : choose_access(b, dml, err);
+    return choose_access(b, dml, err);
 }
 
 enum kl_rc kl_sql__bind_update(struct kl_binder *b, PgQuery__UpdateStmt *s, struct kl_err *err) {
     struct kl_plan_dml *dml;
-    struct kl_change_parts parts = {.verb = "UPDATE",
-        .relation = s->relation,
-        .set = s->target_list,
-        .n_set = s->n_target_list,
+    struct kl_change_parts parts = {.relation = s->relation,
         .from = s->from_clause,
         .n_from = s->n_from_clause,
         .where = s->where_clause,
@@ -180,13 +164,13 @@ enum kl_rc kl_sql__bind_update(struct kl_binder *b, PgQuery__UpdateStmt *s, stru
         kl_err_hint(err, "INSERT the row again; it replaces the older row with the same primary key.");
         return KL_E_EXEC;
     }
+    KL_TRY(kl_sql__resolve_set(b, s->target_list, s->n_target_list, &parts.set, err));
     return bind_change(b, &parts, dml, err);
 }
 
 enum kl_rc kl_sql__bind_delete(struct kl_binder *b, PgQuery__DeleteStmt *s, struct kl_err *err) {
     struct kl_plan_dml *dml;
-    struct kl_change_parts parts = {.verb = "DELETE",
-        .relation = s->relation,
+    struct kl_change_parts parts = {.relation = s->relation,
         .from = s->using_clause,
         .n_from = s->n_using_clause,
         .where = s->where_clause,

@@ -108,7 +108,7 @@ static enum kl_rc bind_cells(
             if (!kl_pg__is_default(row->items[i])) {
                 KL_TRY(kl_sql__bind_expr(b, row->items[i], &e, err));
             }
-            kl_expr_expect(&b->eb, e, b->table->cols[ins->targets[i]].type);
+            kl_expr_expect(&b->eb, e, b->plan->table->cols[ins->targets[i]].type);
             ins->cells[r * ins->n_targets + i] = e;
         }
     }
@@ -169,8 +169,13 @@ static enum kl_rc bind_rows(
     return rc;
 }
 
-static enum kl_rc check_identities(const struct kl_table *t, const struct kl_plan_insert *ins, struct kl_err *err) {
-    for (size_t i = 0; i < ins->n_targets; i++) {
+/* Rejects a value for a GENERATED ALWAYS column, unless the statement has OVERRIDING SYSTEM VALUE. */
+static enum kl_rc check_identities(const struct kl_table *t, PgQuery__OverridingKind overriding,
+    const struct kl_plan_insert *ins, struct kl_err *err) {
+    if (overriding == PG_QUERY__OVERRIDING_KIND__OVERRIDING_USER_VALUE) {
+        return kl_sql__unavailable(err, "INSERT ... OVERRIDING USER VALUE");
+    }
+    for (size_t i = 0; overriding != PG_QUERY__OVERRIDING_KIND__OVERRIDING_SYSTEM_VALUE && i < ins->n_targets; i++) {
         bool has_value = ins->cells == NULL;
         for (size_t r = 0; r < ins->n_rows && !has_value; r++) {
             has_value = ins->cells[r * ins->n_targets + i] != NULL;
@@ -183,8 +188,6 @@ static enum kl_rc check_identities(const struct kl_table *t, const struct kl_pla
 }
 
 enum kl_rc kl_sql__bind_insert(struct kl_binder *b, PgQuery__InsertStmt *s, struct kl_err *err) {
-    struct kl_rel_name name = kl_sql__rel_name(b, s->relation);
-    struct kl_table *t;
     struct kl_insert_owners *owners = KL_ARENA_NEW(b->eb.arena, struct kl_insert_owners);
     if (!owners) {
         return kl_sql__no_memory(err);
@@ -193,12 +196,7 @@ enum kl_rc kl_sql__bind_insert(struct kl_binder *b, PgQuery__InsertStmt *s, stru
     owners->selects = s->select_stmt && s->select_stmt->select_stmt->n_values_lists == 0;
     b->plan->kind = KL_PLAN_INSERT;
     b->plan->insert = ins;
-    KL_TRY(kl_sql__find_table(b->ctx, &name, &t, err));
-    KL_TRY(kl_sql__may_write(b, t, "insert", err));
-    if (s->override == PG_QUERY__OVERRIDING_KIND__OVERRIDING_USER_VALUE) {
-        return kl_sql__unavailable(err, "INSERT ... OVERRIDING USER VALUE");
-    }
-    KL_TRY(kl_sql__binder_scope(b, t, s->relation->alias, true, err));
+    KL_TRY(kl_sql__open_target(b, s->relation, "insert", err));
     KL_TRY(bind_targets(b, s, ins, err));
     KL_TRY(kl_sql__open_write(b, err));
     if (s->select_stmt) {
@@ -207,13 +205,37 @@ enum kl_rc kl_sql__bind_insert(struct kl_binder *b, PgQuery__InsertStmt *s, stru
         ins->n_targets = 0;
         ins->n_rows = 1;
     }
-    if (s->override != PG_QUERY__OVERRIDING_KIND__OVERRIDING_SYSTEM_VALUE) {
-        KL_TRY(check_identities(t, ins, err));
-    }
+    KL_TRY(check_identities(b->table, s->override, ins, err));
     ins->stride = ins->n_rows == 1 && !b->plain ? b->n_types : 0;
     if (s->on_conflict_clause) {
-        KL_TRY(kl_sql__bind_conflict(b, s->on_conflict_clause, &ins->conflict, err));
+        KL_TRY(kl_sql__bind_conflict(b, s, &ins->conflict, err));
     }
-    KL_TRY(kl_sql__bind_returning(b, s->returning_list, s->n_returning_list, err));
+    const struct kl_returning returning = {.list = s->returning_list, .n = s->n_returning_list, .with = s->with_clause};
+    KL_TRY(kl_sql__bind_returning(b, &returning, err));
     return kl_sql__bind_write_policies(b, err);
+}
+
+enum kl_rc kl_sql__bind_insert_action(struct kl_binder *b, struct kl_binder *values,
+    const PgQuery__MergeWhenClause *clause, struct kl_plan_insert **ret, struct kl_err *err) {
+    struct kl_insert_owners *owners = KL_ARENA_NEW(b->eb.arena, struct kl_insert_owners);
+    if (owners == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    *ret = &owners->insert;
+
+    /* The action is bound like an INSERT of one row. DEFAULT VALUES is a row without values. */
+    PgQuery__Node row = {.list = &(PgQuery__List){.n_items = clause->n_values, .items = clause->values}}, *rows = &row;
+    PgQuery__SelectStmt list = {.n_values_lists = 1, .values_lists = &rows};
+    const PgQuery__InsertStmt s = {.n_cols = clause->n_target_list,
+        .cols = clause->target_list,
+        .select_stmt = &(PgQuery__Node){.select_stmt = &list}};
+    KL_TRY(bind_targets(b, &s, *ret, err));
+    for (size_t i = 0; i < clause->n_values; i++) {
+        if (kl_pg__is_star(clause->values[i], NULL)) {
+            return kl_sql__unavailable(err, "* in the INSERT action of MERGE");
+        }
+    }
+    KL_TRY(set_width(b, &s, clause->n_values, *ret, err));
+    KL_TRY(bind_cells(values, &list, *ret, err));
+    return check_identities(b->table, clause->override, *ret, err);
 }

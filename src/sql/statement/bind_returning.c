@@ -1,26 +1,7 @@
-/* Binds the parts that INSERT, UPDATE and DELETE share: CHECK constraints, DEFAULTs and RETURNING. */
+/* Binds the parts that all writes share: CHECK constraints, DEFAULTs and RETURNING. */
 #include "sql/statement/write.h"
-
-/* Binds a nonempty RETURNING list into *write. Aggregates are rejected. */
-static enum kl_rc bind_list(
-    struct kl_binder *b, PgQuery__Node *const *list, size_t n, struct kl_plan_write *write, struct kl_err *err) {
-    struct kl_outputs o = {0};
-    for (size_t i = 0; i < n; i++) {
-        if (kl_sql__has_aggregate(list[i]->res_target->val)) {
-            return kl_fail_state_at(err, KL_E_INVALID_SQL, KL_STATE_GROUPING_ERROR,
-                kl_sql__at(b, list[i]->res_target->location), "aggregate functions are not allowed in RETURNING");
-        }
-    }
-    enum kl_rc rc = kl_sql__bind_outputs(b, list, n, &o, err);
-    if (rc == KL_E_UNSUPPORTED) {
-        kl_err_prefix(err, "RETURNING");
-    }
-    KL_TRY(rc);
-    write->returning = o.exprs;
-    write->ret_cols = o.cols;
-    write->n_returning = o.n;
-    return KL_OK;
-}
+#include "sql/bind/bind_catalog.h"
+#include "sql/bind/bind_rows.h"
 
 enum kl_rc kl_sql__open_write(struct kl_binder *b, struct kl_err *err) {
     struct kl_plan_write *write = KL_ARENA_NEW(b->eb.arena, struct kl_plan_write);
@@ -36,6 +17,63 @@ enum kl_rc kl_sql__open_write(struct kl_binder *b, struct kl_err *err) {
     return kl_sql__bind_defaults(b, write, err);
 }
 
-enum kl_rc kl_sql__bind_returning(struct kl_binder *b, PgQuery__Node *const *list, size_t n, struct kl_err *err) {
-    return n > 0 ? bind_list(b, list, n, b->plan->write, err) : KL_OK;
+/* Binds the list with `scope`, which is b or the binder of a row scope. */
+static enum kl_rc bind_list(
+    struct kl_binder *b, struct kl_binder *scope, const struct kl_returning *returning, struct kl_err *err) {
+    struct kl_outputs o = {0};
+    if (b->plan->kind == KL_PLAN_INSERT) {
+        scope->inserted_name = b->has_alias ? b->alias.ptr : b->table->name;
+    }
+    KL_TRY(kl_sql__bind_outputs(scope, returning->list, returning->n, &o, err));
+    b->plan->write->returning = o.exprs;
+    b->plan->write->ret_cols = o.cols;
+    b->plan->write->n_returning = o.n;
+    return KL_OK;
+}
+
+/* Binds a list that may have subqueries, whole rows or columns of joined tables. */
+static enum kl_rc bind_in_row_scope(struct kl_binder *b, const struct kl_returning *returning, struct kl_err *err) {
+    __attribute__((cleanup(kl_row_scope__deinit))) struct kl_row_scope row = {0};
+    KL_TRY(kl_row_scope__open(&row, b, returning->with, err));
+    KL_TRY(kl_row_scope__add_row(&row, b->has_alias ? b->alias.ptr : NULL));
+    if (returning->joined != NULL) {
+        KL_TRY(kl_row_scope__add_source(&row, returning->joined, 1));
+    }
+
+    row.stmt.target_list = returning->list;
+    row.stmt.n_target_list = returning->n;
+    KL_TRY(kl_scope__expand_row_stars(row.scope));
+    const struct kl_returning expanded = {.list = row.scope->stmt->target_list, .n = row.scope->stmt->n_target_list};
+    KL_TRY(bind_list(b, &row.scope->binder, &expanded, err));
+
+    struct kl_plan_write *write = b->plan->write;
+    struct kl_select result = {.output = write->returning, .cols = write->ret_cols, .n_output = write->n_returning};
+    KL_TRY(kl_sql__output_oid_names(&row.scope->binder, &result, err));
+    write->returning = result.output;
+    write->ret_cols = result.cols;
+    KL_TRY(kl_row_scope__convert(&row, write->returning, write->n_returning));
+    return kl_row_scope__close(&row, "RETURNING");
+}
+
+enum kl_rc kl_sql__bind_returning(struct kl_binder *b, const struct kl_returning *returning, struct kl_err *err) {
+    if (returning->n == 0) {
+        return KL_OK;
+    }
+    for (size_t i = 0; i < returning->n; i++) {
+        const PgQuery__ResTarget *target = returning->list[i]->res_target;
+        if (kl_sql__has_aggregate(target->val)) {
+            return kl_fail_state_at(err, KL_E_INVALID_SQL, KL_STATE_GROUPING_ERROR, kl_sql__at(b, target->location),
+                "aggregate functions are not allowed in RETURNING");
+        }
+    }
+
+    /* A row scope is used only if the list needs it, because it is slower to bind. */
+    if (returning->joined == NULL) {
+        enum kl_rc rc = bind_list(b, b, returning, err);
+        if (rc != KL_E_UNSUPPORTED) {
+            return rc;
+        }
+        kl_err_clear(err);
+    }
+    return bind_in_row_scope(b, returning, err);
 }

@@ -284,87 +284,23 @@ enum kl_rc kl_sql__insert_source(struct kl_binder *b, const PgQuery__InsertStmt 
 }
 
 /* ---- the source of an UPDATE or DELETE ---- */
-/* Builds a FROM item for the target table. The name is qualified with its namespace, so that a WITH item cannot shadow
- * it. */
-static PgQuery__Node *target_item(struct kl_binder *b, const PgQuery__RangeVar *v) {
-    PgQuery__Node *n = kl_pg__new_node(b->eb.arena, PG_QUERY__NODE__NODE_RANGE_VAR);
-    PgQuery__RangeVar *copy = n ? KL_ARENA_NEW(b->eb.arena, PgQuery__RangeVar) : NULL;
-    if (!copy) {
-        return NULL;
-    }
-    *copy = *v;
-    copy->schemaname = (char *)b->table->ns;
-    copy->relname = (char *)b->table->name;
-    n->range_var = copy;
-    return n;
-}
-
-/* For a multiple-column assignment from (SELECT x, y ...), builds a scalar subquery that selects only the column for
- * m. */
-static enum kl_rc subquery_column(
-    struct kl_binder *b, const PgQuery__MultiAssignRef *m, PgQuery__Node **ret, struct kl_err *err) {
-    const PgQuery__Node *from = m->source;
-    bool query = from && from->node_case == PG_QUERY__NODE__NODE_SUB_LINK && from->sub_link->subselect &&
-                 from->sub_link->subselect->node_case == PG_QUERY__NODE__NODE_SELECT_STMT;
-    const PgQuery__SelectStmt *s = query ? from->sub_link->subselect->select_stmt : NULL;
-    const PgQuery__ColumnRef *star;
-    bool plain = s && s->op <= PG_QUERY__SET_OPERATION__SETOP_NONE && s->n_values_lists == 0 &&
-                 s->n_distinct_clause == 0 && s->n_sort_clause == 0;
-    for (size_t i = 0; plain && i < s->n_target_list; i++) {
-        plain = !kl_pg__is_star(s->target_list[i]->res_target->val, &star);
-    }
-    if (!plain) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "this form of multiple-column assignment is not supported");
-    }
-    if (s->n_target_list != (size_t)m->ncolumns || m->colno < 1 || m->colno > m->ncolumns) {
-        return kl_fail(err, KL_E_INVALID_SQL, "number of columns does not match number of values");
-    }
-    PgQuery__Node *link = kl_pg__new_node(b->eb.arena, PG_QUERY__NODE__NODE_SUB_LINK),
-                  *body = kl_pg__new_node(b->eb.arena, PG_QUERY__NODE__NODE_SELECT_STMT),
-                  **list = KL_ARENA_ARRAY(b->eb.arena, PgQuery__Node *, 1);
-    PgQuery__SubLink *sub = KL_ARENA_NEW(b->eb.arena, PgQuery__SubLink);
-    PgQuery__SelectStmt *copy = KL_ARENA_NEW(b->eb.arena, PgQuery__SelectStmt);
-    if (!link || !body || !list || !sub || !copy) {
-        return kl_sql__no_memory(err);
-    }
-    *copy = *s;
-    list[0] = s->target_list[m->colno - 1];
-    copy->target_list = list;
-    copy->n_target_list = 1;
-    body->select_stmt = copy;
-    *sub = *from->sub_link;
-    sub->subselect = body;
-    sub->sub_link_type = PG_QUERY__SUB_LINK_TYPE__EXPR_SUBLINK;
-    link->sub_link = sub;
-    *ret = link;
-    return KL_OK;
-}
-
 static bool is_set_call(const PgQuery__Node *n) {
     return n->node_case == PG_QUERY__NODE__NODE_FUNC_CALL && kl_sql__list_function(n->func_call) != NULL;
 }
 
-/* Builds the select list entry for one assignment. DEFAULT becomes a NULL constant. */
+/* Builds the select list entry for one assignment. A NULL value, which stands for DEFAULT, becomes a NULL constant. */
 static enum kl_rc assigned_output(
-    struct kl_binder *b, const PgQuery__ResTarget *r, unsigned col, PgQuery__Node **ret, struct kl_err *err) {
-    const PgQuery__Node *val;
-    PgQuery__Node *out;
-    KL_TRY(kl_sql__set_value(b, r, &val, err));
-    out = (PgQuery__Node *)val;
-    if (val && val->node_case == PG_QUERY__NODE__NODE_MULTI_ASSIGN_REF) {
-        KL_TRY(subquery_column(b, val->multi_assign_ref, &out, err));
-    } else if (kl_pg__is_default(val)) {
-        PgQuery__Node *n = kl_pg__int_node(b->eb.arena, 0);
-        if (n) {
-            n->a_const->isnull = true;
-            n->a_const->val_case = PG_QUERY__A__CONST__VAL__NOT_SET;
-            n->a_const->ival = NULL;
+    struct kl_binder *b, PgQuery__Node *out, unsigned col, PgQuery__Node **ret, struct kl_err *err) {
+    if (out == NULL) {
+        out = kl_pg__int_node(b->eb.arena, 0);
+        if (out == NULL) {
+            return kl_sql__no_memory(err);
         }
-        out = n;
+        out->a_const->isnull = true;
+        out->a_const->val_case = PG_QUERY__A__CONST__VAL__NOT_SET;
+        out->a_const->ival = NULL;
     }
-    if (!out) {
-        return kl_sql__no_memory(err);
-    }
+    int location = kl_pg__leftmost(out);
 
     /* The select list would expand a * into several columns, which later assignments would receive as their values. */
     const PgQuery__ColumnRef *star;
@@ -372,7 +308,8 @@ static enum kl_rc assigned_output(
         out->node_case == PG_QUERY__NODE__NODE_A_INDIRECTION ? out->a_indirection : NULL;
     if (kl_pg__is_star(out, &star) ||
         (fields && fields->indirection[fields->n_indirection - 1]->node_case == PG_QUERY__NODE__NODE_A_STAR)) {
-        kl_fail_at(err, KL_E_UNSUPPORTED, kl_sql__at(b, r->location), "cannot assign * to column \"%s\"", r->name);
+        kl_fail_at(err, KL_E_UNSUPPORTED, kl_sql__at(b, location), "cannot assign * to column \"%s\"",
+            b->table->cols[col].name);
         kl_err_hint(err, "Name the source column instead.");
         return KL_E_UNSUPPORTED;
     }
@@ -381,26 +318,24 @@ static enum kl_rc assigned_output(
     }
 
     KL_TRY(cast_untyped(b, out, col, &out, err));
-    *ret = target_node(b, out, r->location);
+    *ret = target_node(b, out, location);
     return *ret ? KL_OK : kl_sql__no_memory(err);
 }
 
-enum kl_rc kl_sql__change_source(struct kl_binder *b, const struct kl_change_parts *parts, const uint16_t *set_cols,
-    PgQuery__SelectStmt **ret, struct kl_err *err) {
+enum kl_rc kl_sql__change_source(
+    struct kl_binder *b, const struct kl_change_parts *parts, PgQuery__SelectStmt **ret, struct kl_err *err) {
     PgQuery__SelectStmt *s = KL_ARENA_NEW(b->eb.arena, PgQuery__SelectStmt);
     PgQuery__Node **from = KL_ARENA_ARRAY(b->eb.arena, PgQuery__Node *, parts->n_from + 1),
-                  **list = KL_ARENA_ARRAY(b->eb.arena, PgQuery__Node *, parts->n_set + 1);
+                  **list = KL_ARENA_ARRAY(b->eb.arena, PgQuery__Node *, parts->set.n + 1),
+                  *target = kl_pg__new_node(b->eb.arena, PG_QUERY__NODE__NODE_RANGE_VAR);
     const PgQuery__RangeVar *v = parts->relation;
     const char *rel = v->alias ? v->alias->aliasname : b->table->name;
-    if (!s || !from || !list) {
+    if (!s || !from || !list || !target) {
         return kl_sql__no_memory(err);
     }
     pg_query__select_stmt__init(s);
-    from[0] = target_item(b, v);
-    list[0] = target_node(b, kl_pg__column_node(b->eb.arena, rel, "_seq", -1), -1);
-    if (!from[0] || !list[0]) {
-        return kl_sql__no_memory(err);
-    }
+    target->range_var = parts->relation;
+    from[0] = target;
     for (size_t i = 0; i < parts->n_from; i++) {
         if (kl_pg__has_item(parts->from[i], rel)) {
             return kl_fail_state(
@@ -408,13 +343,13 @@ enum kl_rc kl_sql__change_source(struct kl_binder *b, const struct kl_change_par
         }
         from[i + 1] = parts->from[i];
     }
-    for (size_t i = 0; i < parts->n_set; i++) {
-        KL_TRY(assigned_output(b, parts->set[i]->res_target, set_cols[i], &list[i + 1], err));
+    for (size_t i = 0; i < parts->set.n; i++) {
+        KL_TRY(assigned_output(b, parts->set.values[i], parts->set.cols[i], &list[i], err));
     }
     s->from_clause = from;
     s->n_from_clause = parts->n_from + 1;
     s->target_list = list;
-    s->n_target_list = parts->n_set + 1;
+    s->n_target_list = parts->set.n;
     s->where_clause = parts->where;
     s->with_clause = parts->with;
     s->op = PG_QUERY__SET_OPERATION__SETOP_NONE;

@@ -13,16 +13,15 @@ static enum kl_rc bind_with_select(struct kl_binder *b, struct kl_policy_use use
     return kl_sql__bind_policy_filter(b->ctx, b->plan, b->table, use, ret, err);
 }
 
-/* Binds a filter that no row passes. */
-static enum kl_rc bind_false_filter(
-    struct kl_binder *b, enum kl_policy_command command, const struct kl_policy_filter **ret, struct kl_err *err) {
-    struct kl_expr *never;
+enum kl_rc kl_sql__constant_policy_filter(struct kl_binder *b, const struct kl_table *t, unsigned command, bool passes,
+    const struct kl_policy_filter **ret, struct kl_err *err) {
+    struct kl_expr *test;
     struct kl_policy_filter *filter = KL_ARENA_NEW(&b->plan->arena, struct kl_policy_filter);
     if (filter == NULL) {
         return kl_sql__no_memory(err);
     }
-    KL_TRY(kl_expr_const(&b->eb, kl_val_bool(false), &never, err));
-    *filter = (struct kl_policy_filter){.table = b->table, .command = command, .test = never};
+    KL_TRY(kl_expr_const(&b->eb, kl_val_bool(passes), &test, err));
+    *filter = (struct kl_policy_filter){.table = t, .command = command, .test = test};
     *ret = filter;
     return KL_OK;
 }
@@ -38,7 +37,7 @@ static enum kl_rc bind_file_filter(struct kl_binder *b, const struct kl_policy_f
         kl_auth_has_privilege(&caller, b->table, KL_PRIVILEGE_SELECT, KL_WHOLE_TABLE)) {
         return kl_sql__bind_policy_filter(&ctx, b->plan, b->table, KL_POLICY_USE_READ, ret, err);
     }
-    return bind_false_filter(b, KL_POLICY_SELECT, ret, err);
+    return kl_sql__constant_policy_filter(b, b->table, KL_POLICY_SELECT, false, ret, err);
 }
 
 static enum kl_rc check_columns(
@@ -81,7 +80,7 @@ static enum kl_rc bind_key_filter(struct kl_binder *b, struct kl_err *err) {
             continue;
         }
         if (!kl_auth_has_privilege(b->ctx->session, b->table, KL_PRIVILEGE_INSERT, col)) {
-            return bind_false_filter(b, KL_POLICY_INSERT, filter, err);
+            return kl_sql__constant_policy_filter(b, b->table, KL_POLICY_INSERT, false, filter, err);
         }
         assigns_key = true;
     }
@@ -92,8 +91,7 @@ static enum kl_rc bind_key_filter(struct kl_binder *b, struct kl_err *err) {
 enum kl_rc kl_sql__bind_write_policies(struct kl_binder *b, struct kl_err *err) {
     struct kl_plan *p = b->plan;
     const struct kl_plan_conflict *conflict = p->kind == KL_PLAN_INSERT ? p->insert->conflict : NULL;
-    bool reads =
-        b->reads_columns || (p->kind == KL_PLAN_INSERT ? conflict != NULL && !conflict->any : p->write->query != NULL);
+    bool reads = b->reads_columns || (conflict != NULL && !conflict->any);
     KL_TRY(check_privileges(b, reads, err));
     if (p->kind != KL_PLAN_DELETE && b->table->has_files) {
         KL_TRY(bind_file_filter(b, &p->write->file_policy_filter, err));

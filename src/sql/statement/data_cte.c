@@ -22,7 +22,7 @@ struct kl_with_list {
     uint64_t writes, is_recursive;
 };
 
-/* The fields that SELECT, INSERT, UPDATE and DELETE have in common. `with` is NULL for any other statement. */
+/* The fields that SELECT and the writes have in common. `with` is NULL for any other statement. */
 struct clauses {
     PgQuery__WithClause **with;
     const PgQuery__RangeVar *target; /* NULL for SELECT */
@@ -42,6 +42,8 @@ static struct clauses clauses_of(PgQuery__Node *n) {
         return OF(n->update_stmt);
     case PG_QUERY__NODE__NODE_DELETE_STMT:
         return OF(n->delete_stmt);
+    case PG_QUERY__NODE__NODE_MERGE_STMT:
+        return (struct clauses){.with = &n->merge_stmt->with_clause, .target = n->merge_stmt->relation};
     default:
         return (struct clauses){0};
     }
@@ -92,7 +94,7 @@ static enum kl_rc find_references(
     struct kl_with_list *list, const PgQuery__WithClause *with, size_t i, PgQuery__Node *query, struct kl_err *err) {
     const PgQuery__RangeVar *target = clauses_of(query).target;
     unsigned counts[MAX_ITEMS] = {0};
-    if (clauses_of(query).with == NULL) {
+    if (clauses_of(query).with == NULL || (i < list->n && query->node_case == PG_QUERY__NODE__NODE_MERGE_STMT)) {
         return kl_sql__unavailable(err, "this statement in WITH");
     }
     kl_pg__count_with_names(&query->base, with, counts);

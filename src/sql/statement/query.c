@@ -51,11 +51,3 @@ enum kl_rc kl_sql__new_select(const struct kl_sql_ctx *ctx, const struct kl_quer
     *ret = plan;
     return KL_OK;
 }
-
-enum kl_rc kl_sql__bind_subplan(struct kl_binder *b, PgQuery__SelectStmt *s, struct kl_plan **ret, struct kl_err *err) {
-    struct kl_query_input in = *b->in;
-    in.unordered = true;
-    in.declared = true;
-    in.target = b->table; /* the table of the UPDATE or DELETE, which volatile functions must not read */
-    return kl_sql__new_select(b->ctx, &in, s, ret, err);
-}

@@ -121,6 +121,8 @@ static enum kl_rc bind_node(const struct kl_sql_ctx *ctx, const struct kl_query_
         return kl_sql__bind_update(&b, n->update_stmt, err);
     case PG_QUERY__NODE__NODE_DELETE_STMT:
         return kl_sql__bind_delete(&b, n->delete_stmt, err);
+    case PG_QUERY__NODE__NODE_MERGE_STMT:
+        return kl_sql__bind_merge(&b, n->merge_stmt, err);
     case PG_QUERY__NODE__NODE_TRUNCATE_STMT:
         KL_TRY(kl_sql__bind_truncate(&b, n->truncate_stmt, err));
         return kl_sql__check_case(
@@ -181,6 +183,10 @@ static enum kl_rc bind_for_each_user(const struct kl_sql_ctx *ctx, const struct 
     one_user.users = KL_USERS_OWN;
     KL_TRY(kl_sql__remove_user_column(&one_user, in, tree, plan, &owners, err));
     KL_TRY(kl_sql__bind_statement(&one_user, in, tree->stmts[0]->stmt, plan, err));
+
+    if (kl_write_has_subqueries(plan)) {
+        return kl_sql__unavailable(err, "a subquery in RETURNING or DO UPDATE of a write over all users");
+    }
 
     /* The triggers are compiled again, because they may call only the functions that a user may call. */
     struct kl_session user = *ctx->session;

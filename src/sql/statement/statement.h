@@ -1,5 +1,5 @@
-/* Binds the statements that PostgreSQL's parser reads: SELECT, INSERT, UPDATE, DELETE and TRUNCATE. The functions may
- * be called on any thread. */
+/* Binds the statements that PostgreSQL's parser reads: SELECT, INSERT, UPDATE, DELETE, MERGE and TRUNCATE. The
+ * functions may be called on any thread. */
 #ifndef KL_SQL_STATEMENT_STATEMENT_H
 #define KL_SQL_STATEMENT_STATEMENT_H
 

@@ -3,8 +3,8 @@
 #ifndef KL_SQL_STATEMENT_WRITE_H
 #define KL_SQL_STATEMENT_WRITE_H
 
-#include "sql/bind/binder.h"
 #include "sql/statement/statement.h"
+#include "sql/statement/write_scope.h"
 
 /* ---- Statements ---- */
 /* Binds an INSERT into b->plan. */
@@ -13,6 +13,13 @@ enum kl_rc kl_sql__bind_insert(struct kl_binder *b, PgQuery__InsertStmt *s, stru
 enum kl_rc kl_sql__bind_update(struct kl_binder *b, PgQuery__UpdateStmt *s, struct kl_err *err);
 /* Binds a DELETE into b->plan. */
 enum kl_rc kl_sql__bind_delete(struct kl_binder *b, PgQuery__DeleteStmt *s, struct kl_err *err);
+/* Binds a MERGE into b->plan. */
+enum kl_rc kl_sql__bind_merge(struct kl_binder *b, PgQuery__MergeStmt *s, struct kl_err *err);
+/* Binds the INSERT action of a MERGE. `values` is the binder of its row scope. */
+enum kl_rc kl_sql__bind_insert_action(struct kl_binder *b, struct kl_binder *values,
+    const PgQuery__MergeWhenClause *clause, struct kl_plan_insert **ret, struct kl_err *err);
+/* Resolves the target table, checks that the caller may write to it, and brings its columns into scope. */
+enum kl_rc kl_sql__open_target(struct kl_binder *b, const PgQuery__RangeVar *v, const char *verb, struct kl_err *err);
 /* Binds a TRUNCATE of one table into b->plan, as a DELETE plan with `truncate` set. */
 enum kl_rc kl_sql__bind_truncate(struct kl_binder *b, const PgQuery__TruncateStmt *s, struct kl_err *err);
 /* Binds a SELECT into an existing plan, whose kind becomes KL_PLAN_SELECT. */
@@ -21,9 +28,6 @@ enum kl_rc kl_sql__plan_select(const struct kl_sql_ctx *ctx, const struct kl_que
 /* Binds a SELECT into a new plan. On success, the caller owns a reference to *ret. */
 enum kl_rc kl_sql__new_select(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__SelectStmt *s,
     struct kl_plan **ret, struct kl_err *err);
-/* Binds a SELECT inside a write statement into a new plan that uses the same parameter values. Its rows may come in any
- * order unless it has ORDER BY. On success, the caller owns a reference to *ret. */
-enum kl_rc kl_sql__bind_subplan(struct kl_binder *b, PgQuery__SelectStmt *s, struct kl_plan **ret, struct kl_err *err);
 /* Binds the SELECT of a subscription into an existing plan, whose kind becomes KL_PLAN_SUBSCRIBE. */
 enum kl_rc kl_sql__bind_live(const struct kl_sql_ctx *ctx, const struct kl_query_input *in, PgQuery__SelectStmt *s,
     struct kl_plan *plan, struct kl_err *err);
@@ -48,29 +52,44 @@ enum kl_rc kl_sql__open_write(struct kl_binder *b, struct kl_err *err);
 /* Binds the policy filters of a write. Must be called after all clauses are bound, when it is known whether the
  * statement reads its table (bind_write_policies.c). */
 enum kl_rc kl_sql__bind_write_policies(struct kl_binder *b, struct kl_err *err);
-/* Binds a RETURNING list into plan->write. Does nothing if n is 0. */
-enum kl_rc kl_sql__bind_returning(struct kl_binder *b, PgQuery__Node *const *list, size_t n, struct kl_err *err);
+/* Creates a policy filter of t that all rows pass, or none, in the arena of b. */
+enum kl_rc kl_sql__constant_policy_filter(struct kl_binder *b, const struct kl_table *t, unsigned command, bool passes,
+    const struct kl_policy_filter **ret, struct kl_err *err);
+struct kl_returning {
+    PgQuery__Node **list;
+    size_t n;
+    PgQuery__WithClause *with;
+    struct kl_write_source *joined; /* the open source query if the statement has FROM or USING; otherwise NULL */
+};
+/* Binds a RETURNING list into plan->write. Does nothing if it is empty. */
+enum kl_rc kl_sql__bind_returning(struct kl_binder *b, const struct kl_returning *returning, struct kl_err *err);
 /* Binds the ON CONFLICT clause of an INSERT: its target key, and any DO UPDATE assignments and condition. */
 enum kl_rc kl_sql__bind_conflict(
-    struct kl_binder *b, const PgQuery__OnConflictClause *o, struct kl_plan_conflict **ret, struct kl_err *err);
-/* Resolves the targets of a SET list to column indexes. Rejects system columns and columns that are assigned twice. */
-enum kl_rc kl_sql__bind_set_cols(
-    struct kl_binder *b, PgQuery__Node *const *list, size_t n, uint16_t **ret, struct kl_err *err);
-/* Sets *ret to the expression that one SET item assigns. For (a, b) = (1, 2), that is the matching element of the row.
- * For (a, b) = (SELECT ..), it is the unchanged multiple-assignment node. */
-enum kl_rc kl_sql__set_value(
-    struct kl_binder *b, const PgQuery__ResTarget *r, const PgQuery__Node **ret, struct kl_err *err);
-/* Binds the values of a SET list as native expressions. The entry for DEFAULT is NULL. */
+    struct kl_binder *b, const PgQuery__InsertStmt *s, struct kl_plan_conflict **ret, struct kl_err *err);
+
+/* ---- bind_set.c ---- */
+/* A SET list in which each item assigns a whole column. */
+struct kl_set_list {
+    /* the value of each item, or NULL for DEFAULT; a multiple-assignment node for (a, b) = (SELECT ..) */
+    PgQuery__Node **values;
+    uint16_t *cols;
+    size_t n;
+};
+/* Resolves the targets of a SET list. Assignments to parts of a column become one expression for its new value.
+ * Rejects system columns, generated values, and columns that are assigned twice. */
+enum kl_rc kl_sql__resolve_set(
+    struct kl_binder *b, PgQuery__Node *const *list, size_t n, struct kl_set_list *ret, struct kl_err *err);
+/* Binds the values of a SET list. The entry for DEFAULT is NULL. */
 enum kl_rc kl_sql__bind_set_exprs(
-    struct kl_binder *b, PgQuery__Node *const *list, size_t n, const struct kl_expr ***ret, struct kl_err *err);
+    struct kl_binder *b, const struct kl_set_list *set, const struct kl_expr ***ret, struct kl_err *err);
 
 /* ---- bind_source.c ---- */
 /* The clauses that UPDATE and DELETE have in common. */
 struct kl_change_parts {
-    const char *verb; /* "UPDATE" or "DELETE", for error messages */
-    const PgQuery__RangeVar *relation;
-    PgQuery__Node **set, **from;
-    size_t n_set, n_from;
+    PgQuery__RangeVar *relation;
+    struct kl_set_list set;
+    PgQuery__Node **from;
+    size_t n_from;
     PgQuery__Node *where;
     PgQuery__WithClause *with;
     PgQuery__Node **returning;
@@ -81,16 +100,9 @@ struct kl_change_parts {
 enum kl_rc kl_sql__insert_source(struct kl_binder *b, const PgQuery__InsertStmt *s, const struct kl_plan_insert *ins,
     PgQuery__SelectStmt **ret, size_t *ret_width, struct kl_err *err);
 /* Builds the query that finds the rows of an UPDATE or DELETE and computes their new values:
- *   SELECT target._seq, assignments FROM target, other tables WHERE ... */
-enum kl_rc kl_sql__change_source(struct kl_binder *b, const struct kl_change_parts *parts, const uint16_t *set_cols,
-    PgQuery__SelectStmt **ret, struct kl_err *err);
-
-/* ---- bind_joined_returning.c ---- */
-/* Appends to the select list of the source query `s` what RETURNING needs from the tables of FROM or USING. */
-enum kl_rc kl_sql__select_joined_columns(
-    struct kl_binder *b, const struct kl_change_parts *parts, PgQuery__SelectStmt *s, struct kl_err *err);
-/* Works like kl_sql__bind_returning, after that query has been bound. */
-enum kl_rc kl_sql__bind_joined_returning(struct kl_binder *b, const struct kl_change_parts *parts, struct kl_err *err);
+ *   SELECT assignments FROM target, other tables WHERE ... */
+enum kl_rc kl_sql__change_source(
+    struct kl_binder *b, const struct kl_change_parts *parts, PgQuery__SelectStmt **ret, struct kl_err *err);
 
 /* ---- vector_search.c: SELECT .. FROM vector_search(..) ---- */
 /* Returns true if the only FROM item of s is a call of vector_search(). */

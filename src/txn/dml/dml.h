@@ -57,7 +57,9 @@ enum kl__keys_time {
     KL__KEYS_NO_ACTIONS,  /* check later, and run no referential actions; used to restore rows */
 };
 
-/* An INSERT, UPDATE or DELETE, as a command for a writer. */
+struct kl__dml;
+
+/* An INSERT, UPDATE, DELETE or MERGE, as a command for a writer. */
 struct kl__write {
     struct kl__cmd cmd;
     struct kl__context *ctx;
@@ -66,6 +68,8 @@ struct kl__write {
     /* If set, an INSERT calls it to receive its input rows one at a time, so that the functions of its query see the
  * earlier rows. `input_rows` is then empty. */
     enum kl_rc (*stream_input)(struct kl__write *x, struct kl_sink *to, struct kl_err *err);
+    /* Calls `write` while d->ev can evaluate the plan's subqueries. Required if kl_write_has_subqueries is true. */
+    enum kl_rc (*with_subqueries)(struct kl__dml *d, enum kl_rc (*write)(struct kl__dml *d));
     struct kl__rows *returning; /* result rows of RETURNING, created if the statement has that clause; owned */
     /* Rows with this _seq or higher were written by the current statement, which must not see them. 0 if there are no
      * such rows. */
@@ -231,11 +235,18 @@ void kl__max_key_raise(struct kl__max_key *c, struct kl_slice key);
  * kl__max_key_raise. */
 void kl__max_key_forget(struct kl__shard *s, struct kl_slice partition);
 
-/* ---- dml_insert.c, dml_update.c ---- */
+/* ---- dml_insert.c, dml_update.c, dml_merge.c ---- */
 /* Executes an INSERT, including its ON CONFLICT clause. */
 enum kl_rc kl__dml_insert(struct kl__dml *d);
 /* Executes an UPDATE or a DELETE. */
 enum kl_rc kl__dml_update_delete(struct kl__dml *d);
+/* Executes a MERGE. */
+enum kl_rc kl__dml_merge(struct kl__dml *d);
+/* Applies the plan's UPDATE or DELETE, with its triggers, to the stored row with these bytes and _seq. `row` is scratch
+ * space for 2 * (n_cols + 1) values. */
+enum kl_rc kl__dml_change_row(struct kl__dml *d, struct kl_slice bytes, int64_t seq, struct kl_val *row);
+/* Inserts the one row of the plan's VALUES list, regardless of the statement's input rows. */
+enum kl_rc kl__dml_insert_row(struct kl__dml *d);
 /* Deletes the row with the given bytes and _seq. `row` is scratch space for its n_cols + 1 values. */
 enum kl_rc kl__dml_delete(struct kl__dml *d, struct kl_slice bytes, int64_t seq, struct kl_val *row);
 

@@ -28,6 +28,15 @@ struct inserting {
     int64_t deadline_ns; /* expiry time of new STREAM rows */
 };
 
+/* Evaluates RETURNING for the current row. Its outer parameter implements the tests of xmax. */
+static enum kl_rc return_row(const struct inserting *in, bool is_updated) {
+    const struct kl_val updated = kl_val_bool(is_updated), *previous = in->dml->ev.outer_params;
+    in->dml->ev.outer_params = &updated;
+    enum kl_rc rc = kl__dml_return(in->dml, in->vals);
+    in->dml->ev.outer_params = previous;
+    return rc;
+}
+
 /* ---- primary keys ---- */
 
 static bool is_generated(const struct kl_column *c) {
@@ -149,7 +158,7 @@ static enum kl_rc update_on_conflict(struct inserting *in, int64_t old_seq) {
     if (chosen && changed) {
         KL_TRY(kl__dml_replace(d, bytes, &view, in->wide, in->vals));
         KL_TRY(kl__triggers_queue_row(d, in->wide, in->vals));
-        return kl__dml_return(d, in->vals);
+        return return_row(in, true);
     }
     KL_TRY(kl__dml_keep_row(d, &view.head));
     if (!chosen) {
@@ -159,7 +168,7 @@ static enum kl_rc update_on_conflict(struct inserting *in, int64_t old_seq) {
     d->cmd->unchanged++;
     KL_TRY(kl__triggers_queue_row(d, in->wide, in->vals));
     KL_TRY(kl_policy_filter_check(d->cmd->bound->plan->write->update_policy_filter, false, &ev, d->err));
-    return kl__dml_return(d, in->vals);
+    return return_row(in, true);
 }
 
 /* ---- one row ---- */
@@ -214,7 +223,7 @@ static enum kl_rc insert_stream_row(struct inserting *in) {
     in->stream[in->n_stream++] = (struct kl__stream_row){seq, in->deadline_ns, bytes, key, author};
     in->vals[d->table->n_cols] = kl_val_i64(seq);
     d->cmd->affected++;
-    return kl__dml_return(d, in->vals);
+    return return_row(in, false);
 }
 
 /* Inserts the current row into a stored table, or handles its conflict with an existing row. */
@@ -249,7 +258,7 @@ static enum kl_rc insert_stored_row(struct inserting *in) {
     KL_TRY(kl__dml_record_change(d, KL_CHANGE_INSERT, seq, 0, kl_buf_view(&d->writer->row), KL_SLICE_NONE));
     KL_TRY(kl__triggers_queue_row(d, NULL, in->vals));
     d->cmd->affected++;
-    return kl__dml_return(d, in->vals);
+    return return_row(in, false);
 }
 
 /* Fires the triggers for row r, and checks and inserts it unless they skip it. */
@@ -394,6 +403,24 @@ static enum kl_rc insert_streamed_row(struct kl_sink *s, const struct kl_val *va
 
 static void end_input(struct kl_sink *s, uint64_t row_count) {
     KL_ASSERT(row_count == KL_CONTAINER_OF(s, struct streamed_input, sink)->n);
+}
+
+enum kl_rc kl__dml_insert_row(struct kl__dml *d) {
+    struct kl_key key;
+    struct inserting in = {.dml = d,
+        .plan = d->cmd->bound->plan->insert,
+        .vals = KL_ARENA_ARRAY(&d->writer->scratch, struct kl_val, d->table->n_cols + 1),
+        .key = &key};
+    if (in.vals == NULL) {
+        return kl_fail_memory_limit(d->err);
+    }
+    KL_TRY(kl_sql_insert_row(d->cmd->bound, 0, &d->ev, in.vals, d->err));
+
+    /* The cached bound is looked up for each row, because the statement's other writes can discard it. */
+    d->max_key = max_key_of(d, 1);
+    enum kl_rc rc = insert_row(&in, 0);
+    d->max_key = NULL;
+    return rc;
 }
 
 enum kl_rc kl__dml_insert(struct kl__dml *d) {

@@ -1,4 +1,4 @@
-/* Runs one INSERT, UPDATE or DELETE: checks that its plan is still valid, and sets up its policies and foreign keys. */
+/* Runs one write of rows: checks that its plan is still valid, and sets up its policies and foreign keys. */
 #include "sql/expr/node.h"
 #include "storage/history/history.h"
 #include "storage/quota/quota.h"
@@ -52,13 +52,20 @@ static bool subqueries_are_current(const struct kl_plan *plan, const struct kl_c
     return true;
 }
 
+static enum kl_rc write_by_kind(struct kl__dml *d) {
+    switch (d->cmd->bound->plan->kind) {
+    case KL_PLAN_INSERT:
+        return kl__dml_insert(d);
+    case KL_PLAN_MERGE:
+        return kl__dml_merge(d);
+    default:
+        return kl__dml_update_delete(d);
+    }
+}
+
 static enum kl_rc write_rows(struct kl__dml *d) {
     KL_TRY(kl__triggers_begin(d));
-    if (d->cmd->bound->plan->kind == KL_PLAN_INSERT) {
-        KL_TRY(kl__dml_insert(d));
-    } else {
-        KL_TRY(kl__dml_update_delete(d));
-    }
+    KL_TRY(kl_write_has_subqueries(d->cmd->bound->plan) ? d->cmd->with_subqueries(d, write_by_kind) : write_by_kind(d));
     return kl__triggers_queue_statement(d);
 }
 
@@ -104,8 +111,8 @@ static enum kl_rc write_with_policies(struct kl__dml *d) {
     } else {
         is_single_row = p->access.pk != NULL;
     }
-    bool checks_updates =
-        p->write->update_policy_filter != NULL || (p->kind == KL_PLAN_UPDATE && p->write->insert_policy_filter != NULL);
+    bool checks_updates = p->kind == KL_PLAN_MERGE || p->write->update_policy_filter != NULL ||
+                          (p->kind == KL_PLAN_UPDATE && p->write->insert_policy_filter != NULL);
     enum kl_rc rc = checks_updates && !is_single_row ? kl_subqueries_read(&d->ev, d->table, d->err) : KL_OK;
     rc = rc == KL_OK ? write_rows(d) : rc;
     kl_policy_state_deinit(&g);
@@ -203,8 +210,8 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     x->affected = x->unchanged = 0;
     x->earlier_nested_writes = x->ctx->routines != NULL ? x->ctx->routines->n_writes : 0;
     w->engine->stats.writes++;
-    bool has_policy = plan->policy_filter != NULL || plan->write->insert_policy_filter != NULL ||
-                      plan->write->file_policy_filter != NULL;
+    bool has_policy = plan->kind == KL_PLAN_MERGE || plan->policy_filter != NULL ||
+                      plan->write->insert_policy_filter != NULL || plan->write->file_policy_filter != NULL;
     KL_ASSERT(has_policy || !kl_auth_policies_restrict(x->ctx->session, t, policy_command(plan)));
     kl__keys_begin(&d);
     enum kl_rc rc = kl__keys_end(&d, has_policy ? write_with_policies(&d) : write_rows(&d));

@@ -461,6 +461,15 @@ static enum kl_rc delete_with_triggers(struct kl__dml *d, const struct match *x,
     return return_deleted(d, &one, row);
 }
 
+enum kl_rc kl__dml_change_row(struct kl__dml *d, struct kl_slice bytes, int64_t seq, struct kl_val *row) {
+    const struct match x = {.seq = seq, .bytes = bytes};
+    d->ev.row = row;
+    if (d->cmd->bound->plan->kind == KL_PLAN_UPDATE) {
+        return update_one(d, &x, row, row + d->table->n_cols + 1);
+    }
+    return delete_with_triggers(d, &x, row);
+}
+
 /* Returns true if the statement deletes all rows of a STREAM partition, and nothing requires the individual rows. */
 static bool clears_stream(struct kl__dml *d) {
     const struct kl_plan *p = d->cmd->bound->plan;

@@ -103,6 +103,11 @@ const PROBES: Record<string, Probe[]> = {
     sql('INSERT', "INSERT INTO app.posts (id, secret) SELECT snowflake_id(), 'copy' FROM app.posts LIMIT 1"),
     sql('UPDATE', "UPDATE app.archive SET secret = secret || '!' WHERE TRUE RETURNING secret"),
     sql('UPDATE', `UPDATE app.posts SET secret = 'x' WHERE secret = ${GUESS}`),
+    sql('UPDATE', 'UPDATE app.archive SET id = id WHERE TRUE RETURNING (SELECT max(secret) FROM app.posts)'),
+    sql(
+      'MERGE',
+      'MERGE INTO app.archive a USING app.notes n ON a.id = n.id WHEN MATCHED THEN UPDATE SET secret = n.secret',
+    ),
     sql('DELETE', 'DELETE FROM app.posts WHERE TRUE RETURNING secret'),
     sql('DELETE', 'TRUNCATE app.notes CASCADE'),
     sql('SELECT', "SELECT pg_notify('jobs', 'x')"),

@@ -113,6 +113,17 @@ const PATHS: Record<string, Path> = {
     write: (w) =>
       w.user.sql(`INSERT INTO app.t (id, v) VALUES (${w.id}, '${NEW}') ON CONFLICT (id) DO UPDATE SET v = excluded.v`),
   },
+  MERGE: {
+    covers: ['MERGE'],
+    write(w) {
+      const action = {
+        insert: `NOT MATCHED THEN INSERT (id, v) VALUES (2, '${NEW}')`,
+        update: `MATCHED THEN UPDATE SET v = '${NEW}'`,
+        delete: 'MATCHED THEN DELETE',
+      }[w.operation];
+      return w.user.sql(`MERGE INTO app.t USING (SELECT ${w.id} AS k) s ON id = k WHEN ${action}`);
+    },
+  },
   TRUNCATE: { operations: ['delete'], write: (w) => w.user.sql('TRUNCATE app.t') },
   'EXECUTE AS USER': { write: (w) => backend.sql(`EXECUTE AS USER '${w.name}' (${w.sql})`) },
   'EXECUTE AS ALL USERS': {

@@ -68,6 +68,7 @@ test('rows, command tags and SQLSTATEs match PostgreSQL', { skip: Postgres.missi
     'row_functions.sql',
     'routine_features.sql',
     'overloads.sql',
+    'writes.sql',
     'migration_statements.sql',
   ]
     .map((name) => readFileSync(new URL(name, import.meta.url), 'utf8'))

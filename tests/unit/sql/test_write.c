@@ -348,7 +348,8 @@ static void returning(void **state) {
     REJECTED("DELETE FROM app.kv WHERE k = 'b' RETURNING nope", KL_E_EXEC, "column \"nope\" does not exist");
     REJECTED("INSERT INTO app.kv VALUES ('q') RETURNING count(*)", KL_E_INVALID_SQL,
         "aggregate functions are not allowed in RETURNING");
-    REJECTED("INSERT INTO app.kv VALUES ('q') RETURNING (SELECT 1)", KL_E_UNSUPPORTED, "RETURNING");
+    REJECTED(
+        "INSERT INTO app.kv VALUES ('q') RETURNING (SELECT v FROM app.kv FOR UPDATE)", KL_E_UNSUPPORTED, "RETURNING");
     REJECTED(
         "INSERT INTO app.kv VALUES ('q') RETURNING src.id", KL_E_EXEC, "missing FROM-clause entry for table \"src\"");
     REJECTED("INSERT INTO app.kv DEFAULT VALUES RETURNING k", KL_E_CONSTRAINT, "column 'k' cannot be NULL (row 1)");
@@ -397,8 +398,8 @@ static void conflicts(void **state) {
         "column excluded.nope does not exist");
     REJECTED("INSERT INTO app.kv (k) VALUES ('a') ON CONFLICT DO UPDATE SET v = 1", KL_E_INVALID_SQL,
         "requires inference specification or constraint name");
-    REJECTED("INSERT INTO app.kv (k) VALUES ('a') ON CONFLICT (k) DO UPDATE SET v = (SELECT 1)", KL_E_UNSUPPORTED,
-        "ON CONFLICT DO UPDATE");
+    REJECTED("INSERT INTO app.kv (k) VALUES ('a') ON CONFLICT (k) DO UPDATE SET v = (SELECT v FROM app.kv FOR UPDATE)",
+        KL_E_UNSUPPORTED, "ON CONFLICT DO UPDATE");
     REJECTED("INSERT INTO app.kv (k) VALUES ('a') ON CONFLICT (k) DO UPDATE SET (v, note) = (1)", KL_E_INVALID_SQL,
         "must be a sub-SELECT or ROW()");
     REJECTED("INSERT INTO app.kv (k) VALUES (excluded.k) ON CONFLICT DO NOTHING", KL_E_INVALID_SQL,

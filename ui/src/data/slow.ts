@@ -40,7 +40,7 @@ export function slowest(runs: readonly Pick<SlowRun, 'ms' | 'sql'>[]): SlowState
   return [...found.values()].sort((a, b) => b.maxMs - a.maxMs);
 }
 
-export const hasPlan = (sql: string) => /^\s*(select|with|values|insert|update|delete)\b/i.test(sql);
+export const hasPlan = (sql: string) => /^\s*(select|with|values|insert|update|delete|merge)\b/i.test(sql);
 
 /**
  * Opens a logged statement in the SQL editor, with EXPLAIN if it has a plan. The log replaces each literal with `?`, so

@@ -127,7 +127,7 @@ export const limitOffset = ({ sql, words }: Statement) =>
 
 export const changesCatalog = (statement: Statement) => /^(CREATE|ALTER|DROP)$/.test(verb(statement));
 
-export const changesRows = (statement: Statement) => /^(UPDATE|DELETE)$/.test(verb(statement));
+export const changesRows = (statement: Statement) => /^(UPDATE|DELETE|MERGE)$/.test(verb(statement));
 
 /** Returns true if the statement modifies or removes existing rows or objects. */
 export const isDestructive = (statement: Statement) =>
