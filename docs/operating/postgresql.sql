@@ -14,7 +14,7 @@ WITH relation AS (
         SELECT FROM pg_constraint k WHERE k.conrelid = a.attrelid AND k.contype IN ('p', 'f') AND a.attnum = ANY (k.conkey)
       ) THEN 'BIGINT'
       WHEN a.attndims > 1 THEN 'JSON'
-      WHEN e.typnamespace <> 'pg_catalog'::regnamespace OR e.typcategory IN ('I', 'G', 'T', 'V', 'R')
+      WHEN e.typnamespace <> 'pg_catalog'::regnamespace OR e.typcategory IN ('I', 'G', 'V', 'R')
         OR e.typname IN ('money', 'xml', 'tsvector') THEN CASE WHEN t.typcategory = 'A' THEN 'TEXT[]' ELSE 'TEXT' END
       ELSE format_type(a.atttypid, a.atttypmod)
     END || CASE WHEN a.attnotnull THEN ' NOT NULL' ELSE '' END ||

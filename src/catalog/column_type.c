@@ -46,6 +46,9 @@ bool kl_catalog__type_valid(struct kl_type t) {
     if (kl_type_repr(t.id) == KL_REPR_NONE || t.id == KL_T_RECORD || t.precision != 0 || t.scale != 0) {
         return false;
     }
+    if (t.id == KL_T_INTERVAL) {
+        return kl_interval_modifier_is_valid(t.modifier);
+    }
     return t.id == KL_T_EMBEDDING ? t.dim >= 1 && t.dim <= 8192 : t.modifier <= modifier_max(t);
 }
 
@@ -69,7 +72,9 @@ void kl_column_type_text(struct kl_type t, struct kl_buf *out) {
         kl_buf_puts(out, "JSONB");
     } else {
         kl_type_sql_name(t, out);
-        if (kl_type_is_temporal(t.id) && t.modifier > 0) {
+        if (t.id == KL_T_INTERVAL) {
+            kl_interval_modifier_text(t.modifier, true, out);
+        } else if (kl_type_is_temporal(t.id) && t.modifier > 0) {
             kl_buf_printf(out, "(%u)", kl_type_seconds_digits(t));
         }
     }

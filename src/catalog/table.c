@@ -264,7 +264,7 @@ static struct kl_type declarable(struct kl_type t) {
 /* Returns the column type for a query's arrays, which is TEXT if no array column can hold them. */
 static struct kl_type fit_array(struct kl_type array) {
     struct kl_type t = kl_type_scalar(array);
-    if (kl_array_is_catalog_vector(array) || t.id == KL_T_INTERVAL || kl_type_is_vector(t.id)) {
+    if (kl_array_is_catalog_vector(array) || kl_type_is_vector(t.id)) {
         return KL_TYPE(TEXT);
     }
     t = t.id == KL_T_DECIMAL ? KL_TYPE(DECIMAL) : declarable(t); /* Decimals keep their scales. */
@@ -296,7 +296,7 @@ enum kl_rc kl_table_fit_type(struct kl_type *t, bool stored, struct kl_slice col
         *t = KL_TYPE_NUMERIC;
     } else if (t->id == KL_T_DECIMAL) {
         t->modifier = kl_decimal_modifier(t->precision, t->scale);
-    } else if ((t->id == KL_T_EMBEDDING && t->dim == 0) || (t->id == KL_T_INTERVAL && stored)) {
+    } else if (t->id == KL_T_EMBEDDING && t->dim == 0) {
         struct kl_buf text = {0};
         kl_type_sql_name(*t, &text);
         enum kl_rc rc =

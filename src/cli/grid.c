@@ -70,7 +70,7 @@ static void put_cell(struct grid *g, const json_t *value, struct column *column,
 }
 
 static bool is_exact(enum kl_type_id type) {
-    return type == KL_T_INTERVAL || (kl_type_ops(type)->is_key && type != KL_T_TEXT && type != KL_T_BYTES);
+    return kl_type_ops(type)->is_key && type != KL_T_TEXT && type != KL_T_BYTES;
 }
 
 /* Formats all column names and cells, and computes the natural width of each column. */

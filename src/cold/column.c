@@ -12,6 +12,7 @@
  * The input may be corrupt despite its checksum, so every length is checked against the available bytes.
  * Specification: https://github.com/apache/parquet-format/blob/master/Encodings.md */
 #include "cold/internal.h"
+#include "types/conform.h"
 
 #include <endian.h>
 
@@ -52,6 +53,7 @@ unsigned kl_cold__physical(struct kl_type t) {
         return t.precision <= 18 ? INT64 : FIXED_LEN_BYTE_ARRAY;
     case KL_REPR_UUID:
         return FIXED_LEN_BYTE_ARRAY;
+    case KL_REPR_INTERVAL:
     case KL_REPR_TEXT:
     case KL_REPR_BYTES:
         return BYTE_ARRAY;
@@ -220,6 +222,7 @@ static struct kl_val value_at(struct kl_type t, const struct values *v, size_t i
     case KL_REPR_TEXT:
     case KL_REPR_BYTES:
         return kl_val_str(t.id, kl_slice(v->bytes + v->numbers[i], (size_t)(v->numbers[i + 1] - v->numbers[i])));
+    case KL_REPR_INTERVAL: /* read_page parses its text */
     case KL_REPR_NONE:
         break;
     }
@@ -315,9 +318,10 @@ static bool read_page(
     }
     for (size_t i = 0; i < rows; i++) {
         bool has_value = levels[i] != 0 && v.n - at >= each;
-        if (has_value && kl_type_has_any_scale(c->type)) {
+        if (has_value && kl_type_is_archived_as_text(c->type)) {
             const struct kl_val text = value_at(KL_TYPE(TEXT), &v, at);
-            if (kl_val_parse(c->type, kl_val_slice(&text), arena, &c->vals[first + i], NULL) != KL_OK) {
+            if (kl_val_parse(kl_type_unmodified(c->type), kl_val_slice(&text), arena, &c->vals[first + i], NULL) !=
+                KL_OK) {
                 return false;
             }
         } else {

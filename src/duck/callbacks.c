@@ -90,7 +90,7 @@ static duckdb_state register_callback(struct kl_duck *d, struct kl_type result) 
 duckdb_state kl_duck__register_callbacks(struct kl_duck *d) {
     duckdb_state state = DuckDBSuccess;
     for (uint8_t id = 0; id < (uint8_t)KL_T_LIMIT; id++) {
-        if (kl_type_repr(id) == KL_REPR_NONE || id == KL_T_EMBEDDING) {
+        if (kl_type_repr(id) == KL_REPR_NONE || id == KL_T_INTERVAL || id == KL_T_EMBEDDING) {
             continue;
         }
         for (uint8_t scale = 0; scale <= (id == KL_T_DECIMAL ? 38 : 0) && state == DuckDBSuccess; scale++) {

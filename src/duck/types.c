@@ -41,8 +41,7 @@ duckdb_type kl_duck__type_id(uint8_t id) {
 /* Prefix for the names of types that DuckDB lacks, as in kl_inet. */
 #define CUSTOM_PREFIX "kl_"
 
-/* DuckDB's decimals have one scale per column, so it receives a NUMERIC without a precision as text. */
-static struct kl_type carrier(struct kl_type t) { return kl_type_has_any_scale(t) ? KL_TYPE(TEXT) : t; }
+static struct kl_type carrier(struct kl_type t) { return kl_type_is_archived_as_text(t) ? KL_TYPE(TEXT) : t; }
 
 void kl_duck_type_name(struct kl_type t, struct kl_buf *out) {
     t = carrier(t);

@@ -25,16 +25,22 @@ static void write_null(struct kl_duck_writer *w, size_t row) {
     }
 }
 
+/* Writes the text form of a decimal or an interval. */
+static void write_as_text(struct kl_duck_writer *w, size_t row, const struct kl_val *v) {
+    char storage[128];
+    struct kl_buf text = kl_buf_on(storage, sizeof(storage));
+    kl_val_to_text(v, &text);
+    KL_ASSERT(!text.failed);
+    kl_dk.vector_assign_string_element_len(w->vec, row, text.data, text.len);
+    w->bytes += text.len;
+}
+
 /* Writes a decimal with the column's scale, in the storage type for its precision, or as text if it has none.
  * Returns KL_E_CORRUPT if the value does not fit. */
 static enum kl_rc write_decimal(struct kl_duck_writer *w, size_t row, const struct kl_val *v) {
     __int128 n = kl_val_dec(v);
     if (kl_type_has_any_scale(w->type)) {
-        char storage[64];
-        struct kl_buf text = kl_buf_on(storage, sizeof(storage));
-        kl_dec_format(n, v->scale, &text);
-        kl_dk.vector_assign_string_element_len(w->vec, row, text.data, text.len);
-        w->bytes += text.len;
+        write_as_text(w, row, v);
         return KL_OK;
     }
     if (v->scale != w->type.scale && kl_dec_rescale(n, v->scale, w->type.scale, &n) != KL_OK) {
@@ -121,6 +127,9 @@ enum kl_rc kl_duck__write(struct kl_duck_writer *w, size_t row, const struct kl_
         break;
     case KL_REPR_DECIMAL:
         return write_decimal(w, row, v);
+    case KL_REPR_INTERVAL:
+        write_as_text(w, row, v);
+        break;
     case KL_REPR_FLOATS:
         if (v->len != w->type.dim * sizeof(float)) {
             return KL_E_CORRUPT;
@@ -175,6 +184,7 @@ static bool copy_cells(void *restrict to, const struct kl_column_vector *v, cons
         return true;
     case KL_REPR_UUID:
     case KL_REPR_DECIMAL:
+    case KL_REPR_INTERVAL:
     case KL_REPR_FLOATS:
     case KL_REPR_NONE:
         break;

@@ -34,8 +34,10 @@ static const struct kl_sink_col *sorted_column(const struct kl_plan *plan, size_
 }
 
 /* An interval needs a key only here, because clients receive it as text. */
+static bool has_intervals(struct kl_type t) { return kl_type_scalar(t).id == KL_T_INTERVAL; }
+
 static bool needs_key(const struct kl_sink_col *col) {
-    return col != NULL && (col->type.id == KL_T_INTERVAL || kl_type_has_key(col->type, KL_KEY_ORDER));
+    return col != NULL && (has_intervals(col->type) || kl_type_has_key(col->type, KL_KEY_ORDER));
 }
 
 struct kl_live_order *kl_live__client_order(const struct kl_plan *plan) {
@@ -79,16 +81,27 @@ static enum kl_rc begin_rows(struct kl_sink *sink, const struct kl_sink_col *col
             return kl_fail_memory_limit(err);
         }
         struct kl_type type = cols[k->from].type;
+        struct kl_type spans = type.id == KL_T_ARRAY ? kl_array_type(KL_TYPE(DECIMAL)) : KL_TYPE_NUMERIC;
         out[k->to] = (struct kl_sink_col){
-            .name = kl_slice_str(name), .type = type.id == KL_T_INTERVAL ? KL_TYPE_NUMERIC : kl_type_of_key(type)};
+            .name = kl_slice_str(name), .type = has_intervals(type) ? spans : kl_type_of_key(type)};
     }
     return s->to->begin(s->to, out, s->n_out + s->plan->has_row_seq, err);
 }
 
 /* Returns the microseconds by which an interval is compared, where a month has 30 days. */
 static struct kl_val interval_key(const struct kl_val *v) {
-    return v->null ? kl_val_null(KL_T_DECIMAL)
-                   : kl_val_decimal(((__int128)v->iv.months * 30 + v->iv.days) * KL_US_PER_DAY + v->iv.us, 0);
+    return v->null ? kl_val_null(KL_T_DECIMAL) : kl_val_decimal(kl_interval_span(v->iv), 0);
+}
+
+/* Replaces an array of intervals with the array of their keys. */
+static enum kl_rc to_interval_keys(struct kl_arena *arena, struct kl_val *array, struct kl_err *err) {
+    struct kl_array_reader r = kl_array_read(array);
+    struct kl_array_builder keys = {.arena = arena, .element = KL_T_DECIMAL};
+    for (struct kl_val element; kl_array_next(&r, &element);) {
+        const struct kl_val key = interval_key(&element);
+        kl_array_add(&keys, &key);
+    }
+    return array->null ? KL_OK : kl_array_finish(&keys, &r.shape, array, err);
 }
 
 /* Forwards a row with its keys, which are valid only during the call. */
@@ -110,7 +123,8 @@ static enum kl_rc put_row(struct kl_sink *sink, const struct kl_val *vals, struc
             out[k->to] = interval_key(&vals[k->from]);
         } else {
             out[k->to] = vals[k->from];
-            KL_TRY(kl_val_to_key(type, &s->arena, &out[k->to], err));
+            KL_TRY(has_intervals(type) ? to_interval_keys(&s->arena, &out[k->to], err)
+                                       : kl_val_to_key(type, &s->arena, &out[k->to], err));
         }
     }
     KL_TRY(s->to->row(s->to, out, err));

@@ -116,7 +116,7 @@ static enum kl_rc check_stages(const struct kl_stages *s, struct kl_err *err) {
     }
     for (size_t i = 0; i < s->groups.n_keys; i++) {
         uint8_t type = s->groups.keys[i]->type.id;
-        if (i >= KL_PK_COLS_MAX || type == KL_T_NULL || type == KL_T_INTERVAL || !kl_type_ops(type)->is_key) {
+        if (i >= KL_PK_COLS_MAX || type == KL_T_NULL || !kl_type_ops(type)->is_key) {
             return reject_feature(err, "group by values that are not valid as a primary key",
                 "GROUP BY accepts up to 8 expressions, and none can be of type JSON, FILE, EMBEDDING or INTERVAL.");
         }

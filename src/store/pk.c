@@ -7,6 +7,7 @@
  *   FLOAT32 FLOAT64     4, 8 bytes big-endian IEEE bits; sign bit flipped if positive, all bits if negative
  *   DECIMAL             16 bytes big-endian unscaled value, sign bit flipped (a column has one scale),
  *                       or the 32 bytes of kl_dec_key if the column has no precision
+ *   INTERVAL            16 bytes big-endian kl_interval_span, sign bit flipped
  *   UUID                its 16 bytes
  *   TEXT BYTES          0x00 escaped as 0x00 0xff, terminated by 0x00 0x00
  *
@@ -36,6 +37,11 @@ static void put_double(struct kl_buf *out, double value) {
         memcpy(&bits, &d, sizeof(bits));
     }
     kl_buf_be64(out, (bits >> 63) ? ~bits : bits ^ (1ull << 63));
+}
+
+static void put_int128(struct kl_buf *out, __int128 value) {
+    kl_buf_be64(out, (uint64_t)(value >> 64) ^ (1ull << 63));
+    kl_buf_be64(out, (uint64_t)value);
 }
 
 static void put_escaped(struct kl_buf *out, struct kl_slice s) {
@@ -76,8 +82,10 @@ static void put_value(struct kl_buf *out, const struct kl_val *v) {
         put_double(out, v->d);
         return;
     case KL_REPR_DECIMAL:
-        kl_buf_be64(out, (uint64_t)v->dec.hi ^ (1ull << 63));
-        kl_buf_be64(out, v->dec.lo);
+        put_int128(out, kl_val_dec(v));
+        return;
+    case KL_REPR_INTERVAL:
+        put_int128(out, kl_interval_span(v->iv));
         return;
     case KL_REPR_UUID:
         KL_ASSERT(v->len == 16);

@@ -38,6 +38,7 @@ static uint32_t fixed_width(struct kl_type t) {
     case KL_REPR_FLOAT64:
         return 8;
     case KL_REPR_UUID:
+    case KL_REPR_INTERVAL:
     case KL_REPR_DECIMAL:
         return kl_type_has_any_scale(t) ? 17 : 16;
     case KL_REPR_FLOATS:
@@ -166,6 +167,11 @@ static void put_fixed(char *at, enum kl_repr repr, const struct kl_type *t, cons
         }
         store_le64(at, v->dec.lo);
         store_le64(at + 8, (uint64_t)v->dec.hi);
+        return;
+    case KL_REPR_INTERVAL:
+        store_le64(at, (uint64_t)v->iv.us);
+        store_le32(at + 8, (uint32_t)v->iv.days);
+        store_le32(at + 12, (uint32_t)v->iv.months);
         return;
     case KL_REPR_FLOATS:
         KL_ASSERT(v->len == 4u * t->dim);
@@ -406,6 +412,11 @@ void kl_row_get(const struct kl_row_view *v, unsigned index, struct kl_val *ret)
         ret->scale = t.precision == 0 ? KL_MIN((uint8_t)at[16], (uint8_t)38) : t.scale;
         ret->dec.lo = load_le64(at);
         ret->dec.hi = (int64_t)load_le64(at + 8);
+        return;
+    case KL_REPR_INTERVAL:
+        ret->iv.us = (int64_t)load_le64(at);
+        ret->iv.days = (int32_t)load_le32(at + 8);
+        ret->iv.months = (int32_t)load_le32(at + 12);
         return;
     case KL_REPR_NONE:
         break;

@@ -35,6 +35,7 @@
  *   fixed part: the bytes of each fixed-size column in layout order (zeros if NULL): BOOLEAN 1, SMALLINT 2, INT DATE
  *               FLOAT 4, BIGINT DOUBLE TIMESTAMP DATETIME TIME 8, UUID DECIMAL 16, EMBEDDING 4*dim; little-endian
  *               NUMERIC without a precision 17: a DECIMAL, then its scale
+ *               INTERVAL 16: i64 microseconds, i32 days, i32 months
  *   u32 end offset of each variable-length column, relative to the start of the variable part
  *   variable part
  *

@@ -99,7 +99,7 @@ static void column_row(struct kl__sys *r, const struct kl_table *t, const struct
     int datetime_precision = -1;
     if (c->type.id == KL_T_DATE) {
         datetime_precision = 0;
-    } else if (kl_type_is_temporal(c->type.id)) {
+    } else if (kl_type_is_temporal(c->type.id) || c->type.id == KL_T_INTERVAL) {
         datetime_precision = (int)kl_type_seconds_digits(c->type);
     }
     put_i32_or_null(r, datetime_precision);

@@ -45,7 +45,7 @@ struct kl_type kl_type_scalar(struct kl_type t) {
 
 /* Returns the size of a type's payload in bytes, or 0 if it varies. */
 static size_t payload_bytes(uint8_t type) {
-    static const uint8_t sizes[KL_REPR_FLOATS + 1] = {[KL_REPR_NONE] = 16,
+    static const uint8_t sizes[KL_REPR_FLOATS + 1] = {[KL_REPR_INTERVAL] = 16,
         [KL_REPR_BOOL] = 1,
         [KL_REPR_INT16] = 2,
         [KL_REPR_INT32] = 4,

@@ -277,7 +277,7 @@ static enum kl_rc put_key(
     } else if (v.type == KL_T_DECIMAL) {
         put_decimal_key(kl_val_dec(&v), v.scale, out);
     } else if (v.type == KL_T_INTERVAL) {
-        put_decimal_key(kl_types__interval_span(v.iv), 0, out);
+        put_decimal_key(kl_interval_span(v.iv), 0, out);
     } else if (v.type == KL_T_BOOLEAN) {
         kl_buf_u8(out, v.b);
     } else {

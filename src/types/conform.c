@@ -61,6 +61,9 @@ int32_t kl_type_pg_modifier(struct kl_type t) {
     if (kl_type_is_temporal(id)) {
         return (int32_t)kl_type_seconds_digits(t);
     }
+    if (id == KL_T_INTERVAL) {
+        return kl_interval_modifier_to_pg(t.modifier);
+    }
     return (int32_t)t.modifier + (id == KL_T_EMBEDDING ? 0 : PG_HEADER_BYTES);
 }
 
@@ -120,6 +123,9 @@ static enum kl_rc fit_scalar(const struct operation *o, struct kl_val *v) {
     if (o->type.id == KL_T_TEXT) {
         return fit_length(o, v);
     }
+    if (o->type.id == KL_T_INTERVAL) {
+        return kl_types__interval_fit(o->type, &v->iv, o->err);
+    }
     return round_seconds(kl_type_seconds_digits(o->type), v, o->err);
 }
 
@@ -129,7 +135,7 @@ bool kl_type_needs_fit(struct kl_type t) {
         return kl_type_enum(t) != NULL || kl_type_is_jsonb(t);
     }
     uint8_t id = kl_type_scalar(t).id;
-    return id == KL_T_TEXT || kl_type_is_temporal(id);
+    return id == KL_T_TEXT || id == KL_T_INTERVAL || kl_type_is_temporal(id);
 }
 
 enum kl_rc kl_val_fit(

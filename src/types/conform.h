@@ -21,10 +21,21 @@ static inline uint32_t kl_seconds_modifier(uint64_t digits) {
 static inline uint32_t kl_decimal_modifier(int64_t precision, int64_t scale) {
     return (uint32_t)(precision << 16 | scale);
 }
-/* Returns the number of fractional digits of a time type. */
+/* The bits of a modifier that hold kl_seconds_modifier(). The higher bits select the fields of an INTERVAL. */
+#define KL_SECONDS_MODIFIER_MASK 7u
+/* Returns the number of fractional digits of a time type or an interval. */
 static inline unsigned kl_type_seconds_digits(struct kl_type t) {
-    return t.modifier > 0 ? t.modifier - 1 : KL_TYPE_SECONDS_DIGITS_MAX;
+    uint32_t seconds = t.modifier & KL_SECONDS_MODIFIER_MASK;
+    return seconds > 0 ? seconds - 1 : KL_TYPE_SECONDS_DIGITS_MAX;
 }
+/* Returns true if `modifier` is a modifier of INTERVAL, or 0. */
+bool kl_interval_modifier_is_valid(uint32_t modifier);
+/* Converts PostgreSQL's atttypmod of an interval, which must not be negative. Returns false if it is invalid. */
+bool kl_interval_modifier_from_pg(int32_t pg_modifier, uint32_t *ret);
+/* Returns PostgreSQL's atttypmod for a modifier of INTERVAL, which must not be 0. */
+int32_t kl_interval_modifier_to_pg(uint32_t modifier);
+/* Appends what follows the word INTERVAL in a type name, such as "(3)" or " day to second(3)". */
+void kl_interval_modifier_text(uint32_t modifier, bool is_upper, struct kl_buf *out);
 /* Returns t without its modifier. An EMBEDDING keeps its dimension. */
 static inline struct kl_type kl_type_unmodified(struct kl_type t) {
     t.modifier = t.id == KL_T_EMBEDDING ? t.dim : 0;
@@ -47,7 +58,7 @@ static inline bool kl_type_is_padded(struct kl_type t) { return kl_type_is_bpcha
 /* ---- fitting ---- */
 /* Returns true if kl_val_fit can change or reject a value. */
 bool kl_type_needs_fit(struct kl_type t);
-/* Makes *v, a result of kl_val_cast, a value of type t: rounds a time, normalizes jsonb, and checks a length or an enum
+/* Makes *v, a result of kl_val_cast, a value of type t: rounds a time or an interval, normalizes jsonb, and checks a length or an enum
  * label. KL_CAST_EXPLICIT truncates a long string. Returns KL_E_TYPE if the value does not fit. The arena may be NULL
  * unless t is jsonb or an array. */
 enum kl_rc kl_val_fit(

@@ -9,7 +9,7 @@
 #define KL_COLUMN_TYPE(name, number, repr, json, arrow, about) extern const struct kl_type_ops kl_types__##name;
 #include "../../api/types.def"
 #undef KL_COLUMN_TYPE
-extern const struct kl_type_ops kl_types__NULL, kl_types__INTERVAL, kl_types__RECORD;
+extern const struct kl_type_ops kl_types__NULL, kl_types__RECORD;
 /* Sets the error "invalid input syntax for type ..." for `text`, and returns KL_E_TYPE. */
 enum kl_rc kl_types__bad_syntax(uint8_t id, struct kl_slice text, struct kl_err *err);
 /* Sets the error "value ... is out of range for type ..." for `text`, and returns KL_E_TYPE. */
@@ -108,13 +108,25 @@ size_t kl_types__time_text(int64_t us, char *out);
 size_t kl_types__timestamp_text(int64_t us, char *out);
 /* Writes an interval in PostgreSQL's format without a NUL, and returns the length. `out` needs 96 bytes. */
 size_t kl_types__interval_text(struct kl_interval iv, char *out);
-/* Returns the length of an interval in microseconds, counting a month as 30 days and a day as 24 hours. */
-__int128 kl_types__interval_span(struct kl_interval iv);
 /* Returns the microseconds since midnight of a timestamp. Accepts any value, including negative ones. */
 static inline int64_t kl_types__time_of_day(int64_t us) {
     int64_t rest = us % KL_US_PER_DAY;
     return rest < 0 ? rest + KL_US_PER_DAY : rest;
 }
+
+/* ---- interval_modifier.c ---- */
+enum kl_interval_field { KL_IV_YEAR, KL_IV_MONTH, KL_IV_DAY, KL_IV_HOUR, KL_IV_MINUTE, KL_IV_SECOND };
+/* The fields of a type such as INTERVAL DAY TO SECOND. */
+struct kl_types__interval_fields {
+    const char *name; /* such as "day to second", or "" for all fields */
+    enum kl_interval_field first, last;
+};
+/* Returns the fields that a valid modifier of INTERVAL selects. */
+const struct kl_types__interval_fields *kl_types__interval_fields(uint32_t modifier);
+/* Finds the modifier for the lowercase name of the fields, without a precision. Returns false if there is none. */
+bool kl_types__interval_modifier(struct kl_slice fields, uint32_t *ret);
+/* Truncates an interval to the last field of the type, and rounds its seconds. Returns KL_E_TYPE on overflow. */
+enum kl_rc kl_types__interval_fit(struct kl_type t, struct kl_interval *iv, struct kl_err *err);
 
 /* ---- array_text.c ---- */
 kl_val_write_fn kl_types__result_json; /* Calls kl_val_to_json, which no setting affects. */

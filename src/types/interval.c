@@ -1,8 +1,8 @@
 /* The INTERVAL type. Months, days and microseconds are stored separately, because months and days vary in length.
  *
  * Two notations are accepted. The verbose one includes '1 year 2 mons -3 days 04:05:06.7 ago', '1-2' (years-months) and
- * '3 4:05' (days and a time), and a trailing number without a unit means seconds. The other is ISO 8601:
- * 'P1Y2M3DT4H5M6.7S'.
+ * '3 4:05' (days and a time), and a trailing number without a unit means the last field of the type, which
+ * is seconds by default. The other is ISO 8601: 'P1Y2M3DT4H5M6.7S' or 'P0001-02-03T04:05:06.7'.
  *
  * As in PostgreSQL, fractions carry into smaller fields at fixed rates: a fraction of a year into whole months, and a
  * fraction of a month (30 days), week or day into days and time. In the verbose notation, each unit may appear only
@@ -42,6 +42,7 @@ enum { SYNTAX, RANGE, FINE };
 struct cursor {
     const char *p, *end;
     uint32_t seen; /* one bit per time unit that has appeared in the input, to reject duplicates */
+    const struct kl_types__interval_fields *fields;
 };
 struct amount {
     bool neg, has_sign, has_point;
@@ -219,25 +220,34 @@ static int add_unit(struct cursor *c, struct kl_interval *iv, const struct amoun
     return add(iv, a, u) ? FINE : RANGE;
 }
 
-/* Parses the rest of [H]H:MM[:SS[.f]] and adds the time to iv. The hours have already been read into `hours`. */
-static int clock_time(struct cursor *c, struct kl_interval *iv, const struct amount *hours) {
-    struct amount minutes = {.neg = hours->neg}, seconds = {.neg = hours->neg};
+/* Parses the unsigned number after a colon, and gives it the sign of the whole time. */
+static int clock_part(struct cursor *c, bool neg, struct amount *ret) {
     c->p++; /* skip ':' */
-    if (!at_digit(c)) {
-        return SYNTAX;
-    }
-    if (!digits(c, minutes.neg, &minutes.whole)) {
-        return RANGE;
+    int rc = at_digit(c) ? amount(c, ret) : SYNTAX;
+    ret->neg = neg;
+    ret->whole = neg ? -ret->whole : ret->whole;
+    return rc;
+}
+
+/* Parses the rest of H:MM[:SS[.f]] or MM:SS.f and adds the time to iv. The first number has already been read into
+ * `hours`. For the type INTERVAL MINUTE TO SECOND, two numbers are always minutes and seconds. */
+static int clock_time(struct cursor *c, struct kl_interval *iv, struct amount hours) {
+    struct amount minutes = {0}, seconds = {0};
+    int rc = clock_part(c, hours.neg, &minutes);
+    if (rc != FINE) {
+        return rc;
     }
     if (c->p < c->end && *c->p == ':') {
-        c->p++;
-        int rc = at_digit(c) ? amount(c, &seconds) : SYNTAX;
+        rc = minutes.has_point ? SYNTAX : clock_part(c, hours.neg, &seconds);
         if (rc != FINE) {
             return rc;
         }
-        seconds.neg = hours->neg;
-        seconds.whole = hours->neg ? -seconds.whole : seconds.whole;
+    } else if (minutes.has_point || (c->fields->first == KL_IV_MINUTE && c->fields->last == KL_IV_SECOND)) {
+        seconds = minutes;
+        minutes = hours;
+        hours = (struct amount){0};
     }
+
     if (!within(minutes.whole, 59) || !within(seconds.whole, 60)) {
         return RANGE;
     }
@@ -245,7 +255,7 @@ static int clock_time(struct cursor *c, struct kl_interval *iv, const struct amo
         return SYNTAX;
     }
     c->seen |= CLOCK_BITS;
-    bool fits = add(iv, hours, unit_of('h', true)) && add(iv, &minutes, unit_of('m', true)) &&
+    bool fits = add(iv, &hours, unit_of('h', true)) && add(iv, &minutes, unit_of('m', true)) &&
                 add(iv, &seconds, unit_of('s', true));
     return fits ? FINE : RANGE;
 }
@@ -266,20 +276,25 @@ static int year_month(struct cursor *c, struct kl_interval *iv, const struct amo
     return add(iv, years, unit_of('y', false)) && add(iv, &months, unit_of('m', false)) ? FINE : RANGE;
 }
 
-/* Returns true if the number just read is followed by the colon of a time or by the unit for hours. */
+/* Returns the unit of a number at the end of the input. */
+static const struct unit *last_unit(const struct cursor *c) {
+    return unit_of("ymdhms"[c->fields->last], c -> fields -> last >= KL_IV_HOUR);
+}
+
+/* Returns true if the number just read is the hours of a time, or has the unit for hours. */
 static bool hours_follow(struct cursor *c) {
     if (c->p < c->end && *c->p == ':') {
         return true;
     }
     skip_spaces(c);
-    return at_letter(c) && unit_find(word(c)) == unit_of('h', true);
+    return (c->p == c->end ? last_unit(c) : unit_find(word(c))) == unit_of('h', true);
 }
 
-/* Adds a number that has no unit. It means seconds at the end of the input, and days if a time or hours follow. */
+/* Adds a number that has no unit. Unless it ends the input, a time or hours must follow, and it means days. */
 static int add_without_unit(struct cursor *c, struct kl_interval *iv, const struct amount *a) {
     struct cursor ahead = *c;
     if (ahead.p == ahead.end) {
-        return add_unit(c, iv, a, unit_of('s', true));
+        return add_unit(c, iv, a, last_unit(c));
     }
     struct amount next;
     if (amount(&ahead, &next) != FINE || !hours_follow(&ahead)) {
@@ -296,7 +311,7 @@ static int field(struct cursor *c, struct kl_interval *iv) {
         return rc;
     }
     if (c->p < c->end && *c->p == ':' && !a.has_point) {
-        return clock_time(c, iv, &a);
+        return clock_time(c, iv, a);
     }
     if (c->end - c->p > 1 && *c->p == '-' && kl_types__is_digit(c->p[1]) && !a.has_point) {
         return year_month(c, iv, &a);
@@ -343,39 +358,76 @@ static int parse_words(struct cursor *c, struct kl_interval *ret) {
     return any ? FINE : SYNTAX;
 }
 
-/* Parses the ISO 8601 notation, starting at its 'P'. Returns FINE, SYNTAX or RANGE. */
-static int parse_iso(struct cursor *c, struct kl_interval *ret) {
-    bool in_time = false, any = false;
-    for (c->p++; c->p < c->end; any = true) {
-        if (!in_time && (*c->p == 'T' || *c->p == 't')) {
-            in_time = true;
-            c->p++;
+/* Parses the date or the time of ISO 8601's alternative format, such as 0001-02-03, 00010203, 04:05 or 040506. The first
+ * number has already been read into `a`, and has n_digits characters. */
+static int iso_alternative(struct cursor *c, struct kl_interval *iv, struct amount a, size_t n_digits, bool in_time) {
+    const char *letters = in_time ? "hms" : "ymd", separator = in_time ? ':' : '-';
+    bool is_basic = n_digits == (in_time ? 6u : 8u) && !a.has_sign && !a.has_point;
+    if (is_basic && (c->p == c->end || *c->p != separator)) {
+        const int64_t parts[] = {a.whole / 10000, a.whole / 100 % 100, a.whole % 100};
+        bool fits = true;
+        for (size_t i = 0; i < KL_LEN(parts); i++) {
+            fits &= add(iv, &(struct amount){.whole = parts[i]}, unit_of(letters[i], in_time));
         }
+        return fits ? FINE : RANGE;
+    }
+
+    for (;; letters++) {
+        if (!add(iv, &a, unit_of(*letters, in_time))) {
+            return RANGE;
+        }
+        if (letters[1] == '\0' || c->p == c->end || *c->p != separator) {
+            return FINE;
+        }
+        c->p++;
+        int rc = amount(c, &a);
+        if (rc != FINE) {
+            return rc;
+        }
+    }
+}
+
+/* Parses the date or the time of the ISO 8601 notation, up to a 'T' or the end. Returns FINE, SYNTAX or RANGE. */
+static int iso_part(struct cursor *c, struct kl_interval *iv, bool in_time) {
+    for (const char *start = c->p; c->p < c->end && kl_types__lower(*c->p) != 't';) {
+        bool is_first = c->p == start;
         struct amount a;
         int rc = amount(c, &a);
         if (rc != FINE) {
             return rc;
         }
-        const struct unit *u = c->p < c->end ? unit_of(*c->p++, in_time) : NULL;
-        if (!u) {
-            return SYNTAX;
+        const struct unit *u = c->p < c->end ? unit_of(*c->p, in_time) : NULL;
+        if (u == NULL) {
+            return is_first ? iso_alternative(c, iv, a, (size_t)(c->p - start), in_time) : SYNTAX;
         }
-        if (!add(ret, &a, u)) {
+        c->p++;
+        if (!add(iv, &a, u)) {
             return RANGE;
         }
     }
-    return any ? FINE : SYNTAX;
+    return FINE;
 }
 
-enum kl_rc kl_interval_parse(struct kl_slice s, struct kl_interval *ret, struct kl_err *err) {
+/* Parses the ISO 8601 notation, starting at its 'P'. Returns FINE, SYNTAX or RANGE. */
+static int parse_iso(struct cursor *c, struct kl_interval *ret) {
+    int rc = ++c->p < c->end ? iso_part(c, ret, false) : SYNTAX;
+    if (rc == FINE && c->p < c->end && kl_types__lower(*c->p) == 't') {
+        c->p++;
+        rc = iso_part(c, ret, true);
+    }
+    return rc == FINE && c->p < c->end ? SYNTAX : rc;
+}
+
+/* Parses an interval for a type with this modifier, which determines the units that the input omits. */
+static enum kl_rc parse_interval(struct kl_slice s, uint32_t modifier, struct kl_interval *ret, struct kl_err *err) {
     struct kl_slice t = kl_slice_trim(s);
-    struct cursor c = {.p = t.ptr, .end = t.ptr + t.len};
+    struct cursor c = {.p = t.ptr, .end = t.ptr + t.len, .fields = kl_types__interval_fields(modifier)};
     struct kl_interval iv = {0};
     bool iso = t.len > 0 && (t.ptr[0] == 'P' || t.ptr[0] == 'p');
     int rc = iso ? parse_iso(&c, &iv) : parse_words(&c, &iv);
     if (rc == RANGE) {
         struct kl_slice cut = kl_utf8_cut(s, 100);
-        return kl_fail_state(err, KL_E_TYPE, KL_STATE_DATETIME_FIELD_OVERFLOW,
+        return kl_fail_state(err, KL_E_TYPE, KL_STATE_INTERVAL_FIELD_OVERFLOW,
             "interval field value out of range: \"%.*s\"", KL_FMT(cut));
     }
     if (rc == SYNTAX) {
@@ -385,9 +437,8 @@ enum kl_rc kl_interval_parse(struct kl_slice s, struct kl_interval *ret, struct 
     return KL_OK;
 }
 
-__int128 kl_types__interval_span(struct kl_interval iv) {
-    __int128 days = (__int128)iv.months * 30 + iv.days;
-    return days * KL_US_PER_DAY + iv.us;
+enum kl_rc kl_interval_parse(struct kl_slice s, struct kl_interval *ret, struct kl_err *err) {
+    return parse_interval(s, 0, ret, err);
 }
 
 /* ---- type operations ---- */
@@ -395,8 +446,8 @@ __int128 kl_types__interval_span(struct kl_interval iv) {
 static enum kl_rc parse(
     struct kl_type t, struct kl_slice text, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
     struct kl_interval iv;
-    (void)t, (void)arena;
-    KL_TRY(kl_interval_parse(text, &iv, err));
+    (void)arena;
+    KL_TRY(parse_interval(text, t.modifier, &iv, err));
     *ret = (struct kl_val){.type = KL_T_INTERVAL, .iv = iv};
     return KL_OK;
 }
@@ -416,7 +467,11 @@ static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
         *ret = (struct kl_val){.type = KL_T_INTERVAL, .iv = {.us = c->v->i}};
         return KL_OK;
     }
-    return kl_types__parse_explicit(c, ret);
+
+    /* As in PostgreSQL, the fields of the type affect how a literal is parsed, but not a computed string. */
+    struct kl_types__cast unmodified = *c;
+    unmodified.to.modifier = 0;
+    return kl_types__parse_explicit(&unmodified, ret);
 }
 
 static void to_binary(const struct kl_val *v, struct kl_buf *out) {
@@ -445,6 +500,7 @@ static void to_text_in(struct kl_time_settings time, const struct kl_val *v, str
 
 const struct kl_type_ops kl_types__INTERVAL = {.name = "interval",
     .spellings = "interval",
+    .is_key = true,
     .parse = parse,
     .to_binary = to_binary,
     .from_binary = from_binary,

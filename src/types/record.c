@@ -27,6 +27,11 @@ void kl_val_encode(const struct kl_val *v, struct kl_type t, struct kl_buf *out)
             kl_buf_u8(out, v->scale);
         }
         return;
+    case KL_REPR_INTERVAL:
+        kl_buf_le64(out, (uint64_t)v->iv.us);
+        kl_buf_le32(out, (uint32_t)v->iv.days);
+        kl_buf_le32(out, (uint32_t)v->iv.months);
+        return;
     case KL_REPR_TEXT:
     case KL_REPR_BYTES:
     case KL_REPR_UUID:
@@ -78,6 +83,11 @@ bool kl_val_decode(struct kl_reader *r, struct kl_type t, struct kl_val *ret) {
         ret->scale = t.precision == 0 ? kl_read_u8(r) : t.scale;
         return !r->failed && ret->scale <= KL_DEC_DIGITS &&
                (t.precision == 0 || kl_types__dec_fits(kl_val_dec(ret), t.precision));
+    case KL_REPR_INTERVAL:
+        ret->iv.us = (int64_t)kl_read_le64(r);
+        ret->iv.days = (int32_t)kl_read_le32(r);
+        ret->iv.months = (int32_t)kl_read_le32(r);
+        return !r->failed;
     case KL_REPR_TEXT:
     case KL_REPR_BYTES:
     case KL_REPR_UUID:

@@ -13,6 +13,8 @@ enum kl_cell_form kl_cell_form_of(struct kl_type type) {
         return KL_CELL_REAL;
     case KL_REPR_DECIMAL:
         return kl_type_has_any_scale(type) ? KL_CELL_VALUE : KL_CELL_DECIMAL;
+    case KL_REPR_INTERVAL:
+        return KL_CELL_VALUE;
     case KL_REPR_TEXT:
     case KL_REPR_BYTES:
     case KL_REPR_UUID:

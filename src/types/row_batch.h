@@ -13,7 +13,7 @@ enum kl_cell_form {
     KL_CELL_REAL,
     KL_CELL_DECIMAL, /* an unscaled integer; the column's type gives the scale */
     KL_CELL_BYTES,
-    KL_CELL_VALUE, /* a decimal with its own scale */
+    KL_CELL_VALUE, /* an interval, or a decimal with its own scale */
 };
 /* A string cell with the same layout as DuckDB's strings. Up to 12 bytes are stored inline and padded with zeros. For a
  * longer string, the cell holds the first four bytes and a pointer to the whole string. */

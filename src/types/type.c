@@ -9,7 +9,6 @@ const struct kl_type_ops *const kl_types__all[KL_T_LIMIT] = {
 #define KL_COLUMN_TYPE(name, number, repr, json, arrow, about) [number] = &kl_types__##name,
 #include "../../api/types.def"
 #undef KL_COLUMN_TYPE
-    [KL_T_INTERVAL] = &kl_types__INTERVAL,
     [KL_T_RECORD] = &kl_types__RECORD,
 };
 

@@ -24,7 +24,6 @@ static const struct {
 #define KL_COLUMN_TYPE(name, number, repr, json, arrow, about) {number, #name, json},
 #include "../../api/types.def"
 #undef KL_COLUMN_TYPE
-    {KL_T_INTERVAL, "INTERVAL", NULL},
     {KL_T_RECORD, "RECORD", NULL},
 };
 
@@ -194,6 +193,16 @@ static enum kl_rc with_seconds(const struct parsed_name *w, uint8_t id, struct k
     return KL_OK;
 }
 
+/* Builds INTERVAL with the fields that follow that word, and with the precision of its seconds. */
+static enum kl_rc interval(const struct parsed_name *w, uint32_t fields, struct kl_type *ret, struct kl_err *err) {
+    if (w->mod_count > 0 && kl_types__interval_fields(fields)->last != KL_IV_SECOND) {
+        return kl_fail(err, KL_E_INVALID_SQL, "an interval type can have a precision only if it includes seconds");
+    }
+    KL_TRY(with_seconds(w, KL_T_INTERVAL, ret, err));
+    ret->modifier |= fields;
+    return KL_OK;
+}
+
 static uint8_t find(struct kl_slice words) {
     for (uint8_t id = 1; id < (uint8_t)KL_T_LIMIT; id++) {
         if (is_listed(kl_type_ops(id)->spellings, words)) {
@@ -237,6 +246,12 @@ enum kl_rc kl_type_parse(struct kl_slice name, struct kl_type *ret, struct kl_er
     struct kl_slice words = kl_slice_str(w.words);
     if (kl_slice_starts_with(words, KL_S("pg_catalog."))) {
         words = kl_slice_from(words, sizeof("pg_catalog.") - 1);
+    }
+    uint32_t fields;
+    if (kl_slice_starts_with(words, KL_S("interval")) &&
+        kl_types__interval_modifier(kl_slice_trim(kl_slice_from(words, strlen("interval"))), &fields) &&
+        (fields == 0 || words.ptr[strlen("interval")] == ' ')) {
+        return interval(&w, fields, ret, err);
     }
     uint8_t id = find(words);
     if (id == KL_T_VECTOR && w.mod_count > 0) {

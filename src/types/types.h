@@ -6,7 +6,7 @@
  * microseconds, as in PostgreSQL.
  *
  * The type's enum kl_repr determines which member holds the payload: b, i, d, dec (with `scale`) or s. INTERVAL uses
- * iv. Neither INTERVAL nor RECORD (composite.h) can be the type of a column. */
+ * iv. RECORD (composite.h) cannot be the type of a column. */
 #ifndef KL_TYPES_H
 #define KL_TYPES_H
 
@@ -18,8 +18,7 @@ enum kl_type_id {
 #define KL_COLUMN_TYPE(name, number, repr, json, arrow, about) KL_T_##name = number,
 #include "../../api/types.def"
 #undef KL_COLUMN_TYPE
-    KL_T_INTERVAL = 32,
-    KL_T_RECORD,
+    KL_T_RECORD = 33,
     KL_T_LIMIT,
 };
 
@@ -32,7 +31,7 @@ struct kl_type {
     uint8_t scale;     /* for DECIMAL, 0 to precision */
     uint8_t pg;        /* the PostgreSQL type; see pg_type.h */
     union {
-        /* The declared modifier, or 0: a length in characters, kl_seconds_modifier() or kl_decimal_modifier(). */
+        /* The declared modifier, or 0: a length in characters, or one of the modifiers in conform.h. */
         uint32_t modifier;
         uint32_t dim; /* the modifier of an EMBEDDING, 1 to 8192; in expressions, 0 allows any dimension */
     };
@@ -58,6 +57,11 @@ static inline const struct kl_fields *kl_type_fields(struct kl_type t) {
 #define KL_TYPE_NUMERIC ((struct kl_type){.id = KL_T_DECIMAL, .scale = 10})
 /* Returns true for NUMERIC without a precision, whose values keep their own scales. */
 static inline bool kl_type_has_any_scale(struct kl_type t) { return t.id == KL_T_DECIMAL && t.precision == 0; }
+/* Returns true if Parquet files and DuckDB receive the values as text, because their own type would lose information:
+ * a decimal has one scale for a whole column, and Parquet's interval has neither a sign nor microseconds. */
+static inline bool kl_type_is_archived_as_text(struct kl_type t) {
+    return kl_type_has_any_scale(t) || t.id == KL_T_INTERVAL;
+}
 /* Returns true if the values of two types are stored in the same way. */
 static inline bool kl_type_same(struct kl_type a, struct kl_type b) {
     return a.id == b.id && a.precision == b.precision && a.scale == b.scale &&
@@ -70,6 +74,10 @@ struct kl_interval {
     int32_t months, days;
     int64_t us;
 };
+/* Returns the microseconds by which an interval is compared, counting a month as 30 days and a day as 24 hours. */
+static inline __int128 kl_interval_span(struct kl_interval iv) {
+    return ((__int128)iv.months * 30 + iv.days) * KL_US_PER_DAY + iv.us;
+}
 
 struct kl_val {
     uint8_t type; /* enum kl_type_id; a NULL value has a type too */
@@ -152,7 +160,7 @@ static inline struct kl_val kl_val_decimal(__int128 unscaled, uint8_t scale) {
 /* The physical representation of a type's values in memory and in files. Code that stores or transfers values switches
  * on the representation, never on the type. */
 enum kl_repr {
-    KL_REPR_NONE, /* NULL and INTERVAL, which are not column types */
+    KL_REPR_NONE, /* NULL, which is not a column type */
     KL_REPR_BOOL,
     KL_REPR_INT16,
     KL_REPR_INT32,
@@ -160,6 +168,7 @@ enum kl_repr {
     KL_REPR_FLOAT32,
     KL_REPR_FLOAT64,
     KL_REPR_DECIMAL,
+    KL_REPR_INTERVAL,
     KL_REPR_TEXT,   /* UTF-8 in s */
     KL_REPR_BYTES,  /* arbitrary bytes in s */
     KL_REPR_UUID,   /* exactly 16 bytes in s */
@@ -251,7 +260,7 @@ enum kl_rc kl_type_parse(struct kl_slice name, struct kl_type *ret, struct kl_er
 /* Appends the SQL name of a type, such as BIGINT, DECIMAL(10, 2) or EMBEDDING(384). */
 void kl_type_sql_name(struct kl_type t, struct kl_buf *out);
 /* Appends the JSON description of a type, such as "BigInt", {"Decimal":{"precision":10,"scale":2}} or {"Array":"Text"}.
- * NULL and INTERVAL are described as "Text". */
+ * NULL is described as "Text". */
 void kl_type_json_name(struct kl_type t, struct kl_buf *out);
 /* Parses the JSON description of a type. Returns KL_E_INVALID_INPUT if it is invalid. */
 enum kl_rc kl_type_from_json_name(struct kl_slice json, struct kl_type *ret);
@@ -320,8 +329,8 @@ enum kl_rc kl_type_check_comparable(struct kl_type t, struct kl_err *err);
 int kl_val_cmp(const struct kl_val *a, const struct kl_val *b);
 /* Returns a hash of a value, which may be NULL. Equal values of the same type have equal hashes. */
 uint64_t kl_val_hash(const struct kl_val *v);
-/* Returns true if two values have the same type and are both NULL or equal, treating 0 and -0, or 1.5 and 1.50, as
- * different. Use it to detect whether an update changed a value. */
+/* Returns true if two values have the same type and are both NULL or equal, treating 0 and -0, 1.5 and 1.50, or
+ * '1 day' and '24 hours' as different. Use it to detect whether an update changed a value. */
 bool kl_val_same(const struct kl_val *a, const struct kl_val *b);
 /* Copies a value, and copies the bytes that it borrows into the arena. Returns false if the arena is full. */
 bool kl_val_dup(struct kl_arena *arena, const struct kl_val *v, struct kl_val *ret);
@@ -337,6 +346,7 @@ struct kl_type kl_type_decode(struct kl_reader *r);
  *   integer and temporal types     i64
  *   FLOAT, DOUBLE                  u64 with the bits of a double
  *   DECIMAL                        u64 low half, i64 high half, and u8 scale if t has no precision
+ *   INTERVAL                       i64 microseconds, i32 days, i32 months
  *   all others                     varint length, bytes */
 void kl_val_encode(const struct kl_val *v, struct kl_type t, struct kl_buf *out);
 /* Reads a value that kl_val_encode wrote. The result borrows from the record. Returns false if the bytes are not a

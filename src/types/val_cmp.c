@@ -160,9 +160,8 @@ int kl_val_cmp(const struct kl_val *a, const struct kl_val *b) {
         return ORDER(a->i, b->i);
     case KL_REPR_FLOATS:
         return cmp_embedding(a, b);
-    case KL_REPR_NONE: {
-        KL_ASSERT(a->type == KL_T_INTERVAL);
-        __int128 x = kl_types__interval_span(a->iv), y = kl_types__interval_span(b->iv);
+    case KL_REPR_INTERVAL: {
+        __int128 x = kl_interval_span(a->iv), y = kl_interval_span(b->iv);
         return ORDER(x, y);
     }
     default:
@@ -179,6 +178,9 @@ bool kl_val_same(const struct kl_val *a, const struct kl_val *b) {
     }
     if (a->type == KL_T_DECIMAL && a->scale != b->scale) {
         return false;
+    }
+    if (a->type == KL_T_INTERVAL) {
+        return a->iv.months == b->iv.months && a->iv.days == b->iv.days && a->iv.us == b->iv.us;
     }
     bool floating = kl_type_is_float(a->type);
     return kl_val_cmp(a, b) == 0 && (!floating || isnan(a->d) || signbit(a->d) == signbit(b->d));
@@ -252,8 +254,8 @@ static inline uint64_t hash_scalar(const struct kl_val *v, hash_fn *hash) {
         return hash_double(v->d, hash);
     case KL_REPR_DECIMAL:
         return hash_decimal(v, hash);
-    case KL_REPR_NONE: {
-        __int128 span = kl_types__interval_span(v->iv);
+    case KL_REPR_INTERVAL: {
+        __int128 span = kl_interval_span(v->iv);
         return hash(&span, sizeof(span));
     }
     default:

@@ -50,10 +50,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     if (kl_pg_read_value(KL_TIME_DEFAULTS, t, data[1] & 1, bytes, &arena, &v, &err) == KL_OK &&
         !(v.flags & KL_VAL_UNKNOWN)) {
         check_round_trip(t, true, &v, &arena);
-        if (t.id != KL_T_INTERVAL) {
-            /* as in PostgreSQL, the text form of the smallest interval cannot be parsed back */
-            check_round_trip(t, false, &v, &arena);
-        }
+        check_round_trip(t, false, &v, &arena);
     }
     check_array(kl_array_type(t), bytes, &arena);
     v = kl_val_text(bytes);

@@ -20,6 +20,7 @@ const patterns: [RegExp, KalamDataTypeKind][] = [
   [/^bool/, 'Boolean'],
   [/^(smallint|int2|int16)/, 'SmallInt'],
   [/^(bigint|int8|int64)/, 'BigInt'],
+  [/^interval/, 'Interval'],
   [/^int/, 'Int'],
   [/^(double|float8|float64)/, 'Double'],
   [/^(float|real)/, 'Float'],

@@ -48,6 +48,8 @@ def _simplify(value: Any) -> object:
         return value.astimezone(timezone.utc).isoformat()
     if isinstance(value, date | time | UUID | IPv4Address | IPv6Address | IPv4Network | IPv6Network):
         return str(value)
+    if isinstance(value, timedelta):
+        return f"{value.days} days {value.seconds}.{value.microseconds:06} seconds"
     if isinstance(value, Decimal):
         return format(value, "f")
     if isinstance(value, Enum):

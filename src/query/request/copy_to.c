@@ -50,7 +50,7 @@ static struct kl_type exported_type(const struct copy *c, size_t i) {
     if (kl_type_has_any_scale(t)) {
         return c->to->format == KL_DATA_JSON ? KL_TYPE(JSON) : KL_TYPE_NUMERIC;
     }
-    if (kl_duck_lacks_type(t.id) || (t.id == KL_T_BYTES && c->to->format != KL_DATA_PARQUET) ||
+    if (kl_duck_lacks_type(t.id) || t.id == KL_T_INTERVAL || (t.id == KL_T_BYTES && c->to->format != KL_DATA_PARQUET) ||
         kl_table_fit_type(&t, true, KL_S(""), NULL) != KL_OK) {
         return KL_TYPE(TEXT);
     }

@@ -69,7 +69,7 @@ enum kl_rc kl_print__eval_sort_key(
         return KL_OK;
     }
     if (v.type == KL_T_INTERVAL) {
-        d.v = ((__int128)v.iv.months * 30 + v.iv.days) * KL_US_PER_DAY + v.iv.us;
+        d.v = kl_interval_span(v.iv);
     } else {
         d = kl_expr__to_dec(&v);
     }

@@ -27,7 +27,7 @@ static bool is_exact_number(struct kl_type t) { return kl_type_is_integer(t.id) 
  * needs all values of a decimal expression to have the same scale. */
 static bool needs_packing(struct kl_printer *p, struct kl_print_scope *s, const struct kl_expr *e) {
     if (e->type.id != KL_T_DECIMAL && e->type.id != KL_T_EMBEDDING) {
-        return kl_type_repr(e->type.id) == KL_REPR_NONE;
+        return e->type.id == KL_T_NULL || e->type.id == KL_T_INTERVAL;
     }
     const struct kl_printed *column = reads_row(e) ? kl_print__find(p, s, e) : NULL;
     if (column != NULL) {

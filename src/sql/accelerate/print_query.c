@@ -71,12 +71,12 @@ static const char *print_row(struct kl_printer *p, const struct kl_printed *cell
 
 /* ---- relations ---- */
 
-/* Packs the NUMERIC columns without a precision, which a scan returns as text. */
-static struct rows pack_numerics(struct kl_printer *p, struct rows scan) {
+/* Packs the intervals and the NUMERIC columns without a precision, which a scan returns as text. */
+static struct rows pack_texts(struct kl_printer *p, struct rows scan) {
     struct rows from = add_alias(p, scan);
     struct kl_print_list list = {0};
     for (size_t i = 0; i < from.n; i++) {
-        scan.columns[i].is_packed = kl_type_has_any_scale(scan.columns[i].type);
+        scan.columns[i].is_packed = kl_type_is_archived_as_text(scan.columns[i].type);
         kl_print__append(
             p, &list, ", ", scan.columns[i].is_packed ? kl_print__parse(p, from.columns[i]).sql : from.columns[i].sql);
     }
@@ -95,12 +95,12 @@ static struct rows print_table(struct kl_printer *p, const struct kl_relation *r
     p->scans = p->n_scans > 0 ? memcpy(scans, p->scans, p->n_scans * sizeof(*scans)) : scans;
     const struct kl_plan_scan *scan = &scans[p->n_scans];
     struct rows rows = new_rows(p, kl_print__format(p, "kl_scan_%zu()", p->n_scans++), scan->n_slots);
-    bool has_numerics = false;
+    bool has_texts = false;
     for (size_t i = 0; i < rows.n; i++) {
         rows.columns[i] = (struct kl_printed){.type = scan->cols[i].type, .size = 1};
-        has_numerics |= kl_type_has_any_scale(scan->cols[i].type);
+        has_texts |= kl_type_is_archived_as_text(scan->cols[i].type);
     }
-    return has_numerics ? pack_numerics(p, rows) : rows;
+    return has_texts ? pack_texts(p, rows) : rows;
 }
 
 /* Prints query number i of a relation, and pushes the restrictions into it so that they reach its scans. */

@@ -49,8 +49,7 @@ enum kl_rc kl_sql__bind_array_cast(
     name.n_array_bounds = 0;
     KL_TRY(kl_sql__bind_type(b, &name, &element, err));
     if ((kl_pg_is_reg(element) && !kl_sql__has_catalog(b)) || kl_array_is_catalog_vector(element) ||
-        kl_func__cast_function(element) != NULL || element.id == KL_T_ENCRYPTED ||
-        (element.id == KL_T_INTERVAL && name.n_typmods > 0) || name.pct_type) {
+        kl_func__cast_function(element) != NULL || element.id == KL_T_ENCRYPTED || name.pct_type) {
         return kl_fail_at(err, KL_E_UNSUPPORTED, at, "this cast to an array type is not supported here");
     }
     if (kl_pg_is_reg(element)) {

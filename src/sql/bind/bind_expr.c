@@ -552,36 +552,6 @@ static enum kl_rc bind_boolean_test(
 }
 
 /* ---- casts and conditionals ---- */
-/* Binds the literal of INTERVAL '5' DAY. The parser passes the unit as a bit mask in the type modifier. A single unit
- * is appended to the string, which matches PostgreSQL's interpretation; other forms are not supported. */
-static enum kl_rc interval_text(
-    struct kl_binder *b, const PgQuery__TypeCast *c, struct kl_expr **ret, struct kl_err *err) {
-    static const struct {
-        int mask;
-        const char *unit;
-    } units[] = {{1 << 2, "year"}, {1 << 1, "month"}, {1 << 3, "day"}, {1 << 10, "hour"}, {1 << 11, "minute"},
-        {1 << 12, "second"}};
-    const PgQuery__Node *mod = c->type_name->typmods[0], *arg = c->arg;
-    bool number =
-        mod->node_case == PG_QUERY__NODE__NODE_A_CONST && mod->a_const->val_case == PG_QUERY__A__CONST__VAL_IVAL;
-    bool text =
-        arg && arg->node_case == PG_QUERY__NODE__NODE_A_CONST && arg->a_const->val_case == PG_QUERY__A__CONST__VAL_SVAL;
-    struct kl_slice s = text ? kl_slice_trim(kl_pg__slice(arg->a_const->sval->sval)) : KL_S("");
-    int64_t n;
-    for (size_t i = 0; number && kl_parse_i64(s, &n) && i < KL_LEN(units); i++) {
-        if (mod->a_const->ival->ival == units[i].mask) {
-            char *full = kl_arena_printf(b->eb.arena, "%.*s %s", KL_FMT(s), units[i].unit);
-            if (!full) {
-                return kl_sql__no_memory(err);
-            }
-            struct kl_val v = kl_val_text(kl_slice_str(full));
-            v.flags = KL_VAL_UNKNOWN;
-            return kl_expr_const(&b->eb, v, ret, err);
-        }
-    }
-    return unsupported(b, c->location, err, "this form of INTERVAL");
-}
-
 /* Binds a cast to tsquery, regconfig or jsonpath as a call of `function`. */
 static enum kl_rc bind_cast_call(
     struct kl_binder *b, const PgQuery__TypeCast *c, const char *function, struct kl_expr **ret, struct kl_err *err) {
@@ -609,11 +579,7 @@ static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, str
     } else if (kl_pg_is_reg(to)) {
         return unsupported(b, c->location, err, "a cast to a type of pg_catalog");
     }
-    if (to.id == KL_T_INTERVAL && c->type_name->n_typmods > 0) {
-        KL_TRY(interval_text(b, c, &arg, err));
-    } else {
-        KL_TRY(kl_sql__bind_expr(b, c->arg, &arg, err));
-    }
+    KL_TRY(kl_sql__bind_expr(b, c->arg, &arg, err));
     int at = kl_sql__at(b, c->location);
     to = kl_catalog_value_type(to);
     if (to.id == KL_T_DECIMAL && c->type_name->n_typmods == 0) {

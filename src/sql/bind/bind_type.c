@@ -167,6 +167,18 @@ static enum kl_rc parse_type(struct kl_slice name, struct kl_type *ret, struct k
     return KL_OK;
 }
 
+/* Builds an INTERVAL from the parser's integer modifiers: a bit mask of the fields, and an optional precision. */
+static enum kl_rc interval_type(const PgQuery__TypeName *n, struct kl_type *ret, struct kl_err *err) {
+    int32_t fields = n->typmods[0]->a_const->ival->ival;
+    int32_t digits = n->n_typmods > 1 ? KL_MIN(n->typmods[1]->a_const->ival->ival, KL_TYPE_SECONDS_DIGITS_MAX) : 0xffff;
+    *ret = KL_TYPE(INTERVAL);
+    if (n->n_typmods > 2 || fields < 0 || fields > INT16_MAX || digits < 0 ||
+        !kl_interval_modifier_from_pg(fields << 16 | digits, &ret->modifier)) {
+        return kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_INVALID_PARAMETER_VALUE, "invalid INTERVAL type modifier");
+    }
+    return KL_OK;
+}
+
 /* Resolves a built-in type name by formatting it with its modifiers into the scratch buffer `text` and parsing that. */
 static enum kl_rc type_of(const PgQuery__TypeName *n, struct kl_buf *text, struct kl_type *ret, struct kl_err *err) {
     const PgQuery__Node *last = n->n_names > 0 ? n->names[n->n_names - 1] : NULL;
@@ -175,13 +187,11 @@ static enum kl_rc type_of(const PgQuery__TypeName *n, struct kl_buf *text, struc
     }
     struct kl_slice name = kl_pg__slice(last->string->sval);
     kl_buf_slice(text, name);
-    if (kl_slice_eq_str(name, "interval")) {
-        /* the modifiers of INTERVAL are units such as DAY, which interval_text in bind_expr.c handles */
-        *ret = KL_TYPE(INTERVAL);
-        return KL_OK;
-    }
     if (write_mods(n, text) != KL_OK) {
         return kl_fail(err, KL_E_UNSUPPORTED, "this type modifier is not supported");
+    }
+    if (kl_slice_eq_str(name, "interval") && n->n_typmods > 0) {
+        return interval_type(n, ret, err);
     }
     return parse_type(kl_buf_view(text), ret, err);
 }

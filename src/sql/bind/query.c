@@ -201,7 +201,7 @@ kl_relation_set kl_sql__reads(struct kl_planner *p, const struct kl_expr *e) {
 }
 
 bool kl_sql__compares_exactly(struct kl_type a, struct kl_type b) {
-    bool exact = kl_type_ops(a.id)->is_key && !kl_type_is_float(a.id) && a.id != KL_T_DECIMAL;
+    bool exact = kl_type_ops(a.id)->is_key && !kl_type_is_float(a.id) && a.id != KL_T_DECIMAL && a.id != KL_T_INTERVAL;
     return (kl_type_is_integer(a.id) && kl_type_is_integer(b.id)) || (exact && a.id == b.id);
 }
 

@@ -534,6 +534,9 @@ static bool fit_changes_values(struct kl_type from, struct kl_type to) {
         unsigned digits = kl_type_is_temporal(from.id) ? kl_type_seconds_digits(from) : KL_TYPE_SECONDS_DIGITS_MAX;
         return kl_type_seconds_digits(to) < digits;
     }
+    if (to.id == KL_T_INTERVAL) {
+        return to.modifier != 0 && (from.id != to.id || from.modifier != to.modifier);
+    }
     return (kl_type_is_jsonb(to) && !kl_type_is_jsonb(from)) || (kl_type_is_padded(to) && !kl_type_is_padded(from));
 }
 

@@ -29,10 +29,12 @@ static enum kl_rc skip_type_modifiers(struct kl_parser *p, const char **end) {
     }
 }
 
-static bool take_type_word(struct kl_parser *p) {
-    static const char *const words[] = {"precision", "varying", "with time zone", "without time zone"};
-    for (size_t i = 0; i < KL_LEN(words); i++) {
-        if (kl_sql__take(p, words[i])) {
+/* Consumes the next words of a type name that starts with `first`. Returns false if there are none. */
+static bool take_type_word(struct kl_parser *p, struct kl_slice first) {
+    static const char *const others[] = {"precision", "varying", "with time zone", "without time zone", NULL};
+    static const char *const fields[] = {"year", "month", "day", "hour", "minute", "second", "to", NULL};
+    for (const char *const *word = kl_slice_ieq_str(first, "interval") ? fields : others; *word != NULL; word++) {
+        if (kl_sql__take(p, *word)) {
             return true;
         }
     }
@@ -104,7 +106,7 @@ static enum kl_rc take_scalar_type(struct kl_parser *p, struct kl_type *ret, boo
         KL_TRY(skip_type_modifiers(p, &end));
         with_zone |= kl_sql__at_word(p, "with");
         const char *before = p->tok.text.ptr;
-        more = take_type_word(p);
+        more = take_type_word(p, first);
         if (more) { /* extend the type name over the words just consumed, excluding trailing white space */
             struct kl_slice words = kl_slice_trim(kl_slice(before, (size_t)(p->tok.text.ptr - before)));
             end = words.ptr + words.len;
@@ -115,11 +117,7 @@ static enum kl_rc take_scalar_type(struct kl_parser *p, struct kl_type *ret, boo
         return KL_OK;
     }
     enum kl_rc rc = kl_type_parse(kl_slice(from, (size_t)(end - from)), ret, p->err);
-    if (rc == KL_OK && ret->id == KL_T_INTERVAL) {
-        rc = kl_fail_state(p->err, KL_E_INVALID_SQL, KL_STATE_FEATURE_NOT_SUPPORTED,
-            "Unsupported data type: INTERVAL cannot be used as a column type");
-        kl_err_hint(p->err, "Store seconds in a BIGINT column, and read them as seconds * INTERVAL '1 second'.");
-    } else if (rc != KL_OK && kl_slice_ieq_str(first, "pg_catalog")) {
+    if (rc != KL_OK && kl_slice_ieq_str(first, "pg_catalog")) {
         rc = unsupported(p, "a column type that is qualified with pg_catalog");
     }
     if (rc != KL_OK) {

@@ -95,7 +95,8 @@ static void put_type(struct kl_buf *out, const struct kl_column *c) {
         kl_buf_puts(out, "real[] /* VECTOR; pgvector casts it to vector */");
     } else if (c->type.id == KL_T_FILE) {
         kl_buf_puts(out, "jsonb /* FILE: its reference, without its content */");
-    } else if (c->type.id == KL_T_TEXT || c->type.id == KL_T_JSON || c->type.id == KL_T_DECIMAL) {
+    } else if (c->type.id == KL_T_TEXT || c->type.id == KL_T_JSON || c->type.id == KL_T_DECIMAL ||
+               c->type.id == KL_T_INTERVAL) {
         kl_column_type_text(c->type, out);
     } else {
         kl_buf_puts(out, kl_pg_types[kl_pg_type_id(c->type)].name);

@@ -42,7 +42,7 @@ static enum kl_rc sum_type(struct kl_type arg, struct kl_type *ret, struct kl_er
     case KL_T_FLOAT:
     case KL_T_DOUBLE:
     case KL_T_INTERVAL:
-        *ret = arg;
+        *ret = kl_type_unmodified(arg);
         return KL_OK;
     default:
         return no_aggregate("sum", arg, err);
@@ -63,7 +63,7 @@ static enum kl_rc avg_type(struct kl_type arg, struct kl_type *ret, struct kl_er
         *ret = KL_TYPE(DOUBLE);
         return KL_OK;
     case KL_T_INTERVAL:
-        *ret = arg;
+        *ret = kl_type_unmodified(arg);
         return KL_OK;
     default:
         return no_aggregate("avg", arg, err);
@@ -72,8 +72,7 @@ static enum kl_rc avg_type(struct kl_type arg, struct kl_type *ret, struct kl_er
 
 /* Determines the result type of min() and max(). As in PostgreSQL, they are not defined for BOOLEAN, UUID and BYTES. */
 static enum kl_rc extreme_type(const char *name, struct kl_type arg, struct kl_type *ret, struct kl_err *err) {
-    bool ordered =
-        arg.id == KL_T_NULL || arg.id == KL_T_INTERVAL || arg.id == KL_T_ARRAY || kl_type_ops(arg.id)->is_key;
+    bool ordered = arg.id == KL_T_NULL || arg.id == KL_T_ARRAY || kl_type_ops(arg.id)->is_key;
     if (!ordered || arg.id == KL_T_BOOLEAN || arg.id == KL_T_UUID || arg.id == KL_T_BYTES) {
         return no_aggregate(name, arg, err);
     }

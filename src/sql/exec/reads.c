@@ -43,6 +43,8 @@ uint64_t kl_value_order(const struct kl_val *v) {
         return order_of_double(v->d);
     case KL_REPR_DECIMAL:
         return order_of_double(kl_dec_to_double(kl_val_dec(v), v->scale));
+    case KL_REPR_INTERVAL:
+        return order_of_double((double)kl_interval_span(v->iv));
     case KL_REPR_TEXT: /* strings are ordered by their first eight bytes */
     case KL_REPR_BYTES:
     case KL_REPR_UUID:

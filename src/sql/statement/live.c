@@ -396,7 +396,7 @@ static enum kl_rc bind_rerun(const struct kl_sql_ctx *ctx, const struct kl_query
 static bool sorts_by_key(const struct kl_plan *plan) {
     for (size_t i = 0; i < plan->n_order; i++) {
         struct kl_type type = plan->live->desc[plan->order[i].position].type;
-        if (kl_type_has_key(type, KL_KEY_ORDER)) {
+        if (kl_type_scalar(type).id == KL_T_INTERVAL || kl_type_has_key(type, KL_KEY_ORDER)) {
             return true;
         }
     }

@@ -296,6 +296,7 @@ static size_t first_column_len(const struct builder *b, struct kl_slice key) {
         [KL_REPR_FLOAT32] = 4,
         [KL_REPR_FLOAT64] = 8,
         [KL_REPR_DECIMAL] = 16,
+        [KL_REPR_INTERVAL] = 16,
         [KL_REPR_UUID] = 16};
     size_t at = b->index != NULL, size = fixed[kl_type_repr(col_type(b, 0).id)];
     if (b->index && key.len > 0 && key.ptr[0] == NULL_TAG) {

@@ -202,10 +202,15 @@ void kl__pg_write_name(const struct kl__pg_catalog *c, const struct kl__pg_objec
 }
 
 static void write_modifier(const struct kl__pg_object *type, int32_t modifier, struct kl_buf *out) {
-    if (modifier < 0 || kl__pg_is_user_defined(type) || type->builtin == KL_PG_INTERVAL) {
+    if (modifier < 0 || kl__pg_is_user_defined(type)) {
         return;
     }
-    if (type->builtin == KL_PG_NUMERIC) {
+    if (type->builtin == KL_PG_INTERVAL) {
+        uint32_t own;
+        if (kl_interval_modifier_from_pg(modifier, &own)) {
+            kl_interval_modifier_text(own, false, out);
+        }
+    } else if (type->builtin == KL_PG_NUMERIC) {
         kl_buf_printf(out, "(%d,%d)", (modifier - KL__PG_HEADER) >> 16, (modifier - KL__PG_HEADER) & 0xffff);
     } else {
         kl_buf_printf(out, "(%d)", modifier - (kl_pg_types[type->builtin].category == 'S' ? KL__PG_HEADER : 0));

@@ -69,6 +69,19 @@ static enum kl_rc fill_views(struct kl__pg_rows *r, struct kl_err *err) {
 
 /* ---- columns ---- */
 
+/* Sets the precision and the fields of an interval column that has a modifier. */
+static void set_interval_type(struct kl__pg_rows *r, int32_t pg_modifier) {
+    struct kl_type type = KL_TYPE(INTERVAL);
+    KL_ASSERT(kl_interval_modifier_from_pg(pg_modifier, &type.modifier));
+    SET(r, COL(datetime_precision, (int32_t)kl_type_seconds_digits(type)));
+    if (type.modifier > KL_SECONDS_MODIFIER_MASK) {
+        struct kl_buf text = kl_buf_on((char[32]){0}, 32);
+        kl_interval_modifier_text(type.modifier, true, &text);
+        kl_buf_slice(&r->text, kl_slice_trim(kl_buf_view(&text)));
+        SET(r, COL(interval_type, kl__pg_take_text(r)));
+    }
+}
+
 /* Sets the precision, scale and length columns of the last row for a built-in type. */
 static void set_precision(struct kl__pg_rows *r, struct kl__pg_column_type t) {
     const struct kl_pg_type *info = &kl_pg_types[t.type->builtin];
@@ -82,6 +95,8 @@ static void set_precision(struct kl__pg_rows *r, struct kl__pg_column_type t) {
             COL(numeric_scale, (t.modifier - KL__PG_HEADER) & 0xffff));
     } else if (id == KL_PG_NUMERIC) {
         SET(r, COL(numeric_precision_radix, 10));
+    } else if (id == KL_PG_INTERVAL && t.modifier >= 0) {
+        set_interval_type(r, t.modifier);
     } else if (info->category == 'D' || info->category == 'T') {
         int32_t digits = t.modifier >= 0 ? t.modifier : 6;
         SET(r, COL(datetime_precision, id == KL_PG_DATE ? 0 : digits));

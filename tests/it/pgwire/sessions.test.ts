@@ -91,7 +91,7 @@ test('names are looked up along the whole search_path, and created in its first 
 test('common unsupported PostgreSQL statements fail with a hint that names the alternative', async () => {
   const hints: [string, RegExp][] = [
     ['CREATE ROLE carol', /CREATE USER/],
-    ['CREATE TABLE t (took INTERVAL)', /seconds/],
+    ['CREATE TABLE t (price MONEY)', /NUMERIC/],
     ['CREATE EXTENSION postgis', /Omit this statement/],
   ];
   for (const [sql, hint] of hints) {

@@ -154,7 +154,7 @@ describe('arrays', { skip: Postgres.missing() }, () => {
     ]));
 
   test('columns of every element type have the same values and catalog entries', () => {
-    const { interval, ...stored } = {
+    const stored = {
       ...literals,
       int4: '{1}',
       'varchar(2)': '{"ab  "}',

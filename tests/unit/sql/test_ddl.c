@@ -161,7 +161,7 @@ static void create_table_errors(void **state) {
     FAILS("CREATE TABLE app.t (a INT DEFAULT 1 GENERATED ALWAYS AS IDENTITY)", KL_E_INVALID_SQL, "multiple default");
     FAILS("CREATE TABLE app.t (a INT NULL NOT NULL)", KL_E_INVALID_SQL, "conflicting NULL/NOT NULL");
     FAILS("CREATE TABLE app.t (a INT[][])", KL_E_UNSUPPORTED, "array");
-    FAILS("CREATE TABLE app.t (a INTERVAL)", KL_E_INVALID_SQL, "Unsupported data type");
+    FAILS("CREATE TABLE app.t (a MONEY)", KL_E_INVALID_SQL, "Unsupported data type");
     FAILS_AT("CREATE TABLE app.t (a TINYINT)", KL_E_INVALID_SQL, "Unsupported data type", 23);
     FAILS("CREATE TABLE app.t (_old INT)", KL_E_INVALID_SQL, "reserved");
     FAILS("CREATE TABLE app.t (a INT) USING parquet", KL_E_UNSUPPORTED, "USING");

@@ -166,7 +166,7 @@ static void test_too_long(void **state) {
 }
 
 static void test_unsupported_key_types(void **state) {
-    static const uint8_t none[] = {KL_T_EMBEDDING, KL_T_JSON, KL_T_FILE, KL_T_INTERVAL, KL_T_NULL};
+    static const uint8_t none[] = {KL_T_EMBEDDING, KL_T_JSON, KL_T_FILE, KL_T_NULL};
     struct kl_buf buf = {0};
     for (size_t i = 0; i < KL_LEN(none); i++) {
         struct kl_err err = {0};

@@ -48,9 +48,9 @@ static void test_notations(void **state) {
 
 /* Checks the errors for invalid syntax and for fields that are out of range. */
 static void test_invalid_input(void **state) {
-    static const char *const syntax[] = {"", "  ", "day", "5 parsecs", "1 day ago 2", "1:", "ago", "P", "PT", "P1",
-        "P1H", "PT1Y", "1 2 days", "--1 day", "1..5 days", "1 day,", "@", "5 5", "1 hour 2 hours", "1 day 2 days",
-        "1:00 2 minutes", "1.5 s 20 ms", "1:00 2:00", "1-2 3 months"};
+    static const char *const syntax[] = {"", "  ", "day", "5 parsecs", "1 day ago 2", "1:", "ago", "P", "P1D1",
+        "P1-2-3-4", "P1H", "PT1Y", "1 2 days", "--1 day", "1..5 days", "1 day,", "@", "5 5", "1 hour 2 hours",
+        "1 day 2 days", "1:00 2 minutes", "1.5 s 20 ms", "1:00 2:00", "1-2 3 months"};
     static const char *const range[] = {"99999999999999999999 days", "3000000000 days", "200000000 years",
         "9223372036854775807 hours", "1:60", "1:00:61", "1-12", "-2147483648 days ago", "9223372036855 s"};
     char want[128];

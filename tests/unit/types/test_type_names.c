@@ -123,7 +123,7 @@ static void expect_names(struct kl_type t, const char *sql, const char *json) {
     kl_type_json_name(t, &b);
     assert_true(kl_slice_eq_str(kl_buf_view(&b), json));
     assert_int_equal(kl_type_from_json_name(kl_buf_view(&b), &again), KL_OK);
-    if (t.id != KL_T_NULL && t.id != KL_T_INTERVAL) {
+    if (t.id != KL_T_NULL) {
         assert_memory_equal(&again, &t, sizeof(t));
     }
     kl_buf_deinit(&b);
@@ -146,7 +146,7 @@ static void test_printed_names(void **state) {
     expect_names(KL_TYPE(BYTES), "BYTES", "\"Bytes\"");
     expect_names(KL_TYPE(UUID), "UUID", "\"Uuid\"");
     expect_names(KL_TYPE(FILE), "FILE", "\"File\"");
-    expect_names(KL_TYPE(INTERVAL), "INTERVAL", "\"Text\"");
+    expect_names(KL_TYPE(INTERVAL), "INTERVAL", "\"Interval\"");
     expect_names(KL_TYPE(NULL), "TEXT", "\"Text\"");
     expect_names(dec(10, 2), "DECIMAL(10, 2)", "{\"Decimal\":{\"precision\":10,\"scale\":2}}");
     expect_names(emb(384), "EMBEDDING(384)", "{\"Embedding\":384}");

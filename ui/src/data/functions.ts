@@ -14,6 +14,7 @@ export const types = [
   'DATETIME',
   'DATE',
   'TIME',
+  'INTERVAL',
   'JSON',
   'TEXT[]',
   'UUID',
