@@ -49,11 +49,10 @@ static uint8_t temporal_type(struct kl_slice text) {
     if (rest.len == 0) {
         return KL_T_DATE;
     }
-    bool zone = kl_timestamp_without_zone(text).len < kl_slice_trim(text).len;
-    if (rest.len < 6) {
+    if (rest.len < 6 || memchr(rest.ptr, ':', 6) == NULL) {
         return KL_T_TEXT;
     }
-    return zone ? KL_T_DATETIME : KL_T_TIMESTAMP;
+    return kl_timestamp_has_zone(text) ? KL_T_DATETIME : KL_T_TIMESTAMP;
 }
 
 /* Returns the type that a cell appears to have, based on its syntax alone. The caller checks that the value parses. */

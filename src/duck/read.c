@@ -71,11 +71,14 @@ static enum kl_rc text_from(struct kl_arena *arena, struct kl_buf *buf, struct k
     return KL_OK;
 }
 
-static enum kl_rc read_timestamp(uint8_t type, int64_t us, struct kl_val *ret, struct kl_err *err) {
-    if (!kl_temporal_fits(KL_T_TIMESTAMP, us)) {
-        return kl_fail_state(err, KL_E_TYPE, KL_STATE_DATETIME_FIELD_OVERFLOW, "timestamp out of range");
+/* Reads a DATE, TIMESTAMP or DATETIME, which may be infinite. */
+static enum kl_rc read_point(uint8_t type, int64_t i, struct kl_val *ret, struct kl_err *err) {
+    const struct kl_val v = kl_val_int(type, i);
+    if (!kl_temporal_fits(type, i) && kl_val_infinity_sign(&v) == 0) {
+        return kl_fail_state(err, KL_E_TYPE, KL_STATE_DATETIME_FIELD_OVERFLOW, "%s out of range",
+            type == KL_T_DATE ? "date" : "timestamp");
     }
-    *ret = kl_val_int(type, us);
+    *ret = v;
     return KL_OK;
 }
 
@@ -210,26 +213,22 @@ enum kl_rc kl_duck__read(
         *ret = kl_val_double(AT(double));
         return KL_OK;
     case DUCKDB_TYPE_TIMESTAMP:
-        return read_timestamp(KL_T_TIMESTAMP, AT(int64_t), ret, err);
+        return read_point(KL_T_TIMESTAMP, AT(int64_t), ret, err);
     case DUCKDB_TYPE_TIMESTAMP_TZ:
-        return read_timestamp(KL_T_DATETIME, AT(int64_t), ret, err);
+        return read_point(KL_T_DATETIME, AT(int64_t), ret, err);
     case DUCKDB_TYPE_TIMESTAMP_S:
     case DUCKDB_TYPE_TIMESTAMP_MS: {
         int64_t us;
         if (__builtin_mul_overflow(AT(int64_t), r->id == DUCKDB_TYPE_TIMESTAMP_S ? 1000000 : 1000, &us)) {
             return kl_fail_state(err, KL_E_TYPE, KL_STATE_DATETIME_FIELD_OVERFLOW, "timestamp out of range");
         }
-        return read_timestamp(KL_T_TIMESTAMP, us, ret, err);
+        return read_point(KL_T_TIMESTAMP, us, ret, err);
     }
     case DUCKDB_TYPE_TIMESTAMP_NS:
         *ret = kl_val_int(KL_T_TIMESTAMP, kl_floor_div(AT(int64_t), 1000));
         return KL_OK;
     case DUCKDB_TYPE_DATE:
-        if (!kl_temporal_fits(KL_T_DATE, AT(int32_t))) {
-            return kl_fail_state(err, KL_E_TYPE, KL_STATE_DATETIME_FIELD_OVERFLOW, "date out of range");
-        }
-        *ret = kl_val_int(KL_T_DATE, AT(int32_t));
-        return KL_OK;
+        return read_point(KL_T_DATE, AT(int32_t), ret, err);
     case DUCKDB_TYPE_TIME:
         *ret = kl_val_int(KL_T_TIME, AT(int64_t));
         return KL_OK;

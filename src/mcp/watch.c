@@ -174,6 +174,9 @@ static struct kl_val value_of(struct kl_slice json, struct kl_type type, struct 
         if (kl_json_unquote(json, arena, &text, NULL) != KL_OK) {
             return kl_val_text(json);
         }
+        if (kl_type_is_point(type.id) && kl_val_parse(type, text, arena, &v, NULL) == KL_OK) { /* it is infinite */
+            return v;
+        }
         return type.id == KL_T_BIGINT && kl_parse_i64(text, &i) ? kl_val_i64(i) : kl_val_text(text);
     case KL_JSON_ARRAY:
         return kl_val_cast(&list, type, KL_CAST_ASSIGN, arena, &v, NULL) == KL_OK ? v : list;

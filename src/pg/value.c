@@ -254,7 +254,7 @@ static enum kl_rc read_scalar(struct kl_time_settings time, struct kl_type t, bo
     }
     KL_TRY(read_untyped_text(t, bytes, ret, err));
     if (t.id == KL_T_TIMESTAMP) {
-        bytes = kl_timestamp_without_zone(bytes);
+        return kl_timestamp_parse_local(time, bytes, ret, err);
     }
     return t.id == KL_T_TEXT ? KL_OK : kl_val_parse_in(time, t, bytes, arena, ret, err);
 }

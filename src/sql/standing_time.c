@@ -142,7 +142,8 @@ static bool is_timestamp(const struct kl_val *v) { return v->type == KL_T_TIMEST
 static void find_transition(struct comparison *c, int64_t *transition_us) {
     int64_t same = c->ev.now_us, other = *transition_us, guess = 0;
     int order = order_at(c, same);
-    if (order < ORDER_NULL && is_timestamp(&c->moved) && is_timestamp(&c->fixed)) {
+    if (order < ORDER_NULL && is_timestamp(&c->moved) && is_timestamp(&c->fixed) &&
+        kl_val_infinity_sign(&c->moved) == 0) {
         /* First guess when the result changes, assuming that the compared value advances at the same rate as the clock,
          * as it usually does. */
         guess = same + (KL_MAX(KL_MIN(c->fixed.i, 2 * END_US), -END_US) - c->moved.i);

@@ -85,7 +85,7 @@ void kl_topic_export_value(const struct kl_val *v, struct kl_buf *out) {
     kl_buf_putc(out, '"');
     if (v->type == KL_T_BYTES) {
         kl_base64_encode(out, kl_val_slice(v), false);
-    } else if (v->type == KL_T_TIMESTAMP || v->type == KL_T_DATETIME) {
+    } else if ((v->type == KL_T_TIMESTAMP || v->type == KL_T_DATETIME) && kl_val_infinity_sign(v) == 0) {
         put_timestamp(v->i, out);
     } else {
         kl_val_to_text(v, out);
@@ -123,6 +123,8 @@ static enum kl_rc convert_value(
         v = kl_val_str(type.id, kl_slice(bytes, n));
     } else if (kl_type_is_temporal(type.id) && kl_parse_i64(json, &number)) {
         v = kl_val_int(type.id, number);
+    } else if (kl_type_is_point(type.id) && kl_json_unquote(json, arena, &text, NULL) == KL_OK) { /* it is infinite */
+        KL_TRY(kl_val_parse(type, text, arena, &v, NULL));
     } else if (kl_type_is_text(type.id) && kl_json_unquote(json, arena, &text, NULL) == KL_OK) {
         v = kl_val_str(type.id, text);
     } else {

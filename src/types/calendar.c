@@ -59,6 +59,9 @@ enum kl_rc kl_timestamp_add(int64_t us, struct kl_interval iv, int64_t *ret) {
 }
 
 int64_t kl_val_local_us(struct kl_time_settings time, const struct kl_val *v) {
+    if (kl_val_infinity_sign(v) != 0) {
+        return kl_val_infinite(KL_T_TIMESTAMP, kl_val_infinity_sign(v)).i;
+    }
     if (v->type != KL_T_DATETIME || kl_time_is_utc(time)) {
         return v->type == KL_T_DATE ? v->i * KL_US_PER_DAY : v->i;
     }
@@ -67,11 +70,18 @@ int64_t kl_val_local_us(struct kl_time_settings time, const struct kl_val *v) {
 }
 
 int64_t kl_val_utc_us(struct kl_time_settings time, const struct kl_val *v) {
+    if (kl_val_infinity_sign(v) != 0) {
+        return kl_val_local_us(time, v);
+    }
     return v->type == KL_T_DATETIME ? v->i : kl_time_to_utc(time, kl_val_local_us(time, v));
 }
 
 enum kl_rc kl_val_add_interval(
     struct kl_time_settings time, const struct kl_val *v, struct kl_interval iv, int64_t *ret_us) {
+    if (kl_val_infinity_sign(v) != 0) {
+        *ret_us = kl_val_local_us(time, v);
+        return KL_OK;
+    }
     if (v->type != KL_T_DATETIME || kl_time_is_utc(time)) {
         return kl_timestamp_add(kl_val_local_us(time, v), iv, ret_us);
     }

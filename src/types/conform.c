@@ -126,7 +126,7 @@ static enum kl_rc fit_scalar(const struct operation *o, struct kl_val *v) {
     if (o->type.id == KL_T_INTERVAL) {
         return kl_types__interval_fit(o->type, &v->iv, o->err);
     }
-    return round_seconds(kl_type_seconds_digits(o->type), v, o->err);
+    return kl_val_infinity_sign(v) != 0 ? KL_OK : round_seconds(kl_type_seconds_digits(o->type), v, o->err);
 }
 
 /* kl_val_cast applies the modifiers of decimals and embeddings, and normalizes the elements of jsonb[]. */

@@ -93,9 +93,9 @@ enum kl_rc kl_types__dec_parse_at(struct kl_slice s, int scale, __int128 *ret, u
 size_t kl_types__dec_text(__int128 v, int scale, char *out);
 
 /* ---- calendar.c, temporal_parse.c, temporal_text.c ---- */
-/* Parses a DATE into days since 1970-01-01, or a TIME, TIMESTAMP or DATETIME into microseconds. */
+/* Parses a DATE, TIME, TIMESTAMP or DATETIME. */
 enum kl_rc kl_types__temporal_parse(
-    struct kl_time_settings time, uint8_t id, struct kl_slice text, int64_t *ret, struct kl_err *err);
+    struct kl_time_settings time, uint8_t id, struct kl_slice text, struct kl_val *ret, struct kl_err *err);
 /* Appends an interval in the format of ISO 8601, such as P1DT2H. */
 void kl_types__iso_interval_text(struct kl_interval iv, struct kl_buf *out);
 /* Returns true if the date exists and its year is between 1 and 9999. */

@@ -5,16 +5,17 @@
 
 static enum kl_rc parse(
     struct kl_type t, struct kl_slice text, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
-    int64_t v;
     (void)arena;
-    KL_TRY(kl_types__temporal_parse(KL_TIME_DEFAULTS, t.id, text, &v, err));
-    *ret = kl_val_int(t.id, v);
-    return KL_OK;
+    return kl_types__temporal_parse(KL_TIME_DEFAULTS, t.id, text, ret, err);
 }
 
 static void to_text(const struct kl_val *v, struct kl_buf *out) {
     char text[64];
     size_t n;
+    if (kl_val_infinity_sign(v) != 0) {
+        kl_buf_puts(out, v->i < 0 ? "-infinity" : "infinity");
+        return;
+    }
     if (v->type == KL_T_DATE) {
         n = kl_types__date_text((int32_t)v->i, text);
     } else if (v->type == KL_T_TIME) {
@@ -38,8 +39,15 @@ static void to_text_in(struct kl_time_settings time, const struct kl_val *v, str
     kl_zone_format_offset((int32_t)((local.i - v->i) / KL_US_PER_SEC), out);
 }
 
-/* Appends the value as a JSON number: days for DATE, and microseconds for the other types. */
-static void to_json(const struct kl_val *v, struct kl_buf *out) { kl_buf_i64(out, v->i); }
+/* Appends the value as a JSON number: days for DATE, and microseconds for the other types. An infinite value is
+ * a string. */
+static void to_json(const struct kl_val *v, struct kl_buf *out) {
+    if (kl_val_infinity_sign(v) != 0) {
+        kl_buf_puts(out, v->i < 0 ? "\"-infinity\"" : "\"infinity\"");
+    } else {
+        kl_buf_i64(out, v->i);
+    }
+}
 
 static void to_sql(const struct kl_val *v, struct kl_buf *out) {
     kl_buf_puts(out, v->type == KL_T_DATETIME ? "TIMESTAMPTZ" : kl_types__sql_name(v->type));
@@ -65,6 +73,14 @@ static enum kl_rc cast(const struct kl_types__cast *c, struct kl_val *ret) {
         return checked_result(c, v->i, ret);
     }
     if (kl_type_is_point(from) && (from != KL_T_DATE || to != KL_T_TIME)) {
+        if (kl_val_infinity_sign(v) != 0 && to == KL_T_TIME) { /* PostgreSQL returns NULL, which no cast does here */
+            return kl_fail_state(
+                c->err, KL_E_TYPE, KL_STATE_FEATURE_NOT_SUPPORTED, "cannot cast an infinite timestamp to time");
+        }
+        if (kl_val_infinity_sign(v) != 0) {
+            *ret = kl_val_infinite(to, kl_val_infinity_sign(v));
+            return KL_OK;
+        }
         if (!kl_temporal_fits(from, v->i)) {
             return kl_types__out_of_range(to, c->err);
         }
@@ -89,8 +105,9 @@ static int64_t binary_epoch(uint8_t id) {
     return id == KL_T_DATE ? days : days * KL_US_PER_DAY;
 }
 
+/* In the binary format, the infinite values are the largest and the smallest integer. */
 static void to_binary(const struct kl_val *v, struct kl_buf *out) {
-    int64_t since_epoch = v->i - binary_epoch(v->type);
+    int64_t since_epoch = v->i - (kl_val_infinity_sign(v) != 0 ? v->i < 0 : binary_epoch(v->type));
     if (v->type == KL_T_DATE) {
         kl_buf_be32(out, (uint32_t)since_epoch);
     } else {
@@ -102,6 +119,10 @@ static enum kl_rc from_binary(
     struct kl_type t, struct kl_reader *r, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {
     int64_t i = t.id == KL_T_DATE ? (int32_t)kl_read_be32(r) : (int64_t)kl_read_be64(r);
     (void)arena;
+    if (t.id != KL_T_TIME && (i == kl_point_infinity(t.id) || i == -kl_point_infinity(t.id) - 1)) {
+        *ret = kl_val_infinite(t.id, i < 0 ? -1 : 1);
+        return KL_OK;
+    }
     if (__builtin_add_overflow(i, binary_epoch(t.id), &i) || !kl_temporal_fits(t.id, i)) {
         return kl_types__out_of_range(t.id, err);
     }

@@ -11,7 +11,8 @@ static void put_timestamp(struct kl_time_settings time, const struct kl_val *v, 
     for (size_t i = from; i < out->len; i++) { /* ISO 8601 separates the date and the time with a T */
         out->data[i] = out->data[i] == ' ' ? 'T' : out->data[i];
     }
-    bool lacks_minutes = v->type == KL_T_DATETIME && !out->failed && out->data[out->len - 3] != ':';
+    bool lacks_minutes =
+        v->type == KL_T_DATETIME && kl_val_infinity_sign(v) == 0 && !out->failed && out->data[out->len - 3] != ':';
     kl_buf_puts(out, lacks_minutes ? ":00\"" : "\"");
 }
 

@@ -22,32 +22,10 @@ const uint8_t kl_types__repr[] = {
 
 static bool is_datetime(uint8_t id) { return kl_type_is_temporal(id) || id == KL_T_INTERVAL; }
 
-/* Returns true if a string that could not be parsed as a date or time looks like another of PostgreSQL's formats. */
-static bool has_other_date_style(struct kl_slice text) {
-    static const char *const prefixes[] = {
-        "jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec", "am", "pm", "bc", "ad"};
-    size_t digits = 0, separators = 0;
-    bool has_word = false;
-    for (size_t i = 0; i < text.len; i++) {
-        digits += kl_types__is_digit(text.ptr[i]);
-        separators += text.ptr[i] == '/' || text.ptr[i] == '.' || text.ptr[i] == '-';
-        bool starts_word = i == 0 || kl_types__lower(text.ptr[i - 1]) < 'a';
-        for (size_t k = 0; starts_word && k < KL_LEN(prefixes); k++) {
-            has_word |= kl_slice_ieq_str(kl_slice_head(kl_slice_from(text, i), strlen(prefixes[k])), prefixes[k]);
-        }
-    }
-
-    bool starts_like_iso = text.len > 4 && text.ptr[4] == '-' && memchr(text.ptr, '-', 4) == NULL;
-    return (has_word && digits > 0) || (separators >= 2 && digits >= 4 && !starts_like_iso);
-}
-
-/* Returns true if PostgreSQL may accept a string that the type's parser has rejected. */
+/* Returns true if PostgreSQL accepts a string that the type's parser has rejected. */
 static bool is_unsupported_input(uint8_t id, struct kl_slice text) {
-    bool is_infinite = kl_slice_ieq_str(text, "infinity") || kl_slice_ieq_str(text, "-infinity");
-    if (id == KL_T_DECIMAL) {
-        return is_infinite || kl_slice_ieq_str(text, "nan");
-    }
-    return kl_type_is_temporal(id) && ((is_infinite && id != KL_T_TIME) || has_other_date_style(text));
+    return id == KL_T_DECIMAL &&
+           (kl_slice_ieq_str(text, "infinity") || kl_slice_ieq_str(text, "-infinity") || kl_slice_ieq_str(text, "nan"));
 }
 
 enum kl_rc kl_types__bad_syntax(uint8_t id, struct kl_slice text, struct kl_err *err) {

@@ -246,6 +246,19 @@ bool kl_int_fits(uint8_t id, int64_t v); /* Returns true if v is in the range of
  * other types. */
 bool kl_temporal_fits(uint8_t id, int64_t v);
 
+/* Returns the value of `infinity` for a DATE, TIMESTAMP or DATETIME. `-infinity` is its negation. These are DuckDB's
+ * values too, so it compares and archives them correctly. kl_temporal_fits rejects them. */
+static inline int64_t kl_point_infinity(uint8_t id) { return id == KL_T_DATE ? INT32_MAX : INT64_MAX; }
+/* Returns 1 if a non-NULL value of any type is the point in time `infinity`, -1 for `-infinity`, and otherwise 0. */
+static inline int kl_val_infinity_sign(const struct kl_val *v) {
+    int64_t infinity = kl_point_infinity(v->type);
+    return kl_type_is_point(v->type) ? (v->i == infinity) - (v->i == -infinity) : 0;
+}
+/* Returns the DATE, TIMESTAMP or DATETIME `infinity` if `sign` is 1, or `-infinity` if it is -1. */
+static inline struct kl_val kl_val_infinite(uint8_t id, int sign) {
+    return kl_val_int(id, sign * kl_point_infinity(id));
+}
+
 /* Returns true for FILE and DOCUMENT, whose values refer to content that is stored outside the row. */
 static inline bool kl_type_is_reference(uint8_t id) { return id == KL_T_FILE || id == KL_T_DOCUMENT; }
 #define KL_DOCUMENT_ID_MIN (INT64_C(1) << 62) /* documents share an id space with files, whose ids are lower */
@@ -275,9 +288,11 @@ enum kl_rc kl_val_parse(
 /* Works like kl_val_parse, but with a session's settings. */
 enum kl_rc kl_val_parse_in(struct kl_time_settings time, struct kl_type t, struct kl_slice text, struct kl_arena *arena,
     struct kl_val *ret, struct kl_err *err);
-/* Returns a timestamp string without its time zone offset, or `text` itself if it is not a valid timestamp. The result
- * borrows from `text`. */
-struct kl_slice kl_timestamp_without_zone(struct kl_slice text);
+/* Works like kl_val_parse_in for a TIMESTAMP, but ignores a time zone in the string, as PostgreSQL does. */
+enum kl_rc kl_timestamp_parse_local(
+    struct kl_time_settings time, struct kl_slice text, struct kl_val *ret, struct kl_err *err);
+/* Returns true if a string has the syntax of a timestamp, and includes a time zone. */
+bool kl_timestamp_has_zone(struct kl_slice text);
 /* Appends the text form of a value, as a cast to TEXT produces it. Appends nothing for NULL. */
 void kl_val_to_text(const struct kl_val *v, struct kl_buf *out);
 /* Works like kl_val_to_text, but with a session's settings. */
@@ -399,12 +414,14 @@ double kl_dec_to_double(__int128 v, int scale);
 #define KL_TIMESTAMP_MIN (KL_DATE_MIN * KL_US_PER_DAY)
 #define KL_TIMESTAMP_MAX ((KL_DATE_MAX + 1) * KL_US_PER_DAY - 1)
 
-/* Returns the local time in microseconds of a DATE, TIMESTAMP or DATETIME. It may be slightly out of range. */
+/* Returns the local time in microseconds of a DATE, TIMESTAMP or DATETIME. It may be slightly out of range, or an
+ * infinite TIMESTAMP. */
 int64_t kl_val_local_us(struct kl_time_settings time, const struct kl_val *v);
-/* Returns the time in UTC of a DATE, TIMESTAMP or DATETIME. It may be slightly out of range. */
+/* Returns the time in UTC of a DATE, TIMESTAMP or DATETIME. It may be slightly out of range, or an
+ * infinite TIMESTAMP. */
 int64_t kl_val_utc_us(struct kl_time_settings time, const struct kl_val *v);
 /* Adds an interval to a DATE, TIMESTAMP or DATETIME like kl_timestamp_add. For a DATETIME, adding months and days keeps
- * the local time of day. */
+ * the local time of day. An infinite value yields an infinite TIMESTAMP. */
 enum kl_rc kl_val_add_interval(
     struct kl_time_settings time, const struct kl_val *v, struct kl_interval iv, int64_t *ret_us);
 /* Adds an interval to a timestamp: first the months (clamping the day to the end of the month), then the days, then the

@@ -102,6 +102,9 @@ static int cmp_number(const struct kl_val *a, const struct kl_val *b) {
 }
 
 static __int128 point_us(const struct kl_val *v) {
+    if (kl_val_infinity_sign(v) != 0) {
+        return kl_val_local_us(KL_TIME_DEFAULTS, v);
+    }
     return v->type == KL_T_DATE ? (__int128)v->i * KL_US_PER_DAY : v->i;
 }
 

@@ -45,10 +45,7 @@ enum kl_rc kl_val_parse_in(struct kl_time_settings time, struct kl_type t, struc
         const struct kl_val v = kl_val_text(text);
         return kl_val_cast_in(time, &v, t, KL_CAST_EXPLICIT, arena, ret, err);
     }
-    int64_t v;
-    KL_TRY(kl_types__temporal_parse(time, t.id, text, &v, err));
-    *ret = kl_val_int(t.id, v);
-    return KL_OK;
+    return kl_types__temporal_parse(time, t.id, text, ret, err);
 }
 
 void kl_val_to_text_in(struct kl_time_settings time, const struct kl_val *v, struct kl_buf *out) {
@@ -154,7 +151,7 @@ enum kl_rc kl_types__parse_text(const struct kl_types__cast *c, struct kl_val *r
     }
     struct kl_slice text = kl_val_slice(c->v);
     if (c->to.id == KL_T_TIMESTAMP && (c->v->flags & KL_VAL_IGNORE_ZONE)) {
-        text = kl_timestamp_without_zone(text);
+        return kl_timestamp_parse_local(c->time, text, ret, c->err);
     }
     return kl_val_parse_in(c->time, c->to, text, c->arena, ret, c->err);
 }

@@ -1,6 +1,6 @@
 // Compares rows in the same order as the server's ORDER BY.
 import type { Cell, Column, OrderKey, Row } from './messages.js';
-import { elementOf } from './values/convert.js';
+import { elementOf, isInfinite } from './values/convert.js';
 
 // The comparison functions below assume that their two arguments differ.
 
@@ -33,6 +33,8 @@ function compareDecimals(a: string, b: string): number {
   return Number(x - y);
 }
 
+const toOrdered = (cell: Cell) => Number(isInfinite(cell) ? String(cell).replace('i', 'I') : cell);
+
 /**
  * Compares numerically, with NaN above every number. Timestamps that a number cannot hold exactly arrive as strings,
  * and may compare as equal after rounding.
@@ -41,7 +43,7 @@ const compareNumbers = (a: Cell, b: Cell) => {
   if (a === 'NaN') {
     return 1;
   }
-  return b === 'NaN' ? -1 : Number(a) - Number(b);
+  return b === 'NaN' ? -1 : toOrdered(a) - toOrdered(b);
 };
 
 function compareBytes(a: number[], b: number[]): number {

@@ -10,7 +10,7 @@ import { encode } from './http.js';
 import type { Cell, Column, DataType, Row } from './messages.js';
 import { compareDigits } from './order.js';
 import { idOf, findPosition, type Entry, type Rows } from './rows.js';
-import { elementOf, toDate, toDay } from './values/convert.js';
+import { elementOf, isInfinite, toDate, toDay } from './values/convert.js';
 import type { RowWrite } from './writes.js';
 
 interface Layer<T> {
@@ -70,7 +70,7 @@ export interface Overlay<T> {
 /** Converts a written value to the form in which the server would send it back. */
 function toCell(input: unknown, type?: DataType, jsonStrings?: boolean): Cell {
   const value = input instanceof Date ? input.toJSON() : input;
-  if (value === null || type === 'Encrypted') {
+  if (value === null || type === 'Encrypted' || (isInfinite(value) && type !== 'Json')) {
     return value;
   }
   if (elementOf(type) && Array.isArray(value)) {

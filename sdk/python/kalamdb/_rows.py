@@ -28,8 +28,9 @@ def _inet_key(text: str) -> tuple[int, ...]:
 # The JSON values of the other types already compare as they do on the server.
 _SORT_KEYS: dict[str, Decoder] = {
     "BigInt": int,
-    "Timestamp": int,
-    "DateTime": int,
+    "Timestamp": Decimal,  # accepts "infinity"
+    "DateTime": Decimal,
+    "Date": Decimal,
     "Decimal": Decimal,
     "Float": _float_key,
     "Double": _float_key,

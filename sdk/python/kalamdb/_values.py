@@ -25,6 +25,10 @@ Model = TypeVar("Model", default=Row)
 Decoder = Callable[[Any], Any]
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=timezone.utc)
+_INFINITE: dict[int | str, datetime] = {
+    "infinity": datetime.max.replace(tzinfo=timezone.utc),
+    "-infinity": datetime.min.replace(tzinfo=timezone.utc),
+}
 
 
 @dataclasses.dataclass(frozen=True)
@@ -95,7 +99,11 @@ def pack_vector(param: msgspec.Raw) -> object:
 
 
 def _timestamp(microseconds: int | str) -> datetime:
-    return _EPOCH + timedelta(microseconds=int(microseconds))
+    return _INFINITE.get(microseconds) or _EPOCH + timedelta(microseconds=int(microseconds))
+
+
+def _date(days: int | str) -> date:
+    return (_INFINITE.get(days) or _EPOCH + timedelta(days=int(days))).date()
 
 
 def _time(microseconds: int) -> time:
@@ -110,7 +118,7 @@ _DECODERS: dict[str, Decoder] = {
     "Decimal": Decimal,
     "Timestamp": _timestamp,
     "DateTime": _timestamp,
-    "Date": lambda days: _EPOCH.date() + timedelta(days=days),
+    "Date": _date,
     "Time": _time,
     "Uuid": UUID,
     "Json": json.loads,

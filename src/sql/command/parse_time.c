@@ -21,7 +21,7 @@ static bool parse_timestamp(struct kl_parser *p, struct kl_slice text, int64_t *
         int64_t now_us = s != NULL && s->arrived_us != 0 ? s->arrived_us : kl_clock_wall_us();
         return kl_interval_parse(text, &ago, NULL) == KL_OK && kl_timestamp_add(now_us, ago, ret_us) == KL_OK;
     }
-    bool parsed = kl_val_parse(KL_TYPE(TIMESTAMP), text, p->arena, &v, NULL) == KL_OK;
+    bool parsed = kl_val_parse(KL_TYPE(TIMESTAMP), text, p->arena, &v, NULL) == KL_OK && kl_val_infinity_sign(&v) == 0;
     *ret_us = parsed ? v.i : 0;
     return parsed;
 }

@@ -301,7 +301,7 @@ static enum kl_rc take_position(struct kl_parser *p, struct kl_plan_topic *t) {
         KL_TRY(kl_sql__take_string(p, &text));
         KL_TRY(kl_val_parse(KL_TYPE(TIMESTAMP), text, p->arena, &v, p->err));
         t->from = KL_FROM_TIME;
-        t->time_us = v.i;
+        t->time_us = KL_MIN(KL_MAX(v.i, KL_TIMESTAMP_MIN), KL_TIMESTAMP_MAX); /* it may be infinite */
     } else {
         kl_sql__take(p, "offset");
         KL_TRY(kl_sql__take_count(p, "an offset", 0, INT64_MAX, &n));

@@ -3,8 +3,11 @@
  * - date +- integer = date; date - date = integer; date +- interval = timestamp; date + time = timestamp
  * - timestamp +- interval; timestamp - timestamp = interval of days and time
  * - time +- interval = time, wrapping at midnight; time - time = interval
- * - interval +- interval; interval * number; interval / number; - interval */
+ * - interval +- interval; interval * number; interval / number; - interval
+ *
+ * Shifting an infinite date or timestamp does not change it, and a difference with one is an error. */
 #include "sql/expr/node.h"
+#include "types/conform.h"
 #include "types/zone.h"
 
 #include <math.h>
@@ -84,6 +87,20 @@ static struct kl_interval negated(struct kl_interval iv, bool *ret_over) {
     return v;
 }
 
+/* Returns the result of shifting an infinite point in time. */
+static enum kl_rc stay_infinite(const struct kl_expr *e, const struct kl_val *point, struct kl_val *ret) {
+    *ret = kl_val_infinite(e->type.id, kl_val_infinity_sign(point));
+    return KL_OK;
+}
+
+static enum kl_rc check_subtraction(const struct kl_val *a, const struct kl_val *b, struct kl_err *err) {
+    if (kl_val_infinity_sign(a) == 0 && kl_val_infinity_sign(b) == 0) {
+        return KL_OK;
+    }
+    return kl_fail_state(err, KL_E_TYPE, KL_STATE_DATETIME_FIELD_OVERFLOW, "cannot subtract infinite %s",
+        a->type == KL_T_DATE && b->type == KL_T_DATE ? "dates" : "timestamps");
+}
+
 static enum kl_rc point_result(uint8_t type, int64_t v, struct kl_val *ret, struct kl_err *err) {
     if (!kl_temporal_fits(type, v)) {
         return kl_expr__out_of_range(type, err);
@@ -94,6 +111,9 @@ static enum kl_rc point_result(uint8_t type, int64_t v, struct kl_val *ret, stru
 
 static enum kl_rc eval_date_int(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     OPERANDS();
+    if (kl_val_infinity_sign(&a) != 0) {
+        return stay_infinite(e, &a, ret);
+    }
     int64_t v;
     if (e->op == KL_OP_ADD ? __builtin_add_overflow(a.i, b.i, &v) : __builtin_sub_overflow(a.i, b.i, &v)) {
         return kl_expr__out_of_range(KL_T_DATE, err);
@@ -103,6 +123,7 @@ static enum kl_rc eval_date_int(const struct kl_expr *e, struct kl_eval *ev, str
 
 static enum kl_rc eval_date_date(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     OPERANDS();
+    KL_TRY(check_subtraction(&a, &b, err));
     *ret = kl_val_int(KL_T_INT, a.i - b.i);
     return KL_OK;
 }
@@ -110,6 +131,9 @@ static enum kl_rc eval_date_date(const struct kl_expr *e, struct kl_eval *ev, st
 static enum kl_rc eval_point_interval(
     const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     OPERANDS();
+    if (kl_val_infinity_sign(&a) != 0) {
+        return stay_infinite(e, &a, ret);
+    }
     bool over = false;
     struct kl_interval iv = e->op == KL_OP_SUB ? negated(b.iv, &over) : b.iv;
     int64_t us;
@@ -121,12 +145,16 @@ static enum kl_rc eval_point_interval(
 
 static enum kl_rc eval_date_time(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     OPERANDS();
+    if (kl_val_infinity_sign(&a) != 0) {
+        return stay_infinite(e, &a, ret);
+    }
     return point_result(KL_T_TIMESTAMP, a.i * KL_US_PER_DAY + b.i, ret, err);
 }
 
 static enum kl_rc eval_point_point(
     const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     OPERANDS();
+    KL_TRY(check_subtraction(&a, &b, err));
     struct kl_time_settings time = a.type == KL_T_DATETIME || b.type == KL_T_DATETIME ? e->time : KL_TIME_DEFAULTS;
     int64_t us = kl_val_utc_us(time, &a) - kl_val_utc_us(time, &b);
     set_interval(ret, (struct kl_interval){.days = (int32_t)(us / KL_US_PER_DAY), .us = us % KL_US_PER_DAY});
@@ -180,7 +208,7 @@ static enum kl_rc eval_local_bound(
     const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     KL_TRY(e->args[0]->eval(e->args[0], ev, ret, err));
     ret->type = KL_T_TIMESTAMP;
-    if (!ret->null) {
+    if (!ret->null && kl_val_infinity_sign(ret) == 0) {
         const struct kl_zone zone = kl_time_zone(e->time);
         int32_t before = kl_zone_offset(&zone, ret->i - KL_US_PER_DAY),
                 after = kl_zone_offset(&zone, ret->i + KL_US_PER_DAY);
@@ -290,7 +318,8 @@ static bool apply_rule(struct kl_expr_builder *b, enum kl_expr_opcode op, struct
             continue;
         }
         struct kl_expr *args[2] = {l, r}, *e;
-        struct kl_type type = rules[i].result == AS_LEFT ? l->type : (struct kl_type){.id = rules[i].result};
+        struct kl_type type =
+            rules[i].result == AS_LEFT ? kl_type_unmodified(l->type) : (struct kl_type){.id = rules[i].result};
         *ret_rc = kl_expr__node(b, KL_EXPR_KIND_OP, type, args, 2, &e, err);
         if (*ret_rc == KL_OK) {
             e->op = (uint8_t)op;

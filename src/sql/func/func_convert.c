@@ -17,7 +17,7 @@ enum kl_rc kl_func__return_buf(
 
 /* Casts a string to TIMESTAMP for a PostgreSQL client, ignoring its time zone offset. */
 enum kl_rc kl_func__read_local(KL_FUNC_ARGS) {
-    return kl_val_parse_in(e->time, e->type, kl_timestamp_without_zone(kl_val_slice(&args[0])), ev->arena, ret, err);
+    return kl_timestamp_parse_local(e->time, kl_val_slice(&args[0]), ret, err);
 }
 
 /* Casts a string to "char", which is its first byte. A backslash and three octal digits also denote a byte, and are the

@@ -409,6 +409,9 @@ static enum kl_rc put_zone(struct kl_time_settings time, const struct token *t, 
 
 enum kl_rc kl_func__to_char(KL_FUNC_ARGS) {
     struct kl_slice format = kl_val_slice(&args[1]);
+    if (kl_val_infinity_sign(&args[0]) != 0) {
+        return KL_OK; /* the result is NULL */
+    }
     const struct kl_val v =
         args[0].type == KL_T_DATE ? kl_val_int(KL_T_DATETIME, kl_val_utc_us(e->time, args)) : args[0];
     struct date_fields b = break_down(e->time, &v);

@@ -66,6 +66,9 @@ enum kl_rc kl_func__age(KL_FUNC_ARGS) {
     if (e->n_args == 1) {
         KL_TRY(kl_func__current_date(e, ev, args, &end, err));
     }
+    if (kl_val_infinity_sign(&end) != 0 || kl_val_infinity_sign(&args[e->n_args - 1]) != 0) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "age() of an infinite timestamp is not supported");
+    }
     return_interval(ret, difference(kl_val_local_us(e->time, &end), kl_val_local_us(e->time, &args[e->n_args - 1])));
     return KL_OK;
 }
@@ -75,6 +78,13 @@ enum kl_rc kl_func__age(KL_FUNC_ARGS) {
 enum kl_rc kl_func__date_bin(KL_FUNC_ARGS) {
     struct kl_interval stride = args[0].iv;
     int64_t step, at = kl_val_utc_us(common_time(e), &args[1]), origin = kl_val_utc_us(common_time(e), &args[2]), off;
+    if (kl_val_infinity_sign(&args[1]) != 0) {
+        *ret = kl_val_int(e->type.id, at);
+        return KL_OK;
+    }
+    if (kl_val_infinity_sign(&args[2]) != 0) {
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_DATETIME_FIELD_OVERFLOW, "origin out of range");
+    }
     if (stride.months != 0) {
         return kl_fail(err, KL_E_EXEC, "timestamps cannot be binned into intervals containing months or years");
     }
@@ -215,12 +225,20 @@ static enum kl_rc apply_zone_offset(const struct kl_val *v, int64_t east, struct
 enum kl_rc kl_func__timezone(KL_FUNC_ARGS) {
     struct kl_zone zone;
     int64_t at = args[1].i;
+    if (kl_val_infinity_sign(&args[1]) != 0) {
+        *ret = kl_val_infinite(e->type.id, kl_val_infinity_sign(&args[1]));
+        return KL_OK;
+    }
     KL_TRY(kl_zone_find(kl_val_slice(&args[0]), &zone, err));
     int64_t east = args[1].type == KL_T_DATETIME ? kl_zone_offset(&zone, at) : kl_zone_local_offset(&zone, at);
     return apply_zone_offset(&args[1], east * KL_US_PER_SEC, ret, err);
 }
 
 enum kl_rc kl_func__timezone_interval(KL_FUNC_ARGS) {
+    if (kl_val_infinity_sign(&args[1]) != 0) {
+        *ret = kl_val_infinite(e->type.id, kl_val_infinity_sign(&args[1]));
+        return KL_OK;
+    }
     if (args[0].iv.months != 0 || args[0].iv.days != 0) {
         return kl_fail(err, KL_E_EXEC, "interval time zone must not include months or days");
     }
@@ -289,7 +307,7 @@ enum kl_rc kl_func__overlaps_intervals(KL_FUNC_ARGS) {
 }
 
 enum kl_rc kl_func__isfinite(KL_FUNC_ARGS) {
-    *ret = kl_val_bool(true); /* KalamDB has no infinite dates or intervals */
+    *ret = kl_val_bool(kl_val_infinity_sign(&args[0]) == 0);
     return KL_OK;
 }
 

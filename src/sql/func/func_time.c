@@ -302,6 +302,28 @@ static bool timestamp_part(struct kl_time_settings time, enum unit unit, const s
     return date_part_of(unit, &m, ret) || (v->type != KL_T_DATE && time_part(unit, m.us, ret));
 }
 
+/* Extracts a unit from an infinite date or timestamp. The result is infinite for a unit that grows with time, and NULL
+ * for one that repeats. */
+static enum kl_rc infinite_part(
+    const struct kl_expr *e, struct kl_slice name, const struct kl_val *v, struct kl_val *ret, struct kl_err *err) {
+    enum unit unit = unit_of(name);
+    bool is_of_time = unit < U_DAY || unit >= U_TIMEZONE;
+    if (unit == U_NONE || (is_of_time && v->type == KL_T_DATE && e->type.id == KL_T_DECIMAL)) {
+        return bad_unit(name, unit, v->type, err);
+    }
+    if ((unit < U_YEAR || unit > U_MILLENNIUM) && (unit < U_ISOYEAR || unit > U_JULIAN)) {
+        *ret = kl_val_null(e->type.id);
+        return KL_OK;
+    }
+    if (e->type.id == KL_T_DECIMAL) {
+        kl_fail(err, KL_E_UNSUPPORTED, "the result of extract() is infinite, which NUMERIC does not support");
+        kl_err_hint(err, "Use date_part(), which returns a double.");
+        return KL_E_UNSUPPORTED;
+    }
+    *ret = kl_val_double(copysign(HUGE_VAL, kl_val_infinity_sign(v)));
+    return KL_OK;
+}
+
 static enum kl_rc extract(struct kl_time_settings time, struct kl_slice name, const struct kl_val *v,
     struct kl_val *ret, struct kl_err *err) {
     enum unit unit = unit_of(name);
@@ -316,7 +338,12 @@ static enum kl_rc extract(struct kl_time_settings time, struct kl_slice name, co
     return ok ? KL_OK : bad_unit(name, unit, v->type, err);
 }
 
-enum kl_rc kl_func__extract(KL_FUNC_ARGS) { return extract(e->time, kl_val_slice(&args[0]), &args[1], ret, err); }
+enum kl_rc kl_func__extract(KL_FUNC_ARGS) {
+    if (kl_val_infinity_sign(&args[1]) != 0) {
+        return infinite_part(e, kl_val_slice(&args[0]), &args[1], ret, err);
+    }
+    return extract(e->time, kl_val_slice(&args[0]), &args[1], ret, err);
+}
 
 /* Returns the length of an interval in seconds. The terms are added as doubles in PostgreSQL's order, so that the
  * result matches to the last digit. */
@@ -330,6 +357,9 @@ static double interval_epoch(struct kl_interval iv) {
 
 enum kl_rc kl_func__date_part(KL_FUNC_ARGS) {
     struct kl_val v = args[1], exact;
+    if (kl_val_infinity_sign(&args[1]) != 0) {
+        return infinite_part(e, kl_val_slice(&args[0]), &args[1], ret, err);
+    }
     if (v.type == KL_T_DATE) { /* date_part() treats a date as a timestamp at midnight, unlike extract() */
         v = kl_val_int(KL_T_TIMESTAMP, v.i * KL_US_PER_DAY);
     }
@@ -434,6 +464,10 @@ enum kl_rc kl_func__date_trunc(KL_FUNC_ARGS) {
         *ret = (struct kl_val){.type = KL_T_INTERVAL, .iv = iv};
         return KL_OK;
     }
+    if (kl_val_infinity_sign(v) != 0) {
+        *ret = kl_val_infinite(e->type.id, kl_val_infinity_sign(v));
+        return KL_OK;
+    }
     if (!kl_time_affects(e->time, e->type)) {
         return trunc_timestamp(kl_val_slice(&args[0]), kl_val_local_us(e->time, v), e->type.id, ret, err);
     }
@@ -443,6 +477,9 @@ enum kl_rc kl_func__date_trunc(KL_FUNC_ARGS) {
 
 enum kl_rc kl_func__date_trunc_in_zone(KL_FUNC_ARGS) {
     struct kl_zone zone;
+    if (kl_val_infinity_sign(&args[1]) != 0) {
+        return kl_func__date_trunc(e, ev, args, ret, err);
+    }
     KL_TRY(kl_zone_find(kl_val_slice(&args[2]), &zone, err));
     return trunc_in_zone(&zone, kl_val_slice(&args[0]), kl_val_utc_us(e->time, &args[1]), ret, err);
 }
@@ -453,6 +490,10 @@ enum kl_rc kl_func__to_timestamp(KL_FUNC_ARGS) {
     double seconds = kl_expr__to_double(&args[0]), us = rint(seconds * 1e6);
     if (isnan(seconds)) {
         return kl_fail(err, KL_E_TYPE, "timestamp cannot be NaN");
+    }
+    if (isinf(seconds)) {
+        *ret = kl_val_infinite(KL_T_DATETIME, seconds < 0 ? -1 : 1);
+        return KL_OK;
     }
     if (us > (double)KL_TIMESTAMP_MAX || us < (double)KL_TIMESTAMP_MIN) {
         return kl_fail_state(

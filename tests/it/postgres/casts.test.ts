@@ -140,12 +140,7 @@ const texts = [
 const dates = ['DATE', 'TIMESTAMP', 'TIMESTAMPTZ'];
 // The known differences: for each string, the target types for which the result differs from PostgreSQL's.
 const knownDifferences: Record<string, string[]> = {
-  'Jan 5 2024': dates,
-  '1-2-3': dates,
-  '2024-366': dates,
   '12000-01-01': dates,
-  Infinity: dates,
-  '10:11 PM': ['TIME'],
   '2024-02-29 10:11:12 +05:30': ['TIMESTAMP'],
   '2024-02-29T10:11:12Z': ['TIME'],
   NaN: ['NUMERIC(8,2)'],

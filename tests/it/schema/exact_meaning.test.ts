@@ -49,7 +49,7 @@ test('handlers catch mistakes, but not missing features', async () => {
   ];
   const missing = [
     ...types.map((type) => `ALTER TABLE rooms ADD c ${type}`),
-    ...['infinity', 'Jan 5 2026', '1/5/2026', '2026-01-05 3:00 PM'].map((text) => `PERFORM '${text}'::timestamp`),
+    ...['0044-03-15 BC', 'today 10:00', 'J2451187.5'].map((text) => `PERFORM '${text}'::timestamp`),
     'CREATE TABLE "two words" (id INT)',
     'ALTER TABLE rooms NOT OF',
     "PERFORM '09:00+09'::timetz",

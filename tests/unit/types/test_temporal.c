@@ -77,16 +77,14 @@ static void test_date_and_time_text(void **state) {
     reads(KL_TYPE(TIME), "allballs", "00:00:00");
 }
 
-/* Checks the errors for invalid syntax, out-of-range fields and infinity. */
+/* Checks the errors for invalid syntax and out-of-range fields. */
 static void test_invalid_input(void **state) {
     static const char *const syntax[] = {"", " ", "foo", "2026", "2026-01", "2026-01-01T", "2026-01-01 10",
-        "01/02/2026", "2026-01-01 10:", "2026-01-01 10:00:", "2026-01-01 10:00:00.", "2026-01-01 10:00:00 XEST",
-        "2026-01-01x", "2026-01-01 10:00:00+", "2026-01-01 10:00:00+1:2:3", "26-01-01", "2026-01-011",
-        "2026-01-01 10:000", "1760000000", "2026-01-0110:00", "-2026-01-01", "2026-01-01 BC", "now x", "10:00:00",
-        "2026-01-01 10:00:00 PM"};
+        "2026-01-01 10:", "2026-01-01 10:00:", "2026-01-01 10:00:00.", "2026-01-01 10:00:00 XEST", "2026-01-01x",
+        "2026-01-01 10:00:00+", "2026-01-0110:00", "10:00:00", "Jan Feb 5 2026", "Jan 5", "+infinity"};
     static const char *const range[] = {"2026-13-01", "2026-00-01", "2026-02-29", "2026-04-31", "2026-01-32",
         "2026-01-00", "0000-01-01", "2026-01-01 25:00:00", "2026-01-01 24:00:01", "2026-01-01 10:60:00",
-        "2026-01-01 10:00:61", "2026-01-01 10:00:00+16", "2026-01-01 10:00:00+02:60", "1900-02-29"};
+        "2026-01-01 10:00:61", "1900-02-29", "26-01-01", "1760000000", "2026-01-01 13:00 PM"};
     char want[128];
     for (size_t i = 0; i < KL_LEN(syntax); i++) {
         snprintf(want, sizeof(want), "invalid input syntax for type timestamp: \"%s\"", syntax[i]);
@@ -98,11 +96,10 @@ static void test_invalid_input(void **state) {
     }
     refused(KL_TYPE(TIMESTAMP), "0001-01-01 00:00:00+01", KL_E_TYPE, "timestamp out of range");
     refused(KL_TYPE(DATETIME), "9999-12-31 23:59:59.9999999", KL_E_TYPE, "datetime out of range");
-    refused(KL_TYPE(TIMESTAMP), "infinity", KL_E_UNSUPPORTED, "infinity is not supported for type timestamp");
-    refused(KL_TYPE(DATE), "-Infinity", KL_E_UNSUPPORTED, "infinity is not supported for type date");
+    refused(KL_TYPE(DATE), "2026-01-01 BC", KL_E_TYPE, "unsupported input for type date: \"2026-01-01 BC\"");
     refused(KL_TYPE(TIME), "2026-01-01", KL_E_TYPE, "invalid input syntax for type time: \"2026-01-01\"");
     refused(KL_TYPE(TIME), "24:00:00.1", KL_E_TYPE, "date/time field value out of range: \"24:00:00.1\"");
-    refused(KL_TYPE(TIME), "today", KL_E_TYPE, "invalid input syntax for type time: \"today\"");
+    refused(KL_TYPE(TIME), "infinity", KL_E_TYPE, "invalid input syntax for type time: \"infinity\"");
 }
 
 static int64_t fixed_now(void *ctx) { return *(int64_t *)ctx; }

@@ -48,6 +48,9 @@ export function toText(value: Cell, type: DataType, local = false): string | nul
   if (typeof type === 'object' && 'Array' in type && /Time|Date/.test(String(type.Array))) {
     return JSON.stringify(value, (_, item: Cell) => (Array.isArray(item) ? item : toText(item, type.Array, local)));
   }
+  if (value === 'infinity' || value === '-infinity') {
+    return value;
+  }
   switch (type) {
     case 'Timestamp':
     case 'DateTime':

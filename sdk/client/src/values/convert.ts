@@ -5,6 +5,10 @@ import type { DataType } from '../messages.js';
 
 const DAY_MS = 86_400_000;
 const isTimestamp = (type?: DataType) => type === 'Timestamp' || type === 'DateTime';
+/** The latest time of a `Date`, which represents `infinity`. */
+const LAST_MS = 8.64e15;
+/** Returns true for the infinite dates and timestamps, which the server sends as strings. */
+export const isInfinite = (value: unknown) => value === 'infinity' || value === '-infinity';
 const valid = (date: Date) => (isNaN(+date) ? null : date);
 
 /**
@@ -41,6 +45,9 @@ export function toDate(value: unknown, type?: DataType): Date | null {
     return toDay(value);
   }
   const n = toNumber(value);
+  if (isInfinite(value)) {
+    return new Date(value === 'infinity' ? LAST_MS : -LAST_MS);
+  }
   if (n !== null) {
     // Without a type, the magnitude decides the unit: 1e14 is the year 5138 in milliseconds, but 1973 in microseconds.
     return valid(new Date(isTimestamp(type) || Math.abs(n) >= 1e14 ? toMillis(value, n) : n));

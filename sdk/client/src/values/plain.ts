@@ -1,7 +1,7 @@
 // Converts rows to plain JavaScript values, with the types that `kalam types` generates.
 import type { Cell, Column, DataType, Row } from '../messages.js';
 import { byColumn } from './columns.js';
-import { elementOf, parsed, toBigInt, toBytes, toDate, toDay, toTime } from './convert.js';
+import { elementOf, isInfinite, parsed, toBigInt, toBytes, toDate, toDay, toTime } from './convert.js';
 import { FileRef } from './file.js';
 
 export interface PlainOptions {
@@ -35,7 +35,7 @@ export function plainValue(value: Cell, type?: DataType, options: PlainOptions =
     case 'DateTime':
       return toDate(value, type);
     case 'Date':
-      return toDay(value)?.toISOString().split('T')[0];
+      return isInfinite(value) ? value : toDay(value)?.toISOString().split('T')[0];
     case 'Time':
       return toTime(value);
     case 'Json':
