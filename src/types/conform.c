@@ -112,6 +112,7 @@ static enum kl_rc round_seconds(unsigned digits, struct kl_val *v, struct kl_err
     return KL_OK;
 }
 
+/* Applies the labels, the normal form or the modifier of a type that needs fitting. */
 static enum kl_rc fit_scalar(const struct operation *o, struct kl_val *v) {
     if (o->type.labels != NULL) {
         int position;

@@ -358,6 +358,16 @@ static int parse_words(struct cursor *c, struct kl_interval *ret) {
     return any ? FINE : SYNTAX;
 }
 
+/* Parses a number of the ISO 8601 notation. As in PostgreSQL, one with a fraction has the precision of a double. */
+static int iso_amount(struct cursor *c, struct amount *ret) {
+    int rc = amount(c, ret);
+    if (rc == FINE && ret->has_point) {
+        double whole = fabs((double)ret->whole);
+        ret->fraction = (whole + ret->fraction) - whole;
+    }
+    return rc;
+}
+
 /* Parses the date or the time of ISO 8601's alternative format, such as 0001-02-03, 00010203, 04:05 or 040506. The first
  * number has already been read into `a`, and has n_digits characters. */
 static int iso_alternative(struct cursor *c, struct kl_interval *iv, struct amount a, size_t n_digits, bool in_time) {
@@ -380,7 +390,7 @@ static int iso_alternative(struct cursor *c, struct kl_interval *iv, struct amou
             return FINE;
         }
         c->p++;
-        int rc = amount(c, &a);
+        int rc = iso_amount(c, &a);
         if (rc != FINE) {
             return rc;
         }
@@ -392,7 +402,7 @@ static int iso_part(struct cursor *c, struct kl_interval *iv, bool in_time) {
     for (const char *start = c->p; c->p < c->end && kl_types__lower(*c->p) != 't';) {
         bool is_first = c->p == start;
         struct amount a;
-        int rc = amount(c, &a);
+        int rc = iso_amount(c, &a);
         if (rc != FINE) {
             return rc;
         }

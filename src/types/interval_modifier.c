@@ -95,7 +95,10 @@ bool kl_interval_modifier_from_pg(int32_t pg_modifier, uint32_t *ret) {
 enum kl_rc kl_types__interval_fit(struct kl_type t, struct kl_interval *iv, struct kl_err *err) {
     enum kl_interval_field last = kl_types__interval_fields(t.modifier)->last;
     if (last == KL_IV_SECOND) {
-        int64_t unit = (int64_t)kl_types__pow10(KL_TYPE_SECONDS_DIGITS_MAX - (int)kl_type_seconds_digits(t)), us;
+        int64_t unit = KL_US_PER_SEC, us;
+        for (unsigned i = 0; i < kl_type_seconds_digits(t); i++) {
+            unit /= 10;
+        }
         if (__builtin_add_overflow(iv->us, iv->us < 0 ? -(unit / 2) : unit / 2, &us)) {
             return kl_types__out_of_range(KL_T_INTERVAL, err);
         }

@@ -9,6 +9,7 @@ static enum kl_rc parse(
     return kl_types__temporal_parse(KL_TIME_DEFAULTS, t.id, text, ret, err);
 }
 
+/* Appends a value in the ISO style. A DATETIME is in UTC. */
 static void to_text(const struct kl_val *v, struct kl_buf *out) {
     char text[64];
     size_t n;

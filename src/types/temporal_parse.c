@@ -231,7 +231,10 @@ static enum status read_date(struct parts *p, struct kl_slice s) {
 
 /* Reads a number that stands alone: a date or a time without separators, or one field of a date. */
 static enum status read_number(struct parts *p, struct kl_slice s) {
-    if (p->is_time_only || (p->seen & DATE) == DATE) {
+    if (p->is_time_only) {
+        return p->seen & DATE ? BAD_SYNTAX : read_compact_time(p, s);
+    }
+    if ((p->seen & DATE) == DATE) {
         return read_compact_time(p, s);
     }
     if (memchr(s.ptr, '.', s.len) != NULL) {
@@ -343,6 +346,7 @@ static enum status read_word(struct parts *p, struct kl_slice *rest) {
     return is_listed(word, fillers) || read_zone(p, word) == FINE ? FINE : BAD_SYNTAX;
 }
 
+/* Reads all tokens of the input into the fields. */
 static enum status read_tokens(struct parts *p, struct kl_slice s) {
     if (s.len > INPUT_BYTES_MAX) {
         return BAD_SYNTAX;
@@ -397,15 +401,14 @@ static enum status to_time_of_day(const struct parts *p, int64_t *ret) {
 /* Parses the fields of the input, and computes its local date and time. */
 static enum status read_parts(struct parts *p, struct kl_slice s, int64_t *ret_days, int64_t *ret_us) {
     TRY(read_tokens(p, s));
-    TRY(to_time_of_day(p, ret_us));
+    TRY(!p->is_time_only || p->seen & TIME ? to_time_of_day(p, ret_us) : BAD_SYNTAX);
     if (!p->is_time_only || p->seen & DATE) {
-        TRY(to_days(p, ret_days));
-    } else if (p->zone.n_times > 1) { /* the offset of this zone depends on the date */
-        return BAD_SYNTAX;
+        return to_days(p, ret_days);
     }
-    return !p->is_time_only || p->seen & TIME ? FINE : BAD_SYNTAX;
+    return p->zone.n_times > 1 ? BAD_SYNTAX : FINE; /* the offset of such a zone depends on the date */
 }
 
+/* Sets the error for a status other than FINE, and returns KL_E_TYPE. */
 static enum kl_rc fail(enum status status, uint8_t id, struct kl_slice text, struct kl_err *err) {
     struct kl_slice cut = kl_utf8_cut(text, 100);
     switch (status) {
@@ -456,13 +459,22 @@ static bool special_word(struct kl_time_settings time, uint8_t id, struct kl_sli
     return true;
 }
 
+static struct kl_val convert_point(struct kl_time_settings time, const struct kl_val *point, uint8_t id) {
+    int64_t us = id == KL_T_DATETIME ? kl_val_utc_us(time, point) : kl_val_local_us(time, point);
+    if (id == KL_T_DATE) {
+        return kl_val_int(id, kl_floor_div(us, KL_US_PER_DAY));
+    }
+    return kl_val_int(id, id == KL_T_TIME ? kl_types__time_of_day(us) : us);
+}
+
 /* Parses a value of type `id`. If `applies_zone` is set, a zone in the input converts a TIMESTAMP to UTC. */
 static enum kl_rc parse(struct kl_time_settings time, uint8_t id, bool applies_zone, struct kl_slice text,
     struct kl_val *ret, struct kl_err *err) {
     struct kl_slice s = kl_slice_trim(text);
     struct kl_val point;
     if (!at_digit(s) && special_word(time, id, s, &point)) {
-        return kl_val_cast_in(time, &point, (struct kl_type){.id = id}, KL_CAST_EXPLICIT, NULL, ret, err);
+        *ret = point.type == id ? point : convert_point(time, &point, id);
+        return KL_OK;
     }
 
     struct parts p = {.is_time_only = id == KL_T_TIME};

@@ -23,6 +23,7 @@ export type DataType =
   | "Date"
   | "DateTime"
   | "Time"
+  | "Interval"
   | "Json"
   | "Bytes"
   | "Uuid"

@@ -19,7 +19,8 @@ bool kl_sql__is_assignable(struct kl_type from, struct kl_type to) {
         return f == KL_T_TIMESTAMP || f == KL_T_DATETIME || f == KL_T_INTERVAL;
     }
     return (kl_type_is_number(f) && kl_type_is_number(t)) || (kl_type_is_point(f) && kl_type_is_point(t)) ||
-           (f == KL_T_FILE && t == KL_T_JSON) || (f == KL_T_ENCRYPTED && t == KL_T_BYTES);
+           (f == KL_T_TIME && t == KL_T_INTERVAL) || (f == KL_T_FILE && t == KL_T_JSON) ||
+           (f == KL_T_ENCRYPTED && t == KL_T_BYTES);
 }
 
 /* Returns true if a CHAR value must gain or lose trailing spaces, other than by fitting it to CHAR(n). */

@@ -399,6 +399,10 @@ static enum kl_rc cast_explicitly(struct kl_expr_builder *b, struct kl_expr *arg
     if (to.pg == KL_PG_OID && kl_pg_type_id(arg->type) == KL_PG_INT8) {
         return cast_node(b, arg, to, eval_to_oid, ret, err);
     }
+    if (to.id == KL_T_INTERVAL && to.modifier != 0 && arg->type.id == KL_T_TEXT) {
+        /* The fields affect how a literal is parsed, and a parameter of type TEXT can still be marked as one. */
+        KL_TRY(cast_node(b, arg, KL_TYPE(INTERVAL), eval_cast, &arg, err));
+    }
     /* A decimal's static scale is only an upper bound, so an explicit cast to the same type must still round, unless
      * the operand is a column. */
     bool dynamic = to.id == KL_T_DECIMAL && arg->kind != KL_EXPR_KIND_SLOT;

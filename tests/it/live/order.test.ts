@@ -18,6 +18,8 @@ before(async () => {
     CREATE TABLE o.k (id INT PRIMARY KEY, e o.level, j JSONB, b BPCHAR, n INT) WITH (TYPE = 'SHARED');
     INSERT INTO o.k VALUES (1, 'high', '{"s": 100}', 'a ', 10), (2, 'low', '{"s": 9}', 'a', 9),
       (3, 'mid', '{"s": "x"}', '', -1), (4, NULL, NULL, NULL, NULL);
+    CREATE TABLE o.w (wait INTERVAL PRIMARY KEY) WITH (TYPE = 'SHARED');
+    INSERT INTO o.w VALUES ('10 days'), ('9 days'), ('1 mon'), ('-1 hour');
     INSERT INTO o.u VALUES (1, 3), (3, 1), (4, 2)`);
 });
 after(async () => {
@@ -84,6 +86,7 @@ const cases: [string, string][] = [
   ["SELECT id FROM o.k ORDER BY j->'s' LIMIT 3", '(_order_1)'],
   ['SELECT id FROM o.k ORDER BY ROW(e, id) LIMIT 3', '(_order_1)'],
   ["SELECT id, n * INTERVAL '1 day' AS wait FROM o.k ORDER BY wait", '(_order_1)'],
+  ['SELECT * FROM o.w ORDER BY wait', '(_order_1)'],
   ['SELECT DISTINCT e FROM o.k ORDER BY e', '(_order_1)'],
   ['SELECT e FROM o.k UNION SELECT e FROM o.k ORDER BY e DESC', '-(_order_1)'],
   // Queries whose ack reports no sort columns.
