@@ -22,6 +22,7 @@ static const char head[] =
     "BEGIN;\n";
 
 #define TRIGRAMS "CREATE EXTENSION pg_trgm WITH SCHEMA public"
+#define PGCRYPTO "CREATE EXTENSION pgcrypto WITH SCHEMA public"
 
 /* Objects that dumped expressions may depend on. Each one is created if an expression contains its `word`, unless it
  * already exists, as it does on Supabase. */
@@ -31,6 +32,9 @@ static const struct {
     {"_trgm_ops", TRIGRAMS},
     {"similarity(", TRIGRAMS},
     {"unaccent(", "CREATE EXTENSION unaccent WITH SCHEMA public"},
+    {"crypt(", PGCRYPTO},
+    {"gen_salt(", PGCRYPTO},
+    {"gen_random_bytes(", PGCRYPTO},
     {" anon", "CREATE ROLE anon"},
     {" authenticated", "CREATE ROLE authenticated"},
     {" service_role", "CREATE ROLE service_role"},

@@ -88,6 +88,8 @@ void kl_pool_post_fair_always(struct kl_pool *p, struct kl_fair_task *t);
 size_t kl_pool_queued(struct kl_pool *p); /* Returns the number of tasks that no thread has started yet. */
 /* Returns the state that thread_init created for the calling pool thread. */
 void *kl_pool_thread_state(void);
+/* Returns true if the caller is a thread of a pool with spare threads, so that its waits delay no other task. */
+bool kl_pool_may_wait(void);
 /* Marks the start of a potentially long wait that needs no CPU, such as network I/O, so that a spare thread can run
  * other tasks in the meantime. Has no effect unless the caller is a thread of a pool with spare threads. */
 void kl_pool_wait_begin(void);

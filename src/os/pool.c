@@ -428,9 +428,11 @@ size_t kl_pool_queued(struct kl_pool *p) {
 
 void *kl_pool_thread_state(void) { return thread_state; }
 
+bool kl_pool_may_wait(void) { return thread_worker != NULL && thread_worker->pool->options.spare > 0; }
+
 void kl_pool_wait_begin(void) {
     struct worker *w = thread_worker;
-    if (w && w->pool->options.spare > 0 && thread_waits++ == 0) {
+    if (kl_pool_may_wait() && thread_waits++ == 0) {
         pthread_mutex_lock(&w->pool->lock);
         release_slot(w);
         if (w->pool->tasks.count > 0) {
@@ -444,7 +446,7 @@ void kl_pool_wait_begin(void) {
  * `threads` tasks until one finishes. */
 void kl_pool_wait_end(void) {
     struct worker *w = thread_worker;
-    if (w && w->pool->options.spare > 0 && --thread_waits == 0) {
+    if (kl_pool_may_wait() && --thread_waits == 0) {
         pthread_mutex_lock(&w->pool->lock);
         acquire_slot(w);
         pthread_mutex_unlock(&w->pool->lock);

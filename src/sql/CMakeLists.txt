@@ -2,4 +2,4 @@
 # may use all of them. scripts/layers.ts checks this.
 set(folders settings lex regex expr func plan exec bind accelerate statement depend command)
 kl_library(sql FOLDERS ${folders} DEPS file text copy duck catalog auth store types os base
-    LIBS pg_query OpenSSL::Crypto PkgConfig::PROTOBUFC m)
+    LIBS pg_query OpenSSL::Crypto crypt PkgConfig::PROTOBUFC m)

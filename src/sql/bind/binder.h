@@ -308,8 +308,8 @@ bool kl_pg__has_item(const PgQuery__Node *n, const char *name);
 /* Returns true if n is a function call with an OVER clause. */
 bool kl_pg__is_window_call(const PgQuery__Node *n);
 
-/* ---- bind_func.c ---- */
-/* Returns the arguments of a call in positional order. Only make_interval accepts named arguments; for other functions
+/* ---- named_args.c ---- */
+/* Returns the arguments of a call in positional order. Only a few functions accept named arguments; for the others
  * they fail with KL_E_UNSUPPORTED. Also removes a ::regclass cast from the argument of a sequence function. */
 enum kl_rc kl_sql__named_args(const PgQuery__FuncCall *f, struct kl_arena *arena, int position, PgQuery__Node ***ret,
     size_t *ret_n, struct kl_err *err);

@@ -240,13 +240,15 @@ enum kl_rc kl_sql__bind_list_args(struct kl_select_scope *s, kl_sql__bind_fn *bi
     if (f->n_args < fn->min_args || f->n_args > fn->max_args) {
         return no_function(s->planner, fn);
     }
-    *ret = KL_ARENA_ARRAY(&s->planner->scratch, struct kl_expr *, f->n_args + 1);
-    *ret_n = f->n_args;
+    PgQuery__Node **nodes;
+    int at = kl_sql__at(&s->binder, f->location);
+    KL_TRY(kl_sql__named_args(f, &s->planner->scratch, at, &nodes, ret_n, s->planner->err));
+    *ret = KL_ARENA_ARRAY(&s->planner->scratch, struct kl_expr *, *ret_n + 1);
     if (*ret == NULL) {
         return kl_sql__no_memory(s->planner->err);
     }
-    for (size_t i = 0; i < f->n_args; i++) {
-        KL_TRY(bind(&s->binder, f->args[i], &(*ret)[i], s->planner->err));
+    for (size_t i = 0; i < *ret_n; i++) {
+        KL_TRY(bind(&s->binder, nodes[i], &(*ret)[i], s->planner->err));
     }
     return KL_OK;
 }

@@ -167,6 +167,14 @@ static enum kl_rc call_node(struct kl_expr_builder *b, const struct kl_func *f, 
     if (has_arrays) {
         KL_TRY(kl_expr_unify_arrays(b, f->params, args, n, position, err));
     }
+    if (f->params[0] == KL_SIG_ANY_ENUM) {
+        struct kl_type common;
+        KL_TRY(kl_expr__unify(b, args, n, NULL, position, &common, err));
+        if (kl_type_enum(common) == NULL) {
+            return kl_fail_state_at(err, KL_E_TYPE, KL_STATE_UNDEFINED_FUNCTION, position,
+                "%s() requires an argument of an enum type", f->name);
+        }
+    }
     if (f->flags & KL_FUNC_REGEX) {
         KL_TRY(kl_expr__check_regex(b, args[1], 0, err));
     }

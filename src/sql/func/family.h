@@ -19,6 +19,12 @@ static inline struct kl_buf kl_func__buf(const struct kl_eval *ev) {
     return (struct kl_buf){.charge = ev->arena->charge};
 }
 
+/* Exhausts a brief CPU budget, so that the statement runs again in the query pool. With another budget, checks only
+ * whether the statement must stop. Call it before work that is long and cannot be interrupted. */
+static inline enum kl_rc kl_func__require_pool(struct kl_eval *ev, struct kl_err *err) {
+    return kl_eval_charge(ev, ev->steps != NULL ? (uint64_t)KL_MAX(ev->steps->left, (int64_t)0) + 1 : 0, err);
+}
+
 /* Copies the contents of `out` into ev->arena and stores them in *ret as a value of the given type. Always frees `out`.
  * Fails if an append to `out` has failed or the arena is full. */
 enum kl_rc kl_func__return_buf(

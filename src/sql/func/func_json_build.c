@@ -1,7 +1,7 @@
 /* Functions that build and modify JSON. JSON is stored as text. New objects and arrays are written without whitespace,
  * and values that are copied from an argument keep their original formatting. */
 #include "sql/func/family.h"
-#include "types/array.h"
+#include "types/conform.h"
 #include "sql/expr/expr_in.h"
 
 #define MEMBER_STEPS 30 /* CPU steps charged for copying a member or an element */
@@ -114,6 +114,8 @@ static enum kl_rc check_deletable(struct kl_slice json, bool index, struct kl_er
 struct change {
     const struct kl_slice *with;
     bool create;
+    enum { REPLACE, INSERT_BEFORE, INSERT_AFTER } mode; /* an insertion keeps the existing element */
+    bool key_exists;                                    /* output: an insertion found a member of an object */
     const struct kl_array *path;
     size_t invalid_step; /* output: the 1-based position of a step that is NULL, or is not an index of an array; or 0 */
 };
@@ -126,6 +128,12 @@ static void put_part(
     struct kl_buf *out, bool *first, struct kl_slice k, struct kl_slice v, struct change *c, size_t depth) {
     bool last = depth + 1 == c->path->n;
     if (last && !c->with) {
+        return;
+    }
+    if (last && c->mode != REPLACE) {
+        c->key_exists = k.ptr != NULL;
+        put_member(out, first, k, c->mode == INSERT_BEFORE ? *c->with : v);
+        put_member(out, first, k, c->mode == INSERT_BEFORE ? v : *c->with);
         return;
     }
     put_comma(out, first);
@@ -220,11 +228,16 @@ static enum kl_rc change(
     }
 
     put_changed(&out, json, c, 0);
-    if (c->invalid_step == 0) {
+    if (c->invalid_step == 0 && !c->key_exists) {
         return finish(ev, &out, KL_T_JSON, ret, err);
     }
 
     kl_buf_deinit(&out);
+    if (c->key_exists) {
+        kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_PARAMETER_VALUE, "cannot replace existing key");
+        kl_err_hint(err, "Use jsonb_set() to replace the value of a key.");
+        return KL_E_EXEC;
+    }
     const struct kl_val *step = &c->path->vals[c->invalid_step - 1];
     if (step->null) {
         return kl_fail_state(
@@ -316,8 +329,9 @@ enum kl_rc kl_func__json_delete_path(KL_FUNC_ARGS) {
     return change(ev, kl_val_slice(&args[0]), &(struct change){.path = &path}, ret, err);
 }
 
-/* Implements jsonb_set(target, path, value [, create_missing]). */
-enum kl_rc kl_func__json_set(KL_FUNC_ARGS) {
+/* Applies a change whose target, path and value are the first three arguments. */
+static enum kl_rc set_path(
+    struct kl_eval *ev, const struct kl_val *args, struct change c, struct kl_val *ret, struct kl_err *err) {
     struct kl_array path;
     struct kl_slice with = kl_val_slice(&args[2]), json = kl_val_slice(&args[0]);
     KL_TRY(kl_func__check_json(&args[0], err));
@@ -326,8 +340,82 @@ enum kl_rc kl_func__json_set(KL_FUNC_ARGS) {
         return kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_PARAMETER_VALUE, "cannot set path in scalar");
     }
     KL_TRY(kl_func__read_path(&args[1], ev->arena, &path, err));
-    struct change c = {.path = &path, .with = &with, .create = e->n_args < 4 || args[3].b};
+    c.path = &path;
+    c.with = &with;
     return change(ev, json, &c, ret, err);
+}
+
+enum kl_rc kl_func__json_set(KL_FUNC_ARGS) {
+    return set_path(ev, args, (struct change){.create = e->n_args < 4 || args[3].b}, ret, err);
+}
+
+enum kl_rc kl_func__json_set_lax(KL_FUNC_ARGS) {
+    if (args[0].null || args[1].null || (e->n_args > 3 && args[3].null)) {
+        return KL_OK;
+    }
+    struct kl_slice treatment = KL_S("use_json_null");
+    if (e->n_args > 4) {
+        treatment = args[4].null ? KL_S("") : kl_val_slice(&args[4]);
+    }
+    if (!args[2].null && (e->n_args <= 4 || !args[4].null)) {
+        return kl_func__json_set(e, ev, args, ret, err);
+    }
+
+    if (kl_slice_eq_str(treatment, "use_json_null")) {
+        const struct kl_val with_null[] = {args[0], args[1], kl_val_str(KL_T_JSON, KL_S("null"))};
+        return set_path(ev, with_null, (struct change){.create = e->n_args < 4 || args[3].b}, ret, err);
+    }
+    if (kl_slice_eq_str(treatment, "delete_key")) {
+        return kl_func__json_delete_path(e, ev, args, ret, err);
+    }
+    if (kl_slice_eq_str(treatment, "return_target")) {
+        *ret = kl_val_str(KL_T_JSON, kl_val_slice(&args[0]));
+        return kl_func__check_json(&args[0], err);
+    }
+    if (kl_slice_eq_str(treatment, "raise_exception")) {
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_NULL_VALUE_NOT_ALLOWED, "JSON value must not be null");
+    }
+    return kl_fail_state(err, KL_E_EXEC, KL_STATE_INVALID_PARAMETER_VALUE,
+        "null_value_treatment must be delete_key, return_target, use_json_null or raise_exception");
+}
+
+enum kl_rc kl_func__json_insert(KL_FUNC_ARGS) {
+    bool is_after = e->n_args > 3 && args[3].b;
+    return set_path(
+        ev, args, (struct change){.create = true, .mode = is_after ? INSERT_AFTER : INSERT_BEFORE}, ret, err);
+}
+
+/* Appends a normalized value with one line for each member or element. Normalization has limited the depth. */
+static void put_pretty(struct kl_buf *out, struct kl_slice at, int indent) {
+    bool is_object = kl_json_kind(at) == KL_JSON_OBJECT;
+    struct kl_json_walk w;
+    struct kl_slice k, v;
+    if (!kl_json_walk(&w, at, is_object)) {
+        kl_buf_slice(out, kl_slice_trim(at));
+        return;
+    }
+
+    kl_buf_putc(out, is_object ? '{' : '[');
+    for (bool first = true;
+         next_member(out, &w, &k, &v) && kl_steps_may_append(out, KL_PRINTF_STEPS + (unsigned)indent);) {
+        put_comma(out, &first);
+        kl_buf_printf(out, "\n%*s", indent + 4, "");
+        if (is_object) {
+            kl_buf_slice(out, kl_slice_trim(k));
+            kl_buf_puts(out, ": ");
+        }
+        put_pretty(out, v, indent + 4);
+    }
+    kl_buf_printf(out, "\n%*s%c", indent, "", is_object ? '}' : ']');
+}
+
+enum kl_rc kl_func__json_pretty(KL_FUNC_ARGS) {
+    struct kl_val normal = args[0];
+    KL_TRY(kl_func__check_json(&args[0], err));
+    KL_TRY(kl_val_fit(KL_TYPE(JSON), KL_CAST_EXPLICIT, ev->arena, &normal, err));
+    struct kl_buf out = kl_func__buf(ev);
+    put_pretty(&out, kl_val_slice(&normal), 0);
+    return finish(ev, &out, KL_T_TEXT, ret, err);
 }
 
 /* Appends a JSON value without its null object members, recursively. Each nesting level scans its contents again, so

@@ -1,6 +1,7 @@
-/* Implements to_char() for numbers with PostgreSQL's template patterns, except RN, V, EEEE, B and C.
+/* Implements to_char() for numbers and to_number() with PostgreSQL's template patterns, except RN, V, EEEE, B and C.
  *
- * The template is read twice. The first pass counts its digit positions, and the second pass writes the output. */
+ * The template is read twice. The first pass counts its digit positions, and the second pass writes the output or
+ * reads the input. */
 #include "sql/func/family.h"
 
 #include <float.h>
@@ -99,13 +100,13 @@ static enum kl_rc read_template(struct kl_slice format, struct template *t, stru
             break;
         case POINT:
             if (t->point) {
-                return kl_fail(err, KL_E_EXEC, "multiple decimal points");
+                return kl_fail_state(err, KL_E_EXEC, KL_STATE_SYNTAX_ERROR, "multiple decimal points");
             }
             t->point = true;
             break;
         case SIGN:
             if (t->sign) {
-                return kl_fail(err, KL_E_EXEC, "cannot use \"S\" twice");
+                return kl_fail_state(err, KL_E_EXEC, KL_STATE_SYNTAX_ERROR, "cannot use \"S\" twice");
             }
             t->sign = true;
             t->sign_at = t->whole;
@@ -134,7 +135,8 @@ static enum kl_rc read_template(struct kl_slice format, struct template *t, stru
         }
     }
     if (t->sign && (t->own_sign || t->angles)) {
-        return kl_fail(err, KL_E_EXEC, "cannot use \"S\" and \"PL\"/\"MI\"/\"SG\"/\"PR\" together");
+        return kl_fail_state(
+            err, KL_E_EXEC, KL_STATE_SYNTAX_ERROR, "cannot use \"S\" and \"PL\"/\"MI\"/\"SG\"/\"PR\" together");
     }
     if (t->ordinal && t->whole == 0 && !t->point) {
         return kl_fail(err, KL_E_EXEC, "\"TH\" requires a 9 or 0 in the number format");
@@ -406,4 +408,131 @@ enum kl_rc kl_func__number_to_char(KL_FUNC_ARGS) {
         put_item(&f, &item);
     }
     return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
+}
+
+/* ---- to_number ---- */
+
+struct scanner {
+    const struct template *t;
+    struct kl_slice rest; /* the unread input */
+    char sign;            /* '-', '+', or 0 until a sign has been read */
+    bool has_point;
+    size_t whole, part; /* number of digits that have been read */
+    struct kl_buf digits;
+};
+
+static bool at_char(const struct scanner *s, size_t offset, const char *set) {
+    return offset < s->rest.len && s->rest.ptr[offset] != '\0' && strchr(set, s->rest.ptr[offset]) != NULL;
+}
+
+static void skip_char(struct scanner *s) { s->rest = kl_slice_from(s->rest, kl_func__prefix_bytes(s->rest, 1)); }
+
+/* Skips up to n characters, but none that can be a part of a number. */
+static void skip_decoration(struct scanner *s, unsigned n) {
+    for (; n > 0 && !at_char(s, 0, "0123456789.,+-"); n--) {
+        skip_char(s);
+    }
+}
+
+/* Consumes the next character as the sign if it is one of `signs`. */
+static bool scan_sign(struct scanner *s, const char *signs) {
+    if (!at_char(s, 0, signs)) {
+        return false;
+    }
+    s->sign = s->rest.ptr[0] == '+' ? '+' : '-';
+    skip_char(s);
+    return true;
+}
+
+/* Reads the input for a digit position or the decimal point. As in PostgreSQL, the position consumes one character
+ * even if that has no meaning, and also a space and a sign next to it. */
+static void scan_position(struct scanner *s, bool is_point) {
+    const struct template *t = s->t;
+    s->rest = kl_slice_from(s->rest, at_char(s, 0, " "));
+    if (s->sign == 0 && !is_point && s->whole + s->part == 0) {
+        scan_sign(s, t->angles ? "+-<" : "+-");
+    }
+
+    bool is_digit = at_char(s, 0, "0123456789"),
+         is_read = is_digit || (t->point && !s->has_point && at_char(s, 0, "."));
+    if (is_digit && s->has_point && s->part == t->part) {
+        skip_char(s);
+        return;
+    }
+    if (is_read) {
+        kl_buf_putc(&s->digits, s->rest.ptr[0]);
+        *(s->has_point ? &s->part : &s->whole) += is_digit;
+        s->has_point |= !is_digit;
+    }
+
+    bool may_end = s->sign == 0 && s->whole + s->part > 0;
+    if (may_end && !is_read && t->own_sign && scan_sign(s, "+-")) {
+        return;
+    }
+    skip_char(s);
+    if (may_end && is_read && t->sign) {
+        scan_sign(s, "+-");
+    }
+}
+
+/* Reads the input for one pattern or literal of the template. */
+static void scan_item(struct scanner *s, const struct item *item) {
+    static const char *const signs[] = {[MINUS] = "-", [PLUS] = "+", [EITHER] = "+-"};
+    switch (item->pattern) {
+    case NINE:
+    case ZERO:
+    case POINT:
+        scan_position(s, item->pattern == POINT);
+        return;
+    case GROUP:
+        s->rest = kl_slice_from(s->rest, !s->t->trim && at_char(s, 0, ","));
+        return;
+    case MINUS:
+    case PLUS:
+    case EITHER:
+        skip_decoration(s, scan_sign(s, signs[item->pattern]) ? 0 : 1);
+        return;
+    case CURRENCY:
+        skip_decoration(s, 1);
+        return;
+    case TH_UPPER:
+    case TH_LOWER:
+        skip_decoration(s, s->t->point ? 0 : 2);
+        return;
+    case LITERAL: /* an item is one byte, and each character of the template skips one of the input */
+        if ((item->text.ptr[0] & 0xc0) != 0x80) {
+            skip_char(s);
+        }
+        return;
+    default:
+        return;
+    }
+}
+
+enum kl_rc kl_func__to_number(KL_FUNC_ARGS) {
+    struct kl_slice format = kl_val_slice(&args[1]);
+    struct template t;
+    if (format.len == 0) {
+        return KL_OK;
+    }
+    KL_TRY(read_template(format, &t, err));
+
+    char storage[MAX_DIGITS + 8]; /* each position adds at most one character */
+    struct scanner s = {.t = &t, .rest = kl_val_slice(&args[0]), .digits = kl_buf_on(storage, sizeof(storage))};
+    struct item item;
+    for (bool in_quotes = false; s.rest.len > 0 && next_item(&format, &in_quotes, &item);) {
+        KL_TRY(kl_eval_charge(ev, ITEM_STEPS, err));
+        scan_item(&s, &item);
+    }
+
+    struct kl_slice digits = kl_buf_view(&s.digits);
+    KL_TRY(kl_val_parse(KL_TYPE(DECIMAL), digits, ev->arena, ret, err));
+    for (; s.whole > t.whole && digits.ptr[0] == '0'; s.whole--) {
+        digits.ptr++;
+    }
+    if (s.whole > t.whole) {
+        return kl_fail_state(err, KL_E_TYPE, KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE, "numeric field overflow");
+    }
+    *ret = kl_val_decimal(s.sign == '-' ? -kl_val_dec(ret) : kl_val_dec(ret), ret->scale);
+    return KL_OK;
 }

@@ -37,6 +37,7 @@ static const struct {
     [KL_SIG_ANY_NUMBER] = {.name = "number"},
     [KL_SIG_EXACT_NUMBER] = {.name = "number"},
     [KL_SIG_ANY_TIMESTAMP] = {.name = "timestamp"},
+    [KL_SIG_ANY_ENUM] = {.name = "enum"},
     [KL_SIG_JSON_KEY] = {.name = "text"},
     [KL_SIG_KEY_LIST] = {.name = "text"},
     [KL_SIG_WEIGHT_LIST] = {.name = "text"},
@@ -146,6 +147,8 @@ bool kl_sig_accepts(enum kl_sig param, struct kl_type t, struct kl_type *ret_to)
     case KL_SIG_ANY_TIMESTAMP:
         *ret_to = untyped ? KL_TYPE(TIMESTAMP) : *ret_to;
         return untyped || kl_type_is_point(t.id);
+    case KL_SIG_ANY_ENUM:
+        return untyped || (t.id == KL_T_TEXT && kl_type_enum(t) != NULL);
     case KL_SIG_TSQUERY:
         *ret_to = untyped ? KL_TYPE(TEXT) : *ret_to;
         return untyped || t.pg == KL_PG_TSQUERY;

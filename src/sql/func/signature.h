@@ -40,6 +40,7 @@ enum kl_sig {
     KL_SIG_ANY_NUMBER,
     KL_SIG_EXACT_NUMBER,  /* a typed integer or decimal */
     KL_SIG_ANY_TIMESTAMP, /* a date, or a timestamp with or without a time zone */
+    KL_SIG_ANY_ENUM,      /* all arguments of a call have one enum type */
     KL_SIG_TYPED_BYTES,
     KL_SIG_TYPED_JSON,
     KL_SIG_TYPED_TEXT,

@@ -249,7 +249,6 @@ describe('isolation', { concurrency: false }, () => {
       "SELECT set_config('a','b',false)",
       'SELECT version()',
       'SELECT current_database()',
-      'SELECT pg_sleep(1)',
       'SELECT pg_backend_pid()',
       "SELECT lo_import('/etc/passwd')",
       'SELECT txid_current()',

@@ -38,6 +38,7 @@ const LETTERS: Record<string, string> = {
   ANY_ARRAY: '[',
   ELEMENT: '.',
   ANY: 'a',
+  ANY_ENUM: 'a',
 };
 
 /** Returns each overload of a function or operator that a statement can call. `args` has a letter per parameter. */

@@ -229,7 +229,9 @@ export function readSignatures(): Signature[] {
     .replace(/JSON_FUNCTIONS\("(\w+)"/g, 'FUNCTION("json$1" FUNCTION("jsonb$1"')
     .matchAll(/FUNCTION\("(\w+)"/g);
   const all = [
-    ...readFunctions().map(({ name, args }) => ({ name, args, over: false })),
+    ...readFunctions()
+      .filter(({ name }) => !name.startsWith('pg_sleep')) // A large argument would only wait for the timeout.
+      .map(({ name, args }) => ({ name, args, over: false })),
     ...[...aggregates].map(([, name]) => ({ name, args: '?', over: true })),
     ...[...sets].map(([, name]) => ({ name, args: '?', over: false })),
   ];

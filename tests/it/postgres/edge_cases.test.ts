@@ -179,7 +179,7 @@ describe('edge cases', { skip: Postgres.missing() }, () => {
     for (const sql of [
       "SELECT ARRAY['4 5'::int2vector]",
       "SELECT array_agg('4 5'::oidvector)",
-      "SELECT '[]'::jsonb @? '$[3000000000]'",
+      "SELECT '[]'::jsonb @? '$.datetime()'",
       'SELECT 70::"char"',
       'SET search_path = pg_temp; SELECT current_schema',
     ]) {

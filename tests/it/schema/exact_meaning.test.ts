@@ -54,7 +54,7 @@ test('handlers catch mistakes, but not missing features', async () => {
     'ALTER TABLE rooms NOT OF',
     "PERFORM '09:00+09'::timetz",
     "PERFORM 'NaN'::numeric",
-    "PERFORM jsonb_path_exists('[]', '$.size()')",
+    "PERFORM jsonb_path_exists('[]', '$.datetime()')",
     'PERFORM many() + 1',
   ];
   await expect('0A000', ...missing.map(handled));
