@@ -58,9 +58,9 @@ static inline bool kl_type_is_padded(struct kl_type t) { return kl_type_is_bpcha
 /* ---- fitting ---- */
 /* Returns true if kl_val_fit can change or reject a value. */
 bool kl_type_needs_fit(struct kl_type t);
-/* Makes *v, a result of kl_val_cast, a value of type t: rounds a time or an interval, normalizes jsonb, and checks a length or an enum
- * label. KL_CAST_EXPLICIT truncates a long string. Returns KL_E_TYPE if the value does not fit. The arena may be NULL
- * unless t is jsonb or an array. */
+/* Makes *v, a result of kl_val_cast, a value of type t: rounds a time or an interval, normalizes jsonb, and checks a
+ * length or an enum label. KL_CAST_EXPLICIT truncates a long string. Returns KL_E_TYPE if the value does not fit. The
+ * arena may be NULL unless t is jsonb or an array. */
 enum kl_rc kl_val_fit(
     struct kl_type t, enum kl_cast mode, struct kl_arena *arena, struct kl_val *v, struct kl_err *err);
 /* Appends spaces to *v, whose type must be CHAR(n) or an array of it. */

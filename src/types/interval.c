@@ -368,7 +368,7 @@ static int iso_amount(struct cursor *c, struct amount *ret) {
     return rc;
 }
 
-/* Parses the date or the time of ISO 8601's alternative format, such as 0001-02-03, 00010203, 04:05 or 040506. The first
+/* Parses the date or the time of ISO 8601's alternative format, such as 0001-02-03, 00010203 or 04:05. The first
  * number has already been read into `a`, and has n_digits characters. */
 static int iso_alternative(struct cursor *c, struct kl_interval *iv, struct amount a, size_t n_digits, bool in_time) {
     const char *letters = in_time ? "hms" : "ymd", separator = in_time ? ':' : '-';

@@ -58,6 +58,7 @@ const classes: Record<string, Class> = {
   Timestamp: 'ts',
   DateTime: 'tstz',
   Time: 'time',
+  Interval: 'interval',
   Uuid: 'uuid',
   Inet: 'inet',
   Bytes: 'bytea',
@@ -76,9 +77,9 @@ const numbers: (Class | undefined)[] = ['int2', 'int4', 'int8', 'num', 'float8']
 function otherNumberType(kalam: Class | undefined, pg: Class | undefined, sql: string): boolean {
   return kalam !== pg && numbers.includes(kalam) && pg === 'num' && /\bEXTRACT\(/.test(sql);
 }
-// Returns true if the column types match. KalamDB has no interval type in results, and returns intervals as text.
+// Returns true if the column types match.
 function sameType(kalam: Class | undefined, pg: Class | undefined, sql: string): boolean {
-  return kalam === pg || (kalam === 'text' && pg === 'interval') || otherNumberType(kalam, pg, sql);
+  return kalam === pg || otherNumberType(kalam, pg, sql);
 }
 
 const microseconds = (time: string) => {

@@ -38,15 +38,7 @@ test('handlers catch mistakes, but not missing features', async () => {
     'CREATE TABLE rooms (id INT)',
     "CREATE FUNCTION many() RETURNS SETOF int LANGUAGE plpgsql AS 'BEGIN RETURN NEXT 1; END'",
   );
-  const types = [
-    'INTERVAL',
-    'TIMETZ',
-    'TIME(3) WITH TIME ZONE',
-    'citext',
-    'BIT(3)',
-    'tstzrange',
-    'TEXT COMPRESSION pglz',
-  ];
+  const types = ['TIMETZ', 'TIME(3) WITH TIME ZONE', 'citext', 'BIT(3)', 'tstzrange', 'TEXT COMPRESSION pglz'];
   const missing = [
     ...types.map((type) => `ALTER TABLE rooms ADD c ${type}`),
     ...['0044-03-15 BC', 'today 10:00', 'J2451187.5'].map((text) => `PERFORM '${text}'::timestamp`),

@@ -20,7 +20,8 @@ static void equal(struct kl_val a, struct kl_val b) {
         fail_msg("%s (%u) = %s (%u)", TEXT_OF(&a), a.type, TEXT_OF(&b), b.type);
     }
     if (a.type == b.type) {
-        assert_int_equal(kl_val_same(&a, &b), a.scale == b.scale);
+        bool is_same = a.type == KL_T_INTERVAL ? memcmp(&a.iv, &b.iv, sizeof(a.iv)) == 0 : a.scale == b.scale;
+        assert_int_equal(kl_val_same(&a, &b), is_same);
         assert_true(kl_val_hash(&a) == kl_val_hash(&b));
     }
 }
