@@ -78,7 +78,8 @@ struct kl_session {
     bool acts_for_all; /* true for a service account that may act as any user; false if restricted or unknown */
     const struct kl_connection *connection; /* the PostgreSQL connection, or NULL for HTTP and WebSocket requests */
     struct kl_time_settings time;           /* applies without a connection; read it with kl_session_time */
-    bool in_view; /* true while resolving names in a view's definition, which never refer to temporary tables */
+    bool in_view; /* true while resolving names in a view's definition, which ignore the connection's search path */
+    uint64_t view_temporary; /* with in_view: the number of the view's namespace if it is temporary, or else 0 */
     /* true inside a SECURITY DEFINER function, which bypasses policies and privileges, and may use SHARED tables */
     bool in_definer;
     /* callback with which the current request runs sequence functions, such as nextval(); NULL outside a request */
@@ -94,9 +95,12 @@ struct kl_session {
 };
 
 /* Returns the number of the session's namespace for temporary tables, or 0 if it has none or is resolving names in a
- * view. */
+ * permanent view. */
 static inline uint64_t kl_session_temporary(const struct kl_session *s) {
-    return s->connection != NULL && !s->in_view ? s->connection->temporary : 0;
+    if (s->in_view) {
+        return s->view_temporary;
+    }
+    return s->connection != NULL ? s->connection->temporary : 0;
 }
 
 /* Returns the account that acts on behalf of the session's user, or an empty slice for the user and their agents. */

@@ -168,6 +168,7 @@ static enum kl_rc drop_key(struct next_version *n, struct kl_err *err) {
     for (size_t i = 0; i < n->n_cols; i++) {
         n->cols[i].pk_pos = 0;
     }
+    n->spec.n_pk_included = 0;
     n->changed = true;
     return kl_catalog__set_pk_name(&n->spec, KL_SLICE_NONE, n->arena, err);
 }
@@ -200,7 +201,7 @@ static enum kl_rc drop_column(struct next_version *n, const struct kl_alter *alt
     KL_TRY(find_user_column(n, "drop", alter->column, &i, err));
     if (alter->changes_keys) {
         KL_TRY(drop_key(n, err));
-    } else if (n->cols[i].pk_pos) {
+    } else if (kl_table_key_lists_column(&n->spec, &n->cols[i])) {
         return kl_fail(err, KL_E_EXEC, "column \"%s\" is a PRIMARY KEY and cannot be dropped", n->cols[i].name);
     }
     if (n->n_cols == 1) {
@@ -540,6 +541,17 @@ static enum kl_rc change_foreign_key(struct next_version *n, const struct kl_alt
     return KL_OK;
 }
 
+/* Changes when a foreign key is checked. The key must exist. */
+static enum kl_rc set_deferral(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
+    struct kl_table *t = &n->spec;
+    KL_TRY(kl_catalog__unshare_foreign_keys(t, n->arena, err));
+    struct kl_key_rules *rules = &t->foreign_keys[kl_table_foreign_key(t, alter->column) - t->foreign_keys].rules;
+    n->changed = rules->deferrable != alter->deferrable || rules->initially_deferred != alter->initially_deferred;
+    rules->deferrable = alter->deferrable;
+    rules->initially_deferred = alter->initially_deferred;
+    return KL_OK;
+}
+
 static enum kl_rc drop_check(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
     KL_TRY(kl_catalog__reserve(&n->spec, 0, 0, n->arena, err));
     struct kl_table *t = &n->spec;
@@ -588,6 +600,7 @@ static enum kl_rc add_key(struct next_version *n, const struct kl_alter *alter, 
         n->cols[i].pk_pos = (uint8_t)(k + 1);
     }
     n->changed = true;
+    KL_TRY(kl_catalog__set_pk_included(&n->spec, n->cols, n->n_cols, alter->included, n->arena, err));
     return kl_catalog__set_pk_name(&n->spec, alter->new_name, n->arena, err);
 }
 
@@ -754,6 +767,8 @@ static enum kl_rc apply(struct next_version *n, const struct kl_alter *alter, st
         return use_index(n, alter, err);
     case KL_ALTER_RENAME_CONSTRAINT:
         return rename_constraint(n, alter, err);
+    case KL_ALTER_DEFERRAL:
+        return set_deferral(n, alter, err);
     case KL_ALTER_COMMENT:
         return set_comment(n, alter, err);
     case KL_ALTER_POLICY:

@@ -11,7 +11,8 @@
  * are defined in catalog/system_tables.def, and other modules produce their rows.
  *
  * Names keep their case, but lookups are case-insensitive. A name has 1 to 64 bytes of [A-Za-z0-9_], does not start
- * with a digit, and is not reserved. Column names may also contain other characters (see names.c). */
+ * with a digit, and is not reserved. The names of relations and their parts may also contain other characters (see
+ * names.c). A namespace has no dot, so "ns.name" is split at its first dot. */
 #ifndef KL_CATALOG_H
 #define KL_CATALOG_H
 
@@ -103,6 +104,7 @@ struct kl_sequence {
     /* OWNED BY of a standalone sequence: a table in the same namespace and a column ID, which is 0 for NONE */
     const char *owner;
     uint32_t owner_column;
+    const char *name; /* for the sequence of a column: its name, or NULL if that derives from the table and column */
 };
 /* Returns the highest value that the sequence can produce in a column of type `t`. */
 int64_t kl_sequence_max(const struct kl_sequence *s, struct kl_type t);
@@ -164,7 +166,7 @@ struct kl_hnsw {
 struct kl_index {
     uint32_t id;
     const char *name; /* index name, unique among the indexes of its namespace */
-    bool unique;      /* uniqueness is enforced per partition, and NULLs are distinct */
+    bool unique;      /* uniqueness is enforced per partition */
     /* The index implements a UNIQUE constraint, and is dropped with the constraint rather than by DROP INDEX. */
     bool constraint;
     enum kl_index_state state;
@@ -200,7 +202,8 @@ enum kl_policy_role {
     KL_POLICY_TO_ANONYMOUS = 1,
     KL_POLICY_TO_USER = 2,
     KL_POLICY_TO_SERVICE = 4, /* a policy for service accounts has an effect only with FORCE ROW LEVEL SECURITY */
-    KL_POLICY_TO_PUBLIC = 7
+    KL_POLICY_TO_PUBLIC = 7,
+    KL_POLICY_TO_NOBODY = 8 /* the policy names only roles without members; never combined with other bits */
 };
 #define KL_POLICIES_MAX 64 /* maximum number of policies per table */
 struct kl_policy {
@@ -232,6 +235,14 @@ struct kl_privileges {
     uint8_t revoked[KL_GRANTEES];          /* bit masks of enum kl_privilege */
     const struct kl_column_grant *columns; /* revoked privileges that were granted again for single columns */
     size_t n_columns;
+};
+
+/* The effect of ALTER DEFAULT PRIVILEGES. Element i is for the bit 1 << i of enum kl_policy_role, and is a bit mask of
+ * enum kl_privilege and KL_PRIVILEGE_EXECUTE. A privilege that is in neither mask has not been named. */
+#define KL_PRIVILEGE_EXECUTE 32
+#define KL_POLICY_ROLES 3
+struct kl_default_privileges {
+    uint8_t granted[KL_POLICY_ROLES], revoked[KL_POLICY_ROLES];
 };
 
 /* Action for the rows of a SHARED table when their owner is erased. The values are stored on disk. */
@@ -279,6 +290,7 @@ struct kl_table_options {
     struct kl_table_quotas quotas;
     const char *storage_id; /* storage for the archived rows, such as "local" */
     bool use_user_storage;
+    bool empties_on_commit; /* ON COMMIT DELETE ROWS of a temporary table */
 };
 
 /* One schema version: the columns that a table had at that version. */
@@ -313,6 +325,8 @@ struct kl_table {
     size_t n_pk;
     const char *pk_name; /* name of the primary key constraint; "<table>_pkey" unless has_pk_name is set */
     bool has_pk_name;
+    const uint32_t *pk_included; /* IDs of the columns in the INCLUDE clause of the primary key */
+    size_t n_pk_included;
     struct kl_index *indexes; /* secondary indexes, oldest first, including those that are being built */
     size_t n_indexes;
     struct kl_check *checks;
@@ -440,6 +454,8 @@ struct kl_namespace {
     uint32_t n_tables;
     struct kl_enums *enums;         /* enum types of the namespace, or NULL if it has none */
     struct kl_functions *functions; /* functions of the namespace (routine.h), or NULL if it has none */
+    /* Default privileges for this namespace and, only in the namespace "default", for all namespaces (privilege.h). */
+    struct kl_default_privileges own_privileges, global_privileges;
 };
 
 /* ---- row change events, for live queries and topics ---- */
@@ -560,9 +576,11 @@ bool kl_column_is_reserved(struct kl_slice name);
 /* Returns true if PostgreSQL's parser treats the two names as equal. The parser folds case and truncates names to 63
  * bytes, whereas catalog names can have 64. */
 bool kl_name_same(struct kl_slice a, struct kl_slice b);
-/* Replaces each byte that is not allowed in an index or constraint name with an underscore. This is needed for names
- * that are derived from column names. */
-void kl_name_sanitize(char *text);
+/* Returns true if the name consists only of ASCII letters, digits and underscores. */
+bool kl_name_is_word(struct kl_slice name);
+/* Appends a name as one component of a path, an object key or a URI. Every byte other than an ASCII letter, a digit or
+ * an underscore is percent-encoded, so different names stay different, and the result is never "." or "..". */
+void kl_name_to_path(const char *name, struct kl_buf *out);
 /* Returns true if the word is a reserved keyword, such as "order", and must be quoted to be used as a name. */
 bool kl_name_is_keyword(struct kl_slice word);
 /* Returns true for system namespaces, which DDL statements cannot modify. */
@@ -575,6 +593,13 @@ struct kl_column_def {
     bool nullable;
     uint8_t pk_pos;
     struct kl_default def;
+    const char *comment; /* only for CREATE TABLE; may be NULL */
+};
+/* The columns in the INCLUDE clause of a constraint. */
+#define KL_INCLUDED_MAX 24
+struct kl_included {
+    const struct kl_slice *names;
+    size_t n;
 };
 struct kl_table_def {
     struct kl_slice ns, name;
@@ -584,6 +609,10 @@ struct kl_table_def {
     size_t n_cols;
     const struct kl_index_def *uniques; /* UNIQUE constraints */
     size_t n_uniques;
+    const struct kl_index_def *indexes; /* indexes and UNIQUE constraints that LIKE copies */
+    size_t n_indexes;
+    struct kl_included pk_included;
+    uint8_t revoked[KL_GRANTEES]; /* as in struct kl_privileges */
     const struct kl_check_def *checks;
     size_t n_checks;
     const struct kl_foreign_key_def *foreign_keys;
@@ -634,6 +663,7 @@ enum kl_alter_op {
     KL_ALTER_DROP_DEPENDENTS,   /* drops the indexes and CHECK constraints that use `column` */
     KL_ALTER_USE_INDEX,         /* makes the unique index `column` a UNIQUE constraint named `new_name` */
     KL_ALTER_RENAME_CONSTRAINT, /* renames the constraint or index `column` to `new_name` */
+    KL_ALTER_DEFERRAL,          /* sets `deferrable` and `initially_deferred` for the foreign key `column` */
     KL_ALTER_QUOTAS,            /* sets USER_WRITES, USER_BYTES or both to the values in `quotas` */
     KL_ALTER_HISTORY,           /* sets the retention period of earlier row versions to `history_seconds` */
     KL_ALTER_TRIGGER,           /* removes the trigger named `column`, if any, and adds `trigger` unless it is NULL */
@@ -650,6 +680,7 @@ struct kl_alter {
     struct kl_type type;        /* KL_ALTER_TYPE: the new base type */
     const struct kl_slice *key; /* KL_ALTER_ADD_KEY: names of the key columns */
     size_t n_key;
+    struct kl_included included; /* KL_ALTER_ADD_KEY */
     enum kl_alter_null {
         KL_ALTER_NULL_KEEP,
         KL_ALTER_NULL_YES,
@@ -669,6 +700,7 @@ struct kl_alter {
     enum kl_row_security row_security;
     bool force;
     bool disables;
+    bool deferrable, initially_deferred;
     bool not_valid;    /* KL_ALTER_ADD_CHECK: the constraint applies only to rows that are written later */
     bool changes_keys; /* KL_ALTER_TYPE, KL_ALTER_DROP: the caller rebuilds or deletes the entries of keys */
     uint32_t history_seconds;

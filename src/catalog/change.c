@@ -4,6 +4,7 @@
  * Thread: the metadata shard's writer, between kl_catalog_begin and publish or abort. */
 #include "catalog/internal.h"
 #include "base/json.h"
+#include "catalog/index.h"
 #include <stdlib.h>
 
 /* ---- namespaces ---- */
@@ -155,6 +156,8 @@ struct kl_table kl_catalog__spec(const struct kl_table *t) {
         .version = t->version,
         .pk_name = t->pk_name,
         .has_pk_name = t->has_pk_name,
+        .pk_included = t->pk_included,
+        .n_pk_included = t->n_pk_included,
         .indexes = t->indexes,
         .n_indexes = t->n_indexes,
         .checks = t->checks,
@@ -356,6 +359,7 @@ static enum kl_rc first_version(
             .type = d->type,
             .nullable = d->nullable && d->pk_pos == 0,
             .pk_pos = d->pk_pos,
+            .comment = d->comment,
             .missing = kl_val_null(d->type.id)};
         full = !cols[i].name;
         KL_TRY(kl_catalog__default_fit(d, arena, &cols[i].def, err));
@@ -372,6 +376,18 @@ static enum kl_rc first_version(
     return KL_OK;
 }
 
+/* Returns true if two UNIQUE constraints agree in NULLS NOT DISTINCT and INCLUDE. NULL stands for neither clause. */
+static bool same_clauses(const struct kl_index_declaration *a, const struct kl_index_declaration *b) {
+    if (a == NULL || b == NULL) {
+        return a == b;
+    }
+    bool same = a->nulls_not_distinct == b->nulls_not_distinct && a->n_parts == b->n_parts;
+    for (size_t i = 0; same && i < a->n_parts; i++) {
+        same = strcmp(a->parts[i].name, b->parts[i].name) == 0;
+    }
+    return same;
+}
+
 /* Returns true if the UNIQUE constraint at index `at` is unnamed and has the same columns as the primary key or an
  * earlier UNIQUE constraint. */
 static bool is_redundant_unique(const struct kl_table_def *def, size_t at) {
@@ -382,9 +398,9 @@ static bool is_redundant_unique(const struct kl_table_def *def, size_t at) {
         n_pk += c->pk_pos != 0;
         same += c->pk_pos != 0 && c->pk_pos <= u->n_cols && kl_slice_eq(c->name, u->cols[c->pk_pos - 1]);
     }
-    bool found = n_pk > 0 && n_pk == u->n_cols && same == n_pk;
+    bool found = n_pk > 0 && n_pk == u->n_cols && same == n_pk && u->declared == NULL && def->pk_included.n == 0;
     for (size_t i = 0; i < at && !found; i++) {
-        found = def->uniques[i].n_cols == u->n_cols;
+        found = def->uniques[i].n_cols == u->n_cols && same_clauses(def->uniques[i].declared, u->declared);
         for (size_t j = 0; j < u->n_cols && found; j++) {
             found = kl_slice_eq(def->uniques[i].cols[j], u->cols[j]);
         }
@@ -392,18 +408,23 @@ static bool is_redundant_unique(const struct kl_table_def *def, size_t at) {
     return found && u->name.len == 0;
 }
 
-/* Adds the UNIQUE and CHECK constraints of a new table. Its indexes are ready immediately, because it is empty. */
+/* Adds the constraints and indexes of a new table. The indexes are ready immediately, because it is empty. */
 static enum kl_rc add_constraints(struct kl_catalog *c, const struct kl_table_def *def, struct kl_arena *arena,
     struct kl_table *spec, struct kl_err *err) {
     const struct kl_table_version *v = &spec->versions[0];
-    KL_TRY(kl_catalog__reserve(spec, def->n_uniques, def->n_checks, arena, err));
+    KL_TRY(kl_catalog__reserve(spec, def->n_uniques + def->n_indexes, def->n_checks, arena, err));
     for (size_t i = 0; i < def->n_uniques; i++) {
         if (!is_redundant_unique(def, i)) {
             struct kl_index_def u = def->uniques[i];
             u.unique = u.constraint = true;
             KL_TRY(kl_catalog__add_index(c, spec, v->cols, v->n_cols, &u, arena, err));
-            spec->indexes[spec->n_indexes - 1].state = KL_INDEX_READY;
         }
+    }
+    for (size_t i = 0; i < def->n_indexes; i++) {
+        KL_TRY(kl_catalog__add_index(c, spec, v->cols, v->n_cols, &def->indexes[i], arena, err));
+    }
+    for (size_t i = 0; i < spec->n_indexes; i++) {
+        spec->indexes[i].state = KL_INDEX_READY;
     }
     for (size_t i = 0; i < def->n_checks; i++) {
         KL_TRY(kl_catalog__add_check(c, spec, &def->checks[i], arena, err));
@@ -453,6 +474,8 @@ static enum kl_rc build_table(struct kl_catalog *c, const struct kl_table_def *d
         spec->comment = kl_catalog__text(arena, def->comment);
     }
     KL_TRY(kl_catalog__set_pk_name(spec, def->pk_name, arena, err));
+    KL_TRY(kl_catalog__set_pk_included(spec, spec->versions[0].cols, def->n_cols, def->pk_included, arena, err));
+    memcpy(spec->privileges.revoked, def->revoked, sizeof(def->revoked));
     KL_TRY(add_constraints(c, def, arena, spec, err));
     KL_TRY(kl_catalog__store_spec(c, spec, err));
     for (size_t i = 0; i < def->n_foreign_keys; i++) {

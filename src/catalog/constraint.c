@@ -123,6 +123,29 @@ static const struct kl_column *find_column(const struct kl_column *cols, size_t 
     return NULL;
 }
 
+enum kl_rc kl_catalog__set_pk_included(struct kl_table *spec, const struct kl_column *cols, size_t n_cols,
+    struct kl_included included, struct kl_arena *arena, struct kl_err *err) {
+    if (included.n > KL_INCLUDED_MAX) {
+        return kl_fail(err, KL_E_TOO_LARGE, "INCLUDE can have at most %d columns", KL_INCLUDED_MAX);
+    }
+    uint32_t *ids = KL_ARENA_ARRAY(arena, uint32_t, included.n + 1);
+    if (ids == NULL) {
+        return kl_catalog__too_large(err);
+    }
+
+    for (size_t i = 0; i < included.n; i++) {
+        const struct kl_column *c = find_column(cols, n_cols, included.names[i]);
+        if (c == NULL) {
+            return kl_fail_state(err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_COLUMN,
+                "column \"%.*s\" named in key does not exist", KL_FMT(included.names[i]));
+        }
+        ids[i] = c->id;
+    }
+    spec->pk_included = ids;
+    spec->n_pk_included = included.n;
+    return KL_OK;
+}
+
 /* Checks that the column's type suits the index method, and that the index does not already contain the column. */
 static enum kl_rc check_index_column(const struct kl_index *x, const struct kl_column *c, struct kl_err *err) {
     if (kl_index_is_gin(x)) {

@@ -114,6 +114,25 @@ static const char *rename_index(const struct kl_cat *cat, const struct kl_table 
     return kl_catalog__generate_name(cat, to, middle, is_key ? "key" : "idx", arena);
 }
 
+/* Gives the sequences of a table that is restored under a new name their default names, because the original table may
+ * still have the others. */
+static enum kl_rc reset_sequence_names(
+    const struct kl_table *t, struct kl_table *spec, struct kl_arena *arena, struct kl_err *err) {
+    struct kl_table_version *versions = KL_ARENA_ARRAY(arena, struct kl_table_version, t->n_versions);
+    struct kl_column *cols = KL_ARENA_ARRAY(arena, struct kl_column, t->n_cols);
+    if (versions == NULL || cols == NULL) {
+        return kl_catalog__too_large(err);
+    }
+    memcpy(versions, t->versions, t->n_versions * sizeof(*versions));
+    memcpy(cols, t->cols, t->n_cols * sizeof(*cols));
+    for (size_t i = 0; i < t->n_cols; i++) {
+        cols[i].def.sequence.name = NULL;
+    }
+    versions[t->n_versions - 1].cols = cols;
+    spec->versions = versions;
+    return KL_OK;
+}
+
 /* Assigns IDs and, if the table is renamed, new names to the indexes of `spec`, and then stores the table. */
 static enum kl_rc copy_table(
     struct kl_catalog *c, const struct kl_table *t, struct kl_table *spec, struct kl_arena *arena, struct kl_err *err) {
@@ -131,6 +150,9 @@ static enum kl_rc copy_table(
         }
     }
     spec->n_indexes = t->n_indexes;
+    if (strcmp(spec->name, t->name) != 0) {
+        KL_TRY(reset_sequence_names(t, spec, arena, err));
+    }
     KL_TRY(check_names(c, spec, err));
     KL_TRY(kl_catalog__store_spec(c, spec, err));
     return kl_catalog__detach_enums(c, spec->id, err);

@@ -45,8 +45,9 @@ static enum kl_rc store_list(
     }
     struct kl_catalog__ns *next =
         kl_catalog__ns_new(kl_slice_str(ns->name), kl_slice_str(ns->options_json), ns->created_us, ns->n_tables);
-    next->pub.enums = list;
-    next->pub.functions = kl_catalog__functions_ref(ns->functions);
+    struct kl_namespace others = *ns;
+    others.enums = NULL;
+    kl_catalog__ns_with_objects(next, &others)->pub.enums = list;
     kl_catalog__store_namespace(c, next);
     return KL_OK;
 }

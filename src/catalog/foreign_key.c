@@ -91,8 +91,13 @@ static bool find_unique(struct kl_reference *r) {
 bool kl_reference_link(
     struct kl_table *child, struct kl_table *parent, const struct kl_foreign_key *key, struct kl_reference *ret) {
     *ret = (struct kl_reference){.key = key, .child = child, .parent = parent};
-    return find_column_positions(child, key->column_ids, key->n_cols, ret->cols) &&
-           find_column_positions(parent, key->parent_column_ids, key->n_cols, ret->parent_cols) && find_unique(ret);
+    if (!find_column_positions(child, key->column_ids, key->n_cols, ret->cols)) {
+        return false;
+    }
+    for (size_t i = 0; i < key->rules.n_set; i++) {
+        ret->set_cols[i] = ret->cols[key->rules.set[i]];
+    }
+    return find_column_positions(parent, key->parent_column_ids, key->n_cols, ret->parent_cols) && find_unique(ret);
 }
 
 enum kl_rc kl_cat_reference(const struct kl_cat *cat, struct kl_table *child, const struct kl_foreign_key *key,
@@ -129,7 +134,12 @@ static enum kl_rc check_types(const struct kl_reference *r, struct kl_err *err) 
  * A partition's writer thread enforces foreign keys, and it can only check rows within that partition. */
 static enum kl_rc check_table_types(const struct kl_table *child, const struct kl_table *parent, struct kl_err *err) {
     if (kl_temporary_number(kl_slice_str(child->ns)) != kl_temporary_number(kl_slice_str(parent->ns))) {
-        return kl_fail(err, KL_E_INVALID_SQL, "a foreign key cannot link a temporary table and a permanent table");
+        return kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_INVALID_TABLE_DEFINITION,
+            "a foreign key cannot link a temporary table and a permanent table");
+    }
+    if (parent->options.empties_on_commit && parent != child) {
+        return kl_fail(
+            err, KL_E_UNSUPPORTED, "a foreign key cannot reference another table with ON COMMIT DELETE ROWS");
     }
     if (child->type == parent->type && kl_table_is_stored(child)) {
         return KL_OK;
@@ -161,6 +171,26 @@ static enum kl_rc find_columns(
                 KL_FMT(kl_slice_head(names[i], 64)));
         }
         ret[i] = t->cols[col].id;
+    }
+    return KL_OK;
+}
+
+/* Resolves the column list of ON DELETE SET NULL or SET DEFAULT into key->rules.set. */
+static enum kl_rc find_set_columns(const struct kl_table *child, const struct kl_foreign_key_def *def,
+    struct kl_foreign_key *key, struct kl_err *err) {
+    uint32_t ids[KL_FOREIGN_KEY_COLS_MAX];
+    KL_TRY(find_columns(child, def->set_cols, def->rules.n_set, ids, err));
+    for (size_t i = 0; i < def->rules.n_set; i++) {
+        uint8_t position = 0;
+        while (position < key->n_cols && key->column_ids[position] != ids[i]) {
+            position++;
+        }
+        if (position == key->n_cols) {
+            return kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_INVALID_COLUMN_REFERENCE,
+                "column \"%.*s\" referenced in ON DELETE SET action must be part of foreign key",
+                KL_FMT(def->set_cols[i]));
+        }
+        key->rules.set[i] = position;
     }
     return KL_OK;
 }
@@ -201,6 +231,7 @@ enum kl_rc kl_cat_resolve_foreign_key(const struct kl_cat *cat, struct kl_table 
     }
     *ret = (struct kl_foreign_key){.parent = {parent->ns, parent->name}, .rules = def->rules, .n_cols = def->n_cols};
     KL_TRY(find_columns(child, def->cols, def->n_cols, ret->column_ids, err));
+    KL_TRY(find_set_columns(child, def, ret, err));
     KL_TRY(find_columns(parent, def->parent_cols, def->n_parent_cols, ret->parent_column_ids, err));
     for (size_t i = 0; def->n_parent_cols == 0 && i < parent->n_pk; i++) {
         ret->parent_column_ids[i] = parent->cols[parent->pk[i]].id;

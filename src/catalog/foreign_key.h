@@ -36,6 +36,8 @@ struct kl_key_rules {
     bool deferrable, initially_deferred;
     bool not_valid;                       /* NOT VALID: rows that predate the constraint have not been checked */
     bool child_disabled, parent_disabled; /* DISABLE TRIGGER ALL has suspended the key for writes to that table */
+    /* The column list of ON DELETE SET NULL or SET DEFAULT, as positions in the key. If it is empty, all are set. */
+    uint8_t n_set, set[KL_FOREIGN_KEY_COLS_MAX];
 };
 struct kl_foreign_key {
     const char *name; /* constraint name, unique among the constraints of the referencing table */
@@ -51,6 +53,7 @@ struct kl_foreign_key_def {
     struct kl_key_rules rules;
     size_t n_cols, n_parent_cols; /* if n_parent_cols is 0, the key references the parent's primary key */
     struct kl_slice cols[KL_FOREIGN_KEY_COLS_MAX], parent_cols[KL_FOREIGN_KEY_COLS_MAX];
+    struct kl_slice set_cols[KL_FOREIGN_KEY_COLS_MAX]; /* rules.n_set names, from which rules.set is derived */
 };
 
 /* A foreign key resolved to its two tables. All pointers are borrowed from one snapshot. */
@@ -59,7 +62,8 @@ struct kl_reference {
     struct kl_table *child, *parent;
     /* Positions of the key columns in child->cols and parent->cols. */
     uint16_t cols[KL_FOREIGN_KEY_COLS_MAX], parent_cols[KL_FOREIGN_KEY_COLS_MAX];
-    const struct kl_index *index; /* referenced unique index of the parent, or NULL for its primary key */
+    uint16_t set_cols[KL_FOREIGN_KEY_COLS_MAX]; /* positions in child->cols of the columns in key->rules.set */
+    const struct kl_index *index;               /* referenced unique index of the parent, or NULL for its primary key */
     /* For each column of the referenced index or primary key, its position in the foreign key. */
     uint8_t order[KL_FOREIGN_KEY_COLS_MAX];
 };

@@ -3,8 +3,9 @@
  *   v keys, each:
  *       s name | s parent namespace | s parent name | u8 ON DELETE | u8 ON UPDATE
  *       | u8 flags (1 MATCH FULL, 2 deferrable, 4 initially deferred, 8 NOT VALID,
- *         16 disabled for the child, 32 disabled for the parent)
+ *         16 disabled for the child, 32 disabled for the parent, 64 ON DELETE has a column list)
  *       | v columns, each: v column ID in the child | v column ID in the parent
+ *       | [u8 columns of ON DELETE, each: u8 position in the key]
  *   | v tables that reference this table, each: s namespace | s name */
 #include "catalog/internal.h"
 
@@ -15,7 +16,8 @@ enum flag {
     NOT_VALID = 8,
     CHILD_DISABLED = 16,
     PARENT_DISABLED = 32,
-    ALL_FLAGS = 63
+    SETS_SOME = 64,
+    ALL_FLAGS = 127
 };
 #define NAME_BYTES 64
 
@@ -35,11 +37,16 @@ void kl_catalog__foreign_keys_encode(struct kl_buf *out, const struct kl_table *
         kl_buf_u8(out, (uint8_t)r->on_update);
         kl_buf_u8(out, (r->match_full ? MATCH_FULL : 0) | (r->deferrable ? DEFERRABLE : 0) |
                            (r->initially_deferred ? INITIALLY_DEFERRED : 0) | (r->not_valid ? NOT_VALID : 0) |
-                           (r->child_disabled ? CHILD_DISABLED : 0) | (r->parent_disabled ? PARENT_DISABLED : 0));
+                           (r->child_disabled ? CHILD_DISABLED : 0) | (r->parent_disabled ? PARENT_DISABLED : 0) |
+                           (r->n_set > 0 ? SETS_SOME : 0));
         kl_buf_varint(out, key->n_cols);
         for (size_t k = 0; k < key->n_cols; k++) {
             kl_buf_varint(out, key->column_ids[k]);
             kl_buf_varint(out, key->parent_column_ids[k]);
+        }
+        if (r->n_set > 0) {
+            kl_buf_u8(out, r->n_set);
+            kl_buf_append(out, r->set, r->n_set);
         }
     }
     kl_buf_varint(out, t->n_children);
@@ -87,6 +94,15 @@ static enum kl_rc decode_key(struct kl_reader *r, struct kl_arena *arena, struct
         }
         key->column_ids[key->n_cols] = (uint32_t)child;
         key->parent_column_ids[key->n_cols] = (uint32_t)parent;
+    }
+
+    key->rules.n_set = flags & SETS_SOME ? kl_read_u8(r) : 0;
+    for (size_t i = 0; i < key->rules.n_set; i++) {
+        uint8_t position = kl_read_u8(r);
+        if (i >= n || position >= n) {
+            return KL_E_CORRUPT;
+        }
+        key->rules.set[i] = position;
     }
     return KL_OK;
 }

@@ -17,9 +17,7 @@ const char *kl_catalog__compose_name(
             b--;
         }
     }
-    char *name = kl_arena_printf(arena, "%.*s%s%.*s_%s", (int)a, table, b ? "_" : "", (int)b, middle.ptr, tail);
-    if (name) {
-        kl_name_sanitize(name);
-    }
-    return name;
+    struct kl_slice head = kl_utf8_cut(kl_slice_str(table), a);
+    middle = kl_utf8_cut(middle, b);
+    return kl_arena_printf(arena, "%.*s%s%.*s_%s", KL_FMT(head), middle.len > 0 ? "_" : "", KL_FMT(middle), tail);
 }

@@ -71,6 +71,13 @@ struct kl_index_declaration kl_index_declaration(const struct kl_table *t, const
     for (size_t i = 0; i < d.n_keys; i++) {
         d.parts[i].name = kl_index_key_text(t, x, i);
     }
+    for (size_t i = 0; x == NULL && i < t->n_pk_included; i++) {
+        const struct kl_column *c = t->cols;
+        while (c->id != t->pk_included[i]) { /* the decoder has checked that the column exists */
+            c++;
+        }
+        d.parts[d.n_parts++].name = c->name;
+    }
     for (uint8_t i = 0; d.method == KL_USING_HNSW && i < KL_OPERATOR_CLASSES; i++) {
         if (kl_operator_classes[i].method == d.method && kl_operator_classes[i].metric == kl_index_hnsw(x).metric) {
             d.parts[0].operator_class = i;
@@ -102,7 +109,7 @@ void kl_index_print(const struct kl_index_declaration *d, bool pretty, const cha
         }
         kl_buf_puts(out, orders[p->order]);
     }
-    kl_buf_putc(out, ')');
+    kl_buf_puts(out, d->nulls_not_distinct ? ") NULLS NOT DISTINCT" : ")");
     if (d->with != NULL) {
         kl_buf_puts(out, " WITH (");
         for (const char *c = d->with; *c != 0; c++) {
@@ -117,4 +124,47 @@ void kl_index_print(const struct kl_index_declaration *d, bool pretty, const cha
     if (d->predicate != NULL) {
         kl_buf_printf(out, pretty ? " WHERE %s" : " WHERE (%s)", d->predicate);
     }
+}
+
+void kl_index_print_constraint(
+    const struct kl_index_declaration *d, void (*put_name)(const char *, struct kl_buf *), struct kl_buf *out) {
+    kl_buf_puts(out, d->nulls_not_distinct ? " NULLS NOT DISTINCT (" : " (");
+    for (size_t i = 0; i < d->n_parts; i++) {
+        if (i > 0) {
+            kl_buf_puts(out, i == d->n_keys ? ") INCLUDE (" : ", ");
+        }
+        put_name(d->parts[i].name, out);
+    }
+    kl_buf_putc(out, ')');
+}
+
+bool kl_table_key_lists_column(const struct kl_table *t, const struct kl_column *c) {
+    bool lists = c->pk_pos > 0;
+    for (size_t i = 0; i < t->n_pk_included; i++) {
+        lists |= t->pk_included[i] == c->id;
+    }
+    return lists;
+}
+
+struct kl_included kl_index_included(const struct kl_index_declaration *d, struct kl_slice space[KL_INDEX_PARTS_MAX]) {
+    for (size_t i = d->n_keys; i < d->n_parts; i++) {
+        space[i - d->n_keys] = kl_slice_str(d->parts[i].name);
+    }
+    return (struct kl_included){space, d->n_parts - d->n_keys};
+}
+
+struct kl_index_def kl_index_definition(
+    const struct kl_table *t, const struct kl_index *x, struct kl_slice space[KL_INDEX_COLS_MAX]) {
+    for (size_t i = 0; i < x->n_cols; i++) {
+        space[i] = x->cols[i] == KL_INDEX_EXPRESSION ? KL_SLICE_NONE : kl_slice_str(t->cols[x->cols[i]].name);
+    }
+    return (struct kl_index_def){.name = kl_slice_str(x->name),
+        .cols = space,
+        .n_cols = x->n_cols,
+        .unique = x->unique,
+        .constraint = x->constraint,
+        .declared = x->declared,
+        .method = x->method,
+        .comment = x->comment,
+        .options = kl_slice_str(x->options)};
 }

@@ -1,9 +1,9 @@
 /* The declaration of an index: the clauses of its CREATE INDEX statement.
  *
  * A struct kl_index describes what the server stores, and its declaration what the user requested. They can differ: a
- * hash index is a B-tree, and a BRIN index has no entries at all. Only expressions, the predicate of a B-tree and the
- * operator classes of a GIN index affect stored entries. The catalog shows the rest, so that migration tools find the
- * index that they created. Any thread. */
+ * hash index is a B-tree, and a BRIN index has no entries at all. Only expressions, the predicate of a B-tree, NULLS
+ * NOT DISTINCT and the operator classes of a GIN index affect stored entries. The catalog shows the rest, so that
+ * migration tools find the index that they created. Any thread. */
 #ifndef KL_CATALOG_INDEX_H
 #define KL_CATALOG_INDEX_H
 
@@ -58,8 +58,9 @@ struct kl_index_part {
 #define KL_INDEX_PARTS_MAX 32
 struct kl_index_declaration {
     enum kl_access_method method;
-    const char *predicate; /* SQL text after WHERE, or NULL */
-    const char *with;      /* storage parameters, such as "m=16,ef_construction=64", or NULL */
+    const char *predicate;   /* SQL text after WHERE, or NULL */
+    const char *with;        /* storage parameters, such as "m=16,ef_construction=64", or NULL */
+    bool nulls_not_distinct; /* in a unique index, NULL conflicts with NULL */
     size_t n_keys, n_parts;
     struct kl_index_part parts[KL_INDEX_PARTS_MAX]; /* n_keys parts of the key, and then those of INCLUDE */
 };
@@ -80,6 +81,10 @@ enum kl_rc kl_index_check_operand(const struct kl_index *x, size_t i, struct kl_
 /* Returns true if the index is a B-tree that has entries only for the rows that satisfy a predicate. */
 static inline bool kl_index_is_partial(const struct kl_index *x) {
     return x->method == KL_INDEX_BTREE && x->declared != NULL && x->declared->predicate != NULL;
+}
+/* Returns true if the index was declared with NULLS NOT DISTINCT. */
+static inline bool kl_index_equates_nulls(const struct kl_index *x) {
+    return x->declared != NULL && x->declared->nulls_not_distinct;
 }
 /* Returns true if an element of x->cols is KL_INDEX_EXPRESSION. */
 static inline bool kl_index_has_expressions(const struct kl_index *x) {
@@ -106,6 +111,16 @@ struct kl_index_declaration kl_index_declaration(const struct kl_table *t, const
  * `extension_prefix` precedes the operator classes of extensions. */
 void kl_index_print(const struct kl_index_declaration *d, bool pretty, const char *extension_prefix,
     void (*put_name)(const char *, struct kl_buf *), struct kl_buf *out);
+/* Appends what follows PRIMARY KEY or UNIQUE in the constraint that has this declaration. */
+void kl_index_print_constraint(
+    const struct kl_index_declaration *d, void (*put_name)(const char *, struct kl_buf *), struct kl_buf *out);
+/* Returns true if the column is part of the primary key or of its INCLUDE clause. */
+bool kl_table_key_lists_column(const struct kl_table *t, const struct kl_column *c);
+/* Returns the INCLUDE clause of a constraint's declaration, with its names in `space`. */
+struct kl_included kl_index_included(const struct kl_index_declaration *d, struct kl_slice space[KL_INDEX_PARTS_MAX]);
+/* Returns a definition that creates an index like x, with the column names in `space`. It borrows from t. */
+struct kl_index_def kl_index_definition(
+    const struct kl_table *t, const struct kl_index *x, struct kl_slice space[KL_INDEX_COLS_MAX]);
 
 /* Replaces x->declared with a copy in `arena` in which a column is renamed. Returns false if the arena is full. */
 bool kl_catalog__index_rename_column(

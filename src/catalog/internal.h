@@ -340,4 +340,8 @@ static inline struct kl_slice kl_catalog__key_view(const struct kl_catalog__key 
     return kl_slice(k->data, k->len);
 }
 
+/* Sets the INCLUDE clause of the primary key of `spec`, whose columns are `cols`. */
+enum kl_rc kl_catalog__set_pk_included(struct kl_table *spec, const struct kl_column *cols, size_t n_cols,
+    struct kl_included included, struct kl_arena *arena, struct kl_err *err);
+
 #endif

@@ -45,17 +45,21 @@ static enum kl_rc check_quoted_characters(const char *what, struct kl_slice name
     return KL_OK;
 }
 
+bool kl_name_is_word(struct kl_slice name) {
+    size_t n = 0;
+    while (n < name.len && is_word(name.ptr[n])) {
+        n++;
+    }
+    return n == name.len;
+}
+
 static enum kl_rc check_characters(struct kl_slice name, struct kl_err *err) {
     if (memchr(name.ptr, ' ', name.len)) {
         return kl_fail(err, KL_E_INVALID_SQL, "Name cannot contain spaces");
     }
-    for (size_t i = 0; i < name.len; i++) {
-        if (!is_word(name.ptr[i])) {
-            return kl_fail(err, KL_E_INVALID_SQL,
-                "Name '%.*s' contains invalid characters (only alphanumeric and underscore "
-                "allowed)",
-                KL_FMT(name));
-        }
+    if (!kl_name_is_word(name)) {
+        return kl_fail(err, KL_E_INVALID_SQL,
+            "Name '%.*s' contains invalid characters (only alphanumeric and underscore allowed)", KL_FMT(name));
     }
     return KL_OK;
 }
@@ -90,6 +94,13 @@ enum kl_rc kl_name_check(const char *what, struct kl_slice name, struct kl_err *
     if (strcmp(what, "column") == 0 || strcmp(what, "constraint") == 0 || strcmp(what, "index") == 0) {
         return check_quoted_characters(what, name, err);
     }
+    if (strcmp(what, "table") == 0 || strcmp(what, "view") == 0) {
+        /* With these restrictions, a relation's name needs no escapes in a quoted identifier or a JSON string. */
+        if (memchr(name.ptr, '\\', name.len) != NULL) {
+            return kl_fail(err, KL_E_INVALID_SQL, "%s names cannot contain backslashes", what);
+        }
+        return check_quoted_characters(what, name, err);
+    }
     if (is_digit(name.ptr[0])) {
         return kl_fail(err, KL_E_INVALID_SQL, "Name cannot start with a number");
     }
@@ -100,9 +111,9 @@ enum kl_rc kl_name_check(const char *what, struct kl_slice name, struct kl_err *
     return KL_OK;
 }
 
-void kl_name_sanitize(char *text) {
-    for (; *text; text++) {
-        *text = is_word(*text) ? *text : '_';
+void kl_name_to_path(const char *name, struct kl_buf *out) {
+    for (; *name != '\0'; name++) {
+        kl_buf_printf(out, is_word(*name) ? "%c" : "%%%02X", (unsigned char)*name);
     }
 }
 

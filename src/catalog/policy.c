@@ -8,7 +8,8 @@ void kl_policy_roles_text(unsigned roles, const char *separator, struct kl_buf *
         unsigned roles;
         const char *name;
     } known[] = {{KL_POLICY_TO_PUBLIC, "public"}, {KL_POLICY_TO_ANONYMOUS, "anon"},
-        {KL_POLICY_TO_USER, "authenticated"}, {KL_POLICY_TO_SERVICE, "service_role"}};
+        {KL_POLICY_TO_USER, "authenticated"}, {KL_POLICY_TO_SERVICE, "service_role"},
+        {KL_POLICY_TO_NOBODY, "postgres"}};
     for (size_t i = 0; i < KL_LEN(known); i++) {
         if ((roles & known[i].roles) == known[i].roles) {
             roles &= ~known[i].roles;

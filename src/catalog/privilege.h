@@ -35,6 +35,17 @@ unsigned kl_column_privileges(const struct kl_table *t, size_t col, unsigned gra
  * table's name as SQL. */
 void kl_table_privileges_text(const struct kl_table *t, struct kl_slice name, struct kl_buf *out);
 
+/* ---- default privileges (default_privilege.c) ---- */
+/* Applies ALTER DEFAULT PRIVILEGES to the namespace `ns`, or to all namespaces if that is empty. change->on_table may
+ * include KL_PRIVILEGE_EXECUTE. Call it after kl_catalog_begin. */
+enum kl_rc kl_cat_change_default_privileges(
+    struct kl_catalog *c, struct kl_slice ns, const struct kl_privilege_change *change, struct kl_err *err);
+/* Returns the privileges of a new object in the namespace, whose own settings override the global ones. They do not
+ * apply to temporary objects. */
+struct kl_default_privileges kl_cat_default_privileges(const struct kl_cat *cat, struct kl_slice ns);
+/* Appends the statements that restore the default privileges that a namespace stores, separated by semicolons. */
+void kl_default_privileges_text(const struct kl_cat *cat, const struct kl_namespace *ns, struct kl_buf *out);
+
 /* ---- internal to catalog/ ---- */
 /* Stores in *ret the privileges of `t` after the change, allocated in `arena`, and reports whether they differ. */
 enum kl_rc kl_catalog__change_privileges(const struct kl_table *t, const struct kl_privilege_change *change,

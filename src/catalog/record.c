@@ -8,6 +8,8 @@
  * namespace, key 02 name
  *   u8 format 1 | i64 created | s options (JSON object, or empty) | [enum types: see enum_record.c]
  *   A namespace with functions has format 2, in which `s functions` (see routine_record.c) follows the options.
+ *   With default privileges, 4 is added to the format, and they directly follow the options: first those of the
+ *   namespace and then the global ones, each: 3 u8 granted | 3 u8 revoked (see struct kl_default_privileges).
  *
  * storage, key 0b id
  *   u8 format 1 | u8 flags (1 description, 2 credentials, 4 config) | i64 created | i64 updated | s name | s type
@@ -23,6 +25,7 @@
 
 #define FORMAT 1
 #define FORMAT_FUNCTIONS 2
+#define FORMAT_PRIVILEGES 4 /* added to one of the other formats */
 
 /* ---- keys ---- */
 
@@ -72,9 +75,14 @@ enum kl_rc kl_catalog__identity_decode(struct kl_slice rec, struct kl_catalog__i
 }
 
 void kl_catalog__ns_encode(struct kl_buf *out, const struct kl_namespace *ns) {
-    kl_buf_u8(out, ns->functions ? FORMAT_FUNCTIONS : FORMAT);
+    const struct kl_default_privileges privileges[2] = {ns->own_privileges, ns->global_privileges}, none[2] = {0};
+    bool has_privileges = memcmp(privileges, none, sizeof(none)) != 0;
+    kl_buf_u8(out, (ns->functions ? FORMAT_FUNCTIONS : FORMAT) | (has_privileges ? FORMAT_PRIVILEGES : 0));
     kl_buf_le64(out, (uint64_t)ns->created_us);
     kl_buf_lstr(out, kl_slice_str(ns->options_json));
+    if (has_privileges) {
+        kl_buf_append(out, privileges, sizeof(privileges));
+    }
     if (ns->functions) {
         kl_buf_lstr(out, ns->functions->record);
     }
@@ -91,6 +99,13 @@ enum kl_rc kl_catalog__ns_decode(
     int64_t created_us = (int64_t)kl_read_le64(&r);
     struct kl_slice options = kl_read_lstr(&r);
     bool fits = options.len <= KL_CATALOG_NS_OPTIONS_MAX && !(options.len && memchr(options.ptr, 0, options.len));
+    struct kl_default_privileges privileges[2] = {0};
+    for (size_t i = 0; format & FORMAT_PRIVILEGES && i < sizeof(privileges); i++) {
+        uint8_t mask = ((uint8_t *)privileges)[i] = kl_read_u8(&r);
+        fits &= mask <= (KL_PRIVILEGE_ALL | KL_PRIVILEGE_EXECUTE);
+    }
+    format &= (uint8_t)~FORMAT_PRIVILEGES;
+
     struct kl_enums *enums = NULL;
     struct kl_functions *functions = NULL;
     bool is_valid = format == FORMAT ||
@@ -101,6 +116,8 @@ enum kl_rc kl_catalog__ns_decode(
         return kl_fail(err, KL_E_CORRUPT, "a namespace record in the catalog is corrupt");
     }
     *ret = kl_catalog__ns_new(name, options, created_us, 0);
+    (*ret)->pub.own_privileges = privileges[0];
+    (*ret)->pub.global_privileges = privileges[1];
     (*ret)->pub.enums = enums;
     (*ret)->pub.functions = functions;
     return KL_OK;

@@ -89,6 +89,10 @@ void kl_trigger_text(const struct kl_cat *cat, const struct kl_table *t, const s
  * its triggers. Only the name and signature of `old` are used. After an error, the caller must abort the change. */
 enum kl_rc kl_cat_change_function(struct kl_catalog *c, const char *ns, const struct kl_function *old,
     const struct kl_function *function, int64_t now_us, struct kl_err *err);
+/* Moves the function that has the name and signature of `function` to the namespace `to`, where it gets the definition
+ * of `function`. Its triggers follow it. After an error, the caller must abort the change. */
+enum kl_rc kl_cat_move_function(struct kl_catalog *c, const char *from, const char *to,
+    const struct kl_function *function, int64_t now_us, struct kl_err *err);
 /* Drops the triggers that call any function of the namespace. */
 enum kl_rc kl_cat_drop_triggers_using(struct kl_catalog *c, const char *ns, int64_t now_us, struct kl_err *err);
 

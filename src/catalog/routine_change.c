@@ -4,10 +4,10 @@
 
 #define FUNCTIONS_BYTES (KL_CATALOG_RECORD_MAX / 4)
 
-/* Makes the triggers of the function `from` call `to`. If `to` is NULL, drops them. A NULL
+/* Makes the triggers of the function `from` call `to`. If to.name is NULL, drops them. A NULL
  * from.name matches every function of the namespace. */
 static enum kl_rc redirect_triggers(
-    struct kl_catalog *c, struct kl_qualified from, const char *to, int64_t now_us, struct kl_err *err) {
+    struct kl_catalog *c, struct kl_qualified from, struct kl_qualified to, int64_t now_us, struct kl_err *err) {
     enum kl_rc rc = KL_OK;
     for (size_t i = 0; rc == KL_OK && i < kl_catalog__base(c)->n_tables; i++) {
         struct kl_table *t = kl_catalog__base(c)->tables[i];
@@ -18,9 +18,10 @@ static enum kl_rc redirect_triggers(
                 (from.name != NULL && strcmp(trigger.function.name, from.name) != 0)) {
                 continue;
             }
-            trigger.function.name = to;
-            const struct kl_alter alter = {
-                .op = KL_ALTER_TRIGGER, .column = kl_slice_str(trigger.name), .trigger = to != NULL ? &trigger : NULL};
+            trigger.function = to;
+            const struct kl_alter alter = {.op = KL_ALTER_TRIGGER,
+                .column = kl_slice_str(trigger.name),
+                .trigger = to.name != NULL ? &trigger : NULL};
             uint32_t version;
             rc = kl_cat_alter_table(c, kl_slice_str(t->ns), kl_slice_str(t->name), &alter, now_us, &version, err);
         }
@@ -30,7 +31,7 @@ static enum kl_rc redirect_triggers(
 }
 
 enum kl_rc kl_cat_drop_triggers_using(struct kl_catalog *c, const char *ns, int64_t now_us, struct kl_err *err) {
-    return redirect_triggers(c, (struct kl_qualified){.ns = ns}, NULL, now_us, err);
+    return redirect_triggers(c, (struct kl_qualified){.ns = ns}, (struct kl_qualified){0}, now_us, err);
 }
 
 /* Appends a function to `out`, and its privileges to `privileges`. Returns true if they differ from the default. */
@@ -51,8 +52,9 @@ void kl_catalog__store_functions(struct kl_catalog *c, struct kl_slice ns, struc
     }
     struct kl_catalog__ns *next =
         kl_catalog__ns_new(kl_slice_str(old->name), kl_slice_str(old->options_json), old->created_us, old->n_tables);
-    kl_catalog__ns_with_objects(next, &(struct kl_namespace){.enums = old->enums});
-    next->pub.functions = list;
+    struct kl_namespace others = *old;
+    others.functions = NULL;
+    kl_catalog__ns_with_objects(next, &others)->pub.functions = list;
     kl_catalog__store_namespace(c, next);
 }
 
@@ -61,8 +63,8 @@ enum kl_rc kl_cat_change_function(struct kl_catalog *c, const char *ns_name, con
     KL_ASSERT(old != NULL || function != NULL);
     bool loses_name = old != NULL && (function == NULL || strcmp(function->name, old->name) != 0);
     if (loses_name && old->signature[0] == '\0') { /* only a function without arguments can have triggers */
-        KL_TRY(redirect_triggers(
-            c, (struct kl_qualified){ns_name, old->name}, function != NULL ? function->name : NULL, now_us, err));
+        const struct kl_qualified from = {ns_name, old->name}, to = {ns_name, function != NULL ? function->name : NULL};
+        KL_TRY(redirect_triggers(c, from, to, now_us, err));
     }
 
     const struct kl_namespace *ns;
@@ -98,4 +100,14 @@ enum kl_rc kl_cat_change_function(struct kl_catalog *c, const char *ns_name, con
     }
     kl_catalog__store_functions(c, kl_slice_str(ns_name), list);
     return KL_OK;
+}
+
+enum kl_rc kl_cat_move_function(struct kl_catalog *c, const char *from, const char *to,
+    const struct kl_function *function, int64_t now_us, struct kl_err *err) {
+    KL_TRY(kl_cat_change_function(c, to, NULL, function, now_us, err));
+    if (function->signature[0] == '\0') {
+        KL_TRY(redirect_triggers(
+            c, (struct kl_qualified){from, function->name}, (struct kl_qualified){to, function->name}, now_us, err));
+    }
+    return kl_cat_change_function(c, from, function, NULL, now_us, err);
 }

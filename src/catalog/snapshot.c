@@ -29,6 +29,8 @@ struct kl_catalog__ns *kl_catalog__ns_new(
 }
 
 struct kl_catalog__ns *kl_catalog__ns_with_objects(struct kl_catalog__ns *ns, const struct kl_namespace *source) {
+    ns->pub.own_privileges = source->own_privileges;
+    ns->pub.global_privileges = source->global_privileges;
     ns->pub.enums = source->enums;
     ns->pub.functions = kl_catalog__functions_ref(source->functions);
     if (source->enums) {

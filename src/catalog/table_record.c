@@ -2,8 +2,8 @@
  *
  * table, key 03 id (u32 big-endian)
  *   u8 format 4 | u8 type | s namespace | s name | i64 created | i64 updated | u8 access
- *   | u8 flags (1 use_user_storage, 2 shared scope) | u32 ttl_seconds | u32 max_buffer | u32 flush_rows
- *   | u32 flush_interval_s | u32 deleted_retention_hours | s storage
+ *   | u8 flags (1 use_user_storage, 2 shared scope, 4 emptied on commit) | u32 ttl_seconds | u32 max_buffer
+ *   | u32 flush_rows | u32 flush_interval_s | u32 deleted_retention_hours | s storage
  *   | v system ordinal | v next ordinal | v next column ID
  *   | v versions, each:
  *       v version (consecutive) | i64 created | v columns | v leading columns unchanged from the previous version
@@ -12,11 +12,12 @@
  *           the previous version, and nothing follows) | v ordinal (ascending) | s name | type: see kl_type_encode
  *           | u8 position in the primary key | u8 default kind | [LITERAL: value; EXPR: s;
  *           NEXTVAL, GENERATED: s;
- *           SEQUENCE: u8 kind | i64 start, step, min, max, first, since | if STANDALONE: v owner column ID
- *           | s owner table] | value (`missing`) | [s comment]
+ *           SEQUENCE: u8 kind, plus 16 if named | i64 start, step, min, max, first, since | if named: s name
+ *           | if STANDALONE: v owner column ID | s owner table] | value (`missing`) | [s comment]
  *           | [enum type: see enum_record.c]
  *   | v indexes, each:
- *       u32 ID | s name | u8 flags (1 unique, 2 constraint, 4 has method, 8 declared, 16 has comment) | u8 state
+ *       u32 ID | s name | u8 flags (1 unique, 2 constraint, 4 has method, 8 declared, 16 has comment,
+ *       32 NULLS NOT DISTINCT) | u8 state
  *       | i64 created | v columns, each: v column ID, or 0 for an expression | [u8 method | s method options]
  *       | [declaration: u8 access method | s predicate | s storage parameters
  *       | v key parts | v parts, each: s name | s expression | u8 order | u8 collation | u8 operator class]
@@ -52,11 +53,21 @@ enum section {
     SECTION_POLICIES = 10,
     SECTION_PRIVILEGES = 11,  /* see privilege_record.c */
     SECTION_UNVALIDATED = 12, /* for each CHECK constraint that is NOT VALID: v position */
+    SECTION_KEY_INCLUDE = 13, /* for each column in the INCLUDE clause of the primary key: v column ID */
     N_SECTIONS
 };
-enum table_flag { TABLE_USER_STORAGE = 1, TABLE_SHARED_SCOPE = 2 };
+enum table_flag { TABLE_USER_STORAGE = 1, TABLE_SHARED_SCOPE = 2, TABLE_EMPTIES = 4 };
 enum column_flag { COLUMN_NULLABLE = 1, COLUMN_COMMENT = 2, COLUMN_UNCHANGED = 4, COLUMN_ENUM = 8 };
-enum index_flag { INDEX_UNIQUE = 1, INDEX_CONSTRAINT = 2, INDEX_METHOD = 4, INDEX_DECLARED = 8, INDEX_COMMENT = 16 };
+enum index_flag {
+    INDEX_UNIQUE = 1,
+    INDEX_CONSTRAINT = 2,
+    INDEX_METHOD = 4,
+    INDEX_DECLARED = 8,
+    INDEX_COMMENT = 16,
+    INDEX_EQUATES_NULLS = 32,
+    INDEX_FLAGS = 63
+};
+#define SEQUENCE_NAMED 16
 #define INDEX_OPTIONS_MAX 64
 
 /* ---- values ---- */
@@ -93,9 +104,12 @@ static void encode_column(struct kl_buf *out, const struct kl_column *c) {
     } else if (c->def.kind == KL_DEFAULT_SEQUENCE) {
         const struct kl_sequence *s = &c->def.sequence;
         const int64_t numbers[] = {s->start, s->step, s->min, s->max, s->first, s->since_us};
-        kl_buf_u8(out, (uint8_t)s->kind);
+        kl_buf_u8(out, (uint8_t)(s->kind | (s->name != NULL ? SEQUENCE_NAMED : 0)));
         for (size_t i = 0; i < KL_LEN(numbers); i++) {
             kl_buf_le64(out, (uint64_t)numbers[i]);
+        }
+        if (s->name != NULL) {
+            kl_buf_lstr(out, kl_slice_str(s->name));
         }
         if (s->kind == KL_SEQUENCE_STANDALONE) {
             kl_buf_varint(out, s->owner_column);
@@ -161,7 +175,8 @@ static void encode_version(
 static void encode_options(struct kl_buf *out, const struct kl_table *t) {
     const struct kl_table_options *o = &t->options;
     kl_buf_u8(out, (uint8_t)o->access);
-    kl_buf_u8(out, (o->use_user_storage ? TABLE_USER_STORAGE : 0) | (o->shared_scope ? TABLE_SHARED_SCOPE : 0));
+    kl_buf_u8(out, (o->use_user_storage ? TABLE_USER_STORAGE : 0) | (o->shared_scope ? TABLE_SHARED_SCOPE : 0) |
+                       (o->empties_on_commit ? TABLE_EMPTIES : 0));
     kl_buf_le32(out, o->ttl_seconds);
     kl_buf_le32(out, o->max_buffer);
     kl_buf_le32(out, o->flush_rows);
@@ -191,7 +206,7 @@ static void encode_index(struct kl_buf *out, const struct kl_index *x) {
     kl_buf_lstr(out, kl_slice_str(x->name));
     kl_buf_u8(out, (x->unique ? INDEX_UNIQUE : 0) | (x->constraint ? INDEX_CONSTRAINT : 0) |
                        (x->method != KL_INDEX_BTREE ? INDEX_METHOD : 0) | (x->declared ? INDEX_DECLARED : 0) |
-                       (x->comment ? INDEX_COMMENT : 0));
+                       (x->comment ? INDEX_COMMENT : 0) | (kl_index_equates_nulls(x) ? INDEX_EQUATES_NULLS : 0));
     kl_buf_u8(out, (uint8_t)x->state);
     kl_buf_le64(out, (uint64_t)x->created_us);
     kl_buf_varint(out, x->n_cols);
@@ -255,6 +270,10 @@ static void encode_section(struct kl_buf *out, const struct kl_table *t, enum se
         encode_policies(out, t);
     } else if (tag == SECTION_PRIVILEGES && kl_table_has_revoked(t)) {
         kl_catalog__privileges_encode(out, t);
+    } else if (tag == SECTION_KEY_INCLUDE) {
+        for (size_t i = 0; i < t->n_pk_included; i++) {
+            kl_buf_varint(out, t->pk_included[i]);
+        }
     } else if (tag == SECTION_UNVALIDATED) {
         for (size_t i = 0; i < t->n_checks; i++) {
             if (t->checks[i].not_valid) {
@@ -355,7 +374,8 @@ static bool column_type_valid(const struct decoder *d, struct kl_type t) {
 static bool decode_sequence(struct decoder *d, struct kl_column *c) {
     struct kl_sequence *s = &c->def.sequence;
     int64_t *numbers[] = {&s->start, &s->step, &s->min, &s->max, &s->first, &s->since_us};
-    s->kind = (enum kl_sequence_kind)decode_number(d, 0, KL_SEQUENCE_STANDALONE);
+    uint8_t kind = kl_read_u8(&d->reader);
+    s->kind = (enum kl_sequence_kind)(kind & ~SEQUENCE_NAMED);
     for (size_t i = 0; i < KL_LEN(numbers); i++) {
         *numbers[i] = (int64_t)kl_read_le64(&d->reader);
     }
@@ -367,8 +387,15 @@ static bool decode_sequence(struct decoder *d, struct kl_column *c) {
         name = kl_catalog__compose_name(d->table->name, kl_slice_str(c->name), "seq", 0, d->arena);
     }
     d->full = d->full || !name;
+    if (name != NULL && kind & SEQUENCE_NAMED) {
+        /* A name that equals the derived one is discarded, so that it follows the names of the table and column. */
+        const char *stored = decode_text(d, 64);
+        s->name = stored != NULL && strcmp(stored, name) != 0 ? stored : NULL;
+        name = stored;
+    }
     c->def.value = kl_val_text(kl_slice_str(name ? name : ""));
-    return kl_type_is_integer(c->type.id) && s->step > 0 && kl_table_is_stored(d->table);
+    return (s->kind < KL_SEQUENCE_STANDALONE || kind == KL_SEQUENCE_STANDALONE) && kl_type_is_integer(c->type.id) &&
+           s->step > 0 && kl_table_is_stored(d->table);
 }
 
 /* Decodes the definition of a column that is new or changed in this version. Returns false on failure. */
@@ -571,13 +598,14 @@ static bool decode_options(struct decoder *d) {
     o->access = (enum kl_access)access;
     o->use_user_storage = flags & TABLE_USER_STORAGE;
     o->shared_scope = flags & TABLE_SHARED_SCOPE;
+    o->empties_on_commit = flags & TABLE_EMPTIES;
     o->ttl_seconds = kl_read_le32(&d->reader);
     o->max_buffer = kl_read_le32(&d->reader);
     o->flush_rows = kl_read_le32(&d->reader);
     o->flush_interval_s = kl_read_le32(&d->reader);
     o->deleted_retention_hours = kl_read_le32(&d->reader);
     o->storage_id = decode_text(d, 128);
-    unsigned known = TABLE_USER_STORAGE | (d->table->type == KL_TABLE_STREAM ? TABLE_SHARED_SCOPE : 0);
+    unsigned known = TABLE_USER_STORAGE | (d->table->type == KL_TABLE_STREAM ? TABLE_SHARED_SCOPE : TABLE_EMPTIES);
     return !d->reader.failed && !d->full && access >= KL_ACCESS_PUBLIC && access <= KL_ACCESS_DBA && !(flags & ~known);
 }
 
@@ -634,13 +662,14 @@ static const char *decode_optional_text(struct decoder *d) {
 }
 
 /* Decodes the declaration of an index. Failures are recorded in `d`. */
-static const struct kl_index_declaration *decode_declaration(struct decoder *d) {
+static const struct kl_index_declaration *decode_declaration(struct decoder *d, uint8_t flags) {
     struct kl_index_declaration *x = KL_ARENA_NEW(d->arena, struct kl_index_declaration);
     if (!x) {
         d->full = true;
         return NULL;
     }
     x->method = (enum kl_access_method)decode_number(d, 0, KL_ACCESS_METHODS - 1);
+    x->nulls_not_distinct = flags & INDEX_EQUATES_NULLS;
     x->predicate = decode_optional_text(d);
     x->with = decode_optional_text(d);
     x->n_keys = (size_t)decode_number(d, 1, KL_INDEX_COLS_MAX);
@@ -671,11 +700,11 @@ static bool decode_index(struct decoder *d, struct kl_index *x) {
     }
     x->method = flags & INDEX_METHOD ? (enum kl_index_method)decode_number(d, KL_INDEX_TEXT, KL_INDEX_NONE) : 0;
     x->options = flags & INDEX_METHOD ? decode_text(d, INDEX_OPTIONS_MAX) : "";
-    x->declared = flags & INDEX_DECLARED ? decode_declaration(d) : NULL;
+    x->declared = flags & INDEX_DECLARED ? decode_declaration(d, flags) : NULL;
     x->comment = flags & INDEX_COMMENT ? decode_text(d, KL_CATALOG_COMMENT_MAX) : NULL;
     d->reader.failed |= (x->n_cols == 0) != (x->method == KL_INDEX_NONE);
     return !d->reader.failed && !d->full && x->id != 0 && x->id < KL_SYS_TABLE_BASE && x->name[0] != 0 &&
-           flags <= (INDEX_UNIQUE | INDEX_CONSTRAINT | INDEX_METHOD | INDEX_DECLARED | INDEX_COMMENT) &&
+           flags <= INDEX_FLAGS && (x->declared != NULL || !(flags & INDEX_EQUATES_NULLS)) &&
            state >= KL_INDEX_BUILDING && state <= KL_INDEX_READY && map_index_columns(d->table, x);
 }
 
@@ -727,7 +756,7 @@ static bool decode_policies(struct decoder *d) {
         struct kl_policy *p = &list[i];
         p->name = decode_text(d, KL_CATALOG_POLICY_NAME_MAX);
         p->commands = kl_read_u8(&d->reader);
-        p->roles = (uint8_t)decode_number(d, 1, KL_POLICY_TO_PUBLIC);
+        p->roles = (uint8_t)decode_number(d, 1, KL_POLICY_TO_NOBODY);
         p->restrictive = decode_number(d, 0, 1);
         p->using = decode_text(d, KL_CATALOG_CHECK_MAX);
         p->check = decode_text(d, KL_CATALOG_CHECK_MAX);
@@ -738,6 +767,23 @@ static bool decode_policies(struct decoder *d) {
     d->table->policies = list;
     d->table->n_policies = n;
     return true;
+}
+
+/* Decodes the INCLUDE clause of the primary key. Returns false on failure. */
+static bool decode_key_include(struct decoder *d) {
+    struct kl_table *t = d->table;
+    uint32_t *ids = KL_ARENA_ARRAY(d->arena, uint32_t, KL_INCLUDED_MAX);
+    d->full |= ids == NULL;
+    t->pk_included = ids;
+    while (ids != NULL && t->n_pk_included < KL_INCLUDED_MAX && d->reader.ptr != d->reader.end) {
+        size_t at = 0;
+        uint32_t id = (uint32_t)decode_number(d, 1, UINT32_MAX);
+        if (d->reader.failed || find_column_by_id(&t->versions[t->n_versions - 1], id, &at) == NULL) {
+            return false;
+        }
+        ids[t->n_pk_included++] = id;
+    }
+    return t->n_pk > 0 && t->n_pk_included > 0;
 }
 
 /* Converts the result of a decoder in another file to the convention of this one. */
@@ -794,6 +840,8 @@ static bool decode_section(struct decoder *d, enum section tag) {
             t->checks[decode_number(d, 0, t->n_checks - 1)].not_valid = true;
         }
         return t->n_checks > 0;
+    case SECTION_KEY_INCLUDE:
+        return decode_key_include(d);
     case SECTION_END:
     case N_SECTIONS:
         break;
@@ -891,6 +939,11 @@ static enum kl_rc check_opaque_column(const struct kl_table *t, const struct kl_
     }
     if (c->type.id == KL_T_DOCUMENT && t->type == KL_TABLE_STREAM) {
         return kl_fail(err, KL_E_UNSUPPORTED, "a STREAM table cannot have the DOCUMENT column \"%s\"", c->name);
+    }
+    if (c->type.id == KL_T_DOCUMENT && !kl_name_is_word(kl_slice_str(t->name))) { /* it is part of a stream's path */
+        return kl_fail(err, KL_E_UNSUPPORTED,
+            "the name of a table with the DOCUMENT column \"%s\" can have only letters, digits and underscores",
+            c->name);
     }
     if (c->def.kind != KL_DEFAULT_NONE && !(c->def.kind == KL_DEFAULT_LITERAL && c->def.value.null)) {
         return kl_fail(err, KL_E_UNSUPPORTED, "column \"%s\" of %s.%s has type %s, and cannot have a default", c->name,

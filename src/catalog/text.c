@@ -39,6 +39,24 @@ void kl_name_print(const char *name, struct kl_buf *out) {
     kl_name_to_sql(kl_slice_str(name), out);
 }
 
+/* Appends the call of nextval() for a default that uses a sequence. */
+static void put_nextval(const struct kl_default *d, struct kl_buf *out) {
+    struct kl_buf name = {0};
+    const char *text = d->value.s;
+    const char *dot = d->kind == KL_DEFAULT_NEXTVAL ? strchr(text, '.') : NULL;
+    if (dot != NULL) {
+        text = dot + 1;
+        kl_buf_append(&name, d->value.s, (size_t)(text - d->value.s)); /* the namespace and the dot */
+    }
+    kl_name_print(text, &name);
+
+    kl_buf_puts(out, "nextval(");
+    kl_text_to_sql(kl_buf_view(&name), out);
+    kl_buf_puts(out, d->kind == KL_DEFAULT_SEQUENCE ? "::regclass)" : ")");
+    out->failed |= name.failed;
+    kl_buf_deinit(&name);
+}
+
 void kl_default_text(const struct kl_default *d, struct kl_buf *out) {
     if (d->kind == KL_DEFAULT_NONE) {
         return;
@@ -55,14 +73,8 @@ void kl_default_text(const struct kl_default *d, struct kl_buf *out) {
         kl_buf_printf(out, "GENERATED ALWAYS AS (%.*s) STORED", KL_FMT(kl_val_slice(&d->value)));
         return;
     }
-    if (d->kind == KL_DEFAULT_NEXTVAL) {
-        kl_buf_printf(out, "nextval('%.*s')", KL_FMT(kl_val_slice(&d->value)));
-        return;
-    }
-    if (d->kind == KL_DEFAULT_SEQUENCE) {
-        kl_buf_puts(out, "nextval('");
-        kl_name_print(kl_val_slice(&d->value).ptr, out);
-        kl_buf_puts(out, "'::regclass)");
+    if (d->kind == KL_DEFAULT_NEXTVAL || d->kind == KL_DEFAULT_SEQUENCE) {
+        put_nextval(d, out);
         return;
     }
     kl_buf_puts(out, function_name(d->kind));

@@ -130,10 +130,13 @@ static enum kl_rc put_partition(struct kl_dump *d, const struct kl_dump_partitio
 /* Writes a COPY statement with all rows of a table. */
 static enum kl_rc put_copy(struct kl_dump *d, const json_t *step, struct kl_err *err) {
     kl_autofree char *name = postgres_name(&d->steps, step);
+    struct kl_buf table = {0};
+    kl_text_to_sql(kl_slice_str(kl_dump__text(&d->steps, step, "name")), &table);
     kl_autofree char *generated =
         kl_xprintf("SELECT column_name FROM information_schema.columns WHERE "
-                   "table_schema = '%s' AND table_name = '%s' AND column_default LIKE 'GENERATED %%'",
-            kl_dump__text(&d->steps, step, "namespace_id"), kl_dump__text(&d->steps, step, "name"));
+                   "table_schema = '%s' AND table_name = %.*s AND column_default LIKE 'GENERATED %%'",
+            kl_dump__text(&d->steps, step, "namespace_id"), KL_FMT(kl_buf_view(&table)));
+    kl_buf_deinit(&table);
     enum kl_rc rc = kl_dump__query(d->cli, generated, &d->generated, err);
     if (rc == KL_OK) {
         kl_buf_printf(&d->out, "\nCOPY %s FROM stdin;\n", name);

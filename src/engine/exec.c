@@ -20,6 +20,7 @@
 #include "query/request/notices.h"
 #include "storage/shard/replicate.h"
 #include "txn/dml/allowance.h"
+#include "query/request/on_commit.h"
 #include "txn/open.h"
 #include "modules/users/users.h"
 
@@ -368,9 +369,10 @@ static void start_binding_ahead(struct kl__run *r) {
  * its own transaction, and opens that transaction if none is open. If the whole request is one transaction, that
  * transaction must begin first. */
 static enum kl_rc begin_pieces(struct kl__run *r, const struct kl__stmt *s) {
-    bool begins = r->compound_results == NULL &&
-                  (s->n_pieces > 0 || kl__ddl_alters_each_row(s->bound.plan) || s->bound.plan->drop_on_commit ||
-                      s->bound.plan->kind == KL_PLAN_DO || kl__is_block_call(r, s));
+    bool begins = r->compound_results == NULL && (s->n_pieces > 0 || kl__ddl_alters_each_row(s->bound.plan) ||
+                                                     (s->step == NULL && s->bound.explain == KL_EXPLAIN_NONE &&
+                                                         kl__on_commit_needs_transaction(s->bound.plan)) ||
+                                                     s->bound.plan->kind == KL_PLAN_DO || kl__is_block_call(r, s));
     return begins && (r->open != NULL || !r->request->transaction || r->current > 0) ? kl__compound_begin(r) : KL_OK;
 }
 

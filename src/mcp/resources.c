@@ -17,6 +17,17 @@
 #define KEEP_ALIVE_MS 15000 /* keep-alive interval, because proxies close idle streams */
 #define SUBSCRIPTION_ID "\"_meta\":{\"io.modelcontextprotocol/subscriptionId\":%.*s}"
 
+/* Reverses kl_name_to_path. A percent sign that starts no escape is copied. */
+static void decode_name(struct kl_slice s, struct kl_buf *out) {
+    for (size_t i = 0; i < s.len; i++) {
+        if (s.ptr[i] == '%' && i + 2 < s.len && kl_hex_decode(out, kl_slice(s.ptr + i + 1, 2))) {
+            i += 2;
+        } else {
+            kl_buf_putc(out, s.ptr[i]);
+        }
+    }
+}
+
 enum kl_rc kl_mcp__read_uri(
     struct kl_mcp__call *c, struct kl_slice uri, struct kl_slice *ret_sql, struct kl_slice *ret_since) {
     const struct kl_slice prefix = KL_S(KL_MCP__URI_PREFIX), since = KL_S("?since=");
@@ -29,9 +40,11 @@ enum kl_rc kl_mcp__read_uri(
             "a resource URI must have the form " KL_MCP__URI_PREFIX
             "<namespace>.<table or view>, optionally followed by ?since=<cursor>");
     }
-    struct kl_buf sql = {0};
+    struct kl_buf sql = {0}, decoded = {0};
     kl_buf_puts(&sql, "SELECT * FROM ");
-    kl_mcp__put_table_name(name, &sql);
+    decode_name(name, &decoded);
+    kl_mcp__put_table_name(kl_buf_view(&decoded), &sql);
+    kl_buf_deinit(&decoded);
     *ret_sql = kl_arena_dup(c->request->arena, kl_buf_view(&sql));
     *ret_since = query.len > since.len ? kl_slice_from(query, since.len) : KL_S("0");
     kl_buf_deinit(&sql);
@@ -56,9 +69,9 @@ void kl_mcp__list_resources(struct kl_mcp__call *c) {
     for (size_t n = 0; at < end && r->out->len < LIST_BYTES; at++) {
         const struct kl_table *t = kl_cat_table_at(cat, at);
         if (kl_mcp__is_listed(&r->session, t)) {
-            kl_buf_printf(r->out,
-                "%s{\"uri\":\"" KL_MCP__URI_PREFIX "%.*s\",\"name\":\"%.*s\",\"mimeType\":\"application/json\"}",
-                n++ > 0 ? "," : "", KL_FMT(t->qualified), KL_FMT(t->qualified));
+            kl_buf_printf(r->out, "%s{\"uri\":\"" KL_MCP__URI_PREFIX "%s.", n++ > 0 ? "," : "", t->ns);
+            kl_name_to_path(t->name, r->out);
+            kl_buf_printf(r->out, "\",\"name\":\"%s\",\"mimeType\":\"application/json\"}", t->qualified.ptr);
         }
     }
     kl_cat_release(cat);

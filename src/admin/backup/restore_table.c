@@ -51,7 +51,7 @@ static void split_name(struct kl_slice name, struct kl_slice *ret_ns, struct kl_
 
 static void read_subject(struct job *j, const char *at) {
     struct kl_slice table = next_line(&at);
-    const char *at_sign = table.len > 0 ? memchr(table.ptr, '@', table.len) : NULL;
+    const char *at_sign = table.len > 0 ? memrchr(table.ptr, '@', table.len) : NULL;
     j->run.restore_time_us = at_sign != NULL ? strtoll(at_sign + 1, NULL, 10) : 0;
     split_name(kl_slice(table.ptr, at_sign != NULL ? (size_t)(at_sign - table.ptr) : table.len), &j->ns, &j->name);
     split_name(next_line(&at), &j->into_ns, &j->into_name);

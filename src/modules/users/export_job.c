@@ -98,8 +98,18 @@ static void put_value(const struct kl_val *v, struct kl_buf *line, struct kl_buf
     }
 }
 
+/* Returns "namespace.table" as a component of a path. The caller frees it. */
+static char *path_name(const struct kl_table *t) {
+    char space[3 * 64 + 1];
+    struct kl_buf name = kl_buf_on(space, sizeof(space));
+    kl_name_to_path(t->name, &name);
+    KL_ASSERT(!name.failed);
+    return kl_xprintf("%s.%.*s", t->ns, KL_FMT(kl_buf_view(&name)));
+}
+
 static char *entry_name(const struct export *x, const char *extension) {
-    return kl_xprintf("%s.%s.%s", x->table->ns, x->table->name, extension);
+    kl_autofree char *table = path_name(x->table);
+    return kl_xprintf("%s.%s", table, extension);
 }
 
 static void collect_file_ids(struct export *x, const struct kl_val *row) {
@@ -375,7 +385,8 @@ static enum kl_rc add_file(struct export *x, const struct kl_file *f, struct kl_
     kl_arena_reset(&x->arena);
     const char *storage_id = kl_arena_printf(&x->arena, "%.*s", KL_FMT(f->storage_id));
     const char *path = kl_arena_printf(&x->arena, "%.*s", KL_FMT(f->path));
-    kl_buf_printf(&name, "files/%s/", x->table->qualified.ptr);
+    kl_autofree char *table = path_name(x->table);
+    kl_buf_printf(&name, "files/%s/", table);
     put_file_name(f, &name);
     kl_buf_u8(&name, 0);
     enum kl_rc rc =
@@ -486,6 +497,7 @@ static enum kl_rc add_documents(struct export *x, const struct kl_table *t, stru
         in.document = kl_file_key_last(kl_iter_key(it));
         rc = check_referenced(x, &in.scope, in.document, err);
         if (rc == KL_OK) {
+            /* The name of a table with a DOCUMENT column needs no escapes. */
             char *name = kl_xprintf("documents/%s.%s/%lld.bin", t->ns, t->name, (long long)in.document);
             rc = kl_zip_begin(x->zip, name, true, err);
             rc = rc == KL_OK ? kl__document_content(&in, write_piece, x, err) : rc;

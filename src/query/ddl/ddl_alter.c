@@ -609,6 +609,10 @@ enum kl_rc kl__ddl_alter_table(struct kl__ddl *d, struct kl_err *err) {
         /* pending checks of deferred foreign keys identify their constraint by name */
         return kl_fail(err, KL_E_EXEC, "cannot rename a constraint while checks of foreign keys are deferred");
     }
+    if (a.op == KL_ALTER_DEFERRAL && d->ws != NULL && kl__workspace_has_deferred_checks(d->ws)) {
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+            "cannot alter a constraint while checks of foreign keys are deferred");
+    }
     const struct kl_index *unique = named_unique(t, &a);
     if (unique != NULL) {
         return drop_unique(d, t, unique, err);

@@ -87,6 +87,9 @@ void kl__ddl_describe_change(const struct kl_table *t, const struct kl_alter *a,
     case KL_ALTER_VALIDATE:
         kl_buf_printf(out, "VALIDATE CONSTRAINT %.*s", KL_FMT(a->column));
         return;
+    case KL_ALTER_DEFERRAL:
+        kl_buf_printf(out, "ALTER CONSTRAINT %.*s", KL_FMT(a->column));
+        return;
     case KL_ALTER_ADD_KEY:
         kl_buf_puts(out, "ADD PRIMARY KEY");
         return;

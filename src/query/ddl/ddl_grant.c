@@ -20,6 +20,10 @@ enum kl_rc kl__ddl_change_privileges(struct kl__ddl *d, struct kl_err *err) {
         return KL_E_STALE_PLAN;
     }
     for (const struct kl_plan_grant *g = p->grant; g != NULL; g = g->next) {
+        if (g->is_default) {
+            KL_TRY(kl_cat_change_default_privileges(d->catalog, kl_slice_str(g->name.ns), &g->change, err));
+            continue;
+        }
         if (g->signature != NULL) {
             KL_TRY(change_function(d, g, err));
             continue;

@@ -194,20 +194,8 @@ static enum kl_rc check_and_alter(struct rewrite *x, struct kl_alter a, struct k
 /* Creates x->index again, under a new ID. */
 static enum kl_rc create_index_op(struct kl__ddl *d, struct kl_err *err) {
     const struct rewrite *x = d->ctx;
-    const struct kl_index *old = x->index;
     struct kl_slice cols[KL_INDEX_COLS_MAX];
-    for (size_t i = 0; i < old->n_cols; i++) {
-        cols[i] = old->cols[i] == KL_INDEX_EXPRESSION ? KL_SLICE_NONE : kl_slice_str(x->table->cols[old->cols[i]].name);
-    }
-    const struct kl_index_def def = {.name = kl_slice_str(old->name),
-        .cols = cols,
-        .n_cols = old->n_cols,
-        .unique = old->unique,
-        .constraint = old->constraint,
-        .declared = old->declared,
-        .method = old->method,
-        .comment = old->comment,
-        .options = kl_slice_str(old->options)};
+    const struct kl_index_def def = kl_index_definition(x->table, x->index, cols);
     uint32_t id;
     KL_TRY(kl_cat_create_index(
         d->catalog, kl_slice_str(x->table->ns), kl_slice_str(x->table->name), &def, kl_clock_wall_us(), &id, err));
@@ -218,13 +206,16 @@ static enum kl_rc create_index_op(struct kl__ddl *d, struct kl_err *err) {
 static enum kl_rc restore_dependents(struct rewrite *x, struct kl_err *err) {
     const struct kl_table *t = x->table;
     if (t->n_pk > current_table(x)->n_pk) {
-        struct kl_slice key[KL_PK_COLS_MAX];
+        const struct kl_index_declaration declared = kl_index_declaration(t, NULL);
+        struct kl_slice key[KL_PK_COLS_MAX], included[KL_INDEX_PARTS_MAX];
         for (size_t i = 0; i < t->n_pk; i++) {
             key[i] = kl_slice_str(t->cols[t->pk[i]].name);
         }
-        KL_TRY(
-            alter(x, (struct kl_alter){
-                         .op = KL_ALTER_ADD_KEY, .key = key, .n_key = t->n_pk, .new_name = kl_slice_str(t->pk_name)}));
+        KL_TRY(alter(x, (struct kl_alter){.op = KL_ALTER_ADD_KEY,
+                            .key = key,
+                            .n_key = t->n_pk,
+                            .included = kl_index_included(&declared, included),
+                            .new_name = kl_slice_str(t->pk_name)}));
         /* Earlier row versions may not have distinct keys of the new type. */
         KL_TRY(kl__journal_mark_rewrite(kl__writer_current(), &x->ddl->stmt->session, t->id, err));
     }

@@ -1,4 +1,5 @@
 /* Applies CREATE, ALTER and DROP FUNCTION, and CREATE and DROP TRIGGER, to the catalog. */
+#include "catalog/privilege.h"
 #include "query/ddl/ddl_internal.h"
 #include "sql/bind/routine.h"
 
@@ -31,6 +32,12 @@ static enum kl_rc prepare_create(
 
     KL_TRY(check_free(cat, p->routine->name, ret->signature, err));
     struct kl_slice ns = kl_slice_str(p->routine->name.ns);
+    const struct kl_default_privileges privileges = kl_cat_default_privileges(cat, ns);
+    for (unsigned i = 0; i < KL_POLICY_ROLES; i++) {
+        ret->granted |= privileges.granted[i] & KL_PRIVILEGE_EXECUTE ? 1u << i : 0;
+        ret->revoked |= privileges.revoked[i] & KL_PRIVILEGE_EXECUTE ? 1u << i : 0;
+    }
+
     bool needs_namespace = kl_temporary_number(ns) != 0 && kl_cat_namespace(cat, ns) == NULL;
     return needs_namespace ? kl__ddl_ensure_temporary_namespace(d, ns, err) : KL_OK;
 }
@@ -46,9 +53,15 @@ static enum kl_rc prepare_alter(
             kl__writer_current()->cat, (struct kl_qualified){routine->name.ns, ret->name}, ret->signature, err);
     }
 
-    /* A later SET clause overrides an earlier one. */
-    ret->definition = kl_arena_printf(d->run->request->arena, "%s %s", old->definition, routine->function.definition);
-    return ret->definition != NULL ? KL_OK : kl_fail_memory_limit(err);
+    if (strcmp(old->definition, routine->old_definition) != 0) {
+        return KL_E_STALE_PLAN;
+    }
+    ret->definition = routine->function.definition;
+    if (routine->new_ns == NULL) {
+        return KL_OK;
+    }
+    return check_free(
+        kl__writer_current()->cat, (struct kl_qualified){routine->new_ns, ret->name}, ret->signature, err);
 }
 
 enum kl_rc kl__ddl_change_function(struct kl__ddl *d, struct kl_err *err) {
@@ -71,8 +84,14 @@ enum kl_rc kl__ddl_change_function(struct kl__ddl *d, struct kl_err *err) {
         }
     }
 
-    KL_TRY(kl_cat_change_function(d->catalog, p->routine->name.ns, old,
-        p->kind == KL_PLAN_DROP_FUNCTION ? NULL : &function, kl__ddl_now_us(d->run->engine), err));
+    const char *ns = p->routine->name.ns;
+    int64_t now_us = kl__ddl_now_us(d->run->engine);
+    if (p->routine->new_ns != NULL) {
+        KL_TRY(kl_cat_move_function(d->catalog, ns, p->routine->new_ns, &function, now_us, err));
+    } else {
+        KL_TRY(kl_cat_change_function(
+            d->catalog, ns, old, p->kind == KL_PLAN_DROP_FUNCTION ? NULL : &function, now_us, err));
+    }
     kl__ddl_set_message(d, "%s %.*s %s successfully", noun, KL_FMT(p->name), verb);
     kl__ddl_add_notice(d, p->notice);
     return kl__ddl_audit(d, "");

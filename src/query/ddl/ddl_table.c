@@ -1,5 +1,5 @@
 /* CREATE, ALTER and DROP NAMESPACE, and CREATE and DROP TABLE. */
-#include "catalog/routine.h"
+#include "catalog/privilege.h"
 #include "catalog/sequence.h"
 #include "query/ddl/ddl_connector.h"
 #include "query/ddl/ddl_internal.h"
@@ -96,6 +96,10 @@ enum kl_rc kl__ddl_create_table(struct kl__ddl *d, struct kl_err *err) {
     if (filled.options.deleted_retention_hours == 0) {
         filled.options.deleted_retention_hours = d->run->engine->options.deleted_retention_hours;
     }
+    const struct kl_default_privileges privileges = kl_cat_default_privileges(kl__writer_current()->cat, def->ns);
+    for (unsigned g = 0; g < KL_GRANTEES; g++) {
+        filled.revoked[g] = privileges.revoked[g] & KL_PRIVILEGE_ALL;
+    }
     bool created_namespace = false;
     bool temporary = kl_temporary_number(def->ns) != 0;
     if (temporary) {
@@ -156,6 +160,9 @@ enum kl_rc kl__ddl_create_sequence(struct kl__ddl *d, struct kl_err *err) {
     struct kl_table *t;
     uint32_t id;
     enum kl_rc rc;
+    if (kl_temporary_number(p->create->ns) != 0) {
+        KL_TRY(kl__ddl_ensure_temporary_namespace(d, p->create->ns, err));
+    }
     if (kl_cat_sequence(kl__writer_current()->cat, p->create->ns, p->create->name, &t) != NULL) {
         rc = kl_fail_state(err, KL_E_EXISTS, KL_STATE_DUPLICATE_TABLE, "sequence %.*s already exists", KL_FMT(p->name));
     } else {

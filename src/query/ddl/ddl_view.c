@@ -103,6 +103,9 @@ static enum kl_rc create_view(struct kl__ddl *d, struct kl_err *err) {
         KL_TRY(check_replacement(old, &d->def, err));
     }
 
+    if (old == NULL && kl_temporary_number(d->def.ns) != 0) {
+        KL_TRY(kl__ddl_ensure_temporary_namespace(d, d->def.ns, err));
+    }
     uint32_t id;
     enum kl_rc rc = kl_cat_create_view(d->catalog, &d->def, p->replace, kl_clock_wall_us(), &id, err);
     if (rc == KL_E_EXISTS && p->if_not_exists) {
@@ -113,6 +116,7 @@ static enum kl_rc create_view(struct kl__ddl *d, struct kl_err *err) {
     /* the new definition may have made the view refer to itself */
     KL_TRY(bind_view(d, kl_catalog_draft(d->catalog), d->def.ns, d->def.name, err));
     kl__ddl_set_message(d, "View %.*s.%.*s created successfully", KL_FMT(d->def.ns), KL_FMT(d->def.name));
+    kl__ddl_add_notice(d, p->notice);
     return kl__ddl_audit(d, old != NULL ? "replaced" : "");
 }
 

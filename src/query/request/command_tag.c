@@ -44,9 +44,9 @@ static void put_words(struct kl_slice text, struct kl_buf *out) {
     static const char *const verbs[] = {"create", "alter", "drop"};
     static const char *const adjectives[] = {
         "or", "replace", "unique", "global", "local", "temp", "temporary", "unlogged", "shared", "stream", "vector"};
-    static const char *const long_tags[] = {"SET CONSTRAINTS", "DROP ACCESS METHOD", "DROP EVENT TRIGGER",
-        "DROP FOREIGN DATA WRAPPER", "DROP FOREIGN TABLE", "DROP MATERIALIZED VIEW", "DROP OPERATOR CLASS",
-        "DROP OPERATOR FAMILY", "DROP TEXT SEARCH CONFIGURATION", "DROP TEXT SEARCH DICTIONARY",
+    static const char *const long_tags[] = {"SET CONSTRAINTS", "ALTER DEFAULT PRIVILEGES", "DROP ACCESS METHOD",
+        "DROP EVENT TRIGGER", "DROP FOREIGN DATA WRAPPER", "DROP FOREIGN TABLE", "DROP MATERIALIZED VIEW",
+        "DROP OPERATOR CLASS", "DROP OPERATOR FAMILY", "DROP TEXT SEARCH CONFIGURATION", "DROP TEXT SEARCH DICTIONARY",
         "DROP TEXT SEARCH PARSER", "DROP TEXT SEARCH TEMPLATE"};
     struct kl_lexer scan;
     struct kl_tok t, next;

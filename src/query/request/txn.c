@@ -23,6 +23,7 @@
 #include "query/request/attempt.h"
 #include "query/request/function_call.h"
 #include "query/request/home.h"
+#include "query/request/on_commit.h"
 #include "query/request/idempotency.h"
 #include "query/request/inbox.h"
 #include "query/request/txn.h"
@@ -481,20 +482,6 @@ static bool open_is_closed(const struct kl__txn_command *c, uint16_t *ret_shard)
     return kl__workspace_is_closed(KL_CONTAINER_OF(c, const struct kl__txn, command)->ws, ret_shard);
 }
 
-/* Drops the temporary tables that were created with ON COMMIT DROP. */
-static enum kl_rc drop_temporary(struct kl__run *r, struct kl__workspace *ws, struct kl_err *err) {
-    struct kl_catalog *own;
-    struct kl_batch *batch;
-    KL_TRY(kl__workspace_begin_ddl(ws, &own, &batch, err));
-    enum kl_rc rc = KL_OK;
-    for (size_t i = 0; rc == KL_OK && i < r->open->n_dropped; i++) {
-        const struct kl_table *t = kl_cat_table_by_id(kl__workspace_cat(ws), r->open->dropped[i]);
-        rc = t != NULL ? kl_cat_drop_table(own, kl_slice_str(t->ns), kl_slice_str(t->name), err) : KL_OK;
-    }
-    kl__workspace_end_ddl(ws, rc == KL_OK);
-    return rc;
-}
-
 /* Posts the commit of an open transaction to a writer thread. rc is the result of preparing its changes for the commit;
  * if it is an error, the transaction ends with it instead. */
 static void post_open(struct kl__run *r, enum kl_rc rc) {
@@ -518,8 +505,7 @@ static void prepare_again(struct kl__run *r) { post_open(r, kl__workspace_prepar
 
 static void commit_open(struct kl__run *r) {
     struct kl__txn *x = r->txn;
-    bool drops = r->open->n_dropped > 0 && kl__workspace_has_ddl(x->ws);
-    enum kl_rc rc = drops ? kl__open_step(r, drop_temporary, r->err) : KL_OK;
+    enum kl_rc rc = kl__on_commit_has_actions(r, x->ws) ? kl__open_step(r, kl__on_commit_run, r->err) : KL_OK;
     rc = rc == KL_OK ? kl__validate_commit(r, x->ws, &x->validation, r->err) : rc;
     post_open(r, rc == KL_OK ? kl__workspace_prepare(x->ws, r->err) : rc);
 }
@@ -542,7 +528,7 @@ void kl__txn_commit_open(struct kl__run *r, struct kl__workspace *ws, const char
     x->footprint = *kl__workspace_footprint(ws);
     kl__txn_add_record_shards(x);
     enter_stage(x, KL__STAGE_OPTIMISTIC);
-    if (kl__workspace_try_fast_prepare(ws)) {
+    if (!kl__on_commit_has_actions(r, ws) && kl__workspace_try_fast_prepare(ws)) {
         post_open(r, KL_OK);
         return;
     }

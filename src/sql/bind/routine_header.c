@@ -7,7 +7,9 @@ static const char *type_text(const PgQuery__TypeName *type, struct kl_arena *are
     for (size_t i = 0; text != NULL && i < type->n_names; i++) {
         const char *part = kl_pg__string(type->names[i]);
         const char *quote = part[strspn(part, "abcdefghijklmnopqrstuvwxyz0123456789_")] != '\0' ? "\"" : "";
-        if (strcmp(part, "pg_catalog") != 0) {
+        bool is_vector_schema = i == 0 && type->n_names == 2 && strcmp(kl_pg__string(type->names[1]), "vector") == 0 &&
+                                (strcmp(part, "public") == 0 || strcmp(part, "extensions") == 0);
+        if (strcmp(part, "pg_catalog") != 0 && !is_vector_schema) {
             text = kl_arena_printf(arena, "%s%s%s%s%s", text, text[0] != '\0' ? "." : "", quote, part, quote);
         }
     }
@@ -83,11 +85,11 @@ static enum kl_rc read_option(
         const PgQuery__VariableSetStmt *set = option->arg->variable_set_stmt;
         size_t n = 0;
         KL_TRY(add_setting(set, arena, h, err));
-        h->search_path = "pg_catalog";
+        h->search_path = "pg_catalog"; /* built-in objects, including those of extensions, are always visible */
         for (size_t i = 0; i < set->n_args; i++) {
             const char *schema = kl_pg__text_const(set->args[i]);
             if (schema != NULL && schema[0] != '\0' && strcmp(schema, "pg_catalog") != 0 &&
-                strcmp(schema, "pg_temp") != 0) {
+                strcmp(schema, "pg_temp") != 0 && (n == 0 || strcmp(schema, "extensions") != 0)) {
                 KL_TRY(copy_text(schema, arena, &h->search_path, err));
                 n++;
             }

@@ -99,6 +99,8 @@ static enum kl_rc classify(struct action *a, const char *end, struct kl_err *err
         kl_sql__take(&p, "if exists");
         a->phase = PHASE_DROP;
         a->column = kl_sql__skip_token_as_name(&p);
+    } else if (kl_sql__take(&p, "alter constraint")) {
+        a->phase = PHASE_OTHER;
     } else if (kl_sql__take(&p, "alter")) {
         a->phase = column_phase(&p, false, a);
     } else if (kl_sql__take(&p, "modify")) {

@@ -4,6 +4,7 @@
  * The catalog repeats the name checks against the latest schema when it applies the change. IF EXISTS and IF NOT EXISTS
  * are stored in the plan, because only execution can determine whether there is anything to do. */
 #include "sql/command/parse_time.h"
+#include "catalog/index.h"
 #include "types/array.h"
 #include "sql/bind/postgres_rules.h"
 #include "sql/command/name_case.h"
@@ -78,7 +79,18 @@ static enum kl_rc add_key(
     a->op = KL_ALTER_ADD_KEY;
     a->key = key->names;
     a->n_key = key->n;
+    a->included = key->included;
     return kl_sql__constraint_tail(p);
+}
+
+/* Returns true if a constraint can express all clauses of an index. */
+static bool fits_constraint(const struct kl_index *x) {
+    bool fits = x->unique && !kl_index_is_computed(x);
+    for (size_t i = 0; x->declared != NULL && i < x->declared->n_keys; i++) {
+        const struct kl_index_part *part = &x->declared->parts[i];
+        fits &= part->order == 0 && part->collation == 0 && part->operator_class == 0;
+    }
+    return fits;
 }
 
 /* Consumes the name after USING INDEX into a->column, and returns the index's columns in *ret. */
@@ -93,7 +105,7 @@ static enum kl_rc take_used_index(
         return kl_fail_state_at(
             p->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_OBJECT, at, "index \"%.*s\" does not exist", KL_FMT(a->column));
     }
-    if (!x->unique || x->declared != NULL) {
+    if (!fits_constraint(x)) {
         return kl_fail_state_at(p->err, KL_E_EXEC, KL_STATE_WRONG_OBJECT_TYPE, at,
             "\"%s\" is not a unique index on plain columns", x->name);
     }
@@ -104,6 +116,12 @@ static enum kl_rc take_used_index(
     for (ret->n = 0; ret->n < x->n_cols; ret->n++) {
         ret->names[ret->n] = kl_slice_str(t->cols[x->cols[ret->n]].name);
     }
+    struct kl_slice *included = KL_ARENA_ARRAY(p->arena, struct kl_slice, KL_INDEX_PARTS_MAX);
+    if (included == NULL) {
+        return kl_sql__no_memory(p->err);
+    }
+    const struct kl_index_declaration declared = kl_index_declaration(t, x);
+    ret->included = kl_index_included(&declared, included);
     a->new_name = a->new_name.len > 0 ? a->new_name : kl_slice_str(x->name);
     return kl_sql__constraint_tail(p);
 }
@@ -130,14 +148,19 @@ static enum kl_rc add_constraint(
         return take_used_index(p, t, a, &columns);
     }
     if (kl_sql__take(p, "unique")) {
-        const struct kl_index_def def = {.name = a->new_name, .unique = true, .constraint = true};
-        return is_inline ? kl_sql__plan_index(p, t, &columns, def) : kl_sql__add_unique(p, t, a->new_name);
+        if (!is_inline) {
+            return kl_sql__add_unique(p, t, a->new_name);
+        }
+        struct kl_index_def def = {.name = a->new_name, .unique = true, .constraint = true};
+        columns.nulls_not_distinct = kl_sql__take_null_treatment(p);
+        KL_TRY(kl_sql__declare_key(p, t, &columns, &def.declared));
+        return kl_sql__plan_index(p, t, &columns, def);
     }
     if (kl_sql__take(p, "primary key")) {
         if (kl_sql__take(p, "using index")) {
             KL_TRY(take_used_index(p, t, a, &columns));
         } else if (!is_inline) {
-            KL_TRY(kl_sql__take_key(p, "PRIMARY KEY", &columns));
+            KL_TRY(kl_sql__take_unique_key(p, true, &columns));
         }
         return add_key(p, t, columns, a);
     }
@@ -288,7 +311,7 @@ static enum kl_rc parse_drop(struct kl_parser *p, struct kl_table *t, struct kl_
     }
     int col = kl_table_col(t, a->column);
     a->op = KL_ALTER_DROP;
-    a->changes_keys = col >= 0 && t->cols[col].pk_pos > 0 && kl_table_is_stored(t);
+    a->changes_keys = col >= 0 && kl_table_key_lists_column(t, &t->cols[col]) && kl_table_is_stored(t);
     kl_sql__take_cascade(p);
     return KL_OK;
 }
@@ -658,7 +681,8 @@ static enum kl_rc parse_operation(struct kl_parser *p, struct kl_table *t, struc
         const char *word;
         enum kl_rc (*take)(struct kl_parser *p, struct kl_table *t, struct kl_alter *a);
     } known[] = {{"add", parse_add}, {"drop", parse_drop}, {"rename", parse_rename}, {"set", parse_set},
-        {"modify", parse_modify}, {"alter", alter_column}, {"validate constraint", kl_sql__take_validate}};
+        {"modify", parse_modify}, {"alter constraint", kl_sql__take_alter_constraint}, {"alter", alter_column},
+        {"validate constraint", kl_sql__take_validate}};
     enum kl_rc rc = kl_sql__take_no_op_action(p);
     if (rc != KL_E_DECLINED) {
         return rc;
@@ -735,6 +759,10 @@ enum kl_rc kl_sql__parse_alter_table(struct kl_parser *p) {
     if (kl_cat_sequence(p->ctx->cat, name.ns, name.name, &sequence_owner) != NULL) {
         *p = start; /* as in PostgreSQL, ALTER TABLE also accepts a sequence */
         return kl_sql__parse_alter_sequence(p);
+    }
+    if (kl_cat_table(p->ctx->cat, name.ns, name.name) == NULL && kl_sql__index_exists(p->ctx->cat, &name)) {
+        *p = start;
+        return kl_sql__parse_alter_index(p);
     }
     if (if_exists && !kl_cat_table(p->ctx->cat, name.ns, name.name)) {
         return KL_OK; /* the rest of the statement cannot be validated without the table */

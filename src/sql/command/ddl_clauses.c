@@ -26,8 +26,8 @@ enum kl_rc kl_sql__constraint_tail(struct kl_parser *p) {
         if (kl_sql__take(&ahead, "no inherit")) {
             return kl_sql__unsupported_here(p, "NO INHERIT", NULL);
         }
-        if (kl_sql__take(&ahead, "include") || kl_sql__take(&ahead, "using index")) {
-            return kl_sql__unsupported_here(p, "INCLUDE or USING INDEX", NULL);
+        if (kl_sql__take(&ahead, "using index")) {
+            return kl_sql__unsupported_here(p, "USING INDEX", NULL);
         }
         return KL_OK;
     }
@@ -54,8 +54,8 @@ enum kl_rc kl_sql__take_drop_target(
 }
 
 bool kl_sql__at_table_constraint(const struct kl_parser *p) {
-    static const char *const words[] = {
-        "unique", "check", "primary key", "foreign key", "exclude", "unique nulls not distinct"};
+    static const char *const words[] = {"unique", "check", "primary key", "foreign key", "exclude",
+        "unique nulls not distinct", "unique nulls distinct"};
     if (kl_sql__at_word(p, "constraint")) {
         return true;
     }

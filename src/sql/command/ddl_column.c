@@ -64,14 +64,14 @@ static bool is_wide_decimal(struct kl_parser ahead, struct kl_type *ret) {
     return true;
 }
 
-/* Consumes the schema name of public.vector, if that type is next. */
-static void skip_vector_schema(struct kl_parser *p) {
+/* Consumes the schema and the dot if the qualified name of an extension's type is next. */
+static void skip_extension_schema(struct kl_parser *p) {
+    static const char *const schemas[] = {"public", "extensions", NULL}, *const types[] = {"vector", "citext", NULL};
     struct kl_parser ahead = *p;
     struct kl_slice schema, name;
     ahead.err = NULL;
-    if (kl_sql__take_name(&ahead, &schema) == KL_OK && kl_slice_eq_str(schema, "public") &&
-        kl_sql__take_punct(&ahead, '.') && kl_sql__take_name(&ahead, &name) == KL_OK &&
-        kl_slice_eq_str(name, "vector")) {
+    if (kl_sql__take_name(&ahead, &schema) == KL_OK && is_one_of(schema, schemas) && kl_sql__take_punct(&ahead, '.') &&
+        kl_sql__take_name(&ahead, &name) == KL_OK && is_one_of(name, types)) {
         kl_sql__advance(p);
         kl_sql__advance(p);
     }
@@ -87,7 +87,7 @@ static enum kl_rc take_scalar_type(struct kl_parser *p, struct kl_type *ret, boo
         *ret_serial = false;
         return KL_OK;
     }
-    skip_vector_schema(p);
+    skip_extension_schema(p);
     const struct kl_parser start = *p;
     int at = kl_sql__here(p);
     const char *from = p->tok.text.ptr, *end;
@@ -424,9 +424,7 @@ static enum kl_rc take_constraint(
         nulls->not_null |= rc != KL_E_DECLINED;
         return rc != KL_E_DECLINED ? rc : take_generated(p, &c->def.def);
     } else if (kl_sql__take(p, "unique")) {
-        if (kl_sql__at_word(p, "nulls") && !kl_sql__take(p, "nulls distinct")) {
-            return unsupported(p, "UNIQUE NULLS NOT DISTINCT");
-        }
+        c->nulls_not_distinct |= kl_sql__take_null_treatment(p);
         c->unique = true;
         c->unique_name = label;
         return kl_sql__constraint_tail(p);

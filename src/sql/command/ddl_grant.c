@@ -1,4 +1,4 @@
-/* Parses GRANT and REVOKE.
+/* Parses GRANT, REVOKE and ALTER DEFAULT PRIVILEGES.
  *
  * Only tables and functions store privileges. A GRANT on another object is accepted if it needs no change, so that
  * scripts for PostgreSQL run. A REVOKE that could not be enforced is rejected. */
@@ -9,7 +9,13 @@
 #include "sql/command/name_case.h"
 
 /* Privileges that tables do not store. The values continue those of enum kl_privilege. */
-enum { EXECUTE = 32, USAGE = 64, CREATE = 128, REFERENCES_OR_TRIGGER = 256, CONNECT_OR_TEMPORARY = 512 };
+enum {
+    EXECUTE = KL_PRIVILEGE_EXECUTE,
+    USAGE = 64,
+    CREATE = 128,
+    REFERENCES_OR_TRIGGER = 256,
+    CONNECT_OR_TEMPORARY = 512
+};
 #define TABLE_PRIVILEGES (KL_PRIVILEGE_ALL | REFERENCES_OR_TRIGGER)
 #define USER_ROLES (KL_POLICY_TO_ANONYMOUS | KL_POLICY_TO_USER)
 
@@ -85,15 +91,14 @@ static enum kl_rc read_privileges(
 static enum kl_rc take_grantees(struct kl_parser *p, struct grant *g) {
     do {
         uint8_t roles = kl_sql__take_policy_role(p);
-        g->roles |= roles;
+        g->roles |= roles & KL_POLICY_TO_PUBLIC;
         g->names_service |= roles == KL_POLICY_TO_SERVICE;
         if (roles != 0) {
             continue;
         }
         struct kl_slice name;
         KL_TRY(kl_sql__take_name(p, &name));
-        if (g->revokes ||
-            !(kl_slice_eq_str(name, "postgres") || kl_slice_eq_str(name, "dba") || kl_slice_eq_str(name, "root"))) {
+        if (g->revokes || !(kl_slice_eq_str(name, "dba") || kl_slice_eq_str(name, "root"))) {
             enum kl_rc rc = kl_sql__unavailable(p->err, "GRANT or REVOKE for an account or a custom role");
             kl_err_hint(
                 p->err, "Specify PUBLIC, authenticated, anon or service_role. For single users, use CREATE POLICY.");
@@ -107,6 +112,7 @@ static enum kl_rc take_grantees(struct kl_parser *p, struct grant *g) {
     if (g->revokes) {
         kl_sql__take_cascade(p); /* without grant options, no privilege depends on another */
     }
+    g->revokes &= g->roles != 0; /* a role without members loses nothing, so any REVOKE from it can be enforced */
     return kl_sql__need_end(p);
 }
 
@@ -322,8 +328,9 @@ static void skip_to(struct kl_parser *p, const char *word) {
     }
 }
 
-/* Parses either statement. The grantees are read first, because the checks of each object depend on them. */
-static enum kl_rc parse(struct kl_parser *p, enum kl_plan_kind kind) {
+/* Starts the plan, and consumes the privileges and ON. Also reads the grantees, on which the checks of each object
+ * depend. */
+static enum kl_rc begin(struct kl_parser *p, enum kl_plan_kind kind, struct grant *ret) {
     kl_sql__start_plan(p, kind);
     if (!kl_auth_bypasses_policies(p->ctx->session)) {
         return kl_fail(p->err, KL_E_PERMISSION_DENIED,
@@ -341,11 +348,106 @@ static enum kl_rc parse(struct kl_parser *p, enum kl_plan_kind kind) {
     const char *from = p->tok.text.ptr, *to = grantees.tok.text.ptr;
     KL_TRY(kl_sql__need(&grantees, preposition));
     KL_TRY(take_grantees(&grantees, &g));
-    KL_TRY(take_objects(&g, preposition));
+    *ret = g;
     KL_TRY(kl_sql__plan_dup(p->plan, kl_slice_trim(kl_slice(from, (size_t)(to - from))), &p->plan->name, p->err));
     return kl_sql__plan_dup(p->plan, p->stmt, &p->plan->text, p->err);
+}
+
+static enum kl_rc parse(struct kl_parser *p, enum kl_plan_kind kind) {
+    struct grant g;
+    KL_TRY(begin(p, kind, &g));
+    return take_objects(&g, kind == KL_PLAN_REVOKE ? "from" : "to");
 }
 
 enum kl_rc kl_sql__parse_grant(struct kl_parser *p) { return parse(p, KL_PLAN_GRANT); }
 
 enum kl_rc kl_sql__parse_revoke(struct kl_parser *p) { return parse(p, KL_PLAN_REVOKE); }
+
+/* ---- ALTER DEFAULT PRIVILEGES ---- */
+
+/* Consumes the kind of objects after ON, and returns the privileges that must be stored for it. */
+static enum kl_rc take_default_objects(struct grant *g, unsigned *ret) {
+    struct kl_parser *p = g->parser;
+    unsigned ignored;
+    *ret = 0;
+    if (kl_sql__take(p, "tables")) {
+        KL_TRY(read_privileges(g, TABLE_PRIVILEGES, NULL, NULL, ret));
+        *ret &= KL_PRIVILEGE_ALL;
+        return g->revokes && g->names_service ? kl_sql__unavailable(p->err, "REVOKE on a table from service_role")
+                                              : KL_OK;
+    }
+    if (kl_sql__take(p, "functions") || kl_sql__take(p, "routines")) {
+        *ret = EXECUTE;
+        return check_function_grant(g);
+    }
+    if (kl_sql__take(p, "sequences")) {
+        return check_sequence_grant(g);
+    }
+
+    bool on_schemas = kl_sql__take(p, "schemas");
+    if (!on_schemas) {
+        KL_TRY(kl_sql__need(p, "types"));
+    }
+    KL_TRY(read_privileges(g, on_schemas ? USAGE | CREATE : USAGE, NULL, NULL, &ignored));
+    p->plan->notice = "a privilege on this kind of object grants no access";
+    return g->revokes ? kl_sql__unavailable(p->err, "REVOKE on this kind of object") : KL_OK;
+}
+
+/* Consumes the list after FOR ROLE. Objects have no owner, so the caller and the administrators stand for every
+ * creator. Clears *ret_applies if only roles without members are named, which never create an object. */
+static enum kl_rc take_creators(struct kl_parser *p, bool *ret_applies) {
+    *ret_applies = false;
+    do {
+        struct kl_parser role = *p;
+        struct kl_slice name;
+        KL_TRY(kl_sql__take_name(p, &name));
+        if (kl_slice_eq(name, p->ctx->session->user) || kl_slice_eq_str(name, "postgres") ||
+            kl_slice_eq_str(name, "dba") || kl_slice_eq_str(name, "current_user")) {
+            *ret_applies = true;
+        } else if (kl_sql__take_policy_role(&role) != KL_POLICY_TO_NOBODY) {
+            return kl_sql__unavailable(p->err, "ALTER DEFAULT PRIVILEGES for another role than postgres or the caller");
+        }
+    } while (kl_sql__take_punct(p, ','));
+    return KL_OK;
+}
+
+enum kl_rc kl_sql__parse_default_privileges(struct kl_parser *p) {
+    struct kl_parser schemas = {0}; /* the list after IN SCHEMA, which is read after the privileges */
+    bool applies = true;
+    kl_sql__start_plan(p, KL_PLAN_GRANT);
+    for (;;) {
+        if (kl_sql__take(p, "for role") || kl_sql__take(p, "for user")) {
+            KL_TRY(take_creators(p, &applies));
+        } else if (schemas.plan == NULL && kl_sql__take(p, "in schema")) {
+            schemas = *p;
+            do {
+                kl_sql__advance(p);
+            } while (kl_sql__take_punct(p, ','));
+        } else {
+            break;
+        }
+    }
+
+    struct grant g;
+    unsigned privileges;
+    bool revokes = kl_sql__take(p, "revoke");
+    if (!revokes) {
+        KL_TRY(kl_sql__need(p, "grant"));
+    }
+    KL_TRY(begin(p, revokes ? KL_PLAN_REVOKE : KL_PLAN_GRANT, &g));
+    KL_TRY(take_default_objects(&g, &privileges));
+    KL_TRY(kl_sql__need(p, revokes ? "from" : "to"));
+
+    struct kl_plan_grant entry = {
+        .name = {"", ""}, .is_default = true, .change.on_table = applies ? (uint8_t)privileges : 0};
+    if (schemas.plan == NULL) {
+        return add_entry(&g, entry);
+    }
+    do {
+        const struct kl_namespace *ns;
+        KL_TRY(take_namespace(&schemas, &ns));
+        entry.name.ns = ns->name;
+        KL_TRY(add_entry(&g, entry));
+    } while (kl_sql__take_punct(&schemas, ','));
+    return KL_OK;
+}

@@ -4,8 +4,6 @@
 #include "catalog/index.h"
 #include "sql/bind/postgres_rules.h"
 
-#define UNSUPPORTED(p, feature) kl_sql__unsupported_here(p, feature, NULL)
-
 static enum kl_rc check_role(struct kl_parser *p, const char *verb) {
     if (p->ctx->session->role >= KL_ROLE_SERVICE) {
         return KL_OK;
@@ -56,6 +54,62 @@ enum kl_rc kl_sql__take_key(struct kl_parser *p, const char *label, struct kl_ke
         KL_TRY(push_key_column(p, label, ret, name, at));
     } while (kl_sql__take_punct(p, ','));
     return kl_sql__need_punct(p, ')');
+}
+
+bool kl_sql__take_null_treatment(struct kl_parser *p) {
+    return !kl_sql__take(p, "nulls distinct") && kl_sql__take(p, "nulls not distinct");
+}
+
+static enum kl_rc take_included(struct kl_parser *p, struct kl_included *ret) {
+    struct kl_slice *names = KL_ARENA_ARRAY(p->arena, struct kl_slice, KL_INCLUDED_MAX);
+    if (names == NULL) {
+        return kl_sql__no_memory(p->err);
+    }
+    ret->names = names;
+    KL_TRY(kl_sql__need_punct(p, '('));
+    do {
+        if (ret->n == KL_INCLUDED_MAX) {
+            return kl_fail(p->err, KL_E_TOO_LARGE, "INCLUDE can have at most %d columns", KL_INCLUDED_MAX);
+        }
+        KL_TRY(kl_sql__take_name(p, &names[ret->n++]));
+    } while (kl_sql__take_punct(p, ','));
+    return kl_sql__need_punct(p, ')');
+}
+
+enum kl_rc kl_sql__take_unique_key(struct kl_parser *p, bool is_primary, struct kl_key_columns *ret) {
+    bool nulls_not_distinct = !is_primary && kl_sql__take_null_treatment(p);
+    KL_TRY(kl_sql__take_key(p, is_primary ? "PRIMARY KEY" : "UNIQUE", ret));
+    ret->nulls_not_distinct = nulls_not_distinct;
+    if (kl_sql__take(p, "include")) {
+        KL_TRY(take_included(p, &ret->included));
+    }
+    return kl_sql__constraint_tail(p);
+}
+
+enum kl_rc kl_sql__declare_key(struct kl_parser *p, const struct kl_table *t, const struct kl_key_columns *key,
+    const struct kl_index_declaration **ret) {
+    *ret = NULL;
+    if (!key->nulls_not_distinct && key->included.n == 0) {
+        return KL_OK;
+    }
+    struct kl_index_declaration *d = KL_ARENA_NEW(p->arena, struct kl_index_declaration);
+    if (d == NULL) {
+        return kl_sql__no_memory(p->err);
+    }
+
+    *d = (struct kl_index_declaration){
+        .nulls_not_distinct = key->nulls_not_distinct, .n_keys = key->n, .n_parts = key->n + key->included.n};
+    for (size_t i = 0; i < d->n_parts; i++) {
+        struct kl_slice name = i < key->n ? key->names[i] : key->included.names[i - key->n];
+        int col = kl_table_col(t, name);
+        if (col < 0) {
+            return kl_fail_state(p->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_COLUMN,
+                "column \"%.*s\" named in key does not exist", KL_FMT(kl_utf8_cut(name, 64)));
+        }
+        d->parts[i].name = t->cols[col].name;
+    }
+    *ret = d;
+    return KL_OK;
 }
 
 /* ---- CREATE ---- */
@@ -136,16 +190,14 @@ enum kl_rc kl_sql__parse_create_index(struct kl_parser *p, bool unique) {
 enum kl_rc kl_sql__add_unique(struct kl_parser *p, struct kl_table *t, struct kl_slice name) {
     struct kl_key_columns key;
     int at = kl_sql__here(p);
-    if (kl_sql__at_word(p, "nulls") && !kl_sql__take(p, "nulls distinct")) {
-        return UNSUPPORTED(p, "UNIQUE NULLS NOT DISTINCT");
-    }
-    KL_TRY(kl_sql__take_key(p, "UNIQUE", &key));
-    KL_TRY(kl_sql__constraint_tail(p));
+    struct kl_index_def def = {.name = name, .unique = true, .constraint = true};
+    KL_TRY(kl_sql__take_unique_key(p, false, &key));
     KL_TRY(check_indexable(p, t, at));
-    return kl_sql__plan_index(p, t, &key, (struct kl_index_def){.name = name, .unique = true, .constraint = true});
+    KL_TRY(kl_sql__declare_key(p, t, &key, &def.declared));
+    return kl_sql__plan_index(p, t, &key, def);
 }
 
-/* ---- ALTER INDEX .. RENAME TO ---- */
+/* ---- ALTER INDEX ---- */
 static struct kl_table *table_of_index(const struct kl_cat *cat, const struct kl_table_name *name) {
     struct kl_table *t;
     if (kl_cat_index(cat, name->ns, name->name, &t)) {
@@ -170,25 +222,34 @@ enum kl_rc kl_sql__parse_alter_index(struct kl_parser *p) {
     kl_sql__start_plan(p, KL_PLAN_ALTER_TABLE);
     bool if_exists = kl_sql__take(p, "if exists");
     KL_TRY(kl_sql__take_table(p, &name));
-    if (!kl_sql__take(p, "rename to")) {
-        return kl_sql__unsupported_here(p, "this form of ALTER INDEX", "Only RENAME TO is supported.");
+    bool renames = kl_sql__take(p, "rename to");
+    if (kl_cat_table(p->ctx->cat, name.ns, name.name) != NULL) {
+        return kl_sql__unsupported_here(p, "ALTER INDEX of a table, view or sequence", "Use ALTER TABLE.");
     }
-    KL_TRY(kl_sql__take_spelled_name(p, &a->new_name));
+    if (renames) {
+        KL_TRY(kl_sql__take_spelled_name(p, &a->new_name));
+    } else if (!kl_sql__at_word(p, "owner")) {
+        return kl_sql__unsupported_here(p, "this form of ALTER INDEX", "Only RENAME TO and OWNER TO are supported.");
+    } else if (kl_sql__take_owner(p, "ALTER INDEX") != KL_OK) {
+        return kl_sql__syntax_error(p);
+    }
     KL_TRY(kl_sql__need_end(p));
-    KL_TRY(kl_sql__table_label(p, &name, &p->plan->name));
+
     struct kl_table *t = table_of_index(p->ctx->cat, &name);
-    if (!t) {
-        if (if_exists) {
-            return KL_OK;
-        }
-        return kl_fail_at(p->err, KL_E_NOT_FOUND, name.position, "index \"%.*s.%.*s\" does not exist", KL_FMT(name.ns),
-            KL_FMT(name.name));
+    if (t == NULL && !if_exists) {
+        return kl_fail_state_at(p->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_TABLE, name.position,
+            "index \"%.*s.%.*s\" does not exist", KL_FMT(name.ns), KL_FMT(name.name));
     }
-    a->op = KL_ALTER_RENAME_CONSTRAINT;
-    a->column = name.name;
-    p->plan->alter = a;
-    kl_sql__plan_set_table(p->plan, t);
-    return kl_sql__may_alter(p, t);
+    if (renames) {
+        KL_TRY(kl_sql__table_label(p, &name, &p->plan->name));
+    }
+    if (renames && t != NULL) {
+        a->op = KL_ALTER_RENAME_CONSTRAINT;
+        a->column = name.name;
+        p->plan->alter = a;
+        kl_sql__plan_set_table(p->plan, t);
+    }
+    return t != NULL ? kl_sql__may_alter(p, t) : KL_OK;
 }
 
 /* ---- DROP ---- */

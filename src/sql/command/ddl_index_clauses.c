@@ -325,6 +325,9 @@ static bool define_text_index(struct clauses *c) {
 /* Sets the method, options and columns of the index that implements the declaration. */
 static enum kl_rc choose_method(struct kl_parser *p, struct clauses *c) {
     const struct kl_index_declaration *d = c->declared;
+    if (d->nulls_not_distinct && d->method != KL_USING_BTREE) {
+        return UNSUPPORTED(p, "NULLS NOT DISTINCT with a method other than btree");
+    }
     if (d->method == KL_USING_TEXT) {
         c->def.method = KL_INDEX_TEXT;
         c->def.options = c->def.options.len > 0 ? c->def.options : KL_S("english");
@@ -368,7 +371,8 @@ static enum kl_rc choose_method(struct kl_parser *p, struct clauses *c) {
 /* Returns true if the declaration must be stored, because the columns and the method do not describe the index. */
 static bool needs_declaration(const struct kl_parser *p, const struct clauses *c) {
     const struct kl_index_declaration *d = c->declared;
-    if (c->expr || d->predicate || d->n_parts > d->n_keys || d->method > KL_USING_HNSW || c->has_unsortable) {
+    if (c->expr || d->predicate || d->n_parts > d->n_keys || d->method > KL_USING_HNSW || c->has_unsortable ||
+        d->nulls_not_distinct) {
         return true;
     }
     if (d->method == KL_USING_TEXT) {
@@ -395,9 +399,7 @@ enum kl_rc kl_sql__take_index_clauses(struct kl_parser *p, struct kl_table *t, s
     if (kl_sql__take(p, "include")) {
         KL_TRY(take_list(p, &c, take_included));
     }
-    if (kl_sql__at_word(p, "nulls") && !kl_sql__take(p, "nulls distinct")) {
-        return UNSUPPORTED(p, "NULLS NOT DISTINCT");
-    }
+    d->nulls_not_distinct = kl_sql__take_null_treatment(p);
     if (kl_sql__take(p, "with")) {
         KL_TRY(take_list(p, &c, d->method == KL_USING_TEXT ? take_language : take_parameter));
     }

@@ -360,9 +360,9 @@ enum kl_rc kl_sql__parse_table_clauses(struct kl_parser *p, struct kl_table_clau
         } else if (kl_sql__take(p, "on commit")) {
             c->has_on_commit = true;
             p->plan->drop_on_commit = kl_sql__take(p, "drop");
-            if (!p->plan->drop_on_commit && !kl_sql__take(p, "preserve rows")) {
-                return kl_sql__unsupported_here(
-                    p, "this form of ON COMMIT", "Only DROP and PRESERVE ROWS are supported.");
+            c->options.empties_on_commit = !p->plan->drop_on_commit && kl_sql__take(p, "delete rows");
+            if (!p->plan->drop_on_commit && !c->options.empties_on_commit) {
+                KL_TRY(kl_sql__need(p, "preserve rows"));
             }
         } else if (kl_sql__take(p, "ephemeral")) {
             c->ephemeral = true;

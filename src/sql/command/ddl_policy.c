@@ -100,13 +100,18 @@ uint8_t kl_sql__take_policy_role(struct kl_parser *p) {
         uint8_t roles;
     } known[] = {{"public", KL_POLICY_TO_PUBLIC}, {"anon", KL_POLICY_TO_ANONYMOUS},
         {"anonymous", KL_POLICY_TO_ANONYMOUS}, {"authenticated", KL_POLICY_TO_USER}, {"user", KL_POLICY_TO_USER},
-        {"service_role", KL_POLICY_TO_SERVICE}, {"service", KL_POLICY_TO_SERVICE}};
+        {"service_role", KL_POLICY_TO_SERVICE}, {"service", KL_POLICY_TO_SERVICE}, {"postgres", KL_POLICY_TO_NOBODY},
+        {"authenticator", KL_POLICY_TO_NOBODY}, {"dashboard_user", KL_POLICY_TO_NOBODY}};
     struct kl_slice name = p->tok.kind == KL_TOK_IDENT ? kl_sql__tok_body(&p->tok) : p->tok.text;
     for (size_t i = 0; i < KL_LEN(known); i++) {
         if (kl_slice_ieq_str(name, known[i].name)) {
             kl_sql__advance(p);
             return known[i].roles;
         }
+    }
+    if (kl_slice_ieq(kl_slice_head(name, strlen("supabase_")), KL_S("supabase_"))) {
+        kl_sql__advance(p);
+        return KL_POLICY_TO_NOBODY;
     }
     return 0;
 }
@@ -127,6 +132,9 @@ static enum kl_rc take_roles(struct kl_parser *p, struct kl_policy *policy) {
         }
         policy->roles |= roles;
     } while (kl_sql__take_punct(p, ','));
+    if (policy->roles != KL_POLICY_TO_NOBODY) {
+        policy->roles &= KL_POLICY_TO_PUBLIC;
+    }
     return KL_OK;
 }
 

@@ -5,6 +5,8 @@
 #include "catalog/sequence.h"
 #include "sql/bind/builtin_names.h"
 #include "sql/command/check_routine.h"
+#include "sql/command/routine_clauses.h"
+#include "sql/depend/depend.h"
 #include "sql/depend/function_body.h"
 #include "sql/command/routine_syntax.h"
 
@@ -56,7 +58,7 @@ static enum kl_rc take_name(struct kl_parser *p, const char **ret) {
 
 /* Replaces *ns, which is pg_temp or a temporary namespace, with the name of the connection's temporary namespace. */
 static enum kl_rc resolve_temporary(struct kl_parser *p, struct kl_slice *ns) {
-    struct kl_connection *c = (struct kl_connection *)p->ctx->session->connection;
+    const struct kl_connection *c = p->ctx->session->connection;
     uint64_t number = kl_temporary_number(*ns);
     if (c == NULL || (number != 0 && number != c->temporary)) {
         return kl_sql__unavailable(p->err, "a temporary function outside its own PostgreSQL connection");
@@ -64,10 +66,7 @@ static enum kl_rc resolve_temporary(struct kl_parser *p, struct kl_slice *ns) {
     if (p->plan->kind == KL_PLAN_CREATE_TRIGGER) {
         return kl_sql__unavailable(p->err, "a trigger with a temporary function");
     }
-    char name[KL_TEMPORARY_NAME_BYTES];
-    c->temporary = c->temporary != 0 ? c->temporary : kl_random_u64() >> 1 | 1;
-    kl_temporary_name(c->temporary, name);
-    return kl_sql__plan_dup(p->plan, kl_slice_str(name), ns, p->err);
+    return kl_sql__temporary_namespace(p, ns);
 }
 
 static enum kl_rc take_qualified(struct kl_parser *p, struct kl_qualified *ret) {
@@ -197,6 +196,11 @@ static enum kl_rc take_definition(struct kl_parser *p, const char **ret) {
 
 /* Checks the clauses that only one kind of routine can have. */
 static enum kl_rc check_kind(struct kl_parser *p, const struct kl_function_header *h, enum kl_routine_kind kind) {
+    if (h->is_security_definer && h->search_path == NULL &&
+        kl_temporary_number(kl_slice_str(p->plan->routine->name.ns)) != 0) {
+        return kl_sql__unavailable(p->err, "a temporary SECURITY DEFINER function without SET search_path");
+    }
+
     const char *problem = NULL;
     if (kind == KL_ROUTINE_FUNCTION) {
         problem = !h->has_returns_clause && h->n_outputs == 0 ? "a function must have a result type" : NULL;
@@ -235,11 +239,6 @@ static enum kl_rc parse_create(struct kl_parser *p, enum kl_routine_kind kind) {
     if (header.n_outputs > 1 && strcmp(header.result, "record") != 0) {
         return kl_fail_state(p->err, KL_E_INVALID_SQL, KL_STATE_INVALID_FUNCTION_DEFINITION,
             "a function with several OUT arguments must return record");
-    }
-
-    if (header.is_security_definer && header.search_path == NULL &&
-        kl_temporary_number(kl_slice_str(routine->name.ns)) != 0) {
-        return kl_sql__unavailable(p->err, "a temporary SECURITY DEFINER function without SET search_path");
     }
 
     bool needs_default = false;
@@ -324,6 +323,75 @@ static enum kl_rc alter_owner(struct kl_parser *p) {
     return kl_sql__need_end(p);
 }
 
+/* Fails if the types in a function's signature would be others in the namespace `to`. */
+static enum kl_rc check_moved_types(struct kl_parser *p, const struct kl_function *f, const char *to) {
+    const struct kl_transition same = {.before = p->ctx->cat, .after = p->ctx->cat};
+    struct kl_definition old = {.kind = KL_DEFINITION_FUNCTION,
+        .ns = p->plan->routine->name.ns,
+        .name = f->name,
+        .signature = f->signature,
+        .part = KL_PART_SIGNATURE,
+        .text = kl_slice_str(f->definition),
+        .is_valid = true};
+    struct kl_definition moved = old;
+    moved.ns = to;
+    bool is_same = kl_definition_uses(&old, p->ctx->cat, &old.uses, p->err) == KL_OK &&
+                   kl_transition_compare(&same, &old, &moved, p->err) == KL_OK;
+    kl_uses_deinit(&old.uses);
+    return is_same ? KL_OK : kl_sql__unavailable(p->err, "SET SCHEMA of a function whose types are not qualified");
+}
+
+/* Parses what follows SET SCHEMA. */
+static enum kl_rc alter_schema(struct kl_parser *p, const struct kl_function *f, const struct kl_function_header *h) {
+    struct kl_plan_routine *routine = p->plan->routine;
+    struct kl_slice name;
+    KL_TRY(kl_sql__take_namespace(p, &name));
+    KL_TRY(kl_sql__need_end(p));
+    if (kl_temporary_number(kl_slice_str(routine->name.ns)) != 0 || kl_temporary_number(name) != 0 ||
+        kl_slice_eq_str(name, "pg_temp")) {
+        return kl_fail(p->err, KL_E_UNSUPPORTED, "cannot move objects into or out of temporary schemas");
+    }
+    const struct kl_namespace *to = kl_cat_namespace(p->ctx->cat, name);
+    if (to == NULL) {
+        return kl_fail_state(
+            p->err, KL_E_NOT_FOUND, KL_STATE_INVALID_SCHEMA_NAME, "schema \"%.*s\" does not exist", KL_FMT(name));
+    }
+
+    routine->function.definition = routine->old_definition;
+    if (strcmp(to->name, routine->name.ns) == 0) {
+        return KL_OK;
+    }
+    KL_TRY(kl_sql__check_function_name((struct kl_qualified){to->name, f->name}, p->err));
+    KL_TRY(check_moved_types(p, f, to->name));
+    if (h->is_security_definer && h->search_path == NULL) { /* its body keeps using the old namespace */
+        routine->function.definition = kl_arena_printf(
+            p->arena, "%s SET search_path = \"%s\"", f->definition, kl_cat_schema_name(p->ctx->cat, routine->name.ns));
+    }
+    return routine->function.definition != NULL ? store_text(p, kl_slice_str(to->name), &routine->new_ns)
+                                                : kl_sql__no_memory(p->err);
+}
+
+/* Parses the actions that replace clauses of CREATE FUNCTION, such as STABLE. */
+static enum kl_rc alter_clauses(
+    struct kl_parser *p, const struct kl_function *f, const struct kl_function_header *old) {
+    const char **definition = &p->plan->routine->function.definition;
+    struct kl_function_header now;
+    KL_TRY(kl_sql__take_routine_actions(p, f->definition, definition));
+    KL_TRY(kl_sql_function_header(*definition, p->arena, &now, p->err));
+    KL_TRY(check_kind(p, &now, kl_function_is_procedure(f) ? KL_ROUTINE_PROCEDURE : KL_ROUTINE_FUNCTION));
+    if (now.unsupported != NULL && old->unsupported == NULL) {
+        return kl_sql__unavailable(p->err, now.unsupported);
+    }
+
+    /* PostgreSQL has already resolved the names in such a body, so nothing may change their search path. */
+    bool keeps_path = kl_slice_eq(kl_slice_str(old->search_path), kl_slice_str(now.search_path)) &&
+                      (now.search_path != NULL || now.is_security_definer);
+    if (!keeps_path && strstr(f->definition, KL_ATOMIC_BODY) != NULL) {
+        return kl_sql__unavailable(p->err, "changing the search path of a function with BEGIN ATOMIC or RETURN");
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl_sql__parse_alter_function(struct kl_parser *p) {
     KL_TRY(begin_definition(p, KL_PLAN_ALTER_FUNCTION));
     p->plan->routine->kind = kind_of_statement(p);
@@ -337,23 +405,13 @@ enum kl_rc kl_sql__parse_alter_function(struct kl_parser *p) {
         KL_TRY(kl_sql__check_function_name((struct kl_qualified){p->plan->routine->name.ns, function->name}, p->err));
         return kl_sql__need_end(p);
     }
-    struct kl_parser ahead = *p;
-    if (!kl_sql__take(&ahead, "set search_path") || !(kl_sql__take(&ahead, "to") || kl_sql__take_op(&ahead, "="))) {
-        return kl_sql__unavailable(p->err, "ALTER FUNCTION other than RENAME TO, OWNER TO and SET search_path");
-    }
-    do {
-        kl_sql__advance(&ahead);
-    } while (kl_sql__take_punct(&ahead, ','));
-    KL_TRY(kl_sql__need_end(&ahead));
-    KL_TRY(take_rest(p, &function->definition));
 
+    const struct kl_function *old;
     struct kl_function_header header;
-    const char *clause = kl_arena_printf(p->arena, "() %s", function->definition);
-    if (clause == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
-    KL_TRY(kl_sql_function_header(clause, p->arena, &header, p->err));
-    return header.unsupported != NULL ? kl_sql__unavailable(p->err, header.unsupported) : KL_OK;
+    KL_TRY(kl_sql_named_routine(p->ctx->cat, p->plan->routine, false, &old, p->err));
+    KL_TRY(store_text(p, kl_slice_str(old->definition), &p->plan->routine->old_definition));
+    KL_TRY(kl_sql_function_header(old->definition, p->arena, &header, p->err));
+    return kl_sql__take(p, "set schema") ? alter_schema(p, old, &header) : alter_clauses(p, old, &header);
 }
 
 enum kl_rc kl_sql__parse_drop_function(struct kl_parser *p) {

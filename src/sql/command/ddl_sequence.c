@@ -91,6 +91,30 @@ static enum kl_rc take_type(struct kl_parser *p, struct options *o) {
     return KL_OK;
 }
 
+/* Returns true if the statement may be parsing the definition of a column that exists already, with its sequence. That
+ * happens with IF NOT EXISTS, and for each inline constraint of ADD COLUMN. */
+static bool may_repeat_column(const struct kl_parser *p) {
+    if (p->plan->kind == KL_PLAN_CREATE_TABLE) {
+        return kl_cat_table(p->ctx->cat, p->plan->create->ns, p->plan->create->name) != NULL;
+    }
+    return p->plan->if_not_exists || (p->ctx->action != NULL && p->ctx->action->constraint != NULL);
+}
+
+/* Names the sequence of a column, after checking that no relation has the name. */
+static enum kl_rc set_name(struct kl_parser *p, const struct kl_table_name *name, struct kl_sequence *s) {
+    struct kl_table *t;
+    KL_TRY(kl_name_check("table", name->name, p->err));
+    bool is_taken = kl_cat_table(p->ctx->cat, name->ns, name->name) != NULL ||
+                    kl_sql__index_exists(p->ctx->cat, name) ||
+                    kl_cat_sequence(p->ctx->cat, name->ns, name->name, &t) != NULL;
+    if (is_taken && !may_repeat_column(p)) {
+        return kl_fail_state_at(p->err, KL_E_EXISTS, KL_STATE_DUPLICATE_TABLE, name->position,
+            "relation \"%.*s\" already exists", KL_FMT(name->name));
+    }
+    s->name = name->name.ptr;
+    return KL_OK;
+}
+
 /* Consumes one sequence option. Returns KL_E_DECLINED if none is next. */
 static enum kl_rc take_option(struct kl_parser *p, struct options *o) {
     struct kl_sequence *s = o->sequence;
@@ -128,8 +152,9 @@ static enum kl_rc take_option(struct kl_parser *p, struct options *o) {
         o->is_per_user = true;
     } else if (s->kind != KL_SEQUENCE_STANDALONE && kl_sql__take(p, "sequence name")) {
         struct kl_table_name name;
-        p->plan->notice = "a sequence is named after its table and column";
-        return kl_sql__take_table(p, &name);
+        KL_TRY(kl_sql__take_table(p, &name));
+        name.ns = p->table_ns.len > 0 ? p->table_ns : o->ns;
+        return set_name(p, &name, s);
     } else if (kl_sql__at_word(p, "cycle")) {
         return kl_sql__unsupported_here(p, "CYCLE", "A sequence never reuses its values.");
     } else if (!kl_sql__take(p, "no cycle")) {
@@ -150,7 +175,7 @@ static enum kl_rc end_options(struct kl_parser *p, const struct options *o) {
         s->since_us = KL_MAX(kl_clock_wall_us(), s->since_us + 1);
     }
     if (s->min < -type_max - 1 || KL_MIN(s->start, s->first) < s->min || KL_MAX(s->start, s->first) > max) {
-        return kl_fail(p->err, KL_E_INVALID_SQL,
+        return kl_fail_state(p->err, KL_E_INVALID_SQL, KL_STATE_INVALID_PARAMETER_VALUE,
             "START and RESTART of a sequence must be between its MINVALUE (%lld) and MAXVALUE (%lld), which must fit "
             "the column's type",
             (long long)s->min, (long long)max);
@@ -278,6 +303,12 @@ enum kl_rc kl_sql__parse_alter_sequence(struct kl_parser *p) {
         return kl_sql__need_end(p);
     }
     *a = (struct kl_alter){.op = KL_ALTER_SET_DEFAULT, .column = kl_slice_str(c->name), .def = c->def};
+    if (kl_sql__take(p, "rename to")) {
+        name.position = kl_sql__here(p);
+        KL_TRY(kl_sql__take_spelled_name(p, &name.name));
+        KL_TRY(kl_sql__need_end(p));
+        return set_name(p, &name, &a->def.sequence);
+    }
     struct options o = {.sequence = &a->def.sequence, .type = c->type, .ns = name.ns};
     KL_TRY(take_options(p, &o));
     KL_TRY(kl_sql__need_end(p));
@@ -286,7 +317,7 @@ enum kl_rc kl_sql__parse_alter_sequence(struct kl_parser *p) {
 
 /* ---- standalone sequences ---- */
 
-enum kl_rc kl_sql__parse_create_sequence(struct kl_parser *p) {
+enum kl_rc kl_sql__parse_create_sequence(struct kl_parser *p, bool is_temporary) {
     struct kl_table_name name;
     struct kl_table_def *def = KL_ARENA_NEW(p->arena, struct kl_table_def);
     struct kl_column_def *column = KL_ARENA_NEW(p->arena, struct kl_column_def);
@@ -298,7 +329,7 @@ enum kl_rc kl_sql__parse_create_sequence(struct kl_parser *p) {
     }
     kl_sql__start_plan(p, KL_PLAN_CREATE_SEQUENCE);
     p->plan->if_not_exists = kl_sql__take(p, "if not exists");
-    KL_TRY(kl_sql__take_new_table(p, &name));
+    KL_TRY(kl_sql__take_new_relation(p, is_temporary, &name));
     KL_TRY(kl_auth_may_use_namespace(p->ctx->session->role, name.ns, p->err));
     KL_TRY(kl_sql__table_label(p, &name, &p->plan->name));
 
@@ -313,7 +344,7 @@ enum kl_rc kl_sql__parse_create_sequence(struct kl_parser *p) {
     column->type = o.type;
     *def = (struct kl_table_def){.ns = name.ns,
         .name = name.name,
-        .type = o.is_per_user ? KL_TABLE_USER : KL_TABLE_SHARED,
+        .type = o.is_per_user || kl_temporary_number(name.ns) != 0 ? KL_TABLE_USER : KL_TABLE_SHARED,
         .cols = column,
         .n_cols = 1};
     p->plan->create = def;
@@ -323,10 +354,10 @@ enum kl_rc kl_sql__parse_create_sequence(struct kl_parser *p) {
 enum kl_rc kl_sql__parse_drop_sequence(struct kl_parser *p) {
     struct kl_table_name name;
     struct kl_table *t;
-    if (!kl_role_is_admin(p->ctx->session->role)) {
+    KL_TRY(kl_sql__take_drop_target(p, KL_PLAN_DROP_SEQUENCE, "DROP SEQUENCE of several sequences", &name));
+    if (!kl_role_is_admin(p->ctx->session->role) && kl_temporary_number(name.ns) == 0) {
         return kl_fail(p->err, KL_E_PERMISSION_DENIED, "insufficient privileges to drop a sequence");
     }
-    KL_TRY(kl_sql__take_drop_target(p, KL_PLAN_DROP_SEQUENCE, "DROP SEQUENCE of several sequences", &name));
     const struct kl_column *c = kl_cat_sequence(p->ctx->cat, name.ns, name.name, &t);
     if (c == NULL) {
         bool is_missing = kl_cat_table(p->ctx->cat, name.ns, name.name) == NULL;

@@ -10,13 +10,17 @@ struct columns {
     struct kl_column_def *list;
     size_t n, cap;
     struct kl_index_def uniques[KL_INDEXES_MAX];
+    struct kl_key_columns unique_keys[KL_INDEXES_MAX]; /* resolved after all columns have been declared */
     int unique_at[KL_INDEXES_MAX];
     size_t n_uniques;
+    struct kl_index_def indexes[KL_INDEXES_MAX];
+    size_t n_indexes;
     struct kl_check_def checks[CHECKS_MAX];
     size_t n_checks;
     struct kl_foreign_key_def foreign_keys[KL_FOREIGN_KEYS_MAX];
     size_t n_foreign_keys;
-    bool inline_pk, table_pk;
+    bool has_pk;
+    struct kl_key_columns pk; /* has no columns if they are already marked, as for an inline PRIMARY KEY */
     struct kl_slice pk_name;
 };
 
@@ -56,60 +60,71 @@ static enum kl_rc push_column(struct kl_parser *p, struct columns *c, const stru
     return KL_OK;
 }
 
-/* Parses the column list of a table-level PRIMARY KEY. The columns must already have been declared. */
-static enum kl_rc table_key(struct kl_parser *p, struct columns *c) {
-    struct kl_key_columns key;
-    int at = kl_sql__here(p);
-    if (c->inline_pk || c->table_pk) {
-        return kl_sql__bad_table(p, at, "Multiple PRIMARY KEY definitions found");
+/* Sets the SQLSTATE of an error of kl_sql__bad_table that PostgreSQL raises too. */
+static enum kl_rc with_state(struct kl_parser *p, enum kl_sqlstate state, enum kl_rc rc) {
+    if (p->err != NULL) {
+        p->err->state = state;
     }
-    c->table_pk = true;
-    KL_TRY(kl_sql__take_key(p, "PRIMARY KEY", &key));
-    for (size_t i = 0; i < key.n; i++) {
-        struct kl_column_def *col = find_column(c, key.names[i]);
-        if (!col) {
-            return kl_sql__bad_table(
-                p, key.positions[i], "PRIMARY KEY column '%.*s' not found in column list", KL_FMT(key.names[i]));
-        }
-        col->pk_pos = (uint8_t)(i + 1);
-        col->nullable = false;
-    }
-    return kl_sql__constraint_tail(p);
+    return rc;
 }
 
-/* Appends a UNIQUE constraint, after checking that its columns have been declared and can be indexed. */
+static enum kl_rc push_primary_key(struct kl_parser *p, struct columns *c, struct kl_slice name, int at) {
+    if (c->has_pk) {
+        return with_state(
+            p, KL_STATE_INVALID_TABLE_DEFINITION, kl_sql__bad_table(p, at, "Multiple PRIMARY KEY definitions found"));
+    }
+    c->has_pk = true;
+    c->pk_name = name;
+    return KL_OK;
+}
+
 static enum kl_rc push_unique(
     struct kl_parser *p, struct columns *c, struct kl_slice name, const struct kl_key_columns *key, int at) {
     if (c->n_uniques == KL_INDEXES_MAX) {
         return kl_sql__bad_table(p, at, "a table may have at most %d UNIQUE constraints", KL_INDEXES_MAX);
     }
-    struct kl_slice *cols = KL_ARENA_ARRAY(p->arena, struct kl_slice, key->n);
-    if (!cols) {
-        return kl_sql__no_memory(p->err);
-    }
-    for (size_t i = 0; i < key->n; i++) {
-        struct kl_column_def *col = find_column(c, key->names[i]);
-        if (!col) {
-            return kl_sql__bad_table(
-                p, key->positions[i], "UNIQUE column \"%.*s\" not found in column list", KL_FMT(key->names[i]));
-        }
-        KL_TRY(kl_sql__may_index(p, col->name, col->type, key->positions[i]));
-        cols[i] = key->names[i];
-    }
-    c->unique_at[c->n_uniques] = at;
-    c->uniques[c->n_uniques++] =
-        (struct kl_index_def){.name = name, .cols = cols, .n_cols = key->n, .unique = true, .constraint = true};
+    size_t i = c->n_uniques++;
+    c->unique_at[i] = at;
+    c->unique_keys[i] = *key;
+    c->uniques[i] = (struct kl_index_def){
+        .name = name, .cols = c->unique_keys[i].names, .n_cols = key->n, .unique = true, .constraint = true};
     return KL_OK;
 }
 
-static enum kl_rc table_unique(struct kl_parser *p, struct columns *c, struct kl_slice name, int at) {
-    struct kl_key_columns key;
-    if (kl_sql__at_word(p, "nulls") && !kl_sql__take(p, "nulls distinct")) {
-        return kl_sql__unsupported_here(p, "UNIQUE NULLS NOT DISTINCT", NULL);
+/* Resolves the columns of the primary key and the UNIQUE constraints, which may precede the columns' definitions. */
+static enum kl_rc resolve_keys(struct kl_parser *p, struct columns *c) {
+    for (size_t i = 0; i < c->pk.n; i++) {
+        struct kl_column_def *col = find_column(c, c->pk.names[i]);
+        if (!col) {
+            return with_state(p, KL_STATE_UNDEFINED_COLUMN,
+                kl_sql__bad_table(p, c->pk.positions[i], "PRIMARY KEY column '%.*s' not found in column list",
+                    KL_FMT(c->pk.names[i])));
+        }
+        col->pk_pos = (uint8_t)(i + 1);
+        col->nullable = false;
     }
-    KL_TRY(kl_sql__take_key(p, "UNIQUE", &key));
-    KL_TRY(push_unique(p, c, name, &key, at));
-    return kl_sql__constraint_tail(p);
+
+    struct kl_column *named = KL_ARENA_ARRAY(p->arena, struct kl_column, c->n + 1);
+    if (named == NULL) {
+        return kl_sql__no_memory(p->err);
+    }
+    for (size_t i = 0; i < c->n; i++) {
+        named[i].name = c->list[i].name.ptr;
+    }
+    for (size_t u = 0; u < c->n_uniques; u++) {
+        const struct kl_key_columns *key = &c->unique_keys[u];
+        for (size_t i = 0; i < key->n; i++) {
+            struct kl_column_def *col = find_column(c, key->names[i]);
+            if (!col) {
+                return with_state(p, KL_STATE_UNDEFINED_COLUMN,
+                    kl_sql__bad_table(p, key->positions[i], "UNIQUE column \"%.*s\" not found in column list",
+                        KL_FMT(key->names[i])));
+            }
+            KL_TRY(kl_sql__may_index(p, col->name, col->type, key->positions[i]));
+        }
+        KL_TRY(kl_sql__declare_key(p, &(struct kl_table){.cols = named, .n_cols = c->n}, key, &c->uniques[u].declared));
+    }
+    return KL_OK;
 }
 
 static bool check_name_taken(const struct columns *c, struct kl_slice name) {
@@ -154,13 +169,15 @@ static enum kl_rc table_constraint(struct kl_parser *p, struct columns *c, bool 
         KL_TRY(kl_name_check("constraint", name, p->err));
     }
     if (kl_sql__take(p, "primary key")) {
-        c->pk_name = name;
-        return table_key(p, c);
+        KL_TRY(push_primary_key(p, c, name, kl_sql__here(p)));
+        return kl_sql__take_unique_key(p, true, &c->pk);
     }
     struct kl_parser ahead = *p;
     if (kl_sql__take(&ahead, "unique") && (ahead.tok.punct == '(' || kl_sql__at_word(&ahead, "nulls"))) {
+        struct kl_key_columns key;
         kl_sql__advance(p);
-        return table_unique(p, c, name, at);
+        KL_TRY(kl_sql__take_unique_key(p, false, &key));
+        return push_unique(p, c, name, &key, at);
     }
     ahead = *p;
     if (kl_sql__take(&ahead, "check") && ahead.tok.punct == '(') {
@@ -184,23 +201,44 @@ static enum kl_rc table_constraint(struct kl_parser *p, struct columns *c, bool 
     return named ? kl_sql__syntax_error(p) : KL_OK;
 }
 
+/* Consumes what follows LIKE, and appends the copied definitions to *c. */
+static enum kl_rc take_like(struct kl_parser *p, struct columns *c, int at) {
+    struct kl_table_def like;
+    KL_TRY(kl_sql__take_like(p, &like));
+    for (size_t i = 0; i < like.n_cols; i++) {
+        KL_TRY(push_column(p, c, &like.cols[i], at));
+        if (like.cols[i].pk_pos == 1) {
+            KL_TRY(push_primary_key(p, c, KL_SLICE_NONE, at));
+            c->pk.included = like.pk_included;
+        }
+    }
+    for (size_t i = 0; i < like.n_checks; i++) {
+        KL_TRY(push_check(p, c, &like.checks[i], at));
+    }
+    if (c->n_indexes + like.n_indexes > KL_INDEXES_MAX) {
+        return kl_sql__bad_table(p, at, "a table may have at most %d indexes", KL_INDEXES_MAX);
+    }
+    for (size_t i = 0; i < like.n_indexes; i++) {
+        c->indexes[c->n_indexes++] = like.indexes[i];
+    }
+    return KL_OK;
+}
+
 /* Consumes a column definition, and appends the column and its inline constraints to *c. */
 static enum kl_rc take_column(struct kl_parser *p, struct columns *c) {
     struct kl_parsed_column col;
     int at = kl_sql__here(p);
-    struct kl_parser ahead = *p;
-    if (kl_sql__take(&ahead, "like") && ahead.tok.kind == KL_TOK_WORD) {
-        return kl_sql__unsupported_here(p, "CREATE TABLE (LIKE ...)", NULL);
+    if (kl_sql__take(p, "like")) {
+        return take_like(p, c, at);
     }
     KL_TRY(kl_sql__parse_column(p, &col));
-    if (col.def.pk_pos > 0 && (c->inline_pk || c->table_pk)) {
-        return kl_sql__bad_table(p, at, "Multiple PRIMARY KEY definitions found");
+    if (col.def.pk_pos > 0) {
+        KL_TRY(push_primary_key(p, c, col.pk_name, at));
     }
-    c->inline_pk |= col.def.pk_pos > 0;
-    c->pk_name = col.def.pk_pos > 0 ? col.pk_name : c->pk_name;
     KL_TRY(push_column(p, c, &col.def, at));
     if (col.unique) {
-        struct kl_key_columns key = {.names = {col.def.name}, .positions = {at}, .n = 1};
+        struct kl_key_columns key = {
+            .names = {col.def.name}, .positions = {at}, .n = 1, .nulls_not_distinct = col.nulls_not_distinct};
         KL_TRY(push_unique(p, c, col.unique_name, &key, at));
     }
     for (size_t i = 0; i < col.n_checks; i++) {
@@ -225,7 +263,8 @@ static enum kl_rc column_list(struct kl_parser *p, struct columns *c) {
             KL_TRY(take_column(p, c));
         }
     } while (kl_sql__take_punct(p, ','));
-    return kl_sql__need_punct(p, ')');
+    KL_TRY(kl_sql__need_punct(p, ')'));
+    return resolve_keys(p, c);
 }
 
 /* ---- CREATE: validation of options and constraints ---- */
@@ -340,6 +379,9 @@ static enum kl_rc create_columns(
         .n_cols = cols->n,
         .uniques = cols->uniques,
         .n_uniques = cols->n_uniques,
+        .indexes = cols->indexes,
+        .n_indexes = cols->n_indexes,
+        .pk_included = cols->pk.included,
         .foreign_keys = cols->foreign_keys,
         .n_foreign_keys = cols->n_foreign_keys,
         .checks = cols->checks,
@@ -390,31 +432,6 @@ static enum kl_rc create_as(struct kl_parser *p, const struct kl_table_name *nam
     return kl_sql__check_name_list(p, "CREATE TABLE AS");
 }
 
-/* Consumes the name of a temporary table and places it in the connection's temporary namespace. That namespace gets a
- * random number on first use, so that it cannot be guessed and is not reused after a crash. */
-static enum kl_rc take_temporary_name(struct kl_parser *p, struct kl_table_name *name) {
-    struct kl_connection *c = (struct kl_connection *)p->ctx->session->connection;
-    char ns[KL_TEMPORARY_NAME_BYTES];
-    name->position = kl_sql__here(p);
-    if (c == NULL) {
-        kl_fail(p->err, KL_E_UNSUPPORTED, "temporary tables require a connection and cannot be created over HTTP");
-        kl_err_hint(p->err,
-            "Connect with PostgreSQL's protocol, use a WITH query, or create an ordinary table and drop it afterward.");
-        return KL_E_UNSUPPORTED;
-    }
-    if (kl_sql__take(p, "pg_temp")) {
-        KL_TRY(kl_sql__need_punct(p, '.'));
-    }
-    KL_TRY(kl_sql__take_spelled_name(p, &name->name));
-    if (p->tok.punct == '.') {
-        return kl_fail_at(
-            p->err, KL_E_INVALID_SQL, name->position, "cannot create temporary relation in non-temporary schema");
-    }
-    c->temporary = c->temporary != 0 ? c->temporary : kl_random_u64() >> 1 | 1;
-    kl_temporary_name(c->temporary, ns);
-    return kl_sql__plan_dup(p->plan, kl_slice_str(ns), &name->ns, p->err);
-}
-
 /* Parses any form of CREATE TABLE. `prefix` is the table type that was written before TABLE, or 0. */
 static enum kl_rc create_table(struct kl_parser *p, enum kl_table_type prefix, bool temporary) {
     struct kl_table_name name;
@@ -427,11 +444,7 @@ static enum kl_rc create_table(struct kl_parser *p, enum kl_table_type prefix, b
     kl_sql__start_plan(p, KL_PLAN_CREATE_TABLE);
     p->plan->if_not_exists = kl_sql__take(p, "if not exists");
     KL_TRY(kl_sql__reject_keyword(p));
-    if (temporary) {
-        KL_TRY(take_temporary_name(p, &name));
-    } else {
-        KL_TRY(kl_sql__take_new_table(p, &name));
-    }
+    KL_TRY(kl_sql__take_new_relation(p, temporary, &name));
     temporary = kl_temporary_number(name.ns) != 0;
     clauses.type = temporary && prefix == 0 ? KL_TABLE_USER : prefix;
     p->table_ns = name.ns;
@@ -443,8 +456,10 @@ static enum kl_rc create_table(struct kl_parser *p, enum kl_table_type prefix, b
         KL_TRY(create_columns(p, &name, cols, &clauses));
     }
     if (temporary ? clauses.type != KL_TABLE_USER : clauses.has_on_commit) {
-        return kl_sql__bad_table(p, 0,
-            temporary ? "a temporary table must be a USER table" : "ON COMMIT can only be used on temporary tables");
+        return with_state(p, KL_STATE_INVALID_TABLE_DEFINITION,
+            kl_sql__bad_table(p, 0,
+                temporary ? "a temporary table must be a USER table"
+                          : "ON COMMIT can only be used on temporary tables"));
     }
     return kl_sql__table_label(p, &name, &p->plan->name);
 }

@@ -3,6 +3,7 @@
  * currently valid. */
 #include "sql/bind/search_path.h"
 #include "sql/command/parse.h"
+#include "sql/depend/depend.h"
 
 /* Consumes an optional WITH (security_invoker = true), which has no effect because views always run as their caller.
  * Rejects any other option. */
@@ -48,6 +49,7 @@ static enum kl_rc take_view_query(struct kl_parser *p, struct kl_slice *ret) {
     struct kl_sql_ctx ctx = *outside;
     struct kl_search_path path;
     kl_sql_search_path(ctx.cat, &session, &path);
+    session.view_temporary = kl_session_temporary(outside->session);
     session.in_view = path.n > 0;
     ctx.session = &session;
     p->ctx = &ctx;
@@ -56,7 +58,53 @@ static enum kl_rc take_view_query(struct kl_parser *p, struct kl_slice *ret) {
     return rc;
 }
 
-enum kl_rc kl_sql__parse_create_view(struct kl_parser *p, bool replace) {
+/* Finds out whether the query of a new view reads a temporary relation. In a view, such a relation hides any other of
+ * the same name, so this fails if the search path gives precedence to the other. */
+static enum kl_rc reads_temporary(struct kl_parser *p, const struct kl_table_def *def, bool *ret) {
+    *ret = false;
+    struct kl_slice ns = kl_sql_namespace_of(p->ctx->cat, p->ctx->session, KL_S("pg_temp"), KL_SLICE_NONE);
+    if (kl_temporary_number(ns) == 0) {
+        return KL_OK;
+    }
+
+    /* The query has been bound already. The uses are complete even if the stand-in has another number of columns. */
+    const struct kl_table view = {.type = KL_TABLE_VIEW,
+        .ns = ns.ptr,
+        .name = def->name.ptr,
+        .view_sql = def->view_sql.ptr,
+        .view_ns = def->view_ns.ptr,
+        .n_cols = p->plan->query->select->n_output};
+    const struct kl_definition definition = kl_definition_of_view(&view);
+    __attribute__((cleanup(kl_uses_deinit))) struct kl_uses uses = {0};
+    (void)kl_definition_uses(&definition, p->ctx->cat, &uses, &(struct kl_err){0});
+
+    for (size_t i = 0; i < uses.n; i++) {
+        const struct kl_table *t = uses.items[i].table;
+        if (t == NULL || !kl_slice_eq_str(ns, t->ns)) {
+            continue;
+        }
+        if (!kl_slice_eq(ns, kl_sql_namespace_of(p->ctx->cat, p->ctx->session, KL_SLICE_NONE, kl_slice_str(t->name)))) {
+            return kl_sql__unavailable(p->err, "a view of a name for which the search path hides a temporary relation");
+        }
+        *ret = true;
+    }
+    return KL_OK;
+}
+
+/* Makes a view temporary if it reads a temporary relation, as PostgreSQL does. `start` is at the view's name. */
+static enum kl_rc follow_temporary(struct kl_parser start, struct kl_table_def *def, struct kl_table_name *name) {
+    bool reads;
+    KL_TRY(reads_temporary(&start, def, &reads));
+    if (!reads || kl_temporary_number(name->ns) != 0) {
+        return KL_OK;
+    }
+    KL_TRY(kl_sql__take_new_relation(&start, true, name));
+    def->ns = name->ns;
+    start.plan->notice = "the view is temporary, because it reads a temporary relation";
+    return KL_OK;
+}
+
+enum kl_rc kl_sql__parse_create_view(struct kl_parser *p, bool is_temporary) {
     struct kl_table_name name;
     struct kl_slice text;
     struct kl_table_def *def = KL_ARENA_NEW(p->arena, struct kl_table_def);
@@ -65,10 +113,10 @@ enum kl_rc kl_sql__parse_create_view(struct kl_parser *p, bool replace) {
     }
     KL_TRY(kl_auth_may(p->ctx->session->role, KL_MAY_CREATE_VIEW, p->err));
     kl_sql__start_plan(p, KL_PLAN_CREATE_VIEW);
-    p->plan->replace = replace;
-    p->plan->if_not_exists = !replace && kl_sql__take(p, "if not exists");
+    p->plan->if_not_exists = !p->plan->replace && kl_sql__take(p, "if not exists");
     KL_TRY(kl_sql__reject_keyword(p));
-    KL_TRY(kl_sql__take_new_table(p, &name));
+    const struct kl_parser at_name = *p;
+    KL_TRY(kl_sql__take_new_relation(p, is_temporary, &name));
     if (p->tok.punct == '(') {
         KL_TRY(kl_sql__take_name_list(p));
     }
@@ -88,15 +136,16 @@ enum kl_rc kl_sql__parse_create_view(struct kl_parser *p, bool replace) {
     p->plan->create = def;
     KL_TRY(
         kl_sql__plan_dup(p->plan, kl_cat_resolve_namespace(p->ctx->cat, p->ctx->session->ns), &def->view_ns, p->err));
+    KL_TRY(follow_temporary(at_name, def, &name));
     return kl_sql__table_label(p, &name, &p->plan->name);
 }
 
 enum kl_rc kl_sql__parse_drop_view(struct kl_parser *p) {
     struct kl_table_name name;
-    if (!kl_role_is_admin(p->ctx->session->role)) {
+    KL_TRY(kl_sql__take_drop_target(p, KL_PLAN_DROP_VIEW, "DROP VIEW of several views", &name));
+    if (!kl_role_is_admin(p->ctx->session->role) && kl_temporary_number(name.ns) == 0) {
         return kl_fail(p->err, KL_E_PERMISSION_DENIED, "only DBA or System roles can drop views");
     }
-    KL_TRY(kl_sql__take_drop_target(p, KL_PLAN_DROP_VIEW, "DROP VIEW of several views", &name));
     struct kl_table *t = kl_cat_table(p->ctx->cat, name.ns, name.name);
     if (!t) {
         if (p->plan->if_exists) {

@@ -76,6 +76,11 @@ struct kl_table_name {
     struct kl_slice ns, name; /* spelled as in the catalog if they exist; an omitted ns is resolved for the session */
     int position;
 };
+/* Consumes the name of a table, view or sequence to be created. It is placed in the connection's temporary namespace if
+ * `is_temporary` is set, if it is qualified with pg_temp, or if the search path starts with pg_temp. */
+enum kl_rc kl_sql__take_new_relation(struct kl_parser *p, bool is_temporary, struct kl_table_name *ret);
+/* Sets *ret to the name of the connection's temporary namespace, in p->arena. The namespace need not exist yet. */
+enum kl_rc kl_sql__temporary_namespace(struct kl_parser *p, struct kl_slice *ret);
 /* Consumes the name of a table or view to be created. An unqualified name gets the session's namespace, even if a
  * temporary table of that name exists. */
 enum kl_rc kl_sql__take_new_table(struct kl_parser *p, struct kl_table_name *ret);
@@ -126,6 +131,8 @@ enum kl_rc kl_sql__parse_use(struct kl_parser *p);
 enum kl_rc kl_sql__parse_grant(struct kl_parser *p);
 /* Parses REVOKE. */
 enum kl_rc kl_sql__parse_revoke(struct kl_parser *p);
+/* Parses ALTER DEFAULT PRIVILEGES, which is planned as GRANT or REVOKE. */
+enum kl_rc kl_sql__parse_default_privileges(struct kl_parser *p);
 /* Consumes the name of a role and returns its bits of enum kl_policy_role. Returns 0, and consumes nothing, for any
  * other token. */
 uint8_t kl_sql__take_policy_role(struct kl_parser *p);
@@ -160,8 +167,8 @@ enum kl_rc kl_sql__parse_create_index(struct kl_parser *p, bool unique);
 enum kl_rc kl_sql__parse_alter_index(struct kl_parser *p);
 /* Parses DROP INDEX with a single index. Rejects an index that enforces a UNIQUE constraint. */
 enum kl_rc kl_sql__parse_drop_index(struct kl_parser *p);
-/* Parses CREATE [OR REPLACE] VIEW and binds the view's query. */
-enum kl_rc kl_sql__parse_create_view(struct kl_parser *p, bool replace);
+/* Parses CREATE [OR REPLACE] [TEMPORARY] VIEW and binds the view's query. */
+enum kl_rc kl_sql__parse_create_view(struct kl_parser *p, bool is_temporary);
 /* Parses DROP VIEW with a single view. */
 enum kl_rc kl_sql__parse_drop_view(struct kl_parser *p);
 /* Parses CREATE STORAGE. */
@@ -248,10 +255,18 @@ enum kl_header kl_sql__take_header(struct kl_parser *p);
 /* ---- Columns and table options (ddl_column.c, ddl_options.c, ddl_clauses.c) ---- */
 /* Maximum number of CHECK constraints in the definition of one column. */
 #define KL_COLUMN_CHECKS_MAX 8
+/* The columns of a key or an index, and the other clauses of a PRIMARY KEY or UNIQUE constraint. */
+struct kl_key_columns {
+    struct kl_slice names[KL_INDEX_COLS_MAX];
+    int positions[KL_INDEX_COLS_MAX];
+    size_t n;
+    struct kl_included included;
+    bool nulls_not_distinct;
+};
 /* A parsed column definition with its inline constraints. def.pk_pos is 1 for an inline PRIMARY KEY. */
 struct kl_parsed_column {
     struct kl_column_def def;
-    bool unique;
+    bool unique, nulls_not_distinct;
     struct kl_slice unique_name, pk_name;
     struct kl_check_def checks[KL_COLUMN_CHECKS_MAX];
     size_t n_checks;
@@ -328,8 +343,9 @@ enum kl_rc kl_sql__alter_identity(
 void kl_sql__replace_sequence(struct kl_parser *p, struct kl_column_def *c);
 /* Consumes the parenthesized argument of DEFAULT nextval, which must name a standalone sequence. */
 enum kl_rc kl_sql__take_nextval(struct kl_parser *p, struct kl_default *ret);
-enum kl_rc kl_sql__parse_create_sequence(struct kl_parser *p); /* Parses the rest of CREATE SEQUENCE. */
-enum kl_rc kl_sql__parse_drop_sequence(struct kl_parser *p);   /* Parses the rest of DROP SEQUENCE. */
+/* Parses the rest of CREATE [TEMPORARY] SEQUENCE. */
+enum kl_rc kl_sql__parse_create_sequence(struct kl_parser *p, bool is_temporary);
+enum kl_rc kl_sql__parse_drop_sequence(struct kl_parser *p); /* Parses the rest of DROP SEQUENCE. */
 /* Parses ALTER SEQUENCE, which is planned as a change to the default of the column that owns the sequence. */
 enum kl_rc kl_sql__parse_alter_sequence(struct kl_parser *p);
 
@@ -364,14 +380,17 @@ enum kl_rc kl_sql__parse_lock(struct kl_parser *p);
 enum kl_rc kl_sql__take_storage_parameter(struct kl_parser *p);
 
 /* ---- Indexes (ddl_index.c) ---- */
-struct kl_key_columns {
-    struct kl_slice names[KL_INDEX_COLS_MAX];
-    int positions[KL_INDEX_COLS_MAX];
-    size_t n;
-};
 /* Consumes a parenthesized list of distinct column names. `label` names the constraint in error messages, for example
  * "UNIQUE". */
 enum kl_rc kl_sql__take_key(struct kl_parser *p, const char *label, struct kl_key_columns *ret);
+/* Consumes NULLS [NOT] DISTINCT if it is next. Returns true for NULLS NOT DISTINCT. */
+bool kl_sql__take_null_treatment(struct kl_parser *p);
+/* Consumes what follows PRIMARY KEY or UNIQUE in a table constraint: the columns, INCLUDE and the attributes. */
+enum kl_rc kl_sql__take_unique_key(struct kl_parser *p, bool is_primary, struct kl_key_columns *ret);
+/* Sets *ret to the declaration of a UNIQUE constraint of t, in p->arena, or to NULL if it needs none. Only the names of
+ * the columns of t are used, and borrowed. */
+enum kl_rc kl_sql__declare_key(struct kl_parser *p, const struct kl_table *t, const struct kl_key_columns *key,
+    const struct kl_index_declaration **ret);
 /* Fails with KL_E_TYPE unless a column of this type can be part of an index key. */
 enum kl_rc kl_sql__may_index(struct kl_parser *p, struct kl_slice column, struct kl_type type, int position);
 /* Parses what follows UNIQUE in ALTER TABLE .. ADD [CONSTRAINT name] UNIQUE, and turns the plan into a CREATE_INDEX
@@ -383,6 +402,11 @@ enum kl_rc kl_sql__take_index_clauses(struct kl_parser *p, struct kl_table *t, s
 /* Checks the key columns against t, and turns the plan into a CREATE_INDEX plan for `def` on those columns. */
 enum kl_rc kl_sql__plan_index(
     struct kl_parser *p, struct kl_table *t, const struct kl_key_columns *key, struct kl_index_def def);
+
+/* ---- CREATE TABLE (LIKE ..) (ddl_like.c) ---- */
+/* Consumes what follows LIKE, and stores the columns, the checks, the indexes and the primary key's INCLUDE clause that
+ * it copies in *ret. They are allocated in p->arena. */
+enum kl_rc kl_sql__take_like(struct kl_parser *p, struct kl_table_def *ret);
 
 /* ---- Enum types (ddl_type.c) ---- */
 /* Parses CREATE TYPE .. AS ENUM. */
@@ -402,6 +426,8 @@ enum kl_rc kl_sql__take_references(struct kl_parser *p, struct kl_foreign_key_de
 enum kl_rc kl_sql__take_foreign_key(struct kl_parser *p, struct kl_slice name, struct kl_foreign_key_def *ret);
 /* Parses the name after ALTER TABLE .. VALIDATE CONSTRAINT, and checks that t has such a constraint. */
 enum kl_rc kl_sql__take_validate(struct kl_parser *p, struct kl_table *t, struct kl_alter *a);
+/* Parses what follows ALTER TABLE .. ALTER CONSTRAINT. */
+enum kl_rc kl_sql__take_alter_constraint(struct kl_parser *p, struct kl_table *t, struct kl_alter *a);
 /* Parses SET CONSTRAINTS with DEFERRED or IMMEDIATE. */
 enum kl_rc kl_sql__parse_set_constraints(struct kl_parser *p);
 

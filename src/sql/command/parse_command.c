@@ -7,6 +7,11 @@
 #include "sql/bind/builtin_names.h"
 #include "sql/settings/created_database.h"
 
+static bool take_temporary(struct kl_parser *p) {
+    return kl_sql__take(p, "temporary") || kl_sql__take(p, "temp") || kl_sql__take(p, "local temporary") ||
+           kl_sql__take(p, "local temp") || kl_sql__take(p, "global temporary") || kl_sql__take(p, "global temp");
+}
+
 /* Parses CREATE of a table, view, index, function, trigger or user. Returns KL_E_DECLINED for other objects. */
 static enum kl_rc parse_create(struct kl_parser *p) {
     static const struct {
@@ -19,13 +24,16 @@ static enum kl_rc parse_create(struct kl_parser *p) {
             return kl_sql__parse_create_table(p, tables[i].type);
         }
     }
-    if (kl_sql__take(p, "temporary table") || kl_sql__take(p, "temp table") ||
-        kl_sql__take(p, "local temporary table")) {
-        return kl_sql__parse_create_temporary(p);
-    }
     p->plan->replace = kl_sql__take(p, "or replace");
+    bool is_temporary = take_temporary(p);
     if (kl_sql__take(p, "view")) {
-        return kl_sql__parse_create_view(p, p->plan->replace);
+        return kl_sql__parse_create_view(p, is_temporary);
+    }
+    if (!p->plan->replace && (kl_sql__take(p, "sequence") || (!is_temporary && kl_sql__take(p, "unlogged sequence")))) {
+        return kl_sql__parse_create_sequence(p, is_temporary);
+    }
+    if (is_temporary) {
+        return !p->plan->replace && kl_sql__take(p, "table") ? kl_sql__parse_create_temporary(p) : KL_E_DECLINED;
     }
     if (kl_sql__take(p, "function")) {
         return kl_sql__parse_create_function(p);
@@ -38,9 +46,6 @@ static enum kl_rc parse_create(struct kl_parser *p) {
     }
     if (p->plan->replace) {
         return KL_E_DECLINED;
-    }
-    if (kl_sql__take(p, "sequence")) {
-        return kl_sql__parse_create_sequence(p);
     }
     bool unique = kl_sql__take(p, "unique index");
     if (unique || kl_sql__take(p, "index")) {
@@ -98,6 +103,7 @@ static enum kl_rc dispatch(struct kl_parser *p) {
         {"drop procedure", kl_sql__parse_drop_function}, {"drop routine", kl_sql__parse_drop_function},
         {"drop trigger", kl_sql__parse_drop_trigger}, {"drop sequence", kl_sql__parse_drop_sequence},
         {"grant", kl_sql__parse_grant}, {"revoke", kl_sql__parse_revoke},
+        {"alter default privileges", kl_sql__parse_default_privileges},
         {"alter encryption", kl_sql__parse_alter_encryption}, {"reindex", kl_sql__parse_reindex},
         {"drop extension", kl_sql__parse_drop_extension}};
     for (size_t i = 0; i < KL_LEN(known); i++) {
@@ -127,14 +133,13 @@ static const struct {
 
 /* Fails with KL_E_UNSUPPORTED for the named statement, and adds a hint if there is an alternative. */
 static enum kl_rc reject_statement(const char *name, struct kl_err *err) {
-    static const char
-        rights[] = "A new table has all privileges. Use REVOKE on each table that should have fewer.",
-        database[] = "Use CREATE NAMESPACE instead. Test databases are available only over a PostgreSQL connection.",
-        account[] = "Manage accounts with CREATE USER, ALTER USER and DROP USER.";
+    static const char database[] =
+        "Use CREATE NAMESPACE instead. Test databases are available only over a PostgreSQL connection.";
+    static const char account[] = "Manage accounts with CREATE USER, ALTER USER and DROP USER.";
     static const struct {
         const char *name, *hint;
-    } alternatives[] = {{"CREATE DATABASE", database}, {"DROP DATABASE", database}, {"ALTER DEFAULT", rights},
-        {"CREATE ROLE", account}, {"ALTER ROLE", account}, {"DROP ROLE", account},
+    } alternatives[] = {{"CREATE DATABASE", database}, {"DROP DATABASE", database}, {"CREATE ROLE", account},
+        {"ALTER ROLE", account}, {"DROP ROLE", account},
         {"CREATE DOMAIN", "Declare the base type and a CHECK constraint on each column."}};
     enum kl_rc rc = kl_sql__unavailable(err, name);
     for (size_t i = 0; i < KL_LEN(alternatives); i++) {

@@ -26,6 +26,10 @@ static void put_identity(struct kl_buf *out, const struct kl_sequence *s) {
     }
 }
 
+static bool has_inline_key(const struct kl_table *t) {
+    return t->n_pk == 1 && !t->has_pk_name && t->n_pk_included == 0;
+}
+
 /* Prints a column definition: the name, the type, an inline PRIMARY KEY or NOT NULL, and the default or identity. */
 static void put_column(struct kl_buf *out, const struct kl_table *t, const struct kl_column *c) {
     kl_buf_puts(out, "\n  ");
@@ -40,7 +44,7 @@ static void put_column(struct kl_buf *out, const struct kl_table *t, const struc
     } else {
         kl_column_type_text(c->type, out);
     }
-    if (c->pk_pos > 0 && t->n_pk == 1 && !t->has_pk_name) {
+    if (c->pk_pos > 0 && has_inline_key(t)) {
         kl_buf_puts(out, " PRIMARY KEY");
     } else if (!c->nullable && c->pk_pos == 0) {
         kl_buf_puts(out, " NOT NULL");
@@ -64,6 +68,11 @@ static void put_alter_column(struct kl_buf *out, const struct kl_table *t, const
 static void put_serial_changes(struct kl_buf *out, const struct kl_table *t) {
     for (const struct kl_column *c = t->cols; c < t->cols + t->n_cols; c++) {
         const struct kl_sequence *s = &c->def.sequence;
+        if (c->def.kind == KL_DEFAULT_SEQUENCE && s->name != NULL) {
+            put_alter_column(out, t, c);
+            kl_buf_puts(out, " SET SEQUENCE NAME ");
+            put_table(out, &(struct kl_table){.ns = t->ns, .name = s->name});
+        }
         if (c->def.kind != KL_DEFAULT_SEQUENCE || s->kind != KL_SEQUENCE_SERIAL) {
             continue;
         }
@@ -88,9 +97,14 @@ static void put_index_columns(struct kl_buf *out, const struct kl_table *t, cons
     kl_buf_putc(out, ')');
 }
 
+static void put_key(struct kl_buf *out, const struct kl_table *t, const struct kl_index *x) {
+    const struct kl_index_declaration d = kl_index_declaration(t, x);
+    kl_index_print_constraint(&d, kl_name_print, out);
+}
+
 /* Prints the table constraints: a composite or named primary key, and UNIQUE constraints. */
 static void put_constraints(struct kl_buf *out, const struct kl_table *t) {
-    if (t->n_pk > 1 || t->has_pk_name) {
+    if (t->n_pk > 0 && !has_inline_key(t)) {
         kl_buf_puts(out, ",\n  ");
         if (t->has_pk_name) {
             kl_buf_puts(out, "CONSTRAINT ");
@@ -98,7 +112,7 @@ static void put_constraints(struct kl_buf *out, const struct kl_table *t) {
             kl_buf_putc(out, ' ');
         }
         kl_buf_puts(out, "PRIMARY KEY");
-        put_index_columns(out, t, t->pk, t->n_pk);
+        put_key(out, t, NULL);
     }
     for (size_t i = 0; i < t->n_indexes; i++) {
         const struct kl_index *x = &t->indexes[i];
@@ -106,7 +120,7 @@ static void put_constraints(struct kl_buf *out, const struct kl_table *t) {
             kl_buf_puts(out, ",\n  CONSTRAINT ");
             put_name(out, x->name);
             kl_buf_puts(out, " UNIQUE");
-            put_index_columns(out, t, x->cols, x->n_cols);
+            put_key(out, t, x);
         }
     }
 }
@@ -258,6 +272,9 @@ static void put_foreign_keys(struct kl_buf *out, const struct kl_cat *cat, const
         kl_buf_puts(out, key->rules.match_full ? " MATCH FULL" : "");
         put_action(out, "UPDATE", key->rules.on_update);
         put_action(out, "DELETE", key->rules.on_delete);
+        if (key->rules.n_set > 0) {
+            put_index_columns(out, t, r.set_cols, key->rules.n_set);
+        }
         kl_buf_printf(out, "%s%s%s", key->rules.deferrable ? " DEFERRABLE" : "",
             key->rules.initially_deferred ? " INITIALLY DEFERRED" : "", key->rules.not_valid ? " NOT VALID" : "");
         put_disabled(out, t, key->rules.child_disabled);

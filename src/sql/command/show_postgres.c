@@ -128,11 +128,10 @@ static void put_identity(struct kl_buf *out, const struct kl_column *c) {
 
 /* Prints the sequence and the default of a nullable serial column, which cannot become an identity column. */
 static void put_owned_sequence(struct kl_buf *out, const struct kl_table *t, const struct kl_column *c) {
-    kl_autofree char *sequence = kl_xprintf("%s_%s_seq", t->name, c->name);
     struct kl_buf name = {0};
     put_schema(&name, t->ns);
     kl_buf_putc(&name, '.');
-    put_name(&name, sequence);
+    put_name(&name, c->def.value.s);
 
     kl_buf_printf(out, "CREATE SEQUENCE %.*s ", KL_FMT(kl_buf_view(&name)));
     put_sequence_options(out, c);
@@ -173,9 +172,12 @@ static void put_default(struct kl_buf *out, const struct kl_table *t, const stru
         kl_buf_putc(out, ' ');
         kl_default_text(&c->def, out);
     } else if (kind == KL_DEFAULT_NEXTVAL) {
-        kl_buf_puts(out, " DEFAULT nextval('");
-        put_schema(out, t->ns);
-        kl_buf_printf(out, ".\"%.*s\"')", KL_FMT(kl_default_sequence_name(&c->def)));
+        struct kl_buf name = {0};
+        put_table(&name, "", &(struct kl_table){.ns = t->ns, .name = kl_default_sequence_name(&c->def).ptr});
+        kl_buf_puts(out, " DEFAULT nextval(");
+        kl_text_to_sql(kl_buf_view(&name), out);
+        kl_buf_putc(out, ')');
+        kl_buf_deinit(&name);
     } else if (kind == KL_DEFAULT_NOW) {
         kl_buf_puts(out, c->type.id == KL_T_DATETIME ? " DEFAULT now()" : " DEFAULT (now() AT TIME ZONE 'UTC')");
     } else if (kind == KL_DEFAULT_CURRENT_USER) {
@@ -249,17 +251,29 @@ static void put_setval(struct kl_buf *out, const struct kl_table *t, const struc
     kl_buf_deinit(&name);
 }
 
-static void put_quoted(const char *name, struct kl_buf *out) { put_name(out, name); }
+static void put_quoted(const char *name, struct kl_buf *out) {
+    if (strcmp(name, OWNER) == 0) {
+        kl_buf_puts(out, OWNER);
+    } else {
+        put_name(out, name);
+    }
+}
 
-/* Prints the clauses of a declared index. The key of a B-tree starts with the owner of the row, if rows have one. */
-static void put_declaration(struct kl_buf *out, const struct kl_table *t, struct kl_index_declaration d) {
+/* Prints the clauses of a declared index or of a constraint, which is the primary key if x is NULL. The key of a B-tree
+ * starts with the owner of the row, if rows have one. */
+static void put_declaration(struct kl_buf *out, const struct kl_table *t, const struct kl_index *x) {
+    struct kl_index_declaration d = kl_index_declaration(t, x);
     if (has_owners(t) && d.method == KL_USING_BTREE) {
         d.n_parts = KL_MIN(d.n_parts + 1, (size_t)KL_INDEX_PARTS_MAX);
         d.n_keys++;
         memmove(d.parts + 1, d.parts, (d.n_parts - 1) * sizeof(*d.parts));
-        d.parts[0] = (struct kl_index_part){.expr = OWNER};
+        d.parts[0] = (struct kl_index_part){.name = OWNER};
     }
-    kl_index_print(&d, true, "", put_quoted, out);
+    if (x == NULL || x->constraint) {
+        kl_index_print_constraint(&d, put_quoted, out);
+    } else {
+        kl_index_print(&d, true, "", put_quoted, out);
+    }
 }
 
 /* Returns true if PostgreSQL may lack a function or operator class that the index needs. */
@@ -282,7 +296,7 @@ static void put_index(struct kl_buf *out, const struct kl_table *t, const struct
         put_table(out, " ON ", t);
     }
     if (x->declared) {
-        put_declaration(out, t, *x->declared);
+        put_declaration(out, t, x);
     } else if (x->method == KL_INDEX_TEXT) {
         kl_buf_printf(out, " USING gin (to_tsvector('%s', ", x->options);
         put_name(out, t->cols[x->cols[0]].name);
@@ -323,7 +337,7 @@ static void put_comments(struct kl_buf *out, const struct kl_table *t) {
 static void put_keys(struct kl_buf *out, const struct kl_table *t) {
     if (t->n_pk > 0) {
         put_constraint(out, t, t->pk_name, "PRIMARY KEY");
-        put_columns(out, t, t->pk, t->n_pk, true);
+        put_declaration(out, t, NULL);
         kl_buf_puts(out, ";\n");
     }
     for (size_t i = 0; i < t->n_indexes; i++) {
@@ -371,7 +385,9 @@ static void put_foreign_key(struct kl_buf *out, const struct kl_reference *r) {
     kl_buf_printf(
         out, keeps_update ? " ON UPDATE %s" : " /* was ON UPDATE %s */", kl_key_action_name(rules->on_update));
     kl_buf_printf(out, " ON DELETE %s", kl_key_action_name(rules->on_delete));
-    if (owned && sets_columns(rules->on_delete)) {
+    if (rules->n_set > 0) {
+        put_columns(out, r->child, r->set_cols, rules->n_set, false);
+    } else if (owned && sets_columns(rules->on_delete)) {
         put_columns(out, r->child, r->cols, r->key->n_cols, false);
     }
     kl_buf_printf(out, "%s%s%s;\n", rules->deferrable ? " DEFERRABLE" : "",

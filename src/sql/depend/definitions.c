@@ -1,4 +1,5 @@
 /* Lists the definitions of a catalog snapshot, and binds them to find their uses. See depend.h. */
+#include "catalog/sequence.h"
 #include "catalog/index.h"
 #include "catalog/routine.h"
 #include "sql/bind/routine.h"
@@ -320,7 +321,13 @@ static enum kl_rc bind_definition(
     case KL_DEFINITION_DEFAULT:
         kl_uses__add_column(t, (int)(d->column - t->cols), -1);
         if (d->column->def.kind == KL_DEFAULT_NEXTVAL) {
-            kl_uses__add_sequence(text);
+            struct kl_slice name = kl_default_sequence_name(&d->column->def);
+            const char *quoted =
+                kl_arena_printf(arena, "%.*s\"%.*s\"", (int)(d->text.len - name.len), text, KL_FMT(name));
+            if (quoted == NULL) {
+                return kl_sql__no_memory(err);
+            }
+            kl_uses__add_sequence(quoted);
             return KL_OK;
         }
         return kl_sql_bind_default(stored, t, d->column, arena, &e, err);
@@ -378,6 +385,7 @@ static enum kl_rc record_uses(const struct kl_definition *d, const struct kl_cat
         .actor_role = KL_ROLE_SYSTEM,
         .ns = kl_slice_str(ns),
         .in_view = true,
+        .view_temporary = d->kind == KL_DEFINITION_VIEW ? kl_temporary_number(kl_slice_str(d->ns)) : 0,
         .connection = connection};
     const struct kl_sql_ctx ctx = {.cat = (struct kl_cat *)cat, .session = &admin};
     struct kl_arena arena;

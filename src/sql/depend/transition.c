@@ -65,28 +65,36 @@ static const struct kl_column *follow_column(const struct kl_table *now, const s
     return NULL;
 }
 
-/* Returns the new name of a function, or NULL. Functions have no IDs, so a rename shows as a new name with the same
- * definition. */
-static const char *follow_function(const struct kl_transition *x, struct kl_qualified name, const char *signature) {
+/* Returns the new name of a function, or one whose `name` is NULL. Functions have no IDs, so a rename shows as a new
+ * name with the same definition, and SET SCHEMA as a new function of the same name in another namespace. */
+static struct kl_qualified follow_function(
+    const struct kl_transition *x, struct kl_qualified name, const char *signature) {
     if (kl_cat_function(x->after, name, signature) != NULL) {
-        return name.name;
+        return name;
     }
     const struct kl_function *old = kl_cat_function(x->before, name, signature);
-    const struct kl_namespace *ns = kl_cat_namespace(x->after, kl_slice_str(name.ns));
-    for (size_t i = 0; ns != NULL && ns->functions != NULL && i < ns->functions->n; i++) {
-        const struct kl_function *f = &ns->functions->all[i];
-        if (strcmp(f->definition, old->definition) == 0 &&
-            kl_cat_function(x->before, (struct kl_qualified){name.ns, f->name}, signature) == NULL) {
-            return f->name;
+    for (size_t i = 0; i < kl_cat_n_namespaces(x->after); i++) {
+        const struct kl_namespace *ns = kl_cat_namespace_at(x->after, i);
+        bool is_own = strcmp(ns->name, name.ns) == 0;
+        for (size_t k = 0; ns->functions != NULL && k < ns->functions->n; k++) {
+            const struct kl_function *f = &ns->functions->all[k];
+            const struct kl_qualified now = {ns->name, f->name};
+            bool matches = is_own ? strcmp(f->definition, old->definition) == 0
+                                  : !x->is_restore && strcmp(f->name, name.name) == 0;
+            if (matches && strcmp(f->signature, signature) == 0 && kl_cat_function(x->before, now, signature) == NULL) {
+                return now;
+            }
         }
     }
-    return NULL;
+    return (struct kl_qualified){name.ns, NULL};
 }
 
 bool kl_transition_follow(const struct kl_transition *x, const struct kl_use *use, struct kl_use *ret) {
     *ret = *use;
     if (use->kind == KL_USE_FUNCTION) {
-        ret->name = follow_function(x, (struct kl_qualified){use->qualifier, use->name}, use->signature);
+        struct kl_qualified now = follow_function(x, (struct kl_qualified){use->qualifier, use->name}, use->signature);
+        ret->qualifier = now.ns;
+        ret->name = now.name;
         return ret->name != NULL;
     }
     if (use->kind == KL_USE_TYPE || use->kind == KL_USE_LABEL) {

@@ -15,6 +15,7 @@
 #include <stdlib.h>
 
 struct editor {
+    bool is_temporary;
     const struct kl_transition *transition;
     const struct kl_uses *uses;
     struct kl_slice text;
@@ -162,11 +163,15 @@ static void rename_sequence(struct editor *e, const struct kl_use *use, const st
     kl_sql__scan_init(&lexer, kl_slice_from(e->text, (size_t)use->location));
     kl_sql__scan(&lexer, &token);
     bool is_identifier = token.kind == KL_TOK_WORD || token.kind == KL_TOK_IDENT;
-    const char *quote = is_identifier ? "" : "'";
+    kl_autofree char *quoted = kl_xprintf(
+        "\"%s\".\"%.*s\"", kl_cat_schema_name(e->transition->after, now->table->ns), KL_FMT(sequence_of(now)));
 
     cut(e, (size_t)use->location, name.end);
-    kl_buf_printf(e->out, "%s\"%s\".\"%.*s\"%s", quote, kl_cat_schema_name(e->transition->after, now->table->ns),
-        KL_FMT(sequence_of(now)), quote);
+    if (is_identifier) {
+        kl_buf_puts(e->out, quoted);
+    } else {
+        put_quoted(e->out, quoted, '\'');
+    }
     if (is_identifier && !use->has_alias) {
         kl_buf_printf(e->out, " AS %.*s", (int)(name.end - name.last), e->text.ptr + name.last);
     }
@@ -185,7 +190,7 @@ static void edit(struct editor *e, const struct kl_use *use, const struct kl_use
         }
         break;
     case KL_USE_RELATION:
-        if (is_renamed) {
+        if (is_renamed || (e->is_temporary && name.n_parts == 1)) { /* a new temporary table may hide the relation */
             cut(e, start, name.end);
             kl_buf_printf(e->out, "\"%s\".\"%s\"", now->table->ns, now->name);
         }
@@ -207,7 +212,10 @@ static void edit(struct editor *e, const struct kl_use *use, const struct kl_use
     case KL_USE_TYPE:
     case KL_USE_FUNCTION:
     case KL_USE_LABEL:
-        if (is_renamed) {
+        if (use->kind == KL_USE_FUNCTION && strcmp(use->qualifier, now->qualifier) != 0) {
+            cut(e, start, name.last);
+            kl_buf_printf(e->out, "\"%s\".", kl_cat_schema_name(e->transition->after, now->qualifier));
+        } else if (is_renamed) {
             cut(e, name.last, name.end);
             put_quoted(e->out, now->name, use->kind == KL_USE_LABEL ? '\'' : '"');
         }
@@ -224,7 +232,11 @@ static void edit(struct editor *e, const struct kl_use *use, const struct kl_use
 
 void kl_transition_rewrite_view(const struct kl_transition *x, const struct kl_definition *view, struct kl_buf *out) {
     KL_ASSERT(view->kind == KL_DEFINITION_VIEW && view->is_valid);
-    struct editor e = {.transition = x, .uses = &view->uses, .text = view->text, .out = out};
+    struct editor e = {.is_temporary = kl_temporary_number(kl_slice_str(view->ns)) != 0,
+        .transition = x,
+        .uses = &view->uses,
+        .text = view->text,
+        .out = out};
     e.aliases = kl_xcalloc(e.text.len + 1, sizeof(*e.aliases));
     kl_map_init(&e.new_columns);
     kl_map_init(&e.old_names);

@@ -367,6 +367,7 @@ void kl_sql_enter_function(struct kl_session *session, const char *search_path, 
     if (search_path != NULL) {
         session->ns = kl_slice_str(search_path);
         session->in_view = true; /* ignores the connection's search path and temporary tables */
+        session->view_temporary = 0;
     }
     session->in_definer |= is_definer;
 }

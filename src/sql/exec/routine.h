@@ -237,6 +237,8 @@ static inline bool kl_routine_has_kind(const struct kl_function *f, enum kl_rout
 struct kl_plan_routine {
     struct kl_qualified name;    /* name of the function */
     struct kl_function function; /* the new function; for ALTER and DROP, only the parts that the statement specifies */
+    const char *new_ns;          /* the target of SET SCHEMA, or NULL */
+    const char *old_definition;  /* for ALTER, the definition from which function.definition was derived */
     enum kl_routine_kind kind;
     struct kl_trigger trigger;
 };

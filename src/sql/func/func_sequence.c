@@ -5,8 +5,10 @@
 
 /* Splits [[database.]namespace.]name into c->ns and c->name. Each part may be in double quotes. */
 static enum kl_rc split_name(struct kl_slice text, struct kl_sequence_call *c, struct kl_err *err) {
+    bool in_quotes = false;
     for (size_t from = 0, to = 0; to <= text.len; to++) {
-        if (to == text.len || text.ptr[to] == '.') {
+        in_quotes ^= to < text.len && text.ptr[to] == '"';
+        if (to == text.len || (text.ptr[to] == '.' && !in_quotes)) {
             struct kl_slice part = kl_slice_trim(kl_slice(text.ptr + from, to - from));
             bool quoted = part.len >= 2 && part.ptr[0] == '"' && part.ptr[part.len - 1] == '"';
             if (c->ns.len > 0) {

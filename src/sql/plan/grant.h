@@ -9,6 +9,7 @@ struct kl_plan_grant {
     const struct kl_plan_grant *next;
     struct kl_qualified name;
     const char *signature; /* the argument types of a function, or NULL for a table */
+    bool is_default;       /* ALTER DEFAULT PRIVILEGES in the namespace name.ns, or in all if that is empty */
     struct kl_privilege_change change;
 };
 

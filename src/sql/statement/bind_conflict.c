@@ -73,18 +73,18 @@ static enum kl_rc arbiter_by_columns(
     if (same_parts(&target, t->pk, t->n_pk)) {
         return KL_OK;
     }
+    int best = 0;
     for (size_t i = 0; i < t->n_indexes; i++) {
         const struct kl_index *x = &t->indexes[i];
         const struct kl_bound_index *bound = &target.indexed->indexes[i];
         if (!x->unique || x->state == KL_INDEX_BUILDING || !same_parts(&target, bound->cols, x->n_cols)) {
             continue;
         }
-        if (!bound->predicate) {
+        /* Of two such indexes, one with NULLS NOT DISTINCT finds every conflict that the other finds. */
+        int rank = (bound->predicate ? 1 : 3) + kl_index_equates_nulls(x);
+        if (rank > best && (!bound->predicate || kl_sql__implies(&target.matcher, target.where, bound->predicate))) {
             c->index_id = x->id;
-            return KL_OK;
-        }
-        if (c->index_id == 0 && kl_sql__implies(&target.matcher, target.where, bound->predicate)) {
-            c->index_id = x->id;
+            best = rank;
         }
     }
     return c->index_id != 0 ? KL_OK : no_arbiter(b, infer->location, err);

@@ -275,7 +275,7 @@ static enum kl_rc expand_template(const struct kl_storage *s, const struct kl_ta
         if (strncmp(p, "{namespace}", 11) == 0) {
             kl_buf_puts(out, t->ns);
         } else if (strncmp(p, "{tableName}", 11) == 0) {
-            kl_buf_puts(out, t->name);
+            kl_name_to_path(t->name, out);
         } else if (strncmp(p, "{userId}", 8) == 0) {
             kl__archive_put_user(scope->user, out);
         } else { /* {shard}, the only other placeholder that the catalog allows */

@@ -94,7 +94,7 @@ static void write_columns(const struct kl_table *t, const uint16_t *cols, size_t
 /* Writes the clauses of a declared index. */
 static void write_declaration(
     const struct kl__pg_catalog *c, const struct kl__pg_object *o, bool pretty, struct kl_buf *out) {
-    struct kl_index_declaration d = *o->index->declared;
+    struct kl_index_declaration d = kl_index_declaration(o->table, o->index);
     struct kl_buf texts[KL_INDEX_PARTS_MAX + 1] = {0};
     for (size_t i = 0; i <= d.n_keys; i++) {
         const char **sql = i < d.n_keys ? &d.parts[i].expr : &d.predicate;
@@ -127,7 +127,7 @@ void kl__pg_write_index(
         kl_buf_puts(out, "))");
         return;
     }
-    if (o->index != NULL && o->index->declared != NULL) {
+    if (o->index == NULL || o->index->declared != NULL) {
         write_declaration(c, o, pretty, out);
         return;
     }
@@ -163,6 +163,11 @@ static void write_reference(const struct kl__pg_catalog *c, const struct kl__pg_
     if (rules->on_delete != KL_KEY_NO_ACTION) {
         kl_buf_printf(out, " ON DELETE %s", kl_key_action_name(rules->on_delete));
     }
+    if (rules->n_set > 0) {
+        kl_buf_puts(out, " (");
+        write_columns(o->table, o->reference->set_cols, rules->n_set, out);
+        kl_buf_putc(out, ')');
+    }
     kl_buf_puts(out, rules->deferrable ? " DEFERRABLE" : "");
     kl_buf_puts(out, rules->initially_deferred ? " INITIALLY DEFERRED" : "");
     kl_buf_puts(out, rules->not_valid ? " NOT VALID" : "");
@@ -177,18 +182,16 @@ void kl__pg_write_constraint(
         kl_buf_puts(out, o->check->not_valid ? " NOT VALID" : "");
         return;
     }
-    if (o->letter == 'p') {
-        kl_buf_puts(out, "PRIMARY KEY (");
-    } else if (o->letter == 'u') {
-        kl_buf_puts(out, "UNIQUE (");
-    } else {
-        kl_buf_puts(out, "FOREIGN KEY (");
+    if (o->letter != 'f') {
+        const struct kl_index_declaration d = kl_index_declaration(o->table, o->index);
+        kl_buf_puts(out, o->letter == 'p' ? "PRIMARY KEY" : "UNIQUE");
+        kl_index_print_constraint(&d, kl__pg_write_ident, out);
+        return;
     }
+    kl_buf_puts(out, "FOREIGN KEY (");
     write_columns(o->table, o->cols, o->n_cols, out);
     kl_buf_putc(out, ')');
-    if (o->letter == 'f') {
-        write_reference(c, o, out);
-    }
+    write_reference(c, o, out);
 }
 
 void kl__pg_write_view(const struct kl__pg_catalog *c, const struct kl_table *view, struct kl_buf *out) {

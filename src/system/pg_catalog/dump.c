@@ -84,6 +84,13 @@ static void add_namespace(struct kl__dump *d, const struct kl_namespace *ns) {
     }
 }
 
+static void add_default_privileges(struct kl__dump *d, const struct kl_namespace *ns) {
+    kl_default_privileges_text(d->cat, ns, d->text);
+    if (d->text->len > 0) {
+        kl__dump_add(d, ns->name, ns->name);
+    }
+}
+
 /* Adds the enum types of a namespace, in a form that PostgreSQL accepts too. */
 static void add_types(struct kl__dump *d, const struct kl_namespace *ns) {
     for (size_t i = 0; ns->enums != NULL && i < ns->enums->n; i++) {

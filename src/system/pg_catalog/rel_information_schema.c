@@ -196,8 +196,10 @@ static enum kl_rc fill_constraints(struct kl__pg_rows *r, struct kl_err *err) {
         set_table(r, o->relation);
         struct kl_key_rules rules = o->letter == 'f' ? o->reference->key->rules : (struct kl_key_rules){0};
         SET(r, COL(constraint_type, type), COL(is_deferrable, yes_or_no(rules.deferrable)),
-            COL(initially_deferred, yes_or_no(rules.initially_deferred)), COL(enforced, "YES"),
-            COL(nulls_distinct, o->letter == 'u' ? "YES" : NULL));
+            COL(initially_deferred, yes_or_no(rules.initially_deferred)), COL(enforced, "YES"));
+        if (o->letter == 'u') {
+            SET(r, COL(nulls_distinct, yes_or_no(!kl_index_equates_nulls(o->index))));
+        }
     }
     return KL_OK;
 }

@@ -197,7 +197,7 @@ static void index_row(struct kl__pg_rows *r, const struct kl__pg_object *o) {
     struct kl_val predicate = kl__pg_take_text(r);
     ROW(r, COL(indexrelid, o->oid), COL(indrelid, o->relation->oid), COL(indnatts, d.n_parts),
         COL(indnkeyatts, d.n_keys), COL(indisunique, o->index == NULL || o->index->unique),
-        COL(indisprimary, o->index == NULL), COL(indimmediate, true),
+        COL(indnullsnotdistinct, d.nulls_not_distinct), COL(indisprimary, o->index == NULL), COL(indimmediate, true),
         COL(indisvalid, o->index == NULL || o->index->state == KL_INDEX_READY), COL(indisready, true),
         COL(indislive, true), COL(indexprs, expressions), COL(indpred, predicate));
     SET(r, COL(indkey, kl__pg_numbers(r, attnums, d.n_parts)),
@@ -214,6 +214,7 @@ static enum kl_rc fill_index(struct kl__pg_rows *r, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Sets the columns of pg_constraint that describe a foreign key. */
 static void set_reference(struct kl__pg_rows *r, const struct kl__pg_object *o) {
     static const char letters[] = {[KL_KEY_NO_ACTION] = 'a',
         [KL_KEY_RESTRICT] = 'r',
@@ -227,6 +228,9 @@ static void set_reference(struct kl__pg_rows *r, const struct kl__pg_object *o) 
         COL(confupdtype, letters[rules->on_update]), COL(confdeltype, letters[rules->on_delete]),
         COL(confmatchtype, rules->match_full ? 'f' : 's'),
         COL(confkey, kl__pg_attnums(r, to->parent, to->parent_cols, o->n_cols)));
+    if (rules->n_set > 0) {
+        SET(r, COL(confdelsetcols, kl__pg_attnums(r, to->child, to->set_cols, rules->n_set)));
+    }
 }
 
 static enum kl_rc fill_constraint(struct kl__pg_rows *r, struct kl_err *err) {

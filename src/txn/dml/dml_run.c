@@ -127,6 +127,20 @@ static unsigned policy_command(const struct kl_plan *plan) {
     return plan->kind == KL_PLAN_UPDATE ? KL_POLICY_UPDATE : KL_POLICY_DELETE;
 }
 
+/* Checks a write to a table with ON COMMIT DELETE ROWS. Only the commit of an open transaction empties such a table,
+ * and only the partition of the account that logged in (query/request/on_commit.c). */
+static enum kl_rc check_emptied_on_commit(const struct kl__context *ctx, struct kl_err *err) {
+    if (kl_session_delegate(ctx->session).len > 0) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "cannot write to a table with ON COMMIT DELETE ROWS as another user");
+    }
+    if (ctx->locker == NULL || !ctx->locker->is_open) {
+        kl_fail(err, KL_E_UNSUPPORTED, "this write to a table with ON COMMIT DELETE ROWS requires a transaction");
+        kl_err_hint(err, "Run BEGIN first.");
+        return KL_E_UNSUPPORTED;
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__shard *s, struct kl_err *err) {
     const struct kl_plan *plan = x->bound->plan;
     struct kl_table *t = kl_cat_table_by_id(w->cat, plan->table->id);
@@ -151,6 +165,9 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     }
     KL_TRY(kl__lock_table_for_rows(w, x->ctx->locker, t, x->ctx->session->user, KL_LOCK_ROW_EXCLUSIVE));
     bool adds = plan->kind != KL_PLAN_DELETE && t->type != KL_TABLE_STREAM;
+    if (adds && t->options.empties_on_commit) {
+        KL_TRY(check_emptied_on_commit(x->ctx, err));
+    }
     if (adds) {
         KL_TRY(kl__check_disk_space(w->engine, err));
     }

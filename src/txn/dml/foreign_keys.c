@@ -30,7 +30,8 @@ struct link {
     /* triggers that the actions fire */
     const struct kl_bound_trigger *before_update, *before_delete, *after_update, *after_delete;
     bool has_bound_triggers;
-    bool emptied; /* TRUNCATE ... CASCADE has emptied the child table */
+    bool has_listed_triggers; /* they were bound for the column list of ON DELETE */
+    bool emptied;             /* TRUNCATE ... CASCADE has emptied the child table */
 };
 
 /* The foreign keys from and to a table that the statement writes. */
@@ -282,10 +283,22 @@ enum kl_rc kl__keys_row(struct kl__dml *d, const struct kl_val *old_vals, const 
 
 /* ---- referential actions ---- */
 
-static bool may_be_null(const struct kl_reference *r) {
+/* Returns true if the action for a value sets only the columns that ON DELETE lists. An erasure sets all columns of a
+ * MATCH FULL key, because a partly NULL key would block it. */
+static bool sets_listed(const struct kl__dml *d, const struct kl_reference *r, const struct kl__key_value *v) {
+    return r->key->rules.n_set > 0 && v->new_vals == NULL && !(d->cmd->ctx->is_erasure && r->key->rules.match_full);
+}
+
+/* Returns true if the action for a value sets the column at position i of the key. */
+static bool sets_column(
+    const struct kl__dml *d, const struct kl_reference *r, const struct kl__key_value *v, size_t i) {
+    return !sets_listed(d, r, v) || memchr(r->key->rules.set, (int)i, r->key->rules.n_set) != NULL;
+}
+
+static bool may_be_null(const struct kl__dml *d, const struct kl_reference *r, const struct kl__key_value *v) {
     bool all = true;
     for (size_t i = 0; i < r->key->n_cols; i++) {
-        all &= r->child->cols[r->cols[i]].nullable;
+        all &= r->child->cols[r->cols[i]].nullable || !sets_column(d, r, v, i);
     }
     return all;
 }
@@ -296,7 +309,7 @@ static enum kl_key_action action_of(
     const struct kl__dml *d, const struct kl_reference *r, const struct kl__key_value *v) {
     enum kl_key_action a = v->new_vals != NULL ? r->key->rules.on_update : r->key->rules.on_delete;
     if (d->cmd->ctx->is_erasure && (a != KL_KEY_CASCADE || v->new_vals != NULL)) {
-        return may_be_null(r) ? KL_KEY_SET_NULL : KL_KEY_CASCADE;
+        return may_be_null(d, r, v) ? KL_KEY_SET_NULL : KL_KEY_CASCADE;
     }
     return d->cmd->keys == KL__KEYS_NO_ACTIONS || d->cmd->bound->plan->truncate ? KL_KEY_NO_ACTION : a;
 }
@@ -366,6 +379,9 @@ static enum kl_rc set_columns(
     struct acting *a, enum kl_key_action action, const struct kl__key_value *value, struct kl_val *vals) {
     struct kl__dml *d = &a->child;
     for (size_t i = 0; i < a->reference->key->n_cols; i++) {
+        if (!sets_column(d, a->reference, value, i)) {
+            continue;
+        }
         const struct kl_column *c = &d->table->cols[a->reference->cols[i]];
         struct kl_val v = action == KL_KEY_CASCADE ? value->new_vals[i] : kl_val_null(c->type.id);
         if (action == KL_KEY_SET_DEFAULT) {
@@ -393,7 +409,8 @@ static enum kl_rc bind_triggers(struct acting *a, const struct kl__key_value *va
         return KL_E_COSTLY; /* compiling functions can be too slow for a writer thread */
     }
     KL_TRY(find_link(d, d->table, a->reference->key, &l));
-    if (!l->has_bound_triggers) {
+    bool is_listed = sets_listed(d, a->reference, values);
+    if (!l->has_bound_triggers || l->has_listed_triggers != is_listed) {
         struct kl_arena *arena = d->cmd->triggers != NULL ? &d->cmd->triggers->arena : &d->keys->arena;
         struct kl_sql_budget budget = {.until = d->cmd->ctx->until};
         struct kl_session session;
@@ -401,10 +418,15 @@ static enum kl_rc bind_triggers(struct acting *a, const struct kl__key_value *va
             .session = kl_trigger_session(d->cmd->ctx->session, d->table, &session),
             .budget = &budget};
         struct kl_trigger_event event = {d->table, KL_TRIGGER_UPDATE, a->reference->cols, a->reference->key->n_cols};
+        if (is_listed) {
+            event = (struct kl_trigger_event){
+                d->table, KL_TRIGGER_UPDATE, a->reference->set_cols, a->reference->key->rules.n_set};
+        }
         KL_TRY(kl_sql_bind_triggers(&ctx, &event, arena, &l->before_update, &l->after_update, d->err));
         event.type = KL_TRIGGER_DELETE;
         KL_TRY(kl_sql_bind_triggers(&ctx, &event, arena, &l->before_delete, &l->after_delete, d->err));
         l->has_bound_triggers = true;
+        l->has_listed_triggers = is_listed;
     }
     a->triggers = l;
     for (const struct kl__key_value *v = values; v != NULL; v = v->next) {

@@ -22,7 +22,7 @@ static enum kl_rc compute_entry(const struct kl__indexer *in, const struct kl_in
     }
     uint32_t any_scale = 0;
     for (size_t i = 0; i < ix->n_cols; i++) {
-        ret->sole &= !key[i].null;
+        ret->sole &= !key[i].null || kl_index_equates_nulls(ix);
         if (kl_type_has_any_scale(kl_sql_index_type(in->table, ix, i))) {
             any_scale |= 1u << i;
         }
@@ -111,7 +111,12 @@ enum kl_rc kl__dml_fail_unique(struct kl__dml *d, const struct kl_index *ix, con
         kl_buf_puts(&names, i > 0 ? ", " : "");
         kl_buf_puts(&names, kl_index_key_text(d->table, ix, i));
         kl_buf_puts(&values, i > 0 ? ", " : "");
-        kl_val_to_text(ix != NULL ? &key[i] : &vals[d->table->pk[i]], &values);
+        const struct kl_val *value = ix != NULL ? &key[i] : &vals[d->table->pk[i]];
+        if (value->null) {
+            kl_buf_puts(&values, "null");
+        } else {
+            kl_val_to_text(value, &values);
+        }
     }
     fail_unique(d->table, constraint, d->err);
     kl_err_set_detail(d->err, "Key (%.*s)=(%.*s) already exists.", KL_FMT(kl_buf_view(&names)),

@@ -42,7 +42,7 @@ test('handlers catch mistakes, but not missing features', async () => {
   const missing = [
     ...types.map((type) => `ALTER TABLE rooms ADD c ${type}`),
     ...['0044-03-15 BC', 'today 10:00', 'J2451187.5'].map((text) => `PERFORM '${text}'::timestamp`),
-    'CREATE TABLE "two words" (id INT)',
+    'CREATE TABLE "two""words" (id INT)',
     'ALTER TABLE rooms NOT OF',
     "PERFORM '09:00+09'::timetz",
     "PERFORM 'NaN'::numeric",

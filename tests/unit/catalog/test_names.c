@@ -26,12 +26,14 @@ static void names(void **state) {
     check("table", "", "Name cannot be empty");
     check("table", long65, "Name is too long (65 characters, max 64)");
     check("table", "_x", NULL);
-    check("table", "1x", "Name cannot start with a number");
-    check("table", "a b", "Name cannot contain spaces");
-    check("table", "a-b", "Name 'a-b' contains invalid characters (only alphanumeric and underscore allowed)");
-    check("table", "caf\xc3\xa9",
+    check("namespace", "1x", "Name cannot start with a number");
+    check("namespace", "a b", "Name cannot contain spaces");
+    check("namespace", "a-b", "Name 'a-b' contains invalid characters (only alphanumeric and underscore allowed)");
+    check("namespace", "caf\xc3\xa9",
         "Name 'caf\xc3\xa9' contains invalid characters (only alphanumeric and underscore "
         "allowed)");
+    check("table", "1 caf\xc3\xa9/..", NULL);
+    check("table", "a\\b", "table names cannot contain backslashes");
     check("table", "select", NULL); /* a keyword is a valid name, although the parser requires quotes around it */
     check("column", "caf\xc3\xa9 1-2", NULL);
     check("column", "a\"b", "column names cannot contain double quotes or control characters");

@@ -172,7 +172,7 @@ static void indexes(void **state) {
     FAILS("CREATE INDEX ON app.m (room) WHERE at > 'now'", KL_E_INVALID_SQL, "IMMUTABLE");
     FAILS("CREATE INDEX ON app.m (room) INCLUDE (nope)", KL_E_EXEC, "does not exist");
     FAILS("CREATE INDEX ON app.m (room) WITH (lists = 3)", KL_E_UNSUPPORTED, "WITH");
-    FAILS("CREATE UNIQUE INDEX ON app.m (room) NULLS NOT DISTINCT", KL_E_UNSUPPORTED, "NULLS NOT");
+    FAILS("CREATE INDEX ON app.m USING hash (room) NULLS NOT DISTINCT", KL_E_UNSUPPORTED, "NULLS NOT");
     FAILS("CREATE INDEX ON app.m USING gin (room)", KL_E_UNSUPPORTED, "no default operator class");
     const struct kl_plan *near = plan("CREATE INDEX ON app.m USING hnsw (v vector_ip_ops) WITH (m = 8)");
     assert_true(near->kind == KL_PLAN_CREATE_INDEX && near->index->method == KL_INDEX_HNSW);
@@ -252,7 +252,6 @@ static void constraints(void **state) {
     FAILS("CREATE TABLE app.x (a INT CHECK (_seq > 1))", KL_E_INVALID_SQL, "_seq");
     FAILS("CREATE TABLE app.x (a INT, UNIQUE (a) NOT VALID)", KL_E_UNSUPPORTED, "NOT VALID");
     FAILS("CREATE TABLE app.x (a INT UNIQUE DEFERRABLE)", KL_E_UNSUPPORTED, "deferred");
-    FAILS("CREATE TABLE app.x (a INT, UNIQUE NULLS NOT DISTINCT (a))", KL_E_UNSUPPORTED, "NULLS");
     FAILS_AT(
         "CREATE TABLE app.x (a INT, UNIQUE (b))", KL_E_INVALID_SQL, "UNIQUE column \"b\" not found in column list", 36);
     FAILS("CREATE TABLE app.x (j JSON UNIQUE)", KL_E_TYPE, "\"j\" of type JSON");
@@ -263,7 +262,6 @@ static void constraints(void **state) {
         "constraint \"c\" is specified twice");
     FAILS("CREATE TABLE app.x (a INT, EXCLUDE USING gist (a WITH =))", KL_E_UNSUPPORTED, "EXCLUDE");
     FAILS("CREATE TABLE app.x (a INT GENERATED ALWAYS AS (1) VIRTUAL)", KL_E_UNSUPPORTED, "generated");
-    FAILS("CREATE TABLE app.x (LIKE app.t)", KL_E_UNSUPPORTED, "LIKE");
     FAILS("CREATE TABLE app.x (a INT, CONSTRAINT x)", KL_E_INVALID_SQL, "at or near \")\"");
     FAILS("CREATE TABLE app.x (a INT,, b INT)", KL_E_INVALID_SQL, "at or near \",\"");
     FAILS("CREATE TABLE app.x (a INT, PRIMARY KEY (a, a))", KL_E_INVALID_SQL, "twice");

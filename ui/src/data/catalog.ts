@@ -112,7 +112,11 @@ export function quoteName(name: string): string {
   return /^[a-z_][a-z0-9_]*$/.test(name) ? name : `"${name.replaceAll('"', '""')}"`;
 }
 export const quoteText = (text: string) => `'${text.replaceAll("'", "''")}'`;
-/** Quotes each part of a qualified name such as `chat.events`, if necessary. */
-export const quotePath = (path: string) => path.split('.').map(quoteName).join('.');
+/** Quotes both parts of a qualified name such as `chat.events`, if necessary. Only the second part can contain dots. */
+export const quotePath = (path: string) =>
+  path
+    .split(/\.(.*)/, 2)
+    .map(quoteName)
+    .join('.');
 export const fullName = (table: Pick<Table, 'namespace' | 'name'>) =>
   `${quoteName(table.namespace)}.${quoteName(table.name)}`;

@@ -1,0 +1,83 @@
+/* Default privileges, which a table or function receives when it is created. See privilege.h.
+ *
+ * They are stored in the record of their namespace. The global ones are stored in that of "default", which always
+ * exists. Objects have no owner, so the defaults apply regardless of the account that creates an object. */
+#include "catalog/internal.h"
+#include "catalog/privilege.h"
+
+#define GLOBAL_NAMESPACE "default"
+
+enum kl_rc kl_cat_change_default_privileges(
+    struct kl_catalog *c, struct kl_slice ns, const struct kl_privilege_change *change, struct kl_err *err) {
+    const struct kl_namespace *old;
+    KL_TRY(kl_catalog__find_namespace(c, ns.len > 0 ? ns : KL_S(GLOBAL_NAMESPACE), &old, err));
+    struct kl_namespace changed = *old;
+    struct kl_default_privileges *d = ns.len > 0 ? &changed.own_privileges : &changed.global_privileges;
+    uint8_t *adds = change->revokes ? d->revoked : d->granted, *removes = change->revokes ? d->granted : d->revoked;
+    for (unsigned i = 0; i < KL_POLICY_ROLES; i++) {
+        uint8_t privileges = change->roles & 1u << i ? change->on_table : 0;
+        adds[i] |= privileges;
+        removes[i] &= (uint8_t)~privileges;
+    }
+
+    struct kl_catalog__ns *next =
+        kl_catalog__ns_new(kl_slice_str(old->name), kl_slice_str(old->options_json), old->created_us, old->n_tables);
+    kl_catalog__store_namespace(c, kl_catalog__ns_with_objects(next, &changed));
+    return KL_OK;
+}
+
+struct kl_default_privileges kl_cat_default_privileges(const struct kl_cat *cat, struct kl_slice ns) {
+    const struct kl_namespace *global = kl_cat_namespace(cat, KL_S(GLOBAL_NAMESPACE)), *own = kl_cat_namespace(cat, ns);
+    struct kl_default_privileges d = {0};
+    if (global == NULL || kl_temporary_number(ns) != 0) {
+        return d;
+    }
+
+    d = global->global_privileges;
+    for (unsigned i = 0; own != NULL && i < KL_POLICY_ROLES; i++) {
+        uint8_t granted = own->own_privileges.granted[i], revoked = own->own_privileges.revoked[i];
+        d.granted[i] = (uint8_t)((d.granted[i] & ~revoked) | granted);
+        d.revoked[i] = (uint8_t)((d.revoked[i] & ~granted) | revoked);
+    }
+    return d;
+}
+
+/* ---- default privileges as SQL ---- */
+
+/* Appends a statement for privileges of one kind of object, unless there are none. `schema` is NULL for all. */
+static void put_statement(const char *schema, bool revokes, unsigned privileges, unsigned role, struct kl_buf *out) {
+    if (privileges == 0) {
+        return;
+    }
+    kl_buf_puts(out, out->len > 0 ? ";\nALTER DEFAULT PRIVILEGES" : "ALTER DEFAULT PRIVILEGES");
+    if (schema != NULL) {
+        kl_buf_puts(out, " IN SCHEMA ");
+        kl_name_print(schema, out);
+    }
+
+    bool on_functions = privileges == KL_PRIVILEGE_EXECUTE;
+    const char *separator = revokes ? " REVOKE " : " GRANT ";
+    for (unsigned privilege = 1; privilege <= KL_PRIVILEGE_EXECUTE; privilege <<= 1) {
+        if (privileges & privilege) {
+            kl_buf_printf(out, "%s%s", separator, on_functions ? "EXECUTE" : kl_privilege_name(privilege));
+            separator = ", ";
+        }
+    }
+    kl_buf_printf(out, " ON %s %s ", on_functions ? "FUNCTIONS" : "TABLES", revokes ? "FROM" : "TO");
+    kl_policy_roles_text(role, "", out);
+}
+
+static void put_statements(const char *schema, const struct kl_default_privileges *d, struct kl_buf *out) {
+    for (unsigned i = 0; i < KL_POLICY_ROLES; i++) {
+        put_statement(schema, false, d->granted[i] & KL_PRIVILEGE_ALL, 1u << i, out);
+        put_statement(schema, false, d->granted[i] & KL_PRIVILEGE_EXECUTE, 1u << i, out);
+        /* A service account keeps its table privileges, so the statement that names it would be rejected. */
+        put_statement(schema, true, i < KL_GRANTEES ? d->revoked[i] & KL_PRIVILEGE_ALL : 0, 1u << i, out);
+        put_statement(schema, true, d->revoked[i] & KL_PRIVILEGE_EXECUTE, 1u << i, out);
+    }
+}
+
+void kl_default_privileges_text(const struct kl_cat *cat, const struct kl_namespace *ns, struct kl_buf *out) {
+    put_statements(NULL, &ns->global_privileges, out);
+    put_statements(kl_cat_schema_name(cat, ns->name), &ns->own_privileges, out);
+}
