@@ -11,7 +11,7 @@ import { type TestContext, test } from 'node:test';
 import { flushAll } from '../../it/lib/cold.js';
 import { Postgres } from '../../it/lib/pg.js';
 import { eventually } from '../../it/lib/random.js';
-import { Server } from '../../it/lib/server.js';
+import { releaseBinary, Server } from '../../it/lib/server.js';
 import { Wire } from '../../it/lib/wire.js';
 import { installed, missing, Workspace } from '../example.js';
 
@@ -171,7 +171,7 @@ async function runChat(t: TestContext, database: Database): Promise<void> {
 }
 
 test('Synapse runs on KalamDB', { skip }, async (t) => {
-  const server = await Server.start();
+  const server = await Server.start({ binary: releaseBinary }); // the self-checks would count as CPU time
   t.after(() => server.stop());
   const login = { user: 'app', password: 'SecureKey123!' };
   await server.root().ok(`CREATE USER 'app' WITH PASSWORD '${login.password}' ROLE 'dba'`);
