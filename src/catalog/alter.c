@@ -54,6 +54,7 @@ static enum kl_rc add_column(struct next_version *n, const struct kl_alter *alte
         .ordinal = n->spec.next_ordinal,
         .name = kl_arena_dup(n->arena, def->name).ptr,
         .type = def->type,
+        .domain = def->domain,
         .nullable = def->nullable};
     if (!c->name) {
         return kl_catalog__too_large(err);
@@ -400,8 +401,9 @@ static enum kl_rc change_type(struct next_version *n, const struct kl_alter *alt
     KL_TRY(find_user_column(n, "modify", alter->column, &i, err));
     struct kl_column *c = &n->cols[i];
     KL_TRY(reject_if_generates(n, c, "change its type", err));
-    n->changed |=
-        !kl_type_identical(c->type, alter->type) || !kl_catalog__same_enum(c->type.labels, alter->type.labels);
+    n->changed |= !kl_type_identical(c->type, alter->type) ||
+                  !kl_catalog__same_enum(c->type.labels, alter->type.labels) ||
+                  !kl_catalog__same_enum(c->domain, alter->domain);
     if (!kl_type_same(c->type, alter->type)) {
         KL_TRY(cast_column(n, c, alter, err));
     } else if (alter->type.labels != NULL) {
@@ -409,6 +411,7 @@ static enum kl_rc change_type(struct next_version *n, const struct kl_alter *alt
         KL_TRY(fit_default(n, c, alter->type, &def, err));
     }
     c->type = alter->type;
+    c->domain = alter->domain;
     return alter->null == KL_ALTER_NULL_KEEP ? KL_OK : make_nullable(n, c, alter->null == KL_ALTER_NULL_YES, err);
 }
 
@@ -426,11 +429,15 @@ static enum kl_rc check_label_rename(const struct next_version *n, const struct 
     return kl_catalog__reject_if_in_foreign_key(&n->spec, c, "have a label renamed", err);
 }
 
-/* Updates the columns of an altered enum type. */
+/* Updates the columns of an altered enum or domain. */
 static enum kl_rc update_enum_columns(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
-    const struct kl_enum *before = alter->old_enum, *after = alter->type.labels;
+    const struct kl_enum *before = alter->old_enum, *after = alter->new_enum;
     for (struct kl_column *c = n->cols; c < n->cols + n->n_cols; c++) {
         if (!kl_catalog__has_enum(c, before)) {
+            continue;
+        }
+        if (after->domain != NULL) {
+            c->domain = after;
             continue;
         }
         if (kl_catalog__renamed_label(before, after) >= 0 && check_label_rename(n, c, err) != KL_OK) {
@@ -715,7 +722,8 @@ static void set_quotas(struct next_version *n, const struct kl_alter *alter) {
  * that the operation uses has changed since the statement was planned. */
 static enum kl_rc apply(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
     const struct kl_enum *e = alter->op == KL_ALTER_ADD ? alter->add.type.labels : alter->type.labels;
-    if (!kl_catalog__enum_is_current(kl_catalog__base(n->catalog), e)) {
+    const struct kl_enum *domain = alter->op == KL_ALTER_ADD ? alter->add.domain : alter->domain;
+    if (!kl_catalog__enum_is_current(kl_catalog__base(n->catalog), domain != NULL ? domain : e)) {
         return KL_E_STALE_PLAN;
     }
     switch (alter->op) {

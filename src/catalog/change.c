@@ -329,7 +329,8 @@ static enum kl_rc check_table(struct kl_catalog *c, const struct kl_table_def *d
             "Already exists: Table %.*s.%.*s already exists", KL_FMT(def->ns), KL_FMT(def->name));
     }
     for (size_t i = 0; i < def->n_cols; i++) {
-        if (!kl_catalog__enum_is_current(kl_catalog__base(c), def->cols[i].type.labels)) {
+        if (!kl_catalog__enum_is_current(kl_catalog__base(c), def->cols[i].type.labels) ||
+            !kl_catalog__enum_is_current(kl_catalog__base(c), def->cols[i].domain)) {
             return KL_E_STALE_PLAN;
         }
     }
@@ -357,6 +358,7 @@ static enum kl_rc first_version(
             .ordinal = (uint16_t)(i + 1),
             .name = kl_catalog__text(arena, d->name),
             .type = d->type,
+            .domain = d->domain,
             .nullable = d->nullable && d->pk_pos == 0,
             .pk_pos = d->pk_pos,
             .comment = d->comment,

@@ -2,6 +2,7 @@
  *
  * Threads: any thread may read. Changes run on the metadata shard's writer, between kl_catalog_begin and publish or
  * abort. */
+#include "catalog/domain.h"
 #include "catalog/internal.h"
 
 int kl_table_enum_col(const struct kl_table *t, const struct kl_enum *e) {
@@ -17,7 +18,7 @@ enum kl_rc kl_cat_check_enums(const struct kl_cat *cat, struct kl_err *err) {
     for (size_t i = 0; i < cat->n_tables; i++) {
         const struct kl_table *t = cat->tables[i];
         for (size_t k = 0; k < t->n_cols; k++) {
-            const struct kl_enum *e = t->cols[k].type.labels;
+            const struct kl_enum *e = kl_column_user_type(&t->cols[k]);
             if (!kl_catalog__enum_is_current(cat, e)) {
                 return kl_fail(err, KL_E_CONFLICT,
                     "type %s.%s has changed, but column %s of table %s still uses its old definition", e->ns, e->name,
@@ -131,7 +132,7 @@ static enum kl_rc drop_columns(
 static enum kl_rc update_columns(struct kl_catalog *c, const struct kl_enum *old_type, const struct kl_enum *new_type,
     int64_t now_us, struct kl_err *err) {
     const struct kl_cat *cat = kl_catalog__draft(c);
-    const struct kl_alter alter = {.op = KL_ALTER_ENUM, .old_enum = old_type, .type.labels = new_type};
+    const struct kl_alter alter = {.op = KL_ALTER_ENUM, .old_enum = old_type, .new_enum = new_type};
     for (size_t i = 0; i < cat->n_tables; i++) {
         if (kl_table_enum_col(cat->by_id[i], old_type) >= 0) {
             KL_TRY(alter_table(c, cat->by_id[i], &alter, now_us, err));
@@ -143,10 +144,12 @@ static enum kl_rc update_columns(struct kl_catalog *c, const struct kl_enum *old
 enum kl_rc kl_catalog__detach_enums(struct kl_catalog *c, uint32_t table_id, struct kl_err *err) {
     for (size_t i = 0; i < kl_cat_table_by_id(kl_catalog__base(c), table_id)->n_cols; i++) {
         const struct kl_table *t = kl_cat_table_by_id(kl_catalog__base(c), table_id);
-        const struct kl_alter text = {
-            .op = KL_ALTER_TYPE, .column = kl_slice_str(t->cols[i].name), .type = KL_TYPE(TEXT)};
-        if (!kl_catalog__enum_is_current(kl_catalog__base(c), t->cols[i].type.labels)) {
-            KL_TRY(alter_table(c, t, &text, kl_clock_wall_us(), err));
+        const struct kl_column *column = &t->cols[i];
+        const struct kl_alter plain = {.op = KL_ALTER_TYPE,
+            .column = kl_slice_str(column->name),
+            .type = column->domain != NULL ? column->type : KL_TYPE(TEXT)};
+        if (!kl_catalog__enum_is_current(kl_catalog__base(c), kl_column_user_type(column))) {
+            KL_TRY(alter_table(c, t, &plain, kl_clock_wall_us(), err));
         }
     }
     return KL_OK;
@@ -156,7 +159,7 @@ enum kl_rc kl_catalog__detach_enums(struct kl_catalog *c, uint32_t table_id, str
 
 static enum kl_rc check_name_free(struct kl_catalog *c, struct kl_slice ns, struct kl_slice name, struct kl_err *err) {
     KL_TRY(kl_name_check("type", name, err));
-    if (kl_cat_enum(kl_catalog__base(c), ns, name)) {
+    if (kl_cat_user_type(kl_catalog__base(c), ns, name)) {
         return kl_fail_state(err, KL_E_EXISTS, KL_STATE_DUPLICATE_OBJECT, "type \"%.*s\" already exists", KL_FMT(name));
     }
     return KL_OK;
@@ -200,6 +203,7 @@ static enum kl_rc create_enum(struct kl_catalog *c, const struct kl_enum_change 
     for (size_t i = 0; i < x->n_labels; i++) {
         KL_TRY(insert_label(e, i, x->labels[i], err));
     }
+    e->domain = x->domain;
     e->ns = kl_cat_namespace(kl_catalog__base(c), x->ns)->name;
     e->name = kl_catalog__text(arena, x->name);
     if (!e->name) {
@@ -209,13 +213,18 @@ static enum kl_rc create_enum(struct kl_catalog *c, const struct kl_enum_change 
     return replace_in_list(c, x->ns, NULL, e, arena, err);
 }
 
-/* Applies RENAME, ADD VALUE or RENAME VALUE to `e`, which is a modifiable copy of the type. */
+/* Applies ALTER TYPE or ALTER DOMAIN to `e`, which is a modifiable copy of the type. */
 static enum kl_rc alter_enum(
     struct kl_catalog *c, const struct kl_enum_change *x, struct kl_enum *e, struct kl_err *err) {
     size_t at = e->n_labels;
     if (x->op == KL_ENUM_RENAME) {
         e->name = x->other;
         return check_name_free(c, x->ns, kl_slice_str(x->other), err);
+    }
+    if (x->op == KL_ENUM_SET_DOMAIN) {
+        KL_ASSERT(e->domain != NULL && kl_type_identical(e->domain->base, x->domain->base));
+        e->domain = x->domain;
+        return KL_OK;
     }
     if (x->op == KL_ENUM_ADD_VALUE) {
         KL_TRY(check_new_label(e, x->label, err));
@@ -250,7 +259,7 @@ static enum kl_rc change_enum(
     if (x->op == KL_ENUM_CREATE) {
         return create_enum(c, x, &next, arena, err);
     }
-    const struct kl_enum *found = kl_cat_enum(kl_catalog__base(c), x->ns, x->name);
+    const struct kl_enum *found = kl_cat_user_type(kl_catalog__base(c), x->ns, x->name);
     if (!found) {
         return kl_fail_state(err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_OBJECT, "type \"%.*s\" does not exist",
             KL_FMT(kl_slice_head(x->name, 64)));
@@ -266,7 +275,10 @@ static enum kl_rc change_enum(
     }
     next = *old_type;
     next.id = found->id;
-    next.labels = memcpy(labels, old_type->labels, old_type->n_labels * sizeof(*labels));
+    next.labels = labels;
+    for (size_t i = 0; i < old_type->n_labels; i++) {
+        labels[i] = old_type->labels[i];
+    }
     KL_TRY(alter_enum(c, x, &next, err));
     KL_TRY(replace_in_list(c, x->ns, old_type, &next, arena, err));
     return update_columns(c, old_type, &next, now_us, err);

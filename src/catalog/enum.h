@@ -1,4 +1,4 @@
-/* Enum types. This header is part of catalog.h.
+/* Enum types and domains (domain.h). This header is part of catalog.h.
  *
  * An enum value is stored, indexed and sent as the TEXT of its label. The type is stored in the record of its
  * namespace, and each column of that type has a copy, so a table definition alone determines which values are valid.
@@ -11,6 +11,7 @@
 
 struct kl_cat;
 struct kl_catalog;
+struct kl_check;
 struct kl_namespace;
 struct kl_table;
 
@@ -27,8 +28,8 @@ struct kl_enums {
     struct kl_arena arena;
 };
 
-/* Returns the enum type with this name, borrowed from the snapshot, or NULL. */
-const struct kl_enum *kl_cat_enum(const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name);
+/* Returns the enum or domain with this name, borrowed from the snapshot, or NULL. */
+const struct kl_enum *kl_cat_user_type(const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name);
 /* Appends the labels as a JSON array of strings. */
 void kl_enum_labels_json(const struct kl_enum *e, struct kl_buf *out);
 /* Copies the type, without its ID, into `arena`. Returns NULL if the arena is exhausted. */
@@ -41,7 +42,8 @@ enum kl_rc kl_cat_check_enums(const struct kl_cat *cat, struct kl_err *err);
 /* ---- changes ---- */
 struct kl_enum_change {
     enum kl_enum_op {
-        KL_ENUM_CREATE, /* creates the type with `labels` */
+        KL_ENUM_CREATE,     /* creates the type with `labels` or `domain` */
+        KL_ENUM_SET_DOMAIN, /* replaces the definition of a domain; the caller has verified the rows */
         /* inserts `label` after `other` (ahead of it if `before` is set), or last if `other` is NULL */
         KL_ENUM_ADD_VALUE,
         KL_ENUM_RENAME_VALUE, /* renames `label` to `other` */
@@ -53,6 +55,8 @@ struct kl_enum_change {
     size_t n_labels;
     const char *label, *other;
     bool before, cascade;
+    const struct kl_domain *domain;
+    const struct kl_check *added; /* KL_ENUM_SET_DOMAIN: the constraint that rows must be verified against, or NULL */
 };
 /* Creates, alters or drops an enum type. Returns KL_E_EXISTS if the type or label already exists, and KL_E_NOT_FOUND if
  * the type does not exist. After any other error, the caller must abort the change. */

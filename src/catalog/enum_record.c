@@ -1,13 +1,17 @@
 /* Encodes, decodes and compares enum types. The notation is defined in record.c.
  *
- *   type:                               i64 created | s namespace | s name | v labels, each: s label
+ *   type:                               i64 created | s namespace | s name | for an enum: v labels, each: s label;
+ *                                       for a domain: v 65535 | see domain.c
  *   in a namespace's record (record.c): v types, each: u32 id | type
  *   in a column (table_record.c):       type */
 #include "catalog/internal.h"
 #include <stdlib.h>
 
+#define DOMAIN_TAG 65535
+
 bool kl_catalog__same_enum(const struct kl_enum *a, const struct kl_enum *b) {
-    bool same = a && b && a->created_us == b->created_us && a->n_labels == b->n_labels && strcmp(a->name, b->name) == 0;
+    bool same = a && b && a->created_us == b->created_us && a->n_labels == b->n_labels &&
+                strcmp(a->name, b->name) == 0 && kl_catalog__same_domain(a->domain, b->domain);
     for (size_t i = 0; same && a != b && i < a->n_labels; i++) {
         same = strcmp(a->labels[i], b->labels[i]) == 0;
     }
@@ -40,6 +44,11 @@ void kl_catalog__enum_encode(struct kl_buf *out, const struct kl_enum *e) {
     kl_buf_le64(out, (uint64_t)e->created_us);
     kl_buf_lstr(out, kl_slice_str(e->ns));
     kl_buf_lstr(out, kl_slice_str(e->name));
+    if (e->domain != NULL) {
+        kl_buf_varint(out, DOMAIN_TAG);
+        kl_catalog__domain_encode(out, e->domain);
+        return;
+    }
     kl_buf_varint(out, e->n_labels);
     for (size_t i = 0; i < e->n_labels; i++) {
         kl_buf_lstr(out, kl_slice_str(e->labels[i]));
@@ -51,6 +60,9 @@ enum kl_rc kl_catalog__enum_decode(struct kl_reader *r, struct kl_arena *arena, 
     KL_TRY(kl_catalog__name_decode(r, arena, &ret->ns));
     KL_TRY(kl_catalog__name_decode(r, arena, &ret->name));
     uint64_t n = kl_read_varint(r);
+    if (n == DOMAIN_TAG) {
+        return kl_catalog__domain_decode(r, arena, &ret->domain);
+    }
     if (n > KL_ENUM_LABELS_MAX || r->failed) {
         return KL_E_CORRUPT;
     }

@@ -129,11 +129,11 @@ void kl_catalog__enums_encode(struct kl_buf *out, const struct kl_enum *all, siz
 /* Decodes a namespace's enum types. The caller owns the only reference to *ret. */
 enum kl_rc kl_catalog__enums_decode(struct kl_slice record, struct kl_enums **ret);
 void kl_catalog__enums_unref(struct kl_enums *list); /* Releases a reference to the list. Accepts NULL. */
-/* Returns true if both are NULL, or if they have the same creation time, name and labels. */
+/* Returns true if both are NULL, or if they have the same creation time, name and definition. */
 bool kl_catalog__same_enum(const struct kl_enum *a, const struct kl_enum *b);
-/* Returns true if the column's type is an enum with the same namespace and name as `e`. */
+/* Returns true if the column's type is an enum or domain with the same namespace and name as `e`. */
 static inline bool kl_catalog__has_enum(const struct kl_column *c, const struct kl_enum *e) {
-    const struct kl_enum *own = c->type.labels;
+    const struct kl_enum *own = kl_column_user_type(c);
     return own && strcmp(own->name, e->name) == 0 && strcmp(own->ns, e->ns) == 0;
 }
 /* Compares a column's enum type in two consecutive schema versions. Returns the position of the label that was renamed,
@@ -149,8 +149,19 @@ bool kl_catalog__enum_is_current(const struct kl_cat *cat, const struct kl_enum 
 enum kl_rc kl_catalog__drop_enums(struct kl_catalog *c, struct kl_slice ns, struct kl_err *err);
 /* Assigns new IDs to the enum types of a namespace that was restored from a backup. */
 enum kl_rc kl_catalog__renumber_enums(struct kl_catalog *c, struct kl_slice ns, struct kl_err *err);
-/* Converts the enum columns of a restored table to TEXT if their type is missing from the catalog or has changed. */
+/* Converts the columns of a restored table to TEXT or to a domain's base type, if their type is missing from the
+ * catalog or has changed. */
 enum kl_rc kl_catalog__detach_enums(struct kl_catalog *c, uint32_t table_id, struct kl_err *err);
+
+/* ---- domain.c ---- */
+/* Appends the encoding of a domain, without its name. */
+void kl_catalog__domain_encode(struct kl_buf *out, const struct kl_domain *d);
+/* Decodes a domain, allocating from `arena`. Returns KL_E_CORRUPT or KL_E_TOO_LARGE on failure. */
+enum kl_rc kl_catalog__domain_decode(struct kl_reader *r, struct kl_arena *arena, const struct kl_domain **ret);
+/* Returns true if both are NULL, or if they have the same definition. */
+bool kl_catalog__same_domain(const struct kl_domain *a, const struct kl_domain *b);
+/* Appends the constraints of the columns' domains to t->checks. Returns false if the table's arena is exhausted. */
+bool kl_catalog__add_domain_checks(struct kl_table *t);
 
 /* ---- foreign_key_record.c ---- */
 /* Appends the table's foreign keys and the list of tables that reference it. */

@@ -8,13 +8,13 @@
  *   | v versions, each:
  *       v version (consecutive) | i64 created | v columns | v leading columns unchanged from the previous version
  *       | each remaining column:
- *           v ID (ascending) | u8 flags (1 nullable, 2 has comment, 8 enum; or only 4: unchanged from
+ *           v ID (ascending) | u8 flags (1 nullable, 2 has comment, 8 enum or domain; or only 4: unchanged from
  *           the previous version, and nothing follows) | v ordinal (ascending) | s name | type: see kl_type_encode
  *           | u8 position in the primary key | u8 default kind | [LITERAL: value; EXPR: s;
  *           NEXTVAL, GENERATED: s;
  *           SEQUENCE: u8 kind, plus 16 if named | i64 start, step, min, max, first, since | if named: s name
  *           | if STANDALONE: v owner column ID | s owner table] | value (`missing`) | [s comment]
- *           | [enum type: see enum_record.c]
+ *           | [enum or domain: see enum_record.c]
  *   | v indexes, each:
  *       u32 ID | s name | u8 flags (1 unique, 2 constraint, 4 has method, 8 declared, 16 has comment,
  *       32 NULLS NOT DISTINCT) | u8 state
@@ -27,6 +27,7 @@
  *   | u8 0
  *
  * A value has the column's type. It is encoded as u8 0 for NULL, or as u8 1 followed by the output of kl_val_encode. */
+#include "catalog/domain.h"
 #include "catalog/internal.h"
 #include "catalog/privilege.h"
 #include "catalog/index.h"
@@ -89,8 +90,8 @@ static bool decode_value(struct kl_reader *r, struct kl_type type, struct kl_are
 
 /* Appends the complete definition of a column, except for its ID. */
 static void encode_column(struct kl_buf *out, const struct kl_column *c) {
-    kl_buf_u8(out,
-        (c->nullable ? COLUMN_NULLABLE : 0) | (c->comment ? COLUMN_COMMENT : 0) | (c->type.labels ? COLUMN_ENUM : 0));
+    kl_buf_u8(out, (c->nullable ? COLUMN_NULLABLE : 0) | (c->comment ? COLUMN_COMMENT : 0) |
+                       (kl_column_user_type(c) ? COLUMN_ENUM : 0));
     kl_buf_varint(out, c->ordinal);
     kl_buf_lstr(out, kl_slice_str(c->name));
     kl_type_encode(c->type, out);
@@ -120,8 +121,8 @@ static void encode_column(struct kl_buf *out, const struct kl_column *c) {
     if (c->comment) {
         kl_buf_lstr(out, kl_slice_str(c->comment));
     }
-    if (c->type.labels) {
-        kl_catalog__enum_encode(out, c->type.labels);
+    if (kl_column_user_type(c) != NULL) {
+        kl_catalog__enum_encode(out, kl_column_user_type(c));
     }
 }
 
@@ -398,6 +399,22 @@ static bool decode_sequence(struct decoder *d, struct kl_column *c) {
            s->step > 0 && kl_table_is_stored(d->table);
 }
 
+/* Decodes the enum or domain of a column. Returns false on failure. */
+static bool decode_user_type(struct decoder *d, struct kl_column *c) {
+    struct kl_enum *e = KL_ARENA_NEW(d->arena, struct kl_enum);
+    enum kl_rc rc = e != NULL ? kl_catalog__enum_decode(&d->reader, d->arena, e) : KL_E_TOO_LARGE;
+    d->full |= rc == KL_E_TOO_LARGE;
+    if (rc != KL_OK) {
+        return false;
+    }
+    if (e->domain != NULL) {
+        c->domain = e;
+        return kl_type_same(c->type, e->domain->base);
+    }
+    c->type.labels = e;
+    return kl_type_scalar(c->type).id == KL_T_TEXT;
+}
+
 /* Decodes the definition of a column that is new or changed in this version. Returns false on failure. */
 static bool decode_new_column(struct decoder *d, uint8_t flags, struct kl_column *c) {
     c->nullable = flags & COLUMN_NULLABLE;
@@ -426,12 +443,8 @@ static bool decode_new_column(struct decoder *d, uint8_t flags, struct kl_column
     if (flags & COLUMN_COMMENT) {
         c->comment = decode_text(d, KL_CATALOG_RECORD_MAX);
     }
-    if (flags & COLUMN_ENUM) {
-        struct kl_enum *e = KL_ARENA_NEW(d->arena, struct kl_enum);
-        enum kl_rc rc = e ? kl_catalog__enum_decode(&d->reader, d->arena, e) : KL_E_TOO_LARGE;
-        d->full = d->full || rc == KL_E_TOO_LARGE;
-        d->reader.failed = d->reader.failed || rc != KL_OK || kl_type_scalar(c->type).id != KL_T_TEXT;
-        c->type.labels = e;
+    if ((flags & COLUMN_ENUM) && !decode_user_type(d, c)) {
+        return false;
     }
     return !d->reader.failed && !d->full;
 }
@@ -909,7 +922,11 @@ static bool decode_table(struct decoder *d) {
         }
     }
     mark_recast(t);
-    return map_primary_key(d) && decode_indexes(d) && decode_checks(d) && decode_sections(d);
+    if (!map_primary_key(d) || !decode_indexes(d) || !decode_checks(d) || !decode_sections(d)) {
+        return false;
+    }
+    d->full = !kl_catalog__add_domain_checks(t);
+    return !d->full;
 }
 
 enum kl_rc kl_catalog__table_decode(uint32_t id, struct kl_slice rec, struct kl_table **ret, struct kl_err *err) {

@@ -370,6 +370,7 @@ static void start_binding_ahead(struct kl__run *r) {
  * transaction must begin first. */
 static enum kl_rc begin_pieces(struct kl__run *r, const struct kl__stmt *s) {
     bool begins = r->compound_results == NULL && (s->n_pieces > 0 || kl__ddl_alters_each_row(s->bound.plan) ||
+                                                     kl__ddl_constrains_domain(s->bound.plan) ||
                                                      (s->step == NULL && s->bound.explain == KL_EXPLAIN_NONE &&
                                                          kl__on_commit_needs_transaction(s->bound.plan)) ||
                                                      s->bound.plan->kind == KL_PLAN_DO || kl__is_block_call(r, s));

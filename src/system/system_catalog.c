@@ -43,6 +43,9 @@ static void put_enums(struct kl__sys *r) {
     for (size_t i = 0; i < kl_cat_n_namespaces(r->cat); i++) {
         const struct kl_enums *list = kl_cat_namespace_at(r->cat, i)->enums;
         for (size_t k = 0; list != NULL && k < list->n; k++) {
+            if (list->all[k].domain != NULL) {
+                continue;
+            }
             kl__sys_copy(r, KL_T_TEXT, kl_slice_str(list->all[k].ns));
             kl__sys_copy(r, KL_T_TEXT, kl_slice_str(list->all[k].name));
             kl_enum_labels_json(&list->all[k], &labels);

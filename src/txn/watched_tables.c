@@ -122,11 +122,11 @@ static enum kl_rc validate_row(void *ctx, struct kl_slice bytes, int64_t seq, st
 static enum kl_rc bind_checks(struct row_check *f, struct kl_err *err) {
     const struct kl_table *t = f->table;
     const struct kl_stored_ctx ctx = {.time = KL_TIME_DEFAULTS, .cat = f->ws->cat};
-    f->checks = KL_ARENA_ARRAY(&f->arena, struct kl_expr *, t->n_checks + 1);
+    f->checks = KL_ARENA_ARRAY(&f->arena, struct kl_expr *, kl_table_n_conditions(t) + 1);
     if (f->checks == NULL) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
-    for (size_t i = 0; i < t->n_checks; i++) {
+    for (size_t i = 0; i < kl_table_n_conditions(t); i++) {
         KL_TRY(kl_sql_bind_check(ctx, t, kl_slice_str(t->checks[i].expr), &f->arena, &f->checks[i], err));
     }
     return KL_OK;

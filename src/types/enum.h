@@ -1,15 +1,20 @@
-/* Enum types. A value is the TEXT of its label, and kl_type.labels points to the definition. Any thread. */
+/* User-defined types: enums and domains. Any thread.
+ *
+ * The value of an enum is the TEXT of its label, and kl_type.labels points to the definition. The value of a domain has
+ * the base type, so a kl_type never points to a domain. */
 #ifndef KL_TYPES_ENUM_H
 #define KL_TYPES_ENUM_H
 
 #include "base/base.h"
 
+struct kl_domain; /* defined in catalog/domain.h */
 struct kl_enum {
     uint32_t id;        /* type ID, from the same counter as table IDs; 0 in the copy of the type that a column holds */
     int64_t created_us; /* identifies the type across renames, and distinguishes it from earlier types of that name */
     const char *ns, *name;
     const char **labels; /* labels in sort order */
     size_t n_labels;
+    const struct kl_domain *domain; /* NULL for an enum; a domain has no labels */
 };
 
 /* Returns true if a and b are versions of one type, or are both NULL. */

@@ -134,6 +134,11 @@ static enum kl_rc change_in_transaction(struct kl__run *r, struct kl__workspace 
         KL_TRY(kl__workspace_note_ddl(ws, p->table, d->stmt->session.user, err));
     }
     d->ws = ws;
+    d->rc = kl__ddl_constrains_domain(p) ? kl__ddl_check_domain(d, err) : KL_OK;
+    if (d->rc != KL_OK) {
+        d->ws = NULL;
+        return d->rc;
+    }
     if (kind == KL_PLAN_ALTER_TABLE && p->table != NULL &&
         (p->text.len > 0 || (p->alter->op == KL_ALTER_TYPE && p->alter->changes_keys))) {
         d->rc = kl__ddl_rewrite(d, err);
@@ -174,6 +179,9 @@ static enum kl_rc run_locked(struct kl__ddl *d) {
     uint32_t parent = p->kind == KL_PLAN_ALTER_TABLE ? kl__ddl_checked_parent(d) : 0;
     if (rc == KL_OK && parent != 0 && !kl__workspace_created_table(ws, parent)) {
         rc = kl__workspace_watch(ws, parent, false, d->run->err);
+    }
+    if (rc == KL_OK && kl__ddl_constrains_domain(p)) {
+        rc = kl__ddl_watch_domain(d, ws, d->run->err);
     }
     bool had_ddl = kl__workspace_has_ddl(ws);
     rc = rc == KL_OK ? kl__open_step(d->run, change_in_transaction, d->run->err) : rc;

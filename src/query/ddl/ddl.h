@@ -16,6 +16,8 @@ void kl__token_start(struct kl__run *r, struct kl__stmt *s);
 /* Returns true if the plan is an ALTER TABLE that writes every row or every primary key entry of the table. Such a
  * statement must run in a transaction. */
 bool kl__ddl_alters_each_row(const struct kl_plan *p);
+/* Returns true if the plan adds a constraint to a domain. It checks several tables, so it must run in a transaction. */
+bool kl__ddl_constrains_domain(const struct kl_plan *p);
 /* Starts building the next index that a committed transaction (r->defined) created but left unbuilt, and resumes the
  * request when that build ends. Returns false, without resuming the request, if no such index remains or the server is
  * shutting down. */

@@ -281,8 +281,8 @@ static enum kl_rc check_new_column(struct row_check *p, struct kl_alter *a, stru
 /* Returns true if an administrator adds a CHECK constraint of a dump, which the rows have passed on another server. */
 static bool is_unchecked(const struct kl__stmt *s) {
     const struct kl_slice marker = KL_S(KL_SQL_ALTER_UNCHECKED);
-    return s->bound.plan->alter->op == KL_ALTER_ADD_CHECK && kl_role_is_admin(s->session.role) &&
-           kl_slice_eq(kl_slice_head(s->inner, marker.len), marker);
+    return s->bound.plan->kind == KL_PLAN_ALTER_TABLE && s->bound.plan->alter->op == KL_ALTER_ADD_CHECK &&
+           kl_role_is_admin(s->session.role) && kl_slice_eq(kl_slice_head(s->inner, marker.len), marker);
 }
 
 /* Selects the row check for the operation and stores it in p->check_row. An unknown column name is not an error here,

@@ -170,6 +170,9 @@ static enum kl_rc change_type(struct rewrite *x, const struct kl_alter *a, struc
     }
     const struct kl_column_def temp_column = {.name = KL_S(TEMP_COLUMN), .type = a->type, .nullable = true};
     KL_TRY(reject_topic_source(x->table, err));
+    if (c->domain != NULL) { /* it may forbid the temporary NULLs */
+        KL_TRY(alter(x, (struct kl_alter){.op = KL_ALTER_TYPE, .column = a->column, .type = c->type}));
+    }
     KL_TRY(alter(x, (struct kl_alter){.op = KL_ALTER_ADD, .add = temp_column, .missing = kl_val_null(a->type.id)}));
     KL_TRY(alter(x, (struct kl_alter){.op = KL_ALTER_DROP_NOT_NULL, .column = a->column}));
     KL_TRY(

@@ -84,7 +84,7 @@ static bool is_affected(const struct kl_plan *p, const struct kl_table *t) {
         return !p->only_empty && kl_slice_ieq_str(p->name, t->ns);
     }
     for (size_t i = 0; i < t->n_cols; i++) {
-        const struct kl_enum *type = t->cols[i].type.labels;
+        const struct kl_enum *type = kl_column_user_type(&t->cols[i]);
         if (type != NULL && kl_slice_ieq_str(p->enum_change->ns, type->ns) &&
             kl_slice_ieq_str(p->enum_change->name, type->name)) {
             return true;

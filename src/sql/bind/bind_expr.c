@@ -1,5 +1,6 @@
 /* Converts scalar expressions of PostgreSQL's parse tree to native expressions. The recursion depth is bounded by the
  * check that runs before the parser (check_depth.c). */
+#include "sql/bind/bind_domain.h"
 #include "sql/bind/bind_rows.h"
 #include "sql/bind/in_list.h"
 #include "sql/bind/bind_catalog.h"
@@ -119,7 +120,9 @@ enum kl_rc kl_sql__bind_slot(struct kl_binder *b, int col, struct kl_expr **ret,
         b->slot_of[index] = (uint16_t)b->n_slots;
     }
     bool nullable = col >= 0 && t->cols[col].nullable;
-    return kl_expr_slot(&b->eb, b->slot_of[index] - 1u, type, nullable, ret, err);
+    KL_TRY(kl_expr_slot(&b->eb, b->slot_of[index] - 1u, type, nullable, ret, err));
+    (*ret)->domain = col >= 0 ? t->cols[col].domain : NULL;
+    return KL_OK;
 }
 
 /* Returns true if the qualifier q, which consists of n names, refers to the relation in scope. */
@@ -570,6 +573,13 @@ static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, str
     if (c->type_name->n_array_bounds > 0) {
         return kl_sql__bind_array_cast(b, kl_sql__bind_expr, c, ret, err);
     }
+    const struct kl_domain_check *domain;
+    KL_TRY(kl_sql__bind_domain(b, c->type_name, &domain, err));
+    if (domain != NULL && !c->type_name->pct_type) {
+        KL_TRY(kl_sql__bind_expr(b, c->arg, ret, err));
+        return kl_expr_to_domain(&b->eb, domain, KL_CAST_EXPLICIT, kl_sql__at(b, c->location), ret, err);
+    }
+
     KL_TRY(kl_sql__bind_type(b, c->type_name, &to, err));
     if (kl_func__cast_function(to)) {
         return bind_cast_call(b, c, kl_func__cast_function(to), ret, err);

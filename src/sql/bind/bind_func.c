@@ -83,6 +83,14 @@ static enum kl_rc bind_typeof(struct kl_binder *b, const PgQuery__Node *arg, str
     if (kl_type_fields(type) != NULL && type.fields->name != NULL) {
         base = type.fields->name;
     }
+    const struct kl_enum *domain = value->domain;
+    if (arg->node_case == PG_QUERY__NODE__NODE_TYPE_CAST) {
+        domain = kl_sql__find_user_type(b, arg->type_cast->type_name);
+    }
+    if (domain != NULL && domain->domain != NULL) {
+        e = domain;
+        type = KL_TYPE(TEXT); /* its name has no brackets */
+    }
     snprintf(name, sizeof(name), "%s%s", e != NULL ? e->name : base, kl_pg_is_array(type) ? "[]" : "");
     return kl_expr_const(&b->eb, kl_val_text(kl_slice_str(name)), ret, err);
 }

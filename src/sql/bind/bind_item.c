@@ -101,6 +101,7 @@ enum kl_rc kl_from__add_table(const struct kl_from_side *to, struct kl_table *t,
         }
         bool nullable = to->is_optional || (!c->is_system && t->cols[i].nullable);
         KL_TRY(kl_planner__variable(p, r, i, c->is_system ? c->result_col.type : t->cols[i].type, nullable, &c->expr));
+        c->expr->domain = c->is_system ? NULL : t->cols[i].domain;
         if (is_catalog) {
             c->result_col.type = kl_catalog_value_type(c->result_col.type);
             KL_TRY(kl_expr_cast(p->eb, c->expr, c->result_col.type, 0, &c->expr, p->err));

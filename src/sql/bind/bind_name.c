@@ -45,7 +45,7 @@ static struct kl_table *lookup(const struct kl_cat *cat, struct kl_slice ns, str
 
 static bool has_name(const struct kl_cat *cat, struct kl_slice ns, struct kl_slice name) {
     struct kl_table *t;
-    return lookup(cat, ns, name) || kl_cat_enum(cat, ns, name) || kl_cat_index(cat, ns, name, &t) ||
+    return lookup(cat, ns, name) || kl_cat_user_type(cat, ns, name) || kl_cat_index(cat, ns, name, &t) ||
            kl_cat_sequence(cat, ns, name, &t);
 }
 

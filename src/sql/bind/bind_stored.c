@@ -1,6 +1,7 @@
 /* Binds expressions that the catalog stores as text: CHECK conditions over a table's columns, and DEFAULT expressions.
  * They are stored as the original SQL, so every plan that writes to the table binds them again. DDL binds them first to
  * decide whether they are valid. */
+#include "catalog/domain.h"
 #include "sql/bind/binder.h"
 #include "sql/expr/uses.h"
 #include "sql/bind/routine_compiler.h"
@@ -121,27 +122,32 @@ enum kl_rc kl_sql__check_filter(
     return KL_OK;
 }
 
-struct kl_slice kl_sql_check_condition(const struct kl_plan_write *write, const struct kl_table *t, size_t i) {
-    return t->checks[i].not_valid && write->skips_unvalidated_checks ? KL_S("TRUE") : kl_slice_str(t->checks[i].expr);
+enum kl_rc kl_sql_bind_constraint(struct kl_stored_ctx ctx, const struct kl_plan_write *write, const struct kl_table *t,
+    size_t i, struct kl_arena *arena, struct kl_expr **ret, struct kl_err *err) {
+    const struct kl_check *check = &t->checks[i];
+    bool is_exempt = check->not_valid && write->skips_unvalidated_checks;
+    if (check->domain != NULL) {
+        ctx.cat = NULL; /* no function of the table's namespace may hide a built-in one */
+    }
+    return kl_sql_bind_check(ctx, t, is_exempt ? KL_S("TRUE") : kl_slice_str(check->expr), arena, ret, err);
 }
 
 enum kl_rc kl_sql__bind_checks(struct kl_binder *b, struct kl_plan_write *write, struct kl_err *err) {
     const struct kl_table *t = b->table;
-    write->checks = KL_ARENA_ARRAY(b->eb.arena, const struct kl_expr *, t->n_checks + 1);
+    write->checks = KL_ARENA_ARRAY(b->eb.arena, const struct kl_expr *, kl_table_n_conditions(t) + 1);
     if (!write->checks) {
         return kl_sql__no_memory(err);
     }
-    for (size_t i = 0; i < t->n_checks; i++) {
-        struct kl_slice condition = kl_sql_check_condition(write, t, i);
+    for (size_t i = 0; i < kl_table_n_conditions(t); i++) {
         struct kl_expr *e;
-        enum kl_rc rc = kl_sql_bind_check(statement_ctx(b), t, condition, b->eb.arena, &e, err);
+        enum kl_rc rc = kl_sql_bind_constraint(statement_ctx(b), write, t, i, b->eb.arena, &e, err);
         if (rc != KL_OK) {
             kl_err_prefix(err, "check constraint \"%s\"", t->checks[i].name);
             return rc;
         }
         write->checks[i] = e;
     }
-    write->n_checks = t->n_checks;
+    write->n_checks = kl_table_n_conditions(t);
     return KL_OK;
 }
 
@@ -213,7 +219,8 @@ enum kl_rc kl_sql_bind_default(struct kl_stored_ctx ctx, const struct kl_table *
     struct kl_expr_builder eb = {.arena = arena, .time = ctx.time};
     struct kl_expr *e;
     char *text;
-    KL_TRY(as_select(kl_val_slice(&c->def.value), arena, &text, err));
+    KL_TRY(as_select(kl_column_default_sql(c), arena, &text, err));
+    ctx.cat = c->def.kind == KL_DEFAULT_EXPR ? ctx.cat : NULL; /* a domain calls only built-in functions */
     enum kl_rc rc = kl_sql__bind_default(ctx, t->ns, text, arena, &e, err);
     if (rc == KL_E_PERMISSION_DENIED) { /* only the rows that use the default need the privilege */
         kl_err_clear(err);
@@ -234,7 +241,7 @@ enum kl_rc kl_sql__bind_defaults(struct kl_binder *b, struct kl_plan_write *writ
     const struct kl_table *t = b->table;
     for (size_t i = 0; i < t->n_cols; i++) {
         struct kl_expr *e;
-        if (t->cols[i].def.kind != KL_DEFAULT_EXPR) {
+        if (kl_column_default_sql(&t->cols[i]).len == 0) {
             continue;
         }
         if (!write->defaults) {

@@ -6,20 +6,20 @@
 #include "sql/expr/uses.h"
 #include "types/composite.h"
 
-/* ---- enums ---- */
+/* ---- enums and domains ---- */
 
-/* Returns the enum type with the given name, or NULL. `ns` is empty for an unqualified name. */
+/* Returns the enum or domain with the given name, or NULL. `ns` is empty for an unqualified name. */
 static const struct kl_enum *enum_named(const struct kl_binder *b, struct kl_slice ns, struct kl_slice name) {
     const struct kl_enum *e = NULL;
     if (b->ctx && b->ctx->cat) {
-        e = kl_cat_enum(
+        e = kl_cat_user_type(
             b->ctx->cat, kl_cat_resolve_namespace(b->ctx->cat, ns.len > 0 ? ns : b->ctx->session->ns), name);
     }
     if (!e && b->ctx && b->ctx->cat && ns.len == 0) {
         struct kl_search_path path;
         kl_sql_search_path(b->ctx->cat, b->ctx->session, &path);
         for (size_t i = 0; !e && i < path.n; i++) {
-            e = kl_cat_enum(b->ctx->cat, kl_slice_str(path.names[i]), name);
+            e = kl_cat_user_type(b->ctx->cat, kl_slice_str(path.names[i]), name);
         }
     }
     for (size_t i = 0; !e && (ns.len == 0 || !b->ctx) && b->table && i < b->table->n_cols; i++) {
@@ -29,8 +29,7 @@ static const struct kl_enum *enum_named(const struct kl_binder *b, struct kl_sli
     return e;
 }
 
-/* Returns the enum that a type name refers to, or NULL. */
-static const struct kl_enum *find_enum(const struct kl_binder *b, const PgQuery__TypeName *t) {
+const struct kl_enum *kl_sql__find_user_type(const struct kl_binder *b, const PgQuery__TypeName *t) {
     const char *name = t && t->n_names > 0 && t->n_typmods == 0 ? kl_pg__string(t->names[t->n_names - 1]) : NULL;
     const char *ns = name && t->n_names > 1 ? kl_pg__string(t->names[t->n_names - 2]) : NULL;
     if (!name || (ns && strcmp(ns, "pg_catalog") == 0)) {
@@ -41,12 +40,24 @@ static const struct kl_enum *find_enum(const struct kl_binder *b, const PgQuery_
 }
 
 const struct kl_enum *kl_sql__enum_of_type(const struct kl_binder *b, const PgQuery__TypeName *t) {
-    const struct kl_enum *e = find_enum(b, t);
+    const struct kl_enum *e = kl_sql__find_user_type(b, t);
     if (e != NULL) {
         kl_uses__add(
             &(struct kl_use){.kind = KL_USE_TYPE, .location = t->location, .name = e->name, .enum_id = e->created_us});
     }
     return e;
+}
+
+/* Returns true if a default or a check constraint names a domain. Their binders do not see the catalog's types. */
+static bool names_hidden_domain(const struct kl_binder *b, const PgQuery__TypeName *t) {
+    if (b->ctx != NULL || b->call_ctx == NULL || b->definition_ns == NULL) {
+        return false;
+    }
+    struct kl_session session = *b->call_ctx->session;
+    session.ns = kl_slice_str(b->definition_ns);
+    const struct kl_sql_ctx ctx = {.cat = b->call_ctx->cat, .session = &session};
+    const struct kl_enum *type = kl_sql__find_user_type(&(struct kl_binder){.ctx = &ctx}, t);
+    return type != NULL && type->domain != NULL;
 }
 
 /* ---- row types ---- */
@@ -198,6 +209,10 @@ static enum kl_rc type_of(const PgQuery__TypeName *n, struct kl_buf *text, struc
 
 enum kl_rc kl_sql__bind_type(struct kl_binder *b, const PgQuery__TypeName *n, struct kl_type *ret, struct kl_err *err) {
     const struct kl_enum *labels = n && n->n_array_bounds == 0 ? kl_sql__enum_of_type(b, n) : NULL;
+    if (labels != NULL ? labels->domain != NULL : names_hidden_domain(b, n)) {
+        return kl_fail_at(err, KL_E_UNSUPPORTED, kl_sql__at(b, n->location),
+            "a domain is not supported here, or as the element of an array");
+    }
     if (labels != NULL) { /* It is copied, because a plan can outlive its catalog snapshot. */
         *ret = (struct kl_type){.id = KL_T_TEXT, .labels = kl_enum_dup(labels, b->eb.arena)};
         return ret->labels != NULL ? KL_OK : kl_sql__no_memory(err);

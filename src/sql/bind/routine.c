@@ -2,6 +2,7 @@
  *
  * As in PostgreSQL, an error in a body is raised only when execution reaches it, so one trigger function can serve
  * tables with different columns. */
+#include "sql/expr/domain_check.h"
 #include "sql/bind/routine_call.h"
 #include "sql/bind/routine_inline.h"
 #include "sql/exec/trigger_depth.h"
@@ -218,6 +219,10 @@ static enum kl_rc place_arguments(
             *e = args[at];
             KL_TRY(expect_argument(call, b, *e, type));
         }
+        const struct kl_domain_check *domain = c->routine->variables[input - 1].domain;
+        if (domain != NULL) { /* an inlined function assigns no variable */
+            KL_TRY(kl_expr_to_domain(&b->eb, domain, KL_CAST_IMPLICIT, 0, e, c->err));
+        }
         if (kl_type_is_bpchar((*e)->type)) { /* the value alone does not determine its trailing spaces */
             KL_TRY(kl_expr_convert(&b->eb, e, type, KL_CAST_IMPLICIT, 0, c->err));
         }
@@ -380,10 +385,12 @@ static _Thread_local uint64_t n_inlined;
 
 uint64_t kl_call__count_inlined(void) { return n_inlined; }
 
-/* Returns true if the body declares a row. INTO assigns its fields, which a scalar subquery cannot express. */
-static bool has_row_variable(const struct kl_compiler *c) {
+/* Returns true if the body has an assignment that a scalar subquery cannot express: INTO the fields of a row, or to a
+ * variable or result that has a domain. */
+static bool needs_assignment(const struct kl_compiler *c) {
     for (size_t i = c->header->n_arguments; i < c->routine->n_variables; i++) {
-        if (i != c->routine->result && c->routine->variables[i].column.type.id == KL_T_RECORD) {
+        const struct kl_variable *v = &c->routine->variables[i];
+        if (v->domain != NULL || (i != c->routine->result && v->column.type.id == KL_T_RECORD)) {
             return true;
         }
     }
@@ -428,7 +435,7 @@ static enum kl_rc bind_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, con
                         (b->ctx->avoids_inlining || must_see_writes(call, b));
     bool may_inline = form == CALL_OR_INLINE && !call->header.is_security_definer && !prefers_call;
     may_inline |= b->bind_body != NULL && form != CALL_ROWS;
-    if (may_inline && call->query.sql != NULL && !has_row_variable(c)) {
+    if (may_inline && call->query.sql != NULL && !needs_assignment(c)) {
         b->uses |= declared;
         n_inlined++;
         return kl_call__inline(call, b, ret);

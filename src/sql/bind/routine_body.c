@@ -56,6 +56,9 @@ static enum kl_rc declare_outputs(struct kl_compiler *c, struct kl_fields *field
 
         struct kl_variable variable;
         KL_TRY(kl_compiler__signature_type(c, p->name, p->type, &variable));
+        if (variable.domain != NULL && (c->routine->is_sql || h->returns_set)) {
+            return kl_sql__unavailable(c->err, "a domain in the rows of a function");
+        }
         if (h->n_outputs == 1 && variable.column.type.id == KL_T_RECORD) {
             return kl_sql__unavailable(c->err, "a set whose only OUT argument is a row");
         }
@@ -81,6 +84,9 @@ static enum kl_rc declare_rows(struct kl_compiler *c) {
         KL_TRY(declare_outputs(c, fields));
     } else {
         KL_TRY(kl_compiler__signature_type(c, "", h->result, &single));
+        if (single.domain != NULL) {
+            return kl_sql__unavailable(c->err, "a domain in the rows of a function");
+        }
         fields->items[0] = (struct kl_field){.name = KL_S(""), .type = single.column.type};
     }
 

@@ -214,7 +214,7 @@ static struct kl_table *find_table(
     if (qualifier.len > 0) {
         return kl_cat_table(cat, kl_cat_resolve_namespace(cat, qualifier), name);
     }
-    if (kl_pg_type_named(name) != 0 || kl_cat_enum(cat, kl_slice_str(ns), name) != NULL) {
+    if (kl_pg_type_named(name) != 0 || kl_cat_user_type(cat, kl_slice_str(ns), name) != NULL) {
         return NULL;
     }
     struct kl_table *t = kl_cat_table(cat, kl_slice_str(ns), name);

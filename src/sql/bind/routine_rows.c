@@ -55,6 +55,9 @@ static enum kl_rc add_column(struct kl_call *call, const char *name, const char 
     kl_uses__pause();
     enum kl_rc rc = kl_compiler__typed(&call->compiler, name, type, &variable);
     kl_uses__resume();
+    if (rc == KL_OK && variable.domain != NULL && (call->header.returns_set || call->query.sql != NULL)) {
+        return kl_sql__unavailable(call->compiler.err, "a domain in the rows of a function");
+    }
     call->columns[call->n_columns++] =
         (struct kl_sink_col){.name = kl_slice_str(name), .type = kl_type_unmodified(variable.column.type)};
     return rc;

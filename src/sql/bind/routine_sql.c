@@ -2,6 +2,7 @@
  *
  * PostgreSQL's parser locates the column references of a statement. Those that name a variable are replaced with
  * parameters in the text, so the binder and both executors need no knowledge of variables. */
+#include "sql/bind/bind_domain.h"
 #include "sql/bind/routine_compiler.h"
 #include "sql/func/func.h"
 #include "types/array.h"
@@ -78,6 +79,19 @@ enum kl_rc kl_compiler__declare_value(struct kl_compiler *c, const char *name, s
     return kl_compiler__declare(c, variable, ret);
 }
 
+/* Gives a variable the base type and the constraints of a domain. */
+static enum kl_rc use_domain(struct kl_compiler *c, const struct kl_domain_check *check, struct kl_variable *ret) {
+    const struct kl_domain *domain = check->type->domain;
+    if (check->flags != 0) { /* an assignment has neither */
+        return kl_sql__unavailable(c->err, "a variable whose domain reads the clock or the session");
+    }
+    ret->column.type = domain->base;
+    ret->column.domain = check->type;
+    ret->initial = kl_val_null(domain->base.id);
+    ret->domain = kl_domain_n_constraints(domain) > 0 || kl_type_needs_fit(domain->base) ? check : NULL;
+    return kl_sql__parameter_cast(domain->base, c->arena, &ret->cast, c->err);
+}
+
 /* Sets the type of a variable, including its length limit or enum labels. */
 static enum kl_rc resolve_type(struct kl_compiler *c, const PgQuery__TypeName *type, struct kl_variable *ret) {
     if (type->n_array_bounds > 0) {
@@ -85,12 +99,21 @@ static enum kl_rc resolve_type(struct kl_compiler *c, const PgQuery__TypeName *t
         PgQuery__TypeName element = *type;
         element.n_array_bounds = 0;
         KL_TRY(resolve_type(c, &element, ret));
+        if (ret->column.domain != NULL) {
+            return kl_sql__unavailable(c->err, "an array of a domain");
+        }
         ret->column.type = kl_array_type(ret->column.type);
         ret->initial = kl_val_null(KL_T_ARRAY);
         ret->cast = cast; /* A NULL does not record its element type. */
         return KL_OK;
     }
     struct kl_binder b = {.ctx = c->ctx, .eb.arena = c->arena, .in_definition = c->in_definition};
+    const struct kl_domain_check *domain;
+    KL_TRY(kl_sql__bind_domain(&b, type, &domain, c->err));
+    if (domain != NULL) {
+        return use_domain(c, domain, ret);
+    }
+
     struct kl_column *column = &ret->column;
     if (kl_sql__bind_type(&b, type, &column->type, c->err) != KL_OK || kl_pg_is_reg(column->type) ||
         (column->type.id == KL_T_RECORD && column->type.fields == NULL)) {
@@ -137,6 +160,9 @@ enum kl_rc kl_compiler__signature_type(
     KL_TRY(type != NULL ? kl_compiler__typed(c, name, type, ret) : kl_sql__no_memory(c->err));
     if (c->ns != NULL && t == NULL && kl_type_has_records(ret->column.type)) {
         return kl_sql__unavailable(c->err, "an unqualified row type from another namespace");
+    }
+    if (ret->column.domain != NULL) {
+        return KL_OK; /* its modifier is part of the type */
     }
     ret->column.type = kl_type_unmodified(ret->column.type);
     if (kl_type_is_bpchar(ret->column.type)) {

@@ -123,9 +123,9 @@ enum kl_rc kl_sql_split_compound(
     *ret_n = 0;
     bool alters = kl_sql__take(p, "alter table");
     if (!alters && !kl_sql__take(p, "drop table") && !kl_sql__take(p, "drop view") && !kl_sql__take(p, "drop index") &&
-        !kl_sql__take(p, "drop schema") && !kl_sql__take(p, "drop type") && !kl_sql__take(p, "drop sequence") &&
-        !kl_sql__take(p, "truncate table") && !kl_sql__take(p, "truncate") && !kl_sql__take(p, "lock table") &&
-        !kl_sql__take(p, "lock")) {
+        !kl_sql__take(p, "drop schema") && !kl_sql__take(p, "drop type") && !kl_sql__take(p, "drop domain") &&
+        !kl_sql__take(p, "drop sequence") && !kl_sql__take(p, "truncate table") && !kl_sql__take(p, "truncate") &&
+        !kl_sql__take(p, "lock table") && !kl_sql__take(p, "lock")) {
         return KL_OK;
     }
     kl_sql__take(p, "if exists");

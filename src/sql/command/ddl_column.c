@@ -1,6 +1,7 @@
 /* Parses one column definition of CREATE TABLE or ADD COLUMN: the name, the type, and then constraints in any order.
  * Features that would need enforcement but are not implemented are rejected rather than
  * ignored. */
+#include "catalog/domain.h"
 #include "sql/command/parse.h"
 #include "types/array.h"
 #include "sql/bind/postgres_rules.h"
@@ -80,6 +81,10 @@ static void skip_extension_schema(struct kl_parser *p) {
 /* Consumes a type name and its modifiers, up to any array brackets. */
 static enum kl_rc take_scalar_type(struct kl_parser *p, struct kl_type *ret, bool *ret_serial) {
     const struct kl_enum *e;
+    KL_TRY(kl_sql__take_domain(p, &e));
+    if (e != NULL) {
+        return kl_fail(p->err, KL_E_UNSUPPORTED, "domain %s is not supported here", e->name);
+    }
     KL_TRY(kl_sql__take_enum(p, &e));
     if (e) {
         *ret = KL_TYPE(TEXT);
@@ -175,6 +180,20 @@ enum kl_rc kl_sql__take_type(struct kl_parser *p, struct kl_type *ret, bool *ret
         *ret = KL_TYPE(DECIMAL); /* Each element keeps its own scale. */
     }
     *ret = kl_array_type(*ret);
+    return KL_OK;
+}
+
+enum kl_rc kl_sql__take_column_type(
+    struct kl_parser *p, struct kl_type *ret, const struct kl_enum **ret_domain, bool *ret_serial) {
+    KL_TRY(kl_sql__take_domain(p, ret_domain));
+    if (*ret_domain == NULL) {
+        return kl_sql__take_type(p, ret, ret_serial);
+    }
+    if (p->tok.punct == '[' || kl_sql__at_word(p, "array")) {
+        return kl_sql__unsupported_here(p, "an array of a domain", "Create a domain over an array instead.");
+    }
+    *ret = (*ret_domain)->domain->base;
+    *ret_serial = false;
     return KL_OK;
 }
 
@@ -453,7 +472,7 @@ enum kl_rc kl_sql__parse_column(struct kl_parser *p, struct kl_parsed_column *re
     int at = kl_sql__here(p);
     memset(ret, 0, sizeof(*ret));
     KL_TRY(kl_sql__take_new_column(p, &c->name));
-    KL_TRY(kl_sql__take_type(p, &c->type, &serial));
+    KL_TRY(kl_sql__take_column_type(p, &c->type, &c->domain, &serial));
     while (!column_ends(p)) {
         struct kl_slice label = KL_SLICE_NONE;
         if (kl_sql__take(p, "constraint")) {
@@ -470,6 +489,10 @@ enum kl_rc kl_sql__parse_column(struct kl_parser *p, struct kl_parsed_column *re
     if (nulls.null && (nulls.not_null || c->pk_pos > 0)) {
         return kl_fail_state_at(p->err, KL_E_INVALID_SQL, KL_STATE_SYNTAX_ERROR, at,
             "conflicting NULL/NOT NULL declarations for column \"%.*s\"", KL_FMT(c->name));
+    }
+    if (c->domain != NULL && (c->def.kind == KL_DEFAULT_SEQUENCE || !kl_type_same(c->type, c->domain->domain->base))) {
+        return kl_fail_state_at(p->err, KL_E_INVALID_SQL, KL_STATE_INVALID_PARAMETER_VALUE, at,
+            "identity column type must be smallint, integer, or bigint");
     }
     c->nullable = !nulls.not_null && c->pk_pos == 0;
     return check_default(p, c->name, c->type, c->def.kind, at);

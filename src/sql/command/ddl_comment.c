@@ -1,5 +1,6 @@
 /* Parses COMMENT. Only the comments of tables, views, columns and secondary indexes are stored. */
 #include "sql/command/parse.h"
+#include "sql/command/name_case.h"
 #include "sql/settings/database.h"
 
 static enum kl_rc comment_text(struct kl_parser *p, struct kl_alter *a) {
@@ -95,10 +96,9 @@ static enum kl_rc take_other_object(struct kl_parser *p, struct kl_alter *a) {
         KL_TRY(kl_sql__take_namespace(p, &name.ns));
         exists = kl_cat_namespace(p->ctx->cat, name.ns) != NULL;
         state = KL_STATE_INVALID_SCHEMA_NAME;
-    } else if (kl_sql__take(p, "type")) {
-        const struct kl_enum *e;
-        KL_TRY(kl_sql__take_enum(p, &e));
-        exists = e != NULL;
+    } else if (kl_sql__take(p, "type") || kl_sql__take(p, "domain")) {
+        KL_TRY(kl_sql__take_qualified(p, false, &name));
+        exists = kl_cat_user_type(p->ctx->cat, name.ns, name.name) != NULL;
     } else if (p->tok.kind == KL_TOK_WORD) {
         return kl_sql__unsupported_here(p, "COMMENT ON this kind of object", NULL);
     } else {

@@ -142,6 +142,10 @@ static enum kl_rc copy_columns(struct copy *x, struct kl_table_def *ret) {
             def->type.labels = kl_enum_dup(def->type.labels, p->arena);
             x->is_full |= def->type.labels == NULL;
         }
+        if (c->domain != NULL) {
+            def->domain = kl_enum_dup(c->domain, p->arena);
+            x->is_full |= def->domain == NULL;
+        }
         if (c->def.kind != KL_DEFAULT_NONE && x->options & option_of(&c->def)) {
             KL_TRY(copy_default(x, c, &def->def));
         }

@@ -361,6 +361,11 @@ static struct kl_slice without_enum_cast(struct kl_parser ahead, struct kl_slice
     return piece;
 }
 
+enum kl_rc kl_sql__take_default_text(struct kl_parser *p, char **ret) {
+    struct kl_slice text = default_text(p);
+    return text.len > 0 ? kl_sql__plain_text(text, p->arena, ret, p->err) : kl_sql__syntax_error(p);
+}
+
 enum kl_rc kl_sql__take_default_expr(struct kl_parser *p, struct kl_type type, struct kl_default *ret) {
     const struct kl_parser before = *p;
     struct kl_slice piece = without_enum_cast(before, default_text(p));

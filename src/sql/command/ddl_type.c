@@ -1,4 +1,4 @@
-/* Parses CREATE, ALTER and DROP TYPE, which support only enums, and the name of an enum as a column's type. */
+/* Parses CREATE, ALTER and DROP TYPE, and the name of an enum or domain as a column's type. */
 #include "sql/command/parse.h"
 #include "sql/bind/postgres_rules.h"
 #include "sql/command/name_case.h"
@@ -18,9 +18,7 @@ static enum kl_rc take_label(struct kl_parser *p, const char **ret) {
     return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "an enum label cannot contain a NUL character");
 }
 
-/* Starts the plan and consumes the type name. Changing a type changes every table that uses it, so the caller must be
- * allowed to alter all of those tables. */
-static enum kl_rc begin_statement(struct kl_parser *p, enum kl_plan_kind kind, enum kl_enum_op op) {
+enum kl_rc kl_sql__begin_type_statement(struct kl_parser *p, enum kl_plan_kind kind, enum kl_enum_op op) {
     struct kl_enum_change *x = KL_ARENA_NEW(p->arena, struct kl_enum_change);
     struct kl_table_name name;
     enum kl_role role = p->ctx->session->role;
@@ -34,7 +32,7 @@ static enum kl_rc begin_statement(struct kl_parser *p, enum kl_plan_kind kind, e
     KL_TRY(kl_auth_may_use_namespace(role, name.ns, p->err));
     *x = (struct kl_enum_change){.op = op, .ns = name.ns, .name = name.name};
     p->plan->enum_change = x;
-    const struct kl_enum *e = kl_cat_enum(p->ctx->cat, name.ns, name.name);
+    const struct kl_enum *e = kl_cat_user_type(p->ctx->cat, name.ns, name.name);
     if (e != NULL) {
         KL_TRY(kl_sql__check_case(p->ctx->session, name.name, e->name, p->err));
     }
@@ -48,7 +46,7 @@ static enum kl_rc begin_statement(struct kl_parser *p, enum kl_plan_kind kind, e
 }
 
 enum kl_rc kl_sql__parse_create_type(struct kl_parser *p) {
-    KL_TRY(begin_statement(p, KL_PLAN_CREATE_TYPE, KL_ENUM_CREATE));
+    KL_TRY(kl_sql__begin_type_statement(p, KL_PLAN_CREATE_TYPE, KL_ENUM_CREATE));
     struct kl_enum_change *x = p->plan->enum_change;
     KL_TRY(kl_sql__check_type_name(x->name, p->err));
     if (!kl_sql__take(p, "as enum")) {
@@ -72,7 +70,7 @@ enum kl_rc kl_sql__parse_create_type(struct kl_parser *p) {
 
 /* Checks that the caller may change the values in every column of the statement's type. */
 static enum kl_rc may_replace_labels(struct kl_parser *p) {
-    const struct kl_enum *e = kl_cat_enum(p->ctx->cat, p->plan->enum_change->ns, p->plan->enum_change->name);
+    const struct kl_enum *e = kl_cat_user_type(p->ctx->cat, p->plan->enum_change->ns, p->plan->enum_change->name);
     for (size_t i = 0; e && i < kl_cat_n_tables(p->ctx->cat); i++) {
         const struct kl_table *t = kl_cat_table_at(p->ctx->cat, i);
         if (kl_table_enum_col(t, e) >= 0) {
@@ -83,10 +81,18 @@ static enum kl_rc may_replace_labels(struct kl_parser *p) {
 }
 
 enum kl_rc kl_sql__parse_alter_type(struct kl_parser *p) {
-    KL_TRY(begin_statement(p, KL_PLAN_ALTER_TYPE, KL_ENUM_ADD_VALUE));
+    KL_TRY(kl_sql__begin_type_statement(p, KL_PLAN_ALTER_TYPE, KL_ENUM_ADD_VALUE));
+    return kl_sql__take_type_action(p);
+}
+
+enum kl_rc kl_sql__take_type_action(struct kl_parser *p) {
     struct kl_enum_change *x = p->plan->enum_change;
-    if (kl_sql__at_word(p, "owner") && kl_cat_enum(p->ctx->cat, x->ns, x->name) != NULL) {
+    const struct kl_enum *type = kl_cat_user_type(p->ctx->cat, x->ns, x->name);
+    struct kl_parser ahead = *p;
+    if (kl_sql__at_word(p, "owner") && type != NULL) {
         KL_TRY(kl_sql__take_owner(p, "ALTER TYPE"));
+    } else if (type != NULL && type->domain != NULL && !kl_sql__take(&ahead, "rename to")) {
+        return kl_fail_state(p->err, KL_E_EXEC, KL_STATE_WRONG_OBJECT_TYPE, "%s is not an enum", type->name);
     } else if (kl_sql__take(p, "add value")) {
         p->plan->if_not_exists = kl_sql__take(p, "if not exists");
         KL_TRY(take_label(p, &x->label));
@@ -117,7 +123,7 @@ enum kl_rc kl_sql__parse_alter_type(struct kl_parser *p) {
 }
 
 enum kl_rc kl_sql__parse_drop_type(struct kl_parser *p) {
-    KL_TRY(begin_statement(p, KL_PLAN_DROP_TYPE, KL_ENUM_DROP));
+    KL_TRY(kl_sql__begin_type_statement(p, KL_PLAN_DROP_TYPE, KL_ENUM_DROP));
     p->plan->cascade = kl_sql__take(p, "cascade");
     p->plan->enum_change->cascade = p->plan->cascade;
     if (p->plan->enum_change->cascade) {
@@ -128,15 +134,18 @@ enum kl_rc kl_sql__parse_drop_type(struct kl_parser *p) {
     return kl_sql__need_end(p);
 }
 
-enum kl_rc kl_sql__take_enum(struct kl_parser *p, const struct kl_enum **ret) {
+/* Consumes the name of a domain or of an enum, depending on `is_domain`. */
+static enum kl_rc take_user_type(struct kl_parser *p, bool is_domain, const struct kl_enum **ret) {
     struct kl_parser ahead = *p, second = *p;
     struct kl_table_name name;
     ahead.err = NULL;
     kl_sql__advance(&second);
     *ret = NULL;
-    const struct kl_enum *e =
-        kl_sql__take_qualified(&ahead, false, &name) == KL_OK ? kl_cat_enum(p->ctx->cat, name.ns, name.name) : NULL;
-    if (!e || (second.tok.punct != '.' && kl_sql__prefers_builtin_type(name.name, e))) {
+    const struct kl_enum *e = kl_sql__take_qualified(&ahead, false, &name) == KL_OK
+                                  ? kl_cat_user_type(p->ctx->cat, name.ns, name.name)
+                                  : NULL;
+    if (!e || (e->domain != NULL) != is_domain ||
+        (second.tok.punct != '.' && kl_sql__prefers_builtin_type(name.name, e))) {
         return KL_OK;
     }
     KL_TRY(kl_sql__check_case(p->ctx->session, name.name, e->name, p->err));
@@ -145,3 +154,7 @@ enum kl_rc kl_sql__take_enum(struct kl_parser *p, const struct kl_enum **ret) {
     *ret = kl_enum_dup(e, p->arena);
     return *ret ? KL_OK : kl_sql__no_memory(p->err);
 }
+
+enum kl_rc kl_sql__take_enum(struct kl_parser *p, const struct kl_enum **ret) { return take_user_type(p, false, ret); }
+
+enum kl_rc kl_sql__take_domain(struct kl_parser *p, const struct kl_enum **ret) { return take_user_type(p, true, ret); }

@@ -277,6 +277,9 @@ enum kl_rc kl_sql__parse_column(struct kl_parser *p, struct kl_parsed_column *re
 /* Consumes a type name with its modifiers. *ret_declared records how the type was declared, for example as VARCHAR(n).
  * *ret_serial is set for the SERIAL types, which imply a sequence default. */
 enum kl_rc kl_sql__take_type(struct kl_parser *p, struct kl_type *ret, bool *ret_serial);
+/* Works like kl_sql__take_type, but also accepts a domain, for which *ret is the base type. */
+enum kl_rc kl_sql__take_column_type(
+    struct kl_parser *p, struct kl_type *ret, const struct kl_enum **ret_domain, bool *ret_serial);
 /* Consumes the expression after DEFAULT and checks that it suits `type`. `column` is used in error messages. */
 enum kl_rc kl_sql__take_default(
     struct kl_parser *p, struct kl_slice column, struct kl_type type, struct kl_default *ret);
@@ -408,7 +411,12 @@ enum kl_rc kl_sql__plan_index(
  * it copies in *ret. They are allocated in p->arena. */
 enum kl_rc kl_sql__take_like(struct kl_parser *p, struct kl_table_def *ret);
 
-/* ---- Enum types (ddl_type.c) ---- */
+/* ---- User-defined types (ddl_type.c) ---- */
+/* Starts the plan and consumes the type name. Changing a type changes every table that uses it, so the caller must be
+ * allowed to alter all of those tables. */
+enum kl_rc kl_sql__begin_type_statement(struct kl_parser *p, enum kl_plan_kind kind, enum kl_enum_op op);
+/* Parses the part of ALTER TYPE that follows the name. */
+enum kl_rc kl_sql__take_type_action(struct kl_parser *p);
 /* Parses CREATE TYPE .. AS ENUM. */
 enum kl_rc kl_sql__parse_create_type(struct kl_parser *p);
 /* Parses ALTER TYPE with ADD VALUE, RENAME VALUE or RENAME TO. */
@@ -418,6 +426,8 @@ enum kl_rc kl_sql__parse_drop_type(struct kl_parser *p);
 /* Consumes the name of an enum type, and sets *ret to a copy of the type in p->arena. If the next token does not name
  * an enum, sets *ret to NULL and consumes nothing. */
 enum kl_rc kl_sql__take_enum(struct kl_parser *p, const struct kl_enum **ret);
+/* Works like kl_sql__take_enum for a domain. */
+enum kl_rc kl_sql__take_domain(struct kl_parser *p, const struct kl_enum **ret);
 
 /* ---- Foreign keys (ddl_foreign_key.c) ---- */
 /* Parses what follows REFERENCES into *def: the parent table, its columns, and clauses such as MATCH and ON DELETE. */
@@ -501,6 +511,8 @@ enum kl_rc kl_sql__validate_generated(struct kl_parser *p, const struct kl_table
 enum kl_rc kl_sql__validate_checks(struct kl_parser *p, const struct kl_table_def *def);
 /* Returns true if the current token starts a column constraint or modifier, and therefore ends a DEFAULT expression. */
 bool kl_sql__ends_default(const struct kl_parser *p);
+/* Consumes a DEFAULT expression without binding it. *ret is allocated in p->arena. */
+enum kl_rc kl_sql__take_default_text(struct kl_parser *p, char **ret);
 /* Consumes an arbitrary DEFAULT expression. A constant expression is evaluated into a KL_DEFAULT_LITERAL, which is not
  * yet cast to `type`. Any other expression becomes a KL_DEFAULT_EXPR. */
 enum kl_rc kl_sql__take_default_expr(struct kl_parser *p, struct kl_type type, struct kl_default *ret);

@@ -1,5 +1,6 @@
 /* Dispatches KalamDB's own statements by their leading keywords, and reports an error for statements that this version
  * does not support. If an unsupported statement would require a privilege, the privilege is checked first. */
+#include "sql/command/ddl_domain.h"
 #include "sql/bind/binder.h"
 #include "sql/command/parse.h"
 #include "sql/command/parse_undo.h"
@@ -77,33 +78,34 @@ static enum kl_rc dispatch(struct kl_parser *p) {
         {"create namespace", kl_sql__parse_create_namespace}, {"create schema", kl_sql__parse_create_namespace},
         {"create backup schedule", kl_sql__parse_create_schedule}, {"create connector", kl_sql__parse_create_connector},
         {"create topic", kl_sql__parse_create_topic}, {"create type", kl_sql__parse_create_type},
-        {"alter type", kl_sql__parse_alter_type}, {"drop type", kl_sql__parse_drop_type},
-        {"create policy", kl_sql__parse_create_policy}, {"alter policy", kl_sql__parse_alter_policy},
-        {"drop policy", kl_sql__parse_drop_policy}, {"create token", kl_sql__parse_create_token},
-        {"alter token", kl_sql__parse_alter_token}, {"drop token", kl_sql__parse_drop_token},
-        {"create storage", kl_sql__parse_create_storage}, {"create extension", kl_sql__parse_create_extension},
-        {"create", parse_create}, {"alter table", kl_sql__parse_alter_table},
-        {"alter user table", kl_sql__parse_alter_table}, {"alter shared table", kl_sql__parse_alter_table},
-        {"alter stream table", kl_sql__parse_alter_table}, {"alter namespace", kl_sql__parse_alter_namespace},
-        {"alter schema", kl_sql__parse_alter_namespace}, {"alter storage", kl_sql__parse_alter_storage},
-        {"alter backup schedule", kl_sql__parse_alter_schedule}, {"alter connector", kl_sql__parse_alter_connector},
-        {"alter topic", kl_sql__parse_alter_topic}, {"alter user", kl_sql__parse_alter_user},
-        {"drop table", kl_sql__parse_drop_table}, {"drop user table", kl_sql__parse_drop_table},
-        {"drop shared table", kl_sql__parse_drop_table}, {"drop stream table", kl_sql__parse_drop_table},
-        {"drop namespace", kl_sql__parse_drop_namespace}, {"drop schema", kl_sql__parse_drop_schema},
-        {"drop view", kl_sql__parse_drop_view}, {"drop index", kl_sql__parse_drop_index},
-        {"drop storage", kl_sql__parse_drop_storage}, {"drop backup schedule", kl_sql__parse_drop_schedule},
-        {"drop connector", kl_sql__parse_drop_connector}, {"drop topic", kl_sql__parse_drop_topic},
-        {"drop user", kl_sql__parse_drop_user}, {"cluster", kl_sql__parse_cluster},
-        {"alter view", kl_sql__parse_alter_table}, {"alter index", kl_sql__parse_alter_index},
-        {"alter sequence", kl_sql__parse_alter_sequence}, {"vacuum", kl_sql__parse_vacuum},
-        {"analyze", kl_sql__parse_analyze}, {"lock", kl_sql__parse_lock}, {"do", kl_sql__parse_do},
-        {"alter function", kl_sql__parse_alter_function}, {"alter procedure", kl_sql__parse_alter_function},
-        {"alter routine", kl_sql__parse_alter_function}, {"drop function", kl_sql__parse_drop_function},
-        {"drop procedure", kl_sql__parse_drop_function}, {"drop routine", kl_sql__parse_drop_function},
-        {"drop trigger", kl_sql__parse_drop_trigger}, {"drop sequence", kl_sql__parse_drop_sequence},
-        {"grant", kl_sql__parse_grant}, {"revoke", kl_sql__parse_revoke},
-        {"alter default privileges", kl_sql__parse_default_privileges},
+        {"create domain", kl_sql__parse_create_domain}, {"alter domain", kl_sql__parse_alter_domain},
+        {"drop domain", kl_sql__parse_drop_domain}, {"alter type", kl_sql__parse_alter_type},
+        {"drop type", kl_sql__parse_drop_type}, {"create policy", kl_sql__parse_create_policy},
+        {"alter policy", kl_sql__parse_alter_policy}, {"drop policy", kl_sql__parse_drop_policy},
+        {"create token", kl_sql__parse_create_token}, {"alter token", kl_sql__parse_alter_token},
+        {"drop token", kl_sql__parse_drop_token}, {"create storage", kl_sql__parse_create_storage},
+        {"create extension", kl_sql__parse_create_extension}, {"create", parse_create},
+        {"alter table", kl_sql__parse_alter_table}, {"alter user table", kl_sql__parse_alter_table},
+        {"alter shared table", kl_sql__parse_alter_table}, {"alter stream table", kl_sql__parse_alter_table},
+        {"alter namespace", kl_sql__parse_alter_namespace}, {"alter schema", kl_sql__parse_alter_namespace},
+        {"alter storage", kl_sql__parse_alter_storage}, {"alter backup schedule", kl_sql__parse_alter_schedule},
+        {"alter connector", kl_sql__parse_alter_connector}, {"alter topic", kl_sql__parse_alter_topic},
+        {"alter user", kl_sql__parse_alter_user}, {"drop table", kl_sql__parse_drop_table},
+        {"drop user table", kl_sql__parse_drop_table}, {"drop shared table", kl_sql__parse_drop_table},
+        {"drop stream table", kl_sql__parse_drop_table}, {"drop namespace", kl_sql__parse_drop_namespace},
+        {"drop schema", kl_sql__parse_drop_schema}, {"drop view", kl_sql__parse_drop_view},
+        {"drop index", kl_sql__parse_drop_index}, {"drop storage", kl_sql__parse_drop_storage},
+        {"drop backup schedule", kl_sql__parse_drop_schedule}, {"drop connector", kl_sql__parse_drop_connector},
+        {"drop topic", kl_sql__parse_drop_topic}, {"drop user", kl_sql__parse_drop_user},
+        {"cluster", kl_sql__parse_cluster}, {"alter view", kl_sql__parse_alter_table},
+        {"alter index", kl_sql__parse_alter_index}, {"alter sequence", kl_sql__parse_alter_sequence},
+        {"vacuum", kl_sql__parse_vacuum}, {"analyze", kl_sql__parse_analyze}, {"lock", kl_sql__parse_lock},
+        {"do", kl_sql__parse_do}, {"alter function", kl_sql__parse_alter_function},
+        {"alter procedure", kl_sql__parse_alter_function}, {"alter routine", kl_sql__parse_alter_function},
+        {"drop function", kl_sql__parse_drop_function}, {"drop procedure", kl_sql__parse_drop_function},
+        {"drop routine", kl_sql__parse_drop_function}, {"drop trigger", kl_sql__parse_drop_trigger},
+        {"drop sequence", kl_sql__parse_drop_sequence}, {"grant", kl_sql__parse_grant},
+        {"revoke", kl_sql__parse_revoke}, {"alter default privileges", kl_sql__parse_default_privileges},
         {"alter encryption", kl_sql__parse_alter_encryption}, {"reindex", kl_sql__parse_reindex},
         {"drop extension", kl_sql__parse_drop_extension}};
     for (size_t i = 0; i < KL_LEN(known); i++) {
@@ -139,8 +141,7 @@ static enum kl_rc reject_statement(const char *name, struct kl_err *err) {
     static const struct {
         const char *name, *hint;
     } alternatives[] = {{"CREATE DATABASE", database}, {"DROP DATABASE", database}, {"CREATE ROLE", account},
-        {"ALTER ROLE", account}, {"DROP ROLE", account},
-        {"CREATE DOMAIN", "Declare the base type and a CHECK constraint on each column."}};
+        {"ALTER ROLE", account}, {"DROP ROLE", account}};
     enum kl_rc rc = kl_sql__unavailable(err, name);
     for (size_t i = 0; i < KL_LEN(alternatives); i++) {
         if (strcmp(name, alternatives[i].name) == 0) {
@@ -151,7 +152,7 @@ static enum kl_rc reject_statement(const char *name, struct kl_err *err) {
 }
 
 /* Rejects a statement that PostgreSQL accepts but KalamDB does not support. The error names it by its first words in
- * uppercase, for example "CREATE DOMAIN". */
+ * uppercase, for example "CREATE RULE". */
 static enum kl_rc reject_by_name(struct kl_parser *p) {
     char name[80];
     size_t n = 0;

@@ -254,7 +254,7 @@ enum kl_rc kl_sql__take_no_op_action(struct kl_parser *p) {
 
 /* Returns true for DROP .. IF EXISTS of a kind of object that cannot be created. */
 static bool drops_absent_kind(struct kl_parser p) {
-    static const char *const kinds[] = {"access method", "aggregate", "cast", "collation", "conversion", "domain",
+    static const char *const kinds[] = {"access method", "aggregate", "cast", "collation", "conversion",
         "event trigger", "foreign data wrapper", "foreign table", "materialized view", "operator class",
         "operator family", "operator", "rule", "server", "statistics", "subscription", "tablespace",
         "text search configuration", "text search dictionary", "text search parser", "text search template",

@@ -41,6 +41,10 @@ static void put_column(struct kl_buf *out, const struct kl_table *t, const struc
         kl_buf_puts(out, "SERIAL");
     } else if (serial) {
         kl_buf_puts(out, c->type.id == KL_T_BIGINT ? "BIGSERIAL" : "SMALLSERIAL");
+    } else if (c->domain != NULL) {
+        put_name(out, c->domain->ns);
+        kl_buf_putc(out, '.');
+        put_name(out, c->domain->name);
     } else {
         kl_column_type_text(c->type, out);
     }

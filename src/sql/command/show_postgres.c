@@ -4,6 +4,7 @@
  *
  * A USER table becomes a single table for all users. An additional last column, _user, holds the owner of each row and
  * is the first column of every key and index. The namespace `default` becomes the schema `public`. */
+#include "sql/command/show_create.h"
 #include "sql/command/parse.h"
 #include "catalog/sequence.h"
 #include "types/array.h"
@@ -82,13 +83,14 @@ static void put_condition(struct kl_buf *out, const char *before, const char *sq
 
 /* Prints the PostgreSQL type that corresponds to the column's type. */
 static void put_type(struct kl_buf *out, const struct kl_column *c) {
-    if (c->type.id == KL_T_ARRAY) {
+    const struct kl_enum *named = kl_column_user_type(c);
+    if (c->type.id == KL_T_ARRAY && c->domain == NULL) {
         put_type(out, &(struct kl_column){.type = kl_type_scalar(c->type)});
         kl_buf_puts(out, "[]");
-    } else if (c->type.labels) {
-        put_schema(out, c->type.labels->ns);
+    } else if (named != NULL) {
+        put_schema(out, named->ns);
         kl_buf_putc(out, '.');
-        put_name(out, c->type.labels->name);
+        put_name(out, named->name);
     } else if (c->type.id == KL_T_EMBEDDING) {
         kl_buf_printf(out, "real[] /* EMBEDDING(%u); pgvector casts it to vector */", c->type.dim);
     } else if (c->type.id == KL_T_VECTOR) {
@@ -103,6 +105,8 @@ static void put_type(struct kl_buf *out, const struct kl_column *c) {
         kl_buf_printf(out, c->type.modifier > 0 ? "(%u)" : "", kl_type_seconds_digits(c->type));
     }
 }
+
+void kl_sql_print_postgres_type(struct kl_type t, struct kl_buf *out) { put_type(out, &(struct kl_column){.type = t}); }
 
 static bool is_identity(const struct kl_column *c) {
     return c->def.kind == KL_DEFAULT_SEQUENCE ||

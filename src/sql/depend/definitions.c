@@ -41,9 +41,9 @@ struct kl_definition kl_definition_of_view(const struct kl_table *view) {
 
 static void list_column(struct kl_definitions *list, const struct kl_table *t, const struct kl_column *c) {
     struct kl_definition d = {.table = t, .column = c, .ns = t->ns, .name = c->name};
-    if (c->type.labels != NULL) {
+    if (kl_column_user_type(c) != NULL) {
         d.kind = KL_DEFINITION_COLUMN;
-        d.text = kl_slice_str(c->type.labels->name);
+        d.text = kl_slice_str(kl_column_user_type(c)->name);
         add(list, d);
     }
     if (c->def.kind == KL_DEFAULT_EXPR || c->def.kind == KL_DEFAULT_NEXTVAL || c->def.kind == KL_DEFAULT_GENERATED) {
@@ -316,7 +316,7 @@ static enum kl_rc bind_definition(
         return bind_signature(ctx, text, arena, err);
     case KL_DEFINITION_COLUMN:
         use.kind = KL_USE_TYPE;
-        use.enum_id = d->column->type.labels->created_us;
+        use.enum_id = kl_column_user_type(d->column)->created_us;
         break;
     case KL_DEFINITION_DEFAULT:
         kl_uses__add_column(t, (int)(d->column - t->cols), -1);

@@ -16,7 +16,7 @@
 /* A definition can use only tables, types, sequences, and definitions of an earlier kind. Views also use views. */
 enum kl_definition_kind {
     KL_DEFINITION_FUNCTION, /* the types of a function's arguments and result, or its BEGIN ATOMIC body */
-    KL_DEFINITION_COLUMN,   /* the enum type of a column */
+    KL_DEFINITION_COLUMN,   /* the enum or domain of a column */
     KL_DEFINITION_DEFAULT,
     KL_DEFINITION_GENERATED,
     KL_DEFINITION_CHECK,

@@ -209,7 +209,7 @@ enum kl_rc kl_sql_update_query_row(const struct kl_bound *b, const struct kl_val
  * vals must start as a copy of the old columns. Sets *ret_changed to whether any value differs. */
 enum kl_rc kl_sql_update_row(
     const struct kl_bound *b, struct kl_eval *ev, struct kl_val *vals, bool *ret_changed, struct kl_err *err);
-/* Evaluates a column's default value. expr is the bound expression of a KL_DEFAULT_EXPR default, and is ignored for
+/* Evaluates a column's default value. expr is the result of binding kl_column_default_sql, and is NULL for
  * other kinds. */
 enum kl_rc kl_sql_eval_default(
     const struct kl_column *c, const struct kl_expr *expr, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err);

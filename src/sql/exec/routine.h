@@ -15,9 +15,11 @@
 #include "sql/exec/notices.h"
 #include "sql/plan/plan.h"
 
+struct kl_domain_check; /* defined in expr/domain_check.h */
 struct kl_variable {
-    struct kl_column column; /* name, type and nullability */
-    const char *cast;        /* SQL type to which references are cast, or NULL */
+    struct kl_column column;              /* name, type and nullability */
+    const char *cast;                     /* SQL type to which references are cast, or NULL */
+    const struct kl_domain_check *domain; /* constraints on assigned values, or NULL */
     bool is_constant;
     bool holds_error; /* the value points to a struct kl_err; see catch_error */
     enum kl_variable_source { KL_VARIABLE_LOCAL, KL_VARIABLE_NEW, KL_VARIABLE_OLD, KL_VARIABLE_FIELD } source;

@@ -2,7 +2,7 @@
 #include "sql/exec/routine_frame.h"
 #include "base/steps_scope.h"
 #include "catalog/enum.h"
-#include "sql/expr/node.h"
+#include "sql/expr/domain_check.h"
 #include "types/cost.h"
 
 /* Returns true if the cast between the types is only for explicit use, like that of an integer to a timestamp. PL/pgSQL
@@ -239,6 +239,10 @@ enum kl_rc kl_frame__assign(
         KL_TRY(kl_column_fit(v->column.type, f->arena, &converted, err));
     } else {
         KL_TRY(convert(f, value, v->column.type, &converted, err));
+    }
+    if (v->domain != NULL) {
+        const struct kl_eval ev = {.arena = f->arena, .time = f->routine->time, .steps = kl_steps_current()};
+        KL_TRY(kl_domain_check_value(v->domain, &ev, &converted, err));
     }
     f->values[variable] = converted;
     return KL_OK;

@@ -1,5 +1,6 @@
 /* Evaluates the values that a write stores: the rows of an INSERT, the new values of an UPDATE, and defaults. The
  * functions are stateless and may run on any thread. */
+#include "catalog/domain.h"
 #include "sql/expr/charged.h"
 #include "sql/exec/exec.h"
 #include "types/array.h"
@@ -73,7 +74,9 @@ enum kl_rc kl_sql_eval_default(
     uint8_t uuid[16];
     switch (c->def.kind) {
     case KL_DEFAULT_NONE:
-    case KL_DEFAULT_GENERATED: /* computed when the rest of the row is final */
+        *ret = kl_val_null(c->type.id);
+        return expr != NULL ? kl_expr_eval(expr, ev, ret, err) : KL_OK; /* the default of a domain */
+    case KL_DEFAULT_GENERATED:                                          /* computed when the rest of the row is final */
         *ret = kl_val_null(c->type.id);
         return KL_OK;
     case KL_DEFAULT_LITERAL:
@@ -300,6 +303,9 @@ enum kl_rc kl_sql_check_row(const struct kl_bound *b, struct kl_eval *ev, struct
         struct kl_val v;
         KL_TRY(kl_expr_eval(w->checks[i], ev, &v, err));
         if (!v.null && !v.i) {
+            if (t->checks[i].domain != NULL) {
+                return kl_domain_fail(&t->checks[i], err);
+            }
             kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_CHECK_VIOLATION,
                 "new row for relation \"%s\" violates check constraint \"%s\"", t->name, t->checks[i].name);
             kl_err_set_constraint(err, t->ns, t->name, t->checks[i].name);

@@ -188,7 +188,7 @@ static inline bool kl_access_reads_all(const struct kl_access_path *p) {
 /* The parts of a plan that all writes of rows share. Its expressions read the slots of struct kl_plan_dml: all
  * columns in order, then _seq. These hold the new row or, for DELETE, the deleted row. */
 struct kl_plan_write {
-    /* CHECK constraints, in the order of table->checks. FALSE is a violation, but NULL is not. */
+    /* All of table->checks, in that order. FALSE is a violation, but NULL is not. */
     const struct kl_expr **checks;
     size_t n_checks;
     const struct kl_expr **defaults; /* DEFAULT expressions indexed by column, or NULL if no column has one */

@@ -6,6 +6,10 @@
 
 static void write_literal(const struct kl__pg_catalog *c, const struct kl_column *col, struct kl_buf *out) {
     const struct kl_val *v = &col->def.value;
+    if (v->null) { /* it overrides the default of a domain */
+        kl_buf_puts(out, "NULL");
+        return;
+    }
     struct kl_buf text = {0};
     kl_val_to_text(v, &text);
     bool bare = v->type == KL_T_BOOLEAN || (kl_type_is_number(v->type) && text.data[0] >= '0' && text.data[0] <= '9');

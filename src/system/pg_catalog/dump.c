@@ -1,6 +1,7 @@
 /* Implements kalam_definitions(), which lists the steps that recreate one catalog snapshot on an empty server.
  *
  * objects.def determines the order of the steps. Runs in the query pool. */
+#include "sql/command/ddl_domain.h"
 #include "system/pg_catalog/dump.h"
 #include "base/json.h"
 #include "catalog/privilege.h"
@@ -91,10 +92,25 @@ static void add_default_privileges(struct kl__dump *d, const struct kl_namespace
     }
 }
 
-/* Adds the enum types of a namespace, in a form that PostgreSQL accepts too. */
+static void add_domain(struct kl__dump *d, const struct kl_enum *type) {
+    const char *schema = kl_cat_schema_name(d->cat, type->ns);
+    kl__dump_name(d, "CREATE DOMAIN ", schema, type->name);
+    kl_sql_print_domain(type->domain, kl_column_type_text, d->text);
+    kl__dump_add(d, type->ns, type->name);
+
+    kl__dump_name(d, "CREATE DOMAIN ", schema, type->name);
+    kl_sql_print_domain(type->domain, kl_sql_print_postgres_type, d->text);
+    SET(d->rows, COL(postgres_definition, kl__pg_take_text(d->rows)));
+}
+
+/* Adds the enums and domains of a namespace. */
 static void add_types(struct kl__dump *d, const struct kl_namespace *ns) {
     for (size_t i = 0; ns->enums != NULL && i < ns->enums->n; i++) {
         const struct kl_enum *type = &ns->enums->all[i];
+        if (type->domain != NULL) {
+            add_domain(d, type);
+            continue;
+        }
         kl__dump_name(d, "CREATE TYPE ", kl_cat_schema_name(d->cat, ns->name), type->name);
         kl_buf_puts(d->text, " AS ENUM (");
         for (size_t k = 0; k < type->n_labels; k++) {

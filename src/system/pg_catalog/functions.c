@@ -173,6 +173,12 @@ enum kl_rc kl__pg_call_constraintdef(struct kl__pg_call *f) {
     KL_TRY(kl__pg_argument(f, 0, KL__PG_CONSTRAINT, &o));
     if (o != NULL) {
         kl__pg_write_constraint(f->catalog, o, is_true_at(f, 1), &f->out);
+        return KL_OK;
+    }
+    f->is_null = false; /* the next lookup decides */
+    KL_TRY(kl__pg_argument(f, 0, KL__PG_DOMAIN_CHECK, &o));
+    if (o != NULL) {
+        kl_buf_printf(&f->out, is_true_at(f, 1) ? "CHECK (%s)" : "CHECK ((%s))", o->check->expr);
     }
     return KL_OK;
 }

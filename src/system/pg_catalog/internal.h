@@ -3,6 +3,7 @@
 #ifndef KL_SYSTEM_PG_CATALOG_INTERNAL_H
 #define KL_SYSTEM_PG_CATALOG_INTERNAL_H
 
+#include "catalog/domain.h"
 #include "catalog/routine.h"
 #include "sql/depend/depend.h"
 #include "sql/expr/catalog.h"
@@ -46,8 +47,9 @@ enum kl__pg_kind {
     KL__PG_DEFAULT,
     KL__PG_POLICY,
     KL__PG_TRIGGER,
-    KL__PG_RULE,  /* the rewrite rule that holds a view's query */
-    KL__PG_LABEL, /* a label of an enum type */
+    KL__PG_RULE,         /* the rewrite rule that holds a view's query */
+    KL__PG_LABEL,        /* a label of an enum type */
+    KL__PG_DOMAIN_CHECK, /* a constraint of a domain */
     KL__PG_KINDS
 };
 struct kl__pg_object {
@@ -59,7 +61,7 @@ struct kl__pg_object {
     const struct kl__pg_object *schema;
     const struct kl__pg_object *relation; /* the table or view to which this object belongs, if any */
     /* A related object. For a table, its row type; for a type, its array type; for an index, its constraint; for a
-     * label, its enum type. For a constraint, its index, which for a foreign key is the index on the referenced
+     * label or the constraint of a domain, its type. For a constraint, its index, which for a foreign key is the index on the referenced
      * table. */
     const struct kl__pg_object *partner;
     const struct kl__pg_object *element; /* element type, if this is an array type */
@@ -71,6 +73,7 @@ struct kl__pg_object {
         const struct kl_index *index; /* definition of an index; NULL for the primary key */
         const struct kl_check *check;
         const struct kl_reference *reference; /* resolved definition of a foreign key */
+        const struct kl_domain *domain;
         const struct kl_policy *policy;
         const struct kl_trigger *trigger;
         const struct kl_column *column; /* column to which a default or sequence belongs */
@@ -189,6 +192,10 @@ struct kl__pg_column_type {
 };
 /* Returns the PostgreSQL type and type modifier of a column. */
 struct kl__pg_column_type kl__pg_type_of(const struct kl__pg_catalog *c, const struct kl_column *col);
+/* Works like kl__pg_type_of, but returns the column's domain instead of its base type. */
+struct kl__pg_column_type kl__pg_declared_type_of(const struct kl__pg_catalog *c, const struct kl_column *col);
+/* Returns the base type of a domain. */
+struct kl__pg_column_type kl__pg_base_of(const struct kl__pg_catalog *c, const struct kl__pg_object *domain);
 /* Returns the type that a name in the signature of a function refers to, or NULL. */
 const struct kl__pg_object *kl__pg_signature_type(
     struct kl__pg_catalog *c, const struct kl__pg_object *function, const char *name);

@@ -286,3 +286,14 @@ struct kl__pg_column_type kl__pg_type_of(const struct kl__pg_catalog *c, const s
     int32_t modifier = kl_type_pg_modifier(col->type);
     return (struct kl__pg_column_type){pg & KL_PG_ARRAY && type->partner != NULL ? type->partner : type, modifier};
 }
+
+struct kl__pg_column_type kl__pg_declared_type_of(const struct kl__pg_catalog *c, const struct kl_column *col) {
+    const struct kl__pg_object *schema = col->domain != NULL ? find_schema(c, kl_slice_str(col->domain->ns)) : NULL;
+    const struct kl__pg_object *domain =
+        schema != NULL ? kl__pg_by_name(c, KL__PG_TYPE, schema, kl_slice_str(col->domain->name)) : NULL;
+    return domain != NULL ? (struct kl__pg_column_type){domain, -1} : kl__pg_type_of(c, col);
+}
+
+struct kl__pg_column_type kl__pg_base_of(const struct kl__pg_catalog *c, const struct kl__pg_object *domain) {
+    return kl__pg_type_of(c, &(struct kl_column){.type = domain->domain->base});
+}

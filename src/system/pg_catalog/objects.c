@@ -252,6 +252,15 @@ static enum kl_rc add_account(void *ctx, const struct kl_user *u) {
     return c->failed ? KL_E_TOO_LARGE : KL_OK;
 }
 
+static void describe_domain(struct kl__pg_catalog *c, struct kl__pg_object *type, const struct kl_domain *domain) {
+    type->letter = 'd';
+    type->domain = domain;
+    for (const struct kl_check *k = domain->checks; k < domain->checks + domain->n_checks; k++) {
+        ADD(c, DOMAIN_CHECK, .oid = oid_of_name(KL__PG_DOMAIN_CHECK, type->oid, kl_slice_str(k->name)), .letter = 'c',
+            .name = k->name, .schema = type->schema, .partner = type, .check = k);
+    }
+}
+
 static void add_enums(struct kl__pg_catalog *c, const struct kl_namespace *ns) {
     const struct kl__pg_object *schema = schema_of(c, kl_cat_schema_name(c->cat, ns->name));
     for (size_t i = 0; schema != NULL && ns->enums != NULL && i < ns->enums->n; i++) {
@@ -259,6 +268,9 @@ static void add_enums(struct kl__pg_catalog *c, const struct kl_namespace *ns) {
         struct kl__pg_object *type =
             ADD(c, TYPE, .oid = oid_of_id(e->id, ITSELF), .letter = 'e', .name = e->name, .schema = schema);
         add_array_type(c, type, oid_of_id(e->id, ARRAY_TYPE));
+        if (e->domain != NULL) {
+            describe_domain(c, type, e->domain);
+        }
         for (size_t k = 0; k < e->n_labels; k++) {
             ADD(c, LABEL, .oid = oid_of_name(KL__PG_LABEL, type->oid, kl_slice_str(e->labels[k])), .name = e->labels[k],
                 .partner = type, .position = k + 1);
@@ -301,7 +313,7 @@ static void add_check(struct kl__pg_catalog *c, const struct kl__pg_object *tabl
 
 bool kl__pg_has_default(const struct kl_column *col) {
     return col->def.kind != KL_DEFAULT_NONE && !kl__pg_is_identity(col) &&
-           !(col->def.kind == KL_DEFAULT_LITERAL && col->def.value.null);
+           !(col->def.kind == KL_DEFAULT_LITERAL && col->def.value.null && col->domain == NULL);
 }
 
 /* Adds the objects that belong to a table: its indexes, constraints, defaults, sequences and policies, and the rule of

@@ -13,6 +13,7 @@ static void add_dependency(
         [KL__PG_TYPE] = 1247,
         [KL__PG_FUNCTION] = 1255,
         [KL__PG_CONSTRAINT] = 2606,
+        [KL__PG_DOMAIN_CHECK] = 2606,
         [KL__PG_DEFAULT] = 2604,
         [KL__PG_POLICY] = 3256,
         [KL__PG_RULE] = 2618};
@@ -55,8 +56,8 @@ static void add_class_dependencies(struct kl__pg_rows *r, const struct kl__pg_ob
     }
     for (size_t i = 0; kl__pg_is_table(o) && i < o->table->n_cols; i++) {
         const struct kl_column *col = &o->table->cols[i];
-        if (col->type.labels != NULL) {
-            add_dependency(r, o, kl__pg_type_of(r->catalog, col).type, 0, 'n');
+        if (kl_column_user_type(col) != NULL) {
+            add_dependency(r, o, kl__pg_declared_type_of(r->catalog, col).type, 0, 'n');
             SET(r, COL(objsubid, kl_pg_attnum(o->table, col)));
         }
     }
@@ -211,6 +212,7 @@ enum kl_rc kl__pg_fill_depend(struct kl__pg_rows *r, struct kl_err *err) {
             add_expression_calls(r, o, kl__pg_definition(o, KL_DEFINITION_CHECK, 0, o->check->expr));
         }
     }
+    KL__PG_EACH(o, r->catalog, KL__PG_DOMAIN_CHECK) { add_dependency(r, o, o->partner, 0, 'a'); }
     KL__PG_EACH(o, r->catalog, KL__PG_DEFAULT) { add_default_dependencies(r, o); }
     KL__PG_EACH(o, r->catalog, KL__PG_POLICY) {
         add_dependency(r, o, o->relation, 0, 'a');

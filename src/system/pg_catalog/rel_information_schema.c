@@ -136,8 +136,15 @@ static void column_row(struct kl__pg_rows *r, const struct kl__pg_object *table,
         SET(r, COL(generation_expression, kl__pg_take_text(r)));
     }
     SET(r, COL(column_name, col->name), COL(ordinal_position, attnum), COL(column_default, kl__pg_take_text(r)),
-        COL(is_nullable, yes_or_no(table->letter == 'v' || (col->nullable && col->pk_pos == 0))));
+        COL(is_nullable,
+            yes_or_no(table->letter == 'v' ||
+                      (col->nullable && col->pk_pos == 0 && (col->domain == NULL || !col->domain->domain->not_null)))));
     set_type(r, kl__pg_type_of(r->catalog, col));
+    if (col->domain != NULL) {
+        SET(r, COL(domain_catalog, r->catalog->database),
+            COL(domain_schema, kl_cat_schema_name(r->catalog->cat, col->domain->ns)),
+            COL(domain_name, col->domain->name));
+    }
     SET(r, COL(dtd_identifier, digits_of(r, attnum)), COL(is_self_referencing, "NO"), COL(is_identity, "NO"),
         COL(identity_cycle, "NO"), COL(is_generated, is_generated ? "ALWAYS" : "NEVER"),
         COL(is_updatable, yes_or_no(table->letter == 'r' && kl__pg_is_user_defined(table))));
@@ -156,6 +163,27 @@ static enum kl_rc fill_columns(struct kl__pg_rows *r, struct kl_err *err) {
         for (size_t i = 0; kl__pg_is_table(o) && i < o->table->n_cols; i++) {
             column_row(r, o, &o->table->cols[i]);
         }
+    }
+    return KL_OK;
+}
+
+static enum kl_rc fill_domains(struct kl__pg_rows *r, struct kl_err *err) {
+    KL__PG_EACH(o, r->catalog, KL__PG_TYPE) {
+        if (o->letter == 'd') {
+            ROW(r, COL(domain_catalog, r->catalog->database), COL(domain_schema, o->schema->name),
+                COL(domain_name, o->name), COL(dtd_identifier, "1"),
+                COL(domain_default, o->domain->default_sql[0] != '\0' ? o->domain->default_sql : NULL));
+            set_type(r, kl__pg_base_of(r->catalog, o));
+        }
+    }
+    return KL_OK;
+}
+
+static enum kl_rc fill_domain_constraints(struct kl__pg_rows *r, struct kl_err *err) {
+    KL__PG_EACH(o, r->catalog, KL__PG_DOMAIN_CHECK) {
+        constraint_row(r, o);
+        SET(r, COL(domain_catalog, r->catalog->database), COL(domain_schema, o->schema->name),
+            COL(domain_name, o->partner->name), COL(is_deferrable, "NO"), COL(initially_deferred, "NO"));
     }
     return KL_OK;
 }
@@ -271,11 +299,14 @@ static enum kl_rc fill_references(struct kl__pg_rows *r, struct kl_err *err) {
 }
 
 static enum kl_rc fill_checks(struct kl__pg_rows *r, struct kl_err *err) {
-    KL__PG_EACH(o, r->catalog, KL__PG_CONSTRAINT) {
-        if (o->letter == 'c') {
-            kl_buf_printf(&r->text, "((%s))", o->check->expr);
-            constraint_row(r, o);
-            SET(r, COL(check_clause, kl__pg_take_text(r)));
+    static const enum kl__pg_kind kinds[] = {KL__PG_CONSTRAINT, KL__PG_DOMAIN_CHECK};
+    for (size_t i = 0; i < KL_LEN(kinds); i++) {
+        KL__PG_EACH(o, r->catalog, kinds[i]) {
+            if (o->letter == 'c') {
+                kl_buf_printf(&r->text, "((%s))", o->check->expr);
+                constraint_row(r, o);
+                SET(r, COL(check_clause, kl__pg_take_text(r)));
+            }
         }
     }
     return KL_OK;
@@ -362,7 +393,8 @@ static enum kl_rc fill_collations(struct kl__pg_rows *r, struct kl_err *err) {
 
 const struct kl__pg_filler kl__pg_information_schema_fillers[] = {
     {"information_schema_catalog_name", fill_catalog_name}, {"schemata", fill_schemata}, {"tables", fill_tables},
-    {"views", fill_views}, {"columns", fill_columns}, {"table_constraints", fill_constraints},
+    {"views", fill_views}, {"columns", fill_columns}, {"domains", fill_domains},
+    {"domain_constraints", fill_domain_constraints}, {"table_constraints", fill_constraints},
     {"key_column_usage", fill_key_columns}, {"constraint_column_usage", fill_used_columns},
     {"constraint_table_usage", fill_used_tables}, {"referential_constraints", fill_references},
     {"sequences", fill_sequences}, {"check_constraints", fill_checks}, {"table_privileges", fill_privileges},

@@ -88,8 +88,8 @@ static enum kl_rc fill_class(struct kl__pg_rows *r, struct kl_err *err) {
 /* Appends the row of pg_attribute for one column of a table, view or index. */
 static void attribute_row(
     struct kl__pg_rows *r, const struct kl__pg_object *o, const struct kl_column *col, int64_t attnum) {
-    struct kl__pg_column_type t = kl__pg_type_of(r->catalog, col);
-    struct kl__pg_storage s = kl__pg_storage_of(t.type);
+    struct kl__pg_column_type t = kl__pg_declared_type_of(r->catalog, col);
+    struct kl__pg_storage s = kl__pg_storage_of(kl__pg_type_of(r->catalog, col).type);
     ROW(r, COL(attrelid, o->oid), COL(attname, col->name), COL(atttypid, t.type->oid), COL(attstattarget, -1),
         COL(attlen, s.length), COL(attnum, attnum), COL(attndims, t.type->element != NULL), COL(attcacheoff, -1),
         COL(atttypmod, t.modifier), COL(attbyval, s.by_value), COL(attalign, s.align), COL(attstorage, s.storage),
@@ -245,6 +245,12 @@ static enum kl_rc fill_constraint(struct kl__pg_rows *r, struct kl_err *err) {
         } else if (o->letter == 'f') {
             set_reference(r, o);
         }
+    }
+    KL__PG_EACH(o, r->catalog, KL__PG_DOMAIN_CHECK) {
+        kl__pg_write_condition(o->check->expr, &r->text);
+        ROW(r, COL(oid, o->oid), COL(conname, o->name), COL(connamespace, o->schema->oid), COL(contype, o->letter),
+            COL(convalidated, true), COL(contypid, o->partner->oid), COL(confupdtype, ' '), COL(confdeltype, ' '),
+            COL(confmatchtype, ' '), COL(conislocal, true), COL(conbin, kl__pg_take_text(r)));
     }
     return KL_OK;
 }

@@ -100,14 +100,22 @@ static uint32_t element_of(const struct kl__pg_object *type) {
 
 static enum kl_rc fill_type(struct kl__pg_rows *r, struct kl_err *err) {
     KL__PG_EACH(o, r->catalog, KL__PG_TYPE) {
-        struct kl__pg_storage s = kl__pg_storage_of(o);
-        uint32_t in = codec_of(r->catalog, o);
+        const struct kl__pg_object *base = o->letter == 'd' ? kl__pg_base_of(r->catalog, o).type : o;
+        struct kl__pg_storage s = kl__pg_storage_of(base);
+        uint32_t in = codec_of(r->catalog, base);
         ROW(r, COL(oid, o->oid), COL(typname, o->name), COL(typnamespace, o->schema->oid), COL(typowner, KL__OID_OWNER),
-            COL(typlen, s.length), COL(typbyval, s.by_value), COL(typtype, o->letter), COL(typcategory, category_of(o)),
-            COL(typispreferred, is_preferred(o)), COL(typisdefined, true), COL(typdelim, ','),
-            COL(typrelid, kl__pg_oid(o->relation)), COL(typelem, element_of(o)), COL(typarray, kl__pg_oid(o->partner)),
-            COL(typinput, in), COL(typoutput, in + 1), COL(typreceive, in + 2), COL(typsend, in + 3),
-            COL(typalign, s.align), COL(typstorage, s.storage), COL(typtypmod, -1), COL(typcollation, s.collation));
+            COL(typlen, s.length), COL(typbyval, s.by_value), COL(typtype, o->letter),
+            COL(typcategory, category_of(base)), COL(typispreferred, is_preferred(o)), COL(typisdefined, true),
+            COL(typdelim, ','), COL(typrelid, kl__pg_oid(o->relation)), COL(typelem, element_of(o)),
+            COL(typarray, kl__pg_oid(o->partner)), COL(typinput, in), COL(typoutput, in + 1), COL(typreceive, in + 2),
+            COL(typsend, in + 3), COL(typalign, s.align), COL(typstorage, s.storage), COL(typtypmod, -1),
+            COL(typcollation, s.collation));
+        if (o->letter == 'd') {
+            const char *sql = o->domain->default_sql[0] != '\0' ? o->domain->default_sql : NULL;
+            SET(r, COL(typbasetype, base->oid), COL(typtypmod, kl__pg_base_of(r->catalog, o).modifier),
+                COL(typndims, base->element != NULL), COL(typnotnull, o->domain->not_null), COL(typdefault, sql),
+                COL(typdefaultbin, sql));
+        }
     }
     return KL_OK;
 }

@@ -3,6 +3,7 @@
  *
  * Actions use the code of UPDATE and DELETE, so indexes, files, live queries and topics are maintained as usual. Their
  * rows count toward the statement's work limit, so on a writer thread it fails with KL_E_COSTLY if there are many. */
+#include "catalog/domain.h"
 #include "sql/bind/routine.h"
 #include "sql/exec/trigger_depth.h"
 #include "sql/exec/trigger_session.h"
@@ -354,18 +355,18 @@ static enum kl_rc bind_expressions(struct acting *a) {
     struct kl_arena *arena = &a->dml->keys->arena;
     struct kl_expr *e = NULL;
     const struct kl_stored_ctx ctx = {a->dml->ev.time, a->dml->writer->cat, a->dml->cmd->ctx->session};
-    a->checks.checks = KL_ARENA_ARRAY(arena, const struct kl_expr *, t->n_checks + 1);
+    a->checks.checks = KL_ARENA_ARRAY(arena, const struct kl_expr *, kl_table_n_conditions(t) + 1);
     if (a->checks.checks == NULL) {
         return fail_too_large(a->dml);
     }
-    for (size_t i = 0; i < t->n_checks; i++) {
-        struct kl_slice condition = kl_sql_check_condition(a->dml->cmd->bound->plan->write, t, i);
-        KL_TRY(kl_sql_bind_check(ctx, t, condition, arena, &e, a->dml->err));
+    for (size_t i = 0; i < kl_table_n_conditions(t); i++) {
+        KL_TRY(kl_sql_bind_constraint(ctx, a->dml->cmd->bound->plan->write, t, i, arena, &e, a->dml->err));
         a->checks.checks[a->checks.n_checks++] = e;
     }
     for (size_t i = 0; i < a->reference->key->n_cols; i++) {
         const struct kl_column *c = &t->cols[a->reference->cols[i]];
-        if (c->def.kind == KL_DEFAULT_EXPR) {
+        e = NULL;
+        if (kl_column_default_sql(c).len > 0) {
             KL_TRY(kl_sql_bind_default(ctx, t, c, arena, &e, a->dml->err));
         }
         a->defaults[i] = e;

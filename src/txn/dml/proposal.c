@@ -1,4 +1,5 @@
 /* Encodes proposed table definitions, and checks rows and writes against them; see proposal.h. */
+#include "catalog/domain.h"
 #include "catalog/reference.h"
 #include "storage/jobs/tasks.h"
 #include "txn/dml/proposal.h"
@@ -48,8 +49,13 @@ bool kl__key_is_enforced(const struct kl_table *committed, const struct kl_forei
 
 /* Returns true if all rows of the committed table t are known to satisfy the constraint. */
 static bool has_check(const struct kl_table *t, const struct kl_check *check) {
-    const struct kl_check *known = kl_table_check(t, kl_slice_str(check->name));
-    return known != NULL && !known->not_valid && strcmp(known->expr, check->expr) == 0;
+    for (size_t i = 0; i < kl_table_n_conditions(t); i++) {
+        if (!t->checks[i].not_valid && strcmp(t->checks[i].expr, check->expr) == 0 &&
+            strcmp(t->checks[i].name, check->name) == 0) {
+            return true;
+        }
+    }
+    return false;
 }
 
 /* Returns true if the table's earlier columns have kept their names, so that the same text is the same condition. */
@@ -90,8 +96,8 @@ enum kl_rc kl__proposal_check_functions(
 static enum kl_rc bind_constraints(struct kl__proposal *p, const struct kl_cat *cat, struct kl_err *err) {
     const struct kl_stored_ctx ctx = {.time = KL_TIME_DEFAULTS, .cat = cat};
     struct kl_table *t = p->table;
-    p->checks = kl_xcalloc(t->n_checks + 1, sizeof(*p->checks));
-    for (size_t i = 0; i < t->n_checks; i++) {
+    p->checks = kl_xcalloc(kl_table_n_conditions(t) + 1, sizeof(*p->checks));
+    for (size_t i = 0; i < kl_table_n_conditions(t); i++) {
         if (!t->checks[i].not_valid && (!has_check(p->committed, &t->checks[i]) || !has_same_columns(p))) {
             KL_TRY(kl_sql_bind_check(ctx, t, kl_slice_str(t->checks[i].expr), &p->arena, &p->checks[i], err));
         }
@@ -185,12 +191,15 @@ enum kl_rc kl__check_definition(const struct kl_table *t, struct kl_expr *const 
     const struct kl_session session = {.user = user, .role = KL_ROLE_USER};
     struct kl_steps steps = kl_steps_with_deadline((struct kl_deadline){0});
     struct kl_eval ev = {.row = vals, .session = &session, .arena = arena, .steps = &steps};
-    for (size_t i = 0; i < t->n_checks; i++) {
+    for (size_t i = 0; i < kl_table_n_conditions(t); i++) {
         if (checks[i] == NULL) {
             continue;
         }
         bool fails = kl_expr_eval(checks[i], &ev, &ok, &(struct kl_err){0}) != KL_OK;
         if (fails || (!ok.null && !ok.b)) {
+            if (t->checks[i].domain != NULL) {
+                return kl_domain_fail(&t->checks[i], err);
+            }
             kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_CHECK_VIOLATION, "check constraint \"%s\" of table %s %s",
                 t->checks[i].name, t->qualified.ptr,
                 fails ? "cannot be evaluated for some row" : "is violated by some row");

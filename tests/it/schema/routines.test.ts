@@ -70,6 +70,7 @@ test('rows, command tags and SQLSTATEs match PostgreSQL', { skip: Postgres.missi
     'overloads.sql',
     'writes.sql',
     'migration_statements.sql',
+    'domains.sql',
   ]
     .map((name) => readFileSync(new URL(name, import.meta.url), 'utf8'))
     .join('')
