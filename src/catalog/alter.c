@@ -333,7 +333,7 @@ bool kl_table_type_needs_rebuild(const struct kl_table *t, const struct kl_colum
     bool changes_values = !same_keys && !kl_type_same(c->type, type);
     bool changes_equality = kl_type_has_key(c->type, KL_KEY_EQUALITY) != kl_type_has_key(type, KL_KEY_EQUALITY);
     bool changes_expressions =
-        !kl_enum_is_same_type(c->type.labels, type.labels) ||
+        !kl_user_type_same(c->type.labels, type.labels) ||
         ((kl_type_is_bpchar(c->type) || kl_type_is_bpchar(type)) && !kl_type_identical(c->type, type));
 
     for (size_t i = 0; i < t->n_indexes; i++) {
@@ -402,8 +402,8 @@ static enum kl_rc change_type(struct next_version *n, const struct kl_alter *alt
     struct kl_column *c = &n->cols[i];
     KL_TRY(reject_if_generates(n, c, "change its type", err));
     n->changed |= !kl_type_identical(c->type, alter->type) ||
-                  !kl_catalog__same_enum(c->type.labels, alter->type.labels) ||
-                  !kl_catalog__same_enum(c->domain, alter->domain);
+                  !kl_catalog__same_type(c->type.labels, alter->type.labels) ||
+                  !kl_catalog__same_type(c->domain, alter->domain);
     if (!kl_type_same(c->type, alter->type)) {
         KL_TRY(cast_column(n, c, alter, err));
     } else if (alter->type.labels != NULL) {
@@ -430,10 +430,10 @@ static enum kl_rc check_label_rename(const struct next_version *n, const struct 
 }
 
 /* Updates the columns of an altered enum or domain. */
-static enum kl_rc update_enum_columns(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
-    const struct kl_enum *before = alter->old_enum, *after = alter->new_enum;
+static enum kl_rc update_typed_columns(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
+    const struct kl_user_type *before = alter->old_type, *after = alter->new_type;
     for (struct kl_column *c = n->cols; c < n->cols + n->n_cols; c++) {
-        if (!kl_catalog__has_enum(c, before)) {
+        if (!kl_catalog__has_type(c, before)) {
             continue;
         }
         if (after->domain != NULL) {
@@ -721,14 +721,14 @@ static void set_quotas(struct next_version *n, const struct kl_alter *alter) {
 /* Applies one ALTER TABLE operation to the schema version under construction. Returns KL_E_STALE_PLAN if an enum type
  * that the operation uses has changed since the statement was planned. */
 static enum kl_rc apply(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
-    const struct kl_enum *e = alter->op == KL_ALTER_ADD ? alter->add.type.labels : alter->type.labels;
-    const struct kl_enum *domain = alter->op == KL_ALTER_ADD ? alter->add.domain : alter->domain;
-    if (!kl_catalog__enum_is_current(kl_catalog__base(n->catalog), domain != NULL ? domain : e)) {
+    const struct kl_user_type *e = alter->op == KL_ALTER_ADD ? alter->add.type.labels : alter->type.labels;
+    const struct kl_user_type *domain = alter->op == KL_ALTER_ADD ? alter->add.domain : alter->domain;
+    if (!kl_catalog__type_is_current(kl_catalog__base(n->catalog), domain != NULL ? domain : e)) {
         return KL_E_STALE_PLAN;
     }
     switch (alter->op) {
-    case KL_ALTER_ENUM:
-        return update_enum_columns(n, alter, err);
+    case KL_ALTER_USER_TYPE:
+        return update_typed_columns(n, alter, err);
     case KL_ALTER_ADD:
         return add_column(n, alter, err);
     case KL_ALTER_DROP:

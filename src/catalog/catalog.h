@@ -16,7 +16,7 @@
 #ifndef KL_CATALOG_H
 #define KL_CATALOG_H
 
-#include "catalog/enum.h"
+#include "catalog/user_type.h"
 #include "catalog/foreign_key.h"
 #include "log/log.h"
 #include "types/rows.h"
@@ -132,12 +132,12 @@ struct kl_column {
     bool nullable;
     uint8_t pk_pos; /* 1-based position in the primary key, or 0 if the column is not part of it */
     struct kl_default def;
-    struct kl_val missing;        /* value returned for rows that were written before the column was added */
-    const char *comment;          /* text set by COMMENT ON, or NULL */
-    const struct kl_enum *domain; /* the domain (domain.h) whose base type is `type`, or NULL */
+    struct kl_val missing;             /* value returned for rows that were written before the column was added */
+    const char *comment;               /* text set by COMMENT ON, or NULL */
+    const struct kl_user_type *domain; /* the domain (domain.h) whose base type is `type`, or NULL */
 };
 /* Returns the column's enum or domain, or NULL. */
-static inline const struct kl_enum *kl_column_user_type(const struct kl_column *c) {
+static inline const struct kl_user_type *kl_column_user_type(const struct kl_column *c) {
     return c->domain != NULL ? c->domain : c->type.labels;
 }
 
@@ -187,10 +187,10 @@ struct kl_index {
     const char *comment; /* text set by COMMENT ON, or NULL */
 };
 struct kl_check {
-    const char *name;             /* constraint name, unique within the table */
-    const char *expr;             /* SQL text of the condition, as the user wrote it */
-    bool not_valid;               /* NOT VALID: rows that predate the constraint have not been checked */
-    const struct kl_enum *domain; /* the domain that imposes the constraint, or NULL */
+    const char *name;                  /* constraint name, unique within the table */
+    const char *expr;                  /* SQL text of the condition, as the user wrote it */
+    bool not_valid;                    /* NOT VALID: rows that predate the constraint have not been checked */
+    const struct kl_user_type *domain; /* the domain that imposes the constraint, or NULL */
 };
 
 /* Row-level security, modeled on PostgreSQL. The values of the following enums are stored on disk. */
@@ -460,7 +460,7 @@ struct kl_namespace {
     const char *options_json; /* namespace options as a JSON object, or NULL */
     int64_t created_us;
     uint32_t n_tables;
-    struct kl_enums *enums;         /* enums and domains of the namespace, or NULL if it has none */
+    struct kl_user_types *types;    /* enums and domains of the namespace, or NULL if it has none */
     struct kl_functions *functions; /* functions of the namespace (routine.h), or NULL if it has none */
     /* Default privileges for this namespace and, only in the namespace "default", for all namespaces (privilege.h). */
     struct kl_default_privileges own_privileges, global_privileges;
@@ -601,8 +601,8 @@ struct kl_column_def {
     bool nullable;
     uint8_t pk_pos;
     struct kl_default def;
-    const struct kl_enum *domain; /* may be NULL */
-    const char *comment;          /* only for CREATE TABLE; may be NULL */
+    const struct kl_user_type *domain; /* may be NULL */
+    const char *comment;               /* only for CREATE TABLE; may be NULL */
 };
 /* The columns in the INCLUDE clause of a constraint. */
 #define KL_INCLUDED_MAX 24
@@ -657,7 +657,7 @@ enum kl_alter_op {
     KL_ALTER_PRIVILEGES,         /* applies `privileges` */
     KL_ALTER_ROW_SECURITY,       /* sets the table's row-level security mode to `row_security` */
     KL_ALTER_FORCE_ROW_SECURITY, /* turns FORCE ROW LEVEL SECURITY on or off according to `force` */
-    KL_ALTER_ENUM,               /* changes columns of type `old_enum` to `new_enum`; used only by enum.c */
+    KL_ALTER_USER_TYPE,          /* changes columns of type `old_type` to `new_type`; used only by user_type.c */
     /* Makes `column` the column that names each row's owner, with the erasure action `on_erase`. If `column` is empty,
      * the table no longer has an owner column. */
     KL_ALTER_OWNER,
@@ -701,8 +701,8 @@ struct kl_alter {
     struct kl_slice comment; /* KL_ALTER_COMMENT: the new comment */
     uint32_t index_id;       /* KL_ALTER_COMMENT: the index that gets the comment, or 0 */
     const struct kl_foreign_key_def *foreign_key;
-    const struct kl_enum *domain; /* KL_ALTER_TYPE: the new domain, or NULL; the caller enforces its constraints */
-    const struct kl_enum *old_enum, *new_enum;
+    const struct kl_user_type *domain; /* KL_ALTER_TYPE: the new domain, or NULL; the caller enforces its constraints */
+    const struct kl_user_type *old_type, *new_type;
     const char *old_policy;
     const struct kl_policy *policy;
     const struct kl_privilege_change *privileges;

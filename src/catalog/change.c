@@ -329,8 +329,8 @@ static enum kl_rc check_table(struct kl_catalog *c, const struct kl_table_def *d
             "Already exists: Table %.*s.%.*s already exists", KL_FMT(def->ns), KL_FMT(def->name));
     }
     for (size_t i = 0; i < def->n_cols; i++) {
-        if (!kl_catalog__enum_is_current(kl_catalog__base(c), def->cols[i].type.labels) ||
-            !kl_catalog__enum_is_current(kl_catalog__base(c), def->cols[i].domain)) {
+        if (!kl_catalog__type_is_current(kl_catalog__base(c), def->cols[i].type.labels) ||
+            !kl_catalog__type_is_current(kl_catalog__base(c), def->cols[i].domain)) {
             return KL_E_STALE_PLAN;
         }
     }

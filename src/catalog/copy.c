@@ -68,7 +68,7 @@ enum kl_rc kl_cat_copy_namespace(
     KL_TRY(kl_catalog__ns_decode(old != NULL ? kl_slice_str(old->name) : name, record, &ns, err));
     ns->pub.n_tables = old != NULL ? old->n_tables : 0;
     kl_catalog__store_namespace(c, ns);
-    return kl_catalog__renumber_enums(c, name, err);
+    return kl_catalog__renumber_types(c, name, err);
 }
 
 enum kl_rc kl_cat_copy_storage(struct kl_catalog *c, struct kl_slice id, struct kl_slice record, struct kl_err *err) {
@@ -155,7 +155,7 @@ static enum kl_rc copy_table(
     }
     KL_TRY(check_names(c, spec, err));
     KL_TRY(kl_catalog__store_spec(c, spec, err));
-    return kl_catalog__detach_enums(c, spec->id, err);
+    return kl_catalog__detach_types(c, spec->id, err);
 }
 
 enum kl_rc kl_cat_copy_table(struct kl_catalog *c, const struct kl_table *t, const struct kl_table_as *as,

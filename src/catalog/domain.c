@@ -6,7 +6,7 @@
 
 /* ---- constraints and defaults ---- */
 
-struct kl_check kl_domain_constraint(const struct kl_enum *type, size_t i) {
+struct kl_check kl_domain_constraint(const struct kl_user_type *type, size_t i) {
     const struct kl_domain *d = type->domain;
     KL_ASSERT(i < kl_domain_n_constraints(d));
     struct kl_check check = {.name = "", .expr = KL_DOMAIN_VALUE " IS NOT NULL"};
@@ -24,7 +24,7 @@ struct kl_check kl_domain_constraint_on(struct kl_check constraint, const char *
 }
 
 enum kl_rc kl_domain_fail(const struct kl_check *constraint, struct kl_err *err) {
-    const struct kl_enum *type = constraint->domain;
+    const struct kl_user_type *type = constraint->domain;
     if (constraint->name[0] == '\0') {
         return kl_fail_state(
             err, KL_E_CONSTRAINT, KL_STATE_NOT_NULL_VIOLATION, "domain %s does not allow null values", type->name);

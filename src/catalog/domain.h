@@ -1,4 +1,4 @@
-/* Domains: base types with a default and constraints. They are stored and changed like enums (enum.h).
+/* Domains: base types with a default and constraints. They are stored and changed like enums (user_type.h).
  *
  * A column has the base type, and holds a copy of the domain. Its constraints follow the table's own in kl_table.checks,
  * so the code that enforces or validates those handles both. Their expressions use only built-in functions and types,
@@ -22,7 +22,7 @@ struct kl_domain {
 /* Returns the number of constraints, including NOT NULL. */
 static inline size_t kl_domain_n_constraints(const struct kl_domain *d) { return d->not_null + d->n_checks; }
 /* Returns constraint i of a domain. NOT NULL comes first, as a check with an empty name. */
-struct kl_check kl_domain_constraint(const struct kl_enum *type, size_t i);
+struct kl_check kl_domain_constraint(const struct kl_user_type *type, size_t i);
 /* Returns the constraint as a condition on a column. Its `expr` is in the arena, or NULL if that is exhausted. */
 struct kl_check kl_domain_constraint_on(struct kl_check constraint, const char *column, struct kl_arena *arena);
 /* Returns KL_E_CONSTRAINT with PostgreSQL's error for a value that violates a constraint of a domain. */

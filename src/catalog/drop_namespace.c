@@ -24,7 +24,7 @@ enum kl_rc kl_cat_empty_namespace(struct kl_catalog *c, struct kl_slice name, st
         kl_catalog__ns_new(kl_slice_str(ns->name), kl_slice_str(ns->options_json), ns->created_us, ns->n_tables), ns);
     next->pub.own_privileges = (struct kl_default_privileges){0};
     kl_catalog__store_namespace(c, next);
-    return kl_catalog__drop_enums(c, name, err);
+    return kl_catalog__drop_types(c, name, err);
 }
 
 enum kl_rc kl_cat_drop_namespace(struct kl_catalog *c, struct kl_slice name, struct kl_err *err) {

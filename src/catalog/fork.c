@@ -28,7 +28,7 @@ static enum kl_rc fail_changed(const struct merge *m, const char *kind, const ch
 /* ---- namespaces ---- */
 
 static bool same_namespace(const struct kl_namespace *a, const struct kl_namespace *b) {
-    return a == b || (a != NULL && b != NULL && a->created_us == b->created_us && a->enums == b->enums &&
+    return a == b || (a != NULL && b != NULL && a->created_us == b->created_us && a->types == b->types &&
                          a->functions == b->functions &&
                          memcmp(&a->own_privileges, &b->own_privileges, sizeof(a->own_privileges)) == 0 &&
                          memcmp(&a->global_privileges, &b->global_privileges, sizeof(a->global_privileges)) == 0 &&
@@ -182,7 +182,7 @@ static enum kl_rc merge(
     KL_TRY(merge_namespaces(&m));
     KL_TRY(add_new_topics(&m));
     KL_TRY(add_new_tables(&m));
-    KL_TRY(kl_cat_check_enums(onto, err));
+    KL_TRY(kl_cat_check_types(onto, err));
 
     /* One side may have added a definition that uses an object which the other side has changed. */
     if (fork->check_merge != NULL && newest != fork->base) {

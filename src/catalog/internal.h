@@ -119,39 +119,40 @@ bool kl_catalog__type_valid(struct kl_type t);
 /* Compares two names, ignoring ASCII case. Returns a negative, zero or positive value like strcmp. */
 int kl_catalog__name_cmp(const char *a, struct kl_slice b);
 
-/* ---- enum_record.c ---- */
-/* Appends the encoding of one enum type, without its ID. */
-void kl_catalog__enum_encode(struct kl_buf *out, const struct kl_enum *e);
-/* Decodes one enum type, allocating from `arena`. Returns KL_E_CORRUPT or KL_E_TOO_LARGE on failure. */
-enum kl_rc kl_catalog__enum_decode(struct kl_reader *r, struct kl_arena *arena, struct kl_enum *ret);
-/* Appends the encoding of a namespace's enum types, with their IDs. */
-void kl_catalog__enums_encode(struct kl_buf *out, const struct kl_enum *all, size_t n);
-/* Decodes a namespace's enum types. The caller owns the only reference to *ret. */
-enum kl_rc kl_catalog__enums_decode(struct kl_slice record, struct kl_enums **ret);
-void kl_catalog__enums_unref(struct kl_enums *list); /* Releases a reference to the list. Accepts NULL. */
+/* ---- user_type_record.c ---- */
+/* Appends the encoding of one enum or domain, without its ID. */
+void kl_catalog__user_type_encode(struct kl_buf *out, const struct kl_user_type *e);
+/* Decodes one enum or domain, allocating from `arena`. Returns KL_E_CORRUPT or KL_E_TOO_LARGE on failure. */
+enum kl_rc kl_catalog__user_type_decode(struct kl_reader *r, struct kl_arena *arena, struct kl_user_type *ret);
+/* Appends the encoding of a namespace's user-defined types, with their IDs. */
+void kl_catalog__user_types_encode(struct kl_buf *out, const struct kl_user_type *all, size_t n);
+/* Decodes a namespace's user-defined types. The caller owns the only reference to *ret. */
+enum kl_rc kl_catalog__user_types_decode(struct kl_slice record, struct kl_user_types **ret);
+void kl_catalog__user_types_unref(struct kl_user_types *list); /* Releases a reference to the list. Accepts NULL. */
 /* Returns true if both are NULL, or if they have the same creation time, name and definition. */
-bool kl_catalog__same_enum(const struct kl_enum *a, const struct kl_enum *b);
+bool kl_catalog__same_type(const struct kl_user_type *a, const struct kl_user_type *b);
 /* Returns true if the column's type is an enum or domain with the same namespace and name as `e`. */
-static inline bool kl_catalog__has_enum(const struct kl_column *c, const struct kl_enum *e) {
-    const struct kl_enum *own = kl_column_user_type(c);
+static inline bool kl_catalog__has_type(const struct kl_column *c, const struct kl_user_type *e) {
+    const struct kl_user_type *own = kl_column_user_type(c);
     return own && strcmp(own->name, e->name) == 0 && strcmp(own->ns, e->ns) == 0;
 }
 /* Compares a column's enum type in two consecutive schema versions. Returns the position of the label that was renamed,
  * or -1 if there is none. Either type may be NULL. */
-int kl_catalog__renamed_label(const struct kl_enum *before, const struct kl_enum *after);
+int kl_catalog__renamed_label(const struct kl_user_type *before, const struct kl_user_type *after);
 /* Replaces *v with the new label if it is the label that was renamed between two consecutive versions of a type. */
-void kl_catalog__apply_label_rename(const struct kl_enum *before, const struct kl_enum *after, struct kl_val *v);
+void kl_catalog__apply_label_rename(
+    const struct kl_user_type *before, const struct kl_user_type *after, struct kl_val *v);
 
-/* ---- enum.c ---- */
+/* ---- user_type.c ---- */
 /* Returns true if `e` is NULL or matches the snapshot's definition of that type. */
-bool kl_catalog__enum_is_current(const struct kl_cat *cat, const struct kl_enum *e);
-/* Drops all enum types of a namespace, and the columns that use them. */
-enum kl_rc kl_catalog__drop_enums(struct kl_catalog *c, struct kl_slice ns, struct kl_err *err);
-/* Assigns new IDs to the enum types of a namespace that was restored from a backup. */
-enum kl_rc kl_catalog__renumber_enums(struct kl_catalog *c, struct kl_slice ns, struct kl_err *err);
+bool kl_catalog__type_is_current(const struct kl_cat *cat, const struct kl_user_type *e);
+/* Drops all user-defined types of a namespace, and the columns that use them. */
+enum kl_rc kl_catalog__drop_types(struct kl_catalog *c, struct kl_slice ns, struct kl_err *err);
+/* Assigns new IDs to the user-defined types of a namespace that was restored from a backup. */
+enum kl_rc kl_catalog__renumber_types(struct kl_catalog *c, struct kl_slice ns, struct kl_err *err);
 /* Converts the columns of a restored table to TEXT or to a domain's base type, if their type is missing from the
  * catalog or has changed. */
-enum kl_rc kl_catalog__detach_enums(struct kl_catalog *c, uint32_t table_id, struct kl_err *err);
+enum kl_rc kl_catalog__detach_types(struct kl_catalog *c, uint32_t table_id, struct kl_err *err);
 
 /* ---- domain.c ---- */
 /* Appends the encoding of a domain, without its name. */

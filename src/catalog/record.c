@@ -6,7 +6,7 @@
  *   u8 format 1 | u32 baseline format at creation | u16 node | u16 user shards | i64 created
  *
  * namespace, key 02 name
- *   u8 format 1 | i64 created | s options (JSON object, or empty) | [enum types: see enum_record.c]
+ *   u8 format 1 | i64 created | s options (JSON object, or empty) | [enum types: see user_type_record.c]
  *   A namespace with functions has format 2, in which `s functions` (see routine_record.c) follows the options.
  *   With default privileges, 4 is added to the format, and they directly follow the options: first those of the
  *   namespace and then the global ones, each: 3 u8 granted | 3 u8 revoked (see struct kl_default_privileges).
@@ -86,8 +86,8 @@ void kl_catalog__ns_encode(struct kl_buf *out, const struct kl_namespace *ns) {
     if (ns->functions) {
         kl_buf_lstr(out, ns->functions->record);
     }
-    if (ns->enums) {
-        kl_buf_slice(out, ns->enums->record);
+    if (ns->types) {
+        kl_buf_slice(out, ns->types->record);
     }
 }
 
@@ -106,19 +106,19 @@ enum kl_rc kl_catalog__ns_decode(
     }
     format &= (uint8_t)~FORMAT_PRIVILEGES;
 
-    struct kl_enums *enums = NULL;
+    struct kl_user_types *types = NULL;
     struct kl_functions *functions = NULL;
     bool is_valid = format == FORMAT ||
                     (format == FORMAT_FUNCTIONS && kl_catalog__functions_decode(kl_read_lstr(&r), &functions) == KL_OK);
     if (r.failed || !is_valid || !fits || name.len == 0 || name.len > 64 || memchr(name.ptr, 0, name.len) ||
-        (r.ptr != r.end && kl_catalog__enums_decode(kl_slice(r.ptr, (size_t)(r.end - r.ptr)), &enums) != KL_OK)) {
+        (r.ptr != r.end && kl_catalog__user_types_decode(kl_slice(r.ptr, (size_t)(r.end - r.ptr)), &types) != KL_OK)) {
         kl_catalog__functions_unref(functions);
         return kl_fail(err, KL_E_CORRUPT, "a namespace record in the catalog is corrupt");
     }
     *ret = kl_catalog__ns_new(name, options, created_us, 0);
     (*ret)->pub.own_privileges = privileges[0];
     (*ret)->pub.global_privileges = privileges[1];
-    (*ret)->pub.enums = enums;
+    (*ret)->pub.types = types;
     (*ret)->pub.functions = functions;
     return KL_OK;
 }

@@ -31,17 +31,17 @@ struct kl_catalog__ns *kl_catalog__ns_new(
 struct kl_catalog__ns *kl_catalog__ns_with_objects(struct kl_catalog__ns *ns, const struct kl_namespace *source) {
     ns->pub.own_privileges = source->own_privileges;
     ns->pub.global_privileges = source->global_privileges;
-    ns->pub.enums = source->enums;
+    ns->pub.types = source->types;
     ns->pub.functions = kl_catalog__functions_ref(source->functions);
-    if (source->enums) {
-        atomic_fetch_add_explicit(&source->enums->refs, 1, memory_order_relaxed);
+    if (source->types) {
+        atomic_fetch_add_explicit(&source->types->refs, 1, memory_order_relaxed);
     }
     return ns;
 }
 
 void kl_catalog__ns_unref(struct kl_catalog__ns *ns) {
     if (ns && atomic_fetch_sub_explicit(&ns->refs, 1, memory_order_acq_rel) == 1) {
-        kl_catalog__enums_unref(ns->pub.enums);
+        kl_catalog__user_types_unref(ns->pub.types);
         kl_catalog__functions_unref(ns->pub.functions);
         free(ns);
     }

@@ -14,7 +14,7 @@
  *           NEXTVAL, GENERATED: s;
  *           SEQUENCE: u8 kind, plus 16 if named | i64 start, step, min, max, first, since | if named: s name
  *           | if STANDALONE: v owner column ID | s owner table] | value (`missing`) | [s comment]
- *           | [enum or domain: see enum_record.c]
+ *           | [enum or domain: see user_type_record.c]
  *   | v indexes, each:
  *       u32 ID | s name | u8 flags (1 unique, 2 constraint, 4 has method, 8 declared, 16 has comment,
  *       32 NULLS NOT DISTINCT) | u8 state
@@ -58,7 +58,7 @@ enum section {
     N_SECTIONS
 };
 enum table_flag { TABLE_USER_STORAGE = 1, TABLE_SHARED_SCOPE = 2, TABLE_EMPTIES = 4 };
-enum column_flag { COLUMN_NULLABLE = 1, COLUMN_COMMENT = 2, COLUMN_UNCHANGED = 4, COLUMN_ENUM = 8 };
+enum column_flag { COLUMN_NULLABLE = 1, COLUMN_COMMENT = 2, COLUMN_UNCHANGED = 4, COLUMN_USER_TYPE = 8 };
 enum index_flag {
     INDEX_UNIQUE = 1,
     INDEX_CONSTRAINT = 2,
@@ -91,7 +91,7 @@ static bool decode_value(struct kl_reader *r, struct kl_type type, struct kl_are
 /* Appends the complete definition of a column, except for its ID. */
 static void encode_column(struct kl_buf *out, const struct kl_column *c) {
     kl_buf_u8(out, (c->nullable ? COLUMN_NULLABLE : 0) | (c->comment ? COLUMN_COMMENT : 0) |
-                       (kl_column_user_type(c) ? COLUMN_ENUM : 0));
+                       (kl_column_user_type(c) ? COLUMN_USER_TYPE : 0));
     kl_buf_varint(out, c->ordinal);
     kl_buf_lstr(out, kl_slice_str(c->name));
     kl_type_encode(c->type, out);
@@ -122,7 +122,7 @@ static void encode_column(struct kl_buf *out, const struct kl_column *c) {
         kl_buf_lstr(out, kl_slice_str(c->comment));
     }
     if (kl_column_user_type(c) != NULL) {
-        kl_catalog__enum_encode(out, kl_column_user_type(c));
+        kl_catalog__user_type_encode(out, kl_column_user_type(c));
     }
 }
 
@@ -401,8 +401,8 @@ static bool decode_sequence(struct decoder *d, struct kl_column *c) {
 
 /* Decodes the enum or domain of a column. Returns false on failure. */
 static bool decode_user_type(struct decoder *d, struct kl_column *c) {
-    struct kl_enum *e = KL_ARENA_NEW(d->arena, struct kl_enum);
-    enum kl_rc rc = e != NULL ? kl_catalog__enum_decode(&d->reader, d->arena, e) : KL_E_TOO_LARGE;
+    struct kl_user_type *e = KL_ARENA_NEW(d->arena, struct kl_user_type);
+    enum kl_rc rc = e != NULL ? kl_catalog__user_type_decode(&d->reader, d->arena, e) : KL_E_TOO_LARGE;
     d->full |= rc == KL_E_TOO_LARGE;
     if (rc != KL_OK) {
         return false;
@@ -443,7 +443,7 @@ static bool decode_new_column(struct decoder *d, uint8_t flags, struct kl_column
     if (flags & COLUMN_COMMENT) {
         c->comment = decode_text(d, KL_CATALOG_RECORD_MAX);
     }
-    if ((flags & COLUMN_ENUM) && !decode_user_type(d, c)) {
+    if ((flags & COLUMN_USER_TYPE) && !decode_user_type(d, c)) {
         return false;
     }
     return !d->reader.failed && !d->full;
@@ -486,7 +486,7 @@ static bool decode_column(
         memcpy(c, old, sizeof(*c));
         return true;
     }
-    if (!c || (flags & ~(COLUMN_NULLABLE | COLUMN_COMMENT | COLUMN_ENUM))) {
+    if (!c || (flags & ~(COLUMN_NULLABLE | COLUMN_COMMENT | COLUMN_USER_TYPE))) {
         return false;
     }
     c->id = id;

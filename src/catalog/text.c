@@ -121,7 +121,7 @@ static void default_json(const struct kl_default *d, struct kl_buf *out) {
     }
 }
 
-void kl_enum_labels_json(const struct kl_enum *e, struct kl_buf *out) {
+void kl_enum_labels_json(const struct kl_user_type *e, struct kl_buf *out) {
     kl_buf_putc(out, '[');
     for (size_t i = 0; i < e->n_labels; i++) {
         kl_buf_puts(out, i ? "," : "");

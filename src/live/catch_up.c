@@ -126,7 +126,7 @@ static bool is_dropped(struct kl_live *l, const struct kl_table *old, const stru
 }
 
 /* Returns true if a label may have been renamed. Both arguments may be NULL. */
-static bool labels_differ(const struct kl_enum *old, const struct kl_enum *now) {
+static bool labels_differ(const struct kl_user_type *old, const struct kl_user_type *now) {
     if (old == NULL || now == NULL) {
         return old != now;
     }

@@ -178,7 +178,7 @@ static enum kl_rc list_tables(struct kl_mcp__call *c) {
 /* Appends the definition line of a column: its name, type, enum labels, NOT NULL constraint, default and comment. */
 static void put_column_line(struct kl_buf *out, const struct kl_table *t, const struct kl_column *col) {
     put_column(out, t, col);
-    const struct kl_enum *e = col->type.labels;
+    const struct kl_user_type *e = col->type.labels;
     for (size_t i = 0; e != NULL && i < e->n_labels; i++) {
         kl_buf_puts(out, i > 0 ? ", " : " ENUM (");
         kl_text_to_sql(kl_slice_str(e->labels[i]), out);

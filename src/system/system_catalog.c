@@ -41,7 +41,7 @@ static void put_namespaces(struct kl__sys *r) {
 static void put_enums(struct kl__sys *r) {
     struct kl_buf labels = {0};
     for (size_t i = 0; i < kl_cat_n_namespaces(r->cat); i++) {
-        const struct kl_enums *list = kl_cat_namespace_at(r->cat, i)->enums;
+        const struct kl_user_types *list = kl_cat_namespace_at(r->cat, i)->types;
         for (size_t k = 0; list != NULL && k < list->n; k++) {
             if (list->all[k].domain != NULL) {
                 continue;

@@ -47,7 +47,7 @@ static enum kl_rc trim_spaces(struct kl_val *v, struct kl_err *err) {
 }
 
 static enum kl_rc find_label(const struct operation *o, const struct kl_val *v, int *ret) {
-    const struct kl_enum *e = o->type.labels;
+    const struct kl_user_type *e = o->type.labels;
     KL_TRY(kl_steps_spend(LABEL_STEPS * e->n_labels, o->err));
     *ret = kl_enum_position(e, kl_val_slice(v));
     return *ret >= 0 ? KL_OK : kl_enum_fail(kl_slice_str(e->name), kl_val_slice(v), o->err);

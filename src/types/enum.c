@@ -1,7 +1,7 @@
 /* Looks up the labels of enum types. See enum.h. */
 #include "types/enum.h"
 
-int kl_enum_position(const struct kl_enum *e, struct kl_slice label) {
+int kl_enum_position(const struct kl_user_type *e, struct kl_slice label) {
     for (size_t i = 0; i < e->n_labels; i++) {
         if (kl_slice_eq_str(label, e->labels[i])) {
             return (int)i;

@@ -8,7 +8,7 @@
 #include "base/base.h"
 
 struct kl_domain; /* defined in catalog/domain.h */
-struct kl_enum {
+struct kl_user_type {
     uint32_t id;        /* type ID, from the same counter as table IDs; 0 in the copy of the type that a column holds */
     int64_t created_us; /* identifies the type across renames, and distinguishes it from earlier types of that name */
     const char *ns, *name;
@@ -18,11 +18,11 @@ struct kl_enum {
 };
 
 /* Returns true if a and b are versions of one type, or are both NULL. */
-static inline bool kl_enum_is_same_type(const struct kl_enum *a, const struct kl_enum *b) {
+static inline bool kl_user_type_same(const struct kl_user_type *a, const struct kl_user_type *b) {
     return a == b || (a != NULL && b != NULL && a->created_us == b->created_us);
 }
 /* Returns the 0-based position of a label, or -1 if the type has no such label. */
-int kl_enum_position(const struct kl_enum *e, struct kl_slice label);
+int kl_enum_position(const struct kl_user_type *e, struct kl_slice label);
 /* Returns KL_E_TYPE with PostgreSQL's message for a string that is not a label of the enum named `type`. */
 enum kl_rc kl_enum_fail(struct kl_slice type, struct kl_slice text, struct kl_err *err);
 

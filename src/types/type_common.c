@@ -87,7 +87,7 @@ static bool common_same(struct kl_type a, struct kl_type b, struct kl_type *ret)
         *ret = kl_fields_identical(a.fields, b.fields) ? a : KL_TYPE(RECORD);
         return true;
     }
-    if (a.labels != NULL && b.labels != NULL && !kl_enum_is_same_type(a.labels, b.labels)) {
+    if (a.labels != NULL && b.labels != NULL && !kl_user_type_same(a.labels, b.labels)) {
         return false;
     }
 
@@ -107,7 +107,7 @@ bool kl_type_identical(struct kl_type a, struct kl_type b) {
     if (!kl_type_same(a, b) || a.pg != b.pg || a.modifier != b.modifier) {
         return false;
     }
-    return kl_type_has_records(a) ? kl_fields_identical(a.fields, b.fields) : kl_enum_is_same_type(a.labels, b.labels);
+    return kl_type_has_records(a) ? kl_fields_identical(a.fields, b.fields) : kl_user_type_same(a.labels, b.labels);
 }
 
 bool kl_type_common(struct kl_type a, struct kl_type b, struct kl_type *ret) {

@@ -38,14 +38,14 @@ struct kl_type {
     /* These are borrowed from a table or a plan, and must not be read after that is released. Unless the type is that
      * of a column, read them with kl_type_enum and kl_type_fields. */
     union {
-        const struct kl_enum *labels;   /* the enum type of a TEXT value, or NULL */
-        const struct kl_fields *fields; /* the fields of a RECORD, or NULL if they differ between its values */
+        const struct kl_user_type *labels; /* the enum type of a TEXT value, or NULL */
+        const struct kl_fields *fields;    /* the fields of a RECORD, or NULL if they differ between its values */
     };
 };
 /* Returns true for RECORD and its arrays. */
 bool kl_type_has_records(struct kl_type t);
 /* Returns the enum of a type or of its elements, or NULL. */
-static inline const struct kl_enum *kl_type_enum(struct kl_type t) {
+static inline const struct kl_user_type *kl_type_enum(struct kl_type t) {
     return t.labels != NULL && !kl_type_has_records(t) ? t.labels : NULL;
 }
 /* Returns the fields of a type or of its elements, or NULL. */

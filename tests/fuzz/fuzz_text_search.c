@@ -43,7 +43,7 @@ static bool has_accents(struct kl_slice text) {
 
 /* Matches, ranks and highlights the text. If `same` is set, the text and its vector must give the same match result. */
 static void search(struct kl_text_query *q, int language, struct kl_slice text, bool same) {
-    static const struct kl_text_marks marks = {KL_S("<"), KL_S(">"), 5, false, 2};
+    static const struct kl_text_marks marks = {.before = KL_S("<"), .after = KL_S(">"), .max_words = 5, .min_words = 2};
     struct kl_buf vector = {0}, passage = {0};
     struct kl_err err = {0};
     bool is, is_vector;

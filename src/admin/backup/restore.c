@@ -334,7 +334,7 @@ static enum kl_rc op_switch(struct kl__ddl_change *c, struct kl_err *err) {
     }
     KL_TRY(put_tables(j, c, err));
     /* Check all enum references, because tables in other namespaces may use enums that the restore replaced. */
-    KL_TRY(kl_cat_check_enums(kl_catalog_draft(catalog), err));
+    KL_TRY(kl_cat_check_types(kl_catalog_draft(catalog), err));
     /* Check all policies, because those in other namespaces may refer to tables that the restore replaced. */
     KL_TRY(kl__ddl_check_restored_policies(catalog, err));
     for (size_t i = 0; i < j->topics.n; i++) {

@@ -63,7 +63,7 @@ static enum kl_rc create_tables(struct kl__restore_run *run, struct kl__ddl_chan
             KL_TRY(kl_cat_copy_foreign_keys(catalog, t->table, KL_SLICE_NONE, err));
         }
     }
-    return kl_cat_check_enums(kl_catalog_draft(catalog), err);
+    return kl_cat_check_types(kl_catalog_draft(catalog), err);
 }
 
 /* Creates an account unless it exists. Fails if another account has its email address. */

@@ -39,7 +39,7 @@ static bool complete_utf8(struct kl_buf *text) {
     return kl_utf8_valid(kl_buf_view(text));
 }
 
-static bool begins_label(const struct kl_enum *e, struct kl_slice text) {
+static bool begins_label(const struct kl_user_type *e, struct kl_slice text) {
     for (size_t i = 0; i < e->n_labels; i++) {
         if (kl_slice_starts_with(kl_slice_str(e->labels[i]), text)) {
             return true;

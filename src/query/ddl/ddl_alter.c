@@ -113,7 +113,7 @@ static enum kl_rc check_cast(struct row_check *p, const struct kl_row_view *v, s
         (converted.type == KL_T_ARRAY && kl_column_fit(p->alter->type, &p->arena, &converted, &cause) != KL_OK)) {
         return fail_cast(p, &val, &cause, err);
     }
-    const struct kl_enum *e = p->alter->type.labels;
+    const struct kl_user_type *e = p->alter->type.labels;
     if (e != NULL && converted.type == KL_T_TEXT && !converted.null &&
         kl_enum_position(e, kl_val_slice(&converted)) < 0) {
         bool may_see = p->table->type == KL_TABLE_SHARED || kl_slice_eq(p->scope->user, p->ddl->stmt->session.user);

@@ -80,7 +80,7 @@ void kl__ddl_describe_change(const struct kl_table *t, const struct kl_alter *a,
         kl_buf_printf(out, "ADD CONSTRAINT %.*s UNIQUE USING INDEX", KL_FMT(a->new_name));
         return;
     case KL_ALTER_DROP_DEPENDENTS:
-    case KL_ALTER_ENUM:
+    case KL_ALTER_USER_TYPE:
     case KL_ALTER_TRIGGER:
     case KL_ALTER_PRIVILEGES:
         return;

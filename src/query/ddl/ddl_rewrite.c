@@ -156,7 +156,7 @@ static bool can_update_in_place(struct kl_type from, struct kl_type to) {
     if (kl_type_is_bpchar(from) || kl_type_is_bpchar(to)) {
         return kl_type_identical(from, to);
     }
-    return kl_type_same(from, to) && kl_enum_is_same_type(from.labels, to.labels) && from.id != KL_T_DECIMAL &&
+    return kl_type_same(from, to) && kl_user_type_same(from.labels, to.labels) && from.id != KL_T_DECIMAL &&
            from.id != KL_T_EMBEDDING;
 }
 

@@ -37,7 +37,7 @@ enum kl_rc kl__ddl_alter_namespace(struct kl__ddl *d, struct kl_err *err) {
 /* Returns KL_E_EXEC if the namespace contains any tables, views, types, functions or topics. */
 static enum kl_rc check_is_empty(const struct kl_cat *cat, struct kl_slice ns, struct kl_err *err) {
     const struct kl_namespace *space = kl_cat_namespace(cat, ns);
-    size_t n = space != NULL && space->enums != NULL ? space->enums->n : 0;
+    size_t n = space != NULL && space->types != NULL ? space->types->n : 0;
     n += space != NULL && space->functions != NULL ? space->functions->n : 0;
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
         n += kl_slice_eq_str(ns, kl_cat_table_at(cat, i)->ns);

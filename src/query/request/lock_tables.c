@@ -4,7 +4,7 @@
  * statements outside a transaction, which are simply bound again. */
 #include "query/request/lock_tables.h"
 
-#include "catalog/enum.h"
+#include "catalog/user_type.h"
 #include "sql/plan/grant.h"
 #include "txn/open.h"
 
@@ -84,9 +84,9 @@ static bool is_affected(const struct kl_plan *p, const struct kl_table *t) {
         return !p->only_empty && kl_slice_ieq_str(p->name, t->ns);
     }
     for (size_t i = 0; i < t->n_cols; i++) {
-        const struct kl_enum *type = kl_column_user_type(&t->cols[i]);
-        if (type != NULL && kl_slice_ieq_str(p->enum_change->ns, type->ns) &&
-            kl_slice_ieq_str(p->enum_change->name, type->name)) {
+        const struct kl_user_type *type = kl_column_user_type(&t->cols[i]);
+        if (type != NULL && kl_slice_ieq_str(p->type_change->ns, type->ns) &&
+            kl_slice_ieq_str(p->type_change->name, type->name)) {
             return true;
         }
     }

@@ -312,7 +312,7 @@ static enum kl_rc add_types(const struct check *c, struct kl_slice ns, struct kl
     for (size_t i = 0; rc == KL_OK && i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
         for (size_t k = 0; rc == KL_OK && k < t->n_cols; k++) {
-            const struct kl_enum *e = kl_column_user_type(&t->cols[k]);
+            const struct kl_user_type *e = kl_column_user_type(&t->cols[k]);
             if (e != NULL && kl_slice_ieq_str(ns, e->ns) &&
                 (name.len > 0 ? kl_slice_ieq_str(name, e->name) : !kl_slice_eq_str(ns, t->ns))) {
                 rc = add_drop(c, t, KL__USE_ALTER);
@@ -354,7 +354,7 @@ static enum kl_rc add_statement(const struct check *c, const struct kl__stmt *s)
     case KL_PLAN_MERGE:
         return add_write(c, s);
     case KL_PLAN_DROP_TYPE:
-        return p->cascade ? add_types(c, p->enum_change->ns, p->enum_change->name) : KL_OK;
+        return p->cascade ? add_types(c, p->type_change->ns, p->type_change->name) : KL_OK;
     case KL_PLAN_ALTER_TABLE:
         if (drops_data(p) && kl_table_col(p->table, p->alter->column) >= 0) {
             return add_drop(c, p->table, KL__USE_ALTER);

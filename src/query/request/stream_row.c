@@ -151,7 +151,7 @@ static bool write_statements(
 static bool copy_column(const struct kl_column *c, struct kl_arena *arena, struct kl_column *ret) {
     *ret = (struct kl_column){.name = kl_arena_dup(arena, kl_slice_str(c->name)).ptr, .type = c->type};
     if (c->type.labels != NULL) {
-        ret->type.labels = kl_enum_dup(c->type.labels, arena);
+        ret->type.labels = kl_user_type_dup(c->type.labels, arena);
         return ret->name != NULL && ret->type.labels != NULL;
     }
     return ret->name != NULL;

@@ -16,16 +16,16 @@ enum kl_rc kl_sql__bind_domain_condition(struct kl_type base, const char *sql, s
 
 enum kl_rc kl_sql__bind_domain(
     struct kl_binder *b, const PgQuery__TypeName *name, const struct kl_domain_check **ret, struct kl_err *err) {
-    const struct kl_enum *found = name->n_array_bounds == 0 ? kl_sql__find_user_type(b, name) : NULL;
+    const struct kl_user_type *found = name->n_array_bounds == 0 ? kl_sql__find_user_type(b, name) : NULL;
     *ret = NULL;
     if (found == NULL || found->domain == NULL) {
         return KL_OK;
     }
-    (void)kl_sql__enum_of_type(b, name); /* records the use */
+    (void)kl_sql__use_user_type(b, name); /* records the use */
 
     /* The type is copied, because a plan can outlive its catalog snapshot. */
     struct kl_domain_check *check = KL_ARENA_NEW(b->eb.arena, struct kl_domain_check);
-    const struct kl_enum *type = kl_enum_dup(found, b->eb.arena);
+    const struct kl_user_type *type = kl_user_type_dup(found, b->eb.arena);
     const char *label = kl_arena_printf(b->eb.arena, "%s.%s", found->ns, found->name);
     if (check == NULL || type == NULL || label == NULL) {
         return kl_sql__no_memory(err);

@@ -77,13 +77,13 @@ static enum kl_rc bind_typeof(struct kl_binder *b, const PgQuery__Node *arg, str
     }
     struct kl_type type = value->type;
     struct kl_type element = kl_pg_is_array(type) ? kl_pg_element_of(type) : type;
-    const struct kl_enum *e = kl_type_enum(type);
+    const struct kl_user_type *e = kl_type_enum(type);
     const char *base = b->narrow && element.id != KL_T_NULL ? kl_pg_types[kl_pg_type_id(element)].sql_name
                                                             : kl_type_ops(element.id)->name;
     if (kl_type_fields(type) != NULL && type.fields->name != NULL) {
         base = type.fields->name;
     }
-    const struct kl_enum *domain = value->domain;
+    const struct kl_user_type *domain = value->domain;
     if (arg->node_case == PG_QUERY__NODE__NODE_TYPE_CAST) {
         domain = kl_sql__find_user_type(b, arg->type_cast->type_name);
     }

@@ -132,7 +132,7 @@ static enum kl_rc match_definition(struct kl_select_scope *s, const PgQuery__Col
         return kl_expr_cast(p->eb, *field, declared, 0, field, p->err);
     }
     if (kl_pg_type_id(own) != kl_pg_type_id(declared) || (element.n_typmods > 0 && own.modifier != declared.modifier) ||
-        !kl_enum_is_same_type(kl_type_enum(own), kl_type_enum(declared))) {
+        !kl_user_type_same(kl_type_enum(own), kl_type_enum(declared))) {
         return kl_fail_state(p->err, KL_E_TYPE, KL_STATE_DATATYPE_MISMATCH,
             "the type of column \"%s\" does not match the row type of the function", def->colname);
     }

@@ -9,8 +9,8 @@
 /* ---- enums and domains ---- */
 
 /* Returns the enum or domain with the given name, or NULL. `ns` is empty for an unqualified name. */
-static const struct kl_enum *enum_named(const struct kl_binder *b, struct kl_slice ns, struct kl_slice name) {
-    const struct kl_enum *e = NULL;
+static const struct kl_user_type *type_named(const struct kl_binder *b, struct kl_slice ns, struct kl_slice name) {
+    const struct kl_user_type *e = NULL;
     if (b->ctx && b->ctx->cat) {
         e = kl_cat_user_type(
             b->ctx->cat, kl_cat_resolve_namespace(b->ctx->cat, ns.len > 0 ? ns : b->ctx->session->ns), name);
@@ -23,27 +23,27 @@ static const struct kl_enum *enum_named(const struct kl_binder *b, struct kl_sli
         }
     }
     for (size_t i = 0; !e && (ns.len == 0 || !b->ctx) && b->table && i < b->table->n_cols; i++) {
-        const struct kl_enum *own = b->table->cols[i].type.labels;
+        const struct kl_user_type *own = b->table->cols[i].type.labels;
         e = own && kl_slice_ieq_str(name, own->name) ? own : NULL;
     }
     return e;
 }
 
-const struct kl_enum *kl_sql__find_user_type(const struct kl_binder *b, const PgQuery__TypeName *t) {
+const struct kl_user_type *kl_sql__find_user_type(const struct kl_binder *b, const PgQuery__TypeName *t) {
     const char *name = t && t->n_names > 0 && t->n_typmods == 0 ? kl_pg__string(t->names[t->n_names - 1]) : NULL;
     const char *ns = name && t->n_names > 1 ? kl_pg__string(t->names[t->n_names - 2]) : NULL;
     if (!name || (ns && strcmp(ns, "pg_catalog") == 0)) {
         return NULL;
     }
-    const struct kl_enum *e = enum_named(b, kl_pg__slice(ns), kl_slice_str(name));
+    const struct kl_user_type *e = type_named(b, kl_pg__slice(ns), kl_slice_str(name));
     return e && !ns && kl_sql__prefers_builtin_type(kl_slice_str(name), e) ? NULL : e;
 }
 
-const struct kl_enum *kl_sql__enum_of_type(const struct kl_binder *b, const PgQuery__TypeName *t) {
-    const struct kl_enum *e = kl_sql__find_user_type(b, t);
+const struct kl_user_type *kl_sql__use_user_type(const struct kl_binder *b, const PgQuery__TypeName *t) {
+    const struct kl_user_type *e = kl_sql__find_user_type(b, t);
     if (e != NULL) {
         kl_uses__add(
-            &(struct kl_use){.kind = KL_USE_TYPE, .location = t->location, .name = e->name, .enum_id = e->created_us});
+            &(struct kl_use){.kind = KL_USE_TYPE, .location = t->location, .name = e->name, .type_id = e->created_us});
     }
     return e;
 }
@@ -56,7 +56,7 @@ static bool names_hidden_domain(const struct kl_binder *b, const PgQuery__TypeNa
     struct kl_session session = *b->call_ctx->session;
     session.ns = kl_slice_str(b->definition_ns);
     const struct kl_sql_ctx ctx = {.cat = b->call_ctx->cat, .session = &session};
-    const struct kl_enum *type = kl_sql__find_user_type(&(struct kl_binder){.ctx = &ctx}, t);
+    const struct kl_user_type *type = kl_sql__find_user_type(&(struct kl_binder){.ctx = &ctx}, t);
     return type != NULL && type->domain != NULL;
 }
 
@@ -96,7 +96,7 @@ static enum kl_rc row_type(
         struct kl_field *f = &fields->items[i];
         *f = (struct kl_field){kl_arena_dup(b->eb.arena, kl_slice_str(t->cols[i].name)), t->cols[i].type, t->id, i};
         ok = f->name.ptr != NULL &&
-             (f->type.labels == NULL || (f->type.labels = kl_enum_dup(f->type.labels, b->eb.arena)) != NULL);
+             (f->type.labels == NULL || (f->type.labels = kl_user_type_dup(f->type.labels, b->eb.arena)) != NULL);
     }
     return ok ? kl_fields_finish(fields, ret, err) : kl_sql__no_memory(err);
 }
@@ -208,13 +208,13 @@ static enum kl_rc type_of(const PgQuery__TypeName *n, struct kl_buf *text, struc
 }
 
 enum kl_rc kl_sql__bind_type(struct kl_binder *b, const PgQuery__TypeName *n, struct kl_type *ret, struct kl_err *err) {
-    const struct kl_enum *labels = n && n->n_array_bounds == 0 ? kl_sql__enum_of_type(b, n) : NULL;
+    const struct kl_user_type *labels = n && n->n_array_bounds == 0 ? kl_sql__use_user_type(b, n) : NULL;
     if (labels != NULL ? labels->domain != NULL : names_hidden_domain(b, n)) {
         return kl_fail_at(err, KL_E_UNSUPPORTED, kl_sql__at(b, n->location),
             "a domain is not supported here, or as the element of an array");
     }
     if (labels != NULL) { /* It is copied, because a plan can outlive its catalog snapshot. */
-        *ret = (struct kl_type){.id = KL_T_TEXT, .labels = kl_enum_dup(labels, b->eb.arena)};
+        *ret = (struct kl_type){.id = KL_T_TEXT, .labels = kl_user_type_dup(labels, b->eb.arena)};
         return ret->labels != NULL ? KL_OK : kl_sql__no_memory(err);
     }
 

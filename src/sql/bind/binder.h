@@ -141,9 +141,9 @@ enum kl_rc kl_sql__bind_condition(
 enum kl_rc kl_sql__bind_slot(struct kl_binder *b, int col, struct kl_expr **ret, struct kl_err *err);
 /* Returns the enum or domain that a type name refers to, or NULL. An unqualified lowercase name of a built-in type never
  * refers to an enum. Without b->ctx, as in a CHECK constraint, only the types of the table's columns are found. */
-const struct kl_enum *kl_sql__find_user_type(const struct kl_binder *b, const PgQuery__TypeName *t);
+const struct kl_user_type *kl_sql__find_user_type(const struct kl_binder *b, const PgQuery__TypeName *t);
 /* Works like kl_sql__find_user_type, and records the use of the type. */
-const struct kl_enum *kl_sql__enum_of_type(const struct kl_binder *b, const PgQuery__TypeName *t);
+const struct kl_user_type *kl_sql__use_user_type(const struct kl_binder *b, const PgQuery__TypeName *t);
 /* Resolves a type name of the parse tree, and copies its enum into the binder's arena. Arrays and domains
  * fail with KL_E_UNSUPPORTED. */
 enum kl_rc kl_sql__bind_type(struct kl_binder *b, const PgQuery__TypeName *n, struct kl_type *ret, struct kl_err *err);

@@ -27,7 +27,7 @@ static const char *find(const char *const *list, struct kl_slice name) {
     return *list;
 }
 
-bool kl_sql__prefers_builtin_type(struct kl_slice written, const struct kl_enum *e) {
+bool kl_sql__prefers_builtin_type(struct kl_slice written, const struct kl_user_type *e) {
     struct kl_type type;
     for (size_t i = 0; i < written.len; i++) {
         if (written.ptr[i] >= 'A' && written.ptr[i] <= 'Z') {

@@ -9,7 +9,7 @@
 #include "sql/bind/routine.h"
 
 /* Returns true if the unqualified type name `written`, which matches the enum e, refers to a built-in type instead. */
-bool kl_sql__prefers_builtin_type(struct kl_slice written, const struct kl_enum *e);
+bool kl_sql__prefers_builtin_type(struct kl_slice written, const struct kl_user_type *e);
 /* Returns a static copy of `name` if it is a built-in function that can be hidden, and otherwise NULL. */
 const char *kl_sql__added_function(struct kl_slice name);
 /* Returns the extension that PostgreSQL needs for a function or operator, or NULL if the name alone implies none. */

@@ -333,13 +333,13 @@ enum kl_rc kl_call__resolve(struct kl_call *call, struct kl_binder *b, kl_sql__b
     KL_TRY(kl_sql__function_query(&call->header, c->arena, &call->query, err));
     kl_sql_enter_function(&call->session, call->header.search_path, call->header.is_security_definer);
 
-    const struct kl_enum *result_enum = kl_type_enum(c->routine->variables[c->routine->result].column.type);
+    const struct kl_user_type *result_enum = kl_type_enum(c->routine->variables[c->routine->result].column.type);
     kl_uses__add(&(struct kl_use){.kind = KL_USE_FUNCTION,
         .location = node->location,
         .name = f->name,
         .qualifier = name.ns,
         .signature = f->signature,
-        .enum_id = result_enum != NULL ? result_enum->created_us : 0});
+        .type_id = result_enum != NULL ? result_enum->created_us : 0});
     b->uses |= KL_USES_ROUTINE;
     return place_arguments(call, b, chosen, args, node->n_args);
 }

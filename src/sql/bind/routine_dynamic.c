@@ -128,7 +128,7 @@ static enum kl_rc check_string(struct kl_frame *f, struct kl_slice *ret, struct 
 
 enum kl_rc kl_sql__parameter_cast(struct kl_type type, struct kl_arena *arena, const char **ret, struct kl_err *err) {
     __attribute__((cleanup(kl_buf_deinit))) struct kl_buf name = {0};
-    const struct kl_enum *labels = kl_type_enum(type);
+    const struct kl_user_type *labels = kl_type_enum(type);
     if (labels != NULL) {
         kl_name_to_sql(kl_slice_str(labels->ns), &name);
         kl_buf_putc(&name, '.');

@@ -96,7 +96,7 @@ static struct kl_type resolve_type(
 
 /* Returns true for the same PostgreSQL type, whatever the modifiers. */
 static bool is_same_type(struct kl_type a, struct kl_type b) {
-    const struct kl_enum *a_enum = kl_type_enum(a), *b_enum = kl_type_enum(b);
+    const struct kl_user_type *a_enum = kl_type_enum(a), *b_enum = kl_type_enum(b);
     if (a_enum != NULL || b_enum != NULL) {
         return a_enum != NULL && b_enum != NULL && a.id == b.id && a_enum->created_us == b_enum->created_us;
     }

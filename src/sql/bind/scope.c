@@ -20,7 +20,7 @@ void kl_scope__record_use(const struct kl_scope_column *c, int location, size_t 
         .depth = c->depth,
         .table = c->table,
         .column = c->column,
-        .enum_id = kl_type_enum(c->expr->type) != NULL ? c->expr->type.labels->created_us : 0});
+        .type_id = kl_type_enum(c->expr->type) != NULL ? c->expr->type.labels->created_us : 0});
 }
 
 /* ---- adding items ---- */
@@ -128,7 +128,7 @@ static enum kl_rc merge_pair(struct kl_select_scope *s, const size_t at[2], PgQu
     kl_scope__record_use(r, -1, 0);
     *merged = is_right ? *r : *l;
     if (kind == PG_QUERY__JOIN_TYPE__JOIN_FULL || l->expr->type.id != r->expr->type.id ||
-        !kl_enum_is_same_type(kl_type_enum(l->expr->type), kl_type_enum(r->expr->type)) ||
+        !kl_user_type_same(kl_type_enum(l->expr->type), kl_type_enum(r->expr->type)) ||
         kl_type_is_bpchar(l->expr->type) != kl_type_is_bpchar(r->expr->type)) {
         merged->result_col = (struct kl_sink_col){.name = merged->result_col.name};
         KL_TRY(kl_expr__unify(p->eb, pair, 2, "JOIN/USING", 0, &merged->result_col.type, p->err));

@@ -470,7 +470,7 @@ static enum kl_rc drop_not_null(struct kl_parser *p, const struct kl_table *t, s
 
 /* Checks that the session may change the type of column c without a USING clause. */
 static enum kl_rc check_automatic_cast(struct kl_parser *p, const struct kl_column *c, const struct kl_alter *a) {
-    const struct kl_enum *from = c->type.labels, *to = a->type.labels;
+    const struct kl_user_type *from = c->type.labels, *to = a->type.labels;
     bool has_labels =
         to == NULL || (from != NULL && strcmp(from->ns, to->ns) == 0 && strcmp(from->name, to->name) == 0);
     if (!kl_sql__follows_postgres(p->ctx->session) || (has_labels && kl_sql__is_assignable(c->type, a->type))) {

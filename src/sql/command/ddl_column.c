@@ -80,7 +80,7 @@ static void skip_extension_schema(struct kl_parser *p) {
 
 /* Consumes a type name and its modifiers, up to any array brackets. */
 static enum kl_rc take_scalar_type(struct kl_parser *p, struct kl_type *ret, bool *ret_serial) {
-    const struct kl_enum *e;
+    const struct kl_user_type *e;
     KL_TRY(kl_sql__take_domain(p, &e));
     if (e != NULL) {
         return kl_fail(p->err, KL_E_UNSUPPORTED, "domain %s is not supported here", e->name);
@@ -184,7 +184,7 @@ enum kl_rc kl_sql__take_type(struct kl_parser *p, struct kl_type *ret, bool *ret
 }
 
 enum kl_rc kl_sql__take_column_type(
-    struct kl_parser *p, struct kl_type *ret, const struct kl_enum **ret_domain, bool *ret_serial) {
+    struct kl_parser *p, struct kl_type *ret, const struct kl_user_type **ret_domain, bool *ret_serial) {
     KL_TRY(kl_sql__take_domain(p, ret_domain));
     if (*ret_domain == NULL) {
         return kl_sql__take_type(p, ret, ret_serial);
@@ -308,7 +308,7 @@ static enum kl_rc simple_default(
         ret->kind = KL_DEFAULT_LITERAL;
     }
     struct kl_parser cast = *p;
-    const struct kl_enum *e = NULL;
+    const struct kl_user_type *e = NULL;
     if (*ret_matched && kl_sql__take_op(&cast, "::")) {
         KL_TRY(kl_sql__take_enum(&cast, &e));
     }

@@ -18,12 +18,12 @@ static struct draft *new_draft(struct kl_parser *p, const struct kl_domain *old)
     if (d == NULL) {
         return NULL;
     }
-    *d = (struct draft){.parser = p, .name = p->plan->enum_change->name, .domain = *old};
+    *d = (struct draft){.parser = p, .name = p->plan->type_change->name, .domain = *old};
     for (size_t i = 0; i < old->n_checks; i++) {
         d->checks[i] = old->checks[i];
     }
     d->domain.checks = d->checks;
-    p->plan->enum_change->domain = &d->domain;
+    p->plan->type_change->domain = &d->domain;
     return d;
 }
 
@@ -43,7 +43,7 @@ static enum kl_rc take_default(struct draft *d) {
     KL_TRY(kl_sql__take_default_text(p, &sql));
     d->domain.default_sql = sql;
 
-    const struct kl_enum type = {.domain = &d->domain};
+    const struct kl_user_type type = {.domain = &d->domain};
     const struct kl_column column = {.name = "", .type = d->domain.base, .domain = &type};
     const struct kl_stored_ctx ctx = {.time = p->plan->time};
     struct kl_expr *e;
@@ -161,8 +161,8 @@ static enum kl_rc take_clauses(struct draft *d) {
 }
 
 enum kl_rc kl_sql__parse_create_domain(struct kl_parser *p) {
-    KL_TRY(kl_sql__begin_type_statement(p, KL_PLAN_CREATE_TYPE, KL_ENUM_CREATE));
-    KL_TRY(kl_sql__check_type_name(p->plan->enum_change->name, p->err));
+    KL_TRY(kl_sql__begin_type_statement(p, KL_PLAN_CREATE_TYPE, KL_TYPE_OP_CREATE));
+    KL_TRY(kl_sql__check_type_name(p->plan->type_change->name, p->err));
     struct draft *d = new_draft(p, &(struct kl_domain){.default_sql = ""});
     if (d == NULL) {
         return kl_sql__no_memory(p->err);
@@ -175,8 +175,8 @@ enum kl_rc kl_sql__parse_create_domain(struct kl_parser *p) {
 /* ---- ALTER DOMAIN and DROP DOMAIN ---- */
 
 /* Finds the domain of the statement. *ret is NULL if no type has that name. */
-static enum kl_rc find_domain(struct kl_parser *p, const struct kl_enum **ret) {
-    *ret = kl_cat_user_type(p->ctx->cat, p->plan->enum_change->ns, p->plan->enum_change->name);
+static enum kl_rc find_domain(struct kl_parser *p, const struct kl_user_type **ret) {
+    *ret = kl_cat_user_type(p->ctx->cat, p->plan->type_change->ns, p->plan->type_change->name);
     if (*ret != NULL && (*ret)->domain == NULL) {
         return kl_fail_state(p->err, KL_E_EXEC, KL_STATE_WRONG_OBJECT_TYPE, "%s is not a domain", (*ret)->name);
     }
@@ -200,7 +200,7 @@ static enum kl_rc add_constraint(struct draft *d) {
     struct kl_slice name;
     KL_TRY(take_constraint_name(p, &name));
     KL_TRY(kl_sql__need(p, "check"));
-    KL_TRY(take_check(d, name, &p->plan->enum_change->added));
+    KL_TRY(take_check(d, name, &p->plan->type_change->added));
     if (kl_sql__at_word(p, "not")) { /* an update checks all columns, so it would reject the unchanged old values */
         return kl_sql__unsupported_here(p, "NOT VALID for a domain", "Add the constraint to the tables instead.");
     }
@@ -244,7 +244,7 @@ static enum kl_rc take_action(struct draft *d) {
         d->domain.default_sql = "";
     } else if (kl_sql__take(p, "set not null")) {
         d->domain.not_null = true;
-        p->plan->enum_change->added = &not_null;
+        p->plan->type_change->added = &not_null;
     } else if (kl_sql__take(p, "drop not null")) {
         d->domain.not_null = false;
     } else if (kl_sql__take(p, "drop constraint")) {
@@ -260,12 +260,12 @@ static enum kl_rc take_action(struct draft *d) {
 }
 
 enum kl_rc kl_sql__parse_alter_domain(struct kl_parser *p) {
-    const struct kl_enum *type;
-    KL_TRY(kl_sql__begin_type_statement(p, KL_PLAN_ALTER_TYPE, KL_ENUM_SET_DOMAIN));
+    const struct kl_user_type *type;
+    KL_TRY(kl_sql__begin_type_statement(p, KL_PLAN_ALTER_TYPE, KL_TYPE_OP_SET_DOMAIN));
     KL_TRY(find_domain(p, &type));
     if (type == NULL) {
         return kl_fail_state(p->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_OBJECT, "type \"%.*s\" does not exist",
-            KL_FMT(kl_utf8_cut(p->plan->enum_change->name, 64)));
+            KL_FMT(kl_utf8_cut(p->plan->type_change->name, 64)));
     }
 
     struct kl_parser ahead = *p;
@@ -273,7 +273,7 @@ enum kl_rc kl_sql__parse_alter_domain(struct kl_parser *p) {
         return kl_sql__take_type_action(p);
     }
 
-    const struct kl_enum *copy = kl_enum_dup(type, p->arena);
+    const struct kl_user_type *copy = kl_user_type_dup(type, p->arena);
     struct draft *d = copy != NULL ? new_draft(p, copy->domain) : NULL;
     if (d == NULL) {
         return kl_sql__no_memory(p->err);
@@ -283,7 +283,7 @@ enum kl_rc kl_sql__parse_alter_domain(struct kl_parser *p) {
 }
 
 enum kl_rc kl_sql__parse_drop_domain(struct kl_parser *p) {
-    const struct kl_enum *type;
+    const struct kl_user_type *type;
     KL_TRY(kl_sql__parse_drop_type(p));
     return find_domain(p, &type);
 }

@@ -139,11 +139,11 @@ static enum kl_rc copy_columns(struct copy *x, struct kl_table_def *ret) {
             KL_TRY(kl_table_fit_type(&def->type, true, def->name, p->err));
         }
         if (def->type.labels != NULL) {
-            def->type.labels = kl_enum_dup(def->type.labels, p->arena);
+            def->type.labels = kl_user_type_dup(def->type.labels, p->arena);
             x->is_full |= def->type.labels == NULL;
         }
         if (c->domain != NULL) {
-            def->domain = kl_enum_dup(c->domain, p->arena);
+            def->domain = kl_user_type_dup(c->domain, p->arena);
             x->is_full |= def->domain == NULL;
         }
         if (c->def.kind != KL_DEFAULT_NONE && x->options & option_of(&c->def)) {

@@ -352,7 +352,7 @@ static struct kl_slice without_enum_cast(struct kl_parser ahead, struct kl_slice
     for (; ahead.tok.kind != KL_TOK_END && ahead.tok.kind != KL_TOK_BAD && ahead.tok.text.ptr < end;
          kl_sql__advance(&ahead)) {
         struct kl_parser cast = ahead;
-        const struct kl_enum *e;
+        const struct kl_user_type *e;
         if (kl_sql__take_op(&cast, "::") && kl_sql__take_enum(&cast, &e) == KL_OK && e != NULL &&
             kl_sql__take_punct(&cast, '[') && cast.tok.punct == ']' && cast.tok.text.ptr + 1 == end) {
             return kl_slice(piece.ptr, (size_t)(ahead.tok.text.ptr - piece.ptr));

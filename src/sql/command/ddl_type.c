@@ -18,8 +18,8 @@ static enum kl_rc take_label(struct kl_parser *p, const char **ret) {
     return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "an enum label cannot contain a NUL character");
 }
 
-enum kl_rc kl_sql__begin_type_statement(struct kl_parser *p, enum kl_plan_kind kind, enum kl_enum_op op) {
-    struct kl_enum_change *x = KL_ARENA_NEW(p->arena, struct kl_enum_change);
+enum kl_rc kl_sql__begin_type_statement(struct kl_parser *p, enum kl_plan_kind kind, enum kl_type_op op) {
+    struct kl_type_change *x = KL_ARENA_NEW(p->arena, struct kl_type_change);
     struct kl_table_name name;
     enum kl_role role = p->ctx->session->role;
     if (!x) {
@@ -27,18 +27,18 @@ enum kl_rc kl_sql__begin_type_statement(struct kl_parser *p, enum kl_plan_kind k
     }
     KL_TRY(kl_auth_may_create(role, KL_TABLE_SHARED, KL_ACCESS_PRIVATE, p->err));
     kl_sql__start_plan(p, kind);
-    p->plan->if_exists = op == KL_ENUM_DROP && kl_sql__take(p, "if exists");
-    KL_TRY(kl_sql__take_qualified(p, op == KL_ENUM_CREATE, &name));
+    p->plan->if_exists = op == KL_TYPE_OP_DROP && kl_sql__take(p, "if exists");
+    KL_TRY(kl_sql__take_qualified(p, op == KL_TYPE_OP_CREATE, &name));
     KL_TRY(kl_auth_may_use_namespace(role, name.ns, p->err));
-    *x = (struct kl_enum_change){.op = op, .ns = name.ns, .name = name.name};
-    p->plan->enum_change = x;
-    const struct kl_enum *e = kl_cat_user_type(p->ctx->cat, name.ns, name.name);
+    *x = (struct kl_type_change){.op = op, .ns = name.ns, .name = name.name};
+    p->plan->type_change = x;
+    const struct kl_user_type *e = kl_cat_user_type(p->ctx->cat, name.ns, name.name);
     if (e != NULL) {
         KL_TRY(kl_sql__check_case(p->ctx->session, name.name, e->name, p->err));
     }
-    for (size_t i = 0; e && op != KL_ENUM_CREATE && i < kl_cat_n_tables(p->ctx->cat); i++) {
+    for (size_t i = 0; e && op != KL_TYPE_OP_CREATE && i < kl_cat_n_tables(p->ctx->cat); i++) {
         const struct kl_table *t = kl_cat_table_at(p->ctx->cat, i);
-        if (kl_table_enum_col(t, e) >= 0) {
+        if (kl_table_col_of_type(t, e) >= 0) {
             KL_TRY(kl_sql__may_alter(p, t));
         }
     }
@@ -46,8 +46,8 @@ enum kl_rc kl_sql__begin_type_statement(struct kl_parser *p, enum kl_plan_kind k
 }
 
 enum kl_rc kl_sql__parse_create_type(struct kl_parser *p) {
-    KL_TRY(kl_sql__begin_type_statement(p, KL_PLAN_CREATE_TYPE, KL_ENUM_CREATE));
-    struct kl_enum_change *x = p->plan->enum_change;
+    KL_TRY(kl_sql__begin_type_statement(p, KL_PLAN_CREATE_TYPE, KL_TYPE_OP_CREATE));
+    struct kl_type_change *x = p->plan->type_change;
     KL_TRY(kl_sql__check_type_name(x->name, p->err));
     if (!kl_sql__take(p, "as enum")) {
         return kl_sql__unsupported_here(
@@ -70,10 +70,10 @@ enum kl_rc kl_sql__parse_create_type(struct kl_parser *p) {
 
 /* Checks that the caller may change the values in every column of the statement's type. */
 static enum kl_rc may_replace_labels(struct kl_parser *p) {
-    const struct kl_enum *e = kl_cat_user_type(p->ctx->cat, p->plan->enum_change->ns, p->plan->enum_change->name);
+    const struct kl_user_type *e = kl_cat_user_type(p->ctx->cat, p->plan->type_change->ns, p->plan->type_change->name);
     for (size_t i = 0; e && i < kl_cat_n_tables(p->ctx->cat); i++) {
         const struct kl_table *t = kl_cat_table_at(p->ctx->cat, i);
-        if (kl_table_enum_col(t, e) >= 0) {
+        if (kl_table_col_of_type(t, e) >= 0) {
             KL_TRY(kl_sql__may_replace_values(p, t));
         }
     }
@@ -81,13 +81,13 @@ static enum kl_rc may_replace_labels(struct kl_parser *p) {
 }
 
 enum kl_rc kl_sql__parse_alter_type(struct kl_parser *p) {
-    KL_TRY(kl_sql__begin_type_statement(p, KL_PLAN_ALTER_TYPE, KL_ENUM_ADD_VALUE));
+    KL_TRY(kl_sql__begin_type_statement(p, KL_PLAN_ALTER_TYPE, KL_TYPE_OP_ADD_VALUE));
     return kl_sql__take_type_action(p);
 }
 
 enum kl_rc kl_sql__take_type_action(struct kl_parser *p) {
-    struct kl_enum_change *x = p->plan->enum_change;
-    const struct kl_enum *type = kl_cat_user_type(p->ctx->cat, x->ns, x->name);
+    struct kl_type_change *x = p->plan->type_change;
+    const struct kl_user_type *type = kl_cat_user_type(p->ctx->cat, x->ns, x->name);
     struct kl_parser ahead = *p;
     if (kl_sql__at_word(p, "owner") && type != NULL) {
         KL_TRY(kl_sql__take_owner(p, "ALTER TYPE"));
@@ -101,14 +101,14 @@ enum kl_rc kl_sql__take_type_action(struct kl_parser *p) {
             KL_TRY(take_label(p, &x->other));
         }
     } else if (kl_sql__take(p, "rename value")) {
-        x->op = KL_ENUM_RENAME_VALUE;
+        x->op = KL_TYPE_OP_RENAME_VALUE;
         KL_TRY(may_replace_labels(p));
         KL_TRY(take_label(p, &x->label));
         KL_TRY(kl_sql__need(p, "to"));
         KL_TRY(take_label(p, &x->other));
     } else if (kl_sql__take(p, "rename to")) {
         struct kl_slice name;
-        x->op = KL_ENUM_RENAME;
+        x->op = KL_TYPE_OP_RENAME;
         KL_TRY(kl_sql__take_spelled_name(p, &name));
         KL_TRY(kl_sql__check_type_name(name, p->err));
         x->other = kl_arena_dup(p->arena, name).ptr;
@@ -123,10 +123,10 @@ enum kl_rc kl_sql__take_type_action(struct kl_parser *p) {
 }
 
 enum kl_rc kl_sql__parse_drop_type(struct kl_parser *p) {
-    KL_TRY(kl_sql__begin_type_statement(p, KL_PLAN_DROP_TYPE, KL_ENUM_DROP));
+    KL_TRY(kl_sql__begin_type_statement(p, KL_PLAN_DROP_TYPE, KL_TYPE_OP_DROP));
     p->plan->cascade = kl_sql__take(p, "cascade");
-    p->plan->enum_change->cascade = p->plan->cascade;
-    if (p->plan->enum_change->cascade) {
+    p->plan->type_change->cascade = p->plan->cascade;
+    if (p->plan->type_change->cascade) {
         KL_TRY(may_replace_labels(p));
     } else {
         kl_sql__take(p, "restrict");
@@ -135,15 +135,15 @@ enum kl_rc kl_sql__parse_drop_type(struct kl_parser *p) {
 }
 
 /* Consumes the name of a domain or of an enum, depending on `is_domain`. */
-static enum kl_rc take_user_type(struct kl_parser *p, bool is_domain, const struct kl_enum **ret) {
+static enum kl_rc take_user_type(struct kl_parser *p, bool is_domain, const struct kl_user_type **ret) {
     struct kl_parser ahead = *p, second = *p;
     struct kl_table_name name;
     ahead.err = NULL;
     kl_sql__advance(&second);
     *ret = NULL;
-    const struct kl_enum *e = kl_sql__take_qualified(&ahead, false, &name) == KL_OK
-                                  ? kl_cat_user_type(p->ctx->cat, name.ns, name.name)
-                                  : NULL;
+    const struct kl_user_type *e = kl_sql__take_qualified(&ahead, false, &name) == KL_OK
+                                       ? kl_cat_user_type(p->ctx->cat, name.ns, name.name)
+                                       : NULL;
     if (!e || (e->domain != NULL) != is_domain ||
         (second.tok.punct != '.' && kl_sql__prefers_builtin_type(name.name, e))) {
         return KL_OK;
@@ -151,10 +151,14 @@ static enum kl_rc take_user_type(struct kl_parser *p, bool is_domain, const stru
     KL_TRY(kl_sql__check_case(p->ctx->session, name.name, e->name, p->err));
     p->scan = ahead.scan;
     p->tok = ahead.tok;
-    *ret = kl_enum_dup(e, p->arena);
+    *ret = kl_user_type_dup(e, p->arena);
     return *ret ? KL_OK : kl_sql__no_memory(p->err);
 }
 
-enum kl_rc kl_sql__take_enum(struct kl_parser *p, const struct kl_enum **ret) { return take_user_type(p, false, ret); }
+enum kl_rc kl_sql__take_enum(struct kl_parser *p, const struct kl_user_type **ret) {
+    return take_user_type(p, false, ret);
+}
 
-enum kl_rc kl_sql__take_domain(struct kl_parser *p, const struct kl_enum **ret) { return take_user_type(p, true, ret); }
+enum kl_rc kl_sql__take_domain(struct kl_parser *p, const struct kl_user_type **ret) {
+    return take_user_type(p, true, ret);
+}

@@ -279,7 +279,7 @@ enum kl_rc kl_sql__parse_column(struct kl_parser *p, struct kl_parsed_column *re
 enum kl_rc kl_sql__take_type(struct kl_parser *p, struct kl_type *ret, bool *ret_serial);
 /* Works like kl_sql__take_type, but also accepts a domain, for which *ret is the base type. */
 enum kl_rc kl_sql__take_column_type(
-    struct kl_parser *p, struct kl_type *ret, const struct kl_enum **ret_domain, bool *ret_serial);
+    struct kl_parser *p, struct kl_type *ret, const struct kl_user_type **ret_domain, bool *ret_serial);
 /* Consumes the expression after DEFAULT and checks that it suits `type`. `column` is used in error messages. */
 enum kl_rc kl_sql__take_default(
     struct kl_parser *p, struct kl_slice column, struct kl_type type, struct kl_default *ret);
@@ -414,7 +414,7 @@ enum kl_rc kl_sql__take_like(struct kl_parser *p, struct kl_table_def *ret);
 /* ---- User-defined types (ddl_type.c) ---- */
 /* Starts the plan and consumes the type name. Changing a type changes every table that uses it, so the caller must be
  * allowed to alter all of those tables. */
-enum kl_rc kl_sql__begin_type_statement(struct kl_parser *p, enum kl_plan_kind kind, enum kl_enum_op op);
+enum kl_rc kl_sql__begin_type_statement(struct kl_parser *p, enum kl_plan_kind kind, enum kl_type_op op);
 /* Parses the part of ALTER TYPE that follows the name. */
 enum kl_rc kl_sql__take_type_action(struct kl_parser *p);
 /* Parses CREATE TYPE .. AS ENUM. */
@@ -425,9 +425,9 @@ enum kl_rc kl_sql__parse_alter_type(struct kl_parser *p);
 enum kl_rc kl_sql__parse_drop_type(struct kl_parser *p);
 /* Consumes the name of an enum type, and sets *ret to a copy of the type in p->arena. If the next token does not name
  * an enum, sets *ret to NULL and consumes nothing. */
-enum kl_rc kl_sql__take_enum(struct kl_parser *p, const struct kl_enum **ret);
+enum kl_rc kl_sql__take_enum(struct kl_parser *p, const struct kl_user_type **ret);
 /* Works like kl_sql__take_enum for a domain. */
-enum kl_rc kl_sql__take_domain(struct kl_parser *p, const struct kl_enum **ret);
+enum kl_rc kl_sql__take_domain(struct kl_parser *p, const struct kl_user_type **ret);
 
 /* ---- Foreign keys (ddl_foreign_key.c) ---- */
 /* Parses what follows REFERENCES into *def: the parent table, its columns, and clauses such as MATCH and ON DELETE. */

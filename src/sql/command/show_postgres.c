@@ -83,7 +83,7 @@ static void put_condition(struct kl_buf *out, const char *before, const char *sq
 
 /* Prints the PostgreSQL type that corresponds to the column's type. */
 static void put_type(struct kl_buf *out, const struct kl_column *c) {
-    const struct kl_enum *named = kl_column_user_type(c);
+    const struct kl_user_type *named = kl_column_user_type(c);
     if (c->type.id == KL_T_ARRAY && c->domain == NULL) {
         put_type(out, &(struct kl_column){.type = kl_type_scalar(c->type)});
         kl_buf_puts(out, "[]");

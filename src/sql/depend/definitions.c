@@ -276,9 +276,9 @@ static enum kl_rc bind_signature(
     const PgQuery__CreateFunctionStmt *f = tree->stmts[0]->stmt->create_function_stmt;
     const struct kl_binder b = {.ctx = ctx};
     for (size_t i = 0; i < f->n_parameters; i++) {
-        (void)kl_sql__enum_of_type(&b, f->parameters[i]->function_parameter->arg_type);
+        (void)kl_sql__use_user_type(&b, f->parameters[i]->function_parameter->arg_type);
     }
-    (void)kl_sql__enum_of_type(&b, f->return_type);
+    (void)kl_sql__use_user_type(&b, f->return_type);
     pg_query__parse_result__free_unpacked(tree, NULL);
 
     struct kl_function_header header;
@@ -316,7 +316,7 @@ static enum kl_rc bind_definition(
         return bind_signature(ctx, text, arena, err);
     case KL_DEFINITION_COLUMN:
         use.kind = KL_USE_TYPE;
-        use.enum_id = kl_column_user_type(d->column)->created_us;
+        use.type_id = kl_column_user_type(d->column)->created_us;
         break;
     case KL_DEFINITION_DEFAULT:
         kl_uses__add_column(t, (int)(d->column - t->cols), -1);

@@ -14,12 +14,12 @@
 
 /* ---- following objects ---- */
 
-static const struct kl_enum *enum_by_id(const struct kl_cat *cat, int64_t id) {
+static const struct kl_user_type *type_by_id(const struct kl_cat *cat, int64_t id) {
     for (size_t i = 0; i < kl_cat_n_namespaces(cat); i++) {
-        const struct kl_enums *enums = kl_cat_namespace_at(cat, i)->enums;
-        for (size_t k = 0; enums != NULL && k < enums->n; k++) {
-            if (enums->all[k].created_us == id) {
-                return &enums->all[k];
+        const struct kl_user_types *types = kl_cat_namespace_at(cat, i)->types;
+        for (size_t k = 0; types != NULL && k < types->n; k++) {
+            if (types->all[k].created_us == id) {
+                return &types->all[k];
             }
         }
     }
@@ -27,7 +27,7 @@ static const struct kl_enum *enum_by_id(const struct kl_cat *cat, int64_t id) {
 }
 
 /* Returns the new spelling of a label, or NULL if it is unknown. A rename keeps all positions. */
-static const char *follow_label(const struct kl_enum *old, const struct kl_enum *now, const char *label) {
+static const char *follow_label(const struct kl_user_type *old, const struct kl_user_type *now, const char *label) {
     int position = kl_enum_position(old, kl_slice_str(label));
     if (position >= 0 && old->n_labels == now->n_labels) {
         return now->labels[position];
@@ -35,7 +35,7 @@ static const char *follow_label(const struct kl_enum *old, const struct kl_enum 
     return kl_enum_position(now, kl_slice_str(label)) >= 0 ? label : NULL;
 }
 
-static bool keeps_label(const struct kl_enum *old, const struct kl_enum *now, size_t i) {
+static bool keeps_label(const struct kl_user_type *old, const struct kl_user_type *now, size_t i) {
     if (i < now->n_labels && strcmp(old->labels[i], now->labels[i]) == 0) {
         return true;
     }
@@ -98,7 +98,7 @@ bool kl_transition_follow(const struct kl_transition *x, const struct kl_use *us
         return ret->name != NULL;
     }
     if (use->kind == KL_USE_TYPE || use->kind == KL_USE_LABEL) {
-        const struct kl_enum *old = enum_by_id(x->before, use->enum_id), *now = enum_by_id(x->after, use->enum_id);
+        const struct kl_user_type *old = type_by_id(x->before, use->type_id), *now = type_by_id(x->after, use->type_id);
         if (old == NULL || now == NULL) {
             return false;
         }
@@ -181,7 +181,7 @@ static bool mentions(const struct words *w, struct kl_slice text) {
 }
 
 static bool same_type(const struct kl_column *a, const struct kl_column *b) {
-    const struct kl_enum *x = a->type.labels, *y = b->type.labels;
+    const struct kl_user_type *x = a->type.labels, *y = b->type.labels;
     return kl_type_same(a->type, b->type) && (x != NULL && y != NULL ? x->created_us == y->created_us : x == y);
 }
 
@@ -233,9 +233,9 @@ static void add_changed_names(struct words *w, const struct kl_cat *cat, const s
             }
         }
 
-        bool enums_differ = ns->enums != NULL && (peer == NULL || peer->enums != ns->enums);
-        for (size_t k = 0; enums_differ && k < ns->enums->n; k++) {
-            const struct kl_enum *e = &ns->enums->all[k], *same = enum_by_id(other, e->created_us);
+        bool types_differ = ns->types != NULL && (peer == NULL || peer->types != ns->types);
+        for (size_t k = 0; types_differ && k < ns->types->n; k++) {
+            const struct kl_user_type *e = &ns->types->all[k], *same = type_by_id(other, e->created_us);
             if (same == NULL || strcmp(e->name, same->name) != 0) {
                 add_name(w, kl_slice_str(e->name));
             }
@@ -305,7 +305,7 @@ static bool same_target(const struct kl_use *a, const struct kl_use *b) {
         return false;
     }
     if (a->kind == KL_USE_TYPE) {
-        return a->enum_id == b->enum_id;
+        return a->type_id == b->type_id;
     }
     if (a->kind == KL_USE_LABEL || a->kind == KL_USE_FUNCTION) {
         return strcmp(a->name, b->name) == 0 && strcmp(a->signature, b->signature) == 0;
@@ -316,8 +316,8 @@ static bool same_target(const struct kl_use *a, const struct kl_use *b) {
 /* Fails if a string could be a renamed label of the enum. The binder does not recognize labels in all contexts, such as
  * array literals. */
 static enum kl_rc check_strings(
-    const struct kl_transition *x, const struct kl_uses *uses, int64_t enum_id, struct kl_err *err) {
-    const struct kl_enum *old = enum_by_id(x->before, enum_id), *now = enum_by_id(x->after, enum_id);
+    const struct kl_transition *x, const struct kl_uses *uses, int64_t type_id, struct kl_err *err) {
+    const struct kl_user_type *old = type_by_id(x->before, type_id), *now = type_by_id(x->after, type_id);
     for (size_t i = 0; old != NULL && now != NULL && old != now && i < old->n_labels; i++) {
         if (keeps_label(old, now, i)) {
             continue;
@@ -362,8 +362,8 @@ static enum kl_rc compare_uses(
         if (use->kind == KL_USE_COLUMN && use->column != NULL && !allows_type(old, use->column, expected.column)) {
             return kl_fail(err, KL_E_EXEC, "the type of column \"%s\" would change", use->column->name);
         }
-        if (use->enum_id != 0) {
-            KL_TRY(check_strings(x, &old->uses, use->enum_id, err));
+        if (use->type_id != 0) {
+            KL_TRY(check_strings(x, &old->uses, use->type_id, err));
         }
     }
     return KL_OK;

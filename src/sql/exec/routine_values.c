@@ -1,7 +1,7 @@
 /* Assigns the variables of a routine, and the fields of its records. See routine_frame.h. Any thread. */
 #include "sql/exec/routine_frame.h"
 #include "base/steps_scope.h"
-#include "catalog/enum.h"
+#include "catalog/user_type.h"
 #include "sql/expr/domain_check.h"
 #include "types/cost.h"
 
@@ -52,7 +52,7 @@ enum kl_rc kl_frame__copy_fields(const struct kl_fields **fields, struct kl_aren
         field->name = kl_arena_dup(arena, field->name);
         bool is_enum = kl_type_enum(field->type) != NULL;
         if (is_enum) {
-            field->type.labels = kl_enum_dup(field->type.labels, arena);
+            field->type.labels = kl_user_type_dup(field->type.labels, arena);
         } else {
             KL_TRY(kl_frame__copy_fields(&field->type.fields, arena, err));
         }

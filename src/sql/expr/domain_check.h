@@ -7,7 +7,7 @@
 
 struct kl_domain_check {
     struct kl_func func; /* identifies the domain in a node */
-    const struct kl_enum *type;
+    const struct kl_user_type *type;
     uint8_t flags; /* KL_EXPR_STATEMENT if a condition reads the clock or the session */
     /* The bound constraints, in the order of kl_domain_constraint. They read a row that consists of the value. */
     struct kl_expr *conditions[1 + KL_DOMAIN_CHECKS_MAX];

@@ -301,7 +301,7 @@ static enum kl_rc cast_implicitly(struct kl_expr_builder *b, struct kl_expr *e, 
                                              : type_param(b, e, to, false, position, ret, err);
     }
 
-    bool has_labels = kl_type_enum(to) == NULL || kl_enum_is_same_type(kl_type_enum(e->type), kl_type_enum(to));
+    bool has_labels = kl_type_enum(to) == NULL || kl_user_type_same(kl_type_enum(e->type), kl_type_enum(to));
     if (e->type.id == to.id && kl_type_scalar(e->type).id == kl_type_scalar(to).id && has_labels) {
         *ret = e;
         bool type_matters = kl_type_is_bpchar(e->type) || kl_type_is_bpchar(to) || kl_type_has_records(to);
@@ -497,7 +497,7 @@ enum kl_rc kl_expr_try_cast(struct kl_expr_builder *b, struct kl_expr *arg, stru
 /* ---- common type of several expressions ---- */
 
 enum kl_rc kl_expr__check_enums(struct kl_type a, struct kl_type b, const char *construct, struct kl_err *err) {
-    if (kl_type_enum(a) == NULL || kl_type_enum(b) == NULL || kl_enum_is_same_type(kl_type_enum(a), kl_type_enum(b))) {
+    if (kl_type_enum(a) == NULL || kl_type_enum(b) == NULL || kl_user_type_same(kl_type_enum(a), kl_type_enum(b))) {
         return KL_OK;
     }
     kl_fail_state(err, KL_E_TYPE, construct != NULL ? KL_STATE_CANNOT_COERCE : KL_STATE_UNDEFINED_FUNCTION,

@@ -128,7 +128,7 @@ void kl_uses__add_column(const struct kl_table *t, int col, int location) {
         .name = c->name,
         .table = t,
         .column = c,
-        .enum_id = c->type.labels != NULL ? c->type.labels->created_us : 0});
+        .type_id = c->type.labels != NULL ? c->type.labels->created_us : 0});
 }
 
 void kl_uses__add_view_depth(unsigned depth) {
@@ -148,11 +148,11 @@ static struct kl_use *find_literal(const struct kl_expr *e) {
     return NULL;
 }
 
-void kl_uses__mark_label(const struct kl_expr *e, const struct kl_enum *type) {
+void kl_uses__mark_label(const struct kl_expr *e, const struct kl_user_type *type) {
     struct kl_use *use = type != NULL ? find_literal(e) : NULL;
     if (use != NULL && kl_enum_position(type, kl_slice_str(use->name)) >= 0) {
         use->kind = KL_USE_LABEL;
-        use->enum_id = type->created_us;
+        use->type_id = type->created_us;
     }
 }
 

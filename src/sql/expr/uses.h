@@ -37,7 +37,7 @@ struct kl_use {
     /* Both are NULL for a column of a subquery. For a sequence, they identify the column that has the counter. */
     const struct kl_table *table;
     const struct kl_column *column;
-    int64_t enum_id; /* kl_enum.created_us of a type, a label, a column or a function's result; otherwise 0 */
+    int64_t type_id; /* kl_user_type.created_us of a type, a label, a column or a function's result; otherwise 0 */
     /* The remaining fields are private. */
     const struct kl_expr *literal;
     size_t order;
@@ -85,7 +85,7 @@ void kl_uses__add_sequence(const char *name);
 /* Records that a view is bound at this nesting depth. */
 void kl_uses__add_view_depth(unsigned depth);
 /* Marks `e` as a label of `type`, if it is a recorded string literal and `type` is not NULL. */
-void kl_uses__mark_label(const struct kl_expr *e, const struct kl_enum *type);
+void kl_uses__mark_label(const struct kl_expr *e, const struct kl_user_type *type);
 /* Marks `e` as the name of a sequence, if it is a recorded string literal and the sequence exists. */
 void kl_uses__mark_sequence(const struct kl_expr *e);
 

@@ -4,7 +4,7 @@
 
 #define LABEL_STEPS 50 /* CPU steps charged for each label of the type */
 
-static const struct kl_enum *enum_of(const struct kl_expr *e) { return kl_type_enum(e->type); }
+static const struct kl_user_type *enum_of(const struct kl_expr *e) { return kl_type_enum(e->type); }
 
 static struct kl_val label_at(const struct kl_expr *e, size_t i) {
     return kl_val_text(kl_slice_str(enum_of(e)->labels[i]));
@@ -26,7 +26,7 @@ enum kl_rc kl_func__enum_first(KL_FUNC_ARGS) { return return_end(e, ev, false, r
 enum kl_rc kl_func__enum_last(KL_FUNC_ARGS) { return return_end(e, ev, true, ret, err); }
 
 enum kl_rc kl_func__enum_range(KL_FUNC_ARGS) {
-    const struct kl_enum *type = enum_of(e);
+    const struct kl_user_type *type = enum_of(e);
     int bounds[] = {0, (int)type->n_labels - 1};
     KL_TRY(kl_eval_charge(ev, LABEL_STEPS * type->n_labels, err));
     for (size_t i = 0; e->n_args == 2 && i < 2; i++) {

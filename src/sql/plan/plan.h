@@ -520,7 +520,7 @@ struct kl_plan {
         struct kl_plan_restore_table *restore_table;
         struct kl_backup_schedule *schedule;
         struct kl_plan_cluster *cluster;
-        struct kl_enum_change *enum_change;
+        struct kl_type_change *type_change;
         struct kl_plan_constraints *constraints;
         struct kl_plan_merge *merge;         /* defined in sql/plan/merge.h */
         struct kl_plan_token *token;         /* defined in sql/plan/token.h */

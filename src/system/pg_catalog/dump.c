@@ -92,7 +92,7 @@ static void add_default_privileges(struct kl__dump *d, const struct kl_namespace
     }
 }
 
-static void add_domain(struct kl__dump *d, const struct kl_enum *type) {
+static void add_domain(struct kl__dump *d, const struct kl_user_type *type) {
     const char *schema = kl_cat_schema_name(d->cat, type->ns);
     kl__dump_name(d, "CREATE DOMAIN ", schema, type->name);
     kl_sql_print_domain(type->domain, kl_column_type_text, d->text);
@@ -105,8 +105,8 @@ static void add_domain(struct kl__dump *d, const struct kl_enum *type) {
 
 /* Adds the enums and domains of a namespace. */
 static void add_types(struct kl__dump *d, const struct kl_namespace *ns) {
-    for (size_t i = 0; ns->enums != NULL && i < ns->enums->n; i++) {
-        const struct kl_enum *type = &ns->enums->all[i];
+    for (size_t i = 0; ns->types != NULL && i < ns->types->n; i++) {
+        const struct kl_user_type *type = &ns->types->all[i];
         if (type->domain != NULL) {
             add_domain(d, type);
             continue;
@@ -328,8 +328,8 @@ static const char *namespace_of(const struct kl_cat *cat, const struct kl_use *u
     }
     for (size_t i = 0; use->kind == KL_USE_TYPE && i < kl_cat_n_namespaces(cat); i++) {
         const struct kl_namespace *ns = kl_cat_namespace_at(cat, i);
-        for (size_t k = 0; ns->enums != NULL && k < ns->enums->n; k++) {
-            if (ns->enums->all[k].created_us == use->enum_id) {
+        for (size_t k = 0; ns->types != NULL && k < ns->types->n; k++) {
+            if (ns->types->all[k].created_us == use->type_id) {
                 return ns->name;
             }
         }

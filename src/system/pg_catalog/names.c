@@ -274,7 +274,7 @@ enum kl_rc kl__pg_write_oid(
 }
 
 struct kl__pg_column_type kl__pg_type_of(const struct kl__pg_catalog *c, const struct kl_column *col) {
-    const struct kl_enum *e = col->type.labels;
+    const struct kl_user_type *e = col->type.labels;
     const struct kl__pg_object *schema = e != NULL ? find_schema(c, kl_slice_str(e->ns)) : NULL;
     const struct kl__pg_object *enum_object =
         schema != NULL ? kl__pg_by_name(c, KL__PG_TYPE, schema, kl_slice_str(e->name)) : NULL;

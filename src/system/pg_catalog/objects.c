@@ -203,7 +203,7 @@ bool kl__pg_is_internal_schema(const struct kl_cat *cat, const struct kl_namespa
             return false;
         }
     }
-    return ns->enums == NULL && ns->functions == NULL;
+    return ns->types == NULL && ns->functions == NULL;
 }
 
 /* Adds pg_catalog and every namespace that the session may see. */
@@ -261,10 +261,10 @@ static void describe_domain(struct kl__pg_catalog *c, struct kl__pg_object *type
     }
 }
 
-static void add_enums(struct kl__pg_catalog *c, const struct kl_namespace *ns) {
+static void add_user_types(struct kl__pg_catalog *c, const struct kl_namespace *ns) {
     const struct kl__pg_object *schema = schema_of(c, kl_cat_schema_name(c->cat, ns->name));
-    for (size_t i = 0; schema != NULL && ns->enums != NULL && i < ns->enums->n; i++) {
-        const struct kl_enum *e = &ns->enums->all[i];
+    for (size_t i = 0; schema != NULL && ns->types != NULL && i < ns->types->n; i++) {
+        const struct kl_user_type *e = &ns->types->all[i];
         struct kl__pg_object *type =
             ADD(c, TYPE, .oid = oid_of_id(e->id, ITSELF), .letter = 'e', .name = e->name, .schema = schema);
         add_array_type(c, type, oid_of_id(e->id, ARRAY_TYPE));
@@ -446,7 +446,7 @@ enum kl_rc kl__pg_list_objects(struct kl__pg_catalog *c, struct kl_err *err) {
         }
     }
     for (size_t i = 0; i < kl_cat_n_namespaces(c->cat); i++) {
-        add_enums(c, kl_cat_namespace_at(c->cat, i));
+        add_user_types(c, kl_cat_namespace_at(c->cat, i));
         add_functions(c, kl_cat_namespace_at(c->cat, i));
     }
     for (size_t i = 0; i < kl_cat_n_tables(c->cat) && !c->failed; i++) {

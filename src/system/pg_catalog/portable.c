@@ -116,12 +116,12 @@ static bool put_type(struct rewriter *w, const struct name *name) {
     }
 
     /* The expressions of a table can name the enums of its columns, whatever their namespace is. */
-    const struct kl_enum *e = kl_cat_user_type(cat, kl_slice_str(w->definition->ns), name->last);
+    const struct kl_user_type *e = kl_cat_user_type(cat, kl_slice_str(w->definition->ns), name->last);
     const struct kl_use *use = use_named(w, KL_USE_TYPE, name->last);
     for (size_t i = 0; use != NULL && i < kl_cat_n_namespaces(cat); i++) {
-        const struct kl_enum *other =
+        const struct kl_user_type *other =
             kl_cat_user_type(cat, kl_slice_str(kl_cat_namespace_at(cat, i)->name), name->last);
-        e = other != NULL && other->created_us == use->enum_id ? other : e;
+        e = other != NULL && other->created_us == use->type_id ? other : e;
     }
     if (e != NULL && !kl_sql__prefers_builtin_type(name->last, e)) {
         put_qualified(w, e->ns, e->name);

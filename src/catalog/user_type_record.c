@@ -1,4 +1,4 @@
-/* Encodes, decodes and compares enum types. The notation is defined in record.c.
+/* Encodes, decodes and compares user-defined types. The notation is defined in record.c.
  *
  *   type:                               i64 created | s namespace | s name | for an enum: v labels, each: s label;
  *                                       for a domain: v 65535 | see domain.c
@@ -9,7 +9,7 @@
 
 #define DOMAIN_TAG 65535
 
-bool kl_catalog__same_enum(const struct kl_enum *a, const struct kl_enum *b) {
+bool kl_catalog__same_type(const struct kl_user_type *a, const struct kl_user_type *b) {
     bool same = a && b && a->created_us == b->created_us && a->n_labels == b->n_labels &&
                 strcmp(a->name, b->name) == 0 && kl_catalog__same_domain(a->domain, b->domain);
     for (size_t i = 0; same && a != b && i < a->n_labels; i++) {
@@ -20,7 +20,7 @@ bool kl_catalog__same_enum(const struct kl_enum *a, const struct kl_enum *b) {
 
 /* Finds the label that was renamed between two consecutive versions of an enum type. They differ by at most one ALTER
  * TYPE, and only RENAME VALUE changes a label without changing the number of labels. */
-int kl_catalog__renamed_label(const struct kl_enum *before, const struct kl_enum *after) {
+int kl_catalog__renamed_label(const struct kl_user_type *before, const struct kl_user_type *after) {
     bool comparable = before && after && before != after && before->created_us == after->created_us &&
                       before->n_labels == after->n_labels;
     for (size_t i = 0; comparable && i < after->n_labels; i++) {
@@ -31,7 +31,8 @@ int kl_catalog__renamed_label(const struct kl_enum *before, const struct kl_enum
     return -1;
 }
 
-void kl_catalog__apply_label_rename(const struct kl_enum *before, const struct kl_enum *after, struct kl_val *v) {
+void kl_catalog__apply_label_rename(
+    const struct kl_user_type *before, const struct kl_user_type *after, struct kl_val *v) {
     int i = v->null || v->type != KL_T_TEXT ? -1 : kl_catalog__renamed_label(before, after);
     if (i >= 0 && kl_slice_eq_str(kl_val_slice(v), before->labels[i])) {
         *v = kl_val_text(kl_slice_str(after->labels[i]));
@@ -40,7 +41,7 @@ void kl_catalog__apply_label_rename(const struct kl_enum *before, const struct k
 
 /* ---- encoding of one type ---- */
 
-void kl_catalog__enum_encode(struct kl_buf *out, const struct kl_enum *e) {
+void kl_catalog__user_type_encode(struct kl_buf *out, const struct kl_user_type *e) {
     kl_buf_le64(out, (uint64_t)e->created_us);
     kl_buf_lstr(out, kl_slice_str(e->ns));
     kl_buf_lstr(out, kl_slice_str(e->name));
@@ -55,7 +56,7 @@ void kl_catalog__enum_encode(struct kl_buf *out, const struct kl_enum *e) {
     }
 }
 
-enum kl_rc kl_catalog__enum_decode(struct kl_reader *r, struct kl_arena *arena, struct kl_enum *ret) {
+enum kl_rc kl_catalog__user_type_decode(struct kl_reader *r, struct kl_arena *arena, struct kl_user_type *ret) {
     ret->created_us = (int64_t)kl_read_le64(r);
     KL_TRY(kl_catalog__name_decode(r, arena, &ret->ns));
     KL_TRY(kl_catalog__name_decode(r, arena, &ret->name));
@@ -83,62 +84,62 @@ enum kl_rc kl_catalog__enum_decode(struct kl_reader *r, struct kl_arena *arena, 
     return KL_OK;
 }
 
-const struct kl_enum *kl_enum_dup(const struct kl_enum *e, struct kl_arena *arena) {
-    struct kl_enum *copy = KL_ARENA_NEW(arena, struct kl_enum);
+const struct kl_user_type *kl_user_type_dup(const struct kl_user_type *e, struct kl_arena *arena) {
+    struct kl_user_type *copy = KL_ARENA_NEW(arena, struct kl_user_type);
     struct kl_buf bytes = {0};
     struct kl_reader r;
-    kl_catalog__enum_encode(&bytes, e);
+    kl_catalog__user_type_encode(&bytes, e);
     kl_reader_init(&r, kl_buf_view(&bytes));
-    bool ok = copy && kl_catalog__enum_decode(&r, arena, copy) == KL_OK;
+    bool ok = copy && kl_catalog__user_type_decode(&r, arena, copy) == KL_OK;
     kl_buf_deinit(&bytes);
     return ok ? copy : NULL;
 }
 
 /* ---- encoding of a namespace's types ---- */
 
-void kl_catalog__enums_unref(struct kl_enums *list) {
+void kl_catalog__user_types_unref(struct kl_user_types *list) {
     if (list && atomic_fetch_sub_explicit(&list->refs, 1, memory_order_acq_rel) == 1) {
         kl_arena_deinit(&list->arena);
         free(list);
     }
 }
 
-void kl_catalog__enums_encode(struct kl_buf *out, const struct kl_enum *all, size_t n) {
+void kl_catalog__user_types_encode(struct kl_buf *out, const struct kl_user_type *all, size_t n) {
     kl_buf_varint(out, n);
     for (size_t i = 0; i < n; i++) {
         kl_buf_le32(out, all[i].id);
-        kl_catalog__enum_encode(out, &all[i]);
+        kl_catalog__user_type_encode(out, &all[i]);
     }
 }
 
-/* Decodes the encoded enum types in list->record into the array list->all. Returns KL_E_CORRUPT or KL_E_TOO_LARGE on
+/* Decodes the encoded types in list->record into the array list->all. Returns KL_E_CORRUPT or KL_E_TOO_LARGE on
  * failure. */
-static enum kl_rc decode_list(struct kl_enums *list) {
+static enum kl_rc decode_list(struct kl_user_types *list) {
     struct kl_reader r;
     kl_reader_init(&r, list->record);
     uint64_t n = kl_read_varint(&r);
-    if (n == 0 || n > KL_ENUMS_MAX) {
+    if (n == 0 || n > KL_USER_TYPES_MAX) {
         return KL_E_CORRUPT;
     }
-    list->all = KL_ARENA_ARRAY(&list->arena, struct kl_enum, n);
+    list->all = KL_ARENA_ARRAY(&list->arena, struct kl_user_type, n);
     if (!list->all) {
         return KL_E_TOO_LARGE;
     }
     for (; list->n < n; list->n++) {
         list->all[list->n].id = kl_read_le32(&r);
-        KL_TRY(kl_catalog__enum_decode(&r, &list->arena, &list->all[list->n]));
+        KL_TRY(kl_catalog__user_type_decode(&r, &list->arena, &list->all[list->n]));
     }
     return r.ptr == r.end ? KL_OK : KL_E_CORRUPT;
 }
 
-enum kl_rc kl_catalog__enums_decode(struct kl_slice record, struct kl_enums **ret) {
-    struct kl_enums *list = kl_xcalloc(1, sizeof(*list));
+enum kl_rc kl_catalog__user_types_decode(struct kl_slice record, struct kl_user_types **ret) {
+    struct kl_user_types *list = kl_xcalloc(1, sizeof(*list));
     atomic_init(&list->refs, 1);
     kl_arena_init(&list->arena, KL_CATALOG_RECORD_MAX);
     list->record = kl_arena_dup(&list->arena, record);
     enum kl_rc rc = list->record.ptr ? decode_list(list) : KL_E_TOO_LARGE;
     if (rc != KL_OK) {
-        kl_catalog__enums_unref(list);
+        kl_catalog__user_types_unref(list);
         return rc;
     }
     *ret = list;

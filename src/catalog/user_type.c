@@ -1,25 +1,25 @@
-/* CREATE, ALTER and DROP TYPE. Maintains each namespace's list of enum types and the copies in columns. See enum.h.
+/* CREATE, ALTER and DROP TYPE. Maintains each namespace's list of types and the copies in columns. See user_type.h.
  *
  * Threads: any thread may read. Changes run on the metadata shard's writer, between kl_catalog_begin and publish or
  * abort. */
 #include "catalog/domain.h"
 #include "catalog/internal.h"
 
-int kl_table_enum_col(const struct kl_table *t, const struct kl_enum *e) {
+int kl_table_col_of_type(const struct kl_table *t, const struct kl_user_type *e) {
     for (size_t i = 0; i < t->n_cols; i++) {
-        if (kl_catalog__has_enum(&t->cols[i], e)) {
+        if (kl_catalog__has_type(&t->cols[i], e)) {
             return (int)i;
         }
     }
     return -1;
 }
 
-enum kl_rc kl_cat_check_enums(const struct kl_cat *cat, struct kl_err *err) {
+enum kl_rc kl_cat_check_types(const struct kl_cat *cat, struct kl_err *err) {
     for (size_t i = 0; i < cat->n_tables; i++) {
         const struct kl_table *t = cat->tables[i];
         for (size_t k = 0; k < t->n_cols; k++) {
-            const struct kl_enum *e = kl_column_user_type(&t->cols[k]);
-            if (!kl_catalog__enum_is_current(cat, e)) {
+            const struct kl_user_type *e = kl_column_user_type(&t->cols[k]);
+            if (!kl_catalog__type_is_current(cat, e)) {
                 return kl_fail(err, KL_E_CONFLICT,
                     "type %s.%s has changed, but column %s of table %s still uses its old definition", e->ns, e->name,
                     t->cols[k].name, t->qualified.ptr);
@@ -31,41 +31,41 @@ enum kl_rc kl_cat_check_enums(const struct kl_cat *cat, struct kl_err *err) {
 
 /* ---- a namespace's list of types ---- */
 
-/* Stores a new version of the namespace whose enum types are the `n` entries of `all`. */
+/* Stores a new version of the namespace whose types are the `n` entries of `all`. */
 static enum kl_rc store_list(
-    struct kl_catalog *c, const struct kl_namespace *ns, const struct kl_enum *all, size_t n, struct kl_err *err) {
-    struct kl_enums *list = NULL;
+    struct kl_catalog *c, const struct kl_namespace *ns, const struct kl_user_type *all, size_t n, struct kl_err *err) {
+    struct kl_user_types *list = NULL;
     struct kl_buf record;
     kl_buf_init(&record, KL_CATALOG_RECORD_MAX / 4);
-    kl_catalog__enums_encode(&record, all, n);
-    bool fits = !record.failed && (n == 0 || kl_catalog__enums_decode(kl_buf_view(&record), &list) == KL_OK);
+    kl_catalog__user_types_encode(&record, all, n);
+    bool fits = !record.failed && (n == 0 || kl_catalog__user_types_decode(kl_buf_view(&record), &list) == KL_OK);
     kl_buf_deinit(&record);
-    if (!fits || n > KL_ENUMS_MAX) {
+    if (!fits || n > KL_USER_TYPES_MAX) {
         return kl_fail(err, KL_E_TOO_LARGE, "a namespace can have at most %d types, with a total size of %u MiB",
-            KL_ENUMS_MAX, KL_CATALOG_RECORD_MAX >> 22);
+            KL_USER_TYPES_MAX, KL_CATALOG_RECORD_MAX >> 22);
     }
     struct kl_catalog__ns *next =
         kl_catalog__ns_new(kl_slice_str(ns->name), kl_slice_str(ns->options_json), ns->created_us, ns->n_tables);
     struct kl_namespace others = *ns;
-    others.enums = NULL;
-    kl_catalog__ns_with_objects(next, &others)->pub.enums = list;
+    others.types = NULL;
+    kl_catalog__ns_with_objects(next, &others)->pub.types = list;
     kl_catalog__store_namespace(c, next);
     return KL_OK;
 }
 
 /* Replaces `old_type` with `new_type` in the namespace's list. If `old_type` is NULL, appends `new_type`. If `new_type`
  * is NULL, removes `old_type`. */
-static enum kl_rc replace_in_list(struct kl_catalog *c, struct kl_slice ns_name, const struct kl_enum *old_type,
-    const struct kl_enum *new_type, struct kl_arena *arena, struct kl_err *err) {
+static enum kl_rc replace_in_list(struct kl_catalog *c, struct kl_slice ns_name, const struct kl_user_type *old_type,
+    const struct kl_user_type *new_type, struct kl_arena *arena, struct kl_err *err) {
     const struct kl_namespace *ns = kl_cat_namespace(kl_catalog__base(c), ns_name);
-    size_t before = ns->enums ? ns->enums->n : 0, n = 0;
-    struct kl_enum *all = KL_ARENA_ARRAY(arena, struct kl_enum, before + 1);
+    size_t before = ns->types ? ns->types->n : 0, n = 0;
+    struct kl_user_type *all = KL_ARENA_ARRAY(arena, struct kl_user_type, before + 1);
     if (!all) {
         return kl_catalog__too_large(err);
     }
     for (size_t i = 0; i < before; i++) {
-        const struct kl_enum *e =
-            old_type && strcmp(ns->enums->all[i].name, old_type->name) == 0 ? new_type : &ns->enums->all[i];
+        const struct kl_user_type *e =
+            old_type && strcmp(ns->types->all[i].name, old_type->name) == 0 ? new_type : &ns->types->all[i];
         if (e) {
             all[n++] = *e;
         }
@@ -76,19 +76,19 @@ static enum kl_rc replace_in_list(struct kl_catalog *c, struct kl_slice ns_name,
     return store_list(c, ns, all, n, err);
 }
 
-enum kl_rc kl_catalog__renumber_enums(struct kl_catalog *c, struct kl_slice name, struct kl_err *err) {
+enum kl_rc kl_catalog__renumber_types(struct kl_catalog *c, struct kl_slice name, struct kl_err *err) {
     const struct kl_namespace *ns = kl_cat_namespace(kl_catalog__base(c), name);
-    struct kl_enum all[KL_ENUMS_MAX];
+    struct kl_user_type all[KL_USER_TYPES_MAX];
     uint32_t first;
-    if (!ns->enums) {
+    if (!ns->types) {
         return KL_OK;
     }
-    KL_TRY(kl_cat_allocate_ids(c, (uint32_t)ns->enums->n, &first, err));
-    for (size_t i = 0; i < ns->enums->n; i++) {
-        all[i] = ns->enums->all[i];
+    KL_TRY(kl_cat_allocate_ids(c, (uint32_t)ns->types->n, &first, err));
+    for (size_t i = 0; i < ns->types->n; i++) {
+        all[i] = ns->types->all[i];
         all[i].id = first + (uint32_t)i;
     }
-    return store_list(c, ns, all, ns->enums->n, err);
+    return store_list(c, ns, all, ns->types->n, err);
 }
 
 /* ---- columns ---- */
@@ -109,10 +109,10 @@ static enum kl_rc alter_table(
 
 /* Drops all columns of type `e`. Without `cascade`, returns KL_E_EXEC instead if there is such a column. */
 static enum kl_rc drop_columns(
-    struct kl_catalog *c, const struct kl_enum *e, bool cascade, int64_t now_us, struct kl_err *err) {
+    struct kl_catalog *c, const struct kl_user_type *e, bool cascade, int64_t now_us, struct kl_err *err) {
     const struct kl_cat *cat = kl_catalog__draft(c);
     for (size_t i = 0; i < cat->n_tables; i++) {
-        for (int col; (col = kl_table_enum_col(cat->by_id[i], e)) >= 0;) {
+        for (int col; (col = kl_table_col_of_type(cat->by_id[i], e)) >= 0;) {
             const struct kl_table *t = cat->by_id[i];
             if (!cascade) {
                 kl_fail_state(err, KL_E_EXEC, KL_STATE_DEPENDENT_OBJECTS_STILL_EXIST,
@@ -129,26 +129,26 @@ static enum kl_rc drop_columns(
     return KL_OK;
 }
 
-static enum kl_rc update_columns(struct kl_catalog *c, const struct kl_enum *old_type, const struct kl_enum *new_type,
-    int64_t now_us, struct kl_err *err) {
+static enum kl_rc update_columns(struct kl_catalog *c, const struct kl_user_type *old_type,
+    const struct kl_user_type *new_type, int64_t now_us, struct kl_err *err) {
     const struct kl_cat *cat = kl_catalog__draft(c);
-    const struct kl_alter alter = {.op = KL_ALTER_ENUM, .old_enum = old_type, .new_enum = new_type};
+    const struct kl_alter alter = {.op = KL_ALTER_USER_TYPE, .old_type = old_type, .new_type = new_type};
     for (size_t i = 0; i < cat->n_tables; i++) {
-        if (kl_table_enum_col(cat->by_id[i], old_type) >= 0) {
+        if (kl_table_col_of_type(cat->by_id[i], old_type) >= 0) {
             KL_TRY(alter_table(c, cat->by_id[i], &alter, now_us, err));
         }
     }
     return KL_OK;
 }
 
-enum kl_rc kl_catalog__detach_enums(struct kl_catalog *c, uint32_t table_id, struct kl_err *err) {
+enum kl_rc kl_catalog__detach_types(struct kl_catalog *c, uint32_t table_id, struct kl_err *err) {
     for (size_t i = 0; i < kl_cat_table_by_id(kl_catalog__base(c), table_id)->n_cols; i++) {
         const struct kl_table *t = kl_cat_table_by_id(kl_catalog__base(c), table_id);
         const struct kl_column *column = &t->cols[i];
         const struct kl_alter plain = {.op = KL_ALTER_TYPE,
             .column = kl_slice_str(column->name),
             .type = column->domain != NULL ? column->type : KL_TYPE(TEXT)};
-        if (!kl_catalog__enum_is_current(kl_catalog__base(c), kl_column_user_type(column))) {
+        if (!kl_catalog__type_is_current(kl_catalog__base(c), kl_column_user_type(column))) {
             KL_TRY(alter_table(c, t, &plain, kl_clock_wall_us(), err));
         }
     }
@@ -165,7 +165,7 @@ static enum kl_rc check_name_free(struct kl_catalog *c, struct kl_slice ns, stru
     return KL_OK;
 }
 
-static enum kl_rc check_new_label(const struct kl_enum *e, const char *label, struct kl_err *err) {
+static enum kl_rc check_new_label(const struct kl_user_type *e, const char *label, struct kl_err *err) {
     if (strlen(label) > KL_ENUM_LABEL_BYTES) {
         return kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_INVALID_NAME,
             "invalid enum label \"%.*s\": Labels must be %d bytes or less",
@@ -177,7 +177,7 @@ static enum kl_rc check_new_label(const struct kl_enum *e, const char *label, st
     return KL_OK;
 }
 
-static enum kl_rc find_label(const struct kl_enum *e, const char *label, size_t *ret, struct kl_err *err) {
+static enum kl_rc find_label(const struct kl_user_type *e, const char *label, size_t *ret, struct kl_err *err) {
     int at = kl_enum_position(e, kl_slice_str(label));
     *ret = (size_t)at;
     return at >= 0 ? KL_OK
@@ -186,7 +186,7 @@ static enum kl_rc find_label(const struct kl_enum *e, const char *label, size_t 
 }
 
 /* Validates a label and inserts it at position `at`. e->labels must have space for KL_ENUM_LABELS_MAX entries. */
-static enum kl_rc insert_label(struct kl_enum *e, size_t at, const char *label, struct kl_err *err) {
+static enum kl_rc insert_label(struct kl_user_type *e, size_t at, const char *label, struct kl_err *err) {
     KL_TRY(check_new_label(e, label, err));
     if (e->n_labels == KL_ENUM_LABELS_MAX) {
         return kl_fail(err, KL_E_TOO_LARGE, "an enum can have at most %d labels", KL_ENUM_LABELS_MAX);
@@ -196,7 +196,7 @@ static enum kl_rc insert_label(struct kl_enum *e, size_t at, const char *label, 
     return KL_OK;
 }
 
-static enum kl_rc create_enum(struct kl_catalog *c, const struct kl_enum_change *x, struct kl_enum *e,
+static enum kl_rc create_type(struct kl_catalog *c, const struct kl_type_change *x, struct kl_user_type *e,
     struct kl_arena *arena, struct kl_err *err) {
     KL_TRY(kl_catalog__check_namespace(c, x->ns, x->name, err));
     KL_TRY(check_name_free(c, x->ns, x->name, err));
@@ -214,19 +214,19 @@ static enum kl_rc create_enum(struct kl_catalog *c, const struct kl_enum_change 
 }
 
 /* Applies ALTER TYPE or ALTER DOMAIN to `e`, which is a modifiable copy of the type. */
-static enum kl_rc alter_enum(
-    struct kl_catalog *c, const struct kl_enum_change *x, struct kl_enum *e, struct kl_err *err) {
+static enum kl_rc alter_type(
+    struct kl_catalog *c, const struct kl_type_change *x, struct kl_user_type *e, struct kl_err *err) {
     size_t at = e->n_labels;
-    if (x->op == KL_ENUM_RENAME) {
+    if (x->op == KL_TYPE_OP_RENAME) {
         e->name = x->other;
         return check_name_free(c, x->ns, kl_slice_str(x->other), err);
     }
-    if (x->op == KL_ENUM_SET_DOMAIN) {
+    if (x->op == KL_TYPE_OP_SET_DOMAIN) {
         KL_ASSERT(e->domain != NULL && kl_type_identical(e->domain->base, x->domain->base));
         e->domain = x->domain;
         return KL_OK;
     }
-    if (x->op == KL_ENUM_ADD_VALUE) {
+    if (x->op == KL_TYPE_OP_ADD_VALUE) {
         KL_TRY(check_new_label(e, x->label, err));
         if (x->other) {
             KL_TRY(find_label(e, x->other, &at, err));
@@ -243,7 +243,7 @@ static enum kl_rc alter_enum(
  * remain distinguishable. */
 static int64_t unique_creation_time(const struct kl_cat *cat, int64_t now_us) {
     for (size_t i = 0; i < cat->n_ns; i++) {
-        const struct kl_enums *list = cat->ns[i]->pub.enums;
+        const struct kl_user_types *list = cat->ns[i]->pub.types;
         for (size_t k = 0; list && k < list->n; k++) {
             now_us = KL_MAX(now_us, list->all[k].created_us + 1);
         }
@@ -252,24 +252,24 @@ static int64_t unique_creation_time(const struct kl_cat *cat, int64_t now_us) {
 }
 
 /* Creates, alters or drops a type, and updates the columns that use it. */
-static enum kl_rc change_enum(
-    struct kl_catalog *c, const struct kl_enum_change *x, int64_t now_us, struct kl_arena *arena, struct kl_err *err) {
+static enum kl_rc change_type(
+    struct kl_catalog *c, const struct kl_type_change *x, int64_t now_us, struct kl_arena *arena, struct kl_err *err) {
     const char *labels[KL_ENUM_LABELS_MAX];
-    struct kl_enum next = {.created_us = unique_creation_time(kl_catalog__base(c), now_us), .labels = labels};
-    if (x->op == KL_ENUM_CREATE) {
-        return create_enum(c, x, &next, arena, err);
+    struct kl_user_type next = {.created_us = unique_creation_time(kl_catalog__base(c), now_us), .labels = labels};
+    if (x->op == KL_TYPE_OP_CREATE) {
+        return create_type(c, x, &next, arena, err);
     }
-    const struct kl_enum *found = kl_cat_user_type(kl_catalog__base(c), x->ns, x->name);
+    const struct kl_user_type *found = kl_cat_user_type(kl_catalog__base(c), x->ns, x->name);
     if (!found) {
         return kl_fail_state(err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_OBJECT, "type \"%.*s\" does not exist",
             KL_FMT(kl_slice_head(x->name, 64)));
     }
-    /* copy the type, because replacing the namespace's list of enum types can free `found` */
-    const struct kl_enum *old_type = kl_enum_dup(found, arena);
+    /* copy the type, because replacing the namespace's list of types can free `found` */
+    const struct kl_user_type *old_type = kl_user_type_dup(found, arena);
     if (!old_type) {
         return kl_catalog__too_large(err);
     }
-    if (x->op == KL_ENUM_DROP) {
+    if (x->op == KL_TYPE_OP_DROP) {
         KL_TRY(drop_columns(c, old_type, x->cascade, now_us, err));
         return replace_in_list(c, x->ns, old_type, NULL, arena, err);
     }
@@ -279,25 +279,25 @@ static enum kl_rc change_enum(
     for (size_t i = 0; i < old_type->n_labels; i++) {
         labels[i] = old_type->labels[i];
     }
-    KL_TRY(alter_enum(c, x, &next, err));
+    KL_TRY(alter_type(c, x, &next, err));
     KL_TRY(replace_in_list(c, x->ns, old_type, &next, arena, err));
     return update_columns(c, old_type, &next, now_us, err);
 }
 
-enum kl_rc kl_cat_change_enum(
-    struct kl_catalog *c, const struct kl_enum_change *change, int64_t now_us, struct kl_err *err) {
+enum kl_rc kl_cat_change_type(
+    struct kl_catalog *c, const struct kl_type_change *change, int64_t now_us, struct kl_err *err) {
     struct kl_arena arena;
     kl_arena_init(&arena, KL_CATALOG_RECORD_MAX);
-    enum kl_rc rc = change_enum(c, change, now_us, &arena, err);
+    enum kl_rc rc = change_type(c, change, now_us, &arena, err);
     kl_arena_deinit(&arena);
     return rc;
 }
 
-enum kl_rc kl_catalog__drop_enums(struct kl_catalog *c, struct kl_slice ns, struct kl_err *err) {
-    for (const struct kl_enums *list; (list = kl_cat_namespace(kl_catalog__base(c), ns)->enums) != NULL;) {
-        const struct kl_enum_change drop = {
-            .op = KL_ENUM_DROP, .ns = ns, .name = kl_slice_str(list->all[list->n - 1].name), .cascade = true};
-        KL_TRY(kl_cat_change_enum(c, &drop, kl_clock_wall_us(), err));
+enum kl_rc kl_catalog__drop_types(struct kl_catalog *c, struct kl_slice ns, struct kl_err *err) {
+    for (const struct kl_user_types *list; (list = kl_cat_namespace(kl_catalog__base(c), ns)->types) != NULL;) {
+        const struct kl_type_change drop = {
+            .op = KL_TYPE_OP_DROP, .ns = ns, .name = kl_slice_str(list->all[list->n - 1].name), .cascade = true};
+        KL_TRY(kl_cat_change_type(c, &drop, kl_clock_wall_us(), err));
     }
     return KL_OK;
 }
