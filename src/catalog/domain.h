@@ -1,8 +1,8 @@
 /* Domains: base types with a default and constraints. They are stored and changed like enums (user_type.h).
  *
- * A column has the base type, and holds a copy of the domain. Its constraints follow the table's own in kl_table.checks,
- * so the code that enforces or validates those handles both. Their expressions use only built-in functions and types,
- * so they mean the same in every namespace, and depend on nothing. Any thread. */
+ * A column has the base type, and holds a copy of the domain. Its constraints follow the table's own in
+ * kl_table.checks, so the code that enforces or validates those handles both. Their expressions use only built-in
+ * functions and types, so they mean the same in every namespace, and depend on nothing. Any thread. */
 #ifndef KL_CATALOG_DOMAIN_H
 #define KL_CATALOG_DOMAIN_H
 

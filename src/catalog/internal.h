@@ -136,6 +136,8 @@ static inline bool kl_catalog__has_type(const struct kl_column *c, const struct 
     const struct kl_user_type *own = kl_column_user_type(c);
     return own && strcmp(own->name, e->name) == 0 && strcmp(own->ns, e->ns) == 0;
 }
+
+/* ---- enum_label.c ---- */
 /* Compares a column's enum type in two consecutive schema versions. Returns the position of the label that was renamed,
  * or -1 if there is none. Either type may be NULL. */
 int kl_catalog__renamed_label(const struct kl_user_type *before, const struct kl_user_type *after);

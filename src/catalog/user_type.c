@@ -196,6 +196,7 @@ static enum kl_rc insert_label(struct kl_user_type *e, size_t at, const char *la
     return KL_OK;
 }
 
+/* Fills in the new type `e`, and appends it to its namespace. */
 static enum kl_rc create_type(struct kl_catalog *c, const struct kl_type_change *x, struct kl_user_type *e,
     struct kl_arena *arena, struct kl_err *err) {
     KL_TRY(kl_catalog__check_namespace(c, x->ns, x->name, err));

@@ -59,7 +59,7 @@ struct kl_type_change {
     const struct kl_check
         *added; /* KL_TYPE_OP_SET_DOMAIN: the constraint that rows must be verified against, or NULL */
 };
-/* Creates, alters or drops an enum or domain. Returns KL_E_EXISTS if the type or label already exists, and KL_E_NOT_FOUND if
+/* Creates, alters or drops a type. Returns KL_E_EXISTS if the type or label already exists, and KL_E_NOT_FOUND if
  * the type does not exist. After any other error, the caller must abort the change. */
 enum kl_rc kl_cat_change_type(
     struct kl_catalog *c, const struct kl_type_change *change, int64_t now_us, struct kl_err *err);

@@ -38,6 +38,7 @@ static void put_namespaces(struct kl__sys *r) {
     }
 }
 
+/* Fills system.enums. */
 static void put_enums(struct kl__sys *r) {
     struct kl_buf labels = {0};
     for (size_t i = 0; i < kl_cat_n_namespaces(r->cat); i++) {

@@ -2,20 +2,33 @@
 #include "sql/bind/bind_domain.h"
 #include "sql/expr/uses.h"
 
-enum kl_rc kl_sql__bind_domain_condition(struct kl_type base, const char *sql, struct kl_time_settings time,
-    struct kl_arena *arena, struct kl_expr **ret, struct kl_err *err) {
-    struct kl_column value = {.name = KL_DOMAIN_VALUE, .type = base, .nullable = true};
-    const struct kl_table row = {.type = KL_TABLE_SHARED, .ns = "", .name = "", .cols = &value, .n_cols = 1};
-    const struct kl_stored_ctx without_catalog = {.time = time};
-
-    kl_uses__pause();
-    enum kl_rc rc = kl_sql_bind_check(without_catalog, &row, kl_slice_str(sql), arena, ret, err);
-    kl_uses__resume();
-    return rc;
+struct kl_table kl_sql__domain_row(struct kl_type base, struct kl_column *value) {
+    *value = (struct kl_column){.name = KL_DOMAIN_VALUE, .type = base, .nullable = true};
+    return (struct kl_table){.type = KL_TABLE_SHARED, .ns = "", .name = "", .cols = value, .n_cols = 1};
 }
 
-enum kl_rc kl_sql__bind_domain(
-    struct kl_binder *b, const PgQuery__TypeName *name, const struct kl_domain_check **ret, struct kl_err *err) {
+/* Binds constraint i, which CREATE DOMAIN has validated. Its binder has no catalog, so it finds only built-in names. */
+static enum kl_rc bind_constraint(
+    const struct kl_binder *outer, kl_sql__bind_fn *bind, struct kl_domain_check *check, size_t i, struct kl_err *err) {
+    struct kl_column value;
+    struct kl_table row = kl_sql__domain_row(check->type->domain->base, &value);
+    struct kl_binder b = {
+        .table = &row, .eb = {.arena = outer->eb.arena, .time = outer->eb.time}, .in_definition = true};
+    PgQuery__ParseResult *tree;
+    const PgQuery__Node *n;
+    KL_TRY(kl_sql__scope_slots(&b, false, err));
+    KL_TRY(kl_sql__parse_stored(kl_slice_str(kl_domain_constraint(check->type, i).expr), b.eb.arena, &tree, &n, err));
+
+    kl_uses__pause();
+    enum kl_rc rc = n != NULL ? bind(&b, n, &check->conditions[i], err) : KL_E_CORRUPT;
+    kl_uses__resume();
+    pg_query__parse_result__free_unpacked(tree, NULL);
+    KL_TRY(rc);
+    return kl_expr_cast(&b.eb, check->conditions[i], KL_TYPE(BOOLEAN), 0, &check->conditions[i], err);
+}
+
+enum kl_rc kl_sql__bind_domain(struct kl_binder *b, kl_sql__bind_fn *bind, const PgQuery__TypeName *name,
+    const struct kl_domain_check **ret, struct kl_err *err) {
     const struct kl_user_type *found = name->n_array_bounds == 0 ? kl_sql__find_user_type(b, name) : NULL;
     *ret = NULL;
     if (found == NULL || found->domain == NULL) {
@@ -32,9 +45,8 @@ enum kl_rc kl_sql__bind_domain(
     }
     *check = (struct kl_domain_check){.func.name = label, .type = type};
 
-    for (size_t i = 0; i < kl_domain_n_constraints(type->domain); i++) {
-        KL_TRY(kl_sql__bind_domain_condition(type->domain->base, kl_domain_constraint(type, i).expr, b->eb.time,
-            b->eb.arena, &check->conditions[i], err));
+    for (size_t i = 0; bind != NULL && i < kl_domain_n_constraints(type->domain); i++) {
+        KL_TRY(bind_constraint(b, bind, check, i, err));
         check->flags |= check->conditions[i]->flags & KL_EXPR_STATEMENT;
     }
     if (check->flags != 0) {

@@ -5,12 +5,12 @@
 #include "sql/bind/binder.h"
 #include "sql/expr/domain_check.h"
 
-/* Binds a condition on VALUE, which has the type `base`. */
-enum kl_rc kl_sql__bind_domain_condition(struct kl_type base, const char *sql, struct kl_time_settings time,
-    struct kl_arena *arena, struct kl_expr **ret, struct kl_err *err);
+/* Returns a table whose only column is *value, over which the conditions of a domain are bound. */
+struct kl_table kl_sql__domain_row(struct kl_type base, struct kl_column *value);
 /* Binds the constraints of the domain that a type name refers to, in the binder's arena. Sets *ret to NULL if the name
- * refers to another type, or to an array. */
-enum kl_rc kl_sql__bind_domain(
-    struct kl_binder *b, const PgQuery__TypeName *name, const struct kl_domain_check **ret, struct kl_err *err);
+ * refers to another type, or to an array. If `bind` is NULL, the result describes the type, but cannot check
+ * values. */
+enum kl_rc kl_sql__bind_domain(struct kl_binder *b, kl_sql__bind_fn *bind, const PgQuery__TypeName *name,
+    const struct kl_domain_check **ret, struct kl_err *err);
 
 #endif

@@ -574,7 +574,7 @@ static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, str
         return kl_sql__bind_array_cast(b, kl_sql__bind_expr, c, ret, err);
     }
     const struct kl_domain_check *domain;
-    KL_TRY(kl_sql__bind_domain(b, c->type_name, &domain, err));
+    KL_TRY(kl_sql__bind_domain(b, kl_sql__bind_expr, c->type_name, &domain, err));
     if (domain != NULL && !c->type_name->pct_type) {
         KL_TRY(kl_sql__bind_expr(b, c->arg, ret, err));
         return kl_expr_to_domain(&b->eb, domain, KL_CAST_EXPLICIT, kl_sql__at(b, c->location), ret, err);

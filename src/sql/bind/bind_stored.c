@@ -5,21 +5,9 @@
 #include "sql/bind/binder.h"
 #include "sql/expr/uses.h"
 #include "sql/bind/routine_compiler.h"
+#include "sql/bind/stored_text.h"
 #include "sql/bind/table_expressions.h"
 #include "sql/expr/node.h"
-
-/* Returns the expression if the tree is exactly `SELECT (expression)`, and otherwise NULL. This prevents the stored
- * text from escaping the parentheses. */
-static const PgQuery__Node *only_output(const PgQuery__ParseResult *tree) {
-    const PgQuery__Node *n = tree->n_stmts == 1 ? tree->stmts[0]->stmt : NULL;
-    if (!n || n->node_case != PG_QUERY__NODE__NODE_SELECT_STMT) {
-        return NULL;
-    }
-    const PgQuery__SelectStmt *s = n->select_stmt;
-    bool bare = kl_pg__is_bare_select(n) && s->n_target_list == 1;
-    const PgQuery__ResTarget *out = bare ? s->target_list[0]->res_target : NULL;
-    return out && !(out->name && out->name[0]) && out->n_indirection == 0 ? out->val : NULL;
-}
 
 static const char *const use_names[] = {[KL_STORED_CHECK] = "check constraint",
     [KL_STORED_PREDICATE] = "index predicate",
@@ -57,24 +45,6 @@ static enum kl_rc bind_tree(
     if (use == KL_STORED_CHECK && kl_expr_volatile(*ret)) {
         return kl_fail(err, KL_E_UNSUPPORTED, "volatile functions are not allowed in check constraints");
     }
-    return KL_OK;
-}
-
-static enum kl_rc as_select(struct kl_slice expr, struct kl_arena *arena, char **ret, struct kl_err *err) {
-    char *plain;
-    KL_TRY(kl_sql__check_text(expr, err));
-    KL_TRY(kl_sql__plain_text(expr, arena, &plain, err));
-    /* the newline terminates a trailing comment in the expression */
-    *ret = kl_arena_printf(arena, KL_STORED_PREFIX "%s\n)", plain);
-    return *ret ? KL_OK : kl_sql__no_memory(err);
-}
-
-enum kl_rc kl_sql__parse_stored(struct kl_slice expr, struct kl_arena *arena, PgQuery__ParseResult **ret_tree,
-    const PgQuery__Node **ret, struct kl_err *err) {
-    char *text;
-    KL_TRY(as_select(expr, arena, &text, err));
-    KL_TRY(kl_pg__parse(text, false, ret_tree, err));
-    *ret = only_output(*ret_tree);
     return KL_OK;
 }
 
@@ -196,7 +166,7 @@ enum kl_rc kl_sql__bind_default(struct kl_stored_ctx ctx, const char *ns, const 
     struct kl_expr **ret, struct kl_err *err) {
     PgQuery__ParseResult *tree;
     KL_TRY(kl_pg__parse(select, true, &tree, err));
-    const PgQuery__Node *n = only_output(tree);
+    const PgQuery__Node *n = kl_sql__only_output(tree);
     struct kl_sql_ctx calls;
     struct kl_binder b = stored_binder(ctx, ns, arena, &calls);
     b.plain = true;
@@ -219,7 +189,7 @@ enum kl_rc kl_sql_bind_default(struct kl_stored_ctx ctx, const struct kl_table *
     struct kl_expr_builder eb = {.arena = arena, .time = ctx.time};
     struct kl_expr *e;
     char *text;
-    KL_TRY(as_select(kl_column_default_sql(c), arena, &text, err));
+    KL_TRY(kl_sql__as_select(kl_column_default_sql(c), arena, &text, err));
     ctx.cat = c->def.kind == KL_DEFAULT_EXPR ? ctx.cat : NULL; /* a domain calls only built-in functions */
     enum kl_rc rc = kl_sql__bind_default(ctx, t->ns, text, arena, &e, err);
     if (rc == KL_E_PERMISSION_DENIED) { /* only the rows that use the default need the privilege */

@@ -139,8 +139,8 @@ enum kl_rc kl_sql__bind_condition(
 /* Binds a reference to column `col` of the table in scope, and assigns the column a position in the scanned row on
  * first use. */
 enum kl_rc kl_sql__bind_slot(struct kl_binder *b, int col, struct kl_expr **ret, struct kl_err *err);
-/* Returns the enum or domain that a type name refers to, or NULL. An unqualified lowercase name of a built-in type never
- * refers to an enum. Without b->ctx, as in a CHECK constraint, only the types of the table's columns are found. */
+/* Returns the enum or domain that a type name refers to, or NULL. An unqualified lowercase name of a built-in type
+ * refers to neither. Without b->ctx, as in a CHECK constraint, only the enums of the table's columns are found. */
 const struct kl_user_type *kl_sql__find_user_type(const struct kl_binder *b, const PgQuery__TypeName *t);
 /* Works like kl_sql__find_user_type, and records the use of the type. */
 const struct kl_user_type *kl_sql__use_user_type(const struct kl_binder *b, const PgQuery__TypeName *t);

@@ -46,7 +46,8 @@ const struct kl_err *kl_compiler__unsupported(const struct kl_instruction *in);
 enum kl_rc kl_sql__plan_routine_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, const PgQuery__FuncCall *call,
     const char *name, struct kl_err *err);
 /* Attaches a function's statements to the plan of a statement that only calls it, if the call needs them. */
-enum kl_rc kl_sql__attach_statements(const struct kl_sql_ctx *ctx, struct kl_plan *plan, struct kl_err *err);
+enum kl_rc kl_sql__attach_statements(
+    const struct kl_sql_ctx *ctx, kl_sql__bind_fn *bind_expr, struct kl_plan *plan, struct kl_err *err);
 
 /* ---- routine_statement.c ---- */
 /* Compiles f, which may be NULL, as a trigger's function for c->event. If that fails, the routine raises the error when

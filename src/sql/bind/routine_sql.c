@@ -109,7 +109,7 @@ static enum kl_rc resolve_type(struct kl_compiler *c, const PgQuery__TypeName *t
     }
     struct kl_binder b = {.ctx = c->ctx, .eb.arena = c->arena, .in_definition = c->in_definition};
     const struct kl_domain_check *domain;
-    KL_TRY(kl_sql__bind_domain(&b, type, &domain, c->err));
+    KL_TRY(kl_sql__bind_domain(&b, c->bind_expr, type, &domain, c->err));
     if (domain != NULL) {
         return use_domain(c, domain, ret);
     }

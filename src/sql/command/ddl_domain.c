@@ -37,6 +37,7 @@ static enum kl_rc explain(enum kl_rc rc, struct kl_err *err) {
     return rc;
 }
 
+/* Consumes the default, and binds it as a column of the domain would. */
 static enum kl_rc take_default(struct draft *d) {
     struct kl_parser *p = d->parser;
     char *sql;
@@ -112,8 +113,11 @@ static enum kl_rc take_check(struct draft *d, struct kl_slice name, const struct
     struct kl_slice sql;
     struct kl_expr *e;
     KL_TRY(kl_sql__take_check(p, &sql));
-    KL_TRY(
-        explain(kl_sql__bind_domain_condition(d->domain.base, sql.ptr, p->plan->time, p->arena, &e, p->err), p->err));
+
+    struct kl_column value;
+    const struct kl_table row = kl_sql__domain_row(d->domain.base, &value);
+    const struct kl_stored_ctx without_catalog = {.time = p->plan->time};
+    KL_TRY(explain(kl_sql_bind_check(without_catalog, &row, sql, p->arena, &e, p->err), p->err));
     return insert_check(d, name, sql.ptr, ret);
 }
 

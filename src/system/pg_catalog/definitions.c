@@ -4,6 +4,7 @@
 #include "catalog/sequence.h"
 #include "system/pg_catalog/internal.h"
 
+/* Writes a constant default, with a cast unless its spelling determines the type. */
 static void write_literal(const struct kl__pg_catalog *c, const struct kl_column *col, struct kl_buf *out) {
     const struct kl_val *v = &col->def.value;
     if (v->null) { /* it overrides the default of a domain */

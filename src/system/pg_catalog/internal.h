@@ -61,8 +61,8 @@ struct kl__pg_object {
     const struct kl__pg_object *schema;
     const struct kl__pg_object *relation; /* the table or view to which this object belongs, if any */
     /* A related object. For a table, its row type; for a type, its array type; for an index, its constraint; for a
-     * label or the constraint of a domain, its type. For a constraint, its index, which for a foreign key is the index on the referenced
-     * table. */
+     * label or the constraint of a domain, its type. For another constraint, its index, which for a foreign key is the
+     * index on the referenced table. */
     const struct kl__pg_object *partner;
     const struct kl__pg_object *element; /* element type, if this is an array type */
     struct kl_table *table; /* catalog definition of this table or view, or of the one to which this object belongs */

@@ -261,6 +261,7 @@ static void describe_domain(struct kl__pg_catalog *c, struct kl__pg_object *type
     }
 }
 
+/* Adds the enums and domains of a namespace, with their labels and constraints. */
 static void add_user_types(struct kl__pg_catalog *c, const struct kl_namespace *ns) {
     const struct kl__pg_object *schema = schema_of(c, kl_cat_schema_name(c->cat, ns->name));
     for (size_t i = 0; schema != NULL && ns->types != NULL && i < ns->types->n; i++) {

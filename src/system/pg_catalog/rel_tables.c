@@ -233,6 +233,7 @@ static void set_reference(struct kl__pg_rows *r, const struct kl__pg_object *o) 
     }
 }
 
+/* Fills pg_constraint with the constraints of tables, and then with those of domains. */
 static enum kl_rc fill_constraint(struct kl__pg_rows *r, struct kl_err *err) {
     KL__PG_EACH(o, r->catalog, KL__PG_CONSTRAINT) {
         ROW(r, COL(oid, o->oid), COL(conname, o->name), COL(connamespace, o->schema->oid), COL(contype, o->letter),

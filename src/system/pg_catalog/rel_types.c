@@ -98,6 +98,7 @@ static uint32_t element_of(const struct kl__pg_object *type) {
     }
 }
 
+/* Fills pg_type. A domain has the physical properties of its base type. */
 static enum kl_rc fill_type(struct kl__pg_rows *r, struct kl_err *err) {
     KL__PG_EACH(o, r->catalog, KL__PG_TYPE) {
         const struct kl__pg_object *base = o->letter == 'd' ? kl__pg_base_of(r->catalog, o).type : o;

@@ -75,6 +75,7 @@ CREATE FUNCTION count_down(n int) RETURNS int LANGUAGE plpgsql AS $$ DECLARE s s
   s := s - n; RETURN s; EXCEPTION WHEN check_violation THEN RETURN -1; END $$
 SELECT double_score(3), level_of(3), count_down(1), count_down(3)
 SELECT double_score(0)
+SELECT count_down(3)
 SELECT double_score(60)
 SELECT level_of(NULL)
 DO $$ DECLARE s score; BEGIN END $$

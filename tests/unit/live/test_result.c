@@ -161,7 +161,7 @@ static void columns(void **state) {
     size_t n;
     (void)state;
     for (size_t i = 0; i < 5; i++) {
-        cols[i] = (struct kl_sink_col){kl_slice_str(input[i]), KL_TYPE(INT), KL_COL_NOT_NULL};
+        cols[i] = (struct kl_sink_col){.name = kl_slice_str(input[i]), .type = KL_TYPE(INT), .flags = KL_COL_NOT_NULL};
     }
     assert_int_equal(s->begin(s, cols, 5, &err), KL_OK);
     const struct kl_sink_col *stored = kl_live__result_cols(r, &n);

@@ -200,7 +200,7 @@ static void ts_rank_matches_postgresql(void **state) {
 static void check_highlight(const char *query, const char *text, uint32_t max_words, bool html, const char *want) {
     struct kl_text_query *q;
     struct kl_buf out = {0};
-    struct kl_text_marks m = {KL_S("["), KL_S("]"), max_words, html, 0};
+    struct kl_text_marks m = {.before = KL_S("["), .after = KL_S("]"), .max_words = max_words, .html = html};
     int en = language("english");
     assert_int_equal(kl_text_query_get(en, KL_TEXT_WEB, kl_slice_str(query), &q, NULL), KL_OK);
     assert_int_equal(kl_text_highlight(q, en, kl_slice_str(text), &m, NULL, &out, NULL), KL_OK);
