@@ -32,6 +32,7 @@ const sections: [string, string, string[]][] = [
     [
       'projects',
       'accounts',
+      'auth-users',
       'identity-providers',
       'sharing',
       'group-chat',

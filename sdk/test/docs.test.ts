@@ -18,6 +18,7 @@ const documents = [
   'README.md',
   'docs/reference/sdk.md',
   'docs/llms.txt',
+  'docs/guides/auth-users.md',
   ...['memory', 'group-chat', 'pagination', 'accounts', 'from-supabase', 'documents', 'encrypted-columns'].map(
     (name) => `docs/guides/${name}.md`,
   ),

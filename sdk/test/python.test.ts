@@ -38,7 +38,7 @@ async function prepare(server: Server) {
 }
 
 test('the pytest suite passes', async (t) => {
-  const server = await Server.start();
+  const server = await Server.start({ config: { 'auth.allow_signup': true, 'auth.confirm_email': false } });
   const crasher = createServer(async (_, response) => {
     await server.kill();
     await server.start();

@@ -10,7 +10,7 @@
  * `id` starts with the timestamp, so expired rows form a key range. A large range is deleted in steps, because each
  * DELETE is a single command that occupies a writer thread. */
 #include "admin/dba_tables.h"
-#include "query/ddl/ddl.h"
+#include "query/ddl/change.h"
 #include "storage/shard/module.h"
 #include "storage/shard/shard_map.h"
 #include "system/system_internal.h"
@@ -56,26 +56,16 @@ static enum kl_rc bind_sql(struct kl_engine *e, const struct kl_session *session
 
 /* ---- creating the tables ---- */
 
-struct creation {
-    struct kl_shard_call call;
-    struct kl__ddl_change change;
-    struct kl_arena arena;
-    struct kl__wait wait;
-    enum kl_rc rc;
-    struct kl_err err;
-};
-
 static const char mark_key[] = {KL_META_DBA_TABLES};
 
 /* Creates dba.stats and dba.notifications, and adds the record that marks them as created to the same batch. Runs on
  * the writer thread that commits catalog changes. */
 static enum kl_rc create_tables(struct kl__ddl_change *c, struct kl_err *err) {
-    struct creation *x = c->ctx;
     struct kl_session session = server_session();
     for (size_t i = 0; i < KL_LEN(tables); i++) {
         struct kl_bound b;
         uint32_t id;
-        KL_TRY(bind_sql(c->engine, &session, kl_slice_str(tables[i]), &x->arena, &b, err));
+        KL_TRY(bind_sql(c->engine, &session, kl_slice_str(tables[i]), c->ctx, &b, err));
         struct kl_table_def def = *b.plan->create;
         def.options.deleted_retention_hours = c->engine->options.deleted_retention_hours;
         enum kl_rc rc = kl_cat_create_table(c->engine->options.catalog, &def, kl_clock_wall_us(), &id, err);
@@ -87,12 +77,6 @@ static enum kl_rc create_tables(struct kl__ddl_change *c, struct kl_err *err) {
     kl_batch_put(c->batch, KL_CF_META, kl_slice(mark_key, sizeof(mark_key)), KL_S("\x01"));
     kl_err_clear(err);
     return KL_OK;
-}
-
-static void run_creation(struct kl_shard_call *call) {
-    struct creation *x = KL_CONTAINER_OF(call, struct creation, call);
-    x->rc = kl__ddl_change(&x->change, &x->err);
-    kl__wait_done(&x->wait);
 }
 
 enum kl_rc kl__dba_create_tables(struct kl_engine *e, struct kl_err *err) {
@@ -108,21 +92,13 @@ enum kl_rc kl__dba_create_tables(struct kl_engine *e, struct kl_err *err) {
         return rc;
     }
     kl_err_clear(err);
-    struct creation *x = kl_xcalloc(1, sizeof(*x));
-    kl_arena_init(&x->arena, (size_t)4 << 20);
-    kl__wait_init(&x->wait);
-    x->change = (struct kl__ddl_change){.engine = e, .op = create_tables, .ctx = x};
-    x->call = (struct kl_shard_call){.shard = KL_SHARD_META, .run = run_creation};
-    kl_engine_call_always(e, &x->call);
-    kl__wait_for(&x->wait);
-    kl__wait_deinit(&x->wait);
-    rc = x->rc;
+    struct kl_arena arena;
+    kl_arena_init(&arena, (size_t)4 << 20);
+    rc = kl__ddl_change_blocking(&(struct kl__ddl_change){.engine = e, .op = create_tables, .ctx = &arena}, err);
     if (rc != KL_OK) {
-        *err = x->err;
         kl_err_prefix(err, "could not create the tables of namespace \"dba\"");
     }
-    kl_arena_deinit(&x->arena);
-    free(x);
+    kl_arena_deinit(&arena);
     return rc;
 }
 

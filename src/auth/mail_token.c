@@ -8,7 +8,7 @@
  *   'r' | first 16 bytes of SHA-256 of its account     the latest request, which enforces the pause between emails
  *
  *   u8 format 1 | SHA-256 of the secret, 32 bytes | s email | s user | s password hash | u32 token epoch
- *     | u8 the user exists | i64 sent | i64 expires
+ *     | u8 the user exists | i64 sent | i64 expires | optional, in the token's record: s metadata of the sign-up
  *
  * The sign-up of an anonymous user also writes the value under a third key, which limits such emails per address:
  *
@@ -20,6 +20,7 @@
  *
  * Any thread may read; only the owner of the batch may write. */
 #include "auth/internal.h"
+#include "auth/mail_metadata.h"
 
 #include <openssl/crypto.h>
 #include <openssl/sha.h>
@@ -79,13 +80,18 @@ static void encode_token(const struct kl_mail_token *t, const void *hash, struct
     KL_ASSERT(!record->failed); /* encoding the record cannot fail, because every field has a small size limit */
 }
 
-/* Decodes a token record. The strings in *ret and the secret's hash in *ret_hash point into `record`. */
+/* The parts of a record that struct kl_mail_token lacks. */
+struct details {
+    struct kl_slice hash, metadata;
+};
+
+/* Decodes a token record. The results point into `record`. */
 static enum kl_rc decode_token(
-    struct kl_slice record, struct kl_mail_token *ret, struct kl_slice *ret_hash, struct kl_err *err) {
+    struct kl_slice record, struct kl_mail_token *ret, struct details *ret_details, struct kl_err *err) {
     struct kl_reader r;
     kl_reader_init(&r, record);
     uint8_t format = kl_read_u8(&r);
-    *ret_hash = kl_read_bytes(&r, SHA256_DIGEST_LENGTH);
+    ret_details->hash = kl_read_bytes(&r, SHA256_DIGEST_LENGTH);
     ret->email = kl_read_lstr(&r);
     ret->user = kl_read_lstr(&r);
     ret->password_hash = kl_read_lstr(&r);
@@ -93,6 +99,7 @@ static enum kl_rc decode_token(
     ret->user_exists = kl_read_u8(&r) != 0;
     ret->sent_us = (int64_t)kl_read_le64(&r);
     ret->expires_us = (int64_t)kl_read_le64(&r);
+    ret_details->metadata = r.ptr != r.end ? kl_read_lstr(&r) : KL_SLICE_NONE;
     if (r.failed || r.ptr != r.end || format != KL_AUTH_RECORD_FORMAT || ret->email.len > KL_EMAIL_MAX ||
         (ret->user.len > 0 && kl_user_id_check(ret->user, NULL) != KL_OK)) {
         return kl_fail(err, KL_E_CORRUPT, "the record of an email token is corrupt");
@@ -103,21 +110,21 @@ static enum kl_rc decode_token(
 /* Reads and decodes the token record under `key`, allocating its strings in the arena. Returns KL_E_NOT_FOUND if there
  * is none. */
 static enum kl_rc read_token(struct kl_store *s, struct kl_batch *b, struct kl_slice key, struct kl_arena *arena,
-    struct kl_mail_token *ret, struct kl_slice *ret_hash, struct kl_err *err) {
+    struct kl_mail_token *ret, struct details *ret_details, struct kl_err *err) {
     struct kl_buf record = {0};
     enum kl_rc rc = kl_auth__get(s, b, key, &record, err);
     struct kl_slice copy = rc == KL_OK ? kl_arena_dup(arena, kl_buf_view(&record)) : KL_SLICE_NONE;
     kl_buf_deinit(&record);
     KL_TRY(rc);
-    return copy.ptr != NULL ? decode_token(copy, ret, ret_hash, err) : kl_fail(err, KL_E_NOMEM, "out of memory");
+    return copy.ptr != NULL ? decode_token(copy, ret, ret_details, err) : kl_fail(err, KL_E_NOMEM, "out of memory");
 }
 
 /* Returns KL_E_RATE_LIMIT if the record under `key` is less than KL_MAIL_PAUSE_S older than `now_us`. */
 static enum kl_rc check_pause(
     struct kl_batch *b, const struct kl_auth__key *key, int64_t now_us, struct kl_arena *arena, struct kl_err *err) {
     struct kl_mail_token before;
-    struct kl_slice hash;
-    enum kl_rc rc = read_token(NULL, b, kl_auth__key_view(key), arena, &before, &hash, err);
+    struct details details;
+    enum kl_rc rc = read_token(NULL, b, kl_auth__key_view(key), arena, &before, &details, err);
     if (rc == KL_OK && now_us >= before.sent_us && now_us - before.sent_us < KL_MAIL_PAUSE_S * KL_US_PER_SEC) {
         return kl_fail(
             err, KL_E_RATE_LIMIT, "an email of the same kind was sent to this address too recently; try again later");
@@ -147,9 +154,9 @@ static enum kl_rc claim_slot(struct kl_batch *b, const struct kl_mail_token *t, 
 static enum kl_rc merge_request(struct kl_batch *b, const struct kl_auth__key *key, struct kl_mail_token *t,
     struct kl_arena *arena, struct kl_err *err) {
     struct kl_mail_token before;
-    struct kl_slice hash;
+    struct details details;
     struct kl_buf record = {0};
-    enum kl_rc rc = read_token(NULL, b, kl_auth__key_view(key), arena, &before, &hash, err);
+    enum kl_rc rc = read_token(NULL, b, kl_auth__key_view(key), arena, &before, &details, err);
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
@@ -157,7 +164,7 @@ static enum kl_rc merge_request(struct kl_batch *b, const struct kl_auth__key *k
         before.password_hash = t->password_hash.len > 0 ? t->password_hash : before.password_hash;
         t->password_hash = before.password_hash;
     }
-    encode_token(&before, hash.ptr, &record);
+    encode_token(&before, details.hash.ptr, &record);
     kl_batch_put(b, KL_CF_META, kl_auth__key_view(key), kl_buf_view(&record));
     kl_buf_deinit(&record);
     return KL_OK;
@@ -196,25 +203,50 @@ enum kl_rc kl_mail_token_check(struct kl_store *s, struct kl_batch *b, struct kl
     char bytes[KL_AUTH_EMAIL_DIGEST + SECRET_BYTES + 1];
     struct kl_buf decoded = kl_buf_on(bytes, sizeof(bytes));
     struct kl_auth__key prefix;
-    struct kl_slice stored_hash;
+    struct details stored;
     if (token.len != 2 * (sizeof(bytes) - 1) || !kl_hex_decode(&decoded, token) || decoded.len != sizeof(bytes) - 1) {
         return KL_E_NOT_FOUND;
     }
     SHA256((const unsigned char *)bytes + KL_AUTH_EMAIL_DIGEST, SECRET_BYTES, t->secret_hash);
     address_key(t->purpose, bytes, &prefix);
     const struct kl_auth__key key = with_suffix(prefix, 't', t->secret_hash);
-    KL_TRY(read_token(s, b, kl_auth__key_view(&key), arena, t, &stored_hash, err));
-    bool is_valid = CRYPTO_memcmp(t->secret_hash, stored_hash.ptr, SHA256_DIGEST_LENGTH) == 0 && t->user.len > 0 &&
+    KL_TRY(read_token(s, b, kl_auth__key_view(&key), arena, t, &stored, err));
+    bool is_valid = CRYPTO_memcmp(t->secret_hash, stored.hash.ptr, SHA256_DIGEST_LENGTH) == 0 && t->user.len > 0 &&
                     kl_clock_wall_us() < t->expires_us;
     return is_valid ? KL_OK : KL_E_NOT_FOUND;
+}
+
+enum kl_rc kl_mail_token_add_metadata(
+    struct kl_batch *b, struct kl_slice token, struct kl_slice metadata, struct kl_arena *arena, struct kl_err *err) {
+    struct kl_mail_token t = {.purpose = KL_MAIL_CONFIRM};
+    KL_TRY(kl_mail_token_check(NULL, b, token, arena, &t, err));
+
+    struct kl_buf record = {0};
+    encode_token(&t, t.secret_hash, &record);
+    kl_buf_lstr(&record, metadata);
+    KL_ASSERT(!record.failed);
+    const struct kl_auth__key key = with_suffix(address_key_of(&t), 't', t.secret_hash);
+    kl_batch_put(b, KL_CF_META, kl_auth__key_view(&key), kl_buf_view(&record));
+    kl_buf_deinit(&record);
+    return KL_OK;
+}
+
+enum kl_rc kl_mail_token_metadata(struct kl_batch *b, const struct kl_mail_token *t, struct kl_arena *arena,
+    struct kl_slice *ret, struct kl_err *err) {
+    const struct kl_auth__key key = with_suffix(address_key_of(t), 't', t->secret_hash);
+    struct kl_mail_token found;
+    struct details details;
+    KL_TRY(read_token(NULL, b, kl_auth__key_view(&key), arena, &found, &details, err));
+    *ret = details.metadata;
+    return KL_OK;
 }
 
 enum kl_rc kl_mail_token_requested(
     struct kl_store *s, struct kl_batch *b, struct kl_mail_token *t, struct kl_arena *arena, struct kl_err *err) {
     const struct kl_auth__key key = request_key(t);
     struct kl_mail_token found;
-    struct kl_slice hash;
-    KL_TRY(read_token(s, b, kl_auth__key_view(&key), arena, &found, &hash, err));
+    struct details details;
+    KL_TRY(read_token(s, b, kl_auth__key_view(&key), arena, &found, &details, err));
     if (!kl_slice_eq(found.user, t->user) || kl_clock_wall_us() >= found.expires_us) {
         return KL_E_NOT_FOUND;
     }
@@ -240,8 +272,8 @@ enum kl_rc kl_mail_tokens_sweep(
     enum kl_rc rc = KL_OK;
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         struct kl_mail_token t;
-        struct kl_slice hash;
-        rc = decode_token(kl_iter_value(it), &t, &hash, err);
+        struct details details;
+        rc = decode_token(kl_iter_value(it), &t, &details, err);
         bool should_delete = rc == KL_OK && (now_us >= t.expires_us || belongs_to_user(&t, erased));
         if (should_delete && !kl_batch_has(b, KL_CF_META, kl_iter_key(it))) {
             /* keys that the batch already contains are skipped, because their records are being replaced */

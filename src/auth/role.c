@@ -20,6 +20,7 @@
  * column for all tenants. For the same reason, a service account that is restricted with FOR may not create, alter,
  * flush or compact tables (api/statements.def). */
 #include "auth/internal.h"
+#include "catalog/account_table.h"
 
 static const char *const names[] = {"anonymous", "user", "service", "dba", "system"};
 /* role names as they appear in error messages */
@@ -143,7 +144,9 @@ static enum kl_rc deny(enum kl_role role, const struct kl_table *t, const char *
             "Permission denied: Access denied: Role '%s' cannot access table '%s.%s'. Shared table "
             "%s denied (access_level=%s)",
             title(role), t->ns, t->name, verb, kl_access_name(t->options.access));
-        if (!kl_table_is_for_admins(t)) {
+        if (kl_table_has_accounts(t)) {
+            kl_err_hint(err, "Copy what users may see to a table of profiles, or use a SECURITY DEFINER function.");
+        } else if (!kl_table_is_for_admins(t)) {
             kl_err_hint(err, t->options.row_security == KL_ROW_SECURITY_DISABLED
                                  ? "Users cannot access a table whose row-level security is disabled. Run ALTER TABLE "
                                    "... ENABLE ROW LEVEL SECURITY."

@@ -3,6 +3,7 @@
  * Threads: any thread may read. Changes run on the metadata shard's writer, between kl_catalog_begin and publish or
  * abort. */
 #include "catalog/internal.h"
+#include "catalog/account_table.h"
 #include "catalog/reference.h"
 #include "catalog/index.h"
 
@@ -115,10 +116,14 @@ static enum kl_rc check_types(const struct kl_reference *r, struct kl_err *err) 
     for (size_t i = 0; i < r->key->n_cols; i++) {
         const struct kl_column *a = &r->child->cols[r->cols[i]], *b = &r->parent->cols[r->parent_cols[i]];
         if (a->type.id != b->type.id && !(kl_type_is_integer(a->type.id) && kl_type_is_number(b->type.id))) {
-            return kl_fail_state(err, KL_E_TYPE, KL_STATE_DATATYPE_MISMATCH,
+            kl_fail_state(err, KL_E_TYPE, KL_STATE_DATATYPE_MISMATCH,
                 "foreign key constraint \"%s\" cannot be implemented: Key columns \"%s\" and \"%s\" are of "
                 "incompatible types: %s and %s",
                 r->key->name, a->name, b->name, kl_type_ops(a->type.id)->name, kl_type_ops(b->type.id)->name);
+            if (kl_table_has_accounts(r->parent)) {
+                kl_err_hint(err, "Use the type UUID, or replace the foreign key with the table option OWNER_COLUMN.");
+            }
+            return KL_E_TYPE;
         }
         if (kl_type_is_bpchar(a->type) && !kl_type_is_padded(a->type)) {
             return kl_fail(err, KL_E_UNSUPPORTED,
@@ -156,8 +161,10 @@ static enum kl_rc check_table_types(const struct kl_table *child, const struct k
     kl_fail(err, KL_E_UNSUPPORTED, "%s table %s cannot have a foreign key to %s table %s: %s",
         kl_table_type_name(child->type), child->qualified.ptr, kl_table_type_name(parent->type), parent->qualified.ptr,
         reason);
-    kl_err_hint(
-        err, "A foreign key must link two USER tables or two SHARED tables. Declare the column without REFERENCES.");
+    kl_err_hint(err, "%s Declare the column without REFERENCES.",
+        kl_table_has_accounts(parent) && child->type == KL_TABLE_USER
+            ? "The rows of a USER table are erased with their user anyway."
+            : "A foreign key must link two USER tables or two SHARED tables.");
     return KL_E_UNSUPPORTED;
 }
 

@@ -146,8 +146,47 @@ static enum kl_rc put_rows(
     return rc == KL_E_END ? kl_dump__documents(d, part, err) : rc;
 }
 
+/* Writes the metadata of the rows in auth.users, which the server has filled from the accounts. An account that the
+ * dump lacks may be referenced, so it is created without an address, and dropped last if it was dropped before. */
+static enum kl_rc put_account_rows(
+    struct kl_dump *d, const struct kl_dump_partition *part, struct kl_copy_pages *p, struct kl_err *err) {
+    enum { ID, USER_DATA = 2, APP_DATA, DELETED_AT = 8 };
+    json_auto_t *accounts = json_object();
+    size_t i;
+    json_t *user;
+    KL_DUMP_EACH_ROW(&d->users, i, user) {
+        json_object_set_new(accounts, kl_dump__text(&d->users, user, "user_id"), json_true());
+    }
+
+    const json_t *row;
+    enum kl_rc rc;
+    while ((rc = kl_copy__next_row(p, &row, err)) == KL_OK) {
+        const char *id = json_string_value(json_array_get(row, ID));
+        if (id == NULL || p->columns.n <= DELETED_AT) {
+            return kl_fail(err, KL_E_EXEC, "the table has unexpected columns");
+        }
+        if (json_object_get(accounts, id) == NULL) {
+            kl_buf_printf(&d->out, "CREATE USER IF NOT EXISTS '%s';\n", id);
+        }
+        if (!json_is_null(json_array_get(row, DELETED_AT))) {
+            kl_buf_printf(&d->drops, "DROP USER '%s';\n", id);
+        }
+
+        kl_buf_printf(&d->out, "%s raw_user_meta_data = ", kl_dump__text(&d->steps, part->step, "definition"));
+        put_cell(&d->out, json_array_get(row, USER_DATA), p->columns.all[USER_DATA].type);
+        kl_buf_puts(&d->out, ", raw_app_meta_data = ");
+        put_cell(&d->out, json_array_get(row, APP_DATA), p->columns.all[APP_DATA].type);
+        kl_buf_printf(&d->out, " WHERE id = '%s';\n", id);
+        if (d->out.len > STATEMENT_BYTES) {
+            KL_TRY(kl_dump__flush(d, err));
+        }
+    }
+    return rc == KL_E_END ? KL_OK : rc;
+}
+
 static enum kl_rc put_partition(struct kl_dump *d, const struct kl_dump_partition *part, struct kl_err *err) {
-    return kl_dump__read_rows(d, part, put_rows, err);
+    bool has_accounts = kl_dump__text(&d->steps, part->step, "definition")[0] != '\0';
+    return kl_dump__read_rows(d, part, has_accounts ? put_account_rows : put_rows, err);
 }
 
 /* Writes the statement that restores the position of a sequence in one partition. */
@@ -190,6 +229,8 @@ static enum kl_rc put_script(struct kl_dump *d, struct kl_err *err) {
             d->n_tables += kl_dump__step_is(d, step, "table") || kl_dump__step_is(d, step, "view");
         }
     }
+    kl_buf_slice(&d->out, kl_buf_view(&d->drops));
+    d->out.failed |= d->drops.failed;
 
     if (d->has_root_rows) {
         fputs("Warning: root's rows in USER tables go to the account that loads the dump. Load it as root, or as an "
@@ -340,6 +381,7 @@ bool kl_cli__dump(struct kl_cli *cli, const char *space, const char *path) {
     struct kl_err err = {0};
     snprintf(d.pieces, sizeof(d.pieces), "\"default\".kalam_dump_pieces_%08x", (unsigned)kl_random_u64());
     kl_buf_init(&d.out, (size_t)1 << 30);
+    kl_buf_init(&d.drops, (size_t)1 << 30);
     if (path != NULL) {
         d.file = fopen(path, "we");
     }
@@ -360,6 +402,7 @@ bool kl_cli__dump(struct kl_cli *cli, const char *space, const char *path) {
     kl_reply_deinit(&d.steps);
     kl_buf_deinit(&d.out);
     kl_buf_deinit(&d.row);
+    kl_buf_deinit(&d.drops);
     kl_buf_deinit(&d.documents);
     return rc == KL_OK;
 }

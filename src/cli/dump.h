@@ -14,6 +14,7 @@ struct kl_dump {
     struct kl_reply users;   /* the active accounts, with the columns user_id, is_caller and is_readable */
     struct kl_buf documents; /* paths of the documents of the current INSERT */
     struct kl_buf row;       /* the values of the current row, as SQL */
+    struct kl_buf drops;     /* the DROP USER statements that end the script */
     uint64_t written_bytes;
     char pieces[64];    /* name of the scratch table for long rows; random, because a failed load leaves it behind */
     bool has_root_rows; /* root has rows in a USER table */

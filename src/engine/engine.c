@@ -1,6 +1,7 @@
 /* Starts, stops and frees the engine and its components. */
 #include "admin/state.h"
 #include "engine/engine.h"
+#include "engine/account_rows.h"
 #include "engine/modules.h"
 #include "engine/verify_backup.h"
 #include "groups/groups.h"
@@ -87,6 +88,7 @@ enum kl_rc kl_engine_start(const struct kl_engine_options *o, struct kl_engine *
     struct kl_engine *e = kl_xcalloc(1, sizeof(*e));
     e->txn = kl_xcalloc(1, sizeof(*e->txn));
     e->modules = kl_xcalloc(1, sizeof(*e->modules));
+    e->modules->account_rows = &kl__account_row_ops;
     e->system = kl_xcalloc(1, sizeof(*e->system));
     e->admin = kl_xcalloc(1, sizeof(*e->admin));
     e->replica = kl_xcalloc(1, sizeof(*e->replica));

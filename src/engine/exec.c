@@ -7,7 +7,10 @@
 #include "cluster/members.h"
 #include "engine/all_users_job.h"
 #include "groups/groups.h"
+#include "modules/state.h"
+#include "modules/users/account_change.h"
 #include "query/ddl/ddl.h"
+#include "query/request/account_request.h"
 #include "query/request/copy.h"
 #include "query/request/describe.h"
 #include "query/request/do_block.h"
@@ -365,6 +368,22 @@ static void start_binding_ahead(struct kl__run *r) {
     }
 }
 
+static void end_account_table(struct kl__run *r) {
+    if (r->rc == KL_OK) {
+        r->bound_until = 0;
+        run_statements(r);
+    } else {
+        fail_statement(r, r->rc);
+    }
+}
+
+/* Creates auth.users in commits of its own, and then continues with statement r->current. */
+static void create_account_table(struct kl__run *r) {
+    kl_err_clear(r->err);
+    r->rc = r->engine->modules->account_rows->create_table(r->engine, &r->request->cancelled, r->err);
+    kl__run_to_loop(r, end_account_table);
+}
+
 /* Starts collecting the results of a statement that is split into several (such as a multi-action ALTER TABLE) or needs
  * its own transaction, and opens that transaction if none is open. If the whole request is one transaction, that
  * transaction must begin first. */
@@ -462,6 +481,12 @@ static void run_statements(struct kl__run *r) {
         if (r->counters.n > 0 && r->open == NULL && kl__has_other_groups(r->engine)) {
             kl__run_enter(r); /* another group may run the rest of the request */
             kl__run_store_counters(r, continue_after_counters);
+            return;
+        }
+        if (kl__needs_account_table(r, s, kl__run_catalog(r))) {
+            if (start_in_pool(r, create_account_table)) {
+                fail_statement(r, r->rc);
+            }
             return;
         }
         enum kl_rc rc = r->request->cancelled ? KL_E_CANCELLED : kl__run_bind_if_stale(r, s, r->engine_loop->cache);

@@ -79,7 +79,7 @@ enum kl_rc kl__request_runner_commit(struct kl__request_runner *runner, struct k
     return x->rc;
 }
 
-/* ---- the writes of other Raft groups ---- */
+/* ---- runners that are kept between requests ---- */
 
 static void free_runner(struct kl__request_runner *runner) {
     if (runner != NULL) {
@@ -88,8 +88,8 @@ static void free_runner(struct kl__request_runner *runner) {
     }
 }
 
-/* Runs a request on an idle runner, or on a new one. Reuse saves starting a thread and planning the statement. */
-static enum kl_rc run_blocking(struct kl_engine *e, struct kl_exec *x, struct kl_err *err) {
+/* Reuse saves starting a thread and planning the statement. */
+enum kl_rc kl__request_run_blocking(struct kl_engine *e, struct kl_exec *x, struct kl_err *err) {
     struct kl__request_runner *runner = NULL;
     for (size_t i = 0; runner == NULL && i < KL_LEN(e->replica->idle_runners); i++) {
         runner = atomic_exchange(&e->replica->idle_runners[i], NULL);
@@ -120,7 +120,7 @@ void kl__idle_runners_free(struct kl_engine *e) {
 
 static enum kl_rc serve_shared_write(
     void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
-    return kl__shared_write_serve(ctx, run_blocking, request, response, err);
+    return kl__shared_write_serve(ctx, kl__request_run_blocking, request, response, err);
 }
 
 const struct kl_peer_source kl__shared_write_service = {.kind = "shared-write", .handle = serve_shared_write};

@@ -23,10 +23,12 @@ void kl__request_runner_deinit(struct kl__request_runner *runner);
 /* Runs the statements of x as one transaction if it has a commit hook.
  * Provides its arena and callback. Discards the results if x has no sink. */
 enum kl_rc kl__request_runner_commit(struct kl__request_runner *runner, struct kl_exec *x, struct kl_err *err);
+/* Calls kl__request_runner_commit with an idle runner, or with a new one. */
+enum kl_rc kl__request_run_blocking(struct kl_engine *e, struct kl_exec *x, struct kl_err *err);
 
 /* Runs the writes to SHARED tables that other Raft groups send (query/request/shared_write.h). */
 extern const struct kl_peer_source kl__shared_write_service;
-/* Frees the runners that this service keeps between requests. The cluster must have stopped. */
+/* Frees the runners that kl__request_run_blocking keeps. The cluster must have stopped. */
 void kl__idle_runners_free(struct kl_engine *e);
 
 #endif

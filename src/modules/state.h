@@ -12,8 +12,10 @@ struct kl__modules_layer {
     struct kl__mailer *mailer;               /* NULL unless the thread that sends emails has started */
     struct kl_throttle *login_throttle;      /* failed login attempts, by address and account */
     pthread_mutex_t admins_lock;             /* held while lacks_admin is recomputed from the store */
-    _Atomic bool lacks_admin;    /* no administrator can log in with a password; see kl_engine_needs_setup */
-    struct kl__keyring *keyring; /* NULL without a master key (users/keyring.h) */
+    _Atomic bool lacks_admin; /* no administrator can log in with a password; see kl_engine_needs_setup */
+    const struct kl__account_row_ops *account_rows; /* users/account_change.h */
+    _Atomic unsigned n_account_fills;               /* statements that are creating auth.users */
+    struct kl__keyring *keyring;                    /* NULL without a master key (users/keyring.h) */
     /* hashes of consumer groups that are known to exist in all Raft groups (topics/route.c) */
     _Atomic uint64_t consumer_groups[256];
 };

@@ -2,41 +2,49 @@
  *
  *   subject                    account ID
  *   a UUID                     the UUID itself, so that rows imported from the provider's database keep their owner
+ *   any other, with uuid_ids   a UUID that is derived from the issuer and the subject
  *   valid within a user ID     <provider>:<subject>
  *   anything else              <provider>~<SHA-256 of the subject>
  *
  * Different subjects of one provider always have different IDs. A matching ID alone grants no access: the account must
  * be of type OAuth, and its data must name the issuer, as in {"issuer": "https://...", "subject": "..."}. */
 #include "oidc/internal.h"
+#include "base/snowflake.h"
+#include "catalog/account_table.h"
 
 #include <openssl/sha.h>
 
-/* Returns true for a lowercase UUID. Uppercase is excluded, because it would name a different account that compares
- * equal in a UUID column. */
-static bool is_uuid(struct kl_slice s) {
-    bool valid = s.len == 36;
-    for (size_t i = 0; valid && i < s.len; i++) {
-        valid = i == 8 || i == 13 || i == 18 || i == 23
-                    ? s.ptr[i] == '-'
-                    : kl_hex_value(s.ptr[i]) >= 0 && !(s.ptr[i] >= 'A' && s.ptr[i] <= 'F');
-    }
-    return valid;
+/* Appends a UUID of version 8 with the SHA-256 of the issuer and the subject (RFC 9562, appendix B.2). */
+static void derive_uuid(const char *issuer, struct kl_slice subject, struct kl_buf *out) {
+    unsigned char parts[2][SHA256_DIGEST_LENGTH], uuid[SHA256_DIGEST_LENGTH];
+    char text[37];
+    SHA256((const unsigned char *)issuer, strlen(issuer), parts[0]);
+    SHA256((const unsigned char *)subject.ptr, subject.len, parts[1]);
+    SHA256((const unsigned char *)parts, sizeof(parts), uuid);
+    uuid[6] = 0x80 | (uuid[6] & 0x0f);
+    uuid[8] = 0x80 | (uuid[8] & 0x3f);
+    kl_uuid_format(uuid, text);
+    kl_buf_puts(out, text);
 }
 
-enum kl_rc kl_oidc__account_id(
-    const char *provider, struct kl_slice subject, struct kl_arena *arena, struct kl_slice *ret, struct kl_err *err) {
+enum kl_rc kl_oidc__account_id(const struct kl_oidc_provider *provider, struct kl_slice subject, struct kl_arena *arena,
+    struct kl_slice *ret, struct kl_err *err) {
     char buffer[KL_USER_ID_MAX + 1];
     struct kl_buf id = kl_buf_on(buffer, sizeof buffer);
-    if (!is_uuid(subject)) {
-        kl_buf_puts(&id, provider);
+    if (kl_account_id_is_uuid(subject)) {
+        kl_buf_slice(&id, subject);
+    } else if (provider->uuid_ids) {
+        derive_uuid(provider->issuer, subject, &id);
+    } else {
+        kl_buf_puts(&id, provider->name);
         kl_buf_putc(&id, ':');
+        kl_buf_slice(&id, subject);
     }
-    kl_buf_slice(&id, subject);
     if (id.failed || kl_user_id_check(kl_buf_view(&id), NULL) != KL_OK) {
         unsigned char digest[SHA256_DIGEST_LENGTH];
         SHA256((const unsigned char *)subject.ptr, subject.len, digest);
         id = kl_buf_on(buffer, sizeof buffer);
-        kl_buf_puts(&id, provider);
+        kl_buf_puts(&id, provider->name);
         kl_buf_putc(&id, '~');
         kl_hex_encode(&id, kl_slice(digest, sizeof digest));
         KL_ASSERT(!id.failed);

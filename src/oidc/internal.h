@@ -118,8 +118,8 @@ void kl_oidc__finish_if_rejected(struct kl_oidc_job *job, enum kl_rc posted);
 
 /* ---- account.c ---- */
 /* Derives the account ID of a provider's subject, and allocates it from `arena`. */
-enum kl_rc kl_oidc__account_id(
-    const char *provider, struct kl_slice subject, struct kl_arena *arena, struct kl_slice *ret, struct kl_err *err);
+enum kl_rc kl_oidc__account_id(const struct kl_oidc_provider *provider, struct kl_slice subject, struct kl_arena *arena,
+    struct kl_slice *ret, struct kl_err *err);
 
 /* ---- token.c ---- */
 /* Expected claims. The token's audience must include one of `audience`. If `parties` is not empty, it must include the

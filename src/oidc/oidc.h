@@ -22,6 +22,7 @@ struct kl_oidc_names {
 struct kl_oidc_provider {
     const char *name, *issuer, *jwks_uri, *client_id, *client_secret;
     struct kl_oidc_names audience, authorized_parties;
+    bool uuid_ids;
 };
 struct kl_oidc_options {
     const struct kl_oidc_provider *providers; /* kl_oidc_new copies this array */

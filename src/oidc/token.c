@@ -142,7 +142,7 @@ enum kl_rc kl_oidc__verify(struct kl_oidc__provider *p, const struct kl_oidc__jw
         return kl_fail(
             err, KL_E_INVALID_CREDENTIALS, "the token must have a \"sub\" claim of 1 to %d bytes", SUBJECT_MAX);
     }
-    KL_TRY(kl_oidc__account_id(p->config.name, identity.subject, arena, &identity.token.subject, err));
+    KL_TRY(kl_oidc__account_id(&p->config, identity.subject, arena, &identity.token.subject, err));
     KL_TRY(normalize_email(&identity, arena, err));
     unsigned char digest[SHA256_DIGEST_LENGTH];
     struct kl_buf session = kl_buf_on(identity.token.session, sizeof identity.token.session);

@@ -21,7 +21,7 @@ struct kl_config_list {
 #define KL_CONFIG_PROVIDERS_MAX 16
 struct kl_config_provider {
     const char *name;
-    bool is_enabled;
+    bool is_enabled, uuid_ids;
     const char *issuer, *jwks_uri, *client_id, *client_secret;
     struct kl_config_list audience, authorized_parties;
 };

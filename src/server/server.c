@@ -194,6 +194,7 @@ static enum kl_rc start_oidc(struct kl_server *s, struct kl_err *err) {
                 .jwks_uri = p->jwks_uri,
                 .client_id = p->client_id,
                 .client_secret = p->client_secret,
+                .uuid_ids = p->uuid_ids,
                 .audience = {p->audience.items, p->audience.count},
                 .authorized_parties = {p->authorized_parties.items, p->authorized_parties.count}};
         }

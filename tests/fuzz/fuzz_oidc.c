@@ -42,7 +42,8 @@ static void try_token(struct kl_slice text) {
     if (kl_oidc__jwt_parse(text, &arena, &jwt, NULL) == KL_OK) {
         KL_ASSERT(jwt.algorithm && jwt.claims.len <= KL_CLAIMS_MAX && kl_json_valid(jwt.claims));
     }
-    KL_ASSERT(kl_oidc__account_id("p", text, &arena, &id, NULL) == KL_OK && kl_user_id_check(id, NULL) == KL_OK);
+    const struct kl_oidc_provider provider = {.name = "p", .issuer = "https://p", .uuid_ids = text.len % 2 == 1};
+    KL_ASSERT(kl_oidc__account_id(&provider, text, &arena, &id, NULL) == KL_OK && kl_user_id_check(id, NULL) == KL_OK);
     kl_arena_deinit(&arena);
 }
 

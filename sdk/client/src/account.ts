@@ -7,7 +7,14 @@ import { timeLeft, type AuthCredentials } from './auth.js';
 import type { Core, CoreOptions } from './core.js';
 import { KalamError, notify } from './errors.js';
 import { post, type PostOptions } from './http.js';
-import type { LoginResponse, SignupResponse, User } from './messages.js';
+import type {
+  LoginResponse,
+  MetadataRequest,
+  MetadataResponse,
+  SignupRequest,
+  SignupResponse,
+  User,
+} from './messages.js';
 
 /**
  * Account methods. They require a client that was created without `auth` and `authProvider`, and otherwise throw a
@@ -24,9 +31,12 @@ export interface AccountCalls {
   /**
    * Creates an account. An anonymous user who signs up retains the same id and rows. If the email address must be
    * confirmed, `session` in the response is null and `password` is optional. The password's only use is then to let an
-   * anonymous user confirm the sign-up on another device, by entering the password again there.
+   * anonymous user confirm the sign-up on another device, by entering the password again there. `data` becomes
+   * `raw_user_meta_data` in the table `auth.users`, which must exist.
    */
-  signUp(account: { email: string; password?: string }): Promise<SignupResponse>;
+  signUp(account: SignupRequest): Promise<SignupResponse>;
+  /** Merges `data` into the metadata of the logged-in user, and returns all of it. A null value removes its key. */
+  updateUser(changes: MetadataRequest): Promise<MetadataResponse>;
   /**
    * Logs in. If the client was created with `Auth.basic` credentials, pass no argument; such a client also logs in
    * automatically.
@@ -201,6 +211,7 @@ export function createAccount({ servers, tokens, live, device, keys, request }: 
         await (response.session && enter(response.session));
         return response;
       },
+      updateUser: (changes) => request('/v1/api/auth/metadata', changes),
       login: async (account) => enter(await postAuth('login', account ?? {}, { repeatable: servers.others > 0 })),
       async loginAnonymously() {
         if (current()) {
@@ -242,6 +253,7 @@ export const withoutAccount = ({ tokens }: Core): AccountCalls => ({
   currentUser: reject,
   onUser: reject,
   signUp: reject,
+  updateUser: reject,
   loginAnonymously: reject,
   confirmEmail: reject,
   forgotPassword: reject,

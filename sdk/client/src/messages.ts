@@ -304,6 +304,8 @@ export interface SignupRequest {
    * another device.
    */
   password?: string;
+  /** The account's `raw_user_meta_data` in `auth.users`, of at most 4 KiB. */
+  data?: Record<string, unknown>;
 }
 
 /** The result of a sign-up. */
@@ -348,6 +350,18 @@ export interface ChangeEmailRequest {
 export interface ConfirmChangeRequest {
   /** The token from the email. */
   token: string;
+}
+
+/** A change of the caller's metadata. */
+export interface MetadataRequest {
+  /** The keys to set. A null value removes its key. */
+  data: Record<string, unknown>;
+}
+
+/** The caller's metadata. */
+export interface MetadataResponse {
+  /** The account's `raw_user_meta_data` after the change. */
+  data: Record<string, unknown>;
 }
 
 /** A request to delete the caller's account. */
@@ -1090,6 +1104,8 @@ export interface Endpoints {
   'POST /v1/api/auth/email': { request: ChangeEmailRequest; answer: MessageResponse; error: ErrorResponse };
   /** Changes the caller's address with the token that was sent to it. */
   'POST /v1/api/auth/email/confirm': { request: ConfirmChangeRequest; answer: MessageResponse; error: ErrorResponse };
+  /** Updates the caller's metadata in `auth.users`, and returns all of it. */
+  'POST /v1/api/auth/metadata': { request: MetadataRequest; answer: MetadataResponse; error: ErrorResponse };
   /** Deletes the caller's account, like DROP USER. */
   'POST /v1/api/auth/delete': { request: DeleteAccountRequest; answer: MessageResponse; error: ErrorResponse };
   /** Returns the authenticated user. */

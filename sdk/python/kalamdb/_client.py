@@ -84,6 +84,11 @@ class AsyncUser(AsyncSession):
         self.role: str = account["role"]
         self.email: str | None = account["email"]
 
+    async def update_user(self, *, data: Json) -> Json:
+        """Merges `data` into the user's metadata in auth.users, and returns all of it. None removes a key."""
+        metadata: Json = (await self._login.post("/v1/api/auth/metadata", {"data": data}))["data"]
+        return metadata
+
 
 class AsyncKalam(AsyncSession):
     """A client for asyncio. It connects on first use, and any number of tasks of one event loop can share it.
@@ -126,6 +131,17 @@ class AsyncKalam(AsyncSession):
         login = Login(self._login.servers, lambda: token)
         response = await login.send(Request("GET", "/v1/api/auth/me", repeatable=True))
         return AsyncUser(login, response.json()["user"])
+
+    async def sign_up(self, email: str, password: str | None = None, *, data: Json | None = None) -> AsyncUser | None:
+        """Creates an account, and returns its user, or None if the address must be confirmed first.
+
+        `data` becomes raw_user_meta_data in the table auth.users, which must exist. The client needs no credentials.
+        """
+        request = json_request("/v1/api/auth/signup", {"email": email, "password": password, "data": data})
+        session = (await self._login.servers.send(request)).json()["session"]
+        if session is None:
+            return None
+        return AsyncUser(Login(self._login.servers, lambda: session["access_token"]), session["user"])
 
     async def publish(self, topic: str, value: object, *, key: str | None = None) -> None:
         """Publishes a value as JSON. Messages with the same key are delivered in order."""

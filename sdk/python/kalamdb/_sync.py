@@ -20,7 +20,7 @@ from ._loop import background_loop
 from ._session import AsyncSession
 from ._sql import AsyncBatch, AsyncQueries, AsyncTransaction, Attempt
 from ._streams import AsyncStreamWriter
-from ._values import Model
+from ._values import Json, Model
 from ._worker import AsyncJob, Message, WorkerOptions, reject_deferred, reject_generator
 
 P = ParamSpec("P")
@@ -181,6 +181,8 @@ class User(Session):
         super().__init__(inner)
         self.id, self.role, self.email = inner.id, inner.role, inner.email
 
+    update_user = _blocking(AsyncUser.update_user)
+
 
 class Job(Message[Model]):
     """The blocking form of `AsyncJob`."""
@@ -230,6 +232,10 @@ class Kalam(Session):
 
     def authenticate(self, token: str) -> User:
         return User(_wait(self._inner.authenticate(token)))
+
+    def sign_up(self, email: str, password: str | None = None, *, data: Json | None = None) -> User | None:
+        user = _wait(self._inner.sign_up(email, password, data=data))
+        return User(user) if user is not None else None
 
     def worker(
         self, topic: str, *, group: str, model: type[Model] | None = None, **options: Unpack[WorkerOptions]

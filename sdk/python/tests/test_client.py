@@ -217,3 +217,11 @@ async def test_fastapi(proxy: Proxy) -> None:
         response = await get(authorization=f"Bearer {os.environ['ANN_TOKEN']}", traceparent=f"00-{3:032}-{4:016}-01")
         assert response == (200, ["ann", [{"name": "ann", "actor": None}]])
         assert proxy.sent.count(f"traceparent: 00-{3:032}-".encode()) == 2
+
+
+def test_metadata_is_set_at_sign_up_and_merged_later() -> None:
+    with Kalam() as db, Kalam(token="") as guest:
+        db.execute("GRANT SELECT ON auth.users TO service_role")
+        user = guest.sign_up("ada@example.org", "analytical engine", data={"name": "Ada", "theme": "dark"})
+        assert user is not None and user.email == "ada@example.org"
+        assert user.update_user(data={"theme": None, "age": 36}) == {"name": "Ada", "age": 36}

@@ -5,6 +5,8 @@
 #include "admin/backup/replay.h"
 #include "admin/backup/schedule.h"
 #include "base/fault.h"
+#include "modules/state.h"
+#include "modules/users/account_change.h"
 #include "modules/users/erasure.h"
 #include "query/ddl/ddl.h"
 #include "sql/plan/restore.h"
@@ -456,6 +458,12 @@ enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__
     if (rc == KL_OK && (!run->was_done || run->continues)) {
         rc = kl__restore_open(run, err);
         rc = rc == KL_OK ? steps(run, err) : rc;
+    }
+    /* A backup of a tenant can create accounts, and any restore without a user can replace auth.users. */
+    bool keeps_accounts =
+        run->user.len > 0 && !run->is_pattern && run->backup != NULL && kl_backup_info(run->backup)->users == NULL;
+    if (rc == KL_OK && !keeps_accounts) {
+        rc = e->modules->account_rows->synchronize(e, run->stop, err);
     }
     if (rc == KL_OK) {
         kl__restore_report_log(run, is_latest);

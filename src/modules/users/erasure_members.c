@@ -12,6 +12,7 @@
  *
  * The users are separated by NUL bytes. */
 #include "modules/users/erasure_job.h"
+#include "catalog/account_table.h"
 #include "modules/users/export_files.h"
 #include "modules/users/scrub_groups.h"
 #include "storage/jobs/running.h"
@@ -69,25 +70,64 @@ static enum kl_rc empty_local_storages(
     return rc;
 }
 
+/* The key prefixes to scrub. */
+struct prefixes {
+    struct kl_key *keys;
+    size_t n, cap;
+};
+
+static struct kl_key *add_prefix(struct prefixes *list) {
+    KL_GROW(list->keys, list->cap, list->n + 1);
+    return &list->keys[list->n++];
+}
+
+static void add_shared_table(struct prefixes *list, const struct kl_table *t) {
+    const struct kl_scope scope = {.shard = KL_SHARD_SHARED, .kind = KL_SCOPE_SHARED};
+    kl_key_partition(add_prefix(list), &scope, t->id);
+    for (size_t i = 0; i < t->n_indexes; i++) {
+        kl_key_partition(add_prefix(list), &scope, t->indexes[i].id);
+    }
+}
+
+/* Adds auth.users, and the tables that reference it, to which triggers copy addresses and metadata. */
+static void add_account_tables(struct prefixes *list, struct kl_catalog *catalog) {
+    struct kl_cat *cat = kl_catalog_acquire(catalog);
+    const struct kl_table *accounts = kl_cat_account_table(cat), *previous = NULL;
+    if (accounts != NULL) {
+        add_shared_table(list, accounts);
+        for (struct kl_referencing r = {0}; kl_cat_next_referencing(cat, accounts, &r); previous = r.child) {
+            if (r.child != previous) {
+                add_shared_table(list, r.child);
+            }
+        }
+    }
+    kl_cat_release(cat);
+}
+
 enum kl_rc kl__erasure_scrub(
     struct kl_engine *e, const struct kl_map *users, const _Atomic bool *stop, struct kl_err *err) {
-    struct kl_key *keys = kl_xcalloc(2 * users->count, sizeof(*keys));
-    struct kl_slice *prefixes = kl_xcalloc(2 * users->count, sizeof(*prefixes));
-    size_t n = 0;
+    struct prefixes list = {0};
+    bool has_rows = false;
     const struct kl_map_entry *en;
     for (size_t it = 0; (en = kl_map_next(users, &it)) != NULL;) {
         const struct kl_scope scope = kl__user_scope(e, kl_slice(en->key, en->key_len));
-        kl_key_scope(&keys[n++], &scope);
+        kl_key_scope(add_prefix(&list), &scope);
         if (kl__is_sharded(e) && kl__owns_global_data(e)) { /* the stored responses of writes to SHARED tables */
-            kl_key_scope(&keys[n++], &(struct kl_scope){KL_SHARD_META, KL_SCOPE_USER, scope.user});
+            kl_key_scope(add_prefix(&list), &(struct kl_scope){KL_SHARD_META, KL_SCOPE_USER, scope.user});
         }
+        has_rows |= kl_account_id_is_uuid(scope.user);
     }
-    for (size_t i = 0; i < n; i++) {
-        prefixes[i] = kl_key_view(&keys[i]);
+    if (has_rows) {
+        add_account_tables(&list, e->options.catalog);
     }
-    enum kl_rc rc = kl_store_scrub(e->options.store, prefixes, n, stop, err);
+
+    struct kl_slice *prefixes = kl_xcalloc(list.n + 1, sizeof(*prefixes));
+    for (size_t i = 0; i < list.n; i++) {
+        prefixes[i] = kl_key_view(&list.keys[i]);
+    }
+    enum kl_rc rc = kl_store_scrub(e->options.store, prefixes, list.n, stop, err);
     free(prefixes);
-    free(keys);
+    free(list.keys);
     KL_TRY(rc);
 
     /* The users' requests have all ended, so none can still use a transaction or repopulate the caches. */

@@ -5,6 +5,7 @@
  * same response as a wrong password. Wrong passwords delay further attempts from the same address. */
 #include "auth/agent.h"
 #include "auth/directory.h"
+#include "catalog/account_table.h"
 #include "modules/state.h"
 #include "modules/users/audit.h"
 #include "modules/users/hashing.h"
@@ -168,6 +169,10 @@ static enum kl_rc apply_setup(struct op_run *r, struct kl__shard *s, struct kl_a
     }
     if (rc != KL_E_NOT_FOUND) {
         return rc;
+    }
+    if (kl_account_id_is_uuid(op->user) && kl_cat_account_table(kl__writer_current()->cat) != NULL) {
+        return reject_login(op, KL_E_INVALID_INPUT, "invalid_user",
+            "the first administrator cannot be named with a UUID if table auth.users exists; use CREATE USER");
     }
     root.password_hash = kl_slice_str(r->root_hash);
     root.updated_us = r->now_us;

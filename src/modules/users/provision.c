@@ -4,6 +4,7 @@
  *
  * The same request may arrive twice, or from several nodes concurrently. The metadata writer thread serializes them. */
 #include "auth/changes.h"
+#include "modules/users/account_change.h"
 #include "modules/users/audit.h"
 #include "modules/users/erasure.h"
 #include "modules/users/provision.h"
@@ -12,7 +13,7 @@
 #include "storage/shard/replicate.h"
 
 struct provision {
-    struct kl__awaited awaited;
+    struct kl__account_change change;
     struct kl_user user;
     const char *details; /* for the audit log */
     int64_t issued_us;   /* issue time of the token; if 0, an existing account is left unchanged */
@@ -21,7 +22,7 @@ struct provision {
 
 /* Creates the account, or updates its address. Runs on the metadata writer. */
 static enum kl_rc apply_provision(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
-    struct provision *p = KL_CONTAINER_OF(c, struct provision, awaited.cmd);
+    struct provision *p = KL_CONTAINER_OF(c, struct provision, change.cmd);
     const struct kl_user *u = &p->user;
     struct kl_user old;
     enum kl_rc rc = kl_user_get_in_batch(s->batch, u->id, &w->scratch, &old, &c->err);
@@ -30,14 +31,14 @@ static enum kl_rc apply_provision(struct kl__cmd *c, struct kl__writer *w, struc
         /* Store the token's issue time as the update time. Later tokens are compared with it, so that an older token
          * cannot change the email address back. */
         old.updated_us = KL_MAX(p->issued_us, old.created_us + 1);
-        kl_user_put(s->batch, &old);
         p->updated = true;
+        return kl__account_save(&p->change, w, &old, KL_SLICE_NONE);
     }
     if (rc != KL_E_NOT_FOUND) {
         return rc;
     }
     if (!kl__was_erased(c->engine, u->id)) {
-        kl_user_put(s->batch, u);
+        KL_TRY(kl__account_save(&p->change, w, u, KL_SLICE_NONE));
         kl__audit(s->batch, &(struct kl__audit_entry){.actor = u->id,
                                 .action = KL_S("CREATE_USER"),
                                 .target = kl_slice_str(kl_arena_printf(&w->scratch, "user:%.*s", KL_FMT(u->id))),
@@ -45,6 +46,18 @@ static enum kl_rc apply_provision(struct kl__cmd *c, struct kl__writer *w, struc
                                 .subject = u->id});
     }
     return KL_OK;
+}
+
+static enum kl_rc commit_provision(struct kl_engine *e, struct provision *p, struct kl_err *err) {
+    p->change.cmd = (struct kl__cmd){.engine = e, .apply = apply_provision};
+    if (kl__account_change_run(&p->change) == KL_OK) {
+        return KL_OK;
+    }
+    if (p->change.is_rejected) {
+        kl__account_change_hide_error(&p->change);
+    }
+    *err = p->change.cmd.err;
+    return p->change.cmd.rc;
 }
 
 /* Decodes the request and waits for its commit. Runs on the leader. */
@@ -68,8 +81,7 @@ static enum kl_rc handle_provision(
     if (e->follows) {
         KL_TRY(kl__fail_not_leader(e, err));
     }
-    kl__awaited_init(&p.awaited, e, KL_SHARD_META, apply_provision);
-    KL_TRY(kl__awaited_end(&p.awaited, kl__cmd_post(&p.awaited.cmd), err));
+    KL_TRY(commit_provision(e, &p, err));
     if (p.updated) {
         /* Invalidate cached sessions, because their claims include the old email address. */
         kl_tokens_touch_user(e->options.tokens, p.user.id);
@@ -99,8 +111,7 @@ enum kl_rc kl_engine_provision_admin(struct kl_engine *e, struct kl_slice id, en
     int64_t now_us = kl_clock_wall_us();
     struct provision p = {.details = "an administrator of the main database",
         .user = {.id = id, .role = role, .auth_type = KL_AUTH_PASSWORD, .created_us = now_us, .updated_us = now_us}};
-    kl__awaited_init(&p.awaited, e, KL_SHARD_META, apply_provision);
-    return kl__awaited_end(&p.awaited, kl__cmd_post(&p.awaited.cmd), err);
+    return commit_provision(e, &p, err);
 }
 
 /* Sends the request to group 0, and waits until the account has arrived through the feed. */

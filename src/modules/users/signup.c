@@ -4,15 +4,17 @@
  *       -> event loop: done
  *
  * The commit contains either the account, or an email token together with the message on the topic auth.mails that
- * requests the email.
+ * requests the email. It also contains the account's row in auth.users, if that table exists (account_change.h).
  *
  * If addresses must be confirmed, a sign-up creates no account. The recipient of the email creates it and chooses the
  * password at that point, so it does not matter who requested the email. The exception is a sign-up by an anonymous
  * user, whose account must not get another person's address (see find_signup). Neither the response nor the timing
  * reveals whether an address has an account, because every request computes the same hashes and commits a token. */
 #include "auth/changes.h"
+#include "auth/mail_metadata.h"
 #include "modules/state.h"
 #include "modules/topics/topics.h"
+#include "modules/users/account_change.h"
 #include "modules/users/audit.h"
 #include "modules/users/hashing.h"
 #include "modules/users/signup.h"
@@ -21,23 +23,24 @@
 #include "txn/topic_ops.h"
 
 struct signup {
-    struct kl__cmd cmd;
+    struct kl__account_change change;
     struct kl__hash_job job;
     struct kl_signup_op *op;
     char hash[KL_PASSWORD_HASH_MAX]; /* hash of the new password */
     /* For CONFIRM, the hashes of the passwords that an anonymous user gave in the token's sign-up and in the latest
      * one. Each may be empty. */
     struct kl_slice signup_hashes[2];
-    bool repeats_password; /* for CONFIRM, true if the new password matches one of signup_hashes */
-    char new_id[37];       /* id for the account, if the operation creates one */
-    struct kl_slice user;  /* id of the account that the operation has created or changed */
-    bool changes_user;     /* true if the operation has changed an existing account */
+    bool repeats_password;    /* for CONFIRM, true if the new password matches one of signup_hashes */
+    char new_id[37];          /* id for the account, if the operation creates one */
+    struct kl_slice user;     /* id of the account that the operation has created or changed */
+    struct kl_slice metadata; /* for the account's row; from the operation or its token */
+    bool changes_user;        /* true if the operation has changed an existing account */
     int64_t now_us;
 };
 
 static enum kl_rc reject_signup(struct signup *x, enum kl_rc rc, const char *code, const char *message) {
     x->op->code = code;
-    return kl_fail(&x->cmd.err, rc, "%s", message);
+    return kl_fail(&x->change.cmd.err, rc, "%s", message);
 }
 
 static enum kl_rc reject_token(struct signup *x) {
@@ -69,13 +72,16 @@ static enum kl_rc send_mail(
     }
     t->sent_us = x->now_us;
     t->expires_us = x->now_us + (int64_t)w->engine->options.signup.mail_token_minutes * 60 * KL_US_PER_SEC;
-    enum kl_rc rc = kl_mail_token_put(s->batch, t, &w->scratch, &token, &x->cmd.err);
+    enum kl_rc rc = kl_mail_token_put(s->batch, t, &w->scratch, &token, &x->change.cmd.err);
+    if (rc == KL_OK && t->purpose == KL_MAIL_CONFIRM && x->metadata.len > 0) {
+        rc = kl_mail_token_add_metadata(s->batch, kl_buf_view(&token), x->metadata, &w->scratch, &x->change.cmd.err);
+    }
     if (rc == KL_OK && t->user.len > 0) {
         describe_mail(type, t, kl_buf_view(&token), &mail);
         const struct kl_topic_op op = {
             .kind = KL_TOPIC_PUBLISH, .topic = topic, .value = kl_buf_view(&mail), .user = t->user};
-        rc = token.failed || mail.failed ? kl_fail(&x->cmd.err, KL_E_NOMEM, "out of memory")
-                                         : kl__topic_add(w, &op, &x->cmd.err);
+        rc = token.failed || mail.failed ? kl_fail(&x->change.cmd.err, KL_E_NOMEM, "out of memory")
+                                         : kl__topic_add(w, &op, &x->change.cmd.err);
     }
     kl_buf_deinit(&token);
     kl_buf_deinit(&mail);
@@ -113,7 +119,7 @@ static struct kl_user new_user(const struct signup *x, struct kl_slice id) {
  * KL_E_NOT_FOUND if the anonymous account has since signed up or been dropped, or if the new id is already in use. */
 static enum kl_rc find_anonymous(
     struct signup *x, struct kl__writer *w, struct kl__shard *s, const struct kl_mail_token *t, struct kl_user *ret) {
-    enum kl_rc rc = kl_user_get_in_batch(s->batch, t->user, &w->scratch, ret, &x->cmd.err);
+    enum kl_rc rc = kl_user_get_in_batch(s->batch, t->user, &w->scratch, ret, &x->change.cmd.err);
     if (rc == KL_E_NOT_FOUND && !t->user_exists) {
         *ret = new_user(x, t->user);
         return KL_OK;
@@ -122,13 +128,13 @@ static enum kl_rc find_anonymous(
     return t->user_exists && ret->auth_type == KL_AUTH_ANONYMOUS && ret->deleted_us == 0 ? KL_OK : KL_E_NOT_FOUND;
 }
 
-static enum kl_rc save_user(struct signup *x, struct kl__writer *w, struct kl__shard *s, struct kl_user *u) {
+static enum kl_rc save_user(struct signup *x, struct kl__writer *w, struct kl_user *u) {
     u->updated_us = x->now_us;
     x->user = kl_arena_dup(x->op->arena, u->id);
     if (x->user.ptr == NULL) {
-        return kl_fail(&x->cmd.err, KL_E_NOMEM, "out of memory");
+        return kl_fail(&x->change.cmd.err, KL_E_NOMEM, "out of memory");
     }
-    enum kl_rc rc = kl_user_change(s->batch, u, KL_EMAIL_REJECT, &w->scratch, &x->cmd.err);
+    enum kl_rc rc = kl__account_save(&x->change, w, u, x->metadata);
     return rc == KL_E_EXISTS ? reject_signup(x, rc, "user_exists",
                                    "an account with this email address already exists; log in instead")
                              : rc;
@@ -137,12 +143,12 @@ static enum kl_rc save_user(struct signup *x, struct kl__writer *w, struct kl__s
 /* Turns the account into a password account with the token's email address. An anonymous user's existing tokens stay
  * valid, because the address may be confirmed on another device. */
 static enum kl_rc complete_user(
-    struct signup *x, struct kl__writer *w, struct kl__shard *s, const struct kl_mail_token *t, struct kl_user *u) {
+    struct signup *x, struct kl__writer *w, const struct kl_mail_token *t, struct kl_user *u) {
     u->auth_type = KL_AUTH_PASSWORD;
     u->email = t->email;
     u->password_hash = kl_slice_str(x->hash);
     x->changes_user = t->user_exists;
-    return save_user(x, w, s, u);
+    return save_user(x, w, u);
 }
 
 /* Applies a sign-up by email. If addresses need no confirmation, completes the account immediately. Otherwise requests
@@ -163,9 +169,9 @@ static enum kl_rc apply_email(struct signup *x, struct kl__writer *w, struct kl_
     }
     KL_TRY(rc);
     if (!w->engine->options.signup.confirm_email) {
-        return complete_user(x, w, s, &t, &u);
+        return complete_user(x, w, &t, &u);
     }
-    rc = kl_user_by_email(NULL, s->batch, op->email, &w->scratch, &holder, &x->cmd.err);
+    rc = kl_user_by_email(NULL, s->batch, op->email, &w->scratch, &holder, &x->change.cmd.err);
     if (rc == KL_OK) {
         return send_reset(x, w, s, "exists", &holder);
     }
@@ -188,7 +194,7 @@ static enum kl_rc find_signup(struct signup *x, struct kl__writer *w, struct kl_
          * sign-up. In that case, complete the caller's own sign-up. */
         struct kl_mail_token own = {
             .purpose = KL_MAIL_CONFIRM, .email = t->email, .user = x->op->user, .user_exists = true};
-        enum kl_rc rc = kl_mail_token_requested(NULL, s->batch, &own, &w->scratch, &x->cmd.err);
+        enum kl_rc rc = kl_mail_token_requested(NULL, s->batch, &own, &w->scratch, &x->change.cmd.err);
         if (rc == KL_OK) {
             *t = own;
         }
@@ -203,11 +209,15 @@ static enum kl_rc find_signup(struct signup *x, struct kl__writer *w, struct kl_
     return KL_OK;
 }
 
+/* Uses a confirmation token, and completes its account with the metadata of the token's sign-up. */
 static enum kl_rc apply_confirm(struct signup *x, struct kl__writer *w, struct kl__shard *s) {
     struct kl_mail_token t = {.purpose = KL_MAIL_CONFIRM};
     struct kl_user u;
-    enum kl_rc rc = kl_mail_token_check(NULL, s->batch, x->op->token, &w->scratch, &t, &x->cmd.err);
+    enum kl_rc rc = kl_mail_token_check(NULL, s->batch, x->op->token, &w->scratch, &t, &x->change.cmd.err);
     if (rc == KL_OK) {
+        if (kl_cat_account_table(w->cat) != NULL) {
+            KL_TRY(kl_mail_token_metadata(s->batch, &t, &w->scratch, &x->metadata, &x->change.cmd.err));
+        }
         kl_mail_token_remove(s->batch, &t);
         KL_TRY(find_signup(x, w, s, &t));
         rc = find_anonymous(x, w, s, &t, &u);
@@ -216,12 +226,12 @@ static enum kl_rc apply_confirm(struct signup *x, struct kl__writer *w, struct k
         return reject_token(x);
     }
     KL_TRY(rc);
-    return complete_user(x, w, s, &t, &u);
+    return complete_user(x, w, &t, &u);
 }
 
 static enum kl_rc apply_recover(struct signup *x, struct kl__writer *w, struct kl__shard *s) {
     struct kl_user holder;
-    enum kl_rc rc = kl_user_by_email(NULL, s->batch, x->op->email, &w->scratch, &holder, &x->cmd.err);
+    enum kl_rc rc = kl_user_by_email(NULL, s->batch, x->op->email, &w->scratch, &holder, &x->change.cmd.err);
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         return rc;
     }
@@ -232,7 +242,7 @@ static enum kl_rc audit_change(
     struct signup *x, struct kl__writer *w, struct kl__shard *s, const char *action, struct kl_slice user) {
     const char *target = kl_arena_printf(&w->scratch, "user:%.*s", KL_FMT(user));
     if (target == NULL) {
-        return kl_fail(&x->cmd.err, KL_E_NOMEM, "out of memory");
+        return kl_fail(&x->change.cmd.err, KL_E_NOMEM, "out of memory");
     }
     kl__audit(s->batch, &(struct kl__audit_entry){.actor = user,
                             .action = kl_slice_str(action),
@@ -247,8 +257,8 @@ static enum kl_rc audit_change(
 static enum kl_rc apply_reset(struct signup *x, struct kl__writer *w, struct kl__shard *s) {
     struct kl_mail_token t = {.purpose = KL_MAIL_RESET};
     struct kl_user u;
-    enum kl_rc rc = kl_mail_token_check(NULL, s->batch, x->op->token, &w->scratch, &t, &x->cmd.err);
-    rc = rc == KL_OK ? kl_user_by_email(NULL, s->batch, t.email, &w->scratch, &u, &x->cmd.err) : rc;
+    enum kl_rc rc = kl_mail_token_check(NULL, s->batch, x->op->token, &w->scratch, &t, &x->change.cmd.err);
+    rc = rc == KL_OK ? kl_user_by_email(NULL, s->batch, t.email, &w->scratch, &u, &x->change.cmd.err) : rc;
     if (rc == KL_E_NOT_FOUND) {
         return reject_token(x);
     }
@@ -261,13 +271,13 @@ static enum kl_rc apply_reset(struct signup *x, struct kl__writer *w, struct kl_
     u.password_hash = kl_slice_str(x->hash);
     u.token_epoch++;
     x->changes_user = true;
-    return save_user(x, w, s, &u);
+    return save_user(x, w, &u);
 }
 
 /* Requests the email that confirms a new address. If an account has the address, stores a token that grants nothing. */
 static enum kl_rc send_change(struct signup *x, struct kl__writer *w, struct kl__shard *s, const struct kl_user *u) {
     struct kl_user holder;
-    enum kl_rc rc = kl_user_by_email(NULL, s->batch, x->op->email, &w->scratch, &holder, &x->cmd.err);
+    enum kl_rc rc = kl_user_by_email(NULL, s->batch, x->op->email, &w->scratch, &holder, &x->change.cmd.err);
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         return rc;
     }
@@ -283,7 +293,7 @@ static enum kl_rc send_change(struct signup *x, struct kl__writer *w, struct kl_
 static enum kl_rc apply_change(struct signup *x, struct kl__writer *w, struct kl__shard *s) {
     struct kl_mail_token t = {.purpose = KL_MAIL_CHANGE, .email = x->op->email};
     struct kl_user u;
-    KL_TRY(kl_user_get_in_batch(s->batch, x->op->user, &w->scratch, &u, &x->cmd.err));
+    KL_TRY(kl_user_get_in_batch(s->batch, x->op->user, &w->scratch, &u, &x->change.cmd.err));
     if (!may_reset(&u) || u.deleted_us != 0) {
         return reject_signup(x, KL_E_PERMISSION_DENIED, "forbidden",
             u.auth_type == KL_AUTH_ANONYMOUS
@@ -291,7 +301,7 @@ static enum kl_rc apply_change(struct signup *x, struct kl__writer *w, struct kl
                 : "this account's address is managed by its identity provider or an administrator");
     }
     if (x->op->kind == KL_SIGNUP_CONFIRM_CHANGE) {
-        enum kl_rc rc = kl_mail_token_check(NULL, s->batch, x->op->token, &w->scratch, &t, &x->cmd.err);
+        enum kl_rc rc = kl_mail_token_check(NULL, s->batch, x->op->token, &w->scratch, &t, &x->change.cmd.err);
         if (rc == KL_E_NOT_FOUND || (rc == KL_OK && (!kl_slice_eq(t.user, u.id) || t.token_epoch != u.token_epoch))) {
             return reject_token(x);
         }
@@ -300,20 +310,49 @@ static enum kl_rc apply_change(struct signup *x, struct kl__writer *w, struct kl
         return send_change(x, w, s, &u);
     }
 
-    KL_TRY(kl_mail_tokens_sweep(w->engine->options.store, s->batch, &u, &x->cmd.err));
+    KL_TRY(kl_mail_tokens_sweep(w->engine->options.store, s->batch, &u, &x->change.cmd.err));
     KL_TRY(audit_change(x, w, s, "CHANGE_EMAIL", u.id));
     u.email = t.email;
     x->changes_user = true;
-    return save_user(x, w, s, &u);
+    return save_user(x, w, &u);
+}
+
+static enum kl_rc apply_metadata(struct signup *x, struct kl__writer *w, struct kl__shard *s) {
+    struct kl_user u;
+    KL_TRY(kl_user_get_in_batch(s->batch, x->op->user, &w->scratch, &u, &x->change.cmd.err));
+    if (u.deleted_us != 0) {
+        return reject_signup(x, KL_E_PERMISSION_DENIED, "forbidden", "the account has been deleted");
+    }
+    u.updated_us = x->now_us;
+    return kl__account_set_metadata(&x->change, w, &u, x->metadata);
+}
+
+/* Rejects metadata that would be lost, because the account has no row. */
+static enum kl_rc check_has_row(struct signup *x, const struct kl__writer *w) {
+    if (kl_cat_account_table(w->cat) == NULL) {
+        return reject_signup(x, KL_E_PERMISSION_DENIED, "forbidden",
+            "this server stores no user metadata; an administrator must run " KL_ACCOUNT_TABLE_REFERENCE);
+    }
+    if (x->op->user.len > 0 && !kl_account_id_is_uuid(x->op->user)) {
+        return reject_signup(x, KL_E_PERMISSION_DENIED, "forbidden", "only accounts whose id is a UUID have metadata");
+    }
+    return KL_OK;
 }
 
 /* Applies the operation's changes to the metadata shard's batch, according to its kind. */
 static enum kl_rc apply_signup(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
-    struct signup *x = KL_CONTAINER_OF(c, struct signup, cmd);
+    struct signup *x = KL_CONTAINER_OF(c, struct signup, change.cmd);
     struct kl_user anonymous = new_user(x, kl_slice_str(x->new_id));
+    x->metadata = x->op->metadata;
+    if (x->metadata.len > 0) {
+        KL_TRY(check_has_row(x, w));
+    }
+
     switch (x->op->kind) {
+    case KL_SIGNUP_SET_METADATA:
+        return apply_metadata(x, w, s);
     case KL_SIGNUP_ANONYMOUS:
-        return save_user(x, w, s, &anonymous);
+        return save_user(x, w, &anonymous);
     case KL_SIGNUP_EMAIL:
         return apply_email(x, w, s);
     case KL_SIGNUP_CONFIRM:
@@ -334,11 +373,22 @@ static enum kl_rc apply_signup(struct kl__cmd *c, struct kl__writer *w, struct k
 /* Copies the result to the operation and calls its callback. First invalidates cached sessions if an existing account
  * has changed, and after a password reset also ends the user's open transactions and notifies the listener. */
 static void finish_signup(struct kl_task *task) {
-    struct signup *x = KL_CONTAINER_OF(task, struct signup, cmd.task);
-    struct kl_engine *e = x->cmd.engine;
+    struct signup *x = KL_CONTAINER_OF(task, struct signup, change.cmd.task);
+    struct kl_engine *e = x->change.cmd.engine;
     struct kl_signup_op *op = x->op;
-    op->rc = x->cmd.rc;
-    op->err = x->cmd.err;
+    if (kl__account_change_continue(&x->change)) {
+        return;
+    }
+    if (x->change.is_rejected) {
+        kl__account_change_hide_error(&x->change);
+        op->code = "signup_rejected";
+    } else if (x->change.cmd.rc == KL_E_INVALID_INPUT && op->code == NULL) {
+        op->code = "invalid_input";
+    }
+
+    op->metadata = x->change.metadata;
+    op->rc = x->change.cmd.rc;
+    op->err = x->change.cmd.err;
     if (op->rc == KL_OK && x->changes_user) {
         kl_tokens_touch_user(e->options.tokens, x->user);
     }
@@ -353,12 +403,12 @@ static void finish_signup(struct kl_task *task) {
 }
 
 static void fail_signup(struct signup *x, enum kl_rc rc) {
-    if (x->cmd.err.msg[0] == '\0') {
-        kl_fail(&x->cmd.err, rc, "the server is overloaded; try again");
+    if (x->change.cmd.err.msg[0] == '\0') {
+        kl_fail(&x->change.cmd.err, rc, "the server is overloaded; try again");
     }
-    x->cmd.rc = rc;
-    x->cmd.task.run = finish_signup;
-    kl_loop_post(x->cmd.loop, &x->cmd.task);
+    x->change.cmd.rc = rc;
+    x->change.cmd.task.run = finish_signup;
+    kl_loop_post(x->change.cmd.loop, &x->change.cmd.task);
 }
 
 /* ---- before the commit ---- */
@@ -366,16 +416,16 @@ static void fail_signup(struct signup *x, enum kl_rc rc) {
 /* Compares the password with those of the sign-up, hashes it, and submits the commit. Runs in the hashing pool. */
 static void hash_password(struct kl__hash_job *j) {
     struct signup *x = KL_CONTAINER_OF(j, struct signup, job);
-    int cost = x->cmd.engine->options.passwords.bcrypt_cost;
+    int cost = x->change.cmd.engine->options.passwords.bcrypt_cost;
     enum kl_rc rc = j->rc;
     if (rc == KL_OK) {
         for (size_t i = 0; i < KL_LEN(x->signup_hashes) && !x->repeats_password; i++) {
             struct kl_slice hash = x->signup_hashes[i];
             x->repeats_password = hash.len > 0 && kl_password_verify(hash, x->op->password, cost);
         }
-        rc = kl_password_hash(cost, x->op->password, x->hash, &x->cmd.err);
+        rc = kl_password_hash(cost, x->op->password, x->hash, &x->change.cmd.err);
     }
-    rc = rc == KL_OK ? kl__cmd_post(&x->cmd) : rc;
+    rc = rc == KL_OK ? kl__cmd_post(&x->change.cmd) : rc;
     if (rc != KL_OK) {
         fail_signup(x, rc);
     }
@@ -384,7 +434,7 @@ static void hash_password(struct kl__hash_job *j) {
 /* Checks that the server's settings allow the operation, and validates its email address or token. Also converts the
  * address to lowercase. */
 static enum kl_rc check_signup(struct signup *x) {
-    const struct kl_engine_options *o = &x->cmd.engine->options;
+    const struct kl_engine_options *o = &x->change.cmd.engine->options;
     struct kl_signup_op *op = x->op;
     struct kl_err err;
     if (op->kind == KL_SIGNUP_ANONYMOUS && !o->signup.allow_anonymous) {
@@ -400,20 +450,23 @@ static enum kl_rc check_signup(struct signup *x) {
         }
         op->email = kl_email_lower(op->email, op->arena);
         if (op->email.ptr == NULL) {
-            return kl_fail(&x->cmd.err, KL_E_NOMEM, "out of memory");
+            return kl_fail(&x->change.cmd.err, KL_E_NOMEM, "out of memory");
         }
+    }
+    if (op->metadata.len > 0 && kl__account_metadata_parse(op->metadata, op->arena, &op->metadata, &err) != KL_OK) {
+        return reject_signup(x, KL_E_INVALID_INPUT, "invalid_input", err.msg);
     }
     if (op->kind == KL_SIGNUP_RESET || op->kind == KL_SIGNUP_CONFIRM) {
         /* reject an invalid token before spending time on a password hash */
         struct kl_mail_token t = {.purpose = op->kind == KL_SIGNUP_RESET ? KL_MAIL_RESET : KL_MAIL_CONFIRM};
-        enum kl_rc rc = kl_mail_token_check(o->store, NULL, op->token, op->arena, &t, &x->cmd.err);
+        enum kl_rc rc = kl_mail_token_check(o->store, NULL, op->token, op->arena, &t, &x->change.cmd.err);
         if (rc == KL_E_NOT_FOUND) {
             return reject_token(x);
         }
         KL_TRY(rc);
         if (t.user_exists) {
             x->signup_hashes[0] = t.password_hash;
-            rc = kl_mail_token_requested(o->store, NULL, &t, op->arena, &x->cmd.err);
+            rc = kl_mail_token_requested(o->store, NULL, &t, op->arena, &x->change.cmd.err);
             x->signup_hashes[1] = kl_slice_eq(t.password_hash, x->signup_hashes[0]) ? KL_SLICE_NONE : t.password_hash;
             return rc == KL_E_NOT_FOUND ? KL_OK : rc;
         }
@@ -424,14 +477,14 @@ static enum kl_rc check_signup(struct signup *x) {
 /* Validates the operation and submits it to the hashing pool, or directly to the metadata writer thread if it has no
  * password to hash. */
 static enum kl_rc start_signup(struct signup *x) {
-    struct kl_engine *e = x->cmd.engine;
+    struct kl_engine *e = x->change.cmd.engine;
     const struct kl_signup_op *op = x->op;
     struct kl_err err;
     KL_TRY(check_signup(x));
     bool defers_password = op->kind == KL_SIGNUP_EMAIL && e->options.signup.confirm_email && op->password.ptr == NULL;
     bool has_password = op->kind == KL_SIGNUP_EMAIL || op->kind == KL_SIGNUP_CONFIRM || op->kind == KL_SIGNUP_RESET;
     if (!has_password || defers_password) {
-        return kl__cmd_post(&x->cmd);
+        return kl__cmd_post(&x->change.cmd);
     }
     if (kl_password_check(&e->options.passwords, op->password, &err) != KL_OK) {
         return reject_signup(x, KL_E_INVALID_INPUT, "weak_password", err.msg);
@@ -462,12 +515,14 @@ void kl_engine_signup(struct kl_engine_loop *l, struct kl_signup_op *op) {
     }
     x->op = op;
     x->now_us = kl_clock_wall_us();
-    x->cmd = (struct kl__cmd){.engine = l->engine,
+    x->change.cmd = (struct kl__cmd){.engine = l->engine,
         .loop = l->loop,
         .shard = KL_SHARD_META,
         .apply = apply_signup,
         .finish = finish_signup,
         .reads_batch = true};
+    x->change.loop = l;
+    x->change.arena = op->kind == KL_SIGNUP_SET_METADATA ? op->arena : NULL;
     generate_user_id(x->new_id);
     enum kl_rc rc = start_signup(x); /* on success, another thread owns `x`, so it must not be accessed afterward */
     if (rc != KL_OK) {

@@ -15,10 +15,13 @@ enum kl_signup_kind {
     /* These two require an authenticated `user`, and return it only if the address has changed. */
     KL_SIGNUP_CHANGE_EMAIL,   /* requests the address `email`; the caller must have verified the user's password */
     KL_SIGNUP_CONFIRM_CHANGE, /* completes that request with `token` */
+    KL_SIGNUP_SET_METADATA,   /* merges `metadata` into that of the authenticated `user` */
 };
 struct kl_signup_op {
     enum kl_signup_kind kind;
     struct kl_slice email, password, token;
+    /* JSON for raw_user_meta_data in auth.users, or empty. KL_SIGNUP_SET_METADATA replaces it with the result. */
+    struct kl_slice metadata;
     /* On input, the user whose access token came with the request and whose id the account keeps, or empty. On output,
      * the user to log in next, or empty if there is none. */
     struct kl_slice user;

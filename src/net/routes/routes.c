@@ -90,6 +90,7 @@ static const struct route routes[] = {
     {"/v1/api/auth/reset", POST, kl_net__auth_reset, AUTH_ENVELOPE | LEADER},
     {"/v1/api/auth/email", POST, kl_net__auth_change_email, AUTH_ENVELOPE | LEADER},
     {"/v1/api/auth/email/confirm", POST, kl_net__auth_confirm_change, AUTH_ENVELOPE | LEADER},
+    {"/v1/api/auth/metadata", POST, kl_net__auth_metadata, AUTH_ENVELOPE | LEADER},
     {"/v1/api/auth/delete", POST, kl_net__auth_delete_account, AUTH_ENVELOPE | LEADER},
     {"/v1/api/auth/me", GET, kl_net__auth_me, AUTH_ENVELOPE | STORE},
     {"/v1/api/auth/setup", POST, kl_net__auth_setup, AUTH_ENVELOPE | LEADER},

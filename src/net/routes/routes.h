@@ -64,6 +64,8 @@ void kl_net__auth_anonymous(struct kl_net__request *r);
 void kl_net__auth_change_email(struct kl_net__request *r);
 /* Handles POST /v1/api/auth/email/confirm: changes the caller's address with the token that was sent to it. */
 void kl_net__auth_confirm_change(struct kl_net__request *r);
+/* Handles POST /v1/api/auth/metadata: updates the caller's metadata in auth.users. */
+void kl_net__auth_metadata(struct kl_net__request *r);
 /* Handles POST /v1/api/auth/delete: deletes the caller's account, like DROP USER. */
 void kl_net__auth_delete_account(struct kl_net__request *r);
 /* Handles POST /v1/api/auth/confirm: completes a sign-up with the token from the confirmation email. */

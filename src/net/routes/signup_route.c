@@ -8,7 +8,7 @@
 
 #include <openssl/crypto.h>
 
-#define BODY_MAX 4096
+#define BODY_MAX 32768 /* escapes can make metadata six times as long */
 
 /* ---- responses ---- */
 
@@ -52,6 +52,12 @@ static void on_signup_done(struct kl_signup_op *op) {
     }
     if (op->rc != KL_OK) {
         kl_net__respond_auth_error(r, op->rc, op->code, &op->err);
+        return;
+    }
+    if (op->kind == KL_SIGNUP_SET_METADATA) {
+        kl_buf_clear(&r->out);
+        kl_msg_put_metadata_response(&r->out, &(struct kl_msg_metadata_response){.data = op->metadata});
+        kl_net__respond_json(r, 200);
         return;
     }
     if (op->kind == KL_SIGNUP_CHANGE_EMAIL || op->kind == KL_SIGNUP_CONFIRM_CHANGE) {
@@ -98,9 +104,10 @@ static bool admit_hourly(struct kl_net__request *r) {
     return false;
 }
 
-/* Submits a copy of the sign-up operation to the engine. Operations without a token count against the hourly limit. */
+/* Submits a copy of the sign-up operation to the engine. Those that can create an account or send an email without a
+ * token count against the hourly limit. */
 static void submit_signup(struct kl_net__request *r, const struct kl_signup_op *request) {
-    if (request->token.ptr == NULL && !admit_hourly(r)) {
+    if (request->token.ptr == NULL && request->kind != KL_SIGNUP_SET_METADATA && !admit_hourly(r)) {
         return;
     }
     struct kl_signup_op *op = KL_ARENA_NEW(&r->arena, struct kl_signup_op);
@@ -142,8 +149,9 @@ void kl_net__auth_signup(struct kl_net__request *r) {
     struct kl_msg_signup_request m;
     struct kl_slice user;
     if (kl_net__read_login(r, BODY_MAX, kl_msg_shape_signup_request(), &m) && identify_caller(r, &user)) {
-        submit_signup(
-            r, &(struct kl_signup_op){.kind = KL_SIGNUP_EMAIL, .email = m.email, .password = m.password, .user = user});
+        submit_signup(r,
+            &(struct kl_signup_op){
+                .kind = KL_SIGNUP_EMAIL, .email = m.email, .password = m.password, .metadata = m.data, .user = user});
     }
 }
 
@@ -306,6 +314,20 @@ static void confirm_change(struct kl_net__request *r) {
 void kl_net__auth_confirm_change(struct kl_net__request *r) {
     if (kl_net__admit_login(r)) {
         kl_net__authenticate(r, confirm_change);
+    }
+}
+
+static void set_metadata(struct kl_net__request *r) {
+    struct kl_msg_metadata_request m;
+    if (read_body(r, kl_msg_shape_metadata_request(), &m)) {
+        submit_signup(
+            r, &(struct kl_signup_op){.kind = KL_SIGNUP_SET_METADATA, .metadata = m.data, .user = r->session.user});
+    }
+}
+
+void kl_net__auth_metadata(struct kl_net__request *r) {
+    if (kl_net__admit_login(r)) {
+        kl_net__authenticate(r, set_metadata);
     }
 }
 

@@ -5,7 +5,7 @@
  *
  * A failure before the commit leaves no record and no new catalog snapshot. */
 #include "modules/users/audit.h"
-#include "query/ddl/ddl.h"
+#include "query/ddl/change.h"
 #include "query/ddl/ddl_groups.h"
 #include "query/request/lock_tables.h"
 #include "storage/jobs/all_users_record.h"
@@ -69,6 +69,29 @@ enum kl_rc kl__ddl_change(struct kl__ddl_change *c, struct kl_err *err) {
         kl__writers_resume(w);
     }
     return rc;
+}
+
+struct blocking_change {
+    struct kl_shard_call call;
+    struct kl__ddl_change *change;
+    struct kl__wait wait;
+    enum kl_rc rc;
+    struct kl_err *err;
+};
+
+static void run_blocking_change(struct kl_shard_call *call) {
+    struct blocking_change *b = KL_CONTAINER_OF(call, struct blocking_change, call);
+    b->rc = kl__ddl_change(b->change, b->err);
+    kl__wait_done(&b->wait);
+}
+
+enum kl_rc kl__ddl_change_blocking(struct kl__ddl_change *c, struct kl_err *err) {
+    struct blocking_change b = {.call = {.shard = KL_SHARD_META, .run = run_blocking_change}, .change = c, .err = err};
+    kl__wait_init(&b.wait);
+    kl_engine_call_always(c->engine, &b.call);
+    kl__wait_for(&b.wait);
+    kl__wait_deinit(&b.wait);
+    return b.rc;
 }
 
 /* ---- DDL statements ---- */

@@ -1,7 +1,9 @@
 /* Applies CREATE, ALTER and DROP FUNCTION, and CREATE and DROP TRIGGER, to the catalog. */
 #include "catalog/privilege.h"
 #include "query/ddl/ddl_internal.h"
+#include "catalog/account_table.h"
 #include "sql/bind/routine.h"
+#include "sql/bind/supabase.h"
 
 /* Checks that a function can be added under this name. */
 static enum kl_rc check_free(
@@ -115,6 +117,8 @@ enum kl_rc kl__ddl_change_trigger(struct kl__ddl *d, struct kl_err *err) {
     if (p->kind == KL_PLAN_CREATE_TRIGGER) {
         const struct kl_function *function = kl_cat_function(cat, trigger->function, "");
         if (function == NULL) {
+            KL_TRY(kl_sql__reject_supabase(KL_SUPABASE_FUNCTION, kl_slice_str(trigger->function.ns),
+                kl_slice_str(trigger->function.name), KL_E_UNSUPPORTED, err));
             return kl_fail_state(err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_FUNCTION, "function %s.%s does not exist",
                 trigger->function.ns, trigger->function.name);
         }
@@ -134,5 +138,10 @@ enum kl_rc kl__ddl_change_trigger(struct kl__ddl *d, struct kl_err *err) {
     KL_TRY(kl_cat_alter_table(
         d->catalog, kl_slice_str(t->ns), kl_slice_str(t->name), &alter, kl__ddl_now_us(d->run->engine), &version, err));
     kl__ddl_set_message(d, "Trigger %s %s successfully", trigger->name, alter.trigger != NULL ? "created" : "dropped");
+    if (alter.trigger != NULL && kl_table_has_accounts(t) && trigger->type & KL_TRIGGER_DELETE) {
+        kl__ddl_add_warning(d,
+            "the trigger never fires for DELETE, because an erasure fires no triggers; use ON DELETE "
+            "CASCADE or OWNER_COLUMN");
+    }
     return kl__ddl_audit(d, "");
 }

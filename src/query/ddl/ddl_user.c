@@ -1,7 +1,8 @@
 /* CREATE, ALTER, DROP and RESTORE USER. Passwords are hashed on dedicated threads, and the metadata writer then changes
- * the user record. */
+ * the user record, together with its row in auth.users (account_change.h). */
 #include "auth/changes.h"
 #include "modules/state.h"
+#include "modules/users/account_change.h"
 #include "modules/users/audit.h"
 #include "modules/users/erasure.h"
 #include "modules/users/hashing.h"
@@ -15,7 +16,7 @@
 
 struct user_stmt {
     struct kl__hash_job job;
-    struct kl__cmd cmd;
+    struct kl__account_change change;
     struct kl__run *run;
     struct kl__stmt *stmt;
     char hash[KL_PASSWORD_HASH_MAX]; /* hash of the new password */
@@ -97,9 +98,9 @@ static enum kl_rc check_service_options(const struct kl_plan_user *p, enum kl_ro
     return KL_OK;
 }
 
-static enum kl_rc save_user(struct user_stmt *u, struct kl__shard *s, const struct kl_user *user, struct kl_err *err) {
+static enum kl_rc save_user(struct user_stmt *u, const struct kl_user *user) {
     u->is_admin = kl__is_usable_admin(user);
-    return kl_user_change(s->batch, user, KL_EMAIL_REJECT, &kl__writer_current()->scratch, err);
+    return kl__account_save(&u->change, kl__writer_current(), user, KL_SLICE_NONE);
 }
 
 /* Reports that the user record has changed since hash_password read it. */
@@ -164,14 +165,14 @@ static enum kl_rc create_user(
          * invalid */
         n.token_epoch = (uint32_t)kl_random_u64() | 1;
     }
-    KL_TRY(save_user(u, s, &n, err));
+    KL_TRY(save_user(u, &n));
     snprintf(u->message, sizeof(u->message), "User '%.*s' created", KL_FMT(p->id));
     return KL_OK;
 }
 
 /* Applies ALTER USER to the record `old` and saves it. Changing the password, the role or the users that the account
  * acts for invalidates the account's tokens. */
-static enum kl_rc alter_user(struct user_stmt *u, struct kl_user *old, struct kl__shard *s, struct kl_err *err) {
+static enum kl_rc alter_user(struct user_stmt *u, struct kl_user *old, struct kl_err *err) {
     const struct kl_plan_user *p = u->stmt->bound.plan->user;
     KL_TRY(check_role(u, old, err));
     KL_TRY(check_service_options(p, p->set_role ? p->role : old->role, err));
@@ -219,7 +220,7 @@ static enum kl_rc alter_user(struct user_stmt *u, struct kl_user *old, struct kl
     }
     old->create_role = (p->set_create_role ? p->create_role : old->create_role) && old->role == KL_ROLE_SERVICE;
     old->updated_us = u->now_us;
-    KL_TRY(save_user(u, s, old, err));
+    KL_TRY(save_user(u, old));
     snprintf(u->message, sizeof(u->message), "User '%.*s' updated", KL_FMT(p->id));
     return KL_OK;
 }
@@ -235,7 +236,7 @@ static enum kl_rc drop_user(struct user_stmt *u, struct kl_user *old, struct kl_
     old->updated_us = u->now_us;
     old->token_epoch++;
     u->ends_sessions = true;
-    KL_TRY(save_user(u, s, old, err));
+    KL_TRY(save_user(u, old));
     snprintf(u->message, sizeof(u->message), "User '%.*s' dropped (soft delete)", KL_FMT(old->id));
     if (u->stmt->bound.plan->user->immediately || u->run->engine->options.deletion_grace_days == 0) {
         char id[KL__JOB_ID_BYTES];
@@ -243,13 +244,13 @@ static enum kl_rc drop_user(struct user_stmt *u, struct kl_user *old, struct kl_
         kl__erasure_job_id(&u->erasure, id);
         snprintf(u->message, sizeof(u->message), "User '%.*s' dropped, all its data is being erased. Job ID: %s",
             KL_FMT(u->erasure.user), id);
-        KL_TRY(kl__run_add_job(u->run, id, &u->cmd.err));
+        KL_TRY(kl__run_add_job(u->run, id, &u->change.cmd.err));
     }
     return KL_OK;
 }
 
 /* Restores a dropped user. The email address is cleared if another account has taken it in the meantime. */
-static enum kl_rc restore_user(struct user_stmt *u, struct kl_user *old, struct kl__shard *s, struct kl_err *err) {
+static enum kl_rc restore_user(struct user_stmt *u, struct kl_user *old, struct kl_err *err) {
     KL_TRY(check_role(u, old, err));
     if (old->deleted_us == 0) {
         return kl_fail(
@@ -258,11 +259,11 @@ static enum kl_rc restore_user(struct user_stmt *u, struct kl_user *old, struct 
     old->deleted_us = 0;
     old->updated_us = u->now_us;
     old->token_epoch++;
-    enum kl_rc rc = save_user(u, s, old, err);
+    enum kl_rc rc = save_user(u, old);
     bool taken = rc == KL_E_EXISTS;
     if (taken) {
         old->email = KL_SLICE_NONE;
-        rc = save_user(u, s, old, err);
+        rc = save_user(u, old);
     }
     KL_TRY(rc);
     snprintf(u->message, sizeof(u->message), "User '%.*s' restored%s", KL_FMT(old->id),
@@ -283,11 +284,11 @@ static enum kl_rc change_user(struct user_stmt *u, struct kl__writer *w, struct 
     struct kl_user old;
     *ret_changed = true;
     if (plan->kind == KL_PLAN_CREATE_USER) {
-        return create_user(u, s, &w->scratch, ret_changed, &u->cmd.err);
+        return create_user(u, s, &w->scratch, ret_changed, &u->change.cmd.err);
     }
-    enum kl_rc rc = kl_user_get_in_batch(s->batch, p->id, &w->scratch, &old, &u->cmd.err);
+    enum kl_rc rc = kl_user_get_in_batch(s->batch, p->id, &w->scratch, &old, &u->change.cmd.err);
     if (rc == KL_OK && applies_to_dropped_user(plan) && kl__is_erased(u->run->engine, p->id)) {
-        return kl_fail(&u->cmd.err, KL_E_EXEC, "user \"%.*s\" is being erased", KL_FMT(p->id));
+        return kl_fail(&u->change.cmd.err, KL_E_EXEC, "user \"%.*s\" is being erased", KL_FMT(p->id));
     }
     if (rc == KL_E_NOT_FOUND || (rc == KL_OK && old.deleted_us != 0 && !applies_to_dropped_user(plan))) {
         if (plan->kind == KL_PLAN_DROP_USER && p->if_exists) {
@@ -296,17 +297,17 @@ static enum kl_rc change_user(struct user_stmt *u, struct kl__writer *w, struct 
             *ret_changed = false;
             return KL_OK;
         }
-        return kl_fail(&u->cmd.err, KL_E_NOT_FOUND, "User '%.*s' not found", KL_FMT(p->id));
+        return kl_fail(&u->change.cmd.err, KL_E_NOT_FOUND, "User '%.*s' not found", KL_FMT(p->id));
     }
     KL_TRY(rc);
     u->was_admin = kl__is_usable_admin(&old);
     switch (plan->kind) {
     case KL_PLAN_ALTER_USER:
-        return alter_user(u, &old, s, &u->cmd.err);
+        return alter_user(u, &old, &u->change.cmd.err);
     case KL_PLAN_RESTORE_USER:
-        return restore_user(u, &old, s, &u->cmd.err);
+        return restore_user(u, &old, &u->change.cmd.err);
     default:
-        return drop_user(u, &old, s, &u->cmd.err);
+        return drop_user(u, &old, s, &u->change.cmd.err);
     }
 }
 
@@ -343,9 +344,10 @@ static struct kl_slice describe_change(const struct kl_plan *plan, struct kl_are
 }
 
 static enum kl_rc apply_user(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
-    struct user_stmt *u = KL_CONTAINER_OF(c, struct user_stmt, cmd);
+    struct user_stmt *u = KL_CONTAINER_OF(c, struct user_stmt, change.cmd);
     struct kl__audit_entry e;
     bool changed;
+    u->ends_sessions = false; /* the command may be applied again */
     KL_TRY(change_user(u, w, s, &changed));
     if (changed && kl__audit_of(u->stmt->bound.plan, &u->stmt->session, &w->scratch, &e)) {
         e.details = describe_change(u->stmt->bound.plan, &w->scratch);
@@ -359,8 +361,12 @@ static enum kl_rc apply_user(struct kl__cmd *c, struct kl__writer *w, struct kl_
  * and ends the user's sessions as needed, and sends the result. */
 static void user_done(struct kl_task *t) {
     struct kl__cmd *c = KL_CONTAINER_OF(t, struct kl__cmd, task);
-    struct user_stmt *u = KL_CONTAINER_OF(c, struct user_stmt, cmd);
+    struct user_stmt *u = KL_CONTAINER_OF(c, struct user_stmt, change.cmd);
     struct kl__run *r = u->run;
+    if (kl__account_change_continue(&u->change)) {
+        return;
+    }
+
     r->rc = c->rc;
     if (c->rc != KL_OK) {
         *r->err = c->err;
@@ -407,12 +413,13 @@ static enum kl_rc check_password(struct user_stmt *u, struct kl_err *err) {
 }
 
 static enum kl_rc to_writer(struct user_stmt *u) {
-    u->cmd = (struct kl__cmd){.engine = u->run->engine,
+    u->change.cmd = (struct kl__cmd){.engine = u->run->engine,
         .loop = u->run->engine_loop->loop,
         .shard = KL_SHARD_META,
         .apply = apply_user,
         .finish = user_done};
-    return kl__cmd_post(&u->cmd);
+    u->change.loop = u->run->engine_loop;
+    return kl__cmd_post(&u->change.cmd);
 }
 
 /* Verifies the old password, if one is specified, and hashes the new one into u->hash. The user record is read first,

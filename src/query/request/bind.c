@@ -7,6 +7,7 @@
  * Binding starts on the event loop with a budget. If the budget is exceeded, engine/exec.c repeats it in the query
  * pool. */
 #include "modules/users/users.h"
+#include "query/request/account_request.h"
 #include "query/request/all_users.h"
 #include "query/request/connector_hook.h"
 #include "query/request/data_files.h"
@@ -50,7 +51,7 @@ static enum kl_rc check_part(struct kl__run *r, const struct kl_exec_part *x) {
 
 enum kl_rc kl__run_check_limits(struct kl__run *r) {
     size_t max = r->engine->options.max_sql_bytes, bytes = 0;
-    if (kl__is_connector_request(r->request)) {
+    if (kl__is_connector_request(r->request) || kl__account_hook_of(r->request) != NULL) {
         return KL_OK;
     }
     for (size_t i = 0; i < r->request->n_parts; i++) {
@@ -315,6 +316,11 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
         .inferred = r->inferred,
         .budget = cache == r->engine_loop->cache ? &r->binding : &in_pool,
     };
+    const struct kl__account_hook *account_hook = kl__account_hook_of(r->request);
+    if (account_hook != NULL && account_hook->skips_triggers) {
+        ctx.skips_triggers = true;
+        ctx.cache = NULL;
+    }
     /* A migration is bound with PostgreSQL's rules. Any client can mark a request, so the cause must not reach the
      * statement's own session, where it would lift quotas. */
     struct kl_session migrating;
@@ -351,6 +357,9 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
     }
     const struct kl_table *policy_table = find_policy_table(&s->session, s->bound.plan);
     rc = kl__check_locking_clause(s, r->err);
+    if (rc == KL_OK && account_hook == NULL) {
+        rc = kl__check_account_table(s->bound.plan, r->err);
+    }
     if (rc == KL_OK && users != KL_USERS_OWN) {
         rc = kl__all_users_check(r, s, r->err);
     }
@@ -397,7 +406,10 @@ enum kl_rc kl__run_bind_nested(struct kl__run *r, const struct kl_exec_part *sql
     KL_TRY(kl_sql_bind(&ctx, sql->sql, sql->params, sql->n_params, arena, ret, err));
     const struct kl_table *policy_table = find_policy_table(ctx.session, ret->plan);
     r->request->under_policy |= policy_table != NULL;
-    enum kl_rc rc = policy_table != NULL ? check_row_security(ctx.session, ret->plan, policy_table, arena, err) : KL_OK;
+    enum kl_rc rc = kl__check_account_table(ret->plan, err);
+    if (rc == KL_OK && policy_table != NULL) {
+        rc = check_row_security(ctx.session, ret->plan, policy_table, arena, err);
+    }
     if (rc != KL_OK) {
         kl_bound_release(ret);
     }
@@ -563,6 +575,9 @@ enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache) {
     for (size_t i = 0; rc == KL_OK && i < r->n_stmts; i++) {
         struct kl__stmt *s = &r->stmts[i];
         rc = kl__run_bind(r, s, cache);
+        if (rc != KL_OK && !r->err->is_syntax && kl__needs_account_table(r, s, kl__run_catalog(r))) {
+            ddl_before = defers_all = true; /* the server creates the table when the statement is reached */
+        }
         /* An unknown type in a query may be the row type of a table that the request creates. */
         bool lacks_type = rc != KL_OK && r->err->state == KL_STATE_UNDEFINED_OBJECT && !kl_sql_is_command(s->text.text);
         if (rc != KL_OK && ddl_before &&

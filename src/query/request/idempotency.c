@@ -443,7 +443,8 @@ enum kl_rc kl__idempotency_begin_commit(struct kl__run *r) { return first_lookup
 
 enum kl_rc kl__idempotency_begin(struct kl__run *r) {
     if (r->idempotency != NULL) {
-        if (r->rc == KL_OK && (r->n_stmts != 1 || r->stmts[0].bound.plan->kind != KL_PLAN_COMMIT)) {
+        if (r->rc == KL_OK &&
+            (r->n_stmts != 1 || !r->stmts[0].is_bound || r->stmts[0].bound.plan->kind != KL_PLAN_COMMIT)) {
             return kl_fail(r->err, KL_E_INVALID_INPUT,
                 "in an open transaction, a request with an Idempotency-Key must contain only COMMIT");
         }

@@ -1,6 +1,7 @@
 /* Checks which statements and tables a transaction may contain, and collects its shards. Runs on the event loop before
  * the transaction begins. */
 #include "query/request/connector_hook.h"
+#include "query/request/account_request.h"
 #include "query/request/cross_shard.h"
 #include "query/request/function_call.h"
 #include "query/request/idempotency.h"
@@ -79,6 +80,7 @@ void kl__txn_add_record_shards(struct kl__txn *x) {
         return;
     }
     bool is_global = kl__is_connector_request(r->request) || kl__user_batch_of(r->request) != NULL ||
+                     kl__account_hook_of(r->request) != NULL ||
                      (kl__is_sharded(r->engine) && x->footprint.user_len == 0);
     uint16_t shard = is_global ? KL_SHARD_META : kl_shard_of_user(r->request->session.user, r->engine->user_shards);
     kl__txn_add_shard(x, kl__shard(r->engine, shard));

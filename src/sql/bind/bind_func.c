@@ -4,6 +4,7 @@
 #include "sql/bind/bind_list.h"
 #include "sql/bind/hybrid.h"
 #include "sql/bind/bind_catalog.h"
+#include "sql/bind/supabase.h"
 #include "sql/func/func.h"
 #include "sql/bind/routine_compiler.h"
 #include "sql/bind/routine_overload.h"
@@ -95,10 +96,12 @@ static enum kl_rc bind_typeof(struct kl_binder *b, const PgQuery__Node *arg, str
     return kl_expr_const(&b->eb, kl_val_text(kl_slice_str(name)), ret, err);
 }
 
+/* Reports a call that names no available function. */
 static enum kl_rc unknown_function(const struct kl_binder *b, const PgQuery__FuncCall *f, struct kl_err *err) {
     const char *name = kl_pg__string(f->funcname[f->n_funcname - 1]);
     const char *ns = f->n_funcname > 1 ? kl_pg__string(f->funcname[f->n_funcname - 2]) : "";
     int at = kl_sql__at(b, f->location);
+    KL_TRY(kl_sql__reject_supabase(KL_SUPABASE_FUNCTION, kl_slice_str(ns), kl_slice_str(name), KL_E_UNSUPPORTED, err));
     if (b->scope != NULL) {
         return kl_fail_state_at(err, KL_E_UNSUPPORTED, KL_STATE_UNDEFINED_FUNCTION, at,
             "function %s%s%s(%s) with %zu arguments does not exist or is not allowed", ns, *ns ? "." : "", name,

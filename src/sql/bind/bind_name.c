@@ -1,10 +1,12 @@
 /* Resolves relation and column names, and derives the names of result columns. A name that was created in quotes
  * preserves its case, but lookups are case-insensitive. */
 #include "catalog/pg_relations.h"
+#include "catalog/account_table.h"
 #include "catalog/sequence.h"
 #include "sql/bind/binder.h"
 #include "sql/bind/search_path.h"
 #include "auth/privilege.h"
+#include "sql/bind/supabase.h"
 #include "sql/expr/seq.h"
 
 #define MAX_DEPTH 512 /* maximum expression depth that is searched for a result column's name */
@@ -136,13 +138,14 @@ static void hint_similar(const struct kl_sql_ctx *ctx, struct kl_slice ns, struc
 /* Reports a table as missing. `ns` is the namespace that was searched. Hints name only tables that the caller sees. */
 static enum kl_rc fail_no_table(
     const struct kl_sql_ctx *ctx, const struct kl_rel_name *name, struct kl_slice ns, struct kl_err *err) {
+    KL_TRY(kl_sql__reject_supabase(KL_SUPABASE_TABLE, ns, name->name, KL_E_NOT_FOUND, err));
     kl_fail_state_at(err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_TABLE, name->position, "Table not found: %.*s.%.*s",
         KL_FMT(ns), KL_FMT(name->name));
     if (name->ns.len == 0 || kl_slice_ieq_str(name->ns, "public")) {
         hint_namespace(ctx, name->name, err);
     } else if (kl_slice_ieq_str(ns, "auth") && kl_slice_ieq_str(name->name, "users")) {
-        kl_err_hint(err, "Use auth.uid() and auth.email() to identify the caller. Administrators can list accounts in "
-                         "system.users. To share information between users, create a table of profiles.");
+        kl_err_hint(err, "The server creates this table when DDL first references it, as in " KL_ACCOUNT_TABLE_REFERENCE
+                         ". To share information between users, create a table of profiles.");
     }
     if (err != NULL && err->hint[0] == '\0') {
         hint_similar(ctx, ns, name->name, err);

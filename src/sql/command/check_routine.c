@@ -5,9 +5,9 @@
 #include "sql/depend/function_body.h"
 #include "sql/settings/settings.h"
 
-#define UNCHECKED "CREATE /* kalam: unchecked */"
-
-static bool is_exempt(const struct kl_parser *p) { return kl_slice_starts_with(p->stmt, KL_S(UNCHECKED)); }
+static bool is_exempt(const struct kl_parser *p) {
+    return kl_slice_starts_with(p->stmt, KL_S(KL_SQL_CREATE_UNCHECKED));
+}
 
 /* Returns true if an instruction runs a query, INSERT, UPDATE, DELETE, MERGE or CALL. */
 static bool is_query(const struct kl_instruction *in) {

@@ -8,6 +8,8 @@
 #include "sql/bind/routine.h"
 #include "sql/command/parse.h"
 
+#define KL_SQL_CREATE_UNCHECKED "CREATE /* kalam: unchecked */"
+
 /* Checks the function in p->plan: the statements of an SQL body, or the existing triggers that will run it. */
 enum kl_rc kl_sql__check_new_function(struct kl_parser *p, const struct kl_function_header *header);
 /* Fails with KL_E_UNSUPPORTED if the function of the trigger in p->plan uses a feature that the trigger cannot run. */

@@ -2,6 +2,7 @@
  * return a notice that explains why. */
 #include "catalog/pg_relations.h"
 #include "sql/bind/binder.h"
+#include "sql/bind/supabase.h"
 #include "sql/command/parse.h"
 #include "sql/settings/settings.h"
 
@@ -71,6 +72,7 @@ enum kl_rc kl_sql__parse_create_extension(struct kl_parser *p) {
     if (extension != NULL) {
         return plan_no_op(p, "CREATE EXTENSION", extension->comment);
     }
+    KL_TRY(kl_sql__reject_supabase(KL_SUPABASE_EXTENSION, KL_SLICE_NONE, name, KL_E_UNSUPPORTED, p->err));
     kl_fail_at(p->err, KL_E_UNSUPPORTED, at, "extension \"%.*s\" is not available", KL_FMT(kl_slice_head(name, 64)));
     kl_err_hint(p->err, "UUIDs, vectors and text search are built in. Omit this statement.");
     return KL_E_UNSUPPORTED;

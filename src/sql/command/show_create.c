@@ -1,5 +1,6 @@
 /* Implements show_create.h and SHOW CREATE TABLE. The default settings of a table are omitted. */
 #include "sql/command/show_create.h"
+#include "catalog/account_table.h"
 #include "sql/bind/routine.h"
 #include "sql/command/parse.h"
 #include "catalog/privilege.h"
@@ -166,7 +167,7 @@ static void put_options(struct kl_buf *out, const struct kl_table *t) {
         kl_buf_puts(out, ", HISTORY = ");
         kl_history_text(o->history_seconds, out);
     }
-    if (o->flush_rows > 0 || o->flush_interval_s > 0) {
+    if ((o->flush_rows > 0 && o->flush_rows != KL_FLUSH_NEVER) || o->flush_interval_s > 0) {
         kl_buf_puts(out, ", FLUSH_POLICY = '");
         if (o->flush_rows > 0) {
             kl_buf_printf(out, "rows:%u", o->flush_rows);

@@ -14,6 +14,7 @@
  * Each step ends with a sync. Several threads flush partitions concurrently, so that they share disk syncs and commits.
  * Flushing thousands of users with a few rows each therefore takes only seconds. */
 #include "storage/archive/archive.h"
+#include "catalog/account_table.h"
 #include "storage/archive/segment_writer.h"
 #include "storage/jobs/tasks.h"
 
@@ -251,7 +252,7 @@ static enum kl_rc flush_partition(struct flush *f, const struct kl_scope *scope,
     if (f->all->only_due) {
         KL_TRY(kl__flush_due(f->build.engine, f->build.table, scope, &f->limit, err));
     }
-    if (f->limit == 0) {
+    if (f->limit == 0 || f->build.table->options.flush_rows == KL_FLUSH_NEVER) {
         return KL_OK;
     }
     do {

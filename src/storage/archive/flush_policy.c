@@ -11,6 +11,7 @@
  * has found due. The candidates are in memory. With an interval, a partition's key stays on the due list until it is
  * archived. Without one, a restart postpones the check until the partition's next write. */
 #include "storage/archive/archive.h"
+#include "catalog/account_table.h"
 #include "storage/scan/storages.h"
 #include "storage/scan/tiers.h"
 #include "storage/shard/due.h"
@@ -40,7 +41,7 @@ struct verdict {
 /* Returns the table's flush policy, or the configured default if it has none. */
 static struct policy find_policy(const struct kl_engine *e, const struct kl_table *t) {
     const struct kl_table_options *o = &t->options;
-    if (!kl_table_is_stored(t)) {
+    if (!kl_table_is_stored(t) || o->flush_rows == KL_FLUSH_NEVER) {
         return (struct policy){0};
     }
     if (o->flush_rows > 0 || o->flush_interval_s > 0) {

@@ -36,6 +36,7 @@
 #define KL_STORAGE_HISTORY_HISTORY_H
 
 #include "storage/scan/scan.h"
+#include "catalog/account_table.h"
 #include "storage/shard/writer.h"
 
 #define KL__AGENT_HISTORY_SECONDS (7 * 86400) /* minimum retention of agent changes and undos */
@@ -124,7 +125,7 @@ static inline bool kl__change_is_visible(
 /* ---- writing (journal.c); `w` is the state of a writer thread or of a workspace ---- */
 /* Returns true if this session's writes to the table must be recorded in the history. */
 static inline bool kl__keeps_history(const struct kl_table *t, const struct kl_session *s) {
-    return (t->options.history_seconds > 0 || s->agent != NULL) && kl_table_is_stored(t);
+    return (t->options.history_seconds > 0 || s->agent != NULL) && kl_table_is_stored(t) && !kl_table_has_accounts(t);
 }
 /* Marks the current commit as one that records history on behalf of this session. Call before passing kl__writer_change
  * a row that needs history. Returns KL_E_TOO_LARGE if memory runs out. */

@@ -76,7 +76,7 @@ enum kl_rc kl__quota_begin(struct kl__writer *w, const struct kl_session *s, enu
     uint64_t stamp;
     _Atomic uint64_t *slot = untracked_slot(w->engine, s->user, &stamp);
     q->is_tracked = false;
-    q->obeys_table_quotas = kind != KL__QUOTA_DELETE && s->role <= KL_ROLE_USER;
+    q->obeys_table_quotas = kind != KL__QUOTA_DELETE && s->role == KL_ROLE_USER;
     q->measured_table = 0;
     q->cancelled = cancelled;
     if (*slot == stamp) {

@@ -4,9 +4,11 @@
 #include "sql/command/ddl_domain.h"
 #include "system/pg_catalog/dump.h"
 #include "base/json.h"
+#include "catalog/account_table.h"
 #include "catalog/privilege.h"
 #include "catalog/sequence.h"
 #include "sql/bind/routine.h"
+#include "sql/command/check_routine.h"
 #include "sql/command/show_create.h"
 #include "sql/depend/depend.h"
 
@@ -153,7 +155,7 @@ static void add_some_functions(struct kl__dump *d, const struct kl_namespace *ns
         kl_sql_print_function(d->cat, ns->name, &ns->functions->all[i], &sql);
         d->text->failed |= sql.failed;
         if (!sql.failed) {
-            kl_buf_puts(d->text, "CREATE /* kalam: unchecked */");
+            kl_buf_puts(d->text, KL_SQL_CREATE_UNCHECKED);
             kl_buf_slice(d->text, kl_slice_from(kl_buf_view(&sql), strlen("CREATE")));
         }
         kl_buf_deinit(&sql);
@@ -214,7 +216,11 @@ static void add_sequence_owner(struct kl__dump *d, const struct kl_table *t) {
 }
 
 static void add_table(struct kl__dump *d, const struct kl_table *t) {
-    kl_sql_print_relation(t, d->text);
+    if (kl_table_has_accounts(t)) {
+        kl_buf_puts(d->text, KL_ACCOUNT_TABLE_REFERENCE);
+    } else {
+        kl_sql_print_relation(t, d->text);
+    }
     kl__dump_add(d, t->ns, t->name);
 }
 
@@ -251,6 +257,9 @@ static void add_rows(struct kl__dump *d, const struct kl_table *t) {
         }
     }
 
+    if (kl_table_has_accounts(t)) { /* the client completes this statement for each row */
+        kl_buf_puts(d->text, "UPDATE auth.users SET");
+    }
     add_data_step(d, t);
     SET(d->rows, COL(has_generated, has_generated),
         COL(has_rules,
@@ -303,6 +312,9 @@ static bool is_table_or_sequence(const struct kl_table *t) {
 }
 
 static bool is_table(const struct kl_table *t) { return is_table_or_sequence(t) && !kl_table_is_sequence(t); }
+
+/* Returns true for a table whose rules and checks the application has defined. */
+static bool is_own_table(const struct kl_table *t) { return is_table(t) && !kl_table_has_accounts(t); }
 
 static enum kl_rc each_relation(struct kl__dump *d, bool (*matches)(const struct kl_table *t),
     void (*add)(struct kl__dump *d, const struct kl_table *t)) {

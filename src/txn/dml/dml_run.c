@@ -1,5 +1,6 @@
 /* Runs one write of rows: checks that its plan is still valid, and sets up its policies and foreign keys. */
 #include "sql/expr/node.h"
+#include "catalog/account_table.h"
 #include "storage/history/history.h"
 #include "storage/quota/quota.h"
 #include "storage/scan/tiers.h"
@@ -168,7 +169,8 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     if (adds && t->options.empties_on_commit) {
         KL_TRY(check_emptied_on_commit(x->ctx, err));
     }
-    if (adds) {
+    /* DROP USER updates auth.users, and must work on a nearly full disk, because an erasure frees space. */
+    if (adds && !(kl_table_has_accounts(t) && plan->kind == KL_PLAN_UPDATE && !plan->write->fires_triggers)) {
         KL_TRY(kl__check_disk_space(w->engine, err));
     }
     size_t n_input = x->input_rows != NULL ? x->input_rows->n : x->bound->n_rows;

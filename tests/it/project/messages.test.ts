@@ -38,6 +38,7 @@ before(async () => {
     },
   });
   root = server.root();
+  await root.ok('GRANT SELECT ON auth.users TO service_role'); // creates the table, which stores metadata
   const statements = (text: string) =>
     text
       .split('\n')

@@ -1,0 +1,448 @@
+/* Implements account_rows.h.
+ *
+ * The table is created empty, and then filled in batches. Account changes do not wait for the fill, because they write
+ * their own rows as soon as the table exists, and each batch commits only if its accounts are unchanged. The table gets
+ * its comment after the last batch. Until then, every statement that would have created it repeats the fill. */
+#include "engine/account_rows.h"
+#include "base/json.h"
+#include "engine/request_runner.h"
+#include "modules/state.h"
+#include "query/ddl/change.h"
+#include "query/request/account_request.h"
+#include "storage/shard/erased.h"
+#include "storage/shard/pool.h"
+#include "storage/shard/replicate.h"
+#include "storage/shard/shard_map.h"
+
+#include <stdlib.h>
+
+#define REQUEST_BYTES ((size_t)256 << 20)
+#define BATCH_ROWS 200
+#define BATCH_ATTEMPTS 16
+#define CREATORS_MAX 8 /* fewer than the spare threads of the query pool, which their requests may need */
+#define SIZE_CHECK "users_raw_user_meta_data_size"
+
+static const char definition[] =
+    "CREATE TABLE auth.users (id UUID PRIMARY KEY, email VARCHAR(255), raw_user_meta_data JSONB, "
+    "raw_app_meta_data JSONB, is_anonymous BOOLEAN NOT NULL DEFAULT FALSE, email_confirmed_at TIMESTAMPTZ, "
+    "created_at TIMESTAMPTZ, updated_at TIMESTAMPTZ, deleted_at TIMESTAMPTZ, "
+    "CONSTRAINT " SIZE_CHECK " CHECK (octet_length(raw_user_meta_data::text) <= 4096)) "
+    "WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PRIVATE', OWNER_COLUMN = 'id', ON_ERASE = 'DELETE')";
+_Static_assert(KL_ACCOUNT_METADATA_MAX == 4096, "the definition repeats the limit");
+
+/* ---- statements ---- */
+
+enum column { ID, EMAIL, USER_DATA, APP_DATA, IS_ANONYMOUS, CONFIRMED_AT, CREATED_AT, UPDATED_AT, DELETED_AT, COLUMNS };
+
+/* Returns a parameter that is converted like a literal. An empty string becomes NULL. */
+static struct kl_val literal(const char *text) {
+    return kl_pg_untyped_text(KL_TYPE(TEXT), text[0] != '\0' ? kl_slice_str(text) : KL_SLICE_NONE);
+}
+
+static struct kl_val timestamp(int64_t us) {
+    return us != 0 ? kl_val_int(KL_T_DATETIME, us) : kl_val_null(KL_T_DATETIME);
+}
+
+static const char *app_metadata(enum kl_auth_type type) {
+    if (type == KL_AUTH_ANONYMOUS) {
+        return "{}";
+    }
+    return type == KL_AUTH_OAUTH ? "{\"provider\": \"oidc\", \"providers\": [\"oidc\"]}"
+                                 : "{\"provider\": \"email\", \"providers\": [\"email\"]}";
+}
+
+/* Stores the values of a row, which they borrow. An account has only addresses that need no further confirmation. */
+static void list_values(const struct kl__account_row *row, struct kl_val ret[COLUMNS]) {
+    int64_t confirmed_us = row->sets_email ? row->updated_us : row->created_us;
+    ret[ID] = literal(row->id);
+    ret[EMAIL] = literal(row->email);
+    ret[USER_DATA] = literal(row->metadata[0] != '\0' ? row->metadata : "{}");
+    ret[APP_DATA] = literal(app_metadata(row->auth_type));
+    ret[IS_ANONYMOUS] = kl_val_bool(row->auth_type == KL_AUTH_ANONYMOUS);
+    ret[CONFIRMED_AT] = timestamp(row->email[0] != '\0' ? confirmed_us : 0);
+    ret[CREATED_AT] = timestamp(row->created_us);
+    ret[UPDATED_AT] = timestamp(row->updated_us);
+    ret[DELETED_AT] = timestamp(row->deleted_us);
+}
+
+/* The end of an INSERT that corrects an existing row, which a restore may have left. That row keeps its metadata. */
+static const char on_conflict[] =
+    " ON CONFLICT (id) DO UPDATE SET email = excluded.email, is_anonymous = excluded.is_anonymous, "
+    "email_confirmed_at = excluded.email_confirmed_at, updated_at = excluded.updated_at, "
+    "deleted_at = excluded.deleted_at WHERE u.email IS DISTINCT FROM excluded.email OR "
+    "u.is_anonymous <> excluded.is_anonymous OR u.deleted_at IS DISTINCT FROM excluded.deleted_at";
+
+static void print_insert(size_t n_rows, struct kl_buf *sql) {
+    kl_buf_puts(sql, "INSERT INTO auth.users AS u VALUES (");
+    for (size_t i = 0; i < n_rows * COLUMNS; i++) {
+        if (i > 0) {
+            kl_buf_puts(sql, i % COLUMNS == 0 ? "), (" : ", ");
+        }
+        kl_buf_printf(sql, "$%zu", i + 1);
+    }
+    kl_buf_putc(sql, ')');
+}
+
+/* Prints an update of only the changed columns, so that triggers with UPDATE OF fire only for those. Returns the
+ * number of parameters, the last of which lists the keys to remove from the metadata. */
+static size_t print_update(const struct kl__account_row *row, struct kl_buf *sql) {
+    kl_buf_puts(sql, "UPDATE auth.users SET updated_at = $8");
+    kl_buf_puts(sql, row->sets_email ? ", email = $2, email_confirmed_at = $6" : "");
+    kl_buf_puts(sql, row->sets_deleted ? ", deleted_at = $9" : "");
+    if (row->sets_anonymous) {
+        kl_buf_puts(sql, ", is_anonymous = $5, raw_app_meta_data = coalesce(raw_app_meta_data, '{}') || $4::jsonb");
+    }
+    if (row->metadata[0] == '\0') {
+        kl_buf_puts(sql, " WHERE id = $1");
+        return row->sets_deleted ? DELETED_AT + 1 : UPDATED_AT + 1;
+    }
+    kl_buf_puts(sql, ", raw_user_meta_data = (coalesce(raw_user_meta_data, '{}') || $3::jsonb) - $10::text[] "
+                     "WHERE id = $1");
+    return COLUMNS + 1;
+}
+
+/* Prints the keys of an object whose values are null, as a JSON array. */
+static void print_null_keys(struct kl_slice object, struct kl_buf *out) {
+    struct kl_json_walk members;
+    struct kl_slice key, value;
+    kl_buf_putc(out, '[');
+    for (bool is_object = kl_json_walk(&members, object, true); is_object && kl_json_next(&members, &key, &value);) {
+        if (kl_json_kind(value) == KL_JSON_NULL) {
+            kl_buf_puts(out, out->len > 1 ? "," : "");
+            kl_buf_slice(out, key);
+        }
+    }
+    kl_buf_putc(out, ']');
+}
+
+/* ---- the row of one change ---- */
+
+struct row_write {
+    struct kl__account_change *change;
+    struct kl_exec exec;
+    struct kl__account_hook hook;
+    struct kl_sink sink;
+    struct kl_task task;
+    struct kl_arena arena; /* unused by a blocking write */
+    struct kl_exec_part part;
+    struct kl_val params[COLUMNS + 1];
+    struct kl_buf sql, null_keys;
+    bool inserts;
+    bool lacks_row;        /* an update has found no row, because a fill has not reached the account yet */
+    enum kl_rc command_rc; /* the result of the change's command in the hook */
+};
+
+/* Applies the change of the account. Its error bypasses the request, which would retry or reword it. */
+static enum kl_rc apply_change(struct kl__account_hook *hook, struct kl__writer *w, uint64_t n, struct kl_err *err) {
+    struct row_write *x = KL_CONTAINER_OF(hook, struct row_write, hook);
+    x->lacks_row = !x->inserts && n == 0;
+    x->command_rc = x->lacks_row ? KL_E_DECLINED : kl__account_change_verify(x->change, w);
+    return x->command_rc == KL_OK ? KL_OK : KL_E_UNCHANGED;
+}
+
+static enum kl_rc ignore_columns(struct kl_sink *sink, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
+    return KL_OK;
+}
+
+static enum kl_rc keep_metadata(struct kl_sink *sink, const struct kl_val *values, struct kl_err *err) {
+    struct kl__account_change *c = KL_CONTAINER_OF(sink, struct row_write, sink)->change;
+    c->metadata = kl_arena_dup(c->arena, kl_val_slice(&values[0]));
+    return c->metadata.ptr != NULL ? KL_OK : kl_fail_memory_limit(err);
+}
+
+static void ignore_end(struct kl_sink *sink, uint64_t row_count) {}
+static void ignore_message(struct kl_sink *sink, uint64_t row_count, struct kl_slice message) {}
+
+/* Builds the request. A missing row is added without triggers, as the fill would have done. */
+static void prepare_request(struct row_write *x) {
+    const struct kl__account_row *row = x->change->row;
+    x->inserts = row->is_new || x->lacks_row;
+    x->hook = (struct kl__account_hook){.apply = apply_change, .skips_triggers = row->sets_deleted || x->lacks_row};
+    x->lacks_row = false;
+    x->command_rc = KL_OK;
+
+    size_t n_params = COLUMNS;
+    kl_buf_clear(&x->sql);
+    list_values(row, x->params);
+    if (x->inserts) {
+        print_insert(1, &x->sql);
+        kl_buf_puts(&x->sql, row->is_new ? on_conflict : "");
+    } else {
+        n_params = print_update(row, &x->sql);
+        print_null_keys(kl_slice_str(row->metadata), &x->null_keys);
+        x->params[COLUMNS] = kl_pg_untyped_text(KL_TYPE(TEXT), kl_buf_view(&x->null_keys));
+    }
+    if (x->change->arena != NULL) {
+        kl_buf_puts(&x->sql, " RETURNING raw_user_meta_data");
+    }
+
+    x->part = (struct kl_exec_part){kl_buf_view(&x->sql), x->params, n_params};
+    x->sink =
+        (struct kl_sink){.begin = ignore_columns, .row = keep_metadata, .end = ignore_end, .message = ignore_message};
+    x->exec = (struct kl_exec){.parts = &x->part, .n_parts = 1, .sink = &x->sink};
+    kl__account_request_init(&x->exec, &x->hook);
+}
+
+static bool has_table(struct kl_engine *e, uint32_t id) {
+    struct kl_table *t = kl_catalog_table(e->options.catalog, id);
+    kl_table_unref(t);
+    return t != NULL;
+}
+
+/* Stores the result in the change, and frees the write and its row. */
+static void end_write(struct row_write *x) {
+    struct kl__account_change *c = x->change;
+    enum kl_rc rc = x->exec.rc;
+    bool is_transient = kl_rc_http_status(rc) >= 500 || kl_rc_retryable(rc) || rc == KL_E_NOT_LEADER;
+    bool was_filled = x->inserts && !c->row->is_new && x->exec.err.state == KL_STATE_UNIQUE_VIOLATION;
+    if (rc == KL_OK || x->command_rc != KL_OK) {
+        c->cmd.rc = x->command_rc;
+    } else if (was_filled || (!is_transient && !has_table(c->cmd.engine, c->row->table))) {
+        c->cmd.rc = KL_E_DECLINED;
+    } else if (x->exec.err.state == KL_STATE_CHECK_VIOLATION && strstr(x->exec.err.msg, SIZE_CHECK) != NULL) {
+        c->cmd.rc = kl__account_metadata_too_large(&c->cmd.err);
+    } else {
+        c->cmd.rc = rc;
+        c->cmd.err = x->exec.err;
+        c->cmd.err.position = 0;
+        c->is_rejected = !is_transient;
+    }
+
+    free(c->row);
+    c->row = NULL;
+    kl_buf_deinit(&x->sql);
+    kl_buf_deinit(&x->null_keys);
+    kl_arena_deinit(&x->arena);
+    free(x);
+}
+
+static struct row_write *new_write(struct kl__account_change *c) {
+    struct row_write *x = kl_xcalloc(1, sizeof(*x));
+    x->change = c;
+    kl_arena_init(&x->arena, REQUEST_BYTES);
+    return x;
+}
+
+static void run_write(struct kl__account_change *c) {
+    struct row_write *x = new_write(c);
+    do {
+        struct kl_err err;
+        prepare_request(x);
+        x->exec.rc = kl__request_run_blocking(c->cmd.engine, &x->exec, &err);
+        x->exec.err = err;
+    } while (x->lacks_row);
+    end_write(x);
+}
+
+static void submit_request(struct row_write *x);
+
+static void finish_request(struct kl_task *task) {
+    struct row_write *x = KL_CONTAINER_OF(task, struct row_write, task);
+    struct kl__cmd *cmd = &x->change->cmd;
+    if (x->lacks_row) {
+        submit_request(x);
+        return;
+    }
+    end_write(x);
+    cmd->finish(&cmd->task);
+}
+
+/* Continues in a new task, because the engine is still using the request's arena. */
+static void on_request_done(struct kl_exec *exec) {
+    struct row_write *x = KL_CONTAINER_OF(exec, struct row_write, exec);
+    x->task.run = finish_request;
+    kl_loop_post(x->change->loop->loop, &x->task);
+}
+
+static void submit_request(struct row_write *x) {
+    prepare_request(x);
+    x->exec.arena = &x->arena;
+    x->exec.done = on_request_done;
+    kl_engine_exec(x->change->loop, &x->exec);
+}
+
+static void start_write(struct kl__account_change *c) { submit_request(new_write(c)); }
+
+/* ---- the rows of all accounts ---- */
+
+struct fill {
+    struct kl_engine *engine;
+    const _Atomic bool *stop;
+    struct kl_err *err;
+    struct kl__account_hook hook;
+    struct kl__account_row *rows[BATCH_ROWS]; /* owned */
+    size_t n_rows;
+    struct kl_val params[BATCH_ROWS * COLUMNS];
+};
+
+/* Updates the batch from the current accounts, and removes those whose erasure has begun. Returns KL_E_UNCHANGED, which
+ * rolls the request back, if any row was outdated. */
+static enum kl_rc verify_batch(struct kl__account_hook *hook, struct kl__writer *w, uint64_t n, struct kl_err *err) {
+    struct fill *f = KL_CONTAINER_OF(hook, struct fill, hook);
+    struct kl_batch *batch = kl__shard(w->engine, KL_SHARD_META)->batch;
+    if (kl_cat_account_table(w->cat) == NULL) {
+        return kl_fail(err, KL_E_EXEC, "table auth.users was replaced while it was being filled");
+    }
+
+    bool is_outdated = false;
+    for (size_t i = f->n_rows; i-- > 0;) {
+        struct kl_user u;
+        enum kl_rc rc = kl_user_get_in_batch(batch, kl_slice_str(f->rows[i]->id), &w->scratch, &u, err);
+        if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+            return rc;
+        }
+        kl_autofree struct kl__account_row *old = f->rows[i];
+        if (rc == KL_OK && !kl__is_erased(w->engine, u.id)) {
+            f->rows[i] = kl__account_row_new(&u);
+            is_outdated |= memcmp(old, f->rows[i], sizeof(*old)) != 0;
+        } else {
+            f->rows[i] = f->rows[--f->n_rows];
+            is_outdated = true;
+        }
+    }
+    return is_outdated ? KL_E_UNCHANGED : KL_OK;
+}
+
+static enum kl_rc try_batch(struct fill *f) {
+    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf sql = {0};
+    KL_TRY(kl_deadline_check(&(struct kl_deadline){.cancelled = f->stop}, f->err));
+    print_insert(f->n_rows, &sql);
+    kl_buf_puts(&sql, on_conflict);
+    for (size_t i = 0; i < f->n_rows; i++) {
+        list_values(f->rows[i], &f->params[i * COLUMNS]);
+    }
+
+    const struct kl_exec_part part = {kl_buf_view(&sql), f->params, f->n_rows * COLUMNS};
+    struct kl_exec x = {.parts = &part, .n_parts = 1};
+    kl__account_request_init(&x, &f->hook);
+    return kl__request_run_blocking(f->engine, &x, f->err);
+}
+
+static void clear_batch(struct fill *f) {
+    while (f->n_rows > 0) {
+        free(f->rows[--f->n_rows]);
+    }
+}
+
+static enum kl_rc commit_batch(struct fill *f) {
+    for (unsigned attempts = 0; f->n_rows > 0; attempts++) {
+        if (attempts == BATCH_ATTEMPTS) {
+            return kl_fail(f->err, KL_E_CONFLICT, "the accounts keep changing; try again");
+        }
+        enum kl_rc rc = try_batch(f);
+        if (rc == KL_OK) {
+            clear_batch(f);
+        } else if (rc != KL_E_UNCHANGED) {
+            return rc;
+        }
+    }
+    return KL_OK;
+}
+
+static enum kl_rc add_account(void *ctx, const struct kl_user *u) {
+    struct fill *f = ctx;
+    if (kl_account_id_is_uuid(u->id)) {
+        f->rows[f->n_rows++] = kl__account_row_new(u);
+    }
+    return f->n_rows == BATCH_ROWS ? commit_batch(f) : KL_OK;
+}
+
+/* Implements kl__account_row_ops.synchronize. */
+static enum kl_rc synchronize(struct kl_engine *e, const _Atomic bool *stop, struct kl_err *err) {
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
+    bool exists = kl_cat_account_table(cat) != NULL;
+    kl_cat_release(cat);
+    if (!exists) {
+        return KL_OK;
+    }
+
+    kl_autofree struct fill *f = kl_xmalloc(sizeof(*f));
+    *f = (struct fill){.engine = e, .stop = stop, .err = err, .hook = {.apply = verify_batch, .skips_triggers = true}};
+    enum kl_rc rc = kl_user_each(e->options.store, add_account, f, err);
+    if (rc == KL_OK) {
+        rc = commit_batch(f);
+    }
+    clear_batch(f);
+    if (rc != KL_OK) {
+        kl_err_prefix(err, "could not fill table auth.users");
+    }
+    return rc;
+}
+
+/* ---- creating the table ---- */
+
+/* Adds the table to the catalog. `parsed` is its definition without the options that SQL cannot set. */
+static enum kl_rc add_table(struct kl_engine *e, const struct kl_table_def *parsed, struct kl_err *err) {
+    struct kl_catalog *catalog = e->options.catalog;
+    int64_t now_us = kl__ddl_now_us(e);
+    if (kl_cat_namespace(kl__writer_current()->cat, parsed->ns) == NULL) {
+        KL_TRY(kl_cat_create_namespace(catalog, parsed->ns, now_us, err));
+    }
+
+    struct kl_table_def def = *parsed;
+    uint32_t table, index;
+    def.options.flush_rows = KL_FLUSH_NEVER;
+    def.options.row_security = KL_ROW_SECURITY_DISABLED; /* excludes users, and service accounts with FOR */
+    def.options.deleted_retention_hours = e->options.deleted_retention_hours;
+    KL_TRY(kl_cat_create_table(catalog, &def, now_us, &table, err));
+
+    const struct kl_slice column = KL_S("email");
+    const struct kl_index_def by_email = {.cols = &column, .n_cols = 1};
+    KL_TRY(kl_cat_create_index(catalog, def.ns, def.name, &by_email, now_us, &index, err));
+    return kl_cat_index_ready(catalog, table, index, err);
+}
+
+static enum kl_rc define_table(struct kl__ddl_change *c, struct kl_err *err) {
+    const struct kl_session session = {.user = KL_S("root"), .role = KL_ROLE_SYSTEM, .ns = KL_S("default")};
+    const struct kl_sql_ctx ctx = {.cat = kl__writer_current()->cat, .session = &session};
+    if (kl_cat_auth_users(ctx.cat) != NULL) {
+        return KL_E_UNCHANGED;
+    }
+
+    __attribute__((cleanup(kl_arena_deinit))) struct kl_arena arena;
+    struct kl_bound bound;
+    kl_arena_init(&arena, 0);
+    KL_TRY(kl_sql_bind(&ctx, kl_slice_str(definition), NULL, 0, &arena, &bound, err));
+    enum kl_rc rc = add_table(c->engine, bound.plan->create, err);
+    kl_bound_release(&bound);
+    return rc;
+}
+
+static enum kl_rc mark_filled(struct kl__ddl_change *c, struct kl_err *err) {
+    const struct kl_table *t = kl_cat_account_table(kl__writer_current()->cat);
+    if (t == NULL || t->comment != NULL) {
+        return KL_E_UNCHANGED;
+    }
+    const struct kl_alter comment = {
+        .op = KL_ALTER_COMMENT, .comment = KL_S("The accounts whose id is a UUID. The server maintains this table.")};
+    uint32_t version;
+    return kl_cat_alter_table(c->engine->options.catalog, kl_slice_str(t->ns), kl_slice_str(t->name), &comment,
+        kl__ddl_now_us(c->engine), &version, err);
+}
+
+static enum kl_rc create_and_fill(struct kl_engine *e, const _Atomic bool *stop, struct kl_err *err) {
+    KL_TRY(kl__ddl_change_blocking(&(struct kl__ddl_change){.engine = e, .op = define_table, .pause = true}, err));
+    KL_TRY(kl_fault_check("accounts.fill", err));
+    KL_TRY(synchronize(e, stop, err));
+    return kl__ddl_change_blocking(&(struct kl__ddl_change){.engine = e, .op = mark_filled, .pause = true}, err);
+}
+
+/* Implements kl__account_row_ops.create_table. */
+static enum kl_rc create_table(struct kl_engine *e, const _Atomic bool *stop, struct kl_err *err) {
+    if (kl__has_other_groups(e)) {
+        KL_TRY(kl__fence_shard(e, KL_SHARD_META, NULL, NULL, err));
+    }
+
+    enum kl_rc rc;
+    if (++e->modules->n_account_fills > CREATORS_MAX) {
+        rc = kl_fail(err, KL_E_OVERLOADED, "table auth.users is being created; try again");
+    } else {
+        kl_pool_wait_begin();
+        rc = create_and_fill(e, stop, err);
+        kl_pool_wait_end();
+    }
+    e->modules->n_account_fills--;
+    return rc;
+}
+
+const struct kl__account_row_ops kl__account_row_ops = {start_write, run_write, synchronize, create_table};

@@ -1,0 +1,37 @@
+/* Implements supabase.h. */
+#include "sql/bind/supabase.h"
+#include "base/base.h"
+
+static const struct feature {
+    const char *name, *hint;
+    const char *objects[KL_SUPABASE_EXTENSION + 1]; /* for each kind, the names between spaces */
+} features[] = {
+    {"Supabase Storage", "Store files in FILE columns, which the policies of their table protect.",
+        {" storage.objects storage.buckets ", " storage.foldername storage.filename storage.extension ", ""}},
+    {"Supabase Vault", "Keep secrets in a worker's environment, or in the options of a webhook connector.",
+        {" vault.secrets vault.decrypted_secrets ", " vault.create_secret vault.update_secret ",
+            " supabase_vault vault "}},
+    {"sending HTTP requests from SQL",
+        "Publish the changed rows to a topic, and deliver them with a webhook connector.",
+        {" net.http_request_queue net._http_response ",
+            " net.http_get net.http_post net.http_delete supabase_functions.http_request http http_get http_post "
+            "http_put http_patch http_delete http_head http_header ",
+            " http pg_net "}},
+};
+
+enum kl_rc kl_sql__reject_supabase(
+    enum kl_supabase_kind kind, struct kl_slice ns, struct kl_slice name, enum kl_rc rc, struct kl_err *err) {
+    static const char *const nouns[] = {"table", "function", "extension"};
+    bool is_qualified = ns.len > 0 && !kl_slice_eq_str(ns, "extensions") && !kl_slice_eq_str(ns, "public");
+    kl_autofree char *word =
+        is_qualified ? kl_xprintf(" %.*s.%.*s ", KL_FMT(ns), KL_FMT(name)) : kl_xprintf(" %.*s ", KL_FMT(name));
+    for (const struct feature *f = features; f < features + KL_LEN(features); f++) {
+        if (strstr(f->objects[kind], word) != NULL) {
+            kl_fail_state(err, rc, KL_STATE_FEATURE_NOT_SUPPORTED, "%s%sis not available, because %s is not supported",
+                nouns[kind], word, f->name);
+            kl_err_hint(err, "%s", f->hint);
+            return rc;
+        }
+    }
+    return KL_OK;
+}

@@ -1,0 +1,13 @@
+/* Errors for the parts of Supabase that KalamDB replaces with other features. Any thread. */
+#ifndef KL_SQL_BIND_SUPABASE_H
+#define KL_SQL_BIND_SUPABASE_H
+
+#include "base/err.h"
+
+enum kl_supabase_kind { KL_SUPABASE_TABLE, KL_SUPABASE_FUNCTION, KL_SUPABASE_EXTENSION };
+/* Sets an error with SQLSTATE 0A000 and returns `rc`, if a missing object is such a part. Otherwise returns KL_OK.
+ * `ns` is the qualifier as written, and may be empty. */
+enum kl_rc kl_sql__reject_supabase(
+    enum kl_supabase_kind kind, struct kl_slice ns, struct kl_slice name, enum kl_rc rc, struct kl_err *err);
+
+#endif
