@@ -35,8 +35,11 @@ struct kl_default_privileges kl_cat_default_privileges(const struct kl_cat *cat,
 
     d = global->global_privileges;
     for (unsigned i = 0; own != NULL && i < KL_POLICY_ROLES; i++) {
-        uint8_t granted = own->own_privileges.granted[i], revoked = own->own_privileges.revoked[i];
-        d.granted[i] = (uint8_t)((d.granted[i] & ~revoked) | granted);
+        /* As in PostgreSQL, a namespace cannot revoke what is granted globally, which initially includes EXECUTE. The
+         * initial privileges on tables count as those of the namespace, as on Supabase. */
+        uint8_t granted = own->own_privileges.granted[i];
+        uint8_t revoked = own->own_privileges.revoked[i] & KL_PRIVILEGE_ALL & ~d.granted[i];
+        d.granted[i] |= granted;
         d.revoked[i] = (uint8_t)((d.revoked[i] & ~granted) | revoked);
     }
     return d;

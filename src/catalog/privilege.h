@@ -40,7 +40,7 @@ void kl_table_privileges_text(const struct kl_table *t, struct kl_slice name, st
  * include KL_PRIVILEGE_EXECUTE. Call it after kl_catalog_begin. */
 enum kl_rc kl_cat_change_default_privileges(
     struct kl_catalog *c, struct kl_slice ns, const struct kl_privilege_change *change, struct kl_err *err);
-/* Returns the privileges of a new object in the namespace, whose own settings override the global ones. They do not
+/* Returns the privileges of a new object in the namespace, whose own settings add to the global ones. They do not
  * apply to temporary objects. */
 struct kl_default_privileges kl_cat_default_privileges(const struct kl_cat *cat, struct kl_slice ns);
 /* Appends the statements that restore the default privileges that a namespace stores, separated by semicolons. */

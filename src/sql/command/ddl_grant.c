@@ -443,6 +443,10 @@ enum kl_rc kl_sql__parse_default_privileges(struct kl_parser *p) {
     if (schemas.plan == NULL) {
         return add_entry(&g, entry);
     }
+    if (revokes && privileges == EXECUTE) {
+        p->plan->notice =
+            "IN SCHEMA revokes only what IN SCHEMA has granted; omit it to revoke the initial EXECUTE privilege";
+    }
     do {
         const struct kl_namespace *ns;
         KL_TRY(take_namespace(&schemas, &ns));

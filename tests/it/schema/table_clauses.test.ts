@@ -106,6 +106,18 @@ test('default privileges apply to later objects, and a dump restores them after 
   }
 });
 
+test('default privileges of a namespace cannot revoke global ones', async () => {
+  const ben = await server.createUser('ben');
+  await server.root().all(`CREATE NAMESPACE added;
+    ALTER DEFAULT PRIVILEGES GRANT SELECT ON TABLES TO authenticated;
+    ALTER DEFAULT PRIVILEGES GRANT EXECUTE ON FUNCTIONS TO authenticated;
+    ALTER DEFAULT PRIVILEGES IN SCHEMA added REVOKE ALL ON TABLES FROM authenticated;
+    ALTER DEFAULT PRIVILEGES IN SCHEMA added REVOKE ALL ON FUNCTIONS FROM authenticated;
+    CREATE USER TABLE added.notes (n INT); CREATE FUNCTION added.one() RETURNS INT RETURN 1`);
+  await ben.ok('SELECT added.one() FROM added.notes');
+  assert.equal((await ben.sql('INSERT INTO added.notes VALUES (1)')).error?.sqlstate, '42501');
+});
+
 test('a temporary view or sequence is private to its connection', async () => {
   const [own, other] = [await connect(), await connect()];
   await outcome(own, 'CREATE TEMP SEQUENCE mine; CREATE TEMP VIEW secret AS SELECT 41 AS n');
