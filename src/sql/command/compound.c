@@ -53,19 +53,26 @@ static enum kl_rc add(struct pieces *x, struct kl_sql_piece piece) {
 
 /* ---- lists of names ---- */
 
+/* Skips one item of a list of objects. The name of a routine can be followed by its argument types. */
+static void skip_object(struct kl_parser *p, bool is_routine) {
+    kl_sql__take(p, "only");
+    skip_name(p);
+    if (is_routine && p->tok.punct == '(') {
+        skip(p);
+    }
+}
+
 /* Adds one statement for each name, with the text that precedes and follows the list. */
-static enum kl_rc split_names(struct pieces *x) {
+static enum kl_rc split_names(struct pieces *x, bool are_routines) {
     struct kl_parser *p = &x->parser, end = *p;
     struct kl_slice head = text_since(p, p->stmt.ptr);
     do {
-        kl_sql__take(&end, "only");
-        skip_name(&end);
+        skip_object(&end, are_routines);
     } while (kl_sql__take_punct(&end, ','));
     struct kl_slice tail = kl_slice_from(p->stmt, (size_t)(here(&end) - p->stmt.ptr));
     do {
         const char *from = here(p);
-        kl_sql__take(p, "only");
-        skip_name(p);
+        skip_object(p, are_routines);
         struct kl_slice name = text_since(p, from); /* may end in a line comment */
         struct kl_buf text = {0};
         kl_buf_slice(&text, head);
@@ -122,10 +129,12 @@ enum kl_rc kl_sql_split_compound(
     p->arena = arena;
     *ret_n = 0;
     bool alters = kl_sql__take(p, "alter table");
-    if (!alters && !kl_sql__take(p, "drop table") && !kl_sql__take(p, "drop view") && !kl_sql__take(p, "drop index") &&
-        !kl_sql__take(p, "drop schema") && !kl_sql__take(p, "drop type") && !kl_sql__take(p, "drop domain") &&
-        !kl_sql__take(p, "drop sequence") && !kl_sql__take(p, "truncate table") && !kl_sql__take(p, "truncate") &&
-        !kl_sql__take(p, "lock table") && !kl_sql__take(p, "lock")) {
+    bool drops_routines = !alters && (kl_sql__take(p, "drop function") || kl_sql__take(p, "drop procedure") ||
+                                         kl_sql__take(p, "drop routine"));
+    if (!alters && !drops_routines && !kl_sql__take(p, "drop table") && !kl_sql__take(p, "drop view") &&
+        !kl_sql__take(p, "drop index") && !kl_sql__take(p, "drop schema") && !kl_sql__take(p, "drop type") &&
+        !kl_sql__take(p, "drop domain") && !kl_sql__take(p, "drop sequence") && !kl_sql__take(p, "truncate table") &&
+        !kl_sql__take(p, "truncate") && !kl_sql__take(p, "lock table") && !kl_sql__take(p, "lock")) {
         return KL_OK;
     }
     kl_sql__take(p, "if exists");
@@ -137,7 +146,7 @@ enum kl_rc kl_sql_split_compound(
             KL_TRY(list_action(&x));
         } while (kl_sql__take_punct(&x.parser, ','));
     } else {
-        KL_TRY(split_names(&x));
+        KL_TRY(split_names(&x, drops_routines));
     }
     if (x.n < 2 || p->tok.kind == KL_TOK_BAD) {
         return KL_OK;

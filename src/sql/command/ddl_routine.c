@@ -420,7 +420,7 @@ enum kl_rc kl_sql__parse_drop_function(struct kl_parser *p) {
     p->plan->if_exists = kl_sql__take(p, "if exists");
     KL_TRY(take_signature(p, p->plan->routine));
     if (p->tok.punct == ',') {
-        return kl_sql__unavailable(p->err, "DROP FUNCTION with several functions");
+        return kl_sql__unavailable(p->err, "DROP FUNCTION with several functions inside another statement");
     }
     kl_sql__take_cascade(p);
     return kl_sql__need_end(p);
