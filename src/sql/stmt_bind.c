@@ -324,9 +324,10 @@ static struct kl_slice key_prefix(const struct kl_sql_ctx *ctx, char *buf, size_
         n += (size_t)snprintf(buf + n, cap - n, "\4%u%+d,%d", time.zone, time.offset_minutes, styles);
     }
 
-    size_t ns_len = KL_MIN(s->ns.len, cap - n - 3 - KL_TEMPORARY_NAME_BYTES - PATH_BYTES);
+    struct kl_slice ns = kl_sql_current_namespace(ctx->cat, s);
+    size_t ns_len = KL_MIN(ns.len, cap - n - 3 - KL_TEMPORARY_NAME_BYTES - PATH_BYTES);
     if (ns_len > 0) {
-        memcpy(buf + n, s->ns.ptr, ns_len);
+        memcpy(buf + n, ns.ptr, ns_len);
         n += ns_len;
     }
     uint64_t temporary = kl_session_temporary(s);

@@ -53,9 +53,11 @@ static enum kl_rc bind_field(struct kl_binder *b, kl_sql__bind_fn *bind, const P
 /* ---- calls ---- */
 
 static struct kl_slice session_schema(const struct kl_sql_ctx *ctx) {
-    const struct kl_namespace *ns = kl_cat_namespace(ctx->cat, kl_cat_resolve_namespace(ctx->cat, ctx->session->ns));
+    const struct kl_namespace *ns = kl_cat_namespace(
+        ctx->cat, kl_cat_resolve_namespace(ctx->cat, kl_sql_current_namespace(ctx->cat, ctx->session)));
     bool is_postgres = ns != NULL && ctx->session->connection != NULL;
-    return is_postgres ? kl_slice_str(kl_cat_schema_name(ctx->cat, ns->name)) : ctx->session->ns;
+    return is_postgres ? kl_slice_str(kl_cat_schema_name(ctx->cat, ns->name))
+                       : kl_sql_current_namespace(ctx->cat, ctx->session);
 }
 
 /* Binds current_schema() as a constant, because plans are cached for each search path. */

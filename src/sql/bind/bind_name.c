@@ -53,7 +53,7 @@ static bool has_name(const struct kl_cat *cat, struct kl_slice ns, struct kl_sli
 
 /* Returns the first namespace in the search path that contains the name, or the session's namespace if none does. */
 static struct kl_slice find_in_search_path(const struct kl_cat *cat, const struct kl_session *s, struct kl_slice name) {
-    struct kl_slice first = kl_cat_resolve_namespace(cat, s->ns);
+    struct kl_slice first = kl_cat_resolve_namespace(cat, kl_sql_current_namespace(cat, s));
     struct kl_search_path path;
     kl_sql_search_path(cat, s, &path);
     if (path.n == 0 || name.len == 0 || has_name(cat, first, name)) {
@@ -72,7 +72,10 @@ static bool hides_temporary(const struct kl_cat *cat, const struct kl_session *s
     struct kl_search_path path;
     kl_sql_search_path(cat, s, &path);
     for (size_t i = 0; name.len > 0 && i < path.before_temporary; i++) {
-        if (has_name(cat, i == 0 ? kl_cat_resolve_namespace(cat, s->ns) : kl_slice_str(path.names[i - 1]), name)) {
+        if (has_name(cat,
+                i == 0 ? kl_cat_resolve_namespace(cat, kl_sql_current_namespace(cat, s))
+                       : kl_slice_str(path.names[i - 1]),
+                name)) {
             return true;
         }
     }
@@ -237,7 +240,8 @@ static struct kl_table *find_pg_relation(const struct kl_sql_ctx *ctx, const str
         return kl_namespace_is_system(name->ns) ? kl_pg_relation_named(name->ns, name->name) : NULL;
     }
     bool may_be = kl_slice_ieq_str(kl_slice_head(name->name, 3), "pg_") &&
-                  !lookup(ctx->cat, kl_cat_resolve_namespace(ctx->cat, ctx->session->ns), name->name);
+                  !lookup(ctx->cat,
+                      kl_cat_resolve_namespace(ctx->cat, kl_sql_current_namespace(ctx->cat, ctx->session)), name->name);
     return may_be ? kl_pg_relation_named(KL_S("pg_catalog"), name->name) : NULL;
 }
 

@@ -65,8 +65,11 @@ static struct kl_policy_scope *scope_of(struct kl_binder *b) {
 static enum kl_rc find_table(
     struct kl_policy_scope *s, const PgQuery__RangeVar *v, struct kl_table **ret, struct kl_err *err) {
     struct kl_rel_name name = kl_sql__rel_name(&s->binder, v);
-    if (name.ns.len == 0) {
-        name.ns = s->binder.definition_ns != NULL ? kl_slice_str(s->binder.definition_ns) : s->binder.ctx->session->ns;
+    if (name.ns.len == 0 && s->binder.definition_ns != NULL) {
+        name.ns = kl_slice_str(s->binder.definition_ns);
+    } else if (name.ns.len == 0) {
+        KL_ASSERT(s->binder.ctx->session->in_view); /* the caller's path and temporary tables must not apply */
+        name.ns = kl_sql_namespace_of(s->binder.ctx->cat, s->binder.ctx->session, KL_SLICE_NONE, name.name);
     }
     KL_TRY(kl_sql__find_table(s->binder.ctx, &name, ret, err));
     kl_uses__add(

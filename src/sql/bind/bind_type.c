@@ -12,8 +12,10 @@
 static const struct kl_user_type *type_named(const struct kl_binder *b, struct kl_slice ns, struct kl_slice name) {
     const struct kl_user_type *e = NULL;
     if (b->ctx && b->ctx->cat) {
-        e = kl_cat_user_type(
-            b->ctx->cat, kl_cat_resolve_namespace(b->ctx->cat, ns.len > 0 ? ns : b->ctx->session->ns), name);
+        e = kl_cat_user_type(b->ctx->cat,
+            kl_cat_resolve_namespace(
+                b->ctx->cat, ns.len > 0 ? ns : kl_sql_current_namespace(b->ctx->cat, b->ctx->session)),
+            name);
     }
     if (!e && b->ctx && b->ctx->cat && ns.len == 0) {
         struct kl_search_path path;

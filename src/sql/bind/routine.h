@@ -20,7 +20,7 @@ static inline bool kl_parameter_is_output(const struct kl_function_parameter *p)
 /* The clauses of CREATE FUNCTION. */
 struct kl_function_header {
     const char *language, *body, *signature, *result;
-    const char *search_path; /* the namespace of SET search_path, or NULL */
+    const char *search_path; /* the schemas of SET search_path (see search_path.h), or NULL */
     const char *unsupported; /* a clause that prevents calls of the function, or NULL */
     const char *names[KL_ROUTINE_ARGUMENTS_MAX], *types[KL_ROUTINE_ARGUMENTS_MAX]; /* input arguments */
     size_t n_arguments;

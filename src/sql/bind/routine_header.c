@@ -1,5 +1,6 @@
 /* Reads the clauses of CREATE FUNCTION. See routine.h. */
 #include "sql/bind/routine_compiler.h"
+#include "sql/bind/search_path.h"
 
 /* Returns a type's name without modifiers, which functions ignore, or NULL if the arena is full. */
 static const char *type_text(const PgQuery__TypeName *type, struct kl_arena *arena) {
@@ -65,6 +66,25 @@ static enum kl_rc add_parameter(
     return added->type != NULL ? copy_text(p->name, arena, &added->name, err) : kl_sql__no_memory(err);
 }
 
+/* Sets h->search_path to the schemas that can contain an application's objects, in the form of search_path.h. Built-in
+ * objects, including those of extensions, are always visible, and temporary tables never are. */
+static enum kl_rc read_search_path(
+    const PgQuery__VariableSetStmt *set, struct kl_arena *arena, struct kl_function_header *h, struct kl_err *err) {
+    const char *path = "";
+    for (size_t i = 0; path != NULL && i < set->n_args; i++) {
+        const char *schema = kl_pg__text_const(set->args[i]);
+        if (schema != NULL && schema[0] != '\0' && strchr(schema, ',') == NULL && strcmp(schema, "pg_catalog") != 0 &&
+            strcmp(schema, "pg_temp") != 0) {
+            path = kl_arena_printf(arena, "%s%s%s", path, path[0] != '\0' ? "," : "", schema);
+        }
+    }
+    if (path == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    h->search_path = path[0] != '\0' ? path : "pg_catalog";
+    return KL_OK;
+}
+
 /* Reads one option of CREATE FUNCTION. COST, ROWS, PARALLEL and LEAKPROOF only advise PostgreSQL's planner. */
 static enum kl_rc read_option(
     const PgQuery__DefElem *option, struct kl_arena *arena, struct kl_function_header *h, struct kl_err *err) {
@@ -83,20 +103,12 @@ static enum kl_rc read_option(
         h->unsupported = "WINDOW or TRANSFORM";
     } else if (strcmp(name, "set") == 0) {
         const PgQuery__VariableSetStmt *set = option->arg->variable_set_stmt;
-        size_t n = 0;
         KL_TRY(add_setting(set, arena, h, err));
-        h->search_path = "pg_catalog"; /* built-in objects, including those of extensions, are always visible */
-        for (size_t i = 0; i < set->n_args; i++) {
-            const char *schema = kl_pg__text_const(set->args[i]);
-            if (schema != NULL && schema[0] != '\0' && strcmp(schema, "pg_catalog") != 0 &&
-                strcmp(schema, "pg_temp") != 0 && (n == 0 || strcmp(schema, "extensions") != 0)) {
-                KL_TRY(copy_text(schema, arena, &h->search_path, err));
-                n++;
-            }
+        if (strcmp(set->name, "search_path") == 0 && set->n_args > 0 && set->n_args <= KL_SEARCH_PATH_MAX) {
+            return read_search_path(set, arena, h, err);
         }
-        if (strcmp(set->name, "search_path") != 0 || set->n_args == 0 || n > 1) {
-            h->unsupported = "a SET clause other than a search_path with one schema";
-        }
+        h->search_path = "pg_catalog";
+        h->unsupported = "a SET clause other than a search_path with at most 32 schemas";
     }
     return KL_OK;
 }

@@ -43,7 +43,8 @@ static void overloads_init(struct overloads *all, const struct kl_sql_ctx *ctx, 
     struct kl_search_path path;
     kl_sql_search_path(ctx->cat, ctx->session, &path);
     for (size_t i = 0; i <= path.n; i++) {
-        struct kl_slice written = i == 0 ? ctx->session->ns : kl_slice_str(path.names[i - 1]);
+        struct kl_slice written =
+            i == 0 ? kl_sql_current_namespace(ctx->cat, ctx->session) : kl_slice_str(path.names[i - 1]);
         if (kl_temporary_number(written) == 0) {
             add_namespace(all, ctx->cat, written);
         }

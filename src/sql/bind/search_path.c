@@ -1,5 +1,5 @@
-/* Parses search_path from the connection's settings. Those settings are forwarded with a statement to the node that
- * runs it. */
+/* Parses the search path of a function or a connection. The settings of a connection are forwarded with a statement to
+ * the node that runs it. */
 #include "sql/bind/search_path.h"
 #include "sql/bind/bind.h"
 #include "sql/settings/settings.h"
@@ -27,9 +27,37 @@ static void set_head(const struct kl_cat *cat, struct kl_slice name, struct kl_s
     }
 }
 
+struct kl_slice kl_sql_take_path_name(struct kl_slice *path) {
+    const char *comma = memchr(path->ptr, ',', path->len);
+    struct kl_slice name = comma != NULL ? kl_slice_head(*path, (size_t)(comma - path->ptr)) : *path;
+    *path = kl_slice_from(*path, name.len + (comma != NULL));
+    return name;
+}
+
+static bool has_function_path(const struct kl_session *s) {
+    return s->in_view && s->ns.len > 0 && memchr(s->ns.ptr, ',', s->ns.len) != NULL;
+}
+
+struct kl_slice kl_sql_current_namespace(const struct kl_cat *cat, const struct kl_session *s) {
+    if (!has_function_path(s)) {
+        return s->ns;
+    }
+    struct kl_slice rest = s->ns, name;
+    do {
+        name = kl_sql_take_path_name(&rest);
+    } while (rest.len > 0 && kl_cat_namespace(cat, kl_cat_resolve_namespace(cat, name)) == NULL);
+    return name;
+}
+
 void kl_sql_search_path(const struct kl_cat *cat, const struct kl_session *s, struct kl_search_path *ret) {
     ret->n = ret->before_temporary = 0;
     ret->head = KL_PATH_NAMESPACE;
+    if (has_function_path(s)) {
+        struct kl_slice first = kl_cat_resolve_namespace(cat, kl_sql_current_namespace(cat, s));
+        for (struct kl_slice rest = s->ns; rest.len > 0 && ret->n < KL_SEARCH_PATH_MAX;) {
+            add(cat, first, kl_sql_take_path_name(&rest), ret);
+        }
+    }
     if (s->connection == NULL || s->in_view) {
         return;
     }

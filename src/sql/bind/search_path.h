@@ -1,6 +1,9 @@
-/* The namespaces in a connection's search_path other than the session's namespace, which is the first one in the path
- * that exists. A name that is not found in the session's namespace is looked up in these. New objects are always
- * created in the session's namespace. */
+/* The search path of a session. Its first namespace that exists is the current one, in which new objects are created.
+ * A name that is not found there is looked up in the others.
+ *
+ * session->ns is the current namespace, and the connection's settings hold the path. Inside a function with SET
+ * search_path, session->ns is the whole path instead: names that are separated by commas, which no namespace has in its
+ * name. */
 #ifndef KL_SQL_BIND_SEARCH_PATH_H
 #define KL_SQL_BIND_SEARCH_PATH_H
 
@@ -16,8 +19,12 @@ struct kl_search_path {
     const char *names[KL_SEARCH_PATH_MAX]; /* namespace names in path order; the catalog owns the strings */
     size_t before_temporary; /* number of namespaces that precede pg_temp, including the session's; 0 if unlisted */
 };
-/* Fills *ret with the session's additional namespaces. The list is empty for HTTP requests and inside the query of a
- * view. */
+/* Returns the current namespace as it was written. It need not exist. The session owns the string. */
+struct kl_slice kl_sql_current_namespace(const struct kl_cat *cat, const struct kl_session *s);
+/* Fills *ret with the namespaces after the current one. The list is empty for HTTP requests outside functions, and
+ * inside the query of a view. */
 void kl_sql_search_path(const struct kl_cat *cat, const struct kl_session *s, struct kl_search_path *ret);
+/* Removes the first name from a function's path and returns it. */
+struct kl_slice kl_sql_take_path_name(struct kl_slice *path);
 
 #endif

@@ -2,6 +2,7 @@
 #include "sql/command/parse.h"
 #include "sql/command/name_case.h"
 #include "sql/settings/database.h"
+#include "sql/bind/search_path.h"
 
 static enum kl_rc comment_text(struct kl_parser *p, struct kl_alter *a) {
     KL_TRY(kl_sql__need(p, "is"));
@@ -36,8 +37,9 @@ static enum kl_rc comment_column(struct kl_parser *p, struct kl_table_name *name
         KL_TRY(kl_database_check_qualifier(p->ctx->session, parts[0], p->err));
     }
 
-    *name = (struct kl_table_name){
-        .ns = n > 2 ? parts[n - 3] : p->ctx->session->ns, .name = parts[n - 2], .position = at[0]};
+    *name = (struct kl_table_name){.ns = n > 2 ? parts[n - 3] : kl_sql_current_namespace(p->ctx->cat, p->ctx->session),
+        .name = parts[n - 2],
+        .position = at[0]};
     a->column = parts[n - 1];
     *ret_at = at[n - 1];
     return KL_OK;

@@ -2,6 +2,7 @@
  * checks whether a foreign key is valid between the two tables. */
 #include "sql/command/parse.h"
 #include "sql/command/name_case.h"
+#include "sql/bind/search_path.h"
 
 #define KEYS_MAX 1024 /* maximum number of names in one SET CONSTRAINTS statement */
 
@@ -98,7 +99,8 @@ static bool names_new_table(const struct kl_parser *p, const struct kl_table_nam
     if (kl_temporary_number(created->ns) != 0) {
         return !is_qualified || kl_slice_eq_str(name->ns, "pg_temp");
     }
-    return !is_qualified && kl_name_same(created->ns, kl_cat_resolve_namespace(p->ctx->cat, p->ctx->session->ns));
+    return !is_qualified && kl_name_same(created->ns, kl_cat_resolve_namespace(p->ctx->cat,
+                                                          kl_sql_current_namespace(p->ctx->cat, p->ctx->session)));
 }
 
 /* Requires the privilege to alter the parent table, because a foreign key reveals which values the parent contains and

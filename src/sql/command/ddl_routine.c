@@ -9,6 +9,7 @@
 #include "sql/depend/depend.h"
 #include "sql/depend/function_body.h"
 #include "sql/command/routine_syntax.h"
+#include "sql/bind/search_path.h"
 
 #define NAME_BYTES 63
 #define WHEN_BYTES 65536
@@ -82,7 +83,8 @@ static enum kl_rc take_qualified(struct kl_parser *p, struct kl_qualified *ret) 
 /* Sets the namespace of a function's name to that of `found`, or else to the one in which it would be created. */
 static enum kl_rc resolve_namespace(struct kl_parser *p, struct kl_qualified *name, struct kl_overload found) {
     const char *written = found.function != NULL ? found.ns : name->ns;
-    struct kl_slice ns = written != NULL ? kl_slice_str(written) : p->ctx->session->ns;
+    struct kl_slice ns =
+        written != NULL ? kl_slice_str(written) : kl_sql_current_namespace(p->ctx->cat, p->ctx->session);
     if (kl_slice_eq_str(ns, "pg_temp") || kl_temporary_number(ns) != 0) {
         KL_TRY(resolve_temporary(p, &ns));
     }
@@ -161,11 +163,10 @@ static enum kl_rc quote_body(struct kl_parser *p, const char *clauses, const cha
     /* PostgreSQL resolves the names of such a body when the function is created. A SECURITY DEFINER function already
      * has a fixed search path, which is its own namespace. */
     if (header.search_path == NULL && !header.is_security_definer) {
+        struct kl_slice ns = kl_sql_current_namespace(p->ctx->cat, p->ctx->session);
         kl_buf_puts(&text, " SET search_path = ");
-        kl_name_to_sql(kl_slice_eq_str(p->ctx->session->ns, "default")
-                           ? kl_slice_str(kl_cat_schema_name(p->ctx->cat, "default"))
-                           : p->ctx->session->ns,
-            &text);
+        kl_name_to_sql(
+            kl_slice_eq_str(ns, "default") ? kl_slice_str(kl_cat_schema_name(p->ctx->cat, "default")) : ns, &text);
     }
     kl_buf_puts(&text, KL_ATOMIC_BODY);
     kl_val_to_sql(&body, &text);

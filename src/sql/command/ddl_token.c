@@ -6,6 +6,7 @@
  *   DROP TOKEN [IF EXISTS] 'name or id' [FOR USER 'alice'] */
 #include "sql/command/parse_time.h"
 #include "sql/plan/token.h"
+#include "sql/bind/search_path.h"
 
 #define DEFAULT_DAYS 90
 #define DEFAULT_READS 100000
@@ -136,7 +137,7 @@ static enum kl_rc take_options(struct kl_parser *p, enum option last) {
 enum kl_rc kl_sql__parse_create_token(struct kl_parser *p) {
     KL_TRY(take_token(p, KL_PLAN_CREATE_TOKEN));
     struct kl_plan_token *t = p->plan->token;
-    t->ns = p->ctx->session->ns;
+    t->ns = kl_sql_current_namespace(p->ctx->cat, p->ctx->session);
     t->scopes = KL_AGENT_READ | KL_AGENT_WRITE;
     t->expires_us = kl_clock_wall_us() + DEFAULT_DAYS * KL_US_PER_DAY;
     t->max_reads = DEFAULT_READS;

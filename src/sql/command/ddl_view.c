@@ -50,6 +50,7 @@ static enum kl_rc take_view_query(struct kl_parser *p, struct kl_slice *ret) {
     struct kl_search_path path;
     kl_sql_search_path(ctx.cat, &session, &path);
     session.view_temporary = kl_session_temporary(outside->session);
+    session.ns = kl_sql_current_namespace(ctx.cat, outside->session);
     session.in_view = path.n > 0;
     ctx.session = &session;
     p->ctx = &ctx;
@@ -134,8 +135,9 @@ enum kl_rc kl_sql__parse_create_view(struct kl_parser *p, bool is_temporary) {
     }
     *def = (struct kl_table_def){.ns = name.ns, .name = name.name, .type = KL_TABLE_VIEW, .view_sql = text};
     p->plan->create = def;
-    KL_TRY(
-        kl_sql__plan_dup(p->plan, kl_cat_resolve_namespace(p->ctx->cat, p->ctx->session->ns), &def->view_ns, p->err));
+    KL_TRY(kl_sql__plan_dup(p->plan,
+        kl_cat_resolve_namespace(p->ctx->cat, kl_sql_current_namespace(p->ctx->cat, p->ctx->session)), &def->view_ns,
+        p->err));
     KL_TRY(follow_temporary(at_name, def, &name));
     return kl_sql__table_label(p, &name, &p->plan->name);
 }

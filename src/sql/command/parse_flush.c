@@ -4,6 +4,7 @@
  *
  * COMPACT has the same forms. The forms without STORAGE are the legacy syntax. */
 #include "sql/command/parse.h"
+#include "sql/bind/search_path.h"
 
 /* Returns true if the next name is qualified with a namespace. Unqualified names are rejected so that the target does
  * not depend on the session. */
@@ -41,7 +42,7 @@ static enum kl_rc one_table(struct kl_parser *p, const char *statement) {
 
 /* Parses [TABLES] [IN [NAMESPACE] name], and stores the namespace in the plan. Fails if it does not exist. */
 static enum kl_rc all_tables(struct kl_parser *p) {
-    struct kl_slice ns = kl_cat_resolve_namespace(p->ctx->cat, p->ctx->session->ns);
+    struct kl_slice ns = kl_cat_resolve_namespace(p->ctx->cat, kl_sql_current_namespace(p->ctx->cat, p->ctx->session));
     int at = kl_sql__here(p);
     kl_sql__take(p, "tables");
     if (kl_sql__take(p, "in")) {

@@ -5,6 +5,7 @@
 #include "sql/settings/database.h"
 #include "sql/bind/postgres_rules.h"
 #include "sql/command/name_case.h"
+#include "sql/bind/search_path.h"
 #include <stdarg.h>
 #include <stdio.h>
 
@@ -246,7 +247,8 @@ enum kl_rc kl_sql__take_count(struct kl_parser *p, const char *label, int64_t mi
 
 enum kl_rc kl_sql__take_qualified(struct kl_parser *p, bool is_new, struct kl_table_name *ret) {
     ret->position = kl_sql__here(p);
-    ret->ns = is_new ? p->ctx->session->ns : KL_SLICE_NONE;
+    struct kl_slice current = kl_sql_current_namespace(p->ctx->cat, p->ctx->session);
+    ret->ns = is_new ? current : KL_SLICE_NONE;
     KL_TRY(kl_sql__take_spelled_name(p, &ret->name));
     for (int i = 0; i < 2 && kl_sql__take_punct(p, '.'); i++) {
         if (i == 1) {
@@ -255,7 +257,7 @@ enum kl_rc kl_sql__take_qualified(struct kl_parser *p, bool is_new, struct kl_ta
         ret->ns = ret->name;
         KL_TRY(kl_sql__take_spelled_name(p, &ret->name));
     }
-    if (ret->ns.len > 0 && ret->ns.ptr != p->ctx->session->ns.ptr) {
+    if (ret->ns.len > 0 && ret->ns.ptr != current.ptr) {
         KL_TRY(kl_sql__check_namespace_case(p, ret->ns));
     }
     ret->ns = kl_arena_dup(p->arena, kl_sql_namespace_of(p->ctx->cat, p->ctx->session, ret->ns, ret->name));

@@ -64,7 +64,8 @@ const struct kl__pg_object *kl__pg_by_oid(const struct kl__pg_catalog *c, enum k
 }
 
 const char *kl__pg_current_schema(const struct kl__pg_catalog *c) {
-    const struct kl_namespace *ns = kl_cat_namespace(c->cat, kl_cat_resolve_namespace(c->cat, c->session->ns));
+    const struct kl_namespace *ns =
+        kl_cat_namespace(c->cat, kl_cat_resolve_namespace(c->cat, kl_sql_current_namespace(c->cat, c->session)));
     return ns != NULL ? kl_cat_schema_name(c->cat, ns->name) : NULL;
 }
 

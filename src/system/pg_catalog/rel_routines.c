@@ -2,14 +2,20 @@
  * trigger arguments can contain secrets, so only roles that may create views see them. */
 #include "sql/bind/routine.h"
 #include "system/pg_catalog/internal.h"
+#include "sql/bind/search_path.h"
 
 /* Returns proconfig. A dump states the search path that SECURITY DEFINER implies, with temporary tables last. */
 static struct kl_val settings_of(
     struct kl__pg_rows *r, const struct kl__pg_object *o, const struct kl_function_header *h) {
     if (r->catalog->for_dump && h->is_security_definer && (h->n_settings == 0 || h->unsupported == NULL)) {
-        const char *schema =
-            h->search_path != NULL ? kl_cat_schema_name(r->catalog->cat, h->search_path) : o->schema->name;
-        kl_buf_printf(&r->text, "[\"search_path=\\\"%s\\\", pg_temp\"]", schema);
+        kl_buf_puts(&r->text, "[\"search_path=");
+        for (struct kl_slice rest = kl_slice_str(h->search_path != NULL ? h->search_path : o->schema->name);
+             rest.len > 0;) {
+            struct kl_slice name = kl_sql_take_path_name(&rest);
+            kl_autofree char *ns = kl_xprintf("%.*s", KL_FMT(name));
+            kl_buf_printf(&r->text, "\\\"%s\\\", ", kl_cat_schema_name(r->catalog->cat, ns));
+        }
+        kl_buf_puts(&r->text, "pg_temp\"]");
         return kl__pg_take_text(r);
     }
     for (size_t i = 0; kl__pg_sees_views(r->catalog) && i < h->n_settings; i++) {

@@ -68,6 +68,7 @@ test('rows, command tags and SQLSTATEs match PostgreSQL', { skip: Postgres.missi
     'row_functions.sql',
     'routine_features.sql',
     'overloads.sql',
+    'function_paths.sql',
     'writes.sql',
     'migration_statements.sql',
     'domains.sql',
