@@ -228,7 +228,7 @@ static void put_disabled(struct kl_buf *out, const char *kind, const char *sql) 
 }
 
 /* Appends a SECURITY DEFINER function that only its owner can call. In PostgreSQL, it runs as the owner of the tables,
- * to whom the policies that separate users do not apply. `sql` ends with a REVOKE, a GRANT, or both in that order. */
+ * to whom the policies that separate users do not apply. `sql` can end with a REVOKE and then a GRANT. */
 static void put_definer(struct kl_buf *out, const char *kind, struct kl_slice name, const char *sql) {
     kl_autofree char *marker = kl_xprintf(";\nGRANT EXECUTE ON %s %.*s", kind, KL_FMT(name));
     const char *grant = strstr(sql, marker);

@@ -269,6 +269,13 @@ static enum kl_rc check_choice(const PgQuery__FuncCall *node, const struct kl_ca
     return KL_OK;
 }
 
+/* Returns the roles that may make a call. The author of a policy chooses its calls, so users need no grant for
+ * a SECURITY DEFINER function. A service account does, because it can write policies itself. */
+static unsigned roles_of_call(const struct kl_call *call) {
+    unsigned implied = call->compiler.in_policy ? KL_POLICY_TO_ANONYMOUS | KL_POLICY_TO_USER : 0;
+    return kl_sql_function_roles(call->function, &call->header) | (implied & ~(unsigned)call->function->revoked);
+}
+
 enum kl_rc kl_call__resolve(struct kl_call *call, struct kl_binder *b, kl_sql__bind_fn *bind_expr,
     const PgQuery__FuncCall *node, struct kl_err *err) {
     __attribute__((cleanup(kl_candidates_deinit))) struct kl_candidates candidates = {0};
@@ -321,7 +328,7 @@ enum kl_rc kl_call__resolve(struct kl_call *call, struct kl_binder *b, kl_sql__b
         .in_policy = b->eb.in_policy};
     KL_TRY(kl_compiler__begin(c));
     enum kl_rc rc = kl_compiler__function(c, f, &call->header);
-    if (!kl_auth_may_execute(ctx->session, kl_sql_function_roles(f, &call->header))) {
+    if (!kl_auth_may_execute(ctx->session, roles_of_call(call))) {
         kl_err_clear(err);
         return kl_fail(err, KL_E_PERMISSION_DENIED,
             "permission denied for function %s: the EXECUTE privilege is required", f->name);

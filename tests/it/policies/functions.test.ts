@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { after, before, test } from 'node:test';
 import { awaitJob, jobOf } from '../lib/cold.js';
+import { copyByDump } from '../lib/copies.js';
 import { Copy } from '../lib/copy.js';
 import type { Client } from '../lib/http.js';
 import { Agent } from '../lib/mcp.js';
@@ -103,8 +104,7 @@ for (const [name, condition, definition] of [
     await createPosts(table);
     await root.all(`CREATE FUNCTION app.${name}${definition} SECURITY DEFINER;
       CREATE POLICY member ON ${table} USING (${condition})`);
-    assert.equal(await state(`SELECT id FROM ${table}`, ann), '42501');
-    await root.ok(`GRANT EXECUTE ON FUNCTION app.${name} TO authenticated`);
+    assert.equal(await text(ann, `SELECT id FROM ${table}`), '1');
     assert.equal(await state(`INSERT INTO ${table} VALUES (9, 8)`, ann), '42501');
 
     const copy = new Copy(ann, 's', `SELECT * FROM ${table}`);
@@ -121,6 +121,32 @@ for (const [name, condition, definition] of [
     await isRevoked(copy);
   });
 }
+
+test('a policy of an administrator calls a SECURITY DEFINER function without a grant, also after a dump', async (t) => {
+  const [source, copy] = await Promise.all([Server.start(), Server.start()]);
+  t.after(() => Promise.all([source.stop(), copy.stop()]));
+  await Promise.all([source.createUser('ann'), source.createUser('backend', 'service')]);
+  await source.root().all(`CREATE SCHEMA inside; CREATE TABLE allowed (n INT); INSERT INTO allowed VALUES (1);
+    CREATE TABLE shown (id INT PRIMARY KEY); INSERT INTO shown VALUES (1), (2); CREATE TABLE closed (id INT);
+    CREATE FUNCTION may(k INT) RETURNS BOOL LANGUAGE sql SECURITY DEFINER SET search_path = inside, public
+      AS 'SELECT EXISTS (SELECT 1 FROM allowed WHERE n = k)';
+    CREATE FUNCTION secret() RETURNS INT SECURITY DEFINER RETURN 7;
+    CREATE POLICY p ON shown USING (may(id)); CREATE POLICY p ON closed USING (id = secret());
+    REVOKE EXECUTE ON FUNCTION secret FROM authenticated`);
+  await copyByDump(source, copy, ['ann', 'backend']);
+
+  for (const each of [source, copy]) {
+    const [user, backend] = [await each.login('ann'), await each.login('backend')];
+    assert.equal(await text(user, 'SELECT id FROM shown'), '1');
+    for (const sql of ['SELECT may(1)', 'SELECT id FROM shown WHERE may(2)', 'SELECT id FROM closed']) {
+      assert.equal(await state(sql, user), '42501', sql);
+    }
+    await backend.ok('CREATE POLICY harmless ON shown USING (id = 3)');
+    for (const sql of ['CREATE POLICY probe ON shown USING (may(id + 1))', 'ALTER POLICY p ON shown USING (may(1))']) {
+      assert.equal(await state(sql, backend), '42501', sql);
+    }
+  }
+});
 
 test('a policy follows a replaced function, and rejects changes that would break it', async (t) => {
   const define = (body: string) => `CREATE OR REPLACE FUNCTION app.may(r INT) RETURNS BOOL LANGUAGE sql AS '${body}'`;
