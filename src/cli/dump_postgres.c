@@ -281,6 +281,19 @@ static void put_routine(const struct kl_reply *definers, const char *sql, struct
     }
 }
 
+/* Returns true if an extension creates the functions of this namespace. */
+static bool belongs_to_extension(const struct kl_dump *d, const char *space) {
+    size_t i;
+    json_t *step;
+    KL_DUMP_EACH_ROW(&d->steps, i, step) {
+        if (kl_dump__step_is(d, step, "extension") &&
+            strcmp(kl_dump__text(&d->steps, step, "namespace_id"), space) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* Writes the functions and triggers in one transaction, so that no function is visible before its REVOKE. */
 static enum kl_rc put_routines(struct kl_dump *d, struct kl_err *err) {
     struct kl_reply routines = {0}, definers = {0};
@@ -295,7 +308,8 @@ static enum kl_rc put_routines(struct kl_dump *d, struct kl_err *err) {
             &definers, err);
     }
     KL_DUMP_EACH_ROW(&routines, i, row) {
-        if (rc == KL_OK && kl_dump__includes(d, kl_dump__text(&routines, row, "namespace_id"))) {
+        const char *space = kl_dump__text(&routines, row, "namespace_id");
+        if (rc == KL_OK && kl_dump__includes(d, space) && !belongs_to_extension(d, space)) {
             put_routine(&definers, kl_dump__text(&routines, row, "definition"), &sql);
         }
     }
@@ -334,6 +348,9 @@ static enum kl_rc put_script(struct kl_dump *d, struct deferred *later, struct k
         } else if (kl_dump__step_is(d, step, "topic")) {
             kl_buf_printf(&d->out, "-- Topic %s.%s has no equivalent in PostgreSQL.\n",
                 kl_dump__text(&d->steps, step, "namespace_id"), kl_dump__text(&d->steps, step, "name"));
+        } else if (kl_dump__step_is(d, step, "extension") || kl_dump__step_is(d, step, "scheduled_job")) {
+            /* PostgreSQL may lack pg_cron, which must not keep the rest from loading. */
+            kl_buf_printf(&later->expressions, "%s;\n", kl_dump__text(&d->steps, step, "definition"));
         } else if (kl_dump__includes_step(d, step)) {
             kl_dump__definition(d, step);
         }

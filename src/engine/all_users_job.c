@@ -103,6 +103,11 @@ static enum kl_rc decode_statement(struct kl_slice record, struct statement *s, 
     return KL_OK;
 }
 
+static void free_statement(struct statement *s) {
+    kl_settings_free(s->connection.settings);
+    free(s->params);
+}
+
 /* ---- on the job's thread ---- */
 
 /* Commits one batch with the current role of the statement's account. */
@@ -113,15 +118,10 @@ static enum kl_rc run_batch(
         .n_parts = 1,
         .commit_hook = &batch->hook,
         .block.started_us = s->now_us};
-    struct kl_user account;
     struct kl_arena arena;
     kl_arena_init(&arena, 0);
-    enum kl_rc rc = kl_user_get(runner->engine_loop->engine->options.store, s->session.user, &arena, &account, err);
-    if (rc == KL_OK && account.deleted_us != 0) {
-        rc = kl_fail(err, KL_E_PERMISSION_DENIED, "account \"%.*s\" was dropped", KL_FMT(account.id));
-    } else if (rc == KL_OK) {
-        request.session.role = account.role;
-        request.session.acts_for_all = kl_user_acts_for_all(&account);
+    enum kl_rc rc = kl__session_of_account(runner->engine_loop->engine, &request.session, &arena, err);
+    if (rc == KL_OK) {
         rc = kl__request_runner_commit(runner, &request, err);
     }
     kl_arena_deinit(&arena);
@@ -182,8 +182,7 @@ static enum kl_rc run_statement(struct kl_engine *e, struct kl__job *job, struct
         rc = run_batches(&runner, job, batch, &s, err);
     }
     kl__request_runner_deinit(&runner);
-    kl_settings_free(s.connection.settings);
-    free(s.params);
+    free_statement(&s);
     return rc;
 }
 
@@ -311,6 +310,42 @@ static enum kl_rc run_job(struct kl_engine *e, struct kl__job *job, struct kl_er
 
 const struct kl__job_kind kl__all_users_kind = {
     .name = "all_users", .prefix = "AU", .max_concurrent = 1, .run = run_job};
+
+/* ---- finding a job by its reason ---- */
+
+struct numbers {
+    int64_t *all;
+    size_t n, cap;
+};
+
+static enum kl_rc list_unfinished(void *ctx, const struct kl__job_view *job) {
+    struct numbers *list = ctx;
+    const char *dash = strrchr(job->key, '-'); /* see kl__all_users_job_key */
+    if (job->finished_us == 0 && dash != NULL && strcmp(job->type, kl__all_users_kind.name) == 0) {
+        KL_GROW(list->all, list->cap, list->n + 1);
+        list->n += kl_parse_i64(kl_slice_str(dash + 1), &list->all[list->n]);
+    }
+    return KL_OK;
+}
+
+bool kl__all_users_job_has_reason(struct kl_engine *e, struct kl_slice reason) {
+    struct numbers list = {0};
+    (void)kl__jobs_each(e->jobs, list_unfinished, &list);
+
+    bool found = false;
+    for (size_t i = 0; !found && i < list.n; i++) {
+        struct kl_err ignored = {0};
+        struct kl_pinned record;
+        struct statement s = {0};
+        if (kl__all_users_load_statement(e, list.all[i], &record, &ignored) == KL_OK) {
+            found = decode_statement(record.value, &s, &ignored) == KL_OK && kl_slice_eq(s.session.reason, reason);
+            free_statement(&s);
+            kl_pinned_release(&record);
+        }
+    }
+    free(list.all);
+    return found;
+}
 
 /* ---- the client's request ---- */
 

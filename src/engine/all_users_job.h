@@ -10,5 +10,7 @@ extern const struct kl__task_kind kl__all_users_task;
 
 /* Submits the job for the current statement, and calls r->resume when it has ended. Called in the query pool. */
 void kl__all_users_job_start(struct kl__run *r);
+/* Returns true if the session of an unfinished job's statement has this reason. Blocks. */
+bool kl__all_users_job_has_reason(struct kl_engine *e, struct kl_slice reason);
 
 #endif

@@ -5,8 +5,10 @@
  * next_statement. */
 #include "admin/backup/backup.h"
 #include "cluster/members.h"
+#include "catalog/cron_tables.h"
 #include "engine/all_users_job.h"
 #include "groups/groups.h"
+#include "modules/state.h"
 #include "modules/state.h"
 #include "modules/users/account_change.h"
 #include "query/ddl/ddl.h"
@@ -558,6 +560,29 @@ static void end_and_continue(struct kl__run *r) {
     }
 }
 
+static void await_groups_and_continue(struct kl__run *r) {
+    if (!kl__has_other_groups(r->engine) || !kl__run_await_groups(r, false, end_and_continue)) {
+        end_and_continue(r);
+    }
+}
+
+static void deactivate_jobs_in_pool(struct kl__run *r) {
+    r->engine->modules->deactivate_jobs_of(r->engine, r->stmts[r->current].bound.plan->user->id);
+    kl__run_to_loop(r, await_groups_and_continue);
+}
+
+/* Returns true if the current statement has dropped an account that may have scheduled jobs. */
+static bool may_orphan_jobs(const struct kl__run *r) {
+    const struct kl__stmt *s = &r->stmts[r->current];
+    if (r->rc != KL_OK || !s->is_bound || s->bound.plan->kind != KL_PLAN_DROP_USER) {
+        return false;
+    }
+    struct kl_cat *cat = kl_catalog_acquire(r->engine->options.catalog);
+    bool has_extension = kl_cat_cron_jobs(cat) != NULL;
+    kl_cat_release(cat);
+    return has_extension;
+}
+
 /* Continues the request on its event loop after an asynchronous statement has completed. Binds and retries the
  * statement if its plan was stale, and restarts a DO block or function call after a conflict. */
 static void next_statement(struct kl__run *r) {
@@ -588,6 +613,9 @@ static void next_statement(struct kl__run *r) {
             run_statements(r);
             return;
         }
+    }
+    if (may_orphan_jobs(r) && kl__run_to_pool(r, deactivate_jobs_in_pool) == KL_OK) {
+        return;
     }
     if (!kl__has_other_groups(r->engine) || !kl__run_await_groups(r, has_committed_ddl, end_and_continue)) {
         end_and_continue(r);

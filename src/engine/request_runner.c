@@ -40,6 +40,22 @@ static enum kl_rc ignore_row(struct kl_sink *sink, const struct kl_val *values, 
 static void ignore_end(struct kl_sink *sink, uint64_t row_count) {}
 static void ignore_message(struct kl_sink *sink, uint64_t row_count, struct kl_slice message) {}
 
+struct kl_sink kl__discarding_sink(void) {
+    return (struct kl_sink){.begin = ignore_columns, .row = ignore_row, .end = ignore_end, .message = ignore_message};
+}
+
+enum kl_rc kl__session_of_account(
+    struct kl_engine *e, struct kl_session *s, struct kl_arena *arena, struct kl_err *err) {
+    struct kl_user account;
+    KL_TRY(kl_user_get(e->options.store, s->user, arena, &account, err));
+    if (account.deleted_us != 0) {
+        return kl_fail(err, KL_E_PERMISSION_DENIED, "account \"%.*s\" was dropped", KL_FMT(account.id));
+    }
+    s->role = account.role;
+    s->acts_for_all = kl_user_acts_for_all(&account);
+    return kl_user_claims(&account, arena, &s->claims, err);
+}
+
 bool kl__request_runner_init(struct kl__request_runner *runner, struct kl_engine *e, const _Atomic bool *stop) {
     *runner = (struct kl__request_runner){
         .loop = kl_loop_new(0), .stop = stop, .start.run = start_request, .poll.task.run = poll_stop};
@@ -58,10 +74,10 @@ void kl__request_runner_deinit(struct kl__request_runner *runner) {
 }
 
 enum kl_rc kl__request_runner_commit(struct kl__request_runner *runner, struct kl_exec *x, struct kl_err *err) {
-    struct kl_sink sink = {.begin = ignore_columns, .row = ignore_row, .end = ignore_end, .message = ignore_message};
+    struct kl_sink sink = kl__discarding_sink();
     struct kl_arena arena;
     kl_arena_init(&arena, REQUEST_BYTES);
-    x->transaction = x->commit_hook != NULL;
+    x->transaction |= x->commit_hook != NULL;
     x->max_staleness_ms = -1;
     x->sink = x->sink != NULL ? x->sink : &sink;
     x->arena = &arena;

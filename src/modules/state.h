@@ -10,9 +10,12 @@ struct kl__modules_layer {
     struct kl__durable *durable;             /* readers of durable streams: durable/readers.c */
     struct kl__hashing *hashing;             /* threads that hash passwords */
     struct kl__mailer *mailer;               /* NULL unless the thread that sends emails has started */
-    struct kl_throttle *login_throttle;      /* failed login attempts, by address and account */
-    pthread_mutex_t admins_lock;             /* held while lacks_admin is recomputed from the store */
-    _Atomic bool lacks_admin; /* no administrator can log in with a password; see kl_engine_needs_setup */
+    struct kl__scheduler *scheduler;         /* runs the jobs of pg_cron (engine/scheduler.c) */
+    /* Deactivates the scheduled jobs of an account that has been dropped. Blocks. */
+    void (*deactivate_jobs_of)(struct kl_engine *e, struct kl_slice user);
+    struct kl_throttle *login_throttle; /* failed login attempts, by address and account */
+    pthread_mutex_t admins_lock;        /* held while lacks_admin is recomputed from the store */
+    _Atomic bool lacks_admin;           /* no administrator can log in with a password; see kl_engine_needs_setup */
     const struct kl__account_row_ops *account_rows; /* users/account_change.h */
     _Atomic unsigned n_account_fills;               /* statements that are creating auth.users */
     struct kl__keyring *keyring;                    /* NULL without a master key (users/keyring.h) */

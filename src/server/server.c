@@ -11,6 +11,7 @@
  * Only one process can use a data directory. An advisory lock, which is released when the process exits, enforces
  * this. */
 #include "server/server.h"
+#include "engine/scheduler.h"
 #include "query/request/temp_file.h"
 #include "auth/user_keys.h"
 #include "log/format_record.h"
@@ -544,6 +545,9 @@ static enum kl_rc start(struct kl_server *s, struct kl_err *err) {
     }
     KL_TRY(start_engine(s, err));
     KL_TRY(start_net(s, err));
+    if (s->mode == KL_SERVER_PROGRAM) { /* the jobs of tests and of embedded databases never run */
+        kl_engine_run_schedules(s->engine);
+    }
     if (s->mode == KL_SERVER_CHILD) {
         return kl_child_listen(s, err);
     }

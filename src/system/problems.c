@@ -6,6 +6,7 @@
 #include "base/json.h"
 #include "cluster/members.h"
 #include "connector/connector.h"
+#include "modules/cron/jobs.h"
 #include "modules/encryption/encryption.h"
 #include "modules/standing/standing.h"
 #include "modules/state.h"
@@ -98,6 +99,8 @@ static const struct {
         "erased only there, erase that user again, or delete the named file to restore its keys."},
     [KL_PROBLEM_SHARDS_LOST] = {"shards_lost", true,
         "Run RESTORE SHARDS, or discard their data with CLUSTER RESET SHARD."},
+    [KL_PROBLEM_CRON_FAILED] = {"cron_failed", false,
+        "Fix the cause before the job's next run, or deactivate the job with cron.alter_job()."},
 };
 
 const char *kl_problem_name(enum kl_problem_kind k) { return kinds[k].name; }
@@ -462,6 +465,26 @@ static void check_backups(struct checker *l, int64_t backup_us) {
     }
 }
 
+/* ---- scheduled jobs ---- */
+
+/* Reports an active job whose latest run has failed. */
+static enum kl_rc check_scheduled_job(void *ctx, const struct kl__cron_job *job, struct kl_err *err) {
+    struct checker *l = ctx;
+    struct kl__cron_failure failure;
+    struct kl_arena arena;
+    kl_arena_init(&arena, 0);
+    if (job->is_active && kl__cron_latest_failure(l->engine, l->cat, job->id, &arena, &failure, err) == KL_OK) {
+        const struct kl_slice id = kl_slice_str(kl_arena_printf(&arena, "%lld", (long long)job->id));
+        const struct kl_slice subject = job->name.len > 0 ? job->name : id;
+        kl_buf_printf(&l->message, "Scheduled job %.*s has failed: %.*s", KL_FMT(subject), KL_FMT(failure.message));
+        kl_buf_printf(
+            &l->sql, "SELECT * FROM cron.job_run_details WHERE jobid = %.*s ORDER BY runid DESC LIMIT 20", KL_FMT(id));
+        report(l, KL_PROBLEM_CRON_FAILED, subject, failure.ended_us);
+    }
+    kl_arena_deinit(&arena);
+    return KL_OK;
+}
+
 /* ---- storages ---- */
 
 static void report_storage(void *ctx, const struct kl__storage_failure *f) {
@@ -661,6 +684,7 @@ void kl_engine_problems(struct kl_engine *e, kl_visit_problem *visit, void *ctx)
     int64_t backup_us = check_jobs(&l);
     if (kl__owns_global_data(e)) {
         check_backups(&l, backup_us);
+        (void)kl__cron_each_job(e, l.cat, check_scheduled_job, &l, &(struct kl_err){0});
     }
     check_majority(&l);
     check_servers(&l);

@@ -88,6 +88,7 @@ enum kl_problem_kind {
     KL_PROBLEM_OLD_MASTER_KEY,
     KL_PROBLEM_KEYRING_FAILED,
     KL_PROBLEM_SHARDS_LOST,
+    KL_PROBLEM_CRON_FAILED,
     KL_PROBLEM_KINDS
 };
 /* Returns the static name of a problem kind, such as "disk_full". */

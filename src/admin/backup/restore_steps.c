@@ -7,6 +7,7 @@
 #include "base/fault.h"
 #include "modules/state.h"
 #include "modules/users/account_change.h"
+#include "modules/cron/jobs.h"
 #include "modules/users/erasure.h"
 #include "query/ddl/ddl.h"
 #include "sql/plan/restore.h"
@@ -205,6 +206,39 @@ static enum kl_rc op_begin(struct kl__ddl_change *c, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Deactivates the loaded jobs of pg_cron before they become visible. The original server may still be running them, and
+ * a job that deletes old rows could destroy what the restore was meant to recover. */
+static enum kl_rc deactivate_jobs(struct kl_engine *e, const struct kl_table *jobs, struct kl_err *err) {
+    const struct kl_scope scope = kl_table_scope(jobs, KL_SLICE_NONE, e->user_shards);
+    struct kl_key prefix;
+    kl_key_partition(&prefix, &scope, jobs->id);
+    struct kl_iter *it =
+        kl_iter_new(e->options.store, &(struct kl_iter_options){.cf = KL_CF_ROW, .prefix = kl_key_view(&prefix)});
+    struct kl__restore_out *out = kl__restore_out_new(e);
+    struct kl_buf row = {0};
+
+    enum kl_rc rc = KL_OK;
+    for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
+        kl_buf_clear(&row);
+        rc = kl__cron_deactivate_row(jobs, kl_iter_value(it), kl_key_row_seq(kl_iter_key(it)), &row, err);
+        if (rc == KL_OK) {
+            const struct kl_op op = {
+                .kind = KL_OP_PUT, .cf = KL_CF_ROW, .key = kl_iter_key(it), .value = kl_buf_view(&row)};
+            rc = kl__restore_out_add(out, scope.shard, &op, err);
+        }
+        if (rc == KL_OK && kl__restore_out_is_full(out)) {
+            rc = kl__restore_out_commit(out, err);
+        }
+    }
+    rc = kl_iter_end(it, rc, err);
+    if (rc == KL_OK) {
+        rc = kl__restore_out_commit(out, err);
+    }
+    kl_buf_deinit(&row);
+    kl__restore_out_free(out);
+    return rc;
+}
+
 enum kl_rc kl__restore_load(struct kl__restore_run *run, struct kl_err *err) {
     for (size_t i = 0; i < run->n_tables; i++) {
         const struct kl__restore_table *t = &run->tables[i];
@@ -218,7 +252,14 @@ enum kl_rc kl__restore_load(struct kl__restore_run *run, struct kl_err *err) {
     kl__storages_mark(run->engine);
     run->begun = true;
     kl__restore_find_histories(run);
-    return kl__restore_in_groups(run, KL__RESTORE_LOAD, err);
+    KL_TRY(kl__restore_in_groups(run, KL__RESTORE_LOAD, err));
+    for (size_t i = 0; i < run->n_tables; i++) {
+        const struct kl_table *t = run->tables[i].table;
+        if (kl_table_is_cron(t) && strcmp(t->name, "job") == 0) {
+            KL_TRY(deactivate_jobs(run->engine, t, err));
+        }
+    }
+    return KL_OK;
 }
 
 /* ---- loading topics ---- */

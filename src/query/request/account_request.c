@@ -30,52 +30,6 @@ const struct kl__account_hook *kl__account_hook_of(const struct kl_exec *x) {
 
 /* ---- other statements ---- */
 
-static bool sets_only_metadata(const struct kl_plan *p) {
-    for (size_t i = 0; i < p->dml->n_set; i++) {
-        const char *name = p->table->cols[p->dml->set_cols[i]].name;
-        if (strcmp(name, "raw_user_meta_data") != 0 && strcmp(name, "raw_app_meta_data") != 0 &&
-            strcmp(name, "updated_at") != 0) {
-            return false;
-        }
-    }
-    return true;
-}
-
-static enum kl_rc deny(const char *hint, struct kl_err *err) {
-    kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied for table auth.users, which the server maintains");
-    kl_err_hint(err, "%s", hint);
-    return KL_E_PERMISSION_DENIED;
-}
-
-enum kl_rc kl__check_account_table(const struct kl_plan *p, struct kl_err *err) {
-    if (!kl_table_has_accounts(p->table) || (p->kind == KL_PLAN_UPDATE && sets_only_metadata(p))) {
-        return KL_OK;
-    }
-    if (kl_plan_is_dml(p) || p->kind == KL_PLAN_COPY) {
-        return deny("Use CREATE USER, ALTER USER or DROP USER. UPDATE can set raw_user_meta_data, raw_app_meta_data "
-                    "and updated_at.",
-            err);
-    }
-
-    switch (p->kind) {
-    case KL_PLAN_ALTER_TABLE:
-    case KL_PLAN_CREATE_INDEX:
-    case KL_PLAN_DROP_INDEX:
-    case KL_PLAN_COMMENT:
-        return deny("Put further columns and policies in a table of profiles that references auth.users.", err);
-    case KL_PLAN_CREATE_TRIGGER:
-        if (p->routine->trigger.type & KL_TRIGGER_BEFORE) {
-            kl_fail(err, KL_E_UNSUPPORTED, "BEFORE triggers on auth.users are not supported");
-            kl_err_hint(
-                err, "Use an AFTER trigger. It can reject the account with an exception, or update its metadata.");
-            return KL_E_UNSUPPORTED;
-        }
-        return KL_OK;
-    default:
-        return KL_OK;
-    }
-}
-
 /* Returns true if a catalog has no relation named auth.users, or the server's table before the end of its first fill,
  * which sets its comment. */
 static bool lacks_table(struct kl_catalog *catalog) {

@@ -1,4 +1,4 @@
-/* The rules for statements that use auth.users (catalog/account_table.h), and the requests that maintain its rows. */
+/* The statements that need auth.users (catalog/account_table.h), and the requests that maintain its rows. */
 #ifndef KL_QUERY_REQUEST_ACCOUNT_REQUEST_H
 #define KL_QUERY_REQUEST_ACCOUNT_REQUEST_H
 
@@ -16,8 +16,6 @@ void kl__account_request_init(struct kl_exec *x, struct kl__account_hook *hook);
 /* Returns the hook of such a request, or NULL. */
 const struct kl__account_hook *kl__account_hook_of(const struct kl_exec *x);
 
-/* Rejects a plan that changes auth.users in a way that only the server may. */
-enum kl_rc kl__check_account_table(const struct kl_plan *p, struct kl_err *err);
 /* Returns true if the server must create or fill auth.users before the statement runs. `catalog` is the request's. */
 bool kl__needs_account_table(const struct kl__run *r, const struct kl__stmt *s, struct kl_catalog *catalog);
 

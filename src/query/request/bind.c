@@ -14,6 +14,7 @@
 #include "query/request/function_call.h"
 #include "query/request/migration.h"
 #include "query/request/run.h"
+#include "query/request/server_tables.h"
 #include "sql/plan/plan_cache.h"
 #include "sql/settings/settings.h"
 #include "storage/shard/pool.h"
@@ -340,6 +341,9 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
     if (rc == KL_E_PERMISSION_DENIED && target.ptr != NULL) {
         rc = explain_shared_write(r, s, ctx, rc);
     }
+    if (rc == KL_OK && (rc = kl__guard_server_tables(&ctx, s->bound.plan, account_hook != NULL, r->err)) != KL_OK) {
+        kl_bound_release(&s->bound);
+    }
     rc = rc == KL_OK && !own ? fit_snapshot(r, s, ctx, &params) : rc;
     if (rc != KL_OK && keeps && kl_cat_version(ctx.cat) != kl_catalog_version(catalog)) {
         rc = KL_E_COSTLY; /* the error may result from the outdated catalog, so bind again in the query pool */
@@ -357,9 +361,6 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
     }
     const struct kl_table *policy_table = find_policy_table(&s->session, s->bound.plan);
     rc = kl__check_locking_clause(s, r->err);
-    if (rc == KL_OK && account_hook == NULL) {
-        rc = kl__check_account_table(s->bound.plan, r->err);
-    }
     if (rc == KL_OK && users != KL_USERS_OWN) {
         rc = kl__all_users_check(r, s, r->err);
     }
@@ -406,7 +407,10 @@ enum kl_rc kl__run_bind_nested(struct kl__run *r, const struct kl_exec_part *sql
     KL_TRY(kl_sql_bind(&ctx, sql->sql, sql->params, sql->n_params, arena, ret, err));
     const struct kl_table *policy_table = find_policy_table(ctx.session, ret->plan);
     r->request->under_policy |= policy_table != NULL;
-    enum kl_rc rc = kl__check_account_table(ret->plan, err);
+    enum kl_rc rc = kl__guard_server_tables(&ctx, ret->plan, false, err);
+    if (rc == KL_OK) {
+        rc = kl__migration_check_nested(r, ret->plan, err);
+    }
     if (rc == KL_OK && policy_table != NULL) {
         rc = check_row_security(ctx.session, ret->plan, policy_table, arena, err);
     }

@@ -137,6 +137,15 @@ static enum kl_rc send_return_value(struct kl__run *r, const struct kl__do_block
     return kl_steps_leave(outer, to->row(to, &block->frame.values[block->frame.routine->result], r->err), r->err);
 }
 
+/* Returns the result message. The plan of another statement that runs as a block has that statement's name. */
+static struct kl_slice name_of_block(const struct kl__run *r, const struct kl__do_block *block) {
+    if (block->call != NULL) {
+        return KL_S("CALL");
+    }
+    const struct kl_slice name = r->stmts[block->outer.i].bound.plan->name;
+    return name.len > 0 ? name : KL_S("DO");
+}
+
 /* Restores the request's own statements, and resumes it with r->rc. Runs on the event loop. */
 static void finish(struct kl__run *r) {
     struct kl__do_block *block = r->do_block;
@@ -162,7 +171,7 @@ static void finish(struct kl__run *r) {
     if (r->rc == KL_OK && returns_value(block)) {
         r->request->sink->end(r->request->sink, 1);
     } else if (r->rc == KL_OK) {
-        r->request->sink->message(r->request->sink, 0, kl_slice_str(block->call != NULL ? "CALL" : "DO"));
+        r->request->sink->message(r->request->sink, 0, name_of_block(r, block));
     }
     r->txn = NULL;
     kl_arena_deinit(&block->arena);
@@ -261,9 +270,7 @@ void kl__do_start(struct kl__run *r, void (*run)(struct kl__run *r)) {
     /* A transaction that ends in this request never holds its locks while it waits for the client. */
     r->open->locks_writes |= has_own_transaction || !r->request->keep_transaction;
 
-    if (call != NULL) {
-        kl_sql_enter_function(&r->request->session, call->routine->search_path, call->routine->is_definer);
-    }
+    kl_sql_enter_function(&r->request->session, block->frame.routine->search_path, block->frame.routine->is_definer);
     block->frame.outer_bytes = r->do_block != NULL ? kl_routine_held_bytes(&r->do_block->frame) : 0;
     r->do_block = block;
     r->request->sink = &block->sink;

@@ -459,16 +459,18 @@ static const struct kl_table *find_user_table(const struct kl_plan *p) {
     return find_user_table(kl_plan_is_dml(p) ? p->write->query : p->query);
 }
 
-bool kl__migration_is_marked(const struct kl__run *r) {
+static bool has_marker(const struct kl__run *r, struct kl_slice marker) {
     const struct kl_slice sql = r->request->n_parts > 0 ? r->request->parts[0].sql : KL_SLICE_NONE;
-    return sql.len >= MARKER.len && kl_slice_eq(kl_slice_from(sql, sql.len - MARKER.len), MARKER);
+    return sql.len >= marker.len && kl_slice_eq(kl_slice_from(sql, sql.len - marker.len), marker);
 }
 
-enum kl_rc kl__migration_check_marked(const struct kl__run *r, const struct kl__stmt *s, struct kl_err *err) {
-    if (!kl__migration_is_marked(r)) {
-        return KL_OK;
-    }
-    const struct kl_plan *p = s->bound.plan;
+static bool is_scheduled(const struct kl__run *r) { return has_marker(r, KL_S(KL__SCHEDULED_MARKER)); }
+
+bool kl__migration_is_marked(const struct kl__run *r) { return has_marker(r, MARKER) || is_scheduled(r); }
+
+/* Fails if `p`, which is the plan of `s` or of a statement that `s` calls, uses only the caller's rows. */
+static enum kl_rc check_names_users(
+    const struct kl__run *r, const struct kl__stmt *s, const struct kl_plan *p, struct kl_err *err) {
     bool uses_rows = kl_plan_is_dml(p) || p->kind == KL_PLAN_SELECT || p->kind == KL_PLAN_COPY ||
                      p->kind == KL_PLAN_COPY_TO || (p->kind == KL_PLAN_CREATE_TABLE_AS && p->with_data);
     bool names_users = s->all_users || s->inner.ptr != s->text.text.ptr;
@@ -476,12 +478,20 @@ enum kl_rc kl__migration_check_marked(const struct kl__run *r, const struct kl__
     if (t == NULL) {
         return KL_OK;
     }
-    kl_fail_at(
-        err, KL_E_UNSUPPORTED, 1, "the migration would use only your own rows of USER table %s", t->qualified.ptr);
+    kl_fail_at(err, KL_E_UNSUPPORTED, 1, "the %s would use only your own rows of USER table %s",
+        is_scheduled(r) ? "job" : "migration", t->qualified.ptr);
     kl_err_hint(err,
         "Wrap the statement in EXECUTE AS ALL USERS (...), or in EXECUTE AS USER for one user, outside any "
         "DO block or function.");
     return KL_E_UNSUPPORTED;
+}
+
+enum kl_rc kl__migration_check_marked(const struct kl__run *r, const struct kl__stmt *s, struct kl_err *err) {
+    return kl__migration_is_marked(r) ? check_names_users(r, s, s->bound.plan, err) : KL_OK;
+}
+
+enum kl_rc kl__migration_check_nested(const struct kl__run *r, const struct kl_plan *p, struct kl_err *err) {
+    return is_scheduled(r) && r->current < r->n_stmts ? check_names_users(r, &r->stmts[r->current], p, err) : KL_OK;
 }
 
 /* ---- the notice that other users' rows were not affected ---- */

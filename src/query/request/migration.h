@@ -15,11 +15,15 @@ enum kl_rc kl__migration_check(struct kl__run *r, const struct kl__stmt *s, stru
  * statement needs kl__migration_check even though no transaction is open. */
 bool kl__migration_spans_request(const struct kl__run *r, const struct kl__stmt *s);
 
-/* Returns true if the request is marked as a migration, as those of `kalam migrate` are. */
+/* Ends the text of a scheduled job's request. The mark only restricts a request, so it needs no protection. */
+#define KL__SCHEDULED_MARKER "/* kalam: scheduled */"
+/* Returns true if the request is marked as a migration, as those of `kalam migrate` are, or as a scheduled job. */
 bool kl__migration_is_marked(const struct kl__run *r);
 /* Returns KL_E_UNSUPPORTED if the request is marked as a migration, and the plan of `s` uses the rows of a USER table
  * without EXECUTE AS. Called on any thread that binds the statement. */
 enum kl_rc kl__migration_check_marked(const struct kl__run *r, const struct kl__stmt *s, struct kl_err *err);
+/* Does the same for a statement of a function or trigger, but only in a scheduled job, whose errors no client sees. */
+enum kl_rc kl__migration_check_nested(const struct kl__run *r, const struct kl_plan *p, struct kl_err *err);
 
 /* Returns true if x is an administrator's UPDATE or DELETE that has matched no row of a USER table, so its result may
  * need a notice that other users' rows were not affected. */

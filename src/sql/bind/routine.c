@@ -9,6 +9,7 @@
 #include "sql/expr/node.h"
 #include "auth/privilege.h"
 #include "base/steps_scope.h"
+#include "catalog/cron_tables.h"
 #include "sql/expr/uses.h"
 #include "sql/expr/record.h"
 #include "sql/func/array.h"
@@ -44,6 +45,9 @@ enum kl_rc kl_compiler__function(
         if (header->search_path == NULL) {
             return kl_sql__no_memory(c->err);
         }
+    }
+    if (kl_cat_is_cron_namespace(c->ctx->cat, c->ns)) {
+        header->search_path = kl_cron_namespace; /* lets the function write the extension's tables */
     }
     c->routine->search_path = header->search_path;
     c->routine->is_definer = header->is_security_definer;

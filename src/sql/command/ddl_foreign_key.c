@@ -1,5 +1,6 @@
 /* Parses REFERENCES, FOREIGN KEY, ALTER and VALIDATE CONSTRAINT, and SET CONSTRAINTS. The catalog, not the parser,
  * checks whether a foreign key is valid between the two tables. */
+#include "catalog/cron_tables.h"
 #include "sql/command/parse.h"
 #include "sql/command/name_case.h"
 #include "sql/bind/search_path.h"
@@ -116,6 +117,9 @@ enum kl_rc kl_sql__take_references(struct kl_parser *p, struct kl_foreign_key_de
     const struct kl_table *parent = kl_cat_table(p->ctx->cat, name.ns, name.name);
     if (parent && parent->type != KL_TABLE_SYSTEM) {
         KL_TRY(kl_sql__may_alter(p, parent));
+    }
+    if (kl_table_is_cron(parent)) { /* the key would keep the server from deleting rows */
+        return kl_fail(p->err, KL_E_PERMISSION_DENIED, "a foreign key cannot reference %s", parent->qualified.ptr);
     }
     def->parent_ns = name.ns;
     def->parent = name.name;

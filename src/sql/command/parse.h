@@ -359,9 +359,9 @@ void kl_sql__plan_no_op(struct kl_parser *p, const char *statement, const char *
 enum kl_rc kl_sql__parse_vacuum(struct kl_parser *p);
 /* Parses ANALYZE, which only returns a notice. */
 enum kl_rc kl_sql__parse_analyze(struct kl_parser *p);
-/* Parses CREATE EXTENSION. Accepts those of kl_pg_extensions with a notice, and rejects other extensions. */
+/* Parses CREATE EXTENSION. Installs pg_cron, accepts those of kl_pg_extensions with a notice, and rejects others. */
 enum kl_rc kl_sql__parse_create_extension(struct kl_parser *p);
-/* Parses DROP EXTENSION, which only returns a notice. */
+/* Parses DROP EXTENSION, which removes pg_cron, and otherwise only returns a notice. */
 enum kl_rc kl_sql__parse_drop_extension(struct kl_parser *p);
 /* Parses a statement on publications, or DROP .. IF EXISTS of a kind of object that cannot exist. Returns KL_E_DECLINED
  * and consumes nothing for other statements. */

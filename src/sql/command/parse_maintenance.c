@@ -1,8 +1,6 @@
-/* Parses VACUUM, ANALYZE, CREATE EXTENSION, LOCK and storage parameters. Most of them have no effect in KalamDB and
+/* Parses VACUUM, ANALYZE, LOCK and storage parameters. Most of them have no effect in KalamDB and
  * return a notice that explains why. */
-#include "catalog/pg_relations.h"
 #include "sql/bind/binder.h"
-#include "sql/bind/supabase.h"
 #include "sql/command/parse.h"
 #include "sql/settings/settings.h"
 
@@ -44,55 +42,6 @@ enum kl_rc kl_sql__parse_vacuum(struct kl_parser *p) {
 enum kl_rc kl_sql__parse_analyze(struct kl_parser *p) {
     KL_TRY(take_tables(p));
     return plan_no_op(p, "ANALYZE", "the planner does not use statistics");
-}
-
-static const struct kl_pg_extension *find_extension(struct kl_slice name) {
-    for (size_t i = 0; i < KL_PG_EXTENSIONS; i++) {
-        if (kl_slice_eq_str(name, kl_pg_extensions[i].name)) {
-            return &kl_pg_extensions[i];
-        }
-    }
-    return NULL;
-}
-
-enum kl_rc kl_sql__parse_create_extension(struct kl_parser *p) {
-    struct kl_slice name, ignored;
-    kl_sql__take(p, "if not exists");
-    int at = kl_sql__here(p);
-    KL_TRY(kl_sql__take_name(p, &name));
-    kl_sql__take(p, "with");
-    while (kl_sql__take(p, "schema") || kl_sql__take(p, "version")) {
-        KL_TRY(kl_sql__take_text(p, &ignored));
-    }
-    kl_sql__take(p, "cascade");
-    if (kl_slice_eq_str(name, "plpgsql")) {
-        return plan_no_op(p, "CREATE EXTENSION", "PL/pgSQL is built in");
-    }
-    const struct kl_pg_extension *extension = find_extension(name);
-    if (extension != NULL) {
-        return plan_no_op(p, "CREATE EXTENSION", extension->comment);
-    }
-    KL_TRY(kl_sql__reject_supabase(KL_SUPABASE_EXTENSION, KL_SLICE_NONE, name, KL_E_UNSUPPORTED, p->err));
-    kl_fail_at(p->err, KL_E_UNSUPPORTED, at, "extension \"%.*s\" is not available", KL_FMT(kl_slice_head(name, 64)));
-    kl_err_hint(p->err, "UUIDs, vectors and text search are built in. Omit this statement.");
-    return KL_E_UNSUPPORTED;
-}
-
-enum kl_rc kl_sql__parse_drop_extension(struct kl_parser *p) {
-    bool if_exists = kl_sql__take(p, "if exists");
-    do {
-        struct kl_slice name;
-        int at = kl_sql__here(p);
-        KL_TRY(kl_sql__take_name(p, &name));
-        if (!if_exists && find_extension(name) == NULL) {
-            return kl_fail_state_at(p->err, KL_E_INVALID_SQL, KL_STATE_UNDEFINED_OBJECT, at,
-                "extension \"%.*s\" does not exist", KL_FMT(kl_utf8_cut(name, 64)));
-        }
-    } while (kl_sql__take_punct(p, ','));
-    if (!kl_sql__take(p, "cascade")) {
-        kl_sql__take(p, "restrict");
-    }
-    return plan_no_op(p, "DROP EXTENSION", "extensions are built in; the columns and indexes that use them remain");
 }
 
 /* Consumes an optional lock mode other than ACCESS SHARE. */

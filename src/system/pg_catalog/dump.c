@@ -5,6 +5,7 @@
 #include "system/pg_catalog/dump.h"
 #include "base/json.h"
 #include "catalog/account_table.h"
+#include "catalog/cron_tables.h"
 #include "catalog/privilege.h"
 #include "catalog/sequence.h"
 #include "sql/bind/routine.h"
@@ -61,6 +62,10 @@ static void put_json_literal(struct kl__dump *d, struct kl_slice json) {
 
 /* Adds a namespace with its options. The namespaces "default" and "dba" exist on every server. */
 static void add_namespace(struct kl__dump *d, const struct kl_namespace *ns) {
+    if (kl_cat_is_cron_namespace(d->cat, ns->name)) { /* the extension creates it */
+        kl__dump_add(d, ns->name, ns->name);
+        return;
+    }
     if (strcmp(ns->name, "default") != 0 && strcmp(ns->name, "dba") != 0) {
         kl_buf_puts(d->text, "CREATE NAMESPACE IF NOT EXISTS ");
         kl_name_print(ns->name, d->text);
@@ -147,6 +152,9 @@ static bool returns_set(const struct kl_function *f) {
 /* Adds the functions of a namespace that do or do not return sets. They are unchecked, because
  * a body may use a later or a dropped object. */
 static void add_some_functions(struct kl__dump *d, const struct kl_namespace *ns, bool sets) {
+    if (kl_cat_is_cron_namespace(d->cat, ns->name)) {
+        return;
+    }
     for (size_t i = 0; ns->functions != NULL && i < ns->functions->n; i++) {
         if (returns_set(&ns->functions->all[i]) != sets) {
             continue;
@@ -225,6 +233,9 @@ static void add_table(struct kl__dump *d, const struct kl_table *t) {
 }
 
 static void omit_internal_table(struct kl__dump *d, const struct kl_table *t) {
+    if (kl_table_is_cron(t)) {
+        return; /* see kl__dump_scheduled_jobs */
+    }
     kl_buf_printf(d->text, "the rows and rules of table %s, which every server creates", t->qualified.ptr);
     kl__dump_omit(d, "table", t->ns, t->name);
 }

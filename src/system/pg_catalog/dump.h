@@ -16,7 +16,7 @@ struct kl__dump {
 /* ---- objects.c ---- */
 /* Returns true for the ordinary tables that the server creates itself, which no dump contains. */
 bool kl__pg_is_internal_table(const struct kl_table *t);
-/* Returns true for "system", and for "dba" unless a user has created an object there. */
+/* Returns true for "system", and for "dba" and the namespace of pg_cron unless a user has created an object there. */
 bool kl__pg_is_internal_schema(const struct kl_cat *cat, const struct kl_namespace *ns);
 
 /* ---- dump.c ---- */
@@ -43,6 +43,10 @@ enum kl_rc kl__dump_connectors(struct kl__dump *d);
 enum kl_rc kl__dump_users(struct kl__dump *d);
 /* Adds the storage limits of the accounts. */
 enum kl_rc kl__dump_storage_limits(struct kl__dump *d);
+/* Adds CREATE EXTENSION if pg_cron is installed. */
+enum kl_rc kl__dump_extension(struct kl__dump *d);
+/* Adds its jobs as inactive ones, except for those of dropped users. */
+enum kl_rc kl__dump_scheduled_jobs(struct kl__dump *d);
 /* Adds the standing queries, except for those of dropped users. Blocks in a sharded cluster. */
 enum kl_rc kl__dump_standing_queries(struct kl__dump *d);
 

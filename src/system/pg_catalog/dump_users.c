@@ -1,5 +1,6 @@
-/* Lists the records of kalam_definitions() that belong to users: accounts, storage limits and standing queries. They
- * are not part of the catalog snapshot. Runs in the query pool. */
+/* Lists the records of kalam_definitions() that belong to users: accounts, storage limits, scheduled jobs and
+ * standing queries. They are not part of the catalog snapshot. Runs in the query pool. */
+#include "modules/cron/jobs.h"
 #include "storage/quota/quota.h"
 #include "system/pg_catalog/dump.h"
 
@@ -66,6 +67,49 @@ static enum kl_rc add_storage_limit(void *ctx, const struct kl_user *u) {
 
 enum kl_rc kl__dump_storage_limits(struct kl__dump *d) {
     return kl_user_each(d->rows->catalog->engine->options.store, add_storage_limit, d, d->err);
+}
+
+/* ---- scheduled jobs ---- */
+
+enum kl_rc kl__dump_extension(struct kl__dump *d) {
+    if (kl_cat_cron_jobs(d->cat) != NULL) {
+        kl_buf_puts(d->text, "CREATE EXTENSION IF NOT EXISTS " KL_CRON_EXTENSION);
+        kl__dump_add(d, kl_cron_namespace, KL_CRON_EXTENSION);
+    }
+    return KL_OK;
+}
+
+/* Adds one statement that creates and deactivates the job, so that it cannot run in between. */
+static enum kl_rc add_job(void *ctx, const struct kl__cron_job *job, struct kl_err *err) {
+    struct kl__dump *d = ctx;
+    enum kl_role role;
+    enum kl_rc rc = kl_user_role_at(d->rows->catalog->engine->options.store, NULL, job->user, &role, err);
+    if (rc != KL_OK) {
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc; /* a dump omits dropped users */
+    }
+
+    kl_buf_puts(d->text, "SELECT cron.alter_job(cron.schedule(");
+    if (job->name.ptr != NULL) {
+        kl_text_to_sql(job->name, d->text);
+        kl_buf_puts(d->text, ", ");
+    }
+    kl_text_to_sql(job->schedule, d->text);
+    kl_buf_puts(d->text, ", ");
+    kl_text_to_sql(job->command, d->text);
+    kl_buf_puts(d->text, "), active => false)");
+
+    const char *name = kl_arena_printf(&d->rows->arena, "%lld", (long long)job->id);
+    kl__dump_add(d, kl_cron_namespace, name != NULL ? name : "");
+    return KL_OK;
+}
+
+enum kl_rc kl__dump_scheduled_jobs(struct kl__dump *d) {
+    if (kl_cat_cron_jobs(d->cat) != NULL) {
+        kl_buf_puts(
+            d->text, "the runs and creators of scheduled jobs, which are loaded inactive, as the loader's jobs");
+        kl__dump_omit(d, "runs", kl_cron_namespace, "job_run_details");
+    }
+    return kl__cron_each_job(d->rows->catalog->engine, d->cat, add_job, d, d->err);
 }
 
 /* ---- standing queries ---- */

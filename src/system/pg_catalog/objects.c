@@ -8,6 +8,7 @@
  *
  * OIDs therefore need no storage, and are the same after a restart and on every node of a cluster. If an OID is already
  * in use, the object gets the next free one. */
+#include "catalog/cron_tables.h"
 #include "catalog/sequence.h"
 #include "sql/bind/search_path.h"
 #include "system/pg_catalog/dump.h"
@@ -191,11 +192,13 @@ static void add_builtin_types(struct kl__pg_catalog *c) {
 }
 
 bool kl__pg_is_internal_table(const struct kl_table *t) {
-    return kl_slice_eq_str(t->qualified, "dba.stats") || kl_slice_eq_str(t->qualified, "dba.notifications");
+    return kl_slice_eq_str(t->qualified, "dba.stats") || kl_slice_eq_str(t->qualified, "dba.notifications") ||
+           kl_table_is_cron(t);
 }
 
 bool kl__pg_is_internal_schema(const struct kl_cat *cat, const struct kl_namespace *ns) {
-    if (strcmp(ns->name, "dba") != 0) {
+    bool is_cron = kl_cat_is_cron_namespace(cat, ns->name);
+    if (strcmp(ns->name, "dba") != 0 && !is_cron) {
         return strcmp(ns->name, "system") == 0;
     }
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
@@ -204,7 +207,7 @@ bool kl__pg_is_internal_schema(const struct kl_cat *cat, const struct kl_namespa
             return false;
         }
     }
-    return ns->types == NULL && ns->functions == NULL;
+    return ns->types == NULL && (ns->functions == NULL || is_cron);
 }
 
 /* Adds pg_catalog and every namespace that the session may see. */

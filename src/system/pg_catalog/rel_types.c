@@ -1,5 +1,6 @@
 /* Fills the pg_catalog relations that describe types and other built-in objects, such as functions, access methods and
  * collations. */
+#include "catalog/cron_tables.h"
 #include "sql/bind/builtin_names.h"
 #include "sql/lex/lex.h"
 #include "system/pg_catalog/dump.h"
@@ -176,13 +177,17 @@ uint32_t kl__pg_extension_oid(const struct kl__pg_catalog *c, unsigned i) {
                                                                  : KL__OID_VECTOR_EXTENSION + i;
 }
 
-/* Lists the built-in extensions, in the schema of the type vector. */
+/* Lists the built-in extensions, in the schema of the type vector, and pg_cron if it is installed. */
 static enum kl_rc fill_extension(struct kl__pg_rows *r, struct kl_err *err) {
     const struct kl__pg_object *type = kl__pg_by_oid(r->catalog, KL__PG_TYPE, kl_pg_types[KL_PG_VECTOR].oid);
     for (unsigned i = 0; i < KL_PG_EXTENSIONS; i++) {
         ROW(r, COL(oid, kl__pg_extension_oid(r->catalog, i)), COL(extname, kl_pg_extensions[i].name),
             COL(extowner, KL__OID_OWNER), COL(extnamespace, type->schema->oid),
             COL(extversion, kl_pg_extensions[i].version));
+    }
+    if (kl_cat_cron_jobs(r->catalog->cat) != NULL) {
+        ROW(r, COL(oid, KL__OID_VECTOR_EXTENSION + KL_PG_EXTENSIONS), COL(extname, KL_CRON_EXTENSION),
+            COL(extowner, KL__OID_OWNER), COL(extnamespace, KL__OID_PG_CATALOG), COL(extversion, KL_CRON_VERSION));
     }
     return KL_OK;
 }

@@ -182,6 +182,14 @@ export const SAMPLES: Record<string, Sample> = {
     create: ["CREATE CONNECTOR o.hook FROM TABLE o.board TO WEBHOOK 'https://a.example/' WITH (paused = true)"],
     read: ['SELECT name, source, target, state, options::JSONB FROM system.connectors'],
   },
+  extension: {
+    create: ['CREATE EXTENSION pg_cron'],
+    read: ["SELECT extname FROM pg_extension WHERE extname = 'pg_cron'"],
+  },
+  scheduled_job: {
+    create: ["SELECT cron.alter_job(cron.schedule('tidy', '0 3 * * *', $$SELECT 'x'$$), active => false)"],
+    read: ['SELECT jobname, schedule, command, username, active FROM cron.job'],
+  },
   storage_limit: {
     create: USERS.map((user, i) => `ALTER USER '${user}' SET STORAGE LIMIT '${i + 5} MB'`),
     read: [read('SELECT limit_bytes FROM system.quotas WHERE table_name IS NULL')],
