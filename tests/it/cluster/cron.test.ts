@@ -13,17 +13,18 @@ test('no run repeats after the leader fails', async (t) => {
   const clock = adjustableClock();
   const nodes = await startCluster({ env: clock.env });
   t.after(() => Promise.all(nodes.filter((node) => node.alive()).map((node) => node.stop())));
-  const leader = await findLeader(nodes);
-  const others = nodes.filter((node) => node !== leader);
-  const root = others[0].root();
+  let root = (await findLeader(nodes)).root();
   await root.all(CREATE_STARTS);
   const job = await schedule(root, 'daily', SLOW_COMMAND, inTwoHours());
   const assertOneStart = async () => assert.equal((await root.rows('SELECT 1 FROM starts')).length, 1);
   clock.set(3);
   await eventually(assertOneStart, 60_000);
-  await leader.kill();
 
-  await findLeader(others);
+  // The leadership may have moved since the cluster started.
+  const leader = await findLeader(nodes);
+  const others = nodes.filter((node) => node !== leader);
+  await leader.kill();
+  root = (await findLeader(others)).root();
   assert.match(await awaitRuns(root, job, 'failed'), /interrupted/);
   await awaitRuns(root, await eventually(() => schedule(root, 'control', 'SELECT 1')), 'succeeded');
   await assertOneStart();
