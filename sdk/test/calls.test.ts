@@ -293,6 +293,36 @@ test('embeddings and nearest-neighbor queries accept both arrays and typed array
   }
 });
 
+test('a function accepts an array for an array or vector argument', async () => {
+  await client.query(`CREATE FUNCTION sdk.picked(names TEXT[], v VECTOR(2)) RETURNS TABLE (name TEXT, distance FLOAT8)
+      LANGUAGE sql AS $$ SELECT n, v <-> '[0, 0]'::vector(2) FROM unnest(names) n $$;
+    CREATE FUNCTION sdk.size(x INT[]) RETURNS INT LANGUAGE plpgsql AS 'BEGIN RETURN cardinality(x); END';
+    CREATE FUNCTION sdk.size(x BOOLEAN) RETURNS INT RETURN -1`);
+  for (const v of [[3, 4], Float32Array.of(3, 4)]) {
+    assert.deepEqual(await client.callRows('sdk.picked', { names: ['a,"b"', null], v }), [
+      { name: 'a,"b"', distance: 5 },
+      { name: null, distance: 5 },
+    ]);
+  }
+  assert.deepEqual(await client.callRows('sdk.picked', { names: [], v: [1, 1] }), []);
+  assert.equal(await client.call('sdk.size', { x: [7, 8] }), 2);
+  await assert.rejects(client.call('sdk.size', { x: ['seven'] }), { sqlstate: '22P02' });
+  await assert.rejects(client.call('sdk.size', { x: { a: 1 } }), { sqlstate: '22P02' });
+  await assert.rejects(client.query('SELECT sdk.size(to_jsonb(n)) FROM generate_series(1, 2) n'), {
+    sqlstate: '42883',
+  });
+});
+
+test('a function accepts a fraction for a REAL or NUMERIC argument', async () => {
+  await client.query(`CREATE FUNCTION sdk.joined(r REAL, n NUMERIC) RETURNS TEXT RETURN r || ' ' || n;
+    CREATE FUNCTION sdk.listed(r REAL, n NUMERIC) RETURNS TABLE (t TEXT) LANGUAGE sql
+      AS $$ SELECT r || ' ' || n FROM generate_series(1, 1) $$`);
+  assert.equal(await client.call('sdk.joined', { r: 0.1, n: -19.99 }), '0.1 -19.99');
+  assert.deepEqual(await client.callRows('sdk.listed', { r: 0.1, n: 0.125 }), [{ t: '0.1 0.125' }]);
+  assert.deepEqual(await client.sql`SELECT sdk.joined(0.5, -2.25) AS t`, [{ t: '0.5 -2.25' }]);
+  await assert.rejects(client.query('SELECT sdk.joined(1, random())'), { sqlstate: '42883' });
+});
+
 test('in a query with LIMIT, a new row and the row that it displaces change in one snapshot', async () => {
   await client.query(`CREATE TABLE sdk.scores (id INT PRIMARY KEY, n INT) WITH (TYPE = 'USER');
     INSERT INTO sdk.scores VALUES (1, 10), (2, 20), (3, 30)`);

@@ -184,7 +184,8 @@ static enum kl_rc fail_arguments(const struct kl_function *f, struct kl_err *err
 static enum kl_rc expect_argument(struct kl_call *call, struct kl_binder *b, struct kl_expr *e, struct kl_type type) {
     kl_uses__mark_label(e, kl_type_enum(type));
     kl_expr_expect(&b->eb, e, type);
-    return kl_sql__accepts_argument(e, type) ? KL_OK : fail_arguments(call->function, call->compiler.err);
+    bool is_accepted = kl_sql__accepts_argument(e, type) || kl_sql__accepts_http_value(b, e, type);
+    return is_accepted ? KL_OK : fail_arguments(call->function, call->compiler.err);
 }
 
 /* Combines the values of a VARIADIC argument into an array. */
@@ -221,6 +222,9 @@ static enum kl_rc place_arguments(
             KL_TRY(pack_variadic(call, b, args + at, n - at, type, e));
         } else {
             *e = args[at];
+            if (kl_expr__is_json_param(*e) && kl_sql__accepts_http_value(b, *e, type)) { /* parsed like a string */
+                KL_TRY(kl_expr_param(&b->eb, (*e)->index, KL_TYPE(NULL), e, c->err));
+            }
             KL_TRY(expect_argument(call, b, *e, type));
         }
         const struct kl_domain_check *domain = c->routine->variables[input - 1].domain;

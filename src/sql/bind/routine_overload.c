@@ -159,6 +159,17 @@ static bool accepts_type(struct kl_type from, struct kl_type to) {
            (kl_type_common(from, to, &common) && common.id == to.id);
 }
 
+bool kl_sql__accepts_http_value(const struct kl_binder *b, const struct kl_expr *argument, struct kl_type to) {
+    if (b->narrow) {
+        return false;
+    }
+    if (kl_expr__is_json_param(argument)) {
+        return to.id == KL_T_ARRAY || kl_type_is_vector(to.id);
+    }
+    bool is_value = argument->kind == KL_EXPR_KIND_PARAM || argument->kind == KL_EXPR_KIND_CONST;
+    return is_value && argument->type.id == KL_T_DOUBLE && (to.id == KL_T_FLOAT || to.id == KL_T_DECIMAL);
+}
+
 bool kl_sql__accepts_argument(const struct kl_expr *argument, struct kl_type to) {
     return (to.id == KL_T_UUID && is_user_id(argument)) || accepts_type(argument->type, to);
 }
@@ -422,7 +433,8 @@ static bool keep_convertible(struct resolution *r, const struct kl_binder *b, st
         for (size_t i = 0; i < r->n_arguments; i++) {
             bool converts = converts_implicitly(r->types[i], c->types[i]), is_loose = !b->narrow || is_user_id(args[i]);
             is_implicit &= converts;
-            is_accepted &= converts || (is_loose && kl_sql__accepts_argument(args[i], c->types[i]));
+            is_accepted &= converts || kl_sql__accepts_http_value(b, args[i], c->types[i]) ||
+                           (is_loose && kl_sql__accepts_argument(args[i], c->types[i]));
         }
         c->score = is_implicit ? 2 : is_accepted;
     }
