@@ -47,6 +47,13 @@ test('init writes the template and the packages that the server serves, and repl
   assert.ok(blocks('docs/reference/python.md', 'sh').includes(`/sdk/${wheel}`));
 });
 
+test('the TypeScript template replaces only the backend', async (t) => {
+  const p = createProject(t);
+  const expected = `cp -r ${root}/examples/assistant-python expected && rm -r expected/backend &&
+    cp -r ${root}/examples/assistant-typescript/{backend,kalam.toml} expected`;
+  await p.run(`${expected} && kalam init --template assistant-typescript app && diff -r -x vendor expected app`);
+});
+
 test('dev prepares the database, runs the programs, and stops them', async (t) => {
   const port = await freePort();
   const p = createProject(
@@ -149,7 +156,7 @@ longTest("the README's three commands lead to a streamed reply in Chromium", { t
   const model = await startModel();
   t.after(model.stop);
   const env = { OPENAI_BASE_URL: model.url, OPENAI_API_KEY: 'sk-test', OPENAI_MODEL: 'small' };
-  const p = createProject(t, {}, { ...process.env, ...env, UVICORN_PORT: String(await freePort()) });
+  const p = createProject(t, {}, { ...process.env, ...env, BACKEND_PORT: String(await freePort()) });
   const [, init, enter, start] = /^(kalam init.*)\n(.*)\n(kalam dev)/m.exec(blocks('README.md', 'sh'))!;
   const dev = p.start(`${init}\n${enter}\nexec ${start} --port ${await freePort()}`);
   const [, site] = await dev.prints(/Local: +(\S+)/, 600_000);
@@ -168,6 +175,7 @@ longTest("the README's three commands lead to a streamed reply in Chromium", { t
   await page.goto(site);
   await click('Create an account');
   await page.getByLabel('Email').fill('ada@example.org');
+  await click('Continue');
   await page.getByLabel('Password', { exact: true }).fill(password);
   await click('Sign up');
   await click('Explain database indexes');

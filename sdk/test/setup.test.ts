@@ -1,5 +1,5 @@
 // Tests that the SDK and the examples need only the packages that `scripts/setup.sh sdk` installs. The other tests
-// cannot detect a missing package, because they run with all of them. The template has its own package.json.
+// cannot detect a missing package, because they run with all of them. The templates have their own packages.
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
@@ -15,7 +15,7 @@ const list = (dir: string, pattern: RegExp) =>
 test('the SDK and the examples import no package that only the tests install', () => {
   const { dependencies } = JSON.parse(read('package.json')) as { dependencies: object };
   for (const file of [
-    ...list('examples', /^(?!assistant-python\/).*\.tsx?$/),
+    ...list('examples', /^(?!assistant-(python|typescript)\/).*\.tsx?$/),
     ...list('sdk', /^(?!test\/).*\.tsx?$/),
   ]) {
     for (const [, name] of read(file).matchAll(/ from '(?!@kalamdb)((?:@[\w-]+\/)?[\w-]+)['/]/g)) {

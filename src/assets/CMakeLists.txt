@@ -14,13 +14,24 @@ add_custom_command(OUTPUT ${out}/sdk.c
     WORKING_DIRECTORY ${root} COMMENT "Building the SDK packages" VERBATIM)
 
 # The files are listed, because a template that has been run in place also has untracked files with secrets.
-set(templates
-    .env.example .gitignore README.md backend/llm.py backend/main.py backend/models.py backend/requirements.txt
-    kalam.toml migrations/0001_start.sql screenshot.png web/index.html web/package.json web/src/Account.tsx
-    web/src/Chat.tsx web/src/Memory.tsx web/src/Sidebar.tsx web/src/client.ts web/src/kalam.ts web/src/main.tsx
+# Both templates get the shared files from examples/assistant-python.
+set(shared_files
+    .env.example .gitignore README.md
+    migrations/0001_start.sql screenshot.png web/index.html web/package.json web/src/Account.tsx web/src/Chat.tsx
+    web/src/Memory.tsx web/src/Notes.tsx web/src/Sidebar.tsx web/src/client.ts web/src/kalam.ts web/src/main.tsx
     web/src/style.css web/src/ui.tsx web/tsconfig.json web/vite.config.ts)
-list(TRANSFORM templates PREPEND assistant-python/)
-list(TRANSFORM templates PREPEND ${root}/examples/ OUTPUT_VARIABLE template_paths)
+set(python_files backend/llm.py backend/main.py backend/models.py backend/requirements.txt)
+set(typescript_files backend/llm.ts backend/main.ts backend/package.json backend/stream.ts backend/tsconfig.json)
+foreach(language python typescript)
+    foreach(file ${shared_files})
+        list(APPEND templates assistant-${language}/${file}=assistant-python/${file})
+    endforeach()
+    foreach(file kalam.toml ${${language}_files})
+        list(APPEND templates assistant-${language}/${file})
+    endforeach()
+endforeach()
+list(TRANSFORM templates REPLACE ".*=" "" OUTPUT_VARIABLE template_paths)
+list(TRANSFORM template_paths PREPEND ${root}/examples/)
 add_custom_command(OUTPUT ${out}/templates.c
     COMMAND ${root}/scripts/embed.sh kl_assets_templates ${out}/templates.c ${templates}
     DEPENDS ${template_paths} ${root}/scripts/embed.sh

@@ -1,15 +1,16 @@
-"""Calls the language model that .env configures."""
+"""Calls the language model and the embedding model that .env configures."""
 
 import logging
 import os
 from collections.abc import AsyncIterator
 
 from dotenv import load_dotenv
-from openai import APIStatusError, AsyncOpenAI
+from openai import APIError, APIStatusError, AsyncOpenAI
 from openai.types.chat import ChatCompletionMessageParam
 
 load_dotenv()
 MODEL = os.getenv("OPENAI_MODEL")
+EMBEDDING_MODEL = os.getenv("OPENAI_EMBEDDING_MODEL")
 client = AsyncOpenAI(api_key=os.getenv("OPENAI_API_KEY") or "none", timeout=60)  # A local model needs no key.
 
 Prompt = list[ChatCompletionMessageParam]
@@ -61,3 +62,20 @@ async def complete(prompt: Prompt) -> AsyncIterator[str]:
         raise ModelError("The connection to the model failed.") from error
     if finish in (None, "length", "content_filter"):
         raise ModelError("The model stopped before the end of its reply.")
+
+
+async def embed(texts: list[str]) -> list[list[float]] | None:
+    """Returns a vector for each text. Returns None if there is no model or it fails, so that callers use only words."""
+    if not EMBEDDING_MODEL:
+        return None
+
+    vectors: list[list[float]] = []
+    try:
+        for start in range(0, len(texts), 32):  # Some providers accept no larger batches.
+            batch = texts[start : start + 32]
+            response = await client.embeddings.create(model=EMBEDDING_MODEL, input=batch, encoding_format="float")
+            vectors += [item.embedding for item in response.data]
+    except APIError as error:
+        logging.error("the embedding model failed: %r", error)
+        return None
+    return vectors

@@ -19,6 +19,22 @@ class AppMemories:
 
 
 @dataclass
+class AppNotes:
+    id: int
+    name: str
+    body: str
+
+
+@dataclass
+class AppPassages:
+    id: int
+    note: int
+    body: str
+    model: str | None
+    embedding: list[float] | None
+
+
+@dataclass
 class AppQuestions:
     id: int
     conversation: UUID
@@ -30,3 +46,10 @@ class AppReplies:
     question: int
     body: str
     error: str | None
+    stopped: bool
+
+
+@dataclass
+class AppSearchNotesRow:
+    name: str | None
+    body: str | None

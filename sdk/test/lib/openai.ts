@@ -27,9 +27,19 @@ class Completion {
   }
 }
 
+/** A stand-in for an embedding model. Each dimension is a subject, and is 1 if the text has one of its words. */
+const SUBJECTS = [/radiator|heating/, /invoice|bill/];
+const embed = (text: string) => [...SUBJECTS.map((subject) => Number(subject.test(text))), 0.1];
+
 export async function startModel() {
   const waiting: Completion[] = [];
   const http = createServer(async (request, response) => {
+    if (request.url === '/v1/embeddings') {
+      const { model, input } = (await json(request)) as { model: string; input: string[] };
+      response.writeHead(model === 'missing' ? 404 : 200, { 'content-type': 'application/json' });
+      response.end(JSON.stringify({ data: input.map((text, index) => ({ index, embedding: embed(text) })) }));
+      return;
+    }
     assert.equal(request.url, '/v1/chat/completions');
     response.setHeader('content-type', 'text/event-stream');
     waiting.push(new Completion((await json(request)) as Completion['body'], response));

@@ -1,4 +1,5 @@
 // Sign-up, login, the pages that account emails open, and the account settings.
+import { KalamError } from '@kalamdb/client';
 import { type ReactNode, useState } from 'react';
 import { client } from './client';
 import { Field, Form, Logo } from './ui';
@@ -20,6 +21,35 @@ const Welcome = ({ title, children }: { title: string; children: ReactNode }) =>
   </main>
 );
 
+/**
+ * Asks only for the address, because the user chooses a password on the page that the confirmation email opens. A server
+ * that sends no such emails rejects that request, and the form then asks for the password.
+ */
+function SignUp() {
+  const [address, setAddress] = useState<string>();
+  async function start({ email }: Record<string, string>) {
+    try {
+      await client.signUp({ email });
+      return MAILED;
+    } catch (error) {
+      if (!(error instanceof KalamError && error.code === 'WEAK_PASSWORD')) {
+        throw error;
+      }
+      setAddress(email);
+    }
+  }
+  return address ? (
+    <Form key="password" button="Sign up" submit={({ next }) => client.signUp({ email: address, password: next })}>
+      <Field label="Email" value={address} autoComplete="email" readOnly />
+      <NewPassword label="Password" />
+    </Form>
+  ) : (
+    <Form button="Continue" submit={start}>
+      <Email />
+    </Form>
+  );
+}
+
 export function Login() {
   const [mode, setMode] = useState<'login' | 'signup' | 'forgot'>('login');
   const back = <button onClick={() => setMode('login')}>Back to login</button>;
@@ -27,13 +57,7 @@ export function Login() {
   if (mode === 'signup') {
     return (
       <Welcome key={mode} title="Create your account">
-        <Form
-          button="Sign up"
-          submit={({ email, next }) => client.signUp({ email, password: next }).then(() => MAILED)}
-        >
-          <Email />
-          <NewPassword label="Password" />
-        </Form>
+        <SignUp />
         {back}
       </Welcome>
     );

@@ -1,16 +1,16 @@
 // A conversation. A live query provides the stored messages, and a durable stream provides a reply in progress.
 import { readStream } from '@kalamdb/client/streams';
 import { useLiveQuery } from '@kalamdb/react';
-import { ArrowUp } from 'lucide-react';
+import { ArrowUp, RotateCcw, Square } from 'lucide-react';
 import { type KeyboardEvent, memo, useEffect, useRef, useState } from 'react';
 import Markdown from 'react-markdown';
 import remarkGfm from 'remark-gfm';
 import { client } from './client';
 import { Alert, Logo, useAction } from './ui';
 
-type Exchange = { id: string; question: string; reply: string | null; error: string | null };
+type Exchange = { id: string; question: string; reply: string | null; error: string | null; stopped: boolean | null };
 
-const EXCHANGES = `SELECT q.id, q.body AS question, r.body AS reply, r.error
+const EXCHANGES = `SELECT q.id, q.body AS question, r.body AS reply, r.error, r.stopped
   FROM app.questions q LEFT JOIN app.replies r ON r.question = q.id WHERE q.conversation = $1 ORDER BY q.id`;
 const SUGGESTIONS = ['Plan a weekend in Lisbon', 'Explain database indexes', 'What do you know about me?'];
 
@@ -20,7 +20,9 @@ export function Chat({ id }: { id?: string }) {
   const sending = useAction();
   const thread = useRef<HTMLDivElement>(null);
   const last = rows.at(-1);
-  const canSend = text.trim() !== '' && !sending.busy && last?.reply !== null;
+  const isWaiting = last?.reply === null;
+  const canSend = text.trim() !== '' && !sending.busy && !isWaiting;
+  const change = (name: 'app.stop' | 'app.retry') => sending.run(() => client.call(name, { question_id: last!.id }));
 
   const ask = (question: string) =>
     sending.run(async () => {
@@ -60,8 +62,9 @@ export function Chat({ id }: { id?: string }) {
             {rows.map((row) => (
               <Messages key={row.id} {...row} />
             ))}
-            {last?.error && (
-              <button disabled={sending.busy} onClick={() => ask(last.question)}>
+            {(last?.error || last?.stopped) && (
+              <button className="retry" disabled={sending.busy} onClick={() => change('app.retry')}>
+                <RotateCcw />
                 Try again
               </button>
             )}
@@ -81,16 +84,22 @@ export function Chat({ id }: { id?: string }) {
             onChange={(event) => setText(event.target.value)}
             onKeyDown={sendOnEnter}
           />
-          <button className="primary" aria-label="Send" disabled={!canSend} onClick={() => ask(text)}>
-            <ArrowUp />
-          </button>
+          {isWaiting ? (
+            <button className="primary" aria-label="Stop" disabled={sending.busy} onClick={() => change('app.stop')}>
+              <Square fill="currentColor" />
+            </button>
+          ) : (
+            <button className="primary" aria-label="Send" disabled={!canSend} onClick={() => ask(text)}>
+              <ArrowUp />
+            </button>
+          )}
         </div>
       </footer>
     </>
   );
 }
 
-const Messages = memo(({ id, question, reply, error }: Exchange) => {
+const Messages = memo(({ id, question, reply, error, stopped }: Exchange) => {
   const draft = useStream(reply === null ? `replies/${id}` : null);
   return (
     <>
@@ -98,10 +107,11 @@ const Messages = memo(({ id, question, reply, error }: Exchange) => {
       <article aria-busy={reply === null}>
         {/* Images are removed, because a manipulated model could leak the conversation through their URLs. */}
         <Markdown remarkPlugins={[remarkGfm]} disallowedElements={['img']}>
-          {reply ?? draft}
+          {reply || draft}
         </Markdown>
         {error && <p role="alert">{error}</p>}
       </article>
+      {stopped && <p className="stopped muted">You stopped this reply.</p>}
     </>
   );
 });

@@ -1,4 +1,4 @@
-// The notes that the worker adds to prompts. The list is a live query, and the search calls the Python backend.
+// The facts that the worker adds to prompts. The list is a live query, and the search calls the backend.
 import { useLiveQuery } from '@kalamdb/react';
 import { Brain, Trash2 } from 'lucide-react';
 import { useEffect, useState } from 'react';
@@ -16,7 +16,7 @@ export function Memory() {
   return (
     <div className="page">
       <h1>Memory</h1>
-      <p className="muted">The assistant uses these notes in all of your conversations.</p>
+      <p className="muted">The assistant uses these facts in all of your conversations.</p>
       <Form
         className="inline"
         button="Remember"
@@ -44,7 +44,7 @@ export function Memory() {
         {shown.length === 0 && memories.status === 'live' && (
           <p className="empty muted">
             <Brain />
-            {query ? 'No memory contains these words.' : 'Nothing to remember yet. Add a note above.'}
+            {query ? 'No memory contains these words.' : 'Nothing to remember yet. Add a fact above.'}
           </p>
         )}
       </section>

@@ -1,5 +1,5 @@
 import { useLiveQuery } from '@kalamdb/react';
-import { Brain, LogOut, Settings, SquarePen, Trash2 } from 'lucide-react';
+import { Brain, FileText, LogOut, Settings, SquarePen, Trash2 } from 'lucide-react';
 import { useEffect, useState } from 'react';
 import { client } from './client';
 import type { AppConversations } from './kalam';
@@ -36,6 +36,10 @@ export function Sidebar({ route, email }: { route: string; email: string }) {
       <a {...link('memory')}>
         <Brain />
         Memory
+      </a>
+      <a {...link('notes')}>
+        <FileText />
+        Notes
       </a>
       <h2>Conversations</h2>
       <ul>

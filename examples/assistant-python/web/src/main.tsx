@@ -1,4 +1,4 @@
-// Selects the page from the URL's fragment: #chat=ID, #memory, #settings, or the link in an account email.
+// Selects the page from the URL's fragment: #chat=ID, #memory, #notes, #settings, or the link in an account email.
 import { KalamProvider } from '@kalamdb/react';
 import { Menu } from 'lucide-react';
 import { StrictMode, useState, useSyncExternalStore } from 'react';
@@ -7,6 +7,7 @@ import { ChoosePassword, ConfirmAddress, Login, Settings } from './Account';
 import { Chat } from './Chat';
 import { client } from './client';
 import { Memory } from './Memory';
+import { Notes } from './Notes';
 import { Sidebar } from './Sidebar';
 
 function onHashChange(listener: () => void) {
@@ -31,6 +32,11 @@ function App() {
   }
   const email = user.email ?? user.id;
   const chat = page === 'chat' ? value : undefined;
+  const pages = new Map([
+    ['memory', <Memory key="memory" />],
+    ['notes', <Notes key="notes" />],
+    ['settings', <Settings key="settings" email={email} />],
+  ]);
   return (
     <div className="app" key={user.id}>
       <aside data-open={menuOpen} onClick={() => setMenuOpen(false)}>
@@ -43,13 +49,7 @@ function App() {
           </button>
           Assistant
         </header>
-        {page === 'memory' ? (
-          <Memory />
-        ) : page === 'settings' ? (
-          <Settings email={email} />
-        ) : (
-          <Chat key={chat} id={chat} />
-        )}
+        {pages.get(page) ?? <Chat key={chat} id={chat} />}
       </main>
     </div>
   );

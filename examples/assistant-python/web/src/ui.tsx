@@ -22,7 +22,7 @@ export function Alert({ error }: { error?: Error }) {
   if (error instanceof KalamError && error.code === 'QUOTA_EXCEEDED' && error.retryAfterMs) {
     const minutes = Math.ceil(error.retryAfterMs / 60_000);
     const wait = minutes < 60 ? `${minutes} min` : `${Math.ceil(minutes / 60)} h`;
-    message = `You have reached your message limit. Try again in ${wait}.`;
+    message = `You have reached your limit. Try again in ${wait}.`;
   }
   return message && <p role="alert">{message}</p>;
 }

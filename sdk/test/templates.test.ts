@@ -1,9 +1,9 @@
-// Tests the template examples/assistant-python. The long test runs the commands of [dev.run] in a copy of it, with the
+// Tests the templates of `kalam init`. The long tests run the commands of [dev.run] in a new project, with the
 // dependencies that scripts/clients pins. If SCREENSHOTS names a directory, the test saves pictures of the pages there.
 import assert from 'node:assert/strict';
 import { execFileSync, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
-import { cpSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
+import { readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
 import { test, type TestContext } from 'node:test';
 import { Auth, createClient } from '@kalamdb/client';
@@ -23,6 +23,8 @@ const template = join(root, 'examples/assistant-python');
 const read = (path: string) => readFileSync(resolve(template, path), 'utf8');
 const password = 'Long-Enough-7!';
 const WAIT_MS = 120_000;
+const LANGUAGES = ['python', 'typescript'];
+const PATH = `${process.env.PATH}:${join(root, 'node_modules/.bin')}`;
 
 const PLAN = `Here is a relaxed plan, with **vegetarian** food on both days.
 
@@ -44,23 +46,25 @@ async function startServer(t: TestContext): Promise<Server> {
   return server;
 }
 
-/** Copies the template, and provides the packages that [dev.setup] would download. Returns the directory. */
-async function createProject(): Promise<string> {
+/** Creates a project, and provides the packages that [dev.setup] would download. Returns the directory. */
+async function createProject(language: string): Promise<string> {
   const project = makeTempDir();
   execFileSync(join(root, 'scripts/setup-clients.sh'), ['assistant-web']);
-  cpSync(template, project, { recursive: true });
+  execFileSync(cliBinary, ['init', '--template', `assistant-${language}`, project]);
   symlinkSync(join(root, 'build/deps/clients/python-sdk'), join(project, '.venv'));
   symlinkSync(join(root, 'build/deps/clients/assistant-web/node_modules'), join(project, 'node_modules'));
   await buildPackages(join(project, 'web/node_modules/@kalamdb'));
+  symlinkSync(join(root, 'node_modules/@types'), join(project, 'web/node_modules/@types'));
+  symlinkSync(join(project, 'web/node_modules'), join(project, 'backend/node_modules'));
   return project;
 }
 
 /** Starts a command of [dev.run]. Returns a function that kills it and its children with SIGKILL. */
 function run(t: TestContext, project: string, name: string, env: Record<string, string>, args = '') {
-  const command = new RegExp(`\\[dev.run\\][^]*?^${name} = "(.*)"`, 'm').exec(read('kalam.toml'))![1];
+  const command = new RegExp(`\\[dev.run\\][^]*?^${name} = "(.*)"`, 'm').exec(read(join(project, 'kalam.toml')))![1];
   const child = spawn(`${command} ${args}`, {
     cwd: project,
-    env: cleanEnv(project, env),
+    env: cleanEnv(project, { PATH, ...env }),
     shell: true,
     detached: true,
     stdio: ['ignore', 2, 2],
@@ -77,7 +81,10 @@ function run(t: TestContext, project: string, name: string, env: Record<string, 
 
 async function screenshot(page: Page, name: string): Promise<void> {
   if (process.env.SCREENSHOTS) {
-    await page.screenshot({ path: join(process.env.SCREENSHOTS, `${name}.png`) });
+    for (const colorScheme of ['dark', 'light'] as const) {
+      await page.emulateMedia({ colorScheme });
+      await page.screenshot({ path: join(process.env.SCREENSHOTS, `${name}-${colorScheme}.png`) });
+    }
   }
 }
 
@@ -93,6 +100,11 @@ test('the tests pin the versions that the template installs', () => {
       '@kalamdb/react': 'file:../vendor/react.tgz',
     },
   );
+  const backend = JSON.parse(read('../assistant-typescript/backend/package.json')).devDependencies;
+  const tools = JSON.parse(read(join(root, 'package.json')));
+  for (const [name, version] of Object.entries(backend)) {
+    assert.equal(version, tools.dependencies[name] ?? tools.devDependencies[name], name);
+  }
   const pinned = read(join(root, 'scripts/clients/python-sdk/requirements.txt')).split('\n');
   assert.deepEqual(
     read('backend/requirements.txt')
@@ -118,6 +130,10 @@ test('a user cannot write as the assistant or exceed the quota', async (t) => {
   const insertReply = `INSERT INTO app.replies (question, body) VALUES (${await ask()}, 'Because')`;
   await assert.rejects(client.query(insertReply), { sqlstate: '42501' });
   await assert.rejects(client.sql`UPDATE app.questions SET body = 'How?' WHERE true`, { sqlstate: '42501' });
+  const insertStopped =
+    "INSERT INTO app.replies (question, body, stopped) SELECT id, 'Forged', true FROM app.questions";
+  await assert.rejects(client.query(insertStopped), { sqlstate: '42501' });
+  await assert.rejects(client.sql`INSERT INTO app.passages (note, body) VALUES (1, 'x')`, { sqlstate: '42501' });
 
   await Promise.all(Array.from({ length: 9 }, ask));
   await assert.rejects(ask(), { code: 'QUOTA_EXCEEDED' });
@@ -127,48 +143,73 @@ test('a user cannot write as the assistant or exceed the quota', async (t) => {
   await client.sql`UPDATE app.replies SET body = 'Forged' WHERE true`;
   await client.sql`DELETE FROM app.replies WHERE true`;
   assert.deepEqual([...(await client.sql`SELECT body FROM app.replies`)], [{ body: 'Because' }]);
+
+  // Without any quota left, a user can stop a question, but cannot retry it. Stopping does not change a stored reply.
+  for (const { id } of await client.sql`SELECT id FROM app.questions`) {
+    await client.call('app.stop', { question_id: id });
+    await assert.rejects(client.call('app.retry', { question_id: id }), { code: 'QUOTA_EXCEEDED' });
+  }
+  assert.equal((await client.sql`SELECT question FROM app.replies WHERE stopped`).length, 9);
 });
 
-longTest('the worker discards the question of a deleted account', async (t) => {
+async function discardsMessages(t: TestContext, language: string) {
   const server = await startServer(t);
-  await (await server.createUser('ann')).ok(`SELECT app.ask('${crypto.randomUUID()}', 'Why?')`);
+  const ann = await server.createUser('ann');
+  await ann.ok(`SELECT app.ask('${crypto.randomUUID()}', 'Why?')`);
+  await ann.ok("INSERT INTO app.notes (name, body) VALUES ('a.txt', 'A note')");
   await server.root().ok("DROP USER 'ann'");
   const login = { KALAMDB_URL: server.url, KALAMDB_USER: 'backend', KALAMDB_PASSWORD: password };
-  run(t, await createProject(), 'backend', { ...login, UVICORN_PORT: String(await freePort()), PYTHONPATH: sources });
-  const lag = () => server.root().value("SELECT sum(lag) FROM system.topic_groups WHERE topic_id = 'app.unanswered'");
-  await eventually(async () => assert.equal(String(await lag()), '0'), WAIT_MS);
-});
+  run(t, await createProject(language), 'backend', {
+    ...login,
+    BACKEND_PORT: String(await freePort()),
+    PYTHONPATH: sources,
+  });
+  const drained = "SELECT count(*) FROM system.topic_groups WHERE topic_id LIKE 'app.un%' AND lag = 0";
+  await eventually(async () => assert.equal(Number(await server.root().value(drained)), 2), WAIT_MS);
+  assert.deepEqual(await server.root().rows('CONSUME FROM app.failed FROM EARLIEST LIMIT 1'), []);
+}
 
-longTest('the template passes its static checks, and its build has no secrets', async () => {
-  const project = await createProject();
-  const PATH = `${process.env.PATH}:${join(root, 'node_modules/.bin')}`;
-  const env = cleanEnv(project, { PATH, KALAMDB_URL: 'https://db.example.com', KALAMDB_PASSWORD: password });
-  execFileSync('npm', ['run', 'build'], { cwd: join(project, 'web'), env, stdio: ['ignore', 2, 2] });
+async function passesStaticChecks(_t: TestContext, language: string) {
+  const project = await createProject(language);
+  const env = cleanEnv(project, { PATH, KALAMDB_PASSWORD: password });
+  const build = (dir: string) => execFileSync('npm', ['run', 'build'], { cwd: dir, env, stdio: ['ignore', 2, 2] });
+  build(join(project, 'web'));
   const contains = (text: string) => spawnSync('grep', ['-rqF', text, join(project, 'web/dist')]).status === 0;
-  assert.deepEqual([contains('db.example.com'), contains(password)], [true, false]);
-  const backend = join(template, 'backend');
-  await python(['-m', 'ruff', 'format', '--check', '--config', 'pyproject.toml', backend]);
-  await python(['-m', 'mypy', backend]);
-});
+  assert.deepEqual(['location.origin', '127.0.0.1', password].map(contains), [true, false, false]);
+  const backend = join(project, 'backend');
+  if (language === 'python') {
+    await python(['-m', 'ruff', 'format', '--check', '--config', 'pyproject.toml', backend]);
+    await python(['-m', 'mypy', backend]);
+  } else {
+    build(backend);
+  }
+}
 
-longTest('the application works in Chromium', async (t) => {
-  const project = await createProject();
+async function worksInChromium(t: TestContext, language: string) {
+  const project = await createProject(language);
   const model = await startModel();
   t.after(model.stop);
   const browser = await openBrowser();
   t.after(() => browser.close());
   const server = await startServer(t);
+  await server.root().ok("ALTER TABLE app.questions SET (USER_WRITES = '100 per day')");
   const env = {
     KALAMDB_URL: server.url,
     KALAMDB_USER: 'backend',
     KALAMDB_PASSWORD: password,
-    UVICORN_PORT: String(await freePort()),
+    BACKEND_PORT: String(await freePort()),
     PYTHONPATH: sources,
   };
   let killBackend = run(t, project, 'backend', env);
   async function restartBackend() {
     await killBackend();
     killBackend = run(t, project, 'backend', env);
+  }
+  async function configureModels(embedding: string) {
+    const settings = { BASE_URL: model.url, API_KEY: 'sk-test', MODEL: 'small', EMBEDDING_MODEL: embedding };
+    const lines = Object.entries(settings).map(([name, value]) => `OPENAI_${name}=${value}\n`);
+    writeFileSync(join(project, '.env'), lines.join(''));
+    await restartBackend();
   }
   const port = await freePort();
   const site = `http://127.0.0.1:${port}/`;
@@ -223,7 +264,8 @@ longTest('the application works in Chromium', async (t) => {
     await page.goto(site);
     await button('Create an account').click();
     await screenshot(page, 'signup');
-    await submit('Sign up', { Email: 'ada@example.org', Password: password });
+    await submit('Continue', { Email: 'ada@example.org' });
+    await submit('Sign up', { Password: password });
     await sees('0 of 100 daily messages');
     await screenshot(page, 'empty');
     await button('Explain database indexes').click();
@@ -248,8 +290,7 @@ longTest('the application works in Chromium', async (t) => {
   });
 
   await step('a reply starts again after kill -9 of the worker', async () => {
-    writeFileSync(join(project, '.env'), `OPENAI_BASE_URL=${model.url}\nOPENAI_API_KEY=sk-test\nOPENAI_MODEL=small\n`);
-    await restartBackend();
+    await configureModels('');
     (await startChat('Name my sourdough starter')).write('How about');
     await shows('article', 'How about');
     await restartBackend();
@@ -286,7 +327,6 @@ longTest('the application works in Chromium', async (t) => {
   });
 
   await step('model errors are visible, and stay out of the history', async () => {
-    await page.emulateMedia({ colorScheme: 'dark' });
     const question = '東京 and Lisbon? '.repeat(300).trim(); // more words than a search accepts
     (await ask(question)).fail(401, 'Incorrect key sk-test');
     await shows('[role=alert]', 'The model provider rejected the API key (HTTP 401).');
@@ -315,10 +355,77 @@ longTest('the application works in Chromium', async (t) => {
     const ada = await server.root().value("SELECT user_id FROM system.users WHERE email = 'ada@example.org'");
     const streams = async () =>
       Number(await server.root().value(`EXECUTE AS USER '${ada}' (SELECT count(*) FROM system.streams)`));
-    assert.equal(await streams(), 1);
-    call.end('Too late');
+    await eventually(() => assert.ok(call.response.destroyed), WAIT_MS);
     await eventually(async () => assert.equal(await streams(), 0), WAIT_MS);
     assert.equal(Number(await asAllUsers('SELECT count(*) FROM app.replies')), 3);
+  });
+
+  await step('Stop cancels the call to the model and keeps the text, and Try again replaces the reply', async () => {
+    const call = await startChat('Tell me a long story');
+    call.write('Once upon a time');
+    await shows('article', 'Once upon a time');
+    await button('Stop').click();
+    await eventually(() => assert.ok(call.response.destroyed), WAIT_MS);
+    await eventually(() => stored('Once upon a time'), WAIT_MS);
+    await page.reload();
+    await sees('You stopped this reply.');
+    await screenshot(page, 'stopped');
+    await button('Try again').click();
+    const again = await model.next();
+    assert.equal(again.body.messages.length, 2);
+    again.end('The end');
+    await stored('The end');
+  });
+
+  await step('Stop works without a worker, and the stopped question never reaches the model', async () => {
+    await killBackend();
+    await page.getByRole('textbox').fill('Is anybody there?');
+    await button('Send').click();
+    await button('Stop').click();
+    await sees('You stopped this reply.');
+    await restartBackend();
+    const call = await ask('And now?');
+    const history = call.body.messages.slice(1).map(({ content }) => content);
+    assert.deepEqual(history, ['Tell me a long story', 'The end', 'And now?']);
+    call.end('Yes');
+    await shows('article[aria-busy=false]', 'The end', '', 'Yes');
+  });
+
+  await step('notes are found by words, and with an embedding model also by meaning', async () => {
+    async function upload(name: string, text: string) {
+      await open('Notes');
+      await page.getByLabel('Upload').setInputFiles({ name, mimeType: 'text/plain', buffer: Buffer.from(text) });
+    }
+    async function sources(question: string) {
+      const call = await startChat(question);
+      call.end('Noted');
+      await stored('Noted');
+      return call.body.messages[0].content.split('\nFrom the note ').slice(1);
+    }
+    await (await server.login('bob')).ok("INSERT INTO app.notes (name, body) VALUES ('bob.txt', 'My key is lost')");
+    await upload('key.txt', 'The spare key is with Mrs Okafor.');
+    await shows('.note small', 'Searched by words');
+    assert.deepEqual(await sources('Who has my keys?'), ['"key.txt": The spare key is with Mrs Okafor.']);
+
+    await configureModels('missing');
+    await upload('plants.txt', 'Water the fern on Mondays.');
+    await shows('.note small', 'Searched by words', 'Searched by words');
+
+    await configureModels('tiny');
+    const valve = `If a radiator stays cold, open the blue valve. ${'Wait. '.repeat(100).trim()}`;
+    const invoices = `${'An invoice 🧾 is open. '.repeat(30).trim()}\n\n`.repeat(20);
+    await upload('house.md', `${invoices}${valve}\n\n${invoices}`);
+    await shows('.note small', 'Searched by meaning and by words', 'Searched by words', 'Searched by words');
+    await screenshot(page, 'notes');
+    const found = await sources('Why is the heating off?');
+    assert.deepEqual([found.length, found.includes(`"house.md": ${valve}`)], [4, true]);
+
+    await upload('book.txt', 'x'.repeat(100_001));
+    await shows('[role=alert]', 'The file book.txt is larger than 100 kB.');
+    await button('Delete house.md').click();
+    await shows('.note small', 'Searched by words', 'Searched by words');
+    assert.deepEqual(await sources('Why is the heating off?'), []);
+    await open('New chat');
   });
 
   await step('a question that fails three times gets an error instead of another call to the model', async () => {
@@ -343,7 +450,7 @@ longTest('the application works in Chromium', async (t) => {
     await sees('OPENAI_MODEL');
     await page.getByRole('textbox').fill('One more');
     await page.keyboard.press('Enter');
-    await shows('[role=alert]', 'You have reached your message limit. Try again in 24 h.');
+    await shows('[role=alert]', 'You have reached your limit. Try again in 24 h.');
     assert.equal(await page.getByRole('textbox').inputValue(), 'One more');
     await screenshot(page, 'phone');
     await page.setViewportSize({ width: 1120, height: 660 });
@@ -379,7 +486,7 @@ longTest('the application works in Chromium', async (t) => {
       await page.goto(`${site}#${type}=${messages.findLast(({ payload }) => payload.type === type)!.payload.token}`);
     }
     await button('Create an account').click();
-    await submit('Sign up', { Email: 'grace@example.org', Password: password });
+    await submit('Continue', { Email: 'grace@example.org' });
     await followLink('confirm');
     await submit('Continue', { 'New password': password });
     await sees('No conversations yet');
@@ -395,4 +502,10 @@ longTest('the application works in Chromium', async (t) => {
     await open('hopper@example.org');
   });
   assert.deepEqual(errors, []);
-});
+}
+
+for (const language of LANGUAGES) {
+  longTest(`${language}: the workers discard the messages of a deleted account`, (t) => discardsMessages(t, language));
+  longTest(`${language}: the static checks pass, and the build has no secrets`, (t) => passesStaticChecks(t, language));
+  longTest(`${language}: the application works in Chromium`, (t) => worksInChromium(t, language));
+}
