@@ -73,8 +73,9 @@ END
 
 if [ $# -eq 0 ]; then
     # The cluster pages need several servers, so tests in tests/it/cluster and tests/it/groups run them.
+    # tests/long/deploy.test.ts runs deploy.md.
     for page in docs/operating/*.md; do
-        [[ $page = docs/operating/cluster-* || $page = */scale-out* ]] || set -- "$@" "$page"
+        [[ $page = docs/operating/cluster-* || $page = */scale-out* || $page = */deploy.md ]] || set -- "$@" "$page"
     done
 fi
 failed=0

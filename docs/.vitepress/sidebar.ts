@@ -86,6 +86,7 @@ const sections: [string, string, string[]][] = [
     'operating',
     [
       'README',
+      'deploy',
       'checklist',
       'install',
       'tls',

@@ -50,7 +50,7 @@ test('init writes the template and the packages that the server serves, and repl
 test('the TypeScript template replaces only the backend', async (t) => {
   const p = createProject(t);
   const expected = `cp -r ${root}/examples/assistant-python expected && rm -r expected/backend &&
-    cp -r ${root}/examples/assistant-typescript/{backend,kalam.toml} expected`;
+    cp -r ${root}/examples/assistant-typescript/{backend,deploy,kalam.toml} expected`;
   await p.run(`${expected} && kalam init --template assistant-typescript app && diff -r -x vendor expected app`);
 });
 

@@ -16,7 +16,8 @@ add_custom_command(OUTPUT ${out}/sdk.c
 # The files are listed, because a template that has been run in place also has untracked files with secrets.
 # Both templates get the shared files from examples/assistant-python.
 set(shared_files
-    .env.example .gitignore README.md
+    .dockerignore .env.example .gitignore README.md deploy/Caddyfile deploy/Dockerfile deploy/activate.sh
+    deploy/assistant.service deploy/backups.sql deploy/compose.yml deploy/release.sh deploy/server.toml
     migrations/0001_start.sql screenshot.png web/index.html web/package.json web/src/Account.tsx web/src/Chat.tsx
     web/src/Memory.tsx web/src/Notes.tsx web/src/Sidebar.tsx web/src/client.ts web/src/kalam.ts web/src/main.tsx
     web/src/style.css web/src/ui.tsx web/tsconfig.json web/vite.config.ts)
@@ -26,7 +27,7 @@ foreach(language python typescript)
     foreach(file ${shared_files})
         list(APPEND templates assistant-${language}/${file}=assistant-python/${file})
     endforeach()
-    foreach(file kalam.toml ${${language}_files})
+    foreach(file kalam.toml deploy/backend.sh ${${language}_files})
         list(APPEND templates assistant-${language}/${file})
     endforeach()
 endforeach()

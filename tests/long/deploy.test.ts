@@ -1,0 +1,194 @@
+// Runs the commands of docs/operating/deploy.md for each template, with a visitor in Chromium. The server is a new Debian
+// machine with systemd (scripts/machine.sh), which needs root and shares the ports 80, 443, 8000 and 8080 of this one.
+import assert from 'node:assert/strict';
+import { execFileSync } from 'node:child_process';
+import { once } from 'node:events';
+import { readFileSync } from 'node:fs';
+import { type AddressInfo, createServer } from 'node:net';
+import { join, resolve } from 'node:path';
+import { createInterface } from 'node:readline';
+import { before, test, type TestContext } from 'node:test';
+import { openBrowser } from '../../sdk/test/lib/browser.js';
+import { startModel } from '../../sdk/test/lib/openai.js';
+import { createProject } from '../it/lib/project.js';
+import { eventually } from '../it/lib/random.js';
+
+const root = resolve(import.meta.dirname, '../..');
+const guide = readFileSync(join(root, 'docs/operating/deploy.md'), 'utf8');
+const DOMAIN = 'chat.localhost'; // Chromium and curl resolve it without DNS.
+const WAIT_MS = 120_000;
+const account = { email: 'ada@example.org', password: 'Long-Enough-7!' };
+const skip = process.getuid?.() !== 0 && 'a new machine needs root';
+
+// Starts a machine until this script is stopped, and writes `ssh` and `scp` programs for it. The machine gets this one's
+// certificate authorities and pip configuration, which a package mirror may need.
+const MACHINE = `set -e; bin=$PWD/bin; mkdir -p $bin; cd ${root}; . scripts/machine.sh; start_machine
+  { echo '#!/bin/bash'; declare -p starter; declare -f on_machine
+    echo '[ "$1" != -l ] || shift 2; shift; on_machine sh -c "$*"'; } >$bin/ssh
+  printf '%s\\n' '#!/bin/sh' "cp \\"\\$1\\" $machine\\\${2#*:}" >$bin/scp
+  chmod +x $bin/*
+  cp -r /usr/local/share/ca-certificates $machine/usr/local/share/
+  [ ! -e /etc/pip.conf ] || cp /etc/pip.conf $machine/etc/
+  on_machine update-ca-certificates
+  echo started; read`;
+
+/** Starts an SMTP server that accepts every email. */
+async function startRelay(t: TestContext) {
+  const lines: string[] = [];
+  const relay = createServer((socket) => {
+    let inData = false;
+    socket.write('220 ready\r\n');
+    createInterface({ input: socket })
+      .on('error', () => undefined)
+      .on('line', (line) => {
+        lines.push(line);
+        if (!inData || line === '.') {
+          inData = line === 'DATA';
+          socket.write(inData ? '354 continue\r\n' : '250 ok\r\n');
+        }
+      });
+  }).listen(0, '127.0.0.1');
+  await once(relay, 'listening');
+  t.after(() => void relay.close());
+  const link = () => lines.find((line) => line.startsWith('https://')) ?? assert.fail('no email has arrived');
+  return { port: (relay.address() as AddressInfo).port, link: () => eventually(link, WAIT_MS) };
+}
+
+before(() => {
+  if (!skip) {
+    const build = 'scripts/build.sh release kalamdb-server kalam libkalamdb && scripts/setup.sh package';
+    execFileSync('sh', ['-c', `${build} && scripts/package.sh deb`], { cwd: root, stdio: ['ignore', 2, 2] });
+  }
+});
+
+async function followGuide(t: TestContext, template: string) {
+  const relay = await startRelay(t);
+  const model = await startModel();
+  t.after(model.stop);
+  const p = createProject(t, {}, process.env);
+  const run = (commands: string, status = 0) =>
+    p.run(`set -eo pipefail; exec </dev/null; PATH=$PWD/bin:$PATH; cd app\n${commands}`, status);
+  const onServer = (command: string) => run(`ssh server <<'END' sh\n${command}\nEND`);
+  const value = async (sql: string) => (await onServer(`kalam --csv -c "${sql}" | tail -n 1`)).trim();
+
+  /** Runs the commands under a heading of the guide, and returns their output. */
+  function follow(heading: string) {
+    console.log(heading);
+    const section = guide.split(/^## /m).find((text) => text.startsWith(`${heading}\n`))!;
+    const commands = section.match(/(?<=^```sh\n)[^]*?(?=^```)/gm)!.join('');
+    return run(
+      commands.replaceAll('chat.example.org', DOMAIN).replace('smtp.example.org:587', `127.0.0.1:${relay.port}`),
+    );
+  }
+  async function installServer() {
+    const machine = p.start(MACHINE);
+    await machine.prints(/^started$/m, 900_000);
+    await follow('Install the server');
+    return machine;
+  }
+
+  await p.run(`kalam init --template ${template} app && cp ${root}/build/package/kalamdb_*.deb .`);
+  p.write('app/.env', `OPENAI_BASE_URL=${model.url}\nOPENAI_MODEL=small\n`);
+  assert.match(await run('sh deploy/release.sh', 1), /Replace app.example.com with your domain/);
+  await follow('Configure the project');
+  await run(`sed -i '/^${DOMAIN} {/a tls internal' deploy/Caddyfile`);
+  await run('docker-compose -f deploy/compose.yml config --quiet');
+  const machine = await installServer();
+  await follow('Deploy the first release');
+  assert.equal(await onServer('systemd-analyze verify assistant.service'), '');
+  assert.doesNotMatch(await run('tar tzf release.tar.gz'), /\.env$/m);
+
+  // The certificate is valid for Caddy's authority, and the proxy does not make a visitor appear local or expose more.
+  const curl = 'curl -sS --cacert /var/lib/caddy/.local/share/caddy/pki/authorities/local/root.crt';
+  const status = (path: string) => onServer(`${curl} -o /dev/null -w '%{http_code}' https://${DOMAIN}${path}`);
+  await eventually(async () => assert.equal(await status('/'), '200'), WAIT_MS);
+  assert.deepEqual(await Promise.all(['/ui/', '/metrics', '/api/memories?q=a'].map(status)), ['404', '404', '401']);
+
+  const browser = await openBrowser();
+  t.after(() => browser.close());
+  const page = await browser.newPage({ ignoreHTTPSErrors: true });
+  page.setDefaultTimeout(WAIT_MS);
+  const click = (name: string) => page.getByRole('button', { name, exact: true }).click();
+  const sees = (text: string) => page.locator('article[aria-busy=false]', { hasText: text }).waitFor();
+  async function ask(question: string) {
+    await page.getByLabel('Message', { exact: true }).fill(question);
+    await click('Send');
+    await page.locator('.question', { hasText: question }).waitFor();
+  }
+  /** Replies to the next call of the model, and returns the conversation in its prompt. */
+  async function reply() {
+    const call = await model.next();
+    const conversation = call.body.messages.slice(1).map(({ content }) => content);
+    call.end(`Re ${conversation.at(-1)}`);
+    return conversation;
+  }
+
+  await page.goto(`https://${DOMAIN}/`);
+  await click('Create an account');
+  await page.getByLabel('Email').fill(account.email);
+  await click('Continue');
+  await page.goto(await relay.link());
+  await page.getByLabel('New password').fill(account.password);
+  await click('Continue');
+  await ask('one');
+  const call = await model.next();
+  call.write('Re');
+  await page.locator('article[aria-busy=true]', { hasText: 'Re' }).waitFor();
+  call.end(' one');
+  await sees('Re one');
+
+  // Questions are queued while the second release adds a column, which its backend requires.
+  await onServer('systemctl stop assistant');
+  await ask('two');
+  const ada = await value(`SELECT user_id FROM system.users WHERE email = '${account.email}'`);
+  await value(`EXECUTE AS USER '${ada}' (SELECT app.ask(gen_random_uuid(), 'more') FROM generate_series(1, 3))`);
+  await run(`sed -i 's/^class AppQuestions:/&\\n    language: str/' backend/*.[pt][ys]
+    sed -i -E 's/(content"?: )question.body/\\1question.body + "@" + question.language/' backend/main.*
+    sed -i 's/^export interface AppQuestions {/& language: string;/' web/src/kalam.ts`);
+  await follow('Deploy a second release');
+  const answered = [await reply(), await reply(), await reply(), await reply()].map((texts) => texts.at(-1));
+  assert.deepEqual(answered.sort(), ['more@en', 'more@en', 'more@en', 'two@en']);
+  await sees('Re two');
+  const replies = () => value('EXECUTE AS ALL USERS (SELECT count(*) FROM app.replies WHERE error IS NULL)');
+  await eventually(async () => assert.equal(await replies(), '5'), WAIT_MS);
+
+  // A release with an invalid configuration or migration leaves the active one running.
+  const active = await onServer('readlink /opt/assistant/current');
+  for (const file of ['deploy/server.toml', 'migrations/0003_bad.sql']) {
+    const output = await onServer(`cp -a /opt/assistant/current/. /opt/assistant/bad; cd /opt/assistant/bad
+      echo 'invalid text' >>${file}; sh deploy/activate.sh </dev/null || echo rejected; rm -r /opt/assistant/bad`);
+    assert.match(output, /(did not start with deploy\/server.toml|0003_bad)[^]*rejected/);
+    assert.equal(await onServer('readlink /opt/assistant/current'), active);
+    assert.equal(await onServer('systemctl is-active kalamdb assistant'), 'active\nactive\n');
+  }
+
+  // The machine is lost while a question is unanswered.
+  await onServer('systemctl stop assistant');
+  await ask('three');
+  const logged = `SELECT restorable_until > '${new Date().toISOString()}' FROM system.backup_schedules`;
+  await eventually(async () => assert.equal(await value(logged), 'true'), WAIT_MS);
+  await follow('Copy the backups');
+  await machine.stop();
+  await installServer();
+  await follow('Recover on a new server');
+  assert.deepEqual(await reply(), ['one', 'Re one', 'two', 'Re two@en', 'three@en']);
+
+  const conversation = page.url();
+  await page.evaluate(() => localStorage.clear());
+  await eventually(() => page.reload(), WAIT_MS);
+  await page.getByLabel('Email').fill(account.email);
+  await page.getByLabel('Password').fill(account.password);
+  await click('Log in');
+  await sees('Re three');
+  await ask('four');
+  await reply();
+  await sees('Re four');
+  assert.equal(page.url(), conversation);
+  assert.equal(await value('SELECT count(*) FROM system.problems'), '0');
+}
+
+for (const template of ['assistant-python', 'assistant-typescript']) {
+  test(`${template} is deployed, upgraded and recovered`, { skip, timeout: 1_800_000 }, (t) =>
+    followGuide(t, template),
+  );
+}
