@@ -16,5 +16,6 @@ tar czf release.tar.gz --exclude=node_modules --exclude=__pycache__ --exclude='*
 
 if [ $# -gt 0 ]; then
     release=/opt/assistant/$(date -u +%Y%m%d-%H%M%S)
+    # shellcheck disable=SC2029 # the variable is meant to be expanded here
     ssh "$1" "mkdir -p $release && tar xz --no-same-owner -C $release && sh $release/deploy/activate.sh" <release.tar.gz
 fi
