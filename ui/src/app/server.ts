@@ -13,6 +13,9 @@ export const outage = signal<{ since: number; next: number } | undefined>();
  */
 export const refreshes = signal(0);
 
+/** The reason why the last attempt to open the WebSocket failed, or undefined once it is open. */
+export const socketError = signal<string | undefined>();
+
 /** The client for all requests. Using it lets the console detect an outage. */
 export let client: Client;
 
@@ -58,6 +61,8 @@ export function connect(authProvider: AuthProvider): void {
     url: base,
     authProvider,
     directRouting: false,
+    onConnect: () => (socketError.value = undefined),
+    onError: ({ message }) => (socketError.value = message),
     onDisconnect: () => void checkHealth(),
   });
   client = { ...created, query: withMonitor(created.query), sql: withMonitor(created.sql) };

@@ -2,6 +2,7 @@
 // error stays visible.
 import type { KalamError } from '@kalamdb/client';
 import type { ComponentChildren } from 'preact';
+import { socketError } from '../app/server.js';
 import { isAdmin } from '../app/session.js';
 import type { Loaded } from '../data/load.js';
 import { Button } from './controls.js';
@@ -44,6 +45,14 @@ export function ErrorState({ error, again }: { error: Error; again?: () => void 
       )}
     </div>
   );
+}
+
+/** Explains why live queries do not work. Browsers do not reveal the status of a rejected WebSocket. */
+export function SocketError() {
+  const hint =
+    'The console keeps trying. Check that the proxy forwards WebSockets and the Host header, or add ' +
+    `${location.origin} to security.cors.allowed_origins.`;
+  return <ErrorState error={Object.assign(new Error(`cannot open the WebSocket: ${socketError.value}`), { hint })} />;
 }
 
 /** A loading placeholder. It appears after a short delay, so that fast responses cause no flicker. */

@@ -4,7 +4,7 @@ import { useEffect, useMemo, useRef, useState } from 'preact/hooks';
 import type { Row } from '@kalamdb/client';
 import { useKeys } from '../../app/keys.js';
 import { openSql } from '../../app/openSql.js';
-import { base } from '../../app/server.js';
+import { base, outage, socketError } from '../../app/server.js';
 import { isUser } from '../../app/session.js';
 import { fullName, quoteName } from '../../data/catalog.js';
 import { live, reloads } from '../../data/load.js';
@@ -14,7 +14,7 @@ import { Action } from '../../parts/Action.js';
 import { Button } from '../../parts/controls.js';
 import { Grid } from '../../parts/grid/Grid.js';
 import type { Draft, GridEdits, Position } from '../../parts/grid/props.js';
-import { Skeleton, Empty, ErrorState } from '../../parts/States.js';
+import { Skeleton, Empty, ErrorState, SocketError } from '../../parts/States.js';
 import { Ago } from '../../parts/Time.js';
 import { Conflicts } from './Conflicts.js';
 import * as edits from './edits.js';
@@ -227,6 +227,9 @@ export function Rows({ view, head }: { view: View; head: ComponentChildren }) {
         )}
       </header>
       {now?.error && <ErrorState error={now.error} again={() => open?.again()} />}
+      {live.value && !view.asOf && hasVersions(table) && !outage.value && socketError.value !== undefined && (
+        <SocketError />
+      )}
       {!now && <Skeleton />}
       {isEmpty && view.asOf && <Empty title="No rows at that time" />}
       {isEmpty && !view.asOf && (

@@ -3,6 +3,7 @@
 import type { FileRef, LiveEvent } from '@kalamdb/client';
 import { useState } from 'preact/hooks';
 import { base } from '../../app/server.js';
+import { socketError } from '../../app/server.js';
 import { session } from '../../app/session.js';
 import { fullName, tables } from '../../data/catalog.js';
 import { userName } from '../../data/users.js';
@@ -12,7 +13,7 @@ import { Button } from '../../parts/controls.js';
 import { Menu } from '../../parts/Dialog.js';
 import { Grid } from '../../parts/grid/Grid.js';
 import { Pulse } from '../../parts/Pulse.js';
-import { Empty, ErrorState } from '../../parts/States.js';
+import { Empty, ErrorState, SocketError } from '../../parts/States.js';
 import { useNow } from '../../parts/Time.js';
 import { formatJson } from '../../parts/Value.js';
 import { download, formats, tableOf, type Exported } from './export.js';
@@ -144,6 +145,9 @@ function Live({ live }: { live: studio.LiveResult }) {
   }
   const { following, lastWrite } = studio.result.value;
   const on = following !== undefined;
+  if (on && state === 'loading' && socketError.value !== undefined) {
+    return <SocketError />;
+  }
   const shown = shownColumns(columns, sql);
   const result = {
     sql,
