@@ -42,7 +42,7 @@ test('a schedule creates a backup, from which a dropped table is restored', asyn
   await dialog.getByLabel('Type b to confirm').fill('b');
   await dialog.getByRole('button', { name: 'Restore' }).click();
   await dialog.waitFor({ state: 'detached' });
-  await page.getByRole('link', { name: 'Jobs' }).click();
+  await page.getByRole('link', { name: 'Jobs', exact: true }).click();
   await page.getByRole('row', { name: /^Restore b completed/ }).waitFor();
   assert.deepEqual(await root.rows('SELECT id FROM b.t'), [[7]]);
 

@@ -1,10 +1,11 @@
 // Tests the Connectors page, and its link from the Overview page.
+import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { MockKafka } from '../../tests/it/lib/kafka.js';
 import { Receiver, untilConnector, verify } from '../../tests/it/lib/webhooks.js';
-import { assertAccessible, logIn, startServer } from './lib/ui.js';
+import { assertAccessible, logIn, startServer, submit } from './lib/ui.js';
 
-test('a webhook is created, reported when it stops, resumed and dropped', async (t) => {
+test('a webhook is created, reported when it stops, resumed, changed and dropped', async (t) => {
   const [server, receiver] = [await startServer(), await Receiver.start(t)];
   await server.root().all('CREATE NAMESPACE shop; CREATE TABLE shop.orders (id INT PRIMARY KEY)');
   const { page, check } = await logIn(server, 'connectors');
@@ -31,6 +32,26 @@ test('a webhook is created, reported when it stops, resumed and dropped', async 
   await press('Resume');
   await press('Resume connector');
   verify(secret, (await receiver.until(1))[0]!);
+
+  // An edit changes only its own options.
+  await submit(page, 'Edit', { 'Retry delays in seconds': '3600' });
+  const options = await server.root().value('SELECT options::TEXT FROM system.connectors');
+  assert.deepEqual(JSON.parse(String(options)), { private: 'true', retry_seconds: '3600' });
+
+  await press('New secret');
+  const replacement = await page.getByLabel('Secret', { exact: true }).inputValue();
+  await press('Replace secret');
+  await page.getByRole('dialog').waitFor({ state: 'detached' });
+
+  // Without "Retry now", the second attempt would start in an hour.
+  receiver.respond = () => 500;
+  await server.root().ok('INSERT INTO shop.orders VALUES (2)');
+  await untilConnector(server.root(), 'shop.hook', { state: 'retrying' });
+  receiver.respond = () => 200;
+  await page.keyboard.press('r');
+  await submit(page, 'Retry now');
+  verify(replacement, (await receiver.until(2))[1]!);
+
   await press('Drop');
   await press('Drop connector');
   await page.getByText('No connectors').waitFor();

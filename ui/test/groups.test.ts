@@ -4,9 +4,9 @@ import { test } from 'node:test';
 import { addGroup, stopGroups } from '../../tests/it/lib/groups.js';
 import { shardOf, startEightShards } from '../../tests/it/lib/moves.js';
 import { long } from '../../tests/it/lib/random.js';
-import { assertAccessible, logIn, withFiles } from './lib/ui.js';
+import { assertAccessible, logIn, submit, withFiles } from './lib/ui.js';
 
-test('the page shows the shares of the groups, a move, and an offline group', async (t) => {
+test('the page shows the shares of the groups and an offline group, and starts and stops moves', async (t) => {
   const cluster = await startEightShards(withFiles({ config: { 'cluster.move_bytes_per_sec': 65536 } }).config);
   t.after(() => stopGroups(cluster));
   const [[home], [other]] = [cluster.groups[0], await addGroup(cluster)];
@@ -22,13 +22,20 @@ test('the page shows the shares of the groups, a move, and an offline group', as
     await root.ok(`INSERT INTO t VALUES (${id}, repeat('x', 800000))`);
   }
   const shard = await shardOf(root, 'root');
-  await root.ok(`CLUSTER MOVE SHARD ${await shardOf(root, 'alice')} TO GROUP 1`);
+  await submit(page, 'Move', { Shard: String(await shardOf(root, 'alice')) });
   const move = root.sql(`CLUSTER MOVE SHARD ${shard} TO GROUP 1`);
   await page.getByText(`Shard ${shard} from group 0 to group 1: copying`).waitFor();
   await page.getByRole('row', { name: /^1 active 1 .*13 %/ }).waitFor();
   await assertAccessible(page);
-  await root.ok('CLUSTER STOP REBALANCE');
+  await submit(page, 'Stop');
   await move;
+
+  await root.ok('DROP TABLE t');
+  await submit(page, 'Drain');
+  await page.getByRole('row', { name: /^1 draining/ }).waitFor();
+  await submit(page, 'Resume');
+  await submit(page, 'Rebalance');
+  await page.getByRole('row', { name: /^1 active [2-4] / }).waitFor();
   check();
 
   // A group is reported as offline only after several seconds.

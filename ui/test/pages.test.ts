@@ -30,7 +30,10 @@ async function visitAll({ page, check }: Ui, label: string): Promise<void> {
   const names = (await links.allTextContents()).slice(1); // the first link is the logo
   assert.ok(names.length > 0);
   for (const name of names) {
-    await links.filter({ hasText: name }).last().click();
+    await links
+      .filter({ has: page.getByText(name, { exact: true }) })
+      .last()
+      .click();
     await page.getByRole('heading', { name, exact: true, level: 1 }).waitFor();
     await page.getByText('Loading', { exact: true }).first().waitFor({ state: 'detached' });
     await assertAccessible(page, `${label}, ${name}:`);

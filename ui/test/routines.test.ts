@@ -14,8 +14,12 @@ test('a trigger, its function and a sequence expand to their definitions', async
   const definitions = { touched: /BEFORE UPDATE ON/, touch: /NEW.updated_at = now/, numbers: /INCREMENT BY 5/ };
   for (const [name, definition] of Object.entries(definitions)) {
     await page.locator('summary').getByText(name, { exact: true }).click();
-    await page.getByText(definition).waitFor();
+    await page.getByLabel(name, { exact: true }).getByText(definition).waitFor();
   }
+  await page
+    .getByLabel('CREATE TABLE')
+    .getByText(/^CREATE .*TABLE shop.orders.*;\s*CREATE TRIGGER "touched" /s)
+    .waitFor();
   await assertAccessible(page);
   check();
 });

@@ -62,6 +62,22 @@ export const pages: PageInfo[] = [
     load: () => import('../pages/jobs/index.js'),
   },
   {
+    path: 'schedules',
+    title: 'Scheduled jobs',
+    icon: 'schedules',
+    key: 'h',
+    admin: true,
+    load: () => import('../pages/schedules.js'),
+  },
+  {
+    path: 'migrations',
+    title: 'Migrations',
+    icon: 'migrations',
+    key: 'i',
+    admin: true,
+    load: () => import('../pages/migrations.js'),
+  },
+  {
     path: 'backups',
     title: 'Backups',
     icon: 'backups',

@@ -25,6 +25,9 @@ export interface Table {
   rowSecurity?: boolean;
   /** Retention period for earlier row versions, in seconds. */
   historySeconds?: number;
+  /** The table's quotas for each user: a rate such as `20 per minute`, and a size. */
+  userWrites?: string;
+  userBytes?: number;
   columns: TableColumn[];
 }
 
@@ -34,7 +37,7 @@ interface TableRow {
   namespace_id: string;
   table_name: string;
   table_type: string;
-  options: { row_security?: boolean; history_seconds?: number } | null;
+  options: { row_security?: boolean; history_seconds?: number; user_writes?: string; user_bytes?: number } | null;
   columns: {
     column_name: string;
     data_type: DataType;
@@ -61,6 +64,8 @@ export async function readCatalog(): Promise<void> {
       kind: table_type,
       rowSecurity: options?.row_security,
       historySeconds: options?.history_seconds || undefined,
+      userWrites: options?.user_writes,
+      userBytes: options?.user_bytes,
       columns: columns.map((column) => ({
         name: column.column_name,
         type: column.data_type,

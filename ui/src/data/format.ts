@@ -46,6 +46,13 @@ export function bytes(n: number): string {
   return `${power && value < 99.95 ? value.toFixed(1) : Math.round(value)} ${units[power]}`;
 }
 
+/** Formats a size in the units of quotas, which are powers of 1024, such as `200 MB`. */
+export function quotaBytes(n: number): string {
+  const units = ['B', 'kB', 'MB', 'GB', 'TB'];
+  const power = units.findLastIndex((_, i) => i === 0 || n >= 1024 ** i);
+  return `${Number((n / 1024 ** power).toFixed(1))} ${units[power]}`;
+}
+
 const programs = { Edg: 'Edge', OPR: 'Opera', Firefox: 'Firefox', Chrome: 'Chrome', Safari: 'Safari' };
 const systems = { Android: 'Android', 'iPhone|iPad': 'iOS', Windows: 'Windows', 'Mac OS': 'macOS', Linux: 'Linux' };
 

@@ -87,3 +87,17 @@ export function useLoad<T>(
 export function useSql<T>(sql: string, params: readonly unknown[] = [], options?: LoadOptions): Loaded<T[]> {
   return useLoad((signal) => client.sql<T>(sql, params, { signal }), [sql, JSON.stringify(params)], options);
 }
+
+const TABLE_EXISTS = 'SELECT 1 FROM system.tables WHERE namespace_id = $1 AND table_name = $2';
+
+/** Polls a statement that reads a table such as `cron.job`, which may not exist. If it does not, there are no rows. */
+export function useSqlIfExists<T>(table: string, sql: string): Loaded<T[]> {
+  return useLoad(
+    async (signal) => {
+      const found = await client.sql(TABLE_EXISTS, table.split('.'), { signal });
+      return found.length > 0 ? client.sql<T>(sql, [], { signal }) : [];
+    },
+    [table, sql],
+    { live: true },
+  );
+}

@@ -1,4 +1,4 @@
-// The connectors page, which shows the progress of connectors and creates webhooks.
+// The connectors page, which shows the progress of connectors, changes them and creates webhooks.
 import { useRef, useState } from 'preact/hooks';
 import { href, route } from '../app/route.js';
 import { client } from '../app/server.js';
@@ -10,6 +10,7 @@ import { Action, CodeBlock } from '../parts/Action.js';
 import { Button, Field, Select, Switch } from '../parts/controls.js';
 import { Dialog } from '../parts/Dialog.js';
 import { Empty, States } from '../parts/States.js';
+import { editStep, StepButtons, type Step, type StepField } from '../parts/StepForm.js';
 import { Panel, Properties, Table } from '../parts/Table.js';
 
 interface Connector {
@@ -88,10 +89,81 @@ function NewWebhook({ close }: { close: () => void }) {
   );
 }
 
-function Detail({ connector, again }: { connector: Connector; again: () => void }) {
-  const [action, setAction] = useState<'Pause' | 'Resume' | 'Skip' | 'Drop'>();
+const unchanged = 'Leave empty to keep the current value.';
+const deadLetter = { name: 'dead_letter', label: 'Dead-letter topic' };
+
+/** The options that can be edited, by kind. The server does not reveal secrets or the query string of a URL. */
+const editable: Record<string, StepField[]> = {
+  webhook: [
+    { name: 'url', label: 'New URL', hint: unchanged },
+    { name: 'headers', label: 'New headers', hint: `A JSON object. ${unchanged}` },
+    { name: 'concurrency', label: 'Concurrency', type: 'number' },
+    { name: 'timeout_seconds', label: 'Timeout in seconds', type: 'number' },
+    { name: 'retry_seconds', label: 'Retry delays in seconds', hint: 'For example: 5,60,600' },
+    deadLetter,
+  ],
+  kafka: [
+    { name: 'brokers', label: 'New brokers', hint: unchanged },
+    { name: 'config', label: 'New configuration', hint: `A JSON object, including any credentials. ${unchanged}` },
+    deadLetter,
+  ],
+};
+
+/** Generates a webhook secret of 256 bits. */
+const newSecret = () => `whsec_${btoa(String.fromCharCode(...crypto.getRandomValues(new Uint8Array(32))))}`;
+
+/** Returns the actions that apply to the connector in its current state, by the label of their button. */
+function actionsFor({ id, kind, state, held, options }: Connector): Record<string, Step> {
+  const alter = `ALTER CONNECTOR ${quotePath(id)}`;
+  const set = (changes: [string, string][]) =>
+    `${alter} SET (${changes.map(([name, value]) => `${name} = ${quoteText(value)}`).join(', ')})`;
+  const actions: Record<string, Step> = {};
+
+  if (state === 'paused' || state === 'failed') {
+    actions.Resume = { title: 'Resume connector', sql: () => `${alter} RESUME` };
+  } else {
+    if (state === 'retrying' || Number(held) > 0) {
+      actions['Retry now'] = {
+        title: 'Retry messages',
+        about: 'Delayed and held messages are sent again immediately.',
+        sql: () => `${alter} RESUME`,
+      };
+    }
+    actions.Pause = { title: 'Pause connector', sql: () => `${alter} PAUSE` };
+  }
+  if (state === 'failed' && kind === 'kafka') {
+    actions.Skip = { title: 'Skip message', danger: true, sql: () => `${alter} SKIP` };
+  }
+
+  const fields = editable[kind]!.map((field) => ({ ...field, optional: true, value: options[field.name] }));
+  actions.Edit = editStep('Edit connector', fields, set);
+  if (kind === 'webhook') {
+    actions['New secret'] = {
+      title: 'Replace secret',
+      about: 'For one day, requests are signed with both the old and the new secret.',
+      fields: [
+        {
+          name: 'secret',
+          label: 'Secret',
+          value: newSecret(),
+          copies: true,
+          hint: 'Copy it now, because it is not shown again.',
+        },
+      ],
+      sql: ({ secret }) => set([['secret', secret!]]),
+    };
+  }
+  actions.Drop = {
+    title: 'Drop connector',
+    danger: true,
+    about: 'Waiting messages will not be sent.',
+    sql: () => `DROP CONNECTOR ${quotePath(id)}`,
+  };
+  return actions;
+}
+
+function Detail({ connector }: { connector: Connector }) {
   const { id, state, last_error: error } = connector;
-  const toggle = state === 'paused' || state === 'failed' ? 'Resume' : 'Pause';
   return (
     <Panel title={id} back={href('connectors')}>
       {error && <p class={state === 'running' ? 'quiet' : 'bad'}>Last error: {error}</p>}
@@ -107,28 +179,7 @@ function Detail({ connector, again }: { connector: Connector; again: () => void 
           ...connector.options,
         }}
       />
-      <div class="buttons">
-        <Button danger onClick={() => setAction('Drop')}>
-          Drop
-        </Button>
-        {state === 'failed' && connector.kind === 'kafka' && <Button onClick={() => setAction('Skip')}>Skip</Button>}
-        <Button onClick={() => setAction(toggle)}>{toggle}</Button>
-      </div>
-      {action && (
-        <Action
-          title={action === 'Skip' ? 'Skip message' : `${action} connector`}
-          danger={action === 'Drop' || action === 'Skip'}
-          done={again}
-          close={() => setAction(undefined)}
-          sql={
-            action === 'Drop'
-              ? `DROP CONNECTOR ${quotePath(id)}`
-              : `ALTER CONNECTOR ${quotePath(id)} ${action.toUpperCase()}`
-          }
-        >
-          {action === 'Drop' && <p>Waiting messages will not be sent.</p>}
-        </Action>
-      )}
+      <StepButtons of={actionsFor(connector)} />
     </Panel>
   );
 }
@@ -174,7 +225,7 @@ export default function Connectors() {
           />
         )}
       </States>
-      {open && <Detail connector={open} again={connectors.again} />}
+      {open && <Detail connector={open} />}
       {isCreating && <NewWebhook close={() => setCreating(false)} />}
     </Page>
   );

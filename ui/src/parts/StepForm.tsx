@@ -3,7 +3,7 @@
 import type { ComponentChildren } from 'preact';
 import { useState } from 'preact/hooks';
 import { Action } from './Action.js';
-import { Field, Select } from './controls.js';
+import { Button, CodeField, Field, Select } from './controls.js';
 
 export interface StepField {
   name: string;
@@ -14,7 +14,7 @@ export interface StepField {
   proposals?: readonly string[];
   /** If true, the field has a copy button. */
   copies?: boolean;
-  type?: 'password' | 'number';
+  type?: 'password' | 'number' | 'code';
   value?: string;
   hint?: string | ((values: StepValues) => string);
   /** If true, the field can be left empty. */
@@ -25,6 +25,7 @@ export type StepValues = Record<string, string>;
 export interface Step {
   title: string;
   fields?: readonly StepField[];
+  /** Builds the statement. An empty string disables the button. */
   sql: (values: StepValues) => string;
   /** A description of the action's consequences. */
   about?: ComponentChildren;
@@ -32,6 +33,25 @@ export interface Step {
   /** A name that the user must type to confirm the action. */
   name?: string;
   then?: (values: StepValues) => void;
+}
+
+/**
+ * Creates a step that edits an object. `sql` receives only the fields that the user has changed, as pairs of a name and
+ * a value, so that the statement does not overwrite the others.
+ */
+export function editStep(
+  title: string,
+  fields: readonly StepField[],
+  sql: (changes: [string, string][]) => string,
+): Step {
+  return {
+    title,
+    fields,
+    sql(values) {
+      const changed = fields.filter(({ name, value = '' }) => values[name] !== value);
+      return changed.length === 0 ? '' : sql(changed.map(({ name }) => [name, values[name]!]));
+    },
+  };
 }
 
 export function StepForm({ step, close }: { step: Step; close: () => void }) {
@@ -60,6 +80,9 @@ export function StepForm({ step, close }: { step: Step; close: () => void }) {
           hint: typeof about === 'function' ? about(values) : about,
           set: (value: string) => setValues((old) => ({ ...old, [name]: value })),
         };
+        if (type === 'code') {
+          return <CodeField key={name} {...common} />;
+        }
         return options ? (
           <Select key={name} of={options} {...common} />
         ) : (
@@ -75,5 +98,20 @@ export function StepForm({ step, close }: { step: Step; close: () => void }) {
         );
       })}
     </Action>
+  );
+}
+
+/** Shows a button for each step, labeled with its key, and the form of the chosen step. */
+export function StepButtons({ of: steps }: { of: Readonly<Record<string, Step>> }) {
+  const [step, setStep] = useState<Step>();
+  return (
+    <div class="acts">
+      {Object.entries(steps).map(([label, one]) => (
+        <Button key={label} danger={one.danger} onClick={() => setStep(one)}>
+          {label}
+        </Button>
+      ))}
+      {step && <StepForm step={step} close={() => setStep(undefined)} />}
+    </div>
   );
 }

@@ -87,6 +87,15 @@ export function Choice<T extends string>({ label, of: choices, value, set }: Cho
   );
 }
 
+/** The help text of the control with the given ID. */
+function Hint({ id, text }: { id: string; text?: string }) {
+  return !text ? null : (
+    <p id={`${id}-about`} class="quiet">
+      {text}
+    </p>
+  );
+}
+
 export function Select<T extends string>({ label, of: choices, value, set, hint }: ChoiceProps<T> & { hint?: string }) {
   const id = useId();
   return (
@@ -104,11 +113,7 @@ export function Select<T extends string>({ label, of: choices, value, set, hint 
           </option>
         ))}
       </select>
-      {hint && (
-        <p id={`${id}-about`} class="quiet">
-          {hint}
-        </p>
-      )}
+      <Hint id={id} text={hint} />
     </div>
   );
 }
@@ -171,6 +176,25 @@ interface FieldProps extends Omit<LooseInputHTMLAttributes<HTMLInputElement>, 'l
   copies?: boolean;
 }
 
+/** A field for SQL text, which can have several lines. */
+export function CodeField({ label, value, set, hint }: Pick<FieldProps, 'label' | 'set' | 'hint'> & { value: string }) {
+  const id = useId();
+  return (
+    <div class="field">
+      <label for={id}>{label}</label>
+      <textarea
+        id={id}
+        rows={4}
+        spellcheck={false}
+        value={value}
+        aria-describedby={hint && `${id}-about`}
+        onInput={(event) => set(event.currentTarget.value)}
+      />
+      <Hint id={id} text={hint} />
+    </div>
+  );
+}
+
 export function Field({ label, set, hint, proposals, copies, ...rest }: FieldProps) {
   const id = useId();
   return (
@@ -185,11 +209,7 @@ export function Field({ label, set, hint, proposals, copies, ...rest }: FieldPro
           ))}
         </datalist>
       )}
-      {hint && (
-        <p id={`${id}-about`} class="quiet">
-          {hint}
-        </p>
-      )}
+      <Hint id={id} text={hint} />
     </div>
   );
 }

@@ -107,6 +107,17 @@ export async function logIn(server: Server, address = '', options: LoginOptions 
   return ui;
 }
 
+/** Opens a dialog with the button `opener`, fills the fields with the given labels, and submits it. */
+export async function submit(page: Page, opener: string, fields: Record<string, string> = {}): Promise<void> {
+  await page.getByRole('button', { name: opener, exact: true }).click();
+  const dialog = page.getByRole('dialog');
+  for (const [label, value] of Object.entries(fields)) {
+    await dialog.getByLabel(label, { exact: true }).fill(value);
+  }
+  await dialog.locator('[type=submit]').click();
+  await dialog.waitFor({ state: 'detached' });
+}
+
 interface Violation {
   id: string;
   help: string;

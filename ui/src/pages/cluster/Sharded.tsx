@@ -1,8 +1,11 @@
 // The Cluster page for several Raft groups: each group's share of the shards, the current moves, and the servers.
+// It can start and stop moves.
 import { bytes, count, counted } from '../../data/format.js';
 import { useSql } from '../../data/load.js';
+import { named } from '../../parts/controls.js';
 import { Progress } from '../../parts/Progress.js';
 import { States } from '../../parts/States.js';
+import { StepButtons, type Step } from '../../parts/StepForm.js';
 import { Table } from '../../parts/Table.js';
 import { Cards, Summary } from './Members.js';
 import { isHealthy, type Member, summary } from './members.js';
@@ -23,6 +26,52 @@ interface Move {
 
 const POLL = { live: true, everyMs: 1000 };
 const MOVES = 'SELECT shard_id, group_id, target_group_id, state FROM system.shards WHERE target_group_id IS NOT NULL';
+
+/** Returns the actions that start moves, and one that stops them if a shard is moving. */
+function moveActions(groups: readonly RaftGroup[], isMoving: boolean): Record<string, Step> {
+  const withStatus = (status: string) => groups.filter((one) => one.status === status).map((one) => `${one.group_id}`);
+  const [active, draining] = [withStatus('active'), withStatus('draining')];
+  const group = (ids: string[]) => ({ name: 'group', label: 'Group', options: named(ids), value: ids.at(-1) });
+  const shards = groups.reduce((sum, one) => sum + one.shards, 0);
+
+  const actions: Record<string, Step> = {
+    Rebalance: {
+      title: 'Rebalance shards',
+      about: 'Shards move in the background until all active groups have the same number.',
+      sql: () => 'CLUSTER REBALANCE SHARDS',
+    },
+    Move: {
+      title: 'Move shard',
+      about: 'This dialog stays open until the shard has moved.',
+      fields: [{ name: 'shard', label: 'Shard', type: 'number', hint: `From 0 to ${shards - 1}` }, group(active)],
+      sql: ({ shard, group: id }) => `CLUSTER MOVE SHARD ${shard} TO GROUP ${id}`,
+    },
+  };
+  if (active.length > 1) {
+    actions.Drain = {
+      title: 'Drain group',
+      about: 'All of its shards move to the other groups in the background, and it receives no new ones.',
+      fields: [group(active)],
+      sql: ({ group: id }) => `CLUSTER DRAIN GROUP ${id}`,
+    };
+  }
+  if (draining.length > 0) {
+    actions.Resume = {
+      title: 'Resume group',
+      about: 'The group stops draining, and can receive shards again.',
+      fields: [group(draining)],
+      sql: ({ group: id }) => `CLUSTER RESUME GROUP ${id}`,
+    };
+  }
+  if (isMoving) {
+    actions.Stop = {
+      title: 'Stop moves',
+      about: 'The current moves are aborted, and no further ones start.',
+      sql: () => 'CLUSTER STOP REBALANCE',
+    };
+  }
+  return actions;
+}
 
 function Shares({ groups }: { groups: readonly RaftGroup[] }) {
   const total = groups.reduce((sum, { shards }) => sum + shards, 0);
@@ -67,7 +116,11 @@ export function Sharded({ members }: { members: readonly Member[] }) {
         <States of={groups}>{(all) => <Shares groups={all} />}</States>
       </section>
       <section>
-        <h2>Shard moves</h2>
+        <header class="with-acts">
+          <h2>Shard moves</h2>
+          <span class="grow" />
+          {groups.value && <StepButtons of={moveActions(groups.value, Boolean(moves?.length))} />}
+        </header>
         {moves?.length === 0 && <p class="quiet">No shard is moving.</p>}
         {moves?.map((move) => (
           <p key={move.shard_id}>

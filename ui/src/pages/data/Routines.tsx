@@ -1,6 +1,9 @@
-// The sections of the Structure tab that show a table's triggers, and the functions and sequences of its namespace.
-import type { Table } from '../../data/catalog.js';
-import { useSql } from '../../data/load.js';
+// The sections of the Structure tab that show a table's definition and triggers, and the functions and sequences of its
+// namespace.
+import { client } from '../../app/server.js';
+import { isAdmin } from '../../app/session.js';
+import { fullName, type Table } from '../../data/catalog.js';
+import { useLoad, useSql } from '../../data/load.js';
 import { CodeBlock } from '../../parts/Action.js';
 import { States } from '../../parts/States.js';
 
@@ -43,5 +46,27 @@ export function Routines({ table: { namespace, name } }: { table: Table }) {
       <Definitions title={`Functions in ${namespace}`} empty="No functions." sql={FUNCTIONS} params={[namespace]} />
       <Definitions title={`Sequences in ${namespace}`} empty="No sequences." sql={SEQUENCES} params={[namespace]} />
     </>
+  );
+}
+
+/** Returns the statements that create the table and its triggers. Only administrators can read the triggers. */
+async function readDefinition(table: Table, signal: AbortSignal): Promise<string> {
+  const [[created], triggers] = await Promise.all([
+    client.sql<{ create_statement: string }>(`SHOW CREATE TABLE ${fullName(table)}`, [], { signal }),
+    isAdmin() ? client.sql<{ definition: string }>(TRIGGERS, [table.namespace, table.name], { signal }) : [],
+  ]);
+  const statements = [created!.create_statement, ...triggers.map((one) => one.definition)];
+  return statements.map((sql) => sql.replace(/;?\s*$/, ';')).join('\n');
+}
+
+export function Definition({ table }: { table: Table }) {
+  const definition = useLoad((signal) => readDefinition(table, signal), [fullName(table)]);
+  return (
+    <section>
+      <header>
+        <h2>Definition</h2>
+      </header>
+      <States of={definition}>{(text) => <CodeBlock text={text} label="CREATE TABLE" />}</States>
+    </section>
   );
 }

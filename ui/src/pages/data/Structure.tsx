@@ -7,7 +7,6 @@ import { fullName, isSystemColumn, quoteName, quoteText, tables, type Table as D
 import { types } from '../../data/functions.js';
 import { useSql } from '../../data/load.js';
 import { counted, duration } from '../../data/format.js';
-import { CodeBlock } from '../../parts/Action.js';
 import { StepForm, type StepValues, type Step } from '../../parts/StepForm.js';
 import { Button } from '../../parts/controls.js';
 import { Menu, type MenuItem } from '../../parts/Dialog.js';
@@ -15,7 +14,8 @@ import { States } from '../../parts/States.js';
 import { Table } from '../../parts/Table.js';
 import { Timestamp } from '../../parts/Time.js';
 import { histories } from './NewTable.js';
-import { Routines } from './Routines.js';
+import { Quotas } from './Quotas.js';
+import { Definition, Routines } from './Routines.js';
 import { nameOf } from './url.js';
 import { hasVersions } from './select.js';
 
@@ -213,6 +213,7 @@ export function Structure({ table }: { table: DataTable }) {
         </States>
       </section>
       {/user|shared/.test(table.kind) && <History table={table} start={setStep} />}
+      {/user|shared/.test(table.kind) && <Quotas table={table} start={setStep} />}
       {isEditable && <Constraints table={table} start={setStep} />}
       {step && <StepForm step={step} close={() => setStep(undefined)} />}
     </div>
@@ -282,7 +283,6 @@ function Constraints({ table, start }: { table: DataTable; start: (step: Step) =
     [table.namespace, table.name],
   );
   const versions = useSql<Version>(`DESCRIBE TABLE ${name} HISTORY`);
-  const statement = useSql<{ create_statement: string }>(`SHOW CREATE TABLE ${name}`);
   const columns = table.columns.filter((column) => !isSystemColumn(column.name)).map((column) => column.name);
   const drop = (what: string, sql: string): Step => ({ title: `Drop ${what}`, danger: true, sql: () => sql });
 
@@ -415,12 +415,7 @@ function Constraints({ table, start }: { table: DataTable; start: (step: Step) =
         </header>
         <States of={versions}>{(all) => <Versions of={all} />}</States>
       </section>
-      <section>
-        <header>
-          <h2>Definition</h2>
-        </header>
-        <States of={statement}>{([row]) => <CodeBlock text={row!.create_statement} label="CREATE TABLE" />}</States>
-      </section>
+      <Definition table={table} />
     </>
   );
 }

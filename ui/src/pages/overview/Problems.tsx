@@ -13,29 +13,44 @@ const linkLabels: Record<string, string> = {
   live: 'Open live queries',
   cluster: 'Open cluster',
   connectors: 'Open connector',
+  schedules: 'Open scheduled jobs',
 };
+
+/** The pages for types of problems, which take precedence over the page that the server names. */
+const pages: Record<string, string> = {
+  cron_failed: 'schedules',
+  keyring_failed: 'storage',
+  old_master_key: 'storage',
+};
+
+function Link({ to: { problem, page, look_at: sql } }: { to: Problem }) {
+  const path = pages[problem] ?? page;
+  return (
+    <a class="button" href={`#/${path}`} title={sql}>
+      {linkLabels[path.split('/')[0]!] ?? 'Open'}
+    </a>
+  );
+}
 
 export function Problems({ of: problems }: { of: readonly Problem[] }) {
   return (
     <ul class="problems" aria-label="Problems">
-      {problems.map(({ severity, message, since, what_to_do: advice, page, look_at: sql }) => (
-        <li key={message} data-severity={severity}>
+      {problems.map((one) => (
+        <li key={one.message} data-severity={one.severity}>
           <Icon name="warning" />
           <div>
             <p>
-              <strong>{message}</strong>
-              {since && (
+              <strong>{one.message}</strong>
+              {one.since && (
                 <span class="quiet">
                   {' '}
-                  for <Since at={since} />
+                  for <Since at={one.since} />
                 </span>
               )}
             </p>
-            <p class="quiet">{advice}</p>
+            <p class="quiet">{one.what_to_do}</p>
           </div>
-          <a class="button" href={`#/${page}`} title={sql}>
-            {linkLabels[page.split('/')[0]!] ?? 'Open'}
-          </a>
+          <Link to={one} />
         </li>
       ))}
     </ul>

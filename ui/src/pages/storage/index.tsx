@@ -1,5 +1,5 @@
 // The Storage page. It shows the space used by the hot store, archived rows and uploaded files, by table and by user,
-// and lists the storages.
+// the storages, and the state of encryption.
 import { useState } from 'preact/hooks';
 import { href, route } from '../../app/route.js';
 import { useLoad, useSql } from '../../data/load.js';
@@ -12,6 +12,7 @@ import { Button, Choice } from '../../parts/controls.js';
 import { isLimited, LimitNote, readPartitions } from '../../parts/partitions.js';
 import { Empty, States } from '../../parts/States.js';
 import { Panel, Table } from '../../parts/Table.js';
+import { Encryption } from './Encryption.js';
 import { newStorage, StorageDetail, Storages } from './Storages.js';
 import './storage.css';
 
@@ -185,6 +186,7 @@ export default function Storage() {
         <Totals />
         <Tables open={kind === 'table' ? name : undefined} />
         <Storages open={kind === 'place' ? name : undefined} />
+        <Encryption />
       </div>
       {kind === 'table' && name && (
         <Panel title={name} back={href('storage')}>

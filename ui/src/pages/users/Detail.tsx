@@ -1,4 +1,4 @@
-// The detail panel of a user: account details, sessions, storage usage, exports and audit log entries.
+// The detail panel of a user: account details, sessions, quotas, storage usage, exports and audit log entries.
 import { nameOfAccount } from '../../app/account.js';
 import { base } from '../../app/server.js';
 import { href } from '../../app/route.js';
@@ -13,6 +13,7 @@ import { Properties, Panel, Table } from '../../parts/Table.js';
 import { Ago, Timestamp } from '../../parts/Time.js';
 import { actionsFor, useGraceDays, useStorages } from './actions.js';
 import type { User } from './list.js';
+import { Quotas } from './Quotas.js';
 import { Sessions } from './Sessions.js';
 
 interface Usage {
@@ -64,6 +65,7 @@ export function Detail({ user, act }: { user: User; act: (step: Step) => void })
         ))}
       </div>
       <Sessions id={id} />
+      {user.role !== 'system' && !user.deleted_at && <Quotas id={id} />}
       <Stored id={id} />
       <Exports id={id} />
       <Entries id={id} />
