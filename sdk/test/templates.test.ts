@@ -349,12 +349,13 @@ async function worksInChromium(t: TestContext, language: string) {
 
   await step('deleting a conversation during a reply leaves no data', async () => {
     const call = await ask('And Porto?');
-    await page.getByRole('link', { name: 'Lisbon' }).hover();
-    await button('Delete Plan a weekend in Lisbon').click();
-    await sees('How can I help?');
     const ada = await server.root().value("SELECT user_id FROM system.users WHERE email = 'ada@example.org'");
     const streams = async () =>
       Number(await server.root().value(`EXECUTE AS USER '${ada}' (SELECT count(*) FROM system.streams)`));
+    await eventually(async () => assert.equal(await streams(), 1), WAIT_MS);
+    await page.getByRole('link', { name: 'Lisbon' }).hover();
+    await button('Delete Plan a weekend in Lisbon').click();
+    await sees('How can I help?');
     await eventually(() => assert.ok(call.response.destroyed), WAIT_MS);
     await eventually(async () => assert.equal(await streams(), 0), WAIT_MS);
     assert.equal(Number(await asAllUsers('SELECT count(*) FROM app.replies')), 3);
