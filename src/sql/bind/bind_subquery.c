@@ -60,6 +60,14 @@ static struct kl_policy_scope *scope_of(struct kl_binder *b) {
 
 /* ---- names ---- */
 
+/* Returns true if the scope is part of the body of an inlined function. */
+static bool is_in_function(const struct kl_policy_scope *s) {
+    while (s != NULL && s->call == NULL) {
+        s = s->outer;
+    }
+    return s != NULL;
+}
+
 /* Finds a table that a policy subquery reads, and checks that it is SHARED. An unqualified name is resolved in the
  * namespace of the policy's table, or in the search path of the enclosing function. */
 static enum kl_rc find_table(
@@ -81,6 +89,10 @@ static enum kl_rc find_table(
         kl_err_hint(
             err, "Store memberships in a SHARED table. Users need no access to that table for policies to read it.");
         return KL_E_UNSUPPORTED;
+    }
+    /* A service account can write a policy, and the function may be defined after that policy was checked. */
+    if (is_in_function(s)) {
+        KL_TRY(kl_auth_may_read(KL_ROLE_SERVICE, *ret, err));
     }
     return v->alias != NULL && v->alias->n_colnames > 0 ? unsupported(err, "renaming the columns of a table") : KL_OK;
 }

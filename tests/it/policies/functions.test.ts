@@ -148,6 +148,28 @@ test('a policy of an administrator calls a SECURITY DEFINER function without a g
   }
 });
 
+test('a service account cannot read a table of the administrators through the functions of a policy', async () => {
+  const writer = await server.createUser('policy-writer', 'service');
+  await root.all(`CREATE TABLE app.reserved (n INT) WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'DBA');
+    INSERT INTO app.reserved VALUES (2);
+    CREATE SHARED TABLE app.guesses (id INT PRIMARY KEY); INSERT INTO app.guesses VALUES (1), (2);
+    CREATE FUNCTION app.hidden() RETURNS INT LANGUAGE sql SECURITY DEFINER AS 'SELECT n FROM app.reserved';
+    CREATE FUNCTION app.wrapper() RETURNS INT LANGUAGE sql AS 'SELECT app.hidden()';
+    CREATE FUNCTION app.later() RETURNS INT LANGUAGE sql AS 'SELECT 0'`);
+  await writer.ok('CREATE POLICY replaced ON app.guesses USING (id = app.later())');
+
+  // Each statement may fail. The number must stay hidden either way.
+  for (const [author, sql] of [
+    [root, "CREATE OR REPLACE FUNCTION app.later() RETURNS INT LANGUAGE sql AS 'SELECT n FROM app.reserved'"],
+    [writer, 'ALTER POLICY replaced ON app.guesses USING (id = app.wrapper())'],
+  ] as const) {
+    await author.sql(sql);
+    const reply = await writer.sql("EXECUTE AS USER 'ann' (SELECT id FROM app.guesses)");
+    assert.deepEqual(reply.results[0]?.rows ?? [], [], sql);
+  }
+  await root.ok('DROP TABLE app.guesses');
+});
+
 test('a policy follows a replaced function, and rejects changes that would break it', async (t) => {
   const define = (body: string) => `CREATE OR REPLACE FUNCTION app.may(r INT) RETURNS BOOL LANGUAGE sql AS '${body}'`;
   await createPosts('app.posts');
