@@ -152,8 +152,9 @@ static void put_options(struct kl_buf *out, const struct kl_table *t) {
         kl_buf_printf(out, ", ACCESS_LEVEL = '%s'", levels[o->access]);
     }
     if (o->owner_column != 0) {
-        kl_buf_printf(out, ", OWNER_COLUMN = '%s', ON_ERASE = '%s'", t->cols[kl_table_owner_col(t)].name,
-            kl_on_erase_name(o->on_erase));
+        kl_buf_puts(out, ", OWNER_COLUMN = ");
+        kl_text_to_sql(kl_slice_str(t->cols[kl_table_owner_col(t)].name), out);
+        kl_buf_printf(out, ", ON_ERASE = '%s'", kl_on_erase_name(o->on_erase));
     }
     if (t->type == KL_TABLE_STREAM) {
         kl_buf_printf(out, "%s, TTL_SECONDS = %u", o->shared_scope ? ", SCOPE = 'SHARED'" : "", o->ttl_seconds);

@@ -144,6 +144,12 @@ describe("a user's rows in SHARED tables", () => {
     assert.deepEqual(await root.rows('SELECT question FROM l.replied'), [[null]]);
   });
 
+  test("SHOW CREATE TABLE quotes the column's name", async () => {
+    await root.ok(`CREATE TABLE l.quoted (id INT PRIMARY KEY, "it's" TEXT) WITH (OWNER_COLUMN = 'it''s')`);
+    assert.match(JSON.stringify(await root.rows('SHOW CREATE TABLE l.quoted')), /OWNER_COLUMN = 'it''s'/);
+    await root.ok('DROP TABLE l.quoted');
+  });
+
   test('an erasure that fails halfway resumes after a crash', async () => {
     const cy = await server.createUser('cy');
     await root.all(`CREATE TABLE l.half (id INT PRIMARY KEY, author TEXT,
