@@ -111,6 +111,20 @@ describe('times and functions', { skip: Postgres.missing() }, () => {
     }
   });
 
+  test('crypt is rejected in expressions that the writer evaluates', async () => {
+    await ours.rows('CREATE TABLE hashed (id INT PRIMARY KEY, t TEXT); CREATE TOPIC public.hashes');
+    for (const sql of [
+      "ALTER TABLE hashed ADD CHECK (crypt(t, 'ab') <> '')",
+      "ALTER TABLE hashed ADD h TEXT GENERATED ALWAYS AS (crypt(t, 'ab')) STORED",
+      "CREATE INDEX ON hashed (crypt(t, 'ab'))",
+      "CREATE DOMAIN slow AS TEXT CHECK (crypt(VALUE, 'ab') <> '')",
+      "ALTER TOPIC public.hashes ADD SOURCE hashed ON INSERT WHERE crypt(t, 'ab') = ''",
+    ]) {
+      await assert.rejects(ours.rows(sql), /volatile|immutable/i, sql);
+    }
+    await ours.rows('DROP TOPIC public.hashes; DROP TABLE hashed');
+  });
+
   test('a sleep lasts, and ends at the timeout', async () => {
     assert.equal(await ours.value("SELECT clock_timestamp() - now() >= '50 ms' FROM pg_sleep(0.05)"), 't');
     await ours.rows("SET statement_timeout = '50ms'");
