@@ -3,6 +3,7 @@
  *
  * Thread: the metadata shard's writer, between kl_catalog_begin and publish or abort. */
 #include "catalog/internal.h"
+#include "catalog/domain.h"
 #include "base/json.h"
 #include "catalog/index.h"
 #include <stdlib.h>
@@ -459,7 +460,7 @@ enum kl_rc kl_catalog__set_owner(
     if (c->type.id != KL_T_TEXT && c->type.id != KL_T_UUID) {
         return kl_fail(err, KL_E_TYPE, "OWNER_COLUMN \"%s\" must be TEXT or UUID, because it holds user IDs", c->name);
     }
-    if (o->on_erase == KL_ON_ERASE_SET_NULL && !c->nullable) {
+    if (o->on_erase == KL_ON_ERASE_SET_NULL && !kl_column_accepts_null(c)) {
         return kl_fail(
             err, KL_E_INVALID_SQL, "ON_ERASE = 'SET NULL' requires a nullable column, but \"%s\" is NOT NULL", c->name);
     }

@@ -129,3 +129,7 @@ bool kl_catalog__same_domain(const struct kl_domain *a, const struct kl_domain *
     }
     return is_same;
 }
+
+bool kl_column_accepts_null(const struct kl_column *c) {
+    return c->nullable && (c->domain == NULL || !c->domain->domain->not_null);
+}

@@ -28,6 +28,8 @@ struct kl_check kl_domain_constraint_on(struct kl_check constraint, const char *
 /* Returns KL_E_CONSTRAINT with PostgreSQL's error for a value that violates a constraint of a domain. */
 enum kl_rc kl_domain_fail(const struct kl_check *constraint, struct kl_err *err);
 
+/* Returns true if neither the column nor its domain is NOT NULL. */
+bool kl_column_accepts_null(const struct kl_column *c);
 /* Returns the expression that computes a column's default, which may be that of its domain. The result is empty if the
  * column has no default, or one of another kind than KL_DEFAULT_EXPR. */
 struct kl_slice kl_column_default_sql(const struct kl_column *c);

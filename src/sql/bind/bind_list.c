@@ -3,6 +3,7 @@
  * Each becomes a query without FROM whose single row holds all cells or arguments. The relation's step expands that row
  * into many rows. */
 #include "sql/bind/bind_list.h"
+#include "sql/bind/bind_domain.h"
 #include "sql/bind/bind_rows.h"
 #include "sql/bind/routine_call.h"
 #include "sql/bind/routine_inline.h"
@@ -111,7 +112,12 @@ static enum kl_rc bind_record(struct kl_select_scope *s, const PgQuery__List *de
         if (def->coll_clause != NULL && !kl_sql__is_byte_order(def->coll_clause)) {
             return kl_fail(p->err, KL_E_UNSUPPORTED, "this COLLATE is not supported");
         }
+        const struct kl_domain_check *domain;
         KL_TRY(bind_member(s, def, &l->call.columns[i]));
+        KL_TRY(kl_sql__bind_domain(&s->binder, kl_sql__bind_expr, def->type_name, &domain, p->err));
+        if (domain != NULL) { /* bind_member does not always use the cast */
+            KL_TRY(kl_expr_to_domain(p->eb, domain, KL_CAST_ASSIGN, 0, &l->call.columns[i], p->err));
+        }
         names[i] = def->colname;
         l->call.types[i] = l->call.columns[i]->type;
     }

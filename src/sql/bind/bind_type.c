@@ -86,6 +86,9 @@ static enum kl_rc row_type(
     if (t->type == KL_TABLE_VIEW) { /* the catalog has only approximate types for its columns */
         return kl_fail(err, KL_E_UNSUPPORTED, "the row type of a view is not supported");
     }
+    if (t->n_domain_checks > 0) { /* a field has only the base type, so a cast would not check it */
+        return kl_fail(err, KL_E_UNSUPPORTED, "the row type of a table with a constrained domain is not supported");
+    }
     kl_uses__add(&(struct kl_use){
         .kind = KL_USE_RELATION, .location = location, .name = t->name, .has_alias = true, .table = t});
 

@@ -299,7 +299,7 @@ static bool sets_column(
 static bool may_be_null(const struct kl__dml *d, const struct kl_reference *r, const struct kl__key_value *v) {
     bool all = true;
     for (size_t i = 0; i < r->key->n_cols; i++) {
-        all &= r->child->cols[r->cols[i]].nullable || !sets_column(d, r, v, i);
+        all &= kl_column_accepts_null(&r->child->cols[r->cols[i]]) || !sets_column(d, r, v, i);
     }
     return all;
 }

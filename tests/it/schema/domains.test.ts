@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { flushAll } from '../lib/cold.js';
 import { copyByBackup, copyByDump } from '../lib/copies.js';
+import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { Wire, bind, execute, parse, sync } from '../lib/wire.js';
 
@@ -51,6 +52,27 @@ test('a prepared cast follows the domain', async () => {
   wire.close();
 });
 
+test('a column definition list checks a domain', async () => {
+  await server.root().ok('CREATE DOMAIN app.code AS VARCHAR(3) CHECK (VALUE = lower(VALUE))');
+  const read = (code: string) => state(`SELECT * FROM json_to_record('{"c": "${code}"}') AS r (c app.code)`);
+  assert.deepEqual(await Promise.all(['ab', 'AB', 'abcd'].map(read)), [undefined, '23514', '22001']);
+});
+
+test('an erasure treats a column as NOT NULL if its domain is', async () => {
+  const id = '11111111-1111-1111-1111-111111111111';
+  await server.createUser(id);
+  await server.root().all(`CREATE DOMAIN app.author AS UUID NOT NULL;
+    CREATE SHARED TABLE app.posts (id INT PRIMARY KEY, author app.author REFERENCES auth.users);
+    INSERT INTO app.posts VALUES (1, '${id}')`);
+  const owned = "CREATE SHARED TABLE app.t (o app.author) WITH (OWNER_COLUMN = 'o', ON_ERASE = 'SET NULL')";
+  assert.match((await server.root().sql(owned)).error!.message, /requires a nullable column/);
+
+  await server.root().ok(`DROP USER '${id}' IMMEDIATELY`);
+  await eventually(async () => assert.deepEqual(await server.root().rows('SELECT id FROM auth.users'), []));
+  assert.deepEqual(await server.root().rows('SELECT * FROM app.posts'), []);
+  await server.root().ok('DROP TABLE app.posts');
+});
+
 test('what a domain cannot enforce is rejected', async () => {
   await server.root().all(`
     CREATE TYPE app.mood AS ENUM ('glad');
@@ -63,6 +85,7 @@ test('what a domain cannot enforce is rejected', async () => {
     'CREATE SHARED TABLE app.t (sizes app.size[])',
     'CREATE SHARED TABLE app.t (n INT CHECK (n::app.size > 1))',
     "SELECT '{0}'::app.size[]",
+    'SELECT ROW(1, 0)::app.boxes',
     "CREATE FUNCTION app.f() RETURNS SETOF app.size LANGUAGE sql AS 'SELECT 0'; SELECT * FROM app.f()",
   ]) {
     assert.equal(await state(sql), '0A000', sql);
