@@ -27,7 +27,8 @@
 #define TASKS_MAX 2048
 #define LOCK_WAIT_MS 200 /* a transaction that has changed a job delays only that job */
 #define RETRY_MS 200
-#define RECOVERY_ID 0 /* the job id of the recovery task; those of jobs start at 1 */
+#define RECORD_ATTEMPTS 150 /* enough to outlast an election */
+#define RECOVERY_ID 0       /* the job id of the recovery task; those of jobs start at 1 */
 /* As in cron(8), a larger step of the clock is a correction. After a smaller one, no time is repeated. */
 #define CORRECTION_US (3 * KL_US_PER_HOUR)
 
@@ -203,10 +204,12 @@ static void end_run(struct kl__request_runner *runner, struct run *run, enum kl_
         params, KL_LEN(params)};
 
     struct kl_err err = {0};
-    for (bool is_first = true; !*runner->stop && (rc = write_tables(runner, &sql, NULL, &err)) != KL_OK;
-         is_first = false) {
-        if (is_first) {
-            log_error(runner->engine_loop->engine, "record the end of a run", rc, &err);
+    for (int attempt = 1; !*runner->stop && (rc = write_tables(runner, &sql, NULL, &err)) != KL_OK; attempt++) {
+        if (attempt == RECORD_ATTEMPTS) { /* the recovery marks the run as failed */
+            struct kl_engine *e = runner->engine_loop->engine;
+            log_error(e, "record the end of a run", rc, &err);
+            e->modules->scheduler->needs_recovery = true;
+            return;
         }
         usleep(RETRY_MS * 1000);
     }
