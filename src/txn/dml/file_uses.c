@@ -121,12 +121,20 @@ static enum kl_rc reject_document(struct kl__dml *d, const struct kl_column *c) 
     return KL_E_CONSTRAINT;
 }
 
+/* Returns the expression for target i of an INSERT with a query or of an action of MERGE, or NULL if it is unknown. */
+static const struct kl_expr *inserted_expr(const struct kl_plan *p, size_t i) {
+    const struct kl_select *select = p->write->query->select;
+    if (p->insert->cells != NULL) {
+        return p->insert->cells[i];
+    }
+    return select != NULL && i < select->n_output ? select->output[i] : NULL;
+}
+
 /* Returns true if the query of an INSERT supplies a literal or a parameter for the column, as VALUES would. */
 static bool selects_literal(const struct kl_plan *p, size_t column) {
-    const struct kl_select *select = p->write->query->select;
-    for (size_t i = 0; p->kind == KL_PLAN_INSERT && select != NULL && i < p->insert->n_targets; i++) {
-        if (p->insert->targets[i] == column && i < select->n_output && p->insert->conflict == NULL) {
-            const struct kl_expr *e = select->output[i];
+    for (size_t i = 0; p->kind == KL_PLAN_INSERT && p->insert->conflict == NULL && i < p->insert->n_targets; i++) {
+        const struct kl_expr *e = p->insert->targets[i] == column ? inserted_expr(p, i) : NULL;
+        if (e != NULL) {
             e = e->kind == KL_EXPR_KIND_CAST ? e->args[0] : e;
             /* CREATE TABLE AS binds NULL as a placeholder for the values of its own query. */
             return (kl_expr__is_const(e) && !e->value.null) || e->kind == KL_EXPR_KIND_PARAM;
