@@ -43,7 +43,7 @@ static enum kl_rc find_column(const struct kl_sql_ctx *ctx, struct search *s) {
     if (!id || !col) {
         return kl_fail(s->err, KL_E_INVALID_SQL, "vector_search requires string literals for its table and column");
     }
-    if (!dot || dot == id || dot[1] == '\0' || strchr(dot + 1, '.')) {
+    if (!dot || dot == id || dot[1] == '\0') {
         return kl_fail(
             s->err, KL_E_INVALID_SQL, "vector_search table_id must be in 'namespace.table' format, got '%.100s'", id);
     }
