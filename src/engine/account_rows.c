@@ -140,18 +140,11 @@ static enum kl_rc apply_change(struct kl__account_hook *hook, struct kl__writer 
     return x->command_rc == KL_OK ? KL_OK : KL_E_UNCHANGED;
 }
 
-static enum kl_rc ignore_columns(struct kl_sink *sink, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
-    return KL_OK;
-}
-
 static enum kl_rc keep_metadata(struct kl_sink *sink, const struct kl_val *values, struct kl_err *err) {
     struct kl__account_change *c = KL_CONTAINER_OF(sink, struct row_write, sink)->change;
     c->metadata = kl_arena_dup(c->arena, kl_val_slice(&values[0]));
     return c->metadata.ptr != NULL ? KL_OK : kl_fail_memory_limit(err);
 }
-
-static void ignore_end(struct kl_sink *sink, uint64_t row_count) {}
-static void ignore_message(struct kl_sink *sink, uint64_t row_count, struct kl_slice message) {}
 
 /* Builds the request. A missing row is added without triggers, as the fill would have done. */
 static void prepare_request(struct row_write *x) {
@@ -177,8 +170,8 @@ static void prepare_request(struct row_write *x) {
     }
 
     x->part = (struct kl_exec_part){kl_buf_view(&x->sql), x->params, n_params};
-    x->sink =
-        (struct kl_sink){.begin = ignore_columns, .row = keep_metadata, .end = ignore_end, .message = ignore_message};
+    x->sink = kl__discarding_sink();
+    x->sink.row = keep_metadata;
     x->exec = (struct kl_exec){.parts = &x->part, .n_parts = 1, .sink = &x->sink};
     kl__account_request_init(&x->exec, &x->hook);
 }

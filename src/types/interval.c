@@ -278,7 +278,8 @@ static int year_month(struct cursor *c, struct kl_interval *iv, const struct amo
 
 /* Returns the unit of a number at the end of the input. */
 static const struct unit *last_unit(const struct cursor *c) {
-    return unit_of("ymdhms"[c->fields->last], c -> fields -> last >= KL_IV_HOUR);
+    static const char letters[] = "ymdhms";
+    return unit_of(letters[c->fields->last], c->fields->last >= KL_IV_HOUR);
 }
 
 /* Returns true if the number just read is the hours of a time, or has the unit for hours. */

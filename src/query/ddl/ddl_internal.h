@@ -23,6 +23,11 @@ enum kl_rc kl__ddl_ensure_namespace(struct kl__ddl *d, struct kl_slice ns, bool 
 
 /* ---- ddl_type.c ---- */
 kl__ddl_op kl__ddl_change_type;
+/* Starts recording the concurrent writes to the tables that use the domain of ALTER DOMAIN, so that the commit
+ * validates them. */
+enum kl_rc kl__ddl_watch_domain(struct kl__ddl *d, struct kl__workspace *ws, struct kl_err *err);
+/* Checks the rows that the transaction sees against the constraint that ALTER DOMAIN adds. */
+enum kl_rc kl__ddl_check_domain(struct kl__ddl *d, struct kl_err *err);
 
 /* ---- ddl_alter.c ---- */
 /* Starts ALTER TABLE in the query pool: checks the existing rows if necessary, and then changes the catalog. */
@@ -37,11 +42,6 @@ enum kl_rc kl__ddl_check_expressions(struct kl__ddl *d, struct kl_slice ns, stru
 enum kl_rc kl__ddl_check_rows(struct kl__ddl *d, struct kl_table *t, const struct kl_alter *a, struct kl_err *err);
 
 /* ---- ddl_foreign_key.c ---- */
-/* Starts recording the concurrent writes to the tables that use the domain of ALTER DOMAIN, so that the commit
- * validates them. */
-enum kl_rc kl__ddl_watch_domain(struct kl__ddl *d, struct kl__workspace *ws, struct kl_err *err);
-/* Checks the rows that the transaction sees against the constraint that ALTER DOMAIN adds. */
-enum kl_rc kl__ddl_check_domain(struct kl__ddl *d, struct kl_err *err);
 /* State of ADD FOREIGN KEY or VALIDATE CONSTRAINT while the existing rows are checked. */
 struct kl__key_check {
     struct kl_foreign_key key;
