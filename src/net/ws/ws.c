@@ -350,9 +350,19 @@ static const char *handshake_problem(const struct kl_net__request *r, char accep
                : "Sec-WebSocket-Key is missing or malformed";
 }
 
+/* Returns true for a page that this server has served, such as the console. */
+static bool is_same_origin(const struct kl_net__request *r) {
+    struct kl_slice origin = r->headers.origin, host = unique_header(r, "host");
+    size_t scheme = kl_slice_starts_with(origin, KL_S("https://")) ? strlen("https://") : strlen("http://");
+    return host.len > 0 && origin.len > scheme && kl_slice_ieq(kl_slice_from(origin, scheme), host);
+}
+
 static bool origin_ok(const struct kl_net__request *r) {
     const struct kl_net *n = r->loop->net;
-    return r->headers.origin.len ? kl_net__origin_allowed(n, r->headers.origin) : !n->options.strict_ws_origin;
+    if (r->headers.origin.len == 0) {
+        return !n->options.strict_ws_origin;
+    }
+    return is_same_origin(r) || kl_net__origin_allowed(n, r->headers.origin);
 }
 
 void kl_net__ws_upgrade(struct kl_net__request *r) {

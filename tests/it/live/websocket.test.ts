@@ -43,6 +43,8 @@ describe('handshake', () => {
     try {
       await (await Socket.open(s.root(), { headers: { origin: 'https://a.example' } })).close();
       await (await Socket.open(s.root())).close();
+      await (await Socket.open(s.root(), { headers: { origin: s.url } })).close();
+      await assert.rejects(Socket.open(s.root(), { headers: { origin: 'http://127.0.0.1:1' } }), /403/);
       await assert.rejects(Socket.open(s.root(), { headers: { origin: 'https://b.example' } }), /403/);
     } finally {
       await s.stop();
