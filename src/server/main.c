@@ -133,7 +133,8 @@ static void raise_file_limit(void) {
 
 static void print_ready(const struct kl_server *s) {
     const char *host = s->config->server_host;
-    printf(strchr(host, ':') ? "listening on http://[%s]:%d\n" : "listening on http://%s:%d\n", host, s->port);
+    const char *scheme = s->config->server_tls_cert[0] != '\0' ? "https" : "http";
+    printf(strchr(host, ':') ? "listening on %s://[%s]:%d\n" : "listening on %s://%s:%d\n", scheme, host, s->port);
     if (s->has_root_token && kl_net_has_ui(s->net)) {
         printf(s->port == 8080 ? "kalam ui opens the console\n" : "kalam ui -p %d opens the console\n", s->port);
     }

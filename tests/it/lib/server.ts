@@ -209,9 +209,9 @@ export class Server {
     const line = new Promise<string>((found) => {
       child.stdout!.setEncoding('utf8').on('data', (chunk: string) => {
         out += chunk;
-        const match = /^listening on (http:\/\/\S+)$/m.exec(out);
+        const match = /^listening on (https?:\/\/\S+)$/m.exec(out);
         if (match) {
-          found(match[1]);
+          found(match[1].replace('https:', 'http:')); // the port also accepts plain HTTP
         }
       });
     });
