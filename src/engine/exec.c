@@ -9,7 +9,6 @@
 #include "engine/all_users_job.h"
 #include "groups/groups.h"
 #include "modules/state.h"
-#include "modules/state.h"
 #include "modules/users/account_change.h"
 #include "query/ddl/ddl.h"
 #include "query/request/account_request.h"
@@ -74,10 +73,15 @@ static enum kl_rc use_namespace(struct kl__run *r, struct kl_slice name) {
 }
 
 static enum kl_rc change_setting(struct kl__run *r, const struct kl_plan *p) {
-    /* Only statement_timeout has an effect, because every other setting has a single valid value. */
-    if (kl_slice_eq_str(p->name, "statement_timeout")) {
+    /* Only the timeouts have an effect, because every other setting has a single valid value. An empty value restores
+     * the default, and an empty name applies to both. */
+    if (p->name.len == 0 || kl_slice_ieq_str(p->name, "statement_timeout")) {
         r->timeout_ms = r->engine->options.statement_timeout_ms;
-        r->timeout_is_explicit = kl_parse_i64(p->text, &r->timeout_ms); /* an empty value restores the default */
+        r->timeout_is_explicit = kl_parse_i64(p->text, &r->timeout_ms);
+    }
+    if (p->name.len == 0 || kl_slice_ieq_str(p->name, "lock_timeout")) {
+        int64_t ms;
+        r->request->lock_timeout_ms = kl_parse_i64(p->text, &ms) ? ms : 0;
     }
     kl__run_message(r, 0, "SET");
     return KL_OK;
@@ -197,7 +201,7 @@ static bool start_statement(struct kl__run *r, struct kl__stmt *s) {
     if (s->bound.plan->kind == KL_PLAN_SELECT) {
         return start_read(r, &s->bound);
     }
-    if (s->bound.plan->kind == KL_PLAN_KILL_LIVE || s->bound.plan->kind == KL_PLAN_KILL_QUERY) {
+    if (kl__is_kill_on_any_node(s->bound.plan->kind)) {
         return kl__kill_start(r);
     }
     if (run_immediately(r, s)) {
@@ -757,7 +761,7 @@ static void after_read_barrier(struct kl__run *r) {
 static bool is_status_table(uint32_t relation) {
     static const uint32_t status_tables[] = {KL_SYS_CLUSTER, KL_SYS_CLUSTER_GROUPS, KL_SYS_PROBLEMS, KL_SYS_SERVER_LOGS,
         KL_SYS_STATS, KL_SYS_STATS_HISTORY, KL_SYS_REQUESTS, KL_SYS_QUERIES, KL_SYS_TRANSACTIONS, KL_SYS_LIVE,
-        KL_SYS_SETTINGS, KL_SYS_SHARDS, KL_SYS_RAFT_GROUPS};
+        KL_SYS_SETTINGS, KL_SYS_SHARDS, KL_SYS_RAFT_GROUPS, KL_SYS_LOCK_WAITS};
     for (size_t i = 0; i < KL_LEN(status_tables); i++) {
         if (status_tables[i] == relation) {
             return true;

@@ -1,7 +1,7 @@
 /* Implements remote.h. The messages between nodes have these formats, where `s` is a length-prefixed string:
  *
  *     list   relation u32 | session                 response: column count varint | values, row by row
- *     kill   live u8 | session | s id               response: empty, or an error
+ *     kill   target u8 | session | s id               response: empty, or an error
  *
  *     value  type u8 | null u8 | unless it is NULL: s text, or i64
  *
@@ -10,6 +10,7 @@
 #include "storage/jobs/running.h"
 #include "storage/shard/routing.h"
 #include "system/gather.h"
+#include "txn/open.h"
 #include "system/remote.h"
 #include "system/system_internal.h"
 
@@ -24,7 +25,7 @@ struct kl__remote_rows {
 
 bool kl__system_is_cluster_wide(uint32_t relation) {
     return relation == KL_SYS_QUERIES || relation == KL_SYS_TRANSACTIONS || relation == KL_SYS_LIVE ||
-           relation == KL_SYS_ENCRYPTION;
+           relation == KL_SYS_ENCRYPTION || relation == KL_SYS_LOCK_WAITS;
 }
 
 static bool is_text(uint8_t type) { return type == KL_T_TEXT || type == KL_T_JSON; }
@@ -178,11 +179,14 @@ void kl__sys_remote_rows(struct kl__sys *r, const struct kl_table *t, const stru
 
 /* ---- KILL ---- */
 
-enum kl_rc kl__kill_local(
-    struct kl_engine *e, bool live, struct kl_slice id, const struct kl_session *s, struct kl_err *err) {
+enum kl_rc kl__kill_local(struct kl_engine *e, enum kl__kill_target target, struct kl_slice id,
+    const struct kl_session *s, struct kl_err *err) {
     const struct kl_engine_listener *l = &e->options.listener;
-    if (!live) {
+    if (target == KL__KILL_QUERY) {
         return kl__query_kill(e->activity.queries, id, s, err);
+    }
+    if (target == KL__KILL_TRANSACTION) {
+        return kl__open_kill(e, id, err);
     }
     if (l->live_kill == NULL) {
         return kl_fail(err, KL_E_NOT_FOUND, "live query \"%.*s\" not found", KL_FMT(id));
@@ -194,11 +198,11 @@ static enum kl_rc handle_kill(
     void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
     struct kl_reader in;
     kl_reader_init(&in, request);
-    bool live = kl_read_u8(&in);
+    enum kl__kill_target target = kl_read_u8(&in);
     const struct kl_session session = kl__read_session(&in);
     struct kl_slice id = kl_read_lstr(&in);
     KL_TRY(kl__check_read(&in, err));
-    return kl__kill_local(ctx, live, id, &session, err);
+    return kl__kill_local(ctx, target, id, &session, err);
 }
 
 const struct kl_peer_source kl__kill_requests = {.kind = "kill", .handle = handle_kill};
@@ -207,10 +211,10 @@ const struct kl_peer_source kl__kill_requests = {.kind = "kill", .handle = handl
  * ids and several requests may share one. */
 static bool note_found(void *ctx, struct kl_slice response) { return *(bool *)ctx = true; }
 
-bool kl__kill_remote(struct kl_engine *e, bool live, struct kl_slice id, const struct kl_session *s) {
+bool kl__kill_remote(struct kl_engine *e, enum kl__kill_target target, struct kl_slice id, const struct kl_session *s) {
     struct kl_buf text = {0};
     bool found = false;
-    kl_buf_u8(&text, live);
+    kl_buf_u8(&text, (uint8_t)target);
     kl__put_session(&text, s);
     kl_buf_lstr(&text, id);
     request_from_all(e, &kl__kill_requests, kl_buf_view(&text), note_found, &found);

@@ -17,11 +17,11 @@ bool kl__system_is_cluster_wide(
 enum kl_rc kl__system_fetch_remote(struct kl_engine *e, const struct kl_session *s, uint32_t relation,
     struct kl_arena *arena, struct kl__remote_rows **list, struct kl_err *err);
 
-/* Runs KILL LIVE QUERY (if `live` is set) or KILL QUERY on this node. Returns KL_E_NOT_FOUND if nothing has that id.
- * May be called from any thread. */
-enum kl_rc kl__kill_local(
-    struct kl_engine *e, bool live, struct kl_slice id, const struct kl_session *s, struct kl_err *err);
-/* Runs KILL LIVE QUERY or KILL QUERY on all other nodes. Returns true if any of them found the id. Blocks. */
-bool kl__kill_remote(struct kl_engine *e, bool live, struct kl_slice id, const struct kl_session *s);
+enum kl__kill_target { KL__KILL_QUERY, KL__KILL_LIVE_QUERY, KL__KILL_TRANSACTION }; /* sent between nodes */
+/* Runs KILL on this node. Returns KL_E_NOT_FOUND if nothing has that id. May be called from any thread. */
+enum kl_rc kl__kill_local(struct kl_engine *e, enum kl__kill_target target, struct kl_slice id,
+    const struct kl_session *s, struct kl_err *err);
+/* Runs KILL on all other nodes. Returns true if any of them found the id. Blocks. */
+bool kl__kill_remote(struct kl_engine *e, enum kl__kill_target target, struct kl_slice id, const struct kl_session *s);
 
 #endif

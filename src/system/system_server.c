@@ -4,6 +4,7 @@
 #include "modules/users/audit.h"
 #include "storage/jobs/jobs.h"
 #include "storage/jobs/running.h"
+#include "storage/shard/locks.h"
 #include "system/system_internal.h"
 
 #include <stdio.h>
@@ -177,6 +178,37 @@ static enum kl_rc transaction_row(void *ctx, struct kl__running *running) {
     return kl__sys_rc(r);
 }
 
+static void put_optional_number(struct kl__sys *r, bool is_known, int64_t n) {
+    kl__sys_put(r, is_known ? kl_val_i64(n) : kl_val_null(KL_T_BIGINT));
+}
+
+static const char *lock_type(enum kl_lock_mode mode) {
+    if (mode >= KL_LOCK_ADVISORY_SHARE) {
+        return "advisory";
+    }
+    return mode >= KL_LOCK_ROW_SHARE ? "table" : "row";
+}
+
+/* Appends a row of system.lock_waits. */
+static enum kl_rc lock_wait_row(void *ctx, const struct kl__locker *waiter, const struct kl__locker *blocker,
+    enum kl_lock_mode mode, int64_t waited_ms) {
+    struct kl__sys *r = ctx;
+    int64_t idle_since_ns = blocker->idle_since_ns;
+    kl__sys_optional(r, KL_T_TEXT, waiter->name);
+    kl__sys_optional(r, KL_T_TEXT, waiter->user);
+    put_optional_number(r, waiter->connection != 0, waiter->connection);
+    kl__sys_text(r, lock_type(mode));
+    kl__sys_i64(r, waited_ms);
+
+    kl__sys_optional(r, KL_T_TEXT, blocker->is_open ? blocker->name : KL_SLICE_NONE);
+    kl__sys_optional(r, KL_T_TEXT, blocker->is_open ? KL_SLICE_NONE : blocker->name);
+    kl__sys_optional(r, KL_T_TEXT, blocker->user);
+    put_optional_number(r, blocker->connection != 0, blocker->connection);
+    put_optional_number(r, idle_since_ns != 0, (kl_clock_mono_ns() - idle_since_ns) / 1000000);
+    kl__sys_i64(r, node_id(r->engine));
+    return kl__sys_rc(r);
+}
+
 #define QUERY_SQL_BYTES 1000
 
 /* Appends the row of system.queries for one running request, if the session may see it. Literals are redacted. */
@@ -256,6 +288,8 @@ enum kl_rc kl__sys_server(struct kl__sys *r, uint32_t relation, struct kl_err *e
         return kl__sys_backup_schedules(r, err);
     case KL_SYS_QUERIES:
         return kl__running_each(e->activity.queries, query_row, r);
+    case KL_SYS_LOCK_WAITS:
+        return kl__locks_each_wait(e->locks, lock_wait_row, r);
     case KL_SYS_TRANSACTIONS:
         return kl__running_each(e->activity.txns, transaction_row, r);
     case KL_SYS_STREAMS:

@@ -172,6 +172,8 @@ enum kl_rc kl__open_begin(struct kl_engine *e, const struct kl_session *session,
     kl_uuid_format(uuid, t->id);
     kl_charge_begin(&t->charge, e->txn->long_writes, kl_slice_str(t->actor));
     t->ws = kl__workspace_new(e, &t->charge);
+    t->locker.name = kl_slice_str(t->id);
+    t->locker.user = kl_slice_str(t->actor);
     t->entry.id = t->id;
     t->entry.owner = kl_slice_str(t->actor);
     t->entry.state = KL__TXN_OPEN_READ;
@@ -214,6 +216,8 @@ enum kl_rc kl__open_acquire(
         rc = kl_fail_state(err, KL_E_NOT_FOUND, KL_STATE_NO_ACTIVE_SQL_TRANSACTION,
             "transaction \"%.*s\" is not open: it has ended or belongs to another user",
             KL_FMT(kl_slice(id.ptr, KL_MIN(id.len, sizeof(t->id)))));
+    } else if (t->is_killed) {
+        rc = kl_fail(err, KL_E_CANCELLED, "transaction \"%s\" has been rolled back by an administrator", t->id);
     } else if (t->state == KL__OPEN_TIMED_OUT) {
         rc = kl_fail_state(err, KL_E_EXEC, KL_STATE_IDLE_IN_TRANSACTION_SESSION_TIMEOUT,
             "transaction \"%s\" was idle for too long and has been rolled back", t->id);
@@ -432,11 +436,32 @@ static bool is_idle(struct kl__open_txn *t, const void *arg) {
 
 void kl__open_end_all(struct kl_engine *e) { end_all(e, is_idle, NULL); }
 
+struct killing {
+    struct kl_slice id;
+    bool *is_found;
+};
+
+static bool mark_killed(struct kl__open_txn *t, const void *arg) {
+    const struct killing *k = arg;
+    if (t->state != KL__OPEN_TIMED_OUT && kl_slice_eq_str(k->id, t->id)) {
+        *k->is_found = t->is_killed = true;
+    }
+    return false;
+}
+
+enum kl_rc kl__open_kill(struct kl_engine *e, struct kl_slice id, struct kl_err *err) {
+    bool is_found = false;
+    end_all(e, mark_killed, &(struct killing){id, &is_found});
+    return is_found ? KL_OK
+                    : kl_fail(err, KL_E_NOT_FOUND, "transaction \"%.*s\" not found", KL_FMT(kl_utf8_cut(id, 64)));
+}
+
 struct sweep {
     int64_t now_ns;
     struct kl__open_txn **idle; /* receives the transactions that time out in this sweep */
 };
 
+/* Times out a transaction that is killed or idle for too long. Returns true if it timed out long enough ago. */
 static bool is_forgotten(struct kl__open_txn *t, const void *arg) {
     const struct sweep *s = arg;
     int64_t idle_ns = s->now_ns - t->idle_since_ns;
@@ -444,7 +469,8 @@ static bool is_forgotten(struct kl__open_txn *t, const void *arg) {
         return !t->in_use && idle_ns > TIMED_OUT_NS;
     }
     kl__open_expire_snapshot(t);
-    if (idle_ns > t->engine->options.transaction_idle_ms * 1000000 || kl_charge_is_evicted(&t->charge)) {
+    if (t->is_killed || idle_ns > t->engine->options.transaction_idle_ms * 1000000 ||
+        kl_charge_is_evicted(&t->charge)) {
         t->state = KL__OPEN_TIMED_OUT;
         t->in_use = true; /* the sweep owns the transaction until it has discarded the changes */
         t->timed_out = *s->idle;

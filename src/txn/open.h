@@ -43,12 +43,13 @@ struct kl__open_savepoint {
 };
 
 struct kl__open_txn {
-    /* next transaction of the same user; protected by the list's lock, like the next two fields */
+    /* next transaction of the same user; protected by the list's lock, like the next three fields */
     struct kl__open_txn *next;
     bool in_use; /* true while a request is using the transaction */
     /* true if the user was dropped or leadership was lost; the transaction ends when the current request is done with
      * it */
     bool must_end;
+    bool is_killed; /* true after KILL TRANSACTION; it then ends as if it had been idle for too long */
     struct kl_engine *engine;
     char *actor; /* user who began the transaction */
     char id[40];
@@ -136,6 +137,9 @@ enum kl_rc kl__open_drop_on_commit(struct kl__open_txn *t, uint32_t table, struc
 /* Rolls back the transactions that a user has begun. If `rows` is true, also rolls back the idle transactions of other
  * users that have read or written this user's rows. */
 void kl__open_end_user(struct kl_engine *e, struct kl_slice user, bool rows);
+/* Makes the later statements of a transaction fail, and the next sweep roll it back. A statement that is running
+ * continues. Returns KL_E_NOT_FOUND if this node has no such transaction. */
+enum kl_rc kl__open_kill(struct kl_engine *e, struct kl_slice id, struct kl_err *err);
 /* Rolls back all open transactions. Called when this node loses leadership. */
 void kl__open_end_all(struct kl_engine *e);
 /* Times out the transactions that have been idle for too long, and releases expired snapshots. Called by a timer. */

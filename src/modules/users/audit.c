@@ -339,6 +339,8 @@ static struct kl_slice target_of(const struct kl_plan *p, struct kl_arena *arena
         return print_target(arena, "job:", p->name);
     case KL_PLAN_KILL_QUERY:
         return print_target(arena, "query:", p->name);
+    case KL_PLAN_KILL_TRANSACTION:
+        return print_target(arena, "transaction:", p->name);
     case KL_PLAN_KILL_SESSION:
         return print_target(arena, "session:", p->name);
     case KL_PLAN_BACKUP:

@@ -87,17 +87,24 @@ void kl__run_fetch_remote_rows(struct kl__run *r, void (*next)(struct kl__run *r
 
 /* ---- KILL ---- */
 
-static bool is_live(const struct kl__stmt *s) { return s->bound.plan->kind == KL_PLAN_KILL_LIVE; }
+static enum kl__kill_target target_of(const struct kl__stmt *s) {
+    if (s->bound.plan->kind == KL_PLAN_KILL_TRANSACTION) {
+        return KL__KILL_TRANSACTION;
+    }
+    return s->bound.plan->kind == KL_PLAN_KILL_LIVE ? KL__KILL_LIVE_QUERY : KL__KILL_QUERY;
+}
 
 static void report_killed(struct kl__run *r, const struct kl__stmt *s) {
+    static const char *const nouns[] = {
+        [KL__KILL_QUERY] = "Query", [KL__KILL_LIVE_QUERY] = "Live query", [KL__KILL_TRANSACTION] = "Transaction"};
     r->rc = KL_OK;
     kl_err_clear(r->err);
-    kl__run_message(r, 0, "%s killed: %.*s", is_live(s) ? "Live query" : "Query", KL_FMT(s->bound.plan->name));
+    kl__run_message(r, 0, "%s killed: %.*s", nouns[target_of(s)], KL_FMT(s->bound.plan->name));
 }
 
 static void kill_on_other_nodes(struct kl__run *r) {
     const struct kl__stmt *s = &r->stmts[r->current];
-    if (kl__kill_remote(r->engine, is_live(s), s->bound.plan->name, &s->session)) {
+    if (kl__kill_remote(r->engine, target_of(s), s->bound.plan->name, &s->session)) {
         report_killed(r, s);
     }
     kl__run_resume(r);
@@ -105,7 +112,7 @@ static void kill_on_other_nodes(struct kl__run *r) {
 
 bool kl__kill_start(struct kl__run *r) {
     const struct kl__stmt *s = &r->stmts[r->current];
-    r->rc = kl__kill_local(r->engine, is_live(s), s->bound.plan->name, &s->session, r->err);
+    r->rc = kl__kill_local(r->engine, target_of(s), s->bound.plan->name, &s->session, r->err);
     if (r->rc == KL_OK) {
         report_killed(r, s);
     }

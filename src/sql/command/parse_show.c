@@ -306,6 +306,11 @@ enum kl_rc kl_sql__parse_kill(struct kl_parser *p) {
         kind = KL_PLAN_KILL_QUERY;
     } else if (kl_sql__take(p, "session")) {
         kind = KL_PLAN_KILL_SESSION;
+    } else if (kl_sql__take(p, "transaction")) {
+        kind = KL_PLAN_KILL_TRANSACTION;
+        if (!kl_role_is_admin(p->ctx->session->role)) {
+            return kl_fail(p->err, KL_E_PERMISSION_DENIED, "KILL TRANSACTION requires the role dba or system");
+        }
     } else {
         KL_TRY(kl_sql__need(p, "live query"));
     }

@@ -61,9 +61,10 @@ struct kl__lock_interest {
 struct kl__locks {
     uint64_t seed;
     int64_t idle_ms;
-    pthread_mutex_t mutex; /* protects the next three fields, all requests, and the lockers' wait state */
-    struct kl_map queues;  /* maps a lock ID to its first struct kl__lock_request */
-    struct kl_map waiters; /* maps a connection's ID to its waiting struct kl__locker */
+    pthread_mutex_t mutex;           /* protects the next four fields, all requests, and the lockers' wait state */
+    struct kl_map queues;            /* maps a lock ID to its first struct kl__lock_request */
+    struct kl_map waiters;           /* maps a connection's ID to its waiting struct kl__locker */
+    struct kl__locker *first_waiter; /* head of the list of all lockers that wait */
     uint64_t n_searches;
     struct {
         _Atomic uint32_t lockers, unlocked_batches;
@@ -132,6 +133,25 @@ static struct kl_slice connection_of(const struct kl__locker *me) {
     return kl_slice(&me->connection, sizeof(me->connection));
 }
 
+/* Adds `me` to the list of waiters, or removes it. */
+static void list_waiter(struct kl__locker *me, bool is_waiting) {
+    if (me->waiter_link != NULL) {
+        *me->waiter_link = me->next_waiter;
+        if (me->next_waiter != NULL) {
+            me->next_waiter->waiter_link = me->waiter_link;
+        }
+        me->waiter_link = NULL;
+    }
+    if (is_waiting) {
+        me->waiter_link = &me->locks->first_waiter;
+        me->next_waiter = me->locks->first_waiter;
+        if (me->next_waiter != NULL) {
+            me->next_waiter->waiter_link = &me->next_waiter;
+        }
+        me->locks->first_waiter = me;
+    }
+}
+
 /* Sets the request for which `me` waits, or NULL. */
 static void set_awaited(struct kl__locker *me, struct kl__lock_request *r) {
     struct kl_map *waiters = &me->locks->waiters;
@@ -140,6 +160,7 @@ static void set_awaited(struct kl__locker *me, struct kl__lock_request *r) {
     } else if (me->connection != 0 && kl_map_get(waiters, connection_of(me)) == me) {
         kl_map_del(waiters, connection_of(me));
     }
+    list_waiter(me, r != NULL);
     me->awaited = r;
 }
 
@@ -644,4 +665,49 @@ bool kl__lock_withdraw_wake(struct kl__locker *me) {
     me->wake = NULL;
     pthread_mutex_unlock(&me->locks->mutex);
     return was_pending;
+}
+
+/* ---- monitoring ---- */
+
+/* Returns true if q is its owner's first granted request that keeps `me` waiting. */
+static bool is_first_obstacle(
+    const struct kl__lock_request *queue, const struct kl__lock_request *q, const struct kl__locker *me) {
+    if (q->state != GRANTED || !conflicts(q, me, &me->awaited->lock)) {
+        return false;
+    }
+    while (queue->owner != q->owner || queue->state != GRANTED || !conflicts(queue, me, &me->awaited->lock)) {
+        queue = queue->next;
+    }
+    return queue == q;
+}
+
+/* Visits the lockers that `me` waits for. */
+static enum kl_rc visit_blockers(const struct kl__locker *me, kl__visit_lock_wait *visit, void *ctx) {
+    const struct kl__lock *lock = &me->awaited->lock;
+    const struct kl__lock_request *queue = queue_of(me->locks, lock);
+    int64_t waited_ms = (kl_clock_mono_ns() - me->awaited_since_ns) / 1000000;
+    bool has_holder = false;
+    for (const struct kl__lock_request *q = queue; q != NULL; q = q->next) {
+        if (is_first_obstacle(queue, q, me)) {
+            has_holder = true;
+            KL_TRY(visit(ctx, me, q->owner, lock->mode, waited_ms));
+        }
+    }
+
+    for (const struct kl__lock_request *q = queue; !has_holder && q != me->awaited; q = q->next) {
+        if (conflicts(q, me, lock)) {
+            return visit(ctx, me, q->owner, lock->mode, waited_ms);
+        }
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__locks_each_wait(struct kl__locks *l, kl__visit_lock_wait *visit, void *ctx) {
+    enum kl_rc rc = KL_OK;
+    pthread_mutex_lock(&l->mutex);
+    for (const struct kl__locker *me = l->first_waiter; me != NULL && rc == KL_OK; me = me->next_waiter) {
+        rc = visit_blockers(me, visit, ctx);
+    }
+    pthread_mutex_unlock(&l->mutex);
+    return rc;
 }

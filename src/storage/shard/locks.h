@@ -68,13 +68,14 @@ struct kl__lock kl__advisory_lock(
     const struct kl__locks *l, struct kl_slice scope, struct kl_slice key, enum kl_lock_mode mode);
 
 /* The owner of locks: an open transaction, a request outside one, a connection's advisory locks, or a writer thread's
- * batch. To initialize it, zero it and set the first four fields. */
+ * batch. To initialize it, zero it and set the fields up to `user`. */
 struct kl__locker {
     struct kl__locks *locks;
-    bool is_open;       /* true for an open transaction, whose earlier statements cannot run again */
-    bool can_restart;   /* true for an open transaction that the server runs again if it loses a lock */
-    bool is_limited;    /* true for the role `user`, and for a service account with FOR */
-    int32_t connection; /* the PostgreSQL connection, whose lockers all wait if one of them does; otherwise 0 */
+    bool is_open;               /* true for an open transaction, whose earlier statements cannot run again */
+    bool can_restart;           /* true for an open transaction that the server runs again if it loses a lock */
+    bool is_limited;            /* true for the role `user`, and for a service account with FOR */
+    int32_t connection;         /* the PostgreSQL connection, whose lockers all wait if one of them does; otherwise 0 */
+    struct kl_slice name, user; /* the id of the transaction or request, and its account; borrowed, and may be empty */
     /* monotonic time at which the locker became idle, or 0 while a request is using it */
     _Atomic int64_t idle_since_ns;
     /* Number of locks that are held or awaited. A saved value can be passed to kl__locks_release_after. */
@@ -92,6 +93,7 @@ struct kl__locker {
     int64_t contended_since_ns; /* when another locker first waited for this one, or 0 */
     int64_t stalled_since_ns;   /* when the current statement first waited, or 0 */
     int64_t awaited_since_ns;
+    struct kl__locker *next_waiter, **waiter_link; /* links in the list of all lockers that wait */
     struct kl_loop *loop;
     struct kl_task *wake;
     uint64_t search; /* number of the latest deadlock search that visited this locker */
@@ -159,5 +161,14 @@ static inline void kl__locks_begin_attempt(struct kl__locker *me) { me->attempt+
 void kl__locks_end_statement(struct kl__locker *me);
 /* Prevents kl__locks_end_statement from releasing the locks of earlier attempts. `me` must not be waiting. */
 void kl__locks_keep_all(struct kl__locker *me);
+
+/* ---- monitoring ---- */
+/* Callback for a locker that waits, and one that holds the lock or waits ahead of it in a conflicting mode. It runs
+ * under the mutex of the lock table, and may read only the fields up to `idle_since_ns`. */
+typedef enum kl_rc kl__visit_lock_wait(void *ctx, const struct kl__locker *waiter, const struct kl__locker *blocker,
+    enum kl_lock_mode mode, int64_t waited_ms);
+/* Visits the holders that each waiter waits for, or else the first waiter ahead of it. Stops at the first result other
+ * than KL_OK, and returns it. */
+enum kl_rc kl__locks_each_wait(struct kl__locks *l, kl__visit_lock_wait *visit, void *ctx);
 
 #endif

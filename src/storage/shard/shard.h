@@ -147,6 +147,7 @@ struct kl_engine_options {
     const char *spill_dir;         /* directory to which DuckDB may spill although encryption is enabled, or NULL */
     const char *connectors_proxy;  /* proxy for webhook requests; NULL or empty if there is none */
     bool connectors_allow_private; /* webhooks may use the option `private` */
+    bool connectors_loopback_only; /* connectors may contact only this machine */
     /* Timeouts for remote storages; 0 selects the default of the object storage layer (blob/). */
     int64_t remote_connect_timeout_ms, remote_stall_timeout_ms;
     int64_t statement_timeout_ms;   /* time limit for one statement; 0 disables it */

@@ -1,5 +1,7 @@
 /* Implements the functions in pg_functions.def that read the catalog, except for the privilege functions
  * (privileges.c). As in PostgreSQL, an unknown name is an error and an unknown OID yields NULL. */
+#include "storage/shard/locks.h"
+#include "storage/shard/routing.h"
 #include "auth/agent.h"
 #include "sql/bind/search_path.h"
 #include "storage/jobs/connections.h"
@@ -385,6 +387,38 @@ enum kl_rc kl__pg_call_backend_pid(struct kl__pg_call *f) {
 enum kl_rc kl__pg_call_client_address(struct kl__pg_call *f) {
     f->is_null = f->catalog->session->client_ip.len == 0;
     kl_buf_slice(&f->out, f->catalog->session->client_ip);
+    return KL_OK;
+}
+
+struct blockers {
+    struct kl__pg_call *call;
+    int64_t pid;
+    size_t n;
+};
+
+static enum kl_rc add_blocker(void *ctx, const struct kl__locker *waiter, const struct kl__locker *blocker,
+    enum kl_lock_mode mode, int64_t waited_ms) {
+    struct blockers *x = ctx;
+    const struct kl_session *caller = x->call->catalog->session;
+    if (waiter->connection != 0 && waiter->connection == x->pid && kl__pg_sees_connection(caller, waiter->user)) {
+        kl_buf_printf(&x->call->out, x->n++ > 0 ? ",%d" : "%d", (int)blocker->connection);
+    }
+    return KL_OK;
+}
+
+/* Implements pg_blocking_pids(). A holder without a connection is reported as 0, like a prepared transaction. */
+enum kl_rc kl__pg_call_blocking_pids(struct kl__pg_call *f) {
+    struct kl_engine *e = f->catalog->engine;
+    if (e->follows || kl__has_other_groups(e)) {
+        kl_fail(f->err, KL_E_UNSUPPORTED, "pg_blocking_pids() cannot see the locks of other servers");
+        kl_err_hint(f->err, "Query system.lock_waits.");
+        return KL_E_UNSUPPORTED;
+    }
+    struct blockers x = {.call = f};
+    KL_TRY(number_at(f, 0, &x.pid));
+    kl_buf_putc(&f->out, '[');
+    KL_TRY(kl__locks_each_wait(e->locks, add_blocker, &x));
+    kl_buf_putc(&f->out, ']');
     return KL_OK;
 }
 

@@ -334,6 +334,7 @@ const PROBES: Record<string, Probe[]> = {
     sql('RESTORE_USER', "RESTORE USER 'globex-{n}'", { setup: `${account.setup}; DROP USER 'globex-{n}'` }),
     sql('KILL_SESSION', "KILL SESSION '{session}'", { rejects: MISSING }),
     sql('KILL_LIVE', "KILL LIVE QUERY 'none'", { fails: MISSING }),
+    sql('KILL_TRANSACTION', "KILL TRANSACTION 'none'", { fails: MISSING }),
     sql('KILL_JOB', "KILL JOB 'none'", { fails: MISSING }),
     route('GET', `/v1/exports/${VICTIM}/{export}`),
   ],

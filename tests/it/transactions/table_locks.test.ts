@@ -36,6 +36,30 @@ beforeEach(async () => {
 afterEach(() => [a, b, c, alice, bob].forEach((wire) => wire.close()));
 after(() => server.stop());
 
+test('system.lock_waits names the holder of a lock, and KILL TRANSACTION rolls it back', async () => {
+  const [holder, waiter] = await Promise.all([a, b].map((wire) => wire.value('SELECT pg_backend_pid()')));
+  for (const [statement, type] of [
+    ['UPDATE messages SET room = room + 10 WHERE id = 1', 'row'],
+    ['LOCK messages', 'table'],
+  ]) {
+    await a.rows(`BEGIN; INSERT INTO messages VALUES (3, 1); ${statement}`);
+    await waitsFor(b.rows('UPDATE messages SET room = room + 1 WHERE id = 1'), async () => {
+      const [[id, ...wait], ...others] = await c.rows(`SELECT blocking_transaction_id, blocking_user, blocking_pid,
+        waiting_pid, lock_type, blocking_idle_ms >= 0 FROM system.lock_waits`);
+      assert.deepEqual([wait, others], [['admin', holder, waiter, type, 't'], []]);
+      assert.equal(await c.value(`SELECT pg_blocking_pids(${waiter})`), `{${holder}}`);
+      assert.equal(await alice.value(`SELECT pg_blocking_pids(${waiter})`), '{}');
+      assert.equal(await errorOf(alice, 'SELECT * FROM system.lock_waits'), 'E 42501');
+      assert.equal(await errorOf(alice, `KILL TRANSACTION '${id}'`), 'E 42501');
+      await c.rows(`KILL TRANSACTION '${id}'`);
+    });
+    assert.equal(await errorOf(a, 'INSERT INTO messages VALUES (4, 1)'), 'E 57014');
+    assert.equal(await errorOf(a, 'INSERT INTO messages VALUES (4, 1)'), 'E 25P02');
+    await a.exec('COMMIT');
+  }
+  assert.deepEqual(await c.rows('SELECT count(*), max(room) FROM messages'), [['2', '3']]);
+});
+
 describe('LOCK TABLE', () => {
   test('excludes a second holder, which then sees the changes of the first', async () => {
     for (const [id, level] of ['READ COMMITTED', 'SERIALIZABLE'].entries()) {
