@@ -117,7 +117,7 @@ struct kl_connector_host {
     struct kl_catalog *catalog;
     struct kl_topics *topics;
     const char *credentials_secret, *proxy; /* either may be NULL or empty */
-    bool allow_private;
+    bool allow_private, loopback_only;
     const struct kl_connector_session_ops *sessions;
     void *ctx;
     /* Returns a number that identifies this node's period of leadership, or 0 on a follower. */

@@ -6,6 +6,7 @@
  * publication of the catalog change that created the connector.
  *
  * The runner of an incoming connector only starts and stops that connector's thread (incoming.c). */
+#include "fetch/fetch.h"
 #include "connector/incoming.h"
 #include "connector/internal.h"
 #include "fetch/post.h"
@@ -228,9 +229,30 @@ static enum kl_rc start_runner(void *ctx, const struct kl_connector *c, struct k
     return KL_OK;
 }
 
+/* Returns true if a URL, or each host:port of a list, names this machine. */
+static bool is_loopback(const char *address) {
+    if (strstr(address, "://") != NULL) {
+        return kl_fetch_is_loopback(kl_slice_str(address));
+    }
+    for (const char *at = address; *at != '\0'; at += strspn(at, ", ")) {
+        int n = (int)strcspn(at, ", ");
+        kl_autofree char *url = kl_xprintf("http://%.*s", n, at);
+        if (!kl_fetch_is_loopback(kl_slice_str(url))) {
+            return false;
+        }
+        at += n;
+    }
+    return true;
+}
+
+/* Opens the connector's feed and peer, or starts the thread of an incoming one. */
 static enum kl_rc open_runner(struct runner *r, struct kl_err *err) {
     struct kl_connector__run *run = &r->run;
     r->is_opened = true;
+    if (run->host->loopback_only && !is_loopback(run->connector.address)) {
+        return kl_fail(
+            err, KL_E_PERMISSION_DENIED, "its peer is on another machine, and connectors.loopback_only is true");
+    }
     if (run->connector.direction != KL_CONNECTOR_OUTGOING) {
         r->incoming = kl_connector__incoming_start(run->all, &run->connector);
         return r->incoming != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "cannot start the connector's threads");

@@ -292,6 +292,7 @@ static enum kl_rc start_engine(struct kl_server *s, struct kl_err *err) {
         .credentials_secret = c->storage_credentials_secret,
         .connectors_proxy = c->connectors_proxy,
         .connectors_allow_private = c->connectors_allow_private,
+        .connectors_loopback_only = c->connectors_loopback_only,
         .remote_connect_timeout_ms = c->storage_remote_timeouts_connect_timeout_secs * 1000,
         .remote_stall_timeout_ms = c->storage_remote_timeouts_request_timeout_secs * 1000,
         .statement_timeout_ms = c->execution_statement_timeout_ms,

@@ -54,6 +54,7 @@ void kl__connectors_open(struct kl_engine *e, const struct kl_connector_session_
         .credentials_secret = e->options.credentials_secret,
         .proxy = e->options.connectors_proxy,
         .allow_private = e->options.connectors_allow_private,
+        .loopback_only = e->options.connectors_loopback_only,
         .sessions = sessions,
         .ctx = e,
         .term = current_term,
