@@ -65,7 +65,9 @@ struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*
     x->session.actor_role = x->session.role;
     r->locker = (struct kl__locker){.locks = r->engine->locks,
         .is_limited = !kl__may_block_others(&x->session),
-        .connection = x->session.connection != NULL ? x->session.connection->id : 0};
+        .connection = x->session.connection != NULL ? x->session.connection->id : 0,
+        .name = x->session.request_id,
+        .user = x->session.actor};
     return r;
 }
 
@@ -284,8 +286,8 @@ void kl__eval_init(struct kl__run *r, const struct kl_bound *b, struct kl_arena 
 
 static bool changes_nothing(enum kl_plan_kind k) {
     return k == KL_PLAN_SHOW_STATS || k == KL_PLAN_DESCRIBE || k == KL_PLAN_DESCRIBE_HISTORY ||
-           k == KL_PLAN_SUBSCRIBE || k == KL_PLAN_KILL_LIVE || k == KL_PLAN_KILL_JOB || k == KL_PLAN_KILL_QUERY ||
-           k == KL_PLAN_BACKUP || k == KL_PLAN_RESTORE || k == KL_PLAN_RESTORE_TABLE || k == KL_PLAN_COPY_TO;
+           k == KL_PLAN_SUBSCRIBE || kl__is_kill_on_any_node(k) || k == KL_PLAN_KILL_JOB || k == KL_PLAN_BACKUP ||
+           k == KL_PLAN_RESTORE || k == KL_PLAN_RESTORE_TABLE || k == KL_PLAN_COPY_TO;
 }
 
 void kl__run_audit(struct kl__run *r, const struct kl__stmt *s) {
@@ -315,7 +317,7 @@ enum kl_rc kl__run_check_audit(struct kl__run *r) {
             r->engine->follows) {
             return kl__fail_not_leader(r->engine, r->err);
         }
-        if (changes_nothing(kind) && kind != KL_PLAN_KILL_QUERY && kind != KL_PLAN_KILL_LIVE) {
+        if (changes_nothing(kind) && !kl__is_kill_on_any_node(kind)) {
             KL_TRY(kl_engine_check_can_audit(r->engine, r->err));
         }
     }

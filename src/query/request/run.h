@@ -266,6 +266,11 @@ bool kl__plan_fits_snapshot(const struct kl_cat *cat, const struct kl_plan *p);
 /* Returns true if the plan is valid in the newest catalog. Costs one atomic read if the catalog has not changed. */
 bool kl__plan_is_valid_now(struct kl_engine *e, const struct kl_plan *p);
 
+/* Returns true for the forms of KILL whose target is in the memory of some node. */
+static inline bool kl__is_kill_on_any_node(enum kl_plan_kind k) {
+    return k == KL_PLAN_KILL_QUERY || k == KL_PLAN_KILL_LIVE || k == KL_PLAN_KILL_TRANSACTION;
+}
+
 /* ---- reading (choose_executor.c, read.c) ---- */
 /* Returns true if a query is expected to be short enough to run on the event loop. */
 bool kl__runs_on_loop(const struct kl__run *r, const struct kl_bound *b);

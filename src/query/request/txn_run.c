@@ -331,6 +331,14 @@ static enum kl_rc run_all(struct kl__txn *x, struct kl__writer *w, struct kl__wo
     return x->rollback ? KL_E_END : KL_OK;
 }
 
+/* Returns the time limit of a writing transaction in milliseconds, or 0. A migration replaces it by setting its own
+ * statement timeout. */
+static int64_t time_limit_ms(const struct kl__run *r) {
+    bool is_replaced =
+        r->timeout_is_explicit && kl_role_is_admin(r->request->session.actor_role) && kl__migration_is_marked(r);
+    return is_replaced ? 0 : r->engine->options.transaction_timeout_ms;
+}
+
 /* A writing transaction buffers its results and is subject to execution.transaction_timeout_ms. */
 enum kl_rc kl__txn_run(struct kl__txn *x, struct kl__writer *w, struct kl__worker *q, struct kl_err *err) {
     struct kl__run *r = x->run;
@@ -340,10 +348,11 @@ enum kl_rc kl__txn_run(struct kl__txn *x, struct kl__writer *w, struct kl__worke
         return rc;
     }
     struct kl_sink *to = r->request->sink;
-    int64_t limit = r->engine->options.transaction_timeout_ms, deadline = r->ctx.until.deadline_ns;
-    if (limit > 0) {
-        int64_t until = kl_clock_mono_ns() + limit * 1000000;
-        r->ctx.until.deadline_ns = deadline > 0 ? KL_MIN(deadline, until) : until;
+    int64_t limit_ms = time_limit_ms(r), deadline = r->ctx.until.deadline_ns;
+    int64_t until = kl_clock_mono_ns() + limit_ms * 1000000;
+    bool is_shortened = limit_ms > 0 && (deadline == 0 || until < deadline);
+    if (is_shortened) {
+        r->ctx.until.deadline_ns = until;
     }
     kl__results_clear(&x->results);
     x->entry.writes = x->matched = 0;
@@ -365,5 +374,12 @@ enum kl_rc kl__txn_run(struct kl__txn *x, struct kl__writer *w, struct kl__worke
     r->writer = NULL;
     r->request->sink = to;
     r->ctx.until.deadline_ns = deadline;
+    if (rc == KL_E_TIMEOUT && is_shortened && kl_clock_mono_ns() >= until) {
+        kl_fail(err, rc, "canceling statement due to transaction timeout (execution.transaction_timeout_ms = %lld)",
+            (long long)limit_ms);
+        if (kl__migration_is_marked(r)) {
+            kl_err_hint(err, "To replace this limit, start the file with SET statement_timeout.");
+        }
+    }
     return rc;
 }

@@ -1,8 +1,8 @@
 /* Plans the transaction control statements, and SET and RESET, for the engine. session_syntax.c parses them.
  *
  * Every isolation level is accepted, because transactions are serializable, which satisfies all levels. The only
- * setting that SET can change is statement_timeout. Other settings that clients commonly send when they connect are
- * accepted with their fixed value and rejected with any other. */
+ * settings that SET can change are statement_timeout and lock_timeout. Other settings that clients commonly send when
+ * they connect are accepted with their fixed value and rejected with any other. */
 #include "sql/command/parse.h"
 #include "sql/command/session_syntax.h"
 
@@ -56,7 +56,7 @@ static enum kl_rc set_fixed(struct kl_parser *p, struct kl_slice name, struct kl
         bool is_caller = kl_slice_eq_str(name, "role") || kl_slice_eq(kl_slice_head(name, 11), KL_S("request.jwt"));
         kl_err_hint(p->err,
             is_caller ? "Use EXECUTE AS USER 'alice' (SELECT ..) to run a statement with that user's privileges."
-                      : "Only statement_timeout can be set.");
+                      : "Only statement_timeout and lock_timeout can be set.");
         return rc;
     }
     for (size_t v = 0; v < KL_LEN(fixed_settings[known].values) && fixed_settings[known].values[v]; v++) {
@@ -98,13 +98,17 @@ static bool timeout_ms(struct kl_slice text, int64_t *ret) {
     return false;
 }
 
+static bool is_timeout(struct kl_slice name) {
+    return kl_slice_ieq_str(name, "statement_timeout") || kl_slice_ieq_str(name, "lock_timeout");
+}
+
 static enum kl_rc set_timeout(struct kl_parser *p, struct kl_slice value, int at) {
     int64_t ms;
     if (!timeout_ms(value, &ms)) {
         return kl_fail_at(p->err, KL_E_INVALID_SQL, at,
-            "statement_timeout must be a number of milliseconds or a string such as '5s' or '2min', at most %d ms (0 "
+            "%.*s must be a number of milliseconds or a string such as '5s' or '2min', at most %d ms (0 "
             "disables it); got \"%.*s\"",
-            MAX_TIMEOUT_MS, KL_FMT(kl_slice_head(value, 60)));
+            KL_FMT(p->plan->name), MAX_TIMEOUT_MS, KL_FMT(kl_slice_head(value, 60)));
     }
     char *text = kl_arena_printf(p->arena, "%lld", (long long)ms);
     p->plan->text = kl_slice_str(text);
@@ -115,7 +119,7 @@ static enum kl_rc set_timeout(struct kl_parser *p, struct kl_slice value, int at
  * settings. */
 static enum kl_rc set_default(struct kl_parser *p, int at) {
     p->plan->text = KL_S("");
-    if (kl_slice_eq_str(p->plan->name, "statement_timeout")) {
+    if (is_timeout(p->plan->name) || p->plan->name.len == 0) {
         return KL_OK;
     }
     for (size_t i = 0; i < KL_LEN(fixed_settings); i++) {
@@ -139,14 +143,12 @@ static enum kl_rc plan_set(struct kl_parser *p, const struct kl_session_statemen
         p->plan->text = KL_S("serializable");
         return KL_OK;
     }
-    /* For RESET ALL, statement_timeout is the only setting that can have been changed. */
-    bool is_timeout = s->name.ptr == NULL || kl_slice_ieq_str(s->name, "statement_timeout");
-    p->plan->name = is_timeout ? KL_S("statement_timeout") : s->name;
+    p->plan->name = s->name; /* empty for RESET ALL */
     if (s->value.ptr == NULL) {
         return set_default(p, s->name_position);
     }
-    if (is_timeout) {
-        return s->is_local ? kl_sql__unavailable(p->err, "SET LOCAL statement_timeout")
+    if (is_timeout(s->name)) {
+        return s->is_local ? kl_sql__unavailable(p->err, "SET LOCAL over HTTP")
                            : set_timeout(p, s->value, s->value_position);
     }
     p->plan->text = s->value;
