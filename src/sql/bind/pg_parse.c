@@ -141,6 +141,25 @@ static int byte_position(const char *text, int chars) {
     return (int)at + 1;
 }
 
+/* Suggests quotes if the token at `offset` is a reserved word where a list or an assignment expects a name. */
+static void hint_reserved_word(const char *text, size_t offset, struct kl_err *err) {
+    struct kl_lexer lexer;
+    struct kl_tok token;
+    kl_sql__scan_init(&lexer, kl_slice_str(text + offset));
+    kl_sql__scan(&lexer, &token);
+    struct kl_slice before = kl_slice_trim(kl_slice(text, offset));
+    bool is_in_list = before.len > 0 && strchr("(,", before.ptr[before.len - 1]) != NULL;
+    if (token.kind != KL_TOK_WORD || !kl_name_is_keyword(token.text)) {
+        return;
+    }
+
+    struct kl_slice word = token.text;
+    kl_sql__scan(&lexer, &token);
+    if (is_in_list || token.punct == ',' || kl_slice_eq_str(token.text, "=")) {
+        kl_err_hint(err, "%.*s is a reserved word. If it is meant as a name, put it in double quotes.", KL_FMT(word));
+    }
+}
+
 /* Converts the parser's error. Its position and the token that it cites are those of the original text. */
 static enum kl_rc syntax_error(
     const PgQueryError *error, const char *text, const struct kl_pg_quoted *quoted, bool plain, struct kl_err *err) {
@@ -163,6 +182,9 @@ static enum kl_rc syntax_error(
     bool is_encoding = error->funcname && strcmp(error->funcname, "report_invalid_encoding") == 0;
     enum kl_sqlstate state = is_encoding ? KL_STATE_CHARACTER_NOT_IN_REPERTOIRE : KL_STATE_DEFAULT;
     kl_fail_state_at(err, KL_E_INVALID_SQL, state, position, "%s", error->message);
+    if (error->cursorpos > 0 && kl_slice_starts_with(kl_slice_str(error->message), KL_S("syntax error at or near"))) {
+        hint_reserved_word(text, (size_t)offset, err);
+    }
     return kl_err_mark_syntax(err);
 }
 
