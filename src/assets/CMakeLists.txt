@@ -38,7 +38,14 @@ add_custom_command(OUTPUT ${out}/templates.c
     DEPENDS ${template_paths} ${root}/scripts/embed.sh
     WORKING_DIRECTORY ${root}/examples COMMENT "Embedding the templates" VERBATIM)
 
-foreach(list sdk templates)
+file(GLOB statements CONFIGURE_DEPENDS RELATIVE ${root}/docs/reference/sql ${root}/docs/reference/sql/*.md)
+list(TRANSFORM statements PREPEND ${root}/docs/reference/sql/ OUTPUT_VARIABLE statement_paths)
+add_custom_command(OUTPUT ${out}/statements.c
+    COMMAND ${root}/scripts/embed.sh kl_assets_statements ${out}/statements.c ${statements}
+    DEPENDS ${statement_paths} ${root}/scripts/embed.sh
+    WORKING_DIRECTORY ${root}/docs/reference/sql COMMENT "Embedding the reference of statements" VERBATIM)
+
+foreach(list sdk templates statements)
     add_library(kl_assets_${list} STATIC ${out}/${list}.c)
     target_link_libraries(kl_assets_${list} PUBLIC kl_base)
 endforeach()

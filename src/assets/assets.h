@@ -10,7 +10,8 @@ struct kl_asset {
     struct kl_slice bytes;
 };
 
-extern const struct kl_asset kl_assets_sdk[];       /* the npm archives and the Python wheel, such as client.tgz */
-extern const struct kl_asset kl_assets_templates[]; /* the templates of `kalam init`, as TEMPLATE/PATH */
+extern const struct kl_asset kl_assets_sdk[];        /* the npm archives and the Python wheel, such as client.tgz */
+extern const struct kl_asset kl_assets_templates[];  /* the templates of `kalam init`, as TEMPLATE/PATH */
+extern const struct kl_asset kl_assets_statements[]; /* the pages of docs/reference/sql */
 
 #endif

@@ -71,6 +71,20 @@ static int exit_code(bool ok) {
     return ok ? 0 : 1;
 }
 
+/* Connects to the server that the options or KALAMDB_URL name, or else to that of the current project. */
+static enum kl_rc connect_to_server(struct kl_cli *cli, struct kl_err *err) {
+    const char *variable = getenv("KALAMDB_URL");
+    if (cli->options.url != NULL || cli->options.host != NULL || cli->options.port != 0 ||
+        (variable != NULL && variable[0] != '\0')) {
+        return kl_cli__connect(cli, err);
+    }
+    kl_autofree char *url = kl_cli__project_url();
+    cli->options.url = url;
+    enum kl_rc rc = kl_cli__connect(cli, err);
+    cli->options.url = NULL;
+    return rc;
+}
+
 /* Connects, runs the command, and returns the exit code. */
 static int run(struct kl_cli *cli) {
     struct kl_err err = {0};
@@ -78,7 +92,7 @@ static int run(struct kl_cli *cli) {
     if (cli->options.project.command != KL_PROJECT_NOTHING) {
         return exit_code(kl_cli__project(cli));
     }
-    if (kl_cli__connect(cli, &err) != KL_OK) {
+    if (connect_to_server(cli, &err) != KL_OK) {
         kl_cli__report_error(cli, &err);
         return exit_code(false);
     }
@@ -127,6 +141,13 @@ static int run(struct kl_cli *cli) {
     return exit_code(kl_cli__end_transaction(cli) && ok);
 }
 
+/* Prints the help for a command, which may be NULL, and returns the exit code. */
+static int print_help(const char *command) {
+    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf text = {0};
+    kl_cli__command_help(command, &text);
+    return fwrite(text.data, 1, text.len, stdout) < text.len || fflush(stdout) != 0;
+}
+
 int kl_cli_main(int argc, char **argv) {
     struct kl_cli cli = {.expanded = KL_CLI_AUTO};
     struct kl_err err = {0};
@@ -140,9 +161,11 @@ int kl_cli_main(int argc, char **argv) {
         fprintf(stderr, "kalam: %s\nTry \"kalam --help\" for more information.\n", err.msg);
         return EXIT_USAGE;
     }
-    if (cli.options.help || cli.options.version) {
-        int n = cli.options.help ? fputs(kl_cli__usage, stdout) : printf("kalam %s\n", KL_VERSION);
-        return n < 0 || fflush(stdout) != 0;
+    if (cli.options.help) {
+        return print_help(cli.options.command);
+    }
+    if (cli.options.version) {
+        return printf("kalam %s\n", KL_VERSION) < 0 || fflush(stdout) != 0;
     }
     const char *no_color = getenv("NO_COLOR"), *term = getenv("TERM");
     cli.color = isatty(STDOUT_FILENO) && !cli.options.no_color && !(no_color && no_color[0]) &&

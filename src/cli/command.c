@@ -5,10 +5,10 @@
 #include <ctype.h>
 #include <stdlib.h>
 
-const char *const kl_cli__command_names[] = {"\\?", "\\as", "\\cluster", "\\copy", "\\d", "\\dn", "\\dt", "\\du",
-    "\\flush", "\\format", "\\health", "\\help", "\\i", "\\info", "\\jobs", "\\live", "\\pager", "\\q", "\\quit",
-    "\\sessions", "\\stats", "\\storages", "\\subscribe", "\\tail", "\\timing", "\\topics", "\\use", "\\watch", "\\x",
-    NULL};
+const char *const kl_cli__command_names[] = {"\\?", "\\as", "\\cluster", "\\copy", "\\d", "\\df", "\\dn", "\\dt",
+    "\\du", "\\flush", "\\format", "\\health", "\\help", "\\i", "\\info", "\\jobs", "\\live", "\\pager", "\\q",
+    "\\quit", "\\sessions", "\\stats", "\\storages", "\\subscribe", "\\tail", "\\timing", "\\topics", "\\use",
+    "\\watch", "\\x", NULL};
 
 static const char help_text[] = "End each statement with a semicolon. Statements can span several lines.\n"
                                 "Tab completes names, and Ctrl+C cancels the running statement.\n"
@@ -17,6 +17,7 @@ static const char help_text[] = "End each statement with a semicolon. Statements
                                 "Information\n"
                                 "  \\d [TABLE]             show the columns, indexes and constraints of a table\n"
                                 "  \\dt [NAME]             list tables, optionally by namespace or table name\n"
+                                "  \\df                    list functions\n"
                                 "  \\dn                    list namespaces\n"
                                 "  \\du                    list users\n"
                                 "  \\storages              list storages\n"
@@ -54,6 +55,7 @@ static const char help_text[] = "End each statement with a semicolon. Statements
                                 "  \\timing [on|off]       toggle the timing of statements\n"
                                 "  \\pager [on|off]        toggle the pager ($PAGER or less) for long results\n"
                                 "  \\? or \\help            show this help\n"
+                                "  \\h STATEMENT           show the syntax of a statement, such as CREATE INDEX\n"
                                 "  \\q                     quit (also Ctrl+D)\n";
 
 static bool usage_error(struct kl_cli *cli, const char *text, const char *hint) {
@@ -268,8 +270,18 @@ static bool sessions(struct kl_cli *cli) {
     return ok;
 }
 
-static bool help(struct kl_cli *cli) {
-    print_text(cli, help_text);
+/* Prints the list of commands, or the syntax of the statement that `rest` names. */
+static bool help(struct kl_cli *cli, struct kl_slice rest) {
+    if (rest.len == 0) {
+        print_text(cli, help_text);
+        return true;
+    }
+    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf out = {0};
+    kl_cli__statement_help(rest, &out);
+    if (out.len == 0) {
+        return usage_error(cli, "no statement starts with these words", "For example: \\h CREATE INDEX");
+    }
+    kl_cli__print_result(cli, &out);
     return true;
 }
 
@@ -298,9 +310,9 @@ static const struct command {
     bool (*run_bare)(struct kl_cli *cli);
     const char *sql;
 } commands[] = {
-    {"?", .run_bare = help},
-    {"help", .run_bare = help},
-    {"h", .run_bare = help},
+    {"?", .run = help},
+    {"help", .run = help},
+    {"h", .run = help},
     {"q", .run_bare = quit_session},
     {"quit", .run_bare = quit_session},
     {"d", .run = kl_cli__describe_table},
@@ -324,6 +336,8 @@ static const struct command {
     {"dt", .run = kl_cli__tables},
     {"tables", .run = kl_cli__tables},
     {"dn", .sql = NAMESPACES},
+    {"df", .sql = "SELECT namespace_id, name, arguments, result_type FROM system.routines WHERE table_name IS NULL "
+                  "ORDER BY 1, 2"},
     {"l", .sql = NAMESPACES},
     {"du", .sql = "SELECT user_id, role, email, created_at, deleted_at FROM system.users ORDER BY user_id"},
     {"storages", .sql = "SHOW STORAGES"},

@@ -72,7 +72,7 @@ struct kl_project_options {
     const char *words[2]; /* the arguments after the command */
     size_t n_words;
     const char *template_name; /* NULL for the default */
-    bool reset, test, check;
+    bool reset, test, check, dry_run;
 };
 
 struct kl_cli_options {
@@ -93,6 +93,7 @@ struct kl_cli_options {
     bool has_format_flag;    /* true if --json, --jsonl or --csv was specified */
     enum kl_cli_format format;
     bool no_color, version, help;
+    const char *command;    /* the first argument that is not an option, or NULL */
     bool ui, mcp;           /* true if the command is `kalam ui` or `kalam mcp`, respectively */
     const char *cluster[8]; /* the word "cluster" and the arguments after it */
     size_t n_cluster;
@@ -117,6 +118,14 @@ bool kl_cli__copy_format(const char *name, enum kl_copy_format *ret);
 /* Returns the name of an output format, as a static string. */
 const char *kl_cli__format_name(enum kl_cli_format format);
 extern const char kl_cli__usage[];
+
+/* ---- help.c ---- */
+/* Returns the command that `word` is probably meant to be, or NULL. */
+const char *kl_cli__nearest_command(const char *word);
+/* Appends the help for a command, or the general help if `command` is NULL or has none of its own. */
+void kl_cli__command_help(const char *command, struct kl_buf *out);
+/* Appends the syntax of the statements that start with these words, such as "create index". */
+void kl_cli__statement_help(struct kl_slice words, struct kl_buf *out);
 
 /* ---- files.c: FILE('path') ---- */
 struct kl_cli_files {
@@ -392,6 +401,8 @@ bool kl_cli__types(struct kl_cli *cli);
 /* ---- project.c: project commands ---- */
 /* Runs `kalam init`, `dev` or `migrate`, and connects if necessary. Returns false after reporting an error. */
 bool kl_cli__project(struct kl_cli *cli);
+/* Returns the URL of the `kalam dev` that runs in the current project, or NULL. The caller frees it. */
+char *kl_cli__project_url(void);
 
 /* ---- import.c: importing files ---- */
 /* Imports a file into a table. Returns false if the import failed or any row was rejected. */

@@ -73,10 +73,16 @@ static bool has_state(const struct kl_reply *reply, const char *sqlstate) {
     return reply->failed && reply->sqlstate != NULL && strcmp(reply->sqlstate, sqlstate) == 0;
 }
 
-/* Prints the warnings of a request's results. */
-static void show_warnings(struct kl_cli *cli, const struct kl_reply *reply) {
+/* Prints the rows, notices and warnings of a request's results. A row may hold a secret that is never shown again. */
+static void show_results(struct kl_cli *cli, const struct kl_reply *reply) {
     for (size_t i = 0; i < json_array_size(reply->results); i++) {
-        const json_t *warnings = json_object_get(json_array_get(reply->results, i), "warnings");
+        const json_t *result = json_array_get(reply->results, i), *warnings = json_object_get(result, "warnings");
+        const char *message = kl_project__text(result, "message");
+        if (json_object_get(result, "schema") != NULL && !cli->options.project.test) {
+            kl_cli__show_result(cli, result, 0);
+        } else if (strstr(message, "Notice: ") != NULL || strstr(message, "(skipped)") != NULL) {
+            kl_project__log(cli, "migrate", "%s", message);
+        }
         for (size_t k = 0; k < json_array_size(warnings); k++) {
             const char *warning = json_string_value(json_array_get(warnings, k));
             kl_project__log(cli, "migrate", "Warning: %s", warning != NULL ? warning : "");
@@ -84,14 +90,22 @@ static void show_warnings(struct kl_cli *cli, const struct kl_reply *reply) {
     }
 }
 
-/* Reports the error of a file's transaction. The request had `prefix` bytes, with two statements, before the file. */
+/* Where a request contains the text of a file. */
+struct placement {
+    size_t in_file, in_request; /* the byte offsets at which the common text starts */
+    bool is_verbatim;           /* false if variables have changed the later offsets */
+};
+
+/* Reports the error of a file's transaction. The request has two additional statements after the file's settings. */
 static void show_failure(
-    struct kl_cli *cli, const struct kl_migration *m, const struct kl_reply *reply, size_t prefix) {
+    struct kl_cli *cli, const struct kl_migration *m, const struct kl_reply *reply, struct placement at) {
     const char *message = kl_cli__unnumbered_message(reply), *hint = reply->hint;
     size_t number = reply->statement, offset = SIZE_MAX;
-    if ((size_t)reply->position > prefix) {
-        offset = KL_MIN((size_t)reply->position - prefix, m->text.len) - 1;
-    } else if (number > 2 && number - 2 <= m->n_steps) {
+    if (at.is_verbatim && (size_t)reply->position > at.in_request) {
+        offset = KL_MIN(at.in_file + (size_t)reply->position - at.in_request, m->text.len) - 1;
+    } else if (number > 0 && number <= m->n_settings) {
+        offset = m->steps[number - 1].offset;
+    } else if (number > m->n_settings + 2 && number - 2 <= m->n_steps) {
         offset = m->steps[number - 3].offset;
     }
     kl_migrate__fail_at(cli, m, offset, message, hint);
@@ -110,26 +124,29 @@ static void show_failure(
 static bool apply_transaction(struct runner *r, const struct kl_migration *m) {
     kl_autofree char *checksum = kl_migrate__checksum(m, m->n_steps);
     struct kl_buf sql = {0};
+    kl_migrate__put_settings(m, &sql);
     kl_buf_printf(&sql, "BEGIN; " INSERT_ROW "(%" PRId64 ", '%s', '%s', %zu, now());\n", m->version, m->name, checksum,
         m->n_steps);
-    size_t prefix = sql.len, position = r->applied;
-    kl_buf_slice(&sql, kl_buf_view(&m->text));
+    struct placement at = {.in_file = m->steps[m->n_settings].offset, .in_request = sql.len};
+    struct kl_slice text = kl_slice_from(kl_buf_view(&m->text), at.in_file);
+    bool ok = kl_migrate__expand(r->cli, m, text, &sql);
+    at.is_verbatim = kl_slice_eq(kl_slice_from(kl_buf_view(&sql), at.in_request), text);
     kl_buf_puts(&sql, "\n;COMMIT" MARKER);
 
-    bool ok = true;
+    size_t position = r->applied;
     for (int attempt = 1; ok && r->applied == position; attempt++) {
         struct kl_reply reply = {0};
         struct kl_err err = {0};
         ok = kl_project__ok(r->cli, kl_cli__query(r->cli, kl_buf_view(&sql), &reply, &err), &err) && read_progress(r);
         if (ok && !reply.failed) {
             kl_project__log(r->cli, "migrate", "%s", m->name);
-            show_warnings(r->cli, &reply);
+            show_results(r->cli, &reply);
             r->applied = KL_MAX(r->applied, position + 1);
         } else if (ok && r->applied == position) {
             ok = has_state(&reply, "40001") && attempt < CONFLICTS_MAX &&
                  kl_cli__sleep((int)kl_random_below((uint64_t)attempt * POLL_MS));
             if (!ok) {
-                show_failure(r->cli, m, &reply, prefix);
+                show_failure(r->cli, m, &reply, at);
             }
         }
         kl_reply_deinit(&reply);
@@ -158,6 +175,14 @@ static bool finish_step(struct runner *r, const struct kl_migration *m, bool don
 /* Claims and runs the next step of a no-transaction file. Also succeeds if another runner claims it first. */
 static bool apply_step(struct runner *r, const struct kl_migration *m) {
     const struct kl_split_part *step = &m->steps[r->steps];
+    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf sql = {0};
+    kl_migrate__put_settings(m, &sql); /* a step that is a setting only validates them */
+    if (r->steps >= m->n_settings && !kl_migrate__expand(r->cli, m, step->text, &sql)) {
+        return false;
+    }
+    bool is_verbatim = kl_slice_eq(kl_buf_view(&sql), step->text);
+    kl_buf_puts(&sql, MARKER);
+
     kl_autofree char *checksum = kl_migrate__checksum(m, 0);
     if (kl_project__execute(r->cli, INSERT_ROW "(%" PRId64 ", '%s', '%s', 0, NULL) ON CONFLICT DO NOTHING", m->version,
             m->name, checksum) < 0) {
@@ -172,19 +197,17 @@ static bool apply_step(struct runner *r, const struct kl_migration *m) {
 
     struct kl_reply reply = {0};
     struct kl_err err = {0};
-    struct kl_buf sql = {0};
-    kl_buf_slice(&sql, step->text);
-    kl_buf_puts(&sql, MARKER);
     bool replied = kl_project__ok(r->cli, kl_cli__query(r->cli, kl_buf_view(&sql), &reply, &err), &err);
-    kl_buf_deinit(&sql);
     bool done = replied && !reply.failed;
     /* After a timeout or a cancellation, the statement's job may continue. */
     bool unknown = !replied || reply.http_status >= 500 || has_state(&reply, "40003") || has_state(&reply, "57014");
-    if (reply.failed) {
+    if (reply.failed && !is_verbatim) {
+        kl_migrate__fail_at(r->cli, m, step->offset, kl_cli__unnumbered_message(&reply), reply.hint);
+    } else if (reply.failed) {
         struct kl_cli_source source = {.name = m->path, .all = kl_buf_view(&m->text)};
         kl_cli__show_server_error(r->cli, &reply, &source, step->offset);
     }
-    show_warnings(r->cli, &reply);
+    show_results(r->cli, &reply);
     kl_reply_deinit(&reply);
     if (unknown) {
         return kl_migrate__fail_at(r->cli, m, step->offset, "the outcome of this statement is unknown", RESOLVE_HINT);
@@ -270,6 +293,27 @@ static bool resolve(struct kl_cli *cli, bool done) {
     return ok;
 }
 
+/* Prints the state of each file. It does not create the ledger, so it changes nothing. */
+static bool show_status(struct kl_cli *cli) {
+    struct runner r = {.cli = cli};
+    int64_t ledgers = kl_project__execute(
+        cli, "SELECT 1 FROM system.tables WHERE namespace_id = 'dba' AND table_name = 'migrations'");
+    bool ok = ledgers >= 0 && kl_migrations_init(&r.list, cli) && (ledgers == 0 || read_progress(&r));
+    for (size_t i = 0; ok && i < r.list.n; i++) {
+        const struct kl_migration *m = &r.list.files[i];
+        if (i == r.applied && (r.steps > 0 || r.claimed)) {
+            kl_project__log(cli, "started", "%s (%zu of %zu statements)", m->name, r.steps, m->n_steps);
+        } else {
+            kl_project__log(cli, i < r.applied ? "applied" : "pending", "%s", m->name);
+        }
+    }
+    if (ok && r.applied > r.list.n) {
+        kl_project__log(cli, "migrate", "the database is newer than these files");
+    }
+    kl_migrations_deinit(&r.list);
+    return ok;
+}
+
 bool kl_project__migrate(struct kl_cli *cli, const struct kl_project *project) {
     const struct kl_project_options *o = &cli->options.project;
     if (o->n_words > 0 && strcmp(o->words[0], "new") == 0) {
@@ -284,6 +328,9 @@ bool kl_project__migrate(struct kl_cli *cli, const struct kl_project *project) {
         bool ok = kl_local_server_start(&server, cli, project, NULL) && kl_migrate__apply(cli);
         kl_local_server_stop(&server);
         return ok;
+    }
+    if (o->dry_run || (o->n_words > 0 && strcmp(o->words[0], "status") == 0)) {
+        return kl_project__connect(cli) && show_status(cli);
     }
     return kl_project__connect(cli) && (o->n_words == 0 || resolve(cli, strcmp(o->words[1], "done") == 0)) &&
            kl_migrate__apply(cli);

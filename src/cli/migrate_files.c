@@ -1,6 +1,7 @@
 /* Lists, validates and creates the files in migrations/. It does not contact a server. */
 #include "cli/project.h"
 
+#include <ctype.h>
 #include <errno.h>
 #include <glob.h>
 #include <inttypes.h>
@@ -106,6 +107,56 @@ static bool read_directives(struct kl_cli *cli, struct kl_migration *m) {
     return true;
 }
 
+/* Returns the offset of the parameter's name if a step is SET [LOCAL] statement_timeout or lock_timeout, or else 0. */
+static size_t timeout_offset(const struct kl_split_part *step) {
+    size_t pos = 0;
+    struct kl_slice first = kl_cli__next_token(step->text, &pos), name = kl_cli__next_token(step->text, &pos);
+    if (kl_slice_ieq_str(name, "local") || kl_slice_ieq_str(name, "session")) {
+        name = kl_cli__next_token(step->text, &pos);
+    }
+    bool is_timeout = kl_slice_ieq_str(name, "statement_timeout") || kl_slice_ieq_str(name, "lock_timeout");
+    return kl_slice_ieq_str(first, "set") && is_timeout && step->kind == KL_SPLIT_STATEMENT ? pos - name.len : 0;
+}
+
+void kl_migrate__put_settings(const struct kl_migration *m, struct kl_buf *out) {
+    for (size_t i = 0; i < m->n_settings; i++) {
+        kl_buf_puts(out, "SET ");
+        kl_buf_slice(out, kl_slice_from(m->steps[i].text, timeout_offset(&m->steps[i])));
+    }
+}
+
+/* Returns the NAME in a token 'NAME' that directly follows a single colon in `text`, or an empty slice. */
+static struct kl_slice variable_of(struct kl_slice text, struct kl_slice token) {
+    size_t at = (size_t)(token.ptr - text.ptr);
+    if (token.len < 3 || token.ptr[0] != '\'' || at < 2 || token.ptr[-1] != ':' || token.ptr[-2] == ':') {
+        return KL_S("");
+    }
+    size_t n = strspn(token.ptr + 1, "ABCDEFGHIJKLMNOPQRSTUVWXYZ_0123456789"); /* the closing quote ends the span */
+    return n == token.len - 2 && !isdigit((unsigned char)token.ptr[1]) ? kl_slice(token.ptr + 1, n) : KL_S("");
+}
+
+bool kl_migrate__expand(struct kl_cli *cli, const struct kl_migration *m, struct kl_slice text, struct kl_buf *out) {
+    size_t copied = 0, pos = 0;
+    for (struct kl_slice token; (token = kl_cli__next_token(text, &pos)).len > 0;) {
+        struct kl_slice variable = variable_of(text, token);
+        if (variable.len == 0) {
+            continue;
+        }
+        kl_autofree char *name = kl_xprintf("%.*s", KL_FMT(variable));
+        const char *value = getenv(name);
+        if (value == NULL) {
+            kl_autofree char *message = kl_xprintf("environment variable %s is not set", name);
+            const char *hint = "For the servers of kalam dev, set it in the table [dev.env] of kalam.toml.";
+            return kl_migrate__fail_at(cli, m, (size_t)(token.ptr - m->text.data) - 1, message, hint);
+        }
+        kl_buf_slice(out, kl_slice(text.ptr + copied, pos - token.len - 1 - copied));
+        kl_text_to_sql(kl_slice_str(value), out);
+        copied = pos;
+    }
+    kl_buf_slice(out, kl_slice_from(text, copied));
+    return true;
+}
+
 /* Rejects a step that would end the migration's transaction, or whose effect would not reach the later steps. */
 static bool check_step(struct kl_cli *cli, const struct kl_migration *m, const struct kl_split_part *step) {
     size_t pos = 0;
@@ -118,7 +169,8 @@ static bool check_step(struct kl_cli *cli, const struct kl_migration *m, const s
         message = "unterminated string, comment or parenthesis";
     } else if (step->kind == KL_SPLIT_COMMAND || kl_slice_ieq_str(first, "use") || sets) {
         message = "a migration cannot contain USE, SET or backslash commands";
-        hint = "Qualify each name with its namespace.";
+        hint = "Qualify each name with its namespace. Only statement_timeout and lock_timeout can be set, at the start "
+               "of the file.";
     } else if (!m->no_transaction && (begins || kl_cli__ends_transaction(step->text))) {
         message = "a migration cannot begin or end a transaction";
         hint = "The file already runs in one. To control transactions, start it with \"-- kalam: no-transaction\".";
@@ -147,8 +199,11 @@ static bool read_file(struct kl_cli *cli, struct kl_migration *m) {
         return kl_project__fail(cli, hint, "%s has no statements", m->path);
     }
 
+    while (m->n_settings + 1 < m->n_steps && timeout_offset(&m->steps[m->n_settings]) > 0) {
+        m->n_settings++;
+    }
     bool ok = read_directives(cli, m);
-    for (size_t i = 0; ok && i < m->n_steps; i++) {
+    for (size_t i = m->n_settings; ok && i < m->n_steps; i++) {
         ok = check_step(cli, m, &m->steps[i]);
     }
     return ok;

@@ -9,7 +9,7 @@ const char kl_cli__usage[] = "kalam is the command-line client of KalamDB, for S
                              "Usage: kalam [OPTION]...\n"
                              "       kalam init [--template NAME] [DIRECTORY]\n"
                              "       kalam dev [OPTION]...\n"
-                             "       kalam migrate [OPTION]... [new NAME|resolve done|resolve retry]\n"
+                             "       kalam migrate [OPTION]... [new NAME|status|resolve done|resolve retry]\n"
                              "       kalam import [OPTION]... FILE TABLE\n"
                              "       kalam export [OPTION]... TABLE|QUERY FILE\n"
                              "       kalam dump [OPTION]... [NAMESPACE]\n"
@@ -21,6 +21,7 @@ const char kl_cli__usage[] = "kalam is the command-line client of KalamDB, for S
                              "       kalam delete-user [OPTION]... USER\n"
                              "       kalam mcp [OPTION]...\n"
                              "       kalam cluster [OPTION]... [can-stop ID|transfer-leader ID|...]\n"
+                             "       kalam help [COMMAND]\n"
                              "       kalam query SQL, kalam subscribe SQL, kalam connect [URL]\n"
                              "\n"
                              "Without options, kalam opens a prompt as root on the local server.\n"
@@ -32,7 +33,8 @@ const char kl_cli__usage[] = "kalam is the command-line client of KalamDB, for S
                              "                         separate several URLs with commas for failover\n"
                              "  -H, --host HOST        server host (default localhost)\n"
                              "  -p, --port PORT        server port (default 8080, or 443 with https)\n"
-                             "  Without these options, kalam uses KALAMDB_URL if it is set.\n"
+                             "  Without these options, kalam uses KALAMDB_URL if it is set, or else the\n"
+                             "  server of the \"kalam dev\" that runs in the current project.\n"
                              "\n"
                              "Authentication options:\n"
                              "      --user NAME        log in as this user; prompts for a password if needed\n"
@@ -77,6 +79,7 @@ const char kl_cli__usage[] = "kalam is the command-line client of KalamDB, for S
                              "kalam migrate: apply the new files in migrations/\n"
                              "      --check            use a temporary server, and report breaking changes\n"
                              "      new NAME           create the next file\n"
+                             "      status, --dry-run  list the applied and pending files, and change nothing\n"
                              "      resolve done|retry skip or repeat an interrupted statement, and continue\n"
                              "\n"
                              "kalam import: load a file or URL into a table; - is standard input\n"
@@ -139,7 +142,7 @@ const char kl_cli__usage[] = "kalam is the command-line client of KalamDB, for S
                              "\n"
                              "General options:\n"
                              "  -v, --version          print the version and exit\n"
-                             "      --help             print this help and exit\n"
+                             "  -h, --help             print this help and exit\n"
                              "\n"
                              "Exit status: 0 on success, 1 on failure, 2 on a usage error, 130 if interrupted.\n"
                              "At the prompt, type \\? for a list of commands.\n";
@@ -186,7 +189,7 @@ enum {
     OPT_RESET,
     OPT_TEST,
     OPT_CHECK,
-    OPT_HELP
+    OPT_DRY_RUN
 };
 
 static const struct option long_options[] = {
@@ -237,8 +240,9 @@ static const struct option long_options[] = {
     {"reset", no_argument, NULL, OPT_RESET},
     {"test", no_argument, NULL, OPT_TEST},
     {"check", no_argument, NULL, OPT_CHECK},
+    {"dry-run", no_argument, NULL, OPT_DRY_RUN},
     {"version", no_argument, NULL, 'v'},
-    {"help", no_argument, NULL, OPT_HELP},
+    {"help", no_argument, NULL, 'h'},
     {0},
 };
 
@@ -561,7 +565,10 @@ static enum kl_rc apply_option(struct kl_cli_options *o, int which, struct kl_er
     case OPT_CHECK:
         o->project.check = true;
         return KL_OK;
-    case OPT_HELP:
+    case OPT_DRY_RUN:
+        o->project.dry_run = true;
+        return KL_OK;
+    case 'h':
         o->help = true;
         return KL_OK;
     case OPT_FORMAT:
@@ -662,7 +669,10 @@ static enum kl_rc check_users(const struct kl_cli_options *o, struct kl_err *err
 }
 
 static bool is_migrate_subcommand(const struct kl_project_options *p) {
-    if (p->n_words != 2 || p->check) {
+    if (p->n_words == 1 && !p->check) {
+        return strcmp(p->words[0], "status") == 0;
+    }
+    if (p->n_words != 2 || p->check || p->dry_run) {
         return false;
     }
     bool is_outcome = strcmp(p->words[1], "done") == 0 || strcmp(p->words[1], "retry") == 0;
@@ -685,10 +695,12 @@ static enum kl_rc check_project(const struct kl_cli_options *o, struct kl_err *e
         text = "--reset cannot be combined with --test";
     } else if (p->check && p->command != KL_PROJECT_MIGRATE) {
         text = "--check is an option of kalam migrate";
+    } else if (p->dry_run && (p->command != KL_PROJECT_MIGRATE || p->check)) {
+        text = "--dry-run is an option of kalam migrate, and cannot be combined with --check";
     } else if (is_local && (o->url || o->host || o->user || o->token || o->provider || (o->port && !accepts_port))) {
         text = "init, dev and migrate --check do not connect to an existing server";
     } else if (p->command == KL_PROJECT_MIGRATE && p->n_words > 0 && !is_migrate_subcommand(p)) {
-        text = "migrate accepts one of --check, new NAME, resolve done and resolve retry";
+        text = "migrate accepts one of --check, new NAME, status, resolve done and resolve retry";
     }
     return text ? kl_fail(err, KL_E_INVALID_INPUT, "%s", text) : KL_OK;
 }
@@ -845,8 +857,14 @@ enum kl_rc kl_cli__options_parse(int argc, char **argv, struct kl_cli_options *r
     opterr = 0;
     for (;;) {
         int at = optind ? optind : 1;
-        int which = getopt_long(argc, argv, "+:u:H:p:c:f:o:v", long_options, NULL);
+        int which = getopt_long(argc, argv, "+:u:H:p:c:f:o:vh", long_options, NULL);
+        if (which == -1 && o.command == NULL && optind < argc && strcmp(argv[optind], "help") == 0) {
+            o.help = true;
+            optind++;
+            continue;
+        }
         if (which == -1 && parse_positional(&o, argv[optind])) {
+            o.command = o.command != NULL ? o.command : argv[optind];
             optind++;
             continue;
         }
@@ -864,10 +882,14 @@ enum kl_rc kl_cli__options_parse(int argc, char **argv, struct kl_cli_options *r
     if (optind < argc && o.agent.wanted && o.agent.verb == KL_TOKEN_NO_VERB) {
         return check_agent(&o, err);
     }
+    const char *nearest = optind < argc && o.command == NULL ? kl_cli__nearest_command(argv[optind]) : NULL;
+    if (nearest != NULL) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "unknown command \"%s\"; did you mean \"%s\"?", argv[optind], nearest);
+    }
     if (optind < argc) {
         return kl_fail(err, KL_E_INVALID_INPUT, "unexpected argument \"%s\"", argv[optind]);
     }
-    if (o.pending_argument != NULL && o.pending_argument != &o.url) {
+    if (o.pending_argument != NULL && o.pending_argument != &o.url && !o.help) {
         return kl_fail(err, KL_E_INVALID_INPUT, "%s requires a statement",
             o.pending_argument == &o.subscribe ? "subscribe" : "query");
     }

@@ -50,6 +50,7 @@ static void put_setting(struct kl_buf *out, const char *key, const struct kl_tom
 static bool set_string(struct kl_project *p, const char *path, struct kl_slice text) {
     const char *format = after_prefix(path, "types.");
     const char *setup = after_prefix(path, "dev.setup."), *run = after_prefix(path, "dev.run.");
+    const char *variable = after_prefix(path, "dev.env.");
     enum kl_types_format ignored;
     if (format != NULL && kl_cli__types_format(format, &ignored)) {
         json_object_set_new(p->types, format, json_sprintf("%.*s", KL_FMT(text)));
@@ -57,6 +58,8 @@ static bool set_string(struct kl_project *p, const char *path, struct kl_slice t
         json_object_set_new(p->setup, setup, json_sprintf("%.*s", KL_FMT(text)));
     } else if (run != NULL) {
         json_object_set_new(p->run, run, json_sprintf("%.*s", KL_FMT(text)));
+    } else if (variable != NULL) {
+        json_object_set_new(p->env, variable, json_sprintf("%.*s", KL_FMT(text)));
     } else if (strcmp(path, "dev.seed") == 0 && p->seed == NULL) {
         p->seed = kl_xprintf("%.*s", KL_FMT(text));
     } else if (strcmp(path, "dev.app_url") == 0 && p->app_url == NULL) {
@@ -92,22 +95,27 @@ static enum kl_rc visit_key(void *ctx, const char *path, const struct kl_toml *v
     return KL_OK;
 }
 
-/* Changes to the nearest directory that has a kalam.toml, and returns false if there is none. The search skips the
- * parents' files that belong to other users, because they could contain any command. */
-static bool enter_project(void) {
-    kl_autofree char *dir = getcwd(NULL, 0);
+/* Returns the nearest directory that has a kalam.toml, or NULL. The caller frees it. The search skips the parents'
+ * files that belong to other users, because they could contain any command. */
+static char *find_project(void) {
     if (kl_path_exists(PROJECT_FILE)) {
-        return true;
+        return kl_xstrdup(".");
     }
+    kl_autofree char *dir = getcwd(NULL, 0);
     for (char *slash; dir != NULL && (slash = strrchr(dir, '/')) != NULL;) {
         *slash = '\0';
         kl_autofree char *path = kl_xprintf("%s/" PROJECT_FILE, dir);
         struct stat file;
         if (lstat(path, &file) == 0 && file.st_uid == geteuid()) {
-            return chdir(dir) == 0;
+            return kl_xprintf("%s/", dir);
         }
     }
-    return false;
+    return NULL;
+}
+
+char *kl_cli__project_url(void) {
+    kl_autofree char *dir = find_project();
+    return dir != NULL ? kl_project__dev_url(dir) : NULL;
 }
 
 static bool load(struct kl_cli *cli, struct kl_project *project) {
@@ -124,14 +132,18 @@ bool kl_cli__project(struct kl_cli *cli) {
     if (command == KL_PROJECT_INIT) {
         return kl_project__init(cli);
     }
-    bool found = enter_project();
+    kl_autofree char *dir = find_project();
+    bool found = dir != NULL && chdir(dir) == 0;
     if (!found && command == KL_PROJECT_DEV) {
         const char *hint = "Create a project with \"kalam init\".";
         return kl_project__fail(cli, hint, "no " PROJECT_FILE " in this directory or its parents");
     }
 
-    struct kl_project p = {
-        .types = json_object(), .setup = json_object(), .run = json_object(), .services = json_array()};
+    struct kl_project p = {.types = json_object(),
+        .setup = json_object(),
+        .run = json_object(),
+        .env = json_object(),
+        .services = json_array()};
     bool ok = !found || load(cli, &p);
     if (ok) {
         ok = command == KL_PROJECT_DEV ? kl_project__dev(cli, &p) : kl_project__migrate(cli, &p);
@@ -139,6 +151,7 @@ bool kl_cli__project(struct kl_cli *cli) {
     json_decref(p.types);
     json_decref(p.setup);
     json_decref(p.run);
+    json_decref(p.env);
     json_decref(p.services);
     free(p.seed);
     free(p.app_url);

@@ -15,6 +15,7 @@
 struct kl_project {
     json_t *types;        /* maps a format of `kalam types` to a path */
     json_t *setup, *run;  /* map a name to a shell command */
+    json_t *env;          /* maps the name of an environment variable to its value for local servers */
     json_t *services;     /* array of account names */
     char *seed, *app_url; /* NULL if not set */
     struct kl_buf server; /* the [server] tables, as a configuration file for the server */
@@ -70,6 +71,7 @@ struct kl_migration {
     struct kl_buf text;
     struct kl_split_part *steps; /* the statements; a block from BEGIN to COMMIT is one step */
     size_t n_steps;
+    size_t n_settings; /* number of steps at the start of the file that set a timeout */
     bool no_transaction, allow_breaking;
 };
 struct kl_migrations {
@@ -82,6 +84,10 @@ bool kl_migrations_init(struct kl_migrations *list, struct kl_cli *cli);
 void kl_migrations_deinit(struct kl_migrations *list);
 /* Returns the SHA-256 of the first `n_steps` steps in hexadecimal, ignoring carriage returns. The caller frees it. */
 char *kl_migrate__checksum(const struct kl_migration *m, size_t n_steps);
+/* Appends the file's SET statements in a form that applies to the rest of a request. */
+void kl_migrate__put_settings(const struct kl_migration *m, struct kl_buf *out);
+/* Appends a part of the file's text, and replaces each :'NAME' with that environment variable as a literal. */
+bool kl_migrate__expand(struct kl_cli *cli, const struct kl_migration *m, struct kl_slice text, struct kl_buf *out);
 /* Reports an error at a byte offset of a migration. */
 bool kl_migrate__fail_at(
     struct kl_cli *cli, const struct kl_migration *m, size_t offset, const char *message, const char *hint);
@@ -103,6 +109,8 @@ bool kl_project__migrate(struct kl_cli *cli, const struct kl_project *project);
 /* Connects to the server that the options name, or else to that of a running `kalam dev`, or else to KALAMDB_URL. The
  * default address is used only if `kalam dev` has never run in the project. Prints the address. */
 bool kl_project__connect(struct kl_cli *cli);
+/* Returns the URL of the `kalam dev` that runs in a project's directory, or NULL. The caller frees it. */
+char *kl_project__dev_url(const char *dir);
 /* Runs `kalam init`. */
 bool kl_project__init(struct kl_cli *cli);
 /* Runs `kalam dev` until a signal arrives or a program fails. */

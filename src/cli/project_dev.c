@@ -248,38 +248,43 @@ bool kl_project__dev(struct kl_cli *cli, const struct kl_project *project) {
     return ok;
 }
 
-static bool is_running(void) {
+static bool is_running(const char *dir) {
+    kl_autofree char *path = kl_xprintf("%s/" LOCK, dir);
     struct kl_err ignored = {0};
     int lock = -1;
-    bool is_locked = kl_file_lock(LOCK, &lock, &ignored) == KL_E_EXISTS;
+    bool is_locked = kl_path_exists(path) && kl_file_lock(path, &lock, &ignored) == KL_E_EXISTS;
     kl_file_unlock(lock);
     return is_locked;
 }
 
+char *kl_project__dev_url(const char *dir) {
+    kl_autofree char *path = kl_xprintf("%s/" URL, dir);
+    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf url = {0};
+    bool is_known = is_running(dir) && kl_file_read(path, 256, &url, &(struct kl_err){0}) == KL_OK;
+    return is_known ? kl_xprintf("%.*s", KL_FMT(kl_buf_view(&url))) : NULL;
+}
+
 bool kl_project__connect(struct kl_cli *cli) {
     struct kl_err err = {0};
-    struct kl_buf url = {0};
     const char *option = cli->options.url, *variable = getenv("KALAMDB_URL");
     bool prefers_dev = option == NULL && cli->options.host == NULL && cli->options.port == 0 && kl_path_exists(LOCK);
-    bool uses_dev = prefers_dev && is_running();
+    bool uses_dev = prefers_dev && is_running(".");
     if (prefers_dev && !uses_dev && (variable == NULL || variable[0] == '\0')) {
         /* The server on the default port may belong to another project. */
         const char *hint = "Start it, which also applies the migrations, or specify a server with --url.";
         return kl_project__fail(cli, hint, "kalam dev is not running in this project");
     }
+    kl_autofree char *url = uses_dev ? kl_project__dev_url(".") : NULL;
     if (uses_dev) {
-        if (kl_file_read(URL, 256, &url, &err) != KL_OK) {
-            kl_buf_deinit(&url);
+        if (url == NULL) {
             const char *hint = "Try again in a moment.";
             return kl_project__fail(cli, hint, "kalam dev has not started its server yet");
         }
-        kl_buf_putc(&url, '\0');
-        cli->options.url = url.data;
+        cli->options.url = url;
         unsetenv("KALAMDB_TOKEN"); /* it belongs to the server of KALAMDB_URL */
     }
     enum kl_rc rc = kl_cli__connect(cli, &err);
     cli->options.url = option;
-    kl_buf_deinit(&url);
     if (rc == KL_OK) {
         const struct kl_url *at = kl_client_url(cli->client);
         kl_project__log(

@@ -115,7 +115,9 @@ static bool read_url(struct kl_local_server *server, struct kl_cli *cli) {
         if (c == '\n') {
             line[len] = '\0';
             len = 0;
-            if (sscanf(line, "listening on %63s", server->url) == 1) {
+            const char *address = strstr(line, "://");
+            if (strncmp(line, "listening on ", strlen("listening on ")) == 0 && address != NULL) {
+                snprintf(server->url, sizeof(server->url), "http%.59s", address); /* it needs no TLS on loopback */
                 return true;
             }
             kl_project__log(cli, "server", "%s", line);
@@ -159,6 +161,7 @@ static enum kl_rc write_config(const char *path, const struct kl_project *projec
     struct kl_buf config = {0};
     kl_buf_slice(&config, kl_buf_view(&project->server));
     put_default(&config, "logging.level", "'warn'");
+    put_default(&config, "connectors.loopback_only", "true"); /* the migrations may name production systems */
     if (temporary) {
         put_default(&config, "auth.bcrypt_cost", "4"); /* hashing would take most of a test's time */
     } else {
@@ -188,6 +191,10 @@ bool kl_local_server_start(
     for (size_t i = 0; i < KL_LEN(connection); i++) {
         unsetenv(connection[i]);
     }
+
+    const char *name;
+    json_t *value;
+    json_object_foreach(project->env, name, value) { setenv(name, json_string_value(value), true); }
 
     struct kl_err err = {0};
     kl_autofree char *program = server_program();

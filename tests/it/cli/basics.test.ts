@@ -67,6 +67,20 @@ describe('non-interactive use', () => {
     assert.equal(kalam(['--wibble']).status, 2);
     assert.equal(kalam(['--format', 'xml', '-c', 'SELECT 1']).status, 2);
   });
+  test('help describes one command or statement, and a misspelled command gets a suggestion', () => {
+    const migrate = kalam(['help', 'migrate']).out;
+    assert.match(migrate, /^Usage: kalam migrate [^]*--check/);
+    assert.doesNotMatch(migrate, /kalam import/);
+    assert.equal(kalam(['migrate', '-h']).out, migrate);
+    assert.match(kalam(['migrat']).err, /did you mean "migrate"/);
+    assert.match(kalam(['-c', '\\h kill transaction']).out, /^KILL TRANSACTION 'transaction_id'\nSee /);
+    assert.match(kalam(['-c', '\\h wibble']).err, /no statement starts/);
+  });
+  test('\\df lists the functions', async () => {
+    await server.root().ok("CREATE FUNCTION c.twice(n INT) RETURNS INT LANGUAGE sql AS 'SELECT n * 2'");
+    assert.match(kalam(['--csv', '-c', '\\df']).out, /^c,twice,/m);
+    await server.root().ok('DROP FUNCTION c.twice');
+  });
   test('KALAMDB_URL selects the server unless an option overrides it', () => {
     const env = cleanEnv(server.dir, { KALAMDB_URL: server.url });
     const run = (...more: string[]) =>
@@ -223,6 +237,8 @@ describe('non-interactive use', () => {
       ["RESTORE FROM 'x'", /RESTORE DATABASE \[/],
       ["CREATE BACKUP SCHEDULE s TO 'x' DAILY", /EVERY '1 day'/],
       ["CREATE USER 'x' WITH", /WITH PASSWORD/],
+      ['INSERT INTO c.t (id, from) VALUES (1, 2)', /from is a reserved word/],
+      ['UPDATE c.t SET from = 1', /from is a reserved word/],
     ] as const) {
       assert.match(kalam(['-c', sql]).err.split('HINT: ')[1] ?? '', hint, sql);
     }

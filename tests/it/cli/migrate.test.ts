@@ -58,6 +58,30 @@ longTest('concurrent runs apply each file once on a sharded cluster', async (t) 
   assert.equal(await p.count(), 21);
 });
 
+test('status lists the files without applying them, and a run prints rows and variables', async (t) => {
+  const p = await setup(t);
+  p.write('migrations/2_greet.sql', `${COUNT}SELECT :'GREETING' AS greeting, $$ :'GREETING' $$ AS quoted;`);
+  assert.match(await p.run('kalam migrate status'), /^pending +1_start.sql\npending +2_greet.sql$/m);
+  assert.match(await p.run('kalam migrate', 1), /2_greet.sql:2[^]*GREETING is not set/);
+  assert.match(await p.run('kalam migrate --dry-run'), /^applied +1_start.sql\npending +2_greet.sql$/m);
+  assert.equal(await p.count(), 0);
+  assert.match(await p.run(`GREETING="it's" kalam migrate`), /it's.*:'GREETING'/);
+});
+
+test('a file sets its own timeouts', async (t) => {
+  const server = await Server.start({ config: { 'execution.transaction_timeout_ms': 300 } });
+  t.after(() => server.stop());
+  const p = createProject(t, {}, { KALAMDB_URL: server.url, KALAMDB_TOKEN: server.rootToken() });
+  const slow = 'CREATE SHARED TABLE numbers (n INT PRIMARY KEY); INSERT INTO numbers VALUES (1); SELECT pg_sleep(0.4);';
+  p.write('migrations/1_slow.sql', slow);
+  assert.match(await p.run('kalam migrate', 1), /transaction_timeout_ms = 300[^]*SET statement_timeout/);
+  p.write('migrations/1_slow.sql', `${slow} SET statement_timeout = 0; SELECT 1;`);
+  assert.match(await p.run('kalam migrate', 1), /at the start of the file/);
+  p.write('migrations/1_slow.sql', `SET statement_timeout = '1min'; SET lock_timeout = '5s'; ${slow}`);
+  await p.run('kalam migrate');
+  assert.equal(await server.root().value('SELECT count(*) FROM numbers'), '1');
+});
+
 test('a failing file changes nothing, and applied files cannot change', async (t) => {
   const p = await setup(t);
   await p.run('kalam migrate');
