@@ -1,12 +1,15 @@
-// Tests scheduled jobs, quotas, migrations, the state of encryption, and the error of a rejected WebSocket.
+// Tests locks, scheduled jobs, quotas, privileges, migrations, encryption, and the error of a rejected WebSocket.
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { masterKey } from '../../tests/it/lib/encryption.js';
 import { createProject } from '../../tests/it/lib/project.js';
+import { eventually } from '../../tests/it/lib/random.js';
 import { makeStorageDir } from '../../tests/it/lib/server.js';
 import { assertAccessible, logIn, startServer, submit } from './lib/ui.js';
 
-const server = await startServer({ config: { 'encryption.master_key': masterKey('a') } });
+const server = await startServer({
+  config: { 'encryption.master_key': masterKey('a'), 'execution.row_lock_idle_ms': 120_000 },
+});
 const root = server.root();
 
 test('a job is scheduled, reported when it fails, corrected, paused and deleted', async () => {
@@ -29,13 +32,20 @@ test('a job is scheduled, reported when it fails, corrected, paused and deleted'
   check();
 });
 
-test('the quotas of a table and a user are changed, and shown with their usage', async () => {
+test("quotas and privileges are changed, and a user's page shows the usage", async () => {
   await root.all(`CREATE NAMESPACE app; CREATE USER ada;
     CREATE USER TABLE app.notes (id INT PRIMARY KEY) WITH (USER_BYTES = '1537 kB')`);
   const { page, check } = await logIn(server, 'data/app.notes/structure');
   await submit(page, 'Set quotas', { 'Written rows': '2 per day' });
   await page.getByText('2 per day', { exact: true }).waitFor();
   assert.match(String(await root.rows('SHOW CREATE TABLE app.notes')), /USER_BYTES = '1537 kB'/); // shown as 1.5 MB
+
+  await root.ok('REVOKE UPDATE, DELETE, TRUNCATE ON app.notes FROM authenticated');
+  await page.getByRole('button', { name: 'Grant or revoke' }).click();
+  await page.getByLabel('Privilege', { exact: true }).selectOption('UPDATE');
+  await page.getByRole('textbox', { name: 'Columns' }).fill('id');
+  await page.getByRole('button', { name: 'Change privileges' }).click();
+  await page.getByText('SELECT, INSERT, UPDATE (id)', { exact: true }).waitFor();
 
   await root.ok("EXECUTE AS USER 'ada' (INSERT INTO app.notes VALUES (1), (2))");
   await page.goto(`${server.url}/ui/#/users/ada`);
@@ -83,5 +93,31 @@ test('a live query shows an error while its WebSocket is rejected, and then star
   await page.getByRole('alert').getByText('cannot open the WebSocket').waitFor();
   isRejected = false;
   await page.getByText('0 rows', { exact: true }).waitFor();
+  check();
+});
+
+test('the holder of a lock is shown and killed, and the waiter is not listed as running', async () => {
+  await root.all(
+    'CREATE SHARED TABLE default.hits (id INT PRIMARY KEY, n INT); INSERT INTO default.hits VALUES (1, 0)',
+  );
+  const [holder, waiter] = [await server.createUser('ben', 'service'), await server.createUser('wendy', 'service')];
+  const { page, check } = await logIn(server, 'overview');
+
+  const sql = 'BEGIN; SELECT n FROM default.hits FOR UPDATE; UPDATE default.hits SET n = 100 WHERE id = 1';
+  assert.equal((await holder.post('/v1/api/sql', { sql, keep_transaction: true })).status, 200);
+  const update = waiter.ok('UPDATE default.hits SET n = n + 1 WHERE id = 1');
+  await eventually(async () =>
+    assert.equal(await root.value('SELECT max(waited_ms) > 500 FROM system.lock_waits'), true),
+  );
+  await page.keyboard.press('r');
+  await page.getByRole('row', { name: /^ben transaction .* idle for .* row wendy / }).waitFor();
+  const section = (name: string) => page.locator('section', { has: page.getByRole('heading', { name }) });
+  await section('Waiting for a lock').getByText('UPDATE default.hits').waitFor();
+  assert.equal(await section('Running now').getByText('UPDATE default.hits').count(), 0);
+  await assertAccessible(page);
+
+  await submit(page, 'Kill holder');
+  await update;
+  assert.equal(await root.value('SELECT n FROM default.hits'), 1);
   check();
 });

@@ -69,6 +69,8 @@ export interface Running {
 
 const RUNNING = 'SELECT query_id, user_id, sql, started_at, state, progress FROM system.queries WHERE';
 /** Selects statements that have been running for more than 500 ms. */
-export const slowRunning = `${RUNNING} age_ms > 500 ORDER BY started_at LIMIT 5`;
+export const slowRunning = `${RUNNING} age_ms > 500 AND state <> 'waiting' ORDER BY started_at LIMIT 5`;
+/** Selects statements that are as old, but wait for a lock or a thread. */
+export const slowWaiting = `${RUNNING} age_ms > 500 AND state = 'waiting' ORDER BY started_at LIMIT 5`;
 /** Selects running COPY statements. They are background work like jobs, but do not appear in system.jobs. */
 export const copiesRunning = `${RUNNING} sql ILIKE 'COPY %' ORDER BY started_at LIMIT 20`;

@@ -14,6 +14,7 @@ import { States } from '../../parts/States.js';
 import { Table } from '../../parts/Table.js';
 import { Timestamp } from '../../parts/Time.js';
 import { histories } from './NewTable.js';
+import { Privileges } from './Privileges.js';
 import { Quotas } from './Quotas.js';
 import { Definition, Routines } from './Routines.js';
 import { nameOf } from './url.js';
@@ -214,6 +215,7 @@ export function Structure({ table }: { table: DataTable }) {
       </section>
       {/user|shared/.test(table.kind) && <History table={table} start={setStep} />}
       {/user|shared/.test(table.kind) && <Quotas table={table} start={setStep} />}
+      {isEditable && isAdmin() && <Privileges table={table} start={setStep} />}
       {isEditable && <Constraints table={table} start={setStep} />}
       {step && <StepForm step={step} close={() => setStep(undefined)} />}
     </div>

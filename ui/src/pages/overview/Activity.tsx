@@ -1,7 +1,7 @@
-// Lists running jobs, long-running statements, and the jobs that failed in the last day.
+// Lists running jobs, long-running and waiting statements, and the jobs that failed in the last day.
 import { href } from '../../app/route.js';
 import { useSql } from '../../data/load.js';
-import { summaryOf, slowRunning, titleOf, type Job, type Running as Statement } from '../../data/jobs.js';
+import { summaryOf, slowRunning, slowWaiting, titleOf, type Job, type Running as Statement } from '../../data/jobs.js';
 import { Progress } from '../../parts/Progress.js';
 import { Running } from '../../parts/Running.js';
 import { States } from '../../parts/States.js';
@@ -72,6 +72,16 @@ export function RunningNow() {
           <Running of={statements} />
         </>
       )}
+    </section>
+  );
+}
+
+export function Waiting() {
+  const statements = useSql<Statement>(slowWaiting, [], { live: true });
+  return !statements.value?.length ? null : (
+    <section>
+      <h2>Waiting for a lock or a thread</h2>
+      <Running of={statements} />
     </section>
   );
 }

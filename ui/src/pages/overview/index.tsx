@@ -1,4 +1,4 @@
-// The Overview page: current problems, the metrics of the last hour, and failed, slow and running work.
+// The Overview page: current problems and locks, the metrics of the last hour, and failed, slow and running work.
 import { openSql } from '../../app/openSql.js';
 import { outage } from '../../app/server.js';
 import { STARTER_SQL } from '../../data/starter.js';
@@ -12,7 +12,8 @@ import { Button } from '../../parts/controls.js';
 import { Sparkline } from '../../parts/Sparkline.js';
 import { States } from '../../parts/States.js';
 import { Failures } from './Failures.js';
-import { FailedJobs, RunningNow } from './Activity.js';
+import { FailedJobs, RunningNow, Waiting } from './Activity.js';
+import { Locks } from './Locks.js';
 import './overview.css';
 import { Problems } from './Problems.js';
 import { Slow } from './Slow.js';
@@ -163,6 +164,7 @@ export default function Overview() {
             </>
           )}
         </States>
+        <Locks />
         {stored?.tables === '0' && <GetStarted />}
         <States of={samples} empty={<p class="quiet">Collecting metrics…</p>}>
           {(all) => <Metrics samples={all} free={Number(stored?.free)} />}
@@ -172,6 +174,7 @@ export default function Overview() {
           <Slow />
           <div>
             <RunningNow />
+            <Waiting />
             <FailedJobs />
           </div>
         </div>
