@@ -23,7 +23,11 @@ if ! cmp -s deploy/server.toml $config; then
 fi
 
 # The previous backend still runs during and after the migrations, so they must be compatible with it.
-kalam migrate
+variables=/etc/assistant-migrations.env
+touch $variables
+chmod 600 $variables
+# shellcheck source=/dev/null
+(set -a && . $variables && kalam migrate)
 kalam --file deploy/backups.sql
 
 ln -sfn "$PWD" /opt/assistant/current
