@@ -29,6 +29,8 @@ INSERT INTO player (id) VALUES (3) ON CONFLICT (id) DO UPDATE SET level = player
 UPDATE player SET level = level * 50
 UPDATE player SET level = 9 WHERE id = 3::score
 SELECT pg_typeof(id), pg_typeof(id + 1), pg_typeof(t), pg_typeof(1::score) FROM player WHERE id = 3
+SELECT pg_typeof(coalesce(1::score, 2::score)), pg_typeof(coalesce(1::score, 2)), pg_typeof(greatest(1::score, 2::score))
+SELECT pg_typeof(CASE WHEN id = 3 THEN level ELSE level END), pg_typeof(CASE WHEN id = 3 THEN level END) FROM player
 SELECT pg_typeof(a.level) FROM player a JOIN player b USING (id) WHERE id = 3
 ALTER TABLE player RENAME level TO value
 UPDATE player SET value = 0
