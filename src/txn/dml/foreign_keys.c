@@ -456,6 +456,15 @@ static enum kl_rc fire_triggers(struct acting *a, const struct kl_val *row, stru
     return KL_OK;
 }
 
+/* Returns true if a changed child row violates a CHECK constraint. Other errors recur when the row is written. */
+static bool violates_check(struct kl__dml *d, struct kl_val *vals) {
+    enum kl_rc rc = kl__dml_finish_row(d, NULL, vals);
+    if (rc != KL_OK) {
+        kl_err_clear(d->err);
+    }
+    return rc == KL_E_CONSTRAINT;
+}
+
 /* Applies the referential action to one child row, by deleting or updating it. */
 static enum kl_rc write_child(struct acting *a, const struct child_row *x) {
     struct kl__dml *d = &a->child;
@@ -488,6 +497,9 @@ static enum kl_rc write_child(struct acting *a, const struct child_row *x) {
     KL_TRY(kl__dml_lock_row(d, &view.head, row, KL_LOCK_NO_KEY_UPDATE));
     memcpy(vals, row, width * sizeof(*row));
     KL_TRY(set_columns(a, action, x->value, vals));
+    if (d->cmd->ctx->is_erasure && violates_check(d, vals)) {
+        return kl__dml_delete(d, bytes, x->seq, row); /* an erasure fires no triggers */
+    }
     if (key_changes(a->reference, a->reference->cols, row, vals)) {
         KL_TRY(fire_triggers(a, row, vals));
         KL_TRY(kl__dml_replace(d, bytes, &view, row, vals));

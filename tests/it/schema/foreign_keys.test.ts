@@ -225,11 +225,13 @@ test('a foreign key does not block the erasure of a user', async () => {
   await root.all(`CREATE TABLE er.posts (id INT PRIMARY KEY, owner TEXT) WITH (OWNER_COLUMN = 'owner');
     CREATE TABLE er.likes (post INT NOT NULL REFERENCES er.posts ON DELETE RESTRICT);
     CREATE TABLE er.quotes (post INT REFERENCES er.posts);
-    INSERT INTO er.posts VALUES (1, 'leaver'), (2, 'root');
+    CREATE TABLE er.replies (id INT, post INT REFERENCES er.posts, CHECK (post IS NOT NULL OR id = 1));
+    INSERT INTO er.posts VALUES (1, 'leaver'), (2, 'root'); INSERT INTO er.replies VALUES (1, 1), (2, 1), (3, 2);
     INSERT INTO er.likes VALUES (1), (2); INSERT INTO er.quotes VALUES (1), (2); DROP USER 'leaver' IMMEDIATELY`);
   await eventually(async () => assert.equal(await count('er.posts'), 1));
   assert.deepEqual(await root.rows('SELECT post FROM er.likes'), [[2]]);
   assert.deepEqual(await root.rows('SELECT post FROM er.quotes ORDER BY 1'), [[2], [null]]);
+  assert.equal(JSON.stringify(await root.rows('SELECT id, post FROM er.replies ORDER BY 1')), '[[1,null],[3,2]]');
 });
 
 test('a restore recovers foreign keys, runs no referential actions and creates no orphans', async () => {
