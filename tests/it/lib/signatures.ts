@@ -29,6 +29,7 @@ const LETTERS: Record<string, string> = {
   TYPED_BYTES: 'B',
   INET: 'A',
   TIME: 'c',
+  TIMESTAMPTZ: 's',
   ANY_TIMESTAMP: 's',
   INTERVAL: 'm',
   TSVECTOR: 'V',
