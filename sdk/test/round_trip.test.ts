@@ -53,6 +53,8 @@ const generators: Record<string, () => unknown> = {
   DATETIME: date,
   DATE: () => date().toISOString().slice(0, 10),
   TIME: () => `${date().toISOString().slice(11, 19)}.${digits(6)}`,
+  INTERVAL: () =>
+    `${random.range(2, 11)} mons ${random.range(2, 999)} days ${random.range(10, 99)}:30:00.${digits(5)}1`,
   UUID: () => [4, 2, 2, 2, 6].map(hex).join('-'),
   INET: () => bytes(4).join('.'),
   JSON: json,
