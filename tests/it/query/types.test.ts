@@ -315,7 +315,7 @@ describe('names and declarations', () => {
       'DECIMAL(0)',
       'TINYINT',
       'WIBBLE',
-      'INTERVAL',
+      'INTERVAL(1, 2)',
     ]) {
       await root.fail(`CREATE TABLE ty.bad (id INT PRIMARY KEY, v ${t}) WITH (TYPE='USER')`);
     }

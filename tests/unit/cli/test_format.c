@@ -243,7 +243,7 @@ static void completion(void **state) {
     expect_completions(words, "SEL", "SELECT selected_at");
     expect_completions(words, "evil", "");
     expect_completions(words, "\\di", "");
-    expect_completions(words, "\\d", "\\d \\dn \\dt \\du");
+    expect_completions(words, "\\d", "\\d \\df \\dn \\dt \\du");
     expect_completions(NULL, "wher", "where");
     kl_words_free(words);
 }

@@ -44,9 +44,9 @@ static void test_malformed_binary_is_rejected(void **state) {
         {KL_PG_JSONB, "", "22P03"},
         {KL_PG_JSONB, "0231", "22P03"},
         {KL_PG_JSONB, "017b", "22P02"},
-        {KL_PG_DATE, "7fffffff", "22008"},
-        {KL_PG_TIMESTAMP, "7fffffffffffffff", "22008"},
-        {KL_PG_TIMESTAMPTZ, "8000000000000000", "22008"},
+        {KL_PG_DATE, "7ffffffe", "22008"},
+        {KL_PG_TIMESTAMP, "7ffffffffffffffe", "22008"},
+        {KL_PG_TIMESTAMPTZ, "8000000000000001", "22008"},
         {KL_PG_TIME, "ffffffffffffffff", "22008"},
         {KL_PG_INET, "0221000401020304", "22P03"},        /* a prefix length of 33 */
         {KL_PG_INET, "022000ff01020304", "22P03"},        /* an address of 255 bytes */

@@ -80,13 +80,13 @@ static void transactions(void **state) {
     FAILS("ROLLBACK PREPARED 'x'", KL_E_UNSUPPORTED, "ROLLBACK PREPARED is not available");
 }
 
-static void timeout_is(const char *sql, const char *ms, int line) {
+static void setting_is(const char *sql, const char *name, const char *ms, int line) {
     struct kl_plan *p = plan(sql);
     assert_int_equal(p->kind, KL_PLAN_SET);
-    is_(p->name, "statement_timeout", line);
+    is_(p->name, name, line);
     is_(p->text, ms, line);
 }
-#define TIMEOUT(sql, ms) timeout_is(sql, ms, __LINE__)
+#define TIMEOUT(sql, ms) setting_is(sql, "statement_timeout", ms, __LINE__)
 
 /* Checks SET and RESET: values of statement_timeout, settings with a fixed value, unsupported settings and
  * permissions. */
@@ -100,14 +100,15 @@ static void settings(void **state) {
     TIMEOUT("SET statement_timeout = 2147483647", "2147483647");
     TIMEOUT("SET statement_timeout = DEFAULT", "");
     TIMEOUT("RESET statement_timeout", "");
-    TIMEOUT("RESET ALL", "");
+    setting_is("RESET ALL", "", "", __LINE__);
+    setting_is("SET lock_timeout = '5s'", "lock_timeout", "5000", __LINE__);
     FAILS_AT("SET statement_timeout = 2147483648", KL_E_INVALID_SQL, "at most 2147483647 ms", 25);
     FAILS("SET statement_timeout = -1", KL_E_INVALID_SQL, "got \"-1\"");
     FAILS("SET statement_timeout = '5 weeks'", KL_E_INVALID_SQL, "got \"5 weeks\"");
     FAILS("SET statement_timeout = ''", KL_E_INVALID_SQL, "got \"\"");
     FAILS("SET statement_timeout = '25d'", KL_E_INVALID_SQL, "");
     FAILS("SET statement_timeout = '99999999999999999999s'", KL_E_INVALID_SQL, "");
-    FAILS("SET LOCAL statement_timeout = 5", KL_E_UNSUPPORTED, "SET LOCAL statement_timeout");
+    FAILS("SET LOCAL statement_timeout = 5", KL_E_UNSUPPORTED, "SET LOCAL over HTTP");
     static const char *const fine[] = {"SET client_encoding = 'UTF8'", "SET NAMES 'utf-8'",
         "SET client_encoding TO UTF8", "SET TIME ZONE 'UTC'", "SET timezone = GMT",
         "SET standard_conforming_strings = on", "SET DateStyle = ISO, MDY", "RESET timezone",
@@ -497,7 +498,8 @@ static void comments(void **state) {
     FAILS_AT("COMMENT ON COLUMN app.m.nope IS 'x'", KL_E_EXEC, "column \"nope\"", 25);
     FAILS("COMMENT ON COLUMN app.m._seq IS 'x'", KL_E_INVALID_SQL, "system column");
     FAILS("COMMENT ON COLUMN room IS 'x'", KL_E_INVALID_SQL, "requires table.column");
-    FAILS("COMMENT ON DOMAIN x IS 'x'", KL_E_UNSUPPORTED, "COMMENT ON this kind of object");
+    FAILS("COMMENT ON DOMAIN x IS 'x'", KL_E_NOT_FOUND, "does not exist");
+    FAILS("COMMENT ON COLLATION x IS 'x'", KL_E_UNSUPPORTED, "COMMENT ON this kind of object");
     FAILS("COMMENT ON TABLE app.m IS x", KL_E_INVALID_SQL, "at or near \"x\"");
     FAILS("COMMENT ON TABLE app.m", KL_E_INVALID_SQL, "end of input");
     db_as("u", KL_ROLE_USER);
