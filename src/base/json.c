@@ -106,7 +106,7 @@ static void put_shortest(struct kl_buf *b, double v, bool single) {
     int max = single ? FLT_DECIMAL_DIG : DBL_DECIMAL_DIG;
     locale_t before = uselocale(kl_base__c_locale());
     for (int digits = min; digits <= max; digits++) {
-        kl_steps_record((uint64_t)2 * KL_PRINTF_STEPS);
+        kl_steps_record(kl_float_steps(v));
         snprintf(text, sizeof text, "%.*g", digits, v);
         if (single ? strtof(text, NULL) == (float)v : strtod(text, NULL) == v) {
             break;

@@ -208,9 +208,7 @@ static bool round_trips(const char *digits, int n, int exp, double d, bool is_fl
 int kl_types__double_digits(double a, int precision, char *digits, int *ret_exp) {
     char text[40];
     int n = 0;
-    /* Most callers also parse the digits again. Both conversions use longer integers for an extreme exponent. */
-    bool is_extreme = a > 1e50 || (a < 1e-50 && a > 0);
-    kl_steps_record((uint64_t)(is_extreme ? 5 : 2) * KL_PRINTF_STEPS);
+    kl_steps_record(kl_float_steps(a)); /* most callers also parse the digits again */
     snprintf(text, sizeof(text), "%.*e", precision - 1, a);
     const char *t = text;
     for (; *t != 'e'; t++) {
