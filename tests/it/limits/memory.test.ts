@@ -80,13 +80,20 @@ longTest('unread downloads use bounded memory, and only slow down the next one',
 });
 
 test('a text search on a long string retains little memory', async () => {
-  const rss = () => Number(/VmRSS:\s+(\d+)/.exec(readFileSync(`/proc/${server.pid}/status`, 'utf8'))![1]) / 1024;
+  // Each heap of the allocator keeps up to 16 MB of freed memory, and scheduling decides how many heaps the queries use.
+  const used = async () => {
+    const metrics = await (await fetch(`${server.url}/metrics`)).text();
+    const parts = [...metrics.matchAll(/^kalamdb_memory_bytes\{part="(\w+)"\} (\d+)$/gm)];
+    assert.ok(parts.some(([, part]) => part === 'unaccounted'));
+    return parts.reduce((sum, [, part, bytes]) => sum + (part === 'allocator' ? 0 : Number(bytes)), 0) / (1 << 20);
+  };
   const prefixes = Array.from({ length: 20 }, (_, i) => `${'a'.repeat(i + 1)}:*`).join(' & ');
-  const before = rss();
+  const before = await used();
   for (let i = 0; i < 10; i++) {
     await ana.ok(`SELECT repeat('${'a'.repeat(20)} ', 100000) @@ to_tsquery('simple', '!b${i} & ${prefixes}')`);
   }
-  assert.ok(isSanitized || rss() - before < 40, `${rss() - before} MB more`);
+  const grown = (await used()) - before;
+  assert.ok(isSanitized || grown < 40, `${grown} MB more`);
 });
 
 test("a request that alone exceeds the user's memory limit fails instead of waiting", async () => {
