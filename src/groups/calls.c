@@ -1,7 +1,7 @@
 /* Blocking calls to other groups and to the writer thread. A call to another group has this envelope:
  *
  *     request    sender's group u16 | sender's identity u32 | receiver's group u16 | recoveries of group 0 u32 |
- *                highest _seq i64 | body
+ *                database's identity u32 | highest _seq i64 | body
  *     response   highest _seq i64 | body */
 #include "cluster/clock.h"
 #include "cluster/history.h"
@@ -32,6 +32,8 @@ uint32_t kl__count_group0_recoveries(struct kl_engine *e) {
     return KL_MAX(recorded, own);
 }
 
+uint32_t kl__database_identity(struct kl_engine *e) { return kl__raft_group(e, 0).identity; }
+
 enum kl_rc kl__groups_call(
     struct kl_engine *e, struct kl__group_request q, struct kl_buf *buffer, struct kl_reader *ret, struct kl_err *err) {
     struct kl_buf request = {0};
@@ -39,6 +41,7 @@ enum kl_rc kl__groups_call(
     kl_buf_le32(&request, kl_cluster_identity(e->cluster));
     kl_buf_le16(&request, q.group);
     kl_buf_le32(&request, kl__count_group0_recoveries(e));
+    kl_buf_le32(&request, kl__database_identity(e));
     kl_buf_le64(&request, (uint64_t)e->replication.last_seq);
     kl_buf_slice(&request, q.body);
     q.body = kl_buf_view(&request);

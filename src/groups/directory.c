@@ -4,10 +4,11 @@
  * all groups. Followers fetch the directory from their leader. Every node saves the addresses in a file, so that groups
  * find each other after a restart even if group 0 is unavailable.
  *
- *     report      stage u8 | newest format u16 | status | recoveries u32
+ *     report      stage u8 | newest format u16 | status | recoveries u32 | feed position |
+ *                 recoveries of group 0 at that position u32
  *     directory   group u16 | status, ...
  *     status      age in milliseconds u64 | leader u16 | feed position u64 | hot bytes u64 | count u8 | node, ...
- *                (the count includes the flag SUSPENDED)
+ *                (the count includes the flags SUSPENDED and FOREIGN)
  *     node        id u16 | is voter u8 | is online u8 | RPC address | API address      (both with a length prefix) */
 #include "base/format.h"
 #include "groups/move_internal.h"
@@ -22,6 +23,7 @@
 #define RETRY_MS 100
 #define TIMEOUT_MS 2000
 #define SUSPENDED 0x80
+#define FOREIGN 0x40
 #define FILE_MAX ((size_t)4 << 20)
 
 /* The progress of a group's join. */
@@ -35,7 +37,8 @@ static void put_status(const struct kl__group_status *s, bool only_addresses, st
     kl_buf_le16(out, only_addresses ? 0 : s->leader);
     kl_buf_le64(out, only_addresses ? 0 : s->feed_position);
     kl_buf_le64(out, only_addresses ? 0 : s->hot_bytes);
-    kl_buf_u8(out, (uint8_t)(s->n_nodes | (s->is_suspended && !only_addresses ? SUSPENDED : 0)));
+    unsigned flags = (s->is_suspended ? SUSPENDED : 0) | (s->is_foreign ? FOREIGN : 0);
+    kl_buf_u8(out, (uint8_t)(s->n_nodes | (only_addresses ? 0 : flags)));
     for (const struct kl__group_node *node = s->nodes; node < s->nodes + s->n_nodes; node++) {
         kl_buf_le16(out, node->id);
         kl_buf_u8(out, node->is_voter);
@@ -54,7 +57,8 @@ static enum kl_rc read_status(struct kl_reader *r, struct kl__group_status *ret,
     ret->hot_bytes = kl_read_le64(r);
     uint8_t count = kl_read_u8(r);
     ret->is_suspended = (count & SUSPENDED) != 0;
-    ret->n_nodes = (size_t)(count & ~SUSPENDED);
+    ret->is_foreign = (count & FOREIGN) != 0;
+    ret->n_nodes = (size_t)(count & ~(SUSPENDED | FOREIGN));
     r->failed |= ret->n_nodes > KL__GROUP_NODES_MAX;
     for (size_t i = 0; !r->failed && i < ret->n_nodes; i++) {
         struct kl__group_node *node = &ret->nodes[i];
@@ -177,7 +181,7 @@ static enum kl_rc check_new_group(struct kl_engine *e, const struct registration
             x->group, x->group);
     }
     if (x->stage != COPYING) {
-        return kl_fail(err, KL_E_NOT_FOUND, "group %u was removed, or has the data of another cluster", x->group);
+        return kl_fail(err, KL_E_NOT_FOUND, "group %u was removed", x->group);
     }
     if (x->newest_format < kl_format()) {
         return kl_fail(err, KL_E_UNSUPPORTED, "the cluster uses format %u, but group %u supports formats only up to %u",
@@ -202,9 +206,10 @@ static enum kl_rc register_group(struct kl_engine *e, struct kl_batch *b, void *
     if (!kl__has_other_groups(e)) { /* the feed starts after this commit */
         struct kl__raft_group own = kl__raft_group(e, 0);
         own.n_recoveries = kl__count_recoveries(e);
+        own.identity = own.identity != 0 ? own.identity : 1 + (uint32_t)kl_random_below(UINT32_MAX);
         kl__raft_group_put(b, 0, &own);
-        kl__feed_position_put(
-            b, (struct kl__feed_position){e->sharding->feed_position + 1, kl_snowflake_next(e->options.ids)});
+        int64_t seq = kl_snowflake_next(e->options.ids);
+        kl__feed_position_put(b, (struct kl__feed_position){e->sharding->feed_position + 1, seq, (uint64_t)seq});
     }
     kl__raft_group_put(b, x->group, &x->record);
     if (old.state == KL__GROUP_JOINING && x->record.state == KL__GROUP_ACTIVE && e->options.sharding.auto_rebalance) {
@@ -230,17 +235,26 @@ enum kl_rc kl__serve_report(struct kl__groups_call *call, struct kl_err *err) {
     x.stage = kl_read_u8(&call->body);
     x.newest_format = kl_read_le16(&call->body);
     KL_TRY(read_status(&call->body, &status, err));
+    uint32_t n_recoveries = kl_read_le32(&call->body);
+    const struct kl__feed_position at = kl__feed_position_read(&call->body);
+    uint32_t n_applied_recoveries = kl_read_le32(&call->body);
+    KL_TRY(kl__check_read(&call->body, err));
     x.record = nodes_of(&status);
     x.record.identity = call->identity;
 
     const struct kl__raft_group old = kl__raft_group(e, x.group);
     bool is_known = old.state != KL__GROUP_ABSENT && old.identity == call->identity;
-    if (is_known && kl_read_le32(&call->body) < old.n_recoveries) {
+    if (is_known && n_recoveries < old.n_recoveries) {
         return kl_fail(err, KL_E_NOT_FOUND, "these servers have data from before the recovery of group %u", x.group);
+    }
+    /* An unknown group may have joined in lost commits, unless a later recovery has continued without it. A suspended
+     * group 0 still responds to the known groups, so that they report its state. */
+    if (x.stage != COPYING && (is_known || n_applied_recoveries >= kl__count_group0_recoveries(e))) {
+        enum kl_rc rc = kl__recovery_compare(call, at, err);
+        KL_TRY(e->sharding->suspension == KL__DIVERGED ? KL_OK : rc);
     }
     if (e->sharding->suspension != KL__NOT_SUSPENDED) {
         KL_TRY(is_known ? KL_OK : kl__check_suspension(e, err));
-        kl__recovery_compare(e, x.group, status.feed_position);
     } else if (!is_registered(e, &x)) {
         KL_TRY(kl__groups_change(e, register_group, &x, err));
     }
@@ -260,21 +274,28 @@ static enum kl_rc send_report(struct kl_engine *e, enum stage stage, struct kl_b
     struct kl__group_status own;
     struct kl_buf body = {0};
     struct kl_reader r;
+    struct kl__feed_position at = {0};
+    KL_TRY(stage != COPYING ? kl__feed_position_at(e, NULL, &at, err) : KL_OK);
     kl__group_status(e, kl__own_group(e), &own);
     kl_buf_u8(&body, (uint8_t)stage);
     kl_buf_le16(&body, (uint16_t)kl_format_newest());
     put_status(&own, false, &body);
     kl_buf_le32(&body, kl__count_recoveries(e));
+    kl__feed_position_write(&body, at);
+    kl_buf_le32(&body, kl__raft_group(e, 0).n_recoveries);
     const struct kl__group_request q = {.name = "groups/report", .body = kl_buf_view(&body), .timeout_ms = TIMEOUT_MS};
     enum kl_rc rc = kl__groups_call(e, q, response, &r, err);
     kl_buf_deinit(&body);
+    if (rc == KL_E_CONFLICT || (rc == KL_E_EXEC && stage != COPYING)) { /* the latter if sharding is not enabled */
+        kl__group_set_foreign(e, 0);
+    }
     KL_TRY(rc);
     e->sharding->layer->is_registered = true;
     return read_directory(e, &r, err);
 }
 
-/* Suspends a group that has shards instead of removing it, because group 0 may belong to another cluster. Keeps the
- * report's error. */
+/* Suspends a group that has shards instead of removing it, because its data may still be needed. Keeps the report's
+ * error. */
 static enum kl_rc check_no_shards(struct kl_engine *e, void *ctx, struct kl_err *err) {
     for (unsigned shard = KL_SHARD_USER0; shard < e->n_shards; shard++) {
         if (kl__owns_shard(e, (uint16_t)shard)) {

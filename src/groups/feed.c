@@ -1,12 +1,13 @@
 /* Transfers the feed (storage/shard/feed.h). The leader of each other group long-polls the leader of group 0, and
  * commits the entries to its own log together with their position.
  *
- *     groups/feed   position u64 | piece u32  ->  the stored pieces from there on, each with a length prefix
+ *     groups/feed   feed position | piece u32  ->  the stored pieces of the later entries, each with a length prefix
  *
- * A request confirms the entries before its position. Group 0 retains the newest confirmed entries, because
+ * A request confirms the entries up to its position. Group 0 retains the newest confirmed entries, because
  * --cluster-recover can move a group back. The limit is a size, because an outage can last for any time. */
 #include "groups/internal.h"
 #include "log/filter.h"
+#include "storage/shard/routing.h"
 
 #define POLL_MS 1000
 #define IDLE_MS 50
@@ -14,23 +15,58 @@
 #define ENTRIES_MAX 128
 #define ENTRY_MAX ((size_t)1 << 30)
 #define RETAINED_BYTES ((int64_t)64 << 20)
+#define PIECE_HEAD_BYTES 9
 #define TRIM_MAX 100000 /* pieces that one commit deletes */
 
 /* ---- in group 0 ---- */
 
+/* Reads the position of group 0, which is 0 if it has never had a feed. */
+static enum kl_rc read_position(struct kl_engine *e, struct kl__feed_position *ret, struct kl_err *err) {
+    *ret = (struct kl__feed_position){0};
+    enum kl_rc rc = kl__feed_position_at(e, NULL, ret, err);
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
+enum kl_rc kl__feed_contains(struct kl_engine *e, struct kl__feed_position at, bool *ret, struct kl_err *err) {
+    struct kl__feed_position own;
+    KL_TRY(read_position(e, &own, err));
+    if (at.position > own.position) { /* a deposed leader is also behind */
+        KL_TRY(kl__wait_until_current(e, true, err));
+        KL_TRY(read_position(e, &own, err));
+    }
+    if (at.position >= own.position) {
+        *ret = at.position == own.position && at.hash == own.hash;
+        return KL_OK;
+    }
+
+    /* The next entry has the hash of this position. */
+    struct kl_key key;
+    struct kl_pinned piece;
+    enum kl_rc rc =
+        kl_store_get(e->options.store, NULL, KL_CF_META, kl__feed_key(at.position + 1, 0, &key), &piece, err);
+    *ret = true;
+    if (rc == KL_OK) {
+        struct kl_reader r;
+        kl_reader_init(&r, piece.value);
+        kl_read_u8(&r);
+        *ret = kl_read_le64(&r) == at.hash;
+        kl_pinned_release(&piece);
+    }
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
 enum kl_rc kl__serve_feed(struct kl__groups_call *call, struct kl_err *err) {
     struct kl_engine *e = call->engine;
     struct kl__sharding *map = e->sharding;
-    uint64_t position = kl_read_le64(&call->body);
+    const struct kl__feed_position at = kl__feed_position_read(&call->body);
+    uint64_t position = at.position + 1;
     uint32_t piece = kl_read_le32(&call->body);
     KL_TRY(kl__check_read(&call->body, err));
-    if (position - 1 > map->feed_position) {
-        return kl_fail(err, KL_E_NOT_LEADER, "group %u has newer global data than this node", call->group);
-    }
+    KL_TRY(kl__recovery_compare(call, at, err));
 
     int64_t until_ms = kl_clock_mono_ms() + POLL_MS;
     pthread_mutex_lock(&map->lock);
-    map->layer->confirmed[call->group] = position - 1;
+    map->layer->confirmed[call->group] = at.position;
     if (map->layer->waiters != NULL) {
         pthread_cond_broadcast(&map->changed);
     }
@@ -142,15 +178,15 @@ struct fetch {
     struct kl_reader pieces;
 };
 
-/* Assembles the entry at a position in f->entry. Returns KL_E_END if it does not exist yet, or if it is not in the last
- * response and may_request is false. */
-static enum kl_rc next_entry(struct fetch *f, uint64_t position, bool may_request, struct kl_err *err) {
+/* Assembles the entry after a position in f->entry. Returns KL_E_END if it does not exist yet, or if it is not in the
+ * last response and may_request is false. */
+static enum kl_rc next_entry(struct fetch *f, struct kl__feed_position at, bool may_request, struct kl_err *err) {
     kl_buf_clear(&f->entry);
     for (uint32_t piece = 0;; piece++) {
         if (f->pieces.ptr == f->pieces.end && may_request) {
-            char bytes[16];
+            char bytes[32];
             struct kl_buf body = kl_buf_on(bytes, sizeof(bytes));
-            kl_buf_le64(&body, position);
+            kl__feed_position_write(&body, at);
             kl_buf_le32(&body, piece);
             const struct kl__group_request q = {0, "groups/feed", kl_buf_view(&body), 3 * POLL_MS};
             KL_TRY(kl__groups_call(f->engine, q, &f->response, &f->pieces, err));
@@ -159,10 +195,10 @@ static enum kl_rc next_entry(struct fetch *f, uint64_t position, bool may_reques
             return KL_E_END;
         }
         const struct kl_slice value = kl_read_lstr(&f->pieces);
-        if (value.len < 2) {
+        if (value.len <= PIECE_HEAD_BYTES) {
             return kl_fail(err, KL_E_CORRUPT, "a feed entry is corrupt");
         }
-        kl_buf_slice(&f->entry, kl_slice_from(value, 1));
+        kl_buf_slice(&f->entry, kl_slice_from(value, PIECE_HEAD_BYTES));
         if (f->entry.failed) {
             return kl_fail(err, KL_E_NOMEM, "out of memory");
         }
@@ -196,7 +232,7 @@ enum kl_rc kl__feed_fetch(
         size_t first = kl_batch_count(out);
         int64_t seq = at->seq;
         kl_batch_save_point(out);
-        rc = next_entry(&f, at->position + 1, is_first, err);
+        rc = next_entry(&f, *at, is_first, err);
         rc = rc == KL_OK ? kl__entry_to_batch(kl_buf_view(&f.entry), out, &seq, err) : rc;
         bool is_alone = !kl__is_joining(e) && !can_merge(out, first);
         if (rc != KL_OK || (is_alone && !is_first)) {
@@ -204,7 +240,7 @@ enum kl_rc kl__feed_fetch(
             break;
         }
         kl_batch_release_save_point(out);
-        *at = (struct kl__feed_position){at->position + 1, seq};
+        *at = kl__feed_next(*at, kl_buf_view(&f.entry), seq);
         if (is_alone) {
             break;
         }
@@ -221,8 +257,9 @@ static enum kl_rc check_position(struct kl_engine *e, void *ctx, struct kl_err *
 
 /* Fetches the next feed entries, and commits them as one log entry. */
 static enum kl_rc apply_next(struct kl_engine *e, struct kl_err *err) {
-    uint64_t before = e->sharding->feed_position;
-    struct kl__feed_position at = {.position = before};
+    struct kl__feed_position at;
+    KL_TRY(kl__feed_position_at(e, NULL, &at, err));
+    uint64_t before = at.position;
     struct kl__import import = {.batch = kl_batch_new(e->options.store), .check = check_position, .ctx = &before};
     enum kl_rc rc = kl__feed_fetch(e, &at, UINT64_MAX, import.batch, err);
     if (rc == KL_E_NOT_FOUND && e->sharding->suspension == KL__RECOVERING) {

@@ -34,10 +34,21 @@ static const struct {
     {"digest", kl__serve_digest},
 };
 
-/* Rejects a call to or from servers of group 0 that a recovery has replaced. `known` is the sender's count of group 0's
- * recoveries. KL_E_NOT_LEADER makes the sender try the other addresses, which include the survivor's. */
-static enum kl_rc check_group0(const struct kl__groups_call *call, uint32_t known, bool is_member, struct kl_err *err) {
-    uint32_t own = kl__count_group0_recoveries(call->engine);
+/* Rejects a call from another database. A sender that has no global data yet names none. */
+static enum kl_rc check_database(const struct kl__groups_call *call, uint32_t database, struct kl_err *err) {
+    struct kl_engine *e = call->engine;
+    if (database == 0 || database == kl__database_identity(e)) {
+        return KL_OK;
+    }
+    e->sharding->foreign_group = call->group;
+    e->sharding->foreign_ms = kl_clock_mono_ms();
+    return kl_fail(err, KL_E_CONFLICT, "groups %u and %u have different databases", kl__own_group(e), call->group);
+}
+
+/* Rejects a call to or from servers of group 0 that a recovery has replaced. KL_E_NOT_LEADER makes the sender try the
+ * other addresses, which include the survivor's. */
+static enum kl_rc check_group0(const struct kl__groups_call *call, bool is_member, struct kl_err *err) {
+    uint32_t own = kl__count_group0_recoveries(call->engine), known = call->n_recoveries;
     bool is_replaced = kl__owns_global_data(call->engine) && own < known;
     if (is_replaced && is_member) {
         kl__groups_suspend(call->engine, KL__EXPELLED);
@@ -66,16 +77,18 @@ static enum kl_rc serve(
     call.group = kl_read_le16(&call.body);
     call.identity = kl_read_le32(&call.body);
     uint16_t receiver = kl_read_le16(&call.body);
-    uint32_t n_recoveries = kl_read_le32(&call.body);
+    call.n_recoveries = kl_read_le32(&call.body);
+    uint32_t database = kl_read_le32(&call.body);
     if (call.body.failed || call.group >= KL_RAFT_GROUPS_MAX || call.group == receiver) {
         return kl_fail(err, KL_E_INVALID_INPUT, "malformed request");
     }
     if (receiver != kl__own_group(e)) {
         return kl_fail(err, KL_E_NOT_LEADER, "the node at this address is in group %u", kl__own_group(e));
     }
+    KL_TRY(check_database(&call, database, err));
     const struct kl__raft_group sender = kl__raft_group(e, call.group);
     bool is_member = call.group == 0 || (sender.state != KL__GROUP_ABSENT && sender.identity == call.identity);
-    KL_TRY(check_group0(&call, n_recoveries, is_member, err));
+    KL_TRY(check_group0(&call, is_member, err));
     if (!is_member && strcmp(name, "report") != 0) {
         return kl_fail(err, KL_E_PERMISSION_DENIED, "group %u is not registered", call.group);
     }

@@ -6,6 +6,7 @@
 #include "storage/shard/feed.h"
 #include "storage/shard/group_requests.h"
 #include "storage/shard/peer_requests.h"
+#include "storage/shard/recovery_record.h"
 #include "storage/shard/replicate.h"
 
 #define KL__GROUPS_PAGE_BYTES ((size_t)2 << 20) /* size at which a response with keys or feed entries ends */
@@ -79,11 +80,14 @@ void kl__groups_measure_time(struct kl_engine *e);
 uint32_t kl__count_recoveries(struct kl_engine *e);
 /* Returns how often group 0 was recovered, according to this node's data. */
 uint32_t kl__count_group0_recoveries(struct kl_engine *e);
+/* Returns the identity of the database, or 0 if this node does not know it. */
+uint32_t kl__database_identity(struct kl_engine *e);
 /* A request that another group has sent with kl__groups_call. */
 struct kl__groups_call {
     struct kl_engine *engine;
     uint16_t group;
     uint32_t identity;
+    uint32_t n_recoveries; /* of group 0, as the sender knows them */
     struct kl_reader body;
     struct kl_buf *response;
 };
@@ -118,9 +122,13 @@ void kl__recovery_check(struct kl_engine *e);
 /* Advances a recovery and restarts the node at its end. `exchanged` is the result of the last exchange of the
  * directory. Blocks. */
 enum kl_rc kl__recovery_step(struct kl_engine *e, enum kl_rc exchanged, struct kl_err *err);
-/* Compares a group's feed position with that of a suspended group 0. */
-void kl__recovery_compare(struct kl_engine *e, uint16_t group, uint64_t position);
-/* Adds records to a feed entry that mark a shard as lost if a recovered group would gain it without its data. */
+/* Commits the import, which may be NULL, together with a changed record. Fails if the stored record has changed since
+ * it was read. Blocks. */
+enum kl_rc kl__recovery_commit(
+    struct kl_engine *e, const struct kl__import *import, struct kl__recovery_record *record, struct kl_err *err);
+/* Suspends group 0 durably and fails if it lacks the global data that the caller has at a position. Blocks. */
+enum kl_rc kl__recovery_compare(const struct kl__groups_call *call, struct kl__feed_position at, struct kl_err *err);
+/* Adds records to a feed entry that mark a shard as lost if the group would gain it without its data. */
 void kl__recovery_mark_lost(struct kl_engine *e, struct kl_batch *entry);
 /* Adds a repair record to a feed entry for each table that it defines, if a recovered group has missed the entry. */
 void kl__recovery_mark_tables(struct kl_engine *e, struct kl_batch *entry);
@@ -148,6 +156,9 @@ enum kl_rc kl__pull_decode(struct kl_reader *r, struct kl__pull *ret, struct kl_
  * the batch and advances *at, or adds none if there were none for a second. */
 enum kl_rc kl__feed_fetch(
     struct kl_engine *e, struct kl__feed_position *at, uint64_t last, struct kl_batch *out, struct kl_err *err);
+/* Sets *ret to false if another group's position is not in the history of group 0. A position whose hash has been
+ * trimmed counts as a part of it. Runs on the leader of group 0, and blocks. */
+enum kl_rc kl__feed_contains(struct kl_engine *e, struct kl__feed_position at, bool *ret, struct kl_err *err);
 /* Deletes the feed entries that all groups have confirmed, except the newest. Runs on the leader of group 0. */
 void kl__feed_trim(struct kl_engine *e);
 

@@ -8,8 +8,8 @@
  *
  * Only the last step changes the catalog, so a node can start at any time. A new leader begins again at step 1.
  *
- *     groups/keys      pull position  ->  feed position u64 | next pull position | log entry
- *     groups/catalog                  ->  feed position u64 | log entry */
+ *     groups/keys      pull position  ->  feed position | next pull position | log entry
+ *     groups/catalog                  ->  feed position | log entry */
 #include "groups/internal.h"
 #include "log/filter.h"
 #include "log/format_record.h"
@@ -64,7 +64,7 @@ static enum kl_rc serve_page(struct kl__groups_call *call, struct kl__pull *pull
     }
     kl_snapshot_release(e->options.store, snap);
     if (rc == KL_OK) {
-        kl_buf_le64(call->response, at.position);
+        kl__feed_position_write(call->response, at);
         if (pull != NULL) {
             kl__pull_encode(pull, call->response);
         }
@@ -128,9 +128,10 @@ static enum kl_rc commit_page(struct join *j, bool deletes, struct kl_err *err) 
 static struct kl_slice rest_of(const struct kl_reader *r) { return kl_slice(r->ptr, (size_t)(r->end - r->ptr)); }
 
 /* Copies the global keys, and gets the lowest and highest feed positions of the pages. */
-static enum kl_rc copy_keys(struct join *j, uint64_t *ret_first, uint64_t *ret_last, struct kl_err *err) {
+static enum kl_rc copy_keys(
+    struct join *j, struct kl__feed_position *ret_first, uint64_t *ret_last, struct kl_err *err) {
     struct kl_engine *e = j->engine;
-    *ret_first = UINT64_MAX;
+    *ret_first = (struct kl__feed_position){.position = UINT64_MAX};
     *ret_last = 0;
     for (struct kl__pull pull = {.placement.kind = KL_PLACED_GLOBAL}; pull.cf < KL_CF_COUNT;) {
         struct kl_reader r;
@@ -138,9 +139,9 @@ static enum kl_rc copy_keys(struct join *j, uint64_t *ret_first, uint64_t *ret_l
         kl__pull_encode(&pull, &j->request);
         const struct kl__group_request q = {.name = "groups/keys", .body = kl_buf_view(&j->request)};
         KL_TRY(kl__groups_call(e, q, &j->response, &r, err));
-        uint64_t position = kl_read_le64(&r);
-        *ret_first = KL_MIN(*ret_first, position);
-        *ret_last = KL_MAX(*ret_last, position);
+        const struct kl__feed_position at = kl__feed_position_read(&r);
+        *ret_first = at.position < ret_first->position ? at : *ret_first;
+        *ret_last = KL_MAX(*ret_last, at.position);
         KL_TRY(kl__pull_decode(&r, &pull, err));
         KL_TRY(kl__entry_to_batch(rest_of(&r), j->page, &j->import.seq, err));
         KL_TRY(commit_page(j, false, err));
@@ -161,16 +162,16 @@ static enum kl_rc run_steps(struct join *j, struct kl_err *err) {
 
     struct kl__feed_position at = {0};
     uint64_t last_page;
-    KL_TRY(copy_keys(j, &at.position, &last_page, err));
+    KL_TRY(copy_keys(j, &at, &last_page, err));
 
     struct kl_reader catalog;
     KL_TRY(kl__groups_call(e, (struct kl__group_request){.name = "groups/catalog"}, &j->response, &catalog, err));
-    uint64_t last = kl_read_le64(&catalog);
-    if (last < last_page) {
+    const struct kl__feed_position last = kl__feed_position_read(&catalog);
+    if (last.position < last_page) {
         return kl_fail(err, KL_E_AGAIN, "the leader of group 0 changed");
     }
-    while (at.position < last) {
-        KL_TRY(kl__feed_fetch(e, &at, last, j->page, err));
+    while (at.position < last.position) {
+        KL_TRY(kl__feed_fetch(e, &at, last.position, j->page, err));
         KL_TRY(commit_page(j, false, err));
     }
 
@@ -179,7 +180,7 @@ static enum kl_rc run_steps(struct join *j, struct kl_err *err) {
         kl_batch_del_range(j->import.batch, KL_CF_META, kl_slice(&from, 1), kl_slice(&to, 1));
     }
     KL_TRY(kl__entry_to_batch(rest_of(&catalog), j->import.batch, &j->import.seq, err));
-    kl__feed_position_put(j->import.batch, (struct kl__feed_position){last, j->import.seq});
+    kl__feed_position_put(j->import.batch, last);
     return kl__groups_import(e, &j->import, err);
 }
 

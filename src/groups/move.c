@@ -8,7 +8,9 @@
 #define POLL_MS 100
 
 enum kl_rc kl__move_check(struct kl_engine *e, struct kl__move move, struct kl_err *err) {
-    if (kl__shard_placement(e, move.shard).move_id != move.id) {
+    /* A source may know before group 0 that it has lost the shard. */
+    const struct kl__shard_placement p = kl__shard_placement(e, move.shard);
+    if (p.move_id != move.id || p.is_lost) {
         return kl_fail(err, KL_E_CANCELLED, "the move of shard %d has ended", move.shard - KL_SHARD_USER0);
     }
     return KL_OK;

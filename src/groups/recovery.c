@@ -10,6 +10,10 @@
  * A recovered group 0 commits no global data until every group has reported a feed position that it also has. If one
  * is ahead, group 0 stays suspended, because new entries would reuse positions, and its shard map may be outdated.
  *
+ * A group can also lose commits without --cluster-recover, if it starts from an earlier copy. Group 0 then suspends
+ * itself as soon as a group presents a position that is not in its history. Another group marks the shards as lost that
+ * it gains without their data, and reports them to group 0.
+ *
  *     groups/recovered   recoveries u32 | for each user shard: epoch u32 | is lost u8
  *     repair record      KL_META_TASK_STATE u8 | 0 u8 | table u32 be  ->  nothing */
 #include "groups/move_internal.h"
@@ -55,15 +59,51 @@ void kl__groups_suspend(struct kl_engine *e, enum kl__suspension reason) {
 }
 
 void kl__recovery_check(struct kl_engine *e) {
-    if (e->sharding->suspension == KL__NOT_SUSPENDED && is_recovering(e)) {
-        kl__groups_suspend(e, KL__RECOVERING);
+    struct kl__recovery_record record;
+    if (e->sharding->suspension != KL__NOT_SUSPENDED) {
+        return;
     }
+    if (is_recovering(e)) {
+        kl__groups_suspend(e, KL__RECOVERING);
+    } else if (kl__recovery_record_get(e, &record, &(struct kl_err){0}) == KL_OK &&
+               record.diverged_in > kl__count_recoveries(e)) {
+        kl__groups_suspend(e, KL__DIVERGED);
+    }
+}
+
+struct record_change {
+    const struct kl__import *import;
+    uint64_t revision;
+};
+
+static enum kl_rc check_revision(struct kl_engine *e, void *ctx, struct kl_err *err) {
+    const struct record_change *x = ctx;
+    struct kl__recovery_record stored;
+    KL_TRY(kl__recovery_record_get(e, &stored, err));
+    if (stored.revision != x->revision) {
+        return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "the state of the recovery has changed, try again");
+    }
+    return x->import != NULL && x->import->check != NULL ? x->import->check(e, x->import->ctx, err) : KL_OK;
+}
+
+enum kl_rc kl__recovery_commit(
+    struct kl_engine *e, const struct kl__import *import, struct kl__recovery_record *record, struct kl_err *err) {
+    struct record_change x = {import, record->revision++};
+    struct kl__import checked = import != NULL ? *import : (struct kl__import){.batch = kl_batch_new(e->options.store)};
+    checked.check = check_revision;
+    checked.ctx = &x;
+    kl__recovery_record_put(checked.batch, record);
+    enum kl_rc rc = kl__groups_import(e, &checked, err);
+    if (import == NULL) {
+        kl_batch_free(checked.batch);
+    }
+    return rc;
 }
 
 /* ---- another group was recovered ---- */
 
 void kl__recovery_mark_lost(struct kl_engine *e, struct kl_batch *entry) {
-    for (size_t i = 0, n = is_reconciled(e) ? 0 : kl_batch_count(entry); i < n; i++) {
+    for (size_t i = 0, n = kl_batch_count(entry); i < n; i++) {
         struct kl__shard_placement now;
         struct kl_reader key;
         struct kl_op op;
@@ -74,12 +114,14 @@ void kl__recovery_mark_lost(struct kl_engine *e, struct kl_batch *entry) {
         }
         kl_reader_init(&key, kl_slice_from(op.key, 1));
         uint16_t shard = kl_read_be16(&key);
-        if (shard >= e->n_shards || now.owner != kl__own_group(e)) {
+        if (shard >= e->n_shards || now.owner != kl__own_group(e) || now.is_lost) {
             continue;
         }
-        /* The lost commits may include the end of a copy, or a part of a restore. */
+        /* The lost commits may include the end of a copy, or a part of a restore. Until the epoch changes, group 0
+         * does not know about a loss. */
         const struct kl__shard_placement old = kl__shard_placement(e, shard);
-        if (old.is_lost || (old.owner != now.owner && kl__move_stage(e, shard) != KL__MOVE_READY)) {
+        bool stays_lost = old.is_lost && (old.epoch == now.epoch || !is_reconciled(e));
+        if (stays_lost || (old.owner != now.owner && kl__move_stage(e, shard) != KL__MOVE_READY)) {
             now.is_lost = true;
             kl__shard_placement_put(entry, shard, &now);
         }
@@ -142,30 +184,34 @@ static enum kl_rc send_shards(struct kl_engine *e, struct kl_err *err) {
     return rc;
 }
 
-/* Adds the records that end a group's recovery. Fails until the group knows about all shards that it has gained. */
+/* Adds the records of the shards that a group has lost, and those that end its recovery. The latter fails until the
+ * group knows about all shards that it has gained. */
 static enum kl_rc admit_group(struct kl_engine *e, struct kl_batch *b, void *ctx, struct kl_err *err) {
     struct kl__groups_call *call = ctx;
     struct kl__raft_group record = kl__raft_group(e, call->group);
     uint32_t n_recoveries = kl_read_le32(&call->body);
-    if (record.state == KL__GROUP_ABSENT || n_recoveries <= record.n_recoveries) {
+    bool ends_recovery = n_recoveries > record.n_recoveries;
+    if (record.state == KL__GROUP_ABSENT || n_recoveries < record.n_recoveries) {
         return KL_OK;
     }
     for (unsigned shard = KL_SHARD_USER0; shard < e->n_shards; shard++) {
         const struct kl__shard_placement p = kl__shard_placement(e, (uint16_t)shard);
         uint32_t epoch = kl_read_le32(&call->body);
         bool is_lost = kl_read_u8(&call->body) != 0;
-        if (p.owner == call->group && epoch != p.epoch) {
+        if (ends_recovery && p.owner == call->group && epoch != p.epoch) {
             return kl_fail(err, KL_E_CONFLICT, "group %u does not have the current shard map yet", call->group);
         }
-        if (p.owner == call->group && is_lost) {
+        if (p.owner == call->group && epoch == p.epoch && is_lost && (ends_recovery || !p.is_lost)) {
             kl__shard_placement_put(b, (uint16_t)shard,
                 &(struct kl__shard_placement){.owner = p.owner, .epoch = p.epoch + 1, .is_lost = true});
-        } else if (p.owner == call->group || p.target == call->group) {
+        } else if (ends_recovery && (p.owner == call->group || p.target == call->group)) {
             kl__move_abort(e, b, (uint16_t)shard);
         }
     }
-    record.n_recoveries = n_recoveries;
-    kl__raft_group_put(b, call->group, &record);
+    if (ends_recovery) {
+        record.n_recoveries = n_recoveries;
+        kl__raft_group_put(b, call->group, &record);
+    }
     return kl__check_read(&call->body, err);
 }
 
@@ -175,11 +221,25 @@ enum kl_rc kl__serve_recovered(struct kl__groups_call *call, struct kl_err *err)
 
 /* ---- group 0 was recovered ---- */
 
-void kl__recovery_compare(struct kl_engine *e, uint16_t group, uint64_t position) {
-    e->sharding->layer->is_verified[group] = position <= e->sharding->feed_position;
-    if (position > e->sharding->feed_position) {
-        kl__groups_suspend(e, KL__DIVERGED);
+enum kl_rc kl__recovery_compare(const struct kl__groups_call *call, struct kl__feed_position at, struct kl_err *err) {
+    struct kl_engine *e = call->engine;
+    bool is_contained;
+    KL_TRY(kl__feed_contains(e, at, &is_contained, err));
+    e->sharding->layer->is_verified[call->group] = is_contained;
+    if (is_contained) {
+        return KL_OK;
     }
+
+    /* The record keeps group 0 suspended on all nodes and after a restart, even if that group is then offline. */
+    struct kl__recovery_record record;
+    kl__groups_suspend(e, KL__DIVERGED);
+    KL_TRY(kl__recovery_record_get(e, &record, err));
+    if (record.diverged_in <= kl__count_recoveries(e)) {
+        kl_log_error("groups", "group %u has global data that group 0 lacks", call->group);
+        record.diverged_in = kl__count_recoveries(e) + 1;
+        KL_TRY(kl__recovery_commit(e, NULL, &record, err));
+    }
+    return kl__check_suspension(e, err);
 }
 
 static enum kl_rc check_verified(struct kl_engine *e, void *ctx, struct kl_err *err) {
@@ -215,6 +275,9 @@ enum kl_rc kl__recovery_step(struct kl_engine *e, enum kl_rc exchanged, struct k
     }
     if (reason == KL__RECOVERING && is_reconciled(e) && !e->follows) {
         KL_TRY(repair_tables(e, err));
+    }
+    if (reason == KL__NOT_SUSPENDED && e->sharding->n_lost > 0 && !kl__owns_global_data(e) && !e->follows) {
+        return send_shards(e, err);
     }
     bool is_accepted_again = reason == KL__EXPELLED && exchanged == KL_OK && !kl__owns_global_data(e);
     if (is_accepted_again || (reason == KL__RECOVERING && !is_recovering(e))) {

@@ -628,22 +628,34 @@ static void check_encryption(struct checker *l) {
     }
 }
 
-/* Reports the other Raft groups that are offline or suspended. */
+static void report_raft_group(struct checker *l, uint16_t group, const char *state) {
+    char subject[16];
+    snprintf(subject, sizeof(subject), "group %u", group);
+    kl_buf_printf(&l->message, "Raft group %u %s", group, state);
+    kl_buf_puts(&l->sql, "SELECT * FROM system.raft_groups");
+    kl_buf_puts(&l->page, "cluster");
+    report(l, KL_PROBLEM_SERVER_UNREACHABLE, kl_slice_str(subject), 0);
+}
+
+/* Reports the other Raft groups that are offline or suspended, or that have another database. */
 static void check_raft_groups(struct checker *l) {
+    int64_t foreign_ms = kl__is_sharded(l->engine) ? l->engine->sharding->foreign_ms : 0;
+    if (foreign_ms != 0 && kl_clock_mono_ms() - foreign_ms < KL__GROUP_SILENT_MS) {
+        report_raft_group(l, l->engine->sharding->foreign_group, "of another database is calling this cluster");
+    }
+
     for (uint16_t group = 0; kl__has_other_groups(l->engine) && group < KL_RAFT_GROUPS_MAX; group++) {
         struct kl__group_status s;
         if (group == kl__own_group(l->engine) || kl__raft_group(l->engine, group).state == KL__GROUP_ABSENT) {
             continue;
         }
         kl__group_status(l->engine, group, &s);
-        bool is_silent = kl_clock_mono_ms() - s.reported_ms >= KL__GROUP_SILENT_MS;
-        if (is_silent || s.is_suspended) {
-            char subject[16];
-            snprintf(subject, sizeof(subject), "group %u", group);
-            kl_buf_printf(&l->message, "Raft group %u is %s", group, is_silent ? "not responding" : "suspended");
-            kl_buf_puts(&l->sql, "SELECT * FROM system.raft_groups");
-            kl_buf_puts(&l->page, "cluster");
-            report(l, KL_PROBLEM_SERVER_UNREACHABLE, kl_slice_str(subject), 0);
+        if (s.is_foreign) {
+            report_raft_group(l, group, "has another database");
+        } else if (kl_clock_mono_ms() - s.reported_ms >= KL__GROUP_SILENT_MS) {
+            report_raft_group(l, group, "is not responding");
+        } else if (s.is_suspended) {
+            report_raft_group(l, group, "is suspended");
         }
     }
 }

@@ -3,16 +3,35 @@
 #include "log/filter.h"
 #include "store/key.h"
 
+#include <xxhash.h>
+
 #define PIECE_BYTES ((size_t)1 << 20)
 
 static const char position_key[] = {KL_META_FEED_POSITION};
+
+struct kl__feed_position kl__feed_next(struct kl__feed_position at, struct kl_slice entry, int64_t seq) {
+    return (struct kl__feed_position){at.position + 1, seq, XXH3_64bits_withSeed(entry.ptr, entry.len, at.hash)};
+}
+
+void kl__feed_position_write(struct kl_buf *out, struct kl__feed_position at) {
+    kl_buf_le64(out, at.position);
+    kl_buf_le64(out, (uint64_t)at.seq);
+    kl_buf_le64(out, at.hash);
+}
+
+struct kl__feed_position kl__feed_position_read(struct kl_reader *r) {
+    struct kl__feed_position at = {.position = kl_read_le64(r)};
+    at.seq = (int64_t)kl_read_le64(r);
+    at.hash = kl_read_le64(r);
+    r->failed |= at.seq < 0 || at.seq > KL_SEQ_MAX;
+    return at;
+}
 
 void kl__feed_position_put(struct kl_batch *b, struct kl__feed_position at) {
     char bytes[32];
     struct kl_buf value = kl_buf_on(bytes, sizeof(bytes));
     kl_buf_u8(&value, 1);
-    kl_buf_le64(&value, at.position);
-    kl_buf_le64(&value, (uint64_t)at.seq);
+    kl__feed_position_write(&value, at);
     kl_batch_put(b, KL_CF_META, kl_slice(position_key, 1), kl_buf_view(&value));
 }
 
@@ -20,9 +39,8 @@ enum kl_rc kl__feed_position_decode(struct kl_slice value, struct kl__feed_posit
     struct kl_reader r;
     kl_reader_init(&r, value);
     uint8_t version = kl_read_u8(&r);
-    ret->position = kl_read_le64(&r);
-    ret->seq = (int64_t)kl_read_le64(&r);
-    if (r.failed || version != 1 || ret->seq < 0 || ret->seq > KL_SEQ_MAX) {
+    *ret = kl__feed_position_read(&r);
+    if (r.failed || version != 1) {
         return kl_fail(err, KL_E_CORRUPT, "the record of the feed position is corrupt");
     }
     return KL_OK;
@@ -126,25 +144,27 @@ static enum kl_rc encode_global(
 }
 
 enum kl_rc kl__feed_record(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err) {
-    struct kl__feed_position at = {e->sharding->feed_position + 1, e->sharding->feed_seq};
+    const struct kl__feed_position before = {e->sharding->feed_position, e->sharding->feed_seq, e->sharding->feed_hash};
+    int64_t seq = before.seq;
     for (size_t i = 0; i < n; i++) {
-        at.seq = KL_MAX(at.seq, commits[i].last_seq);
+        seq = KL_MAX(seq, commits[i].last_seq);
     }
     struct kl_buf entry, value = {0};
     kl_buf_init(&entry, UINT32_MAX);
-    enum kl_rc rc = encode_global(commits, n, at.seq, &entry, err);
+    enum kl_rc rc = encode_global(commits, n, seq, &entry, err);
     for (size_t offset = 0; rc == KL_OK && offset < entry.len; offset += PIECE_BYTES) {
         struct kl_key key;
         size_t len = KL_MIN(entry.len - offset, PIECE_BYTES);
         kl_buf_clear(&value);
         kl_buf_u8(&value, offset + len == entry.len);
+        kl_buf_le64(&value, before.hash);
         kl_buf_append(&value, entry.data + offset, len);
         KL_ASSERT(!value.failed);
-        kl__feed_key(at.position, (uint32_t)(offset / PIECE_BYTES), &key);
+        kl__feed_key(before.position + 1, (uint32_t)(offset / PIECE_BYTES), &key);
         kl_batch_put(commits[n - 1].batch, KL_CF_META, kl_key_view(&key), kl_buf_view(&value));
     }
     if (rc == KL_OK && entry.len > 0) {
-        kl__feed_position_put(commits[n - 1].batch, at);
+        kl__feed_position_put(commits[n - 1].batch, kl__feed_next(before, kl_buf_view(&entry), seq));
     }
     kl_buf_deinit(&entry);
     kl_buf_deinit(&value);

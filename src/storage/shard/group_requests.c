@@ -81,6 +81,13 @@ void kl__group_status_set(struct kl_engine *e, uint16_t group, const struct kl__
     pthread_mutex_unlock(&e->sharding->lock);
 }
 
+void kl__group_set_foreign(struct kl_engine *e, uint16_t group) {
+    struct kl__group_route *route = lock_route(e, group);
+    route->status.is_foreign = true;
+    route->turn++;
+    pthread_mutex_unlock(&e->sharding->lock);
+}
+
 void kl__group_add_seed(struct kl_engine *e, uint16_t group, const struct kl_cluster_peer *peer) {
     struct kl__group_route *route = lock_route(e, group);
     KL_ASSERT(route->n_seeds < KL_LEN(route->seeds));
@@ -113,7 +120,7 @@ uint16_t kl__group_of_node(struct kl_engine *e, uint16_t node, struct kl__group_
 
 void kl__group_leader(struct kl_engine *e, uint16_t group, struct kl__group_node *ret) {
     const struct kl__group_route *route = lock_route(e, group);
-    size_t n = route->status.n_nodes;
+    size_t n = route->status.is_foreign ? 0 : route->status.n_nodes;
     *ret = n > 0 ? route->status.nodes[route->client_turn % n] : (struct kl__group_node){0};
     pthread_mutex_unlock(&e->sharding->lock);
 }
@@ -180,7 +187,12 @@ static enum kl_rc try_node(struct kl_engine *e, const struct kl__group_request *
     size_t turn = route->turn, n = route->status.n_nodes + route->n_seeds, i = turn % KL_MAX(n, (size_t)1);
     const struct kl__group_node node =
         i < route->status.n_nodes ? route->status.nodes[i] : route->seeds[i - route->status.n_nodes];
+    bool is_foreign = route->status.is_foreign;
     pthread_mutex_unlock(&e->sharding->lock);
+    /* Only the requests of kl__groups_call name the database, so that the receiver can reject them. */
+    if (is_foreign && !kl_slice_starts_with(kl_slice_str(q->name), KL_S("groups/"))) {
+        return kl_fail(err, KL_E_AGAIN, "its servers have another database");
+    }
     if (n == 0) {
         return kl_fail(err, KL_E_AGAIN, "its addresses are not known");
     }

@@ -16,6 +16,7 @@ struct kl__group_status {
     int64_t reported_ms; /* time of the leader's report, on this node's monotonic clock */
     uint16_t leader;     /* 0 if unknown */
     bool is_suspended;
+    bool is_foreign; /* the servers at these addresses have another database, so they receive no clients' requests */
     uint64_t feed_position, hot_bytes;
     size_t n_nodes;
     struct kl__group_node nodes[KL__GROUP_NODES_MAX];
@@ -26,6 +27,8 @@ void kl__group_status(struct kl_engine *e, uint16_t group, struct kl__group_stat
 bool kl__group_is_silent(struct kl_engine *e, uint16_t group);
 /* Replaces the status of another group. */
 void kl__group_status_set(struct kl_engine *e, uint16_t group, const struct kl__group_status *status);
+/* Records that a node of another group has another database. The next request tries another node. */
+void kl__group_set_foreign(struct kl_engine *e, uint16_t group);
 /* Adds a configured node of a group, which requests try in addition to the reported nodes. */
 void kl__group_add_seed(struct kl_engine *e, uint16_t group, const struct kl_cluster_peer *peer);
 /* Returns true if the group had a leader recently. */

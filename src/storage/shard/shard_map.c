@@ -3,6 +3,7 @@
 #include "storage/shard/shard_map.h"
 #include "log/filter.h"
 #include "storage/shard/feed.h"
+#include "storage/shard/recovery_record.h"
 
 #include <stdlib.h>
 #include <time.h>
@@ -124,10 +125,19 @@ static enum kl_rc set_feed_position(struct kl__sharding *map, struct kl_slice va
     pthread_mutex_lock(&map->lock);
     map->previous_feed_seq = map->feed_seq;
     map->feed_seq = at.seq;
+    map->feed_hash = at.hash;
     map->feed_position = at.position;
     map->has_feed = true;
     pthread_cond_broadcast(&map->changed);
     pthread_mutex_unlock(&map->lock);
+    return KL_OK;
+}
+
+static enum kl_rc set_recovery(struct kl__sharding *map, struct kl_slice value, struct kl_err *err) {
+    struct kl__recovery_record record;
+    KL_TRY(kl__recovery_record_decode(value, &record, err));
+    map->is_copying = record.is_copying;
+    map->promised = record.promised;
     return KL_OK;
 }
 
@@ -138,7 +148,7 @@ static enum kl_rc apply_record(struct kl_engine *e, struct kl_slice key, struct 
     kl_reader_init(&r, key);
     uint8_t kind = kl_read_u8(&r);
     if (kind == KL_META_FEED_POSITION) {
-        return set_feed_position(map, value, err);
+        return key.len == 1 ? set_feed_position(map, value, err) : set_recovery(map, value, err);
     }
     if (kind != KL_META_GROUP && kind != KL_META_PLACEMENT && kind != KL_META_MOVE) {
         return KL_OK;
@@ -194,7 +204,7 @@ enum kl_rc kl__shard_map_load(struct kl_engine *e, struct kl_err *err) {
         }
         KL_TRY(kl_iter_end(it, rc, err));
     }
-    map->is_joining = !kl__owns_global_data(e) && !map->has_feed;
+    map->is_joining = kl__lacks_global_data(e);
     return KL_OK;
 }
 
@@ -275,7 +285,7 @@ enum kl_rc kl__check_suspension(const struct kl_engine *e, struct kl_err *err) {
     static const char *const reasons[] = {
         [KL__RECOVERING] = "it was recovered, and is waiting for the other groups or rebuilding indexes",
         [KL__BEHIND_FEED] = "its recovery lost changes of global data that group 0 can no longer send",
-        [KL__DIVERGED] = "its recovery lost commits that other groups have applied",
+        [KL__DIVERGED] = "it has lost commits that other groups have applied",
         [KL__EXPELLED] = "it was removed from the cluster, or replaced by a recovery"};
     if (!kl__is_sharded(e) || e->sharding->suspension == KL__NOT_SUSPENDED) {
         return KL_OK;

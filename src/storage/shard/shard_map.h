@@ -25,7 +25,9 @@ enum kl__suspension { KL__NOT_SUSPENDED, KL__RECOVERING, KL__BEHIND_FEED, KL__DI
 
 struct kl__raft_group {
     enum kl__group_state state;
-    uint32_t identity; /* distinguishes the group from an empty one with the same number; 0 for group 0 */
+    /* Distinguishes the group from an empty one with the same number. That of group 0 identifies the database, and is 0
+     * until another group joins. */
+    uint32_t identity;
     uint8_t n_nodes;
     uint16_t nodes[KL__GROUP_NODES_MAX];
     uint32_t n_recoveries; /* runs of --cluster-recover that group 0 has reconciled */
@@ -48,8 +50,13 @@ struct kl__mapped_shard {
 struct kl__sharding {
     _Atomic bool is_enabled;
     _Atomic unsigned n_groups; /* includes joining groups; 0 if sharding is not enabled */
-    /* The store had no copy of the global data at startup. The node serves nothing, and restarts when it has one. */
+    /* The store lacked complete global data at startup. The node serves nothing, and restarts when it has a copy. */
     bool is_joining;
+    _Atomic bool is_copying;   /* as in recovery_record.h */
+    _Atomic uint32_t promised; /* as in recovery_record.h */
+    /* The last group of another database that has called this node, and the monotonic time of that call, or 0. */
+    _Atomic uint16_t foreign_group;
+    _Atomic int64_t foreign_ms;
     _Atomic enum kl__suspension suspension;
     _Atomic bool is_repairing;      /* the suspended leader is rebuilding indexes */
     _Atomic unsigned n_lost;        /* number of lost shards */
@@ -58,6 +65,7 @@ struct kl__sharding {
     _Atomic int64_t feed_seq;       /* the highest _seq of that entry */
     _Atomic uint64_t feed_barrier;  /* once all groups confirm this entry, it and the earlier ones are not retained */
     int64_t previous_feed_seq;      /* feed_seq before the last commit that changed it; writer thread only */
+    uint64_t feed_hash;             /* the hash at feed_position; writer thread only */
     struct kl__groups_layer *layer; /* the state of groups/ */
     const struct kl__task_ops *tasks;
     /* The constraints that tasks are validating, and whether they are current; writer thread only. */
@@ -81,7 +89,11 @@ static inline bool kl__is_sharded(const struct kl_engine *e) { return e->shardin
 static inline uint16_t kl__own_group(const struct kl_engine *e) { return e->options.sharding.group; }
 /* Returns true if this group writes the catalog, the accounts and SHARED tables, and runs their background work. */
 static inline bool kl__owns_global_data(const struct kl_engine *e) { return kl__own_group(e) == 0; }
-/* Returns true while this node waits for its first copy of the global data. */
+/* Returns true if the store has no complete copy of the global data. */
+static inline bool kl__lacks_global_data(const struct kl_engine *e) {
+    return e->sharding->is_copying || (!kl__owns_global_data(e) && !e->sharding->has_feed);
+}
+/* Returns true if this node was started without a complete copy of the global data, and waits for one. */
 static inline bool kl__is_joining(const struct kl_engine *e) { return e->sharding != NULL && e->sharding->is_joining; }
 /* Returns true if the cluster has more than one group. */
 static inline bool kl__has_other_groups(const struct kl_engine *e) {

@@ -1,71 +1,26 @@
-// Tests the procedures of docs/operating/scale-out-recovery.md. An old copy of the data directory of a group's only node
-// represents a survivor that has fallen behind.
+// Tests the procedures of docs/operating/scale-out-recovery.md for groups other than 0.
 import assert from 'node:assert/strict';
-import { cpSync, rmSync } from 'node:fs';
-import { type TestContext, test } from 'node:test';
-import { recover } from '../lib/cluster.js';
+import { rmSync } from 'node:fs';
+import { test } from 'node:test';
 import { awaitJob, flush, jobOf } from '../lib/cold.js';
 import { Streams } from '../lib/durable.js';
-import { addGroup, launchGroup, stopGroups, through, untilActive } from '../lib/groups.js';
-import type { Client } from '../lib/http.js';
+import {
+  LOST,
+  READ,
+  recoverNode,
+  runJob,
+  runSection,
+  saveCopy,
+  start,
+  startNode,
+  untilIds,
+} from '../lib/group_recovery.js';
+import { addGroup, launchGroup, through, untilActive } from '../lib/groups.js';
 import { longTest } from '../lib/long.js';
-import { shardOf, startEightShards } from '../lib/moves.js';
-import { readPage, runBlock, sectionsOf } from '../lib/pages.js';
-import { makeTempDir, type Server } from '../lib/server.js';
+import { shardOf } from '../lib/moves.js';
+import { makeTempDir } from '../lib/server.js';
 import { Receiver, soon } from '../lib/webhooks.js';
 import { Socket } from '../lib/ws.js';
-
-const LOST = /the data of shard \d was lost/;
-const READ = 'SELECT id FROM a.t ORDER BY id';
-const untilIds = (user: Client, ids: number[]) =>
-  soon(async () => assert.deepEqual((await user.rows(READ)).flat(), ids));
-const runJob = async (root: Client, sql: string) => await awaitJob(root, jobOf(await root.message(sql))!, 60_000);
-
-/** Starts two groups. Ann has one row, and is still in group 0. */
-async function start(t: TestContext, size = 1, fault = '', faultInOne = '') {
-  const config = {
-    'cluster.replication_timeout_ms': 3000,
-    'storage.credentials_secret': 'secret of this test'.repeat(2),
-  };
-  const cluster = await startEightShards(config, { KALAMDB_FAULT: fault });
-  t.after(() => stopGroups(cluster));
-  const [[zero]] = cluster.groups;
-  const root = zero.root();
-  await root.all(
-    "CREATE NAMESPACE a; CREATE TABLE a.t (id SERIAL PRIMARY KEY, n INT UNIQUE) WITH (TYPE = 'USER', HISTORY = '1 day')",
-  );
-  const ann = await zero.createUser('ann');
-  await ann.ok('INSERT INTO a.t (n) VALUES (1)');
-  const [one] = await addGroup(cluster, size, { env: { KALAMDB_FAULT: faultInOne } });
-  const shard = await shardOf(root, 'ann');
-  const move = (group: number) => soon(() => root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP ${group}`));
-  return { cluster, zero, one, root, ann, shard, move };
-}
-
-async function recoverNode(node: Server): Promise<void> {
-  const { status, text } = recover(node);
-  assert.equal(status, 0, text);
-  await node.start();
-}
-
-/** Copies a node's data, and returns a function that recovers (or only starts) the node from that copy. */
-async function saveCopy(node: Server, resume = recoverNode): Promise<() => Promise<void>> {
-  const copy = makeTempDir();
-  await node.stop();
-  cpSync(node.dataDir, copy, { recursive: true });
-  await node.start();
-  return async () => {
-    await node.kill();
-    rmSync(node.dataDir, { recursive: true });
-    cpSync(copy, node.dataDir, { recursive: true });
-    await resume(node);
-  };
-}
-
-function runSection(node: Server, heading: string, substitutions: Record<string, string> = {}): void {
-  const [block] = sectionsOf(readPage('scale-out-recovery')).find((section) => section.heading === heading)!.blocks;
-  runBlock(node, block, new Map(Object.entries(substitutions)));
-}
 
 test('recovered groups serve nothing until they have reached each other', async (t) => {
   const { zero, one, root, ann, move } = await start(t);
@@ -209,7 +164,7 @@ longTest('an erasure removes the rows that a recovery has brought back', async (
 longTest('a group 0 from before its recovery is suspended', async (t) => {
   const { zero, one, root, ann, move } = await start(t);
   await move(1);
-  const startOldData = await saveCopy(zero, async (node) => void (await node.start()));
+  const startOldData = await saveCopy(zero, startNode);
   await zero.kill();
   await recoverNode(zero);
   await soon(() => root.ok('CREATE NAMESPACE IF NOT EXISTS b'));
