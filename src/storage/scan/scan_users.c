@@ -7,16 +7,19 @@
  *
  * The scan adds nothing to the caches, where it would evict the data of active users.
  *
- * A range of another Raft group is fetched from its leader in pages. A page has whole partitions from one snapshot, and
- * the leader keeps no state, so a scan continues at the new owner if the shard moves. `s` is a length-prefixed string.
+ * A range of another Raft group is fetched from its leader in pages. A page normally ends between two partitions, and
+ * the leader keeps no state, so a scan continues at the new owner if the shard moves. Each partition must be read at
+ * one snapshot, so the leader keeps a *cursor* if a page ends inside a large one. `s` is a length-prefixed string.
  *
- *     user-rows   feed position u64 | table u32 | schema version u32 | s account | role u8 | s FOR pattern |
- *                 shard u16 | s user, or empty for the whole shard | s first key
- *     response    for each row: s user | _seq u64 | s row; then an empty s | s first key of the next page, or empty */
+ *     user-rows   cursor u64; if it is 0: feed position u64 | table u32 | schema version u32 | s account | role u8 |
+ *                 s FOR pattern | shard u16 | s user, or empty for the whole shard | s first key | s bitmap of columns
+ *     response    for each row: s user | _seq u64 | s row; then an empty s | s first key of the next page, or empty |
+ *                 cursor u64 | group u16 */
 #include "storage/scan/scan_users.h"
 
 #include "storage/scan/scan_internal.h"
 #include "storage/shard/peer_requests.h"
+#include "storage/shard/replicate.h"
 #include "storage/shard/routing.h"
 #include "store/key.h"
 
@@ -24,7 +27,9 @@
 
 #define RECORD_BYTES ((size_t)4 << 20)
 #define PAGE_BYTES ((size_t)2 << 20)
-#define PARTITION_BYTES (KL_PEER_BODY_MAX - 2 * PAGE_BYTES)
+#define PAGE_BYTES_MAX ((size_t)8 << 20) /* size at which a page ends even inside a partition */
+#define CURSORS_MAX 256
+#define CURSOR_MS 30000 /* how long a cursor waits for the next request */
 #define SHARD_BYTES 2
 #define SCOPE_HEAD_BYTES 4 /* shard, kind, and length of the user id */
 #define STEPS_PER_CHECK 256
@@ -113,11 +118,22 @@ static void close_range(struct users_scan *s) {
 
 /* ---- ranges ---- */
 
+static void put_columns(const struct users_scan *s, struct kl_buf *out) {
+    uint8_t bitmap[KL_ROW_MAX_COLS / 8] = {0};
+    for (size_t i = 0; i < s->base.n_slots; i++) {
+        if (s->slots[i] >= 0) {
+            bitmap[s->slots[i] / 8] |= (uint8_t)(1u << s->slots[i] % 8);
+        }
+    }
+    kl_buf_lstr(out, kl_slice(bitmap, (s->base.table->n_cols + 7u) / 8));
+}
+
 /* Fetches the page of s->remote that starts at `from`, which may point into the previous page. */
 static enum kl_rc fetch_page(struct users_scan *s, struct kl_slice from, struct kl_err *err) {
     struct kl_engine *e = s->partition.engine;
     struct kl_buf body = {0};
     KL_TRY(kl_deadline_check(s->partition.until, err));
+    kl_buf_le64(&body, 0);
     kl_buf_le64(&body, e->sharding->feed_position);
     kl_buf_le32(&body, s->base.table->id);
     kl_buf_le32(&body, s->base.table->version);
@@ -127,6 +143,7 @@ static enum kl_rc fetch_page(struct users_scan *s, struct kl_slice from, struct 
     kl_buf_le16(&body, s->remote.shard);
     kl_buf_lstr(&body, s->remote.user);
     kl_buf_lstr(&body, from);
+    put_columns(s, &body);
 
     enum kl_rc rc =
         kl__request_from_owner(e, s->remote.shard, &kl__user_rows_service, kl_buf_view(&body), &s->page, err);
@@ -135,12 +152,34 @@ static enum kl_rc fetch_page(struct users_scan *s, struct kl_slice from, struct 
     return rc;
 }
 
+/* Fetches the next page of a cursor from the group that has it, even if the shard has moved since. */
+static enum kl_rc fetch_from_cursor(struct users_scan *s, uint64_t cursor, uint16_t group, struct kl_err *err) {
+    struct kl_engine *e = s->partition.engine;
+    char bytes[2 * sizeof(cursor)];
+    struct kl_buf body = kl_buf_on(bytes, sizeof(bytes));
+    KL_TRY(kl_deadline_check(s->partition.until, err));
+    kl_buf_le64(&body, cursor);
+
+    const struct kl__group_request q = {.group = group, .name = "user-rows/", .body = kl_buf_view(&body)};
+    enum kl_rc rc = group == kl__own_group(e)
+                        ? kl__request_from_leader(e, &kl__user_rows_service, q.body, &s->page, err)
+                        : kl__request_from_group(e, &q, &s->page, err);
+    kl_reader_init(&s->unread, kl_buf_view(&s->page));
+    return rc;
+}
+
 /* Returns the next row of s->remote, or KL_E_END. */
 static enum kl_rc next_remote(struct users_scan *s, struct kl_slice *ret, int64_t *ret_seq, struct kl_err *err) {
     while ((s->partition.scope.user = kl_read_lstr(&s->unread)).len == 0) {
         const struct kl_slice from = kl_read_lstr(&s->unread);
+        uint64_t cursor = kl_read_le64(&s->unread);
+        uint16_t group = kl_read_le16(&s->unread);
+        s->unread.failed |= group >= KL_RAFT_GROUPS_MAX;
         KL_TRY(kl__check_read(&s->unread, err));
-        KL_TRY(from.len > 0 ? fetch_page(s, from, err) : KL_E_END);
+        if (from.len == 0) {
+            return KL_E_END;
+        }
+        KL_TRY(cursor != 0 ? fetch_from_cursor(s, cursor, group, err) : fetch_page(s, from, err));
     }
     *ret_seq = (int64_t)kl_read_le64(&s->unread);
     *ret = kl_read_lstr(&s->unread);
@@ -451,13 +490,119 @@ struct kl_source *kl__scan_users(struct kl_engine *e, const struct kl_scan *scan
 
 /* ---- pages for other nodes ---- */
 
-/* Encodes the partitions of the open range, until the page is full. */
-static enum kl_rc put_page(struct users_scan *s, struct kl_buf *out, struct kl_err *err) {
+/* A scan that produces pages. It outlives a request only if the page has ended inside a partition. */
+struct cursor {
+    struct cursor *next;
+    struct kl_engine *engine;
+    uint64_t id; /* changes with each page, so that a repeated request cannot skip one */
+    int64_t parked_ms;
+    struct kl_deadline until;
+    struct kl_snapshot *snap;
+    struct kl_cat *cat;
+    struct users_scan *scan;
+    struct kl_buf request;   /* the first request, from which the scan borrows its strings */
+    struct kl_slice columns; /* bitmap of the requested columns */
+    struct kl_val *vals;     /* one value for each column, or NULL if all columns are requested */
+    struct kl_arena casts;
+    struct kl_buf row;
+};
+
+/* The cursors of all engines that wait for their next request, newest first. The lock is a leaf lock. */
+static pthread_mutex_t parked_lock = PTHREAD_MUTEX_INITIALIZER;
+static struct cursor *parked;
+
+static void cursor_free(struct cursor *c) {
+    if (c->scan != NULL) {
+        users_close(&c->scan->base.source);
+    }
+    kl_cat_release(c->cat);
+    kl_snapshot_release(c->engine->options.store, c->snap);
+    kl_buf_deinit(&c->request);
+    kl_buf_deinit(&c->row);
+    kl_arena_deinit(&c->casts);
+    free(c->vals);
+    free(c);
+}
+
+void kl__user_cursors_expire(struct kl_engine *e) {
+    struct cursor *expired = NULL;
+    size_t n = 0;
+    pthread_mutex_lock(&parked_lock);
+    for (struct cursor **link = &parked, *c; (c = *link) != NULL;) {
+        if (c->engine == e && (++n > CURSORS_MAX || e->stopping || kl_clock_mono_ms() - c->parked_ms >= CURSOR_MS)) {
+            *link = c->next;
+            c->next = expired;
+            expired = c;
+        } else {
+            link = &c->next;
+        }
+    }
+    pthread_mutex_unlock(&parked_lock);
+    for (struct cursor *next; expired != NULL; expired = next) {
+        next = expired->next;
+        cursor_free(expired);
+    }
+}
+
+static void park(struct cursor *c) {
+    struct kl_engine *e = c->engine;
+    c->parked_ms = kl_clock_mono_ms();
+    pthread_mutex_lock(&parked_lock);
+    c->next = parked;
+    parked = c;
+    pthread_mutex_unlock(&parked_lock);
+    kl__user_cursors_expire(e);
+}
+
+/* Removes a cursor from the list and returns it, or NULL. */
+static struct cursor *unpark(const struct kl_engine *e, uint64_t id) {
+    pthread_mutex_lock(&parked_lock);
+    struct cursor **link = &parked, *c;
+    while ((c = *link) != NULL && (c->engine != e || c->id != id)) {
+        link = &c->next;
+    }
+    if (c != NULL) {
+        *link = c->next;
+    }
+    pthread_mutex_unlock(&parked_lock);
+    return c;
+}
+
+static bool is_requested(const struct cursor *c, size_t col) {
+    return col / 8 < c->columns.len && (uint8_t)c->columns.ptr[col / 8] >> col % 8 & 1;
+}
+
+/* Returns a row in which the columns that were not requested are NULL. If that fails, returns the stored row, so that
+ * the receiver reports the problem. The result is valid until the next call. */
+static struct kl_slice project(struct cursor *c, struct kl_slice row, int64_t seq) {
+    const struct kl_table *t = c->scan->base.table;
+    struct kl_row_view view;
+    if (c->vals == NULL || kl_table_open_row(t, row, seq, &view) != KL_OK) {
+        return row;
+    }
+
+    kl_arena_reset(&c->casts);
+    for (unsigned i = 0; i < t->n_cols; i++) {
+        c->vals[i] = kl_val_null(t->cols[i].type.id);
+        if (is_requested(c, i) && kl_table_get(t, &view, i, &c->casts, &c->vals[i]) != KL_OK) {
+            return row;
+        }
+    }
+    struct kl_row_head head = view.head;
+    head.schema_version = t->layout->schema_version;
+    kl_buf_clear(&c->row);
+    return kl_row_encode(t->layout, &head, c->vals, &c->row, NULL) == KL_OK ? kl_buf_view(&c->row) : row;
+}
+
+/* Encodes rows until the page is full. Sets c->id to 0 unless the next page needs the cursor. */
+static enum kl_rc put_page(struct cursor *c, struct kl_buf *out, struct kl_err *err) {
+    struct users_scan *s = c->scan;
     struct kl_key partition = {.len = 0};
     struct kl_slice row = KL_SLICE_NONE;
     int64_t seq = 0;
-    enum kl_rc rc;
-    while ((rc = next_encoded(s, &row, &seq, err)) == KL_OK) {
+    enum kl_rc rc = KL_OK;
+    c->id = 0;
+    while (c->id == 0 && (rc = next_encoded(s, &row, &seq, err)) == KL_OK) {
         KL_TRY(count_step(s, err));
         if (!kl_slice_eq(kl_key_view(&partition), kl_key_view(&s->prefix))) {
             if (out->len >= PAGE_BYTES) {
@@ -467,24 +612,25 @@ static enum kl_rc put_page(struct users_scan *s, struct kl_buf *out, struct kl_e
         }
         kl_buf_lstr(out, s->partition.scope.user);
         kl_buf_le64(out, (uint64_t)seq);
-        kl_buf_lstr(out, row);
-        if (out->failed || out->len > PAGE_BYTES + PARTITION_BYTES) {
-            return kl_fail(err, KL_E_TOO_LARGE,
-                "one user's rows in %s exceed the limit of %zu bytes for a query across groups",
-                s->base.table->qualified.ptr, PARTITION_BYTES);
-        }
+        kl_buf_lstr(out, project(c, row, seq));
+        c->id = out->len >= PAGE_BYTES_MAX ? kl_random_u64() | 1 : 0;
     }
+
     kl_buf_lstr(out, KL_S(""));
     kl_buf_lstr(out, rc == KL_OK ? kl_key_view(&s->prefix) : KL_S(""));
+    kl_buf_le64(out, c->id);
+    kl_buf_le16(out, kl__own_group(c->engine));
+    if (out->failed) {
+        return kl_fail_memory_limit(err);
+    }
     return rc == KL_E_END ? KL_OK : rc;
 }
 
-/* Handles the request "user-rows" on the leader. */
-static enum kl_rc serve_page(
-    void *ctx, uint16_t node, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
-    struct kl_engine *e = ctx;
+/* Opens the scan that c->request describes, at a new snapshot. */
+static enum kl_rc open_cursor(struct cursor *c, struct kl_err *err) {
+    struct kl_engine *e = c->engine;
     struct kl_reader in;
-    kl_reader_init(&in, request);
+    kl_reader_init(&in, kl_buf_view(&c->request));
     uint64_t position = kl_read_le64(&in);
     uint32_t table = kl_read_le32(&in), version = kl_read_le32(&in);
     struct kl__users_reader reader = {.account = kl_read_lstr(&in)};
@@ -493,6 +639,7 @@ static enum kl_rc serve_page(
     struct kl_scope scope = {.shard = kl_read_le16(&in), .kind = KL_SCOPE_USER};
     scope.user = kl_read_lstr(&in);
     const struct kl_slice first = kl_read_lstr(&in);
+    c->columns = kl_read_lstr(&in);
     struct kl_key from = {.len = 0};
     in.failed |= reader.role > KL_ROLE_SYSTEM || scope.user.len > KL_USER_ID_MAX || first.len > sizeof(from.data);
     KL_TRY(kl__check_read(&in, err));
@@ -500,27 +647,58 @@ static enum kl_rc serve_page(
     KL_TRY(kl__wait_until_current(e, true, err));
     KL_TRY(kl__wait_for_feed(e, position, err));
 
-    const struct kl_deadline until = {
-        kl_clock_mono_ns() + e->replication.peer_pools->leader_ms * 1000000, &e->stopping};
-    struct kl_scan scan = {.snap = kl_snapshot_take(e->options.store), .until = &until, .bypass_policies = true};
-    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
-    struct kl_table *t = kl_cat_table_by_id(cat, table);
-    enum kl_rc rc;
+    c->snap = kl_snapshot_take(e->options.store);
+    c->cat = kl_catalog_acquire(e->options.catalog);
+    struct kl_table *t = kl_cat_table_by_id(c->cat, table);
     if (t == NULL || t->type != KL_TABLE_USER || t->version != version) {
-        rc = kl_fail(err, KL_E_CONFLICT, "a table was altered during the query; try again");
-    } else {
-        struct users_scan *s = scan_new(e, &scan, t, &reader);
-        s->has_one_range = true;
-        rc = open_local_range(s, &scope, err);
-        if (rc == KL_OK) {
-            advance(s->rows, &from);
-            advance(s->segments, &from);
-            rc = put_page(s, response, err);
-        }
-        users_close(&s->base.source);
+        return kl_fail(err, KL_E_CONFLICT, "a table was altered during the query; try again");
     }
-    kl_cat_release(cat);
-    kl_snapshot_release(e->options.store, scan.snap);
+    for (size_t i = 0; i < t->n_cols && c->vals == NULL; i++) {
+        c->vals = is_requested(c, i) ? NULL : kl_xcalloc(t->n_cols, sizeof(*c->vals));
+    }
+
+    c->scan = scan_new(e, &(struct kl_scan){.snap = c->snap, .until = &c->until, .bypass_policies = true}, t, &reader);
+    c->scan->has_one_range = true;
+    KL_TRY(open_local_range(c->scan, &scope, err));
+    advance(c->scan->rows, &from);
+    advance(c->scan->segments, &from);
+    return KL_OK;
+}
+
+/* Handles the request "user-rows" on the leader. */
+static enum kl_rc serve_page(
+    void *ctx, uint16_t node, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
+    struct kl_engine *e = ctx;
+    struct kl_reader in;
+    kl_reader_init(&in, request);
+    uint64_t id = kl_read_le64(&in);
+    KL_TRY(kl__check_read(&in, err));
+
+    struct cursor *c = id != 0 ? unpark(e, id) : kl_xcalloc(1, sizeof(*c));
+    if (c == NULL && e->follows) {
+        return kl__fail_not_leader(e, err);
+    }
+    if (c == NULL) {
+        return kl_fail(err, KL_E_CONFLICT, "group %u has lost the snapshot of the query; try again", kl__own_group(e));
+    }
+    enum kl_rc rc = KL_OK;
+    if (id == 0) {
+        c->engine = e;
+        kl_arena_init(&c->casts, 0);
+        kl_buf_slice(&c->request, kl_slice_from(request, sizeof(id)));
+        rc = open_cursor(c, err);
+    }
+
+    if (rc == KL_OK) {
+        c->until =
+            (struct kl_deadline){kl_clock_mono_ns() + e->replication.peer_pools->leader_ms * 1000000, &e->stopping};
+        rc = put_page(c, response, err);
+    }
+    if (rc == KL_OK && c->id != 0) {
+        park(c);
+    } else {
+        cursor_free(c);
+    }
     return rc;
 }
 

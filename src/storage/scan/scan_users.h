@@ -18,5 +18,7 @@ struct kl_source *kl__scan_users(struct kl_engine *e, const struct kl_scan *scan
     const struct kl_access_path *path, struct kl_eval *ev);
 /* Serves the ranges that a scan in another Raft group needs. */
 extern const struct kl_peer_source kl__user_rows_service;
+/* Closes the scans that other groups have abandoned, or all of them if the engine is stopping. Any thread. */
+void kl__user_cursors_expire(struct kl_engine *e);
 
 #endif
