@@ -10,6 +10,8 @@
 #include "storage/shard/erased.h"
 #include "storage/shard/peer_requests.h"
 #include "storage/shard/ranges.h"
+#include "storage/shard/replicate.h"
+#include "storage/shard/routing.h"
 #include "storage/shard/writer.h"
 
 #include <stdlib.h>
@@ -28,6 +30,7 @@
 /* minimum interval between a follower's requests that the leader index new rows; a later search repeats a dropped
  * request */
 #define REQUEST_INTERVAL_MS 100
+#define GROUP0_TIMEOUT_MS 1000
 #define REGISTER_INTERVAL_MS 10       /* interval at which a build checks whether its extension may start */
 #define ROW_BYTES ((size_t)256 << 20) /* memory for the expressions and terms of one row */
 
@@ -37,6 +40,7 @@ struct kl__text_indexing {
     pthread_mutex_t lock;
     const struct extension *running[MAX_EXTENSIONS]; /* the running indexing tasks; protected by lock */
     _Atomic int64_t requested_ms; /* time at which this node last requested the leader to index new rows */
+    _Atomic bool is_requesting;   /* a request to group 0 is pending */
 };
 
 struct kl__text_indexing *kl__text_indexing_new(void) {
@@ -587,8 +591,45 @@ enum kl_rc kl__text_build(struct kl_engine *e, struct kl_table *t, const struct 
     return rc;
 }
 
-/* ---- extension requests from followers to the leader: table u32 | index u32 | length-prefixed user ---- */
+/* ---- extension requests to the leader, or to group 0: table u32 | index u32 | length-prefixed user ---- */
 
+struct group0_request {
+    struct kl_task task;
+    struct kl_engine *engine;
+    size_t len;
+    char body[];
+};
+
+static void send_to_group0(struct kl_task *t) {
+    struct group0_request *x = KL_CONTAINER_OF(t, struct group0_request, task);
+    const struct kl__group_request q = {0, "text/", kl_slice(x->body, x->len), GROUP0_TIMEOUT_MS};
+    struct kl_buf response = {0};
+    (void)kl__request_from_group(x->engine, &q, &response, &(struct kl_err){0}); /* a later search repeats it */
+    x->engine->indexes.text->is_requesting = false;
+    kl_buf_deinit(&response);
+    free(x);
+}
+
+/* Sends a request in the background, unless the previous one is still pending. */
+static void notify_group0(struct kl_engine *e, struct kl_slice body) {
+    if (atomic_exchange(&e->indexes.text->is_requesting, true)) {
+        return;
+    }
+    struct group0_request *x = kl_xmalloc(sizeof(*x) + body.len);
+    *x = (struct group0_request){.task.run = send_to_group0, .engine = e, .len = body.len};
+    memcpy(x->body, body.ptr, body.len);
+    if (kl_pool_post(e->replication.peer_pools->calls, &x->task) != KL_OK) {
+        e->indexes.text->is_requesting = false;
+        free(x);
+    }
+}
+
+/* Returns true if group 0 writes the table's index entries, which this group receives through the feed. */
+static bool is_indexed_elsewhere(const struct kl_engine *e, const struct kl_table *t) {
+    return t->type == KL_TABLE_SHARED && !kl__owns_global_data(e);
+}
+
+/* Requests an extension from the node that writes the index, unless this node has sent a request recently. */
 static void request_extension(struct kl_engine *e, const struct kl_table *t, struct kl_slice user, uint32_t index) {
     char request_buf[KL_USER_ID_MAX + 16];
     struct kl_buf b = kl_buf_on(request_buf, sizeof(request_buf));
@@ -598,12 +639,15 @@ static void request_extension(struct kl_engine *e, const struct kl_table *t, str
         kl_buf_le32(&b, t->id);
         kl_buf_le32(&b, index);
         kl_buf_lstr(&b, user);
-        kl__notify_leader(e, &kl__text_extend_requests, kl_buf_view(&b), NULL);
+        if (is_indexed_elsewhere(e, t)) {
+            notify_group0(e, kl_buf_view(&b));
+        } else {
+            kl__notify_leader(e, &kl__text_extend_requests, kl_buf_view(&b), NULL);
+        }
     }
 }
 
-/* Handles a follower's request by starting a task that indexes new rows, if this node is the leader and the request
- * names a valid text index. */
+/* Handles a request on the leader by starting a task that indexes new rows, if it names a valid text index. */
 static enum kl_rc handle_extension_request(
     void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
     struct kl_engine *e = ctx;
@@ -613,7 +657,11 @@ static enum kl_rc handle_extension_request(
     struct kl_slice user = kl_read_lstr(&r);
     r.failed = r.failed || user.len > KL_USER_ID_MAX;
     KL_TRY(kl__check_read(&r, err));
-    struct kl_table *t = e->follows ? NULL : kl_catalog_table(e->options.catalog, table);
+    if (e->follows) {
+        return kl__fail_not_leader(e, err);
+    }
+
+    struct kl_table *t = kl_catalog_table(e->options.catalog, table);
     const struct kl_index *ix = t ? kl_table_index(t, index) : NULL;
     if (ix && ix->method == KL_INDEX_TEXT && (t->type == KL_TABLE_SHARED) == (user.len == 0)) {
         const struct kl_scope scope = kl_table_scope(t, user, e->user_shards);
@@ -624,7 +672,7 @@ static enum kl_rc handle_extension_request(
 }
 
 void kl__text_extend(struct kl_engine *e, struct kl_table *t, const struct kl_scope *scope, uint32_t index) {
-    if (e->follows) {
+    if (e->follows || is_indexed_elsewhere(e, t)) {
         request_extension(e, t, scope->user, index);
     } else {
         extend(e, t, scope, index);
