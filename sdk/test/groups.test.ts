@@ -49,11 +49,11 @@ test('the prefix is dropped if it does not lead to the group, and can be disable
   }
 });
 
-test('a transaction restarts in the group that has its data', async (t) => {
+test('a transaction follows its data, and restarts after a move', async (t) => {
   const client = create(t, { url: one.url });
   let attempts = 0;
   await client.transaction((tx) => tx.query('INSERT INTO s VALUES ($1)', [++attempts]));
-  assert.deepEqual(await ann.rows('SELECT id FROM s'), [[2]]);
+  assert.deepEqual(await ann.rows('SELECT id FROM s'), [[1]]);
 
   await client.transaction(async (tx) => {
     await tx.query('INSERT INTO u VALUES ($1)', [-++attempts]);

@@ -22,6 +22,7 @@
 #include "storage/shard/stream_rows.h"
 #include "system/state.h"
 #include "txn/dml/allowance.h"
+#include "txn/group_locks.h"
 #include "txn/open.h"
 #include "txn/state.h"
 
@@ -117,6 +118,7 @@ enum kl_rc kl_engine_start(const struct kl_engine_options *o, struct kl_engine *
     e->activity.connections = kl__connections_new();
     e->locks = kl__locks_new(o->row_lock_idle_ms);
     e->txn->open = kl__open_list_new();
+    e->txn->group_locks = kl__group_locks_new(e);
     e->txn->long_writes = kl_budget_new(KL__LONG_WRITES_BYTES, KL__LONG_WRITES_BYTES);
     kl_store_poll_disk(o->store); /* reserves disk space that the next startup may need */
     kl__pools_start(e);
@@ -191,6 +193,7 @@ void kl_engine_free(struct kl_engine *e) {
     kl__relay_in_free(e->replication.relay_in);
     kl__relay_out_free(e->replication.relay_out);
     kl__open_list_free(e->txn->open);
+    kl__group_locks_free(e->txn->group_locks);
 
     /* The modules are freed after the cluster and the open transactions, which use them. */
     for (size_t i = e->registry.n; i-- > 0;) {

@@ -25,7 +25,7 @@
 #include "storage/shard/replicate.h"
 #include "txn/dml/allowance.h"
 #include "query/request/on_commit.h"
-#include "txn/open.h"
+#include "txn/transfer.h"
 #include "modules/users/users.h"
 
 /* ---- steps that run in the query pool ---- */
@@ -301,7 +301,7 @@ static void fail_statement(struct kl__run *r, enum kl_rc rc) {
     }
     if (r->do_block != NULL) {
         kl__do_continue(r, rc);
-    } else {
+    } else if (rc != KL_E_WRONG_GROUP || !kl__has_other_groups(r->engine) || !kl__run_transfer(r)) {
         kl__run_fail(r, rc);
     }
 }
@@ -488,6 +488,9 @@ static void run_statements(struct kl__run *r) {
             kl__run_enter(r); /* another group may run the rest of the request */
             kl__run_store_counters(r, continue_after_counters);
             return;
+        }
+        if (r->open != NULL && r->do_block == NULL && s->piece == 0 && s->step_index == 0) {
+            kl__open_mark(r->open); /* precedes everything that can fail with KL_E_WRONG_GROUP */
         }
         if (kl__needs_account_table(r, s, kl__run_catalog(r))) {
             if (start_in_pool(r, create_account_table)) {

@@ -6,7 +6,7 @@
 #include "storage/shard/replicate.h"
 #include "storage/shard/sequence.h"
 #include "storage/shard/stream_rows.h"
-#include "txn/open.h"
+#include "txn/transfer.h"
 
 #include <stdlib.h>
 
@@ -48,7 +48,7 @@ extern const struct kl__task_kind kl__fill_task;
 
 const struct kl__module kl__housekeeping_module = {
     .name = "housekeeping",
-    .services = {&kl__shared_write_service},
+    .services = {&kl__shared_write_service, &kl__transfer_service},
     .records = {{.id = KL_META_DUE}, {.id = KL_META_DUE_SCANNED}, {.id = KL_META_DUE_RESCAN}, {.id = KL_META_WALK},
         {.id = KL_META_ALL_USERS}},
     .jobs = {&kl__all_users_kind},

@@ -6,6 +6,7 @@
 #include "storage/shard/routing.h"
 #include "system/gather.h"
 #include "txn/dml/proposal.h"
+#include "txn/group_locks.h"
 
 #include <stdlib.h>
 
@@ -139,6 +140,12 @@ void kl_groups_start(struct kl_engine *e, const struct kl_cluster_peer *seeds, s
 
 /* ---- the module ---- */
 
+/* Releases what this node holds for other groups that no longer use it. */
+static void expire_abandoned(struct kl_engine *e) {
+    kl__group_locks_expire(e);
+    kl__user_cursors_expire(e);
+}
+
 /* Creates the layer. Rejects a node that would write files which the other groups cannot read. */
 static enum kl_rc start(struct kl_engine *e, struct kl_err *err) {
     e->sharding->layer = kl_xcalloc(1, sizeof(*e->sharding->layer));
@@ -153,6 +160,7 @@ static enum kl_rc start(struct kl_engine *e, struct kl_err *err) {
     }
     if (e->options.follows) {
         kl__timer_add(e, kl__groups_start_threads, POLL_MS, POLL_MS, KL__ON_ALL_NODES);
+        kl__timer_add(e, expire_abandoned, POLL_MS, POLL_MS, KL__ON_ALL_NODES);
     }
     return KL_OK;
 }
@@ -175,6 +183,7 @@ static void stop_threads(struct kl_engine *e) {
 
 static void deinit(struct kl_engine *e) {
     if (e->sharding != NULL) {
+        kl__user_cursors_expire(e);
         kl__proposals_free(e->sharding->proposals);
         free(e->sharding->layer);
     }
@@ -199,8 +208,8 @@ const struct kl__module kl__groups_module = {
     .records = {{.id = KL_META_GROUP}, {.id = KL_META_PLACEMENT}, {.id = KL_META_MOVE}, {.id = KL_META_FEED},
         {.id = KL_META_FEED_POSITION}, {.id = KL_META_TASK, .apply = apply_task}, {.id = KL_META_TASK_STATE},
         {.id = KL_META_REBALANCE}},
-    .services = {&service, &kl__group_readers_service, &kl__user_rows_service, &kl__notify_service,
-        &kl__gather_service},
+    .services = {&service, &kl__group_readers_service, &kl__user_rows_service, &kl__notify_service, &kl__gather_service,
+        &kl__group_locks_service},
     .start = start,
     .stop_producers = stop_threads,
     .deinit = deinit,

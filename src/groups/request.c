@@ -3,6 +3,8 @@
 #include "groups/internal.h"
 #include "query/request/function_call.h"
 #include "query/request/home.h"
+#include "txn/open.h"
+#include "txn/validate.h"
 
 static void await(struct kl__run *r, enum kl_feed_condition condition, bool with_streams,
     void (*done)(struct kl_task *t), void (*then)(struct kl__run *r)) {
@@ -66,6 +68,29 @@ static void after_current(struct kl_task *t) {
     r->step(r);
 }
 
+/* Returns true if the request commits changes that a policy has allowed. Validation detects a revoked right only if
+ * this group has the change, so max_staleness_ms does not apply. */
+static bool commits_under_policy(const struct kl__run *r) {
+    const struct kl__workspace *ws = r->open != NULL && r->open->state == KL__OPEN ? r->open->ws : NULL;
+    for (size_t i = 0; ws != NULL && i < r->n_stmts; i++) {
+        if (r->stmts[i].is_bound && r->stmts[i].bound.plan->kind == KL_PLAN_COMMIT) {
+            return (i > 0 || kl__workspace_writes(ws)) && kl__workspace_has_policy_reads(ws);
+        }
+    }
+    return false;
+}
+
+static void after_wait_for_commit(struct kl_task *t) {
+    struct kl__run *r = KL_CONTAINER_OF(t, struct kl__run, task);
+    r->has_global_data = r->missing_group < 0;
+    if (!r->has_global_data) {
+        kl__run_end_open(r);
+        r->rc = kl_fail(r->err, KL_E_CONFLICT,
+            "cannot check the transaction's policies, because group 0 is unavailable; retry the transaction");
+    }
+    r->step(r);
+}
+
 static void after_catch_up(struct kl_task *t) {
     struct kl__run *r = KL_CONTAINER_OF(t, struct kl__run, task);
     kl__run_release_statements(r);
@@ -88,6 +113,10 @@ bool kl__run_await_feed(struct kl__run *r, void (*then)(struct kl__run *r), void
         return false;
     }
     bool with_streams = r->rc == KL_OK && needs_current_data(r, KL_TABLE_STREAM);
+    if (r->rc == KL_OK && commits_under_policy(r)) {
+        await(r, KL_FEED_CURRENT, with_streams, after_wait_for_commit, then);
+        return true;
+    }
     if (with_streams || (r->rc == KL_OK && needs_current_data(r, KL_TABLE_SHARED))) {
         await(r, KL_FEED_CURRENT, with_streams, after_current, then);
         return true;

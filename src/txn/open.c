@@ -3,15 +3,20 @@
 #include "txn/open.h"
 #include "txn/state.h"
 
+#include <stdio.h>
 #include <stdlib.h>
 
 /* how long a timed-out transaction stays listed, so that its client can learn why it ended */
 #define TIMED_OUT_NS ((int64_t)3600 * 1000000000)
+#define TRANSFERS_MAX 100000   /* number of entries after which a generation of `transfers` is full */
 #define USER_SNAPSHOT_MS 60000 /* maximum age of a snapshot of an untrusted account */
 
 struct kl__open_list {
     pthread_mutex_t lock;
     struct kl_map users; /* maps each user ID to a list of that user's struct kl__open_txn; protected by lock */
+    /* Maps the ID of a transferred transaction to its group plus one; protected by lock. This node never learns when
+     * such a transaction ends, so it forgets the older generation when the newer one, at index 0, is full. */
+    struct kl_map transfers[2];
 };
 
 struct kl__open_list *kl__open_list_new(void) {
@@ -84,6 +89,8 @@ void kl__open_list_free(struct kl__open_list *l) {
         free_all(user->value);
     }
     kl_map_deinit(&l->users);
+    kl_map_deinit(&l->transfers[0]);
+    kl_map_deinit(&l->transfers[1]);
     pthread_mutex_destroy(&l->lock);
     free(l);
 }
@@ -128,9 +135,25 @@ static bool has_timed_out(struct kl__open_txn *t, const void *arg) {
 static bool is_at_limit(const struct kl_engine *e, const struct kl__open_txn *first) {
     size_t n = 0;
     for (const struct kl__open_txn *t = first; t != NULL; t = t->next) {
-        n += t->is_counted;
+        n += t->is_counted && !t->is_leaving;
     }
     return n >= e->options.max_open_transactions;
+}
+
+static bool has_id(const struct kl__open_txn *t, const char *id) {
+    while (t != NULL && (t->is_leaving || strcmp(t->id, id) != 0)) {
+        t = t->next;
+    }
+    return t != NULL;
+}
+
+static void put_transfer(struct kl__open_list *l, struct kl_slice id, void *group) {
+    if (l->transfers[0].count >= TRANSFERS_MAX) {
+        kl_map_deinit(&l->transfers[1]);
+        l->transfers[1] = l->transfers[0];
+        kl_map_init(&l->transfers[0]);
+    }
+    kl_map_put(&l->transfers[0], id, group);
 }
 
 /* ---- begin, acquire, detach and end ---- */
@@ -149,7 +172,8 @@ bool kl__open_began_elsewhere(const struct kl_engine *e, struct kl_slice id) {
     return kl_uuid_parse(id, uuid) && memcmp(uuid + MARK_AT, &mark, sizeof(mark)) != 0;
 }
 
-enum kl_rc kl__open_begin(struct kl_engine *e, const struct kl_session *session, bool of_statement,
+/* Implements kl__open_begin if `id` is empty, and otherwise kl__open_adopt. */
+static enum kl_rc begin(struct kl_engine *e, const struct kl_session *session, bool of_statement, struct kl_slice id,
     struct kl__open_txn **ret, struct kl_err *err) {
     struct kl_slice actor = session->actor;
     bool of_connection = session->connection != NULL;
@@ -170,6 +194,9 @@ enum kl_rc kl__open_begin(struct kl_engine *e, const struct kl_session *session,
     memcpy(uuid + MARK_AT, &(uint32_t){mark_of(e)}, sizeof(uint32_t));
     uuid[KL__TRANSACTION_GROUP_AT] = (uint8_t)kl__own_group(e);
     kl_uuid_format(uuid, t->id);
+    if (id.len > 0) {
+        snprintf(t->id, sizeof(t->id), "%.*s", KL_FMT(id));
+    }
     kl_charge_begin(&t->charge, e->txn->long_writes, kl_slice_str(t->actor));
     t->ws = kl__workspace_new(e, &t->charge);
     t->locker.name = kl_slice_str(t->id);
@@ -184,7 +211,12 @@ enum kl_rc kl__open_begin(struct kl_engine *e, const struct kl_session *session,
         old = unlink_matching(l, actor, has_timed_out, NULL);
         first = kl_map_get(&l->users, actor);
     }
-    bool is_allowed = !t->is_counted || !is_at_limit(e, first);
+    bool exists = id.len > 0 && has_id(first, t->id);
+    bool is_allowed = !exists && (!t->is_counted || !is_at_limit(e, first));
+    if (id.len > 0) { /* the transaction may be returning */
+        kl_map_del(&l->transfers[0], id);
+        kl_map_del(&l->transfers[1], id);
+    }
     if (is_allowed) {
         t->next = first;
         put_first(l, actor, t);
@@ -193,6 +225,9 @@ enum kl_rc kl__open_begin(struct kl_engine *e, const struct kl_session *session,
     free_all(old);
     if (!is_allowed) {
         free_txn(t);
+        if (exists) {
+            return KL_E_EXISTS;
+        }
         kl_fail(err, KL_E_RATE_LIMIT, "user \"%.*s\" has too many open transactions (at most %u)", KL_FMT(actor),
             e->options.max_open_transactions);
         kl_err_hint(err, "Commit or roll back one of them, or increase execution.max_open_transactions.");
@@ -201,6 +236,16 @@ enum kl_rc kl__open_begin(struct kl_engine *e, const struct kl_session *session,
     kl__running_enter(e->activity.txns, &t->entry.running);
     *ret = t;
     return KL_OK;
+}
+
+enum kl_rc kl__open_begin(struct kl_engine *e, const struct kl_session *session, bool of_statement,
+    struct kl__open_txn **ret, struct kl_err *err) {
+    return begin(e, session, of_statement, KL_SLICE_NONE, ret, err);
+}
+
+enum kl_rc kl__open_adopt(struct kl_engine *e, const struct kl_session *session, struct kl_slice id,
+    struct kl__open_txn **ret, struct kl_err *err) {
+    return begin(e, session, false, id, ret, err);
 }
 
 enum kl_rc kl__open_acquire(
@@ -238,6 +283,27 @@ void kl__open_end(struct kl__open_txn *t) {
     unlink_matching(l, kl_slice_str(t->actor), is_same, t);
     pthread_mutex_unlock(&l->lock);
     free_txn(t);
+}
+
+void kl__open_end_transferred(struct kl__open_txn *t, uint16_t group) {
+    struct kl__open_list *l = t->engine->txn->open;
+    if (t->is_counted && group != kl__own_group(t->engine)) {
+        pthread_mutex_lock(&l->lock);
+        put_transfer(l, kl_slice_str(t->id), (void *)((uintptr_t)group + 1));
+        pthread_mutex_unlock(&l->lock);
+    }
+    kl__open_end(t);
+}
+
+int kl__open_transferred_to(struct kl_engine *e, struct kl_slice id) {
+    struct kl__open_list *l = e->txn->open;
+    pthread_mutex_lock(&l->lock);
+    void *group = kl_map_get(&l->transfers[0], id);
+    if (group == NULL && (group = kl_map_del(&l->transfers[1], id)) != NULL) {
+        put_transfer(l, id, group);
+    }
+    pthread_mutex_unlock(&l->lock);
+    return (int)(uintptr_t)group - 1;
 }
 
 void kl__open_detach(struct kl__open_txn *t) {

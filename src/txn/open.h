@@ -42,6 +42,15 @@ struct kl__open_savepoint {
     char *name;
 };
 
+/* The state of a transaction before the client's current statement, which a transfer restores (transfer.h). */
+struct kl__open_mark {
+    bool is_valid;                /* false if the transaction was bound to this group */
+    bool writes, reads_all_users; /* as in the footprint */
+    size_t n_topic_ops, notification_bytes;
+    const struct kl__key_mode *modes;
+    const struct kl__open_savepoint *savepoints;
+};
+
 struct kl__open_txn {
     /* next transaction of the same user; protected by the list's lock, like the next three fields */
     struct kl__open_txn *next;
@@ -78,6 +87,8 @@ struct kl__open_txn {
     uint32_t dropped[32]; /* IDs of the tables that were created with ON COMMIT DROP */
     size_t n_dropped;
     struct kl__table_uses uses;
+    struct kl__open_mark mark;
+    _Atomic bool is_leaving;    /* a transfer has begun, so a transaction with the same ID may be adopted */
     struct kl__txn_entry entry; /* entry in system.transactions */
 };
 
@@ -91,6 +102,10 @@ void kl__open_list_free(struct kl__open_list *l); /* Rolls back all transactions
  * connection has at most one and connections are limited separately. */
 enum kl_rc kl__open_begin(struct kl_engine *e, const struct kl_session *session, bool of_statement,
     struct kl__open_txn **ret, struct kl_err *err);
+/* Works like kl__open_begin for a transaction that keeps its ID from another group. Returns KL_E_EXISTS if it is
+ * already open here. */
+enum kl_rc kl__open_adopt(struct kl_engine *e, const struct kl_session *session, struct kl_slice id,
+    struct kl__open_txn **ret, struct kl_err *err);
 /* Acquires the actor's transaction with this ID for a request. Returns KL_E_NOT_FOUND if it has ended or belongs to
  * another user, KL_E_EXEC if it was idle for too long, and KL_E_OVERLOADED if another request is using it. */
 enum kl_rc kl__open_acquire(
@@ -103,6 +118,11 @@ bool kl__open_began_elsewhere(const struct kl_engine *e, struct kl_slice id);
 void kl__open_detach(struct kl__open_txn *t);
 /* Ends and frees an acquired transaction, and discards its uncommitted changes. */
 void kl__open_end(struct kl__open_txn *t);
+/* Works like kl__open_end for a transaction that `group` has adopted. */
+void kl__open_end_transferred(struct kl__open_txn *t, uint16_t group);
+/* Returns the group to which this node has transferred the transaction, or -1. Transactions of PostgreSQL connections
+ * are not recorded, because the connection knows their group. */
+int kl__open_transferred_to(struct kl_engine *e, struct kl_slice id);
 
 /* ---- operations on an acquired transaction ---- */
 /* Discards the transaction's changes, savepoints and locks, and frees their memory. The transaction stays in the list

@@ -8,6 +8,7 @@
 #include "sql/expr/slots.h"
 #include "sql/plan/policy_filter.h"
 #include "txn/internal.h"
+#include "txn/validate.h"
 
 #define READS_MAX 64 /* maximum number of different reads of one table; each new row is compared with all of them */
 #define ROWS_MAX 10000
@@ -212,4 +213,12 @@ enum kl_rc kl__txn_validate_policy_reads(
         }
     }
     return KL_OK;
+}
+
+bool kl__workspace_has_policy_reads(const struct kl__workspace *ws) {
+    const struct kl__txn_partition *p = ws->partitions;
+    while (p != NULL && p->policy_reads == NULL && !p->is_read_by_policy) {
+        p = p->next;
+    }
+    return p != NULL;
 }

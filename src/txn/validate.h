@@ -20,6 +20,9 @@ enum kl_rc kl__workspace_check_overwrite(const struct kl__workspace *ws, uint32_
  * that row is newer than an earlier statement that used the table. Call before kl__workspace_leave. */
 enum kl_rc kl__workspace_check_altered(const struct kl__workspace *ws, struct kl_err *err);
 
+/* Returns true if a policy has read a table for one of the transaction's statements. Any thread. */
+bool kl__workspace_has_policy_reads(const struct kl__workspace *ws);
+
 /* Marks the snapshot as stale if another transaction has since written to the user's partition of t. */
 enum kl_rc kl__workspace_require_fresh(
     struct kl__workspace *ws, const struct kl_table *t, struct kl_slice user, struct kl_err *err);

@@ -3,7 +3,7 @@
 from kalamdb import Job, Kalam, Transaction
 
 
-def test_transactions_restart_in_the_right_group(admin: Kalam, table: str) -> None:
+def test_transactions_follow_their_data(admin: Kalam, table: str) -> None:
     ann = admin.as_user("ann")
     with ann.transaction() as tx:
         tx.insert(table, id=1)
@@ -14,7 +14,7 @@ def test_transactions_restart_in_the_right_group(admin: Kalam, table: str) -> No
         tx.as_user("ann").insert(table, id=2)
 
     admin.transact(work)
-    assert attempts == [1, 1]
+    assert attempts == [1]
     assert ann.value(f"SELECT count(*) FROM {table}") == 2
 
 

@@ -283,6 +283,7 @@ struct kl_net__progress {
     int64_t arrived_us; /* time at which the group of the first statement received the request */
     struct kl_slice ns;
     const struct kl_last_ids *last_ids; /* in the request's arena; may be NULL */
+    bool has_transaction;               /* the transaction that the request names is still open */
 };
 /* An HTTP request. It lives until its connection has released it and no asynchronous operation holds it. */
 struct kl_net__request {

@@ -191,12 +191,19 @@ static uint16_t first_group(const struct kl_net__pg *c) {
         return 0;
     }
     if (x->transaction_id.len > 0) {
-        return kl_engine_transaction_group(e, x->transaction_id);
+        return c->group; /* the previous statement has followed any transfer */
     }
     if (!x->block.begun || x->block.implicit || x->describe != NULL) {
         return kl__own_group(e);
     }
-    return c->must_restart ? c->restart_group : kl__group_of_user(e, x->role.len > 0 ? x->role : x->session.user);
+    if (c->must_restart) {
+        return c->restart_group;
+    }
+
+    /* A transfer replaces the snapshot, so a transaction that has one opens where its private reads are likely. */
+    uint16_t group = kl__group_of_user(e, x->role.len > 0 ? x->role : x->session.user);
+    bool is_user = x->role.len > 0 || x->session.role <= KL_ROLE_USER;
+    return is_user || (!x->block.read_committed && !kl__group_is_silent(e, group)) ? group : kl__own_group(e);
 }
 
 void kl_net__pg_exec(void *ctx, struct kl_pg_request *r) {

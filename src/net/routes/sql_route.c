@@ -197,7 +197,7 @@ enum kl_rc kl_net__sql_prepare(struct kl_net__request *r, const struct kl_msg_sq
         x->timeout_ms = r->progress.timeout_ms;
         x->session.arrived_us = r->progress.arrived_us;
         x->change = r->progress.change;
-        x->transaction_id = KL_SLICE_NONE; /* the executed statements have ended that transaction */
+        x->transaction_id = r->progress.has_transaction ? x->transaction_id : KL_SLICE_NONE;
     }
     x->forwarded = kl_net__is_for_leader(r);
     x->charge = &r->charge;
@@ -232,7 +232,9 @@ static uint16_t first_group(struct kl_net__request *r) {
     if (r->has_prefix && kl__group_is_active(e, r->prefix_group)) {
         return r->prefix_group;
     }
-    return r->sql.keep_transaction ? kl__group_of_user(e, r->session.user) : kl__own_group(e);
+    /* The data of a service account's transaction may be in any group, to which it will be transferred. */
+    bool is_users_transaction = r->sql.keep_transaction && r->session.role <= KL_ROLE_USER;
+    return is_users_transaction ? kl__group_of_user(e, r->session.user) : kl__own_group(e);
 }
 
 /* Runs the parsed request in the engine, or forwards it if this node is a follower and the request needs the leader. */

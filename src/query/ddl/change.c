@@ -215,7 +215,11 @@ static enum kl_rc run_op_in_transaction(struct kl__ddl *d, kl__ddl_op *op, struc
 static void post_when_locked(struct kl__run *r) {
     struct kl__ddl *d = r->ddl;
     enum kl_rc rc = r->rc == KL_OK ? kl__lock_tables(r, d->stmt, r->err) : r->rc;
-    rc = rc == KL_OK ? kl_engine_call(r->engine, &d->call) : rc;
+    if (rc == KL_OK) {
+        rc = kl_engine_call(r->engine, &d->call);
+    } else if (rc == KL_E_COSTLY) {
+        rc = kl__run_to_pool(r, post_when_locked);
+    }
     if (rc == KL_E_LOCKED) {
         kl__run_wait_for_lock(r, post_when_locked);
     } else if (rc != KL_OK) {

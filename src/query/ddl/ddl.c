@@ -262,11 +262,31 @@ static void check_rows_after_writers(struct kl__run *r) {
         kl__run_wait_for_lock(r, check_rows_after_writers);
         return;
     }
+    if (rc == KL_E_COSTLY && (rc = kl__run_to_pool(r, check_rows_after_writers)) == KL_OK) {
+        return;
+    }
     kl__locks_release(&r->locker);
     if (rc == KL_OK && kl__plan_is_valid_now(r->engine, d->stmt->bound.plan)) {
         kl__ddl_to_pool(d, kl__ddl_alter_start);
     } else {
         kl__ddl_finish(d, rc == KL_OK ? KL_E_STALE_PLAN : rc);
+    }
+}
+
+/* With sharding, makes a temporary table or sequence SHARED, so that a transaction can copy its rows to a SHARED table.
+ * Its namespace still hides it from other connections. It stays a USER table if the statement names that type, or if
+ * its creator is acting as a user. */
+static void place_temporary(const struct kl__run *r, const struct kl__stmt *s) {
+    const struct kl_plan *p = s->bound.plan;
+    bool creates =
+        p->kind == KL_PLAN_CREATE_TABLE || p->kind == KL_PLAN_CREATE_TABLE_AS || p->kind == KL_PLAN_CREATE_SEQUENCE;
+    if (!creates || p->force || kl_temporary_number(p->create->ns) == 0 || !kl__is_sharded(r->engine) ||
+        !kl__may_block_others(&s->session) || kl_session_delegate(&s->session).len > 0) {
+        return;
+    }
+    p->create->type = KL_TABLE_SHARED;
+    if (p->kind != KL_PLAN_CREATE_SEQUENCE) {
+        p->create->options.access = KL_ACCESS_PRIVATE;
     }
 }
 
@@ -276,6 +296,7 @@ void kl__ddl_start(struct kl__run *r, struct kl__stmt *s) {
     if (d == NULL) {
         return;
     }
+    place_temporary(r, s);
     if (r->open != NULL) {
         kl__ddl_to_pool(d, run_in_transaction);
     } else if (kl__migration_spans_request(r, s)) {

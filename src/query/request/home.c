@@ -3,8 +3,8 @@
 #include "query/request/shared_write.h"
 #include "sql/plan/standing.h"
 #include "sql/plan/undo.h"
-#include "txn/footprint.h"
-#include "txn/open.h"
+#include "txn/topic_ops.h"
+#include "txn/transfer.h"
 
 #define ANYWHERE (-1)
 
@@ -103,6 +103,9 @@ bool kl__plan_may_read_shared(const struct kl_plan *p, enum kl_table_type type) 
         if (t->type == type && kl_table_is_shared(t) && t->id < KL_ROWS_TABLE_BASE) {
             return true;
         }
+        if (type == KL_TABLE_SHARED && t->type == KL_TABLE_SYSTEM && t->id == KL_SYS_CHANGES) {
+            return true; /* it includes the user's changes to SHARED tables */
+        }
     }
     return p->query != NULL && kl__plan_may_read_shared(p->query, type);
 }
@@ -134,16 +137,25 @@ static enum kl_rc check_named_node(struct kl_engine *e, const struct kl_plan_clu
     return KL_E_WRONG_GROUP;
 }
 
+/* Returns true if the commit of r->open stores messages or an idempotency record. Without a user's rows, they belong to
+ * group 0. */
+static bool commits_records(const struct kl__run *r) {
+    const struct kl__workspace *ws = r->open->ws;
+    return kl_publisher_count(kl__workspace_publisher(ws)) > 0 || (r->idempotency != NULL && kl__workspace_writes(ws));
+}
+
 enum kl_rc kl__run_check_home(struct kl__run *r) {
     const struct kl__stmt *s = &r->stmts[r->current], *end = s + 1;
     if (kl__shared_undo_of(r->request) != NULL) {
         return KL_OK;
     }
     if (r->open != NULL) {
-        /* The transaction can no longer change its home, so the rules for transactions and the fences decide. */
-        if (r->open->state != KL__OPEN || kl__workspace_writes(r->open->ws) ||
-            kl__workspace_footprint(r->open->ws)->user_table != 0) {
+        /* If the transaction can no longer change its home, the rules for transactions and the fences decide. */
+        if (!kl__open_can_transfer(r->open)) {
             return KL_OK;
+        }
+        if (has_kind(s, KL_PLAN_COMMIT) && commits_records(r)) {
+            return kl__fence_shard(r->engine, KL_SHARD_META, NULL, NULL, r->err);
         }
     } else if (has_kind(s, KL_PLAN_CLUSTER)) {
         KL_TRY(check_named_node(r->engine, s->bound.plan->cluster, r->err));
@@ -180,18 +192,21 @@ int kl_engine_error_group(enum kl_rc rc, const struct kl_err *err) {
     return rc == KL_E_WRONG_GROUP ? (int)err->argument : -1;
 }
 
-enum kl_rc kl__run_redirect(struct kl__run *r, enum kl_rc rc) {
+bool kl__run_needs_two_groups(const struct kl__run *r) {
     struct kl_engine *e = r->engine;
+    int home = home_of(e, &r->stmts[r->current]);
+    return home != ANYWHERE && r->err->argument != kl__own_group(e) && kl__serves_shard(e, (uint16_t)home) &&
+           !kl__shard_arrived_since(e, (uint16_t)home, r->started_ns);
+}
+
+enum kl_rc kl__run_redirect(struct kl__run *r, enum kl_rc rc) {
     struct kl_exec *x = r->request;
-    const struct kl__stmt *s = &r->stmts[r->current];
     if (rc != KL_E_WRONG_GROUP) {
         return rc;
     }
 
-    int home = home_of(e, s);
-    if (home != ANYWHERE && r->err->argument != kl__own_group(e) && kl__serves_shard(e, (uint16_t)home) &&
-        !kl__shard_arrived_since(e, (uint16_t)home, r->started_ns)) {
-        return kl__fail_two_groups(e, r->err);
+    if (kl__run_needs_two_groups(r)) {
+        return kl__fail_two_groups(r->engine, r->err);
     }
     if (r->open != NULL && r->open->idle_since_ns != 0) { /* the transaction began in an earlier request */
         return kl__fail_restart(r->err);

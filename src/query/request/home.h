@@ -5,6 +5,8 @@
  * A plan does not show the home of a function call, a DO block, a sequence function or UNDO. Such a statement starts
  * where it is, and is rolled back if it reaches a fence (storage/shard/shard_map.h).
  *
+ * An open transaction follows such a statement to its home, if nothing binds it to its group yet (txn/transfer.h).
+ *
  * Call these functions only if kl__has_other_groups. Those that take a run are called on its event loop. */
 #ifndef KL_QUERY_REQUEST_HOME_H
 #define KL_QUERY_REQUEST_HOME_H
@@ -26,6 +28,12 @@ enum kl_rc kl__run_check_home(struct kl__run *r);
 bool kl__plan_may_read_shared(const struct kl_plan *p, enum kl_table_type type);
 /* Outside group 0, returns KL_E_CLUSTER_UNAVAILABLE unless the request may read SHARED tables. Any thread. */
 enum kl_rc kl__run_check_global_data(const struct kl__run *r, struct kl_err *err);
+/* Returns true if the statement that has failed with KL_E_WRONG_GROUP also needs this group. */
+bool kl__run_needs_two_groups(const struct kl__run *r);
+/* Handles KL_E_WRONG_GROUP in a transaction from an earlier request. Returns true if it has started to transfer the
+ * transaction, after which it ends the request. Otherwise the caller must do so with kl__run_fail. Defined in
+ * txn_transfer.c. */
+bool kl__run_transfer(struct kl__run *r);
 /* Returns the final error of a failed statement. It is KL_E_WRONG_GROUP only if the request can be resumed. */
 enum kl_rc kl__run_redirect(struct kl__run *r, enum kl_rc rc);
 /* Converts KL_E_WRONG_GROUP to the KL_E_CONFLICT of a transaction that the client must restart in that group. */

@@ -6,7 +6,51 @@
 
 #include "catalog/user_type.h"
 #include "sql/plan/grant.h"
+#include "storage/shard/routing.h"
+#include "txn/group_locks.h"
 #include "txn/open.h"
+
+/* Returns true if other Raft groups may have transactions that write the table. */
+static bool has_remote_writers(struct kl_engine *e, const struct kl_table *t) {
+    if (!kl__has_other_groups(e) || t->type != KL_TABLE_USER || kl_temporary_number(kl_slice_str(t->ns)) != 0) {
+        return false;
+    }
+    struct kl_table *committed = kl_catalog_table(e->options.catalog, t->id);
+    kl_table_unref(committed);
+    return committed != NULL;
+}
+
+/* Acquires a lock on the whole table. All lockers visit the groups in the same order, so that they cannot deadlock on
+ * one table. */
+static enum kl_rc lock_everywhere(struct kl__run *r, const struct kl_table *t, struct kl__lock lock, bool is_nowait) {
+    struct kl_engine *e = r->engine;
+    if (!has_remote_writers(e, t)) {
+        return kl__lock_acquire(r->ctx.locker, lock);
+    }
+    if (!kl_pool_may_wait()) {
+        return KL_E_COSTLY;
+    }
+
+    struct kl__group_lock remote = {.table = t->id,
+        .mode = lock.mode,
+        .is_optional = lock.is_optional,
+        .is_nowait = is_nowait,
+        .timeout_ms = r->request->lock_timeout_ms,
+        .until = &r->ctx.until};
+    enum kl_rc rc = KL_OK;
+    kl_pool_wait_begin();
+    r->query.waits = true;
+    for (; rc == KL_OK && remote.group < KL_RAFT_GROUPS_MAX; remote.group++) {
+        if (remote.group == kl__own_group(e)) {
+            rc = kl__lock_acquire(r->ctx.locker, lock);
+        } else if (kl__group_is_active(e, remote.group)) {
+            rc = kl__lock_in_group(e, r->ctx.locker, &remote, r->err);
+        }
+    }
+    r->query.waits = false;
+    kl_pool_wait_end();
+    return rc;
+}
 
 /* Locks a whole table for DDL. Accepts NULL. If the caller must not block others, validation detects the conflicts. */
 static enum kl_rc lock_definition(struct kl__run *r, const struct kl_table *t, enum kl_lock_mode mode) {
@@ -15,25 +59,25 @@ static enum kl_rc lock_definition(struct kl__run *r, const struct kl_table *t, e
     }
     struct kl__lock lock = kl__table_lock(r->engine->locks, t->id, KL_SLICE_NONE, mode);
     lock.for_commit = r->open == NULL;
-    return kl__lock_acquire(r->ctx.locker, lock);
+    return lock_everywhere(r, t, lock, false);
 }
 
-/* Takes a lock of LOCK TABLE. The transaction fails if it loses the lock. */
-static enum kl_rc require_lock(
-    struct kl__run *r, const struct kl_table *t, struct kl_slice user, enum kl_lock_mode mode) {
+/* Returns a lock of LOCK TABLE. The transaction fails if it loses the lock. */
+static struct kl__lock required_lock(
+    const struct kl__run *r, const struct kl_table *t, struct kl_slice user, enum kl_lock_mode mode) {
     struct kl__lock lock = kl__table_lock(r->engine->locks, t->id, user, mode);
     lock.is_optional = false;
-    return kl__lock_acquire(r->ctx.locker, lock);
+    return lock;
 }
 
 /* Locks all rows that the statement's user can reach. As for DDL, an administrator locks every partition. */
 static enum kl_rc lock_all_rows(struct kl__run *r, const struct kl__stmt *s, enum kl_lock_mode mode) {
     const struct kl_table *t = s->bound.plan->table;
     if (t->type == KL_TABLE_SHARED || kl_role_is_admin(s->session.role)) {
-        return require_lock(r, t, KL_SLICE_NONE, mode);
+        return lock_everywhere(r, t, required_lock(r, t, KL_SLICE_NONE, mode), s->bound.plan->lock.is_nowait);
     }
-    KL_TRY(require_lock(r, t, KL_SLICE_NONE, KL_MIN(mode, KL_LOCK_ROW_EXCLUSIVE)));
-    return require_lock(r, t, s->session.user, mode);
+    KL_TRY(kl__lock_acquire(r->ctx.locker, required_lock(r, t, KL_SLICE_NONE, KL_MIN(mode, KL_LOCK_ROW_EXCLUSIVE))));
+    return kl__lock_acquire(r->ctx.locker, required_lock(r, t, s->session.user, mode));
 }
 
 /* Runs LOCK TABLE. */

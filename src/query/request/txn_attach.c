@@ -47,14 +47,24 @@ static enum kl_rc explain_missing(const struct kl__run *r) {
     const struct kl_exec *x = r->request;
     bool may_be_done = false, has_checked_key = r->idempotency != NULL;
     if (kl__has_other_groups(r->engine)) {
-        uint16_t group = kl_engine_transaction_group(r->engine, x->transaction_id);
-        if (group != kl__own_group(r->engine)) {
-            kl_fail(r->err, KL_E_WRONG_GROUP, "the transaction runs in group %u", group);
-            r->err->argument = group;
-            return KL_E_WRONG_GROUP;
+        /* A forwarded request may have followed a transfer, and must not return to the group in the id. */
+        const uint16_t own = kl__own_group(r->engine),
+                       first = kl_engine_transaction_group(r->engine, x->transaction_id);
+        int group = kl__open_transferred_to(r->engine, x->transaction_id);
+        if (group < 0) {
+            group = x->forwarded ? own : first;
         }
         /* The key's record may have moved to another group with the rows. */
-        has_checked_key &= x->session.role <= KL_ROLE_USER && kl__group_of_user(r->engine, x->session.user) == group;
+        has_checked_key &= x->session.role <= KL_ROLE_USER && kl__group_of_user(r->engine, x->session.user) == first;
+        if (group == own && has_checked_key && !r->engine->follows &&
+            kl__open_began_elsewhere(r->engine, x->transaction_id)) {
+            group = 0; /* a former leader may have transferred the transaction there */
+        }
+        if (group != own) {
+            kl_fail(r->err, KL_E_WRONG_GROUP, "the transaction runs in group %d", group);
+            r->err->argument = (unsigned)group;
+            return KL_E_WRONG_GROUP;
+        }
     }
     for (size_t i = 0; i < x->n_parts && !has_checked_key; i++) {
         may_be_done = may_be_done || kl_engine_may_commit(x->parts[i].sql);

@@ -348,6 +348,7 @@ enum kl_rc kl_sql__parse_create_sequence(struct kl_parser *p, bool is_temporary)
         .cols = column,
         .n_cols = 1};
     p->plan->create = def;
+    p->plan->force = o.is_per_user; /* a temporary sequence keeps its type with sharding */
     return end_options(p, &o);
 }
 

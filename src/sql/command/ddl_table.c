@@ -447,6 +447,7 @@ static enum kl_rc create_table(struct kl_parser *p, enum kl_table_type prefix, b
     KL_TRY(kl_sql__take_new_relation(p, temporary, &name));
     temporary = kl_temporary_number(name.ns) != 0;
     clauses.type = temporary && prefix == 0 ? KL_TABLE_USER : prefix;
+    p->plan->force = temporary && prefix != 0; /* the table keeps its type with sharding */
     p->table_ns = name.ns;
     p->plan->create->ns = name.ns; /* set early so that a foreign key can reference the new table itself */
     p->plan->create->name = name.name;

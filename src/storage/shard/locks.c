@@ -6,7 +6,7 @@
  * Writer threads avoid that mutex with two counters for each stripe of partitions. A batch announces that it writes a
  * stripe without locks and then reads the number of interested lockers. A locker registers its interest and then reads
  * the number of such batches. At least one of them sees the other, as in Dekker's algorithm. */
-#include "storage/shard/locks.h"
+#include "storage/shard/lock_mirror.h"
 
 #include <stdlib.h>
 #include <xxhash.h>
@@ -665,6 +665,44 @@ bool kl__lock_withdraw_wake(struct kl__locker *me) {
     me->wake = NULL;
     pthread_mutex_unlock(&me->locks->mutex);
     return was_pending;
+}
+
+/* ---- tokens ---- */
+
+uint64_t kl__token_acquire(struct kl__locker *me, bool is_optional) {
+    const struct kl__lock token = {.id = kl_random_u64(), .mode = KL_LOCK_ADVISORY_SHARE, .is_optional = is_optional};
+    pthread_mutex_lock(&me->locks->mutex);
+    add_request(queue_of(me->locks, &token), me, &token)->state = GRANTED;
+    pthread_mutex_unlock(&me->locks->mutex);
+    return token.id;
+}
+
+bool kl__token_is_held(struct kl__locks *l, uint64_t token) {
+    pthread_mutex_lock(&l->mutex);
+    const struct kl__lock_request *q = queue_of(l, &(struct kl__lock){.id = token});
+    bool is_held = q != NULL && q->state == GRANTED;
+    pthread_mutex_unlock(&l->mutex);
+    return is_held;
+}
+
+void kl__token_revoke(struct kl__locks *l, uint64_t token, bool if_idle) {
+    pthread_mutex_lock(&l->mutex);
+    struct kl__lock_request *q = queue_of(l, &(struct kl__lock){.id = token});
+    if (q != NULL && q->state == GRANTED && (!if_idle || has_lasted(q->owner->idle_since_ns, l->idle_ms))) {
+        q->state = LOST;
+        q->prevents_commit = !q->lock.is_optional;
+        q->owner->n_lost += q->prevents_commit;
+    }
+    pthread_mutex_unlock(&l->mutex);
+}
+
+bool kl__locks_take_contention(struct kl__locker *me) {
+    KL_ASSERT(!me->is_limited);
+    pthread_mutex_lock(&me->locks->mutex);
+    bool is_contended = me->contended_since_ns != 0;
+    me->contended_since_ns = 0;
+    pthread_mutex_unlock(&me->locks->mutex);
+    return is_contended;
 }
 
 /* ---- monitoring ---- */

@@ -54,7 +54,9 @@ describe('routing between groups', { concurrency: false }, () => {
       assert.deepEqual([status, headers.get('x-kalam-group'), headers.get('x-kalam-node-group')], [200, '1', '0']);
     }
     assert.equal((await ann.post('/g/0/v1/api/auth/logout', {})).status, 404);
-    const forged = await send(ann, { sql: 'SELECT id FROM a.u; SELECT 2' }, '', { 'x-kalam-route': '1 0 1 -1 0 0 a' });
+    const forged = await send(ann, { sql: 'SELECT id FROM a.u; SELECT 2' }, '', {
+      'x-kalam-route': '1 0 1 -1 0 0 0 a',
+    });
     assert.equal(forged.results.length, 2);
   });
 
@@ -111,18 +113,19 @@ describe('routing between groups', { concurrency: false }, () => {
     }
   });
 
-  test('a transaction stays in its group, or names the group in which to restart', async () => {
-    const attempt = async (table: string, prefix: string) => {
+  test('a transaction moves to the group of its data', async () => {
+    const attempt = async (table: string, id: number, prefix: string) => {
       const { transaction_id } = await send(ann, { sql: 'BEGIN', keep_transaction: true }, prefix);
-      const sql = `INSERT INTO ${table} (id) VALUES (30)`;
+      const sql = `INSERT INTO ${table} (id) VALUES (${id})`;
       const { error } = await send(through(follower, ann), { sql, transaction_id, keep_transaction: true });
-      assert.equal((await send(ann, { sql: error ? 'ROLLBACK' : 'COMMIT', transaction_id })).error, undefined);
-      return error && [error.sqlstate, error.group];
+      assert.equal(error, undefined);
+      assert.equal((await send(ann, { sql: 'COMMIT', transaction_id })).error, undefined);
     };
-    assert.equal(await attempt('a.u', ''), undefined);
-    assert.deepEqual(await attempt('a.s', ''), ['40001', 0]);
-    assert.equal(await attempt('a.s', '/g/0'), undefined);
-    assert.equal(await ann.value('SELECT id FROM a.u JOIN a.s USING (id) WHERE id = 30'), 30);
+    for (const table of ['a.u', 'a.s']) {
+      await attempt(table, 30, '/g/0');
+      await attempt(table, 31, '/g/1');
+    }
+    assert.equal(await ann.value('SELECT count(*) FROM a.u JOIN a.s USING (id) WHERE id IN (30, 31)'), '2');
   });
 
   test('sign-up and Basic authentication work outside group 0', async () => {
@@ -212,8 +215,6 @@ describe('routing between groups', { concurrency: false }, () => {
         await wire.rows('COMMIT');
       }
       const remove = `BEGIN ISOLATION LEVEL SERIALIZABLE; SELECT count(*) FROM a.s; DELETE FROM a.s WHERE id = ${60 + i}`;
-      assert.ok((await wire.exec(remove)).includes('E 40001'));
-      await wire.rows('ROLLBACK');
       assert.ok((await wire.exec(`${remove}; COMMIT`)).includes('C DELETE 1'));
       assert.equal(await wire.value('SELECT pg_try_advisory_lock(1)'), i === 0 ? 't' : 'f');
     }

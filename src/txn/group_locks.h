@@ -1,0 +1,37 @@
+/* Table locks in other Raft groups (ADR 116).
+ *
+ * For each such group, the locker has a *lease*, and the group's leader has a *proxy*, which is an ordinary locker that
+ * holds the locks and waits for them. Each remote lock has a token (storage/shard/lock_mirror.h) in the real locker, so
+ * whatever releases the locker's own locks also releases the remote ones, a few milliseconds later. */
+#ifndef KL_TXN_GROUP_LOCKS_H
+#define KL_TXN_GROUP_LOCKS_H
+
+#include "cluster/bulk.h"
+#include "storage/shard/locks.h"
+#include "storage/shard/state.h"
+
+struct kl__group_locks;
+/* Creates the lists of an engine's leases and proxies. */
+struct kl__group_locks *kl__group_locks_new(struct kl_engine *e);
+/* Releases the proxies' locks and frees the lists, after the cluster has stopped. Accepts NULL. */
+void kl__group_locks_free(struct kl__group_locks *all);
+/* Releases the locks of the proxies whose leases have expired. Called by a timer. */
+void kl__group_locks_expire(struct kl_engine *e);
+
+struct kl__group_lock {
+    uint16_t group;
+    uint32_t table;
+    enum kl_lock_mode mode;
+    bool is_optional; /* as in struct kl__lock */
+    bool is_nowait;
+    int64_t timeout_ms; /* the lock timeout, or 0 */
+    const struct kl_deadline *until;
+};
+/* Locks a whole table in another group for `me`, and does nothing if the group is unavailable. Returns KL_E_LOCKED only
+ * if is_nowait is set, and KL_E_CONFLICT for a deadlock. Blocks. */
+enum kl_rc kl__lock_in_group(
+    struct kl_engine *e, struct kl__locker *me, const struct kl__group_lock *lock, struct kl_err *err);
+
+extern const struct kl_peer_source kl__group_locks_service;
+
+#endif
