@@ -21,7 +21,7 @@ static bool is_word(const struct kl_tok *t, const char *word) {
 
 static bool is_secret_keyword(const struct kl_tok *t) { return is_word(t, "password") || is_word(t, "credentials"); }
 
-/* Returns true for CREATE CONNECTOR and ALTER CONNECTOR, in which the value of any option may be a secret. */
+/* Returns true for CREATE CONNECTOR and ALTER CONNECTOR, in which any option except `private` may be a secret. */
 static bool begins_connector(const struct kl_tok *before, const struct kl_tok *t) {
     return is_word(t, "connector") && (is_word(before, "create") || is_word(before, "alter"));
 }
@@ -46,6 +46,13 @@ static bool continues_secret(const struct kl_tok *before, const struct kl_tok *t
         return t->punct == '\0' || t->punct == '(' || t->punct == '[';
     }
     return before->kind == KL_TOK_OP || !are_separated(before, t);
+}
+
+/* Returns true if t is the comma or parenthesis after a connector's option. An unquoted secret may contain these
+ * characters, so t must follow a string or precede white space or the end of the statement. */
+static bool ends_option(const struct kl_lexer *s, const struct kl_tok *before, const struct kl_tok *t) {
+    bool is_last = s->cur == s->end || (uint8_t)*s->cur <= ' ' || (*s->cur == ';' && s->cur + 1 == s->end);
+    return (t->punct == ',' || t->punct == ')') && (before->kind == KL_TOK_STRING || is_last);
 }
 
 /* Returns true if values rather than names follow `word`. Only certain keywords change this state; any other token
@@ -115,7 +122,7 @@ void kl_sql_redact(struct kl_slice stmt, size_t max, struct kl_buf *out) {
         if (!first && are_separated(&before, &t)) {
             kl_buf_putc(out, ' ');
         }
-        secret = secret && continues_secret(&before, &t);
+        secret = secret && continues_secret(&before, &t) && !(connector && ends_option(&s, &before, &t));
         values = begins_values(&t, values);
         if (value || (secret && t.kind != KL_TOK_OP) || is_misquoted(&s, &before, &t, values)) {
             kl_buf_putc(out, '?');
@@ -123,7 +130,7 @@ void kl_sql_redact(struct kl_slice stmt, size_t max, struct kl_buf *out) {
             kl_buf_slice(out, t.text);
         }
         connector = connector || begins_connector(&before, &t);
-        secret = secret || is_secret_keyword(&t) || (connector && t.kind == KL_TOK_OP);
+        secret = secret || is_secret_keyword(&t) || (connector && t.kind == KL_TOK_OP && !is_word(&before, "private"));
         before = t;
     }
 }

@@ -47,6 +47,12 @@ static void statements_are_redacted(void **state) {
             "SELECT x::\"char\" FROM a JOIN b ON \"a\".\"x\" = \"b\".\"y\""},
         {"CREATE STORAGE s TYPE s3 CREDENTIALS = \"x\" CONFIG '{}'",
             "CREATE STORAGE s TYPE s3 CREDENTIALS = ? CONFIG ?"},
+        {"ALTER CONNECTOR c SET (private=true)", "ALTER CONNECTOR c SET (private=true)"},
+        {"ALTER CONNECTOR c SET (secret='x',private = false, concurrency=4);",
+            "ALTER CONNECTOR c SET (secret=?,private = false, concurrency=?);"},
+        {"ALTER CONNECTOR c SET (secret=true, private='x')", "ALTER CONNECTOR c SET (secret=?, private=?)"},
+        {"ALTER CONNECTOR c SET (secret=a,b)c.private=d)", "ALTER CONNECTOR c SET (secret=???????"
+                                                           "=?)"},
         {"SELECT a FROM t LIMIT 5 OFFSET 10", "SELECT a FROM t LIMIT ? OFFSET ?"},
         {"SELECT DATE '2020-01-01', INTERVAL '1 day'", "SELECT DATE ?, INTERVAL ?"},
         {"SELECT 'never closed secret", "SELECT..."},
