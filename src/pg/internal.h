@@ -143,6 +143,7 @@ struct kl_pg {
     struct kl_connection connection;
     struct kl_session caller;
     struct kl_activity activity;
+    _Atomic bool terminated; /* see struct kl_activity */
     char request_id[16];
     /* Settings */
     struct kl_wire__current current;

@@ -32,6 +32,7 @@ struct kl_pg *kl_pg_new(const struct kl_pg_options *o) {
     s->connection.settings = kl_settings_new();
     s->activity.connection = &s->connection;
     s->activity.cancelled = &s->request.request.cancelled;
+    s->activity.terminated = &s->terminated;
     pthread_mutex_init(&s->activity.lock, NULL);
     return s;
 }

@@ -213,6 +213,8 @@ static bool check_connection(struct kl_net__pg *c, int64_t now_ms, int64_t now_u
         kl_pg_end(c->session, "57P01", KL_NET__PG_SHUTDOWN_MESSAGE);
     } else if (!c->registered && now_ms - c->opened_ms > (int64_t)l->net->options.postgres.auth_timeout_s * 1000) {
         kl_pg_end(c->session, "57014", "canceling authentication due to timeout");
+    } else if (*kl_pg_activity(c->session)->terminated) {
+        kl_pg_end(c->session, "57P01", "terminating connection due to administrator command");
     } else {
         return l->phase != KL_NET_SERVING || !kl_net__pg_check_locks(c) || kl_pg_is_interrupted(c->session) ||
                (!kl_pg_is_waiting(c->session) && kl_pg_end_if_evicted(c->session)) || kl_pg_end_if_erased(c->session) ||

@@ -103,6 +103,7 @@ struct kl_type kl_sql__catalog_argument_type(struct kl_slice function, size_t i)
         {"pg_get_userbyid", {KL_PG_OID}},
         {"pg_table_is_visible", {KL_PG_OID}},
         {"pg_cancel_backend", {KL_PG_INT4}},
+        {"pg_terminate_backend", {KL_PG_INT4}},
         {"pg_blocking_pids", {KL_PG_INT4}},
     };
     for (size_t k = 0; i < KL_CATALOG_MAX_ARGS && k < KL_LEN(known); k++) {

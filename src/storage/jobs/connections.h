@@ -16,7 +16,8 @@ struct kl_activity {
     struct kl_slice user, client_ip;
     int64_t connected_us;
     uint32_t cancel_key;
-    _Atomic bool *cancelled; /* flag that cancels the connection's current statement */
+    _Atomic bool *cancelled;  /* flag that cancels the connection's current statement */
+    _Atomic bool *terminated; /* flag that makes the owner close the connection at its next periodic check */
     /* The following fields are protected by lock. */
     pthread_mutex_t lock;
     enum kl_activity_state state;

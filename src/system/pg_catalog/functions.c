@@ -425,6 +425,7 @@ enum kl_rc kl__pg_call_blocking_pids(struct kl__pg_call *f) {
 struct cancel_request {
     const struct kl_session *by;
     int64_t id;
+    bool terminates;
     bool found;
 };
 
@@ -432,7 +433,9 @@ static enum kl_rc cancel_if_match(void *ctx, const struct kl_activity *a) {
     struct cancel_request *x = ctx;
     if (a->connection->id == x->id && kl__pg_sees_connection(x->by, a->user)) {
         x->found = true;
-        if (a->state == KL_ACTIVITY_ACTIVE) {
+        if (x->terminates) {
+            *a->terminated = true;
+        } else if (a->state == KL_ACTIVITY_ACTIVE) {
             *a->cancelled = true;
         }
     }
@@ -446,5 +449,21 @@ enum kl_rc kl__pg_call_cancel_backend(struct kl__pg_call *f) {
     KL_TRY(kl_agent_reject(x.by, "pg_cancel_backend()", f->err));
     KL_TRY(number_at(f, 0, &x.id));
     KL_TRY(kl_engine_each_connection(f->catalog->engine, cancel_if_match, &x));
+    return kl__pg_return_bool(f, x.found);
+}
+
+/* Implements pg_terminate_backend(), with the same result as pg_cancel_backend(). */
+enum kl_rc kl__pg_call_terminate_backend(struct kl__pg_call *f) {
+    struct kl_engine *e = f->catalog->engine;
+    struct cancel_request x = {.by = f->catalog->session, .terminates = true};
+    KL_TRY(kl_agent_reject(x.by, "pg_terminate_backend()", f->err));
+    KL_TRY(number_at(f, 0, &x.id));
+    uint16_t node = kl_connection_node((int32_t)x.id);
+    if (x.id > 0 && e->cluster != NULL && node != e->options.ids->node >> 12) {
+        kl_fail(f->err, KL_E_UNSUPPORTED, "pg_terminate_backend() cannot end a connection to server %u", node);
+        kl_err_hint(f->err, "Run it on that server.");
+        return KL_E_UNSUPPORTED;
+    }
+    KL_TRY(kl_engine_each_connection(e, cancel_if_match, &x));
     return kl__pg_return_bool(f, x.found);
 }

@@ -110,6 +110,7 @@ const commands = [
   "SET application_name = '{secret}'",
   "SET ROLE 'bob'",
   'SELECT pg_cancel_backend(1)',
+  'SELECT pg_terminate_backend(1)',
   'SELECT FILE_URL(scan, 3600) FROM app.papers',
   'SELECT FILE_URL(scan, 3600), rank() OVER (ORDER BY id) FROM app.papers',
   'SELECT * FROM app.links',

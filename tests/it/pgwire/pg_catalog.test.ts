@@ -225,6 +225,17 @@ describe('catalog visibility', () => {
     busy.close();
   });
 
+  test("pg_terminate_backend ends only the caller's own connections, and releases their locks", async () => {
+    const holder = await connect('bob');
+    const pid = await holder.value('SELECT pg_backend_pid()');
+    await holder.rows('SELECT pg_advisory_lock(7)');
+    assert.equal(await alice.value(`SELECT pg_terminate_backend(${pid})`), 'f');
+    assert.equal(await bob.value('SELECT pg_try_advisory_lock(7)'), 'f');
+    assert.equal(await bob.value(`SELECT pg_terminate_backend(${pid})`), 't');
+    await bob.rows('SELECT pg_advisory_xact_lock(7)');
+    holder.close();
+  });
+
   test('a transaction sees its own uncommitted tables', async () => {
     const listed = "SELECT count(*) FROM pg_tables WHERE tablename = 'draft'";
     await admin.rows("BEGIN; CREATE TABLE app.draft (id int PRIMARY KEY) WITH (TYPE = 'USER')");
