@@ -168,8 +168,9 @@ test('streamOptions() uses the token of the client, and rejects paths that reach
   assert.throws(() => streamOptions(client, { table: 'app.notes', column: 'body', key: '..' }), TypeError);
 });
 
-test('readStream() waits for the stream, and starts again after a restart', async () => {
+test('readStream() waits for the stream, and starts again after a restart', async (t) => {
   const client = await newUser('fay');
+  t.after(() => client.disconnect());
   const { url, headers } = streamOptions(client, 'answer');
   const authorization = await headers.authorization();
   const write = (method: string, query: string, body: string, more = {}) =>
@@ -185,4 +186,8 @@ test('readStream() waits for the stream, and starts again after a restart', asyn
   assert.equal((await texts.next()).value, 'Good day');
   assert.ok((await texts.next()).done);
   await assert.rejects(readStream(client, 'none', { signal: AbortSignal.timeout(50) }).next(), { code: 'ABORTED' });
+
+  const [{ secret }] = await client.sql<{ secret: string }>("CREATE TOKEN 'reader'");
+  const agent = createClient({ url: server.url, auth: Auth.jwt(secret) });
+  assert.equal((await readStream(agent, 'answer').next()).value, 'Good day');
 });

@@ -2,6 +2,8 @@
 import assert from 'node:assert/strict';
 import { after, beforeEach, type TestContext, test } from 'node:test';
 import { Auth, type Client, type ClientOptions, core, createClient, LogLevel } from '@kalamdb/client';
+import { readStream } from '@kalamdb/client/streams';
+import { Streams } from '../../tests/it/lib/durable.js';
 import { startGroups, stopGroups } from '../../tests/it/lib/groups.js';
 import { scrape } from '../../tests/it/lib/metrics.js';
 import { shardOf } from '../../tests/it/lib/moves.js';
@@ -60,6 +62,26 @@ test('a transaction follows its data, and restarts after a move', async (t) => {
     await moveAnn(0);
   });
   assert.deepEqual(await ann.rows('SELECT id FROM u WHERE id < 0'), [[-attempts]]);
+});
+
+test('a stream is read over the WebSocket without gaps or duplicates while its shard moves', async (t) => {
+  const streams = new Streams(zero, ann.token);
+  let expected = 'x'.repeat(200_000);
+  await streams.create('answer', expected);
+  // The second reader's socket stays in group 0, which forwards its reads while the shard is in group 1.
+  const readers = [create(t), create(t, { prefix: '/g/0' })].map((client) => readStream(client, 'answer'));
+  for (const group of [0, 1]) {
+    for (const reader of readers) {
+      assert.ok((await reader.next()).value === expected);
+    }
+    const waiting = readers.map((reader) => reader.next());
+    await moveAnn(group);
+    await streams.append('answer', 'a');
+    expected += 'a';
+    assert.ok((await Promise.all(waiting)).every(({ value }) => value === expected));
+    await streams.append('answer', 'b');
+    expected += 'b';
+  }
 });
 
 test('live queries follow a shard without gaps or duplicates', async (t) => {

@@ -5,9 +5,10 @@ import { Auth, createClient, LogLevel, type Client } from '@kalamdb/client';
 import { createKeys } from '@kalamdb/e2e';
 import { KalamProvider, type ProviderOptions } from '@kalamdb/yjs';
 import * as Y from 'yjs';
+import { longTest } from '../../tests/it/lib/long.js';
 import { eventually, scaled, seeded, sleep } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
-import { openBrowser } from './lib/browser.js';
+import { bundle, openBrowser, Site } from './lib/browser.js';
 import { Chaos } from './lib/chaos.js';
 import { blocks } from './lib/documents.js';
 import { startExample } from './lib/example.js';
@@ -289,6 +290,67 @@ test('the namespaces public and default have the same documents', async () => {
     await type(providers.at(-1)!, 'a');
   }
   await eventually(() => assert.deepEqual(providers.map(textOf), ['aa', 'aa']));
+});
+
+test('a new document is read over the WebSocket, without a failed request', async (t) => {
+  const requests = t.mock.method(globalThis, 'fetch');
+  const [writer, reader] = [open(0), open(1)];
+  await type(writer, 'a');
+  await eventually(() => assert.equal(textOf(reader), 'a'));
+  assert.ok(requests.mock.calls.every(({ arguments: [url] }) => !String(url).includes('live=')));
+  const failed = `SELECT status FROM system.requests WHERE status >= 400 AND path LIKE '%content%2F${key}'`;
+  assert.deepEqual(await server.root().rows(failed), []);
+});
+
+test('the names of tables can contain dots and need quotes', async () => {
+  const { client } = users[0];
+  const [table, presence] = ['app."Notes"', 'app."Cursors v1.2"'];
+  await server.root().all(`CREATE USER TABLE ${table} (id INT PRIMARY KEY, content DOCUMENT);
+    CREATE TABLE ${presence} (document TEXT, client BIGINT, state BYTES, PRIMARY KEY (document, client))
+      WITH (TYPE = 'STREAM', TTL_SECONDS = 10)`);
+  await client.insert(table, { id: key });
+  const [first, second] = [table, '"app"."Notes"'].map(
+    (name) => new KalamProvider(client, { table: name, column: 'content', key }, new Y.Doc(), { presence }),
+  );
+  providers.push(first, second);
+  await type(first, 'a');
+  await eventually(() => assert.equal(textOf(second), 'a'));
+  await eventually(() => assert.ok(second.awareness.getStates().has(first.doc.clientID)));
+});
+
+longTest('a document that is open in seven tabs does not delay other requests', async (t) => {
+  // No long poll ends during the test, so a request that waited for a connection would never be sent.
+  const patient = await Server.start({ config: { 'durable_streams.long_poll_seconds': 300 } });
+  await patient.root().ok('CREATE USER TABLE docs (id INT PRIMARY KEY, content DOCUMENT)');
+  const user = await patient.createUser('tabs');
+  await user.ok('INSERT INTO docs VALUES (1, NULL)');
+  const script = await bundle(`
+    import { Auth, createClient } from '@kalamdb/client';
+    import { tabs } from '@kalamdb/client/tabs';
+    import { KalamProvider } from '@kalamdb/yjs';
+    import * as Y from 'yjs';
+    const share = location.search ? tabs : undefined;
+    const client = createClient({ url: '${patient.url}', auth: Auth.jwt('${user.token}'), share });
+    const text = new Y.Doc().getText();
+    const provider = new KalamProvider(client, { table: 'docs', column: 'content', key: 1 }, text.doc);
+    text.observe(() => (document.title = String(text.length)));
+    await provider.synced();
+    text.insert(0, 'x');`);
+  const html = '<!doctype html><title></title><script type="module" src="page.js"></script>';
+  const site = await Site.start({ 'index.html': html, 'page.js': script }, patient.url);
+  const browser = await openBrowser();
+  t.after(() => Promise.all([site.stop(), browser.close(), patient.stop()]));
+
+  // The last two tabs share one WebSocket.
+  const context = await browser.newContext();
+  for (let n = 1; n <= 9; n++) {
+    await (await context.newPage()).goto(`${site.url}/${n > 7 ? '?share' : ''}`);
+    for (const page of context.pages()) {
+      await page.waitForFunction((title) => document.title === title, String(n), { polling: 50 });
+    }
+  }
+  const health = (url: string) => fetch(url, { signal: AbortSignal.timeout(20_000) }).then(({ ok }) => ok);
+  assert.ok(await context.pages()[0].evaluate(health, `${patient.url}/health`));
 });
 
 test('an update is split if the server or a proxy has a lower limit', async (t) => {

@@ -510,6 +510,7 @@ static void free_loop(struct kl_net__loop *l) {
     free(l->transports);
     free(l->wheel);
     kl_map_deinit(&l->consumers);
+    kl_map_deinit(&l->stream_reads);
     kl_net__request_free_idle(l);
     kl_session_cache_free(l->sessions);
     kl_schema_cache_free(l->schemas);

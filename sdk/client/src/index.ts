@@ -44,6 +44,7 @@ export {
 export type { AnyTables, Tables } from './schema.js';
 export type { SessionCalls } from './session.js';
 export type { ConnectionError, DisconnectReason } from './socket.js';
+export { quoteTable, tablePath } from './statements.js';
 export type * from './storage.js';
 export type { TransactionOptions } from './transaction.js';
 export type * from './watch.js';

@@ -756,10 +756,10 @@ export interface SubscribeOptions {
   flush_events?: boolean;
 }
 
-/** Ends a live query or a consumer. The server does not respond. */
+/** Ends a live query, a consumer or a read of a stream. The server does not respond. */
 export interface Unsubscribe {
   type: "unsubscribe";
-  /** The id of the live query or consumer. */
+  /** The id of the live query, consumer or read. */
   subscription_id: string;
 }
 
@@ -836,6 +836,17 @@ export interface Nack {
   delay_seconds?: number;
   /** The reason for releasing the message. It is shown in `system.topic_groups`. */
   reason?: string;
+}
+
+/** Reads one page of a durable stream or a document, like a GET request. The server responds with `stream_page`. */
+export interface ReadStream {
+  type: "read_stream";
+  /** An id that the client chooses. A new read with the same id cancels the existing one. */
+  subscription_id: string;
+  /** The percent-encoded path and query of the request. The path starts with `/v1/streams/`. */
+  url: string;
+  /** The access token of the request. */
+  token: string;
 }
 
 /** A server of the cluster. */
@@ -1015,11 +1026,26 @@ export interface AckDone {
   error?: string;
 }
 
+/** The response to `read_stream`, or a part of it. */
+export interface StreamPage {
+  type: "stream_page";
+  /** The id of the read. */
+  subscription_id: string;
+  /** The HTTP status. Only the first part has it. */
+  status?: number;
+  /** The HTTP headers that describe the page, by lowercase name. Only the first part has them. */
+  headers?: Record<string, string>;
+  /** At most 64 KiB of the body, encoded as base64. */
+  data: string;
+  /** True if another part follows. */
+  has_more?: boolean;
+}
+
 /** Reports that a client message failed, or that a live query or consumer has ended with an error. */
 export interface LiveError {
   type: "error";
   /**
-   * The id of the live query or consumer. For other errors, a category: `protocol`, `rate_limit` or
+   * The id of the live query, consumer or read. For other errors, a category: `protocol`, `rate_limit` or
    * `invalid_subscription`.
    */
   subscription_id: string;
@@ -1051,7 +1077,17 @@ export interface Moving {
 }
 
 /** A WebSocket message from the client. */
-export type ClientMessage = Authenticate | Subscribe | Unsubscribe | NextBatch | Ping | Sync | Consume | Ack | Nack;
+export type ClientMessage =
+  | Authenticate
+  | Subscribe
+  | Unsubscribe
+  | NextBatch
+  | Ping
+  | Sync
+  | Consume
+  | Ack
+  | Nack
+  | ReadStream;
 
 /** A WebSocket message from the server. */
 export type ServerMessage =
@@ -1065,7 +1101,8 @@ export type ServerMessage =
   | Moving
   | ConsumeAck
   | TopicMessages
-  | AckDone;
+  | AckDone
+  | StreamPage;
 
 /** The body types of each endpoint, by method and path. */
 export interface Endpoints {

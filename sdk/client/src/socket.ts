@@ -283,7 +283,7 @@ export function createSocket(servers: Servers, options: SocketOptions, tokens: T
 
   function send(message: ClientMessage): void {
     const text = encode(message);
-    notify(options.onSend, text);
+    notify(options.onSend, 'token' in message ? encode({ ...message, token: undefined }) : text);
     wire!.send(text);
   }
 

@@ -16,6 +16,11 @@ export function tableParts(table: string): string[] {
 export const quote = (name: string) => `"${name.replaceAll('"', '""')}"`;
 export const quoteTable = (table: string) => tableParts(table).map(quote).join('.');
 
+/** Returns a table as `namespace.table` without quotes, which is its form in the path of a stream. */
+export function tablePath(table: string, namespace = 'default'): string {
+  return [namespace, ...tableParts(table)].slice(-2).join('.');
+}
+
 export interface TableQuery<Row = Record<string, unknown>> {
   /** Equality conditions by column. Null matches NULL, and an array matches any of its values. */
   where?: { readonly [Column in keyof Row]?: unknown };

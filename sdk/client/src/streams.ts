@@ -1,14 +1,16 @@
 // `@kalamdb/client/streams`: reads a durable stream (docs/guides/durable-streams.md), or builds its URL and credentials
 // for other clients of the Durable Streams protocol.
 import { core, type Core } from './core.js';
-import type { KalamError } from './errors.js';
+import { KalamError } from './errors.js';
 import { pause } from './http.js';
+import { tablePath } from './statements.js';
 
 const RETRY_MS = 500;
+const AGENT_TOKEN_PREFIX = 'kalam_';
 
 /** The table cell that receives the content of a stream when the stream is closed. */
 export interface StreamTarget {
-  /** The table as `namespace.table`. */
+  /** The table's name as in SQL, such as `app.notes`. */
   table: string;
   column: string;
   /** The value of the row's primary key. */
@@ -22,8 +24,11 @@ export interface StreamOptions {
   headers: { authorization: () => Promise<string> };
 }
 
-function routeOf(path: string | StreamTarget): string {
-  const parts = typeof path === 'string' ? path.split('/') : ['into', path.table, path.column, String(path.key)];
+function routeOf(path: string | StreamTarget, namespace?: string): string {
+  const parts =
+    typeof path === 'string'
+      ? path.split('/')
+      : ['into', tablePath(path.table, namespace), path.column, String(path.key)];
   if (parts.some((part) => /^\.{0,2}$/.test(part))) {
     // URLs resolve dot segments, even percent-encoded ones, which would send the user's token to a different route.
     throw new TypeError(`stream path has an empty, "." or ".." segment: ${parts.join('/')}`);
@@ -41,11 +46,32 @@ function routeOf(path: string | StreamTarget): string {
  * Throws a `TypeError` if a segment of the path is empty, `.` or `..`.
  */
 export function streamOptions(client: { readonly [core]: Core }, path: string | StreamTarget): StreamOptions {
-  const { servers, tokens } = client[core];
+  const { servers, tokens, namespace } = client[core];
   return {
-    url: servers.url + routeOf(path),
+    url: servers.url + routeOf(path, namespace),
     headers: { authorization: async () => `Bearer ${await tokens.current()}` },
   };
+}
+
+/**
+ * Performs a GET request for `url`, a path under `/v1/streams/` with its query, over the client's WebSocket. A waiting
+ * request then occupies none of the browser's six HTTP connections. Rejects with a `KalamError` if there is no
+ * response. It is meant for other packages.
+ */
+export async function fetchOverSocket(
+  { live }: Core,
+  url: string,
+  token: string,
+  signal?: AbortSignal,
+): Promise<Response> {
+  const parts = await live.read(url, token, signal);
+  const { status, headers } = parts[0]!;
+  const text = parts.map(({ data }) => atob(data)).join('');
+  const body = new Uint8Array(text.length);
+  for (let i = 0; i < text.length; i++) {
+    body[i] = text.charCodeAt(i);
+  }
+  return new Response(text ? body : null, { status, headers });
 }
 
 export interface ReadStreamOptions {
@@ -66,7 +92,7 @@ export async function* readStream(
   path: string | StreamTarget,
   { signal, writer }: ReadStreamOptions = {},
 ): AsyncGenerator<string> {
-  const route = routeOf(path);
+  const route = routeOf(path, client[core].namespace);
   let offset = '-1';
   let text = '';
   let decoder = new TextDecoder();
@@ -75,7 +101,12 @@ export async function* readStream(
   // This replaces the POST of `request`, which still selects the server, renews the token and decodes errors.
   const poll: typeof fetch = async (url, init) => {
     const query = new URLSearchParams({ offset, live: 'long-poll', wait: 'true', ...(writer && { writer }) });
-    const page = await fetch(`${String(url).split('?')[0]}?${query}`, { headers: init!.headers, signal });
+    const { headers } = init as { headers: Record<string, string> };
+    const token = headers.authorization!.slice('Bearer '.length);
+    // An agent cannot open a WebSocket.
+    const page = await (token.startsWith(AGENT_TOKEN_PREFIX)
+      ? fetch(`${String(url).split('?')[0]}?${query}`, { headers, signal })
+      : fetchOverSocket(client[core], `${route}?${query}`, token, signal));
     if (!page.ok) {
       return page;
     }
@@ -89,10 +120,13 @@ export async function* readStream(
     const before = text;
     try {
       await client[core].request(route, {}, { signal, fetch: poll });
-    } catch (error) {
-      if ((error as KalamError).code === 'STREAM_RESTARTED') {
+    } catch (thrown) {
+      // `request` wraps the errors of the socket as network errors.
+      const { cause } = thrown as KalamError;
+      const error = cause instanceof KalamError ? cause : (thrown as KalamError);
+      if (error.code === 'STREAM_RESTARTED') {
         [offset, text, decoder] = ['-1', '', new TextDecoder()];
-      } else if ((error as KalamError).retryable) {
+      } else if (error.retryable) {
         await pause(RETRY_MS * (1 + Math.random()), signal);
       } else {
         throw error;

@@ -3,11 +3,13 @@
 // first receives the current rows.
 //
 // In a sharded cluster, a subscription whose data is in another group moves to an additional socket for that group.
+//
+// The socket also carries reads of durable streams. They are not resumed: the caller repeats a read from its offset.
 import type { Tokens } from './auth.js';
 import { KalamError, notify } from './errors.js';
-import { encode, pause } from './http.js';
+import { aborted, encode, pause } from './http.js';
 import type { LiveEvent, LiveQuery, LiveSource, LiveSubscription } from './live.js';
-import type { Change, InitialDataBatch, Row, ServerMessage, SubscriptionAck } from './messages.js';
+import type { Change, InitialDataBatch, Row, ServerMessage, StreamPage, SubscriptionAck } from './messages.js';
 import { compareDigits } from './order.js';
 import { batchOf, createRows, type Rows } from './rows.js';
 import type { Servers } from './servers.js';
@@ -44,6 +46,15 @@ interface Shared {
   redirects: number;
 }
 
+interface Read {
+  url: string;
+  token: string;
+  isSent?: boolean;
+  parts: StreamPage[];
+  /** Settles the read with the error, or with its parts if there is none. */
+  end(error?: KalamError): void;
+}
+
 const REDIRECT_MS = 100;
 const MAX_REDIRECTS = 100;
 
@@ -63,6 +74,8 @@ export interface Connection extends LiveSource {
   restart(isOther: boolean, isLoggedIn: boolean): void;
   /** Loads all rows of a subscription again. `id` is the subscription's id on the server. */
   reload(id: string): void;
+  /** Sends `read_stream`, and resolves to the parts of the response. Rejects if the connection is lost. */
+  read(url: string, token: string, signal?: AbortSignal): Promise<StreamPage[]>;
 }
 
 /** Returns the highest `_seq` in an event, or `before` if that is higher. */
@@ -73,6 +86,8 @@ function highestSeq(event: DataEvent, before?: string): string | undefined {
   >((highest, seq) => (seq && compareDigits(seq, highest ?? '') > 0 ? seq : highest), before);
 }
 
+const connectionLost = () => new KalamError('NETWORK', 'the connection was lost', { retryable: true });
+
 export function createConnection(
   servers: Servers,
   options: SocketOptions,
@@ -81,6 +96,7 @@ export function createConnection(
 ): Connection {
   const all = new Map<string, Shared>();
   const syncs = new Map<number, { socket: Socket; done(): void; fail(error: KalamError): void }>();
+  const reads = new Map<string, Read>();
   let count = 0;
   /** The user of each socket's latest connection. */
   const users = new Map<Socket | undefined, string>();
@@ -100,10 +116,17 @@ export function createConnection(
         users.set(socket, user);
         carriedBy(socket).forEach(start);
         syncs.forEach((sync, id) => sync.socket === socket && socket.send({ type: 'sync', id }));
+        if (socket === main) {
+          reads.forEach((read, id) => (read.isSent ? read.end(connectionLost()) : sendRead(id, read)));
+        }
       },
       message: (message) => receive(socket, message),
-      lost: () => carriedBy(socket).forEach((shared) => notifyAll(shared, { type: 'reconnecting' })),
+      lost() {
+        endReads(socket, connectionLost());
+        carriedBy(socket).forEach((shared) => notifyAll(shared, { type: 'reconnecting' }));
+      },
       failed(error) {
+        endReads(socket, error);
         endSyncs(socket, error);
         if (error.code !== 'NOT_LOGGED_IN') {
           carriedBy(socket).forEach((shared) => end(shared, error));
@@ -178,6 +201,15 @@ export function createConnection(
     if (message.type === 'synced') {
       syncs.get(message.id)?.done();
       syncs.delete(message.id);
+    }
+    const read = 'subscription_id' in message && reads.get(message.subscription_id);
+    if (read && message.type === 'error') {
+      read.end(new KalamError(message.code, message.message, { retryable: message.code !== 'PROTOCOL' }));
+    } else if (read && message.type === 'stream_page') {
+      read.parts.push(message);
+      if (!message.has_more) {
+        read.end();
+      }
     }
     const shared = 'subscription_id' in message && all.get(message.subscription_id);
     if (!shared || shared.socket !== socket) {
@@ -287,6 +319,47 @@ export function createConnection(
     }
   }
 
+  function sendRead(subscription_id: string, read: Read): void {
+    read.isSent = true;
+    main.send({ type: 'read_stream', subscription_id, url: read.url, token: read.token });
+  }
+
+  function endReads(socket: Socket, error: KalamError): void {
+    reads.forEach((read) => socket === main && read.end(error));
+  }
+
+  function read(url: string, token: string, signal?: AbortSignal): Promise<StreamPage[]> {
+    return new Promise((done, fail) => {
+      if (signal?.aborted) {
+        throw aborted(signal);
+      }
+      const id = `r${++count}`;
+      const cancel = () => {
+        pending.end(aborted(signal!));
+        if (main.state === 'open') {
+          main.send({ type: 'unsubscribe', subscription_id: id });
+        }
+      };
+      const pending: Read = {
+        url,
+        token,
+        parts: [],
+        end(error) {
+          reads.delete(id);
+          signal?.removeEventListener('abort', cancel);
+          return error ? fail(error) : done(pending.parts);
+        },
+      };
+      reads.set(id, pending);
+      signal?.addEventListener('abort', cancel);
+      if (main.state === 'open') {
+        sendRead(id, pending);
+      } else {
+        main.open();
+      }
+    });
+  }
+
   function begin(id: string, key: string, query: LiveQuery): Shared {
     const rows = query.from || query.lastRows === 0 ? undefined : createRows();
     const shared: Shared = { id, key, query, listeners: new Set(), rows, redirects: 0 };
@@ -334,10 +407,12 @@ export function createConnection(
   return {
     socket: main,
     subscribe,
+    read,
     connect: () => requestSync(main),
     sync,
     restart(isOther, isLoggedIn) {
       main.close();
+      endReads(main, connectionLost());
       const before = [...all.values()]; // a copy, because listeners may subscribe
       for (const shared of before) {
         moveToMain(shared);
@@ -366,6 +441,7 @@ export function createConnection(
     close() {
       const error = new KalamError('DISCONNECTED', 'the client was disconnected');
       main.close();
+      endReads(main, connectionLost());
       syncs.forEach(({ socket }) => endSyncs(socket, error));
       [...all.values()].forEach((shared) => end(shared, error));
     },

@@ -51,6 +51,9 @@ function createRelay(create: (events: SocketEvents) => Socket, emit: (event: Rel
         syncs.delete(message.id);
         emit({ is: 'message', message: { ...message, id } }, tab);
       } else if ('subscription_id' in message) {
+        if (message.type === 'stream_page' && !message.has_more) {
+          subscriptions.delete(message.subscription_id);
+        }
         const [tab, subscription_id] = message.subscription_id.split(' ');
         emit({ is: 'message', message: { ...message, subscription_id: subscription_id! } }, tab);
       }
@@ -74,6 +77,10 @@ function createRelay(create: (events: SocketEvents) => Socket, emit: (event: Rel
         const id = `${tab} ${message.subscription!.id}`;
         subscriptions.add(id);
         socket.send({ ...message, subscription: { ...message.subscription!, id } });
+      } else if (message.type === 'read_stream') {
+        const subscription_id = `${tab} ${message.subscription_id}`;
+        subscriptions.add(subscription_id);
+        socket.send({ ...message, subscription_id });
       } else if (message.type === 'unsubscribe') {
         end(`${tab} ${message.subscription_id}`);
       } else if (message.type === 'sync') {

@@ -67,10 +67,10 @@ const idle: Watch<never> = {
   remove: reject,
 };
 
-/** Builds the description of a watch. A `source` without whitespace is a table name, and any other is SQL. */
+/** Builds the description of a watch. A `source` is SQL if it has whitespace outside quotes, or else a table name. */
 function toSpec(source: string, query: WatchQuery = [], table?: string): WatchSpec {
   const isList = Array.isArray(query);
-  if (!/\s/.test(source.trim())) {
+  if (!/\s/.test(source.trim().replace(/"[^"]*"/g, ''))) {
     return { ...selectFrom(source.trim(), isList ? {} : (query as TableQuery)), table: source.trim() };
   }
   if (!isList) {

@@ -3,7 +3,7 @@
 // One loop reads updates, and another sends the local ones. Yjs updates are idempotent, so a failed request is simply
 // repeated. After each read of the whole document, the provider also sends any local state that the server lacks. That
 // covers edits from before a reload, and a server that was restored from a backup.
-import { core, KalamError, type Client } from '@kalamdb/client';
+import { core, KalamError, quoteTable, type Client } from '@kalamdb/client';
 import type { Awareness } from 'y-protocols/awareness';
 import * as Y from 'yjs';
 import { createAwareness, sharePresence } from './presence.js';
@@ -95,6 +95,7 @@ export class KalamProvider {
   /** Grows after a failed snapshot, so that the upload is not repeated for each edit. */
   private compactMinBytes = COMPACT_MIN_BYTES;
   private isSending = false;
+  private mayCreate = true;
   private writeError?: KalamError;
   /** True if this client has edited since its last snapshot. Clients that only read never compact. */
   private hasEdited = false;
@@ -114,6 +115,7 @@ export class KalamProvider {
     if (options.text && client[core].keys?.isEncrypted(target.table, options.text.column)) {
       throw new TypeError(`the text column ${options.text.column} is encrypted`);
     }
+    quoteTable(options.presence ?? target.table); // rejects an invalid name now, instead of in the background
     this.stream = new DocumentStream(client[core], target, this.stopped.signal);
     this.awareness = createAwareness(doc);
     doc.on('update', this.onUpdate);
@@ -358,6 +360,10 @@ export class KalamProvider {
     for (let failures = 0; !this.stopped.signal.aborted; ) {
       try {
         const page = await this.stream.read(this.offset);
+        if (!page) {
+          await this.create(failures++);
+          continue;
+        }
         this.receive(page);
         failures = 0;
         if (
@@ -376,11 +382,7 @@ export class KalamProvider {
         if (error.status !== 429) {
           this.offset = '-1'; // the server may be restored from a backup before it responds again
         }
-        if (error.status === 409 && this.documentId) {
-          this.stop(deleted());
-        } else if (error.status === 409) {
-          await this.create(failures++);
-        } else if (error.retryable) {
+        if (error.retryable) {
           this.setState(this.state.status === 'live' && error.status !== 429 ? { status: 'reconnecting' } : {});
           await this.pause(Math.max(backoffMs(failures++), error.retryAfterMs ?? 0));
         } else {
@@ -392,14 +394,20 @@ export class KalamProvider {
 
   /** Creates the row's document. A user who may only read the row polls until another user has created it. */
   private async create(failures: number): Promise<void> {
-    try {
-      await this.stream.put();
-    } catch (error) {
-      if (!(error as KalamError).retryable) {
-        this.becomeLive();
-      }
-      await this.pause(backoffMs(failures));
+    if (this.documentId) {
+      throw deleted();
     }
+    try {
+      if (this.mayCreate) {
+        return await this.stream.put();
+      }
+    } catch (error) {
+      this.mayCreate = (error as KalamError).retryable;
+    }
+    if (!this.mayCreate) {
+      this.becomeLive();
+    }
+    await this.pause(backoffMs(failures));
   }
 
   private receive(page: Page): void {

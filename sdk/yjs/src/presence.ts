@@ -3,7 +3,7 @@
 //
 // The column `document` has the row's key, for the policies. Documents in different tables or columns can share a key,
 // so `state` starts with `table/column` and a NUL byte.
-import { core, type Client, type KalamError } from '@kalamdb/client';
+import { core, quoteTable, tablePath, type Client, type KalamError } from '@kalamdb/client';
 import { applyAwarenessUpdate, encodeAwarenessUpdate, removeAwarenessStates, Awareness } from 'y-protocols/awareness';
 import type { Doc } from 'yjs';
 import type { DocumentTarget } from './stream.js';
@@ -36,12 +36,9 @@ export function sharePresence(
 ): () => void {
   const { request, tokens, namespace } = client[core];
   const key = String(target.key);
-  const prefix = new TextEncoder().encode(`${target.table}/${target.column}\0`.toLowerCase());
+  const prefix = new TextEncoder().encode(`${tablePath(target.table, namespace)}/${target.column}\0`.toLowerCase());
   const user = tokens.me;
-  const name = table
-    .split('.')
-    .map((part) => `"${part.replaceAll('"', '""')}"`)
-    .join('.');
+  const name = quoteTable(table);
   let timer: ReturnType<typeof setTimeout> | undefined;
   let known = new Set<Cursor>();
 

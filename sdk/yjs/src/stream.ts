@@ -1,9 +1,11 @@
-// The HTTP requests for one document (docs/guides/documents.md#http-requests). This module does not depend on Yjs.
-import { KalamError, type Core } from '@kalamdb/client';
+// The requests for one document (docs/guides/documents.md#http-requests). Reads that wait use the client's WebSocket.
+// This module does not depend on Yjs.
+import { KalamError, tablePath, type Core } from '@kalamdb/client';
+import { fetchOverSocket } from '@kalamdb/client/streams';
 
 /** The table cell that holds a document. */
 export interface DocumentTarget {
-  /** The table as `namespace.table`. */
+  /** The table's name as in SQL, such as `app.notes`. */
   table: string;
   column: string;
   /** The value of the row's primary key. */
@@ -28,7 +30,6 @@ export interface Page {
 const LENGTH_BYTES = 4;
 /** Ends a request on a connection that has failed silently. A long poll takes 20 seconds by default. */
 const TIMEOUT_MS = 60_000;
-const INTERRUPTED = 'interrupted';
 
 function position(offset: string): number {
   const [updates, bytes] = offset.split('_').map(Number);
@@ -57,13 +58,24 @@ export class DocumentStream {
     target: DocumentTarget,
     private readonly signal: AbortSignal,
   ) {
+    const table = tablePath(target.table, core.namespace);
     // The slashes are encoded too, so that a key such as ".." is not resolved as a path segment.
-    this.path = `/v1/streams/_documents/${encodeURIComponent(`${target.table}/${target.column}/${target.key}`)}`;
+    this.path = `/v1/streams/_documents/${encodeURIComponent(`${table}/${target.column}/${target.key}`)}`;
   }
 
-  /** Waits for the updates after `offset`. The page is empty if none arrive in time. */
-  async read(offset: string): Promise<Page> {
-    const { headers, content } = await this.send('GET', { offset, live: 'long-poll' });
+  /**
+   * Waits for the updates after `offset`. The page is empty if none arrive in time, and undefined if the row has no
+   * document.
+   */
+  async read(offset: string): Promise<Page | undefined> {
+    if (offset !== '-1' && this.core.live.socket.state !== 'open') {
+      // The connection was lost between two reads. Only a read of the whole document waits for the next one.
+      throw new KalamError('NETWORK', 'the connection was lost', { retryable: true });
+    }
+    const { headers, content } = await this.send('GET', { offset, live: 'long-poll', optional: 'true' });
+    if (!headers.has('document-id')) {
+      return undefined;
+    }
     const view = new DataView(content);
     const updates: Uint8Array[] = [];
     for (let at = 0; at < content.byteLength; at += LENGTH_BYTES + view.getUint32(at)) {
@@ -93,7 +105,7 @@ export class DocumentStream {
 
   /** Fails the waiting read with a retryable error. */
   interrupt(): void {
-    this.poll?.abort(INTERRUPTED);
+    this.poll?.abort();
   }
 
   async append(update: Uint8Array): Promise<void> {
@@ -132,6 +144,7 @@ export class DocumentStream {
     }
 
     const { url } = servers;
+    const target = `${this.path}?${new URLSearchParams(params)}`;
     const request = new AbortController();
     if (query.live) {
       this.poll = request;
@@ -143,18 +156,18 @@ export class DocumentStream {
     this.signal.addEventListener('abort', abort);
     try {
       this.signal.throwIfAborted();
-      response = await fetch(`${url}${this.path}?${new URLSearchParams(params)}`, {
-        method,
-        body,
-        headers: { authorization: `Bearer ${token}` },
-        signal: request.signal,
-        cache: 'no-store',
-      });
+      const { signal } = request;
+      const headers = { authorization: `Bearer ${token}` };
+      response = await (query.live
+        ? fetchOverSocket(this.core, target, token, signal)
+        : fetch(url + target, { method, body, headers, signal, cache: 'no-store' }));
       content = await response.arrayBuffer();
     } catch (cause) {
       this.signal.throwIfAborted();
-      if (request.signal.reason !== INTERRUPTED) {
-        servers.leave(url);
+      if (!query.live) {
+        servers.leave(url); // the socket fails over by itself
+      } else if (!request.signal.aborted) {
+        throw cause;
       }
       throw new KalamError('NETWORK', `cannot reach ${url}`, { cause, retryable: true });
     } finally {

@@ -13,7 +13,9 @@
  *
  * If the last response is sent while input is still arriving, the connection ends with a lingering close: input is
  * discarded until the client stops sending or a timeout expires. An immediate close would reset the connection, and the
- * client could lose the response (RFC 9112 section 9.6). */
+ * client could lose the response (RFC 9112 section 9.6).
+ *
+ * A tunnel is a connection without a socket of its own. It starts with its only request, and ends with the response. */
 #include "net/core/internal.h"
 
 #include <stdlib.h>
@@ -99,8 +101,14 @@ static void destroy(struct kl_net__conn *c) {
     if (c->request != NULL && c->request->on_undelivered != NULL) {
         c->request->on_undelivered(c->request);
     }
-    kl_net__transport_close(&c->transport);
+    struct kl_net__tunnel *tunnel = c->tunnel;
+    if (tunnel == NULL) {
+        kl_net__transport_close(&c->transport);
+    }
     conn_free(c);
+    if (tunnel != NULL) {
+        tunnel->closed(tunnel);
+    }
 }
 
 void kl_net__conn_hand_over(struct kl_net__conn *c, struct kl_net__transport *to, struct kl_buf *unread) {
@@ -114,6 +122,10 @@ void kl_net__conn_hand_over(struct kl_net__conn *c, struct kl_net__transport *to
 /* Ends the request whose response has been sent. Returns false if the connection accepts no further request; it may
  * then have been freed. */
 static bool end_response(struct kl_net__conn *c) {
+    if (c->tunnel != NULL) {
+        destroy(c);
+        return false;
+    }
     bool keep_alive = c->request->head.keep_alive;
     bool has_input = c->request->body.has_more || c->unread.len > 0;
     detach_request(c);
@@ -137,8 +149,14 @@ static bool end_response(struct kl_net__conn *c) {
 /* ---- output ---- */
 
 static void flush(struct kl_net__conn *c) {
-    ssize_t left = kl_net__transport_drain(&c->transport, c->unsent, KL_LEN(c->unsent));
-    kl_net__transport_wait(&c->transport, left > 0);
+    ssize_t left;
+    if (c->tunnel != NULL) {
+        KL_ASSERT(!c->request->sends_chunks);
+        left = c->tunnel->write(c->tunnel, &c->unsent[0], &c->unsent[1], c->is_last_output) ? 0 : 1;
+    } else {
+        left = kl_net__transport_drain(&c->transport, c->unsent, KL_LEN(c->unsent));
+        kl_net__transport_wait(&c->transport, left > 0);
+    }
     kl_net__watch_send(c->request, left > 0);
     if (left <= 0) {
         c->output = left == 0 ? KL_CONN_SENT : KL_CONN_SEND_FAILED;
@@ -404,6 +422,16 @@ static void time_out(struct kl_net__conn *c) {
     }
 }
 
+static struct kl_net__conn *conn_new(struct kl_net__loop *l, const struct kl_ip *ip) {
+    struct kl_net__conn *c = kl_xmalloc(sizeof *c);
+    *c = (struct kl_net__conn){.transport.loop = l, .loop = l, .ip = *ip, .loopback = kl_ip_is_loopback(ip)};
+    kl_ip_format(ip, c->ip_text);
+    kl_net__list_init(&c->timeout);
+    kl_net__list_init(&c->scheduled);
+    kl_net__list_add(&l->conns, &c->link);
+    return c;
+}
+
 struct kl_net__conn *kl_net__conn_open(
     struct kl_net__loop *l, int fd, const struct kl_ip *ip, _Atomic uint32_t *same_address) {
     static const struct kl_net__transport_ops ops = {.input = on_input,
@@ -412,22 +440,40 @@ struct kl_net__conn *kl_net__conn_open(
         .request_response = true,
         .half_close = true,
         .large_reads = true};
-    struct kl_net__conn *c = kl_xmalloc(sizeof *c);
-    *c = (struct kl_net__conn){.transport = {.loop = l, .ops = &ops},
-        .loop = l,
-        .ip = *ip,
-        .loopback = kl_ip_is_loopback(ip),
-        .same_address = same_address};
-    kl_ip_format(ip, c->ip_text);
-    kl_net__list_init(&c->timeout);
-    kl_net__list_init(&c->scheduled);
-    kl_net__list_add(&l->conns, &c->link);
+    struct kl_net__conn *c = conn_new(l, ip);
+    c->transport.ops = &ops;
+    c->same_address = same_address;
     if (!kl_net__transport_accept(&c->transport, fd)) {
         conn_free(c);
         return NULL;
     }
     start_timeout(c, &l->reading);
     return c;
+}
+
+/* ---- tunnels ---- */
+
+void kl_net__tunnel_open(struct kl_net__tunnel *t, const struct kl_net__transport *carrier, const struct kl_ip *ip,
+    bool local, struct kl_slice request) {
+    struct kl_net__conn *c = t->conn = conn_new(carrier->loop, ip);
+    c->tunnel = t;
+    c->transport.fd = carrier->fd;
+    c->loopback = local;
+    c->state = KL_CONN_IDLE;
+    consume(c, &request);
+    KL_ASSERT(c->state == KL_CONN_HANDLING);
+}
+
+void kl_net__tunnel_resume(struct kl_net__tunnel *t) { on_writable(&t->conn->transport); }
+
+void kl_net__tunnel_cancel(struct kl_net__tunnel *t) {
+    struct kl_net__conn *c = t->conn;
+    c->transport.fd = -1;
+    c->input_ended = true;
+    if (c->request->busy) {
+        kl_net__cancel(c->request);
+    }
+    kl_net__tunnel_resume(t);
 }
 
 /* ---- per-loop state ---- */

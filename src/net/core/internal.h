@@ -44,9 +44,21 @@ static inline void kl_net__list_del(struct kl_net__link *l) {
 
 #define KL_NET__OUTPUT_PARTS 3 /* one write has headers or a chunk size, content, and the end of a chunk */
 
-/* A TCP connection that carries HTTP (connection.c). */
+/* Carries one HTTP request and its response within the connection of another protocol (connection.c). The callbacks
+ * must not call the tunnel's functions. */
+struct kl_net__tunnel {
+    struct kl_net__conn *conn;
+    /* Consumes what it can of the response. `head` has the status line and the headers, or is empty after the first
+     * call. Returns false if something remains; kl_net__tunnel_resume then repeats the call. */
+    bool (*write)(struct kl_net__tunnel *t, struct iovec *head, struct iovec *content, bool is_last);
+    /* Called last, when the response is complete or has failed. It may free the tunnel. */
+    void (*closed)(struct kl_net__tunnel *t);
+};
+
+/* A TCP connection or a tunnel that carries HTTP (connection.c). */
 struct kl_net__conn {
-    struct kl_net__transport transport;
+    struct kl_net__transport transport; /* a tunnel has only `fd`, which it borrows to detect a stalled client */
+    struct kl_net__tunnel *tunnel;      /* NULL for a TCP connection */
     struct kl_net__loop *loop;
     struct kl_net__link link;      /* entry in loop->conns */
     struct kl_net__link scheduled; /* entry in loop->scheduled */
@@ -137,6 +149,7 @@ struct kl_net__loop {
     struct kl_net__transports *transports; /* epoll state of all connections (transport.c) */
     struct kl_net__wheel *wheel;           /* timer wheel that holds every WebSocket (ws_timer.c) */
     struct kl_map consumers;               /* maps a WebSocket to its first topic consumer (ws_consume.c) */
+    struct kl_map stream_reads;            /* maps a WebSocket to its reads of streams (ws_streams.c) */
     struct kl_map proxies;                 /* maps a WebSocket to its connection to another group (ws_proxy.c) */
     uv_timer_t watch;                      /* timer that detects disconnected and stalled clients (waiting.c) */
     bool watching;
@@ -461,6 +474,15 @@ void kl_net__conn_hand_over(struct kl_net__conn *c, struct kl_net__transport *to
 void kl_net__conn_send(struct kl_net__conn *c, const struct kl_slice parts[KL_NET__OUTPUT_PARTS], bool is_last);
 /* Closes the connection in the middle of a response, as if a write had failed. */
 void kl_net__conn_abort(struct kl_net__conn *c);
+/* Starts to handle `request`, a complete HTTP/1.0 request without a body, for the client of `carrier`. May call
+ * t->write before it returns. Like the next two functions, it never calls t->closed. */
+void kl_net__tunnel_open(struct kl_net__tunnel *t, const struct kl_net__transport *carrier, const struct kl_ip *ip,
+    bool local, struct kl_slice request);
+/* Calls t->write again if output remains. */
+void kl_net__tunnel_resume(struct kl_net__tunnel *t);
+/* Cancels the request as if its client had disconnected, after which the carrier may close. t->write must then discard
+ * the response. Idempotent. */
+void kl_net__tunnel_cancel(struct kl_net__tunnel *t);
 #define KL_NET__SHORT_BODY ((uint64_t)64 << 10) /* largest body that is buffered before authentication */
 /* Appends the next piece of the body to `out`, then calls `next` on the event loop. More pieces follow while
  * r->body.has_more is set. `next` receives KL_E_CANCELLED if the client has disconnected, KL_E_TIMEOUT if the client

@@ -179,7 +179,7 @@ static void find_client(struct kl_net__request *r) {
     const struct kl_net__headers *h = &r->headers;
     r->ip = c->ip;
     r->local = c->loopback && !h->forwarded_for.len && !h->real_ip.len && !h->forwarded.len;
-    r->https = c->transport.tls != NULL;
+    r->https = c->transport.tls != NULL || c->tunnel != NULL; /* a tunnel's carrier has passed server.require_tls */
     if (r->loop->net->options.n_trusted_proxies && kl_net__trusted_proxy(r->loop->net, &c->ip)) {
         find_forwarded(r);
         if (h->forwarded_proto.ptr) {

@@ -43,6 +43,7 @@ struct kl_net__stream_reader {
     uint64_t epoch;              /* the document's epoch to which read.from belongs, or 0 if unknown */
     bool is_page_authorized;
     bool awaits_creation; /* a missing stream is not an error */
+    bool is_optional;     /* a row without a document is not an error */
 };
 
 static void read_page(struct kl_net__stream_reader *d);
@@ -399,6 +400,12 @@ static void on_page(struct kl_net__request *r) {
     bool is_missing =
         d->awaits_creation && x->id == 0 && d->rc == KL_E_STREAM_REJECTED && x->refusal == KL_DURABLE_MISSING;
     enum kl_rc rc = check_token(r);
+    if (rc == KL_OK && d->is_optional && d->rc == KL_E_STREAM_REJECTED && x->refusal == KL_DURABLE_CONFLICT) {
+        kl_net__stream_security_headers(r, false);
+        kl_net__log_request(r, 204, "", "");
+        kl_net__respond(r, 204, NULL);
+        return;
+    }
     rc = rc == KL_OK && !is_missing ? d->rc : rc;
     if (log_page(d, rc)) {
         return;
@@ -484,6 +491,7 @@ static enum kl_rc read_query(struct kl_net__stream_reader *d, struct kl_slice qu
     }
     if (d->request->stream->document != NULL) {
         KL_TRY(kl_net__document_epoch(d->request, &d->epoch, err));
+        KL_TRY(kl_net__stream_flag(d->request, "optional", &d->is_optional, err));
     }
     bool is_known =
         d->read.from_tail || kl_slice_eq_str(offset, "-1") || kl_durable_offset_parse(offset, &d->read.from);

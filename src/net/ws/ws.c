@@ -73,6 +73,7 @@ static void destroy(struct kl_net__ws *ws) {
 void kl_net__ws_finish_event(struct kl_net__ws *ws) {
     kl_net__ws_flush(ws);
     kl_net__ws_feed_consumers(ws);
+    kl_net__ws_feed_reads(ws);
     if (ws->has_proxy && ws->closing) {
         kl_net__ws_proxy_stop(ws);
     } else if (ws->has_proxy) {

@@ -27,11 +27,12 @@ struct kl_net__ws {
     bool peer_closed : 1; /* further input from the peer is ignored */
     bool ended : 1;       /* all output has been sent; waiting for the peer to disconnect */
     bool dead : 1;
-    bool consumes : 1;  /* the connection has an entry in loop->consumers */
-    bool moves : 1;     /* the client can reconnect to another server when requested; counted in net->n_moving */
-    bool has_proxy : 1; /* another Raft group serves the connection, which has an entry in loop->proxies */
-    bool forwarded : 1; /* the peer is another node's proxy */
-    bool is_pinned : 1; /* `group` serves the connection, regardless of its user */
+    bool consumes : 1;      /* the connection has an entry in loop->consumers */
+    bool reads_streams : 1; /* the connection has an entry in loop->stream_reads */
+    bool moves : 1;         /* the client can reconnect to another server when requested; counted in net->n_moving */
+    bool has_proxy : 1;     /* another Raft group serves the connection, which has an entry in loop->proxies */
+    bool forwarded : 1;     /* the peer is another node's proxy */
+    bool is_pinned : 1;     /* `group` serves the connection, regardless of its user */
     uint8_t group;
 };
 /* Queues a WebSocket frame ahead of the queued live query messages. It is sent by the next flush. */
@@ -46,7 +47,7 @@ void kl_net__ws_flush(struct kl_net__ws *ws);
 void kl_net__ws_resume_send(struct kl_net__ws *ws);
 /* Discards and frees all unsent output. */
 void kl_net__ws_drop_output(struct kl_net__ws *ws);
-/* Closes the connection's live query client, which ends its subscriptions, and ends its topic consumers. */
+/* Closes the connection's live query client, and ends its subscriptions, topic consumers and reads of streams. */
 void kl_net__ws_drop_client(struct kl_net__ws *ws);
 
 /* ==== ws_consume.c: topic consumers on a WebSocket ==== */
@@ -62,6 +63,16 @@ void kl_net__ws_end_consumer(struct kl_net__ws *ws, struct kl_slice id);
 void kl_net__ws_end_consumers(struct kl_net__ws *ws);
 /* Requests more messages for each idle consumer, unless the connection's output queue is full. */
 void kl_net__ws_feed_consumers(struct kl_net__ws *ws);
+
+/* ==== ws_streams.c: reads of durable streams on a WebSocket ==== */
+/* Starts a read, and cancels any other with the same id. The connection must have a live query client. */
+void kl_net__ws_read_stream(struct kl_net__ws *ws, const struct kl_msg_read_stream *m);
+/* Cancels the read `id` if it exists. */
+void kl_net__ws_end_read(struct kl_net__ws *ws, struct kl_slice id);
+/* Cancels all reads of the connection. */
+void kl_net__ws_end_reads(struct kl_net__ws *ws);
+/* Queues more of the responses that wait for space in the connection's output queue. */
+void kl_net__ws_feed_reads(struct kl_net__ws *ws);
 
 /* ==== ws_timer.c: periodic checks of WebSockets ==== */
 struct kl_net__wheel *kl_net__wheel_new(void); /* Creates an empty timer wheel. The caller frees it with free(). */

@@ -6,6 +6,7 @@
  *
  * The live client exists while the login is valid. It is closed when the user's role or password changes, and the
  * connection then waits for a new token of the same user. */
+#include "base/json.h"
 #include "groups/groups.h"
 #include "net/core/routing.h"
 #include "net/ws/ws.h"
@@ -13,6 +14,7 @@
 #include <stdlib.h>
 
 #define ID_MAX 512
+#define READ_STREAM_BYTES ((size_t)20 << 10) /* upper bound for a read_stream message without escapes */
 #define BARRIER_RETRY_MS 200
 #define QUEUED_MESSAGES 4             /* queue limit per connection, in multiples of the maximum message size */
 #define READ_BYTES ((size_t)16 << 20) /* memory limit for the parsed form of one message */
@@ -360,6 +362,7 @@ static void on_unsubscribe(struct kl_net__ws *ws, const struct incoming *in) {
     if (ws->client && m.subscription_id.ptr) {
         kl_live_unsubscribe(ws->client, m.subscription_id);
         kl_net__ws_end_consumer(ws, m.subscription_id);
+        kl_net__ws_end_read(ws, m.subscription_id);
     }
 }
 
@@ -460,6 +463,24 @@ static void on_nack(struct kl_net__ws *ws, const struct incoming *in) {
             .delay_ms = KL_MIN(m.delay_seconds.value, 604800) * 1000});
 }
 
+/* ---- durable streams ---- */
+
+static void on_read_stream(struct kl_net__ws *ws, const struct incoming *in) {
+    struct kl_msg_read_stream m = {0};
+    struct kl_err err = {0};
+    enum kl_rc rc = read_message(in, kl_msg_shape_read_stream(), &m, &err);
+    if (rc != KL_OK) {
+        kl_net__ws_error(ws, m.subscription_id.len > 0 ? m.subscription_id : KL_S("protocol"), "PROTOCOL", err.msg);
+    } else if (is_authenticated(ws, m.subscription_id)) {
+        kl_net__ws_read_stream(ws, &m);
+    }
+}
+
+static bool is_stream_read(struct kl_slice text) {
+    const struct kl_slice type = text.len <= READ_STREAM_BYTES ? kl_json_member(text, KL_S("type")) : KL_SLICE_NONE;
+    return kl_json_kind(type) == KL_JSON_STRING && kl_json_string_is(type, KL_S("read_stream"));
+}
+
 /* ---- dispatch ---- */
 
 static void ignore(struct kl_net__ws *ws, const struct incoming *in) {
@@ -474,6 +495,7 @@ static const struct {
 } messages[] = {
     {"authenticate", on_authenticate, false}, {"subscribe", on_subscribe, true}, {"unsubscribe", on_unsubscribe, false},
     {"sync", on_sync, true}, {"consume", on_consume, true}, {"ack", on_ack, true}, {"nack", on_nack, true},
+    {"read_stream", on_read_stream, true},
     {"next_batch", ignore, false}, /* next_batch is ignored, because batches are pushed as the socket drains */
     {"ping", ignore, false},       /* only shows that the client is alive */
 };
@@ -517,7 +539,9 @@ static void handle_message(struct kl_net__ws *ws, struct kl_slice text) {
         kl_net__ws_proxy_send(ws, text);
         return;
     }
-    if (over_rate(ws)) {
+    /* A user's read of a stream has the rate limits of an HTTP request instead, and always gets its own response. */
+    bool is_read = ws->client != NULL && is_stream_read(text);
+    if (!is_read && over_rate(ws)) {
         kl_net__ws_error(ws, KL_S("rate_limit"), "RATE_LIMIT_EXCEEDED", "too many messages per second");
         return;
     }
@@ -527,7 +551,11 @@ static void handle_message(struct kl_net__ws *ws, struct kl_slice text) {
     }
     struct kl_arena arena;
     kl_arena_init(&arena, READ_BYTES + 2 * text.len);
-    dispatch(ws, &(struct incoming){text, &arena});
+    if (is_read) {
+        on_read_stream(ws, &(struct incoming){text, &arena});
+    } else {
+        dispatch(ws, &(struct incoming){text, &arena});
+    }
     kl_arena_deinit(&arena);
 }
 

@@ -45,6 +45,7 @@ void kl_net__ws_drop_output(struct kl_net__ws *ws) {
 
 void kl_net__ws_drop_client(struct kl_net__ws *ws) {
     kl_net__ws_end_consumers(ws);
+    kl_net__ws_end_reads(ws);
     if (ws->client) {
         kl_live_client_close(ws->client);
         ws->client = NULL;

@@ -140,6 +140,7 @@ describe('authentication', () => {
       Consume: { type: 'consume', consume: { id: 'c', topic_id: 'w.events', group_id: 'g' } },
       Ack: { type: 'ack', id: 'c', offset: 0 },
       Nack: { type: 'nack', id: 'c', offset: 0 },
+      ReadStream: { type: 'read_stream', subscription_id: 'r', url: '/v1/streams/log', token: user.token },
     };
     const withoutUser = ['Authenticate', 'Unsubscribe', 'NextBatch', 'Ping'];
     assert.deepEqual([...Object.keys(messages), ...withoutUser].sort(), readMessages().fromClient.sort());

@@ -5,6 +5,7 @@ import { readFileSync } from 'node:fs';
 import { after, before, test } from 'node:test';
 import { readMessages } from '../../../scripts/messages.js';
 import { assertBodyDescribed, assertDescribed, isDescribed } from '../lib/described.js';
+import { Streams } from '../lib/durable.js';
 import type { Client } from '../lib/http.js';
 import { FakeProvider } from '../lib/providers.js';
 import { eventually } from '../lib/random.js';
@@ -145,6 +146,7 @@ test('the OpenAPI document lists every route with its authentication and respons
 
 test('the documented WebSocket examples match the messages of the server', async () => {
   const shown: unknown[] = [];
+  await new Streams(server, root.token).create('answer', 'Hello');
   for (const block of blocks('websocket', 'websocket', 'http-topics')) {
     const socket = await Socket.open(root, { header: false, path: '/v1/ws' });
     let received = 0;
