@@ -2,10 +2,13 @@
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { createClient, type Client, type Preloaded } from '@kalamdb/client';
+import { eq } from 'drizzle-orm';
+import { integer, pgSchema, pgTable } from 'drizzle-orm/pg-core';
 import type { Browser, Page } from 'playwright-core';
 import { renderToString } from 'react-dom/server';
 import { Agent } from '../../tests/it/lib/mcp.js';
 import { Server } from '../../tests/it/lib/server.js';
+import { tableName, toSelect } from '../react/src/drizzle.js';
 import { bundle, openBrowser, Site } from './lib/browser.js';
 import { App, sceneOf, type Scene } from './lib/react_app.js';
 
@@ -155,4 +158,17 @@ test('the hooks and components for older applications and for Drizzle tables wor
   await page.locator('li', { hasText: 'FOUR' }).waitFor();
   assert.deepEqual(await texts(), ['4 FOUR', '3 THREE', '2 TWO']);
   assert.deepEqual(site.errors, []);
+});
+
+test('the names of tables and columns can contain dots and need quotes', async () => {
+  const name = 'app."Notes v1.2"';
+  await client.query(`CREATE TABLE ${name} ("n.id" INT PRIMARY KEY)`);
+  const columns = () => ({ id: integer('n.id').primaryKey() });
+  const tables = [pgSchema('app').table('Notes v1.2', columns()), pgTable('app.Notes v1.2', columns())];
+  for (const [id, table] of tables.entries()) {
+    await client.insert(tableName(table), { 'n.id': id });
+    const { sql, params } = toSelect(table, eq(table.id, id));
+    assert.deepEqual([...(await client.sql(sql, params))], [{ 'n.id': id }]);
+  }
+  assert.equal(client.watch(name).table, name);
 });

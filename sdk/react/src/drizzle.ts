@@ -25,19 +25,24 @@ type Values = Record<string, unknown>;
 
 const of = <T>(table: DrizzleTable, symbol: string) => (table as never as Record<symbol, T>)[Symbol.for(symbol)];
 const columnsOf = (table: DrizzleTable) => of<Record<string, Column>>(table, 'drizzle:Columns');
-/** Quotes each part of a name such as `ns.table` separately. */
-const quote = (name: string) =>
-  name
-    .split('.')
-    .map((part) => `"${part.replaceAll('"', '""')}"`)
-    .join('.');
+const quote = (name: string) => `"${name.replaceAll('"', '""')}"`;
+const nameOf = (table: DrizzleTable) => of<string>(table, 'drizzle:Name');
+const schemaOf = (table: DrizzleTable) => of<string | undefined>(table, 'drizzle:Schema');
 
+/** Returns the parts of a table's name. Without a schema, as in `pgTable('chat.messages')`, the first dot ends one. */
+function partsOf(table: DrizzleTable): string[] {
+  const schema = schemaOf(table);
+  return schema ? [schema, nameOf(table)] : nameOf(table).split(/\.(.+)/, 2);
+}
+
+/** Returns a table's name as in SQL, with quotes only where they are needed. */
 export function tableName(table: string | DrizzleTable): string {
   if (typeof table === 'string') {
     return table;
   }
-  const schema = of<string | undefined>(table, 'drizzle:Schema');
-  return (schema ? `${schema}.` : '') + of<string>(table, 'drizzle:Name');
+  return partsOf(table)
+    .map((part) => (/^[a-z_][a-z\d_]*$/.test(part) ? part : quote(part)))
+    .join('.');
 }
 
 /**
@@ -82,9 +87,10 @@ export function toSelect(
   limit?: number,
 ): { sql: string; params: unknown[] } {
   const params: unknown[] = [];
+  const from = partsOf(table).map(quote).join('.');
   const config = {
     casing: { getColumnCasing: (column: Column) => column.name },
-    escapeName: quote,
+    escapeName: (name: string) => (!schemaOf(table) && name === nameOf(table) ? from : quote(name)),
     escapeParam: (i: number) => `$${i}`,
     escapeString: (value: string) => `'${value.replaceAll("'", "''")}'`,
     paramStartIndex: { value: 1 }, // Drizzle increments this, so numbering continues across fragments
@@ -96,7 +102,7 @@ export function toSelect(
   };
   const columns = Object.values(columnsOf(table)).map((column) => quote(column.name));
   const sql =
-    `SELECT ${columns} FROM ${quote(tableName(table))}` +
+    `SELECT ${columns} FROM ${from}` +
     (where ? ` WHERE ${text(where)}` : '') +
     (orderBy.length > 0 ? ` ORDER BY ${orderBy.map(text)}` : '') +
     (limit === undefined ? '' : ` LIMIT ${Number(limit)}`);

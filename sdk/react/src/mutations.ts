@@ -1,5 +1,5 @@
 // Hooks for writes, which track the writes in progress and the last error.
-import type { Client, Watch } from '@kalamdb/client';
+import { quoteTable, type Client, type Watch } from '@kalamdb/client';
 import { useMemo, useReducer, type Dispatch } from 'react';
 import { useKalamClient } from './context.js';
 import { tableName, toColumns, type DrizzleTable } from './drizzle.js';
@@ -81,7 +81,8 @@ export function useMutationActions(
         dispatch({ type: `${kind}:finish`, rowKey } as MutationAction);
       }
     }
-    const watchOf = (table: string) => watches?.find((watch) => watch.table === table);
+    const watchOf = (table: string) =>
+      watches?.find((watch) => watch.table && quoteTable(watch.table) === quoteTable(table));
     return {
       insert(table: string | DrizzleTable, row?: Columns) {
         const name = tableName(table);
