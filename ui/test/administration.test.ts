@@ -1,7 +1,10 @@
-// Tests locks, scheduled jobs, quotas, privileges, migrations, encryption, and the error of a rejected WebSocket.
+// Tests locks, scheduled jobs, quotas, privileges, migrations, encryption, documents, and the error of a rejected
+// WebSocket.
 import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { masterKey } from '../../tests/it/lib/encryption.js';
+import { Wire } from '../../tests/it/lib/wire.js';
 import { createProject } from '../../tests/it/lib/project.js';
 import { eventually } from '../../tests/it/lib/random.js';
 import { makeStorageDir } from '../../tests/it/lib/server.js';
@@ -119,5 +122,35 @@ test('the holder of a lock is shown and killed, and the waiter is not listed as 
   await submit(page, 'Kill holder');
   await update;
   assert.equal(await root.value('SELECT n FROM default.hits'), 1);
+
+  const [locker, blocked] = await Promise.all([1, 2].map(() => Wire.connect(server, { user: 'ben' })));
+  await locker.rows('SELECT pg_advisory_lock(7)');
+  await blocked.rows('SET statement_timeout = 0');
+  const locked = blocked.rows('SELECT pg_advisory_lock(7)');
+  await page.getByRole('row', { name: /connection \d+ advisory / }).waitFor();
+  await submit(page, 'Kill holder');
+  await locked;
+  locker.close();
+  blocked.close();
+  check();
+});
+
+test('a document shows its size, and is downloaded whole', async () => {
+  await root.ok('CREATE TABLE default.docs (id TEXT PRIMARY KEY, content DOCUMENT)');
+  await root.ok("INSERT INTO default.docs VALUES ('a/b', NULL)");
+  for (let i = 0; i < 3; i++) {
+    await fetch(`${server.url}/v1/streams/_documents/default.docs/content/a/b`, {
+      method: 'POST',
+      body: 'x'.repeat(699_996),
+      headers: { authorization: `Bearer ${root.token}` },
+    });
+  }
+  const { page, check } = await logIn(server, 'data/default.docs');
+  await page.getByRole('gridcell', { name: /^Document/ }).dblclick();
+  await page.getByText(/Document of 2(\.\d+)? MB/).waitFor();
+  const download = page.waitForEvent('download');
+  await page.getByRole('button', { name: 'Download' }).click();
+  assert.equal(readFileSync(await (await download).path()).length, 2_100_000);
+  await assertAccessible(page);
   check();
 });

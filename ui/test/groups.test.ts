@@ -14,7 +14,8 @@ test('the page shows the shares of the groups and an offline group, and starts a
   const { page, check } = await logIn(home, 'cluster');
   await page.getByText('All 2 servers are healthy').waitFor();
   await page.getByText('No shard is moving').waitFor();
-  assert.equal(await page.getByText('Safe to stop').count(), 1); // unknown for the server of the other group
+  await page.getByRole('listitem', { name: 'Server 5' }).getByText('Safe to stop').waitFor();
+  assert.equal(await page.getByText('· this server').count(), 1);
 
   // Root's shard is large enough that its move lasts until it is stopped.
   await root.ok('CREATE USER TABLE t (id INT PRIMARY KEY, body TEXT)');

@@ -1,8 +1,9 @@
-// Tests that the Structure tab shows the definitions of triggers, functions and sequences.
+// Tests the definitions and actions of triggers, functions and sequences in the Structure tab.
+import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { assertAccessible, logIn, startServer } from './lib/ui.js';
+import { assertAccessible, logIn, startServer, submit } from './lib/ui.js';
 
-test('a trigger, its function and a sequence expand to their definitions', async () => {
+test('a trigger, its function and a sequence expand to their definitions and actions', async () => {
   const server = await startServer();
   await server.root().all(`CREATE NAMESPACE shop;
     CREATE SEQUENCE shop.numbers INCREMENT 5;
@@ -20,6 +21,27 @@ test('a trigger, its function and a sequence expand to their definitions', async
     .getByLabel('CREATE TABLE')
     .getByText(/^CREATE .*TABLE shop.orders.*;\s*CREATE TRIGGER "touched" /s)
     .waitFor();
+  await page.getByText('authenticated', { exact: true }).waitFor(); // the privileges are checked too
   await assertAccessible(page);
+
+  const state = () => server.root().rows('SELECT tgenabled FROM pg_catalog.pg_trigger');
+  await submit(page, 'Disable');
+  await page.locator('summary', { hasText: 'touched disabled' }).waitFor();
+  assert.deepEqual(await state(), [['D']]);
+  await submit(page, 'Enable');
+  assert.deepEqual(await state(), [['O']]);
+  await page.locator('summary').getByText('touch', { exact: true }).click();
+  await submit(page, 'Drop', { 'Type touched to confirm': 'touched' });
+  await page.getByText('No triggers.').waitFor();
+
+  await server.root().ok('CREATE FUNCTION shop.touch(n INT) RETURNS INT LANGUAGE sql AS $$ SELECT n $$');
+  await page.reload();
+  await page.locator('summary').getByText('touch', { exact: true }).last().click();
+  await page.getByRole('button', { name: 'Drop', exact: true }).click();
+  await page.getByLabel('Arguments').selectOption('(n integer)');
+  await page.getByLabel('Type touch to confirm').fill('touch');
+  await page.getByRole('button', { name: 'Drop function' }).click();
+  await page.getByRole('dialog').waitFor({ state: 'detached' });
+  assert.deepEqual(await server.root().rows('SELECT result_type FROM system.routines'), [['trigger']]);
   check();
 });

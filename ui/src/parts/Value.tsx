@@ -4,6 +4,7 @@ import { copyText } from '../app/copy.js';
 import { typeName } from '../data/values.js';
 import { Button } from './controls.js';
 import { Dialog } from './Dialog.js';
+import { DocumentValue } from './DocumentValue.js';
 
 /** Pretty-prints JSON without changing its numbers or key order. Returns invalid JSON unchanged. */
 export function formatJson(text: string): string {
@@ -39,12 +40,15 @@ export interface ValueProps {
   text: string | null;
   /** An explanation that is shown above the value. */
   note?: string;
-  /** Download URL of the file that the value refers to. */
+  /** URL of the file or document that the value refers to. */
   href?: string;
   close: () => void;
 }
 
 export function Value({ column, text, note, href, close }: ValueProps) {
+  if (href && column.data_type === 'Document') {
+    return <DocumentValue name={column.name} url={href} close={close} />;
+  }
   const file = column.data_type === 'File' ? FileRef.from(text) : null;
   const isJson = /^(Json|File)$/.test(String(column.data_type));
   return (

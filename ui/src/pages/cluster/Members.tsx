@@ -97,7 +97,7 @@ function MakeLeader({ id }: { id: string }) {
   );
 }
 
-function NodeCard({ member, hasLeader, hasStats }: { member: Member; hasLeader: boolean; hasStats: boolean }) {
+function NodeCard({ member, hasLeader }: { member: Member; hasLeader: boolean }) {
   const { node_id: id, status, is_leader: isLeader, is_self: isSelf, api_addr: address } = member;
   const down = status === 'offline';
   return (
@@ -119,7 +119,7 @@ function NodeCard({ member, hasLeader, hasStats }: { member: Member; hasLeader: 
         {isSelf && ' · this server'}
       </p>
       {down && <Offline member={member} hasLeader={hasLeader} />}
-      {!down && hasStats && <Stats member={member} hasLeader={hasLeader} />}
+      {!down && member.uptime_seconds !== null && <Stats member={member} hasLeader={hasLeader} />}
     </li>
   );
 }
@@ -159,16 +159,15 @@ export function Summary({ isWell, text }: { isWell: boolean; text: string }) {
   );
 }
 
-/** Shows the nodes of one Raft group. Their statistics are known only if this server is in that group. */
+/** Shows the nodes of one Raft group. */
 export function Cards({ of: members }: { of: readonly Member[] }) {
   const hasLeader = members.some((member) => member.is_leader);
-  const hasStats = members.some((member) => member.is_self);
   return (
     <ul class="members" aria-label="Servers">
       {[...members]
         .sort((a, b) => Number(a.node_id) - Number(b.node_id))
         .map((member) => (
-          <NodeCard key={member.node_id} member={member} hasLeader={hasLeader} hasStats={hasStats} />
+          <NodeCard key={member.node_id} member={member} hasLeader={hasLeader} />
         ))}
     </ul>
   );

@@ -1,7 +1,9 @@
 // The Cluster page for several Raft groups: each group's share of the shards, the current moves, and the servers.
 // It can start and stop moves.
+import type { RequestOptions } from '@kalamdb/client';
+import { client } from '../../app/server.js';
 import { bytes, count, counted } from '../../data/format.js';
-import { useSql } from '../../data/load.js';
+import { useLoad, useSql } from '../../data/load.js';
 import { named } from '../../parts/controls.js';
 import { Progress } from '../../parts/Progress.js';
 import { States } from '../../parts/States.js';
@@ -101,6 +103,24 @@ function Shares({ groups }: { groups: readonly RaftGroup[] }) {
   );
 }
 
+/** Reads system.cluster at a node, because only the nodes of a group know its statistics. */
+function readMembersAt(node: string, signal: AbortSignal): Promise<Member[]> {
+  const send: typeof fetch = (url, init) =>
+    fetch(url, { ...init, headers: { ...init!.headers, 'x-kalam-node': node } });
+  return client.sql<Member>('SELECT * FROM system.cluster', [], { signal, fetch: send } as RequestOptions);
+}
+
+function GroupCards({ of: members }: { of: readonly Member[] }) {
+  const isOwn = members.some((member) => member.is_self);
+  const node = isOwn ? undefined : members.find(({ status }) => status === 'active')?.node_id;
+  const { value, error } = useLoad(async (signal) => (node ? readMembersAt(node, signal) : []), [node], { live: true });
+  const withStats = (member: Member): Member => {
+    const found = !error && member.status !== 'offline' && value?.find((one) => one.node_id === member.node_id);
+    return found ? { ...found, is_self: false } : member;
+  };
+  return <Cards of={members.map(withStats)} />;
+}
+
 export function Sharded({ members }: { members: readonly Member[] }) {
   const groups = useSql<RaftGroup>('SELECT * FROM system.raft_groups ORDER BY group_id', [], POLL);
   const moves = useSql<Move>(MOVES, [], POLL).value;
@@ -131,7 +151,7 @@ export function Sharded({ members }: { members: readonly Member[] }) {
       {ids.map((id) => (
         <section key={id}>
           <h2>Group {id}</h2>
-          <Cards of={membersOf(id)} />
+          <GroupCards of={membersOf(id)} />
         </section>
       ))}
     </>

@@ -1,11 +1,13 @@
 // The sections of the Structure tab that show a table's definition and triggers, and the functions and sequences of its
-// namespace.
+// namespace. Triggers can be disabled, enabled and dropped, and functions can be dropped.
 import { client } from '../../app/server.js';
 import { isAdmin } from '../../app/session.js';
-import { fullName, type Table } from '../../data/catalog.js';
+import { fullName, quoteName, type Table } from '../../data/catalog.js';
 import { useLoad, useSql } from '../../data/load.js';
 import { CodeBlock } from '../../parts/Action.js';
+import { named } from '../../parts/controls.js';
 import { States } from '../../parts/States.js';
+import { StepButtons, type Step } from '../../parts/StepForm.js';
 
 const TRIGGERS = `SELECT name, definition FROM system.routines
   WHERE namespace_id = $1 AND table_name = $2 ORDER BY name`;
@@ -15,9 +17,66 @@ const SEQUENCES = `SELECT sequence_name AS name,
     options || CASE WHEN per_user THEN ' PER USER' ELSE '' END AS definition
   FROM system.sequences WHERE namespace_id = $1 ORDER BY name`;
 
-/** Lists the objects that `sql` returns. Each name expands to the object's definition. */
-function Definitions({ title, empty, sql, params }: { title: string; empty: string; sql: string; params: string[] }) {
-  const objects = useSql<{ name: string; definition: string }>(sql, params);
+const SIGNATURES = `SELECT proname AS name, pg_get_function_identity_arguments(p.oid) AS args
+  FROM pg_catalog.pg_proc p JOIN pg_catalog.pg_namespace n ON n.oid = pronamespace
+  WHERE nspname = $1 OR nspname = 'public' AND $1 = 'default'`;
+
+interface Signature {
+  name: string;
+  args: string;
+}
+interface Routine {
+  name: string;
+  definition: string;
+}
+
+/** The definition of a disabled trigger ends with the statement that disables it. */
+const isDisabled = ({ definition }: Routine) => / DISABLE TRIGGER "[^"]+"$/.test(definition);
+
+function triggerSteps(table: Table, trigger: Routine): Record<string, Step> {
+  const name = quoteName(trigger.name);
+  const verb = isDisabled(trigger) ? 'Enable' : 'Disable';
+  return {
+    [verb]: {
+      title: `${verb} trigger`,
+      about: 'A disabled trigger does not fire for the writes of any user.',
+      sql: () => `ALTER TABLE ${fullName(table)} ${verb.toUpperCase()} TRIGGER ${name}`,
+    },
+    Drop: {
+      title: 'Drop trigger',
+      danger: true,
+      name: trigger.name,
+      sql: () => `DROP TRIGGER ${name} ON ${fullName(table)}`,
+    },
+  };
+}
+
+/** If the function is overloaded, the user must choose one of its signatures. */
+function functionSteps({ namespace }: Table, { name }: Routine, signatures: Signature[] = []): Record<string, Step> {
+  const overloads = signatures.filter((one) => one.name === name).map((one) => `(${one.args})`);
+  const options = { '': 'Choose an overload', ...named(overloads) };
+  return {
+    Drop: {
+      title: 'Drop function',
+      danger: true,
+      name,
+      fields: overloads.length > 1 ? [{ name: 'args', label: 'Arguments', options }] : [],
+      sql: ({ args = '' }) => `DROP ROUTINE ${fullName({ namespace, name })}${args}`,
+    },
+  };
+}
+
+interface DefinitionsProps {
+  title: string;
+  empty: string;
+  sql: string;
+  params: string[];
+  steps?: (one: Routine) => Record<string, Step>;
+}
+
+/** Lists the objects that `sql` returns. Each name expands to the object's definition and actions. */
+function Definitions({ title, empty, sql, params, steps }: DefinitionsProps) {
+  const objects = useSql<Routine>(sql, params);
   return (
     <section>
       <header>
@@ -25,12 +84,14 @@ function Definitions({ title, empty, sql, params }: { title: string; empty: stri
       </header>
       <States of={objects} empty={<p class="quiet">{empty}</p>}>
         {(all) =>
-          all.map(({ name, definition }) => (
-            <details key={name}>
+          all.map((one) => (
+            <details key={one.definition.split(';')[0]}>
               <summary>
-                <code>{name}</code>
+                <code>{one.name}</code>
+                {isDisabled(one) && <span class="quiet"> disabled</span>}
               </summary>
-              <CodeBlock text={definition} label={name} />
+              <CodeBlock text={one.definition} label={one.name} />
+              {steps && <StepButtons of={steps(one)} />}
             </details>
           ))
         }
@@ -39,11 +100,25 @@ function Definitions({ title, empty, sql, params }: { title: string; empty: stri
   );
 }
 
-export function Routines({ table: { namespace, name } }: { table: Table }) {
+export function Routines({ table }: { table: Table }) {
+  const { namespace, name } = table;
+  const signatures = useSql<Signature>(SIGNATURES, [namespace]).value;
   return (
     <>
-      <Definitions title="Triggers" empty="No triggers." sql={TRIGGERS} params={[namespace, name]} />
-      <Definitions title={`Functions in ${namespace}`} empty="No functions." sql={FUNCTIONS} params={[namespace]} />
+      <Definitions
+        title="Triggers"
+        empty="No triggers."
+        sql={TRIGGERS}
+        params={[namespace, name]}
+        steps={(one) => triggerSteps(table, one)}
+      />
+      <Definitions
+        title={`Functions in ${namespace}`}
+        empty="No functions."
+        sql={FUNCTIONS}
+        params={[namespace]}
+        steps={(one) => functionSteps(table, one, signatures)}
+      />
       <Definitions title={`Sequences in ${namespace}`} empty="No sequences." sql={SEQUENCES} params={[namespace]} />
     </>
   );

@@ -137,6 +137,17 @@ export function Rows({ view, head }: { view: View; head: ComponentChildren }) {
     },
   };
 
+  /** The server has only the current content of a document, and identifies it by a single-column primary key. */
+  function documentOf(row: number, column: number): string | undefined {
+    const [key, more] = columns.filter(({ name }) => keysOf(table).includes(name));
+    if (!key || more || view.asOf) {
+      return undefined;
+    }
+    const id = toText(rowAt(row)!.values[key.name], key.data_type);
+    const path = `${table.namespace}.${table.name}/${columns[column]!.name}/${id}`;
+    return `${base}/v1/streams/_documents/${encodeURIComponent(path)}${userQuery}`;
+  }
+
   function filterByCell(): void {
     const row = chosen && rowAt(chosen.at.row);
     const column = chosen && columns[chosen.at.column];
@@ -262,6 +273,7 @@ export function Rows({ view, head }: { view: View; head: ComponentChildren }) {
             set: (name) => show({ ...view, by: name, down: name === (by ?? orderOf(view)[0]?.column) && !down }),
           }}
           addressOf={(file) => file.getDownloadUrl(base, table.namespace, table.name) + userQuery}
+          documentOf={documentOf}
           reveal={added[0]?.key}
           edits={canWrite ? writing : undefined}
           onNearEnd={() => open?.more()}

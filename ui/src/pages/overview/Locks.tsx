@@ -38,6 +38,11 @@ function describe({ transaction_id: transaction, query_id: query, pid }: Holder)
   return parts.filter(Boolean).join(', ');
 }
 
+/** The state of a connection with an advisory lock is unknown. */
+function stateOf({ idle_ms: ms, transaction_id: transaction, query_id: query }: Holder): string | null {
+  return ms ? `idle for ${duration(Number(ms))}` : (transaction ?? query) && 'active';
+}
+
 function waitersOf({ waiters, waiting_user: user }: Holder): string {
   if (user === null) {
     return count(Number(waiters));
@@ -45,7 +50,15 @@ function waitersOf({ waiters, waiting_user: user }: Holder): string {
   return waiters === '1' ? userName(user) : `${userName(user)} and ${count(Number(waiters) - 1)} more`;
 }
 
-function end({ transaction_id: transaction, query_id: query }: Holder): Step {
+function end({ transaction_id: transaction, query_id: query, pid }: Holder): Step {
+  if (transaction === null && query === null) {
+    return {
+      title: 'End connection',
+      danger: true,
+      about: 'The PostgreSQL connection is closed, which releases its advisory locks and rolls back its transaction.',
+      sql: () => `SELECT pg_terminate_backend(${pid})`,
+    };
+  }
   if (transaction === null) {
     return {
       title: 'Kill statement',
@@ -88,18 +101,14 @@ export function Locks() {
                   </span>
                 ),
               },
-              {
-                title: 'State',
-                spare: true,
-                show: ({ idle_ms: ms }) => (ms ? `idle for ${duration(Number(ms))}` : 'active'),
-              },
+              { title: 'State', spare: true, show: stateOf },
               { title: 'Lock', spare: true, show: (one) => one.lock_types },
               { title: 'Blocks', show: waitersOf },
               { title: 'Longest wait', number: true, show: (one) => duration(Number(one.waited_ms)) },
               {
                 title: '',
                 show: (one) =>
-                  (one.transaction_id ?? one.query_id) && (
+                  (one.transaction_id ?? one.query_id ?? one.pid) && (
                     <Button bare icon="close" onClick={() => setStep(end(one))}>
                       Kill holder
                     </Button>

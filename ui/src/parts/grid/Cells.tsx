@@ -27,6 +27,13 @@ export interface CellsProps extends Pick<GridProps, 'columns' | 'cell' | 'writte
 
 /** Renders a cell's text or file link. The date of a timestamp is dimmed, because rows mostly differ in the time. */
 function draw(text: string, type: Column['data_type'], href?: string) {
+  if (href && type === 'Document') {
+    return (
+      <>
+        Document <i>Enter to open</i>
+      </>
+    );
+  }
   if (href) {
     return (
       <a href={href} target="_blank" rel="noreferrer" tabIndex={-1}>
@@ -110,7 +117,8 @@ function drawCell(props: CellsProps, column: number) {
           input={props.input}
         />
       ) : (
-        (draft?.hint ?? draw(toCell(value, shownType), type, props.hrefOf(row, column)))
+        (draft?.hint ??
+        draw(toCell(value, shownType), type, draft?.text === undefined ? props.hrefOf(row, column) : undefined))
       )}
     </div>
   );

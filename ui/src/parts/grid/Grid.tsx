@@ -21,7 +21,7 @@ const MOVED_MAX = 1000;
 
 export function Grid(props: GridProps) {
   const { label, columns, rows, cell, keyOf = (row) => row, written, order, edits, onNearEnd, onSelect, of } = props;
-  const { reveal, addressOf } = props;
+  const { reveal, addressOf, documentOf } = props;
   const { root, onScroll, width: viewWidth, left: scrolled, from, to, page } = useViewport(rows);
   const hold = ({ row, column }: Position): Anchor => ({ row, column, key: row < rows ? keyOf(row) : undefined });
   const relocate = <T extends Anchor | undefined>(held: T): T => {
@@ -186,11 +186,11 @@ export function Grid(props: GridProps) {
     }
   });
 
-  /** Opens the editor for a cell, or shows the full value if the cell is read-only. */
+  /** Opens the editor for a cell, or shows the full value if the cell is read-only or has a document. */
   function edit(pos: Position | undefined, typed?: string): void {
     if (pos && edits?.openCustom(pos.row, pos.column)) {
       setEditing(undefined);
-    } else if (pos && edits?.can(pos.row, pos.column)) {
+    } else if (pos && edits?.can(pos.row, pos.column) && (typed !== undefined || !hrefOf(pos.row, pos.column))) {
       edits.begin(pos.row);
       typing.current = typed ?? textOf(pos.row, pos.column) ?? '';
       setEditing({ ...hold(pos), typed });
@@ -213,6 +213,9 @@ export function Grid(props: GridProps) {
     }
   }
   function hrefOf(row: number, column: number): string | undefined {
+    if (columns[column]!.data_type === 'Document' && cell(row, column) !== null) {
+      return documentOf?.(row, column);
+    }
     const file = addressOf && columns[column]!.data_type === 'File' ? FileRef.from(cell(row, column)) : null;
     return file ? addressOf!(file) : undefined;
   }

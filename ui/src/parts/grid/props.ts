@@ -25,6 +25,8 @@ export interface GridProps {
   reveal?: string;
   /** Returns the download URL of a file that a cell refers to. */
   addressOf?: (file: FileRef) => string;
+  /** Returns the URL of the document in a cell. */
+  documentOf?: (row: number, column: number) => string | undefined;
 }
 
 export interface GridEdits {
