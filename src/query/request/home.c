@@ -36,7 +36,8 @@ static int home_of_query(const struct kl_engine *e, const struct kl_plan *p, str
     return p->uses & KL_USES_LOCKS ? KL_SHARD_META : ANYWHERE;
 }
 
-/* Returns the shard whose group must run the statement, or ANYWHERE if the plan does not determine one. */
+/* Returns the shard whose group must run the statement, or ANYWHERE if the plan does not determine one. The switch
+ * has no default, so that the compiler demands a decision for each new kind of statement. */
 static int home_of(const struct kl_engine *e, const struct kl__stmt *s) {
     if (!s->is_bound) {
         return ANYWHERE;
@@ -63,18 +64,89 @@ static int home_of(const struct kl_engine *e, const struct kl__stmt *s) {
         return p->standing->user.len > 0 ? kl_shard_of_user(p->standing->user, e->user_shards) : KL_SHARD_META;
     case KL_PLAN_CLUSTER:
         return p->cluster->action >= KL_CLUSTER_UPGRADE ? KL_SHARD_META : ANYWHERE;
+
+    /* These change global data, or start a job that group 0 coordinates. */
+    case KL_PLAN_CREATE_NAMESPACE:
+    case KL_PLAN_ALTER_NAMESPACE:
+    case KL_PLAN_DROP_NAMESPACE:
+    case KL_PLAN_CREATE_TABLE:
+    case KL_PLAN_DROP_TABLE:
+    case KL_PLAN_ALTER_TABLE:
+    case KL_PLAN_CREATE_SEQUENCE:
+    case KL_PLAN_DROP_SEQUENCE:
+    case KL_PLAN_CREATE_USER:
+    case KL_PLAN_ALTER_USER:
+    case KL_PLAN_DROP_USER:
+    case KL_PLAN_RESTORE_USER:
+    case KL_PLAN_CREATE_INDEX:
+    case KL_PLAN_DROP_INDEX:
+    case KL_PLAN_CREATE_VIEW:
+    case KL_PLAN_DROP_VIEW:
+    case KL_PLAN_CREATE_TABLE_AS:
+    case KL_PLAN_COMMENT:
+    case KL_PLAN_CREATE_STORAGE:
+    case KL_PLAN_ALTER_STORAGE:
+    case KL_PLAN_DROP_STORAGE:
     case KL_PLAN_FLUSH:
     case KL_PLAN_COMPACT:
+    case KL_PLAN_KILL_SESSION:
+    case KL_PLAN_BACKUP:
+    case KL_PLAN_RESTORE:
+    case KL_PLAN_RESTORE_TABLE:
+    case KL_PLAN_CREATE_BACKUP_SCHEDULE:
+    case KL_PLAN_ALTER_BACKUP_SCHEDULE:
+    case KL_PLAN_DROP_BACKUP_SCHEDULE:
+    case KL_PLAN_ALTER_ENCRYPTION:
+    case KL_PLAN_CREATE_TOPIC:
+    case KL_PLAN_ALTER_TOPIC:
+    case KL_PLAN_DROP_TOPIC:
+    case KL_PLAN_CLEAR_TOPIC:
+    case KL_PLAN_CREATE_TYPE:
+    case KL_PLAN_ALTER_TYPE:
+    case KL_PLAN_DROP_TYPE:
+    case KL_PLAN_CREATE_TOKEN:
+    case KL_PLAN_ALTER_TOKEN:
+    case KL_PLAN_DROP_TOKEN:
+    case KL_PLAN_CREATE_FUNCTION:
+    case KL_PLAN_ALTER_FUNCTION:
+    case KL_PLAN_DROP_FUNCTION:
+    case KL_PLAN_CREATE_TRIGGER:
+    case KL_PLAN_DROP_TRIGGER:
+    case KL_PLAN_CREATE_CONNECTOR:
+    case KL_PLAN_ALTER_CONNECTOR:
+    case KL_PLAN_DROP_CONNECTOR:
+    case KL_PLAN_GRANT:
+    case KL_PLAN_REVOKE:
         return KL_SHARD_META;
-    case KL_PLAN_DO:
+
+    /* These need no group, or find theirs while they run. */
+    case KL_PLAN_SUBSCRIBE:
+    case KL_PLAN_USE:
+    case KL_PLAN_DESCRIBE:
+    case KL_PLAN_KILL_LIVE:
+    case KL_PLAN_KILL_TRANSACTION:
+    case KL_PLAN_BEGIN:
+    case KL_PLAN_COMMIT:
+    case KL_PLAN_ROLLBACK:
+    case KL_PLAN_SAVEPOINT:
+    case KL_PLAN_ROLLBACK_TO:
+    case KL_PLAN_RELEASE:
+    case KL_PLAN_CHECK_STORAGE:
+    case KL_PLAN_KILL_JOB:
+    case KL_PLAN_KILL_QUERY:
+    case KL_PLAN_DESCRIBE_HISTORY:
     case KL_PLAN_CONSUME:
     case KL_PLAN_ACK:
     case KL_PLAN_NACK:
     case KL_PLAN_PUBLISH:
-        return ANYWHERE;
-    default:
-        return kl_plan_is_write(p) ? KL_SHARD_META : ANYWHERE;
+    case KL_PLAN_SET:
+    case KL_PLAN_SET_CONSTRAINTS:
+    case KL_PLAN_NO_OP:
+    case KL_PLAN_SHOW_CHANGE:
+    case KL_PLAN_DO:
+        break;
     }
+    return ANYWHERE;
 }
 
 enum kl_rc kl_engine_check_subscription(
@@ -117,6 +189,15 @@ enum kl_rc kl__run_check_global_data(const struct kl__run *r, struct kl_err *err
     kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "cannot get the current rows of SHARED tables from group 0");
     kl_err_hint(err, "Try again, or set max_staleness_ms to read an older state.");
     return KL_E_CLUSTER_UNAVAILABLE;
+}
+
+enum kl_rc kl__run_check_routine_plan(const struct kl__run *r, const struct kl_plan *p, struct kl_err *err) {
+    if (kl__owns_global_data(r->engine)) {
+        return KL_OK;
+    }
+    bool reads_shared =
+        p == NULL || kl__plan_may_read_shared(p, KL_TABLE_SHARED) || kl__plan_may_read_shared(p, KL_TABLE_STREAM);
+    return reads_shared ? kl__run_check_global_data(r, err) : KL_OK;
 }
 
 /* ---- before a statement ---- */
