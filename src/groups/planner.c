@@ -5,6 +5,8 @@
  *     KL_META_REBALANCE u8            -> enum kl__goal u8 */
 #include "groups/tasks_internal.h"
 
+#define LONG_MOVE_MS                                                                                                   \
+    60000               /* a move that lasts this long counts as progress, because a stalled one is aborted earlier */
 #define BACKOFF_MS 1000 /* time after an abort in which the planner starts no move */
 
 static const char goal_key[] = {KL_META_REBALANCE};
@@ -93,6 +95,7 @@ static enum kl_rc handle_event(struct kl_engine *e, struct event x, struct kl_er
         return KL_OK;
     }
     moves->n_completed++;
+    e->sharding->rebalanced_us = kl_clock_wall_us();
     kl_histogram_ns_shared(&moves->pause_ns, (int64_t)x.pause_ms * 1000000);
     return kl_fault_check("move.switched", err);
 }
@@ -222,6 +225,26 @@ static enum kl_rc abort_stalled(struct kl_engine *e, int64_t elected_ms, struct 
     return KL_OK;
 }
 
+/* Returns true if a move has been copying for LONG_MOVE_MS. */
+static bool has_long_move(struct kl_engine *e) {
+    for (unsigned shard = KL_SHARD_USER0; shard < e->n_shards; shard++) {
+        uint64_t id = kl__shard_placement(e, (uint16_t)shard).move_id;
+        if (id != 0 && kl_clock_wall_ms() - kl_snowflake_ms((int64_t)id) >= LONG_MOVE_MS) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Publishes the state of the rebalance, for backups and for system.problems. */
+static void publish_progress(struct kl_engine *e) {
+    bool is_rebalancing = !e->follows && read_goal(e) != KL__GOAL_NONE;
+    if (!e->sharding->is_rebalancing || has_long_move(e)) {
+        e->sharding->rebalanced_us = kl_clock_wall_us();
+    }
+    e->sharding->is_rebalancing = is_rebalancing;
+}
+
 void *kl__planner_main(void *engine) {
     struct kl_engine *e = engine;
     const struct kl__moves *moves = &e->sharding->layer->moves;
@@ -229,6 +252,7 @@ void *kl__planner_main(void *engine) {
     int64_t elected_ms = kl_clock_mono_ms();
     kl_thread_name("planner");
     for (uint64_t version = 0; !e->stopping; kl__move_wait_for_map(e, &version)) {
+        publish_progress(e);
         if (e->follows) {
             elected_ms = kl_clock_mono_ms();
             continue;
@@ -236,7 +260,7 @@ void *kl__planner_main(void *engine) {
         struct kl_err err = {0};
         err.rc = abort_stalled(e, elected_ms, &err);
         if (err.rc == KL_OK && moves->n_statements == 0 && kl_clock_mono_ms() - moves->aborted_ms >= BACKOFF_MS &&
-            read_goal(e) != KL__GOAL_NONE) {
+            e->sharding->is_rebalancing) {
             err.rc = kl__groups_change(e, plan_move, NULL, &err);
         }
         kl__groups_log_failure(e, "plan shard moves", &err, &last);

@@ -27,6 +27,7 @@
 /* A problem is reported if a topic partition's oldest message remains unacknowledged for longer. */
 #define STUCK_US (10 * MINUTE_US)
 #define JOB_WAITS_US (60 * MINUTE_US) /* a problem is reported if an older job is queued, or is urgent and running */
+#define STALLED_US (10 * MINUTE_US)   /* a problem is reported if a rebalance makes no progress for longer */
 #define LATE_US (10 * MINUTE_US)      /* a problem is reported if a scheduled backup is overdue by more than this */
 /* A problem is reported if the last backup is older than this and some table is older than a day. */
 #define NO_BACKUP_US (7 * KL_US_PER_DAY)
@@ -101,6 +102,10 @@ static const struct {
         "Run RESTORE SHARDS, or discard their data with CLUSTER RESET SHARD."},
     [KL_PROBLEM_CRON_FAILED] = {"cron_failed", false,
         "Fix the cause before the job's next run, or deactivate the job with cron.alter_job()."},
+    [KL_PROBLEM_BACKUP_LOG_PAUSED] = {"backup_log_paused", false,
+        "The schedule makes a new backup when the moves have ended. CLUSTER STOP REBALANCE ends them now."},
+    [KL_PROBLEM_REBALANCE_STALLED] = {"rebalance_stalled", false,
+        "Check for offline groups and for running jobs, which prevent moves. The log says why moves are aborted."},
 };
 
 const char *kl_problem_name(enum kl_problem_kind k) { return kinds[k].name; }
@@ -402,6 +407,26 @@ static int64_t check_jobs(struct checker *l) {
 
 /* ---- backups ---- */
 
+static bool is_moving_shards(struct kl_engine *e) {
+    for (unsigned shard = KL_SHARD_USER0; kl__has_other_groups(e) && shard < e->n_shards; shard++) {
+        if (kl__shard_placement(e, (uint16_t)shard).move_id != 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Reports a schedule whose log has ended, because shards are moving. */
+static void check_backup_log(struct checker *l, const struct kl_backup_schedule *s) {
+    if (s->with_log && !s->paused && is_moving_shards(l->engine)) {
+        kl_buf_printf(&l->message, "Backup schedule %.*s does not log new writes while shards move", KL_FMT(s->name));
+        kl_buf_puts(&l->page, "backups");
+        kl_buf_puts(&l->sql, "SELECT * FROM system.backup_schedules WHERE name = ");
+        kl_text_to_sql(s->name, &l->sql);
+        report(l, KL_PROBLEM_BACKUP_LOG_PAUSED, s->name, 0);
+    }
+}
+
 /* Reports a backup schedule whose last run failed, or that is overdue and not paused. A run in progress is
  * overdue if it delays the next one. */
 static enum kl_rc check_schedule(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
@@ -411,6 +436,7 @@ static enum kl_rc check_schedule(void *ctx, const struct kl_backup_schedule *s, 
     bool is_overdue = s->run_us > 0 ? l->now_us - s->run_us > s->every_us + LATE_US : old || late;
     (void)err;
     l->has_schedule = l->has_schedule || !s->paused;
+    check_backup_log(l, s);
     if (s->failures == 0 && (s->paused || !is_overdue)) {
         return KL_OK;
     }
@@ -567,6 +593,16 @@ static void check_lost_shards(struct checker *l) {
     }
 }
 
+static void check_rebalance(struct checker *l) {
+    const struct kl__sharding *map = l->engine->sharding;
+    if (kl__has_other_groups(l->engine) && map->is_rebalancing && l->now_us - map->rebalanced_us > STALLED_US) {
+        kl_buf_puts(&l->message, "The rebalance has not moved a shard for more than ten minutes");
+        kl_buf_puts(&l->sql, "SELECT * FROM system.raft_groups");
+        kl_buf_puts(&l->page, "cluster");
+        report(l, KL_PROBLEM_REBALANCE_STALLED, KL_S("shards"), map->rebalanced_us);
+    }
+}
+
 /* ---- connectors ---- */
 
 static void report_connector(struct checker *l, enum kl_problem_kind kind, const char *name, int64_t since_us) {
@@ -702,6 +738,7 @@ void kl_engine_problems(struct kl_engine *e, kl_visit_problem *visit, void *ctx)
     check_servers(&l);
     check_raft_groups(&l);
     check_lost_shards(&l);
+    check_rebalance(&l);
     check_encryption(&l);
     check_clients(&l);
     kl_cat_release(l.cat);

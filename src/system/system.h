@@ -89,6 +89,8 @@ enum kl_problem_kind {
     KL_PROBLEM_KEYRING_FAILED,
     KL_PROBLEM_SHARDS_LOST,
     KL_PROBLEM_CRON_FAILED,
+    KL_PROBLEM_BACKUP_LOG_PAUSED,
+    KL_PROBLEM_REBALANCE_STALLED,
     KL_PROBLEM_KINDS
 };
 /* Returns the static name of a problem kind, such as "disk_full". */

@@ -8,7 +8,8 @@
 #include "storage/shard/peer_requests.h"
 #include "storage/shard/routing.h"
 
-#define QUIET_MS 3000 /* exceeds the pause between the moves of a rebalance */
+#define QUIET_MS 3000                       /* lets a series of MOVE SHARD statements share one extra backup */
+#define REBALANCE_US (3600 * KL_US_PER_SEC) /* interval between the extra backups of a long rebalance */
 #define FLUSH_MS 20000
 #define RECORDS_BYTES ((size_t)64 << 20)
 
@@ -31,24 +32,30 @@ enum kl_rc kl__log_has_part(
     return has_shards ? rc : KL_OK;
 }
 
-/* Returns true if a shard is moving, or has moved within QUIET_MS. */
-static bool has_recent_move(struct kl_engine *e, struct kl__move_watch *watch) {
+/* Returns true if an extra backup, which would abort the current moves, must wait for them. */
+static bool yields_to_moves(struct kl_engine *e, const struct kl_backup_schedule *s, struct kl__move_watch *watch) {
     uint64_t epochs = 0;
-    bool is_moving = false;
+    bool is_moving = e->sharding->is_rebalancing;
     for (unsigned shard = KL_SHARD_USER0; shard < e->n_shards; shard++) {
         const struct kl__shard_placement p = kl__shard_placement(e, (uint16_t)shard);
         epochs += p.epoch;
         is_moving |= p.move_id != 0;
     }
-    if (is_moving || epochs != watch->epochs) {
+    bool has_moved = epochs != watch->epochs;
+    if (is_moving || has_moved) {
         *watch = (struct kl__move_watch){epochs, kl_clock_mono_ms()};
+    }
+
+    /* A long rebalance is interrupted just after a move has completed, so that even the largest shard can move. */
+    if (has_moved && e->sharding->is_rebalancing && kl_clock_wall_us() - s->success_us >= REBALANCE_US) {
+        return false;
     }
     return kl_clock_mono_ms() - watch->changed_ms < QUIET_MS;
 }
 
 enum kl_rc kl__log_request_backup(
     struct kl_engine *e, const struct kl_backup_schedule *s, struct kl__move_watch *watch, struct kl_err *err) {
-    if (kl__has_other_groups(e) && (has_recent_move(e, watch) || s->run_us != 0)) {
+    if (kl__has_other_groups(e) && (yields_to_moves(e, s, watch) || s->run_us != 0)) {
         return KL_E_AGAIN;
     }
     if (kl__owns_global_data(e)) {
@@ -86,6 +93,9 @@ struct renewal {
 static enum kl_rc renew(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
     const struct renewal *x = ctx;
     bool is_needed = kl_slice_eq(s->name, x->schedule) && s->success_us == x->success_us && s->run_us == 0;
+    if (is_needed && x->engine->sharding->is_rebalancing) { /* only group 0 knows that more moves will follow */
+        return kl_fail(err, KL_E_AGAIN, "shards are being rebalanced");
+    }
     return is_needed ? kl__schedule_run_now(x->engine, s, err) : KL_OK;
 }
 

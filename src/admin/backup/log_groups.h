@@ -3,7 +3,7 @@
  *
  * The start of a shard move ends the logs of all groups. They therefore never contain the copy of a shard, and all
  * commits of a shard are in one log. The schedule starts a new backup once the moves have ended, because a backup would
- * abort them. All functions may block. */
+ * abort them, and once an hour during a long rebalance. All functions may block. */
 #ifndef KL_ADMIN_BACKUP_LOG_GROUPS_H
 #define KL_ADMIN_BACKUP_LOG_GROUPS_H
 

@@ -341,6 +341,18 @@ static enum kl_rc remove_backup(struct cleanup *c, const struct kl_scheduled_bac
                                       : remove_directory(c, path, m->job, err);
 }
 
+/* Returns the number of backups from `first` on that count toward KEEP. A schedule WITH LOG makes an extra backup
+ * whenever its log ends. Those of one interval count as one, so that they never shorten the retained period. */
+static size_t count_retained(const struct kl_backup_schedule *s, size_t first) {
+    size_t n = 0;
+    for (size_t i = first; i < s->n_backups; i++) {
+        bool is_extra = s->with_log && i > first &&
+                        kl__schedule_after(s, s->backups[i].at_us) == kl__schedule_after(s, s->backups[i - 1].at_us);
+        n += !is_extra;
+    }
+    return n;
+}
+
 /* Removes the oldest backup beyond the number that the schedule keeps. Returns KL_E_END if there is no such backup, or
  * if none can be removed now. */
 static enum kl_rc remove_oldest(struct cleanup *c, struct kl_arena *arena, struct kl_err *err) {
@@ -350,7 +362,7 @@ static enum kl_rc remove_oldest(struct cleanup *c, struct kl_arena *arena, struc
     c->found = false;
     kl_arena_reset(arena);
     KL_TRY(kl_backup_schedules_each(c->engine->options.store, NULL, arena, find_schedule, c, err));
-    if (!c->found || s->keep == 0 || s->n_backups <= s->keep + c->skipped) {
+    if (!c->found || s->keep == 0 || count_retained(s, c->skipped) <= s->keep) {
         return KL_E_END;
     }
     if (kl__job_is_active(c->engine, KL__RESTORE_KEY)) {

@@ -66,6 +66,8 @@ struct kl__sharding {
     _Atomic uint64_t feed_barrier;  /* once all groups confirm this entry, it and the earlier ones are not retained */
     int64_t previous_feed_seq;      /* feed_seq before the last commit that changed it; writer thread only */
     uint64_t feed_hash;             /* the hash at feed_position; writer thread only */
+    _Atomic bool is_rebalancing;    /* on the leader of group 0, true until a rebalance or a drain has ended */
+    _Atomic int64_t rebalanced_us;  /* the time at which that rebalance began, or last made progress */
     struct kl__groups_layer *layer; /* the state of groups/ */
     const struct kl__task_ops *tasks;
     /* The constraints that tasks are validating, and whether they are current; writer thread only. */

@@ -300,5 +300,5 @@ longTest('the logs of all groups restore a point in time, up to the next shard m
   assert.deepEqual(await stateOf([zero, cluster.groups[2][0], cluster.groups[2][0]]), state);
 
   await nextBackup(second); // the restore added archived rows, which ends the log
-  await eventually(async () => assert.ok(!existsSync(first)), 30_000);
+  assert.ok(existsSync(first), 'extra backups do not count toward KEEP');
 });
