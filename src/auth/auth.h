@@ -409,8 +409,9 @@ struct kl_grant {
 struct kl_grant kl_grant_of(const struct kl_token_claims *claims);
 enum kl_grant_state {
     KL_GRANT_VALID,
-    KL_GRANT_STALE, /* the user's role or password has changed, so a new token is needed */
-    KL_GRANT_ENDED, /* the token was revoked, or the user was dropped or cannot be read */
+    KL_GRANT_STALE,      /* the user's role or password has changed, so a new token is needed */
+    KL_GRANT_ENDED,      /* the token was revoked, or the user was dropped or cannot be read */
+    KL_GRANT_UNVERIFIED, /* this node cannot tell, because it has long been cut off from the accounts */
 };
 /* Returns whether the token that `g` was taken from is still valid, according to the revocation list and the user's
  * record in the store. */

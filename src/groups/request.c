@@ -27,7 +27,7 @@ static bool accepts_stale_data(const struct kl__run *r, enum kl_table_type type)
 
 static bool needs_current_data(const struct kl__run *r, enum kl_table_type type) {
     for (const struct kl__stmt *s = r->stmts; s < r->stmts + r->n_stmts; s++) {
-        if (!s->is_bound || kl__is_function_call(s) || kl__plan_may_read_shared(s->bound.plan, type)) {
+        if (!s->is_bound || kl__plan_may_read_shared(s->bound.plan, type)) {
             return !accepts_stale_data(r, type);
         }
     }
@@ -54,10 +54,10 @@ static bool may_fire_triggers(struct kl_engine *e, const struct kl_plan *p) {
     return fires;
 }
 
-/* Continues even without group 0. The request then fails only if a trigger reads a SHARED table. */
-static void after_wait_for_triggers(struct kl_task *t) {
+/* Continues even without group 0. The request then fails only if a function or trigger reads a SHARED table. */
+static void after_wait_for_routines(struct kl_task *t) {
     struct kl__run *r = KL_CONTAINER_OF(t, struct kl__run, task);
-    r->has_global_data = r->missing_group < 0;
+    r->has_global_data |= r->missing_group < 0;
     r->step(r);
 }
 
@@ -122,11 +122,15 @@ bool kl__run_await_feed(struct kl__run *r, void (*then)(struct kl__run *r), void
         return true;
     }
     r->has_global_data = accepts_stale_data(r, KL_TABLE_SHARED);
-    for (size_t i = 0; r->rc == KL_OK && !r->has_global_data && i < r->n_stmts; i++) {
-        if (!r->stmts[i].is_bound || may_fire_triggers(r->engine, r->stmts[i].bound.plan)) {
-            await(r, KL_FEED_CATCH_UP, false, after_wait_for_triggers, then);
-            return true;
-        }
+    bool calls_function = false, runs_routine = false;
+    for (size_t i = 0; r->rc == KL_OK && i < r->n_stmts; i++) {
+        calls_function |= kl__is_function_call(&r->stmts[i]) && !accepts_stale_data(r, KL_TABLE_STREAM);
+        runs_routine |=
+            !r->has_global_data && (!r->stmts[i].is_bound || may_fire_triggers(r->engine, r->stmts[i].bound.plan));
+    }
+    if (calls_function || runs_routine) {
+        await(r, KL_FEED_CATCH_UP, calls_function, after_wait_for_routines, then);
+        return true;
     }
     if (r->rc != KL_OK && !r->has_awaited_feed && is_unknown_object(r)) {
         r->has_awaited_feed = true;

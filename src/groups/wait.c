@@ -21,6 +21,7 @@ struct kl__feed_waiter {
     int64_t arrived_ms, deadline_ms;
     int64_t stream_seq; /* the _seq that shared STREAM tables must reach */
     uint64_t round;     /* the number of position requests that had been sent when the waiter arrived */
+    bool is_offline[KL_RAFT_GROUPS_MAX]; /* the groups whose confirmation is not awaited */
 };
 
 static bool needs_position(const struct kl_feed_wait *w) {
@@ -42,12 +43,19 @@ static int find_missing(const struct kl_engine *e, const struct kl__feed_waiter 
     if (w->condition != KL_FEED_CONFIRMED) {
         return map->feed_position >= w->position && kl__shared_streams_seq(e) >= x->stream_seq ? -1 : 0;
     }
+    int missing = -1;
     for (int group = 1; group < KL_RAFT_GROUPS_MAX; group++) {
-        if (map->groups[group].state > KL__GROUP_JOINING && map->layer->confirmed[group] < w->position) {
-            return group;
+        bool lacks_change = map->groups[group].state > KL__GROUP_JOINING && map->layer->confirmed[group] < w->position;
+        if (lacks_change && (missing < 0 || !x->is_offline[group])) { /* prefers a group that is worth waiting for */
+            missing = group;
         }
     }
-    return -1;
+    return missing;
+}
+
+/* Returns true if the waiter should go on waiting for the result of find_missing. */
+static bool keeps_waiting(const struct kl_engine *e, const struct kl__feed_waiter *x, int missing) {
+    return missing >= 0 && !x->is_offline[missing] && !e->stopping;
 }
 
 void kl_feed_await(struct kl_engine *e, const struct kl_feed_wait *w) {
@@ -66,6 +74,9 @@ void kl__feed_await(struct kl_engine *e, const struct kl_feed_wait *w, bool with
         x->stream_seq = with_streams ? INT64_MAX : 0;
     } else if (w->condition == KL_FEED_CONFIRMED) {
         x->wait.position = e->sharding->feed_position;
+        for (uint16_t group = 1; group < KL_RAFT_GROUPS_MAX; group++) {
+            x->is_offline[group] = kl__group_is_active(e, group) && kl__group_is_silent(e, group);
+        }
     }
     if (w->condition == KL_FEED_CATCH_UP) {
         x->deadline_ms = x->arrived_ms + (g->is_group0_missing ? 0 : CATCH_UP_MS);
@@ -74,7 +85,7 @@ void kl__feed_await(struct kl_engine *e, const struct kl_feed_wait *w, bool with
     kl__groups_start_threads(e);
     pthread_mutex_lock(&e->sharding->lock);
     int missing = find_missing(e, x);
-    if (missing < 0 || e->stopping) {
+    if (!keeps_waiting(e, x, missing)) {
         complete(x, missing);
     } else {
         x->round = g->round;
@@ -95,7 +106,7 @@ void *kl__waiters_main(void *engine) {
         int64_t now_ms = kl_clock_mono_ms(), next_ms = now_ms + IDLE_MS;
         for (struct kl__feed_waiter **at = &g->waiters, *w; (w = *at) != NULL;) {
             int missing = find_missing(e, w);
-            if (missing >= 0 && now_ms < w->deadline_ms && !e->stopping) {
+            if (keeps_waiting(e, w, missing) && now_ms < w->deadline_ms) {
                 next_ms = KL_MIN(next_ms, w->deadline_ms);
                 at = &w->next;
                 continue;
@@ -110,6 +121,23 @@ void *kl__waiters_main(void *engine) {
     }
     pthread_mutex_unlock(&e->sharding->lock);
     return NULL;
+}
+
+bool kl_feed_is_behind(const struct kl_engine *e) {
+    return !kl__owns_global_data(e) &&
+           (kl__is_joining(e) || kl_clock_mono_ms() - e->sharding->layer->current_ms >= CATCH_UP_MS);
+}
+
+enum kl_rc kl_feed_check_isolation(struct kl_engine *e, enum kl_role role, struct kl_err *err) {
+    int64_t limit_ms = e->options.sharding.max_isolation_ms;
+    bool is_privileged = role == KL_ROLE_SERVICE || kl_role_is_admin(role);
+    if (kl__owns_global_data(e) || !is_privileged || limit_ms == 0 || kl__group_silence_ms(e, 0) < limit_ms) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_CLUSTER_UNAVAILABLE,
+        "group %u cannot verify this account, because it has lost contact with group 0", kl__own_group(e));
+    kl_err_hint(err, "Restore group 0, or raise cluster.max_isolation_seconds. The local root token still works.");
+    return KL_E_CLUSTER_UNAVAILABLE;
 }
 
 /* ---- the current position ---- */

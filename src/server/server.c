@@ -357,6 +357,7 @@ static enum kl_rc start_engine(struct kl_server *s, struct kl_err *err) {
             .enable = c->cluster_sharding,
             .auto_rebalance = c->cluster_auto_rebalance,
             .move_bytes_per_sec = (uint64_t)c->cluster_move_bytes_per_sec,
+            .max_isolation_ms = c->cluster_max_isolation_seconds * 1000,
             .local_url = c->storage_local_url,
             .local_credentials = c->storage_local_credentials,
             .local_config = c->storage_local_config},

@@ -3,6 +3,7 @@
  *
  *     gather     relation u32 | column count u16 | session | is list u8 | count u32 | the listed users
  *     response   version of the shard map u64 | values, row by row, as in remote.c */
+#include "sql/exec/notices.h"
 #include "storage/scan/scan.h"
 #include "storage/shard/peer_requests.h"
 #include "storage/shard/routing.h"
@@ -19,12 +20,13 @@ static const struct gathered {
     const char *user; /* the column whose user determines the group of a row; without one, each group has other rows */
     size_t n_keys;    /* if not 0, rows that agree in this many leading columns are merged */
     const char *sums[8];
-    bool is_partial; /* omits unavailable groups other than 0, and does not depend on the shard map */
+    bool is_partial;   /* omits unavailable groups, and does not depend on the shard map */
+    bool needs_group0; /* a partial table that would mislead without the rows of group 0 */
 } tables[] = {
-    {.relation = KL_SYS_AUDIT_LOG},
-    {.relation = KL_SYS_JOBS, .is_partial = true},
-    {.relation = KL_SYS_JOB_NODES, .is_partial = true},
-    {.relation = KL_SYS_EXPORTS},
+    {.relation = KL_SYS_AUDIT_LOG, .is_partial = true},
+    {.relation = KL_SYS_JOBS, .is_partial = true, .needs_group0 = true},
+    {.relation = KL_SYS_JOB_NODES, .is_partial = true, .needs_group0 = true},
+    {.relation = KL_SYS_EXPORTS, .is_partial = true},
     {.relation = KL_SYS_TOPIC_OFFSETS},
     {.relation = KL_SYS_TOPIC_GROUPS},
     {.relation = KL_SYS_TOPIC_PARTITIONS},
@@ -170,6 +172,16 @@ const struct kl_peer_source kl__gather_service = {.kind = "gather", .handle = se
 
 /* ---- combining the groups ---- */
 
+void kl__sys_warn_partial(struct kl__sys *r, const struct kl_table *t, unsigned group) {
+    kl_autofree char *message =
+        kl_xprintf("%s omits the rows of group %u, which is unavailable", t->qualified.ptr, group);
+    if (r->notices != NULL) {
+        kl_notices_add(r->notices,
+            &(struct kl_notice){
+                .severity = KL_SEVERITY_WARNING, .sqlstate = KL_S("01000"), .message = kl_slice_str(message)});
+    }
+}
+
 /* Merges the columns of system.connectors that are not sums. The row with the worse state supplies the error. */
 static void merge_connector(const struct kl_table *t, struct kl_val *row, const struct kl_val *other) {
     size_t state = column_of(t, "state"), error = column_of(t, "last_error"), age = column_of(t, "lag_seconds");
@@ -231,8 +243,9 @@ static enum kl_rc gather_once(
         if (is_private ? group != home : !kl__group_is_active(e, group)) {
             continue;
         }
-        bool is_optional = is_partial && group != 0 && group != kl__own_group(e);
+        bool is_optional = is_partial && (group != 0 || !find_table(t->id)->needs_group0) && group != kl__own_group(e);
         if (is_optional && kl__group_is_silent(e, group)) {
+            kl__sys_warn_partial(r, t, group);
             continue;
         }
         const struct kl__group_request q = {.group = group, .name = "gather/", .body = request};
@@ -240,6 +253,7 @@ static enum kl_rc gather_once(
         rc = group == kl__own_group(e) ? put_own_rows(*r, t->id, &response, err)
                                        : kl__request_from_group(e, &q, &response, err);
         if (is_optional && rc == KL_E_CLUSTER_UNAVAILABLE) {
+            kl__sys_warn_partial(r, t, group);
             kl_err_clear(err);
             rc = KL_OK;
             continue;

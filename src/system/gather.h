@@ -6,8 +6,10 @@
 
 /* Returns true if a scan of the table contacts other groups, and therefore blocks. */
 bool kl__system_is_gathered(const struct kl_engine *e, const struct kl_table *t);
-/* Appends the rows of all groups to `r`. Fails, and names the group, if one is unavailable. */
+/* Appends the rows of all groups to `r`. If one is unavailable, a diagnostic table omits its rows, and any other fails. */
 enum kl_rc kl__sys_gather(struct kl__sys *r, const struct kl_table *t, struct kl_err *err);
+/* Warns the client that the table omits the rows of an unavailable group. */
+void kl__sys_warn_partial(struct kl__sys *r, const struct kl_table *t, unsigned group);
 extern const struct kl_peer_source kl__gather_service;
 
 /* Opens a source over the rows that this group has (system.c). */

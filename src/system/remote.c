@@ -21,6 +21,7 @@ struct kl__remote_rows {
     struct kl__remote_rows *next;
     uint32_t relation;
     struct kl_slice user, rows; /* the user for whom the rows were fetched, and one node's encoded response */
+    int missing_group;          /* a group in which no node responded, in which case there are no rows; otherwise -1 */
 };
 
 bool kl__system_is_cluster_wide(uint32_t relation) {
@@ -44,6 +45,7 @@ static int request_from_all(struct kl_engine *e, const struct kl_peer_source *ki
         struct kl__group_status status;
         bool has_responded = false;
         kl__group_status(e, group, &status);
+        status.n_nodes = kl__group_is_silent(e, group) ? 0 : status.n_nodes;
         for (const struct kl__group_node *node = status.nodes; node < status.nodes + status.n_nodes; node++) {
             const struct kl_deadline until = {kl_clock_mono_ns() + NODE_TIMEOUT_NS, &e->stopping};
             const struct kl_peer_request q = {node->id, name, text, &until, node->rpc_addr};
@@ -128,7 +130,8 @@ static bool matches(const struct kl__remote_rows *x, uint32_t relation, const st
 
 enum kl_rc kl__system_fetch_remote(struct kl_engine *e, const struct kl_session *s, uint32_t relation,
     struct kl_arena *arena, struct kl__remote_rows **list, struct kl_err *err) {
-    struct fetch_state g = {.one = {.relation = relation, .user = s->user}, .list = list, .arena = arena};
+    struct fetch_state g = {
+        .one = {.relation = relation, .user = s->user, .missing_group = -1}, .list = list, .arena = arena};
     struct kl_buf text = {0};
     for (const struct kl__remote_rows *x = *list; x != NULL; x = x->next) {
         /* The other nodes' rows of this table were already fetched for an earlier statement. */
@@ -139,11 +142,15 @@ enum kl_rc kl__system_fetch_remote(struct kl_engine *e, const struct kl_session 
     kl_buf_le32(&text, relation);
     kl__put_session(&text, s);
     int missing = request_from_all(e, &kl__list_requests, kl_buf_view(&text), collect_rows, &g);
+    if (missing >= 0) {
+        g.one.missing_group = missing;
+        collect_rows(&g, KL_S(""));
+    }
     kl_buf_deinit(&text);
     if (g.failed) {
         return kl_fail(err, KL_E_TOO_LARGE, "the rows of all nodes exceed the memory limit of the request");
     }
-    return missing < 0 ? KL_OK : kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "group %d is unavailable", missing);
+    return KL_OK;
 }
 
 struct kl_val kl__sys_decode_value(struct kl_reader *in, const struct kl_column *c) {
@@ -171,7 +178,12 @@ static void add_rows(struct kl__sys *r, const struct kl_table *t, struct kl_slic
 
 void kl__sys_remote_rows(struct kl__sys *r, const struct kl_table *t, const struct kl__remote_rows *list) {
     for (; list != NULL; list = list->next) {
-        if (matches(list, t->id, r->session)) {
+        if (!matches(list, t->id, r->session)) {
+            continue;
+        }
+        if (list->missing_group >= 0) {
+            kl__sys_warn_partial(r, t, (unsigned)list->missing_group);
+        } else {
             add_rows(r, t, list->rows);
         }
     }

@@ -52,6 +52,7 @@ enum kl_rc kl__system_scan(const struct kl__system_reader *reader, const struct 
         .session = reader->session,
         .until = scan->until,
         .ranges = scan->filter_ranges,
+        .notices = ev != NULL ? ev->notices : NULL,
         .arena = scan->arena,
         .width = t->n_cols};
     kl__sys_users_init(&r.users, path, ev);

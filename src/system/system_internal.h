@@ -31,6 +31,7 @@ struct kl__sys {
     /* value ranges from the query's filter; rows outside them may be omitted; may be NULL */
     const struct kl_range_values *ranges;
     struct kl__sys_users users;
+    struct kl_notices *notices; /* the statement's notices; may be NULL */
     struct kl_arena *arena;
     struct kl_val *vals;
     size_t width, n, cap;

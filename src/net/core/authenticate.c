@@ -48,12 +48,33 @@ static enum kl_rc from_cached(
     return KL_OK;
 }
 
+/* Replaces the rejection of a correctly signed token whose account this node may not have received yet. A client
+ * discards its login after a rejection, but retries after this error. */
+static enum kl_rc doubt_rejection(
+    const struct kl_net_options *o, struct kl_slice token, struct kl_arena *arena, struct kl_err *err) {
+    struct kl_token_claims claims;
+    struct kl_user user;
+    struct kl_err ignored = {0};
+    if (!kl_feed_is_behind(o->engine) || kl_tokens_verify(o->tokens, token, arena, &claims, &ignored) != KL_OK) {
+        return KL_E_INVALID_CREDENTIALS;
+    }
+    enum kl_rc rc = kl_user_get(o->store, claims.subject, arena, &user, &ignored);
+    if (rc != KL_E_NOT_FOUND && (rc != KL_OK || user.token_epoch >= claims.epoch)) {
+        return KL_E_INVALID_CREDENTIALS;
+    }
+    kl_err_clear(err);
+    return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "this server has not received the latest accounts; try again");
+}
+
 static enum kl_rc verify_local_token(struct kl_net__loop *l, struct kl_slice token, struct kl_arena *arena,
     struct kl_net__identity *ret, struct kl_err *err) {
     struct kl_token_claims claims;
     struct kl_user user;
-    KL_TRY(kl_auth_token(
-        l->net->options.tokens, l->net->options.store, token, KL_TOKEN_ACCESS, arena, &claims, &user, err));
+    const struct kl_net_options *o = &l->net->options;
+    enum kl_rc rc = kl_auth_token(o->tokens, o->store, token, KL_TOKEN_ACCESS, arena, &claims, &user, err);
+    if (rc != KL_OK) {
+        return rc == KL_E_INVALID_CREDENTIALS ? doubt_rejection(o, token, arena, err) : rc;
+    }
     *ret = (struct kl_net__identity){.user = user.id, .grant = kl_grant_of(&claims), .expires_s = claims.expires_s};
     ret->grant.acts_for_all = kl_user_acts_for_all(&user);
     kl_login_used(l->net->options.tokens, user.id, &ret->grant);
@@ -119,9 +140,11 @@ enum kl_rc kl_net__check_token(struct kl_net__loop *l, struct kl_slice token, bo
     /* read the generation before verifying, so that a concurrent revocation invalidates the cache entry */
     uint64_t generation = kl_tokens_generation(l->net->options.tokens);
     if (use_cached_token(l, token, &cached)) {
-        return from_cached(&cached, arena, ret, err);
+        KL_TRY(from_cached(&cached, arena, ret, err));
+    } else {
+        KL_TRY(verify_token(l, token, generation, arena, ret, err));
     }
-    return verify_token(l, token, generation, arena, ret, err);
+    return kl_feed_check_isolation(l->net->options.engine, (enum kl_role)ret->grant.role, err);
 }
 
 bool kl_net__is_known_service(const struct kl_net__request *r) {
@@ -242,7 +265,10 @@ static void basic(struct kl_net__request *r, struct kl_slice text) {
     if (find_cached(l, kl_slice(b->digest, sizeof b->digest), &cached)) {
         struct kl_net__identity identity = {0};
         struct kl_err err = {0};
-        enum kl_rc rc = from_cached(&cached, &r->arena, &identity, &err);
+        enum kl_rc rc = kl_feed_check_isolation(l->net->options.engine, (enum kl_role)cached.grant.role, &err);
+        if (rc == KL_OK) {
+            rc = from_cached(&cached, &r->arena, &identity, &err);
+        }
         if (rc != KL_OK) {
             kl_net__respond_failure(r, rc, &err);
         } else {

@@ -5,6 +5,7 @@
  *
  *     token --new--> HOLDS --role or password changed--> STALE: a newer token of the same user is needed
  *                       \---revoked, user dropped------> ENDED */
+#include "groups/groups.h"
 #include "auth/changes.h"
 #include "net/core/internal.h"
 
@@ -63,8 +64,13 @@ struct kl_slice kl_net__login_claims(const struct kl_net__login *login) {
 enum kl_grant_state kl_net__login_check(struct kl_net__loop *l, struct kl_net__login *login) {
     const struct kl_net_options *o = &l->net->options;
     uint64_t generation = kl_tokens_generation(o->tokens);
-    if (kl_tokens_changed_at(o->tokens, kl_net__login_user(login)) <= login->generation ||
-        login->expires_s == INT64_MAX) {
+    if (login->expires_s == INT64_MAX) { /* the local root token */
+        return KL_GRANT_VALID;
+    }
+    if (kl_feed_check_isolation(o->engine, (enum kl_role)login->grant.role, NULL) != KL_OK) {
+        return KL_GRANT_UNVERIFIED;
+    }
+    if (kl_tokens_changed_at(o->tokens, kl_net__login_user(login)) <= login->generation) {
         return KL_GRANT_VALID;
     }
     enum kl_grant_state state = kl_grant_check(o->tokens, o->store, kl_net__login_user(login), &login->grant);

@@ -173,6 +173,9 @@ static void on_checked(struct kl_auth_op *op) {
         .expires_s = INT64_MAX - 1};
     enum kl_rc rc = op->rc == KL_OK ? kl_user_claims(u, &in->arena, &identity.claims, &op->err) : op->rc;
     if (rc == KL_OK) {
+        rc = kl_feed_check_isolation(c->loop->net->options.engine, u->role, &op->err);
+    }
+    if (rc == KL_OK) {
         c->login = kl_net__login_of(&identity, 0);
         rc = kl_net__login_check(c->loop, c->login) == KL_GRANT_VALID ? KL_OK : KL_E_INVALID_CREDENTIALS;
     }
@@ -282,6 +285,9 @@ const char *kl_net__pg_login_problem(struct kl_net__loop *l, struct kl_net__logi
     enum kl_grant_state state = kl_net__login_check(l, login);
     if (state == KL_GRANT_STALE) {
         return "terminating connection: the user's role or password was changed";
+    }
+    if (state == KL_GRANT_UNVERIFIED) {
+        return "terminating connection: this group has lost contact with group 0, and cannot verify the account";
     }
     return state == KL_GRANT_VALID ? NULL : "terminating connection: its login was revoked or the user was dropped";
 }

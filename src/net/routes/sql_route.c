@@ -229,12 +229,16 @@ static uint16_t first_group(struct kl_net__request *r) {
     if (r->sql.transaction_id.len > 0) {
         return kl_engine_transaction_group(e, r->sql.transaction_id);
     }
-    if (r->has_prefix && kl__group_is_active(e, r->prefix_group)) {
-        return r->prefix_group;
-    }
+
     /* The data of a service account's transaction may be in any group, to which it will be transferred. */
     bool is_users_transaction = r->sql.keep_transaction && r->session.role <= KL_ROLE_USER;
-    return is_users_transaction ? kl__group_of_user(e, r->session.user) : kl__own_group(e);
+    uint16_t group = is_users_transaction ? kl__group_of_user(e, r->session.user) : kl__own_group(e);
+    if (r->has_prefix && kl__group_is_active(e, r->prefix_group)) {
+        group = r->prefix_group;
+    }
+
+    /* That group is only a guess. If it is offline, the request may still find its data in another one. */
+    return kl__group_is_silent(e, group) ? kl__own_group(e) : group;
 }
 
 /* Runs the parsed request in the engine, or forwards it if this node is a follower and the request needs the leader. */

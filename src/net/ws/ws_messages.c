@@ -121,7 +121,8 @@ static void reject_token(struct kl_net__ws *ws, struct kl_slice token, enum kl_r
         reject_auth(ws, "the token has expired");
     } else if (rc == KL_E_SCOPE) { /* an agent's token is not accepted on a WebSocket */
         reject_auth(ws, err->msg);
-    } else if (!kl_oidc_is_provider_token(ws->transport.loop->net->options.oidc, token)) {
+    } else if (rc != KL_E_CLUSTER_UNAVAILABLE &&
+               !kl_oidc_is_provider_token(ws->transport.loop->net->options.oidc, token)) {
         reject_auth(ws, "Invalid credentials");
     } else if (rc == KL_E_INVALID_CREDENTIALS) {
         reject_auth(ws, err->msg);
@@ -135,6 +136,11 @@ static void route_login(struct kl_net__ws *ws, struct kl_net__login *login, stru
     struct kl_engine *e = ws->transport.loop->net->options.engine;
     ws->is_pinned = ws->is_pinned && kl__group_is_active(e, ws->group);
     uint16_t group = ws->is_pinned ? ws->group : kl__group_of_user(e, kl_net__login_user(login));
+    if (!ws->is_pinned && login->grant.role != KL_ROLE_USER && kl__group_is_silent(e, group)) {
+        /* Such an account mostly works for other users, so it does not need the group of its own shard. */
+        ws->is_pinned = true;
+        ws->group = group = kl__own_group(e);
+    }
     if (group == kl__own_group(e)) {
         set_login(ws, login);
         return;
@@ -213,6 +219,9 @@ void kl_net__ws_recheck(struct kl_net__ws *ws) {
             "the user's role or password was changed; authenticate with a new token");
         ws->since_s = kl_net__now_s(ws->transport.loop);
         kl_net__ws_schedule(ws);
+        break;
+    case KL_GRANT_UNVERIFIED:
+        kl_net__ws_close(ws, 1013, "could not verify the token; try again");
         break;
     case KL_GRANT_ENDED:
         kl_net__ws_close(ws, 1008, "Authentication failed");

@@ -5,6 +5,7 @@
  * sent it in a transaction. The interpreter advances in the query pool, where it also runs ordinary queries and writes.
  * It is suspended only for lock waits and for statements that need the event loop, such as DDL. */
 #include "query/request/do_block.h"
+#include "query/request/home.h"
 #include "sql/bind/routine_call.h"
 #include "storage/shard/pool.h"
 #include "txn/open.h"
@@ -92,6 +93,7 @@ static enum kl_rc run_statement(struct kl_routine_host *host, struct kl_frame *f
     bool is_bound;
     KL_TRY(kl_deadline_check(&r->ctx.until, err));
     KL_TRY(load_statement(r, block, &is_bound));
+    KL_TRY(kl__run_check_routine_plan(r, is_bound ? r->stmts[0].bound.plan : NULL, err));
 
     block->result = (struct kl_routine_result){0};
     block->awaits_result = true;

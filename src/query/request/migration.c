@@ -74,7 +74,7 @@ static enum kl_rc check_other_users(
         bool is_atomic = c->run->open != NULL && !c->spans_transactions;
         return is_atomic ? kl__workspace_watch(c->run->open->ws, t->id, true, c->err) : KL_OK;
     }
-    bool found = kl__has_other_groups(c->run->engine); /* a transaction cannot watch their rows */
+    bool found = kl__is_sharded(c->run->engine); /* a transaction cannot watch the rows of other groups */
     if (found && c->run->open == NULL && !c->spans_transactions) {
         char bytes[8];
         struct kl_buf table = kl_buf_on(bytes, sizeof(bytes));
@@ -247,7 +247,7 @@ static enum kl_rc add_drop(const struct check *c, const struct kl_table *table, 
     }
 
     bool found = false;
-    if (was_queried(c->run, over_all) && kl__has_other_groups(c->run->engine)) {
+    if (was_queried(c->run, over_all) && kl__is_sharded(c->run->engine)) {
         struct kl_directory_counts counts; /* any dropped user may have rows in another group */
         KL_TRY(kl_directory_count(c->run->engine->options.store, &counts, c->err));
         found = counts.accounts > counts.users;

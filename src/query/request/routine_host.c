@@ -216,9 +216,7 @@ static enum kl_rc open_tables(struct nested *n, const struct kl_plan *p, struct 
         return fits_writer(r, p) ? KL_OK : KL_E_COSTLY;
     }
     KL_TRY(kl__footprint_add_plan(r, p, err));
-    if (!kl__owns_global_data(r->engine) && kl__plan_may_read_shared(p, KL_TABLE_SHARED)) {
-        KL_TRY(kl__run_check_global_data(r, err));
-    }
+    KL_TRY(kl__run_check_routine_plan(r, p, err));
     return kl__txn_open_plan(n->txn->ws, r->ctx.session->user, p, err);
 }
 

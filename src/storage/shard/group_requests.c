@@ -64,10 +64,13 @@ void kl__group_status(struct kl_engine *e, uint16_t group, struct kl__group_stat
     pthread_mutex_unlock(&e->sharding->lock);
 }
 
-bool kl__group_is_silent(struct kl_engine *e, uint16_t group) {
-    struct kl__group_status status;
-    kl__group_status(e, group, &status);
-    return kl_clock_mono_ms() - status.reported_ms >= KL__GROUP_SILENT_MS;
+int64_t kl__group_silence_ms(struct kl_engine *e, uint16_t group) {
+    if (group == kl__own_group(e)) {
+        return 0;
+    }
+    int64_t reported_ms = lock_route(e, group)->status.reported_ms;
+    pthread_mutex_unlock(&e->sharding->lock);
+    return kl_clock_mono_ms() - reported_ms;
 }
 
 void kl__group_status_set(struct kl_engine *e, uint16_t group, const struct kl__group_status *status) {

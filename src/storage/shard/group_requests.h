@@ -23,8 +23,12 @@ struct kl__group_status {
 };
 /* Gets the status of any group, including this node's own. n_nodes is 0 if nothing is known about the group. */
 void kl__group_status(struct kl_engine *e, uint16_t group, struct kl__group_status *ret);
+/* Returns the milliseconds since a group last reported its status, or since this node started. */
+int64_t kl__group_silence_ms(struct kl_engine *e, uint16_t group);
 /* Returns true if a group has not reported its status for KL__GROUP_SILENT_MS. */
-bool kl__group_is_silent(struct kl_engine *e, uint16_t group);
+static inline bool kl__group_is_silent(struct kl_engine *e, uint16_t group) {
+    return kl__group_silence_ms(e, group) >= KL__GROUP_SILENT_MS;
+}
 /* Replaces the status of another group. */
 void kl__group_status_set(struct kl_engine *e, uint16_t group, const struct kl__group_status *status);
 /* Records that a node of another group has another database. The next request tries another node. */

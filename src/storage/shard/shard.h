@@ -111,6 +111,7 @@ struct kl_sharding_options {
     uint16_t group;
     bool enable, auto_rebalance;
     uint64_t move_bytes_per_sec;
+    int64_t max_isolation_ms;                                 /* 0 means no limit */
     const char *local_url, *local_credentials, *local_config; /* NULL or empty if not set */
 };
 struct kl_engine_options {

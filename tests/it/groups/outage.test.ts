@@ -1,0 +1,85 @@
+// Tests that an offline group affects only the work that needs its data. Ann and the backend are in group 1.
+import assert from 'node:assert/strict';
+import { after, before, test } from 'node:test';
+import { launchGroup, type Sharded, startGroups, stopGroups, through, untilActive } from '../lib/groups.js';
+import type { Client, Reply } from '../lib/http.js';
+import { longTest } from '../lib/long.js';
+import { shardOf } from '../lib/moves.js';
+import { eventually } from '../lib/random.js';
+import type { Server } from '../lib/server.js';
+import { PASSWORD, Wire } from '../lib/wire.js';
+import { Socket } from '../lib/ws.js';
+
+let cluster: Sharded, zero: Server, one: Server, ann: Client, bob: Client, backend: Client;
+const untilOffline = (node: Server, group: number) =>
+  eventually(async () => {
+    assert.equal(await node.root().value(`SELECT status FROM system.raft_groups WHERE group_id = ${group}`), 'offline');
+  }, 30_000);
+
+before(async () => {
+  cluster = await startGroups([1, 1], { 'cluster.max_isolation_seconds': 5 });
+  [[zero], [one]] = cluster.groups;
+  await zero.root().all(`CREATE USER TABLE questions (id SERIAL PRIMARY KEY, body TEXT);
+    CREATE SHARED TABLE models (name TEXT PRIMARY KEY) WITH (ACCESS_LEVEL = 'PUBLIC');
+    CREATE FUNCTION ask(question TEXT) RETURNS TEXT LANGUAGE plpgsql AS $$ BEGIN
+      IF question = 'shared' THEN PERFORM count(*) FROM models; END IF;
+      INSERT INTO questions (body) VALUES (question); RETURN question; END $$`);
+  [ann, bob, backend] = [
+    await one.createUser('ann'),
+    await zero.createUser('bob'),
+    await one.createUser('backend', 'service'),
+  ];
+  for (const user of ['ann', 'backend']) {
+    await zero.root().ok(`CLUSTER MOVE SHARD ${await shardOf(zero.root(), user)} TO GROUP 1`);
+  }
+});
+after(() => stopGroups(cluster));
+
+test('without group 0, functions work on private tables, and service accounts expire', async () => {
+  const wire = await Wire.connect(one, { user: 'ann', password: PASSWORD });
+  const service = await eventually(() => Wire.connect(one, { user: 'backend', password: PASSWORD }), 30_000);
+  await zero.kill();
+  assert.equal(await ann.value("SELECT ask('own')"), 'own');
+  await ann.fail5xx("SELECT ask('shared')", /cannot get the current rows of SHARED tables/);
+  await wire.rows("BEGIN; SELECT ask('in a transaction')");
+  await assert.rejects(wire.rows("SELECT ask('shared')"), /cannot get the current rows of SHARED tables/);
+  wire.close();
+
+  await eventually(() => backend.fail5xx('SELECT 1', /lost contact with group 0/), 30_000);
+  await assert.rejects(service.rows('SELECT 1'));
+  assert.deepEqual(await ann.rows('SELECT body FROM questions'), [['own']]);
+  await one.root().ok('SELECT 1');
+
+  await zero.start();
+  await eventually(() => backend.ok('SELECT 1'), 30_000);
+});
+
+test('without the group of its own shard, a service account serves other users, and diagnostics are partial', async () => {
+  await untilActive([zero], 1);
+  await one.kill();
+  await untilOffline(zero, 1);
+  const send = async (body: object) =>
+    (await (await through(zero, backend).post('/g/1/v1/api/sql', body)).json()) as Reply & { transaction_id: string };
+  const { transaction_id } = await send({ sql: 'BEGIN', keep_transaction: true });
+  await send({ sql: "EXECUTE AS USER 'bob' (INSERT INTO questions (body) VALUES ('reply')); COMMIT", transaction_id });
+  assert.deepEqual(await bob.rows('SELECT body FROM questions'), [['reply']]);
+  await (await Socket.open(through(zero, backend))).close();
+
+  for (const table of ['queries', 'audit_log', 'jobs']) {
+    const { notice } = await zero.root().ok(`SELECT * FROM system.${table}`);
+    assert.match(notice ?? '', /omits the rows of group 1/, table);
+  }
+  assert.deepEqual(await bob.rows('SHOW EXPORT'), []);
+  await one.start();
+});
+
+longTest('a joining server asks the client to retry with a valid token, and rejects a forged one', async (t) => {
+  process.kill(zero.pid, 'SIGSTOP');
+  t.after(() => process.kill(zero.pid, 'SIGCONT'));
+  const [joining] = await launchGroup(cluster, 2, 1);
+  t.after(() => joining.kill());
+  const statusOf = async (token: string) =>
+    (await through(joining, bob).post('/v1/api/sql', { sql: 'SELECT 1' }, { authorization: `Bearer ${token}` })).status;
+  await eventually(async () => assert.equal(await statusOf(`${bob.token}x`), 401), 30_000);
+  assert.equal(await statusOf(bob.token), 503);
+});
