@@ -729,6 +729,7 @@ struct kl_connector__delivery *kl_connector__next(struct kl_connector__feed *fee
         struct kl_err err;
         enum kl_rc rc = read_event(feed, d, ret, &err);
         d->seq = ret->seq;
+        d->timestamp_ms = ret->timestamp_ms;
         if (rc == KL_E_WRONG_GROUP || run->must_restart || !delivers(feed, d->partition) || has_stale_keys(feed, ret)) {
             run->must_restart = true;
         } else if (rc == KL_E_NOT_FOUND) {

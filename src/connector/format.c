@@ -7,7 +7,9 @@
 
 void kl_connector__message_id(
     const struct kl_connector *c, const struct kl_connector__delivery *d, char out[KL_CONNECTOR__ID_BYTES]) {
-    snprintf(out, KL_CONNECTOR__ID_BYTES, "msg_%016" PRIx64 "_%u_%" PRIu64, c->id, d->partition, d->offset);
+    /* Offsets are used again after messages were lost, as by RESTORE SHARDS. The time tells such messages apart. */
+    snprintf(out, KL_CONNECTOR__ID_BYTES, "msg_%016" PRIx64 "_%u_%" PRIu64 "_%" PRIx64, c->id, d->partition, d->offset,
+        (uint64_t)d->timestamp_ms);
 }
 
 /* Appends a member whose value is a string or null. Bytes that are not UTF-8 become the member NAME_base64. */

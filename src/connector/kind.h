@@ -84,11 +84,12 @@ void kl_connector__halt(struct kl_connector__run *run, enum kl_connector_state s
 struct kl_connector__delivery {
     uint64_t offset;
     uint32_t partition;
-    uint32_t failures;  /* number of failed attempts in this run; the kind increments it */
-    int64_t backoff_ns; /* for use by the kind; starts at 0 */
-    uint64_t successes; /* for use by the kind; starts at 0 */
-    uint64_t origin;    /* identifies the user, or else the key, or else the message */
-    size_t weight;      /* approximate size of the current attempt, at most KL_CONNECTOR__WEIGHT_MAX */
+    int64_t timestamp_ms; /* of the message */
+    uint32_t failures;    /* number of failed attempts in this run; the kind increments it */
+    int64_t backoff_ns;   /* for use by the kind; starts at 0 */
+    uint64_t successes;   /* for use by the kind; starts at 0 */
+    uint64_t origin;      /* identifies the user, or else the key, or else the message */
+    size_t weight;        /* approximate size of the current attempt, at most KL_CONNECTOR__WEIGHT_MAX */
     /* Private to the feed. */
     int64_t seq;  /* see struct kl_topic_event */
     uint64_t key; /* hash of the user and key, or 0 if the order does not matter */
@@ -117,7 +118,7 @@ void kl_connector__give_up(
     struct kl_connector__feed *feed, struct kl_connector__delivery *d, const struct kl_connector__failure *failure);
 
 /* ---- message formats (format.c) ---- */
-#define KL_CONNECTOR__ID_BYTES 64
+#define KL_CONNECTOR__ID_BYTES 80
 #define KL_CONNECTOR__JSON_MAX ((size_t)2 * KL_PAYLOAD_MAX)
 /* Writes the id by which a receiver recognizes a repeated message. */
 void kl_connector__message_id(

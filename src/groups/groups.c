@@ -1,4 +1,5 @@
 /* The module's descriptor and threads, and the dispatch of other groups' calls (calls.c). */
+#include "groups/pages.h"
 #include "groups/tasks_internal.h"
 #include "storage/scan/scan_users.h"
 #include "storage/shard/module.h"
@@ -32,6 +33,7 @@ static const struct {
     {"task", kl__serve_task},
     {"pull", kl__serve_pull},
     {"freeze", kl__serve_freeze},
+    {"page", kl__serve_page},
     {"digest", kl__serve_digest},
 };
 
@@ -185,6 +187,9 @@ static void deinit(struct kl_engine *e) {
     if (e->sharding != NULL) {
         kl__user_cursors_expire(e);
         kl__proposals_free(e->sharding->proposals);
+        if (e->sharding->layer != NULL) {
+            kl__pages_sweep(e);
+        }
         free(e->sharding->layer);
     }
 }

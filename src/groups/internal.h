@@ -11,12 +11,13 @@
 
 #define KL__GROUPS_PAGE_BYTES ((size_t)2 << 20) /* size at which a response with keys or feed entries ends */
 
-/* The state of shard moves (move_internal.h). Only the listener is used outside the leader of group 0. */
+/* The state of shard moves (move_internal.h). Most fields are unused outside the leader of group 0. */
 struct kl__moves {
     void *listener; /* set before `released` */
     void (*_Atomic released)(void *listener, uint16_t shard);
     _Atomic int64_t progress_ms[KL_RAFT_GROUPS_MAX]; /* monotonic time of each target's last report */
     _Atomic int64_t aborted_ms;
+    _Atomic int64_t transfer_ms;   /* on the source, the time that the state of its frozen shard may need to be sent */
     _Atomic unsigned n_statements; /* running MOVE SHARD statements */
     _Atomic uint64_t n_stops, n_completed, n_aborted;
     struct kl_histogram pause_ns;
@@ -55,7 +56,8 @@ struct kl__groups_layer {
     pthread_t threads[8];
     size_t n_threads;
     struct kl__feed_waiter *waiters;
-    uint64_t round; /* number of requests for group 0's position so far */
+    struct kl__paged_response *paged; /* see pages.h */
+    uint64_t round;                   /* number of requests for group 0's position so far */
     bool needs_round;
     /* on the leader of group 0, the feed position that each group has committed; 0 until its first request */
     uint64_t confirmed[KL_RAFT_GROUPS_MAX];

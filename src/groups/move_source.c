@@ -2,18 +2,21 @@
  *
  *     groups/pull     log id i64 | log index u64 | pull position      (id and index are 0 in the first request)
  *                  -> log id i64 | log index u64 | is caught up u8 | feed position u64 | pull position | log entry
- *     groups/freeze -> log index u64 | _seq i64 | horizons | monotonic clock in ns i64 | copy of the STREAM rows
+ *     groups/freeze -> log index u64 | _seq i64 | monotonic clock in ns i64 | s topic leases | state, in pages (pages.h)
  *     groups/digest -> hash u64
- *     horizons        count u32 | (table u32 | GC horizon i64), ...
+ *     state           count u32 | (table u32 | GC horizon i64), ... | copy of the STREAM rows
  *
  * A pull returns the shard's operations in the log after the index, followed by the next page of keys. The page may be
  * newer than those operations. Operations are physical, so the copy converges once it has all of them. */
 #include "cluster/history.h"
 #include "groups/move_internal.h"
+#include "groups/pages.h"
 #include "storage/archive/archive.h"
 #include "storage/shard/peers.h"
 #include "storage/shard/relay.h"
+#include "topic/shards.h"
 
+#define STATE_BYTES_PER_MS 10000 /* the lowest rate at which the state of a frozen shard must be sent and installed */
 #define LOG_BYTES ((size_t)64 << 20) /* log entries that one pull examines, including those of other shards */
 
 /* Adds the operations of a log entry that belong to the shard. */
@@ -100,7 +103,7 @@ enum kl_rc kl__serve_pull(struct kl__groups_call *call, struct kl_err *err) {
 
 struct freeze {
     struct kl__move move;
-    struct kl_buf state; /* the response after the _seq */
+    struct kl_buf *state;
 };
 
 /* Freezes the shard, and encodes the state that is not among its keys. No command can change it in between. */
@@ -108,41 +111,41 @@ static enum kl_rc freeze_shard(struct kl_engine *e, struct kl_batch *b, void *ct
     struct freeze *x = ctx;
     const struct kl_cat *cat = kl__writer_current()->cat;
     KL_TRY(kl__move_check(e, x->move, err));
-    kl_buf_le32(&x->state, (uint32_t)kl_cat_n_tables(cat));
+    kl_buf_le32(x->state, (uint32_t)kl_cat_n_tables(cat));
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
-        kl_buf_le32(&x->state, t->id);
-        kl_buf_le64(&x->state, t->type == KL_TABLE_USER ? (uint64_t)kl__gc_horizon(e, t->id) : 0);
+        kl_buf_le32(x->state, t->id);
+        kl_buf_le64(x->state, t->type == KL_TABLE_USER ? (uint64_t)kl__gc_horizon(e, t->id) : 0);
     }
-    kl_buf_le64(&x->state, (uint64_t)kl_clock_mono_ns());
-    kl__streams_copy(kl__shard(e, x->move.shard)->streams, 0, &x->state);
-    if (x->state.failed) {
-        return kl_fail(err, KL_E_TOO_LARGE, "the STREAM rows of shard %d exceed the limit of %zu MiB for a move",
-            x->move.shard - KL_SHARD_USER0, x->state.limit >> 20);
+    kl__streams_copy(kl__shard(e, x->move.shard)->streams, 0, x->state);
+    if (x->state->failed) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
+    e->sharding->layer->moves.transfer_ms = (int64_t)(x->state->len / STATE_BYTES_PER_MS);
     kl__move_stage_put(b, x->move.shard, KL__MOVE_FROZEN, x->move.id);
     return KL_OK;
 }
 
 enum kl_rc kl__serve_freeze(struct kl__groups_call *call, struct kl_err *err) {
     struct kl_engine *e = call->engine;
-    struct freeze x;
-    KL_TRY(kl__move_read_request(call, &x.move, err));
+    struct kl__move move;
+    KL_TRY(kl__move_read_request(call, &move, err));
     KL_TRY(kl_fault_check("move.freeze", err));
-    kl_buf_init(&x.state, KL_PEER_BODY_MAX - KL__GROUPS_PAGE_BYTES);
-    enum kl_rc rc = kl__groups_change(e, freeze_shard, &x, err);
+    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf state = {.limit = KL__PAGED_BYTES_MAX}, leases = {0};
+    KL_TRY(kl__groups_change(e, freeze_shard, &(struct freeze){move, &state}, err));
     uint64_t index = kl__stored_index(e);
-    if (rc == KL_OK && index == 0) {
-        rc = kl_fail(err, KL_E_IO, "could not read the position of the store");
+    if (index == 0) {
+        return kl_fail(err, KL_E_IO, "could not read the position of the store");
     }
-    if (rc == KL_OK) {
-        kl_buf_le64(call->response, index);
-        kl_buf_le64(call->response, (uint64_t)kl_snowflake_next(e->options.ids));
-        kl_buf_slice(call->response, kl_buf_view(&x.state));
-        rc = kl_fault_check("move.frozen", err);
-    }
-    kl_buf_deinit(&x.state);
-    return rc;
+
+    /* Consumers take leases without the writer thread, so the leases are final only now that the shard is frozen. */
+    kl_topics_export_leases(e->topics, move.shard, kl__shard_placement(e, move.shard).epoch, &leases);
+    kl_buf_le64(call->response, index);
+    kl_buf_le64(call->response, (uint64_t)kl_snowflake_next(e->options.ids));
+    kl_buf_le64(call->response, (uint64_t)kl_clock_mono_ns());
+    kl_buf_lstr(call->response, kl_buf_view(&leases));
+    kl__pages_send(call, &state);
+    return kl_fault_check("move.frozen", err);
 }
 
 enum kl_rc kl__serve_digest(struct kl__groups_call *call, struct kl_err *err) {

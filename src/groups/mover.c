@@ -4,8 +4,10 @@
  * Each log entry of a copy starts with the group's stage record for the move, which marks it as a copy. The position of
  * the copy is only in memory, so a leader that finds this record before READY requests the abort. */
 #include "groups/move_internal.h"
+#include "groups/pages.h"
 #include "storage/archive/archive.h"
 #include "storage/shard/relay.h"
+#include "topic/shards.h"
 
 #define FROZEN_MS 2000
 #define PROGRESS_MS 1000
@@ -22,8 +24,9 @@ struct copy {
     bool has_begun;         /* this attempt has committed an entry */
     bool is_close;          /* the last response was small, and reached the end of the source's log */
     int64_t reported_ms, frozen_ms;
-    struct kl_buf frozen;            /* the response to the freeze */
-    struct kl__relay_record streams; /* points into `frozen` */
+    struct kl_buf frozen, state;     /* the response to the freeze, and its pages */
+    struct kl_slice leases;          /* points into `frozen` */
+    struct kl__relay_record streams; /* points into `state` */
 };
 
 static bool has_stage_record(struct kl_engine *e, struct kl__move move) {
@@ -98,10 +101,11 @@ static enum kl_rc copy_keys(struct copy *c, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Installs the STREAM rows just before READY is committed. An abort removes them again. */
-static enum kl_rc install_streams(struct kl_engine *e, void *ctx, struct kl_err *err) {
+/* Installs the leases and the STREAM rows just before READY is committed. An abort removes the rows again. */
+static enum kl_rc install_state(struct kl_engine *e, void *ctx, struct kl_err *err) {
     const struct copy *c = ctx;
     KL_TRY(e->follows ? kl__fail_not_leader(e, err) : kl__move_check(e, c->move, err));
+    KL_TRY(kl_topics_import_leases(e->topics, c->leases, c->streams.clock_ns, err));
     return kl__streams_import(kl__writer_current(), &c->streams, err);
 }
 
@@ -116,6 +120,11 @@ static enum kl_rc finish_copy(struct copy *c, struct kl_err *err) {
     int64_t received_ns = kl_clock_mono_ns();
     uint64_t frozen_index = kl_read_le64(&r);
     int64_t seq = (int64_t)kl_read_le64(&r);
+    c->streams.clock_ns = (int64_t)((uint64_t)received_ns - kl_read_le64(&r));
+    c->leases = kl_read_lstr(&r);
+    KL_TRY(kl__pages_receive(e, c->source, &r, &c->state, err));
+    kl_reader_init(&r, kl_buf_view(&c->state));
+
     KL_TRY(pull_more(c, err));
     while (c->index < frozen_index) {
         KL_TRY(kl__groups_import(e, &c->import, err));
@@ -129,7 +138,6 @@ static enum kl_rc finish_copy(struct copy *c, struct kl_err *err) {
             kl__gc_horizon_raise(e, c->import.batch, table, horizon);
         }
     }
-    c->streams.clock_ns = (int64_t)((uint64_t)received_ns - kl_read_le64(&r));
     c->streams.body = kl_slice(r.ptr, (size_t)(r.end - r.ptr));
     r.failed |= seq > KL_SEQ_MAX;
     KL_TRY(kl__check_read(&r, err));
@@ -137,7 +145,7 @@ static enum kl_rc finish_copy(struct copy *c, struct kl_err *err) {
     KL_TRY(kl_fault_check("move.caught_up", err));
     kl__move_stage_put(c->import.batch, c->move.shard, KL__MOVE_READY, c->move.id);
     c->import.seq = KL_MAX(c->import.seq, seq);
-    c->import.check = install_streams;
+    c->import.check = install_state;
     KL_TRY(kl__groups_import(e, &c->import, err));
     return kl_fault_check("move.ready", err);
 }
@@ -179,6 +187,7 @@ static enum kl_rc receive_shard(struct kl_engine *e, struct kl__move move, uint1
         kl_buf_deinit(&c.request);
         kl_buf_deinit(&c.response);
         kl_buf_deinit(&c.frozen);
+        kl_buf_deinit(&c.state);
     }
     if (rc == KL_OK) {
         return kl__move_report(e, move, KL__MOVE_SWITCH, (uint32_t)(kl_clock_mono_ms() - c.frozen_ms), err);
@@ -209,7 +218,8 @@ void *kl__mover_main(void *engine) {
             struct kl_err err = {0};
             if (p.target == kl__own_group(e)) {
                 err.rc = receive_shard(e, move, p.owner, &err);
-            } else if (move.id == frozen_id && kl_clock_mono_ms() - frozen_ms >= FROZEN_MS) {
+            } else if (move.id == frozen_id &&
+                       kl_clock_mono_ms() - frozen_ms >= FROZEN_MS + e->sharding->layer->moves.transfer_ms) {
                 err.rc = kl__move_report(e, move, KL__MOVE_ABORT, 0, &err);
             } else {
                 continue;

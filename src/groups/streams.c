@@ -2,18 +2,17 @@
  * the leader of group 0, and applies a response once it has the global data that preceded it.
  *
  *     groups/streams   offset u64 | schema u64 | _seq i64
- *                      ->  next offset u64 | schema u64 | feed position u64 | monotonic time in ns i64 | records
+ *                      ->  next offset u64 | schema u64 | feed position u64 | monotonic time in ns i64 |
+ *                          records, in pages (pages.h)
  *
  * `schema` is a fingerprint of the tables' definitions. If it changes, all rows are sent again. */
-#include "groups/internal.h"
+#include "groups/pages.h"
 #include "storage/shard/shared_streams.h"
 
 #include <xxhash.h>
 
 #define POLL_MS 1000
 #define IDLE_MS 50
-#define TOO_LARGE_RETRY_MS 5000
-#define RECORDS_MB 60
 
 struct transfer {
     uint64_t offset, schema, position;
@@ -42,15 +41,12 @@ static enum kl_rc read_records(struct kl_engine *e, struct kl_batch *b, void *ct
     x->offset = kl__shared_streams_read(e, schema == x->schema ? x->offset : 0, x->seq, &x->bytes);
     x->schema = schema;
     x->position = e->sharding->feed_position;
-    if (x->bytes.failed) {
-        return kl_fail(err, KL_E_TOO_LARGE, "the rows of shared STREAM tables exceed %d MiB", RECORDS_MB);
-    }
-    return KL_OK;
+    return x->bytes.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
 }
 
 enum kl_rc kl__serve_streams(struct kl__groups_call *call, struct kl_err *err) {
     struct kl_engine *e = call->engine;
-    struct transfer x = {.offset = kl_read_le64(&call->body), .bytes.limit = (size_t)RECORDS_MB << 20};
+    struct transfer x = {.offset = kl_read_le64(&call->body), .bytes.limit = KL__PAGED_BYTES_MAX};
     x.schema = kl_read_le64(&call->body);
     x.seq = (int64_t)kl_read_le64(&call->body);
     call->body.failed |= x.seq < 0 || x.seq >= KL_PROVISIONAL_SEQ;
@@ -69,7 +65,7 @@ enum kl_rc kl__serve_streams(struct kl__groups_call *call, struct kl_err *err) {
         kl_buf_le64(call->response, x.schema);
         kl_buf_le64(call->response, x.position);
         kl_buf_le64(call->response, (uint64_t)kl_clock_mono_ns());
-        kl_buf_slice(call->response, kl_buf_view(&x.bytes));
+        kl__pages_send(call, &x.bytes);
     }
     kl_buf_deinit(&x.bytes);
     return rc;
@@ -98,12 +94,14 @@ static enum kl_rc fetch_records(struct kl_engine *e, struct transfer *x, struct 
     kl_buf_le64(&body, x->schema);
     kl_buf_le64(&body, (uint64_t)x->seq);
     const struct kl__group_request q = {0, "groups/streams", kl_buf_view(&body), 3 * POLL_MS};
-    KL_TRY(kl__groups_call(e, q, &x->bytes, &x->records, err));
+    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf response = {0};
+    KL_TRY(kl__groups_call(e, q, &response, &x->records, err));
     x->offset = kl_read_le64(&x->records);
     x->schema = kl_read_le64(&x->records);
     x->position = kl_read_le64(&x->records);
     x->clock_ns = (int64_t)((uint64_t)kl_clock_mono_ns() - kl_read_le64(&x->records));
-    KL_TRY(kl__check_read(&x->records, err));
+    KL_TRY(kl__pages_receive(e, 0, &x->records, &x->bytes, err));
+    kl_reader_init(&x->records, kl_buf_view(&x->bytes));
 
     /* A row must not arrive before its table, or before the change of a membership that hides it. */
     pthread_mutex_lock(&e->sharding->lock);
@@ -126,7 +124,7 @@ void *kl__streams_main(void *engine) {
         kl__groups_log_failure(e, "copy shared STREAM tables from group 0", &err, &last);
         if (err.rc != KL_OK) {
             x.offset = 0;
-            kl__groups_sleep(e, err.rc == KL_E_TOO_LARGE ? TOO_LARGE_RETRY_MS : IDLE_MS);
+            kl__groups_sleep(e, IDLE_MS);
         }
     }
     return NULL;

@@ -1,5 +1,6 @@
 /* Creates and removes the records of tasks, and collects their results in group 0; see tasks_internal.h. */
 #include "base/err_codec.h"
+#include "groups/pages.h"
 #include "groups/tasks_internal.h"
 
 #include <stdio.h>
@@ -95,6 +96,10 @@ struct run {
     struct kl_buf response;
 };
 
+static bool names_shard(const struct kl__task_request *q, unsigned shard) {
+    return q->shard == KL__TASK_ALL_SHARDS || q->shard == shard;
+}
+
 /* Adds the task's record and the aborts of moves to the batch, unless the same record exists. */
 static enum kl_rc put_record(struct kl_engine *e, struct kl_batch *b, void *ctx, struct kl_err *err) {
     struct run *x = ctx;
@@ -124,7 +129,7 @@ static enum kl_rc put_record(struct kl_engine *e, struct kl_batch *b, void *ctx,
         rc = KL_OK;
         kl_batch_put(b, KL_CF_META, record_key(kl_slice_str(q->job->id), &key), kl_buf_view(&value));
         for (unsigned shard = KL_SHARD_USER0; shard < e->n_shards; shard++) {
-            if (q->shard == KL__TASK_ALL_SHARDS || q->shard == shard) {
+            if (!q->awaits_moves && names_shard(q, shard)) {
                 kl__move_abort(e, b, (uint16_t)shard);
             }
         }
@@ -202,7 +207,25 @@ static enum kl_rc check_stop(const struct run *x, struct kl_err *err) {
         enum kl_rc rc = x->request->job->is_transient ? KL_E_EXEC : KL_E_CANCELLED;
         return kl_fail(err, rc, "job %s was cancelled", x->request->job->id);
     }
-    return kl_deadline_check(x->request->until, err);
+    return KL_OK;
+}
+
+/* Waits until none of the task's shards is moving. Its record prevents new moves, and the planner aborts stalled ones. */
+static enum kl_rc await_moves(const struct run *x, struct kl_err *err) {
+    const struct kl__task_request *q = x->request;
+    uint64_t version = 0;
+    for (unsigned shard = KL_SHARD_USER0; shard < x->engine->n_shards; shard++) {
+        while (names_shard(q, shard) && kl__shard_placement(x->engine, (uint16_t)shard).move_id != 0) {
+            KL_TRY(check_stop(x, err));
+            kl__job_set_message(q->job, "Waiting for the move of shard %u", shard - KL_SHARD_USER0);
+            if (q->may_defer) {
+                kl__job_defer(q->job, DEFER_MS);
+                return KL_E_END;
+            }
+            kl__move_wait_for_map(x->engine, &version);
+        }
+    }
+    return KL_OK;
 }
 
 /* Polls the groups until all have reported. The first round does not wait, so that they all work at the same time. */
@@ -218,6 +241,7 @@ static enum kl_rc await_groups(struct run *x, struct kl_err *err) {
                 continue;
             }
             KL_TRY(check_stop(x, err));
+            KL_TRY(wait_ms > 0 ? kl_deadline_check(q->until, err) : KL_OK);
             enum kl_rc rc = call_group(x, group, wait_ms, &r, err);
             if (rc == KL_E_CLUSTER_UNAVAILABLE || rc == KL_E_OVERLOADED) {
                 outage = *err;
@@ -254,6 +278,14 @@ static enum kl_rc check_not_recovered(const struct run *x, struct kl_err *err) {
     return KL_OK;
 }
 
+static enum kl_rc complete_task(struct run *x, struct kl_err *err) {
+    if (x->request->awaits_moves) {
+        KL_TRY(await_moves(x, err));
+    }
+    KL_TRY(await_groups(x, err));
+    return check_not_recovered(x, err);
+}
+
 /* Implements kl__task_run. */
 static enum kl_rc run_task(struct kl_engine *e, const struct kl__task_request *q, struct kl_err *err) {
     if (!kl__has_other_groups(e) && q->kind != NULL && q->kind->run != NULL) {
@@ -266,8 +298,7 @@ static enum kl_rc run_task(struct kl_engine *e, const struct kl__task_request *q
     struct run x = {.engine = e, .request = q, .first_id = e->first_id};
     KL_TRY(kl__groups_change(e, put_record, &x, err));
     kl_pool_wait_begin();
-    enum kl_rc rc = await_groups(&x, err);
-    rc = rc == KL_OK ? check_not_recovered(&x, err) : rc;
+    enum kl_rc rc = complete_task(&x, err);
     if (rc == KL_OK && q->kind != NULL && q->kind->is_barrier) {
         e->sharding->feed_barrier = e->sharding->feed_position;
     }
@@ -295,13 +326,15 @@ static enum kl_rc stop_at_first(void *ctx, struct kl_slice input, struct kl_err 
 /* Implements kl__task_run_job. */
 static enum kl_rc run_job(struct kl_engine *e, struct kl__job *job, struct kl_err *err) {
     /* After a restore has failed or restarted in group 0, other groups may still be using the tables that it loaded. */
-    if (strcmp(job->type, "cleanup") == 0 && each_input(e, "restore", stop_at_first, NULL, err) != KL_OK) {
+    bool is_cleanup = strcmp(job->type, "cleanup") == 0;
+    if (is_cleanup && each_input(e, "restore", stop_at_first, NULL, err) != KL_OK) {
         kl__job_defer(job, DEFER_MS);
         return KL_E_END;
     }
 
     struct kl_buf text = {0};
-    const struct kl__task_request q = {.job = job, .may_defer = true, .collect = add_message, .ctx = &text};
+    const struct kl__task_request q = {
+        .job = job, .awaits_moves = is_cleanup, .may_defer = true, .collect = add_message, .ctx = &text};
     enum kl_rc rc = run_task(e, &q, err);
     if (rc == KL_OK && text.len > 0) {
         kl__job_set_message(job, "%.*s", KL_FMT(kl_buf_view(&text)));
@@ -362,6 +395,7 @@ void *kl__tasks_main(void *engine) {
     kl_thread_name("tasks");
     for (; !e->stopping; kl__groups_sleep(e, SWEEP_MS)) {
         kl__task_work_sweep(e);
+        kl__pages_sweep(e);
         if (e->follows || e->sharding->suspension != KL__NOT_SUSPENDED) { /* keeps the repair records of recovery.c */
             continue;
         }

@@ -716,7 +716,7 @@ static bool is_same_lease(const struct slot *a, const struct slot *b) {
     return a->due == b->due && a->consumer == b->consumer && a->deliveries == b->deliveries && a->batch == b->batch;
 }
 
-int64_t kl_progress_encode_leases(const struct kl_progress *p, int64_t now, struct kl_buf *out) {
+int64_t kl_progress_encode_leases(const struct kl_progress *p, int64_t now, bool with_due, struct kl_buf *out) {
     int64_t last = now;
     struct walk w = {0};
     for (const struct slot *s = next_slot(p, &w), *after; s != NULL; s = after) {
@@ -724,12 +724,12 @@ int64_t kl_progress_encode_leases(const struct kl_progress *p, int64_t now, stru
         while ((after = next_slot(p, &w)) != NULL && after->offset == end && is_same_lease(s, after)) {
             end++;
         }
-        if (s->due > now) {
+        if (s->due > now || (with_due && s->deliveries > 0)) {
             kl_buf_varint(out, s->offset);
             kl_buf_varint(out, end - s->offset);
             kl_buf_le64(out, s->consumer);
             kl_buf_varint(out, s->deliveries);
-            kl_buf_varint(out, (uint64_t)(s->due - now));
+            kl_buf_varint(out, (uint64_t)(KL_MAX(s->due, now) - now));
             kl_buf_varint(out, s->batch);
             last = KL_MAX(last, s->due);
         }

@@ -175,8 +175,10 @@ bool kl_progress_load_bitmap(struct kl_progress *p, uint64_t first, struct kl_sl
  * them becomes due. Each range is encoded as:
  *
  *     offset varint | count varint | consumer u64 | deliveries varint | nanoseconds from `now` until due, varint |
- *     batch varint */
-int64_t kl_progress_encode_leases(const struct kl_progress *p, int64_t now, struct kl_buf *out);
+ *     batch varint
+ *
+ * `with_due` includes the delivered messages that are due again, which preserves their delivery counts. */
+int64_t kl_progress_encode_leases(const struct kl_progress *p, int64_t now, bool with_due, struct kl_buf *out);
 /* Applies leases that were encoded at the time `then` to the result of kl_progress_decode. Leases outside the range of
  * delivered messages are ignored. */
 void kl_progress_restore_leases(struct kl_progress *p, struct kl_slice leases, int64_t then);

@@ -1,7 +1,7 @@
 /* Shard partitions. With sharding, every topic has the additional partition KL_SHARD_PARTITION0 + n for user shard n.
  * It receives the messages of that shard's commits, and is stored with the shard, including its consumer groups and
  * schemas. A node uses only the partitions that its Raft group serves, and reloads a partition whose shard has a new
- * epoch, so a shard move needs to copy only the keys. Any thread. */
+ * epoch, so a shard move needs to copy only the keys and the leases. Any thread. */
 #ifndef KL_TOPIC_SHARDS_H
 #define KL_TOPIC_SHARDS_H
 
@@ -53,5 +53,12 @@ enum kl_rc kl_topic_create_group(struct kl_topics *ts, struct kl_consume *c, str
  * repositioned, and whether the operation's message is acknowledged. */
 enum kl_rc kl_topic_generation(
     struct kl_topics *ts, const struct kl_topic_op *op, uint64_t *ret, bool *ret_is_done, struct kl_err *err);
+
+/* Appends the leases, delays and delivery counts of a frozen shard's partitions, which was served in `epoch`. Each
+ * record (leases.c) has a length prefix. */
+void kl_topics_export_leases(struct kl_topics *ts, uint16_t shard, int64_t epoch, struct kl_buf *out);
+/* Stores such records on the leader of the group that will serve the shard, and replicates them. `clock_ns` is how far
+ * the local monotonic clock is ahead of the sender's. */
+enum kl_rc kl_topics_import_leases(struct kl_topics *ts, struct kl_slice records, int64_t clock_ns, struct kl_err *err);
 
 #endif

@@ -5,7 +5,7 @@
  *     result   nothing, or: a node is offline u8 | error message
  *
  * A failure is reported as a result, so that it does not interrupt the other groups. No shard moves during the pass,
- * because the topic messages of any shard may name a user. */
+ * because the topic messages of any shard may name a user. The pass lets the current moves finish first. */
 #include "modules/users/erasure_job.h"
 #include "modules/users/scrub_groups.h"
 #include "storage/scan/user_records.h"
@@ -134,6 +134,7 @@ enum kl_rc kl__erase_in_groups(struct kl_engine *e, struct kl__erase_groups *gro
     const struct kl__task_request q = {.kind = &kl__erasure_pass_task,
         .job = groups->job,
         .input = kl_buf_view(&input),
+        .awaits_moves = true,
         .until = &until,
         .collect = collect,
         .ctx = &round};

@@ -350,7 +350,7 @@ enum kl_rc kl_engine_export_open(struct kl_engine *e, struct kl_slice user, stru
         }
     }
     *ret_bytes = w.file.bytes;
-    return found ? open_file(e, &w.file, ret, err) : KL_E_NOT_FOUND;
+    return found ? open_file(e, &w.file, ret, err) : kl__export_locate(e, user, stamp, err);
 }
 
 /* ---- encrypting existing exports ---- */

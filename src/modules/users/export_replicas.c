@@ -11,6 +11,7 @@
 #include "modules/users/export_files.h"
 #include "storage/shard/erased.h"
 #include "storage/shard/peers.h"
+#include "storage/shard/routing.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -130,6 +131,41 @@ bool kl__exports_fetch(struct kl_engine *e, struct kl_slice user) {
         all = all && (has_responded || !m->present);
     }
     return all;
+}
+
+/* ---- exports in other Raft groups ---- */
+
+static bool lists_export(struct kl_slice list, const char *stamp) {
+    struct kl_reader r;
+    for (kl_reader_init(&r, list); !r.failed && r.ptr != r.end;) {
+        const struct kl_slice one = kl_read_lstr(&r);
+        kl_autofree char *rest = kl_xprintf("%.*s", KL_FMT(one));
+        const char *slash = strrchr(rest, '/');
+        struct kl__export_file f;
+        if (slash != NULL && kl__export_parse_name(slash + 1, &f) && strcmp(f.stamp, stamp) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+enum kl_rc kl__export_locate(struct kl_engine *e, struct kl_slice user, const char *stamp, struct kl_err *err) {
+    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf list = {0};
+    enum kl_rc result = KL_E_NOT_FOUND;
+    for (uint16_t group = 0; kl__has_other_groups(e) && group < KL_RAFT_GROUPS_MAX; group++) {
+        if (group == kl__own_group(e) || !kl__group_is_active(e, group)) {
+            continue;
+        }
+        const struct kl__group_request q = {.group = group, .name = KIND, .body = user};
+        if (kl__group_is_silent(e, group) || kl__request_from_group(e, &q, &list, err) != KL_OK) {
+            result = KL_E_CLUSTER_UNAVAILABLE;
+        } else if (lists_export(kl_buf_view(&list), stamp)) {
+            kl_fail(err, KL_E_WRONG_GROUP, "the export is in group %u", group);
+            err->argument = group;
+            return KL_E_WRONG_GROUP;
+        }
+    }
+    return result;
 }
 
 /* ---- requests from other nodes ---- */

@@ -60,6 +60,8 @@ static const char *describe_file(struct kl_net__download *d) {
 static void fail_file(struct kl_net__download *d, enum kl_rc rc, const struct kl_err *err) {
     if (rc == KL_E_NOT_FOUND) {
         not_found(d->request);
+    } else if (rc == KL_E_WRONG_GROUP) {
+        kl_net__respond_failure(d->request, rc, err);
     } else if (rc == KL_E_CORRUPT) {
         struct kl_err named = *err;
         kl_err_prefix(&named, "%.*s", KL_FMT(export_of(d)->id));
@@ -88,7 +90,7 @@ static void start(struct kl_net__request *r) {
         fail(r, KL_E_PERMISSION_DENIED, "You can only download your own exports");
         return;
     }
-    if (kl_net__check_serving(r) && kl_net__check_user_group(r, x->user)) {
+    if (kl_net__check_serving(r)) {
         kl_net__download(r, &x->download, &source);
     }
 }

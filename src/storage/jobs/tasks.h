@@ -42,8 +42,11 @@ struct kl__task_request {
     /* The shards whose moves are aborted and blocked: one of the constants above, with which all groups take part, or a
      * user shard (as in struct kl_scope), with which only its owner does. */
     uint16_t shard;
-    /* If a group is unavailable, frees the job's thread instead of waiting: the job is deferred and the result is
-     * KL_E_END, which the job's `run` must return. */
+    /* Lets the moves of those shards finish instead of aborting them. Work that recurs must do so, or a long move would
+     * never complete. `until` does not limit this wait. */
+    bool awaits_moves;
+    /* If a group is unavailable, or a move is awaited, frees the job's thread instead of waiting: the job is deferred
+     * and the result is KL_E_END, which the job's `run` must return. */
     bool may_defer;
     const struct kl_deadline *until; /* optional limit of the wait */
     /* Optional. Receives each group's result once, in any order, on the calling thread. */

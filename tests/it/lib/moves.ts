@@ -10,9 +10,12 @@ import { Socket } from './ws.js';
 /** Returns an environment in which a server compares both copies of each shard that it receives. */
 export const verifying = () => ({ KALAMDB_FAULT: 'move.verify:1+' });
 
-/** Starts group 0 as a former single server, which has 8 shards instead of 256. */
-export async function startEightShards(config: Config = {}, env = verifying()): Promise<Sharded> {
-  const single = await Server.start();
+/** Starts group 0 as a former single server with 8 shards, because a new cluster always has 256. */
+export async function startEightShards(
+  config: Config = {},
+  env: Record<string, string> = verifying(),
+): Promise<Sharded> {
+  const single = await Server.start({ config: { 'storage.user_shards': 8 } });
   await single.stop();
   const cluster: Sharded = {
     groups: [],

@@ -1,0 +1,134 @@
+// Tests that shard moves and ordinary work do not disturb each other.
+import assert from 'node:assert/strict';
+import { readdirSync } from 'node:fs';
+import { after, before, test } from 'node:test';
+import { adjustableClock } from '../lib/clock.js';
+import { awaitJob, jobOf } from '../lib/cold.js';
+import { addGroup, type Sharded, stopGroups, through, untilActive } from '../lib/groups.js';
+import type { Client } from '../lib/http.js';
+import { longTest } from '../lib/long.js';
+import { scrape } from '../lib/metrics.js';
+import { shardOf, startEightShards, verifying } from '../lib/moves.js';
+import { eventually } from '../lib/random.js';
+import { makeStorageDir, type Server } from '../lib/server.js';
+import { PASSWORD, Wire } from '../lib/wire.js';
+
+const clock = adjustableClock();
+let cluster: Sharded, zero: Server, one: Server, root: Client, ann: Client, shard: number;
+const move = (group: number) => root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP ${group}`);
+const hasProblem = (name: string) =>
+  eventually(
+    async () => assert.ok((await root.rows('SELECT problem FROM system.problems')).flat().includes(name)),
+    30_000,
+  );
+
+before(async () => {
+  const config = { 'cluster.move_bytes_per_sec': 1 << 20, 'auth.jwt_expiry_hours': 24 };
+  cluster = await startEightShards(config, { ...verifying(), ...clock.env });
+  [[zero], [one]] = [cluster.groups[0], await addGroup(cluster, 1, { env: { ...verifying(), ...clock.env } })];
+  root = zero.root();
+  ann = await zero.createUser('ann');
+  shard = await shardOf(root, 'ann');
+  await root.all(`CREATE NAMESPACE a; CREATE USER TABLE a.t (id INT PRIMARY KEY, body TEXT);
+    CREATE TOPIC a.work WITH (visibility_timeout_seconds = 600); ALTER TOPIC a.work ADD SOURCE a.t ON INSERT`);
+});
+after(() => stopGroups(cluster));
+
+test('leases, delays and delivery counts move with a shard', async () => {
+  await ann.ok('INSERT INTO a.t (id) VALUES (1), (2), (3)');
+  const consume = (worker: string) => root.objects(`CONSUME FROM a.work GROUP 'g' CONSUMER '${worker}' FROM EARLIEST`);
+  const [, delayed, due] = await consume('first');
+  const nack = (m: typeof due, delay: string) =>
+    root.ok(`NACK a.work GROUP 'g' CONSUMER 'first' PARTITION ${m.partition_id} OFFSET ${m.offset} ${delay}`);
+  await nack(delayed, 'DELAY 600');
+  await nack(due, 'DELAY 0');
+
+  await move(1);
+  await move(0);
+  await move(1);
+  const again = await consume('second');
+  assert.deepEqual(
+    again.map((m) => [m.offset, Number(m.delivery_count)]),
+    [[due.offset, 2]],
+  );
+});
+
+test('BACKUP starts in group 0, whichever server receives it', async () => {
+  await awaitJob(root, jobOf(await one.root().message(`BACKUP DATABASE TO '${makeStorageDir()}/b'`))!);
+});
+
+test('an export can be downloaded after its user has moved', async () => {
+  await awaitJob(root, /UE-\w+/.exec(await ann.message('EXPORT USER DATA'))![0]);
+  await move(0);
+  const { pathname } = new URL(String((await ann.objects('SHOW EXPORT'))[0].download_url));
+  const statusOf = async (url: string) => {
+    const response = await fetch(url, { headers: { authorization: `Bearer ${ann.token}` } });
+    await response.arrayBuffer();
+    return response.status;
+  };
+  for (const node of [zero, one]) {
+    assert.equal(await statusOf(node.url + pathname), 200);
+    assert.equal(await statusOf(node.url + pathname.replace(/-20(?=\d{6})/, '-19')), 404);
+  }
+});
+
+longTest('temporary tables and erasures let a move finish, and it does not displace a scheduled backup', async () => {
+  const backups = makeStorageDir();
+  const untilBackups = (n: number) =>
+    eventually(async () => {
+      assert.equal((await root.objects('SHOW BACKUP SCHEDULES'))[0].status, 'active');
+      assert.equal(readdirSync(backups).length, n);
+    }, 60_000);
+  await ann.ok("INSERT INTO a.t SELECT i, repeat('x', 500000) FROM generate_series(10, 25) i");
+  await root.all(`CREATE USER 'erased' WITH PASSWORD '${PASSWORD}';
+    CREATE BACKUP SCHEDULE daily TO '${backups}' EVERY '1 day' KEEP 1 WITH LOG`);
+  assert.notEqual(await shardOf(root, 'erased'), shard);
+  await zero.createUser('admin', 'dba');
+  await untilBackups(1);
+  const [scheduled] = readdirSync(backups);
+
+  const moved = move(1);
+  await hasProblem('backup_log_paused');
+  await root.ok("DROP USER 'erased'");
+  const wire = await Wire.connect(zero, { user: 'admin', password: PASSWORD });
+  await wire.rows('CREATE TEMPORARY TABLE staging (id INT); DROP TABLE staging');
+  wire.close();
+  await moved;
+  assert.equal((await scrape(zero.url)).get('cluster_moves_total{result="aborted"}'), 0);
+  await eventually(async () => assert.ok(await root.value('SELECT done_at FROM system.erasures')), 60_000);
+
+  await eventually(() => assert.ok(readdirSync(backups).length > 1), 60_000);
+  await untilBackups(readdirSync(backups).length);
+  assert.ok(readdirSync(backups).includes(scheduled));
+  await root.ok('DROP BACKUP SCHEDULE daily');
+});
+
+longTest('more STREAM rows than fit in one message move with a shard, and reach a restarted group', async () => {
+  await root.all(`CREATE STREAM TABLE a.own (id INT PRIMARY KEY, body TEXT) WITH (TTL_SECONDS = 600);
+    CREATE TABLE a.drafts (id INT PRIMARY KEY, body TEXT) WITH (TYPE = 'STREAM', SCOPE = 'SHARED', TTL_SECONDS = 600)`);
+  await ann.ok('DELETE FROM a.t WHERE TRUE');
+  await one.stop();
+  for (let i = 0; i < 20; i++) {
+    const writer = await zero.createUser(`writer${i}`, 'service');
+    await writer.ok(`INSERT INTO a.drafts SELECT ${4 * i} + n, repeat('x', 900000) FROM generate_series(1, 4) n`);
+  }
+  await one.start();
+  await untilActive([zero, one], 1);
+  await eventually(async () => assert.equal(await one.root().value('SELECT count(*) FROM a.drafts'), '80'), 60_000);
+
+  for (let i = 0; i < 74; i++) {
+    await through(one, ann).ok(`INSERT INTO a.own VALUES (${i}, repeat('x', 900000))`);
+  }
+  await move(0);
+  assert.equal(await ann.value('SELECT sum(length(body)) FROM a.own'), `${74 * 900000}`);
+});
+
+longTest('a rebalance that makes no progress is a problem', async () => {
+  await one.kill();
+  await root.ok('CLUSTER REBALANCE SHARDS');
+  let hours = 0;
+  await eventually(async () => {
+    clock.set((hours += 0.2));
+    assert.ok((await root.rows('SELECT problem FROM system.problems')).flat().includes('rebalance_stalled'));
+  }, 30_000);
+});
