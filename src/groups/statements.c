@@ -2,6 +2,7 @@
 #include "groups/move_internal.h"
 #include "log/format_record.h"
 #include "query/ddl/ddl.h"
+#include "sql/depend/mixed_tables.h"
 #include "topic/shards.h"
 #include "txn/footprint.h"
 
@@ -31,16 +32,34 @@ static enum kl_rc enable_sharding(struct kl__ddl_change *c, struct kl_err *err) 
     return put_sharding(c, &lags, err);
 }
 
-/* Runs CLUSTER ENABLE SHARDING, and warns about workloads whose behavior will change. */
-static enum kl_rc run_enable_statement(struct kl__ddl *d, struct kl_err *err) {
-    bool lags;
-    kl__ddl_set_message(d, "Sharding is already enabled");
-    KL_TRY(put_sharding(&d->change, &lags, err));
-    unsigned long long n_rejected = kl_engine_cross_shard_transactions(d->run->engine);
-    kl__ddl_set_message(d, "Sharding is enabled");
+/* Appends the known work that sharding would reject. */
+static void list_obstacles(struct kl_engine *e, struct kl_buf *out) {
+    unsigned long long n_rejected = kl_engine_cross_shard_transactions(e);
     if (n_rejected > 0) {
-        kl_autofree char *warning =
-            kl_xprintf("%llu transaction(s) since startup would now fail with CROSS_SHARD", n_rejected);
+        kl_buf_printf(out, "%llu transaction(s) since startup would fail with CROSS_SHARD", n_rejected);
+    }
+    kl_list_mixing_routines(kl__writer_current()->cat, out);
+}
+
+/* Runs CLUSTER ENABLE SHARDING. It cannot be undone, so only FORCE enables it for an application that would break. */
+static enum kl_rc run_enable_statement(struct kl__ddl *d, struct kl_err *err) {
+    if (kl__is_sharded(d->run->engine)) {
+        kl__ddl_set_message(d, "Sharding is already enabled");
+        return KL_E_UNCHANGED;
+    }
+    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf obstacles = {0};
+    list_obstacles(d->run->engine, &obstacles);
+    kl_autofree char *warning = kl_xprintf("%.*s", KL_FMT(kl_buf_view(&obstacles)));
+    if (obstacles.len > 0 && !d->stmt->bound.plan->cluster->force) {
+        kl_fail(err, KL_E_CROSS_SHARD, "cannot enable sharding: %s", warning);
+        kl_err_hint(err, "Change the application first, or add FORCE. The log describes the counted transactions.");
+        return KL_E_CROSS_SHARD;
+    }
+
+    bool lags;
+    KL_TRY(put_sharding(&d->change, &lags, err));
+    kl__ddl_set_message(d, "Sharding is enabled");
+    if (obstacles.len > 0) {
         kl__ddl_add_warning(d, warning);
     }
     if (lags) {

@@ -160,11 +160,11 @@ function selectedVariants(): Variant[] {
 /** Starts the servers of a run. The first one receives the statements. */
 async function startServers(variant: Variant): Promise<Server[]> {
   const config = { 'execution.executor': variant.executor };
-  const single = await Server.start({ config });
+  const single = await Server.start({ config: { ...config, ...(variant.hasGroups && { 'storage.user_shards': 8 }) } });
   if (!variant.hasGroups) {
     return [single];
   }
-  await single.stop(); // a former single server has 8 shards to move instead of 256
+  await single.stop(); // a former single server can have 8 shards to move instead of 256
   const servers = (await startGroups([1, 1], config, { dataDir: single.dataDir })).groups.flat();
   const root = servers[0].root();
   for (const [shard] of await root.rows('SELECT shard_id FROM system.shards')) {

@@ -23,8 +23,7 @@ enum kl_rc kl__reject_incoming_connector(void *ctx, const struct kl_connector *c
     if (c->direction == KL_CONNECTOR_OUTGOING) {
         return KL_OK;
     }
-    kl_fail(err, KL_E_UNSUPPORTED, "a cluster with several groups does not support incoming connectors, such as \"%s\"",
-        c->name);
+    kl_fail(err, KL_E_UNSUPPORTED, "a sharded database does not support incoming connectors, such as \"%s\"", c->name);
     kl_err_hint(err, "Write the messages with a Kafka consumer of your own instead.");
     return KL_E_UNSUPPORTED;
 }

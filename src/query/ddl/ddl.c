@@ -118,10 +118,10 @@ static enum kl_rc change_in_transaction(struct kl__run *r, struct kl__workspace 
         return KL_E_STALE_PLAN;
     }
     KL_TRY(kl__footprint_add_ddl(r, p, err));
-    if (kl__has_other_groups(r->engine) && kl__ddl_alters_each_row(p) && !kl_table_is_shared(p->table) &&
+    if (kl__is_sharded(r->engine) && kl__ddl_alters_each_row(p) && !kl_table_is_shared(p->table) &&
         !kl__workspace_created_table(ws, p->table->id)) {
         kl_fail(err, KL_E_UNSUPPORTED,
-            "a cluster with several groups does not support rewriting the rows or the primary key of table %s",
+            "a sharded database does not support rewriting the rows or the primary key of table %s",
             p->table->qualified.ptr);
         kl_err_hint(err, "Add a new column or table, and fill it with EXECUTE AS ALL USERS.");
         return KL_E_UNSUPPORTED;

@@ -37,7 +37,7 @@ static enum kl_rc change_group(
 /* ---- CREATE ---- */
 
 static enum kl_rc check_direction(const struct kl__ddl *d, const struct kl_connector *c, struct kl_err *err) {
-    return kl__has_other_groups(d->run->engine) ? kl__reject_incoming_connector(NULL, c, err) : KL_OK;
+    return kl__is_sharded(d->run->engine) ? kl__reject_incoming_connector(NULL, c, err) : KL_OK;
 }
 
 struct counts {

@@ -400,9 +400,9 @@ void kl__ddl_ctas_start(struct kl__ddl *d) {
         rc = kl__footprint_add_ddl(r, p, r->err);
     }
     bool fills_user_table = p->with_data && p->create->type != KL_TABLE_SHARED && !p->create->options.shared_scope;
-    if (rc == KL_OK && fills_user_table && d->stmt->session.agent != NULL && kl__has_other_groups(r->engine)) {
-        rc = kl_fail(r->err, KL_E_UNSUPPORTED,
-            "a cluster with several groups does not support CREATE TABLE AS with an agent token");
+    if (rc == KL_OK && fills_user_table && d->stmt->session.agent != NULL && kl__is_sharded(r->engine)) {
+        rc = kl_fail(
+            r->err, KL_E_UNSUPPORTED, "a sharded database does not support CREATE TABLE AS with an agent token");
     }
     c->is_remote = fills_user_table &&
                    !kl__serves_shard(r->engine, kl_shard_of_user(d->stmt->session.user, r->engine->user_shards));

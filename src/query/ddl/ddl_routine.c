@@ -4,6 +4,15 @@
 #include "catalog/account_table.h"
 #include "sql/bind/routine.h"
 #include "sql/bind/supabase.h"
+#include "sql/depend/mixed_tables.h"
+#include "storage/shard/shard_map.h"
+
+/* Warns about a new routine that sharding will reject. `clause` describes it, and is freed. */
+static void warn_cross_shard(struct kl__ddl *d, struct kl_buf *clause) {
+    kl_autofree char *warning = kl_xprintf("%.*s, which fails with CROSS_SHARD", KL_FMT(kl_buf_view(clause)));
+    kl__ddl_add_warning(d, warning);
+    kl_buf_deinit(clause);
+}
 
 /* Checks that a function can be added under this name. */
 static enum kl_rc check_free(
@@ -96,6 +105,11 @@ enum kl_rc kl__ddl_change_function(struct kl__ddl *d, struct kl_err *err) {
     }
     kl__ddl_set_message(d, "%s %.*s %s successfully", noun, KL_FMT(p->name), verb);
     kl__ddl_add_notice(d, p->notice);
+    struct kl_buf clause = {0};
+    if (p->kind == KL_PLAN_CREATE_FUNCTION && kl__is_sharded(d->run->engine) &&
+        kl_function_mixes_tables(kl__writer_current()->cat, ns, &function, &clause)) {
+        warn_cross_shard(d, &clause);
+    }
     return kl__ddl_audit(d, "");
 }
 
@@ -142,6 +156,11 @@ enum kl_rc kl__ddl_change_trigger(struct kl__ddl *d, struct kl_err *err) {
         kl__ddl_add_warning(d,
             "the trigger never fires for DELETE, because an erasure fires no triggers; use ON DELETE "
             "CASCADE or OWNER_COLUMN");
+    }
+    struct kl_buf clause = {0};
+    if (alter.trigger != NULL && kl__is_sharded(d->run->engine) &&
+        kl_trigger_mixes_tables(kl__writer_current()->cat, t, trigger, &clause)) {
+        warn_cross_shard(d, &clause);
     }
     return kl__ddl_audit(d, "");
 }

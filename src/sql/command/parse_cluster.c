@@ -3,7 +3,7 @@
  *   CLUSTER TRANSFER LEADER id | STEPDOWN | TRIGGER ELECTION
  *   CLUSTER JOIN id [RPC] host:port [API] url | REMOVE id
  *   CLUSTER SNAPSHOT | PURGE [UPTO] index | REBALANCE | CLEAR | UPGRADE
- *   CLUSTER ENABLE SHARDING | REBALANCE SHARDS | STOP REBALANCE | MOVE SHARD n TO GROUP n
+ *   CLUSTER ENABLE SHARDING [FORCE] | REBALANCE SHARDS | STOP REBALANCE | MOVE SHARD n TO GROUP n
  *   CLUSTER DRAIN GROUP n | RESUME GROUP n | REMOVE GROUP n [FORCE]
  *
  * The two keywords of an action may be joined with a hyphen. Addresses may be written without quotes. */
@@ -109,6 +109,9 @@ static enum kl_rc take_operands(struct kl_parser *p, struct kl_plan_cluster *c) 
         KL_TRY(kl_sql__need(p, "to"));
         KL_TRY(kl_sql__need(p, "group"));
         return take_number(p, "the group ID", KL_RAFT_GROUPS_MAX, &c->group);
+    case KL_CLUSTER_ENABLE_SHARDING:
+        c->force = kl_sql__take(p, "force");
+        return KL_OK;
     case KL_CLUSTER_RESET_SHARD:
         return take_number(p, "the shard ID", SHARDS_MAX, &c->shard);
     case KL_CLUSTER_DRAIN_GROUP:

@@ -66,7 +66,8 @@ test('without sharding, cross-shard transactions succeed and are counted', async
     const metrics = await fetch(`${server.url}/metrics`, { headers: { authorization: `Bearer ${root.token}` } });
     assert.equal(/^kalamdb_cross_shard_transactions_total (\d+)/m.exec(await metrics.text())?.[1], `${i + 1}`, sql);
   }
-  assert.match(await root.message('CLUSTER ENABLE SHARDING'), /Warning: 15 transaction/);
+  await root.fail('CLUSTER ENABLE SHARDING', 'CROSS_SHARD', /cannot enable sharding: 15 transaction/);
+  assert.match(await root.message('CLUSTER ENABLE SHARDING FORCE'), /Warning: 15 transaction/);
 });
 
 test('with sharding, they fail and write nothing', async () => {

@@ -21,7 +21,7 @@ test('sharding stays enabled, and group 0 owns all shards', async () => {
   await root.ok('INSERT INTO a.t VALUES (2)');
   assert.deepEqual(await root.rows('SELECT id FROM a.t ORDER BY id'), [[1], [2]]);
   assert.deepEqual(await root.rows('SELECT group_id, status, nodes, shards FROM system.raft_groups'), [
-    [0, 'active', 1, 8],
+    [0, 'active', 1, 256],
   ]);
   assert.deepEqual(
     await root.rows(
@@ -32,7 +32,6 @@ test('sharding stays enabled, and group 0 owns all shards', async () => {
   await root.all('CLUSTER REBALANCE SHARDS; CLUSTER STOP REBALANCE; CLUSTER MOVE SHARD 1 TO GROUP 0');
   for (const [action, message] of [
     ['MOVE SHARD 1 TO GROUP 2', /group 2 does not exist/],
-    ['MOVE SHARD 8 TO GROUP 0', /shard 8 does not exist/],
     ['DRAIN GROUP 0', /only active group/],
     ['RESUME GROUP 1', /group 1 does not exist/],
     ['REMOVE GROUP 0', /cannot be removed/],
@@ -41,6 +40,36 @@ test('sharding stays enabled, and group 0 owns all shards', async () => {
     await assert.rejects(root.ok(`CLUSTER ${action}`), message);
   }
   await assert.rejects(root.ok('CLUSTER DRAIN GROUP 256'), /the group ID/);
+  await server.stop();
+});
+
+test('routines that sharding would break prevent it, and one server rejects what several groups reject', async () => {
+  const server = await Server.start({ config: { 'storage.user_shards': 8 } });
+  const root = server.root();
+  const mixing = (name: string) => `CREATE FUNCTION ${name}() RETURNS void LANGUAGE sql
+    AS $$ UPDATE totals SET n = (SELECT count(*) FROM messages) WHERE id = 1 $$`;
+  const trigger = (name: string) =>
+    `CREATE TRIGGER ${name} AFTER DELETE ON messages FOR EACH ROW EXECUTE FUNCTION tally()`;
+  await root.all(`CREATE USER TABLE messages (id INT PRIMARY KEY, n INT);
+    CREATE SHARED TABLE totals (id INT PRIMARY KEY, n INT);
+    CREATE FUNCTION tally() RETURNS trigger LANGUAGE plpgsql
+      AS $$ BEGIN UPDATE totals SET n = n - OLD.n WHERE id = 1; RETURN NULL; END $$;
+    CREATE FUNCTION harmless() RETURNS void LANGUAGE sql AS $$ INSERT INTO messages SELECT * FROM totals $$;
+    ${trigger('tally')}; ${mixing('recount')};
+    ALTER TABLE messages ALTER n TYPE INT USING n + 1`);
+  const { message } = await root.fail('CLUSTER ENABLE SHARDING', 'CROSS_SHARD');
+  assert.match(
+    message,
+    /trigger tally on default.messages writes SHARED table default.totals.*function default.recount/,
+  );
+  assert.doesNotMatch(message, /harmless/);
+  await root.ok('SELECT recount()');
+
+  assert.match(await root.message('CLUSTER ENABLE SHARDING FORCE'), /Warning: 1 transaction.*trigger tally/);
+  assert.match(await root.message(trigger('again')), /Warning: trigger again .* fails with CROSS_SHARD/);
+  assert.match(await root.message(mixing('second')), /Warning: function default.second .* fails with CROSS_SHARD/);
+  await root.fail('ALTER TABLE messages ALTER n TYPE INT USING n + 1', undefined, /sharded database does not support/);
+  await root.fail('CLUSTER MOVE SHARD 8 TO GROUP 0', undefined, /shard 8 does not exist/);
   await server.stop();
 });
 

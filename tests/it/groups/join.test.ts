@@ -38,7 +38,7 @@ test('a former single server accepts a group once it has sharding and no incomin
   await untilActive([second], 1);
 
   assert.deepEqual(await second.root().rows('SELECT id FROM a.s'), [[1]]);
-  assert.equal(await second.root().value('SELECT count(*) FROM system.shards'), '8');
+  assert.equal(await second.root().value('SELECT count(*) FROM system.shards'), '256');
   await assert.rejects(first.root().ok(connector), /does not support incoming connectors/);
   await stopGroups(cluster);
 });

@@ -390,7 +390,7 @@ describe('routing between groups', { concurrency: false }, () => {
 
   test('statements that need every group are rejected', async () => {
     const sql = 'ALTER TABLE a.u ALTER body TYPE INT USING length(body)';
-    await leader.root().fail(sql, undefined, /several groups does not support/);
+    await leader.root().fail(sql, undefined, /sharded database does not support/);
   });
 
   test("requests find a group's new leader, and a batch that stops is not retryable", async () => {
@@ -401,6 +401,6 @@ describe('routing between groups', { concurrency: false }, () => {
     const { error } = await send(ann, { sql: 'INSERT INTO a.s (id) VALUES (90); SELECT id FROM a.u' });
     assert.match(`${error?.code} ${error?.message}`, /COMMIT_UNKNOWN .* after statement 1 .* group 1 is unavailable/);
     assert.equal(await (await Wire.connect(zero, { user: 'ann', password: PASSWORD })).value('SELECT 1'), '1');
-    await zero.root().fail5xx('SELECT * FROM system.queries', /group 1 is unavailable/);
+    assert.match((await zero.root().ok('SELECT * FROM system.queries')).notice!, /omits the rows of group 1/);
   });
 });
