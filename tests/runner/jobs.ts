@@ -18,6 +18,8 @@ export interface Job {
   source?: string;
   /** True if the job measures time, so that no other job may run concurrently. */
   alone?: boolean;
+  /** The names of the tests that may fail. */
+  exceptions?: Set<string>;
   /** Extracts the number of tests from the job's output. */
   count(output: string): Counts;
 }
@@ -109,6 +111,30 @@ function encryptedJobs(bundles: string, long: boolean): Job[] {
     .map((job) => ({ ...job, command: ['env', 'KL_IT_ENCRYPT=1', ...job.command] }));
 }
 
+/** Returns jobs such as `moving/live/basics`, which repeat the feature tests on two groups whose shards keep moving. */
+function movingJobs(bundles: string): Job[] {
+  const features =
+    'agents archive auth files history live pgwire policies query schema search streams topics transactions users';
+  const examples = 'assistant chat chat_restarts dashboard templates yjs';
+  const repeated = new RegExp(`^moving/((${features.replaceAll(' ', '|')})/|sdk/(${examples.replaceAll(' ', '|')})$)`);
+  const lines = readFileSync('tests/it/moving_exceptions.txt', 'utf8').split('\n');
+  const exceptionsOf = (job: Job) => {
+    const prefix = `${job.name.slice('moving/'.length)}: `;
+    return new Set(lines.filter((line) => line.startsWith(prefix)).map((line) => line.slice(prefix.length)));
+  };
+  return [...nodeJobs(bundles, 'moving', 'tests/it', false), ...nodeJobs(bundles, 'moving/sdk', 'sdk/test', false)]
+    .filter((job) => repeated.test(job.name) && !exceptionsOf(job).has('*'))
+    .map((job) => ({
+      ...job,
+      command: ['env', '-u', 'KL_IT_SCALE', '-u', 'KL_IT_SEED', 'KL_IT_GROUPS=2', ...job.command],
+      exceptions: exceptionsOf(job),
+    }));
+}
+
+/** Returns the names of the failed tests in the output of a TypeScript job. */
+export const failedTests = (output: string): string[] =>
+  [...(output.split('failing tests:')[1] ?? '').matchAll(/^✖ (.*?)(?: \([\d.]+ms\))?$/gm)].map(([, name]) => name);
+
 /** Returns the jobs of `make test`, or with `long` those of `make test-long`. `bundles` is the output of compile(). */
 export function findJobs(build: string, bundles: string, long: boolean): Job[] {
   const suites = { it: 'tests/it', sdk: 'sdk/test', ui: 'ui/test' };
@@ -117,7 +143,7 @@ export function findJobs(build: string, bundles: string, long: boolean): Job[] {
     { name: 'check', command: ['node_modules/.bin/tsx', 'scripts/check.ts'], count: countSummaryLine },
     ...nativeJobs(build),
     ...sqlJobs(bundles),
-    ...(long ? shardedJobs(bundles) : []),
+    ...(long ? [...shardedJobs(bundles), ...movingJobs(bundles)] : []),
     ...encryptedJobs(bundles, long),
     ...Object.entries({ ...suites, ...longSuites }).flatMap(([suite, path]) => nodeJobs(bundles, suite, path, long)),
   ];

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { compile } from './compile.js';
-import { findJobs, type Job } from './jobs.js';
+import { failedTests, findJobs, type Job } from './jobs.js';
 import { runAll, runJob, type Outcome } from './queue.js';
 
 const DURATIONS = 'tests/runner/durations.json';
@@ -87,13 +87,23 @@ function report(job: Job, outcome: Outcome, jobCount: number): void {
   if (counts.failed > 0) {
     problem = `${counts.failed} failed`;
   }
+  const failed = job.exceptions === undefined ? [] : failedTests(outcome.output);
+  const isExcepted = failed.length > 0 && failed.every((name) => job.exceptions!.has(name));
+  if (isExcepted) {
+    problem = undefined;
+  }
   total.passed += counts.passed;
   total.failed += problem === undefined ? 0 : Math.max(1, counts.failed);
   total.skipped += counts.skipped;
   total.cpuSeconds += outcome.cpuSeconds;
   total.jobs++;
 
-  const notes = [`${counts.passed} passed`, counts.skipped > 0 && `${counts.skipped} skipped`, problem].filter(Boolean);
+  const notes = [
+    `${counts.passed} passed`,
+    counts.skipped > 0 && `${counts.skipped} skipped`,
+    isExcepted && `${failed.length} listed exceptions`,
+    problem,
+  ].filter(Boolean);
   const times = `${outcome.seconds.toFixed(1).padStart(6)} s ${outcome.cpuSeconds.toFixed(1).padStart(6)} s CPU`;
   const progress = `${total.jobs}/${jobCount}`.padStart(7);
   console.log(`${progress} ${problem ? 'FAIL' : 'ok  '} ${job.name.padEnd(32)} ${times}  ${notes.join(', ')}`);

@@ -92,15 +92,19 @@ process.on('exit', () => {
 /** True in a test file, and false in the benchmarks and the SQL runner, which use this module without node:test. */
 export const inTestFile = /\.test\.\w+$/.test(process.argv[1] ?? '');
 
+/** True once all tests of the file have run. */
+export let haveTestsEnded = false;
+
 if (inTestFile) {
   // A failed test can leave its server running, which would keep the process alive. This hook runs before the tests'
   // own hooks, which can still stop their servers.
-  after(() =>
+  after(() => {
+    haveTestsEnded = true;
     running.forEach((child) => {
       child.unref();
       (child.stdout as Socket).unref();
-    }),
-  );
+    });
+  });
 }
 
 /** True under any sanitizer. Such a server is slow, and keeps freed memory. */
@@ -134,7 +138,21 @@ export function cleanEnv(dir: string, more: Record<string, string> = {}): NodeJS
   return { ...env, ...more };
 }
 
+/** Something that stops and starts together with a server. */
+export interface Companion {
+  configure(config: Config): void;
+  start(): Promise<void>;
+  stop(signal: 'SIGTERM' | 'SIGKILL'): Promise<void>;
+}
+
+/** Returns true if KL_IT_GROUPS applies, because the test wants neither a cluster nor particular data. */
+function needsMovingShards({ config, dir, dataDir }: StartOptions): boolean {
+  const configuresCluster = Object.keys(config ?? {}).some((name) => name.startsWith('cluster.'));
+  return process.env.KL_IT_GROUPS === '2' && !configuresCluster && dir === undefined && dataDir === undefined;
+}
+
 export class Server {
+  companion?: Companion;
   readonly dir: string;
   url = '';
   binary: string; // executable to use for the next start
@@ -149,6 +167,9 @@ export class Server {
   }
 
   static async start(options: StartOptions = {}): Promise<Server> {
+    if (needsMovingShards(options)) {
+      return await (await import('./moving.js')).startMoving(options);
+    }
     const server = new Server(options.port ?? (await freePort()), { ...options });
     mkdirSync(join(server.dir, 'run'), { recursive: true, mode: 0o700 });
     await server.launch();
@@ -279,6 +300,7 @@ export class Server {
 
   // Stops the server with SIGTERM. Throws if it does not exit within `ms` milliseconds, or exits with a nonzero status.
   async stop(ms = 20_000): Promise<void> {
+    await this.companion?.stop('SIGTERM');
     if (this.alive()) {
       this.child.kill('SIGTERM');
       const timer = setTimeout(() => this.child.kill('SIGKILL'), ms);
@@ -300,6 +322,7 @@ export class Server {
     this.child.ref();
     this.child.kill('SIGKILL');
     await this.exited;
+    await this.companion?.stop('SIGKILL');
     this.checkLog();
   }
 
@@ -307,15 +330,17 @@ export class Server {
   configure(config: Config, port = this.port): void {
     this.options.config = { ...this.options.config, ...config };
     this.port = port;
+    this.companion?.configure(config);
   }
 
   async start(): Promise<void> {
     await this.launch();
+    await this.companion?.start();
   }
 
   async restart(): Promise<void> {
     await this.stop();
-    await this.launch();
+    await this.start();
   }
 
   // Returns the token of the local superuser from the token file.
