@@ -5,8 +5,9 @@
 
 #include "catalog/routine.h"
 
-/* These return true for such a routine, and append a clause like "function app.send writes ..." to `out`. */
+/* Returns true for such a function, and appends a clause like "function app.send writes ..." to `out`. */
 bool kl_function_mixes_tables(struct kl_cat *cat, const char *ns, const struct kl_function *f, struct kl_buf *out);
+/* Does the same for a trigger of table t. */
 bool kl_trigger_mixes_tables(
     struct kl_cat *cat, const struct kl_table *t, const struct kl_trigger *trigger, struct kl_buf *out);
 /* Returns the number of such routines in the snapshot, and appends their clauses, separated by semicolons. */
