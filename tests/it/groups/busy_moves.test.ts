@@ -89,7 +89,7 @@ longTest('temporary tables and erasures let a move finish, and it does not displ
 
   const moved = move(1);
   await hasProblem('backup_log_paused');
-  await root.ok("DROP USER 'erased'");
+  await root.ok("DROP USER 'erased' IMMEDIATELY");
   const wire = await Wire.connect(zero, { user: 'admin', password: PASSWORD });
   await wire.rows('CREATE TEMPORARY TABLE staging (id INT); DROP TABLE staging');
   wire.close();
