@@ -9,7 +9,8 @@ import { type Message, Socket } from '../lib/ws.js';
 let server: Server;
 let count = 0;
 before(async () => {
-  server = await Server.start({ config: { 'rate_limit.max_messages_per_sec': 5 } });
+  const config = { 'rate_limit.max_messages_per_sec': 5, 'durable_streams.long_poll_seconds': 300 };
+  server = await Server.start({ config });
 });
 after(() => server.stop());
 
