@@ -488,7 +488,8 @@ static bool peek(struct kl_connector__feed *feed, struct kl_topic_cursor *cursor
         cursor->epoch = cursor->offset = 0;
         return false;
     }
-    if (rc == KL_E_NOT_FOUND && cursor->partition >= KL_SHARD_PARTITION0) {
+    /* With sharding, any partition can be lost together with its Raft group. */
+    if (rc == KL_E_NOT_FOUND && feed->n_cursors > feed->topic->options.partitions) {
         run->pending.lacks_group = run->is_dirty = true;
         return false;
     }

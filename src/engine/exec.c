@@ -504,7 +504,7 @@ static void run_statements(struct kl__run *r) {
             start_binding_ahead(r);
             return;
         }
-        if (rc == KL_OK && kl__may_lack_shards(r->engine)) {
+        if (rc == KL_OK && kl__may_lack_shards(r->engine) && !kl__run_unblocks_recovery(r)) {
             rc = kl__run_check_home(r);
         }
         rc = rc == KL_OK ? kl__block_enter(r, s) : rc;
@@ -653,6 +653,14 @@ static void prepare_request(struct kl__run *r);
 
 /* Continues after the request has been prepared. If preparing any statement failed, no statement runs. */
 static void begin_statements(struct kl__run *r) {
+    if (r->engine->sharding->suspension != KL__NOT_SUSPENDED) {
+        if (r->request->describe == NULL && kl__run_unblocks_recovery(r)) {
+            run_bound(r);
+            return;
+        }
+        kl_err_clear(r->err); /* the catalog may be outdated */
+        r->rc = kl__check_suspension(r->engine, r->err);
+    }
     if (r->request->describe != NULL) {
         kl__describe_start(r);
         return;
@@ -712,7 +720,6 @@ static void begin_request(struct kl__run *r) {
     r->rc = r->engine->stopping ? kl_fail(r->err, KL_E_SHUTTING_DOWN, "the server is shutting down")
                                 : kl__run_acquire_open(r);
     r->rc = r->rc == KL_OK ? kl__run_check_limits(r) : r->rc;
-    r->rc = r->rc == KL_OK ? kl__check_suspension(r->engine, r->err) : r->rc;
     if (r->rc == KL_OK && kl__is_joining(r->engine)) {
         r->rc = kl_fail(r->err, KL_E_CLUSTER_UNAVAILABLE, "this node's group is still joining the cluster");
     }

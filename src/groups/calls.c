@@ -28,8 +28,7 @@ uint32_t kl__count_recoveries(struct kl_engine *e) {
 }
 
 uint32_t kl__count_group0_recoveries(struct kl_engine *e) {
-    uint32_t recorded = kl__raft_group(e, 0).n_recoveries, own = kl__owns_global_data(e) ? kl__count_recoveries(e) : 0;
-    return KL_MAX(recorded, own);
+    return KL_MAX(kl__raft_group(e, 0).n_recoveries, (uint32_t)e->sharding->promised);
 }
 
 uint32_t kl__database_identity(struct kl_engine *e) { return kl__raft_group(e, 0).identity; }

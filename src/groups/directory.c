@@ -2,7 +2,8 @@
  *
  * Every second, each leader reports its group's status to group 0 and receives the directory, which has the status of
  * all groups. Followers fetch the directory from their leader. Every node saves the addresses in a file, so that groups
- * find each other after a restart even if group 0 is unavailable.
+ * find each other after a restart even if group 0 is unavailable. Any node responds to groups/addresses, which has no
+ * envelope, with its directory.
  *
  *     report      stage u8 | newest format u16 | status | recoveries u32 | feed position |
  *                 recoveries of group 0 at that position u32
@@ -31,8 +32,7 @@ enum stage { COPYING, COPIED, READY };
 
 /* ---- encoding ---- */
 
-/* Appends a status. With only_addresses, the fields that change frequently are 0. */
-static void put_status(const struct kl__group_status *s, bool only_addresses, struct kl_buf *out) {
+void kl__status_put(const struct kl__group_status *s, bool only_addresses, struct kl_buf *out) {
     kl_buf_le64(out, only_addresses ? 0 : (uint64_t)(kl_clock_mono_ms() - s->reported_ms));
     kl_buf_le16(out, only_addresses ? 0 : s->leader);
     kl_buf_le64(out, only_addresses ? 0 : s->feed_position);
@@ -48,8 +48,7 @@ static void put_status(const struct kl__group_status *s, bool only_addresses, st
     }
 }
 
-/* Reads a status that put_status wrote. */
-static enum kl_rc read_status(struct kl_reader *r, struct kl__group_status *ret, struct kl_err *err) {
+enum kl_rc kl__status_read(struct kl_reader *r, struct kl__group_status *ret, struct kl_err *err) {
     uint64_t age_ms = kl_read_le64(r);
     *ret = (struct kl__group_status){.reported_ms = kl_clock_mono_ms() - (int64_t)KL_MIN(age_ms, (uint64_t)INT32_MAX)};
     ret->leader = kl_read_le16(r);
@@ -72,24 +71,33 @@ static enum kl_rc read_status(struct kl_reader *r, struct kl__group_status *ret,
     return kl__check_read(r, err);
 }
 
+bool kl__has_addresses(struct kl_engine *e, uint16_t group) {
+    struct kl__group_status s;
+    kl__group_status(e, group, &s);
+    return s.n_nodes > 0;
+}
+
 static void put_directory(struct kl_engine *e, bool only_addresses, struct kl_buf *out) {
+    /* The records of a recovered group 0 may lack some groups. */
+    bool lists_all = kl__owns_global_data(e) && e->sharding->suspension != KL__NOT_SUSPENDED;
     for (uint16_t group = 0; group < KL_RAFT_GROUPS_MAX; group++) {
-        if (kl__raft_group(e, group).state != KL__GROUP_ABSENT) {
+        if (kl__raft_group(e, group).state != KL__GROUP_ABSENT || (lists_all && kl__has_addresses(e, group))) {
             struct kl__group_status s;
             kl__group_status(e, group, &s);
             kl_buf_le16(out, group);
-            put_status(&s, only_addresses, out);
+            kl__status_put(&s, only_addresses, out);
         }
     }
 }
 
-/* Stores the status of the other groups from a directory. */
-static enum kl_rc read_directory(struct kl_engine *e, struct kl_reader *r, struct kl_err *err) {
+/* Stores the status of the other groups from a directory. Unless `replaces` is set, skips the known groups. */
+static enum kl_rc read_directory(struct kl_engine *e, struct kl_reader *r, bool replaces, struct kl_err *err) {
     while (r->ptr != r->end) {
         struct kl__group_status s;
         uint16_t group = kl_read_le16(r);
-        KL_TRY(read_status(r, &s, err));
-        if (group < KL_RAFT_GROUPS_MAX && group != kl__own_group(e) && s.n_nodes > 0) {
+        KL_TRY(kl__status_read(r, &s, err));
+        if (group < KL_RAFT_GROUPS_MAX && group != kl__own_group(e) && s.n_nodes > 0 &&
+            (replaces || !kl__has_addresses(e, group))) {
             kl__group_status_set(e, group, &s);
             if (group == 0 && e->sharding->feed_position >= e->sharding->layer->awaited_position) {
                 e->sharding->layer->awaited_ms = s.reported_ms;
@@ -98,6 +106,23 @@ static enum kl_rc read_directory(struct kl_engine *e, struct kl_reader *r, struc
         }
     }
     return KL_OK;
+}
+
+enum kl_rc kl__directory_complete(struct kl_engine *e, struct kl_reader *r, struct kl_err *err) {
+    return read_directory(e, r, false, err);
+}
+
+void kl__directory_fetch(struct kl_engine *e, const char *address) {
+    const struct kl_deadline until = {kl_clock_mono_ns() + TIMEOUT_MS * INT64_C(1000000), &e->stopping};
+    const struct kl_peer_request q = {.address = address, .name = "groups/addresses", .until = &until};
+    struct kl_buf response = {0};
+    struct kl_reader r;
+    struct kl_err err = {0};
+    if (kl_peer_call(e->cluster, &q, &response, &err) == KL_OK) {
+        kl_reader_init(&r, kl_buf_view(&response));
+        (void)kl__directory_complete(e, &r, &err);
+    }
+    kl_buf_deinit(&response);
 }
 
 /* ---- the file ---- */
@@ -111,7 +136,7 @@ void kl__directory_load(struct kl_engine *e) {
     struct kl_err err;
     if (kl_file_read(path, FILE_MAX, &text, &err) == KL_OK) {
         kl_reader_init(&r, kl_buf_view(&text));
-        (void)read_directory(e, &r, &err); /* the next exchange replaces a corrupt file */
+        (void)read_directory(e, &r, true, &err); /* the next exchange replaces a corrupt file */
     }
     kl_buf_deinit(&text);
 }
@@ -204,8 +229,13 @@ static enum kl_rc register_group(struct kl_engine *e, struct kl_batch *b, void *
     KL_TRY(check_node_ids(e, x, err));
 
     if (!kl__has_other_groups(e)) { /* the feed starts after this commit */
+        struct kl__recovery_record recoveries;
+        KL_TRY(kl__recovery_record_get(e, &recoveries, err));
+        recoveries.revision++;
+        recoveries.reconciled_in = kl__count_recoveries(e) + 1;
+        kl__recovery_record_put(b, &recoveries);
+
         struct kl__raft_group own = kl__raft_group(e, 0);
-        own.n_recoveries = kl__count_recoveries(e);
         own.identity = own.identity != 0 ? own.identity : 1 + (uint32_t)kl_random_below(UINT32_MAX);
         kl__raft_group_put(b, 0, &own);
         int64_t seq = kl_snowflake_next(e->options.ids);
@@ -234,7 +264,7 @@ enum kl_rc kl__serve_report(struct kl__groups_call *call, struct kl_err *err) {
     struct kl__group_status status;
     x.stage = kl_read_u8(&call->body);
     x.newest_format = kl_read_le16(&call->body);
-    KL_TRY(read_status(&call->body, &status, err));
+    KL_TRY(kl__status_read(&call->body, &status, err));
     uint32_t n_recoveries = kl_read_le32(&call->body);
     const struct kl__feed_position at = kl__feed_position_read(&call->body);
     uint32_t n_applied_recoveries = kl_read_le32(&call->body);
@@ -250,7 +280,7 @@ enum kl_rc kl__serve_report(struct kl__groups_call *call, struct kl_err *err) {
     /* An unknown group may have joined in lost commits, unless a later recovery has continued without it. A suspended
      * group 0 still responds to the known groups, so that they report its state. */
     if (x.stage != COPYING && (is_known || n_applied_recoveries >= kl__count_group0_recoveries(e))) {
-        enum kl_rc rc = kl__recovery_compare(call, at, err);
+        enum kl_rc rc = kl__feed_verify(call, at, err);
         KL_TRY(e->sharding->suspension == KL__DIVERGED ? KL_OK : rc);
     }
     if (e->sharding->suspension != KL__NOT_SUSPENDED) {
@@ -279,7 +309,7 @@ static enum kl_rc send_report(struct kl_engine *e, enum stage stage, struct kl_b
     kl__group_status(e, kl__own_group(e), &own);
     kl_buf_u8(&body, (uint8_t)stage);
     kl_buf_le16(&body, (uint16_t)kl_format_newest());
-    put_status(&own, false, &body);
+    kl__status_put(&own, false, &body);
     kl_buf_le32(&body, kl__count_recoveries(e));
     kl__feed_position_write(&body, at);
     kl_buf_le32(&body, kl__raft_group(e, 0).n_recoveries);
@@ -291,7 +321,7 @@ static enum kl_rc send_report(struct kl_engine *e, enum stage stage, struct kl_b
     }
     KL_TRY(rc);
     e->sharding->layer->is_registered = true;
-    return read_directory(e, &r, err);
+    return read_directory(e, &r, true, err);
 }
 
 /* Suspends a group that has shards instead of removing it, because its data may still be needed. Keeps the report's
@@ -331,10 +361,12 @@ static enum kl_rc exchange(struct kl_engine *e, struct kl_buf *response, struct 
             return kl__fail_not_leader(e, err); /* the cluster code logs the problems within a group */
         }
         kl_reader_init(&r, kl_buf_view(response));
-        return read_directory(e, &r, err);
+        return read_directory(e, &r, true, err);
     }
     if (kl__owns_global_data(e)) {
-        kl__feed_trim(e);
+        if (e->sharding->suspension == KL__NOT_SUSPENDED) {
+            kl__feed_trim(e);
+        }
         return KL_OK;
     }
     if (kl__is_joining(e)) {
@@ -363,12 +395,9 @@ static void report_used_sessions(struct kl_engine *e, struct kl_buf *response) {
 /* Returns true if a new group's addresses are not known yet. Requests need them as soon as it receives a shard. */
 static bool lacks_addresses(struct kl_engine *e) {
     for (uint16_t group = 0; group < KL_RAFT_GROUPS_MAX; group++) {
-        if (group != kl__own_group(e) && kl__raft_group(e, group).state != KL__GROUP_ABSENT) {
-            struct kl__group_status status;
-            kl__group_status(e, group, &status);
-            if (status.n_nodes == 0) {
-                return true;
-            }
+        if (group != kl__own_group(e) && kl__raft_group(e, group).state != KL__GROUP_ABSENT &&
+            !kl__has_addresses(e, group)) {
+            return true;
         }
     }
     return false;
@@ -402,7 +431,7 @@ void *kl__directory_main(void *engine) {
         kl_buf_deinit(&response);
 
         struct kl_err recovery = {0};
-        recovery.rc = kl__recovery_step(e, err.rc, &recovery);
+        recovery.rc = kl__leads_rebuild(e) ? kl__rebuild_group0(e, &recovery) : kl__recovery_step(e, err.rc, &recovery);
         kl__groups_log_failure(e, "complete the recovery", &recovery, &last_recovery);
         kl__groups_sleep(e, RETRY_MS);
         for (int ms = RETRY_MS; ms < REPORT_MS && err.rc != KL_E_NOT_LEADER; ms += RETRY_MS) {

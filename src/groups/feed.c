@@ -20,8 +20,7 @@
 
 /* ---- in group 0 ---- */
 
-/* Reads the position of group 0, which is 0 if it has never had a feed. */
-static enum kl_rc read_position(struct kl_engine *e, struct kl__feed_position *ret, struct kl_err *err) {
+enum kl_rc kl__feed_current(struct kl_engine *e, struct kl__feed_position *ret, struct kl_err *err) {
     *ret = (struct kl__feed_position){0};
     enum kl_rc rc = kl__feed_position_at(e, NULL, ret, err);
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
@@ -29,10 +28,10 @@ static enum kl_rc read_position(struct kl_engine *e, struct kl__feed_position *r
 
 enum kl_rc kl__feed_contains(struct kl_engine *e, struct kl__feed_position at, bool *ret, struct kl_err *err) {
     struct kl__feed_position own;
-    KL_TRY(read_position(e, &own, err));
+    KL_TRY(kl__feed_current(e, &own, err));
     if (at.position > own.position) { /* a deposed leader is also behind */
         KL_TRY(kl__wait_until_current(e, true, err));
-        KL_TRY(read_position(e, &own, err));
+        KL_TRY(kl__feed_current(e, &own, err));
     }
     if (at.position >= own.position) {
         *ret = at.position == own.position && at.hash == own.hash;
@@ -55,6 +54,29 @@ enum kl_rc kl__feed_contains(struct kl_engine *e, struct kl__feed_position at, b
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
+enum kl_rc kl__feed_verify(const struct kl__groups_call *call, struct kl__feed_position at, struct kl_err *err) {
+    struct kl_engine *e = call->engine;
+    bool is_contained;
+    KL_TRY(kl__feed_contains(e, at, &is_contained, err));
+    if (is_contained || e->sharding->suspension == KL__RECOVERING) {
+        return KL_OK;
+    }
+    if (call->n_recoveries < kl__count_group0_recoveries(e)) { /* the request may have been delayed */
+        return kl_fail(err, KL_E_AGAIN, "group %u has global data from before the recovery of group 0", call->group);
+    }
+
+    /* The record keeps group 0 suspended on all nodes and after a restart, even if that group is then offline. */
+    struct kl__recovery_record record;
+    kl__groups_suspend(e, KL__DIVERGED);
+    KL_TRY(kl__recovery_record_get(e, &record, err));
+    if (record.diverged_in <= kl__count_recoveries(e)) {
+        kl_log_error("groups", "group %u has global data that group 0 lacks", call->group);
+        record.diverged_in = kl__count_recoveries(e) + 1;
+        KL_TRY(kl__recovery_commit(e, NULL, &record, err));
+    }
+    return kl__check_suspension(e, err);
+}
+
 enum kl_rc kl__serve_feed(struct kl__groups_call *call, struct kl_err *err) {
     struct kl_engine *e = call->engine;
     struct kl__sharding *map = e->sharding;
@@ -62,7 +84,7 @@ enum kl_rc kl__serve_feed(struct kl__groups_call *call, struct kl_err *err) {
     uint64_t position = at.position + 1;
     uint32_t piece = kl_read_le32(&call->body);
     KL_TRY(kl__check_read(&call->body, err));
-    KL_TRY(kl__recovery_compare(call, at, err));
+    KL_TRY(kl__feed_verify(call, at, err));
 
     int64_t until_ms = kl_clock_mono_ms() + POLL_MS;
     pthread_mutex_lock(&map->lock);
@@ -250,24 +272,40 @@ enum kl_rc kl__feed_fetch(
     return rc == KL_E_END ? KL_OK : rc;
 }
 
-/* Fails if another leader has applied feed entries since these were requested. */
-static enum kl_rc check_position(struct kl_engine *e, void *ctx, struct kl_err *err) {
-    return e->sharding->feed_position == *(const uint64_t *)ctx ? KL_OK : kl__fail_not_leader(e, err);
+/* The state of the group when it requested feed entries. */
+struct origin {
+    uint64_t position;
+    uint32_t promised;
+};
+
+/* Fails if another leader has applied feed entries since these were requested, or group 0 is being replaced. */
+static enum kl_rc check_origin(struct kl_engine *e, void *ctx, struct kl_err *err) {
+    const struct origin *x = ctx;
+    bool is_same = e->sharding->feed_position == x->position && e->sharding->promised == x->promised;
+    return is_same ? KL_OK : kl__fail_not_leader(e, err);
+}
+
+static enum kl_rc copy_again(struct kl_engine *e, struct kl_err *err) {
+    struct kl__recovery_record record;
+    kl_log_warn("groups", "group %u will copy the global data again: %s", kl__own_group(e), err->msg);
+    KL_TRY(kl__recovery_record_get(e, &record, err));
+    return kl__recopy_begin(e, &record, 0, err);
 }
 
 /* Fetches the next feed entries, and commits them as one log entry. */
 static enum kl_rc apply_next(struct kl_engine *e, struct kl_err *err) {
     struct kl__feed_position at;
     KL_TRY(kl__feed_position_at(e, NULL, &at, err));
-    uint64_t before = at.position;
-    struct kl__import import = {.batch = kl_batch_new(e->options.store), .check = check_position, .ctx = &before};
+    struct origin before = {at.position, e->sharding->promised};
+    struct kl__import import = {.batch = kl_batch_new(e->options.store), .check = check_origin, .ctx = &before};
     enum kl_rc rc = kl__feed_fetch(e, &at, UINT64_MAX, import.batch, err);
-    if (rc == KL_E_NOT_FOUND && e->sharding->suspension == KL__RECOVERING) {
-        kl__groups_suspend(e, KL__BEHIND_FEED);
-    }
-    if (rc == KL_OK && at.position > before && (rc = kl_fault_check("groups.feed", err)) == KL_OK) {
+    if (rc == KL_E_NOT_FOUND) {
+        rc = copy_again(e, err);
+    } else if (rc == KL_OK && at.position > before.position && (rc = kl_fault_check("groups.feed", err)) == KL_OK) {
         kl__recovery_mark_lost(e, import.batch);
-        kl__recovery_mark_tables(e, import.batch);
+        if (!kl__is_reconciled(e)) {
+            kl__recovery_mark_tables(e, import.batch);
+        }
         kl__feed_position_put(import.batch, at);
         import.seq = at.seq;
         rc = kl__groups_import(e, &import, err);
@@ -286,7 +324,7 @@ void *kl__feed_main(void *engine) {
             kl__groups_sleep(e, IDLE_MS);
             continue;
         }
-        err.rc = kl__is_joining(e) ? kl__groups_join(e, &err) : apply_next(e, &err);
+        err.rc = kl__is_joining(e) ? kl__groups_join(e, 0, &err) : apply_next(e, &err);
         kl__groups_log_failure(e, "copy global data from group 0", &err, &last);
         if (err.rc != KL_OK) {
             kl__groups_sleep(e, RETRY_MS);

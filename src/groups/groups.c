@@ -20,6 +20,7 @@ static const struct {
     kl__groups_handler *handle;
 } handlers[] = {
     {"report", kl__serve_report},
+    {"survey", kl__serve_survey},
     {"recovered", kl__serve_recovered},
     {"feed", kl__serve_feed},
     {"streams", kl__serve_streams},
@@ -43,6 +44,9 @@ static enum kl_rc check_database(const struct kl__groups_call *call, uint32_t da
     if (database == 0 || database == kl__database_identity(e)) {
         return KL_OK;
     }
+    if (kl__database_identity(e) == 0) { /* an empty group 0 may be about to copy that database */
+        KL_TRY(kl__check_suspension(e, err));
+    }
     e->sharding->foreign_group = call->group;
     e->sharding->foreign_ms = kl_clock_mono_ms();
     return kl_fail(err, KL_E_CONFLICT, "groups %u and %u have different databases", kl__own_group(e), call->group);
@@ -53,7 +57,7 @@ static enum kl_rc check_database(const struct kl__groups_call *call, uint32_t da
 static enum kl_rc check_group0(const struct kl__groups_call *call, bool is_member, struct kl_err *err) {
     uint32_t own = kl__count_group0_recoveries(call->engine), known = call->n_recoveries;
     bool is_replaced = kl__owns_global_data(call->engine) && own < known;
-    if (is_replaced && is_member) {
+    if (is_replaced && is_member && call->engine->sharding->suspension != KL__RECOVERING) {
         kl__groups_suspend(call->engine, KL__EXPELLED);
     }
     if (is_replaced || (call->group == 0 && known < own)) {
@@ -62,12 +66,25 @@ static enum kl_rc check_group0(const struct kl__groups_call *call, bool is_membe
     return KL_OK;
 }
 
+/* Returns true if a suspended group serves a request. It takes part in a recovery of group 0, unless it was removed. */
+static bool serves_while_suspended(const struct kl__groups_call *call, const char *name) {
+    if (call->group != 0) {
+        return strcmp(name, "report") == 0;
+    }
+    return call->engine->sharding->suspension != KL__EXPELLED &&
+           (strcmp(name, "survey") == 0 || strcmp(name, "keys") == 0 || strcmp(name, "catalog") == 0);
+}
+
 /* Checks the envelope of a request, and passes its body to the handler. */
 static enum kl_rc serve(
     void *ctx, uint16_t from, const char *name, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
     struct kl_engine *e = ctx;
     struct kl__groups_call call = {.engine = e, .response = response};
-    if (e->follows || !e->sharding->layer->is_open) {
+    if (strcmp(name, "addresses") == 0) {
+        return kl__serve_directory(&call, err);
+    }
+    bool is_survey = strcmp(name, "survey") == 0; /* it also needs the groups that are copying the global data */
+    if (!e->sharding->layer->is_open || (is_survey ? !kl__groups_is_leader(e) : e->follows)) {
         return kl__fail_not_leader(e, err);
     }
     if (name[0] == '\0') { /* the sender is a follower in this group */
@@ -91,11 +108,11 @@ static enum kl_rc serve(
     KL_TRY(check_database(&call, database, err));
     const struct kl__raft_group sender = kl__raft_group(e, call.group);
     bool is_member = call.group == 0 || (sender.state != KL__GROUP_ABSENT && sender.identity == call.identity);
-    KL_TRY(check_group0(&call, is_member, err));
+    KL_TRY(is_survey ? KL_OK : check_group0(&call, is_member, err));
     if (!is_member && strcmp(name, "report") != 0) {
         return kl_fail(err, KL_E_PERMISSION_DENIED, "group %u is not registered", call.group);
     }
-    if (strcmp(name, "report") != 0) {
+    if (!serves_while_suspended(&call, name)) {
         KL_TRY(kl__check_suspension(e, err));
     }
     kl__groups_read_clock(e, &call.body);
@@ -119,7 +136,8 @@ void kl__groups_start_threads(struct kl_engine *e) {
     kl__groups_thread *const *mains = kl__owns_global_data(e) ? in_group0 : in_others;
     struct kl__groups_layer *g = e->sharding->layer;
     /* Feed entries may remain to be trimmed after the last other group was removed. */
-    if ((!kl__has_other_groups(e) && !e->sharding->has_feed) || !g->is_open) {
+    bool has_work = kl__has_other_groups(e) || e->sharding->has_feed || e->sharding->suspension != KL__NOT_SUSPENDED;
+    if (!has_work || !g->is_open) {
         return;
     }
     pthread_mutex_lock(&e->sharding->lock);

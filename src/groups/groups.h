@@ -13,6 +13,12 @@ void kl__groups_statement_start(struct kl__run *r, struct kl__stmt *s);
 
 /* Starts the communication with other groups, after kl_engine_join. `seeds` are the configured nodes of group 0. */
 void kl_groups_start(struct kl_engine *e, const struct kl_cluster_peer *seeds, size_t n_seeds);
+/* Prepares a new store of group 0, so that its server rebuilds the group from the others. `contact` is the RPC address
+ * of any of their nodes. */
+enum kl_rc kl_groups_prepare_rebuild(struct kl_store *store, const char *contact, struct kl_err *err);
+/* Returns true if the prepared request is a REMOVE GROUP ... FORCE for a group 0 that is being recovered, which accepts
+ * no other statement. */
+bool kl__run_unblocks_recovery(const struct kl__run *r);
 
 /* ---- waiting for the feed (wait.c) ---- */
 

@@ -45,8 +45,6 @@ struct kl__groups_layer {
     _Atomic bool is_group0_missing; /* the last request for group 0's position failed */
     struct kl__retained_feed retained;
     struct kl__moves moves;
-    /* on the leader of a recovered group 0, the groups that have reported a feed position that it also has */
-    _Atomic bool is_verified[KL_RAFT_GROUPS_MAX];
     struct kl__tasks tasks;
     /* A feed position that group 0 has reported, and when. It is replaced once this node has reached it. */
     _Atomic uint64_t awaited_position;
@@ -80,7 +78,7 @@ void kl__groups_read_clock(struct kl_engine *e, struct kl_reader *r);
 void kl__groups_measure_time(struct kl_engine *e);
 /* Returns how often this node's group was recovered with --cluster-recover. */
 uint32_t kl__count_recoveries(struct kl_engine *e);
-/* Returns how often group 0 was recovered, according to this node's data. */
+/* Returns the highest recovery number of group 0 that this node knows. */
 uint32_t kl__count_group0_recoveries(struct kl_engine *e);
 /* Returns the identity of the database, or 0 if this node does not know it. */
 uint32_t kl__database_identity(struct kl_engine *e);
@@ -121,6 +119,8 @@ enum kl_rc kl__groups_change(struct kl_engine *e, kl__groups_builder *build, voi
 void kl__groups_suspend(struct kl_engine *e, enum kl__suspension reason);
 /* Suspends this node if its group's last recovery is not reconciled. Any thread. */
 void kl__recovery_check(struct kl_engine *e);
+/* Returns false if group 0 has yet to commit the end of this group's last recovery. Any thread. */
+bool kl__is_reconciled(struct kl_engine *e);
 /* Advances a recovery and restarts the node at its end. `exchanged` is the result of the last exchange of the
  * directory. Blocks. */
 enum kl_rc kl__recovery_step(struct kl_engine *e, enum kl_rc exchanged, struct kl_err *err);
@@ -128,13 +128,34 @@ enum kl_rc kl__recovery_step(struct kl_engine *e, enum kl_rc exchanged, struct k
  * it was read. Blocks. */
 enum kl_rc kl__recovery_commit(
     struct kl_engine *e, const struct kl__import *import, struct kl__recovery_record *record, struct kl_err *err);
-/* Suspends group 0 durably and fails if it lacks the global data that the caller has at a position. Blocks. */
-enum kl_rc kl__recovery_compare(const struct kl__groups_call *call, struct kl__feed_position at, struct kl_err *err);
 /* Adds records to a feed entry that mark a shard as lost if the group would gain it without its data. */
 void kl__recovery_mark_lost(struct kl_engine *e, struct kl_batch *entry);
-/* Adds a repair record to a feed entry for each table that it defines, if a recovered group has missed the entry. */
+/* Adds a repair record to the batch for each table whose definition it changes. */
 void kl__recovery_mark_tables(struct kl_engine *e, struct kl_batch *entry);
+/* Decodes the operation of a batch at an index. Returns false unless it writes the record of a shard. */
+bool kl__placement_at(const struct kl_engine *e, const struct kl_batch *b, size_t index, uint16_t *ret_shard,
+    struct kl__shard_placement *ret);
 kl__groups_handler kl__serve_recovered;
+
+/* ---- recovery of group 0 (rebuild.c) ---- */
+
+/* Returns true if this node is the leader of a group 0 whose recovery has further steps. */
+bool kl__leads_rebuild(struct kl_engine *e);
+/* Runs the next of those steps. Blocks. */
+enum kl_rc kl__rebuild_group0(struct kl_engine *e, struct kl_err *err);
+/* Lets the recovery continue without another group, and remove it at its end. Fails if the group is online. Blocks. */
+enum kl_rc kl__rebuild_without(struct kl_engine *e, uint16_t group, struct kl_err *err);
+kl__groups_handler kl__serve_survey;
+
+/* ---- replacing the global data (recopy.c) ---- */
+
+/* Commits the record with `is_copying`, after which all nodes restart. In group 0, source_seq is the _seq at the feed
+ * position of the source. Blocks. */
+enum kl_rc kl__recopy_begin(
+    struct kl_engine *e, struct kl__recovery_record *record, int64_t source_seq, struct kl_err *err);
+/* Commits the last step of a copy, whose batch has the source's catalog and its map of n_shards shards. Blocks. */
+enum kl_rc kl__recopy_finish(
+    struct kl_engine *e, const struct kl__import *import, unsigned n_shards, struct kl_err *err);
 
 /* ---- keys by placement (pull.c) ---- */
 
@@ -158,23 +179,42 @@ enum kl_rc kl__pull_decode(struct kl_reader *r, struct kl__pull *ret, struct kl_
  * the batch and advances *at, or adds none if there were none for a second. */
 enum kl_rc kl__feed_fetch(
     struct kl_engine *e, struct kl__feed_position *at, uint64_t last, struct kl_batch *out, struct kl_err *err);
+/* Reads this group's feed position, which is 0 if it has never had one. */
+enum kl_rc kl__feed_current(struct kl_engine *e, struct kl__feed_position *ret, struct kl_err *err);
 /* Sets *ret to false if another group's position is not in the history of group 0. A position whose hash has been
  * trimmed counts as a part of it. Runs on the leader of group 0, and blocks. */
 enum kl_rc kl__feed_contains(struct kl_engine *e, struct kl__feed_position at, bool *ret, struct kl_err *err);
+/* Suspends group 0 durably and fails if it lacks the global data that the caller has at a position. Blocks. */
+enum kl_rc kl__feed_verify(const struct kl__groups_call *call, struct kl__feed_position at, struct kl_err *err);
 /* Deletes the feed entries that all groups have confirmed, except the newest. Runs on the leader of group 0. */
 void kl__feed_trim(struct kl_engine *e);
 
 /* Works like kl_feed_await, which waits for the rows of shared STREAM tables only with KL_FEED_CATCH_UP (wait.c). */
 void kl__feed_await(struct kl_engine *e, const struct kl_feed_wait *w, bool with_streams);
-/* Copies the global data into this group, whose nodes then restart (join.c). Runs on the leader. */
-enum kl_rc kl__groups_join(struct kl_engine *e, struct kl_err *err);
+/* Copies the global data of another group into this one, whose nodes then restart (join.c). Runs on the leader. */
+enum kl_rc kl__groups_join(struct kl_engine *e, uint16_t source, struct kl_err *err);
+/* Adds the deletion of all records of a kind to the batch (join.c). */
+void kl__delete_records(struct kl_batch *b, enum kl_meta_kind kind);
 /* Checks that each storage has the same location in this group and in group 0 (files.c). Blocks. */
 enum kl_rc kl__probe_storages(struct kl_engine *e, struct kl_err *err);
 /* Copies another group's audit log into this group (audit.c). Runs on the leader of group 0, and blocks. */
 enum kl_rc kl__copy_audit_log(struct kl_engine *e, uint16_t group, struct kl_err *err);
 kl__groups_handler kl__serve_audit;
-/* Loads the addresses that were known before the restart (directory.c). */
+
+/* ---- addresses (directory.c) ---- */
+
+/* Appends a status. With only_addresses, the fields that change frequently are 0. */
+void kl__status_put(const struct kl__group_status *s, bool only_addresses, struct kl_buf *out);
+/* Reads a status that kl__status_put wrote. */
+enum kl_rc kl__status_read(struct kl_reader *r, struct kl__group_status *ret, struct kl_err *err);
+/* Returns true if a node of the group is known. */
+bool kl__has_addresses(struct kl_engine *e, uint16_t group);
+/* Loads the addresses that were known before the restart. */
 void kl__directory_load(struct kl_engine *e);
+/* Reads a directory, and stores the status of the groups whose addresses are not known yet. */
+enum kl_rc kl__directory_complete(struct kl_engine *e, struct kl_reader *r, struct kl_err *err);
+/* Does the same with the directory of the node at an RPC address, if that responds. Blocks. */
+void kl__directory_fetch(struct kl_engine *e, const char *address);
 
 kl__groups_handler kl__serve_report, kl__serve_directory, kl__serve_feed, kl__serve_position, kl__serve_global_keys,
     kl__serve_catalog, kl__serve_probe, kl__serve_streams, kl__serve_time;

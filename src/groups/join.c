@@ -1,21 +1,22 @@
-/* Copies the global data into a new group. Its leader commits the following steps to the group's own log:
+/* Copies the global data into a new group, or into one that replaces it (recopy.c). The source is group 0, unless that
+ * is being recovered. The leader commits the following steps to the group's own log:
  *
  *   1. Delete the global keys, which are the store's initial records or a part of an earlier attempt.
- *   2. Pull group 0's global keys. Each page is from another snapshot.
+ *   2. Pull the source's global keys. Each page is from another snapshot.
  *   3. Fetch the catalog, and apply the feed from the first page's position to the catalog's. Operations are physical,
  *      so applying one that a page already included is harmless.
- *   4. Replace the catalog and write the feed position. Each node restarts when it applies this entry.
+ *   4. Replace the catalog and the shard map, and write the feed position. Each node then restarts.
  *
  * Only the last step changes the catalog, so a node can start at any time. A new leader begins again at step 1.
  *
  *     groups/keys      pull position  ->  feed position | next pull position | log entry
- *     groups/catalog                  ->  feed position | log entry */
+ *     groups/catalog                  ->  feed position | number of shards u16 | log entry */
 #include "groups/internal.h"
 #include "log/filter.h"
 #include "log/format_record.h"
 
 static const enum kl_meta_kind catalog_kinds[] = {KL_META_IDENTITY, KL_META_NAMESPACE, KL_META_TABLE, KL_META_COUNTER,
-    KL_META_STORAGE, KL_META_TOPIC, KL_META_FORMAT};
+    KL_META_STORAGE, KL_META_TOPIC, KL_META_FORMAT, KL_META_GROUP, KL_META_PLACEMENT};
 
 /* A node that has this record loads the root keys at startup (auth/user_keys.h), so it arrives with the catalog. */
 static const char next_key_record[] = {KL_META_KEYS, 'n'};
@@ -30,7 +31,12 @@ static bool is_catalog_op(const struct kl_op *op) {
     return false;
 }
 
-/* ---- in group 0 ---- */
+void kl__delete_records(struct kl_batch *b, enum kl_meta_kind kind) {
+    const char from = (char)kind, to = (char)(from + 1);
+    kl_batch_del_range(b, KL_CF_META, kl_slice(&from, 1), kl_slice(&to, 1));
+}
+
+/* ---- in the source ---- */
 
 /* Adds the records that the last step of a join commits to the batch. */
 static enum kl_rc read_catalog(
@@ -67,6 +73,8 @@ static enum kl_rc serve_page(struct kl__groups_call *call, struct kl__pull *pull
         kl__feed_position_write(call->response, at);
         if (pull != NULL) {
             kl__pull_encode(pull, call->response);
+        } else {
+            kl_buf_le16(call->response, (uint16_t)e->n_shards);
         }
         rc = kl__entry_from_batch(batch, at.seq, call->response, err);
     }
@@ -82,22 +90,25 @@ enum kl_rc kl__serve_global_keys(struct kl__groups_call *call, struct kl_err *er
 
 enum kl_rc kl__serve_catalog(struct kl__groups_call *call, struct kl_err *err) { return serve_page(call, NULL, err); }
 
-/* ---- in the new group ---- */
+/* ---- in the group that copies ---- */
 
 struct join {
     struct kl_engine *engine;
     struct kl__import import;
     struct kl_batch *page;
     struct kl_buf request, response;
-    uint64_t term; /* the term in which this attempt runs */
+    uint16_t source;
+    uint64_t term;     /* the term in which this attempt runs */
+    uint32_t promised; /* the recovery number of group 0 when it began */
 };
 
-/* Fails if another leader may have started its own attempt since this one began. */
+/* Fails if another leader may have started its own attempt since this one began, or group 0 was recovered. */
 static enum kl_rc check_term(struct kl_engine *e, void *ctx, struct kl_err *err) {
     struct kl_cluster_state s;
     kl_cluster_state(e->cluster, &s);
-    uint64_t term = ((const struct join *)ctx)->term;
-    return s.term == term && e->replication.applied.term <= term ? KL_OK : kl__fail_not_leader(e, err);
+    const struct join *j = ctx;
+    bool is_same = s.term == j->term && e->replication.applied.term <= j->term && e->sharding->promised == j->promised;
+    return is_same ? KL_OK : kl__fail_not_leader(e, err);
 }
 
 /* Commits the page without its catalog records. With `deletes`, commits the deletion of its keys instead. */
@@ -137,7 +148,8 @@ static enum kl_rc copy_keys(
         struct kl_reader r;
         kl_buf_clear(&j->request);
         kl__pull_encode(&pull, &j->request);
-        const struct kl__group_request q = {.name = "groups/keys", .body = kl_buf_view(&j->request)};
+        const struct kl__group_request q = {
+            .group = j->source, .name = "groups/keys", .body = kl_buf_view(&j->request)};
         KL_TRY(kl__groups_call(e, q, &j->response, &r, err));
         const struct kl__feed_position at = kl__feed_position_read(&r);
         *ret_first = at.position < ret_first->position ? at : *ret_first;
@@ -159,16 +171,20 @@ static enum kl_rc run_steps(struct join *j, struct kl_err *err) {
         KL_TRY(kl__pull_read(e, NULL, &own, j->page, err));
         KL_TRY(commit_page(j, true, err));
     }
+    KL_TRY(kl_fault_check("groups.cleared", err));
 
     struct kl__feed_position at = {0};
     uint64_t last_page;
     KL_TRY(copy_keys(j, &at, &last_page, err));
 
     struct kl_reader catalog;
-    KL_TRY(kl__groups_call(e, (struct kl__group_request){.name = "groups/catalog"}, &j->response, &catalog, err));
+    const struct kl__group_request q = {.group = j->source, .name = "groups/catalog"};
+    KL_TRY(kl__groups_call(e, q, &j->response, &catalog, err));
     const struct kl__feed_position last = kl__feed_position_read(&catalog);
-    if (last.position < last_page) {
-        return kl_fail(err, KL_E_AGAIN, "the leader of group 0 changed");
+    unsigned n_shards = kl_read_le16(&catalog);
+    KL_TRY(kl__check_read(&catalog, err));
+    if (last.position < last_page || (j->source != 0 && at.position != last.position)) { /* only group 0 has a feed */
+        return kl_fail(err, KL_E_AGAIN, "the leader of group %u changed", j->source);
     }
     while (at.position < last.position) {
         KL_TRY(kl__feed_fetch(e, &at, last.position, j->page, err));
@@ -176,21 +192,23 @@ static enum kl_rc run_steps(struct join *j, struct kl_err *err) {
     }
 
     for (size_t i = 0; i < KL_LEN(catalog_kinds); i++) {
-        const char from = (char)catalog_kinds[i], to = (char)(from + 1);
-        kl_batch_del_range(j->import.batch, KL_CF_META, kl_slice(&from, 1), kl_slice(&to, 1));
+        kl__delete_records(j->import.batch, catalog_kinds[i]);
     }
     KL_TRY(kl__entry_to_batch(rest_of(&catalog), j->import.batch, &j->import.seq, err));
     kl__feed_position_put(j->import.batch, last);
-    return kl__groups_import(e, &j->import, err);
+    return e->sharding->is_copying ? kl__recopy_finish(e, &j->import, n_shards, err)
+                                   : kl__groups_import(e, &j->import, err);
 }
 
-enum kl_rc kl__groups_join(struct kl_engine *e, struct kl_err *err) {
+enum kl_rc kl__groups_join(struct kl_engine *e, uint16_t source, struct kl_err *err) {
     struct kl_cluster_state s;
     kl_cluster_state(e->cluster, &s);
     struct join j = {.engine = e,
         .import = {.batch = kl_batch_new(e->options.store), .check = check_term, .ctx = &j},
         .page = kl_batch_new(e->options.store),
-        .term = s.term};
+        .source = source,
+        .term = s.term,
+        .promised = e->sharding->promised};
     enum kl_rc rc = run_steps(&j, err);
     kl_batch_free(j.import.batch);
     kl_batch_free(j.page);

@@ -278,6 +278,10 @@ static enum kl_rc run_statement(struct kl__ddl *d, struct kl_err *err) {
         kl_err_hint(err, "Run CLUSTER ENABLE SHARDING.");
         return KL_E_EXEC;
     }
+    if (kl__run_unblocks_recovery(d->run)) {
+        kl__ddl_set_message(d, "The recovery continues without group %u, whose shards are lost", p->group);
+        return kl__rebuild_without(e, p->group, err);
+    }
     KL_TRY(kl__fence_shard(e, KL_SHARD_META, NULL, NULL, err));
     struct kl__audit_entry entry;
     if (kl__audit_of(d->stmt->bound.plan, &d->stmt->session, d->run->request->arena, &entry)) {

@@ -7,8 +7,7 @@
  * The lost commits may include the entries of an index that the feed then declares ready. The group therefore stores a
  * repair record for each table whose definition it has missed, and stays suspended until it has rebuilt their indexes.
  *
- * A recovered group 0 commits no global data until every group has reported a feed position that it also has. If one
- * is ahead, group 0 stays suspended, because new entries would reuse positions, and its shard map may be outdated.
+ * A recovered group 0 is suspended until it has the global data of all other groups; see rebuild.c.
  *
  * A group can also lose commits without --cluster-recover, if it starts from an earlier copy. Group 0 then suspends
  * itself as soon as a group presents a position that is not in its history. Another group marks the shards as lost that
@@ -26,9 +25,16 @@
 
 static const char repair_prefix[] = {KL_META_TASK_STATE, 0};
 
-static bool is_reconciled(struct kl_engine *e) {
-    return !kl__has_other_groups(e) || kl__is_joining(e) ||
-           kl__raft_group(e, kl__own_group(e)).n_recoveries >= kl__count_recoveries(e);
+bool kl__is_reconciled(struct kl_engine *e) {
+    struct kl__recovery_record record;
+    if (!kl__owns_global_data(e)) {
+        return !e->sharding->has_feed || kl__raft_group(e, kl__own_group(e)).n_recoveries >= kl__count_recoveries(e);
+    }
+    if (!kl__is_sharded(e)) {
+        return true;
+    }
+    return kl__recovery_record_get(e, &record, &(struct kl_err){0}) == KL_OK && record.reconciled_in != 0 &&
+           (record.reconciled_in > kl__count_recoveries(e) || !kl__has_other_groups(e));
 }
 
 /* Reads the key of the first repair record. Returns KL_E_END if there is none. */
@@ -46,7 +52,7 @@ static enum kl_rc find_repair(struct kl_engine *e, struct kl_key *ret, struct kl
 static bool is_recovering(struct kl_engine *e) {
     struct kl_key key;
     struct kl_err err;
-    return !is_reconciled(e) || (kl__count_recoveries(e) > 0 && find_repair(e, &key, &err) != KL_E_END);
+    return !kl__is_reconciled(e) || (kl__is_sharded(e) && find_repair(e, &key, &err) != KL_E_END);
 }
 
 void kl__groups_suspend(struct kl_engine *e, enum kl__suspension reason) {
@@ -63,7 +69,9 @@ void kl__recovery_check(struct kl_engine *e) {
     if (e->sharding->suspension != KL__NOT_SUSPENDED) {
         return;
     }
-    if (is_recovering(e)) {
+    if (e->sharding->is_copying) {
+        kl__groups_suspend(e, KL__COPYING);
+    } else if (is_recovering(e)) {
         kl__groups_suspend(e, KL__RECOVERING);
     } else if (kl__recovery_record_get(e, &record, &(struct kl_err){0}) == KL_OK &&
                record.diverged_in > kl__count_recoveries(e)) {
@@ -102,25 +110,30 @@ enum kl_rc kl__recovery_commit(
 
 /* ---- another group was recovered ---- */
 
+bool kl__placement_at(const struct kl_engine *e, const struct kl_batch *b, size_t index, uint16_t *ret_shard,
+    struct kl__shard_placement *ret) {
+    struct kl_reader key;
+    struct kl_op op;
+    kl_batch_op(b, index, &op);
+    if (op.kind != KL_OP_PUT || !kl_op_has_kind(&op, KL_META_PLACEMENT)) {
+        return false;
+    }
+    kl_reader_init(&key, kl_slice_from(op.key, 1));
+    *ret_shard = kl_read_be16(&key);
+    return *ret_shard < e->n_shards && kl__shard_placement_decode(op.value, ret);
+}
+
 void kl__recovery_mark_lost(struct kl_engine *e, struct kl_batch *entry) {
     for (size_t i = 0, n = kl_batch_count(entry); i < n; i++) {
         struct kl__shard_placement now;
-        struct kl_reader key;
-        struct kl_op op;
-        kl_batch_op(entry, i, &op);
-        if (op.kind != KL_OP_PUT || !kl_op_has_kind(&op, KL_META_PLACEMENT) ||
-            !kl__shard_placement_decode(op.value, &now)) {
-            continue;
-        }
-        kl_reader_init(&key, kl_slice_from(op.key, 1));
-        uint16_t shard = kl_read_be16(&key);
-        if (shard >= e->n_shards || now.owner != kl__own_group(e) || now.is_lost) {
+        uint16_t shard;
+        if (!kl__placement_at(e, entry, i, &shard, &now) || now.owner != kl__own_group(e) || now.is_lost) {
             continue;
         }
         /* The lost commits may include the end of a copy, or a part of a restore. Until the epoch changes, group 0
          * does not know about a loss. */
         const struct kl__shard_placement old = kl__shard_placement(e, shard);
-        bool stays_lost = old.is_lost && (old.epoch == now.epoch || !is_reconciled(e));
+        bool stays_lost = old.is_lost && (old.epoch == now.epoch || !kl__is_reconciled(e));
         if (stays_lost || (old.owner != now.owner && kl__move_stage(e, shard) != KL__MOVE_READY)) {
             now.is_lost = true;
             kl__shard_placement_put(entry, shard, &now);
@@ -128,11 +141,20 @@ void kl__recovery_mark_lost(struct kl_engine *e, struct kl_batch *entry) {
     }
 }
 
+static bool is_stored(struct kl_engine *e, const struct kl_op *op) {
+    struct kl_pinned stored = {0};
+    bool is_same = kl_store_get(e->options.store, NULL, op->cf, op->key, &stored, NULL) == KL_OK &&
+                   kl_slice_eq(stored.value, op->value);
+    kl_pinned_release(&stored);
+    return is_same;
+}
+
 void kl__recovery_mark_tables(struct kl_engine *e, struct kl_batch *entry) {
-    for (size_t i = 0, n = is_reconciled(e) ? 0 : kl_batch_count(entry); i < n; i++) {
+    for (size_t i = 0, n = kl_batch_count(entry); i < n; i++) {
         struct kl_op op;
         kl_batch_op(entry, i, &op);
-        if (op.kind == KL_OP_PUT && kl_op_has_kind(&op, KL_META_TABLE) && op.key.len > sizeof(uint32_t)) {
+        if (op.kind == KL_OP_PUT && kl_op_has_kind(&op, KL_META_TABLE) && op.key.len > sizeof(uint32_t) &&
+            !is_stored(e, &op)) {
             struct kl_key key = {0};
             kl_key_append(&key, kl_slice(repair_prefix, sizeof(repair_prefix)));
             kl_key_append(&key, kl_slice(op.key.ptr + 1, sizeof(uint32_t)));
@@ -219,61 +241,13 @@ enum kl_rc kl__serve_recovered(struct kl__groups_call *call, struct kl_err *err)
     return kl__groups_change(call->engine, admit_group, call, err);
 }
 
-/* ---- group 0 was recovered ---- */
-
-enum kl_rc kl__recovery_compare(const struct kl__groups_call *call, struct kl__feed_position at, struct kl_err *err) {
-    struct kl_engine *e = call->engine;
-    bool is_contained;
-    KL_TRY(kl__feed_contains(e, at, &is_contained, err));
-    e->sharding->layer->is_verified[call->group] = is_contained;
-    if (is_contained) {
-        return KL_OK;
-    }
-
-    /* The record keeps group 0 suspended on all nodes and after a restart, even if that group is then offline. */
-    struct kl__recovery_record record;
-    kl__groups_suspend(e, KL__DIVERGED);
-    KL_TRY(kl__recovery_record_get(e, &record, err));
-    if (record.diverged_in <= kl__count_recoveries(e)) {
-        kl_log_error("groups", "group %u has global data that group 0 lacks", call->group);
-        record.diverged_in = kl__count_recoveries(e) + 1;
-        KL_TRY(kl__recovery_commit(e, NULL, &record, err));
-    }
-    return kl__check_suspension(e, err);
-}
-
-static enum kl_rc check_verified(struct kl_engine *e, void *ctx, struct kl_err *err) {
-    for (uint16_t group = 1; group < KL_RAFT_GROUPS_MAX; group++) {
-        if (kl__raft_group(e, group).state != KL__GROUP_ABSENT && !e->sharding->layer->is_verified[group]) {
-            return kl_fail(err, KL_E_AGAIN, "group %u has not reported yet", group);
-        }
-    }
-    return e->sharding->suspension == KL__RECOVERING && !is_reconciled(e) ? KL_OK : kl__check_suspension(e, err);
-}
-
-/* Ends the recovery of group 0. It uses an import, because the fences reject all other commits of global data. */
-static enum kl_rc admit_group0(struct kl_engine *e, struct kl_err *err) {
-    KL_TRY(check_verified(e, NULL, err));
-    const struct kl__import import = {
-        .batch = kl_batch_new(e->options.store), .seq = kl_snowflake_next(e->options.ids), .check = check_verified};
-    struct kl__raft_group record = kl__raft_group(e, 0);
-    record.n_recoveries = kl__count_recoveries(e);
-    kl__raft_group_put(import.batch, 0, &record);
-    for (unsigned shard = KL_SHARD_USER0; shard < e->n_shards; shard++) {
-        kl__move_abort(e, import.batch, (uint16_t)shard);
-    }
-    enum kl_rc rc = kl__groups_import(e, &import, err);
-    kl_batch_free(import.batch);
-    return rc;
-}
-
 enum kl_rc kl__recovery_step(struct kl_engine *e, enum kl_rc exchanged, struct kl_err *err) {
     kl__recovery_check(e);
     enum kl__suspension reason = e->sharding->suspension;
-    if (reason == KL__RECOVERING && !is_reconciled(e) && !e->follows) {
-        return kl__owns_global_data(e) ? admit_group0(e, err) : send_shards(e, err);
+    if (reason == KL__RECOVERING && !kl__is_reconciled(e) && !e->follows && !kl__owns_global_data(e)) {
+        return send_shards(e, err);
     }
-    if (reason == KL__RECOVERING && is_reconciled(e) && !e->follows) {
+    if (reason == KL__RECOVERING && kl__is_reconciled(e) && !e->follows) {
         KL_TRY(repair_tables(e, err));
     }
     if (reason == KL__NOT_SUSPENDED && e->sharding->n_lost > 0 && !kl__owns_global_data(e) && !e->follows) {

@@ -95,6 +95,17 @@ void kl__sharding_apply_setting(struct kl_engine *e) {
 
 /* ---- dispatch ---- */
 
+bool kl__run_unblocks_recovery(const struct kl__run *r) {
+    const struct kl_engine *e = r->engine;
+    if (r->rc != KL_OK || !kl__owns_global_data(e) || e->sharding->suspension != KL__RECOVERING || r->n_stmts != 1 ||
+        !r->stmts[0].is_bound) {
+        return false;
+    }
+    const struct kl_plan *p = r->stmts[0].bound.plan;
+    return p->kind == KL_PLAN_CLUSTER && p->cluster->action == KL_CLUSTER_REMOVE_GROUP && p->cluster->force &&
+           p->cluster->group != 0;
+}
+
 void kl__groups_statement_start(struct kl__run *r, struct kl__stmt *s) {
     struct kl__ddl *d = kl__ddl_new(r, s);
     if (d == NULL) {

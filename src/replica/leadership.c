@@ -75,8 +75,7 @@ static void post_event(struct kl_engine *e, struct cluster_event *x, void (*run)
 
 static void on_failed(void *ctx, const struct kl_err *err) { kl__leave_cluster(ctx, err); }
 
-/* Stores an entry of a group that is copying the global data, without updating the engine's memory. After the last such
- * entry, the node applies no more, and restarts to load the copy. */
+/* Stores an entry of a group that is copying the global data, without updating the engine's memory. */
 static enum kl_rc store_copied_entry(struct kl_engine *e, const struct kl_log_entry *x, struct kl_err *err) {
     struct kl_commit commit = {KL_SHARD_META, e->shards[KL_SHARD_META].batch, 0};
     enum kl_rc rc = kl__entry_to_batch(x->bytes, commit.batch, &commit.last_seq, err);
@@ -85,13 +84,19 @@ static enum kl_rc store_copied_entry(struct kl_engine *e, const struct kl_log_en
         rc = kl__apply_commits(e, &commit, 1, err);
     }
     kl_batch_clear(commit.batch);
-    KL_TRY(rc);
-    if (e->sharding->has_feed) {
-        KL_TRY(kl_store_flush(e->options.store, KL_CF_META, err));
-        kl_log_info(TARGET, "restarting because group %u has copied the global data", kl__own_group(e));
-        e->replication.broken = true;
-        kill(getpid(), KL_ENGINE_RESTART);
-    }
+    return rc;
+}
+
+/* Restarts the node after the entry that begins or ends a copy of the global data. It applies no more entries. */
+static enum kl_rc restart_for_copy(struct kl_engine *e, struct kl_err *err) {
+    kl_autofree char *graphs = kl_xprintf("%s/vectors", e->options.data_dir);
+    (void)kl_dir_remove(graphs); /* they were derived from the old rows */
+    KL_TRY(kl_store_flush(e->options.store, KL_CF_META, err));
+    kl_log_info(TARGET, "restarting because group %u %s the global data", kl__own_group(e),
+        kl__is_joining(e) ? "has copied" : "must copy");
+    e->follows = true;
+    e->replication.broken = true;
+    kill(getpid(), KL_ENGINE_RESTART);
     return KL_OK;
 }
 
@@ -106,6 +111,9 @@ static void apply_entry(struct kl_engine *e, const struct kl_log_entry *x) {
     enum kl_rc rc = KL_OK;
     if (x->bytes.len > 0) {
         rc = kl__is_joining(e) ? store_copied_entry(e, x, &err) : kl__follow(&e->writers[0], x->bytes, &x->at, &err);
+    }
+    if (rc == KL_OK && kl__lacks_global_data(e) != kl__is_joining(e)) {
+        rc = restart_for_copy(e, &err);
     }
     if (rc != KL_OK) {
         e->follows = true;

@@ -12,6 +12,7 @@
 #include <unistd.h>
 
 #define PEERS_MAX 8
+#define ADDRESS_MAX 255
 
 bool kl_server_is_clustered(const struct kl_config *c) { return c->cluster_peers.count > 0; }
 
@@ -328,6 +329,7 @@ static void put_write_time(struct kl_slice entry, struct kl_buf *out) {
     }
 }
 
+/* Prints the outcome of a recovery, the data that may be lost, and the next steps. */
 static void print_recovered(const struct kl_config *c, const struct kl_recovered *r) {
     struct kl_buf time = {0};
     put_write_time(kl_buf_view(&r->last_write), &time);
@@ -339,6 +341,28 @@ static void print_recovered(const struct kl_config *c, const struct kl_recovered
         (int)c->cluster_node_id, c->cluster_cluster_id, r->incarnation, (unsigned long long)r->last.term,
         (unsigned long long)r->last.index, KL_FMT(kl_buf_view(&time)));
     kl_buf_deinit(&time);
+    if (c->cluster_group_id == 0 && data_dir_has(c, "group-addresses")) {
+        printf("If another group has newer global data, group 0 copies it, and loses its login sessions and jobs.\n"
+               "Recent topic messages of SHARED tables may be lost. See docs/operating/scale-out-recovery.md.\n");
+    }
+}
+
+enum kl_rc kl_server_check_rebuild(const struct kl_config *c, const char *contact, struct kl_err *err) {
+    const char *colon = strrchr(contact, ':');
+    uint64_t port;
+    if (colon == NULL || colon == contact || !kl_parse_u64(kl_slice_str(colon + 1), &port) || port == 0 ||
+        port > UINT16_MAX || strlen(contact) > ADDRESS_MAX || strpbrk(contact, "@/") != NULL) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "--from needs the cluster.rpc_addr of a server, such as 10.0.1.1:9188");
+    }
+    if (!kl_server_is_clustered(c) || c->cluster_group_id != 0) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "--from requires the configuration of a server of group 0");
+    }
+    if (data_dir_has(c, "rocksdb") || data_dir_has(c, "raft")) {
+        kl_fail(err, KL_E_EXISTS, "the data directory %s is not empty", c->storage_data_path);
+        kl_err_hint(err, "To recover group 0 from this data, omit --from. Otherwise, move the directory away.");
+        return KL_E_EXISTS;
+    }
+    return kl_server_check_peers(c, err);
 }
 
 enum kl_rc kl_server_recover_cluster(const struct kl_server *s, struct kl_err *err) {

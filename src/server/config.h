@@ -114,6 +114,7 @@ enum kl_config_action {
 struct kl_config_args {
     enum kl_config_action action;
     const char *backup;                     /* path given with --verify-backup, or NULL */
+    const char *from;                       /* address given with --from, or NULL */
     const char *unseal, *keyring;           /* paths given with --unseal and --keyring, or NULL */
     const char *config, *data_dir, *listen; /* option values borrowed from argv; NULL if the option is absent */
 };

@@ -1,29 +1,32 @@
 /* Parses the command line of kalamdb-server and generates its --help text. Thread-safe. */
 #include "server/config_internal.h"
 
-static const char usage[] = "Usage: kalamdb-server [--config FILE] [--data DIR] [--listen HOST:PORT]\n"
-                            "       kalamdb-server FILE\n"
-                            "\n"
-                            "  --config FILE       read this TOML file (default: ./server.toml, ./config.toml, or\n"
-                            "                      server.toml in the executable's directory, if one exists)\n"
-                            "  --data DIR          data directory (storage.data_path)\n"
-                            "  --listen HOST:PORT  address to listen on (server.host, server.port); port 0 selects\n"
-                            "                      a free port; put an IPv6 address in brackets\n"
-                            "  --check             check the data directory of a stopped server for consistency,\n"
-                            "                      print any problems, and exit with status 0 if there are none\n"
-                            "  --verify-backup DIR\n"
-                            "                      read a backup as a restore would, print its contents, and exit\n"
-                            "                      with status 0 if it is complete and can be restored\n"
-                            "  --unseal FILE       decrypt a Parquet file, upload or export to standard output\n"
-                            "  --keyring DIR       keyring for --unseal and --verify-backup; requires the master key\n"
-                            "  --cluster-recover   make this server the only node of its cluster, print what may\n"
-                            "                      be lost, and exit; use it only if most servers are permanently\n"
-                            "                      lost, and stop all servers first\n"
-                            "  --version           print the version and exit\n"
-                            "  --help              print this help and exit\n"
-                            "\n"
-                            "The command line overrides the environment, which overrides the file. Without any\n"
-                            "configuration, the server listens on 127.0.0.1:8080 and stores its data in ./data.\n";
+static const char usage[] =
+    "Usage: kalamdb-server [--config FILE] [--data DIR] [--listen HOST:PORT]\n"
+    "       kalamdb-server FILE\n"
+    "\n"
+    "  --config FILE       read this TOML file (default: ./server.toml, ./config.toml, or\n"
+    "                      server.toml in the executable's directory, if one exists)\n"
+    "  --data DIR          data directory (storage.data_path)\n"
+    "  --listen HOST:PORT  address to listen on (server.host, server.port); port 0 selects\n"
+    "                      a free port; put an IPv6 address in brackets\n"
+    "  --check             check the data directory of a stopped server for consistency,\n"
+    "                      print any problems, and exit with status 0 if there are none\n"
+    "  --verify-backup DIR\n"
+    "                      read a backup as a restore would, print its contents, and exit\n"
+    "                      with status 0 if it is complete and can be restored\n"
+    "  --unseal FILE       decrypt a Parquet file, upload or export to standard output\n"
+    "  --keyring DIR       keyring for --unseal and --verify-backup; requires the master key\n"
+    "  --cluster-recover   make this server the only node of its cluster, print what may\n"
+    "                      be lost, and exit; use it only if most servers are permanently\n"
+    "                      lost, and stop all servers first\n"
+    "  --from HOST:PORT    with --cluster-recover and an empty data directory: rebuild group 0\n"
+    "                      of a sharded cluster from the server with this RPC address\n"
+    "  --version           print the version and exit\n"
+    "  --help              print this help and exit\n"
+    "\n"
+    "The command line overrides the environment, which overrides the file. Without any\n"
+    "configuration, the server listens on 127.0.0.1:8080 and stores its data in ./data.\n";
 
 struct option {
     const char *name;
@@ -49,6 +52,7 @@ enum kl_rc kl_config_args_parse(int argc, char *const *argv, struct kl_config_ar
         {"--verify-backup", &args.backup, KL_CONFIG_RUN},
         {"--unseal", &args.unseal, KL_CONFIG_RUN},
         {"--keyring", &args.keyring, KL_CONFIG_RUN},
+        {"--from", &args.from, KL_CONFIG_RUN},
         {"--help", NULL, KL_CONFIG_HELP},
         {"-h", NULL, KL_CONFIG_HELP},
         {"--check", NULL, KL_CONFIG_CHECK},
@@ -82,6 +86,9 @@ enum kl_rc kl_config_args_parse(int argc, char *const *argv, struct kl_config_ar
             return kl_fail(err, KL_E_INVALID_INPUT, "%s needs a value", o->name);
         }
         *o->value = value;
+    }
+    if (args.from != NULL && args.action != KL_CONFIG_RECOVER) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "--from requires --cluster-recover");
     }
     if (args.unseal != NULL && args.keyring == NULL) {
         return kl_fail(err, KL_E_INVALID_INPUT, "--unseal requires --keyring");

@@ -14,6 +14,7 @@
 #include "engine/scheduler.h"
 #include "query/request/temp_file.h"
 #include "auth/user_keys.h"
+#include "groups/groups.h"
 #include "log/format_record.h"
 #include "oidc/oidc.h"
 #include "server/child.h"
@@ -145,8 +146,8 @@ static enum kl_rc load_master_key(struct kl_server *s, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Opens the store, initializes it if it is new, and loads the catalog. */
-static enum kl_rc open_store(struct kl_server *s, struct kl_err *err) {
+/* Opens the store, initializes it if it is new, and loads the catalog. `follows` means that it applies a Raft log. */
+static enum kl_rc open_store(struct kl_server *s, bool follows, struct kl_err *err) {
     const struct kl_config *c = s->config;
     KL_TRY(load_master_key(s, err));
     char *path = kl_xprintf("%s/rocksdb", c->storage_data_path);
@@ -156,7 +157,7 @@ static enum kl_rc open_store(struct kl_server *s, struct kl_err *err) {
         .write_buffer_bytes = (size_t)c->storage_write_buffer_bytes,
         .max_open_files = (int)c->storage_rocksdb_max_open_files,
         .background_jobs = (int)c->storage_rocksdb_max_background_jobs,
-        .no_log = kl_server_is_clustered(c),
+        .no_log = follows,
         .master_key = s->master_key,
     };
     enum kl_rc rc = kl_server_prepare_store(c, &o, err);
@@ -165,7 +166,7 @@ static enum kl_rc open_store(struct kl_server *s, struct kl_err *err) {
     KL_TRY(rc);
     KL_TRY(kl_format_load(s->store, o.no_log, err));
     /* A cluster uses many shards, so that they can be distributed over nodes in the future. */
-    unsigned shards = o.no_log ? CLUSTER_USER_SHARDS : (unsigned)c->storage_user_shards;
+    unsigned shards = kl_server_is_clustered(c) ? CLUSTER_USER_SHARDS : (unsigned)c->storage_user_shards;
     KL_TRY(kl_engine_init_store(s->store, shards, o.no_log, err));
     KL_TRY(kl_user_keys_new(s->store, s->master_key, &s->user_keys, err));
     return kl_catalog_open(s->store, &s->catalog, err);
@@ -533,7 +534,7 @@ static enum kl_rc start(struct kl_server *s, struct kl_err *err) {
     KL_TRY(open_data_dir(s, err));
     KL_TRY(kl_server_check_storage(s, err)); /* a new store records its group, so this check comes first */
     KL_TRY(record_format(c, err));
-    KL_TRY(open_store(s, err));
+    KL_TRY(open_store(s, kl_server_is_clustered(s->config), err));
     KL_TRY(kl_server_check_store(s, err));
     KL_TRY(kl_server_locate_storage(s, true, err));
     KL_TRY(open_tokens(s, err));
@@ -609,7 +610,7 @@ static enum kl_rc check(struct kl_server *s, struct kl_err *err) {
     struct kl_check_report r = {.on_problem = print_problem};
     KL_TRY(require_database(s->config->storage_data_path, err));
     KL_TRY(open_data_dir(s, err));
-    KL_TRY(open_store(s, err));
+    KL_TRY(open_store(s, kl_server_is_clustered(s->config), err));
     KL_TRY(kl_server_locate_storage(s, false, err));
     const struct kl_engine_options o = {.store = s->store,
         .catalog = s->catalog,
@@ -652,6 +653,29 @@ enum kl_rc kl_server_recover(const struct kl_config *config, struct kl_err *err)
     enum kl_rc rc = open_data_dir(&s, err);
     rc = rc == KL_OK ? load_master_key(&s, err) : rc;
     rc = rc == KL_OK ? kl_server_recover_cluster(&s, err) : rc;
+    kl_server_free(&s);
+    return rc;
+}
+
+/* Creates the store like that of a standalone server, so that this node founds the group and sends it to the others. */
+static enum kl_rc prepare_rebuild(struct kl_server *s, const char *contact, struct kl_err *err) {
+    KL_TRY(kl_server_check_rebuild(s->config, contact, err));
+    KL_TRY(open_data_dir(s, err));
+    KL_TRY(record_format(s->config, err));
+    KL_TRY(open_store(s, false, err));
+    KL_TRY(kl_groups_prepare_rebuild(s->store, contact, err));
+    printf("Node %d will rebuild group 0 from the other groups, which it finds through %s.\n"
+           "The shards of group 0, all login sessions, its jobs and the topic messages of SHARED tables are lost.\n"
+           "Start this server as usual, and the other servers of group 0 with empty data directories.\n",
+        (int)s->config->cluster_node_id, contact);
+    return KL_OK;
+}
+
+enum kl_rc kl_server_rebuild(const struct kl_config *config, const char *contact, struct kl_err *err) {
+    struct kl_server s = {.config = config, .lock_fd = -1};
+    pthread_mutex_init(&s.cpu_lock, NULL);
+    pthread_mutex_init(&s.reload_lock, NULL);
+    enum kl_rc rc = prepare_rebuild(&s, contact, err);
     kl_server_free(&s);
     return rc;
 }

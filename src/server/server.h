@@ -77,6 +77,8 @@ enum kl_rc kl_server_join(struct kl_server *s, struct kl_err *err);
 /* Makes this server the only node of its cluster, for kl_server_recover. The caller must hold the data directory's
  * lock. */
 enum kl_rc kl_server_recover_cluster(const struct kl_server *s, struct kl_err *err);
+/* Checks the configuration, the data directory and the address for kl_server_rebuild. */
+enum kl_rc kl_server_check_rebuild(const struct kl_config *c, const char *contact, struct kl_err *err);
 /* Transfers leadership to another node if this node is the leader. Call it before the port is closed, because the other
  * nodes forward their writes to the leader through that port. */
 void kl_server_transfer_leadership(struct kl_server *s);
@@ -114,6 +116,9 @@ char *kl_server_log_path(struct kl_server *s);
 enum kl_rc kl_server_check(const struct kl_config *config, struct kl_err *err);
 /* Makes this server the only node of its cluster, and prints which writes may be lost (--cluster-recover). */
 enum kl_rc kl_server_recover(const struct kl_config *config, struct kl_err *err);
+/* Prepares an empty data directory, so that its server rebuilds group 0 from the other groups. `contact` is the RPC
+ * address of one of their servers (--cluster-recover --from). */
+enum kl_rc kl_server_rebuild(const struct kl_config *config, const char *contact, struct kl_err *err);
 /* Reads a backup and prints a summary of its contents (--verify-backup). Returns KL_OK if it can be restored. */
 enum kl_rc kl_server_verify_backup(const char *path, struct kl_err *err);
 /* Runs --verify-backup or --unseal with the keys of --keyring, which the configured master key must unwrap. */

@@ -44,8 +44,7 @@ static enum kl_rc start_group(
 
     char group[KL_GROUP_NAME_MAX + 1];
     struct kl_topic_op op = {.kind = KL_TOPIC_SEEK, .topic = topic, .group = kl_connector_group(c, group)};
-    for (op.partition = KL_SHARD_PARTITION0; kl_topic_next_partition(w->engine->topics, topic, &op.partition);
-         op.partition++) {
+    for (; kl_topic_next_partition(w->engine->topics, topic, &op.partition); op.partition++) {
         struct kl_topic_position at;
         if (replaces ||
             kl_topic_position(w->engine->topics, topic, op.partition, op.group, &at, err) == KL_E_NOT_FOUND) {
@@ -56,8 +55,8 @@ static enum kl_rc start_group(
     return KL_OK;
 }
 
-/* The group is missing if the shard was frozen or its leader failed when the connector was created, or if the shard was
- * lost. The start allows for the difference between the groups' clocks. */
+/* The group is missing if the shard was frozen or its leader failed when the connector was created, or if the shard or
+ * group 0 was lost. The start allows for the difference between the groups' clocks. */
 enum kl_rc kl__connector_complete_group(struct kl__writer *w, const struct kl_connector *c, struct kl_err *err) {
     return start_group(w, c, c->created_us - KL_CLUSTER_CLOCK_WRONG_MS * INT64_C(1000), false, err);
 }

@@ -9,6 +9,7 @@
 #include "query/ddl/ddl_groups.h"
 #include "query/request/lock_tables.h"
 #include "storage/jobs/all_users_record.h"
+#include "storage/shard/feed.h"
 #include "storage/shard/replicate.h"
 #include "query/ddl/dependents.h"
 
@@ -31,9 +32,9 @@ static enum kl_rc commit_change(struct kl__ddl_change *c, struct kl__writer *w, 
         rc = kl_publish(w->publisher, NULL, 0, meta->batch, err); /* the operation may have changed consumer groups */
     }
     size_t n = 0;
-    for (const struct kl__shard *s = meta; s < meta + (c->pause ? e->n_shards : 1); s++) {
+    for (struct kl__shard *s = meta; s < meta + (c->pause ? e->n_shards : 1); s++) {
         if (s == meta || kl_batch_count(s->batch) > 0) {
-            w->commits[n++] = (struct kl_commit){s->id, s->batch, s->last_seq};
+            w->commits[n++] = kl__feed_commit_of(e, s);
         }
     }
     rc = rc == KL_OK ? kl__replicate(e, w->commits, n, err) : rc;

@@ -1,6 +1,7 @@
 /* Feed entries, and conversions between log entries and batches; see feed.h. */
 #include "storage/shard/feed.h"
 #include "log/filter.h"
+#include "storage/shard/writer.h"
 #include "store/key.h"
 
 #include <xxhash.h>
@@ -141,6 +142,13 @@ static enum kl_rc encode_global(
         }
     }
     return entry.writer.out != NULL ? kl_entry_end_section(&entry.writer, &entry.section, err) : KL_OK;
+}
+
+struct kl_commit kl__feed_commit_of(struct kl_engine *e, struct kl__shard *s) {
+    if (s->id == KL_SHARD_META && kl__has_other_groups(e) && kl__owns_global_data(e) && !e->follows) {
+        s->last_seq = kl_snowflake_next(e->options.ids);
+    }
+    return (struct kl_commit){s->id, s->batch, s->last_seq};
 }
 
 enum kl_rc kl__feed_record(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err) {

@@ -34,6 +34,9 @@ enum kl_rc kl__feed_position_at(
     const struct kl_engine *e, struct kl_snapshot *snap, struct kl__feed_position *ret, struct kl_err *err);
 /* Encodes the key of a piece of a feed entry into *out, and returns its bytes. */
 struct kl_slice kl__feed_key(uint64_t position, uint32_t piece, struct kl_key *out);
+/* Returns the commit of a shard's batch. If there is a feed, a commit of metadata gets a new _seq, so that the _seq of
+ * a position is later than the creation of all its tables and accounts (groups/recopy.c). Writer thread only. */
+struct kl_commit kl__feed_commit_of(struct kl_engine *e, struct kl__shard *s);
 /* Adds the feed entry for the commits, if they have global operations, to the last batch. Writer thread only. */
 enum kl_rc kl__feed_record(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err);
 

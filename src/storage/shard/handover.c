@@ -88,6 +88,9 @@ enum kl_rc kl__handovers_begin(
 
 enum kl_rc kl__handovers_end(
     struct kl_engine *e, const struct kl_commit *commits, size_t n, const struct kl__handovers *h, struct kl_err *err) {
+    if (kl__is_joining(e)) { /* the modules load their state after the restart */
+        return kl__shard_map_update(e, commits, n, err);
+    }
     for (size_t i = 0; i < h->n; i++) {
         if (h->all[i].is_acquired) {
             e->sharding->shards[h->all[i].shard].acquired_ns = kl_clock_mono_ns();

@@ -66,7 +66,7 @@ enum kl_rc kl__replicate(struct kl_engine *e, const struct kl_commit *commits, s
 /* An entry that the cluster has committed must reach the store, so this retries while the disk is full. */
 static enum kl_rc store_commits(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err) {
     enum kl_rc rc;
-    if (kl__has_other_groups(e) && kl__owns_global_data(e)) {
+    if (kl__has_other_groups(e) && kl__owns_global_data(e) && !kl__is_joining(e)) {
         KL_TRY(kl__feed_record(e, commits, n, err));
     }
     while ((rc = kl_commit_log_apply(e->log, &e->replication.applied, commits, n, err)) == KL_E_DISK_FULL &&
@@ -81,7 +81,7 @@ static enum kl_rc store_commits(struct kl_engine *e, const struct kl_commit *com
 }
 
 enum kl_rc kl__apply_commits(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err) {
-    if (!kl__may_lack_shards(e) || kl__is_joining(e)) {
+    if (!kl__may_lack_shards(e)) {
         KL_TRY(store_commits(e, commits, n, err));
         return kl__shard_map_update(e, commits, n, err);
     }

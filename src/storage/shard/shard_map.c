@@ -284,7 +284,7 @@ enum kl__move_stage kl__move_stage(struct kl_engine *e, uint16_t shard) {
 enum kl_rc kl__check_suspension(const struct kl_engine *e, struct kl_err *err) {
     static const char *const reasons[] = {
         [KL__RECOVERING] = "it was recovered, and is waiting for the other groups or rebuilding indexes",
-        [KL__BEHIND_FEED] = "its recovery lost changes of global data that group 0 can no longer send",
+        [KL__COPYING] = "it is copying the global data from another group",
         [KL__DIVERGED] = "it has lost commits that other groups have applied",
         [KL__EXPELLED] = "it was removed from the cluster, or replaced by a recovery"};
     if (!kl__is_sharded(e) || e->sharding->suspension == KL__NOT_SUSPENDED) {

@@ -21,7 +21,7 @@
 enum kl__group_state { KL__GROUP_ABSENT, KL__GROUP_JOINING, KL__GROUP_ACTIVE, KL__GROUP_DRAINING };
 enum kl__move_stage { KL__MOVE_NONE, KL__MOVE_FROZEN, KL__MOVE_READY };
 /* The reason why a node serves nothing until it restarts; see groups/recovery.c. */
-enum kl__suspension { KL__NOT_SUSPENDED, KL__RECOVERING, KL__BEHIND_FEED, KL__DIVERGED, KL__EXPELLED };
+enum kl__suspension { KL__NOT_SUSPENDED, KL__RECOVERING, KL__COPYING, KL__DIVERGED, KL__EXPELLED };
 
 struct kl__raft_group {
     enum kl__group_state state;

@@ -17,6 +17,7 @@
 #include "storage/shard/channels.h"
 #include "storage/shard/exclusive.h"
 #include "storage/shard/pool.h"
+#include "storage/shard/feed.h"
 #include "storage/shard/replicate.h"
 #include "storage/shard/shard_map.h"
 #include "storage/shard/standing_ops.h"
@@ -358,7 +359,7 @@ static enum kl_rc gather_commits(struct kl__writer *w, bool all, size_t *ret_n, 
     for (unsigned i = all ? 0 : w->index; i < e->n_shards; i += all ? 1 : e->n_writers) {
         struct kl__shard *s = &e->shards[i];
         if (s->dirty) {
-            w->commits[n] = (struct kl_commit){s->id, s->batch, s->last_seq};
+            w->commits[n] = kl__feed_commit_of(e, s);
             w->dirty[n++] = s;
         }
     }

@@ -1,16 +1,17 @@
 // Groups that start from an earlier copy of their data or with none, without --cluster-recover.
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
+import { type TestContext, test } from 'node:test';
 import { LOST, READ, saveCopy, start, startNode, untilIds, untilProblem } from '../lib/group_recovery.js';
 import { through } from '../lib/groups.js';
 import { longTest } from '../lib/long.js';
 import { soon } from '../lib/webhooks.js';
 
-for (const [name, nWrites] of [
-  ['is behind another group', 0],
-  ['has reused the feed positions of another group', 30],
+for (const [define, name, nWrites] of [
+  [test, 'is behind another group', 0],
+  [longTest, 'has reused the feed positions of another group', 30],
 ] as const) {
-  longTest(`an earlier copy of group 0 is suspended if it ${name}`, async (t) => {
+  define(`an earlier copy of group 0 is suspended if it ${name}`, async (t: TestContext) => {
     const { zero, one, root, ann, move } = await start(t);
     await root.ok('CREATE SHARED TABLE a.s (id INT PRIMARY KEY)');
     const rollBack = await saveCopy(zero, startNode);

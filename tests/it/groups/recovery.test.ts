@@ -116,7 +116,7 @@ longTest('a recovered group rebuilds the indexes that it has lost', async (t) =>
   }
 });
 
-longTest('a group stays suspended if it has missed more than the retained feed', async (t) => {
+longTest('a group copies the global data again if it has missed more than the retained feed', async (t) => {
   const { one, root, ann, move } = await start(t);
   await root.ok('CREATE SHARED TABLE a.s (id INT PRIMARY KEY, body TEXT)');
   await move(1);
@@ -130,18 +130,9 @@ longTest('a group stays suspended if it has missed more than the retained feed',
   await root.ok("INSERT INTO a.s VALUES (-1, repeat('x', 600000))");
   await soon(async () => assert.ok(Number(await applied()) > Number(beforeTrim) + 1));
   await rollBack();
-  await soon(() => through(one, ann).fail5xx(READ, /that group 0 can no longer send/));
-});
-
-longTest('group 0 stays suspended if another group is ahead of it', async (t) => {
-  const { zero, one, root, ann, move } = await start(t);
-  const rollBack = await saveCopy(zero);
-  await move(1);
-  await rollBack();
-  await ann.fail5xx(READ, /group 0 is suspended/);
-  await soon(() => root.fail5xx('CREATE NAMESPACE b', /lost commits that other groups have applied/));
-  await through(one, ann).ok('INSERT INTO a.t VALUES (2, 2)');
-  await untilIds(through(one, ann), [1, 2]);
+  await soon(async () => assert.equal(Number(await one.root().value('SELECT count(*) FROM a.s')), 141));
+  assert.match(one.log(), /will copy the global data again/);
+  await untilIds(through(one, ann), [1]);
 });
 
 longTest('an erasure removes the rows that a recovery has brought back', async (t) => {

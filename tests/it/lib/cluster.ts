@@ -99,8 +99,8 @@ export async function assertSameData(nodes: Server[], ms = 60_000): Promise<stri
 }
 
 /** Runs `kalamdb-server --cluster-recover` on the data directory of a stopped node. */
-export function recover({ dir, dataDir }: Server): { status: number | null; text: string } {
-  const args = ['--config', join(dir, 'server.toml'), '--data', dataDir, '--cluster-recover'];
+export function recover({ dir, dataDir }: Server, ...options: string[]): { status: number | null; text: string } {
+  const args = ['--config', join(dir, 'server.toml'), '--data', dataDir, '--cluster-recover', ...options];
   const { status, stdout, stderr } = spawnSync(serverBinary, args, { env: cleanEnv(dir), encoding: 'utf8' });
   return { status, text: stdout + stderr };
 }

@@ -40,14 +40,17 @@ export async function start(t: TestContext, size = 1, fault = '', faultInOne = '
   return { cluster, zero, one, root, ann, shard, move };
 }
 
-export async function recoverNode(node: Server): Promise<void> {
-  const { status, text } = recover(node);
+export async function recoverNode(node: Server, ...options: string[]): Promise<void> {
+  const { status, text } = recover(node, ...options);
   assert.equal(status, 0, text);
   await node.start();
 }
 
 /** Copies a node's data, and returns a function that recovers (or only starts) the node from that copy. */
-export async function saveCopy(node: Server, resume = recoverNode): Promise<() => Promise<void>> {
+export async function saveCopy(
+  node: Server,
+  resume: (node: Server) => Promise<void> = recoverNode,
+): Promise<() => Promise<void>> {
   const copy = makeTempDir();
   await node.stop();
   cpSync(node.dataDir, copy, { recursive: true });

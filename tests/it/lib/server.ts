@@ -333,6 +333,11 @@ export class Server {
     this.companion?.configure(config);
   }
 
+  /** Replaces the armed fault points. The change takes effect at the next start. */
+  arm(faults: string): void {
+    this.options.env = { ...this.options.env, KALAMDB_FAULT: faults };
+  }
+
   async start(): Promise<void> {
     await this.launch();
     await this.companion?.start();
