@@ -1,25 +1,64 @@
 // With KL_IT_GROUPS=2, a test that asks for a single server gets group 0 of a sharded cluster. A hidden server forms
 // group 1, and the shards of all users keep moving between the two. A test that passes does not depend on placement.
+import { Socket } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { SECRET } from './cluster.js';
 import { launchGroup, type Sharded, untilActive } from './groups.js';
+import type { Client } from './http.js';
 import { eventually } from './random.js';
 import {
   type Companion,
   type Config,
   haveTestsEnded,
   makeStorageDir,
-  type Server,
+  makeTempDir,
+  Server,
   type StartOptions,
 } from './server.js';
 
 const PAUSE_MS = 150;
-
-// A move aborts its users' open transactions and closes their WebSockets, which other tests check. Such users stay.
+const SHARDS = 8;
 const MOVABLE = `SELECT DISTINCT shard_id, group_id FROM system.users JOIN system.shards USING (shard_id)
-  WHERE state = 'active' AND NOT EXISTS (SELECT 1 FROM system.transactions) AND shard_id NOT IN
-    (SELECT shard_id FROM system.users JOIN system.live USING (user_id))
-  ORDER BY shard_id`;
+  WHERE state = 'active' AND NOT EXISTS (SELECT 1 FROM system.transactions) ORDER BY shard_id`;
+
+// A move aborts open transactions and closes WebSockets, as tests/it/groups checks. To test everything else, those wait
+// for the current move and prevent new ones. They are recognized in the outgoing data, which works for any client library.
+const webSockets = new Set<Socket>();
+const currentMoves = new Set<Promise<unknown>>();
+let transactionsBegun = 0;
+
+function mustAwaitMoves(socket: Socket, data: Buffer | string): boolean {
+  const text = data.slice(0, 4096).toString();
+  if (/^upgrade: websocket/im.test(text)) {
+    webSockets.add(socket.once('close', () => webSockets.delete(socket)));
+    return true;
+  }
+  const begins = /BEGIN|START TRANSACTION/i.test(text);
+  transactionsBegun += Number(begins);
+  return begins;
+}
+
+const { _write, _writev } = Socket.prototype;
+function send(socket: Socket, chunks: (Buffer | string)[], write: () => void): void {
+  if (chunks.some((chunk) => mustAwaitMoves(socket, chunk)) && currentMoves.size > 0) {
+    void Promise.allSettled(currentMoves).then(write);
+  } else {
+    write();
+  }
+}
+Socket.prototype._write = function (this: Socket, chunk, ...rest) {
+  send(this, [chunk], () => _write.call(this, chunk, ...rest));
+};
+Socket.prototype._writev = function (this: Socket, chunks, done) {
+  send(
+    this,
+    chunks.map(({ chunk }) => chunk),
+    () => _writev!.call(this, chunks, done),
+  );
+};
+
+const moveShard = (root: Client, shard: unknown, group: number) =>
+  root.all(`SET statement_timeout = 5000; CLUSTER MOVE SHARD ${shard} TO GROUP ${group}`);
 
 /** Group 1 and the client that moves the shards. Both stop and start with the test's server. */
 class Mover implements Companion {
@@ -59,14 +98,16 @@ class Mover implements Companion {
   private async keepMoving(): Promise<void> {
     const root = this.zero.root();
     for (let turn = 0; !this.isStopping && !haveTestsEnded && this.zero.alive(); turn++) {
-      try {
-        const shards = await root.rows(MOVABLE);
+      const begun = transactionsBegun;
+      await sleep(PAUSE_MS); // lets those transactions appear in system.transactions
+      const shards = webSockets.size > 0 ? [] : await root.rows(MOVABLE).catch(() => []);
+      if (shards.length > 0 && transactionsBegun === begun && webSockets.size === 0) {
         const [shard, group] = shards[turn % shards.length];
-        await root.sql(`SET statement_timeout = 2000; CLUSTER MOVE SHARD ${shard} TO GROUP ${1 - Number(group)}`);
-      } catch {
-        // No shard can move now, or the test has stopped the server.
+        const move = moveShard(root, shard, 1 - Number(group)).catch(() => undefined); // a job can prevent it
+        currentMoves.add(move);
+        await move;
+        currentMoves.delete(move);
       }
-      await sleep(PAUSE_MS);
     }
   }
 }
@@ -75,9 +116,15 @@ class Mover implements Companion {
 export async function startMoving(options: StartOptions): Promise<Server> {
   const config = { 'auth.jwt_secret': SECRET, 'storage.local_url': makeStorageDir(), ...options.config };
   const cluster: Sharded = { groups: [], config: { ...config, 'cluster.sharding': true } };
-  const [zero] = await launchGroup(cluster, 0, 1, options);
+  const dir = makeTempDir(); // a former single server can have few shards, which all start in group 1
+  await (await Server.start({ dir, config: { ...options.config, 'storage.user_shards': SHARDS } })).stop();
+  const [zero] = await launchGroup(cluster, 0, 1, { ...options, dir });
   await untilActive([zero], 0);
   const [one] = await launchGroup(cluster, 1, 1, { env: options.env, binary: options.binary });
+  await untilActive([zero], 1);
+  for (let shard = 0; shard < SHARDS; shard++) {
+    await eventually(() => moveShard(zero.root(), shard, 1), 60_000);
+  }
   const mover = new Mover(zero, one);
   await mover.begin();
   zero.companion = mover;
