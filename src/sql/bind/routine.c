@@ -35,7 +35,8 @@ static const char *namespace_of(const struct kl_cat *cat, const struct kl_functi
 enum kl_rc kl_compiler__function(
     struct kl_compiler *c, const struct kl_function *f, struct kl_function_header *header) {
     c->name = f->name;
-    c->ns = namespace_of(c->ctx->cat, f);
+    const char *ns = namespace_of(c->ctx->cat, f);
+    c->ns = ns != NULL ? ns : c->ns; /* the caller names the namespace of a function that is being created */
     c->header = header;
     KL_TRY(kl_sql_function_header(f->definition, c->arena, header, c->err));
     if (header->is_security_definer && header->search_path == NULL) {

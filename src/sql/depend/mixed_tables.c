@@ -17,7 +17,8 @@ static void begin_search(struct search *x, struct kl_cat *cat, const char *ns) {
     *x = (struct search){.session = {.role = KL_ROLE_SYSTEM, .actor_role = KL_ROLE_SYSTEM, .ns = kl_slice_str(ns)}};
     x->ctx = (struct kl_sql_ctx){.cat = cat, .session = &x->session};
     kl_arena_init(&x->arena, 0);
-    x->compiler = (struct kl_compiler){.ctx = &x->ctx, .arena = &x->arena, .err = &x->ignored, .runs_statements = true};
+    x->compiler =
+        (struct kl_compiler){.ctx = &x->ctx, .arena = &x->arena, .err = &x->ignored, .ns = ns, .runs_statements = true};
 }
 
 static void add_table(struct search *x, const struct kl_table *t, bool writes) {

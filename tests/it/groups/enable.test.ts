@@ -46,7 +46,7 @@ test('sharding stays enabled, and group 0 owns all shards', async () => {
 test('routines that sharding would break prevent it, and one server rejects what several groups reject', async () => {
   const server = await Server.start({ config: { 'storage.user_shards': 8 } });
   const root = server.root();
-  const mixing = (name: string) => `CREATE FUNCTION ${name}() RETURNS void LANGUAGE sql
+  const mixing = (name: string) => `CREATE FUNCTION ${name}() RETURNS void SECURITY DEFINER LANGUAGE sql
     AS $$ UPDATE totals SET n = (SELECT count(*) FROM messages) WHERE id = 1 $$`;
   const trigger = (name: string) =>
     `CREATE TRIGGER ${name} AFTER DELETE ON messages FOR EACH ROW EXECUTE FUNCTION tally()`;
