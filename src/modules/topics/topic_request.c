@@ -200,6 +200,9 @@ static enum kl_rc take_messages(struct topic_run *r, struct kl_arena *arena) {
         .max_bytes = x->max_bytes};
     KL_TRY(kl__consume_anywhere(
         r->engine, &c, (struct kl__consumer){x->session->role, acts_for}, x->visit, x->ctx, &x->err));
+    if (c.count > 0 && kl__is_sharded(r->engine)) { /* other groups can take long to respond */
+        KL_TRY(check_role(r, arena, &x->err));
+    }
     x->count = c.count;
     x->ret_partition = c.next_partition;
     x->ret_offset = c.next_offset;
