@@ -97,7 +97,7 @@ enum kl_rc kl__pages_receive(
         kl_buf_le64(&body, ret->len);
         struct kl_reader page;
         KL_TRY(kl__groups_call(
-            e, (struct kl__group_request){group, "groups/page", kl_buf_view(&body)}, &buffer, &page, err));
+            e, (struct kl__group_request){group, "groups/page", kl_buf_view(&body), 0}, &buffer, &page, err));
         page.failed |= page.ptr == page.end;
         KL_TRY(kl__check_read(&page, err));
         kl_buf_append(ret, page.ptr, (size_t)(page.end - page.ptr));
