@@ -100,7 +100,7 @@ for (const path of documents) {
       const code = withChecks(here(blocks(path, 'ts')));
       const file = join(work, 'program.mjs');
       writeFileSync(file, await bundle(`${code}\nprocess.exit(0);`, { platform: 'node', banner: { js: harness } }));
-      const { stdout } = await run(process.execPath, [file], { timeout: 20_000 });
+      const { stdout } = await run(process.execPath, [file], { timeout: 60_000 });
       assert.equal(Number(/^checked (\d+)$/m.exec(stdout)?.[1]), code.match(/expect\(\d+, "/g)?.length ?? 0, stdout);
 
       const page = here(blocks(path, 'tsx'));

@@ -1,25 +1,20 @@
 // With KL_IT_GROUPS=2, a test that asks for a single server gets group 0 of a sharded cluster. A hidden server forms
 // group 1, and the shards of all users keep moving between the two. A test that passes does not depend on placement.
+import { rmSync, symlinkSync } from 'node:fs';
 import { Socket } from 'node:net';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { SECRET } from './cluster.js';
 import { launchGroup, type Sharded, untilActive } from './groups.js';
 import type { Client } from './http.js';
 import { eventually } from './random.js';
-import {
-  type Companion,
-  type Config,
-  haveTestsEnded,
-  makeStorageDir,
-  makeTempDir,
-  Server,
-  type StartOptions,
-} from './server.js';
+import { type Companion, type Config, haveTestsEnded, makeStorageDir, Server, type StartOptions } from './server.js';
 
 const PAUSE_MS = 150;
+const CONNECTOR_PAUSE_MS = 8000; // a move pauses the deliveries of connectors for up to three seconds
 const SHARDS = 8;
 const MOVABLE = `SELECT DISTINCT shard_id, group_id FROM system.users JOIN system.shards USING (shard_id)
-  WHERE state = 'active' AND NOT EXISTS (SELECT 1 FROM system.transactions) ORDER BY shard_id`;
+  WHERE state = 'active' AND NOT EXISTS (SELECT 1 FROM system.transactions)
+    AND NOT EXISTS (SELECT 1 FROM system.queries WHERE age_ms > 200) ORDER BY shard_id`;
 
 // A move aborts open transactions and closes WebSockets, as tests/it/groups checks. To test everything else, those wait
 // for the current move and prevent new ones. They are recognized in the outgoing data, which works for any client library.
@@ -68,19 +63,23 @@ class Mover implements Companion {
   constructor(
     private readonly zero: Server,
     private readonly one: Server,
+    private readonly storage: string,
   ) {}
 
   configure(config: Config): void {
     this.one.configure(config);
   }
 
-  async start(): Promise<void> {
+  async start(launch: () => Promise<void>): Promise<void> {
     await this.stop('SIGKILL');
+    rmSync(`${this.zero.dataDir}/storage`, { force: true });
+    await launch();
     await this.one.start();
     await this.begin();
   }
 
   async begin(): Promise<void> {
+    symlinkSync(this.storage, `${this.zero.dataDir}/storage`); // where tests look for the files
     await untilActive([this.zero, this.one], 1);
     await eventually(() => this.one.root().ok('SELECT * FROM system.table_stats LIMIT 0'), 60_000);
     this.isStopping = false;
@@ -97,16 +96,22 @@ class Mover implements Companion {
 
   private async keepMoving(): Promise<void> {
     const root = this.zero.root();
+    let movedAt = performance.now();
     for (let turn = 0; !this.isStopping && !haveTestsEnded && this.zero.alive(); turn++) {
       const begun = transactionsBegun;
       await sleep(PAUSE_MS); // lets those transactions appear in system.transactions
       const shards = webSockets.size > 0 ? [] : await root.rows(MOVABLE).catch(() => []);
+      const connectors = await root.rows('SELECT 1 FROM system.connectors').catch(() => []);
+      if (connectors.length > 0 && performance.now() - movedAt < CONNECTOR_PAUSE_MS) {
+        continue;
+      }
       if (shards.length > 0 && transactionsBegun === begun && webSockets.size === 0) {
         const [shard, group] = shards[turn % shards.length];
         const move = moveShard(root, shard, 1 - Number(group)).catch(() => undefined); // a job can prevent it
         currentMoves.add(move);
         await move;
         currentMoves.delete(move);
+        movedAt = performance.now();
       }
     }
   }
@@ -114,9 +119,15 @@ class Mover implements Companion {
 
 /** Starts both groups with the test's options, and returns the server of group 0. */
 export async function startMoving(options: StartOptions): Promise<Server> {
-  const config = { 'auth.jwt_secret': SECRET, 'storage.local_url': makeStorageDir(), ...options.config };
+  const [dir, storage] = [makeStorageDir(), makeStorageDir()];
+  const config = {
+    'auth.jwt_secret': SECRET,
+    'storage.local_url': storage,
+    'storage.backups_path': dir,
+    ...options.config,
+  };
   const cluster: Sharded = { groups: [], config: { ...config, 'cluster.sharding': true } };
-  const dir = makeTempDir(); // a former single server can have few shards, which all start in group 1
+  // A former single server can have few shards. They all start in group 1.
   await (await Server.start({ dir, config: { ...options.config, 'storage.user_shards': SHARDS } })).stop();
   const [zero] = await launchGroup(cluster, 0, 1, { ...options, dir });
   await untilActive([zero], 0);
@@ -125,7 +136,7 @@ export async function startMoving(options: StartOptions): Promise<Server> {
   for (let shard = 0; shard < SHARDS; shard++) {
     await eventually(() => moveShard(zero.root(), shard, 1), 60_000);
   }
-  const mover = new Mover(zero, one);
+  const mover = new Mover(zero, one, storage);
   await mover.begin();
   zero.companion = mover;
   return zero;

@@ -141,7 +141,8 @@ export function cleanEnv(dir: string, more: Record<string, string> = {}): NodeJS
 /** Something that stops and starts together with a server. */
 export interface Companion {
   configure(config: Config): void;
-  start(): Promise<void>;
+  /** Starts the companion, and calls `launch` to start the server. */
+  start(launch: () => Promise<void>): Promise<void>;
   stop(signal: 'SIGTERM' | 'SIGKILL'): Promise<void>;
 }
 
@@ -339,8 +340,7 @@ export class Server {
   }
 
   async start(): Promise<void> {
-    await this.launch();
-    await this.companion?.start();
+    await (this.companion?.start(() => this.launch()) ?? this.launch());
   }
 
   async restart(): Promise<void> {

@@ -3,6 +3,9 @@ import assert from 'node:assert/strict';
 import type { Client, Row } from './http.js';
 import { eventually } from './random.js';
 
+// With KL_IT_GROUPS, each of the eight shards has a partition of its own.
+const PARTITIONS = process.env.KL_IT_GROUPS ? [0, ...Array.from({ length: 8 }, (_, shard) => 1024 + shard)] : [0];
+
 export interface QueryMessage {
   op: string;
   user: string;
@@ -17,22 +20,28 @@ export interface QueryMessage {
  */
 export class Listener {
   private readonly results = new Map<string, Map<string, Row>>();
+  private readonly offsets = new Map<unknown, number>();
   constructor(
     public client: Client,
     private readonly topic: string,
-    private offset = 0,
-  ) {}
+    offset = 0,
+  ) {
+    this.offsets.set(0, offset);
+  }
 
   /** Consumes and returns the messages that were published since the last call. */
   async poll(): Promise<QueryMessage[]> {
     const all: QueryMessage[] = [];
-    for (let more = true; more; ) {
-      const messages = await this.client.objects(`CONSUME FROM ${this.topic} FROM ${this.offset} LIMIT 1000`);
-      more = messages.length === 1000;
-      for (const m of messages) {
-        const { _query, ...row } = JSON.parse(m.payload as string) as Row;
-        this.offset = Number(m.offset) + 1;
-        all.push(this.apply({ op: m.op, user: m.user_id ?? '', query: _query, key: m.key, row } as QueryMessage));
+    for (const partition of PARTITIONS) {
+      for (let more = true; more; ) {
+        const from = `PARTITION ${partition} FROM ${this.offsets.get(partition) ?? 0}`;
+        const messages = await this.client.objects(`CONSUME FROM ${this.topic} ${from} LIMIT 1000`);
+        more = messages.length === 1000;
+        for (const m of messages) {
+          const { _query, ...row } = JSON.parse(m.payload as string) as Row;
+          this.offsets.set(partition, Number(m.offset) + 1);
+          all.push(this.apply({ op: m.op, user: m.user_id ?? '', query: _query, key: m.key, row } as QueryMessage));
+        }
       }
     }
     return all;
