@@ -6,6 +6,7 @@
  * A request confirms the entries up to its position. Group 0 retains the newest confirmed entries, because
  * --cluster-recover can move a group back. The limit is a size, because an outage can last for any time. */
 #include "groups/internal.h"
+#include "storage/shard/due_groups.h"
 #include "log/filter.h"
 #include "storage/shard/routing.h"
 
@@ -302,6 +303,7 @@ static enum kl_rc apply_next(struct kl_engine *e, struct kl_err *err) {
     if (rc == KL_E_NOT_FOUND) {
         rc = copy_again(e, err);
     } else if (rc == KL_OK && at.position > before.position && (rc = kl_fault_check("groups.feed", err)) == KL_OK) {
+        kl__due_on_feed_entry(e, import.batch);
         kl__recovery_mark_lost(e, import.batch);
         if (!kl__is_reconciled(e)) {
             kl__recovery_mark_tables(e, import.batch);

@@ -4,7 +4,7 @@
  *                  -> log id i64 | log index u64 | is caught up u8 | feed position u64 | pull position | log entry
  *     groups/freeze -> log index u64 | _seq i64 | monotonic clock in ns i64 | s topic leases | state, in pages (pages.h)
  *     groups/digest -> hash u64
- *     state           count u32 | (table u32 | GC horizon i64), ... | copy of the STREAM rows
+ *     state           count u32 | (table u32 | GC horizon i64), ... | scans (due_groups.h) | copy of the STREAM rows
  *
  * A pull returns the shard's operations in the log after the index, followed by the next page of keys. The page may be
  * newer than those operations. Operations are physical, so the copy converges once it has all of them. */
@@ -12,6 +12,7 @@
 #include "groups/move_internal.h"
 #include "groups/pages.h"
 #include "storage/archive/archive.h"
+#include "storage/shard/due_groups.h"
 #include "storage/shard/peers.h"
 #include "storage/shard/relay.h"
 #include "topic/shards.h"
@@ -117,6 +118,7 @@ static enum kl_rc freeze_shard(struct kl_engine *e, struct kl_batch *b, void *ct
         kl_buf_le32(x->state, t->id);
         kl_buf_le64(x->state, t->type == KL_TABLE_USER ? (uint64_t)kl__gc_horizon(e, t->id) : 0);
     }
+    KL_TRY(kl__due_encode_scans(e, x->state, err));
     kl__streams_copy(kl__shard(e, x->move.shard)->streams, 0, x->state);
     if (x->state->failed) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");

@@ -6,6 +6,7 @@
 #include "groups/move_internal.h"
 #include "groups/pages.h"
 #include "storage/archive/archive.h"
+#include "storage/shard/due_groups.h"
 #include "storage/shard/relay.h"
 #include "topic/shards.h"
 
@@ -138,6 +139,7 @@ static enum kl_rc finish_copy(struct copy *c, struct kl_err *err) {
             kl__gc_horizon_raise(e, c->import.batch, table, horizon);
         }
     }
+    kl__due_adopt_scans(e, &r, c->import.batch);
     c->streams.body = kl_slice(r.ptr, (size_t)(r.end - r.ptr));
     r.failed |= seq > KL_SEQ_MAX;
     KL_TRY(kl__check_read(&r, err));

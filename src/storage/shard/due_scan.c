@@ -7,6 +7,8 @@
  *
  * A scan runs on the background thread in short steps. The scan of a table is a walk (walk.h), which resumes after a
  * restart. The scan of all records also covers keys outside partitions, and starts over. */
+#include "log/filter.h"
+#include "storage/shard/due_groups.h"
 #include "storage/shard/due_internal.h"
 #include "storage/shard/erased.h"
 #include "storage/shard/pool.h"
@@ -74,23 +76,79 @@ static bool has_lost_file_column(const struct kl_table *before, const struct kl_
     return false;
 }
 
+static bool changes_due_times(const struct kl_table *before, const struct kl_table *after) {
+    const struct kl_table_options *old = &before->options, *now = &after->options;
+    return now->flush_rows != old->flush_rows || now->flush_interval_s != old->flush_interval_s ||
+           now->history_seconds < old->history_seconds ||
+           kl_table_retention_ms(after) < kl_table_retention_ms(before) || has_lost_file_column(before, after);
+}
+
+static void request_scan(struct kl_engine *e, struct kl_batch *b, uint32_t table) {
+    struct kl_key key;
+    record_key(KL_META_DUE_RESCAN, &key);
+    kl_key_append_be64(&key, (uint64_t)kl_snowflake_next(e->options.ids));
+    kl_key_append_be32(&key, table);
+    kl_batch_put(b, KL_CF_META, kl_key_view(&key), KL_SLICE_NONE);
+}
+
 void kl__due_on_catalog_change(struct kl_engine *e, const struct kl_cat *before, const struct kl_cat *after) {
     for (struct kl_cat_diff d = {0}; kl_cat_diff(before, after, &d);) {
-        if (d.old_table == NULL || d.new_table == NULL) {
-            continue;
-        }
-        const struct kl_table_options *old = &d.old_table->options, *now = &d.new_table->options;
-        if (now->flush_rows != old->flush_rows || now->flush_interval_s != old->flush_interval_s ||
-            now->history_seconds < old->history_seconds ||
-            kl_table_retention_ms(d.new_table) < kl_table_retention_ms(d.old_table) ||
-            has_lost_file_column(d.old_table, d.new_table)) {
-            struct kl_key key;
-            record_key(KL_META_DUE_RESCAN, &key);
-            kl_key_append_be64(&key, (uint64_t)kl_snowflake_next(e->options.ids));
-            kl_key_append_be32(&key, d.new_table->id);
-            kl_batch_put(kl__shard(e, KL_SHARD_META)->batch, KL_CF_META, kl_key_view(&key), KL_SLICE_NONE);
+        if (d.old_table != NULL && d.new_table != NULL && changes_due_times(d.old_table, d.new_table)) {
+            request_scan(e, kl__shard(e, KL_SHARD_META)->batch, d.new_table->id);
         }
     }
+}
+
+void kl__due_on_feed_entry(struct kl_engine *e, struct kl_batch *entry) {
+    for (size_t i = 0, n = kl_batch_count(entry); i < n; i++) {
+        struct kl_op op;
+        kl_batch_op(entry, i, &op);
+        if (op.kind != KL_OP_PUT || !kl_op_has_kind(&op, KL_META_TABLE) || op.key.len != 1 + sizeof(uint32_t)) {
+            continue;
+        }
+        struct kl_reader key;
+        kl_reader_init(&key, kl_slice_from(op.key, 1));
+        struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
+        struct kl_table *before = kl_cat_table_by_id(cat, kl_read_be32(&key)), *after;
+        if (before != NULL && before->type == KL_TABLE_USER &&
+            kl_table_decode(before->id, op.value, &after, &(struct kl_err){0}) == KL_OK) {
+            if (changes_due_times(before, after)) {
+                request_scan(e, entry, before->id);
+            }
+            kl_table_unref(after);
+        }
+        kl_cat_release(cat);
+    }
+}
+
+enum kl_rc kl__due_encode_scans(struct kl_engine *e, struct kl_buf *out, struct kl_err *err) {
+    struct kl_iter *it = kl_record_iter(e->options.store, KL_META_DUE_RESCAN, NULL);
+    for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
+        kl_buf_le32(out, (uint32_t)kl_key_row_seq(kl_iter_key(it)));
+    }
+    kl_buf_le32(out, 0);
+    return kl_iter_end(it, KL_OK, err);
+}
+
+void kl__due_adopt_scans(struct kl_engine *e, struct kl_reader *r, struct kl_batch *b) {
+    /* Without this set, the requests would multiply as shards move back and forth. */
+    __attribute__((cleanup(kl_map_deinit))) struct kl_map adopted = {0};
+    for (uint32_t table; (table = kl_read_le32(r)) != 0;) {
+        if (kl_map_put(&adopted, kl_slice(&table, sizeof(table)), e) == NULL) {
+            request_scan(e, b, table);
+        }
+    }
+}
+
+/* Returns true if a shard is moving to this group. A scan that began now could end before the shard arrives. */
+static bool awaits_shard(struct kl_engine *e) {
+    for (unsigned shard = KL_SHARD_USER0; kl__has_other_groups(e) && shard < e->n_shards; shard++) {
+        const struct kl__shard_placement p = kl__shard_placement(e, (uint16_t)shard);
+        if (p.move_id != 0 && p.target == kl__own_group(e)) {
+            return true;
+        }
+    }
+    return false;
 }
 
 static enum kl_rc run_on_metadata(struct kl_engine *e,
@@ -128,7 +186,7 @@ static enum kl_rc begin_scan(struct kl_engine *e, struct kl__due_scan *scan, str
                     kl_iter_key(it), KL_MAX(kl_iter_key(it).len - sizeof(scan->table), sizeof(int64_t))))};
         }
         KL_TRY(kl_iter_end(it, KL_OK, err));
-        if (scan->request.len == 0) {
+        if (scan->request.len == 0 || awaits_shard(e)) {
             return KL_E_END;
         }
         /* Wait until the writer thread has published the catalog that it committed with the request. */
