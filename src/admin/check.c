@@ -359,7 +359,25 @@ static void mark_pending_deletion(void *ctx, const char *storage_id, const char 
     mark_referenced(ctx, storage_id, path);
 }
 
+/* Sets *ret to true if the directory belongs to one of several Raft groups. */
+static enum kl_rc has_other_groups(struct check *c, bool *ret, struct kl_err *err) {
+    struct kl_iter *it = kl_record_iter(c->engine.options.store, KL_META_GROUP, NULL);
+    size_t n = 0;
+    for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
+        n++;
+    }
+    *ret = n > 1;
+    return kl_iter_end(it, KL_OK, err);
+}
+
+/* Reports the unreferenced files, unless other groups share the storage and may reference them. */
 static enum kl_rc check_files(struct check *c, struct kl_err *err) {
+    bool is_shared;
+    KL_TRY(has_other_groups(c, &is_shared, err));
+    if (is_shared) {
+        return KL_OK;
+    }
+
     const struct kl_blob_visitor v = {check_file, c};
     struct kl__open_storage *o;
     KL_TRY(kl__garbage_each(&c->engine, mark_pending_deletion, c, err));
