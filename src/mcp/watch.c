@@ -14,6 +14,8 @@
 #include "mcp/internal.h"
 
 #include "base/text.h"
+#include "live/moves.h"
+#include "storage/shard/routing.h"
 
 #include <stdio.h>
 #include <xxhash.h>
@@ -115,6 +117,9 @@ enum kl_rc kl_mcp__check_live(
 enum kl_rc kl_mcp__check_waiting(struct kl_mcp__call *c) {
     if (c->exec.cancelled) {
         return kl_fail(&c->err, KL_E_CANCELLED, "the request was canceled");
+    }
+    if (kl_live_client_has_moved(c->client)) {
+        return kl_fail(&c->err, KL_E_CLUSTER_UNAVAILABLE, "the user's data is moving to another server; try again");
     }
     if (kl_live_client_overrun(c->client)) {
         return kl_fail(&c->err, KL_E_OVERLOADED, "could not buffer a message of the live query");
@@ -339,7 +344,8 @@ static enum kl_rc process_message(struct watch *w, struct kl_slice message) {
     }
     if (kl_mcp__is(type, "error")) {
         struct kl_slice text = kl_json_text(message, "message", w->call->request->arena);
-        return kl_fail(&w->call->err, KL_E_EXEC, "%.*s", KL_FMT(text));
+        bool has_moved = kl_mcp__is(kl_mcp__member(message, "code"), "WRONG_GROUP");
+        return kl_fail(&w->call->err, has_moved ? KL_E_CLUSTER_UNAVAILABLE : KL_E_EXEC, "%.*s", KL_FMT(text));
     }
     if (kl_mcp__is(type, "synced")) {
         w->syncs--;
@@ -399,6 +405,17 @@ static void end_watch(struct watch *w, enum kl_rc rc) {
     struct kl_mcp__call *c = w->call;
     enum kl_rc waiting = kl_mcp__check_waiting(c);
     rc = waiting != KL_OK || rc == KL_E_END ? waiting : rc;
+
+    /* After a shard move, the call runs again in the user's new group. Without a cursor, it would skip changes. */
+    struct kl_engine *e = c->request->mcp->engine;
+    if (rc == KL_E_CLUSTER_UNAVAILABLE && w->since >= 0 && kl__has_other_groups(e)) {
+        uint16_t group = kl__group_of_user(e, c->session.user);
+        if (kl_live_client_has_moved(c->client) || group != kl__own_group(e)) {
+            rc = kl_fail(&c->err, KL_E_WRONG_GROUP, "the user's shard is moving");
+            c->err.argument = group;
+        }
+    }
+
     kl_mcp__close_client(c);
     if (rc == KL_OK) {
         put_outcome(w);

@@ -4,9 +4,11 @@ import { readdirSync } from 'node:fs';
 import { after, before, test } from 'node:test';
 import { adjustableClock } from '../lib/clock.js';
 import { awaitJob, jobOf } from '../lib/cold.js';
+import { download, reference, storedName, uploadOk } from '../lib/files.js';
 import { addGroup, type Sharded, stopGroups, through, untilActive } from '../lib/groups.js';
 import type { Client } from '../lib/http.js';
 import { longTest } from '../lib/long.js';
+import { Agent } from '../lib/mcp.js';
 import { scrape } from '../lib/metrics.js';
 import { shardOf, startEightShards, verifying } from '../lib/moves.js';
 import { eventually } from '../lib/random.js';
@@ -23,7 +25,10 @@ const hasProblem = (name: string) =>
   );
 
 before(async () => {
-  const config = { 'cluster.move_bytes_per_sec': 1 << 20, 'auth.jwt_expiry_hours': 24 };
+  const config = {
+    'cluster.move_bytes_per_sec': 1 << 20,
+    'auth.jwt_expiry_hours': 24,
+  };
   cluster = await startEightShards(config, { ...verifying(), ...clock.env });
   [[zero], [one]] = [cluster.groups[0], await addGroup(cluster, 1, { env: { ...verifying(), ...clock.env } })];
   root = zero.root();
@@ -70,6 +75,28 @@ test('an export can be downloaded after its user has moved', async () => {
     assert.equal(await statusOf(node.url + pathname), 200);
     assert.equal(await statusOf(node.url + pathname.replace(/-20(?=\d{6})/, '-19')), 404);
   }
+});
+
+test('DROP COLUMN releases the files of rows in other groups', async () => {
+  await root.ok('CREATE USER TABLE a.old (id INT PRIMARY KEY, f FILE)');
+  await move(1);
+  await uploadOk(ann, "INSERT INTO a.old VALUES (1, FILE('f'))", { f: 'content' });
+  const file = await reference(ann, 'SELECT f FROM a.old');
+  const status = async () => (await download(ann, one.url, 'a.old', { sub: file.sub, at: storedName(file) })).status;
+  assert.equal(await status(), 200);
+  await root.ok('ALTER TABLE a.old DROP COLUMN f');
+  await eventually(async () => assert.equal(await status(), 404), 60_000);
+});
+
+test("an agent's watch follows its user's shard", async () => {
+  const agent = await Agent.create(ann);
+  const sql = 'SELECT id FROM a.old';
+  const { cursor } = await agent.ok('watch', { sql, seconds: 0 });
+  const watched = agent.ok('watch', { sql, since: cursor, seconds: 50 });
+  await eventually(async () => assert.equal(await root.value('SELECT count(*) FROM system.live'), '1'), 30_000);
+  await move(0);
+  await ann.ok('INSERT INTO a.old VALUES (4)');
+  assert.deepEqual((await watched).rows, [['put', 4]]);
 });
 
 longTest('temporary tables and erasures let a move finish, and it does not displace a scheduled backup', async () => {
