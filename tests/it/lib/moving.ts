@@ -126,10 +126,13 @@ export async function startMoving(options: StartOptions): Promise<Server> {
     'storage.backups_path': dir,
     ...options.config,
   };
-  const cluster: Sharded = { groups: [], config: { ...config, 'cluster.sharding': true } };
+  const cluster: Sharded = {
+    groups: [],
+    config: { ...config, 'cluster.sharding': true, 'storage.durability': 'sync' },
+  };
   // A former single server can have few shards. They all start in group 1.
   await (await Server.start({ dir, config: { ...options.config, 'storage.user_shards': SHARDS } })).stop();
-  const [zero] = await launchGroup(cluster, 0, 1, { ...options, dir });
+  const [zero] = await launchGroup(cluster, 0, 1, { ...options, dir, config: {} });
   await untilActive([zero], 0);
   const [one] = await launchGroup(cluster, 1, 1, { env: options.env, binary: options.binary });
   await untilActive([zero], 1);
