@@ -1,13 +1,12 @@
 /* Inserts the rows of CREATE TABLE AS in the Raft group of its user. query/ddl/ddl_ctas.c starts the task.
  *
- *     input    is a STREAM table u8 | session | namespace | claims | INSERT |
- *              for a connection: temporary namespace u64 | database | settings
+ *     input    is a STREAM table u8 | session | INSERT
  *     result   number of rows u64, which is committed with the rows so that a new leader does not insert them again
  *
  * STREAM rows are not part of a commit, so an empty result is committed before them, and a new leader fails. */
 #include "engine/request_runner.h"
 #include "query/ddl/ddl_groups.h"
-#include "sql/settings/settings.h"
+#include "sql/settings/session_codec.h"
 #include "storage/shard/peer_requests.h"
 
 struct fill {
@@ -54,21 +53,12 @@ static enum kl_rc run_fill(struct kl__task *t, struct kl_err *err) {
     }
 
     struct kl_reader r;
-    struct kl_connection connection = {.settings = kl_settings_new()};
-    struct kl_exec_part part = {0};
+    kl_auto_session caller = {0};
     kl_reader_init(&r, t->input);
     bool is_stream = kl_read_u8(&r) != 0;
-    struct kl_exec x = {.session = kl__read_session(&r), .parts = &part, .n_parts = 1, .commit_hook = &f.hook};
-    x.session.ns = kl_read_lstr(&r);
-    x.session.claims = kl_read_lstr(&r);
-    part.sql = kl_read_lstr(&r);
-    if (r.ptr != r.end) {
-        x.session.connection = &connection;
-        connection.temporary = kl_read_le64(&r);
-        connection.database = kl_read_lstr(&r);
-        bool is_valid = kl_settings_decode(connection.settings, kl_read_bytes(&r, (size_t)(r.end - r.ptr)));
-        r.failed |= !is_valid;
-    }
+    kl_session_decode(&r, &caller);
+    const struct kl_exec_part part = {.sql = kl_read_lstr(&r)};
+    struct kl_exec x = {.session = caller.session, .parts = &part, .n_parts = 1, .commit_hook = &f.hook};
     f.shard = kl_shard_of_user(x.session.user, t->engine->user_shards);
 
     struct kl__request_runner runner;
@@ -83,7 +73,6 @@ static enum kl_rc run_fill(struct kl__task *t, struct kl_err *err) {
     }
     rc = rc == KL_OK ? kl__request_runner_commit(&runner, &x, err) : rc;
     kl__request_runner_deinit(&runner);
-    kl_settings_free(connection.settings);
     return rc;
 }
 

@@ -16,6 +16,7 @@
 #include "query/request/merging_sink.h"
 #include "query/request/request.h"
 #include "query/request/temp_file.h"
+#include "sql/settings/session_codec.h"
 #include "storage/jobs/connections.h"
 
 /* ---- requests to the engine ---- */
@@ -69,14 +70,14 @@ struct kl_pg_request {
 struct kl_pg_relayed {
     struct kl_pg_request request; /* the decoded request, ready to run once the caller has set x.done */
     struct kl_pg_result result;
-    struct kl_connection connection;
+    struct kl_decoded_session caller;
     struct kl_arena texts, arena;
     struct kl_charge charge;
 };
 /* Appends the serialized request to `out`, for forwarding to the leader. */
 void kl_pg_request_encode(const struct kl_pg_request *r, struct kl_buf *out);
 /* Decodes a forwarded request, whose execution is charged to `budget`. Returns NULL if the input is malformed. The
- * caller frees the result with kl_pg_relayed_free. */
+ * caller frees the result with kl_pg_relayed_free, and keeps `bytes` valid until then. */
 struct kl_pg_relayed *kl_pg_relayed_decode(
     struct kl_slice bytes, struct kl_budget *budget, size_t max_result_bytes, struct kl_temp_space *temp_space);
 /* Appends one block of the result's temporary file. The leader sends all blocks before its response. */

@@ -1,16 +1,15 @@
 /* Serializes requests that are forwarded to the leader of a cluster, and the leader's responses. Integers are
  * little-endian, and `s` is a LEB128 length followed by that many bytes.
  *
- *   request  u8 format 4 | s user | u8 role | s claims | s client ip | s request id | s namespace | u32 connection
- *            | s database | state | s transaction | s role to act as | u8 flags | i64 timeout
+ *   request  u8 format 5 | session (sql/settings/session_codec.h) | queried | s transaction | s role to act as
+ *            | u8 flags | i64 timeout | i64 lock timeout
  *            | with HAS_START: i64 start time of the transaction
  *            | s sql | u16 n | values | with DESCRIBES: u16 n, types; else: u8 described, columns, u8 binary per column
- *   response u8 format 4 | error (base/err_codec.h) | s SQLSTATE | s transaction | s namespace
- *            | state | s notices (sql/exec/notices.h)
+ *   response u8 format 5 | error (base/err_codec.h) | s SQLSTATE | s transaction | s namespace
+ *            | state of the connection | queried | s notices (sql/exec/notices.h)
  *            | on success, with DESCRIBES: u16 n, types, columns; else: columns | s tag | s notice | rows
  *   rows     u64 number of the first row | DataRow messages; preceded by their length in a response
- *   state    s settings | u64 temporary namespace | last generated ids: 16 times varint table, column, value
- *            | queried tables: u8 overflowed, u8 n, n times u32 table, u8 over all users
+ *   queried  u8 overflowed | u8 n | n times: u32 table, u8 over all users
  *   columns  u8 has rows | u16 n | per column: u8 flags, u32 table OID, u16 column number, s name, type
  *   type     u8 id | u8 precision | u8 scale | u8 pg | u16 dim
  *   value    u8 type | u8 null | u8 scale | u8 flags | unless null: s bytes, or the 16 bytes of its payload
@@ -25,18 +24,9 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#define FORMAT 4
+#define FORMAT 5
 
-enum {
-    ACTS_FOR_ALL = 1,
-    BEGUN = 2,
-    IMPLICIT = 4,
-    READ_COMMITTED = 8,
-    READ_ONLY = 16,
-    SETS_TIMEOUT = 32,
-    DESCRIBES = 64,
-    HAS_START = 128
-};
+enum { BEGUN = 1, IMPLICIT = 2, READ_COMMITTED = 4, READ_ONLY = 8, SETS_TIMEOUT = 16, DESCRIBES = 32, HAS_START = 64 };
 
 /* A reader that copies strings and arrays into an arena, and fails if the arena is full. */
 struct source {
@@ -131,41 +121,19 @@ static struct kl_val read_value(struct source *from) {
     return v;
 }
 
-/* ---- connection state that a statement can change ---- */
+/* ---- the tables that the transaction has queried ---- */
 
-/* Appends the state of the request's connection, which read_state decodes. */
-static void put_state(struct kl_buf *out, const struct kl_exec *x) {
-    const struct kl_connection *c = x->session.connection;
-    struct kl_buf bytes = {0};
-    kl_settings_encode(c->settings, &bytes);
-    kl_buf_lstr(out, kl_buf_view(&bytes));
-    kl_buf_deinit(&bytes);
-    kl_buf_le64(out, c->temporary);
-    for (size_t i = 0; i < KL_LEN(c->last_ids.of); i++) {
-        kl_buf_varint(out, c->last_ids.of[i].table);
-        kl_buf_varint(out, c->last_ids.of[i].column);
-        kl_buf_varint(out, (uint64_t)c->last_ids.of[i].value);
-    }
-
-    kl_buf_u8(out, x->queried.has_overflowed);
-    kl_buf_u8(out, x->queried.n);
-    for (size_t i = 0; i < x->queried.n; i++) {
-        kl_buf_le32(out, x->queried.list[i].id);
-        kl_buf_u8(out, x->queried.list[i].over_all_users);
+static void put_queried(struct kl_buf *out, const struct kl_queried_tables *queried) {
+    kl_buf_u8(out, queried->has_overflowed);
+    kl_buf_u8(out, queried->n);
+    for (size_t i = 0; i < queried->n; i++) {
+        kl_buf_le32(out, queried->list[i].id);
+        kl_buf_u8(out, queried->list[i].over_all_users);
     }
 }
 
-/* Reads the connection state into `c` and *ret_queried. Leaves both unchanged if the input is truncated. */
-static void read_state(struct kl_reader *r, struct kl_connection *c, struct kl_queried_tables *ret_queried) {
-    struct kl_slice settings = kl_read_lstr(r);
-    uint64_t temporary = kl_read_le64(r);
-    struct kl_last_ids ids;
-    for (size_t i = 0; i < KL_LEN(ids.of); i++) {
-        ids.of[i].table = (uint32_t)kl_read_varint(r);
-        ids.of[i].column = (uint32_t)kl_read_varint(r);
-        ids.of[i].value = (int64_t)kl_read_varint(r);
-    }
-
+/* Leaves *ret unchanged if the input is invalid. */
+static void read_queried(struct kl_reader *r, struct kl_queried_tables *ret) {
     struct kl_queried_tables queried = {.has_overflowed = kl_read_u8(r) != 0};
     queried.n = kl_read_u8(r);
     r->failed |= queried.n > KL_LEN(queried.list);
@@ -173,12 +141,8 @@ static void read_state(struct kl_reader *r, struct kl_connection *c, struct kl_q
         queried.list[i].id = kl_read_le32(r);
         queried.list[i].over_all_users = kl_read_u8(r) != 0;
     }
-
-    r->failed = r->failed || !kl_settings_decode(c->settings, settings);
     if (!r->failed) {
-        c->temporary = temporary;
-        c->last_ids = ids;
-        *ret_queried = queried;
+        *ret = queried;
     }
 }
 
@@ -186,25 +150,18 @@ static void read_state(struct kl_reader *r, struct kl_connection *c, struct kl_q
 
 void kl_pg_request_encode(const struct kl_pg_request *r, struct kl_buf *out) {
     const struct kl_exec *x = &r->request;
-    const struct kl_session *s = &x->session;
     bool has_start = x->block.started_us != 0;
     kl_buf_u8(out, FORMAT);
-    kl_buf_lstr(out, s->user);
-    kl_buf_u8(out, (uint8_t)s->role);
-    kl_buf_lstr(out, s->claims);
-    kl_buf_lstr(out, s->client_ip);
-    kl_buf_lstr(out, s->request_id);
-    kl_buf_lstr(out, s->ns);
-    kl_buf_le32(out, (uint32_t)s->connection->id);
-    kl_buf_lstr(out, s->connection->database);
-    put_state(out, x);
+    kl_session_encode(&x->session, out);
+    put_queried(out, &x->queried);
     kl_buf_lstr(out, x->transaction_id);
     kl_buf_lstr(out, x->role);
     kl_buf_u8(
-        out, (uint8_t)(s->acts_for_all * ACTS_FOR_ALL | x->block.begun * BEGUN | x->block.implicit * IMPLICIT |
+        out, (uint8_t)(x->block.begun * BEGUN | x->block.implicit * IMPLICIT |
                        x->block.read_committed * READ_COMMITTED | x->block.read_only * READ_ONLY |
                        x->sets_timeout * SETS_TIMEOUT | (x->describe != NULL) * DESCRIBES | has_start * HAS_START));
     kl_buf_le64(out, (uint64_t)x->timeout_ms);
+    kl_buf_le64(out, (uint64_t)x->lock_timeout_ms);
     if (has_start) {
         kl_buf_le64(out, (uint64_t)x->block.started_us);
     }
@@ -226,19 +183,12 @@ void kl_pg_request_encode(const struct kl_pg_request *r, struct kl_buf *out) {
     }
 }
 
-static void read_caller(struct source *from, struct kl_pg_relayed *p) {
-    struct kl_session *s = &p->request.request.session;
-    s->user = s->actor = read_text(from);
-    s->role = s->actor_role = (enum kl_role)kl_read_u8(&from->reader);
-    s->claims = read_text(from);
-    s->client_ip = read_text(from);
-    s->request_id = read_text(from);
-    s->ns = read_text(from);
-    s->connection = &p->connection;
-    p->connection.id = (int32_t)kl_read_le32(&from->reader);
-    p->connection.database = read_text(from);
-    read_state(&from->reader, &p->connection, &p->request.request.queried);
-    from->reader.failed |= s->role > KL_ROLE_SYSTEM || kl_user_id_check(s->user, NULL) != KL_OK;
+static void read_caller(struct kl_reader *r, struct kl_pg_relayed *p) {
+    struct kl_exec *x = &p->request.request;
+    kl_session_decode(r, &p->caller);
+    x->session = p->caller.session;
+    read_queried(r, &x->queried);
+    r->failed = r->failed || x->session.connection == NULL || kl_user_id_check(x->session.user, NULL) != KL_OK;
 }
 
 /* Reads the transaction context, flags, SQL text and parameter values of a request. */
@@ -247,7 +197,6 @@ static void read_statement(struct source *from, struct kl_pg_request *r) {
     x->transaction_id = read_text(from);
     x->role = read_text(from);
     unsigned flags = kl_read_u8(&from->reader);
-    x->session.acts_for_all = flags & ACTS_FOR_ALL;
     x->block = (struct kl_exec_block){.begun = flags & BEGUN,
         .implicit = flags & IMPLICIT,
         .read_committed = flags & READ_COMMITTED,
@@ -255,11 +204,7 @@ static void read_statement(struct source *from, struct kl_pg_request *r) {
     x->sets_timeout = flags & SETS_TIMEOUT;
     x->describe = flags & DESCRIBES ? &r->description : NULL;
     x->timeout_ms = (int64_t)kl_read_le64(&from->reader);
-    struct kl_slice lock_timeout;
-    if (kl_settings_get(x->session.connection->settings, KL_S("lock_timeout"), from->arena, &lock_timeout, NULL) ==
-        KL_OK) {
-        x->lock_timeout_ms = kl_setting_ms(lock_timeout);
-    }
+    x->lock_timeout_ms = (int64_t)kl_read_le64(&from->reader);
     if (flags & HAS_START) {
         x->block.started_us = (int64_t)kl_read_le64(&from->reader);
     }
@@ -291,10 +236,9 @@ struct kl_pg_relayed *kl_pg_relayed_decode(
     kl_arena_init(&p->arena, 0);
     kl_wire__rows_init(&p->result.rows, max_result_bytes, &p->charge, temp_space);
     kl_wire__result_init(&p->result, &p->arena);
-    p->connection.settings = kl_settings_new();
     kl_reader_init(&from.reader, bytes);
     from.reader.failed |= kl_read_u8(&from.reader) != FORMAT;
-    read_caller(&from, p);
+    read_caller(&from.reader, p);
     read_statement(&from, r);
     if (r->request.describe != NULL) {
         read_types(&from, r->request.describe);
@@ -323,7 +267,7 @@ void kl_pg_relayed_free(struct kl_pg_relayed *p) {
     kl_arena_deinit(&p->arena);
     kl_charge_end(&p->charge);
     kl_arena_deinit(&p->texts);
-    kl_settings_free(p->connection.settings);
+    kl_decoded_session_deinit(&p->caller);
     free(p);
 }
 
@@ -336,7 +280,8 @@ void kl_pg_response_encode(const struct kl_pg_request *r, struct kl_buf *out) {
     kl_buf_lstr(out, kl_slice_str(kl_err_sqlstate(&x->err, x->rc))); /* the receiver may not know the condition */
     kl_buf_lstr(out, x->transaction_id);
     kl_buf_lstr(out, x->session.ns);
-    put_state(out, x);
+    kl_connection_state_encode(x->session.connection, out);
+    put_queried(out, &x->queried);
     kl_buf_lstr(out, x->notices != NULL ? kl_buf_view(&x->notices->entries) : KL_SLICE_NONE);
     if (x->rc == KL_OK && x->describe != NULL) {
         put_types(out, x->describe);
@@ -413,7 +358,8 @@ bool kl_pg_response_decode(struct kl_pg_request *r, struct kl_slice bytes) {
     read_into(&from, r->sqlstate, sizeof r->sqlstate);
     struct kl_slice id = read_text(&from), ns = read_text(&from);
     /* casting away const is safe, because a running request has exclusive use of its connection state */
-    read_state(&from.reader, (struct kl_connection *)x->session.connection, &x->queried);
+    kl_connection_state_decode(&from.reader, (struct kl_connection *)x->session.connection);
+    read_queried(&from.reader, &x->queried);
     x->notices = read_notices(&from);
     if (from.reader.failed) {
         return false;

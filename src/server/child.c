@@ -3,7 +3,7 @@
  * messages need no version:
  *
  *     first message   the configuration in TOML                                                  has a response
- *     connect         'C' | s user | s claims | s address | role u8 | acts for all u8, a socket  has a response
+ *     connect         'C' | session (sql/settings/session_codec.h), a socket                     has a response
  *     cancel          'X' | connection id u32 | key u32
  *     response        result code u16 | s message | s hint
  *
@@ -13,6 +13,7 @@
 #include "modules/users/provision.h"
 #include "net/pg/adopt.h"
 #include "sql/settings/created_database.h"
+#include "sql/settings/session_codec.h"
 #include "storage/jobs/connections.h"
 
 #include <errno.h>
@@ -212,11 +213,7 @@ enum kl_rc kl_child_server_connect(
 
     kl_secret struct kl_buf request = {.limit = MESSAGE_BYTES};
     kl_buf_putc(&request, 'C');
-    kl_buf_lstr(&request, caller->user);
-    kl_buf_lstr(&request, caller->claims);
-    kl_buf_lstr(&request, caller->client_ip);
-    kl_buf_u8(&request, (uint8_t)caller->role);
-    kl_buf_u8(&request, caller->acts_for_all);
+    kl_session_encode(caller, &request);
     enum kl_rc rc = call(c, &request, ends[1], err);
     close(ends[1]);
     if (rc != KL_OK) {
@@ -286,19 +283,17 @@ static enum kl_rc accept_connection(struct kl_server *s, struct kl_reader *r, in
     if (fd < 0) {
         return kl_fail(err, KL_E_OVERLOADED, "its server process has too many open files");
     }
-    struct kl_session caller = {.user = kl_read_lstr(r)};
-    caller.claims = kl_read_lstr(r);
-    caller.client_ip = kl_read_lstr(r);
-    caller.role = (enum kl_role)kl_read_u8(r);
-    caller.acts_for_all = kl_read_u8(r) != 0;
-    KL_ASSERT(!r->failed && kl_role_is_admin(caller.role));
+    kl_auto_session decoded = {0};
+    kl_session_decode(r, &decoded);
+    const struct kl_session *caller = &decoded.session;
+    KL_ASSERT(!r->failed && kl_role_is_admin(caller->role));
 
-    enum kl_rc rc = kl_engine_provision_admin(s->engine, caller.user, caller.role, err);
+    enum kl_rc rc = kl_engine_provision_admin(s->engine, caller->user, caller->role, err);
     if (rc != KL_OK) {
         close(fd);
         return rc;
     }
-    kl_net_adopt_postgres(s->net, fd, &caller);
+    kl_net_adopt_postgres(s->net, fd, caller);
     return KL_OK;
 }
 

@@ -4,6 +4,7 @@
  *     gather     relation u32 | column count u16 | session | is list u8 | count u32 | the listed users
  *     response   version of the shard map u64 | values, row by row, as in remote.c */
 #include "sql/exec/notices.h"
+#include "sql/settings/session_codec.h"
 #include "storage/scan/scan.h"
 #include "storage/shard/peer_requests.h"
 #include "storage/shard/routing.h"
@@ -151,8 +152,9 @@ static enum kl_rc serve(
     kl_reader_init(&in, request);
     uint32_t relation = kl_read_le32(&in);
     struct kl__sys query = {.engine = e, .until = &until, .width = kl_read_le16(&in)};
-    const struct kl_session session = kl__read_session(&in);
-    query.session = &session;
+    kl_auto_session caller = {0};
+    kl_session_decode(&in, &caller);
+    query.session = &caller.session;
     query.users.is_list = kl_read_u8(&in) != 0;
     query.users.n = kl_read_le32(&in);
     in.failed |= find_table(relation) == NULL || query.users.n > request.len;
@@ -278,7 +280,7 @@ enum kl_rc kl__sys_gather(struct kl__sys *r, const struct kl_table *t, struct kl
     size_t n_users = r->users.is_list ? r->users.n : 0;
     kl_buf_le32(&request, t->id);
     kl_buf_le16(&request, (uint16_t)t->n_cols);
-    kl__put_session(&request, r->session);
+    kl_session_encode(r->session, &request);
     kl_buf_u8(&request, r->users.is_list);
     kl_buf_le32(&request, (uint32_t)n_users);
     for (size_t i = 0; i < n_users; i++) {

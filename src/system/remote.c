@@ -7,6 +7,7 @@
  *
  * The listed tables contain only strings and values that are represented as integers. The rows of a node whose version
  * has different columns are omitted. */
+#include "sql/settings/session_codec.h"
 #include "storage/jobs/running.h"
 #include "storage/shard/routing.h"
 #include "system/gather.h"
@@ -86,12 +87,13 @@ static enum kl_rc handle_list(
     struct kl_arena arena;
     kl_reader_init(&in, request);
     uint32_t relation = kl_read_le32(&in);
-    const struct kl_session session = kl__read_session(&in);
+    kl_auto_session caller = {0};
+    kl_session_decode(&in, &caller);
     in.failed = in.failed || !kl__system_is_cluster_wide(relation);
     KL_TRY(kl__check_read(&in, err));
     kl_arena_init(&arena, ROWS_BYTES);
     struct kl__sys r = {
-        .engine = e, .session = &session, .cat = kl_catalog_acquire(e->options.catalog), .arena = &arena};
+        .engine = e, .session = &caller.session, .cat = kl_catalog_acquire(e->options.catalog), .arena = &arena};
     r.width = kl_cat_table_by_id(r.cat, relation)->n_cols;
     enum kl_rc rc = kl__sys_server(&r, relation, err);
     if (rc == KL_OK) {
@@ -140,7 +142,7 @@ enum kl_rc kl__system_fetch_remote(struct kl_engine *e, const struct kl_session 
         }
     }
     kl_buf_le32(&text, relation);
-    kl__put_session(&text, s);
+    kl_session_encode(s, &text);
     int missing = request_from_all(e, &kl__list_requests, kl_buf_view(&text), collect_rows, &g);
     if (missing >= 0) {
         g.one.missing_group = missing;
@@ -211,10 +213,11 @@ static enum kl_rc handle_kill(
     struct kl_reader in;
     kl_reader_init(&in, request);
     enum kl__kill_target target = kl_read_u8(&in);
-    const struct kl_session session = kl__read_session(&in);
+    kl_auto_session caller = {0};
+    kl_session_decode(&in, &caller);
     struct kl_slice id = kl_read_lstr(&in);
     KL_TRY(kl__check_read(&in, err));
-    return kl__kill_local(ctx, target, id, &session, err);
+    return kl__kill_local(ctx, target, id, &caller.session, err);
 }
 
 const struct kl_peer_source kl__kill_requests = {.kind = "kill", .handle = handle_kill};
@@ -227,7 +230,7 @@ bool kl__kill_remote(struct kl_engine *e, enum kl__kill_target target, struct kl
     struct kl_buf text = {0};
     bool found = false;
     kl_buf_u8(&text, (uint8_t)target);
-    kl__put_session(&text, s);
+    kl_session_encode(s, &text);
     kl_buf_lstr(&text, id);
     request_from_all(e, &kl__kill_requests, kl_buf_view(&text), note_found, &found);
     kl_buf_deinit(&text);

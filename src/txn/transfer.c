@@ -1,7 +1,7 @@
 /* Implements transfer.h. `s` is a length-prefixed string, and each list ends with a zero byte.
  *
- *     transaction   feed position u64 | s id | session | acts for all u8 | has connection u8 | connection u32 |
- *                   flags u8 | start time i64 | tables | keys | topic operations | s notifications | savepoints | modes
+ *     transaction   feed position u64 | s id | session | flags u8 | start time i64 | tables | keys | topic operations |
+ *                   s notifications | savepoints | modes
  *     table         1 | id u32 | schema version u32 | is read u8 | is read by a policy u8 | newest _seq i64 |
  *                   GC horizon i64
  *     key           1 | column family u8 | s key | exists u8 | s value
@@ -11,6 +11,7 @@
  *     mode          1 | deferred u8 | s namespace | s constraint, or empty for all */
 #include "txn/transfer.h"
 
+#include "sql/settings/session_codec.h"
 #include "storage/shard/peer_requests.h"
 #include "storage/shard/routing.h"
 #include "txn/internal.h"
@@ -121,10 +122,7 @@ static void put_transaction(const struct kl__open_txn *t, const struct kl_sessio
     bool uses_global_data = (t->ws->partitions != NULL && !t->read_committed) || t->mark.n_topic_ops > 0;
     kl_buf_le64(out, uses_global_data ? t->engine->sharding->feed_position : 0);
     kl_buf_lstr(out, kl_slice_str(t->id));
-    kl__put_session(out, session);
-    kl_buf_u8(out, session->acts_for_all);
-    kl_buf_u8(out, session->connection != NULL);
-    kl_buf_le32(out, (uint32_t)t->locker.connection);
+    kl_session_encode(session, out);
     kl_buf_u8(out, (uint8_t)(t->read_only * READ_ONLY | t->read_committed * READ_COMMITTED | t->mark.writes * WRITES |
                              t->mark.reads_all_users * READS_ALL_USERS));
     kl_buf_le64(out, (uint64_t)t->started_us);
@@ -282,17 +280,14 @@ static enum kl_rc serve_transfer(
     kl_reader_init(&in, request);
     uint64_t position = kl_read_le64(&in);
     const struct kl_slice id = kl_read_lstr(&in);
-    struct kl_session session = kl__read_session(&in);
-    session.acts_for_all = kl_read_u8(&in) != 0;
-    bool has_connection = kl_read_u8(&in) != 0;
-    const struct kl_connection connection = {.id = (int32_t)kl_read_le32(&in)};
-    session.connection = has_connection ? &connection : NULL;
+    kl_auto_session caller = {0};
+    kl_session_decode(&in, &caller);
     KL_TRY(kl__check_read(&in, err));
     KL_TRY(kl__wait_until_current(e, true, err));
     KL_TRY(kl__wait_for_feed(e, position, err));
 
     struct kl__open_txn *t;
-    enum kl_rc rc = kl__open_adopt(e, &session, id, &t, err);
+    enum kl_rc rc = kl__open_adopt(e, &caller.session, id, &t, err);
     if (rc != KL_OK) {
         return rc == KL_E_EXISTS ? KL_OK : rc; /* the request was sent twice */
     }

@@ -59,14 +59,14 @@ static void run_engine(struct owner *o, struct kl_pg_request *r) {
 }
 
 static void finish(struct owner *o, struct kl_pg_request *r) {
-    struct kl_buf bytes = {0};
-    kl_pg_request_encode(r, &bytes);
-    struct kl_pg_relayed *forwarded = kl_pg_relayed_decode(kl_buf_view(&bytes), NULL, 1 << 16, NULL);
+    struct kl_buf request = {0}, bytes = {0};
+    kl_pg_request_encode(r, &request);
+    struct kl_pg_relayed *forwarded = kl_pg_relayed_decode(kl_buf_view(&request), NULL, 1 << 16, NULL);
     KL_ASSERT(forwarded != NULL);
     run_engine(o, &forwarded->request);
-    kl_buf_clear(&bytes);
     kl_pg_response_encode(&forwarded->request, &bytes);
     kl_pg_relayed_free(forwarded);
+    kl_buf_deinit(&request);
     KL_ASSERT(kl_pg_response_decode(r, kl_buf_view(&bytes)));
     kl_buf_deinit(&bytes);
     r->request.done(&r->request);

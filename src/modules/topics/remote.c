@@ -13,6 +13,7 @@
 #include "modules/topics/message_codec.h"
 #include "modules/topics/remote.h"
 #include "modules/topics/topics.h"
+#include "sql/settings/session_codec.h"
 #include "storage/shard/replicate.h"
 
 #define RELEASE 255
@@ -39,13 +40,13 @@ static size_t read_deliveries(struct kl_reader *r, struct kl_delivery *deliverie
 
 /* ---- on the leader ---- */
 
-/* Decodes a forwarded request into *x and *session, and returns its action byte. The reader fails if the request is
+/* Decodes a forwarded request into *x and *caller, and returns its action byte. The reader fails if the request is
  * invalid. */
-static uint8_t read_request(struct kl_reader *r, struct kl_topic_request *x, struct kl_session *session) {
+static uint8_t read_request(struct kl_reader *r, struct kl_topic_request *x, struct kl_decoded_session *caller) {
     uint8_t action = kl_read_u8(r);
     x->action = (enum kl_topic_action)action;
-    *session = kl__read_session(r);
-    x->session = session;
+    kl_session_decode(r, caller);
+    x->session = &caller->session;
     x->topic = kl_read_lstr(r);
     x->group = kl_read_lstr(r);
     x->consumer = kl_read_lstr(r);
@@ -83,10 +84,10 @@ static enum kl_rc serve_consumer(
     struct kl_delivery held[KL_CONSUME_MAX];
     struct kl_topic_request x = {.held = held, .visit = kl__delivery_encode, .ctx = response};
     struct kl__topic_wait wait = {0};
-    struct kl_session session;
+    kl_auto_session caller = {0};
     struct kl_reader r;
     kl_reader_init(&r, request);
-    uint8_t action = read_request(&r, &x, &session);
+    uint8_t action = read_request(&r, &x, &caller);
     KL_TRY(kl__check_read(&r, err));
     if (e->follows) {
         return kl__fail_not_leader(e, err);
@@ -111,7 +112,7 @@ const struct kl_peer_source kl__consumer_requests = {.kind = "consumer", .handle
 static void put_request(struct kl_buf *b, uint8_t action, const struct kl_topic_request *x) {
     const uint64_t numbers[] = {x->offset, x->limit, x->max_held, x->max_bytes, (uint64_t)x->delay_ms};
     kl_buf_u8(b, action);
-    kl__put_session(b, x->session);
+    kl_session_encode(x->session, b);
     kl_buf_lstr(b, x->topic);
     kl_buf_lstr(b, x->group);
     kl_buf_lstr(b, x->consumer);

@@ -4,7 +4,7 @@
  * group. A forwarded request is never forwarded again: its receiver responds with a redirect, which the first node
  * follows. Both directions use one header, which is trusted only between nodes:
  *
- *     X-Kalam-Route: <group> <feed position> <executed statements> <timeout> <change id> <arrival>
+ *     X-Kalam-Route: <group> <feed position> <executed statements> <timeout> <lock timeout> <change id> <arrival>
  *                    <has transaction> <namespace>
  *
  * For currval() and lastval(), "/<table>/<column>/<value>" follows the namespace for each sequence that was used.

@@ -105,9 +105,10 @@ static enum kl_rc send_blocks(
 static void run_on_loop(struct kl_net *n, struct kl_pg_relayed *p) {
     struct kl_net__pg_relay *state = n->relay;
     struct kl_exec *x = &p->request.request;
-    struct kl_slice id = kl_slice(&p->connection.id, sizeof p->connection.id);
+    const struct kl_connection *c = &p->caller.connection;
+    struct kl_slice id = kl_slice(&c->id, sizeof c->id);
     struct remote_statement v = {
-        .task.run = start_remote_statement, .loop = &n->loops[(uint32_t)p->connection.id % n->n_loops], .request = x};
+        .task.run = start_remote_statement, .loop = &n->loops[(uint32_t)c->id % n->n_loops], .request = x};
     x->done = end_remote_statement;
     x->ctx = &v;
     sem_init(&v.ended, 0, 0);

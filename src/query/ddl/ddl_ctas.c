@@ -14,7 +14,7 @@
 #include "query/request/cross_shard.h"
 #include "query/request/migration.h"
 #include "query/request/txn.h"
-#include "sql/settings/settings.h"
+#include "sql/settings/session_codec.h"
 #include "storage/shard/peer_requests.h"
 #include "storage/shard/pool.h"
 #include "sql/expr/seq.h"
@@ -223,15 +223,8 @@ static enum kl_rc encode_insert(const struct kl__ddl *d, struct kl_buf *out, str
     put_target(d, &sql);
     kl_buf_slice(&sql, s->bound.plan->text);
     kl_buf_u8(out, d->def.type == KL_TABLE_STREAM);
-    kl__put_session(out, &s->session);
-    kl_buf_lstr(out, s->session.ns);
-    kl_buf_lstr(out, s->session.claims);
+    kl_session_encode(&s->session, out);
     kl_buf_lstr(out, kl_buf_view(&sql));
-    if (s->session.connection != NULL) {
-        kl_buf_le64(out, s->session.connection->temporary);
-        kl_buf_lstr(out, s->session.connection->database);
-        kl_settings_encode(s->session.connection->settings, out);
-    }
     out->failed |= sql.failed;
     kl_buf_deinit(&sql);
     return out->failed ? kl_fail_memory_limit(err) : KL_OK;

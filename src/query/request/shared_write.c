@@ -1,19 +1,18 @@
 /* Implements shared_write.h. Numbers are varints, and "s" is a string with a length prefix.
  *
- *     request    session | s ns | s request id | s address | s claims | s reason | acts for all | has agent | [agent]
- *                | kind | row or undo
- *     agent      s id | s name | scopes | max writes | user's role | acts for all | start of its hour | rows written
+ *     request    session | with an agent: usage | kind | row or undo
+ *     usage      start of the agent's hour | rows written
  *     row        s user, if not the caller | s path | creates | stream id | appends | s final append | s content
- *     undo       s user | s token | since
- *     response   change id | rows that the agent wrote | result
+ *     undo       s user | s token | since | lock timeout
+ *     response   change id | rows that the agent wrote | timeout error, or OK (base/err_codec.h) | result
  *     result     is unchanged | is missing | needs close; or the rows of an undo */
 #include "query/request/shared_write.h"
+#include "base/err_codec.h"
+#include "sql/settings/session_codec.h"
 #include "storage/shard/peer_requests.h"
 #include "storage/shard/routing.h"
 #include "txn/dml/allowance.h"
 #include "txn/state.h"
-
-#include <stdio.h>
 
 #define UNDO_COLUMNS 4 /* all are strings */
 #define RESULT_BYTES (KL_PEER_BODY_MAX / 2)
@@ -22,27 +21,13 @@ enum kind { ROW_UPDATE, ROW_INSERT, ROW_UPSERT, UNDO };
 
 /* ---- in the user's group ---- */
 
-/* Appends the session, including its agent and that agent's use of its budget. */
+/* Appends the session, and its agent's use of its budget. */
 static void put_caller(const struct kl_session *s, struct kl_buf *out) {
-    const struct kl_slice texts[] = {s->ns, s->request_id, s->client_ip, s->claims, s->reason};
-    kl__put_session(out, s);
-    for (size_t i = 0; i < KL_LEN(texts); i++) {
-        kl_buf_lstr(out, texts[i]);
-    }
-    kl_buf_varint(out, s->acts_for_all);
-    kl_buf_varint(out, s->agent != NULL);
-    if (s->agent == NULL) {
-        return;
-    }
-
-    const struct kl_agent *a = s->agent;
-    const struct kl_agent_usage usage = kl__allowance_usage(s->allowance);
-    const uint64_t numbers[] = {
-        a->scopes, a->max_writes, a->user_role, a->acts_for_all, (uint64_t)usage.since_us, usage.writes};
-    kl_buf_lstr(out, kl_slice_str(a->id));
-    kl_buf_lstr(out, kl_slice_str(a->name));
-    for (size_t i = 0; i < KL_LEN(numbers); i++) {
-        kl_buf_varint(out, numbers[i]);
+    kl_session_encode(s, out);
+    if (s->agent != NULL) {
+        const struct kl_agent_usage usage = kl__allowance_usage(s->allowance);
+        kl_buf_varint(out, (uint64_t)usage.since_us);
+        kl_buf_varint(out, usage.writes);
     }
 }
 
@@ -64,6 +49,7 @@ static enum kl_rc send_request(struct kl_engine *e, struct exchange *c, struct k
     int64_t change = (int64_t)kl_read_varint(&c->in);
     x->change = change != 0 ? change : x->change;
     kl__allowance_add(x->session.allowance, kl_read_varint(&c->in));
+    KL_TRY(kl_err_decode(&c->in, err));
     return kl__check_read(&c->in, err);
 }
 
@@ -99,6 +85,7 @@ enum kl_rc kl__shared_undo_send(
     kl_buf_lstr(&c.request, r->ctx.session->user);
     kl_buf_lstr(&c.request, plan->token);
     kl_buf_varint(&c.request, (uint64_t)plan->since_us);
+    kl_buf_varint(&c.request, (uint64_t)r->request->lock_timeout_ms);
 
     const struct kl_sink_col *cols = kl__fixed_columns(&r->stmts[r->current].bound).list;
     enum kl_rc rc = send_request(e, &c, r->request, err);
@@ -122,7 +109,7 @@ struct served {
     kl__run_blocking *run;
     struct kl_reader in;
     struct kl_exec exec;
-    struct kl_agent agent;
+    struct kl_decoded_session caller;
     struct kl_allowance allowance;
     struct kl_arena arena;
     struct kl_buf result; /* the response after its common fields */
@@ -133,30 +120,16 @@ struct served {
 /* Reads what put_caller has written, and attaches an agent to its token's write counter. */
 static void read_caller(struct served *v) {
     struct kl_session *s = &v->exec.session;
-    struct kl_slice *texts[] = {&s->ns, &s->request_id, &s->client_ip, &s->claims, &s->reason};
-    *s = kl__read_session(&v->in);
-    for (size_t i = 0; i < KL_LEN(texts); i++) {
-        *texts[i] = kl_read_lstr(&v->in);
-    }
-    s->acts_for_all = kl_read_varint(&v->in) != 0;
-    if (kl_read_varint(&v->in) == 0) {
+    kl_session_decode(&v->in, &v->caller);
+    *s = v->caller.session;
+    if (s->agent == NULL) {
         return;
     }
 
-    struct kl_agent *a = &v->agent;
-    const struct kl_slice id = kl_read_lstr(&v->in), name = kl_read_lstr(&v->in);
-    snprintf(a->id, sizeof(a->id), "%.*s", KL_FMT(id));
-    snprintf(a->name, sizeof(a->name), "%.*s", KL_FMT(name));
-    a->scopes = (unsigned)kl_read_varint(&v->in);
-    a->max_writes = kl_read_varint(&v->in);
-    a->user_role = (enum kl_role)kl_read_varint(&v->in);
-    a->acts_for_all = kl_read_varint(&v->in) != 0;
     struct kl_agent_usage usage = {.since_us = (int64_t)kl_read_varint(&v->in)};
     usage.writes = kl_read_varint(&v->in);
-    v->in.failed |= a->user_role > KL_ROLE_SYSTEM;
-    kl__allowance_init(&v->allowance, v->engine->txn->meters, a);
+    kl__allowance_init(&v->allowance, v->engine->txn->meters, s->agent);
     kl__allowance_grant(&v->allowance, &usage);
-    s->agent = a;
     s->allowance = &v->allowance;
 }
 
@@ -212,6 +185,7 @@ static enum kl_rc serve_undo(struct served *v, struct kl_err *err) {
     const struct kl_slice user = kl_read_lstr(&v->in);
     v->undo.token = kl_read_lstr(&v->in);
     v->undo.since_us = (int64_t)kl_read_varint(&v->in);
+    v->exec.lock_timeout_ms = (int64_t)kl_read_varint(&v->in);
     KL_TRY(kl__check_read(&v->in, err));
 
     struct kl__rows *rows = kl__rows_new(NULL);
@@ -247,14 +221,19 @@ enum kl_rc kl__shared_write_serve(
     uint64_t kind = kl_read_varint(&v.in);
     enum kl_rc rc = kind == UNDO ? serve_undo(&v, err) : serve_row(&v, kind, err);
 
+    /* The statement's timeout is part of the response, because the sender would retry a request that failed with it. */
+    bool has_timed_out = rc == KL_E_TIMEOUT;
     kl_buf_varint(response, (uint64_t)v.exec.change);
     kl_buf_varint(response, v.allowance.committed);
+    kl_err_encode(err, has_timed_out ? rc : KL_OK, response);
+    rc = has_timed_out ? KL_OK : rc;
     kl_buf_slice(response, kl_buf_view(&v.result));
     if (v.result.failed) {
         rc = kl_fail(err, KL_E_EXEC, "the shared changes were undone, but their list exceeds %zu bytes", RESULT_BYTES);
     }
     kl__allowance_reserve(v.exec.session.allowance, 0, NULL);
     kl__allowance_deinit(&v.allowance);
+    kl_decoded_session_deinit(&v.caller);
     kl_buf_deinit(&v.result);
     kl_arena_deinit(&v.arena);
     return rc;

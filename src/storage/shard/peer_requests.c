@@ -171,24 +171,6 @@ void kl__request_from_peers(struct kl_engine *e, const struct kl_peer_source *ki
 
 /* ---- serialization helpers ---- */
 
-void kl__put_session(struct kl_buf *b, const struct kl_session *s) {
-    kl_buf_lstr(b, s->user);
-    kl_buf_u8(b, (uint8_t)s->role);
-    kl_buf_lstr(b, s->actor);
-    kl_buf_u8(b, (uint8_t)s->actor_role);
-}
-
-struct kl_session kl__read_session(struct kl_reader *r) {
-    struct kl_session s = {0};
-    s.user = kl_read_lstr(r);
-    s.role = (enum kl_role)kl_read_u8(r);
-    s.actor = kl_read_lstr(r);
-    s.actor_role = (enum kl_role)kl_read_u8(r);
-    r->failed = r->failed || s.role > KL_ROLE_SYSTEM || s.actor_role > KL_ROLE_SYSTEM || s.user.len > KL_USER_ID_MAX ||
-                s.actor.len > KL_USER_ID_MAX;
-    return s;
-}
-
 enum kl_rc kl__check_read(const struct kl_reader *r, struct kl_err *err) {
     return r->failed ? kl_fail(err, KL_E_INVALID_INPUT, "malformed message from another node") : KL_OK;
 }

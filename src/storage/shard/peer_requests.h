@@ -34,11 +34,6 @@ void kl__notify_leader(
 void kl__request_from_peers(struct kl_engine *e, const struct kl_peer_source *kind, struct kl_slice text,
     bool (*on_response)(void *ctx, struct kl_slice response), void *ctx);
 
-/* Serializes the user, actor and roles of a session. Its namespace and request are not included. */
-void kl__put_session(struct kl_buf *b, const struct kl_session *s);
-/* Reads a session written by kl__put_session. The result borrows from the reader, which fails if the data is
- * invalid. */
-struct kl_session kl__read_session(struct kl_reader *r);
 /* Returns KL_E_INVALID_INPUT if the reader has failed. */
 enum kl_rc kl__check_read(const struct kl_reader *r, struct kl_err *err);
 
