@@ -16,7 +16,7 @@ prepare() {
 case "$name" in
 sql) prepare && bench/run.sh "${arguments[@]}" ;;
 live | cold) prepare && bench/run.sh "--$name" "${arguments[@]}" ;;
-all_users | applications | backup | checkpoints | encryption | groups | history | locks | memory | million | \
+all_users | applications | backup | chat | checkpoints | encryption | groups | history | locks | memory | million | \
     pgwire | policies | python | standing | topics | triggers)
     prepare && tsx "bench/features/$name.ts" "${arguments[@]}"
     ;;
@@ -25,9 +25,9 @@ streams) prepare durable-streams && tsx bench/features/streams.ts "${arguments[@
 search) prepare && tsx bench/features/search.ts && tsx bench/features/search_text.ts ;;
 queries) prepare prisma && tsx bench/queries/main.ts "${arguments[@]}" ;;
 *)
-    echo "unknown benchmark \"$name\": the names are sql, live, cold, all_users, applications, backup, checkpoints," \
-        "connectors, encryption, groups, history, locks, memory, million, pgwire, policies, python, queries, search," \
-        "standing, streams, topics and triggers" >&2
+    echo "unknown benchmark \"$name\": the names are sql, live, cold, all_users, applications, backup, chat," \
+        "checkpoints, connectors, encryption, groups, history, locks, memory, million, pgwire, policies, python," \
+        "queries, search, standing, streams, topics and triggers" >&2
     exit 2
     ;;
 esac

@@ -36,6 +36,7 @@ const sections: [string, string, string[]][] = [
       'identity-providers',
       'sharing',
       'group-chat',
+      'room-accounts',
       'documents',
       'encrypted-columns',
       'react-native',

@@ -1,5 +1,5 @@
-// Replies to messages that start with "@assistant". The reply appears word by word as a draft in the typing indicator,
-// and is then stored as one message.
+// Replies to messages that start with "@assistant". The reply appears as a draft in the typing indicator, at most four
+// times per second, and is then stored as one message.
 import { setTimeout } from 'node:timers/promises';
 import { Auth, createConsumerClient, runConsumer } from '@kalamdb/consumer';
 
@@ -14,9 +14,11 @@ const client = createConsumerClient({ url: process.env.KALAMDB_URL!, auth: Auth.
 await runConsumer<{ room: string; body: string }>({
   client, name: 'assistant', topic: 'team.questions', groupId: 'assistant', start: 'earliest', concurrency: 10,
   async onChange(ctx, { data: { room, body } }) {
-    let draft = '';
+    let draft = '', sentAt = 0;
     for await (const word of think(body.replace('@assistant ', ''))) {
       draft += word;
+      if (Date.now() - sentAt < 250) continue;
+      sentAt = Date.now();
       await client.sql`INSERT INTO team.typing (room, draft) VALUES (${room}, ${draft})`;
     }
     await ctx.once((tx) => tx.sql`INSERT INTO team.messages (room, body) VALUES (${room}, ${draft})`);

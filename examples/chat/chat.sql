@@ -11,9 +11,7 @@ CREATE TABLE team.rooms (
   name TEXT NOT NULL,
   owner TEXT NOT NULL DEFAULT CURRENT_USER()
 );
--- `seen` is the _seq of the last message that the member has read.
-CREATE TABLE team.members (room BIGINT, user_id TEXT, seen BIGINT NOT NULL DEFAULT 0, PRIMARY KEY (user_id, room))
-  WITH (OWNER_COLUMN = 'user_id');
+CREATE TABLE team.members (room BIGINT, user_id TEXT, PRIMARY KEY (user_id, room)) WITH (OWNER_COLUMN = 'user_id');
 
 -- Any user can create a room. Only its owner can add and remove members.
 CREATE POLICY see ON team.rooms FOR SELECT
@@ -22,7 +20,6 @@ CREATE POLICY make ON team.rooms FOR INSERT WITH CHECK (owner = CURRENT_USER());
 CREATE POLICY see ON team.members FOR SELECT
   USING (room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
 CREATE POLICY manage ON team.members USING (room IN (SELECT id FROM team.rooms WHERE owner = CURRENT_USER()));
-CREATE POLICY mark_read ON team.members FOR UPDATE USING (user_id = CURRENT_USER());
 
 -- Members read a room's messages and post as themselves. Without UPDATE and DELETE policies, messages are permanent.
 CREATE TABLE team.messages (
@@ -38,6 +35,9 @@ CREATE POLICY see ON team.messages FOR SELECT
   USING (room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
 CREATE POLICY say ON team.messages FOR INSERT WITH CHECK (sender = CURRENT_USER() AND sent_at = NOW()
   AND room IN (SELECT room FROM team.members WHERE user_id = CURRENT_USER()));
+
+-- Each user's private read marks. `seen` is the _seq of the last message that the user has read in the room.
+CREATE USER TABLE team.marks (room BIGINT PRIMARY KEY, seen BIGINT NOT NULL);
 
 -- Typing indicators and the assistant's partial reply. The rows are held in memory and expire after three seconds.
 CREATE TABLE team.typing (room BIGINT, sender TEXT DEFAULT CURRENT_USER(), draft TEXT, PRIMARY KEY (room, sender))

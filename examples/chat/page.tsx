@@ -8,7 +8,7 @@ import { createRoot } from 'react-dom/client';
 declare const SERVER: string;
 type Person = { id: string; name: string };
 type Room = { id: string; name: string; owner: string };
-type Member = { room: string; user_id: string; seen: string };
+type Member = { room: string; user_id: string };
 type Message = { id: string; room: string; sender: string; sent_at: Date; body: string; photo?: FileRef; _seq: string };
 
 const client = createClient({ url: SERVER, storage: sessionStorage, queue: createQueue() }); // one login per tab
@@ -36,10 +36,10 @@ function Photo({ id }: { id: string }) {
   return <img src={url} alt="A photo" />;
 }
 
-function Unread({ room, me }: { room: string; me: string }) {
-  const [member] = useLiveQuery<Member>('team.members', { where: { room, user_id: me } }).rows;
-  const { rows } = useLiveQuery('SELECT id FROM team.messages WHERE room = $1 AND _seq > $2', [room, member?.seen]);
-  return rows.length > 0 && <mark>{rows.length}</mark>;
+function Unread({ room }: { room: string }) {
+  const { rows: [mark], status } = useLiveQuery<{ seen: string }>('team.marks', { where: { room } });
+  const { rows } = useLiveQuery('SELECT id FROM team.messages WHERE room = $1 AND _seq > $2', [room, mark?.seen ?? 0]);
+  return status !== 'loading' && rows.length > 0 && <mark>{rows.length}</mark>;
 }
 
 function Talk({ room: { id: room, name, owner }, me, people }: { room: Room; me: string; people: readonly Person[] }) {
@@ -48,8 +48,8 @@ function Talk({ room: { id: room, name, owner }, me, people }: { room: Room; me:
   const typing = useLiveQuery<{ sender: string; draft?: string }>('team.typing', { where: { room } }).rows;
   const nameOf = (id: string) => people.find((person) => person.id === id)?.name;
   const last = messages.rows.findLast((message) => !message.$pending);
-  useEffect(() => void (last && client.sql`UPDATE team.members SET seen = ${last._seq}
-    WHERE room = ${room} AND user_id = ${me}`), [last]);
+  useEffect(() => void (last && client.sql`INSERT INTO team.marks VALUES (${room}, ${last._seq})
+    ON CONFLICT (room) DO UPDATE SET seen = excluded.seen WHERE marks.seen < excluded.seen`), [last]);
 
   const typedAt = useRef(0);
   function type() {
@@ -75,7 +75,7 @@ function Talk({ room: { id: room, name, owner }, me, people }: { room: Room; me:
           <b>{nameOf(sender)}</b>{photo && <Photo id={id} />}<p>{body}</p>
           <time>{sent_at.toLocaleTimeString([], { timeStyle: 'short' })}</time>
         </li>)}
-      {typing.filter(({ sender, draft }) => sender !== me && !(draft && draft === last?.body)).map((sign) =>
+      {typing.filter(({ sender, draft }) => sender !== me && !(draft && last?.body?.startsWith(draft))).map((sign) =>
         <li key={sign.$key} className="typing"><b>{nameOf(sign.sender)}</b><p>{sign.draft}</p></li>)}
     </ol></section>
     <footer>
@@ -104,7 +104,7 @@ function Chat({ me }: { me: string }) {
     <nav>
       <h1>{myself.name}<button onClick={() => client.logout()}>Log out</button></h1>
       {rooms.map(({ id, name }) => <button key={id} aria-current={id === chosen} onClick={() => choose(id)}>
-        {name}{id !== chosen && <Unread room={id} me={me} />}
+        {name}{id !== chosen && <Unread room={id} />}
       </button>)}
       <Field label="New room" on={createRoom} />
     </nav>

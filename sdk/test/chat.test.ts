@@ -139,12 +139,12 @@ async function checkPolicies(owner: Person, member: Person, outsider: Person): P
     [outsider, `INSERT INTO team.members (room, user_id) VALUES (${room}, '${outsider.id}')`, '42501'],
     [member, `INSERT INTO team.members (room, user_id) VALUES (${room}, '${outsider.id}')`, '42501'],
     [member, 'DELETE FROM team.members WHERE TRUE', 0],
-    [member, `UPDATE team.members SET seen = 0 WHERE user_id = '${owner.id}'`, 0],
+    [member, `UPDATE team.members SET room = 0 WHERE TRUE`, 0],
     [member, `UPDATE team.rooms SET owner = '${member.id}' WHERE TRUE`, 0],
     [outsider, `INSERT INTO team.rooms (id, name) VALUES (${room}, 'x')`, '23505'],
     [outsider, `INSERT INTO team.messages (room, body) VALUES (${room}, 'x')`, '42501'],
     [outsider, `INSERT INTO team.typing (room) VALUES (${room})`, '42501'],
-    ...['rooms', 'members', 'messages', 'typing'].map((table): [Person, string, number] => [
+    ...['rooms', 'members', 'messages', 'marks', 'typing'].map((table): [Person, string, number] => [
       outsider,
       `SELECT * FROM team.${table}`,
       0,
@@ -174,13 +174,12 @@ async function chat(nodes: Server[], site: string): Promise<void> {
   await ben.send('Yes');
   const history = ['Are you coming?', '', 'Yes'];
   await Promise.all([ada.reads(...history), ben.reads(...history)]);
-  await eventually(async () =>
-    assert.deepEqual(
-      await ben.client.sql`SELECT 1 FROM team.members
-    WHERE seen < (SELECT max(_seq) FROM team.messages)`,
-      [],
-    ),
-  );
+  for (const { client } of [ada, ben]) {
+    await eventually(async () => {
+      const marks = await client.sql`SELECT seen = (SELECT max(_seq) FROM team.messages) AS is_read FROM team.marks`;
+      assert.deepEqual(marks, [{ is_read: true }]);
+    });
+  }
   await ben.page.reload();
   await ben.shows('nav > button', 'Lisbon');
   await ada.send('Good');

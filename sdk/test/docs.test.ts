@@ -19,6 +19,7 @@ const documents = [
   'docs/reference/sdk.md',
   'docs/llms.txt',
   'docs/guides/auth-users.md',
+  'docs/guides/room-accounts.md',
   ...['memory', 'group-chat', 'pagination', 'accounts', 'from-supabase', 'documents', 'encrypted-columns'].map(
     (name) => `docs/guides/${name}.md`,
   ),
