@@ -31,6 +31,7 @@
 #include "storage/shard/erased.h"
 #include "storage/shard/module.h"
 #include "storage/shard/owner_key.h"
+#include "storage/shard/routing.h"
 #include "types/array.h"
 
 #include <errno.h>
@@ -601,6 +602,26 @@ static enum kl_rc export_tables(struct export *x, struct kl_err *err) {
     return rc;
 }
 
+/* Sets x->snap. Fails if the user's shard has left this Raft group since the export was requested, because the snapshot
+ * would then lack the user's data. */
+static enum kl_rc take_snapshot(struct export *x, struct kl_err *err) {
+    struct kl_engine *e = x->engine;
+    for (int64_t since_ms = 0;;) {
+        x->snap = kl_snapshot_take(e->options.store);
+        uint16_t shard = kl_shard_of_user(x->user, e->user_shards);
+        enum kl_rc rc = kl__is_sharded(e) ? kl__fence_shard(e, shard, x->snap, NULL, err) : KL_OK;
+        if (rc != KL_E_WRONG_GROUP) {
+            return rc;
+        }
+        if (err->argument != kl__own_group(e)) {
+            return kl_fail(err, KL_E_EXEC, "the user's shard has moved to another group; request a new export");
+        }
+        kl_snapshot_release(e->options.store, x->snap);
+        x->snap = NULL;
+        KL_TRY(kl__wait_for_move(e, &since_ms, err)); /* the shard is frozen, and may still stay here */
+    }
+}
+
 /* Writes the complete zip file to x->zip_path and sets *ret_bytes to its size. The caller releases the snapshot, the
  * DuckDB instance and the zip writer, even after an error. */
 static enum kl_rc write_archive(struct export *x, uint64_t *ret_bytes, struct kl_err *err) {
@@ -614,7 +635,7 @@ static enum kl_rc write_archive(struct export *x, uint64_t *ret_bytes, struct kl
     const struct kl_zip_options zip = {.now_us = now_us};
     KL_TRY(create_zip(x, &zip, err));
     KL_TRY(kl_duck_new(&duck, &x->duck, err));
-    x->snap = kl_snapshot_take(x->engine->options.store);
+    KL_TRY(take_snapshot(x, err));
     struct kl_val now = kl_val_int(KL_T_DATETIME, now_us);
     struct kl_buf time = {0};
     kl_val_to_text(&now, &time);

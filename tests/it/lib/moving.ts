@@ -14,10 +14,11 @@ const CONNECTOR_PAUSE_MS = 8000; // a move pauses the deliveries of connectors f
 const SHARDS = 8;
 const MOVABLE = `SELECT DISTINCT shard_id, group_id FROM system.users JOIN system.shards USING (shard_id)
   WHERE state = 'active' AND NOT EXISTS (SELECT 1 FROM system.transactions)
+    AND NOT EXISTS (SELECT 1 FROM system.exports WHERE status IN ('queued', 'running'))
     AND NOT EXISTS (SELECT 1 FROM system.queries WHERE age_ms > 200) ORDER BY shard_id`;
 
-// A move aborts open transactions and closes WebSockets, as tests/it/groups checks. To test everything else, those wait
-// for the current move and prevent new ones. They are recognized in the outgoing data, which works for any client library.
+// A move ends open transactions, queued exports and WebSockets. To test everything else, those wait for the current
+// move and prevent new ones. They are recognized in the outgoing data, which works for any client library.
 const webSockets = new Set<Socket>();
 const currentMoves = new Set<Promise<unknown>>();
 let transactionsBegun = 0;
@@ -28,7 +29,7 @@ function mustAwaitMoves(socket: Socket, data: Buffer | string): boolean {
     webSockets.add(socket.once('close', () => webSockets.delete(socket)));
     return true;
   }
-  const begins = /BEGIN|START TRANSACTION/i.test(text);
+  const begins = /BEGIN|START TRANSACTION|EXPORT USER DATA/i.test(text);
   transactionsBegun += Number(begins);
   return begins;
 }
