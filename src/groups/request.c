@@ -19,7 +19,20 @@ static void await(struct kl__run *r, enum kl_feed_condition condition, bool with
 
 /* ---- before the first statement ---- */
 
+static bool may_write(const struct kl__run *r) {
+    for (const struct kl__stmt *s = r->stmts; s < r->stmts + r->n_stmts; s++) {
+        if (!s->is_bound || kl_plan_is_write(s->bound.plan) || kl__is_function_call(s)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* A request that writes never accepts stale data, with which a user could exercise a revoked right. */
 static bool accepts_stale_data(const struct kl__run *r, enum kl_table_type type) {
+    if (may_write(r)) {
+        return false;
+    }
     int64_t allowed_ms = r->request->max_staleness_ms, current_ms = r->engine->sharding->layer->current_ms;
     return allowed_ms < 0 ||
            (type == KL_TABLE_SHARED && current_ms != 0 && kl_clock_mono_ms() - current_ms < allowed_ms);
@@ -57,7 +70,7 @@ static bool may_fire_triggers(struct kl_engine *e, const struct kl_plan *p) {
 /* Continues even without group 0. The request then fails only if a function or trigger reads a SHARED table. */
 static void after_wait_for_routines(struct kl_task *t) {
     struct kl__run *r = KL_CONTAINER_OF(t, struct kl__run, task);
-    r->has_global_data |= r->missing_group < 0;
+    r->has_global_data = r->missing_group < 0;
     r->step(r);
 }
 
@@ -124,9 +137,8 @@ bool kl__run_await_feed(struct kl__run *r, void (*then)(struct kl__run *r), void
     r->has_global_data = accepts_stale_data(r, KL_TABLE_SHARED);
     bool calls_function = false, runs_routine = false;
     for (size_t i = 0; r->rc == KL_OK && i < r->n_stmts; i++) {
-        calls_function |= kl__is_function_call(&r->stmts[i]) && !accepts_stale_data(r, KL_TABLE_STREAM);
-        runs_routine |=
-            !r->has_global_data && (!r->stmts[i].is_bound || may_fire_triggers(r->engine, r->stmts[i].bound.plan));
+        calls_function |= kl__is_function_call(&r->stmts[i]);
+        runs_routine |= !r->stmts[i].is_bound || may_fire_triggers(r->engine, r->stmts[i].bound.plan);
     }
     if (calls_function || runs_routine) {
         await(r, KL_FEED_CATCH_UP, calls_function, after_wait_for_routines, then);

@@ -187,7 +187,7 @@ enum kl_rc kl__run_check_global_data(const struct kl__run *r, struct kl_err *err
         return KL_OK;
     }
     kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "cannot get the current rows of SHARED tables from group 0");
-    kl_err_hint(err, "Try again, or set max_staleness_ms to read an older state.");
+    kl_err_hint(err, "Try again. A query that calls no function can set max_staleness_ms to read an older state.");
     return KL_E_CLUSTER_UNAVAILABLE;
 }
 

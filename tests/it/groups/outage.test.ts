@@ -41,6 +41,9 @@ test('without group 0, functions work on private tables, and service accounts ex
   await zero.kill();
   assert.equal(await ann.value("SELECT ask('own')"), 'own');
   await ann.fail5xx("SELECT ask('shared')", /cannot get the current rows of SHARED tables/);
+  const stale = async (sql: string) => (await ann.post('/v1/api/sql', { sql, max_staleness_ms: -1 })).status;
+  assert.equal(await stale('SELECT * FROM models'), 200);
+  assert.equal(await stale('INSERT INTO questions (body) SELECT name FROM models'), 503);
   await wire.rows("BEGIN; SELECT ask('in a transaction')");
   await assert.rejects(wire.rows("SELECT ask('shared')"), /cannot get the current rows of SHARED tables/);
   wire.close();
