@@ -211,6 +211,9 @@ static void on_login(struct kl_auth_op *op) {
         .grant = {.role = (uint8_t)op->record.role, .acts_for_all = kl_user_acts_for_all(&op->record)},
         .expires_s = now_s() + BASIC_CACHE_S};
     if (op->rc == KL_OK) {
+        op->rc = kl_feed_check_isolation(l->net->options.engine, op->record.role, &op->err);
+    }
+    if (op->rc == KL_OK) {
         op->rc = kl_user_claims(&op->record, &r->arena, &identity.claims, &op->err);
     }
     if (op->rc == KL_OK) {
