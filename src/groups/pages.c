@@ -84,6 +84,7 @@ enum kl_rc kl__serve_page(struct kl__groups_call *call, struct kl_err *err) {
 enum kl_rc kl__pages_receive(
     struct kl_engine *e, uint16_t group, struct kl_reader *response, struct kl_buf *ret, struct kl_err *err) {
     uint64_t id = kl_read_le64(response), total = kl_read_le64(response);
+    response->failed |= total > 2 * (uint64_t)e->options.stream_max_bytes + KL_PEER_BODY_MAX;
     KL_TRY(kl__check_read(response, err));
     kl_buf_deinit(ret);
     kl_buf_init(ret, KL__PAGED_BYTES_MAX);

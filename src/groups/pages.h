@@ -8,7 +8,7 @@
 
 #include "groups/internal.h"
 
-#define KL__PAGED_BYTES_MAX (SIZE_MAX / 2) /* no limit is needed, because the copied state has one */
+#define KL__PAGED_BYTES_MAX (SIZE_MAX / 2) /* the receiver derives a limit from stream.max_memory_bytes */
 
 /* Ends a handler's response with the first page of *bytes. Takes ownership of *bytes, and leaves it empty. */
 void kl__pages_send(struct kl__groups_call *call, struct kl_buf *bytes);
