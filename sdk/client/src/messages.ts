@@ -845,7 +845,7 @@ export interface ReadStream {
   subscription_id: string;
   /** The percent-encoded path and query of the request. The path starts with `/v1/streams/`. */
   url: string;
-  /** The access token of the request. */
+  /** The access token of the request. A connection of the local root token ignores it. */
   token: string;
 }
 
