@@ -59,7 +59,8 @@ test('leases, delays and delivery counts move with a shard', async () => {
 });
 
 test('BACKUP starts in group 0, whichever server receives it', async () => {
-  await awaitJob(root, jobOf(await one.root().message(`BACKUP DATABASE TO '${makeStorageDir()}/b'`))!);
+  const id = jobOf(await one.root().message(`BACKUP DATABASE TO '${makeStorageDir()}/b'`))!;
+  assert.equal((await awaitJob(root, id)).status, 'completed');
 });
 
 test('an export can be downloaded after its user has moved', async () => {
@@ -103,8 +104,12 @@ longTest('temporary tables and erasures let a move finish, and it does not displ
   const backups = makeStorageDir();
   const untilBackups = (n: number) =>
     eventually(async () => {
+      assert.ok(readdirSync(backups).length >= n);
       assert.equal((await root.objects('SHOW BACKUP SCHEDULES'))[0].status, 'active');
-      assert.equal(readdirSync(backups).length, n);
+      assert.deepEqual(
+        await root.rows("SELECT 1 FROM system.jobs WHERE job_type LIKE 'backup%' AND finished_at IS NULL"),
+        [],
+      );
     }, 60_000);
   await ann.ok("INSERT INTO a.t SELECT i, repeat('x', 500000) FROM generate_series(10, 25) i");
   await root.all(`CREATE USER 'erased' WITH PASSWORD '${PASSWORD}';
@@ -124,8 +129,7 @@ longTest('temporary tables and erasures let a move finish, and it does not displ
   assert.equal((await scrape(zero.url)).get('cluster_moves_total{result="aborted"}'), 0);
   await eventually(async () => assert.ok(await root.value('SELECT done_at FROM system.erasures')), 60_000);
 
-  await eventually(() => assert.ok(readdirSync(backups).length > 1), 60_000);
-  await untilBackups(readdirSync(backups).length);
+  await untilBackups(2);
   assert.ok(readdirSync(backups).includes(scheduled));
   await root.ok('DROP BACKUP SCHEDULE daily');
 });
