@@ -12,6 +12,7 @@
 #include "modules/users/account_change.h"
 #include "query/ddl/ddl.h"
 #include "query/request/account_request.h"
+#include "query/request/commit_search.h"
 #include "query/request/copy.h"
 #include "query/request/describe.h"
 #include "query/request/do_block.h"
@@ -716,9 +717,17 @@ static void prepare_in_pool(struct kl__run *r) {
     kl__run_to_loop(r, prepared_in_pool);
 }
 
+/* Attaches the request's open transaction, checks that this node can run the request, and prepares it. */
 static void begin_request(struct kl__run *r) {
     r->rc = r->engine->stopping ? kl_fail(r->err, KL_E_SHUTTING_DOWN, "the server is shutting down")
                                 : kl__run_acquire_open(r);
+    if (kl__commit_needs_search(r, r->rc)) {
+        set_binding_deadline(r);
+        if (!start_in_pool(r, kl__commit_search)) {
+            return;
+        }
+        kl_fail(r->err, r->rc, "the server is overloaded; try again");
+    }
     r->rc = r->rc == KL_OK ? kl__run_check_limits(r) : r->rc;
     if (r->rc == KL_OK && kl__is_joining(r->engine)) {
         r->rc = kl_fail(r->err, KL_E_CLUSTER_UNAVAILABLE, "this node's group is still joining the cluster");

@@ -22,7 +22,8 @@
  * With sharding, the record must be in the group that commits the transaction, and there is no claim in the caller's
  * scope. If the transaction accesses no user's tables, the record is in the user's scope in the metadata shard. A
  * repeated COMMIT does not name the user whose tables were written. If that user is not the caller, the record is
- * therefore in the scope KL__NO_OWNER of the user's shard, and a lookup tries each shard.
+ * therefore in the scope KL__NO_OWNER of the user's shard, and a lookup tries each shard. commit_search.h extends the
+ * lookup to the other groups.
  *
  * A function may write the user's tables in one attempt and SHARED tables in the next, so the user's shard decides
  * between them. Before a call commits in the metadata shard, it stores a reservation, which is a record without a
@@ -31,6 +32,7 @@
  *   Key, in KL_CF_DEAD: scope | KL_IDEMPOTENCY_ID u32 | first 16 bytes of the SHA-256 of the caller and Idempotency-Key
  *   Value: version u8 (1) | commit time in microseconds, i64 le | SHA-256 of the request | response
  *          version 2, for a commit that recorded history: the same fields, followed by the change ID, i64 be */
+#include "query/request/commit_search.h"
 #include "query/request/function_call.h"
 #include "query/request/idempotency.h"
 #include "query/request/write_reach.h"
@@ -70,7 +72,7 @@ struct kl__idempotency {
     bool is_commit;
     bool needs_arbitration;         /* with sharding, the request calls a function */
     bool is_reserved;               /* a lookup has found a reservation */
-    struct kl_slice fetched;        /* the record of an earlier execution, which kl__idempotency_arbitrate has found */
+    struct kl_slice fetched;        /* the record of an earlier execution, which another group has returned */
     struct kl_slice user;           /* the user as whom the statements run */
     uint8_t name[KL__DIGEST_BYTES]; /* digest of the caller and the key */
 };
@@ -316,11 +318,28 @@ static enum kl_rc serve_fetch(
 
 static const struct kl_peer_source fetch_service = {.kind = "idempotency", .handle = serve_fetch};
 
+enum kl_rc kl__idempotency_use_record(struct kl__run *r, struct kl_slice record, struct kl_err *err) {
+    struct kl__idempotency *o = r->idempotency;
+    struct kl_slice digest, response;
+    if (record.len == 0 || !kl__idempotency_decode(record, &digest, &response)) {
+        return KL_OK;
+    }
+    if (!kl_slice_eq(digest, kl_slice(o->response.digest, KL__DIGEST_BYTES))) {
+        return kl_fail(err, KL_E_KEY_REUSED, REUSED);
+    }
+
+    o->is_reserved = true;
+    if (response.len == 0) {
+        return KL_OK;
+    }
+    o->fetched = kl_arena_dup(r->request->arena, record);
+    return kl_fail(err, o->fetched.ptr != NULL ? KL_E_UNCHANGED : KL_E_NOMEM, "the request was already executed");
+}
+
 /* Reads the request's record from the owner of a shard. Returns KL_E_UNCHANGED if the record has a response. */
 static enum kl_rc fetch_record(struct kl__run *r, uint16_t shard, bool reserves, struct kl_err *err) {
     struct kl__idempotency *o = r->idempotency;
-    struct kl_buf request = {0}, record = {0};
-    struct kl_slice digest, response;
+    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf request = {0}, record = {0};
     kl_buf_le16(&request, shard);
     kl_buf_u8(&request, reserves);
     kl_buf_append(&request, o->name, sizeof(o->name));
@@ -329,16 +348,7 @@ static enum kl_rc fetch_record(struct kl__run *r, uint16_t shard, bool reserves,
     enum kl_rc rc = r->engine->cluster == NULL
                         ? serve_fetch(r->engine, 0, "", kl_buf_view(&request), &record, err)
                         : kl__request_from_owner(r->engine, shard, &fetch_service, kl_buf_view(&request), &record, err);
-
-    bool exists = rc == KL_OK && record.len > 0 && kl__idempotency_decode(kl_buf_view(&record), &digest, &response);
-    if (exists && response.len > 0) {
-        o->fetched = kl_arena_dup(r->request->arena, kl_buf_view(&record));
-        rc = kl_fail(err, o->fetched.ptr != NULL ? KL_E_UNCHANGED : KL_E_NOMEM, "the request was already executed");
-    }
-    o->is_reserved |= exists;
-    kl_buf_deinit(&request);
-    kl_buf_deinit(&record);
-    return rc;
+    return rc == KL_OK ? kl__idempotency_use_record(r, kl_buf_view(&record), err) : rc;
 }
 
 /* Works like kl__idempotency_arbitrate, but returns KL_OK if the attempt's own result is valid. */
@@ -638,6 +648,6 @@ const struct kl__due_task kl__idempotency_task = {.action = "remove expired idem
 const struct kl__module kl__idempotency_module = {
     .name = "idempotency",
     .records = {{.id = KL_IDEMPOTENCY_ID, .is_unexported = true}},
-    .services = {&fetch_service},
+    .services = {&fetch_service, &kl__commit_search_service},
     .due = {[KL__DUE_IDEMPOTENCY] = &kl__idempotency_task},
 };

@@ -30,6 +30,9 @@ enum kl_rc kl__idempotency_recheck(struct kl__run *r, struct kl__writer *w, stru
  * thread after the transaction's last change. Returns KL_E_TOO_LARGE if the response is too large to store. */
 enum kl_rc kl__idempotency_store(
     struct kl__run *r, const struct kl__results *a, const struct kl__workspace *ws, int64_t change, struct kl_err *err);
+/* Examines a record that another group has under the request's key, which may be empty. Returns KL_E_UNCHANGED if it
+ * has a response, which kl__idempotency_after_failure then uses, and KL_E_KEY_REUSED if it is of another request. */
+enum kl_rc kl__idempotency_use_record(struct kl__run *r, struct kl_slice record, struct kl_err *err);
 /* Checks whether a failed request was already executed under the same key. If so, gives it the stored response and
  * returns KL_OK; otherwise returns rc. Called on the event loop. */
 enum kl_rc kl__idempotency_after_failure(struct kl__run *r, enum kl_rc rc);

@@ -1,4 +1,5 @@
 /* Attaches an open transaction (txn/open.h) to a request, and detaches it when the request ends. */
+#include "query/request/commit_search.h"
 #include "query/request/home.h"
 #include "query/request/idempotency.h"
 #include "txn/open.h"
@@ -45,7 +46,6 @@ bool kl_engine_may_commit(struct kl_slice sql) {
  * Idempotency-Key rules that out. */
 static enum kl_rc explain_missing(const struct kl__run *r) {
     const struct kl_exec *x = r->request;
-    bool may_be_done = false, has_checked_key = r->idempotency != NULL;
     if (kl__has_other_groups(r->engine)) {
         /* A forwarded request may have followed a transfer, and must not return to the group in the id. */
         const uint16_t own = kl__own_group(r->engine),
@@ -54,19 +54,14 @@ static enum kl_rc explain_missing(const struct kl__run *r) {
         if (group < 0) {
             group = x->forwarded ? own : first;
         }
-        /* The key's record may have moved to another group with the rows. */
-        has_checked_key &= x->session.role <= KL_ROLE_USER && kl__group_of_user(r->engine, x->session.user) == first;
-        if (group == own && has_checked_key && !r->engine->follows &&
-            kl__open_began_elsewhere(r->engine, x->transaction_id)) {
-            group = 0; /* a former leader may have transferred the transaction there */
-        }
         if (group != own) {
             kl_fail(r->err, KL_E_WRONG_GROUP, "the transaction runs in group %d", group);
             r->err->argument = (unsigned)group;
             return KL_E_WRONG_GROUP;
         }
     }
-    for (size_t i = 0; i < x->n_parts && !has_checked_key; i++) {
+    bool may_be_done = kl__commit_needs_search(r, KL_E_NOT_FOUND); /* another group may have the key's record */
+    for (size_t i = 0; i < x->n_parts && r->idempotency == NULL; i++) {
         may_be_done = may_be_done || kl_engine_may_commit(x->parts[i].sql);
     }
     if (r->engine->follows) {
@@ -93,7 +88,7 @@ enum kl_rc kl__run_acquire_open(struct kl__run *r) {
     }
     rc = rc == KL_OK ? kl__open_acquire(r->engine, x->transaction_id, x->session.actor, &r->open, r->err) : rc;
     rc = rc == KL_E_NOT_FOUND ? explain_missing(r) : rc;
-    if (rc != KL_OK && rc != KL_E_OVERLOADED) {
+    if (rc != KL_OK && rc != KL_E_OVERLOADED && !kl__commit_needs_search(r, rc)) {
         x->transaction_id = KL_SLICE_NONE;
     }
     return rc;

@@ -124,6 +124,27 @@ describe('placement is invisible', { concurrency: false }, () => {
     assert.deepEqual(await root.rows('SELECT id FROM tags WHERE n = 1 ORDER BY id'), [[10], [11]]);
   });
 
+  test('a repeated COMMIT finds its outcome after the shard has moved', async () => {
+    await root.ok('CREATE USER TABLE orders (id INT PRIMARY KEY)');
+    const [service, user] = [await zero.createUser('backend', 'service'), await zero.createUser('cy')];
+    const shard = await shardOf(root, 'cy');
+    for (const [client, sql, id] of [
+      [service, "EXECUTE AS USER 'cy' (INSERT INTO orders VALUES (1))", 1],
+      [user, 'INSERT INTO orders VALUES (2)', 2],
+    ] as const) {
+      const [committed, undone] = [await begin(client), await begin(client)];
+      await committed.ok(sql);
+      await committed.ok('COMMIT', { 'idempotency-key': committed.id });
+      await undone.ok('ROLLBACK');
+      await root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP ${id % 2}`);
+      await eventually(() => committed.ok('COMMIT', { 'idempotency-key': committed.id }), 30_000);
+      await eventually(async () => {
+        assert.equal((await undone.send('COMMIT', { 'idempotency-key': undone.id })).error?.sqlstate, '25P01');
+      }, 30_000);
+    }
+    assert.deepEqual(await user.rows('SELECT id FROM orders ORDER BY id'), [[1], [2]]);
+  });
+
   test('reads of SHARED tables conflict in the new group as they would in one group', async () => {
     for (const [read, changed, conflicts] of [
       ['SELECT n FROM tags WHERE id = 10', 11, false],
