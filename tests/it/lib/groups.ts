@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { SECRET } from './cluster.js';
 import { Client } from './http.js';
+import type { Links } from './links.js';
 import { freePort } from './ports.js';
 import { eventually } from './random.js';
 import { type Config, makeStorageDir, Server, type StartOptions } from './server.js';
@@ -11,7 +12,12 @@ export interface Sharded {
   groups: Server[][];
   /** The settings that all nodes share. */
   config: Config;
+  /** If set, all traffic between the nodes passes through it. */
+  links?: Links;
 }
+
+/** Returns the id of a group's node, where `index` starts at 0. */
+export const nodeId = (group: number, index: number) => 4 * group + index + 1;
 
 /** Starts the nodes of a group, without waiting until it has joined and without adding it to `cluster.groups`. */
 export async function launchGroup(
@@ -21,15 +27,18 @@ export async function launchGroup(
   options: StartOptions = {},
 ): Promise<Server[]> {
   const members = [];
-  for (let i = 1; i <= size; i++) {
-    members.push({ id: 4 * group + i, port: await freePort(), rpc: await freePort() });
+  for (let i = 0; i < size; i++) {
+    const [id, port, rpc] = [nodeId(group, i), await freePort(), await freePort()];
+    const env = cluster.links ? { ...options.env, ...(await cluster.links.attach(id, [port, rpc])) } : options.env;
+    members.push({ id, port, rpc, env });
   }
   const peers = members.map(({ id, port, rpc }) => `${id}@127.0.0.1:${rpc}@http://127.0.0.1:${port}`);
   cluster.config['cluster.group0_peers'] ??= peers;
   const config = { ...cluster.config, 'cluster.group_id': group, 'cluster.peers': peers, ...options.config };
   return await Promise.all(
     members.map(
-      async ({ id, port }) => await Server.start({ ...options, port, config: { 'cluster.node_id': id, ...config } }),
+      async ({ id, port, env }) =>
+        await Server.start({ ...options, port, env, config: { 'cluster.node_id': id, ...config } }),
     ),
   );
 }
@@ -54,9 +63,15 @@ export async function addGroup(cluster: Sharded, size = 1, options: StartOptions
 }
 
 /** Starts one group for each element of `sizes`, which is its number of nodes. Group 0 owns all shards. */
-export async function startGroups(sizes: number[], config: Config = {}, group0: StartOptions = {}): Promise<Sharded> {
+export async function startGroups(
+  sizes: number[],
+  config: Config = {},
+  group0: StartOptions = {},
+  links?: Links,
+): Promise<Sharded> {
   const cluster: Sharded = {
     groups: [],
+    links,
     config: { 'auth.jwt_secret': SECRET, 'storage.local_url': makeStorageDir(), ...config },
   };
   const [first] = await addGroup(cluster, sizes[0], group0);

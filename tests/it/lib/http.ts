@@ -108,11 +108,17 @@ export class Client {
     return this.bearer();
   }
 
-  async post(path: string, body: unknown, headers: Record<string, string> = {}): Promise<HttpResponse> {
+  async post(
+    path: string,
+    body: unknown,
+    headers: Record<string, string> = {},
+    signal?: AbortSignal,
+  ): Promise<HttpResponse> {
     return await postText(
       this.url + path,
       { 'content-type': 'application/json', authorization: `Bearer ${this.token}`, ...headers },
       typeof body === 'string' ? body : JSON.stringify(body),
+      signal,
     );
   }
 

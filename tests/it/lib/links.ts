@@ -1,8 +1,9 @@
 // Proxies for the traffic between cluster nodes, with which a test can simulate network partitions. There is one proxy
 // for each direction in which a node can connect to another. A partition does not close connections: it pauses them,
 // and the buffered data arrives when the partition heals.
-import { connect, createServer, type Socket } from 'node:net';
+import { connect, createServer, type Server, type Socket } from 'node:net';
 import { freePort, listen } from './ports.js';
+import { preload } from './preload.js';
 
 interface Connection {
   near: Socket;
@@ -11,13 +12,39 @@ interface Connection {
   to: number;
 }
 
+/** The address at which the proxies for the connections of an attached node listen. */
+const hostOf = (id: number) => `127.0.1.${id}`;
+
 export class Links {
   private readonly lines = new Set<Connection>();
   private readonly cut = new Set<string>(); // blocked directions; "1>2" means that no data passes from node 1 to node 2
+  private readonly attached = new Map<number, number[]>(); // the ports of each node
+  private preloaded?: Record<string, string>;
 
   /** Starts a proxy to node `to`, which listens on `port`, and returns the address that node `from` must connect to. */
   async address(from: number, to: number, port: number): Promise<string> {
-    const listener = createServer({ noDelay: true }, (near) => {
+    return `127.0.0.1:${await listen(this.proxy(from, to, port), await freePort())}`;
+  }
+
+  /**
+   * Starts proxies between a node that will listen on `ports` and all attached nodes. Returns an environment in which
+   * the node uses them without a change to its configuration; see links.c.
+   */
+  async attach(id: number, ports: number[]): Promise<Record<string, string>> {
+    this.attached.set(id, ports);
+    for (const from of this.attached.keys()) {
+      for (const [to, portsOfTarget] of this.attached) {
+        for (const port of from === id || to === id ? portsOfTarget : []) {
+          await listen(this.proxy(from, to, port), port, hostOf(from));
+        }
+      }
+    }
+    this.preloaded ??= preload('links.c');
+    return { ...this.preloaded, KL_LINK_HOST: hostOf(id) };
+  }
+
+  private proxy(from: number, to: number, port: number): Server {
+    return createServer({ noDelay: true }, (near) => {
       const line = { near, far: connect({ port, host: '127.0.0.1', noDelay: true }), from, to };
       for (const [one, other] of [
         [near, line.far],
@@ -32,7 +59,6 @@ export class Links {
       this.lines.add(line);
       this.join(line);
     });
-    return `127.0.0.1:${await listen(listener, await freePort())}`;
   }
 
   private join({ near, far, from, to }: Connection): void {
@@ -57,6 +83,21 @@ export class Links {
     }
     this.lines.forEach((line) => this.join(line));
   }
+
+  /** Blocks all traffic between the nodes of `some` and those of `others`. */
+  separate(some: number[], others: number[]): void {
+    for (const a of some) {
+      others.forEach((b) => this.cut.add(`${a}>${b}`).add(`${b}>${a}`));
+    }
+    this.lines.forEach((line) => this.join(line));
+  }
+
+  /** Returns the number of bytes that the partition is holding back. */
+  blockedBytes(): number {
+    const held = (socket: Socket) => (socket.isPaused() ? socket.readableLength : 0);
+    return [...this.lines].reduce((sum, { near, far }) => sum + held(near) + held(far), 0);
+  }
+
   heal(): void {
     this.cut.clear();
     this.lines.forEach((line) => this.join(line));

@@ -37,10 +37,10 @@ export async function freePort(): Promise<number> {
   throw new Error(`no free port between ${first} and ${first + count}`);
 }
 
-/** Listens on 127.0.0.1 and returns the port. The listener does not keep the process alive. */
-export async function listen(server: Server, port?: number): Promise<number> {
+/** Listens on a loopback address and returns the port. The listener does not keep the process alive. */
+export async function listen(server: Server, port?: number, host = '127.0.0.1'): Promise<number> {
   const at = port ?? (await freePort());
-  await new Promise<void>((done, fail) => server.once('error', fail).listen(at, '127.0.0.1', done));
+  await new Promise<void>((done, fail) => server.once('error', fail).listen(at, host, done));
   server.unref();
   return at;
 }
