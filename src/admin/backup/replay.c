@@ -195,6 +195,9 @@ static enum kl_rc merge_definition(void *ctx, const struct kl__backup_definition
     }
     struct change *c = kl_map_get(&m->replay->changes, change_key(&d, id, &key_buf));
     kl_buf_deinit(&key_buf);
+    if (c != NULL && d.kind == KL__BACKUP_TOPIC) {
+        return KL_OK; /* it is visited last, because a source may be a table that only the log has */
+    }
     if (c != NULL) {
         c->done = true;
         if (d.kind == KL__BACKUP_USER || d.kind == KL__BACKUP_TOKEN) {
@@ -207,9 +210,6 @@ static enum kl_rc merge_definition(void *ctx, const struct kl__backup_definition
         d.record = c->definition.record;
         if (c->removed) {
             return KL_OK;
-        }
-        if (d.kind == KL__BACKUP_TOPIC) {
-            KL_TRY(export_topic(m->replay, &d, err));
         }
     }
     KL_TRY(record_name(m->replay, &d, err));
@@ -229,11 +229,12 @@ enum kl_rc kl__replay_definitions(
         for (size_t at = 0; (e = kl_map_next(&r->changes, &at)) != NULL;) {
             struct change *c = e->value;
             if (!c->done && !c->removed && (c->definition.kind == KL__BACKUP_TOPIC) == topics) {
+                struct kl__backup_definition d = c->definition;
                 if (topics) {
-                    KL_TRY(export_topic(r, &c->definition, err));
+                    KL_TRY(export_topic(r, &d, err));
                 }
-                KL_TRY(record_name(r, &c->definition, err));
-                KL_TRY(visit(ctx, &c->definition, err));
+                KL_TRY(record_name(r, &d, err));
+                KL_TRY(visit(ctx, &d, err));
             }
         }
     }

@@ -66,6 +66,20 @@ test('TO LATEST replays the whole log, and a restore reports a log that is unuse
   assert.equal(await count(), 2);
 });
 
+test("a topic keeps a source that was created after the backup, in the backup's log", async (t) => {
+  const dir = makeTempDir();
+  const root = (await start(t)).root();
+  await root.all('CREATE NAMESPACE n; CREATE TOPIC n.news');
+  const backup = await schedule(root, dir);
+  await root.all('CREATE SHARED TABLE n.late (id INT PRIMARY KEY); ALTER TOPIC n.news ADD SOURCE n.late ON INSERT');
+  await run(root, `BACKUP DATABASE TO '${dir}/next'`); // also writes a log file
+
+  const target = (await start(t)).root();
+  await run(target, `RESTORE DATABASE FROM '${backup}' TO LATEST`);
+  await target.ok('INSERT INTO n.late VALUES (1)');
+  await eventually(async () => assert.equal((await target.rows('CONSUME FROM n.news FROM EARLIEST')).length, 1));
+});
+
 test('a second restore revokes the logins that the log drops, and reports what it skips', async (t) => {
   const dir = makeTempDir();
   const [source, target] = (await Promise.all([start(t), start(t)])).map((server) => server.root());
