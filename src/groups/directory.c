@@ -366,6 +366,7 @@ static enum kl_rc exchange(struct kl_engine *e, struct kl_buf *response, struct 
     if (kl__owns_global_data(e)) {
         if (e->sharding->suspension == KL__NOT_SUSPENDED) {
             kl__feed_trim(e);
+            (void)kl__gap_record(e, &(struct kl_err){0}); /* the next round retries it */
         }
         return KL_OK;
     }

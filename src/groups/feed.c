@@ -86,6 +86,7 @@ enum kl_rc kl__serve_feed(struct kl__groups_call *call, struct kl_err *err) {
     uint32_t piece = kl_read_le32(&call->body);
     KL_TRY(kl__check_read(&call->body, err));
     KL_TRY(kl__feed_verify(call, at, err));
+    (void)kl__gap_record(e, &(struct kl_err){0}); /* the next request retries it */
 
     int64_t until_ms = kl_clock_mono_ms() + POLL_MS;
     pthread_mutex_lock(&map->lock);
@@ -293,6 +294,21 @@ static enum kl_rc copy_again(struct kl_engine *e, struct kl_err *err) {
     return kl__recopy_begin(e, &record, 0, err);
 }
 
+/* Commits the feed entries up to a position, with the records that this group derives from them. */
+static enum kl_rc commit_entries(
+    struct kl_engine *e, struct kl__import *import, struct kl__feed_position at, struct kl_err *err) {
+    KL_TRY(kl_fault_check("groups.feed", err));
+    kl__due_on_feed_entry(e, import->batch);
+    kl__recovery_mark_lost(e, import->batch);
+    KL_TRY(kl__recovery_check_work(e, import->batch, err));
+    if (!kl__is_reconciled(e)) {
+        kl__recovery_mark_tables(e, import->batch);
+    }
+    kl__feed_position_put(import->batch, at);
+    import->seq = at.seq;
+    return kl__groups_import(e, import, err);
+}
+
 /* Fetches the next feed entries, and commits them as one log entry. */
 static enum kl_rc apply_next(struct kl_engine *e, struct kl_err *err) {
     struct kl__feed_position at;
@@ -302,15 +318,8 @@ static enum kl_rc apply_next(struct kl_engine *e, struct kl_err *err) {
     enum kl_rc rc = kl__feed_fetch(e, &at, UINT64_MAX, import.batch, err);
     if (rc == KL_E_NOT_FOUND) {
         rc = copy_again(e, err);
-    } else if (rc == KL_OK && at.position > before.position && (rc = kl_fault_check("groups.feed", err)) == KL_OK) {
-        kl__due_on_feed_entry(e, import.batch);
-        kl__recovery_mark_lost(e, import.batch);
-        if (!kl__is_reconciled(e)) {
-            kl__recovery_mark_tables(e, import.batch);
-        }
-        kl__feed_position_put(import.batch, at);
-        import.seq = at.seq;
-        rc = kl__groups_import(e, &import, err);
+    } else if (rc == KL_OK && at.position > before.position) {
+        rc = commit_entries(e, &import, at, err);
     }
     kl_batch_free(import.batch);
     return rc;

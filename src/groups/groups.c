@@ -212,6 +212,11 @@ static void deinit(struct kl_engine *e) {
     }
 }
 
+static void become_leader(struct kl_engine *e) {
+    e->sharding->layer->gap_seq = e->sharding->feed_seq;
+    kl__recovery_check(e);
+}
+
 static void release_shard(struct kl_engine *e, uint16_t shard, bool was_owner) {
     void (*released)(void *listener, uint16_t shard) = e->sharding->layer->moves.released;
     if (was_owner && released != NULL) {
@@ -236,7 +241,7 @@ const struct kl__module kl__groups_module = {
     .start = start,
     .stop_producers = stop_threads,
     .deinit = deinit,
-    .become_leader = kl__recovery_check,
+    .become_leader = become_leader,
     .prepare = kl__sharding_apply_setting,
     .release_shard = release_shard,
 };

@@ -43,6 +43,7 @@ struct kl__groups_layer {
     _Atomic bool is_registered;     /* group 0 has accepted a report from this node */
     _Atomic int64_t current_ms;     /* the node has all global data from before this monotonic time; 0 if unknown */
     _Atomic bool is_group0_missing; /* the last request for group 0's position failed */
+    _Atomic int64_t gap_seq;        /* the start of the gap before this leader's term, until gaps.c has recorded it */
     struct kl__retained_feed retained;
     struct kl__moves moves;
     struct kl__tasks tasks;
@@ -130,12 +131,27 @@ enum kl_rc kl__recovery_commit(
     struct kl_engine *e, const struct kl__import *import, struct kl__recovery_record *record, struct kl_err *err);
 /* Adds records to a feed entry that mark a shard as lost if the group would gain it without its data. */
 void kl__recovery_mark_lost(struct kl_engine *e, struct kl_batch *entry);
+/* Adds records to a feed entry that mark a shard as lost if the entry shows that it lacks the rows of a task. Suspends
+ * the group and fails if it has lost the work of any task, and is not being recovered. */
+enum kl_rc kl__recovery_check_work(struct kl_engine *e, struct kl_batch *entry, struct kl_err *err);
 /* Adds a repair record to the batch for each table whose definition it changes. */
 void kl__recovery_mark_tables(struct kl_engine *e, struct kl_batch *entry);
 /* Decodes the operation of a batch at an index. Returns false unless it writes the record of a shard. */
 bool kl__placement_at(const struct kl_engine *e, const struct kl_batch *b, size_t index, uint16_t *ret_shard,
     struct kl__shard_placement *ret);
 kl__groups_handler kl__serve_recovered;
+
+/* Checks the receipts in a batch of new global data (receipts.c). Sets the elements of lacks_rows, which has one for
+ * each shard, for the shards into which the lost work has loaded rows. */
+enum kl_rc kl__receipts_check(
+    struct kl_engine *e, const struct kl_batch *b, bool *lacks_rows, bool *ret_has_lost_work, struct kl_err *err);
+
+/* ---- gaps in the history of group 0 (gaps.c) ---- */
+
+/* Commits the gap before the current term, if that is due. Runs on the leader of group 0, and blocks. */
+enum kl_rc kl__gap_record(struct kl_engine *e, struct kl_err *err);
+/* Sets *ret to true if a feed entry with this _seq cannot be in the history of this group's global data. */
+enum kl_rc kl__gaps_contain(struct kl_engine *e, int64_t seq, bool *ret, struct kl_err *err);
 
 /* ---- recovery of group 0 (rebuild.c) ---- */
 

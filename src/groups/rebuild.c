@@ -177,6 +177,15 @@ static enum kl_rc check_reply(const struct survey *s, uint16_t group, struct kl_
             "groups %u and %u have conflicting global data; stop one, and run CLUSTER REMOVE GROUP with FORCE",
             s->source, group);
     }
+
+    /* A group that is behind may also have entries that the history has lost. The copy has brought the evidence. */
+    bool is_forked = false;
+    KL_TRY(s->source == 0 ? kl__gaps_contain(s->engine, x->at.seq, &is_forked, err) : KL_OK);
+    if (is_forked) {
+        return kl_fail(err, KL_E_EXEC,
+            "group %u has global data from another history; stop it, and run CLUSTER REMOVE GROUP %u FORCE", group,
+            group);
+    }
     return KL_OK;
 }
 

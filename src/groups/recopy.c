@@ -132,9 +132,10 @@ static enum kl_rc put_lost_shards(
             map[shard] = p;
         }
     }
-    kl_autofree bool *has_erased_user = kl_xcalloc(e->n_shards, sizeof(bool));
-    struct unusable erased = {e, time_after(e->sharding->feed_seq), has_erased_user};
+    kl_autofree bool *is_unusable = kl_xcalloc(e->n_shards, sizeof(bool));
+    struct unusable erased = {e, time_after(e->sharding->feed_seq), is_unusable};
     KL_TRY(is_intact ? KL_OK : kl__erasures_each(e, mark_missed_erasure, &erased, err));
+    KL_TRY(kl__receipts_check(e, b, is_unusable, &(bool){false}, err));
 
     for (unsigned i = KL_SHARD_USER0; i < KL_MIN(n_shards, e->n_shards); i++) {
         uint16_t shard = (uint16_t)i;
@@ -144,7 +145,7 @@ static enum kl_rc put_lost_shards(
             return kl_fail(err, KL_E_CONFLICT, "group 0 does not know that shard %d has moved to group %u",
                 shard - KL_SHARD_USER0, old.owner);
         }
-        if (now->owner == kl__own_group(e) && (has_erased_user[shard] || !has_shard(e, shard, now, is_intact))) {
+        if (now->owner == kl__own_group(e) && (is_unusable[shard] || !has_shard(e, shard, now, is_intact))) {
             now->is_lost = true;
             kl__shard_placement_put(b, shard, now);
         }

@@ -11,7 +11,8 @@
  *
  * A group can also lose commits without --cluster-recover, if it starts from an earlier copy. Group 0 then suspends
  * itself as soon as a group presents a position that is not in its history. Another group marks the shards as lost that
- * it gains without their data, and reports them to group 0.
+ * it gains without their data, and reports them to group 0. It stops before a feed entry which shows that it has lost
+ * the work of a task (receipts.c), and stays suspended until it is recovered.
  *
  *     groups/recovered   recoveries u32 | for each user shard: epoch u32 | is lost u8
  *     repair record      KL_META_TASK_STATE u8 | 0 u8 | table u32 be  ->  nothing */
@@ -21,6 +22,7 @@
 #include "replica/replica.h"
 
 #include <signal.h>
+#include <stdlib.h>
 #include <unistd.h>
 
 static const char repair_prefix[] = {KL_META_TASK_STATE, 0};
@@ -139,6 +141,29 @@ void kl__recovery_mark_lost(struct kl_engine *e, struct kl_batch *entry) {
             kl__shard_placement_put(entry, shard, &now);
         }
     }
+}
+
+enum kl_rc kl__recovery_check_work(struct kl_engine *e, struct kl_batch *entry, struct kl_err *err) {
+    kl_autofree bool *lacks_rows = kl_xcalloc(e->n_shards, sizeof(bool));
+    bool has_lost_work;
+    KL_TRY(kl__receipts_check(e, entry, lacks_rows, &has_lost_work, err));
+    if (!has_lost_work) {
+        return KL_OK;
+    }
+    if (kl__is_reconciled(e)) { /* only a recovery rebuilds the indexes that the next entries declare ready */
+        kl__groups_suspend(e, KL__DIVERGED);
+        return kl_fail(err, KL_E_EXEC, "group %u has lost the work of a job; stop it, and run --cluster-recover",
+            kl__own_group(e));
+    }
+
+    for (unsigned shard = KL_SHARD_USER0; shard < e->n_shards; shard++) {
+        struct kl__shard_placement p = kl__shard_placement(e, (uint16_t)shard);
+        if (lacks_rows[shard] && p.owner == kl__own_group(e)) {
+            p.is_lost = true;
+            kl__shard_placement_put(entry, (uint16_t)shard, &p);
+        }
+    }
+    return KL_OK;
 }
 
 static bool is_stored(struct kl_engine *e, const struct kl_op *op) {

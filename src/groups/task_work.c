@@ -16,7 +16,7 @@ struct kl__task_work {
     struct kl__task task;
     const struct kl__task_kind *kind;
     struct kl_buf input;
-    uint64_t number;
+    uint64_t number, receipt;
     int64_t first_id; /* identifies the term in which the work began */
     pthread_t thread;
     bool is_done;
@@ -72,7 +72,7 @@ static void *work_main(void *arg) {
     if (rc == KL_OK && (w->task.result.failed || w->task.result.len > KL__TASK_BYTES_MAX)) {
         rc = kl_fail(&w->err, KL_E_TOO_LARGE, "the result of a task exceeds %zu bytes", KL__TASK_BYTES_MAX);
     }
-    w->err.rc = rc;
+    w->err.rc = rc == KL_OK ? kl__receipt_issue(w->task.engine, w->kind, &w->receipt, &w->err) : rc;
     pthread_mutex_lock(&all->lock);
     w->is_done = true;
     pthread_cond_broadcast(&all->done);
@@ -173,6 +173,7 @@ static enum kl_rc poll_work(struct kl__groups_call *call, const char *job, const
     kl_err_encode(&w->err, w->err.rc, call->response);
     if (w->err.rc == KL_OK) {
         kl_buf_lstr(call->response, kl_buf_view(&w->task.result));
+        kl_buf_le64(call->response, w->receipt);
         return KL_OK;
     }
     discard(all, w); /* a retry of the job repeats the work */

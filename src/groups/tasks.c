@@ -92,7 +92,11 @@ struct run {
     uint64_t number;
     int64_t first_id; /* identifies the term in which the task began */
     bool has_reported[KL_RAFT_GROUPS_MAX];
-    uint32_t n_recoveries[KL_RAFT_GROUPS_MAX]; /* of each group when it reported */
+    struct report {
+        uint32_t identity, n_recoveries; /* of the group when it reported */
+        uint64_t receipt;
+    } reports[KL_RAFT_GROUPS_MAX];
+    bool has_receipts;
     struct kl_buf response;
 };
 
@@ -164,11 +168,14 @@ static enum kl_rc call_group(
     return KL_OK;
 }
 
-/* Passes a group's result to the caller, or returns the group's error. */
-static enum kl_rc read_result(const struct run *x, uint16_t group, struct kl_reader *r, struct kl_err *err) {
+/* Records a group's report and passes its result to the caller, or returns the group's error. */
+static enum kl_rc read_result(struct run *x, uint16_t group, struct kl_reader *r, struct kl_err *err) {
     const struct kl__task_request *q = x->request;
     KL_TRY(kl_err_decode(r, err));
     const struct kl_slice text = kl_read_lstr(r);
+    const struct kl__raft_group record = kl__raft_group(x->engine, group);
+    x->reports[group] = (struct report){record.identity, record.n_recoveries, kl_read_le64(r)};
+    x->has_receipts |= x->reports[group].receipt != 0;
     KL_TRY(kl__check_read(r, err));
     return q->collect != NULL ? q->collect(q->ctx, group, text, err) : KL_OK;
 }
@@ -249,7 +256,6 @@ static enum kl_rc await_groups(struct run *x, struct kl_err *err) {
                 return rc;
             } else if (r.ptr != r.end) {
                 x->has_reported[group] = true;
-                x->n_recoveries[group] = kl__raft_group(x->engine, group).n_recoveries;
                 KL_TRY(read_result(x, group, &r, err));
             }
         }
@@ -271,8 +277,21 @@ static enum kl_rc await_groups(struct run *x, struct kl_err *err) {
 /* Fails if a group may have lost its work since it reported. */
 static enum kl_rc check_not_recovered(const struct run *x, struct kl_err *err) {
     for (uint16_t group = 1; group < KL_RAFT_GROUPS_MAX; group++) {
-        if (x->has_reported[group] && kl__raft_group(x->engine, group).n_recoveries > x->n_recoveries[group]) {
+        if (x->has_reported[group] && kl__raft_group(x->engine, group).n_recoveries > x->reports[group].n_recoveries) {
             return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "group %u was recovered while the job was running", group);
+        }
+    }
+    return KL_OK;
+}
+
+/* Adds the receipts to the batch. No recovery can end between the check and the commit. */
+static enum kl_rc publish_receipts(struct kl_engine *e, struct kl_batch *b, void *ctx, struct kl_err *err) {
+    const struct run *x = ctx;
+    KL_TRY(check_not_recovered(x, err));
+    for (uint16_t group = 0; group < KL_RAFT_GROUPS_MAX; group++) {
+        const struct report *report = &x->reports[group];
+        if (report->receipt != 0 && report->identity == kl__raft_group(e, group).identity) {
+            kl__receipt_publish(b, x->request, group, report->receipt);
         }
     }
     return KL_OK;
@@ -283,7 +302,7 @@ static enum kl_rc complete_task(struct run *x, struct kl_err *err) {
         KL_TRY(await_moves(x, err));
     }
     KL_TRY(await_groups(x, err));
-    return check_not_recovered(x, err);
+    return x->has_receipts ? kl__groups_change(x->engine, publish_receipts, x, err) : check_not_recovered(x, err);
 }
 
 /* Implements kl__task_run. */

@@ -3,7 +3,8 @@
  *     KL_META_TASK u8 | job id   -> version u8 1 | number u64 | shard u16 | transient u8 | table u32 |
  *                                   kind | job type | subject | input, each with a length prefix
  *     groups/task                job id | number u64 | feed position u64 | wait in milliseconds u16
- *                                -> nothing if the work is running; otherwise error (base/err_codec.h) | result if OK
+ *                                -> nothing if the work is running; otherwise error (base/err_codec.h) |
+ *                                   if OK: result | receipt u64 (receipts.c), or 0
  *
  * Group 0 polls the leaders, and the first request starts the work, so results are kept only in memory. */
 #ifndef KL_GROUPS_TASKS_INTERNAL_H
@@ -34,6 +35,11 @@ kl__groups_handler kl__serve_task;
 void kl__task_work_stop(struct kl_engine *e, const char *job);
 /* Stops and frees the work whose task has ended or whose node has lost leadership. */
 void kl__task_work_sweep(struct kl_engine *e);
+
+/* Commits a receipt for this group's completed work, or sets *ret to 0 if the kind needs none. Blocks. */
+enum kl_rc kl__receipt_issue(struct kl_engine *e, const struct kl__task_kind *kind, uint64_t *ret, struct kl_err *err);
+/* Adds the record that publishes a group's receipt to a batch of group 0. */
+void kl__receipt_publish(struct kl_batch *b, const struct kl__task_request *q, uint16_t group, uint64_t receipt);
 
 extern const struct kl__task_ops kl__group_tasks;
 kl__groups_thread kl__tasks_main;

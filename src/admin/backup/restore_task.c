@@ -64,6 +64,16 @@ static enum kl_rc decode_plan(struct work *w, struct kl_slice plan, struct kl_er
     return kl__check_read(&r, err);
 }
 
+bool kl__restore_changes_active_shards(struct kl_slice plan) {
+    struct work w = {0};
+    kl_arena_init(&w.run.arena, 0);
+    bool changes = decode_plan(&w, plan, &(struct kl_err){0}) != KL_OK || (w.run.shards.len == 0 && w.tables.count > 0);
+    kl_arena_deinit(&w.run.arena);
+    kl_map_deinit(&w.topics);
+    kl_map_deinit(&w.tables);
+    return changes;
+}
+
 static bool is_planned(const struct kl__restore_run *run, const struct kl_table *t) {
     return kl_map_get(&KL_CONTAINER_OF(run, const struct work, run)->tables, t->qualified) != NULL;
 }

@@ -148,7 +148,10 @@ static enum kl_rc apply_record(struct kl_engine *e, struct kl_slice key, struct 
     kl_reader_init(&r, key);
     uint8_t kind = kl_read_u8(&r);
     if (kind == KL_META_FEED_POSITION) {
-        return key.len == 1 ? set_feed_position(map, value, err) : set_recovery(map, value, err);
+        if (key.len == 1) {
+            return set_feed_position(map, value, err);
+        }
+        return kl_read_u8(&r) == 0 ? set_recovery(map, value, err) : KL_OK; /* groups/receipts.c has the other key */
     }
     if (kind != KL_META_GROUP && kind != KL_META_PLACEMENT && kind != KL_META_MOVE) {
         return KL_OK;

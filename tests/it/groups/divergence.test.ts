@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import { type TestContext, test } from 'node:test';
-import { LOST, READ, saveCopy, start, startNode, untilIds, untilProblem } from '../lib/group_recovery.js';
+import { LOST, READ, recoverNode, saveCopy, start, startNode, untilIds, untilProblem } from '../lib/group_recovery.js';
 import { through } from '../lib/groups.js';
 import { longTest } from '../lib/long.js';
 import { soon } from '../lib/webhooks.js';
@@ -42,6 +42,26 @@ longTest('an earlier copy of another group marks a shard as lost that it gains w
   await soon(() => root.ok(`CLUSTER RESET SHARD ${shard}`));
   await untilIds(ann, []);
 });
+
+for (const sql of ['CREATE UNIQUE INDEX by_x ON a.u (x)', 'BEGIN; CREATE UNIQUE INDEX by_x ON a.u (x); COMMIT']) {
+  longTest(`an earlier copy of another group is suspended if it has missed ${sql}`, async (t) => {
+    const { one, root, ann, move } = await start(t);
+    await root.ok('CREATE USER TABLE a.u (id INT PRIMARY KEY, x INT)');
+    await ann.ok('INSERT INTO a.u VALUES (1, 5)');
+    await move(1);
+    const rollBack = await saveCopy(one, startNode);
+    await untilIds(ann, [1]);
+    await root.all(sql);
+    await rollBack();
+    await soon(() => through(one, ann).fail5xx(READ, /group 1 is suspended, because it has lost commits/));
+
+    await one.stop();
+    await recoverNode(one);
+    await untilIds(ann, [1]);
+    assert.deepEqual(await ann.rows('SELECT id FROM a.u WHERE x = 5'), [[1]]);
+    await ann.fail('INSERT INTO a.u VALUES (2, 5)', undefined, /by_x/);
+  });
+}
 
 for (const sharding of [true, false]) {
   longTest(`a new database at the address of group 0 counts as offline, with sharding = ${sharding}`, async (t) => {

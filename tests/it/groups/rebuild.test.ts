@@ -280,6 +280,48 @@ longTest('groups that have followed different histories are not merged', async (
   await untilShared(zero, [1, 2]);
 });
 
+longTest('a group from another history does not count as behind', async (t) => {
+  const { cluster, zero, one, root } = await start(t);
+  const [two] = await addGroup(cluster);
+  await root.all(SHARED);
+  await untilShared(two, [1]);
+  await two.stop();
+  const rollBack = await saveCopy(zero, startNode);
+  await soon(() => root.ok('INSERT INTO a.s VALUES (2) ON CONFLICT DO NOTHING'));
+  await untilShared(one, [1, 2]);
+  await one.stop();
+  await rollBack();
+  await two.start();
+  const ids = [1];
+  for (let id = 3; id < 20; id++) {
+    await soon(() => root.ok(`INSERT INTO a.s VALUES (${id}) ON CONFLICT DO NOTHING`));
+    ids.push(id);
+    await untilShared(two, ids);
+  }
+
+  await zero.kill();
+  await one.start();
+  await rebuild(zero, two);
+  await soon(() => assert.match(zero.log(), /group 1 has global data from another history/));
+  await one.stop();
+  await soon(() => root.ok('CLUSTER REMOVE GROUP 1 FORCE'));
+  await untilShared(zero, ids);
+});
+
+longTest('a shard of a survivor is lost if it has missed a restore', async (t) => {
+  const { zero, one, root, shard } = await start(t);
+  const backup = `${makeTempDir()}/all`;
+  await runJob(root, `BACKUP DATABASE TO '${backup}'`);
+  const rollBack = await saveCopy(zero);
+  await soon(() => root.ok(READ));
+  assert.equal((await runJob(root, `RESTORE USER 'ann' FROM '${backup}'`)).status, 'completed');
+  await root.all(SHARED);
+  await untilShared(one, [1]);
+  await rollBack();
+  await untilShared(zero, [1]);
+  assert.deepEqual(await lostShards(root), [shard]);
+});
+
 longTest('a group of three that is behind copies the global data again', async (t) => {
   const { cluster, zero, one, root, ann, move } = await start(t);
   const nodes = await addGroup(cluster, 3, { config: { 'cluster.election_timeout_ms': 2000 } });

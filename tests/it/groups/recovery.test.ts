@@ -116,6 +116,52 @@ longTest('a recovered group rebuilds the indexes that it has lost', async (t) =>
   }
 });
 
+longTest('a shard is lost if the recovery has lost its part of a restore', async (t) => {
+  const { one, root, ann, move } = await start(t);
+  const backup = `${makeTempDir()}/all`;
+  await move(1);
+  await runJob(root, `BACKUP DATABASE TO '${backup}'`);
+  await ann.ok('INSERT INTO a.t VALUES (2, 2)');
+  const rollBack = await saveCopy(one);
+  await untilIds(ann, [1, 2]);
+  assert.equal((await runJob(root, `RESTORE DATABASE FROM '${backup}'`)).status, 'completed');
+  await rollBack();
+  await soon(() => ann.fail5xx(READ, LOST));
+  await soon(async () => assert.ok(await root.value("SELECT 1 FROM system.shards WHERE state = 'lost'")));
+  assert.equal((await runJob(root, `RESTORE SHARDS FROM '${backup}'`)).status, 'completed');
+  await untilIds(ann, [1]);
+});
+
+longTest("only its user's shard is lost if the recovery has lost the rows of CREATE TABLE AS", async (t) => {
+  const { zero, one, root, ann, move } = await start(t);
+  const dba = await zero.createUser('bob', 'dba');
+  const shard = await shardOf(root, 'bob');
+  await move(1);
+  await root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP 1`);
+  const lostShards = () => root.rows("SELECT shard_id FROM system.shards WHERE state = 'lost'");
+  await dba.ok('CREATE USER TABLE a.kept AS SELECT 1 AS id');
+  const rollBack = await saveCopy(one);
+  await untilIds(ann, [1]);
+  await dba.ok('CREATE USER TABLE a.copy AS SELECT 1 AS id');
+  await rollBack();
+  await soon(async () => assert.deepEqual(await lostShards(), [[shard]]));
+  await soon(() => dba.fail5xx('SELECT id FROM a.copy', LOST));
+  await untilIds(ann, [1]);
+});
+
+longTest('a recovery keeps the shards of a group that has its part of a restore', async (t) => {
+  const { one, root, ann, move } = await start(t);
+  const backup = `${makeTempDir()}/all`;
+  await move(1);
+  await runJob(root, `BACKUP DATABASE TO '${backup}'`);
+  assert.equal((await runJob(root, `RESTORE DATABASE FROM '${backup}'`)).status, 'completed');
+  const rollBack = await saveCopy(one);
+  await untilIds(ann, [1]);
+  await root.ok('CREATE INDEX by_n ON a.t (n, id)');
+  await rollBack();
+  await untilIds(ann, [1]);
+});
+
 longTest('a group copies the global data again if it has missed more than the retained feed', async (t) => {
   const { one, root, ann, move } = await start(t);
   await root.ok('CREATE SHARED TABLE a.s (id INT PRIMARY KEY, body TEXT)');
@@ -215,7 +261,6 @@ longTest('writes for all users and DDL do not treat lost shards as empty', async
     'ALTER TABLE a.t ADD CHECK (n > 5)',
     'BEGIN; ALTER TABLE a.t ADD CHECK (n > 5); COMMIT',
     'CREATE UNIQUE INDEX u ON a.t (n, id)',
-    'ALTER TABLE a.t ALTER n TYPE INT USING n * 2',
     'CREATE USER TABLE a.u (id INT PRIMARY KEY); INSERT INTO a.u SELECT id FROM a.t; DROP TABLE a.t',
   ]) {
     assert.match(String((await root.sql(sql)).error?.message), /lost shards may have rows/, sql);
