@@ -206,6 +206,15 @@ static bool has_kind(const struct kl__stmt *s, enum kl_plan_kind kind) {
     return s->is_bound && s->bound.plan->kind == kind;
 }
 
+/* Returns the home of the first statement that has one, from `s` up to `end` or the end of the transaction. */
+static int first_home(const struct kl_engine *e, const struct kl__stmt *s, const struct kl__stmt *end) {
+    int home = ANYWHERE;
+    for (; home == ANYWHERE && s < end && !has_kind(s, KL_PLAN_COMMIT) && !has_kind(s, KL_PLAN_ROLLBACK); s++) {
+        home = home_of(e, s);
+    }
+    return home;
+}
+
 /* Redirects a CLUSTER statement that names a node of another group. */
 static enum kl_rc check_named_node(struct kl_engine *e, const struct kl_plan_cluster *c, struct kl_err *err) {
     bool names_member = c->action == KL_CLUSTER_TRANSFER_LEADER || c->action == KL_CLUSTER_REMOVE;
@@ -246,13 +255,8 @@ enum kl_rc kl__run_check_home(struct kl__run *r) {
         end = s + s->n_steps - s->step_index;
     }
 
-    for (; s < end && !has_kind(s, KL_PLAN_COMMIT) && !has_kind(s, KL_PLAN_ROLLBACK); s++) {
-        int home = home_of(r->engine, s);
-        if (home != ANYWHERE) {
-            return kl__fence_shard(r->engine, (uint16_t)home, NULL, NULL, r->err);
-        }
-    }
-    return KL_OK;
+    int home = first_home(r->engine, s, end);
+    return home != ANYWHERE ? kl__fence_shard(r->engine, (uint16_t)home, NULL, NULL, r->err) : KL_OK;
 }
 
 /* ---- after a failure ---- */
@@ -276,6 +280,12 @@ int kl_engine_error_group(enum kl_rc rc, const struct kl_err *err) {
 bool kl__run_needs_two_groups(const struct kl__run *r) {
     struct kl_engine *e = r->engine;
     int home = home_of(e, &r->stmts[r->current]);
+
+    /* A transaction within the request would start again, and return here because of a later statement. */
+    const struct kl__stmt *first = r->stmts + r->n_final, *end = r->stmts + r->n_stmts;
+    if (home == ANYWHERE && first < end && (r->request->transaction || has_kind(first, KL_PLAN_BEGIN))) {
+        home = first_home(e, first, end);
+    }
     return home != ANYWHERE && r->err->argument != kl__own_group(e) && kl__serves_shard(e, (uint16_t)home) &&
            !kl__shard_arrived_since(e, (uint16_t)home, r->started_ns);
 }
