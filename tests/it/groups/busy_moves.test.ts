@@ -6,7 +6,7 @@ import { adjustableClock } from '../lib/clock.js';
 import { awaitJob, jobOf } from '../lib/cold.js';
 import { download, reference, storedName, uploadOk } from '../lib/files.js';
 import { addGroup, type Sharded, stopGroups, through, untilActive } from '../lib/groups.js';
-import type { Client } from '../lib/http.js';
+import type { Client, Reply } from '../lib/http.js';
 import { longTest } from '../lib/long.js';
 import { Agent } from '../lib/mcp.js';
 import { scrape } from '../lib/metrics.js';
@@ -76,6 +76,22 @@ test('an export can be downloaded after its user has moved', async () => {
     assert.equal(await statusOf(node.url + pathname), 200);
     assert.equal(await statusOf(node.url + pathname.replace(/-20(?=\d{6})/, '-19')), 404);
   }
+});
+
+test('the retry of a COMMIT finds its outcome after a move', async () => {
+  const post = async (body: object, headers = {}) =>
+    (await (await ann.post('/v1/api/sql', body, headers)).json()) as Reply & { transaction_id: string };
+  const { transaction_id } = await post({ sql: 'BEGIN; INSERT INTO a.t VALUES (4)', keep_transaction: true });
+  const commit = () => post({ sql: 'COMMIT', transaction_id }, { 'idempotency-key': transaction_id });
+  assert.equal((await commit()).status, 'success');
+  await move(1);
+  assert.equal((await commit()).status, 'success');
+});
+
+test('a transaction that needs two groups fails at once', async () => {
+  await root.ok('CREATE SEQUENCE a.common');
+  const sql = "BEGIN; SELECT nextval('a.common'); EXECUTE AS USER 'ann' (INSERT INTO a.t VALUES (5)); COMMIT";
+  assert.equal((await root.fail(sql)).sqlstate, '0A000');
 });
 
 test('DROP COLUMN releases the files of rows in other groups', async () => {
