@@ -2,7 +2,8 @@
  *
  *     groups/pull     log id i64 | log index u64 | pull position      (id and index are 0 in the first request)
  *                  -> log id i64 | log index u64 | is caught up u8 | feed position u64 | pull position | log entry
- *     groups/freeze -> log index u64 | _seq i64 | monotonic clock in ns i64 | s topic leases | state, in pages (pages.h)
+ *     groups/freeze -> log index u64 | _seq i64 | monotonic clock in ns i64 | s topic leases |
+ *                      state, in pages (pages.h)
  *     groups/digest -> hash u64
  *     state           count u32 | (table u32 | GC horizon i64), ... | scans (due_groups.h) | copy of the STREAM rows
  *

@@ -217,7 +217,7 @@ static enum kl_rc check_stop(const struct run *x, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Waits until none of the task's shards is moving. Its record prevents new moves, and the planner aborts stalled ones. */
+/* Waits until none of the task's shards is moving. Its record prevents new moves, and stalled ones time out. */
 static enum kl_rc await_moves(const struct run *x, struct kl_err *err) {
     const struct kl__task_request *q = x->request;
     uint64_t version = 0;

@@ -6,7 +6,8 @@
 
 /* Returns true if a scan of the table contacts other groups, and therefore blocks. */
 bool kl__system_is_gathered(const struct kl_engine *e, const struct kl_table *t);
-/* Appends the rows of all groups to `r`. If one is unavailable, a diagnostic table omits its rows, and any other fails. */
+/* Appends the rows of all groups to `r`. If one is unavailable, a diagnostic table omits its rows, and any other
+ * table fails. */
 enum kl_rc kl__sys_gather(struct kl__sys *r, const struct kl_table *t, struct kl_err *err);
 /* Warns the client that the table omits the rows of an unavailable group. */
 void kl__sys_warn_partial(struct kl__sys *r, const struct kl_table *t, unsigned group);

@@ -71,8 +71,8 @@ void kl__exports_sweep(struct kl_engine *e);
 /* Removes all exports of a user from this node. */
 enum kl_rc kl__exports_remove(struct kl_engine *e, struct kl_slice user, struct kl_err *err);
 
-/* Looks for an export in the other Raft groups, because it stays in the group that wrote it when its user moves. Returns
- * KL_E_WRONG_GROUP with the group that has it, KL_E_NOT_FOUND, or KL_E_CLUSTER_UNAVAILABLE. Blocks. */
+/* Looks for an export in the other Raft groups, because it stays in the group that wrote it when its user moves.
+ * Returns KL_E_WRONG_GROUP with the group that has it, KL_E_NOT_FOUND, or KL_E_CLUSTER_UNAVAILABLE. Blocks. */
 enum kl_rc kl__export_locate(struct kl_engine *e, struct kl_slice user, const char *stamp, struct kl_err *err);
 
 #endif
