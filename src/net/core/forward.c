@@ -27,6 +27,7 @@
 #include <stdlib.h>
 
 #define RETRY_MS 50
+#define SERVED_MS 1000
 #define REDIRECT_STEP_MS 10 /* each redirect delays the next attempt by this much more, up to RETRY_MS */
 #define WATCH_MS 250
 #define CLOCK_SKEW_S 60
@@ -36,12 +37,12 @@ struct kl_net__forward {
     struct kl_net__request *request;
     struct kl_net__call call;
     struct kl_buf head, piece;
-    struct kl_delayed again; /* timer for the next attempt, also used to complete a canceled or abandoned attempt */
-    int64_t until_ms;
-    uint16_t target; /* id of the node that is handling the current attempt, or 0 */
-    uint16_t named;  /* node selected by X-Kalam-Node; 0 means the leader */
-    bool failed;     /* an earlier attempt has failed */
-    bool begun;      /* part of a streamed body has been consumed, so the request cannot be retried */
+    struct kl_delayed again;   /* timer for the next attempt, also used to complete a canceled or abandoned attempt */
+    int64_t until_ms, sent_ms; /* the end of the retries, and the start of the current attempt */
+    uint16_t target;           /* id of the node that is handling the current attempt, or 0 */
+    uint16_t named;            /* node selected by X-Kalam-Node; 0 means the leader */
+    bool failed;               /* an earlier attempt has failed */
+    bool begun;                /* part of a streamed body has been consumed, so the request cannot be retried */
     bool cancelled;
     bool is_sharded; /* the cluster has several groups */
     uint16_t group;
@@ -357,6 +358,7 @@ static void send_to_node(struct kl_net__forward *f, uint16_t node, const char *a
     f->call.head = kl_buf_view(&f->head);
     f->target = node;
     start_watch(f->request->loop);
+    f->sent_ms = kl_clock_mono_ms();
     kl_net__call(&f->call);
 }
 
@@ -516,7 +518,10 @@ static void follow_redirect(struct kl_net__forward *f, const struct kl_http *res
         return;
     }
     kl_buf_slice(&f->results, kl_buf_view(&response->body));
-    if (r->progress.statement > before || f->n_redirects == 0) {
+
+    /* A request that was served for a while, such as a long poll, has met a new move. */
+    bool was_served = kl_clock_mono_ms() - f->sent_ms >= SERVED_MS;
+    if (r->progress.statement > before || f->n_redirects == 0 || was_served) {
         f->n_redirects = 0;
         f->until_ms = kl_clock_mono_ms() + r->loop->net->options.leader_timeout_ms;
     }
