@@ -119,7 +119,7 @@ enum kl_rc kl_mcp__check_waiting(struct kl_mcp__call *c) {
         return kl_fail(&c->err, KL_E_CANCELLED, "the request was canceled");
     }
     if (kl_live_client_has_moved(c->client)) {
-        return kl_fail(&c->err, KL_E_CLUSTER_UNAVAILABLE, "the user's data is moving to another server; try again");
+        return kl_fail(&c->err, KL_E_CLUSTER_UNAVAILABLE, "the user's data is moving to another server");
     }
     if (kl_live_client_overrun(c->client)) {
         return kl_fail(&c->err, KL_E_OVERLOADED, "could not buffer a message of the live query");
