@@ -10,7 +10,7 @@ import { eventually } from './random.js';
 import { type Companion, type Config, haveTestsEnded, makeStorageDir, Server, type StartOptions } from './server.js';
 
 const PAUSE_MS = 150;
-const CONNECTOR_PAUSE_MS = 8000; // a move pauses the deliveries of connectors for up to three seconds
+const LONG_PAUSE_MS = 8000; // connectors, and the live queries of other processes, need time to resume after a move
 const SHARDS = 8;
 const MOVABLE = `SELECT DISTINCT shard_id, group_id FROM system.users JOIN system.shards USING (shard_id)
   WHERE state = 'active' AND NOT EXISTS (SELECT 1 FROM system.transactions)
@@ -102,8 +102,10 @@ class Mover implements Companion {
       const begun = transactionsBegun;
       await sleep(PAUSE_MS); // lets those transactions appear in system.transactions
       const shards = webSockets.size > 0 ? [] : await root.rows(MOVABLE).catch(() => []);
-      const connectors = await root.rows('SELECT 1 FROM system.connectors').catch(() => []);
-      if (connectors.length > 0 && performance.now() - movedAt < CONNECTOR_PAUSE_MS) {
+      const resuming = await root
+        .rows('SELECT 1 FROM system.connectors UNION SELECT 1 FROM system.live')
+        .catch(() => []);
+      if (resuming.length > 0 && performance.now() - movedAt < LONG_PAUSE_MS) {
         continue;
       }
       if (shards.length > 0 && transactionsBegun === begun && webSockets.size === 0) {
