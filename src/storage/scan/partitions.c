@@ -4,6 +4,7 @@
  * iteration seeks to the key prefix `scope | table`, and then seeks past that scope to find the next one. */
 #include "storage/scan/tiers.h"
 #include "storage/shard/stream_rows.h"
+#include "storage/shard/walk.h"
 
 #include <string.h>
 
@@ -30,14 +31,14 @@ struct walk {
     size_t *scopes_left; /* the walk returns KL_E_END when this counter is used up; NULL means no limit */
 };
 
-/* Calls the visitor for each scope in the shard that has keys under walk->id. */
-static enum kl_rc walk_shard(const struct walk *walk, uint16_t shard, struct kl_err *err) {
-    char prefix[2] = {(char)(shard >> 8), (char)shard};
-    struct kl_iter_options o = {.cf = walk->cf, .prefix = kl_slice(prefix, 2), .snap = walk->snap};
+/* Calls the visitor for each scope that has keys under walk->id. One iterator covers all shards, so that an empty shard
+ * costs nothing. */
+static enum kl_rc walk_shards(const struct walk *walk, struct kl_err *err) {
+    struct kl_iter_options o = {.cf = walk->cf, .snap = walk->snap};
     struct kl_iter *it = kl_iter_new(walk->engine->options.store, &o);
     enum kl_rc rc = KL_OK;
-    kl_iter_seek_first(it);
-    while (rc == KL_OK && kl_iter_valid(it)) {
+    kl__seek_shard(it, KL_SHARD_SHARED);
+    while (rc == KL_OK && kl__shard_at(it) < walk->engine->n_shards) {
         struct kl_scope found;
         struct kl_slice rest;
         struct kl_key scope_key;
@@ -66,13 +67,6 @@ static enum kl_rc walk_shard(const struct walk *walk, uint16_t shard, struct kl_
         kl_iter_seek(it, kl_key_view(&scope_key));
     }
     return kl_iter_end(it, rc, err);
-}
-
-static enum kl_rc walk_shards(const struct walk *walk, struct kl_err *err) {
-    for (unsigned s = KL_SHARD_SHARED; s < walk->engine->n_shards; s++) {
-        KL_TRY(walk_shard(walk, (uint16_t)s, err));
-    }
-    return KL_OK;
 }
 
 enum kl_rc kl__each_partition_in(

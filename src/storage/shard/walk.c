@@ -242,6 +242,35 @@ static enum kl_rc read_step(struct kl__walk *walk, const struct kl__walk_phase *
     return rc;
 }
 
+void kl__seek_shard(struct kl_iter *it, uint16_t shard) {
+    const char prefix[] = {(char)(shard >> 8), (char)shard};
+    kl_iter_seek(it, kl_slice(prefix, sizeof(prefix)));
+}
+
+uint16_t kl__shard_at(struct kl_iter *it) {
+    if (!kl_iter_valid(it)) {
+        return UINT16_MAX;
+    }
+    struct kl_reader key;
+    kl_reader_init(&key, kl_iter_key(it));
+    uint16_t shard = kl_read_be16(&key);
+    return key.failed ? UINT16_MAX : shard;
+}
+
+/* Moves to the next shard that has keys in the phase's column family, or else to the next phase. Skipping a shard that
+ * is empty now is the same as reading it now. */
+static enum kl_rc leave_shard(struct kl__walk *walk, struct kl_err *err) {
+    const struct kl_iter_options options = {.cf = walk->phases[walk->phase].cf, .snap = walk->fixed_snap};
+    struct kl_iter *it = kl_iter_new(walk->engine->options.store, &options);
+    kl__seek_shard(it, walk->shard + 1);
+    walk->shard = kl__shard_at(it);
+    if (walk->shard >= walk->engine->n_shards) {
+        walk->shard = KL_SHARD_SHARED;
+        walk->phase++;
+    }
+    return kl_iter_end(it, KL_OK, err);
+}
+
 /* Reads and commits one step, or deletes the position after the last one. */
 static enum kl_rc run_step(struct kl__walk *walk, struct kl_err *err) {
     KL_TRY(check_stop(walk, err));
@@ -264,9 +293,8 @@ static enum kl_rc run_step(struct kl__walk *walk, struct kl_err *err) {
     } else {
         walk->cursor.len = 0;
     }
-    if (walk->cursor.len == 0 && ++walk->shard == walk->engine->n_shards) {
-        walk->shard = KL_SHARD_SHARED;
-        walk->phase++;
+    if (walk->cursor.len == 0) {
+        KL_TRY(leave_shard(walk, err));
     }
     if (walk->kind != KL__WALK_UNSAVED && (has_work(walk) || walk->unsaved_steps >= UNSAVED_STEPS_MAX)) {
         save_position(walk);

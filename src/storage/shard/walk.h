@@ -65,6 +65,11 @@ struct kl__walk {
     unsigned unsaved_steps;
 };
 
+/* Moves an iterator without a prefix to the first key of the shard, or of the next shard that has keys. */
+void kl__seek_shard(struct kl_iter *it, uint16_t shard);
+/* Returns the shard of the iterator's current key, or UINT16_MAX if it has none. */
+uint16_t kl__shard_at(struct kl_iter *it);
+
 /* Returns true if the collected work fills a commit of the ordinary size. */
 bool kl__walk_fills_commit(const struct kl__walk *walk);
 /* Runs all remaining steps. */
