@@ -9,7 +9,7 @@
  *     last receipt   KL_META_FEED_POSITION u8 | 1 u8                             ->  receipt u64
  *     published      KL_META_COUNTER u8 | 1 u8 | group u16 be | shards u16 be   ->  receipt u64
  *
- * `shards` names those into which the task has loaded rows, like `shard` in struct kl__task_request. */
+ * `shards` names those into which a restore has loaded rows, like `shard` in struct kl__task_request. */
 #include "admin/backup/restore_groups.h"
 #include "groups/tasks_internal.h"
 #include "log/filter.h"
@@ -68,8 +68,9 @@ enum kl_rc kl__receipt_issue(struct kl_engine *e, const struct kl__task_kind *ki
 }
 
 void kl__receipt_publish(struct kl_batch *b, const struct kl__task_request *q, uint16_t group, uint64_t receipt) {
-    bool loads_rows = is_kind(q->kind, KL__FILL_TASK) ||
-                      (is_kind(q->kind, kl__restore_task.name) && kl__restore_changes_active_shards(q->input));
+    /* The rows of CREATE TABLE AS are like any other writes of one user. Their loss does not justify discarding the
+     * whole shard. */
+    bool loads_rows = is_kind(q->kind, kl__restore_task.name) && kl__restore_changes_active_shards(q->input);
     struct kl_key key = {0};
     kl_key_append(&key, kl_slice(published_prefix, sizeof(published_prefix)));
     kl_key_append_be32(&key, (uint32_t)group << 16 | (loads_rows ? q->shard : KL__TASK_NO_SHARD));

@@ -132,20 +132,19 @@ longTest('a shard is lost if the recovery has lost its part of a restore', async
   await untilIds(ann, [1]);
 });
 
-longTest("only its user's shard is lost if the recovery has lost the rows of CREATE TABLE AS", async (t) => {
+longTest("a recovery that has lost the rows of CREATE TABLE AS keeps the user's other rows", async (t) => {
   const { zero, one, root, ann, move } = await start(t);
   const dba = await zero.createUser('bob', 'dba');
   const shard = await shardOf(root, 'bob');
   await move(1);
   await root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP 1`);
-  const lostShards = () => root.rows("SELECT shard_id FROM system.shards WHERE state = 'lost'");
   await dba.ok('CREATE USER TABLE a.kept AS SELECT 1 AS id');
   const rollBack = await saveCopy(one);
   await untilIds(ann, [1]);
   await dba.ok('CREATE USER TABLE a.copy AS SELECT 1 AS id');
   await rollBack();
-  await soon(async () => assert.deepEqual(await lostShards(), [[shard]]));
-  await soon(() => dba.fail5xx('SELECT id FROM a.copy', LOST));
+  await soon(async () => assert.deepEqual(await dba.rows('SELECT id FROM a.copy'), []));
+  assert.deepEqual(await dba.rows('SELECT id FROM a.kept'), [['1']]);
   await untilIds(ann, [1]);
 });
 
