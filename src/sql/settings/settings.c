@@ -164,8 +164,9 @@ static bool has_capacity(const struct kl_settings *s, size_t bytes) {
 }
 
 static void append(struct kl_settings *s, struct kl_slice name, struct kl_slice value, enum kl_setting_scope scope) {
-    char *both = kl_xprintf("%.*s%c%.*s", KL_FMT(name), '=', KL_FMT(value));
-    both[name.len] = '\0';
+    char *both = kl_xcalloc(name.len + value.len + 2, 1);
+    memcpy(both, name.ptr, name.len);
+    memcpy(both + name.len + 1, value.len > 0 ? value.ptr : "", value.len);
     KL_GROW(s->changes, s->cap, s->n + 1);
     const struct kl_setting_def *d = kl_setting_find(name);
     bool is_reported = d != NULL && d->flags & KL_SETTING_REPORTED;
@@ -338,11 +339,30 @@ void kl_settings_encode(struct kl_settings *s, struct kl_buf *out) {
     pthread_mutex_unlock(&s->lock);
 }
 
+/* Returns true if `r` holds exactly the changes of `s`. The caller holds the lock. */
+static bool has_same_changes(const struct kl_settings *s, struct kl_reader r) {
+    for (size_t i = 0; i < s->n; i++) {
+        const struct change *c = &s->changes[i];
+        if (kl_read_u8(&r) != c->scope || !kl_slice_eq_str(kl_read_lstr(&r), c->name) ||
+            !kl_slice_eq_str(kl_read_lstr(&r), c->value)) {
+            return false;
+        }
+    }
+    return !r.failed && r.ptr == r.end;
+}
+
 bool kl_settings_decode(struct kl_settings *s, struct kl_slice bytes) {
     struct kl_reader r;
     kl_reader_init(&r, bytes);
     uint64_t n_committed = kl_read_varint(&r);
     pthread_mutex_lock(&s->lock);
+
+    /* Most forwarded statements change nothing, and a new version would make the session read all settings again. */
+    if (n_committed == s->n_committed && has_same_changes(s, r)) {
+        pthread_mutex_unlock(&s->lock);
+        return true;
+    }
+
     truncate_changes(s, 0);
     while (!r.failed && r.ptr != r.end) {
         uint8_t scope = kl_read_u8(&r);
