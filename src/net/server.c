@@ -290,7 +290,9 @@ static const struct kl_net__handlers handlers = {.accept_long_body = kl_net__acc
     .reject = kl_net__respond_error,
     .reject_body_size = kl_net__respond_body_too_large,
     .redirect = kl_net__redirect,
-    .postgres = kl_net__pg_open};
+    .postgres = kl_net__pg_open,
+    .accept_stream = {
+        [KL_NET__MUX_HTTP] = kl_net__mux_accept_http, [KL_NET__MUX_POSTGRES] = kl_net__pg_accept_statement}};
 
 /* Creates event loop `i` with its caches and timers. */
 static enum kl_rc init_loop(struct kl_net *n, unsigned i, struct kl_err *err) {
@@ -302,6 +304,7 @@ static enum kl_rc init_loop(struct kl_net *n, unsigned i, struct kl_err *err) {
     kl_net__list_init(&l->sending);
     kl_net__list_init(&l->upstreams);
     kl_net__list_init(&l->calls);
+    kl_net__list_init(&l->muxes);
     kl_net__list_init(&l->pgs);
     l->loop = kl_loop_new(i);
     if (!l->loop) {
@@ -317,6 +320,7 @@ static enum kl_rc init_loop(struct kl_net *n, unsigned i, struct kl_err *err) {
     uv_timer_init(l->uv, &l->tick);
     uv_timer_init(l->uv, &l->watch);
     uv_timer_init(l->uv, &l->finish);
+    uv_prepare_init(l->uv, &l->mux_flusher);
     l->finish_ready = true;
     return KL_OK;
 }
@@ -466,7 +470,9 @@ static void on_finish_timer(uv_timer_t *timer) {
     bool late = kl_clock_mono_ms() >= l->finish_at_ms;
     kl_net__ws_hang_up(l);
     kl_net__conns_hang_up(l, late);
-    if ((l->conns.next != &l->conns || l->n_websockets || l->pgs.next != &l->pgs) && !late) {
+    kl_net__muxes_hang_up(l, late);
+    bool has_clients = l->conns.next != &l->conns || l->n_websockets || l->pgs.next != &l->pgs;
+    if ((has_clients || l->muxes.next != &l->muxes) && !late) {
         return;
     }
     uv_timer_stop(timer);
@@ -497,12 +503,14 @@ static void free_loop(struct kl_net__loop *l) {
     }
     kl_net__ws_free_all(l);
     kl_net__pg_free_all(l);
+    kl_net__muxes_free(l);
     stop_listening(l);
     if (l->finish_ready) {
         kl_net__conns_deinit(l);
         uv_close((uv_handle_t *)&l->tick, NULL);
         uv_close((uv_handle_t *)&l->watch, NULL);
         uv_close((uv_handle_t *)&l->finish, NULL);
+        uv_close((uv_handle_t *)&l->mux_flusher, NULL);
     }
     kl_net__transports_close(l);
     kl_loop_free(l->loop); /* runs the close callbacks, which still use the handles in this struct */
@@ -520,7 +528,7 @@ void kl_net_free(struct kl_net *n) {
     if (!n) {
         return;
     }
-    kl_net__pg_relay_free(n);
+    kl_pool_free(n->cancels);
     kl_net__advisory_free(n);
     kl_mcp_free(n->mcp);
     kl_pool_free(n->scraper);

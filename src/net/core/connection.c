@@ -123,6 +123,9 @@ void kl_net__conn_hand_over(struct kl_net__conn *c, struct kl_net__transport *to
  * then have been freed. */
 static bool end_response(struct kl_net__conn *c) {
     if (c->tunnel != NULL) {
+        if (!c->input_ended) { /* otherwise the tunnel was canceled, and the response is undelivered */
+            detach_request(c);
+        }
         destroy(c);
         return false;
     }
@@ -461,7 +464,9 @@ void kl_net__tunnel_open(struct kl_net__tunnel *t, const struct kl_net__transpor
     c->loopback = local;
     c->state = KL_CONN_IDLE;
     consume(c, &request);
-    KL_ASSERT(c->state == KL_CONN_HANDLING);
+    if (c->state != KL_CONN_HANDLING) {
+        c->loop->handlers->reject(start_handling(c), 400, "BAD_REQUEST", "the request is incomplete");
+    }
 }
 
 void kl_net__tunnel_resume(struct kl_net__tunnel *t) { on_writable(&t->conn->transport); }
@@ -498,7 +503,7 @@ void kl_net__conns_hang_up(struct kl_net__loop *l, bool force) {
         next = at->next;
         if (force) {
             destroy(c);
-        } else {
+        } else if (c->tunnel == NULL) {
             (void)shutdown(c->transport.fd, SHUT_RD); /* a request that has already arrived still gets a response */
         }
     }

@@ -2,8 +2,10 @@
  * response is relayed to the client. The connection between the nodes always uses TLS (tls.c).
  *
  * The node that receives the request applies the limits of the client's address. The leader checks the credentials,
- * because this node may not know the latest ones yet. The X-Kalam-Forwarded header identifies the client. It is signed
- * with a key that only cluster nodes have, so other senders cannot claim another address.
+ * because this node may not know the latest ones yet. The X-Kalam-Forwarded header identifies the client (peers.c).
+ *
+ * A short request shares a multiplexed connection with all others (mux.h). If its body or its response is streamed, a
+ * request has a connection of its own (upstream.c), so that TCP provides the flow control.
  *
  * A request is retried at the next leader if it cannot have run: either no connection was established, or the target
  * was no longer the leader. Requests with an Idempotency-Key or a Producer-Id are retried even if their outcome is
@@ -18,11 +20,9 @@
  * that is no longer the leader and has stopped responding. */
 #include "base/json.h"
 #include "cluster/members.h"
+#include "net/core/mux.h"
 #include "net/core/routing.h"
 
-#include <openssl/crypto.h>
-#include <openssl/evp.h>
-#include <openssl/hmac.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -30,12 +30,12 @@
 #define SERVED_MS 1000
 #define REDIRECT_STEP_MS 10 /* each redirect delays the next attempt by this much more, up to RETRY_MS */
 #define WATCH_MS 250
-#define CLOCK_SKEW_S 60
 #define CHUNK_HEAD 10 /* length of a chunk header such as "0003ffff\r\n" */
 
 struct kl_net__forward {
     struct kl_net__request *request;
     struct kl_net__call call;
+    struct kl_net__mux_call multiplexed; /* carries `call`, unless that has a connection of its own */
     struct kl_buf head, piece;
     struct kl_delayed again;   /* timer for the next attempt, also used to complete a canceled or abandoned attempt */
     int64_t until_ms, sent_ms; /* the end of the retries, and the start of the current attempt */
@@ -54,106 +54,6 @@ static struct kl_cluster *cluster_of(const struct kl_net__request *r) {
     return kl_engine_cluster(r->loop->net->options.engine);
 }
 
-/* ---- client identity ---- */
-
-/* If no previous secret is configured, both keys are derived from the current one. */
-void kl_net__forward_init(struct kl_net *n) {
-    if (!kl_engine_cluster(n->options.engine)) {
-        return;
-    }
-    static const char purpose[] = "kalamdb requests between members";
-    unsigned len = 32;
-    for (size_t i = 0; i < KL_LEN(n->member_keys); i++) {
-        struct kl_slice secret = n->options.cluster_secrets[n->options.cluster_secrets[i].len > 0 ? i : 0];
-        KL_ASSERT(HMAC(EVP_sha256(), secret.len > 0 ? secret.ptr : "", (int)secret.len, (const unsigned char *)purpose,
-                      sizeof purpose, n->member_keys[i], &len) != NULL);
-    }
-}
-
-/* Returns true if the request uses the local root token. That token never leaves this machine; the signature stands in
- * for it. */
-static bool uses_root_token(const struct kl_net__request *r) {
-    return r->local && !r->forwarded &&
-           kl_net__is_root_token(r->loop->net, kl_auth_scheme(r->headers.authorization, "Bearer"));
-}
-
-/* Returns the method of the forwarded request. HEAD becomes GET, and this node omits the body of the response. */
-static struct kl_slice forwarded_method(const struct kl_net__request *r) {
-    return kl_net__wants_body(r) ? r->head.method : KL_S("GET");
-}
-
-/* Computes the signature of a forwarded request. It covers the method, path and credentials, and `claim`: the
- * timestamp, flags and client address in X-Kalam-Forwarded, which expire after a minute. */
-static void sign(const struct kl_net__request *r, const uint8_t key[32], struct kl_slice claim, uint8_t ret[32]) {
-    struct kl_slice credentials = uses_root_token(r) ? KL_SLICE_NONE : r->headers.authorization;
-    struct kl_buf text = {0};
-    unsigned len = 32;
-    kl_buf_printf(&text, "%.*s\n%.*s %.*s\n%.*s\n%.*s", KL_FMT(claim), KL_FMT(forwarded_method(r)),
-        KL_FMT(r->head.target), KL_FMT(credentials), KL_FMT(kl_net__header(r, "cookie")));
-    KL_ASSERT(
-        !text.failed && HMAC(EVP_sha256(), key, 32, (const unsigned char *)text.data, text.len, ret, &len) != NULL);
-    kl_buf_deinit(&text);
-}
-
-/* Appends the value of X-Kalam-Forwarded, such as "1767225600 -lr 203.0.113.7 <signature>". Flag l means that the
- * client is local to the forwarding node, r that it used that node's root token, and s that it used HTTPS. The last
- * flag may be p, which r->password_digest follows in decimal. */
-static void put_claim(const struct kl_net__request *r, struct kl_buf *out) {
-    uint8_t signature[32];
-    size_t at = out->len;
-    kl_buf_printf(out, "%lld -%s%s%s", (long long)(kl_clock_wall_us() / KL_US_PER_SEC), r->local ? "l" : "",
-        uses_root_token(r) ? "r" : "", r->https ? "s" : "");
-    if (r->password_digest != 0) {
-        kl_buf_printf(out, "p%llu", (unsigned long long)r->password_digest);
-    }
-    kl_buf_printf(out, " %s", r->ip_text);
-    sign(r, r->loop->net->member_keys[0], kl_slice_from(kl_buf_view(out), at), signature);
-    kl_buf_putc(out, ' ');
-    kl_hex_encode(out, kl_slice(signature, sizeof signature));
-}
-
-static bool is_signed(const struct kl_net__request *r, struct kl_slice claim, struct kl_slice hex) {
-    uint8_t wanted[32];
-    struct kl_buf received = {0};
-    bool is = false, readable = hex.len == 64 && kl_hex_decode(&received, hex);
-    for (size_t i = 0; readable && i < KL_LEN(r->loop->net->member_keys); i++) {
-        sign(r, r->loop->net->member_keys[i], claim, wanted);
-        is = is || CRYPTO_memcmp(received.data, wanted, sizeof wanted) == 0;
-    }
-    kl_buf_deinit(&received);
-    return is;
-}
-
-bool kl_net__verify_forwarded(struct kl_net__request *r) {
-    struct kl_slice rest = r->headers.kalam_forwarded, words[4] = {0}, claim = rest;
-    int64_t at_s = 0;
-    for (size_t i = 0; i < KL_LEN(words); i++) {
-        const char *space = rest.len > 0 ? memchr(rest.ptr, ' ', rest.len) : NULL;
-        words[i] = kl_slice(rest.ptr, space ? (size_t)(space - rest.ptr) : rest.len);
-        rest = kl_slice_from(rest, words[i].len + (space != NULL));
-    }
-    claim.len = claim.len > words[3].len ? claim.len - words[3].len - 1 : 0;
-    if (!cluster_of(r) || !is_signed(r, claim, words[3]) || !kl_parse_i64(words[0], &at_s) ||
-        llabs(at_s - kl_clock_wall_us() / KL_US_PER_SEC) > CLOCK_SKEW_S || !kl_ip_parse(words[2], &r->ip)) {
-        return false;
-    }
-    kl_ip_format(&r->ip, r->ip_text);
-    r->local = memchr(words[1].ptr, 'l', words[1].len) != NULL;
-    r->https = memchr(words[1].ptr, 's', words[1].len) != NULL;
-    r->forwarded = true;
-    const char *flag = memchr(words[1].ptr, 'p', words[1].len);
-    if (flag != NULL &&
-        !kl_parse_u64(kl_slice_from(words[1], (size_t)(flag + 1 - words[1].ptr)), &r->password_digest)) {
-        return false;
-    }
-    if (memchr(words[1].ptr, 'r', words[1].len)) {
-        const struct kl_net *n = r->loop->net;
-        r->headers.authorization =
-            kl_slice_str(kl_arena_printf(&r->arena, "Bearer %.*s", (int)n->root_token_len, n->root_token));
-    }
-    return true;
-}
-
 /* ---- the outgoing request ---- */
 
 static bool is_forwarded_header(struct kl_slice name) {
@@ -168,12 +68,12 @@ static bool is_forwarded_header(struct kl_slice name) {
     return true;
 }
 
-void kl_net__put_forwarded_head(const struct kl_net__request *r, uint16_t group, struct kl_buf *out) {
+void kl_net__put_forwarded_head(const struct kl_net__request *r, uint16_t group, bool signs, struct kl_buf *out) {
     bool is_sharded = kl__has_other_groups(kl_net__engine(r));
-    const struct kl_slice method = is_sharded ? r->head.method : forwarded_method(r);
+    const struct kl_slice method = is_sharded ? r->head.method : kl_net__forwarded_method(r);
     kl_buf_printf(out, "%.*s %.*s HTTP/1.1\r\nhost: %.*s\r\nx-request-id: %s\r\nx-kalam-forwarded: ", KL_FMT(method),
         KL_FMT(r->head.target), KL_FMT(r->head.host), r->id);
-    put_claim(r, out);
+    kl_net__put_claim(r, signs, out);
     if (is_sharded) {
         kl_buf_puts(out, "\r\nx-kalam-route: ");
         kl_net__progress_encode(r, group, out);
@@ -185,7 +85,7 @@ void kl_net__put_forwarded_head(const struct kl_net__request *r, uint16_t group,
 static void put_head(struct kl_net__forward *f) {
     const struct kl_net__request *r = f->request;
     kl_buf_clear(&f->head);
-    kl_net__put_forwarded_head(r, f->group, &f->head);
+    kl_net__put_forwarded_head(r, f->group, !kl_net__can_multiplex(&f->call), &f->head);
     f->call.is_head = kl_slice_starts_with(kl_buf_view(&f->head), KL_S("HEAD"));
     /* A streamed body cannot be sent twice, so the target must first accept the request. */
     f->call.expects_continue = f->is_sharded && f->call.more != NULL;
@@ -193,9 +93,12 @@ static void put_head(struct kl_net__forward *f) {
     for (size_t i = 0; i < r->head.n_headers; i++) {
         struct kl_slice name = r->head.headers[i].name;
         bool left_out = (r->forward_body.ptr && kl_slice_ieq_str(name, "content-encoding")) ||
-                        (uses_root_token(r) && kl_slice_ieq_str(name, "authorization"));
+                        (kl_net__uses_root_token(r) && kl_slice_ieq_str(name, "authorization"));
         if (is_forwarded_header(name) && !left_out) {
-            kl_buf_printf(&f->head, "\r\n%.*s: %.*s", KL_FMT(name), KL_FMT(r->head.headers[i].value));
+            kl_buf_slice(&f->head, KL_S("\r\n"));
+            kl_buf_slice(&f->head, name);
+            kl_buf_slice(&f->head, KL_S(": "));
+            kl_buf_slice(&f->head, r->head.headers[i].value);
         }
     }
     if (f->call.more) {
@@ -246,13 +149,19 @@ static void fail_forward(struct kl_net__forward *f, enum kl_rc rc, const struct 
     }
 }
 
+/* Cancels the current attempt, so that on_done is not called. */
+static void cancel_attempt(struct kl_net__forward *f) {
+    kl_net__mux_abort(&f->multiplexed.stream);
+    kl_net__call_cancel(&f->call);
+}
+
 /* Sends a piece of the client's body as one chunk, followed by the terminating chunk if the body has ended. */
 static void on_piece(struct kl_net__request *r, enum kl_rc rc) {
     struct kl_net__forward *f = r->forward;
     struct kl_err err = {0};
     rc = rc == KL_OK && f->piece.failed ? KL_E_NOMEM : rc;
     if (rc != KL_OK) {
-        kl_net__call_cancel(&f->call);
+        cancel_attempt(f);
         kl_net__body_error(rc, &err);
         fail_forward(f, rc, &err);
         return;
@@ -297,30 +206,14 @@ static void fail_without_leader(struct kl_net__forward *f, const struct kl_clust
     fail_forward(f, KL_E_CLUSTER_UNAVAILABLE, &err);
 }
 
-/* Returns true if the node has left the cluster, or is not the leader and has stopped responding. The node may be this
- * server itself, if it has become the leader. */
-static bool is_gone(const struct kl_cluster_state *s, uint16_t node) {
-    const struct kl_cluster_member *m = kl_cluster_find(s, node);
-    return !m || (!m->is_leader && m->silent_ms >= KL_CLUSTER_SILENT_MS);
-}
-
 static bool is_for_other_group(const struct kl_net__forward *f) {
     return f->group != kl__own_group(kl_net__engine(f->request));
 }
 
-/* Works like is_gone for a target in another group, as the leader of that group reports it. */
-static bool is_gone_from_group(const struct kl_net__forward *f) {
-    struct kl__group_node node = {0};
-    kl__group_of_node(kl_net__engine(f->request), f->target, &node);
-    return !node.is_online;
-}
-
-/* Periodically abandons the forwarding attempts whose target node is gone (see is_gone). They complete through the
- * f->again timer, because the list of held requests must not change during the iteration. */
+/* Periodically abandons the forwarding attempts whose target node is gone. They complete through the f->again timer,
+ * because the list of held requests must not change during the iteration. */
 static void watch(struct kl_task *t) {
     struct kl_net__loop *l = KL_CONTAINER_OF(t, struct kl_net__loop, forward_watch.task);
-    struct kl_cluster_state s;
-    kl_cluster_state(kl_engine_cluster(l->net->options.engine), &s);
     l->watches_forwards = false;
     for (struct kl_net__link *at = l->held.next; at != &l->held; at = at->next) {
         struct kl_net__forward *f = KL_CONTAINER_OF(at, struct kl_net__request, link)->forward;
@@ -328,9 +221,9 @@ static void watch(struct kl_task *t) {
             continue;
         }
         l->watches_forwards = true;
-        if (is_for_other_group(f) ? is_gone_from_group(f) : is_gone(&s, f->target)) {
+        if (kl_net__is_node_gone(l->net, f->target)) {
             kl_net__body_stop(f->request);
-            kl_net__call_cancel(&f->call);
+            cancel_attempt(f);
             kl_loop_cancel(l->loop, &f->again);
             kl_loop_post_later(l->loop, &f->again, 0);
         }
@@ -348,6 +241,7 @@ static void start_watch(struct kl_net__loop *l) {
     }
 }
 
+/* Starts an attempt at `node`, on the multiplexed connection if the request allows that. */
 static void send_to_node(struct kl_net__forward *f, uint16_t node, const char *address) {
     struct kl_err err = {0};
     if (kl_url_parse(kl_slice_str(address), &f->call.url, &err) != KL_OK) {
@@ -359,7 +253,11 @@ static void send_to_node(struct kl_net__forward *f, uint16_t node, const char *a
     f->target = node;
     start_watch(f->request->loop);
     f->sent_ms = kl_clock_mono_ms();
-    kl_net__call(&f->call);
+    if (kl_net__can_multiplex(&f->call)) {
+        kl_net__mux_call(&f->multiplexed, &f->call, node);
+    } else {
+        kl_net__call(&f->call);
+    }
 }
 
 /* Works like send_to_leader for another group. */
@@ -645,7 +543,7 @@ static void on_cancel(struct kl_net__request *r) {
     if (f && !f->cancelled) {
         f->cancelled = true;
         kl_net__body_stop(r);
-        kl_net__call_cancel(&f->call);
+        cancel_attempt(f);
         kl_loop_cancel(r->loop->loop, &f->again);
         /* complete the attempt from a timer, because the caller is iterating over the loop's busy requests */
         kl_loop_post_later(r->loop->loop, &f->again, 0);

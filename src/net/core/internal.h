@@ -18,6 +18,7 @@
 #include <uv.h>
 
 struct kl_net__loop;
+struct kl_net__mux_stream;
 struct kl_net__request;
 struct kl_net__ws;
 
@@ -53,6 +54,9 @@ struct kl_net__tunnel {
     bool (*write)(struct kl_net__tunnel *t, struct iovec *head, struct iovec *content, bool is_last);
     /* Called last, when the response is complete or has failed. It may free the tunnel. */
     void (*closed)(struct kl_net__tunnel *t);
+    /* The carrier is a connection from an authenticated node (mux.h). The request needs no signature, and the carrier
+     * stays open for other clients if this one is disconnected. */
+    bool is_from_node;
 };
 
 /* A TCP connection or a tunnel that carries HTTP (connection.c). */
@@ -93,6 +97,9 @@ struct kl_net__timeouts {
     uint64_t timeout_ms;
 };
 
+/* The protocols of the streams on a multiplexed connection between nodes (mux.h). */
+enum kl_net__mux_protocol { KL_NET__MUX_HTTP = 1, KL_NET__MUX_POSTGRES, KL_NET__MUX_PROTOCOLS };
+
 /* Callbacks through which a connection reaches the layers above it. */
 struct kl_net__handlers {
     /* returns true, and sets r->body.whole, if the endpoint reads a long or chunked body after authentication */
@@ -104,6 +111,8 @@ struct kl_net__handlers {
     bool (*redirect)(struct kl_net__request *r, struct kl_err *err);
     /* takes over a connection that begins with the PostgreSQL protocol */
     void (*postgres)(struct kl_net__conn *c, struct kl_slice input);
+    /* creates the state of a stream that another node has opened; the stream's callbacks free it */
+    struct kl_net__mux_stream *(*accept_stream[KL_NET__MUX_PROTOCOLS])(void);
 };
 
 /* Counters of one event loop. Only that loop writes them; any thread may read them. */
@@ -145,6 +154,8 @@ struct kl_net__loop {
     struct kl_net__link upstreams;         /* idle connections to other nodes */
     struct kl_net__link calls;             /* outgoing requests that wait for a connection to another node */
     unsigned connecting;                   /* number of connections to other nodes that are being established */
+    struct kl_net__link muxes;             /* multiplexed connections to and from other nodes (mux.c) */
+    uv_prepare_t mux_flusher;              /* active while one of them has new output */
     struct kl_net__link sending;           /* requests whose response waits for space in the socket */
     struct kl_net__transports *transports; /* epoll state of all connections (transport.c) */
     struct kl_net__wheel *wheel;           /* timer wheel that holds every WebSocket (ws_timer.c) */
@@ -239,8 +250,7 @@ struct kl_net {
     struct kl_net__ui ui;
     struct kl_mcp *mcp;
     struct kl_net__advisory *advisory; /* advisory lock table and its thread pool (pg_locks.c) */
-    /* state for forwarding PostgreSQL statements (pg_relay.c); NULL without a cluster */
-    struct kl_net__pg_relay *relay;
+    struct kl_pool *cancels; /* threads that forward PostgreSQL cancel requests (pg_relay.c); NULL without a cluster */
 };
 /* Returns the rate limiters for the queries of a login. An agent never counts as a backend. */
 static inline const struct kl_net__query_rates *kl_net__rates_of(const struct kl_net *n, const struct kl_session *s) {
@@ -475,8 +485,8 @@ void kl_net__conn_hand_over(struct kl_net__conn *c, struct kl_net__transport *to
 void kl_net__conn_send(struct kl_net__conn *c, const struct kl_slice parts[KL_NET__OUTPUT_PARTS], bool is_last);
 /* Closes the connection in the middle of a response, as if a write had failed. */
 void kl_net__conn_abort(struct kl_net__conn *c);
-/* Starts to handle `request`, a complete HTTP/1.0 request without a body, for the client of `carrier`. May call
- * t->write before it returns. Like the next two functions, it never calls t->closed. */
+/* Starts to handle `request`, a complete HTTP request with at most a short body, for the client of `carrier`. May
+ * call t->write before it returns. Like the next two functions, it never calls t->closed. */
 void kl_net__tunnel_open(struct kl_net__tunnel *t, const struct kl_net__transport *carrier, const struct kl_ip *ip,
     bool local, struct kl_slice request);
 /* Calls t->write again if output remains. */
@@ -717,9 +727,27 @@ void kl_net__call_cancel(struct kl_net__call *c);
 /* Closes the idle connections at shutdown. A stopping loop does not keep connections for reuse. */
 void kl_net__upstreams_close(struct kl_net__loop *l);
 
-/* ==== forward.c: requests that only the leader of the cluster can run ==== */
+/* ==== peers.c: the addresses of other nodes, and the signed requests between nodes ==== */
+/* Stores the URL of a node of any Raft group in *ret. Fails if the node is unknown. */
+enum kl_rc kl_net__node_url(const struct kl_net *n, uint16_t node, struct kl_url *ret, struct kl_err *err);
+/* Returns true if a node has left the cluster, or is not the leader and has stopped responding. The leader of another
+ * group reports this for its nodes. The node may be this server itself, if it has become the leader. */
+bool kl_net__is_node_gone(const struct kl_net *n, uint16_t node);
 /* Derives n->member_keys from the secrets of the cluster. Does nothing without a cluster. */
 void kl_net__forward_init(struct kl_net *n);
+/* Returns true if the request uses the local root token. That token never leaves this machine; the signature stands in
+ * for it. */
+bool kl_net__uses_root_token(const struct kl_net__request *r);
+/* Returns the method of the forwarded request. HEAD becomes GET, and this node omits the body of the response. */
+struct kl_slice kl_net__forwarded_method(const struct kl_net__request *r);
+/* Appends the value of X-Kalam-Forwarded, which identifies the request's client to another node. The signature may
+ * be omitted on a multiplexed connection, whose handshake was signed. */
+void kl_net__put_claim(const struct kl_net__request *r, bool signs, struct kl_buf *out);
+/* Verifies the X-Kalam-Forwarded header and adopts the client details that it carries. Returns false if it is not
+ * validly signed by a node of this cluster. */
+bool kl_net__verify_forwarded(struct kl_net__request *r);
+
+/* ==== forward.c: requests that only the leader of the cluster can run ==== */
 /* Returns true if the request can be forwarded: this node is not the leader, the method is not GET or HEAD, and no
  * other node has forwarded the request. Records the current term in r->term. */
 bool kl_net__may_forward(struct kl_net__request *r);
@@ -731,9 +759,6 @@ void kl_net__forward(struct kl_net__request *r);
 bool kl_net__forward_if_named(struct kl_net__request *r);
 /* Returns true if another node forwarded the request because it considers this node the leader. */
 bool kl_net__is_for_leader(const struct kl_net__request *r);
-/* Verifies the X-Kalam-Forwarded header and adopts the client details that it carries. Returns false if it is not
- * validly signed by a node of this cluster. */
-bool kl_net__verify_forwarded(struct kl_net__request *r);
 
 /* ==== move.c: asking clients to move to another server ==== */
 /* Returns true if this node's store is empty or outdated, so that it cannot serve reads until a snapshot transfer

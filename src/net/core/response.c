@@ -154,8 +154,8 @@ void kl_net__start_response(struct kl_net__request *r, int status, const char *c
     kl_net__body_stop(r);
     count_response(r, status);
 
-    /* HTTP/1.0 has no chunks, so only the end of the connection can delimit a body of unknown length. */
-    r->sends_chunks = length == KL_NET__UNKNOWN_LENGTH && r->head.is_http_1_1;
+    /* HTTP/1.0 and tunnels have no chunks, so only the end of the connection can delimit a body of unknown length. */
+    r->sends_chunks = length == KL_NET__UNKNOWN_LENGTH && r->head.is_http_1_1 && r->conn->tunnel == NULL;
     if (r->body.has_more || r->loop->phase != KL_NET_SERVING ||
         (length == KL_NET__UNKNOWN_LENGTH && !r->sends_chunks)) {
         r->head.keep_alive = false;

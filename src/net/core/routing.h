@@ -32,8 +32,9 @@ void kl_net__progress_advance(struct kl_net__request *r);
 void kl_net__forward_to_group(struct kl_net__request *r, uint16_t group);
 /* Counts a request or a PostgreSQL statement that was forwarded to a group, which may be this node's own. */
 void kl_net__count_forward(struct kl_net__loop *l, uint16_t group, bool has_response);
-/* Appends the request line and the headers that identify the client to another node, without the last line break. */
-void kl_net__put_forwarded_head(const struct kl_net__request *r, uint16_t group, struct kl_buf *out);
+/* Appends the request line and the headers that identify the client to another node, without the last line break.
+ * See kl_net__put_claim for `signs`. */
+void kl_net__put_forwarded_head(const struct kl_net__request *r, uint16_t group, bool signs, struct kl_buf *out);
 
 /* ==== routing.c ==== */
 /* Implements kl_net__handlers.redirect. */

@@ -73,8 +73,12 @@ static void disconnect_client(struct kl_net__request *r) {
     int fd = fd_of(r);
     const struct linger no_linger = {.l_onoff = 1};
     kl_log_info("net", "request %s: disconnecting a client that is not reading the response", r->id);
-    (void)setsockopt(fd, SOL_SOCKET, SO_LINGER, &no_linger, sizeof no_linger);
-    (void)shutdown(fd, SHUT_RDWR);
+    if (r->conn->tunnel != NULL && r->conn->tunnel->is_from_node) {
+        kl_net__conn_abort(r->conn);
+    } else {
+        (void)setsockopt(fd, SOL_SOCKET, SO_LINGER, &no_linger, sizeof no_linger);
+        (void)shutdown(fd, SHUT_RDWR);
+    }
     kl_net__list_del(&r->sending);
 }
 

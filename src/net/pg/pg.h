@@ -6,7 +6,7 @@
 #define KL_NET_PG_PG_H
 
 #include "cluster/bulk.h"
-#include "net/core/internal.h"
+#include "net/core/mux.h"
 #include "pg/pg.h"
 #include "query/request/home.h"
 
@@ -45,10 +45,10 @@ struct kl_net__pg {
     struct kl_description description;
     struct kl_slice ns;
     struct kl_delayed later;
-    int64_t leader_deadline_ms; /* deadline for finding a leader; 0 if the statement has not waited for one */
-    int64_t locked_ms;          /* time at which the statement began to wait for a row lock, or 0 */
-    struct kl_fair_task relaying;
-    uint16_t relayed_to; /* node to which the statement is being forwarded, or 0 */
+    int64_t leader_deadline_ms;         /* deadline for finding a leader; 0 if the statement has not waited for one */
+    int64_t locked_ms;                  /* time at which the statement began to wait for a row lock, or 0 */
+    struct kl_net__pg_attempt *attempt; /* NULL unless the statement is being forwarded (pg_relay.c) */
+    bool is_leader_unreachable;         /* the last attempt could not be sent */
     /* With sharding, the Raft group of the current attempt, and the feed position that the group must have applied. */
     uint16_t group;
     uint64_t feed_position;
@@ -56,11 +56,16 @@ struct kl_net__pg {
     uint16_t restart_group;
 };
 
+/* ==== pg_relayed.c: statements that other nodes have forwarded ==== */
+#define KL_NET__PG_MESSAGE_BYTES ((size_t)64 << 20) /* maximum size of a message on a statement's stream */
+enum { KL_NET__PG_CANCEL = 1, KL_NET__PG_STORED, KL_NET__PG_BLOCK, KL_NET__PG_RESPONSE }; /* see pg_relay.c */
+/* Implements kl_net__handlers.accept_stream for KL_NET__MUX_POSTGRES. */
+struct kl_net__mux_stream *kl_net__pg_accept_statement(void);
+
 /* ==== pg_relay.c: forwarding statements within a cluster ==== */
-/* Starts the forwarding thread pools and the handler for other nodes' requests. Call it just before the loops run. */
+/* Creates n->cancels, and starts serving other nodes' cancel requests. Call it just before the loops run. Does nothing
+ * without a cluster. */
 void kl_net__pg_relay_start(struct kl_net *n);
-/* Stops the forwarding thread pools and frees their state. Does nothing without a cluster. */
-void kl_net__pg_relay_free(struct kl_net *n);
 /* Returns the node id of a group's leader, or 0 if this node is that leader or none is responding. */
 uint16_t kl_net__pg_relay_target(const struct kl_net *n, uint16_t group);
 /* Sends a request to a node of any group, and blocks for at most `ms`. */
@@ -69,8 +74,9 @@ enum kl_rc kl_net__pg_call_peer(
 /* Forwards the current statement to `leader`. Used instead of kl_engine_exec, and completes through the same
  * callback. */
 void kl_net__pg_relay_send(struct kl_net__pg *c, uint16_t leader);
-/* Notifies the leader if the connection's forwarded statement has been canceled. */
-void kl_net__pg_relay_stop(struct kl_net__pg *c);
+/* Notifies the leader if the connection's forwarded statement has been canceled, and abandons the statement if its
+ * response is overdue. Called periodically. */
+void kl_net__pg_relay_check(struct kl_net__pg *c, int64_t now_ms);
 /* Forwards a client's cancel request to the node that has the connection `id`. Does not wait for the result. */
 void kl_net__pg_relay_cancel(const struct kl_net *n, int32_t id, uint32_t key);
 

@@ -228,7 +228,7 @@ void kl_net__pg_check_all(struct kl_net__loop *l) {
     for (struct kl_net__link *at = l->pgs.next, *next; at != &l->pgs; at = next) {
         struct kl_net__pg *c = KL_CONTAINER_OF(at, struct kl_net__pg, link);
         next = at->next;
-        kl_net__pg_relay_stop(c);
+        kl_net__pg_relay_check(c, now_ms);
         kl_net__pg_locks_renew(c);
         kl_net__pg_feeds_poll(c);
         if (check_connection(c, now_ms, now_us)) {

@@ -6,6 +6,7 @@
  *     a row is locked at the leader             until the lock is released, or statement_timeout or lock_timeout
  *     this node is not the leader               at the leader (pg_relay.c), waiting a limited time for an election
  *     another Raft group has the data           at the leader of that group, waiting as long for a frozen shard */
+#include "net/core/routing.h"
 #include "net/pg/pg.h"
 #include "sql/settings/created_database.h"
 
@@ -82,6 +83,11 @@ static void wait_for_leader(struct kl_net__pg *c) {
     if (now_ms <= c->leader_deadline_ms) {
         int64_t delay_ms = x->rc == KL_E_WRONG_GROUP ? GROUP_WAIT_MS : LEADER_WAIT_MS;
         try_again(c, is_first ? 0 : delay_ms);
+    } else if (c->is_leader_unreachable) {
+        const struct kl_err cause = x->err;
+        kl_net__count_forward(c->loop, c->group, false);
+        fail(c, kl_fail(&x->err, KL_E_CLUSTER_UNAVAILABLE, "could not forward the statement to another server: %s",
+                    cause.msg));
     } else if (kl__has_other_groups(c->loop->net->options.engine)) {
         fail(c, kl_fail(&x->err, KL_E_CLUSTER_UNAVAILABLE, "group %u has no leader, or is moving the shard; try again",
                     c->group));
@@ -170,8 +176,9 @@ static void start(struct kl_task *t) {
          * its session busy */
         kl_pg_end_if_evicted(c->session);
     }
-    uint16_t leader =
-        n->relay != NULL && r->request.feed == NULL && is_for_leader(c) ? kl_net__pg_relay_target(n, c->group) : 0;
+    bool may_forward = kl_engine_cluster(n->options.engine) != NULL && r->request.feed == NULL && is_for_leader(c);
+    uint16_t leader = may_forward ? kl_net__pg_relay_target(n, c->group) : 0;
+    c->is_leader_unreachable = false;
     if (!r->rolls_back && (!kl_net__pg_check_login(c) || !kl_net__pg_check_locks(c) || r->request.cancelled)) {
         fail(c, kl_deadline_fail(KL_E_CANCELLED, &r->request.err));
     } else if (!is_within_rate(c)) {

@@ -187,7 +187,7 @@ static void put_handshake(const struct kl_net__pg *c, uint16_t group, struct kl_
         .headers.authorization = kl_buf_view(&text),
         .local = c->local};
     kl_ip_format(&c->ip, r.ip_text);
-    kl_net__put_forwarded_head(&r, group, out);
+    kl_net__put_forwarded_head(&r, group, true, out);
     kl_buf_printf(out, "\r\nauthorization: %.*s\r\nconnection: upgrade\r\nupgrade: postgres\r\n\r\n",
         KL_FMT(r.headers.authorization));
     kl_buf_deinit(&login);

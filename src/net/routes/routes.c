@@ -18,7 +18,7 @@ struct route {
 /* Route flags:
  *
  *     AUTH_ENVELOPE   errors are sent as an error_response
- *     UNLIMITED       exempt from the per-address rate limit and from server.require_tls; used for probes
+ *     UNLIMITED       exempt from the per-address rate limit and from server.require_tls; used for probes and nodes
  *     LEADER          in a cluster, forwarded to the leader unless the method is GET or HEAD
  *     STORE           forwarded to the leader while this node awaits a snapshot transfer
  *     STORE_HERE      rejected in that state, because the response is too long to be forwarded
@@ -60,6 +60,7 @@ static const struct route routes[] = {
     {"/v1/ws", GET, kl_net__ws_upgrade, STORE_HERE | GLOBAL_DATA},
     {"/ws", GET, kl_net__ws_upgrade, STORE_HERE | GLOBAL_DATA},
     {KL_NET__PG_PROXY_PATH, GET, kl_net__pg_upgrade, STORE_HERE},
+    {KL_NET__MUX_PATH, GET, kl_net__mux_upgrade, UNLIMITED},
     {"/v1/exports/", GET, kl_net__export, STORE_HERE},
     {"/v1/files/", GET, kl_net__file, STORE_HERE | GLOBAL_DATA},
     {"/api/v1/files/", GET, kl_net__file, STORE_HERE | GLOBAL_DATA},

@@ -153,7 +153,7 @@ static void put_handshake(struct proxy *p, struct kl_slice token) {
         .headers.authorization = kl_slice_str(authorization),
         .local = ws->local};
     kl_ip_format(&ws->ip, r.ip_text);
-    kl_net__put_forwarded_head(&r, p->group, &p->head);
+    kl_net__put_forwarded_head(&r, p->group, true, &p->head);
     if (!kl_net__is_root_token(r.loop->net, token)) {
         kl_buf_printf(&p->head, "\r\nauthorization: %s", authorization);
     }
