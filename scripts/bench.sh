@@ -16,6 +16,14 @@ prepare() {
 case "$name" in
 sql) prepare && bench/run.sh "${arguments[@]}" ;;
 live | cold) prepare && bench/run.sh "--$name" "${arguments[@]}" ;;
+cluster)
+    prepare
+    if [ "${arguments[0]:-}" = forwarding ]; then
+        tsx bench/features/cluster.ts forwarding
+    else
+        bench/run.sh cluster "${arguments[@]}"
+    fi
+    ;;
 all_users | applications | backup | chat | checkpoints | encryption | groups | history | locks | memory | million | \
     pgwire | policies | python | standing | topics | triggers)
     prepare && tsx "bench/features/$name.ts" "${arguments[@]}"
@@ -26,8 +34,8 @@ search) prepare && tsx bench/features/search.ts && tsx bench/features/search_tex
 queries) prepare prisma && tsx bench/queries/main.ts "${arguments[@]}" ;;
 *)
     echo "unknown benchmark \"$name\": the names are sql, live, cold, all_users, applications, backup, chat," \
-        "checkpoints, connectors, encryption, groups, history, locks, memory, million, pgwire, policies, python," \
-        "queries, search, standing, streams, topics and triggers" >&2
+        "checkpoints, cluster, connectors, encryption, groups, history, locks, memory, million, pgwire, policies," \
+        "python, queries, search, standing, streams, topics and triggers" >&2
     exit 2
     ;;
 esac

@@ -1,9 +1,11 @@
 // Compares a three-node cluster with a standalone server in the same run. All servers share this machine's cores and
 // disk, and the cluster performs each write three times. Prints "MEASUREMENT name=value ..." lines for run.sh.
 //
-//  cluster.ts SECONDS ROUNDS KILLS CUTS
+//   make bench NAME=cluster [ARGS=forwarding]
+//   cluster.ts SECONDS ROUNDS KILLS CUTS
 //
-// KILLS is the number of leader kills, and CUTS the number of network partitions. A count of 0 skips that part.
+// KILLS is the number of leader kills, and CUTS the number of network partitions. A count of 0 skips that part. The
+// argument `forwarding` measures only the CPU time of forwarded writes, in KL_BENCH_ROUNDS (3) rounds.
 import { execFile } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -13,9 +15,13 @@ import { findLeader, startCluster } from '../../tests/it/lib/cluster.js';
 import { Links } from '../../tests/it/lib/links.js';
 import { eventually } from '../../tests/it/lib/random.js';
 import { Server, build, makeTempDir } from '../../tests/it/lib/server.js';
+import { pgbench } from '../lib/pgbench.js';
 
-const [seconds, rounds, kills, cuts] = process.argv.slice(2).map(Number) as [number, number, number, number];
+const onlyForwarding = process.argv[2] === 'forwarding';
+const counts = onlyForwarding ? [1, process.env.KL_BENCH_ROUNDS ?? 3, 0, 0] : process.argv.slice(2);
+const [seconds, rounds, kills, cuts] = counts.map(Number) as [number, number, number, number];
 const CLIENTS = 20; // clients of the server that is cut off from the network, each with one live query
+const INSERTS = 500; // for each of 64 clients, in one measurement of CPU time
 const table = "CREATE TABLE default.w (id INT PRIMARY KEY) WITH (TYPE = 'SHARED')";
 const dir = makeTempDir();
 const run = async (program: string, ...args: string[]) =>
@@ -52,7 +58,12 @@ class Target {
   at(server: Server): Target {
     return new Target(this.name, this.tokens, server);
   }
-  async load(mode: 'insert' | 'select', clients: number): Promise<string> {
+  /** Runs for SECONDS after a warm-up, or until each client has sent `requests`. */
+  async load(mode: 'insert' | 'select', clients: number, requests?: number): Promise<string> {
+    const length =
+      requests === undefined
+        ? ['--warmup-ms', '500', '--duration-ms', `${seconds * 1000}`]
+        : ['--warmup-ms', '0', '--requests', `${requests}`];
     const selected = clients === 1 ? '"row_count":1' : 'row_count';
     const modeArgs =
       mode === 'insert'
@@ -68,10 +79,7 @@ class Target {
       this.tokens,
       '--connections',
       `${clients}`,
-      '--warmup-ms',
-      '500',
-      '--duration-ms',
-      `${seconds * 1000}`,
+      ...length,
       ...modeArgs,
     );
   }
@@ -83,11 +91,50 @@ function quantiles(ms: number[]): string {
   return `times=${ms.length} p50_ms=${at(0.5)} p95_ms=${at(0.95)} max_ms=${at(1)}`;
 }
 
+/** Prints the CPU time of all three servers for each INSERT of 64 clients, sent to the leader and to a follower. */
+async function compareForwarding(nodes: Server[], leader: Target, follower: Target): Promise<void> {
+  const script = join(dir, 'insert.sql');
+  writeFileSync(script, "\\set id random(1, 1000000000000000000)\nINSERT INTO notes VALUES (:id, 'a short note');\n");
+  await leader.server.root().ok('CREATE TABLE default.notes (id BIGINT PRIMARY KEY, body TEXT)');
+  await leader.server.createUser('postgres', 'dba');
+  const postgres = (protocol: 'simple' | 'prepared') => (to: Target) =>
+    pgbench(to.server.port, `-f${script}`, { clients: 64, seconds, transactions: INSERTS, protocol });
+  const loads = {
+    http: (to: Target) => to.load('insert', 64, INSERTS),
+    simple: postgres('simple'),
+    prepared: postgres('prepared'),
+  };
+
+  const cpuMs = () => nodes.reduce((sum, node) => sum + node.cpuMs(), 0);
+  const median = (values: number[]) => values.toSorted((a, b) => a - b)[values.length >> 1]!;
+  for (const [name, load] of Object.entries(loads)) {
+    const cpuUs: number[][] = [[], []];
+    for (let round = 0; round < rounds; round++) {
+      for (const [i, target] of [leader, follower].entries()) {
+        const before = cpuMs();
+        await load(target);
+        cpuUs[i]!.push(((cpuMs() - before) * 1000) / (64 * INSERTS));
+      }
+    }
+    const [direct, forwarded] = cpuUs.map(median) as [number, number];
+    console.log(
+      `cluster-forwarding.${name} leader_cpu_us=${direct.toFixed(1)} follower_cpu_us=${forwarded.toFixed(1)} ` +
+        `ratio=${(forwarded / direct).toFixed(2)}`,
+    );
+  }
+}
+
 async function compare(nodes: Server[]): Promise<void> {
-  const alone = await Server.start();
   const leader = await findLeader(nodes);
-  const [one, three] = [await Target.create('alone', alone), await Target.create('three', leader)];
+  const three = await Target.create('three', leader);
   const follower = three.at(nodes.find((n) => n !== leader)!);
+  await compareForwarding(nodes, three, follower);
+  if (onlyForwarding) {
+    return;
+  }
+
+  const alone = await Server.start();
+  const one = await Target.create('alone', alone);
   await follower.load('select', 64);
   const show = async (name: string, target: Target, mode: 'insert' | 'select', clients: number) =>
     console.log(`cluster-${mode}${clients}.${name} ${await target.load(mode, clients)}`);

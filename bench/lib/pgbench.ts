@@ -1,4 +1,4 @@
-// Runs pgbench over TCP, with prepared statements.
+// Runs pgbench over TCP, by default with prepared statements.
 import { execFile } from 'node:child_process';
 import { promisify } from 'node:util';
 import { Postgres, pgBin } from '../../tests/it/lib/pg.js';
@@ -23,13 +23,16 @@ export const pgbenchTables = (scale: number) => [
 export interface Load {
   clients: number;
   seconds: number;
+  /** If set, each client runs this many transactions, and `seconds` has no effect. */
+  transactions?: number;
+  protocol?: 'simple' | 'prepared';
 }
 
 /** Returns the transactions per second of the script that the option `script` selects. Throws if any of them fails. */
 export async function pgbench(
   port: number,
   script: string,
-  { clients, seconds }: Load,
+  { clients, seconds, transactions, protocol = 'prepared' }: Load,
   user = 'postgres',
 ): Promise<number> {
   const { stdout } = await promisify(execFile)(
@@ -38,13 +41,12 @@ export async function pgbench(
       '-n',
       script,
       '-M',
-      'prepared',
+      protocol,
       '-c',
       `${clients}`,
       '-j',
       '2',
-      '-T',
-      `${seconds}`,
+      transactions === undefined ? `-T${seconds}` : `-t${transactions}`,
       '-h',
       '127.0.0.1',
       '-p',
