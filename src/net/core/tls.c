@@ -7,21 +7,35 @@
  * Nodes need no certificate, because they offer a pre-shared key (RFC 8446 section 2.2) that is derived from the
  * cluster's secret. A TLS proxy in front of a node ignores that offer and presents its own certificate.
  *
+ * HTTP clients can resume a TLS 1.3 session with a ticket (RFC 8446 section 4.6.1). The keys that encrypt tickets are
+ * random, exist only in this process, and rotate. A resumption still performs a key exchange, so a stolen ticket key
+ * decrypts no traffic. That is not true of TLS 1.2, which therefore gets no tickets. Early data is never accepted.
+ *
  * All event loops share this state. */
 #include "net/core/internal.h"
+#include "net/core/tls_stream.h"
 
+#include <openssl/core_names.h>
 #include <openssl/err.h>
 #include <openssl/hmac.h>
+#include <openssl/rand.h>
 #include <openssl/ssl.h>
 #include <stdlib.h>
 #include <sys/stat.h>
+#include <time.h>
 
 #define CHECK_INTERVAL_MS 1000
+#define TICKET_LIFETIME_S (12 * 3600)        /* also the period for which one key encrypts new tickets */
 #define NODE_CIPHER "TLS_AES_128_GCM_SHA256" /* a pre-shared key belongs to one hash function */
 #define NODE_CIPHER_ID "\x13\x01"
 
 struct shared_key {
     uint8_t identity[32], bytes[32];
+};
+
+struct ticket_key {
+    int64_t period; /* the time of its creation divided by TICKET_LIFETIME_S */
+    uint8_t name[16], cipher_key[32], mac_key[32];
 };
 
 struct kl_net__tls {
@@ -32,6 +46,8 @@ struct kl_net__tls {
     SSL_CTX *server;
     uint64_t stamp; /* fingerprint of the files at the last attempt to load them */
     int64_t next_check_ms;
+    uint64_t loads;                   /* number of times that the certificate was loaded */
+    struct ticket_key ticket_keys[2]; /* for even and odd periods */
 };
 
 static struct kl_net *net_of(const SSL *ssl) { return SSL_CTX_get_app_data(SSL_get_SSL_CTX(ssl)); }
@@ -47,8 +63,7 @@ static SSL_CTX *context_new(struct kl_net *n, const SSL_METHOD *method) {
     KL_ASSERT(SSL_CTX_set1_groups_list(ctx, "X25519:P-256:P-384") == 1);
 #endif
     /* A missing close_notify is not an error, because the protocols delimit their own messages. */
-    SSL_CTX_set_options(ctx,
-        SSL_OP_NO_RENEGOTIATION | SSL_OP_NO_TICKET | SSL_OP_CIPHER_SERVER_PREFERENCE | SSL_OP_IGNORE_UNEXPECTED_EOF);
+    SSL_CTX_set_options(ctx, SSL_OP_NO_RENEGOTIATION | SSL_OP_CIPHER_SERVER_PREFERENCE | SSL_OP_IGNORE_UNEXPECTED_EOF);
     SSL_CTX_set_session_cache_mode(ctx, SSL_SESS_CACHE_OFF);
     SSL_CTX_set_num_tickets(ctx, 0);
     SSL_CTX_set_mode(
@@ -87,6 +102,7 @@ static int find_key(SSL *ssl, const uint8_t *identity, size_t len, SSL_SESSION *
     for (size_t i = 0; i < KL_LEN(t->keys) && *ret == NULL; i++) {
         if (kl_slice_eq(kl_slice(identity, len), kl_slice(t->keys[i].identity, sizeof t->keys[i].identity))) {
             *ret = session_of(ssl, &t->keys[i]);
+            SSL_set_num_tickets(ssl, 0);
         }
     }
     return 1;
@@ -151,10 +167,16 @@ static int select_protocol(
     SSL *ssl, const uint8_t **ret, uint8_t *ret_len, const uint8_t *offered, unsigned offered_len, void *arg) {
     static const uint8_t known[] = "\010http/1.1\010http/1.0\012postgresql";
     int found = SSL_select_next_proto((uint8_t **)ret, ret_len, known, sizeof known - 1, offered, offered_len);
-    return found == OPENSSL_NPN_NEGOTIATED ? SSL_TLSEXT_ERR_OK : SSL_TLSEXT_ERR_ALERT_FATAL;
+    if (found != OPENSSL_NPN_NEGOTIATED) {
+        return SSL_TLSEXT_ERR_ALERT_FATAL;
+    }
+    if (kl_slice_eq(kl_slice(*ret, *ret_len), KL_S("postgresql"))) {
+        SSL_set_num_tickets(ssl, 0); /* see kl_net__tls_accept */
+    }
+    return SSL_TLSEXT_ERR_OK;
 }
 
-/* Applies the per-address rate limit to a handshake that needs the certificate, because its signature occupies the
+/* Applies the per-address rate limit to a client's handshake, because its signature and its key exchange occupy the
  * event loop for up to a millisecond. Returns 0 to abort the handshake. */
 static int admit_handshake(SSL *ssl, void *arg) {
     const struct kl_net *n = net_of(ssl);
@@ -168,6 +190,69 @@ static int admit_handshake(SSL *ssl, void *arg) {
     return !n->options.connection_protection || kl_ip_is_loopback(&ip) || kl_net__trusted_proxy(n, &ip) ||
            kl_limiter_take(n->tls->handshakes, kl_ip_limit_key(&ip), kl_clock_mono_ns());
 }
+
+/* ---- session tickets ---- */
+
+/* Copies the key for new tickets, or the key called `name` if that is not NULL. Returns false if it has expired or is
+ * unknown. */
+static bool get_ticket_key(struct kl_net__tls *t, const uint8_t *name, struct ticket_key *ret) {
+    pthread_mutex_lock(&t->lock);
+    int64_t period = time(NULL) / TICKET_LIFETIME_S;
+    struct ticket_key *current = &t->ticket_keys[period & 1], *previous = &t->ticket_keys[~period & 1];
+    if (current->period != period || current->name[0] == 0) {
+        KL_ASSERT(RAND_priv_bytes((uint8_t *)current, sizeof *current) == 1);
+        current->period = period;
+        current->name[0] |= 1; /* distinguishes a key from an unused slot */
+    }
+    bool is_current = name == NULL || memcmp(name, current->name, sizeof current->name) == 0;
+    bool is_previous = !is_current && previous->name[0] != 0 && previous->period == period - 1 &&
+                       memcmp(name, previous->name, sizeof previous->name) == 0;
+    *ret = is_current ? *current : *previous;
+    pthread_mutex_unlock(&t->lock);
+    return is_current || is_previous;
+}
+
+/* Initializes the cipher and the MAC with which OpenSSL protects a ticket, or opens one if `is_new` is 0. */
+static int init_ticket(SSL *ssl, uint8_t *name, uint8_t *iv, EVP_CIPHER_CTX *cipher, EVP_MAC_CTX *mac, int is_new) {
+    enum { ABORT = -1, NO_TICKET = 0, ISSUE = 1, RESUME_AND_REISSUE = 2 };
+    struct ticket_key key;
+    bool has_key = SSL_version(ssl) == TLS1_3_VERSION && get_ticket_key(net_of(ssl)->tls, is_new ? NULL : name, &key);
+    if (has_key) {
+        if (is_new) {
+            memcpy(name, key.name, sizeof key.name);
+            KL_ASSERT(RAND_bytes(iv, EVP_CIPHER_get_iv_length(EVP_aes_256_cbc())) == 1);
+        }
+        char digest[] = "SHA256";
+        const OSSL_PARAM params[] = {
+            OSSL_PARAM_construct_utf8_string(OSSL_MAC_PARAM_DIGEST, digest, 0), OSSL_PARAM_END};
+        KL_ASSERT(EVP_CipherInit_ex(cipher, EVP_aes_256_cbc(), NULL, key.cipher_key, iv, is_new) == 1 &&
+                  EVP_MAC_init(mac, key.mac_key, sizeof key.mac_key, params) == 1);
+    }
+    OPENSSL_cleanse(&key, sizeof key);
+
+    if (!has_key) {
+        return NO_TICKET;
+    }
+    if (is_new) {
+        return ISSUE;
+    }
+    /* A resumption skips the certificate callback, which applies the rate limit to other handshakes. */
+    return admit_handshake(ssl, NULL) ? RESUME_AND_REISSUE : ABORT;
+}
+
+/* Enables tickets in a context that has just loaded the certificate. The caller holds t->lock, or is starting up. */
+static void enable_tickets(struct kl_net__tls *t, SSL_CTX *ctx) {
+    /* A ticket names its context, and OpenSSL ignores it in any other. No session thus outlives its certificate. */
+    t->loads++;
+    KL_ASSERT(SSL_CTX_set_session_id_context(ctx, (const uint8_t *)&t->loads, sizeof t->loads) == 1 &&
+              SSL_CTX_set_tlsext_ticket_key_evp_cb(ctx, init_ticket) == 1);
+    SSL_CTX_set_timeout(ctx, TICKET_LIFETIME_S);
+    SSL_CTX_set_num_tickets(ctx, 1);
+    SSL_CTX_set_max_early_data(ctx, 0);
+    SSL_CTX_clear_options(ctx, SSL_OP_ALLOW_NO_DHE_KEX);
+}
+
+/* ---- incoming connections ---- */
 
 /* Creates the context for incoming connections, unless one exists and the files have not changed. On an error, the
  * current context is kept. */
@@ -188,6 +273,8 @@ static enum kl_rc refresh_server(struct kl_net *n, struct kl_err *err) {
     }
     SSL_CTX_set_alpn_select_cb(ctx, select_protocol, NULL);
     SSL_CTX_set_cert_cb(ctx, admit_handshake, NULL);
+    SSL_CTX_set_keylog_callback(ctx, kl_net__tls_stream_on_secret);
+    enable_tickets(t, ctx);
     if (t->client != NULL) {
         SSL_CTX_set_psk_find_session_callback(ctx, find_key);
     }
@@ -197,7 +284,7 @@ static enum kl_rc refresh_server(struct kl_net *n, struct kl_err *err) {
     return KL_OK;
 }
 
-SSL *kl_net__tls_accept(struct kl_net *n) {
+SSL *kl_net__tls_accept(struct kl_net *n, bool is_postgres) {
     struct kl_net__tls *t = n->tls;
     struct kl_err err;
     pthread_mutex_lock(&t->lock);
@@ -208,10 +295,15 @@ SSL *kl_net__tls_accept(struct kl_net *n) {
     pthread_mutex_unlock(&t->lock);
     KL_ASSERT(ssl != NULL);
     SSL_set_accept_state(ssl);
+    if (is_postgres) {
+        /* PostgreSQL issues no tickets, so its drivers expect a certificate in every handshake for channel binding. */
+        SSL_set_num_tickets(ssl, 0);
+    }
     return ssl;
 }
 
-struct kl_slice kl_net__tls_binding(const SSL *tls, uint8_t buffer[64]) {
+struct kl_slice kl_net__tls_binding(const struct kl_net__tls_stream *stream, uint8_t buffer[64]) {
+    const SSL *tls = kl_net__tls_stream_ssl(stream);
     X509 *cert = tls != NULL ? SSL_get_certificate(tls) : NULL;
     int nid = NID_undef;
     unsigned len = 0;
@@ -251,7 +343,7 @@ void kl_net__tls_deinit(struct kl_net *n) {
         SSL_CTX_free(t->server);
         kl_limiter_free(t->handshakes);
         pthread_mutex_destroy(&t->lock);
-        OPENSSL_cleanse(t->keys, sizeof t->keys);
+        OPENSSL_cleanse(t, sizeof *t);
         free(t);
     }
 }

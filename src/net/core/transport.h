@@ -12,6 +12,7 @@
 
 struct kl_net;
 struct kl_net__loop;
+struct kl_net__tls_stream;
 
 /* ==== tls.c: the certificate, and the keys of the cluster's nodes; usable from any thread ==== */
 /* Creates n->tls if the server has a certificate or belongs to a cluster. n->member_keys must be set. Fails if the
@@ -19,14 +20,15 @@ struct kl_net__loop;
 enum kl_rc kl_net__tls_init(struct kl_net *n, struct kl_err *err);
 /* Frees n->tls, if there is one. */
 void kl_net__tls_deinit(struct kl_net *n);
-/* Creates the TLS state of an incoming connection, which the caller owns. n->tls must not be NULL. */
-SSL *kl_net__tls_accept(struct kl_net *n);
+/* Creates the TLS state of an incoming connection, which the caller owns. n->tls must not be NULL.
+ * `is_postgres` is true if the client is known to use the PostgreSQL protocol. */
+SSL *kl_net__tls_accept(struct kl_net *n, bool is_postgres);
 /* Creates the TLS state of a connection to another node, which the caller owns. The peer must know the cluster's
  * secret. If `url` is an https URL, a trusted certificate for its host is also sufficient. */
 SSL *kl_net__tls_connect(struct kl_net *n, const struct kl_url *url);
 /* Returns the certificate hash for tls-server-end-point channel binding (RFC 5929), stored in `buffer`. The result is
- * empty if `tls` is NULL or the RFC defines no hash for this certificate. */
-struct kl_slice kl_net__tls_binding(const SSL *tls, uint8_t buffer[64]);
+ * empty if `stream` is NULL or no longer has its certificate, or if the RFC defines no hash for this certificate. */
+struct kl_slice kl_net__tls_binding(const struct kl_net__tls_stream *stream, uint8_t buffer[64]);
 
 /* ==== transport.c ==== */
 struct kl_net__transport;
@@ -48,7 +50,7 @@ struct kl_net__transport_ops {
 struct kl_net__transport {
     struct kl_net__loop *loop; /* must be set, like `ops`, before the transport is opened; the rest must be zero */
     const struct kl_net__transport_ops *ops;
-    SSL *tls; /* owned; NULL if the connection is not encrypted */
+    struct kl_net__tls_stream *tls; /* owned; NULL if the connection is not encrypted */
     int fd;
     enum __attribute__((packed)) {
         KL_TRANSPORT_OPEN,
@@ -70,7 +72,7 @@ bool kl_net__transport_accept(struct kl_net__transport *w, int fd);
 /* Starts to connect to `address` with TLS, and takes ownership of `tls`. Later calls `writable` if the handshake
  * succeeds, and `gone` otherwise. Returns false, with the transport closed, if the attempt fails immediately. */
 bool kl_net__transport_connect(struct kl_net__transport *w, const struct addrinfo *address, SSL *tls);
-/* Accepts a TLS handshake as the next input of an unencrypted connection. */
+/* Accepts a TLS handshake as the next input of an unencrypted PostgreSQL connection. */
 void kl_net__transport_start_tls(struct kl_net__transport *w);
 /* Transfers the connection to the transport of a long-lived protocol, and resumes reading. `from` becomes invalid. */
 void kl_net__transport_move(struct kl_net__transport *to, struct kl_net__transport *from);
