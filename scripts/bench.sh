@@ -24,8 +24,8 @@ cluster)
         bench/run.sh cluster "${arguments[@]}"
     fi
     ;;
-all_users | applications | backup | chat | checkpoints | encryption | groups | history | locks | memory | million | \
-    pgwire | policies | python | standing | topics | triggers)
+all_users | applications | backup | chat | checkpoints | connections | encryption | groups | history | locks | \
+    memory | million | pgwire | policies | python | standing | topics | triggers)
     prepare && tsx "bench/features/$name.ts" "${arguments[@]}"
     ;;
 connectors) prepare kafka && tsx bench/features/connectors.ts "${arguments[@]}" ;;
@@ -34,8 +34,8 @@ search) prepare && tsx bench/features/search.ts && tsx bench/features/search_tex
 queries) prepare prisma && tsx bench/queries/main.ts "${arguments[@]}" ;;
 *)
     echo "unknown benchmark \"$name\": the names are sql, live, cold, all_users, applications, backup, chat," \
-        "checkpoints, cluster, connectors, encryption, groups, history, locks, memory, million, pgwire, policies," \
-        "python, queries, search, standing, streams, topics and triggers" >&2
+        "checkpoints, cluster, connections, connectors, encryption, groups, history, locks, memory, million," \
+        "pgwire, policies, python, queries, search, standing, streams, topics and triggers" >&2
     exit 2
     ;;
 esac

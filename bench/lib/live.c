@@ -16,6 +16,7 @@ void kl_bench_unexpected(const struct kl_bench_ws_frame *f) {
     kl_bench_die("unexpected message: %.*s", (int)(f->len < 400 ? f->len : 400), f->data);
 }
 
+/* Consumes auth_success and pending acknowledgments, and passes other messages to the program. */
 static void on_message(struct kl_bench_sub *s, const struct kl_bench_ws_frame *f) {
     struct kl_bench_live *l = s->live;
     if (!s->authenticated) {
@@ -24,6 +25,9 @@ static void on_message(struct kl_bench_sub *s, const struct kl_bench_ws_frame *f
         }
         s->authenticated = true;
         l->authenticated++;
+        if (l->on_open != NULL) {
+            l->on_open(s);
+        }
     } else if (s->acks_due > 0 && kl_bench_has(f, "\"subscription_ack\"")) {
         s->acks_due--;
         l->acks_due--;
@@ -65,12 +69,12 @@ static size_t consume_frames(struct kl_bench_conn *c, const char *in, size_t len
     return used;
 }
 
-static void open_one(struct kl_bench_live *l, struct kl_bench_sub *s, const char *token) {
+void kl_bench_live_connect(struct kl_bench_live *l, struct kl_bench_sub *s, int port) {
     size_t len;
-    char *request = kl_bench_ws_upgrade(token, l->gzip, &len);
+    char *request = kl_bench_ws_upgrade(s->token, l->gzip, &len);
     s->live = l;
-    s->token = token;
-    kl_bench_loop_add(&l->loop, &s->conn, kl_bench_connect_nth(l->port, s->index), consume_frames);
+    s->upgraded = s->authenticated = false;
+    kl_bench_loop_add(&l->loop, &s->conn, kl_bench_connect_nth(port, s->index), consume_frames);
     kl_bench_send(s->conn.fd, request, len);
     free(request);
 }
@@ -81,7 +85,8 @@ struct kl_bench_sub *kl_bench_live_open(struct kl_bench_live *l, unsigned n, cha
     for (unsigned opened = 0; l->authenticated < n;) {
         while (opened < n && opened - l->authenticated < OPENING_MAX) {
             all[opened].index = opened;
-            open_one(l, &all[opened], tokens[opened % n_tokens]);
+            all[opened].token = tokens[opened % n_tokens];
+            kl_bench_live_connect(l, &all[opened], l->port);
             opened++;
         }
         kl_bench_loop_poll(&l->loop, POLL_NS);

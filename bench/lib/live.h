@@ -21,6 +21,8 @@ struct kl_bench_live {
     struct kl_bench_loop loop;
     int port;
     bool gzip;
+    /* Optional. Called when a connection has been authenticated. */
+    void (*on_open)(struct kl_bench_sub *s);
     /* Called for each message after auth_success, except for pending subscription acknowledgments. */
     void (*on_message)(struct kl_bench_sub *s, const struct kl_bench_ws_frame *f);
     unsigned authenticated;
@@ -30,6 +32,9 @@ struct kl_bench_live {
 /* Opens `n` connections, using the tokens in round-robin order, and returns their array once all are authenticated. `l`
  * must be zeroed except for port, gzip and on_message, and is managed by this module afterwards. */
 struct kl_bench_sub *kl_bench_live_open(struct kl_bench_live *l, unsigned n, char **tokens, size_t n_tokens);
+
+/* Starts to open one connection with s->token and s->index, or to reopen a closed one. l->loop must be initialized. */
+void kl_bench_live_connect(struct kl_bench_live *l, struct kl_bench_sub *s, int port);
 
 /* Writes a subscribe message to `out` and returns its length. `options` is JSON, or NULL to receive only changes. */
 size_t kl_bench_subscribe_text(char *out, size_t size, const char *id, const char *sql, const char *options);

@@ -7,6 +7,7 @@
 #include <sys/resource.h>
 #include <sys/socket.h>
 #include <time.h>
+#include <unistd.h>
 
 #define IN_SIZE (2 << 20)
 #define EVENTS_MAX 1024
@@ -59,6 +60,13 @@ static void on_readable(struct kl_bench_loop *l, struct kl_bench_conn *c) {
     }
     ssize_t n = recv(c->fd, l->in + c->partial_len, IN_SIZE - c->partial_len, 0);
     if (n < 0 && errno == EAGAIN) {
+        return;
+    }
+    if (n <= 0 && c->on_close != NULL) {
+        close(c->fd);
+        c->fd = -1;
+        save_partial(c, NULL, 0);
+        c->on_close(c);
         return;
     }
     if (n <= 0) {

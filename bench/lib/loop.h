@@ -12,6 +12,8 @@ struct kl_bench_conn {
     char *partial; /* start of an incomplete message, or NULL */
     /* Consumes the complete messages at the start of `in`, and returns their total length. */
     size_t (*consume)(struct kl_bench_conn *c, const char *in, size_t len);
+    /* Optional. Called after the loop has closed a connection that the server ended, and has set `fd` to -1. */
+    void (*on_close)(struct kl_bench_conn *c);
 };
 
 struct kl_bench_loop {
@@ -23,7 +25,8 @@ void kl_bench_loop_init(struct kl_bench_loop *l, unsigned connections);
 /* Starts reading from the connected socket `fd`. `c` must stay at the same address until the program exits. */
 void kl_bench_loop_add(struct kl_bench_loop *l, struct kl_bench_conn *c, int fd,
     size_t (*consume)(struct kl_bench_conn *c, const char *in, size_t len));
-/* Waits up to `timeout_ns` for input, and processes what has arrived. Exits if the server closes a connection. */
+/* Waits up to `timeout_ns` for input, and processes what has arrived. Exits if the server closes a connection that
+ * has no on_close. */
 void kl_bench_loop_poll(struct kl_bench_loop *l, uint64_t timeout_ns);
 /* Processes input for `ms` milliseconds. */
 void kl_bench_loop_run(struct kl_bench_loop *l, uint64_t ms);

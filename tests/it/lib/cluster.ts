@@ -10,17 +10,17 @@ import { cleanEnv, Server, serverBinary, type StartOptions } from './server.js';
 export const SECRET = '0123456789abcdef'.repeat(4);
 
 /**
- * Starts three nodes. `options.each` returns the options that are specific to one node. `reach` maps a node's port to
- * the API URL that the other nodes use, so that a test can insert a proxy. If `links` is set, all cluster RPC traffic
- * passes through it.
+ * Starts three nodes, or `options.size`. `options.each` returns the options that are specific to one node. `reach` maps
+ * a node's port to the API URL that the other nodes use, so that a test can insert a proxy. If `links` is set, all
+ * cluster RPC traffic passes through it.
  */
 export async function startCluster(
-  options: StartOptions & { each?: (id: number) => StartOptions } = {},
+  options: StartOptions & { size?: number; each?: (id: number) => StartOptions } = {},
   reach = async (port: number) => `http://127.0.0.1:${port}`,
   links?: Pick<Links, 'address'>,
 ): Promise<Server[]> {
   const members: { id: number; port: number; rpc: number; api: string }[] = [];
-  for (const id of [1, 2, 3]) {
+  for (let id = 1; id <= (options.size ?? 3); id++) {
     const port = await freePort();
     members.push({ id, port, rpc: await freePort(), api: await reach(port) });
   }
