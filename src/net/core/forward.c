@@ -80,12 +80,17 @@ void kl_net__put_forwarded_head(const struct kl_net__request *r, uint16_t group,
     }
 }
 
+/* An https address may be an HTTP proxy, which need not support the upgrade to a multiplexed connection. */
+static bool is_multiplexed(const struct kl_net__forward *f) {
+    return !f->call.url.tls && kl_net__can_multiplex(&f->call);
+}
+
 /* Writes the request line and headers into f->head. Content-Encoding is omitted if this node has already decompressed
  * the body. */
 static void put_head(struct kl_net__forward *f) {
     const struct kl_net__request *r = f->request;
     kl_buf_clear(&f->head);
-    kl_net__put_forwarded_head(r, f->group, !kl_net__can_multiplex(&f->call), &f->head);
+    kl_net__put_forwarded_head(r, f->group, !is_multiplexed(f), &f->head);
     f->call.is_head = kl_slice_starts_with(kl_buf_view(&f->head), KL_S("HEAD"));
     /* A streamed body cannot be sent twice, so the target must first accept the request. */
     f->call.expects_continue = f->is_sharded && f->call.more != NULL;
@@ -253,7 +258,7 @@ static void send_to_node(struct kl_net__forward *f, uint16_t node, const char *a
     f->target = node;
     start_watch(f->request->loop);
     f->sent_ms = kl_clock_mono_ms();
-    if (kl_net__can_multiplex(&f->call)) {
+    if (is_multiplexed(f)) {
         kl_net__mux_call(&f->multiplexed, &f->call, node);
     } else {
         kl_net__call(&f->call);
