@@ -9,7 +9,8 @@ const names = Array.from({ length: USERS }, (_, i) => `u${i}`);
 
 async function start(t: TestContext) {
   const env = { KALAMDB_FAULT: '' };
-  const server = await Server.start({ env });
+  // A commit has one shard, so users share commits only if there are more users than shards.
+  const server = await Server.start({ env, config: { 'storage.user_shards': 8 } });
   t.after(() => server.stop());
   const root = server.root();
   await root.ok('CREATE USER TABLE m (id INT PRIMARY KEY, v INT)');
