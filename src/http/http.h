@@ -30,27 +30,16 @@ bool kl_url_is_local(const struct kl_url *url);
 
 /* ---- response.c: an incremental response parser ---- */
 #define KL_HTTP_MAX_HEAD (64 * 1024)
-#define KL_HTTP_MAX_LINE 1024 /* maximum length of a chunk-size line, including extensions */
-#define KL_HTTP_MAX_TRAILER (16 * 1024)
 
-enum kl_http_state {
-    KL_HTTP_HEAD,
-    KL_HTTP_BODY, /* reading a body of known length, of which `left` bytes remain */
-    KL_HTTP_BODY_TO_END,
-    KL_HTTP_CHUNK_SIZE,
-    KL_HTTP_CHUNK_DATA,
-    KL_HTTP_CHUNK_END, /* reading the line break after a chunk's data */
-    KL_HTTP_TRAILER,
-    KL_HTTP_DONE,
-};
+enum kl_http_state { KL_HTTP_HEAD, KL_HTTP_BODY, KL_HTTP_DONE };
 
 struct kl_http {
     enum kl_http_state state;
-    int status;
-    bool keep_alive;
-    uint64_t left;
-    size_t trailer; /* number of trailer bytes read so far */
-    struct kl_buf head, line, body;
+    int status;      /* 0 in the state KL_HTTP_HEAD */
+    bool keep_alive; /* the connection can be used for another request */
+    struct kl_buf head;
+    struct kl_buf body; /* the content so far, which the caller may consume and clear between calls */
+    struct kl_http__decoder *decoder;
 };
 /* Initializes a parser that accepts bodies of at most `max_body` bytes. The caller frees it with kl_http_deinit. */
 void kl_http_init(struct kl_http *h, size_t max_body);

@@ -5,6 +5,7 @@
 #include "http/http.h"
 
 #define KL_HTTP_MAX_HEADERS 100
+#define KL_HTTP_MAX_TRAILER (16 * 1024) /* bytes of chunk headers and trailers between two pieces of content */
 
 struct kl_http_field {
     struct kl_slice name;  /* in lowercase */
