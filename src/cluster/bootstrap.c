@@ -37,22 +37,22 @@ static enum kl_rc begin_log(struct kl_cluster *c, struct kl__incarnation incarna
         KL_TRY(write_first(c, (struct kl_position){1, 1}, members, err));
     }
     if (log->base.at.index) {
-        KL_TRY(kl__log_begin_after_base(c->log, c->dir, log, err));
+        KL_TRY(kl__log_begin_after_base(c->log, c->config.dir, log, err));
     }
     c->identity.incarnation = c->hello.incarnation = incarnation;
     c->hello.has_data = false;
-    KL_TRY(kl__identity_save(c->dir, c->cluster_id, &c->identity, err));
+    KL_TRY(kl__identity_save(c->config.dir, c->config.cluster_id, &c->identity, err));
     return kl__node_begin(c, log, members, err);
 }
 
 static void begin(struct kl_cluster *c, struct kl__incarnation incarnation, struct kl_slice members) {
     struct kl__raft_log_state log = {.term = members.len > 0};
     struct kl_err err;
-    if (c->has_data) {
+    if (c->config.has_data) {
         log.base = (struct kl__raft_log_base){{KL__DATA_INDEX, 1}, 1, {0}};
         kl_buf_slice(&log.base.members, members);
     }
-    if (begin_log(c, incarnation, &log, c->has_data ? KL_SLICE_NONE : members, &err) == KL_OK) {
+    if (begin_log(c, incarnation, &log, c->config.has_data ? KL_SLICE_NONE : members, &err) == KL_OK) {
         kl__node_after_event(c);
     } else {
         kl__node_halt(c, &err);
@@ -84,24 +84,24 @@ void kl__node_try_bootstrap(struct kl_cluster *c) {
     struct kl__member list[KL__PEERS_MAX + 1] = {{.id = c->identity.id, .is_voter = true}};
     struct kl__incarnation incarnation = {.number = 1};
     struct kl_buf members = {0};
-    for (size_t i = 0; i < c->n_peers; i++) {
+    for (size_t i = 0; i < c->peers.n; i++) {
         struct kl__link_state s;
-        kl__links_state(c->links, c->peers[i].node, &s);
-        bool comes_first = !c->has_data && (c->seen_data[i] || c->peers[i].node < c->self.node);
-        if (!s.connected || c->seen[i].incarnation.number || comes_first) {
+        kl__links_state(c->links, c->peers.all[i].node, &s);
+        bool comes_first = !c->config.has_data && (c->peers.seen_data[i] || c->peers.all[i].node < c->config.self.node);
+        if (!s.connected || c->peers.seen[i].incarnation.number || comes_first) {
             return;
         }
         list[i + 1] = (struct kl__member){.id = s.id, .is_voter = true};
     }
-    size_t n = c->has_data ? 1 : c->n_peers + 1;
+    size_t n = c->config.has_data ? 1 : c->peers.n + 1;
     qsort(list, n, sizeof *list, by_id);
     kl__members_encode(list, n, &members);
     kl_random_bytes(&incarnation.random, sizeof incarnation.random);
-    kl_log_info("cluster", "bootstrapping cluster \"%s\" with %zu members%s", c->cluster_id, c->n_peers + 1,
-        c->has_data ? " and this node's existing data" : "");
+    kl_log_info("cluster", "bootstrapping cluster \"%s\" with %zu members%s", c->config.cluster_id, c->peers.n + 1,
+        c->config.has_data ? " and this node's existing data" : "");
     begin(c, incarnation, kl_buf_view(&members));
-    for (size_t i = 0; i < c->n_peers && !c->halted; i++) {
-        kl__node_send_bootstrap(c, c->seen[i].id);
+    for (size_t i = 0; i < c->peers.n && !c->halted; i++) {
+        kl__node_send_bootstrap(c, c->peers.seen[i].id);
     }
     kl_buf_deinit(&members);
 }
@@ -123,7 +123,7 @@ void kl__node_on_bootstrap(struct kl_cluster *c, struct kl_slice body) {
     struct kl__incarnation incarnation = {.number = kl_read_le32(&r)};
     incarnation.random = kl_read_le64(&r);
     struct kl_slice members = kl_slice(r.ptr, (size_t)(r.end - r.ptr));
-    if (c->core || c->halted || c->has_data || r.failed || !incarnation.number ||
+    if (c->core || c->halted || c->config.has_data || r.failed || !incarnation.number ||
         (members.len && !kl__members_decode(members, list, &n))) {
         return;
     }
@@ -166,7 +166,8 @@ enum kl_rc kl__node_hello(void *ctx, const struct kl__hello *peer, struct kl_err
     KL_TRY(check_data(&c->hello, peer, err));
     KL_TRY(check_data(peer, &c->hello, err));
     KL_TRY(kl__peers_admit(c, peer, err));
-    if (c->replace_ms == 0 && !peer->incarnation.number && kl__peers_member(c, peer->node) && !is_member(c, peer->id)) {
+    if (c->config.replace_ms == 0 && !peer->incarnation.number && kl__peers_member(c, peer->node) &&
+        !is_member(c, peer->id)) {
         return kl_fail(err, KL_E_PERMISSION_DENIED,
             "node %u has a new data directory, and cluster.replace_after_ms is 0: run CLUSTER REMOVE %u, then CLUSTER "
             "JOIN",
@@ -177,17 +178,17 @@ enum kl_rc kl__node_hello(void *ctx, const struct kl__hello *peer, struct kl_err
 
 void kl__node_connected(void *ctx, const struct kl__hello *peer) {
     struct kl_cluster *c = ctx;
-    for (size_t i = 0; i < c->n_peers; i++) {
-        if (c->peers[i].node == peer->node) {
-            c->seen[i] = (struct kl__identity){peer->id, peer->incarnation};
-            c->seen_data[i] = peer->has_data;
+    for (size_t i = 0; i < c->peers.n; i++) {
+        if (c->peers.all[i].node == peer->node) {
+            c->peers.seen[i] = (struct kl__identity){peer->id, peer->incarnation};
+            c->peers.seen_data[i] = peer->has_data;
         }
     }
     /* Send the next KL__FRAME_RETAIN immediately. Only the leader sends that frame, so the new peer learns from it
      * which node is the leader. */
-    c->compacted_ms = 0;
+    c->compaction.compacted_ms = 0;
     kl__peers_connected(c, peer);
-    c->reported_ms = 0;
+    c->peers.reported_ms = 0;
     if (!c->core && !c->halted) {
         kl__node_try_bootstrap(c);
     } else if (c->core && peer->incarnation.number == 0 && is_member(c, peer->id)) {
@@ -204,7 +205,7 @@ static void describe_member(struct kl_cluster *c, const struct kl_cluster_peer *
     snprintf(ret->rpc_addr, sizeof ret->rpc_addr, "%s", p->rpc_addr);
     snprintf(ret->api_addr, sizeof ret->api_addr, "%s", p->api_addr);
     ret->node = p->node;
-    if (p == &c->self) {
+    if (p == &c->config.self) {
         ret->id = c->identity.id;
         ret->reachable = true;
         ret->newest_format = kl_format_newest();
@@ -228,7 +229,7 @@ static void describe_member(struct kl_cluster *c, const struct kl_cluster_peer *
 static void note_leader(
     struct kl_cluster *c, const struct kl_cluster_state *before, const struct kl_cluster_state *now) {
     if (now->leader && (now->leader != before->leader || now->term != before->term)) {
-        kl_count(&c->elections, 1);
+        kl_count(&c->stats.elections, 1);
         kl_log_info("cluster", "node %u is the leader in term %" PRIu64, now->leader, now->term);
     } else if (before->leader && !now->leader) {
         kl_log_warn("cluster", "the cluster has no leader in term %" PRIu64, now->term);
@@ -236,7 +237,7 @@ static void note_leader(
 }
 
 void kl__node_publish_state(struct kl_cluster *c) {
-    struct kl_cluster_state s = {.applied_index = atomic_load(&c->applied)};
+    struct kl_cluster_state s = {.applied_index = atomic_load(&c->shared.applied)};
     struct kl__core_state core = {.role = RAFT_FOLLOWER};
     if (c->core && !c->halted) {
         kl__core_state(c->core, &core);
@@ -251,27 +252,27 @@ void kl__node_publish_state(struct kl_cluster *c) {
     s.term = core.term;
     s.leader = (core.role == RAFT_LEADER ? c->identity.id : core.leader) & KL__NODE_MAX;
     if (!s.leader && kl__node_awaits_snapshot(c)) {
-        s.term = c->retain_sender.term;
-        s.leader = c->retain_sender.node;
+        s.term = c->compaction.retain_sender.term;
+        s.leader = c->compaction.retain_sender.node;
     }
     s.vote = core.vote & KL__NODE_MAX;
-    s.first_index = c->log_first;
+    s.first_index = c->compaction.log_first;
     s.last_index = core.last_index;
     /* the leader's commit index may cover entries that this node still lacks */
-    s.commit_index = KL_MAX(core.commit_index, c->leader_commit);
-    for (size_t i = 0; i <= c->n_peers; i++) {
+    s.commit_index = KL_MAX(core.commit_index, c->commit.leader_index);
+    for (size_t i = 0; i <= c->peers.n; i++) {
         if (i == 0 || kl__peers_is_listed(c, i - 1)) {
             struct kl_cluster_member *m = &s.members[s.n_members++];
-            describe_member(c, i == 0 ? &c->self : &c->peers[i - 1], m);
-            m->report = i == 0 ? kl__node_own_report(c, s.commit_index) : c->reports[i - 1];
+            describe_member(c, i == 0 ? &c->config.self : &c->peers.all[i - 1], m);
+            m->report = i == 0 ? kl__node_own_report(c, s.commit_index) : c->peers.reports[i - 1];
             m->slot = (uint8_t)i;
-            m->differing_settings = i == 0 ? 0 : c->differing_settings[i - 1];
+            m->differing_settings = i == 0 ? 0 : c->peers.differing_settings[i - 1];
             m->is_leader = s.leader && m->node == s.leader;
         }
     }
-    note_leader(c, &c->state, &s);
-    pthread_mutex_lock(&c->lock);
-    c->state = s;
-    c->published_hello = c->hello;
-    pthread_mutex_unlock(&c->lock);
+    note_leader(c, &c->published.state, &s);
+    pthread_mutex_lock(&c->published.lock);
+    c->published.state = s;
+    c->published.hello = c->hello;
+    pthread_mutex_unlock(&c->published.lock);
 }

@@ -270,14 +270,14 @@ static enum kl_rc dial(struct kl__bulk *b, uint16_t node, const char *other_addr
     struct kl_cluster *c = b->cluster;
     struct kl__hello self;
     char address[KL__ADDRESS_MAX + 1] = "";
-    pthread_mutex_lock(&c->lock);
-    self = c->published_hello;
-    for (size_t i = 1; i < c->state.n_members; i++) {
-        if (c->state.members[i].node == node) {
-            snprintf(address, sizeof address, "%s", c->state.members[i].rpc_addr);
+    pthread_mutex_lock(&c->published.lock);
+    self = c->published.hello;
+    for (size_t i = 1; i < c->published.state.n_members; i++) {
+        if (c->published.state.members[i].node == node) {
+            snprintf(address, sizeof address, "%s", c->published.state.members[i].rpc_addr);
         }
     }
-    pthread_mutex_unlock(&c->lock);
+    pthread_mutex_unlock(&c->published.lock);
     *ch = (struct kl__channel){.fd = -1, .timeout_ms = TIMEOUT_MS, .until = until, .stopped = &b->stopped};
     if (other_address != NULL) {
         snprintf(address, sizeof address, "%s", other_address);
@@ -285,7 +285,7 @@ static enum kl_rc dial(struct kl__bulk *b, uint16_t node, const char *other_addr
     if (!address[0]) {
         return kl_fail(err, KL_E_NOT_FOUND, "node %u is not in the cluster", node);
     }
-    const struct kl__dial d = {.address = address, .tls = b->tls, .keys = &c->keys, .self = &self};
+    const struct kl__dial d = {.address = address, .tls = b->tls, .keys = &c->config.keys, .self = &self};
     return kl__channel_dial(ch, &d, err);
 }
 

@@ -41,7 +41,7 @@ static void on_step(struct kl_task *t) {
 /* Repeats x->step on the cluster thread until it returns a result other than KL_E_AGAIN. Returns that result, or
  * KL_E_TIMEOUT. */
 static enum kl_rc run(struct change *x) {
-    int64_t timeout_ms = x->cluster->commit_timeout_ms + 4 * x->cluster->election_ms;
+    int64_t timeout_ms = x->cluster->config.commit_timeout_ms + 4 * x->cluster->config.election_ms;
     x->task.run = on_step;
     x->since_ms = kl__now_ms();
     sem_init(&x->stepped, 0, 0);
@@ -64,10 +64,10 @@ static enum kl_rc run(struct change *x) {
 /* Checks that this node acts as the leader. Returns KL_E_AGAIN if it was elected but has not yet committed the entries
  * of earlier terms. */
 static enum kl_rc require_leadership(struct change *x) {
-    if (x->cluster->engine_term) {
+    if (x->cluster->delivery.engine_term) {
         return KL_OK;
     }
-    if (x->cluster->state.role == KL_ROLE_LEADER) {
+    if (x->cluster->published.state.role == KL_ROLE_LEADER) {
         return kl_fail(x->err, KL_E_AGAIN, "the leader cannot reach a quorum");
     }
     return kl__node_not_leader(x->cluster, x->err);
@@ -107,7 +107,7 @@ static enum kl_rc choose_leader(
  * complete. */
 static enum kl_rc step_transfer_leadership(struct change *x, int64_t now_ms) {
     struct kl_cluster *c = x->cluster;
-    const struct kl_cluster_state *s = &c->state;
+    const struct kl_cluster_state *s = &c->published.state;
     const struct kl_cluster_member *to = NULL;
     bool is_leader = s->role == KL_ROLE_LEADER;
     if (x->node ? s->leader == x->node : x->begun && s->leader && !is_leader) {
@@ -120,7 +120,7 @@ static enum kl_rc step_transfer_leadership(struct change *x, int64_t now_ms) {
                    : kl__node_not_leader(c, x->err);
     }
     KL_TRY(choose_leader(s, x->node, &to, x->err));
-    if (!c->proposed || now_ms - x->since_ms > QUIET_MS) {
+    if (!c->proposal.submitted || now_ms - x->since_ms > QUIET_MS) {
         x->begun = kl__core_transfer_leadership(c->core, now_ms, to->id) ||
                    /* Keep `begun` set, because a repeated transfer request fails while the first one is in progress. */
                    x->begun;
@@ -170,7 +170,7 @@ static enum kl_rc check_voters_online(const struct kl_cluster *c, struct kl_err 
 /* Fails if the new node's address belongs to a connected member. Dialing that address would make the member drop its
  * working connection for one that is then rejected. */
 static enum kl_rc check_address_unused(const struct change *x) {
-    const struct kl_cluster_state *s = &x->cluster->state;
+    const struct kl_cluster_state *s = &x->cluster->published.state;
     for (const struct kl_cluster_member *m = s->members; m < s->members + s->n_members; m++) {
         if (m->node != x->node && m->reachable && strcmp(m->rpc_addr, x->peer->rpc_addr) == 0) {
             return kl_fail(x->err, KL_E_EXISTS, "address \"%s\" is already used by node %u", m->rpc_addr, m->node);
@@ -189,8 +189,8 @@ static enum kl_rc invite(struct change *x, int64_t now_ms) {
     KL_TRY(check_address_unused(x));
     KL_TRY(kl__peers_add(c, x->node, x->err));
     kl__peers_set_addresses(c, x->node, kl_slice_str(x->peer->rpc_addr), kl_slice_str(x->peer->api_addr));
-    c->invited = x->node;
-    c->invited_until_ms = now_ms + INVITED_MS;
+    c->peers.invited = x->node;
+    c->peers.invited_until_ms = now_ms + INVITED_MS;
     kl__links_state(c->links, x->node, &link);
     uint64_t removed = kl__peers_committed(c, x->node, true);
     if (!link.connected || link.id == removed) {
@@ -212,7 +212,7 @@ static enum kl_rc invite(struct change *x, int64_t now_ms) {
 /* Advances CLUSTER JOIN by one step. Fails if the node id belongs to another member or to an unresponsive one. */
 static enum kl_rc step_add(struct change *x, int64_t now_ms) {
     struct kl_cluster *c = x->cluster;
-    const struct kl_cluster_member *m = kl_cluster_find(&c->state, x->node);
+    const struct kl_cluster_member *m = kl_cluster_find(&c->published.state, x->node);
     KL_TRY(require_leadership(x));
     if (!m || !kl__peers_committed(c, x->node, false)) {
         return invite(x, now_ms);
@@ -248,7 +248,7 @@ static enum kl_rc check_quorum_remains(const struct kl_cluster *c, uint16_t leav
     size_t n = kl__peers_voters(c, voters), remaining = 0, active = 0;
     uint16_t inactive_node = 0;
     for (const struct kl__voter *v = voters; v < voters + n; v++) {
-        bool is_active = v->member && kl_cluster_is_active(&c->state, v->member);
+        bool is_active = v->member && kl_cluster_is_active(&c->published.state, v->member);
         if (v->node != leaving) {
             remaining++;
             active += is_active;
@@ -289,7 +289,7 @@ static enum kl_rc check_files_replicated(
 /* Runs one step of removing a node. Returns KL_OK once the removal is committed. */
 static enum kl_rc step_remove(struct change *x, int64_t now_ms) {
     struct kl_cluster *c = x->cluster;
-    const struct kl_cluster_member *m = kl_cluster_find(&c->state, x->node);
+    const struct kl_cluster_member *m = kl_cluster_find(&c->published.state, x->node);
     uint64_t id = kl__peers_member(c, x->node);
     if (!id && kl__peers_committed(c, x->node, true)) {
         return KL_OK;
@@ -300,7 +300,7 @@ static enum kl_rc step_remove(struct change *x, int64_t now_ms) {
     }
     if (!x->begun) {
         KL_TRY(check_quorum_remains(c, x->node, x->err));
-        KL_TRY(check_files_replicated(&c->state, m, x->err));
+        KL_TRY(check_files_replicated(&c->published.state, m, x->err));
         if (m->is_leader) {
             return KL_E_DECLINED;
         }
@@ -326,10 +326,10 @@ enum kl_rc kl_cluster_remove(struct kl_cluster *c, uint16_t node, struct kl_err 
 static enum kl_rc step_purge(struct change *x, int64_t now_ms) {
     struct kl_cluster *c = x->cluster;
     KL_TRY(require_leadership(x));
-    c->purge_index = KL_MAX(c->purge_index, KL_MIN(x->index, c->delivered));
-    c->compacted_ms = 0;
+    c->compaction.purge_index = KL_MAX(c->compaction.purge_index, KL_MIN(x->index, c->delivery.index));
+    c->compaction.compacted_ms = 0;
     kl__node_compact(c, now_ms);
-    x->index = KL_MIN(x->index, KL_MAX(c->log_first, 1u) - 1);
+    x->index = KL_MIN(x->index, KL_MAX(c->compaction.log_first, 1u) - 1);
     return KL_OK;
 }
 

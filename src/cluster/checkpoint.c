@@ -130,7 +130,7 @@ static enum kl_rc open_file(void *ctx, const char *rest, int *ret_fd, struct kl_
 struct kl__checkpoints *kl__checkpoints_new(struct kl_cluster *c) {
     struct kl__checkpoints *g = kl_xcalloc(1, sizeof *g);
     g->cluster = c;
-    g->dir = kl_xprintf("%s/out", c->dir);
+    g->dir = kl_xprintf("%s/out", c->config.dir);
     g->stale_ms = kl_path_exists(g->dir) ? 0 : INT64_MAX;
     kl_random_bytes(&g->source, sizeof g->source);
     pthread_mutex_init(&g->lock, NULL);

@@ -26,10 +26,10 @@ static int64_t process_time_us(void *ctx) {
 }
 
 void kl__node_start_clock(struct kl_cluster *c) {
-    c->clock_error_ms = -1;
-    c->time_base_us = kl__boot_time_us();
+    c->clock.error_ms = -1;
+    c->clock.time_base_us = kl__boot_time_us();
     if (c->ops->clock_went_back) {
-        process_base_us = c->time_base_us;
+        process_base_us = c->clock.time_base_us;
         kl_clock_set_ops(&(struct kl_clock_ops){.wall_us = process_time_us});
     }
 }
@@ -52,11 +52,11 @@ static int64_t check_reference(int64_t base_us) {
 
 static void set_time(struct kl_cluster *c, int64_t base_us) {
     base_us = check_reference(base_us);
-    int64_t step_us = base_us - c->time_base_us;
+    int64_t step_us = base_us - c->clock.time_base_us;
     if (llabs(step_us) < STEP_US || !c->ops->clock_went_back) {
         return;
     }
-    process_base_us = c->time_base_us = base_us;
+    process_base_us = c->clock.time_base_us = base_us;
     if (step_us < -KL_CLUSTER_CLOCK_WRONG_MS * 1000) {
         c->ops->clock_went_back(c->ctx);
     }
@@ -74,7 +74,7 @@ static int by_value(const void *a, const void *b) {
  * whose clock has passed that check decides between them. If there is no such peer, the earlier value is used, which
  * cannot produce ids from the future. */
 static bool find_quorum_offset(const struct kl_cluster *c, int64_t own_base_us, int64_t *ret_offset_us) {
-    const struct kl_cluster_state *s = &c->state;
+    const struct kl_cluster_state *s = &c->published.state;
     int64_t offsets[KL_LEN(s->members)], reference_us = INT64_MIN;
     size_t n = 0, all = 0;
     for (size_t i = 0; i < s->n_members; i++) {
@@ -92,7 +92,7 @@ static bool find_quorum_offset(const struct kl_cluster *c, int64_t own_base_us, 
     if (n <= all / 2) {
         return false;
     }
-    reference_us = c->clock_error_ms >= 0 ? c->time_base_us - own_base_us : reference_us;
+    reference_us = c->clock.error_ms >= 0 ? c->clock.time_base_us - own_base_us : reference_us;
     qsort(offsets, n, sizeof *offsets, by_value);
     int64_t early_us = offsets[(n - 1) / 2], late_us = offsets[n / 2];
     *ret_offset_us = reference_us > (early_us + late_us) / 2 ? late_us : early_us;
@@ -102,25 +102,25 @@ static bool find_quorum_offset(const struct kl_cluster *c, int64_t own_base_us, 
 /* Records the clock skew and logs when it crosses a threshold. A warning clears only below half of its threshold, so
  * that a skew near the threshold does not flood the log. */
 static void record_skew(struct kl_cluster *c, int64_t offset_us) {
-    int64_t error_ms = llabs(offset_us) / 1000, warn_ms = KL_CLUSTER_CLOCK_WARN_MS / (c->warned_clock_ms ? 2 : 1);
+    int64_t error_ms = llabs(offset_us) / 1000, warn_ms = KL_CLUSTER_CLOCK_WARN_MS / (c->clock.warned_ms ? 2 : 1);
     int64_t limit_ms = 0;
     if (error_ms > KL_CLUSTER_CLOCK_WRONG_MS) {
         limit_ms = KL_CLUSTER_CLOCK_WRONG_MS;
     } else if (error_ms >= warn_ms) {
         limit_ms = KL_CLUSTER_CLOCK_WARN_MS;
     }
-    bool changed = limit_ms != c->warned_clock_ms || c->clock_error_ms < 0;
-    if (limit_ms != c->warned_clock_ms && limit_ms > 0) {
+    bool changed = limit_ms != c->clock.warned_ms || c->clock.error_ms < 0;
+    if (limit_ms != c->clock.warned_ms && limit_ms > 0) {
         kl_log_warn("cluster", "the system clock is %.1f s %s the quorum's time%s: synchronize it with NTP",
             (double)error_ms / 1000, offset_us < 0 ? "ahead of" : "behind",
             limit_ms == KL_CLUSTER_CLOCK_WRONG_MS ? ", so this node uses the quorum's time and avoids leadership" : "");
-    } else if (limit_ms != c->warned_clock_ms) {
+    } else if (limit_ms != c->clock.warned_ms) {
         kl_log_warn("cluster", "the system clock agrees with the quorum's time again");
     }
-    c->warned_clock_ms = limit_ms;
-    c->clock_error_ms = error_ms;
+    c->clock.warned_ms = limit_ms;
+    c->clock.error_ms = error_ms;
     if (changed) {
-        c->reported_ms = 0;
+        c->peers.reported_ms = 0;
         kl__node_publish_state(c);
     }
 }
@@ -134,8 +134,8 @@ void kl__node_check_clocks(struct kl_cluster *c) {
     }
     if (find_quorum_offset(c, own_base_us, &offset_us)) {
         record_skew(c, offset_us);
-        set_time(c, own_base_us + (c->clock_error_ms > KL_CLUSTER_CLOCK_WRONG_MS ? offset_us : 0));
-    } else if (c->clock_error_ms < 0) {
+        set_time(c, own_base_us + (c->clock.error_ms > KL_CLUSTER_CLOCK_WRONG_MS ? offset_us : 0));
+    } else if (c->clock.error_ms < 0) {
         set_time(c, own_base_us);
     }
 }

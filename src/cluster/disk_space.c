@@ -36,10 +36,10 @@ static void set_local_space(struct kl_cluster *c, enum kl_disk_space space) {
     static const char *const texts[] = {[KL_SPACE_AMPLE] = "disk space is available again",
         [KL_SPACE_LOW] = "the disk is nearly full: this node avoids leadership",
         [KL_SPACE_NONE] = "the disk is full: this node accepts no changes until space is available"};
-    if (space != c->space) {
+    if (space != c->disk.space) {
         kl_log_warn("cluster", "%s", texts[space]);
-        c->space = space;
-        c->reported_ms = 0;
+        c->disk.space = space;
+        c->peers.reported_ms = 0;
         kl__node_publish_state(c);
     }
 }
@@ -53,23 +53,24 @@ void kl__node_check_disk_space(struct kl_cluster *c) {
         own = c->ops->disk_space(c->ctx);
     }
     set_local_space(c, own);
-    enum kl_disk_space majority = quorum_space(&c->state), before = atomic_exchange(&c->quorum_space, majority);
+    enum kl_disk_space majority = quorum_space(&c->published.state),
+                       before = atomic_exchange(&c->disk.quorum_space, majority);
     if (majority != KL_SPACE_AMPLE && before == KL_SPACE_AMPLE) {
         kl_log_error(
             "cluster", "too few nodes have free disk space for a quorum: writes are rejected until space is available");
     } else if (majority == KL_SPACE_AMPLE && before != KL_SPACE_AMPLE) {
         kl_log_warn("cluster", "a quorum has free disk space again: writes are accepted");
     }
-    c->vote_waits = c->vote_waits && log == KL_SPACE_NONE;
-    c->falls_behind = c->space == KL_SPACE_NONE && majority != KL_SPACE_NONE;
+    c->disk.vote_waits = c->disk.vote_waits && log == KL_SPACE_NONE;
+    c->disk.falls_behind = c->disk.space == KL_SPACE_NONE && majority != KL_SPACE_NONE;
     if (c->core) {
-        kl__core_set_full(c->core, c->falls_behind || log == KL_SPACE_NONE);
+        kl__core_set_full(c->core, c->disk.falls_behind || log == KL_SPACE_NONE);
     }
 }
 
-enum kl_disk_space kl_cluster_disk_space(const struct kl_cluster *c) { return c->quorum_space; }
+enum kl_disk_space kl_cluster_disk_space(const struct kl_cluster *c) { return c->disk.quorum_space; }
 
-bool kl_cluster_falls_behind(const struct kl_cluster *c) { return c->falls_behind; }
+bool kl_cluster_falls_behind(const struct kl_cluster *c) { return c->disk.falls_behind; }
 
 enum kl_rc kl_cluster_check_disk_space(struct kl_cluster *c, enum kl_disk_space needed, struct kl_err *err) {
     struct kl_cluster_state s;

@@ -6,28 +6,28 @@
 #include <xxhash.h>
 
 int64_t kl_cluster_log_id(struct kl_cluster *c) {
-    pthread_mutex_lock(&c->lock);
-    const struct kl__incarnation i = c->published_hello.incarnation;
-    pthread_mutex_unlock(&c->lock);
+    pthread_mutex_lock(&c->published.lock);
+    const struct kl__incarnation i = c->published.hello.incarnation;
+    pthread_mutex_unlock(&c->published.lock);
     /* the log id is cut to 52 bits, so that a JSON number represents it exactly */
     return (int64_t)(XXH3_64bits_withSeed(&i.random, sizeof i.random, i.number) >> 12) + 1;
 }
 
 uint32_t kl_cluster_identity(struct kl_cluster *c) {
-    pthread_mutex_lock(&c->lock);
-    uint32_t identity = kl__cluster_of(&c->published_hello.incarnation);
-    pthread_mutex_unlock(&c->lock);
+    pthread_mutex_lock(&c->published.lock);
+    uint32_t identity = kl__cluster_of(&c->published.hello.incarnation);
+    pthread_mutex_unlock(&c->published.lock);
     return identity;
 }
 
-void kl_cluster_retain_log(struct kl_cluster *c, uint64_t index) { atomic_store(&c->first_wanted, index); }
+void kl_cluster_retain_log(struct kl_cluster *c, uint64_t index) { atomic_store(&c->shared.first_wanted, index); }
 
 /* Reading the log without involving the Raft core is safe, because an applied entry is on the local disk and is never
  * replaced. */
 enum kl_rc kl_cluster_read(struct kl_cluster *c, uint64_t index, struct kl_log_entry *ret[KL_CLUSTER_READ_MAX],
     size_t *ret_n, struct kl_err *err) {
     struct kl__entry *entries[KL_CLUSTER_READ_MAX];
-    uint64_t applied = atomic_load(&c->applied);
+    uint64_t applied = atomic_load(&c->shared.applied);
     if (index > applied) {
         return KL_E_END;
     }
@@ -37,7 +37,8 @@ enum kl_rc kl_cluster_read(struct kl_cluster *c, uint64_t index, struct kl_log_e
     }
     if (*ret_n == 0) {
         return kl_fail(err, KL_E_NOT_FOUND,
-            "the log of node %u no longer has entry %" PRIu64 ": see cluster.log_keep_bytes", c->self.node, index);
+            "the log of node %u no longer has entry %" PRIu64 ": see cluster.log_keep_bytes", c->config.self.node,
+            index);
     }
     return KL_OK;
 }

@@ -32,35 +32,35 @@ static bool may_have_one_more_voter(const struct kl_cluster *c) {
     return n < 3 || reachable == n;
 }
 
-/* Advances the connected peer c->peers[i] by one step toward becoming a voter, if it needs one and may join. */
+/* Advances the connected peer c->peers.all[i] by one step toward becoming a voter, if it needs one and may join. */
 static void join_peer(struct kl_cluster *c, size_t i, int64_t now_ms) {
     struct kl__link_state s;
-    uint64_t id, member = kl__peers_member(c, c->peers[i].node);
+    uint64_t id, member = kl__peers_member(c, c->peers.all[i].node);
     enum kl__role role;
-    kl__links_state(c->links, c->peers[i].node, &s);
-    if (!s.connected || !kl__peers_may_join(c, c->peers[i].node)) {
+    kl__links_state(c->links, c->peers.all[i].node, &s);
+    if (!s.connected || !kl__peers_may_join(c, c->peers.all[i].node)) {
         return;
     }
     if (member == s.id) {
-        c->present_ms[i] = now_ms;
+        c->peers.present_ms[i] = now_ms;
     }
-    if (member == s.id && c->seen[i].incarnation.number == 0 && kl__core_match(c->core, s.id) == 0) {
+    if (member == s.id && c->peers.seen[i].incarnation.number == 0 && kl__core_match(c->core, s.id) == 0) {
         kl__node_send_bootstrap(c, s.id);
     } else if (kl__core_next_step(c->core, s.id, member == s.id ? 0 : member, &id, &role) &&
                (id == s.id ? role != KL__VOTER || may_have_one_more_voter(c)
-                           : c->replace_ms > 0 && now_ms - c->present_ms[i] >= c->replace_ms)) {
+                           : c->config.replace_ms > 0 && now_ms - c->peers.present_ms[i] >= c->config.replace_ms)) {
         set_role(c, now_ms, id, role);
     }
 }
 
 void kl__node_join(struct kl_cluster *c, int64_t now_ms) {
-    for (size_t i = 0; i < c->n_peers; i++) {
-        if (c->engine_term && !c->halted) {
+    for (size_t i = 0; i < c->peers.n; i++) {
+        if (c->delivery.engine_term && !c->halted) {
             join_peer(c, i, now_ms);
         } else {
             /* Reset while this node is not the leader, so that a new leader measures a peer's offline time from the
              * election. */
-            c->present_ms[i] = now_ms;
+            c->peers.present_ms[i] = now_ms;
         }
     }
 }

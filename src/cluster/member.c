@@ -78,9 +78,9 @@ enum kl_rc kl__identity_load(
 }
 
 struct kl_incarnation kl_cluster_incarnation(struct kl_cluster *c) {
-    pthread_mutex_lock(&c->lock);
-    struct kl__incarnation own = c->published_hello.incarnation;
-    pthread_mutex_unlock(&c->lock);
+    pthread_mutex_lock(&c->published.lock);
+    struct kl__incarnation own = c->published.hello.incarnation;
+    pthread_mutex_unlock(&c->published.lock);
     return (struct kl_incarnation){kl__cluster_of(&own), own.number};
 }
 
@@ -100,7 +100,7 @@ enum kl_rc kl__identity_check_retired(const char *dir, struct kl_err *err) {
 }
 
 void kl__node_retire(struct kl_cluster *c, const struct kl_err *reason) {
-    kl_autofree char *path = kl_xprintf("%s/retired", c->dir), *line = kl_xprintf("%s\n", reason->msg);
+    kl_autofree char *path = kl_xprintf("%s/retired", c->config.dir), *line = kl_xprintf("%s\n", reason->msg);
     struct kl_err err;
     if (!c->halted && kl_file_write_atomic(path, kl_slice_str(line), 0600, &err) != KL_OK) {
         kl_log_error(

@@ -19,9 +19,9 @@
 #define UNAPPLIED_MAX (64u << 20)
 
 static void halt_on_log_error(struct kl_cluster *c) {
-    pthread_mutex_lock(&c->lock);
-    struct kl_err err = c->log_error;
-    pthread_mutex_unlock(&c->lock);
+    pthread_mutex_lock(&c->published.lock);
+    struct kl_err err = c->published.log_error;
+    pthread_mutex_unlock(&c->published.lock);
     kl__node_halt(c, &err);
 }
 
@@ -29,29 +29,29 @@ static void halt_on_log_error(struct kl_cluster *c) {
 
 static struct kl__sent_commit *find_sent_commit(struct kl_cluster *c, uint64_t member) {
     size_t i = 0;
-    while (i < c->n_sent_commits && c->sent_commits[i].member != member) {
+    while (i < c->commit.n_sent && c->commit.sent[i].member != member) {
         i++;
     }
-    if (i == c->n_sent_commits) {
+    if (i == c->commit.n_sent) {
         /* If sent_commits is full, overwrite its first element. In that case, most of its elements belong to former
          * members. */
-        i = c->n_sent_commits < KL_LEN(c->sent_commits) ? c->n_sent_commits++ : 0;
-        c->sent_commits[i] = (struct kl__sent_commit){member, 0};
+        i = c->commit.n_sent < KL_LEN(c->commit.sent) ? c->commit.n_sent++ : 0;
+        c->commit.sent[i] = (struct kl__sent_commit){member, 0};
     }
-    return &c->sent_commits[i];
+    return &c->commit.sent[i];
 }
 
 /* Returns the commit index to send to followers, which is capped at what the leader's writer has applied. Otherwise a
  * read on a follower could see a row that a later lease read on the leader does not. */
 static uint64_t commit_to_send(const struct kl_cluster *c, uint64_t commit_index) {
-    return c->engine_term ? KL_MIN(commit_index, atomic_load(&c->applied)) : commit_index;
+    return c->delivery.engine_term ? KL_MIN(commit_index, atomic_load(&c->shared.applied)) : commit_index;
 }
 
 static void core_send(void *ctx, const struct kl__message *m) {
     struct kl_cluster *c = ctx;
     struct kl__message sent = *m;
     struct raft_append_entries *a = &sent.raft.append_entries;
-    if (c->halted || c->vote_waits) {
+    if (c->halted || c->disk.vote_waits) {
         return;
     }
     if (m->raft.type == RAFT_APPEND_ENTRIES) {
@@ -64,8 +64,8 @@ static void core_send(void *ctx, const struct kl__message *m) {
 
 static void core_vote(void *ctx, uint64_t term, uint64_t vote) {
     struct kl_cluster *c = ctx;
-    c->vote_waits = !c->halted && !kl__raft_log_vote(c->log, term, vote);
-    if (c->vote_waits && atomic_load(&c->log_failed)) {
+    c->disk.vote_waits = !c->halted && !kl__raft_log_vote(c->log, term, vote);
+    if (c->disk.vote_waits && atomic_load(&c->shared.log_failed)) {
         halt_on_log_error(c); /* halt before any message that depends on the vote is sent */
     }
 }
@@ -73,7 +73,7 @@ static void core_vote(void *ctx, uint64_t term, uint64_t vote) {
 static void core_append(void *ctx, uint64_t number, struct kl__entry *const *entries, unsigned n) {
     struct kl_cluster *c = ctx;
     kl__transfer_cancel(c->transfer);
-    kl__raft_log_append(c->log, number, entries, n, c->commit_index);
+    kl__raft_log_append(c->log, number, entries, n, c->commit.index);
 }
 
 static unsigned core_read(void *ctx, uint64_t index, struct kl__entry **ret_entries, unsigned n) {
@@ -110,8 +110,8 @@ static const struct kl__core_ops core_ops = {
 
 /* Returns true if `e` is the pending proposal, which the writer applies itself without the `committed` callback. */
 static bool is_proposed(struct kl_cluster *c, const struct kl__entry *e) {
-    return c->proposed && c->proposed->shown.at.index == e->shown.at.index &&
-           c->proposed->shown.at.term == e->shown.at.term;
+    return c->proposal.submitted && c->proposal.submitted->shown.at.index == e->shown.at.index &&
+           c->proposal.submitted->shown.at.term == e->shown.at.term;
 }
 
 /* Delivers committed entries to the writer in batches, until UNAPPLIED_MAX bytes are outstanding, and completes the
@@ -120,17 +120,17 @@ static void deliver_committed(struct kl_cluster *c, uint64_t applied) {
     struct kl_log_entry *batch[DELIVERY_BATCH];
     size_t n = 0;
     struct kl__entry *e = NULL;
-    if (applied >= c->delivered) {
-        c->unapplied_bytes = 0;
+    if (applied >= c->delivery.index) {
+        c->delivery.unapplied_bytes = 0;
     }
-    while (c->unapplied_bytes < UNAPPLIED_MAX && (e = kl__core_committed(c->core))) {
-        c->delivered = e->shown.at.index;
+    while (c->delivery.unapplied_bytes < UNAPPLIED_MAX && (e = kl__core_committed(c->core))) {
+        c->delivery.index = e->shown.at.index;
         if (is_proposed(c, e)) {
             kl__node_finish_proposal(c, KL_OK);
             kl__entry_unref(e);
             continue;
         }
-        c->unapplied_bytes += e->shown.bytes.len;
+        c->delivery.unapplied_bytes += e->shown.bytes.len;
         batch[n++] = &e->shown;
         if (n == DELIVERY_BATCH) {
             c->ops->committed(c->ctx, batch, n);
@@ -144,28 +144,28 @@ static void deliver_committed(struct kl_cluster *c, uint64_t applied) {
 
 /* Returns true if the pending proposal has exceeded commit_timeout_ms. Large entries get an extra second per MB. */
 static bool is_overdue(struct kl_cluster *c) {
-    return c->proposed && (kl_clock_mono_ns() - c->proposed_ns) / 1000000 >
-                              c->commit_timeout_ms + (int64_t)(c->proposed->bytes.len >> 10);
+    return c->proposal.submitted && (kl_clock_mono_ns() - c->proposal.submitted_ns) / 1000000 >
+                                        c->config.commit_timeout_ms + (int64_t)(c->proposal.submitted->bytes.len >> 10);
 }
 
 /* Notifies the engine when it gains or loses leadership. After a commit times out, the engine stays a follower until
  * that entry is committed or the term changes. */
 static void notify_role(struct kl_cluster *c) {
     uint64_t term = kl__core_leader_term(c->core);
-    if (term == c->engine_term && is_overdue(c)) {
-        c->unknown = c->proposed->shown.at;
+    if (term == c->delivery.engine_term && is_overdue(c)) {
+        c->proposal.unknown = c->proposal.submitted->shown.at;
     }
-    if (c->unknown.term != term || c->delivered >= c->unknown.index) {
-        c->unknown = (struct kl_position){0};
+    if (c->proposal.unknown.term != term || c->delivery.index >= c->proposal.unknown.index) {
+        c->proposal.unknown = (struct kl_position){0};
     }
-    term = c->unknown.index ? 0 : term;
-    if (c->engine_term != term) {
+    term = c->proposal.unknown.index ? 0 : term;
+    if (c->delivery.engine_term != term) {
         kl__node_step_down(c);
     }
-    if (term && !c->engine_term && kl__node_may_assume_leadership(c, kl__now_ms())) {
-        c->engine_term = term;
-        c->leader_since_ms = kl_clock_mono_ms();
-        c->leader_ready_index = c->delivered;
+    if (term && !c->delivery.engine_term && kl__node_may_assume_leadership(c, kl__now_ms())) {
+        c->delivery.engine_term = term;
+        c->shared.leader_since_ms = kl_clock_mono_ms();
+        c->delivery.leader_ready_index = c->delivery.index;
         c->ops->role(c->ctx, true, term);
     }
 }
@@ -173,15 +173,15 @@ static void notify_role(struct kl_cluster *c) {
 /* Advances the waiting read barriers. Returns true if it must be called again in a millisecond. */
 static bool advance_reads(struct kl_cluster *c, const struct kl__core_state *s, uint64_t applied, int64_t now_ms) {
     struct kl__reads_view v = {.now_ms = now_ms, .applied = applied, .commit_index = s->commit_index};
-    if (c->state.leader && kl_cluster_needs_snapshot(&c->state)) {
+    if (c->published.state.leader && kl_cluster_needs_snapshot(&c->published.state)) {
         kl__reads_fail_all(&c->reads);
     }
     if (c->core) {
         v.is_leader = kl__core_leader_term(c->core) != 0;
         v.leader = s->leader == c->identity.id ? 0 : s->leader;
-        v.lease_ms = c->no_lease ? 0 : kl__core_lease_ms(c->core);
+        v.lease_ms = c->config.no_lease ? 0 : kl__core_lease_ms(c->core);
         v.quorum_ack_ms = kl__core_quorum_ack_ms(c->core);
-        v.is_full = c->space == KL_SPACE_NONE && !v.is_leader;
+        v.is_full = c->disk.space == KL_SPACE_NONE && !v.is_leader;
     }
     return kl__reads_pending(&c->reads) && kl__reads_advance(&c->reads, &v);
 }
@@ -205,12 +205,12 @@ static bool mark_commit_sent(struct kl_cluster *c, uint64_t commit_index) {
 /* Propagates the commit index. Followers normally learn it with the next entries; if none follow, an extra heartbeat
  * avoids a lag of one heartbeat interval. Returns true if it must be called again in a millisecond. */
 static bool propagate_commit(struct kl_cluster *c, uint64_t commit_index, int64_t now_ms) {
-    if (commit_index != c->commit_index) {
-        c->commit_index = commit_index;
-        c->commit_ms = now_ms;
+    if (commit_index != c->commit.index) {
+        c->commit.index = commit_index;
+        c->commit.changed_ms = now_ms;
     }
-    if (!c->engine_term || now_ms <= c->commit_ms) {
-        return c->engine_term != 0;
+    if (!c->delivery.engine_term || now_ms <= c->commit.changed_ms) {
+        return c->delivery.engine_term != 0;
     }
     uint64_t sendable = commit_to_send(c, commit_index);
     if (mark_commit_sent(c, sendable)) {
@@ -228,14 +228,14 @@ static void arm_timer(struct kl_cluster *c, int64_t due_ms, int64_t now_ms) {
 }
 
 static void post_wakeup(struct kl_cluster *c) {
-    if (!atomic_exchange(&c->wakeup_posted, true)) {
-        kl_loop_post(c->loop, &c->wakeup);
+    if (!atomic_exchange(&c->shared.wakeup_posted, true)) {
+        kl_loop_post(c->loop, &c->shared.wakeup);
     }
 }
 
 void kl__node_after_event(struct kl_cluster *c) {
     int64_t now_ms = kl__now_ms();
-    uint64_t applied = atomic_load(&c->applied);
+    uint64_t applied = atomic_load(&c->shared.applied);
     if (c->halted) {
         kl__reads_fail_all(&c->reads);
         return;
@@ -250,11 +250,12 @@ void kl__node_after_event(struct kl_cluster *c) {
     kl__core_state(c->core, &s);
     bool soon = advance_reads(c, &s, applied, now_ms);
     soon = propagate_commit(c, s.commit_index, now_ms) || soon;
-    bool serves = c->engine_term && applied >= c->leader_ready_index;
-    bool wants = kl__reads_pending(&c->reads) || c->unapplied_bytes >= UNAPPLIED_MAX || (c->engine_term && !serves);
-    atomic_store(&c->lease_ms, serves && !c->no_lease ? kl__core_lease_ms(c->core) : 0);
-    atomic_store(&c->wants_applied, wants);
-    if (wants && atomic_load(&c->applied) != applied) {
+    bool serves = c->delivery.engine_term && applied >= c->delivery.leader_ready_index;
+    bool wants = kl__reads_pending(&c->reads) || c->delivery.unapplied_bytes >= UNAPPLIED_MAX ||
+                 (c->delivery.engine_term && !serves);
+    atomic_store(&c->shared.lease_ms, serves && !c->config.no_lease ? kl__core_lease_ms(c->core) : 0);
+    atomic_store(&c->shared.wants_applied, wants);
+    if (wants && atomic_load(&c->shared.applied) != applied) {
         /* The writer thread advanced `applied` before wants_applied was set, so it will not wake the cluster thread.
          * Post the wakeup here instead. */
         post_wakeup(c);
@@ -275,11 +276,11 @@ static void on_timer(struct kl_task *t) {
 /* ---- notifications from other threads ---- */
 
 static void on_wakeup(struct kl_task *t) {
-    struct kl_cluster *c = KL_CONTAINER_OF(t, struct kl_cluster, wakeup);
+    struct kl_cluster *c = KL_CONTAINER_OF(t, struct kl_cluster, shared.wakeup);
     /* clear the flag before reading, so that a later change posts the task again */
-    atomic_store(&c->wakeup_posted, false);
-    uint64_t synced = atomic_load(&c->synced);
-    if (atomic_load(&c->log_failed)) {
+    atomic_store(&c->shared.wakeup_posted, false);
+    uint64_t synced = atomic_load(&c->shared.synced);
+    if (atomic_load(&c->shared.log_failed)) {
         halt_on_log_error(c);
     }
     if (c->core && !c->halted && synced > c->core_synced) {
@@ -291,22 +292,22 @@ static void on_wakeup(struct kl_task *t) {
 
 static void log_synced(void *ctx, uint64_t number) {
     struct kl_cluster *c = ctx;
-    atomic_store(&c->synced, number);
+    atomic_store(&c->shared.synced, number);
     post_wakeup(c);
 }
 
 static void log_failed(void *ctx, const struct kl_err *err) {
     struct kl_cluster *c = ctx;
-    pthread_mutex_lock(&c->lock);
-    c->log_error = *err;
-    pthread_mutex_unlock(&c->lock);
-    atomic_store(&c->log_failed, true);
+    pthread_mutex_lock(&c->published.lock);
+    c->published.log_error = *err;
+    pthread_mutex_unlock(&c->published.lock);
+    atomic_store(&c->shared.log_failed, true);
     post_wakeup(c);
 }
 
 void kl_cluster_applied(struct kl_cluster *c, struct kl_position p) {
-    atomic_store(&c->applied, p.index);
-    if (atomic_load(&c->wants_applied)) {
+    atomic_store(&c->shared.applied, p.index);
+    if (atomic_load(&c->shared.wants_applied)) {
         post_wakeup(c);
     }
 }
@@ -314,27 +315,27 @@ void kl_cluster_applied(struct kl_cluster *c, struct kl_position p) {
 /* ---- proposals from the writer thread ---- */
 
 static void on_propose(struct kl_task *t) {
-    struct kl_cluster *c = KL_CONTAINER_OF(t, struct kl_cluster, propose);
+    struct kl_cluster *c = KL_CONTAINER_OF(t, struct kl_cluster, proposal.task);
     int64_t now_ms = kl__now_ms();
     kl__node_yield_leadership(c, now_ms); /* a safe time to transfer leadership, because no proposal is pending */
-    if (!c->engine_term || !kl__core_submit(c->core, now_ms, c->proposal)) {
-        c->proposal_result = KL_E_NOT_LEADER;
-        sem_post(&c->decided);
+    if (!c->delivery.engine_term || !kl__core_submit(c->core, now_ms, c->proposal.entry)) {
+        c->proposal.result = KL_E_NOT_LEADER;
+        sem_post(&c->proposal.decided);
         return;
     }
-    c->proposed = c->proposal;
-    c->proposed_ns = kl_clock_mono_ns();
+    c->proposal.submitted = c->proposal.entry;
+    c->proposal.submitted_ns = kl_clock_mono_ns();
     kl__node_after_event(c);
 }
 
 enum kl_rc kl_cluster_commit(struct kl_cluster *c, struct kl_buf *entry, struct kl_position *ret, struct kl_err *err) {
     struct kl__entry *e = kl__entry_new(KL__ENTRY_COMMAND, (struct kl_position){0}, entry);
     enum kl_rc rc = KL_E_NOT_LEADER;
-    c->proposal = e;
-    if (kl__node_post(c, &c->propose)) {
-        while (sem_wait(&c->decided) != 0) {
+    c->proposal.entry = e;
+    if (kl__node_post(c, &c->proposal.task)) {
+        while (sem_wait(&c->proposal.decided) != 0) {
         }
-        rc = c->proposal_result;
+        rc = c->proposal.result;
         *ret = rc == KL_OK ? e->shown.at : *ret;
     }
     kl__entry_unref(e);
@@ -400,7 +401,7 @@ static void send_read_index(void *ctx, uint64_t to, uint64_t ticket, uint64_t in
     struct kl_buf b = kl_buf_on(storage, sizeof storage);
     kl_buf_le64(&b, ticket);
     kl_buf_le64(&b, index);
-    kl_buf_le64(&b, c->relay_seq);
+    kl_buf_le64(&b, c->shared.relay_seq);
     kl__links_frame(c->links, to, KL__FRAME_READ_INDEX_RESULT, kl_buf_view(&b));
 }
 
@@ -415,7 +416,7 @@ static const struct kl__reads_ops reads_ops = {request_read_index, send_read_ind
 
 static void replay_entry(void *ctx, enum kl__entry_type type, struct kl_position at, struct kl_slice bytes) {
     struct kl_cluster *c = ctx;
-    c->log_first = KL_MIN(c->log_first, at.index);
+    c->compaction.log_first = KL_MIN(c->compaction.log_first, at.index);
     if (type) {
         kl__core_recovered(c->core, type, at, bytes);
     } else {
@@ -427,13 +428,13 @@ static void ignore_entry(void *ctx, enum kl__entry_type type, struct kl_position
 
 /* Creates the Raft core from the log's persistent state, without starting it. */
 static void create_core(struct kl_cluster *c, const struct kl__raft_log_state *f) {
-    if (c->has_data) {
-        atomic_store(&c->applied, KL__DATA_INDEX);
+    if (c->config.has_data) {
+        atomic_store(&c->shared.applied, KL__DATA_INDEX);
     }
-    c->log_first = f->base.at.index + 1;
+    c->compaction.log_first = f->base.at.index + 1;
     struct kl__core_options o = {.id = c->identity.id,
-        .heartbeat_ms = c->heartbeat_ms,
-        .election_ms = c->election_ms,
+        .heartbeat_ms = c->config.heartbeat_ms,
+        .election_ms = c->config.election_ms,
         .seed = (uint32_t)kl_random_u64(),
         .ops = &core_ops,
         .ctx = c,
@@ -442,9 +443,9 @@ static void create_core(struct kl_cluster *c, const struct kl__raft_log_state *f
         .base = f->base.at,
         .members = kl_buf_view(&f->base.members),
         .members_index = f->base.members_index,
-        .applied = atomic_load(&c->applied)};
+        .applied = atomic_load(&c->shared.applied)};
     c->core = kl__core_new(&o);
-    c->delivered = o.applied;
+    c->delivery.index = o.applied;
 }
 
 enum kl_rc kl__node_begin(
@@ -458,17 +459,17 @@ enum kl_rc kl__node_begin(
 
 enum kl_rc kl__node_open_log(struct kl_cluster *c, const struct kl_master_key *master_key, struct kl_err *err) {
     struct kl__raft_log_options o = {
-        .dir = c->dir, .synced = log_synced, .failed = log_failed, .ctx = c, .master_key = master_key};
+        .dir = c->config.dir, .synced = log_synced, .failed = log_failed, .ctx = c, .master_key = master_key};
     struct kl__raft_log_state found = {0};
     KL_TRY(kl__raft_log_open(&o, &found, &c->log, err));
     if (c->identity.incarnation.number) {
         create_core(c, &found);
     }
     kl_buf_deinit(&found.base.members);
-    if (c->core && c->has_data && found.base.at.index != KL__DATA_INDEX) {
+    if (c->core && c->config.has_data && found.base.at.index != KL__DATA_INDEX) {
         return kl_fail(err, KL_E_CORRUPT,
             "the data belongs to a standalone server, but the Raft log in \"%s\" was not created from that data",
-            c->dir);
+            c->config.dir);
     }
     KL_TRY(kl__raft_log_replay(c->log, c->core ? replay_entry : ignore_entry, c, err));
     if (!c->core) {
@@ -480,8 +481,8 @@ enum kl_rc kl__node_open_log(struct kl_cluster *c, const struct kl_master_key *m
 
 void kl__node_init(struct kl_cluster *c) {
     c->timer_ms = INT64_MAX;
-    c->wakeup.run = on_wakeup;
-    c->propose.run = on_propose;
+    c->shared.wakeup.run = on_wakeup;
+    c->proposal.task.run = on_propose;
     c->timer.task.run = on_timer;
-    kl__reads_init(&c->reads, c->commit_timeout_ms, &reads_ops, c);
+    kl__reads_init(&c->reads, c->config.commit_timeout_ms, &reads_ops, c);
 }

@@ -103,53 +103,42 @@ enum { KL__FRAME_STALE = KL__FRAME_NODE + 26 };
  * starts after it. It cannot be entry 1, because libraft assumes that a log with base 1 still contains that entry. */
 #define KL__DATA_INDEX 2
 
-struct kl_cluster {
-    /* Fields that are constant after kl_cluster_open. */
+/* The options of kl_cluster_open. Constant, so any thread may read them. */
+struct kl__node_config {
     char *dir, *cluster_id;
     struct kl_cluster_peer self;
-    const struct kl_cluster_ops *ops;
-    void *ctx;
     int64_t heartbeat_ms, election_ms, commit_timeout_ms, replace_ms;
     uint64_t log_keep_bytes;
     bool no_lease;
+    bool has_data; /* the store holds the data of a standalone server */
     struct kl__keys keys;
-    struct kl_loop *loop;
-    struct kl__links *links;
-    struct kl__raft_log *log;
-    struct kl_task start, stop;
-    struct kl__bulk *bulk;
-    /* checkpoints of the store that were created for other nodes; see snapshot_transfer.h */
-    struct kl__checkpoints *checkpoints;
-    struct kl__transfer *transfer;
-    bool has_data;
+    struct kl_cluster_setting settings[KL_CLUSTER_SETTINGS_MAX]; /* settings to compare with those of peers */
+    size_t n_settings;
+};
 
-    struct kl__identity identity;
-    struct kl__hello hello;
-    struct kl__identity seen[KL__PEERS_MAX]; /* identity from each peer's latest hello */
-    bool seen_data[KL__PEERS_MAX]; /* whether each peer has a standalone server's data, according to its latest hello */
-    struct kl__core *core;         /* NULL while the node is not a member of a cluster */
-    bool halted;                   /* the node has stopped participating in the cluster */
-    bool is_unreadable;            /* the last read from the log failed */
-    int64_t stop_ms;               /* deadline for shutting down; 0 if the node is not stopping */
-    struct kl_delayed timer;       /* fires at the core's next deadline */
-    struct kl_delayed tick;
-    int64_t timer_ms;
-    uint64_t core_synced;
-    uint64_t stale_member; /* the last member that was logged as having lost entries */
-
-    /* State of peers.c. */
-    /* known peers, those from cluster.peers first; addresses may be empty */
-    struct kl_cluster_peer peers[KL__PEERS_MAX];
-    size_t n_peers, n_configured, n_active;
+/* The other nodes (peers.c). The arrays are parallel: element i of each describes the node of all[i]. */
+struct kl__node_peers {
+    struct kl_cluster_peer all[KL__PEERS_MAX]; /* those from cluster.peers first; addresses may be empty */
+    size_t n, n_configured, n_active;
+    struct kl__identity seen[KL__PEERS_MAX];         /* identity in the latest hello (bootstrap.c) */
+    bool seen_data[KL__PEERS_MAX];                   /* that hello reported a standalone server's data */
+    int64_t present_ms[KL__PEERS_MAX];               /* on the leader, when the member was last connected (join.c) */
+    struct kl_cluster_report reports[KL__PEERS_MAX]; /* latest status metrics (report.c) */
+    uint32_t differing_settings[KL__PEERS_MAX];      /* bit k is set if config.settings[k] differs (report.c) */
+    int64_t reported_ms; /* when this node last sent its own status metrics; 0 sends them at the next tick */
+    int64_t list_sent_ms;
     uint16_t invited; /* node that CLUSTER JOIN is currently adding */
-    int64_t invited_until_ms, peers_sent_ms;
-    _Atomic int64_t balance_until_ms; /* end of the client rebalancing period; any thread */
+    int64_t invited_until_ms;
+};
 
-    /* State of recover.c. */
-    int64_t started_ms, no_majority_logged_ms;
-    char no_majority[448]; /* error message while quorum is lost, otherwise empty; written under lock */
+/* The loss of quorum (recover.c). */
+struct kl__node_quorum_loss {
+    int64_t logged_ms;
+    char message[448]; /* the error while the quorum is lost, otherwise empty; written under published.lock */
+};
 
-    /* State of compaction.c. */
+/* The part of the log that must be kept (compaction.c). */
+struct kl__node_compaction {
     uint64_t purge_index; /* set by CLUSTER PURGE: entries up to this index are not retained for offline nodes */
     uint64_t needed;      /* first entry that another node may need, according to the leader */
     uint64_t log_first;   /* entries before this index may have been compacted */
@@ -159,80 +148,141 @@ struct kl_cluster {
         int64_t at_ms;
     } retain_sender; /* the leader that sent the latest KL__FRAME_RETAIN, which announces the first log entry to keep */
     int64_t compacted_ms;
+};
 
-    /* State of join.c. */
-    int64_t present_ms[KL__PEERS_MAX]; /* on the leader, when the member with each peer's node id was last connected */
-
-    /* State of report.c. */
-    struct kl_cluster_report reports[KL__PEERS_MAX]; /* latest status metrics from each peer */
-    int64_t reported_ms; /* when this node last sent its status metrics; 0 sends them at the next tick */
-    struct kl_cluster_setting settings[KL_CLUSTER_SETTINGS_MAX]; /* settings to compare with peers; constant */
-    size_t n_settings;
-    uint32_t differing_settings[KL__PEERS_MAX];
-
-    /* State of disk_space.c. */
+/* Free disk space (disk_space.c). Any thread may read the atomic fields. */
+struct kl__node_disk {
     enum kl_disk_space space; /* free space level of this node */
     bool vote_waits;          /* a vote is waiting for space in the log, so no Raft message may be sent */
-    /* Best free disk space level that a quorum of voters has; any thread may read it. */
-    _Atomic enum kl_disk_space quorum_space;
-    /* this node's disk is full while the other nodes continue to commit; any thread may read it */
-    _Atomic bool falls_behind;
+    _Atomic enum kl_disk_space quorum_space; /* best level that a quorum of voters has */
+    _Atomic bool falls_behind;               /* this node's disk is full while the other nodes continue to commit */
+};
 
-    /* State of clock.c. */
-    int64_t time_base_us;   /* cluster wall-clock time at which this machine booted */
-    int64_t clock_error_ms; /* skew of the system clock from the quorum's time; -1 until a quorum has been measured */
-    /* clock skew threshold that the current warning reported as exceeded; 0 if there is no warning */
-    int64_t warned_clock_ms;
+/* The wall clock (clock.c). */
+struct kl__node_clock {
+    int64_t time_base_us; /* cluster wall-clock time at which this machine booted */
+    int64_t error_ms;     /* skew of the system clock from the quorum's time; -1 until a quorum has been measured */
+    int64_t warned_ms;    /* threshold that the current warning reported as exceeded; 0 if there is no warning */
+};
 
-    /* State of preference.c. */
+/* The choice of a fitter leader (preference.c). */
+struct kl__node_preference {
     uint64_t successor;  /* on the leader, a member that is better suited to be leader; 0 if none */
     int64_t follower_ms; /* last time at which this node was not the leader */
     int64_t yielded_ms;
+};
 
-    /* State that has been passed to the writer thread. */
+/* What the cluster thread has told the writer thread (node.c). */
+struct kl__node_delivery {
     uint64_t engine_term;        /* term in which the engine acts as leader; 0 if it is a follower */
     uint64_t leader_ready_index; /* index that the writer must apply before the leader can serve reads */
-    uint64_t delivered;          /* index of the last entry delivered to the writer */
-    uint64_t commit_index;       /* commit index after the last event */
-    int64_t commit_ms;           /* when commit_index last changed */
+    uint64_t index;              /* index of the last entry delivered to the writer */
+    size_t unapplied_bytes;      /* upper bound on the size of the delivered entries that are not applied yet */
+};
+
+/* The commit index, and what each node knows of it (node.c). */
+struct kl__node_commit {
+    uint64_t index;        /* commit index after the last event */
+    int64_t changed_ms;    /* when `index` last changed */
+    uint64_t leader_index; /* highest commit index received from a leader; may exceed the local log */
+    /* for each member, the highest commit index sent to it, capped at the entries sent to it */
     struct kl__sent_commit {
         uint64_t member, commit;
-        /* for each member, the highest commit index sent to it, capped at the entries sent to it */
-    } sent_commits[KL__MAX_MEMBERS];
-    size_t n_sent_commits;
-    uint64_t leader_commit; /* highest commit index received from a leader; may exceed the local log */
-    size_t unapplied_bytes; /* upper bound on the size of the delivered entries that are not applied yet */
+    } sent[KL__MAX_MEMBERS];
+    size_t n_sent;
+};
 
-    /* The entry that the writer thread is waiting for. */
-    struct kl__entry *proposed; /* NULL if no commit is in progress */
-    int64_t proposed_ns;
-    struct kl_position unknown; /* entry whose commit timed out, and whose outcome is still unknown */
-    struct kl__reads reads;
-
-    /* Shared by the writer thread and the cluster thread. The semaphore determines which of them owns these fields. */
-    struct kl_task propose;
-    struct kl__entry *proposal;
-    enum kl_rc proposal_result;
+/* The one entry that the writer thread is committing (node.c, step_down.c). */
+struct kl__node_proposal {
+    /* The writer sets `entry`, posts `task` and waits for `decided`. The cluster thread owns `entry` and `result` from
+     * then until it posts the semaphore. */
+    struct kl_task task;
+    struct kl__entry *entry;
+    enum kl_rc result;
     sem_t decided;
 
-    /* Fields that any thread may access. */
-    struct kl_task wakeup; /* posted when `synced` or `applied` has changed */
-    _Atomic bool wakeup_posted, wants_applied, log_failed;
-    _Atomic uint64_t synced, applied, durable;
-    _Atomic uint64_t first_wanted; /* first log entry that backups still need; see kl_cluster_retain_log */
-    _Atomic uint64_t elections, unknown_commits; /* statistics; written only by the cluster thread */
-    struct kl_histogram commit_ns;               /* commit latency; written only by the cluster thread */
-    /* Expiry time of the leader lease, until which this node may serve reads without a read barrier. */
-    _Atomic int64_t lease_ms;
-    /* kl_clock_mono_ms time at which this node became leader; 0 if it is not the leader */
-    _Atomic int64_t leader_since_ms;
-    _Atomic uint64_t relay_seq, leader_relay_seq;
+    /* Cluster thread only. */
+    struct kl__entry *submitted; /* `entry` once the core has accepted it; NULL if no commit is in progress */
+    int64_t submitted_ns;
+    struct kl_position unknown; /* entry whose commit timed out, and whose outcome is still unknown */
+};
+
+/* Values that threads exchange without a lock. Each comment starts with the thread that writes the value. */
+struct kl__node_shared {
+    struct kl_task wakeup;             /* any; posted to the cluster thread when `synced` or `applied` has changed */
+    _Atomic bool wakeup_posted;        /* any; keeps `wakeup` from being in the queue twice */
+    _Atomic uint64_t synced;           /* log; number of the last append that is on disk */
+    _Atomic bool log_failed;           /* log; published.log_error has the cause */
+    _Atomic uint64_t applied;          /* writer; index of the last entry in the store */
+    _Atomic bool wants_applied;        /* cluster; asks for a wakeup when `applied` advances */
+    _Atomic uint64_t durable;          /* any; index of the last entry that the store would keep in a crash */
+    _Atomic uint64_t first_wanted;     /* any; first entry that backups still need; see kl_cluster_retain_log */
+    _Atomic int64_t lease_ms;          /* cluster; until this time, the leader may serve reads without a read barrier */
+    _Atomic int64_t leader_since_ms;   /* cluster; kl_clock_mono_ms time at which this node became leader, or 0 */
+    _Atomic int64_t balance_until_ms;  /* any; end of the period in which clients are rebalanced */
+    _Atomic uint64_t relay_seq;        /* any; number of the last record that this node has relayed as the leader */
+    _Atomic uint64_t leader_relay_seq; /* cluster; the leader's relay_seq at the latest read barrier */
+};
+
+/* Statistics, which only the cluster thread writes. */
+struct kl__node_stats {
+    _Atomic uint64_t elections, unknown_commits;
+    struct kl_histogram commit_ns;
+};
+
+/* Values that threads exchange under `lock`. */
+struct kl__node_published {
     pthread_mutex_t lock;
-    bool closed;                      /* no further tasks can be posted; protected by lock */
-    struct kl_cluster_state state;    /* copy of the state for other threads; protected by lock */
-    struct kl__hello published_hello; /* copy of `hello` for other threads; protected by lock */
-    struct kl_err log_error;          /* error from the log thread; protected by lock */
-    struct kl_cluster_report own;     /* status metrics set by kl_cluster_set_report; protected by lock */
+    bool closed;                     /* no further tasks can be posted */
+    struct kl_cluster_state state;   /* only the cluster thread writes it, and may read it without the lock */
+    struct kl__hello hello;          /* copy of the node's `hello` */
+    struct kl_err log_error;         /* error from the log thread */
+    struct kl_cluster_report report; /* status metrics set by kl_cluster_set_report */
+};
+
+struct kl_cluster {
+    /* Constant after kl_cluster_open. */
+    struct kl__node_config config;
+    const struct kl_cluster_ops *ops;
+    void *ctx;
+    struct kl_loop *loop;
+    struct kl__links *links;
+    struct kl__raft_log *log;
+    struct kl__bulk *bulk;
+    struct kl__checkpoints *checkpoints; /* of the store, for other nodes; see snapshot_transfer.h */
+    struct kl__transfer *transfer;
+    int64_t started_ms;
+
+    /* The node's participation in the cluster. */
+    struct kl__identity identity;
+    struct kl__hello hello;
+    struct kl__core *core; /* NULL while the node is not a member of a cluster */
+    uint64_t core_synced;  /* the value of shared.synced that the core knows */
+    bool halted;           /* the node has stopped participating in the cluster */
+    bool is_unreadable;    /* the last read from the log failed */
+    uint64_t stale_member; /* the last member that was logged as having lost entries */
+
+    /* The tasks of the cluster thread. */
+    struct kl_task start, stop;
+    int64_t stop_ms; /* deadline for shutting down; 0 if the node is not stopping */
+    struct kl_delayed tick;
+    struct kl_delayed timer; /* fires at the core's next deadline, which is timer_ms */
+    int64_t timer_ms;
+
+    struct kl__node_proposal proposal;
+    struct kl__node_commit commit;
+    struct kl__node_delivery delivery;
+    struct kl__reads reads;
+    struct kl__node_peers peers;
+    struct kl__node_quorum_loss quorum_loss;
+    struct kl__node_compaction compaction;
+    struct kl__node_disk disk;
+    struct kl__node_clock clock;
+    struct kl__node_preference preference;
+
+    struct kl__node_shared shared;
+    struct kl__node_stats stats;
+    struct kl__node_published published;
 };
 
 /* ---- state.c: any thread ---- */
@@ -273,7 +323,7 @@ void kl__node_on_retain(struct kl_cluster *c, uint64_t from, struct kl_slice bod
 /* Compacts the log as far as possible; the leader also announces what to retain. Call periodically. */
 void kl__node_compact(struct kl_cluster *c, int64_t now_ms);
 /* Returns true if this node takes no part in replication, because it has no log or is about to restart, but knows from
- * c->retain_sender which node is the leader. */
+ * c->compaction.retain_sender which node is the leader. */
 bool kl__node_awaits_snapshot(const struct kl_cluster *c);
 
 /* ---- report.c: status reports between nodes ---- */
@@ -302,7 +352,7 @@ void kl__node_check_fitness(struct kl_cluster *c, int64_t now_ms);
 int kl__unfitness(const struct kl_cluster_member *m);
 /* On the leader, returns the Raft id of the best successor, or 0 if no node could take over now. */
 uint64_t kl__node_fittest_other(const struct kl_cluster *c);
-/* Transfers leadership to c->successor, if there is one and no transfer was attempted recently. */
+/* Transfers leadership to c->preference.successor, if there is one and no transfer was attempted recently. */
 void kl__node_yield_leadership(struct kl_cluster *c, int64_t now_ms);
 /* Returns true if this newly elected node may notify the engine that it is the leader. */
 bool kl__node_may_assume_leadership(const struct kl_cluster *c, int64_t now_ms);
@@ -316,16 +366,16 @@ uint64_t kl__peers_member(const struct kl_cluster *c, uint16_t node);
 uint64_t kl__peers_committed(const struct kl_cluster *c, uint16_t node, bool removed);
 /* Returns true if `node` is a member or is allowed to become one. */
 bool kl__peers_may_join(const struct kl_cluster *c, uint16_t node);
-/* Returns true if c->peers[i] should be listed in kl_cluster_state. */
+/* Returns true if c->peers.all[i] should be listed in kl_cluster_state. */
 bool kl__peers_is_listed(const struct kl_cluster *c, size_t i);
 struct kl__voter {
     uint16_t node;
-    /* the voter's element of c->state; NULL if a server with different data now has this node id */
+    /* the voter's element of c->published.state; NULL if a server with different data now has this node id */
     const struct kl_cluster_member *member;
 };
 /* Copies the voters of the latest membership, sorted by node id. Returns the count. */
 size_t kl__peers_voters(const struct kl_cluster *c, struct kl__voter ret[KL__MAX_MEMBERS]);
-/* Adds `node` to c->peers unless it is already there. Returns KL_E_EXEC if no slot is free. */
+/* Adds `node` to c->peers.all unless it is already there. Returns KL_E_EXEC if no slot is free. */
 enum kl_rc kl__peers_add(struct kl_cluster *c, uint16_t node, struct kl_err *err);
 /* Sets a peer's addresses. Returns false if the peer is unknown or the addresses are invalid. */
 bool kl__peers_set_addresses(struct kl_cluster *c, uint16_t node, struct kl_slice rpc_addr, struct kl_slice api_addr);

@@ -20,7 +20,8 @@ static void on_message(void *ctx, const struct kl__message *m) {
         return;
     }
     if (m->raft.type == RAFT_APPEND_ENTRIES) {
-        c->leader_commit = KL_MAX(c->leader_commit, KL_MAX(m->commit_index, m->raft.append_entries.leader_commit));
+        c->commit.leader_index =
+            KL_MAX(c->commit.leader_index, KL_MAX(m->commit_index, m->raft.append_entries.leader_commit));
     }
     enum kl_rc rc = kl__core_receive(c->core, kl__now_ms(), m, &err);
     if (rc == KL_E_INVALID_INPUT) {
@@ -40,7 +41,7 @@ static void on_read_index_result(struct kl_cluster *c, struct kl_slice body) {
     uint64_t ticket = kl_read_le64(&r), index = kl_read_le64(&r), relay_seq = kl_read_le64(&r);
     if (!r.failed) {
         kl__reads_on_response(&c->reads, ticket, index);
-        c->leader_relay_seq = relay_seq;
+        c->shared.leader_relay_seq = relay_seq;
     }
 }
 
@@ -97,7 +98,7 @@ static void on_stop(struct kl_task *t) {
     int64_t now_ms = kl__now_ms();
     c->stop_ms = now_ms;
     if (c->core && !c->halted && kl__core_transfer_leadership(c->core, now_ms, kl__node_fittest_other(c))) {
-        c->stop_ms += c->election_ms;
+        c->stop_ms += c->config.election_ms;
         kl__node_after_event(c);
     }
 }
@@ -116,7 +117,7 @@ static void on_tick(struct kl_task *t) {
     kl__node_compact(c, kl__now_ms());
     kl__node_join(c, kl__now_ms());
     kl__transfer_tick(c->transfer, kl__now_ms());
-    if (c->stop_ms && (c->state.role != KL_ROLE_LEADER || kl__now_ms() >= c->stop_ms)) {
+    if (c->stop_ms && (c->published.state.role != KL_ROLE_LEADER || kl__now_ms() >= c->stop_ms)) {
         finish_shutdown(c);
     } else {
         kl_loop_post_later(c->loop, &c->tick, TICK_MS);
@@ -151,25 +152,25 @@ static enum kl_rc open_links(struct kl_cluster *c, const struct kl_cluster_optio
         return kl_fail(
             err, KL_E_INVALID_INPUT, "a cluster requires a secret: set auth.jwt_secret to the same value on all nodes");
     }
-    kl__keys_init(&c->keys, o->cluster_id, o->secret, o->previous_secret);
-    c->hello = (struct kl__hello){.node = c->self.node,
+    kl__keys_init(&c->config.keys, o->cluster_id, o->secret, o->previous_secret);
+    c->hello = (struct kl__hello){.node = c->config.self.node,
         .group = o->group,
         .id = c->identity.id,
         .incarnation = c->identity.incarnation,
-        .rpc_addr = kl_slice_str(c->self.rpc_addr),
-        .api_addr = kl_slice_str(c->self.api_addr),
-        .has_data = c->has_data && !c->identity.incarnation.number,
+        .rpc_addr = kl_slice_str(c->config.self.rpc_addr),
+        .api_addr = kl_slice_str(c->config.self.api_addr),
+        .has_data = c->config.has_data && !c->identity.incarnation.number,
         .newest_format = (uint16_t)kl_format_newest(),
         .master_key = kl_master_key_fingerprint(o->master_key, false),
         .previous_master_key = kl_master_key_fingerprint(o->master_key, true)};
-    for (size_t i = 0; i < c->n_peers; i++) {
-        peers[i] = (struct kl__link_peer){c->peers[i].node, c->peers[i].rpc_addr};
+    for (size_t i = 0; i < c->peers.n; i++) {
+        peers[i] = (struct kl__link_peer){c->peers.all[i].node, c->peers.all[i].rpc_addr};
     }
     struct kl__links_options lo = {.loop = c->loop,
-        .keys = &c->keys,
+        .keys = &c->config.keys,
         .self = &c->hello,
         .peers = peers,
-        .n_peers = c->n_peers,
+        .n_peers = c->peers.n,
         .ops = &links_ops,
         .ctx = c};
     return kl__links_new(&lo, &c->links, err);
@@ -178,31 +179,31 @@ static enum kl_rc open_links(struct kl_cluster *c, const struct kl_cluster_optio
 /* Allocates a node and initializes it from the options, without opening the log or starting the cluster thread. */
 static struct kl_cluster *new_cluster(const struct kl_cluster_options *o) {
     struct kl_cluster *c = kl_xcalloc(1, sizeof *c);
-    c->dir = kl_xstrdup(o->dir);
-    c->cluster_id = kl_xstrdup(o->cluster_id);
-    c->self = copy_peer(&o->self);
-    for (; c->n_peers < o->n_peers; c->n_peers++) {
-        c->peers[c->n_peers] = copy_peer(&o->peers[c->n_peers]);
-        c->reports[c->n_peers] = kl_cluster_no_report;
+    c->config.dir = kl_xstrdup(o->dir);
+    c->config.cluster_id = kl_xstrdup(o->cluster_id);
+    c->config.self = copy_peer(&o->self);
+    for (; c->peers.n < o->n_peers; c->peers.n++) {
+        c->peers.all[c->peers.n] = copy_peer(&o->peers[c->peers.n]);
+        c->peers.reports[c->peers.n] = kl_cluster_no_report;
     }
     c->started_ms = kl__now_ms();
-    c->n_configured = c->n_peers;
-    c->own = kl_cluster_no_report;
+    c->peers.n_configured = c->peers.n;
+    c->published.report = kl_cluster_no_report;
     c->ops = o->ops;
     c->ctx = o->ctx;
-    c->heartbeat_ms = o->heartbeat_ms;
-    c->election_ms = o->election_ms;
-    c->commit_timeout_ms = o->commit_timeout_ms;
-    c->no_lease = o->no_lease;
-    c->replace_ms = o->replace_ms;
-    c->log_keep_bytes = o->log_keep_bytes;
-    for (; c->n_settings < KL_MIN(o->n_settings, KL_LEN(c->settings)); c->n_settings++) {
-        c->settings[c->n_settings] = o->settings[c->n_settings];
+    c->config.heartbeat_ms = o->heartbeat_ms;
+    c->config.election_ms = o->election_ms;
+    c->config.commit_timeout_ms = o->commit_timeout_ms;
+    c->config.no_lease = o->no_lease;
+    c->config.replace_ms = o->replace_ms;
+    c->config.log_keep_bytes = o->log_keep_bytes;
+    for (; c->config.n_settings < KL_MIN(o->n_settings, KL_LEN(c->config.settings)); c->config.n_settings++) {
+        c->config.settings[c->config.n_settings] = o->settings[c->config.n_settings];
     }
     kl__node_start_clock(c);
-    c->first_wanted = UINT64_MAX;
-    c->applied = o->applied.index;
-    c->has_data = o->has_data;
+    c->shared.first_wanted = UINT64_MAX;
+    c->shared.applied = o->applied.index;
+    c->config.has_data = o->has_data;
     c->bulk = kl__bulk_new(c);
     c->checkpoints = kl__checkpoints_new(c);
     c->transfer = kl__transfer_new(c);
@@ -210,8 +211,8 @@ static struct kl_cluster *new_cluster(const struct kl_cluster_options *o) {
     c->stop.run = on_stop;
     c->tick.task.run = on_tick;
     kl__node_init(c);
-    sem_init(&c->decided, 0, 0);
-    pthread_mutex_init(&c->lock, NULL);
+    sem_init(&c->proposal.decided, 0, 0);
+    pthread_mutex_init(&c->published.lock, NULL);
     return c;
 }
 
@@ -221,15 +222,16 @@ enum kl_rc kl_cluster_open(const struct kl_cluster_options *o, struct kl_cluster
     }
     struct kl_cluster *c = new_cluster(o);
     c->loop = kl_loop_new(0);
-    enum kl_rc rc = c->loop ? kl_dir_create(c->dir, 0700, err) : kl_fail(err, KL_E_IO, "out of file descriptors");
+    enum kl_rc rc =
+        c->loop ? kl_dir_create(c->config.dir, 0700, err) : kl_fail(err, KL_E_IO, "out of file descriptors");
     if (rc == KL_OK) {
-        rc = kl__identity_load(c->dir, c->cluster_id, c->self.node, &c->identity, err);
+        rc = kl__identity_load(c->config.dir, c->config.cluster_id, c->config.self.node, &c->identity, err);
     }
-    rc = rc == KL_OK ? kl__identity_check_retired(c->dir, err) : rc;
+    rc = rc == KL_OK ? kl__identity_check_retired(c->config.dir, err) : rc;
     rc = rc == KL_OK ? open_links(c, o, err) : rc;
     rc = rc == KL_OK ? kl__node_open_log(c, o->master_key, err) : rc;
     if (rc == KL_OK) {
-        c->published_hello = c->hello; /* other threads need the incarnation before the first tick */
+        c->published.hello = c->hello; /* other threads need the incarnation before the first tick */
         kl_loop_post(c->loop, &c->start);
         rc = kl_loop_start(c->loop) == KL_OK ? KL_OK : kl_fail(err, KL_E_NOMEM, "cannot start the cluster thread");
     }
@@ -237,7 +239,7 @@ enum kl_rc kl_cluster_open(const struct kl_cluster_options *o, struct kl_cluster
         kl_err_hint(err, KL__CORRUPT_LOG_HINT);
     }
     if (rc != KL_OK) {
-        c->closed = true;
+        c->published.closed = true;
         kl_cluster_free(c);
         return rc;
     }
@@ -246,10 +248,10 @@ enum kl_rc kl_cluster_open(const struct kl_cluster_options *o, struct kl_cluster
 }
 
 void kl_cluster_stop(struct kl_cluster *c) {
-    pthread_mutex_lock(&c->lock);
-    bool closed = c->closed;
-    c->closed = true;
-    pthread_mutex_unlock(&c->lock);
+    pthread_mutex_lock(&c->published.lock);
+    bool closed = c->published.closed;
+    c->published.closed = true;
+    pthread_mutex_unlock(&c->published.lock);
     if (!closed) {
         kl__bulk_stop(c->bulk);
         kl__transfer_stop(c->transfer);
@@ -270,14 +272,14 @@ void kl_cluster_free(struct kl_cluster *c) {
     kl__bulk_free(c->bulk);
     kl__transfer_free(c->transfer);
     kl__checkpoints_free(c->checkpoints);
-    kl__keys_deinit(&c->keys);
-    free_peer(&c->self);
-    for (size_t i = 0; i < c->n_peers; i++) {
-        free_peer(&c->peers[i]);
+    kl__keys_deinit(&c->config.keys);
+    free_peer(&c->config.self);
+    for (size_t i = 0; i < c->peers.n; i++) {
+        free_peer(&c->peers.all[i]);
     }
-    sem_destroy(&c->decided);
-    pthread_mutex_destroy(&c->lock);
-    free(c->dir);
-    free(c->cluster_id);
+    sem_destroy(&c->proposal.decided);
+    pthread_mutex_destroy(&c->published.lock);
+    free(c->config.dir);
+    free(c->config.cluster_id);
     free(c);
 }

@@ -8,7 +8,7 @@
  *     peers     for each node that the sender is connected to: node u16 | s rpc address | s api address
  *     removed   empty body; the receiver is no longer a member
  *
- * A peer that has ever connected keeps its slot in c->peers until the process exits. Runs on the cluster thread. */
+ * A peer that has ever connected keeps its slot in c->peers.all until the process exits. Runs on the cluster thread. */
 #include "cluster/members.h"
 #include "cluster/node.h"
 
@@ -43,7 +43,7 @@ uint64_t kl__peers_member(const struct kl_cluster *c, uint16_t node) {
 
 static size_t slot_of(const struct kl_cluster *c, uint16_t node) {
     size_t i = 0;
-    while (i < c->n_peers && c->peers[i].node != node) {
+    while (i < c->peers.n && c->peers.all[i].node != node) {
         i++;
     }
     return i;
@@ -51,18 +51,18 @@ static size_t slot_of(const struct kl_cluster *c, uint16_t node) {
 
 bool kl__peers_may_join(const struct kl_cluster *c, uint16_t node) {
     return kl__peers_member(c, node) || kl__peers_committed(c, node, false) ||
-           (node == c->invited && kl__now_ms() < c->invited_until_ms) ||
-           (slot_of(c, node) < c->n_configured && !kl__peers_committed(c, node, true));
+           (node == c->peers.invited && kl__now_ms() < c->peers.invited_until_ms) ||
+           (slot_of(c, node) < c->peers.n_configured && !kl__peers_committed(c, node, true));
 }
 
 /* Connected cluster nodes are listed even if they are not in the local membership, because a lagging node may not know
  * the newest members yet, and one of them may be the leader. */
 bool kl__peers_is_listed(const struct kl_cluster *c, size_t i) {
     struct kl__link_state s;
-    uint16_t node = c->peers[i].node;
+    uint16_t node = c->peers.all[i].node;
     kl__links_state(c->links, node, &s);
     return kl__peers_may_join(c, node) ||
-           (s.connected && c->seen[i].incarnation.number && s.id != kl__peers_committed(c, node, true));
+           (s.connected && c->peers.seen[i].incarnation.number && s.id != kl__peers_committed(c, node, true));
 }
 
 static int by_node(const void *a, const void *b) {
@@ -74,8 +74,9 @@ size_t kl__peers_voters(const struct kl_cluster *c, struct kl__voter ret[KL__MAX
     size_t all = c->core ? kl__core_members(c->core, list) : 0, n = 0;
     for (size_t i = 0; i < all; i++) {
         ret[n] = (struct kl__voter){list[i].id & KL__NODE_MAX, NULL};
-        for (size_t k = 0; k < c->state.n_members; k++) {
-            ret[n].member = c->state.members[k].id == list[i].id ? &c->state.members[k] : ret[n].member;
+        for (size_t k = 0; k < c->published.state.n_members; k++) {
+            ret[n].member =
+                c->published.state.members[k].id == list[i].id ? &c->published.state.members[k] : ret[n].member;
         }
         n += list[i].is_voter;
     }
@@ -92,16 +93,16 @@ static void set_text(const char **text, struct kl_slice to) {
     }
 }
 
-/* Reuses for `node` the element of c->peers that belongs to a server that CLUSTER JOIN named but that never connected.
- * Returns false if there is no such element. */
+/* Reuses for `node` the element of c->peers.all that belongs to a server that CLUSTER JOIN named but that never
+ * connected. Returns false if there is no such element. */
 static bool reuse_slot(struct kl_cluster *c, uint16_t node) {
-    for (size_t i = c->n_configured; i < c->n_peers; i++) {
-        struct kl_cluster_peer *p = &c->peers[i];
+    for (size_t i = c->peers.n_configured; i < c->peers.n; i++) {
+        struct kl_cluster_peer *p = &c->peers.all[i];
         if (!kl__peers_may_join(c, p->node) && kl__links_replace(c->links, p->node, node)) {
             p->node = node;
             set_text(&p->rpc_addr, KL_S(""));
             set_text(&p->api_addr, KL_S(""));
-            c->present_ms[i] = kl__now_ms();
+            c->peers.present_ms[i] = kl__now_ms();
             return true;
         }
     }
@@ -109,18 +110,18 @@ static bool reuse_slot(struct kl_cluster *c, uint16_t node) {
 }
 
 enum kl_rc kl__peers_add(struct kl_cluster *c, uint16_t node, struct kl_err *err) {
-    if (slot_of(c, node) < c->n_peers || reuse_slot(c, node)) {
+    if (slot_of(c, node) < c->peers.n || reuse_slot(c, node)) {
         return KL_OK;
     }
-    if (c->n_peers == KL__PEERS_MAX) {
+    if (c->peers.n == KL__PEERS_MAX) {
         return kl_fail(err, KL_E_EXEC,
             "node %u has reached the limit of %d peers: delete removed nodes from its cluster.peers, and restart it",
-            c->self.node, KL__PEERS_MAX);
+            c->config.self.node, KL__PEERS_MAX);
     }
     kl__links_add(c->links, node);
-    c->reports[c->n_peers] = kl_cluster_no_report;
-    c->present_ms[c->n_peers] = kl__now_ms();
-    c->peers[c->n_peers++] = (struct kl_cluster_peer){node, kl_xstrdup(""), kl_xstrdup("")};
+    c->peers.reports[c->peers.n] = kl_cluster_no_report;
+    c->peers.present_ms[c->peers.n] = kl__now_ms();
+    c->peers.all[c->peers.n++] = (struct kl_cluster_peer){node, kl_xstrdup(""), kl_xstrdup("")};
     return KL_OK;
 }
 
@@ -128,16 +129,16 @@ bool kl__peers_set_addresses(struct kl_cluster *c, uint16_t node, struct kl_slic
     char text[KL__ADDRESS_MAX + 1], host[KL__ADDRESS_MAX + 1], port[8];
     size_t i = slot_of(c, node);
     snprintf(text, sizeof text, "%.*s", KL_FMT(rpc_addr));
-    if (i == c->n_peers || KL_MAX(rpc_addr.len, api_addr.len) > KL__ADDRESS_MAX ||
+    if (i == c->peers.n || KL_MAX(rpc_addr.len, api_addr.len) > KL__ADDRESS_MAX ||
         !kl__split_address(text, host, port)) {
         return false;
     }
-    set_text(&c->peers[i].rpc_addr, rpc_addr);
-    set_text(&c->peers[i].api_addr, api_addr);
+    set_text(&c->peers.all[i].rpc_addr, rpc_addr);
+    set_text(&c->peers.all[i].api_addr, api_addr);
     return true;
 }
 
-static bool is_learned(const struct kl_cluster *c, uint16_t node) { return slot_of(c, node) >= c->n_configured; }
+static bool is_learned(const struct kl_cluster *c, uint16_t node) { return slot_of(c, node) >= c->peers.n_configured; }
 
 enum kl_rc kl__peers_admit(struct kl_cluster *c, const struct kl__hello *peer, struct kl_err *err) {
     /* A peer with a nonzero incarnation number has been in a cluster. It is either a member, or must be allowed to
@@ -147,8 +148,8 @@ enum kl_rc kl__peers_admit(struct kl_cluster *c, const struct kl__hello *peer, s
     }
     bool removed = kl__peers_committed(c, peer->node, true) != 0;
     return kl_fail(err, KL_E_PERMISSION_DENIED, "node %u %s of node %u: to add it, run CLUSTER JOIN %u '%.*s' '%.*s'",
-        peer->node, removed ? "was removed from the cluster" : "is not in cluster.peers", c->self.node, peer->node,
-        KL_FMT(peer->rpc_addr), KL_FMT(peer->api_addr));
+        peer->node, removed ? "was removed from the cluster" : "is not in cluster.peers", c->config.self.node,
+        peer->node, KL_FMT(peer->rpc_addr), KL_FMT(peer->api_addr));
 }
 
 void kl__peers_connected(struct kl_cluster *c, const struct kl__hello *peer) {
@@ -165,7 +166,7 @@ void kl__peers_on_list(struct kl_cluster *c, struct kl_slice body) {
         uint16_t node = kl_read_le16(&r);
         struct kl_slice rpc_addr = kl_read_lstr(&r), api_addr = kl_read_lstr(&r);
         struct kl__link_state s;
-        if (r.failed || !is_learned(c, node) || slot_of(c, node) == c->n_peers) {
+        if (r.failed || !is_learned(c, node) || slot_of(c, node) == c->peers.n) {
             continue;
         }
         kl__links_state(c->links, node, &s);
@@ -180,32 +181,32 @@ void kl__peers_on_removed(struct kl_cluster *c, uint64_t from) {
     kl_fail(&err, KL_E_PERMISSION_DENIED,
         "node %u was removed from the cluster, according to node %u. To add it again, start it with an empty data "
         "directory and run CLUSTER JOIN %u",
-        c->self.node, (unsigned)(from & KL__NODE_MAX), c->self.node);
+        c->config.self.node, (unsigned)(from & KL__NODE_MAX), c->config.self.node);
     kl__node_retire(c, &err);
 }
 
 /* Returns true if the peer is known to have been removed. If the membership does not record the removal, only a leader
  * with a valid lease can be sure that the peer is not a member. */
 static bool is_removed(const struct kl_cluster *c, size_t i) {
-    uint16_t node = c->peers[i].node;
-    return c->seen[i].id == kl__peers_committed(c, node, true) ||
-           (c->seen[i].incarnation.number && kl_cluster_has_lease(c) && !kl__peers_may_join(c, node));
+    uint16_t node = c->peers.all[i].node;
+    return c->peers.seen[i].id == kl__peers_committed(c, node, true) ||
+           (c->peers.seen[i].incarnation.number && kl_cluster_has_lease(c) && !kl__peers_may_join(c, node));
 }
 
 /* Sends the addresses of all reachable nodes to each peer, or a removal notice to a peer that was removed. */
 static void send_peer_list(struct kl_cluster *c) {
     struct kl_buf list = {0};
-    for (size_t i = 1; i < c->state.n_members; i++) {
-        const struct kl_cluster_member *m = &c->state.members[i];
+    for (size_t i = 1; i < c->published.state.n_members; i++) {
+        const struct kl_cluster_member *m = &c->published.state.members[i];
         if (m->reachable) {
             kl_buf_le16(&list, m->node);
             kl_buf_lstr(&list, kl_slice_str(m->rpc_addr));
             kl_buf_lstr(&list, kl_slice_str(m->api_addr));
         }
     }
-    for (size_t i = 0; i < c->n_peers; i++) {
+    for (size_t i = 0; i < c->peers.n; i++) {
         bool removed = is_removed(c, i);
-        kl__links_frame(c->links, c->seen[i].id, removed ? KL__FRAME_REMOVED : KL__FRAME_PEERS,
+        kl__links_frame(c->links, c->peers.seen[i].id, removed ? KL__FRAME_REMOVED : KL__FRAME_PEERS,
             removed ? KL_S("") : kl_buf_view(&list));
     }
     kl_buf_deinit(&list);
@@ -213,19 +214,23 @@ static void send_peer_list(struct kl_cluster *c) {
 
 /* ---- client rebalancing after the set of active nodes grows ---- */
 
-void kl_cluster_rebalance(struct kl_cluster *c) { atomic_store(&c->balance_until_ms, kl__now_ms() + BALANCE_MS); }
+void kl_cluster_rebalance(struct kl_cluster *c) {
+    atomic_store(&c->shared.balance_until_ms, kl__now_ms() + BALANCE_MS);
+}
 
-bool kl_cluster_is_balancing(const struct kl_cluster *c) { return kl__now_ms() < atomic_load(&c->balance_until_ms); }
+bool kl_cluster_is_balancing(const struct kl_cluster *c) {
+    return kl__now_ms() < atomic_load(&c->shared.balance_until_ms);
+}
 
 static void note_active(struct kl_cluster *c) {
     size_t n = 0;
-    for (size_t i = 0; i < c->state.n_members; i++) {
-        n += kl_cluster_is_active(&c->state, &c->state.members[i]);
+    for (size_t i = 0; i < c->published.state.n_members; i++) {
+        n += kl_cluster_is_active(&c->published.state, &c->published.state.members[i]);
     }
-    if (n > c->n_active) {
+    if (n > c->peers.n_active) {
         kl_cluster_rebalance(c);
     }
-    c->n_active = n;
+    c->peers.n_active = n;
 }
 
 /* ---- periodic work ---- */
@@ -235,16 +240,16 @@ void kl__peers_tick(struct kl_cluster *c, int64_t now_ms) {
     struct kl_err err;
     for (size_t i = c->core ? kl__core_members(c->core, list) : 0; i-- > 0;) {
         uint16_t node = list[i].id & KL__NODE_MAX;
-        if (node != c->self.node && kl__peers_add(c, node, &err) != KL_OK) {
+        if (node != c->config.self.node && kl__peers_add(c, node, &err) != KL_OK) {
             break; /* the peer table is full; the node receives this error when it tries to connect */
         }
     }
-    for (size_t i = 0; i < c->n_peers; i++) {
-        uint16_t node = c->peers[i].node;
-        kl__links_dial(c->links, node, kl__peers_may_join(c, node) ? c->peers[i].rpc_addr : "");
+    for (size_t i = 0; i < c->peers.n; i++) {
+        uint16_t node = c->peers.all[i].node;
+        kl__links_dial(c->links, node, kl__peers_may_join(c, node) ? c->peers.all[i].rpc_addr : "");
     }
-    if (!c->halted && now_ms - c->peers_sent_ms >= SEND_MS) {
-        c->peers_sent_ms = now_ms;
+    if (!c->halted && now_ms - c->peers.list_sent_ms >= SEND_MS) {
+        c->peers.list_sent_ms = now_ms;
         send_peer_list(c);
         note_active(c);
         kl__node_note_majority(c, now_ms);

@@ -51,40 +51,41 @@ static const struct kl_cluster_member *find_fittest(const struct kl_cluster_stat
 }
 
 uint64_t kl__node_fittest_other(const struct kl_cluster *c) {
-    const struct kl_cluster_member *m = find_fittest(&c->state);
+    const struct kl_cluster_member *m = find_fittest(&c->published.state);
     return m ? m->id : 0;
 }
 
 void kl__node_yield_leadership(struct kl_cluster *c, int64_t now_ms) {
-    if (!c->successor || c->halted || now_ms - c->yielded_ms < RETRY_ELECTIONS * c->election_ms) {
+    if (!c->preference.successor || c->halted ||
+        now_ms - c->preference.yielded_ms < RETRY_ELECTIONS * c->config.election_ms) {
         return;
     }
-    if (kl__core_transfer_leadership(c->core, now_ms, c->successor)) {
-        c->yielded_ms = now_ms;
+    if (kl__core_transfer_leadership(c->core, now_ms, c->preference.successor)) {
+        c->preference.yielded_ms = now_ms;
         kl_log_warn("cluster", "transferring leadership to node %u because of this node's %s",
-            (unsigned)(c->successor & KL__NODE_MAX), c->space != KL_SPACE_AMPLE ? "disk" : "clock");
+            (unsigned)(c->preference.successor & KL__NODE_MAX), c->disk.space != KL_SPACE_AMPLE ? "disk" : "clock");
     }
 }
 
 /* A leadership transfer would leave the outcome of a pending proposal unknown. It is therefore deferred to the next
  * proposal, unless the pending one is stuck. */
 void kl__node_check_fitness(struct kl_cluster *c, int64_t now_ms) {
-    const struct kl_cluster_state *s = &c->state;
+    const struct kl_cluster_state *s = &c->published.state;
     const struct kl_cluster_member *m = s->role == KL_ROLE_LEADER ? find_fittest(s) : NULL;
-    c->successor = m && kl__unfitness(m) < kl__unfitness(&s->members[0]) ? m->id : 0;
+    c->preference.successor = m && kl__unfitness(m) < kl__unfitness(&s->members[0]) ? m->id : 0;
     if (s->role != KL_ROLE_LEADER) {
-        c->follower_ms = now_ms;
-        c->yielded_ms = 0;
+        c->preference.follower_ms = now_ms;
+        c->preference.yielded_ms = 0;
     }
     if (c->core) {
         kl__core_hold_back(c->core, has_fitter_peer(s));
     }
-    if (!c->proposed || (kl_clock_mono_ns() - c->proposed_ns) / 1000000 > c->election_ms) {
+    if (!c->proposal.submitted || (kl_clock_mono_ns() - c->proposal.submitted_ns) / 1000000 > c->config.election_ms) {
         kl__node_yield_leadership(c, now_ms);
     }
 }
 
 bool kl__node_may_assume_leadership(const struct kl_cluster *c, int64_t now_ms) {
-    return (c->clock_error_ms >= 0 && !has_fitter_peer(&c->state)) ||
-           now_ms - c->follower_ms > WAIT_ELECTIONS * c->election_ms;
+    return (c->clock.error_ms >= 0 && !has_fitter_peer(&c->published.state)) ||
+           now_ms - c->preference.follower_ms > WAIT_ELECTIONS * c->config.election_ms;
 }

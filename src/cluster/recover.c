@@ -44,29 +44,30 @@ static bool describe_offline_voters(const struct kl_cluster *c, int64_t now_ms, 
 
 void kl__node_note_majority(struct kl_cluster *c, int64_t now_ms) {
     struct kl_buf offline = {0};
-    char text[sizeof c->no_majority] = "";
-    if (c->core && !c->state.leader && describe_offline_voters(c, now_ms, &offline)) {
+    char text[sizeof c->quorum_loss.message] = "";
+    if (c->core && !c->published.state.leader && describe_offline_voters(c, now_ms, &offline)) {
         struct kl_position last = kl__core_last(c->core);
         snprintf(text, sizeof text,
             "the cluster has no quorum: %.*s. Restart these nodes. If they are permanently lost, stop all nodes and "
             "run kalamdb-server --cluster-recover on the one with the highest term, then index: node %u has term "
             "%" PRIu64 ", index %" PRIu64,
-            KL_FMT(kl_slice_head(kl_buf_view(&offline), 180)), c->self.node, last.term, last.index);
+            KL_FMT(kl_slice_head(kl_buf_view(&offline), 180)), c->config.self.node, last.term, last.index);
     }
     kl_buf_deinit(&offline);
-    if (text[0] && (!c->no_majority[0] || now_ms - c->no_majority_logged_ms >= LOG_INTERVAL_MS)) {
-        c->no_majority_logged_ms = now_ms;
+    if (text[0] && (!c->quorum_loss.message[0] || now_ms - c->quorum_loss.logged_ms >= LOG_INTERVAL_MS)) {
+        c->quorum_loss.logged_ms = now_ms;
         kl_log_error("cluster", "%s", text);
     }
-    pthread_mutex_lock(&c->lock);
-    memcpy(c->no_majority, text, sizeof text);
-    pthread_mutex_unlock(&c->lock);
+    pthread_mutex_lock(&c->published.lock);
+    memcpy(c->quorum_loss.message, text, sizeof text);
+    pthread_mutex_unlock(&c->published.lock);
 }
 
 enum kl_rc kl_cluster_check_majority(struct kl_cluster *c, struct kl_err *err) {
-    pthread_mutex_lock(&c->lock);
-    enum kl_rc rc = c->no_majority[0] ? kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "%s", c->no_majority) : KL_OK;
-    pthread_mutex_unlock(&c->lock);
+    pthread_mutex_lock(&c->published.lock);
+    enum kl_rc rc =
+        c->quorum_loss.message[0] ? kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "%s", c->quorum_loss.message) : KL_OK;
+    pthread_mutex_unlock(&c->published.lock);
     return rc;
 }
 
@@ -81,14 +82,15 @@ enum kl_rc kl__node_check_incarnation(struct kl_cluster *c, const struct kl__hel
         return kl_fail(err, KL_E_PERMISSION_DENIED,
             "nodes %u and %u have data from two clusters that were %s separately: move the data directory of one of "
             "them away",
-            c->self.node, peer->node, kl__cluster_of(own) == kl__cluster_of(other) ? "recovered" : "bootstrapped");
+            c->config.self.node, peer->node,
+            kl__cluster_of(own) == kl__cluster_of(other) ? "recovered" : "bootstrapped");
     }
     bool is_old = own->number < other->number;
     kl_fail(err, KL_E_PERMISSION_DENIED,
         "node %u has data from before the recovery of its cluster (incarnation %u; node %u has %u): move its data "
         "directory away, and start it with an empty one",
-        is_old ? c->self.node : peer->node, KL_MIN(own->number, other->number), is_old ? peer->node : c->self.node,
-        KL_MAX(own->number, other->number));
+        is_old ? c->config.self.node : peer->node, KL_MIN(own->number, other->number),
+        is_old ? peer->node : c->config.self.node, KL_MAX(own->number, other->number));
     if (is_old) {
         kl__node_retire(c, err);
     }
@@ -103,7 +105,7 @@ void kl__node_retire_conflict(struct kl_cluster *c, uint64_t leader, const struc
         "the log of node %u conflicts with that of node %u: %s. A node was probably started from an old copy of its "
         "data, such as a virtual machine snapshot. Keep this data directory, because it may hold acknowledged writes "
         "that the cluster has lost. See docs/operating/cluster-recovery.md",
-        c->self.node, (unsigned)(leader & KL__NODE_MAX), conflict->msg);
+        c->config.self.node, (unsigned)(leader & KL__NODE_MAX), conflict->msg);
     kl__node_retire(c, &err);
 }
 
@@ -112,7 +114,7 @@ void kl__node_retire_stale(struct kl_cluster *c, uint64_t leader) {
     kl_fail(&err, KL_E_CORRUPT,
         "node %u has lost log entries that it acknowledged to node %u. It was probably started from an old copy of its "
         "data, such as a virtual machine snapshot. Move its data directory away, and start it with an empty one",
-        c->self.node, (unsigned)(leader & KL__NODE_MAX));
+        c->config.self.node, (unsigned)(leader & KL__NODE_MAX));
     kl__node_retire(c, &err);
 }
 

@@ -20,9 +20,9 @@ const struct kl_cluster_report kl_cluster_no_report = {KL_CLUSTER_METRICS(UNKNOW
 static int64_t *metric_at(struct kl_cluster_report *r, size_t i) { return (int64_t *)((char *)r + metric_offsets[i]); }
 
 void kl_cluster_set_report(struct kl_cluster *c, const struct kl_cluster_report *r) {
-    pthread_mutex_lock(&c->lock);
-    c->own = *r;
-    pthread_mutex_unlock(&c->lock);
+    pthread_mutex_lock(&c->published.lock);
+    c->published.report = *r;
+    pthread_mutex_unlock(&c->published.lock);
 }
 
 static void encode_report(struct kl_cluster_report *r, struct kl_buf *b) {
@@ -37,10 +37,10 @@ static void encode_report(struct kl_cluster_report *r, struct kl_buf *b) {
 }
 
 static void encode_settings(const struct kl_cluster *c, struct kl_buf *b) {
-    kl_buf_u8(b, (uint8_t)c->n_settings);
-    for (size_t i = 0; i < c->n_settings; i++) {
-        kl_buf_lstr(b, kl_slice_str(c->settings[i].name));
-        kl_buf_le64(b, c->settings[i].digest);
+    kl_buf_u8(b, (uint8_t)c->config.n_settings);
+    for (size_t i = 0; i < c->config.n_settings; i++) {
+        kl_buf_lstr(b, kl_slice_str(c->config.settings[i].name));
+        kl_buf_le64(b, c->config.settings[i].digest);
     }
 }
 
@@ -51,8 +51,10 @@ static uint32_t compare_settings(const struct kl_cluster *c, struct kl_reader *i
     for (size_t n = kl_read_u8(in); n > 0; n--) {
         struct kl_slice name = kl_read_lstr(in);
         uint64_t digest = kl_read_le64(in);
-        for (size_t i = 0; i < c->n_settings && !in->failed; i++) {
-            other |= (uint32_t)(kl_slice_eq_str(name, c->settings[i].name) && digest != c->settings[i].digest) << i;
+        for (size_t i = 0; i < c->config.n_settings && !in->failed; i++) {
+            other |=
+                (uint32_t)(kl_slice_eq_str(name, c->config.settings[i].name) && digest != c->config.settings[i].digest)
+                << i;
         }
     }
     return other;
@@ -60,21 +62,21 @@ static uint32_t compare_settings(const struct kl_cluster *c, struct kl_reader *i
 
 void kl_cluster_differing_settings(
     const struct kl_cluster *c, const struct kl_cluster_member *m, struct kl_buf *names) {
-    for (size_t i = 0, n = 0; i < c->n_settings; i++) {
+    for (size_t i = 0, n = 0; i < c->config.n_settings; i++) {
         if (m->differing_settings >> i & 1) {
-            kl_buf_printf(names, "%s%s", n++ ? ", " : "", c->settings[i].name);
+            kl_buf_printf(names, "%s%s", n++ ? ", " : "", c->config.settings[i].name);
         }
     }
 }
 
 static void note_settings(struct kl_cluster *c, size_t peer, uint32_t other) {
     struct kl_buf names = {0};
-    if (other != c->differing_settings[peer] && other != 0) {
+    if (other != c->peers.differing_settings[peer] && other != 0) {
         kl_cluster_differing_settings(c, &(struct kl_cluster_member){.differing_settings = other}, &names);
         kl_log_warn("cluster", "these settings must be the same on all nodes, but differ on node %u: %.*s",
-            c->peers[peer].node, KL_FMT(kl_buf_view(&names)));
+            c->peers.all[peer].node, KL_FMT(kl_buf_view(&names)));
     }
-    c->differing_settings[peer] = other;
+    c->peers.differing_settings[peer] = other;
     kl_buf_deinit(&names);
 }
 
@@ -100,29 +102,29 @@ static bool decode_report(struct kl_reader *in, struct kl_cluster_report *ret) {
 }
 
 struct kl_cluster_report kl__node_own_report(struct kl_cluster *c, uint64_t commit_index) {
-    pthread_mutex_lock(&c->lock);
-    struct kl_cluster_report r = c->own;
-    pthread_mutex_unlock(&c->lock);
+    pthread_mutex_lock(&c->published.lock);
+    struct kl_cluster_report r = c->published.report;
+    pthread_mutex_unlock(&c->published.lock);
     r.transfer_percent = KL_MAX(kl__transfer_percent(c->transfer), kl__node_awaits_snapshot(c) ? 0 : -1);
-    r.applied_index = (int64_t)atomic_load(&c->applied);
-    r.durable_index = (int64_t)atomic_load(&c->durable);
+    r.applied_index = (int64_t)atomic_load(&c->shared.applied);
+    r.durable_index = (int64_t)atomic_load(&c->shared.durable);
     r.lag_entries = KL_MAX((int64_t)commit_index - r.applied_index, 0);
-    r.room = c->space;
-    r.clock_error_ms = c->clock_error_ms;
+    r.room = c->disk.space;
+    r.clock_error_ms = c->clock.error_ms;
     return r;
 }
 
 void kl__node_report(struct kl_cluster *c, int64_t now_ms) {
     struct kl_buf b = {0};
-    if (now_ms - c->reported_ms < REPORT_MS) {
+    if (now_ms - c->peers.reported_ms < REPORT_MS) {
         return;
     }
-    c->reported_ms = now_ms;
-    struct kl_cluster_report own = kl__node_own_report(c, c->state.commit_index);
+    c->peers.reported_ms = now_ms;
+    struct kl_cluster_report own = kl__node_own_report(c, c->published.state.commit_index);
     encode_report(&own, &b);
     encode_settings(c, &b);
-    for (size_t i = 0; i < c->n_peers; i++) {
-        kl__links_frame(c->links, c->seen[i].id, KL__FRAME_REPORT, kl_buf_view(&b));
+    for (size_t i = 0; i < c->peers.n; i++) {
+        kl__links_frame(c->links, c->peers.seen[i].id, KL__FRAME_REPORT, kl_buf_view(&b));
     }
     kl_buf_deinit(&b);
 }
@@ -131,9 +133,9 @@ void kl__node_on_report(struct kl_cluster *c, uint64_t from, struct kl_slice bod
     struct kl_cluster_report r;
     struct kl_reader in;
     kl_reader_init(&in, body);
-    for (size_t i = 0; i < c->n_peers; i++) {
-        if (c->seen[i].id == from && decode_report(&in, &r)) {
-            c->reports[i] = r;
+    for (size_t i = 0; i < c->peers.n; i++) {
+        if (c->peers.seen[i].id == from && decode_report(&in, &r)) {
+            c->peers.reports[i] = r;
             note_settings(c, i, compare_settings(c, &in));
         }
     }
@@ -242,8 +244,8 @@ int64_t kl_cluster_staleness_ms(const struct kl_cluster *c) {
 }
 
 int64_t kl_cluster_leader_since_ms(struct kl_cluster *c) {
-    return kl_cluster_has_lease(c) || kl_cluster_staleness_ms(c) < KL_CLUSTER_SILENT_MS ? c->leader_since_ms : 0;
+    return kl_cluster_has_lease(c) || kl_cluster_staleness_ms(c) < KL_CLUSTER_SILENT_MS ? c->shared.leader_since_ms : 0;
 }
 
-void kl_cluster_set_relay_seq(struct kl_cluster *c, uint64_t number) { c->relay_seq = number; }
-uint64_t kl_cluster_leader_relay_seq(const struct kl_cluster *c) { return c->leader_relay_seq; }
+void kl_cluster_set_relay_seq(struct kl_cluster *c, uint64_t number) { c->shared.relay_seq = number; }
+uint64_t kl_cluster_leader_relay_seq(const struct kl_cluster *c) { return c->shared.leader_relay_seq; }

@@ -22,7 +22,7 @@ static bool has_checkpoint(const struct kl_cluster *c) {
     static const char *const dirs[] = {"in", "out", "old"};
     bool has = false;
     for (size_t i = 0; i < KL_LEN(dirs); i++) {
-        kl_autofree char *path = kl_xprintf("%s/%s", c->dir, dirs[i]);
+        kl_autofree char *path = kl_xprintf("%s/%s", c->config.dir, dirs[i]);
         has = has || kl_path_exists(path);
     }
     return has;
@@ -36,7 +36,7 @@ enum kl_rc kl_cluster_scrub(struct kl_cluster *c, uint64_t index, const struct k
         enum kl_rc rc = kl_deadline_status(until);
         if (rc != KL_OK) {
             return kl_fail(err, rc, "timed out or was canceled while removing the %s in \"%s\"",
-                has_checkpoint(c) ? "checkpoints" : "old log segments", c->dir);
+                has_checkpoint(c) ? "checkpoints" : "old log segments", c->config.dir);
         }
         usleep(POLL_MS * 1000);
     }

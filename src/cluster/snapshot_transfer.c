@@ -183,7 +183,8 @@ static enum kl_rc check_disk_space(struct kl__transfer *f, struct kl_err *err) {
 static enum kl_rc fetch_file(struct kl__transfer *f, const struct file *file, struct kl_err *err) {
     const struct attempt *a = &f->attempt;
     kl_autofree char *path = kl_xprintf("%s/%s", f->in, file->name);
-    kl_autofree char *name = kl_xprintf("checkpoint/%u/%" PRIu64 "/%s", f->cluster->self.node, a->number, file->name);
+    kl_autofree char *name =
+        kl_xprintf("checkpoint/%u/%" PRIu64 "/%s", f->cluster->config.self.node, a->number, file->name);
     const struct kl_deadline until = {.cancelled = &f->cancelled};
     uint64_t before = atomic_load(&f->bytes);
     KL_TRY(kl_fault_check("fill.file", err));
@@ -257,8 +258,8 @@ static void commit_snapshot(struct kl__transfer *f) {
         log.term = log.base.at.term;
         log.vote = 0;
     }
-    enum kl_rc rc =
-        kl_fault("fill.mark") ? kl_fail(&err, KL_E_IO, "fault point fill.mark") : kl__install_mark(c->dir, &log, &err);
+    enum kl_rc rc = kl_fault("fill.mark") ? kl_fail(&err, KL_E_IO, "fault point fill.mark")
+                                          : kl__install_mark(c->config.dir, &log, &err);
     if (rc != KL_OK) {
         kl__node_halt(c, &err);
         return;
@@ -302,7 +303,7 @@ void kl__transfer_begin(struct kl__transfer *f, uint16_t leader) {
     if (!f->wanted) {
         kl_log_warn(
             "cluster", "node %u has compacted log entries that this node needs; starting a snapshot transfer", leader);
-        f->cluster->reported_ms = 0; /* send this node's status metrics to the other nodes immediately */
+        f->cluster->peers.reported_ms = 0; /* send this node's status metrics to the other nodes immediately */
         f->wanted = true;
         f->in_is_stale = false;
         f->retry_ms = 0;
@@ -350,9 +351,9 @@ int kl__transfer_percent(const struct kl__transfer *f) {
 struct kl__transfer *kl__transfer_new(struct kl_cluster *c) {
     struct kl__transfer *f = kl_xcalloc(1, sizeof *f);
     f->cluster = c;
-    f->in = kl_xprintf("%s/in", c->dir);
-    f->source = kl_xprintf("%s/in-source", c->dir);
-    f->old = kl_xprintf("%s/old", c->dir);
+    f->in = kl_xprintf("%s/in", c->config.dir);
+    f->source = kl_xprintf("%s/in-source", c->config.dir);
+    f->old = kl_xprintf("%s/old", c->config.dir);
     f->has_in = kl_path_exists(f->in) || kl_path_exists(f->source);
     f->has_old = kl_path_exists(f->old);
     f->pool = kl_pool_new(&(struct kl_pool_options){.name = "fill", .threads = 1, .capacity = 1});

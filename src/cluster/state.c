@@ -3,9 +3,9 @@
 #include "cluster/node.h"
 
 void kl_cluster_state(struct kl_cluster *c, struct kl_cluster_state *ret) {
-    pthread_mutex_lock(&c->lock);
-    *ret = c->state;
-    pthread_mutex_unlock(&c->lock);
+    pthread_mutex_lock(&c->published.lock);
+    *ret = c->published.state;
+    pthread_mutex_unlock(&c->published.lock);
 }
 
 const struct kl_cluster_member *kl_cluster_find(const struct kl_cluster_state *s, uint16_t node) {
@@ -27,19 +27,19 @@ const struct kl_cluster_member *kl_cluster_leader(const struct kl_cluster_state 
 }
 
 void kl_cluster_stats(struct kl_cluster *c, struct kl_cluster_stats *ret) {
-    *ret = (struct kl_cluster_stats){.elections = c->elections, .unknown_commits = c->unknown_commits};
+    *ret = (struct kl_cluster_stats){.elections = c->stats.elections, .unknown_commits = c->stats.unknown_commits};
     kl__raft_log_stats(c->log, ret);
-    kl_histogram_add(&c->commit_ns, &ret->commit_ns);
+    kl_histogram_add(&c->stats.commit_ns, &ret->commit_ns);
     kl_histogram_add(&c->reads.took_ns, &ret->read_ns);
 }
 
 bool kl__node_post(struct kl_cluster *c, struct kl_task *t) {
-    pthread_mutex_lock(&c->lock);
-    bool open = !c->closed;
+    pthread_mutex_lock(&c->published.lock);
+    bool open = !c->published.closed;
     if (open) {
         kl_loop_post(c->loop, t);
     }
-    pthread_mutex_unlock(&c->lock);
+    pthread_mutex_unlock(&c->published.lock);
     return open;
 }
 
@@ -52,4 +52,4 @@ enum kl_rc kl__node_not_leader(struct kl_cluster *c, struct kl_err *err) {
                : kl_fail(err, KL_E_NOT_LEADER, "the cluster currently has no leader");
 }
 
-bool kl_cluster_has_lease(const struct kl_cluster *c) { return kl__now_ms() < atomic_load(&c->lease_ms); }
+bool kl_cluster_has_lease(const struct kl_cluster *c) { return kl__now_ms() < atomic_load(&c->shared.lease_ms); }

@@ -5,23 +5,23 @@
 #include "cluster/node.h"
 
 void kl__node_finish_proposal(struct kl_cluster *c, enum kl_rc result) {
-    if (c->proposed) {
-        kl_histogram_ns(&c->commit_ns, kl_clock_mono_ns() - c->proposed_ns);
-        kl_count(&c->unknown_commits, result == KL_E_COMMIT_UNKNOWN);
-        c->proposed = NULL;
-        c->proposal_result = result;
-        sem_post(&c->decided);
+    if (c->proposal.submitted) {
+        kl_histogram_ns(&c->stats.commit_ns, kl_clock_mono_ns() - c->proposal.submitted_ns);
+        kl_count(&c->stats.unknown_commits, result == KL_E_COMMIT_UNKNOWN);
+        c->proposal.submitted = NULL;
+        c->proposal.result = result;
+        sem_post(&c->proposal.decided);
     }
 }
 
 /* The engine is notified before the writer is woken, so that no command can run in between as if this node were still
  * the leader. */
 void kl__node_step_down(struct kl_cluster *c) {
-    atomic_store(&c->lease_ms, 0);
-    if (c->engine_term) {
-        c->ops->role(c->ctx, false, c->engine_term);
-        c->engine_term = 0;
-        c->leader_since_ms = 0;
+    atomic_store(&c->shared.lease_ms, 0);
+    if (c->delivery.engine_term) {
+        c->ops->role(c->ctx, false, c->delivery.engine_term);
+        c->delivery.engine_term = 0;
+        c->shared.leader_since_ms = 0;
     }
     kl__node_finish_proposal(c, KL_E_COMMIT_UNKNOWN);
 }
