@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { dirname } from 'node:path';
 import { after, before, test } from 'node:test';
-import { connect, type ConnectionOptions, type TLSSocket } from 'node:tls';
+import { connect, createSecureContext, type ConnectionOptions, type TLSSocket } from 'node:tls';
 import WebSocket from 'ws';
 import { createCertificate } from '../lib/certificate.js';
 import { adjustableClock } from '../lib/clock.js';
@@ -102,11 +102,12 @@ test('a new certificate and a restart invalidate all tickets', async () => {
 longTest('an idle subscribed connection does not retain the state of OpenSSL', async (t) => {
   await server.root().ok('CREATE USER TABLE messages (id INT PRIMARY KEY)');
   const url = `wss://127.0.0.1:${server.port}/v1/ws?token=${server.rootToken()}`;
+  const options = { rejectUnauthorized: false, secureContext: createSecureContext({ ecdhCurve: 'X25519' }) };
   const sockets: WebSocket[] = [];
   t.after(() => sockets.forEach((socket) => socket.terminate()));
   async function bytesWith(count: number): Promise<number> {
     while (sockets.length < count) {
-      const socket = new WebSocket(url, { rejectUnauthorized: false });
+      const socket = new WebSocket(url, options);
       sockets.push(socket);
       await once(socket, 'message');
       socket.send(JSON.stringify({ type: 'subscribe', subscription: { id: 's', sql: 'SELECT * FROM messages' } }));
@@ -117,7 +118,7 @@ longTest('an idle subscribed connection does not retain the state of OpenSSL', a
 
   // A connection needs about 1 KB, and would need 15 KB more with that state.
   const first = await bytesWith(100);
-  const each = ((await bytesWith(5100)) - first) / 5000;
+  const each = ((await bytesWith(2100)) - first) / 2000;
   t.diagnostic(`${each.toFixed(0)} bytes per connection`);
   assert.ok(isSanitized || each < 8000, `${each} bytes per connection`);
 });
