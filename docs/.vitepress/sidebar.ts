@@ -105,6 +105,7 @@ const sections: [string, string, string[]][] = [
       'cluster-recovery',
       'cluster-kubernetes',
       'scale-out',
+      'scale-out-placement',
       'scale-out-recovery',
     ],
   ],

@@ -13,6 +13,7 @@
 #include "storage/scan/storages.h"
 #include "storage/shard/module.h"
 #include "storage/shard/owner_key.h"
+#include "storage/shard/shard_map.h"
 #include "txn/dml/dml.h"
 
 #include <stdio.h>
@@ -458,6 +459,9 @@ enum kl_rc kl__check_directory(const struct kl_engine_options *o, const struct k
     c.engine.cache.partitions = kl__partition_cache_new(0);
     enum kl_rc rc = kl__cold_start(&c.engine, err);
     if (rc == KL_OK) {
+        rc = kl__tag_map_load(&c.engine, err);
+    }
+    if (rc == KL_OK) {
         rc = kl__erasures_each(&c.engine, record_erasure, &c, err);
     }
     if (rc == KL_OK) {
@@ -472,6 +476,7 @@ enum kl_rc kl__check_directory(const struct kl_engine_options *o, const struct k
     if (rc == KL_OK) {
         rc = check_files(&c, err);
     }
+    kl_tag_map_reset();
     kl__cold_free(&c.engine);
     kl__partition_cache_free(c.engine.cache.partitions);
     kl_buf_deinit(&c.tmp);

@@ -445,7 +445,8 @@ bool kl_table_recast(const struct kl_table *t, const struct kl_table_version *v,
 #define KL_SHARD_SHARED 1
 #define KL_SHARD_USER0 2
 #define KL_RAFT_GROUPS_MAX 256
-/* Returns the shard of a user, chosen by the XXH3 hash of the user ID. `user_shards` is the number of user shards. */
+/* Returns the shard of a user, chosen by the XXH3 hash of the user ID. `user_shards` is the number of user shards. If
+ * the ID matches a placement (tag_map.h), the choice is among that placement's shards. Any thread. */
 uint16_t kl_shard_of_user(struct kl_slice user, unsigned user_shards);
 /* Returns the location (shard and owner) of the partition that holds the user's rows of the table. A shared table has
  * one partition without an owner. The result borrows `user`. The table must not be a view or a SYSTEM table. */

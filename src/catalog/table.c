@@ -4,7 +4,6 @@
 #include "types/array.h"
 #include <stdio.h>
 #include <stdlib.h>
-#include <xxhash.h>
 
 const char *kl_table_type_name(enum kl_table_type t) {
     switch (t) {
@@ -225,11 +224,6 @@ int kl_table_owner_col(const struct kl_table *t) {
         }
     }
     return -1;
-}
-
-uint16_t kl_shard_of_user(struct kl_slice user, unsigned user_shards) {
-    KL_ASSERT(user_shards >= 1 && user_shards <= KL_CATALOG_USER_SHARDS_MAX);
-    return (uint16_t)(KL_SHARD_USER0 + XXH3_64bits(user.ptr, user.len) % user_shards);
 }
 
 struct kl_scope kl_table_scope(const struct kl_table *t, struct kl_slice user, unsigned user_shards) {

@@ -316,6 +316,7 @@ static enum kl_rc report_omissions(struct kl_dump *d, struct kl_err *err) {
         {"broken standing queries", "system.topic_queries WHERE state = 'broken'"},
         {"storages, and their assignment to users", "system.storages WHERE storage_id <> 'local'"},
         {"backup schedules", "system.backup_schedules"},
+        {"placements", "system.placements"},
     };
     fputs("The dump omits:\n  any durable streams, row history, sessions, jobs and logs\n", stderr);
     fputs("  possibly rows that are written or moved while it runs, because it is not a snapshot\n", stderr);

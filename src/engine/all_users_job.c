@@ -220,6 +220,7 @@ static enum kl_rc run_task(struct kl__task *t, struct kl_err *err) {
     batch.skips_other_groups = true;
     KL_TRY(kl__all_users_save(t->engine, batch.job_number, &start, KL_SLICE_NONE, err));
     KL_TRY(run_statement(t->engine, t->job, kl_read_lstr(&r), &batch, err));
+    kl__hide_placed_values(t->engine, &batch.from.error);
     kl__all_users_encode_progress(&batch.from, &t->result);
     return KL_OK;
 }

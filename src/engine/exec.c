@@ -780,7 +780,7 @@ static void after_read_barrier(struct kl__run *r) {
 static bool is_status_table(uint32_t relation) {
     static const uint32_t status_tables[] = {KL_SYS_CLUSTER, KL_SYS_CLUSTER_GROUPS, KL_SYS_PROBLEMS, KL_SYS_SERVER_LOGS,
         KL_SYS_STATS, KL_SYS_STATS_HISTORY, KL_SYS_REQUESTS, KL_SYS_QUERIES, KL_SYS_TRANSACTIONS, KL_SYS_LIVE,
-        KL_SYS_SETTINGS, KL_SYS_SHARDS, KL_SYS_RAFT_GROUPS, KL_SYS_LOCK_WAITS};
+        KL_SYS_SETTINGS, KL_SYS_SHARDS, KL_SYS_RAFT_GROUPS, KL_SYS_PLACEMENTS, KL_SYS_LOCK_WAITS};
     for (size_t i = 0; i < KL_LEN(status_tables); i++) {
         if (status_tables[i] == relation) {
             return true;

@@ -224,6 +224,7 @@ static enum kl_rc register_group(struct kl_engine *e, struct kl_batch *b, void *
         x->record.state = KL__GROUP_JOINING;
     } else {
         x->record.n_recoveries = old.n_recoveries;
+        memcpy(x->record.tag, old.tag, sizeof(old.tag));
         x->record.state = old.state == KL__GROUP_JOINING && x->stage == READY ? KL__GROUP_ACTIVE : old.state;
     }
     KL_TRY(check_node_ids(e, x, err));

@@ -235,7 +235,7 @@ const struct kl__module kl__groups_module = {
     .name = "groups",
     .records = {{.id = KL_META_GROUP}, {.id = KL_META_PLACEMENT}, {.id = KL_META_MOVE}, {.id = KL_META_FEED},
         {.id = KL_META_FEED_POSITION}, {.id = KL_META_TASK, .apply = apply_task}, {.id = KL_META_TASK_STATE},
-        {.id = KL_META_REBALANCE}},
+        {.id = KL_META_REBALANCE}, {.id = KL_META_TAG_MAP}},
     .services = {&service, &kl__group_readers_service, &kl__user_rows_service, &kl__notify_service, &kl__gather_service,
         &kl__group_locks_service},
     .start = start,

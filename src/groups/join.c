@@ -16,7 +16,7 @@
 #include "log/format_record.h"
 
 static const enum kl_meta_kind catalog_kinds[] = {KL_META_IDENTITY, KL_META_NAMESPACE, KL_META_TABLE, KL_META_COUNTER,
-    KL_META_STORAGE, KL_META_TOPIC, KL_META_FORMAT, KL_META_GROUP, KL_META_PLACEMENT};
+    KL_META_STORAGE, KL_META_TOPIC, KL_META_FORMAT, KL_META_GROUP, KL_META_PLACEMENT, KL_META_TAG_MAP};
 
 /* A node that has this record loads the root keys at startup (auth/user_keys.h), so it arrives with the catalog. */
 static const char next_key_record[] = {KL_META_KEYS, 'n'};

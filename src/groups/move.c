@@ -7,6 +7,16 @@
 
 #define POLL_MS 100
 
+enum kl_rc kl__find_group(struct kl_engine *e, uint16_t group, struct kl__raft_group *ret, struct kl_err *err) {
+    *ret = kl__raft_group(e, group);
+    return ret->state != KL__GROUP_ABSENT ? KL_OK : kl_fail(err, KL_E_NOT_FOUND, "group %u does not exist", group);
+}
+
+enum kl_rc kl__find_joined_group(struct kl_engine *e, uint16_t group, struct kl__raft_group *ret, struct kl_err *err) {
+    KL_TRY(kl__find_group(e, group, ret, err));
+    return ret->state != KL__GROUP_JOINING ? KL_OK : kl_fail(err, KL_E_EXEC, "group %u is still joining", group);
+}
+
 enum kl_rc kl__move_check(struct kl_engine *e, struct kl__move move, struct kl_err *err) {
     /* A source may know before group 0 that it has lost the shard. */
     const struct kl__shard_placement p = kl__shard_placement(e, move.shard);

@@ -17,11 +17,6 @@ static unsigned count_shards(struct kl_engine *e, uint16_t group) {
     return n;
 }
 
-static enum kl_rc find_group(struct kl_engine *e, uint16_t group, struct kl__raft_group *ret, struct kl_err *err) {
-    *ret = kl__raft_group(e, group);
-    return ret->state != KL__GROUP_ABSENT ? KL_OK : kl_fail(err, KL_E_NOT_FOUND, "group %u does not exist", group);
-}
-
 /* ---- MOVE SHARD ---- */
 
 struct request {
@@ -36,11 +31,12 @@ static enum kl_rc start_attempt(struct kl_engine *e, struct kl_batch *b, void *c
     struct request *x = ctx;
     const struct kl__shard_placement p = kl__shard_placement(e, x->move.shard);
     struct kl__raft_group target;
-    KL_TRY(find_group(e, x->target, &target, err));
+    KL_TRY(kl__find_group(e, x->target, &target, err));
     if (target.state != KL__GROUP_ACTIVE) {
         return kl_fail(err, KL_E_EXEC, "group %u is %s, and accepts no shards", x->target,
             target.state == KL__GROUP_JOINING ? "still joining" : "draining");
     }
+    KL_TRY(kl__check_move_target(e, x->move.shard, x->target, err));
     if (p.is_lost) {
         return kl_fail(err, KL_E_EXEC, "the data of shard %d was lost", x->move.shard - KL_SHARD_USER0);
     }
@@ -136,10 +132,7 @@ static enum kl_rc set_state(struct kl__ddl *d, struct kl_batch *b, enum kl__grou
     struct kl_engine *e = d->run->engine;
     uint16_t group = d->stmt->bound.plan->cluster->group;
     struct kl__raft_group record;
-    KL_TRY(find_group(e, group, &record, err));
-    if (record.state == KL__GROUP_JOINING) {
-        return kl_fail(err, KL_E_EXEC, "group %u is still joining", group);
-    }
+    KL_TRY(kl__find_joined_group(e, group, &record, err));
     record.state = state;
     kl__raft_group_put(b, group, &record);
     kl__ddl_set_message(d, "Group %u is %s", group, state == KL__GROUP_ACTIVE ? "active" : "draining");
@@ -149,7 +142,9 @@ static enum kl_rc set_state(struct kl__ddl *d, struct kl_batch *b, enum kl__grou
     return KL_OK;
 }
 
+/* Checks that other groups can receive all shards of a group. */
 static enum kl_rc check_other_is_active(struct kl_engine *e, uint16_t group, struct kl_err *err) {
+    KL_TRY(kl__check_tag_remains(e, group, err));
     for (uint16_t other = 0; other < KL_RAFT_GROUPS_MAX; other++) {
         if (other != group && kl__raft_group(e, other).state == KL__GROUP_ACTIVE) {
             return KL_OK;
@@ -180,11 +175,11 @@ static enum kl_rc abandon_shards(struct kl_engine *e, struct kl_batch *b, uint16
     for (unsigned shard = KL_SHARD_USER0; shard < e->n_shards; shard++) {
         const struct kl__shard_placement p = kl__shard_placement(e, (uint16_t)shard);
         if (p.owner == group) {
-            do {
-                owner = (owner + 1) % KL_RAFT_GROUPS_MAX;
-            } while (owner == group || kl__raft_group(e, owner).state != KL__GROUP_ACTIVE);
-            kl__shard_placement_put(b, (uint16_t)shard,
-                &(struct kl__shard_placement){.owner = owner, .epoch = p.epoch + 1, .is_lost = true});
+            bool is_eligible[KL_RAFT_GROUPS_MAX];
+            if (kl__eligible_groups(e, kl_tag_map()->of_shard[shard], group, is_eligible) == 0) {
+                kl__eligible_groups(e, NULL, group, is_eligible); /* the shard was already misplaced */
+            }
+            kl__reassign_lost(e, b, (uint16_t)shard, is_eligible, &owner);
         } else if (p.target == group) {
             kl__move_abort(e, b, (uint16_t)shard);
         }
@@ -198,7 +193,7 @@ static enum kl_rc remove_group(
     if (p->group == 0) {
         return kl_fail(err, KL_E_EXEC, "group 0 cannot be removed, because it writes the global data");
     }
-    KL_TRY(find_group(e, p->group, &(struct kl__raft_group){0}, err));
+    KL_TRY(kl__find_group(e, p->group, &(struct kl__raft_group){0}, err));
     KL_TRY(check_other_is_active(e, p->group, err));
     if (check_drained(e, p->group, err) != KL_OK) {
         KL_TRY(p->force ? abandon_shards(e, b, p->group, err) : err->rc);
@@ -290,6 +285,9 @@ static enum kl_rc run_statement(struct kl__ddl *d, struct kl_err *err) {
     }
     if (p->action == KL_CLUSTER_REMOVE_GROUP) {
         KL_TRY(save_audit_log(e, p, err));
+    }
+    if (p->action >= KL_CLUSTER_SET_TAG) {
+        return kl__groups_change(e, kl__change_tags, d, err);
     }
     return p->action == KL_CLUSTER_MOVE_SHARD ? move_shard(d, p, err) : kl__groups_change(e, change_groups, d, err);
 }

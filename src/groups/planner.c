@@ -42,6 +42,7 @@ bool kl__group_is_moving(struct kl_engine *e, uint16_t group) {
 uint64_t kl__move_start(struct kl_engine *e, struct kl_batch *b, uint16_t shard, uint16_t target) {
     struct kl__shard_placement p = kl__shard_placement(e, shard);
     KL_ASSERT(p.move_id == 0 && p.owner != target);
+    KL_ASSERT(kl__group_matches(e, target, kl_tag_map()->of_shard[shard]));
     p.move_id = (uint64_t)kl_snowflake_next(e->options.ids);
     p.target = target;
     kl__shard_placement_put(b, shard, &p);
@@ -59,6 +60,34 @@ bool kl__move_abort(struct kl_engine *e, struct kl_batch *b, uint16_t shard) {
     e->sharding->layer->moves.n_aborted++;
     e->sharding->layer->moves.aborted_ms = kl_clock_mono_ms();
     return true;
+}
+
+size_t kl__eligible_groups(
+    struct kl_engine *e, const struct kl_tag_placement *p, int except, bool ret[KL_RAFT_GROUPS_MAX]) {
+    bool is_active[KL_RAFT_GROUPS_MAX];
+    size_t n = 0, n_active = 0;
+    for (uint16_t group = 0; group < KL_RAFT_GROUPS_MAX; group++) {
+        const struct kl__raft_group record = kl__raft_group(e, group);
+        is_active[group] = record.state == KL__GROUP_ACTIVE && group != except;
+        ret[group] = is_active[group] && strcmp(record.tag, p != NULL ? p->tag : "") == 0;
+        n += ret[group];
+        n_active += is_active[group];
+    }
+    if (n > 0 || p != NULL) {
+        return n;
+    }
+    memcpy(ret, is_active, sizeof(is_active));
+    return n_active;
+}
+
+void kl__reassign_lost(struct kl_engine *e, struct kl_batch *b, uint16_t shard,
+    const bool is_eligible[KL_RAFT_GROUPS_MAX], uint16_t *owner) {
+    KL_ASSERT(memchr(is_eligible, true, KL_RAFT_GROUPS_MAX) != NULL);
+    do {
+        *owner = (*owner + 1) % KL_RAFT_GROUPS_MAX;
+    } while (!is_eligible[*owner]);
+    uint32_t epoch = kl__shard_placement(e, shard).epoch + 1;
+    kl__shard_placement_put(b, shard, &(struct kl__shard_placement){.owner = *owner, .epoch = epoch, .is_lost = true});
 }
 
 /* ---- events of the participants ---- */
@@ -129,8 +158,11 @@ enum kl_rc kl__move_report(
 
 /* ---- planning ---- */
 
+/* A group's part of one *placement* of shards, which is either those of a placement or the untagged ones. Each class is
+ * balanced separately. */
 struct share {
-    bool is_active, is_available; /* an available group is online, and takes part in no move */
+    bool is_eligible, is_available; /* an available group is online, and takes part in no move */
+    bool must_give;                 /* the group is draining, or lacks the tag of the class */
     bool has_quota;
     int shards; /* the number of shards after the current moves */
     int excess; /* how far that is above the group's quota */
@@ -138,13 +170,16 @@ struct share {
 
 /* Computes each group's excess. The remainder of the division stays with the largest groups, which saves moves. Returns
  * true if a move is in progress. */
-static bool compute_shares(struct kl_engine *e, struct share shares[KL_RAFT_GROUPS_MAX]) {
-    int n_active = 0, n_shards = 0;
+static bool compute_shares(struct kl_engine *e, const struct kl_tag_placement *placement,
+    const bool is_eligible[KL_RAFT_GROUPS_MAX], struct share shares[KL_RAFT_GROUPS_MAX]) {
+    int n_eligible = 0, n_shards = 0;
     bool is_moving = false;
     for (uint16_t group = 0; group < KL_RAFT_GROUPS_MAX; group++) {
         enum kl__group_state state = kl__raft_group(e, group).state;
-        shares[group] = (struct share){.is_active = state == KL__GROUP_ACTIVE, .is_available = group == 0};
-        n_active += shares[group].is_active;
+        shares[group] = (struct share){.is_eligible = is_eligible[group],
+            .is_available = group == 0,
+            .must_give = state != KL__GROUP_ACTIVE || !kl__group_matches(e, group, placement)};
+        n_eligible += is_eligible[group];
         if (group != 0 && state > KL__GROUP_JOINING) {
             struct kl__group_status status;
             kl__group_status(e, group, &status);
@@ -154,39 +189,54 @@ static bool compute_shares(struct kl_engine *e, struct share shares[KL_RAFT_GROU
     for (unsigned shard = KL_SHARD_USER0; shard < e->n_shards; shard++) {
         const struct kl__shard_placement p = kl__shard_placement(e, (uint16_t)shard);
         struct share *holder = &shares[p.move_id != 0 ? p.target : p.owner];
-        holder->excess = holder->shards += !p.is_lost;
-        n_shards += !p.is_lost;
+        bool counts = !p.is_lost && kl_tag_map()->of_shard[shard] == placement;
+        holder->excess = holder->shards += counts;
+        n_shards += counts;
         if (p.move_id != 0) {
             shares[p.owner].is_available = shares[p.target].is_available = false;
             is_moving = true;
         }
     }
-    for (int rank = 0; rank < n_active; rank++) {
+    for (int rank = 0; rank < n_eligible; rank++) {
         struct share *largest = NULL;
         for (struct share *s = shares; s < shares + KL_RAFT_GROUPS_MAX; s++) {
-            if (s->is_active && !s->has_quota && (largest == NULL || s->shards > largest->shards)) {
+            if (s->is_eligible && !s->has_quota && (largest == NULL || s->shards > largest->shards)) {
                 largest = s;
             }
         }
         KL_ASSERT(largest != NULL);
         largest->has_quota = true;
-        largest->excess -= n_shards / n_active + (rank < n_shards % n_active);
+        largest->excess -= n_shards / n_eligible + (rank < n_shards % n_eligible);
     }
     return is_moving;
 }
 
-/* Starts one move toward the goal, or clears the goal if it has been reached. */
-static enum kl_rc plan_move(struct kl_engine *e, struct kl_batch *b, void *ctx, struct kl_err *err) {
-    struct share shares[KL_RAFT_GROUPS_MAX];
-    enum kl__goal goal = read_goal(e);
-    if (goal == KL__GOAL_NONE) {
-        return KL_OK;
+/* Adds the next step toward the goal for one class of shards to the batch, if one is possible now. Returns false if the
+ * class has reached the goal, or has no eligible group. */
+static bool plan_class(
+    struct kl_engine *e, struct kl_batch *b, const struct kl_tag_placement *placement, enum kl__goal goal) {
+    bool is_eligible[KL_RAFT_GROUPS_MAX];
+    if (kl__eligible_groups(e, placement, -1, is_eligible) == 0) {
+        return false;
     }
-    bool has_work = compute_shares(e, shares);
+
+    /* A lost shard has no data to move. No restore loads a misplaced one, so its owner can simply be replaced. */
+    uint16_t owner = 0;
+    for (size_t i = 0; placement != NULL && i < placement->n_shards; i++) {
+        if (kl__shard_placement(e, placement->shards[i]).is_lost && kl__shard_is_misplaced(e, placement->shards[i])) {
+            kl__reassign_lost(e, b, placement->shards[i], is_eligible, &owner);
+        }
+    }
+    if (kl_batch_count(b) > 0) {
+        return true;
+    }
+
+    struct share shares[KL_RAFT_GROUPS_MAX];
+    bool has_work = compute_shares(e, placement, is_eligible, shares);
     int source = -1, target = -1;
     for (int group = 0; group < KL_RAFT_GROUPS_MAX; group++) {
         const struct share *s = &shares[group];
-        bool gives = s->excess > 0 && (goal == KL__GOAL_BALANCE || !s->is_active);
+        bool gives = s->excess > 0 && (goal == KL__GOAL_BALANCE || s->must_give);
         has_work |= gives;
         if (s->is_available && gives && (source < 0 || s->excess > shares[source].excess)) {
             source = group;
@@ -194,18 +244,36 @@ static enum kl_rc plan_move(struct kl_engine *e, struct kl_batch *b, void *ctx, 
             target = group;
         }
     }
-    if (!has_work) {
-        kl__goal_put(e, b, KL__GOAL_NONE);
-    }
+
     /* The search starts at a random shard, so that one that cannot be moved does not block the others. */
     unsigned first = (unsigned)kl_random_below(e->user_shards);
     for (unsigned i = 0; source >= 0 && target >= 0 && i < e->user_shards; i++) {
         uint16_t shard = (uint16_t)(KL_SHARD_USER0 + (first + i) % e->user_shards);
         const struct kl__shard_placement p = kl__shard_placement(e, shard);
-        if (p.owner == source && !p.is_lost && !kl__shard_is_pinned(e, shard, NULL)) {
+        if (p.owner == source && !p.is_lost && kl_tag_map()->of_shard[shard] == placement &&
+            !kl__shard_is_pinned(e, shard, NULL)) {
             kl__move_start(e, b, shard, (uint16_t)target);
             break;
         }
+    }
+    return has_work;
+}
+
+/* Takes one step toward the goal, or clears the goal if it has been reached. Placements come first, because their
+ * users cannot be created until the shards have arrived. */
+static enum kl_rc plan_move(struct kl_engine *e, struct kl_batch *b, void *ctx, struct kl_err *err) {
+    const struct kl_tag_map *map = kl_tag_map();
+    enum kl__goal goal = read_goal(e);
+    if (goal == KL__GOAL_NONE) {
+        return KL_OK;
+    }
+
+    bool has_work = false;
+    for (size_t i = 0; i <= map->n_placements && kl_batch_count(b) == 0; i++) {
+        has_work |= plan_class(e, b, i < map->n_placements ? &map->placements[i] : NULL, goal);
+    }
+    if (!has_work) {
+        kl__goal_put(e, b, KL__GOAL_NONE);
     }
     return KL_OK;
 }

@@ -249,6 +249,11 @@ static enum kl_rc put_outcome(const struct survey *s, struct kl_batch *b, struct
         }
     }
 
+    /* The planner passes the lost shards of a placement on to a group with its tag. */
+    if (kl_tag_map()->n_placements > 0) {
+        kl__goal_put(e, b, KL__GOAL_DRAIN);
+    }
+
     /* The copy has deleted the jobs, without which tasks never end. */
     struct kl_iter *it = kl_record_iter(e->options.store, KL_META_TASK, NULL);
     for (kl_iter_seek_first(it); s->record.source != 0 && kl_iter_valid(it); kl_iter_next(it)) {

@@ -184,7 +184,7 @@ static bool changes_definitions(const struct kl_plan *p) {
         return false;
     case KL_PLAN_CLUSTER:
         return p->cluster->action == KL_CLUSTER_MOVE_SHARD || p->cluster->action == KL_CLUSTER_RESET_SHARD ||
-               p->cluster->action == KL_CLUSTER_UPGRADE;
+               p->cluster->action == KL_CLUSTER_UPGRADE || p->cluster->action >= KL_CLUSTER_SET_TAG;
     case KL_PLAN_KILL_SESSION:
         return true;
     default:

@@ -73,6 +73,7 @@ static void *work_main(void *arg) {
         rc = kl_fail(&w->err, KL_E_TOO_LARGE, "the result of a task exceeds %zu bytes", KL__TASK_BYTES_MAX);
     }
     w->err.rc = rc == KL_OK ? kl__receipt_issue(w->task.engine, w->kind, &w->receipt, &w->err) : rc;
+    kl__hide_placed_values(w->task.engine, &w->err);
     pthread_mutex_lock(&all->lock);
     w->is_done = true;
     pthread_cond_broadcast(&all->done);

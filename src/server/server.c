@@ -340,6 +340,8 @@ static enum kl_rc start_engine(struct kl_server *s, struct kl_err *err) {
         .signup = {.allow_signup = c->auth_allow_signup,
             .allow_anonymous = c->auth_allow_anonymous,
             .confirm_email = c->auth_confirm_email,
+            .placements = c->auth_signup_placements.items,
+            .n_placements = c->auth_signup_placements.count,
             .mail_token_minutes = (uint32_t)c->auth_mail_token_minutes,
             .smtp_url = c->mail_smtp_url,
             .smtp_user = c->mail_user,

@@ -254,7 +254,7 @@ void kl__sys_cluster_groups(struct kl__sys *r) {
     }
 }
 
-/* ---- system.shards and system.raft_groups ---- */
+/* ---- system.shards, system.placements and system.raft_groups ---- */
 
 static int64_t shard_bytes(struct kl_engine *e, uint16_t shard) {
     const char from[] = {(char)(shard >> 8), (char)shard}, to[] = {(char)((shard + 1) >> 8), (char)(shard + 1)};
@@ -281,6 +281,30 @@ void kl__sys_shards(struct kl__sys *r) {
         }
         put_known(r, p.owner == kl__own_group(e), shard_bytes(e, shard));
         put_known(r, p.epoch > 0, p.last_pause_ms);
+        const struct kl_tag_placement *placement = kl_tag_map()->of_shard[shard];
+        kl__sys_text(r, placement != NULL ? placement->tag : NULL);
+    }
+}
+
+void kl__sys_placements(struct kl__sys *r) {
+    const struct kl_tag_map *map = kl_tag_map();
+    for (const struct kl_tag_placement *p = map->placements; p < map->placements + map->n_placements; p++) {
+        int64_t n_pending = 0;
+        for (size_t i = 0; i < p->n_shards; i++) {
+            n_pending += kl__shard_is_misplaced(r->engine, p->shards[i]);
+        }
+        char uuid_prefix[KL_TAG_UUID_PREFIX_LEN + 1];
+        kl_tag_uuid_prefix(p->tag, uuid_prefix);
+        struct kl_buf prefixes = {0};
+        kl_tag_map_encode_prefixes(map, p, &prefixes);
+
+        kl__sys_text(r, p->tag);
+        kl__sys_i32(r, (int64_t)p->n_shards);
+        kl__sys_i32(r, n_pending);
+        kl__sys_optional(r, KL_T_TEXT, p->storage_id);
+        kl__sys_copy(r, KL_T_TEXT, kl_slice_str(uuid_prefix));
+        kl__sys_buf(r, KL_T_JSON, &prefixes);
+        kl_buf_deinit(&prefixes);
     }
 }
 
@@ -313,5 +337,6 @@ void kl__sys_raft_groups(struct kl__sys *r) {
         kl__sys_i32(r, shards[group]);
         put_known(r, is_online, (int64_t)s.hot_bytes);
         put_known(r, s.leader != 0, (int64_t)(newest - s.feed_position));
+        kl__sys_optional(r, KL_T_TEXT, kl_slice_str(record.tag));
     }
 }

@@ -111,6 +111,8 @@ void kl__sys_cluster(struct kl__sys *r);
 void kl__sys_cluster_groups(struct kl__sys *r);
 /* Fills system.shards. */
 void kl__sys_shards(struct kl__sys *r);
+/* Fills system.placements. */
+void kl__sys_placements(struct kl__sys *r);
 /* Fills system.raft_groups. */
 void kl__sys_raft_groups(struct kl__sys *r);
 #define KL__STATS_HISTORY_COLUMNS 40

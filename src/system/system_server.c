@@ -1,6 +1,7 @@
 /* Generates the system tables that describe the running server, such as its users, subscriptions, audit log, jobs,
  * transactions, settings and log file. Also dispatches to the files that generate related tables. */
 #include "modules/agents/call_log.h"
+#include "catalog/tag_map.h"
 #include "modules/users/audit.h"
 #include "storage/jobs/jobs.h"
 #include "storage/jobs/running.h"
@@ -36,6 +37,8 @@ static enum kl_rc user_row(struct kl__sys *r, const struct kl_user *u) {
     kl__sys_bool(r, u->create_role);
     kl__sys_text(r, kl_all_users_name(u->all_users));
     kl__sys_i32(r, kl_shard_of_user(u->id, r->engine->user_shards) - KL_SHARD_USER0);
+    const struct kl_tag_placement *placement = kl_tag_map_match(kl_tag_map(), u->id);
+    kl__sys_text(r, placement != NULL ? placement->tag : NULL);
     return kl__sys_rc(r);
 }
 
@@ -324,6 +327,9 @@ enum kl_rc kl__sys_server(struct kl__sys *r, uint32_t relation, struct kl_err *e
         return KL_OK;
     case KL_SYS_RAFT_GROUPS:
         kl__sys_raft_groups(r);
+        return KL_OK;
+    case KL_SYS_PLACEMENTS:
+        kl__sys_placements(r);
         return KL_OK;
     case KL_SYS_CLUSTER_GROUPS:
         kl__sys_cluster_groups(r);

@@ -37,6 +37,8 @@ struct kl_topic_load_host {
     /* Returns the time up to which the user's messages must be erased, or 0. */
     int64_t (*erased_us)(void *ctx, struct kl_slice user);
     kl_visit_topic_record *write;
+    /* Returns true if a message of a partition in the backup must be loaded without its content. */
+    bool (*omits)(void *ctx, struct kl_slice user, uint32_t partition);
 };
 /* Creates an empty load, which belongs to the calling thread. */
 struct kl_topic_load *kl_topic_load_new(struct kl_topics *ts);

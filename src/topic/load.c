@@ -287,8 +287,8 @@ static uint32_t new_table_id(const struct kl_topic_load *l, uint32_t old_id) {
     return (uint32_t)(uintptr_t)kl_map_get(&l->tables, ID_KEY(old_id));
 }
 
-/* Encodes a message for its new position, without the data of erased users. */
-static void convert_message(const struct kl_topic_load *l, const struct partition *p, bool is_appended,
+/* Encodes a message for its new position, without the data of erased users or what the host omits. */
+static void convert_message(const struct kl_topic_load *l, const struct partition *p, uint32_t number, bool is_appended,
     struct kl_slice message, struct kl_buf *out) {
     struct kl_topic__head head;
     struct kl_slice rest;
@@ -304,7 +304,7 @@ static void convert_message(const struct kl_topic_load *l, const struct partitio
     /* Retention requires byte positions and timestamps that increase with the offsets. */
     head.at += p->shift_bytes;
     head.timestamp_ms = is_appended ? l->now_ms : head.timestamp_ms;
-    if (has_erased_user) {
+    if (has_erased_user || (head.op != KL_TOPIC__ERASED && l->host->omits(l->host->ctx, head.user, number))) {
         kl_topic__encode_erased(out, &head);
         return;
     }
@@ -339,7 +339,7 @@ static enum kl_rc write_record(void *ctx, const struct kl_op *op, struct kl_err 
     }
 
     scoped_buf message = {.limit = RECORD_BYTES};
-    convert_message(l, p, x.partition >= t->n_declared, op->value, &message);
+    convert_message(l, p, x.partition, x.partition >= t->n_declared, op->value, &message);
     if (message.failed) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }

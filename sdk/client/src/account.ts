@@ -32,7 +32,8 @@ export interface AccountCalls {
    * Creates an account. An anonymous user who signs up retains the same id and rows. If the email address must be
    * confirmed, `session` in the response is null and `password` is optional. The password's only use is then to let an
    * anonymous user confirm the sign-up on another device, by entering the password again there. `data` becomes
-   * `raw_user_meta_data` in the table `auth.users`, which must exist.
+   * `raw_user_meta_data` in the table `auth.users`, which must exist. `placement` selects the groups that store the
+   * rows of a new account, such as those of one region.
    */
   signUp(account: SignupRequest): Promise<SignupResponse>;
   /** Merges `data` into the metadata of the logged-in user, and returns all of it. A null value removes its key. */

@@ -306,6 +306,8 @@ export interface SignupRequest {
   password?: string;
   /** The account's `raw_user_meta_data` in `auth.users`, of at most 4 KiB. */
   data?: Record<string, unknown>;
+  /** The tag of the groups that must store the account's rows. It must be in `auth.signup_placements`. */
+  placement?: string;
 }
 
 /** The result of a sign-up. */

@@ -132,12 +132,16 @@ class AsyncKalam(AsyncSession):
         response = await login.send(Request("GET", "/v1/api/auth/me", repeatable=True))
         return AsyncUser(login, response.json()["user"])
 
-    async def sign_up(self, email: str, password: str | None = None, *, data: Json | None = None) -> AsyncUser | None:
+    async def sign_up(
+        self, email: str, password: str | None = None, *, data: Json | None = None, placement: str | None = None
+    ) -> AsyncUser | None:
         """Creates an account, and returns its user, or None if the address must be confirmed first.
 
         `data` becomes raw_user_meta_data in the table auth.users, which must exist. The client needs no credentials.
+        `placement` selects the groups that store the account's rows, such as those of one region.
         """
-        request = json_request("/v1/api/auth/signup", {"email": email, "password": password, "data": data})
+        body = {"email": email, "password": password, "data": data, "placement": placement}
+        request = json_request("/v1/api/auth/signup", body)
         session = (await self._login.servers.send(request)).json()["session"]
         if session is None:
             return None

@@ -233,8 +233,10 @@ class Kalam(Session):
     def authenticate(self, token: str) -> User:
         return User(_wait(self._inner.authenticate(token)))
 
-    def sign_up(self, email: str, password: str | None = None, *, data: Json | None = None) -> User | None:
-        user = _wait(self._inner.sign_up(email, password, data=data))
+    def sign_up(
+        self, email: str, password: str | None = None, *, data: Json | None = None, placement: str | None = None
+    ) -> User | None:
+        user = _wait(self._inner.sign_up(email, password, data=data, placement=placement))
         return User(user) if user is not None else None
 
     def worker(

@@ -225,3 +225,8 @@ def test_metadata_is_set_at_sign_up_and_merged_later() -> None:
         user = guest.sign_up("ada@example.org", "analytical engine", data={"name": "Ada", "theme": "dark"})
         assert user is not None and user.email == "ada@example.org"
         assert user.update_user(data={"theme": None, "age": 36}) == {"name": "Ada", "age": 36}
+
+
+def test_a_sign_up_sends_its_placement() -> None:
+    with Kalam(token="") as guest, pytest.raises(KalamError, match="signup_placements"):
+        guest.sign_up("eve@example.org", "analytical engine", placement="eu")

@@ -21,6 +21,7 @@
 #include "modules/state.h"
 #include "modules/users/keyring.h"
 #include "storage/shard/peer_requests.h"
+#include "storage/shard/shard_map.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -84,7 +85,7 @@ static enum kl_rc put_meta_record(
 }
 
 static bool uses_storage(const struct job *j, const char *id) {
-    bool used = is_full_backup(j);
+    bool used = is_full_backup(j) || kl_tag_map_find_storage(kl_tag_map(), kl_slice_str(id)) != NULL;
     for (size_t i = 0; !used && i < kl_cat_n_tables(j->at.cat); i++) {
         const struct kl_table *t = kl_cat_table_at(j->at.cat, i);
         /* A table with use_user_storage counts as using every storage, because its users may choose any of them. */
@@ -281,6 +282,14 @@ static const char *node_suffix(const struct job *j, uint16_t node, char ret[AT_N
     return e->cluster != NULL && j->at.n_parts == 0 && !kl__backup_is_remote(j->subject.path) ? ret : "";
 }
 
+/* Sets j->info.placements from the snapshot. */
+static enum kl_rc read_placements(struct job *j, struct kl_err *err) {
+    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf json = {0};
+    KL_TRY(kl__tag_map_read(j->run.engine->options.store, j->at.snap, &json, err));
+    j->info.placements = json.len > 0 ? kl_arena_dup(&j->arena, kl_buf_view(&json)) : KL_S("");
+    return j->info.placements.ptr != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+}
+
 /* Writes this group's files from the snapshot, and releases the snapshot. */
 static enum kl_rc write_files(void *ctx, struct kl_err *err) {
     struct job *j = ctx;
@@ -296,6 +305,7 @@ static enum kl_rc write_files(void *ctx, struct kl_err *err) {
         .n_parts = j->at.n_parts,
         .begun_us = j->at.begun_us};
     j->run.snap = j->at.snap;
+    KL_TRY(read_placements(j, err));
     KL_TRY(kl__backup_encryption_begin(&j->run, err));
     size_t n = kl_cat_n_tables(j->at.cat);
     j->files = kl_xcalloc(n + 1, sizeof(*j->files));

@@ -158,6 +158,9 @@ enum kl_rc kl__backup_open(struct kl_engine *e, const struct kl_backup_rules *ru
 /* Downloads one file of a backup from kl__backup_open into its staging directory. Does nothing for a local backup. */
 enum kl_rc kl__backup_fetch(struct kl_engine *e, const char *location, const struct kl_backup *b, uint32_t number,
     const _Atomic bool *stop, struct kl_err *err);
+/* Makes kl_backup_in_new read from the remote location of a backup, so that its file need not be fetched. `location`
+ * and `stop` must outlive those reads. */
+void kl__backup_stream(struct kl_engine *e, const char *location, struct kl_backup *b, const _Atomic bool *stop);
 /* Removes a complete or partial backup from a remote location. */
 enum kl_rc kl__backup_remote_remove(
     struct kl_engine *e, const char *location, const _Atomic bool *stop, struct kl_err *err);

@@ -323,6 +323,22 @@ enum kl_rc kl__backup_fetch(struct kl_engine *e, const char *location, const str
     return rc;
 }
 
+static enum kl_rc read_range(const struct kl_backup__stream *s, uint32_t number, uint64_t offset, size_t length,
+    struct kl_buf *out, struct kl_err *err) {
+    char object[OBJECT_BYTES], name[24];
+    struct remote r;
+    KL_TRY(open_remote(s->engine, s->location, s->stop, &r, err));
+    snprintf(name, sizeof(name), "data/%06u", number);
+    const struct kl_blob_range range = {offset, length};
+    enum kl_rc rc = kl_blob_get(r.blob, object_of(&r, name, object), &range, out, &r.until, err);
+    kl__archive_close(s->engine, r.storage);
+    return rc;
+}
+
+void kl__backup_stream(struct kl_engine *e, const char *location, struct kl_backup *b, const _Atomic bool *stop) {
+    b->stream = (struct kl_backup__stream){read_range, e, location, stop};
+}
+
 static const struct kl_backup_rules unrestricted = {.base = "/"};
 
 static enum kl_rc create_stage(const char *stage, char ret_manifest[OBJECT_BYTES], struct kl_err *err) {

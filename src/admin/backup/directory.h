@@ -67,7 +67,8 @@ struct kl_backup_info {
     uint16_t group; /* if this is a part of a backup, the group that wrote it; otherwise 0 */
     const struct kl_backup_part *parts;
     size_t n_parts;
-    int64_t begun_us; /* no part's snapshot is older; equals taken_us in an opened backup without parts */
+    struct kl_slice placements; /* the JSON of catalog/tag_map.h; may be empty if there are none */
+    int64_t begun_us;           /* no part's snapshot is older; equals taken_us in an opened backup without parts */
 };
 struct kl_backup;
 /* Starts a new backup in an empty directory, which is created with its parents if necessary. Leftovers of an

@@ -17,6 +17,7 @@
 #include <xxhash.h>
 
 #define BUFFER_BYTES ((size_t)256 << 10)
+#define RANGE_BYTES ((size_t)8 << 20) /* size of a request for a file that is streamed */
 #define LENGTH_BYTES 4
 
 static void name_of(uint32_t number, char ret[KL_BACKUP__NAME_BYTES]) {
@@ -402,7 +403,9 @@ enum kl_rc kl_backup_unlock(struct kl_backup *b, struct kl__backup_keys *keys, s
 struct kl_backup_in {
     struct kl_backup *backup;
     uint32_t number;
-    int fd;
+    int fd;              /* -1 if the file is streamed */
+    struct kl_buf range; /* the last range of a streamed file, of which `range_at` bytes have been read */
+    size_t range_at;
     uint64_t left; /* number of bytes still to be read, according to the manifest */
     XXH3_state_t *state;
     struct kl_buf buffer; /* read buffer; the bytes from `at` on have not been returned yet */
@@ -412,9 +415,9 @@ struct kl_backup_in {
 };
 
 enum kl_rc kl_backup_in_new(struct kl_backup *b, uint32_t number, struct kl_backup_in **ret, struct kl_err *err) {
-    int fd;
+    int fd = -1;
     KL_TRY(check_number(b, number, err));
-    KL_TRY(kl_backup_open_file(b, number, &fd, err));
+    KL_TRY(b->stream.read == NULL ? kl_backup_open_file(b, number, &fd, err) : KL_OK);
     struct kl_backup_in *in = kl_xcalloc(1, sizeof(*in));
     in->backup = b;
     in->number = number;
@@ -434,6 +437,31 @@ static enum kl_rc fail_corrupt(const struct kl_backup_in *in, struct kl_err *err
         in->backup->path, KL_BACKUP__DATA, in->number);
 }
 
+/* Reads up to `n` bytes, and advances in->left. *ret is 0 if the file ends early. */
+static enum kl_rc read_some(struct kl_backup_in *in, char *out, size_t n, size_t *ret, struct kl_err *err) {
+    const struct kl_backup *b = in->backup;
+    if (in->fd >= 0) {
+        ssize_t got = TEMP_FAILURE_RETRY(read(in->fd, out, n));
+        *ret = got > 0 ? (size_t)got : 0;
+        in->left -= *ret;
+        return got >= 0 ? KL_OK : kl_backup__io_error("read", b->path, errno, err);
+    }
+
+    if (in->range_at == in->range.len) {
+        uint64_t offset = b->files[in->number - 1].bytes - in->left;
+        kl_buf_clear(&in->range);
+        in->range_at = 0;
+        KL_TRY(b->stream.read(&b->stream, in->number, offset, KL_MIN(in->left, RANGE_BYTES), &in->range, err));
+    }
+    *ret = KL_MIN(n, in->range.len - in->range_at);
+    if (*ret > 0) {
+        memcpy(out, in->range.data + in->range_at, *ret);
+    }
+    in->range_at += *ret;
+    in->left -= *ret;
+    return KL_OK;
+}
+
 /* Appends the next `n` bytes of the file, and adds them to the hashes. */
 static enum kl_rc read_bytes(struct kl_backup_in *in, size_t n, struct kl_buf *out, struct kl_err *err) {
     if (n > in->left) {
@@ -442,17 +470,17 @@ static enum kl_rc read_bytes(struct kl_backup_in *in, size_t n, struct kl_buf *o
     if (!kl_buf_reserve(out, n)) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
-    in->left -= n;
     for (size_t end = out->len + n; out->len < end;) {
-        ssize_t got = TEMP_FAILURE_RETRY(read(in->fd, out->data + out->len, end - out->len));
-        if (got <= 0) {
-            return got == 0 ? fail_corrupt(in, err) : kl_backup__io_error("read", in->backup->path, errno, err);
+        size_t got;
+        KL_TRY(read_some(in, out->data + out->len, end - out->len, &got, err));
+        if (got == 0) {
+            return fail_corrupt(in, err);
         }
-        XXH3_64bits_update(in->state, out->data + out->len, (size_t)got);
+        XXH3_64bits_update(in->state, out->data + out->len, got);
         if (in->sha != NULL) {
-            EVP_DigestUpdate(in->sha, out->data + out->len, (size_t)got);
+            EVP_DigestUpdate(in->sha, out->data + out->len, got);
         }
-        out->len += (size_t)got;
+        out->len += got;
     }
     return KL_OK;
 }
@@ -522,8 +550,11 @@ enum kl_rc kl_backup_next(struct kl_backup_in *in, struct kl_slice *ret, struct 
 
 void kl_backup_in_free(struct kl_backup_in *in) {
     if (in != NULL) {
-        close(in->fd);
+        if (in->fd >= 0) {
+            close(in->fd);
+        }
         XXH3_freeState(in->state);
+        kl_buf_deinit(&in->range);
         kl_buf_deinit(&in->buffer);
         kl_buf_deinit(&in->block);
         EVP_MD_CTX_free(in->sha);

@@ -33,6 +33,14 @@ struct kl_backup {
     /* If set, reuses a file of `previous` instead of a hard link. Returns false on failure. */
     bool (*copy)(struct kl_backup *b, uint32_t from, uint32_t to, uint64_t bytes);
     struct kl_backup__bucket *bucket; /* state of `copy`; NULL unless the upload has begun early */
+    /* If `read` is set, it appends a range of a file, and readers of records use it instead of the data directory. */
+    struct kl_backup__stream {
+        enum kl_rc (*read)(const struct kl_backup__stream *s, uint32_t number, uint64_t offset, size_t length,
+            struct kl_buf *out, struct kl_err *err);
+        struct kl_engine *engine;
+        const char *location;
+        const _Atomic bool *stop;
+    } stream;
     bool is_encrypted;
     struct kl_crypto_key key;              /* the database key; an opened backup has only its id until it is unlocked */
     struct kl__backup_keys *keys;          /* set by kl_backup_unlock */

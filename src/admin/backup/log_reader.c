@@ -266,6 +266,10 @@ static enum kl_rc append_entry(
                 r->read_us = read_us;
                 return kl_fail(err, KL_E_NOT_FOUND, "a shard was moved since the last backup");
             }
+            if (kl_op_has_kind(&op, KL_META_TAG_MAP)) { /* the manifest must list the placements of all users */
+                r->read_us = read_us;
+                return kl_fail(err, KL_E_NOT_FOUND, "a placement was changed since the last backup");
+            }
             is_needed |= kl_op_has_kind(&op, KL_META_TABLE) || kl_topic_record_parse(&op, &(struct kl_topic_record){0});
             has_secrets |= is_secret(p->engine, &op);
             if (is_main || e.shard >= KL_SHARD_USER0) {

@@ -35,6 +35,7 @@ enum kl_rc kl__reset_lost_shard(struct kl_engine *e, struct kl_batch *b, uint16_
     if (kl__job_is_active(e, KL__RESTORE_KEY)) {
         return kl_fail(err, KL_E_EXEC, "cannot reset a shard while a restore is running");
     }
+    KL_TRY(kl__check_shard_placed(e, shard, err));
     KL_TRY(kl__jobs_each(e->jobs, reject_all_users_job, err));
     put_active(e, b, shard);
     invalidate_cursors(e, b);

@@ -18,6 +18,8 @@
  * In a backup of several Raft groups, a part has the number "group". The main manifest has
  * "begun_us" and "parts": [ {"group": 1, "shards": "0110", "sha256": ".."} ].
  *
+ * If the cluster has placements, "placements" is the JSON of catalog/tag_map.h.
+ *
  * The text from the last member on has a fixed length, so that the checksum can be located from the end of the file. */
 #include "admin/backup/directory_internal.h"
 #include "base/format.h"
@@ -92,6 +94,9 @@ void kl_backup__manifest_encode(const struct kl_backup *b, const struct kl_backu
     kl_buf_puts(out, "],\n");
     if (info->log_id != 0) {
         kl_buf_printf(out, "\"log\": %" PRId64 ",\n", info->log_id);
+    }
+    if (info->placements.len > 0) {
+        kl_buf_printf(out, "\"placements\": %.*s,\n", KL_FMT(info->placements));
     }
     if (has_groups) {
         encode_parts(info, out);
@@ -193,6 +198,11 @@ static bool read_info(struct kl_backup *b, struct kl_slice manifest) {
             return false;
         }
         names[i] = kl_arena_dup(&b->arena, text).ptr;
+    }
+    const struct kl_slice placements = kl_json_member(manifest, KL_S("placements"));
+    a->placements = placements.len > 0 ? kl_arena_dup(&b->arena, placements) : KL_S("");
+    if (a->placements.ptr == NULL) {
+        return false;
     }
     read_position(b, manifest);
     a->namespaces = names;

@@ -21,6 +21,7 @@
 
 #include "admin/backup/backup.h"
 #include "admin/backup/keys.h"
+#include "catalog/tag_map.h"
 #include "topic/backup.h"
 
 #define KL__RESTORE_TEXT_BYTES ((size_t)1 << 30) /* memory limit for the lists of one restore */
@@ -91,15 +92,17 @@ struct kl__restore_run {
     uint32_t records_file; /* number of the user records file; 0 if there is none */
     /* id under which history, agent calls and durable streams are temporarily loaded; 0 if they are not loaded */
     uint32_t staging_id;
-    struct kl_map histories; /* tables whose history is restored: old table id -> struct kl__restore_table */
-    struct kl_arena arena;   /* owns the names and records in the lists */
-    struct kl_map erased;    /* erased users: user -> time up to which that user's rows are not restored */
-    uint64_t token;          /* random number that identifies this run of the job */
-    uint64_t losses;         /* identifies the shards that were lost when the load began; see restore_groups.c */
-    uint64_t files;          /* number of segment files restored so far */
-    uint64_t partitions;     /* number of partitions loaded so far */
-    uint64_t rows;           /* number of rows written into existing tables */
-    uint64_t lost_versions;  /* number of history entries that could not be copied into an existing table */
+    struct kl_map histories;       /* tables whose history is restored: old table id -> struct kl__restore_table */
+    struct kl_arena arena;         /* owns the names and records in the lists */
+    struct kl_map erased;          /* erased users: user -> time up to which that user's rows are not restored */
+    uint64_t token;                /* random number that identifies this run of the job */
+    uint64_t losses;               /* identifies the shards that were lost when the load began; see restore_groups.c */
+    uint64_t files;                /* number of segment files restored so far */
+    uint64_t partitions;           /* number of partitions loaded so far */
+    uint64_t rows;                 /* number of rows written into existing tables */
+    uint64_t lost_versions;        /* number of history entries that could not be copied into an existing table */
+    uint64_t omitted_messages;     /* number of topic messages that were loaded without their content */
+    struct kl_tag_map *placements; /* those of the backup; set only in group 0, once the load has begun; owned */
     struct kl__backup_keys keys;
     struct kl__restore_list key_lists; /* users and their key ids, if this database's lists lack one of them */
     struct kl_map key_list_bytes;      /* user -> size of the user's last record in key_lists */
@@ -205,6 +208,18 @@ enum kl_rc kl__restore_read_activity_mark(struct kl__restore_run *run, struct kl
 struct kl_slice kl__restore_topic_part(uint32_t topic, char ret[KL__TOPIC_PART_BYTES]);
 /* Downloads a file of run->source if necessary, and verifies its checksum. Returns KL_E_CORRUPT on a mismatch. */
 enum kl_rc kl__restore_prepare_file(const struct kl__restore_run *run, uint32_t number, struct kl_err *err);
+
+/* ---- placements (restore_placements.c) ---- */
+/* Sets run->placements. In a sharded cluster, fails if a user that may be restored would lose its placement, or if a
+ * shard of its placement is misplaced. */
+enum kl_rc kl__restore_check_placements(struct kl__restore_run *run, struct kl_err *err);
+/* Returns true if the backup has the same tag map as this server. */
+bool kl__restore_has_same_placements(const struct kl__restore_run *run);
+/* Works like kl__restore_prepare_file for a file with the records of many users. With placements, a file in a bucket is
+ * not downloaded to this group's disk. It is then verified only at the end of each read. */
+enum kl_rc kl__restore_prepare_records(const struct kl__restore_run *run, uint32_t number, struct kl_err *err);
+/* Returns true, and counts the message, if group 0, which stores all restored messages, may not store its content. */
+bool kl__restore_omits_message(struct kl__restore_run *run, struct kl_slice user, uint32_t partition);
 
 /* ---- encryption (restore_keys.c) ---- */
 /* Reads the keyring and unlocks run->backup, if that is encrypted. Fails if a page is missing. Changes nothing. */

@@ -137,7 +137,7 @@ enum kl_rc kl__restore_records(struct kl__restore_run *run, uint32_t file, struc
         return KL_OK;
     }
     kl__job_set_message(run->job, "Loading history, calls and streams");
-    KL_TRY(kl__restore_prepare_file(run, file, err));
+    KL_TRY(kl__restore_prepare_records(run, file, err));
     struct loading l = {run, kl__restore_out_new(run->engine)};
     enum kl_rc rc = kl__backup_each_user_record(run->source.backup, file, load_record, &l, err);
     rc = rc == KL_OK ? kl__restore_out_commit(l.out, err) : rc;

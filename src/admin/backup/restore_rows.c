@@ -152,6 +152,7 @@ static enum kl_rc add_segment(struct load *l, int64_t last, uint32_t file, struc
         return fail_corrupt(l, err);
     }
     const char *dir;
+    s.storage_id = kl_tag_storage_of_user(l->scope.user, s.storage_id);
     KL_TRY(kl__restore_check_file_key(l->run, s.header, err));
     KL_TRY(kl__restore_partition_dir(l->run, l->to->table, &l->scope, s.storage_id, &l->arena, &dir, err));
     s.path = kl_arena_printf(&l->arena, "%sbatch-%llu-%016llx-%llu.parquet", dir, (unsigned long long)s.number,
@@ -185,7 +186,8 @@ static enum kl_rc add_file(struct load *l, int64_t id, uint32_t file, struct kl_
         kl_file_decode(copy, id, &f, err) != KL_OK) {
         return fail_corrupt(l, err);
     }
-    const char *storage_id = kl_arena_dup(&l->arena, f.storage_id).ptr;
+    const char *storage_id = kl_tag_storage_of_user(l->scope.user, kl_arena_dup(&l->arena, f.storage_id).ptr);
+    f.storage_id = kl_slice_str(storage_id);
     KL_TRY(kl__restore_check_file_key(l->run, f.header, err));
     KL_TRY(kl__restore_partition_dir(l->run, l->to->table, &l->scope, storage_id, &l->arena, &dir, err));
     const char *path =

@@ -19,7 +19,7 @@ static enum kl_rc load_table(
     }
     t.file = file;
     kl__job_set_message(run->job, "Loading %s", t.table->qualified.ptr);
-    KL_TRY(kl__restore_prepare_file(run, file, err));
+    KL_TRY(kl__restore_prepare_records(run, file, err));
     return kl__restore_rows(run, &t, err);
 }
 
@@ -72,6 +72,9 @@ static enum kl_rc load_part(struct kl__restore_run *run, void *ctx, struct kl_er
 /* Returns true if the part may contain users that this group restores. */
 static bool needs_part(const struct kl__restore_run *run, const struct kl_backup_part *part) {
     size_t n_shards = strlen(part->shards);
+    if (!kl__restore_has_same_placements(run)) { /* a user may then have been in any shard */
+        return true;
+    }
     if (run->user.len > 0 && !run->is_pattern && n_shards > 0) {
         return part->shards[kl_shard_of_user(run->user, (uint16_t)n_shards) - KL_SHARD_USER0] == '1' &&
                kl__restore_loads_user(run, run->user);
@@ -172,7 +175,7 @@ static enum kl_rc read_topics(struct kl__restore_run *run, void *ctx, struct kl_
     uint32_t file = 0;
     KL_TRY(kl__backup_definitions(run->source.backup, find_topics_file, &file, err));
     if (file != 0) {
-        KL_TRY(kl__restore_prepare_file(run, file, err));
+        KL_TRY(kl__restore_prepare_records(run, file, err));
         KL_TRY(kl__backup_each_topic_record(run->source.backup, file, r->visit, r->ctx, err));
     }
     if (run->replay == NULL) {

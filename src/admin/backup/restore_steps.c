@@ -171,7 +171,7 @@ enum kl_rc kl__restore_tokens(struct kl__restore_run *run, struct kl_batch *batc
 /* ---- begin, load ---- */
 
 static bool needs_storage(const struct kl__restore_run *run, struct kl_slice id) {
-    bool needed = run->is_whole;
+    bool needed = run->is_whole || kl_tag_map_find_storage(run->placements, id) != NULL;
     for (size_t i = 0; !needed && i < run->n_tables; i++) {
         const struct kl_table_options *o = &run->tables[i].table->options;
         /* A table with use_user_storage needs every storage, because its users may choose any of them. */
@@ -246,6 +246,7 @@ enum kl_rc kl__restore_load(struct kl__restore_run *run, struct kl_err *err) {
             KL_TRY(kl__all_users_check_restore(run->engine, t->target_id, t->table->qualified.ptr, err));
         }
     }
+    KL_TRY(kl__restore_check_placements(run, err));
     KL_TRY(kl__restore_find_part_keys(run, err));
     KL_TRY(kl__restore_import_keys(run, err));
     KL_TRY(change_catalog(run, op_begin, run, false, err));
@@ -293,6 +294,10 @@ static int64_t find_erasure(void *ctx, struct kl_slice user) {
     return kl__restore_erased_us(((const struct topic_host *)ctx)->run, user);
 }
 
+static bool omits_message(void *ctx, struct kl_slice user, uint32_t partition) {
+    return kl__restore_omits_message(((const struct topic_host *)ctx)->run, user, partition);
+}
+
 static enum kl_rc write_topic_record(void *ctx, const struct kl_op *op, struct kl_err *err) {
     const struct topic_host *h = ctx;
     if (*h->run->stop) {
@@ -304,7 +309,8 @@ static enum kl_rc write_topic_record(void *ctx, const struct kl_op *op, struct k
 
 enum kl_rc kl__restore_load_topics(struct kl__restore_run *run, struct kl_topic_load *load, struct kl_err *err) {
     struct topic_host h = {.run = run, .out = kl__restore_out_new(run->engine)};
-    const struct kl_topic_load_host host = {&h, read_topics, allocate_ids, find_erasure, write_topic_record};
+    const struct kl_topic_load_host host = {
+        &h, read_topics, allocate_ids, find_erasure, write_topic_record, omits_message};
     enum kl_rc rc = kl_topic_load_run(load, &host, err);
     if (rc == KL_OK) {
         rc = kl__restore_out_commit(h.out, err);
@@ -409,6 +415,7 @@ void kl__restore_deinit(struct kl__restore_run *run) {
         kl_table_unref(t);
         kl_table_unref(run->tables[i].base);
     }
+    kl_tag_map_free(run->placements);
     kl__replay_free(run->replay);
     kl_backup_close(run->backup);
     free(run->tables);
@@ -514,6 +521,10 @@ enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__
         kl__job_add_message(job,
             "omitted %llu row change(s) of history that is too large or does not fit the current columns",
             (unsigned long long)run->lost_versions);
+    }
+    if (rc == KL_OK && run->omitted_messages > 0) {
+        kl__job_add_message(job, "warning: omitted %llu topic message(s) of placements whose tag group 0 lacks",
+            (unsigned long long)run->omitted_messages);
     }
     if (rc == KL_OK && run->dropped.n > 0) {
         report_dropped(run);

@@ -2,6 +2,7 @@
 #include "modules/users/account_change.h"
 #include "base/json.h"
 #include "modules/state.h"
+#include "storage/shard/shard_map.h"
 #include "types/jsonb.h"
 
 #include <stdio.h>
@@ -77,9 +78,20 @@ static const struct kl_table *find_table(const struct kl__writer *w, const struc
     return t != NULL && kl_account_id_is_uuid(u->id) ? t : NULL;
 }
 
+enum kl_rc kl__account_check_placed(struct kl__writer *w, struct kl_slice id, struct kl_err *err) {
+    struct kl_engine *e = w->engine;
+    if (kl_tag_map_match(kl_tag_map(), id) == NULL) {
+        return KL_OK;
+    }
+    enum kl_rc rc =
+        kl_user_get_in_batch(kl__shard(e, KL_SHARD_META)->batch, id, &w->scratch, &(struct kl_user){0}, err);
+    return rc == KL_E_NOT_FOUND ? kl__check_shard_placed(e, kl_shard_of_user(id, e->user_shards), err) : rc;
+}
+
 enum kl_rc kl__account_save(
     struct kl__account_change *c, struct kl__writer *w, const struct kl_user *u, struct kl_slice metadata) {
     struct kl_batch *batch = kl__shard(w->engine, KL_SHARD_META)->batch;
+    KL_TRY(kl__account_check_placed(w, u->id, &c->cmd.err));
     const struct kl_table *t = find_table(w, u);
     if (t == NULL) {
         return c->row == NULL ? kl_user_change(batch, u, KL_EMAIL_REJECT, &w->scratch, &c->cmd.err) : KL_E_DECLINED;

@@ -42,6 +42,8 @@ struct kl__account_change {
 };
 
 /* ---- in the command ---- */
+/* Fails with SQLSTATE 55000 for a new account of a placement, if its shard has not reached a group with the tag. */
+enum kl_rc kl__account_check_placed(struct kl__writer *w, struct kl_slice id, struct kl_err *err);
 /* Works like kl_user_change with KL_EMAIL_REJECT. `metadata` is empty or a result of kl__account_metadata_parse, and
  * is ignored if the account has no row. The command must return the result unless it is KL_OK or KL_E_EXISTS. */
 enum kl_rc kl__account_save(

@@ -7,6 +7,7 @@
 #include "storage/shard/erased.h"
 #include "storage/shard/owner_key.h"
 #include "storage/shard/peers.h"
+#include "storage/shard/routing.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -349,8 +350,25 @@ enum kl_rc kl_engine_export_open(struct kl_engine *e, struct kl_slice user, stru
             return KL_E_CLUSTER_UNAVAILABLE;
         }
     }
-    *ret_bytes = w.file.bytes;
-    return found ? open_file(e, &w.file, ret, err) : kl__export_locate(e, user, stamp, err);
+    if (!found) {
+        struct dirs dirs;
+        KL_TRY(user_dirs(e, user, &dirs, err));
+        for (size_t i = first_dir(e); i < dirs.n; i++) {
+            KL_TRY(kl__exports_download(e, user, dirs.paths[i], err));
+        }
+        found = kl__exports_each(e, user, find_file, &w) == KL_E_END;
+    }
+    if (found) {
+        *ret_bytes = w.file.bytes;
+        return open_file(e, &w.file, ret, err);
+    }
+
+    /* If no group has the file, the user's own group may still find it in the storage of the user's placement. */
+    enum kl_rc rc = kl__export_locate(e, user, stamp, err);
+    if (rc == KL_E_NOT_FOUND && kl_tag_storage_of_user(user, NULL) != NULL) {
+        KL_TRY(kl__fence_user(e, user, err));
+    }
+    return rc;
 }
 
 /* ---- encrypting existing exports ---- */
@@ -431,6 +449,7 @@ static enum kl_rc encrypt_dir(void *ctx, const char *name) {
 }
 
 enum kl_rc kl__exports_encrypt(struct kl_engine *e, const _Atomic bool *stop, struct kl_err *err) {
+    KL_TRY(kl__exports_sweep_objects(e, err));
     return each_dir(e, encrypt_dir, &(struct conversion){e, stop, err});
 }
 
@@ -443,6 +462,7 @@ enum kl_rc kl__exports_remove(struct kl_engine *e, struct kl_slice user, struct 
         if (kl_path_exists(dirs.paths[i]) && kl_dir_remove(dirs.paths[i]) != KL_OK) {
             return kl_fail(err, KL_E_IO, "could not remove the user's exports from \"%s\"", dirs.paths[i]);
         }
+        KL_TRY(kl__exports_delete_objects(e, user, dirs.paths[i], err));
     }
     return KL_OK;
 }
@@ -469,4 +489,10 @@ static enum kl_rc sweep_dir(void *ctx, const char *name) {
     return KL_OK;
 }
 
-void kl__exports_sweep(struct kl_engine *e) { each_dir(e, sweep_dir, e); }
+void kl__exports_sweep(struct kl_engine *e) {
+    struct kl_err err = {0};
+    each_dir(e, sweep_dir, e);
+    if (kl__exports_sweep_objects(e, &err) != KL_OK && !e->stopping) {
+        kl_log_warn(TARGET, "could not remove the expired exports of a placement: %s", err.msg);
+    }
+}

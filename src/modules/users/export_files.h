@@ -55,8 +55,17 @@ enum kl_rc kl__export_install(
 /* ---- in a cluster (export_replicas.c) ---- */
 /* Lets other nodes list, download and replicate exports. */
 extern const struct kl_peer_source kl__export_requests;
-/* Has every reachable node copy a new export from this one. Returns KL_E_IO if the export does not reach a quorum.
- * Without a cluster, does nothing and returns KL_OK. */
+/* Returns true if the user has an account, and is not being erased. */
+bool kl__export_has_user(struct kl_engine *e, struct kl_slice user);
+/* Returns true if the export's user still exists and the export has not expired. */
+bool kl__export_should_retain(struct kl_engine *e, const struct kl__export_file *f);
+/* Returns a new path in the temporary directory, which the caller frees. */
+char *kl__export_temp_path(const struct kl_engine *e);
+/* Installs a downloaded export if it should be retained, and removes the temporary `file`. */
+enum kl_rc kl__export_adopt(
+    struct kl_engine *e, const struct kl__export_file *f, const char *name, const char *file, struct kl_err *err);
+/* Calls kl__export_upload, and has every reachable node of a cluster copy a new export from this one. Returns KL_E_IO
+ * if the export does not reach a quorum. */
 enum kl_rc kl__export_replicate(
     struct kl_engine *e, struct kl_slice user, const char *path, const _Atomic bool *stop, struct kl_err *err);
 /* Fetches the exports of `user`, or of all users if `user` is empty, that other nodes have and this node lacks. Returns
@@ -74,5 +83,20 @@ enum kl_rc kl__exports_remove(struct kl_engine *e, struct kl_slice user, struct 
 /* Looks for an export in the other Raft groups, because it stays in the group that wrote it when its user moves.
  * Returns KL_E_WRONG_GROUP with the group that has it, KL_E_NOT_FOUND, or KL_E_CLUSTER_UNAVAILABLE. Blocks. */
 enum kl_rc kl__export_locate(struct kl_engine *e, struct kl_slice user, const char *stamp, struct kl_err *err);
+
+/* ---- in the storage of a placement (export_storage.c) ----
+ *
+ * These functions do nothing without such a storage, or in a group that lacks the placement's tag. `dir` is one of the
+ * user's directories in the export directory. */
+
+/* Copies the installed export at `path` to the storage. */
+enum kl_rc kl__export_upload(
+    struct kl_engine *e, struct kl_slice user, const char *path, const _Atomic bool *stop, struct kl_err *err);
+/* Downloads the user's exports that this node lacks. */
+enum kl_rc kl__exports_download(struct kl_engine *e, struct kl_slice user, const char *dir, struct kl_err *err);
+/* On the leader, deletes the user's exports. */
+enum kl_rc kl__exports_delete_objects(struct kl_engine *e, struct kl_slice user, const char *dir, struct kl_err *err);
+/* On the leader, deletes the expired exports, and the plaintext ones if encryption is enabled. */
+enum kl_rc kl__exports_sweep_objects(struct kl_engine *e, struct kl_err *err);
 
 #endif

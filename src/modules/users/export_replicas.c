@@ -37,40 +37,52 @@ static enum kl_rc parse_export_name(
     return KL_OK;
 }
 
-/* Returns true if the export's user still exists and the export has not expired. The node that offers it may have been
- * offline when the user was erased or the export expired. */
-static bool should_retain(struct kl_engine *e, const struct kl__export_file *f) {
+bool kl__export_has_user(struct kl_engine *e, struct kl_slice user) {
     struct kl_arena arena;
     struct kl_user u;
     kl_arena_init(&arena, (size_t)1 << 20);
-    bool has_user = !kl__is_erased(e, f->user) && kl_user_get(e->options.store, f->user, &arena, &u, NULL) == KL_OK;
+    bool has_user = !kl__is_erased(e, user) && kl_user_get(e->options.store, user, &arena, &u, NULL) == KL_OK;
     kl_arena_deinit(&arena);
-    return has_user && f->created_us >= kl_clock_wall_us() - e->options.export_days * KL_US_PER_DAY;
+    return has_user;
+}
+
+bool kl__export_should_retain(struct kl_engine *e, const struct kl__export_file *f) {
+    return kl__export_has_user(e, f->user) &&
+           f->created_us >= kl_clock_wall_us() - e->options.export_days * KL_US_PER_DAY;
+}
+
+char *kl__export_temp_path(const struct kl_engine *e) {
+    return kl_xprintf("%s/export-%016llx.zip", e->options.temp_dir, (unsigned long long)kl_random_u64());
+}
+
+/* An erasure marks the user before it removes the user's directory, so the check after the installation removes an
+ * export that arrives during the erasure. */
+enum kl_rc kl__export_adopt(
+    struct kl_engine *e, const struct kl__export_file *f, const char *name, const char *file, struct kl_err *err) {
+    kl_autofree char *path = NULL;
+    enum kl_rc rc = kl__export_install(e, f->user, name, file, &path, err);
+    unlink(file);
+    if (path != NULL && !kl__export_should_retain(e, f)) {
+        unlink(path);
+    }
+    return rc;
 }
 
 /* Fetches an export from node `from`, unless this node already has it, it has expired, or its user no longer exists.
- * The user is checked again after the download. An erasure marks the user before it removes the user's directory, so
- * that check removes an export that arrives during the erasure. */
+ * That node may have been offline when the user was erased or the export expired. */
 static enum kl_rc fetch_export(struct kl_engine *e, uint16_t from, const char *rest, struct kl_err *err) {
     const struct kl_deadline until = {.cancelled = &e->stopping};
-    kl_autofree char *path = NULL, *name = kl_xprintf(KIND "%s", rest);
-    kl_autofree char *file =
-        kl_xprintf("%s/export-%016llx.zip", e->options.temp_dir, (unsigned long long)kl_random_u64());
+    kl_autofree char *path = NULL, *name = kl_xprintf(KIND "%s", rest), *file = kl__export_temp_path(e);
     struct kl__export_file f;
     KL_TRY(parse_export_name(e, rest, &f, &path, err));
-    if (path != NULL || !should_retain(e, &f)) {
+    if (path != NULL || !kl__export_should_retain(e, &f)) {
         return KL_OK;
     }
     if (!kl_store_is_writable(e->options.store)) {
         return kl_fail(err, KL_E_DISK_FULL, "the disk is full");
     }
     KL_TRY(kl_peer_fetch(e->cluster, &(struct kl_peer_fetch){from, name, file, &until, NULL}, err));
-    enum kl_rc rc = kl__export_install(e, f.user, strrchr(rest, '/') + 1, file, &path, err);
-    unlink(file);
-    if (path != NULL && !should_retain(e, &f)) {
-        unlink(path);
-    }
-    return rc;
+    return kl__export_adopt(e, &f, strrchr(rest, '/') + 1, file, err);
 }
 
 /* ---- replicating a new export ---- */
@@ -80,6 +92,7 @@ enum kl_rc kl__export_replicate(
     struct kl__peers p;
     struct kl_err peer_err;
     size_t replicas = 1;
+    KL_TRY(kl__export_upload(e, user, path, stop, err));
     if (e->cluster == NULL) {
         return KL_OK;
     }

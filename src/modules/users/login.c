@@ -7,6 +7,7 @@
 #include "auth/directory.h"
 #include "catalog/account_table.h"
 #include "modules/state.h"
+#include "modules/users/account_change.h"
 #include "modules/users/audit.h"
 #include "modules/users/hashing.h"
 #include "storage/shard/peer_requests.h"
@@ -174,6 +175,7 @@ static enum kl_rc apply_setup(struct op_run *r, struct kl__shard *s, struct kl_a
         return reject_login(op, KL_E_INVALID_INPUT, "invalid_user",
             "the first administrator cannot be named with a UUID if table auth.users exists; use CREATE USER");
     }
+    KL_TRY(kl__account_check_placed(kl__writer_current(), op->user, &r->cmd.err));
     root.password_hash = kl_slice_str(r->root_hash);
     root.updated_us = r->now_us;
     kl_user_put(s->batch, &root);

@@ -12,6 +12,7 @@
  * reveals whether an address has an account, because every request computes the same hashes and commits a token. */
 #include "auth/changes.h"
 #include "auth/mail_metadata.h"
+#include "catalog/tag_map.h"
 #include "modules/state.h"
 #include "modules/topics/topics.h"
 #include "modules/users/account_change.h"
@@ -149,6 +150,19 @@ static enum kl_rc complete_user(
     u->password_hash = kl_slice_str(x->hash);
     x->changes_user = t->user_exists;
     return save_user(x, w, u);
+}
+
+/* Gives the new id the reserved prefix of the requested placement. */
+static enum kl_rc place_new_id(struct signup *x) {
+    const struct kl_tag_placement *p = kl_tag_map_find(kl_tag_map(), x->op->placement);
+    if (p == NULL) {
+        return kl_fail_state(&x->change.cmd.err, KL_E_EXEC, KL_STATE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+            "placement \"%.*s\" does not exist", KL_FMT(x->op->placement));
+    }
+    char prefix[KL_TAG_UUID_PREFIX_LEN + 1];
+    kl_tag_uuid_prefix(p->tag, prefix);
+    memcpy(x->new_id, prefix, KL_TAG_UUID_PREFIX_LEN);
+    return KL_OK;
 }
 
 /* Applies a sign-up by email. If addresses need no confirmation, completes the account immediately. Otherwise requests
@@ -354,6 +368,7 @@ static enum kl_rc apply_signup(struct kl__cmd *c, struct kl__writer *w, struct k
     case KL_SIGNUP_ANONYMOUS:
         return save_user(x, w, &anonymous);
     case KL_SIGNUP_EMAIL:
+        KL_TRY(x->op->placement.ptr != NULL ? place_new_id(x) : KL_OK);
         return apply_email(x, w, s);
     case KL_SIGNUP_CONFIRM:
         return apply_confirm(x, w, s);
@@ -384,6 +399,8 @@ static void finish_signup(struct kl_task *task) {
         op->code = "signup_rejected";
     } else if (x->change.cmd.rc == KL_E_INVALID_INPUT && op->code == NULL) {
         op->code = "invalid_input";
+    } else if (x->change.cmd.rc == KL_E_EXEC && x->change.cmd.err.state == KL_STATE_OBJECT_NOT_IN_PREREQUISITE_STATE) {
+        op->code = "placement_unavailable";
     }
 
     op->metadata = x->change.metadata;
@@ -431,6 +448,20 @@ static void hash_password(struct kl__hash_job *j) {
     }
 }
 
+/* Checks that a sign-up may request its placement. */
+static enum kl_rc check_placement(struct signup *x, const struct kl_signup_options *o) {
+    if (x->op->user.len > 0) {
+        return reject_signup(x, KL_E_INVALID_INPUT, "invalid_input",
+            "an anonymous account cannot change its placement; omit the access token to create another account");
+    }
+    for (size_t i = 0; i < o->n_placements; i++) {
+        if (kl_slice_eq_str(x->op->placement, o->placements[i])) {
+            return KL_OK;
+        }
+    }
+    return reject_signup(x, KL_E_PERMISSION_DENIED, "forbidden", "the placement is not in auth.signup_placements");
+}
+
 /* Checks that the server's settings allow the operation, and validates its email address or token. Also converts the
  * address to lowercase. */
 static enum kl_rc check_signup(struct signup *x) {
@@ -443,6 +474,9 @@ static enum kl_rc check_signup(struct signup *x) {
     }
     if ((op->kind == KL_SIGNUP_EMAIL || op->kind == KL_SIGNUP_CONFIRM) && !o->signup.allow_signup) {
         return reject_signup(x, KL_E_PERMISSION_DENIED, "forbidden", "sign-up is disabled: auth.allow_signup is off");
+    }
+    if (op->placement.ptr != NULL) {
+        KL_TRY(check_placement(x, &o->signup));
     }
     if (op->kind == KL_SIGNUP_EMAIL || op->kind == KL_SIGNUP_RECOVER || op->kind == KL_SIGNUP_CHANGE_EMAIL) {
         if (kl_email_check(op->email, &err) != KL_OK) {

@@ -22,6 +22,7 @@ struct kl_signup_op {
     struct kl_slice email, password, token;
     /* JSON for raw_user_meta_data in auth.users, or empty. KL_SIGNUP_SET_METADATA replaces it with the result. */
     struct kl_slice metadata;
+    struct kl_slice placement; /* for KL_SIGNUP_EMAIL, the tag of the new account's placement; ptr is NULL for none */
     /* On input, the user whose access token came with the request and whose id the account keeps, or empty. On output,
      * the user to log in next, or empty if there is none. */
     struct kl_slice user;

@@ -16,7 +16,7 @@ static int status_of(enum kl_rc rc, const char *code) {
         int status;
     } table[] = {{"unauthorized", 401}, {"forbidden", 403}, {"setup_required", 428}, {"rate_limited", 429},
         {"already_configured", 409}, {"weak_password", 400}, {"invalid_user", 400}, {"user_exists", 409},
-        {"invalid_input", 400}};
+        {"invalid_input", 400}, {"placement_unavailable", 409}};
     for (size_t i = 0; code && i < sizeof table / sizeof table[0]; i++) {
         if (strcmp(code, table[i].code) == 0) {
             return table[i].status;

@@ -149,9 +149,12 @@ void kl_net__auth_signup(struct kl_net__request *r) {
     struct kl_msg_signup_request m;
     struct kl_slice user;
     if (kl_net__read_login(r, BODY_MAX, kl_msg_shape_signup_request(), &m) && identify_caller(r, &user)) {
-        submit_signup(r,
-            &(struct kl_signup_op){
-                .kind = KL_SIGNUP_EMAIL, .email = m.email, .password = m.password, .metadata = m.data, .user = user});
+        submit_signup(r, &(struct kl_signup_op){.kind = KL_SIGNUP_EMAIL,
+                             .email = m.email,
+                             .password = m.password,
+                             .metadata = m.data,
+                             .placement = m.placement,
+                             .user = user});
     }
 }
 

@@ -10,6 +10,7 @@
  * The base directory of the storage `local` is an empty string, which stands for the subdirectory "storage" of the data
  * directory. */
 #include "modules/state.h"
+#include "catalog/tag_map.h"
 #include "modules/users/keyring.h"
 #include "query/ddl/ddl_groups.h"
 #include "query/ddl/ddl_internal.h"
@@ -384,6 +385,11 @@ static enum kl_rc search_partition(void *ctx, const struct kl_scope *scope, stru
 static enum kl_rc check_unused(struct kl_engine *e, const struct kl_cat *cat, struct kl_slice id, struct kl_err *err) {
     struct leftovers users = {.engine = e, .storage_id = id};
     KL_TRY(kl__keyring_check_storage_unused(e->modules->keyring, id, err));
+    const struct kl_tag_placement *placement = kl_tag_map_find_storage(kl_tag_map(), id);
+    if (placement != NULL) {
+        return kl_fail(err, KL_E_EXEC, "cannot drop storage \"%.*s\", because placement \"%s\" uses it", KL_FMT(id),
+            placement->tag);
+    }
     KL_TRY(kl_user_each(e->options.store, count_user, &users, err));
     if (users.files > 0) {
         return kl_fail(err, KL_E_EXEC, "Cannot drop storage '%.*s': %llu user(s) still using it", KL_FMT(id),

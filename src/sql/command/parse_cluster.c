@@ -5,9 +5,13 @@
  *   CLUSTER SNAPSHOT | PURGE [UPTO] index | REBALANCE | CLEAR | UPGRADE
  *   CLUSTER ENABLE SHARDING [FORCE] | REBALANCE SHARDS | STOP REBALANCE | MOVE SHARD n TO GROUP n
  *   CLUSTER DRAIN GROUP n | RESUME GROUP n | REMOVE GROUP n [FORCE]
+ *   CLUSTER ALTER GROUP n {SET TAG 'tag' | DROP TAG}
+ *   CLUSTER CREATE PLACEMENT 'tag' SHARDS n [STORAGE 'id'] | DROP PLACEMENT 'tag'
+ *   CLUSTER ALTER PLACEMENT 'tag' {ADD | DROP} PREFIX 'prefix'
  *
  * The two keywords of an action may be joined with a hyphen. Addresses may be written without quotes. */
 #include "sql/command/parse.h"
+#include "catalog/tag_map.h"
 
 #include <ctype.h>
 
@@ -37,6 +41,11 @@ static const struct {
     {"drain", "group", KL_CLUSTER_DRAIN_GROUP, "drain-group", "DRAIN GROUP 2"},
     {"resume", "group", KL_CLUSTER_RESUME_GROUP, "resume-group", "RESUME GROUP 2"},
     {"reset", "shard", KL_CLUSTER_RESET_SHARD, "reset-shard", "RESET SHARD 17"},
+    {"alter group", NULL, KL_CLUSTER_SET_TAG, "alter-group", "ALTER GROUP 2 SET TAG 'eu'"},
+    {"alter", "placement", KL_CLUSTER_ADD_PREFIX, "alter-placement", "ALTER PLACEMENT 'eu' ADD PREFIX 'acme:'"},
+    {"create", "placement", KL_CLUSTER_CREATE_PLACEMENT, "create-placement",
+        "CREATE PLACEMENT 'eu' SHARDS 64 STORAGE 'frankfurt'"},
+    {"drop", "placement", KL_CLUSTER_DROP_PLACEMENT, "drop-placement", "DROP PLACEMENT 'eu'"},
 };
 
 static enum kl_rc take_node(struct kl_parser *p, uint16_t *ret) {
@@ -88,6 +97,57 @@ static enum kl_rc take_address(struct kl_parser *p, const char *label, const cha
     return *ret ? KL_OK : kl_sql__no_memory(p->err);
 }
 
+static enum kl_rc take_tag(struct kl_parser *p, struct kl_plan_cluster *c) {
+    struct kl_slice tag;
+    int at = kl_sql__here(p);
+    KL_TRY(kl_sql__take_string(p, &tag));
+    c->tag = kl_arena_dup(p->arena, tag).ptr;
+    if (c->tag == NULL) {
+        return kl_sql__no_memory(p->err);
+    }
+    if (tag.len == 0 || tag.len > KL_TAG_MAX || strspn(c->tag, "abcdefghijklmnopqrstuvwxyz0123456789-_") != tag.len) {
+        return kl_fail_at(p->err, KL_E_INVALID_SQL, at,
+            "a tag must have 1 to %d lowercase letters, digits, hyphens or underscores", KL_TAG_MAX);
+    }
+    return KL_OK;
+}
+
+static enum kl_rc take_alter_group(struct kl_parser *p, struct kl_plan_cluster *c) {
+    KL_TRY(take_number(p, "the group ID", KL_RAFT_GROUPS_MAX, &c->group));
+    if (kl_sql__take(p, "drop tag")) {
+        c->tag = "";
+        return KL_OK;
+    }
+    KL_TRY(kl_sql__need(p, "set"));
+    KL_TRY(kl_sql__need(p, "tag"));
+    return take_tag(p, c);
+}
+
+static enum kl_rc take_create_placement(struct kl_parser *p, struct kl_plan_cluster *c) {
+    int64_t n_shards;
+    KL_TRY(take_tag(p, c));
+    KL_TRY(kl_sql__need(p, "shards"));
+    KL_TRY(kl_sql__take_count(p, "the number of shards", 1, SHARDS_MAX, &n_shards));
+    c->n_shards = (uint16_t)n_shards;
+    return kl_sql__take(p, "storage") ? kl_sql__take_string(p, &c->storage_id) : KL_OK;
+}
+
+static enum kl_rc take_alter_placement(struct kl_parser *p, struct kl_plan_cluster *c) {
+    KL_TRY(take_tag(p, c));
+    if (kl_sql__take(p, "drop")) {
+        c->action = KL_CLUSTER_DROP_PREFIX;
+    } else {
+        KL_TRY(kl_sql__need(p, "add"));
+    }
+    KL_TRY(kl_sql__need(p, "prefix"));
+    KL_TRY(kl_sql__take_string(p, &c->prefix));
+    enum kl_rc rc = kl_user_id_check(c->prefix, p->err);
+    if (rc != KL_OK) {
+        kl_err_prefix(p->err, "invalid prefix");
+    }
+    return rc;
+}
+
 /* Consumes the operands that c->action requires, if any. */
 static enum kl_rc take_operands(struct kl_parser *p, struct kl_plan_cluster *c) {
     int64_t upto;
@@ -112,6 +172,14 @@ static enum kl_rc take_operands(struct kl_parser *p, struct kl_plan_cluster *c) 
     case KL_CLUSTER_ENABLE_SHARDING:
         c->force = kl_sql__take(p, "force");
         return KL_OK;
+    case KL_CLUSTER_SET_TAG:
+        return take_alter_group(p, c);
+    case KL_CLUSTER_CREATE_PLACEMENT:
+        return take_create_placement(p, c);
+    case KL_CLUSTER_ADD_PREFIX:
+        return take_alter_placement(p, c);
+    case KL_CLUSTER_DROP_PLACEMENT:
+        return take_tag(p, c);
     case KL_CLUSTER_RESET_SHARD:
         return take_number(p, "the shard ID", SHARDS_MAX, &c->shard);
     case KL_CLUSTER_DRAIN_GROUP:

@@ -438,12 +438,20 @@ struct kl_plan_cluster {
         KL_CLUSTER_RESUME_GROUP,
         KL_CLUSTER_REMOVE_GROUP,
         KL_CLUSTER_RESET_SHARD,
+        KL_CLUSTER_SET_TAG, /* this and the following actions use the field `tag` */
+        KL_CLUSTER_CREATE_PLACEMENT,
+        KL_CLUSTER_DROP_PLACEMENT,
+        KL_CLUSTER_ADD_PREFIX,
+        KL_CLUSTER_DROP_PREFIX,
     } action;
     uint16_t node, group;
     uint16_t shard; /* as in system.shards, so without KL_SHARD_USER0 */
     bool force;
     uint64_t upto;
     const char *rpc_addr, *api_addr;
+    const char *tag; /* empty for DROP TAG */
+    struct kl_slice storage_id, prefix;
+    uint16_t n_shards;
 };
 /* The arguments of SET CONSTRAINTS. */
 struct kl_plan_constraints {

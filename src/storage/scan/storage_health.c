@@ -1,5 +1,6 @@
 /* Tracks unreachable storages for system.problems. The background thread probes the storages in periodic rounds. */
 #include "storage/scan/storages.h"
+#include "catalog/tag_map.h"
 
 #include <errno.h>
 #include <limits.h>
@@ -52,10 +53,12 @@ void kl__storage_health_free(struct kl__storage_health *h) {
 }
 
 static bool has_archived(struct kl_engine *e, const struct kl_cat *cat, const char *storage) {
+    bool is_of_placement = kl_tag_map_find_storage(kl_tag_map(), kl_slice_str(storage)) != NULL;
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
         const char *id = t->options.storage_id;
-        if (id != NULL && strcmp(id, storage) == 0 && kl__may_have_segments(e, t->id)) {
+        bool may_use = (id != NULL && strcmp(id, storage) == 0) || (is_of_placement && t->type == KL_TABLE_USER);
+        if (may_use && kl__may_have_segments(e, t->id)) {
             return true;
         }
     }

@@ -1,5 +1,6 @@
 /* Manages open storages, computes the paths of a partition's files, and serializes writes and removals of each path. */
 #include "storage/scan/storages.h"
+#include "catalog/tag_map.h"
 #include "storage/shard/owner_key.h"
 
 #include <stdio.h>
@@ -246,7 +247,8 @@ enum kl_rc kl__archive_storage(struct kl_engine *e, const struct kl_table *t, st
             return rc;
         }
     }
-    *ret = u.storage_id.len > 0 ? u.storage_id.ptr : kl_arena_printf(arena, "%s", t->options.storage_id);
+    const char *id = u.storage_id.len > 0 ? u.storage_id.ptr : t->options.storage_id;
+    *ret = kl_arena_printf(arena, "%s", kl_tag_storage_of_user(user, id));
     return *ret != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
 }
 

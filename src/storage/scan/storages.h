@@ -80,9 +80,9 @@ bool kl__storage_is_directory(const struct kl_engine *e, const struct kl_storage
 bool kl__is_local_directory(const struct kl_engine *e, const char *id);
 /* Returns the storage's base directory or URL. For `local`, this defaults to the server's storage directory. */
 const char *kl__storage_base(const struct kl_engine *e, const struct kl_storage *s);
-/* Sets *ret to the id of the storage that receives a partition's new files. This is the user's storage if the table
- * enables use_user_storage and the user has one, and otherwise the table's storage. The string is allocated in the
- * arena. */
+/* Sets *ret to the id of the storage that receives a partition's new files. The first that exists applies: the storage
+ * of the user's placement, the user's storage if the table enables use_user_storage, and the table's storage. The
+ * string is allocated in the arena. */
 enum kl_rc kl__archive_storage(struct kl_engine *e, const struct kl_table *t, struct kl_slice user,
     struct kl_arena *arena, const char **ret, struct kl_err *err);
 /* Expands the storage's path template for a partition and appends the directory, with a trailing '/', to `out`. Returns

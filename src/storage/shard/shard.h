@@ -91,6 +91,8 @@ struct kl_signup_options {
     bool confirm_email;          /* a sign-up takes effect only after its email address is confirmed */
     uint32_t mail_token_minutes; /* lifetime of tokens sent by email */
     const char *smtp_url, *smtp_user, *smtp_password, *smtp_ca_file, *mail_from, *app_url; /* the [mail] settings */
+    const char *const *placements; /* the tags that a sign-up may request */
+    size_t n_placements;
 };
 /* Default storage quotas for accounts with the role "user" (storage/quota/). */
 struct kl_quota_options {

@@ -10,7 +10,9 @@
 
 #define VERSION 1
 #define KEY_BYTES 3
-#define VALUE_MAX 64
+#define VALUE_MAX 80
+
+static const char tag_map_key[] = {KL_META_TAG_MAP};
 
 _Static_assert(KL_PLACEMENT_USER0 == KL_SHARD_USER0, "log/ and catalog/ must number the shards equally");
 
@@ -37,8 +39,11 @@ void kl__raft_group_put(struct kl_batch *b, uint16_t group, const struct kl__raf
     for (size_t i = 0; i < record->n_nodes; i++) {
         kl_buf_le16(&value, record->nodes[i]);
     }
-    if (record->n_recoveries > 0) {
+    if (record->n_recoveries > 0 || record->tag[0] != '\0') {
         kl_buf_le32(&value, record->n_recoveries);
+    }
+    if (record->tag[0] != '\0') {
+        kl_buf_lstr(&value, kl_slice_str(record->tag));
     }
     kl_batch_put(b, KL_CF_META, record_key(KL_META_GROUP, group, key), kl_buf_view(&value));
 }
@@ -99,10 +104,12 @@ static bool set_group(struct kl__sharding *map, uint16_t id, struct kl_slice val
         group.nodes[i] = kl_read_le16(&r);
     }
     group.n_recoveries = r.ptr != r.end ? kl_read_le32(&r) : 0;
+    const struct kl_slice tag = r.ptr != r.end ? kl_read_lstr(&r) : KL_S("");
     if (r.failed || id >= KL_RAFT_GROUPS_MAX || group.state > KL__GROUP_DRAINING ||
-        group.n_nodes > KL__GROUP_NODES_MAX) {
+        group.n_nodes > KL__GROUP_NODES_MAX || tag.len > KL_TAG_MAX) {
         return false;
     }
+    memcpy(group.tag, tag.ptr, tag.len);
     map->n_groups = map->n_groups + (group.state != KL__GROUP_ABSENT) - (map->groups[id].state != KL__GROUP_ABSENT);
     map->groups[id] = group;
     map->is_enabled = true;
@@ -141,6 +148,13 @@ static enum kl_rc set_recovery(struct kl__sharding *map, struct kl_slice value, 
     return KL_OK;
 }
 
+static enum kl_rc install_tag_map(const struct kl_engine *e, struct kl_slice json, struct kl_err *err) {
+    struct kl_tag_map *map;
+    KL_TRY(kl_tag_map_decode(json, e->user_shards, &map, err));
+    kl_tag_map_install(map);
+    return KL_OK;
+}
+
 /* Applies a record to the map, and ignores records of other kinds. `value` is empty for a deletion. */
 static enum kl_rc apply_record(struct kl_engine *e, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
     struct kl__sharding *map = e->sharding;
@@ -152,6 +166,9 @@ static enum kl_rc apply_record(struct kl_engine *e, struct kl_slice key, struct 
             return set_feed_position(map, value, err);
         }
         return kl_read_u8(&r) == 0 ? set_recovery(map, value, err) : KL_OK; /* groups/receipts.c has the other key */
+    }
+    if (kind == KL_META_TAG_MAP) {
+        return install_tag_map(e, value, err);
     }
     if (kind != KL_META_GROUP && kind != KL_META_PLACEMENT && kind != KL_META_MOVE) {
         return KL_OK;
@@ -208,7 +225,7 @@ enum kl_rc kl__shard_map_load(struct kl_engine *e, struct kl_err *err) {
         KL_TRY(kl_iter_end(it, rc, err));
     }
     map->is_joining = kl__lacks_global_data(e);
-    return KL_OK;
+    return kl__tag_map_load(e, err);
 }
 
 void kl__shard_map_free(struct kl_engine *e) {
@@ -221,6 +238,7 @@ void kl__shard_map_free(struct kl_engine *e) {
         pthread_mutex_destroy(&e->sharding->lock);
         free(e->sharding->shards);
         free(e->sharding);
+        kl_tag_map_reset();
     }
 }
 
@@ -280,6 +298,72 @@ enum kl__move_stage kl__move_stage(struct kl_engine *e, uint16_t shard) {
     enum kl__move_stage stage = current_stage(&e->sharding->shards[shard]);
     pthread_mutex_unlock(&e->sharding->lock);
     return stage;
+}
+
+/* ---- placements ---- */
+
+enum kl_rc kl__tag_map_read(struct kl_store *s, struct kl_snapshot *snap, struct kl_buf *out, struct kl_err *err) {
+    struct kl_pinned record;
+    enum kl_rc rc = kl_store_get(s, snap, KL_CF_META, kl_slice(tag_map_key, sizeof(tag_map_key)), &record, err);
+    if (rc != KL_OK) {
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+    kl_buf_slice(out, record.value);
+    kl_pinned_release(&record);
+    return out->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+}
+
+enum kl_rc kl__tag_map_load(const struct kl_engine *e, struct kl_err *err) {
+    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf json = {0};
+    KL_TRY(kl__tag_map_read(e->options.store, NULL, &json, err));
+    return json.len > 0 ? install_tag_map(e, kl_buf_view(&json), err) : KL_OK;
+}
+
+void kl__tag_map_put(struct kl_batch *b, const struct kl_tag_map *map) {
+    struct kl_buf json = {0};
+    kl_tag_map_encode(map, &json);
+    KL_ASSERT(!json.failed);
+    kl_batch_put(b, KL_CF_META, kl_slice(tag_map_key, sizeof(tag_map_key)), kl_buf_view(&json));
+    kl_buf_deinit(&json);
+}
+
+bool kl__group_matches(struct kl_engine *e, uint16_t group, const struct kl_tag_placement *p) {
+    if (p == NULL) {
+        return true;
+    }
+    const struct kl__raft_group record = kl__raft_group(e, group);
+    return strcmp(record.tag, p->tag) == 0;
+}
+
+bool kl__shard_is_misplaced(struct kl_engine *e, uint16_t shard) {
+    return !kl__group_matches(e, kl__shard_placement(e, shard).owner, kl_tag_map()->of_shard[shard]);
+}
+
+enum kl_rc kl__check_shard_placed(struct kl_engine *e, uint16_t shard, struct kl_err *err) {
+    const struct kl_tag_placement *p = kl_tag_map()->of_shard[shard];
+    if (p == NULL || kl__group_matches(e, kl__shard_placement(e, shard).owner, p)) {
+        return KL_OK;
+    }
+    kl_fail_state(err, KL_E_EXEC, KL_STATE_OBJECT_NOT_IN_PREREQUISITE_STATE,
+        "shard %d of placement \"%s\" is not in a group with that tag yet", shard - KL_SHARD_USER0, p->tag);
+    kl_err_hint(err, "Wait until system.placements shows no pending shards.");
+    return KL_E_EXEC;
+}
+
+void kl__hide_placed_values(struct kl_engine *e, struct kl_err *err) {
+    const struct kl__raft_group own = kl__raft_group(e, kl__own_group(e));
+    if (err->rc == KL_OK || kl__group_matches(e, 0, kl_tag_map_find(kl_tag_map(), kl_slice_str(own.tag)))) {
+        return;
+    }
+
+    /* Data exceptions, constraint violations and RAISE can quote values. RAISE can also choose its SQLSTATE. */
+    const struct kl_err cause = *err;
+    const char *state = kl_err_sqlstate(&cause, cause.rc);
+    if (state[0] == '2' || state[0] == 'P' || cause.fields_len > 0) {
+        kl_log_warn("groups", "a job failed: %s", cause.msg);
+        kl_fail_state(err, cause.rc, cause.state, "error %s in group %u, whose leader has logged the details", state,
+            kl__own_group(e));
+    }
 }
 
 /* ---- fences ---- */

@@ -1,7 +1,7 @@
 /* The shard map, which assigns user shards to Raft groups, and the checks that fence a group off from other data.
  *
  *   KL_META_GROUP u8 | group u16 be       -> version u8 1 | state u8 | identity u32 | count u8 | node id u16, ... |
- *                                            recoveries u32, if there were any
+ *                                            recoveries u32 and s tag, unless the rest is 0 or empty
  *   KL_META_PLACEMENT u8 | shard u16 be   -> version u8 1 | owner u16 | epoch u32 | move id u64 | target u16 |
  *                                            lost u8 | last pause in milliseconds u32
  *   KL_META_MOVE u8 | shard u16 be        -> version u8 1 | stage u8 | move id u64
@@ -12,6 +12,7 @@
 #ifndef KL_STORAGE_SHARD_SHARD_MAP_H
 #define KL_STORAGE_SHARD_SHARD_MAP_H
 
+#include "catalog/tag_map.h"
 #include "log/placement.h"
 #include "storage/shard/state.h"
 
@@ -30,7 +31,8 @@ struct kl__raft_group {
     uint32_t identity;
     uint8_t n_nodes;
     uint16_t nodes[KL__GROUP_NODES_MAX];
-    uint32_t n_recoveries; /* runs of --cluster-recover that group 0 has reconciled */
+    uint32_t n_recoveries;    /* runs of --cluster-recover that group 0 has reconciled */
+    char tag[KL_TAG_MAX + 1]; /* empty if the group has none */
 };
 struct kl__shard_placement {
     uint16_t owner;
@@ -151,6 +153,24 @@ void kl__shard_placement_put(struct kl_batch *b, uint16_t shard, const struct kl
 bool kl__shard_placement_decode(struct kl_slice value, struct kl__shard_placement *ret);
 /* Adds this group's stage in a move to the batch. The record has no effect once that move has ended. */
 void kl__move_stage_put(struct kl_batch *b, uint16_t shard, enum kl__move_stage stage, uint64_t move_id);
+
+/* ---- placements (catalog/tag_map.h) ---- */
+
+/* Installs the tag map of a store that has e->user_shards shards. kl__shard_map_load calls it. */
+enum kl_rc kl__tag_map_load(const struct kl_engine *e, struct kl_err *err);
+/* Appends the JSON of the tag map at a snapshot, which may be NULL. */
+enum kl_rc kl__tag_map_read(struct kl_store *s, struct kl_snapshot *snap, struct kl_buf *out, struct kl_err *err);
+/* Adds the record of the tag map to the batch. */
+void kl__tag_map_put(struct kl_batch *b, const struct kl_tag_map *map);
+/* Returns true if a group may store the users of a placement, which is NULL for users that any group may store. */
+bool kl__group_matches(struct kl_engine *e, uint16_t group, const struct kl_tag_placement *p);
+/* Returns true if the shard belongs to a placement, but its owner lacks the tag. It has no rows of placed users. */
+bool kl__shard_is_misplaced(struct kl_engine *e, uint16_t shard);
+/* Fails with SQLSTATE 55000 if the shard is misplaced. Call it before anything lets a placed user's rows into it. */
+enum kl_rc kl__check_shard_placed(struct kl_engine *e, uint16_t shard, struct kl_err *err);
+/* Prepares an error of this group's work for a job record in group 0. If it may quote the values of a placed user, logs
+ * the message here, and replaces it with one that has only the SQLSTATE. */
+void kl__hide_placed_values(struct kl_engine *e, struct kl_err *err);
 
 /* ---- fences ----
  *
