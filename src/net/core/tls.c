@@ -13,7 +13,6 @@
  *
  * All event loops share this state. */
 #include "net/core/internal.h"
-#include "net/core/tls_stream.h"
 
 #include <openssl/core_names.h>
 #include <openssl/err.h>
@@ -273,7 +272,6 @@ static enum kl_rc refresh_server(struct kl_net *n, struct kl_err *err) {
     }
     SSL_CTX_set_alpn_select_cb(ctx, select_protocol, NULL);
     SSL_CTX_set_cert_cb(ctx, admit_handshake, NULL);
-    SSL_CTX_set_keylog_callback(ctx, kl_net__tls_stream_on_secret);
     enable_tickets(t, ctx);
     if (t->client != NULL) {
         SSL_CTX_set_psk_find_session_callback(ctx, find_key);
@@ -302,8 +300,7 @@ SSL *kl_net__tls_accept(struct kl_net *n, bool is_postgres) {
     return ssl;
 }
 
-struct kl_slice kl_net__tls_binding(const struct kl_net__tls_stream *stream, uint8_t buffer[64]) {
-    const SSL *tls = kl_net__tls_stream_ssl(stream);
+struct kl_slice kl_net__tls_binding(const SSL *tls, uint8_t buffer[64]) {
     X509 *cert = tls != NULL ? SSL_get_certificate(tls) : NULL;
     int nid = NID_undef;
     unsigned len = 0;

@@ -4,17 +4,16 @@
  * therefore watches the descriptors, and libuv watches that instance like any other socket. Each connection then costs
  * one struct kl_net__transport, and all connections of a loop share one read buffer.
  *
- * The transport buffers nothing. A TLS stream reads one record at a time from the socket, and a record fits into the
- * read buffer, so epoll reports all unread input. Output counts as sent only when the kernel has accepted its whole
- * record.
+ * The transport buffers nothing. OpenSSL reads one record at a time from the socket, and a record fits into the read
+ * buffer, so epoll reports all unread input. Output counts as sent only when the kernel has accepted its whole record.
  *
  * A callback may close any transport. Events that were fetched for that transport but not yet handled are dropped. */
 #include "net/core/internal.h"
-#include "net/core/tls_stream.h"
 
 #include <errno.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
+#include <openssl/err.h>
 #include <openssl/ssl.h>
 #include <stdlib.h>
 #include <sys/epoll.h>
@@ -34,7 +33,6 @@ struct kl_net__transports {
     uv_poll_t poll;
     int epoll;
     struct epoll_event *at, *end; /* epoll events that remain to be handled, starting with the current one */
-    struct kl_net__tls_ciphers ciphers;
     char input[LARGE_INPUT_BYTES];
 };
 
@@ -85,12 +83,22 @@ static void drop_events(struct kl_net__transport *w) {
 
 /* ---- TLS ---- */
 
+/* Returns the reason why a call to OpenSSL returned `result`. The thread's error queue must have been cleared before
+ * that call, because an older entry would be taken for a failure of this connection. */
+static int tls_error(struct kl_net__transport *w, int result) {
+    int error = SSL_get_error(w->tls, result);
+    if (error == SSL_ERROR_SSL || error == SSL_ERROR_SYSCALL) {
+        SSL_set_quiet_shutdown(w->tls, 1); /* close_notify must not follow a fatal error */
+    }
+    ERR_clear_error();
+    return error;
+}
+
 static void accept_tls(struct kl_net__transport *w, bool is_postgres) {
     KL_ASSERT(w->tls == NULL);
-    SSL *ssl = kl_net__tls_accept(w->loop->net, is_postgres);
-    w->tls = kl_net__tls_stream_new(ssl, w->fd, &w->loop->transports->ciphers);
+    w->tls = kl_net__tls_accept(w->loop->net, is_postgres);
     w->state = KL_TRANSPORT_HANDSHAKE_READ;
-    KL_ASSERT(watch(w, EPOLL_CTL_MOD));
+    KL_ASSERT(SSL_set_fd(w->tls, w->fd) == 1 && watch(w, EPOLL_CTL_MOD));
 }
 
 void kl_net__transport_start_tls(struct kl_net__transport *w) { accept_tls(w, true); }
@@ -110,7 +118,8 @@ static void detect_tls(struct kl_net__transport *w) {
 
 /* Continues the TLS handshake. Calls `writable` if it has completed, and `gone` if it has failed. */
 static void continue_handshake(struct kl_net__transport *w) {
-    int error = kl_net__tls_stream_handshake(w->tls);
+    ERR_clear_error();
+    int error = tls_error(w, SSL_do_handshake(w->tls));
     if (error == SSL_ERROR_WANT_READ) {
         w->state = KL_TRANSPORT_HANDSHAKE_READ;
     } else if (error == SSL_ERROR_WANT_WRITE) {
@@ -138,6 +147,7 @@ static ssize_t send_encrypted(struct kl_net__transport *w, const struct iovec *i
         return -1;
     }
 
+    ERR_clear_error();
     while (part < n && sent < ENCRYPT_BYTES) {
         size_t len = 0;
         while (part < n && len < sizeof record) {
@@ -153,9 +163,9 @@ static ssize_t send_encrypted(struct kl_net__transport *w, const struct iovec *i
             }
         }
         for (size_t at = 0; at < len;) {
-            ssize_t written = kl_net__tls_stream_write(w->tls, record + at, len - at);
+            int written = SSL_write(w->tls, record + at, (int)(len - at));
             if (written <= 0) {
-                return written == 0 ? (ssize_t)sent : -1;
+                return tls_error(w, written) == SSL_ERROR_WANT_WRITE ? (ssize_t)sent : -1;
             }
             at += (size_t)written;
             sent += (size_t)written;
@@ -164,9 +174,11 @@ static ssize_t send_encrypted(struct kl_net__transport *w, const struct iovec *i
     return (ssize_t)sent;
 }
 
+/* Sends TLS's close_notify alert if the socket accepts it, so that the peer can rule out a truncation. */
 static void notify_close(struct kl_net__transport *w) {
-    if (w->tls != NULL) {
-        kl_net__tls_stream_end(w->tls);
+    if (w->tls != NULL && SSL_is_init_finished(w->tls) && !(SSL_get_shutdown(w->tls) & SSL_SENT_SHUTDOWN)) {
+        (void)SSL_shutdown(w->tls);
+        ERR_clear_error();
     }
 }
 
@@ -174,14 +186,19 @@ static void notify_close(struct kl_net__transport *w) {
 
 /* Reads into `buffer`. Returns the number of bytes, 0 if none are available yet, or -1 if the input has ended. */
 static ssize_t receive(struct kl_net__transport *w, char *buffer, size_t size) {
-    if (w->tls != NULL) {
-        return kl_net__tls_stream_read(w->tls, buffer);
+    if (w->tls == NULL) {
+        ssize_t n = recv(w->fd, buffer, size, 0);
+        if (n > 0) {
+            return n;
+        }
+        return n < 0 && (errno == EAGAIN || errno == EINTR) ? 0 : -1;
     }
-    ssize_t n = recv(w->fd, buffer, size, 0);
+    ERR_clear_error();
+    int n = SSL_read(w->tls, buffer, (int)size);
     if (n > 0) {
         return n;
     }
-    return n < 0 && (errno == EAGAIN || errno == EINTR) ? 0 : -1;
+    return tls_error(w, n) == SSL_ERROR_WANT_READ ? 0 : -1;
 }
 
 static void read_some(struct kl_net__transport *w) {
@@ -257,12 +274,12 @@ bool kl_net__transport_connect(struct kl_net__transport *w, const struct addrinf
         SSL_free(tls);
         return false;
     }
-    w->tls = kl_net__tls_stream_new(tls, w->fd, &w->loop->transports->ciphers);
+    w->tls = tls;
     w->state = KL_TRANSPORT_HANDSHAKE_WRITE; /* if the connection is refused, the handshake's first write fails */
     set_option(w->fd, IPPROTO_TCP, TCP_NODELAY, 1);
     watch_peer(w->fd, NODE_TIMEOUT_S);
     bool started = connect(w->fd, address->ai_addr, address->ai_addrlen) == 0 || errno == EINPROGRESS;
-    if (!started || !watch(w, EPOLL_CTL_ADD)) {
+    if (!started || SSL_set_fd(tls, w->fd) != 1 || !watch(w, EPOLL_CTL_ADD)) {
         kl_net__transport_close(w);
         return false;
     }
@@ -287,7 +304,7 @@ bool kl_net__transport_end(struct kl_net__transport *w) {
 void kl_net__transport_close(struct kl_net__transport *w) {
     drop_events(w);
     notify_close(w);
-    kl_net__tls_stream_free(w->tls);
+    SSL_free(w->tls);
     w->tls = NULL;
     /* close() alone would leave the registration in place while any other reference to the socket exists. */
     (void)watch(w, EPOLL_CTL_DEL);
@@ -343,7 +360,6 @@ void kl_net__transport_wait(struct kl_net__transport *w, bool wait) {
 enum kl_rc kl_net__transports_new(struct kl_net__loop *l, struct kl_err *err) {
     struct kl_net__transports *all = kl_xmalloc(sizeof *all);
     all->at = all->end = NULL;
-    all->ciphers = (struct kl_net__tls_ciphers){0};
     all->epoll = epoll_create1(EPOLL_CLOEXEC);
     if (all->epoll < 0 || uv_poll_init(l->uv, &all->poll, all->epoll) != 0) {
         if (all->epoll >= 0) {
@@ -362,6 +378,5 @@ void kl_net__transports_close(struct kl_net__loop *l) {
     if (l->transports) {
         uv_close((uv_handle_t *)&l->transports->poll, NULL);
         close(l->transports->epoll);
-        kl_net__tls_ciphers_deinit(&l->transports->ciphers);
     }
 }

@@ -12,7 +12,6 @@
 
 struct kl_net;
 struct kl_net__loop;
-struct kl_net__tls_stream;
 
 /* ==== tls.c: the certificate, and the keys of the cluster's nodes; usable from any thread ==== */
 /* Creates n->tls if the server has a certificate or belongs to a cluster. n->member_keys must be set. Fails if the
@@ -27,8 +26,8 @@ SSL *kl_net__tls_accept(struct kl_net *n, bool is_postgres);
  * secret. If `url` is an https URL, a trusted certificate for its host is also sufficient. */
 SSL *kl_net__tls_connect(struct kl_net *n, const struct kl_url *url);
 /* Returns the certificate hash for tls-server-end-point channel binding (RFC 5929), stored in `buffer`. The result is
- * empty if `stream` is NULL or no longer has its certificate, or if the RFC defines no hash for this certificate. */
-struct kl_slice kl_net__tls_binding(const struct kl_net__tls_stream *stream, uint8_t buffer[64]);
+ * empty if `tls` is NULL or the RFC defines no hash for this certificate. */
+struct kl_slice kl_net__tls_binding(const SSL *tls, uint8_t buffer[64]);
 
 /* ==== transport.c ==== */
 struct kl_net__transport;
@@ -50,7 +49,7 @@ struct kl_net__transport_ops {
 struct kl_net__transport {
     struct kl_net__loop *loop; /* must be set, like `ops`, before the transport is opened; the rest must be zero */
     const struct kl_net__transport_ops *ops;
-    struct kl_net__tls_stream *tls; /* owned; NULL if the connection is not encrypted */
+    SSL *tls; /* owned; NULL if the connection is not encrypted */
     int fd;
     enum __attribute__((packed)) {
         KL_TRANSPORT_OPEN,

@@ -7,7 +7,6 @@
  * An idle connection that receives data or is closed by the peer is discarded. Everything runs on the event loop that
  * started the call. */
 #include "net/core/internal.h"
-#include "net/core/tls_stream.h"
 
 #include <netdb.h>
 #include <openssl/ssl.h>
@@ -208,7 +207,7 @@ static void connect_next(struct kl_net__upstream *u);
 
 /* Tries the host's next address if this one did not accept the connection. Fails the call if the handshake failed. */
 static void on_connect_failed(struct kl_net__upstream *u) {
-    const SSL *tls = kl_net__tls_stream_ssl(u->transport.tls);
+    const SSL *tls = u->transport.tls;
     if (BIO_number_read(SSL_get_rbio(tls)) == 0) {
         kl_net__transport_close(&u->transport);
         u->is_open = false;

@@ -99,7 +99,7 @@ test('a new certificate and a restart invalidate all tickets', async () => {
   assert.equal((await visit(again.ticket)).isResumed, false);
 });
 
-longTest('an idle subscribed connection does not retain the state of OpenSSL', async (t) => {
+longTest('an idle subscribed connection retains no record buffers', async (t) => {
   await server.root().ok('CREATE USER TABLE messages (id INT PRIMARY KEY)');
   const url = `wss://127.0.0.1:${server.port}/v1/ws?token=${server.rootToken()}`;
   const options = { rejectUnauthorized: false, secureContext: createSecureContext({ ecdhCurve: 'X25519' }) };
@@ -116,9 +116,9 @@ longTest('an idle subscribed connection does not retain the state of OpenSSL', a
     return (await scrape(server.url)).get('memory_bytes{part="unaccounted"}');
   }
 
-  // A connection needs about 1 KB, and would need 15 KB more with that state.
+  // A connection needs about 16 KB, and each of the two buffers would add as much.
   const first = await bytesWith(100);
   const each = ((await bytesWith(2100)) - first) / 2000;
   t.diagnostic(`${each.toFixed(0)} bytes per connection`);
-  assert.ok(isSanitized || each < 8000, `${each} bytes per connection`);
+  assert.ok(isSanitized || each < 24_000, `${each} bytes per connection`);
 });
