@@ -2,7 +2,7 @@
  *
  * Between requests, such a transaction is a workspace (txn.h) in a per-user list. It holds no mutex or thread, so a
  * slow or vanished client does not block the server. Its row locks expire (shard/locks.h). A serializable transaction
- * keeps its snapshot until it first writes or locks a row, for a limited time (ADR 095).
+ * keeps its snapshot until it first writes or locks a row, for a limited time (ADR 036).
  *
  *              a statement fails
  *        OPEN ──────────────────> FAILED     accepts ROLLBACK, and ROLLBACK TO while it still has its changes
