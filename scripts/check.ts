@@ -141,7 +141,7 @@ function checkPaths(): Result {
   };
   const faults: string[] = [];
   let count = 0;
-  for (const file of matching(/\.md$/).filter((f) => !/^Status: withdrawn/m.test(read(f)))) {
+  for (const file of matching(/\.md$/)) {
     for (const { path, anchor, line } of linksOf(read(file))) {
       const target = path === '' ? file : join(dirname(file), path);
       count++;
