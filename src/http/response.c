@@ -186,6 +186,7 @@ static enum kl_rc feed_head(struct kl_http *h, struct kl_slice in, size_t *ret_u
     return status == HPE_PAUSED ? finish_head(h, err) : KL_OK;
 }
 
+/* Decodes the part of the body that is in `in`, and limits both its content and its framing. */
 static enum kl_rc feed_body(struct kl_http *h, struct kl_slice in, size_t *ret_used, struct kl_err *err) {
     struct kl_http__decoder *d = h->decoder;
     llhttp_errno_t status = execute(h, in, ret_used);
