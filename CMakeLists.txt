@@ -48,7 +48,7 @@ find_package(Threads REQUIRED)
 set(KL_DUCKDB_DIR "${CMAKE_SOURCE_DIR}/build/deps/duckdb" CACHE PATH "Directory that contains duckdb.h and libduckdb.so")
 # The vector index library, which the server loads on first use.
 set(KL_USEARCH_DIR "${CMAKE_SOURCE_DIR}/build/deps/usearch" CACHE PATH "Directory that contains libusearch.so")
-# The Raft state machine, which is linked into every program that uses src/cluster/.
+# The Raft state machine, which is linked into every program that uses src/raft/.
 set(KL_RAFT_DIR "${CMAKE_SOURCE_DIR}/build/deps/raft" CACHE PATH "Directory that contains raft.h and libraft.a")
 # The parser of HTTP requests.
 set(KL_LLHTTP_DIR "${CMAKE_SOURCE_DIR}/build/deps/llhttp" CACHE PATH "Directory that contains llhttp.h and libllhttp.a")

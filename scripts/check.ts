@@ -39,16 +39,16 @@ interface Rule {
 const source = /^src\/.*\.[ch]$/;
 // Maps each third-party header to the only directory that may include it.
 const headers = {
-  'rocksdb/c.h': 'store',
-  'duckdb.h': 'duck',
+  'rocksdb/c.h': 'kv',
+  'duckdb.h': 'duckdb',
   'pg_query.h': 'sql',
   'llhttp.h': 'http',
-  'curl/curl.h': 'fetch',
+  'curl/curl.h': 'http/curl',
   'histedit.h': 'cli',
   'libstemmer.h': 'text',
-  'raft.h': 'cluster',
+  'raft.h': 'raft',
   'stringprep.h': 'auth',
-  'librdkafka/rdkafka.h': 'connector',
+  'librdkafka/rdkafka.h': 'modules/connectors',
 };
 
 // The layers of the console, lowest first.

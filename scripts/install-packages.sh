@@ -47,7 +47,7 @@ These Debian packages, or their equivalents, are missing:
 $report
 You can build a container image instead, as docs/start/macos-windows.md describes:
 
-    docker build -f docker/Dockerfile -t kalamdb .
+    docker build -f deploy/docker/Dockerfile -t kalamdb .
 END
     exit 1
     ;;

@@ -46,7 +46,7 @@ function files(dir: string): string[] {
 }
 
 // Functions that may be called from only one directory.
-const restricted = new Map([['kl_store_commit', 'src/log']]);
+const restricted = new Map([['kl_kv_commit', 'src/commit']]);
 
 const upward: string[] = [];
 function check(from: string, to: string, relation: string) {

@@ -3,14 +3,15 @@
 #
 #   kalamdb_VERSION_ARCH.deb            a package for Debian 12, with a service that runs as its own user
 #   kalamdb-VERSION-linux-ARCH.tar.gz   a directory that runs on any system with glibc 2.36 (Debian 12) or later
-#   kalamdb-VERSION-image.tar           an image for `docker load` or `podman load`, equivalent to docker/Dockerfile
+#   kalamdb-VERSION-image.tar           an image for `docker load` or `podman load`, equivalent to the Dockerfile
 #
 # The image contains the tarball's files and a minimal base system. The script reads the image's settings from
-# docker/Dockerfile, and needs no container engine.
+# deploy/docker/Dockerfile, and needs no container engine.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 out=build/package
+dockerfile=deploy/docker/Dockerfile
 version=$(build/release/kalamdb-server --version | grep -oE '[0-9][0-9A-Za-z.+~-]*' | head -n 1)
 arch=$(dpkg --print-architecture)
 machine=$(uname -m)
@@ -26,10 +27,10 @@ install_programs() {
 make_deb() {
     local root=$work/deb size depends legacy_zones=
     install_programs /usr "$root"
-    install -Dm 644 package/kalamdb.service "$root/lib/systemd/system/kalamdb.service"
-    install -Dm 644 package/server.toml "$root/etc/kalamdb/server.toml"
-    install -Dm 644 package/logrotate "$root/etc/logrotate.d/kalamdb"
-    install -Dm 644 package/completion.bash "$root/usr/share/bash-completion/completions/kalam"
+    install -Dm 644 deploy/package/kalamdb.service "$root/lib/systemd/system/kalamdb.service"
+    install -Dm 644 deploy/package/server.toml "$root/etc/kalamdb/server.toml"
+    install -Dm 644 deploy/package/logrotate "$root/etc/logrotate.d/kalamdb"
+    install -Dm 644 deploy/package/completion.bash "$root/usr/share/bash-completion/completions/kalam"
     ln -s kalam "$root/usr/share/bash-completion/completions/kalamdb"
     ln -s kalam "$root/usr/share/bash-completion/completions/kalamdb-server"
     install -Dm 644 -t "$root/usr/share/doc/kalamdb" docs/server.toml.example docs/grafana.json \
@@ -54,7 +55,7 @@ make_deb() {
     fi
     size=$(du -sk "$root" | cut -f1)
     mkdir "$root/DEBIAN"
-    install -m 755 package/deb/* "$root/DEBIAN/"
+    install -m 755 deploy/package/deb/* "$root/DEBIAN/"
     printf '%s\n' /etc/kalamdb/server.toml /etc/logrotate.d/kalamdb >"$root/DEBIAN/conffiles"
     cat >"$root/DEBIAN/control" <<END
 Package: kalamdb
@@ -106,7 +107,7 @@ pack() {
 make_tar() {
     local name=kalamdb-$version-linux-$machine
     install_bundle "$work/$name"
-    cp LICENSE docs/server.toml.example package/completion.bash "$work/$name/"
+    cp LICENSE docs/server.toml.example deploy/package/completion.bash "$work/$name/"
     pack -C "$work" -cf - "$name" | gzip -9n >"$out/$name.tar.gz"
     echo "$out/$name.tar.gz"
 }
@@ -136,12 +137,12 @@ make_rootfs() {
     echo "$root"
 }
 
-# add_healthcheck ARCHIVE: adds the HEALTHCHECK of docker/Dockerfile to a Docker archive. The OCI format that umoci
+# add_healthcheck ARCHIVE: adds the HEALTHCHECK of the Dockerfile to a Docker archive. The OCI format that umoci
 # writes has no field for it.
 add_healthcheck() {
     local archive=$1 files=$work/archive health old new
-    seconds() { sed -n "s/^HEALTHCHECK .*--$1=\([0-9]*\)s .*/\1000000000/p" docker/Dockerfile; }
-    health="\"Healthcheck\":{\"Test\":[\"CMD\",$(sed -n 's/^HEALTHCHECK .* CMD \[\(.*\)\]$/\1/p' docker/Dockerfile)]"
+    seconds() { sed -n "s/^HEALTHCHECK .*--$1=\([0-9]*\)s .*/\1000000000/p" $dockerfile; }
+    health="\"Healthcheck\":{\"Test\":[\"CMD\",$(sed -n 's/^HEALTHCHECK .* CMD \[\(.*\)\]$/\1/p' $dockerfile)]"
     health+=",\"Interval\":$(seconds interval),\"Timeout\":$(seconds timeout),\"StartPeriod\":$(seconds start-period)}"
     mkdir "$files"
     tar -C "$files" -xf "$archive"
@@ -154,7 +155,7 @@ add_healthcheck() {
     (cd "$files" && tar --sort=name --owner=0 --group=0 --numeric-owner -cf "$archive" -- *)
 }
 
-# Builds the last stage of docker/Dockerfile without a container engine, with the same files and settings.
+# Builds the last stage of deploy/docker/Dockerfile without a container engine, with the same files and settings.
 make_image() {
     local image=$work/image:kalamdb name=$out/kalamdb-$version-image.tar line word settings=()
     make_rootfs >/dev/null
@@ -168,15 +169,15 @@ make_image() {
         STOPSIGNAL) settings+=(--config.stopsignal "$line") ;;
         ENTRYPOINT) settings+=(--config.entrypoint "$(tr -d '[]"' <<<"$line")") ;;
         FROM | COPY | HEALTHCHECK) ;; # COPY corresponds to the layer that is inserted below
-        *) echo "docker/Dockerfile: unsupported instruction $word" >&2 && return 1 ;;
+        *) echo "deploy/docker/Dockerfile: unsupported instruction $word" >&2 && return 1 ;;
         esac
-    done < <(sed -n '/^FROM scratch/,$ { /^[A-Z]/p }' docker/Dockerfile)
+    done < <(sed -n '/^FROM scratch/,$ { /^[A-Z]/p }' $dockerfile)
     umoci init --layout "$work/image"
     umoci new --image "$image"
     umoci insert --image "$image" "$out/rootfs" /
     umoci config --image "$image" "${settings[@]}"
     rm -f "$name"
-    # docker/compose.yml uses the tag "latest".
+    # deploy/docker/compose.yml uses the tag "latest".
     skopeo --insecure-policy copy --quiet --additional-tag kalamdb:latest \
         "oci:$image" "docker-archive:$name:kalamdb:$version"
     add_healthcheck "$PWD/$name"

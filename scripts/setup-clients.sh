@@ -1,13 +1,13 @@
 #!/usr/bin/env bash
 # setup-clients.sh [SET...]: installs the third-party drivers and tools that tests/clients uses, by default all sets.
-# Each set is pinned in scripts/clients/SET and installed into build/deps/clients/SET. If this machine lacks a set's
+# Each set is pinned in tests/clients/pins/SET and installed into build/deps/clients/SET. If this machine lacks a set's
 # toolchain, the set is not installed and its tests are reported as skipped. Run `scripts/setup.sh test` first.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 source scripts/retry.sh
 
 export PATH=$PWD/build/deps/bin:$PATH
-pins=$PWD/scripts/clients
+pins=$PWD/tests/clients/pins
 mkdir -p build/deps/clients
 cd -P build/deps/clients
 exec 9>>lock
@@ -88,7 +88,7 @@ for name in "$@"; do
     kafka | flink) install_set "$name" mvn from_pom ;;
     psql17 | postgres18) install_set "$name" micromamba from_conda ;;
     *)
-        echo "unknown set \"$name\": the sets are the directories in scripts/clients" >&2
+        echo "unknown set \"$name\": the sets are the directories in tests/clients/pins" >&2
         exit 2
         ;;
     esac

@@ -1,8 +1,6 @@
 # The directories are listed from the lowest layer to the highest. Each may use only those that precede it.
-foreach(folder base os crypto websocket http fetch blob types copy text messages store cluster log file catalog auth oidc duck cold sql topic connector
-    storage txn modules system query admin replica groups engine
-    live pg mcp assets net client server embed cli)
-    if(EXISTS ${CMAKE_CURRENT_SOURCE_DIR}/${folder}/CMakeLists.txt)
-        add_subdirectory(${folder})
-    endif()
+foreach(folder base os crypto http object_store types copy text messages duckdb kv raft commit file_column catalog auth
+    oidc parquet sql topic_log storage txn modules system request ddl admin cluster engine live pgwire mcp assets net
+    client server embed cli)
+    add_subdirectory(${folder})
 endforeach()

@@ -1,5 +1,5 @@
 // Tests the templates of `kalam init`. The long tests run the commands of [dev.run] in a new project, with the
-// dependencies that scripts/clients pins. If SCREENSHOTS names a directory, the test saves pictures of the pages there.
+// dependencies in tests/clients/pins. If SCREENSHOTS names a directory, the test saves pictures of the pages there.
 import assert from 'node:assert/strict';
 import { execFileSync, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
@@ -94,7 +94,7 @@ test('the tests pin the versions that the template installs', () => {
   assert.deepEqual(
     { ...dependencies, ...devDependencies },
     {
-      ...pins('scripts/clients/assistant-web'),
+      ...pins('tests/clients/pins/assistant-web'),
       typescript: pins('.').typescript,
       '@kalamdb/client': 'file:../vendor/client.tgz',
       '@kalamdb/react': 'file:../vendor/react.tgz',
@@ -105,7 +105,7 @@ test('the tests pin the versions that the template installs', () => {
   for (const [name, version] of Object.entries(backend)) {
     assert.equal(version, tools.dependencies[name] ?? tools.devDependencies[name], name);
   }
-  const pinned = read(join(root, 'scripts/clients/python-sdk/requirements.txt')).split('\n');
+  const pinned = read(join(root, 'tests/clients/pins/python-sdk/requirements.txt')).split('\n');
   assert.deepEqual(
     read('backend/requirements.txt')
       .match(/^\w.*/gm)!

@@ -1,3 +1,3 @@
 # Ordered from the lowest layer to the highest, which scripts/layers.ts enforces.
 set(folders backup)
-kl_library(admin FOLDERS ${folders} DEPS query)
+kl_library(admin FOLDERS ${folders} DEPS ddl)

@@ -11,9 +11,9 @@
 #include "admin/check.h"
 #include "modules/users/erasure.h"
 #include "storage/scan/storages.h"
-#include "storage/shard/module.h"
-#include "storage/shard/owner_key.h"
-#include "storage/shard/shard_map.h"
+#include "storage/writer/module.h"
+#include "storage/rpc/owner_key.h"
+#include "storage/writer/shard_map.h"
 #include "txn/dml/dml.h"
 
 #include <stdio.h>
@@ -77,7 +77,7 @@ static void check_key(struct check *c, int64_t seq, struct kl_err *err) {
         return;
     }
     kl_key_pk(&k, c->scope, c->table->id, kl_buf_view(&c->tmp));
-    if (kl_store_get(c->engine.options.store, NULL, KL_CF_PK, kl_key_view(&k), &partition, err) != KL_OK) {
+    if (kl_kv_get(c->engine.options.store, NULL, KL_CF_PK, kl_key_view(&k), &partition, err) != KL_OK) {
         report_problem(c, "row %lld has no primary key entry", (long long)seq);
         return;
     }
@@ -100,7 +100,7 @@ static void check_entry(struct check *c, const struct kl_index *ix, const struct
         return;
     }
     if (rc != KL_OK ||
-        kl_store_get(c->engine.options.store, NULL, KL_CF_IDX, kl_key_view(&expected.key), &entry, err) != KL_OK) {
+        kl_kv_get(c->engine.options.store, NULL, KL_CF_IDX, kl_key_view(&expected.key), &entry, err) != KL_OK) {
         report_problem(c, "row %lld is not in index %s", (long long)seq, ix->name);
         return;
     }
@@ -241,14 +241,14 @@ static enum kl_rc check_partition(void *ctx, const struct kl_scope *scope, struc
 
 /* Computes the XXH3 checksum of a stored file, reading it in chunks. */
 static enum kl_rc compute_checksum(
-    struct kl_blob *b, const char *path, uint64_t size, uint64_t *ret, struct kl_err *err) {
+    struct kl_object_store *b, const char *path, uint64_t size, uint64_t *ret, struct kl_err *err) {
     XXH3_state_t *state = XXH3_createState();
     struct kl_buf chunk = {0};
     enum kl_rc rc = state != NULL && XXH3_64bits_reset(state) == XXH_OK ? KL_OK : KL_E_NOMEM;
     for (uint64_t at = 0; rc == KL_OK && at < size; at += chunk.len) {
-        const struct kl_blob_range range = {at, CHUNK_BYTES};
+        const struct kl_object_store_range range = {at, CHUNK_BYTES};
         kl_buf_clear(&chunk);
-        rc = kl_blob_get(b, path, &range, &chunk, NULL, err);
+        rc = kl_object_store_get(b, path, &range, &chunk, NULL, err);
         if (rc == KL_OK) {
             XXH3_64bits_update(state, chunk.data, chunk.len);
         }
@@ -260,13 +260,13 @@ static enum kl_rc compute_checksum(
 }
 
 /* Verifies that an uploaded file has the size and checksum in its record. */
-static void check_upload(
-    struct check *c, const struct kl_file *f, const char *storage_id, const char *path, struct kl_err *err) {
+static void check_upload(struct check *c, const struct kl_file_column_record *f, const char *storage_id,
+    const char *path, struct kl_err *err) {
     struct kl__open_storage *o;
     uint64_t size = 0, checksum = 0;
     enum kl_rc rc = kl__archive_open(&c->engine, storage_id, &o, err);
     if (rc == KL_OK) {
-        rc = kl_blob_size(kl__archive_blob(o), path, &size, NULL, err);
+        rc = kl_object_store_size(kl__archive_blob(o), path, &size, NULL, err);
         rc = rc == KL_OK ? compute_checksum(kl__archive_blob(o), path, size, &checksum, err) : rc;
         kl__archive_close(&c->engine, o);
     }
@@ -275,7 +275,7 @@ static void check_upload(
     }
     if (rc != KL_OK) {
         report_problem(c, "file %s in storage \"%s\": %s", path, storage_id, err->msg);
-    } else if (size != kl_file_stored_size(f) || checksum != f->checksum) {
+    } else if (size != kl_file_column_stored_size(f) || checksum != f->checksum) {
         report_problem(c, "file %s in storage \"%s\" does not match its recorded size or checksum", path, storage_id);
     }
     kl_err_clear(err);
@@ -286,8 +286,8 @@ static enum kl_rc check_total_size(struct check *c, const struct kl_scope *scope
     struct kl_key k;
     struct kl_pinned value;
     struct kl_reader r;
-    kl_file_key_bytes(&k, scope, c->table->id);
-    enum kl_rc rc = kl_store_get(c->engine.options.store, NULL, KL_CF_IDX, kl_key_view(&k), &value, err);
+    kl_file_column_key_bytes(&k, scope, c->table->id);
+    enum kl_rc rc = kl_kv_get(c->engine.options.store, NULL, KL_CF_IDX, kl_key_view(&k), &value, err);
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
@@ -307,14 +307,14 @@ static enum kl_rc check_uploads(void *ctx, const struct kl_scope *scope, struct 
     struct kl_key files;
     uint64_t bytes = 0;
     enum kl_rc rc = KL_OK;
-    kl_file_key(&files, scope, c->table->id, -1);
+    kl_file_column_key(&files, scope, c->table->id, -1);
     const struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&files)};
     struct kl_iter *it = kl_iter_new(c->engine.options.store, &o);
     c->scope = scope;
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         struct kl_arena_mark mark = kl_arena_mark(&c->arena);
-        struct kl_file f;
-        rc = kl_file_decode(kl_iter_value(it), kl_file_key_last(kl_iter_key(it)), &f, err);
+        struct kl_file_column_record f;
+        rc = kl_file_column_decode(kl_iter_value(it), kl_file_column_key_last(kl_iter_key(it)), &f, err);
         if (rc == KL_OK) {
             const char *storage_id = kl_arena_printf(&c->arena, "%.*s", KL_FMT(f.storage_id));
             const char *path = kl_arena_printf(&c->arena, "%.*s", KL_FMT(f.path));
@@ -339,7 +339,7 @@ static enum kl_rc check_uploads(void *ctx, const struct kl_scope *scope, struct 
 
 /* Reports a file in the storage `local` that nothing references, unless it is a manifest or is in a location where
  * statements may write. */
-static enum kl_rc check_file(void *ctx, const struct kl_blob_item *item, struct kl_err *err) {
+static enum kl_rc check_file(void *ctx, const struct kl_object_store_item *item, struct kl_err *err) {
     struct check *c = ctx;
     const char *name = strrchr(item->path, '/');
     bool manifest = strcmp(name != NULL ? name + 1 : item->path, "manifest.json") == 0;
@@ -379,12 +379,12 @@ static enum kl_rc check_files(struct check *c, struct kl_err *err) {
         return KL_OK;
     }
 
-    const struct kl_blob_visitor v = {check_file, c};
+    const struct kl_object_store_visitor v = {check_file, c};
     struct kl__open_storage *o;
     KL_TRY(kl__garbage_each(&c->engine, mark_pending_deletion, c, err));
     KL_TRY(kl__cleanup_each_file(&c->engine, mark_pending_deletion, c, err));
     KL_TRY(kl__archive_open(&c->engine, "local", &o, err));
-    enum kl_rc rc = kl_blob_list(kl__archive_blob(o), "", &v, NULL, err);
+    enum kl_rc rc = kl_object_store_list(kl__archive_blob(o), "", &v, NULL, err);
     kl__archive_close(&c->engine, o);
     return rc;
 }

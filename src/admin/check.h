@@ -2,7 +2,7 @@
 #ifndef KL_ADMIN_CHECK_H
 #define KL_ADMIN_CHECK_H
 
-#include "storage/shard/shard.h"
+#include "storage/writer/shard.h"
 
 /* Receives the findings of kl_engine_check. */
 struct kl_check_report {

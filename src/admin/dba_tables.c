@@ -10,9 +10,9 @@
  * `id` starts with the timestamp, so expired rows form a key range. A large range is deleted in steps, because each
  * DELETE is a single command that occupies a writer thread. */
 #include "admin/dba_tables.h"
-#include "query/ddl/change.h"
-#include "storage/shard/module.h"
-#include "storage/shard/shard_map.h"
+#include "ddl/change.h"
+#include "storage/writer/module.h"
+#include "storage/writer/shard_map.h"
 #include "system/system_internal.h"
 
 #include <math.h>
@@ -84,7 +84,7 @@ enum kl_rc kl__dba_create_tables(struct kl_engine *e, struct kl_err *err) {
         return KL_OK;
     }
     struct kl_pinned found = {0};
-    enum kl_rc rc = kl_store_get(e->options.store, NULL, KL_CF_META, kl_slice(mark_key, sizeof(mark_key)), &found, err);
+    enum kl_rc rc = kl_kv_get(e->options.store, NULL, KL_CF_META, kl_slice(mark_key, sizeof(mark_key)), &found, err);
     if (rc == KL_OK) {
         kl_pinned_release(&found);
     }

@@ -2,7 +2,7 @@
 #ifndef KL_ADMIN_DBA_TABLES_H
 #define KL_ADMIN_DBA_TABLES_H
 
-#include "storage/shard/shard.h"
+#include "storage/writer/shard.h"
 
 /* Creates dba.stats and dba.notifications, unless they were already created once in this data directory. Waits for the
  * writer thread that commits catalog changes. */

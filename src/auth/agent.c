@@ -117,7 +117,7 @@ enum kl_rc kl_agent_token_decode(
     return KL_OK;
 }
 
-static enum kl_rc read_value(struct kl_store *s, struct kl_batch *b, struct kl_slice key, struct kl_arena *arena,
+static enum kl_rc read_value(struct kl_kv *s, struct kl_batch *b, struct kl_slice key, struct kl_arena *arena,
     struct kl_slice *ret, struct kl_err *err) {
     struct kl_buf value = {0};
     enum kl_rc rc = kl_auth__get(s, b, key, &value, err);
@@ -126,7 +126,7 @@ static enum kl_rc read_value(struct kl_store *s, struct kl_batch *b, struct kl_s
     return rc == KL_OK && ret->ptr == NULL ? kl_fail(err, KL_E_NOMEM, "out of memory") : rc;
 }
 
-enum kl_rc kl_agent_token_get(struct kl_store *s, struct kl_batch *b, struct kl_slice id, struct kl_arena *arena,
+enum kl_rc kl_agent_token_get(struct kl_kv *s, struct kl_batch *b, struct kl_slice id, struct kl_arena *arena,
     struct kl_agent_token *ret, struct kl_err *err) {
     struct key key_buf;
     struct kl_slice user, record;
@@ -184,7 +184,7 @@ static bool is_current(const struct kl_agent_token *t, const struct kl_user *u) 
     return u->deleted_us == 0 && u->token_epoch == t->epoch && u->role >= KL_ROLE_USER;
 }
 
-static enum kl_rc check_token(struct kl_store *s, const struct kl_agent_token *t, struct kl_arena *arena,
+static enum kl_rc check_token(struct kl_kv *s, const struct kl_agent_token *t, struct kl_arena *arena,
     struct kl_user *ret_user, struct kl_err *err) {
     enum kl_rc rc = kl_user_get(s, t->user, arena, ret_user, err);
     if (rc == KL_E_NOT_FOUND || (rc == KL_OK && !is_current(t, ret_user))) {
@@ -259,7 +259,7 @@ static int64_t last_use_us(const struct kl_map *in_use, const struct kl_agent_to
 /* If a change to the user has invalidated the token, sets the token's expires_us to the time of the user's last change,
  * unless the token had expired earlier. */
 static enum kl_rc apply_invalidation(
-    struct kl_store *s, struct kl_batch *b, struct kl_agent_token *t, struct kl_err *err) {
+    struct kl_kv *s, struct kl_batch *b, struct kl_agent_token *t, struct kl_err *err) {
     struct kl_arena arena;
     struct kl_user u;
     kl_arena_init(&arena, 0);
@@ -274,7 +274,7 @@ static enum kl_rc apply_invalidation(
     return rc;
 }
 
-static struct kl_iter *tokens_of(struct kl_store *s, struct kl_batch *b, struct kl_slice user) {
+static struct kl_iter *tokens_of(struct kl_kv *s, struct kl_batch *b, struct kl_slice user) {
     struct key prefix;
     const struct kl_iter_options o = {.cf = KL_CF_META, .prefix = make_key(&prefix, BY_USER, user, KL_SLICE_NONE)};
     return b != NULL ? kl_batch_iter(b, &o) : kl_iter_new(s, &o);

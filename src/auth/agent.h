@@ -85,7 +85,7 @@ static inline bool kl_agent_is_expired(const struct kl_agent *a, int64_t now_us)
 }
 /* Looks up a token of any user by its id. The strings in *ret are allocated in the arena. Returns KL_E_NOT_FOUND,
  * without setting a message, if there is no such token. */
-enum kl_rc kl_agent_token_get(struct kl_store *s, struct kl_batch *b, struct kl_slice id, struct kl_arena *arena,
+enum kl_rc kl_agent_token_get(struct kl_kv *s, struct kl_batch *b, struct kl_slice id, struct kl_arena *arena,
     struct kl_agent_token *ret, struct kl_err *err);
 /* The second byte of the keys of token records, which the user id follows. */
 #define KL_AGENT_BY_USER 2

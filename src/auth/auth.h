@@ -145,10 +145,10 @@ enum kl_rc kl_user_id_check(struct kl_slice id, struct kl_err *err);
 /* Reads a user's record from the store, allocating its strings in `arena`. Dropped users are returned too, with a
  * nonzero deleted_us. Returns KL_E_NOT_FOUND if there is no record. */
 enum kl_rc kl_user_get(
-    struct kl_store *s, struct kl_slice id, struct kl_arena *arena, struct kl_user *ret, struct kl_err *err);
+    struct kl_kv *s, struct kl_slice id, struct kl_arena *arena, struct kl_user *ret, struct kl_err *err);
 /* Reads a user's role at a snapshot. Returns KL_E_NOT_FOUND, without a message, for an unknown or dropped user. */
 enum kl_rc kl_user_role_at(
-    struct kl_store *s, struct kl_snapshot *snap, struct kl_slice id, enum kl_role *ret, struct kl_err *err);
+    struct kl_kv *s, struct kl_snapshot *snap, struct kl_slice id, enum kl_role *ret, struct kl_err *err);
 /* Reads a user's record like kl_user_get, but through the batch, so that uncommitted changes are visible. */
 enum kl_rc kl_user_get_in_batch(
     struct kl_batch *b, struct kl_slice id, struct kl_arena *arena, struct kl_user *ret, struct kl_err *err);
@@ -162,7 +162,7 @@ enum kl_rc kl_user_decode(struct kl_slice id, struct kl_slice record, struct kl_
 void kl_user_remove(struct kl_batch *b, struct kl_slice id);
 /* Calls `visit` for each user in id order. Stops at the first result other than KL_OK and returns it. */
 enum kl_rc kl_user_each(
-    struct kl_store *s, enum kl_rc (*visit)(void *ctx, const struct kl_user *u), void *ctx, struct kl_err *err);
+    struct kl_kv *s, enum kl_rc (*visit)(void *ctx, const struct kl_user *u), void *ctx, struct kl_err *err);
 
 /* ---- email addresses (email.c) ----
  * A function that takes both a store and a batch reads through the batch, or from the store if the batch is NULL. */
@@ -176,7 +176,7 @@ struct kl_slice kl_email_lower(struct kl_slice email, struct kl_arena *arena);
 bool kl_email_is_newer(const struct kl_user *u, struct kl_slice email, int64_t issued_us);
 /* Looks up an account by email address, ignoring case. Dropped users and users of external identity providers are not
  * found. Returns KL_E_NOT_FOUND if no account matches. */
-enum kl_rc kl_user_by_email(struct kl_store *s, struct kl_batch *b, struct kl_slice email, struct kl_arena *arena,
+enum kl_rc kl_user_by_email(struct kl_kv *s, struct kl_batch *b, struct kl_slice email, struct kl_arena *arena,
     struct kl_user *ret, struct kl_err *err);
 enum kl_email_conflict { /* how to proceed if another account already has the address */
     KL_EMAIL_REJECT,     /* return KL_E_EXISTS and leave the batch unchanged */
@@ -187,7 +187,7 @@ enum kl_email_conflict { /* how to proceed if another account already has the ad
 enum kl_rc kl_user_change(struct kl_batch *b, const struct kl_user *u, enum kl_email_conflict conflict,
     struct kl_arena *arena, struct kl_err *err);
 /* Builds the email index in the batch if the store has no index entries. Sets *ret_n to the number of entries added. */
-enum kl_rc kl_email_index_build(struct kl_store *s, struct kl_batch *b, size_t *ret_n, struct kl_err *err);
+enum kl_rc kl_email_index_build(struct kl_kv *s, struct kl_batch *b, size_t *ret_n, struct kl_err *err);
 
 /* ---- tokens sent by email (mail_token.c) ---- */
 #define KL_MAIL_PAUSE_S 60 /* minimum time between two emails with the same address, purpose and account */
@@ -215,18 +215,17 @@ enum kl_rc kl_mail_token_put(
     struct kl_batch *b, const struct kl_mail_token *t, struct kl_arena *arena, struct kl_buf *out, struct kl_err *err);
 /* Verifies a token for the purpose that the caller has set in `t`, and sets the other fields of `t`, with strings in
  * the arena. Returns KL_E_NOT_FOUND, without setting a message, if the token is wrong, used or expired. */
-enum kl_rc kl_mail_token_check(struct kl_store *s, struct kl_batch *b, struct kl_slice token, struct kl_arena *arena,
+enum kl_rc kl_mail_token_check(struct kl_kv *s, struct kl_batch *b, struct kl_slice token, struct kl_arena *arena,
     struct kl_mail_token *t, struct kl_err *err);
 /* Returns KL_OK if a token with the purpose, address and existing user of `t` is pending, or else KL_E_NOT_FOUND.
  * On success, sets t->password_hash to that of the latest request. Reads from `b`, or from `s` if `b` is NULL. */
 enum kl_rc kl_mail_token_requested(
-    struct kl_store *s, struct kl_batch *b, struct kl_mail_token *t, struct kl_arena *arena, struct kl_err *err);
+    struct kl_kv *s, struct kl_batch *b, struct kl_mail_token *t, struct kl_arena *arena, struct kl_err *err);
 /* Removes a token that kl_mail_token_check has returned. */
 void kl_mail_token_remove(struct kl_batch *b, const struct kl_mail_token *t);
 /* Removes the email tokens that have expired, and those for the account or address of the user `erased`, which may be
  * NULL. */
-enum kl_rc kl_mail_tokens_sweep(
-    struct kl_store *s, struct kl_batch *b, const struct kl_user *erased, struct kl_err *err);
+enum kl_rc kl_mail_tokens_sweep(struct kl_kv *s, struct kl_batch *b, const struct kl_user *erased, struct kl_err *err);
 
 /* ---- claims (claims.c) ---- */
 #define KL_CLAIMS_MAX 8192 /* maximum size of kl_session.claims in bytes */
@@ -342,7 +341,7 @@ struct kl_token_claims {
 enum kl_rc kl_auth_init_store(struct kl_batch *b, struct kl_err *err);
 /* Appends the random secret that was generated with the data directory. All nodes of a cluster have the same one, and
  * backups omit it. Returns KL_E_CORRUPT if it is missing. */
-enum kl_rc kl_auth_secret_load(struct kl_store *s, struct kl_buf *ret, struct kl_err *err);
+enum kl_rc kl_auth_secret_load(struct kl_kv *s, struct kl_buf *ret, struct kl_err *err);
 struct kl_tokens; /* holds the signing key and the revocation list; may be used from any thread */
 struct kl_tokens_options {
     struct kl_slice secret; /* signing secret; if empty, the generated secret in the store is used */
@@ -355,7 +354,7 @@ struct kl_tokens_options {
  * store. The caller frees *ret with kl_tokens_free. Returns KL_E_INVALID_INPUT unless the lifetime is between 1 hour
  * and 10 years. */
 enum kl_rc kl_tokens_new(
-    struct kl_store *s, const struct kl_tokens_options *o, struct kl_tokens **ret, struct kl_err *err);
+    struct kl_kv *s, const struct kl_tokens_options *o, struct kl_tokens **ret, struct kl_err *err);
 /* Frees the token state. Accepts NULL. */
 void kl_tokens_free(struct kl_tokens *t);
 /* Derives a 32-byte key for the purpose named by `use` from the signing secret. ret_previous receives the key derived
@@ -393,7 +392,7 @@ void kl_tokens_touch(struct kl_tokens *t);
 /* Authenticates a request by its JWT. In addition to the checks of kl_tokens_verify, the token must be of the given
  * kind, and its user must exist, not be dropped, and still have the token's role and epoch. Returns the claims and the
  * user's record, with strings in the arena. */
-enum kl_rc kl_auth_token(struct kl_tokens *t, struct kl_store *s, struct kl_slice jwt, enum kl_token_kind kind,
+enum kl_rc kl_auth_token(struct kl_tokens *t, struct kl_kv *s, struct kl_slice jwt, enum kl_token_kind kind,
     struct kl_arena *arena, struct kl_token_claims *ret_claims, struct kl_user *ret_user, struct kl_err *err);
 
 /* The part of a token that a long-lived connection keeps, so that it can check later whether the token is still
@@ -416,7 +415,7 @@ enum kl_grant_state {
 /* Returns whether the token that `g` was taken from is still valid, according to the revocation list and the user's
  * record in the store. */
 enum kl_grant_state kl_grant_check(
-    struct kl_tokens *t, struct kl_store *s, struct kl_slice user, const struct kl_grant *g);
+    struct kl_tokens *t, struct kl_kv *s, struct kl_slice user, const struct kl_grant *g);
 
 /* ---- active login sessions (login.c) ---- */
 struct kl_login {
@@ -552,8 +551,8 @@ bool kl_auth_sees_namespace(const struct kl_session *s, const char *ns);
 bool kl_auth_policy_applies(const struct kl_session *s, const struct kl_policy *p, unsigned command);
 /* Reads the caller's kl_user.acts_for pattern into the arena. The result is empty if the caller is not a service
  * account. */
-enum kl_rc kl_acts_for(struct kl_store *s, const struct kl_session *caller, struct kl_arena *arena,
-    struct kl_slice *ret, struct kl_err *err);
+enum kl_rc kl_acts_for(
+    struct kl_kv *s, const struct kl_session *caller, struct kl_arena *arena, struct kl_slice *ret, struct kl_err *err);
 /* Returns true if the user id matches the acts_for pattern, in which % matches any string. An empty pattern matches
  * every user. */
 bool kl_acts_for_user(struct kl_slice acts_for, struct kl_slice user);

@@ -18,7 +18,7 @@ static struct kl_slice count_key(void) {
 }
 
 /* Reads the count through the batch, or from the store if `b` is NULL. */
-static enum kl_rc get_count(struct kl_store *s, struct kl_batch *b, struct kl_directory_counts *ret) {
+static enum kl_rc get_count(struct kl_kv *s, struct kl_batch *b, struct kl_directory_counts *ret) {
     struct kl_buf record = {0};
     struct kl_reader r;
     enum kl_rc rc = kl_auth__get(s, b, count_key(), &record, NULL);
@@ -44,7 +44,7 @@ static void put_count(struct kl_batch *b, struct kl_directory_counts count) {
     kl_batch_put(b, KL_CF_META, count_key(), kl_buf_view(&record));
 }
 
-bool kl_directory_is_complete(struct kl_store *s) {
+bool kl_directory_is_complete(struct kl_kv *s) {
     struct kl_directory_counts count;
     return get_count(s, NULL, &count) == KL_OK;
 }
@@ -67,7 +67,7 @@ static enum kl_rc count_user(void *ctx, const struct kl_user *u) {
     return KL_OK;
 }
 
-enum kl_rc kl_directory_count(struct kl_store *s, struct kl_directory_counts *ret, struct kl_err *err) {
+enum kl_rc kl_directory_count(struct kl_kv *s, struct kl_directory_counts *ret, struct kl_err *err) {
     if (get_count(s, NULL, ret) == KL_OK) {
         return KL_OK;
     }
@@ -123,7 +123,7 @@ static struct kl_slice hash_key(struct kl_slice id, char bytes[ENTRY_BYTES]) {
 }
 
 enum kl_rc kl_directory_sample(
-    struct kl_store *s, size_t max, void (*visit)(void *ctx, struct kl_slice id), void *ctx, struct kl_err *err) {
+    struct kl_kv *s, size_t max, void (*visit)(void *ctx, struct kl_slice id), void *ctx, struct kl_err *err) {
     static const char prefix[] = {KL_META_DIRECTORY, BY_HASH};
     struct kl_iter *it =
         kl_iter_new(s, &(struct kl_iter_options){.cf = KL_CF_META, .prefix = kl_slice(prefix, sizeof(prefix))});
@@ -185,7 +185,7 @@ void kl_auth__directory_update(struct kl_batch *b, struct kl_slice id, const str
 }
 
 enum kl_rc kl_directory_build(
-    struct kl_store *s, struct kl_batch *b, struct kl_directory_build *build, struct kl_err *err) {
+    struct kl_kv *s, struct kl_batch *b, struct kl_directory_build *build, struct kl_err *err) {
     build->done = true;
     if (kl_directory_is_complete(s)) {
         return KL_E_UNCHANGED;

@@ -17,7 +17,7 @@
 #define KL_DIRECTORY_BY_EMAIL 2
 
 /* Returns true if the directory lists all users. */
-bool kl_directory_is_complete(struct kl_store *s);
+bool kl_directory_is_complete(struct kl_kv *s);
 /* Returns true if the account is an administrator's and can log in with a password. */
 bool kl_directory_is_admin(const struct kl_user *u);
 
@@ -27,10 +27,10 @@ struct kl_directory_counts {
     uint64_t admins;   /* accounts that satisfy kl_directory_is_admin */
 };
 /* Returns the numbers of accounts. Scans the accounts if the directory is incomplete. */
-enum kl_rc kl_directory_count(struct kl_store *s, struct kl_directory_counts *ret, struct kl_err *err);
+enum kl_rc kl_directory_count(struct kl_kv *s, struct kl_directory_counts *ret, struct kl_err *err);
 /* Calls `visit` for `max` pseudorandom accounts, or for all if there are fewer. The directory must be complete. */
 enum kl_rc kl_directory_sample(
-    struct kl_store *s, size_t max, void (*visit)(void *ctx, struct kl_slice id), void *ctx, struct kl_err *err);
+    struct kl_kv *s, size_t max, void (*visit)(void *ctx, struct kl_slice id), void *ctx, struct kl_err *err);
 /* Writes the form that an address or its prefix has in keys to `out`, and returns it. Strings that differ only in case
  * have the same form, but so may others. */
 struct kl_slice kl_directory_fold(struct kl_slice email, char out[KL_EMAIL_MAX]);
@@ -45,7 +45,7 @@ struct kl_directory_build {
 /* Adds the next users to the directory, in the batch. The caller commits each step until build->done is set, and no
  * user may change in between. Returns KL_E_UNCHANGED if the directory is complete. */
 enum kl_rc kl_directory_build(
-    struct kl_store *s, struct kl_batch *b, struct kl_directory_build *build, struct kl_err *err);
+    struct kl_kv *s, struct kl_batch *b, struct kl_directory_build *build, struct kl_err *err);
 /* Updates the directory before the record of `id` is replaced with `user`, or is deleted if `user` is NULL. */
 void kl_auth__directory_update(struct kl_batch *b, struct kl_slice id, const struct kl_user *user);
 

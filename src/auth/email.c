@@ -85,18 +85,18 @@ static struct kl_slice login_email(const struct kl_user *u) {
 }
 
 enum kl_rc kl_auth__get(
-    struct kl_store *s, struct kl_batch *b, struct kl_slice key, struct kl_buf *out, struct kl_err *err) {
+    struct kl_kv *s, struct kl_batch *b, struct kl_slice key, struct kl_buf *out, struct kl_err *err) {
     struct kl_pinned pinned;
     if (b != NULL) {
         return kl_batch_get(b, KL_CF_META, key, out, err);
     }
-    KL_TRY(kl_store_get(s, NULL, KL_CF_META, key, &pinned, err));
+    KL_TRY(kl_kv_get(s, NULL, KL_CF_META, key, &pinned, err));
     kl_buf_slice(out, pinned.value);
     kl_pinned_release(&pinned);
     return out->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
 }
 
-enum kl_rc kl_user_by_email(struct kl_store *s, struct kl_batch *b, struct kl_slice email, struct kl_arena *arena,
+enum kl_rc kl_user_by_email(struct kl_kv *s, struct kl_batch *b, struct kl_slice email, struct kl_arena *arena,
     struct kl_user *ret, struct kl_err *err) {
     struct kl_auth__key key;
     struct kl_buf id = {0};
@@ -169,7 +169,7 @@ static enum kl_rc add_entry(void *ctx, const struct kl_user *u) {
     return KL_OK;
 }
 
-enum kl_rc kl_email_index_build(struct kl_store *s, struct kl_batch *b, size_t *ret_n, struct kl_err *err) {
+enum kl_rc kl_email_index_build(struct kl_kv *s, struct kl_batch *b, size_t *ret_n, struct kl_err *err) {
     struct index_build f = {.batch = b};
     char prefix = KL_META_EMAIL;
     struct kl_iter *it = kl_iter_new(s, &(struct kl_iter_options){.cf = KL_CF_META, .prefix = kl_slice(&prefix, 1)});

@@ -11,7 +11,7 @@
 #define KL_AUTH_TOKEN_MAX (8u << 10) /* maximum size of a token in bytes */
 
 struct kl_tokens {
-    struct kl_store *store;     /* constant after creation */
+    struct kl_kv *store;        /* constant after creation */
     _Atomic(EVP_MAC_CTX *) mac; /* HMAC context keyed with the signing secret; each use works on a copy */
     /* pointers to the HMAC contexts that `mac` held earlier, kept because another thread may still be copying one; used
      * only by the metadata writer thread */
@@ -59,7 +59,7 @@ void kl_auth__email_digest(struct kl_slice email, char ret[KL_AUTH_EMAIL_DIGEST]
 /* Reads a record of the meta column family into the empty buffer `out`, through the batch, or from the store if `b` is
  * NULL. Returns KL_E_NOT_FOUND if the key does not exist. */
 enum kl_rc kl_auth__get(
-    struct kl_store *s, struct kl_batch *b, struct kl_slice key, struct kl_buf *out, struct kl_err *err);
+    struct kl_kv *s, struct kl_batch *b, struct kl_slice key, struct kl_buf *out, struct kl_err *err);
 
 /* ---- last_use.c ---- */
 /* Records in memory that the session or agent token with this 16-byte id was used. `user` is empty if unknown. */

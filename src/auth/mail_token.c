@@ -109,7 +109,7 @@ static enum kl_rc decode_token(
 
 /* Reads and decodes the token record under `key`, allocating its strings in the arena. Returns KL_E_NOT_FOUND if there
  * is none. */
-static enum kl_rc read_token(struct kl_store *s, struct kl_batch *b, struct kl_slice key, struct kl_arena *arena,
+static enum kl_rc read_token(struct kl_kv *s, struct kl_batch *b, struct kl_slice key, struct kl_arena *arena,
     struct kl_mail_token *ret, struct details *ret_details, struct kl_err *err) {
     struct kl_buf record = {0};
     enum kl_rc rc = kl_auth__get(s, b, key, &record, err);
@@ -198,7 +198,7 @@ enum kl_rc kl_mail_token_put(
     return rc;
 }
 
-enum kl_rc kl_mail_token_check(struct kl_store *s, struct kl_batch *b, struct kl_slice token, struct kl_arena *arena,
+enum kl_rc kl_mail_token_check(struct kl_kv *s, struct kl_batch *b, struct kl_slice token, struct kl_arena *arena,
     struct kl_mail_token *t, struct kl_err *err) {
     char bytes[KL_AUTH_EMAIL_DIGEST + SECRET_BYTES + 1];
     struct kl_buf decoded = kl_buf_on(bytes, sizeof(bytes));
@@ -242,7 +242,7 @@ enum kl_rc kl_mail_token_metadata(struct kl_batch *b, const struct kl_mail_token
 }
 
 enum kl_rc kl_mail_token_requested(
-    struct kl_store *s, struct kl_batch *b, struct kl_mail_token *t, struct kl_arena *arena, struct kl_err *err) {
+    struct kl_kv *s, struct kl_batch *b, struct kl_mail_token *t, struct kl_arena *arena, struct kl_err *err) {
     const struct kl_auth__key key = request_key(t);
     struct kl_mail_token found;
     struct details details;
@@ -264,8 +264,7 @@ static bool belongs_to_user(const struct kl_mail_token *t, const struct kl_user 
     return u != NULL && (kl_slice_eq(t->user, u->id) || (t->email.len > 0 && kl_slice_ieq(t->email, u->email)));
 }
 
-enum kl_rc kl_mail_tokens_sweep(
-    struct kl_store *s, struct kl_batch *b, const struct kl_user *erased, struct kl_err *err) {
+enum kl_rc kl_mail_tokens_sweep(struct kl_kv *s, struct kl_batch *b, const struct kl_user *erased, struct kl_err *err) {
     char prefix = KL_META_MAIL_TOKEN;
     struct kl_iter *it = kl_iter_new(s, &(struct kl_iter_options){.cf = KL_CF_META, .prefix = kl_slice(&prefix, 1)});
     int64_t now_us = kl_clock_wall_us();

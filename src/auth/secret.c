@@ -20,11 +20,11 @@ enum kl_rc kl_auth__secret_decode(struct kl_slice rec, struct kl_buf *ret, struc
     return KL_OK;
 }
 
-enum kl_rc kl_auth_secret_load(struct kl_store *s, struct kl_buf *ret, struct kl_err *err) {
+enum kl_rc kl_auth_secret_load(struct kl_kv *s, struct kl_buf *ret, struct kl_err *err) {
     struct kl_auth__key key;
     struct kl_pinned pinned;
     kl_auth__key(&key, KL_META_SECRET, KL_S(SECRET_NAME));
-    enum kl_rc rc = kl_store_get(s, NULL, KL_CF_META, kl_auth__key_view(&key), &pinned, err);
+    enum kl_rc rc = kl_kv_get(s, NULL, KL_CF_META, kl_auth__key_view(&key), &pinned, err);
     if (rc == KL_E_NOT_FOUND) {
         return kl_fail(err, KL_E_CORRUPT, "the data directory has no signing secret");
     }

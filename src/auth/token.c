@@ -74,7 +74,7 @@ static enum kl_rc set_keys(
 }
 
 enum kl_rc kl_tokens_new(
-    struct kl_store *s, const struct kl_tokens_options *o, struct kl_tokens **ret, struct kl_err *err) {
+    struct kl_kv *s, const struct kl_tokens_options *o, struct kl_tokens **ret, struct kl_err *err) {
     if (o->access_hours == 0 || o->access_hours > 24 * 365 * 10) {
         return kl_fail(err, KL_E_INVALID_INPUT, "the token lifetime must be between 1 hour and 10 years");
     }
@@ -470,7 +470,7 @@ static bool user_matches(const struct kl_user *user, enum kl_role role, uint32_t
     return user->deleted_us == 0 && user->role == role && user->token_epoch == epoch;
 }
 
-enum kl_rc kl_auth_token(struct kl_tokens *t, struct kl_store *s, struct kl_slice jwt, enum kl_token_kind kind,
+enum kl_rc kl_auth_token(struct kl_tokens *t, struct kl_kv *s, struct kl_slice jwt, enum kl_token_kind kind,
     struct kl_arena *arena, struct kl_token_claims *ret_claims, struct kl_user *ret_user, struct kl_err *err) {
     struct kl_token_claims claims;
     struct kl_user user;
@@ -508,7 +508,7 @@ struct kl_grant kl_grant_of(const struct kl_token_claims *claims) {
 }
 
 enum kl_grant_state kl_grant_check(
-    struct kl_tokens *t, struct kl_store *s, struct kl_slice user, const struct kl_grant *g) {
+    struct kl_tokens *t, struct kl_kv *s, struct kl_slice user, const struct kl_grant *g) {
     char id[33];
     struct kl_arena arena;
     struct kl_user now;

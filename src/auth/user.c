@@ -137,7 +137,7 @@ static enum kl_rc decode_and_copy(
 }
 
 enum kl_rc kl_user_get(
-    struct kl_store *s, struct kl_slice id, struct kl_arena *arena, struct kl_user *ret, struct kl_err *err) {
+    struct kl_kv *s, struct kl_slice id, struct kl_arena *arena, struct kl_user *ret, struct kl_err *err) {
     struct kl_auth__key key;
     struct kl_pinned pinned;
     /* Report an invalid id as a user that does not exist. */
@@ -145,7 +145,7 @@ enum kl_rc kl_user_get(
         return not_found(id, err);
     }
     kl_auth__key(&key, KL_META_USER, id);
-    enum kl_rc rc = kl_store_get(s, NULL, KL_CF_META, kl_auth__key_view(&key), &pinned, err);
+    enum kl_rc rc = kl_kv_get(s, NULL, KL_CF_META, kl_auth__key_view(&key), &pinned, err);
     if (rc == KL_E_NOT_FOUND) {
         return not_found(id, err);
     }
@@ -175,12 +175,12 @@ enum kl_rc kl_user_get_in_batch(
 }
 
 enum kl_rc kl_user_role_at(
-    struct kl_store *s, struct kl_snapshot *snap, struct kl_slice id, enum kl_role *ret, struct kl_err *err) {
+    struct kl_kv *s, struct kl_snapshot *snap, struct kl_slice id, enum kl_role *ret, struct kl_err *err) {
     struct kl_auth__key key;
     struct kl_pinned record;
     struct kl_user u = {0};
     kl_auth__key(&key, KL_META_USER, id);
-    KL_TRY(kl_store_get(s, snap, KL_CF_META, kl_auth__key_view(&key), &record, err));
+    KL_TRY(kl_kv_get(s, snap, KL_CF_META, kl_auth__key_view(&key), &record, err));
     enum kl_rc rc = kl_user_decode(id, record.value, &u, err);
     kl_pinned_release(&record);
     KL_TRY(rc);
@@ -188,8 +188,8 @@ enum kl_rc kl_user_role_at(
     return u.deleted_us == 0 ? KL_OK : KL_E_NOT_FOUND;
 }
 
-enum kl_rc kl_acts_for(struct kl_store *s, const struct kl_session *caller, struct kl_arena *arena,
-    struct kl_slice *ret, struct kl_err *err) {
+enum kl_rc kl_acts_for(struct kl_kv *s, const struct kl_session *caller, struct kl_arena *arena, struct kl_slice *ret,
+    struct kl_err *err) {
     struct kl_user u;
     *ret = KL_SLICE_NONE;
     if (caller->role != KL_ROLE_SERVICE) {
@@ -221,7 +221,7 @@ void kl_user_remove(struct kl_batch *b, struct kl_slice id) {
 }
 
 enum kl_rc kl_user_each(
-    struct kl_store *s, enum kl_rc (*visit)(void *ctx, const struct kl_user *u), void *ctx, struct kl_err *err) {
+    struct kl_kv *s, enum kl_rc (*visit)(void *ctx, const struct kl_user *u), void *ctx, struct kl_err *err) {
     char prefix = KL_META_USER;
     struct kl_iter *it = kl_iter_new(s, &(struct kl_iter_options){.cf = KL_CF_META, .prefix = kl_slice(&prefix, 1)});
     enum kl_rc rc = KL_OK;

@@ -2,8 +2,8 @@
 #include "auth/user_keys.h"
 #include "auth/auth.h"
 #include "crypto/keyset.h"
-#include "log/log.h"
-#include "store/key.h"
+#include "commit/commit.h"
+#include "kv/key.h"
 
 #include <inttypes.h>
 #include <openssl/crypto.h>
@@ -16,7 +16,7 @@
 enum tag { ROOT = 'r', PAGE = 'p', OWNER = 'u', NEXT = 'n', VERSION = 'v', KEYRING = 'k', STATE = 's' };
 
 struct kl_user_keys {
-    struct kl_store *store;
+    struct kl_kv *store;
     const struct kl_master_key *master;
     uint64_t process;                         /* random id */
     uint64_t first_root;                      /* id of the root key to store if there is none yet */
@@ -53,7 +53,7 @@ static enum kl_rc get(
     if (b != NULL) {
         return kl_batch_get(b, KL_CF_META, name, out, err);
     }
-    KL_TRY(kl_store_get(k->store, NULL, KL_CF_META, name, &record, err));
+    KL_TRY(kl_kv_get(k->store, NULL, KL_CF_META, name, &record, err));
     kl_buf_slice(out, record.value);
     kl_pinned_release(&record);
     return out->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
@@ -147,7 +147,7 @@ static enum kl_rc get_root(
 }
 
 enum kl_rc kl_user_keys_new(
-    struct kl_store *store, const struct kl_master_key *master, struct kl_user_keys **ret, struct kl_err *err) {
+    struct kl_kv *store, const struct kl_master_key *master, struct kl_user_keys **ret, struct kl_err *err) {
     *ret = NULL;
     if (master == NULL) {
         return KL_OK;
@@ -403,7 +403,7 @@ enum kl_rc kl_user_key_ids(
     struct kl_user_keys *k, struct kl_snapshot *snap, struct kl_slice user, struct kl_buf *out, struct kl_err *err) {
     struct kl_pinned record;
     struct kl_key name;
-    KL_TRY(kl_store_get(k->store, snap, KL_CF_META, name_of(OWNER, user, &name), &record, err));
+    KL_TRY(kl_kv_get(k->store, snap, KL_CF_META, name_of(OWNER, user, &name), &record, err));
     kl_buf_slice(out, record.value);
     kl_pinned_release(&record);
     return out->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
@@ -461,7 +461,7 @@ enum kl_rc kl_encryption_state_get(
     kl_secret struct kl_buf record = {0};
     struct kl_key name;
     struct kl_reader r;
-    *ret = (struct kl_encryption_state){.conversions = kl_keyset_status(kl_store_keys(k->store)).accepts_plaintext};
+    *ret = (struct kl_encryption_state){.conversions = kl_keyset_status(kl_kv_keys(k->store)).accepts_plaintext};
     enum kl_rc rc = get(k, b, name_of(STATE, KL_S(""), &name), &record, err);
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;

@@ -25,7 +25,7 @@
 #define KL_AUTH_USER_KEYS_H
 
 #include "crypto/master_key.h"
-#include "store/store.h"
+#include "kv/kv.h"
 
 #define KL_KEY_PAGE_SLOTS 1024
 
@@ -33,7 +33,7 @@ struct kl_user_keys;
 /* Unwraps the root key or, if the store has none, prepares one for the first assignment. Borrows both arguments. Sets
  * *ret to NULL if `master` is NULL. */
 enum kl_rc kl_user_keys_new(
-    struct kl_store *store, const struct kl_master_key *master, struct kl_user_keys **ret, struct kl_err *err);
+    struct kl_kv *store, const struct kl_master_key *master, struct kl_user_keys **ret, struct kl_err *err);
 /* Wipes and frees the root keys. Accepts NULL. */
 void kl_user_keys_free(struct kl_user_keys *k);
 

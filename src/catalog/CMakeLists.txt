@@ -1,1 +1,1 @@
-kl_library(catalog DEPS log store types base LIBS)
+kl_library(catalog DEPS commit kv types base LIBS)

@@ -196,7 +196,7 @@ static enum kl_rc drop_column_lists(struct next_version *n, const struct kl_colu
 }
 
 /* Drops a column together with the keys, indexes and triggers that list it. The caller handles the expressions that use
- * it, because only the binder can find them (query/ddl/dependents.c). */
+ * it, because only the binder can find them (ddl/dependents.c). */
 static enum kl_rc drop_column(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
     int i;
     KL_TRY(find_user_column(n, "drop", alter->column, &i, err));

@@ -124,7 +124,7 @@ void kl_backup_schedule_drop(struct kl_batch *batch, struct kl_slice name) {
     kl_batch_del(batch, KL_CF_META, key_of(name, key));
 }
 
-enum kl_rc kl_backup_schedules_each(struct kl_store *store, struct kl_snapshot *snap, struct kl_arena *arena,
+enum kl_rc kl_backup_schedules_each(struct kl_kv *store, struct kl_snapshot *snap, struct kl_arena *arena,
     kl_visit_backup_schedule *visit, void *ctx, struct kl_err *err) {
     const char kind = KL_META_BACKUP_SCHEDULE;
     const struct kl_iter_options o = {.cf = KL_CF_META, .prefix = kl_slice(&kind, 1), .snap = snap};

@@ -62,11 +62,11 @@ enum kl_rc kl_catalog_init_store(struct kl_batch *b, unsigned user_shards, struc
     return KL_OK;
 }
 
-static enum kl_rc load_identity(struct kl_store *s, struct kl_catalog__identity *ret, struct kl_err *err) {
+static enum kl_rc load_identity(struct kl_kv *s, struct kl_catalog__identity *ret, struct kl_err *err) {
     struct kl_catalog__key key;
     struct kl_pinned pinned;
     kl_catalog__key(&key, KL_META_IDENTITY, KL_SLICE_NONE);
-    enum kl_rc rc = kl_store_get(s, NULL, KL_CF_META, kl_catalog__key_view(&key), &pinned, err);
+    enum kl_rc rc = kl_kv_get(s, NULL, KL_CF_META, kl_catalog__key_view(&key), &pinned, err);
     if (rc == KL_E_NOT_FOUND) {
         return kl_fail(err, KL_E_CORRUPT, "the data directory has no identity record");
     }
@@ -132,7 +132,7 @@ static enum kl_rc load_topic(struct kl_cat *cat, struct kl_slice id_be, struct k
 
 /* The store to load records from. If `snap` is NULL, the latest state is read. */
 struct record_source {
-    struct kl_store *store;
+    struct kl_kv *store;
     struct kl_snapshot *snap;
 };
 
@@ -175,7 +175,7 @@ enum kl_rc kl_catalog_at(struct kl_catalog *c, struct kl_snapshot *snap, struct 
     return load_all(&m, 0, ret, err);
 }
 
-enum kl_rc kl_catalog_open(struct kl_store *s, struct kl_catalog **ret, struct kl_err *err) {
+enum kl_rc kl_catalog_open(struct kl_kv *s, struct kl_catalog **ret, struct kl_err *err) {
     struct kl_catalog__identity identity;
     const struct record_source now = {.store = s};
     struct kl_cat *cat;
@@ -247,7 +247,7 @@ struct kl_table *kl_catalog_table(struct kl_catalog *c, uint32_t id) {
 
 enum kl_rc kl_catalog_begin(struct kl_catalog *c, struct kl_batch *batch, struct kl_err *err) {
     KL_ASSERT(!c->changing && !c->draft);
-    if (kl_store_failed(c->store)) {
+    if (kl_kv_failed(c->store)) {
         return kl_fail(err, KL_E_IO, "the database is read-only after a failed write, until the server is restarted");
     }
     c->changing = true;

@@ -18,7 +18,7 @@
 
 #include "catalog/user_type.h"
 #include "catalog/foreign_key.h"
-#include "log/log.h"
+#include "commit/commit.h"
 #include "types/rows.h"
 #include "types/conform.h"
 #include <stdatomic.h>
@@ -86,7 +86,8 @@ enum kl_default_kind {
     KL_DEFAULT_NEXTVAL,   /* nextval() of a standalone sequence (sequence.h); the value is "namespace.name" as TEXT */
     KL_DEFAULT_GENERATED, /* GENERATED ALWAYS AS (...) STORED; the value is the expression as NUL-terminated TEXT */
 };
-/* Sequence parameters of a SERIAL or identity column. Each partition has its own counter (storage/shard/sequence.h). */
+/* Sequence parameters of a SERIAL or identity column. Each partition has its own counter
+ * (storage/writer/sequence.h). */
 struct kl_sequence {
     /* The numeric values are stored on disk. */
     enum kl_sequence_kind {
@@ -506,7 +507,7 @@ struct kl_cat; /* an immutable snapshot of the catalog */
 enum kl_rc kl_catalog_init_store(struct kl_batch *b, unsigned user_shards, struct kl_err *err);
 /* Loads the catalog from the store, which must outlive it. Returns KL_E_CORRUPT for an invalid record, and
  * KL_E_UNSUPPORTED if the data directory has a newer format. */
-enum kl_rc kl_catalog_open(struct kl_store *s, struct kl_catalog **ret, struct kl_err *err);
+enum kl_rc kl_catalog_open(struct kl_kv *s, struct kl_catalog **ret, struct kl_err *err);
 /* Frees the main catalog or a transaction's private catalog (see kl_catalog_fork). No other thread may be using it.
  * Accepts NULL. */
 void kl_catalog_close(struct kl_catalog *c);
@@ -948,7 +949,7 @@ typedef enum kl_rc kl_visit_backup_schedule(void *ctx, const struct kl_backup_sc
 /* Calls `visit` for each schedule in name order, reading from `snap`, or from the latest state if `snap` is NULL.
  * Returns the first error. A schedule with a corrupt record is reported as paused, with every_us 0 and an explanation
  * in `error`. Any thread. */
-enum kl_rc kl_backup_schedules_each(struct kl_store *store, struct kl_snapshot *snap, struct kl_arena *arena,
+enum kl_rc kl_backup_schedules_each(struct kl_kv *store, struct kl_snapshot *snap, struct kl_arena *arena,
     kl_visit_backup_schedule *visit, void *ctx, struct kl_err *err);
 
 /* ---- private catalog of a transaction (fork.c) ----

@@ -77,7 +77,7 @@ static uint32_t highest_of_catalog(const struct kl_cat *cat) {
 }
 
 /* Finds the highest ID of a dropped table or index whose rows or entries still await cleanup, or 0 if there is none. */
-static enum kl_rc highest_of_dropped(struct kl_store *s, uint32_t *ret, struct kl_err *err) {
+static enum kl_rc highest_of_dropped(struct kl_kv *s, uint32_t *ret, struct kl_err *err) {
     const char kind = KL_META_CLEANUP;
     struct kl_iter *it = kl_iter_new(s, &(struct kl_iter_options){.cf = KL_CF_META, .prefix = kl_slice(&kind, 1)});
     kl_iter_seek_last(it);
@@ -90,7 +90,7 @@ static enum kl_rc highest_of_dropped(struct kl_store *s, uint32_t *ret, struct k
     return kl_iter_end(it, KL_OK, err);
 }
 
-enum kl_rc kl_catalog__first_free_id(struct kl_store *s, const struct kl_cat *cat, uint32_t *ret, struct kl_err *err) {
+enum kl_rc kl_catalog__first_free_id(struct kl_kv *s, const struct kl_cat *cat, uint32_t *ret, struct kl_err *err) {
     uint32_t dropped;
     KL_TRY(highest_of_dropped(s, &dropped, err));
     *ret = KL_MAX(highest_of_catalog(cat), dropped) + 1;

@@ -51,7 +51,7 @@ struct kl_cat {
 };
 
 struct kl_catalog {
-    struct kl_store *store; /* constant after creation */
+    struct kl_kv *store;    /* constant after creation */
     unsigned user_shards;   /* constant after creation */
     pthread_mutex_t lock;   /* leaf lock: no other lock is acquired while it is held */
     struct kl_cat *current; /* latest published snapshot; holds a reference; protected by lock */
@@ -248,7 +248,7 @@ enum kl_rc kl_catalog__too_large(struct kl_err *err);
 
 /* ---- ids.c ---- */
 /* Computes the first ID above those of all tables, indexes and topics, including dropped objects that await cleanup. */
-enum kl_rc kl_catalog__first_free_id(struct kl_store *s, const struct kl_cat *cat, uint32_t *ret, struct kl_err *err);
+enum kl_rc kl_catalog__first_free_id(struct kl_kv *s, const struct kl_cat *cat, uint32_t *ret, struct kl_err *err);
 
 /* ---- constraint.c ---- */
 /* Returns true if a table, view or index in the namespace has this name. */

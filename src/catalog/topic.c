@@ -1,5 +1,5 @@
 /* Catalog operations on topics. A topic's definition specifies which table changes become messages, and how long the
- * messages are retained. The messages themselves are managed by topic/.
+ * messages are retained. The messages themselves are managed by topic_log/.
  *
  * Thread: the metadata shard's writer, between kl_catalog_begin and publish or abort. */
 #include "catalog/internal.h"

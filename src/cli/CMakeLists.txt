@@ -3,7 +3,7 @@ if(sources)
     list(FILTER sources EXCLUDE REGEX "main\\.c$")
     add_library(kl_cli STATIC ${sources})
     target_link_libraries(kl_cli PUBLIC kl_assets_sdk kl_assets_templates kl_assets_statements kl_config kl_client
-        kl_sql kl_duck kl_copy kl_types kl_os kl_base OpenSSL::Crypto PkgConfig::EDIT PkgConfig::JANSSON ZLIB::ZLIB)
+        kl_sql kl_duckdb kl_copy kl_types kl_os kl_base OpenSSL::Crypto PkgConfig::EDIT PkgConfig::JANSSON ZLIB::ZLIB)
     add_executable(kalam main.c)
     target_link_libraries(kalam PRIVATE kl_cli)
     # DuckDB is loaded on first use, for Parquet files, from the same directory that the server loads it from.

@@ -2,7 +2,7 @@
  * directory that contains the file. Cells are passed on as strings, which is lossless because every type can parse its
  * own text form. */
 #include "cli/copy.h"
-#include "duck/duck.h"
+#include "duckdb/api.h"
 
 #include <errno.h>
 #include <stdlib.h>
@@ -14,11 +14,11 @@
 struct file {
     char *path, *dir; /* absolute paths of the file and its directory */
     const char *dirs[1];
-    struct kl_duck *duck;
+    struct kl_duckdb *duck;
 };
 
 static void file_close(struct file *f) {
-    kl_duck_free(f->duck);
+    kl_duckdb_free(f->duck);
     free(f->path);
     free(f->dir);
 }
@@ -35,9 +35,9 @@ static enum kl_rc file_open(const char *path, bool copies, struct file *ret, str
     }
     ret->path = kl_xprintf("%s/%s", strcmp(ret->dir, "/") == 0 ? "" : ret->dir, name);
     ret->dirs[0] = ret->dir;
-    struct kl_duck_options options = {
+    struct kl_duckdb_options options = {
         .memory_bytes = MEMORY_BYTES, .directories = ret->dirs, .n_directories = 1, .copy_only = copies};
-    return kl_duck_new(&options, &ret->duck, err);
+    return kl_duckdb_new(&options, &ret->duck, err);
 }
 
 /* ---- reading ---- */
@@ -101,7 +101,7 @@ enum kl_rc kl_copy__parquet_read(const char *path, const struct kl_copy_parquet 
     enum kl_rc rc = file_open(path, false, &f, err);
     if (rc == KL_OK) {
         kl_text_to_sql(kl_slice_str(f.path), &sql);
-        rc = kl_duck_check_decimals(f.duck, kl_buf_view(&sql), NULL, err);
+        rc = kl_duckdb_check_decimals(f.duck, kl_buf_view(&sql), NULL, err);
         kl_buf_clear(&sql);
     }
     if (rc == KL_OK) {
@@ -109,8 +109,8 @@ enum kl_rc kl_copy__parquet_read(const char *path, const struct kl_copy_parquet 
         kl_text_to_sql(kl_slice_str(f.path), &sql);
         kl_buf_puts(&sql, to->row == NULL ? ") LIMIT 0" : ")");
         /* with a nonzero plan_id, DuckDB streams the rows instead of materializing them */
-        struct kl_duck_query q = {.plan_id = 1, .sql = kl_buf_view(&sql)};
-        rc = kl_duck_run(f.duck, &q, &r.base, err);
+        struct kl_duckdb_query q = {.plan_id = 1, .sql = kl_buf_view(&sql)};
+        rc = kl_duckdb_run(f.duck, &q, &r.base, err);
     }
     kl_buf_deinit(&sql);
     kl_buf_deinit(&r.text);
@@ -142,16 +142,16 @@ enum kl_rc kl_copy__parquet_write(
     enum kl_rc rc = file_open(path, true, &f, err);
     if (rc == KL_OK) {
         kl_buf_puts(&sql, "COPY (");
-        kl_duck_copy_select(cols, n, true, &sql);
+        kl_duckdb_copy_select(cols, n, true, &sql);
         kl_buf_puts(&sql, ") TO ");
         kl_text_to_sql(kl_slice_str(f.path), &sql);
         kl_buf_puts(&sql, " (FORMAT parquet, COMPRESSION zstd)");
-        struct kl_duck_query q = {.sql = kl_buf_view(&sql),
-            .scans = &(struct kl_duck_scan){cols, n},
+        struct kl_duckdb_query q = {.sql = kl_buf_view(&sql),
+            .scans = &(struct kl_duckdb_scan){cols, n},
             .n_scans = 1,
             .open = open_rows,
             .ctx = rows};
-        rc = kl_duck_run(f.duck, &q, &ignore, err);
+        rc = kl_duckdb_run(f.duck, &q, &ignore, err);
     }
     kl_buf_deinit(&sql);
     file_close(&f);

@@ -8,7 +8,7 @@
 #include <unistd.h>
 
 struct kl_copy_download {
-    struct kl_fetch *fetch;
+    struct kl_curl *fetch;
     pthread_t thread;
     int to;
     enum kl_rc rc; /* outcome of the download; owned by the download thread until it is joined */
@@ -33,7 +33,7 @@ static void *run_download(void *arg) {
 }
 
 enum kl_rc kl_copy__download(const char *url, int *ret_fd, struct kl_copy_download **ret, struct kl_err *err) {
-    struct kl_fetch *fetch;
+    struct kl_curl *fetch;
     int ends[2];
     KL_TRY(kl_fetch_open(url, kl_cli__interrupt_fd(), &fetch, err));
     if (socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, ends) != 0) {

@@ -1,1 +1,1 @@
-kl_library(client DEPS websocket http messages types base LIBS PkgConfig::JANSSON OpenSSL::SSL OpenSSL::Crypto ZLIB::ZLIB)
+kl_library(client DEPS http messages types base LIBS PkgConfig::JANSSON OpenSSL::SSL OpenSSL::Crypto ZLIB::ZLIB)

@@ -9,7 +9,7 @@
 #define STALL_MS 30000 /* timeout if no data arrives */
 #define CHUNK_BYTES ((size_t)64 << 10)
 
-struct kl_fetch {
+struct kl_curl {
     struct kl_conn conn;
     struct kl_http http;
     SSL_CTX *tls;
@@ -37,7 +37,7 @@ static enum kl_rc split_url(const char *text, struct kl_url *ret, struct kl_slic
     return kl_url_parse(kl_slice_str(server), ret, err);
 }
 
-static enum kl_rc send_get(struct kl_fetch *f, struct kl_slice path, struct kl_err *err) {
+static enum kl_rc send_get(struct kl_curl *f, struct kl_slice path, struct kl_err *err) {
     const char *host = strstr(f->url, "://") + 3;
     bool rooted = path.len > 0 && path.ptr[0] == '/';
     struct kl_buf b = {0};
@@ -54,7 +54,7 @@ static enum kl_rc send_get(struct kl_fetch *f, struct kl_slice path, struct kl_e
 }
 
 /* Reads and parses the next part of the response. Returns KL_E_END if the response is already complete. */
-static enum kl_rc read_some(struct kl_fetch *f, struct kl_err *err) {
+static enum kl_rc read_some(struct kl_curl *f, struct kl_err *err) {
     char bytes[CHUNK_BYTES];
     size_t n = 0, used;
     if (f->http.state == KL_HTTP_DONE) {
@@ -69,7 +69,7 @@ static enum kl_rc read_some(struct kl_fetch *f, struct kl_err *err) {
 }
 
 /* Opens a new connection for f->url, sends the GET request, and reads the response headers. */
-static enum kl_rc start_request(struct kl_fetch *f, struct kl_err *err) {
+static enum kl_rc start_request(struct kl_curl *f, struct kl_err *err) {
     struct kl_client_options o = {.cancel_fd = f->cancel_fd};
     struct kl_slice path;
     KL_TRY(split_url(f->url, &o.url, &path, err));
@@ -91,7 +91,7 @@ static enum kl_rc start_request(struct kl_fetch *f, struct kl_err *err) {
 
 /* Sets f->url to the target of a redirect. The Location header must be an absolute URL or an absolute path on the same
  * server, and must not downgrade from HTTPS to HTTP. */
-static enum kl_rc follow_redirect(struct kl_fetch *f, struct kl_err *err) {
+static enum kl_rc follow_redirect(struct kl_curl *f, struct kl_err *err) {
     struct kl_slice to = kl_http_header(&f->http, "location");
     bool rooted = to.len > 0 && to.ptr[0] == '/' && !kl_slice_starts_with(to, KL_S("//"));
     const char *host = strstr(f->url, "://") + 3;
@@ -108,7 +108,7 @@ static enum kl_rc follow_redirect(struct kl_fetch *f, struct kl_err *err) {
     return KL_OK;
 }
 
-static enum kl_rc open_url(struct kl_fetch *f, struct kl_err *err) {
+static enum kl_rc open_url(struct kl_curl *f, struct kl_err *err) {
     for (int i = 0; i <= REDIRECTS; i++) {
         KL_TRY(start_request(f, err));
         int status = f->http.status;
@@ -123,8 +123,8 @@ static enum kl_rc open_url(struct kl_fetch *f, struct kl_err *err) {
     return kl_fail(err, KL_E_IO, "too many redirects (maximum %d)", REDIRECTS);
 }
 
-enum kl_rc kl_fetch_open(const char *url, int cancel_fd, struct kl_fetch **ret, struct kl_err *err) {
-    struct kl_fetch *f = kl_xcalloc(1, sizeof(*f));
+enum kl_rc kl_fetch_open(const char *url, int cancel_fd, struct kl_curl **ret, struct kl_err *err) {
+    struct kl_curl *f = kl_xcalloc(1, sizeof(*f));
     f->conn.fd = -1;
     f->cancel_fd = cancel_fd;
     f->url = kl_xstrdup(url);
@@ -139,7 +139,7 @@ enum kl_rc kl_fetch_open(const char *url, int cancel_fd, struct kl_fetch **ret, 
     return KL_OK;
 }
 
-enum kl_rc kl_fetch_next(struct kl_fetch *f, struct kl_slice *ret, struct kl_err *err) {
+enum kl_rc kl_fetch_next(struct kl_curl *f, struct kl_slice *ret, struct kl_err *err) {
     enum kl_rc rc = KL_OK;
     if (f->handed_out) {
         f->bytes += f->http.body.len;
@@ -156,7 +156,7 @@ enum kl_rc kl_fetch_next(struct kl_fetch *f, struct kl_slice *ret, struct kl_err
     return rc;
 }
 
-void kl_fetch_close(struct kl_fetch *f) {
+void kl_fetch_close(struct kl_curl *f) {
     kl_conn__close(&f->conn);
     kl_http_deinit(&f->http);
     SSL_CTX_free(f->tls);

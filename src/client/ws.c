@@ -4,7 +4,7 @@
  * after PING_MS without outgoing data, which also shows the server that the client is alive. A connection is considered
  * dead after SILENCE_MS without incoming data. Both timers are checked only inside kl_ws_recv. */
 #include "client/internal.h"
-#include "websocket/websocket.h"
+#include "http/websocket/websocket.h"
 
 #include <stdlib.h>
 

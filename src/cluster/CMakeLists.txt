@@ -1,3 +1,3 @@
-kl_library(cluster DEPS crypto os base LIBS ${KL_RAFT_DIR}/libraft.a xxhash OpenSSL::SSL OpenSSL::Crypto)
-target_include_directories(kl_cluster SYSTEM PUBLIC ${KL_RAFT_DIR})
-install(FILES ${KL_RAFT_DIR}/copyright DESTINATION share/doc/kalamdb RENAME libraft-copyright)
+# Ordered from the lowest layer to the highest, which scripts/layers.ts enforces.
+set(folders replica sharding)
+kl_library(cluster FOLDERS ${folders} DEPS admin LIBS xxhash)

@@ -1,1 +1,1 @@
-kl_library(engine DEPS groups)
+kl_library(engine DEPS cluster)

@@ -7,12 +7,12 @@
 #include "base/json.h"
 #include "engine/request_runner.h"
 #include "modules/state.h"
-#include "query/ddl/change.h"
-#include "query/request/account_request.h"
-#include "storage/shard/erased.h"
-#include "storage/shard/pool.h"
-#include "storage/shard/replicate.h"
-#include "storage/shard/shard_map.h"
+#include "ddl/change.h"
+#include "request/account_request.h"
+#include "storage/writer/erased.h"
+#include "storage/writer/pool.h"
+#include "storage/writer/replicate.h"
+#include "storage/writer/shard_map.h"
 
 #include <stdlib.h>
 

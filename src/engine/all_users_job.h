@@ -2,7 +2,7 @@
 #ifndef KL_ENGINE_ALL_USERS_JOB_H
 #define KL_ENGINE_ALL_USERS_JOB_H
 
-#include "query/request/each_user.h"
+#include "request/each_user.h"
 #include "storage/jobs/tasks.h"
 
 extern const struct kl__job_kind kl__all_users_kind;

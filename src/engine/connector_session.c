@@ -3,8 +3,8 @@
 #include "engine/connector_session.h"
 #include "engine/request_runner.h"
 #include "modules/topics/connectors.h"
-#include "query/request/connector_hook.h"
-#include "storage/shard/pool.h"
+#include "request/connector_hook.h"
+#include "storage/writer/pool.h"
 
 #include <stdlib.h>
 

@@ -1,7 +1,7 @@
 /* The module descriptor of connectors, which is in this layer because incoming connectors run statements. */
 #include "engine/connector_session.h"
 #include "modules/topics/connector_groups.h"
-#include "storage/shard/module.h"
+#include "storage/writer/module.h"
 
 static void init(struct kl_engine *e) { kl__connectors_open(e, &kl__connector_session_ops); }
 

@@ -4,22 +4,22 @@
 #include "engine/account_rows.h"
 #include "engine/modules.h"
 #include "engine/verify_backup.h"
-#include "groups/groups.h"
+#include "cluster/sharding/sharding.h"
 #include "modules/state.h"
-#include "replica/follow.h"
-#include "replica/state.h"
+#include "cluster/replica/follow.h"
+#include "cluster/replica/state.h"
 #include "storage/jobs/jobs.h"
 #include "storage/jobs/running.h"
 #include "storage/scan/load_cache.h"
 #include "storage/scan/tiers.h"
-#include "storage/shard/duck_pool.h"
-#include "storage/shard/due.h"
-#include "storage/shard/erased.h"
-#include "storage/shard/peer_requests.h"
-#include "storage/shard/pool.h"
-#include "storage/shard/relay.h"
-#include "storage/shard/sequence.h"
-#include "storage/shard/stream_rows.h"
+#include "storage/writer/duckdb_pool.h"
+#include "storage/writer/due.h"
+#include "storage/writer/erased.h"
+#include "storage/rpc/peer_requests.h"
+#include "storage/writer/pool.h"
+#include "storage/writer/relay.h"
+#include "storage/writer/sequence.h"
+#include "storage/writer/stream_rows.h"
 #include "system/state.h"
 #include "txn/dml/allowance.h"
 #include "txn/group_locks.h"
@@ -30,7 +30,7 @@
 
 /* ---- start ---- */
 
-enum kl_rc kl_engine_init_store(struct kl_store *s, unsigned user_shards, bool follows, struct kl_err *err) {
+enum kl_rc kl_engine_init_store(struct kl_kv *s, unsigned user_shards, bool follows, struct kl_err *err) {
     static const struct kl_position zero_position = {0};
     struct kl_commit_log *log = kl_commit_log_new(s, true);
     struct kl_batch *batch = kl_batch_new(s);
@@ -120,7 +120,7 @@ enum kl_rc kl_engine_start(const struct kl_engine_options *o, struct kl_engine *
     e->txn->open = kl__open_list_new();
     e->txn->group_locks = kl__group_locks_new(e);
     e->txn->long_writes = kl_budget_new(KL__LONG_WRITES_BYTES, KL__LONG_WRITES_BYTES);
-    kl_store_poll_disk(o->store); /* reserves disk space that the next startup may need */
+    kl_kv_poll_disk(o->store); /* reserves disk space that the next startup may need */
     kl__pools_start(e);
     kl__modules_init(e);
     enum kl_rc rc = start_components(e, err);
@@ -173,7 +173,7 @@ void kl_engine_stop(struct kl_engine *e) {
         KL__EACH_MODULE (m, e, flush) {
             m->flush(e);
         }
-        kl_cluster_stop(e->cluster);
+        kl_raft_stop(e->cluster);
     }
     kl__writers_stop(e);
     if (e->cluster == NULL) {
@@ -188,7 +188,7 @@ void kl_engine_free(struct kl_engine *e) {
         return;
     }
     kl__writers_free(e);
-    kl_cluster_free(e->cluster);
+    kl_raft_free(e->cluster);
     kl__peer_pools_free(e->replication.peer_pools);
     kl__relay_in_free(e->replication.relay_in);
     kl__relay_out_free(e->replication.relay_out);
@@ -214,7 +214,7 @@ void kl_engine_free(struct kl_engine *e) {
     kl_pool_free(e->background.thread);
     kl_pool_free(e->indexes.builder);
     kl_pool_free(e->pool);
-    kl__duck_pool_free(e->duck_pool);
+    kl__duckdb_pool_free(e->duck_pool);
     kl_pool_free(e->cache.loader);
     kl__due_free(e);
     kl_commit_log_free(e->log);

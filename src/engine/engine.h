@@ -23,16 +23,16 @@
 #include "modules/files/files.h"
 #include "modules/topics/topic_request.h"
 #include "modules/users/users.h"
-#include "query/request/request.h"
-#include "replica/replica.h"
+#include "request/request.h"
+#include "cluster/replica/replica.h"
 #include "storage/jobs/connections.h"
 #include "storage/scan/policy_state.h"
-#include "storage/shard/channels.h"
+#include "storage/writer/channels.h"
 #include "system/system.h"
 
 /* Commits the initial records of a data directory, if any are missing. Call it before the catalog is opened. `follows`
  * means that the store will apply a replicated log, of which it has no entries yet. */
-enum kl_rc kl_engine_init_store(struct kl_store *s, unsigned user_shards, bool follows, struct kl_err *err);
+enum kl_rc kl_engine_init_store(struct kl_kv *s, unsigned user_shards, bool follows, struct kl_err *err);
 /* Starts an engine and its threads. Recovers the highest _seq of each shard and, unless the engine is a follower,
  * resumes the interrupted cleanup jobs that delete the data of dropped tables and indexes. The caller must stop and
  * free *ret. */
@@ -42,7 +42,7 @@ enum kl_rc kl_engine_start(const struct kl_engine_options *o, struct kl_engine *
 void kl_engine_stop(struct kl_engine *e);
 /* Frees the engine. Call it after kl_engine_stop and after the event loops have ended. Accepts NULL. */
 void kl_engine_free(struct kl_engine *e);
-/* Returns the engine's connectors (connector/connector.h). */
+/* Returns the engine's connectors (modules/connectors/connector.h). */
 struct kl_connectors *kl_engine_connectors(const struct kl_engine *e);
 /* Verifies all stored data, reading everything once. No engine may be running on the data directory. Uses only the
  * store, the catalog and the directories from `o`, and allocates as much memory as the rows need. Inconsistencies are

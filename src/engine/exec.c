@@ -4,28 +4,28 @@
  * subdirectory's code together with the run (request/run.h). That code returns control through r->resume, which is
  * next_statement. */
 #include "admin/backup/backup.h"
-#include "cluster/members.h"
+#include "raft/members.h"
 #include "catalog/cron_tables.h"
 #include "engine/all_users_job.h"
-#include "groups/groups.h"
+#include "cluster/sharding/sharding.h"
 #include "modules/state.h"
 #include "modules/users/account_change.h"
-#include "query/ddl/ddl.h"
-#include "query/request/account_request.h"
-#include "query/request/commit_search.h"
-#include "query/request/copy.h"
-#include "query/request/describe.h"
-#include "query/request/do_block.h"
-#include "query/request/empty_result.h"
-#include "query/request/function_call.h"
-#include "query/request/home.h"
-#include "query/request/idempotency.h"
-#include "query/request/remote_rows.h"
-#include "storage/shard/pool.h"
-#include "query/request/notices.h"
-#include "storage/shard/replicate.h"
+#include "ddl/ddl.h"
+#include "request/account_request.h"
+#include "request/commit_search.h"
+#include "request/copy.h"
+#include "request/describe.h"
+#include "request/do_block.h"
+#include "request/empty_result.h"
+#include "request/function_call.h"
+#include "request/home.h"
+#include "request/idempotency.h"
+#include "request/remote_rows.h"
+#include "storage/writer/pool.h"
+#include "request/notices.h"
+#include "storage/writer/replicate.h"
 #include "txn/dml/allowance.h"
-#include "query/request/on_commit.h"
+#include "request/on_commit.h"
 #include "txn/transfer.h"
 #include "modules/users/users.h"
 
@@ -261,7 +261,7 @@ static bool start_statement(struct kl__run *r, struct kl__stmt *s) {
         return false;
     case KL_PLAN_CLUSTER:
         if (s->bound.plan->cluster->action >= KL_CLUSTER_ENABLE_SHARDING) {
-            kl__groups_statement_start(r, s);
+            kl__sharding_statement_start(r, s);
         } else {
             kl__ddl_start(r, s);
         }
@@ -749,11 +749,11 @@ static void prepare_request(struct kl__run *r) {
 /* If this node is a follower that is too far behind and a leader is known, the error is KL_E_NOT_LEADER, so that the
  * leader can serve the request instead. */
 enum kl_rc kl_engine_read_barrier_error(struct kl_engine *e, bool forwarded, struct kl_err *err) {
-    struct kl_cluster_state s;
+    struct kl_raft_state s;
     if (!forwarded) {
-        KL_TRY(kl_cluster_check_majority(e->cluster, err));
+        KL_TRY(kl_raft_check_majority(e->cluster, err));
     }
-    kl_cluster_state(e->cluster, &s);
+    kl_raft_state(e->cluster, &s);
     if (forwarded) {
         return kl_fail(err, KL_E_NOT_LEADER, "this node is not the leader");
     }
@@ -811,18 +811,18 @@ static bool is_status_query(struct kl__run *r) {
 }
 
 /* Returns true if this node's data is recent enough to run the request without a read barrier. */
-static bool can_skip_read_barrier(struct kl_cluster *c, const struct kl_exec *x) {
-    struct kl_cluster_state s;
-    if (c == NULL || kl_cluster_has_lease(c)) {
+static bool can_skip_read_barrier(struct kl_raft *c, const struct kl_exec *x) {
+    struct kl_raft_state s;
+    if (c == NULL || kl_raft_has_lease(c)) {
         return true;
     }
     if (x->max_staleness_ms >= 0 || x->forwarded) {
-        return !x->forwarded && kl_cluster_staleness_ms(c) <= x->max_staleness_ms;
+        return !x->forwarded && kl_raft_staleness_ms(c) <= x->max_staleness_ms;
     }
-    kl_cluster_state(c, &s);
+    kl_raft_state(c, &s);
     /* A node that is waiting for a snapshot transfer must not serve the request, because its store may be a placeholder
      * that will be discarded. */
-    return !kl_cluster_needs_snapshot(&s);
+    return !kl_raft_needs_snapshot(&s);
 }
 
 /* Applies the check of SET ROLE for set_config(). Runs on the thread that evaluates the call. */

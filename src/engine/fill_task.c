@@ -1,13 +1,13 @@
-/* Inserts the rows of CREATE TABLE AS in the Raft group of its user. query/ddl/ddl_ctas.c starts the task.
+/* Inserts the rows of CREATE TABLE AS in the Raft group of its user. ddl/ddl_ctas.c starts the task.
  *
  *     input    is a STREAM table u8 | session | INSERT
  *     result   number of rows u64, which is committed with the rows so that a new leader does not insert them again
  *
  * STREAM rows are not part of a commit, so an empty result is committed before them, and a new leader fails. */
 #include "engine/request_runner.h"
-#include "query/ddl/ddl_groups.h"
+#include "ddl/ddl_groups.h"
 #include "sql/settings/session_codec.h"
-#include "storage/shard/peer_requests.h"
+#include "storage/rpc/peer_requests.h"
 
 struct fill {
     struct kl_exec_commit_hook hook;
@@ -41,7 +41,7 @@ static enum kl_rc run_fill(struct kl__task *t, struct kl_err *err) {
     struct fill f = {.hook.apply = put_result, .sink.message = count_stream_rows, .task = t};
     struct kl_pinned stored;
     enum kl_rc rc =
-        kl_store_get(t->engine->options.store, NULL, KL_CF_META, kl__task_state_key(t->job, &f.key), &stored, err);
+        kl_kv_get(t->engine->options.store, NULL, KL_CF_META, kl__task_state_key(t->job, &f.key), &stored, err);
     if (rc == KL_OK) {
         kl_buf_slice(&t->result, stored.value);
         kl_pinned_release(&stored);

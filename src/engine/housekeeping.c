@@ -2,10 +2,10 @@
 #include "engine/request_runner.h"
 #include "engine/all_users_job.h"
 #include "storage/cache/shard_cache.h"
-#include "storage/shard/module.h"
-#include "storage/shard/replicate.h"
-#include "storage/shard/sequence.h"
-#include "storage/shard/stream_rows.h"
+#include "storage/writer/module.h"
+#include "storage/writer/replicate.h"
+#include "storage/writer/sequence.h"
+#include "storage/writer/stream_rows.h"
 #include "txn/transfer.h"
 
 #include <stdlib.h>
@@ -15,9 +15,9 @@
 /* Polls the free disk space, and logs when the disk becomes full or has space again. Each rejected write reports the
  * error to its client, but the log reports it only once. In a cluster, the cluster code logs this instead. */
 static void check_disk(struct kl_engine *e) {
-    kl_store_poll_disk(e->options.store);
+    kl_kv_poll_disk(e->options.store);
     kl__release_disk_reserve(e);
-    bool full = e->cluster == NULL && !kl_store_is_writable(e->options.store) && !kl_store_failed(e->options.store);
+    bool full = e->cluster == NULL && !kl_kv_is_writable(e->options.store) && !kl_kv_failed(e->options.store);
     if (full && !e->background.disk_is_full) {
         kl_log_error("engine", "the disk is full; writes are rejected until space is freed");
     } else if (!full && e->background.disk_is_full) {

@@ -2,7 +2,7 @@
 #ifndef KL_ENGINE_MODULES_H
 #define KL_ENGINE_MODULES_H
 
-#include "storage/shard/module.h"
+#include "storage/writer/module.h"
 
 /* The initial value of engine->registry. Its list ends with NULL. */
 extern const struct kl__engine_registry kl__all_modules;

@@ -8,9 +8,9 @@
  *     response   the leader's node id as a varint, or: s result | error (kl_err_encode) */
 #include "engine/scheduled_command.h"
 #include "base/err_codec.h"
-#include "query/request/migration.h"
-#include "storage/shard/peer_requests.h"
-#include "storage/shard/routing.h"
+#include "request/migration.h"
+#include "storage/rpc/peer_requests.h"
+#include "storage/rpc/routing.h"
 
 #include <stdio.h>
 #include <stdlib.h>

@@ -15,8 +15,8 @@
 #include "engine/scheduled_command.h"
 #include "modules/cron/jobs.h"
 #include "modules/state.h"
-#include "storage/shard/module.h"
-#include "storage/shard/shard_map.h"
+#include "storage/writer/module.h"
+#include "storage/writer/shard_map.h"
 
 #include <stdlib.h>
 #include <unistd.h>
@@ -378,7 +378,7 @@ static void poll_jobs(struct kl_engine *e) {
     s->table = table;
     s->polled_us = now_us;
 
-    if (poll_recovery(e) && jobs != NULL && !kl_store_failed(e->options.store)) {
+    if (poll_recovery(e) && jobs != NULL && !kl_kv_failed(e->options.store)) {
         struct kl_err err = {0};
         log_error(e, "read the scheduled jobs", queue_due_jobs(e, cat, &err), &err);
     }

@@ -1,1 +1,1 @@
-kl_library(live DEPS engine sql catalog store messages types os base)
+kl_library(live DEPS engine sql catalog kv messages types os base)

@@ -747,7 +747,7 @@ void kl_live__deliver(struct kl_task *t);
 struct kl_live {
     struct kl_live_options options;
     struct kl_engine *engine;
-    struct kl_store *store;
+    struct kl_kv *store;
     /* indexes of subscribed queries, one for each writer thread; set by kl_live_attach */
     struct kl_live__registry *_Atomic registries;
     unsigned n_registries;

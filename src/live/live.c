@@ -1,5 +1,5 @@
 /* Creates the live query service, connects it to the engine, collects its statistics and frees it. */
-#include "groups/moves.h"
+#include "cluster/sharding/moves.h"
 #include "live/registry.h"
 
 struct kl_live *kl_live_new(const struct kl_live_options *o) {

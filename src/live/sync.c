@@ -11,10 +11,10 @@
  * pending requests before it notifies the connection. */
 #include "live/internal.h"
 
-#include "groups/groups.h"
+#include "cluster/sharding/sharding.h"
 #include "messages/messages.h"
-#include "storage/shard/shard_map.h"
-#include "storage/shard/shared_streams.h"
+#include "storage/writer/shard_map.h"
+#include "storage/writer/shared_streams.h"
 
 #include <stdlib.h>
 

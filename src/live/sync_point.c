@@ -9,8 +9,8 @@
  * The writer thread counts the members of a group. When the last hold on the event loop is released, the loop reports
  * how many members have left. It frees the group once the writer thread confirms that no new member is in transit. */
 #include "live/registry.h"
-#include "storage/shard/shard_map.h"
-#include "storage/shard/shared_streams.h"
+#include "storage/writer/shard_map.h"
+#include "storage/writer/shared_streams.h"
 
 #include <stdlib.h>
 

@@ -15,7 +15,7 @@
 
 #include "base/text.h"
 #include "live/moves.h"
-#include "storage/shard/routing.h"
+#include "storage/rpc/routing.h"
 
 #include <stdio.h>
 #include <xxhash.h>

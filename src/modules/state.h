@@ -2,7 +2,7 @@
 #ifndef KL_MODULES_STATE_H
 #define KL_MODULES_STATE_H
 
-#include "storage/shard/state.h"
+#include "storage/writer/state.h"
 
 struct kl__modules_layer {
     struct kl__standing *standing;           /* registry of standing queries (standing/standing.h) */

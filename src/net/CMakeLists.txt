@@ -30,5 +30,5 @@ set_source_files_properties(routes/oauth_consent.c PROPERTIES COMPILE_DEFINITION
 set_source_files_properties(routes/openapi.c PROPERTIES COMPILE_DEFINITIONS KL_OPENAPI="${CMAKE_SOURCE_DIR}/api/openapi.json"
     OBJECT_DEPENDS ${CMAKE_SOURCE_DIR}/api/openapi.json)
 target_include_directories(kl_net PUBLIC ${CMAKE_SOURCE_DIR}/src)
-target_link_libraries(kl_net PUBLIC kl_net_parts kl_assets_sdk kl_pg kl_mcp kl_live kl_engine kl_oidc kl_auth kl_websocket kl_http kl_messages kl_types kl_crypto kl_os kl_base
+target_link_libraries(kl_net PUBLIC kl_net_parts kl_assets_sdk kl_pgwire kl_mcp kl_live kl_engine kl_oidc kl_auth kl_http kl_messages kl_types kl_crypto kl_os kl_base
     PkgConfig::UV ZLIB::ZLIB OpenSSL::SSL)

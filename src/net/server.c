@@ -331,7 +331,7 @@ static struct kl_limiter *limiter(uint32_t per_sec) {
 
 /* Creates the budget for uploads in progress. Each user may stage at least the largest allowed file, because a file in
  * a SHARED table counts against no user's quota. */
-static struct kl_budget *staging_budget(const struct kl_file_rules *rules) {
+static struct kl_budget *staging_budget(const struct kl_file_column_rules *rules) {
     const size_t any = SIZE_MAX / 4;
     return kl_budget_new(any, rules->user_bytes ? (size_t)KL_MAX(rules->user_bytes, rules->max_bytes) : any);
 }
@@ -422,11 +422,11 @@ static void on_move(struct kl_task *t) {
 }
 
 static bool has_reachable_peer(const struct kl_net *n) {
-    struct kl_cluster *c = kl_engine_cluster(n->options.engine);
-    struct kl_cluster_state s = {0};
+    struct kl_raft *c = kl_engine_cluster(n->options.engine);
+    struct kl_raft_state s = {0};
     unsigned reachable = 0;
     if (c) {
-        kl_cluster_state(c, &s);
+        kl_raft_state(c, &s);
     }
     for (size_t i = 0; i < s.n_members; i++) {
         reachable += s.members[i].reachable; /* the count includes this node */

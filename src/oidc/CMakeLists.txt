@@ -1,1 +1,1 @@
-kl_library(oidc DEPS auth fetch os base LIBS OpenSSL::Crypto)
+kl_library(oidc DEPS auth http os base LIBS OpenSSL::Crypto)

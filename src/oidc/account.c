@@ -64,7 +64,7 @@ static int64_t issued_us(const struct kl_oidc_identity *identity) {
     return identity->token.issued_s > 0 ? identity->token.issued_s * KL_US_PER_SEC : kl_clock_wall_us();
 }
 
-enum kl_rc kl_oidc_account(struct kl_tokens *t, struct kl_store *s, struct kl_oidc_identity *identity,
+enum kl_rc kl_oidc_account(struct kl_tokens *t, struct kl_kv *s, struct kl_oidc_identity *identity,
     struct kl_arena *arena, struct kl_err *err) {
     struct kl_user user;
     enum kl_rc rc = kl_user_get(s, identity->token.subject, arena, &user, err);

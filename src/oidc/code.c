@@ -85,13 +85,13 @@ static enum kl_rc post_code(
     } else if (p->config.client_secret[0]) {
         put_basic(&basic, &p->config);
     }
-    const struct kl_fetch_document request = {.url = d->token,
+    const struct kl_curl_document request = {.url = d->token,
         .form = kl_buf_view(&form),
         .authorization = basic.data,
         .until = {kl_clock_mono_ns() + KL_OIDC__TIMEOUT_NS, &p->oidc->stopping}};
     enum kl_rc rc = form.failed || basic.failed
                         ? kl_fail(&job->err, KL_E_NOMEM, "out of memory")
-                        : kl_fetch_fetch(p->oidc->web, &request, ret_status, response, &job->err);
+                        : kl_curl_fetch(p->oidc->web, &request, ret_status, response, &job->err);
     OPENSSL_cleanse(form.data, form.len);
     OPENSSL_cleanse(basic.data, basic.len);
     kl_buf_deinit(&form);

@@ -24,8 +24,8 @@ bool kl_oidc__is_safe_url(struct kl_slice url, struct kl_slice issuer) {
     if (url.len >= KL_OIDC__URL_MAX) {
         return false;
     }
-    return kl_fetch_is_loopback(url) ? kl_fetch_is_loopback(issuer)
-                                     : kl_slice_starts_with(url, KL_S("https://")) && url.len > strlen("https://");
+    return kl_curl_is_loopback(url) ? kl_curl_is_loopback(issuer)
+                                    : kl_slice_starts_with(url, KL_S("https://")) && url.len > strlen("https://");
 }
 
 /* Validates the URL in member `name` and copies it to `ret`. Leaves `ret` unchanged if the member is absent. */

@@ -3,7 +3,7 @@
 #define KL_OIDC_INTERNAL_H
 
 #include "base/json.h"
-#include "fetch/fetch.h"
+#include "http/curl/client.h"
 #include "oidc/oidc.h"
 
 #include <openssl/evp.h>
@@ -95,7 +95,7 @@ struct kl_oidc__provider {
 };
 struct kl_oidc {
     struct kl_oidc_options options;
-    struct kl_fetch *web;
+    struct kl_curl *web;
     _Atomic bool stopping;
     size_t n;
     struct kl_oidc__provider providers[];

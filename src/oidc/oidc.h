@@ -65,7 +65,7 @@ enum kl_rc kl_oidc_verify(
 /* ---- accounts (account.c) ---- */
 /* Looks up the identity's account, and adds its role and epoch to the identity. Returns KL_E_INVALID_CREDENTIALS if the
  * account is missing, was dropped or belongs to another issuer, or if the token was logged out. */
-enum kl_rc kl_oidc_account(struct kl_tokens *t, struct kl_store *s, struct kl_oidc_identity *identity,
+enum kl_rc kl_oidc_account(struct kl_tokens *t, struct kl_kv *s, struct kl_oidc_identity *identity,
     struct kl_arena *arena, struct kl_err *err);
 /* Builds the record of an account that is created on first login. The only timestamp that it sets is updated_us, which
  * is the token's issue time. */

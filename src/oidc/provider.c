@@ -24,10 +24,10 @@
 
 static enum kl_rc get_document(
     struct kl_oidc__provider *p, const char *url, int64_t deadline_ns, struct kl_buf *out, struct kl_err *err) {
-    const struct kl_fetch_document d = {.url = url, .until = {deadline_ns, &p->oidc->stopping}};
+    const struct kl_curl_document d = {.url = url, .until = {deadline_ns, &p->oidc->stopping}};
     int status;
     kl_buf_clear(out);
-    KL_TRY(kl_fetch_fetch(p->oidc->web, &d, &status, out, err));
+    KL_TRY(kl_curl_fetch(p->oidc->web, &d, &status, out, err));
     if (status != 200) {
         const char *note = status / 100 == 3 ? ", and redirects are not followed" : "";
         return kl_fail(err, KL_E_IO, "the response has status %d%s", status, note);
@@ -259,7 +259,7 @@ enum kl_rc kl_oidc_new(const struct kl_oidc_options *options, struct kl_oidc **r
     }
     struct kl_oidc *o = kl_xcalloc(1, sizeof *o + options->n_providers * sizeof o->providers[0]);
     o->options = *options;
-    o->web = kl_fetch_new();
+    o->web = kl_curl_new();
     while (o->n < options->n_providers) {
         struct kl_oidc__provider *p = &o->providers[o->n];
         p->oidc = o;
@@ -305,7 +305,7 @@ void kl_oidc_free(struct kl_oidc *o) {
         pthread_mutex_destroy(&p->fetching);
         pthread_mutex_destroy(&p->lock);
     }
-    kl_fetch_free(o->web);
+    kl_curl_free(o->web);
     free(o);
 }
 

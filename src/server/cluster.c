@@ -1,8 +1,8 @@
 /* Cluster setup: parses cluster.peers, prepares the data directory, joins the cluster, and implements
  * --cluster-recover. */
-#include "cluster/members.h"
+#include "raft/members.h"
 #include "crypto/keyset.h"
-#include "groups/groups.h"
+#include "cluster/sharding/sharding.h"
 #include "server/server.h"
 
 #include <dirent.h>
@@ -18,14 +18,14 @@ bool kl_server_is_clustered(const struct kl_config *c) { return c->cluster_peers
 
 /* Parses one peer, such as "2@10.0.0.2:9188@http://10.0.0.2:8080". Splits `text` in place, and *ret points into it.
  * Returns false if the entry is malformed. */
-static bool read_peer(char *text, struct kl_cluster_peer *ret) {
+static bool read_peer(char *text, struct kl_raft_peer *ret) {
     char *rpc = strchr(text, '@'), *api = rpc != NULL ? strchr(rpc + 1, '@') : NULL;
     int64_t node;
     if (api == NULL || strchr(rpc + 1, ':') > api) {
         return false;
     }
     *rpc++ = *api++ = '\0';
-    *ret = (struct kl_cluster_peer){.rpc_addr = rpc, .api_addr = api};
+    *ret = (struct kl_raft_peer){.rpc_addr = rpc, .api_addr = api};
     bool ok = kl_parse_i64(kl_slice_str(text), &node) && node > 0 && node <= KL_SNOWFLAKE_MAX_NODE;
     ret->node = ok ? (uint16_t)node : 0;
     return ok && rpc[0] != '\0' && api[0] != '\0';
@@ -34,7 +34,7 @@ static bool read_peer(char *text, struct kl_cluster_peer *ret) {
 /* Parses cluster.peers, omitting this node, or cluster.group0_peers. A list item can contain several peers
  * separated by semicolons, as in the environment variable. The addresses in `peers` point into `texts`. */
 static enum kl_rc read_peers(const struct kl_config *c, const struct kl_config_list *list, struct kl_buf *texts,
-    struct kl_cluster_peer *peers, size_t *ret_n, struct kl_err *err) {
+    struct kl_raft_peer *peers, size_t *ret_n, struct kl_err *err) {
     const char *setting = list == &c->cluster_peers ? "cluster.peers" : "cluster.group0_peers";
     *ret_n = 0;
     for (size_t i = 0; i < list->count; i++) {
@@ -62,7 +62,7 @@ static enum kl_rc read_peers(const struct kl_config *c, const struct kl_config_l
 /* Validates the cluster settings. It runs before all other startup steps, so that an invalid configuration creates
  * nothing on disk. */
 enum kl_rc kl_server_check_peers(const struct kl_config *c, struct kl_err *err) {
-    struct kl_cluster_peer peers[PEERS_MAX];
+    struct kl_raft_peer peers[PEERS_MAX];
     struct kl_buf texts = {0};
     size_t n;
     if (c->cluster_group_id != 0 && (!kl_server_is_clustered(c) || c->cluster_group0_peers.count == 0)) {
@@ -113,11 +113,11 @@ static enum kl_rc remove_derived(const struct kl_config *c, struct kl_err *err) 
 
 /* Opens and closes a standalone store with its write-ahead log enabled, which completes any large commit that a crash
  * interrupted. In a cluster, the store does not use that log. */
-static enum kl_rc recover_standalone_store(struct kl_store_options o, struct kl_err *err) {
-    struct kl_store *store;
+static enum kl_rc recover_standalone_store(struct kl_kv_options o, struct kl_err *err) {
+    struct kl_kv *store;
     o.no_log = false;
-    KL_TRY(kl_store_open(&o, &store, err));
-    kl_store_close(store);
+    KL_TRY(kl_kv_open(&o, &store, err));
+    kl_kv_close(store);
     return KL_OK;
 }
 
@@ -142,12 +142,12 @@ static enum kl_rc check_group(const struct kl_config *c, struct kl_err *err) {
     return rc;
 }
 
-enum kl_rc kl_server_prepare_store(const struct kl_config *c, const struct kl_store_options *o, struct kl_err *err) {
+enum kl_rc kl_server_prepare_store(const struct kl_config *c, const struct kl_kv_options *o, struct kl_err *err) {
     kl_autofree char *raft_dir = kl_xprintf("%s/raft", c->storage_data_path);
     KL_TRY(check_group(c, err));
-    if (kl_cluster_has_pending_snapshot(raft_dir)) {
+    if (kl_raft_has_pending_snapshot(raft_dir)) {
         KL_TRY(remove_derived(c, err));
-        return kl_cluster_install_snapshot(raft_dir, o->path, o->master_key, err);
+        return kl_raft_install_snapshot(raft_dir, o->path, o->master_key, err);
     }
     if (o->no_log && !data_dir_has(c, "rocksdb")) {
         /* The node has no store, so it joins the cluster as a new node. Earlier erasures of data did not wait for this
@@ -209,19 +209,19 @@ static uint64_t digest_value(const struct kl_config *c, const struct kl_config_k
     return kl_read_le64(&r);
 }
 
-static struct kl_cluster_setting digest_setting(const struct kl_config *c, const char *name) {
+static struct kl_raft_setting digest_setting(const struct kl_config *c, const char *name) {
     size_t n;
     const struct kl_config_key *key = kl_config_keys(&n);
     for (; strcmp(key->key, name) != 0; key++) {
         KL_ASSERT(--n > 0);
     }
-    return (struct kl_cluster_setting){.name = name, .digest = digest_value(c, key)};
+    return (struct kl_raft_setting){.name = name, .digest = digest_value(c, key)};
 }
 
 /* Returns one digest for the settings of all identity providers. It is the sum of the digests of the individual
  * settings, so that their order does not matter. */
-static struct kl_cluster_setting digest_providers(const struct kl_config *c) {
-    struct kl_cluster_setting s = {.name = "oauth.providers"};
+static struct kl_raft_setting digest_providers(const struct kl_config *c) {
+    struct kl_raft_setting s = {.name = "oauth.providers"};
     char name[KL_CONFIG_KEY_MAX];
     struct kl_config_key key;
     for (size_t i = 0; kl_config_provider_key(c, i, name, &key); i++) {
@@ -266,17 +266,17 @@ static enum kl_rc check_log_keys(const struct kl_server *s, const char *raft_dir
 
 enum kl_rc kl_server_join(struct kl_server *s, struct kl_err *err) {
     const struct kl_config *c = s->config;
-    struct kl_cluster_peer peers[PEERS_MAX];
+    struct kl_raft_peer peers[PEERS_MAX];
     kl_autofree char *raft_dir = kl_xprintf("%s/raft", c->storage_data_path);
     struct kl_buf texts = {0};
-    struct kl_cluster_setting settings[KL_LEN(equal_settings) + 1];
+    struct kl_raft_setting settings[KL_LEN(equal_settings) + 1];
     for (size_t i = 0; i < KL_LEN(equal_settings); i++) {
         settings[i] = digest_setting(c, equal_settings[i]);
     }
     settings[KL_LEN(equal_settings)] = digest_providers(c);
     char address[320];
     kl_server_address(s, address, sizeof(address));
-    struct kl_cluster_options o = {.dir = raft_dir,
+    struct kl_raft_options o = {.dir = raft_dir,
         .cluster_id = c->cluster_cluster_id,
         .self = {(uint16_t)c->cluster_node_id, c->cluster_rpc_addr, address},
         .group = (uint16_t)c->cluster_group_id,
@@ -302,18 +302,18 @@ enum kl_rc kl_server_join(struct kl_server *s, struct kl_err *err) {
     kl_buf_clear(&texts);
     rc = rc == KL_OK ? read_peers(c, &c->cluster_group0_peers, &texts, peers, &o.n_peers, err) : rc;
     if (rc == KL_OK) {
-        kl_groups_start(s->engine, peers, o.n_peers);
+        kl_sharding_start(s->engine, peers, o.n_peers);
     }
     kl_buf_deinit(&texts);
     return rc;
 }
 
 void kl_server_transfer_leadership(struct kl_server *s) {
-    struct kl_cluster *c = kl_engine_cluster(s->engine);
+    struct kl_raft *c = kl_engine_cluster(s->engine);
     struct kl_err err = {0};
     uint16_t leader;
     kl_engine_sync_streams(s->engine);
-    if (c != NULL && kl_cluster_transfer_leadership(c, 0, &leader, &err) == KL_E_TIMEOUT) {
+    if (c != NULL && kl_raft_transfer_leadership(c, 0, &leader, &err) == KL_E_TIMEOUT) {
         kl_log_warn("cluster", "stopping without having transferred leadership: %s", err.msg);
     }
 }
@@ -367,11 +367,11 @@ enum kl_rc kl_server_check_rebuild(const struct kl_config *c, const char *contac
 
 enum kl_rc kl_server_recover_cluster(const struct kl_server *s, struct kl_err *err) {
     const struct kl_config *c = s->config;
-    struct kl_cluster_peer peers[PEERS_MAX];
+    struct kl_raft_peer peers[PEERS_MAX];
     kl_autofree char *raft_dir = kl_xprintf("%s/raft", c->storage_data_path);
     struct kl_buf texts = {0};
     struct kl_recovered r = {0};
-    struct kl_cluster_options o = {.dir = raft_dir,
+    struct kl_raft_options o = {.dir = raft_dir,
         .cluster_id = c->cluster_cluster_id,
         .self = {(uint16_t)c->cluster_node_id, c->cluster_rpc_addr, c->cluster_api_addr},
         .group = (uint16_t)c->cluster_group_id,
@@ -386,7 +386,7 @@ enum kl_rc kl_server_recover_cluster(const struct kl_server *s, struct kl_err *e
     KL_TRY(kl_server_check_peers(c, err));
     KL_TRY(check_log_keys(s, raft_dir, err));
     enum kl_rc rc = read_peers(c, &c->cluster_peers, &texts, peers, &o.n_peers, err);
-    rc = rc == KL_OK ? kl_cluster_recover(&o, &r, err) : rc;
+    rc = rc == KL_OK ? kl_raft_recover(&o, &r, err) : rc;
     if (rc == KL_OK) {
         print_recovered(c, &r);
     }

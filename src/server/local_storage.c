@@ -10,32 +10,33 @@
 
 struct move {
     const char *from;
-    struct kl_blob *to;
+    struct kl_object_store *to;
 };
 
-static enum kl_rc copy_file(void *ctx, const struct kl_blob_item *item, struct kl_err *err) {
+static enum kl_rc copy_file(void *ctx, const struct kl_object_store_item *item, struct kl_err *err) {
     const struct move *m = ctx;
     kl_autofree char *file = kl_xprintf("%s/%s", m->from, item->path);
     uint64_t bytes;
-    enum kl_rc rc = kl_blob_size(m->to, item->path, &bytes, NULL, err);
+    enum kl_rc rc = kl_object_store_size(m->to, item->path, &bytes, NULL, err);
     if (rc == KL_OK && bytes != item->bytes && strstr(item->path, "manifest.json") == NULL) {
         return kl_fail(err, KL_E_EXISTS, "storage.local_url already has a different file \"%s\"", item->path);
     }
-    return rc == KL_E_NOT_FOUND ? kl_blob_put_file(m->to, item->path, file, NULL, err) : rc;
+    return rc == KL_E_NOT_FOUND ? kl_object_store_put_file(m->to, item->path, file, NULL, err) : rc;
 }
 
 /* Opens a directory, or a bucket with the configured options. */
-static enum kl_rc open_location(const struct kl_config *c, const char *url, struct kl_blob **ret, struct kl_err *err) {
-    const struct kl_blob_definition definition = {.id = "local",
-        .type = url[0] == '/' ? "filesystem" : kl_blob_type_of_url(url),
+static enum kl_rc open_location(
+    const struct kl_config *c, const char *url, struct kl_object_store **ret, struct kl_err *err) {
+    const struct kl_object_store_definition definition = {.id = "local",
+        .type = url[0] == '/' ? "filesystem" : kl_object_store_type_of_url(url),
         .base = url,
         .credentials = c->storage_local_credentials,
         .config = c->storage_local_config};
-    struct kl_blob_config config;
+    struct kl_object_store_config config;
     struct kl_arena arena;
     kl_arena_init(&arena, 0);
-    enum kl_rc rc = kl_blob_read_config(&definition, &arena, &config, err);
-    rc = rc == KL_OK ? kl_blob_open(&config, ret, err) : rc;
+    enum kl_rc rc = kl_object_store_read_config(&definition, &arena, &config, err);
+    rc = rc == KL_OK ? kl_object_store_open(&config, ret, err) : rc;
     kl_arena_deinit(&arena);
     return rc;
 }
@@ -51,13 +52,13 @@ static enum kl_rc move_files(const struct kl_config *c, const char *from, const 
     }
 
     struct move m = {.from = from};
-    struct kl_blob *old = NULL;
+    struct kl_object_store *old = NULL;
     enum kl_rc rc = open_location(c, from, &old, err);
     rc = rc == KL_OK ? open_location(c, to, &m.to, err) : rc;
-    rc = rc == KL_OK ? kl_blob_create_marker(m.to, "local", err) : rc;
-    rc = rc == KL_OK ? kl_blob_list(old, "", &(struct kl_blob_visitor){copy_file, &m}, NULL, err) : rc;
-    kl_blob_close(old);
-    kl_blob_close(m.to);
+    rc = rc == KL_OK ? kl_object_store_create_marker(m.to, "local", err) : rc;
+    rc = rc == KL_OK ? kl_object_store_list(old, "", &(struct kl_object_store_visitor){copy_file, &m}, NULL, err) : rc;
+    kl_object_store_close(old);
+    kl_object_store_close(m.to);
     KL_TRY(rc);
     if (kl_dir_remove(from) != KL_OK) {
         return kl_fail(err, KL_E_IO, "cannot remove %s, whose files were copied to storage.local_url", from);
@@ -81,10 +82,10 @@ static bool is_within(const char *path, const char *dir) {
 enum kl_rc kl_server_check_storage(const struct kl_server *s, struct kl_err *err) {
     const struct kl_config *c = s->config;
     const char *url = c->storage_local_url, *data = c->storage_data_path;
-    if (kl_blob_type_of_url(url) != NULL) {
-        struct kl_blob *bucket = NULL;
+    if (kl_object_store_type_of_url(url) != NULL) {
+        struct kl_object_store *bucket = NULL;
         enum kl_rc rc = open_location(c, url, &bucket, err);
-        kl_blob_close(bucket);
+        kl_object_store_close(bucket);
         if (rc != KL_OK) {
             kl_err_prefix(err, "storage.local_url");
         }

@@ -116,7 +116,7 @@ static void *wait_for_signals(void *arg) {
         log_state(w->server->config, w->source, "stopping");
         kl_server_notify("STOPPING=1");
     }
-    if (kl_engine_cluster(w->server->engine) != NULL && kl_store_is_stalled(w->server->store)) {
+    if (kl_engine_cluster(w->server->engine) != NULL && kl_kv_is_stalled(w->server->store)) {
         stop_immediately(w);
     }
     kl_server_stop(w->server);

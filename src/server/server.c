@@ -12,10 +12,10 @@
  * this. */
 #include "server/server.h"
 #include "engine/scheduler.h"
-#include "query/request/temp_file.h"
+#include "request/temp_file.h"
 #include "auth/user_keys.h"
-#include "groups/groups.h"
-#include "log/format_record.h"
+#include "cluster/sharding/sharding.h"
+#include "commit/format_record.h"
 #include "oidc/oidc.h"
 #include "server/child.h"
 #include "server/databases.h"
@@ -74,7 +74,7 @@ static enum kl_rc read_format(const char *dir, unsigned *ret, struct kl_err *err
 }
 
 /* Raises the version in the file `format` before the server writes data. A cluster node records the baseline, because
- * its store has the cluster's version (log/format_record.h). The caller holds the directory's lock. */
+ * its store has the cluster's version (commit/format_record.h). The caller holds the directory's lock. */
 static enum kl_rc record_format(const struct kl_config *c, struct kl_err *err) {
     unsigned stored = 0, format = kl_server_is_clustered(c) ? KL_FORMAT_BASELINE : kl_format_newest();
     KL_TRY(read_format(c->storage_data_path, &stored, err));
@@ -151,7 +151,7 @@ static enum kl_rc open_store(struct kl_server *s, bool follows, struct kl_err *e
     const struct kl_config *c = s->config;
     KL_TRY(load_master_key(s, err));
     char *path = kl_xprintf("%s/rocksdb", c->storage_data_path);
-    struct kl_store_options o = {
+    struct kl_kv_options o = {
         .path = path,
         .block_cache_bytes = (size_t)c->storage_rocksdb_block_cache_size,
         .write_buffer_bytes = (size_t)c->storage_write_buffer_bytes,
@@ -161,7 +161,7 @@ static enum kl_rc open_store(struct kl_server *s, bool follows, struct kl_err *e
         .master_key = s->master_key,
     };
     enum kl_rc rc = kl_server_prepare_store(c, &o, err);
-    rc = rc == KL_OK ? kl_store_open(&o, &s->store, err) : rc;
+    rc = rc == KL_OK ? kl_kv_open(&o, &s->store, err) : rc;
     free(path);
     KL_TRY(rc);
     KL_TRY(kl_format_load(s->store, o.no_log, err));
@@ -251,10 +251,10 @@ static bool is_private(const struct kl_server *s) {
 }
 
 static void start_file_links(struct kl_server *s) {
-    uint8_t key[KL_FILE_KEY_BYTES], previous[KL_FILE_KEY_BYTES];
+    uint8_t key[KL_FILE_COLUMN_KEY_BYTES], previous[KL_FILE_COLUMN_KEY_BYTES];
     const char *origin = s->config->server_public_origin;
     kl_tokens_derive(s->tokens, "links to files", key, previous);
-    kl_file_links_start(key, previous, origin[0] ? origin : NULL);
+    kl_file_column_links_start(key, previous, origin[0] ? origin : NULL);
 }
 
 /* Starts the engine with the configured options, attaches the live queries, and joins the cluster if there is one. */
@@ -595,11 +595,11 @@ static enum kl_rc require_database(const char *dir, struct kl_err *err) {
 }
 
 /* Prints the digest of a cluster node's data, as system.digests shows it. Prints nothing for a standalone server. */
-static enum kl_rc print_digest(struct kl_store *store, struct kl_err *err) {
+static enum kl_rc print_digest(struct kl_kv *store, struct kl_err *err) {
     struct kl_position at;
     struct kl_buf digest = {0};
     enum kl_rc rc = kl_commit_log_applied(store, &at, err);
-    if (rc == KL_OK && (rc = kl_log_digest(store, NULL, NULL, &digest, err)) == KL_OK) {
+    if (rc == KL_OK && (rc = kl_commit_digest(store, NULL, NULL, &digest, err)) == KL_OK) {
         printf("digest %.*s at log index %llu\n", KL_FMT(kl_buf_view(&digest)), (unsigned long long)at.index);
     }
     kl_buf_deinit(&digest);
@@ -665,7 +665,7 @@ static enum kl_rc prepare_rebuild(struct kl_server *s, const char *contact, stru
     KL_TRY(open_data_dir(s, err));
     KL_TRY(record_format(s->config, err));
     KL_TRY(open_store(s, false, err));
-    KL_TRY(kl_groups_prepare_rebuild(s->store, contact, err));
+    KL_TRY(kl_sharding_prepare_rebuild(s->store, contact, err));
     printf("Node %d will rebuild group 0 from the other groups, which it finds through %s.\n"
            "The shards of group 0, all login sessions, its jobs and the topic messages of SHARED tables are lost.\n"
            "Start this server as usual, and the other servers of group 0 with empty data directories.\n",
@@ -714,7 +714,7 @@ void kl_server_free(struct kl_server *s) {
         kl_catalog_close(s->catalog);
     }
     kl_user_keys_free(s->user_keys);
-    kl_store_close(s->store);
+    kl_kv_close(s->store);
     kl_master_key_free(s->master_key);
     kl_budget_free(s->budget);
     kl_memory_trimmer_free(s->trimmer);

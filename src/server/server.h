@@ -21,7 +21,7 @@ struct kl_server {
     char *temp_dir, *spill_dir, *staging_dir, *storage_dir, *cache_dir, *exports_dir;
     struct kl_master_key *master_key; /* NULL if encryption is disabled, like user_keys */
     struct kl_user_keys *user_keys;
-    struct kl_store *store;
+    struct kl_kv *store;
     struct kl_catalog *catalog;
     struct kl_tokens *tokens;
     struct kl_oidc *oidc; /* NULL if no identity provider is enabled */
@@ -69,7 +69,7 @@ bool kl_server_is_clustered(const struct kl_config *c);
 enum kl_rc kl_server_check_peers(const struct kl_config *c, struct kl_err *err);
 /* Prepares the data directory before the store is opened. Installs a pending snapshot, removes files left by a previous
  * store, or recovers the write-ahead log of a standalone store that is about to become part of a cluster. */
-enum kl_rc kl_server_prepare_store(const struct kl_config *c, const struct kl_store_options *o, struct kl_err *err);
+enum kl_rc kl_server_prepare_store(const struct kl_config *c, const struct kl_kv_options *o, struct kl_err *err);
 /* Fails if the store belongs to a cluster node but the server is configured as standalone. */
 enum kl_rc kl_server_check_store(const struct kl_server *s, struct kl_err *err);
 /* Joins the configured cluster. The engine must be started. */

@@ -5,9 +5,9 @@
 #include "storage/index/vector.h"
 #include "storage/jobs/jobs.h"
 #include "storage/scan/tiers.h"
-#include "storage/shard/pool.h"
+#include "storage/writer/pool.h"
 #include "system/system.h"
-#include "topic/topic.h"
+#include "topic_log/topic_log.h"
 
 static void add_loops(struct kl_engine *e, struct kl_engine_stats *ret) {
     pthread_mutex_lock(&e->activity.loops_lock);
@@ -26,7 +26,7 @@ static void add_loops(struct kl_engine *e, struct kl_engine_stats *ret) {
 }
 
 void kl_engine_stats(struct kl_engine *e, struct kl_engine_stats *ret) {
-    struct kl_topics_counts topics = kl_topics_counts(e->topics);
+    struct kl_topic_log_counts topics = kl_topic_log_counts(e->topics);
     struct kl__job_counts jobs;
     kl__jobs_count(e->jobs, &jobs);
     *ret = (struct kl_engine_stats){
@@ -49,8 +49,8 @@ void kl_engine_stats(struct kl_engine *e, struct kl_engine_stats *ret) {
     };
     struct kl__encryption_status encryption;
     ret->encrypting = kl__encryption_status(e, &encryption, &(struct kl_err){0}) != KL_OK || encryption.is_incomplete;
-    struct kl_cold_stats cold;
-    kl_cold_stats(e->archive.cold->files, &cold);
+    struct kl_parquet_stats cold;
+    kl_parquet_stats(e->archive.cold->files, &cold);
     ret->cold_cache_bytes = cold.cache_bytes;
     ret->vector_bytes = kl__vectors_bytes(e->indexes.vectors);
     kl__partition_cache_stats(e->cache.partitions, &ret->resident_partitions, &ret->resident_bytes);

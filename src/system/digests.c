@@ -1,4 +1,4 @@
-/* Implements system.digests, for which each node hashes its store (log/digest.c) as of the same log entry.
+/* Implements system.digests, for which each node hashes its store (commit/digest.c) as of the same log entry.
  *
  *     1. The leader commits a marker entry that changes no data: it deletes the DIGEST record of a random id.
  *     2. Each node takes a snapshot when it applies that entry, and retains it for KEEP_MS.
@@ -9,8 +9,8 @@
  *
  * The writer thread takes the snapshots. All waiting happens in the query pool, in one temporary thread per other node,
  * and in the pool that serves peer requests. */
-#include "cluster/bulk.h"
-#include "storage/shard/replicate.h"
+#include "raft/bulk.h"
+#include "storage/writer/replicate.h"
 #include "system/state.h"
 #include "system/system_internal.h"
 
@@ -142,7 +142,7 @@ static enum kl_rc hash_mark(
         }
         usleep(POLL_US);
     }
-    enum kl_rc rc = kl_log_digest(e->options.store, snap, until, response, err);
+    enum kl_rc rc = kl_commit_digest(e->options.store, snap, until, response, err);
     kl_snapshot_release(e->options.store, snap);
     return rc;
 }
@@ -194,7 +194,7 @@ static void *request_hash(void *arg) {
 
 /* Has the leader commit the empty log entry that marks the state to hash, and returns its index in *ret_index. */
 static enum kl_rc request_mark(
-    struct digest_request a, const struct kl_cluster_state *s, uint64_t *ret_index, struct kl_err *err) {
+    struct digest_request a, const struct kl_raft_state *s, uint64_t *ret_index, struct kl_err *err) {
     struct kl_reader r;
     if (s->leader == 0) {
         return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "the cluster has no leader; try again");
@@ -227,9 +227,9 @@ static void put_row(struct kl__sys *r, struct digest_request *a, uint64_t index)
 /* Has the leader commit the empty log entry that marks the state to hash, then hashes all nodes in parallel and appends
  * one row per node. */
 static enum kl_rc put_members(struct kl__sys *r, const struct digest_request *each, struct kl_err *err) {
-    struct kl_cluster_state s;
+    struct kl_raft_state s;
     uint64_t index = 0;
-    kl_cluster_state(r->engine->cluster, &s);
+    kl_raft_state(r->engine->cluster, &s);
     KL_TRY(request_mark(*each, &s, &index, err));
     struct digest_request *all = kl_xcalloc(s.n_members, sizeof(*all));
     for (size_t i = s.n_members; i-- > 0;) {
@@ -269,7 +269,7 @@ enum kl_rc kl__sys_digests(struct kl__sys *r, struct kl_err *err) {
         return rc;
     }
     struct kl_snapshot *snap = kl_snapshot_take(e->options.store);
-    a.rc = kl_log_digest(e->options.store, snap, &a.until, &a.response, err);
+    a.rc = kl_commit_digest(e->options.store, snap, &a.until, &a.response, err);
     kl_snapshot_release(e->options.store, snap);
     put_row(r, &a, 0);
     return a.rc;

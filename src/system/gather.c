@@ -6,8 +6,8 @@
 #include "sql/exec/notices.h"
 #include "sql/settings/session_codec.h"
 #include "storage/scan/scan.h"
-#include "storage/shard/peer_requests.h"
-#include "storage/shard/routing.h"
+#include "storage/rpc/peer_requests.h"
+#include "storage/rpc/routing.h"
 #include "system/gather.h"
 
 #include "catalog/pg_relations.h"

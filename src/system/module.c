@@ -1,5 +1,5 @@
 /* The module descriptor of system tables and metrics. */
-#include "storage/shard/module.h"
+#include "storage/writer/module.h"
 #include "system/remote.h"
 #include "system/state.h"
 #include "system/system.h"

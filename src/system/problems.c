@@ -4,8 +4,8 @@
  * Problems are computed on demand from records and metrics that the server maintains anyway. The exception is the
  * reachability of storages, which the background thread probes in advance (scan/storage_health.c). */
 #include "base/json.h"
-#include "cluster/members.h"
-#include "connector/connector.h"
+#include "raft/members.h"
+#include "modules/connectors/connector.h"
 #include "modules/cron/jobs.h"
 #include "modules/encryption/encryption.h"
 #include "modules/standing/standing.h"
@@ -14,9 +14,9 @@
 #include "sql/settings/created_database.h"
 #include "storage/jobs/jobs.h"
 #include "storage/scan/storages.h"
-#include "storage/shard/group_requests.h"
+#include "storage/rpc/group_requests.h"
 #include "system/system_internal.h"
-#include "topic/topic.h"
+#include "topic_log/topic_log.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -141,19 +141,19 @@ static void report(struct checker *l, enum kl_problem_kind kind, struct kl_slice
 
 /* Reports a failed store, or a disk that is full or nearly full. */
 static void check_store(struct checker *l) {
-    struct kl_store *store = l->engine->options.store;
-    struct kl_store_stats s;
-    kl_store_stats(store, &s);
+    struct kl_kv *store = l->engine->options.store;
+    struct kl_kv_stats s;
+    kl_kv_stats(store, &s);
     unsigned long long free_mb = s.disk_free_bytes >> 20, total_mb = s.disk_total_bytes >> 20;
-    if (kl_store_failed(store)) {
+    if (kl_kv_failed(store)) {
         kl_buf_puts(&l->message, "The server is read-only because a write could not be made durable");
         kl_buf_puts(&l->page, "logs");
         kl_buf_puts(&l->sql, "SELECT * FROM system.server_logs WHERE level = 'ERROR' ORDER BY timestamp DESC LIMIT 20");
         report(l, KL_PROBLEM_STORE_FAILED, KL_SLICE_NONE, 0);
         return;
     }
-    struct kl_cluster *c = l->engine->cluster;
-    bool full = c != NULL ? kl_cluster_disk_space(c) != KL_SPACE_AMPLE : !kl_store_is_writable(store);
+    struct kl_raft *c = l->engine->cluster;
+    bool full = c != NULL ? kl_raft_disk_space(c) != KL_SPACE_AMPLE : !kl_kv_is_writable(store);
     if (full || s.disk_free_bytes < s.disk_total_bytes / 100 * DISK_LOW_PERCENT) {
         const char *summary = "The disk is nearly full";
         if (full && c != NULL) {
@@ -533,31 +533,30 @@ static void report_server(
 }
 
 /* Reports a reachable node's low disk space, clock skew and differing settings. */
-static void check_server(struct checker *l, const struct kl_cluster_member *m) {
+static void check_server(struct checker *l, const struct kl_raft_member *m) {
     if (m->report.room > KL_SPACE_AMPLE) {
         kl_buf_printf(&l->message, "The disk of server %u is %s", m->node,
             m->report.room == KL_SPACE_LOW ? "nearly full, so it yields leadership"
                                            : "full, so it no longer applies changes");
         report_server(l, KL_PROBLEM_SERVER_FULL, m->node, "disk_free_mb, disk_total_mb", 0);
     }
-    if (m->report.clock_error_ms >= KL_CLUSTER_CLOCK_WARN_MS) {
+    if (m->report.clock_error_ms >= KL_RAFT_CLOCK_WARN_MS) {
         kl_buf_printf(&l->message, "The clock of server %u differs from the majority by %.1f s%s", m->node,
             (double)m->report.clock_error_ms / 1000,
-            m->report.clock_error_ms > KL_CLUSTER_CLOCK_WRONG_MS
-                ? ", so it uses the majority's time and yields leadership"
-                : "");
+            m->report.clock_error_ms > KL_RAFT_CLOCK_WRONG_MS ? ", so it uses the majority's time and yields leadership"
+                                                              : "");
         report_server(l, KL_PROBLEM_CLOCK_WRONG, m->node, "clock_offset_ms", 0);
     }
     if (m->differing_settings != 0) {
         kl_buf_printf(&l->message, "Server %u has different settings from this server: ", m->node);
-        kl_cluster_differing_settings(l->engine->cluster, m, &l->message);
+        kl_raft_differing_settings(l->engine->cluster, m, &l->message);
         report_server(l, KL_PROBLEM_SETTINGS_DIFFER, m->node, "settings_differ", 0);
     }
 }
 
 static void check_majority(struct checker *l) {
     struct kl_err err;
-    if (l->engine->cluster != NULL && kl_cluster_check_majority(l->engine->cluster, &err) != KL_OK) {
+    if (l->engine->cluster != NULL && kl_raft_check_majority(l->engine->cluster, &err) != KL_OK) {
         kl_buf_puts(&l->message, err.msg);
         kl_buf_puts(&l->sql, "SELECT node_id, status, last_heard_at FROM system.cluster");
         kl_buf_puts(&l->page, "cluster");
@@ -567,12 +566,12 @@ static void check_majority(struct checker *l) {
 
 /* Checks every node of the cluster, and reports those that have stopped responding. */
 static void check_servers(struct checker *l) {
-    struct kl_cluster_state s = {0};
+    struct kl_raft_state s = {0};
     if (l->engine->cluster != NULL) {
-        kl_cluster_state(l->engine->cluster, &s);
+        kl_raft_state(l->engine->cluster, &s);
     }
     for (size_t i = 0; i < s.n_members; i++) {
-        const struct kl_cluster_member *m = &s.members[i];
+        const struct kl_raft_member *m = &s.members[i];
         if (m->reachable) {
             check_server(l, m);
         } else if (m->silent_ms < 0 || m->silent_ms >= UNREACHABLE_MS) {

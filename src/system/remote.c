@@ -9,7 +9,7 @@
  * has different columns are omitted. */
 #include "sql/settings/session_codec.h"
 #include "storage/jobs/running.h"
-#include "storage/shard/routing.h"
+#include "storage/rpc/routing.h"
 #include "system/gather.h"
 #include "txn/open.h"
 #include "system/remote.h"

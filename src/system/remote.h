@@ -3,7 +3,7 @@
 #ifndef KL_SYSTEM_REMOTE_H
 #define KL_SYSTEM_REMOTE_H
 
-#include "storage/shard/peer_requests.h"
+#include "storage/rpc/peer_requests.h"
 #include "system/system.h"
 
 /* Handlers for the "list" and "kill" requests of other nodes. */

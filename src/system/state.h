@@ -2,7 +2,7 @@
 #ifndef KL_SYSTEM_STATE_H
 #define KL_SYSTEM_STATE_H
 
-#include "storage/shard/state.h"
+#include "storage/writer/state.h"
 
 struct kl__system_layer {
     pthread_mutex_t logged_lock;

@@ -2,7 +2,7 @@
 #include "modules/encryption/encryption.h"
 #include "modules/state.h"
 #include "modules/users/keyring.h"
-#include "store/rewrite.h"
+#include "kv/rewrite.h"
 #include "system/state.h"
 #include "system/system_internal.h"
 
@@ -91,7 +91,7 @@ enum kl_rc kl__sys_encryption(struct kl__sys *r, struct kl_err *err) {
     const char *state = "off";
     if (e->modules->keyring != NULL) {
         KL_TRY(kl__encryption_status(e, &progress, err));
-        KL_TRY(kl_store_count_plaintext(e->options.store, &store_files, err));
+        KL_TRY(kl_kv_count_plaintext(e->options.store, &store_files, err));
         state = progress.is_incomplete ? "encrypting" : "on";
         KL_TRY(kl__keyring_status(e->modules->keyring, &status, err));
         snprintf(

@@ -386,7 +386,7 @@ static void put_json_or_null(struct kl__sys *r, const char *json) {
 static void put_storages(struct kl__sys *r) {
     for (size_t i = 0; i < kl_cat_n_storages(r->cat); i++) {
         const struct kl_storage *s = kl_cat_storage_at(r->cat, i);
-        const struct kl_blob_definition d = kl__storage_definition(r->engine, s);
+        const struct kl_object_store_definition d = kl__storage_definition(r->engine, s);
         bool admin = r->session->role >= KL_ROLE_DBA;
         kl__sys_copy(r, KL_T_TEXT, kl_slice_str(s->id));
         kl__sys_copy(r, KL_T_TEXT, kl_slice_str(s->name));

@@ -1,6 +1,6 @@
 /* Generates the tables that describe nodes, shards and groups, and the status report that this node sends to the other
- * nodes (cluster/report.c). A standalone server is shown as the only member of a cluster. */
-#include "storage/shard/group_requests.h"
+ * nodes (raft/report.c). A standalone server is shown as the only member of a cluster. */
+#include "storage/rpc/group_requests.h"
 #include "system/system_internal.h"
 
 #include <stdio.h>
@@ -21,14 +21,14 @@ static const char *cluster_id(const struct kl_engine *e) {
 /* ---- this server ---- */
 
 /* Fills *n with information about this process, and *ret with this node's status report. */
-static void describe_self(struct kl_engine *e, struct kl_engine_node *n, struct kl_cluster_report *ret) {
+static void describe_self(struct kl_engine *e, struct kl_engine_node *n, struct kl_raft_report *ret) {
     uint64_t disk_free, disk_total;
     *n = (struct kl_engine_node){0};
-    *ret = kl_cluster_no_report;
+    *ret = kl_raft_no_report;
     if (e->options.server_info.node != NULL) {
         e->options.server_info.node(e->options.server_info.ctx, n);
     }
-    kl_store_disk(e->options.store, &disk_free, &disk_total);
+    kl_kv_disk(e->options.store, &disk_free, &disk_total);
     ret->uptime_s = n->uptime_s;
     ret->memory_bytes = (int64_t)n->memory_bytes;
     ret->machine_memory_bytes = (int64_t)n->total_memory_bytes;
@@ -45,25 +45,25 @@ static void describe_self(struct kl_engine *e, struct kl_engine_node *n, struct 
 
 void kl__publish_node_report(struct kl_engine *e) {
     struct kl_engine_node n;
-    struct kl_cluster_report r;
+    struct kl_raft_report r;
     if (e->cluster != NULL) {
         describe_self(e, &n, &r);
-        kl_cluster_set_report(e->cluster, &r);
+        kl_raft_set_report(e->cluster, &r);
     }
 }
 
 /* Fills *ret with the cluster's state and an up-to-date report for this node, which is always the first member. On a
  * standalone server it is the only member. */
-static void get_cluster_state(struct kl_engine *e, struct kl_cluster_state *ret) {
+static void get_cluster_state(struct kl_engine *e, struct kl_raft_state *ret) {
     struct kl_engine_node n;
-    struct kl_cluster_report own;
+    struct kl_raft_report own;
     describe_self(e, &n, &own);
-    *ret = (struct kl_cluster_state){.n_members = 1,
+    *ret = (struct kl_raft_state){.n_members = 1,
         .leader = (uint16_t)node_id(e),
         .members[0] = {.node = (uint16_t)node_id(e), .is_leader = true, .is_voter = true, .reachable = true}};
     snprintf(ret->members[0].api_addr, sizeof(ret->members[0].api_addr), "%.255s", n.api_addr);
     if (e->cluster != NULL) {
-        kl_cluster_state(e->cluster, ret);
+        kl_raft_state(e->cluster, ret);
         own.applied_index = ret->members[0].report.applied_index;
         own.durable_index = ret->members[0].report.durable_index;
         own.lag_entries = ret->members[0].report.lag_entries;
@@ -84,7 +84,7 @@ static void put_known(struct kl__sys *r, bool known, int64_t value) {
 
 /* Appends the columns from hostname to arch. For an offline node, the host name, version and platform remain valid, but
  * the metrics are NULL. */
-static void put_process(struct kl__sys *r, const struct kl_cluster_report *p, bool online) {
+static void put_process(struct kl__sys *r, const struct kl_raft_report *p, bool online) {
     char uptime[64];
     kl_duration_text(p->uptime_s, uptime, sizeof(uptime));
     kl__sys_optional(r, KL_T_TEXT, kl_slice_str(p->hostname));
@@ -102,10 +102,10 @@ static void put_process(struct kl__sys *r, const struct kl_cluster_report *p, bo
     kl__sys_optional(r, KL_T_TEXT, kl_slice_str(p->arch));
 }
 
-static void put_differing_settings(struct kl__sys *r, const struct kl_cluster_member *m) {
+static void put_differing_settings(struct kl__sys *r, const struct kl_raft_member *m) {
     struct kl_buf names = {0};
     if (m->differing_settings != 0) {
-        kl_cluster_differing_settings(r->engine->cluster, m, &names);
+        kl_raft_differing_settings(r->engine->cluster, m, &names);
     }
     kl__sys_optional(r, KL_T_TEXT, kl_buf_view(&names));
     kl_buf_deinit(&names);
@@ -121,10 +121,10 @@ static unsigned count_shards(struct kl_engine *e, uint16_t group) {
 }
 
 /* Appends the row of system.cluster for one node. */
-static void put_member(struct kl__sys *r, const struct kl_cluster_state *s, const struct kl_cluster_member *m) {
-    const char *status = kl_cluster_status(s, m);
+static void put_member(struct kl__sys *r, const struct kl_raft_state *s, const struct kl_raft_member *m) {
+    const char *status = kl_raft_status(s, m);
     bool clustered = r->engine->cluster != NULL, online = strcmp(status, "offline") != 0, self = m == &s->members[0];
-    int progress = kl_cluster_progress(s, m);
+    int progress = kl_raft_progress(s, m);
     kl__sys_text(r, cluster_id(r->engine));
     kl__sys_i64(r, m->node);
     if (m->is_leader) {
@@ -148,7 +148,7 @@ static void put_member(struct kl__sys *r, const struct kl_cluster_state *s, cons
     } else {
         kl__sys_null(r, KL_T_SMALLINT);
     }
-    put_known(r, clustered, kl_cluster_lag(s, m));
+    put_known(r, clustered, kl_raft_lag(s, m));
     put_process(r, &m->report, online);
     kl__sys_time(r, m->silent_ms < 0 ? 0 : kl_clock_wall_us() - m->silent_ms * 1000);
     put_known(r, online, m->report.disk_free_bytes >> 20);
@@ -161,7 +161,7 @@ static void put_member(struct kl__sys *r, const struct kl_cluster_state *s, cons
     put_known(r, online, m->report.files_missing);
     put_differing_settings(r, m);
     struct kl_buf stop_risk = {0};
-    kl_cluster_explain_stop_risk(s, m, &stop_risk);
+    kl_raft_explain_stop_risk(s, m, &stop_risk);
     kl__sys_optional(r, KL_T_TEXT, kl_buf_view(&stop_risk));
     kl_buf_deinit(&stop_risk);
     kl__sys_i32(r, kl__own_group(r->engine));
@@ -193,7 +193,7 @@ static void put_other_group(struct kl__sys *r, uint16_t group) {
 }
 
 void kl__sys_cluster(struct kl__sys *r) {
-    struct kl_cluster_state s;
+    struct kl_raft_state s;
     get_cluster_state(r->engine, &s);
     for (size_t i = 0; i < s.n_members; i++) {
         put_member(r, &s, &s.members[i]);
@@ -225,10 +225,10 @@ static int64_t group_id(unsigned shard) {
 void kl__sys_cluster_groups(struct kl__sys *r) {
     static const char *const roles[] = {
         [KL_ROLE_FOLLOWER] = "follower", [KL_ROLE_CANDIDATE] = "candidate", [KL_ROLE_LEADER] = "leader"};
-    struct kl_cluster_state s = {.role = KL_ROLE_LEADER, .leader = (uint16_t)node_id(r->engine)};
+    struct kl_raft_state s = {.role = KL_ROLE_LEADER, .leader = (uint16_t)node_id(r->engine)};
     bool clustered = r->engine->cluster != NULL;
     if (clustered) {
-        kl_cluster_state(r->engine->cluster, &s);
+        kl_raft_state(r->engine->cluster, &s);
     }
     char vote[64];
     snprintf(vote, sizeof(vote), "{\"term\":%llu,\"node_id\":%u}", (unsigned long long)s.term, s.vote);
@@ -250,7 +250,7 @@ void kl__sys_cluster_groups(struct kl__sys *r) {
         put_known(r, clustered, (int64_t)s.commit_index);
         kl__sys_text(r, roles[s.role]);
         put_known(r, s.leader != 0, s.leader);
-        put_known(r, clustered, kl_cluster_quorum_silence_ms(&s));
+        put_known(r, clustered, kl_raft_quorum_silence_ms(&s));
     }
 }
 
@@ -260,7 +260,7 @@ static int64_t shard_bytes(struct kl_engine *e, uint16_t shard) {
     const char from[] = {(char)(shard >> 8), (char)shard}, to[] = {(char)((shard + 1) >> 8), (char)(shard + 1)};
     uint64_t bytes = 0;
     for (enum kl_cf cf = KL_CF_ROW; cf <= KL_CF_DEAD; cf++) {
-        bytes += kl_store_range_bytes(e->options.store, cf, kl_slice(from, sizeof(from)), kl_slice(to, sizeof(to)));
+        bytes += kl_kv_range_bytes(e->options.store, cf, kl_slice(from, sizeof(from)), kl_slice(to, sizeof(to)));
     }
     return (int64_t)bytes;
 }

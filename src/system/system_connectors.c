@@ -1,5 +1,5 @@
 /* Generates the rows of system.connectors. */
-#include "connector/connector.h"
+#include "modules/connectors/connector.h"
 #include "system/system_internal.h"
 
 /* Appends the row for one connector. */

@@ -5,7 +5,7 @@
 #ifndef KL_SYSTEM_SYSTEM_INTERNAL_H
 #define KL_SYSTEM_SYSTEM_INTERNAL_H
 
-#include "storage/shard/writer.h"
+#include "storage/writer/writer.h"
 #include "system/system.h"
 
 /* The users whose rows a query needs. A table may return the rows of other users too. Zero selects all users. */

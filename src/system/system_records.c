@@ -198,7 +198,7 @@ static enum kl_rc put_listed_user(struct kl__sys *r, struct kl_slice entry, stru
     (void)value;
     kl_buf_u8(&key, KL_META_USER);
     kl_buf_slice(&key, kl_slice_from(entry, KL_MIN(entry.len, s->prefix.len + key_subject(s).len + 1)));
-    enum kl_rc rc = kl_store_get(r->engine->options.store, s->snap, KL_CF_META, kl_buf_view(&key), &record, err);
+    enum kl_rc rc = kl_kv_get(r->engine->options.store, s->snap, KL_CF_META, kl_buf_view(&key), &record, err);
     if (rc == KL_OK) {
         rc = kl__sys_user(r, kl_buf_view(&key), record.value, err);
         kl_pinned_release(&record);
@@ -244,7 +244,7 @@ static void records_close(struct kl_source *source) {
 struct kl_source *kl__sys_open_records(const struct kl__sys *r, const struct kl_scan *scan) {
     static const struct record_table by_email = {
         KL_SYS_USERS, {KL_META_DIRECTORY, KL_DIRECTORY_BY_EMAIL}, put_listed_user, false};
-    struct kl_store *store = r->engine->options.store;
+    struct kl_kv *store = r->engine->options.store;
     const struct record_table *table = tables;
     while (table->table != scan->table->id) {
         if (++table == tables + KL_LEN(tables)) {

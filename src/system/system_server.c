@@ -5,7 +5,7 @@
 #include "modules/users/audit.h"
 #include "storage/jobs/jobs.h"
 #include "storage/jobs/running.h"
-#include "storage/shard/locks.h"
+#include "storage/writer/locks.h"
 #include "system/system_internal.h"
 
 #include <stdio.h>
@@ -123,7 +123,7 @@ static enum kl_rc job_row(void *ctx, const struct kl__job_view *job) {
 
 struct job_nodes {
     struct kl__sys *output;
-    struct kl_cluster_state cluster;
+    struct kl_raft_state cluster;
 };
 
 /* Appends one row per node for a job. Only one node runs the job. It is shown as queued for each other node until that
@@ -132,7 +132,7 @@ static enum kl_rc job_node_rows(void *ctx, const struct kl__job_view *job) {
     const struct job_nodes *x = ctx;
     struct kl__sys *r = x->output;
     for (size_t i = 0; i < x->cluster.n_members; i++) {
-        const struct kl_cluster_member *m = &x->cluster.members[i];
+        const struct kl_raft_member *m = &x->cluster.members[i];
         bool has_applied = i == 0 || (m->report.applied_index >= 0 && (uint64_t)m->report.applied_index >= job->index);
         kl__sys_copy(r, KL_T_TEXT, kl_slice_str(job->id));
         kl__sys_i64(r, m->node);
@@ -150,7 +150,7 @@ static enum kl_rc job_node_rows(void *ctx, const struct kl__job_view *job) {
 static enum kl_rc list_job_nodes(struct kl__sys *r) {
     struct job_nodes x = {r, {.n_members = 1, .members[0].node = (uint16_t)node_id(r->engine)}};
     if (r->engine->cluster != NULL) {
-        kl_cluster_state(r->engine->cluster, &x.cluster);
+        kl_raft_state(r->engine->cluster, &x.cluster);
     }
     return kl__jobs_each(r->engine->jobs, job_node_rows, &x);
 }

@@ -102,7 +102,7 @@ void kl__size_cache_free(struct kl__size_cache *s) {
 /* Counts a partition's hot rows until SAMPLE_BYTES on disk have been read, and extrapolates the remainder into
  * ret->estimated. */
 static enum kl_rc measure_hot(const struct kl__partition *p, struct size *ret, struct kl_err *err) {
-    struct kl_store *store = p->engine->options.store;
+    struct kl_kv *store = p->engine->options.store;
     struct kl_key first, end;
     int64_t watermark;
     uint64_t raw = 0, sampled = 0, rest = 0;
@@ -117,8 +117,8 @@ static enum kl_rc measure_hot(const struct kl__partition *p, struct size *ret, s
         raw += key.len + value.len;
         ret->rows += kl_row_head(value, kl_key_row_seq(key), &head) == KL_OK && !head.tombstone;
         if (++ret->seen % STEP == 0) {
-            sampled = kl_store_range_bytes(store, KL_CF_ROW, kl_key_view(&first), key);
-            rest = sampled >= SAMPLE_BYTES ? kl_store_range_bytes(store, KL_CF_ROW, key, kl_key_view(&end)) : 0;
+            sampled = kl_kv_range_bytes(store, KL_CF_ROW, kl_key_view(&first), key);
+            rest = sampled >= SAMPLE_BYTES ? kl_kv_range_bytes(store, KL_CF_ROW, key, kl_key_view(&end)) : 0;
         }
     }
     ret->estimated = rest > 0 ? (double)ret->rows * (double)rest / (double)sampled : 0;
@@ -133,12 +133,12 @@ static enum kl_rc measure_uploads(const struct kl__partition *p, struct size *re
     if (!p->table->has_files) {
         return KL_OK;
     }
-    kl_file_key(&files, &p->scope, p->table->id, -1);
+    kl_file_column_key(&files, &p->scope, p->table->id, -1);
     const struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&files)};
     struct kl_iter *it = kl_iter_new(p->engine->options.store, &o);
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
-        struct kl_file f;
-        rc = kl_file_decode(kl_iter_value(it), kl_file_key_last(kl_iter_key(it)), &f, err);
+        struct kl_file_column_record f;
+        rc = kl_file_column_decode(kl_iter_value(it), kl_file_column_key_last(kl_iter_key(it)), &f, err);
         ret->uploads += rc == KL_OK;
         ret->upload_bytes += rc == KL_OK ? f.size : 0;
     }
@@ -286,9 +286,9 @@ static enum kl_rc add_partition(void *ctx, const struct kl_scope *scope, struct 
 /* Scales the extrapolated row counts to match the store's estimate of its total rows, and adds them to `rows`. */
 static void scale_estimates(struct refresh_state *x) {
     struct survey *s = &x->new;
-    struct kl_store_stats store;
+    struct kl_kv_stats store;
     double seen = 0, estimated = 0;
-    kl_store_stats(x->engine->options.store, &store);
+    kl_kv_stats(x->engine->options.store, &store);
     for (size_t i = 0; i < s->n_tables; i++) {
         seen += (double)s->tables[i].all.seen;
         estimated += s->tables[i].all.estimated;
@@ -397,7 +397,7 @@ static void put_table(struct kl__sys *r, const struct kl_table *t) {
 }
 
 bool kl__sys_has_many_users(const struct kl__sys *r) {
-    struct kl_store *store = r->engine->options.store;
+    struct kl_kv *store = r->engine->options.store;
     struct kl_directory_counts count;
     return kl_directory_is_complete(store) && kl_directory_count(store, &count, NULL) == KL_OK &&
            count.accounts > SAMPLE_USERS;

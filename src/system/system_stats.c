@@ -3,7 +3,7 @@
 #include "auth/directory.h"
 #include "catalog/sequence.h"
 #include "storage/jobs/jobs.h"
-#include "store/counters.h"
+#include "kv/counters.h"
 #include "system/system_internal.h"
 
 #include <stdio.h>
@@ -72,12 +72,12 @@ static void put_engine_metrics(struct kl__sys *r) {
 }
 
 enum kl_rc kl__sys_stats(struct kl__sys *r, struct kl_err *err) {
-    struct kl_store *store = r->engine->options.store;
+    struct kl_kv *store = r->engine->options.store;
     (void)stat_row(r, "server_version", KL_VERSION);
     const char *state = "full";
-    if (kl_store_failed(store)) {
+    if (kl_kv_failed(store)) {
         state = "failed"; /* a failed store remains failed until the server is restarted */
-    } else if (kl_store_is_writable(store)) {
+    } else if (kl_kv_is_writable(store)) {
         state = "writable";
     }
     (void)stat_row(r, "store_state", state);
@@ -110,13 +110,13 @@ enum kl_rc kl__sys_stats(struct kl__sys *r, struct kl_err *err) {
 enum kl_rc kl__sys_runtime_metrics(struct kl__sys *r) {
     const struct kl_server_info *facts = &r->engine->options.server_info;
     put_engine_metrics(r);
-    struct kl_store_stats store;
-    kl_store_stats(r->engine->options.store, &store);
+    struct kl_kv_stats store;
+    kl_kv_stats(r->engine->options.store, &store);
     const struct metric all[] = {
         {"store_disk_bytes", store.disk_bytes},
         {"store_memtable_bytes", store.memtable_bytes},
         {"store_cache_bytes", store.cache_bytes},
-        {"store_keys_visited_total", kl_store_keys_visited(r->engine->options.store)},
+        {"store_keys_visited_total", kl_kv_keys_visited(r->engine->options.store)},
         {"disk_total_bytes", store.disk_total_bytes},
         {"disk_free_bytes", store.disk_free_bytes},
     };

@@ -2,8 +2,8 @@
  * rows, and is open to the roles that may consume. */
 #include "modules/standing/standing.h"
 #include "system/system_internal.h"
-#include "topic/shards.h"
-#include "topic/topic.h"
+#include "topic_log/shards.h"
+#include "topic_log/topic_log.h"
 
 /* ---- topics ---- */
 

@@ -3,8 +3,8 @@
  * snapshots. */
 #include "storage/archive/archive.h"
 #include "storage/history/history.h"
-#include "storage/shard/due.h"
-#include "storage/shard/module.h"
+#include "storage/writer/due.h"
+#include "storage/writer/module.h"
 #include "txn/txn.h"
 
 /* Calls `visit` with the ID of each dropped table and index, whose rows or entries must be cleaned up. Views are

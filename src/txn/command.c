@@ -1,8 +1,8 @@
 /* Runs a writer command that changes one or more shards, which may belong to different writer threads. */
-#include "storage/shard/exclusive.h"
-#include "storage/shard/replicate.h"
-#include "storage/shard/shard_map.h"
-#include "storage/shard/standing_ops.h"
+#include "storage/writer/exclusive.h"
+#include "storage/writer/replicate.h"
+#include "storage/writer/shard_map.h"
+#include "storage/writer/standing_ops.h"
 #include "txn/txn.h"
 
 static void begin_shards(const struct kl__txn_command *c) {

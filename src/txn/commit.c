@@ -12,12 +12,12 @@
 #include "storage/history/history.h"
 #include "storage/jobs/all_users_record.h"
 #include "storage/quota/quota.h"
-#include "storage/shard/channels.h"
-#include "storage/shard/due.h"
-#include "storage/shard/erased.h"
-#include "storage/shard/sequence.h"
-#include "storage/shard/shard_map.h"
-#include "storage/shard/standing_ops.h"
+#include "storage/writer/channels.h"
+#include "storage/writer/due.h"
+#include "storage/writer/erased.h"
+#include "storage/writer/sequence.h"
+#include "storage/writer/shard_map.h"
+#include "storage/writer/standing_ops.h"
 #include "txn/dml/proposal.h"
 #include "txn/internal.h"
 #include "txn/topic_ops.h"
@@ -180,7 +180,7 @@ static void commit_counters(struct kl__workspace *ws, const struct kl_cat *cat) 
     }
 }
 
-/* Returns true if a live query, topic, standing query or table watch (shard/watch.c) needs to be notified of each
+/* Returns true if a live query, topic, standing query or table watch (writer/watch.c) needs to be notified of each
  * changed row. */
 static bool needs_row_changes(const struct kl__workspace *ws, const struct kl__writer *w) {
     const struct kl_engine_listener *l = &ws->engine->options.listener;

@@ -4,7 +4,7 @@
  * The definitions are kept in a fork of the catalog (catalog/fork.c), and their records in the workspace's batch for
  * the metadata shard. Savepoints and errors therefore roll them back with all other changes, and definitions and rows
  * are committed atomically. */
-#include "storage/shard/ranges.h"
+#include "storage/writer/ranges.h"
 #include "txn/internal.h"
 #include "catalog/compare.h"
 #include "sql/depend/depend.h"

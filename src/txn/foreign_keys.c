@@ -6,7 +6,7 @@
  *   deleted a parent or changed its unique value      if this transaction has written a child of that parent
  *
  * Other changes to a parent are not conflicts, so children can be added while their parent is being updated. */
-#include "storage/shard/watch.h"
+#include "storage/writer/watch.h"
 #include "txn/dml/proposal.h"
 #include "txn/internal.h"
 

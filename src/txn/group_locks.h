@@ -1,14 +1,14 @@
 /* Table locks in other Raft groups (ADR 116).
  *
  * For each such group, the locker has a *lease*, and the group's leader has a *proxy*, which is an ordinary locker that
- * holds the locks and waits for them. Each remote lock has a token (storage/shard/lock_mirror.h) in the real locker, so
- * whatever releases the locker's own locks also releases the remote ones, a few milliseconds later. */
+ * holds the locks and waits for them. Each remote lock has a token (storage/writer/lock_mirror.h) in the real locker,
+ * so whatever releases the locker's own locks also releases the remote ones, a few milliseconds later. */
 #ifndef KL_TXN_GROUP_LOCKS_H
 #define KL_TXN_GROUP_LOCKS_H
 
-#include "cluster/bulk.h"
-#include "storage/shard/locks.h"
-#include "storage/shard/state.h"
+#include "raft/bulk.h"
+#include "storage/writer/locks.h"
+#include "storage/writer/state.h"
 
 struct kl__group_locks;
 /* Creates the lists of an engine's leases and proxies. */

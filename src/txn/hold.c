@@ -1,7 +1,7 @@
 /* Holds, which close partitions to the commits of other transactions so that a transaction that conflicts repeatedly
  * can finish. All partitions of a hold are closed and reopened together, between two batches of their writer. If they
  * belong to several writers, all writers are paused for that step. */
-#include "storage/shard/exclusive.h"
+#include "storage/writer/exclusive.h"
 #include "txn/internal.h"
 
 #include <stdlib.h>

@@ -4,8 +4,8 @@
 
 #include "storage/archive/archive.h"
 #include "storage/scan/tiers.h"
-#include "storage/shard/watch.h"
-#include "store/recent.h"
+#include "storage/writer/watch.h"
+#include "kv/recent.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/footprint.h"
 #include "txn/txn.h"
@@ -72,7 +72,7 @@ struct kl__workspace {
     struct kl__txn_watch *watches;
     bool reads_all_users;      /* the read set includes the rows of all users, which cannot be validated */
     int64_t validated_ms;      /* wall-clock time of the last validation */
-    uint64_t validated_commit; /* no commit up to this number (store/recent.h) remains to be validated */
+    uint64_t validated_commit; /* no commit up to this number (kv/recent.h) remains to be validated */
     struct kl__writer writer;
     /* private copies of the shards, which hold the transaction's changes; writer.n_own of them are in use */
     struct kl__shard *shards;

@@ -1,4 +1,4 @@
-/* Connects locks (shard/locks.h) with the validation and commit of a workspace. */
+/* Connects locks (writer/locks.h) with the validation and commit of a workspace. */
 #include "txn/internal.h"
 
 enum kl_rc kl__txn_record_locked_row(struct kl__writer *w, struct kl_table *t, struct kl_slice user,

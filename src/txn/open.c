@@ -1,5 +1,5 @@
 /* The list of open transactions, with their limits and savepoints. See open.h. */
-#include "storage/shard/routing.h"
+#include "storage/rpc/routing.h"
 #include "txn/open.h"
 #include "txn/state.h"
 
@@ -324,7 +324,7 @@ void kl__open_detach(struct kl__open_txn *t) {
 void kl__open_time_snapshot(struct kl__open_txn *t) {
     int64_t ms = t->engine->options.snapshot_max_age_ms;
     t->snapshot_until_ns = kl_clock_mono_ns() + (t->locker.is_limited ? KL_MIN(ms, USER_SNAPSHOT_MS) : ms) * 1000000;
-    t->snapshot_recalls = kl_store_snapshot_recalls(t->engine->options.store);
+    t->snapshot_recalls = kl_kv_snapshot_recalls(t->engine->options.store);
 }
 
 void kl__open_expire_snapshot(struct kl__open_txn *t) {
@@ -332,7 +332,7 @@ void kl__open_expire_snapshot(struct kl__open_txn *t) {
         return;
     }
     if (kl_clock_mono_ns() > t->snapshot_until_ns ||
-        t->snapshot_recalls != kl_store_snapshot_recalls(t->engine->options.store)) {
+        t->snapshot_recalls != kl_kv_snapshot_recalls(t->engine->options.store)) {
         kl__workspace_pause(t->ws);
         t->has_lost_snapshot = true;
     }

@@ -1,7 +1,7 @@
 /* Open transactions, which outlive a request: BEGIN arrives in one request and COMMIT in another.
  *
  * Between requests, such a transaction is a workspace (txn.h) in a per-user list. It holds no mutex or thread, so a
- * slow or vanished client does not block the server. Its row locks expire (shard/locks.h). A serializable transaction
+ * slow or vanished client does not block the server. Its row locks expire (writer/locks.h). A serializable transaction
  * keeps its snapshot until it first writes or locks a row, for a limited time (ADR 036).
  *
  *              a statement fails
@@ -71,7 +71,7 @@ struct kl__open_txn {
     bool read_committed;
     bool locks_writes; /* true if writes lock their rows immediately, even if the transaction is serializable */
     struct kl__locker locker;
-    /* monotonic time at which the workspace's snapshot expires, and kl_store_snapshot_recalls before it was taken */
+    /* monotonic time at which the workspace's snapshot expires, and kl_kv_snapshot_recalls before it was taken */
     int64_t snapshot_until_ns;
     uint64_t snapshot_recalls;
     bool needs_snapshot;    /* true if the transaction is READ ONLY, and so cannot continue at a newer snapshot */

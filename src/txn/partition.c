@@ -160,7 +160,7 @@ enum kl_rc kl__workspace_reads_key(struct kl__workspace *ws, const struct kl_tab
     }
     KL_TRY(rc);
     kl_key_pk(&key, &p->scope, t->id, kl_buf_view(&w->pk));
-    rc = kl_store_get(ws->engine->options.store, ws->snap, KL_CF_PK, kl_key_view(&key), &partition, err);
+    rc = kl_kv_get(ws->engine->options.store, ws->snap, KL_CF_PK, kl_key_view(&key), &partition, err);
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         return rc;
     }

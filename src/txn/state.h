@@ -2,7 +2,7 @@
 #ifndef KL_TXN_STATE_H
 #define KL_TXN_STATE_H
 
-#include "storage/shard/state.h"
+#include "storage/writer/state.h"
 
 struct kl__txn_layer {
     /* rows written by running agent calls, counted against their token's MAX_WRITES (dml/allowance.h) */

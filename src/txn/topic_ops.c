@@ -1,7 +1,7 @@
 /* Implements topic_ops.h. */
-#include "storage/shard/replicate.h"
-#include "storage/shard/shard_map.h"
-#include "topic/shards.h"
+#include "storage/writer/replicate.h"
+#include "storage/writer/shard_map.h"
+#include "topic_log/shards.h"
 #include "txn/internal.h"
 #include "txn/topic_ops.h"
 

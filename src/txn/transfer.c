@@ -12,8 +12,8 @@
 #include "txn/transfer.h"
 
 #include "sql/settings/session_codec.h"
-#include "storage/shard/peer_requests.h"
-#include "storage/shard/routing.h"
+#include "storage/rpc/peer_requests.h"
+#include "storage/rpc/routing.h"
 #include "txn/internal.h"
 #include "txn/validate.h"
 
@@ -179,7 +179,7 @@ static enum kl_rc read_keys(struct kl__workspace *ws, struct kl_reader *in, stru
         KL_TRY(kl__check_read(in, err));
 
         struct kl_pinned stored = {0};
-        enum kl_rc rc = kl_store_get(ws->engine->options.store, ws->snap, cf, key, &stored, err);
+        enum kl_rc rc = kl_kv_get(ws->engine->options.store, ws->snap, cf, key, &stored, err);
         if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
             return rc;
         }

@@ -6,7 +6,7 @@
 #ifndef KL_TXN_TRANSFER_H
 #define KL_TXN_TRANSFER_H
 
-#include "cluster/bulk.h"
+#include "raft/bulk.h"
 #include "txn/open.h"
 
 /* Returns true if nothing binds the acquired transaction to this group. */

@@ -1,6 +1,6 @@
 /* The workspace of a transaction, which holds its snapshot, private batches and read set. See txn.h. */
-#include "storage/shard/exclusive.h"
-#include "storage/shard/sequence.h"
+#include "storage/writer/exclusive.h"
+#include "storage/writer/sequence.h"
 #include "txn/internal.h"
 
 #include <stdlib.h>

@@ -342,7 +342,7 @@ static enum kl_rc validate_keys(struct validation *l, struct kl_snapshot *snap, 
         }
 
         enum kl_rc rc = snap == NULL ? kl_batch_get(kl__shard(e, k->shard)->batch, k->cf, k->key, &l->tmp, err)
-                                     : kl_store_get(e->options.store, snap, k->cf, k->key, &stored, err);
+                                     : kl_kv_get(e->options.store, snap, k->cf, k->key, &stored, err);
         if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
             return rc;
         }

@@ -1,6 +1,6 @@
 /* Parses, prints and casts arrays. The input is either PostgreSQL's syntax, such as {1,"a b",NULL} or [0:1]={{1},{2}},
  * or a JSON array, which is how arrays are sent over HTTP. PostgreSQL's binary format needs the element's OID, and is
- * in pg/value.c. */
+ * in pgwire/value.c. */
 #include "base/json.h"
 #include "types/array.h"
 #include "types/internal.h"

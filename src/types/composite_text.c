@@ -1,5 +1,5 @@
 /* Parses, prints and casts records. The text form is PostgreSQL's, such as (1,"a b",), in which NULL is empty. The
- * binary format needs the OIDs of the fields, and is in pg/value.c. */
+ * binary format needs the OIDs of the fields, and is in pgwire/value.c. */
 #include "base/steps_scope.h"
 #include "types/composite.h"
 #include "types/cost.h"

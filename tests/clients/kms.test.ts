@@ -1,4 +1,4 @@
-// Tests package/kms.sh with the AWS command-line client, against moto's emulation of AWS KMS.
+// Tests deploy/package/kms.sh with the AWS command-line client, against moto's emulation of AWS KMS.
 import assert from 'node:assert/strict';
 import { execFileSync, spawn, spawnSync } from 'node:child_process';
 import { join } from 'node:path';
@@ -21,7 +21,7 @@ test('AWS KMS holds the master key', { skip: missing('aws') }, async (t) => {
   };
   await eventually(() => fetch(env.AWS_ENDPOINT_URL), 60_000);
   const key = JSON.parse(execFileSync('aws', ['kms', 'create-key'], { env, encoding: 'utf8' })).KeyMetadata.Arn;
-  const script = join(root, 'package/kms.sh');
+  const script = join(root, 'deploy/package/kms.sh');
 
   const config = { 'encryption.master_key': `command:${key}`, 'encryption.command': [script, 'aws'] };
   const server = await Server.start({ config, env });

@@ -6,7 +6,7 @@
  * Page 0 has the database key in slot 0, the user's key in slot 1, and a destroyed key in slot 2. */
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/log_blocks.h"
-#include "log/log.h"
+#include "commit/commit.h"
 
 #include <openssl/sha.h>
 

@@ -1,7 +1,7 @@
 /* Fuzzes the data that one cluster member receives from another: the greeting, its reply, the hello message, and frames
  * with Raft messages. Decoding must not crash or exceed the declared size, and a decoded message must encode to the
  * same bytes. */
-#include "cluster/link.h"
+#include "raft/link.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

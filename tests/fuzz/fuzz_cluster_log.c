@@ -1,7 +1,7 @@
 /* Fuzzes the decoders of Raft log segments and member lists. Accepted input must encode to the same bytes. An accepted
  * member list must also be safe for libraft's decoder, which does not validate its input. */
-#include "cluster/core.h"
-#include "cluster/segment.h"
+#include "raft/core.h"
+#include "raft/segment.h"
 
 #include <stdlib.h>
 

@@ -1,6 +1,6 @@
 /* Fuzzes the decoder of connector definitions, which also reads backups. An accepted record must be unchanged by
  * another round of encoding and decoding. */
-#include "connector/connector.h"
+#include "modules/connectors/connector.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

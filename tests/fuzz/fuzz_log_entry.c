@@ -1,5 +1,5 @@
 /* Fuzzes the decoder of replicated log entries. Each accepted operation must be added to a write batch. */
-#include "log/log.h"
+#include "commit/commit.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -7,12 +7,12 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-static struct kl_store *store;
+static struct kl_kv *store;
 static char path[] = "/tmp/kl_fuzz_log_XXXXXX";
 
 static void finish(void) {
     char command[100];
-    kl_store_close(store);
+    kl_kv_close(store);
     snprintf(command, sizeof(command), "rm -rf '%s'", path);
     KL_ASSERT(system(command) == 0);
 }
@@ -20,7 +20,7 @@ static void finish(void) {
 static void start(void) {
     struct kl_err err;
     KL_ASSERT(mkdtemp(path));
-    KL_ASSERT(kl_store_open(&(struct kl_store_options){.path = path}, &store, &err) == KL_OK);
+    KL_ASSERT(kl_kv_open(&(struct kl_kv_options){.path = path}, &store, &err) == KL_OK);
     atexit(finish);
 }
 

@@ -28,8 +28,7 @@ static void try_discovery(struct kl_slice text) {
     const char *const urls[] = {d.keys, d.authorization, d.token};
     KL_ASSERT(d.keys[0]);
     for (size_t i = 0; i < KL_LEN(urls); i++) {
-        KL_ASSERT(
-            !urls[i][0] || (strncmp(urls[i], "https://", 8) == 0 && !kl_fetch_is_loopback(kl_slice_str(urls[i]))));
+        KL_ASSERT(!urls[i][0] || (strncmp(urls[i], "https://", 8) == 0 && !kl_curl_is_loopback(kl_slice_str(urls[i]))));
         KL_ASSERT(!strpbrk(urls[i], " \r\n"));
     }
 }

@@ -2,7 +2,7 @@
  * every value of an accepted page must be printable.
  *
  * Input: u8 type | u8 number of rows minus 1 | page. */
-#include "cold/internal.h"
+#include "parquet/internal.h"
 
 #include <stdlib.h>
 #include <zstd.h>
@@ -44,8 +44,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     struct kl_arena arena = {0};
     kl_autofree struct kl_val *vals = kl_xmalloc(rows * sizeof(*vals));
     put_page(&pages, kl_slice(data + 2, size - 2), rows * (t.dim ? t.dim : 1), encodings[pick]);
-    struct kl_cold__column c = {.type = t, .n_rows = rows, .vals = vals};
-    if (kl_cold__read_column(&c, kl_buf_view(&pages), &arena)) {
+    struct kl_parquet__column c = {.type = t, .n_rows = rows, .vals = vals};
+    if (kl_parquet__read_column(&c, kl_buf_view(&pages), &arena)) {
         for (size_t i = 0; i < rows; i++) {
             KL_ASSERT(vals[i].type == t.id);
             if (!vals[i].null) {

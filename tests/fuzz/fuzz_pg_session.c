@@ -6,8 +6,8 @@
  *
  * The first byte selects the mode: bit 0 starts the session already logged in, and bit 1 uses SCRAM instead of a
  * password. */
-#include "pg/pg.h"
-#include "storage/shard/locks.h"
+#include "pgwire/pgwire.h"
+#include "storage/writer/locks.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -15,23 +15,23 @@
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
 struct owner {
-    struct kl_pg *session;
+    struct kl_pgwire *session;
     bool scram, deferred, in_transaction;
-    struct kl_pg_request *pending;
+    struct kl_pgwire_request *pending;
     struct kl_buf output;
     struct kl_advisory *table;
     uint64_t claims;
     bool holds_locks;
     /* pending messages for SUBSCRIBE and for notifications, each prefixed with its length */
-    struct kl_buf queues[KL_PG_FEEDS];
-    size_t queues_at[KL_PG_FEEDS];
+    struct kl_buf queues[KL_PGWIRE_FEEDS];
+    size_t queues_at[KL_PGWIRE_FEEDS];
 };
 
 static bool has(struct kl_slice sql, const char *part) { return memmem(sql.ptr, sql.len, part, strlen(part)) != NULL; }
 
 /* Executes a request in the stub engine. A statement that contains SELECT returns three rows, or one if it also
  * contains CAST. A statement that contains "fail" fails, and an INSERT in a transaction block opens a transaction. */
-static void run_engine(struct owner *o, struct kl_pg_request *r) {
+static void run_engine(struct owner *o, struct kl_pgwire_request *r) {
     static const struct kl_sink_col cols[] = {{.name = {"n", 1}, .type.id = KL_T_INT}};
     static const struct kl_type params[] = {{.id = KL_T_INT}, {.id = KL_T_TEXT}};
     struct kl_exec *x = &r->request;
@@ -49,7 +49,7 @@ static void run_engine(struct owner *o, struct kl_pg_request *r) {
     bool ends = kl_slice_eq_str(sql, "COMMIT") || kl_slice_eq_str(sql, "ROLLBACK");
     o->in_transaction = !ends && (o->in_transaction || (x->block.begun && has(sql, "INSERT")));
     x->transaction_id = o->in_transaction ? KL_S("t") : KL_SLICE_NONE;
-    snprintf(r->result->tag, KL_PG_TAG_MAX, "SELECT 3");
+    snprintf(r->result->tag, KL_PGWIRE_TAG_MAX, "SELECT 3");
     if (x->rc == KL_OK && has(sql, "SELECT")) {
         x->rc = x->sink->begin(x->sink, cols, 1, &x->err);
         for (int i = has(sql, "CAST") ? 2 : 0; i < 3 && x->rc == KL_OK; i++) {
@@ -58,21 +58,21 @@ static void run_engine(struct owner *o, struct kl_pg_request *r) {
     }
 }
 
-static void finish(struct owner *o, struct kl_pg_request *r) {
+static void finish(struct owner *o, struct kl_pgwire_request *r) {
     struct kl_buf request = {0}, bytes = {0};
-    kl_pg_request_encode(r, &request);
-    struct kl_pg_relayed *forwarded = kl_pg_relayed_decode(kl_buf_view(&request), NULL, 1 << 16, NULL);
+    kl_pgwire_request_encode(r, &request);
+    struct kl_pgwire_relayed *forwarded = kl_pgwire_relayed_decode(kl_buf_view(&request), NULL, 1 << 16, NULL);
     KL_ASSERT(forwarded != NULL);
     run_engine(o, &forwarded->request);
-    kl_pg_response_encode(&forwarded->request, &bytes);
-    kl_pg_relayed_free(forwarded);
+    kl_pgwire_response_encode(&forwarded->request, &bytes);
+    kl_pgwire_relayed_free(forwarded);
     kl_buf_deinit(&request);
-    KL_ASSERT(kl_pg_response_decode(r, kl_buf_view(&bytes)));
+    KL_ASSERT(kl_pgwire_response_decode(r, kl_buf_view(&bytes)));
     kl_buf_deinit(&bytes);
     r->request.done(&r->request);
 }
 
-static void exec(void *ctx, struct kl_pg_request *r) {
+static void exec(void *ctx, struct kl_pgwire_request *r) {
     struct owner *o = ctx;
     if (o->deferred) {
         o->pending = r;
@@ -83,25 +83,25 @@ static void exec(void *ctx, struct kl_pg_request *r) {
 
 static void find_account(void *ctx, struct kl_slice user) {
     struct owner *o = ctx;
-    kl_pg_challenge(o->session, o->scram ? &(struct kl_scram){0} : NULL, KL_S("certificate"));
+    kl_pgwire_challenge(o->session, o->scram ? &(struct kl_scram){0} : NULL, KL_S("certificate"));
 }
 
-static void log_in(void *ctx, const struct kl_pg_login *l) {
+static void log_in(void *ctx, const struct kl_pgwire_login *l) {
     struct owner *o = ctx;
     KL_ASSERT(!l->proof_is_valid);
-    kl_pg_accept(o->session, &(struct kl_session){.user = KL_S("alice"), .role = KL_ROLE_USER});
+    kl_pgwire_accept(o->session, &(struct kl_session){.user = KL_S("alice"), .role = KL_ROLE_USER});
 }
 
-static void lock(void *ctx, struct kl_pg_lock_request *r) {
+static void lock(void *ctx, struct kl_pgwire_lock_request *r) {
     struct owner *o = ctx;
     struct kl_advisory_claim claim = {KL_S("alice"), 1, ++o->claims, r->held, r->action, r->wanted};
     KL_ASSERT(kl_advisory_apply(o->table, &claim, 1, 0) == KL_ADVISORY_GRANTED);
     o->holds_locks = r->held.len > 0 || r->action != KL_ADVISORY_NOTHING;
-    r->outcome = KL_PG_LOCK_GRANTED;
-    kl_pg_lock_done(o->session);
+    r->outcome = KL_PGWIRE_LOCK_GRANTED;
+    kl_pgwire_lock_done(o->session);
 }
 
-static void queue(struct owner *o, enum kl_pg_feed feed, struct kl_slice id, const char *rest) {
+static void queue(struct owner *o, enum kl_pgwire_feed feed, struct kl_slice id, const char *rest) {
     struct kl_buf json = {0};
     kl_buf_puts(&json, "{\"subscription_id\":");
     kl_json_str(&json, id);
@@ -112,19 +112,19 @@ static void queue(struct owner *o, enum kl_pg_feed feed, struct kl_slice id, con
 
 /* Queues a change followed by an acknowledgment or an error. The change comes first so that its position among the
  * responses is deterministic. A row subscription always gets an error, so that the SUBSCRIBE statement terminates. */
-static void subscribe(void *ctx, enum kl_pg_feed feed, const struct kl_pg_subscription *u) {
+static void subscribe(void *ctx, enum kl_pgwire_feed feed, const struct kl_pgwire_subscription *u) {
     queue(ctx, feed, u->id, "\"change_type\":\"update\",\"rows\":[{\"_seq\":\"2\"}],\"old_values\":[{}]");
     queue(ctx, feed, u->id,
-        feed == KL_PG_ROWS || has(u->sql, "fail") ? "\"type\":\"error\",\"message\":\"it fails\""
-                                                  : "\"type\":\"subscription_ack\",\"payloads\":[\"a\"]");
+        feed == KL_PGWIRE_ROWS || has(u->sql, "fail") ? "\"type\":\"error\",\"message\":\"it fails\""
+                                                      : "\"type\":\"subscription_ack\",\"payloads\":[\"a\"]");
 }
 
-static void unsubscribe(void *ctx, enum kl_pg_feed feed, struct kl_slice id) {
+static void unsubscribe(void *ctx, enum kl_pgwire_feed feed, struct kl_slice id) {
     struct owner *o = ctx;
     o->queues_at[feed] = o->queues[feed].len;
 }
 
-static struct kl_slice next_message(void *ctx, enum kl_pg_feed feed) {
+static struct kl_slice next_message(void *ctx, enum kl_pgwire_feed feed) {
     struct owner *o = ctx;
     struct kl_reader r;
     if (o->queues_at[feed] == o->queues[feed].len) {
@@ -144,11 +144,11 @@ static void wake(void *ctx) {}
 
 static void run_until_idle(struct owner *o) {
     for (bool more = true; more;) {
-        more = kl_pg_run(o->session);
-        struct kl_slice out = kl_pg_output(o->session);
-        struct kl_pg_request *r = o->pending;
+        more = kl_pgwire_run(o->session);
+        struct kl_slice out = kl_pgwire_output(o->session);
+        struct kl_pgwire_request *r = o->pending;
         kl_buf_slice(&o->output, out);
-        kl_pg_sent(o->session, out.len);
+        kl_pgwire_sent(o->session, out.len);
         o->pending = NULL;
         if (r != NULL) {
             finish(o, r);
@@ -160,27 +160,27 @@ static void run_until_idle(struct owner *o) {
 /* Runs one session, feeding it `in` in pieces of `step` bytes, and returns everything that the server sent. The caller
  * frees the buffer. */
 static struct kl_buf run_session(uint8_t mode, struct kl_slice in, size_t step) {
-    static const struct kl_pg_ops ops = {start_tls, cancel, find_account, log_in, exec, catalog_version, has_namespace,
-        NULL, wake, lock, subscribe, unsubscribe, next_message, NULL, NULL};
+    static const struct kl_pgwire_ops ops = {start_tls, cancel, find_account, log_in, exec, catalog_version,
+        has_namespace, NULL, wake, lock, subscribe, unsubscribe, next_message, NULL, NULL};
     struct kl__locks *locks = kl__locks_new(0);
     struct owner o = {.scram = (mode & 3) == 2, .deferred = step == 1, .table = kl_advisory_new(locks)};
-    o.session = kl_pg_new(
-        &(struct kl_pg_options){.ops = &ops, .ctx = &o, .max_message_bytes = 1 << 16, .max_result_bytes = 1 << 16});
+    o.session = kl_pgwire_new(
+        &(struct kl_pgwire_options){.ops = &ops, .ctx = &o, .max_message_bytes = 1 << 16, .max_result_bytes = 1 << 16});
     if (mode & 1) {
-        kl_pg_input(o.session, KL_S("\0\0\0\x10\0\3\0\0user\0a\0\0p\0\0\0\6x\0"));
+        kl_pgwire_input(o.session, KL_S("\0\0\0\x10\0\3\0\0user\0a\0\0p\0\0\0\6x\0"));
     }
     for (size_t at = 0; at < in.len; at += step) {
-        kl_pg_input(o.session, kl_slice_head(kl_slice_from(in, at), step));
+        kl_pgwire_input(o.session, kl_slice_head(kl_slice_from(in, at), step));
         run_until_idle(&o);
     }
-    kl_pg_end(o.session, NULL, NULL);
+    kl_pgwire_end(o.session, NULL, NULL);
     run_until_idle(&o);
-    KL_ASSERT(kl_pg_is_closed(o.session) && !o.in_transaction && !o.holds_locks);
-    kl_pg_free(o.session);
+    KL_ASSERT(kl_pgwire_is_closed(o.session) && !o.in_transaction && !o.holds_locks);
+    kl_pgwire_free(o.session);
     kl_advisory_free(o.table);
     kl__locks_free(locks);
-    kl_buf_deinit(&o.queues[KL_PG_ROWS]);
-    kl_buf_deinit(&o.queues[KL_PG_NOTIFICATIONS]);
+    kl_buf_deinit(&o.queues[KL_PGWIRE_ROWS]);
+    kl_buf_deinit(&o.queues[KL_PGWIRE_NOTIFICATIONS]);
     return o.output;
 }
 
@@ -216,10 +216,10 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
         kl_advisory_free(table);
         kl__locks_free(locks);
     }
-    struct kl_pg_relayed *relayed = kl_pg_relayed_decode(in, NULL, 1 << 16, NULL);
+    struct kl_pgwire_relayed *relayed = kl_pgwire_relayed_decode(in, NULL, 1 << 16, NULL);
     if (relayed != NULL) {
-        (void)kl_pg_response_decode(&relayed->request, in);
-        kl_pg_relayed_free(relayed);
+        (void)kl_pgwire_response_decode(&relayed->request, in);
+        kl_pgwire_relayed_free(relayed);
     }
     return 0;
 }

@@ -3,7 +3,7 @@
  * formats.
  *
  * Input: u8 type, optionally with KL_PG_ARRAY | u8 binary format if odd | bytes. */
-#include "pg/value.h"
+#include "pgwire/value.h"
 #include "types/array.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
@@ -12,13 +12,13 @@ static void check_round_trip(struct kl_type t, bool binary, const struct kl_val 
     struct kl_buf out = {0};
     struct kl_val back;
     kl_buf_reserve(&out, 1); /* ensures a non-NULL pointer, so that an empty value is not mistaken for NULL */
-    enum kl_rc rc = kl_pg_write_value(KL_TIME_DEFAULTS, t, binary, v, &out, NULL);
+    enum kl_rc rc = kl_pgwire_write_value(KL_TIME_DEFAULTS, t, binary, v, &out, NULL);
     if (rc == KL_E_TOO_LARGE && binary && (kl_pg_type_id(t) & ~KL_PG_ARRAY) == KL_PG_TSVECTOR) {
         kl_buf_deinit(&out); /* the binary format has lower limits than the type */
         return;
     }
     KL_ASSERT(rc == KL_OK);
-    KL_ASSERT(kl_pg_read_value(KL_TIME_DEFAULTS, t, binary, kl_buf_view(&out), arena, &back, NULL) == KL_OK);
+    KL_ASSERT(kl_pgwire_read_value(KL_TIME_DEFAULTS, t, binary, kl_buf_view(&out), arena, &back, NULL) == KL_OK);
     KL_ASSERT(kl_val_cmp(v, &back) == 0);
     kl_buf_deinit(&out);
 }
@@ -47,14 +47,14 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     struct kl_buf out = {0};
     struct kl_err err;
     struct kl_val v;
-    if (kl_pg_read_value(KL_TIME_DEFAULTS, t, data[1] & 1, bytes, &arena, &v, &err) == KL_OK &&
+    if (kl_pgwire_read_value(KL_TIME_DEFAULTS, t, data[1] & 1, bytes, &arena, &v, &err) == KL_OK &&
         !(v.flags & KL_VAL_UNKNOWN)) {
         check_round_trip(t, true, &v, &arena);
         check_round_trip(t, false, &v, &arena);
     }
     check_array(kl_array_type(t), bytes, &arena);
     v = kl_val_text(bytes);
-    (void)kl_pg_write_value(KL_TIME_DEFAULTS, t, data[1] & 1, &v, &out, &err);
+    (void)kl_pgwire_write_value(KL_TIME_DEFAULTS, t, data[1] & 1, &v, &out, &err);
     kl_buf_deinit(&out);
     kl_arena_deinit(&arena);
     return 0;

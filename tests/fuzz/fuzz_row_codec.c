@@ -3,7 +3,7 @@
  * also passed to the key parser.
  *
  * Input: u8 number of columns (mod 24) | u8 per column: type and dimension | i64 little-endian _seq | row bytes. */
-#include "store/store.h"
+#include "kv/kv.h"
 #include <stdlib.h>
 
 #define MAX_COLS 24

@@ -3,8 +3,8 @@
  *
  * Input: u8 flags | v requested _seq | v last _seq | s dictionary | s directory | block. An empty directory is replaced
  * with one that lists the block. The block is compressed first, unless the flags have IS_FRAME. */
-#include "cold/internal.h"
-#include "cold/row_copy.h"
+#include "parquet/internal.h"
+#include "parquet/row_copy.h"
 
 #include <stdlib.h>
 #include <sys/mman.h>
@@ -17,7 +17,7 @@ enum { IS_FRAME = 1 };
 static void put_piece(struct kl_buf *file, struct kl_slice piece, struct kl_buf *table) {
     uint64_t at = file->len;
     kl_buf_slice(file, piece);
-    kl_buf_le64(file, kl_cold__piece_checksum(COPY_ID, at, piece));
+    kl_buf_le64(file, kl_parquet__piece_checksum(COPY_ID, at, piece));
     if (table != NULL) {
         kl_buf_le64(table, at);
         kl_buf_le32(table, (uint32_t)(file->len - at));
@@ -35,12 +35,12 @@ static void build_file(const struct kl_segment *s, uint8_t flags, struct kl_read
     }
 
     struct kl_buf listed = {0}, table = {0}, head = {0};
-    while (file->len < KL_COLD__MAGIC + kl_cold__table_bytes(s)) {
+    while (file->len < KL_PARQUET__MAGIC + kl_parquet__table_bytes(s)) {
         kl_buf_u8(file, 0);
     }
     kl_buf_varint(&listed, file->len);
     kl_buf_varint(&listed, (uint64_t)s->group_ends[0] + 1);
-    kl_buf_varint(&listed, block.len + KL_COLD__CHECKSUM_BYTES);
+    kl_buf_varint(&listed, block.len + KL_PARQUET__CHECKSUM_BYTES);
     put_piece(file, block, NULL);
     put_piece(file, directory.len > 0 ? directory : kl_buf_view(&listed), &table);
     put_piece(file, dictionary, &table);
@@ -68,7 +68,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     struct kl_reader in;
     kl_reader_init(&in, kl_slice(data, size));
     uint8_t flags = kl_read_u8(&in);
-    const struct kl_cold_row row = {.seq = (int64_t)kl_read_varint(&in)};
+    const struct kl_parquet_row row = {.seq = (int64_t)kl_read_varint(&in)};
     const int64_t last = (int64_t)kl_read_varint(&in);
     if (in.failed || row.seq < 0 || row.seq > last) {
         return 0;
@@ -84,17 +84,17 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     KL_ASSERT(is_written);
     kl_buf_deinit(&bytes);
 
-    struct kl_cold *cold = kl_cold_new(&(struct kl_cold_options){.cache_bytes = 1 << 20});
+    struct kl_parquet *cold = kl_parquet_new(&(struct kl_parquet_options){.cache_bytes = 1 << 20});
     kl_autofree char *path = kl_xprintf("/proc/self/fd/%d", fd);
-    struct kl_cold_file file = {.path = path};
+    struct kl_parquet_file file = {.path = path};
     struct kl_block *b;
     struct kl_err err = {0};
-    if (kl_cold_copy_block(cold, &s, &file, row, &b, &err) == KL_OK) {
+    if (kl_parquet_copy_block(cold, &s, &file, row, &b, &err) == KL_OK) {
         check_block(b, row.seq);
         kl_block_release(b);
     }
     kl_crypto_reader_free(file.reader);
-    kl_cold_free(cold);
+    kl_parquet_free(cold);
     close(fd);
     return 0;
 }

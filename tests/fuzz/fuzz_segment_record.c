@@ -2,7 +2,7 @@
  * decoding.
  *
  * Input: i64 little-endian last _seq | record. */
-#include "cold/cold.h"
+#include "parquet/parquet.h"
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 

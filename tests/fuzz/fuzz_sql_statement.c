@@ -8,7 +8,7 @@
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
 
-static struct kl_store *store;
+static struct kl_kv *store;
 static struct kl_catalog *catalog;
 static struct kl_snowflake ids;
 static char path[] = "/tmp/kl_fuzz_sql_XXXXXX";
@@ -16,7 +16,7 @@ static char path[] = "/tmp/kl_fuzz_sql_XXXXXX";
 static void finish(void) {
     char command[100];
     kl_catalog_close(catalog);
-    kl_store_close(store);
+    kl_kv_close(store);
     snprintf(command, sizeof(command), "rm -rf '%s'", path);
     KL_ASSERT(system(command) == 0);
 }
@@ -41,7 +41,7 @@ static void define(const char *sql, const struct kl_session *session) {
     } else {
         rc = kl_cat_alter_table(catalog, KL_S("a"), kl_slice_str(b.plan->table->name), b.plan->alter, 1, &id, &err);
     }
-    KL_ASSERT(rc == KL_OK && kl_store_commit(store, &batch, 1, false, &err) == KL_OK);
+    KL_ASSERT(rc == KL_OK && kl_kv_commit(store, &batch, 1, false, &err) == KL_OK);
     kl_catalog_publish(catalog);
     kl_bound_release(&b);
     kl_batch_free(batch);
@@ -53,10 +53,9 @@ static void define(const char *sql, const struct kl_session *session) {
 static void start(const struct kl_session *session) {
     struct kl_err err;
     KL_ASSERT(mkdtemp(path));
-    KL_ASSERT(kl_store_open(&(struct kl_store_options){.path = path}, &store, &err) == KL_OK);
+    KL_ASSERT(kl_kv_open(&(struct kl_kv_options){.path = path}, &store, &err) == KL_OK);
     struct kl_batch *first = kl_batch_new(store);
-    KL_ASSERT(
-        kl_catalog_init_store(first, 2, &err) == KL_OK && kl_store_commit(store, &first, 1, false, &err) == KL_OK);
+    KL_ASSERT(kl_catalog_init_store(first, 2, &err) == KL_OK && kl_kv_commit(store, &first, 1, false, &err) == KL_OK);
     kl_batch_free(first);
     KL_ASSERT(kl_catalog_open(store, &catalog, &err) == KL_OK);
     kl_snowflake_init(&ids, 1);

@@ -1,6 +1,6 @@
 /* Fuzzes the WebSocket frame parser. Messages must stay within the size limit. The events must be the same regardless
  * of how the input is split, and of whether the parser is recreated between messages, as a connection does. */
-#include "websocket/websocket.h"
+#include "http/websocket/websocket.h"
 #include <stdlib.h>
 #include <xxhash.h>
 

@@ -70,7 +70,7 @@ async function startContainer(pod: Pod, address: string) {
     PATH: `${build}:${process.env.PATH}`,
     HOME: home,
     XDG_RUNTIME_DIR: home,
-    // docker/Dockerfile sets these two variables.
+    // deploy/docker/Dockerfile sets these two variables.
     KALAMDB_SERVER_HOST: '0.0.0.0',
     KALAMDB_DATA_DIR: '/data',
   };

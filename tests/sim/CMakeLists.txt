@@ -1,5 +1,5 @@
 add_executable(sim main.c cases.c world.c check.c readers.c)
 target_include_directories(sim SYSTEM PRIVATE ${KL_RAFT_DIR})
-target_link_libraries(sim PRIVATE kl_cluster)
+target_link_libraries(sim PRIVATE kl_raft)
 add_test(NAME sim/seeds COMMAND sim)
 add_test(NAME sim/rules COMMAND sim --faults)

@@ -6,7 +6,7 @@
 #ifndef KL_SIM_H
 #define KL_SIM_H
 
-#include "cluster/node.h"
+#include "raft/node.h"
 
 #define SIM_MAX_NODES 7
 #define SIM_FIRST_ID 11 /* Raft ID of node 0; node i has the ID SIM_FIRST_ID + i */

@@ -25,8 +25,8 @@ function(kl_unit_program program)
     target_link_libraries(${program} PRIVATE kl_os cmocka)
 endfunction()
 
-kl_unit_program(unit base crypto websocket http blob types copy text messages store cluster log file catalog auth duck
-    cold sql topic engine live pg net server)
+kl_unit_program(unit base crypto http object_store types copy text messages kv raft commit file_column catalog auth
+    duckdb parquet sql topic_log engine live pgwire net server)
 # These tests replace functions of the C library, which must not affect the other tests.
 kl_unit_program(unit-os os)
 kl_unit_program(unit-client client cli)

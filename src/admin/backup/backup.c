@@ -17,11 +17,11 @@
 #include "admin/state.h"
 #include "admin/backup/parts.h"
 #include "admin/backup/directory_internal.h"
-#include "connector/connector.h"
+#include "modules/connectors/connector.h"
 #include "modules/state.h"
 #include "modules/users/keyring.h"
-#include "storage/shard/peer_requests.h"
-#include "storage/shard/shard_map.h"
+#include "storage/rpc/peer_requests.h"
+#include "storage/writer/shard_map.h"
 
 #include <stdio.h>
 #include <stdlib.h>

@@ -27,8 +27,8 @@
  *   's'  i64 last _seq | u32 file, or 0 if no rows remain | segment record
  *   'd'  i64 _seq                                  an archived row version that is dead
  *   'f'  i64 id | u32 file | file record           a file of a FILE column; several may share their content
- *   'e'  s key suffix | value                      other metadata of FILE columns (file/file.h)
- * The user records file contains history, agent calls and durable streams (store/store.h):
+ *   'e'  s key suffix | value                      other metadata of FILE columns (file_column/file_column.h)
+ * The user records file contains history, agent calls and durable streams (kv/kv.h):
  *   'p'  user, empty for the shared scope
  *   'x'  u32 id, such as KL_CALLS_ID | s key suffix | value
  *
@@ -40,7 +40,7 @@
 
 #include "admin/backup/directory.h"
 #include "auth/agent.h"
-#include "query/request/run.h"
+#include "request/run.h"
 #include "storage/jobs/jobs.h"
 #include "storage/scan/storages.h"
 

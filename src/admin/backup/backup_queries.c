@@ -1,7 +1,7 @@
 /* Backup and restore of standing queries. A backup contains only their definitions. A restore recreates the queries of
  * the topics that it creates, and their results are then published again in full. A topic that already exists keeps its
  * current queries. */
-#include "storage/shard/erased.h"
+#include "storage/writer/erased.h"
 #include "admin/backup/backup_queries.h"
 #include "admin/backup/encrypt.h"
 #include "modules/standing/standing.h"

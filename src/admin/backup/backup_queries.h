@@ -3,7 +3,7 @@
 #define KL_ADMIN_BACKUP_BACKUP_QUERIES_H
 
 #include "admin/backup/restore.h"
-#include "log/log.h"
+#include "commit/commit.h"
 
 /* Writes to `out` the standing queries of the topics in namespace `ns`, or of all topics if `ns` is empty. */
 enum kl_rc kl__backup_queries(const struct kl__backup_run *run, const struct kl_cat *cat, struct kl_slice ns,

@@ -1,6 +1,6 @@
 /* Decodes the records of a backup (format in backup.h), without checking that they are consistent with each other. */
 #include "admin/backup/backup.h"
-#include "store/key.h"
+#include "kv/key.h"
 
 static struct kl_slice rest_of(const struct kl_reader *r) { return kl_slice(r->ptr, (size_t)(r->end - r->ptr)); }
 

@@ -2,7 +2,7 @@
  * unchanged from the snapshot. backup.h describes the format. Runs on the job's thread. */
 #include "admin/backup/encrypt.h"
 #include "storage/history/format.h"
-#include "storage/shard/module.h"
+#include "storage/writer/module.h"
 
 #define ARENA_BYTES ((size_t)64 << 20) /* memory limit for decoding one change record */
 

@@ -73,7 +73,7 @@ static enum kl_rc copy_file(struct dump *d, const struct original *s, uint32_t *
     const struct kl__stored_file file = {s->storage_id, s->path, s->bytes, s->checksum};
     KL_TRY(kl__replica_ensure(d->run->engine, &file, &until, err));
     KL_TRY(kl__archive_open(d->run->engine, s->storage_id, &o, err));
-    enum kl_rc rc = kl_blob_get_file(kl__archive_blob(o), s->path, NULL, path, &until, err);
+    enum kl_rc rc = kl_object_store_get_file(kl__archive_blob(o), s->path, NULL, path, &until, err);
     kl__archive_close(d->run->engine, o);
     if (rc == KL_OK) {
         rc = kl_backup_finish_file(d->run->backup, *ret_file, s->bytes, s->checksum, err);
@@ -108,8 +108,8 @@ static enum kl_rc put_segment(struct dump *d, struct kl_slice rest, struct kl_sl
 /* Writes the record of a file in a FILE column, unless no row has referenced the file yet. Content that several files
  * share is copied only once. */
 static enum kl_rc put_file(struct dump *d, int64_t id, struct kl_slice value, struct kl_err *err) {
-    struct kl_file f;
-    KL_TRY(kl_file_decode(value, id, &f, err));
+    struct kl_file_column_record f;
+    KL_TRY(kl_file_column_decode(value, id, &f, err));
     if (f.is_new) {
         return KL_OK;
     }
@@ -121,7 +121,7 @@ static enum kl_rc put_file(struct dump *d, int64_t id, struct kl_slice value, st
     if (known == NULL) {
         kl_arena_reset(&d->arena);
         const struct original from = {"file", kl_arena_dup(&d->arena, f.storage_id).ptr,
-            kl_arena_dup(&d->arena, f.path).ptr, kl_file_stored_size(&f), f.checksum, f.header};
+            kl_arena_dup(&d->arena, f.path).ptr, kl_file_column_stored_size(&f), f.checksum, f.header};
         KL_TRY(copy_file(d, &from, &file, err));
         kl_map_put(&d->copied, f.path, (void *)(uintptr_t)file);
     }
@@ -145,7 +145,7 @@ static enum kl_rc put_entry(struct dump *d, struct kl_slice rest, struct kl_slic
         return put_record(d, err);
     case KL__BACKUP_FILE:
         if (rest.len > 0 && rest.ptr[0] == 'f') {
-            return put_file(d, kl_file_key_last(rest), value, err);
+            return put_file(d, kl_file_column_key_last(rest), value, err);
         }
         if (rest.len > 0 && rest.ptr[0] == 'b') {
             /* skip the entry with the total size of the partition's files, because it also counts files that are not

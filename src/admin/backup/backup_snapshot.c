@@ -6,7 +6,7 @@
  *     result       time i64 | hash of the USER tables u64 | s shards, as in struct kl_backup_part */
 #include "admin/backup/parts.h"
 #include "admin/state.h"
-#include "cluster/history.h"
+#include "raft/history.h"
 
 #include <stdlib.h>
 #include <xxhash.h>
@@ -18,12 +18,12 @@
 /* Takes a snapshot of this node's store. */
 static enum kl_rc take_own(struct kl_engine *e, struct kl__backup_snapshot *s, struct kl_err *err) {
     if (e->cluster == NULL) {
-        s->position = kl_store_next_position(e->options.store);
+        s->position = kl_kv_next_position(e->options.store);
     } else {
         struct kl_position applied;
         KL_TRY(kl_commit_log_applied(e->options.store, &applied, err));
         s->position = applied.index + 1;
-        s->log_id = kl_cluster_log_id(e->cluster);
+        s->log_id = kl_raft_log_id(e->cluster);
     }
     s->snap = kl_snapshot_take(e->options.store);
     s->taken_us = KL_MAX(s->taken_us, kl_clock_wall_us());

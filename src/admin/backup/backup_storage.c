@@ -9,7 +9,7 @@
 #include "admin/backup/bucket_reuse.h"
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/peer.h"
-#include "blob/copy.h"
+#include "object_store/copy.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -132,7 +132,7 @@ enum kl_rc kl__backup_storage(struct kl_engine *e, const char *location, struct 
 struct remote {
     struct kl_engine *engine;
     struct kl__open_storage *storage;
-    struct kl_blob *blob;
+    struct kl_object_store *blob;
     const char *path; /* the backup's path within the storage */
     struct kl_deadline until;
 };
@@ -154,12 +154,12 @@ static const char *object_of(const struct remote *r, const char *name, char buf[
 static enum kl_rc object_exists(struct remote *r, const char *name, bool *ret, struct kl_err *err) {
     char object[OBJECT_BYTES];
     uint64_t bytes;
-    enum kl_rc rc = kl_blob_size(r->blob, object_of(r, name, object), &bytes, &r->until, err);
+    enum kl_rc rc = kl_object_store_size(r->blob, object_of(r, name, object), &bytes, &r->until, err);
     *ret = rc == KL_OK;
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
-static enum kl_rc on_first_object(void *ctx, const struct kl_blob_item *item, struct kl_err *err) {
+static enum kl_rc on_first_object(void *ctx, const struct kl_object_store_item *item, struct kl_err *err) {
     (void)item;
     (void)err;
     *(bool *)ctx = true;
@@ -170,11 +170,11 @@ static enum kl_rc on_first_object(void *ctx, const struct kl_blob_item *item, st
 static enum kl_rc check_empty(struct remote *r, const char *location, struct kl_err *err) {
     char below[OBJECT_BYTES];
     bool complete, partial, any = false;
-    const struct kl_blob_visitor visitor = {on_first_object, &any};
+    const struct kl_object_store_visitor visitor = {on_first_object, &any};
     KL_TRY(object_exists(r, MANIFEST, &complete, err));
     KL_TRY(object_exists(r, PARTIAL, &partial, err));
     if (!complete && !partial) {
-        KL_TRY(kl_blob_list(r->blob, object_of(r, "", below), &visitor, &r->until, err));
+        KL_TRY(kl_object_store_list(r->blob, object_of(r, "", below), &visitor, &r->until, err));
     }
     if (complete || any) {
         kl_fail(err, KL_E_EXISTS, "%s is not empty", location);
@@ -210,8 +210,8 @@ struct kl_backup__bucket {
 /* Clears the remote location, and writes the marker object for an unfinished upload. */
 static enum kl_rc begin_upload(struct remote *r, struct kl_err *err) {
     char object[OBJECT_BYTES];
-    KL_TRY(kl_blob_delete_prefix(r->blob, object_of(r, "", object), NULL, &r->until, err));
-    return kl_blob_put(r->blob, object_of(r, PARTIAL, object), KL_S("{}"), &r->until, err);
+    KL_TRY(kl_object_store_delete_prefix(r->blob, object_of(r, "", object), NULL, &r->until, err));
+    return kl_object_store_put(r->blob, object_of(r, PARTIAL, object), KL_S("{}"), &r->until, err);
 }
 
 /* Uploads all files of the staging directory except the manifest. */
@@ -233,7 +233,7 @@ static enum kl_rc upload_files(struct remote *r, struct kl__job *job, struct kl_
         kl__job_set_message(job, "Uploading file %u of %u", i, n);
         snprintf(name, sizeof(name), "data/%06u", i);
         kl_backup_file_path(b, i, file);
-        KL_TRY(kl_blob_put_file(r->blob, object_of(r, name, object), file, &r->until, err));
+        KL_TRY(kl_object_store_put_file(r->blob, object_of(r, name, object), file, &r->until, err));
     }
     return KL_OK;
 }
@@ -246,7 +246,7 @@ static enum kl_rc upload_manifest(struct remote *r, struct kl__job *job, struct 
     r->until.cancelled = NULL;
     kl__backup_stage(r->engine, kl__job_id(job), stage);
     snprintf(manifest, sizeof(manifest), "%s/" MANIFEST, stage);
-    return kl_blob_put_file(r->blob, object_of(r, MANIFEST, object), manifest, &r->until, err);
+    return kl_object_store_put_file(r->blob, object_of(r, MANIFEST, object), manifest, &r->until, err);
 }
 
 /* Removes a backup's objects. The marker object for an unfinished upload is written first and deleted last, so that a
@@ -254,10 +254,10 @@ static enum kl_rc upload_manifest(struct remote *r, struct kl__job *job, struct 
 static enum kl_rc remove_objects(struct remote *r, const struct kl_deadline *until, struct kl_err *err) {
     char object[OBJECT_BYTES];
     uint64_t deleted;
-    KL_TRY(kl_blob_put(r->blob, object_of(r, PARTIAL, object), KL_S("{}"), until, err));
-    KL_TRY(kl_blob_delete(r->blob, object_of(r, MANIFEST, object), until, err));
-    KL_TRY(kl_blob_delete_prefix(r->blob, object_of(r, "data/", object), &deleted, until, err));
-    return kl_blob_delete(r->blob, object_of(r, PARTIAL, object), until, err);
+    KL_TRY(kl_object_store_put(r->blob, object_of(r, PARTIAL, object), KL_S("{}"), until, err));
+    KL_TRY(kl_object_store_delete(r->blob, object_of(r, MANIFEST, object), until, err));
+    KL_TRY(kl_object_store_delete_prefix(r->blob, object_of(r, "data/", object), &deleted, until, err));
+    return kl_object_store_delete(r->blob, object_of(r, PARTIAL, object), until, err);
 }
 
 enum kl_rc kl__backup_remote_remove(
@@ -276,7 +276,7 @@ static void clean_up_upload(struct remote *r, bool complete) {
     struct kl_err ignored;
     const struct kl_deadline soon = {.deadline_ns = kl_clock_mono_ns() + CLEANUP_TIMEOUT_NS};
     if (complete) {
-        kl_blob_delete(r->blob, object_of(r, PARTIAL, object), &soon, &ignored);
+        kl_object_store_delete(r->blob, object_of(r, PARTIAL, object), &soon, &ignored);
     } else {
         remove_objects(r, &soon, &ignored);
     }
@@ -318,7 +318,7 @@ enum kl_rc kl__backup_fetch(struct kl_engine *e, const char *location, const str
     }
     KL_TRY(open_remote(e, location, stop, &r, err));
     snprintf(name, sizeof(name), "data/%06u", number);
-    enum kl_rc rc = kl_blob_get_file(r.blob, object_of(&r, name, object), NULL, file, &r.until, err);
+    enum kl_rc rc = kl_object_store_get_file(r.blob, object_of(&r, name, object), NULL, file, &r.until, err);
     kl__archive_close(e, r.storage);
     return rc;
 }
@@ -329,8 +329,8 @@ static enum kl_rc read_range(const struct kl_backup__stream *s, uint32_t number,
     struct remote r;
     KL_TRY(open_remote(s->engine, s->location, s->stop, &r, err));
     snprintf(name, sizeof(name), "data/%06u", number);
-    const struct kl_blob_range range = {offset, length};
-    enum kl_rc rc = kl_blob_get(r.blob, object_of(&r, name, object), &range, out, &r.until, err);
+    const struct kl_object_store_range range = {offset, length};
+    enum kl_rc rc = kl_object_store_get(r.blob, object_of(&r, name, object), &range, out, &r.until, err);
     kl__archive_close(s->engine, r.storage);
     return rc;
 }
@@ -369,7 +369,7 @@ static enum kl_rc open_in_cluster(struct kl_engine *e, const struct kl_backup_ru
 static enum kl_rc download_manifest(struct remote *r, const char *location, const char *stage, struct kl_err *err) {
     char object[OBJECT_BYTES], file[OBJECT_BYTES];
     KL_TRY(create_stage(stage, file, err));
-    enum kl_rc rc = kl_blob_get_file(r->blob, object_of(r, MANIFEST, object), NULL, file, &r->until, err);
+    enum kl_rc rc = kl_object_store_get_file(r->blob, object_of(r, MANIFEST, object), NULL, file, &r->until, err);
     return rc == KL_E_NOT_FOUND ? kl_fail(err, rc, "there is no backup in %s", location) : rc;
 }
 
@@ -394,7 +394,7 @@ static bool copy_previous(struct kl_backup *b, uint32_t from, uint32_t to, uint6
     struct kl_err ignored = {0};
     kl_autofree char *source = kl_xprintf("%s/data/%06u", b->bucket->previous, from);
     kl_autofree char *target = kl_xprintf("%s/data/%06u", r->path, to);
-    return kl_blob_copy(r->blob, source, target, bytes, &r->until, &ignored) == KL_OK;
+    return kl_object_store_copy(r->blob, source, target, bytes, &r->until, &ignored) == KL_OK;
 }
 
 enum kl_rc kl__backup_upload_begin(

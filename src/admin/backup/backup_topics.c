@@ -60,7 +60,7 @@ static enum kl_rc put_record(void *ctx, const struct kl_op *op, struct kl_err *e
 
 /* Writes one topic. The placeholders have their own pass, because each change of the key starts a new block. */
 static enum kl_rc put_topic(struct writing *w, uint32_t id, struct kl_err *err) {
-    struct kl_topics *ts = w->run->engine->topics;
+    struct kl_topic_log *ts = w->run->engine->topics;
     if (w->run->encryption != NULL) {
         KL_TRY(kl_topic_each_record(ts, w->run->snap, id, put_placeholder, w, err));
     }

@@ -1,4 +1,4 @@
-/* The topic records file of a backup, which has the messages and consumer groups (topic/backup.h). Each record is:
+/* The topic records file of a backup, which has the messages and consumer groups (topic_log/backup.h). Each record is:
  *
  *   u8 column family | s key | value
  *
@@ -9,7 +9,7 @@
 #define KL_ADMIN_BACKUP_BACKUP_TOPICS_H
 
 #include "admin/backup/backup.h"
-#include "topic/backup.h"
+#include "topic_log/backup.h"
 
 /* Returns false for the topic of account emails, whose tokens are secret and are not valid after a restore. */
 bool kl__backup_has_messages(const struct kl_topic *t);

@@ -6,8 +6,8 @@
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/encrypt.h"
 #include "admin/backup/peer.h"
-#include "query/ddl/ddl.h"
-#include "storage/shard/shard_map.h"
+#include "ddl/ddl.h"
+#include "storage/writer/shard_map.h"
 #include "sql/plan/restore.h"
 
 #include <errno.h>

@@ -4,7 +4,7 @@
 #include "modules/encryption/encryption.h"
 #include "modules/state.h"
 #include "modules/users/keyring.h"
-#include "query/ddl/ddl.h"
+#include "ddl/ddl.h"
 
 #include <unistd.h>
 

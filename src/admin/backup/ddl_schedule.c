@@ -1,7 +1,7 @@
 /* CREATE, ALTER and DROP BACKUP SCHEDULE. CREATE first checks in the query pool that backups can be written to the
  * location. The metadata writer thread then changes the schedule's record. */
 #include "admin/backup/schedule.h"
-#include "query/ddl/ddl.h"
+#include "ddl/ddl.h"
 
 #include <stdlib.h>
 

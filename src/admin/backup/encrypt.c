@@ -4,7 +4,7 @@
 #include "modules/users/erasure.h"
 #include "modules/users/keyring.h"
 #include "storage/history/format.h"
-#include "storage/shard/owner_key.h"
+#include "storage/rpc/owner_key.h"
 
 #include <stdlib.h>
 

@@ -4,13 +4,13 @@
 #include "admin/backup/encrypt.h"
 #include "admin/backup/log_blocks.h"
 #include "crypto/object.h"
-#include "log/filter.h"
+#include "commit/filter.h"
 #include "modules/standing/standing.h"
 #include "modules/state.h"
 #include "modules/users/erasure.h"
 #include "modules/users/keyring.h"
-#include "storage/shard/module.h"
-#include "storage/shard/shard_map.h"
+#include "storage/writer/module.h"
+#include "storage/writer/shard_map.h"
 
 #include <inttypes.h>
 #include <openssl/sha.h>
@@ -263,7 +263,7 @@ static enum kl_rc put_op(struct writing *w, struct kl_err *err) {
 
     if (w->entry.scope.kind == KL_SCOPE_SHARED && op->kind == KL_OP_PUT) {
         const struct kl_table *t = kl_map_get(&w->log->tables, kl_slice(&id, sizeof(id)));
-        struct kl_file file;
+        struct kl_file_column_record file;
         if (id == KL_CHANGES_ID && op->key.len == sizeof(int64_t)) {
             return kl__backup_change_versions(op->value, kl_key_row_seq(op->key), put_owned, w, err);
         }
@@ -271,8 +271,8 @@ static enum kl_rc put_op(struct writing *w, struct kl_err *err) {
             scoped_buf owner = {0};
             kl__backup_row_owner(t, op->value, kl_key_row_seq(op->key), &owner);
             KL_TRY(put_owner(w, kl_buf_view(&owner), err));
-        } else if (op->cf == KL_CF_IDX && kl_file_is_record(op->key) &&
-                   kl_file_decode(op->value, kl_file_key_last(op->key), &file, NULL) == KL_OK) {
+        } else if (op->cf == KL_CF_IDX && kl_file_column_is_record(op->key) &&
+                   kl_file_column_decode(op->value, kl_file_column_key_last(op->key), &file, NULL) == KL_OK) {
             KL_TRY(put_owner(w, file.uploader, err));
         }
     }

@@ -22,7 +22,7 @@ struct kl__log_dir {
     struct kl_engine *engine;
     struct kl_deadline until;
     char prefix[KL_BACKUP_PATH_MAX + 16]; /* prefix of the log's object paths in `blob` */
-    struct kl_blob *blob;
+    struct kl_object_store *blob;
     struct kl__open_storage *storage; /* the storage that owns `blob`; NULL if this object owns it */
     struct kl_backup *backup;         /* the opened backup if it is local, otherwise NULL */
     struct kl__peer_backup peer;      /* the node that stores the backup; peer.node is 0 if it is not on another node */
@@ -52,8 +52,8 @@ static enum kl_rc open_local(
         return kl_backup__io_error("write to", location, errno, err);
     }
     snprintf(base, sizeof(base), "/proc/self/fd/%d/" KL_BACKUP__LOG, f->backup->data_fd);
-    const struct kl_blob_config c = {.type = KL_BLOB_FILESYSTEM, .name = "backups", .base = base};
-    return kl_blob_open(&c, &f->blob, err);
+    const struct kl_object_store_config c = {.type = KL_OBJECT_STORE_FILESYSTEM, .name = "backups", .base = base};
+    return kl_object_store_open(&c, &f->blob, err);
 }
 
 char *kl__log_temp_path(const struct kl_engine *e) {
@@ -64,8 +64,8 @@ static enum kl_rc open_at_peer(struct kl__log_dir *f, const struct kl__log_locat
     f->location = kl_xstrdup(source->location);
     f->peer = (struct kl__peer_backup){f->engine, source->node, f->location, f->until};
     f->fetched = kl__log_temp_path(f->engine);
-    const struct kl_blob_config c = {.type = KL_BLOB_FILESYSTEM, .name = "backups", .base = f->fetched};
-    return kl_blob_open(&c, &f->blob, err);
+    const struct kl_object_store_config c = {.type = KL_OBJECT_STORE_FILESYSTEM, .name = "backups", .base = f->fetched};
+    return kl_object_store_open(&c, &f->blob, err);
 }
 
 enum kl_rc kl__log_dir_open(struct kl_engine *e, const struct kl__log_location *source, struct kl_deadline until,
@@ -94,7 +94,7 @@ void kl__log_dir_close(struct kl__log_dir *f) {
         return;
     }
     if (f->storage == NULL) {
-        kl_blob_close(f->blob);
+        kl_object_store_close(f->blob);
     }
     kl__archive_close(f->engine, f->storage);
     kl_backup_close(f->backup);
@@ -106,19 +106,19 @@ void kl__log_dir_close(struct kl__log_dir *f) {
     free(f);
 }
 
-struct kl_blob *kl__log_dir_blob(const struct kl__log_dir *f) {
+struct kl_object_store *kl__log_dir_blob(const struct kl__log_dir *f) {
     return f->blob;
 }
 
 /* Downloads an object into f->blob if the log is on another node and the object has not been downloaded yet. */
 static enum kl_rc ensure_local(struct kl__log_dir *f, const char *path, struct kl_err *err) {
     uint64_t bytes;
-    if (f->peer.node == 0 || kl_blob_size(f->blob, path, &bytes, &f->until, err) == KL_OK) {
+    if (f->peer.node == 0 || kl_object_store_size(f->blob, path, &bytes, &f->until, err) == KL_OK) {
         return KL_OK;
     }
     kl_autofree char *name = kl_xprintf(KL_BACKUP__LOG "/%s", path), *file = kl__log_temp_path(f->engine);
     KL_TRY(kl__peer_get_part(&f->peer, name, file, err));
-    enum kl_rc rc = kl_blob_move_file(f->blob, path, file, &f->until, err);
+    enum kl_rc rc = kl_object_store_move_file(f->blob, path, file, &f->until, err);
     unlink(file);
     return rc;
 }
@@ -133,7 +133,7 @@ enum kl_rc kl__log_put(
     struct kl__log_dir *f, const struct kl__log_file *file, struct kl_slice records, struct kl_err *err) {
     kl_autofree char *path = path_of(f, file);
     if (f->peer.node == 0) {
-        return kl_blob_put(f->blob, path, records, &f->until, err);
+        return kl_object_store_put(f->blob, path, records, &f->until, err);
     }
     kl_autofree char *out = kl__log_temp_path(f->engine);
     KL_TRY(kl_file_write_atomic(out, records, 0600, err));
@@ -147,7 +147,7 @@ struct list {
     size_t n, cap;
 };
 
-static enum kl_rc add_file(void *ctx, const struct kl_blob_item *item, struct kl_err *err) {
+static enum kl_rc add_file(void *ctx, const struct kl_object_store_item *item, struct kl_err *err) {
     struct list *l = ctx;
     struct kl__log_file x = {0};
     const char *name = strrchr(item->path, '/');
@@ -175,9 +175,9 @@ static int by_position(const void *a, const void *b) {
 enum kl_rc kl__log_files(
     struct kl__log_dir *f, uint64_t position, struct kl__log_file **ret, size_t *ret_n, struct kl_err *err) {
     struct list l = {0};
-    const struct kl_blob_visitor visitor = {add_file, &l};
+    const struct kl_object_store_visitor visitor = {add_file, &l};
     enum kl_rc rc = f->peer.node != 0 ? kl__peer_list_log(&f->peer, &visitor, err)
-                                      : kl_blob_list(f->blob, f->prefix, &visitor, &f->until, err);
+                                      : kl_object_store_list(f->blob, f->prefix, &visitor, &f->until, err);
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         free(l.all);
         return rc;
@@ -207,29 +207,30 @@ bool kl__log_has_gap(const struct kl__log_dir *f) { return f->has_gap; }
 
 /* Returns the path of a file's content in the log. Encrypted content is named after its salt, because a digest would
  * identify the plaintext, and equal plaintexts are stored as different bytes. */
-static char *path_of_content(const char *prefix, const struct kl_file *file) {
-    char name[2 * KL_FILE_SHA_BYTES + 1];
+static char *path_of_content(const char *prefix, const struct kl_file_column_record *file) {
+    char name[2 * KL_FILE_COLUMN_SHA_BYTES + 1];
     struct kl_crypto_header header;
     const uint8_t *id = file->sha256;
-    _Static_assert(sizeof(header.salt) == KL_FILE_SHA_BYTES, "both kinds of names have the same length");
+    _Static_assert(sizeof(header.salt) == KL_FILE_COLUMN_SHA_BYTES, "both kinds of names have the same length");
     if (file->header.len > 0 && kl_crypto_header_decode(file->header, &header, NULL) == KL_OK) {
         id = header.salt;
     }
-    for (size_t i = 0; i < KL_FILE_SHA_BYTES; i++) {
+    for (size_t i = 0; i < KL_FILE_COLUMN_SHA_BYTES; i++) {
         snprintf(name + 2 * i, 3, "%02x", id[i]);
     }
     return kl_xprintf("%sfiles/%s", prefix, name);
 }
 
 struct object {
-    struct kl_blob *blob;
+    struct kl_object_store *blob;
     const char *path;
 };
 
 /* Compares a local copy of a file's content with the size and checksum in its record. */
-static enum kl_rc verify_content(const struct kl_file *file, const char *copy, struct kl_err *err) {
-    const struct kl_segment expected = {.path = copy, .bytes = kl_file_stored_size(file), .checksum = file->checksum};
-    enum kl_rc rc = kl_cold_verify(&expected, copy, err);
+static enum kl_rc verify_content(const struct kl_file_column_record *file, const char *copy, struct kl_err *err) {
+    const struct kl_segment expected = {
+        .path = copy, .bytes = kl_file_column_stored_size(file), .checksum = file->checksum};
+    enum kl_rc rc = kl_parquet_verify(&expected, copy, err);
     if (rc == KL_E_CORRUPT) {
         kl_fail(
             err, rc, "the backup is corrupt: file %lld in its log does not match its checksum", (long long)file->id);
@@ -239,14 +240,14 @@ static enum kl_rc verify_content(const struct kl_file *file, const char *copy, s
 
 /* Copies an object between two blob stores through a local temporary file. Verifies it, unless `expected` is NULL. */
 static enum kl_rc copy_object(struct kl__log_dir *f, const struct object *from, const struct object *to,
-    const struct kl_file *expected, struct kl_err *err) {
+    const struct kl_file_column_record *expected, struct kl_err *err) {
     kl_autofree char *file = kl__log_temp_path(f->engine);
-    KL_TRY(kl_blob_get_file(from->blob, from->path, NULL, file, &f->until, err));
+    KL_TRY(kl_object_store_get_file(from->blob, from->path, NULL, file, &f->until, err));
     enum kl_rc rc = expected != NULL ? verify_content(expected, file, err) : KL_OK;
     if (rc == KL_OK && f->peer.node != 0 && to->blob == f->blob) {
         rc = kl__peer_put_log(&f->peer, to->path, file, err);
     } else if (rc == KL_OK) {
-        rc = kl_blob_move_file(to->blob, to->path, file, &f->until, err);
+        rc = kl_object_store_move_file(to->blob, to->path, file, &f->until, err);
     }
     unlink(file);
     return rc;
@@ -254,11 +255,12 @@ static enum kl_rc copy_object(struct kl__log_dir *f, const struct object *from, 
 
 /* Copies a file's content from its storage to the log. If `to_storage` is set, copies it from the log to the storage
  * instead, and replicates it. */
-static enum kl_rc copy_content(struct kl__log_dir *f, const struct kl_file *file, bool to_storage, struct kl_err *err) {
+static enum kl_rc copy_content(
+    struct kl__log_dir *f, const struct kl_file_column_record *file, bool to_storage, struct kl_err *err) {
     kl_autofree char *log_path = path_of_content(f->prefix, file), *path = kl_xprintf("%.*s", KL_FMT(file->path));
     kl_autofree char *storage = kl_xprintf("%.*s", KL_FMT(file->storage_id));
     struct kl__open_storage *o;
-    const struct kl__stored_file stored = {storage, path, kl_file_stored_size(file), file->checksum};
+    const struct kl__stored_file stored = {storage, path, kl_file_column_stored_size(file), file->checksum};
     if (to_storage) {
         KL_TRY(ensure_local(f, log_path, err));
     } else {
@@ -273,19 +275,19 @@ static enum kl_rc copy_content(struct kl__log_dir *f, const struct kl_file *file
     return rc;
 }
 
-enum kl_rc kl__log_save_file(struct kl__log_dir *f, const struct kl_file *file, struct kl_err *err) {
+enum kl_rc kl__log_save_file(struct kl__log_dir *f, const struct kl_file_column_record *file, struct kl_err *err) {
     kl_autofree char *log_path = path_of_content(f->prefix, file);
     uint64_t bytes;
-    enum kl_rc rc = kl_blob_size(f->blob, log_path, &bytes, &f->until, err);
+    enum kl_rc rc = kl_object_store_size(f->blob, log_path, &bytes, &f->until, err);
     rc = rc == KL_E_NOT_FOUND ? copy_content(f, file, false, err) : rc;
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
-enum kl_rc kl__log_restore_file(struct kl__log_dir *f, const struct kl_file *file, struct kl_err *err) {
+enum kl_rc kl__log_restore_file(struct kl__log_dir *f, const struct kl_file_column_record *file, struct kl_err *err) {
     return copy_content(f, file, true, err);
 }
 
-enum kl_rc kl__log_verify_file(const char *backup, const struct kl_file *file, struct kl_err *err) {
+enum kl_rc kl__log_verify_file(const char *backup, const struct kl_file_column_record *file, struct kl_err *err) {
     kl_autofree char *prefix = kl_xprintf("%s/data/" KL_BACKUP__LOG "/", backup);
     kl_autofree char *path = path_of_content(prefix, file);
     enum kl_rc rc = verify_content(file, path, err);
@@ -338,15 +340,15 @@ enum kl_rc kl__log_each(struct kl__log_dir *f, const struct kl_backup *b, const 
     KL_TRY(ensure_local(f, path, err));
     if (b->is_encrypted) {
         __attribute__((cleanup(kl_buf_deinit))) struct kl_buf whole = {.limit = KL__LOG_FILE_MAX};
-        KL_TRY(kl_blob_get(f->blob, path, NULL, &whole, &f->until, err));
+        KL_TRY(kl_object_store_get(f->blob, path, NULL, &whole, &f->until, err));
         return kl__log_decrypt(b, file, kl_buf_view(&whole), visit, ctx, err);
     }
-    KL_TRY(kl_blob_size(f->blob, path, &bytes, &f->until, err));
+    KL_TRY(kl_object_store_size(f->blob, path, &bytes, &f->until, err));
     kl_buf_init(&read, UINT32_MAX + 2 * PART_BYTES);
     enum kl_rc rc = KL_OK;
     for (uint64_t offset = 0; rc == KL_OK && offset < bytes; offset += PART_BYTES) {
-        const struct kl_blob_range part = {offset, PART_BYTES};
-        rc = kl_blob_get(f->blob, path, &part, &read, &f->until, err);
+        const struct kl_object_store_range part = {offset, PART_BYTES};
+        rc = kl_object_store_get(f->blob, path, &part, &read, &f->until, err);
         if (rc == KL_OK) {
             struct kl_slice left = kl_buf_view(&read);
             rc = visit_records(file, &at, &left, visit, ctx, err);

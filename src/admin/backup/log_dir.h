@@ -6,7 +6,7 @@
  *   files/<SHA-256>    contents of files that were added to FILE columns since the backup
  *
  * A log file is a sequence of records with little-endian integers:
- *   u32 entry length | u64 position of the next entry | entry (log/entry.c) | u64 XXH3 of the preceding fields
+ *   u32 entry length | u64 position of the next entry | entry (commit/entry.c) | u64 XXH3 of the preceding fields
  * The log of an encrypted backup has the format of log_blocks.h instead, and names contents after their salt.
  *
  * On a single server, positions refer to the store's log. In a cluster, they are indexes in the cluster's log, so they
@@ -31,7 +31,7 @@ enum kl_rc kl__log_dir_open(struct kl_engine *e, const struct kl__log_location *
 /* Closes the log directory and removes any downloaded copies. Accepts NULL. */
 void kl__log_dir_close(struct kl__log_dir *f);
 /* Returns the blob store through which the files of a local log are accessed by name. `f` owns it. */
-struct kl_blob *kl__log_dir_blob(const struct kl__log_dir *f);
+struct kl_object_store *kl__log_dir_blob(const struct kl__log_dir *f);
 /* Returns a new path for a temporary file that is being transferred. The caller frees it. */
 char *kl__log_temp_path(const struct kl_engine *e);
 
@@ -51,13 +51,13 @@ enum kl_rc kl__log_files(
 bool kl__log_has_gap(const struct kl__log_dir *f);
 /* Copies the content of a file in a FILE column into the log, unless the log already has it. Returns KL_OK without
  * copying if the content is no longer in its storage. */
-enum kl_rc kl__log_save_file(struct kl__log_dir *f, const struct kl_file *file, struct kl_err *err);
+enum kl_rc kl__log_save_file(struct kl__log_dir *f, const struct kl_file_column_record *file, struct kl_err *err);
 /* Copies a file's content from the log to the storage and path in `file`. Returns KL_E_NOT_FOUND if the content was
  * deleted before the log could copy it. */
-enum kl_rc kl__log_restore_file(struct kl__log_dir *f, const struct kl_file *file, struct kl_err *err);
+enum kl_rc kl__log_restore_file(struct kl__log_dir *f, const struct kl_file_column_record *file, struct kl_err *err);
 /* Verifies a file's content in the log of the local backup with this path. The content may be missing, because a file
  * can be deleted before it is copied. */
-enum kl_rc kl__log_verify_file(const char *backup, const struct kl_file *file, struct kl_err *err);
+enum kl_rc kl__log_verify_file(const char *backup, const struct kl_file_column_record *file, struct kl_err *err);
 /* Appends a checksummed record for a log entry to `out`. `next` is the position of the following entry. */
 void kl__log_encode_record(struct kl_buf *out, uint64_t next, struct kl_slice entry);
 /* Callback that receives one log entry, which is valid only during the call. */

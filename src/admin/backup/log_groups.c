@@ -5,8 +5,8 @@
 #include "admin/backup/log_groups.h"
 #include "admin/backup/log_dir.h"
 #include "admin/backup/schedule.h"
-#include "storage/shard/peer_requests.h"
-#include "storage/shard/routing.h"
+#include "storage/rpc/peer_requests.h"
+#include "storage/rpc/routing.h"
 
 #define QUIET_MS 3000                       /* lets a series of MOVE SHARD statements share one extra backup */
 #define REBALANCE_US (3600 * KL_US_PER_SEC) /* interval between the extra backups of a long rebalance */

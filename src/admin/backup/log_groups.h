@@ -8,7 +8,7 @@
 #define KL_ADMIN_BACKUP_LOG_GROUPS_H
 
 #include "admin/backup/parts.h"
-#include "cluster/bulk.h"
+#include "raft/bulk.h"
 
 /* Sets *ret to true if the backup at `location` has a part of this group. */
 enum kl_rc kl__log_has_part(

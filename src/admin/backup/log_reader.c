@@ -21,11 +21,11 @@
 #include "admin/backup/restore.h"
 #include "admin/backup/schedule.h"
 #include "admin/state.h"
-#include "cluster/history.h"
-#include "log/filter.h"
-#include "store/scrub.h"
+#include "raft/history.h"
+#include "commit/filter.h"
+#include "kv/scrub.h"
 #include "system/state.h"
-#include "topic/backup.h"
+#include "topic_log/backup.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -141,10 +141,10 @@ static enum kl_rc reader_start(struct pass *p, struct reader *r, const char *loc
     struct kl__log_dir *dir;
     struct kl__log_file *files;
     struct kl__backup_summary summary;
-    struct kl_cluster *cluster = p->engine->cluster;
+    struct kl_raft *cluster = p->engine->cluster;
     size_t n;
     KL_TRY(kl__backup_read_summary(p->engine, p->rules, location, &summary, err));
-    if (summary.log_id != (cluster != NULL ? kl_cluster_log_id(cluster) : 0)) {
+    if (summary.log_id != (cluster != NULL ? kl_raft_log_id(cluster) : 0)) {
         return kl_fail(err, KL_E_END, "the cluster was created or recovered since the last backup");
     }
     if (p->engine->options.user_keys != NULL) {
@@ -191,9 +191,9 @@ static enum kl_rc open_log_dir(struct pass *p, const struct reader *r, struct kl
 
 /* If the operation stores the record of a file that a row references, copies that file's content into the log. */
 static enum kl_rc save_file(struct pass *p, const struct reader *r, const struct kl_op *op, struct kl_err *err) {
-    struct kl_file file;
-    if (op->cf != KL_CF_IDX || op->kind != KL_OP_PUT || !kl_file_is_record(op->key) ||
-        kl_file_decode(op->value, kl_file_key_last(op->key), &file, NULL) != KL_OK || file.is_new) {
+    struct kl_file_column_record file;
+    if (op->cf != KL_CF_IDX || op->kind != KL_OP_PUT || !kl_file_column_is_record(op->key) ||
+        kl_file_column_decode(op->value, kl_file_column_key_last(op->key), &file, NULL) != KL_OK || file.is_new) {
         return KL_OK;
     }
     if (p->engine->options.user_keys != NULL && file.header.len == 0) {
@@ -299,13 +299,13 @@ static enum kl_rc append_entry(
 
 /* Reads the next batch of entries from the cluster's log. Skips empty entries, which are internal to the cluster. */
 static enum kl_rc read_entries(struct pass *p, struct reader *r, struct kl_err *err) {
-    struct kl_log_entry *entries[KL_CLUSTER_READ_MAX];
+    struct kl_raft_entry *entries[KL_RAFT_READ_MAX];
     size_t n = 0;
-    enum kl_rc rc = kl_cluster_read(p->engine->cluster, r->index, entries, &n, err);
+    enum kl_rc rc = kl_raft_read(p->engine->cluster, r->index, entries, &n, err);
     for (size_t i = 0; i < n; i++) {
         r->index++;
         rc = rc == KL_OK && entries[i]->bytes.len > 0 ? append_entry(p, r, entries[i]->bytes, r->index, err) : rc;
-        kl_log_entry_unref(entries[i]);
+        kl_raft_entry_unref(entries[i]);
     }
     return rc;
 }
@@ -392,7 +392,7 @@ static enum kl_rc catch_up(struct pass *p, struct reader *r, struct kl_err *err)
     while (r->read_rc == KL_OK) {
         int64_t now_us = kl_clock_wall_us(); /* taken before reading, so that the file contains all older commits */
         /* only a leader with a lease can be sure that it has all commits, because no other node can be the leader */
-        bool has_all = p->engine->cluster == NULL || kl_cluster_has_lease(p->engine->cluster);
+        bool has_all = p->engine->cluster == NULL || kl_raft_has_lease(p->engine->cluster);
         enum kl_rc rc = read_file(p, r, err);
         if (has_all && rc == KL_E_END) {
             r->read_us = KL_MAX(r->read_us, now_us);
@@ -603,9 +603,9 @@ static void poll_all(struct kl_engine *e, bool flush, struct kl_deadline until) 
         }
         if (e->cluster == NULL) {
             /* update the log retention even after an error, or the store's log would fill the disk */
-            kl_store_trim_log(e->options.store, rc == KL_OK ? p.retain_from : 0);
+            kl_kv_trim_log(e->options.store, rc == KL_OK ? p.retain_from : 0);
         } else {
-            kl_cluster_retain_log(e->cluster, rc == KL_OK && !e->follows ? p.retain_from : 0);
+            kl_raft_retain_log(e->cluster, rc == KL_OK && !e->follows ? p.retain_from : 0);
         }
     }
     kl_arena_deinit(&arena);
@@ -635,7 +635,7 @@ struct kl__log_readers *kl__log_readers_new(struct kl_engine *e) {
     struct kl__log_readers *all = kl_xcalloc(1, sizeof(*all));
     all->engine = e;
     all->task.run = run_pass;
-    kl_store_set_log_drain(e->options.store, drain, e);
+    kl_kv_set_log_drain(e->options.store, drain, e);
     return all;
 }
 
@@ -674,7 +674,7 @@ void kl__log_readers_final_flush(struct kl_engine *e) {
 }
 
 void kl__log_readers_free(struct kl__log_readers *all) {
-    kl_store_set_log_drain(all->engine->options.store, NULL, NULL);
+    kl_kv_set_log_drain(all->engine->options.store, NULL, NULL);
     for (struct reader *r = all->all, *next; r != NULL; r = next) {
         next = r->next;
         reader_free(r);

@@ -4,7 +4,7 @@
 #include "admin/backup/peer.h"
 #include "admin/backup/schedule.h"
 #include "admin/state.h"
-#include "storage/shard/module.h"
+#include "storage/writer/module.h"
 
 #define POLL_MS 1000
 #define EXPIRE_MS 60000

@@ -1,6 +1,6 @@
 /* The leader's side of the calls that access backups on other nodes. See peer.h. */
 #include "admin/backup/peer.h"
-#include "cluster/bulk.h"
+#include "raft/bulk.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -11,14 +11,14 @@
 /* Lowest transfer rate assumed when computing the timeout for sending a log file to another node. */
 #define BYTES_PER_MS 200
 
-static bool is_offline(const struct kl_cluster_state *s, const struct kl_cluster_member *m) {
-    return strcmp(kl_cluster_status(s, m), "offline") == 0;
+static bool is_offline(const struct kl_raft_state *s, const struct kl_raft_member *m) {
+    return strcmp(kl_raft_status(s, m), "offline") == 0;
 }
 
 /* Fails immediately if the node is offline or not a member, so that the caller does not wait for a timeout. */
 static enum kl_rc check_online(const struct kl__peer_backup *p, struct kl_err *err) {
-    struct kl_cluster_state s;
-    kl_cluster_state(p->engine->cluster, &s);
+    struct kl_raft_state s;
+    kl_raft_state(p->engine->cluster, &s);
     for (size_t i = 1; i < s.n_members; i++) {
         if (s.members[i].node == p->node && !is_offline(&s, &s.members[i])) {
             return KL_OK;
@@ -70,10 +70,10 @@ static enum kl_rc request_summary(const struct kl__peer_backup *p, struct kl__ba
 
 enum kl_rc kl__peer_find_backup(struct kl_engine *e, const char *location, enum kl_rc local_rc,
     struct kl__backup_summary *ret, struct kl_err *err) {
-    struct kl_cluster_state s;
+    struct kl_raft_state s;
     enum kl_rc rc = local_rc;
     uint16_t unreachable_node = 0;
-    kl_cluster_state(e->cluster, &s);
+    kl_raft_state(e->cluster, &s);
     for (size_t i = 1; i < s.n_members; i++) {
         const struct kl__peer_backup p = {e, s.members[i].node, location, {.cancelled = &e->stopping}};
         struct kl__backup_summary remote;
@@ -103,10 +103,10 @@ enum kl_rc kl__peer_find_backup(struct kl_engine *e, const char *location, enum 
 
 enum kl_rc kl__peer_remove_backup(struct kl_engine *e, const char *location, const char *job, struct kl_err *err) {
     const char *const args[] = {job, NULL};
-    struct kl_cluster_state s;
+    struct kl_raft_state s;
     struct kl_buf response = {0};
     enum kl_rc rc = KL_OK;
-    kl_cluster_state(e->cluster, &s);
+    kl_raft_state(e->cluster, &s);
     for (size_t i = 1; rc == KL_OK && i < s.n_members; i++) {
         const struct kl__peer_backup p = {e, s.members[i].node, location, {.cancelled = &e->stopping}};
         rc = is_offline(&s, &s.members[i]) ? KL_OK : call_node(&p, "backup/remove", args, REMOVE_MS, &response, err);
@@ -127,7 +127,8 @@ enum kl_rc kl__peer_get_part(const struct kl__peer_backup *p, const char *name, 
     return rc;
 }
 
-enum kl_rc kl__peer_list_log(const struct kl__peer_backup *p, const struct kl_blob_visitor *v, struct kl_err *err) {
+enum kl_rc kl__peer_list_log(
+    const struct kl__peer_backup *p, const struct kl_object_store_visitor *v, struct kl_err *err) {
     struct kl_buf response;
     struct kl_reader r;
     kl_buf_init(&response, KL_PEER_BODY_MAX);
@@ -136,7 +137,7 @@ enum kl_rc kl__peer_list_log(const struct kl__peer_backup *p, const struct kl_bl
     while (rc == KL_OK && r.ptr < r.end && !r.failed) {
         struct kl_slice name = kl_read_lstr(&r);
         kl_autofree char *path = kl_xprintf("%.*s", KL_FMT(name));
-        rc = v->each(v->ctx, &(struct kl_blob_item){.path = path}, err);
+        rc = v->each(v->ctx, &(struct kl_object_store_item){.path = path}, err);
     }
     kl_buf_deinit(&response);
     return rc;

@@ -4,7 +4,7 @@
  * backup. Instead, the leader checks its own directory and queries the other nodes, so it also finds a copy that an
  * operator has put on any node. Each node resolves a relative path against its own base directory.
  *
- * All calls (cluster/bulk.h) have the kind "backup". Integers are little-endian, and `s` is a LEB128 length followed by
+ * All calls (raft/bulk.h) have the kind "backup". Integers are little-endian, and `s` is a LEB128 length followed by
  * that many bytes:
  *
  *   request   list      s location               -> i64 snapshot time | u64 position | i64 log id | s job
@@ -43,7 +43,8 @@ struct kl__peer_backup {
 /* Downloads one file of the backup to the local path `file`. `name` is a file number, or "log/" followed by a name. */
 enum kl_rc kl__peer_get_part(const struct kl__peer_backup *p, const char *name, const char *file, struct kl_err *err);
 /* Calls the visitor with the name of each file in the backup's log. Only the `path` of each item is set. */
-enum kl_rc kl__peer_list_log(const struct kl__peer_backup *p, const struct kl_blob_visitor *v, struct kl_err *err);
+enum kl_rc kl__peer_list_log(
+    const struct kl__peer_backup *p, const struct kl_object_store_visitor *v, struct kl_err *err);
 /* Adds a local file to the backup's log under `name`. `file` must be a path from kl__log_temp_path. */
 enum kl_rc kl__peer_put_log(const struct kl__peer_backup *p, const char *name, const char *file, struct kl_err *err);
 

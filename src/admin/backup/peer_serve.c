@@ -1,9 +1,9 @@
 /* Serves this node's backups to the leader, through the calls that peer.h lists. Locations are subject to the same
- * rules as those in a statement. Runs on the threads of cluster/bulk.h. */
+ * rules as those in a statement. Runs on the threads of raft/bulk.h. */
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/log_dir.h"
 #include "admin/backup/peer.h"
-#include "cluster/bulk.h"
+#include "raft/bulk.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -47,7 +47,7 @@ static enum kl_rc open_part(struct call *x, const char *name, int *ret_fd, struc
     uint64_t number;
     if (kl_slice_starts_with(kl_slice_str(name), KL_S(LOG_PART))) {
         KL_TRY(open_log(x, err));
-        return kl_blob_open_file(kl__log_dir_blob(x->log), name + strlen(LOG_PART), ret_fd, err);
+        return kl_object_store_open_file(kl__log_dir_blob(x->log), name + strlen(LOG_PART), ret_fd, err);
     }
     if (kl_parse_u64(kl_slice_str(name), &number) && number <= KL_BACKUP_FILES_MAX) {
         return kl_backup_open_part(&x->location.rules, x->path, (uint32_t)number, ret_fd, err);
@@ -92,7 +92,7 @@ static enum kl_rc handle_list(struct call *x, struct kl_buf *response, struct kl
     return KL_OK;
 }
 
-static enum kl_rc add_name(void *ctx, const struct kl_blob_item *item, struct kl_err *err) {
+static enum kl_rc add_name(void *ctx, const struct kl_object_store_item *item, struct kl_err *err) {
     (void)err;
     if (strchr(item->path, '/') == NULL) { /* names with a slash are contents of FILE columns, not log files */
         kl_buf_lstr(ctx, kl_slice_str(item->path));
@@ -102,7 +102,8 @@ static enum kl_rc add_name(void *ctx, const struct kl_blob_item *item, struct kl
 
 static enum kl_rc handle_log(struct call *x, struct kl_buf *response, struct kl_err *err) {
     KL_TRY(open_log(x, err));
-    return kl_blob_list(kl__log_dir_blob(x->log), "", &(struct kl_blob_visitor){add_name, response}, &x->until, err);
+    return kl_object_store_list(
+        kl__log_dir_blob(x->log), "", &(struct kl_object_store_visitor){add_name, response}, &x->until, err);
 }
 
 static enum kl_rc handle_put(struct call *x, uint16_t from, struct kl_err *err) {
@@ -116,7 +117,7 @@ static enum kl_rc handle_put(struct call *x, uint16_t from, struct kl_err *err) 
     const struct kl_peer_fetch f = {.node = from, .name = remote_name, .path = file, .until = &x->until};
     KL_TRY(open_log(x, err));
     KL_TRY(kl_peer_fetch(x->engine->cluster, &f, err));
-    enum kl_rc rc = kl_blob_move_file(kl__log_dir_blob(x->log), name, file, &x->until, err);
+    enum kl_rc rc = kl_object_store_move_file(kl__log_dir_blob(x->log), name, file, &x->until, err);
     unlink(file);
     return rc;
 }

@@ -3,7 +3,7 @@
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/replay.h"
 #include "catalog/topic_copy.h"
-#include "log/filter.h"
+#include "commit/filter.h"
 
 #include <stdlib.h>
 
@@ -47,7 +47,7 @@ struct kl__replay {
     kl_visit_topic_record *visit_topic; /* the arguments of kl__replay_topics */
     void *topic_ctx;
     /* files of FILE columns whose records are buffered; their contents are copied after the commit */
-    struct kl_file files_due[FILES_AT_ONCE];
+    struct kl_file_column_record files_due[FILES_AT_ONCE];
     size_t n_due;
     struct kl_arena due; /* owns the strings in `files_due` */
     uint64_t lost;       /* number of files whose content is missing from the log */
@@ -409,15 +409,15 @@ static enum kl_rc put_op(struct kl__replay *r, const struct target *x, const str
  * the backup, it gets a new, unique path. */
 static enum kl_rc put_file(struct kl__replay *r, const struct target *x, const struct kl_scope *scope,
     const struct kl_op *op, struct kl_err *err) {
-    struct kl_file f;
+    struct kl_file_column_record f;
     struct kl_key key;
     struct kl_pinned known;
     const char *dir, *path;
-    KL_TRY(kl_file_decode(op->value, kl_file_key_last(op->key), &f, err));
+    KL_TRY(kl_file_column_decode(op->value, kl_file_column_key_last(op->key), &f, err));
     kl_autofree char *name =
         kl_xprintf("files/%016llx-%016llx", (unsigned long long)r->source.token, (unsigned long long)f.id);
-    kl_file_key(&key, scope, x->id, f.id);
-    enum kl_rc rc = kl_store_get(r->run->engine->options.store, NULL, KL_CF_IDX, kl_key_view(&key), &known, err);
+    kl_file_column_key(&key, scope, x->id, f.id);
+    enum kl_rc rc = kl_kv_get(r->run->engine->options.store, NULL, KL_CF_IDX, kl_key_view(&key), &known, err);
     if (rc == KL_OK) {
         /* A former leader of this group may have replayed the record without copying the content. */
         bool was_replayed =
@@ -446,7 +446,7 @@ static enum kl_rc put_file(struct kl__replay *r, const struct target *x, const s
     KL_TRY(kl__restore_note_header(r->run, f.header, err));
     f.path = kl_slice_str(path);
     struct kl_buf record = {0};
-    kl_file_encode(&f, &record);
+    kl_file_column_encode(&f, &record);
     const struct kl_op put = {.kind = KL_OP_PUT, .cf = KL_CF_IDX, .key = op->key, .value = kl_buf_view(&record)};
     r->files_due[r->n_due++] = f;
     rc = put_op(r, x, scope, &put, err);
@@ -454,8 +454,8 @@ static enum kl_rc put_file(struct kl__replay *r, const struct target *x, const s
     return rc;
 }
 
-/* Replays an operation on a partition's file metadata (file/file.h). Deletions are skipped except for row references,
- * because the regular cleanup removes unreferenced files when they are due. */
+/* Replays an operation on a partition's file metadata (file_column/file_column.h). Deletions are skipped except for row
+ * references, because the regular cleanup removes unreferenced files when they are due. */
 static enum kl_rc put_file_entry(struct kl__replay *r, const struct target *x, const struct kl_scope *scope,
     const struct kl_op *op, struct kl_err *err) {
     char kind = op->key.len > 0 ? op->key.ptr[0] : '\0';
@@ -464,7 +464,7 @@ static enum kl_rc put_file_entry(struct kl__replay *r, const struct target *x, c
          * row references (kind 'u'). */
         return KL_OK;
     }
-    return kl_file_is_record(op->key) ? put_file(r, x, scope, op, err) : put_op(r, x, scope, op, err);
+    return kl_file_column_is_record(op->key) ? put_file(r, x, scope, op, err) : put_op(r, x, scope, op, err);
 }
 
 /* Applies one logged operation to the loaded tables, history, agent calls or durable streams. Skips operations on

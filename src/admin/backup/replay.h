@@ -14,7 +14,7 @@
 
 #include "admin/backup/log_dir.h"
 #include "admin/backup/restore.h"
-#include "topic/backup.h"
+#include "topic_log/backup.h"
 
 /* Opens the log of run->source and scans it up to run->restore_time_us. Returns KL_E_EXEC if the log does not cover
  * that time. The caller frees *ret with kl__replay_free. */

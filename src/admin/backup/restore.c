@@ -8,12 +8,12 @@
 #include "admin/backup/restore_groups.h"
 #include "admin/backup/schedule.h"
 #include "catalog/topic_copy.h"
-#include "connector/secrets.h"
+#include "modules/connectors/secrets.h"
 #include "modules/topics/topics.h"
 #include "modules/users/users.h"
-#include "query/ddl/ddl_connector.h"
-#include "query/ddl/dependents.h"
-#include "storage/shard/pool.h"
+#include "ddl/ddl_connector.h"
+#include "ddl/dependents.h"
+#include "storage/writer/pool.h"
 
 #include <stdlib.h>
 
@@ -430,7 +430,8 @@ static void report_secrets(struct job *j) {
         const struct kl_storage *s = kl_cat_storage(cat, run->storages.items[i].name);
         const char *plain;
         if (s != NULL && s->credentials != NULL && strcmp(s->type, "filesystem") != 0 &&
-            (secret.len == 0 || kl_blob_unseal(secret, s->id, s->credentials, &run->arena, &plain, NULL) != KL_OK)) {
+            (secret.len == 0 ||
+                kl_object_store_unseal(secret, s->id, s->credentials, &run->arena, &plain, NULL) != KL_OK)) {
             kl_log_warn("backup", "cannot decrypt the credentials of restored storage %s", s->id);
             first = n++ == 0 ? run->storages.items[i].name : first;
         }

@@ -22,7 +22,7 @@
 #include "admin/backup/backup.h"
 #include "admin/backup/keys.h"
 #include "catalog/tag_map.h"
-#include "topic/backup.h"
+#include "topic_log/backup.h"
 
 #define KL__RESTORE_TEXT_BYTES ((size_t)1 << 30) /* memory limit for the lists of one restore */
 

@@ -1,7 +1,7 @@
 /* Distributes a phase of a restore from the job in group 0. restore_groups.h has the format of the plan. */
 #include "admin/backup/restore_groups.h"
 #include "admin/backup/directory_internal.h"
-#include "storage/shard/peer_requests.h"
+#include "storage/rpc/peer_requests.h"
 
 struct phase {
     struct kl__restore_run *run;

@@ -9,7 +9,7 @@
 #include "admin/backup/restore.h"
 #include "base/fault.h"
 #include "storage/history/internal.h"
-#include "store/key.h"
+#include "kv/key.h"
 
 #define BATCH_BYTES ((size_t)1 << 30)
 

@@ -13,8 +13,8 @@
 #include "storage/jobs/all_users_record.h"
 #include "storage/quota/documents.h"
 #include "storage/quota/file_records.h"
-#include "storage/shard/sequence.h"
-#include "store/key.h"
+#include "storage/writer/sequence.h"
+#include "kv/key.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/state.h"
 #include "txn/txn.h"
@@ -148,26 +148,26 @@ static enum kl_rc track_key(struct replace *r, const struct kl_key *k, struct kl
 static enum kl_rc move_file(struct replace *r, struct kl_slice key, struct kl_slice record, struct kl_err *err) {
     const struct kl_scope scope = kl_table_scope(r->insert.plan->table, r->request->user, r->run->engine->user_shards);
     uint32_t id = r->insert.plan->table->id;
-    int64_t file = kl_file_key_last(key);
+    int64_t file = kl_file_column_key_last(key);
     struct kl_batch *batch = r->shard->batch;
     struct kl_buf changed = {0};
     struct kl_key k;
-    struct kl_file f;
-    kl_file_key_bytes(&k, &scope, id);
+    struct kl_file_column_record f;
+    kl_file_column_key_bytes(&k, &scope, id);
     KL_TRY(track_key(r, &k, err));
-    kl_file_key(&k, &scope, id, file);
+    kl_file_column_key(&k, &scope, id, file);
     KL_TRY(track_key(r, &k, err));
     enum kl_rc rc = kl_batch_get(batch, KL_CF_IDX, kl_key_view(&k), &r->writer->idx, err);
     if (rc != KL_E_NOT_FOUND) {
         return rc;
     }
-    KL_TRY(kl_file_decode(record, file, &f, err));
+    KL_TRY(kl_file_column_decode(record, file, &f, err));
     f.is_new = true;
     kl_map_put(&r->moved, f.path, r);
-    kl_file_encode(&f, &changed);
+    kl_file_column_encode(&f, &changed);
     kl_batch_put(batch, KL_CF_IDX, kl_key_view(&k), kl_buf_view(&changed));
     kl_buf_deinit(&changed);
-    kl_file_key_due(&k, &scope, id, KL_FILE_DUE_AT_START, file);
+    kl_file_column_key_due(&k, &scope, id, KL_FILE_COLUMN_DUE_AT_START, file);
     kl_batch_put(batch, KL_CF_IDX, kl_key_view(&k), KL_SLICE_NONE);
     return kl__files_count(r->shard, &scope, id, &f, 1, err);
 }
@@ -175,8 +175,8 @@ static enum kl_rc move_file(struct replace *r, struct kl_slice key, struct kl_sl
 /* Deletes the loaded table's record of a transferred file, so that the cleanup of the loaded table does not delete the
  * content. */
 static enum kl_rc disown_file(struct replace *r, struct kl_slice key, struct kl_slice record, struct kl_err *err) {
-    struct kl_file f;
-    KL_TRY(kl_file_decode(record, kl_file_key_last(key), &f, err));
+    struct kl_file_column_record f;
+    KL_TRY(kl_file_column_decode(record, kl_file_column_key_last(key), &f, err));
     if (kl_map_get(&r->moved, f.path) != NULL) {
         kl_batch_del(r->shard->batch, KL_CF_IDX, key);
     }
@@ -186,7 +186,7 @@ static enum kl_rc disown_file(struct replace *r, struct kl_slice key, struct kl_
 /* Deletes the records of a document key by key, because a workspace has no range deletion. */
 static enum kl_rc clear_document(struct replace *r, const struct kl__document *d, struct kl_err *err) {
     struct kl_key prefix;
-    kl_file_key_document(&prefix, d->scope, d->table, d->id);
+    kl_file_column_key_document(&prefix, d->scope, d->table, d->id);
     const struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&prefix)};
     struct kl_iter *it = kl_iter_new(r->run->engine->options.store, &o);
     for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
@@ -200,23 +200,23 @@ static enum kl_rc clear_document(struct replace *r, const struct kl__document *d
 static enum kl_rc copy_document(struct replace *r, struct kl_slice key, struct kl_slice record, struct kl_err *err) {
     const struct kl_table *t = r->insert.plan->table;
     const struct kl_scope scope = kl_table_scope(t, r->request->user, r->run->engine->user_shards);
-    const struct kl__document d = {r->writer, r->shard, &scope, t->id, kl_file_key_last(key)};
+    const struct kl__document d = {r->writer, r->shard, &scope, t->id, kl_file_column_key_last(key)};
     struct kl_key from, to;
     int64_t bytes = 0;
-    KL_TRY(kl_file_decode_document_size(record, &bytes, err));
-    kl_file_key_document_size(&to, &scope, t->id, d.id);
+    KL_TRY(kl_file_column_decode_document_size(record, &bytes, err));
+    kl_file_column_key_document_size(&to, &scope, t->id, d.id);
     KL_TRY(track_key(r, &to, err));
     KL_TRY(kl__document_resize(&d, scope.user, bytes, err));
     /* The backup also has replaced versions, which no row will reference. */
-    kl_file_key_due(&to, &scope, t->id, kl_clock_wall_ms() + kl_table_retention_ms(t), d.id);
+    kl_file_column_key_due(&to, &scope, t->id, kl_clock_wall_ms() + kl_table_retention_ms(t), d.id);
     kl_batch_put(r->shard->batch, KL_CF_IDX, kl_key_view(&to), KL_SLICE_NONE);
 
     KL_TRY(clear_document(r, &d, err));
-    kl_file_key_document(&from, &scope, r->loaded->id, d.id);
+    kl_file_column_key_document(&from, &scope, r->loaded->id, d.id);
     const struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&from)};
     struct kl_iter *it = kl_iter_new(r->run->engine->options.store, &o);
     for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
-        kl_file_key_document(&to, &scope, t->id, d.id);
+        kl_file_column_key_document(&to, &scope, t->id, d.id);
         kl_key_append(&to, kl_slice_from(kl_iter_key(it), from.len));
         kl_batch_put(r->shard->batch, KL_CF_IDX, kl_key_view(&to), kl_iter_value(it));
     }
@@ -322,9 +322,9 @@ static enum kl_rc replace_rows(struct replace *r, struct kl_err *err) {
         r->lost_versions += history.n_lost;
     }
     if (t->has_files) {
-        KL_TRY(each_loaded_record(r, kl_file_key, move_file, err));
-        KL_TRY(each_loaded_record(r, kl_file_key, disown_file, err));
-        KL_TRY(each_loaded_record(r, kl_file_key_document_size, copy_document, err));
+        KL_TRY(each_loaded_record(r, kl_file_column_key, move_file, err));
+        KL_TRY(each_loaded_record(r, kl_file_column_key, disown_file, err));
+        KL_TRY(each_loaded_record(r, kl_file_column_key_document_size, copy_document, err));
     }
     r->write.input_rows = kl__rows_new(NULL);
     KL_TRY(insert_rows(r, err));

@@ -7,8 +7,8 @@
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/encrypt.h"
 #include "admin/backup/restore_groups.h"
-#include "storage/shard/erased.h"
-#include "storage/shard/owner_key.h"
+#include "storage/writer/erased.h"
+#include "storage/rpc/owner_key.h"
 
 #include <unistd.h>
 

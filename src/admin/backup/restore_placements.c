@@ -2,8 +2,8 @@
  * disks. Placements do not change while a restore runs. Runs on the job's thread. */
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/restore_groups.h"
-#include "storage/shard/shard_map.h"
-#include "topic/shards.h"
+#include "storage/writer/shard_map.h"
+#include "topic_log/shards.h"
 
 /* ---- checks ---- */
 

@@ -19,10 +19,10 @@
 #include "base/fault.h"
 #include "storage/history/internal.h"
 #include "storage/scan/user_records.h"
-#include "storage/shard/erased.h"
-#include "storage/shard/module.h"
-#include "storage/shard/pool.h"
-#include "store/key.h"
+#include "storage/writer/erased.h"
+#include "storage/writer/module.h"
+#include "storage/writer/pool.h"
+#include "kv/key.h"
 
 #define CHANGES_AT_ONCE 500
 

@@ -49,7 +49,7 @@ static enum kl_rc put_file(struct load *l, const struct file *f, struct kl_err *
     enum kl_rc rc = kl_backup_open_file(l->run->source.backup, f->number, &fd, err);
     if (rc == KL_OK) {
         snprintf(path, sizeof(path), "/proc/self/fd/%d", fd);
-        rc = kl_blob_put_file(kl__archive_blob(o), f->path, path, &until, err);
+        rc = kl_object_store_put_file(kl__archive_blob(o), f->path, path, &until, err);
         close(fd);
     }
     rc = rc == KL_OK ? kl__replicate_file(l->run->engine, o, f->path, l->run->stop, err) : rc;
@@ -174,7 +174,7 @@ static enum kl_rc add_segment(struct load *l, int64_t last, uint32_t file, struc
 /* Buffers the record of a FILE column's file, and queues its content for copying. The content gets a unique path,
  * because the replaced table may have the same files until it is cleaned up. */
 static enum kl_rc add_file(struct load *l, int64_t id, uint32_t file, struct kl_slice record, struct kl_err *err) {
-    struct kl_file f;
+    struct kl_file_column_record f;
     struct kl_key key;
     struct kl_buf changed = {0};
     const char *dir;
@@ -183,7 +183,7 @@ static enum kl_rc add_file(struct load *l, int64_t id, uint32_t file, struct kl_
     }
     struct kl_slice copy = kl_arena_dup(&l->arena, record);
     if (file == 0 || file > kl_backup_n_files(l->run->source.backup) || copy.ptr == NULL ||
-        kl_file_decode(copy, id, &f, err) != KL_OK) {
+        kl_file_column_decode(copy, id, &f, err) != KL_OK) {
         return fail_corrupt(l, err);
     }
     const char *storage_id = kl_tag_storage_of_user(l->scope.user, kl_arena_dup(&l->arena, f.storage_id).ptr);
@@ -203,8 +203,8 @@ static enum kl_rc add_file(struct load *l, int64_t id, uint32_t file, struct kl_
     }
     f.path = kl_slice_str(path);
     KL_TRY(kl__restore_note_header(l->run, f.header, err));
-    kl_file_encode(&f, &changed);
-    kl_file_key(&key, &l->scope, l->to->table->id, id);
+    kl_file_column_encode(&f, &changed);
+    kl_file_column_key(&key, &l->scope, l->to->table->id, id);
     enum kl_rc rc = changed.failed ? kl_fail(err, KL_E_NOMEM, "out of memory")
                                    : add_entry(l, KL_CF_IDX, kl_key_view(&key), kl_buf_view(&changed), err);
     kl_buf_deinit(&changed);

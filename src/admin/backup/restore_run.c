@@ -1,6 +1,6 @@
 /* Helpers that the steps of a restore share, for lists, for users who were erased after the backup and for access to
  * the backup's files. Runs on the job's thread. */
-#include "storage/shard/shard_map.h"
+#include "storage/writer/shard_map.h"
 #include "admin/backup/restore.h"
 #include "modules/encryption/encryption.h"
 
@@ -82,7 +82,7 @@ enum kl_rc kl__restore_was_done(
     struct kl_pinned found;
     char key[MARK_BYTES];
     enum kl_rc rc =
-        kl_store_get(run->engine->options.store, NULL, KL_CF_META, mark_key(run->job, table, key), &found, err);
+        kl_kv_get(run->engine->options.store, NULL, KL_CF_META, mark_key(run->job, table, key), &found, err);
     *ret = rc == KL_OK;
     if (rc == KL_OK) {
         kl_pinned_release(&found);
@@ -103,7 +103,7 @@ enum kl_rc kl__restore_read_activity_mark(struct kl__restore_run *run, struct kl
     struct kl_reader r;
     char key[MARK_BYTES];
     enum kl_rc rc =
-        kl_store_get(run->engine->options.store, NULL, KL_CF_META, mark_key(run->job, ACTIVITY_PART, key), &found, err);
+        kl_kv_get(run->engine->options.store, NULL, KL_CF_META, mark_key(run->job, ACTIVITY_PART, key), &found, err);
     if (rc == KL_OK) {
         kl_reader_init(&r, found.value);
         run->activity_done = kl_read_le64(&r);

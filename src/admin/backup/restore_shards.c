@@ -5,7 +5,7 @@
 #include "modules/topics/topics.h"
 #include "modules/users/erasure.h"
 #include "storage/quota/quota.h"
-#include "topic/shards.h"
+#include "topic_log/shards.h"
 
 #include <stdlib.h>
 

@@ -9,7 +9,7 @@
 #include "modules/users/account_change.h"
 #include "modules/cron/jobs.h"
 #include "modules/users/erasure.h"
-#include "query/ddl/ddl.h"
+#include "ddl/ddl.h"
 #include "sql/plan/restore.h"
 #include "storage/archive/archive.h"
 #include "storage/history/history.h"

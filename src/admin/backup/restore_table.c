@@ -20,7 +20,7 @@
 #include "admin/backup/lost_shards.h"
 #include "admin/backup/restore_groups.h"
 #include "catalog/privilege.h"
-#include "query/ddl/ddl.h"
+#include "ddl/ddl.h"
 
 #include <stdlib.h>
 

@@ -5,7 +5,7 @@
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/restore_groups.h"
 #include "storage/archive/archive.h"
-#include "storage/shard/peer_requests.h"
+#include "storage/rpc/peer_requests.h"
 
 struct planned_table {
     uint32_t id, target_id;

@@ -6,7 +6,7 @@
 #include "admin/backup/restore_groups.h"
 #include "modules/users/erasure.h"
 #include "modules/users/users.h"
-#include "query/ddl/ddl.h"
+#include "ddl/ddl.h"
 
 #include <stdio.h>
 

@@ -1,6 +1,6 @@
 /* Runs backup schedules on the background thread, and implements the job that removes their old backups. See
  * schedule.h. */
-#include "storage/shard/shard_map.h"
+#include "storage/writer/shard_map.h"
 #include "admin/backup/peer.h"
 #include "admin/backup/schedule.h"
 
@@ -266,7 +266,7 @@ void kl__schedules_poll(struct kl_engine *e) {
     if (!kl__owns_global_data(e)) {
         return;
     }
-    if (!kl__jobs_are_loaded(e->jobs) || e->options.data_dir == NULL || kl_store_failed(e->options.store)) {
+    if (!kl__jobs_are_loaded(e->jobs) || e->options.data_dir == NULL || kl_kv_failed(e->options.store)) {
         /* no backup can start before the jobs are loaded, without a data directory, or after the store has failed */
         return;
     }

@@ -6,9 +6,9 @@
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/log_dir.h"
 #include "admin/backup/verify.h"
-#include "connector/connector.h"
-#include "log/log.h"
-#include "storage/shard/module.h"
+#include "modules/connectors/connector.h"
+#include "commit/commit.h"
+#include "storage/writer/module.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -116,9 +116,9 @@ static enum kl_rc verify_segment(struct verify *v, const struct kl__backup_entry
 }
 
 static enum kl_rc verify_upload(struct verify *v, const struct kl__backup_entry *x, struct kl_err *err) {
-    struct kl_file f;
-    bool good = kl_file_decode(x->value, x->seq, &f, NULL) == KL_OK &&
-                has_file(v, x->file, kl_file_stored_size(&f), f.checksum);
+    struct kl_file_column_record f;
+    bool good = kl_file_column_decode(x->value, x->seq, &f, NULL) == KL_OK &&
+                has_file(v, x->file, kl_file_column_stored_size(&f), f.checksum);
     return good ? verify_key(v, f.header, err) : fail_rows(v, "file", x->seq, err);
 }
 
@@ -309,9 +309,10 @@ static enum kl_rc verify_commit(void *ctx, struct kl_slice entry, struct kl_err 
     KL_TRY(kl_entry_open(entry, &e, err));
     while ((rc = kl_entry_section(&e, err)) == KL_OK) {
         while ((rc = kl_entry_op(&e, &op, err)) == KL_OK) {
-            struct kl_file file;
-            if (op.cf == KL_CF_IDX && op.kind == KL_OP_PUT && kl_file_is_record(op.key) &&
-                kl_file_decode(op.value, kl_file_key_last(op.key), &file, NULL) == KL_OK && !file.is_new) {
+            struct kl_file_column_record file;
+            if (op.cf == KL_CF_IDX && op.kind == KL_OP_PUT && kl_file_column_is_record(op.key) &&
+                kl_file_column_decode(op.value, kl_file_column_key_last(op.key), &file, NULL) == KL_OK &&
+                !file.is_new) {
                 KL_TRY(kl__log_verify_file(v->backup->path, &file, err));
             }
         }

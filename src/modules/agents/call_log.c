@@ -11,12 +11,12 @@
  * by one record that states their number. Calls from the last 24 hours are never dropped; new calls are rejected
  * instead. An agent can therefore neither fill the disk nor push a call out of the log by making many others. */
 #include "modules/agents/call_log.h"
-#include "storage/shard/erased.h"
-#include "storage/shard/replicate.h"
+#include "storage/writer/erased.h"
+#include "storage/writer/replicate.h"
 
 #include "modules/agents/calls.h"
-#include "store/key.h"
-#include "storage/shard/due.h"
+#include "kv/key.h"
+#include "storage/writer/due.h"
 
 #include <stdio.h>
 #include <stdlib.h>

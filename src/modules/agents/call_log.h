@@ -3,7 +3,7 @@
 #define KL_MODULES_AGENTS_CALL_LOG_H
 
 #include "storage/scan/user_records.h"
-#include "storage/shard/peer_requests.h"
+#include "storage/rpc/peer_requests.h"
 #include "txn/dml/allowance.h"
 
 /* States of a logged call. The numeric values are stored on disk. */

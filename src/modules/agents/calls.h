@@ -7,7 +7,7 @@
 #ifndef KL_MODULES_AGENTS_CALLS_H
 #define KL_MODULES_AGENTS_CALLS_H
 
-#include "storage/shard/shard.h"
+#include "storage/writer/shard.h"
 #include "txn/dml/allowance.h"
 
 #define KL_CALL_ARGUMENTS_MAX ((size_t)256 << 10) /* maximum size of the arguments that the log stores in full */

@@ -1,7 +1,7 @@
 /* The module descriptor of agents' tokens and calls. */
 #include "auth/agent.h"
 #include "modules/agents/call_log.h"
-#include "storage/shard/module.h"
+#include "storage/writer/module.h"
 
 extern const struct kl__due_task kl__calls_task;
 

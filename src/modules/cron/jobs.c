@@ -1,6 +1,6 @@
 /* Implements jobs.h. The tables are never altered or archived, so all rows are in the store and have one layout. */
 #include "modules/cron/jobs.h"
-#include "storage/shard/state.h"
+#include "storage/writer/state.h"
 
 /* The positions of the columns that sql/command/ddl_extension.c declares. */
 enum { JOB_ID, JOB_SCHEDULE, JOB_COMMAND, JOB_USER = 6, JOB_ACTIVE, JOB_NAME, JOB_NEXT_RUN, JOB_COLUMNS };
@@ -84,7 +84,7 @@ enum kl_rc kl__cron_deactivate_row(
 /* ---- runs ---- */
 
 struct lookup {
-    struct kl_store *store;
+    struct kl_kv *store;
     struct kl_snapshot *snap;
     const struct kl_table *runs;
     struct kl_scope scope;
@@ -104,7 +104,7 @@ static enum kl_rc read_run(
     struct kl_key key;
     struct kl_pinned found = {0};
     kl_key_row(&key, &l->scope, l->runs->id, seq);
-    KL_TRY(kl_store_get(l->store, l->snap, KL_CF_ROW, kl_key_view(&key), &found, err));
+    KL_TRY(kl_kv_get(l->store, l->snap, KL_CF_ROW, kl_key_view(&key), &found, err));
     const struct kl_slice row = kl_arena_dup(l->arena, found.value);
     kl_pinned_release(&found);
 

@@ -1,6 +1,6 @@
 /* The content of a DOCUMENT column: a snapshot, and a durable stream of the later updates (ADR 099). The server does
  * not interpret either. The records are stored with the partition's files, under the prefix 'D' | document id
- * (file/file.h):
+ * (file_column/file_column.h):
  *
  *   (nothing)        -> stream record (record.c), whose `base` is the offset of the snapshot
  *   'a' number u64   -> an update, stored as an append
@@ -17,9 +17,9 @@
 #include "modules/durable/internal.h"
 #include "storage/quota/documents.h"
 #include "storage/quota/file_records.h"
-#include "storage/shard/replicate.h"
-#include "storage/shard/shard_map.h"
-#include "store/key.h"
+#include "storage/writer/replicate.h"
+#include "storage/writer/shard_map.h"
+#include "kv/key.h"
 
 #define UPDATE_COST 32
 /* limits on the updates after a snapshot's offset, which the writer thread has to copy */
@@ -35,7 +35,7 @@ static struct kl__durable_scope scope_of(struct kl_engine *e, const struct kl_do
 }
 
 static void snapshot_key(const struct kl__durable_scope *in, struct kl_key *ret) {
-    kl_file_key_document(ret, &in->scope, in->table, in->document);
+    kl_file_column_key_document(ret, &in->scope, in->table, in->document);
     kl_key_append(ret, KL_S("s"));
 }
 
@@ -69,7 +69,7 @@ static enum kl_rc read_from_start(
     struct kl_key key;
     if (s->base.bytes > 0) {
         snapshot_key(in, &key);
-        enum kl_rc rc = kl_store_get(in->engine->options.store, in->snap, KL_CF_IDX, kl_key_view(&key), &snapshot, err);
+        enum kl_rc rc = kl_kv_get(in->engine->options.store, in->snap, KL_CF_IDX, kl_key_view(&key), &snapshot, err);
         if (rc == KL_E_NOT_FOUND) {
             return kl_fail(err, KL_E_CORRUPT, "the snapshot of document %lld is missing", (long long)in->document);
         }

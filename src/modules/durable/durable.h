@@ -8,7 +8,7 @@
 #ifndef KL_MODULES_DURABLE_DURABLE_H
 #define KL_MODULES_DURABLE_DURABLE_H
 
-#include "storage/shard/shard.h"
+#include "storage/writer/shard.h"
 
 #define KL_DURABLE_PATH_MAX 512 /* maximum length of a path; this limit and the next two are in bytes */
 #define KL_DURABLE_TYPE_MAX 128

@@ -4,7 +4,7 @@
 #define KL_MODULES_DURABLE_INTERNAL_H
 
 #include "modules/durable/durable.h"
-#include "storage/shard/peer_requests.h"
+#include "storage/rpc/peer_requests.h"
 
 #define KL__DURABLE_DEPTH_MAX 32 /* maximum length of a chain of forks */
 

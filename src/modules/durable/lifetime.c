@@ -9,9 +9,9 @@
 #include "modules/durable/internal.h"
 #include "storage/scan/tiers.h"
 #include "storage/scan/user_records.h"
-#include "storage/shard/due.h"
-#include "storage/shard/erased.h"
-#include "storage/shard/replicate.h"
+#include "storage/writer/due.h"
+#include "storage/writer/erased.h"
+#include "storage/writer/replicate.h"
 
 #include <stdio.h>
 #include <stdlib.h>

@@ -1,9 +1,9 @@
 /* The module descriptor of durable streams and documents. */
-#include "file/file.h"
+#include "file_column/file_column.h"
 #include "modules/durable/internal.h"
 #include "modules/state.h"
 #include "os/zip_stream.h"
-#include "storage/shard/module.h"
+#include "storage/writer/module.h"
 
 #include <stdio.h>
 
@@ -26,7 +26,7 @@ static enum kl_rc apply_stream(struct kl__replicated *r, const struct kl_op *op,
 }
 
 static enum kl_rc apply_document(struct kl__replicated *r, const struct kl_op *op, struct kl_err *err) {
-    add_changed(r, kl__document_hash(r->entry->id, kl_file_key_last(op->key)));
+    add_changed(r, kl__document_hash(r->entry->id, kl_file_column_key_last(op->key)));
     return KL_OK;
 }
 

@@ -1,7 +1,7 @@
 /* Reads a durable stream, one page of whole appends at a time, from a single snapshot. A read runs on the event loop if
  * it starts close to the tail, as is the case for a reader that keeps up, and in the query pool otherwise. */
 #include "modules/durable/internal.h"
-#include "storage/shard/shard_map.h"
+#include "storage/writer/shard_map.h"
 
 #define LOOP_BYTES (32u << 10)
 #define LOOP_APPENDS 256

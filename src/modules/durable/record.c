@@ -17,10 +17,10 @@
  * the same meaning in both streams. The source keeps its path until its last fork has been removed.
  *
  * The stream of a document has the same records under other keys; see document.c. */
-#include "file/file.h"
+#include "file_column/file_column.h"
 #include "modules/durable/internal.h"
 #include "storage/scan/user_records.h"
-#include "store/key.h"
+#include "kv/key.h"
 
 #include <stdio.h>
 
@@ -84,7 +84,7 @@ static enum kl_cf family_of(const struct kl__durable_scope *in) { return in->tab
 
 static void record_key(const struct kl__durable_scope *in, const char *path, struct kl_key *ret) {
     if (in->table != 0) {
-        kl_file_key_document(ret, &in->scope, in->table, in->document);
+        kl_file_column_key_document(ret, &in->scope, in->table, in->document);
     } else {
         kl__durable_stream_key(&in->scope, kl_slice_str(path), ret);
     }
@@ -92,7 +92,7 @@ static void record_key(const struct kl__durable_scope *in, const char *path, str
 
 static void data_key(const struct kl__durable_scope *in, uint64_t stream, const char *kind, struct kl_key *ret) {
     if (in->table != 0) {
-        kl_file_key_document(ret, &in->scope, in->table, in->document);
+        kl_file_column_key_document(ret, &in->scope, in->table, in->document);
     } else {
         kl_key_pk(ret, &in->scope, KL_STREAMS_ID, KL_S("d"));
         kl_key_append_be64(ret, stream);
@@ -186,7 +186,7 @@ static enum kl_rc get_record(
     if (in->batch != NULL) {
         return kl_batch_get(in->batch, family_of(in), kl_key_view(key), out, err);
     }
-    KL_TRY(kl_store_get(in->engine->options.store, in->snap, family_of(in), kl_key_view(key), &stored, err));
+    KL_TRY(kl_kv_get(in->engine->options.store, in->snap, family_of(in), kl_key_view(key), &stored, err));
     kl_buf_slice(out, stored.value);
     kl_pinned_release(&stored);
     return KL_OK;

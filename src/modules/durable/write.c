@@ -7,9 +7,9 @@
 #include "base/json.h"
 #include "modules/durable/internal.h"
 #include "storage/quota/quota.h"
-#include "storage/shard/erased.h"
-#include "storage/shard/pool.h"
-#include "storage/shard/replicate.h"
+#include "storage/writer/erased.h"
+#include "storage/writer/pool.h"
+#include "storage/writer/replicate.h"
 
 #include <stdio.h>
 

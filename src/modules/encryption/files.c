@@ -7,9 +7,9 @@
 #include "crypto/object.h"
 #include "modules/encryption/internal.h"
 #include "storage/scan/replicas.h"
-#include "storage/shard/erased.h"
-#include "storage/shard/exclusive.h"
-#include "store/key.h"
+#include "storage/writer/erased.h"
+#include "storage/writer/exclusive.h"
+#include "kv/key.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -34,7 +34,7 @@ struct item {
     struct kl_scope scope;
     const struct kl_table *table;
     struct kl_segment segment; /* the decoded record is in this field or the next */
-    struct kl_file upload;
+    struct kl_file_column_record upload;
     struct kl__stored_file old;
     enum kl_crypto_form form;     /* form of the copy */
     const char *path;             /* path of the copy, which this thread has claimed, or NULL */
@@ -67,8 +67,8 @@ static enum kl_rc decode_item(struct batch *b, struct item *item, bool *ret_is_p
         *ret_is_plain = item->segment.header.len == 0;
         return KL_OK;
     }
-    const struct kl_file *f = &item->upload;
-    KL_TRY(kl_file_decode(item->record, kl_file_key_last(item->key), &item->upload, err));
+    const struct kl_file_column_record *f = &item->upload;
+    KL_TRY(kl_file_column_decode(item->record, kl_file_column_key_last(item->key), &item->upload, err));
     item->old = (struct kl__stored_file){
         kl_arena_dup(&b->arena, f->storage_id).ptr, kl_arena_dup(&b->arena, f->path).ptr, f->size, f->checksum};
     *ret_is_plain = f->header.len == 0;
@@ -123,8 +123,8 @@ static enum kl_rc collect_items(struct batch *b, struct kl_err *err) {
 
         const struct kl_table *table =
             kl__owns_shard(pass->engine, scope.shard) ? kl_cat_table_by_id(b->cat, id) : NULL;
-        kl_file_key(&pass->from, &scope, id, -1);
-        if (table != NULL && (b->family == KL_CF_SEG || kl_file_is_record(rest))) {
+        kl_file_column_key(&pass->from, &scope, id, -1);
+        if (table != NULL && (b->family == KL_CF_SEG || kl_file_column_is_record(rest))) {
             rc = kl_slice_eq(kl_iter_value(it), KL__NO_SEGMENT) ? KL_OK : add_item(b, table, it, err);
             kl_key_partition(&pass->from, &scope, id);
             kl_key_append(&pass->from, rest);
@@ -168,8 +168,8 @@ static void free_digest(XXH3_state_t **state) { XXH3_freeState(*state); }
 
 /* Encrypts the old file into `out`, and fills in item->copy. Verifies the checksum, because the tags would otherwise
  * make corrupt data appear intact. */
-static enum kl_rc encrypt_content(struct kl_blob *blob, struct item *item, const struct kl_crypto_key *key, FILE *out,
-    const struct kl_deadline *until, struct kl_err *err) {
+static enum kl_rc encrypt_content(struct kl_object_store *blob, struct item *item, const struct kl_crypto_key *key,
+    FILE *out, const struct kl_deadline *until, struct kl_err *err) {
     __attribute__((cleanup(free_digest))) XXH3_state_t *before = XXH3_createState(), *after = XXH3_createState();
     __attribute__((cleanup(kl_encryptor_deinit))) struct kl_encryptor encryptor;
     scoped_buf plain = {.limit = 2 * READ_BYTES}, encrypted = {.limit = 2 * READ_BYTES};
@@ -180,8 +180,9 @@ static enum kl_rc encrypt_content(struct kl_blob *blob, struct item *item, const
     memcpy(item->copy.header, encrypted.data, sizeof(item->copy.header));
 
     for (uint64_t at = 0; at == 0 || at < item->old.bytes; at += READ_BYTES) {
-        const struct kl_blob_range range = {at, KL_MIN(READ_BYTES, item->old.bytes - at)};
-        enum kl_rc rc = range.length > 0 ? kl_blob_get(blob, item->old.path, &range, &plain, until, err) : KL_OK;
+        const struct kl_object_store_range range = {at, KL_MIN(READ_BYTES, item->old.bytes - at)};
+        enum kl_rc rc =
+            range.length > 0 ? kl_object_store_get(blob, item->old.path, &range, &plain, until, err) : KL_OK;
         if (rc == KL_E_INVALID_INPUT || (rc == KL_OK && plain.len != range.length)) {
             return kl_fail(err, KL_E_CORRUPT, "the file is too short");
         }
@@ -229,7 +230,7 @@ static enum kl_rc copy_file(struct kl__file_pass *pass, struct item *item, struc
         rc = encrypt_content(kl__archive_blob(storage), item, &key, out, &until, err);
     }
     if (rc == KL_OK) {
-        rc = kl_blob_move_file(kl__archive_blob(storage), item->path, file, &until, err);
+        rc = kl_object_store_move_file(kl__archive_blob(storage), item->path, file, &until, err);
     }
     if (rc == KL_OK) {
         rc = kl__replicate_file(e, storage, item->path, pass->stop, err);
@@ -270,7 +271,7 @@ static enum kl_rc switch_segment(
     kl_segment_encode(&segment, &record);
     kl_batch_put(s->batch, KL_CF_SEG, item->key, kl_buf_view(&record));
 
-    char manifest[KL_BLOB_PATH_MAX + sizeof(KL__MANIFEST)];
+    char manifest[KL_OBJECT_STORE_PATH_MAX + sizeof(KL__MANIFEST)];
     kl__manifest_path(item->old.path, manifest);
     kl__garbage_put(w, s, item->old.storage_id, manifest);
     ++*count;
@@ -282,20 +283,20 @@ static enum kl_rc switch_upload(
     struct kl__shard *s, const struct item *item, int64_t id, uint64_t *count, struct kl_err *err) {
     scoped_buf stored = {0}, record = {0};
     struct kl_key key;
-    struct kl_file f;
-    kl_file_key(&key, &item->scope, item->table->id, id);
+    struct kl_file_column_record f;
+    kl_file_column_key(&key, &item->scope, item->table->id, id);
     enum kl_rc rc = kl_batch_get(s->batch, KL_CF_IDX, kl_key_view(&key), &stored, err);
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
-    KL_TRY(kl_file_decode(kl_buf_view(&stored), id, &f, err));
+    KL_TRY(kl_file_column_decode(kl_buf_view(&stored), id, &f, err));
     if (!kl_slice_eq_str(f.path, item->old.path) || !kl_slice_eq_str(f.storage_id, item->old.storage_id)) {
         return KL_OK;
     }
     f.path = kl_slice_str(item->path);
     f.checksum = item->copy.checksum;
     f.header = kl_slice(item->copy.header, sizeof(item->copy.header));
-    kl_file_encode(&f, &record);
+    kl_file_column_encode(&f, &record);
     kl_batch_put(s->batch, KL_CF_IDX, kl_key_view(&key), kl_buf_view(&record));
     ++*count;
     return record.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
@@ -307,11 +308,11 @@ static enum kl_rc switch_uploads(struct kl__shard *s, const struct item *item, u
     struct kl_key prefix;
     struct kl_reader r;
     kl_buf_le64(&ids, (uint64_t)item->upload.id);
-    kl_file_key_content(&prefix, &item->scope, item->table->id, item->upload.sha256, -1);
+    kl_file_column_key_content(&prefix, &item->scope, item->table->id, item->upload.sha256, -1);
     struct kl_iter *it =
         kl_batch_iter(s->batch, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&prefix)});
     for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
-        kl_buf_le64(&ids, (uint64_t)kl_file_key_last(kl_iter_key(it)));
+        kl_buf_le64(&ids, (uint64_t)kl_file_column_key_last(kl_iter_key(it)));
     }
     KL_TRY(kl_iter_end(it, KL_OK, err));
     if (ids.failed) {

@@ -5,8 +5,8 @@
 #include "crypto/keyset.h"
 #include "modules/encryption/encryption.h"
 #include "storage/jobs/tasks.h"
-#include "storage/shard/owner_key.h"
-#include "storage/shard/peers.h"
+#include "storage/rpc/owner_key.h"
+#include "storage/rpc/peers.h"
 
 /* The work of the Raft groups other than 0 (job.c). */
 extern const struct kl__task_kind kl__encryption_task;

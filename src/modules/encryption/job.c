@@ -7,8 +7,8 @@
 #include "modules/users/keyring.h"
 #include "modules/users/scrub_groups.h"
 #include "storage/scan/tiers.h"
-#include "storage/shard/erased.h"
-#include "storage/shard/peer_requests.h"
+#include "storage/writer/erased.h"
+#include "storage/rpc/peer_requests.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -498,8 +498,8 @@ enum kl_rc kl__encryption_status(struct kl_engine *e, struct kl__encryption_stat
         return rc;
     }
 
-    const struct kl_keyset_status store = kl_keyset_status(kl_store_keys(e->options.store));
-    const struct kl_keyset_status log = kl_keyset_status(e->cluster != NULL ? kl_cluster_keys(e->cluster) : NULL);
+    const struct kl_keyset_status store = kl_keyset_status(kl_kv_keys(e->options.store));
+    const struct kl_keyset_status log = kl_keyset_status(e->cluster != NULL ? kl_raft_keys(e->cluster) : NULL);
     ret->is_incomplete = state.conversions > 0 || state.old_root != 0 || store.has_old_files || log.has_old_files;
     ret->needs_previous_master_key = store.needs_previous_master_key || log.needs_previous_master_key ||
                                      (rc == KL_OK && kl_master_key_used(kl_buf_view(&root)) !=

@@ -6,7 +6,7 @@
 #include "modules/encryption/internal.h"
 #include "modules/users/export_files.h"
 #include "storage/scan/file_cache.h"
-#include "store/rewrite.h"
+#include "kv/rewrite.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -24,12 +24,12 @@ struct request {
 
 /* Implements KL__MEMBER_STORE. */
 static enum kl_rc rewrite_store(struct kl_engine *e, uint64_t new_root, const _Atomic bool *stop, struct kl_err *err) {
-    struct kl_keyset *keys = kl_store_keys(e->options.store);
+    struct kl_keyset *keys = kl_kv_keys(e->options.store);
     if (new_root != 0) {
         KL_TRY(kl_keyset_rotate(keys, new_root, err));
     }
     if (new_root != 0 && e->cluster != NULL) {
-        KL_TRY(kl_keyset_rotate(kl_cluster_keys(e->cluster), new_root, err));
+        KL_TRY(kl_keyset_rotate(kl_raft_keys(e->cluster), new_root, err));
     }
     KL_TRY(kl__exports_encrypt(e, stop, err));
     if (!kl_keyset_status(keys).has_old_files) {
@@ -42,25 +42,25 @@ static enum kl_rc rewrite_store(struct kl_engine *e, uint64_t new_root, const _A
         return kl_fail(err, KL_E_IO, "could not remove \"%s\"", graphs);
     }
     KL_TRY(kl_fault_check("encryption.store", err));
-    return kl_store_rewrite(e->options.store, stop, err);
+    return kl_kv_rewrite(e->options.store, stop, err);
 }
 
 /* Implements KL__MEMBER_SCRUB_LOG. */
 static enum kl_rc scrub_log(
     struct kl_engine *e, const struct request *request, const _Atomic bool *stop, struct kl_err *err) {
-    struct kl_keyset *keys = kl_cluster_keys(e->cluster);
+    struct kl_keyset *keys = kl_raft_keys(e->cluster);
     struct kl_position durable;
-    if (kl_keyset_status(kl_store_keys(e->options.store)).has_old_files ||
+    if (kl_keyset_status(kl_kv_keys(e->options.store)).has_old_files ||
         (request->new_root != 0 && kl_keyset_status(keys).newest_id != request->new_root)) {
         return kl_fail(err, KL_E_IO, "the store was replaced while the job was running");
     }
     /* This node may have copied a plaintext export from a node whose turn came later. */
     KL_TRY(kl__exports_encrypt(e, stop, err));
 
-    KL_TRY(kl_store_flush(e->options.store, KL_CF_META, err));
+    KL_TRY(kl_kv_flush(e->options.store, KL_CF_META, err));
     KL_TRY(kl_commit_log_durable(e->options.store, &durable, err));
-    kl_cluster_durable(e->cluster, durable);
-    KL_TRY(kl_cluster_scrub(e->cluster, request->index, &(struct kl_deadline){kl__deadline_in(LOG_MS), stop}, err));
+    kl_raft_durable(e->cluster, durable);
+    KL_TRY(kl_raft_scrub(e->cluster, request->index, &(struct kl_deadline){kl__deadline_in(LOG_MS), stop}, err));
     KL_TRY(kl_fault_check("encryption.log", err));
     return kl_keyset_status(keys).has_old_files ? kl_keyset_retire(keys, err) : KL_OK;
 }
@@ -78,7 +78,7 @@ static enum kl_rc run_locked(
     case KL__MEMBER_STORE:
         return rewrite_store(e, request->new_root, stop, err);
     case KL__MEMBER_SEAL_LOG:
-        kl_cluster_scrub_begin(e->cluster, request->index);
+        kl_raft_scrub_begin(e->cluster, request->index);
         return KL_OK;
     case KL__MEMBER_SCRUB_LOG:
         return scrub_log(e, request, stop, err);

@@ -2,8 +2,8 @@
 #include "modules/encryption/internal.h"
 #include "modules/state.h"
 #include "modules/users/keyring.h"
-#include "storage/shard/module.h"
-#include "storage/shard/replicate.h"
+#include "storage/writer/module.h"
+#include "storage/writer/replicate.h"
 
 #define POLL_MS 1000
 

@@ -4,7 +4,7 @@
 #include "auth/privilege.h"
 #include "modules/files/files.h"
 
-#include "storage/shard/shard_map.h"
+#include "storage/writer/shard_map.h"
 #include "txn/dml/dml.h"
 #include "storage/history/files.h"
 #include "storage/scan/encrypted_upload.h"
@@ -69,11 +69,11 @@ static enum kl_rc no_file(struct kl_err *err) { return kl_fail(err, KL_E_FILE_NO
 
 /* Reads and decodes a file's record into the arena. Returns KL_E_FILE_NOT_FOUND if there is none. */
 static enum kl_rc read_record(struct kl_engine *e, const struct kl_scope *scope, uint32_t table, int64_t id,
-    struct kl_arena *arena, struct kl_file *ret, struct kl_err *err) {
+    struct kl_arena *arena, struct kl_file_column_record *ret, struct kl_err *err) {
     struct kl_pinned record;
     struct kl_key k;
-    kl_file_key(&k, scope, table, id);
-    enum kl_rc rc = kl_store_get(e->options.store, NULL, KL_CF_IDX, kl_key_view(&k), &record, err);
+    kl_file_column_key(&k, scope, table, id);
+    enum kl_rc rc = kl_kv_get(e->options.store, NULL, KL_CF_IDX, kl_key_view(&k), &record, err);
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? no_file(err) : rc;
     }
@@ -82,7 +82,7 @@ static enum kl_rc read_record(struct kl_engine *e, const struct kl_scope *scope,
     if (copy.ptr == NULL) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
-    KL_TRY(kl_file_decode(copy, id, ret, err));
+    KL_TRY(kl_file_column_decode(copy, id, ret, err));
     ret->path = kl_arena_dup(arena, ret->path); /* copied so that the strings are NUL-terminated */
     ret->storage_id = kl_arena_dup(arena, ret->storage_id);
     return ret->path.ptr != NULL && ret->storage_id.ptr != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
@@ -112,7 +112,7 @@ static enum kl_rc find_visible_row(
     struct kl_iter *it =
         kl_iter_new(e->options.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = uses, .snap = scan->snap});
     for (kl_iter_seek_first(it); rc == KL_E_NOT_FOUND && kl_iter_valid(it); kl_iter_next(it)) {
-        rc = kl__find_row(finder, kl_file_key_last(kl_iter_key(it)), 0, &none, err);
+        rc = kl__find_row(finder, kl_file_column_key_last(kl_iter_key(it)), 0, &none, err);
         rc = rc == KL_E_ROW_FILTERED || rc == KL_E_END ? KL_E_NOT_FOUND : rc;
     }
     kl__finder_free(finder);
@@ -155,19 +155,20 @@ static enum kl_rc check_policy_access(const struct search *s, int64_t id, struct
 }
 
 /* Reads the file with this ID if a row that the caller can see references it. Returns KL_E_FILE_NOT_FOUND otherwise. */
-static enum kl_rc find_referenced(const struct search *s, int64_t id, struct kl_file *ret, struct kl_err *err) {
+static enum kl_rc find_referenced(
+    const struct search *s, int64_t id, struct kl_file_column_record *ret, struct kl_err *err) {
     const struct kl_scope scope = kl_table_scope(s->table, s->session.user, s->engine->user_shards);
     struct kl_key k;
     if (kl__is_sharded(s->engine)) {
         KL_TRY(kl__fence_read(s->engine, s->table, s->session.user, NULL, err));
     }
     KL_TRY(read_record(s->engine, &scope, s->table->id, id, s->arena, ret, err));
-    kl_file_key_uses(&k, &scope, s->table->id, id);
+    kl_file_column_key_uses(&k, &scope, s->table->id, id);
     const struct kl_iter_options uses = {.cf = KL_CF_IDX, .prefix = kl_key_view(&k)};
     const struct kl_scan all = {.table = s->table, .user = s->session.user, .arena = s->arena, .bypass_policies = true};
     bool has_policies = kl_auth_has_policy_filter(&s->session, s->table);
-    enum kl_rc rc = has_policies ? check_policy_access(s, id, uses.prefix, err)
-                                 : kl_store_has(s->engine->options.store, &uses, err);
+    enum kl_rc rc =
+        has_policies ? check_policy_access(s, id, uses.prefix, err) : kl_kv_has(s->engine->options.store, &uses, err);
     rc = rc == KL_E_NOT_FOUND && s->in_history && !has_policies
              ? kl__history_check_file_visible(s->engine, &all, id, err)
              : rc;
@@ -178,7 +179,7 @@ static enum kl_rc find_referenced(const struct search *s, int64_t id, struct kl_
 
 /* Searches all tables for the file of a signed link, with the role and claims of the user who created the link. */
 static enum kl_rc find_linked(struct kl_engine *e, const struct kl_file_address *a, int64_t id, struct kl_arena *arena,
-    struct kl_file *ret, struct kl_err *err) {
+    struct kl_file_column_record *ret, struct kl_err *err) {
     struct kl_user u;
     enum kl_rc rc = kl_user_get(e->options.store, a->user, arena, &u, err);
     if (rc != KL_OK || u.deleted_us != 0) {
@@ -208,7 +209,7 @@ static enum kl_rc find_linked(struct kl_engine *e, const struct kl_file_address 
 /* Opens the file's storage, and prepares to decrypt the content or to verify its checksum. */
 static enum kl_rc open_content(struct kl_engine *e, struct kl_open_file *f, struct kl_err *err) {
     const struct kl__stored_file file = {
-        f->about.storage_id.ptr, f->about.path.ptr, kl_file_stored_size(&f->about), f->about.checksum};
+        f->about.storage_id.ptr, f->about.path.ptr, kl_file_column_stored_size(&f->about), f->about.checksum};
     enum kl_rc rc = kl__replica_ensure(e, &file, NULL, err);
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) { /* a missing file is reported when it is read */
         return rc;
@@ -231,7 +232,8 @@ static enum kl_rc open_content(struct kl_engine *e, struct kl_open_file *f, stru
 static enum kl_rc open_link(struct kl_engine *e, const struct kl_file_address *a, struct kl_arena *arena,
     struct kl_open_file *ret, struct kl_err *err) {
     int64_t id;
-    if (!kl_file_stored_id(a->name, &id) || !kl_file_check_link(a->user, id, a->expires_s, a->signature)) {
+    if (!kl_file_column_stored_id(a->name, &id) ||
+        !kl_file_column_check_link(a->user, id, a->expires_s, a->signature)) {
         return kl_fail(err, KL_E_PERMISSION_DENIED, "the link is invalid or has expired");
     }
     KL_TRY(find_linked(e, a, id, arena, &ret->about, err));
@@ -268,7 +270,7 @@ static enum kl_rc open_address(struct kl_engine *e, const struct kl_file_address
     enum kl_rc rc = choose_table(&s, a, err);
     if (rc == KL_OK) {
         s.in_history = s.table->type == KL_TABLE_USER || s.table->options.history_seconds > 0;
-        rc = kl_file_stored_id(a->name, &id) ? find_referenced(&s, id, &ret->about, err) : no_file(err);
+        rc = kl_file_column_stored_id(a->name, &id) ? find_referenced(&s, id, &ret->about, err) : no_file(err);
     }
     kl_cat_release(s.cat);
     KL_TRY(rc);
@@ -305,7 +307,7 @@ static enum kl_rc check_content(struct kl_open_file *f, uint64_t offset, struct 
 
 enum kl_rc kl_engine_file_read(struct kl_open_file *f, uint64_t offset, size_t length, struct kl_buf *out,
     const struct kl_deadline *until, struct kl_err *err) {
-    const struct kl_blob_range range = {offset, length};
+    const struct kl_object_store_range range = {offset, length};
     size_t before = out->len;
     if (length == 0) {
         return KL_OK;
@@ -316,7 +318,7 @@ enum kl_rc kl_engine_file_read(struct kl_open_file *f, uint64_t offset, size_t l
         kl_pool_wait_end();
         return kl__translate_storage_error(f->storage, rc, err);
     }
-    enum kl_rc rc = kl_blob_get(kl__archive_blob(f->storage), f->about.path.ptr, &range, out, until, err);
+    enum kl_rc rc = kl_object_store_get(kl__archive_blob(f->storage), f->about.path.ptr, &range, out, until, err);
     kl_pool_wait_end();
     if (rc == KL_E_NOT_FOUND || (rc == KL_OK && out->len - before != length)) {
         return kl_fail(err, KL_E_CORRUPT, "file %s in storage '%s' is missing or too short", f->about.path.ptr,

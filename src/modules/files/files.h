@@ -1,9 +1,9 @@
-/* File uploads and downloads for FILE columns. See file/file.h for how files are represented and received. All
- * functions block, so they must be called from the query pool or from jobs. */
+/* File uploads and downloads for FILE columns. See file_column/file_column.h for how files are represented and
+ * received. All functions block, so they must be called from the query pool or from jobs. */
 #ifndef KL_MODULES_FILES_FILES_H
 #define KL_MODULES_FILES_FILES_H
 
-#include "storage/shard/shard.h"
+#include "storage/writer/shard.h"
 
 /* ---- uploading the files of a statement (upload.c) ---- */
 struct kl_file_part {
@@ -28,8 +28,8 @@ struct kl_upload {
     uint32_t table;
     struct kl_slice user;     /* user whose quota the files count toward, or empty if there is none */
     struct kl_slice uploader; /* account that may reference the files although policies hide rows, or empty */
-    struct kl_file *files;    /* the reserved files, or NULL if none have been reserved */
-    bool *is_duplicate;       /* for each file, whether the partition already stores the same content */
+    struct kl_file_column_record *files; /* the reserved files, or NULL if none have been reserved */
+    bool *is_duplicate;                  /* for each file, whether the partition already stores the same content */
     size_t n_files;
     int64_t begun_ns;
 };
@@ -53,7 +53,7 @@ struct kl_file_address {
 };
 struct kl__open_storage;
 struct kl_open_file {
-    struct kl_file about;
+    struct kl_file_column_record about;
     struct kl__open_storage *storage;
     struct kl__upload_reader *reader; /* NULL unless the content is encrypted */
     struct XXH3_state_s *digest;      /* running checksum of the bytes read sequentially from the start of the file */

@@ -1,19 +1,19 @@
 /* Removes files that no row references, once their table's retention period has passed, and files of uploads that a
- * shutdown or crash interrupted. Runs on the background thread. See file/file.h for the record formats.
+ * shutdown or crash interrupted. Runs on the background thread. See file_column/file_column.h for the record formats.
  *
  * A partition that a long-running write holds exclusively is skipped, because the write may reference a file that no
  * committed row references yet.
  *
  * Dropping a column does not modify rows, so its file references remain in the index. The scan that follows
- * such a change (shard/due_scan.c) schedules their removal. */
+ * such a change (writer/due_scan.c) schedules their removal. */
 #include "modules/files/files.h"
 #include "storage/quota/file_records.h"
-#include "storage/shard/pool.h"
+#include "storage/writer/pool.h"
 
 #include "txn/dml/dml.h"
 #include "storage/history/files.h"
 #include "storage/scan/storages.h"
-#include "storage/shard/due.h"
+#include "storage/writer/due.h"
 
 #include <stdlib.h>
 
@@ -44,12 +44,12 @@ static enum kl_rc apply_due_files(struct kl__cmd *c, struct kl__writer *w, struc
     for (size_t i = 0; i < l->n; i++) {
         bool is_referenced = kl__file_is_referenced(s, l->scope, l->table, l->due[i].id);
         if (!is_referenced && kl__history_holds_file(w, s, l->scope, l->table, l->due[i].id)) {
-            kl_file_key_due(&k, l->scope, l->table, kl_clock_wall_ms() + HELD_MS, l->due[i].id);
+            kl_file_column_key_due(&k, l->scope, l->table, kl_clock_wall_ms() + HELD_MS, l->due[i].id);
             kl_batch_put(s->batch, KL_CF_IDX, kl_key_view(&k), KL_SLICE_NONE);
         } else if (!is_referenced) {
             KL_TRY(kl__file_forget(w, s, l->scope, l->table, l->due[i].id, false, &c->err));
         }
-        kl_file_key_due(&k, l->scope, l->table, l->due[i].ms, l->due[i].id);
+        kl_file_column_key_due(&k, l->scope, l->table, l->due[i].ms, l->due[i].id);
         kl_batch_del(s->batch, KL_CF_IDX, kl_key_view(&k));
     }
     return KL_OK;
@@ -76,8 +76,8 @@ static enum kl_rc apply_drop(struct kl__cmd *c, struct kl__writer *w, struct kl_
         struct kl_key due;
         int64_t id;
         uint32_t column;
-        kl_file_key_parse_use(kl_key_view(&d->uses[i]), &id, &column);
-        kl_file_key_due(&due, d->scope, t->id, due_ms, id);
+        kl_file_column_key_parse_use(kl_key_view(&d->uses[i]), &id, &column);
+        kl_file_column_key_due(&due, d->scope, t->id, due_ms, id);
         kl_batch_put(s->batch, KL_CF_IDX, kl_key_view(&due), KL_SLICE_NONE);
         kl_batch_del(s->batch, KL_CF_IDX, kl_key_view(&d->uses[i]));
     }
@@ -97,7 +97,7 @@ static bool is_file_column(const struct kl_table *t, uint32_t id) {
 static enum kl_rc next_dropped(struct drop *d, struct kl_err *err) {
     const struct kl__due_work *work = d->work;
     struct kl_key k;
-    kl_file_key_uses(&k, d->scope, work->table->id, -1);
+    kl_file_column_key_uses(&k, d->scope, work->table->id, -1);
     struct kl_iter *it =
         kl_iter_new(work->engine->options.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&k)});
     d->n = 0;
@@ -105,7 +105,7 @@ static enum kl_rc next_dropped(struct drop *d, struct kl_err *err) {
         struct kl_slice key = kl_iter_key(it);
         int64_t id;
         uint32_t column;
-        kl_file_key_parse_use(key, &id, &column);
+        kl_file_column_key_parse_use(key, &id, &column);
         if (!is_file_column(work->table, column)) {
             memcpy(d->uses[d->n].data, key.ptr, key.len);
             d->uses[d->n++].len = (uint16_t)key.len;
@@ -135,7 +135,7 @@ static void schedule_use(const struct kl__due_record *record, struct kl__due_key
     uint32_t column;
     if (record->rest.len == 1 + sizeof(id) + sizeof(column) + sizeof(int64_t) && record->rest.ptr[0] == 'u') {
         const struct kl_table *t = kl_cat_table_by_id(record->cat, record->id);
-        kl_file_key_parse_use(record->key, &id, &column);
+        kl_file_column_key_parse_use(record->key, &id, &column);
         key->at_s = t == NULL || !is_file_column(t, column) ? record->now_s : 0;
     }
 }
@@ -148,28 +148,28 @@ const struct kl__due_task kl__file_columns_task = {.action = "release the files 
 
 /* ---- files that are due ---- */
 
-/* Returns true if a file is due to be checked. A file marked KL_FILE_DUE_AT_START is due only if it predates this run
- * of the server, because a newer upload may still be in progress. */
+/* Returns true if a file is due to be checked. A file marked KL_FILE_COLUMN_DUE_AT_START is due only if it predates
+ * this run of the server, because a newer upload may still be in progress. */
 static bool is_due(const struct kl_engine *e, int64_t ms, int64_t id) {
-    return ms == KL_FILE_DUE_AT_START ? id < e->first_id : ms <= kl_clock_wall_ms();
+    return ms == KL_FILE_COLUMN_DUE_AT_START ? id < e->first_id : ms <= kl_clock_wall_ms();
 }
 
-static int64_t time_of(struct kl_slice key) { return kl_file_key_last(kl_slice(key.ptr, key.len - 8)); }
+static int64_t time_of(struct kl_slice key) { return kl_file_column_key_last(kl_slice(key.ptr, key.len - 8)); }
 
 /* Collects into l->due up to BATCH_SIZE files of the partition that are due to be checked for references. */
 static enum kl_rc next_due(struct kl__due_work *work, struct due_files *l, struct kl_err *err) {
     struct kl_engine *e = work->engine;
     struct kl_key k;
-    kl_file_key_due(&k, l->scope, l->table, -1, -1);
+    kl_file_column_key_due(&k, l->scope, l->table, -1, -1);
     struct kl_iter *it =
         kl_iter_new(e->options.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&k)});
     l->n = 0;
     for (kl_iter_seek_first(it); kl_iter_valid(it) && l->n < BATCH_SIZE; kl_iter_next(it)) {
-        int64_t ms = time_of(kl_iter_key(it)), id = kl_file_key_last(kl_iter_key(it));
+        int64_t ms = time_of(kl_iter_key(it)), id = kl_file_column_key_last(kl_iter_key(it));
         if (is_due(e, ms, id)) {
             l->due[l->n].ms = ms;
             l->due[l->n++].id = id;
-        } else if (ms != KL_FILE_DUE_AT_START) {
+        } else if (ms != KL_FILE_COLUMN_DUE_AT_START) {
             kl__due_again(work, kl__due_round(ms, STEP_S));
             break;
         } else {
@@ -203,7 +203,7 @@ static void schedule_check(const struct kl__due_record *record, struct kl__due_k
     if (ms == KL__FILE_DUE_ERASED) {
         ms = record->now_s * 1000 + HELD_MS; /* the erasure normally removes the file itself */
     }
-    key->at_s = ms == KL_FILE_DUE_AT_START ? record->now_s + 1 : kl__due_round(ms, STEP_S);
+    key->at_s = ms == KL_FILE_COLUMN_DUE_AT_START ? record->now_s + 1 : kl__due_round(ms, STEP_S);
 }
 
 const struct kl__due_task kl__files_task = {.action = "remove unreferenced files",

@@ -1,18 +1,18 @@
 /* Handles a statement with uploaded files: finds its target table, reserves a record and path for each file, stores the
- * content, and rewrites the statement into plain SQL for the rest of the server. See file/file.h for the life cycle of
- * a file. */
+ * content, and rewrites the statement into plain SQL for the rest of the server. See file_column/file_column.h for the
+ * life cycle of a file. */
 #include "auth/privilege.h"
 #include "modules/files/files.h"
 #include "storage/quota/file_records.h"
-#include "storage/shard/erased.h"
-#include "storage/shard/peer_requests.h"
-#include "storage/shard/pool.h"
-#include "storage/shard/routing.h"
+#include "storage/writer/erased.h"
+#include "storage/rpc/peer_requests.h"
+#include "storage/writer/pool.h"
+#include "storage/rpc/routing.h"
 
 #include "txn/dml/dml.h"
 #include "storage/quota/quota.h"
 #include "storage/scan/replicas.h"
-#include "storage/shard/owner_key.h"
+#include "storage/rpc/owner_key.h"
 #include "modules/users/users.h"
 
 /* ---- the statement ---- */
@@ -61,7 +61,7 @@ static enum kl_rc substitute_references(
     for (size_t i = 0; i < n; i++) {
         kl_buf_clear(&reference);
         if (x->files != NULL) {
-            kl_file_put_reference(&x->files[find_part(x, calls[i].name) - x->parts], &reference);
+            kl_file_column_put_reference(&x->files[find_part(x, calls[i].name) - x->parts], &reference);
         } else {
             kl_buf_puts(&reference, "{}");
         }
@@ -162,28 +162,28 @@ struct reserve {
 /* Looks for a file in the partition with the same content and, if there is one, makes `f` share its storage and path.
  * Returns KL_E_NOT_FOUND otherwise. */
 static enum kl_rc reuse_same_content(
-    struct kl__shard *s, const struct kl_upload *x, struct kl_file *f, struct kl_err *err) {
+    struct kl__shard *s, const struct kl_upload *x, struct kl_file_column_record *f, struct kl_err *err) {
     struct kl_key k;
     struct kl_buf record = {0};
-    struct kl_file other;
-    kl_file_key_content(&k, &x->scope, x->table, f->sha256, -1);
+    struct kl_file_column_record other;
+    kl_file_column_key_content(&k, &x->scope, x->table, f->sha256, -1);
     struct kl_iter *it = kl_batch_iter(s->batch, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&k)});
     kl_iter_seek_first(it);
-    int64_t id = kl_iter_valid(it) ? kl_file_key_last(kl_iter_key(it)) : 0;
+    int64_t id = kl_iter_valid(it) ? kl_file_column_key_last(kl_iter_key(it)) : 0;
     kl_iter_free(it);
     if (id == 0) {
         return KL_E_NOT_FOUND;
     }
-    kl_file_key(&k, &x->scope, x->table, id);
+    kl_file_column_key(&k, &x->scope, x->table, id);
     enum kl_rc rc = kl_batch_get(s->batch, KL_CF_IDX, kl_key_view(&k), &record, err);
-    rc = rc == KL_OK ? kl_file_decode(kl_buf_view(&record), id, &other, err) : rc;
+    rc = rc == KL_OK ? kl_file_column_decode(kl_buf_view(&record), id, &other, err) : rc;
     if (rc == KL_OK) {
         f->storage_id = kl_arena_dup(x->arena, other.storage_id);
         f->path = kl_arena_dup(x->arena, other.path);
         f->header = other.header.len > 0 ? kl_arena_dup(x->arena, other.header) : KL_S("");
         f->checksum = other.checksum;
         rc = f->path.ptr != NULL && f->storage_id.ptr != NULL && f->header.ptr != NULL ? KL_OK : KL_E_NOMEM;
-        kl_file_key_content(&k, &x->scope, x->table, f->sha256, f->id);
+        kl_file_column_key_content(&k, &x->scope, x->table, f->sha256, f->id);
         kl_batch_put(s->batch, KL_CF_IDX, kl_key_view(&k), KL_SLICE_NONE);
     }
     kl_buf_deinit(&record);
@@ -191,12 +191,12 @@ static enum kl_rc reuse_same_content(
 }
 
 /* Assigns the file to one of the directories f0001, f0002, ..., each of which holds the configured number of files. */
-static enum kl_rc choose_dir(
-    const struct kl__writer *w, struct kl__shard *s, struct kl_upload *x, struct kl_file *f, struct kl_err *err) {
+static enum kl_rc choose_dir(const struct kl__writer *w, struct kl__shard *s, struct kl_upload *x,
+    struct kl_file_column_record *f, struct kl_err *err) {
     struct kl_buf value = {0};
     struct kl_key k;
     struct kl_reader r;
-    kl_file_key_count(&k, &x->scope, x->table);
+    kl_file_column_key_count(&k, &x->scope, x->table);
     enum kl_rc rc = kl_batch_get(s->batch, KL_CF_IDX, kl_key_view(&k), &value, err);
     kl_reader_init(&r, kl_buf_view(&value));
     uint64_t n = rc == KL_OK ? kl_read_le64(&r) : 0;
@@ -211,17 +211,17 @@ static enum kl_rc choose_dir(
 
 /* Sets the file's storage and builds its path from the partition's directory, the file's subdirectory and its stored
  * name. */
-static enum kl_rc choose_path(struct reserve *r, struct kl_file *f, struct kl_err *err) {
+static enum kl_rc choose_path(struct reserve *r, struct kl_file_column_record *f, struct kl_err *err) {
     struct kl_upload *x = r->upload;
     struct kl_buf path;
-    kl_buf_init(&path, KL_BLOB_PATH_MAX);
+    kl_buf_init(&path, KL_OBJECT_STORE_PATH_MAX);
     kl_buf_slice(&path, r->dir);
     kl_buf_slice(&path, f->sub);
     kl_buf_putc(&path, '/');
     if (f->header.len > 0) {
         kl_buf_u64(&path, (uint64_t)f->id); /* the original name is user data */
     } else {
-        kl_file_put_stored_name(f, &path);
+        kl_file_column_put_stored_name(f, &path);
     }
     f->storage_id = kl_slice_str(r->storage_id);
     f->path = path.failed ? KL_SLICE_NONE : kl_arena_dup(x->arena, kl_buf_view(&path));
@@ -316,7 +316,7 @@ static enum kl_rc check_quota(const struct reserve *r, struct kl__writer *w, str
  * the file unless a row references it. */
 static enum kl_rc reserve_file(struct reserve *r, struct kl__writer *w, struct kl__shard *s, size_t i) {
     struct kl_upload *x = r->upload;
-    struct kl_file *f = &x->files[i];
+    struct kl_file_column_record *f = &x->files[i];
     struct kl_err *err = &r->awaited.cmd.err;
     struct kl_buf record = {0};
     struct kl_key k;
@@ -329,11 +329,11 @@ static enum kl_rc reserve_file(struct reserve *r, struct kl__writer *w, struct k
         rc = choose_path(r, f, err);
     }
     KL_TRY(rc);
-    kl_file_encode(f, &record);
-    kl_file_key(&k, &x->scope, x->table, f->id);
+    kl_file_column_encode(f, &record);
+    kl_file_column_key(&k, &x->scope, x->table, f->id);
     kl_batch_put(s->batch, KL_CF_IDX, kl_key_view(&k), kl_buf_view(&record));
     kl_buf_deinit(&record);
-    kl_file_key_due(&k, &x->scope, x->table, KL_FILE_DUE_AT_START, f->id);
+    kl_file_column_key_due(&k, &x->scope, x->table, KL_FILE_COLUMN_DUE_AT_START, f->id);
     kl_batch_put(s->batch, KL_CF_IDX, kl_key_view(&k), KL_SLICE_NONE);
     return kl__files_count(s, &x->scope, x->table, f, 1, err);
 }
@@ -365,7 +365,7 @@ static enum kl_rc reserve_files(
     if (s == NULL) {
         return kl_fail(err, KL_E_NOT_FOUND, "Storage '%s' does not exist", r.storage_id);
     }
-    struct kl_file *files = KL_ARENA_ARRAY(x->arena, struct kl_file, x->n_parts);
+    struct kl_file_column_record *files = KL_ARENA_ARRAY(x->arena, struct kl_file_column_record, x->n_parts);
     x->is_duplicate = KL_ARENA_ARRAY(x->arena, bool, x->n_parts);
     if (files == NULL || x->is_duplicate == NULL) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
@@ -382,7 +382,7 @@ static enum kl_rc reserve_files(
         KL_TRY(kl__quota_prepare(e, x->user, x->cancelled, err));
     }
     KL_TRY(read_other_shard_usage(e, &r, cat, err));
-    kl_buf_init(&dir, KL_BLOB_PATH_MAX);
+    kl_buf_init(&dir, KL_OBJECT_STORE_PATH_MAX);
     enum kl_rc rc = kl__archive_partition_dir(e, s, t, &x->scope, &dir, err);
     if (rc == KL_OK) {
         r.dir = kl_buf_view(&dir);
@@ -402,8 +402,8 @@ static enum kl_rc reserve_files(
 static enum kl_rc check_record(struct kl_engine *e, const struct kl_upload *x, int64_t id, struct kl_err *err) {
     struct kl_pinned record;
     struct kl_key k;
-    kl_file_key(&k, &x->scope, x->table, id);
-    enum kl_rc rc = kl_store_get(e->options.store, NULL, KL_CF_IDX, kl_key_view(&k), &record, err);
+    kl_file_column_key(&k, &x->scope, x->table, id);
+    enum kl_rc rc = kl_kv_get(e->options.store, NULL, KL_CF_IDX, kl_key_view(&k), &record, err);
     if (rc == KL_OK) {
         kl_pinned_release(&record);
     }
@@ -416,18 +416,18 @@ static enum kl_rc check_record(struct kl_engine *e, const struct kl_upload *x, i
 /* Moves a received file into the storage and creates its replicas. The caller has protected the path from garbage
  * collection. Erasure ignores that protection, so if the user was erased in the meantime, the file is deleted again
  * here. */
-static enum kl_rc put_content(
-    struct kl_engine *e, const struct kl_upload *x, const struct kl_file *f, const char *from, struct kl_err *err) {
+static enum kl_rc put_content(struct kl_engine *e, const struct kl_upload *x, const struct kl_file_column_record *f,
+    const char *from, struct kl_err *err) {
     const struct kl_deadline until = {.cancelled = x->cancelled};
     struct kl__open_storage *o;
     struct kl_err ignored;
     KL_TRY(check_record(e, x, f->id, err));
     KL_TRY(kl__archive_open(e, f->storage_id.ptr, &o, err));
-    enum kl_rc rc = kl_blob_move_file(kl__archive_blob(o), f->path.ptr, from, &until, err);
+    enum kl_rc rc = kl_object_store_move_file(kl__archive_blob(o), f->path.ptr, from, &until, err);
     rc = kl__translate_storage_error(o, rc, err);
     rc = rc == KL_OK ? kl__replicate_file(e, o, f->path.ptr, x->cancelled, err) : rc;
     if (rc == KL_OK && x->user.len > 0 && kl__is_erased_since(e, x->user, x->begun_ns)) {
-        kl_blob_delete(kl__archive_blob(o), f->path.ptr, NULL, &ignored);
+        kl_object_store_delete(kl__archive_blob(o), f->path.ptr, NULL, &ignored);
         rc = kl_fail(err, KL_E_NOT_FOUND, "user \"%.*s\" was dropped", KL_FMT(x->user));
     }
     kl__archive_close(e, o);
@@ -438,7 +438,7 @@ static enum kl_rc put_files(struct kl_engine *e, struct kl_upload *x, struct kl_
     enum kl_rc rc = KL_OK;
     kl_pool_wait_begin();
     for (size_t i = 0; rc == KL_OK && i < x->n_files; i++) {
-        const struct kl_file *f = &x->files[i];
+        const struct kl_file_column_record *f = &x->files[i];
         if (!x->is_duplicate[i]) {
             kl__archive_claim(e, f->storage_id.ptr, f->path.ptr, true);
             rc = put_content(e, x, f, kl_staged_path(x->parts[i].content), err);
@@ -496,15 +496,15 @@ static enum kl_rc apply_forget(struct kl__cmd *c, struct kl__writer *w, struct k
 
 /* Reads a file's record after the statement, to find out whether a row references the file and whether its path has
  * changed. Returns KL_E_NOT_FOUND if the record no longer exists. */
-static enum kl_rc read_file_state(
-    struct kl_engine *e, const struct kl_upload *x, const struct kl_file *f, bool *ret_referenced, bool *ret_moved) {
+static enum kl_rc read_file_state(struct kl_engine *e, const struct kl_upload *x, const struct kl_file_column_record *f,
+    bool *ret_referenced, bool *ret_moved) {
     struct kl_pinned record;
     struct kl_key k;
-    struct kl_file now;
+    struct kl_file_column_record now;
     struct kl_err ignored;
-    kl_file_key(&k, &x->scope, x->table, f->id);
-    KL_TRY(kl_store_get(e->options.store, NULL, KL_CF_IDX, kl_key_view(&k), &record, &ignored));
-    enum kl_rc rc = kl_file_decode(record.value, f->id, &now, &ignored);
+    kl_file_column_key(&k, &x->scope, x->table, f->id);
+    KL_TRY(kl_kv_get(e->options.store, NULL, KL_CF_IDX, kl_key_view(&k), &record, &ignored));
+    enum kl_rc rc = kl_file_column_decode(record.value, f->id, &now, &ignored);
     *ret_referenced = rc == KL_OK && !now.is_new;
     /* The file's path has changed if it was deduplicated with another upload that had the same content. */
     *ret_moved = rc == KL_OK && !kl_slice_eq(now.path, f->path);

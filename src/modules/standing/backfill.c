@@ -12,7 +12,7 @@
 #include "modules/standing/shards.h"
 #include "modules/state.h"
 #include "storage/scan/scan.h"
-#include "storage/shard/replicate.h"
+#include "storage/writer/replicate.h"
 
 #include <stdlib.h>
 
@@ -271,7 +271,7 @@ static enum kl_rc sweep_scope(void *ctx, const struct kl_scope *scope, struct kl
     f->scope = *scope;
     kl__standing_state_key(&f->from, scope, f->id, 0, KL_SLICE_NONE);
     const struct kl_iter_options o = {.cf = KL_CF_DEAD, .prefix = kl__standing_key_view(&f->from)};
-    enum kl_rc rc = kl_store_has(f->engine->options.store, &o, err);
+    enum kl_rc rc = kl_kv_has(f->engine->options.store, &o, err);
     while (rc == KL_OK && f->from.len > 0) {
         rc = run_step(f, apply_entries, err);
     }

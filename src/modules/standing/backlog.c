@@ -14,7 +14,7 @@
  * last step. If the matching cannot be finished, the marker causes a backfill of the affected queries (recover.c). */
 #include "modules/standing/internal.h"
 #include "modules/state.h"
-#include "storage/shard/erased.h"
+#include "storage/writer/erased.h"
 
 #include <stdlib.h>
 

@@ -7,8 +7,8 @@
 #include "modules/standing/internal.h"
 #include "modules/standing/shards.h"
 #include "modules/state.h"
-#include "storage/shard/group_requests.h"
-#include "storage/shard/replicate.h"
+#include "storage/rpc/group_requests.h"
+#include "storage/writer/replicate.h"
 
 #include <xxhash.h>
 

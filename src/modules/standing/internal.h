@@ -2,7 +2,7 @@
 #ifndef KL_MODULES_STANDING_INTERNAL_H
 #define KL_MODULES_STANDING_INTERNAL_H
 
-#include "storage/shard/shard_map.h"
+#include "storage/writer/shard_map.h"
 #include "modules/standing/standing.h"
 
 #define KL__STANDING_TARGET "standing"
@@ -371,7 +371,7 @@ enum kl_rc kl__standing_markers_load(struct kl_engine *e, struct kl_err *err);
  * (is_behind). Blocks. */
 void kl__standing_markers_delete(struct kl__standing *s);
 
-/* ---- commit.c, backlog.c, timers.c: see shard/standing_ops.h ---- */
+/* ---- commit.c, backlog.c, timers.c: see writer/standing_ops.h ---- */
 /* Returns true if any query reads the user's partition of the table. */
 bool kl__standing_wants(struct kl_engine *e, uint32_t table, struct kl_slice user);
 /* Records that the transaction of command `c` ends at the writer's current last change. */

@@ -1,7 +1,7 @@
 /* The module descriptor of standing queries. A backup has only their definitions, with their topics. */
 #include "modules/standing/shards.h"
 #include "modules/standing/standing.h"
-#include "storage/shard/module.h"
+#include "storage/writer/module.h"
 
 #define MAINTENANCE_MS 500
 

@@ -18,7 +18,7 @@
 #include "modules/standing/internal.h"
 #include "sql/plan/standing.h"
 #include "storage/scan/user_records.h"
-#include "storage/shard/due.h"
+#include "storage/writer/due.h"
 
 #define FORMAT 1
 enum { FLAG_LIMITED = 1, FLAG_FAILED = 2 };

@@ -465,7 +465,7 @@ void kl__standing_reread(struct kl_engine *e, struct kl_slice key, const struct 
         sync_catalog(s, cat, false);
         s->version = kl_cat_version(cat);
     }
-    enum kl_rc rc = kl_store_get(e->options.store, NULL, KL_CF_DEAD, key, &p, &err);
+    enum kl_rc rc = kl_kv_get(e->options.store, NULL, KL_CF_DEAD, key, &p, &err);
     if (rc == KL_OK) {
         apply_record(s, key, p.value, cat, prebound);
         kl_pinned_release(&p);

@@ -1,9 +1,9 @@
-/* The parts of the module descriptor (storage/shard/module.h) for several Raft groups. */
+/* The parts of the module descriptor (storage/writer/module.h) for several Raft groups. */
 #ifndef KL_MODULES_STANDING_SHARDS_H
 #define KL_MODULES_STANDING_SHARDS_H
 
 #include "storage/jobs/tasks.h"
-#include "storage/shard/peer_requests.h"
+#include "storage/rpc/peer_requests.h"
 
 extern const struct kl__task_kind kl__standing_backfill_task, kl__standing_cleanup_task;
 extern const struct kl_peer_source kl__standing_restart_service;

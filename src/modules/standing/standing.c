@@ -4,9 +4,9 @@
 #include "modules/standing/internal.h"
 #include "modules/state.h"
 #include "storage/scan/scan.h"
-#include "storage/shard/pool.h"
-#include "storage/shard/shard_map.h"
-#include "storage/shard/standing_ops.h"
+#include "storage/writer/pool.h"
+#include "storage/writer/shard_map.h"
+#include "storage/writer/standing_ops.h"
 
 #include <stdlib.h>
 

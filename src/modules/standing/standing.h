@@ -17,7 +17,7 @@
 
 #include "sql/standing.h"
 #include "storage/scan/user_records.h"
-#include "storage/shard/writer.h"
+#include "storage/writer/writer.h"
 
 #define KL__STANDING_MAX 1000000 /* maximum number of standing queries per server */
 

@@ -6,9 +6,9 @@
 #include "modules/standing/internal.h"
 #include "modules/state.h"
 #include "storage/scan/scan.h"
-#include "storage/shard/erased.h"
-#include "storage/shard/replicate.h"
-#include "storage/shard/shard_map.h"
+#include "storage/writer/erased.h"
+#include "storage/writer/replicate.h"
+#include "storage/writer/shard_map.h"
 
 #include <stdlib.h>
 

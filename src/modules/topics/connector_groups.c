@@ -2,9 +2,9 @@
  *
  *     connector-stop/   name with a length prefix | definition with only the id, version, state and error */
 #include "modules/topics/connector_groups.h"
-#include "storage/shard/group_requests.h"
-#include "storage/shard/peer_requests.h"
-#include "topic/shards.h"
+#include "storage/rpc/group_requests.h"
+#include "storage/rpc/peer_requests.h"
+#include "topic_log/shards.h"
 
 #include <stdlib.h>
 
@@ -58,7 +58,7 @@ static enum kl_rc start_group(
 /* The group is missing if the shard was frozen or its leader failed when the connector was created, or if the shard or
  * group 0 was lost. The start allows for the difference between the groups' clocks. */
 enum kl_rc kl__connector_complete_group(struct kl__writer *w, const struct kl_connector *c, struct kl_err *err) {
-    return start_group(w, c, c->created_us - KL_CLUSTER_CLOCK_WRONG_MS * INT64_C(1000), false, err);
+    return start_group(w, c, c->created_us - KL_RAFT_CLOCK_WRONG_MS * INT64_C(1000), false, err);
 }
 
 struct definition_command {

@@ -4,7 +4,7 @@
 #define KL_MODULES_TOPICS_CONNECTOR_GROUPS_H
 
 #include "modules/topics/connectors.h"
-#include "storage/shard/module.h"
+#include "storage/writer/module.h"
 
 /* Implements `delivers` of struct kl_connector_host. */
 bool kl__connector_delivers(void *engine, uint32_t partition);

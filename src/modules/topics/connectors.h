@@ -2,7 +2,7 @@
 #ifndef KL_MODULES_TOPICS_CONNECTORS_H
 #define KL_MODULES_TOPICS_CONNECTORS_H
 
-#include "connector/connector.h"
+#include "modules/connectors/connector.h"
 #include "modules/topics/topics.h"
 
 /* The topic that receives a message for each erased user, if it exists. */

@@ -3,10 +3,10 @@
 #include "auth/privilege.h"
 #include "modules/topics/connectors.h"
 #include "modules/topics/route.h"
-#include "storage/shard/pool.h"
-#include "storage/shard/ranges.h"
-#include "storage/shard/relay.h"
-#include "storage/shard/standing_ops.h"
+#include "storage/writer/pool.h"
+#include "storage/writer/ranges.h"
+#include "storage/writer/relay.h"
+#include "storage/writer/standing_ops.h"
 #include "txn/topic_ops.h"
 
 #include <stdlib.h>
@@ -158,15 +158,15 @@ static enum kl_rc fence_shard(void *engine, uint16_t shard, struct kl_err *err) 
 }
 
 void kl__topics_open(struct kl_engine *e) {
-    e->topics = kl_topics_open(e->options.store,
+    e->topics = kl_topic_log_open(e->options.store,
         &(struct kl_topic_commits){e, commit_ops, delete_range, e->options.follows ? relay_leases : NULL});
-    kl_topics_set_catalog(e->topics, kl_engine_catalog(e));
-    kl_topics_set_sharding(e->topics, &(struct kl_topic_sharding){count_shards, shard_epoch, fence_shard});
+    kl_topic_log_set_catalog(e->topics, kl_engine_catalog(e));
+    kl_topic_log_set_sharding(e->topics, &(struct kl_topic_sharding){count_shards, shard_epoch, fence_shard});
 }
 
 void kl__topics_sweep(struct kl_engine *e) {
     struct kl_err err;
-    enum kl_rc rc = kl_topics_sweep(e->topics, e->options.catalog, kl_clock_wall_ms(), &err);
+    enum kl_rc rc = kl_topic_log_sweep(e->topics, e->options.catalog, kl_clock_wall_ms(), &err);
     if (rc != KL_OK && !e->stopping) {
         kl_log_warn("topic", "old messages could not be removed: %s", err.msg);
     }

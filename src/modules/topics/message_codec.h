@@ -6,7 +6,7 @@
 #ifndef KL_MODULES_TOPICS_MESSAGE_CODEC_H
 #define KL_MODULES_TOPICS_MESSAGE_CODEC_H
 
-#include "topic/topic.h"
+#include "topic_log/topic_log.h"
 
 struct kl__decoded_message {
     struct kl_message message; /* borrows from `op` and from the reader */

@@ -2,17 +2,17 @@
 #include "modules/topics/remote.h"
 #include "modules/topics/route_call.h"
 #include "modules/topics/topics.h"
-#include "storage/shard/module.h"
+#include "storage/writer/module.h"
 
 /* interval for deleting expired messages; shorter than for other data because topics grow quickly */
 #define EXPIRY_MS (60 * 1000)
 #define DEAD_LETTER_MS (5 * 1000)
 #define TOPIC_PARTITION_BYTES 6 /* topic u32 | partition u16, both big-endian */
 
-static void deinit(struct kl_engine *e) { kl_topics_close(e->topics); }
+static void deinit(struct kl_engine *e) { kl_topic_log_close(e->topics); }
 
 /* Makes the waiting consumers retry at the new leader. */
-static void wake_consumers(struct kl_engine *e) { kl_topics_wake_all(e->topics); }
+static void wake_consumers(struct kl_engine *e) { kl_topic_log_wake_all(e->topics); }
 
 static void add_changed(struct kl__replicated *r, struct kl_slice partition) {
     /* Ignore a shorter key, which stands for an entire dropped topic instead of one partition. */
@@ -51,7 +51,7 @@ static void sweep_dropped(struct kl_engine *e, const struct kl_cat *before, cons
 
 static enum kl_rc erase_messages(
     struct kl_engine *e, const struct kl_map *users, const _Atomic bool *stop, struct kl_err *err) {
-    return kl_topics_erase_users(e->topics, e->options.catalog, users, stop, err);
+    return kl_topic_log_erase_users(e->topics, e->options.catalog, users, stop, err);
 }
 
 const struct kl__module kl__topics_module = {

@@ -14,7 +14,7 @@
 #include "modules/topics/remote.h"
 #include "modules/topics/topics.h"
 #include "sql/settings/session_codec.h"
-#include "storage/shard/replicate.h"
+#include "storage/writer/replicate.h"
 
 #define RELEASE 255
 /* maximum time between retries, because a wakeup can be lost when the leader changes */

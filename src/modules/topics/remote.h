@@ -3,7 +3,7 @@
 #define KL_MODULES_TOPICS_REMOTE_H
 
 #include "modules/topics/topic_request.h"
-#include "storage/shard/peer_requests.h"
+#include "storage/rpc/peer_requests.h"
 
 extern const struct kl_peer_source kl__consumer_requests;
 

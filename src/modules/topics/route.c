@@ -2,7 +2,7 @@
 #include "modules/state.h"
 #include "modules/topics/message_codec.h"
 #include "modules/topics/route_call.h"
-#include "storage/shard/group_requests.h"
+#include "storage/rpc/group_requests.h"
 
 #include <stdlib.h>
 #include <unistd.h>

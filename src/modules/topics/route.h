@@ -8,8 +8,8 @@
 #define KL_MODULES_TOPICS_ROUTE_H
 
 #include "modules/topics/topics.h"
-#include "storage/shard/shard_map.h"
-#include "topic/shards.h"
+#include "storage/writer/shard_map.h"
+#include "topic_log/shards.h"
 
 /* These values are sent between nodes. */
 enum kl__topic_verb {

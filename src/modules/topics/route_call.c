@@ -1,8 +1,8 @@
 /* Sends and serves the calls of route_call.h. */
 #include "modules/topics/message_codec.h"
 #include "modules/topics/route_call.h"
-#include "storage/shard/group_requests.h"
-#include "storage/shard/replicate.h"
+#include "storage/rpc/group_requests.h"
+#include "storage/writer/replicate.h"
 
 #include <stdlib.h>
 

@@ -8,7 +8,7 @@
 #define KL_MODULES_TOPICS_ROUTE_CALL_H
 
 #include "modules/topics/route.h"
-#include "storage/shard/peer_requests.h"
+#include "storage/rpc/peer_requests.h"
 
 extern const struct kl_peer_source kl__partition_requests;
 

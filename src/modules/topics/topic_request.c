@@ -11,7 +11,7 @@
 #include "modules/topics/route.h"
 #include "modules/topics/topic_request.h"
 #include "modules/topics/topics.h"
-#include "storage/shard/pool.h"
+#include "storage/writer/pool.h"
 
 #include <stdlib.h>
 
@@ -219,7 +219,7 @@ static enum kl_rc take_messages(struct topic_run *r, struct kl_arena *arena) {
  * sleep. */
 static void take_in_pool(struct kl_task *t) {
     struct topic_run *r = KL_CONTAINER_OF(t, struct topic_run, task);
-    struct kl_topics *topics = r->engine->topics;
+    struct kl_topic_log *topics = r->engine->topics;
     struct kl_arena arena;
     kl_topic_unwait(topics, &r->waiter);
     r->waiter = (struct kl_topic_waiter){.wake = wake, .partition = r->request->partition};

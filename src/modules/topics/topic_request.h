@@ -2,8 +2,8 @@
 #ifndef KL_MODULES_TOPICS_TOPIC_REQUEST_H
 #define KL_MODULES_TOPICS_TOPIC_REQUEST_H
 
-#include "storage/shard/shard.h"
-#include "topic/topic.h"
+#include "storage/writer/shard.h"
+#include "topic_log/topic_log.h"
 
 #define KL_CONSUME_WAIT_MS 20000 /* longest wait for messages; clients time out after 30 s */
 

@@ -2,7 +2,7 @@
 #ifndef KL_MODULES_TOPICS_TOPICS_H
 #define KL_MODULES_TOPICS_TOPICS_H
 
-#include "storage/shard/writer.h"
+#include "storage/writer/writer.h"
 
 void kl__topics_open(struct kl_engine *e); /* Opens the engine's topics. Call after the commit log has been opened. */
 

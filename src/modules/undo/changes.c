@@ -4,7 +4,7 @@
 #include "modules/undo/internal.h"
 #include "sql/func/func.h"
 #include "storage/scan/user_records.h"
-#include "storage/shard/shard_map.h"
+#include "storage/writer/shard_map.h"
 
 #define STOP_EVERY 256
 

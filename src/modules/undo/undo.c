@@ -14,7 +14,7 @@
  * revertible after it. A row is identified by its primary key, or without one by its origin_seq, which it keeps when it
  * is reinserted. */
 #include "auth/privilege.h"
-#include "file/file.h"
+#include "file_column/file_column.h"
 #include "modules/undo/internal.h"
 #include "storage/quota/documents.h"
 #include "storage/quota/quota.h"
@@ -356,10 +356,10 @@ static enum kl_rc check_documents(struct kl__undo *u, struct kl__undo_row *r) {
         const struct kl_column *c = &t->table->cols[i];
         struct kl__document d = {t->dml.writer, t->dml.shard, &t->dml.scope, t->table->id, 0};
         int64_t earlier, bytes;
-        if (c->type.id != KL_T_DOCUMENT || !kl_file_value_id(KL_T_DOCUMENT, &t->a[i], &d.id)) {
+        if (c->type.id != KL_T_DOCUMENT || !kl_file_column_value_id(KL_T_DOCUMENT, &t->a[i], &d.id)) {
             continue;
         }
-        if (updates && kl_file_value_id(KL_T_DOCUMENT, &t->b[i], &earlier) &&
+        if (updates && kl_file_column_value_id(KL_T_DOCUMENT, &t->b[i], &earlier) &&
             (earlier ^ d.id) >> (8 * KL_DOCUMENT_VERSION_BYTES) == 0) {
             continue;
         }

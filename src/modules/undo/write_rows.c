@@ -9,7 +9,7 @@
  * A skipped row keeps its unique values and its parent, which may cause another row to violate a constraint. A round
  * that skips a row is therefore rolled back, and the next round runs without the skipped rows. */
 #include "modules/undo/internal.h"
-#include "storage/shard/replicate.h"
+#include "storage/writer/replicate.h"
 #include "txn/dml/foreign_keys.h"
 
 enum kl_rc kl__undo_skip(struct kl__undo *u, struct kl__undo_row *r, enum kl_rc rc) {

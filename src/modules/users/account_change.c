@@ -2,7 +2,7 @@
 #include "modules/users/account_change.h"
 #include "base/json.h"
 #include "modules/state.h"
-#include "storage/shard/shard_map.h"
+#include "storage/writer/shard_map.h"
 #include "types/jsonb.h"
 
 #include <stdio.h>

@@ -13,7 +13,7 @@
 #define KL_MODULES_USERS_ACCOUNT_CHANGE_H
 
 #include "catalog/account_table.h"
-#include "storage/shard/writer.h"
+#include "storage/writer/writer.h"
 
 /* The values of a row, and the columns that a change sets. Rows are compared bytewise. */
 struct kl__account_row {

@@ -2,8 +2,8 @@
 #include "auth/agent.h"
 #include "modules/users/audit.h"
 #include "modules/users/users.h"
-#include "storage/shard/replicate.h"
-#include "storage/shard/writer.h"
+#include "storage/writer/replicate.h"
+#include "storage/writer/writer.h"
 
 enum kl_rc kl_engine_check_can_audit(const struct kl_engine *e, struct kl_err *err) {
     return e->follows ? kl__fail_not_leader(e, err) : KL_OK;

@@ -15,10 +15,10 @@
 #include "modules/users/audit.h"
 #include "modules/users/users.h"
 #include "sql/plan/standing.h"
-#include "storage/shard/module.h"
-#include "storage/shard/peer_requests.h"
-#include "storage/shard/pool.h"
-#include "storage/shard/ranges.h"
+#include "storage/writer/module.h"
+#include "storage/rpc/peer_requests.h"
+#include "storage/writer/pool.h"
+#include "storage/writer/ranges.h"
 
 #include <pthread.h>
 #include <stdio.h>

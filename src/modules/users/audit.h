@@ -3,8 +3,8 @@
 #ifndef KL_MODULES_USERS_AUDIT_H
 #define KL_MODULES_USERS_AUDIT_H
 
-#include "cluster/bulk.h"
-#include "storage/shard/shard.h"
+#include "raft/bulk.h"
+#include "storage/writer/shard.h"
 
 /* Maximum stored length of each string in an audit entry; longer strings are truncated. An empty string means that the
  * field is absent. An entry must never contain a password, token or other credential. */

@@ -9,9 +9,9 @@
 #include "modules/users/erasure_job.h"
 #include "modules/users/scrub_groups.h"
 #include "storage/scan/user_records.h"
-#include "storage/shard/peer_requests.h"
-#include "storage/shard/peers.h"
-#include "storage/shard/routing.h"
+#include "storage/rpc/peer_requests.h"
+#include "storage/rpc/peers.h"
+#include "storage/rpc/routing.h"
 
 #define ROUND_MS 5000 /* interval at which group 0 tests whether it waits only for offline groups */
 

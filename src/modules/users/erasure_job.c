@@ -12,7 +12,7 @@
  *   5  scrub         The user is removed from SHARED tables (erasure_shared.c), topics, the due list and the audit log.
  *                    If a SHARED table fails, the other steps still run, and later runs of the job retry it.
  *                    The user's encryption keys are overwritten with zeros.
- *                    The store then rewrites its files that contained any of this data (kl_store_scrub).
+ *                    The store then rewrites its files that contained any of this data (kl_kv_scrub).
  *   6  files         The files of FILE columns and segments, their cached copies, and anything else in the user's
  *                    directories are removed. A failing storage does not block the others: the record names it, and
  *                    later runs repeat only this step. The store is then scrubbed again, to remove the file names.
@@ -34,12 +34,12 @@
 #include "storage/quota/file_records.h"
 #include "storage/scan/storages.h"
 #include "storage/scan/user_records.h"
-#include "storage/shard/erased.h"
-#include "storage/shard/module.h"
-#include "storage/shard/peer_requests.h"
-#include "storage/shard/ranges.h"
-#include "storage/shard/shard_map.h"
-#include "storage/shard/stream_rows.h"
+#include "storage/writer/erased.h"
+#include "storage/writer/module.h"
+#include "storage/rpc/peer_requests.h"
+#include "storage/writer/ranges.h"
+#include "storage/writer/shard_map.h"
+#include "storage/writer/stream_rows.h"
 #include "txn/dml/dml.h"
 #include "txn/open.h"
 
@@ -209,7 +209,7 @@ static enum kl_rc each_indexed_table(struct kl__erase *x,
     return kl_iter_end(it, rc, err);
 }
 
-static enum kl_rc count_upload(struct kl__erase *x, const struct kl_file *f, struct kl_err *err) {
+static enum kl_rc count_upload(struct kl__erase *x, const struct kl_file_column_record *f, struct kl_err *err) {
     const char *storage_id = kl_arena_dup(&x->arena, f->storage_id).ptr;
     if (storage_id == NULL) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
@@ -223,13 +223,13 @@ static enum kl_rc count_upload(struct kl__erase *x, const struct kl_file *f, str
 
 static enum kl_rc count_uploads(struct kl__erase *x, uint32_t table, struct kl_err *err) {
     struct kl_key files;
-    kl_file_key(&files, &x->scope, table, -1);
+    kl_file_column_key(&files, &x->scope, table, -1);
     struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&files)};
     struct kl_iter *it = kl_iter_new(x->engine->options.store, &o);
     enum kl_rc rc = KL_OK;
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
-        struct kl_file f;
-        rc = kl_file_decode(kl_iter_value(it), kl_file_key_last(kl_iter_key(it)), &f, err);
+        struct kl_file_column_record f;
+        rc = kl_file_column_decode(kl_iter_value(it), kl_file_column_key_last(kl_iter_key(it)), &f, err);
         rc = rc == KL_OK ? count_upload(x, &f, err) : rc;
     }
     return kl_iter_end(it, rc, err);
@@ -266,7 +266,7 @@ static enum kl_rc count_all(struct kl__erase *x, struct kl_err *err) {
 
 static enum kl_rc apply_garbage(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     const struct kl_segment *segment = KL_CONTAINER_OF(c, struct step, awaited.cmd)->segment;
-    char manifest[KL_BLOB_PATH_MAX + sizeof(KL__MANIFEST)];
+    char manifest[KL_OBJECT_STORE_PATH_MAX + sizeof(KL__MANIFEST)];
     kl__manifest_path(segment->path, manifest);
     kl__garbage_put(w, s, segment->storage_id, segment->path);
     kl__garbage_put(w, s, segment->storage_id, manifest);
@@ -447,7 +447,7 @@ enum kl_rc kl__erase_files(struct kl__erase *x, struct kl_err *err) {
     struct kl_cat *cat = kl_catalog_acquire(x->engine->options.catalog);
     kl_buf_clear(&x->left);
     x->garbage_remains = false;
-    kl_store_recall_snapshots(x->engine->options.store);
+    kl_kv_recall_snapshots(x->engine->options.store);
     enum kl_rc rc = empty_storages(x, cat, &x->left, err);
     kl_cat_release(cat);
     append_dropped_storages(x, &x->left);

@@ -19,9 +19,9 @@
 #include "storage/scan/file_cache.h"
 #include "storage/scan/storages.h"
 #include "storage/scan/user_records.h"
-#include "storage/shard/erased.h"
-#include "storage/shard/peers.h"
-#include "storage/shard/shard_map.h"
+#include "storage/writer/erased.h"
+#include "storage/rpc/peers.h"
+#include "storage/writer/shard_map.h"
 #include "txn/open.h"
 
 #include <stdio.h>
@@ -125,7 +125,7 @@ enum kl_rc kl__erasure_scrub(
     for (size_t i = 0; i < list.n; i++) {
         prefixes[i] = kl_key_view(&list.keys[i]);
     }
-    enum kl_rc rc = kl_store_scrub(e->options.store, prefixes, list.n, stop, err);
+    enum kl_rc rc = kl_kv_scrub(e->options.store, prefixes, list.n, stop, err);
     free(prefixes);
     free(list.keys);
     KL_TRY(rc);
@@ -153,7 +153,7 @@ static enum kl_rc erase_store(struct kl_engine *e, const struct kl__erasure_step
     if (kl__is_sharded(e)) {
         KL_TRY(kl__file_cache_prune(e, err));
     }
-    kl_cluster_scrub_begin(e->cluster, q->index);
+    kl_raft_scrub_begin(e->cluster, q->index);
     KL_TRY(check_in_progress(e, q, err));
 
     enum kl_rc rc = KL_OK;
@@ -169,10 +169,10 @@ static enum kl_rc erase_store(struct kl_engine *e, const struct kl__erasure_step
 static enum kl_rc erase_log(struct kl_engine *e, const struct kl__erasure_step *q, struct kl_err *err) {
     const struct kl_deadline until = {kl__deadline_in(LOG_MS), q->stop};
     struct kl_position durable;
-    KL_TRY(kl_store_flush(e->options.store, KL_CF_META, err));
+    KL_TRY(kl_kv_flush(e->options.store, KL_CF_META, err));
     KL_TRY(kl_commit_log_durable(e->options.store, &durable, err));
-    kl_cluster_durable(e->cluster, durable);
-    return kl_cluster_scrub(e->cluster, q->index, &until, err);
+    kl_raft_durable(e->cluster, durable);
+    return kl_raft_scrub(e->cluster, q->index, &until, err);
 }
 
 static enum kl_rc run_step(struct kl_engine *e, const struct kl__erasure_step *q, uint64_t stored, struct kl_err *err) {

@@ -9,9 +9,9 @@
 #include "modules/users/erasure_job.h"
 #include "modules/users/keyring.h"
 #include "modules/users/scrub_groups.h"
-#include "storage/shard/due.h"
-#include "storage/shard/module.h"
-#include "storage/shard/peers.h"
+#include "storage/writer/due.h"
+#include "storage/writer/module.h"
+#include "storage/rpc/peers.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -208,7 +208,7 @@ static enum kl_rc run_steps(struct pass *p, struct kl_err *err) {
 
     /* The garbage records that were just deleted contained the names of the users' files. */
     if (removed_files && e->cluster == NULL) {
-        KL_TRY(kl_store_scrub(e->options.store, NULL, 0, p->stop, err));
+        KL_TRY(kl_kv_scrub(e->options.store, NULL, 0, p->stop, err));
     }
     return kl_fault_check("erasure.finish", err);
 }

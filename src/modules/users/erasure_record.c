@@ -8,11 +8,11 @@
 #include "auth/user_keys.h"
 #include "modules/users/erasure.h"
 #include "storage/jobs/running.h"
-#include "storage/shard/due.h"
-#include "storage/shard/erased.h"
-#include "storage/shard/relay.h"
-#include "storage/shard/shard_map.h"
-#include "storage/shard/stream_rows.h"
+#include "storage/writer/due.h"
+#include "storage/writer/erased.h"
+#include "storage/writer/relay.h"
+#include "storage/writer/shard_map.h"
+#include "storage/writer/stream_rows.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -135,7 +135,7 @@ bool kl__was_erased(struct kl_engine *e, struct kl_slice user) {
     put_user(user, &prefix);
     struct kl_iter_options o = {.cf = KL_CF_META, .prefix = kl_buf_view(&prefix)};
     struct kl_err ignored;
-    bool found = kl_store_has(e->options.store, &o, &ignored) != KL_E_NOT_FOUND;
+    bool found = kl_kv_has(e->options.store, &o, &ignored) != KL_E_NOT_FOUND;
     kl_buf_deinit(&prefix);
     return found;
 }
@@ -152,7 +152,7 @@ enum kl_rc kl__erasure_read(
     ret->user = kl_slice_str(end + 1);
     struct kl_slice user = ret->user;
     put_key(ret, &key);
-    enum kl_rc rc = kl_store_get(e->options.store, NULL, KL_CF_META, kl_buf_view(&key), &p, err);
+    enum kl_rc rc = kl_kv_get(e->options.store, NULL, KL_CF_META, kl_buf_view(&key), &p, err);
     if (rc == KL_OK) {
         rc = kl__erasure_decode(kl_buf_view(&key), p.value, ret, err);
         ret->user = user;

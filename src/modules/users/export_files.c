@@ -4,10 +4,10 @@
 #include "modules/users/export_files.h"
 #include "modules/users/users.h"
 #include "storage/scan/storages.h"
-#include "storage/shard/erased.h"
-#include "storage/shard/owner_key.h"
-#include "storage/shard/peers.h"
-#include "storage/shard/routing.h"
+#include "storage/writer/erased.h"
+#include "storage/rpc/owner_key.h"
+#include "storage/rpc/peers.h"
+#include "storage/rpc/routing.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -45,7 +45,7 @@ struct dirs {
 
 /* Returns the first kind of directory whose files are accepted. */
 static size_t first_dir(struct kl_engine *e) {
-    struct kl_keyset *keys = kl_store_keys(e->options.store);
+    struct kl_keyset *keys = kl_kv_keys(e->options.store);
     return keys == NULL || kl_keyset_status(keys).accepts_plaintext ? PLAINTEXT : ENCRYPTED;
 }
 

@@ -2,7 +2,7 @@
  *
  *   <exports>/<user>/<YYYYMMDD-HHMMSS>.<job id>.zip
  *
- * An encrypted export is in the directory of the user's alias (shard/owner_key.h). Its plaintext is the zip file
+ * An encrypted export is in the directory of the user's alias (rpc/owner_key.h). Its plaintext is the zip file
  * and the label "<user>/<file name>", padded with zero bytes, which identifies the owner and detects swapped files.
  *
  * These files are the only record of finished exports, and a file appears under its name only when it is complete.

@@ -27,11 +27,11 @@
 #include "sql/plan/undo.h"
 #include "storage/scan/encrypted_upload.h"
 #include "storage/scan/replicas.h"
-#include "storage/shard/duck_pool.h"
-#include "storage/shard/erased.h"
-#include "storage/shard/module.h"
-#include "storage/shard/owner_key.h"
-#include "storage/shard/routing.h"
+#include "storage/writer/duckdb_pool.h"
+#include "storage/writer/erased.h"
+#include "storage/writer/module.h"
+#include "storage/rpc/owner_key.h"
+#include "storage/rpc/routing.h"
 #include "types/array.h"
 
 #include <errno.h>
@@ -54,7 +54,7 @@ struct export {
     struct kl_zip *zip;
     struct kl_crypto_writer encrypted; /* writes the zip file if encryption is enabled; the job owns its descriptor */
     struct kl__user_export modules;
-    struct kl_duck *duck;
+    struct kl_duckdb *duck;
     char zip_path[KL__SEGMENT_PATH_BYTES], parquet_path[KL__SEGMENT_PATH_BYTES];
     struct kl_buf manifest, line;
     uint64_t tables, rows; /* number of nonempty tables, and total number of rows */
@@ -116,7 +116,7 @@ static char *entry_name(const struct export *x, const char *extension) {
 static void collect_file_ids(struct export *x, const struct kl_val *row) {
     for (size_t i = 0; i < x->table->n_cols; i++) {
         int64_t id;
-        if (kl_file_value_id(x->table->cols[i].type.id, &row[i], &id)) {
+        if (kl_file_column_value_id(x->table->cols[i].type.id, &row[i], &id)) {
             kl_map_put(&x->files, kl_slice(&id, sizeof(id)), x);
         }
     }
@@ -212,18 +212,18 @@ static enum kl_rc copy_rows(struct export *x, struct kl_err *err) {
         cols[i] = (struct kl_sink_col){.name = kl_slice_str(x->table->cols[i].name), .type = x->table->cols[i].type};
     }
     kl_buf_puts(&sql, "COPY (");
-    kl_duck_copy_select(cols, x->table->n_cols, true, &sql);
+    kl_duckdb_copy_select(cols, x->table->n_cols, true, &sql);
     kl_buf_puts(&sql, ") TO ");
     kl_val_to_sql(&file, &sql);
     kl_buf_puts(&sql, " (FORMAT parquet, COMPRESSION zstd, USE_TMP_FILE false)");
-    const struct kl_duck_scan scan = {cols, x->table->n_cols};
-    const struct kl_duck_query q = {.sql = kl_buf_view(&sql),
+    const struct kl_duckdb_scan scan = {cols, x->table->n_cols};
+    const struct kl_duckdb_query q = {.sql = kl_buf_view(&sql),
         .scans = &scan,
         .n_scans = 1,
         .open = open_rows,
         .ctx = x,
         .until.cancelled = kl__job_stop(x->job)};
-    enum kl_rc rc = kl_duck_run(x->duck, &q, &nowhere, err);
+    enum kl_rc rc = kl_duckdb_run(x->duck, &q, &nowhere, err);
     kl_buf_deinit(&sql);
     free(cols);
     return rc;
@@ -316,9 +316,9 @@ static enum kl_rc has_rows(const struct export *x, const struct kl_table *t, str
     struct kl_key prefix;
     kl_key_partition(&prefix, &scope, t->id);
     struct kl_iter_options o = {.cf = KL_CF_ROW, .prefix = kl_key_view(&prefix), .snap = x->snap};
-    enum kl_rc rc = kl_store_has(x->engine->options.store, &o, err);
+    enum kl_rc rc = kl_kv_has(x->engine->options.store, &o, err);
     o.cf = KL_CF_SEG;
-    return rc == KL_E_NOT_FOUND ? kl_store_has(x->engine->options.store, &o, err) : rc;
+    return rc == KL_E_NOT_FOUND ? kl_kv_has(x->engine->options.store, &o, err) : rc;
 }
 
 /* Adds a table's .jsonl and .parquet entries to the zip file if the user has rows in it, and lists the table in the
@@ -347,7 +347,7 @@ static enum kl_rc export_table(struct export *x, struct kl_table *t, struct kl_e
 
 /* Appends "<id>-<name>" with unsafe characters replaced. A long name is truncated at the front, to preserve its
  * extension. */
-static void put_file_name(const struct kl_file *f, struct kl_buf *out) {
+static void put_file_name(const struct kl_file_column_record *f, struct kl_buf *out) {
     size_t from = f->name.len > NAME_BYTES ? f->name.len - NAME_BYTES : 0;
     while (from < f->name.len && ((unsigned char)f->name.ptr[from] & 0xc0) == 0x80) {
         from++;
@@ -361,7 +361,7 @@ static void put_file_name(const struct kl_file *f, struct kl_buf *out) {
 
 /* Writes the plaintext of an encrypted upload to the current entry, and completes the entry. */
 static enum kl_rc decrypt_upload(
-    struct export *x, struct kl__open_storage *o, const struct kl_file *f, struct kl_err *err) {
+    struct export *x, struct kl__open_storage *o, const struct kl_file_column_record *f, struct kl_err *err) {
     const struct kl_deadline until = {.cancelled = kl__job_stop(x->job)};
     struct kl__upload_reader *reader = NULL;
     enum kl_rc rc = kl__upload_reader_new(x->engine, o, f, &reader, err);
@@ -379,7 +379,7 @@ static enum kl_rc decrypt_upload(
 
 /* Adds an uploaded file to the zip file. A plaintext file is first downloaded to the temporary Parquet path, which is
  * unused between tables. */
-static enum kl_rc add_file(struct export *x, const struct kl_file *f, struct kl_err *err) {
+static enum kl_rc add_file(struct export *x, const struct kl_file_column_record *f, struct kl_err *err) {
     const struct kl_deadline until = {.cancelled = kl__job_stop(x->job)};
     struct kl__open_storage *o;
     struct kl_buf name = {0};
@@ -392,7 +392,7 @@ static enum kl_rc add_file(struct export *x, const struct kl_file *f, struct kl_
     kl_buf_u8(&name, 0);
     enum kl_rc rc =
         storage_id == NULL || path == NULL || name.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
-    const struct kl__stored_file file = {storage_id, path, kl_file_stored_size(f), f->checksum};
+    const struct kl__stored_file file = {storage_id, path, kl_file_column_stored_size(f), f->checksum};
     rc = rc == KL_OK ? kl__replica_ensure(x->engine, &file, &until, err) : rc;
     rc = rc == KL_OK ? kl__archive_open(x->engine, storage_id, &o, err) : rc;
     if (rc == KL_OK && f->header.len > 0) {
@@ -400,7 +400,7 @@ static enum kl_rc add_file(struct export *x, const struct kl_file *f, struct kl_
         rc = rc == KL_OK ? decrypt_upload(x, o, f, err) : rc;
         kl__archive_close(x->engine, o);
     } else if (rc == KL_OK) {
-        rc = kl_blob_get_file(kl__archive_blob(o), path, NULL, x->parquet_path, &until, err);
+        rc = kl_object_store_get_file(kl__archive_blob(o), path, NULL, x->parquet_path, &until, err);
         kl__archive_close(x->engine, o);
         rc = rc == KL_OK ? kl_zip_add_file(x->zip, name.data, x->parquet_path, err) : rc;
         unlink(x->parquet_path);
@@ -416,9 +416,9 @@ static enum kl_rc check_referenced(
     if (omits_rows(x)) {
         return kl_map_get(&x->files, kl_slice(&id, sizeof(id))) != NULL ? KL_OK : KL_E_NOT_FOUND;
     }
-    kl_file_key_uses(&k, scope, x->table->id, id);
+    kl_file_column_key_uses(&k, scope, x->table->id, id);
     const struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&k), .snap = x->snap};
-    return kl_store_has(x->engine->options.store, &o, err);
+    return kl_kv_has(x->engine->options.store, &o, err);
 }
 
 /* Adds the files that the user's rows in this table reference to the zip file. */
@@ -426,13 +426,13 @@ static enum kl_rc add_files(struct export *x, const struct kl_table *t, struct k
     const struct kl_scope scope = kl_table_scope(t, x->user, x->engine->user_shards);
     struct kl_key files;
     enum kl_rc rc = KL_OK;
-    kl_file_key(&files, &scope, t->id, -1);
+    kl_file_column_key(&files, &scope, t->id, -1);
     const struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&files), .snap = x->snap};
     struct kl_iter *it = kl_iter_new(x->engine->options.store, &o);
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
-        int64_t id = kl_file_key_last(kl_iter_key(it));
-        struct kl_file f;
-        rc = kl_file_decode(kl_iter_value(it), id, &f, err);
+        int64_t id = kl_file_column_key_last(kl_iter_key(it));
+        struct kl_file_column_record f;
+        rc = kl_file_column_decode(kl_iter_value(it), id, &f, err);
         rc = rc == KL_OK ? check_referenced(x, &scope, id, err) : rc;
         if (rc == KL_OK) {
             rc = add_file(x, &f, err);
@@ -491,11 +491,11 @@ static enum kl_rc add_documents(struct export *x, const struct kl_table *t, stru
     in.scope = kl_table_scope(t, x->user, x->engine->user_shards);
     in.table = t->id;
     in.snap = x->snap;
-    kl_file_key_document_size(&prefix, &in.scope, t->id, -1);
+    kl_file_column_key_document_size(&prefix, &in.scope, t->id, -1);
     const struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&prefix), .snap = x->snap};
     struct kl_iter *it = kl_iter_new(x->engine->options.store, &o);
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
-        in.document = kl_file_key_last(kl_iter_key(it));
+        in.document = kl_file_column_key_last(kl_iter_key(it));
         rc = check_referenced(x, &in.scope, in.document, err);
         if (rc == KL_OK) {
             /* The name of a table with a DOCUMENT column needs no escapes. */
@@ -627,14 +627,14 @@ static enum kl_rc take_snapshot(struct export *x, struct kl_err *err) {
 static enum kl_rc write_archive(struct export *x, uint64_t *ret_bytes, struct kl_err *err) {
     const struct kl_engine_options *o = &x->engine->options;
     const char *dirs[] = {o->temp_dir};
-    struct kl_duck_options duck = {.memory_bytes = o->query_memory_bytes,
-        .temp_dir = kl__duck_spill_dir(x->engine),
+    struct kl_duckdb_options duck = {.memory_bytes = o->query_memory_bytes,
+        .temp_dir = kl__duckdb_spill_dir(x->engine),
         .directories = dirs,
         .n_directories = 1};
     int64_t now_us = kl_clock_wall_us();
     const struct kl_zip_options zip = {.now_us = now_us};
     KL_TRY(create_zip(x, &zip, err));
-    KL_TRY(kl_duck_new(&duck, &x->duck, err));
+    KL_TRY(kl_duckdb_new(&duck, &x->duck, err));
     KL_TRY(take_snapshot(x, err));
     struct kl_val now = kl_val_int(KL_T_DATETIME, now_us);
     struct kl_buf time = {0};
@@ -687,7 +687,7 @@ static enum kl_rc run_export(struct kl_engine *e, struct kl__job *job, struct kl
         rc = rc == KL_OK ? kl__export_replicate(e, x.user, path, kl__job_stop(job), err) : rc;
     }
     kl_snapshot_release(x.engine->options.store, x.snap);
-    kl_duck_free(x.duck);
+    kl_duckdb_free(x.duck);
     kl_zip_free(x.zip);
     kl_arena_deinit(&x.arena);
     kl_buf_deinit(&x.manifest);

@@ -9,9 +9,9 @@
  * A file name never contains '/', so "<user>/<name>" is split at the last slash. */
 #include "modules/users/erasure.h"
 #include "modules/users/export_files.h"
-#include "storage/shard/erased.h"
-#include "storage/shard/peers.h"
-#include "storage/shard/routing.h"
+#include "storage/writer/erased.h"
+#include "storage/rpc/peers.h"
+#include "storage/rpc/routing.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -78,7 +78,7 @@ static enum kl_rc fetch_export(struct kl_engine *e, uint16_t from, const char *r
     if (path != NULL || !kl__export_should_retain(e, &f)) {
         return KL_OK;
     }
-    if (!kl_store_is_writable(e->options.store)) {
+    if (!kl_kv_is_writable(e->options.store)) {
         return kl_fail(err, KL_E_DISK_FULL, "the disk is full");
     }
     KL_TRY(kl_peer_fetch(e->cluster, &(struct kl_peer_fetch){from, name, file, &until, NULL}, err));

@@ -3,8 +3,8 @@
  * placement's tag downloads it. All functions block. */
 #include "modules/users/export_files.h"
 #include "storage/scan/storages.h"
-#include "storage/shard/peers.h"
-#include "storage/shard/shard_map.h"
+#include "storage/rpc/peers.h"
+#include "storage/writer/shard_map.h"
 
 #include <unistd.h>
 
@@ -38,9 +38,9 @@ static char *object_of(const struct kl_engine *e, const char *path, const char *
 }
 
 static enum kl_rc list_objects(struct remote *r, const char *prefix,
-    enum kl_rc (*each)(void *ctx, const struct kl_blob_item *item, struct kl_err *err), struct kl_err *err) {
-    enum kl_rc rc =
-        kl_blob_list(kl__archive_blob(r->storage), prefix, &(struct kl_blob_visitor){each, r}, &r->until, err);
+    enum kl_rc (*each)(void *ctx, const struct kl_object_store_item *item, struct kl_err *err), struct kl_err *err) {
+    enum kl_rc rc = kl_object_store_list(
+        kl__archive_blob(r->storage), prefix, &(struct kl_object_store_visitor){each, r}, &r->until, err);
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
@@ -53,14 +53,15 @@ enum kl_rc kl__export_upload(
     scoped_remote r = {.engine = e, .until.cancelled = stop};
     kl_autofree char *object = object_of(e, path, "");
     KL_TRY(kl__archive_open(e, storage_id, &r.storage, err));
-    KL_TRY(kl_blob_put_file(kl__archive_blob(r.storage), object, path, &r.until, err));
+    KL_TRY(kl_object_store_put_file(kl__archive_blob(r.storage), object, path, &r.until, err));
 
     /* An erasure marks the user before it deletes the objects, so it either finds this one or is noticed here. */
     r.until.cancelled = NULL;
-    return kl__export_has_user(e, user) ? KL_OK : kl_blob_delete(kl__archive_blob(r.storage), object, &r.until, err);
+    return kl__export_has_user(e, user) ? KL_OK
+                                        : kl_object_store_delete(kl__archive_blob(r.storage), object, &r.until, err);
 }
 
-static enum kl_rc download_object(void *ctx, const struct kl_blob_item *item, struct kl_err *err) {
+static enum kl_rc download_object(void *ctx, const struct kl_object_store_item *item, struct kl_err *err) {
     const struct remote *r = ctx;
     struct kl_engine *e = r->engine;
     const char *name = strrchr(item->path, '/') + 1;
@@ -71,7 +72,7 @@ static enum kl_rc download_object(void *ctx, const struct kl_blob_item *item, st
     }
 
     kl_autofree char *file = kl__export_temp_path(e);
-    KL_TRY(kl_blob_get_file(kl__archive_blob(r->storage), item->path, NULL, file, &r->until, err));
+    KL_TRY(kl_object_store_get_file(kl__archive_blob(r->storage), item->path, NULL, file, &r->until, err));
     return kl__export_adopt(e, &f, name, file, err);
 }
 
@@ -94,10 +95,10 @@ enum kl_rc kl__exports_delete_objects(struct kl_engine *e, struct kl_slice user,
     scoped_remote r = new_remote(e, user);
     kl_autofree char *prefix = object_of(e, dir, "/");
     KL_TRY(kl__archive_open(e, storage_id, &r.storage, err));
-    return kl_blob_delete_prefix(kl__archive_blob(r.storage), prefix, NULL, &r.until, err);
+    return kl_object_store_delete_prefix(kl__archive_blob(r.storage), prefix, NULL, &r.until, err);
 }
 
-static enum kl_rc sweep_object(void *ctx, const struct kl_blob_item *item, struct kl_err *err) {
+static enum kl_rc sweep_object(void *ctx, const struct kl_object_store_item *item, struct kl_err *err) {
     const struct remote *r = ctx;
     const struct kl_engine *e = r->engine;
     struct kl__export_file f;
@@ -106,8 +107,9 @@ static enum kl_rc sweep_object(void *ctx, const struct kl_blob_item *item, struc
     }
     bool has_expired = f.created_us < kl_clock_wall_us() - e->options.export_days * KL_US_PER_DAY;
     bool needs_encryption = e->options.user_keys != NULL && strstr(item->path, "..") == NULL; /* no alias */
-    return has_expired || needs_encryption ? kl_blob_delete(kl__archive_blob(r->storage), item->path, &r->until, err)
-                                           : KL_OK;
+    return has_expired || needs_encryption
+               ? kl_object_store_delete(kl__archive_blob(r->storage), item->path, &r->until, err)
+               : KL_OK;
 }
 
 enum kl_rc kl__exports_sweep_objects(struct kl_engine *e, struct kl_err *err) {

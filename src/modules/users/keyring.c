@@ -1,12 +1,12 @@
 /* Implements keyring.h. The set of copied pages is kept only in memory, so each new leader compares all of them. */
-#include "cluster/members.h"
+#include "raft/members.h"
 #include "modules/state.h"
 #include "modules/users/keyring.h"
 #include "storage/scan/storages.h"
-#include "storage/shard/owner_key.h"
-#include "storage/shard/peers.h"
-#include "storage/shard/replicate.h"
-#include "storage/shard/shard_map.h"
+#include "storage/rpc/owner_key.h"
+#include "storage/rpc/peers.h"
+#include "storage/writer/replicate.h"
+#include "storage/writer/shard_map.h"
 
 #include <inttypes.h>
 #include <stdio.h>
@@ -45,7 +45,7 @@ struct dir {
     struct kl_engine *engine;
     const char *location;
     struct kl__open_storage *storage; /* owns `blob`, unless it is NULL */
-    struct kl_blob *blob;
+    struct kl_object_store *blob;
     char path[KL_KEYRING_LOCATION_BYTES + 32]; /* the prefix, followed by the name of the last file used */
     size_t prefix_len;
     struct kl_deadline until;
@@ -71,7 +71,7 @@ static const struct kl_deadline *next_deadline(struct dir *d) {
 }
 
 /* Records a listed root key or page, and ignores all other files. */
-static enum kl_rc add_file(void *ctx, const struct kl_blob_item *item, struct kl_err *err) {
+static enum kl_rc add_file(void *ctx, const struct kl_object_store_item *item, struct kl_err *err) {
     struct dir *d = ctx;
     const char *name = item->path + d->prefix_len;
     if (strspn(name, "0123456789abcdef") != ID_DIGITS) {
@@ -108,17 +108,19 @@ static enum kl_rc dir_open(
         d->blob = kl__archive_blob(d->storage);
         d->prefix_len = (size_t)snprintf(d->path, sizeof(d->path), "%s/", storage.ptr + storage.len + 1);
     } else {
-        const struct kl_blob_config config = {.type = KL_BLOB_FILESYSTEM, .name = "keyring", .base = location};
-        KL_TRY(kl_blob_open(&config, &d->blob, err));
+        const struct kl_object_store_config config = {
+            .type = KL_OBJECT_STORE_FILESYSTEM, .name = "keyring", .base = location};
+        KL_TRY(kl_object_store_open(&config, &d->blob, err));
     }
-    return kl_blob_list(d->blob, d->path, &(struct kl_blob_visitor){add_file, d}, next_deadline(d), err);
+    return kl_object_store_list(
+        d->blob, d->path, &(struct kl_object_store_visitor){add_file, d}, next_deadline(d), err);
 }
 
 static void dir_close(struct dir *d) {
     if (d->storage != NULL) {
         kl__archive_close(d->engine, d->storage);
     } else {
-        kl_blob_close(d->blob);
+        kl_object_store_close(d->blob);
     }
     kl_map_deinit(&d->roots);
     kl_map_deinit(&d->pages);
@@ -127,13 +129,13 @@ static void dir_close(struct dir *d) {
 /* Reads a file into an unused buffer, which stays empty if the file does not exist. */
 static enum kl_rc dir_get(struct dir *d, uint64_t id, const char *suffix, struct kl_buf *out, struct kl_err *err) {
     kl_buf_init(out, FILE_BYTES);
-    enum kl_rc rc = kl_blob_get(d->blob, path_of(d, id, suffix), NULL, out, next_deadline(d), err);
+    enum kl_rc rc = kl_object_store_get(d->blob, path_of(d, id, suffix), NULL, out, next_deadline(d), err);
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
 /* Fails if another node may be the leader, because that node may have destroyed keys that this one still has. */
 static enum kl_rc check_leader(struct kl_engine *e, struct kl_err *err) {
-    if (e->follows || (e->cluster != NULL && kl_cluster_leader_since_ms(e->cluster) == 0)) {
+    if (e->follows || (e->cluster != NULL && kl_raft_leader_since_ms(e->cluster) == 0)) {
         return kl__fail_not_leader(e, err);
     }
     return KL_OK;
@@ -141,12 +143,12 @@ static enum kl_rc check_leader(struct kl_engine *e, struct kl_err *err) {
 
 static enum kl_rc dir_put(struct dir *d, uint64_t id, const char *suffix, struct kl_slice bytes, struct kl_err *err) {
     KL_TRY(check_leader(d->engine, err));
-    return kl_blob_put(d->blob, path_of(d, id, suffix), bytes, next_deadline(d), err);
+    return kl_object_store_put(d->blob, path_of(d, id, suffix), bytes, next_deadline(d), err);
 }
 
 static enum kl_rc dir_delete(struct dir *d, uint64_t id, const char *suffix, struct kl_err *err) {
     KL_TRY(check_leader(d->engine, err));
-    return kl_blob_delete(d->blob, path_of(d, id, suffix), next_deadline(d), err);
+    return kl_object_store_delete(d->blob, path_of(d, id, suffix), next_deadline(d), err);
 }
 
 /* Deletes the keyring. The root key is last, so that a retry can still identify the database. */

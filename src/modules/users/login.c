@@ -10,11 +10,11 @@
 #include "modules/users/account_change.h"
 #include "modules/users/audit.h"
 #include "modules/users/hashing.h"
-#include "storage/shard/peer_requests.h"
-#include "storage/shard/pool.h"
-#include "storage/shard/replicate.h"
-#include "storage/shard/shard_map.h"
-#include "storage/shard/writer.h"
+#include "storage/rpc/peer_requests.h"
+#include "storage/writer/pool.h"
+#include "storage/writer/replicate.h"
+#include "storage/writer/shard_map.h"
+#include "storage/writer/writer.h"
 
 #include <openssl/hmac.h>
 #include <stdio.h>
@@ -555,7 +555,7 @@ const struct kl_peer_source kl__login_peer_source = {.kind = "logins", .handle =
 
 void kl__logins_report_used(struct kl_engine *e) {
     struct kl_buf used = {0};
-    if (e->follows && kl__owns_global_data(e)) { /* groups/directory.c reports for the other groups */
+    if (e->follows && kl__owns_global_data(e)) { /* cluster/sharding/directory.c reports for the other groups */
         kl_logins_encode_used(e->options.tokens, &used);
     }
     if (used.len > 0) {

@@ -4,11 +4,11 @@
  * is acknowledged after the relay has accepted it, and may be sent twice after a crash. A failure is recorded as the
  * reason of a nack, which system.problems shows if it persists. */
 #include "base/json.h"
-#include "fetch/mail.h"
+#include "http/curl/mail.h"
 #include "modules/state.h"
 #include "modules/topics/topics.h"
-#include "storage/shard/module.h"
-#include "storage/shard/shard_map.h"
+#include "storage/writer/module.h"
+#include "storage/writer/shard_map.h"
 
 #include <semaphore.h>
 #include <stdlib.h>
@@ -27,7 +27,7 @@ struct kl__mailer {
     _Atomic bool stopping;
     /* Mailer thread only. */
     struct kl_topic_waiter waiter;
-    struct kl_fetch *smtp;
+    struct kl_curl *smtp;
     struct kl_arena arena;     /* holds the current message */
     struct kl_message message; /* only its position, time, delivery count and payload are valid */
 };
@@ -51,7 +51,7 @@ static const char *member(struct kl__mailer *m, const char *name) {
 
 /* Builds the recipient and the text of the current message. Returns KL_E_DECLINED if it has expired or is malformed,
  * which is possible because service accounts can publish to the topic. */
-static enum kl_rc compose(struct kl__mailer *m, struct kl_fetch_mail *mail, struct kl_err *err) {
+static enum kl_rc compose(struct kl__mailer *m, struct kl_curl_mail *mail, struct kl_err *err) {
     if (!kl_json_valid(m->message.payload)) {
         return kl_fail(err, KL_E_DECLINED, "the message is not JSON");
     }
@@ -107,7 +107,7 @@ static enum kl_rc send_next(struct kl__mailer *m, struct kl_topic *topic, struct
         return KL_E_END;
     }
 
-    struct kl_fetch_mail mail = {.url = e->options.signup.smtp_url,
+    struct kl_curl_mail mail = {.url = e->options.signup.smtp_url,
         .user = e->options.signup.smtp_user,
         .password = e->options.signup.smtp_password,
         .ca_file = e->options.signup.smtp_ca_file,
@@ -116,7 +116,7 @@ static enum kl_rc send_next(struct kl__mailer *m, struct kl_topic *topic, struct
         .cancelled = &m->stopping};
     struct kl_err failure = {0};
     enum kl_rc rc = compose(m, &mail, &failure);
-    rc = rc == KL_OK ? kl_fetch_send_mail(m->smtp, &mail, &failure) : rc;
+    rc = rc == KL_OK ? kl_curl_send_mail(m->smtp, &mail, &failure) : rc;
     if (rc == KL_E_DECLINED || (rc != KL_OK && m->message.deliveries == 1)) {
         kl_log_warn("mail", "%s message %llu of auth.mails: %s", rc == KL_E_DECLINED ? "dropped" : "will retry",
             (unsigned long long)m->message.offset, failure.msg);
@@ -173,7 +173,7 @@ static void *run_mailer(void *arg) {
 }
 
 static void free_mailer(struct kl__mailer *m) {
-    kl_fetch_free(m->smtp);
+    kl_curl_free(m->smtp);
     kl_arena_deinit(&m->arena);
     sem_destroy(&m->wakeup);
     free(m);
@@ -185,7 +185,7 @@ static enum kl_rc start_mailer(struct kl_engine *e, struct kl_err *err) {
         return KL_OK;
     }
     struct kl__mailer *m = kl_xmalloc(sizeof(*m));
-    *m = (struct kl__mailer){.engine = e, .smtp = kl_fetch_new(), .waiter = {.wake = on_published, .partition = -1}};
+    *m = (struct kl__mailer){.engine = e, .smtp = kl_curl_new(), .waiter = {.wake = on_published, .partition = -1}};
     sem_init(&m->wakeup, 0, 0);
     kl_arena_init(&m->arena, 0);
     int error = kl_thread_start(&m->thread, run_mailer, m);

@@ -8,7 +8,7 @@
 #include "modules/users/signup.h"
 #include "modules/users/users.h"
 #include "storage/quota/quota.h"
-#include "storage/shard/module.h"
+#include "storage/writer/module.h"
 
 #define LOGINS_MS 2000
 #define MEMBERS_MS 1000

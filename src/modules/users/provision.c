@@ -8,9 +8,9 @@
 #include "modules/users/audit.h"
 #include "modules/users/erasure.h"
 #include "modules/users/provision.h"
-#include "storage/shard/routing.h"
-#include "storage/shard/peer_requests.h"
-#include "storage/shard/replicate.h"
+#include "storage/rpc/routing.h"
+#include "storage/rpc/peer_requests.h"
+#include "storage/writer/replicate.h"
 
 struct provision {
     struct kl__account_change change;

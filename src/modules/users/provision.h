@@ -2,7 +2,7 @@
 #ifndef KL_MODULES_USERS_PROVISION_H
 #define KL_MODULES_USERS_PROVISION_H
 
-#include "storage/shard/shard.h"
+#include "storage/writer/shard.h"
 
 /* Creates an OAuth account with the role user from u->id, u->email and u->auth_data, unless that user was erased. If
  * the account exists, updates its email address if kl_email_is_newer allows it, with u->updated_us as the token's issue

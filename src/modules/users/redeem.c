@@ -1,9 +1,9 @@
 /* Redeems OAuth codes through the metadata writer thread (see redeem.h). */
 #include "modules/users/redeem.h"
-#include "storage/shard/pool.h"
+#include "storage/writer/pool.h"
 
 #include "auth/single_use.h"
-#include "storage/shard/writer.h"
+#include "storage/writer/writer.h"
 
 #include <stdlib.h>
 

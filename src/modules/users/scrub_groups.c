@@ -1,7 +1,7 @@
 /* Implements scrub_groups.h. */
 #include "modules/users/scrub_groups.h"
-#include "storage/shard/feed.h"
-#include "storage/shard/routing.h"
+#include "storage/writer/feed.h"
+#include "storage/rpc/routing.h"
 
 #include <unistd.h>
 

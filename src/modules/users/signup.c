@@ -19,7 +19,7 @@
 #include "modules/users/audit.h"
 #include "modules/users/hashing.h"
 #include "modules/users/signup.h"
-#include "storage/shard/pool.h"
+#include "storage/writer/pool.h"
 #include "txn/open.h"
 #include "txn/topic_ops.h"
 

@@ -2,7 +2,7 @@
 #ifndef KL_MODULES_USERS_SIGNUP_H
 #define KL_MODULES_USERS_SIGNUP_H
 
-#include "storage/shard/shard.h"
+#include "storage/writer/shard.h"
 
 enum kl_signup_kind {
     KL_SIGNUP_ANONYMOUS, /* creates an anonymous user */

@@ -2,7 +2,7 @@
 #ifndef KL_MODULES_USERS_USERS_H
 #define KL_MODULES_USERS_USERS_H
 
-#include "storage/shard/shard.h"
+#include "storage/writer/shard.h"
 
 /* ---- authentication operations that change state; `done` runs on the event loop ---- */
 enum kl_auth_op_kind { KL_AUTH_LOGIN, KL_AUTH_REFRESH, KL_AUTH_LOGOUT, KL_AUTH_SETUP };

@@ -2,7 +2,7 @@
 #ifndef KL_NET_CORE_FEED_WAIT_H
 #define KL_NET_CORE_FEED_WAIT_H
 
-#include "groups/groups.h"
+#include "cluster/sharding/sharding.h"
 #include "net/core/internal.h"
 
 /* Calls `next` when the condition holds or the wait has timed out, or immediately if there is only one group.

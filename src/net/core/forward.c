@@ -19,7 +19,7 @@
  * Connections to a machine that has failed stay open for a long time. A request therefore stops waiting for a target
  * that is no longer the leader and has stopped responding. */
 #include "base/json.h"
-#include "cluster/members.h"
+#include "raft/members.h"
 #include "net/core/mux.h"
 #include "net/core/routing.h"
 
@@ -50,7 +50,7 @@ struct kl_net__forward {
     struct kl_buf results; /* results of the statements that other attempts have executed */
 };
 
-static struct kl_cluster *cluster_of(const struct kl_net__request *r) {
+static struct kl_raft *cluster_of(const struct kl_net__request *r) {
     return kl_engine_cluster(r->loop->net->options.engine);
 }
 
@@ -195,7 +195,7 @@ static void send_more(struct kl_net__call *c) {
 
 /* ---- choosing the target ---- */
 
-static void fail_without_leader(struct kl_net__forward *f, const struct kl_cluster_state *s) {
+static void fail_without_leader(struct kl_net__forward *f, const struct kl_raft_state *s) {
     struct kl_err err = {0};
     char unreachable[200] = "";
     for (size_t i = 0, at = 0; i < s->n_members && at < sizeof unreachable - 12; i++) {
@@ -204,7 +204,7 @@ static void fail_without_leader(struct kl_net__forward *f, const struct kl_clust
                 (size_t)snprintf(unreachable + at, sizeof unreachable - at, "%s%u", at ? ", " : "", s->members[i].node);
         }
     }
-    if (kl_cluster_check_majority(cluster_of(f->request), &err) == KL_OK) {
+    if (kl_raft_check_majority(cluster_of(f->request), &err) == KL_OK) {
         kl_fail(&err, KL_E_CLUSTER_UNAVAILABLE, "the cluster has no leader%s%s",
             unreachable[0] ? "; unreachable nodes: " : "", unreachable);
     }
@@ -290,10 +290,10 @@ static void send_to_leader(struct kl_net__forward *f) {
         send_to_other_group(f);
         return;
     }
-    struct kl_cluster_state s;
+    struct kl_raft_state s;
     struct kl_err err = {0};
-    kl_cluster_state(cluster_of(f->request), &s);
-    const struct kl_cluster_member *leader = f->named ? kl_cluster_find(&s, f->named) : kl_cluster_leader(&s);
+    kl_raft_state(cluster_of(f->request), &s);
+    const struct kl_raft_member *leader = f->named ? kl_raft_find(&s, f->named) : kl_raft_leader(&s);
     if (f->named && (!leader || !leader->reachable)) {
         enum kl_rc rc = leader ? KL_E_CLUSTER_UNAVAILABLE : KL_E_INVALID_INPUT;
         kl_fail(&err, rc, "X-Kalam-Node: node %u %s", f->named,
@@ -533,12 +533,12 @@ static void on_again(struct kl_task *t) {
 /* ---- starting and canceling ---- */
 
 bool kl_net__may_forward(struct kl_net__request *r) {
-    struct kl_cluster *c = cluster_of(r);
-    if (!c || r->forwarded || kl_cluster_has_lease(c) || kl_net__is_read_method(r)) {
+    struct kl_raft *c = cluster_of(r);
+    if (!c || r->forwarded || kl_raft_has_lease(c) || kl_net__is_read_method(r)) {
         return false;
     }
-    struct kl_cluster_state s;
-    kl_cluster_state(c, &s);
+    struct kl_raft_state s;
+    kl_raft_state(c, &s);
     r->term = s.role != KL_ROLE_LEADER ? s.term : 0;
     return r->term > 0;
 }

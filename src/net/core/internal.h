@@ -12,7 +12,7 @@
 #include "net/parts/parts.h"
 #include "net/core/transport.h"
 #include "oidc/oidc.h"
-#include "websocket/websocket.h"
+#include "http/websocket/websocket.h"
 
 #include <sys/queue.h>
 #include <uv.h>
@@ -772,8 +772,8 @@ struct kl_net__move kl_net__due_move(struct kl_net__loop *l);
 struct kl_net__cluster {
     struct kl_msg_cluster message; /* message for the client; points into the other fields */
     char id[12], query[40];
-    struct kl_cluster_state state;
-    struct kl_msg_cluster_node nodes[KL_LEN(((struct kl_cluster_state *)0)->members)];
+    struct kl_raft_state state;
+    struct kl_msg_cluster_node nodes[KL_LEN(((struct kl_raft_state *)0)->members)];
 };
 /* Fills in the cluster description that auth_success carries. Must be called only in a cluster. */
 void kl_net__describe_cluster(const struct kl_net *n, struct kl_net__cluster *ret);

@@ -5,7 +5,7 @@
  *
  *     token --new--> HOLDS --role or password changed--> STALE: a newer token of the same user is needed
  *                       \---revoked, user dropped------> ENDED */
-#include "groups/groups.h"
+#include "cluster/sharding/sharding.h"
 #include "auth/changes.h"
 #include "net/core/internal.h"
 

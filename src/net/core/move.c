@@ -6,7 +6,7 @@
  *
  * If this node has more than its share of the clients, one in a hundred is asked to move each second. This gives
  * clients to a node that has rejoined. */
-#include "cluster/members.h"
+#include "raft/members.h"
 #include "net/core/internal.h"
 
 #define WITHIN_MS 1000
@@ -17,36 +17,36 @@
 #define TOLERATED_EXCESS 8
 
 static bool must_evacuate(const struct kl_net *n) {
-    struct kl_cluster *c = kl_engine_cluster(n->options.engine);
-    struct kl_cluster_state s = {0};
+    struct kl_raft *c = kl_engine_cluster(n->options.engine);
+    struct kl_raft_state s = {0};
     if (c) {
-        kl_cluster_state(c, &s);
+        kl_raft_state(c, &s);
     }
     size_t voters = 0, responding = 0; /* both the voter count and the responding count include this node */
-    for (const struct kl_cluster_member *m = s.members; m < s.members + s.n_members; m++) {
+    for (const struct kl_raft_member *m = s.members; m < s.members + s.n_members; m++) {
         voters += m->is_voter;
-        responding += m->is_voter && m->silent_ms >= 0 && m->silent_ms < KL_CLUSTER_SILENT_MS;
+        responding += m->is_voter && m->silent_ms >= 0 && m->silent_ms < KL_RAFT_SILENT_MS;
     }
-    return responding * 2 <= voters || kl_cluster_needs_snapshot(&s) || (c && kl_cluster_falls_behind(c));
+    return responding * 2 <= voters || kl_raft_needs_snapshot(&s) || (c && kl_raft_falls_behind(c));
 }
 
 bool kl_net__awaits_snapshot(const struct kl_net *n) {
-    struct kl_cluster *c = kl_engine_cluster(n->options.engine);
-    struct kl_cluster_state s;
+    struct kl_raft *c = kl_engine_cluster(n->options.engine);
+    struct kl_raft_state s;
     if (!c) {
         return false;
     }
-    kl_cluster_state(c, &s);
-    return kl_cluster_needs_snapshot(&s);
+    kl_raft_state(c, &s);
+    return kl_raft_needs_snapshot(&s);
 }
 
 /* ---- rebalancing ---- */
 
 /* Returns n if one in every n WebSockets of this node should move now, or 0 if none should. */
-static int64_t stride_of(const struct kl_cluster_state *s) {
+static int64_t stride_of(const struct kl_raft_state *s) {
     int64_t own = s->members[0].report.websockets, all = 0, servers = 0;
-    for (const struct kl_cluster_member *m = s->members; m < s->members + s->n_members; m++) {
-        if (kl_cluster_is_active(s, m) && m->report.websockets >= 0) {
+    for (const struct kl_raft_member *m = s->members; m < s->members + s->n_members; m++) {
+        if (kl_raft_is_active(s, m) && m->report.websockets >= 0) {
             all += m->report.websockets;
             servers++;
         }
@@ -56,8 +56,8 @@ static int64_t stride_of(const struct kl_cluster_state *s) {
 }
 
 struct kl_net__move kl_net__due_move(struct kl_net__loop *l) {
-    struct kl_cluster *c = kl_engine_cluster(l->net->options.engine);
-    struct kl_cluster_state s;
+    struct kl_raft *c = kl_engine_cluster(l->net->options.engine);
+    struct kl_raft_state s;
     int64_t now_ms = kl_clock_mono_ms();
     if (!c || now_ms < l->move_again_ms || atomic_load(&l->net->n_moving) == 0) {
         return (struct kl_net__move){0};
@@ -72,12 +72,12 @@ struct kl_net__move kl_net__due_move(struct kl_net__loop *l) {
         l->move_again_ms = now_ms + REPEAT_MS;
         return (struct kl_net__move){.stride = 1, .within_ms = WITHIN_MS};
     }
-    /* Rebalancing lasts only a few minutes after kl_cluster_rebalance starts it, because clients that do not know the
+    /* Rebalancing lasts only a few minutes after kl_raft_rebalance starts it, because clients that do not know the
      * less loaded node would otherwise keep moving forever. */
-    if (now_ms < l->rebalance_ms || !kl_cluster_is_balancing(c)) {
+    if (now_ms < l->rebalance_ms || !kl_raft_is_balancing(c)) {
         return (struct kl_net__move){0};
     }
     l->rebalance_ms = now_ms + REBALANCE_MS;
-    kl_cluster_state(c, &s);
+    kl_raft_state(c, &s);
     return (struct kl_net__move){.stride = stride_of(&s), .within_ms = REBALANCE_MS};
 }

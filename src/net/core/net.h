@@ -31,7 +31,7 @@ struct kl_net_options {
     struct kl_tokens *tokens;
     struct kl_oidc *oidc; /* identity providers, or NULL */
     bool auto_provision;  /* create an account for each new user that an identity provider authenticates */
-    struct kl_store *store;
+    struct kl_kv *store;
     struct kl_budget *budget;       /* budget for the memory that the server holds on behalf of users */
     const char *tls_cert, *tls_key; /* file paths; empty if clients cannot use TLS */
     bool require_tls;               /* require TLS from clients on other machines, in every protocol */

@@ -40,7 +40,7 @@ static void await_account(struct kl_task *t) {
         return;
     }
     t->run = finish_task;
-    kl_cluster_read_barrier(kl_engine_cluster(in->loop->net->options.engine), in->loop->loop, t, false, &in->caught_up);
+    kl_raft_read_barrier(kl_engine_cluster(in->loop->net->options.engine), in->loop->loop, t, false, &in->caught_up);
 }
 
 /* Creates the account or updates its email address. If an update fails, the token is still valid, and the next request

@@ -1,9 +1,9 @@
 /* The other nodes as targets and senders of forwarded requests: their addresses, and the X-Kalam-Forwarded header. That
  * header identifies the client. It is signed with a key that only cluster nodes have, so other senders cannot claim
  * another address. */
-#include "cluster/members.h"
+#include "raft/members.h"
 #include "net/core/internal.h"
-#include "query/request/home.h"
+#include "request/home.h"
 
 #include <openssl/crypto.h>
 #include <openssl/evp.h>
@@ -23,9 +23,9 @@ enum kl_rc kl_net__node_url(const struct kl_net *n, uint16_t node, struct kl_url
     if (is_in_other_group(n->options.engine, node, &other)) {
         return kl_url_parse(kl_slice_str(other.api_addr), ret, err);
     }
-    struct kl_cluster_state s;
-    kl_cluster_state(kl_engine_cluster(n->options.engine), &s);
-    const struct kl_cluster_member *m = kl_cluster_find(&s, node);
+    struct kl_raft_state s;
+    kl_raft_state(kl_engine_cluster(n->options.engine), &s);
+    const struct kl_raft_member *m = kl_raft_find(&s, node);
     if (m == NULL) {
         return kl_fail(err, KL_E_NOT_FOUND, "node %u is not in the cluster", node);
     }
@@ -37,10 +37,10 @@ bool kl_net__is_node_gone(const struct kl_net *n, uint16_t node) {
     if (is_in_other_group(n->options.engine, node, &other)) {
         return !other.is_online;
     }
-    struct kl_cluster_state s;
-    kl_cluster_state(kl_engine_cluster(n->options.engine), &s);
-    const struct kl_cluster_member *m = kl_cluster_find(&s, node);
-    return m == NULL || (!m->is_leader && m->silent_ms >= KL_CLUSTER_SILENT_MS);
+    struct kl_raft_state s;
+    kl_raft_state(kl_engine_cluster(n->options.engine), &s);
+    const struct kl_raft_member *m = kl_raft_find(&s, node);
+    return m == NULL || (!m->is_leader && m->silent_ms >= KL_RAFT_SILENT_MS);
 }
 
 /* ---- client identity ---- */

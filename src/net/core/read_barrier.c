@@ -4,11 +4,11 @@
  * ws_messages.c. */
 #include "net/core/feed_wait.h"
 
-static struct kl_cluster *cluster_of(const struct kl_net__loop *l) { return kl_engine_cluster(l->net->options.engine); }
+static struct kl_raft *cluster_of(const struct kl_net__loop *l) { return kl_engine_cluster(l->net->options.engine); }
 
 bool kl_net__loop_is_caught_up(const struct kl_net__loop *l) {
-    struct kl_cluster *c = cluster_of(l);
-    return !c || kl_cluster_has_lease(c);
+    struct kl_raft *c = cluster_of(l);
+    return !c || kl_raft_has_lease(c);
 }
 
 bool kl_net__is_caught_up(const struct kl_net__request *r) {
@@ -35,7 +35,7 @@ void kl_net__when_caught_up(struct kl_net__request *r, void (*next)(struct kl_ne
         r->barrier_task.run = on_barrier_done;
         kl_net__request_hold(r);
         bool needs_leader = r->forwarded && !r->head.upgrade; /* any node serves a proxied WebSocket */
-        kl_cluster_read_barrier(cluster_of(r->loop), r->loop->loop, &r->barrier_task, needs_leader, &r->caught_up);
+        kl_raft_read_barrier(cluster_of(r->loop), r->loop->loop, &r->barrier_task, needs_leader, &r->caught_up);
     }
 }
 

@@ -1,5 +1,5 @@
 /* Redirects HTTP requests to their Raft group, and receives them there; see routing.h. */
-#include "groups/groups.h"
+#include "cluster/sharding/sharding.h"
 #include "net/core/routing.h"
 
 bool kl_net__redirect(struct kl_net__request *r, struct kl_err *err) {

@@ -1,21 +1,21 @@
 /* Declarations shared by the files that handle PostgreSQL connections (pg_*.c), lowest layer first. The protocol itself
- * is implemented in src/pg/.
+ * is implemented in src/pgwire/.
  *
  * Everything here belongs to one event loop's thread unless a field is documented otherwise. */
 #ifndef KL_NET_PG_PG_H
 #define KL_NET_PG_PG_H
 
-#include "cluster/bulk.h"
+#include "raft/bulk.h"
 #include "net/core/mux.h"
-#include "pg/pg.h"
-#include "query/request/home.h"
+#include "pgwire/pgwire.h"
+#include "request/home.h"
 
 /* ==== state of a PostgreSQL connection ==== */
 struct kl_net__pg {
     struct kl_net__transport transport;
     struct kl_net__link link; /* entry in loop->pgs */
     struct kl_net__loop *loop;
-    struct kl_pg *session;
+    struct kl_pgwire *session;
     struct kl_ip ip;
     char ip_text[KL_IP_TEXT_MAX];
     bool local;
@@ -36,7 +36,7 @@ struct kl_net__pg {
     struct kl_net__pg_locks *locks;      /* advisory lock state (pg_locks.c); NULL until the first lock request */
     struct kl_net__pg_feeds *feeds; /* SUBSCRIBE and LISTEN state (pg_feeds.c); NULL until the first subscription */
     /* State of the current statement (pg_exec.c). */
-    struct kl_pg_request *request;
+    struct kl_pgwire_request *request;
     /* the PostgreSQL session's own completion callback, which pg_exec.c replaces, and its context */
     void (*done)(struct kl_exec *x);
     void *done_ctx;
@@ -92,12 +92,12 @@ enum kl_rc kl_net__pg_proxy_to_database(struct kl_net__pg *c, int fd, uint32_t i
 struct kl_net__login *kl_net__pg_proxy_login(const struct kl_net__request *r);
 
 /* ==== pg_login.c ==== */
-/* Looks up the user's account and selects the authentication method. Implements kl_pg_ops.find_account; `ctx` is the
- * connection. */
+/* Looks up the user's account and selects the authentication method. Implements kl_pgwire_ops.find_account; `ctx` is
+ * the connection. */
 void kl_net__pg_find_account(void *ctx, struct kl_slice user);
 /* Checks the client's SCRAM result, password or token, and accepts or rejects the session. Implements
- * kl_pg_ops.log_in. */
-void kl_net__pg_log_in(void *ctx, const struct kl_pg_login *l);
+ * kl_pgwire_ops.log_in. */
+void kl_net__pg_log_in(void *ctx, const struct kl_pgwire_login *l);
 /* Rejects the login and releases its hold on the loop. Resumes the session, which may free the connection. */
 void kl_net__pg_reject(struct kl_net__pg *c, enum kl_rc rc, const struct kl_err *err);
 /* Returns the message with which a session must end because its login is no longer valid, or NULL if it is valid. */
@@ -111,7 +111,7 @@ bool kl_net__pg_check_login(struct kl_net__pg *c);
 /* Returns false if the client has not requested a created database. Otherwise completes the valid login, by handing the
  * connection over to that database or by rejecting it. */
 bool kl_net__pg_enter_database(struct kl_net__pg *c);
-/* Submits CREATE DATABASE or DROP DATABASE to the database manager. Implements kl_pg_ops.manage_database. */
+/* Submits CREATE DATABASE or DROP DATABASE to the database manager. Implements kl_pgwire_ops.manage_database. */
 void kl_net__pg_manage_database(void *ctx, struct kl_database_request *r);
 
 /* ==== pg_locks.c ==== */
@@ -120,8 +120,9 @@ void kl_net__pg_manage_database(void *ctx, struct kl_database_request *r);
 void kl_net__advisory_start(struct kl_net *n);
 /* Frees the advisory lock table and its thread pool. */
 void kl_net__advisory_free(struct kl_net *n);
-/* Starts an advisory lock request, and calls kl_pg_lock_done when it has completed. Implements kl_pg_ops.lock. */
-void kl_net__pg_lock(void *ctx, struct kl_pg_lock_request *r);
+/* Starts an advisory lock request, and calls kl_pgwire_lock_done when it has completed. Implements
+ * kl_pgwire_ops.lock. */
+void kl_net__pg_lock(void *ctx, struct kl_pgwire_lock_request *r);
 /* Returns true if the session still owns its advisory locks. If their lease has been lost or has expired, ends the
  * session and returns false. */
 bool kl_net__pg_check_locks(struct kl_net__pg *c);
@@ -132,14 +133,14 @@ void kl_net__pg_locks_free(struct kl_net__pg *c);
 
 /* ==== pg_feeds.c ==== */
 /* Starts a live query or a topic listener on `feed`, the connection's message queue for SUBSCRIBE or for LISTEN. Errors
- * are delivered as messages in that queue. Implements kl_pg_ops.subscribe. */
-void kl_net__pg_subscribe(void *ctx, enum kl_pg_feed feed, const struct kl_pg_subscription *u);
+ * are delivered as messages in that queue. Implements kl_pgwire_ops.subscribe. */
+void kl_net__pg_subscribe(void *ctx, enum kl_pgwire_feed feed, const struct kl_pgwire_subscription *u);
 /* Ends the subscription `id`, or closes the whole SUBSCRIBE or LISTEN queue if id.ptr is NULL. Implements
- * kl_pg_ops.unsubscribe. */
-void kl_net__pg_unsubscribe(void *ctx, enum kl_pg_feed feed, struct kl_slice id);
+ * kl_pgwire_ops.unsubscribe. */
+void kl_net__pg_unsubscribe(void *ctx, enum kl_pgwire_feed feed, struct kl_slice id);
 /* Returns the next JSON message of the SUBSCRIBE or LISTEN queue, valid until the next call, or an absent slice if the
- * queue is empty. Implements kl_pg_ops.next_message. */
-struct kl_slice kl_net__pg_next_message(void *ctx, enum kl_pg_feed feed);
+ * queue is empty. Implements kl_pgwire_ops.next_message. */
+struct kl_slice kl_net__pg_next_message(void *ctx, enum kl_pgwire_feed feed);
 /* Starts a consume request for each topic partition under LISTEN that has none in progress, if the message queue has
  * space. */
 void kl_net__pg_feeds_poll(struct kl_net__pg *c);
@@ -147,10 +148,10 @@ void kl_net__pg_feeds_poll(struct kl_net__pg *c);
 void kl_net__pg_feeds_free(struct kl_net__pg *c);
 
 /* ==== pg_exec.c ==== */
-/* Runs a statement, with rate limiting, retries and forwarding to the leader. Implements kl_pg_ops.exec. */
-void kl_net__pg_exec(void *ctx, struct kl_pg_request *r);
+/* Runs a statement, with rate limiting, retries and forwarding to the leader. Implements kl_pgwire_ops.exec. */
+void kl_net__pg_exec(void *ctx, struct kl_pgwire_request *r);
 /* Cancels the statement of the connection with this id and key, on whichever node it is. Implements
- * kl_pg_ops.cancel. */
+ * kl_pgwire_ops.cancel. */
 void kl_net__pg_cancel(void *ctx, int32_t id, uint32_t key);
 #define KL_NET__PG_SHUTDOWN_MESSAGE "terminating connection: the server is shutting down"
 

@@ -1,12 +1,12 @@
 /* Connections that use the PostgreSQL protocol. They are recognized by a first byte of 0, which no HTTP request has.
- * This file moves bytes between a transport and a session of src/pg/, and enforces timeouts.
+ * This file moves bytes between a transport and a session of src/pgwire/, and enforces timeouts.
  *
  * Every event on a connection ends with advance(), which runs the session, sends its output and eventually frees the
  * connection. After a client disconnects, its session remains until the current statement has ended and its transaction
  * has been rolled back. */
 #include "net/pg/adopt.h"
 #include "net/pg/pg.h"
-#include "storage/shard/erased.h"
+#include "storage/writer/erased.h"
 
 #include <stdlib.h>
 
@@ -19,7 +19,7 @@ static struct kl_net__pg *connection_of(struct kl_net__transport *w) {
 }
 
 static void close_transport(struct kl_net__pg *c) {
-    kl_pg_end(c->session, NULL, NULL);
+    kl_pgwire_end(c->session, NULL, NULL);
     if (!c->closed) {
         c->closed = true;
         kl_net__transport_close(&c->transport);
@@ -31,12 +31,12 @@ static void destroy(struct kl_net__pg *c) {
     struct kl_net *n = c->loop->net;
     close_transport(c);
     if (c->registered) {
-        kl_engine_disconnect(n->options.engine, kl_pg_activity(c->session));
+        kl_engine_disconnect(n->options.engine, kl_pgwire_activity(c->session));
     }
     kl_net__uncount_address(c->same_address);
     kl_net__list_del(&c->link);
     atomic_fetch_sub_explicit(&n->n_postgres, 1, memory_order_relaxed);
-    kl_pg_free(c->session);
+    kl_pgwire_free(c->session);
     kl_net__pg_feeds_free(c);
     kl_net__pg_locks_free(c);
     kl_net__pg_login_free(c);
@@ -51,14 +51,14 @@ static void destroy(struct kl_net__pg *c) {
 static size_t send_output(struct kl_net__pg *c) {
     size_t all = 0;
     while (!c->closed) {
-        struct kl_slice out = kl_pg_output(c->session);
+        struct kl_slice out = kl_pgwire_output(c->session);
         ssize_t n =
             out.len > 0 ? kl_net__transport_send(&c->transport, &(struct iovec){(void *)out.ptr, out.len}, 1) : 0;
         if (n < 0) {
             close_transport(c);
             return all + 1;
         }
-        kl_pg_sent(c->session, (size_t)n);
+        kl_pgwire_sent(c->session, (size_t)n);
         all += (size_t)n;
         bool is_full = (size_t)n < out.len;
         if (is_full || out.len == 0) {
@@ -80,10 +80,10 @@ static size_t send_output(struct kl_net__pg *c) {
 static void advance(struct kl_net__pg *c) {
     bool more = false;
     for (int round = 0; !c->has_turn; round++) {
-        more = kl_pg_run(c->session);
-        if (c->loop->phase != KL_NET_SERVING && !kl_pg_is_waiting(c->session) && !more && c->stuck_ms == 0 &&
-            kl_pg_output(c->session).len == 0 && !kl_pg_is_closed(c->session)) {
-            kl_pg_end(c->session, "57P01", KL_NET__PG_SHUTDOWN_MESSAGE);
+        more = kl_pgwire_run(c->session);
+        if (c->loop->phase != KL_NET_SERVING && !kl_pgwire_is_waiting(c->session) && !more && c->stuck_ms == 0 &&
+            kl_pgwire_output(c->session).len == 0 && !kl_pgwire_is_closed(c->session)) {
+            kl_pgwire_end(c->session, "57P01", KL_NET__PG_SHUTDOWN_MESSAGE);
             continue;
         }
         if (send_output(c) == 0 && !more) {
@@ -94,10 +94,10 @@ static void advance(struct kl_net__pg *c) {
             kl_loop_post(c->loop->loop, &c->turn);
         }
     }
-    if (!c->has_turn && kl_pg_is_closed(c->session) && (c->closed || c->stuck_ms == 0)) {
+    if (!c->has_turn && kl_pgwire_is_closed(c->session) && (c->closed || c->stuck_ms == 0)) {
         destroy(c);
     } else if (!c->closed) {
-        kl_net__transport_read(&c->transport, kl_pg_wants_input(c->session));
+        kl_net__transport_read(&c->transport, kl_pgwire_wants_input(c->session));
     }
 }
 
@@ -109,7 +109,7 @@ static void on_turn(struct kl_task *t) {
 
 static void on_input(struct kl_net__transport *w, const char *bytes, size_t n) {
     struct kl_net__pg *c = connection_of(w);
-    kl_pg_input(c->session, kl_slice(bytes, n));
+    kl_pgwire_input(c->session, kl_slice(bytes, n));
     advance(c);
 }
 
@@ -146,7 +146,7 @@ static bool has_namespace(void *ctx, struct kl_slice name) {
     return has;
 }
 
-/* Implements kl_pg_ops.was_erased. Reads the account only if some user has been erased. */
+/* Implements kl_pgwire_ops.was_erased. Reads the account only if some user has been erased. */
 static bool was_erased(void *ctx, struct kl_slice user, int64_t since_ns) {
     const struct kl_net__pg *c = ctx;
     const struct kl_engine *e = c->loop->net->options.engine;
@@ -159,7 +159,7 @@ static bool was_erased(void *ctx, struct kl_slice user, int64_t since_ns) {
 
     /* An erasure in one tenant must not end the connections of another tenant's service account. */
     __attribute__((cleanup(kl_arena_deinit))) struct kl_arena arena;
-    const struct kl_session account = {.user = kl_pg_activity(c->session)->user, .role = c->login->grant.role};
+    const struct kl_session account = {.user = kl_pgwire_activity(c->session)->user, .role = c->login->grant.role};
     struct kl_slice pattern;
     kl_arena_init(&arena, 0);
     return kl_acts_for(e->options.store, &account, &arena, &pattern, &(struct kl_err){0}) != KL_OK ||
@@ -169,12 +169,12 @@ static bool was_erased(void *ctx, struct kl_slice user, int64_t since_ns) {
 static void wake(void *ctx) { advance(ctx); }
 
 static void on_converted(struct kl_task *t) {
-    kl_pg_convert_done(KL_CONTAINER_OF(t, struct kl_net__pg, conversion.task)->session);
+    kl_pgwire_convert_done(KL_CONTAINER_OF(t, struct kl_net__pg, conversion.task)->session);
 }
 
 static void convert_in_pool(struct kl_task *t) {
     struct kl_net__pg *c = KL_CONTAINER_OF(t, struct kl_net__pg, conversion.task);
-    kl_pg_convert(c->session);
+    kl_pgwire_convert(c->session);
     t->run = on_converted;
     kl_loop_post(c->loop->loop, t);
 }
@@ -194,13 +194,13 @@ static bool has_stopped_reading(struct kl_net__pg *c, int64_t now_ms) {
         return false;
     }
     uint64_t acked = kl_net__tcp_bytes_acked(c->transport.fd);
-    if (acked != c->acked && !kl_pg_is_closed(c->session)) {
+    if (acked != c->acked && !kl_pgwire_is_closed(c->session)) {
         c->acked = acked;
         c->stuck_ms = now_ms;
     }
 
     int64_t limit_ms =
-        kl_pg_is_closed(c->session) ? FINAL_OUTPUT_MS : (int64_t)c->loop->net->options.write_timeout_s * 1000;
+        kl_pgwire_is_closed(c->session) ? FINAL_OUTPUT_MS : (int64_t)c->loop->net->options.write_timeout_s * 1000;
     return limit_ms > 0 && now_ms - c->stuck_ms > limit_ms;
 }
 
@@ -210,15 +210,16 @@ static bool check_connection(struct kl_net__pg *c, int64_t now_ms, int64_t now_u
     if (has_stopped_reading(c, now_ms)) {
         close_transport(c);
     } else if (l->phase != KL_NET_SERVING && now_ms - l->stopping_ns / 1000000 > STOP_GRACE_MS) {
-        kl_pg_end(c->session, "57P01", KL_NET__PG_SHUTDOWN_MESSAGE);
+        kl_pgwire_end(c->session, "57P01", KL_NET__PG_SHUTDOWN_MESSAGE);
     } else if (!c->registered && now_ms - c->opened_ms > (int64_t)l->net->options.postgres.auth_timeout_s * 1000) {
-        kl_pg_end(c->session, "57014", "canceling authentication due to timeout");
-    } else if (*kl_pg_activity(c->session)->terminated) {
-        kl_pg_end(c->session, "57P01", "terminating connection due to administrator command");
+        kl_pgwire_end(c->session, "57014", "canceling authentication due to timeout");
+    } else if (*kl_pgwire_activity(c->session)->terminated) {
+        kl_pgwire_end(c->session, "57P01", "terminating connection due to administrator command");
     } else {
-        return l->phase != KL_NET_SERVING || !kl_net__pg_check_locks(c) || kl_pg_is_interrupted(c->session) ||
-               (!kl_pg_is_waiting(c->session) && kl_pg_end_if_evicted(c->session)) || kl_pg_end_if_erased(c->session) ||
-               (c->registered && (!kl_net__pg_check_login(c) || kl_pg_end_if_idle(c->session, now_us)));
+        return l->phase != KL_NET_SERVING || !kl_net__pg_check_locks(c) || kl_pgwire_is_interrupted(c->session) ||
+               (!kl_pgwire_is_waiting(c->session) && kl_pgwire_end_if_evicted(c->session)) ||
+               kl_pgwire_end_if_erased(c->session) ||
+               (c->registered && (!kl_net__pg_check_login(c) || kl_pgwire_end_if_idle(c->session, now_us)));
     }
     return true;
 }
@@ -249,8 +250,8 @@ static void tick(struct kl_task *t) {
 /* ---- opening and closing ---- */
 
 /* Creates the protocol session of a connection, with the server's limits. */
-static struct kl_pg *new_session(struct kl_net__pg *c) {
-    static const struct kl_pg_ops ops = {.start_tls = start_tls,
+static struct kl_pgwire *new_session(struct kl_net__pg *c) {
+    static const struct kl_pgwire_ops ops = {.start_tls = start_tls,
         .cancel = kl_net__pg_cancel,
         .find_account = kl_net__pg_find_account,
         .log_in = kl_net__pg_log_in,
@@ -266,7 +267,7 @@ static struct kl_pg *new_session(struct kl_net__pg *c) {
         .convert = convert,
         .manage_database = kl_net__pg_manage_database};
     const struct kl_net_options *o = &c->loop->net->options;
-    return kl_pg_new(&(struct kl_pg_options){.ops = &ops,
+    return kl_pgwire_new(&(struct kl_pgwire_options){.ops = &ops,
         .ctx = c,
         .budget = o->budget,
         .temp_space = o->postgres.temp_space,
@@ -362,7 +363,7 @@ void kl_net__pg_open(struct kl_net__conn *from, struct kl_slice input) {
     const struct kl_net *n = c->loop->net;
     if (n->options.connection_protection && !c->local &&
         !kl_limiter_take(n->requests, kl_ip_limit_key(&c->ip), kl_clock_mono_ns())) {
-        kl_pg_end(c->session, "53300", "too many new connections from this address; try again");
+        kl_pgwire_end(c->session, "53300", "too many new connections from this address; try again");
     }
     on_input(&c->transport, input.ptr, input.len);
 }
@@ -373,7 +374,7 @@ void kl_net__pg_free_all(struct kl_net__loop *l) {
     for (struct kl_net__link *at = l->pgs.next, *next; at != &l->pgs; at = next) {
         struct kl_net__pg *c = KL_CONTAINER_OF(at, struct kl_net__pg, link);
         next = at->next;
-        if (kl_pg_is_waiting(c->session) || c->has_turn) {
+        if (kl_pgwire_is_waiting(c->session) || c->has_turn) {
             close_transport(c);
         } else {
             destroy(c);

@@ -16,7 +16,7 @@ static void submit(struct kl_net__pg *c, struct kl_database_request *r, void (*d
 static void on_managed(struct kl_task *t) {
     struct kl_net__pg *c = KL_CONTAINER_OF(t, struct kl_database_request, done)->ctx;
     struct kl_net__loop *l = c->loop;
-    kl_pg_database_done(c->session);
+    kl_pgwire_database_done(c->session);
     kl_net__loop_release(l);
 }
 
@@ -24,7 +24,7 @@ void kl_net__pg_manage_database(void *ctx, struct kl_database_request *r) {
     struct kl_net__pg *c = ctx;
     if (!kl_net__pg_check_login(c)) {
         r->rc = kl_deadline_fail(KL_E_CANCELLED, &r->err);
-        kl_pg_database_done(c->session);
+        kl_pgwire_database_done(c->session);
         return;
     }
     kl_net__loop_hold(c->loop);
@@ -42,7 +42,7 @@ static void on_connected(struct kl_task *t) {
 }
 
 bool kl_net__pg_enter_database(struct kl_net__pg *c) {
-    const struct kl_activity *a = kl_pg_activity(c->session);
+    const struct kl_activity *a = kl_pgwire_activity(c->session);
     struct kl_slice name = a->connection->database;
     if (!kl_database_is_created(name)) {
         return false;

@@ -43,7 +43,7 @@ static void save_transaction_id(struct kl_net__pg *c) {
 }
 
 static void try_again(struct kl_net__pg *c, int64_t delay_ms) {
-    struct kl_pg_request *r = c->request;
+    struct kl_pgwire_request *r = c->request;
     r->description = c->description;
     r->request.session.ns = c->ns;
     r->sqlstate[0] = '\0';
@@ -54,7 +54,7 @@ static void try_again(struct kl_net__pg *c, int64_t delay_ms) {
 /* Retries a statement that could not get a lock, at growing intervals, until lock_timeout or statement_timeout
  * expires. */
 static void wait_for_lock(struct kl_net__pg *c) {
-    struct kl_pg_request *r = c->request;
+    struct kl_pgwire_request *r = c->request;
     int64_t now_ms = kl_clock_mono_ms();
     c->locked_ms = c->locked_ms != 0 ? c->locked_ms : now_ms;
     int64_t waited_ms = now_ms - c->locked_ms;
@@ -135,7 +135,7 @@ static enum kl_rc check_caller(struct kl_exec *x) {
 /* Applies the user's query rate limit, and returns false if it is exceeded. Retries, COMMIT and ROLLBACK are not
  * counted. */
 static bool is_within_rate(struct kl_net__pg *c) {
-    const struct kl_pg_request *r = c->request;
+    const struct kl_pgwire_request *r = c->request;
     const struct kl_net__query_rates *rates = kl_net__rates_of(c->loop->net, &r->request.session);
     return r->rolls_back || r->commits || c->locked_ms != 0 || c->leader_deadline_ms != 0 ||
            kl_limiter_take(r->request.describe != NULL ? rates->prepares : rates->queries, r->request.session.user,
@@ -145,7 +145,7 @@ static bool is_within_rate(struct kl_net__pg *c) {
 static void wait_for_rate(struct kl_net__pg *c) {
     if (!c->rate_warned) {
         c->rate_warned = true;
-        kl_pg_warn(c->session, "01000",
+        kl_pgwire_warn(c->session, "01000",
             kl_net__rates_of(c->loop->net, &c->request->request.session) == &c->loop->net->user_rates
                 ? "statements are being delayed because this user exceeds rate_limit.max_queries_per_sec"
                 : "statements are being delayed because this user exceeds rate_limit.max_backend_queries_per_sec");
@@ -154,7 +154,7 @@ static void wait_for_rate(struct kl_net__pg *c) {
 }
 
 static bool is_for_leader(const struct kl_net__pg *c) {
-    const struct kl_pg_request *r = c->request;
+    const struct kl_pgwire_request *r = c->request;
     struct kl_slice verb = kl_slice_head(r->part.sql, 6);
     bool writes = kl_slice_ieq_str(verb, "insert") || kl_slice_ieq_str(verb, "update") ||
                   kl_slice_ieq_str(verb, "delete") || kl_slice_ieq_str(verb, "merge ");
@@ -166,15 +166,15 @@ static bool is_for_leader(const struct kl_net__pg *c) {
  * the statement to the engine or to the leader. */
 static void start(struct kl_task *t) {
     struct kl_net__pg *c = KL_CONTAINER_OF(t, struct kl_net__pg, later.task);
-    struct kl_pg_request *r = c->request;
+    struct kl_pgwire_request *r = c->request;
     const struct kl_net *n = c->loop->net;
     if (!r->rolls_back && c->loop->phase != KL_NET_SERVING) {
-        kl_pg_end(c->session, "57P01", KL_NET__PG_SHUTDOWN_MESSAGE);
+        kl_pgwire_end(c->session, "57P01", KL_NET__PG_SHUTDOWN_MESSAGE);
     }
     if (!r->rolls_back) {
         /* also end the session here if its memory must be reclaimed, so that a client cannot avoid eviction by keeping
          * its session busy */
-        kl_pg_end_if_evicted(c->session);
+        kl_pgwire_end_if_evicted(c->session);
     }
     bool may_forward = kl_engine_cluster(n->options.engine) != NULL && r->request.feed == NULL && is_for_leader(c);
     uint16_t leader = may_forward ? kl_net__pg_relay_target(n, c->group) : 0;
@@ -213,7 +213,7 @@ static uint16_t first_group(const struct kl_net__pg *c) {
     return is_user || (!x->block.read_committed && !kl__group_is_silent(e, group)) ? group : kl__own_group(e);
 }
 
-void kl_net__pg_exec(void *ctx, struct kl_pg_request *r) {
+void kl_net__pg_exec(void *ctx, struct kl_pgwire_request *r) {
     struct kl_net__pg *c = ctx;
     c->request = r;
     c->description = r->description;

@@ -35,9 +35,9 @@ struct listener {
 };
 
 struct kl_net__pg_feeds {
-    struct kl_live_client *clients[KL_PG_FEEDS];
+    struct kl_live_client *clients[KL_PGWIRE_FEEDS];
     /* message that the session is currently reading from the SUBSCRIBE queue and from the LISTEN queue */
-    struct kl_frame *current[KL_PG_FEEDS];
+    struct kl_frame *current[KL_PGWIRE_FEEDS];
     struct listener *listeners;
     size_t n_partitions;
     struct kl_channel_listener *notifications;
@@ -86,7 +86,7 @@ static enum kl_rc put_payload(void *ctx, const struct kl_message *m, struct kl_e
 static void request_messages(struct partition *p) {
     struct listener *l = p->listener;
     if (!p->in_progress &&
-        (!p->has_begun || kl_live_client_has_space(l->connection->feeds->clients[KL_PG_NOTIFICATIONS]))) {
+        (!p->has_begun || kl_live_client_has_space(l->connection->feeds->clients[KL_PGWIRE_NOTIFICATIONS]))) {
         p->in_progress = true;
         p->request.wait_ms = p->has_begun ? KL_CONSUME_WAIT_MS : 0;
         l->n_in_progress++;
@@ -100,7 +100,7 @@ static void queue_message(struct kl_net__pg *c, struct kl_slice channel, const c
     kl_buf_printf(&json, "{\"type\":\"%s\",\"subscription_id\":", type);
     kl_json_str(&json, channel);
     kl_buf_printf(&json, ",\"payloads\":[%.*s]}", KL_FMT(payloads));
-    kl_live_client_send(c->feeds->clients[KL_PG_NOTIFICATIONS], kl_buf_view(&json));
+    kl_live_client_send(c->feeds->clients[KL_PGWIRE_NOTIFICATIONS], kl_buf_view(&json));
     kl_buf_deinit(&json);
 }
 
@@ -130,7 +130,7 @@ static void on_messages(struct kl_topic_request *x) {
         } else if (x->rc == KL_E_NOT_FOUND) {
             code = "NOT_FOUND";
         }
-        kl_live_client_error(l->connection->feeds->clients[KL_PG_NOTIFICATIONS], kl_slice_str(l->channel), code,
+        kl_live_client_error(l->connection->feeds->clients[KL_PGWIRE_NOTIFICATIONS], kl_slice_str(l->channel), code,
             kl_slice_str(x->err.msg));
         end_listeners(l->connection->feeds, kl_slice_str(l->channel));
     }
@@ -210,7 +210,7 @@ static void add_listener(struct kl_net__pg *c, struct kl_slice channel, const st
 static void on_notifications(void *ctx, struct kl_slice notifications) {
     struct kl_net__pg *c = ctx;
     struct kl_slice channel, payload;
-    bool has_space = kl_live_client_has_space(c->feeds->clients[KL_PG_NOTIFICATIONS]);
+    bool has_space = kl_live_client_has_space(c->feeds->clients[KL_PGWIRE_NOTIFICATIONS]);
     for (bool more = kl_next_notification(&notifications, &channel, &payload); more;) {
         struct kl_slice current = channel;
         if (kl_map_get(&c->feeds->channels, current) == NULL) {
@@ -218,8 +218,8 @@ static void on_notifications(void *ctx, struct kl_slice notifications) {
             continue;
         }
         if (!has_space) {
-            kl_pg_end(c->session, "53200", "terminating connection: too many notifications are waiting to be read");
-            kl_pg_wake(c->session);
+            kl_pgwire_end(c->session, "53200", "terminating connection: too many notifications are waiting to be read");
+            kl_pgwire_wake(c->session);
             return;
         }
 
@@ -260,10 +260,10 @@ static void remove_channel(struct kl_net__pg_feeds *f, struct kl_slice channel) 
 static void on_ready(void *ctx) {
     struct kl_net__pg *c = ctx;
     kl_net__pg_check_login(c);
-    kl_pg_wake(c->session);
+    kl_pgwire_wake(c->session);
 }
 
-static struct kl_live_client *client_of(struct kl_net__pg *c, enum kl_pg_feed feed) {
+static struct kl_live_client *client_of(struct kl_net__pg *c, enum kl_pgwire_feed feed) {
     const struct kl_grant *grant = &c->login->grant;
     c->feeds = c->feeds != NULL ? c->feeds : kl_xcalloc(1, sizeof *c->feeds);
     if (c->feeds->clients[feed] == NULL) {
@@ -277,12 +277,12 @@ static struct kl_live_client *client_of(struct kl_net__pg *c, enum kl_pg_feed fe
     return c->feeds->clients[feed];
 }
 
-void kl_net__pg_subscribe(void *ctx, enum kl_pg_feed feed, const struct kl_pg_subscription *u) {
+void kl_net__pg_subscribe(void *ctx, enum kl_pgwire_feed feed, const struct kl_pgwire_subscription *u) {
     struct kl_net__pg *c = ctx;
     struct kl_live_client *client = client_of(c, feed);
     struct kl_topic *topic = find_topic(c, u->topic);
     size_t n_shards = kl_engine_shard_partitions(c->loop->net->options.engine);
-    if (feed == KL_PG_NOTIFICATIONS) {
+    if (feed == KL_PGWIRE_NOTIFICATIONS) {
         add_channel(c, u->id);
     }
     if (topic != NULL && c->feeds->n_partitions + topic->options.partitions + n_shards > PARTITIONS_MAX) {
@@ -304,7 +304,7 @@ void kl_net__pg_subscribe(void *ctx, enum kl_pg_feed feed, const struct kl_pg_su
     kl_topic_unref(topic);
 }
 
-static void release_frame(struct kl_net__pg_feeds *f, enum kl_pg_feed feed) {
+static void release_frame(struct kl_net__pg_feeds *f, enum kl_pgwire_feed feed) {
     if (f->current[feed] != NULL) {
         kl_live_client_sent(f->clients[feed], kl_frame_json(f->current[feed]).len);
         kl_frame_unref(f->current[feed]);
@@ -312,12 +312,12 @@ static void release_frame(struct kl_net__pg_feeds *f, enum kl_pg_feed feed) {
     }
 }
 
-void kl_net__pg_unsubscribe(void *ctx, enum kl_pg_feed feed, struct kl_slice id) {
+void kl_net__pg_unsubscribe(void *ctx, enum kl_pgwire_feed feed, struct kl_slice id) {
     struct kl_net__pg_feeds *f = ((struct kl_net__pg *)ctx)->feeds;
     if (f == NULL || f->clients[feed] == NULL) {
         return;
     }
-    if (feed == KL_PG_NOTIFICATIONS) {
+    if (feed == KL_PGWIRE_NOTIFICATIONS) {
         end_listeners(f, id);
         remove_channel(f, id);
     }
@@ -330,16 +330,17 @@ void kl_net__pg_unsubscribe(void *ctx, enum kl_pg_feed feed, struct kl_slice id)
     f->clients[feed] = NULL;
 }
 
-struct kl_slice kl_net__pg_next_message(void *ctx, enum kl_pg_feed feed) {
+struct kl_slice kl_net__pg_next_message(void *ctx, enum kl_pgwire_feed feed) {
     struct kl_net__pg *c = ctx;
     struct kl_net__pg_feeds *f = c->feeds;
     release_frame(f, feed);
     if (kl_live_client_has_moved(f->clients[feed])) {
-        kl_pg_end(c->session, "57P01", "terminating connection because the user's shard is moving to another group");
+        kl_pgwire_end(
+            c->session, "57P01", "terminating connection because the user's shard is moving to another group");
         return KL_SLICE_NONE;
     }
     if (kl_live_client_overrun(f->clients[feed])) {
-        kl_pg_end(c->session, "53200", "terminating connection: could not queue a live query message");
+        kl_pgwire_end(c->session, "53200", "terminating connection: could not queue a live query message");
         return KL_SLICE_NONE;
     }
     if ((f->current[feed] = kl_live_client_take(f->clients[feed])) == NULL) {
@@ -350,7 +351,7 @@ struct kl_slice kl_net__pg_next_message(void *ctx, enum kl_pg_feed feed) {
 }
 
 void kl_net__pg_feeds_free(struct kl_net__pg *c) {
-    kl_net__pg_unsubscribe(c, KL_PG_ROWS, KL_SLICE_NONE);
-    kl_net__pg_unsubscribe(c, KL_PG_NOTIFICATIONS, KL_SLICE_NONE);
+    kl_net__pg_unsubscribe(c, KL_PGWIRE_ROWS, KL_SLICE_NONE);
+    kl_net__pg_unsubscribe(c, KL_PGWIRE_NOTIFICATIONS, KL_SLICE_NONE);
     free(c->feeds);
 }

@@ -1,10 +1,10 @@
-/* Sends the advisory lock claims of PostgreSQL connections to the lock table (pg/advisory.h). A single server uses its
- * own table, and a cluster uses that of group 0's leader. A connection has at most one claim in progress. The peer
+/* Sends the advisory lock claims of PostgreSQL connections to the lock table (pgwire/advisory.h). A single server uses
+ * its own table, and a cluster uses that of group 0's leader. A connection has at most one claim in progress. The peer
  * request is:
  *
- *     advisory/claim   a claim encoded by pg/advisory.c; the response is one byte, an enum kl_advisory_result */
-#include "cluster/bulk.h"
-#include "cluster/members.h"
+ *     advisory/claim   a claim encoded by pgwire/advisory.c; the response is one byte, an enum kl_advisory_result */
+#include "raft/bulk.h"
+#include "raft/members.h"
 #include "net/pg/pg.h"
 
 #include <stdlib.h>
@@ -24,7 +24,7 @@ struct kl_net__pg_locks {
     /* the session's held and wanted locks; owned by the pool thread while it sends them */
     struct kl_advisory_claim claim;
     struct kl_buf held;
-    struct kl_pg_lock_request *request; /* the session's pending request, or NULL */
+    struct kl_pgwire_lock_request *request; /* the session's pending request, or NULL */
     bool is_busy;    /* a request to the lock table is in progress, or the `later` timer is pending */
     bool is_renewal; /* the request in progress is a lease renewal that was sent before `request` arrived */
     bool is_lost;
@@ -40,8 +40,8 @@ struct kl_net__pg_locks {
 /* ---- at the lock table ---- */
 
 static enum kl_advisory_result decide(const struct kl_net *n, const struct kl_advisory_claim *claim) {
-    struct kl_cluster *cluster = kl_engine_cluster(n->options.engine);
-    int64_t since_ms = cluster != NULL ? kl_cluster_leader_since_ms(cluster) : 0;
+    struct kl_raft *cluster = kl_engine_cluster(n->options.engine);
+    int64_t since_ms = cluster != NULL ? kl_raft_leader_since_ms(cluster) : 0;
     return cluster != NULL && since_ms == 0
                ? KL_ADVISORY_NOT_APPLIED
                : kl_advisory_apply(n->advisory->table, claim, kl_clock_mono_ms(), since_ms);
@@ -90,7 +90,7 @@ static void send_to_leader(struct kl_task *t) {
  * pending request, renews the lease by repeating the last claim. */
 static void send_claim(struct kl_net__pg_locks *k) {
     const struct kl_net *n = k->connection->loop->net;
-    const struct kl_pg_lock_request *r = k->request;
+    const struct kl_pgwire_lock_request *r = k->request;
     if (r != NULL) {
         kl_buf_clear(&k->held);
         kl_buf_slice(&k->held, r->held);
@@ -128,28 +128,28 @@ static void end_claims(struct kl_net__pg_locks *k) {
     k->is_busy = false;
     k->request = NULL;
     if (is_awaited) {
-        kl_pg_lock_done(k->connection->session);
+        kl_pgwire_lock_done(k->connection->session);
     }
     kl_net__loop_release(l);
 }
 
 /* Returns true and sets the request's outcome if the wait must end because of a cancellation or a timeout. */
 static bool must_stop_waiting(struct kl_net__pg_locks *k, int64_t now_ms) {
-    struct kl_pg_lock_request *r = k->request;
+    struct kl_pgwire_lock_request *r = k->request;
     const struct kl_net__loop *l = k->connection->loop;
     int64_t waited_ms = now_ms - k->began_ms;
     if (l->phase != KL_NET_SERVING) {
-        kl_pg_end(k->connection->session, "57P01", KL_NET__PG_SHUTDOWN_MESSAGE);
+        kl_pgwire_end(k->connection->session, "57P01", KL_NET__PG_SHUTDOWN_MESSAGE);
     }
-    if (kl_pg_end_if_evicted(k->connection->session) || *r->cancelled || !kl_net__pg_check_locks(k->connection)) {
-        r->outcome = KL_PG_LOCK_CANCELLED;
+    if (kl_pgwire_end_if_evicted(k->connection->session) || *r->cancelled || !kl_net__pg_check_locks(k->connection)) {
+        r->outcome = KL_PGWIRE_LOCK_CANCELLED;
     } else if (r->lock_timeout_ms > 0 && waited_ms >= r->lock_timeout_ms && r->action == KL_ADVISORY_WAIT) {
-        r->outcome = KL_PG_LOCK_TIMEOUT;
+        r->outcome = KL_PGWIRE_LOCK_TIMEOUT;
     } else if (r->statement_timeout_ms > 0 && waited_ms >= r->statement_timeout_ms) {
-        r->outcome = KL_PG_LOCK_STATEMENT_TIMEOUT;
+        r->outcome = KL_PGWIRE_LOCK_STATEMENT_TIMEOUT;
     } else if (k->result == KL_ADVISORY_NOT_APPLIED &&
                now_ms - KL_MAX(k->began_ms, k->leased_ms) > l->net->options.leader_timeout_ms) {
-        r->outcome = KL_PG_LOCK_NO_LEADER;
+        r->outcome = KL_PGWIRE_LOCK_NO_LEADER;
     } else {
         return false;
     }
@@ -159,7 +159,7 @@ static bool must_stop_waiting(struct kl_net__pg_locks *k, int64_t now_ms) {
 /* Handles the lock table's response: completes the session's request, or tries again. A release that did not reach the
  * leader is not repeated, because either the next lease renewal reports it or the lease expires. */
 static void handle_result(struct kl_net__pg_locks *k) {
-    struct kl_pg_lock_request *r = k->request;
+    struct kl_pgwire_lock_request *r = k->request;
     int64_t now_ms = kl_clock_mono_ms();
     k->is_lost |= k->result == KL_ADVISORY_LOST;
     k->leased_ms = k->result > KL_ADVISORY_LOST ? k->sent_ms : k->leased_ms;
@@ -169,10 +169,10 @@ static void handle_result(struct kl_net__pg_locks *k) {
         end_claims(k);
     } else if (k->result == KL_ADVISORY_GRANTED) {
         kl_buf_append(&k->held, &r->wanted, sizeof r->wanted);
-        r->outcome = KL_PG_LOCK_GRANTED;
+        r->outcome = KL_PGWIRE_LOCK_GRANTED;
         end_claims(k);
     } else if (k->result == KL_ADVISORY_DEADLOCK || (k->result == KL_ADVISORY_BUSY && r->action == KL_ADVISORY_TRY)) {
-        r->outcome = k->result == KL_ADVISORY_BUSY ? KL_PG_LOCK_BUSY : KL_PG_LOCK_DEADLOCK;
+        r->outcome = k->result == KL_ADVISORY_BUSY ? KL_PGWIRE_LOCK_BUSY : KL_PGWIRE_LOCK_DEADLOCK;
         end_claims(k);
     } else if (must_stop_waiting(k, now_ms)) {
         r->action = KL_ADVISORY_NOTHING; /* removes the session from the lock's wait queue */
@@ -186,7 +186,7 @@ static void handle_result(struct kl_net__pg_locks *k) {
 
 /* All administrators share one namespace of advisory locks, so that their migrations are serialized. That namespace has
  * the empty name, which no user can have. */
-void kl_net__pg_lock(void *ctx, struct kl_pg_lock_request *r) {
+void kl_net__pg_lock(void *ctx, struct kl_pgwire_lock_request *r) {
     struct kl_net__pg *c = ctx;
     if (c->locks == NULL) {
         bool is_admin = kl_role_is_admin((enum kl_role)c->login->grant.role);
@@ -194,7 +194,7 @@ void kl_net__pg_lock(void *ctx, struct kl_pg_lock_request *r) {
         *c->locks = (struct kl_net__pg_locks){.connection = c,
             .claim.scope = is_admin ? KL_S("") : kl_net__login_user(c->login),
             .later.task.run = claim_again};
-        c->locks->claim.holder = kl_random_u64() << 32 | (uint32_t)kl_pg_activity(c->session)->connection->id;
+        c->locks->claim.holder = kl_random_u64() << 32 | (uint32_t)kl_pgwire_activity(c->session)->connection->id;
     }
     c->locks->request = r;
     c->locks->began_ms = kl_clock_mono_ms();
@@ -207,7 +207,7 @@ static bool is_leased(const struct kl_net__pg *c) {
 
 bool kl_net__pg_check_locks(struct kl_net__pg *c) {
     if (is_leased(c) && (c->locks->is_lost || kl_clock_mono_ms() - c->locks->leased_ms > KL_ADVISORY_LEASE_MS)) {
-        kl_pg_end(
+        kl_pgwire_end(
             c->session, "57P01", "terminating connection: could not renew its advisory locks at the cluster's leader");
         return false;
     }
@@ -215,7 +215,7 @@ bool kl_net__pg_check_locks(struct kl_net__pg *c) {
 }
 
 void kl_net__pg_locks_renew(struct kl_net__pg *c) {
-    if (is_leased(c) && !kl_pg_is_closed(c->session) && kl_clock_mono_ms() - c->locks->leased_ms >= RENEW_MS) {
+    if (is_leased(c) && !kl_pgwire_is_closed(c->session) && kl_clock_mono_ms() - c->locks->leased_ms >= RENEW_MS) {
         start_claims(c->locks);
     }
 }
@@ -230,7 +230,7 @@ void kl_net__pg_locks_free(struct kl_net__pg *c) {
 }
 
 void kl_net__advisory_start(struct kl_net *n) {
-    struct kl_cluster *cluster = kl_engine_cluster(n->options.engine);
+    struct kl_raft *cluster = kl_engine_cluster(n->options.engine);
     n->advisory = kl_xcalloc(1, sizeof *n->advisory);
     n->advisory->table = kl_advisory_new(n->options.engine->locks);
     if (cluster != NULL) {

@@ -6,7 +6,7 @@
  *     all other names                 SCRAM; a name without a password gets a mock verifier that never matches
  *
  * Cleartext authentication is requested only over TLS or the loopback interface. */
-#include "groups/groups.h"
+#include "cluster/sharding/sharding.h"
 #include "net/pg/pg.h"
 
 #include <stdlib.h>
@@ -17,7 +17,7 @@
 struct kl_net__pg_login {
     struct kl_net__pg *connection;
     struct kl_arena arena;
-    struct kl_pg_login credentials;
+    struct kl_pgwire_login credentials;
     struct kl_user account; /* account whose SCRAM verifier was offered; its id is empty if there is none */
     bool caught_up, resolved;
     struct kl_task task;
@@ -35,7 +35,7 @@ void kl_net__pg_login_free(struct kl_net__pg *c) {
 void kl_net__pg_reject(struct kl_net__pg *c, enum kl_rc rc, const struct kl_err *err) {
     struct kl_net__loop *l = c->loop;
     kl_count(&l->counts.pg_refused, 1);
-    kl_pg_reject(c->session, rc, err);
+    kl_pgwire_reject(c->session, rc, err);
     kl_net__loop_release(l);
 }
 
@@ -43,7 +43,7 @@ void kl_net__pg_reject(struct kl_net__pg *c, enum kl_rc rc, const struct kl_err 
 static void challenge(struct kl_net__pg *c, const struct kl_scram *verifier) {
     struct kl_net__loop *l = c->loop;
     uint8_t buffer[64];
-    kl_pg_challenge(c->session, verifier, kl_net__tls_binding(c->transport.tls, buffer));
+    kl_pgwire_challenge(c->session, verifier, kl_net__tls_binding(c->transport.tls, buffer));
     kl_net__loop_release(l);
 }
 
@@ -52,7 +52,7 @@ static void challenge(struct kl_net__pg *c, const struct kl_scram *verifier) {
 static void admit(struct kl_net__pg *c) {
     struct kl_net__loop *l = c->loop;
     const struct kl_net_options *o = &l->net->options;
-    struct kl_activity *a = kl_pg_activity(c->session);
+    struct kl_activity *a = kl_pgwire_activity(c->session);
     struct kl_err err;
     a->user = kl_net__login_user(c->login);
     a->client_ip = kl_slice_str(c->ip_text);
@@ -65,11 +65,11 @@ static void admit(struct kl_net__pg *c) {
     kl_net__uncount_address(c->same_address);
     c->same_address = NULL;
     kl_net__pg_login_free(c);
-    kl_pg_accept(c->session, &(struct kl_session){.user = a->user,
-                                 .role = (enum kl_role)c->login->grant.role,
-                                 .client_ip = a->client_ip,
-                                 .claims = kl_net__login_claims(c->login),
-                                 .acts_for_all = c->login->grant.acts_for_all});
+    kl_pgwire_accept(c->session, &(struct kl_session){.user = a->user,
+                                     .role = (enum kl_role)c->login->grant.role,
+                                     .client_ip = a->client_ip,
+                                     .claims = kl_net__login_claims(c->login),
+                                     .acts_for_all = c->login->grant.acts_for_all});
     kl_net__loop_release(l);
 }
 
@@ -130,7 +130,7 @@ static void start_read_barrier(struct kl_task *t) {
     struct kl_net__pg_login *in = KL_CONTAINER_OF(t, struct kl_net__pg_login, task);
     struct kl_net__loop *l = in->connection->loop;
     t->run = choose_challenge;
-    kl_cluster_read_barrier(kl_engine_cluster(l->net->options.engine), l->loop, t, false, &in->caught_up);
+    kl_raft_read_barrier(kl_engine_cluster(l->net->options.engine), l->loop, t, false, &in->caught_up);
 }
 
 void kl_net__pg_find_account(void *ctx, struct kl_slice user) {
@@ -200,7 +200,7 @@ static void submit_login(struct kl_net__pg_login *in, const char *proof) {
         .loopback = c->local,
         .client_ip = kl_slice_str(c->ip_text),
         .address = kl_ip_limit_key(&c->ip),
-        .cancelled = kl_pg_activity(c->session)->cancelled,
+        .cancelled = kl_pgwire_activity(c->session)->cancelled,
         .arena = &in->arena,
         .done = on_checked,
         .ctx = in};
@@ -257,7 +257,7 @@ static void log_in_with_token(struct kl_net__pg_login *in) {
 
 /* A password longer than 72 bytes is treated as a token: bcrypt limits passwords to that length, and every JWT is
  * longer. */
-void kl_net__pg_log_in(void *ctx, const struct kl_pg_login *l) {
+void kl_net__pg_log_in(void *ctx, const struct kl_pgwire_login *l) {
     struct kl_net__pg *c = ctx;
     struct kl_net__pg_login *in = c->logging_in;
     bool is_token = l->password.len > 72 || kl_net__is_root_token(c->loop->net, l->password);
@@ -295,7 +295,7 @@ const char *kl_net__pg_login_problem(struct kl_net__loop *l, struct kl_net__logi
 bool kl_net__pg_check_login(struct kl_net__pg *c) {
     const char *problem = kl_net__pg_login_problem(c->loop, c->login);
     if (problem != NULL) {
-        kl_pg_end(c->session, "28000", problem);
+        kl_pgwire_end(c->session, "28000", problem);
     }
     return problem == NULL;
 }

@@ -112,7 +112,7 @@ static void start_copying(struct proxy *p, struct kl_net__transport *server, str
     kl_net__transport_move(&p->server.transport, server);
     c->closed = true;
     p->connection = NULL;
-    kl_pg_hand_over(c->session, &p->client.unsent, &p->server.unsent);
+    kl_pgwire_hand_over(c->session, &p->client.unsent, &p->server.unsent);
     kl_buf_slice(&p->client.unsent, input);
 
     p->timer.task.run = poll_state;

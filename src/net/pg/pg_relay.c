@@ -5,18 +5,18 @@
  * transaction, so a leader change aborts a transaction but never closes a connection. The messages of a stream are:
  *
  *     to the leader, first   u64 feed position | u8 checks | the grant: 16 session, u32 epoch
- *                            | a request encoded by pg/relay.c
+ *                            | a request encoded by pgwire/relay.c
  *     to the leader, later   u8 CANCEL; or u8 STORED | error (base/err_codec.h), which acknowledges a block
  *     from the leader        u8 BLOCK | rows of a large result; and last u8 RESPONSE | u64 feed position | response
  *
  * The leader sends a block only after the previous one was acknowledged. This node stores the blocks in the session's
  * temporary file however slowly its client reads, so a slow client holds nothing at the leader or on the connection.
  *
- * A client's cancel request may arrive at any node, which sends it to the session's node (cluster/bulk.h):
+ * A client's cancel request may arrive at any node, which sends it to the session's node (raft/bulk.h):
  *
  *     postgres/cancel   u32 connection | u32 key */
 #include "base/err_codec.h"
-#include "cluster/members.h"
+#include "raft/members.h"
 #include "net/core/routing.h"
 #include "net/pg/pg.h"
 
@@ -40,7 +40,7 @@ struct kl_net__pg_attempt {
     struct kl_err problem;
 };
 
-static struct kl_cluster *cluster_of(const struct kl_net *n) { return kl_engine_cluster(n->options.engine); }
+static struct kl_raft *cluster_of(const struct kl_net *n) { return kl_engine_cluster(n->options.engine); }
 
 enum kl_rc kl_net__pg_call_peer(
     const struct kl_net *n, struct kl_peer_request q, int64_t ms, struct kl_buf *response, struct kl_err *err) {
@@ -61,7 +61,7 @@ static struct kl_net__pg_attempt *attempt_of(struct kl_net__mux_stream *s) {
 
 /* Sets the statement's error when the leader has not responded. A transaction writes nothing before its COMMIT, so the
  * outcome of its other statements is known. */
-static void fail_without_response(struct kl_pg_request *r, const struct kl_err *problem) {
+static void fail_without_response(struct kl_pgwire_request *r, const struct kl_err *problem) {
     struct kl_exec *x = &r->request;
     bool in_transaction = x->transaction_id.len > 0 || (x->block.begun && !x->block.implicit);
     r->sqlstate[0] = '\0';
@@ -117,7 +117,7 @@ static enum kl_rc decode_response(struct kl_net__pg *c, struct kl_slice message,
     kl_reader_init(&r, message);
     r.failed |= kl_read_u8(&r) != KL_NET__PG_RESPONSE;
     uint64_t position = kl_read_le64(&r);
-    if (r.failed || !kl_pg_response_decode(c->request, kl_slice(r.ptr, (size_t)(r.end - r.ptr))) ||
+    if (r.failed || !kl_pgwire_response_decode(c->request, kl_slice(r.ptr, (size_t)(r.end - r.ptr))) ||
         kl_engine_error_group(x->rc, &x->err) >= KL_RAFT_GROUPS_MAX) {
         return kl_fail(err, KL_E_TOO_LARGE, "the response is invalid or too large for this server's memory");
     }
@@ -127,11 +127,11 @@ static enum kl_rc decode_response(struct kl_net__pg *c, struct kl_slice message,
 
 static bool is_block(struct kl_slice message) { return message.len > 0 && message.ptr[0] == KL_NET__PG_BLOCK; }
 
-static enum kl_rc store_block(struct kl_pg_request *r, struct kl_slice message, struct kl_err *err) {
+static enum kl_rc store_block(struct kl_pgwire_request *r, struct kl_slice message, struct kl_err *err) {
     if (r->request.cancelled || r->result == NULL) {
         return kl_deadline_fail(KL_E_CANCELLED, err);
     }
-    return kl_pg_block_decode(r->result, kl_slice_from(message, 1), err);
+    return kl_pgwire_block_decode(r->result, kl_slice_from(message, 1), err);
 }
 
 /* Completes the attempt, or acknowledges a block. If the block could not be stored, the leader responds with that
@@ -204,13 +204,13 @@ uint16_t kl_net__pg_relay_target(const struct kl_net *n, uint16_t group) {
         kl__group_leader(n->options.engine, group, &node);
         return node.id;
     }
-    struct kl_cluster_state s;
-    if (cluster_of(n) == NULL || kl_cluster_has_lease(cluster_of(n))) {
+    struct kl_raft_state s;
+    if (cluster_of(n) == NULL || kl_raft_has_lease(cluster_of(n))) {
         return 0;
     }
-    kl_cluster_state(cluster_of(n), &s);
-    const struct kl_cluster_member *leader = kl_cluster_leader(&s);
-    return leader != NULL && leader != &s.members[0] && kl_cluster_is_responsive(leader) ? leader->node : 0;
+    kl_raft_state(cluster_of(n), &s);
+    const struct kl_raft_member *leader = kl_raft_leader(&s);
+    return leader != NULL && leader != &s.members[0] && kl_raft_is_responsive(leader) ? leader->node : 0;
 }
 
 static void send_request(struct kl_net__mux_stream *s) {
@@ -227,7 +227,7 @@ static void encode_request(const struct kl_net__pg *c, struct kl_buf *out) {
     kl_buf_u8(out, !c->request->rolls_back && c->login->expires_s != INT64_MAX);
     kl_buf_append(out, c->login->grant.session, sizeof c->login->grant.session);
     kl_buf_le32(out, c->login->grant.epoch);
-    kl_pg_request_encode(c->request, out);
+    kl_pgwire_request_encode(c->request, out);
 }
 
 void kl_net__pg_relay_send(struct kl_net__pg *c, uint16_t leader) {
@@ -308,12 +308,12 @@ static enum kl_rc serve_cancel(
 }
 
 void kl_net__pg_relay_cancel(const struct kl_net *n, int32_t id, uint32_t key) {
-    struct kl_cluster_state s;
+    struct kl_raft_state s;
     if (n->cancels == NULL) {
         return;
     }
-    kl_cluster_state(cluster_of(n), &s);
-    const struct kl_cluster_member *m = kl_cluster_find(&s, kl_connection_node(id));
+    kl_raft_state(cluster_of(n), &s);
+    const struct kl_raft_member *m = kl_raft_find(&s, kl_connection_node(id));
     if (m != NULL ? m == &s.members[0] || !m->reachable : !kl__has_other_groups(n->options.engine)) {
         return;
     }

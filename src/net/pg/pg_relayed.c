@@ -5,7 +5,7 @@
  *                      \-----> RESPONDING -> freed
  *
  * If the stream is lost, the statement is canceled, and is freed as soon as no other thread works on it. */
-#include "groups/groups.h"
+#include "cluster/sharding/sharding.h"
 #include "base/err_codec.h"
 #include "net/pg/pg.h"
 
@@ -22,7 +22,7 @@ struct statement {
         RESPONDING,
     } state;
     struct kl_buf request; /* the bytes from which `relayed` borrows */
-    struct kl_pg_relayed *relayed;
+    struct kl_pgwire_relayed *relayed;
     bool checks_grant;
     struct kl_grant grant;
     size_t next_block;
@@ -45,7 +45,7 @@ static void statement_free(struct statement *s) {
     bool has_started = s->relayed != NULL;
     kl_net__mux_abort(&s->stream);
     if (has_started) {
-        kl_pg_relayed_free(s->relayed);
+        kl_pgwire_relayed_free(s->relayed);
     }
     kl_buf_deinit(&s->request);
     kl_buf_deinit(&s->output);
@@ -81,7 +81,7 @@ static void respond(struct statement *s) {
     kl_buf_clear(&s->output);
     kl_buf_u8(&s->output, KL_NET__PG_RESPONSE);
     kl_buf_le64(&s->output, kl__has_other_groups(e) ? e->sharding->feed_position : 0);
-    kl_pg_response_encode(&s->relayed->request, &s->output);
+    kl_pgwire_response_encode(&s->relayed->request, &s->output);
     send_output(s);
 }
 
@@ -100,7 +100,7 @@ static void read_block(struct kl_task *t) {
     struct statement *s = KL_CONTAINER_OF(t, struct statement, turn.task);
     kl_buf_clear(&s->output);
     kl_buf_u8(&s->output, KL_NET__PG_BLOCK);
-    exec_of(s)->rc = kl_pg_block_encode(&s->relayed->result, s->next_block++, &s->output, &exec_of(s)->err);
+    exec_of(s)->rc = kl_pgwire_block_encode(&s->relayed->result, s->next_block++, &s->output, &exec_of(s)->err);
     t->run = on_block_read;
     kl_loop_post(s->stream.loop->loop, t);
 }
@@ -161,7 +161,7 @@ static void start(struct statement *s, struct kl_slice message) {
     struct kl_slice session = kl_read_bytes(&r, sizeof s->grant.session);
     s->grant.epoch = kl_read_le32(&r);
     if (!r.failed) {
-        s->relayed = kl_pg_relayed_decode(kl_slice(r.ptr, (size_t)(r.end - r.ptr)), o->budget,
+        s->relayed = kl_pgwire_relayed_decode(kl_slice(r.ptr, (size_t)(r.end - r.ptr)), o->budget,
             KL_MIN(o->max_result_bytes, RESULT_BYTES), o->postgres.temp_space);
     }
     if (s->relayed == NULL) {

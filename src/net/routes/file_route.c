@@ -15,7 +15,7 @@ struct file {
     struct kl_open_file open;
     struct kl_slice if_none_match; /* value of the If-None-Match header */
     struct kl_slice if_range;
-    char tag[2 * KL_FILE_SHA_BYTES + 3];
+    char tag[2 * KL_FILE_COLUMN_SHA_BYTES + 3];
 };
 
 static struct file *file_of(struct kl_net__download *d) { return KL_CONTAINER_OF(d, struct file, download); }
@@ -25,7 +25,7 @@ static struct file *file_of(struct kl_net__download *d) { return KL_CONTAINER_OF
 static void format_etag(struct file *f) {
     struct kl_buf tag = kl_buf_on(f->tag, sizeof f->tag);
     kl_buf_putc(&tag, '"');
-    kl_hex_encode(&tag, kl_slice(f->open.about.sha256, KL_FILE_SHA_BYTES));
+    kl_hex_encode(&tag, kl_slice(f->open.about.sha256, KL_FILE_COLUMN_SHA_BYTES));
     kl_buf_putc(&tag, '"');
     f->tag[tag.len] = '\0';
 }
@@ -73,11 +73,11 @@ static const char *describe_file(struct kl_net__download *d) {
     struct file *f = file_of(d);
     struct kl_buf text = {0};
     bool show;
-    struct kl_slice type = kl_arena_dup(&d->request->arena, kl_file_served_type(f->open.about.mime, &show));
+    struct kl_slice type = kl_arena_dup(&d->request->arena, kl_file_column_served_type(f->open.about.mime, &show));
     /* The original name goes in filename*, which browsers prefer (RFC 6266), and the plain ASCII stored name goes in
      * filename. */
     kl_buf_puts(&text, show ? "inline; filename=\"" : "attachment; filename=\"");
-    kl_file_put_stored_name(&f->open.about, &text);
+    kl_file_column_put_stored_name(&f->open.about, &text);
     kl_buf_puts(&text, "\"; filename*=UTF-8''");
     kl_percent_encode(&text, f->open.about.name, "");
     kl_net__add_header(d->request, "content-disposition", kl_buf_view(&text));

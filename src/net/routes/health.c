@@ -1,7 +1,7 @@
 /* Health endpoints for probes, operators and the CLI. They need no authentication, but process metrics are shown only
  * to local callers. */
 #include "net/routes/routes.h"
-#include "storage/shard/shard_map.h"
+#include "storage/writer/shard_map.h"
 
 #include <stdio.h>
 #include <unistd.h>
@@ -9,11 +9,11 @@
 #define LAG_MS 5000
 
 /* Returns the cluster state. A single server is reported as an up-to-date leader. */
-static struct kl_cluster_state state_of(const struct kl_net__request *r) {
-    struct kl_cluster *c = kl_engine_cluster(r->loop->net->options.engine);
-    struct kl_cluster_state s = {.role = KL_ROLE_LEADER, .leader = 1};
+static struct kl_raft_state state_of(const struct kl_net__request *r) {
+    struct kl_raft *c = kl_engine_cluster(r->loop->net->options.engine);
+    struct kl_raft_state s = {.role = KL_ROLE_LEADER, .leader = 1};
     if (c) {
-        kl_cluster_state(c, &s);
+        kl_raft_state(c, &s);
     }
     return s;
 }
@@ -25,7 +25,7 @@ static bool is_suspended(const struct kl_net__request *r) {
 /* Returns true if the server is running and can accept writes, which in a cluster requires a leader. */
 static bool healthy(const struct kl_net__request *r) {
     const struct kl_net_options *o = &r->loop->net->options;
-    return r->loop->phase == KL_NET_SERVING && kl_engine_is_ready(o->engine) && kl_store_is_writable(o->store) &&
+    return r->loop->phase == KL_NET_SERVING && kl_engine_is_ready(o->engine) && kl_kv_is_writable(o->store) &&
            state_of(r).leader != 0 && !is_suspended(r);
 }
 
@@ -59,16 +59,16 @@ static const char *not_serving_reason(const struct kl_net__request *r) {
 /* A full disk does not make a server unready, because reads still work. The exception is a node that falls behind the
  * rest of its cluster as a result. */
 void kl_net__health_ready(struct kl_net__request *r) {
-    const struct kl_cluster_state s = state_of(r);
+    const struct kl_raft_state s = state_of(r);
     const char *failure = not_serving_reason(r);
-    const struct kl_cluster *c = kl_engine_cluster(r->loop->net->options.engine);
-    bool is_full = c && kl_cluster_falls_behind(c);
+    const struct kl_raft *c = kl_engine_cluster(r->loop->net->options.engine);
+    bool is_full = c && kl_raft_falls_behind(c);
     if (!failure && is_full) {
         failure = "disk_full";
     }
-    int percent = s.n_members > 0 && !is_full ? kl_cluster_progress(&s, &s.members[0]) : -1;
+    int percent = s.n_members > 0 && !is_full ? kl_raft_progress(&s, &s.members[0]) : -1;
     /* a follower also counts as lagging until it has caught up for the first time */
-    bool lags = s.role != KL_ROLE_LEADER && kl_cluster_staleness_ms(c) > LAG_MS;
+    bool lags = s.role != KL_ROLE_LEADER && kl_raft_staleness_ms(c) > LAG_MS;
     if (!failure && s.leader == 0) {
         failure = "no_leader";
     } else if (!failure && (percent >= 0 || lags)) {
@@ -115,19 +115,19 @@ static void describe_process(struct kl_net__request *r, char host[256], char upt
 }
 
 /* Returns the description of a node, with the same values as system.cluster. */
-static struct kl_msg_node member_of(const struct kl_cluster_state *s, const struct kl_cluster_member *m) {
+static struct kl_msg_node member_of(const struct kl_raft_state *s, const struct kl_raft_member *m) {
     const char *non_leader_role = m->is_voter ? "follower" : "learner";
     return (struct kl_msg_node){.node_id = m->node,
         .role = m->is_leader ? "leader" : non_leader_role,
-        .status = kl_cluster_status(s, m),
+        .status = kl_raft_status(s, m),
         .api_addr = kl_slice_str(m->api_addr),
         .is_leader = m->is_leader,
-        .replication_lag = KL_MAX(kl_cluster_lag(s, m), 0)};
+        .replication_lag = KL_MAX(kl_raft_lag(s, m), 0)};
 }
 
 /* Returns the milliseconds since a quorum last responded, or since the server started if it never has. */
-static int64_t quorum_silence_ms(const struct kl_net__request *r, const struct kl_cluster_state *s) {
-    int64_t silent_ms = kl_cluster_quorum_silence_ms(s);
+static int64_t quorum_silence_ms(const struct kl_net__request *r, const struct kl_raft_state *s) {
+    int64_t silent_ms = kl_raft_quorum_silence_ms(s);
     return silent_ms >= 0 ? silent_ms : (kl_clock_mono_ns() - r->loop->net->started_ns) / 1000000;
 }
 
@@ -135,7 +135,7 @@ void kl_net__cluster_health(struct kl_net__request *r) {
     char host[256] = "", uptime[64];
     const struct kl_net_options *o = &r->loop->net->options;
     struct kl_engine_stats stats = {0};
-    struct kl_cluster_state s = state_of(r);
+    struct kl_raft_state s = state_of(r);
     struct kl_msg_node nodes[KL_LEN(s.members)] = {{.node_id = 1, .role = "leader", .is_leader = true}};
     bool clustered = kl_engine_cluster(o->engine) != NULL, leads = s.role == KL_ROLE_LEADER;
     int64_t groups = (int64_t)kl_engine_user_shards(o->engine) + KL_SHARD_USER0;

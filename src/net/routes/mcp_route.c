@@ -107,8 +107,8 @@ static void on_done(struct kl_mcp_request *m) {
  * would then miss both changes and DROP TOKEN. */
 static enum kl_rc check_caller(struct kl_mcp_request *m, struct kl_err *err) {
     const struct kl_net_options *o = &mcp_of(m)->http_request->loop->net->options;
-    struct kl_cluster *cluster = kl_engine_cluster(o->engine);
-    if (cluster && kl_cluster_staleness_ms(cluster) > o->leader_timeout_ms) {
+    struct kl_raft *cluster = kl_engine_cluster(o->engine);
+    if (cluster && kl_raft_staleness_ms(cluster) > o->leader_timeout_ms) {
         return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "this server is disconnected from its cluster");
     }
     return kl_agent_check(o->tokens, m->session.agent, err);

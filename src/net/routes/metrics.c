@@ -6,9 +6,9 @@
  * Some values require reading directories (the store's files and, on older systems, the open descriptors), which can be
  * slow. A dedicated thread therefore writes the text, and the event loop only sends it. That thread has no other work,
  * so metrics stay available when the server is overloaded, which is when they are needed most. */
-#include "connector/connector.h"
-#include "duck/duck.h"
-#include "groups/moves.h"
+#include "modules/connectors/connector.h"
+#include "duckdb/api.h"
+#include "cluster/sharding/moves.h"
 #include "net/routes/routes.h"
 #include "txn/footprint.h"
 
@@ -24,7 +24,7 @@ struct scrape {
     struct kl_net_stats net;
     struct kl_live_stats live;
     struct kl_engine_stats engine;
-    struct kl_store_stats store;
+    struct kl_kv_stats store;
     struct kl_process_stats process;
     struct kl_budget_stats budget;
     uint64_t uptime_s, writable, max_files, topic_bytes;
@@ -34,8 +34,8 @@ struct scrape {
     struct kl_buf connectors; /* formatted lines of all connector metrics */
     uint64_t problems[KL_PROBLEM_KINDS];
     bool clustered; /* the server is in a cluster; if false, `cluster` and `cluster_stats` are unset */
-    struct kl_cluster_state cluster;
-    struct kl_cluster_stats cluster_stats;
+    struct kl_raft_state cluster;
+    struct kl_raft_stats cluster_stats;
     uint64_t leads;
     struct kl_move_stats moves;
 };
@@ -119,7 +119,7 @@ static uint64_t retained_bytes(const struct kl_process_stats *process, uint64_t 
 
 /* Writes the memory of each component that tracks its size, and then the unaccounted rest of the resident memory. */
 static void put_memory(struct kl_buf *b, const char *name, const struct scrape *f) {
-    uint64_t analytics = kl_duck_memory_bytes();
+    uint64_t analytics = kl_duckdb_memory_bytes();
     const struct {
         const char *part;
         uint64_t bytes;
@@ -215,9 +215,9 @@ static void put_cpu(struct kl_buf *b, const char *name, const struct scrape *f) 
 /* ---- cluster metrics ---- */
 
 static void put_peers(struct kl_buf *b, const char *name, const struct scrape *f,
-    bool (*value)(const struct scrape *f, const struct kl_cluster_member *m, char *out, size_t size)) {
+    bool (*value)(const struct scrape *f, const struct kl_raft_member *m, char *out, size_t size)) {
     for (size_t i = 0; i < f->cluster.n_members; i++) {
-        const struct kl_cluster_member *m = &f->cluster.members[i];
+        const struct kl_raft_member *m = &f->cluster.members[i];
         char text[40];
         if (i > 0 && value(f, m, text, sizeof text)) { /* skip the first member, which is this node */
             kl_buf_printf(b, "kalamdb_%s{peer=\"%u\"} %s\n", name, m->node, text);
@@ -225,13 +225,13 @@ static void put_peers(struct kl_buf *b, const char *name, const struct scrape *f
     }
 }
 
-static bool is_up(const struct scrape *f, const struct kl_cluster_member *m, char *out, size_t size) {
+static bool is_up(const struct scrape *f, const struct kl_raft_member *m, char *out, size_t size) {
     return snprintf(out, size, "%d", m->reachable) > 0;
 }
 
 static void put_peers_up(struct kl_buf *b, const char *name, const struct scrape *f) { put_peers(b, name, f, is_up); }
 
-static bool lag(const struct scrape *f, const struct kl_cluster_member *m, char *out, size_t size) {
+static bool lag(const struct scrape *f, const struct kl_raft_member *m, char *out, size_t size) {
     uint64_t last = f->cluster.last_index;
     return f->leads && snprintf(out, size, "%" PRIu64, last - KL_MIN(last, m->last_index)) > 0;
 }
@@ -244,7 +244,7 @@ static void put_files_missing(struct kl_buf *b, const char *name, const struct s
     }
 }
 
-static bool round_trip(const struct scrape *f, const struct kl_cluster_member *m, char *out, size_t size) {
+static bool round_trip(const struct scrape *f, const struct kl_raft_member *m, char *out, size_t size) {
     return m->reachable && snprintf(out, size, "%.6f", (double)m->round_trip_us / 1e6) > 0;
 }
 
@@ -252,7 +252,7 @@ static void put_round_trips(struct kl_buf *b, const char *name, const struct scr
     put_peers(b, name, f, round_trip);
 }
 
-static bool clock_offset(const struct scrape *f, const struct kl_cluster_member *m, char *out, size_t size) {
+static bool clock_offset(const struct scrape *f, const struct kl_raft_member *m, char *out, size_t size) {
     return m->reachable && snprintf(out, size, "%.6f", (double)m->clock_offset_us / 1e6) > 0;
 }
 
@@ -482,20 +482,20 @@ static void put_metric(struct kl_buf *b, const struct metric *m, const struct sc
 static void collect_metrics(struct kl_net *n, struct scrape *ret) {
     *ret = (struct scrape){.server = n,
         .uptime_s = (uint64_t)(kl_clock_mono_ns() - n->started_ns) / 1000000000,
-        .writable = kl_store_is_writable(n->options.store),
+        .writable = kl_kv_is_writable(n->options.store),
         .max_files = kl_process_file_limit()};
-    struct kl_cluster *c = kl_engine_cluster(n->options.engine);
+    struct kl_raft *c = kl_engine_cluster(n->options.engine);
     if (c) {
         ret->clustered = true;
-        kl_cluster_state(c, &ret->cluster);
-        kl_cluster_stats(c, &ret->cluster_stats);
+        kl_raft_state(c, &ret->cluster);
+        kl_raft_stats(c, &ret->cluster_stats);
         kl_move_stats(n->options.engine, &ret->moves);
         ret->leads = ret->cluster.role == KL_ROLE_LEADER;
     }
     kl_net_stats(n, &ret->net);
     kl_live_stats(n->options.live, &ret->live);
     kl_engine_stats(n->options.engine, &ret->engine);
-    kl_store_stats(n->options.store, &ret->store);
+    kl_kv_stats(n->options.store, &ret->store);
     kl_process_stats(&ret->process);
     kl_budget_stats(n->options.budget, &ret->budget);
     kl_engine_problems(n->options.engine, add_problem, ret);

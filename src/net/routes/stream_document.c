@@ -6,7 +6,7 @@
  * is repeated: either a snapshot has changed the id, or a policy forbids the write. */
 #include "modules/users/users.h"
 #include "net/routes/stream.h"
-#include "query/request/stream_row.h"
+#include "request/stream_row.h"
 
 #define ATTEMPTS_MAX 8
 #define COLUMN_NAME_MAX 256

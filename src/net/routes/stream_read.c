@@ -13,9 +13,9 @@
  * An agent's request is one row of the call log. Each append counts as one row read, and a page is sent only after its
  * count has been committed. */
 #include "auth/changes.h"
-#include "file/file.h"
+#include "file_column/file_column.h"
 #include "net/routes/stream.h"
-#include "query/request/stream_row.h"
+#include "request/stream_row.h"
 
 #include <stdio.h>
 
@@ -295,8 +295,8 @@ static void send_events(struct kl_net__stream_reader *d) {
 /* Returns true if this node has lost contact with its cluster, so that its readers would wait for commits that it does
  * not receive. */
 static bool is_disconnected(const struct kl_net__request *r) {
-    struct kl_cluster *c = kl_engine_cluster(engine_of(r));
-    return c && kl_cluster_staleness_ms(c) > r->loop->net->options.leader_timeout_ms;
+    struct kl_raft *c = kl_engine_cluster(engine_of(r));
+    return c && kl_raft_staleness_ms(c) > r->loop->net->options.leader_timeout_ms;
 }
 
 static void on_page(struct kl_net__request *r);

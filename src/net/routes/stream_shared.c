@@ -2,7 +2,7 @@
  * a SELECT of its cell succeeded for the writer when the stream was created, and succeeds for the reader now. Both
  * must find the same row, or any user could gain access by inserting its key. Runs on the request's event loop. */
 #include "net/routes/stream.h"
-#include "query/request/stream_row.h"
+#include "request/stream_row.h"
 
 struct lookup {
     struct kl_durable_write target; /* only the session, the path and the error are used */

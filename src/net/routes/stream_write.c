@@ -13,8 +13,8 @@
 #include "net/core/page.h"
 #include "net/core/routing.h"
 #include "net/routes/stream.h"
-#include "query/request/shared_write.h"
-#include "query/request/stream_row.h"
+#include "request/shared_write.h"
+#include "request/stream_row.h"
 
 #define PRODUCER_NUMBER_MAX ((UINT64_C(1) << 53) - 1) /* limit defined by the durable streams protocol */
 #define CLOSE_ATTEMPTS 8 /* maximum attempts to close a stream into a row while other clients append to it */

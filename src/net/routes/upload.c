@@ -52,7 +52,7 @@ static struct kl_engine *engine_of(const struct kl_net__upload *u) {
 /* ---- parsing parts, in the pool ---- */
 
 static enum kl_rc begin_file(struct kl_net__upload *u, const struct kl_multipart_head *h, struct kl_err *err) {
-    const struct kl_file_rules *rules = kl_engine_file_rules(engine_of(u));
+    const struct kl_file_column_rules *rules = kl_engine_file_rules(engine_of(u));
     struct kl_slice key = kl_slice_starts_with(u->name, KL_S("file:")) ? kl_slice_from(u->name, 5) : u->name;
     if (u->n_files >= rules->max_files) {
         return kl_fail(err, KL_E_TOO_MANY_FILES, "Too many files: maximum %u allowed", rules->max_files);
@@ -109,7 +109,7 @@ static enum kl_rc check_disk(struct kl_net__upload *u, size_t bytes, struct kl_e
             "the files that user \"%.*s\" is uploading exceed the per-user file quota (files.user_bytes)",
             KL_FMT(u->http_request->session.user));
     }
-    return kl_store_check_file_space(u->http_request->loop->net->options.store, err);
+    return kl_kv_check_file_space(u->http_request->loop->net->options.store, err);
 }
 
 /* Appends bytes of the current part to its staged file or to its text. Implements kl_multipart_ops.data. */
@@ -164,7 +164,7 @@ static enum kl_rc end_part(void *ctx, struct kl_err *err) {
 
 /* Appends the current piece to the copy of the body. */
 static enum kl_rc spool_piece(struct kl_net__upload *u, struct kl_err *err) {
-    const struct kl_file_rules *rules = kl_engine_file_rules(engine_of(u));
+    const struct kl_file_column_rules *rules = kl_engine_file_rules(engine_of(u));
     if (u->spool == NULL) {
         kl_autofree char *path = kl_xprintf("%s/body-XXXXXX", rules->staging_dir);
         int fd = mkostemp(path, O_CLOEXEC);
@@ -202,7 +202,7 @@ static void set_fingerprint(struct kl_net__upload *u) {
     struct kl_exec *x = &u->http_request->exec;
     kl_buf_slice(&u->fingerprint, u->request.sql);
     for (size_t i = 0; i < u->n_files; i++) {
-        kl_buf_append(&u->fingerprint, kl_staged_file(u->files[i].content)->sha256, KL_FILE_SHA_BYTES);
+        kl_buf_append(&u->fingerprint, kl_staged_file(u->files[i].content)->sha256, KL_FILE_COLUMN_SHA_BYTES);
     }
     x->idempotency_content = kl_buf_view(&u->fingerprint);
 }

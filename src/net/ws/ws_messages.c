@@ -7,7 +7,7 @@
  * The live client exists while the login is valid. It is closed when the user's role or password changes, and the
  * connection then waits for a new token of the same user. */
 #include "base/json.h"
-#include "groups/groups.h"
+#include "cluster/sharding/sharding.h"
 #include "net/core/routing.h"
 #include "net/ws/ws.h"
 
@@ -601,7 +601,7 @@ static void start_read_barrier(struct kl_task *t) {
     }
     struct kl_net__loop *l = q->ws->transport.loop;
     q->barrier.run = on_barrier_done;
-    kl_cluster_read_barrier(kl_engine_cluster(l->net->options.engine), l->loop, &q->barrier, false, &q->caught_up);
+    kl_raft_read_barrier(kl_engine_cluster(l->net->options.engine), l->loop, &q->barrier, false, &q->caught_up);
 }
 
 /* Starts the barrier. In a Raft group other than 0, first catches up with the global data, if group 0 is available. */

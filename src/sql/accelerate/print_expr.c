@@ -142,11 +142,11 @@ struct kl_expr *kl_print__extract(
 /* The parameter $1 keeps DuckDB from evaluating a callback while it prepares a statement, which other plans share. */
 struct kl_printed kl_print__callback(
     struct kl_printer *p, const struct kl_expr *e, const struct kl_print_inputs *in, bool is_packed) {
-    if (e == NULL || in->n > KL_DUCK_CALLBACK_ARGS) {
+    if (e == NULL || in->n > KL_DUCKDB_CALLBACK_ARGS) {
         return kl_print__decline(p);
     }
     struct kl_type type = is_packed ? KL_TYPE(BYTES) : e->type;
-    const char *sql = kl_print__format(p, KL_DUCK_CALLBACK_NAME "($1, %zu%s)", type.id,
+    const char *sql = kl_print__format(p, KL_DUCKDB_CALLBACK_NAME "($1, %zu%s)", type.id,
         type.id == KL_T_DECIMAL ? type.scale : 0, p->native.n_callbacks, kl_print__clause(p, ",", in->list.text));
     add_native(p, &p->native.callbacks, &p->native.n_callbacks,
         is_packed ? new_node(p, kl_print__eval_pack, type, e, 0) : check_scale(p, e));

@@ -88,7 +88,7 @@ static struct rows pack_texts(struct kl_printer *p, struct rows scan) {
 static struct rows print_table(struct kl_printer *p, const struct kl_relation *r, struct kl_conditions restrictions) {
     struct kl_plan_scan *scans = kl_print__alloc(p, (p->n_scans + 1) * sizeof(*scans));
     bool is_system = r->table->type == KL_TABLE_SYSTEM && r->table->id < KL_ROWS_TABLE_BASE;
-    if (scans == NULL || p->n_scans == KL_DUCK_MAX_SCANS || is_system ||
+    if (scans == NULL || p->n_scans == KL_DUCKDB_MAX_SCANS || is_system ||
         !kl_print__check(p, kl_print__plan_scan(p->planner, r, restrictions, &scans[p->n_scans]))) {
         return (struct rows){.sql = kl_print__decline(p).sql};
     }

@@ -67,7 +67,7 @@ const char *kl_print__cast(struct kl_printer *p, const char *sql, struct kl_type
     char storage[64];
     struct kl_buf name = kl_buf_on(storage, sizeof(storage));
     t.precision = 38;
-    kl_duck_type_name(t, &name);
+    kl_duckdb_type_name(t, &name);
     return kl_print__format(p, "CAST(%s AS %.*s)", sql, KL_FMT(kl_buf_view(&name)));
 }
 

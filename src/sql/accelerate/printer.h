@@ -8,7 +8,7 @@
 #ifndef KL_SQL_ACCELERATE_PRINTER_H
 #define KL_SQL_ACCELERATE_PRINTER_H
 
-#include "duck/duck.h"
+#include "duckdb/api.h"
 #include "sql/accelerate/accelerate.h"
 #include "sql/bind/query.h"
 

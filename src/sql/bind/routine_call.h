@@ -2,7 +2,7 @@
  *
  * An SQL function that is one query is inlined. The statements of any other run through the host of the calling
  * statement (exec/routine.h). If the call is a whole statement, a second form of the body is attached to its plan for
- * query/request/do_block.c, which can also run DDL. */
+ * request/do_block.c, which can also run DDL. */
 #ifndef KL_SQL_BIND_ROUTINE_CALL_H
 #define KL_SQL_BIND_ROUTINE_CALL_H
 

@@ -1,4 +1,4 @@
-/* Implements mixed_tables.h. The rule is that of query/request/cross_shard.h, which enforces it. */
+/* Implements mixed_tables.h. The rule is that of request/cross_shard.h, which enforces it. */
 #include "sql/depend/mixed_tables.h"
 #include "sql/bind/routine_call.h"
 #include "sql/depend/function_body.h"

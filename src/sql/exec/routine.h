@@ -4,8 +4,8 @@
  * instruction has at most one SQL statement, in which variable i appears as the parameter $(i + 1). If the statement
  * only computes values, it is bound in advance. The interpreter evaluates those, and passes the others to a host.
  *
- * query/request/routine_host.c runs a statement inside the one that has called the routine. DDL cannot run there, so
- * the host of DO and of a call that is a whole statement (query/request/do_block.c) can suspend the interpreter.
+ * request/routine_host.c runs a statement inside the one that has called the routine. DDL cannot run there, so
+ * the host of DO and of a call that is a whole statement (request/do_block.c) can suspend the interpreter.
  *
  * A compiled routine is immutable. A frame is used by one thread at a time. */
 #ifndef KL_SQL_EXEC_ROUTINE_H

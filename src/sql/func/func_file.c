@@ -1,6 +1,6 @@
 /* FILE_URL: creates an expiring link that lets any holder download a file without logging in. */
 #include "auth/agent.h"
-#include "file/file.h"
+#include "file_column/file_column.h"
 #include "sql/func/family.h"
 
 #define MAX_SECONDS (7 * 24 * 3600)
@@ -9,17 +9,17 @@
 enum kl_rc kl_func__file_url(KL_FUNC_ARGS) {
     struct kl_slice json = kl_val_slice(&args[0]);
     struct kl_buf out = kl_func__buf(ev);
-    struct kl_file f = {0};
+    struct kl_file_column_record f = {0};
     KL_ASSERT(ev->session != NULL);
     KL_TRY(kl_agent_reject(ev->session, "FILE_URL, which creates a public link to the file,", err));
     if (args[1].i < 1 || args[1].i > MAX_SECONDS) {
         return kl_fail(err, KL_E_INVALID_INPUT, "FILE_URL lifetime must be between 1 and %d seconds", MAX_SECONDS);
     }
-    if (!kl_file_reference_id(json, &f.id)) {
+    if (!kl_file_column_reference_id(json, &f.id)) {
         *ret = kl_val_null(KL_T_TEXT);
         return KL_OK;
     }
     KL_TRY(kl_json_unquote(kl_json_member(json, KL_S("name")), ev->arena, &f.name, err));
-    kl_file_put_link(ev->session->user, &f, kl_eval_statement_us(ev) / 1000000 + args[1].i, &out);
+    kl_file_column_put_link(ev->session->user, &f, kl_eval_statement_us(ev) / 1000000 + args[1].i, &out);
     return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }

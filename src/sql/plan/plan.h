@@ -430,7 +430,7 @@ struct kl_plan_cluster {
         KL_CLUSTER_REBALANCE,
         KL_CLUSTER_CLEAR,
         KL_CLUSTER_UPGRADE,
-        KL_CLUSTER_ENABLE_SHARDING, /* this and the following actions run in groups/ */
+        KL_CLUSTER_ENABLE_SHARDING, /* this and the following actions run in cluster/sharding/ */
         KL_CLUSTER_REBALANCE_SHARDS,
         KL_CLUSTER_STOP_REBALANCE,
         KL_CLUSTER_MOVE_SHARD,

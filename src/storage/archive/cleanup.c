@@ -4,16 +4,16 @@
  * written in the commit that drops the object, and deleted after the last row or entry is removed, so the job resumes
  * after a crash. Ids are never reused, so leftover rows are invisible and only waste space.
  *
- * The job is a walk (shard/walk.h). Storage usage needs no update, because ledgers ignore dropped tables. */
+ * The job is a walk (writer/walk.h). Storage usage needs no update, because ledgers ignore dropped tables. */
 #include "storage/archive/archive.h"
 #include "storage/history/history.h"
 #include "storage/index/vector.h"
 #include "storage/jobs/tasks.h"
 #include "storage/quota/file_records.h"
 #include "storage/scan/tiers.h"
-#include "storage/shard/due.h"
-#include "storage/shard/walk.h"
-#include "store/key.h"
+#include "storage/writer/due.h"
+#include "storage/writer/walk.h"
+#include "kv/key.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -91,7 +91,7 @@ static enum kl_rc apply_items(struct kl__walk *walk, struct kl__writer *w, struc
         uint32_t id;
         KL_TRY(kl_key_parse(key, &scope, &id, &rest));
         if (cf == KL_CF_IDX) {
-            KL_TRY(kl__file_forget(w, s, &scope, id, kl_file_key_last(key), false, err));
+            KL_TRY(kl__file_forget(w, s, &scope, id, kl_file_column_key_last(key), false, err));
         } else if (cf == KL_CF_SEG) {
             KL_TRY(forget_segments(w, s, &scope, id, err));
         } else {
@@ -137,7 +137,7 @@ static enum kl_rc remove_keys(struct kl_engine *e, struct removal *r, struct kl_
     enum kl_rc rc = kl__walk_run(&r->walk, err);
     r->walk = (struct kl__walk){0};
     for (enum kl_cf cf = 0; cf < KL_CF_COUNT; cf++) {
-        kl_store_count_deleted(e->options.store, cf, r->deleted_bytes[cf]);
+        kl_kv_count_deleted(e->options.store, cf, r->deleted_bytes[cf]);
     }
     return rc;
 }
@@ -150,7 +150,7 @@ static enum kl_rc run_cleanup(struct kl_engine *e, struct kl__job *job, struct k
     char key[KL_TABLE_KEY_BYTES];
     struct kl_pinned record = {0};
     enum kl_rc rc = kl__job_is_part(job) ? KL_OK
-                                         : kl_store_get(e->options.store, NULL, KL_CF_META,
+                                         : kl_kv_get(e->options.store, NULL, KL_CF_META,
                                                kl_table_key(KL_META_CLEANUP, r.table, key), &record, err);
     if (rc == KL_E_NOT_FOUND) {
         return KL_E_UNCHANGED;
@@ -267,12 +267,12 @@ static enum kl_rc visit_uploads(void *ctx, const struct kl_scope *scope, struct 
     const struct files *f = ctx;
     struct kl_key files;
     enum kl_rc rc = KL_OK;
-    kl_file_key(&files, scope, f->table, -1);
+    kl_file_column_key(&files, scope, f->table, -1);
     const struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&files)};
     struct kl_iter *it = kl_iter_new(f->engine->options.store, &o);
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
-        struct kl_file x;
-        rc = kl_file_decode(kl_iter_value(it), kl_file_key_last(kl_iter_key(it)), &x, err);
+        struct kl_file_column_record x;
+        rc = kl_file_column_decode(kl_iter_value(it), kl_file_column_key_last(kl_iter_key(it)), &x, err);
         if (rc == KL_OK) {
             char *storage_id = kl_xprintf("%.*s", KL_FMT(x.storage_id)), *path = kl_xprintf("%.*s", KL_FMT(x.path));
             f->visit(f->ctx, storage_id, path);

@@ -418,7 +418,7 @@ static enum kl_rc run_flush(struct kl_engine *e, struct kl__job *job, struct kl_
     /* Reclaim twice the bytes written, because rows take at least twice as much space in the hot store as in a
      * segment. */
     if (rc == KL_OK) {
-        rc = kl_store_reclaim(e->options.store, KL_CF_ROW, 2 * all.bytes, err);
+        rc = kl_kv_reclaim(e->options.store, KL_CF_ROW, 2 * all.bytes, err);
     }
     if (all.merged > 0 || rc != KL_OK) {
         kl__garbage_sweep(e, 0);

@@ -3,7 +3,7 @@
 #include "storage/index/vector.h"
 #include "storage/scan/storages.h"
 #include "storage/scan/tiers.h"
-#include "storage/shard/module.h"
+#include "storage/writer/module.h"
 
 /* interval of the storage check, which repeats because a storage's disk may be mounted after startup */
 #define STORAGES_MS (60 * 1000)

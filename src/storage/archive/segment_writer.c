@@ -1,8 +1,8 @@
 /* Segment building, shared by flush and compaction. See segment_writer.h. */
 #include "storage/archive/segment_writer.h"
 #include "storage/scan/replicas.h"
-#include "storage/shard/owner_key.h"
-#include "storage/shard/shard_map.h"
+#include "storage/rpc/owner_key.h"
+#include "storage/writer/shard_map.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -95,7 +95,7 @@ enum kl_rc kl__segment_build_may_commit(
 }
 
 void kl__segment_build_put(struct kl__segment_build *m, struct kl__writer *w, struct kl__shard *s, int64_t last_seq) {
-    char manifest[KL_BLOB_PATH_MAX + sizeof(KL__MANIFEST)];
+    char manifest[KL_OBJECT_STORE_PATH_MAX + sizeof(KL__MANIFEST)];
     struct kl_key key;
     kl_key_row(&key, &m->scope, m->table->id, last_seq);
     kl_batch_put(s->batch, KL_CF_SEG, kl_key_view(&key), kl_buf_view(&m->record));
@@ -125,7 +125,7 @@ static enum kl_rc store_and_commit(
     KL_TRY(kl_fault_check("segment.announce", err));
     KL_TRY(kl__segment_build_step(m, apply_announce, err));
     KL_TRY(kl_fault_check("segment.put", err));
-    KL_TRY(kl_blob_move_file(kl__archive_blob(o), m->segment.path, file, &m->until, err));
+    KL_TRY(kl_object_store_move_file(kl__archive_blob(o), m->segment.path, file, &m->until, err));
     KL_TRY(kl__replicate_file(m->engine, o, m->segment.path, m->stop, err));
     m->segment.created_us = kl_clock_wall_us();
     kl_buf_clear(&m->record);
@@ -185,7 +185,7 @@ static enum kl_rc archive_file(struct kl__segment_build *m, const char *file, st
 enum kl_rc kl__segment_build_write(struct kl__segment_build *m, struct kl_source *rows, struct kl_err *err) {
     char file[KL__SEGMENT_PATH_BYTES];
     struct kl_crypto_key key;
-    struct kl_cold_write w = {
+    struct kl_parquet_write w = {
         .table = m->table, .rows = rows, .file = file, .cancelled = m->stop, .may_end_early = m->covers_to == 0};
     if (m->engine->options.user_keys != NULL) {
         KL_TRY(kl__owner_key(m->engine, m->scope.user, &key, err));
@@ -193,7 +193,7 @@ enum kl_rc kl__segment_build_write(struct kl__segment_build *m, struct kl_source
     }
     snprintf(file, sizeof(file), "%s/segment-%016llx.parquet", m->engine->options.temp_dir,
         (unsigned long long)kl_random_u64());
-    KL_TRY(kl_cold_write(m->engine->archive.cold->files, &w, &m->arena, &m->segment, err));
+    KL_TRY(kl_parquet_write(m->engine->archive.cold->files, &w, &m->arena, &m->segment, err));
     if (m->covers_to != 0) {
         m->segment.first_seq = m->covers_from;
         m->segment.last_seq = m->covers_to;
@@ -213,7 +213,7 @@ enum kl_rc kl__segment_build_write(struct kl__segment_build *m, struct kl_source
 static enum kl_rc put_manifest(
     const struct kl__partition *p, bool only_local, struct kl_arena *arena, struct kl_buf *json, struct kl_err *err) {
     struct kl_manifest manifest = {.table = p->table, .user = p->scope.user, .now_us = kl_clock_wall_us()};
-    char path[KL_BLOB_PATH_MAX + sizeof(KL__MANIFEST)];
+    char path[KL_OBJECT_STORE_PATH_MAX + sizeof(KL__MANIFEST)];
     struct kl_segment *list;
     struct kl__open_storage *o;
     size_t n;
@@ -241,7 +241,7 @@ static enum kl_rc put_manifest(
     enum kl_rc rc = KL_OK;
     if (!only_local || kl__archive_is_filesystem(o)) {
         kl__archive_claim(p->engine, newest.storage_id, path, true);
-        rc = kl_blob_put(kl__archive_blob(o), path, kl_buf_view(json), p->until, err);
+        rc = kl_object_store_put(kl__archive_blob(o), path, kl_buf_view(json), p->until, err);
         kl__archive_release(p->engine, newest.storage_id, path);
     }
     kl__archive_close(p->engine, o);

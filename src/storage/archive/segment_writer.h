@@ -34,7 +34,7 @@ struct kl__segment_build_step {
 
 /* Returns the approximate size limit of a segment's file. */
 static inline uint64_t kl__segment_max_bytes(const struct kl_engine *e) {
-    return e->options.user_keys != NULL ? KL_COLD_ENCRYPTED_BYTES : UINT64_MAX;
+    return e->options.user_keys != NULL ? KL_PARQUET_ENCRYPTED_BYTES : UINT64_MAX;
 }
 
 /* Initializes a build for a table. Returns KL_E_NOT_FOUND if the table no longer exists. Call kl__segment_build_deinit

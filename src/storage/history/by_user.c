@@ -47,7 +47,7 @@ enum kl_rc kl__indexed_from(struct kl_engine *e, struct kl_snapshot *snap, int64
     struct kl_key key;
     struct kl_pinned stored;
     kl__indexed_key(&key);
-    enum kl_rc rc = kl_store_get(e->options.store, snap, KL_CF_DEAD, kl_key_view(&key), &stored, err);
+    enum kl_rc rc = kl_kv_get(e->options.store, snap, KL_CF_DEAD, kl_key_view(&key), &stored, err);
     if (rc != KL_OK) {
         *ret_id = INT64_MAX;
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;

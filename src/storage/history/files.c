@@ -8,7 +8,7 @@ static bool references_file(
     const struct kl_table *t, const struct kl_row_view *row, unsigned col, struct kl_arena *arena, int64_t *ret_id) {
     struct kl_val v;
     return kl_type_is_reference(t->cols[col].type.id) && kl_table_get(t, row, col, arena, &v) == KL_OK &&
-           kl_file_value_id(t->cols[col].type.id, &v, ret_id);
+           kl_file_column_value_id(t->cols[col].type.id, &v, ret_id);
 }
 
 void kl__history_hold_files(struct kl_batch *b, const struct kl_scope *scope, const struct kl_change *before,

@@ -2,7 +2,7 @@
  * untrusted. */
 #include "storage/history/format.h"
 #include "storage/scan/user_records.h"
-#include "store/key.h"
+#include "kv/key.h"
 
 #define RECORD_FORMAT 1
 #define RECORD_OF_ALL_TABLES 1u

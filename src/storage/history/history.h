@@ -37,7 +37,7 @@
 
 #include "storage/scan/scan.h"
 #include "catalog/account_table.h"
-#include "storage/shard/writer.h"
+#include "storage/writer/writer.h"
 
 #define KL__AGENT_HISTORY_SECONDS (7 * 86400) /* minimum retention of agent changes and undos */
 /* Limits on one commit of an agent, well within what UNDO can revert with the default memory and time limits. The byte

@@ -1,7 +1,7 @@
 /* The module descriptor of the history of rows. */
 #include "storage/history/internal.h"
 #include "storage/history/list.h"
-#include "storage/shard/module.h"
+#include "storage/writer/module.h"
 
 #define RAISE_MS 10000
 

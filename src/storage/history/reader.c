@@ -58,7 +58,7 @@ static enum kl_rc read_mark(struct kl__history_reader *h, int64_t id, int64_t *r
     struct kl_key key;
     struct kl_pinned mark;
     kl__mark_key(&key, &h->scope, id);
-    enum kl_rc rc = kl_store_get(h->engine->options.store, h->snap, KL_CF_DEAD, kl_key_view(&key), &mark, err);
+    enum kl_rc rc = kl_kv_get(h->engine->options.store, h->snap, KL_CF_DEAD, kl_key_view(&key), &mark, err);
     *ret = 0;
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;

@@ -63,7 +63,7 @@ enum kl_rc kl__history_start_decode(struct kl_slice value, int64_t *ret_us, stru
 static enum kl_rc read_time(
     struct kl_engine *e, struct kl_snapshot *snap, const struct kl_key *key, int64_t *ret_us, struct kl_err *err) {
     struct kl_pinned time;
-    KL_TRY(kl_store_get(e->options.store, snap, KL_CF_DEAD, kl_key_view(key), &time, err));
+    KL_TRY(kl_kv_get(e->options.store, snap, KL_CF_DEAD, kl_key_view(key), &time, err));
     enum kl_rc rc = kl__history_start_decode(time.value, ret_us, err);
     kl_pinned_release(&time);
     return rc;

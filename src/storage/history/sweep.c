@@ -6,9 +6,9 @@
  * change to a table with a shorter HISTORY therefore also retains the later entries, for at most its 7 days. */
 #include "storage/history/internal.h"
 #include "storage/scan/user_records.h"
-#include "storage/shard/due.h"
-#include "storage/shard/shard_map.h"
-#include "store/key.h"
+#include "storage/writer/due.h"
+#include "storage/writer/shard_map.h"
+#include "kv/key.h"
 
 #include <stdlib.h>
 
@@ -208,7 +208,7 @@ static enum kl_rc find_expired(struct sweep *s, struct kl__history_reader *h, co
 static enum kl_rc find_cleanup(const struct kl__history_reader *h, uint32_t table, struct kl_err *err) {
     char key[KL_TABLE_KEY_BYTES];
     struct kl_pinned record;
-    KL_TRY(kl_store_get(
+    KL_TRY(kl_kv_get(
         h->engine->options.store, h->snap, KL_CF_META, kl_table_key(KL_META_CLEANUP, table, key), &record, err));
     kl_pinned_release(&record);
     return KL_OK;

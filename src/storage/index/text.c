@@ -25,7 +25,7 @@
 #include "storage/index/text_internal.h"
 #include "storage/scan/path_stats.h"
 #include "storage/scan/tiers.h"
-#include "storage/shard/writer.h"
+#include "storage/writer/writer.h"
 
 #include <stdlib.h>
 
@@ -68,7 +68,7 @@ enum kl_rc kl__text_read_state(
     kl__text_state_key(&k, &p->scope, index);
     enum kl_rc rc = p->batch != NULL
                         ? kl_batch_get(p->batch, KL_CF_IDX, kl_key_view(&k), &copy, err)
-                        : kl_store_get(p->engine->options.store, p->snap, KL_CF_IDX, kl_key_view(&k), &value, err);
+                        : kl_kv_get(p->engine->options.store, p->snap, KL_CF_IDX, kl_key_view(&k), &value, err);
     *ret = (struct kl__text_state){0};
     if (rc != KL_OK) {
         kl_buf_deinit(&copy);

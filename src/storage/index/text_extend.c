@@ -7,12 +7,12 @@
 #include "sql/bind/table_expressions.h"
 #include "sql/plan/gin.h"
 #include "storage/index/text_internal.h"
-#include "storage/shard/erased.h"
-#include "storage/shard/peer_requests.h"
-#include "storage/shard/ranges.h"
-#include "storage/shard/replicate.h"
-#include "storage/shard/routing.h"
-#include "storage/shard/writer.h"
+#include "storage/writer/erased.h"
+#include "storage/rpc/peer_requests.h"
+#include "storage/writer/ranges.h"
+#include "storage/writer/replicate.h"
+#include "storage/rpc/routing.h"
+#include "storage/writer/writer.h"
 
 #include <stdlib.h>
 #include <unistd.h>
@@ -361,7 +361,7 @@ static enum kl_rc put_written(struct extension *x, struct kl_slice written, stru
     struct kl_key key;
     struct kl_pinned known;
     kl__text_word_key(&key, &x->scope, x->index, KL__TEXT_WRITTEN, written, true, 0);
-    enum kl_rc rc = kl_store_get(x->engine->options.store, x->snap, KL_CF_IDX, kl_key_view(&key), &known, &x->err);
+    enum kl_rc rc = kl_kv_get(x->engine->options.store, x->snap, KL_CF_IDX, kl_key_view(&key), &known, &x->err);
     if (rc == KL_OK) {
         kl_pinned_release(&known);
     }

@@ -14,7 +14,7 @@
 #include "crypto/object.h"
 #include "os/memory_file.h"
 #include "storage/index/vector_internal.h"
-#include "storage/shard/owner_key.h"
+#include "storage/rpc/owner_key.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -129,7 +129,7 @@ static bool write_file(const char *path, const struct kl__vector_file *f, const 
     __attribute__((cleanup(kl_memory_file_deinit))) struct kl_memory_file copy = {0};
     struct kl_crypto_key key;
     struct kl_crypto_stored stored;
-    if (kl_keyset_newest(kl_store_keys(f->engine->options.store), &key) == NULL) {
+    if (kl_keyset_newest(kl_kv_keys(f->engine->options.store), &key) == NULL) {
         return kl__graph_save(g, path, err) == KL_OK && chmod(path, 0600) == 0 && write_footer(path, f, progress);
     }
     unlink(path); /* a crash may have left it */
@@ -182,7 +182,7 @@ static bool read_footer(int fd, const struct kl__vector_file *f, struct footer *
 static enum kl_rc decrypt_file(struct kl_engine *e, const char *path, struct kl_memory_file *out, struct kl_err *err) {
     struct kl_crypto_reader *reader;
     uint64_t bytes;
-    KL_TRY(kl_keyset_read_file(kl_store_keys(e->options.store), path, KL_CRYPTO_OBJECT, &reader, err));
+    KL_TRY(kl_keyset_read_file(kl_kv_keys(e->options.store), path, KL_CRYPTO_OBJECT, &reader, err));
     enum kl_rc rc = kl_crypto_reader_size(reader, &bytes, err);
     if (rc == KL_OK) {
         rc = create_copy(e, 2 * bytes, out, err); /* the graph needs as much memory again */
@@ -204,7 +204,7 @@ enum kl_rc kl__vector_file_load(const struct kl__vector_file *f, struct kl__grap
         return KL_E_NOT_FOUND;
     }
     __attribute__((cleanup(kl_memory_file_deinit))) struct kl_memory_file copy = {0};
-    bool ok = kl_store_keys(f->engine->options.store) == NULL || decrypt_file(f->engine, path, &copy, &err) == KL_OK;
+    bool ok = kl_kv_keys(f->engine->options.store) == NULL || decrypt_file(f->engine, path, &copy, &err) == KL_OK;
     ok = ok && read_footer(copy.path != NULL ? copy.fd : fd, f, &footer);
     close(fd);
     if (!ok || kl__graph_load(g, copy.path != NULL ? copy.path : path, footer.body, &err) != KL_OK) {

@@ -3,7 +3,7 @@
 #define KL_STORAGE_INDEX_VECTOR_INTERNAL_H
 
 #include "storage/index/vector.h"
-#include "storage/shard/writer.h"
+#include "storage/writer/writer.h"
 
 /* ---- graph.c: one graph ---- */
 struct kl__graph;

@@ -117,14 +117,14 @@ enum kl_rc kl__all_users_save(struct kl_engine *e, int64_t number, const struct 
 enum kl_rc kl__all_users_load_statement(
     struct kl_engine *e, int64_t number, struct kl_pinned *ret, struct kl_err *err) {
     struct kl_key key;
-    return kl_store_get(e->options.store, NULL, KL_CF_META, record_key(STATEMENT, number, &key), ret, err);
+    return kl_kv_get(e->options.store, NULL, KL_CF_META, record_key(STATEMENT, number, &key), ret, err);
 }
 
 enum kl_rc kl__all_users_load_progress(
     struct kl_engine *e, int64_t number, struct kl__all_users_progress *ret, struct kl_err *err) {
     struct kl_key key;
     struct kl_pinned record;
-    KL_TRY(kl_store_get(e->options.store, NULL, KL_CF_META, record_key(PROGRESS, number, &key), &record, err));
+    KL_TRY(kl_kv_get(e->options.store, NULL, KL_CF_META, record_key(PROGRESS, number, &key), &record, err));
     enum kl_rc rc = kl__all_users_decode_progress(record.value, ret, err);
     kl_pinned_release(&record);
     return rc;

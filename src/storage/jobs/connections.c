@@ -1,7 +1,7 @@
 /* The registry of PostgreSQL connections; see connections.h. A connection id has the node number in its high bits and a
  * counter in its low bits, so it is unique within a cluster. */
 #include "storage/jobs/connections.h"
-#include "storage/shard/writer.h"
+#include "storage/writer/writer.h"
 
 #include <openssl/crypto.h>
 #include <stdlib.h>

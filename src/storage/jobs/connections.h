@@ -3,7 +3,7 @@
 #ifndef KL_STORAGE_JOBS_CONNECTIONS_H
 #define KL_STORAGE_JOBS_CONNECTIONS_H
 
-#include "storage/shard/shard.h"
+#include "storage/writer/shard.h"
 
 enum kl_activity_state { KL_ACTIVITY_IDLE, KL_ACTIVITY_ACTIVE, KL_ACTIVITY_IN_TRANSACTION, KL_ACTIVITY_FAILED };
 #define KL_ACTIVITY_QUERY_MAX 1024 /* bytes of query text that are kept */

@@ -6,10 +6,10 @@
  *
  * jobs.lock is a leaf lock, except for the writer's mailbox. It is not held while a job runs or while waiting for a
  * commit. A thread that uses a job without the lock sets the job's `busy` flag, so that it is not freed. */
-#include "duck/duck.h"
+#include "duckdb/api.h"
 #include "storage/jobs/jobs_internal.h"
 #include "storage/jobs/tasks.h"
-#include "storage/shard/peers.h"
+#include "storage/rpc/peers.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -382,7 +382,7 @@ struct kl__jobs *kl__jobs_new(struct kl_engine *e) {
         .name = "jobs", .nice = JOBS_LOWERED, .background = true, .threads = j->n_runners, .capacity = j->n_runners};
     j->pool = kl_pool_new(&o);
     /* start the watchdog thread here, or it could inherit the low priority of the first job */
-    kl_duck_watchdog_start();
+    kl_duckdb_watchdog_start();
     pthread_mutex_init(&j->lock, NULL);
     pthread_condattr_init(&attr);
     pthread_condattr_setclock(&attr, CLOCK_MONOTONIC);
@@ -396,7 +396,7 @@ void kl__jobs_free(struct kl__jobs *j) {
         return;
     }
     kl_pool_free(j->pool);
-    kl_duck_watchdog_stop();
+    kl_duckdb_watchdog_stop();
     while (j->newest != NULL) {
         drop_job(j, j->newest);
     }
@@ -408,8 +408,8 @@ void kl__jobs_free(struct kl__jobs *j) {
 
 /* Returns true if the process that started the job is still running, which means that it lost leadership and did not
  * crash. */
-static bool node_is_still_up(const struct kl__job *job, const struct kl_cluster_state *s) {
-    for (const struct kl_cluster_member *m = s->members; m < s->members + s->n_members; m++) {
+static bool node_is_still_up(const struct kl__job *job, const struct kl_raft_state *s) {
+    for (const struct kl_raft_member *m = s->members; m < s->members + s->n_members; m++) {
         if (m->node == job->node) {
             return m->reachable && m->report.uptime_s > KL_MAX(kl_clock_wall_us() - job->started_us, 0) / KL_US_PER_SEC;
         }
@@ -419,7 +419,7 @@ static bool node_is_still_up(const struct kl__job *job, const struct kl_cluster_
 
 /* Adjusts the state of a job that was left by a previous run of the server or by the previous leader. An unfinished job
  * is queued again. */
-static void resume_job(struct kl__job *job, const struct kl_cluster_state *s) {
+static void resume_job(struct kl__job *job, const struct kl_raft_state *s) {
     job->crashes += job->status == KL__JOB_RUNNING && !node_is_still_up(job, s);
     if (job->status < KL__JOB_COMPLETED) {
         job->status = KL__JOB_QUEUED;
@@ -429,7 +429,7 @@ static void resume_job(struct kl__job *job, const struct kl_cluster_state *s) {
 }
 
 /* Adds the stored jobs to the list, and resumes them if `runs` is true. Corrupt records are logged and skipped. */
-static enum kl_rc load_jobs(struct kl__jobs *j, bool runs, const struct kl_cluster_state *s, struct kl_err *err) {
+static enum kl_rc load_jobs(struct kl__jobs *j, bool runs, const struct kl_raft_state *s, struct kl_err *err) {
     struct kl_iter *it = kl_record_iter(j->engine->options.store, KL_META_JOB, NULL);
     uint64_t index = kl__stored_index(j->engine);
     for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
@@ -469,9 +469,9 @@ static void drop_jobs(struct kl__jobs *j, bool runs) {
 }
 
 enum kl_rc kl__jobs_start(struct kl__jobs *j, bool runs, struct kl_err *err) {
-    struct kl_cluster_state s = {0};
+    struct kl_raft_state s = {0};
     if (j->engine->cluster != NULL) {
-        kl_cluster_state(j->engine->cluster, &s);
+        kl_raft_state(j->engine->cluster, &s);
     }
     pthread_mutex_lock(&j->lock);
     drop_jobs(j, runs);

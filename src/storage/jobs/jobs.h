@@ -12,7 +12,7 @@
 #ifndef KL_STORAGE_JOBS_JOBS_H
 #define KL_STORAGE_JOBS_JOBS_H
 
-#include "storage/shard/writer.h"
+#include "storage/writer/writer.h"
 
 #define KL__JOB_ID_BYTES 24
 

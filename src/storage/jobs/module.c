@@ -1,7 +1,7 @@
 /* The module descriptor of the job list. */
 #include "storage/jobs/all_users_record.h"
 #include "storage/jobs/jobs.h"
-#include "storage/shard/module.h"
+#include "storage/writer/module.h"
 
 static enum kl_rc apply_job(struct kl__replicated *r, const struct kl_op *op, struct kl_err *err) {
     return kl__job_follow(r->engine->jobs, op->key, op->value, err);

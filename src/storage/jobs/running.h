@@ -2,7 +2,7 @@
 #ifndef KL_STORAGE_JOBS_RUNNING_H
 #define KL_STORAGE_JOBS_RUNNING_H
 
-#include "storage/shard/shard.h"
+#include "storage/writer/shard.h"
 
 /* A list entry, embedded in the running object, which must remain valid from kl__running_enter until kl__running_leave.
  * Any thread. */

@@ -1,4 +1,4 @@
-/* Tasks: the part of a job that every Raft group performs on its own shards. groups/tasks.c implements them.
+/* Tasks: the part of a job that every Raft group performs on its own shards. cluster/sharding/tasks.c implements them.
  *
  * An ordinary job on the leader of group 0 calls kl__task_run, receives each group's result, and then makes its final
  * commit itself. The call commits a TASK record, which exists until the job ends. A further call with another kind or
@@ -10,8 +10,8 @@
 #define KL_STORAGE_JOBS_TASKS_H
 
 #include "storage/jobs/jobs.h"
-#include "storage/shard/shard_map.h"
-#include "store/key.h"
+#include "storage/writer/shard_map.h"
+#include "kv/key.h"
 
 #define KL__TASK_BYTES_MAX ((size_t)4 << 20) /* size limit of an input, and of one group's result */
 

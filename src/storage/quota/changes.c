@@ -5,8 +5,8 @@
 #include "auth/changes.h"
 #include "storage/history/history.h"
 #include "storage/quota/ledger.h"
-#include "storage/shard/erased.h"
-#include "storage/shard/shard_map.h"
+#include "storage/writer/erased.h"
+#include "storage/writer/shard_map.h"
 
 /* number of recent usage deltas searched for one of the same table; cascades alternate between a few tables */
 #define MERGE_WINDOW 8
@@ -184,7 +184,7 @@ enum kl_rc kl__quota_count_tombstone(struct kl__writer *w, struct kl_slice user,
 }
 
 enum kl_rc kl__quota_count_file(struct kl__writer *w, const struct kl_scope *scope, uint32_t table,
-    const struct kl_file *f, int sign, struct kl_err *err) {
+    const struct kl_file_column_record *f, int sign, struct kl_err *err) {
     bool is_shared = scope->kind == KL_SCOPE_SHARED, on_writer = w->kind == KL__ON_WRITER;
     const struct kl__quota_delta d = {.user = is_shared ? f->uploader : scope->user,
         .table = table,

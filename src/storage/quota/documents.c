@@ -4,7 +4,7 @@
 
 #include "storage/history/files.h"
 #include "storage/quota/quota.h"
-#include "store/key.h"
+#include "kv/key.h"
 
 #define VERSION_MASK ((INT64_C(1) << (8 * KL_DOCUMENT_VERSION_BYTES)) - 1)
 
@@ -14,7 +14,7 @@ int64_t kl__document_new_id(int64_t previous) {
 }
 
 void kl__document_owner_key(struct kl_key *k, const struct kl_scope *scope, uint32_t table, int64_t id) {
-    kl_file_key_document(k, scope, table, id);
+    kl_file_column_key_document(k, scope, table, id);
     kl_key_append(k, KL_S("o"));
 }
 
@@ -22,12 +22,12 @@ enum kl_rc kl__document_size(const struct kl__document *d, int64_t *ret, struct 
     struct kl_slice record = KL_SLICE_NONE;
     struct kl_key key;
     *ret = 0;
-    kl_file_key_document_size(&key, d->scope, d->table, d->id);
+    kl_file_column_key_document_size(&key, d->scope, d->table, d->id);
     enum kl_rc rc = kl_batch_get(d->shard->batch, KL_CF_IDX, kl_key_view(&key), &d->writer->idx, err);
     if (rc != KL_E_NOT_FOUND) {
         KL_TRY(rc);
         record = kl_buf_view(&d->writer->idx);
-        KL_TRY(kl_file_decode_document_size(record, ret, err));
+        KL_TRY(kl_file_column_decode_document_size(record, ret, err));
     }
     return kl__writer_track_read(d->writer, d->shard, KL_CF_IDX, kl_key_view(&key), record, err);
 }
@@ -36,11 +36,11 @@ enum kl_rc kl__document_resize(const struct kl__document *d, struct kl_slice use
     const uint64_t record = __builtin_bswap64((uint64_t)bytes);
     struct kl_key key;
     int64_t before = 0;
-    kl_file_key_document_size(&key, d->scope, d->table, d->id);
+    kl_file_column_key_document_size(&key, d->scope, d->table, d->id);
     enum kl_rc rc = kl_batch_get(d->shard->batch, KL_CF_IDX, kl_key_view(&key), &d->writer->idx, err);
     if (rc != KL_E_NOT_FOUND) {
         KL_TRY(rc);
-        KL_TRY(kl_file_decode_document_size(kl_buf_view(&d->writer->idx), &before, err));
+        KL_TRY(kl_file_column_decode_document_size(kl_buf_view(&d->writer->idx), &before, err));
     }
 
     if (bytes > 0) {
@@ -53,7 +53,7 @@ enum kl_rc kl__document_resize(const struct kl__document *d, struct kl_slice use
 
 enum kl_rc kl__document_forget(const struct kl__document *d, struct kl_err *err) {
     struct kl_key from, to;
-    kl_file_key_document(&from, d->scope, d->table, d->id);
+    kl_file_column_key_document(&from, d->scope, d->table, d->id);
     to = from;
     bool has_end = kl_key_next_prefix(&to);
     KL_ASSERT(has_end);
@@ -68,13 +68,13 @@ enum kl_rc kl__document_forget_versions(const struct kl__document *d, struct kl_
     struct kl__document version = *d;
     struct kl_key prefix;
     enum kl_rc rc = KL_OK;
-    kl_file_key_document_size(&prefix, d->scope, d->table, d->id);
+    kl_file_column_key_document_size(&prefix, d->scope, d->table, d->id);
     prefix.len -= KL_DOCUMENT_VERSION_BYTES;
 
     const struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&prefix)};
     struct kl_iter *it = kl_iter_new(d->writer->engine->options.store, &o);
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
-        version.id = kl_file_key_last(kl_iter_key(it));
+        version.id = kl_file_column_key_last(kl_iter_key(it));
         if (!kl__file_is_referenced(d->shard, d->scope, d->table, version.id)) {
             rc = kl__document_forget(&version, err);
         }

@@ -1,8 +1,8 @@
-/* Accounting and removal of the documents of DOCUMENT columns. file/file.h describes their keys. */
+/* Accounting and removal of the documents of DOCUMENT columns. file_column/file_column.h describes their keys. */
 #ifndef KL_STORAGE_QUOTA_DOCUMENTS_H
 #define KL_STORAGE_QUOTA_DOCUMENTS_H
 
-#include "storage/shard/writer.h"
+#include "storage/writer/writer.h"
 
 #define KL__DOCUMENT_EMPTY_BYTES 256 /* the size that is charged for a version without content */
 

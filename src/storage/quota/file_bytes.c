@@ -47,12 +47,12 @@ static enum kl_rc count_uploaded(
     return KL_OK;
 }
 
-enum kl_rc kl__files_count(struct kl__shard *s, const struct kl_scope *scope, uint32_t table, const struct kl_file *f,
-    int sign, struct kl_err *err) {
+enum kl_rc kl__files_count(struct kl__shard *s, const struct kl_scope *scope, uint32_t table,
+    const struct kl_file_column_record *f, int sign, struct kl_err *err) {
     struct kl_key k;
     uint64_t sum;
     KL_TRY(kl__quota_count_file(kl__writer_current(), scope, table, f, sign, err));
-    kl_file_key_bytes(&k, scope, table);
+    kl_file_column_key_bytes(&k, scope, table);
     enum kl_rc rc = read_sum(s, &k, &sum, err);
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
@@ -61,7 +61,7 @@ enum kl_rc kl__files_count(struct kl__shard *s, const struct kl_scope *scope, ui
     if (f->uploader.len == 0) {
         return KL_OK;
     }
-    kl_file_key_uploaded(&k, scope, table, f->uploader);
+    kl_file_column_key_uploaded(&k, scope, table, f->uploader);
     return count_uploaded(s, &k, f->size, sign, err);
 }
 
@@ -72,11 +72,11 @@ static enum kl_rc compute_sums(struct kl__shard *s, const struct kl_scope *scope
     struct kl_key k;
     uint64_t all = 0;
     enum kl_rc rc = KL_OK;
-    kl_file_key(&k, scope, table, -1);
+    kl_file_column_key(&k, scope, table, -1);
     struct kl_iter *it = kl_batch_iter(s->batch, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&k)});
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
-        struct kl_file f = {0};
-        rc = kl_file_decode(kl_iter_value(it), kl_file_key_last(kl_iter_key(it)), &f, err);
+        struct kl_file_column_record f = {0};
+        rc = kl_file_column_decode(kl_iter_value(it), kl_file_column_key_last(kl_iter_key(it)), &f, err);
         all += f.size;
         if (f.uploader.len > 0 && f.size > 0) {
             kl_map_put(&uploaded, f.uploader, (void *)((uintptr_t)kl_map_get(&uploaded, f.uploader) + f.size));
@@ -85,12 +85,12 @@ static enum kl_rc compute_sums(struct kl__shard *s, const struct kl_scope *scope
     rc = kl_iter_end(it, rc, err);
     const struct kl_map_entry *en;
     for (size_t at = 0; rc == KL_OK && (en = kl_map_next(&uploaded, &at)) != NULL;) {
-        kl_file_key_uploaded(&k, scope, table, kl_slice(en->key, en->key_len));
+        kl_file_column_key_uploaded(&k, scope, table, kl_slice(en->key, en->key_len));
         put_sum(s, &k, (uintptr_t)en->value);
     }
     kl_map_deinit(&uploaded);
     KL_TRY(rc);
-    kl_file_key_bytes(&k, scope, table);
+    kl_file_column_key_bytes(&k, scope, table);
     put_sum(s, &k, all);
     return KL_OK;
 }
@@ -98,14 +98,14 @@ static enum kl_rc compute_sums(struct kl__shard *s, const struct kl_scope *scope
 static enum kl_rc bytes_in(struct kl__shard *s, const struct kl_scope *scope, uint32_t table, struct kl_slice user,
     uint64_t *ret, struct kl_err *err) {
     struct kl_key k;
-    kl_file_key_bytes(&k, scope, table);
+    kl_file_column_key_bytes(&k, scope, table);
     enum kl_rc rc = read_sum(s, &k, ret, err);
     if (rc == KL_E_NOT_FOUND) {
         rc = compute_sums(s, scope, table, err);
     }
     KL_TRY(rc);
     if (scope->kind == KL_SCOPE_SHARED) {
-        kl_file_key_uploaded(&k, scope, table, user);
+        kl_file_column_key_uploaded(&k, scope, table, user);
     }
     rc = read_sum(s, &k, ret, err);
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;

@@ -1,5 +1,5 @@
 /* Deletes file records, and marks their content as garbage unless it is shared. Runs on the shard's writer. See
- * file/file.h for the formats. */
+ * file_column/file_column.h for the formats. */
 #include "storage/history/files.h"
 #include "storage/quota/documents.h"
 #include "storage/quota/file_records.h"
@@ -8,25 +8,25 @@
 #define FILES_PER_COMMIT 500
 
 static enum kl_rc read_record(struct kl__writer *w, struct kl__shard *s, const struct kl_scope *scope, uint32_t table,
-    int64_t id, struct kl_file *ret, struct kl_err *err) {
+    int64_t id, struct kl_file_column_record *ret, struct kl_err *err) {
     struct kl_key k;
-    kl_file_key(&k, scope, table, id);
+    kl_file_column_key(&k, scope, table, id);
     KL_TRY(kl_batch_get(s->batch, KL_CF_IDX, kl_key_view(&k), &w->idx, err));
     struct kl_slice record = kl_arena_dup(&w->scratch, kl_buf_view(&w->idx));
-    return record.ptr != NULL ? kl_file_decode(record, id, ret, err) : kl_fail(err, KL_E_NOMEM, "out of memory");
+    return record.ptr != NULL ? kl_file_column_decode(record, id, ret, err) : kl_fail(err, KL_E_NOMEM, "out of memory");
 }
 
 /* Sets *ret to whether another file has the same content stored at the same path. */
 static enum kl_rc is_shared(struct kl__writer *w, struct kl__shard *s, const struct kl_scope *scope, uint32_t table,
-    const struct kl_file *f, bool *ret, struct kl_err *err) {
+    const struct kl_file_column_record *f, bool *ret, struct kl_err *err) {
     struct kl_key k;
-    struct kl_file other;
-    kl_file_key_content(&k, scope, table, f->sha256, -1);
+    struct kl_file_column_record other;
+    kl_file_column_key_content(&k, scope, table, f->sha256, -1);
     struct kl_iter *it = kl_batch_iter(s->batch, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&k)});
     enum kl_rc rc = KL_OK;
     *ret = false;
     for (kl_iter_seek_first(it); rc == KL_OK && !*ret && kl_iter_valid(it); kl_iter_next(it)) {
-        rc = read_record(w, s, scope, table, kl_file_key_last(kl_iter_key(it)), &other, err);
+        rc = read_record(w, s, scope, table, kl_file_column_key_last(kl_iter_key(it)), &other, err);
         *ret = rc == KL_OK && kl_slice_eq(other.path, f->path);
         rc = rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
@@ -35,7 +35,7 @@ static enum kl_rc is_shared(struct kl__writer *w, struct kl__shard *s, const str
 
 bool kl__file_is_referenced(struct kl__shard *s, const struct kl_scope *scope, uint32_t table, int64_t id) {
     struct kl_key k;
-    kl_file_key_uses(&k, scope, table, id);
+    kl_file_column_key_uses(&k, scope, table, id);
     struct kl_iter *it = kl_batch_iter(s->batch, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&k)});
     kl_iter_seek_first(it);
     struct kl_err ignored;
@@ -50,7 +50,7 @@ static char *text_of(struct kl__writer *w, struct kl_slice s) {
 
 enum kl_rc kl__file_forget(struct kl__writer *w, struct kl__shard *s, const struct kl_scope *scope, uint32_t table,
     int64_t id, bool only_new, struct kl_err *err) {
-    struct kl_file f;
+    struct kl_file_column_record f;
     struct kl_key k;
     bool shared;
     if (id >= KL_DOCUMENT_ID_MIN) {
@@ -60,11 +60,11 @@ enum kl_rc kl__file_forget(struct kl__writer *w, struct kl__shard *s, const stru
     if (rc != KL_OK || (only_new && !f.is_new)) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
-    kl_file_key_content(&k, scope, table, f.sha256, id);
+    kl_file_column_key_content(&k, scope, table, f.sha256, id);
     kl_batch_del(s->batch, KL_CF_IDX, kl_key_view(&k));
-    kl_file_key_due(&k, scope, table, KL_FILE_DUE_AT_START, id);
+    kl_file_column_key_due(&k, scope, table, KL_FILE_COLUMN_DUE_AT_START, id);
     kl_batch_del(s->batch, KL_CF_IDX, kl_key_view(&k));
-    kl_file_key(&k, scope, table, id);
+    kl_file_column_key(&k, scope, table, id);
     kl_batch_del(s->batch, KL_CF_IDX, kl_key_view(&k));
     kl__history_forget_file(s->batch, scope, table, id);
     KL_TRY(kl__files_count(s, scope, table, &f, -1, err));
@@ -103,12 +103,12 @@ enum kl_rc kl__files_forget_all(struct kl_engine *e, const struct kl_scope *scop
     struct forget f = {.scope = scope, .table = table};
     do {
         struct kl_key k;
-        kl_file_key(&k, f.scope, f.table, -1);
+        kl_file_column_key(&k, f.scope, f.table, -1);
         struct kl_iter *it =
             kl_iter_new(e->options.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&k)});
         f.n = 0;
         for (kl_iter_seek_first(it); kl_iter_valid(it) && f.n < FILES_PER_COMMIT; kl_iter_next(it)) {
-            f.ids[f.n++] = kl_file_key_last(kl_iter_key(it));
+            f.ids[f.n++] = kl_file_column_key_last(kl_iter_key(it));
         }
         KL_TRY(kl_iter_end(it, KL_OK, err));
         if (f.n > 0) {
@@ -124,9 +124,9 @@ enum kl_rc kl__files_forget_all(struct kl_engine *e, const struct kl_scope *scop
 /* Deletes the file if no row references it. Otherwise, clears its uploader if that is an erased user. */
 static enum kl_rc disown_file(
     const struct forget *x, struct kl__writer *w, struct kl__shard *s, int64_t id, struct kl_err *err) {
-    struct kl_file f;
+    struct kl_file_column_record f;
     struct kl_key k;
-    kl_file_key_due(&k, x->scope, x->table, KL__FILE_DUE_ERASED, id);
+    kl_file_column_key_due(&k, x->scope, x->table, KL__FILE_DUE_ERASED, id);
     kl_batch_del(s->batch, KL_CF_IDX, kl_key_view(&k));
     if (id >= KL_DOCUMENT_ID_MIN) {
         return kl__document_forget_versions(&(struct kl__document){w, s, x->scope, x->table, id}, err);
@@ -141,8 +141,8 @@ static enum kl_rc disown_file(
     KL_TRY(kl__files_count(s, x->scope, x->table, &f, -1, err));
     f.uploader = KL_SLICE_NONE;
     kl_buf_clear(&w->idx);
-    kl_file_encode(&f, &w->idx);
-    kl_file_key(&k, x->scope, x->table, id);
+    kl_file_column_encode(&f, &w->idx);
+    kl_file_column_key(&k, x->scope, x->table, id);
     kl_batch_put(s->batch, KL_CF_IDX, kl_key_view(&k), kl_buf_view(&w->idx));
     return kl__files_count(s, x->scope, x->table, &f, 1, err);
 }
@@ -170,8 +170,8 @@ static enum kl_rc disown_below(
         kl_iter_new(e->options.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(prefix)});
     enum kl_rc rc = KL_OK;
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
-        struct kl_file f = {.id = kl_file_key_last(kl_iter_key(it))};
-        rc = records ? kl_file_decode(kl_iter_value(it), f.id, &f, err) : KL_OK;
+        struct kl_file_column_record f = {.id = kl_file_column_key_last(kl_iter_key(it))};
+        rc = records ? kl_file_column_decode(kl_iter_value(it), f.id, &f, err) : KL_OK;
         if (rc == KL_OK && (!records || kl_map_get(x->users, f.uploader) != NULL)) {
             x->ids[x->n++] = f.id;
             rc = x->n == FILES_PER_COMMIT ? commit_disown(e, x, err) : KL_OK;
@@ -185,9 +185,9 @@ enum kl_rc kl__files_disown(struct kl_engine *e, uint32_t table, const struct kl
     const struct kl_scope scope = {.shard = KL_SHARD_SHARED, .kind = KL_SCOPE_SHARED};
     struct forget x = {.scope = &scope, .table = table, .users = users, .apply = apply_disown};
     struct kl_key k;
-    kl_file_key_due(&k, &scope, table, KL__FILE_DUE_ERASED, -1);
+    kl_file_column_key_due(&k, &scope, table, KL__FILE_DUE_ERASED, -1);
     KL_TRY(disown_below(e, &x, &k, false, err));
-    kl_file_key(&k, &scope, table, -1);
+    kl_file_column_key(&k, &scope, table, -1);
     return disown_below(e, &x, &k, true, err);
 }
 
@@ -214,6 +214,6 @@ enum kl_rc kl__documents_erase(struct kl_engine *e, uint32_t table, const struct
     const struct kl_scope scope = {.shard = KL_SHARD_SHARED, .kind = KL_SCOPE_SHARED};
     struct forget x = {.scope = &scope, .table = table, .users = owners, .apply = apply_erase_documents};
     struct kl_key k;
-    kl_file_key_due(&k, &scope, table, -1, -1); /* every unreferenced version has such an entry */
+    kl_file_column_key_due(&k, &scope, table, -1, -1); /* every unreferenced version has such an entry */
     return disown_below(e, &x, &k, false, err);
 }

@@ -2,7 +2,7 @@
 #ifndef KL_STORAGE_QUOTA_FILE_RECORDS_H
 #define KL_STORAGE_QUOTA_FILE_RECORDS_H
 
-#include "storage/shard/writer.h"
+#include "storage/writer/writer.h"
 
 /* ---- file_bytes.c ---- */
 /* Returns true if the table's files can count toward a user's file storage. */
@@ -15,8 +15,8 @@ enum kl_rc kl__files_bytes(
     struct kl__writer *w, struct kl__shard *s, struct kl_slice user, uint64_t *ret, struct kl_err *err);
 /* Updates the total file sizes of the partition and the uploader when a file record is added (sign 1) or deleted (sign
  * -1). */
-enum kl_rc kl__files_count(struct kl__shard *s, const struct kl_scope *scope, uint32_t table, const struct kl_file *f,
-    int sign, struct kl_err *err);
+enum kl_rc kl__files_count(struct kl__shard *s, const struct kl_scope *scope, uint32_t table,
+    const struct kl_file_column_record *f, int sign, struct kl_err *err);
 
 /* ---- file_delete.c ---- */
 /* Deletes a file's record, if it exists. The content is marked as garbage unless another file shares it. If only_new is
@@ -26,7 +26,8 @@ enum kl_rc kl__file_forget(struct kl__writer *w, struct kl__shard *s, const stru
 /* Deletes the records of all files in a partition, when its table is dropped or its user is erased. Blocks until the
  * commits are done. */
 enum kl_rc kl__files_forget_all(struct kl_engine *e, const struct kl_scope *scope, uint32_t table, struct kl_err *err);
-/* time at which an erasure schedules files to be checked for deletion ('d' entries in file/file.h); far in the past */
+/* time at which an erasure schedules files to be checked for deletion ('d' entries in file_column/file_column.h); far
+ * in the past */
 #define KL__FILE_DUE_ERASED 1
 /* Handles the files of the erased `users` in a SHARED table: those that they uploaded, and those that erased rows
  * referenced. Deletes the files that no row references, and removes the users as uploaders from the rest. Blocks until

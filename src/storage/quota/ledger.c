@@ -11,7 +11,7 @@
 #include "storage/history/history.h"
 #include "storage/quota/ledger.h"
 #include "storage/scan/user_records.h"
-#include "store/key.h"
+#include "kv/key.h"
 
 #include <openssl/sha.h>
 #include <stdlib.h>
@@ -35,7 +35,7 @@ int64_t kl__row_cost(struct kl_slice row) {
     return ROW_OVERHEAD + (int64_t)(kl_row_split(row, INT64_MAX, &head, &body) == KL_OK ? body.len : row.len);
 }
 
-int64_t kl__file_cost(const struct kl_file *f) { return FILE_OVERHEAD + (int64_t)f->size; }
+int64_t kl__file_cost(const struct kl_file_column_record *f) { return FILE_OVERHEAD + (int64_t)f->size; }
 
 void kl__ledger_init(
     struct kl__ledger *l, struct kl_engine *e, const struct kl_cat *cat, struct kl_slice user, bool is_shared) {
@@ -268,7 +268,7 @@ enum kl_rc kl__ledger_read(struct kl__ledger *l, const struct kl__writer *w, str
         kl_buf_deinit(&record);
     } else {
         struct kl_pinned record;
-        rc = kl_store_get(l->engine->options.store, l->snap, KL_CF_DEAD, kl_key_view(&key), &record, err);
+        rc = kl_kv_get(l->engine->options.store, l->snap, KL_CF_DEAD, kl_key_view(&key), &record, err);
         if (rc == KL_OK) {
             rc = decode_ledger(l, record.value, err);
             kl_pinned_release(&record);

@@ -87,7 +87,7 @@ void kl__ledger_clear_recount(const struct kl__ledger *l);
 /* Returns the bytes charged for a stored row or tombstone, or 0 for an empty slice. */
 int64_t kl__row_cost(struct kl_slice row);
 /* Returns the bytes charged for a file. */
-int64_t kl__file_cost(const struct kl_file *f);
+int64_t kl__file_cost(const struct kl_file_column_record *f);
 
 /* ---- usage.c ---- */
 /* Sets *ret to the storage limit of the account with this id, or to 0 if it has no limit or does not exist. */

@@ -8,8 +8,8 @@
 #ifndef KL_STORAGE_QUOTA_QUOTA_H
 #define KL_STORAGE_QUOTA_QUOTA_H
 
-#include "file/file.h"
-#include "storage/shard/writer.h"
+#include "file_column/file_column.h"
+#include "storage/writer/writer.h"
 
 /* Callback that sets *ret to the size of a user's durable streams in bytes. It reads through `batch`, or reads the
  * committed state if `batch` is NULL. */
@@ -86,7 +86,7 @@ enum kl_rc kl__quota_count_tombstone(struct kl__writer *w, struct kl_slice user,
 /* Counts a file that is added (sign 1) or removed (sign -1) for the owner of its partition, or for its uploader in a
  * SHARED table. On a writer thread, applies the change immediately and may return KL_E_QUOTA. */
 enum kl_rc kl__quota_count_file(struct kl__writer *w, const struct kl_scope *scope, uint32_t table,
-    const struct kl_file *f, int sign, struct kl_err *err);
+    const struct kl_file_column_record *f, int sign, struct kl_err *err);
 /* Counts a change of a document's size for `user`, with the same rules as kl__quota_count_file. A document counts like
  * a file in a USER table, and like a row in a SHARED table, where it has no single owner. */
 enum kl_rc kl__quota_count_document(struct kl__writer *w, const struct kl_scope *scope, uint32_t table,

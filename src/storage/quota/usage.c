@@ -6,8 +6,8 @@
 #include "storage/history/history.h"
 #include "storage/quota/ledger.h"
 #include "storage/scan/user_records.h"
-#include "storage/shard/erased.h"
-#include "storage/shard/shard_map.h"
+#include "storage/writer/erased.h"
+#include "storage/writer/shard_map.h"
 
 #include <stdlib.h>
 
@@ -108,24 +108,24 @@ static enum kl_rc measure_partition(struct kl__ledger *found, struct kl_table *t
     kl__ledger_add(found, t->id, KL__USAGE_ROWS, sum.bytes);
 
     struct kl_key prefix;
-    kl_file_key(&prefix, &scope, t->id, -1);
+    kl_file_column_key(&prefix, &scope, t->id, -1);
     struct kl_iter *it = kl_iter_new(
         e->options.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&prefix), .snap = snap});
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
-        struct kl_file f;
-        rc = kl_file_decode(kl_iter_value(it), kl_file_key_last(kl_iter_key(it)), &f, err);
+        struct kl_file_column_record f;
+        rc = kl_file_column_decode(kl_iter_value(it), kl_file_column_key_last(kl_iter_key(it)), &f, err);
         if (rc == KL_OK) {
             kl__ledger_add(found, t->id, KL__USAGE_FILES, kl__file_cost(&f));
         }
     }
     KL_TRY(kl_iter_end(it, rc, err));
 
-    kl_file_key_document_size(&prefix, &scope, t->id, -1);
+    kl_file_column_key_document_size(&prefix, &scope, t->id, -1);
     it = kl_iter_new(
         e->options.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&prefix), .snap = snap});
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         int64_t bytes = 0;
-        rc = kl_file_decode_document_size(kl_iter_value(it), &bytes, err);
+        rc = kl_file_column_decode_document_size(kl_iter_value(it), &bytes, err);
         kl__ledger_add(found, t->id, KL__USAGE_FILES, bytes);
     }
     return kl_iter_end(it, rc, err);

@@ -319,7 +319,7 @@ enum kl_rc kl__entries_find(struct kl__entries *x, struct kl_slice key, struct k
     x->cost += KL__COST_GET;
     enum kl_rc rc = p->batch != NULL
                         ? kl_batch_get(p->batch, cf, kl_key_view(&full_key), &copy, err)
-                        : kl_store_get(p->engine->options.store, p->snap, cf, kl_key_view(&full_key), &pinned, err);
+                        : kl_kv_get(p->engine->options.store, p->snap, cf, kl_key_view(&full_key), &pinned, err);
     *ret = (struct kl__entry){.key = key};
     if (rc == KL_OK) {
         ret->seq = seq_in_value(x, p->batch != NULL ? kl_buf_view(&copy) : pinned.value);

@@ -81,7 +81,7 @@ enum kl_rc kl__cold_is_dead(const struct kl__partition *p, int64_t seq, struct k
     if (p->batch != NULL) {
         return kl_batch_get(p->batch, KL_CF_DEAD, kl_key_view(&k), &kl__writer_current()->value, err);
     }
-    KL_TRY(kl_store_get(p->engine->options.store, p->snap, KL_CF_DEAD, kl_key_view(&k), &mark, err));
+    KL_TRY(kl_kv_get(p->engine->options.store, p->snap, KL_CF_DEAD, kl_key_view(&k), &mark, err));
     kl_pinned_release(&mark);
     return KL_OK;
 }

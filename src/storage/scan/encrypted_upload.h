@@ -7,8 +7,8 @@
 
 struct kl__upload_reader;
 /* Creates a reader, which borrows the storage and the file's header. */
-enum kl_rc kl__upload_reader_new(struct kl_engine *e, struct kl__open_storage *storage, const struct kl_file *f,
-    struct kl__upload_reader **ret, struct kl_err *err);
+enum kl_rc kl__upload_reader_new(struct kl_engine *e, struct kl__open_storage *storage,
+    const struct kl_file_column_record *f, struct kl__upload_reader **ret, struct kl_err *err);
 /* Frees the reader. Accepts NULL. */
 void kl__upload_reader_free(struct kl__upload_reader *r);
 /* Appends a range that lies within the file. Returns KL_E_CORRUPT if the object was modified or replaced, and no other

@@ -103,7 +103,7 @@ static enum kl_rc fetch_hot(struct kl__fetch *f, int64_t seq, struct kl_slice *r
         return fetch_by_iterator(f, kl_key_view(&k), ret, err);
     }
     unpin(f);
-    KL_TRY(kl_store_get(p->engine->options.store, p->snap, KL_CF_ROW, kl_key_view(&k), &f->row, err));
+    KL_TRY(kl_kv_get(p->engine->options.store, p->snap, KL_CF_ROW, kl_key_view(&k), &f->row, err));
     f->pinned = true;
     f->cost += KL__COST_GET;
     *ret = f->row.value;

@@ -11,7 +11,7 @@
  * these functions. */
 #include "storage/scan/file_cache.h"
 #include "storage/scan/replicas.h"
-#include "store/key.h"
+#include "kv/key.h"
 
 #include <dirent.h>
 #include <errno.h>
@@ -178,12 +178,13 @@ static enum kl_rc download_file(struct kl_engine *e, const struct kl_segment *s,
     const struct kl__stored_file file = kl__file_of_segment(s);
     KL_TRY(kl__replica_ensure(e, &file, until, err));
     KL_TRY(kl__archive_open(e, s->storage_id, &o, err));
-    enum kl_rc rc = kl_blob_get_file(kl__archive_blob(o), s->path, NULL, part, until != NULL ? until : &stop, err);
+    enum kl_rc rc =
+        kl_object_store_get_file(kl__archive_blob(o), s->path, NULL, part, until != NULL ? until : &stop, err);
     kl__archive_close(e, o);
     if (rc != KL_OK) {
         return rc;
     }
-    rc = kl_cold_verify(s, part, err);
+    rc = kl_parquet_verify(s, part, err);
     if (rc != KL_OK) {
         kl_err_prefix(err, "storage \"%s\"", s->storage_id);
     } else if (kl_fault("copy.rename") ? (errno = EIO, true) : rename(part, path) != 0) {
@@ -214,7 +215,7 @@ static enum kl_rc check_or_download(struct kl_engine *e, const struct kl_segment
     const char *path, struct kl_err *err) {
     struct kl__file_cache *c = e->archive.cold->file_cache;
     bool exists = kl_path_exists(path);
-    if (exists && kl_cold_verify(s, path, NULL) == KL_OK) {
+    if (exists && kl_parquet_verify(s, path, NULL) == KL_OK) {
         return KL_OK;
     }
     KL_TRY(kl_dir_create(c->dir, 0700, err));
@@ -465,7 +466,7 @@ enum kl_rc kl__segment_file_verified(struct kl_engine *e, const struct kl_segmen
     if (verified) {
         return KL_OK;
     }
-    KL_TRY(kl_cold_verify(s, path, err));
+    KL_TRY(kl_parquet_verify(s, path, err));
     pthread_mutex_lock(&c->lock);
     mark_verified(c, name);
     pthread_mutex_unlock(&c->lock);

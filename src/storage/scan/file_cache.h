@@ -2,7 +2,7 @@
 #ifndef KL_STORAGE_SCAN_FILE_CACHE_H
 #define KL_STORAGE_SCAN_FILE_CACHE_H
 
-#include "storage/shard/state.h"
+#include "storage/writer/state.h"
 
 /* Removes the unused copies that no segment record references, which remain if another Raft group deletes the file.
  * Blocks, and may read all segment records. */

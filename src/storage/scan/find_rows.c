@@ -1,6 +1,6 @@
 /* Reads the rows that a text or vector index has found. They are identified by _seq, and some may have been deleted. */
 #include "storage/scan/scan_internal.h"
-#include "storage/shard/shard_map.h"
+#include "storage/writer/shard_map.h"
 
 #include <stdlib.h>
 

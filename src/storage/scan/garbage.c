@@ -10,9 +10,9 @@
  *   Key:    KL_META_GARBAGE u8 | shard u16 be | hash of the value u64
  *   Value:  version u8 (1) | storage id, 0 | path, 0 */
 #include "storage/scan/replicas.h"
-#include "storage/shard/feed.h"
-#include "storage/shard/group_requests.h"
-#include "storage/shard/replicate.h"
+#include "storage/writer/feed.h"
+#include "storage/rpc/group_requests.h"
+#include "storage/writer/replicate.h"
 
 #include <time.h>
 #include <xxhash.h>
@@ -102,7 +102,7 @@ static bool dir_is_in_use(
 }
 
 void kl__garbage_segments(struct kl__writer *w, struct kl__shard *s, const struct kl__garbage_segments *g) {
-    char manifest[KL_BLOB_PATH_MAX + sizeof(KL__MANIFEST)];
+    char manifest[KL_OBJECT_STORE_PATH_MAX + sizeof(KL__MANIFEST)];
     const struct kl_segment *last = NULL;
     for (size_t i = 0; i < g->n; i++) {
         const struct kl_segment *x = &g->list[i];
@@ -245,7 +245,7 @@ static enum kl_rc remove_claimed(struct sweep *s, const struct file *f, struct k
     if (e->follows) {
         KL_TRY(kl__fail_not_leader(e, err));
     }
-    enum kl_rc rc = kl_store_get(e->options.store, NULL, KL_CF_META, f->key, &record, err);
+    enum kl_rc rc = kl_kv_get(e->options.store, NULL, KL_CF_META, f->key, &record, err);
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
@@ -254,14 +254,13 @@ static enum kl_rc remove_claimed(struct sweep *s, const struct file *f, struct k
     if (!kl__serves_shard(e, shard) || kl__shard_arrived_since(e, shard, s->begun_ns)) {
         return KL_OK; /* the record may be from an incomplete copy, or another group may read the file */
     }
-    if (kl_store_failed(
-            e->options.store)) { /* the outcome of the last commit is unknown, and it may reference the file */
+    if (kl_kv_failed(e->options.store)) { /* the outcome of the last commit is unknown, and it may reference the file */
         return kl_fail(err, KL_E_IO, "the database is read-only");
     }
     KL_TRY(kl_fault_check("garbage.remove", err));
     rc = kl__archive_open(e, f->storage_id, &o, err);
     if (rc == KL_OK) {
-        rc = kl_blob_delete(kl__archive_blob(o), f->path, &until, err);
+        rc = kl_object_store_delete(kl__archive_blob(o), f->path, &until, err);
         kl__archive_close(e, o);
         kl__archive_drop_copy(e, f->storage_id, f->path);
     }
@@ -321,7 +320,7 @@ static enum kl_rc remove_files(struct sweep *s, struct file *files, struct kl_er
  * the removal of any file. */
 static struct file *select_unreadable(struct kl_engine *e, struct file *files, uint64_t listed) {
     struct kl__cold *c = e->archive.cold;
-    uint64_t oldest = kl_store_oldest_snapshot(e->options.store);
+    uint64_t oldest = kl_kv_oldest_snapshot(e->options.store);
     struct file *unreadable = NULL;
     pthread_mutex_lock(&c->removed_lock);
     if (c->listed_first_id != e->first_id) { /* another leader may have replaced the records */
@@ -384,15 +383,15 @@ static enum kl_rc clear_garbage(
     }
     kl_arena_init(&arena, LIST_BYTES);
     enum kl_rc rc = list_files(&s, &arena, &files, err);
-    uint64_t listed = kl_store_last_position(e->options.store), index = e->cluster != NULL ? kl__stored_index(e) : 0;
-    bool in_use = files != NULL && kl_store_oldest_snapshot(e->options.store) < listed;
+    uint64_t listed = kl_kv_last_position(e->options.store), index = e->cluster != NULL ? kl__stored_index(e) : 0;
+    bool in_use = files != NULL && kl_kv_oldest_snapshot(e->options.store) < listed;
     struct file *earlier = in_use && !wait ? select_unreadable(e, files, listed) : NULL;
     if (in_use && wait) {
-        kl_store_recall_snapshots(e->options.store);
+        kl_kv_recall_snapshots(e->options.store);
     }
     for (int64_t waited = 0; in_use && earlier == NULL && waited < timeout_ms && !e->stopping; waited += POLL_MS) {
         nanosleep(&(struct timespec){.tv_nsec = POLL_MS * 1000000}, NULL);
-        in_use = kl_store_oldest_snapshot(e->options.store) < listed;
+        in_use = kl_kv_oldest_snapshot(e->options.store) < listed;
     }
     if (earlier != NULL) {
         files = earlier;

@@ -286,7 +286,7 @@ static enum kl_rc add_set(struct builder *b) {
 
 /* ---- skip scans ---- */
 
-/* Returns the encoded length of the key's first column (store/pk.c). For a corrupt key, the result can exceed the key's
+/* Returns the encoded length of the key's first column (kv/pk.c). For a corrupt key, the result can exceed the key's
  * length. */
 static size_t first_column_len(const struct builder *b, struct kl_slice key) {
     static const uint8_t fixed[KL_REPR_FLOATS + 1] = {[KL_REPR_BOOL] = 1,

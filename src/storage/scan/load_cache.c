@@ -25,7 +25,7 @@ static bool estimate_size(const struct kl__partition *p, uint64_t *ret_rows, uin
     bool ok = !kl__may_have_segments(p->engine, p->table->id) || kl__segments(p, &arena, &list, &n, &err) == KL_OK;
     kl_key_row(&from, &p->scope, p->table->id, ok && n > 0 ? list[n - 1].last_seq + 1 : 1);
     kl_key_row(&to, &p->scope, p->table->id, INT64_MAX);
-    *ret_bytes = kl_store_range_bytes(p->engine->options.store, KL_CF_ROW, kl_key_view(&from), kl_key_view(&to));
+    *ret_bytes = kl_kv_range_bytes(p->engine->options.store, KL_CF_ROW, kl_key_view(&from), kl_key_view(&to));
     *ret_rows = *ret_bytes / HOT_ROW_BYTES;
     for (size_t i = 0; ok && i < n; i++) {
         uint64_t rows = list[i].rows - list[i].tombstones;

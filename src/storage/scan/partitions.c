@@ -3,8 +3,8 @@
  * All rows of one user form a contiguous key range, so a table's rows form one short subrange for each user. The
  * iteration seeks to the key prefix `scope | table`, and then seeks past that scope to find the next one. */
 #include "storage/scan/tiers.h"
-#include "storage/shard/stream_rows.h"
-#include "storage/shard/walk.h"
+#include "storage/writer/stream_rows.h"
+#include "storage/writer/walk.h"
 
 #include <string.h>
 
@@ -87,7 +87,7 @@ static enum kl_rc visit_if_cold(void *ctx, const struct kl_scope *scope, struct 
     struct kl_key part;
     kl_key_partition(&part, scope, hot->id);
     struct kl_iter_options o = {.cf = KL_CF_ROW, .prefix = kl_key_view(&part), .snap = hot->snap};
-    enum kl_rc rc = kl_store_has(hot->engine->options.store, &o, err);
+    enum kl_rc rc = kl_kv_has(hot->engine->options.store, &o, err);
     return rc == KL_E_NOT_FOUND ? hot->visit(hot->ctx, scope, err) : rc;
 }
 

@@ -5,7 +5,7 @@
 
 #include "sql/exec/subquery.h"
 #include "storage/scan/scan.h"
-#include "storage/shard/writer.h"
+#include "storage/writer/writer.h"
 
 /* Policy evaluation state for one execution of a plan. Not thread-safe. */
 struct kl_policy_state {

@@ -7,7 +7,7 @@
  *
  * A node claims the path while it fetches or removes a replica, so a removal never overtakes a fetch. */
 #include "storage/scan/replicas.h"
-#include "storage/shard/replicate.h"
+#include "storage/writer/replicate.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -36,7 +36,7 @@ static bool has_replicas(const struct kl_engine *e, const struct kl__open_storag
 static bool is_missing(struct kl__open_storage *s, const char *path) {
     uint64_t bytes;
     struct kl_err ignored;
-    return kl_blob_size(kl__archive_blob(s), path, &bytes, NULL, &ignored) == KL_E_NOT_FOUND;
+    return kl_object_store_size(kl__archive_blob(s), path, &bytes, NULL, &ignored) == KL_E_NOT_FOUND;
 }
 
 /* Fetches the file from one node and moves it into the local storage. Verifies the size and checksum, unless f->bytes
@@ -48,11 +48,11 @@ static enum kl_rc fetch_from(struct kl_engine *e, uint16_t node, struct kl__open
     const struct kl_segment expected = {.path = f->path, .bytes = f->bytes, .checksum = f->checksum};
     format_resource_name(f->storage_id, f->path, name);
     KL_TRY(kl_peer_fetch(e->cluster, &(struct kl_peer_fetch){node, name, file, until, NULL}, err));
-    enum kl_rc rc = f->bytes > 0 ? kl_cold_verify(&expected, file, err) : KL_OK;
+    enum kl_rc rc = f->bytes > 0 ? kl_parquet_verify(&expected, file, err) : KL_OK;
     if (rc == KL_E_CORRUPT) {
         kl_fail(err, rc, "file \"%s\" in storage \"%s\" on node %u is corrupt", f->path, f->storage_id, node);
     }
-    rc = rc == KL_OK ? kl_blob_move_file(kl__archive_blob(s), f->path, file, until, err) : rc;
+    rc = rc == KL_OK ? kl_object_store_move_file(kl__archive_blob(s), f->path, file, until, err) : rc;
     unlink(file);
     return rc;
 }
@@ -109,7 +109,8 @@ bool kl__replica_is_missing(struct kl_engine *e, const struct kl__stored_file *f
     if (e->cluster == NULL || kl__archive_open(e, f->storage_id, &s, &ignored) != KL_OK) {
         return false;
     }
-    bool missing = has_replicas(e, s) && kl_blob_size(kl__archive_blob(s), f->path, &bytes, NULL, &ignored) != KL_OK;
+    bool missing =
+        has_replicas(e, s) && kl_object_store_size(kl__archive_blob(s), f->path, &bytes, NULL, &ignored) != KL_OK;
     kl__archive_close(e, s);
     return missing;
 }
@@ -256,7 +257,7 @@ uint64_t kl__replicas_remove(struct kl_engine *e, struct kl__peers *p, const cha
 
 /* ---- request handlers ---- */
 
-/* Parses `rest` as "<id>/<path>" and opens that storage. The path is validated later, by blob/. */
+/* Parses `rest` as "<id>/<path>" and opens that storage. The path is validated later, by object_store/. */
 static enum kl_rc open_named(
     struct kl_engine *e, const char *rest, struct kl__open_storage **ret, const char **ret_path, struct kl_err *err) {
     const char *slash = strchr(rest, '/');
@@ -273,7 +274,7 @@ static enum kl_rc open_replica(void *ctx, const char *rest, int *ret_fd, struct 
     struct kl__open_storage *s = NULL;
     const char *path = NULL;
     KL_TRY(open_named(ctx, rest, &s, &path, err));
-    enum kl_rc rc = kl__archive_is_filesystem(s) ? kl_blob_open_file(kl__archive_blob(s), path, ret_fd, err)
+    enum kl_rc rc = kl__archive_is_filesystem(s) ? kl_object_store_open_file(kl__archive_blob(s), path, ret_fd, err)
                                                  : kl_fail(err, KL_E_NOT_FOUND, "the storage is not a directory");
     kl__archive_close(ctx, s);
     return rc;
@@ -286,11 +287,11 @@ static enum kl_rc receive_replica(
     const struct kl__stored_file f = {.storage_id = kl__archive_id(s), .path = path};
     const struct kl_deadline until = {.cancelled = &e->stopping};
     uint64_t bytes;
-    if (!kl_store_is_writable(e->options.store)) {
+    if (!kl_kv_is_writable(e->options.store)) {
         return kl_fail(err, KL_E_DISK_FULL, "the disk of node %u is full", e->options.server_info.node_id);
     }
     KL_TRY(fetch_missing(e, from, s, &f, &until, err));
-    return kl_blob_size(kl__archive_blob(s), path, &bytes, NULL, err);
+    return kl_object_store_size(kl__archive_blob(s), path, &bytes, NULL, err);
 }
 
 /* Removes this node's replica and cached copy of a file. Fails with KL_E_EXEC, from which the leader concludes that the
@@ -299,7 +300,7 @@ static enum kl_rc remove_replica(
     struct kl_engine *e, struct kl__open_storage *s, const char *path, struct kl_err *err) {
     const char *id = kl__archive_id(s);
     kl__archive_claim(e, id, path, true);
-    enum kl_rc rc = kl__archive_is_filesystem(s) ? kl_blob_delete(kl__archive_blob(s), path, NULL, err) : KL_OK;
+    enum kl_rc rc = kl__archive_is_filesystem(s) ? kl_object_store_delete(kl__archive_blob(s), path, NULL, err) : KL_OK;
     kl__archive_release(e, id, path);
     kl__archive_drop_copy(e, id, path);
     return rc == KL_OK ? KL_OK : (err->rc = KL_E_EXEC);
@@ -340,13 +341,13 @@ static enum kl_rc handle_readers_request(
     if (r.failed) {
         return kl_fail(err, KL_E_INVALID_INPUT, "another node sent a malformed request to wait for running queries");
     }
-    if (!kl_cluster_falls_behind(e->cluster)) {
+    if (!kl_raft_falls_behind(e->cluster)) {
         /* Wait until this node has applied the requested log entry. A node with a full disk skips this wait, because it
          * starts no new reads and needs the files to be removed to free space. */
         KL_TRY(kl__wait_stored(e, index, timeout_ms, err));
     }
-    for (uint64_t position = kl_store_last_position(e->options.store);
-         kl_store_oldest_snapshot(e->options.store) < position;) {
+    for (uint64_t position = kl_kv_last_position(e->options.store);
+         kl_kv_oldest_snapshot(e->options.store) < position;) {
         if (!kl__poll_again(e, deadline_ns)) {
             return kl_fail(err, KL_E_TIMEOUT, "timed out waiting for queries that still read an older snapshot");
         }

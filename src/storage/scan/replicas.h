@@ -3,7 +3,7 @@
  * replica already exists.
  *
  *   write     the leader writes the file, and a quorum stores it before the commit that references it
- *   missing   a node fetches the file from any other node, on read or in the background (replica/repair.c)
+ *   missing   a node fetches the file from any other node, on read or in the background (cluster/replica/repair.c)
  *   remove    once no node reads the file; its garbage record (garbage.c) remains until all nodes have removed it
  *
  * All functions may block. Outside a cluster, and for the replicas of remote storages, they do nothing and return
@@ -12,7 +12,7 @@
 #define KL_STORAGE_SCAN_REPLICAS_H
 
 #include "storage/scan/storages.h"
-#include "storage/shard/peers.h"
+#include "storage/rpc/peers.h"
 
 /* Registers the handlers for the requests that the functions below send. Call it once. */
 void kl__replicas_serve(struct kl_engine *e);

@@ -7,8 +7,8 @@
  *   scan_min_max.c    the first row of each of several paths, for MIN and MAX */
 #include "storage/scan/scan_internal.h"
 #include "storage/scan/tiers.h"
-#include "storage/shard/shard_map.h"
-#include "storage/shard/stream_cursor.h"
+#include "storage/writer/shard_map.h"
+#include "storage/writer/stream_cursor.h"
 
 #include <stdlib.h>
 

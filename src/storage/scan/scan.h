@@ -2,7 +2,7 @@
 #ifndef KL_STORAGE_SCAN_SCAN_H
 #define KL_STORAGE_SCAN_SCAN_H
 
-#include "storage/shard/shard.h"
+#include "storage/writer/shard.h"
 #include "types/rows.h"
 
 /* Additional pseudo columns that a scan can return. */
@@ -18,7 +18,7 @@ struct kl__read_view {
     struct kl_snapshot *snap;
 };
 /* Takes a snapshot of the store. The caller releases ret->snap. */
-static inline void kl__read_view_take(struct kl_store *store, struct kl__read_view *ret) {
+static inline void kl__read_view_take(struct kl_kv *store, struct kl__read_view *ret) {
     ret->snap = kl_snapshot_take(store);
 }
 struct kl_scan {

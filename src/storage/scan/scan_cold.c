@@ -16,7 +16,7 @@ struct cold_scan {
     struct kl__partition partition;
     int64_t after, upto; /* the scan returns rows with after < _seq <= upto */
     bool backward, tombstones;
-    const struct kl_cold_projection *projection; /* NULL for all columns */
+    const struct kl_parquet_projection *projection; /* NULL for all columns */
     struct kl_iter *segments, *marks;
     int64_t mark; /* _seq of the delete marker at the `marks` iterator; 0 at the end, and -1 if not read yet */
     struct kl_arena arena;
@@ -375,7 +375,7 @@ enum kl_rc kl__each_archived_change(
 }
 
 enum kl_rc kl__each_archived_row(const struct kl__partition *p, int64_t upto,
-    const struct kl_cold_projection *projection, kl__visit_row *visit, void *ctx, struct kl_err *err) {
+    const struct kl_parquet_projection *projection, kl__visit_row *visit, void *ctx, struct kl_err *err) {
     static const int16_t slots[] = {KL_COL_SEQ};
     const struct kl_scan scan = {.table = p->table, .slots = slots, .n_slots = 1, .bypass_policies = true};
     struct kl_source *source = kl__scan_archived(p, &scan, upto);
@@ -390,7 +390,7 @@ enum kl_rc kl__visit_row_at(
     struct kl_slice bytes;
     struct kl_key key;
     kl_key_row(&key, &p->scope, p->table->id, seq);
-    enum kl_rc rc = kl_store_get(p->engine->options.store, p->snap, KL_CF_ROW, kl_key_view(&key), &hot, err);
+    enum kl_rc rc = kl_kv_get(p->engine->options.store, p->snap, KL_CF_ROW, kl_key_view(&key), &hot, err);
     if (rc == KL_OK) {
         rc = visit(ctx, hot.value, seq, err);
         kl_pinned_release(&hot);

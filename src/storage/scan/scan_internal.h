@@ -2,10 +2,10 @@
 #ifndef KL_STORAGE_SCAN_SCAN_INTERNAL_H
 #define KL_STORAGE_SCAN_SCAN_INTERNAL_H
 
-#include "cold/row_copy.h"
+#include "parquet/row_copy.h"
 #include "storage/scan/policy_state.h"
 #include "storage/scan/tiers.h"
-#include "storage/shard/writer.h"
+#include "storage/writer/writer.h"
 
 /* ---- row_source.c ---- */
 /* Common base of all sources that decode stored rows. It holds the current row, whose columns are decoded on demand.
@@ -94,9 +94,9 @@ struct kl__fetch {
     struct kl_arena record;
     /* segment of the last archived row, allocated in `record`; last_seq is 0 if there is none */
     struct kl_segment segment;
-    bool may_match;           /* `segment` may contain rows that match filter_ranges */
-    struct kl_block *block;   /* block that contains the last archived row */
-    struct kl_cold_file file; /* the file of `segment`, which is open once a row has been read from it */
+    bool may_match;              /* `segment` may contain rows that match filter_ranges */
+    struct kl_block *block;      /* block that contains the last archived row */
+    struct kl_parquet_file file; /* the file of `segment`, which is open once a row has been read from it */
 };
 /* Reads a row of f->segment like kl__segment_row, into f->block, and keeps f->file open (segments.c). */
 enum kl_rc kl__fetch_archived(struct kl__fetch *f, int64_t seq, struct kl_slice *ret, struct kl_err *err);

@@ -124,7 +124,7 @@ static enum kl_rc find_by_key(struct kl_engine *e, const struct kl_scan *scan, c
     for (int tries = 0; tries < 16; tries++) {
         /* The primary key entry holds the _seq of the live row version. */
         struct kl_pinned entry;
-        KL_TRY(kl_store_get(e->options.store, scan->snap, KL_CF_PK, kl_key_view(pk), &entry, err));
+        KL_TRY(kl_kv_get(e->options.store, scan->snap, KL_CF_PK, kl_key_view(pk), &entry, err));
         bool ok = kl__pk_entry_decode(entry.value, &s->seq);
         kl_pinned_release(&entry);
         if (!ok) {
@@ -136,7 +136,7 @@ static enum kl_rc find_by_key(struct kl_engine *e, const struct kl_scan *scan, c
         }
         struct kl_key k;
         kl_key_row(&k, scope, scan->table->id, s->seq);
-        rc = kl_store_get(e->options.store, scan->snap, KL_CF_ROW, kl_key_view(&k), &s->row, err);
+        rc = kl_kv_get(e->options.store, scan->snap, KL_CF_ROW, kl_key_view(&k), &s->row, err);
         s->found = s->pinned = rc == KL_OK;
         rc = rc == KL_E_NOT_FOUND ? get_cold(e, scan, s, err) : rc;
         if (rc != KL_E_NOT_FOUND || scan->snap) {

@@ -91,7 +91,7 @@ static void move_iter(struct row_scan *s) {
     }
 }
 
-/* If *bytes is a tombstone without column values (store.h), replaces it with one that has the values of the archived
+/* If *bytes is a tombstone without column values (kv/kv.h), replaces it with one that has the values of the archived
  * row version. Compaction may have dropped that version, or its file may be lost; the tombstone then keeps only its
  * key. */
 static enum kl_rc complete_tombstone(struct row_scan *s, int64_t seq, struct kl_slice *bytes, struct kl_err *err) {

@@ -18,10 +18,10 @@
 #include "storage/scan/scan_users.h"
 
 #include "storage/scan/scan_internal.h"
-#include "storage/shard/peer_requests.h"
-#include "storage/shard/replicate.h"
-#include "storage/shard/routing.h"
-#include "store/key.h"
+#include "storage/rpc/peer_requests.h"
+#include "storage/writer/replicate.h"
+#include "storage/rpc/routing.h"
+#include "kv/key.h"
 
 #include <stdlib.h>
 

@@ -2,9 +2,9 @@
 #include "storage/scan/replicas.h"
 #include "storage/scan/scan_internal.h"
 #include "storage/scan/storages.h"
-#include "storage/shard/owner_key.h"
+#include "storage/rpc/owner_key.h"
 #include "storage/scan/projection.h"
-#include "store/recent.h"
+#include "kv/recent.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -58,7 +58,7 @@ enum kl_rc kl__watermark(const struct kl__partition *p, int64_t *ret, struct kl_
     struct kl_key prefix;
     kl_key_partition(&prefix, &p->scope, p->table->id);
     const struct kl_iter_options o = {.cf = KL_CF_SEG, .prefix = kl_key_view(&prefix), .snap = p->snap};
-    return kl_store_last_seq(p->engine->options.store, p->batch, &o, ret, err);
+    return kl_kv_last_seq(p->engine->options.store, p->batch, &o, ret, err);
 }
 
 enum kl_rc kl__segment_at(
@@ -155,34 +155,34 @@ enum kl_rc kl__segment_missing(const struct kl_table *t, const struct kl_segment
 
 #define ALL_ROWS (-1)
 struct request {
-    struct kl_cold_row row; /* the _seq ALL_ROWS requests the whole row group */
+    struct kl_parquet_row row; /* the _seq ALL_ROWS requests the whole row group */
     /* Keeps the file open for further rows. If it is NULL, the request is the only one of a lookup. */
-    struct kl_cold_file *file;
-    const struct kl_cold_projection *projection; /* optional; the columns that are needed of a whole row group */
+    struct kl_parquet_file *file;
+    const struct kl_parquet_projection *projection; /* optional; the columns that are needed of a whole row group */
 };
 
 /* Reads the requested block from the segment's file, which is downloaded first if necessary. */
 static enum kl_rc read_block(const struct kl__partition *p, const struct kl_segment *s, struct request r,
     struct kl_block **ret, struct kl_err *err) {
-    struct kl_cold *files = p->engine->archive.cold->files;
-    const struct kl_cold_row row = r.row;
+    struct kl_parquet *files = p->engine->archive.cold->files;
+    const struct kl_parquet_row row = r.row;
     char path[KL__SEGMENT_PATH_BYTES];
     enum kl_rc rc = kl__segment_file(p->engine, s, p->until, path, err);
     if (rc == KL_OK) {
         if (row.seq != ALL_ROWS) {
-            struct kl_cold_file file = {.path = path};
-            rc = kl_cold_copy_block(files, s, &file, row, ret, err);
+            struct kl_parquet_file file = {.path = path};
+            rc = kl_parquet_copy_block(files, s, &file, row, ret, err);
             if (r.file != NULL) {
                 r.file->reader = file.reader;
             } else {
                 kl_crypto_reader_free(file.reader);
             }
         } else if (r.projection != NULL) {
-            rc = kl_cold_read_projection(r.projection, s, path, row.group, ret, err);
+            rc = kl_parquet_read_projection(r.projection, s, path, row.group, ret, err);
         } else if (p->reads_once) {
-            rc = kl_cold_read_block(p->table, s, path, row.group, ret, err);
+            rc = kl_parquet_read_block(p->table, s, path, row.group, ret, err);
         } else {
-            rc = kl_cold_block(files, p->table, s, path, row.group, ret, err);
+            rc = kl_parquet_block(files, p->table, s, path, row.group, ret, err);
         }
         kl__segment_file_done(p->engine, path);
     }
@@ -191,29 +191,30 @@ static enum kl_rc read_block(const struct kl__partition *p, const struct kl_segm
 
 /* Reads a block of the row copy on an event loop, which is cheaper than moving the statement to the query pool if the
  * kernel has cached the file. Returns NULL if that is not possible. */
-static struct kl_block *try_block(const struct kl__partition *p, const struct kl_segment *s, struct kl_cold_row row) {
+static struct kl_block *try_block(
+    const struct kl__partition *p, const struct kl_segment *s, struct kl_parquet_row row) {
     struct kl_engine *e = p->engine;
     char path[KL__SEGMENT_PATH_BYTES];
     if (s->header.len > 0 || !kl__is_local_directory(e, s->storage_id) ||
-        !kl_cold_prefers_copy(e->archive.cold->files, s, row.group, false)) {
+        !kl_parquet_prefers_copy(e->archive.cold->files, s, row.group, false)) {
         return NULL;
     }
     kl__rows_missed(p, COST_COPY_BLOCK);
     snprintf(path, sizeof(path), "%s/%s", e->options.storage_dir, s->path);
-    return kl_cold_try_copy_block(e->archive.cold->files, s, path, row);
+    return kl_parquet_try_copy_block(e->archive.cold->files, s, path, row);
 }
 
 /* Gets a block that has the requested rows, from the cache or from the segment's file. */
 static enum kl_rc get_block(const struct kl__partition *p, const struct kl_segment *s, struct request r,
     struct kl_block **ret, struct kl_err *err) {
-    struct kl_cold *files = p->engine->archive.cold->files;
+    struct kl_parquet *files = p->engine->archive.cold->files;
     const struct kl__writer *w = kl__writer_current();
     bool may_block = !p->nonblocking && (p->batch == NULL ? w == NULL || !w->is_on_loop : kl__writer_may_wait(w));
     if (may_block && p->scanned != NULL) {
         kl_map_put(&p->scanned->files, kl_slice_str(s->path), p->scanned);
     }
     bool is_row = r.row.seq != ALL_ROWS;
-    *ret = is_row ? kl_cold_cached_row(files, s, r.row) : kl_cold_cached(files, s, r.row.group);
+    *ret = is_row ? kl_parquet_cached_row(files, s, r.row) : kl_parquet_cached(files, s, r.row.group);
     if (*ret == NULL && is_row && r.file == NULL && p->nonblocking) { /* many rows would delay the loop too long */
         *ret = try_block(p, s, r.row);
     }
@@ -225,12 +226,12 @@ static enum kl_rc get_block(const struct kl__partition *p, const struct kl_segme
     }
 
     KL_TRY(kl_fault_check("segment.read", err));
-    bool uses_copy = is_row && kl_cold_prefers_copy(files, s, r.row.group, true);
+    bool uses_copy = is_row && kl_parquet_prefers_copy(files, s, r.row.group, true);
     r.row.seq = uses_copy ? r.row.seq : ALL_ROWS;
     kl__rows_missed(p, uses_copy ? COST_COPY_BLOCK : KL__COST_BLOCK);
     /* After a failure, the file is opened again below, which reports the error or repairs the file. */
     if (uses_copy && r.file != NULL && r.file->reader != NULL &&
-        kl_cold_copy_block(files, s, r.file, r.row, ret, NULL) == KL_OK) {
+        kl_parquet_copy_block(files, s, r.file, r.row, ret, NULL) == KL_OK) {
         return KL_OK;
     }
     if (s->header.len == 0) {
@@ -256,7 +257,7 @@ enum kl_rc kl__segment_block(const struct kl__partition *p, const struct kl_segm
 }
 
 enum kl_rc kl__segment_projection(const struct kl__partition *p, const struct kl_segment *s, size_t group,
-    const struct kl_cold_projection *projection, struct kl_block **ret, struct kl_err *err) {
+    const struct kl_parquet_projection *projection, struct kl_block **ret, struct kl_err *err) {
     return get_block(p, s, (struct request){.row = {group, ALL_ROWS}, .projection = projection}, ret, err);
 }
 

@@ -86,7 +86,7 @@ static enum kl_rc probe_storage(
         }
     }
     KL_TRY(kl__archive_open(e, s->id, &open, err));
-    enum kl_rc rc = kl_blob_size(kl__archive_blob(open), "kalamdb-is-it-there", &bytes, &until, err);
+    enum kl_rc rc = kl_object_store_size(kl__archive_blob(open), "kalamdb-is-it-there", &bytes, &until, err);
     kl__archive_close(e, open);
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }

@@ -1,5 +1,5 @@
-/* Marker files in the directories of filesystem storages (kl_blob_create_marker). If the disk of a marked storage is
- * not mounted, the missing marker prevents the server from writing to the directory or treating it as empty.
+/* Marker files in the directories of filesystem storages (kl_object_store_create_marker). If the disk of a marked
+ * storage is not mounted, the missing marker prevents the server from writing to the directory or treating it as empty.
  *
  * CREATE STORAGE creates the marker. A storage from RESTORE gets its marker once one of
  * its files is found in the directory, or if it has no known files. This happens only once, because a record in the
@@ -10,7 +10,7 @@
  *   Key:    KL_META_STORAGE_MARK u8 | id
  *   Value:  version u8 (1) */
 #include "storage/scan/storages.h"
-#include "storage/shard/shard_map.h"
+#include "storage/writer/shard_map.h"
 
 #include <stdio.h>
 
@@ -40,7 +40,7 @@ void kl__storage_set_marked(struct kl_batch *b, struct kl_slice id, bool is_mark
 
 struct file_search {
     struct kl__partition partition;
-    struct kl_blob *blob;
+    struct kl_object_store *blob;
     const char *id;
     unsigned tries;
     bool found;
@@ -59,7 +59,7 @@ static enum kl_rc find_segment_file(void *ctx, const struct kl_scope *scope, str
     for (size_t i = 0; rc == KL_OK && i < n; i++) {
         uint64_t bytes;
         if (list[i].rows > 0 && strcmp(list[i].storage_id, l->id) == 0) {
-            l->found = kl_blob_size(l->blob, list[i].path, &bytes, NULL, NULL) == KL_OK;
+            l->found = kl_object_store_size(l->blob, list[i].path, &bytes, NULL, NULL) == KL_OK;
             rc = l->found || ++l->tries == TRIES_MAX ? KL_E_END : KL_OK;
         }
     }
@@ -69,7 +69,8 @@ static enum kl_rc find_segment_file(void *ctx, const struct kl_scope *scope, str
 
 /* Verifies that the directory belongs to the storage. Succeeds if it contains one of the storage's segment files, or if
  * the storage has none. */
-static enum kl_rc verify_directory(struct kl_engine *e, struct kl_blob *blob, const char *id, struct kl_err *err) {
+static enum kl_rc verify_directory(
+    struct kl_engine *e, struct kl_object_store *blob, const char *id, struct kl_err *err) {
     struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     struct file_search l = {.partition.engine = e, .blob = blob, .id = id};
     enum kl_rc rc = KL_OK;
@@ -106,7 +107,7 @@ static enum kl_rc mark_storage(struct kl_engine *e, const char *id, struct kl_er
     struct record r = {.id = id};
     KL_TRY(kl__archive_open(e, id, &o, err));
     enum kl_rc rc = verify_directory(e, kl__archive_blob(o), id, err);
-    rc = rc == KL_OK ? kl_blob_create_marker(kl__archive_blob(o), id, err) : rc;
+    rc = rc == KL_OK ? kl_object_store_create_marker(kl__archive_blob(o), id, err) : rc;
     kl__archive_close(e, o);
     KL_TRY(rc);
     kl__awaited_init(&r.awaited, e, KL_SHARD_META, apply_record);
@@ -117,7 +118,7 @@ static bool was_marked(struct kl_engine *e, const char *id) {
     struct kl_pinned found;
     char key[KEY_BYTES];
     bool marked =
-        kl_store_get(e->options.store, NULL, KL_CF_META, record_key(kl_slice_str(id), key), &found, NULL) == KL_OK;
+        kl_kv_get(e->options.store, NULL, KL_CF_META, record_key(kl_slice_str(id), key), &found, NULL) == KL_OK;
     if (marked) {
         kl_pinned_release(&found);
     }

@@ -1,7 +1,7 @@
 /* Manages open storages, computes the paths of a partition's files, and serializes writes and removals of each path. */
 #include "storage/scan/storages.h"
 #include "catalog/tag_map.h"
-#include "storage/shard/owner_key.h"
+#include "storage/rpc/owner_key.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -14,7 +14,7 @@ struct kl__open_storage {
     int64_t updated_us; /* modification time of the storage's definition when it was opened */
     unsigned refs;      /* one reference per open handle, plus one for the registry's list while `current` is true */
     bool current;
-    struct kl_blob *blob;
+    struct kl_object_store *blob;
     bool is_filesystem;
     bool marked; /* this cluster node has at some point created the marker file in the storage's directory */
 };
@@ -35,13 +35,13 @@ bool kl__is_local_directory(const struct kl_engine *e, const char *id) {
     return strcmp(id, "local") == 0 && (e->options.storage_dir != NULL || e->options.sharding.local_url == NULL);
 }
 
-struct kl_blob_definition kl__storage_definition(const struct kl_engine *e, const struct kl_storage *s) {
-    struct kl_blob_definition d = {s->id, s->type, s->base_directory, s->credentials, s->config};
+struct kl_object_store_definition kl__storage_definition(const struct kl_engine *e, const struct kl_storage *s) {
+    struct kl_object_store_definition d = {s->id, s->type, s->base_directory, s->credentials, s->config};
     if (kl__is_local_directory(e, s->id)) {
         d.base = d.base == NULL || d.base[0] == '\0' ? e->options.storage_dir : d.base;
     } else if (strcmp(s->id, "local") == 0) {
         d.base = e->options.sharding.local_url;
-        d.type = kl_blob_type_of_url(d.base);
+        d.type = kl_object_store_type_of_url(d.base);
         d.credentials = e->options.sharding.local_credentials;
         d.config = e->options.sharding.local_config;
     }
@@ -57,21 +57,23 @@ const char *kl__storage_base(const struct kl_engine *e, const struct kl_storage 
 }
 
 /* Decrypts the storage's credentials, parses its configuration, and opens an object store client for it. */
-static enum kl_rc open_blob(struct kl_engine *e, const struct kl_storage *s, struct kl_blob **ret, struct kl_err *err) {
-    struct kl_blob_definition definition = kl__storage_definition(e, s);
-    struct kl_blob_config c;
+static enum kl_rc open_blob(
+    struct kl_engine *e, const struct kl_storage *s, struct kl_object_store **ret, struct kl_err *err) {
+    struct kl_object_store_definition definition = kl__storage_definition(e, s);
+    struct kl_object_store_config c;
     struct kl_arena arena;
     enum kl_rc rc = KL_OK;
     kl_arena_init(&arena, (size_t)1 << 20);
     if (s->credentials != NULL && strcmp(s->type, "filesystem") != 0) {
         struct kl_slice secret =
             kl_slice_str(e->options.credentials_secret != NULL ? e->options.credentials_secret : "");
-        rc = secret.len > 0 ? kl_blob_unseal(secret, s->id, s->credentials, &arena, &definition.credentials, err)
-                            : kl_fail(err, KL_E_INVALID_CREDENTIALS,
-                                  "cannot open storage \"%s\" without storage.credentials_secret", s->id);
+        rc = secret.len > 0
+                 ? kl_object_store_unseal(secret, s->id, s->credentials, &arena, &definition.credentials, err)
+                 : kl_fail(err, KL_E_INVALID_CREDENTIALS,
+                       "cannot open storage \"%s\" without storage.credentials_secret", s->id);
     }
     if (rc == KL_OK) {
-        rc = kl_blob_read_config(&definition, &arena, &c, err);
+        rc = kl_object_store_read_config(&definition, &arena, &c, err);
     }
     if (rc == KL_OK) {
         c.connect_timeout_ms = e->options.remote_connect_timeout_ms;
@@ -80,7 +82,7 @@ static enum kl_rc open_blob(struct kl_engine *e, const struct kl_storage *s, str
         /* The --check mode, which runs without writer threads, must not modify anything, so it does not use the
          * storage's marker file. */
         c.marker = e->writers != NULL ? s->id : NULL;
-        rc = kl_blob_open(&c, ret, err);
+        rc = kl_object_store_open(&c, ret, err);
     }
     kl_arena_deinit(&arena);
     return rc;
@@ -89,7 +91,7 @@ static enum kl_rc open_blob(struct kl_engine *e, const struct kl_storage *s, str
 /* Creates the marker file in this cluster node's own storage directory, which may initially be empty. This is done only
  * once, and is recorded by an empty file named marks/<id>-<creation time> in the data directory. Returns false on
  * failure. */
-static bool mark_node_directory(struct kl_engine *e, const struct kl_storage *s, struct kl_blob *blob) {
+static bool mark_node_directory(struct kl_engine *e, const struct kl_storage *s, struct kl_object_store *blob) {
     struct kl_err ignored;
     if (e->options.data_dir == NULL || e->writers == NULL) {
         return false;
@@ -99,9 +101,9 @@ static bool mark_node_directory(struct kl_engine *e, const struct kl_storage *s,
     int64_t created_us = strcmp(s->id, "local") == 0 ? 0 : s->created_us;
     kl_autofree char *dir = kl_xprintf("%s/marks", e->options.data_dir);
     kl_autofree char *record_path = kl_xprintf("%s/%s-%lld", dir, s->id, (long long)created_us);
-    return kl_path_exists(record_path) ||
-           (kl_blob_create_marker(blob, s->id, &ignored) == KL_OK && kl_dir_create(dir, 0700, &ignored) == KL_OK &&
-               kl_file_write_atomic(record_path, KL_S(""), 0600, &ignored) == KL_OK);
+    return kl_path_exists(record_path) || (kl_object_store_create_marker(blob, s->id, &ignored) == KL_OK &&
+                                              kl_dir_create(dir, 0700, &ignored) == KL_OK &&
+                                              kl_file_write_atomic(record_path, KL_S(""), 0600, &ignored) == KL_OK);
 }
 
 /* Releases a reference, and closes the storage after the last one. The caller holds the lock. */
@@ -114,7 +116,7 @@ static void release_storage(struct kl__archive *a, struct kl__open_storage *s) {
         at = &(*at)->next;
     }
     *at = s->next;
-    kl_blob_close(s->blob);
+    kl_object_store_close(s->blob);
     free(s->id);
     free(s);
 }
@@ -145,7 +147,7 @@ enum kl_rc kl__archive_open(struct kl_engine *e, const char *id, struct kl__open
     pthread_mutex_lock(&a->lock);
     struct kl__open_storage *o = rc == KL_OK ? find_storage(a, s) : NULL;
     if (rc == KL_OK && o == NULL) {
-        struct kl_blob *blob;
+        struct kl_object_store *blob;
         rc = open_blob(e, s, &blob, err);
         if (rc == KL_OK) {
             o = kl_xcalloc(1, sizeof(*o));
@@ -163,7 +165,7 @@ enum kl_rc kl__archive_open(struct kl_engine *e, const char *id, struct kl__open
     return rc;
 }
 
-struct kl_blob *kl__archive_blob(struct kl__open_storage *s) {
+struct kl_object_store *kl__archive_blob(struct kl__open_storage *s) {
     return s->blob;
 }
 
@@ -310,9 +312,9 @@ enum kl_rc kl__archive_partition_dir(struct kl_engine *e, const struct kl_storag
     return expand_template(s, t, &named, out, err);
 }
 
-void kl__manifest_path(const char *path, char ret[KL_BLOB_PATH_MAX + sizeof(KL__MANIFEST)]) {
+void kl__manifest_path(const char *path, char ret[KL_OBJECT_STORE_PATH_MAX + sizeof(KL__MANIFEST)]) {
     const char *name = strrchr(path, '/');
-    snprintf(ret, KL_BLOB_PATH_MAX + sizeof(KL__MANIFEST), "%.*s" KL__MANIFEST,
+    snprintf(ret, KL_OBJECT_STORE_PATH_MAX + sizeof(KL__MANIFEST), "%.*s" KL__MANIFEST,
         name != NULL ? (int)(name + 1 - path) : 0, path);
 }
 
@@ -349,7 +351,7 @@ static enum kl_rc remove_directory(const struct removal *r, const struct kl_stor
         rc = kl__archive_open(r->engine, s->id, &o, err);
     }
     if (rc == KL_OK) {
-        rc = kl_blob_delete_prefix(o->blob, dir.data, &removed, r->until, err);
+        rc = kl_object_store_delete_prefix(o->blob, dir.data, &removed, r->until, err);
         kl__archive_close(r->engine, o);
     }
     kl_buf_deinit(&dir);

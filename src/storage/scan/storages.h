@@ -3,7 +3,7 @@
 #ifndef KL_STORAGE_SCAN_STORAGES_H
 #define KL_STORAGE_SCAN_STORAGES_H
 
-#include "blob/blob.h"
+#include "object_store/object_store.h"
 #include "storage/scan/tiers.h"
 
 /* Creates an engine's registry of open storages and of the paths that threads are writing or removing. Free it with
@@ -17,7 +17,7 @@ struct kl__open_storage;
  * not exist. */
 enum kl_rc kl__archive_open(struct kl_engine *e, const char *id, struct kl__open_storage **ret, struct kl_err *err);
 /* Returns the storage's object store client, which is valid until the handle is released. */
-struct kl_blob *kl__archive_blob(struct kl__open_storage *s);
+struct kl_object_store *kl__archive_blob(struct kl__open_storage *s);
 /* Returns the storage's id, which is valid until the handle is released. */
 const char *kl__archive_id(const struct kl__open_storage *s);
 /* Returns true if the storage is a filesystem directory. */
@@ -73,7 +73,7 @@ bool kl__storage_path_is_reserved(
     const struct kl_engine *e, const struct kl_cat *cat, const struct kl_storage *s, const char *path);
 
 /* Returns the location and options of a storage. If `local` is a bucket, they come from the server's settings. */
-struct kl_blob_definition kl__storage_definition(const struct kl_engine *e, const struct kl_storage *s);
+struct kl_object_store_definition kl__storage_definition(const struct kl_engine *e, const struct kl_storage *s);
 /* Returns true if the storage is a directory. The catalog's type does not show this for `local`. */
 bool kl__storage_is_directory(const struct kl_engine *e, const struct kl_storage *s);
 /* Returns true if the id is `local` and that storage is not a bucket. Its files are then read without the cache. */
@@ -86,14 +86,14 @@ const char *kl__storage_base(const struct kl_engine *e, const struct kl_storage 
 enum kl_rc kl__archive_storage(struct kl_engine *e, const struct kl_table *t, struct kl_slice user,
     struct kl_arena *arena, const char **ret, struct kl_err *err);
 /* Expands the storage's path template for a partition and appends the directory, with a trailing '/', to `out`. Returns
- * KL_E_TOO_LARGE if the path does not fit. With encryption, {userId} is the user's alias (shard/owner_key.h), for
+ * KL_E_TOO_LARGE if the path does not fit. With encryption, {userId} is the user's alias (rpc/owner_key.h), for
  * which a key may have to be committed. */
 enum kl_rc kl__archive_partition_dir(struct kl_engine *e, const struct kl_storage *s, const struct kl_table *t,
     const struct kl_scope *scope, struct kl_buf *out, struct kl_err *err);
 /* Name of the manifest file in each directory of segment files. */
 #define KL__MANIFEST "manifest.json"
 /* Writes to `ret` the path of the manifest in the same directory as the segment file `path`. */
-void kl__manifest_path(const char *path, char ret[KL_BLOB_PATH_MAX + sizeof(KL__MANIFEST)]);
+void kl__manifest_path(const char *path, char ret[KL_OBJECT_STORE_PATH_MAX + sizeof(KL__MANIFEST)]);
 
 /* Removes an object's copy from the file cache, if there is one. */
 void kl__archive_drop_copy(struct kl_engine *e, const char *storage_id, const char *path);

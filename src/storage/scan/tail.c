@@ -1,6 +1,6 @@
 /* Inspects the newest rows of a partition, to determine how far a text or vector index lags behind. */
 #include "storage/scan/tiers.h"
-#include "store/recent.h"
+#include "kv/recent.h"
 
 enum kl_rc kl__newest_seq(const struct kl__partition *p, int64_t *ret, struct kl_err *err) {
     struct kl_key prefix, from;
@@ -16,7 +16,7 @@ enum kl_rc kl__newest_seq(const struct kl__partition *p, int64_t *ret, struct kl
         .snap = p->snap,
         .max_deleted = p->nonblocking ? KL__DELETED_MAX : 0};
     int64_t last;
-    KL_TRY(kl_store_last_seq(p->engine->options.store, p->batch, &o, &last, err));
+    KL_TRY(kl_kv_last_seq(p->engine->options.store, p->batch, &o, &last, err));
     *ret = KL_MAX(*ret, last);
     return KL_OK;
 }

@@ -34,10 +34,10 @@ enum kl_rc kl__cold_start(struct kl_engine *e, struct kl_err *err) {
             e->archive.cold->dirs[e->archive.cold->n_dirs++] = dirs[i];
         }
     }
-    struct kl_cold_options o = {.directories = e->archive.cold->dirs,
+    struct kl_parquet_options o = {.directories = e->archive.cold->dirs,
         .n_directories = e->archive.cold->n_dirs,
         .cache_bytes = e->options.cold_cache_bytes};
-    e->archive.cold->files = kl_cold_new(&o);
+    e->archive.cold->files = kl_parquet_new(&o);
     e->archive.cold->started_ns = kl_clock_mono_ns();
     pthread_mutex_init(&e->archive.cold->removed_lock, NULL);
     e->archive.cold->archive = kl__archive_new();
@@ -61,7 +61,7 @@ enum kl_rc kl__cold_start(struct kl_engine *e, struct kl_err *err) {
 
 void kl__cold_free(struct kl_engine *e) {
     if (e->archive.cold != NULL) {
-        kl_cold_free(e->archive.cold->files);
+        kl_parquet_free(e->archive.cold->files);
         kl__archive_free(e->archive.cold->archive);
         kl__file_cache_free(e->archive.cold->file_cache);
         for (size_t i = 0; i < KL__COLD_MOVE_LOCKS; i++) {

@@ -1,5 +1,5 @@
 /* The engine's view of archived rows: where they are stored, which of them are still live, and how statements read
- * them. The file format is implemented in cold/.
+ * them. The file format is implemented in parquet/.
  *
  * A flush archives the oldest rows of a partition, so its segments and hot rows are consecutive ranges of _seq:
  *
@@ -17,15 +17,15 @@
  *
  * A scan skips every segment whose statistics show that it has no matching row (kl__segment_may_match).
  *
- * Archived rows are read in blocks (cold/): a decoded row group, or a few rows of a segment's row copy. Event loops and
- * writer threads must not wait for a disk. For them an uncached block results in KL_E_ARCHIVED, and the statement moves
- * to the query pool, unless an event loop finds a single row in the kernel's cache (cold/row_copy.h). */
+ * Archived rows are read in blocks (parquet/): a decoded row group, or a few rows of a segment's row copy. Event loops
+ * and writer threads must not wait for a disk. For them an uncached block results in KL_E_ARCHIVED, and the statement
+ * moves to the query pool, unless an event loop finds a single row in the kernel's cache (parquet/row_copy.h). */
 #ifndef KL_STORAGE_SCAN_TIERS_H
 #define KL_STORAGE_SCAN_TIERS_H
 
-#include "cold/cold.h"
+#include "parquet/parquet.h"
 #include "storage/scan/scan.h"
-#include "storage/shard/writer.h"
+#include "storage/writer/writer.h"
 
 #define KL__SEGMENT_PATH_BYTES 4096
 #define KL__COLD_KEY_BYTES (KL_TABLE_KEY_BYTES + 2)
@@ -38,7 +38,7 @@
 struct kl__archive;
 struct kl__file_cache;
 struct kl__cold {                      /* an engine's state for archived rows */
-    struct kl_cold *files;             /* segment reader, which also caches blocks in memory */
+    struct kl_parquet *files;          /* segment reader, which also caches blocks in memory */
     struct kl__archive *archive;       /* registry of open storages */
     struct kl__file_cache *file_cache; /* disk cache for files of storages other than `local` */
     /* Bitmap of the tables that may have segments, indexed by table id modulo its size. A collision only causes

@@ -2,7 +2,7 @@
  * that it sees (its stamp), and accumulates the cost of uncached reads. When that cost is high enough, it posts a task
  * for load_cache.c. */
 #include "storage/scan/load_cache.h"
-#include "storage/shard/feed.h"
+#include "storage/writer/feed.h"
 
 #include <stdlib.h>
 

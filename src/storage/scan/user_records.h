@@ -1,11 +1,11 @@
 /* Helpers for a user's records other than table rows: stored results of idempotent requests, history, agent calls,
  * durable streams and standing queries. These records are in the KL_CF_DEAD column family, and their keys start with
- * the user's scope and a reserved id (store/store.h). */
+ * the user's scope and a reserved id (kv/kv.h). */
 #ifndef KL_STORAGE_SCAN_USER_RECORDS_H
 #define KL_STORAGE_SCAN_USER_RECORDS_H
 
 #include "storage/scan/scan.h"
-#include "storage/shard/writer.h"
+#include "storage/writer/writer.h"
 
 #define KL__SHARED_SCOPE ((struct kl_scope){KL_SHARD_SHARED, KL_SCOPE_SHARED, {"", 0}})
 /* Returns the scope of a user's data. The result borrows the bytes of `user`. */

@@ -44,7 +44,7 @@ static enum kl_rc visit_segments(struct kl__walk *walk, struct kl_err *err) {
     struct kl__row_walk *rows = KL_CONTAINER_OF(walk, struct kl__row_walk, walk);
     KL_TRY(enter_partition(rows, err));
     const struct kl__partition p = partition_of(rows);
-    const struct kl_cold_projection projection = {rows->table, rows->cols, rows->n_cols};
+    const struct kl_parquet_projection projection = {rows->table, rows->cols, rows->n_cols};
     return kl__each_archived_row(&p, rows->watermark, &projection, visit_archived_row, rows, err);
 }
 

@@ -1,10 +1,10 @@
-/* A walk (shard/walk.h) over the live rows of all partitions of a table. It visits all hot rows before the archived
+/* A walk (writer/walk.h) over the live rows of all partitions of a table. It visits all hot rows before the archived
  * ones, so a row that is archived in the meantime may be visited twice, but is never missed. */
 #ifndef KL_STORAGE_SCAN_WALK_ROWS_H
 #define KL_STORAGE_SCAN_WALK_ROWS_H
 
 #include "storage/scan/scan.h"
-#include "storage/shard/walk.h"
+#include "storage/writer/walk.h"
 
 struct kl__row_walk {
     struct kl__walk walk; /* the caller sets its fields, except for the phases */

@@ -3,7 +3,7 @@
  * Any topic can receive the dead letters of another, and a connector FROM TABLE creates its own topic. All topics
  * therefore come first, and everything that refers to one follows. Connectors are paused, so that a copy of a database
  * contacts no other system. */
-#include "connector/connector.h"
+#include "modules/connectors/connector.h"
 #include "system/pg_catalog/dump.h"
 
 #include <stdlib.h>

@@ -8,7 +8,7 @@
 #include "sql/depend/depend.h"
 #include "sql/expr/catalog.h"
 #include "sql/sql.h"
-#include "storage/shard/writer.h"
+#include "storage/writer/writer.h"
 #include "system/pg_catalog/pg_catalog.h"
 #include "types/pg_type.h"
 

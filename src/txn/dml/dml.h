@@ -2,9 +2,9 @@
 #ifndef KL_TXN_DML_DML_H
 #define KL_TXN_DML_DML_H
 
-#include "file/file.h"
+#include "file_column/file_column.h"
 #include "storage/scan/policy_state.h"
-#include "storage/shard/writer.h"
+#include "storage/writer/writer.h"
 
 /* The execution context of a statement: its session, deadline and memory account. Each request has one, shared by
  * pointer with every thread that works on the statement. */

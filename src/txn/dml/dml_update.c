@@ -11,8 +11,8 @@
 #include "storage/index/text.h"
 #include "storage/quota/quota.h"
 #include "storage/scan/tiers.h"
-#include "storage/shard/standing_ops.h"
-#include "storage/shard/stream_rows.h"
+#include "storage/writer/standing_ops.h"
+#include "storage/writer/stream_rows.h"
 #include "txn/dml/allowance.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/dml/trigger_queue.h"
@@ -301,7 +301,7 @@ static int edited_document(const struct kl__dml *d, const struct kl_val *vals) {
     for (size_t i = 0; ctx->document_table == d->table->id && i < p->dml->n_set; i++) {
         int col = p->dml->set_cols[i];
         int64_t id;
-        if (kl_file_value_id(d->table->cols[col].type.id, &vals[col], &id) && id == ctx->document_id) {
+        if (kl_file_column_value_id(d->table->cols[col].type.id, &vals[col], &id) && id == ctx->document_id) {
             return col;
         }
     }

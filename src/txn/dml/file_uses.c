@@ -1,5 +1,5 @@
 /* Validates the values of FILE and DOCUMENT columns, and maintains the entries that record which rows use which files.
- * Runs on the writer of the rows' shard, in the same batch as the rows. See file/file.h for the formats.
+ * Runs on the writer of the rows' shard, in the same batch as the rows. See file_column/file_column.h for the formats.
  *
  * A row can reference only files in its own partition. A reference sent by a client is replaced with the stored
  * metadata of that file id, so a client cannot change a file's name or type. Service accounts and administrators may
@@ -17,9 +17,9 @@
 #define OWNER_BYTES 1024 /* more than the length of any user id */
 
 /* Reads a file's record into the scratch arena, or returns KL_E_NOT_FOUND. */
-static enum kl_rc find_file(struct kl__dml *d, int64_t id, struct kl_file *ret) {
+static enum kl_rc find_file(struct kl__dml *d, int64_t id, struct kl_file_column_record *ret) {
     struct kl_key k;
-    kl_file_key(&k, &d->scope, d->table->id, id);
+    kl_file_column_key(&k, &d->scope, d->table->id, id);
     enum kl_rc rc = kl_batch_get(d->shard->batch, KL_CF_IDX, kl_key_view(&k), &d->writer->idx, d->err);
     if (rc == KL_OK || rc == KL_E_NOT_FOUND) {
         /* add the file's record to the read set, because an unreferenced file may be deleted at any time */
@@ -31,7 +31,7 @@ static enum kl_rc find_file(struct kl__dml *d, int64_t id, struct kl_file *ret) 
     if (record.ptr == NULL) {
         return kl_fail(d->err, KL_E_TOO_LARGE, "the statement references more files than fit in memory");
     }
-    return kl_file_decode(record, id, ret, d->err);
+    return kl_file_column_decode(record, id, ret, d->err);
 }
 
 /* ---- validating references ---- */
@@ -41,14 +41,14 @@ static enum kl_rc reject_value(struct kl__dml *d, const struct kl_column *c, boo
         is_reference ? "the value of column \"%s\" references a file that is not stored in table \"%s\""
                      : "column \"%s\" of table \"%s\" accepts only files",
         c->name, d->table->qualified.ptr);
-    kl_err_hint(d->err, KL_FILE_HINT);
+    kl_err_hint(d->err, KL_FILE_COLUMN_HINT);
     return KL_E_CONSTRAINT;
 }
 
 /* Advances *after to the next entry that records a row's use of the file. Returns KL_E_NOT_FOUND if there is none. */
 static enum kl_rc next_use(struct kl__dml *d, int64_t id, struct kl_key *after) {
     struct kl_key uses;
-    kl_file_key_uses(&uses, &d->scope, d->table->id, id);
+    kl_file_column_key_uses(&uses, &d->scope, d->table->id, id);
     struct kl_iter *it =
         kl_batch_iter(d->shard->batch, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&uses)});
     kl_iter_seek(it, kl_key_view(after));
@@ -69,16 +69,17 @@ static bool sees_all_rows(const struct kl__dml *d) {
 }
 
 /* Returns KL_OK if the caller may reference the file, and KL_E_NOT_FOUND otherwise. */
-static enum kl_rc check_file_access(struct kl__dml *d, const struct kl_file *f, kl__row_visible_fn *is_visible) {
+static enum kl_rc check_file_access(
+    struct kl__dml *d, const struct kl_file_column_record *f, kl__row_visible_fn *is_visible) {
     struct kl_key use;
     const struct kl_session *s = d->cmd->ctx->session;
     bool seen = sees_all_rows(d) ||
                 (f->uploader.len > 0 && kl_slice_eq(f->uploader, d->table->type == KL_TABLE_USER ? s->actor : s->user));
-    kl_file_key_uses(&use, &d->scope, d->table->id, f->id);
+    kl_file_column_key_uses(&use, &d->scope, d->table->id, f->id);
     for (size_t i = 1; !seen; i++) {
         struct kl_arena_mark mark = kl_arena_mark(&d->writer->scratch);
         KL_TRY(next_use(d, f->id, &use));
-        enum kl_rc rc = is_visible(d, i, kl_file_key_last(kl_key_view(&use)), &seen);
+        enum kl_rc rc = is_visible(d, i, kl_file_column_key_last(kl_key_view(&use)), &seen);
         if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
             /* KL_E_NOT_FOUND is not an error here: the entry that records a dropped column's use of the file can
              * outlive its row. */
@@ -92,9 +93,9 @@ static enum kl_rc check_file_access(struct kl__dml *d, const struct kl_file *f, 
 /* Validates one file reference, and replaces it with the canonical reference built from the file's record. */
 static enum kl_rc resolve_value(
     struct kl__dml *d, const struct kl_column *c, struct kl_val *v, kl__row_visible_fn *is_visible) {
-    struct kl_file f;
+    struct kl_file_column_record f;
     int64_t id;
-    if (!kl_file_reference_id(kl_val_slice(v), &id)) {
+    if (!kl_file_column_reference_id(kl_val_slice(v), &id)) {
         return reject_value(d, c, false);
     }
     enum kl_rc rc = find_file(d, id, &f);
@@ -107,7 +108,7 @@ static enum kl_rc resolve_value(
     }
     KL_TRY(rc);
     struct kl_buf text = {0};
-    kl_file_put_reference(&f, &text);
+    kl_file_column_put_reference(&f, &text);
     struct kl_slice copy = text.failed ? KL_SLICE_NONE : kl_arena_dup(&d->writer->scratch, kl_buf_view(&text));
     kl_buf_deinit(&text);
     *v = kl_val_str(KL_T_FILE, copy);
@@ -163,8 +164,8 @@ static enum kl_rc reject_copied_document(struct kl__dml *d, const struct kl_colu
         const struct kl_scope scope = kl_table_scope(t, user, e->user_shards);
         struct kl_pinned size = {0};
         struct kl_key key;
-        kl_file_key_document_size(&key, &scope, t->id, id);
-        enum kl_rc rc = kl_store_get(e->options.store, NULL, KL_CF_IDX, kl_key_view(&key), &size, d->err);
+        kl_file_column_key_document_size(&key, &scope, t->id, id);
+        enum kl_rc rc = kl_kv_get(e->options.store, NULL, KL_CF_IDX, kl_key_view(&key), &size, d->err);
         kl_pinned_release(&size);
         if (rc != KL_E_NOT_FOUND) {
             return rc == KL_OK ? reject_document(d, c) : rc;
@@ -225,14 +226,14 @@ enum kl_rc kl__files_resolve(
 
 /* Deduplicates content that was uploaded twice concurrently. The later file takes over the path of the earlier one, and
  * its own object is marked as garbage. Also adds the entry that finds the file by its SHA-256. */
-static enum kl_rc share_content(struct kl__dml *d, struct kl_file *f) {
-    struct kl_file other;
+static enum kl_rc share_content(struct kl__dml *d, struct kl_file_column_record *f) {
+    struct kl_file_column_record other;
     struct kl_key prefix, own;
-    kl_file_key_content(&prefix, &d->scope, d->table->id, f->sha256, -1);
+    kl_file_column_key_content(&prefix, &d->scope, d->table->id, f->sha256, -1);
     struct kl_iter *it =
         kl_batch_iter(d->shard->batch, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&prefix)});
     kl_iter_seek_first(it);
-    int64_t id = kl_iter_valid(it) ? kl_file_key_last(kl_iter_key(it)) : 0;
+    int64_t id = kl_iter_valid(it) ? kl_file_column_key_last(kl_iter_key(it)) : 0;
     enum kl_rc rc = kl_iter_status(it, d->err);
     kl_iter_free(it);
     if (rc == KL_OK && id != 0 && id != f->id) {
@@ -246,13 +247,13 @@ static enum kl_rc share_content(struct kl__dml *d, struct kl_file *f) {
             f->checksum = other.checksum;
         }
     }
-    kl_file_key_content(&own, &d->scope, d->table->id, f->sha256, f->id);
+    kl_file_column_key_content(&own, &d->scope, d->table->id, f->sha256, f->id);
     kl_batch_put(d->shard->batch, KL_CF_IDX, kl_key_view(&own), KL_SLICE_NONE);
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
 /* Marks a new file as referenced when the first row references it, so that the next startup does not delete it. */
-static enum kl_rc mark_referenced(struct kl__dml *d, struct kl_file *f) {
+static enum kl_rc mark_referenced(struct kl__dml *d, struct kl_file_column_record *f) {
     struct kl_key k;
     struct kl_buf record;
     if (f->uploader.len == 0) {
@@ -260,21 +261,21 @@ static enum kl_rc mark_referenced(struct kl__dml *d, struct kl_file *f) {
     }
     f->is_new = false;
     kl_buf_init(&record, RECORD_BYTES);
-    kl_file_encode(f, &record);
-    kl_file_key(&k, &d->scope, d->table->id, f->id);
+    kl_file_column_encode(f, &record);
+    kl_file_column_key(&k, &d->scope, d->table->id, f->id);
     kl_batch_put(d->shard->batch, KL_CF_IDX, kl_key_view(&k), kl_buf_view(&record));
     kl_buf_deinit(&record);
-    kl_file_key_due(&k, &d->scope, d->table->id, KL_FILE_DUE_AT_START, f->id);
+    kl_file_column_key_due(&k, &d->scope, d->table->id, KL_FILE_COLUMN_DUE_AT_START, f->id);
     kl_batch_del(d->shard->batch, KL_CF_IDX, kl_key_view(&k));
     return KL_OK;
 }
 
 static bool references_file(const struct kl__dml *d, size_t col, const struct kl_val *vals, int64_t *ret_id) {
-    return kl_file_value_id(d->table->cols[col].type.id, &vals[col], ret_id);
+    return kl_file_column_value_id(d->table->cols[col].type.id, &vals[col], ret_id);
 }
 
 enum kl_rc kl__files_row_added(struct kl__dml *d, const struct kl_val *vals, int64_t seq) {
-    struct kl_file f;
+    struct kl_file_column_record f;
     struct kl_key k;
     int64_t id;
     for (size_t i = 0; d->table->has_files && i < d->table->n_cols; i++) {
@@ -288,7 +289,7 @@ enum kl_rc kl__files_row_added(struct kl__dml *d, const struct kl_val *vals, int
         }
         enum kl_rc rc = is_file ? find_file(d, id, &f) : KL_OK;
         if (rc == KL_OK) {
-            kl_file_key_use(&k, &d->scope, d->table->id, id, d->table->cols[i].id, seq);
+            kl_file_column_key_use(&k, &d->scope, d->table->id, id, d->table->cols[i].id, seq);
             kl_batch_put_seq(d->shard->batch, KL_CF_IDX, kl_key_view(&k), KL_SLICE_NONE, KL_SEQ_IN_KEY);
             rc = is_file && f.is_new ? mark_referenced(d, &f) : KL_OK;
         }
@@ -323,7 +324,7 @@ void kl__files_row_removed(
         if (!references_file(d, i, old_vals, &id)) {
             continue;
         }
-        kl_file_key_use(&k, &d->scope, d->table->id, id, d->table->cols[i].id, old_seq);
+        kl_file_column_key_use(&k, &d->scope, d->table->id, id, d->table->cols[i].id, old_seq);
         kl_batch_del_seq(d->shard->batch, KL_CF_IDX, kl_key_view(&k));
         if (vals == NULL || vals[i].null || !kl_slice_eq(kl_val_slice(&vals[i]), kl_val_slice(&old_vals[i]))) {
             if (id >= KL_DOCUMENT_ID_MIN && !d->cmd->ctx->is_erasure) {
@@ -331,7 +332,7 @@ void kl__files_row_removed(
             }
             int64_t due_ms =
                 d->cmd->ctx->is_erasure ? KL__FILE_DUE_ERASED : kl_clock_wall_ms() + kl_table_retention_ms(d->table);
-            kl_file_key_due(&k, &d->scope, d->table->id, due_ms, id);
+            kl_file_column_key_due(&k, &d->scope, d->table->id, due_ms, id);
             kl_batch_put(d->shard->batch, KL_CF_IDX, kl_key_view(&k), KL_SLICE_NONE);
         }
     }

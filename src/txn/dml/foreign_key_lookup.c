@@ -3,7 +3,7 @@
  * Values are compared in their key encoding. A value of another type is cast first, and matches nothing if the cast
  * changes it. */
 #include "storage/scan/tiers.h"
-#include "storage/shard/watch.h"
+#include "storage/writer/watch.h"
 #include "txn/dml/foreign_keys.h"
 #include "catalog/index.h"
 
@@ -84,7 +84,7 @@ enum kl_rc kl__parent_entry_of_row(const struct kl_reference *r, const struct kl
     return kl__parent_entry(r, scope, vals, arena, ret) ? KL_OK : KL_E_NOT_FOUND;
 }
 
-enum kl_rc kl__parent_find(struct kl_store *store, struct kl_batch *batch, struct kl_snapshot *snap,
+enum kl_rc kl__parent_find(struct kl_kv *store, struct kl_batch *batch, struct kl_snapshot *snap,
     const struct kl__parent_entry *entry, struct kl_err *err) {
     struct kl_pinned found;
     char storage[32];
@@ -92,7 +92,7 @@ enum kl_rc kl__parent_find(struct kl_store *store, struct kl_batch *batch, struc
     if (batch != NULL) {
         return kl_batch_get(batch, entry->cf, kl_key_view(&entry->key), &value, err);
     }
-    KL_TRY(kl_store_get(store, snap, entry->cf, kl_key_view(&entry->key), &found, err));
+    KL_TRY(kl_kv_get(store, snap, entry->cf, kl_key_view(&entry->key), &found, err));
     kl_pinned_release(&found);
     return KL_OK;
 }

@@ -7,7 +7,7 @@
 #include "sql/bind/routine.h"
 #include "sql/exec/trigger_depth.h"
 #include "sql/exec/trigger_session.h"
-#include "storage/shard/exclusive.h"
+#include "storage/writer/exclusive.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/dml/trigger_queue.h"
 

@@ -13,7 +13,7 @@
 #ifndef KL_TXN_DML_FOREIGN_KEYS_H
 #define KL_TXN_DML_FOREIGN_KEYS_H
 
-#include "storage/shard/watch.h"
+#include "storage/writer/watch.h"
 #include "txn/dml/dml.h"
 
 /* ---- parent entries (foreign_key_lookup.c) ---- */
@@ -34,7 +34,7 @@ enum kl_rc kl__parent_entry_of_row(const struct kl_reference *r, const struct kl
     const struct kl_row_view *row, struct kl_arena *arena, struct kl__parent_entry *ret);
 /* Returns KL_OK if the parent entry exists, or KL_E_NOT_FOUND. Reads through the batch if one is given, and from the
  * snapshot otherwise. */
-enum kl_rc kl__parent_find(struct kl_store *store, struct kl_batch *batch, struct kl_snapshot *snap,
+enum kl_rc kl__parent_find(struct kl_kv *store, struct kl_batch *batch, struct kl_snapshot *snap,
     const struct kl__parent_entry *entry, struct kl_err *err);
 /* Fails with PostgreSQL's error for a child row without a parent. Pass NULL for vals to hide the values from the
  * client. */

@@ -1,5 +1,5 @@
 /* Maintains the entries of secondary indexes, and those of files through file_uses.c. Runs on the writer of the rows'
- * shard. See store.h for the formats.
+ * shard. See kv/kv.h for the formats.
  *
  * Writers maintain all indexes of a table, including one that is being built. The builder (index_build.c) adds entries
  * for the existing rows, and may find identical entries that a writer has already added. An entry contains the row's

@@ -1,4 +1,4 @@
-/* Takes the locks (shard/locks.h) of INSERT, UPDATE and DELETE. When a row lock is acquired depends on the statement:
+/* Takes the locks (writer/locks.h) of INSERT, UPDATE and DELETE. When a row lock is acquired depends on the statement:
  *
  *   on a writer thread                        immediately, until the batch has been committed
  *   in an open READ COMMITTED transaction     immediately, until the transaction ends
@@ -87,7 +87,7 @@ enum kl_rc kl__dml_lock_existing(struct kl__dml *d, enum kl_cf cf, const struct 
     }
 
     struct kl_pinned latest;
-    enum kl_rc rc = kl_store_get(d->writer->engine->options.store, NULL, cf, kl_key_view(key), &latest, d->err);
+    enum kl_rc rc = kl_kv_get(d->writer->engine->options.store, NULL, cf, kl_key_view(key), &latest, d->err);
     if (rc == KL_OK) {
         kl_pinned_release(&latest);
     }

@@ -1,6 +1,6 @@
 /* Proposals: the definitions of USER tables that group 0 will commit if the other Raft groups' rows satisfy them.
  *
- * A list of proposals is the input of a task (query/ddl/ddl_groups.c). From the task's record onward, the other groups
+ * A list of proposals is the input of a task (ddl/ddl_groups.c). From the task's record onward, the other groups
  * check their writes against it, so one scan is enough. Group 0 watches its own rows, as a single server does.
  *
  *     proposal   committed version u32 | table | the parent table of each foreign key
@@ -8,7 +8,7 @@
 #ifndef KL_TXN_DML_PROPOSAL_H
 #define KL_TXN_DML_PROPOSAL_H
 
-#include "storage/shard/shard_map.h"
+#include "storage/writer/shard_map.h"
 #include "txn/dml/foreign_keys.h"
 
 #define KL__VALIDATE_TASK "validate"

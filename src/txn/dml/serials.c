@@ -1,6 +1,6 @@
-/* Uses the counters of SERIAL and identity columns during a write (shard/sequence.h). */
+/* Uses the counters of SERIAL and identity columns during a write (writer/sequence.h). */
 #include "catalog/sequence.h"
-#include "storage/shard/sequence.h"
+#include "storage/writer/sequence.h"
 #include "txn/dml/dml.h"
 
 void kl__last_id_record(struct kl_last_ids *last, struct kl_last_id id) {

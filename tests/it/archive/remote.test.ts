@@ -1,5 +1,5 @@
 // Tests tables whose archived rows are in another storage: a second directory, S3, Azure, Google Cloud Storage, and the
-// S3 endpoint configured in the environment (as for tests/unit/blob/test_store.c). Also tests their behavior when the
+// S3 endpoint configured in the environment (as for tests/unit/object_store). Also tests their behavior when the
 // storage fails.
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';

@@ -23,7 +23,7 @@ const create = (id: string, s: ObjectStore, credentials = s.credentials) =>
 const check = async (client: Client, id: string): Promise<Row> =>
   (await client.objects(`STORAGE CHECK ${id} EXTENDED`))[0];
 
-// Runs the tests of tests/unit/blob/test_store.c against this store.
+// Runs the tests of tests/unit/object_store/test_store.c against this store.
 async function runSuite(s: ObjectStore, listsPages = false): Promise<void> {
   const env = {
     ...process.env,

@@ -1,4 +1,4 @@
-// Runs the cluster that docker/compose.cluster.yml describes as local processes, so no container engine is needed. The
+// Runs the cluster of deploy/docker/compose.cluster.yml as local processes, so no container engine is needed. The
 // servers get the same environment variables, except for addresses and directories, and the same health checks.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
@@ -63,7 +63,7 @@ interface Service {
   healthcheck: { test: string[] };
 }
 
-test('docker/compose.cluster.yml starts a working cluster', { timeout: 60_000 }, async () => {
+test('deploy/docker/compose.cluster.yml starts a working cluster', { timeout: 60_000 }, async () => {
   const [file] = read<{ services: Record<string, Service>; volumes: object }>('compose.cluster.yml');
   const services = Object.entries(file!.services);
   assert.deepEqual(

@@ -91,7 +91,7 @@ async function listS3(endpoint: string, bucket: string, at: string, keys: typeof
   return tagged(await reply.text(), 'Key');
 }
 
-// Returns the external S3 store that the KALAMDB_TEST_STORAGE_* variables specify, as in tests/unit/blob/test_store.c,
+// Returns the external S3 store that the KALAMDB_TEST_STORAGE_* variables specify, as in tests/unit/object_store,
 // or undefined if there is none.
 export function namedS3(): ObjectStore | undefined {
   const {

@@ -15,7 +15,7 @@
 
 struct world {
     char path[512];
-    struct kl_store *store;
+    struct kl_kv *store;
     struct kl_batch *batch;
     struct kl_arena arena;
     struct kl_err err;
@@ -38,19 +38,19 @@ static inline int64_t fake_mono(void *ctx) { return ((struct world *)ctx)->now_u
 
 /* Opens the store at world.path and creates the fixture's batch. */
 static inline void world_open(void) {
-    OK(kl_store_open(&(struct kl_store_options){.path = world.path}, &world.store, &world.err));
+    OK(kl_kv_open(&(struct kl_kv_options){.path = world.path}, &world.store, &world.err));
     world.batch = kl_batch_new(world.store);
 }
 
 /* Frees the fixture's batch and closes the store. The files stay on disk. */
 static inline void world_close(void) {
     kl_batch_free(world.batch);
-    kl_store_close(world.store);
+    kl_kv_close(world.store);
 }
 
 /* Commits the fixture's batch without syncing, and clears the batch. */
 static inline void commit(void) {
-    OK(kl_store_commit(world.store, &world.batch, 1, false, &world.err));
+    OK(kl_kv_commit(world.store, &world.batch, 1, false, &world.err));
     kl_batch_clear(world.batch);
 }
 

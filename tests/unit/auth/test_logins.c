@@ -151,7 +151,7 @@ static void expired_agent_tokens_are_swept(void **state) {
     world.now_us += 3600 * SECOND;
     records_after_a_sweep();
     const struct kl_iter_options both_keys = {.cf = KL_CF_META, .prefix = {&(char){KL_META_AGENT_TOKEN}, 1}};
-    assert_int_equal(kl_store_has(world.store, &both_keys, NULL), KL_E_NOT_FOUND);
+    assert_int_equal(kl_kv_has(world.store, &both_keys, NULL), KL_E_NOT_FOUND);
     kl_tokens_free(tokens);
 }
 

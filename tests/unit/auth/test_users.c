@@ -101,7 +101,7 @@ static void corrupt_records(void **state) {
     struct kl_user u;
     kl_user_put(world.batch, &sample);
     commit();
-    OK(kl_store_get(world.store, NULL, KL_CF_META,
+    OK(kl_kv_get(world.store, NULL, KL_CF_META,
         KL_S("\x05"
              "alice"),
         &pinned, &world.err));

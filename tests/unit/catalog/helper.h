@@ -25,7 +25,7 @@
 
 struct world {
     char path[512];
-    struct kl_store *store;
+    struct kl_kv *store;
     struct kl_catalog *catalog;
     struct kl_batch *batch;
     struct kl_err err;
@@ -34,7 +34,7 @@ static struct world world;
 
 /* Opens the store at world.path and creates the fixture's batch, without opening the catalog. */
 static inline void world_open_store(void) {
-    OK(kl_store_open(&(struct kl_store_options){.path = world.path}, &world.store, &world.err));
+    OK(kl_kv_open(&(struct kl_kv_options){.path = world.path}, &world.store, &world.err));
     world.batch = kl_batch_new(world.store);
 }
 
@@ -42,7 +42,7 @@ static inline void world_open_store(void) {
 static inline void world_open(void) {
     world_open_store();
     OK(kl_catalog_init_store(world.batch, 8, &world.err));
-    OK(kl_store_commit(world.store, &world.batch, 1, false, &world.err));
+    OK(kl_kv_commit(world.store, &world.batch, 1, false, &world.err));
     kl_batch_clear(world.batch);
     OK(kl_catalog_open(world.store, &world.catalog, &world.err));
 }
@@ -52,7 +52,7 @@ static inline void world_close(void) {
     kl_catalog_close(world.catalog);
     world.catalog = NULL;
     kl_batch_free(world.batch);
-    kl_store_close(world.store);
+    kl_kv_close(world.store);
 }
 
 /* Deletes the fixture's directory. */
@@ -83,7 +83,7 @@ static inline int world_teardown(void **state) {
 /* Commits and publishes the current catalog change if rc is KL_OK, and aborts it otherwise. Returns rc. */
 static inline enum kl_rc change_end(enum kl_rc rc) {
     if (rc == KL_OK) {
-        OK(kl_store_commit(world.store, &world.batch, 1, false, &world.err));
+        OK(kl_kv_commit(world.store, &world.batch, 1, false, &world.err));
         kl_catalog_publish(world.catalog);
     } else {
         kl_catalog_abort(world.catalog);

@@ -4,7 +4,7 @@
 static void put_raw(struct kl_slice key, struct kl_slice value) {
     kl_batch_clear(world.batch);
     kl_batch_put(world.batch, KL_CF_META, key, value);
-    OK(kl_store_commit(world.store, &world.batch, 1, false, &world.err));
+    OK(kl_kv_commit(world.store, &world.batch, 1, false, &world.err));
     kl_batch_clear(world.batch);
 }
 
@@ -149,7 +149,7 @@ static void table_sections(void **state) {
 static void identity_lost(void **state) {
     char key = KL_META_IDENTITY;
     kl_batch_del(world.batch, KL_CF_META, kl_slice(&key, 1));
-    OK(kl_store_commit(world.store, &world.batch, 1, false, &world.err));
+    OK(kl_kv_commit(world.store, &world.batch, 1, false, &world.err));
     kl_batch_clear(world.batch);
     assert_int_equal(try_open(), KL_E_CORRUPT);
     /* a store that lost its identity record is not reinitialized, because it is not empty */
@@ -160,7 +160,7 @@ static void table_without_namespace(void **state) {
     assert_int_equal(make_ns("zz"), KL_OK);
     assert_int_equal(make_table("zz", "t", NULL), KL_OK);
     kl_batch_del(world.batch, KL_CF_META, KL_S("\x02zz"));
-    OK(kl_store_commit(world.store, &world.batch, 1, false, &world.err));
+    OK(kl_kv_commit(world.store, &world.batch, 1, false, &world.err));
     kl_batch_clear(world.batch);
     assert_int_equal(try_open(), KL_E_CORRUPT);
 }
@@ -204,7 +204,7 @@ static void first_commit_fails(void **state) {
     world_open_store();
     OK(kl_catalog_init_store(world.batch, 8, &world.err));
     kl_fault_set("store.commit:1");
-    assert_int_not_equal(kl_store_commit(world.store, &world.batch, 1, true, &world.err), KL_OK);
+    assert_int_not_equal(kl_kv_commit(world.store, &world.batch, 1, true, &world.err), KL_OK);
     kl_fault_set(NULL);
     world.catalog = NULL;
     world_close();
@@ -220,7 +220,7 @@ static void commit_fails(void **state) {
     OK(kl_catalog_begin(world.catalog, world.batch, &world.err));
     OK(kl_cat_create_namespace(world.catalog, KL_S("app"), 1, &world.err));
     kl_fault_set("store.commit:1");
-    assert_int_not_equal(kl_store_commit(world.store, &world.batch, 1, true, &world.err), KL_OK);
+    assert_int_not_equal(kl_kv_commit(world.store, &world.batch, 1, true, &world.err), KL_OK);
     kl_fault_set(NULL);
     kl_catalog_abort(world.catalog);
     kl_batch_clear(world.batch);

@@ -8,7 +8,7 @@
 
 #include "client/internal.h"
 #include "fake_server.h"
-#include "websocket/websocket.h"
+#include "http/websocket/websocket.h"
 
 static void send_frame(int fd, int first, struct kl_slice payload) {
     struct kl_buf out = {0};

@@ -14,7 +14,7 @@ struct harness {
     char dir[256];
     /* directories for archived rows and temporary files; if empty, the engine runs without them */
     char storage_dir[300], temp_dir[300];
-    struct kl_store *store;
+    struct kl_kv *store;
     struct kl_catalog *catalog;
     struct kl_tokens *tokens;
     struct kl_snowflake ids;
@@ -168,9 +168,9 @@ static inline void h_exec(struct harness *h, const char *user, enum kl_role role
 
 /* Opens the store in h->dir, and starts the engine and the event loop. Returns the first error, if any. */
 static inline enum kl_rc h_open(struct harness *h, struct kl_err *err) {
-    struct kl_store_options so = {.path = h->dir, .bulk_ops = h->bulk_ops};
+    struct kl_kv_options so = {.path = h->dir, .bulk_ops = h->bulk_ops};
     struct kl_tokens_options to = {.access_hours = 1};
-    KL_TRY(kl_store_open(&so, &h->store, err));
+    KL_TRY(kl_kv_open(&so, &h->store, err));
     KL_TRY(kl_engine_init_store(h->store, 8, h->follows, err));
     KL_TRY(kl_catalog_open(h->store, &h->catalog, err));
     KL_TRY(kl_tokens_new(h->store, &to, &h->tokens, err));
@@ -220,7 +220,7 @@ static inline void h_close(struct harness *h) {
     kl_engine_free(h->engine);
     kl_tokens_free(h->tokens);
     kl_catalog_close(h->catalog);
-    kl_store_close(h->store);
+    kl_kv_close(h->store);
 }
 
 /* Creates an empty temporary directory that is named after `name` and the process ID, and stores its path in h->dir. */

@@ -5,7 +5,7 @@
 #include <stdint.h>
 
 #include "admin/backup/schedule.h"
-#include "storage/shard/pool.h"
+#include "storage/writer/pool.h"
 #include "harness.h"
 #include "../wait.h"
 
@@ -194,7 +194,7 @@ static void a_corrupt_schedule_does_not_affect_others(void **state) {
     create("EVERY '1 day'");
     struct kl_batch *batch = kl_batch_new(h.store);
     kl_batch_put(batch, KL_CF_META, kl_slice(key, sizeof(key)), KL_S("?"));
-    assert_int_equal(kl_store_commit(h.store, &batch, 1, true, &err), KL_OK);
+    assert_int_equal(kl_kv_commit(h.store, &batch, 1, true, &err), KL_OK);
     kl_batch_free(batch);
     WAIT_FOR((
         kl__timer_run_now(h.engine, kl__schedules_poll), strcmp(list_backups(), "nightly-2026-01-31T12-00-00Z ") == 0));

@@ -44,7 +44,7 @@ static void delete_index(void) {
     kl__indexed_key(&from);
     kl_key_pk(&to, &KL__SHARED_SCOPE, KL_CHANGES_BY_USER_ID, KL_S("\xff"));
     kl_batch_del_range(batch, KL_CF_DEAD, kl_key_view(&from), kl_key_view(&to));
-    assert_int_equal(kl_store_commit(h.store, &batch, 1, false, NULL), KL_OK);
+    assert_int_equal(kl_kv_commit(h.store, &batch, 1, false, NULL), KL_OK);
     kl_batch_free(batch);
 }
 

@@ -278,7 +278,7 @@ static void audit_entries_expire(void **state) {
         struct kl__audit_entry e = {.us = now - i * day, .actor = KL_S("x"), .action = KL_S("Y"), .target = KL_S("z")};
         kl__audit(b, &e);
     }
-    assert_int_equal(kl_store_commit(H.store, &b, 1, false, &err), KL_OK);
+    assert_int_equal(kl_kv_commit(H.store, &b, 1, false, &err), KL_OK);
     kl_batch_free(b);
     assert_int_equal(read_audit().n, 200);
     kl__audit_sweep(H.engine);

@@ -18,7 +18,7 @@ static struct kl_err err;
 /* Creates a stream with two appends, and a fork that branches off after the first append. */
 static int setup(void **state) {
     kl_dir_remove(DIR_PATH);
-    assert_int_equal(kl_store_open(&(struct kl_store_options){.path = DIR_PATH}, &engine.options.store, &err), KL_OK);
+    assert_int_equal(kl_kv_open(&(struct kl_kv_options){.path = DIR_PATH}, &engine.options.store, &err), KL_OK);
     in = kl__durable_scope(&engine, KL_S("ann"));
     in.batch = kl_batch_new(engine.options.store);
     source = (struct kl_durable_stream){.id = 1, .ttl_s = -1, .forks = 1, .cost = 10};
@@ -32,7 +32,7 @@ static int setup(void **state) {
 
 static int teardown(void **state) {
     kl_batch_free(in.batch);
-    kl_store_close(engine.options.store);
+    kl_kv_close(engine.options.store);
     return kl_dir_remove(DIR_PATH);
 }
 
@@ -45,7 +45,7 @@ static void assert_found(const char *problems) {
     struct kl_buf out = kl_buf_on(reported, sizeof(reported));
     kl__durable_put(&in, "source", &source);
     kl__durable_put(&in, "fork", &fork_);
-    assert_int_equal(kl_store_commit(engine.options.store, &in.batch, 1, false, &err), KL_OK);
+    assert_int_equal(kl_kv_commit(engine.options.store, &in.batch, 1, false, &err), KL_OK);
     kl_batch_clear(in.batch);
     assert_int_equal(kl__durable_check(&engine, note_problem, &out, &err), KL_OK);
     reported[out.len] = '\0';

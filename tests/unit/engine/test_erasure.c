@@ -8,7 +8,7 @@
 #include "modules/users/erasure.h"
 #include "harness.h"
 #include "../wait.h"
-#include "storage/shard/due_internal.h"
+#include "storage/writer/due_internal.h"
 
 #include <cmocka.h>
 #include <string.h>

@@ -7,9 +7,9 @@
 #include <cmocka.h>
 
 #include "modules/standing/standing.h"
-#include "query/request/idempotency.h"
+#include "request/idempotency.h"
 #include "harness.h"
-#include "storage/shard/due.h"
+#include "storage/writer/due.h"
 
 #include <unistd.h>
 
@@ -139,10 +139,10 @@ static void used_tokens_are_purged(void **state) {
     assert_int_equal(kl__awaited_end(&use, kl__cmd_post(&use.cmd), &err), KL_OK);
     ahead_us = DAY_US;
     kl__due_run_all(H.engine);
-    assert_int_equal(kl_store_has(H.store, &used, &err), KL_OK);
+    assert_int_equal(kl_kv_has(H.store, &used, &err), KL_OK);
     ahead_us += DAY_US / 24;
     kl__due_run_all(H.engine);
-    assert_int_equal(kl_store_has(H.store, &used, &err), KL_E_NOT_FOUND);
+    assert_int_equal(kl_kv_has(H.store, &used, &err), KL_E_NOT_FOUND);
 }
 
 /* Checks that a restart resumes the removal of the users' entries of a dropped standing query. */

@@ -3,7 +3,7 @@
  * match. */
 #include "../cold/helper.h"
 
-#include "cold/internal.h"
+#include "parquet/internal.h"
 #include "storage/scan/tiers.h"
 
 struct bound_query {
@@ -56,12 +56,12 @@ static struct kl_segment segment_of(struct rows *r) {
     const struct kl_table *t = r->table;
     struct kl_segment_col *cols = KL_ARENA_ARRAY(&r->arena, struct kl_segment_col, t->n_cols);
     for (size_t i = 0; i < t->n_cols; i++) {
-        struct kl_cold__stats stats;
-        kl_cold__stats_init(&stats, t->cols[i].type);
+        struct kl_parquet__stats stats;
+        kl_parquet__stats_init(&stats, t->cols[i].type);
         for (size_t k = 0; k < r->n; k++) {
-            kl_cold__stats_add(&stats, &r->rows[k].vals[i]);
+            kl_parquet__stats_add(&stats, &r->rows[k].vals[i]);
         }
-        assert_true(kl_cold__stats_end(&stats, t->cols[i].id, &r->arena, &cols[i]));
+        assert_true(kl_parquet__stats_end(&stats, t->cols[i].id, &r->arena, &cols[i]));
     }
     return (struct kl_segment){.schema_version = t->version, .rows = r->n, .cols = cols, .n_cols = t->n_cols};
 }

@@ -8,15 +8,15 @@
 #include <cmocka.h>
 
 #include "base/self_check.h"
-#include "query/ddl/ddl.h"
+#include "ddl/ddl.h"
 #include "storage/archive/archive.h"
 #include "storage/scan/storages.h"
-#include "storage/shard/pool.h"
+#include "storage/writer/pool.h"
 #include "txn/open.h"
 #include "txn/state.h"
 #include "harness.h"
 #include "../wait.h"
-#include "storage/shard/due.h"
+#include "storage/writer/due.h"
 
 #include <malloc.h>
 
@@ -214,8 +214,8 @@ static void statements_use_newer_snapshots(void **state) {
     begin();
     assert_int_equal(run("UPDATE t SET v = 1 WHERE id = 1"), 1);
     kl__workspace_pause(ws);
-    uint64_t paused = kl_store_last_position(H.store);
-    assert_true(kl_store_oldest_snapshot(H.store) >= paused);
+    uint64_t paused = kl_kv_last_position(H.store);
+    assert_true(kl_kv_oldest_snapshot(H.store) >= paused);
     sql("UPDATE w.t SET v = 7 WHERE id = 2; INSERT INTO w.t VALUES (4, 40, 7)");
     begin();
     assert_int_equal(run("UPDATE t SET v = v + 1 WHERE v = 7"), 2);
@@ -338,7 +338,7 @@ static void follower_deletes_no_files(void **state) {
     assert_true(f != NULL && fclose(f) == 0);
     kl__garbage_put(&(struct kl__writer){.engine = H.engine}, &(struct kl__shard){.id = KL_SHARD_META, .batch = b},
         "local", "unnamed");
-    assert_int_equal(kl_store_commit(H.store, &b, 1, true, &err), KL_OK);
+    assert_int_equal(kl_kv_commit(H.store, &b, 1, true, &err), KL_OK);
     kl_batch_free(b);
     H.engine->follows = true;
     kl__garbage_sweep(H.engine, 1000);

@@ -45,7 +45,7 @@ static inline void world_close(void) {
     kl_engine_free(W.h.engine);
     kl_tokens_free(W.h.tokens);
     kl_catalog_close(W.h.catalog);
-    kl_store_close(W.h.store);
+    kl_kv_close(W.h.store);
     kl_dir_remove(W.h.dir);
 }
 

@@ -24,7 +24,7 @@ struct mem_row {
 };
 static struct db {
     char path[512];
-    struct kl_store *store;
+    struct kl_kv *store;
     struct kl_catalog *catalog;
     struct kl_batch *batch;
     struct kl_cat *cat;
@@ -115,7 +115,7 @@ static inline enum kl_rc db_change(const struct kl_plan *p) {
         }
     }
     if (rc == KL_OK) {
-        rc = kl_store_commit(db.store, &db.batch, 1, false, &db.err);
+        rc = kl_kv_commit(db.store, &db.batch, 1, false, &db.err);
     }
     if (rc == KL_OK) {
         kl_catalog_publish(db.catalog);
@@ -433,10 +433,10 @@ static inline int db_setup(void **state) {
     memset(&db, 0, sizeof(db));
     snprintf(db.path, sizeof(db.path), KL_TEST_TMP "/sql-%ld-XXXXXX", (long)getpid());
     assert_non_null(mkdtemp(db.path));
-    assert_int_equal(kl_store_open(&(struct kl_store_options){.path = db.path}, &db.store, &db.err), KL_OK);
+    assert_int_equal(kl_kv_open(&(struct kl_kv_options){.path = db.path}, &db.store, &db.err), KL_OK);
     db.batch = kl_batch_new(db.store);
     assert_int_equal(kl_catalog_init_store(db.batch, 8, &db.err), KL_OK);
-    assert_int_equal(kl_store_commit(db.store, &db.batch, 1, false, &db.err), KL_OK);
+    assert_int_equal(kl_kv_commit(db.store, &db.batch, 1, false, &db.err), KL_OK);
     kl_batch_clear(db.batch);
     assert_int_equal(kl_catalog_open(db.store, &db.catalog, &db.err), KL_OK);
     db.cat = kl_catalog_acquire(db.catalog);
@@ -462,7 +462,7 @@ static inline int db_teardown(void **state) {
     kl_cat_release(db.cat);
     kl_catalog_close(db.catalog);
     kl_batch_free(db.batch);
-    kl_store_close(db.store);
+    kl_kv_close(db.store);
     kl_arena_deinit(&db.arena);
     kl_arena_deinit(&db.rows_arena);
     kl_buf_deinit(&db.out);

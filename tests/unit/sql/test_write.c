@@ -283,7 +283,7 @@ static void has_source_query_(const char *sql, int line) {
 /* ---- catalog ---- */
 static void commit_change(enum kl_rc rc) {
     if (rc == KL_OK) {
-        rc = kl_store_commit(db.store, &db.batch, 1, false, &db.err);
+        rc = kl_kv_commit(db.store, &db.batch, 1, false, &db.err);
     }
     if (rc != KL_OK) {
         fail_msg("%s", db.err.msg);

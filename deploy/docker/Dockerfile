@@ -1,0 +1,16 @@
+# docker build -f deploy/docker/Dockerfile -t kalamdb .
+FROM debian:12-slim AS build
+WORKDIR /src
+COPY . .
+RUN apt-get update && apt-get install -y --no-install-recommends make ca-certificates && make package WHAT=rootfs
+
+FROM scratch
+COPY --from=build /src/build/package/rootfs /
+USER 10001:10001
+WORKDIR /data
+ENV PATH=/usr/bin HOME=/data KALAMDB_SERVER_HOST=0.0.0.0 KALAMDB_DATA_DIR=/data
+EXPOSE 8080
+VOLUME /data
+STOPSIGNAL SIGTERM
+HEALTHCHECK --interval=10s --timeout=5s --start-period=30s CMD ["kalam", "-c", "SELECT 1"]
+ENTRYPOINT ["kalamdb-server"]

@@ -1,0 +1,32 @@
+# Runs a cluster of three servers on ports 8080 to 8082 of this machine:
+#   docker compose -f deploy/docker/compose.cluster.yml up -d
+# The servers differ only in their node id. The first one to start generates the shared secret in the volume `secret`.
+name: kalamdb-cluster
+x-server: &server
+  image: kalamdb:latest
+  restart: unless-stopped
+  stop_grace_period: 90s
+  healthcheck: { test: [CMD, kalam, -c, '\health live'], interval: 10s, timeout: 5s, start_period: 30s }
+x-environment: &environment
+  KALAMDB_JWT_SECRET_FILE: /secret/jwt
+  KALAMDB_ROOT_PASSWORD: ${KALAMDB_ROOT_PASSWORD:-}
+  KALAMDB_CLUSTER_PEERS: "1@kalamdb1:9188@http://kalamdb1:8080;\
+    2@kalamdb2:9188@http://kalamdb2:8080;\
+    3@kalamdb3:9188@http://kalamdb3:8080"
+services:
+  kalamdb1:
+    <<: *server
+    ports: ["8080:8080"]
+    environment: { <<: *environment, KALAMDB_NODE_ID: 1 }
+    volumes: [data1:/data, secret:/secret]
+  kalamdb2:
+    <<: *server
+    ports: ["8081:8080"]
+    environment: { <<: *environment, KALAMDB_NODE_ID: 2 }
+    volumes: [data2:/data, secret:/secret]
+  kalamdb3:
+    <<: *server
+    ports: ["8082:8080"]
+    environment: { <<: *environment, KALAMDB_NODE_ID: 3 }
+    volumes: [data3:/data, secret:/secret]
+volumes: { data1: {}, data2: {}, data3: {}, secret: {} }

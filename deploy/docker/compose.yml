@@ -1,0 +1,13 @@
+# Start with `docker compose -f deploy/docker/compose.yml up -d`, or pipe this file to `docker compose -f - up -d`.
+name: kalamdb
+services:
+  kalamdb:
+    image: kalamdb:latest
+    restart: unless-stopped
+    ports: ["8080:8080"]
+    environment:
+      KALAMDB_JWT_SECRET: ${KALAMDB_JWT_SECRET:-}
+      KALAMDB_ROOT_PASSWORD: ${KALAMDB_ROOT_PASSWORD:-}
+    volumes: [data:/data]
+    stop_grace_period: 90s
+volumes: { data: {} }

@@ -1,1 +1,0 @@
-kl_library(blob DEPS fetch os base LIBS OpenSSL::Crypto)

@@ -1,0 +1,344 @@
+/* Transfers the feed (storage/writer/feed.h). The leader of each other group long-polls the leader of group 0, and
+ * commits the entries to its own log together with their position.
+ *
+ *     groups/feed   feed position | piece u32  ->  the stored pieces of the later entries, each with a length prefix
+ *
+ * A request confirms the entries up to its position. Group 0 retains the newest confirmed entries, because
+ * --cluster-recover can move a group back. The limit is a size, because an outage can last for any time. */
+#include "cluster/sharding/internal.h"
+#include "storage/writer/due_groups.h"
+#include "commit/filter.h"
+#include "storage/rpc/routing.h"
+
+#define POLL_MS 1000
+#define IDLE_MS 50
+#define RETRY_MS 250
+#define ENTRIES_MAX 128
+#define ENTRY_MAX ((size_t)1 << 30)
+#define RETAINED_BYTES ((int64_t)64 << 20)
+#define PIECE_HEAD_BYTES 9
+#define TRIM_MAX 100000 /* pieces that one commit deletes */
+
+/* ---- in group 0 ---- */
+
+enum kl_rc kl__feed_current(struct kl_engine *e, struct kl__feed_position *ret, struct kl_err *err) {
+    *ret = (struct kl__feed_position){0};
+    enum kl_rc rc = kl__feed_position_at(e, NULL, ret, err);
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
+enum kl_rc kl__feed_contains(struct kl_engine *e, struct kl__feed_position at, bool *ret, struct kl_err *err) {
+    struct kl__feed_position own;
+    KL_TRY(kl__feed_current(e, &own, err));
+    if (at.position > own.position) { /* a deposed leader is also behind */
+        KL_TRY(kl__wait_until_current(e, true, err));
+        KL_TRY(kl__feed_current(e, &own, err));
+    }
+    if (at.position >= own.position) {
+        *ret = at.position == own.position && at.hash == own.hash;
+        return KL_OK;
+    }
+
+    /* The next entry has the hash of this position. */
+    struct kl_key key;
+    struct kl_pinned piece;
+    enum kl_rc rc = kl_kv_get(e->options.store, NULL, KL_CF_META, kl__feed_key(at.position + 1, 0, &key), &piece, err);
+    *ret = true;
+    if (rc == KL_OK) {
+        struct kl_reader r;
+        kl_reader_init(&r, piece.value);
+        kl_read_u8(&r);
+        *ret = kl_read_le64(&r) == at.hash;
+        kl_pinned_release(&piece);
+    }
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
+enum kl_rc kl__feed_verify(const struct kl__sharding_call *call, struct kl__feed_position at, struct kl_err *err) {
+    struct kl_engine *e = call->engine;
+    bool is_contained;
+    KL_TRY(kl__feed_contains(e, at, &is_contained, err));
+    if (is_contained || e->sharding->suspension == KL__RECOVERING) {
+        return KL_OK;
+    }
+    if (call->n_recoveries < kl__count_group0_recoveries(e)) { /* the request may have been delayed */
+        return kl_fail(err, KL_E_AGAIN, "group %u has global data from before the recovery of group 0", call->group);
+    }
+
+    /* The record keeps group 0 suspended on all nodes and after a restart, even if that group is then offline. */
+    struct kl__recovery_record record;
+    kl__sharding_suspend(e, KL__DIVERGED);
+    KL_TRY(kl__recovery_record_get(e, &record, err));
+    if (record.diverged_in <= kl__count_recoveries(e)) {
+        kl_log_error("groups", "group %u has global data that group 0 lacks", call->group);
+        record.diverged_in = kl__count_recoveries(e) + 1;
+        KL_TRY(kl__recovery_commit(e, NULL, &record, err));
+    }
+    return kl__check_suspension(e, err);
+}
+
+enum kl_rc kl__serve_feed(struct kl__sharding_call *call, struct kl_err *err) {
+    struct kl_engine *e = call->engine;
+    struct kl__sharding *map = e->sharding;
+    const struct kl__feed_position at = kl__feed_position_read(&call->body);
+    uint64_t position = at.position + 1;
+    uint32_t piece = kl_read_le32(&call->body);
+    KL_TRY(kl__check_read(&call->body, err));
+    KL_TRY(kl__feed_verify(call, at, err));
+    (void)kl__gap_record(e, &(struct kl_err){0}); /* the next request retries it */
+
+    int64_t until_ms = kl_clock_mono_ms() + POLL_MS;
+    pthread_mutex_lock(&map->lock);
+    map->layer->confirmed[call->group] = at.position;
+    if (map->layer->waiters != NULL) {
+        pthread_cond_broadcast(&map->changed);
+    }
+    while (map->feed_position < position && !e->stopping && !e->follows && kl_clock_mono_ms() < until_ms) {
+        kl__shard_map_wait(e, IDLE_MS);
+    }
+    pthread_mutex_unlock(&map->lock);
+    uint64_t last = KL_MIN((uint64_t)map->feed_position, position + ENTRIES_MAX);
+
+    struct kl_key key;
+    enum kl_rc rc = KL_OK;
+    struct kl_iter *it = kl_record_iter(e->options.store, KL_META_FEED, NULL);
+    kl_iter_seek(it, kl__feed_key(position, piece, &key));
+    for (; position <= last && call->response->len < KL__SHARDING_PAGE_BYTES; kl_iter_next(it)) {
+        if (!kl_iter_valid(it) || !kl_slice_eq(kl_iter_key(it), kl__feed_key(position, piece++, &key))) {
+            rc = kl_fail(err, KL_E_NOT_FOUND, "group 0 no longer has feed entry %llu", (unsigned long long)position);
+            break;
+        }
+        kl_buf_lstr(call->response, kl_iter_value(it));
+        if (kl_slice_starts_with(kl_iter_value(it), KL_S("\1"))) {
+            position++;
+            piece = 0;
+        }
+    }
+    return kl_iter_end(it, rc, err);
+}
+
+struct trim {
+    struct kl__awaited awaited;
+    struct kl_batch *deletions;
+};
+
+static enum kl_rc apply_trim(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    const struct trim *x = KL_CONTAINER_OF(c, struct trim, awaited.cmd);
+    kl_batch_append(s->batch, x->deletions, &(struct kl_snowflake_block){0});
+    return KL_OK;
+}
+
+static int64_t piece_bytes(struct kl_iter *it) { return (int64_t)(kl_iter_key(it).len + kl_iter_value(it).len); }
+
+/* Adds the deletions of the oldest entries up to `confirmed` to the batch, and updates *r as if it were committed. */
+static enum kl_rc plan_trim(
+    struct kl_engine *e, uint64_t confirmed, struct kl__retained_feed *r, struct kl_batch *b, struct kl_err *err) {
+    /* The entry after a barrier is included, because a group's work on a task follows the barrier in its log. */
+    uint64_t barrier = kl__has_other_groups(e) ? e->sharding->feed_barrier : confirmed;
+    uint64_t expired = barrier <= confirmed ? KL_MIN(barrier + 1, confirmed) : 0;
+    if (confirmed <= r->trimmed || (confirmed <= r->counted && expired <= r->trimmed && r->bytes <= RETAINED_BYTES)) {
+        return KL_OK;
+    }
+
+    struct kl_key from, to, uncounted;
+    struct kl_iter *it = kl_record_iter(e->options.store, KL_META_FEED, NULL);
+    kl_iter_narrow(it, kl__feed_key(r->trimmed + 1, 0, &from), kl__feed_key(confirmed + 1, 0, &to));
+    if (r->counted < confirmed) {
+        for (kl_iter_seek(it, kl__feed_key(r->counted + 1, 0, &uncounted)); kl_iter_valid(it); kl_iter_next(it)) {
+            r->bytes += piece_bytes(it);
+        }
+        r->counted = confirmed;
+    }
+    r->trimmed = confirmed;
+    for (kl_iter_seek(it, kl_key_view(&from)); kl_iter_valid(it); kl_iter_next(it)) {
+        struct kl_reader key;
+        kl_reader_init(&key, kl_slice_from(kl_iter_key(it), 1));
+        uint64_t position = kl_read_be64(&key);
+        if (kl_batch_count(b) == TRIM_MAX || (position > expired && r->bytes <= RETAINED_BYTES)) {
+            r->trimmed = position - 1;
+            break;
+        }
+        r->bytes -= piece_bytes(it);
+        kl_batch_del(b, KL_CF_META, kl_iter_key(it));
+    }
+    return kl_iter_end(it, KL_OK, err);
+}
+
+/* Deletes single keys, because a range deletion every second would slow down all reads of records. */
+void kl__feed_trim(struct kl_engine *e) {
+    struct kl__sharding *map = e->sharding;
+    uint64_t last = map->feed_position;
+    pthread_mutex_lock(&map->lock);
+    for (size_t group = 1; group < KL_RAFT_GROUPS_MAX; group++) {
+        if (map->groups[group].state != KL__GROUP_ABSENT) {
+            last = KL_MIN(last, map->layer->confirmed[group]);
+        }
+    }
+    pthread_mutex_unlock(&map->lock);
+
+    struct kl__retained_feed retained = map->layer->retained;
+    if (retained.first_id != e->first_id) {
+        retained = (struct kl__retained_feed){.first_id = e->first_id};
+    }
+    struct trim x = {.deletions = kl_batch_new(e->options.store)};
+    struct kl_err err;
+    enum kl_rc rc = plan_trim(e, last, &retained, x.deletions, &err);
+    while (rc == KL_OK && kl_batch_count(x.deletions) > 0) {
+        kl__awaited_init(&x.awaited, e, KL_SHARD_META, apply_trim);
+        rc = kl__awaited_end(&x.awaited, kl__cmd_post(&x.awaited.cmd), &err);
+        kl_batch_clear(x.deletions);
+        rc = rc == KL_OK ? plan_trim(e, last, &retained, x.deletions, &err) : rc;
+    }
+    map->layer->retained = rc == KL_OK ? retained : (struct kl__retained_feed){0};
+    kl_batch_free(x.deletions);
+}
+
+/* ---- in the other groups ---- */
+
+struct fetch {
+    struct kl_engine *engine;
+    struct kl_buf response, entry;
+    struct kl_reader pieces;
+};
+
+/* Assembles the entry after a position in f->entry. Returns KL_E_END if it does not exist yet, or if it is not in the
+ * last response and may_request is false. */
+static enum kl_rc next_entry(struct fetch *f, struct kl__feed_position at, bool may_request, struct kl_err *err) {
+    kl_buf_clear(&f->entry);
+    for (uint32_t piece = 0;; piece++) {
+        if (f->pieces.ptr == f->pieces.end && may_request) {
+            char bytes[32];
+            struct kl_buf body = kl_buf_on(bytes, sizeof(bytes));
+            kl__feed_position_write(&body, at);
+            kl_buf_le32(&body, piece);
+            const struct kl__group_request q = {0, "groups/feed", kl_buf_view(&body), 3 * POLL_MS};
+            KL_TRY(kl__sharding_call(f->engine, q, &f->response, &f->pieces, err));
+        }
+        if (f->pieces.ptr == f->pieces.end) {
+            return KL_E_END;
+        }
+        const struct kl_slice value = kl_read_lstr(&f->pieces);
+        if (value.len <= PIECE_HEAD_BYTES) {
+            return kl_fail(err, KL_E_CORRUPT, "a feed entry is corrupt");
+        }
+        kl_buf_slice(&f->entry, kl_slice_from(value, PIECE_HEAD_BYTES));
+        if (f->entry.failed) {
+            return kl_fail(err, KL_E_NOMEM, "out of memory");
+        }
+        if (value.ptr[0] != 0) {
+            return KL_OK;
+        }
+    }
+}
+
+/* Returns true if the operations from `first` on change only rows and their due keys. The code that applies a log entry
+ * compares other records with their state before the entry, so two commits that change them must not be merged. */
+static bool can_merge(const struct kl_batch *b, size_t first) {
+    for (size_t i = first; i < kl_batch_count(b); i++) {
+        struct kl_op op;
+        kl_batch_op(b, i, &op);
+        if (op.kind == KL_OP_RANGE || op.cf == KL_CF_SEG ||
+            (op.cf == KL_CF_META && !kl_op_has_kind(&op, KL_META_DUE))) {
+            return false;
+        }
+    }
+    return true;
+}
+
+enum kl_rc kl__feed_fetch(
+    struct kl_engine *e, struct kl__feed_position *at, uint64_t last, struct kl_batch *out, struct kl_err *err) {
+    struct fetch f = {.engine = e};
+    enum kl_rc rc = KL_OK;
+    kl_buf_init(&f.entry, ENTRY_MAX);
+    /* Only the first entry may send requests, because a request confirms all earlier entries. */
+    for (bool is_first = true; at->position < last && kl_batch_bytes(out) < KL__SHARDING_PAGE_BYTES; is_first = false) {
+        size_t first = kl_batch_count(out);
+        int64_t seq = at->seq;
+        kl_batch_save_point(out);
+        rc = next_entry(&f, *at, is_first, err);
+        rc = rc == KL_OK ? kl__entry_to_batch(kl_buf_view(&f.entry), out, &seq, err) : rc;
+        bool is_alone = !kl__is_joining(e) && !can_merge(out, first);
+        if (rc != KL_OK || (is_alone && !is_first)) {
+            kl_batch_rollback(out);
+            break;
+        }
+        kl_batch_release_save_point(out);
+        *at = kl__feed_next(*at, kl_buf_view(&f.entry), seq);
+        if (is_alone) {
+            break;
+        }
+    }
+    kl_buf_deinit(&f.response);
+    kl_buf_deinit(&f.entry);
+    return rc == KL_E_END ? KL_OK : rc;
+}
+
+/* The state of the group when it requested feed entries. */
+struct origin {
+    uint64_t position;
+    uint32_t promised;
+};
+
+/* Fails if another leader has applied feed entries since these were requested, or group 0 is being replaced. */
+static enum kl_rc check_origin(struct kl_engine *e, void *ctx, struct kl_err *err) {
+    const struct origin *x = ctx;
+    bool is_same = e->sharding->feed_position == x->position && e->sharding->promised == x->promised;
+    return is_same ? KL_OK : kl__fail_not_leader(e, err);
+}
+
+static enum kl_rc copy_again(struct kl_engine *e, struct kl_err *err) {
+    struct kl__recovery_record record;
+    kl_log_warn("groups", "group %u will copy the global data again: %s", kl__own_group(e), err->msg);
+    KL_TRY(kl__recovery_record_get(e, &record, err));
+    return kl__recopy_begin(e, &record, 0, err);
+}
+
+/* Commits the feed entries up to a position, with the records that this group derives from them. */
+static enum kl_rc commit_entries(
+    struct kl_engine *e, struct kl__import *import, struct kl__feed_position at, struct kl_err *err) {
+    KL_TRY(kl_fault_check("groups.feed", err));
+    kl__due_on_feed_entry(e, import->batch);
+    kl__recovery_mark_lost(e, import->batch);
+    KL_TRY(kl__recovery_check_work(e, import->batch, err));
+    if (!kl__is_reconciled(e)) {
+        kl__recovery_mark_tables(e, import->batch);
+    }
+    kl__feed_position_put(import->batch, at);
+    import->seq = at.seq;
+    return kl__sharding_import(e, import, err);
+}
+
+/* Fetches the next feed entries, and commits them as one log entry. */
+static enum kl_rc apply_next(struct kl_engine *e, struct kl_err *err) {
+    struct kl__feed_position at;
+    KL_TRY(kl__feed_position_at(e, NULL, &at, err));
+    struct origin before = {at.position, e->sharding->promised};
+    struct kl__import import = {.batch = kl_batch_new(e->options.store), .check = check_origin, .ctx = &before};
+    enum kl_rc rc = kl__feed_fetch(e, &at, UINT64_MAX, import.batch, err);
+    if (rc == KL_E_NOT_FOUND) {
+        rc = copy_again(e, err);
+    } else if (rc == KL_OK && at.position > before.position) {
+        rc = commit_entries(e, &import, at, err);
+    }
+    kl_batch_free(import.batch);
+    return rc;
+}
+
+void *kl__feed_main(void *engine) {
+    struct kl_engine *e = engine;
+    struct kl_err last = {0};
+    kl_thread_name("feed");
+    while (!e->stopping) {
+        struct kl_err err = {0};
+        if (!kl__sharding_is_leader(e) || (kl__is_joining(e) && !e->sharding->layer->is_registered)) {
+            kl__sharding_sleep(e, IDLE_MS);
+            continue;
+        }
+        err.rc = kl__is_joining(e) ? kl__sharding_join(e, 0, &err) : apply_next(e, &err);
+        kl__sharding_log_failure(e, "copy global data from group 0", &err, &last);
+        if (err.rc != KL_OK) {
+            kl__sharding_sleep(e, RETRY_MS);
+        }
+    }
+    return NULL;
+}

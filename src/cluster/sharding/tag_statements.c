@@ -1,0 +1,223 @@
+/* The CLUSTER statements that change tags and placements (ADR 118). They run on the writer thread of group 0's leader,
+ * which also creates the accounts, so no account can appear between a check of the accounts and the commit. */
+#include "auth/auth.h"
+#include "cluster/sharding/move_internal.h"
+#include "ddl/ddl.h"
+#include "storage/jobs/jobs.h"
+
+#include <stdio.h>
+
+#define REJECT(err, ...) kl_fail_state(err, KL_E_EXEC, KL_STATE_OBJECT_NOT_IN_PREREQUISITE_STATE, __VA_ARGS__)
+
+/* ---- tags of groups ---- */
+
+enum kl_rc kl__check_tag_remains(struct kl_engine *e, uint16_t group, struct kl_err *err) {
+    const struct kl__raft_group record = kl__raft_group(e, group);
+    const struct kl_tag_placement *p = kl_tag_map_find(kl_tag_map(), kl_slice_str(record.tag));
+    if (p == NULL || kl__eligible_groups(e, p, group, (bool[KL_RAFT_GROUPS_MAX]){0}) > 0) {
+        return KL_OK;
+    }
+    REJECT(err, "placement \"%s\" needs an active group other than group %u", p->tag, group);
+    kl_err_hint(err, "Add a group, and run CLUSTER ALTER GROUP n SET TAG '%s'.", p->tag);
+    return KL_E_EXEC;
+}
+
+enum kl_rc kl__check_move_target(struct kl_engine *e, uint16_t shard, uint16_t target, struct kl_err *err) {
+    const struct kl_tag_placement *p = kl_tag_map()->of_shard[shard];
+    return kl__group_matches(e, target, p)
+               ? KL_OK
+               : REJECT(err, "shard %d belongs to placement \"%s\", but group %u does not have that tag",
+                     shard - KL_SHARD_USER0, p->tag, target);
+}
+
+/* Runs ALTER GROUP. */
+static enum kl_rc set_tag(
+    struct kl_engine *e, struct kl_batch *b, const struct kl_plan_cluster *c, struct kl_err *err) {
+    struct kl__raft_group record;
+    KL_TRY(kl__find_joined_group(e, c->group, &record, err));
+    if (strcmp(record.tag, c->tag) == 0) {
+        return KL_OK;
+    }
+
+    KL_TRY(kl__check_tag_remains(e, c->group, err));
+    const struct kl_tag_placement *old = kl_tag_map_find(kl_tag_map(), kl_slice_str(record.tag));
+    for (size_t i = 0; old != NULL && i < old->n_shards; i++) {
+        const struct kl__shard_placement p = kl__shard_placement(e, old->shards[i]);
+        if (p.owner == c->group || (p.move_id != 0 && p.target == c->group)) {
+            REJECT(err, "group %u still has shards of placement \"%s\"", c->group, old->tag);
+            kl_err_hint(err, "Run CLUSTER DRAIN GROUP, and wait until system.raft_groups shows no shards.");
+            return KL_E_EXEC;
+        }
+    }
+
+    snprintf(record.tag, sizeof(record.tag), "%s", c->tag);
+    kl__raft_group_put(b, c->group, &record);
+    if (kl_tag_map_find(kl_tag_map(), kl_slice_str(c->tag)) != NULL && kl__has_other_groups(e)) {
+        kl__goal_put(e, b, KL__GOAL_DRAIN); /* misplaced shards may have been waiting for such a group */
+    }
+    return KL_OK;
+}
+
+/* ---- prefixes ---- */
+
+/* Fails if any account has the prefix, because its data is stored under the shard that the current map selects. */
+static enum kl_rc check_no_account(struct kl_engine *e, struct kl_slice prefix, struct kl_err *err) {
+    kl_autofree char *first = kl_xprintf("%c%.*s", KL_META_USER, KL_FMT(prefix));
+    struct kl_iter *it = kl_record_iter(e->options.store, KL_META_USER, NULL);
+    enum kl_rc rc = KL_OK;
+    kl_iter_seek(it, kl_slice_str(first));
+    if (kl_iter_valid(it) && kl_slice_starts_with(kl_iter_key(it), kl_slice_str(first))) {
+        rc = REJECT(err, "user \"%.*s\" has the prefix \"%.*s\", and cannot change its placement",
+            KL_FMT(kl_slice_from(kl_iter_key(it), 1)), KL_FMT(prefix));
+        kl_err_hint(err, "A prefix can change only while no account has it, including dropped accounts.");
+    }
+    return kl_iter_end(it, rc, err);
+}
+
+/* Appends a prefix to the map, unless it overlaps another one or an account has it. */
+static enum kl_rc add_prefix(struct kl_engine *e, struct kl_tag_map *map, const struct kl_tag_placement *p,
+    struct kl_slice prefix, struct kl_err *err) {
+    for (size_t i = 0; i < map->n_prefixes; i++) {
+        const struct kl_tag_prefix *other = &map->prefixes[i];
+        if (kl_slice_starts_with(prefix, other->text) || kl_slice_starts_with(other->text, prefix)) {
+            return REJECT(err, "prefix \"%.*s\" overlaps prefix \"%.*s\" of placement \"%s\"", KL_FMT(prefix),
+                KL_FMT(other->text), other->placement->tag);
+        }
+    }
+    if (map->n_prefixes == KL_TAG_PREFIXES_MAX) {
+        return kl_fail(err, KL_E_TOO_LARGE, "the placements cannot have more than %d prefixes", KL_TAG_PREFIXES_MAX);
+    }
+    KL_TRY(check_no_account(e, prefix, err));
+    map->prefixes[map->n_prefixes++] = (struct kl_tag_prefix){prefix, p};
+    return KL_OK;
+}
+
+static enum kl_rc drop_prefix(struct kl_engine *e, struct kl_tag_map *map, const struct kl_tag_placement *p,
+    struct kl_slice prefix, struct kl_err *err) {
+    char reserved[KL_TAG_UUID_PREFIX_LEN + 1];
+    kl_tag_uuid_prefix(p->tag, reserved);
+    if (kl_slice_eq_str(prefix, reserved)) {
+        return REJECT(err, "prefix \"%s\" is reserved for the sign-ups of placement \"%s\"", reserved, p->tag);
+    }
+    for (size_t i = 0; i < map->n_prefixes; i++) {
+        if (map->prefixes[i].placement == p && kl_slice_eq(map->prefixes[i].text, prefix)) {
+            map->prefixes[i].placement = NULL;
+            return check_no_account(e, prefix, err);
+        }
+    }
+    return kl_fail(err, KL_E_NOT_FOUND, "placement \"%s\" has no prefix \"%.*s\"", p->tag, KL_FMT(prefix));
+}
+
+/* ---- placements ---- */
+
+/* Gives the placement up to `n` untagged shards that are not lost, and prefers those that need no move. */
+static void choose_shards(struct kl_engine *e, struct kl_tag_map *map, struct kl_tag_placement *p, size_t n) {
+    for (int pass = 0; pass < 2; pass++) {
+        for (uint16_t shard = KL_SHARD_USER0; shard < e->n_shards && p->n_shards < n; shard++) {
+            const struct kl__shard_placement now = kl__shard_placement(e, shard);
+            if (map->of_shard[shard] == NULL && !now.is_lost && (pass > 0 || kl__group_matches(e, now.owner, p))) {
+                map->of_shard[shard] = p;
+                p->shards[p->n_shards++] = shard;
+            }
+        }
+    }
+}
+
+/* Adds a placement with its reserved prefix to the map, and has the planner move its shards. */
+static enum kl_rc create_placement(struct kl_engine *e, struct kl_batch *b, struct kl_tag_map *map,
+    const struct kl_plan_cluster *c, struct kl_err *err) {
+    if (kl_tag_map_find(map, kl_slice_str(c->tag)) != NULL) {
+        return kl_fail(err, KL_E_EXISTS, "placement \"%s\" already exists", c->tag);
+    }
+    if (map->n_placements == KL_TAG_PLACEMENTS_MAX) {
+        return kl_fail(err, KL_E_TOO_LARGE, "a cluster cannot have more than %d placements", KL_TAG_PLACEMENTS_MAX);
+    }
+    if (c->storage_id.ptr != NULL && kl_cat_storage(kl__writer_current()->cat, c->storage_id) == NULL) {
+        return kl_fail(err, KL_E_NOT_FOUND, "Storage '%.*s' does not exist", KL_FMT(c->storage_id));
+    }
+
+    struct kl_tag_placement *p = &map->placements[map->n_placements++];
+    *p = (struct kl_tag_placement){
+        .tag = c->tag, .storage_id = c->storage_id, .shards = KL_ARENA_ARRAY(&map->arena, uint16_t, c->n_shards)};
+    char *reserved = KL_ARENA_ARRAY(&map->arena, char, KL_TAG_UUID_PREFIX_LEN + 1);
+    if (p->shards == NULL || reserved == NULL) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
+    if (kl__eligible_groups(e, p, -1, (bool[KL_RAFT_GROUPS_MAX]){0}) == 0) {
+        REJECT(err, "no active group has the tag \"%s\"", c->tag);
+        kl_err_hint(err, "Run CLUSTER ALTER GROUP n SET TAG '%s'.", c->tag);
+        return KL_E_EXEC;
+    }
+    kl_tag_uuid_prefix(c->tag, reserved);
+    KL_TRY(add_prefix(e, map, p, kl_slice_str(reserved), err));
+    choose_shards(e, map, p, c->n_shards);
+    if (p->n_shards < c->n_shards) {
+        return REJECT(err, "only %zu untagged shard(s) are available", p->n_shards);
+    }
+
+    /* A shard accepts placed users as soon as its owner has the tag, so it must not be on its way to another group. */
+    for (size_t i = 0; i < p->n_shards; i++) {
+        if (!kl__group_matches(e, kl__shard_placement(e, p->shards[i]).target, p)) {
+            kl__move_abort(e, b, p->shards[i]);
+        }
+    }
+    if (kl__has_other_groups(e)) {
+        kl__goal_put(e, b, KL__GOAL_DRAIN);
+    }
+    return KL_OK;
+}
+
+static enum kl_rc drop_placement(
+    struct kl_engine *e, struct kl_tag_map *map, const struct kl_tag_placement *p, struct kl_err *err) {
+    for (size_t i = 0; i < map->n_prefixes; i++) {
+        if (map->prefixes[i].placement == p) {
+            KL_TRY(check_no_account(e, map->prefixes[i].text, err));
+        }
+    }
+    map->placements[p - map->placements].n_shards = 0;
+    return KL_OK;
+}
+
+/* Applies a statement to a private copy of the tag map. */
+static enum kl_rc edit_map(struct kl_engine *e, struct kl_batch *b, struct kl_tag_map *map,
+    const struct kl_plan_cluster *c, struct kl_err *err) {
+    /* A restore loads the rows of users whose accounts do not exist yet. */
+    if (kl__job_is_active(e, KL__RESTORE_KEY)) {
+        return REJECT(err, "cannot change a placement while a restore is running");
+    }
+    if (c->action == KL_CLUSTER_CREATE_PLACEMENT) {
+        return create_placement(e, b, map, c, err);
+    }
+
+    const struct kl_tag_placement *p = kl_tag_map_find(map, kl_slice_str(c->tag));
+    if (p == NULL) {
+        return kl_fail(err, KL_E_NOT_FOUND, "placement \"%s\" does not exist", c->tag);
+    }
+    if (c->action == KL_CLUSTER_DROP_PLACEMENT) {
+        return drop_placement(e, map, p, err);
+    }
+    return c->action == KL_CLUSTER_ADD_PREFIX ? add_prefix(e, map, p, c->prefix, err)
+                                              : drop_prefix(e, map, p, c->prefix, err);
+}
+
+enum kl_rc kl__change_tags(struct kl_engine *e, struct kl_batch *b, void *ctx, struct kl_err *err) {
+    struct kl__ddl *d = ctx;
+    const struct kl_plan_cluster *c = d->stmt->bound.plan->cluster;
+    if (c->action == KL_CLUSTER_SET_TAG) {
+        kl__ddl_set_message(d, "Group %u was altered", c->group);
+        return set_tag(e, b, c, err);
+    }
+
+    struct kl_tag_map *map;
+    KL_TRY(kl_tag_map_decode(kl_tag_map()->json, e->user_shards, &map, err));
+    enum kl_rc rc = edit_map(e, b, map, c, err);
+    if (rc == KL_OK) {
+        kl__tag_map_put(b, map);
+    }
+    kl_tag_map_free(map);
+
+    const char *outcome = c->action == KL_CLUSTER_CREATE_PLACEMENT ? "created" : "altered";
+    kl__ddl_set_message(
+        d, "Placement '%s' was %s", c->tag, c->action == KL_CLUSTER_DROP_PLACEMENT ? "dropped" : outcome);
+    return rc;
+}

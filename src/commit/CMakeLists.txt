@@ -1,0 +1,1 @@
+kl_library(commit DEPS raft kv types base LIBS xxhash)

@@ -1,0 +1,71 @@
+/* The placement of keys; see placement.h. */
+#include "commit/placement.h"
+
+static const uint8_t record_placements[256] = {
+#define KL_KIND(name, number, placement) [number] = KL_PLACED_##placement,
+#include "commit/kinds.def"
+#undef KL_KIND
+};
+
+enum kl_placement_kind kl_record_placement(uint8_t kind) { return record_placements[kind]; }
+
+static struct kl_placement placed(enum kl_placement_kind kind) { return (struct kl_placement){.kind = kind}; }
+
+/* Reads a shard, and returns its placement. `meta` and `shared` are the placements of the two internal shards. */
+static struct kl_placement read_shard(struct kl_reader *r, enum kl_placement_kind meta, enum kl_placement_kind shared) {
+    uint16_t shard = kl_read_be16(r);
+    if (r->failed) {
+        return placed(KL_PLACED_LOCAL);
+    }
+    if (shard >= KL_PLACEMENT_USER0) {
+        return (struct kl_placement){KL_PLACED_SHARD, shard};
+    }
+    return placed(shard == 0 ? meta : shared);
+}
+
+static struct kl_placement read_topic_partition(struct kl_reader *r) {
+    kl_read_be32(r);
+    uint16_t partition = kl_read_be16(r);
+    if (r->failed) {
+        return placed(KL_PLACED_LOCAL);
+    }
+    if (partition < KL_SHARD_PARTITION0 || partition == UINT16_MAX) { /* the latter holds those partitions' schemas */
+        return placed(KL_PLACED_GROUP0);
+    }
+    return (struct kl_placement){KL_PLACED_SHARD, (uint16_t)(partition - KL_SHARD_PARTITION0 + KL_PLACEMENT_USER0)};
+}
+
+struct kl_placement kl_placement(enum kl_cf cf, struct kl_slice key) {
+    struct kl_reader r;
+    kl_reader_init(&r, key);
+    if (cf == KL_CF_COUNT) { /* the store's marker for a large commit, which only a single server writes */
+        return placed(KL_PLACED_LOCAL);
+    }
+    if (cf == KL_CF_LOG) {
+        return read_topic_partition(&r);
+    }
+    if (cf != KL_CF_META) {
+        /* In the metadata shard, a user's scope holds that user's records about writes to SHARED tables. */
+        bool is_shared = key.len > 2 && key.ptr[2] == KL_SCOPE_SHARED;
+        return read_shard(&r, is_shared ? KL_PLACED_GLOBAL : KL_PLACED_GROUP0, KL_PLACED_GLOBAL);
+    }
+
+    uint8_t kind = kl_read_u8(&r);
+    switch (kind) {
+    case KL_META_GC_HORIZON: /* groups other than 0 add a byte to the keys of their own horizons */
+        return placed(key.len > KL_TABLE_KEY_BYTES ? KL_PLACED_LOCAL : KL_PLACED_GLOBAL);
+    case KL_META_DUE: /* the due list of the shared scope is global, because it also lists standing queries */
+        return read_shard(&r, KL_PLACED_GROUP0, KL_PLACED_GLOBAL);
+    case KL_META_COLD:
+        kl_read_be32(&r);
+        return read_shard(&r, KL_PLACED_GLOBAL, KL_PLACED_GLOBAL);
+    case KL_META_GARBAGE:
+        return read_shard(&r, KL_PLACED_GROUP0, KL_PLACED_GROUP0);
+    case KL_META_TOPIC_LOG:
+    case KL_META_TOPIC_GROUP:
+        return read_topic_partition(&r);
+    default:
+        KL_ASSERT(kl_record_placement(kind) != KL_PLACED_BY_KEY);
+        return placed(kl_record_placement(kind));
+    }
+}

@@ -1,0 +1,1 @@
+kl_library(ddl DEPS request)

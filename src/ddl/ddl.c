@@ -1,0 +1,315 @@
+/* Dispatches DDL statements, and statements that start background work, to their implementations. Some statements
+ * prepare their change in the query pool first. */
+#include "ddl/ddl_connector.h"
+#include "ddl/ddl_internal.h"
+#include "request/cross_shard.h"
+#include "request/lock_tables.h"
+#include "request/migration.h"
+#include "request/validation.h"
+#include "storage/writer/shard_map.h"
+#include "txn/open.h"
+#include "txn/validate.h"
+
+/* Returns the function that applies a statement's catalog change, or NULL if the statement must first be prepared in
+ * the query pool. */
+static kl__ddl_op *operation_of(enum kl_plan_kind k) {
+    switch (k) {
+    case KL_PLAN_CREATE_NAMESPACE:
+        return kl__ddl_create_namespace;
+    case KL_PLAN_ALTER_NAMESPACE:
+        return kl__ddl_alter_namespace;
+    case KL_PLAN_DROP_NAMESPACE:
+        return kl__ddl_drop_namespace;
+    case KL_PLAN_CREATE_TABLE:
+        return kl__ddl_create_table;
+    case KL_PLAN_CREATE_SEQUENCE:
+        return kl__ddl_create_sequence;
+    case KL_PLAN_DROP_SEQUENCE:
+        return kl__ddl_drop_sequence;
+    case KL_PLAN_COMMENT:
+        return kl__ddl_comment;
+    case KL_PLAN_DROP_TABLE:
+        return kl__ddl_drop_table;
+    case KL_PLAN_CREATE_TYPE:
+    case KL_PLAN_ALTER_TYPE:
+    case KL_PLAN_DROP_TYPE:
+        return kl__ddl_change_type;
+    case KL_PLAN_CREATE_FUNCTION:
+    case KL_PLAN_ALTER_FUNCTION:
+    case KL_PLAN_DROP_FUNCTION:
+        return kl__ddl_change_function;
+    case KL_PLAN_CREATE_TRIGGER:
+    case KL_PLAN_DROP_TRIGGER:
+        return kl__ddl_change_trigger;
+    case KL_PLAN_GRANT:
+    case KL_PLAN_REVOKE:
+        return kl__ddl_change_privileges;
+    case KL_PLAN_DROP_VIEW:
+        return kl__ddl_drop_view;
+    case KL_PLAN_CREATE_INDEX:
+        return kl__ddl_create_index;
+    case KL_PLAN_DROP_INDEX:
+        return kl__ddl_drop_index;
+    case KL_PLAN_CREATE_TOPIC:
+        return kl__ddl_create_topic;
+    case KL_PLAN_ALTER_TOPIC:
+        return kl__ddl_alter_topic;
+    case KL_PLAN_DROP_TOPIC:
+        return kl__ddl_drop_topic;
+    default:
+        return NULL;
+    }
+}
+
+/* Returns the function that starts a statement in the query pool, or NULL if the statement has none. */
+static void (*preparation_of(enum kl_plan_kind k))(struct kl__ddl *d) {
+    switch (k) {
+    case KL_PLAN_ALTER_TABLE:
+        return kl__ddl_alter_start;
+    case KL_PLAN_CREATE_VIEW:
+        return kl__ddl_view_start;
+    case KL_PLAN_CREATE_TABLE_AS:
+        return kl__ddl_ctas_start;
+    case KL_PLAN_CREATE_STORAGE:
+    case KL_PLAN_ALTER_STORAGE:
+    case KL_PLAN_DROP_STORAGE:
+    case KL_PLAN_CHECK_STORAGE:
+        return kl__ddl_storage_start;
+    case KL_PLAN_CREATE_CONNECTOR:
+    case KL_PLAN_ALTER_CONNECTOR:
+    case KL_PLAN_DROP_CONNECTOR:
+        return kl__ddl_connector_start;
+    case KL_PLAN_CLEAR_TOPIC:
+        return kl__ddl_clear_topic;
+    case KL_PLAN_STANDING:
+        return kl__ddl_standing_start;
+    case KL_PLAN_CLUSTER:
+        return kl__ddl_cluster_start;
+    case KL_PLAN_KILL_SESSION:
+        return kl__ddl_kill_session;
+    case KL_PLAN_FLUSH:
+    case KL_PLAN_COMPACT:
+    case KL_PLAN_KILL_JOB:
+    case KL_PLAN_EXPORT:
+        return kl__ddl_job_start;
+    default:
+        return NULL;
+    }
+}
+
+/* ---- inside a transaction ---- */
+
+bool kl__ddl_alters_each_row(const struct kl_plan *p) {
+    if (p->kind == KL_PLAN_CREATE_INDEX) {
+        return p->replace; /* REINDEX */
+    }
+    return p->kind == KL_PLAN_ALTER_TABLE && p->table != NULL &&
+           (p->alter->op == KL_ALTER_ADD_KEY || p->alter->op == KL_ALTER_DROP_KEY || p->alter->changes_keys ||
+               p->text.len > 0);
+}
+
+/* Runs a DDL statement inside the open transaction, and returns its result. */
+static enum kl_rc change_in_transaction(struct kl__run *r, struct kl__workspace *ws, struct kl_err *err) {
+    struct kl__ddl *d = r->ddl;
+    const struct kl_plan *p = d->stmt->bound.plan;
+    const struct kl_cat *cat = kl__workspace_cat(ws);
+    enum kl_plan_kind kind = p->kind;
+    if (!kl__plan_is_valid(cat, p) || (p->query != NULL && !kl__plan_is_valid(cat, p->query))) {
+        return KL_E_STALE_PLAN;
+    }
+    KL_TRY(kl__footprint_add_ddl(r, p, err));
+    if (kl__is_sharded(r->engine) && kl__ddl_alters_each_row(p) && !kl_table_is_shared(p->table) &&
+        !kl__workspace_created_table(ws, p->table->id)) {
+        kl_fail(err, KL_E_UNSUPPORTED,
+            "a sharded database does not support rewriting the rows or the primary key of table %s",
+            p->table->qualified.ptr);
+        kl_err_hint(err, "Add a new column or table, and fill it with EXECUTE AS ALL USERS.");
+        return KL_E_UNSUPPORTED;
+    }
+    if (kl__ddl_alters_each_row(p) && !kl__workspace_created_table(ws, p->table->id)) {
+        KL_TRY(kl__check_no_lost_rows(r->engine, p->table, err));
+    }
+    bool changes_table = (kind == KL_PLAN_ALTER_TABLE || kind == KL_PLAN_DROP_TABLE) && p->table != NULL;
+    if (changes_table && r->open->read_committed && kl_table_is_stored(p->table)) {
+        KL_TRY(kl__workspace_note_ddl(ws, p->table, d->stmt->session.user, err));
+    }
+    d->ws = ws;
+    d->rc = kl__ddl_constrains_domain(p) ? kl__ddl_check_domain(d, err) : KL_OK;
+    if (d->rc != KL_OK) {
+        d->ws = NULL;
+        return d->rc;
+    }
+    if (kind == KL_PLAN_ALTER_TABLE && p->table != NULL &&
+        (p->text.len > 0 || (p->alter->op == KL_ALTER_TYPE && p->alter->changes_keys))) {
+        d->rc = kl__ddl_rewrite(d, err);
+    } else if (operation_of(kind) != NULL) {
+        kl__ddl_to_writer(d, operation_of(kind));
+    } else {
+        preparation_of(kind)(d);
+    }
+    d->ws = NULL;
+    d->end = NULL;
+    return d->rc;
+}
+
+/* For DROP TABLE a, b and DROP VIEW a, b, binds the remaining names early, because their definitions must not prevent
+ * dropping the current one. Bind errors are ignored here and reported when that name is reached. */
+static void bind_later_pieces(struct kl__ddl *d) {
+    const struct kl_plan *p = d->stmt->bound.plan;
+    bool drops = (p->kind == KL_PLAN_DROP_TABLE || p->kind == KL_PLAN_DROP_VIEW) && p->table != NULL;
+    for (size_t i = 1; drops && d->stmt->piece + i < d->stmt->n_pieces; i++) {
+        if (kl__run_bind(d->run, d->stmt + i, NULL) != KL_OK) {
+            kl_err_clear(d->run->err);
+        }
+    }
+}
+
+/* Runs a statement in the open transaction. If the statement depends on existing rows, first starts recording
+ * concurrent writes to the tables involved, so that the commit can validate them. */
+static enum kl_rc run_locked(struct kl__ddl *d) {
+    const struct kl_plan *p = d->stmt->bound.plan;
+    struct kl__workspace *ws = d->run->open->ws;
+    bind_later_pieces(d);
+    bool forbids_writes = kl__ddl_alters_each_row(p) || (p->kind == KL_PLAN_CREATE_INDEX && p->index->unique);
+    bool checks_rows = forbids_writes || (p->kind == KL_PLAN_ALTER_TABLE && kl__ddl_alter_checks_rows(p));
+    enum kl_rc rc = kl__migration_check(d->run, d->stmt, d->run->err);
+    if (rc == KL_OK && checks_rows && !kl__workspace_created_table(ws, p->table->id)) {
+        rc = kl__workspace_watch(ws, p->table->id, forbids_writes, d->run->err);
+    }
+    uint32_t parent = p->kind == KL_PLAN_ALTER_TABLE ? kl__ddl_checked_parent(d) : 0;
+    if (rc == KL_OK && parent != 0 && !kl__workspace_created_table(ws, parent)) {
+        rc = kl__workspace_watch(ws, parent, false, d->run->err);
+    }
+    if (rc == KL_OK && kl__ddl_constrains_domain(p)) {
+        rc = kl__ddl_watch_domain(d, ws, d->run->err);
+    }
+    bool had_ddl = kl__workspace_has_ddl(ws);
+    rc = rc == KL_OK ? kl__open_step(d->run, change_in_transaction, d->run->err) : rc;
+    if (rc == KL_OK && !had_ddl && kl__workspace_has_ddl(ws)) {
+        kl__migration_add_notice(d->run, d->message, sizeof(d->message));
+    }
+    return rc;
+}
+
+/* Checks that LOCK TABLE has locked the table that has the name now. As in PostgreSQL, this takes no snapshot. */
+static enum kl_rc confirm_lock(struct kl__ddl *d) {
+    const struct kl_plan *p = d->stmt->bound.plan;
+    struct kl_catalog *catalog = kl__run_catalog(d->run);
+    if (catalog != d->run->engine->options.catalog) {
+        KL_TRY(kl_catalog_rebase(catalog, d->run->err));
+    }
+    struct kl_cat *cat = kl_catalog_acquire(catalog);
+    bool is_valid = kl__plan_is_valid(cat, p);
+    kl_cat_release(cat);
+
+    kl__ddl_set_message(d, "Table %s locked", p->table->qualified.ptr);
+    return is_valid ? kl__footprint_add_ddl(d->run, p, d->run->err) : KL_E_STALE_PLAN;
+}
+
+static void run_in_transaction(struct kl__ddl *d);
+
+static void run_after_wait(struct kl__run *r) {
+    if (r->rc == KL_OK) {
+        kl__ddl_to_pool(r->ddl, run_in_transaction);
+    } else {
+        kl__ddl_finish(r->ddl, r->rc);
+    }
+}
+
+/* Waits for the statement's table locks, and then runs it. */
+static void run_in_transaction(struct kl__ddl *d) {
+    struct kl__run *r = d->run;
+    r->is_repeatable = r->request->transaction_id.len > 0 && d->stmt->piece == 0 && r->do_block == NULL;
+    if (kl__lock_is_waiting(r->ctx.locker)) { /* a forwarded statement has been sent again */
+        kl__run_resume_lock_wait(r, run_after_wait);
+        return;
+    }
+
+    enum kl_rc rc = kl__lock_tables(r, d->stmt, r->err);
+    if (rc == KL_OK) {
+        rc = d->stmt->bound.plan->kind == KL_PLAN_LOCK ? confirm_lock(d) : run_locked(d);
+    }
+    if (rc == KL_E_LOCKED) {
+        kl__run_wait_for_lock(r, run_after_wait);
+    } else {
+        kl__locks_end_statement(r->ctx.locker);
+        kl__ddl_finish(d, rc);
+    }
+}
+
+/* ---- entry point ---- */
+
+/* Starts a DROP outside a transaction. Fails if earlier writes of the same request migrated the data of a USER table
+ * but skipped other users' rows, because the DROP would then lose those users' data. */
+static void start_checked_drop(struct kl__ddl *d) {
+    enum kl_plan_kind kind = d->stmt->bound.plan->kind;
+    enum kl_rc rc = kl__migration_check(d->run, d->stmt, d->run->err);
+    if (rc != KL_OK) {
+        kl__ddl_finish(d, rc);
+    } else if (operation_of(kind) != NULL) {
+        kl__ddl_to_writer(d, operation_of(kind));
+    } else {
+        preparation_of(kind)(d);
+    }
+}
+
+/* Waits for the open transactions whose changes an ALTER TABLE must see, and then checks the rows without a lock. Ends
+ * the statement if r->rc is an error. */
+static void check_rows_after_writers(struct kl__run *r) {
+    struct kl__ddl *d = r->ddl;
+    enum kl_rc rc = r->rc == KL_OK ? kl__lock_tables(r, d->stmt, r->err) : r->rc;
+    if (rc == KL_E_LOCKED) {
+        kl__run_wait_for_lock(r, check_rows_after_writers);
+        return;
+    }
+    if (rc == KL_E_COSTLY && (rc = kl__run_to_pool(r, check_rows_after_writers)) == KL_OK) {
+        return;
+    }
+    kl__locks_release(&r->locker);
+    if (rc == KL_OK && kl__plan_is_valid_now(r->engine, d->stmt->bound.plan)) {
+        kl__ddl_to_pool(d, kl__ddl_alter_start);
+    } else {
+        kl__ddl_finish(d, rc == KL_OK ? KL_E_STALE_PLAN : rc);
+    }
+}
+
+/* With sharding, makes a temporary table or sequence SHARED, so that a transaction can copy its rows to a SHARED table.
+ * Its namespace still hides it from other connections. It stays a USER table if the statement names that type, or if
+ * its creator is acting as a user. */
+static void place_temporary(const struct kl__run *r, const struct kl__stmt *s) {
+    const struct kl_plan *p = s->bound.plan;
+    bool creates =
+        p->kind == KL_PLAN_CREATE_TABLE || p->kind == KL_PLAN_CREATE_TABLE_AS || p->kind == KL_PLAN_CREATE_SEQUENCE;
+    if (!creates || p->force || kl_temporary_number(p->create->ns) == 0 || !kl__is_sharded(r->engine) ||
+        !kl__may_block_others(&s->session) || kl_session_delegate(&s->session).len > 0) {
+        return;
+    }
+    p->create->type = KL_TABLE_SHARED;
+    if (p->kind != KL_PLAN_CREATE_SEQUENCE) {
+        p->create->options.access = KL_ACCESS_PRIVATE;
+    }
+}
+
+void kl__ddl_start(struct kl__run *r, struct kl__stmt *s) {
+    enum kl_plan_kind kind = s->bound.plan->kind;
+    struct kl__ddl *d = kl__ddl_new(r, s);
+    if (d == NULL) {
+        return;
+    }
+    place_temporary(r, s);
+    if (r->open != NULL) {
+        kl__ddl_to_pool(d, run_in_transaction);
+    } else if (kl__migration_spans_request(r, s)) {
+        kl__ddl_to_pool(d, start_checked_drop);
+    } else if (kind == KL_PLAN_ALTER_TABLE && kl__ddl_alter_checks_rows(s->bound.plan)) {
+        r->rc = KL_OK;
+        check_rows_after_writers(r);
+    } else if (operation_of(kind) != NULL) {
+        kl__ddl_to_writer(d, operation_of(kind));
+    } else if (preparation_of(kind) != NULL) {
+        kl__ddl_to_pool(d, preparation_of(kind));
+    } else {
+        kl__ddl_finish(
+            d, kl_fail(r->err, KL_E_UNSUPPORTED, "%s is not available in this version", kl_plan_kind_name(kind)));
+    }
+}

@@ -1,0 +1,153 @@
+/* CREATE VIEW and DROP VIEW, and the derivation of a query's columns for views and CREATE TABLE AS.
+ *
+ * The executor reports the names and types of a query's columns before the first row. To obtain them, the query runs in
+ * the query pool with every table treated as empty, and is stopped at that point. */
+#include "ddl/ddl_internal.h"
+#include "sql/expr/node.h"
+#include "types/pg_type.h"
+#include "sql/bind/postgres_rules.h"
+
+#include <stdlib.h>
+
+/* ---- columns ---- */
+
+static bool is_system(struct kl_slice name) {
+    return kl_slice_eq_str(name, "_seq") || kl_slice_eq_str(name, "_deleted");
+}
+
+enum kl_rc kl__ddl_columns(
+    struct kl__ddl *d, const struct kl_sink_col *cols, size_t n, bool stored, struct kl_err *err) {
+    const struct kl_plan *p = d->stmt->bound.plan;
+    struct kl_arena *arena = d->run->request->arena;
+    struct kl_column_def *defs = KL_ARENA_ARRAY(arena, struct kl_column_def, n + 1);
+    size_t n_defs = 0;
+    if (defs == NULL) {
+        return kl_fail_memory_limit(err);
+    }
+    for (size_t i = 0; i < n; i++) {
+        if (stored && is_system(cols[i].name)) {
+            continue; /* skip the query's system columns, because the new table has its own */
+        }
+        struct kl_slice name = n_defs < p->n_columns ? p->columns[n_defs] : cols[i].name;
+        struct kl_column_def *c = &defs[n_defs++];
+        *c = (struct kl_column_def){.name = kl_arena_dup(arena, name), .type = cols[i].type, .nullable = true};
+        KL_TRY(kl_table_fit_type(&c->type, stored, c->name, err));
+    }
+    if (p->n_columns > n_defs) {
+        return kl_fail(err, KL_E_INVALID_SQL, "%zu column names are specified, but the query has %zu columns",
+            p->n_columns, n_defs);
+    }
+    d->def.cols = defs;
+    d->def.n_cols = n_defs;
+    return KL_OK;
+}
+
+enum kl_rc kl__ddl_query_columns(struct kl__ddl *d, struct kl_err *err) {
+    const struct kl_plan *p = d->stmt->bound.plan;
+    d->def = *p->create;
+    return kl__ddl_columns(
+        d, p->query->select->cols, p->query->select->n_output, p->kind == KL_PLAN_CREATE_TABLE_AS, err);
+}
+
+/* ---- CREATE VIEW ---- */
+
+/* Binds a SELECT from the view against `cat` to check that the view can be read. */
+static enum kl_rc bind_view(
+    struct kl__ddl *d, struct kl_cat *cat, struct kl_slice ns, struct kl_slice name, struct kl_err *err) {
+    struct kl__run *r = d->run;
+    struct kl_bound b;
+    char *sql = kl_arena_printf(r->request->arena, "SELECT * FROM \"%.*s\".\"%.*s\"", KL_FMT(ns), KL_FMT(name));
+    if (sql == NULL) {
+        return kl_fail_memory_limit(err);
+    }
+    struct kl_sql_budget budget = kl__run_pool_budget(r);
+    struct kl_sql_ctx ctx = {
+        .cat = cat, .session = &d->stmt->session, .executor = r->engine->options.executor, .budget = &budget};
+    enum kl_rc rc = kl_sql_bind(&ctx, kl_slice_str(sql), NULL, 0, r->request->arena, &b, err);
+    if (rc == KL_OK) {
+        kl_bound_release(&b);
+    } else {
+        err->position = 0;
+    }
+    return rc;
+}
+
+/* Ignores the precision and scale of a DECIMAL, because PostgreSQL has none for a computed value. */
+static bool is_same_type(struct kl_type a, struct kl_type b) {
+    return kl_type_same(a, b) || (a.id == KL_T_DECIMAL && b.id == KL_T_DECIMAL);
+}
+
+/* Checks that a view's new query keeps the names, types and order of its columns, on which clients rely. */
+static enum kl_rc check_replacement(const struct kl_table *old, const struct kl_table_def *def, struct kl_err *err) {
+    for (size_t i = 0; i < old->n_cols && !is_system(kl_slice_str(old->cols[i].name)); i++) {
+        if (i == def->n_cols || !kl_slice_eq_str(def->cols[i].name, old->cols[i].name) ||
+            !is_same_type(def->cols[i].type, old->cols[i].type)) {
+            kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_INVALID_TABLE_DEFINITION,
+                "cannot drop, rename or change the type of view column \"%s\"", old->cols[i].name);
+            kl_err_hint(err, "Add new columns at the end, or drop the view and create it again.");
+            return KL_E_INVALID_SQL;
+        }
+    }
+    return KL_OK;
+}
+
+/* Stores the view d->def in the draft catalog, and checks that it can be read. */
+static enum kl_rc create_view(struct kl__ddl *d, struct kl_err *err) {
+    const struct kl_plan *p = d->stmt->bound.plan;
+    if (!kl__plan_is_valid(kl__writer_current()->cat, p->query)) {
+        return KL_E_STALE_PLAN; /* the query may have other columns by now */
+    }
+
+    const struct kl_table *old = kl_cat_table(kl__writer_current()->cat, d->def.ns, d->def.name);
+    if (old != NULL && old->type == KL_TABLE_VIEW && p->replace && kl_sql__follows_postgres(&d->stmt->session)) {
+        KL_TRY(check_replacement(old, &d->def, err));
+    }
+
+    if (old == NULL && kl_temporary_number(d->def.ns) != 0) {
+        KL_TRY(kl__ddl_ensure_temporary_namespace(d, d->def.ns, err));
+    }
+    uint32_t id;
+    enum kl_rc rc = kl_cat_create_view(d->catalog, &d->def, p->replace, kl_clock_wall_us(), &id, err);
+    if (rc == KL_E_EXISTS && p->if_not_exists) {
+        kl__ddl_set_notice(d, "View %.*s.%.*s already exists (skipped)", KL_FMT(d->def.ns), KL_FMT(d->def.name));
+        return KL_E_UNCHANGED;
+    }
+    KL_TRY(rc);
+    /* the new definition may have made the view refer to itself */
+    KL_TRY(bind_view(d, kl_catalog_draft(d->catalog), d->def.ns, d->def.name, err));
+    kl__ddl_set_message(d, "View %.*s.%.*s created successfully", KL_FMT(d->def.ns), KL_FMT(d->def.name));
+    kl__ddl_add_notice(d, p->notice);
+    return kl__ddl_audit(d, old != NULL ? "replaced" : "");
+}
+
+void kl__ddl_view_start(struct kl__ddl *d) {
+    kl_err_clear(d->run->err);
+    enum kl_rc rc = kl__ddl_query_columns(d, d->run->err);
+    if (rc != KL_OK) {
+        kl__ddl_finish(d, rc);
+        return;
+    }
+    kl__ddl_to_writer(d, create_view);
+}
+
+/* ---- DROP VIEW ---- */
+
+enum kl_rc kl__ddl_drop_view(struct kl__ddl *d, struct kl_err *err) {
+    const struct kl_plan *p = d->stmt->bound.plan;
+    if (p->table == NULL) {
+        kl__ddl_set_notice(d, "View %.*s does not exist (skipped)", KL_FMT(p->name));
+        return KL_E_UNCHANGED;
+    }
+    struct kl_table *t = kl_cat_table_by_id(kl__writer_current()->cat, p->table->id);
+    if (t == NULL) {
+        return KL_E_STALE_PLAN;
+    }
+    if (t->type != KL_TABLE_VIEW) {
+        kl_fail(err, KL_E_INVALID_SQL, "\"%s\" is not a view", t->qualified.ptr);
+        kl_err_hint(err, "Use DROP TABLE to remove a table.");
+        return KL_E_INVALID_SQL;
+    }
+    KL_TRY(kl_cat_drop_table(d->catalog, kl_slice_str(t->ns), kl_slice_str(t->name), err));
+    kl__ddl_set_message(d, "View %s dropped successfully", t->qualified.ptr);
+    return kl__ddl_audit(d, "");
+}

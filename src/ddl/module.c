@@ -1,0 +1,26 @@
+/* The module descriptor of index builds, temporary tables and CLUSTER statements. */
+#include "ddl/ddl.h"
+#include "ddl/ddl_groups.h"
+#include "request/migration.h"
+#include "storage/writer/module.h"
+
+#define TEMPORARY_MS 2000
+#define INDEXES_MS (30 * 1000)
+
+static enum kl_rc resume(struct kl_engine *e, struct kl_err *err) {
+    kl__prepare_accounts(e);
+    kl__index_resume(e);
+    return KL_OK;
+}
+
+const struct kl__module kl__ddl_module = {
+    .name = "ddl",
+    .tasks = {&kl__validate_task, &kl__index_task, &kl__release_storage_task, &kl__other_users_task},
+    .timers =
+        {
+            {kl__temporary_sweep, TEMPORARY_MS, TEMPORARY_MS, KL__ON_LEADER},
+            {kl__index_retry_builds, INDEXES_MS, INDEXES_MS, KL__ON_LEADER},
+        },
+    .services = {&kl__cluster_requests, &kl__temporary_requests},
+    .resume = resume,
+};

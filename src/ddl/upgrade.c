@@ -1,0 +1,133 @@
+/* Manages the data format version of a cluster; see upgrade.h.
+ *
+ * The log entry that raises the version is the last one written in the old format. A member that was downgraded to an
+ * older server version at the same time can therefore still read the entry, and exits with a message that explains the
+ * problem. Other Raft groups receive the format record through the feed. */
+#include "ddl/upgrade.h"
+#include "storage/writer/replicate.h"
+#include "storage/rpc/routing.h"
+#include "ddl/ddl.h"
+
+#define TARGET "cluster"
+
+/* The format record is flushed before anything is written in the new format, so that an older server version finds it
+ * at startup. */
+void kl__format_adopt(struct kl_engine *e, unsigned format) {
+    struct kl_err err;
+    if (format <= kl_format()) {
+        return;
+    }
+    if (kl_kv_flush(e->options.store, KL_CF_META, &err) != KL_OK) {
+        kl_log_warn(TARGET, "could not flush the record of format %u to disk: %s", format, err.msg);
+    }
+    kl_format_use(format);
+    kl_log_info(TARGET, "the cluster now uses format %u", format);
+}
+
+static enum kl_rc commit_format(struct kl_engine *e, unsigned format, struct kl_err *err) {
+    const struct kl__shard *meta = kl__shard(e, KL_SHARD_META);
+    const struct kl_commit commit = {KL_SHARD_META, meta->batch, meta->last_seq};
+    kl_format_put(meta->batch, format);
+    enum kl_rc rc = kl__replicate(e, &commit, 1, err);
+    rc = rc == KL_OK ? kl__commit(e, &commit, 1, err) : rc;
+    kl_batch_clear(meta->batch);
+    KL_TRY(rc);
+    kl__format_adopt(e, format);
+    return KL_OK;
+}
+
+enum kl_rc kl__format_begin(struct kl_engine *e, struct kl_err *err) {
+    unsigned format;
+    enum kl_rc rc = kl_format_get(e->options.store, &format, err);
+    return rc == KL_E_NOT_FOUND ? commit_format(e, kl_format_newest(), err) : rc;
+}
+
+/* Appends a description of each member that prevents the upgrade, because it is offline or runs an older version. */
+static void describe_blockers(const struct kl_raft_state *s, unsigned newest, struct kl_buf *out) {
+    for (size_t i = 0; i < s->n_members; i++) {
+        newest = KL_MAX(newest, s->members[i].newest_format);
+    }
+    for (size_t i = 0; i < s->n_members; i++) {
+        const struct kl_raft_member *m = &s->members[i];
+        const char *comma = out->len > 0 ? "; " : "";
+        if (strcmp(kl_raft_status(s, m), "offline") == 0) {
+            kl_buf_printf(out, "%snode %u is not responding", comma, m->node);
+        } else if (m->newest_format < newest) {
+            kl_buf_printf(out, "%snode %u runs an older version, which supports format %u but not %u", comma, m->node,
+                m->newest_format, newest);
+        }
+    }
+}
+
+enum kl_rc kl__format_check_members(struct kl_engine *e, unsigned format, struct kl_err *err) {
+    struct kl_raft_state s;
+    struct kl_buf blockers = {0};
+    enum kl_rc rc = KL_OK;
+    if (e->follows) {
+        return kl__fail_not_leader(e, err);
+    }
+    kl_raft_state(e->cluster, &s);
+    describe_blockers(&s, format, &blockers);
+    if (blockers.len > 0) {
+        rc = kl_fail(err, KL_E_EXEC, "cannot upgrade the cluster from format %u: %.*s", kl_format(),
+            KL_FMT(kl_buf_view(&blockers)));
+        kl_err_hint(err, "Restart every node with the new version first. Use CLUSTER REMOVE to remove a node that is "
+                         "permanently offline.");
+    }
+    kl_buf_deinit(&blockers);
+    return rc;
+}
+
+/* Has the leader of each other Raft group check its members. Blocks. */
+static enum kl_rc check_other_groups(struct kl_engine *e, struct kl_err *err) {
+    const char format[] = {(char)kl_format_newest(), (char)(kl_format_newest() >> 8)};
+    struct kl_buf response = {0};
+    enum kl_rc rc = KL_OK;
+    for (uint16_t group = 1; rc == KL_OK && kl__has_other_groups(e) && group < KL_RAFT_GROUPS_MAX; group++) {
+        const struct kl__group_request q = {
+            .group = group, .name = "cluster/upgrade", .body = {format, sizeof(format)}};
+        if (kl__raft_group(e, group).state == KL__GROUP_JOINING) {
+            rc = kl_fail(err, KL_E_EXEC, "cannot upgrade the cluster while group %u is joining", group);
+        } else if (kl__group_is_active(e, group)) {
+            rc = kl__request_from_group(e, &q, &response, err);
+        }
+    }
+    kl_buf_deinit(&response);
+    return rc;
+}
+
+static enum kl_rc raise_format(struct kl_engine *e, struct kl_err *err) {
+    KL_TRY(kl__format_check_members(e, kl_format_newest(), err));
+    return kl_format() < kl_format_newest() ? commit_format(e, kl_format_newest(), err) : KL_OK;
+}
+
+struct upgrade {
+    struct kl_shard_call call;
+    struct kl__wait wait;
+    enum kl_rc rc;
+    struct kl_err *err;
+};
+
+static void run_upgrade(struct kl_shard_call *call) {
+    struct upgrade *u = KL_CONTAINER_OF(call, struct upgrade, call);
+    u->rc = raise_format(kl__writer_current()->engine, u->err);
+    kl__wait_done(&u->wait);
+}
+
+enum kl_rc kl__format_upgrade(struct kl__ddl *d, struct kl_err *err) {
+    struct upgrade u = {.call = {.shard = KL_SHARD_META, .run = run_upgrade}, .err = err};
+    unsigned before = kl_format();
+    KL_TRY(check_other_groups(d->run->engine, err));
+    kl__wait_init(&u.wait);
+    kl_engine_call_always(d->run->engine, &u.call);
+    kl__wait_for(&u.wait);
+    kl__wait_deinit(&u.wait);
+    KL_TRY(u.rc);
+    if (kl_format() > before) {
+        kl__ddl_set_message(d, "The cluster was upgraded from format %u to %u: older server versions are now rejected",
+            before, kl_format());
+    } else {
+        kl__ddl_set_message(d, "The cluster already uses format %u, the newest that its nodes support", before);
+    }
+    return KL_OK;
+}

@@ -1,0 +1,58 @@
+/* Finds and loads libduckdb.so. If $KALAMDB_DUCKDB_LIBRARY is set, it is the path of the library. Otherwise the dynamic
+ * loader searches for it, starting with the program's RUNPATH: $ORIGIN/../lib/kalamdb when installed, or
+ * build/deps/duckdb in the build directory. The library is never unloaded, because DuckDB has its own threads and
+ * static state. */
+#include "duckdb/internal.h"
+#include "duckdb/api.h"
+
+#include <dlfcn.h>
+#include <pthread.h>
+#include <stdlib.h>
+
+struct kl_dk kl_dk;
+
+static pthread_mutex_t load_lock = PTHREAD_MUTEX_INITIALIZER;
+static bool loaded; /* protected by load_lock */
+
+static void *open_library(struct kl_err *err) {
+    /* secure_getenv ignores the variable if the program runs with elevated privileges. */
+    const char *override = secure_getenv("KALAMDB_DUCKDB_LIBRARY");
+    void *handle = dlopen(override && *override ? override : "libduckdb.so", RTLD_NOW | RTLD_LOCAL);
+    if (!handle) {
+        const char *reason = dlerror();
+        kl_fail(err, KL_E_INTERNAL, "cannot load the analytical engine: %s", reason ? reason : "no reason given");
+        kl_err_hint(err, "Run scripts/setup.sh, or set KALAMDB_DUCKDB_LIBRARY to the path of libduckdb.so.");
+    }
+    return handle;
+}
+
+/* Opens the library, resolves its functions and installs the memory and planner limits. The caller holds load_lock. */
+static enum kl_rc load_library(struct kl_err *err) {
+    void *handle = open_library(err);
+    if (!handle) {
+        return KL_E_INTERNAL;
+    }
+    struct kl_dk table;
+#define X(fn)                                                                                                          \
+    table.fn = (__typeof__(table.fn))dlsym(handle, "duckdb_" #fn);                                                     \
+    if (!table.fn) {                                                                                                   \
+        dlclose(handle);                                                                                               \
+        kl_fail(err, KL_E_INTERNAL, "the analytical engine has no function duckdb_" #fn);                              \
+        kl_err_hint(err, "This libduckdb.so is not the version that the server was built for. Run scripts/setup.sh."); \
+        return KL_E_INTERNAL;                                                                                          \
+    }
+    KL_DK_FUNCTIONS(X)
+#undef X
+    KL_TRY(kl_duckdb__memory_init(handle, err));
+    KL_TRY(kl_duckdb__planning_init(handle, err));
+    kl_dk = table;
+    loaded = true;
+    return KL_OK;
+}
+
+enum kl_rc kl_duckdb__load(struct kl_err *err) {
+    pthread_mutex_lock(&load_lock);
+    enum kl_rc rc = loaded ? KL_OK : load_library(err);
+    pthread_mutex_unlock(&load_lock);
+    return rc;
+}

@@ -1,1 +1,0 @@
-kl_library(groups DEPS replica LIBS xxhash)

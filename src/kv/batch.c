@@ -1,0 +1,474 @@
+/* Batches: uncommitted changes that can be read as if they were committed.
+ *
+ * The changes are stored in one buffer in the format of RocksDB's write batch, so a commit needs no conversion:
+ *
+ *   u64 sequence (0; RocksDB sets it) | u32 number of operations | operations
+ *   put:     u8 5 | varint family | varint length, key | varint length, value
+ *   delete:  u8 4 | varint family | varint length, key
+ *   range:   u8 14 | varint family | varint length, inclusive start | varint length, exclusive end
+ *
+ * A separate array records the kind of each operation and the offsets of its key and value. A chained hash table
+ * indexes the array, newest operation first, so a lookup computes one hash, a write appends and a rollback truncates.
+ * Operations enter the hash table only at the next lookup, because a long INSERT may never do one. They are sorted only
+ * when an iterator is created (overlay.c).
+ *
+ * A batch belongs to one thread. Writes cannot fail, because a batch is only memory and its size is bounded by the
+ * commands that are admitted to it. */
+#include "kv/internal.h"
+#include <stdlib.h>
+
+#define PUT 5
+#define DELETE 4
+#define DELETE_RANGE 14
+/* A batch that has grown beyond these limits frees its memory when it is cleared. */
+#define KEEP_BYTES ((size_t)1 << 20)
+#define KEEP_OPS 8192
+
+struct save_point {
+    size_t n_ops, len;
+    size_t times; /* number of save points set at this position with no write in between */
+};
+
+struct kl_batch {
+    struct kl_kv *store;
+    struct kl_snapshot *snap; /* snapshot that reads fall back to, or NULL for the latest state */
+    char *rep;
+    size_t len, cap;
+    struct kl_batch__op *ops;
+    size_t n_ops, cap_ops;
+    uint32_t *heads; /* for each bucket, 1 + index of its newest operation, or 0 if it is empty */
+    size_t n_heads;  /* number of buckets; a power of two */
+    size_t n_linked; /* ops[0..n_linked) are in the hash table */
+    struct save_point *saves;
+    size_t n_saves, cap_saves;
+    struct kl_bulk *bulk; /* large commit (bulk.c) whose table files are ingested with this batch, or NULL; borrowed */
+    size_t bulk_op;       /* index of the operation that writes the commit record of `bulk` */
+    size_t range_op;      /* 1 + index of the first range deletion, or 0; can be stale after a rollback */
+    /* for each column family, the table_bit of its operations, including rolled back ones */
+    uint64_t tables[KL_CF_COUNT + 1];
+};
+
+static void start(struct kl_batch *b) {
+    b->n_heads = 64;
+    b->heads = kl_xcalloc(b->n_heads, sizeof(*b->heads));
+    KL_GROW(b->rep, b->cap, 1024);
+    memset(b->rep, 0, KL_BATCH__HEADER);
+    b->len = KL_BATCH__HEADER;
+}
+
+struct kl_batch *kl_batch_new(struct kl_kv *s) {
+    struct kl_batch *b = kl_xcalloc(1, sizeof(*b));
+    b->store = s;
+    start(b);
+    return b;
+}
+
+struct kl_batch *kl_batch_copy(const struct kl_batch *b) {
+    struct kl_batch *c = kl_batch_new(b->store);
+    c->snap = b->snap;
+    KL_GROW(c->rep, c->cap, b->len);
+    KL_GROW(c->ops, c->cap_ops, b->n_ops + 1);
+    memcpy(c->rep, b->rep, b->len);
+    if (b->n_ops > 0) {
+        memcpy(c->ops, b->ops, b->n_ops * sizeof(*b->ops));
+    }
+    c->len = b->len;
+    c->n_ops = b->n_ops;
+    c->range_op = b->range_op;
+    memcpy(c->tables, b->tables, sizeof(c->tables));
+    return c;
+}
+
+void kl_batch_free(struct kl_batch *b) {
+    if (b) {
+        free(b->rep);
+        free(b->ops);
+        free(b->heads);
+        free(b->saves);
+        free(b);
+    }
+}
+
+void kl_batch_set_snapshot(struct kl_batch *b, struct kl_snapshot *snap) { b->snap = snap; }
+
+/* ---- the hash table ---- */
+static uint32_t hash_of(enum kl_cf cf, struct kl_slice key) { return (uint32_t)kl_slice_hash(key) * 4 + (uint32_t)cf; }
+
+static uint32_t *head_of(const struct kl_batch *b, uint32_t hash) {
+    return &b->heads[(hash ^ hash >> 16) & (b->n_heads - 1)];
+}
+
+static void link_op(struct kl_batch *b, size_t i) {
+    uint32_t *head = head_of(b, b->ops[i].hash);
+    b->ops[i].chain = *head;
+    *head = (uint32_t)i + 1;
+}
+
+static void grow_heads(struct kl_batch *b) {
+    while (b->n_ops > b->n_heads) {
+        b->n_heads *= 4;
+    }
+    free(b->heads);
+    b->heads = kl_xcalloc(b->n_heads, sizeof(*b->heads));
+    for (size_t i = 0; i < b->n_linked; i++) {
+        link_op(b, i);
+    }
+}
+
+static void link_new(struct kl_batch *b) {
+    if (b->n_ops > b->n_heads) {
+        grow_heads(b);
+    }
+    for (; b->n_linked < b->n_ops; b->n_linked++) {
+        struct kl_batch__op *op = &b->ops[b->n_linked];
+        op->hash = hash_of(op->cf, kl_batch__key(b, op));
+        link_op(b, b->n_linked);
+    }
+}
+
+static const struct kl_batch__op *find(struct kl_batch *b, enum kl_cf cf, struct kl_slice key) {
+    uint32_t hash = hash_of(cf, key);
+    link_new(b);
+    for (uint32_t at = *head_of(b, hash); at > 0; at = b->ops[at - 1].chain) {
+        const struct kl_batch__op *op = &b->ops[at - 1];
+        if (op->hash == hash && op->cf == cf && !op->range && kl_slice_eq(kl_batch__key(b, op), key)) {
+            return op;
+        }
+    }
+    return NULL;
+}
+
+/* ---- writing ---- */
+static char *put_varint(char *p, size_t n) {
+    for (; n >= 0x80; n >>= 7) {
+        *p++ = (char)(n | 0x80);
+    }
+    *p++ = (char)n;
+    return p;
+}
+
+static char *put_bytes(struct kl_batch *b, char *p, struct kl_slice s, uint32_t *ret_at) {
+    p = put_varint(p, s.len);
+    *ret_at = (uint32_t)(p - b->rep);
+    if (s.len > 0) {
+        memcpy(p, s.ptr, s.len);
+    }
+    return p + s.len;
+}
+
+/* Returns one of 64 bits for the table ID with which the prefix of a partition ends. */
+static uint64_t table_bit(struct kl_slice prefix) { return UINT64_C(1) << (uint8_t)prefix.ptr[prefix.len - 1] % 64; }
+
+/* Appends an operation and returns it. Reserves value_len bytes for the value, which the caller fills in. A negative
+ * value_len makes the operation a deletion. */
+static struct kl_batch__op *add(struct kl_batch *b, enum kl_cf cf, struct kl_slice key, int64_t value_len) {
+    size_t max_len = b->len + 1 + (size_t)3 * 5 + key.len + (size_t)KL_MAX(value_len, 0);
+    KL_ASSERT(max_len < UINT32_MAX);
+    KL_GROW(b->rep, b->cap, max_len);
+    KL_GROW(b->ops, b->cap_ops, b->n_ops + 1);
+    struct kl_batch__op *op = &b->ops[b->n_ops];
+    *op = (struct kl_batch__op){.key_len = (uint32_t)key.len, .cf = (uint8_t)cf, .del = value_len < 0};
+    char *p = b->rep + b->len;
+    *p++ = value_len < 0 ? DELETE : PUT;
+    p = put_varint(p, b->store->cf_id[cf]);
+    p = put_bytes(b, p, key, &op->key_at);
+    if (value_len >= 0) {
+        p = put_varint(p, (size_t)value_len);
+        op->value_len = (uint32_t)value_len;
+        op->value_at = (uint32_t)(p - b->rep);
+        p += value_len;
+    }
+    b->len = (size_t)(p - b->rep);
+    b->n_ops++;
+    b->tables[cf] |= key.len > sizeof(int64_t) ? table_bit(kl_slice_head(key, key.len - sizeof(int64_t))) : 0;
+    return op;
+}
+
+static void set_value(struct kl_batch *b, const struct kl_batch__op *op, size_t from, struct kl_slice bytes) {
+    if (bytes.len > 0) {
+        memcpy(b->rep + op->value_at + from, bytes.ptr, bytes.len);
+    }
+}
+
+void kl_batch_put_seq(struct kl_batch *b, enum kl_cf cf, struct kl_slice key, struct kl_slice value, unsigned at) {
+    struct kl_batch__op *op = add(b, cf, key, (int64_t)value.len);
+    set_value(b, op, 0, value);
+    op->at = (uint8_t)at;
+}
+
+void kl_batch_put(struct kl_batch *b, enum kl_cf cf, struct kl_slice key, struct kl_slice value) {
+    kl_batch_put_seq(b, cf, key, value, 0);
+}
+
+void kl_batch_del(struct kl_batch *b, enum kl_cf cf, struct kl_slice key) { add(b, cf, key, -1); }
+
+void kl_batch_del_seq(struct kl_batch *b, enum kl_cf cf, struct kl_slice key) {
+    add(b, cf, key, -1)->at = KL_SEQ_IN_KEY;
+}
+
+void kl_batch_del_range(struct kl_batch *b, enum kl_cf cf, struct kl_slice from, struct kl_slice to) {
+    static const char end[] = "\xff\xff\xff\xff\xff\xff\xff\xff"; /* sorts after every real key */
+    struct kl_slice until = to.len > 0 ? to : kl_slice(end, sizeof(end) - 1);
+    int order = kl_slice_cmp(from, until);
+    KL_ASSERT(order <= 0);
+    if (order == 0) {
+        /* Skip empty ranges: RocksDB assigns them a sequence number when it writes, but not when it recovers (see
+         * tail.c). */
+        return;
+    }
+    size_t at = b->len;
+    struct kl_batch__op *op = add(b, cf, from, (int64_t)until.len);
+    set_value(b, op, 0, until);
+    b->rep[at] = DELETE_RANGE;
+    op->range = true;
+    b->range_op = kl_batch__has_range(b) ? b->range_op : b->n_ops;
+}
+
+bool kl_batch__has_range(const struct kl_batch *b) {
+    return b->range_op > 0 && b->range_op <= b->n_ops && b->ops[b->range_op - 1].range;
+}
+
+/* ---- copying operations between batches ---- */
+static void resolve_seq(char *end, const struct kl_snowflake_block *seqs) {
+    uint64_t be;
+    memcpy(&be, end - sizeof(be), sizeof(be));
+    be = __builtin_bswap64((uint64_t)kl_seq_resolve((int64_t)__builtin_bswap64(be), seqs));
+    memcpy(end - sizeof(be), &be, sizeof(be));
+}
+
+static void append_row(struct kl_batch *to, const struct kl_batch *from, const struct kl_batch__op *op,
+    const struct kl_snowflake_block *seqs) {
+    char head[KL_ROW_HEAD_MAX];
+    struct kl_slice key = kl_batch__key(from, op), body;
+    struct kl_slice first = kl_row_resolve_seqs(kl_batch__value(from, op), kl_key_row_seq(key), seqs, head, &body);
+    const struct kl_batch__op *taken = add(to, op->cf, key, (int64_t)(first.len + body.len));
+    set_value(to, taken, 0, first);
+    set_value(to, taken, first.len, body);
+}
+
+const struct kl_batch__op *kl_batch__append_op(struct kl_batch *to, const struct kl_batch *from,
+    const struct kl_batch__op *op, const struct kl_snowflake_block *seqs) {
+    struct kl_slice key = kl_batch__key(from, op);
+    if (op->at & KL_SEQ_IN_ROW) {
+        append_row(to, from, op, seqs);
+    } else if (op->del) {
+        add(to, op->cf, key, -1);
+    } else {
+        kl_batch_put(to, op->cf, key, kl_batch__value(from, op));
+    }
+    struct kl_batch__op *taken = &to->ops[to->n_ops - 1];
+    taken->at = op->at;
+    if (op->at & KL_SEQ_IN_KEY) {
+        resolve_seq(to->rep + taken->key_at + taken->key_len, seqs);
+    }
+    if (op->at & KL_SEQ_IN_VALUE) {
+        resolve_seq(to->rep + taken->value_at + taken->value_len, seqs);
+    }
+    return taken;
+}
+
+void kl_batch_append(struct kl_batch *to, const struct kl_batch *from, const struct kl_snowflake_block *seqs) {
+    KL_GROW(to->rep, to->cap, to->len + from->len);
+    KL_GROW(to->ops, to->cap_ops, to->n_ops + from->n_ops + 1);
+    for (const struct kl_batch__op *op = from->ops; op < from->ops + from->n_ops; op++) {
+        if (op->range) {
+            kl_batch_del_range(to, op->cf, kl_batch__key(from, op), kl_batch__value(from, op));
+        } else {
+            kl_batch__append_op(to, from, op, seqs);
+        }
+    }
+}
+
+void kl_batch__attach_bulk(struct kl_batch *b, struct kl_bulk *bulk, struct kl_slice name) {
+    KL_ASSERT(b->bulk == NULL);
+    b->bulk = bulk;
+    b->bulk_op = b->n_ops;
+    kl_batch_put(b, KL_CF_COUNT, name, KL_SLICE_NONE);
+}
+
+struct kl_bulk *kl_batch__bulk(const struct kl_batch *b) {
+    return b->bulk;
+}
+struct kl_kv *kl_batch__store(const struct kl_batch *b) {
+    return b->store;
+}
+
+static void truncate_batch(struct kl_batch *b, size_t n_ops, size_t len) {
+    while (b->n_linked > n_ops) { /* the newest operation is always the head of its hash chain */
+        const struct kl_batch__op *op = &b->ops[--b->n_linked];
+        *head_of(b, op->hash) = op->chain;
+    }
+    b->n_ops = n_ops;
+    b->len = len;
+    b->bulk = n_ops > b->bulk_op ? b->bulk : NULL;
+}
+
+void kl_batch_clear(struct kl_batch *b) {
+    b->n_saves = 0;
+    memset(b->tables, 0, sizeof(b->tables));
+    if (b->cap <= KEEP_BYTES && b->n_heads <= KEEP_OPS) {
+        truncate_batch(b, 0, KL_BATCH__HEADER);
+        return;
+    }
+    free(b->rep);
+    free(b->ops);
+    free(b->heads);
+    b->bulk = NULL;
+    b->rep = NULL;
+    b->ops = NULL;
+    b->cap = b->cap_ops = b->n_ops = b->n_linked = 0;
+    start(b);
+}
+
+void kl_batch_save_point(struct kl_batch *b) {
+    struct save_point *last = b->n_saves > 0 ? &b->saves[b->n_saves - 1] : NULL;
+    if (last && last->n_ops == b->n_ops) {
+        /* count repeated save points at one position, so that commands that write nothing do not grow the array */
+        last->times++;
+        return;
+    }
+    KL_GROW(b->saves, b->cap_saves, b->n_saves + 1);
+    b->saves[b->n_saves++] = (struct save_point){b->n_ops, b->len, 1};
+}
+
+void kl_batch_rollback(struct kl_batch *b) {
+    KL_ASSERT(b->n_saves > 0);
+    struct save_point *s = &b->saves[b->n_saves - 1];
+    truncate_batch(b, s->n_ops, s->len);
+    b->n_saves -= --s->times == 0;
+}
+
+void kl_batch_release_save_point(struct kl_batch *b) {
+    KL_ASSERT(b->n_saves > 0);
+    b->n_saves -= --b->saves[b->n_saves - 1].times == 0;
+}
+
+size_t kl_batch_count(const struct kl_batch *b) { return b->n_ops; }
+
+void kl_batch_op(const struct kl_batch *b, size_t i, struct kl_op *ret) {
+    KL_ASSERT(i < b->n_ops);
+    const struct kl_batch__op *op = &b->ops[i];
+    *ret = (struct kl_op){.kind = op->range ? KL_OP_RANGE : KL_OP_PUT,
+        .cf = (enum kl_cf)op->cf,
+        .key = kl_batch__key(b, op),
+        .value = op->del ? KL_SLICE_NONE : kl_batch__value(b, op)};
+    ret->kind = op->del ? KL_OP_DELETE : ret->kind;
+}
+
+size_t kl_batch_bytes(const struct kl_batch *b) { return b->len; }
+
+struct kl_slice kl_batch__rep(struct kl_batch *b) {
+    for (int i = 0; i < 4; i++) {
+        b->rep[8 + i] = (char)(b->n_ops >> (8 * i));
+    }
+    return kl_slice(b->rep, b->len);
+}
+
+/* ---- sorting ---- */
+static int by_key(const void *a, const void *b, void *batch) {
+    const struct kl_batch__op *x = *(const struct kl_batch__op *const *)a, *y = *(const struct kl_batch__op *const *)b;
+    if (x->cf != y->cf) {
+        return x->cf < y->cf ? -1 : 1;
+    }
+    int order = kl_slice_cmp(kl_batch__key(batch, x), kl_batch__key(batch, y));
+    if (order != 0) {
+        return order;
+    }
+    return x < y ? -1 : x > y;
+}
+
+/* Sorts each run of operations between range deletions separately, so that no operation moves across a range
+ * deletion. */
+static void sort_between_ranges(const struct kl_batch *b, const struct kl_batch__op **order) {
+    size_t from = 0;
+    for (size_t i = 0; i <= b->n_ops; i++) {
+        if (i == b->n_ops || order[i]->range) {
+            qsort_r(order + from, i - from, sizeof(*order), by_key, (void *)b);
+            from = i + 1;
+        }
+    }
+}
+
+void kl_batch_sort(struct kl_batch *b) {
+    struct kl_batch *sorted = kl_batch_new(b->store), old = *b;
+    const struct kl_batch__op **order = kl_xcalloc(b->n_ops + 1, sizeof(*order));
+    for (size_t i = 0; i < b->n_ops; i++) {
+        order[i] = &b->ops[i];
+    }
+    sort_between_ranges(b, order);
+    for (size_t i = 0; i < b->n_ops; i++) {
+        const struct kl_batch__op *op = order[i], *next = order[i + 1];
+        struct kl_slice key = kl_batch__key(b, op), value = kl_batch__value(b, op);
+        bool last = !next || next->range || next->cf != op->cf || !kl_slice_eq(kl_batch__key(b, next), key);
+        if (op->range) {
+            kl_batch_del_range(sorted, op->cf, key, value);
+        } else if (last || op->cf == KL_CF_ROW) {
+            struct kl_batch__op *copy = add(sorted, op->cf, key, op->del ? -1 : (int64_t)value.len);
+            set_value(sorted, copy, 0, value);
+            copy->at = op->at;
+        }
+    }
+    free(order);
+    sorted->snap = b->snap;
+    *b = *sorted;
+    *sorted = old;
+    kl_batch_free(sorted);
+}
+
+/* ---- reading ---- */
+const struct kl_batch__op *kl_batch__ops(const struct kl_batch *b, size_t *ret_n) {
+    *ret_n = b->n_ops;
+    return b->ops;
+}
+
+struct kl_slice kl_batch__key(const struct kl_batch *b, const struct kl_batch__op *op) {
+    return kl_slice(b->rep + op->key_at, op->key_len);
+}
+
+struct kl_slice kl_batch__value(const struct kl_batch *b, const struct kl_batch__op *op) {
+    return kl_slice(b->rep + op->value_at, op->value_len);
+}
+
+bool kl_batch_has(struct kl_batch *b, enum kl_cf cf, struct kl_slice key) { return find(b, cf, key) != NULL; }
+
+bool kl_batch__has_prefix(const struct kl_batch *b, enum kl_cf cf, struct kl_slice prefix) {
+    KL_ASSERT(cf == KL_CF_ROW || cf == KL_CF_SEG); /* their keys are a partition and a _seq */
+    if ((b->tables[cf] & table_bit(prefix)) == 0) {
+        return false;
+    }
+    for (size_t i = b->n_ops; i-- > 0;) {
+        if (b->ops[i].cf == cf && kl_slice_starts_with(kl_batch__key(b, &b->ops[i]), prefix)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+struct kl_snapshot *kl_batch__snapshot(const struct kl_batch *b) {
+    return b->snap;
+}
+
+enum kl_rc kl_batch_get(
+    struct kl_batch *b, enum kl_cf cf, struct kl_slice key, struct kl_buf *out, struct kl_err *err) {
+    const struct kl_batch__op *op = find(b, cf, key);
+    kl_buf_clear(out);
+    if (op) {
+        if (op->del) {
+            return KL_E_NOT_FOUND;
+        }
+        kl_buf_slice(out, kl_batch__value(b, op));
+    } else {
+        struct kl_pinned p;
+        KL_TRY(kl_kv_get(b->store, b->snap, cf, key, &p, err));
+        kl_buf_slice(out, p.value);
+        kl_pinned_release(&p);
+    }
+    return out->failed ? kl_fail(err, KL_E_NOMEM, "out of memory for a stored value") : KL_OK;
+}
+
+struct kl_iter *kl_batch_iter(struct kl_batch *b, const struct kl_iter_options *options) {
+    KL_ASSERT(!options->snap);
+    struct kl_iter_options below = *options;
+    below.snap = b->snap;
+    return kl_iter__new(b->store, &below, b);
+}

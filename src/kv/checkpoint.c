@@ -1,0 +1,47 @@
+/* Checkpoints: directories from which another store can be opened. The table files are hard links, so a checkpoint uses
+ * disk space only as the store replaces those files. The functions can be called from any thread. */
+#include "kv/internal.h"
+
+/* Appends the value of a meta key in the checkpoint at `path` to `out`. Opens the checkpoint read-only, so that it is
+ * not modified. */
+static enum kl_rc read_record(
+    struct kl_kv *s, const char *path, struct kl_slice key, struct kl_buf *out, struct kl_err *err) {
+    rocksdb_options_t *o = rocksdb_options_create();
+    rocksdb_readoptions_t *read = rocksdb_readoptions_create();
+    const char *names[] = {"default", kl_kv__family_name(KL_CF_META)};
+    const rocksdb_options_t *per_family[] = {o, o};
+    rocksdb_column_family_handle_t *handles[KL_LEN(names)];
+    char *error = NULL;
+    rocksdb_options_set_max_file_opening_threads(o, 1);
+    kl_kv__env_select(s->env, o);
+    rocksdb_t *db =
+        rocksdb_open_for_read_only_column_families(o, path, KL_LEN(names), names, per_family, handles, 0, &error);
+    if (!error) {
+        size_t len = 0;
+        char *value = rocksdb_get_cf(db, read, handles[1], key.ptr, key.len, &len, &error);
+        kl_buf_append(out, value ? value : "", len);
+        rocksdb_free(value);
+        rocksdb_column_family_handle_destroy(handles[0]);
+        rocksdb_column_family_handle_destroy(handles[1]);
+        rocksdb_close(db);
+    }
+    rocksdb_readoptions_destroy(read);
+    rocksdb_options_destroy(o);
+    return error ? kl_kv__error(error, "cannot read the checkpoint", err) : KL_OK;
+}
+
+enum kl_rc kl_kv_checkpoint(
+    struct kl_kv *s, const char *path, struct kl_slice key, struct kl_buf *out, struct kl_err *err) {
+    KL_TRY(kl_kv__check_not_failed(s, err));
+    if (kl_kv__background_errors(s) > 0) {
+        KL_TRY(kl_kv__flush_all(s, err)); /* RocksDB may not wait for the checkpoint's own flush; see flush.c */
+    }
+    pthread_mutex_lock(&s->keys_lock);
+    char *error = kl_kv__create_checkpoint(s, path);
+    enum kl_rc rc = error ? kl_kv__error(error, "cannot create a checkpoint", err) : kl_kv__link_keys(s, path, err);
+    if (rc == KL_OK) {
+        rc = read_record(s, path, key, out, err);
+    }
+    pthread_mutex_unlock(&s->keys_lock);
+    return rc;
+}

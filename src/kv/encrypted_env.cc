@@ -1,0 +1,207 @@
+/* A RocksDB FileSystem that passes file contents through encryption.c. It is written in C++ because RocksDB's C API
+ * cannot define a file system. RocksDB's own EncryptedEnv is not used, because it does not authenticate the data. */
+#include "kv/encryption.h"
+
+#include <rocksdb/file_system.h>
+#include <rocksdb/utilities/object_registry.h>
+#include <utility>
+
+using namespace rocksdb;
+using std::string;
+using std::unique_ptr;
+
+namespace {
+
+IOStatus status_of(const kl_kv__failure &failure, const string &path) {
+    switch (failure.kind) {
+    case KL_KV__SUCCESS:
+        return IOStatus::OK();
+    case KL_KV__MISSING:
+        return IOStatus::PathNotFound(path, failure.message);
+    case KL_KV__CORRUPT:
+        return IOStatus::Corruption(path, failure.message);
+    default:
+        return IOStatus::IOError(path, failure.message);
+    }
+}
+
+class Reader : public FSSequentialFile, public FSRandomAccessFile {
+  public:
+    Reader(kl_crypto_reader *reader, const string &path) : reader_(reader), path_(path) {}
+    ~Reader() override { kl_kv__close_file(reader_); }
+
+    IOStatus Read(size_t n, const IOOptions &, Slice *result, char *scratch, IODebugContext *) override {
+        return read(nullptr, n, result, scratch);
+    }
+
+    IOStatus Read(
+        uint64_t offset, size_t n, const IOOptions &, Slice *result, char *scratch, IODebugContext *) const override {
+        return read(&offset, n, result, scratch);
+    }
+
+    IOStatus Skip(uint64_t) override { return IOStatus::NotSupported("cannot skip in an encrypted file"); }
+
+  private:
+    IOStatus read(const uint64_t *offset, size_t n, Slice *result, char *scratch) const {
+        kl_kv__failure failure = {};
+        *result = Slice(scratch, kl_kv__read_file(reader_, offset, n, scratch, &failure));
+        return status_of(failure, path_);
+    }
+
+    kl_crypto_reader *reader_;
+    string path_;
+};
+
+/* It does not derive from FSWritableFileWrapper, so that no method can pass plaintext to the file. */
+class Writer : public FSWritableFile {
+  public:
+    Writer(unique_ptr<FSWritableFile> file, kl_kv__encoder *encoder) : file_(std::move(file)), encoder_(encoder) {}
+    ~Writer() override { kl_kv__encoder_free(encoder_); }
+
+    using FSWritableFile::Append;
+    IOStatus Append(const Slice &data, const IOOptions &o, IODebugContext *debug) override {
+        kl_kv__encoder_write(encoder_, data.data(), data.size());
+        size_ += data.size();
+        return drain(o, debug);
+    }
+
+    IOStatus Sync(const IOOptions &o, IODebugContext *debug) override {
+        IOStatus status = finish(o, debug);
+        return status.ok() ? file_->Sync(o, debug) : status;
+    }
+
+    IOStatus Close(const IOOptions &o, IODebugContext *debug) override {
+        IOStatus status = finish(o, debug);
+        return status.ok() ? file_->Close(o, debug) : status;
+    }
+
+    /* This only starts writeback, so the offsets need not be exact. */
+    IOStatus RangeSync(uint64_t offset, uint64_t n, const IOOptions &o, IODebugContext *debug) override {
+        return file_->RangeSync(offset, n, o, debug);
+    }
+
+    IOStatus Flush(const IOOptions &o, IODebugContext *debug) override { return file_->Flush(o, debug); }
+    bool IsSyncThreadSafe() const override { return file_->IsSyncThreadSafe(); }
+    uint64_t GetFileSize(const IOOptions &, IODebugContext *) override { return size_; }
+    void SetPreallocationBlockSize(size_t n) override { file_->SetPreallocationBlockSize(n); }
+
+  private:
+    /* Writes the encoder's output. An error is permanent, because the file may end in a partial chunk. */
+    IOStatus drain(const IOOptions &o, IODebugContext *debug) {
+        size_t n;
+        const char *output = kl_kv__encoder_take(encoder_, &n);
+        if (output == nullptr) {
+            status_ = IOStatus::IOError("cannot encrypt a file");
+        } else if (status_.ok()) {
+            file_->PrepareWrite(file_->GetFileSize(o, debug), n, o, debug);
+            status_ = file_->Append(Slice(output, n), o, debug);
+        }
+        return status_;
+    }
+
+    IOStatus finish(const IOOptions &o, IODebugContext *debug) {
+        return kl_kv__encoder_finish(encoder_) ? drain(o, debug) : IOStatus::OK();
+    }
+
+    unique_ptr<FSWritableFile> file_;
+    kl_kv__encoder *encoder_;
+    uint64_t size_ = 0; /* bytes of plaintext */
+    IOStatus status_;
+};
+
+class EncryptingFileSystem : public FileSystemWrapper {
+  public:
+    explicit EncryptingFileSystem(kl_keyset *keys) : FileSystemWrapper(FileSystem::Default()), keys_(keys) {}
+    const char *Name() const override { return "KalamDB"; }
+
+    IOStatus NewSequentialFile(
+        const string &path, const FileOptions &o, unique_ptr<FSSequentialFile> *ret, IODebugContext *debug) override {
+        return is_encrypted(path) ? open(path, ret) : target()->NewSequentialFile(path, o, ret, debug);
+    }
+
+    IOStatus NewRandomAccessFile(
+        const string &path, const FileOptions &o, unique_ptr<FSRandomAccessFile> *ret, IODebugContext *debug) override {
+        return is_encrypted(path) ? open(path, ret) : target()->NewRandomAccessFile(path, o, ret, debug);
+    }
+
+    IOStatus NewWritableFile(
+        const string &path, const FileOptions &o, unique_ptr<FSWritableFile> *ret, IODebugContext *debug) override {
+        IOStatus status = target()->NewWritableFile(path, o, ret, debug);
+        if (status.ok() && is_encrypted(path)) {
+            /* The header is written with the first data, so creating a log succeeds on a full disk. */
+            *ret = std::make_unique<Writer>(std::move(*ret), kl_kv__encoder_new(keys_, path.c_str()));
+        }
+        return status;
+    }
+
+    IOStatus GetFileSize(const string &path, const IOOptions &o, uint64_t *ret, IODebugContext *debug) override {
+        IOStatus status = target()->GetFileSize(path, o, ret, debug);
+        if (status.ok() && is_encrypted(path)) {
+            *ret = kl_kv__plain_size(keys_, path.c_str(), *ret);
+        }
+        return status;
+    }
+
+    /* The base class calls GetFileSize for each file. */
+    IOStatus GetChildrenFileAttributes(
+        const string &dir, const IOOptions &o, std::vector<FileAttributes> *ret, IODebugContext *debug) override {
+        return FileSystem::GetChildrenFileAttributes(dir, o, ret, debug);
+    }
+
+    /* Modifying a file would repeat a nonce. Recovery and ingestion tolerate these errors. */
+    IOStatus ReopenWritableFile(
+        const string &, const FileOptions &, unique_ptr<FSWritableFile> *, IODebugContext *) override {
+        return IOStatus::NotSupported();
+    }
+
+    IOStatus ReuseWritableFile(
+        const string &, const string &, const FileOptions &, unique_ptr<FSWritableFile> *, IODebugContext *) override {
+        return IOStatus::NotSupported();
+    }
+
+    IOStatus NewRandomRWFile(
+        const string &, const FileOptions &, unique_ptr<FSRandomRWFile> *, IODebugContext *) override {
+        return IOStatus::NotSupported();
+    }
+
+  private:
+    static bool is_encrypted(const string &path) { return kl_kv__is_encrypted(path.c_str()); }
+
+    template <typename File> IOStatus open(const string &path, unique_ptr<File> *ret) {
+        kl_kv__failure failure = {};
+        kl_crypto_reader *reader = kl_kv__open_file(keys_, path.c_str(), &failure);
+        ret->reset(failure.kind == KL_KV__SUCCESS ? new Reader(reader, path) : nullptr);
+        return status_of(failure, path);
+    }
+
+    kl_keyset *keys_;
+};
+
+} // namespace
+
+struct kl_kv__env {
+    unique_ptr<Env> env;
+};
+
+kl_kv__env *kl_kv__env_new(kl_keyset *keys) {
+    return new kl_kv__env{NewCompositeEnv(std::make_shared<EncryptingFileSystem>(keys))};
+}
+
+void kl_kv__env_free(kl_kv__env *env) { delete env; }
+
+/* The C API can select a custom environment only by name, so a registered factory returns the caller's. */
+void kl_kv__env_select(kl_kv__env *env, rocksdb_options_t *options) {
+    static thread_local Env *selected;
+    if (env == nullptr) {
+        return;
+    }
+    [[maybe_unused]] static const auto &factory = ObjectLibrary::Default()->AddFactory<Env>(
+        "kalamdb", [](const string &, unique_ptr<Env> *, string *) { return std::exchange(selected, nullptr); });
+    char *error = nullptr;
+    selected = env->env.get();
+    rocksdb_get_options_from_string(options, "env=kalamdb", options, &error);
+    if (error != nullptr || selected != nullptr) {
+        fprintf(stderr, "this version of RocksDB cannot encrypt its files: %s\n", error != nullptr ? error : "");
+        abort(); /* the alternative would be to write plaintext */
+    }
+}

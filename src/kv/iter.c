@@ -1,0 +1,211 @@
+/* Iterators over the keys that start with a prefix, either in the store alone or in the store merged with a batch
+ * (overlay.c).
+ *
+ * The bounds [prefix, next prefix) are part of the read options, so RocksDB enforces them. A scan therefore needs no
+ * key comparison of its own and never reads blocks outside the prefix.
+ *
+ * An iterator belongs to one thread. */
+#include "kv/internal.h"
+#include "kv/counters.h"
+#include <stdlib.h>
+#include <sys/time.h>
+
+/* time limit for a row iterator with max_deleted set, after which it reads no more blocks from disk */
+#define BRIEF_US 20000
+
+struct kl_iter {
+    struct kl_kv *store;
+    rocksdb_iterator_t *it;
+    rocksdb_readoptions_t *read;
+    struct kl_overlay *overlay; /* merges a batch into the results; NULL if only the store is read */
+    /* snapshot that is read instead of the latest state while a large commit ingests files, or NULL; holds a
+     * reference */
+    struct kl_snapshot *latest;
+    struct kl_key prefix, lower, upper; /* the read options point into these buffers */
+    uint64_t moves;                     /* seeks and steps so far */
+    bool failed;                        /* fault injection has simulated an error */
+};
+
+static void copy_key(struct kl_key *k, struct kl_slice from) {
+    KL_ASSERT(from.len <= sizeof(k->data));
+    if (from.len > 0) {
+        memcpy(k->data, from.ptr, from.len);
+    }
+    k->len = (uint16_t)from.len;
+}
+
+static void open_at(struct kl_iter *it, struct kl_kv *s, enum kl_cf cf, struct kl_snapshot *snap) {
+    rocksdb_readoptions_set_snapshot(it->read, snap ? snap->snap : NULL);
+    it->it = rocksdb_create_iterator_cf(s->db, it->read, s->cf[cf]);
+}
+
+/* Opens the RocksDB iterator on the latest state, retrying if a large commit interferes. No later check is needed,
+ * because an iterator keeps the view that it was opened with. */
+static void open_latest(struct kl_iter *it, struct kl_kv *s, enum kl_cf cf) {
+    for (;;) {
+        struct kl_kv__latest l = kl_kv__latest_begin(s);
+        open_at(it, s, cf, l.snap);
+        if (l.snap) {
+            it->latest = l.snap;
+            return;
+        }
+        if (kl_kv__latest_end(s, &l)) {
+            return;
+        }
+        rocksdb_iter_destroy(it->it);
+    }
+}
+
+struct kl_iter *kl_iter__new(struct kl_kv *s, const struct kl_iter_options *options, struct kl_batch *overlay) {
+    struct kl_iter *it = kl_xcalloc(1, sizeof(*it));
+    copy_key(&it->prefix, options->prefix);
+    copy_key(&it->lower, options->from.len > 0 ? options->from : options->prefix);
+    it->failed = kl_fault("store.iterate");
+    it->upper = it->failed ? it->lower : it->prefix;
+    bool has_upper = it->failed || kl_key_next_prefix(&it->upper);
+
+    kl_kv__disable_counters();
+    it->read = rocksdb_readoptions_create();
+    rocksdb_readoptions_set_total_order_seek(it->read, 1);
+    /* Let a background job, instead of the thread that frees the iterator, delete the files that only this iterator was
+     * using. */
+    rocksdb_readoptions_set_background_purge_on_iterator_cleanup(it->read, 1);
+    rocksdb_readoptions_set_iterate_lower_bound(it->read, it->lower.data, it->lower.len);
+    if (has_upper) {
+        rocksdb_readoptions_set_iterate_upper_bound(it->read, it->upper.data, it->upper.len);
+    }
+    rocksdb_readoptions_set_fill_cache(it->read, !options->reads_once);
+    rocksdb_readoptions_set_max_skippable_internal_keys(it->read, options->max_deleted);
+    if (options->max_deleted > 0 && options->cf == KL_CF_ROW) {
+        /* Also set a deadline, because one step can decompress many large rows, including deleted ones that the caller
+         * never sees. */
+        struct timeval now; /* RocksDB compares the deadline with the wall clock */
+        gettimeofday(&now, NULL);
+        rocksdb_readoptions_set_deadline(it->read, (uint64_t)now.tv_sec * 1000000 + (uint64_t)now.tv_usec + BRIEF_US);
+    }
+    it->store = s;
+    if (options->snap) {
+        open_at(it, s, options->cf, options->snap);
+    } else {
+        open_latest(it, s, options->cf);
+    }
+    if (overlay) {
+        it->overlay = kl_overlay__new(overlay, it->it, options->cf, kl_key_view(&it->prefix));
+    }
+    return it;
+}
+
+struct kl_iter *kl_iter_new(struct kl_kv *s, const struct kl_iter_options *options) {
+    return kl_iter__new(s, options, NULL);
+}
+
+void kl_iter_free(struct kl_iter *it) {
+    if (!it) {
+        return;
+    }
+    atomic_fetch_add_explicit(&it->store->keys_visited, it->moves, memory_order_relaxed);
+    kl_overlay__free(it->overlay);
+    rocksdb_iter_destroy(it->it);
+    rocksdb_readoptions_destroy(it->read);
+    kl_snapshot_release(it->store, it->latest);
+    free(it);
+}
+
+/* Changing the read options is enough, because RocksDB's iterator reads its bounds from them at every seek. */
+void kl_iter_narrow(struct kl_iter *it, struct kl_slice from, struct kl_slice to) {
+    if (!it->failed) {
+        copy_key(&it->lower, from);
+        copy_key(&it->upper, to);
+        rocksdb_readoptions_set_iterate_lower_bound(it->read, it->lower.data, it->lower.len);
+        rocksdb_readoptions_set_iterate_upper_bound(it->read, it->upper.data, it->upper.len);
+    }
+}
+
+void kl_iter_seek(struct kl_iter *it, struct kl_slice key) {
+    it->moves++;
+    struct kl_slice first = kl_key_view(&it->prefix);
+    struct kl_slice to = kl_slice_cmp(key, first) < 0 ? first : key;
+    if (it->overlay) {
+        kl_overlay__seek(it->overlay, to);
+    } else {
+        rocksdb_iter_seek(it->it, to.ptr, to.len);
+    }
+}
+
+void kl_iter_seek_first(struct kl_iter *it) { kl_iter_seek(it, kl_key_view(&it->prefix)); }
+
+void kl_iter_seek_last(struct kl_iter *it) {
+    it->moves++;
+    if (it->overlay) {
+        kl_overlay__seek_last(it->overlay);
+    } else {
+        rocksdb_iter_seek_to_last(it->it);
+    }
+}
+
+void kl_iter_next(struct kl_iter *it) {
+    it->moves++;
+    KL_ASSERT(kl_iter_valid(it));
+    if (it->overlay) {
+        kl_overlay__next(it->overlay);
+    } else {
+        rocksdb_iter_next(it->it);
+    }
+}
+
+void kl_iter_prev(struct kl_iter *it) {
+    it->moves++;
+    KL_ASSERT(kl_iter_valid(it));
+    if (it->overlay) {
+        kl_overlay__prev(it->overlay);
+    } else {
+        rocksdb_iter_prev(it->it);
+    }
+}
+
+bool kl_iter_valid(struct kl_iter *it) {
+    return it->overlay ? kl_overlay__valid(it->overlay) : rocksdb_iter_valid(it->it);
+}
+
+struct kl_slice kl_iter_key(struct kl_iter *it) {
+    if (it->overlay) {
+        return kl_overlay__key(it->overlay);
+    }
+    struct kl_slice s;
+    s.ptr = rocksdb_iter_key(it->it, &s.len);
+    return s;
+}
+
+struct kl_slice kl_iter_value(struct kl_iter *it) {
+    if (it->overlay) {
+        return kl_overlay__value(it->overlay);
+    }
+    struct kl_slice s;
+    s.ptr = rocksdb_iter_value(it->it, &s.len);
+    return s;
+}
+
+enum kl_rc kl_iter_status(struct kl_iter *it, struct kl_err *err) {
+    char *error = NULL;
+    if (it->failed) {
+        return kl_fail(err, KL_E_IO, "fault point store.iterate");
+    }
+    rocksdb_iter_get_error(it->it, &error);
+    return error ? kl_kv__error(error, "cannot read from the store", err) : KL_OK;
+}
+
+enum kl_rc kl_iter_end(struct kl_iter *it, enum kl_rc rc, struct kl_err *err) {
+    rc = rc == KL_OK ? kl_iter_status(it, err) : rc;
+    kl_iter_free(it);
+    return rc;
+}
+
+enum kl_rc kl_kv_has(struct kl_kv *s, const struct kl_iter_options *options, struct kl_err *err) {
+    struct kl_iter *it = kl_iter_new(s, options);
+    kl_iter_seek_first(it);
+    bool any = kl_iter_valid(it);
+    KL_TRY(kl_iter_end(it, KL_OK, err));
+    return any ? KL_OK : KL_E_NOT_FOUND;
+}
+
+uint64_t kl_kv_keys_visited(struct kl_kv *s) { return s->keys_visited; }

@@ -1,0 +1,271 @@
+/* Commits.
+ *
+ * A commit becomes one record of the write-ahead log regardless of its number of batches, so it is atomic across a
+ * crash. A synced commit returns after fdatasync of the log. RocksDB syncs every log file that has unsynced bytes, so
+ * this also holds if a memtable switch opens a new log file in between.
+ *
+ * After a failed commit, the contents of the disk are unknown, because the kernel may drop dirty pages when fsync
+ * fails. The store therefore rejects all further writes until the process restarts and recovers from the log. Reads
+ * continue to work. To avoid such a failure on a full disk, disk_space.c rejects writes before the disk fills up.
+ *
+ * The functions can be called from any thread. */
+#include "kv/internal.h"
+#include "kv/ingest.h"
+#include <stdlib.h>
+
+/* Makes the store read-only and stops RocksDB's background work. Otherwise, RocksDB would try to recover once there is
+ * space again, using files that it must no longer write to. The next startup has to read what is actually on disk. */
+static void mark_failed(struct kl_kv *s) {
+    if (!atomic_exchange_explicit(&s->failed, true, memory_order_acq_rel)) {
+        rocksdb_cancel_all_background_work(s->db, 0);
+    }
+}
+
+enum kl_rc kl_kv__end_write(struct kl_kv *s, char *error, const char *doing, struct kl_err *err) {
+    enum kl_rc rc = error ? kl_kv__error(error, doing, err) : KL_OK;
+    if (rc == KL_E_DISK_FULL) {
+        atomic_store(&s->is_stalled, true);
+    } else if (rc != KL_OK) {
+        mark_failed(s);
+    }
+    return rc;
+}
+
+enum kl_rc kl_kv__write(
+    struct kl_kv *s, struct kl_slice rep, const rocksdb_writeoptions_t *options, struct kl_err *err) {
+    char *error = NULL;
+    rocksdb_writebatch_t *wb = rocksdb_writebatch_create_from(rep.ptr, rep.len);
+    rocksdb_write(s->db, options, wb, &error);
+    rocksdb_writebatch_destroy(wb);
+    return kl_kv__end_write(s, error, "cannot commit", err);
+}
+
+/* Merges batches by concatenating their operations after a single header. Initializes `out`, which the caller frees
+ * even after an error. */
+static enum kl_rc merge(struct kl_batch *const *batches, size_t n, struct kl_buf *out, struct kl_err *err) {
+    uint32_t count = 0;
+    size_t bytes = KL_BATCH__HEADER;
+    for (size_t i = 0; i < n; i++) {
+        bytes += kl_batch_bytes(batches[i]) - KL_BATCH__HEADER;
+    }
+    kl_buf_init(out, bytes);
+    kl_buf_reserve(out, bytes);
+    kl_buf_le64(out, 0);
+    kl_buf_le32(out, 0);
+    for (size_t i = 0; i < n; i++) {
+        if (__builtin_add_overflow(count, kl_batch_count(batches[i]), &count)) {
+            return kl_fail(err, KL_E_TOO_LARGE, "a commit has too many operations");
+        }
+        kl_buf_slice(out, kl_slice_from(kl_batch__rep(batches[i]), KL_BATCH__HEADER));
+    }
+    if (out->failed) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory for a commit");
+    }
+    for (int i = 0; i < 4; i++) {
+        out->data[8 + i] = (char)(count >> (8 * i));
+    }
+    return KL_OK;
+}
+
+static enum kl_rc write_merged(struct kl_kv *s, struct kl_batch *const *batches, size_t n,
+    const rocksdb_writeoptions_t *options, struct kl_err *err) {
+    struct kl_buf all;
+    enum kl_rc rc = merge(batches, n, &all, err);
+    if (rc == KL_OK) {
+        rc = kl_kv__write(s, kl_buf_view(&all), options, err);
+    }
+    kl_buf_deinit(&all);
+    return rc;
+}
+
+void kl_kv_count_deleted(struct kl_kv *s, enum kl_cf cf, uint64_t bytes) {
+    if (bytes > 0) {
+        s->deleted_ranges[cf].position = kl_kv_last_position(s);
+        s->deleted_ranges[cf].bytes += bytes;
+    }
+}
+
+/* Records the approximate size of the ranges that committed batches have deleted, for reclaim.c. */
+static void count_ranges(struct kl_kv *s, struct kl_batch *const *batches, size_t n) {
+    struct kl_op op;
+    for (size_t i = 0; i < n; i++) {
+        for (size_t k = 0; kl_batch__has_range(batches[i]) && k < kl_batch_count(batches[i]); k++) {
+            kl_batch_op(batches[i], k, &op);
+            if (op.kind == KL_OP_RANGE) {
+                kl_kv_count_deleted(s, op.cf, kl_kv_range_bytes(s, op.cf, op.key, op.value));
+            }
+        }
+    }
+}
+
+/* Commits the batches together with a deletion of the empty key, which is never used, in every column family. The
+ * deletions come first, and the one in the meta column family is the last of them. Therefore, if the meta memtable is
+ * not empty, no other memtable is. */
+static enum kl_rc write_to_all_families(struct kl_kv *s, struct kl_batch *const *batches, size_t n,
+    const rocksdb_writeoptions_t *options, struct kl_err *err) {
+    _Static_assert(KL_CF_META == 0, "the meta column family must be written last");
+    struct kl_batch **all = kl_xcalloc(n + 1, sizeof(struct kl_batch *));
+    all[0] = kl_batch_new(s);
+    for (int cf = KL_CF_COUNT; cf >= 0; cf--) { /* KL_CF_COUNT is the default column family */
+        kl_batch_del(all[0], cf, KL_S(""));
+    }
+    for (size_t i = 0; i < n; i++) {
+        all[i + 1] = batches[i];
+    }
+    enum kl_rc rc = write_merged(s, all, n + 1, options, err);
+    kl_batch_free(all[0]);
+    free(all);
+    return rc;
+}
+
+enum kl_rc kl_kv__write_default(struct kl_kv *s, struct kl_slice key, bool is_present, struct kl_err *err) {
+    struct kl_batch *b = kl_batch_new(s);
+    if (is_present) {
+        kl_batch_put(b, KL_CF_COUNT, key, KL_SLICE_NONE);
+    } else {
+        kl_batch_del(b, KL_CF_COUNT, key);
+    }
+    enum kl_rc rc = s->no_log ? write_to_all_families(s, &b, 1, s->write_unsynced, err)
+                              : kl_kv__write(s, kl_batch__rep(b), s->write_unsynced, err);
+    kl_batch_free(b);
+    return rc;
+}
+
+void kl_kv__begin_manual_flush(struct kl_kv *s) {
+    if (!s->no_log) {
+        return;
+    }
+    pthread_rwlock_wrlock(&s->commits);
+    s->manual_flushes++;
+    if (!kl_kv_failed(s)) {
+        /* If RocksDB rejects this write, it rejects all commits too, until it has flushed every column family. */
+        (void)write_to_all_families(s, NULL, 0, s->write_unsynced, NULL);
+    }
+    pthread_rwlock_unlock(&s->commits);
+}
+
+void kl_kv__end_manual_flush(struct kl_kv *s) {
+    if (s->no_log) {
+        s->manual_flushes--;
+    }
+}
+
+/* Checks the disk space and writes the batches as one atomic write. Does nothing if all of them are empty. The caller
+ * holds the commits lock. */
+static enum kl_rc commit(struct kl_kv *s, struct kl_batch *const *batches, size_t n, bool sync, struct kl_err *err) {
+    size_t dirty = 0, bytes = 0;
+    bool ranges = false;
+    struct kl_batch *last = NULL;
+    for (size_t i = 0; i < n; i++) {
+        if (kl_batch_count(batches[i]) > 0) {
+            dirty++;
+            bytes += kl_batch_bytes(batches[i]);
+            last = batches[i];
+            ranges |= kl_batch__has_range(last);
+        }
+    }
+    if (dirty == 0) {
+        return KL_OK;
+    }
+    if (!s->no_log) {
+        KL_TRY(kl_kv_check_commit(s, bytes, err));
+    }
+    if (kl_fault("store.commit")) {
+        return kl_fail(err, KL_E_IO, "cannot commit: fault point");
+    }
+    const rocksdb_writeoptions_t *options = s->write_unsynced;
+    if (sync) {
+        options = ranges ? s->write_ranges : s->write_synced;
+    }
+    if (s->manual_flushes > 0) {
+        KL_TRY(write_to_all_families(s, batches, n, options, err));
+    } else if (dirty == 1) {
+        KL_TRY(kl_kv__write(s, kl_batch__rep(last), options, err));
+    } else {
+        KL_TRY(write_merged(s, batches, n, options, err));
+    }
+    if (ranges) {
+        count_ranges(s, batches, n);
+    }
+    return kl_fault_check("store.committed", err);
+}
+
+/* Commits batches that include a large commit (one that ingests table files). The write blocks all other commits, and
+ * becomes visible only when it is complete. After a failure that may have applied part of it, all of it stays
+ * hidden. */
+static enum kl_rc commit_bulks(struct kl_kv *s, struct kl_batch *const *batches, size_t n, struct kl_err *err) {
+    pthread_rwlock_wrlock(&s->commits);
+    kl_kv__hide_writes(s);
+    /* keep the files for recovery, because the commit record may reach the disk even if the sync fails */
+    kl_kv__record_bulks(batches, n, true);
+    enum kl_rc rc = commit(s, batches, n, true, err);
+    if (rc == KL_E_DISK_FULL) {
+        /* Nothing was written, so recovery does not need the files of the large commits. */
+        kl_kv__record_bulks(batches, n, false);
+    }
+    if (rc == KL_OK) {
+        rc = kl_kv__ingest_bulks(s, batches, n, err);
+        rc = rc == KL_E_DISK_FULL ? KL_E_IO : rc; /* part of the commit is already written, so it cannot be retried */
+    }
+    if (rc == KL_OK || rc == KL_E_DISK_FULL) {
+        kl_kv__publish_writes(s);
+    }
+    pthread_rwlock_unlock(&s->commits);
+    return rc;
+}
+
+void kl_commit_watch_start(struct kl_kv *s, struct kl_commit_watch *w) {
+    pthread_mutex_lock(&s->watches_lock);
+    w->next = s->watches;
+    s->watches = w;
+    pthread_mutex_unlock(&s->watches_lock);
+}
+
+void kl_commit_watch_stop(struct kl_kv *s, struct kl_commit_watch *w) {
+    pthread_mutex_lock(&s->watches_lock);
+    struct kl_commit_watch **link = &s->watches;
+    while (*link != w) {
+        link = &(*link)->next;
+    }
+    *link = w->next;
+    pthread_mutex_unlock(&s->watches_lock);
+}
+
+/* Reports a commit after it has become visible, so that a watch that starts too late for it can read it instead. */
+static void notify_watches(struct kl_kv *s, struct kl_batch *const *batches, size_t n) {
+    pthread_mutex_lock(&s->watches_lock);
+    for (struct kl_commit_watch *w = s->watches; w != NULL; w = w->next) {
+        for (size_t i = 0; i < n; i++) {
+            w->committed(w, batches[i]);
+        }
+    }
+    pthread_mutex_unlock(&s->watches_lock);
+}
+
+enum kl_rc kl_kv_commit(struct kl_kv *s, struct kl_batch *const *batches, size_t n, bool sync, struct kl_err *err) {
+    bool large = false;
+    KL_TRY(kl_kv__check_not_failed(s, err));
+    kl_kv__disable_counters();
+    for (size_t i = 0; i < n; i++) {
+        large |= kl_batch__bulk(batches[i]) != NULL;
+    }
+
+    struct kl_kv__commit recorded;
+    kl_kv__commit_begin(s, batches, n, &recorded);
+    enum kl_rc rc;
+    if (large) {
+        rc = commit_bulks(s, batches, n, err);
+    } else {
+        pthread_rwlock_rdlock(&s->commits);
+        rc = commit(s, batches, n, sync, err);
+        pthread_rwlock_unlock(&s->commits);
+    }
+    kl_kv__commit_end(s, &recorded, rc == KL_OK);
+
+    if (rc == KL_OK) {
+        notify_watches(s, batches, n);
+    } else if (rc != KL_E_DISK_FULL) {
+        mark_failed(s);
+    }
+    return rc;
+}

@@ -1,1 +1,0 @@
-kl_library(log DEPS cluster store types base LIBS xxhash)

@@ -1,0 +1,305 @@
+/* Connectors from Kafka. Everything runs on the connector's own thread, except for `configure`.
+ *
+ * The consumer belongs to no consumer group. Its position is the next offset of each partition in decimal, separated
+ * by spaces. A partition that is not listed, or has the offset -2, is read from its beginning. */
+#include "modules/connectors/incoming.h"
+#include "modules/connectors/kafka.h"
+
+#include <inttypes.h>
+#include <stdlib.h>
+
+#define PARTITIONS_MAX 1024
+#define BATCH_MESSAGES 1000
+#define BATCH_BYTES ((size_t)2 << 20)
+#define IDLE_WAIT_MS 100
+#define REQUEST_MS 3000
+#define DISCOVERY_MS 30000
+#define RETRY_MS 1000
+
+struct consumer {
+    struct kl_connector__incoming *in;
+    const char *topic;
+    struct kl_kafka_client *client;
+    rd_kafka_queue_t *queue;
+    int n_started, n_partitions; /* the position may list more partitions than have been started */
+    bool has_fetched;            /* a partition has returned a message or its end */
+    bool is_lag_stale;           /* the stored backlog may include a message that was skipped */
+    int64_t discovered_ms;
+    /* For each partition, the next offset before and after the batch, and the last known end. */
+    int64_t before[PARTITIONS_MAX], after[PARTITIONS_MAX], end[PARTITIONS_MAX];
+    struct kl_connector__batch batch;
+    struct kl_connector__message messages[BATCH_MESSAGES];
+    rd_kafka_message_t *received[BATCH_MESSAGES]; /* own the bytes of `messages` */
+};
+
+static const char *const properties[] = {"enable.auto.commit", "false", "enable.auto.offset.store", "false",
+    "auto.offset.reset", "error", "isolation.level", "read_committed", "enable.partition.eof", "true", "check.crcs",
+    "true", "queued.max.messages.kbytes", "4096", "queued.min.messages", "10000", "fetch.wait.max.ms", "100", NULL};
+
+/* ---- positions ---- */
+
+/* Returns a position, which the caller frees. */
+static char *encode_position(const int64_t *offsets, int n) {
+    struct kl_buf text = {0};
+    for (int i = 0; i < n; i++) {
+        kl_buf_printf(&text, "%s%" PRId64, i > 0 ? " " : "", offsets[i]);
+    }
+    KL_ASSERT(!text.failed);
+    char *position = kl_xprintf("%.*s", KL_FMT(kl_buf_view(&text)));
+    kl_buf_deinit(&text);
+    return position;
+}
+
+/* Sets c->after to the stored position. */
+static enum kl_rc decode_position(struct consumer *c, const char *text, struct kl_err *err) {
+    for (int i = 0; i < PARTITIONS_MAX; i++) {
+        c->after[i] = RD_KAFKA_OFFSET_BEGINNING;
+    }
+    while (*text != '\0') {
+        size_t len = strcspn(text, " ");
+        int64_t offset;
+        if (c->n_partitions == PARTITIONS_MAX || !kl_parse_i64(kl_slice(text, len), &offset) ||
+            (offset < 0 && offset != RD_KAFKA_OFFSET_BEGINNING)) {
+            return kl_fail(err, KL_E_CORRUPT, "the connector's position is corrupt");
+        }
+        c->after[c->n_partitions++] = offset;
+        text += len + (text[len] == ' ');
+    }
+    return KL_OK;
+}
+
+/* Implements kl_connector__batch.position. */
+static char *position_after(const struct kl_connector__batch *batch, size_t n, struct kl_connector_status *status) {
+    const struct consumer *c = KL_CONTAINER_OF(batch, const struct consumer, batch);
+    int64_t offsets[PARTITIONS_MAX];
+    memcpy(offsets, c->after, sizeof(offsets));
+    for (size_t i = batch->n; i-- > n;) {
+        offsets[c->messages[i].partition] = c->messages[i].offset;
+    }
+    status->lag = 0;
+    for (int i = 0; i < c->n_started; i++) {
+        if (offsets[i] >= 0 && c->end[i] > offsets[i]) {
+            status->lag += (uint64_t)(c->end[i] - offsets[i]);
+        }
+    }
+    if (batch->n > 0) {
+        status->position_ms = kl_kafka.message_timestamp(c->received[KL_MIN(n, batch->n - 1)], NULL);
+    }
+    return encode_position(offsets, c->n_partitions);
+}
+
+/* ---- partitions ---- */
+
+static enum kl_rc check_partitions(int n, struct kl_err *err) {
+    if (n > PARTITIONS_MAX) {
+        return kl_fail(err, KL_E_TOO_LARGE, "the Kafka topic exceeds the limit of %d partitions", PARTITIONS_MAX);
+    }
+    return KL_OK;
+}
+
+/* Starts reading new partitions, and reports whether Kafka is reachable, if that is due. */
+static enum kl_rc discover(struct consumer *c, struct kl_err *err) {
+    kl_kafka.poll(c->client->handle, 0);
+    bool is_healthy = c->n_started > 0 && c->client->error[0] == '\0' && c->in->status.retrying_us == 0;
+    if (kl_clock_mono_ms() - c->discovered_ms < (is_healthy ? DISCOVERY_MS : RETRY_MS)) {
+        return KL_OK;
+    }
+    int n = 0;
+    enum kl_rc rc = kl_connector__kafka_partitions(c->client, REQUEST_MS, &n, err);
+    c->discovered_ms = kl_clock_mono_ms();
+    if (rc != KL_OK) {
+        kl_connector__incoming_report(c->in, err->msg);
+        return KL_OK;
+    }
+    c->client->error[0] = '\0';
+    if (c->has_fetched) {
+        kl_connector__incoming_report(c->in, NULL);
+    }
+    if (check_partitions(n, err) != KL_OK) {
+        return kl_connector__incoming_fail(c->in, NULL, err);
+    }
+    c->n_partitions = KL_MAX(c->n_partitions, n);
+    for (; c->n_started < n; c->n_started++) {
+        if (kl_kafka.consume_start_queue(c->client->topic, c->n_started, c->after[c->n_started], c->queue) != 0) {
+            return kl_fail(err, KL_E_IO, "cannot read from Kafka: %s", kl_kafka.err2str(kl_kafka.last_error()));
+        }
+    }
+    return KL_OK;
+}
+
+/* Returns the error of a fetch, or fails the connector if Kafka does not have the stored offset. */
+static enum kl_rc handle_error(struct consumer *c, const rd_kafka_message_t *m, struct kl_err *err) {
+    int32_t i = m->partition;
+    int64_t low, high;
+    if (m->err != RD_KAFKA_RESP_ERR__AUTO_OFFSET_RESET || i < 0 || i >= c->n_started || c->after[i] < 0 ||
+        kl_kafka.query_watermark_offsets(c->client->handle, c->topic, i, &low, &high, REQUEST_MS) != 0 ||
+        (c->after[i] >= low && c->after[i] <= high)) {
+        return kl_fail(err, KL_E_IO, "cannot read from Kafka: %s", kl_kafka.message_errstr(m));
+    }
+    kl_fail(err, KL_E_NOT_FOUND,
+        "offset %" PRId64 " of partition %d is no longer in Kafka, where the partition starts at %" PRId64
+        " and ends at %" PRId64,
+        c->after[i], i, low, high);
+    c->after[i] = RD_KAFKA_OFFSET_BEGINNING;
+    kl_autofree char *position = encode_position(c->after, c->n_partitions);
+    return kl_connector__incoming_fail(c->in, position, err);
+}
+
+/* ---- batches ---- */
+
+static bool has_header(const rd_kafka_message_t *m, const char *name) {
+    rd_kafka_headers_t *headers;
+    const void *value;
+    size_t size;
+    return kl_kafka.message_headers(m, &headers) == 0 && kl_kafka.header_get_last(headers, name, &value, &size) == 0;
+}
+
+/* Fills the batch with the messages that have arrived. Returns the error that ended it, or NULL. */
+static rd_kafka_message_t *fill_batch(struct consumer *c, int wait_ms) {
+    c->batch.n = 0;
+    for (size_t i = 0, bytes = 0; i < BATCH_MESSAGES && bytes < BATCH_BYTES; i++) {
+        rd_kafka_message_t *m = kl_kafka.consume_queue(c->queue, i == 0 ? wait_ms : 0);
+        if (m == NULL || (m->err != 0 && m->err != RD_KAFKA_RESP_ERR__PARTITION_EOF)) {
+            return m;
+        }
+        KL_ASSERT(m->partition >= 0 && m->partition < c->n_started);
+        c->has_fetched = true;
+        if (m->err != 0) { /* the end may be after transaction markers and aborted messages */
+            c->after[m->partition] = KL_MAX(c->after[m->partition], m->offset);
+            kl_kafka.message_destroy(m);
+            continue;
+        }
+        c->after[m->partition] = m->offset + 1;
+        c->received[c->batch.n] = m;
+        c->messages[c->batch.n++] =
+            (struct kl_connector__message){c->topic, m->partition, m->offset, kl_slice(m->key, m->key_len),
+                kl_slice(m->payload, m->len), .has_new_key = has_header(m, "__debezium.newkey"),
+                .keeps_key = has_header(m, "__debezium.context.connectorName") && !has_header(m, "__debezium.oldkey")};
+        bytes += m->key_len + m->len;
+    }
+    return NULL;
+}
+
+/* Updates c->end from the latest fetches. If the queue has been full, librdkafka 2.0 does not fetch for up to a second,
+ * unless another request wakes the broker's thread. `is_drained` sends such a request if there is a backlog. */
+static void update_ends(struct consumer *c, bool is_drained) {
+    for (int i = 0; i < c->n_started; i++) {
+        int64_t low, high;
+        kl_kafka.get_watermark_offsets(c->client->handle, c->topic, i, &low, &c->end[i]);
+        if (is_drained && c->after[i] >= 0 && c->end[i] > c->after[i]) {
+            kl_kafka.query_watermark_offsets(c->client->handle, c->topic, i, &low, &high, RETRY_MS);
+            is_drained = false;
+        }
+    }
+}
+
+/* Receives and applies one batch. */
+static enum kl_rc consume_batch(struct consumer *c, struct kl_err *err) {
+    bool was_busy = c->batch.n > 0;
+    KL_TRY(discover(c, err));
+    memcpy(c->before, c->after, sizeof(c->before));
+    rd_kafka_message_t *error = fill_batch(c, was_busy ? 1 : IDLE_WAIT_MS);
+
+    enum kl_rc rc = KL_OK;
+    if (c->batch.n > 0 || memcmp(c->before, c->after, sizeof(c->before)) != 0 || (c->has_fetched && c->is_lag_stale)) {
+        c->is_lag_stale = false;
+        update_ends(c, false);
+        rc = kl_connector__apply(c->in, &c->batch, err);
+    } else if (was_busy) {
+        update_ends(c, true);
+    }
+    for (size_t i = 0; i < c->batch.n; i++) {
+        kl_kafka.message_destroy(c->received[i]);
+    }
+    if (error != NULL) {
+        if (rc == KL_OK) {
+            rc = handle_error(c, error, err);
+        }
+        kl_kafka.message_destroy(error);
+    }
+    return rc;
+}
+
+/* Implements kl_connector__kind.receive. */
+static enum kl_rc receive(struct kl_connector__incoming *in, struct kl_err *err) {
+    kl_autofree struct consumer *c = kl_xcalloc(1, sizeof(*c));
+    c->in = in;
+    c->topic = kl_connector_option(&in->connector, "topic", "");
+    c->batch = (struct kl_connector__batch){.messages = c->messages, .position = position_after};
+    c->is_lag_stale = in->status.lag > 0 && in->status.retrying_us == 0;
+    if (decode_position(c, in->connector.position, err) != KL_OK ||
+        kl_connector__kafka_new(&in->connector, properties, NULL, &c->client, err) != KL_OK) {
+        return kl_connector__incoming_fail(in, NULL, err);
+    }
+    c->queue = kl_kafka.queue_new(c->client->handle);
+
+    enum kl_rc rc = KL_OK;
+    while (rc == KL_OK && !in->stopping) {
+        rc = consume_batch(c, err);
+    }
+    for (int i = 0; i < c->n_started; i++) {
+        kl_kafka.consume_stop(c->client->topic, i);
+    }
+    kl_kafka.queue_destroy(c->queue);
+    kl_connector__kafka_free(c->client);
+    return rc;
+}
+
+/* ---- CREATE and ALTER ---- */
+
+/* Checks the topic of a new connector and, for start = 'latest', sets its position to the ends of the partitions. */
+static enum kl_rc find_start(struct kl_kafka_client *client, struct kl_connector_change *change, struct kl_err *err) {
+    struct kl_connector *c = &change->connector;
+    int n = 0;
+    KL_TRY(kl_connector__kafka_probe(client, &n, err));
+    KL_TRY(check_partitions(n, err));
+    if (strcmp(kl_connector_option(c, "start", "earliest"), "earliest") == 0) {
+        return KL_OK;
+    }
+    int64_t offsets[PARTITIONS_MAX] = {0};
+    rd_kafka_topic_partition_list_t *list = kl_kafka.topic_partition_list_new(n);
+    for (int i = 0; i < n; i++) {
+        kl_kafka.topic_partition_list_add(list, kl_connector_option(c, "topic", ""), i)->offset = RD_KAFKA_OFFSET_END;
+    }
+    rd_kafka_resp_err_t code = kl_kafka.offsets_for_times(client->handle, list, REQUEST_MS);
+    for (int i = 0; code == 0 && i < n; i++) {
+        code = list->elems[i].offset < 0 ? RD_KAFKA_RESP_ERR_OFFSET_NOT_AVAILABLE : list->elems[i].err;
+        offsets[list->elems[i].partition] = list->elems[i].offset;
+    }
+    kl_kafka.topic_partition_list_destroy(list);
+    if (code != 0) {
+        return kl_fail(err, KL_E_EXEC, "cannot find the end of the Kafka topic: %s", kl_kafka.err2str(code));
+    }
+    kl_autofree char *position = encode_position(offsets, n);
+    c->position = kl_arena_dup(change->arena, kl_slice_str(position)).ptr;
+    return c->position != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+}
+
+/* Validates the target and the options. Only CREATE contacts the brokers. */
+static enum kl_rc configure(const struct kl_connector_host *host, struct kl_connector_change *change,
+    const struct kl_connector *old, struct kl_err *err) {
+    const struct kl_connector *c = &change->connector;
+    if (old != NULL && strcmp(kl_connector_option(old, "topic", ""), kl_connector_option(c, "topic", "")) != 0) {
+        return kl_fail(
+            err, KL_E_INVALID_SQL, "option topic cannot be changed, because the stored offsets belong to it");
+    }
+    const struct kl_table *table;
+    struct kl_topic *topic;
+    struct kl_cat *cat = kl_catalog_acquire(host->catalog);
+    enum kl_rc rc = kl_connector__find_target(c, cat, &table, &topic, err);
+    kl_cat_release(cat);
+    KL_TRY(rc);
+
+    struct kl_kafka_client *client;
+    KL_TRY(kl_connector__kafka_new(c, properties, NULL, &client, err));
+    bool needs_broker = c->state != KL_CONNECTOR_PAUSED || strcmp(kl_connector_option(c, "start", ""), "latest") == 0;
+    rc = old == NULL && needs_broker ? find_start(client, change, err) : KL_OK;
+    kl_connector__kafka_free(client);
+    return rc;
+}
+
+static const struct kl_connector__option_spec options[] = {{"brokers", KL_OPTION_ADDRESS}, {"topic", KL_OPTION_PLAIN},
+    {"format", KL_OPTION_PLAIN}, {"owner", KL_OPTION_PLAIN}, {"config", KL_OPTION_SECRET}, {0}};
+
+const struct kl_connector__kind kl_connector__kafka_consumer = {
+    .name = "kafka", .options = options, .configure = configure, .receive = receive};

@@ -1,0 +1,226 @@
+/* Sends a request to a remote store. Each attempt is signed again, transient failures are retried, and other failures
+ * become an error that includes the store's response.
+ *
+ * Before retry n, counting from 0, the sender waits a random time between 0 and min(10 s, 100 ms * 2^n), so that
+ * clients that failed together do not retry together. It waits at least as long as a Retry-After header requests, up to
+ * 30 seconds. */
+#include "base/json.h"
+#include "object_store/internal.h"
+
+#include <stdlib.h>
+#include <time.h>
+
+#define BACKOFF_MS 100
+#define BACKOFF_MAX_MS 10000
+#define RETRY_AFTER_MAX_MS 30000
+#define POLL_MS 50
+#define REQUEST_BYTES ((size_t)1 << 20)
+
+/* ---- building requests ---- */
+
+void kl_object_store__begin(
+    struct kl_object_store *b, struct kl_object_store__request *r, const char *method, const char *object) {
+    *r = (struct kl_object_store__request){.method = method, .body = {.fd = -1}};
+    kl_arena_init(&r->arena, REQUEST_BYTES);
+    struct kl_buf path = {0};
+    kl_buf_puts(&path, b->root);
+    if (object) {
+        kl_percent_encode(&path, kl_slice_str(b->key_prefix), "/");
+        kl_percent_encode(&path, kl_slice_str(object), "/");
+    } else if (path.len > 1) {
+        path.len--; /* drop the trailing slash, which leaves "/bucket" */
+    }
+    r->path = kl_arena_dup(&r->arena, kl_buf_view(&path)).ptr;
+    KL_ASSERT(r->path); /* the copy cannot fail, because the arena is larger than the longest path */
+    kl_buf_deinit(&path);
+}
+
+/* The parameters are kept sorted by name, as the S3 signature requires. */
+void kl_object_store__query(struct kl_object_store__request *r, const char *name, const char *value) {
+    unsigned i = r->n_query++;
+    KL_ASSERT(i < KL_OBJECT_STORE__PAIRS_MAX);
+    for (; i > 0 && strcmp(r->query[i - 1].name, name) > 0; i--) {
+        r->query[i] = r->query[i - 1];
+    }
+    const char *copy = kl_arena_dup(&r->arena, kl_slice_str(value)).ptr;
+    r->query[i] = (struct kl_curl_header){name, copy ? copy : ""};
+}
+
+void kl_object_store__header(struct kl_object_store__request *r, const char *name, const char *fmt, ...) {
+    struct kl_buf value = {0};
+    va_list ap;
+    va_start(ap, fmt);
+    kl_buf_vprintf(&value, fmt, ap);
+    va_end(ap);
+    const char *copy = kl_arena_dup(&r->arena, kl_buf_view(&value)).ptr;
+    KL_ASSERT(r->n_headers < KL_LEN(r->headers));
+    r->headers[r->n_headers++] = (struct kl_curl_header){name, copy ? copy : ""};
+    kl_buf_deinit(&value);
+}
+
+static void clear_response(struct kl_object_store__response *a) {
+    struct kl_buf text = a->text;
+    kl_buf_clear(&text);
+    *a = (struct kl_object_store__response){.bytes = UINT64_MAX, .range_from = 1, .text = text};
+}
+
+void kl_object_store__response_init(struct kl_object_store__response *a) {
+    *a = (struct kl_object_store__response){0};
+    clear_response(a);
+}
+
+void kl_object_store__response_deinit(struct kl_object_store__response *a) { kl_buf_deinit(&a->text); }
+
+/* ---- errors ---- */
+
+enum kl_rc kl_object_store__prefix_error(
+    const struct kl_object_store *b, const char *doing, const char *object, enum kl_rc rc, struct kl_err *err) {
+    static const char *const types[] = {"filesystem", "s3", "gcs", "azure"};
+    if (rc != KL_OK && rc != KL_E_END) {
+        kl_err_prefix(err, "storage \"%s\" (%s, %.120s): cannot %s \"%.200s\"", b->config.name, types[b->config.type],
+            b->config.base, doing, object ? object : "");
+    }
+    return rc;
+}
+
+/* Extracts the code and message from an error response, which is XML or, from Google's token service, JSON. Missing
+ * values become empty strings. */
+static void read_reason(
+    const struct kl_object_store__response *a, struct kl_arena *arena, const char **code, const char **text) {
+    size_t at = 0;
+    *code = kl_object_store__xml_next(kl_buf_view(&a->text), &at, "Code", arena);
+    at = 0;
+    *text = kl_object_store__xml_next(kl_buf_view(&a->text), &at, "Message", arena);
+    struct kl_slice error = kl_json_text(kl_buf_view(&a->text), "error", arena);
+    struct kl_slice description = kl_json_text(kl_buf_view(&a->text), "error_description", arena);
+    *code = error.ptr ? error.ptr : *code;
+    *text = description.ptr ? description.ptr : *text;
+    *code = *code ? *code : a->code;
+    *text = *text ? *text : "";
+}
+
+/* Returns true if text from a response may contain a credential. A store, or an impostor, can echo the request. */
+static bool contains_secret(const struct kl_object_store *b, const char *text) {
+    const char *const secrets[] = {b->config.key, b->config.token};
+    for (size_t i = 0; i < KL_LEN(secrets); i++) {
+        if (secrets[i] && secrets[i][0] && strstr(text, secrets[i])) {
+            return true;
+        }
+    }
+    return strstr(text, "sig=") || strstr(text, "Bearer ");
+}
+
+static void add_hint(const struct kl_object_store__response *a, const char *code, struct kl_err *err) {
+    if (strstr(code, "Skewed") || strstr(code, "NotYetValid")) {
+        kl_err_hint(err, "The system clock is wrong. Set it to the correct time.");
+    } else if (a->status == 401 || a->status == 403) {
+        kl_err_hint(err, "Check the storage's credentials and their permissions.");
+    } else if (a->status / 100 == 3) {
+        kl_err_hint(err, "The bucket is at a different location. Check the storage's \"region\" and \"endpoint\".");
+    } else if (strstr(code, "NoSuchBucket") || strstr(code, "ContainerNotFound")) {
+        kl_err_hint(err, "Create the bucket first. A storage can only use an existing bucket.");
+    }
+}
+
+/* Converts a non-2xx response to an error with a hint. The store's message is omitted if it may contain a
+ * credential. */
+static enum kl_rc fail_with_status(struct kl_object_store *b, struct kl_object_store__request *r,
+    const struct kl_object_store__response *a, struct kl_err *err) {
+    const char *code, *text;
+    read_reason(a, &r->arena, &code, &text);
+    enum kl_rc rc = KL_E_IO;
+    if (a->status == 404) {
+        rc = KL_E_NOT_FOUND;
+    } else if (a->status == 401 || a->status == 403) {
+        rc = KL_E_PERMISSION_DENIED;
+    } else if (a->status == 416) {
+        rc = KL_E_INVALID_INPUT;
+    }
+    size_t line = strcspn(text, "\r\n");
+    if (contains_secret(b, text) || contains_secret(b, code)) {
+        code = "";
+        line = 0;
+    }
+    kl_fail(err, rc, "the object store returned status %d%s%.60s%s%.*s", a->status, code[0] ? " " : "", code,
+        line ? ": " : "", (int)KL_MIN(line, (size_t)160), text);
+    add_hint(a, code, err);
+    return rc;
+}
+
+static bool is_transient(int status) {
+    return status == 408 || status == 429 || (status >= 500 && status != 501 && status != 505);
+}
+
+/* ---- retries ---- */
+
+/* Sleeps for the backoff time before a retry. Returns an error if the deadline passes or the caller cancels in the
+ * meantime. */
+static enum kl_rc back_off(
+    unsigned attempt, const struct kl_object_store__response *a, const struct kl_deadline *until, struct kl_err *err) {
+    int64_t most = KL_MIN((int64_t)BACKOFF_MS << KL_MIN(attempt, 10u), (int64_t)BACKOFF_MAX_MS);
+    int64_t wait_ms = (int64_t)kl_random_below((uint64_t)most + 1);
+    wait_ms = KL_MAX(wait_ms, KL_MIN(a->retry_after_ms, (int64_t)RETRY_AFTER_MAX_MS));
+    int64_t end_ns = kl_clock_mono_ns() + wait_ms * 1000000;
+    for (int64_t left; (left = end_ns - kl_clock_mono_ns()) > 0;) {
+        struct kl_err until_err;
+        enum kl_rc rc = kl_object_store__check_until(until, &until_err);
+        if (rc != KL_OK) { /* keep the last attempt's error in the message */
+            kl_err_prefix(err, "%s after %u attempts; last error", until_err.msg, attempt + 1);
+            return err->rc = rc;
+        }
+        struct timespec t = {.tv_nsec = KL_MIN(left, (int64_t)POLL_MS * 1000000)};
+        nanosleep(&t, NULL);
+    }
+    return KL_OK;
+}
+
+/* Signs and sends a request once. Returns KL_E_AGAIN if the failure is transient. */
+static enum kl_rc attempt_once(struct kl_object_store *b, struct kl_object_store__request *r,
+    struct kl_object_store__response *a, const struct kl_deadline *until, struct kl_err *err) {
+    clear_response(a);
+    if (r->sink) {
+        kl_object_store__rewind(r->sink);
+    }
+    KL_TRY(kl_object_store__check_until(until, err));
+    if (!r->url) {
+        KL_TRY(b->ops->sign(b, r, until, err));
+    }
+    KL_TRY(kl_object_store__exchange(b, r, a, until, err));
+    if (a->status / 100 == 2) {
+        return KL_OK;
+    }
+    enum kl_rc rc = fail_with_status(b, r, a, err);
+    return is_transient(a->status) ? KL_E_AGAIN : rc;
+}
+
+enum kl_rc kl_object_store__send(struct kl_object_store *b, struct kl_object_store__request *r,
+    struct kl_object_store__response *a, const struct kl_deadline *until, struct kl_err *err) {
+    unsigned n_headers = r->n_headers;
+    struct kl_err local;
+    enum kl_rc rc;
+    err = err ? err : &local;
+    for (unsigned attempt = 0;; attempt++) {
+        rc = attempt_once(b, r, a, until, err);
+        if (rc == KL_E_PERMISSION_DENIED && a->status == 401 && attempt < 2 && b->ops->forget_token && !r->url) {
+            /* The store rejected the cached access token before its expiry, so fetch a new one. Allow two retries,
+             * because another thread may cache an old token in between. */
+            b->ops->forget_token(b);
+            rc = KL_E_AGAIN;
+        }
+        if (rc != KL_E_AGAIN) {
+            break;
+        }
+        if (attempt + 1 >= b->config.attempts) {
+            kl_err_prefix(err, "%u attempts failed; last error", attempt + 1);
+            rc = err->rc = KL_E_IO;
+            break;
+        }
+        rc = back_off(attempt, a, until, err);
+        if (rc != KL_OK) {
+            break;
+        }
+        r->n_headers = n_headers; /* drop the signature headers of the previous attempt */
+    }
+    kl_arena_deinit(&r->arena);
+    return rc;
+}

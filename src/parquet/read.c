@@ -1,0 +1,230 @@
+/* Converts one row group of a Parquet file to row bytes.
+ *
+ * The rows are encoded with the segment's schema version, exactly as they were in the hot store, so readers do not need
+ * to know where a row came from. */
+#include "parquet/internal.h"
+#include "parquet/projection.h"
+
+#include <stdlib.h>
+
+#define ZSTD_CODEC 6
+
+const struct kl_table_version *kl_parquet__version(const struct kl_table *t, uint32_t version) {
+    for (size_t i = t->n_versions; i > 0; i--) {
+        if (t->versions[i - 1].version == version) {
+            return &t->versions[i - 1];
+        }
+    }
+    return NULL;
+}
+
+/* ---- decoding columns ---- */
+
+/* The metadata of one column chunk, from the row group's footer entry. */
+struct chunk {
+    uint64_t physical, codec, at, bytes;
+    struct kl_slice name;
+};
+
+/* Parses the metadata of the next column chunk and advances r past it. Returns false if it is malformed. */
+static bool read_chunk(struct kl_reader *r, struct chunk *ret) {
+    struct kl_thrift_field column = {0}, metadata = {0};
+    struct kl_reader in = *r;
+    unsigned type;
+    kl_thrift__enter(&in, &column, 3, KL_THRIFT_STRUCT);
+    kl_thrift__enter(&in, &metadata, 1, KL_THRIFT_I32);
+    ret->physical = kl_thrift__size(&in);
+    kl_thrift__enter(&in, &metadata, 3, KL_THRIFT_LIST);
+    /* length of the column's schema path, which has three names for an embedding */
+    uint64_t depth = kl_thrift__list(&in, &type);
+    ret->name = kl_read_lstr(&in);
+    for (uint64_t i = 1; i < depth && !in.failed; i++) {
+        kl_read_lstr(&in);
+    }
+    kl_thrift__enter(&in, &metadata, 4, KL_THRIFT_I32);
+    ret->codec = kl_thrift__size(&in);
+    kl_thrift__enter(&in, &metadata, 7, KL_THRIFT_I64);
+    ret->bytes = kl_thrift__size(&in);
+    kl_thrift__enter(&in, &metadata, 9, KL_THRIFT_I64);
+    ret->at = kl_thrift__size(&in);
+    kl_thrift__skip(r, KL_THRIFT_STRUCT);
+    return type == KL_THRIFT_BINARY && !in.failed && !r->failed;
+}
+
+struct group_reader {
+    const struct kl_table_version *version;
+    struct kl_parquet__group group;
+    struct kl_arena arena; /* holds the decompressed pages */
+    size_t n_cols, n_rows;
+    bool is_skipped[KL_PARQUET__FIRST + KL_ROW_MAX_COLS]; /* the column is not decoded, and is NULL in the rows */
+    struct kl_val *vals; /* values in column-major order, followed by scratch space for one row */
+};
+
+static enum kl_rc fail_column_mismatch(const struct group_reader *r, struct kl_err *err) {
+    return kl_fail(err, KL_E_CORRUPT, "the columns of the archived file do not match schema version %u of the table",
+        r->version->version);
+}
+
+static enum kl_rc fail_corrupt_entry(struct kl_err *err) {
+    return kl_fail(err, KL_E_CORRUPT, "the row group's entry in the footer is corrupt");
+}
+
+/* Verifies the name and type of column i, and decodes its values unless it is skipped. */
+static enum kl_rc read_column(struct group_reader *r, const struct chunk *c, size_t i, struct kl_err *err) {
+    const struct kl_column *def = i < KL_PARQUET__FIRST ? NULL : &r->version->cols[i - KL_PARQUET__FIRST];
+    struct kl_sink_col col =
+        def ? (struct kl_sink_col){.name = kl_slice_str(def->name), .type = def->type} : kl_parquet__head[i];
+    if (!kl_slice_eq(c->name, col.name) || c->physical != kl_parquet__physical(col.type)) {
+        return fail_column_mismatch(r, err);
+    }
+    if (r->is_skipped[i]) {
+        r->vals[r->n_rows * r->n_cols + i] = kl_val_null(col.type.id);
+        return KL_OK;
+    }
+    uint64_t from = c->at - r->group.at, available = r->group.pages.len;
+    struct kl_parquet__column column = {.type = col.type, .n_rows = r->n_rows, .vals = r->vals + i * r->n_rows};
+    bool ok = c->codec == ZSTD_CODEC && c->at >= r->group.at && from <= available && c->bytes <= available - from &&
+              kl_parquet__read_column(&column, kl_slice(r->group.pages.ptr + from, c->bytes), &r->arena);
+    return ok ? KL_OK : kl_fail(err, KL_E_CORRUPT, "cannot read column \"%.*s\"", KL_FMT(col.name));
+}
+
+/* Parses the row group's footer entry and decodes all columns into r->vals, which the caller frees. */
+static enum kl_rc read_columns(struct group_reader *r, struct kl_err *err) {
+    struct kl_thrift_field f = {0};
+    struct kl_reader entry;
+    unsigned type;
+    kl_reader_init(&entry, r->group.entry);
+    kl_thrift__enter(&entry, &f, 1, KL_THRIFT_LIST);
+    struct kl_reader columns = entry;
+    uint64_t n = kl_thrift__list(&columns, &type);
+    kl_thrift__skip(&entry, KL_THRIFT_LIST);
+    kl_thrift__enter(&entry, &f, 3, KL_THRIFT_I64);
+    r->n_rows = kl_thrift__size(&entry);
+    if (entry.failed || type != KL_THRIFT_STRUCT || r->n_rows == 0 || r->n_rows > KL_PARQUET_GROUP_ROWS) {
+        return fail_corrupt_entry(err);
+    }
+    if (n != r->n_cols) {
+        return fail_column_mismatch(r, err);
+    }
+    r->vals = kl_xmalloc((r->n_rows + 1) * r->n_cols * sizeof(*r->vals));
+    for (size_t i = 0; i < r->n_cols; i++) {
+        struct chunk c;
+        if (!read_chunk(&columns, &c)) {
+            return fail_corrupt_entry(err);
+        }
+        KL_TRY(read_column(r, &c, i, err));
+    }
+    return KL_OK;
+}
+
+/* ---- encoding rows ---- */
+
+static bool read_head(const struct group_reader *r, const struct kl_val *vals, struct kl_row_head *ret) {
+    const struct kl_val *seq = &vals[KL_PARQUET__SEQ], *deleted = &vals[KL_PARQUET__DELETED];
+    const struct kl_val *origin = &vals[KL_PARQUET__ORIGIN], *prev = &vals[KL_PARQUET__PREV];
+    *ret = (struct kl_row_head){
+        .schema_version = r->version->version,
+        .tombstone = deleted->b,
+        .seq = seq->i,
+        .origin_seq = origin->null ? seq->i : origin->i,
+        .prev_seq = prev->null ? 0 : prev->i,
+    };
+    return !seq->null && !deleted->null && seq->i >= 0 && ret->origin_seq >= 0 && ret->origin_seq <= seq->i &&
+           ret->prev_seq >= 0 && ret->prev_seq <= seq->i;
+}
+
+/* Encodes the decoded columns as rows of the block, checking that the _seq values ascend. */
+static enum kl_rc encode_rows(const struct group_reader *r, struct kl_block *b, struct kl_err *err) {
+    struct kl_val *vals = r->vals + r->n_rows * r->n_cols;
+    b->entries = kl_xmalloc(r->n_rows * sizeof(*b->entries));
+    for (size_t i = 0; i < r->n_rows; i++) {
+        struct kl_row_head head;
+        for (size_t c = 0; c < r->n_cols; c++) {
+            if (!r->is_skipped[c]) {
+                vals[c] = r->vals[c * r->n_rows + i];
+            }
+        }
+        if (!read_head(r, vals, &head) || (i > 0 && b->entries[i - 1].seq >= head.seq)) {
+            return kl_fail(err, KL_E_CORRUPT, "row %lld is corrupt", (long long)vals[KL_PARQUET__SEQ].i);
+        }
+        KL_TRY(kl_row_encode(&r->version->layout, &head, vals + KL_PARQUET__FIRST, &b->rows, err));
+        b->entries[b->n_rows++] = (struct kl_parquet__row_entry){head.seq, b->rows.len};
+    }
+    kl_parquet__block_shrink(b);
+    return KL_OK;
+}
+
+/* ---- loading a block ---- */
+
+static void skip_other_columns(struct group_reader *r, const struct kl_parquet_projection *p) {
+    for (size_t i = 0; p->cols != NULL && i < r->version->n_cols; i++) {
+        bool is_needed = false;
+        for (size_t k = 0; k < p->n_cols; k++) {
+            is_needed |= p->table->cols[p->cols[k]].id == r->version->cols[i].id;
+        }
+        r->is_skipped[KL_PARQUET__FIRST + i] = !is_needed;
+    }
+}
+
+/* Decodes the projected columns of a row group into a new block. */
+static enum kl_rc decode_group(const struct kl_parquet_projection *p, const struct kl_segment *s, size_t group,
+    const struct kl_parquet__group *bytes, struct kl_block **ret, struct kl_err *err) {
+    struct group_reader r = {.version = kl_parquet__version(p->table, s->schema_version), .group = *bytes};
+    if (!r.version) {
+        return kl_fail(err, KL_E_CORRUPT, "the archived file uses schema version %u, which the table does not have",
+            s->schema_version);
+    }
+    struct kl_block *b = kl_parquet__block_new();
+    r.n_cols = KL_PARQUET__FIRST + r.version->n_cols;
+    skip_other_columns(&r, p);
+    kl_arena_init(&r.arena, KL_PARQUET__BLOCK_BYTES_MAX);
+    enum kl_rc rc = read_columns(&r, err);
+    rc = rc == KL_OK ? encode_rows(&r, b, err) : rc;
+    if (rc == KL_OK && b->entries[b->n_rows - 1].seq != s->group_ends[group]) {
+        rc = kl_fail(err, KL_E_CORRUPT, "rows are missing from a row group of the archived file");
+    }
+    kl_arena_deinit(&r.arena);
+    free(r.vals);
+    if (rc != KL_OK) {
+        kl_block_release(b);
+        return rc;
+    }
+    *ret = b;
+    return KL_OK;
+}
+
+enum kl_rc kl_parquet__decode_group(const struct kl_table *table, const struct kl_segment *s, size_t group,
+    const struct kl_parquet__group *bytes, struct kl_block **ret, struct kl_err *err) {
+    return decode_group(&(struct kl_parquet_projection){.table = table}, s, group, bytes, ret, err);
+}
+
+enum kl_rc kl_parquet_read_projection(const struct kl_parquet_projection *p, const struct kl_segment *s,
+    const char *file, size_t group, struct kl_block **ret, struct kl_err *err) {
+    struct kl_parquet__group bytes;
+    enum kl_rc rc = kl_parquet__read_group(s, file, group, &bytes, err);
+    if (rc == KL_OK) {
+        rc = decode_group(p, s, group, &bytes, ret, err);
+        free(bytes.bytes);
+    }
+    if (rc != KL_OK) {
+        kl_err_prefix(err, "segment %s", s->path);
+    }
+    return rc;
+}
+
+enum kl_rc kl_parquet_read_block(const struct kl_table *table, const struct kl_segment *s, const char *file,
+    size_t group, struct kl_block **ret, struct kl_err *err) {
+    return kl_parquet_read_projection(&(struct kl_parquet_projection){.table = table}, s, file, group, ret, err);
+}
+
+enum kl_rc kl_parquet_block(struct kl_parquet *c, const struct kl_table *table, const struct kl_segment *s,
+    const char *file, size_t group, struct kl_block **ret, struct kl_err *err) {
+    KL_ASSERT(group < s->n_groups);
+    struct kl_block *b = kl_parquet_cached(c, s, group);
+    if (!b) {
+        KL_TRY(kl_parquet_read_block(table, s, file, group, &b, err));
+        b = kl_parquet__cache_put(&c->cache, kl_parquet__key_of(s, group), b);
+    }
+    *ret = b;
+    return KL_OK;
+}

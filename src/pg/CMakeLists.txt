@@ -1,1 +1,0 @@
-kl_library(pg DEPS engine sql copy types base)

@@ -1,0 +1,1 @@
+kl_library(pgwire DEPS engine sql copy types base)

@@ -1,0 +1,186 @@
+/* Implements CREATE DATABASE and DROP DATABASE. The session parses them and checks the caller, and its owner passes
+ * them to the database manager (sql/settings/created_database.h). */
+#include "pgwire/internal.h"
+#include "sql/settings/created_database.h"
+
+/* ---- parsing ---- */
+
+static enum kl_rc parse_database_name(struct kl_pgwire__parser *w, struct kl_arena *arena, struct kl_slice *ret) {
+    KL_TRY(kl_pgwire__parse_name(w, arena, ret));
+    *ret = kl_utf8_cut(*ret, KL_DATABASE_NAME_MAX);
+    return KL_OK;
+}
+
+/* Parses the value of an option. ret->ptr is NULL for DEFAULT. */
+static enum kl_rc parse_value(struct kl_pgwire__parser *w, struct kl_arena *arena, struct kl_slice *ret) {
+    kl_pgwire__accept_char(w, '=');
+    if (kl_pgwire__accept_words(w, "default")) {
+        *ret = KL_SLICE_NONE;
+        return KL_OK;
+    }
+    if (w->tok.kind == KL_TOK_STRING) {
+        return kl_pgwire__parse_string(w, arena, ret);
+    }
+
+    const char *start = w->tok.text.ptr;
+    if (!kl_pgwire__accept_char(w, '-') && w->tok.kind != KL_TOK_INT) {
+        return kl_pgwire__parse_name(w, arena, ret);
+    }
+    if (w->tok.kind != KL_TOK_INT) {
+        return kl_pgwire__syntax_error(w);
+    }
+    *ret = kl_slice(start, (size_t)(w->tok.text.ptr + w->tok.text.len - start));
+    kl_pgwire__advance(w);
+    return KL_OK;
+}
+
+/* Returns true if `value` is one of the space-separated `choices`, ignoring case. */
+static bool is_choice(struct kl_slice value, const char *choices) {
+    for (size_t n; *choices != '\0'; choices += n + (choices[n] == ' ')) {
+        n = strcspn(choices, " ");
+        if (kl_slice_ieq(value, kl_slice(choices, n))) {
+            return true;
+        }
+    }
+    return false;
+}
+
+#define C_LOCALES "C POSIX C.UTF-8 C.utf8"
+enum { OPTION_OWNER, OPTION_TEMPLATE };
+/* PostgreSQL's options, each with the values that describe what every database here does. */
+static const struct {
+    const char *words, *choices;
+} options[] = {[OPTION_OWNER] = {"owner"},
+    [OPTION_TEMPLATE] = {"template"},
+    {"encoding", "UTF8 UTF-8 UNICODE 6"},
+    {"locale", C_LOCALES},
+    {"lc_collate", C_LOCALES},
+    {"lc_ctype", C_LOCALES},
+    {"locale_provider", "libc"},
+    {"strategy", "wal_log file_copy"},
+    {"tablespace", "pg_default"},
+    {"allow_connections", "true on 1"},
+    {"connection limit", "-1"},
+    {"is_template", "false off 0"},
+    {"icu_locale", "DEFAULT"},
+    {"collation_version", "DEFAULT"},
+    {"oid", "DEFAULT"}};
+
+/* Parses one option of CREATE DATABASE. `seen` has a bit for each element of `options`. */
+static enum kl_rc parse_option(
+    struct kl_pgwire__parser *w, struct kl_arena *arena, unsigned *seen, struct kl_database_request *r) {
+    struct kl_pgwire *s = w->session;
+    size_t i = 0;
+    while (i < KL_LEN(options) && !kl_pgwire__accept_words(w, options[i].words)) {
+        i++;
+    }
+    if (i == KL_LEN(options)) {
+        return kl_pgwire__syntax_error(w);
+    }
+    if (*seen & 1u << i) {
+        return kl_pgwire__fail(s, "42601", "conflicting or redundant options");
+    }
+    *seen |= 1u << i;
+
+    struct kl_slice value;
+    KL_TRY(parse_value(w, arena, &value));
+    if (i == OPTION_OWNER) {
+        r->owner = value;
+    } else if (i == OPTION_TEMPLATE) {
+        r->source = kl_utf8_cut(value, KL_DATABASE_NAME_MAX);
+    } else if (value.ptr != NULL && !is_choice(value, options[i].choices)) {
+        kl_pgwire__fail(s, "0A000", "database option %s = \"%.*s\" is not supported", options[i].words,
+            KL_FMT(kl_utf8_cut(value, KL_DATABASE_NAME_MAX)));
+        kl_err_hint(kl_pgwire__err(s), "Omit the option, or use one of these values: %s.", options[i].choices);
+        return s->rc;
+    }
+    return KL_OK;
+}
+
+static enum kl_rc parse_create(struct kl_pgwire__parser *w, struct kl_arena *arena, struct kl_database_request *r) {
+    KL_TRY(parse_database_name(w, arena, &r->name));
+    kl_pgwire__accept_words(w, "with");
+    for (unsigned seen = 0; w->tok.kind != KL_TOK_END;) {
+        KL_TRY(parse_option(w, arena, &seen, r));
+    }
+    return KL_OK;
+}
+
+static enum kl_rc parse_drop(struct kl_pgwire__parser *w, struct kl_arena *arena, struct kl_database_request *r) {
+    r->if_exists = kl_pgwire__accept_words(w, "if exists");
+    KL_TRY(parse_database_name(w, arena, &r->name));
+    if (w->tok.kind == KL_TOK_END) {
+        return KL_OK;
+    }
+
+    kl_pgwire__accept_words(w, "with");
+    r->force = kl_pgwire__accept_char(w, '(') && kl_pgwire__accept_words(w, "force") && kl_pgwire__accept_char(w, ')');
+    return r->force ? kl_pgwire__expect_end(w) : kl_pgwire__syntax_error(w);
+}
+
+/* ---- execution ---- */
+
+/* Fails unless the session may run the statement now. A rollback could not undo it, so it must run alone. */
+static enum kl_rc check_session(struct kl_pgwire *s, const struct kl_pgwire__portal *p) {
+    const char *tag = p->result.tag;
+    const struct kl_pgwire__current *c = kl_pgwire__current(s);
+    bool has_neighbors = p->statement == NULL && s->query.n > 1;
+    if (s->transaction.block != KL_PGWIRE__IDLE || s->transaction.has_run || has_neighbors) {
+        return kl_pgwire__fail(s, "25001", "%s cannot run inside a transaction block", tag);
+    }
+    if (c->read_only) {
+        return kl_pgwire__fail(s, "25006", "cannot execute %s in a read-only transaction", tag);
+    }
+    if (!kl_role_is_admin(s->caller.role) || (c->role.len > 0 && !kl_slice_eq(c->role, s->caller.user))) {
+        kl_pgwire__fail(s, "42501", "permission denied to run %s", tag);
+        kl_err_hint(kl_pgwire__err(s), "Log in with the role dba or system, and do not use SET ROLE.");
+        return s->rc;
+    }
+
+    s->sqlstate = NULL;
+    KL_TRY(s->rc = kl_database_require_main(tag, kl_pgwire__err(s)));
+    if (s->options.ops->manage_database == NULL || kl_database_manager() == NULL) {
+        kl_pgwire__fail(s, "0A000", "%s is not supported in a cluster or in the embedded library", tag);
+        kl_err_hint(kl_pgwire__err(s), "Run tests against a standalone server.");
+        return s->rc;
+    }
+    return KL_OK;
+}
+
+static void report_result(struct kl_pgwire *s) {
+    const struct kl_database_request *r = s->portal->state;
+    struct kl_pgwire_result *result = &s->portal->result;
+    if (r->rc == KL_E_UNCHANGED) {
+        result->notice = kl_slice_str(
+            kl_arena_printf(&s->portal->arena, "database \"%.*s\" does not exist, skipping", KL_FMT(r->name)));
+    } else if (r->rc != KL_OK) {
+        s->rc = r->rc;
+        s->sqlstate = NULL;
+        *kl_pgwire__err(s) = r->err;
+    } else if (r->action == KL_DATABASE_CREATE) {
+        result->notice =
+            KL_S("this is a test database: HTTP, backups, dumps and erasures cover only the main database");
+    }
+}
+
+void kl_pgwire__run_database(struct kl_pgwire__parser *w, struct kl_pgwire__portal *p) {
+    struct kl_pgwire *s = w->session;
+    struct kl_database_request *r = p->state = KL_ARENA_NEW(&p->arena, struct kl_database_request);
+    if (r == NULL) {
+        kl_pgwire__no_memory(s);
+        return;
+    }
+    bool creates = strcmp(p->text.command->words, "create database") == 0;
+    *r = (struct kl_database_request){.action = creates ? KL_DATABASE_CREATE : KL_DATABASE_DROP,
+        .caller = s->caller,
+        .cancelled = &s->request.request.cancelled};
+    if ((creates ? parse_create : parse_drop)(w, &p->arena, r) != KL_OK || check_session(s, p) != KL_OK) {
+        return;
+    }
+
+    kl_pgwire__push_step(s, report_result);
+    kl_pgwire__wait(s);
+    s->options.ops->manage_database(s->options.ctx, r);
+}
+
+void kl_pgwire_database_done(struct kl_pgwire *s) { kl_pgwire__resume(s); }

@@ -1,0 +1,311 @@
+/* Manages a session's input and output buffers, and runs the loop that processes its messages in order.
+ *
+ * Responses accumulate in one buffer, which is flushed at Sync, at Flush, after an error, or when it is full. A batch
+ * of messages is therefore answered with a single write. The session stops processing while too much output is unsent,
+ * and during that time buffers at most INPUT_BYTES of further messages. */
+#include "pgwire/internal.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+
+#define START_BYTES_MAX 10000 /* maximum size of a message before the login */
+#define INPUT_BYTES ((size_t)256 << 10)
+#define IDLE_BYTES ((size_t)16 << 10) /* largest capacity that an empty buffer keeps */
+#define TURN_REQUESTS 64
+#define TURN_NS                                                                                                        \
+    2000000 /* time limit per kl_pgwire_run call, because work that makes no engine requests can also be slow */
+#define STEPS_PER_CLOCK_CHECK 16 /* number of units of work between two readings of the clock */
+
+struct kl_pgwire *kl_pgwire_new(const struct kl_pgwire_options *o) {
+    struct kl_pgwire *s = kl_xcalloc(1, sizeof *s);
+    s->options = *o;
+    /* The length field of a protocol message cannot exceed INT32_MAX. */
+    s->options.max_result_bytes = KL_MIN(o->max_result_bytes, (size_t)INT32_MAX);
+    kl_buf_init(&s->in, 2 * (o->max_message_bytes + INPUT_BYTES));
+    kl_buf_init(&s->out, 2 * (s->options.max_result_bytes + o->max_message_bytes + KL_PGWIRE__OUTPUT_BYTES));
+    kl_arena_init(&s->arena, 0);
+    kl_arena_init(&s->query.arena, 0);
+    kl_arena_init(&s->current.arena, 0);
+    s->arena.charge = s->query.arena.charge = &s->charge;
+    s->in.charge = &s->in_charge;
+    s->out.charge = &s->out_charge;
+    s->transaction.block = KL_PGWIRE__IDLE;
+    s->connection.settings = kl_settings_new();
+    s->activity.connection = &s->connection;
+    s->activity.cancelled = &s->request.request.cancelled;
+    s->activity.terminated = &s->terminated;
+    pthread_mutex_init(&s->activity.lock, NULL);
+    return s;
+}
+
+void kl_pgwire_free(struct kl_pgwire *s) {
+    if (s == NULL) {
+        return;
+    }
+    KL_ASSERT(!s->is_waiting && !s->is_running);
+    s->phase = KL_PGWIRE__CLOSED;
+    s->portal = NULL;
+    kl_pgwire__portals_close(s);
+    kl_pgwire__portal_free(s, s->helper);
+    kl_pgwire__portal_free(s, s->spare_portal);
+    kl_pgwire__statements_close(s);
+    kl_pgwire__statement_unref(s->unnamed_statement);
+    kl_pgwire__statement_unref(s->statement);
+    kl_pgwire__drop_savepoints(s, NULL);
+    kl_pgwire__copy_in_free(s);
+    kl_pgwire__locks_free(s->locks);
+    kl_map_deinit(&s->channels);
+    kl_map_deinit(&s->portals);
+    kl_map_deinit(&s->statements);
+    kl_arena_deinit(&s->arena);
+    kl_arena_deinit(&s->query.arena);
+    kl_arena_deinit(&s->current.arena);
+    kl_buf_deinit(&s->in);
+    kl_buf_deinit(&s->out);
+    kl_charge_end(&s->charge);
+    kl_charge_end(&s->in_charge);
+    kl_charge_end(&s->out_charge);
+    kl_settings_free(s->connection.settings);
+    kl_pgwire__startup_free(s->startup);
+    pthread_mutex_destroy(&s->activity.lock);
+    free(s);
+}
+
+struct kl_activity *kl_pgwire_activity(struct kl_pgwire *s) {
+    return &s->activity;
+}
+
+bool kl_pgwire_is_closed(const struct kl_pgwire *s) { return s->phase == KL_PGWIRE__CLOSED; }
+
+bool kl_pgwire_end_if_evicted(struct kl_pgwire *s) {
+    if (s->phase != KL_PGWIRE__READY || !(kl_charge_is_evicted(&s->charge) || kl_charge_is_evicted(&s->in_charge))) {
+        return false;
+    }
+    kl_pgwire_end(s, "53200", "terminating connection: " KL_BUDGET_EVICTED);
+    return true;
+}
+
+static bool has_erased_rows(const struct kl_pgwire *s, const struct kl_pgwire__portal *p) {
+    return p != NULL && p->origin.is_recorded &&
+           s->options.ops->was_erased(s->options.ctx, kl_slice_str(p->origin.user), p->origin.started_ns);
+}
+
+bool kl_pgwire_end_if_erased(struct kl_pgwire *s) {
+    if (s->phase != KL_PGWIRE__READY || !s->has_origins) {
+        return false;
+    }
+    bool any = has_erased_rows(s, s->unnamed_portal) || has_erased_rows(s, s->helper);
+    const struct kl_map_entry *e;
+    for (size_t it = 0; !any && (e = kl_map_next(&s->portals, &it)) != NULL;) {
+        any = has_erased_rows(s, e->value);
+    }
+    if (any) {
+        kl_pgwire_end(s, "57P01", "terminating connection: an open result may hold the rows of an erased user");
+    }
+    return any;
+}
+
+/* ---- input and output buffers ---- */
+
+/* Removes the first `n` bytes of the buffer if they are at least half of its contents, and frees a large buffer that
+ * becomes empty. Returns the number of bytes removed, which is `n` or 0. */
+static size_t drop_front(struct kl_buf *b, size_t n) {
+    if (n == b->len && b->cap > IDLE_BYTES) {
+        struct kl_buf empty = {.limit = b->limit, .charge = b->charge};
+        kl_buf_deinit(b);
+        *b = empty;
+    } else if (n > 0 && n >= b->len - n) {
+        memmove(b->data, b->data + n, b->len - n);
+        b->len -= n;
+    } else {
+        return 0;
+    }
+    return n;
+}
+
+void kl_pgwire_input(struct kl_pgwire *s, struct kl_slice bytes) {
+    if (s->phase >= KL_PGWIRE__ENDING) {
+        return;
+    }
+    kl_buf_slice(&s->in, bytes);
+    if (s->in.failed) {
+        kl_pgwire_end(s, "53200", "out of memory: this user's connections exceed their memory budget");
+    }
+}
+
+bool kl_pgwire_wants_input(const struct kl_pgwire *s) {
+    size_t enough = s->phase < KL_PGWIRE__READY ? START_BYTES_MAX + 1 : KL_MAX(INPUT_BYTES, s->in_needed);
+    return s->phase >= KL_PGWIRE__ENDING || s->in.len - s->in_at < enough;
+}
+
+struct kl_slice kl_pgwire_output(const struct kl_pgwire *s) {
+    return s->out_flushed > s->out_at ? kl_slice(s->out.data + s->out_at, s->out_flushed - s->out_at) : KL_SLICE_NONE;
+}
+
+void kl_pgwire_sent(struct kl_pgwire *s, size_t bytes) {
+    KL_ASSERT(bytes <= s->out_flushed - s->out_at);
+    s->out_at += bytes;
+    size_t dropped = drop_front(&s->out, s->out_at);
+    s->out_at -= dropped;
+    s->out_flushed -= dropped;
+}
+
+/* ---- messages ---- */
+
+static void end_extended(struct kl_pgwire *s) {
+    if (s->rc != KL_OK) {
+        kl_pgwire__report_error(s);
+        s->skip_until_sync = true;
+    }
+    s->portal = NULL;
+    s->text = (struct kl_pgwire__text){0};
+}
+
+/* Returns the handler for a message type of the extended query protocol, or NULL for any other type. */
+static kl_pgwire__message_handler *extended_handler(char type) {
+    switch (type) {
+    case 'P':
+        return kl_pgwire__parse;
+    case 'B':
+        return kl_pgwire__bind;
+    case 'D':
+        return kl_pgwire__describe_message;
+    case 'E':
+        return kl_pgwire__execute;
+    case 'C':
+        return kl_pgwire__close;
+    default:
+        return NULL;
+    }
+}
+
+/* Dispatches a message by its type and the session's state. CopyData, CopyDone and CopyFail outside a COPY are ignored,
+ * because they are left over from a COPY that failed. */
+static void dispatch(struct kl_pgwire *s, char type, struct kl_reader *body) {
+    if (type == 'X') {
+        kl_pgwire_end(s, NULL, NULL);
+    } else if (s->phase != KL_PGWIRE__READY) {
+        kl_pgwire__authenticate(s, body);
+    } else if (s->reads_copy) {
+        kl_pgwire__copy_message(s, type, body);
+    } else if (type == 'S') {
+        kl_pgwire__ready(s);
+    } else if (s->skip_until_sync || type == 'd' || type == 'c' || type == 'f') {
+        return;
+    } else if (type == 'H') {
+        kl_pgwire__flush(s);
+    } else if (type == 'Q') {
+        kl_pgwire__query(s, body);
+    } else if (type == 'F') {
+        kl_pgwire__fail(s, "0A000", "the FunctionCall message is not supported");
+        kl_err_hint(kl_pgwire__err(s), "Call the function with SELECT.");
+        kl_pgwire__report_error(s);
+        kl_pgwire__ready(s);
+    } else {
+        kl_pgwire__push_step(s, end_extended);
+        extended_handler(type)(s, body);
+    }
+}
+
+/* Validates a message's type and length before its body arrives, so that an invalid message is never buffered. Ends the
+ * session and returns false if either is invalid. */
+static bool check_header(struct kl_pgwire *s, char type, uint32_t length) {
+    size_t max_length = s->phase == KL_PGWIRE__READY ? s->options.max_message_bytes : START_BYTES_MAX;
+    const char *types = s->phase == KL_PGWIRE__READY ? "QPBDECSHXFdcf" : "pX";
+    char message[160];
+    if (s->phase != KL_PGWIRE__START && (type == '\0' || strchr(types, type) == NULL)) {
+        snprintf(message, sizeof message, "invalid frontend message type %d", (unsigned char)type);
+    } else if (length < (s->phase == KL_PGWIRE__START ? 8u : 4u) || length > max_length) {
+        snprintf(message, sizeof message, "invalid message length %u: the limit is %zu bytes%s", length, max_length,
+            s->phase == KL_PGWIRE__READY ? " (rate_limit.request_body_limit_bytes)" : "");
+    } else {
+        return true;
+    }
+    kl_pgwire_end(s, "08P01", message);
+    return false;
+}
+
+/* Processes the next input message. Returns false if it has not arrived completely.
+ *
+ * An Execute outside a transaction block also waits for the first byte of the following message. If that is a Sync, the
+ * statement is a transaction of its own and can use the engine's fast path. The wait cannot delay a response, because
+ * no output is flushed before a Sync or Flush. */
+static bool process_message(struct kl_pgwire *s) {
+    size_t available = s->in.len - s->in_at, type_bytes = s->phase != KL_PGWIRE__START;
+    struct kl_reader r;
+    if (available < type_bytes + 4) {
+        return false;
+    }
+    const char *at = s->in.data + s->in_at;
+    char type = type_bytes ? at[0] : '\0';
+    kl_reader_init(&r, kl_slice(at + type_bytes, 4));
+    size_t length = kl_read_be32(&r);
+    if (!check_header(s, type, (uint32_t)length)) {
+        return true;
+    }
+    bool needs_lookahead = type == 'E' && s->transaction.block == KL_PGWIRE__IDLE && !s->skip_until_sync;
+    s->in_needed = type_bytes + length + needs_lookahead;
+    if (available < s->in_needed) {
+        return false;
+    }
+    s->is_last = needs_lookahead && at[type_bytes + length] == 'S';
+    s->in_needed = 0;
+    s->in_at += type_bytes + length;
+    kl_reader_init(&r, kl_slice(at + type_bytes + 4, length - 4));
+    if (s->phase == KL_PGWIRE__START) {
+        kl_pgwire__start(s, &r);
+    } else {
+        dispatch(s, type, &r);
+    }
+    return true;
+}
+
+static void mark_closed(struct kl_pgwire *s) { s->phase = KL_PGWIRE__CLOSED; }
+
+/* Performs the next unit of work: sends pending output, runs a pending continuation, shuts down or processes a message.
+ * Returns false if no progress is possible now. */
+static bool run_next(struct kl_pgwire *s) {
+    if (s->out.failed) { /* the buffer contains a truncated message */
+        kl_buf_clear(&s->out);
+        s->out_at = s->out_flushed = 0;
+        kl_pgwire_end(s, NULL, NULL);
+    }
+    if (s->is_waiting || s->phase == KL_PGWIRE__CLOSED || (s->is_paused && s->phase == KL_PGWIRE__READY)) {
+        return false;
+    }
+    if (s->phase != KL_PGWIRE__ENDING && s->out.len - s->out_at >= KL_PGWIRE__OUTPUT_BYTES) {
+        kl_pgwire__flush(s);
+        return false;
+    }
+    if (s->unsent.len > 0) {
+        kl_pgwire__put_large(s, s->unsent);
+    } else if (s->n_steps > 0 && !s->reads_copy) {
+        s->steps[--s->n_steps](s);
+    } else if (s->phase == KL_PGWIRE__ENDING) {
+        kl_pgwire__push_step(s, mark_closed);
+        kl_pgwire__push_step(s, kl_pgwire__unlock_at_end);
+        kl_pgwire__roll_back(s);
+    } else {
+        return process_message(s) || kl_pgwire__send_notifications(s);
+    }
+    return true;
+}
+
+bool kl_pgwire_run(struct kl_pgwire *s) {
+    KL_ASSERT(!s->is_running);
+    s->is_running = true;
+    s->is_paused = false;
+    s->requests = 0;
+    bool is_late = false;
+    int64_t until_ns = 0;
+    for (unsigned steps = 1; !is_late && s->requests < TURN_REQUESTS && run_next(s); steps++) {
+        if (steps % STEPS_PER_CLOCK_CHECK == 0) {
+            int64_t now_ns = kl_clock_mono_ns();
+            until_ns = until_ns != 0 ? until_ns : now_ns + TURN_NS;
+            is_late = now_ns > until_ns;
+        }
+    }
+    s->is_running = false;
+    s->in_at -= drop_front(&s->in, s->in_at);
+    return (is_late || s->requests >= TURN_REQUESTS) && !s->is_waiting;
+}

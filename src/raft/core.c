@@ -1,0 +1,675 @@
+/* A wrapper around libraft's raft_step(), which tracks only the index and term of entries and decides votes and
+ * commits. This file stores the entries themselves, persists state before the messages that depend on it are sent, and
+ * enforces additional rules.
+ *
+ * A comment that starts with "Rule" describes an undocumented precondition of raft_step(), or a workaround for a bug in
+ * it. Each rule has a fault point that disables it, and tests/sim must detect the resulting failure. */
+#include "raft/core_internal.h"
+
+#include <inttypes.h>
+
+#define MEMORY_BYTES ((size_t)64 << 20) /* size of the cache of entries that are already on disk */
+#define MESSAGE_BYTES ((size_t)16 << 20)
+#define RESULT_VERSION 2 /* version of struct raft_append_entries_result that libraft 0.22.1 sends */
+/* Limits the uncommitted tail of the log. After a conflict libraft backs up one entry per round trip, so a long tail
+ * would take a follower a long time to repair. */
+#define UNCOMMITTED_ENTRIES 64
+/* number of election timeouts by which kl__core_hold_back delays this member's candidacy, so that the other members can
+ * attempt two elections first */
+#define HOLD_BACK_ELECTIONS 5
+
+/* ---- entries ---- */
+
+/* Discards the entries from `index` on, both from the cache and from the pending appends. */
+static void truncate_entries(struct kl__core *c, uint64_t index) {
+    kl__window_truncate(&c->window, index);
+    for (size_t i = c->n_unsynced; i-- > 0 && c->unsynced[i].last >= index;) {
+        c->unsynced[i].last = index - 1;
+    }
+}
+
+/* Gets references to up to n entries starting at `index`, from the cache or from disk. Returns the count, or 0 if the
+ * disk fails. */
+static unsigned get(struct kl__core *c, uint64_t index, struct kl__entry **ret, unsigned n) {
+    KL_ASSERT(index > 0 && index + n <= c->window.last + 1);
+    if (index < c->window.first) {
+        return c->ops->read(c->ctx, index, ret, (unsigned)KL_MIN(n, c->window.first - index));
+    }
+    for (unsigned i = 0; i < n; i++) {
+        ret[i] = kl__entry_ref(kl__window_at(&c->window, index + i));
+    }
+    return n;
+}
+
+/* libraft tracks the terms of entries but has no accessor for them, so this reads its internal trail. */
+uint64_t kl__core_term_of(const struct kl__core *c, uint64_t index) {
+    const struct raft_trail *t = &c->raft.trail;
+    uint64_t term = 0;
+    if (index == t->snapshot.index) {
+        return t->snapshot.term;
+    }
+    for (unsigned i = t->back; index > t->offset && i != t->front;) {
+        i = (i + t->size - 1) % t->size;
+        if (t->records[i].index < index) {
+            break;
+        }
+        term = t->records[i].term;
+    }
+    return term;
+}
+
+/* ---- output of a step ---- */
+
+static void save_vote(struct kl__core *c) {
+    uint64_t term = raft_current_term(&c->raft), vote = raft_voted_for(&c->raft);
+    if (term != c->term || vote != c->vote) {
+        c->ops->vote(c->ctx, term, vote);
+    }
+    c->term = term;
+    c->vote = vote;
+}
+
+/* Caches the entries that a raft_step() call added, and queues them for writing to the log. `event_entries` holds the
+ * event's entries, starting at index `first`. */
+static void save_entries(
+    struct kl__core *c, const struct raft_update *u, struct kl__entry *const *event_entries, uint64_t first) {
+    struct kl__entry *barrier = NULL, *const *entries = &barrier;
+    if (u->entries.batch == &c->raft.barrier) { /* libraft's no-op entry at the start of a leader's term */
+        barrier = kl__entry_new(
+            KL__ENTRY_BARRIER, (struct kl_position){u->entries.index, c->raft.barrier.term}, &(struct kl_buf){0});
+        raft_free(c->raft.barrier.buf.base);
+    } else {
+        entries = event_entries + (u->entries.index - first);
+    }
+    truncate_entries(c, u->entries.index);
+    for (unsigned i = 0; i < u->entries.n; i++) {
+        kl__window_add(&c->window, entries[i]);
+    }
+    kl__window_shrink(&c->window, c->raft.last_stored, MEMORY_BYTES);
+    KL_GROW(c->unsynced, c->unsynced_cap, c->n_unsynced + 1);
+    c->unsynced[c->n_unsynced++] = (struct kl__unsynced){++c->appends, c->window.last};
+    c->ops->append(c->ctx, c->appends, entries, u->entries.n);
+    kl__entry_unref(barrier);
+}
+
+static struct raft_server *find_member(const struct raft_configuration *members, uint64_t member) {
+    for (unsigned i = 0; i < members->n; i++) {
+        if (members->servers[i].id == member) {
+            return &members->servers[i];
+        }
+    }
+    return NULL;
+}
+
+static bool is_voter(const struct raft_configuration *members, uint64_t member) {
+    const struct raft_server *s = find_member(members, member);
+    return s && s->role == RAFT_VOTER;
+}
+
+/* Returns how many of the n entries after `prev` may be sent to the member.
+ *
+ * Rule: a voter that is being demoted receives that change only after it is committed. Until then its vote may be
+ * needed, and it would refuse to vote once it had the entry. */
+static unsigned limit_before_demotion(const struct kl__core *c, uint64_t member, uint64_t prev, unsigned n) {
+    uint64_t change = c->raft.configuration_uncommitted_index;
+    bool is_demoted =
+        change && !is_voter(&c->raft.configuration, member) && is_voter(&c->raft.configuration_committed, member);
+    if (!is_demoted || kl_fault("core.change_sent")) {
+        return n;
+    }
+    return (unsigned)KL_MIN(n, change > prev ? change - prev - 1 : 0);
+}
+
+static struct kl__follower *find_follower(struct kl__core *c, uint64_t member) {
+    for (size_t i = 0; i < c->n_followers; i++) {
+        if (c->followers[i].member == member) {
+            return &c->followers[i];
+        }
+    }
+    return NULL;
+}
+
+/* Turns the message into a rate-limited heartbeat if the follower's disk is full or it needs a snapshot. Otherwise
+ * libraft would resend the entries after every response. Returns false if nothing should be sent. */
+static bool throttle_follower(struct kl__core *c, uint64_t member, struct raft_append_entries *a) {
+    struct kl__follower *to = find_follower(c, member);
+    if (!to || !(to->is_full || to->is_behind) || a->n_entries == 0) {
+        return true;
+    }
+    if (c->now_ms - to->empty_sent_ms < c->raft.heartbeat_timeout / 2) {
+        return false;
+    }
+    to->empty_sent_ms = c->now_ms;
+    a->n_entries = 0;
+    a->leader_commit = KL_MIN(a->leader_commit, a->prev_log_index);
+    return true;
+}
+
+/* Attaches the entries to an AppendEntries message, up to MESSAGE_BYTES, and sends it. */
+static void send_entries(struct kl__core *c, struct kl__message *m) {
+    struct raft_append_entries *a = &m->raft.append_entries;
+    struct kl__entry *entries[KL__MESSAGE_ENTRIES];
+    unsigned n = 0;
+    size_t bytes = 0;
+    if (!throttle_follower(c, m->raft.server_id, a)) {
+        return;
+    }
+    a->n_entries = limit_before_demotion(c, m->raft.server_id, a->prev_log_index, a->n_entries);
+    if (a->n_entries) {
+        n = get(c, a->prev_log_index + 1, entries, KL_MIN(a->n_entries, KL__MESSAGE_ENTRIES));
+    }
+    /* Limit the message to about MESSAGE_BYTES. Omitting entries is safe, because the follower detects the gap and the
+     * leader then resends them. */
+    for (a->n_entries = 0; a->n_entries < n && (a->n_entries == 0 || bytes < MESSAGE_BYTES); a->n_entries++) {
+        bytes += kl__entry_bytes(entries[a->n_entries]);
+    }
+    m->entries = entries;
+    m->clock_ms = c->now_ms;
+    c->ops->send(c->ctx, m);
+    for (unsigned i = 0; i < n; i++) {
+        kl__entry_unref(entries[i]);
+    }
+}
+
+/* Sends a message from libraft, after adding the entries, the leader's clock or the disk capacity, depending on its
+ * type. */
+static void send(struct kl__core *c, const struct raft_message *raft) {
+    struct kl__message m = {.raft = *raft};
+    struct raft_request_vote_result *vote = &m.raft.request_vote_result;
+    if (raft->server_id == 0) {
+        /* Drop a message without a recipient. This happens to a response to the leader if on_request_vote has cleared
+         * the leader's id. */
+        return;
+    }
+    switch (raft->type) {
+    case RAFT_APPEND_ENTRIES:
+        send_entries(c, &m);
+        return;
+    case RAFT_APPEND_ENTRIES_RESULT:
+        m.clock_ms = c->contact_term == raft->append_entries_result.term ? c->leader_clock_ms : 0;
+        m.raft.append_entries_result.capacity = c->is_full ? 0 : UINT16_MAX;
+        break;
+    case RAFT_REQUEST_VOTE_RESULT:
+        /* Rule: a rejected pre-vote carries the voter's term if that is higher. libraft echoes the candidate's term, so
+         * a member with the better log and a member with the higher term could reject each other forever. */
+        if (vote->pre_vote && !vote->vote_granted && !kl_fault("core.prevote_term")) {
+            vote->term = KL_MAX(vote->term, c->term);
+        }
+        break;
+    default:
+        break;
+    }
+    c->ops->send(c->ctx, &m);
+}
+
+/* Updates the leader's state after a step that may have begun or ended this member's leadership. */
+static void note_role(struct kl__core *c) {
+    if (c->raft.state != RAFT_LEADER) {
+        c->leader_term = 0;
+    } else if (c->leader_term != c->term) {
+        c->leader_term = c->term;
+        c->leader_ready_index = kl_fault("core.barrier") ? 0 : c->window.last;
+        c->n_followers = 0;
+        /* Rule: a new leader's commit index covers the last committed membership change. After a restart, libraft
+         * infers that the second to last change in the log is committed, but leaves the commit index below it. No
+         * checkpoint can be made below that change, so a quorum that needs a checkpoint would never form. */
+        if (!kl_fault("core.commit_members")) {
+            c->raft.commit_index = KL_MAX(c->raft.commit_index, c->raft.configuration_committed_index);
+        }
+    }
+}
+
+/* ---- steps ---- */
+
+/* Runs raft_step() for one event, then persists its vote and entries and sends its messages. Returns KL_E_CORRUPT if
+ * libraft rejects the event. */
+static enum kl_rc step(struct kl__core *c, struct raft_event *event, struct kl__entry *const *event_entries,
+    uint64_t first, struct kl_err *err) {
+    struct raft_update u;
+    event->time = (raft_time)c->now_ms;
+    int status = raft_step(&c->raft, event, &u);
+    KL_ASSERT(status != RAFT_NOMEM);
+    if (status != 0) {
+        return kl_fail(
+            err, KL_E_CORRUPT, "the local Raft log is inconsistent with the cluster: %s", raft_strerror(status));
+    }
+    save_vote(c); /* the term and vote must be on disk before any message is sent */
+    if (u.flags & RAFT_UPDATE_ENTRIES) {
+        save_entries(c, &u, event_entries, first);
+    }
+    note_role(c);
+    for (unsigned i = 0; u.flags & RAFT_UPDATE_MESSAGES && i < u.messages.n; i++) {
+        send(c, &u.messages.batch[i]);
+    }
+    return KL_OK;
+}
+
+static void copy_members(const struct raft_configuration *from, struct raft_configuration *to) {
+    raft_configuration_init(to);
+    for (unsigned i = 0; i < from->n; i++) {
+        const struct raft_server *s = &from->servers[i];
+        KL_ASSERT(raft_configuration_add(to, s->id, s->address, s->role) == 0);
+    }
+}
+
+enum kl_rc kl__core_process_event(struct kl__core *c, struct raft_event *event, struct kl__entry *const *event_entries,
+    uint64_t first, struct kl_err *err) {
+    uint64_t term = c->term;
+    KL_TRY(step(c, event, event_entries, first, err));
+    /* Rule: a membership change counts as committed as soon as the commit index covers it, even if the entry is not on
+     * the local disk yet. Otherwise a later change or a log conflict would treat it as uncommitted and roll it back. */
+    uint64_t change = c->raft.configuration_uncommitted_index;
+    if (change && change <= c->raft.commit_index && !kl_fault("core.members_committed")) {
+        struct raft_event committed = {.type = RAFT_CONFIGURATION, .configuration.index = change};
+        copy_members(&c->raft.configuration, &committed.configuration.conf);
+        KL_TRY(step(c, &committed, NULL, 0, err));
+    }
+    /* Rule: the election timeout is randomized again in each term. libraft keeps its first value, so a member that drew
+     * a long timeout would make every failover slow. */
+    if (c->term != term && c->raft.state != RAFT_LEADER && !kl_fault("core.redraw")) {
+        raft_set_election_timeout(&c->raft, (unsigned)c->election_ms);
+    }
+    return KL_OK;
+}
+
+void kl__core_tick(struct kl__core *c, int64_t now_ms) {
+    KL_ASSERT(now_ms > 0);
+    c->now_ms = KL_MAX(c->now_ms, now_ms);
+}
+
+void kl__core_set_full(struct kl__core *c, bool is_full) { c->is_full = is_full; }
+
+void kl__core_timeout(struct kl__core *c, int64_t now_ms) {
+    kl__core_tick(c, now_ms);
+    KL_ASSERT(kl__core_process_event(c, &(struct raft_event){.type = RAFT_TIMEOUT}, NULL, 0, NULL) == KL_OK);
+}
+
+void kl__core_hold_back(struct kl__core *c, bool holds_back) { c->holds_back = holds_back; }
+
+int64_t kl__core_deadline_ms(const struct kl__core *c) {
+    bool waits = c->holds_back && c->raft.state == RAFT_FOLLOWER;
+    return (int64_t)raft_timeout(&c->raft) + (waits ? (HOLD_BACK_ELECTIONS - 1) * c->election_ms : 0);
+}
+
+void kl__core_persisted(struct kl__core *c, int64_t now_ms, uint64_t number) {
+    size_t n = 0;
+    uint64_t last = 0;
+    kl__core_tick(c, now_ms);
+    for (; n < c->n_unsynced && c->unsynced[n].number <= number; n++) {
+        last = c->unsynced[n].last;
+    }
+    c->n_unsynced -= n;
+    memmove(c->unsynced, c->unsynced + n, c->n_unsynced * sizeof(*c->unsynced));
+    if (last > c->raft.last_stored) {
+        struct raft_event event = {.type = RAFT_PERSISTED_ENTRIES, .persisted_entries.index = last};
+        KL_ASSERT(kl__core_process_event(c, &event, NULL, 0, NULL) == KL_OK);
+    }
+}
+
+/* ---- messages ---- */
+
+/* Converts entries to libraft's representation. libraft frees `batch` if it does not accept the entries. */
+static struct raft_entry *to_raft_entries(
+    struct kl__core *c, struct kl__entry *const *entries, unsigned n, void *batch) {
+    KL_GROW(c->raft_entries, c->raft_entries_cap, n);
+    for (unsigned i = 0; i < n; i++) {
+        const struct kl__entry *e = entries[i];
+        c->raft_entries[i] = (struct raft_entry){.term = e->shown.at.term,
+            .type = (enum raft_entry_type)e->type,
+            .buf = {(void *)e->bytes.ptr, e->bytes.len},
+            .batch = batch};
+    }
+    return c->raft_entries;
+}
+
+/* Passes a received message to libraft, together with its n entries. */
+static enum kl_rc receive(struct kl__core *c, const struct raft_message *raft, struct kl__entry *const *entries,
+    unsigned n, struct kl_err *err) {
+    struct raft_message m = *raft;
+    m.server_address = "";
+    struct raft_event event = {.type = RAFT_RECEIVE, .receive.message = &m};
+    uint64_t appends = c->appends;
+    if (n == 0) {
+        return kl__core_process_event(c, &event, NULL, 0, err);
+    }
+    void *batch = raft_malloc(1);
+    m.append_entries.entries = to_raft_entries(c, entries, n, batch);
+    m.append_entries.n_entries = n;
+    enum kl_rc rc = kl__core_process_event(c, &event, entries, m.append_entries.prev_log_index + 1, err);
+    if (c->appends != appends) { /* libraft accepted the entries, so it has not freed the batch */
+        raft_free(batch);
+    }
+    return rc;
+}
+
+/* Returns true if an AppendEntries message has consecutive indexes, consistent terms and valid membership entries. */
+static bool is_well_formed(const struct raft_append_entries *a, struct kl__entry *const *entries) {
+    uint64_t term = a->prev_log_term;
+    struct kl__member members[KL__MAX_MEMBERS];
+    size_t n;
+    if ((a->prev_log_index == 0) != (term == 0) || term > a->term || a->n_entries > KL__MESSAGE_ENTRIES) {
+        return false;
+    }
+    for (unsigned i = 0; i < a->n_entries; i++) {
+        const struct kl__entry *e = entries[i];
+        if (e->shown.at.index != a->prev_log_index + 1 + i || e->shown.at.term < KL_MAX(term, 1) ||
+            e->shown.at.term > a->term ||
+            (e->type == KL__ENTRY_MEMBERS && !kl__members_decode(e->bytes, members, &n))) {
+            return false;
+        }
+        term = e->shown.at.term;
+    }
+    return true;
+}
+
+/* Returns KL_E_CORRUPT if the leader's log differs from this one at a committed index. Raft rules that out, unless a
+ * member has lost entries that it acknowledged. */
+static enum kl_rc check_committed(const struct kl__core *c, const struct raft_append_entries *a,
+    struct kl__entry *const *entries, struct kl_err *err) {
+    uint64_t commit = KL_MAX(c->raft.commit_index, KL_MIN(c->recovered_commit, c->window.last));
+    for (unsigned i = 0; i <= a->n_entries && a->prev_log_index + i <= commit; i++) {
+        uint64_t index = a->prev_log_index + i, term = i > 0 ? entries[i - 1]->shown.at.term : a->prev_log_term;
+        uint64_t own = kl__core_term_of(c, index);
+        /* The term of a compacted entry is unknown, but it cannot exceed the term at the commit index, because terms
+         * never decrease. */
+        if ((own != 0 && own != term) || term > kl__core_term_of(c, commit)) {
+            return kl_fail(
+                err, KL_E_CORRUPT, "the leader of term %llu lacks the committed entry %" PRIu64, a->term, index);
+        }
+    }
+    return KL_OK;
+}
+
+/* Rule: entries that this member knows to be committed are stripped from a message. Otherwise a delayed message could
+ * append entries that were already compacted. Every leader has all committed entries, so the rest of the message
+ * follows on from them. */
+static void strip_committed(struct kl__core *c, struct raft_append_entries *a, struct kl__entry *const **entries) {
+    uint64_t commit = c->raft.commit_index;
+    if (a->prev_log_index >= commit || kl_fault("core.old_entries")) {
+        return;
+    }
+    unsigned n = (unsigned)KL_MIN(a->n_entries, commit - a->prev_log_index);
+    *entries += n;
+    a->n_entries -= n;
+    a->prev_log_index = commit;
+    a->prev_log_term = kl__core_term_of(c, commit);
+}
+
+/* Rule: a leader with a stale term is sent only the newer term, and no log information. libraft would reject the
+ * preceding index and report an arbitrary last index. If the preceding index was 0, and the leader is reelected before
+ * the response arrives, it would interpret the response as an acknowledgment. */
+static void reject_stale_leader(struct kl__core *c, uint64_t leader) {
+    struct raft_message m = {.type = RAFT_APPEND_ENTRIES_RESULT, .server_id = leader};
+    bool as_libraft = kl_fault("core.old_leader");
+    m.append_entries_result = (struct raft_append_entries_result){.version = RESULT_VERSION,
+        .term = c->term,
+        .rejected = as_libraft ? 0 : UINT64_MAX,
+        .last_log_index = as_libraft ? UINT64_MAX : 0};
+    send(c, &m);
+}
+
+/* Validates an AppendEntries message, records the contact with the leader, and passes the entries to libraft. */
+static enum kl_rc on_append_entries(struct kl__core *c, const struct kl__message *m, struct kl_err *err) {
+    struct raft_message part = m->raft;
+    struct raft_append_entries *a = &part.append_entries;
+    struct kl__entry *const *entries = m->entries;
+    if (!is_well_formed(a, entries)) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "the entries after index %llu are malformed", a->prev_log_index);
+    }
+    if (a->term < c->term) {
+        reject_stale_leader(c, part.server_id);
+        return KL_OK;
+    }
+    if (a->term == c->term && c->raft.state == RAFT_LEADER) {
+        return kl_fail(err, KL_E_CORRUPT, "term %llu has two leaders", a->term);
+    }
+    c->leader_clock_ms = c->contact_term == a->term ? KL_MAX(c->leader_clock_ms, m->clock_ms) : m->clock_ms;
+    c->contact_term = a->term;
+    c->contact_ms = c->now_ms;
+    KL_TRY(check_committed(c, a, entries, err));
+    strip_committed(c, a, &entries);
+    /* If the disk is full, drop the entries and treat the message as a heartbeat; the member still votes based on its
+     * log. */
+    if (c->is_full) {
+        a->n_entries = 0;
+        a->leader_commit = KL_MIN(a->leader_commit, a->prev_log_index);
+    }
+    /* Rule: a message is split before each membership change, because libraft records the index of the message's first
+     * entry as the index of the change. */
+    unsigned left = a->n_entries;
+    do {
+        unsigned n = left ? 1 : 0;
+        while (n < left && (entries[n]->type != KL__ENTRY_MEMBERS || kl_fault("core.members_apart"))) {
+            n++;
+        }
+        KL_TRY(receive(c, &part, entries, n, err));
+        left -= n;
+        entries += n;
+        a->prev_log_index += n;
+        a->prev_log_term = n ? entries[-1]->shown.at.term : 0;
+    } while (left && a->prev_log_index <= c->window.last);
+    return KL_OK;
+}
+
+static void record_response(struct kl__core *c, const struct kl__message *m) {
+    struct kl__follower *a = find_follower(c, m->raft.server_id);
+    if (!a && c->n_followers < KL_LEN(c->followers)) {
+        a = &c->followers[c->n_followers++];
+        *a = (struct kl__follower){.member = m->raft.server_id};
+    }
+    if (a) {
+        a->clock_ms = KL_MAX(a->clock_ms, m->clock_ms);
+        a->is_full = m->raft.append_entries_result.capacity == 0;
+        a->is_behind = m->raft.append_entries_result.last_log_index < c->raft.trail.offset;
+    }
+}
+
+/* Returns true if a rejection proves that the member's log has shrunk below its match index. The response must follow
+ * a message that was sent after the match index was reached; otherwise it is merely late. */
+static bool has_lost_entries(struct kl__core *c, const struct kl__message *m, uint64_t match) {
+    const struct raft_append_entries_result *r = &m->raft.append_entries_result;
+    const struct kl__follower *a = find_follower(c, m->raft.server_id);
+    /* A rejection from reject_stale_leader() carries only a term, and no log information. */
+    bool describes_log = r->rejected != 0 && r->rejected != UINT64_MAX;
+    return describes_log && r->last_log_index < match && a && m->clock_ms > a->match_ms;
+}
+
+/* Passes an AppendEntries response to libraft, unless it is a rejection that contradicts the follower's match index. */
+static enum kl_rc on_append_result(struct kl__core *c, const struct kl__message *m, struct kl_err *err) {
+    const struct raft_append_entries_result *r = &m->raft.append_entries_result;
+    uint64_t match = kl__core_match(c, m->raft.server_id);
+    if (c->raft.state == RAFT_LEADER && r->term == c->term) {
+        if (has_lost_entries(c, m, match)) {
+            c->ops->stale(c->ctx, m->raft.server_id);
+            return KL_OK;
+        }
+        /* Rule: a rejection of entries that the follower is known to have is a delayed message, and is ignored. libraft
+         * would otherwise back up past the match index. */
+        if (r->rejected && (r->rejected <= match || r->last_log_index < match) && !kl_fault("core.late_refusal")) {
+            return KL_OK;
+        }
+        record_response(c, m);
+    }
+    KL_TRY(receive(c, &m->raft, NULL, 0, err));
+    struct kl__follower *a = find_follower(c, m->raft.server_id);
+    if (a && kl__core_match(c, m->raft.server_id) > match) {
+        a->match_ms = c->now_ms;
+    }
+    return KL_OK;
+}
+
+/* Passes a RequestVote message to libraft, subject to the voting rules below. */
+static enum kl_rc on_request_vote(struct kl__core *c, const struct kl__message *m, struct kl_err *err) {
+    /* Rule: after a restart, a member does not vote until any leader that it acknowledged before has lost its lease. */
+    if (!c->may_vote && c->now_ms - c->started_ms < c->election_ms * 105 / 100 && !kl_fault("core.vote_after_start")) {
+        return KL_OK;
+    }
+    /* Rule: a follower forgets its leader after the minimum election timeout without contact. libraft waits for the
+     * follower's own randomized timeout, so a failover would take the longer of two timeouts. */
+    if (c->raft.state == RAFT_FOLLOWER && c->now_ms - c->contact_ms >= c->election_ms &&
+        !kl_fault("core.silent_leader")) {
+        c->raft.follower_state.current_leader.id = 0;
+    }
+    /* Rule: a member votes even if it has not yet received its promotion to voter. The candidate may be the only member
+     * that has that entry, and may need this vote for a quorum. */
+    struct raft_server *self = find_member(&c->raft.configuration, c->raft.id);
+    int role = self ? self->role : RAFT_VOTER;
+    if (self && !kl_fault("core.standby_votes")) {
+        self->role = RAFT_VOTER;
+    }
+    enum kl_rc rc = receive(c, &m->raft, NULL, 0, err);
+    if (self) {
+        self->role = role;
+    }
+    return rc;
+}
+
+/* Handles InstallSnapshot by requesting a snapshot transfer, unless the message is stale. It may have been sent before
+ * this member installed its snapshot. */
+static void on_install_snapshot(struct kl__core *c, uint64_t leader, const struct raft_install_snapshot *s) {
+    if (s->term >= c->term && !kl__core_has(c, (struct kl_position){s->last_index, s->last_term})) {
+        c->ops->needs_snapshot(c->ctx, leader);
+    }
+}
+
+enum kl_rc kl__core_receive(struct kl__core *c, int64_t now_ms, const struct kl__message *m, struct kl_err *err) {
+    kl__core_tick(c, now_ms);
+    if (m->raft.server_id == 0 || m->raft.server_id == c->raft.id) {
+        return kl_fail(err, KL_E_INVALID_INPUT, "invalid sender id %llu", m->raft.server_id);
+    }
+    switch (m->raft.type) {
+    case RAFT_APPEND_ENTRIES:
+        return on_append_entries(c, m, err);
+    case RAFT_APPEND_ENTRIES_RESULT:
+        return on_append_result(c, m, err);
+    case RAFT_REQUEST_VOTE:
+        return on_request_vote(c, m, err);
+    /* Check the role here, because libraft accesses its candidate state without checking it. */
+    case RAFT_REQUEST_VOTE_RESULT:
+        return c->raft.state == RAFT_CANDIDATE ? receive(c, &m->raft, NULL, 0, err) : KL_OK;
+    case RAFT_TIMEOUT_NOW:
+        return receive(c, &m->raft, NULL, 0, err);
+    case RAFT_INSTALL_SNAPSHOT: /* not passed to libraft, which would clear the log before the snapshot arrives */
+        on_install_snapshot(c, m->raft.server_id, &m->raft.install_snapshot);
+        return KL_OK;
+    }
+    return kl_fail(err, KL_E_INVALID_INPUT, "unknown message type %d", (int)m->raft.type);
+}
+
+/* ---- leader operations ---- */
+
+bool kl__core_submit(struct kl__core *c, int64_t now_ms, struct kl__entry *e) {
+    kl__core_tick(c, now_ms);
+    bool full = c->window.last - c->raft.commit_index >= UNCOMMITTED_ENTRIES && !kl_fault("core.uncommitted");
+    if (c->raft.state != RAFT_LEADER || raft_transferee(&c->raft) || full) {
+        return false;
+    }
+    e->shown.at = (struct kl_position){c->window.last + 1, c->term};
+    struct raft_event event = {.type = RAFT_SUBMIT, .submit = {to_raft_entries(c, &e, 1, e), 1}};
+    return kl__core_process_event(c, &event, &e, c->window.last + 1, NULL) == KL_OK;
+}
+
+bool kl__core_transfer_leadership(struct kl__core *c, int64_t now_ms, uint64_t to) {
+    kl__core_tick(c, now_ms);
+    /* Disables the leader lease for this term, because the target node may be elected before the lease expires. */
+    c->transfer_term = c->term;
+    struct raft_event event = {.type = RAFT_TRANSFER, .transfer.server_id = to};
+    return c->raft.state == RAFT_LEADER && kl__core_process_event(c, &event, NULL, 0, NULL) == KL_OK;
+}
+
+uint64_t kl__core_match(const struct kl__core *c, uint64_t member) {
+    raft_index match = 0;
+    return raft_match_index(&c->raft, member, &match) == 0 ? match : 0;
+}
+
+int64_t kl__core_quorum_ack_ms(const struct kl__core *c) {
+    const struct raft_configuration *members = &c->raft.configuration;
+    int64_t clocks[KL__MAX_MEMBERS] = {0}; /* acknowledgment times of all voters, newest first */
+    unsigned voters = 0;
+    if (!kl__core_leader_term(c)) {
+        return 0;
+    }
+    for (unsigned i = 0; i < members->n; i++) {
+        int64_t clock = members->servers[i].id == c->raft.id ? c->now_ms : 0;
+        for (size_t k = 0; k < c->n_followers; k++) {
+            clock = c->followers[k].member == members->servers[i].id ? c->followers[k].clock_ms : clock;
+        }
+        unsigned at = voters;
+        if (members->servers[i].role == RAFT_VOTER) {
+            for (voters++; at > 0 && clocks[at - 1] < clock; at--) {
+                clocks[at] = clocks[at - 1];
+            }
+            clocks[at] = clock;
+        }
+    }
+    return clocks[voters / 2];
+}
+
+int64_t kl__core_lease_ms(const struct kl__core *c) {
+    int64_t ack_ms = kl__core_quorum_ack_ms(c);
+    bool none = ack_ms == 0 || (c->transfer_term == c->term && !kl_fault("core.lease_hand_over"));
+    return none ? 0 : ack_ms + c->election_ms * 9 / 10;
+}
+
+void kl__core_send_heartbeats(struct kl__core *c, int64_t now_ms) {
+    kl__core_tick(c, now_ms);
+    for (unsigned i = 0; c->raft.state == RAFT_LEADER && i < c->raft.configuration.n; i++) {
+        struct raft_message m = {.type = RAFT_APPEND_ENTRIES, .server_id = c->raft.configuration.servers[i].id};
+        uint64_t match = kl__core_match(c, m.server_id), term = kl__core_term_of(c, match);
+        m.append_entries.term = c->term;
+        if (term) {
+            /* if the term at the match index is unknown, use index 0 as the previous entry, which matches every log */
+            m.append_entries.prev_log_index = match;
+            m.append_entries.prev_log_term = term;
+            m.append_entries.leader_commit = KL_MIN(match, c->raft.commit_index);
+        }
+        if (m.server_id != c->raft.id && c->raft.configuration.servers[i].role != RAFT_SPARE) {
+            send(c, &m);
+        }
+    }
+}
+
+/* ---- results ---- */
+
+struct kl__entry *kl__core_committed(struct kl__core *c) {
+    uint64_t end = KL_MIN(c->raft.commit_index, c->raft.last_stored);
+    struct kl__entry *e = NULL;
+    if (c->delivered >= end) {
+        return NULL;
+    }
+    if (c->read_next == c->read_end) {
+        c->read_next = 0;
+        c->read_end = get(c, c->delivered + 1, c->read, (unsigned)KL_MIN(end - c->delivered, KL_LEN(c->read)));
+    }
+    if (c->read_next < c->read_end) {
+        e = c->read[c->read_next++];
+        c->delivered++;
+    }
+    return e;
+}
+
+uint64_t kl__core_leader_term(const struct kl__core *c) {
+    return c->delivered >= c->leader_ready_index ? c->leader_term : 0;
+}
+
+void kl__core_state(const struct kl__core *c, struct kl__core_state *ret) {
+    const char *address;
+    raft_id leader;
+    raft_leader((struct raft *)&c->raft, &leader, &address);
+    *ret = (struct kl__core_state){.role = (enum raft_state)c->raft.state,
+        .term = c->term,
+        .leader = leader,
+        .last_index = c->window.last,
+        .stored_index = c->raft.last_stored,
+        .commit_index = c->raft.commit_index,
+        .vote = c->vote,
+        .members_index = KL_MAX(c->raft.configuration_uncommitted_index, c->raft.configuration_committed_index)};
+}
+
+size_t kl__members_of(const struct raft_configuration *members, struct kl__member ret[KL__MAX_MEMBERS]) {
+    for (unsigned i = 0; i < members->n; i++) {
+        const struct raft_server *s = &members->servers[i];
+        ret[i] = (struct kl__member){.id = s->id, .is_voter = s->role == RAFT_VOTER, .removed = s->role == RAFT_SPARE};
+    }
+    return members->n;
+}

@@ -1,0 +1,171 @@
+/* Replaces the store with a completely downloaded checkpoint (snapshot_transfer.h). This happens at startup, before the
+ * store is opened, if the marker file `filled` exists:
+ *
+ *     "KLFL" | version u8, 1 | term u64 | vote u64 | base | xxh3 u64
+ *
+ * The node has acknowledged nothing since it wrote the marker. Every step is idempotent and the marker is removed last,
+ * so after a crash at any point the next startup completes the installation. */
+#include "raft/snapshot_transfer.h"
+
+#include <dirent.h>
+#include <errno.h>
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <unistd.h>
+#include <xxhash.h>
+
+#define MAGIC "KLFL"
+#define VERSION 1
+#define FILE_MAX 65536
+
+void kl__base_encode(struct kl_buf *b, const struct kl__raft_log_base *base) {
+    kl_buf_le64(b, base->at.index);
+    kl_buf_le64(b, base->at.term);
+    kl_buf_le64(b, base->members_index);
+    kl_buf_lstr(b, kl_buf_view(&base->members));
+}
+
+bool kl__base_decode(struct kl_reader *r, struct kl__raft_log_base *ret) {
+    struct kl__member list[KL__MAX_MEMBERS];
+    size_t n;
+    ret->at.index = kl_read_le64(r);
+    ret->at.term = kl_read_le64(r);
+    ret->members_index = kl_read_le64(r);
+    struct kl_slice members = kl_read_lstr(r);
+    kl_buf_slice(&ret->members, members);
+    return !r->failed && ret->at.index >= 2 && ret->at.index <= UINT64_MAX / 2 && ret->at.term > 0 &&
+           ret->members_index > 0 && ret->members_index <= ret->at.index && kl__members_decode(members, list, &n);
+}
+
+/* ---- marker file ---- */
+
+static char *mark_path(const char *dir) { return kl_xprintf("%s/filled", dir); }
+
+enum kl_rc kl__install_mark(const char *dir, const struct kl__raft_log_state *log, struct kl_err *err) {
+    kl_autofree char *path = mark_path(dir);
+    struct kl_buf b = {0};
+    kl_buf_puts(&b, MAGIC);
+    kl_buf_u8(&b, VERSION);
+    kl_buf_le64(&b, log->term);
+    kl_buf_le64(&b, log->vote);
+    kl__base_encode(&b, &log->base);
+    kl_buf_le64(&b, XXH3_64bits(b.data, b.len));
+    enum kl_rc rc = kl_file_write_atomic(path, kl_buf_view(&b), 0600, err);
+    kl_buf_deinit(&b);
+    return rc;
+}
+
+static bool decode_mark(struct kl_slice file, struct kl__raft_log_state *ret) {
+    struct kl_reader r;
+    kl_reader_init(&r, file);
+    bool known = kl_slice_eq_str(kl_read_bytes(&r, strlen(MAGIC)), MAGIC) && kl_read_u8(&r) == VERSION;
+    ret->term = kl_read_le64(&r);
+    ret->vote = kl_read_le64(&r);
+    return known && kl__base_decode(&r, &ret->base) && kl_read_le64(&r) == XXH3_64bits(file.ptr, file.len - 8);
+}
+
+static enum kl_rc read_mark(const char *path, struct kl__raft_log_state *ret, struct kl_err *err) {
+    struct kl_buf file = {0};
+    enum kl_rc rc = kl_file_read(path, FILE_MAX, &file, err);
+    if (rc == KL_OK && !decode_mark(kl_buf_view(&file), ret)) {
+        rc = kl_fail(err, KL_E_CORRUPT, "file \"%s\" is corrupt: start this node with an empty data directory", path);
+    }
+    kl_buf_deinit(&file);
+    return rc;
+}
+
+/* ---- the store ---- */
+
+static enum kl_rc move(const char *from, const char *to, struct kl_err *err) {
+    if (kl_fault("fill.move") ? (errno = EIO, true) : rename(from, to) != 0) {
+        return kl_fail(err, KL_E_IO, "cannot move \"%s\" to \"%s\": %s", from, to, strerror(errno));
+    }
+    KL_TRY(kl_file_sync_parent(to, err));
+    return kl_file_sync_parent(from, err);
+}
+
+/* Moves the downloaded checkpoint into the place of the store. The old store is moved aside, and deleted later while
+ * the server runs. */
+static enum kl_rc swap_store(const char *dir, const char *store, struct kl_err *err) {
+    kl_autofree char *in = kl_xprintf("%s/in", dir), *old = kl_xprintf("%s/old", dir);
+    if (!kl_path_exists(in)) {
+        return KL_OK;
+    }
+    if (kl_path_exists(store)) {
+        (void)kl_dir_remove(old);
+        KL_TRY(move(store, old, err));
+    }
+    return move(in, store, err);
+}
+
+/* ---- the log ---- */
+
+enum kl_rc kl__log_begin_after_base(
+    struct kl__raft_log *l, const char *dir, const struct kl__raft_log_state *log, struct kl_err *err) {
+    kl_autofree char *path = kl_xprintf("%s/base", dir);
+    struct kl__raft_log_base base = {log->base.at, log->base.members_index, {0}};
+    kl_buf_slice(&base.members, kl_buf_view(&log->base.members));
+    /* Delete the old `base` file first, so that finding the file afterward proves that the new one was written. */
+    unlink(path);
+    kl__raft_log_compact(l, &base, base.at.index + 1);
+    bool ok = kl__raft_log_vote(l, log->term, log->vote) && kl_path_exists(path);
+    return ok ? KL_OK : kl_fail(err, KL_E_IO, "cannot write the Raft log in \"%s\"", dir);
+}
+
+static enum kl_rc remove_segments(const char *dir, struct kl_err *err) {
+    DIR *listing = opendir(dir);
+    bool ok = listing != NULL;
+    for (struct dirent *d; ok && (d = readdir(listing));) {
+        ok = strncmp(d->d_name, "log-", 4) != 0 || unlinkat(dirfd(listing), d->d_name, 0) == 0;
+    }
+    enum kl_rc rc =
+        ok ? KL_OK : kl_fail(err, KL_E_IO, "cannot remove the Raft log in \"%s\": %s", dir, strerror(errno));
+    if (listing) {
+        closedir(listing);
+    }
+    return rc;
+}
+
+static void ignore_entry(void *ctx, enum kl__entry_type type, struct kl_position at, struct kl_slice bytes) {}
+static void ignore_synced(void *ctx, uint64_t number) {}
+static void note_failure(void *ctx, const struct kl_err *err) { kl_log_error("cluster", "%s", err->msg); }
+
+static enum kl_rc replace_log(
+    const char *dir, const struct kl_master_key *master_key, const struct kl__raft_log_state *log, struct kl_err *err) {
+    const struct kl__raft_log_options o = {
+        .dir = dir, .synced = ignore_synced, .failed = note_failure, .master_key = master_key};
+    struct kl__raft_log_state old;
+    struct kl__raft_log *l;
+    KL_TRY(remove_segments(dir, err));
+    KL_TRY(kl_fault_check("fill.log", err));
+    KL_TRY(kl__raft_log_open(&o, &old, &l, err));
+    kl_buf_deinit(&old.base.members);
+    enum kl_rc rc = kl__raft_log_replay(l, ignore_entry, NULL, err);
+    rc = rc == KL_OK ? kl__log_begin_after_base(l, dir, log, err) : rc;
+    kl__raft_log_close(l);
+    return rc;
+}
+
+/* ---- public functions ---- */
+
+bool kl_raft_has_pending_snapshot(const char *dir) {
+    kl_autofree char *path = mark_path(dir);
+    return kl_path_exists(path);
+}
+
+enum kl_rc kl_raft_install_snapshot(
+    const char *dir, const char *store, const struct kl_master_key *master_key, struct kl_err *err) {
+    kl_autofree char *path = mark_path(dir);
+    struct kl__raft_log_state log = {0};
+    enum kl_rc rc = read_mark(path, &log, err);
+    rc = rc == KL_OK ? swap_store(dir, store, err) : rc;
+    rc = rc == KL_OK ? replace_log(dir, master_key, &log, err) : rc;
+    kl_buf_deinit(&log.base.members);
+    KL_TRY(rc);
+    if (kl_fault("fill.unmark") ? (errno = EIO, true) : unlink(path) != 0) {
+        return kl_fail(err, KL_E_IO, "cannot remove \"%s\": %s", path, strerror(errno));
+    }
+    kl_log_info("cluster", "installed the snapshot; continuing after entry %" PRIu64, log.base.at.index);
+    return kl_file_sync_parent(path, err);
+}

@@ -1,0 +1,487 @@
+/* The main logic of the cluster thread, which connects the Raft core, the log, the connections and the writer thread.
+ *
+ *     writer thread    proposes entries with kl_raft_commit; receives the `committed` and `role` callbacks
+ *     cluster thread   passes each message, sync and timeout to core.c; kl__node_after_event handles the results
+ *     log thread       receives appends and votes (raft_log.c); reports completed syncs
+ *
+ * The writer proposes one entry at a time and receives its result directly. All other entries arrive through
+ * `committed`, with at most 64 MB delivered but not yet applied. If a commit takes longer than commit_timeout_ms, the
+ * engine acts as a follower until the entry's outcome is known.
+ *
+ * open.c starts the thread, and bootstrap.c creates the core of a new member. */
+#include "raft/snapshot_transfer.h"
+
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+
+#define DELIVERY_BATCH 64
+#define UNAPPLIED_MAX (64u << 20)
+
+static void halt_on_log_error(struct kl_raft *c) {
+    pthread_mutex_lock(&c->published.lock);
+    struct kl_err err = c->published.log_error;
+    pthread_mutex_unlock(&c->published.lock);
+    kl__node_halt(c, &err);
+}
+
+/* ---- callbacks of the core ---- */
+
+static struct kl__sent_commit *find_sent_commit(struct kl_raft *c, uint64_t member) {
+    size_t i = 0;
+    while (i < c->commit.n_sent && c->commit.sent[i].member != member) {
+        i++;
+    }
+    if (i == c->commit.n_sent) {
+        /* If sent_commits is full, overwrite its first element. In that case, most of its elements belong to former
+         * members. */
+        i = c->commit.n_sent < KL_LEN(c->commit.sent) ? c->commit.n_sent++ : 0;
+        c->commit.sent[i] = (struct kl__sent_commit){member, 0};
+    }
+    return &c->commit.sent[i];
+}
+
+/* Returns the commit index to send to followers, which is capped at what the leader's writer has applied. Otherwise a
+ * read on a follower could see a row that a later lease read on the leader does not. */
+static uint64_t commit_to_send(const struct kl_raft *c, uint64_t commit_index) {
+    return c->delivery.engine_term ? KL_MIN(commit_index, atomic_load(&c->shared.applied)) : commit_index;
+}
+
+static void core_send(void *ctx, const struct kl__message *m) {
+    struct kl_raft *c = ctx;
+    struct kl__message sent = *m;
+    struct raft_append_entries *a = &sent.raft.append_entries;
+    if (c->halted || c->disk.vote_waits) {
+        return;
+    }
+    if (m->raft.type == RAFT_APPEND_ENTRIES) {
+        struct kl__sent_commit *sent_commit = find_sent_commit(c, m->raft.server_id);
+        a->leader_commit = commit_to_send(c, a->leader_commit);
+        sent_commit->commit = KL_MAX(sent_commit->commit, KL_MIN(a->leader_commit, a->prev_log_index + a->n_entries));
+    }
+    kl__links_send(c->links, &sent);
+}
+
+static void core_vote(void *ctx, uint64_t term, uint64_t vote) {
+    struct kl_raft *c = ctx;
+    c->disk.vote_waits = !c->halted && !kl__raft_log_vote(c->log, term, vote);
+    if (c->disk.vote_waits && atomic_load(&c->shared.log_failed)) {
+        halt_on_log_error(c); /* halt before any message that depends on the vote is sent */
+    }
+}
+
+static void core_append(void *ctx, uint64_t number, struct kl__entry *const *entries, unsigned n) {
+    struct kl_raft *c = ctx;
+    kl__transfer_cancel(c->transfer);
+    kl__raft_log_append(c->log, number, entries, n, c->commit.index);
+}
+
+static unsigned core_read(void *ctx, uint64_t index, struct kl__entry **ret_entries, unsigned n) {
+    struct kl_raft *c = ctx;
+    unsigned got = kl__raft_log_read(c->log, index, ret_entries, n);
+    if (n > 0 && got == 0 && !c->is_unreadable) {
+        kl_log_error("cluster", "cannot read log entry %" PRIu64 "; nodes that need it cannot catch up. %s", index,
+            KL__CORRUPT_LOG_HINT);
+    }
+    c->is_unreadable = n > 0 && got == 0;
+    return got;
+}
+
+static void core_needs_snapshot(void *ctx, uint64_t leader) {
+    struct kl_raft *c = ctx;
+    kl__transfer_begin(c->transfer, leader & KL__NODE_MAX);
+}
+
+static void core_stale(void *ctx, uint64_t member) {
+    struct kl_raft *c = ctx;
+    if (c->stale_member != member) {
+        c->stale_member = member;
+        kl_log_error("cluster",
+            "node %u has lost log entries that it acknowledged: start it with an empty data directory",
+            (unsigned)(member & KL__NODE_MAX));
+    }
+    kl__links_frame(c->links, member, KL__FRAME_STALE, KL_S(""));
+}
+
+static const struct kl__core_ops core_ops = {
+    core_send, core_vote, core_append, core_read, core_needs_snapshot, core_stale};
+
+/* ---- handling the results of an event ---- */
+
+/* Returns true if `e` is the pending proposal, which the writer applies itself without the `committed` callback. */
+static bool is_proposed(struct kl_raft *c, const struct kl__entry *e) {
+    return c->proposal.submitted && c->proposal.submitted->shown.at.index == e->shown.at.index &&
+           c->proposal.submitted->shown.at.term == e->shown.at.term;
+}
+
+/* Delivers committed entries to the writer in batches, until UNAPPLIED_MAX bytes are outstanding, and completes the
+ * pending proposal. */
+static void deliver_committed(struct kl_raft *c, uint64_t applied) {
+    struct kl_raft_entry *batch[DELIVERY_BATCH];
+    size_t n = 0;
+    struct kl__entry *e = NULL;
+    if (applied >= c->delivery.index) {
+        c->delivery.unapplied_bytes = 0;
+    }
+    while (c->delivery.unapplied_bytes < UNAPPLIED_MAX && (e = kl__core_committed(c->core))) {
+        c->delivery.index = e->shown.at.index;
+        if (is_proposed(c, e)) {
+            kl__node_finish_proposal(c, KL_OK);
+            kl__entry_unref(e);
+            continue;
+        }
+        c->delivery.unapplied_bytes += e->shown.bytes.len;
+        batch[n++] = &e->shown;
+        if (n == DELIVERY_BATCH) {
+            c->ops->committed(c->ctx, batch, n);
+            n = 0;
+        }
+    }
+    if (n > 0) {
+        c->ops->committed(c->ctx, batch, n);
+    }
+}
+
+/* Returns true if the pending proposal has exceeded commit_timeout_ms. Large entries get an extra second per MB. */
+static bool is_overdue(struct kl_raft *c) {
+    return c->proposal.submitted && (kl_clock_mono_ns() - c->proposal.submitted_ns) / 1000000 >
+                                        c->config.commit_timeout_ms + (int64_t)(c->proposal.submitted->bytes.len >> 10);
+}
+
+/* Notifies the engine when it gains or loses leadership. After a commit times out, the engine stays a follower until
+ * that entry is committed or the term changes. */
+static void notify_role(struct kl_raft *c) {
+    uint64_t term = kl__core_leader_term(c->core);
+    if (term == c->delivery.engine_term && is_overdue(c)) {
+        c->proposal.unknown = c->proposal.submitted->shown.at;
+    }
+    if (c->proposal.unknown.term != term || c->delivery.index >= c->proposal.unknown.index) {
+        c->proposal.unknown = (struct kl_position){0};
+    }
+    term = c->proposal.unknown.index ? 0 : term;
+    if (c->delivery.engine_term != term) {
+        kl__node_step_down(c);
+    }
+    if (term && !c->delivery.engine_term && kl__node_may_assume_leadership(c, kl__now_ms())) {
+        c->delivery.engine_term = term;
+        c->shared.leader_since_ms = kl_clock_mono_ms();
+        c->delivery.leader_ready_index = c->delivery.index;
+        c->ops->role(c->ctx, true, term);
+    }
+}
+
+/* Advances the waiting read barriers. Returns true if it must be called again in a millisecond. */
+static bool advance_reads(struct kl_raft *c, const struct kl__core_state *s, uint64_t applied, int64_t now_ms) {
+    struct kl__reads_view v = {.now_ms = now_ms, .applied = applied, .commit_index = s->commit_index};
+    if (c->published.state.leader && kl_raft_needs_snapshot(&c->published.state)) {
+        kl__reads_fail_all(&c->reads);
+    }
+    if (c->core) {
+        v.is_leader = kl__core_leader_term(c->core) != 0;
+        v.leader = s->leader == c->identity.id ? 0 : s->leader;
+        v.lease_ms = c->config.no_lease ? 0 : kl__core_lease_ms(c->core);
+        v.quorum_ack_ms = kl__core_quorum_ack_ms(c->core);
+        v.is_full = c->disk.space == KL_SPACE_NONE && !v.is_leader;
+    }
+    return kl__reads_pending(&c->reads) && kl__reads_advance(&c->reads, &v);
+}
+
+/* Returns true if a follower has entries that it does not know to be committed, and marks the commit index as sent to
+ * it. This can happen repeatedly, because a slow follower acknowledges entries later than the quorum. */
+static bool mark_commit_sent(struct kl_raft *c, uint64_t commit_index) {
+    struct kl__member members[KL__MAX_MEMBERS];
+    bool any = false;
+    for (size_t i = kl__core_members(c->core, members); i-- > 0;) {
+        uint64_t id = members[i].id, known = KL_MIN(kl__core_match(c->core, id), commit_index);
+        struct kl__sent_commit *sent_commit = id != c->identity.id ? find_sent_commit(c, id) : NULL;
+        if (sent_commit && sent_commit->commit < known) {
+            sent_commit->commit = known;
+            any = true;
+        }
+    }
+    return any;
+}
+
+/* Propagates the commit index. Followers normally learn it with the next entries; if none follow, an extra heartbeat
+ * avoids a lag of one heartbeat interval. Returns true if it must be called again in a millisecond. */
+static bool propagate_commit(struct kl_raft *c, uint64_t commit_index, int64_t now_ms) {
+    if (commit_index != c->commit.index) {
+        c->commit.index = commit_index;
+        c->commit.changed_ms = now_ms;
+    }
+    if (!c->delivery.engine_term || now_ms <= c->commit.changed_ms) {
+        return c->delivery.engine_term != 0;
+    }
+    uint64_t sendable = commit_to_send(c, commit_index);
+    if (mark_commit_sent(c, sendable)) {
+        kl__core_send_heartbeats(c->core, now_ms);
+    }
+    return sendable < commit_index;
+}
+
+static void arm_timer(struct kl_raft *c, int64_t due_ms, int64_t now_ms) {
+    if (due_ms < c->timer_ms) {
+        kl_loop_cancel(c->loop, &c->timer);
+        c->timer_ms = due_ms;
+        kl_loop_post_later(c->loop, &c->timer, KL_MAX(due_ms - now_ms, 1));
+    }
+}
+
+static void post_wakeup(struct kl_raft *c) {
+    if (!atomic_exchange(&c->shared.wakeup_posted, true)) {
+        kl_loop_post(c->loop, &c->shared.wakeup);
+    }
+}
+
+void kl__node_after_event(struct kl_raft *c) {
+    int64_t now_ms = kl__now_ms();
+    uint64_t applied = atomic_load(&c->shared.applied);
+    if (c->halted) {
+        kl__reads_fail_all(&c->reads);
+        return;
+    }
+    struct kl__core_state s = {0};
+    if (!c->core) {
+        advance_reads(c, &s, applied, now_ms);
+        return;
+    }
+    deliver_committed(c, applied);
+    notify_role(c);
+    kl__core_state(c->core, &s);
+    bool soon = advance_reads(c, &s, applied, now_ms);
+    soon = propagate_commit(c, s.commit_index, now_ms) || soon;
+    bool serves = c->delivery.engine_term && applied >= c->delivery.leader_ready_index;
+    bool wants = kl__reads_pending(&c->reads) || c->delivery.unapplied_bytes >= UNAPPLIED_MAX ||
+                 (c->delivery.engine_term && !serves);
+    atomic_store(&c->shared.lease_ms, serves && !c->config.no_lease ? kl__core_lease_ms(c->core) : 0);
+    atomic_store(&c->shared.wants_applied, wants);
+    if (wants && atomic_load(&c->shared.applied) != applied) {
+        /* The writer thread advanced `applied` before wants_applied was set, so it will not wake the cluster thread.
+         * Post the wakeup here instead. */
+        post_wakeup(c);
+    }
+    arm_timer(c, soon ? now_ms + 1 : kl__core_deadline_ms(c->core), now_ms);
+}
+
+static void on_timer(struct kl_task *t) {
+    struct kl_raft *c = KL_CONTAINER_OF(t, struct kl_raft, timer.task);
+    int64_t now_ms = kl__now_ms();
+    c->timer_ms = INT64_MAX;
+    if (c->core && !c->halted && now_ms >= kl__core_deadline_ms(c->core)) {
+        kl__core_timeout(c->core, now_ms);
+    }
+    kl__node_after_event(c);
+}
+
+/* ---- notifications from other threads ---- */
+
+static void on_wakeup(struct kl_task *t) {
+    struct kl_raft *c = KL_CONTAINER_OF(t, struct kl_raft, shared.wakeup);
+    /* clear the flag before reading, so that a later change posts the task again */
+    atomic_store(&c->shared.wakeup_posted, false);
+    uint64_t synced = atomic_load(&c->shared.synced);
+    if (atomic_load(&c->shared.log_failed)) {
+        halt_on_log_error(c);
+    }
+    if (c->core && !c->halted && synced > c->core_synced) {
+        c->core_synced = synced;
+        kl__core_persisted(c->core, kl__now_ms(), synced);
+    }
+    kl__node_after_event(c);
+}
+
+static void log_synced(void *ctx, uint64_t number) {
+    struct kl_raft *c = ctx;
+    atomic_store(&c->shared.synced, number);
+    post_wakeup(c);
+}
+
+static void log_failed(void *ctx, const struct kl_err *err) {
+    struct kl_raft *c = ctx;
+    pthread_mutex_lock(&c->published.lock);
+    c->published.log_error = *err;
+    pthread_mutex_unlock(&c->published.lock);
+    atomic_store(&c->shared.log_failed, true);
+    post_wakeup(c);
+}
+
+void kl_raft_applied(struct kl_raft *c, struct kl_position p) {
+    atomic_store(&c->shared.applied, p.index);
+    if (atomic_load(&c->shared.wants_applied)) {
+        post_wakeup(c);
+    }
+}
+
+/* ---- proposals from the writer thread ---- */
+
+static void on_propose(struct kl_task *t) {
+    struct kl_raft *c = KL_CONTAINER_OF(t, struct kl_raft, proposal.task);
+    int64_t now_ms = kl__now_ms();
+    kl__node_yield_leadership(c, now_ms); /* a safe time to transfer leadership, because no proposal is pending */
+    if (!c->delivery.engine_term || !kl__core_submit(c->core, now_ms, c->proposal.entry)) {
+        c->proposal.result = KL_E_NOT_LEADER;
+        sem_post(&c->proposal.decided);
+        return;
+    }
+    c->proposal.submitted = c->proposal.entry;
+    c->proposal.submitted_ns = kl_clock_mono_ns();
+    kl__node_after_event(c);
+}
+
+enum kl_rc kl_raft_commit(struct kl_raft *c, struct kl_buf *entry, struct kl_position *ret, struct kl_err *err) {
+    struct kl__entry *e = kl__entry_new(KL__ENTRY_COMMAND, (struct kl_position){0}, entry);
+    enum kl_rc rc = KL_E_NOT_LEADER;
+    c->proposal.entry = e;
+    if (kl__node_post(c, &c->proposal.task)) {
+        while (sem_wait(&c->proposal.decided) != 0) {
+        }
+        rc = c->proposal.result;
+        *ret = rc == KL_OK ? e->shown.at : *ret;
+    }
+    kl__entry_unref(e);
+    if (rc == KL_E_NOT_LEADER) {
+        return kl__node_not_leader(c, err);
+    }
+    if (rc != KL_OK) {
+        return kl_fail(err, rc, "the write may or may not have been committed because the cluster's leader changed");
+    }
+    return KL_OK;
+}
+
+struct read_call {
+    struct kl_task task;
+    struct kl_raft *cluster;
+    struct kl_loop *loop;
+    struct kl_task *then;
+    bool for_leader;
+    bool *ret_ok;
+};
+
+static void on_read(struct kl_task *t) {
+    struct read_call *r = KL_CONTAINER_OF(t, struct read_call, task);
+    struct kl_raft *c = r->cluster;
+    kl__reads_add(&c->reads, r->loop, r->then, r->for_leader, r->ret_ok, kl__now_ms());
+    free(r);
+    kl__node_after_event(c);
+}
+
+static void post_read_result(struct kl_loop *loop, struct kl_task *t) {
+    if (loop != NULL) {
+        kl_loop_post(loop, t);
+    } else {
+        t->run(t);
+    }
+}
+
+void kl_raft_read_barrier(struct kl_raft *c, struct kl_loop *loop, struct kl_task *t, bool for_leader, bool *ret_ok) {
+    struct read_call *r = kl_xmalloc(sizeof *r);
+    *r = (struct read_call){
+        .task.run = on_read, .cluster = c, .loop = loop, .then = t, .for_leader = for_leader, .ret_ok = ret_ok};
+    if (!kl__node_post(c, &r->task)) {
+        free(r);
+        *ret_ok = false;
+        post_read_result(loop, t);
+    }
+}
+
+/* ---- read index messages ---- */
+
+static void request_read_index(void *ctx, uint64_t leader, uint64_t ticket) {
+    struct kl_raft *c = ctx;
+    char storage[16];
+    struct kl_buf b = kl_buf_on(storage, sizeof storage);
+    kl_buf_le64(&b, ticket);
+    kl__links_frame(c->links, leader, KL__FRAME_READ_INDEX, kl_buf_view(&b));
+}
+
+static void send_read_index(void *ctx, uint64_t to, uint64_t ticket, uint64_t index) {
+    struct kl_raft *c = ctx;
+    char storage[32];
+    struct kl_buf b = kl_buf_on(storage, sizeof storage);
+    kl_buf_le64(&b, ticket);
+    kl_buf_le64(&b, index);
+    kl_buf_le64(&b, c->shared.relay_seq);
+    kl__links_frame(c->links, to, KL__FRAME_READ_INDEX_RESULT, kl_buf_view(&b));
+}
+
+static void send_heartbeats(void *ctx) {
+    struct kl_raft *c = ctx;
+    kl__core_send_heartbeats(c->core, kl__now_ms());
+}
+
+static const struct kl__reads_ops reads_ops = {request_read_index, send_read_index, send_heartbeats, post_read_result};
+
+/* ---- startup ---- */
+
+static void replay_entry(void *ctx, enum kl__entry_type type, struct kl_position at, struct kl_slice bytes) {
+    struct kl_raft *c = ctx;
+    c->compaction.log_first = KL_MIN(c->compaction.log_first, at.index);
+    if (type) {
+        kl__core_recovered(c->core, type, at, bytes);
+    } else {
+        kl__core_recovered_truncate(c->core, at.index);
+    }
+}
+
+static void ignore_entry(void *ctx, enum kl__entry_type type, struct kl_position at, struct kl_slice bytes) {}
+
+/* Creates the Raft core from the log's persistent state, without starting it. */
+static void create_core(struct kl_raft *c, const struct kl__raft_log_state *f) {
+    if (c->config.has_data) {
+        atomic_store(&c->shared.applied, KL__DATA_INDEX);
+    }
+    c->compaction.log_first = f->base.at.index + 1;
+    struct kl__core_options o = {.id = c->identity.id,
+        .heartbeat_ms = c->config.heartbeat_ms,
+        .election_ms = c->config.election_ms,
+        .seed = (uint32_t)kl_random_u64(),
+        .ops = &core_ops,
+        .ctx = c,
+        .term = f->term,
+        .vote = f->vote,
+        .base = f->base.at,
+        .members = kl_buf_view(&f->base.members),
+        .members_index = f->base.members_index,
+        .applied = atomic_load(&c->shared.applied)};
+    c->core = kl__core_new(&o);
+    c->delivery.index = o.applied;
+}
+
+enum kl_rc kl__node_begin(
+    struct kl_raft *c, const struct kl__raft_log_state *log, struct kl_slice members, struct kl_err *err) {
+    create_core(c, log);
+    if (members.len) {
+        replay_entry(c, KL__ENTRY_MEMBERS, (struct kl_position){1, 1}, members);
+    }
+    return kl__core_start(c->core, kl__now_ms(), err);
+}
+
+enum kl_rc kl__node_open_log(struct kl_raft *c, const struct kl_master_key *master_key, struct kl_err *err) {
+    struct kl__raft_log_options o = {
+        .dir = c->config.dir, .synced = log_synced, .failed = log_failed, .ctx = c, .master_key = master_key};
+    struct kl__raft_log_state found = {0};
+    KL_TRY(kl__raft_log_open(&o, &found, &c->log, err));
+    if (c->identity.incarnation.number) {
+        create_core(c, &found);
+    }
+    kl_buf_deinit(&found.base.members);
+    if (c->core && c->config.has_data && found.base.at.index != KL__DATA_INDEX) {
+        return kl_fail(err, KL_E_CORRUPT,
+            "the data belongs to a standalone server, but the Raft log in \"%s\" was not created from that data",
+            c->config.dir);
+    }
+    KL_TRY(kl__raft_log_replay(c->log, c->core ? replay_entry : ignore_entry, c, err));
+    if (!c->core) {
+        return KL_OK;
+    }
+    kl__core_recovered_commit(c->core, kl__raft_log_commit(c->log));
+    return kl__core_start(c->core, kl__now_ms(), err);
+}
+
+void kl__node_init(struct kl_raft *c) {
+    c->timer_ms = INT64_MAX;
+    c->shared.wakeup.run = on_wakeup;
+    c->proposal.task.run = on_propose;
+    c->timer.task.run = on_timer;
+    kl__reads_init(&c->reads, c->config.commit_timeout_ms, &reads_ops, c);
+}

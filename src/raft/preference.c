@@ -1,0 +1,91 @@
+/* Leader preference: a node with a full disk or a skewed clock yields leadership to a fitter node.
+ *
+ * While a fitter node is responsive, this node delays its candidacy. It can still be elected if no other node has all
+ * of its entries. It then transfers leadership as soon as the fitter node has caught up, without ever notifying its
+ * engine that it is the leader. If the transfer fails or no node is fitter, it acts as the leader, which is better than
+ * having none.
+ *
+ * Runs on the cluster thread. */
+#include "raft/members.h"
+#include "raft/node.h"
+
+/* minimum number of election timeouts between two leadership transfers; a failed one blocks writes for one timeout */
+#define RETRY_ELECTIONS 10
+/* number of election timeouts for which a newly elected leader delays serving requests if another node is better suited
+ * as leader, or if the clocks of a quorum have not been measured yet */
+#define WAIT_ELECTIONS 3
+#define SUCCESSOR_MAX_LAG 64 /* maximum number of entries that a successor may lag behind the leader */
+
+int kl__unfitness(const struct kl_raft_member *m) {
+    return 4 * (m->report.room >= KL_SPACE_NONE) + 2 * (m->report.clock_error_ms > KL_RAFT_CLOCK_WRONG_MS) +
+           (m->report.room == KL_SPACE_LOW);
+}
+
+static bool is_candidate(const struct kl_raft_member *m) {
+    return m->is_voter && kl_raft_is_responsive(m) && m->report.clock_error_ms >= 0;
+}
+
+static bool has_fitter_peer(const struct kl_raft_state *s) {
+    for (size_t i = 1; i < s->n_members; i++) {
+        if (is_candidate(&s->members[i]) && kl__unfitness(&s->members[i]) < kl__unfitness(&s->members[0])) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* On the leader, returns the node with the lowest kl__unfitness (full disk, clock skew) that could take over
+ * immediately, preferring the longest log among equals. Returns NULL if there is none. */
+static const struct kl_raft_member *find_fittest(const struct kl_raft_state *s) {
+    const struct kl_raft_member *best = NULL;
+    for (size_t i = 1; i < s->n_members; i++) {
+        const struct kl_raft_member *m = &s->members[i];
+        int fitter = best ? kl__unfitness(best) - kl__unfitness(m) : 1;
+        bool is_current = m->last_index > 0 && m->last_index + SUCCESSOR_MAX_LAG >= s->last_index;
+        if (is_candidate(m) && is_current && kl_raft_progress(s, m) < 0 &&
+            (fitter > 0 || (fitter == 0 && m->last_index > best->last_index))) {
+            best = m;
+        }
+    }
+    return best;
+}
+
+uint64_t kl__node_fittest_other(const struct kl_raft *c) {
+    const struct kl_raft_member *m = find_fittest(&c->published.state);
+    return m ? m->id : 0;
+}
+
+void kl__node_yield_leadership(struct kl_raft *c, int64_t now_ms) {
+    if (!c->preference.successor || c->halted ||
+        now_ms - c->preference.yielded_ms < RETRY_ELECTIONS * c->config.election_ms) {
+        return;
+    }
+    if (kl__core_transfer_leadership(c->core, now_ms, c->preference.successor)) {
+        c->preference.yielded_ms = now_ms;
+        kl_log_warn("cluster", "transferring leadership to node %u because of this node's %s",
+            (unsigned)(c->preference.successor & KL__NODE_MAX), c->disk.space != KL_SPACE_AMPLE ? "disk" : "clock");
+    }
+}
+
+/* A leadership transfer would leave the outcome of a pending proposal unknown. It is therefore deferred to the next
+ * proposal, unless the pending one is stuck. */
+void kl__node_check_fitness(struct kl_raft *c, int64_t now_ms) {
+    const struct kl_raft_state *s = &c->published.state;
+    const struct kl_raft_member *m = s->role == KL_ROLE_LEADER ? find_fittest(s) : NULL;
+    c->preference.successor = m && kl__unfitness(m) < kl__unfitness(&s->members[0]) ? m->id : 0;
+    if (s->role != KL_ROLE_LEADER) {
+        c->preference.follower_ms = now_ms;
+        c->preference.yielded_ms = 0;
+    }
+    if (c->core) {
+        kl__core_hold_back(c->core, has_fitter_peer(s));
+    }
+    if (!c->proposal.submitted || (kl_clock_mono_ns() - c->proposal.submitted_ns) / 1000000 > c->config.election_ms) {
+        kl__node_yield_leadership(c, now_ms);
+    }
+}
+
+bool kl__node_may_assume_leadership(const struct kl_raft *c, int64_t now_ms) {
+    return (c->clock.error_ms >= 0 && !has_fitter_peer(&c->published.state)) ||
+           now_ms - c->preference.follower_ms > WAIT_ELECTIONS * c->config.election_ms;
+}

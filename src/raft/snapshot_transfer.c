@@ -1,0 +1,374 @@
+/* The receiving side of snapshot transfers; see snapshot_transfer.h.
+ *
+ *     idle --the leader has compacted needed entries--> downloading, with retries --complete--> marked and halted
+ *       ^----------------log entries arrive------------------'
+ *
+ * Until the marker file is written, the node keeps handling heartbeats and voting with its old log and store. After a
+ * failed attempt or a crash, the files that were already downloaded are kept for the next attempt.
+ *
+ * The cluster thread makes all decisions. A dedicated thread downloads files and removes obsolete ones. */
+#include "raft/snapshot_transfer.h"
+#include "raft/bulk.h"
+
+#include <dirent.h>
+#include <errno.h>
+#include <inttypes.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <sys/stat.h>
+#include <sys/statvfs.h>
+#include <unistd.h>
+
+#define CREATE_TIMEOUT_MS (120 * 1000) /* time allowed for the sender to flush its store and create the checkpoint */
+#define RELEASE_TIMEOUT_MS 2000
+#define SILENT_MS 3000 /* the snapshot's sender is considered unreachable after sending nothing for this long */
+#define RETRY_MS 200   /* initial retry delay; doubles after each failure */
+#define RETRY_MAX_MS 10000
+#define SPARE_BYTES ((uint64_t)128 << 20) /* free disk space to leave for the log and for opening the new store */
+#define NAME_MAX_BYTES 200
+
+struct file {
+    char name[NAME_MAX_BYTES + 1];
+    uint64_t bytes;
+    bool is_downloaded;
+};
+
+/* One download attempt. The download thread owns it while `busy` is set, and the cluster thread otherwise. */
+struct attempt {
+    uint16_t sender; /* node to download from; not modified while busy */
+    uint64_t source, number;
+    struct kl__raft_log_base base;
+    struct file *files;
+    size_t n_files, files_cap;
+    enum kl_rc rc;
+    struct kl_err err;
+};
+
+struct kl__transfer {
+    struct kl_raft *cluster;
+    /* paths of the download directory, of the file that identifies the sending process, and of the replaced store */
+    char *in, *source, *old;
+    struct kl_pool *pool;
+    struct kl_task work, done;
+    struct attempt attempt; /* current job; if its sender is 0, the job only removes obsolete files */
+    bool removes_in;        /* the cleanup job also removes the download directory */
+    _Atomic bool cancelled;
+    _Atomic uint64_t bytes, total_bytes;
+
+    /* Owned by the cluster thread. */
+    bool wanted, busy;
+    bool has_in, has_old;
+    /* True if log entries have arrived since the snapshot was downloaded, which makes the downloaded files obsolete. */
+    bool in_is_stale;
+    int64_t retry_ms, pause_ms;
+    struct kl_err logged_error; /* last failure that was logged */
+};
+
+/* ---- download attempts ---- */
+
+static bool is_safe_name(struct kl_slice name) {
+    return name.len > 0 && name.len <= NAME_MAX_BYTES && name.ptr[0] != '.' && !memchr(name.ptr, '/', name.len) &&
+           !memchr(name.ptr, 0, name.len);
+}
+
+/* Parses the response to "checkpoint/new" into `a`. Returns false if it is malformed, lists no files, or contains an
+ * unsafe file name. */
+static bool decode_list(struct kl_slice response, struct attempt *a) {
+    struct kl_reader r;
+    kl_reader_init(&r, response);
+    a->source = kl_read_le64(&r);
+    a->number = kl_read_le64(&r);
+    bool ok = kl__base_decode(&r, &a->base);
+    while (ok && r.ptr < r.end) {
+        struct kl_slice name = kl_read_lstr(&r);
+        struct file file = {.bytes = kl_read_le64(&r)};
+        if ((ok = !r.failed && is_safe_name(name))) {
+            memcpy(file.name, name.ptr, name.len);
+            KL_GROW(a->files, a->files_cap, a->n_files + 1);
+            a->files[a->n_files++] = file;
+        }
+    }
+    return ok && a->n_files > 0;
+}
+
+static enum kl_rc call_sender(
+    struct kl__transfer *f, const char *name, int64_t ms, struct kl_buf *response, struct kl_err *err) {
+    const struct kl_deadline until = {kl_clock_mono_ns() + ms * 1000000, &f->cancelled};
+    const struct kl_peer_request q = {.node = f->attempt.sender, .name = name, .until = &until};
+    return kl_peer_call(f->cluster, &q, response, err);
+}
+
+static enum kl_rc request_checkpoint(struct kl__transfer *f, struct kl_err *err) {
+    struct kl_buf response;
+    kl_buf_init(&response, KL_PEER_BODY_MAX);
+    enum kl_rc rc = call_sender(f, "checkpoint/new", CREATE_TIMEOUT_MS, &response, err);
+    if (rc == KL_OK && !decode_list(kl_buf_view(&response), &f->attempt)) {
+        rc = kl_fail(err, KL_E_INVALID_INPUT, "the checkpoint's file list is malformed");
+    }
+    kl_buf_deinit(&response);
+    return rc;
+}
+
+/* Prepares the download directory and records the source id, which identifies the sending process. Files from a
+ * different source are deleted, because the same names would have different contents. */
+static enum kl_rc prepare_download_dir(struct kl__transfer *f, struct kl_err *err) {
+    struct kl_slice source = kl_slice(&f->attempt.source, sizeof f->attempt.source);
+    struct kl_buf had = {0};
+    struct kl_err ignored;
+    bool same = kl_file_read(f->source, source.len, &had, &ignored) == KL_OK && kl_slice_eq(kl_buf_view(&had), source);
+    kl_buf_deinit(&had);
+    if (!same && kl_path_exists(f->in) && kl_dir_remove(f->in) != KL_OK) {
+        return kl_fail(err, KL_E_IO, "cannot remove \"%s\"", f->in);
+    }
+    KL_TRY(kl_file_sync_parent(f->in, err));
+    if (!same) {
+        KL_TRY(kl_file_write_atomic(f->source, source, 0600, err));
+    }
+    KL_TRY(kl_dir_create(f->in, 0700, err));
+    return kl_file_sync_parent(f->in, err);
+}
+
+static bool keep_file(struct attempt *a, const char *name, const struct stat *st) {
+    const char *dot = strrchr(name, '.');
+    for (size_t i = 0; dot && strcmp(dot, ".sst") == 0 && i < a->n_files; i++) {
+        if (a->files[i].bytes == (uint64_t)st->st_size && strcmp(a->files[i].name, name) == 0) {
+            return a->files[i].is_downloaded = true;
+        }
+    }
+    return false;
+}
+
+/* Deletes the files from earlier attempts, except for .sst files that belong to the current checkpoint. */
+static enum kl_rc remove_stale_files(struct kl__transfer *f, struct kl_err *err) {
+    DIR *dir = opendir(f->in);
+    bool ok = dir != NULL;
+    struct stat st;
+    for (struct dirent *d; ok && (d = readdir(dir));) {
+        ok = fstatat(dirfd(dir), d->d_name, &st, 0) == 0 &&
+             (S_ISDIR(st.st_mode) || keep_file(&f->attempt, d->d_name, &st) || unlinkat(dirfd(dir), d->d_name, 0) == 0);
+    }
+    enum kl_rc rc = ok ? KL_OK : kl_fail(err, KL_E_IO, "cannot clear \"%s\": %s", f->in, strerror(errno));
+    if (dir) {
+        closedir(dir);
+    }
+    return rc;
+}
+
+/* Initializes the progress counters and checks that the checkpoint fits on the disk. Filling the disk would also stop
+ * the node's log. */
+static enum kl_rc check_disk_space(struct kl__transfer *f, struct kl_err *err) {
+    const struct attempt *a = &f->attempt;
+    struct statvfs fs;
+    uint64_t total = 0, downloaded = 0;
+    for (size_t i = 0; i < a->n_files; i++) {
+        total += a->files[i].bytes;
+        downloaded += a->files[i].is_downloaded ? a->files[i].bytes : 0;
+    }
+    atomic_store(&f->bytes, downloaded);
+    atomic_store(&f->total_bytes, total);
+    uint64_t wanted = total - downloaded + KL_MIN(total, SPARE_BYTES);
+    if (statvfs(f->in, &fs) == 0 && fs.f_blocks > 0 && (uint64_t)fs.f_bavail * fs.f_frsize < wanted) {
+        return kl_fail(err, KL_E_DISK_FULL,
+            "the snapshot needs %" PRIu64 " MB in addition to the old data, but only %" PRIu64
+            " MB are free: free disk space, or start this node with an empty data directory",
+            (wanted >> 20) + 1, (uint64_t)fs.f_bavail * fs.f_frsize >> 20);
+    }
+    kl_log_info("cluster",
+        "node %u created a checkpoint at entry %" PRIu64 ": %" PRIu64 " KB, of which %" PRIu64
+        " KB are already downloaded",
+        a->sender, a->base.at.index, total >> 10, downloaded >> 10);
+    return KL_OK;
+}
+
+static enum kl_rc fetch_file(struct kl__transfer *f, const struct file *file, struct kl_err *err) {
+    const struct attempt *a = &f->attempt;
+    kl_autofree char *path = kl_xprintf("%s/%s", f->in, file->name);
+    kl_autofree char *name =
+        kl_xprintf("checkpoint/%u/%" PRIu64 "/%s", f->cluster->config.self.node, a->number, file->name);
+    const struct kl_deadline until = {.cancelled = &f->cancelled};
+    uint64_t before = atomic_load(&f->bytes);
+    KL_TRY(kl_fault_check("fill.file", err));
+    KL_TRY(kl_peer_fetch(f->cluster, &(struct kl_peer_fetch){a->sender, name, path, &until, &f->bytes}, err));
+    if (atomic_load(&f->bytes) - before != file->bytes) {
+        unlink(path);
+        return kl_fail(err, KL_E_IO, "the size of file \"%s\" does not match the checkpoint's file list", file->name);
+    }
+    return KL_OK;
+}
+
+static enum kl_rc fetch_checkpoint(struct kl__transfer *f, struct kl_err *err) {
+    KL_TRY(request_checkpoint(f, err));
+    KL_TRY(prepare_download_dir(f, err));
+    KL_TRY(remove_stale_files(f, err));
+    KL_TRY(check_disk_space(f, err));
+    for (size_t i = 0; i < f->attempt.n_files; i++) {
+        if (!f->attempt.files[i].is_downloaded) {
+            KL_TRY(fetch_file(f, &f->attempt.files[i], err));
+        }
+    }
+    return KL_OK;
+}
+
+/* Removes obsolete files and runs the download attempt, if any, then notifies the cluster thread. Runs on the download
+ * thread. */
+static void run_work(struct kl_task *t) {
+    struct kl__transfer *f = KL_CONTAINER_OF(t, struct kl__transfer, work);
+    (void)kl_dir_remove(f->old);
+    kl__checkpoints_sweep(f->cluster->checkpoints);
+    if (f->attempt.sender) {
+        struct kl_buf nothing = {0};
+        struct kl_err ignored; /* if "checkpoint/end" fails, the sender removes the checkpoint after a timeout */
+        f->attempt.rc = fetch_checkpoint(f, &f->attempt.err);
+        atomic_store(&f->cancelled, false);
+        (void)call_sender(f, "checkpoint/end", RELEASE_TIMEOUT_MS, &nothing, &ignored);
+        kl_buf_deinit(&nothing);
+    } else if (f->removes_in) {
+        unlink(f->source);
+        (void)kl_dir_remove(f->in);
+    }
+    kl__node_post(f->cluster, &f->done);
+}
+
+/* ---- cluster thread ---- */
+
+static void clear_attempt(struct attempt *a) {
+    kl_buf_deinit(&a->base.members);
+    free(a->files);
+    *a = (struct attempt){0};
+}
+
+static void post_work(struct kl__transfer *f, uint16_t sender) {
+    f->attempt.sender = sender;
+    f->removes_in = !sender && f->in_is_stale;
+    f->has_in = sender || (f->has_in && !f->removes_in);
+    f->has_old = false;
+    atomic_store(&f->cancelled, false);
+    f->busy = kl_pool_post(f->pool, &f->work) == KL_OK;
+}
+
+/* Writes the marker file and halts the node so that it restarts from the checkpoint. The marker invalidates the log, so
+ * the node must acknowledge nothing afterward, even if the write failed and may not be on disk. */
+static void commit_snapshot(struct kl__transfer *f) {
+    struct kl_raft *c = f->cluster;
+    struct kl__core_state s;
+    struct kl_err err;
+    kl__core_state(c->core, &s);
+    struct kl__raft_log_state log = {f->attempt.base, s.term, s.vote};
+    if (log.term < log.base.at.term) {
+        log.term = log.base.at.term;
+        log.vote = 0;
+    }
+    enum kl_rc rc = kl_fault("fill.mark") ? kl_fail(&err, KL_E_IO, "fault point fill.mark")
+                                          : kl__install_mark(c->config.dir, &log, &err);
+    if (rc != KL_OK) {
+        kl__node_halt(c, &err);
+        return;
+    }
+    c->halted = true;
+    kl_log_info("cluster", "snapshot transfer complete; restarting from the checkpoint");
+    c->ops->snapshot_received(c->ctx);
+}
+
+static void note_failure(struct kl__transfer *f) {
+    const struct attempt *a = &f->attempt;
+    if (a->rc != KL_E_AGAIN && a->rc != KL_E_CANCELLED && strcmp(a->err.msg, f->logged_error.msg) != 0) {
+        kl_log_warn("cluster", "snapshot transfer from node %u failed, will retry: %s", a->sender, a->err.msg);
+        f->logged_error = a->err;
+    }
+    f->retry_ms = kl__now_ms() + f->pause_ms;
+    f->pause_ms = KL_MIN(2 * f->pause_ms, RETRY_MAX_MS);
+}
+
+/* Handles a finished job on the cluster thread. After a download, schedules a retry, or discards or commits the
+ * snapshot. */
+static void on_done(struct kl_task *t) {
+    struct kl__transfer *f = KL_CONTAINER_OF(t, struct kl__transfer, done);
+    struct kl_raft *c = f->cluster;
+    f->busy = false;
+    if (f->attempt.sender && f->wanted && !c->halted) {
+        if (f->attempt.rc != KL_OK) {
+            note_failure(f);
+        } else if (kl__core_has(c->core, f->attempt.base.at)) {
+            /* the log already has the snapshot's last entry, so discard the snapshot: a quorum may depend on the later
+             * entries */
+            kl__transfer_cancel(f);
+        } else {
+            commit_snapshot(f);
+        }
+    }
+    clear_attempt(&f->attempt);
+}
+
+void kl__transfer_begin(struct kl__transfer *f, uint16_t leader) {
+    if (!f->wanted) {
+        kl_log_warn(
+            "cluster", "node %u has compacted log entries that this node needs; starting a snapshot transfer", leader);
+        f->cluster->peers.reported_ms = 0; /* send this node's status metrics to the other nodes immediately */
+        f->wanted = true;
+        f->in_is_stale = false;
+        f->retry_ms = 0;
+        f->pause_ms = RETRY_MS;
+        atomic_store(&f->total_bytes, 0);
+    }
+    if (!f->busy && kl__now_ms() >= f->retry_ms) {
+        post_work(f, leader);
+    }
+}
+
+void kl__transfer_cancel(struct kl__transfer *f) {
+    if (f->wanted) {
+        kl_log_info("cluster", "snapshot transfer canceled: the leader's log has the entries that this node needs");
+        atomic_store(&f->cancelled, true);
+    }
+    f->wanted = false;
+    f->in_is_stale = true;
+}
+
+void kl__transfer_tick(struct kl__transfer *f, int64_t now_ms) {
+    struct kl_raft *c = f->cluster;
+    struct kl__link_state s;
+    if (f->busy && f->attempt.sender) {
+        kl__links_state(c->links, f->attempt.sender, &s);
+        if (!s.connected || s.silent_ms > SILENT_MS) {
+            atomic_store(&f->cancelled, true);
+        }
+    } else if (!f->busy && !c->halted &&
+               (f->has_old || (f->has_in && f->in_is_stale) || kl__checkpoints_are_stale(c->checkpoints))) {
+        post_work(f, 0);
+    }
+}
+
+int kl__transfer_percent(const struct kl__transfer *f) {
+    uint64_t total = atomic_load(&f->total_bytes);
+    if (!f->wanted) {
+        return -1;
+    }
+    return total == 0 ? 0 : (int)KL_MIN(atomic_load(&f->bytes) * 100 / total, 99u);
+}
+
+/* ---- lifecycle ---- */
+
+struct kl__transfer *kl__transfer_new(struct kl_raft *c) {
+    struct kl__transfer *f = kl_xcalloc(1, sizeof *f);
+    f->cluster = c;
+    f->in = kl_xprintf("%s/in", c->config.dir);
+    f->source = kl_xprintf("%s/in-source", c->config.dir);
+    f->old = kl_xprintf("%s/old", c->config.dir);
+    f->has_in = kl_path_exists(f->in) || kl_path_exists(f->source);
+    f->has_old = kl_path_exists(f->old);
+    f->pool = kl_pool_new(&(struct kl_pool_options){.name = "fill", .threads = 1, .capacity = 1});
+    f->work.run = run_work;
+    f->done.run = on_done;
+    return f;
+}
+
+void kl__transfer_stop(struct kl__transfer *f) { kl_pool_stop(f->pool); /* kl__bulk_stop aborts a running download */ }
+
+void kl__transfer_free(struct kl__transfer *f) {
+    kl_pool_free(f->pool);
+    clear_attempt(&f->attempt);
+    free(f->in);
+    free(f->source);
+    free(f->old);
+    free(f);
+}

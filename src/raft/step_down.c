@@ -1,0 +1,38 @@
+/* Ends the pending proposal, the engine's leadership, or the node's participation in the cluster. Each of these also
+ * ends the ones listed before it.
+ *
+ * Runs on the cluster thread. */
+#include "raft/node.h"
+
+void kl__node_finish_proposal(struct kl_raft *c, enum kl_rc result) {
+    if (c->proposal.submitted) {
+        kl_histogram_ns(&c->stats.commit_ns, kl_clock_mono_ns() - c->proposal.submitted_ns);
+        kl_count(&c->stats.unknown_commits, result == KL_E_COMMIT_UNKNOWN);
+        c->proposal.submitted = NULL;
+        c->proposal.result = result;
+        sem_post(&c->proposal.decided);
+    }
+}
+
+/* The engine is notified before the writer is woken, so that no command can run in between as if this node were still
+ * the leader. */
+void kl__node_step_down(struct kl_raft *c) {
+    atomic_store(&c->shared.lease_ms, 0);
+    if (c->delivery.engine_term) {
+        c->ops->role(c->ctx, false, c->delivery.engine_term);
+        c->delivery.engine_term = 0;
+        c->shared.leader_since_ms = 0;
+    }
+    kl__node_finish_proposal(c, KL_E_COMMIT_UNKNOWN);
+}
+
+/* The node stops sending Raft messages, because its state can no longer be trusted. The other nodes continue without
+ * it. */
+void kl__node_halt(struct kl_raft *c, const struct kl_err *err) {
+    if (!c->halted) {
+        c->halted = true;
+        kl_log_error("cluster", "this node has stopped participating in the cluster: %s", err->msg);
+        kl__node_step_down(c);
+        c->ops->failed(c->ctx, err);
+    }
+}

@@ -1,1 +1,0 @@
-kl_library(replica DEPS admin)

@@ -1,0 +1,270 @@
+/* Implements each_user.h.
+ *
+ * One plan runs in a different session for each user, so its scans cannot leave that user's partitions. Accounts are
+ * visited in the order of their ids. Unlike a query over all users, a write includes dropped users, who can still be
+ * restored, and an administrator's write includes every role, because a later ALTER TABLE affects all of those rows. */
+#include "request/cross_shard.h"
+#include "request/each_user.h"
+#include "storage/writer/erased.h"
+#include "storage/writer/shard_map.h"
+
+#include "txn/dml/foreign_keys.h"
+#include "request/txn.h"
+#include "storage/scan/tiers.h"
+#include "txn/validate.h"
+#include "modules/users/users.h"
+#include "sql/exec/trigger_session.h"
+#include "sql/plan/insert_owners.h"
+#include "kv/key.h"
+
+#include <stdio.h>
+
+/* A batch of a job ends after the user with whom it reaches one of these limits. */
+#define BATCH_BYTES ((size_t)1 << 20)
+#define BATCH_NS 100000000
+
+struct each_user {
+    struct kl__txn *txn;
+    struct kl__run *run;
+    const struct kl__stmt *stmt;
+    const struct kl_plan *plan;
+    struct kl__user_batch *batch; /* NULL outside a job */
+    struct kl__all_users_progress progress;
+    struct kl__rows *returning; /* RETURNING rows of all users, or NULL without that clause */
+    struct kl_arena arena;      /* reset after each user */
+    size_t n_users;             /* number of users for whom the statement has run */
+};
+
+/* ---- one user ---- */
+
+/* Fires the queued AFTER triggers with the user's rights. */
+static enum kl_rc fire_triggers(struct each_user *x, struct kl_err *err) {
+    const struct kl_session *outer = x->run->ctx.session;
+    struct kl_session session;
+    x->run->ctx.session = kl_trigger_session(outer, x->plan->table, &session);
+    enum kl_rc rc = kl__txn_fire_triggers(x->txn, err);
+    x->run->ctx.session = outer;
+    return rc;
+}
+
+/* Runs the write and its triggers for the current user, and adds its result to the totals. */
+static enum kl_rc run_write(struct each_user *x, struct kl__write *write, struct kl_err *err) {
+    struct kl__run *r = x->run;
+    struct kl__writer *w = r->writer;
+    struct kl_slice user = r->ctx.session->user;
+    if (x->batch != NULL) { /* a job is atomic only for each user */
+        x->txn->footprint = (struct kl__footprint){0};
+    }
+    KL_TRY(kl__footprint_add_plan(r, x->plan, err));
+    KL_TRY(kl__txn_open_plan(x->txn->ws, user, x->plan, err));
+    if (x->plan->write->query != NULL) {
+        KL_TRY(kl__write_query(r, write, kl_pool_thread_state(), &x->arena, err));
+    }
+    KL_TRY(kl__dml_run(write, w, kl__writer_shard(w, kl_shard_of_user(user, r->engine->user_shards)), err));
+    KL_TRY(kl__txn_note_write(x->txn, write, &x->arena, err));
+    KL_TRY(fire_triggers(x, err));
+    if (x->batch != NULL) { /* checked before the commit, so that an error names the user */
+        KL_TRY(kl__keys_check_deferred(w, &r->ctx, true, err));
+    }
+
+    x->txn->entry.writes += write->affected;
+    x->progress.affected += write->affected;
+    x->progress.unchanged += write->unchanged;
+    struct kl__rows_pos position = {0};
+    for (const struct kl_val *row; x->returning != NULL && (row = kl__rows_next(write->returning, &position));) {
+        KL_TRY(x->returning->sink.row(&x->returning->sink, row, err));
+    }
+    return KL_OK;
+}
+
+/* Runs the statement for one user. Unless `may_read` is true, neither rows nor error details reach the caller. */
+static enum kl_rc run_as(
+    struct each_user *x, struct kl_slice user, struct kl_slice claims, bool may_read, struct kl_err *err) {
+    struct kl__run *r = x->run;
+    struct kl_session session = x->stmt->session;
+    session.user = kl_arena_dup(&r->writer->drain, user); /* the recorded changes refer to the id */
+    session.claims = claims;
+    if (!kl_auth_bypasses_policies(&session)) {
+        session.role = KL_ROLE_USER;
+    }
+    if (session.user.ptr == NULL) {
+        return kl_fail_memory_limit(err);
+    }
+
+    struct kl_last_ids last_ids = {0}, *caller_ids = r->ctx.last_ids;
+    struct kl__write write = {
+        .ctx = &r->ctx, .bound = &x->stmt->bound, .keys = KL__KEYS_AS_DECLARED, .triggers = x->txn->triggers};
+    r->ctx.session = &session;
+    r->ctx.last_ids = &last_ids;
+    enum kl_rc rc = run_write(x, &write, err);
+    r->ctx.session = &x->stmt->session;
+    r->ctx.last_ids = caller_ids;
+    if (rc == KL_OK && !may_read && write.returning != NULL && write.returning->n > 0) {
+        rc = kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied for RETURNING");
+    } else if (rc != KL_OK && !may_read && err->msg[0] != '\0') {
+        kl_fail(err, rc, "error %s, whose details only the role system may read", kl_rc_name(rc));
+    }
+    if (rc != KL_OK && err->msg[0] != '\0') {
+        kl_err_prefix(err, "for user \"%.*s\"", KL_FMT(user));
+    }
+
+    kl__write_deinit(&write);
+    kl_arena_reset(&r->writer->scratch);
+    kl_arena_reset(&x->arena);
+    x->n_users++;
+    return rc;
+}
+
+/* ---- choosing the users ---- */
+
+/* Returns KL_E_NOT_FOUND if the user has no hot, archived or uncommitted rows in the target table. */
+static enum kl_rc find_partition(const struct each_user *x, struct kl_slice user, struct kl_err *err) {
+    struct kl_engine *e = x->run->engine;
+    const struct kl_scope scope = kl_table_scope(x->plan->table, user, e->user_shards);
+    struct kl__partition_at at = {.table = x->plan->table, .scope = &scope};
+    struct kl_key prefix;
+    kl__workspace_set_source(x->txn->ws, &at);
+    kl_key_partition(&prefix, &scope, at.table->id);
+
+    struct kl_iter_options options = {.cf = KL_CF_ROW, .prefix = kl_key_view(&prefix), .snap = at.snap};
+    struct kl_iter *it = at.batch != NULL ? kl_batch_iter(at.batch, &options) : kl_iter_new(e->options.store, &options);
+    kl_iter_seek_first(it);
+    bool has_hot_rows = kl_iter_valid(it);
+    KL_TRY(kl_iter_end(it, KL_OK, err));
+    if (has_hot_rows) {
+        return KL_OK;
+    }
+    options.cf = KL_CF_SEG;
+    options.snap = x->run->snap;
+    return kl__may_have_segments(e, at.table->id) ? kl_kv_has(e->options.store, &options, err) : KL_E_NOT_FOUND;
+}
+
+/* Runs the statement for the account at the iterator, if the statement covers that account. */
+static enum kl_rc visit_account(struct each_user *x, struct kl_iter *it, struct kl_err *err) {
+    const struct kl_session *caller = &x->stmt->session;
+    struct kl_user user;
+    KL_TRY(kl_deadline_check(&x->run->ctx.until, err));
+    KL_TRY(kl_user_decode(kl_slice_from(kl_iter_key(it), 1), kl_iter_value(it), &user, err));
+    snprintf(x->progress.last_user, sizeof(x->progress.last_user), "%.*s", KL_FMT(user.id));
+    if (!kl_acts_for_user(x->stmt->acts_for, user.id) || kl__is_erased(x->run->engine, user.id)) {
+        return KL_OK;
+    }
+    if (kl__is_sharded(x->run->engine)) {
+        uint16_t shard = kl_shard_of_user(user.id, x->run->engine->user_shards);
+        if (x->batch != NULL && x->batch->skips_other_groups &&
+            (!kl__owns_shard(x->run->engine, shard) || kl__holds_lost_shard(x->run->engine, shard))) {
+            return KL_OK;
+        }
+        KL_TRY(kl__fence_shard(x->run->engine, shard, x->run->snap, NULL, err));
+    }
+
+    bool may_act = kl_auth_may_act_as(caller->user, caller->role, x->stmt->acts_for, user.id, user.role, NULL) == KL_OK;
+    bool may_write = may_act || kl_role_is_admin(caller->role);
+    if (x->plan->kind != KL_PLAN_INSERT) {
+        enum kl_rc rc = find_partition(x, user.id, err);
+        if (rc != KL_OK) {
+            return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        }
+    }
+    if (!may_write) {
+        x->progress.skipped++;
+        return KL_OK;
+    }
+    struct kl_slice claims;
+    user.role = KL_ROLE_USER;
+    KL_TRY(kl_user_claims(&user, &x->arena, &claims, err));
+    return run_as(x, user.id, claims, may_act, err);
+}
+
+/* Visits the accounts after the current position, up to the last one or to the end of the batch. */
+static enum kl_rc run_for_accounts(struct each_user *x, struct kl_err *err) {
+    const char prefix = KL_META_USER;
+    const struct kl_iter_options options = {.cf = KL_CF_META, .prefix = kl_slice(&prefix, 1), .snap = x->run->snap};
+    struct kl_key next = {.len = 0};
+    kl_key_append(&next, options.prefix);
+    /* With its NUL byte, the id is the smallest key after the position. */
+    kl_key_append(&next, kl_slice(x->progress.last_user, strlen(x->progress.last_user) + 1));
+
+    int64_t until_ns = kl_clock_mono_ns() + BATCH_NS;
+    bool is_full = false;
+    enum kl_rc rc = KL_OK;
+    struct kl_iter *it = kl_iter_new(x->run->engine->options.store, &options);
+    for (kl_iter_seek(it, kl_key_view(&next)); rc == KL_OK && !is_full && kl_iter_valid(it); kl_iter_next(it)) {
+        rc = visit_account(x, it, err);
+        is_full = x->batch != NULL && (x->n_users >= x->batch->max_users || kl_clock_mono_ns() > until_ns ||
+                                          kl__workspace_bytes(x->txn->ws) > BATCH_BYTES);
+    }
+    x->progress.is_complete = !kl_iter_valid(it);
+    return kl_iter_end(it, rc, err);
+}
+
+/* Runs the INSERT once for each distinct _user of its rows. Each execution skips the rows of the other users. */
+static enum kl_rc run_for_owners(struct each_user *x, struct kl_err *err) {
+    struct kl_map done = {0};
+    enum kl_rc rc = KL_OK;
+    for (size_t i = 0; rc == KL_OK && i < x->stmt->bound.n_rows; i++) {
+        struct kl_slice user = kl_insert_owner_of(&x->stmt->bound, i);
+        struct kl_session session = x->stmt->session;
+        if (user.len == 0) {
+            rc = kl_fail(err, KL_E_INVALID_INPUT, "the _user of row %zu is not a user id", i + 1);
+        } else if (kl_map_put(&done, user, x) == NULL) {
+            rc = kl_engine_act_as(x->run->engine, &session, user, &x->arena, err);
+            if (rc == KL_OK) {
+                rc = run_as(x, user, session.claims, true, err);
+            }
+        }
+    }
+    kl_map_deinit(&done);
+    return rc;
+}
+
+/* ---- the statement ---- */
+
+void kl__each_user_send_count(struct kl__run *r, const struct kl__all_users_progress *totals) {
+    uint64_t n = totals->affected + (r->request->session.connection != NULL ? totals->unchanged : 0);
+    r->request->result.has_notice = totals->skipped > 0;
+    kl__run_message(r, n, "%s %llu row(s)%s", kl_write_result_verb(r->stmts[r->current].bound.plan),
+        (unsigned long long)n,
+        totals->skipped > 0 ? ". Notice: administrators and other service accounts were skipped" : "");
+}
+
+/* Runs the statement for its users, and sends its result. */
+static enum kl_rc run_statement(struct each_user *x, struct kl_err *err) {
+    const struct kl_plan_write *write = x->plan->write;
+    if (write->n_returning > 0) {
+        x->returning = kl__rows_new(x->run->ctx.charge);
+        KL_TRY(x->returning->sink.begin(&x->returning->sink, write->ret_cols, write->n_returning, err));
+    }
+    if (kl__write_reach(x->stmt) == KL__REACH_NAMED) {
+        KL_TRY(run_for_owners(x, err));
+    } else {
+        KL_TRY(run_for_accounts(x, err));
+    }
+    if (x->txn->read_committed) {
+        KL_TRY(kl__workspace_check_altered(x->txn->ws, err));
+    }
+    if (x->returning != NULL) {
+        return kl__send_result_rows(x->returning, NULL, x->run->request->sink, err);
+    }
+    kl__each_user_send_count(x->run, &x->progress);
+    return KL_OK;
+}
+
+enum kl_rc kl__write_each_user(struct kl__txn *txn, const struct kl__stmt *s, struct kl_err *err) {
+    KL_ASSERT(txn->ws != NULL && txn->triggers != NULL);
+    struct each_user x = {
+        .txn = txn, .run = txn->run, .stmt = s, .plan = s->bound.plan, .batch = kl__user_batch_of(txn->run->request)};
+    kl_arena_init(&x.arena, 0);
+    x.arena.charge = x.run->ctx.charge;
+    if (x.batch != NULL) {
+        x.progress = x.batch->from;
+        txn->read_committed = true; /* like any statement outside a transaction */
+    }
+    enum kl_rc rc = run_statement(&x, err);
+    if (x.batch != NULL) {
+        x.batch->to = x.progress;
+    }
+    kl__rows_free(x.returning);
+    kl_arena_deinit(&x.arena);
+    return rc;
+}

@@ -1,0 +1,147 @@
+/* Locks the rows that a query with FOR UPDATE or FOR SHARE returns. The executor calls this code for each row, after
+ * sorting and before LIMIT counts the row. */
+#include "auth/agent.h"
+#include "request/cross_shard.h"
+#include "request/txn.h"
+#include "storage/scan/tiers.h"
+
+struct locking {
+    struct kl__txn *txn;
+    const struct kl_row_lock *clause;
+    struct kl_eval *ev;
+    struct kl_scope scope;
+    bool is_skipped;
+};
+
+bool kl__plan_locks_rows(const struct kl_plan *p) {
+    const struct kl_plan *query = kl_plan_is_dml(p) ? p->write->query : p;
+    return query != NULL && query->uses & KL_USES_LOCKS;
+}
+
+/* Returns true if the plan uses a STREAM table, and so cannot run in a transaction. */
+static bool uses_stream(const struct kl_plan *p) {
+    const struct kl_table *t;
+    size_t i = 0;
+    while ((t = kl_plan_next_table(p, &i)) != NULL && t->type != KL_TABLE_STREAM) {
+    }
+    return t != NULL;
+}
+
+bool kl__statement_takes_locks(const struct kl__stmt *s) {
+    return kl__plan_locks_rows(s->bound.plan) && s->bound.explain == KL_EXPLAIN_NONE;
+}
+
+enum kl_rc kl__check_locking_clause(const struct kl__stmt *s, struct kl_err *err) {
+    const struct kl_plan *p = s->bound.plan, *query = kl_plan_is_dml(p) ? p->write->query : p;
+    bool copies = p->kind == KL_PLAN_CREATE_TABLE_AS || p->kind == KL_PLAN_COPY_TO;
+    if (copies) {
+        query = p->query;
+    }
+    if (query == NULL || !(query->uses & KL_USES_LOCKS)) {
+        return KL_OK;
+    }
+
+    const char *where = NULL;
+    if (copies) {
+        where = "in CREATE TABLE AS or COPY TO STORAGE";
+    } else if (s->bound.as_of_us != 0) {
+        where = "with AS OF";
+    } else if (uses_stream(p) || uses_stream(query)) {
+        where = "in a statement that uses a STREAM table";
+    } else {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_UNSUPPORTED, "FOR UPDATE and FOR SHARE are not supported %s", where);
+    kl_err_hint(err, "Lock the rows with a separate, simpler query in the same transaction.");
+    return KL_E_UNSUPPORTED;
+}
+
+/* Fails unless the caller may update the clause's table, because a reader must not be able to block writers. If
+ * policies apply, the scan has already omitted the rows that the caller may not update. */
+static enum kl_rc check_privilege(const struct kl_session *s, const struct kl_row_lock *clause, struct kl_err *err) {
+    const struct kl_table *t = clause->table;
+    KL_TRY(kl_agent_require_scope(
+        s, kl_table_is_shared(t) ? KL_AGENT_WRITE_SHARED : KL_AGENT_WRITE, "locking these rows", err));
+    if (clause->update_policy_filter != NULL) {
+        return KL_OK;
+    }
+    return kl_auth_may_write(kl_auth_role_for_table(s, t), t, err);
+}
+
+/* Decodes the primary key columns of a row into an array in the arena. */
+static enum kl_rc decode_row(
+    const struct locking *l, const struct kl_row_view *view, struct kl_val **ret, struct kl_err *err) {
+    const struct kl_table *t = l->clause->table;
+    struct kl_val *row = *ret = KL_ARENA_ARRAY(l->ev->arena, struct kl_val, t->n_cols + 1);
+    if (row == NULL) {
+        return kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
+    }
+    for (unsigned i = 0; i < t->n_cols; i++) {
+        if (t->cols[i].pk_pos != 0) {
+            KL_TRY(kl_table_get(t, view, i, l->ev->arena, &row[i]));
+        }
+    }
+    return KL_OK;
+}
+
+/* Locks a stored row, and makes the transaction depend on this version of it. */
+static enum kl_rc lock_stored_row(void *ctx, struct kl_slice bytes, int64_t seq, struct kl_err *err) {
+    struct locking *l = ctx;
+    struct kl__run *r = l->txn->run;
+    struct kl_table *t = l->clause->table;
+    struct kl_row_view view;
+    struct kl_val *row;
+    struct kl_key key;
+    enum kl_cf cf;
+    if (kl_table_open_row(t, bytes, seq, &view) != KL_OK) {
+        return kl_fail(err, KL_E_CORRUPT, "row %lld of table \"%s\" is corrupt", (long long)seq, t->qualified.ptr);
+    }
+    KL_TRY(decode_row(l, &view, &row, err));
+    KL_TRY(kl__row_lock_key(t, &l->scope, &view.head, row, &r->writer->pk, &cf, &key, err));
+    struct kl__lock lock = kl__lock_of(r->engine->locks, &l->scope, t->id, cf, kl_key_view(&key), l->clause->mode);
+    enum kl_rc rc = !kl__row_is_private(t, &view.head) ? kl__lock_acquire(r->ctx.locker, lock) : KL_OK;
+    if (rc == KL_OK) {
+        return r->writer->record_locked_row(r->writer, t, r->ctx.session->user, &view.head, l->clause->mode, err);
+    }
+    if (l->clause->wait == KL_LOCK_NOWAIT) {
+        return kl_fail_state(
+            err, KL_E_EXEC, KL_STATE_LOCK_NOT_AVAILABLE, "could not obtain lock on row in relation \"%s\"", t->name);
+    }
+    l->is_skipped = l->clause->wait == KL_LOCK_SKIP;
+    return l->is_skipped ? KL_OK : rc;
+}
+
+/* Locks a row that the transaction has written, which may need a stronger lock than that write has taken. */
+static enum kl_rc lock_own_row(struct locking *l, int64_t seq, struct kl_err *err) {
+    struct kl__writer *w = l->txn->run->writer;
+    struct kl_key key;
+    kl_key_row(&key, &l->scope, l->clause->table->id, seq);
+    enum kl_rc rc =
+        kl_batch_get(kl__writer_shard(w, l->scope.shard)->batch, KL_CF_ROW, kl_key_view(&key), &w->old, err);
+    if (rc == KL_E_NOT_FOUND) { /* an earlier step of the same statement has replaced the row */
+        return KL_OK;
+    }
+    return rc == KL_OK ? lock_stored_row(l, kl_buf_view(&w->old), seq, err) : rc;
+}
+
+enum kl_rc kl__txn_lock_row(struct kl_row_locker *locker, const struct kl_row_lock *clause, int64_t seq,
+    struct kl_eval *ev, bool *ret_skipped, struct kl_err *err) {
+    struct kl__txn *x = KL_CONTAINER_OF(locker, struct kl__txn, row_locker);
+    const struct kl__run *r = x->run;
+    struct locking l = {
+        x, clause, ev, kl_table_scope(clause->table, r->ctx.session->user, r->engine->user_shards), false};
+    const struct kl__partition at = {
+        .engine = r->engine, .table = clause->table, .scope = l.scope, .snap = r->snap, .until = &r->ctx.until};
+    struct kl_arena_mark mark = kl_arena_mark(ev->arena);
+    KL_TRY(check_privilege(r->ctx.session, clause, err));
+    KL_TRY(kl__footprint_add_write(x->run, clause->table, err));
+    KL_TRY(kl__lock_table_for_rows(NULL, r->ctx.locker, clause->table, l.scope.user, KL_LOCK_ROW_SHARE));
+    if (seq < KL_PROVISIONAL_SEQ) {
+        KL_TRY(kl__visit_row_at(&at, seq, lock_stored_row, &l, err));
+    } else {
+        KL_TRY(lock_own_row(&l, seq, err));
+    }
+    kl_arena_rewind(ev->arena, mark);
+    *ret_skipped = l.is_skipped;
+    return KL_OK;
+}

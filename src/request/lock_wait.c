@@ -1,0 +1,88 @@
+/* Suspends a request until a lock (writer/locks.h) is granted to it. The request waits on its event loop and
+ * occupies no thread. */
+#include "request/run.h"
+
+#define POLL_MS 50 /* interval at which a waiting request checks its time limits and those of the lock's holders */
+#define FORWARDED_WAIT_MS 100
+#define FORWARDED_COMMIT_WAIT_MS 1000
+
+static bool is_forwarded_statement(const struct kl__run *r) {
+    return r->request->forwarded && r->request->session.connection != NULL;
+}
+
+/* Ends the wait of a forwarded PostgreSQL statement early. Such a statement occupies a thread on both nodes, and the
+ * lock's holder may need one of them to commit. After KL_E_LOCK_PENDING, the other node sends the statement again, and
+ * an open transaction keeps its position in the queue in the meantime. DDL that cannot be sent again is rare, and keeps
+ * waiting. */
+static enum kl_rc check_forwarded(struct kl__run *r, int64_t waited_ms) {
+    if (r->is_repeatable) {
+        return r->open != NULL || waited_ms >= FORWARDED_WAIT_MS ? KL_E_LOCK_PENDING : KL_OK;
+    }
+    if (waited_ms < FORWARDED_COMMIT_WAIT_MS || r->ctx.locker->blocked.mode > KL_LOCK_ROW_EXCLUSIVE) {
+        return KL_OK;
+    }
+    return kl_fail(r->err, KL_E_CONFLICT,
+        "could not serialize access: another transaction has locked a row that this one changes; retry the "
+        "transaction");
+}
+
+/* Returns the error with which the wait must end, or KL_OK if it may continue. */
+static enum kl_rc check_limits(struct kl__run *r) {
+    int64_t waited_ms = kl_clock_mono_ms() - r->lock_wait.since_ms;
+    if (r->engine->stopping) {
+        return kl_fail(r->err, KL_E_SHUTTING_DOWN, "the server is shutting down");
+    }
+    if (r->request->lock_timeout_ms > 0 && waited_ms >= r->request->lock_timeout_ms) {
+        return kl_fail_state(
+            r->err, KL_E_TIMEOUT, KL_STATE_LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout");
+    }
+    KL_TRY(kl_deadline_check(&r->ctx.until, r->err));
+    return is_forwarded_statement(r) ? check_forwarded(r, waited_ms) : KL_OK;
+}
+
+/* Continues the request if the lock has been granted or a time limit has passed, and otherwise waits again. */
+static void check_wait(struct kl__run *r) {
+    struct kl__lock_wait *w = &r->lock_wait;
+    r->rc = check_limits(r);
+    if (kl__lock_poll(r->ctx.locker, r->engine_loop->loop, r->rc == KL_OK ? &w->granted : NULL)) {
+        r->rc = r->rc == KL_E_LOCK_PENDING ? KL_OK : r->rc; /* the limits of the client still apply */
+    } else if (r->rc == KL_OK) {
+        r->query.waits = true;
+        kl_loop_post_later(r->engine_loop->loop, &w->timer, POLL_MS);
+        return;
+    }
+    r->query.waits = false;
+    w->then(r);
+}
+
+static void on_granted(struct kl_task *t) {
+    struct kl__run *r = KL_CONTAINER_OF(t, struct kl__run, lock_wait.granted);
+    kl_loop_cancel(r->engine_loop->loop, &r->lock_wait.timer);
+    check_wait(r);
+}
+
+static void on_timer(struct kl_task *t) {
+    struct kl__run *r = KL_CONTAINER_OF(t, struct kl__run, lock_wait.timer.task);
+    if (kl__lock_withdraw_wake(r->ctx.locker)) { /* otherwise on_granted is about to run */
+        check_wait(r);
+    }
+}
+
+void kl__run_resume_lock_wait(struct kl__run *r, void (*then)(struct kl__run *r)) {
+    r->lock_wait = (struct kl__lock_wait){
+        .granted.run = on_granted, .timer.task.run = on_timer, .since_ms = kl_clock_mono_ms(), .then = then};
+    kl_err_clear(r->err);
+    kl__run_to_loop(r, check_wait);
+}
+
+void kl__run_wait_for_lock(struct kl__run *r, void (*then)(struct kl__run *r)) {
+    /* The start time of a statement that is sent again includes its earlier waits. */
+    bool was_resent = is_forwarded_statement(r) && r->open == NULL && r->request->block.started_us != 0;
+    int64_t waited_ms = was_resent ? (kl_clock_wall_us() - r->request->block.started_us) / 1000 : 0;
+    r->rc = kl__lock_enqueue(r->ctx.locker, KL_MAX(waited_ms, 0), r->err);
+    if (r->rc == KL_OK) {
+        kl__run_resume_lock_wait(r, then);
+    } else {
+        kl__run_to_loop(r, then);
+    }
+}

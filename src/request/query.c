@@ -1,0 +1,55 @@
+/* Runs a query outside a request, which live queries do when the data that they read has changed. It follows the same
+ * code path as any other SELECT (read.c), using a temporary struct kl__run and the memory and DuckDB instance of the
+ * calling query pool thread. */
+#include "request/run.h"
+#include "storage/writer/pool.h"
+
+static size_t add_partition(
+    struct kl_engine *e, struct kl_table *t, struct kl_slice user, struct kl_partition *list, size_t n) {
+    if (t->type == KL_TABLE_SYSTEM) {
+        return n;
+    }
+    for (size_t i = 0; i < n; i++) {
+        if (list[i].table->id == t->id) {
+            return n;
+        }
+    }
+    struct kl_scope scope = kl_table_scope(t, user, e->user_shards);
+    list[n] = (struct kl_partition){.table = t, .user = scope.user, .shard = scope.shard};
+    return n + 1;
+}
+
+size_t kl_engine_query_reads(struct kl_engine *e, const struct kl_plan *p, struct kl_slice user,
+    struct kl_partition ret[KL_QUERY_PARTITIONS_MAX]) {
+    struct kl_table *t;
+    size_t n = 0;
+    for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
+        n = add_partition(e, t, user, ret, n);
+    }
+    for (size_t i = 0; i < p->n_subqueries; i++) {
+        n = add_partition(e, p->subqueries[i]->table, user, ret, n);
+    }
+    return n;
+}
+
+enum kl_rc kl_engine_query(struct kl_engine *e, const struct kl_query_run *q, struct kl_err *err) {
+    struct kl__worker *w = kl_pool_thread_state();
+    const struct kl_plan *p = q->bound->plan;
+    KL_ASSERT(w != NULL && w->engine == e);
+    KL_ASSERT(p->kind == KL_PLAN_SELECT);
+    if (p->catalog_version != kl_catalog_version(e->options.catalog)) {
+        return KL_E_STALE_PLAN;
+    }
+    int64_t timeout_ms = q->timeout_ms > 0 ? q->timeout_ms : e->options.statement_timeout_ms;
+    struct kl_exec x = {.session = *q->session, .sink = q->sink};
+    struct kl__run r = {.request = &x,
+        .engine = e,
+        .err = err,
+        .turns_us = q->turns_us,
+        .reads = q->reads,
+        .ctx = {.session = q->session,
+            .now_us = kl_clock_wall_us(),
+            .until = {.cancelled = q->cancelled,
+                .deadline_ns = timeout_ms > 0 ? kl_clock_mono_ns() + timeout_ms * 1000000 : 0}}};
+    return kl__read(&r, q->bound, q->sink, w, err);
+}

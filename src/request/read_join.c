@@ -1,0 +1,217 @@
+/* Runs a nested-loop join plan within a cost budget. See read_join.h.
+ *
+ * The join order with the lowest optimistic cost estimate runs first. If that estimate relies on a LIMIT stopping
+ * early, the order may spend only what the safe order (the cheapest without an early stop) would cost, and the query
+ * then restarts with the safe order. If the statement's budget is exceeded too, the caller restarts the query on
+ * another thread or executor. Rows are buffered in the meantime, so that none is sent twice. */
+#include "request/read_join.h"
+#include "base/steps_scope.h"
+
+#include <stdlib.h>
+
+#define BUFFER_BYTES ((size_t)4 << 20)
+
+/* ---- tables ---- */
+
+struct tables {
+    struct kl_opener opener;
+    struct kl__run *run;
+    const struct kl__steps_read *in;
+    struct kl__table_sizes sizes;
+};
+
+static enum kl_rc open_step(struct kl_opener *o, const struct kl_step *step, const struct kl_access_path *path,
+    struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
+    const struct tables *t = KL_CONTAINER_OF(o, struct tables, opener);
+    struct kl_scan scan = {
+        .slots = step->slots, .n_slots = step->n_slots, .policy_filter = step->policy_filter, .arena = ev->arena};
+    /* The plan was valid when the snapshot was taken. A joined table may be opened much later, but an index that has
+     * been dropped since is still complete in that snapshot. */
+    scan.plan_checked = true;
+    return t->in->open(t->run, step->table, path, &scan, ev, ret, err);
+}
+
+static void step_costs(struct kl_opener *o, const struct kl_step *step, struct kl_table_costs *ret) {
+    *ret = kl__table_costs(KL_CONTAINER_OF(o, struct tables, opener)->run, step->table);
+}
+
+static uint64_t size_step(struct kl_opener *o, const struct kl_step *step) {
+    struct tables *t = KL_CONTAINER_OF(o, struct tables, opener);
+    return kl__table_rows(t->run, &t->sizes, step->table);
+}
+
+static bool count_step(struct kl_opener *o, const struct kl_step *step, const struct kl_access_path *path,
+    struct kl_eval *ev, uint64_t *ret) {
+    const struct tables *t = KL_CONTAINER_OF(o, struct tables, opener);
+    /* Counting evaluates the access path's key values, which may be subqueries, and each join order has its own copy of
+     * those. Do not count if the plan uses a sequence, because the extra evaluation could advance it. */
+    return !(t->in->plan->uses & KL_USES_SEQUENCE) && t->in->count(t->run, step->table, path, ev, ret);
+}
+
+/* ---- buffered rows ---- */
+
+struct row_buffer {
+    struct kl_sink sink;
+    struct kl_sink *to;
+    struct kl_budget *budget;
+    struct kl_steps *steps; /* lets a timeout interrupt the encoding of a row; NULL on an event loop */
+    bool on_loop, is_flushed;
+    const struct kl_sink_col *cols;
+    size_t n_cols;
+    struct kl_materialized rows;
+};
+
+/* Sends the buffered rows and stops buffering. Also removes the cost budget, because the query can no longer
+ * restart. */
+static enum kl_rc flush_rows(struct row_buffer *h, struct kl_err *err) {
+    h->is_flushed = true;
+    h->budget->limit = UINT64_MAX;
+    KL_TRY(h->to->begin(h->to, h->cols, h->n_cols, err));
+    for (const struct kl_materialized_row *row = h->rows.first; row != NULL; row = row->next) {
+        struct kl_steps *outer = kl_steps_enter(h->steps);
+        KL_TRY(kl_steps_leave(outer, h->to->row(h->to, row->vals, err), err));
+    }
+    kl_materialized_clear(&h->rows);
+    return KL_OK;
+}
+
+static enum kl_rc buffer_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
+    struct row_buffer *h = KL_CONTAINER_OF(s, struct row_buffer, sink);
+    h->cols = cols;
+    h->n_cols = n;
+    return h->budget->limit == UINT64_MAX ? flush_rows(h, err) : KL_OK;
+}
+
+/* Buffers a row. If the buffer is full, a query on the event loop moves to the query pool. A query in the pool starts
+ * sending instead, because it evidently finds rows about as fast as they can be sent. */
+static enum kl_rc buffer_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
+    struct row_buffer *h = KL_CONTAINER_OF(s, struct row_buffer, sink);
+    if (!h->is_flushed && h->rows.arena.used < (h->on_loop ? KL__LOOP_BYTES_MAX : BUFFER_BYTES) &&
+        kl_materialized_add(&h->rows, vals, h->n_cols, 0)) {
+        return KL_OK;
+    }
+    if (!h->is_flushed) {
+        if (h->on_loop) {
+            return KL_E_COSTLY;
+        }
+        KL_TRY(flush_rows(h, err));
+    }
+    return h->to->row(h->to, vals, err);
+}
+
+static void buffer_end(struct kl_sink *s, uint64_t rows) {
+    struct row_buffer *h = KL_CONTAINER_OF(s, struct row_buffer, sink);
+    if (h->is_flushed) {
+        h->to->end(h->to, rows);
+    }
+}
+
+/* Runs one join order with its rows buffered, and sends them if it succeeds. `rows` is the source of a single-table
+ * query, or NULL for a join. */
+static enum kl_rc run_buffered(struct kl__run *r, const struct kl_select *order, struct kl_source *rows,
+    struct kl_sink *to, struct kl_eval *ev, struct kl_err *err) {
+    struct row_buffer h = {.sink = {buffer_begin, buffer_row, buffer_end, NULL},
+        .to = to,
+        .budget = ev->budget,
+        .steps = kl_steps_prepaid(ev->steps),
+        .on_loop = r->on_loop};
+    struct kl_select_limits limits = {
+        .until = {.cancelled = r->ctx.until.cancelled, .deadline_ns = r->on_loop ? 0 : r->ctx.until.deadline_ns}};
+    struct kl_arena_mark mark = kl_arena_mark(ev->arena);
+    kl_materialized_init(&h.rows, r->ctx.charge);
+    enum kl_rc rc = rows != NULL ? kl_select_run(order, ev, rows, &h.sink, &limits, err)
+                                 : kl_joins_run(order, ev, &h.sink, &limits, err);
+    size_t n = h.rows.n;
+    if (rc == KL_OK && !h.is_flushed && (rc = flush_rows(&h, err)) == KL_OK) {
+        to->end(to, n);
+    }
+    kl_materialized_deinit(&h.rows);
+    kl_arena_rewind(ev->arena, mark);
+    return rc;
+}
+
+enum kl_rc kl__read_groups(struct kl__run *r, const struct kl_select *sel, struct kl_source *rows, struct kl_sink *to,
+    struct kl_eval *ev, struct kl_err *err) {
+    return ev->budget->limit > 0 ? run_buffered(r, sel, rows, to, ev, err) : KL_E_COSTLY;
+}
+
+/* ---- choosing the join order ---- */
+
+/* Returns the cost budget `most`, or sometimes a random one if the test setting execution.random_ways is set. */
+static uint64_t randomize_budget(const struct kl_eval *ev, uint64_t most) {
+    return most != UINT64_MAX && kl_eval_pick(ev, 4, 1) == 0 ? (uint64_t)1 << kl_eval_pick(ev, 14, 0) : most;
+}
+
+/* Runs the most promising join order. If that exceeds its share of the cost budget, runs the order that is cheapest
+ * without an early stop by LIMIT. Returns KL_E_COSTLY if the estimated or actual cost exceeds the statement's
+ * budget. */
+static enum kl_rc run_orders(struct tables *t, struct kl_eval *ev, struct kl_err *err) {
+    const struct kl__steps_read *in = t->in;
+    struct kl__run *r = t->run;
+    const struct kl_select *sel = in->plan->select;
+    struct kl_budget *budget = ev->budget;
+    struct kl_query_cost best = {.select = sel}, safe = best;
+    uint64_t most = in->must_finish ? UINT64_MAX : randomize_budget(ev, kl__native_budget(r, &t->sizes, in->plan));
+    budget->limit = most;
+    if (sel->alternative != NULL || (!r->on_loop && most != UINT64_MAX)) {
+        kl_joins_estimate_cost(sel, ev, &best, &safe);
+    }
+    if (r->analysis != NULL) {
+        r->analysis->budget = most;
+        r->analysis->expected = best.best_case;
+    }
+    if (kl_eval_pick(ev, 8, best.best_case <= (double)most) == 0 && most != UINT64_MAX) {
+        return KL_E_COSTLY;
+    }
+    if (best.select != safe.select && safe.worst_case < (double)most && !(in->plan->uses & KL_USES_SEQUENCE)) {
+        uint64_t trial = budget->spent + randomize_budget(ev, (uint64_t)safe.worst_case + KL_COST_STORED_LOOKUP);
+        budget->limit = KL_MIN(most, trial);
+        enum kl_rc rc = run_buffered(r, best.select, NULL, in->sink, ev, err);
+        if (rc != KL_E_COSTLY || budget->limit == UINT64_MAX) {
+            return rc;
+        }
+        kl_err_clear(err);
+        budget->limit = most == UINT64_MAX || r->on_loop ? most : most + budget->spent;
+        best = safe;
+    }
+    return run_buffered(r, best.select, NULL, in->sink, ev, err);
+}
+
+enum kl_rc kl__read_steps(struct kl__run *r, const struct kl__steps_read *in, struct kl_eval *ev, struct kl_err *err) {
+    struct tables tables = {.opener = {open_step, step_costs, size_step, count_step}, .run = r, .in = in};
+    struct kl_budget budget = {0};
+    struct kl_joins joins;
+    enum kl_rc rc = kl_joins_init(&joins, in->plan, &tables.opener, r->ctx.charge, err);
+    joins.is_timed = r->analysis != NULL;
+    ev->joins = &joins;
+    ev->budget = &budget;
+    rc = rc == KL_OK ? run_orders(&tables, ev, err) : rc;
+    if (rc == KL_E_COSTLY && !r->on_loop && budget.limit != UINT64_MAX) {
+        r->fallback_cost = budget.spent > budget.limit ? budget.spent : KL__IMMEDIATE_FALLBACK;
+    }
+    for (size_t i = 0; r->analysis != NULL && joins.steps != NULL && i < in->plan->n_steps; i++) {
+        r->analysis->steps[i] = joins.steps[i] != NULL ? joins.steps[i]->stats : (struct kl_step_stats){0};
+    }
+    if (r->analysis != NULL) {
+        r->analysis->spent = budget.spent;
+    }
+    kl_joins_deinit(&joins);
+    return rc;
+}
+
+enum kl_rc kl__write_with_steps(
+    struct kl__run *r, const struct kl__steps_read *in, struct kl__dml *d, enum kl_rc (*write)(struct kl__dml *d)) {
+    struct tables tables = {.opener = {open_step, step_costs, size_step, count_step}, .run = r, .in = in};
+    struct kl_budget budget = {.limit = UINT64_MAX};
+    struct kl_joins joins;
+    enum kl_rc rc = kl_joins_init(&joins, in->plan, &tables.opener, r->ctx.charge, d->err);
+    if (rc == KL_OK) {
+        d->ev.joins = &joins;
+        d->ev.budget = &budget;
+        rc = write(d);
+        d->ev.joins = NULL;
+        d->ev.budget = NULL;
+    }
+    kl_joins_deinit(&joins);
+    return rc;
+}

@@ -1,0 +1,40 @@
+/* Buffers the results of a transaction's statements until it is certain that the transaction will not run again. */
+#ifndef KL_REQUEST_RESULTS_H
+#define KL_REQUEST_RESULTS_H
+
+#include "request/request.h"
+
+struct kl__buffered_result;
+struct kl__rows;
+struct kl__workspace;
+/* A sink that buffers the results of a request's statements. It reads the index and the user of each statement from the
+ * request's kl_exec. */
+struct kl__results {
+    struct kl_sink sink;
+    struct kl_exec *request;
+    struct kl_arena *arena;
+    struct kl__buffered_result *first, **end;
+    /* If `direct` is set, rows are not buffered but passed to it, and kl__results_send only ends the result. */
+    struct kl_sink *direct;
+    const struct kl__workspace *ws; /* the transaction, if `direct` is set */
+};
+/* Initializes an empty result buffer for the request x. The arena must outlive it. */
+void kl__results_init(struct kl__results *a, struct kl_exec *x, struct kl_arena *arena);
+/* Returns the number of bytes of plain text that take as long to send as `rows`, which may be NULL. Stops counting
+ * above KL__LOOP_BYTES_MAX. */
+size_t kl__result_weight(const struct kl__rows *rows);
+/* Returns the rows of the last result, or NULL if it has none. */
+const struct kl__rows *kl__results_last_rows(const struct kl__results *a);
+/* Returns the sum of kl__result_weight over the buffered results. */
+size_t kl__results_weight(const struct kl__results *a);
+size_t kl__results_bytes(const struct kl__results *a); /* Returns the number of bytes that the buffered rows occupy. */
+/* Discards the buffered results and frees their rows. The buffer may already be empty. */
+void kl__results_clear(struct kl__results *a);
+/* Sends the buffered results to the request's sink in their original order. If the transaction's workspace ws is not
+ * NULL, its provisional _seq values are replaced with the committed values, or with NULL if it has not committed. */
+enum kl_rc kl__results_send(const struct kl__results *a, const struct kl__workspace *ws, struct kl_err *err);
+/* Sends the rows of one statement to `to`, replacing provisional _seq values as kl__results_send does. */
+enum kl_rc kl__send_result_rows(
+    const struct kl__rows *rows, const struct kl__workspace *ws, struct kl_sink *to, struct kl_err *err);
+
+#endif

@@ -1,0 +1,538 @@
+/* Runs the SQL statements of functions and triggers (sql/exec/routine.h), and fires AFTER triggers. Runs on the thread
+ * of the client's statement.
+ *
+ * A nested statement runs in the same workspace as the statement that called it, with the same user and deadline. Its
+ * writes therefore commit, roll back and restart with that statement. It has its own queue of events
+ * (dml/trigger_queue.h), which fire before the routine continues.
+ *
+ * The outer statement may be in the middle of a scan or of a row. It scans a copy of the transaction's earlier changes
+ * (kl__txn_isolate_reads), and the nested statement puts aside all state that the two would share (struct suspended).
+ *
+ * A writer thread has no workspace. It runs AFTER triggers directly over its pending batch, so that they cannot
+ * conflict. A routine that needs more than that returns KL_E_COSTLY. */
+#include "request/routine_host.h"
+#include "request/attempt.h"
+#include "request/cross_shard.h"
+#include "request/home.h"
+#include "sql/expr/seq.h"
+#include "sql/exec/trigger_depth.h"
+#include "sql/statement/statement.h"
+#include "storage/writer/exclusive.h"
+#include "txn/dml/trigger_queue.h"
+#include "sql/bind/routine_call.h"
+#include "txn/validate.h"
+
+#define TRIGGER_DEPTH_MAX 16
+
+struct kl__block_savepoint {
+    struct kl__block_savepoint *outer;
+    struct kl__savepoint at;
+};
+
+/* One statement of a routine. */
+struct nested {
+    struct kl__routine_host *host;
+    struct kl__txn *txn;
+    struct kl_frame *frame;
+    struct kl_arena arena;    /* freed when the statement ends */
+    struct kl__worker worker; /* provides the scratch arena for its query */
+    bool sees_writes;         /* see kl_routine_host */
+};
+
+static enum kl_rc fire_queue(struct kl__routine_host *host, struct kl__trigger_queue *queue, struct kl_err *err);
+
+/* Rejects a feature that only do_block.c provides. Omitting the Idempotency-Key may make a function run there. */
+static enum kl_rc fail_restricted(const struct nested *n, const char *feature, struct kl_err *err) {
+    bool is_trigger = n->host->trigger_depth > 0;
+    kl_fail(
+        err, KL_E_UNSUPPORTED, "%s is not supported in %s", feature, is_trigger ? "a trigger" : "this function call");
+    if (!is_trigger) {
+        kl_err_hint(err,
+            "Call the function as a whole statement, without an Idempotency-Key, an agent's token or EXECUTE AS USER.");
+        kl_err_set_mark(err, KL_MARK_KEY_REJECTED);
+    }
+    return KL_E_UNSUPPORTED;
+}
+
+/* ---- binding ---- */
+
+static enum kl_rc bind_sql(struct nested *n, struct kl_slice sql, struct kl_bound *ret, struct kl_err *err) {
+    const struct kl_params params = kl_routine_parameters(n->frame);
+    const struct kl_exec_part part = {sql, params.vals, params.n};
+    struct kl_sql_budget budget = kl__run_nested_budget(n->txn->run);
+    struct kl_sql_step *steps;
+    size_t n_steps;
+    KL_TRY(kl_sql_steps(sql, &budget, &n->arena, &steps, &n_steps, err));
+    if (n_steps > 0) {
+        return fail_restricted(n, "a data-modifying WITH", err);
+    }
+    return kl__run_bind_nested(n->txn->run, &part, &n->arena, ret, err);
+}
+
+static enum kl_rc bind_instruction(struct nested *n, struct kl_bound *ret, struct kl_err *err) {
+    struct kl_sql_budget budget = kl__run_nested_budget(n->txn->run);
+    struct kl_slice sql;
+    KL_TRY(kl_routine_statement(n->frame, &budget, &sql, err));
+    return bind_sql(n, sql, ret, err);
+}
+
+static enum kl_rc probe_statement(void *ctx, struct kl_slice sql, struct kl_err *err) {
+    struct kl_bound bound;
+    KL_TRY(bind_sql(ctx, sql, &bound, err));
+    kl_bound_release(&bound);
+    return KL_OK;
+}
+
+/* Rejects the tables that are not transactional, and one whose changes a VOLATILE function would wrongly miss. */
+static enum kl_rc check_tables(struct nested *n, const struct kl_plan *p, struct kl_err *err) {
+    const struct kl__write *delayed = n->host->base.delayed_write;
+    const struct kl_table *t;
+    for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
+        if (!kl__table_is_transactional(t)) {
+            kl_autofree char *feature = kl_xprintf("the STREAM or system table \"%s\"", t->name);
+            return fail_restricted(n, feature, err);
+        }
+        if (n->sees_writes && delayed != NULL &&
+            (delayed->input_rows == NULL || delayed->input_rows->n > 0 ||
+                delayed->bound->plan->kind == KL_PLAN_INSERT) &&
+            delayed->bound->plan->table->id == t->id) {
+            kl_fail(err, KL_E_UNSUPPORTED,
+                "a volatile function cannot access table %s while its statement searches for rows to write",
+                t->qualified.ptr);
+            kl_err_hint(err, "Declare the function STABLE if it does not need to see the statement's own changes.");
+            return KL_E_UNSUPPORTED;
+        }
+    }
+    return kl_plan_is_dml(p) && p->write->query != NULL ? check_tables(n, p->write->query, err) : KL_OK;
+}
+
+/* ---- statements ---- */
+
+enum kl_rc kl__check_assigned_seqs(const struct kl_frame *f, const struct kl__rows *rows, struct kl_err *err) {
+    if (rows == NULL || f->at->discards_rows) {
+        return KL_OK;
+    }
+    for (size_t i = 0; i < rows->n_cols; i++) {
+        struct kl__rows_pos pos = {0};
+        const struct kl_val *row;
+        bool is_seq =
+            kl_type_is_seq(rows->cols[i].type) && !kl_routine_ignores_columns(f, rows->cols + i, rows->n_cols - i);
+        while (is_seq && (row = kl__rows_next(rows, &pos)) != NULL) {
+            KL_TRY(row[i].null ? KL_OK : kl_check_committed_seq(row[i].i, err));
+        }
+    }
+    return KL_OK;
+}
+
+/* Describes the rows of a statement in *ret, and copies those that the instruction needs. */
+static enum kl_rc keep_result(
+    struct kl_frame *f, const struct kl__rows *rows, struct kl_routine_result *ret, struct kl_err *err) {
+    struct kl__rows_pos pos = {0};
+    KL_TRY(kl__check_assigned_seqs(f, rows, err));
+    KL_TRY(kl_routine_begin_rows(f, rows->cols, rows->n_cols, ret, err));
+    for (size_t i = 0; i < rows->n; i++) {
+        KL_TRY(kl_routine_add_row(f, kl__rows_next(rows, &pos), ret, err));
+    }
+    return KL_OK;
+}
+
+static enum kl_rc run_query(
+    struct nested *n, const struct kl_bound *b, struct kl_routine_result *ret, struct kl_err *err) {
+    struct kl__run *r = n->txn->run;
+    /* The read set is recorded first, because a handler can observe an error that the rows have caused. */
+    KL_TRY(kl__txn_note_read(n->txn, b, &n->arena, err));
+    struct kl__rows *rows = kl__rows_new(r->ctx.charge);
+    enum kl_rc rc = kl__read(r, b, &rows->sink, &n->worker, err);
+    *ret = (struct kl_routine_result){0};
+    if (rc == KL_OK && !kl_sql_call_has_no_result(b->plan)) {
+        rc = keep_result(n->frame, rows, ret, err);
+    }
+    kl__rows_free(rows);
+    return rc;
+}
+
+/* Calls kl__dml_run, and preserves the state that an outer write keeps in the writer. */
+static enum kl_rc write_rows(struct kl__run *r, struct kl__write *write, struct kl_err *err) {
+    struct kl__writer *w = r->writer;
+    const struct kl_scope scope =
+        kl_table_scope(write->bound->plan->table, r->ctx.session->user, r->engine->user_shards);
+    const struct kl_arena_mark mark = kl_arena_mark(&w->scratch);
+    struct kl__quota_changes quota = w->quota;
+    const struct kl_buf old_row = w->old;
+    w->old = (struct kl_buf){0};
+
+    enum kl_rc rc = kl__dml_run(write, w, kl__writer_shard(w, scope.shard), err);
+
+    kl_buf_deinit(&w->old);
+    w->old = old_row;
+    kl_arena_rewind(&w->scratch, mark);
+    w->quota.is_enforced = quota.is_enforced;
+    w->quota.obeys_table_quotas = quota.obeys_table_quotas;
+    return rc;
+}
+
+/* Runs an INSERT, UPDATE or DELETE, and then the triggers that it fires. */
+static enum kl_rc run_write(
+    struct nested *n, struct kl__write *write, struct kl_routine_result *ret, struct kl_err *err) {
+    struct kl__run *r = n->txn->run;
+    n->host->base.n_writes++;
+    enum kl_rc rc =
+        write->bound->plan->write->query != NULL ? kl__write_query(r, write, &n->worker, &n->arena, err) : KL_OK;
+    if (rc == KL_OK) {
+        rc = write_rows(r, write, err);
+    }
+    if (rc != KL_E_LOCKED) { /* a handler can observe the error, so a failed write has a read set too */
+        KL_TRY(kl__txn_note_write(n->txn, write, &n->arena, err));
+    }
+    KL_TRY(rc);
+
+    *ret = (struct kl_routine_result){.n_rows = write->affected + write->unchanged};
+    if (write->returning != NULL) {
+        KL_TRY(keep_result(n->frame, write->returning, ret, err));
+    }
+    return fire_queue(n->host, write->triggers, err);
+}
+
+/* Returns true if a writer thread can run a trigger's statement. It must be simple, and stay in the scope of the
+ * client's statement, because the command can roll back only that shard. */
+static bool fits_writer(const struct kl__run *r, const struct kl_plan *p) {
+    const struct kl_table *fired = r->stmts[r->current].bound.plan->table, *t = p->table;
+    if (!kl__plan_may_be_short(p) || p->uses & KL_USES_SEQUENCE || p->truncate ||
+        (p->n_subqueries > 0 && fired->type != KL_TABLE_SHARED)) {
+        return false;
+    }
+    if (t == NULL) {
+        return true;
+    }
+    const struct kl_scope scope = kl_table_scope(t, r->ctx.session->user, r->engine->user_shards);
+    return t->type == fired->type && t->per_user == NULL && !kl__scope_is_closed(r->engine, &scope, t->id);
+}
+
+/* Checks that the transaction can access the tables of a plan, and opens them in its workspace. */
+static enum kl_rc open_tables(struct nested *n, const struct kl_plan *p, struct kl_err *err) {
+    struct kl__run *r = n->txn->run;
+    KL_TRY(check_tables(n, p, err));
+    if (n->txn->ws == NULL) {
+        return fits_writer(r, p) ? KL_OK : KL_E_COSTLY;
+    }
+    KL_TRY(kl__footprint_add_plan(r, p, err));
+    KL_TRY(kl__run_check_routine_plan(r, p, err));
+    return kl__txn_open_plan(n->txn->ws, r->ctx.session->user, p, err);
+}
+
+static size_t count_calls(const struct kl_expr *e) {
+    size_t n = kl_sql_runs_statements(e);
+    for (size_t i = 0; i < e->n_args; i++) {
+        n += count_calls(e->args[i]);
+    }
+    return n;
+}
+
+/* Returns true for a write of one row whose only call precedes that write, and which reads nothing after the call. */
+static bool calls_before_writing(const struct kl_bound *b) {
+    const struct kl_plan *p = b->plan;
+    if (!kl_plan_is_dml(p) || p->uses & KL_USES_SEVERAL_CALLS || p->n_subqueries > 0 || kl_write_runs_queries(p) ||
+        p->write->n_returning > 0 || kl_triggers_need_host(p->write)) {
+        return false;
+    }
+    return p->kind == KL_PLAN_INSERT ? b->n_rows == 1 : p->access.pk != NULL;
+}
+
+/* Returns true if a plan may read, or call a STABLE routine, after it or one of its routines has written. */
+static bool needs_isolation(const struct kl_plan *p) {
+    if (p->uses & KL_USES_STATEMENTS) {
+        bool is_expression = p->kind == KL_PLAN_SELECT && p->table == NULL && !kl_plan_has_steps(p) &&
+                             p->select->n_output == 1 && p->select->filter == NULL;
+        return !is_expression || count_calls(p->select->output[0]) > 1;
+    }
+    if (!kl_plan_is_dml(p)) {
+        return false;
+    }
+    if (p->n_steps > 0) {
+        return true;
+    }
+
+    const struct kl_bound_trigger *lists[] = {
+        p->write->before_insert, p->write->before_update, p->write->before_delete};
+    for (size_t i = 0; i < KL_LEN(lists); i++) {
+        for (const struct kl_bound_trigger *t = lists[i]; t != NULL; t = t->next) {
+            if (t->body->needs_host && (t->body->is_stable || p->n_subqueries > 0)) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
+enum kl_rc kl__txn_isolate_reads(
+    struct kl__txn *x, const struct kl_bound *b, struct kl__isolation *ret, struct kl_err *err) {
+    const struct kl_plan *p = b->plan;
+    *ret = (struct kl__isolation){0};
+    if (x->ws == NULL || !needs_isolation(p) || calls_before_writing(b)) {
+        return KL_OK;
+    }
+
+    /* A write makes further copies for its own scan and for its policies. */
+    struct kl_charge *charge = x->run->writer->scratch.charge;
+    size_t bytes = kl__workspace_bytes(x->ws) * (1 + kl_plan_is_dml(p) + (p->n_subqueries > 0));
+    if (!kl_charge_add(charge, bytes)) {
+        return kl_charge_error(charge, err);
+    }
+    *ret = (struct kl__isolation){x->run->writer->reads_before ? NULL : kl__workspace_push_mark(x->ws), bytes};
+    return KL_OK;
+}
+
+void kl__txn_end_isolation(struct kl__txn *x, const struct kl__isolation *isolation) {
+    kl__workspace_pop_mark(x->ws, isolation->previous);
+    if (isolation->bytes > 0) {
+        kl_charge_sub(x->run->writer->scratch.charge, isolation->bytes);
+    }
+}
+
+/* A routine that locks a row expects to read what the previous holder has committed, which the statement's snapshot may
+ * lack. In that case, the statement runs again with its locks. */
+static enum kl_rc check_fresh(struct nested *n, const struct kl_plan *p, struct kl_err *err) {
+    if (!n->host->has_new_lock || !n->txn->read_committed) {
+        return KL_OK;
+    }
+    const struct kl_table *t;
+    for (size_t i = 0; (p->kind != KL_PLAN_INSERT || p->n_steps > 0) && (t = kl_plan_next_table(p, &i)) != NULL;) {
+        KL_TRY(kl__workspace_require_fresh(n->txn->ws, t, n->txn->run->ctx.session->user, err));
+    }
+    return kl_plan_is_dml(p) && p->write->query != NULL ? check_fresh(n, p->write->query, err) : KL_OK;
+}
+
+/* Checks and runs the bound SQL of the current instruction. */
+static enum kl_rc run_bound(
+    struct nested *n, const struct kl_bound *b, struct kl_routine_result *ret, struct kl_err *err) {
+    struct kl__run *r = n->txn->run;
+    const struct kl_plan *p = b->plan;
+    if ((!kl_plan_is_dml(p) && p->kind != KL_PLAN_SELECT) || b->explain != KL_EXPLAIN_NONE) {
+        return fail_restricted(n, b->explain != KL_EXPLAIN_NONE ? "EXPLAIN" : kl_plan_kind_name(p->kind), err);
+    }
+    bool writes = kl_plan_is_dml(p) || kl__plan_locks_rows(p) || p->uses & KL_USES_NOTIFY;
+    if (writes && (n->txn->read_only || r->request->block.read_only)) {
+        return kl_fail_state(err, KL_E_EXEC, KL_STATE_READ_ONLY_SQL_TRANSACTION,
+            "a function cannot write or lock rows in a read-only transaction");
+    }
+    if (writes && n->host->base.n_eager_queries > 0) {
+        kl_fail(
+            err, KL_E_UNSUPPORTED, "a function cannot write in a subquery or view whose rows are limited or filtered");
+        kl_err_hint(err, "Call the function in the outermost query, or use COALESCE to call it conditionally.");
+        return KL_E_UNSUPPORTED;
+    }
+    KL_TRY(kl_routine_check_ambiguity(&n->host->ambiguity, n->frame, kl_slice_str(n->frame->at->sql), n, err));
+    KL_TRY(open_tables(n, p, err));
+    KL_TRY(check_fresh(n, p, err));
+
+    r->row_locker = kl__plan_locks_rows(p) ? &n->txn->row_locker : NULL;
+    struct kl__isolation isolation;
+    KL_TRY(kl__txn_isolate_reads(n->txn, b, &isolation, err));
+    enum kl_rc rc;
+    if (kl_plan_is_dml(p)) {
+        struct kl__trigger_queue triggers;
+        struct kl__write write;
+        kl__write_init(r, b, &write);
+        write.keys = KL__KEYS_AS_DECLARED;
+        write.triggers = &triggers;
+        kl__trigger_queue_init(&triggers, n->arena.charge);
+        rc = run_write(n, &write, ret, err);
+        kl__trigger_queue_clear(&triggers);
+        kl__write_deinit(&write);
+    } else {
+        uint64_t n_locks = r->ctx.locker->n_acquired;
+        rc = run_query(n, b, ret, err);
+        n->host->has_new_lock |= n->txn->ws != NULL && r->ctx.locker->n_acquired != n_locks;
+    }
+    kl__txn_end_isolation(n->txn, &isolation);
+    return rc;
+}
+
+/* The state of the outer statement while a nested one runs. */
+struct suspended {
+    const struct kl_session *session;
+    struct kl_steps steps;
+    struct kl_policy_state *policy_state;
+    struct kl__pg_catalog *pg_catalog;
+    struct kl_row_locker *row_locker;
+    uint64_t fallback_cost;
+    bool reads_before, sees_writes, is_between_statements;
+};
+
+#define SWAP(a, b)                                                                                                     \
+    do {                                                                                                               \
+        typeof(a) first = (a);                                                                                         \
+        (a) = (b);                                                                                                     \
+        (b) = first;                                                                                                   \
+    } while (0)
+
+/* Exchanges the state of the running statement with *s. */
+static void exchange(struct kl__routine_host *host, struct suspended *s) {
+    struct kl__run *r = host->txn->run;
+    SWAP(s->session, r->ctx.session);
+    SWAP(s->steps, r->ctx.steps);
+    SWAP(s->policy_state, r->policy_state);
+    SWAP(s->pg_catalog, r->pg_catalog);
+    SWAP(s->row_locker, r->row_locker);
+    SWAP(s->fallback_cost, r->fallback_cost);
+    SWAP(s->reads_before, r->writer->reads_before);
+    SWAP(s->sees_writes, host->base.sees_writes);
+    SWAP(s->is_between_statements, host->is_between_statements);
+}
+
+/* Implements kl_routine_host.run. */
+static enum kl_rc run_statement(struct kl_routine_host *base, struct kl_frame *f, const struct kl_session *session,
+    struct kl_routine_result *ret, struct kl_err *err) {
+    struct kl__routine_host *host = KL_CONTAINER_OF(base, struct kl__routine_host, base);
+    struct kl__run *r = host->txn->run;
+    if (!host->is_between_statements && !kl__writer_may_wait(r->writer)) {
+        return KL_E_COSTLY;
+    }
+    if (r->writer->cat_is_ahead) {
+        return KL_E_STALE_PLAN; /* a new plan could use an index whose entries the snapshot lacks */
+    }
+    if (r->as_of != NULL) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "a function that accesses tables is not supported with AS OF");
+    }
+
+    struct nested n = {.host = host,
+        .txn = host->txn,
+        .frame = f,
+        .arena.charge = r->writer->scratch.charge,
+        .worker.engine = r->engine,
+        .sees_writes = base->sees_writes};
+    struct suspended other = {
+        .session = session, .steps = r->ctx.steps, .reads_before = r->writer->reads_before && !base->sees_writes};
+    struct kl_bound bound;
+    exchange(host, &other);
+    enum kl_rc rc = bind_instruction(&n, &bound, err);
+    if (rc == KL_OK) {
+        rc = run_bound(&n, &bound, ret, err);
+        kl_bound_release(&bound);
+    }
+    exchange(host, &other);
+
+    n.worker.scratch.charge = r->ctx.charge; /* the chunk that kl__worker_end has kept is still charged */
+    kl_arena_deinit(&n.worker.scratch);
+    kl_arena_deinit(&n.arena);
+    err->position = 0; /* it does not refer to the client's statement */
+    return rc;
+}
+
+/* ---- blocks with exception handlers ---- */
+
+static enum kl_rc begin_block(struct kl_routine_host *base, struct kl_err *err) {
+    struct kl__routine_host *host = KL_CONTAINER_OF(base, struct kl__routine_host, base);
+    struct kl__workspace *ws = host->txn->ws;
+    if (ws == NULL) {
+        return KL_E_COSTLY;
+    }
+    struct kl__block_savepoint *savepoint = kl_xmalloc(sizeof(*savepoint));
+    kl__workspace_leave(ws);
+    *savepoint = (struct kl__block_savepoint){host->savepoint, kl__workspace_save(ws)};
+    kl__workspace_enter(ws);
+    host->savepoint = savepoint;
+    return KL_OK;
+}
+
+/* Implements kl_routine_host.end_block. It cannot fail. */
+static enum kl_rc end_block(struct kl_routine_host *base, bool keeps_changes, struct kl_err *err) {
+    (void)err;
+    struct kl__routine_host *host = KL_CONTAINER_OF(base, struct kl__routine_host, base);
+    struct kl__workspace *ws = host->txn->ws;
+    kl_autofree struct kl__block_savepoint *savepoint = host->savepoint;
+    KL_ASSERT(savepoint != NULL);
+    kl__workspace_leave(ws);
+    if (keeps_changes) {
+        kl__workspace_forget(ws, &savepoint->at);
+    } else {
+        kl__workspace_restore(ws, &savepoint->at);
+    }
+    kl__workspace_enter(ws);
+    host->savepoint = savepoint->outer;
+    return KL_OK;
+}
+
+void kl__routine_host_begin(struct kl__routine_host *host, struct kl__txn *x) {
+    KL_ASSERT(x->run->ctx.routines == NULL);
+    *host =
+        (struct kl__routine_host){.base = {.run = run_statement, .begin_block = begin_block, .end_block = end_block},
+            .txn = x,
+            .ambiguity.probe = probe_statement};
+    x->run->ctx.routines = &host->base;
+}
+
+void kl__routine_host_end(struct kl__routine_host *host) {
+    KL_ASSERT(host->savepoint == NULL && host->base.depth == 0);
+    host->txn->run->ctx.routines = NULL;
+}
+
+/* ---- AFTER triggers ---- */
+
+/* Runs the triggers of one event. */
+static enum kl_rc fire_event(struct kl__run *r, struct kl__trigger_queue *queue, const struct kl__trigger_event *event,
+    struct kl_arena *arena, struct kl_err *err) {
+    const struct kl_bound_trigger *trigger = event->triggers;
+    for (uint64_t mask = event->mask; mask != 0; mask >>= 1, trigger = trigger->next) {
+        if (!(mask & 1)) {
+            continue;
+        }
+        struct kl_frame frame;
+        struct kl_eval ev;
+        KL_TRY(kl_deadline_check(&r->ctx.until, err));
+        kl__eval_init(r, &(struct kl_bound){0}, arena, &ev);
+        KL_TRY(kl_routine_start_trigger(&frame, trigger->body, &event->row, arena, err));
+        KL_TRY(kl__triggers_fill_tables(queue, event, &frame, err));
+        kl_trigger_enter();
+        KL_TRY(kl_trigger_leave(kl_routine_eval(&frame, &ev, err)));
+        kl_arena_reset(arena);
+    }
+    return KL_OK;
+}
+
+/* Fires the events of a finished statement in order. */
+static enum kl_rc fire_queue(struct kl__routine_host *host, struct kl__trigger_queue *queue, struct kl_err *err) {
+    if (queue->first == NULL) {
+        return KL_OK;
+    }
+    if (host->trigger_depth == TRIGGER_DEPTH_MAX) {
+        return kl_fail_state(err, KL_E_TOO_LARGE, KL_STATE_STATEMENT_TOO_COMPLEX,
+            "triggers can be nested at most %d levels deep", TRIGGER_DEPTH_MAX);
+    }
+
+    struct kl_arena arena = {.charge = queue->arena.charge};
+    enum kl_rc rc = KL_OK;
+    host->trigger_depth++;
+    host->is_between_statements = true;
+    for (const struct kl__trigger_event *event = queue->first; rc == KL_OK && event != NULL; event = event->next) {
+        rc = fire_event(host->txn->run, queue, event, &arena, err);
+    }
+    host->is_between_statements = false;
+    host->trigger_depth--;
+    kl_arena_deinit(&arena);
+    return rc;
+}
+
+static struct kl__routine_host *host_of(const struct kl__txn *x) {
+    KL_ASSERT(x->run->ctx.routines != NULL);
+    return KL_CONTAINER_OF(x->run->ctx.routines, struct kl__routine_host, base);
+}
+
+/* Fires the events within the time that the transaction may still use on the writer thread. */
+static enum kl_rc fire_on_writer(struct kl__txn *x, struct kl_err *err) {
+    int64_t begun_ns = kl_clock_mono_ns();
+    int64_t deadline_ns = kl__deadline_shorten(&x->run->ctx, KL__TXN_READ_NS - x->read_ns);
+    enum kl_rc rc = fire_queue(host_of(x), x->triggers, err);
+    x->read_ns += kl_clock_mono_ns() - begun_ns;
+    return kl__deadline_restore(&x->run->ctx, deadline_ns, rc);
+}
+
+enum kl_rc kl__txn_fire_triggers(struct kl__txn *x, struct kl_err *err) {
+    bool is_on_writer = x->ws == NULL && x->triggers->first != NULL;
+    enum kl_rc rc = is_on_writer ? fire_on_writer(x, err) : fire_queue(host_of(x), x->triggers, err);
+    if (rc == KL_E_CROSS_SHARD) {
+        kl_err_prefix(err, "in a trigger");
+    }
+    kl__trigger_queue_clear(x->triggers);
+    return rc;
+}

@@ -1,0 +1,37 @@
+/* Runs the SQL statements of functions and triggers inside the statement that calls them. See routine_host.c. */
+#ifndef KL_REQUEST_ROUTINE_HOST_H
+#define KL_REQUEST_ROUTINE_HOST_H
+
+#include "request/txn.h"
+#include "sql/bind/routine_dynamic.h"
+
+struct kl__routine_host {
+    struct kl_routine_host base;
+    struct kl__txn *txn;
+    struct kl__block_savepoint *savepoint; /* savepoint of the innermost block with exception handlers, or NULL */
+    unsigned trigger_depth;                /* number of nested queues of AFTER triggers that are firing */
+    bool is_between_statements;            /* true while an AFTER trigger runs, except within its own statements */
+    bool has_new_lock;                     /* true if a query has taken a lock since the snapshot */
+    struct kl_ambiguity_checker ambiguity;
+};
+
+/* Makes `host` serve the routines that the transaction's statements call, until kl__routine_host_end. */
+void kl__routine_host_begin(struct kl__routine_host *host, struct kl__txn *x);
+/* Detaches the host from its request. */
+void kl__routine_host_end(struct kl__routine_host *host);
+
+struct kl__isolation {
+    struct kl__read_mark *previous;
+    size_t bytes; /* memory that has been charged for copies of the transaction's changes */
+};
+
+/* Hides the writes of a plan's routines from the plan's own reads, if necessary. Fails if the memory is exhausted. */
+enum kl_rc kl__txn_isolate_reads(
+    struct kl__txn *x, const struct kl_bound *b, struct kl__isolation *ret, struct kl_err *err);
+/* Ends the effect of a successful kl__txn_isolate_reads. */
+void kl__txn_end_isolation(struct kl__txn *x, const struct kl__isolation *isolation);
+
+/* Fails if the frame's current instruction would assign a provisional _seq from `rows`, which may be NULL. */
+enum kl_rc kl__check_assigned_seqs(const struct kl_frame *f, const struct kl__rows *rows, struct kl_err *err);
+
+#endif

@@ -1,0 +1,381 @@
+/* The lifecycle that all requests share. A request's state (struct kl__run) is allocated in its arena, moves between
+ * the request's event loop, the query pool and the writer threads, and ends with one response.
+ *
+ * engine/exec.c decides which statement runs next, and statements return to it through r->resume. */
+#include "modules/users/audit.h"
+#include "system/pg_catalog/pg_catalog.h"
+#include "modules/users/users.h"
+#include "request/data_files.h"
+#include "request/home.h"
+#include "request/stream_row.h"
+#include "request/connector_hook.h"
+#include "request/function_call.h"
+#include "request/idempotency.h"
+#include "request/notices.h"
+#include "request/write_reach.h"
+#include "storage/writer/pool.h"
+#include "storage/writer/replicate.h"
+#include "storage/writer/sequence.h"
+#include "txn/open.h"
+
+#include <stdio.h>
+
+#define FAILED_SQL_BYTES 4000 /* maximum length of a failed statement's text after its values have been redacted */
+
+struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*resume)(struct kl__run *r)) {
+    struct kl__run *r = KL_ARENA_NEW(x->arena, struct kl__run);
+    x->notices = KL_ARENA_NEW(x->arena, struct kl_notices);
+    x->failed_sql = KL_SLICE_NONE;
+    x->result = (struct kl_result_fields){0};
+    kl_err_clear(&x->err);
+    if (r == NULL || x->notices == NULL) {
+        return NULL;
+    }
+    if (x->session.connection == NULL) {
+        x->queried.n = 0;
+        x->queried.has_overflowed = false;
+    }
+    r->request = x;
+    r->err = &x->err;
+    r->engine_loop = l;
+    r->engine = l->engine;
+    r->resume = resume;
+    r->query.session = &x->session;
+    r->query.sql = x->parts[0].sql;
+    r->query.rows = &x->rows_so_far;
+    r->query.percent = x->feed != NULL ? &x->feed->percent : NULL;
+    r->query.cancelled = &x->cancelled;
+    r->binding.cpu_ns = KL__TURN_NS;
+    r->timeout_ms = x->sets_timeout ? x->timeout_ms : r->engine->options.statement_timeout_ms;
+    r->timeout_is_explicit = x->sets_timeout;
+    r->ctx = (struct kl__context){.session = &x->session,
+        .charge = x->charge,
+        .until.cancelled = &x->cancelled,
+        .has_uploads = x->has_uploads,
+        .notices = x->notices};
+    const struct kl_document_row *row = kl_document_row_of(x);
+    if (row != NULL && (row->write->body.len > 0 || row->new_id != row->document.id)) { /* the content changes */
+        r->ctx.document_id = row->new_id;
+        r->ctx.document_table = row->document.table;
+    }
+    r->ctx.last_ids =
+        x->session.connection != NULL ? (struct kl_last_ids *)&x->session.connection->last_ids : &r->last_ids;
+    x->run = r;
+    x->session.actor = x->session.user;
+    x->session.actor_role = x->session.role;
+    r->locker = (struct kl__locker){.locks = r->engine->locks,
+        .is_limited = !kl__may_block_others(&x->session),
+        .connection = x->session.connection != NULL ? x->session.connection->id : 0,
+        .name = x->session.request_id,
+        .user = x->session.actor};
+    return r;
+}
+
+/* ---- ending a request ---- */
+
+/* Replaces the error with the one from kl_charge_error if the memory budget rejected an allocation. Running out of
+ * memory can cause many different errors, but only that one explains what to do. */
+static enum kl_rc prefer_memory_error(struct kl__run *r, enum kl_rc rc) {
+    const struct kl_charge *c = r->request->charge;
+    return rc != KL_OK && rc != KL_E_CANCELLED && c != NULL && c->refused > 0 ? kl_charge_error(c, r->err) : rc;
+}
+
+void kl__run_release_statements(struct kl__run *r) {
+    for (size_t i = 0; i < r->n_stmts; i++) {
+        struct kl__stmt *s = &r->stmts[i];
+        if (s->is_bound) {
+            kl_bound_release(&s->bound);
+            s->is_bound = false;
+        }
+        kl_table_unref(s->result_table);
+        kl__rows_free(s->rows);
+        s->result_table = NULL;
+        s->rows = NULL;
+    }
+    kl__data_files_free(r);
+}
+
+/* Releases the request's resources, detaches or rolls back its transaction, and calls its `done` callback with the
+ * final result. */
+static void end_run(struct kl__run *r, enum kl_rc rc) {
+    struct kl_exec *x = r->request;
+    size_t plans = kl_plan_cache_size(r->engine_loop->cache);
+    if (plans != r->engine_loop->plans_counted) {
+        r->engine->stats.plans += plans - r->engine_loop->plans_counted;
+        r->engine_loop->plans_counted = plans;
+    }
+    kl__counters_release(&r->counters);
+    kl__locks_release(&r->locker);
+    if (r->compound_results != NULL) {
+        kl__compound_end(r, false);
+    }
+    rc = r->open != NULL ? kl__run_detach_open(r, rc) : rc;
+    rc = rc != KL_OK && r->idempotency != NULL ? kl__idempotency_after_failure(r, rc) : rc;
+    kl__run_release_statements(r);
+    kl__running_leave(r->engine->activity.queries, &r->query.running);
+    kl_notices_finish(x->notices, x->arena);
+    x->rc = x->err.rc = rc;
+    x->done(x);
+}
+
+void kl__run_end(struct kl__run *r, enum kl_rc rc) { end_run(r, prefer_memory_error(r, rc)); }
+
+/* Error responses end up in logs and tickets, so they must not repeat passwords or credentials. */
+void kl__run_set_failed_sql(struct kl__run *r, const struct kl__stmt *s) {
+    struct kl_buf text = {0};
+    r->err->statement = r->stmts[r->n_stmts - 1].number > 1 ? (uint32_t)s->number : 0;
+    r->request->failed_sql = s->text.text;
+    if (kl_sql_has_secret(s->text.text)) {
+        kl_sql_redact(s->text.text, FAILED_SQL_BYTES, &text);
+        r->request->failed_sql = kl_arena_dup(r->request->arena, kl_buf_view(&text));
+        kl_buf_deinit(&text);
+    }
+}
+
+/* Returns true if a statement that can no longer be rolled back has changed something. A COMMIT without a BEGIN counts,
+ * because earlier requests may have written in its transaction. */
+static bool has_changed_something(const struct kl__run *r) {
+    bool has_begun = false;
+    for (size_t i = 0; i < r->n_final; i++) {
+        const struct kl__stmt *s = &r->stmts[i];
+        enum kl_plan_kind kind = s->is_bound ? s->bound.plan->kind : KL_PLAN_SELECT;
+        has_begun = has_begun || kind == KL_PLAN_BEGIN;
+        if (s->is_bound && s->bound.explain != KL_EXPLAIN_PLAN &&
+            (kl_plan_is_write(s->bound.plan) || kl__is_function_call(s) || kind == KL_PLAN_CLUSTER ||
+                kind == KL_PLAN_RESTORE || kind == KL_PLAN_RESTORE_TABLE || (kind == KL_PLAN_COMMIT && !has_begun))) {
+            return true;
+        }
+    }
+    return false;
+}
+
+void kl__run_fail(struct kl__run *r, enum kl_rc rc) {
+    const struct kl__stmt *s = &r->stmts[r->current];
+    if (rc == KL_E_CANCELLED) { /* use the same message regardless of which component noticed the cancellation */
+        kl_deadline_fail(rc, r->err);
+    }
+    rc = prefer_memory_error(r, rc);
+    if (kl__has_other_groups(r->engine)) {
+        rc = kl__run_redirect(r, rc);
+        if (rc == KL_E_CLUSTER_UNAVAILABLE && has_changed_something(r)) { /* a client would send the request again */
+            const struct kl_err cause = *r->err;
+            rc = kl_fail(r->err, KL_E_COMMIT_UNKNOWN, "%s; the statements before this one were executed", cause.msg);
+        }
+    }
+    if (rc == KL_E_NOT_LEADER && has_changed_something(r)) {
+        /* Earlier statements have already made changes, so do not return KL_E_NOT_LEADER, which would cause the whole
+         * request to be sent again. */
+        rc = kl_fail(r->err, KL_E_COMMIT_UNKNOWN,
+            "the cluster's leader changed: the statements before this one were executed, but this one and the rest "
+            "were not");
+    }
+    if (rc == KL_E_STALE_PLAN) {
+        rc = kl_fail(r->err, KL_E_CONFLICT, "the schema of the table keeps changing; try again");
+    }
+    if (r->err->msg[0] == '\0') {
+        kl_fail(r->err, rc, "%s", rc == KL_E_OVERLOADED ? "the server is overloaded; try again" : kl_rc_name(rc));
+    }
+    if (r->stmts[r->n_stmts - 1].number > 1 && r->request->session.connection == NULL) {
+        kl_err_name_statement(r->err, s->number);
+    }
+    kl__run_set_failed_sql(r, s);
+    end_run(r, rc);
+}
+
+/* ---- running a statement ---- */
+
+static int64_t transaction_start_us(const struct kl__run *r) {
+    if (r->request->block.started_us != 0) {
+        return r->request->block.started_us;
+    }
+    if (r->open != NULL) {
+        return r->open->started_us;
+    }
+    return r->txn_started_us != 0 ? r->txn_started_us : r->ctx.statement_us;
+}
+
+void kl__run_begin_statement(struct kl__run *r, size_t i) {
+    const struct kl__stmt *s = &r->stmts[i];
+    KL_ASSERT(i < r->n_stmts && s->is_bound);
+    r->current = i;
+    r->fallback_cost = 0;
+    r->ctx.session = &s->session;
+    r->ctx.locker = r->open != NULL ? &r->open->locker : &r->locker;
+    if (s->step_index == 0 && s->piece == 0 && r->do_block == NULL) {
+        /* If a statement was split into several internal statements, all of them use the timestamp of the first. */
+        r->ctx.statement_us = kl_clock_wall_us();
+    }
+    r->ctx.now_us = transaction_start_us(r);
+    r->request->as_user = s->session.user;
+    r->request->statement = s->number - 1;
+}
+
+void kl__run_message(struct kl__run *r, uint64_t rows, const char *fmt, ...) {
+    char text[512];
+    va_list ap;
+    va_start(ap, fmt);
+    vsnprintf(text, sizeof(text), fmt, ap);
+    va_end(ap);
+    r->request->sink->message(r->request->sink, rows, kl_slice_str(text));
+}
+
+enum kl_rc kl__run_add_job(struct kl__run *r, const char *id, struct kl_err *err) {
+    struct kl_result_fields *fields = &r->request->result;
+    size_t n = fields->n_job_ids;
+    if ((n & (n - 1)) == 0) { /* the capacity doubles at each power of two */
+        const char **ids = KL_ARENA_ARRAY(r->request->arena, const char *, n > 0 ? 2 * n : 1);
+        if (ids == NULL) {
+            return kl_fail_memory_limit(err);
+        }
+        for (size_t i = 0; i < n; i++) {
+            ids[i] = fields->job_ids[i];
+        }
+        fields->job_ids = ids;
+    }
+
+    fields->job_ids[n] = kl_arena_printf(r->request->arena, "%s", id);
+    if (fields->job_ids[n] == NULL) {
+        return kl_fail_memory_limit(err);
+    }
+    fields->n_job_ids++;
+    return KL_OK;
+}
+
+void kl__run_add_warning(struct kl__run *r, const char *warning) {
+    struct kl_result_fields *fields = &r->request->result;
+    const char *copy = kl_arena_printf(r->request->arena, "%s", warning);
+    if (copy != NULL && fields->n_warnings < KL_LEN(fields->warnings)) {
+        fields->warnings[fields->n_warnings++] = copy;
+    }
+}
+
+void kl__run_report_namespace(struct kl__run *r, struct kl_slice name) {
+    r->request->result.ns = kl_arena_dup(r->request->arena, name);
+    kl__run_message(r, 0, "Namespace switched to '%.*s'", KL_FMT(name));
+}
+
+void kl__eval_init(struct kl__run *r, const struct kl_bound *b, struct kl_arena *arena, struct kl_eval *ret) {
+    bool others_wait = r->on_loop || (r->writer != NULL && !kl__writer_may_wait(r->writer));
+    r->ctx.steps = others_wait ? kl_steps_brief() : kl_steps_with_deadline(r->ctx.until);
+    *ret = (struct kl_eval){
+        .params = b->vals,
+        .n_params = b->n_vals,
+        .session = r->ctx.session,
+        .now_us = r->ctx.now_us,
+        .statement_us = r->ctx.statement_us,
+        .time = b->plan != NULL ? b->plan->time : KL_TIME_DEFAULTS,
+        .ids = r->engine->options.ids,
+        .arena = arena,
+        .steps = &r->ctx.steps,
+        .until_change_us = r->turns_us,
+        .reads = r->reads,
+        .row_locker = r->row_locker,
+        .routines = r->ctx.routines,
+        .notices = r->ctx.notices,
+        .catalog = r->pg_catalog != NULL ? kl__pg_catalog_calls(r->pg_catalog) : NULL,
+    };
+    if (r->engine->options.random_path_seed != 0) {
+        r->random_state = r->random_state != 0
+                              ? r->random_state
+                              : (r->engine->options.random_path_seed << 32) + r->engine->stats.statements;
+        ret->rng_state = &r->random_state;
+    }
+}
+
+/* ---- the audit log ---- */
+
+static bool changes_nothing(enum kl_plan_kind k) {
+    return k == KL_PLAN_SHOW_STATS || k == KL_PLAN_DESCRIBE || k == KL_PLAN_DESCRIBE_HISTORY ||
+           k == KL_PLAN_SUBSCRIBE || kl__is_kill_on_any_node(k) || k == KL_PLAN_KILL_JOB || k == KL_PLAN_BACKUP ||
+           k == KL_PLAN_RESTORE || k == KL_PLAN_RESTORE_TABLE || k == KL_PLAN_COPY_TO;
+}
+
+void kl__run_audit(struct kl__run *r, const struct kl__stmt *s) {
+    struct kl__audit_entry e;
+    /* true if the statement runs under EXECUTE AS USER */
+    bool wrapped = !s->all_users && (s->inner.ptr != s->text.text.ptr || r->request->role.len > 0);
+    if (s->all_users && kl__user_batch_of(r->request) == NULL) {
+        kl__audit_all_users(r->engine, &s->session, s->inner);
+    }
+    if (wrapped && !kl__is_connector_request(r->request)) {
+        kl_engine_audit_act_as(r->engine, &s->session, s->bound.plan->kind, r->request->arena);
+    }
+    if (changes_nothing(s->bound.plan->kind) && kl__audit_of(s->bound.plan, &s->session, r->request->arena, &e)) {
+        if (wrapped) {
+            e.subject = s->session.user;
+        }
+        kl__audit_post(r->engine, &e);
+    }
+}
+
+/* KILL QUERY and KILL LIVE QUERY must work without a leader. Their audit entries are written once there is one. */
+enum kl_rc kl__run_check_audit(struct kl__run *r) {
+    for (size_t i = 0; i < r->n_stmts; i++) {
+        const struct kl__stmt *s = &r->stmts[i];
+        enum kl_plan_kind kind = s->is_bound ? s->bound.plan->kind : KL_PLAN_SELECT;
+        if ((kind == KL_PLAN_CLUSTER || (s->is_bound && s->bound.plan->uses & KL_USES_SEQUENCE)) &&
+            r->engine->follows) {
+            return kl__fail_not_leader(r->engine, r->err);
+        }
+        if (changes_nothing(kind) && !kl__is_kill_on_any_node(kind)) {
+            KL_TRY(kl_engine_check_can_audit(r->engine, r->err));
+        }
+    }
+    return KL_OK;
+}
+
+/* ---- moving between threads ---- */
+
+static void run_step(struct kl_task *t) {
+    struct kl__run *r = KL_CONTAINER_OF(t, struct kl__run, task);
+    r->query.waits = false;
+    r->step(r);
+}
+
+void kl__run_enter(struct kl__run *r) {
+    kl__running_enter(r->engine->activity.queries, &r->query.running);
+    r->ctx.begun_ns = r->query.running.started_ns;
+}
+
+void kl__run_to_loop(struct kl__run *r, void (*step)(struct kl__run *r)) {
+    r->step = step;
+    r->task.run = run_step;
+    kl_loop_post(r->engine_loop->loop, &r->task);
+}
+
+void kl__run_after_read_barrier(struct kl__run *r, void (*step)(struct kl__run *r)) {
+    r->step = step;
+    r->task.run = run_step;
+    kl_raft_read_barrier(r->engine->cluster, r->engine_loop->loop, &r->task, r->request->forwarded, &r->is_caught_up);
+}
+
+enum kl_rc kl__run_to_pool(struct kl__run *r, void (*step)(struct kl__run *r)) {
+    r->step = step;
+    r->query.waits = true;
+    r->turn = (struct kl_fair_task){.task.run = run_step,
+        .owner = kl_slice_hash(r->request->session.actor),
+        .deadline_ns = r->ctx.until.deadline_ns};
+    return r->engine->stopping ? KL_E_SHUTTING_DOWN : kl_pool_post_fair(r->engine->pool, &r->turn);
+}
+
+static void send_in_pool(struct kl__run *r) {
+    r->send(r);
+    kl__run_to_loop(r, r->sent);
+}
+
+void kl__run_send(struct kl__run *r, size_t bytes, void (*send)(struct kl__run *r), void (*sent)(struct kl__run *r)) {
+    if (bytes > KL__LOOP_BYTES_MAX) {
+        if (r->optimistic != NULL) {
+            /* Unblock other commits to the write's partitions, so that they do not wait for the query pool. */
+            kl__txn_hold_end(r->optimistic->hold);
+            r->optimistic->hold = NULL;
+        }
+        r->send = send;
+        r->sent = sent;
+        if (kl__run_to_pool(r, send_in_pool) == KL_OK) {
+            return;
+        }
+    }
+    send(r);
+    sent(r);
+}

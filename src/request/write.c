@@ -1,0 +1,393 @@
+/* The request's side of INSERT, UPDATE and DELETE.
+ *
+ *   loop ── writer (dml.c) ── loop: result
+ *             └ many rows, archived rows or a slow expression ┐
+ *   loop ── a query or costly triggers ─────────────────────> optimistic execution (optimistic.c) ── loop: result
+ *
+ * A write that contains a query therefore sees what it would see in PostgreSQL's READ COMMITTED, and never overwrites a
+ * row version that it has not seen.
+ *
+ * Rows of STREAM tables are stored in the writer thread's own memory, so no other thread can write them. For such a
+ * table, the nested query runs in the query pool and its rows are passed to the writer. Policy subqueries that the
+ * writer cannot evaluate immediately, and the slow filter of a DELETE, are also evaluated in the pool. */
+#include "request/attempt.h"
+#include "request/cross_shard.h"
+#include "request/lock_tables.h"
+#include "request/migration.h"
+#include "request/txn.h"
+#include "sql/expr/node.h"
+#include "storage/history/history.h"
+#include "storage/quota/quota.h"
+#include "storage/writer/exclusive.h"
+#include "storage/writer/pool.h"
+#include "txn/dml/foreign_keys.h"
+#include "txn/dml/trigger_queue.h"
+#include "request/notices.h"
+#include "request/results.h"
+#include "request/routine_host.h"
+
+#define BYPASSED_WRITES 32 /* see kl_engine_loop.costly_triggers */
+
+enum kl_rc kl__write_send_result(
+    struct kl__run *r, const struct kl__write *x, const struct kl__workspace *ws, struct kl_err *err) {
+    const struct kl_plan *p = x->bound->plan;
+    if (p->write->n_returning > 0) {
+        return kl__send_result_rows(x->returning, ws, r->request->sink, err);
+    }
+    const char *verb = kl_write_result_verb(p);
+    /* PostgreSQL clients expect the number of matched rows, including unchanged ones. */
+    uint64_t n = x->affected + (r->request->session.connection != NULL ? x->unchanged : 0);
+    if (x->skipped_other_users) {
+        r->request->result.has_notice = true;
+        kl__run_message(r, n,
+            "%s %llu row(s). Notice: %s is a USER table, so the statement did not apply to the rows of other users. "
+            "Use "
+            "EXECUTE AS USER for one user's rows, or EXECUTE AS ALL USERS for all rows",
+            verb, (unsigned long long)n, p->table->qualified.ptr);
+        return KL_OK;
+    }
+    kl__run_message(r, n, "%s %llu row(s)", verb, (unsigned long long)n);
+    return KL_OK;
+}
+
+/* ---- ending the statement ---- */
+
+static void end_write(struct kl__run *r) {
+    kl__write_deinit(&r->write);
+    kl__optimistic_end(r);
+    r->resume(r);
+}
+
+static void send_result(struct kl__run *r) {
+    struct kl_charge *charge = r->ctx.charge;
+    if (charge != NULL) {
+        charge->forced = true; /* the write has committed, so the memory limit must not make it appear to have failed */
+    }
+    int64_t change = r->optimistic != NULL ? kl__workspace_change(r->optimistic->ws) : r->write.change;
+    r->request->change = change != 0 ? change : r->request->change;
+    r->rc = kl__write_send_result(r, &r->write, r->optimistic != NULL ? r->optimistic->ws : NULL, r->err);
+    if (charge != NULL) {
+        charge->forced = false;
+    }
+}
+
+static void start_sending(struct kl__run *r) {
+    kl__run_send(r, kl__result_weight(r->write.returning), send_result, end_write);
+}
+
+static void find_notice(struct kl__run *r) {
+    kl__write_find_notice(r->engine, &r->write);
+    kl__run_to_loop(r, start_sending);
+}
+
+/* Sends the result of a write that has succeeded. The notice that other users' rows were not affected is omitted if the
+ * query pool is full. */
+static void finish_write(struct kl__run *r) {
+    if (!kl__write_may_need_notice(&r->write) || kl__run_to_pool(r, find_notice) != KL_OK) {
+        start_sending(r);
+    }
+}
+
+/* ---- optimistic execution ---- */
+
+/* Runs a write that is a transaction of its own, then its AFTER triggers, and then the deferred foreign key checks.
+ * `ws` is NULL on a writer thread, which defers no checks. */
+static enum kl_rc write_with_triggers(
+    struct kl__run *r, struct kl__workspace *ws, struct kl__write *x, struct kl__writer *w, struct kl_err *err) {
+    const struct kl_table *t = x->bound->plan->table;
+    const struct kl_scope scope = kl_table_scope(t, x->ctx->session->user, w->engine->user_shards);
+    if (x->rejected_rows == NULL && (t->n_triggers > 0 || t->n_children > 0)) {
+        x->keys = KL__KEYS_AS_DECLARED; /* a trigger may still satisfy a deferred foreign key */
+    }
+
+    struct kl__trigger_queue triggers;
+    struct kl__txn txn = {
+        .run = r, .ws = ws, .read_committed = true, .row_locker.lock = kl__txn_lock_row, .triggers = &triggers};
+    kl__trigger_queue_init(&triggers, w->scratch.charge);
+    x->triggers = &triggers;
+    struct kl__routine_host host;
+    kl__routine_host_begin(&host, &txn);
+    r->writer = w;
+
+    struct kl__isolation isolation;
+    enum kl_rc rc = kl__txn_isolate_reads(&txn, x->bound, &isolation, err);
+    if (rc == KL_OK) {
+        rc = kl__dml_run(x, w, kl__writer_shard(w, scope.shard), err);
+        kl__txn_end_isolation(&txn, &isolation);
+    }
+    if (rc == KL_OK) {
+        rc = kl__txn_fire_triggers(&txn, err);
+    }
+
+    r->writer = NULL;
+    kl__routine_host_end(&host);
+    x->triggers = NULL;
+    kl__trigger_queue_clear(&triggers);
+    return rc == KL_OK && ws != NULL ? kl__keys_check_deferred(w, x->ctx, true, err) : rc;
+}
+
+enum kl_rc kl__write_in_workspace(
+    struct kl__run *r, struct kl__workspace *ws, struct kl__write *x, struct kl_err *err) {
+    struct kl_slice user = x->ctx->session->user;
+    KL_TRY(kl__workspace_open(ws, x->bound->plan->table, user, err));
+    KL_TRY(kl__footprint_add_write(r, x->bound->plan->table, err)); /* selects the partition for pg_notify() */
+    struct kl__writer *w = kl__workspace_enter(ws);
+    enum kl_rc rc = write_with_triggers(r, ws, x, w, err);
+    kl__workspace_leave(ws);
+    if (rc == KL_E_CONFLICT) {
+        return kl_fail(err, KL_E_INTERNAL, "unexpected write conflict in a statement that runs on a private snapshot");
+    }
+    KL_TRY(rc);
+
+    /* The shards are known only now, because triggers can use both USER and SHARED tables. */
+    struct kl__optimistic *b = r->optimistic;
+    b->shards = KL_ARENA_ARRAY(&w->drain, struct kl__txn_shard, w->n_own);
+    if (b->shards == NULL) {
+        return kl_fail_memory_limit(err);
+    }
+    b->n_shards = 0;
+    for (uint16_t shard; kl__workspace_shard(ws, b->n_shards, &shard);) {
+        b->shards[b->n_shards++].shard = kl__shard(r->engine, shard);
+    }
+    return KL_OK;
+}
+
+static enum kl_rc run_optimistic(
+    struct kl__run *r, struct kl__workspace *ws, struct kl__worker *q, struct kl_err *err) {
+    if (!kl__plan_is_valid(kl__workspace_cat(ws), r->write.bound->plan)) {
+        return KL_E_STALE_PLAN;
+    }
+    kl__run_reset_notices(r);
+    if (kl_write_runs_queries(r->write.bound->plan)) {
+        KL_TRY(kl__lock_tables(r, &r->stmts[r->current], err));
+    }
+    if (r->write.bound->plan->write->query != NULL) {
+        KL_TRY(kl__write_query(r, &r->write, q, r->request->arena, err));
+    }
+    return kl__write_in_workspace(r, ws, &r->write, err);
+}
+
+static void optimistic_done(struct kl__run *r) {
+    kl__optimistic_copy_result(r);
+    if (r->rc == KL_OK) {
+        finish_write(r);
+        return;
+    }
+    r->err->position = 0;
+    end_write(r);
+}
+
+static void start_optimistic(struct kl__run *r) {
+    struct kl__optimistic *b = KL_ARENA_NEW(r->request->arena, struct kl__optimistic);
+    if (b == NULL) {
+        r->rc = kl_fail_memory_limit(r->err);
+        kl__run_to_loop(r, end_write);
+        return;
+    }
+    *b = (struct kl__optimistic){.write = run_optimistic, .done = optimistic_done};
+    kl__optimistic_start(r, b);
+}
+
+/* ---- on the writer thread ---- */
+
+static enum kl_rc apply_with_triggers(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    struct kl__run *r = KL_CONTAINER_OF(c, struct kl__run, write.cmd);
+    if (!kl__plan_is_valid(w->cat, r->write.bound->plan)) {
+        return KL_E_STALE_PLAN;
+    }
+    struct kl__attempt attempt;
+    kl__attempt_begin(&attempt, &r->ctx);
+    KL_TRY(kl__attempt_end(&attempt, r->engine, &r->ctx, write_with_triggers(r, NULL, &r->write, w, &c->err)));
+    KL_TRY(kl__quota_end(w, &c->err));
+    return kl__journal_end(w, &r->write.change, &c->err);
+}
+
+static uint8_t *writes_to_bypass(const struct kl__run *r) {
+    struct kl_engine_loop *l = r->engine_loop;
+    return &l->costly_triggers[r->write.bound->plan->table->id % KL_LEN(l->costly_triggers)];
+}
+
+static bool is_closed(const struct kl__cmd *c) {
+    const struct kl__write *x = KL_CONTAINER_OF(c, const struct kl__write, cmd);
+    const struct kl_table *t = x->bound->plan->table;
+    const struct kl_scope scope = kl_table_scope(t, x->ctx->session->user, c->engine->user_shards);
+    return kl__scope_is_closed(c->engine, &scope, t->id);
+}
+
+/* Returns true for a DELETE whose WHERE clause has not yet been evaluated into a list of matching rows. */
+static bool has_pending_filter(const struct kl__write *x) {
+    const struct kl_plan *p = x->bound->plan;
+    return p->kind == KL_PLAN_DELETE && p->dml->filter != NULL && x->input_rows == NULL;
+}
+
+/* Sends the _seq of each row of `src` that passes the filter of a DELETE to `to`. `row` is ev->row. */
+static enum kl_rc send_matching_seqs(const struct kl_plan *p, struct kl_source *src, struct kl_eval *ev,
+    struct kl_val *row, struct kl_sink *to, struct kl_err *err) {
+    const struct kl_sink_col col = {.name = KL_S("_seq"), .type = {.id = KL_T_BIGINT}};
+    enum kl_rc rc = to->begin(to, &col, 1, err);
+    while (rc == KL_OK) {
+        struct kl_arena_mark mark = kl_arena_mark(ev->arena);
+        bool matches = false;
+        rc = src->next(src, row, err);
+        if (rc == KL_OK) {
+            rc = kl_expr_test_row(p->dml->filter, ev, &matches, err);
+        }
+        if (rc == KL_OK && matches) {
+            rc = to->row(to, &row[p->table->n_cols], err);
+        }
+        kl_arena_rewind(ev->arena, mark);
+    }
+    return rc == KL_E_END ? KL_OK : rc;
+}
+
+/* Evaluates the filter of a DELETE from a STREAM table, and stores the _seq of the matching rows as the write's input.
+ * Rows of a stream never change, so the writer need not evaluate the filter again. Runs in the query pool. */
+static enum kl_rc choose_stream_rows(struct kl__run *r, struct kl_policy_state *g, struct kl_eval *ev) {
+    const struct kl_plan *p = r->write.bound->plan;
+    struct kl_val *row = KL_ARENA_ARRAY(ev->arena, struct kl_val, p->dml->n_slots);
+    const struct kl_scan scan = {.table = p->table,
+        .user = kl_table_scope(p->table, r->ctx.session->user, r->engine->user_shards).user,
+        .slots = p->dml->slots,
+        .n_slots = p->dml->n_slots,
+        .arena = ev->arena,
+        .until = &r->ctx.until,
+        .policy_filter = p->policy_filter,
+        .bypass_policies = p->policy_filter == NULL,
+        .policy_state = g};
+    struct kl_source *src;
+    if (row == NULL) {
+        return kl_fail(r->err, KL_E_NOMEM, "out of memory while reading table %s", p->table->qualified.ptr);
+    }
+    ev->row = row;
+    r->write.input_rows = kl__rows_new(r->ctx.charge);
+    KL_TRY(kl__open_path(r->engine, &scan, &p->access, ev, NULL, &src, r->err));
+    enum kl_rc rc = send_matching_seqs(p, src, ev, row, &r->write.input_rows->sink, r->err);
+    src->close(src);
+    return rc;
+}
+
+/* Does the slow parts of a write to a STREAM table in the query pool, and posts the command again. The writer thread
+ * then owns the request's state. */
+static void prepare_stream_write(struct kl__run *r) {
+    struct kl__read_view view;
+    struct kl_policy_state g;
+    struct kl_eval ev;
+    struct kl_expr_set *in_lists = NULL;
+    struct kl_arena *scratch = &((struct kl__worker *)kl_pool_thread_state())->scratch;
+    struct kl_arena_mark mark = kl_arena_mark(scratch);
+    kl__run_reset_notices(r);
+    kl__eval_init(r, r->write.bound, scratch, &ev);
+    ev.sets = &in_lists;
+    kl_policy_state_init(&g, r->engine, r->write.bound->plan, &ev);
+    kl__read_view_take(r->engine->options.store, &view);
+    g.base_scan = (struct kl_scan){.view = &view, .snap = view.snap, .until = &r->ctx.until};
+    enum kl_rc rc = kl__plan_is_valid_now(r->engine, r->write.bound->plan) ? KL_OK : KL_E_STALE_PLAN;
+    rc = rc == KL_OK ? kl_subqueries_read(&g.ev, NULL, r->err) : rc;
+    if (rc == KL_OK && has_pending_filter(&r->write)) {
+        rc = choose_stream_rows(r, &g, &ev);
+    }
+    r->write.sets = kl_sets_ref(g.subqueries.sets);
+    kl_policy_state_deinit(&g);
+    kl_expr__sets_free(in_lists);
+    kl_arena_rewind(scratch, mark);
+    kl_snapshot_release(r->engine->options.store, view.snap);
+    kl_err_clear(&r->write.cmd.err);
+    rc = rc == KL_OK ? kl__cmd_post(&r->write.cmd) : rc;
+    if (rc != KL_OK) {
+        r->rc = rc;
+        kl__run_to_loop(r, end_write);
+    }
+}
+
+static void repost_after_wait(struct kl__run *r) {
+    kl__run_reset_notices(r);
+    enum kl_rc rc = r->rc == KL_OK ? kl__cmd_post(&r->write.cmd) : r->rc;
+    if (rc != KL_OK) {
+        r->rc = rc;
+        end_write(r);
+    }
+}
+
+/* Handles the result of the writer command on the event loop. If the write was too slow for the writer thread, retries
+ * it with the slow work in the query pool. */
+static void write_done(struct kl_task *t) {
+    struct kl__cmd *c = KL_CONTAINER_OF(t, struct kl__cmd, task);
+    struct kl__run *r = KL_CONTAINER_OF(c, struct kl__run, write.cmd);
+    bool in_stream = r->write.bound->plan->table->type == KL_TABLE_STREAM;
+    r->rc = c->rc;
+    if (r->rc == KL_OK) {
+        finish_write(r);
+        return;
+    }
+    if (r->rc == KL_E_LOCKED) {
+        kl__run_wait_for_lock(r, repost_after_wait);
+        return;
+    }
+    bool takes_long = kl__needs_pool(r->rc);
+    if (takes_long && !in_stream) {
+        if (c->apply == apply_with_triggers && r->rc == KL_E_COSTLY) {
+            *writes_to_bypass(r) = BYPASSED_WRITES;
+        }
+        start_optimistic(r);
+        return;
+    }
+    bool lacks_sets = r->write.bound->plan->n_subqueries > 0 && r->write.sets == NULL;
+    if (takes_long && (lacks_sets || has_pending_filter(&r->write))) {
+        enum kl_rc rc = kl__run_to_pool(r, prepare_stream_write);
+        if (rc != KL_OK) {
+            r->rc = rc;
+            end_write(r);
+        }
+        return;
+    }
+    *r->err = c->err;
+    r->err->position = 0;
+    if (r->rc == KL_E_COSTLY) {
+        r->rc = kl_fail(r->err, KL_E_EXEC,
+            "an expression in a write to a STREAM table is too expensive to evaluate, because it would block other "
+            "writes");
+        kl_err_hint(
+            r->err, "Simplify the CHECK, RETURNING or topic conditions, or compute the values with INSERT ... SELECT.");
+    }
+    end_write(r);
+}
+
+/* Runs the nested query of a write to a STREAM table in the query pool, and posts the command. The writer thread then
+ * owns the request's state. */
+static void run_stream_query(struct kl__run *r) {
+    enum kl_rc rc = kl__write_query(r, &r->write, kl_pool_thread_state(), r->request->arena, r->err);
+    rc = rc == KL_OK ? kl__cmd_post(&r->write.cmd) : rc;
+    if (rc != KL_OK) {
+        r->rc = rc;
+        kl__run_to_loop(r, end_write);
+    }
+}
+
+void kl__write_start(struct kl__run *r) {
+    const struct kl_bound *b = &r->stmts[r->current].bound;
+    const struct kl_scope scope = kl_table_scope(b->plan->table, r->ctx.session->user, r->engine->user_shards);
+    const struct kl_plan_write *write = b->plan->write;
+    bool has_query = kl_write_runs_queries(b->plan);
+    bool has_triggers = write->after_insert != NULL || write->after_update != NULL || write->after_delete != NULL ||
+                        (kl_table_is_stored(b->plan->table) && kl_triggers_need_host(write));
+    kl__write_init(r, b, &r->write);
+    r->write.cmd = (struct kl__cmd){.engine = r->engine,
+        .loop = r->engine_loop->loop,
+        .shard = scope.shard,
+        .is_closed = is_closed,
+        .apply = has_triggers ? apply_with_triggers : kl__dml_apply,
+        .reads_batch = b->plan->table->type != KL_TABLE_STREAM,
+        .finish = write_done};
+
+    bool bypasses_writer = has_triggers && *writes_to_bypass(r) > 0;
+    *writes_to_bypass(r) -= bypasses_writer;
+    if (bypasses_writer || (has_query && b->plan->table->type != KL_TABLE_STREAM)) {
+        start_optimistic(r);
+        return;
+    }
+    enum kl_rc rc = has_query ? kl__run_to_pool(r, run_stream_query) : kl__cmd_post(&r->write.cmd);
+    if (rc != KL_OK) {
+        r->rc = rc;
+        kl__run_to_loop(r, end_write);
+    }
+}

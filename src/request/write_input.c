@@ -1,0 +1,108 @@
+/* Prepares an INSERT, UPDATE or DELETE, and computes its input rows in the query pool. */
+#include "request/cross_shard.h"
+#include "request/run.h"
+#include "storage/writer/pool.h"
+#include "sql/expr/seq.h"
+#include "sql/exec/routine.h"
+#include "sql/plan/step.h"
+#include "sql/expr/node.h"
+
+void kl__write_init(struct kl__run *r, const struct kl_bound *b, struct kl__write *x) {
+    *x = (struct kl__write){.ctx = &r->ctx, .bound = b, .with_subqueries = kl__write_with_subqueries};
+}
+
+enum kl_rc kl__check_stored_seqs(const struct kl__rows *rows, size_t first_col, struct kl_err *err) {
+    for (size_t i = first_col; i < rows->n_cols; i++) {
+        struct kl__rows_pos pos = {0};
+        const struct kl_val *vals;
+        bool is_seq = kl_type_is_seq(rows->cols[i].type);
+        while (is_seq && (vals = kl__rows_next(rows, &pos)) != NULL) {
+            if (!vals[i].null) {
+                KL_TRY(kl_check_committed_seq(vals[i].i, err));
+            }
+        }
+    }
+    return KL_OK;
+}
+
+static bool is_volatile(const struct kl_select *query) {
+    for (size_t i = 0; i < query->n_output; i++) {
+        if (query->output[i]->flags & KL_EXPR_VOLATILE) {
+            return true;
+        }
+    }
+    return query->filter != NULL && query->filter->flags & KL_EXPR_VOLATILE;
+}
+
+/* Returns true if a derived table may call a volatile function for all its rows before the first one is written. */
+static bool has_volatile_step(const struct kl_plan *p) {
+    for (size_t i = 0; i < p->n_steps; i++) {
+        const struct kl_step *step = p->steps[i];
+        for (size_t k = 0; step != NULL && step->query != NULL && k <= step->n_more; k++) {
+            if (is_volatile(k == 0 ? step->query : step->more[k - 1])) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
+/* Implements kl__write.stream_input. */
+static enum kl_rc stream_query(struct kl__write *x, struct kl_sink *to, struct kl_err *err) {
+    struct kl__run *r = KL_CONTAINER_OF(x->ctx, struct kl__run, ctx);
+    struct kl_bound q;
+    KL_TRY(kl_sql_query_values(x->bound, x->bound->plan->write->query, &r->writer->scratch, &q, err));
+
+    struct kl__worker worker = {.engine = r->engine}; /* an outer query may be using the thread's scratch arena */
+    r->ctx.routines->n_streams++;
+    enum kl_rc rc = kl__read(r, &q, to, &worker, err);
+    r->ctx.routines->n_streams--;
+    worker.scratch.charge = r->ctx.charge; /* the chunk that kl__worker_end has kept is still charged */
+    kl_arena_deinit(&worker.scratch);
+    return rc;
+}
+
+/* Collects the rows of a query, and lets the host of its functions know that they have not been written yet. */
+static enum kl_rc collect_query(
+    struct kl__run *r, struct kl__write *x, const struct kl_bound *q, struct kl__worker *w, struct kl_err *err) {
+    struct kl_routine_host *host = r->ctx.routines;
+    if (host == NULL || !(q->plan->uses & KL_USES_STATEMENTS)) {
+        return kl__read(r, q, &x->input_rows->sink, w, err);
+    }
+    const struct kl__write *outer = host->delayed_write;
+    host->delayed_write = x;
+    enum kl_rc rc = kl__read(r, q, &x->input_rows->sink, w, err);
+    host->delayed_write = outer;
+    return rc;
+}
+
+enum kl_rc kl__write_query(
+    struct kl__run *r, struct kl__write *x, struct kl__worker *w, struct kl_arena *arena, struct kl_err *err) {
+    struct kl_bound q;
+    KL_TRY(kl__footprint_add_plan(r, x->bound->plan, err));
+    if (x->input_rows == NULL) {
+        x->input_rows = kl__rows_new(r->ctx.charge);
+    }
+    kl__rows_clear(x->input_rows);
+
+    const struct kl_plan *p = x->bound->plan;
+    if (p->kind == KL_PLAN_INSERT && p->write->query->uses & KL_USES_STATEMENTS && r->ctx.routines != NULL &&
+        p->write->query->select->n_output == p->insert->n_targets && !has_volatile_step(p->write->query) &&
+        !kl_write_has_subqueries(p)) {
+        x->stream_input = stream_query;
+        return KL_OK;
+    }
+
+    KL_TRY(kl_sql_query_values(x->bound, x->bound->plan->write->query, arena, &q, err));
+    KL_TRY(collect_query(r, x, &q, w, err));
+    if (p->kind == KL_PLAN_INSERT && x->input_rows->n_cols != p->insert->n_targets) {
+        /* with SELECT * over data files, the number of columns is known only now */
+        kl_fail(err, KL_E_INVALID_SQL, "the query returns %zu columns, but INSERT expects %zu for table %s",
+            x->input_rows->n_cols, p->insert->n_targets, p->table->qualified.ptr);
+        kl_err_hint(err, "List the columns explicitly, as in INSERT INTO %s (a, b) SELECT x, y FROM ...",
+            p->table->qualified.ptr);
+        return KL_E_INVALID_SQL;
+    }
+    /* For UPDATE and DELETE, the first column only identifies the row. */
+    return kl__check_stored_seqs(x->input_rows, p->kind == KL_PLAN_INSERT ? 0 : 1, err);
+}

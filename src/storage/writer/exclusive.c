@@ -1,0 +1,36 @@
+/* Closed partitions, to which only one transaction may commit rows, and the tasks that wait for them (txn/hold.c). */
+#include "storage/writer/exclusive.h"
+#include "storage/writer/writer.h"
+
+void kl__partition_close(struct kl__writer *w, struct kl__closed *c) {
+    c->next = w->closed;
+    w->closed = c;
+}
+
+void kl__partition_open(struct kl__writer *w, const struct kl__closed *c) {
+    struct kl__closed **at = &w->closed;
+    while (*at != c) {
+        at = &(*at)->next;
+    }
+    *at = c->next;
+    struct kl_task *t = w->waiting;
+    w->waiting = w->last_waiting = NULL;
+    for (struct kl_task *next; t != NULL; t = next) {
+        next = t->next;
+        kl_mailbox_post_always(&w->box, t);
+    }
+}
+
+bool kl__scope_is_closed(const struct kl_engine *e, const struct kl_scope *scope, uint32_t table) {
+    const struct kl__closed *c = e->writers[scope->shard % e->n_writers].closed;
+    while (c != NULL && !(c->table == table && kl_slice_eq(c->scope.user, scope->user))) {
+        c = c->next;
+    }
+    return c != NULL;
+}
+
+void kl__wait_for_opening(struct kl__writer *w, struct kl_task *t) {
+    t->next = NULL;
+    *(w->last_waiting != NULL ? &w->last_waiting->next : &w->waiting) = t;
+    w->last_waiting = t;
+}

@@ -1,0 +1,45 @@
+/* The engine's state on event loops and query threads, and its timers. */
+#ifndef KL_STORAGE_WRITER_POOL_H
+#define KL_STORAGE_WRITER_POOL_H
+
+#include "storage/writer/writer.h"
+
+struct kl_engine_loop {
+    struct kl_engine *engine;
+    struct kl_engine_loop *next; /* next entry in engine->activity.loops; protected by engine->activity.loops_lock */
+    struct kl_loop *loop;
+    struct kl_plan_cache *cache;
+    struct kl_arena scratch;
+    struct kl__row_cache *rows;
+    size_t plans_counted;
+    /* By table ID modulo its length: the number of writes with AFTER triggers that bypass the writer thread, because
+     * a recent one was too costly for it. */
+    uint8_t costly_triggers[256];
+    struct kl_cat *cat; /* latest catalog snapshot seen, cached so that statements need not lock the catalog */
+};
+/* State of a query pool thread. */
+struct kl__worker {
+    struct kl_engine *engine;
+    struct kl_plan_cache *cache;
+    struct kl_arena scratch;
+};
+/* Registers a timer that calls `run` on the background thread after first_ms, and then every interval_ms. Timers do not
+ * run on followers unless `everywhere` is true. Must be called before the writer threads start. */
+void kl__timer_add(
+    struct kl_engine *e, void (*run)(struct kl_engine *e), int64_t first_ms, int64_t interval_ms, bool everywhere);
+/* Runs the timer with the callback `run` as soon as possible, regardless of its schedule. Any thread. */
+void kl__timer_run_now(struct kl_engine *e, void (*run)(struct kl_engine *e));
+/* Posts the timers that are due, and returns the time at which the next one is due. Writer 0 only. */
+int64_t kl__timers_tick(struct kl_engine *e, int64_t now_ns);
+/* Starts the query pool and the single-threaded pools for background work. */
+void kl__pools_start(struct kl_engine *e);
+/* Creates the state for a thread that runs queries. Free it with kl__worker_free. */
+struct kl__worker *kl__worker_new(struct kl_engine *e);
+/* Charges the worker's scratch memory to `charge`, which may be NULL, until kl__worker_end. */
+void kl__worker_begin(struct kl__worker *w, struct kl_charge *charge);
+/* Resets the worker's scratch memory and stops charging for it. */
+void kl__worker_end(struct kl__worker *w);
+/* Frees the worker. Accepts NULL. */
+void kl__worker_free(struct kl__worker *w);
+
+#endif

@@ -1,0 +1,325 @@
+/* Resumable work on all partitions; see walk.h. */
+#include "storage/writer/shard_map.h"
+#include "storage/writer/walk.h"
+#include "kv/key.h"
+
+#define STEP_OPERATIONS 4096
+#define STEP_BYTES ((size_t)1 << 20)
+#define STEP_VISITS 8192 /* maximum number of callbacks and seeks in a step */
+#define LARGE_STEP_VISITS ((size_t)1 << 20)
+#define UNSAVED_STEPS_MAX 64 /* the position is saved after this many steps without work */
+/* A smaller partition is deleted key by key, because RocksDB sorts all range deletions of a memtable again for the
+ * first reader after each new one. */
+#define RANGE_KEYS 4096
+#define RANGE_BYTES ((uint64_t)4 << 20)
+#define STORED_KEY_BYTES 8 /* typical size of a key after compression */
+
+/* ---- the position ---- */
+
+static struct kl_slice position_key(enum kl__walk_kind kind, uint64_t number, struct kl_key *out) {
+    const char prefix[] = {KL_META_WALK, (char)kind};
+    out->len = 0;
+    kl_key_append(out, kl_slice(prefix, sizeof(prefix)));
+    kl_key_append_be64(out, number);
+    return kl_key_view(out);
+}
+
+void kl__walk_forget(struct kl_batch *batch, enum kl__walk_kind kind, uint64_t number) {
+    struct kl_key key;
+    kl_batch_del(batch, KL_CF_META, position_key(kind, number, &key));
+}
+
+/* Moves to the saved position, or to the start if there is no valid one. */
+static enum kl_rc load_position(struct kl__walk *walk, struct kl_err *err) {
+    struct kl_key key;
+    struct kl_pinned record;
+    struct kl_reader r;
+    walk->phase = walk->cursor.len = 0;
+    walk->shard = KL_SHARD_SHARED;
+    enum kl_rc rc = kl_kv_get(
+        walk->engine->options.store, NULL, KL_CF_META, position_key(walk->kind, walk->number, &key), &record, err);
+    if (rc != KL_OK) {
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+    walk->is_saved = true;
+    kl_reader_init(&r, record.value);
+    uint8_t phase = kl_read_u8(&r);
+    uint16_t shard = kl_read_be16(&r);
+    if (!r.failed && phase <= walk->n_phases && shard >= KL_SHARD_SHARED && shard < walk->engine->n_shards &&
+        record.value.len <= sizeof(key.data)) {
+        walk->phase = phase;
+        walk->shard = shard;
+        kl_key_append(&walk->cursor, kl_slice(r.ptr, (size_t)(r.end - r.ptr)));
+    }
+    kl_pinned_release(&record);
+    return KL_OK;
+}
+
+/* Adds the position to the batch. Only a row's key is saved entirely, because other keys contain column values, which
+ * must not outlive the erasure of their user. */
+static void save_position(struct kl__walk *walk) {
+    const char head[] = {(char)walk->phase, (char)(walk->shard >> 8), (char)walk->shard};
+    struct kl_key key, value = {0};
+    struct kl_slice cursor = kl_key_view(&walk->cursor), rest;
+    struct kl_scope scope;
+    uint32_t id;
+    kl_key_append(&value, kl_slice(head, sizeof(head)));
+    if (kl_key_parse(cursor, &scope, &id, &rest) == KL_OK) {
+        size_t seq_bytes = walk->phases[walk->phase].cf == KL_CF_ROW ? sizeof(int64_t) : 0;
+        kl_key_append(&value, kl_slice_head(cursor, cursor.len - rest.len + seq_bytes));
+    }
+    kl_batch_put(walk->batch, KL_CF_META, position_key(walk->kind, walk->number, &key), kl_key_view(&value));
+    walk->is_saved = true;
+    walk->unsaved_steps = 0;
+}
+
+double kl__walk_progress(const struct kl__walk *walk) {
+    return ((double)walk->phase + (double)walk->shard / walk->engine->n_shards) / (double)walk->n_phases;
+}
+
+/* ---- commits ---- */
+
+struct command {
+    struct kl__awaited awaited;
+    struct kl__walk *walk;
+};
+
+static enum kl_rc apply_work(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    struct kl__walk *walk = KL_CONTAINER_OF(c, struct command, awaited.cmd)->walk;
+    if (walk->apply != NULL) {
+        KL_TRY(walk->apply(walk, w, s, &c->err));
+    }
+    kl_batch_append(s->batch, walk->batch, NULL);
+    return KL_OK;
+}
+
+static bool has_work(const struct kl__walk *walk) {
+    return walk->items.len > 0 || walk->items.failed || kl_batch_count(walk->batch) > 0;
+}
+
+bool kl__walk_fills_commit(const struct kl__walk *walk) {
+    return walk->n_operations + kl_batch_count(walk->batch) >= STEP_OPERATIONS ||
+           walk->items.len + kl_batch_bytes(walk->batch) >= STEP_BYTES;
+}
+
+static bool is_full(const struct kl__walk *walk) {
+    return walk->large_commit_bytes > 0 ? walk->items.len >= walk->large_commit_bytes : kl__walk_fills_commit(walk);
+}
+
+/* Commits and clears the collected work, if there is any. */
+static enum kl_rc commit_work(struct kl__walk *walk, uint16_t shard, struct kl_err *err) {
+    struct command c = {.walk = walk};
+    if (!has_work(walk)) {
+        return KL_OK;
+    }
+    if (walk->items.failed) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
+    if (walk->prepare != NULL) {
+        KL_TRY(walk->prepare(walk, err));
+    }
+    KL_TRY(kl_fault_check("walk.commit", err));
+    kl__awaited_init(&c.awaited, walk->engine, shard, apply_work);
+    kl__cmd_post_always(&c.awaited.cmd);
+    KL_TRY(kl__awaited_end(&c.awaited, KL_OK, err));
+    kl_batch_clear(walk->batch);
+    kl_buf_clear(&walk->items);
+    walk->n_operations = 0;
+    return KL_OK;
+}
+
+static enum kl_rc check_stop(const struct kl__walk *walk, struct kl_err *err) {
+    return walk->until != NULL ? kl_deadline_check(walk->until, err) : KL_OK;
+}
+
+enum kl_rc kl__walk_commit_if_full(struct kl__walk *walk, struct kl_err *err) {
+    if (!is_full(walk)) {
+        return KL_OK;
+    }
+    KL_TRY(check_stop(walk, err));
+    walk->has_committed = true;
+    return commit_work(walk, walk->shard, err);
+}
+
+/* ---- reading ---- */
+
+static bool is_in_partition(const struct kl__walk *walk) {
+    return kl_iter_valid(walk->it) && kl_slice_starts_with(kl_iter_key(walk->it), kl_key_view(&walk->prefix));
+}
+
+uint64_t kl__walk_delete_partition(struct kl__walk *walk) {
+    enum kl_cf cf = walk->phases[walk->phase].cf;
+    uint64_t bytes = 0;
+    kl_batch_save_point(walk->batch);
+    for (size_t n = 1; is_in_partition(walk); kl_iter_next(walk->it), n++) {
+        if (n == RANGE_KEYS || bytes >= RANGE_BYTES) {
+            struct kl_key end = walk->prefix;
+            kl_key_next_prefix(&end);
+            kl_batch_rollback(walk->batch);
+            kl_batch_del_range(walk->batch, cf, kl_key_view(&walk->prefix), kl_key_view(&end));
+            walk->n_operations += STEP_OPERATIONS / 64; /* limits the keys that one step reads */
+            return 0;
+        }
+        kl_batch_del(walk->batch, cf, kl_iter_key(walk->it));
+        bytes += STORED_KEY_BYTES + kl_iter_value(walk->it).len;
+    }
+    kl_batch_release_save_point(walk->batch);
+    return bytes;
+}
+
+/* Sets walk->scope and walk->prefix for the scope of the current key. */
+static enum kl_rc enter_scope(struct kl__walk *walk, const struct kl__walk_phase *phase, struct kl_err *err) {
+    struct kl_slice rest;
+    uint32_t id;
+    if (kl_key_parse(kl_iter_key(walk->it), &walk->scope, &id, &rest) != KL_OK) {
+        return kl_fail(err, KL_E_CORRUPT, "a key in the store is corrupt");
+    }
+    kl_key_partition(&walk->prefix, &walk->scope, phase->id);
+    kl_key_append(&walk->prefix, phase->suffix);
+    return kl_key_parse(kl_key_view(&walk->prefix), &walk->scope, &id, &rest);
+}
+
+/* Advances to the current scope's partition if it is ahead, and otherwise to the next scope. */
+static void skip_keys(struct kl__walk *walk, bool is_ahead) {
+    struct kl_key end;
+    kl_key_scope(&end, &walk->scope);
+    kl_key_next_prefix(&end);
+    struct kl_slice target = kl_key_view(is_ahead ? &walk->prefix : &end);
+    kl_iter_next(walk->it); /* often sufficient, and much cheaper than a seek */
+    if (kl_iter_valid(walk->it) && kl_slice_cmp(kl_iter_key(walk->it), target) < 0) {
+        kl_iter_seek(walk->it, target);
+    }
+}
+
+/* Visits keys from the cursor on until the step is full, and moves the cursor. It is empty at the end of the shard. */
+static enum kl_rc visit_keys(struct kl__walk *walk, const struct kl__walk_phase *phase, struct kl_err *err) {
+    bool has_visited = false;
+    size_t max_visits = walk->large_commit_bytes > 0 ? LARGE_STEP_VISITS : STEP_VISITS;
+    kl_iter_seek(walk->it, kl_key_view(&walk->cursor));
+    for (size_t n = 0; n < max_visits && !is_full(walk) && !walk->has_committed && kl_iter_valid(walk->it); n++) {
+        walk->is_first_key = !has_visited || !is_in_partition(walk);
+        if (walk->is_first_key) {
+            KL_TRY(enter_scope(walk, phase, err));
+            has_visited = is_in_partition(walk);
+        }
+        if (!has_visited) {
+            skip_keys(walk, kl_slice_cmp(kl_iter_key(walk->it), kl_key_view(&walk->prefix)) < 0);
+        } else if (phase->visit_key != NULL) {
+            KL_TRY(phase->visit_key(walk, err));
+            kl_iter_next(walk->it);
+        } else {
+            KL_TRY(phase->visit_partition(walk, err));
+            if (is_in_partition(walk)) {
+                skip_keys(walk, false);
+            }
+        }
+    }
+    walk->cursor.len = 0;
+    if (kl_iter_valid(walk->it)) {
+        kl_key_append(&walk->cursor, kl_slice_head(kl_iter_key(walk->it), sizeof(walk->cursor.data)));
+    }
+    return KL_OK;
+}
+
+/* Collects the work of one step. */
+static enum kl_rc read_step(struct kl__walk *walk, const struct kl__walk_phase *phase, struct kl_err *err) {
+    struct kl_kv *store = walk->engine->options.store;
+    const char shard[] = {(char)(walk->shard >> 8), (char)walk->shard};
+    if (phase->visit_key == NULL && phase->visit_partition == NULL) {
+        walk->cursor.len = 0;
+        return KL_OK;
+    }
+    walk->snap = walk->fixed_snap != NULL ? walk->fixed_snap : kl_snapshot_take(store);
+    walk->it = kl_iter_new(store, &(struct kl_iter_options){.cf = phase->cf,
+                                      .prefix = {shard, sizeof(shard)},
+                                      .snap = walk->snap,
+                                      .reads_once = walk->large_commit_bytes > 0});
+    enum kl_rc rc = kl_iter_end(walk->it, visit_keys(walk, phase, err), err);
+    if (walk->fixed_snap == NULL) {
+        kl_snapshot_release(store, walk->snap);
+    }
+    walk->unsaved_steps += walk->cursor.len > 0;
+    return rc;
+}
+
+void kl__seek_shard(struct kl_iter *it, uint16_t shard) {
+    const char prefix[] = {(char)(shard >> 8), (char)shard};
+    kl_iter_seek(it, kl_slice(prefix, sizeof(prefix)));
+}
+
+uint16_t kl__shard_at(struct kl_iter *it) {
+    if (!kl_iter_valid(it)) {
+        return UINT16_MAX;
+    }
+    struct kl_reader key;
+    kl_reader_init(&key, kl_iter_key(it));
+    uint16_t shard = kl_read_be16(&key);
+    return key.failed ? UINT16_MAX : shard;
+}
+
+/* Moves to the next shard that has keys in the phase's column family, or else to the next phase. Skipping a shard that
+ * is empty now is the same as reading it now. */
+static enum kl_rc leave_shard(struct kl__walk *walk, struct kl_err *err) {
+    const struct kl_iter_options options = {.cf = walk->phases[walk->phase].cf, .snap = walk->fixed_snap};
+    struct kl_iter *it = kl_iter_new(walk->engine->options.store, &options);
+    kl__seek_shard(it, walk->shard + 1);
+    walk->shard = kl__shard_at(it);
+    if (walk->shard >= walk->engine->n_shards) {
+        walk->shard = KL_SHARD_SHARED;
+        walk->phase++;
+    }
+    return kl_iter_end(it, KL_OK, err);
+}
+
+/* Reads and commits one step, or deletes the position after the last one. */
+static enum kl_rc run_step(struct kl__walk *walk, struct kl_err *err) {
+    KL_TRY(check_stop(walk, err));
+    if (walk->shard == 0) {
+        KL_TRY(load_position(walk, err));
+    }
+    bool is_owned = kl__owns_shard(walk->engine, walk->shard);
+    uint16_t shard = is_owned ? walk->shard : KL_SHARD_META;
+    if (walk->phase == walk->n_phases) {
+        if (walk->is_saved) {
+            KL_TRY(kl_fault_check("walk.finish", err));
+            kl__walk_forget(walk->batch, walk->kind, walk->number);
+        }
+        KL_TRY(commit_work(walk, shard, err));
+        return KL_E_END;
+    }
+
+    if (is_owned) {
+        KL_TRY(read_step(walk, &walk->phases[walk->phase], err));
+    } else {
+        walk->cursor.len = 0;
+    }
+    if (walk->cursor.len == 0) {
+        KL_TRY(leave_shard(walk, err));
+    }
+    if (walk->kind != KL__WALK_UNSAVED && (has_work(walk) || walk->unsaved_steps >= UNSAVED_STEPS_MAX)) {
+        save_position(walk);
+    }
+    return commit_work(walk, shard, err);
+}
+
+enum kl_rc kl__walk_step(struct kl__walk *walk, struct kl_err *err) {
+    walk->batch = kl_batch_new(walk->engine->options.store);
+    walk->items = (struct kl_buf){0};
+    walk->n_operations = 0;
+    walk->has_committed = false;
+    enum kl_rc rc = run_step(walk, err);
+    kl_batch_free(walk->batch);
+    kl_buf_deinit(&walk->items);
+    if (rc != KL_OK) {
+        walk->shard = 0;
+    }
+    return rc;
+}
+
+enum kl_rc kl__walk_run(struct kl__walk *walk, struct kl_err *err) {
+    enum kl_rc rc = KL_OK;
+    while (rc == KL_OK) {
+        rc = walk->step != NULL ? walk->step(walk, err) : kl__walk_step(walk, err);
+    }
+    return rc == KL_E_END ? KL_OK : rc;
+}

@@ -1,0 +1,913 @@
+/* Shard writer threads.
+ *
+ * A writer is one thread with one bounded mailbox. It dequeues up to KL__DRAIN_MAX tasks, runs them, commits them
+ * together and sends the responses. The next batch accumulates in the mailbox during the commit. There are two kinds of
+ * tasks:
+ *
+ *   kl__cmd        shares the batch; runs under a savepoint of its shard's kl_batch, so a failure rolls back only
+ *                  that command
+ *   kl_shard_call  a barrier; pending commands are committed first, so it sees exactly the acknowledged writes
+ *
+ * After a commit, the listener (live queries) is notified before the responses are sent. A client that has received its
+ * response can therefore rely on the event having been queued.
+ *
+ * A catalog change to a table runs on writer 0 while all other writers are paused between batches. This orders the
+ * schema change before the first row written under it on every writer, and keeps a check such as "the table is empty"
+ * valid while the change is made. */
+#include "storage/writer/channels.h"
+#include "storage/writer/exclusive.h"
+#include "storage/writer/pool.h"
+#include "storage/writer/feed.h"
+#include "storage/writer/replicate.h"
+#include "storage/writer/shard_map.h"
+#include "storage/writer/standing_ops.h"
+#include "storage/writer/stream_rows.h"
+#include "storage/writer/watch.h"
+#include "storage/writer/writer.h"
+#include "catalog/compare.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+
+#define TARGET "engine"
+#define DRAIN_BYTES ((size_t)1 << 30)
+#define SCRATCH_BYTES ((size_t)256 << 20)
+#define KEEP_CHANGES 65536 /* largest capacity of the change lists that is kept between batches */
+
+static __thread struct kl__writer *current_writer;
+
+struct kl__writer *kl__writer_current(void) {
+    return current_writer;
+}
+void kl__writer_set_current(struct kl__writer *w) { current_writer = w; }
+
+struct kl__shard *kl__shard(struct kl_engine *e, uint16_t id) {
+    KL_ASSERT(id < e->n_shards);
+    return &e->shards[id];
+}
+
+struct kl__shard *kl__writer_shard(struct kl__writer *w, uint16_t id) {
+    for (size_t i = 0; i < w->n_own; i++) {
+        if (w->own[i].id == id) {
+            return &w->own[i];
+        }
+    }
+    KL_ASSERT(w->kind == KL__ON_WRITER);
+    return kl__shard(w->engine, id);
+}
+
+static struct kl__writer *writer_of(struct kl_engine *e, uint16_t shard) { return &e->writers[shard % e->n_writers]; }
+
+/* ---- commands ---- */
+
+/* Calls the command's `apply`. With sharding, fences the command here, so that it cannot fail the whole batch. */
+static enum kl_rc apply_cmd(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    if (!kl__is_sharded(c->engine)) {
+        return c->apply(c, w, s);
+    }
+    size_t first = kl_batch_count(s->batch);
+    if (s->id != KL_SHARD_META && !kl__holds_lost_shard(c->engine, s->id)) {
+        KL_TRY(kl__fence_shard(c->engine, s->id, NULL, NULL, &c->err));
+    }
+    KL_TRY(c->apply(c, w, s));
+    return kl__fence_batch(c->engine, s->batch, first, &c->err);
+}
+
+void kl__writer_add(struct kl__writer *w, struct kl__cmd *c) {
+    if (w->n_changes > w->earlier_changes) {
+        w->engine->registry.standing->end_command(w, c);
+    }
+    kl_arena_reset(&w->scratch);
+    c->next = NULL;
+    *(w->last != NULL ? &w->last->next : &w->first) = c;
+    w->last = c;
+}
+
+/* Applies a command under a savepoint, and adds it to the current batch. Postpones the command if another transaction
+ * has exclusive use of its partition. Flushes the batch if it exceeds KL__BATCH_BYTES. */
+static void run_cmd(struct kl_task *t) {
+    struct kl__cmd *c = KL_CONTAINER_OF(t, struct kl__cmd, task);
+    struct kl__writer *w = current_writer;
+    struct kl__shard *s = kl__shard(c->engine, c->shard);
+    if (w->closed != NULL && c->is_closed != NULL && c->is_closed(c)) {
+        kl__wait_for_opening(w, t);
+        return;
+    }
+    size_t changes = w->n_changes, topic_ops = kl_publisher_count(w->publisher);
+    int64_t last_seq = s->last_seq;
+    size_t ops = kl_batch_count(s->batch), bytes = kl_batch_bytes(s->batch) + kl_publisher_bytes(w->publisher);
+
+    w->earlier_changes = changes;
+    kl_batch_save_point(s->batch);
+    c->rc = c->engine->follows ? kl__fail_not_leader(c->engine, &c->err) : apply_cmd(c, w, s);
+    /* kl__journal_end must have run, or the rows would be committed without their undo history */
+    KL_ASSERT(c->rc != KL_OK || w->journal == NULL);
+    w->journal = NULL;
+    w->quota.n = 0;
+    if (c->rc != KL_OK) {
+        kl_batch_rollback(s->batch);
+        w->n_changes = changes;
+        kl_publisher_truncate(w->publisher, topic_ops);
+        s->last_seq = last_seq;
+    } else if (kl_batch_count(s->batch) != ops || kl_publisher_count(w->publisher) != topic_ops) {
+        c->durable = true;
+        s->dirty = true;
+        w->bytes += kl_batch_bytes(s->batch) + kl_publisher_bytes(w->publisher) - bytes;
+    }
+    kl__writer_add(w, c);
+    if (w->bytes > KL__BATCH_BYTES) {
+        kl__writer_flush(w);
+    }
+}
+
+enum kl_rc kl__cmd_post(struct kl__cmd *c) {
+    c->task.run = run_cmd;
+    return kl_mailbox_post(&writer_of(c->engine, c->shard)->box, &c->task);
+}
+
+void kl__cmd_post_always(struct kl__cmd *c) {
+    c->task.run = run_cmd;
+    kl_mailbox_post_always(&writer_of(c->engine, c->shard)->box, &c->task);
+}
+
+void kl__cmd_release(struct kl__cmd *c) {
+    if (--c->n_holds > 0) {
+        return;
+    }
+    c->task.run = c->finish;
+    if (c->loop != NULL) {
+        kl_loop_post(c->loop, &c->task);
+    } else {
+        c->finish(&c->task);
+    }
+}
+
+void kl__wait_init(struct kl__wait *w) {
+    w->done = false;
+    pthread_mutex_init(&w->lock, NULL);
+    pthread_cond_init(&w->cond, NULL);
+}
+
+void kl__wait_done(struct kl__wait *w) {
+    pthread_mutex_lock(&w->lock);
+    w->done = true;
+    pthread_cond_signal(&w->cond);
+    pthread_mutex_unlock(&w->lock);
+}
+
+void kl__wait_for(struct kl__wait *w) {
+    pthread_mutex_lock(&w->lock);
+    while (!w->done) {
+        pthread_cond_wait(&w->cond, &w->lock);
+    }
+    w->done = false;
+    pthread_mutex_unlock(&w->lock);
+}
+
+void kl__wait_deinit(struct kl__wait *w) {
+    pthread_mutex_destroy(&w->lock);
+    pthread_cond_destroy(&w->cond);
+}
+
+static void finish_awaited(struct kl_task *t) {
+    kl__wait_done(&KL_CONTAINER_OF(t, struct kl__awaited, cmd.task)->wait);
+}
+
+void kl__awaited_init(struct kl__awaited *a, struct kl_engine *e, uint16_t shard,
+    enum kl_rc (*apply)(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s)) {
+    *a = (struct kl__awaited){.cmd = {.engine = e, .shard = shard, .apply = apply, .finish = finish_awaited}};
+    kl__wait_init(&a->wait);
+}
+
+enum kl_rc kl__awaited_end(struct kl__awaited *a, enum kl_rc posted, struct kl_err *err) {
+    enum kl_rc rc = posted;
+    if (posted == KL_OK) {
+        kl__wait_for(&a->wait);
+        rc = a->cmd.rc;
+        if (rc != KL_OK) {
+            *err = a->cmd.err;
+        }
+    } else {
+        kl_fail(
+            err, rc, rc == KL_E_SHUTTING_DOWN ? "the server is shutting down" : "the server is overloaded, try again");
+    }
+    kl__wait_deinit(&a->wait);
+    return rc;
+}
+
+enum kl_rc kl__writer_change(struct kl__writer *w, const struct kl_change *c, struct kl_err *err) {
+    if (w->kind == KL__ON_WRITER && w->engine->options.listener.committed == NULL &&
+        w->engine->options.resident_bytes == 0 && w->engine->watches.n == 0 && w->journal == NULL &&
+        !kl_publisher_wants(w->publisher, c->table->id) &&
+        !w->engine->registry.standing->wants(w->engine, c->table->id, c->user)) {
+        return KL_OK;
+    }
+    KL_GROW(w->changes, w->cap_changes, w->n_changes + 1);
+    struct kl_change copy = *c;
+    copy.new_row = kl_arena_dup(&w->drain, c->new_row);
+    copy.old_row = kl_arena_dup(&w->drain, c->old_row);
+    if (c->actor.len > 0) {
+        copy.actor = kl_arena_dup(&w->drain, c->actor);
+    }
+    if ((copy.new_row.ptr == NULL && c->new_row.len > 0) || (copy.old_row.ptr == NULL && c->old_row.len > 0) ||
+        (copy.actor.ptr == NULL && c->actor.len > 0)) {
+        kl_fail(err, KL_E_TOO_LARGE, "the changed rows exceed the memory limit of a single write");
+        kl_err_hint(err, "Change fewer rows at a time.");
+        return KL_E_TOO_LARGE;
+    }
+    w->changes[w->n_changes++] = copy;
+    return KL_OK;
+}
+
+/* ---- _seq values and the read set ---- */
+
+int64_t kl__writer_seq(struct kl__writer *w, struct kl__shard *s) {
+    if (w->kind == KL__PRIVATE) {
+        return KL_PROVISIONAL_SEQ + w->n_seqs++;
+    }
+    int64_t seq = kl_snowflake_next_no_clock(w->engine->options.ids);
+    s->last_seq = KL_MAX(s->last_seq, seq);
+    return seq;
+}
+
+int64_t kl__writer_first_seq(struct kl__writer *w) {
+    return w->kind == KL__PRIVATE ? KL_PROVISIONAL_SEQ + w->n_seqs : kl_snowflake_next(w->engine->options.ids);
+}
+
+enum kl_rc kl__writer_add_read(struct kl__writer *w, struct kl__shard *s, enum kl_cf cf, struct kl_slice key,
+    struct kl_slice value, struct kl_err *err) {
+    struct kl__key_read *k = KL_ARENA_NEW(&w->drain, struct kl__key_read);
+    if (k != NULL) {
+        *k = (struct kl__key_read){.next = w->read_set,
+            .shard = s->id,
+            .cf = cf,
+            .key = kl_arena_dup(&w->drain, key),
+            .value = value.ptr != NULL ? kl_arena_dup(&w->drain, value) : KL_SLICE_NONE};
+    }
+    if (k == NULL || k->key.ptr == NULL || (value.ptr != NULL && k->value.ptr == NULL)) {
+        return kl_fail(err, KL_E_TOO_LARGE,
+            "the transaction's read set exceeds its memory limit: too many rows were looked up by key");
+    }
+    w->read_set = k;
+    return KL_OK;
+}
+
+enum kl_rc kl__writer_track_read(struct kl__writer *w, struct kl__shard *s, enum kl_cf cf, struct kl_slice key,
+    struct kl_slice value, struct kl_err *err) {
+    /* a key that this transaction has written was added to the read set before that write */
+    bool is_tracked = w->kind != KL__PRIVATE || kl_batch_has(s->batch, cf, key);
+    return is_tracked ? KL_OK : kl__writer_add_read(w, s, cf, key, value, err);
+}
+
+/* ---- changes of a transaction ---- */
+
+/* Replaces the provisional _seq values in the row header with final ones. The new header is written in place if it
+ * fits, which is the usual case; otherwise the row is copied. */
+static enum kl_rc renumber_row(
+    struct kl_arena *arena, struct kl_slice *row, int64_t seq, const struct kl_snowflake_block *seqs) {
+    char bytes[KL_ROW_HEAD_MAX];
+    struct kl_slice body;
+    if (row->len == 0 || seq < KL_PROVISIONAL_SEQ) {
+        return KL_OK;
+    }
+    struct kl_slice head = kl_row_resolve_seqs(*row, seq, seqs, bytes, &body);
+    /* Casting away const is safe, because the row is in the arena, which is writable. */
+    char *at = (char *)body.ptr - head.len;
+    if (at < row->ptr) {
+        at = kl_arena_alloc(arena, head.len + body.len);
+        if (at == NULL) {
+            return KL_E_TOO_LARGE;
+        }
+        memcpy(at + head.len, body.ptr, body.len);
+    }
+    memcpy(at, head.ptr, head.len);
+    *row = kl_slice(at, head.len + body.len);
+    return KL_OK;
+}
+
+enum kl_rc kl__writer_take(
+    struct kl__writer *w, struct kl__writer *from, const struct kl_snowflake_block *seqs, struct kl_err *err) {
+    KL_GROW(w->changes, w->cap_changes, w->n_changes + from->n_changes);
+    KL_GROW(w->changing, w->cap_changing, w->n_changing + from->n_changing);
+    for (size_t i = 0; i < from->n_changes; i++) {
+        struct kl_change c = from->changes[i];
+        if (renumber_row(&from->drain, &c.new_row, c.seq, seqs) != KL_OK ||
+            renumber_row(&from->drain, &c.old_row, c.prev_seq, seqs) != KL_OK) {
+            return kl_fail(err, KL_E_TOO_LARGE, "the changes of the transaction do not fit in memory");
+        }
+        c.seq = kl_seq_resolve(c.seq, seqs);
+        c.prev_seq = kl_seq_resolve(c.prev_seq, seqs);
+        w->changes[w->n_changes++] = c;
+    }
+    for (size_t i = 0; i < from->n_changing; i++) {
+        kl__key_change_begin(w->engine->cache.key_stamps, from->changing[i]);
+        w->changing[w->n_changing++] = from->changing[i];
+    }
+    return KL_OK;
+}
+
+/* ---- keys that the batch changes ---- */
+
+void kl__key_changing(struct kl__writer *w, struct kl_slice key) {
+    uint64_t hash = kl_slice_hash(key);
+    KL_GROW(w->changing, w->cap_changing, w->n_changing + 1);
+    w->changing[w->n_changing++] = hash;
+    if (w->kind == KL__ON_WRITER) {
+        kl__key_change_begin(w->engine->cache.key_stamps, hash);
+    }
+}
+
+void kl__keys_changing(struct kl__writer *w, bool begin) {
+    for (size_t i = 0; i < w->n_changing; i++) {
+        if (begin) {
+            kl__key_change_begin(w->engine->cache.key_stamps, w->changing[i]);
+        } else {
+            kl__key_change_end(w->engine->cache.key_stamps, w->changing[i]);
+        }
+    }
+}
+
+/* ---- commit ---- */
+
+static void count_commit(const struct kl__writer *w, int64_t ns) {
+    struct kl__commit_counts *counts = &w->engine->stats.commit_counts[w->index];
+    uint64_t n = 0;
+    for (const struct kl__cmd *c = w->first; c != NULL; c = c->next) {
+        n += c->durable;
+    }
+    kl_histogram_ns(&counts->ns, ns);
+    kl_histogram_size(&counts->commands, n);
+}
+
+/* Matches standing queries and publishes the topic messages for the changes. The messages are added to the batch of the
+ * writer's first shard, so they are part of the same commit. */
+static enum kl_rc publish_changes(struct kl__writer *w, struct kl_err *err) {
+    struct kl__shard *s = &w->engine->shards[w->index];
+    KL_TRY(w->engine->registry.standing->match(w, err));
+    size_t ops = kl_batch_count(s->batch);
+    enum kl_rc rc = kl_publish(w->publisher, w->changes, w->no_messages ? 0 : w->n_changes, s->batch, err);
+    s->dirty |= kl_batch_count(s->batch) != ops;
+    return rc;
+}
+
+/* Fills w->commits from this writer's dirty shards, or from all dirty shards if `all` is true, in which case the other
+ * writers must be paused. In a cluster, also commits them to the Raft log. */
+static enum kl_rc gather_commits(struct kl__writer *w, bool all, size_t *ret_n, struct kl_err *err) {
+    struct kl_engine *e = w->engine;
+    enum kl_rc rc = publish_changes(w, err);
+    size_t n = 0;
+    for (unsigned i = all ? 0 : w->index; i < e->n_shards; i += all ? 1 : e->n_writers) {
+        struct kl__shard *s = &e->shards[i];
+        if (s->dirty) {
+            w->commits[n] = kl__feed_commit_of(e, s);
+            w->dirty[n++] = s;
+        }
+    }
+    *ret_n = n;
+    return rc == KL_OK && n > 0 ? kl__replicate(e, w->commits, n, err) : rc;
+}
+
+/* Writes the gathered commits to the store if rc, the result of gather_commits, is KL_OK. Clears the batches in either
+ * case. */
+static enum kl_rc commit_gathered(struct kl__writer *w, size_t n, enum kl_rc rc, struct kl_err *err) {
+    rc = rc == KL_OK && n > 0 ? kl__commit(w->engine, w->commits, n, err) : rc;
+    kl_publish_end(w->publisher, rc == KL_OK);
+    for (size_t i = 0; i < n; i++) {
+        w->dirty[i]->dirty = false;
+        kl_batch_clear(w->dirty[i]->batch);
+    }
+    return rc;
+}
+
+/* Returns true if a commit error can be passed to the client unchanged. These errors mean that nothing was written, or
+ * that the outcome is decided by the cluster's log. */
+static bool is_reportable(enum kl_rc rc) {
+    return rc == KL_E_DISK_FULL || rc == KL_E_NOT_LEADER || rc == KL_E_COMMIT_UNKNOWN || rc == KL_E_TOO_LARGE ||
+           rc == KL_E_WRONG_GROUP;
+}
+
+/* Fails the commands of a batch whose commit failed. A command that changed nothing also fails if it read the batch
+ * after a write, because a result such as "no such row" or "the key exists" may have depended on that write. */
+static void fail_durable(struct kl__writer *w, enum kl_rc rc, const struct kl_err *cause) {
+    bool after_write = false;
+    for (struct kl__cmd *c = w->first; c != NULL; c = c->next) {
+        bool wrote = c->rc == KL_OK && c->durable;
+        after_write = after_write || wrote;
+        if (!wrote && !(after_write && c->reads_batch)) {
+            continue;
+        }
+        if (!wrote && rc == KL_E_COMMIT_UNKNOWN) {
+            c->rc = kl__fail_not_leader(w->engine, &c->err);
+        } else if (is_reportable(rc)) {
+            c->rc = rc;
+            c->err = *cause;
+        } else {
+            c->rc = kl_fail(&c->err, KL_E_IO, "the write could not be made durable: %s", cause->msg);
+        }
+    }
+    /* The commit failed, so discard the recorded changes to stored rows. Keep the changes to STREAM rows, which are in
+     * memory and have already taken effect. */
+    size_t n_remaining = 0;
+    for (size_t i = 0; i < w->n_changes; i++) {
+        if (w->changes[i].table->type == KL_TABLE_STREAM) {
+            w->changes[n_remaining++] = w->changes[i];
+        }
+    }
+    w->n_changes = n_remaining;
+}
+
+/* Finishes the batch's commands, except those that still wait for work caused by the commit (n_holds). Posts one list
+ * per event loop, so that many clients cost only one lock and one wakeup. */
+static void finish_commands(struct kl__writer *w) {
+    struct kl__cmd *c = w->first;
+    w->first = w->last = NULL;
+    while (c != NULL) {
+        struct kl_loop *loop = c->loop;
+        struct kl_task *head = NULL, *tail = NULL;
+        struct kl__cmd *rest = NULL, **rest_end = &rest;
+        size_t n = 0;
+        for (struct kl__cmd *next; c != NULL; c = next) {
+            next = c->next;
+            if (c->n_holds > 0) {
+                continue;
+            }
+            if (c->loop != loop) {
+                *rest_end = c;
+                rest_end = &c->next;
+                continue;
+            }
+            c->task.run = c->finish;
+            c->task.next = NULL;
+            if (tail != NULL) {
+                tail->next = &c->task;
+            } else {
+                head = &c->task;
+            }
+            tail = &c->task;
+            n++;
+        }
+        *rest_end = NULL;
+        if (loop != NULL && n > 0) {
+            kl_loop_post_list(loop, head, tail, n);
+        } else {
+            for (struct kl_task *t = head, *next; t != NULL; t = next) {
+                next = t->next;
+                t->run(t);
+            }
+        }
+        c = rest;
+    }
+}
+
+/* Reports the changes to the listener, each under the index of the writer that owns its shard. */
+static void notify_committed(struct kl__writer *w, bool all) {
+    struct kl_engine *e = w->engine;
+    if (!all) {
+        e->options.listener.committed(e->options.listener.ctx, w->index, w->changes, w->n_changes);
+        return;
+    }
+    struct kl_change *some = kl_xcalloc(w->n_changes, sizeof(*some));
+    for (unsigned owner = 0; owner < e->n_writers; owner++) {
+        size_t n = 0;
+        for (size_t i = 0; i < w->n_changes; i++) {
+            if (w->changes[i].shard % e->n_writers == owner) {
+                some[n++] = w->changes[i];
+            }
+        }
+        if (n > 0) {
+            e->options.listener.committed(e->options.listener.ctx, owner, some, n);
+        }
+    }
+    free(some);
+}
+
+/* Frees the change lists if a large transaction has grown them beyond KEEP_CHANGES. */
+static void shrink_change_lists(struct kl__writer *w) {
+    if (w->cap_changes > KEEP_CHANGES) {
+        free(w->changes);
+        w->changes = NULL;
+        w->cap_changes = 0;
+    }
+    if (w->cap_changing > KEEP_CHANGES) {
+        free(w->changing);
+        w->changing = NULL;
+        w->cap_changing = 0;
+    }
+}
+
+/* Ends the key changes and row locks of a batch, reports its row changes to watches and the listener, and resets the
+ * writer. */
+static void end_batch(struct kl__writer *w, bool all) {
+    for (size_t i = 0; i < w->n_changing; i++) {
+        kl__key_change_end(w->engine->cache.key_stamps, w->changing[i]);
+    }
+    w->n_changing = 0;
+    kl__batch_unlock(&w->locks);
+    if (w->engine->watches.n > 0) {
+        kl__watch_record(w->engine, w->changes, w->n_changes);
+    }
+    if (w->n_changes > 0 && w->engine->options.listener.committed != NULL) {
+        notify_committed(w, all);
+    }
+    w->n_changes = 0;
+    w->bytes = 0;
+    shrink_change_lists(w);
+    kl_arena_reset(&w->drain);
+}
+
+void kl__writer_end_batch(struct kl__writer *w) { end_batch(w, false); }
+
+/* Commits the pending batches of this writer, or of all writers if `all` is true. Then updates the caches, notifies the
+ * listener and finishes the commands. */
+static void flush_batch(struct kl__writer *w, bool all) {
+    struct kl_err err;
+    if (w->first == NULL && w->n_changes == 0) {
+        return;
+    }
+    kl_err_clear(&err);
+    size_t n;
+    int64_t t0 = kl_clock_mono_ns();
+    enum kl_rc rc = gather_commits(w, all, &n, &err);
+    if (rc == KL_OK && w->first != NULL && w->first->committed != NULL) {
+        /* the command's `committed` callback will publish or abort the catalog change */
+        kl_catalog_announce(w->engine->options.catalog);
+    }
+    struct kl__cache_commit cached = {.changes = w->changes, .n = rc == KL_OK ? w->n_changes : 0};
+    kl__cache_commit_begin(w->engine->cache.partitions, &cached);
+    rc = commit_gathered(w, n, rc, &err);
+    if (n > 0) {
+        count_commit(w, kl_clock_mono_ns() - t0);
+    }
+    kl__cache_commit_end(w->engine->cache.partitions, &cached, rc == KL_OK);
+    if (rc != KL_OK) {
+        /* Errors that go to the client unchanged are not logged; engine/housekeeping.c logs a full disk once. */
+        if (!is_reportable(rc)) {
+            kl_log_error(TARGET, "commit failed%s: %s",
+                kl_kv_failed(w->engine->options.store) ? ", the server no longer accepts writes" : "", err.msg);
+        }
+        fail_durable(w, rc, &err);
+    }
+    w->engine->registry.standing->end_commit(w, rc == KL_OK);
+    if (w->first != NULL && w->first->committed != NULL) {
+        w->first->committed(w->first, w, rc == KL_OK);
+    }
+    end_batch(w, all);
+    kl__notifications_end(w, rc == KL_OK);
+    finish_commands(w);
+}
+
+void kl__writer_flush(struct kl__writer *w) { flush_batch(w, false); }
+
+static void run_wakeup(struct kl_task *t) { free(t); }
+
+void kl__writer_flush_all(struct kl__writer *w) {
+    /* A standing query can leave a backlog or an alarm for the owner of its shard, which must wake up to notice it. */
+    struct kl_engine *e = w->engine;
+    bool leaves_work = false;
+    for (size_t i = 0; !leaves_work && i < w->n_changes; i++) {
+        leaves_work = e->registry.standing->wants(e, w->changes[i].table->id, w->changes[i].user);
+    }
+    for (unsigned i = 1; leaves_work && i < e->n_writers; i++) {
+        if (e->writers[i].is_borrowed) {
+            struct kl_task *t = kl_xcalloc(1, sizeof(*t));
+            t->run = run_wakeup;
+            kl_mailbox_post_always(&e->writers[i].box, t);
+        }
+    }
+    flush_batch(w, true);
+}
+
+/* ---- catalog ---- */
+
+void kl__tables_changed(struct kl_engine *e, const struct kl_cat *before, const struct kl_cat *after, int64_t seq) {
+    pthread_mutex_lock(&e->table_log.lock);
+    if (kl_cat_functions_differ(before, after)) { /* reported as a change of table 0 */
+        KL_GROW(e->table_log.changes, e->table_log.cap, e->table_log.n + 1);
+        e->table_log.changes[e->table_log.n++] = (struct kl__table_change){.seq = seq};
+    }
+    for (struct kl_cat_diff d = {0}; kl_cat_diff(before, after, &d);) {
+        if (d.old_table != NULL && (d.new_table == NULL || d.new_table->version != d.old_table->version)) {
+            KL_GROW(e->table_log.changes, e->table_log.cap, e->table_log.n + 1);
+            bool is_fed = d.old_table->type == KL_TABLE_SHARED && kl__has_other_groups(e);
+            e->table_log.changes[e->table_log.n++] =
+                (struct kl__table_change){d.old_table->id, d.new_table, is_fed ? e->sharding->previous_feed_seq : seq};
+            if (d.new_table != NULL) {
+                kl_table_ref(d.new_table);
+            }
+        }
+    }
+    pthread_mutex_unlock(&e->table_log.lock);
+}
+
+/* Returns the next table change (e->table_log.changes) that this writer has not processed, or false if there is none.
+ * The caller must release ret->table. Clears the log once every writer has processed all of it. */
+static bool next_table_change(struct kl__writer *w, struct kl__table_change *ret) {
+    struct kl_engine *e = w->engine;
+    pthread_mutex_lock(&e->table_log.lock);
+    bool more = w->changes_seen < e->table_log.n;
+    if (more) {
+        *ret = e->table_log.changes[w->changes_seen++];
+        if (ret->table != NULL) {
+            kl_table_ref(ret->table);
+        }
+    } else {
+        bool all = e->table_log.n > 0;
+        for (unsigned i = 0; i < e->n_writers; i++) {
+            all = all && e->writers[i].changes_seen == e->table_log.n;
+        }
+        for (size_t i = 0; all && i < e->table_log.n; i++) {
+            kl_table_unref(e->table_log.changes[i].table);
+        }
+        for (unsigned i = 0; all && i < e->n_writers; i++) {
+            e->writers[i].changes_seen = 0;
+        }
+        e->table_log.n = all ? 0 : e->table_log.n;
+    }
+    pthread_mutex_unlock(&e->table_log.lock);
+    return more;
+}
+
+/* Reports pending table changes to the listener, and discards the cached and STREAM partitions of dropped tables. */
+static void report_table_changes(struct kl__writer *w) {
+    struct kl_engine *e = w->engine;
+    struct kl__table_change c;
+    while (next_table_change(w, &c)) {
+        if (c.table == NULL && c.table_id != 0) {
+            kl__partition_cache_drop(e->cache.partitions, c.table_id, NULL);
+            for (unsigned i = w->index; i < e->n_shards; i += e->n_writers) {
+                kl__streams_drop_table(e->shards[i].streams, c.table_id);
+            }
+        }
+        if (e->options.listener.table_changed != NULL) {
+            e->options.listener.table_changed(e->options.listener.ctx, w->index, c.table_id, c.table, c.seq);
+        }
+        kl_table_unref(c.table);
+    }
+}
+
+void kl__writer_refresh(struct kl__writer *w) {
+    if (w->cat == NULL || kl_cat_version(w->cat) != kl_catalog_version(w->engine->options.catalog)) {
+        kl_cat_release(w->cat);
+        w->cat = kl_catalog_acquire(w->engine->options.catalog);
+        kl_publisher_refresh(w->publisher, w->cat);
+        w->engine->registry.standing->refresh(w->engine, NULL);
+        report_table_changes(w);
+    }
+}
+
+/* ---- pausing ---- */
+
+/* Flushes the batch, and then blocks this writer thread until writer 0 calls kl__writers_resume. */
+static void run_pause(struct kl_task *t) {
+    struct kl__writer *w = current_writer;
+    struct kl_engine *e = w->engine;
+    kl__writer_flush(w);
+    pthread_mutex_lock(&e->pause.lock);
+    e->pause.n_paused++;
+    pthread_cond_broadcast(&e->pause.cond);
+    while (e->pause.wanted) {
+        pthread_cond_wait(&e->pause.cond, &e->pause.lock);
+    }
+    e->pause.n_paused--;
+    pthread_cond_broadcast(&e->pause.cond);
+    pthread_mutex_unlock(&e->pause.lock);
+    free(t);
+    kl__writer_refresh(w);
+}
+
+/* Pauses a writer that is waiting for tasks, without waking it. Returns false if it is busy, or has table changes to
+ * report before further rows. */
+static bool try_borrow(struct kl__writer *other) {
+    if (pthread_mutex_trylock(&other->busy) != 0) {
+        return false;
+    }
+    if (other->cat == NULL || kl_cat_version(other->cat) != kl_catalog_version(other->engine->options.catalog)) {
+        pthread_mutex_unlock(&other->busy);
+        return false;
+    }
+    KL_ASSERT(other->first == NULL);
+    return true;
+}
+
+/* Returns once every other writer is either borrowed or blocked in run_pause. */
+static void pause_writers(struct kl__writer *w, bool wakes_all) {
+    struct kl_engine *e = w->engine;
+    KL_ASSERT(w->index == 0);
+    pthread_mutex_lock(&e->pause.lock);
+    while (e->pause.n_paused > 0) { /* wait until all writers have left the previous pause */
+        pthread_cond_wait(&e->pause.cond, &e->pause.lock);
+    }
+    e->pause.wanted = true;
+    pthread_mutex_unlock(&e->pause.lock);
+
+    unsigned n_woken = 0;
+    for (struct kl__writer *other = w + 1; other < w + e->n_writers; other++) {
+        other->is_borrowed = !wakes_all && try_borrow(other);
+        if (!other->is_borrowed) {
+            struct kl_task *t = kl_xcalloc(1, sizeof(*t));
+            t->run = run_pause;
+            kl_mailbox_post_always(&other->box, t);
+            n_woken++;
+        }
+    }
+
+    pthread_mutex_lock(&e->pause.lock);
+    while (e->pause.n_paused < n_woken) {
+        pthread_cond_wait(&e->pause.cond, &e->pause.lock);
+    }
+    pthread_mutex_unlock(&e->pause.lock);
+}
+
+void kl__writers_pause(struct kl__writer *w) { pause_writers(w, true); }
+
+void kl__writers_pause_for_rows(struct kl__writer *w) { pause_writers(w, false); }
+
+void kl__writers_resume(struct kl__writer *w) {
+    struct kl_engine *e = w->engine;
+    for (struct kl__writer *other = w + 1; other < w + e->n_writers; other++) {
+        if (other->is_borrowed) {
+            pthread_mutex_unlock(&other->busy);
+        }
+    }
+    pthread_mutex_lock(&e->pause.lock);
+    e->pause.wanted = false;
+    pthread_cond_broadcast(&e->pause.cond);
+    pthread_mutex_unlock(&e->pause.lock);
+}
+
+/* ---- barrier calls ---- */
+
+static void run_call(struct kl_task *t) {
+    struct kl_shard_call *c = KL_CONTAINER_OF(t, struct kl_shard_call, task);
+    kl__writer_flush(current_writer);
+    kl__writer_refresh(current_writer);
+    c->run(c);
+}
+
+enum kl_rc kl_engine_call(struct kl_engine *e, struct kl_shard_call *c) {
+    c->task.run = run_call;
+    return kl_mailbox_post(&writer_of(e, c->shard)->box, &c->task);
+}
+
+void kl_engine_call_always(struct kl_engine *e, struct kl_shard_call *c) {
+    c->task.run = run_call;
+    kl_mailbox_post_always(&writer_of(e, c->shard)->box, &c->task);
+}
+
+static void run_call_in_batch(struct kl_task *t) {
+    struct kl_shard_call *c = KL_CONTAINER_OF(t, struct kl_shard_call, task);
+    c->run(c);
+}
+
+void kl_engine_call_in_batch(struct kl_engine *e, struct kl_shard_call *c) {
+    c->task.run = run_call_in_batch;
+    kl_mailbox_post_always(&writer_of(e, c->shard)->box, &c->task);
+}
+
+/* ---- the writer thread ---- */
+
+/* Expires STREAM rows and runs timed work that is due. Returns the milliseconds until more work is due, or -1 if none
+ * is scheduled. */
+static int64_t run_timers(struct kl__writer *w) {
+    struct kl_engine *e = w->engine;
+    int64_t now = kl_clock_mono_ns(), next = INT64_MAX;
+    for (unsigned i = w->index; i < e->n_shards; i += e->n_writers) {
+        int64_t due = kl__streams_expire(e->shards[i].streams, w, now);
+        next = KL_MIN(next, due);
+    }
+    kl__writer_flush(w);
+    int64_t alarm = e->registry.standing->tick(w, now);
+    next = KL_MIN(next, alarm);
+    if (w->index == 0) {
+        int64_t timer = kl__timers_tick(e, now);
+        next = KL_MIN(next, timer);
+    }
+    return next == INT64_MAX ? -1 : KL_MAX(0, (next - now + 999999) / 1000000);
+}
+
+/* Runs the writer thread's main loop, which executes and commits batches of tasks until the mailbox is closed. */
+static void *writer_main(void *arg) {
+    struct kl__writer *w = arg;
+    char name[16];
+    snprintf(name, sizeof(name), "writer-%u", w->index);
+    kl_thread_name(name);
+    current_writer = w;
+    pthread_mutex_lock(&w->busy);
+    kl__writer_refresh(w);
+    for (;;) {
+        int64_t timeout = run_timers(w);
+        pthread_mutex_unlock(&w->busy);
+        struct kl_task *list = kl_mailbox_wait(&w->box, KL__DRAIN_MAX, timeout);
+        pthread_mutex_lock(&w->busy);
+        if (list == NULL) {
+            if (kl_mailbox_closed(&w->box)) {
+                break;
+            }
+            continue;
+        }
+        kl__writer_refresh(w);
+        uint64_t n = 0;
+        for (struct kl_task *next; list != NULL; list = next, n++) {
+            next = list->next;
+            list->run(list);
+        }
+        if (n > w->engine->stats.batch_max) {
+            w->engine->stats.batch_max = n;
+        }
+        kl__writer_flush(w);
+    }
+    kl_cat_release(w->cat);
+    w->cat = NULL;
+    pthread_mutex_unlock(&w->busy);
+    return NULL;
+}
+
+void kl__writer_buffers_init(struct kl__writer *w) {
+    w->publisher = kl_publisher_new(w->engine->topics);
+    kl_arena_init(&w->drain, DRAIN_BYTES);
+    kl_arena_init(&w->scratch, SCRATCH_BYTES);
+    kl_buf_init(&w->row, KL_ROW_MAX_BYTES + 4096);
+    kl_buf_init(&w->old, KL_ROW_MAX_BYTES + 4096);
+    kl_buf_init(&w->pk, KL_PK_MAX);
+    kl_buf_init(&w->idx, 2 * KL_PK_MAX);
+    kl_buf_init(&w->value, KL_ROW_MAX_BYTES);
+}
+
+void kl__writer_buffers_deinit(struct kl__writer *w) {
+    kl_publisher_free(w->publisher);
+    kl_arena_deinit(&w->drain);
+    kl_arena_deinit(&w->scratch);
+    kl_buf_deinit(&w->row);
+    kl_buf_deinit(&w->pk);
+    kl_buf_deinit(&w->old);
+    kl_buf_deinit(&w->idx);
+    kl_buf_deinit(&w->value);
+    kl_buf_deinit(&w->notifications);
+    free(w->changing);
+    free(w->changes);
+    free(w->quota.all);
+}
+
+/* Initializes a writer and starts its thread. */
+static enum kl_rc writer_start(struct kl_engine *e, unsigned index, struct kl_err *err) {
+    struct kl__writer *w = &e->writers[index];
+    w->engine = e;
+    w->index = index;
+    w->locks.locker.locks = e->locks;
+    kl_mailbox_init(&w->box, KL__WRITER_BOX);
+    pthread_mutex_init(&w->busy, NULL);
+    kl__writer_buffers_init(w);
+    w->worker = kl__worker_new(e);
+    w->commits = kl_xcalloc(e->n_shards, sizeof(*w->commits));
+    w->dirty = kl_xcalloc(e->n_shards, sizeof(*w->dirty));
+    if (kl_thread_start(&w->thread, writer_main, w) != 0) {
+        w->engine = NULL; /* marks the thread as not running, for kl__writers_stop */
+        return kl_fail(err, KL_E_INTERNAL, "cannot start a writer thread");
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__writers_start(struct kl_engine *e, struct kl_err *err) {
+    /* The default number of writer threads is low because they all share one commit log. With more writers, a commit
+     * usually has to wait for another writer's sync first. */
+    unsigned want = 1;
+    if (!e->follows) {
+        want = e->options.writers > 0 ? e->options.writers : kl_cpu_count() / 4;
+    }
+    want = KL_MAX(1, KL_MIN(want, KL_MIN(e->n_shards, 64)));
+    e->writers = kl_xcalloc(want, sizeof(*e->writers));
+    e->stats.commit_counts = kl_xcalloc(want, sizeof(*e->stats.commit_counts));
+    /* The number of writers determines which writer owns each shard, so it must be set before any of them starts. */
+    e->n_writers = want;
+    for (unsigned i = 0; i < want; i++) {
+        KL_TRY(writer_start(e, i, err));
+    }
+    return KL_OK;
+}
+
+void kl__writers_stop(struct kl_engine *e) {
+    for (unsigned i = 0; e->writers != NULL && i < e->n_writers; i++) {
+        kl_mailbox_close(&e->writers[i].box);
+    }
+    for (unsigned i = 0; e->writers != NULL && i < e->n_writers; i++) {
+        if (e->writers[i].engine != NULL) {
+            pthread_join(e->writers[i].thread, NULL);
+        }
+    }
+}
+
+void kl__writers_free(struct kl_engine *e) {
+    for (unsigned i = 0; e->writers != NULL && i < e->n_writers; i++) {
+        struct kl__writer *w = &e->writers[i];
+        if (w->engine == NULL) {
+            continue;
+        }
+        kl_mailbox_deinit(&w->box);
+        pthread_mutex_destroy(&w->busy);
+        kl__writer_buffers_deinit(w);
+        free(w->commits);
+        free(w->dirty);
+        kl__worker_free(w->worker);
+    }
+    free(e->writers);
+}

@@ -1,1 +1,0 @@
-kl_library(topic DEPS sql catalog store types base LIBS xxhash)

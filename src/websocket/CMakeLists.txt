@@ -1,1 +1,0 @@
-kl_library(websocket DEPS base LIBS OpenSSL::Crypto)

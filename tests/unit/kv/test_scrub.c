@@ -1,0 +1,184 @@
+/* Tests that scrubbing removes deleted keys and values from every file of the store, including the write-ahead log. */
+#include "store_test.h"
+#include "kv/internal.h"
+
+#include <dirent.h>
+
+#define SECRET_BYTES 64 /* the secret is random, so that compression cannot hide it from the search */
+
+static struct kl_kv *store;
+static const char *store_dir;
+static char secret[SECRET_BYTES];
+
+static int setup(void **state) {
+    store_dir = clean_test_dir("scrub");
+    store = open_store(store_dir);
+    for (size_t i = 0; i < sizeof(secret); i++) {
+        secret[i] = (char)(1 + below(255));
+    }
+    return 0;
+}
+
+static int teardown(void **state) {
+    kl_kv_close(store);
+    return kl_dir_remove(store_dir) != KL_OK;
+}
+
+static bool in_file(const char *name) {
+    struct kl_buf content = {0};
+    char path[2048];
+    snprintf(path, sizeof(path), "%s/%s", store_dir, name);
+    bool found = kl_file_read(path, 1 << 30, &content, NULL) == KL_OK && content.len > 0 &&
+                 memmem(content.data, content.len, secret + 16, 32) != NULL;
+    kl_buf_deinit(&content);
+    return found;
+}
+
+/* Returns how many files in the store's directory and its log archive contain the secret. */
+static int files_with_secret(void) {
+    int n = 0;
+    for (int archived = 0; archived <= 1; archived++) {
+        char path[1024];
+        snprintf(path, sizeof(path), "%s%s", store_dir, archived ? "/archive" : "");
+        DIR *dir = opendir(path);
+        const struct dirent *en;
+        while (dir && (en = readdir(dir))) {
+            snprintf(path, sizeof(path), "%s%.200s", archived ? "archive/" : "", en->d_name);
+            n += in_file(path);
+        }
+        if (dir) {
+            closedir(dir);
+        }
+    }
+    return n;
+}
+
+static void commit(enum kl_cf cf, struct kl_slice key, struct kl_slice value, bool del) {
+    struct kl_batch *b = kl_batch_new(store);
+    if (del) {
+        kl_batch_del(b, cf, key);
+    } else {
+        kl_batch_put(b, cf, key, value);
+    }
+    assert_ok(kl_kv_commit(store, &b, 1, true, NULL));
+    kl_batch_free(b);
+}
+
+static void write_secrets(void) {
+    char key[SECRET_BYTES + 1] = "u";
+    memcpy(key + 1, secret, sizeof(secret));
+    for (int i = 0; i < 300; i++) {
+        char other[16];
+        snprintf(other, sizeof(other), "%c%d", i % 2 ? 't' : 'v', i);
+        commit(KL_CF_ROW, kl_slice_str(other), KL_S("stays"), false);
+    }
+    commit(KL_CF_ROW, KL_S("u1"), kl_slice(secret, sizeof(secret)), false);
+    commit(KL_CF_PK, kl_slice(key, sizeof(key)), KL_S("x"), false);
+    commit(KL_CF_META, KL_S("m"), kl_slice(secret, sizeof(secret)), false);
+}
+
+static void remove_secrets(void) {
+    assert_ok(remove_range(store, KL_CF_ROW, KL_S("u"), KL_S("v"), KL_SLICE_NONE, NULL));
+    assert_ok(remove_range(store, KL_CF_PK, KL_S("u"), KL_S("v"), KL_SLICE_NONE, NULL));
+}
+
+static void delete_secrets(void) {
+    remove_secrets();
+    commit(KL_CF_META, KL_S("m"), KL_SLICE_NONE, true);
+}
+
+/* Checks that deleted data remains in the files until a scrub removes it, and that other keys survive. */
+static void scrub_removes_deleted_data(void **state) {
+    struct kl_err err;
+    for (int round = 0; round < 3; round++) {
+        write_secrets();
+        if (round > 0) { /* reopening moves the data to table files, which the manifest lists */
+            kl_kv_close(store);
+            store = open_store(store_dir);
+        }
+        assert_true(files_with_secret() > 0);
+        delete_secrets();
+        assert_true(files_with_secret() > 0);
+        assert_int_equal(kl_kv_scrub(store, &KL_S("u"), 1, NULL, &err), KL_OK);
+        assert_int_equal(files_with_secret(), 0);
+    }
+    struct kl_pinned p;
+    assert_ok(kl_kv_get(store, NULL, KL_CF_ROW, KL_S("t299"), &p, NULL));
+    kl_pinned_release(&p);
+}
+
+static void waits_for_readers(void **state) {
+    struct kl_err err;
+    _Atomic bool stop = true;
+    write_secrets();
+    struct kl_snapshot *snap = kl_snapshot_take(store);
+    delete_secrets();
+    assert_int_equal(kl_kv_scrub(store, &KL_S("u"), 1, &stop, &err), KL_E_CANCELLED);
+    kl_snapshot_release(store, snap);
+    stop = false;
+    assert_int_equal(kl_kv_scrub(store, &KL_S("u"), 1, &stop, &err), KL_OK);
+    assert_int_equal(files_with_secret(), 0);
+}
+
+/* Checks scrubbing when a table file has keys before and after the scrubbed range, but none inside it. */
+static void file_spanning_the_range(void **state) {
+    struct kl_err err;
+    commit(KL_CF_ROW, KL_S("t1"), KL_S("stays"), false);
+    commit(KL_CF_ROW, KL_S("u1"), kl_slice(secret, sizeof(secret)), false);
+    commit(KL_CF_ROW, KL_S("v1"), KL_S("stays"), false);
+    remove_secrets();
+    for (int i = 0; i < 2; i++) {
+        assert_int_equal(kl_kv_scrub(store, &KL_S("u"), 1, NULL, &err), KL_OK);
+        assert_int_equal(files_with_secret(), 0);
+    }
+}
+
+/* Checks a scrub of unsorted ranges, some of which share a file. */
+static void many_ranges(void **state) {
+    const struct kl_slice prefixes[] = {KL_S("x"), KL_S("b"), KL_S("m"), KL_S("c")};
+    for (int deletes = 0; deletes <= 1; deletes++) {
+        for (size_t i = 0; i < KL_LEN(prefixes); i++) {
+            char key[SECRET_BYTES + 1] = {prefixes[i].ptr[0]};
+            memcpy(key + 1, secret, sizeof(secret));
+            commit(KL_CF_PK, kl_slice(key, sizeof(key)), KL_S("x"), deletes);
+            if (!deletes && i != 1 && i != 2) {
+                assert_ok(kl_kv_scrub(store, &prefixes[i], 1, NULL, NULL)); /* creates a file in the last level */
+            }
+        }
+    }
+    assert_true(files_with_secret() > 0);
+    assert_ok(kl_kv_scrub(store, prefixes, KL_LEN(prefixes), NULL, NULL));
+    assert_int_equal(files_with_secret(), 0);
+}
+
+static int count_nonempty_memtables(void) {
+    int n = 0;
+    for (int i = 0; i <= KL_CF_COUNT; i++) {
+        n += kl_kv__property(
+                 store, i < KL_CF_COUNT ? store->cf[i] : store->cf_default, "rocksdb.num-entries-active-mem-table") > 0;
+    }
+    return n;
+}
+
+/* Checks that overlapping atomic flushes would select the same column families; see kl_kv__begin_manual_flush. */
+static void flushes_select_all_families(void **state) {
+    kl_kv_close(store);
+    assert_ok(kl_kv_open(&(struct kl_kv_options){.path = store_dir, .no_log = true}, &store, NULL));
+    kl_kv__begin_manual_flush(store);
+    assert_int_equal(count_nonempty_memtables(), KL_CF_COUNT + 1);
+    assert_ok(kl_kv_scrub(store, NULL, 0, NULL, NULL));
+    assert_int_equal(count_nonempty_memtables(), 0);
+    assert_ok(kl_kv__write_default(store, KL_S("manifest"), true, NULL));
+    assert_int_equal(count_nonempty_memtables(), KL_CF_COUNT + 1);
+    kl_kv__end_manual_flush(store);
+}
+
+int main(void) {
+    seed_from_env();
+    const struct CMUnitTest tests[] = {cmocka_unit_test_setup_teardown(scrub_removes_deleted_data, setup, teardown),
+        cmocka_unit_test_setup_teardown(many_ranges, setup, teardown),
+        cmocka_unit_test_setup_teardown(flushes_select_all_families, setup, teardown),
+        cmocka_unit_test_setup_teardown(waits_for_readers, setup, teardown),
+        cmocka_unit_test_setup_teardown(file_spanning_the_range, setup, teardown)};
+    return cmocka_run_group_tests(tests, NULL, NULL);
+}
