@@ -22,6 +22,8 @@ struct kl_buf {
 void kl_buf_init(struct kl_buf *b, size_t limit);
 /* Frees the buffer's memory. The buffer keeps its limit and charge, and can be used again. */
 void kl_buf_deinit(struct kl_buf *b);
+/* Declares a buffer that is freed when it goes out of scope: `kl_auto_buf b = {0};` */
+#define kl_auto_buf __attribute__((cleanup(kl_buf_deinit))) struct kl_buf
 /* Shrinks the allocation to the length of the contents. */
 void kl_buf_fit(struct kl_buf *b);
 /* Returns a buffer that uses `size` bytes of the caller's memory, and holds at most size - 1 bytes. It never

@@ -24,6 +24,8 @@ struct kl_map {
 void kl_map_init(struct kl_map *m);
 /* Frees the keys and the table, but not the values. */
 void kl_map_deinit(struct kl_map *m);
+/* Declares a map that is freed when it goes out of scope: `kl_auto_map m = {0};` */
+#define kl_auto_map __attribute__((cleanup(kl_map_deinit))) struct kl_map
 /* Removes all entries, without freeing the values. */
 void kl_map_clear(struct kl_map *m);
 /* Returns the value for `key`, or NULL if there is none. */

@@ -47,6 +47,8 @@ struct kl_arena {
 void kl_arena_init(struct kl_arena *a, size_t limit);
 /* Frees all memory of the arena. */
 void kl_arena_deinit(struct kl_arena *a);
+/* Declares an arena that is freed when it goes out of scope. Call kl_arena_init in the next statement. */
+#define kl_auto_arena __attribute__((cleanup(kl_arena_deinit))) struct kl_arena
 /* Makes the calling thread keep up to 256 KiB of freed arena memory for reuse. It must pass false before it exits. */
 void kl_arena_keep_spares(bool keeps);
 /* Frees all allocations, but keeps one chunk of at most 64 KiB for reuse. */

@@ -423,6 +423,9 @@ static inline int64_t kl_table_retention_ms(const struct kl_table *t) {
 void kl_table_ref(struct kl_table *t);
 /* Releases a reference, and frees the table if it was the last. Accepts NULL. */
 void kl_table_unref(struct kl_table *t);
+/* Declares a reference that is released when it goes out of scope: `kl_auto_table *t = ...;` */
+#define kl_auto_table __attribute__((cleanup(kl_table_unref_ptr_))) struct kl_table
+static inline void kl_table_unref_ptr_(struct kl_table **p) { kl_table_unref(*p); }
 /* Returns the table's index with this ID, or NULL. */
 const struct kl_index *kl_table_index(const struct kl_table *t, uint32_t id);
 /* Parses the options of an index, whose method must be KL_INDEX_HNSW. */
@@ -521,6 +524,9 @@ struct kl_cat *kl_catalog_try_acquire(struct kl_catalog *c);
 /* Returns a new reference to the latest definition of the table, or NULL if the table has been dropped. */
 struct kl_table *kl_catalog_table(struct kl_catalog *c, uint32_t id);
 void kl_cat_release(struct kl_cat *cat); /* Releases a reference to a snapshot. Accepts NULL. */
+/* Declares a reference that is released when it goes out of scope: `kl_auto_cat *cat = ...;` */
+#define kl_auto_cat __attribute__((cleanup(kl_cat_release_ptr_))) struct kl_cat
+static inline void kl_cat_release_ptr_(struct kl_cat **p) { kl_cat_release(*p); }
 /* Returns the snapshot's version number, which changes with every catalog change. */
 uint64_t kl_cat_version(const struct kl_cat *cat);
 /* Returns the version of the latest snapshot, using a single atomic read. */

@@ -225,6 +225,8 @@ enum kl_rc kl_kv_get(struct kl_kv *s, struct kl_snapshot *snap, enum kl_cf cf, s
     struct kl_pinned *ret, struct kl_err *err);
 /* Releases a pinned value. Accepts a zeroed struct. */
 void kl_pinned_release(struct kl_pinned *p);
+/* Declares a value that is released when it goes out of scope: `kl_auto_pinned p = {0};` */
+#define kl_auto_pinned __attribute__((cleanup(kl_pinned_release))) struct kl_pinned
 /* Works like kl_kv_get, but reads only flushed data. In a store without a write-ahead log, that is the state that
  * would survive a crash. */
 enum kl_rc kl_kv_get_durable(
@@ -250,6 +252,9 @@ struct kl_iter_options {
 struct kl_iter *kl_iter_new(struct kl_kv *s, const struct kl_iter_options *options);
 /* Frees the iterator. Accepts NULL. */
 void kl_iter_free(struct kl_iter *it);
+/* Declares an iterator that is freed when it goes out of scope: `kl_auto_iter *it = ...;` */
+#define kl_auto_iter __attribute__((cleanup(kl_iter_free_ptr_))) struct kl_iter
+static inline void kl_iter_free_ptr_(struct kl_iter **p) { kl_iter_free(*p); }
 /* Restricts the iterator to [from, to) from the next seek on, so that it does not step through deleted keys outside
  * that range. The bounds must be within the prefix, and are copied. They do not apply to keys that come from a
  * batch. */
@@ -281,6 +286,9 @@ struct kl_batch;
 struct kl_batch *kl_batch_new(struct kl_kv *s);
 /* Frees the batch. Accepts NULL. */
 void kl_batch_free(struct kl_batch *b);
+/* Declares a batch that is freed when it goes out of scope: `kl_auto_batch *b = ...;` */
+#define kl_auto_batch __attribute__((cleanup(kl_batch_free_ptr_))) struct kl_batch
+static inline void kl_batch_free_ptr_(struct kl_batch **p) { kl_batch_free(*p); }
 /* Returns a copy of the batch without its save points. The caller frees it. */
 struct kl_batch *kl_batch_copy(const struct kl_batch *b);
 /* Removes all operations and save points from the batch. */
