@@ -119,11 +119,12 @@ enum kl_rc kl_agent_token_decode(
 
 static enum kl_rc read_value(struct kl_kv *s, struct kl_batch *b, struct kl_slice key, struct kl_arena *arena,
     struct kl_slice *ret, struct kl_err *err) {
-    struct kl_buf value = {0};
-    enum kl_rc rc = kl_auth__get(s, b, key, &value, err);
-    *ret = rc == KL_OK ? kl_arena_dup(arena, kl_buf_view(&value)) : KL_SLICE_NONE;
-    kl_buf_deinit(&value);
-    return rc == KL_OK && ret->ptr == NULL ? kl_fail(err, KL_E_NOMEM, "out of memory") : rc;
+    kl_auto_buf value = {0};
+    *ret = KL_SLICE_NONE;
+    KL_TRY(kl_auth__get(s, b, key, &value, err));
+
+    *ret = kl_arena_dup(arena, kl_buf_view(&value));
+    return ret->ptr != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
 }
 
 enum kl_rc kl_agent_token_get(struct kl_kv *s, struct kl_batch *b, struct kl_slice id, struct kl_arena *arena,
@@ -241,11 +242,13 @@ enum kl_rc kl_agent_verify(
 enum kl_rc kl_agent_check(struct kl_tokens *t, const struct kl_agent *agent, struct kl_err *err) {
     struct kl_agent_token token;
     struct kl_user user;
-    struct kl_arena arena;
+    kl_auto_arena arena;
     kl_arena_init(&arena, 0);
+
     enum kl_rc rc = kl_agent_token_get(t->store, NULL, kl_slice_str(agent->id), &arena, &token, err);
-    rc = rc == KL_OK ? check_token(t->store, &token, &arena, &user, err) : rc;
-    kl_arena_deinit(&arena);
+    if (rc == KL_OK) {
+        rc = check_token(t->store, &token, &arena, &user, err);
+    }
     return rc == KL_E_NOT_FOUND ? fail_invalid(err) : rc;
 }
 

@@ -216,20 +216,26 @@ int64_t kl_login_expiry(struct kl_slice key, struct kl_slice record, struct kl_s
 enum kl_rc kl_login_expire(
     struct kl_tokens *t, struct kl_batch *b, struct kl_slice subject, int64_t *ret_next_s, struct kl_err *err) {
     struct key key = {.data = {KL_META_LOGIN}, .len = 1 + subject.len};
-    struct kl_buf bytes = {0};
-    struct kl_login l;
     if (key.len > sizeof(key.data)) {
         return KL_OK;
     }
     memcpy(key.data + 1, subject.ptr, subject.len);
+
+    kl_auto_buf bytes = {0};
+    struct kl_login l;
     enum kl_rc rc = kl_batch_get(b, KL_CF_META, view(&key), &bytes, err);
-    rc = rc == KL_OK ? decode(view(&key), kl_buf_view(&bytes), &l, err) : rc;
-    if (rc == KL_OK && end_s(&l) > kl_clock_wall_us() / KL_US_PER_SEC &&
+    if (rc == KL_OK) {
+        rc = decode(view(&key), kl_buf_view(&bytes), &l, err);
+    }
+    if (rc != KL_OK) {
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+
+    if (end_s(&l) > kl_clock_wall_us() / KL_US_PER_SEC &&
         kl_grant_check(t, t->store, l.user, &l.grant) == KL_GRANT_VALID) {
         *ret_next_s = end_s(&l);
-    } else if (rc == KL_OK) {
+    } else {
         kl_batch_del(b, KL_CF_META, view(&key));
     }
-    kl_buf_deinit(&bytes);
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return KL_OK;
 }

@@ -199,12 +199,15 @@ enum kl_rc kl_refresh_use(struct kl_tokens *t, struct kl_batch *b, const struct 
 
 enum kl_rc kl_tokens_use_once(
     struct kl_tokens *t, struct kl_batch *b, struct kl_slice id, int64_t expires_s, struct kl_err *err) {
-    struct kl_buf bytes = {0};
+    kl_auto_buf bytes = {0};
     enum kl_rc rc = get_use(b, id, &bytes, err);
-    kl_buf_deinit(&bytes);
-    if (rc != KL_E_NOT_FOUND) {
-        return rc == KL_OK ? KL_E_EXISTS : rc;
+    if (rc == KL_OK) {
+        return KL_E_EXISTS;
     }
+    if (rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
+
     put_record(b, id, &(struct record){.format = FORMAT_USED, .expires_s = expires_s, .used_s = now_s()});
     return KL_OK;
 }

@@ -63,16 +63,21 @@ enum kl_rc kl_auth_init_store(struct kl_batch *b, struct kl_err *err) {
     struct kl_buf found = {0};
     kl_auth__key(&secret, KL_META_SECRET, KL_S(SECRET_NAME));
     kl_auth__key(&root, KL_META_USER, KL_S("root"));
+
     enum kl_rc rc = kl_batch_get(b, KL_CF_META, kl_auth__key_view(&secret), &found, err);
     if (rc == KL_E_NOT_FOUND) {
         put_secret(b, kl_auth__key_view(&secret));
         rc = KL_OK;
     }
-    rc = rc == KL_OK ? kl_batch_get(b, KL_CF_META, kl_auth__key_view(&root), &found, err) : rc;
+
+    if (rc == KL_OK) {
+        rc = kl_batch_get(b, KL_CF_META, kl_auth__key_view(&root), &found, err);
+    }
     if (rc == KL_E_NOT_FOUND) {
         put_root(b);
         rc = KL_OK;
     }
+
     OPENSSL_cleanse(found.data, found.len);
     kl_buf_deinit(&found);
     return rc;

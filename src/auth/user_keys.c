@@ -507,7 +507,10 @@ static enum kl_rc get_old_root(
 enum kl_rc kl_root_keys_load(struct kl_user_keys *k, struct kl_err *err) {
     struct kl_crypto_key root;
     enum kl_rc rc = get_old_root(k, NULL, &root, err);
-    return rc == KL_OK || rc == KL_E_NOT_FOUND ? get_current_root(k, NULL, &root, err) : rc;
+    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
+    return get_current_root(k, NULL, &root, err);
 }
 
 enum kl_rc kl_root_key_generate(struct kl_user_keys *k, uint64_t *ret_id, struct kl_buf *out, struct kl_err *err) {
