@@ -138,11 +138,14 @@ static enum kl_rc create_temp_file(int *ret_fd, struct kl_err *err) {
 enum kl_rc kl_copy__spool(const char *path, int *ret_fd, struct kl_err *err) {
     struct kl_copy_file f;
     KL_TRY(create_temp_file(ret_fd, err));
+
     enum kl_rc rc = kl_copy__open(path, NULL, &f, err);
     while (rc == KL_OK) {
         rc = write_all(*ret_fd, kl_slice(f.in.data + f.in.at, f.in.len - f.in.at), err);
         f.in.at = f.in.len;
-        rc = rc == KL_OK ? kl_copy_more(&f.in, err) : rc;
+        if (rc == KL_OK) {
+            rc = kl_copy_more(&f.in, err);
+        }
     }
     kl_copy__close(&f);
     return rc == KL_E_END ? KL_OK : rc;

@@ -249,18 +249,23 @@ static enum kl_rc write_to(struct export *x, const char *temp_path, struct kl_er
     const char *path = x->options->file, *dot = strrchr(path, '.');
     bool compress_output = dot != NULL && strcasecmp(dot, ".gz") == 0;
     if (x->options->format == KL_COPY_PARQUET) {
-        return compress_output ? kl_fail(err, KL_E_INVALID_INPUT,
-                                     "Parquet files are already compressed; remove \".gz\" from the file name")
-                               : write_parquet(x, temp_path, err);
+        if (compress_output) {
+            return kl_fail(
+                err, KL_E_INVALID_INPUT, "Parquet files are already compressed; remove \".gz\" from the file name");
+        }
+        return write_parquet(x, temp_path, err);
     }
+
     x->gz = compress_output ? gzopen(temp_path, "wbe") : NULL;
     x->file = compress_output ? NULL : fopen(temp_path, "we");
     if (x->gz == NULL && x->file == NULL) {
         return kl_fail(err, KL_E_IO, "%s: %s", path, strerror(errno));
     }
+
     enum kl_rc rc = write_text_rows(x, path, err);
     bool closed = compress_output ? gzclose(x->gz) == Z_OK : fclose(x->file) == 0;
-    return rc == KL_OK && !closed ? kl_fail(err, KL_E_IO, "%s: %s", path, strerror(errno)) : rc;
+    KL_TRY(rc);
+    return closed ? KL_OK : kl_fail(err, KL_E_IO, "%s: %s", path, strerror(errno));
 }
 
 /* Writes the export to standard output or to the target file. A file is written under a temporary name and then
@@ -289,19 +294,23 @@ bool kl_cli__export(struct kl_cli *cli, const struct kl_copy_options *o) {
     struct kl_err err = {0};
     kl_arena_init(&x.arena, 4 * KL_COPY_ROW_MAX);
     kl_buf_init(&x.out, (size_t)1 << 30);
+
     enum kl_rc rc = o->format == KL_COPY_PARQUET && strcmp(o->file, "-") == 0
                         ? kl_fail(&err, KL_E_INVALID_INPUT, "a Parquet file cannot be written to standard output")
                         : open_rows(&x, &err);
-    rc = rc == KL_OK ? write_file(&x, &err) : rc;
+    if (rc == KL_OK) {
+        rc = write_file(&x, &err);
+    }
+
     fputs(isatty(STDERR_FILENO) ? "\r\x1b[K" : "", stderr);
     if (rc != KL_OK) {
         kl_cli__report_error(cli, &err);
     } else if (strcmp(o->file, "-") != 0) {
-        struct kl_buf summary = {0};
+        kl_auto_buf summary = {0};
         kl_buf_printf(&summary, "Exported %llu rows to %s\n", (unsigned long long)x.pages.n_rows, o->file);
         kl_cli__print(cli, &summary);
-        kl_buf_deinit(&summary);
     }
+
     kl_copy__close_pages(&x.pages);
     kl_buf_deinit(&x.out);
     kl_arena_deinit(&x.arena);

@@ -110,14 +110,14 @@ static void put_columns(const struct kl_copy_columns *c, struct kl_buf *out) {
 /* Prints a CREATE TABLE statement for the inferred columns, prompts for confirmation unless --yes is set, and runs it.
  * Also creates the namespace if it is missing. */
 static enum kl_rc create_table(struct import *m, struct kl_err *err) {
-    struct kl_buf sql = {0};
-    struct kl_reply reply = {0};
     for (size_t i = 0; i < m->names.n; i++) {
         struct kl_type type = m->names.all[i].type;
         kl_copy_add_column(
             &m->columns, kl_slice_str(m->names.all[i].name), type.id == KL_T_NULL ? KL_TYPE(TEXT) : type, false);
         m->columns.all[i].target = kl_copy_column_name(kl_slice_str(m->names.all[i].name), i);
     }
+
+    kl_auto_buf sql = {0};
     struct kl_slice space = kl_copy__missing_namespace(m->cli, m->table);
     if (space.len > 0) {
         kl_buf_printf(&sql, "CREATE NAMESPACE %.*s;\n", KL_FMT(space));
@@ -126,20 +126,22 @@ static enum kl_rc create_table(struct import *m, struct kl_err *err) {
     put_columns(&m->columns, &sql);
     kl_buf_printf(&sql, "\n) WITH (TYPE = '%s')", strcmp(m->options->create, "user") == 0 ? "USER" : "SHARED");
     fprintf(stderr, "%.*s;\n", KL_FMT(kl_buf_view(&sql)));
+
     bool can_prompt = isatty(STDIN_FILENO) && isatty(STDERR_FILENO);
     if (!m->options->yes && !can_prompt) {
-        kl_buf_deinit(&sql);
         return kl_fail(err, KL_E_INVALID_INPUT,
             "cannot prompt for confirmation without a terminal; use --yes to create the table");
     }
     if (!m->options->yes && !kl_cli__confirm("Create this table?", true)) {
-        kl_buf_deinit(&sql);
         return kl_fail(err, KL_E_CANCELLED, "nothing was imported");
     }
+
+    struct kl_reply reply = {0};
     enum kl_rc rc = kl_cli__query(m->cli, kl_buf_view(&sql), &reply, err);
-    rc = rc == KL_OK && reply.failed ? kl_fail(err, KL_E_EXEC, "%s", reply.message) : rc;
+    if (rc == KL_OK && reply.failed) {
+        rc = kl_fail(err, KL_E_EXEC, "%s", reply.message);
+    }
     kl_reply_deinit(&reply);
-    kl_buf_deinit(&sql);
     return rc;
 }
 
@@ -188,18 +190,20 @@ static enum kl_rc read_header(struct import *m, struct kl_err *err) {
     m->file.in.keep = true;
     enum kl_rc rc = kl_copy_csv_header(&m->reader, err);
     m->file.in.keep = false;
+
     kl_buf_append(&m->header, m->file.in.data + start, m->file.in.at - start);
     /* End the header with LF instead of CR, because the file of rejected rows uses LF line endings. */
     if (m->header.len > 0 && m->file.in.line_end == '\r') {
         m->header.data[m->header.len - 1] = '\n';
     }
+
     if (column_list.n > 0) {
         struct kl_copy_columns found = m->names;
         m->names = column_list;
-        rc = rc == KL_OK && found.n != column_list.n
-                 ? kl_fail(err, KL_E_INVALID_INPUT, "%s has %zu columns, but the column list has %zu", m->file.in.name,
-                       found.n, column_list.n)
-                 : rc;
+        if (rc == KL_OK && found.n != column_list.n) {
+            rc = kl_fail(err, KL_E_INVALID_INPUT, "%s has %zu columns, but the column list has %zu", m->file.in.name,
+                found.n, column_list.n);
+        }
         kl_copy_columns_free(&found);
     }
     return rc;
@@ -280,8 +284,11 @@ static enum kl_rc prepare(struct import *m, struct kl_err *err) {
     if (rest.len > 0) {
         return kl_fail(err, KL_E_INVALID_INPUT, "unexpected text after the table name: \"%.*s\"", KL_FMT(rest));
     }
+
     enum kl_rc rc = kl_copy__read_table(m->cli, m->options->owner, m->table, &table, &found, err);
-    rc = rc == KL_OK ? find_columns(m, &table, found, err) : rc;
+    if (rc == KL_OK) {
+        rc = find_columns(m, &table, found, err);
+    }
     kl_copy_columns_free(&table);
     return rc;
 }

@@ -192,12 +192,18 @@ enum kl_rc kl_cli__provider_login(struct kl_cli *cli, struct kl_err *err) {
         kl_err_hint(err, "Use --callback-port to choose another port that the provider allows.");
         return KL_E_IO;
     }
+
     generate_secrets(&l);
     snprintf(l.redirect_uri, sizeof l.redirect_uri, "http://127.0.0.1:%d/callback", port);
     enum kl_rc rc = start_authorization(cli, &l, listener, err);
-    rc = rc == KL_OK ? await_code(listener, &l, err) : rc;
+    if (rc == KL_OK) {
+        rc = await_code(listener, &l, err);
+    }
     close(listener);
-    rc = rc == KL_OK ? exchange_code(cli, &l, err) : rc;
+
+    if (rc == KL_OK) {
+        rc = exchange_code(cli, &l, err);
+    }
     kl_buf_deinit(&l.code);
     kl_buf_deinit(&l.issuer);
     kl_buf_deinit(&l.error);

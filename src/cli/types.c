@@ -124,16 +124,20 @@ static enum kl_rc read_tables(struct work *w, struct kl_err *err) {
     json_t *row;
     KL_TRY(kl_cli__query(w->cli, KL_S("SHOW TABLES"), &reply, err));
     enum kl_rc rc = reply.failed ? kl_fail(err, KL_E_EXEC, "%s", reply.message) : KL_OK;
+
     const json_t *result = json_array_get(reply.results, 0), *rows = json_object_get(result, "rows");
     w->types.tables = kl_xcalloc(json_array_size(rows) + 1, sizeof(*w->types.tables));
     json_array_foreach(rows, i, row) {
         const char *ns = json_string_value(kl_cli__cell_of(result, row, "namespace_id"));
-        rc = rc != KL_OK || (ns != NULL && !is_wanted(w->cli, ns)) ? rc : add_table(&w->types, result, row, err);
+        if (rc == KL_OK && (ns == NULL || is_wanted(w->cli, ns))) {
+            rc = add_table(&w->types, result, row, err);
+        }
     }
     kl_reply_deinit(&reply);
     if (rc == KL_OK && w->types.n_tables == 0 && w->cli->options.types.namespace_id != NULL) {
         rc = kl_fail(err, KL_E_NOT_FOUND, "namespace \"%s\" has no tables", w->cli->options.types.namespace_id);
     }
+
     qsort(w->types.tables, w->types.n_tables, sizeof(*w->types.tables), by_name);
     name_tables(&w->types);
     return rc;
