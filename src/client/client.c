@@ -223,6 +223,7 @@ static enum kl_rc send_request(struct kl_client *client, const char *method, con
     const struct payload *p, struct kl_client_response *ret, struct kl_err *err) {
     KL_TRY(kl_client_connect(client, err));
     KL_TRY(write_request(client, method, path, token, p, err));
+
     int64_t deadline = kl_client__deadline(client->options.timeout_ms);
     struct kl_err write_err;
     enum kl_rc wrote = kl_conn__write(&client->conn, kl_buf_view(&client->out), deadline, &write_err);
@@ -230,12 +231,17 @@ static enum kl_rc send_request(struct kl_client *client, const char *method, con
     if (wrote == KL_OK && p->body != NULL) {
         wrote = p->body->send(p->body, &client->conn, deadline, &write_err);
     }
+
     /* A server may reject a large request before reading all of it. Read the response even after a write error, because
      * it is more useful than "broken pipe". */
-    enum kl_rc rc = wrote == KL_OK || wrote == KL_E_IO ? read_response(client, p, deadline, err) : wrote;
+    enum kl_rc rc = wrote;
+    if (wrote == KL_OK || wrote == KL_E_IO) {
+        rc = read_response(client, p, deadline, err);
+    }
     if (rc != KL_OK && wrote != KL_OK && err != NULL) {
         *err = write_err;
     }
+
     if (rc != KL_OK || wrote != KL_OK || !client->http.keep_alive) {
         kl_client_disconnect(client);
     }
@@ -403,17 +409,19 @@ static enum kl_rc write_query(const struct kl_query *query, bool read_only, stru
 
 static enum kl_rc send_query(
     struct kl_client *client, const struct kl_query *query, bool read_only, struct kl_reply *ret, struct kl_err *err) {
-    struct kl_buf body;
-    struct kl_client_response response;
+    kl_auto_buf body;
     kl_buf_init(&body, MAX_REQUEST);
-    enum kl_rc rc = write_query(query, read_only, &body, err);
+    KL_TRY(write_query(query, read_only, &body, err));
+
+    struct kl_client_response response;
     client->key = query->key;
     client->repeatable = read_only || query->key != NULL;
-    rc = rc == KL_OK ? kl_client_post(client, "/v1/api/sql", kl_buf_view(&body), &response, err) : rc;
+    enum kl_rc rc = kl_client_post(client, "/v1/api/sql", kl_buf_view(&body), &response, err);
     client->key = NULL;
     client->repeatable = false;
-    kl_buf_deinit(&body);
-    return rc == KL_OK ? kl_reply_parse(response.body, response.status, ret, err) : rc;
+    KL_TRY(rc);
+
+    return kl_reply_parse(response.body, response.status, ret, err);
 }
 
 enum kl_rc kl_client_query(

@@ -57,7 +57,8 @@ static enum kl_rc open_ws(struct kl_watch *live, struct kl_err *err) {
     if (rc == KL_E_INVALID_CREDENTIALS && kl_client__renew(live->client, true)) {
         rc = kl_ws_open(live->client, &live->ws, err);
     }
-    return rc == KL_OK ? send_subscribe(live, err) : rc;
+    KL_TRY(rc);
+    return send_subscribe(live, err);
 }
 
 enum kl_rc kl_watch_start(

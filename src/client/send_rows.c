@@ -28,17 +28,20 @@ static void put_path(const struct kl_copy_request *q, struct kl_buf *out) {
 
 enum kl_rc kl_client_copy(
     struct kl_client *client, const struct kl_copy_request *request, struct kl_reply *ret, struct kl_err *err) {
+    kl_auto_buf path;
+    kl_buf_init(&path, MAX_PATH_BYTES);
+    put_path(request, &path);
+    if (path.failed) {
+        return kl_fail(err, KL_E_TOO_LARGE, "the column list is too long for a COPY request");
+    }
+
     struct rows_body b = {
         .body = {.type = "text/plain", .length = request->rows.len, .send = send_rows}, .rows = request->rows};
     struct kl_client_response response;
-    struct kl_buf path;
-    kl_buf_init(&path, MAX_PATH_BYTES);
-    put_path(request, &path);
-    enum kl_rc rc =
-        path.failed ? kl_fail(err, KL_E_TOO_LARGE, "the column list is too long for a COPY request") : KL_OK;
     client->key = request->key;
-    rc = rc == KL_OK ? kl_client__post_body(client, path.data, &b.body, &response, err) : rc;
+    enum kl_rc rc = kl_client__post_body(client, path.data, &b.body, &response, err);
     client->key = NULL;
-    kl_buf_deinit(&path);
-    return rc == KL_OK ? kl_reply_parse(response.body, response.status, ret, err) : rc;
+    KL_TRY(rc);
+
+    return kl_reply_parse(response.body, response.status, ret, err);
 }

@@ -133,8 +133,12 @@ enum kl_rc kl_client_query_files(struct kl_client *client, const struct kl_query
         .heads = kl_xcalloc(n + 1, sizeof(struct kl_buf))};
     struct kl_client_response response;
     memset(u.fds, 0xff, n * sizeof(int));
+
     enum kl_rc rc = prepare_upload(&u, query, err);
-    rc = rc == KL_OK ? kl_client__post_body(client, "/v1/api/sql", &u.body, &response, err) : rc;
+    if (rc == KL_OK) {
+        rc = kl_client__post_body(client, "/v1/api/sql", &u.body, &response, err);
+    }
+
     for (size_t i = 0; i < n; i++) {
         kl_buf_deinit(&u.heads[i]);
         if (u.fds[i] >= 0) {
@@ -146,5 +150,7 @@ enum kl_rc kl_client_query_files(struct kl_client *client, const struct kl_query
     free(u.fds);
     free(u.sizes);
     free(u.heads);
-    return rc == KL_OK ? kl_reply_parse(response.body, response.status, ret, err) : rc;
+    KL_TRY(rc);
+
+    return kl_reply_parse(response.body, response.status, ret, err);
 }
