@@ -136,12 +136,14 @@ static enum kl_rc subscribe(struct subscription *s, struct kl_client *client, co
 }
 
 static enum kl_rc renew_token(struct subscription *s, struct kl_err *err) {
-    struct kl_buf message = {0};
+    kl_auto_buf message = {0};
     kl_buf_puts(&message, "{\"type\":\"authenticate\",\"method\":\"jwt\",\"token\":\"");
     enum kl_rc rc = put_token(s->db, s->user, &message, err);
     kl_buf_puts(&message, "\"}");
-    rc = rc == KL_OK ? kl_ws_send(s->ws, kl_buf_view(&message), err) : rc;
-    kl_buf_deinit(&message);
+    if (rc == KL_OK) {
+        rc = kl_ws_send(s->ws, kl_buf_view(&message), err);
+    }
+
     s->renew_at_ms = kl_clock_wall_ms() + RENEW_MS;
     return rc;
 }
