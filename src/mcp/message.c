@@ -107,11 +107,16 @@ static enum kl_rc check_scope(struct kl_mcp__call *c) {
 static enum kl_mcp_need call_tool(struct kl_mcp__call *c) {
     c->start = kl_mcp__begin_call;
     kl_mcp__select_tool(c, c->name);
-    c->rc = c->tool != NULL
-                ? check_scope(c)
-                : kl_fail(&c->err, KL_E_INVALID_INPUT, "unknown tool \"%.*s\"; tools/list returns the available tools",
-                      KL_FMT(kl_utf8_cut(c->name, 64)));
-    c->rc = c->rc == KL_OK ? kl_mcp__read_arguments(c, kl_mcp__member(c->params, "arguments")) : c->rc;
+    if (c->tool == NULL) {
+        c->rc = kl_fail(&c->err, KL_E_INVALID_INPUT, "unknown tool \"%.*s\"; tools/list returns the available tools",
+            KL_FMT(kl_utf8_cut(c->name, 64)));
+        return KL_MCP_READS;
+    }
+
+    c->rc = check_scope(c);
+    if (c->rc == KL_OK) {
+        c->rc = kl_mcp__read_arguments(c, kl_mcp__member(c->params, "arguments"));
+    }
     return c->rc == KL_OK ? c->tool->need : KL_MCP_READS;
 }
 

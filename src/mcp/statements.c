@@ -249,14 +249,17 @@ static void on_received(struct kl_mcp__call *c) {
 }
 
 void kl_mcp__topic(struct kl_mcp__call *c) {
-    struct kl_buf sql = {0};
     enum action action = SEND;
     enum kl_rc rc = read_action(c, &action);
-    rc = rc == KL_OK && action == SEND ? kl_engine_call_count(&c->logged, 1, &c->err) : rc;
+    if (rc == KL_OK && action == SEND) {
+        rc = kl_engine_call_count(&c->logged, 1, &c->err);
+    }
     if (rc != KL_OK) {
         kl_mcp__finish(c, rc);
         return;
     }
+
+    struct kl_buf sql = {0};
     put_topic_statement(c, action, &sql);
     c->result.bytes_as_text = true;
     kl_mcp__execute_text(c, &sql, NULL, 0, action == RECEIVE ? on_received : on_topic_changed);

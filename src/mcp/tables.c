@@ -385,7 +385,9 @@ void kl_mcp__search(struct kl_mcp__call *c) {
     enum kl_rc rc = args->text.len > 0 || args->vector.len > 0
                         ? find_table(c, &t)
                         : kl_fail(&c->err, KL_E_INVALID_INPUT, "search requires text, vector or both");
-    rc = rc == KL_OK ? put_search(c, t, &sql) : rc;
+    if (rc == KL_OK) {
+        rc = put_search(c, t, &sql);
+    }
     kl_table_unref(t);
     if (rc != KL_OK) {
         kl_buf_deinit(&sql);
@@ -393,6 +395,7 @@ void kl_mcp__search(struct kl_mcp__call *c) {
         return;
     }
     kl_buf_printf(&sql, " LIMIT %lld", (long long)(args->limit >= 0 ? args->limit : SEARCH_LIMIT));
+
     struct kl_val params[] = {kl_val_text(args->text), kl_val_text(args->vector)};
     params[0].flags = params[1].flags = KL_VAL_UNKNOWN;
     size_t first = args->text.len > 0 ? 0 : 1, end = args->vector.len > 0 ? 2 : 1;

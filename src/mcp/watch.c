@@ -404,7 +404,11 @@ static void put_outcome(struct watch *w) {
 static void end_watch(struct watch *w, enum kl_rc rc) {
     struct kl_mcp__call *c = w->call;
     enum kl_rc waiting = kl_mcp__check_waiting(c);
-    rc = waiting != KL_OK || rc == KL_E_END ? waiting : rc;
+    if (waiting != KL_OK) {
+        rc = waiting;
+    } else if (rc == KL_E_END) {
+        rc = KL_OK;
+    }
 
     /* After a shard move, the call runs again in the user's new group. Without a cursor, it would skip changes. */
     struct kl_engine *e = c->request->mcp->engine;
@@ -518,13 +522,19 @@ void kl_mcp__watch(struct kl_mcp__call *c) {
         return;
     }
     w->call = c;
+
     enum kl_rc rc = read_cursor(w, c->args.since);
-    rc = rc == KL_OK ? choose_query(w) : rc;
-    rc = rc == KL_OK ? kl_mcp__open_client(c, w, on_ready) : rc;
+    if (rc == KL_OK) {
+        rc = choose_query(w);
+    }
+    if (rc == KL_OK) {
+        rc = kl_mcp__open_client(c, w, on_ready);
+    }
     if (rc != KL_OK) {
         kl_mcp__finish(c, rc);
         return;
     }
+
     c->started_ms = kl_clock_mono_ms();
     w->until_ms = c->started_ms + 1000 * (c->args.seconds >= 0 ? c->args.seconds : DEFAULT_WAIT_S);
     c->waiter = w;
