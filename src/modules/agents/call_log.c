@@ -322,17 +322,17 @@ enum kl_rc kl__calls_each(struct kl_engine *e, struct kl_slice user, struct kl_s
     void *ctx, struct kl_err *err) {
     const struct kl_scope scope = kl__user_scope(e, user);
     struct kl_key prefix, first;
-    struct kl__logged_call c;
-    enum kl_rc rc = KL_OK;
-    struct kl_iter *it = kl_iter_new(
+    kl_auto_iter *it = kl_iter_new(
         e->options.store, &(struct kl_iter_options){
                               .cf = KL_CF_DEAD, .prefix = make_key(&prefix, &scope, 'c', KL_SLICE_NONE), .snap = snap});
+
     kl_iter_seek(it, call_key(&first, &scope, kl_snowflake_floor(kl_clock_wall_ms() - KEEP_MS)));
-    for (; rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
-        rc = kl__call_decode(kl_iter_value(it), kl_key_row_seq(kl_iter_key(it)), &c, err);
-        rc = rc == KL_OK ? visit_call(&c, visit, ctx, err) : rc;
+    for (; kl_iter_valid(it); kl_iter_next(it)) {
+        struct kl__logged_call c;
+        KL_TRY(kl__call_decode(kl_iter_value(it), kl_key_row_seq(kl_iter_key(it)), &c, err));
+        KL_TRY(visit_call(&c, visit, ctx, err));
     }
-    return kl_iter_end(it, rc, err);
+    return kl_iter_status(it, err);
 }
 
 /* ---- removing expired calls ---- */

@@ -68,14 +68,21 @@ static void finish_event(struct kl_task *t) {
     struct posted *p = KL_CONTAINER_OF(t, struct posted, cmd.task);
     struct kl_agent_call *c = p->call;
     bool begins = p->event.call.state == KL__CALL_BEGUN;
-    c->err = p->cmd.rc != KL_OK ? p->cmd.err : p->event.rejection;
-    c->rc = p->cmd.rc != KL_OK ? p->cmd.rc : p->event.rejection.rc;
+
+    if (p->cmd.rc != KL_OK) {
+        c->err = p->cmd.err;
+        c->rc = p->cmd.rc;
+    } else {
+        c->err = p->event.rejection;
+        c->rc = p->event.rejection.rc;
+    }
     if (p->cmd.rc != KL_OK && !begins && c->writes) {
         /* The agent's write has already happened, so a failure to log the end of the call must not make the call appear
          * to have failed. */
         kl_log_warn("calls", "could not log the end of call %lld: %s", (long long)c->id, c->err.msg);
         c->rc = KL_OK;
     }
+
     uint64_t max = c->session->agent->max_reads;
     c->reads_left = max == 0 ? UINT64_MAX : max - KL_MIN(p->event.usage.reads, max);
     if (begins && c->writes && c->rc == KL_OK) {
@@ -85,6 +92,7 @@ static void finish_event(struct kl_task *t) {
         kl__allowance_deinit(&c->allowance);
         c->session->allowance = NULL;
     }
+
     free(p);
     c->done(c);
 }
@@ -106,7 +114,6 @@ static void forward_to_leader(struct kl_task *t) {
     struct posted *p = KL_CONTAINER_OF(t, struct posted, cmd.task);
     struct kl__call_event *n = &p->event;
     struct kl_buf request = {0}, response = {0};
-    struct kl_reader r;
     kl_buf_lstr(&request, n->user);
     kl_buf_varint(&request, (uint64_t)n->call.id);
     kl_buf_varint(&request, n->max_reads);
@@ -114,6 +121,8 @@ static void forward_to_leader(struct kl_task *t) {
     kl__call_encode(&n->call, &request);
     enum kl_rc rc = kl__request_from_owner(
         p->cmd.engine, p->cmd.shard, &kl__call_peer_source, kl_buf_view(&request), &response, &p->cmd.err);
+
+    struct kl_reader r;
     kl_reader_init(&r, kl_buf_view(&response));
     n->usage.since_us = (int64_t)kl_read_varint(&r);
     n->usage.reads = kl_read_varint(&r);
@@ -123,7 +132,10 @@ static void forward_to_leader(struct kl_task *t) {
     if (rejection.len > 0) {
         kl_fail(&n->rejection, KL_E_BUDGET, "%.*s", KL_FMT(rejection));
     }
-    rc = rc == KL_OK ? kl__check_read(&r, &p->cmd.err) : rc;
+    if (rc == KL_OK) {
+        rc = kl__check_read(&r, &p->cmd.err);
+    }
+
     kl_buf_deinit(&request);
     kl_buf_deinit(&response);
     return_event(p, rc);

@@ -32,12 +32,16 @@ static enum kl_rc check_stream(void *ctx, const char *path, const struct kl_dura
     c->sum.bytes += s->cost;
     c->forks_found += s->depth > 0;
     c->forks_recorded += s->forks;
+
     enum kl_rc rc = s->depth > 0 ? kl__durable_get(&c->in, s->source, &source, err) : KL_OK;
     if (rc == KL_E_NOT_FOUND || (rc == KL_OK && s->depth > 0 && source.tail.appends < s->base.appends)) {
         report_problem(c, path, "its source is missing or too short");
         return KL_OK;
     }
-    rc = rc == KL_OK ? kl__durable_each_append(&c->in, s, s->base, skip_append, NULL, err) : rc;
+
+    if (rc == KL_OK) {
+        rc = kl__durable_each_append(&c->in, s, s->base, skip_append, NULL, err);
+    }
     if (rc == KL_E_CORRUPT || rc == KL_E_STREAM_REJECTED) {
         report_problem(c, path, "an append is corrupt or missing");
         return KL_OK;
@@ -50,13 +54,17 @@ static enum kl_rc check_user(void *ctx, const struct kl_scope *scope, struct kl_
     struct check *c = ctx;
     struct kl__durable_usage usage;
     *c = (struct check){.in = {.engine = c->in.engine, .scope = *scope}, .report = c->report, .ctx = c->ctx};
+
     enum kl_rc rc = kl__durable_each(&c->in, check_stream, c, err);
-    rc = rc == KL_OK ? kl__durable_get_usage(&c->in, &usage, err) : rc;
+    if (rc == KL_OK) {
+        rc = kl__durable_get_usage(&c->in, &usage, err);
+    }
     if (rc == KL_E_CORRUPT) {
         report_problem(c, "stream list", err->msg);
         return KL_OK;
     }
     KL_TRY(rc);
+
     if (usage.streams != c->sum.streams || usage.bytes != c->sum.bytes || usage.streams == 0) {
         report_problem(c, "usage", "does not match the stream records");
     }

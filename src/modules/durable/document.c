@@ -120,13 +120,17 @@ enum kl_rc kl__document_read(
     x->hash = kl__document_hash(in.table, in.document);
     x->stamp = kl__durable_stamp(e, x->hash);
     x->restarted = false;
+
     in.snap = kl_snapshot_take(e->options.store);
     enum kl_rc rc = KL_OK;
     if (kl__is_sharded(e) && in.scope.kind == KL_SCOPE_USER) {
         rc = kl__fence_shard(e, in.scope.shard, in.snap, NULL, err);
     }
-    rc = rc == KL_OK ? read_page(&in, x, may_wait, &p, err) : rc;
+    if (rc == KL_OK) {
+        rc = read_page(&in, x, may_wait, &p, err);
+    }
     kl_snapshot_release(e->options.store, in.snap);
+
     x->next = p.next;
     return rc;
 }

@@ -124,14 +124,18 @@ enum kl_rc kl_durable_read(
     if (x->document != NULL) {
         return kl__document_read(e, x, may_wait, out, err);
     }
+
     x->hash = kl__durable_hash(in.scope.user, kl_slice_str(x->path));
     x->stamp = kl__durable_stamp(e, x->hash);
+
     in.snap = kl_snapshot_take(e->options.store);
     enum kl_rc rc = KL_OK;
     if (kl__is_sharded(e) && in.scope.kind == KL_SCOPE_USER) {
         rc = kl__fence_shard(e, in.scope.shard, in.snap, NULL, err);
     }
-    rc = rc == KL_OK ? read_page(&in, x, may_wait, out, err) : rc;
+    if (rc == KL_OK) {
+        rc = read_page(&in, x, may_wait, out, err);
+    }
     kl_snapshot_release(e->options.store, in.snap);
     return rc;
 }

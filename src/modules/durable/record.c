@@ -420,6 +420,7 @@ enum kl_rc kl__durable_each_append(const struct kl__durable_scope *in, const str
     if (from.appends >= s->tail.appends) {
         return kl_durable_offset_eq(from, s->tail) ? KL_OK : fail_offset(err);
     }
+
     while (rc == KL_OK && at.appends < s->tail.appends) {
         uint64_t id = 0, end = 0;
         struct kl_key key;
@@ -427,13 +428,17 @@ enum kl_rc kl__durable_each_append(const struct kl__durable_scope *in, const str
         data_key(in, id, "a", &key);
         struct kl_iter *it = iterate(in, &key);
         kl_key_append_be64(&key, at.appends);
+
         for (kl_iter_seek(it, kl_key_view(&key)); rc == KL_OK && at.appends < end; kl_iter_next(it)) {
-            struct kl_reader r;
             if (!kl_iter_valid(it) || (uint64_t)kl_key_row_seq(kl_iter_key(it)) != at.appends) {
                 rc = kl_iter_status(it, err);
-                rc = rc == KL_OK ? fail_corrupt(err) : rc;
+                if (rc == KL_OK) {
+                    rc = fail_corrupt(err);
+                }
                 break;
             }
+
+            struct kl_reader r;
             kl_reader_init(&r, kl_iter_value(it));
             uint64_t before = kl_read_varint(&r);
             const struct kl_slice bytes = kl_slice(r.ptr, (size_t)(r.end - r.ptr));
@@ -449,6 +454,7 @@ enum kl_rc kl__durable_each_append(const struct kl__durable_scope *in, const str
         }
         rc = kl_iter_end(it, rc, err);
     }
+
     if (rc == KL_OK && at.bytes != s->tail.bytes) {
         return fail_corrupt(err);
     }

@@ -182,9 +182,11 @@ static enum kl_rc find_linked(struct kl_engine *e, const struct kl_file_address 
     struct kl_file_column_record *ret, struct kl_err *err) {
     struct kl_user u;
     enum kl_rc rc = kl_user_get(e->options.store, a->user, arena, &u, err);
-    if (rc != KL_OK || u.deleted_us != 0) {
-        return rc == KL_OK || rc == KL_E_NOT_FOUND ? no_file(err) : rc;
+    if (rc == KL_E_NOT_FOUND || (rc == KL_OK && u.deleted_us != 0)) {
+        return no_file(err);
     }
+    KL_TRY(rc);
+
     struct search s = {.engine = e,
         .session = {.user = u.id,
             .role = u.role,
@@ -193,6 +195,7 @@ static enum kl_rc find_linked(struct kl_engine *e, const struct kl_file_address 
             .acts_for_all = kl_user_acts_for_all(&u)},
         .arena = arena};
     KL_TRY(kl_user_claims(&u, arena, &s.session.claims, err));
+
     s.cat = kl_catalog_acquire(e->options.catalog);
     rc = KL_E_FILE_NOT_FOUND;
     for (size_t i = 0; rc == KL_E_FILE_NOT_FOUND && i < kl_cat_n_tables(s.cat); i++) {
@@ -201,7 +204,9 @@ static enum kl_rc find_linked(struct kl_engine *e, const struct kl_file_address 
             rc = find_referenced(&s, id, ret, err);
         }
     }
-    rc = rc == KL_OK ? check_current(a, s.table, err) : rc;
+    if (rc == KL_OK) {
+        rc = check_current(a, s.table, err);
+    }
     kl_cat_release(s.cat);
     return rc == KL_E_FILE_NOT_FOUND ? no_file(err) : rc;
 }

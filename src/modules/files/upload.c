@@ -164,8 +164,6 @@ struct reserve {
 static enum kl_rc reuse_same_content(
     struct kl__shard *s, const struct kl_upload *x, struct kl_file_column_record *f, struct kl_err *err) {
     struct kl_key k;
-    struct kl_buf record = {0};
-    struct kl_file_column_record other;
     kl_file_column_key_content(&k, &x->scope, x->table, f->sha256, -1);
     struct kl_iter *it = kl_batch_iter(s->batch, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&k)});
     kl_iter_seek_first(it);
@@ -174,20 +172,21 @@ static enum kl_rc reuse_same_content(
     if (id == 0) {
         return KL_E_NOT_FOUND;
     }
+
+    kl_auto_buf record = {0};
+    struct kl_file_column_record other;
     kl_file_column_key(&k, &x->scope, x->table, id);
-    enum kl_rc rc = kl_batch_get(s->batch, KL_CF_IDX, kl_key_view(&k), &record, err);
-    rc = rc == KL_OK ? kl_file_column_decode(kl_buf_view(&record), id, &other, err) : rc;
-    if (rc == KL_OK) {
-        f->storage_id = kl_arena_dup(x->arena, other.storage_id);
-        f->path = kl_arena_dup(x->arena, other.path);
-        f->header = other.header.len > 0 ? kl_arena_dup(x->arena, other.header) : KL_S("");
-        f->checksum = other.checksum;
-        rc = f->path.ptr != NULL && f->storage_id.ptr != NULL && f->header.ptr != NULL ? KL_OK : KL_E_NOMEM;
-        kl_file_column_key_content(&k, &x->scope, x->table, f->sha256, f->id);
-        kl_batch_put(s->batch, KL_CF_IDX, kl_key_view(&k), KL_SLICE_NONE);
-    }
-    kl_buf_deinit(&record);
-    return rc;
+    KL_TRY(kl_batch_get(s->batch, KL_CF_IDX, kl_key_view(&k), &record, err));
+    KL_TRY(kl_file_column_decode(kl_buf_view(&record), id, &other, err));
+
+    f->storage_id = kl_arena_dup(x->arena, other.storage_id);
+    f->path = kl_arena_dup(x->arena, other.path);
+    f->header = other.header.len > 0 ? kl_arena_dup(x->arena, other.header) : KL_S("");
+    f->checksum = other.checksum;
+
+    kl_file_column_key_content(&k, &x->scope, x->table, f->sha256, f->id);
+    kl_batch_put(s->batch, KL_CF_IDX, kl_key_view(&k), KL_SLICE_NONE);
+    return f->path.ptr != NULL && f->storage_id.ptr != NULL && f->header.ptr != NULL ? KL_OK : KL_E_NOMEM;
 }
 
 /* Assigns the file to one of the directories f0001, f0002, ..., each of which holds the configured number of files. */
@@ -262,17 +261,18 @@ static enum kl_rc serve_usage(
 const struct kl_peer_source kl__file_usage_service = {.kind = "file-usage", .handle = serve_usage};
 
 static enum kl_rc request_usage(struct kl_engine *e, struct reserve *r, uint16_t shard, struct kl_err *err) {
-    struct kl_buf request = {0}, response = {0};
-    struct kl_reader in;
     KL_TRY(kl__fence_shard(e, r->upload->scope.shard, NULL, NULL, err));
+
+    kl_auto_buf request = {0};
+    kl_auto_buf response = {0};
     kl_buf_le16(&request, shard);
     kl_buf_lstr(&request, r->upload->user);
-    enum kl_rc rc = kl__request_from_owner(e, shard, &kl__file_usage_service, kl_buf_view(&request), &response, err);
+    KL_TRY(kl__request_from_owner(e, shard, &kl__file_usage_service, kl_buf_view(&request), &response, err));
+
+    struct kl_reader in;
     kl_reader_init(&in, kl_buf_view(&response));
     r->used_elsewhere = kl_read_le64(&in);
-    kl_buf_deinit(&request);
-    kl_buf_deinit(&response);
-    return rc == KL_OK ? kl__check_read(&in, err) : rc;
+    return kl__check_read(&in, err);
 }
 
 static enum kl_rc read_other_shard_usage(
@@ -423,9 +423,13 @@ static enum kl_rc put_content(struct kl_engine *e, const struct kl_upload *x, co
     struct kl_err ignored;
     KL_TRY(check_record(e, x, f->id, err));
     KL_TRY(kl__archive_open(e, f->storage_id.ptr, &o, err));
+
     enum kl_rc rc = kl_object_store_move_file(kl__archive_blob(o), f->path.ptr, from, &until, err);
     rc = kl__translate_storage_error(o, rc, err);
-    rc = rc == KL_OK ? kl__replicate_file(e, o, f->path.ptr, x->cancelled, err) : rc;
+    if (rc == KL_OK) {
+        rc = kl__replicate_file(e, o, f->path.ptr, x->cancelled, err);
+    }
+
     if (rc == KL_OK && x->user.len > 0 && kl__is_erased_since(e, x->user, x->begun_ns)) {
         kl_object_store_delete(kl__archive_blob(o), f->path.ptr, NULL, &ignored);
         rc = kl_fail(err, KL_E_NOT_FOUND, "user \"%.*s\" was dropped", KL_FMT(x->user));
@@ -462,19 +466,24 @@ enum kl_rc kl_engine_upload(struct kl_engine *e, struct kl_upload *x, struct kl_
         x->text = x->sql;
         return KL_OK;
     }
+
     struct kl_stmt_text *stmts;
     size_t n_stmts;
     KL_TRY(kl_sql_split(x->sql, x->arena, &stmts, &n_stmts, err));
     if (n_stmts != 1) {
         return kl_fail(err, KL_E_INVALID_INPUT, "File uploads require a single SQL statement");
     }
+
     KL_TRY(substitute_references(x, calls, n, &text, err));
     struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     struct kl_table *t;
     enum kl_rc rc = find_table(e, x, text, cat, &t, err);
-    rc = rc == KL_OK ? reserve_files(e, x, cat, t, err) : rc;
+    if (rc == KL_OK) {
+        rc = reserve_files(e, x, cat, t, err);
+    }
     kl_cat_release(cat);
     KL_TRY(rc);
+
     KL_TRY(put_files(e, x, err));
     return substitute_references(x, calls, n, &x->text, err);
 }

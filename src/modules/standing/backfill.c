@@ -42,11 +42,15 @@ static enum kl_rc check_query(const struct backfill *f, struct kl__writer *w, st
     const struct kl__standing_query *q = f->query;
     struct kl__standing_definition d;
     enum kl_rc rc = q->is_removed || q->is_behind ? KL_E_NOT_FOUND : KL_OK;
+
     /* If the query belongs to a user, check that its definition still exists, because the user may have been erased. */
-    rc = rc == KL_OK && w != NULL && q->definition.user.len > 0 ? kl__standing_definition_get(w, q, &d, err) : rc;
-    return rc == KL_E_NOT_FOUND
-               ? kl_fail(err, KL_E_CANCELLED, "the standing query was changed or dropped during its initial scan")
-               : rc;
+    if (rc == KL_OK && w != NULL && q->definition.user.len > 0) {
+        rc = kl__standing_definition_get(w, q, &d, err);
+    }
+    if (rc == KL_E_NOT_FOUND) {
+        return kl_fail(err, KL_E_CANCELLED, "the standing query was changed or dropped during its initial scan");
+    }
+    return rc;
 }
 
 static enum kl_rc run_step(struct backfill *f,
@@ -145,20 +149,32 @@ static enum kl_rc add_row(struct backfill *f, const struct kl_val *vals, struct 
     return f->chunk.len >= CHUNK_BYTES ? send_chunk(f, err) : KL_OK;
 }
 
+/* Reads the next row into `vals`, and adds it if it is relevant to the query. Returns KL_E_END after the last row. */
+static enum kl_rc read_next_row(
+    struct backfill *f, struct kl_source *from, struct kl_val *vals, struct kl_arena *arena, struct kl_err *err) {
+    KL_TRY(kl_deadline_check(f->until, err));
+    KL_TRY(check_query(f, NULL, err));
+    KL_TRY(from->next(from, vals, err));
+
+    int64_t unlimited = 0;
+    if (kl__standing_is_outside(f->query, vals, arena, &unlimited)) {
+        return KL_OK;
+    }
+    return add_row(f, vals, arena, err);
+}
+
 /* Reads all rows from the source, and sends those that are relevant to the query to the writer thread. */
 static enum kl_rc read_rows(
     struct backfill *f, struct kl_source *from, const struct kl_scan *scan, struct kl_err *err) {
     struct kl_val *vals = KL_ARENA_ARRAY(scan->arena, struct kl_val, scan->n_slots);
-    enum kl_rc rc = vals != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+    if (vals == NULL) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
+    }
+
+    enum kl_rc rc = KL_OK;
     while (rc == KL_OK) {
         struct kl_arena_mark mark = kl_arena_mark(scan->arena);
-        int64_t unlimited = 0;
-        rc = kl_deadline_check(f->until, err);
-        rc = rc == KL_OK ? check_query(f, NULL, err) : rc;
-        rc = rc == KL_OK ? from->next(from, vals, err) : rc;
-        if (rc == KL_OK && !kl__standing_is_outside(f->query, vals, scan->arena, &unlimited)) {
-            rc = add_row(f, vals, scan->arena, err);
-        }
+        rc = read_next_row(f, from, vals, scan->arena, err);
         kl_arena_rewind(scan->arena, mark);
     }
     return rc == KL_E_END ? send_chunk(f, err) : rc;
@@ -470,16 +486,21 @@ enum kl_rc kl__standing_backfill_query(
     struct kl__job *job = NULL;
     bool needs_groups = kl__has_other_groups(e) && kl__standing_is_global(e, q) &&
                         (q->bound.plan == NULL || q->bound.plan->table->type == KL_TABLE_USER);
+
     q->n_backfills++;
     enum kl_rc rc = needs_groups ? run_in_groups(&f, &kl__standing_backfill_task, &job, err) : run_backfill(&f, err);
     if (needs_groups && q->stamp != kl__standing_shared_stamp(q)) { /* the stamp is older than sharding */
         q->needs_restart = true;
     }
-    rc = rc == KL_OK && (e->follows || e->first_id != leader_first_id) ? kl__fail_not_leader(e, err) : rc;
+
+    if (rc == KL_OK && (e->follows || e->first_id != leader_first_id)) {
+        rc = kl__fail_not_leader(e, err);
+    }
     if (rc == KL_OK) {
         q->is_current = true;
         kl__standing_store(e, q);
     }
+
     if (job != NULL) {
         kl__task_end(e, job);
     }

@@ -164,10 +164,12 @@ static enum kl_rc match_found(struct kl__standing_matching *m, const struct kl_c
     if (m->found.n == 0) {
         return KL_OK;
     }
+
     const struct kl_table *t = found[0]->bound.plan->table;
     const struct kl_change *last = find_last_change(m, c);
     enum kl_rc rc = kl_table_open_row(t, last->new_row, last->seq, &view);
     kl_err_clear(m->work.err);
+
     while (rc == KL_OK && m->n_matched < m->found.n) {
         size_t i = m->n_matched++;
         if (since_ns != NULL && charge_user(m->standing, c->user, since_ns)) {
@@ -176,18 +178,26 @@ static enum kl_rc match_found(struct kl__standing_matching *m, const struct kl_c
         if ((i > 0 && found[i] == found[i - 1]) || found[i]->stamped > m->stamps) {
             continue;
         }
+
         struct kl_arena_mark mark = kl_arena_mark(arena);
         struct kl__standing_query *q = kl__standing_successor(m->standing, found[i]);
         rc = q != NULL ? match_query(m, q, &view, c->op == KL_CHANGE_INSERT) : KL_OK;
-        rc = rc == KL_E_TYPE && c->table->version != t->version ? KL_OK : rc;
+        if (rc == KL_E_TYPE && c->table->version != t->version) {
+            rc = KL_OK;
+        }
         kl__standing_unref(q);
         kl_arena_rewind(arena, mark);
+
         if (rc == KL_OK && since_ns == NULL && m->work.steps <= 0 && m->n_matched < m->found.n) {
             return KL_E_COSTLY;
         }
     }
+
     kl__standing_list_clear(&m->found);
-    return rc != KL_OK && m->work.err->msg[0] == '\0' ? fail_row(c, rc, m->work.err) : rc;
+    if (rc != KL_OK && m->work.err->msg[0] == '\0') {
+        return fail_row(c, rc, m->work.err);
+    }
+    return rc;
 }
 
 /* Matches a change against the user's queries that have limited writer time. Once the user's time share is exhausted,

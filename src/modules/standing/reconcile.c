@@ -215,11 +215,14 @@ static enum kl_rc make_columns(
     struct item *it, struct kl_eval *ev, enum kl_rc failure, struct kl_err *row_err, struct kl_slice *ret) {
     struct kl__standing_work *x = it->work;
     kl_buf_putc(&x->text, '{');
-    failure = failure == KL_OK ? kl_standing_project(it->query->bound.plan, ev, &x->text, row_err) : failure;
+    if (failure == KL_OK) {
+        failure = kl_standing_project(it->query->bound.plan, ev, &x->text, row_err);
+    }
     size_t max_bytes = it->query->definition.is_limited ? LIMITED_COLUMNS_MAX : COLUMNS_MAX;
     if (failure == KL_OK && x->text.len > max_bytes) {
         failure = kl_fail(row_err, KL_E_TOO_LARGE, "the selected columns exceed the limit of %zu bytes", max_bytes);
     }
+
     if (failure != KL_OK) {
         kl_buf_clear(&x->text);
         kl_buf_puts(&x->text, "{\"_error\":");
@@ -257,10 +260,13 @@ static enum kl_rc make_group_keys(
     size_t n = kl_standing_n_keys(p);
     uint32_t any_scale;
     enum kl_rc rc = kl_standing_keys(p, ev, keys, &any_scale, row_err);
+
     if (any_scale != 0) { /* No other key starts with a zero byte, so different encodings cannot collide. */
         kl_buf_be32(&x->text, any_scale);
     }
-    rc = rc == KL_OK && n > 0 ? kl_index_encode(keys, n, any_scale, &x->text, row_err) : rc;
+    if (rc == KL_OK && n > 0) {
+        rc = kl_index_encode(keys, n, any_scale, &x->text, row_err);
+    }
     if (rc == KL_OK) {
         kl__standing_state_key(
             &group->key, &x->scope, group->query->definition.id, KL__STANDING_GROUP, kl_buf_view(&x->text));
@@ -269,6 +275,7 @@ static enum kl_rc make_group_keys(
     if (rc != KL_OK) {
         return KL_E_DECLINED;
     }
+
     put_key_text(keys, NULL, n, &x->text);
     return move_text_to_arena(x, ret_key);
 }

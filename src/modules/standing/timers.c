@@ -39,32 +39,36 @@ static struct kl_scope scope_of(const struct kl_engine *e, const struct kl__stan
 static enum kl_rc find_timer(struct kl__standing_work *x, struct kl_buf *at, int64_t now_us) {
     struct kl__standing_key prefix, from, to;
     struct kl_batch *batch = kl__shard(x->writer->engine, x->scope.shard)->batch;
-    enum kl_rc rc = KL_E_END;
     kl__standing_prefix(&prefix, &x->scope, KL__STANDING_TIMER);
     kl__standing_prefix(&from, &x->scope, KL__STANDING_TIMER);
     kl__standing_append(&from, kl_buf_view(at));
-    for (int later = 0; later < 2 && rc == KL_E_END; later++) {
+
+    for (int later = 0; later < 2; later++) {
         kl__standing_timer_key(&to, &x->scope, later ? INT64_MAX : now_us + 1, 0, KL_SLICE_NONE);
         if (kl_slice_cmp(kl__standing_key_view(&from), kl__standing_key_view(&to)) >= 0) {
             continue;
         }
+
         const struct kl_iter_options o = {
             .cf = KL_CF_DEAD, .prefix = kl__standing_key_view(&prefix), .max_deleted = later ? KL__DELETED_MAX : 0};
         struct kl_iter *it = kl_batch_iter(batch, &o);
         kl_iter_narrow(it, kl__standing_key_view(&from), kl__standing_key_view(&to));
         kl_iter_seek(it, kl__standing_key_view(&from));
         bool found = kl_iter_valid(it) && kl_slice_cmp(kl_iter_key(it), kl__standing_key_view(&to)) < 0;
+
         kl_buf_clear(at);
         if (found) {
             kl_buf_slice(at, kl_slice_from(kl_iter_key(it), prefix.len));
         } else {
             kl_buf_slice(at, kl_slice_from(kl__standing_key_view(later ? &from : &to), prefix.len));
         }
-        rc = kl_iter_end(it, KL_OK, x->err);
-        rc = rc == KL_OK && !found ? KL_E_END : rc;
+        KL_TRY(kl_iter_end(it, KL_OK, x->err));
+        if (found) {
+            return KL_OK;
+        }
         from = to;
     }
-    return rc;
+    return KL_E_END;
 }
 
 static enum kl_rc fire_timer(struct kl__standing_work *x, int64_t due_us, int64_t id, struct kl_slice pk) {
@@ -112,6 +116,7 @@ static enum kl_rc apply_timers(struct kl__cmd *c, struct kl__writer *w, struct k
     struct kl__standing_work x = {.writer = w, .err = &c->err};
     struct kl__standing_alarm *a;
     int64_t now_us = kl_clock_wall_us(), end_ns = kl_clock_mono_ns() + KL__STANDING_STEP_NS;
+
     enum kl_rc rc = KL_OK;
     while (rc == KL_OK && r->n < SCOPES_MAX && (r->n == 0 || kl_clock_mono_ns() < end_ns) &&
            (a = kl__standing_alarm_take(w->engine->modules->standing, shard->id, now_us)) != NULL) {
@@ -119,8 +124,11 @@ static enum kl_rc apply_timers(struct kl__cmd *c, struct kl__writer *w, struct k
         *scope = (struct due_scope){.alarm = a, .wakeup_us = now_us + DROPPED_US};
         kl_buf_slice(&scope->next, a->from);
         x.scope = scope_of(w->engine, a);
+
         rc = kl__check_disk_space(w->engine, &c->err);
-        rc = rc == KL_OK && !kl__is_erased(w->engine, x.scope.user) ? fire_scope(&x, scope, now_us, end_ns) : rc;
+        if (rc == KL_OK && !kl__is_erased(w->engine, x.scope.user)) {
+            rc = fire_scope(&x, scope, now_us, end_ns);
+        }
     }
     return kl__standing_work_end(&x, rc);
 }

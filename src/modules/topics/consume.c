@@ -525,6 +525,7 @@ enum kl_rc kl__topic_seek(struct kl_engine *e, const struct kl__seek *s, struct 
     if (s->from == KL_FROM_SKIP) {
         return skip_message(e, s, err);
     }
+
     struct kl_consume c = {.topic = s->topic, .group = s->group, .consumer = 1, .partition = s->partition};
     struct follow_up f = {.consume = &c};
     enum kl_rc rc = KL_OK;
@@ -539,7 +540,10 @@ enum kl_rc kl__topic_seek(struct kl_engine *e, const struct kl__seek *s, struct 
         rc = kl_fail(
             err, KL_E_NOT_FOUND, "topic \"%.*s\" has no partition %d", KL_FMT(s->topic->qualified), s->partition);
     }
-    rc = rc == KL_OK ? commit_ops(e, f.ops, f.n, err) : rc;
+
+    if (rc == KL_OK) {
+        rc = commit_ops(e, f.ops, f.n, err);
+    }
     free(f.ops);
     return rc;
 }

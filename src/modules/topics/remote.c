@@ -149,13 +149,11 @@ static enum kl_rc read_response(struct kl_slice response, struct kl_topic_reques
 }
 
 enum kl_rc kl__topic_run_remote(struct kl_engine *e, struct kl_topic_request *x, struct kl__topic_wait *ret) {
-    struct kl_buf text = {0}, response = {0};
+    kl_auto_buf text = {0};
+    kl_auto_buf response = {0};
     put_request(&text, (uint8_t)x->action, x);
-    enum kl_rc rc = kl__request_from_leader(e, &kl__consumer_requests, kl_buf_view(&text), &response, &x->err);
-    rc = rc == KL_OK ? read_response(kl_buf_view(&response), x, ret) : rc;
-    kl_buf_deinit(&text);
-    kl_buf_deinit(&response);
-    return rc;
+    KL_TRY(kl__request_from_leader(e, &kl__consumer_requests, kl_buf_view(&text), &response, &x->err));
+    return read_response(kl_buf_view(&response), x, ret);
 }
 
 void kl__topic_release_remote(struct kl_engine *e, const struct kl_topic_request *x) {

@@ -476,17 +476,17 @@ static enum kl_rc apply_nothing(struct kl__cmd *c, struct kl__writer *w, struct 
 /* Fetches messages for a forwarded request. If there are none, waits for the current commit and tries again, because
  * the follower may have been woken by a commit that this node is still storing. */
 static enum kl_rc take_forwarded(struct topic_run *r) {
-    struct kl__awaited commit;
-    struct kl_arena arena;
+    kl_auto_arena arena;
     kl_arena_init(&arena, 0);
-    enum kl_rc rc = take_messages(r, &arena);
-    if (rc == KL_OK && r->request->count == 0 && !r->wait.full) {
-        kl__awaited_init(&commit, r->engine, KL_SHARD_META, apply_nothing);
-        rc = kl__awaited_end(&commit, kl__cmd_post(&commit.cmd), &r->request->err);
-        rc = rc == KL_OK ? take_messages(r, &arena) : rc;
+    KL_TRY(take_messages(r, &arena));
+    if (r->request->count != 0 || r->wait.full) {
+        return KL_OK;
     }
-    kl_arena_deinit(&arena);
-    return rc;
+
+    struct kl__awaited commit;
+    kl__awaited_init(&commit, r->engine, KL_SHARD_META, apply_nothing);
+    KL_TRY(kl__awaited_end(&commit, kl__cmd_post(&commit.cmd), &r->request->err));
+    return take_messages(r, &arena);
 }
 
 enum kl_rc kl__topic_run_local(struct kl_engine *e, struct kl_topic_request *x, struct kl__topic_wait *ret) {

@@ -43,16 +43,22 @@ static enum kl_rc compare_versions(struct kl__undo *u, struct kl__undo_table *t,
     if (a.bytes.len == 0 || b.bytes.len == 0 || a.seq == b.seq) {
         return KL_OK;
     }
+
     enum kl_rc rc = kl__undo_open(u, t, a, t->a);
-    rc = rc == KL_OK ? kl__undo_open(u, t, b, t->b) : rc;
+    if (rc == KL_OK) {
+        rc = kl__undo_open(u, t, b, t->b);
+    }
     *ret_same = rc == KL_OK;
+    if (rc == KL_E_TYPE) {
+        kl_err_clear(u->err);
+        return KL_OK;
+    }
+    KL_TRY(rc);
+
     for (size_t i = 0; *ret_same && i < t->table->n_cols; i++) {
         *ret_same = kl_val_same(&t->a[i], &t->b[i]);
     }
-    if (rc == KL_E_TYPE) {
-        kl_err_clear(u->err);
-    }
-    return rc == KL_E_TYPE ? KL_OK : rc;
+    return KL_OK;
 }
 
 static enum kl_rc copy_version(struct kl__undo *u, struct kl__undo_version v, struct kl__undo_version *ret) {
@@ -248,6 +254,7 @@ static enum kl_rc read_current(struct kl__undo *u, struct kl__undo_row *r) {
     struct kl__undo_version current = r->current;
     struct kl_key key = {.len = (uint16_t)r->identity.len};
     memcpy(key.data, r->identity.ptr, key.len);
+
     enum kl_rc rc = KL_OK;
     if (d->table->n_pk > 0) {
         rc = kl__dml_find_key(d, &key, &current.seq);
@@ -257,12 +264,14 @@ static enum kl_rc read_current(struct kl__undo *u, struct kl__undo_row *r) {
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
+
     rc = kl__dml_get_row(d, current.seq, &current.bytes);
     if (rc == KL_E_NOT_FOUND) {
         return kl_fail(
             u->err, KL_E_CORRUPT, "primary key entry of table %s points to a missing row", d->table->qualified.ptr);
     }
-    return rc == KL_OK ? copy_version(u, current, &r->current) : rc;
+    KL_TRY(rc);
+    return copy_version(u, current, &r->current);
 }
 
 /* Fails, and removes the row's key from the result, if the policies hide the row from the caller. Through a foreign key

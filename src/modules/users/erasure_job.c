@@ -116,13 +116,13 @@ static enum kl_rc each_key(struct kl__erase *x, enum kl_cf cf, visit_key *visit,
     struct kl_key scope;
     kl_key_scope(&scope, &x->scope);
     struct kl_iter_options o = {.cf = cf, .prefix = kl_key_view(&scope)};
-    struct kl_iter *it = kl_iter_new(x->engine->options.store, &o);
-    enum kl_rc rc = KL_OK;
-    for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
-        rc = check_stop(x, err);
-        rc = rc == KL_OK ? visit(x, kl_iter_key(it), kl_iter_value(it), err) : rc;
+    kl_auto_iter *it = kl_iter_new(x->engine->options.store, &o);
+
+    for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
+        KL_TRY(check_stop(x, err));
+        KL_TRY(visit(x, kl_iter_key(it), kl_iter_value(it), err));
     }
-    return kl_iter_end(it, rc, err);
+    return kl_iter_status(it, err);
 }
 
 static enum kl_rc parse_key(struct kl_slice key, uint32_t *ret_table, struct kl_err *err) {
@@ -195,18 +195,19 @@ static enum kl_rc each_indexed_table(struct kl__erase *x,
     struct kl_key scope, next;
     kl_key_scope(&scope, &x->scope);
     struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&scope)};
-    struct kl_iter *it = kl_iter_new(x->engine->options.store, &o);
-    enum kl_rc rc = KL_OK;
+    kl_auto_iter *it = kl_iter_new(x->engine->options.store, &o);
+
     kl_iter_seek_first(it);
-    while (rc == KL_OK && kl_iter_valid(it)) {
+    while (kl_iter_valid(it)) {
         uint32_t table = 0;
-        rc = check_stop(x, err);
-        rc = rc == KL_OK ? parse_key(kl_iter_key(it), &table, err) : rc;
-        rc = rc == KL_OK ? visit(x, table, err) : rc;
+        KL_TRY(check_stop(x, err));
+        KL_TRY(parse_key(kl_iter_key(it), &table, err));
+        KL_TRY(visit(x, table, err));
+
         kl_key_partition(&next, &x->scope, table + 1);
         kl_iter_seek(it, kl_key_view(&next));
     }
-    return kl_iter_end(it, rc, err);
+    return kl_iter_status(it, err);
 }
 
 static enum kl_rc count_upload(struct kl__erase *x, const struct kl_file_column_record *f, struct kl_err *err) {
@@ -225,14 +226,14 @@ static enum kl_rc count_uploads(struct kl__erase *x, uint32_t table, struct kl_e
     struct kl_key files;
     kl_file_column_key(&files, &x->scope, table, -1);
     struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&files)};
-    struct kl_iter *it = kl_iter_new(x->engine->options.store, &o);
-    enum kl_rc rc = KL_OK;
-    for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
+    kl_auto_iter *it = kl_iter_new(x->engine->options.store, &o);
+
+    for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
         struct kl_file_column_record f;
-        rc = kl_file_column_decode(kl_iter_value(it), kl_file_column_key_last(kl_iter_key(it)), &f, err);
-        rc = rc == KL_OK ? count_upload(x, &f, err) : rc;
+        KL_TRY(kl_file_column_decode(kl_iter_value(it), kl_file_column_key_last(kl_iter_key(it)), &f, err));
+        KL_TRY(count_upload(x, &f, err));
     }
-    return kl_iter_end(it, rc, err);
+    return kl_iter_status(it, err);
 }
 
 static enum kl_rc count_export(void *ctx, const struct kl__export_file *f) {

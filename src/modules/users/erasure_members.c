@@ -55,7 +55,8 @@ static void drop_copy(void *ctx, const char *storage_id, const char *path) {
 static enum kl_rc empty_local_storages(
     struct kl_engine *e, const struct kl_scope *user, const _Atomic bool *stop, struct kl_err *err) {
     const struct kl_deadline until = {.cancelled = stop};
-    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
+    kl_auto_cat *cat = kl_catalog_acquire(e->options.catalog);
+
     enum kl_rc rc = KL_OK;
     for (size_t i = 0; i < kl_cat_n_storages(cat); i++) {
         const struct kl_storage *s = kl_cat_storage_at(cat, i);
@@ -64,9 +65,10 @@ static enum kl_rc empty_local_storages(
             continue;
         }
         enum kl_rc one = kl__archive_remove_user(e, s, user, &until, rc == KL_OK ? err : &later);
-        rc = rc == KL_OK ? one : rc;
+        if (rc == KL_OK) {
+            rc = one;
+        }
     }
-    kl_cat_release(cat);
     return rc;
 }
 
@@ -148,6 +150,7 @@ static enum kl_rc erase_store(struct kl_engine *e, const struct kl__erasure_step
         kl__open_end_user(e, user, true);
         KL_TRY(kl__exports_remove(e, user, err));
     }
+
     KL_TRY(kl__erasure_scrub(e, q->users, q->stop, err));
     KL_TRY(kl__garbage_each(e, drop_copy, e, err));
     if (kl__is_sharded(e)) {
@@ -161,7 +164,9 @@ static enum kl_rc erase_store(struct kl_engine *e, const struct kl__erasure_step
         const struct kl_scope user = kl__user_scope(e, kl_slice(en->key, en->key_len));
         struct kl_err later;
         enum kl_rc one = empty_local_storages(e, &user, q->stop, rc == KL_OK ? err : &later);
-        rc = rc == KL_OK ? one : rc;
+        if (rc == KL_OK) {
+            rc = one;
+        }
     }
     return rc;
 }

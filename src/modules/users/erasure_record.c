@@ -107,14 +107,13 @@ enum kl_rc kl__erasure_decode(struct kl_slice key, struct kl_slice rec, struct k
 }
 
 enum kl_rc kl__erasures_each(struct kl_engine *e, kl__erasure_visit *visit, void *ctx, struct kl_err *err) {
-    struct kl_iter *it = kl_record_iter(e->options.store, KL_META_ERASURE, NULL);
-    enum kl_rc rc = KL_OK;
-    for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
+    kl_auto_iter *it = kl_record_iter(e->options.store, KL_META_ERASURE, NULL);
+    for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
         struct kl__erasure x;
-        rc = kl__erasure_decode(kl_iter_key(it), kl_iter_value(it), &x, err);
-        rc = rc == KL_OK ? visit(ctx, &x) : rc;
+        KL_TRY(kl__erasure_decode(kl_iter_key(it), kl_iter_value(it), &x, err));
+        KL_TRY(visit(ctx, &x));
     }
-    return kl_iter_end(it, rc, err);
+    return kl_iter_status(it, err);
 }
 
 enum kl_rc kl__erasure_apply_replicated(

@@ -177,12 +177,16 @@ static enum kl_rc write_in_workspace(
     struct erasing *x, struct kl__workspace *ws, struct kl__write *write, struct kl_err *err) {
     KL_TRY(kl__workspace_begin(ws, err));
     KL_TRY(kl__workspace_open(ws, x->table, x->session.user, err));
+
     struct kl__writer *w = kl__workspace_enter(ws);
     enum kl_rc rc = kl__dml_run(write, w, kl__writer_shard(w, KL_SHARD_SHARED), err);
-    rc = rc == KL_OK ? kl__history_note_erased(w, err) : rc;
+    if (rc == KL_OK) {
+        rc = kl__history_note_erased(w, err);
+    }
     kl__workspace_leave(ws);
     kl__workspace_pause(ws);
     KL_TRY(rc);
+
     KL_TRY(kl__workspace_prepare(ws, err));
     return commit_workspace(x->engine, ws, err);
 }
@@ -210,9 +214,16 @@ static enum kl_rc write_chunk(
     x->ctx.now_us = kl_clock_wall_us();
     kl_charge_begin(&charge, x->engine->txn->long_writes, x->session.actor);
     struct kl__workspace *ws = kl__workspace_new(x->engine, &charge);
+
     enum kl_rc rc = emit_rows(x, seqs, n, &write.input_rows->sink, err);
-    rc = kl__workspace_error(ws, rc == KL_OK ? write_in_workspace(x, ws, &write, err) : rc, err);
-    *x->rows += rc == KL_OK ? write.affected : 0;
+    if (rc == KL_OK) {
+        rc = write_in_workspace(x, ws, &write, err);
+    }
+    rc = kl__workspace_error(ws, rc, err);
+    if (rc == KL_OK) {
+        *x->rows += write.affected;
+    }
+
     kl__workspace_free(ws);
     kl_charge_end(&charge);
     kl__write_deinit(&write);
@@ -396,15 +407,22 @@ enum kl_rc kl__erase_shared(struct kl_engine *e, const struct kl_map *users, con
     x.ctx = (struct kl__context){
         .session = &x.session, .begun_ns = kl_clock_mono_ns(), .until.cancelled = stop, .is_erasure = true};
     kl_arena_init(&x.arena, ARENA_BYTES);
+
+    /* An error in one of these three steps does not skip the others. The first error is returned. */
     struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
     struct kl_err later;
     enum kl_rc rc = each_table(&x, cat, erase_owned, KL_OK, err);
     enum kl_rc history_rc = kl__history_erase_noted(e, remove_tombstones, stop, rc == KL_OK ? err : &later);
-    rc = each_table(&x, cat, erase_files, rc == KL_OK ? history_rc : rc, err);
+    if (rc == KL_OK) {
+        rc = history_rc;
+    }
+    rc = each_table(&x, cat, erase_files, rc, err);
     kl_cat_release(cat);
+
     if (rc == KL_OK && only == NULL) {
         rc = kl__history_erase_actors(e, users, stop, err);
     }
+
     kl_table_unref(x.table);
     kl_arena_deinit(&x.arena);
     for (size_t i = 0; i < users->count; i++) {

@@ -114,9 +114,12 @@ static enum kl_rc each_file(
     const struct kl__export_file *base, const char *dir_path, kl__export_visit *visit, void *ctx) {
     struct dirent **names = NULL;
     int n = scandir(dir_path, &names, NULL, alphasort);
+
     enum kl_rc rc = KL_OK;
     for (int i = 0; i < n; i++) {
-        rc = rc == KL_OK ? visit_file(base, dir_path, names[i]->d_name, visit, ctx) : rc;
+        if (rc == KL_OK) {
+            rc = visit_file(base, dir_path, names[i]->d_name, visit, ctx);
+        }
         free(names[i]);
     }
     free(names);

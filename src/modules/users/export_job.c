@@ -298,11 +298,15 @@ static enum kl_rc add_rows(struct export *x, struct kl_table *t, struct kl_err *
     if (x->encrypted.encrypts) {
         KL_TRY(kl_crypto_pipe_start(x->parquet_path, &pipe, err));
     }
+
     enum kl_rc rc = open_table(x, t, err);
     if (pipe != NULL) {
         enum kl_rc stopped = kl_crypto_pipe_stop(pipe, &reader, rc == KL_OK ? err : NULL);
-        rc = rc == KL_OK ? stopped : rc;
+        if (rc == KL_OK) {
+            rc = stopped;
+        }
     }
+
     if (rc == KL_OK && x->n > 0) {
         rc = add_parquet(x, reader, err);
     }
@@ -374,15 +378,16 @@ static enum kl_rc decrypt_upload(
         }
     }
     kl__upload_reader_free(reader);
-    return rc == KL_OK ? kl_zip_end(x->zip, err) : rc;
+    KL_TRY(rc);
+
+    return kl_zip_end(x->zip, err);
 }
 
 /* Adds an uploaded file to the zip file. A plaintext file is first downloaded to the temporary Parquet path, which is
  * unused between tables. */
 static enum kl_rc add_file(struct export *x, const struct kl_file_column_record *f, struct kl_err *err) {
     const struct kl_deadline until = {.cancelled = kl__job_stop(x->job)};
-    struct kl__open_storage *o;
-    struct kl_buf name = {0};
+    kl_auto_buf name = {0};
     kl_arena_reset(&x->arena);
     const char *storage_id = kl_arena_printf(&x->arena, "%.*s", KL_FMT(f->storage_id));
     const char *path = kl_arena_printf(&x->arena, "%.*s", KL_FMT(f->path));
@@ -390,22 +395,30 @@ static enum kl_rc add_file(struct export *x, const struct kl_file_column_record 
     kl_buf_printf(&name, "files/%s/", table);
     put_file_name(f, &name);
     kl_buf_u8(&name, 0);
-    enum kl_rc rc =
-        storage_id == NULL || path == NULL || name.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
-    const struct kl__stored_file file = {storage_id, path, kl_file_column_stored_size(f), f->checksum};
-    rc = rc == KL_OK ? kl__replica_ensure(x->engine, &file, &until, err) : rc;
-    rc = rc == KL_OK ? kl__archive_open(x->engine, storage_id, &o, err) : rc;
-    if (rc == KL_OK && f->header.len > 0) {
-        rc = kl_zip_begin(x->zip, name.data, false, err);
-        rc = rc == KL_OK ? decrypt_upload(x, o, f, err) : rc;
-        kl__archive_close(x->engine, o);
-    } else if (rc == KL_OK) {
-        rc = kl_object_store_get_file(kl__archive_blob(o), path, NULL, x->parquet_path, &until, err);
-        kl__archive_close(x->engine, o);
-        rc = rc == KL_OK ? kl_zip_add_file(x->zip, name.data, x->parquet_path, err) : rc;
-        unlink(x->parquet_path);
+    if (storage_id == NULL || path == NULL || name.failed) {
+        return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
-    kl_buf_deinit(&name);
+
+    const struct kl__stored_file file = {storage_id, path, kl_file_column_stored_size(f), f->checksum};
+    struct kl__open_storage *o;
+    KL_TRY(kl__replica_ensure(x->engine, &file, &until, err));
+    KL_TRY(kl__archive_open(x->engine, storage_id, &o, err));
+
+    if (f->header.len > 0) {
+        enum kl_rc rc = kl_zip_begin(x->zip, name.data, false, err);
+        if (rc == KL_OK) {
+            rc = decrypt_upload(x, o, f, err);
+        }
+        kl__archive_close(x->engine, o);
+        return rc;
+    }
+
+    enum kl_rc rc = kl_object_store_get_file(kl__archive_blob(o), path, NULL, x->parquet_path, &until, err);
+    kl__archive_close(x->engine, o);
+    if (rc == KL_OK) {
+        rc = kl_zip_add_file(x->zip, name.data, x->parquet_path, err);
+    }
+    unlink(x->parquet_path);
     return rc;
 }
 
@@ -425,22 +438,23 @@ static enum kl_rc check_referenced(
 static enum kl_rc add_files(struct export *x, const struct kl_table *t, struct kl_err *err) {
     const struct kl_scope scope = kl_table_scope(t, x->user, x->engine->user_shards);
     struct kl_key files;
-    enum kl_rc rc = KL_OK;
     kl_file_column_key(&files, &scope, t->id, -1);
     const struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&files), .snap = x->snap};
-    struct kl_iter *it = kl_iter_new(x->engine->options.store, &o);
-    for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
+    kl_auto_iter *it = kl_iter_new(x->engine->options.store, &o);
+
+    for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
         int64_t id = kl_file_column_key_last(kl_iter_key(it));
         struct kl_file_column_record f;
-        rc = kl_file_column_decode(kl_iter_value(it), id, &f, err);
-        rc = rc == KL_OK ? check_referenced(x, &scope, id, err) : rc;
-        if (rc == KL_OK) {
-            rc = add_file(x, &f, err);
-        } else if (rc == KL_E_NOT_FOUND) {
-            rc = KL_OK;
+        KL_TRY(kl_file_column_decode(kl_iter_value(it), id, &f, err));
+
+        enum kl_rc rc = check_referenced(x, &scope, id, err);
+        if (rc == KL_E_NOT_FOUND) {
+            continue;
         }
+        KL_TRY(rc);
+        KL_TRY(add_file(x, &f, err));
     }
-    return kl_iter_end(it, rc, err);
+    return kl_iter_status(it, err);
 }
 
 /* ---- the records of modules ---- */
@@ -486,29 +500,30 @@ static enum kl_rc write_piece(void *ctx, struct kl_slice bytes, struct kl_err *e
 /* Adds the documents that the user's rows in this table reference to the zip file. */
 static enum kl_rc add_documents(struct export *x, const struct kl_table *t, struct kl_err *err) {
     struct kl__durable_scope in = kl__durable_scope(x->engine, x->user);
-    struct kl_key prefix;
-    enum kl_rc rc = KL_OK;
     in.scope = kl_table_scope(t, x->user, x->engine->user_shards);
     in.table = t->id;
     in.snap = x->snap;
+
+    struct kl_key prefix;
     kl_file_column_key_document_size(&prefix, &in.scope, t->id, -1);
     const struct kl_iter_options o = {.cf = KL_CF_IDX, .prefix = kl_key_view(&prefix), .snap = x->snap};
-    struct kl_iter *it = kl_iter_new(x->engine->options.store, &o);
-    for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
+    kl_auto_iter *it = kl_iter_new(x->engine->options.store, &o);
+
+    for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
         in.document = kl_file_column_key_last(kl_iter_key(it));
-        rc = check_referenced(x, &in.scope, in.document, err);
-        if (rc == KL_OK) {
-            /* The name of a table with a DOCUMENT column needs no escapes. */
-            char *name = kl_xprintf("documents/%s.%s/%lld.bin", t->ns, t->name, (long long)in.document);
-            rc = kl_zip_begin(x->zip, name, true, err);
-            rc = rc == KL_OK ? kl__document_content(&in, write_piece, x, err) : rc;
-            rc = rc == KL_OK ? kl_zip_end(x->zip, err) : rc;
-            free(name);
-        } else if (rc == KL_E_NOT_FOUND) {
-            rc = KL_OK;
+        enum kl_rc rc = check_referenced(x, &in.scope, in.document, err);
+        if (rc == KL_E_NOT_FOUND) {
+            continue;
         }
+        KL_TRY(rc);
+
+        /* The name of a table with a DOCUMENT column needs no escapes. */
+        kl_autofree char *name = kl_xprintf("documents/%s.%s/%lld.bin", t->ns, t->name, (long long)in.document);
+        KL_TRY(kl_zip_begin(x->zip, name, true, err));
+        KL_TRY(kl__document_content(&in, write_piece, x, err));
+        KL_TRY(kl_zip_end(x->zip, err));
     }
-    return kl_iter_end(it, rc, err);
+    return kl_iter_status(it, err);
 }
 
 /* ---- the zip file ---- */
@@ -564,11 +579,14 @@ static enum kl_rc export_visible(struct export *x, struct kl_cat *cat, struct kl
     if (t->type == KL_TABLE_USER && kl_auth_has_policy_filter(&x->session, t)) {
         KL_TRY(kl_sql_bind_undo_rules(&(struct kl_sql_ctx){.cat = cat, .session = &x->session}, t, false, &rules, err));
     }
+
     x->policy_filter = rules.read_policy_filter;
     enum kl_rc rc = export_table(x, t, err);
     if (rc == KL_OK && t->has_files) {
         rc = add_files(x, t, err);
-        rc = rc == KL_OK ? add_documents(x, t, err) : rc;
+    }
+    if (rc == KL_OK && t->has_files) {
+        rc = add_documents(x, t, err);
     }
     x->policy_filter = NULL;
     kl_plan_unref(rules.plan);
@@ -668,6 +686,7 @@ static enum kl_rc run_export(struct kl_engine *e, struct kl__job *job, struct kl
         kl__job_set_message(job, "The user was dropped");
         return KL_E_UNCHANGED;
     }
+
     snprintf(x.zip_path, sizeof(x.zip_path), "%s/export-%016llx.zip", e->options.temp_dir, (unsigned long long)random);
     snprintf(x.parquet_path, sizeof(x.parquet_path), "%s/export-%016llx.parquet", e->options.temp_dir,
         (unsigned long long)random);
@@ -675,17 +694,25 @@ static enum kl_rc run_export(struct kl_engine *e, struct kl__job *job, struct kl
     enum kl_rc rc = write_archive(&x, &bytes, err);
     kl_autofree char *name = kl_xprintf("%.*s.%s.zip", KL__EXPORT_STAMP_LEN, kl__job_subject(job), kl__job_id(job));
     if (x.encrypted.encrypts) {
-        rc = rc == KL_OK ? finish_encrypted(&x, name, err) : rc;
+        if (rc == KL_OK) {
+            rc = finish_encrypted(&x, name, err);
+        }
         close(x.encrypted.fd);
         kl_crypto_writer_deinit(&x.encrypted);
     }
+
     if (rc == KL_OK) {
         kl_autofree char *path = kl__export_find(e, x.user, name);
         /* If an earlier run of the job has already installed the export file, keep that file, because other nodes may
          * have copied it. */
-        rc = path != NULL ? KL_OK : kl__export_install(e, x.user, name, x.zip_path, &path, err);
-        rc = rc == KL_OK ? kl__export_replicate(e, x.user, path, kl__job_stop(job), err) : rc;
+        if (path == NULL) {
+            rc = kl__export_install(e, x.user, name, x.zip_path, &path, err);
+        }
+        if (rc == KL_OK) {
+            rc = kl__export_replicate(e, x.user, path, kl__job_stop(job), err);
+        }
     }
+
     kl_snapshot_release(x.engine->options.store, x.snap);
     kl_duckdb_free(x.duck);
     kl_zip_free(x.zip);
@@ -695,6 +722,7 @@ static enum kl_rc run_export(struct kl_engine *e, struct kl__job *job, struct kl
     kl_buf_deinit(&x.line);
     unlink(x.parquet_path);
     unlink(x.zip_path); /* the temporary ZIP file still exists only if it was not moved to its final path */
+
     if (rc == KL_OK) {
         kl__job_set_message(job, "Exported %llu rows of %llu tables (%llu bytes)", (unsigned long long)x.rows,
             (unsigned long long)x.tables, (unsigned long long)bytes);

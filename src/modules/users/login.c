@@ -72,17 +72,19 @@ static enum kl_rc issue_token(
         .role = op->record.role,
         .kind = kind,
         .epoch = op->record.token_epoch};
-    struct kl_buf jwt;
+    kl_auto_buf jwt;
     kl_buf_init(&jwt, 8192);
+
     memcpy(c.session, r->session, sizeof(c.session));
     enum kl_rc rc = op->kind == KL_AUTH_REFRESH
                         ? kl_tokens_exchange(r->engine->options.tokens, &r->claims[0], r->used_s, &c, &jwt)
                         : kl_tokens_issue(r->engine->options.tokens, &c, &jwt);
     memcpy(r->session, c.session, sizeof(c.session));
+
     *ret = kl_arena_dup(op->arena, kl_buf_view(&jwt));
     *ret_expires_us = c.expires_s * 1000000;
-    kl_buf_deinit(&jwt);
-    return rc == KL_OK && ret->ptr == NULL ? KL_E_NOMEM : rc;
+    KL_TRY(rc);
+    return ret->ptr != NULL ? KL_OK : KL_E_NOMEM;
 }
 
 static void finish_op(struct op_run *r) {
@@ -258,13 +260,17 @@ static enum kl_rc submit_to_writer(struct op_run *r) {
         }
         return KL_E_END;
     }
+
     r->cmd = (struct kl__cmd){.engine = r->engine,
         .loop = r->engine_loop->loop,
         .shard = KL_SHARD_META,
         .apply = apply_op,
         .finish = op_applied};
     enum kl_rc rc = kl__cmd_post(&r->cmd);
-    return rc == KL_OK ? rc : internal_error(r->op, rc);
+    if (rc != KL_OK) {
+        return internal_error(r->op, rc);
+    }
+    return KL_OK;
 }
 
 /* ---- on the hashing threads ---- */

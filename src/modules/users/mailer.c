@@ -116,7 +116,9 @@ static enum kl_rc send_next(struct kl__mailer *m, struct kl_topic *topic, struct
         .cancelled = &m->stopping};
     struct kl_err failure = {0};
     enum kl_rc rc = compose(m, &mail, &failure);
-    rc = rc == KL_OK ? kl_curl_send_mail(m->smtp, &mail, &failure) : rc;
+    if (rc == KL_OK) {
+        rc = kl_curl_send_mail(m->smtp, &mail, &failure);
+    }
     if (rc == KL_E_DECLINED || (rc != KL_OK && m->message.deliveries == 1)) {
         kl_log_warn("mail", "%s message %llu of auth.mails: %s", rc == KL_E_DECLINED ? "dropped" : "will retry",
             (unsigned long long)m->message.offset, failure.msg);

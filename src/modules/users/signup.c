@@ -272,7 +272,9 @@ static enum kl_rc apply_reset(struct signup *x, struct kl__writer *w, struct kl_
     struct kl_mail_token t = {.purpose = KL_MAIL_RESET};
     struct kl_user u;
     enum kl_rc rc = kl_mail_token_check(NULL, s->batch, x->op->token, &w->scratch, &t, &x->change.cmd.err);
-    rc = rc == KL_OK ? kl_user_by_email(NULL, s->batch, t.email, &w->scratch, &u, &x->change.cmd.err) : rc;
+    if (rc == KL_OK) {
+        rc = kl_user_by_email(NULL, s->batch, t.email, &w->scratch, &u, &x->change.cmd.err);
+    }
     if (rc == KL_E_NOT_FOUND) {
         return reject_token(x);
     }
@@ -280,6 +282,7 @@ static enum kl_rc apply_reset(struct signup *x, struct kl__writer *w, struct kl_
     if (!kl_slice_eq(u.id, t.user) || u.token_epoch != t.token_epoch || !may_reset(&u)) {
         return reject_token(x);
     }
+
     KL_TRY(audit_change(x, w, s, "RESET_PASSWORD", u.id));
     kl_mail_token_remove(s->batch, &t);
     u.password_hash = kl_slice_str(x->hash);
@@ -442,7 +445,10 @@ static void hash_password(struct kl__hash_job *j) {
         }
         rc = kl_password_hash(cost, x->op->password, x->hash, &x->change.cmd.err);
     }
-    rc = rc == KL_OK ? kl__cmd_post(&x->change.cmd) : rc;
+
+    if (rc == KL_OK) {
+        rc = kl__cmd_post(&x->change.cmd);
+    }
     if (rc != KL_OK) {
         fail_signup(x, rc);
     }
