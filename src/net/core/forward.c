@@ -164,13 +164,16 @@ static void cancel_attempt(struct kl_net__forward *f) {
 static void on_piece(struct kl_net__request *r, enum kl_rc rc) {
     struct kl_net__forward *f = r->forward;
     struct kl_err err = {0};
-    rc = rc == KL_OK && f->piece.failed ? KL_E_NOMEM : rc;
+    if (rc == KL_OK && f->piece.failed) {
+        rc = KL_E_NOMEM;
+    }
     if (rc != KL_OK) {
         cancel_attempt(f);
         kl_net__body_error(rc, &err);
         fail_forward(f, rc, &err);
         return;
     }
+
     bool last = !r->body.has_more;
     size_t n = f->piece.len - CHUNK_HEAD;
     if (n == 0) {

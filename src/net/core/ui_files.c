@@ -54,31 +54,30 @@ static enum kl_rc read_whole(const char *path, size_t size, struct kl_buf *out, 
 /* Reads and compresses the file `name` under `root`, and appends it to the UI's files with its content type and
  * ETag. */
 static enum kl_rc add_file(struct kl_net__ui *ui, const char *root, const char *name, size_t size, struct kl_err *err) {
-    struct kl_buf bytes = {0}, gzip = {0}, path = {0}, tag = {0};
-    kl_buf_printf(&path, "%s/%s", root, name);
-    enum kl_rc rc = size > FILE_BYTES_MAX || ui->n_files == FILES_MAX
-                        ? kl_fail(err, KL_E_INVALID_INPUT,
-                              "could not load \"%s\": the user interface is limited to %d files of at most 16 MB each",
-                              path.data, FILES_MAX)
-                        : read_whole(path.data, size, &bytes, err);
-    rc = rc == KL_OK ? compress_file(path.data, kl_buf_view(&bytes), &gzip, err) : rc;
-    if (rc == KL_OK) {
-        kl_buf_printf(&tag, "W/\"%08lx-%zx\"", crc32(0, (const Bytef *)bytes.data, (uInt)bytes.len), size);
-        ui->owned = kl_xrealloc(ui->owned, (ui->n_files + 1) * sizeof *ui->owned);
-        ui->owned[ui->n_files++] = (struct kl_net__ui_file){.path = kl_xstrdup(name),
-            .type = type_of(name),
-            .tag = kl_xstrdup(tag.data),
-            .gzip = gzip.data,
-            .gzip_len = gzip.len,
-            .len = size};
-        ui->files = ui->owned;
-    } else {
-        kl_buf_deinit(&gzip);
+    kl_autofree char *path = kl_xprintf("%s/%s", root, name);
+    if (size > FILE_BYTES_MAX || ui->n_files == FILES_MAX) {
+        return kl_fail(err, KL_E_INVALID_INPUT,
+            "could not load \"%s\": the user interface is limited to %d files of at most 16 MB each", path, FILES_MAX);
     }
-    kl_buf_deinit(&bytes);
-    kl_buf_deinit(&path);
-    kl_buf_deinit(&tag);
-    return rc;
+
+    kl_auto_buf bytes = {0};
+    KL_TRY(read_whole(path, size, &bytes, err));
+    struct kl_buf gzip = {0}; /* on success, `ui` takes over its data */
+    enum kl_rc rc = compress_file(path, kl_buf_view(&bytes), &gzip, err);
+    if (rc != KL_OK) {
+        kl_buf_deinit(&gzip);
+        return rc;
+    }
+
+    ui->owned = kl_xrealloc(ui->owned, (ui->n_files + 1) * sizeof *ui->owned);
+    ui->owned[ui->n_files++] = (struct kl_net__ui_file){.path = kl_xstrdup(name),
+        .type = type_of(name),
+        .tag = kl_xprintf("W/\"%08lx-%zx\"", crc32(0, (const Bytef *)bytes.data, (uInt)bytes.len), size),
+        .gzip = gzip.data,
+        .gzip_len = gzip.len,
+        .len = size};
+    ui->files = ui->owned;
+    return KL_OK;
 }
 
 /* Recursively adds the files of the subdirectory `subdir`, which is empty or ends with '/'. Names that start with '.'

@@ -171,7 +171,11 @@ static void on_checked(struct kl_auth_op *op) {
     struct kl_net__identity identity = {.user = u->id,
         .grant = {.epoch = u->token_epoch, .role = (uint8_t)u->role, .acts_for_all = kl_user_acts_for_all(u)},
         .expires_s = INT64_MAX - 1};
-    enum kl_rc rc = op->rc == KL_OK ? kl_user_claims(u, &in->arena, &identity.claims, &op->err) : op->rc;
+
+    enum kl_rc rc = op->rc;
+    if (rc == KL_OK) {
+        rc = kl_user_claims(u, &in->arena, &identity.claims, &op->err);
+    }
     if (rc == KL_OK) {
         rc = kl_feed_check_isolation(c->loop->net->options.engine, u->role, &op->err);
     }
@@ -179,6 +183,7 @@ static void on_checked(struct kl_auth_op *op) {
         c->login = kl_net__login_of(&identity, 0);
         rc = kl_net__login_check(c->loop, c->login) == KL_GRANT_VALID ? KL_OK : KL_E_INVALID_CREDENTIALS;
     }
+
     if (rc == KL_OK) {
         route_session(c);
     } else if (rc == KL_E_INVALID_CREDENTIALS) {

@@ -257,12 +257,18 @@ static void execute(struct kl_net__request *r) {
         kl_net__forward(r);
         return;
     }
-    rc = rc == KL_OK ? kl_net__use_namespace(r, r->sql.namespace_id, &x->err) : rc;
-    rc = rc == KL_OK ? kl_net__sql_prepare(r, &r->sql, &x->err) : rc;
+
+    if (rc == KL_OK) {
+        rc = kl_net__use_namespace(r, r->sql.namespace_id, &x->err);
+    }
+    if (rc == KL_OK) {
+        rc = kl_net__sql_prepare(r, &r->sql, &x->err);
+    }
     if (rc != KL_OK) {
         kl_net__respond_failure(r, rc, &x->err);
         return;
     }
+
     kl_net__request_hold(r);
     kl_engine_resume(r->loop->engine, x, r->progress.last_ids);
 }
@@ -275,10 +281,16 @@ static void run(struct kl_net__request *r) {
     if (!kl_net__check_serving(r) || !kl_net__check_query_rate(r)) {
         return;
     }
+
     enum kl_rc rc = kl_net__body(r, r->loop->net->options.max_body_bytes, &body, &x->err);
     /* With several Raft groups, the statements must be bound to find their leader. */
     bool is_follower = !kl__has_other_groups(kl_net__engine(r)) && kl_net__may_forward(r);
-    if (rc == KL_OK && kl_media_type_is(r->headers.content_type, "multipart/form-data")) {
+    if (rc != KL_OK) {
+        kl_net__respond_failure(r, rc, &x->err);
+        return;
+    }
+
+    if (kl_media_type_is(r->headers.content_type, "multipart/form-data")) {
         if (is_follower) {
             kl_net__forward(r);
         } else {
@@ -286,12 +298,13 @@ static void run(struct kl_net__request *r) {
         }
         return;
     }
-    if (rc == KL_OK && is_follower &&
-        /* A follower keeps a copy of the body for forwarding to the leader, because parsing modifies the body. */
-        r->whole.data) {
+
+    /* A follower keeps a copy of the body for forwarding to the leader, because parsing modifies the body. */
+    if (is_follower && r->whole.data) {
         r->forward_body = kl_arena_dup(&r->arena, body);
     }
-    rc = rc == KL_OK ? set_sql_text(r, body, &x->err) : rc;
+
+    rc = set_sql_text(r, body, &x->err);
     if (rc != KL_OK) {
         kl_net__respond_failure(r, rc, &x->err);
     } else if (body.len > KL_NET__SHORT_BODY) {

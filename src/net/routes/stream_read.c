@@ -321,12 +321,14 @@ static bool log_page(struct kl_net__stream_reader *d, enum kl_rc rc) {
     if (!d->call.session || d->is_page_logged || (d->has_logged_end && !has_rows)) {
         return false;
     }
+
     if (has_rows) {
         d->call.rows_read += d->read.next.appends - d->read.from.appends;
     } else if (rc != KL_OK) {
         d->call.error = kl_slice_str(err->msg[0] ? err->msg : kl_rc_name(rc));
+        d->rc = rc;
     }
-    d->rc = rc == KL_OK ? d->rc : rc;
+
     d->call.done = on_page_logged;
     kl_net__request_hold(d->request);
     kl_engine_call_end(d->request->loop->engine, &d->call);
@@ -397,6 +399,7 @@ static void on_page(struct kl_net__request *r) {
         }
         return;
     }
+
     bool is_missing =
         d->awaits_creation && x->id == 0 && d->rc == KL_E_STREAM_REJECTED && x->refusal == KL_DURABLE_MISSING;
     enum kl_rc rc = check_token(r);
@@ -406,7 +409,10 @@ static void on_page(struct kl_net__request *r) {
         kl_net__respond(r, 204, NULL);
         return;
     }
-    rc = rc == KL_OK && !is_missing ? d->rc : rc;
+
+    if (rc == KL_OK && !is_missing) {
+        rc = d->rc;
+    }
     if (log_page(d, rc)) {
         return;
     }
@@ -414,6 +420,7 @@ static void on_page(struct kl_net__request *r) {
         fail_reader(d, rc);
         return;
     }
+
     bool is_late = kl_clock_mono_ns() >= d->quiet_until_ns;
     bool has_response = has_new_data(x) || x->stream.closed || is_late || must_end(r);
     if (is_missing) {
@@ -558,15 +565,20 @@ void kl_net__stream_read(struct kl_net__request *r) {
     d->waiter.loop = r->loop->loop;
     d->read = (struct kl_durable_read){
         .session = &r->session, .path = r->stream->path, .writer = r->stream->writer, .from_tail = is_head};
+
     enum kl_rc rc = is_head ? KL_OK : read_query(d, r->query, &r->exec.err);
-    rc = rc == KL_OK && d->mode != IMMEDIATE ? count_reader(r, &r->exec.err) : rc;
+    if (rc == KL_OK && d->mode != IMMEDIATE) {
+        rc = count_reader(r, &r->exec.err);
+    }
     if (rc != KL_OK) {
         fail_reader(d, rc);
         return;
     }
+
     d->read.page_bytes = d->mode == EVENTS ? EVENT_BYTES : PAGE_BYTES;
     d->read.whole_characters = d->mode == EVENTS;
     restart_quiet(d);
+
     if (r->stream->document != NULL) {
         kl_net__document_find(r, on_document_found);
         return;

@@ -46,16 +46,21 @@ static void run_method(struct kl_net__request *r) {
         return;
     }
     kl_net__charge(r);
+
     enum kl_rc rc = kl_net__stream_path(r, r->path, &r->stream->path, err);
-    rc = rc == KL_OK ? select_user(r, err) : rc;
+    if (rc == KL_OK) {
+        rc = select_user(r, err);
+    }
     if (rc == KL_OK && kl_slice_starts_with(kl_slice_str(r->stream->path), KL_S(KL_DURABLE_DOCUMENTS))) {
         rc = kl_net__document_new(r, err);
     }
+
     /* The statements on a document's row determine its group, and a shared stream is in its writer's group. */
     r->needs_callers_group = r->stream->document == NULL && r->stream->writer.len == 0;
     if (rc == KL_OK && r->needs_callers_group) {
         rc = kl__fence_user(kl_net__engine(r), r->session.user, err);
     }
+
     if (rc != KL_OK) {
         kl_net__stream_fail(r, rc, KL_DURABLE_INVALID, err);
     } else if (kl_net__is_read_method(r)) {
