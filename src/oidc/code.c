@@ -151,18 +151,24 @@ static enum kl_rc exchange_code(struct kl_oidc_job *job) {
         return kl_fail(&job->err, KL_E_INVALID_INPUT, "code_verifier must have at least %d characters", CHALLENGE_TEXT);
     }
     KL_TRY(find_endpoints(job, &d));
+
     /* Never send one provider's code to another provider (the mix-up attack of RFC 9207). */
     if (job->issuer.len > 0 ? !kl_oidc__is_issuer(job->issuer, job->provider_->issuer) : d.sends_issuer) {
         return kl_fail(&job->err, KL_E_INVALID_CREDENTIALS,
             "the code did not come from provider %s: \"iss\" in the redirect must match the provider's issuer",
             job->provider_->config.name);
     }
+
     kl_buf_init(&response, KL_OIDC__DOCUMENT_MAX);
     enum kl_rc rc = post_code(job, &d, &status, &response);
-    rc = rc == KL_OK ? extract_id_token(job, status, kl_buf_view(&response)) : rc;
+    if (rc == KL_OK) {
+        rc = extract_id_token(job, status, kl_buf_view(&response));
+    }
     OPENSSL_cleanse(response.data, response.len);
     kl_buf_deinit(&response);
-    return rc == KL_OK ? check_id_token(job) : rc;
+    KL_TRY(rc);
+
+    return check_id_token(job);
 }
 
 /* ---- jobs ---- */

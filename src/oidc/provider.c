@@ -39,7 +39,9 @@ static enum kl_rc fetch_discovery(struct kl_oidc__provider *p, int64_t deadline_
     struct kl_oidc__discovery *ret, struct kl_err *err) {
     kl_autofree char *url = kl_xprintf("%.*s/.well-known/openid-configuration", KL_FMT(p->issuer));
     enum kl_rc rc = get_document(p, url, deadline_ns, text, err);
-    rc = rc == KL_OK ? kl_oidc__discovery_parse(kl_buf_view(text), p->issuer, ret, err) : rc;
+    if (rc == KL_OK) {
+        rc = kl_oidc__discovery_parse(kl_buf_view(text), p->issuer, ret, err);
+    }
     if (rc != KL_OK) {
         kl_err_prefix(err, "%.200s", url);
     }
@@ -51,19 +53,20 @@ static enum kl_rc fetch_discovery(struct kl_oidc__provider *p, int64_t deadline_
 static enum kl_rc fetch_documents(
     struct kl_oidc__provider *p, struct kl_oidc__discovery *ret, struct kl_oidc__keys *ret_keys, struct kl_err *err) {
     int64_t deadline_ns = kl_clock_mono_ns() + KL_OIDC__TIMEOUT_NS;
-    bool discovers = !p->config.jwks_uri[0] || p->config.client_id[0];
-    struct kl_buf text;
+    kl_auto_buf text;
     kl_buf_init(&text, KL_OIDC__DOCUMENT_MAX);
-    enum kl_rc rc = discovers ? fetch_discovery(p, deadline_ns, &text, ret, err) : KL_OK;
-    if (rc == KL_OK) {
-        const char *url = p->config.jwks_uri[0] ? p->config.jwks_uri : ret->keys;
-        rc = get_document(p, url, deadline_ns, &text, err);
-        rc = rc == KL_OK ? kl_oidc__keys_parse(kl_buf_view(&text), ret_keys, err) : rc;
-        if (rc != KL_OK) {
-            kl_err_prefix(err, "%.200s", url);
-        }
+    if (!p->config.jwks_uri[0] || p->config.client_id[0]) {
+        KL_TRY(fetch_discovery(p, deadline_ns, &text, ret, err));
     }
-    kl_buf_deinit(&text);
+
+    const char *url = p->config.jwks_uri[0] ? p->config.jwks_uri : ret->keys;
+    enum kl_rc rc = get_document(p, url, deadline_ns, &text, err);
+    if (rc == KL_OK) {
+        rc = kl_oidc__keys_parse(kl_buf_view(&text), ret_keys, err);
+    }
+    if (rc != KL_OK) {
+        kl_err_prefix(err, "%.200s", url);
+    }
     return rc;
 }
 
