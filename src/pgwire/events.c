@@ -145,7 +145,9 @@ static void add_row(struct kl_pgwire *s, void *ctx, const struct event *e) {
     const struct kl_val row[] = {kl_val_text(kl_slice_str(e->change)),
         e->seq.len > 0 && kl_parse_i64(e->seq, &seq) ? kl_val_i64(seq) : kl_val_null(KL_T_BIGINT), json_or_null(e->row),
         json_or_null(e->old)};
-    s->rc = s->rc == KL_OK ? sink->row(sink, row, kl_pgwire__err(s)) : s->rc;
+    if (s->rc == KL_OK) {
+        s->rc = sink->row(sink, row, kl_pgwire__err(s));
+    }
 }
 
 /* Replaces the portal's rows with the events of the next queued message. Returns false if no message is queued and no
