@@ -62,20 +62,20 @@ static enum kl_rc read_peers(const struct kl_config *c, const struct kl_config_l
 /* Validates the cluster settings. It runs before all other startup steps, so that an invalid configuration creates
  * nothing on disk. */
 enum kl_rc kl_server_check_peers(const struct kl_config *c, struct kl_err *err) {
-    struct kl_raft_peer peers[PEERS_MAX];
-    struct kl_buf texts = {0};
-    size_t n;
     if (c->cluster_group_id != 0 && (!kl_server_is_clustered(c) || c->cluster_group0_peers.count == 0)) {
         return kl_fail(err, KL_E_INVALID_INPUT, "cluster.group_id requires cluster.peers and cluster.group0_peers");
     }
     if (!kl_server_is_clustered(c)) {
         return KL_OK;
     }
-    enum kl_rc rc = read_peers(c, &c->cluster_peers, &texts, peers, &n, err);
+
+    struct kl_raft_peer peers[PEERS_MAX];
+    kl_auto_buf texts = {0};
+    size_t n;
+    KL_TRY(read_peers(c, &c->cluster_peers, &texts, peers, &n, err));
     kl_buf_clear(&texts);
-    rc = rc == KL_OK ? read_peers(c, &c->cluster_group0_peers, &texts, peers, &n, err) : rc;
-    kl_buf_deinit(&texts);
-    KL_TRY(rc);
+    KL_TRY(read_peers(c, &c->cluster_group0_peers, &texts, peers, &n, err));
+
     if (c->auth_jwt_secret[0] == '\0') {
         return kl_fail(err, KL_E_INVALID_INPUT,
             "all servers of a cluster need the same auth.jwt_secret; generate one with `openssl rand -hex 32`");
@@ -268,12 +268,14 @@ enum kl_rc kl_server_join(struct kl_server *s, struct kl_err *err) {
     const struct kl_config *c = s->config;
     struct kl_raft_peer peers[PEERS_MAX];
     kl_autofree char *raft_dir = kl_xprintf("%s/raft", c->storage_data_path);
-    struct kl_buf texts = {0};
+    kl_auto_buf texts = {0};
+
     struct kl_raft_setting settings[KL_LEN(equal_settings) + 1];
     for (size_t i = 0; i < KL_LEN(equal_settings); i++) {
         settings[i] = digest_setting(c, equal_settings[i]);
     }
     settings[KL_LEN(equal_settings)] = digest_providers(c);
+
     char address[320];
     kl_server_address(s, address, sizeof(address));
     struct kl_raft_options o = {.dir = raft_dir,
@@ -292,20 +294,19 @@ enum kl_rc kl_server_join(struct kl_server *s, struct kl_err *err) {
         .no_lease = !c->cluster_lease_reads,
         .replace_ms = c->cluster_replace_after_ms,
         .log_keep_bytes = (uint64_t)c->cluster_log_keep_bytes};
+
     KL_TRY(check_log_keys(s, raft_dir, err));
-    enum kl_rc rc = read_peers(c, &c->cluster_peers, &texts, peers, &o.n_peers, err);
-    if (rc == KL_OK && o.n_peers == 1) {
+    KL_TRY(read_peers(c, &c->cluster_peers, &texts, peers, &o.n_peers, err));
+    if (o.n_peers == 1) {
         kl_log_warn(
             "cluster", "cluster.peers defines a cluster of two servers, which stops if either one fails; use three");
     }
-    rc = rc == KL_OK ? kl_engine_join(s->engine, &o, err) : rc;
+    KL_TRY(kl_engine_join(s->engine, &o, err));
+
     kl_buf_clear(&texts);
-    rc = rc == KL_OK ? read_peers(c, &c->cluster_group0_peers, &texts, peers, &o.n_peers, err) : rc;
-    if (rc == KL_OK) {
-        kl_sharding_start(s->engine, peers, o.n_peers);
-    }
-    kl_buf_deinit(&texts);
-    return rc;
+    KL_TRY(read_peers(c, &c->cluster_group0_peers, &texts, peers, &o.n_peers, err));
+    kl_sharding_start(s->engine, peers, o.n_peers);
+    return KL_OK;
 }
 
 void kl_server_transfer_leadership(struct kl_server *s) {
@@ -369,8 +370,7 @@ enum kl_rc kl_server_recover_cluster(const struct kl_server *s, struct kl_err *e
     const struct kl_config *c = s->config;
     struct kl_raft_peer peers[PEERS_MAX];
     kl_autofree char *raft_dir = kl_xprintf("%s/raft", c->storage_data_path);
-    struct kl_buf texts = {0};
-    struct kl_recovered r = {0};
+    kl_auto_buf texts = {0};
     struct kl_raft_options o = {.dir = raft_dir,
         .cluster_id = c->cluster_cluster_id,
         .self = {(uint16_t)c->cluster_node_id, c->cluster_rpc_addr, c->cluster_api_addr},
@@ -379,18 +379,20 @@ enum kl_rc kl_server_recover_cluster(const struct kl_server *s, struct kl_err *e
         .master_key = s->master_key,
         .secret = kl_slice_str(c->auth_jwt_secret),
         .previous_secret = kl_slice_str(c->auth_jwt_previous_secret)};
+
     if (!kl_server_is_clustered(c)) {
         return kl_fail(err, KL_E_INVALID_INPUT,
             "cluster.peers is empty; use the configuration that the server normally runs with");
     }
     KL_TRY(kl_server_check_peers(c, err));
     KL_TRY(check_log_keys(s, raft_dir, err));
-    enum kl_rc rc = read_peers(c, &c->cluster_peers, &texts, peers, &o.n_peers, err);
-    rc = rc == KL_OK ? kl_raft_recover(&o, &r, err) : rc;
+    KL_TRY(read_peers(c, &c->cluster_peers, &texts, peers, &o.n_peers, err));
+
+    struct kl_recovered r = {0};
+    enum kl_rc rc = kl_raft_recover(&o, &r, err);
     if (rc == KL_OK) {
         print_recovered(c, &r);
     }
     kl_buf_deinit(&r.last_write);
-    kl_buf_deinit(&texts);
     return rc;
 }

@@ -118,10 +118,14 @@ static enum kl_rc load_file(struct kl_config_loader *l, const char *path) {
     if (l->config->file == NULL) {
         return kl_fail(l->err, KL_E_TOO_LARGE, "the path of the configuration file is too long");
     }
+
     struct kl_buf text;
     kl_buf_init(&text, KL_TOML_MAX_BYTES);
     enum kl_rc rc = read_file(path, &text, l->err);
-    rc = rc == KL_OK ? load_toml(l, kl_buf_view(&text)) : rc;
+    if (rc == KL_OK) {
+        rc = load_toml(l, kl_buf_view(&text));
+    }
+
     if (text.data != NULL) {
         explicit_bzero(text.data, text.cap); /* the file may contain secrets */
     }

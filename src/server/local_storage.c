@@ -33,12 +33,11 @@ static enum kl_rc open_location(
         .credentials = c->storage_local_credentials,
         .config = c->storage_local_config};
     struct kl_object_store_config config;
-    struct kl_arena arena;
+    kl_auto_arena arena;
     kl_arena_init(&arena, 0);
-    enum kl_rc rc = kl_object_store_read_config(&definition, &arena, &config, err);
-    rc = rc == KL_OK ? kl_object_store_open(&config, ret, err) : rc;
-    kl_arena_deinit(&arena);
-    return rc;
+
+    KL_TRY(kl_object_store_read_config(&definition, &arena, &config, err));
+    return kl_object_store_open(&config, ret, err);
 }
 
 static int is_link(const char *path, const struct stat *st, int type, struct FTW *at) { return type == FTW_SL; }
@@ -54,12 +53,19 @@ static enum kl_rc move_files(const struct kl_config *c, const char *from, const 
     struct move m = {.from = from};
     struct kl_object_store *old = NULL;
     enum kl_rc rc = open_location(c, from, &old, err);
-    rc = rc == KL_OK ? open_location(c, to, &m.to, err) : rc;
-    rc = rc == KL_OK ? kl_object_store_create_marker(m.to, "local", err) : rc;
-    rc = rc == KL_OK ? kl_object_store_list(old, "", &(struct kl_object_store_visitor){copy_file, &m}, NULL, err) : rc;
+    if (rc == KL_OK) {
+        rc = open_location(c, to, &m.to, err);
+    }
+    if (rc == KL_OK) {
+        rc = kl_object_store_create_marker(m.to, "local", err);
+    }
+    if (rc == KL_OK) {
+        rc = kl_object_store_list(old, "", &(struct kl_object_store_visitor){copy_file, &m}, NULL, err);
+    }
     kl_object_store_close(old);
     kl_object_store_close(m.to);
     KL_TRY(rc);
+
     if (kl_dir_remove(from) != KL_OK) {
         return kl_fail(err, KL_E_IO, "cannot remove %s, whose files were copied to storage.local_url", from);
     }

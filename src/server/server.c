@@ -150,7 +150,8 @@ static enum kl_rc load_master_key(struct kl_server *s, struct kl_err *err) {
 static enum kl_rc open_store(struct kl_server *s, bool follows, struct kl_err *err) {
     const struct kl_config *c = s->config;
     KL_TRY(load_master_key(s, err));
-    char *path = kl_xprintf("%s/rocksdb", c->storage_data_path);
+
+    kl_autofree char *path = kl_xprintf("%s/rocksdb", c->storage_data_path);
     struct kl_kv_options o = {
         .path = path,
         .block_cache_bytes = (size_t)c->storage_rocksdb_block_cache_size,
@@ -160,11 +161,10 @@ static enum kl_rc open_store(struct kl_server *s, bool follows, struct kl_err *e
         .no_log = follows,
         .master_key = s->master_key,
     };
-    enum kl_rc rc = kl_server_prepare_store(c, &o, err);
-    rc = rc == KL_OK ? kl_kv_open(&o, &s->store, err) : rc;
-    free(path);
-    KL_TRY(rc);
+    KL_TRY(kl_server_prepare_store(c, &o, err));
+    KL_TRY(kl_kv_open(&o, &s->store, err));
     KL_TRY(kl_format_load(s->store, o.no_log, err));
+
     /* A cluster uses many shards, so that they can be distributed over nodes in the future. */
     unsigned shards = kl_server_is_clustered(c) ? CLUSTER_USER_SHARDS : (unsigned)c->storage_user_shards;
     KL_TRY(kl_engine_init_store(s->store, shards, o.no_log, err));
@@ -652,9 +652,14 @@ enum kl_rc kl_server_recover(const struct kl_config *config, struct kl_err *err)
     KL_TRY(require_database(config->storage_data_path, err));
     pthread_mutex_init(&s.cpu_lock, NULL);
     pthread_mutex_init(&s.reload_lock, NULL);
+
     enum kl_rc rc = open_data_dir(&s, err);
-    rc = rc == KL_OK ? load_master_key(&s, err) : rc;
-    rc = rc == KL_OK ? kl_server_recover_cluster(&s, err) : rc;
+    if (rc == KL_OK) {
+        rc = load_master_key(&s, err);
+    }
+    if (rc == KL_OK) {
+        rc = kl_server_recover_cluster(&s, err);
+    }
     kl_server_free(&s);
     return rc;
 }
