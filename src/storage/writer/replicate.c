@@ -1,5 +1,12 @@
-/* Commits in a cluster. A commit is first appended to the Raft log, and then written to the store, which has no
- * write-ahead log of its own. Runs on the writer thread; a cluster node has only one. */
+/* The two phases of a commit, which run on a writer thread:
+ *
+ *                    standalone server                   cluster
+ *   kl__replicate    completes and checks the batches    also waits until a quorum has synced them as one log entry
+ *   kl__commit       one synced write to the store       one write to the store, which has no write-ahead log
+ *
+ * A standalone server's commit is thus durable after the second phase (commit/commit_log.c), and a cluster's after the
+ * first. A node's write includes the position of its entry, so after a crash the store shows where the Raft log must be
+ * replayed from. A node has only one writer thread, and therefore applies the entries in the order of the log. */
 #include "auth/user_keys.h"
 #include "storage/writer/due.h"
 #include "storage/writer/feed.h"
@@ -31,10 +38,12 @@ void kl__release_disk_reserve(struct kl_engine *e) {
 }
 
 enum kl_rc kl__replicate(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err) {
-    struct kl_buf entry;
+    /* In a cluster, only this thread changes the shard map, so the fence stays valid until the entry is appended. */
     for (size_t i = 0; kl__is_sharded(e) && i < n; i++) {
         KL_TRY(kl__fence_batch(e, commits[i].batch, 0, err));
     }
+
+    /* These records join the batches now, so that followers receive them and need not derive them. */
     for (size_t i = 0; e->options.user_keys != NULL && i < n; i++) {
         if (commits[i].shard == KL_SHARD_META) {
             KL_TRY(kl_user_keys_assign_written(e->options.user_keys, commits[i].batch, err));
@@ -44,17 +53,23 @@ enum kl_rc kl__replicate(struct kl_engine *e, const struct kl_commit *commits, s
     if (e->cluster == NULL) {
         return KL_OK;
     }
+
+    /* A committed entry cannot be withdrawn, so its size and the free space are checked first. Other groups add their
+     * feed position to the entry, and need space for it. */
     KL_TRY(kl_raft_check_disk_space(e->cluster, KL_SPACE_LOW, err));
-    /* Other groups add their feed position to the entry. */
+    kl_auto_buf entry;
     kl_buf_init(&entry, kl__has_other_groups(e) ? ENTRY_MAX - SMALL_ENTRY : ENTRY_MAX);
     enum kl_rc rc = kl_commit_log_entry(commits, n, &entry, err);
     if (rc == KL_E_TOO_LARGE) {
         kl_fail(err, rc, "commit exceeds the cluster's limit of %zu MiB", ENTRY_MAX >> 20);
         kl_err_hint(err, "Write fewer rows at a time.");
     }
-    rc = rc == KL_OK && entry.len > SMALL_ENTRY ? kl_kv_check_commit(e->options.store, entry.len, err) : rc;
-    rc = rc == KL_OK ? kl_raft_commit(e->cluster, &entry, &e->replication.applied, err) : rc;
-    kl_buf_deinit(&entry);
+    KL_TRY(rc);
+    if (entry.len > SMALL_ENTRY) {
+        KL_TRY(kl_kv_check_commit(e->options.store, entry.len, err));
+    }
+
+    rc = kl_raft_commit(e->cluster, &entry, &e->replication.applied, err);
     if (rc == KL_E_COMMIT_UNKNOWN) {
         /* The outcome of the commit is unknown, and later writes could depend on it. Reject writes, as a follower does,
          * until the Raft log shows the outcome. */
@@ -85,10 +100,15 @@ enum kl_rc kl__apply_commits(struct kl_engine *e, const struct kl_commit *commit
         KL_TRY(store_commits(e, commits, n, err));
         return kl__shard_map_update(e, commits, n, err);
     }
+
     struct kl__handovers handovers = {0};
     enum kl_rc rc = kl__handovers_begin(e, commits, n, &handovers, err);
-    rc = rc == KL_OK ? store_commits(e, commits, n, err) : rc;
-    rc = rc == KL_OK ? kl__handovers_end(e, commits, n, &handovers, err) : rc;
+    if (rc == KL_OK) {
+        rc = store_commits(e, commits, n, err);
+    }
+    if (rc == KL_OK) {
+        rc = kl__handovers_end(e, commits, n, &handovers, err);
+    }
     free(handovers.all);
     return rc;
 }
@@ -111,6 +131,8 @@ enum kl_rc kl__commit(struct kl_engine *e, const struct kl_commit *commits, size
         kl__due_after_commit(e, commits, n);
         return kl__shard_map_update(e, commits, n, err);
     }
+
+    /* The leader announces a commit to its followers only after kl_raft_applied, so no follower shows a row earlier. */
     enum kl_rc rc = kl_fault("cluster.store") ? kl_fail(err, KL_E_IO, "fault point cluster.store")
                                               : kl__apply_commits(e, commits, n, err);
     if (rc == KL_OK) {
@@ -118,6 +140,7 @@ enum kl_rc kl__commit(struct kl_engine *e, const struct kl_commit *commits, size
         kl_raft_applied(e->cluster, e->replication.applied);
         return KL_OK;
     }
+
     /* The cluster has committed the log entry, but this node failed to store it and therefore must not apply any later
      * entry. A restart replays the entry from the Raft log. */
     const struct kl_err cause = *err;

@@ -8,6 +8,10 @@
  *                  that command
  *   kl_shard_call  a barrier; pending commands are committed first, so it sees exactly the acknowledged writes
  *
+ * A response is sent only by finish_commands, at the end of flush_batch, and so only after kl__commit (replicate.c) has
+ * made the batch durable. Until then the batch exists only in memory: a crash loses all of it, and no client was told
+ * otherwise. Commands of one batch can read each other's writes, which fail_durable accounts for if the commit fails.
+ *
  * After a commit, the listener (live queries) is notified before the responses are sent. A client that has received its
  * response can therefore rely on the event having been queued.
  *
@@ -93,17 +97,20 @@ static void run_cmd(struct kl_task *t) {
         kl__wait_for_opening(w, t);
         return;
     }
+
+    /* The batch also holds the work of other clients, so a failure must undo exactly this command. */
     size_t changes = w->n_changes, topic_ops = kl_publisher_count(w->publisher);
     int64_t last_seq = s->last_seq;
     size_t ops = kl_batch_count(s->batch), bytes = kl_batch_bytes(s->batch) + kl_publisher_bytes(w->publisher);
-
     w->earlier_changes = changes;
     kl_batch_save_point(s->batch);
+
     c->rc = c->engine->follows ? kl__fail_not_leader(c->engine, &c->err) : apply_cmd(c, w, s);
     /* kl__journal_end must have run, or the rows would be committed without their undo history */
     KL_ASSERT(c->rc != KL_OK || w->journal == NULL);
     w->journal = NULL;
     w->quota.n = 0;
+
     if (c->rc != KL_OK) {
         kl_batch_rollback(s->batch);
         w->n_changes = changes;
@@ -114,6 +121,8 @@ static void run_cmd(struct kl_task *t) {
         s->dirty = true;
         w->bytes += kl_batch_bytes(s->batch) + kl_publisher_bytes(w->publisher) - bytes;
     }
+
+    /* A failed command also waits for the commit, because its error may depend on an earlier write of the batch. */
     kl__writer_add(w, c);
     if (w->bytes > KL__BATCH_BYTES) {
         kl__writer_flush(w);
@@ -355,6 +364,8 @@ static enum kl_rc publish_changes(struct kl__writer *w, struct kl_err *err) {
 static enum kl_rc gather_commits(struct kl__writer *w, bool all, size_t *ret_n, struct kl_err *err) {
     struct kl_engine *e = w->engine;
     enum kl_rc rc = publish_changes(w, err);
+
+    /* The shards are listed even after an error, because their batches must be cleared. */
     size_t n = 0;
     for (unsigned i = all ? 0 : w->index; i < e->n_shards; i += all ? 1 : e->n_writers) {
         struct kl__shard *s = &e->shards[i];
@@ -364,19 +375,9 @@ static enum kl_rc gather_commits(struct kl__writer *w, bool all, size_t *ret_n, 
         }
     }
     *ret_n = n;
-    return rc == KL_OK && n > 0 ? kl__replicate(e, w->commits, n, err) : rc;
-}
 
-/* Writes the gathered commits to the store if rc, the result of gather_commits, is KL_OK. Clears the batches in either
- * case. */
-static enum kl_rc commit_gathered(struct kl__writer *w, size_t n, enum kl_rc rc, struct kl_err *err) {
-    rc = rc == KL_OK && n > 0 ? kl__commit(w->engine, w->commits, n, err) : rc;
-    kl_publish_end(w->publisher, rc == KL_OK);
-    for (size_t i = 0; i < n; i++) {
-        w->dirty[i]->dirty = false;
-        kl_batch_clear(w->dirty[i]->batch);
-    }
-    return rc;
+    KL_TRY(rc);
+    return n > 0 ? kl__replicate(e, w->commits, n, err) : KL_OK;
 }
 
 /* Returns true if a commit error can be passed to the client unchanged. These errors mean that nothing was written, or
@@ -397,6 +398,7 @@ static void fail_durable(struct kl__writer *w, enum kl_rc rc, const struct kl_er
             continue;
         }
         if (!wrote && rc == KL_E_COMMIT_UNKNOWN) {
+            /* This command is not part of the entry, so it can safely be repeated at the next leader. */
             c->rc = kl__fail_not_leader(w->engine, &c->err);
         } else if (is_reportable(rc)) {
             c->rc = rc;
@@ -405,6 +407,7 @@ static void fail_durable(struct kl__writer *w, enum kl_rc rc, const struct kl_er
             c->rc = kl_fail(&c->err, KL_E_IO, "the write could not be made durable: %s", cause->msg);
         }
     }
+
     /* The commit failed, so discard the recorded changes to stored rows. Keep the changes to STREAM rows, which are in
      * memory and have already taken effect. */
     size_t n_remaining = 0;
@@ -426,6 +429,8 @@ static void finish_commands(struct kl__writer *w) {
         struct kl_task *head = NULL, *tail = NULL;
         struct kl__cmd *rest = NULL, **rest_end = &rest;
         size_t n = 0;
+
+        /* Divide the list into the commands of `loop` and the rest, and keep the order within both. */
         for (struct kl__cmd *next; c != NULL; c = next) {
             next = c->next;
             if (c->n_holds > 0) {
@@ -447,6 +452,7 @@ static void finish_commands(struct kl__writer *w) {
             n++;
         }
         *rest_end = NULL;
+
         if (loop != NULL && n > 0) {
             kl_loop_post_list(loop, head, tail, n);
         } else {
@@ -498,17 +504,21 @@ static void shrink_change_lists(struct kl__writer *w) {
 /* Ends the key changes and row locks of a batch, reports its row changes to watches and the listener, and resets the
  * writer. */
 static void end_batch(struct kl__writer *w, bool all) {
+    /* The cached rows are invalid before the locks are released, so a waiter reads the new versions. */
     for (size_t i = 0; i < w->n_changing; i++) {
         kl__key_change_end(w->engine->cache.key_stamps, w->changing[i]);
     }
     w->n_changing = 0;
     kl__batch_unlock(&w->locks);
+
     if (w->engine->watches.n > 0) {
         kl__watch_record(w->engine, w->changes, w->n_changes);
     }
     if (w->n_changes > 0 && w->engine->options.listener.committed != NULL) {
         notify_committed(w, all);
     }
+
+    /* The changes point into the `drain` arena, so it is reset last. */
     w->n_changes = 0;
     w->bytes = 0;
     shrink_change_lists(w);
@@ -520,37 +530,57 @@ void kl__writer_end_batch(struct kl__writer *w) { end_batch(w, false); }
 /* Commits the pending batches of this writer, or of all writers if `all` is true. Then updates the caches, notifies the
  * listener and finishes the commands. */
 static void flush_batch(struct kl__writer *w, bool all) {
-    struct kl_err err;
-    if (w->first == NULL && w->n_changes == 0) {
+    struct kl_engine *e = w->engine;
+    struct kl__cmd *first = w->first;
+    if (first == NULL && w->n_changes == 0) {
         return;
     }
+
+    /* In a cluster, this step decides the commit. It can wait long for a quorum, so it precedes the steps that other
+     * threads notice. */
+    struct kl_err err;
     kl_err_clear(&err);
     size_t n;
-    int64_t t0 = kl_clock_mono_ns();
+    int64_t start_ns = kl_clock_mono_ns();
     enum kl_rc rc = gather_commits(w, all, &n, &err);
-    if (rc == KL_OK && w->first != NULL && w->first->committed != NULL) {
-        /* the command's `committed` callback will publish or abort the catalog change */
-        kl_catalog_announce(w->engine->options.catalog);
+
+    /* A reader can take a snapshot as soon as the store has the commit. The catalog and the cached partitions must
+     * therefore be ready before. The command's `committed` callback publishes or aborts the announced change. */
+    bool changes_catalog = first != NULL && first->committed != NULL;
+    if (rc == KL_OK && changes_catalog) {
+        kl_catalog_announce(e->options.catalog);
     }
     struct kl__cache_commit cached = {.changes = w->changes, .n = rc == KL_OK ? w->n_changes : 0};
-    kl__cache_commit_begin(w->engine->cache.partitions, &cached);
-    rc = commit_gathered(w, n, rc, &err);
-    if (n > 0) {
-        count_commit(w, kl_clock_mono_ns() - t0);
+    kl__cache_commit_begin(e->cache.partitions, &cached);
+
+    if (rc == KL_OK && n > 0) {
+        rc = kl__commit(e, w->commits, n, &err);
     }
-    kl__cache_commit_end(w->engine->cache.partitions, &cached, rc == KL_OK);
+
+    /* The outcome is known. Everything that was prepared for the commit is now completed or undone. */
+    kl_publish_end(w->publisher, rc == KL_OK);
+    for (size_t i = 0; i < n; i++) {
+        w->dirty[i]->dirty = false;
+        kl_batch_clear(w->dirty[i]->batch);
+    }
+    if (n > 0) {
+        count_commit(w, kl_clock_mono_ns() - start_ns);
+    }
+    kl__cache_commit_end(e->cache.partitions, &cached, rc == KL_OK);
     if (rc != KL_OK) {
         /* Errors that go to the client unchanged are not logged; engine/housekeeping.c logs a full disk once. */
         if (!is_reportable(rc)) {
             kl_log_error(TARGET, "commit failed%s: %s",
-                kl_kv_failed(w->engine->options.store) ? ", the server no longer accepts writes" : "", err.msg);
+                kl_kv_failed(e->options.store) ? ", the server no longer accepts writes" : "", err.msg);
         }
         fail_durable(w, rc, &err);
     }
-    w->engine->registry.standing->end_commit(w, rc == KL_OK);
-    if (w->first != NULL && w->first->committed != NULL) {
-        w->first->committed(w->first, w, rc == KL_OK);
+    e->registry.standing->end_commit(w, rc == KL_OK);
+    if (changes_catalog) {
+        first->committed(first, w, rc == KL_OK);
     }
+
+    /* Live queries and listeners receive their events before the writers receive their responses. */
     end_batch(w, all);
     kl__notifications_end(w, rc == KL_OK);
     finish_commands(w);
@@ -700,6 +730,7 @@ static void pause_writers(struct kl__writer *w, bool wakes_all) {
     e->pause.wanted = true;
     pthread_mutex_unlock(&e->pause.lock);
 
+    /* A woken writer commits its batch before it pauses, so all writes under the old catalog precede the change. */
     unsigned n_woken = 0;
     for (struct kl__writer *other = w + 1; other < w + e->n_writers; other++) {
         other->is_borrowed = !wakes_all && try_borrow(other);
@@ -795,6 +826,7 @@ static void *writer_main(void *arg) {
     pthread_mutex_lock(&w->busy);
     kl__writer_refresh(w);
     for (;;) {
+        /* run_timers leaves the batch empty, so writer 0 may borrow this writer while `busy` is unlocked. */
         int64_t timeout = run_timers(w);
         pthread_mutex_unlock(&w->busy);
         struct kl_task *list = kl_mailbox_wait(&w->box, KL__DRAIN_MAX, timeout);
@@ -805,6 +837,8 @@ static void *writer_main(void *arg) {
             }
             continue;
         }
+
+        /* All tasks that arrived during the previous commit share the next one, up to KL__DRAIN_MAX (group commit). */
         kl__writer_refresh(w);
         uint64_t n = 0;
         for (struct kl_task *next; list != NULL; list = next, n++) {
