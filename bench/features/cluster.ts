@@ -14,7 +14,7 @@ import { Auth, createClient, LogLevel } from '@kalamdb/client';
 import { findLeader, startCluster } from '../../tests/it/lib/cluster.js';
 import { Links } from '../../tests/it/lib/links.js';
 import { eventually } from '../../tests/it/lib/random.js';
-import { Server, build, makeTempDir } from '../../tests/it/lib/server.js';
+import { Server, build, makeTempDir, releaseBinary as binary } from '../../tests/it/lib/server.js';
 import { pgbench } from '../lib/pgbench.js';
 
 const onlyForwarding = process.argv[2] === 'forwarding';
@@ -133,7 +133,7 @@ async function compare(nodes: Server[]): Promise<void> {
     return;
   }
 
-  const alone = await Server.start();
+  const alone = await Server.start({ binary });
   const one = await Target.create('alone', alone);
   await follower.load('select', 64);
   const show = async (name: string, target: Target, mode: 'insert' | 'select', clients: number) =>
@@ -193,7 +193,7 @@ async function killLeaders(nodes: Server[]): Promise<void> {
 
 async function cutOff(): Promise<void> {
   const links = new Links();
-  const nodes = await startCluster({}, undefined, links);
+  const nodes = await startCluster({ binary }, undefined, links);
   const took: number[] = [];
   const leader = await findLeader(nodes);
   await leader.root().ok(table);
@@ -240,7 +240,7 @@ async function cutOff(): Promise<void> {
 }
 
 if (rounds + kills > 0) {
-  const nodes = await startCluster();
+  const nodes = await startCluster({ binary });
   await (await findLeader(nodes)).root().ok(table);
   await (rounds > 0 && compare(nodes));
   await (kills > 0 && killLeaders(nodes));
