@@ -23,7 +23,8 @@
 #include <xxhash.h>
 
 #define FINISH_POLL_MS 20
-#define ACCEPT_BATCH 64 /* maximum number of connections accepted before the open ones are served */
+#define NODE_CONNECTIONS 256 /* connections beyond performance.max_connections, for other nodes */
+#define ACCEPT_BATCH 64      /* maximum number of connections accepted before the open ones are served */
 #define ACCEPT_RETRY_MS 100
 /* Time allowed per client for moving to another server. The total grows with the number of clients, because they would
  * time out at the new server if they all connected at once. */
@@ -74,13 +75,22 @@ static bool admit_connection(struct kl_net__loop *l, int fd, const struct sockad
     struct kl_net *n = l->net;
     struct kl_ip ip;
     _Atomic uint32_t *same_address;
+    size_t count = atomic_load_explicit(&n->connections, memory_order_relaxed);
+
+    /* Clients must not be able to keep other nodes from forwarding statements. Only the first bytes of a connection
+     * show whether it is from a node, so a few are accepted beyond the limit until then. */
+    size_t spare = kl_engine_cluster(n->options.engine) != NULL ? NODE_CONNECTIONS : 0;
     if (!kl_ip_from_sockaddr(peer, &ip) || kl_process_fd_is_reserved(fd) ||
-        atomic_load_explicit(&n->connections, memory_order_relaxed) >= n->options.max_connections ||
-        !count_address(n, &ip, &same_address)) {
+        count >= n->options.max_connections + spare || !count_address(n, &ip, &same_address)) {
         close(fd);
         return false;
     }
-    return kl_net__conn_open(l, fd, &ip, same_address) != NULL;
+
+    struct kl_net__conn *c = kl_net__conn_open(l, fd, &ip, same_address);
+    if (c != NULL) {
+        c->is_over_limit = count >= n->options.max_connections;
+    }
+    return c != NULL;
 }
 
 /* Accepts a batch of connections. Pauses if resources are exhausted, because the listener would stay readable. */

@@ -380,6 +380,10 @@ static void on_input(struct kl_net__transport *w, const char *bytes, size_t n) {
     if (c->state == KL_CONN_LINGERING) {
         return;
     }
+    if (c->is_over_limit && !kl_slice_starts_with(in, KL_S("GET " KL_NET__MUX_PATH " "))) {
+        destroy(c);
+        return;
+    }
     if (c->state == KL_CONN_NEW) {
         /* A PostgreSQL startup message begins with its length, whose first byte is 0. */
         if (bytes[0] == '\0' && c->loop->net->options.postgres.enabled) {

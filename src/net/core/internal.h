@@ -85,7 +85,8 @@ struct kl_net__conn {
     bool is_last_output;                       /* the current write completes the response */
     struct kl_ip ip;                           /* address of the TCP peer */
     bool loopback;
-    bool in_process; /* opened by kl_net_connect */
+    bool in_process;    /* opened by kl_net_connect */
+    bool is_over_limit; /* exceeds performance.max_connections, and may only become a multiplexed connection */
     char ip_text[KL_IP_TEXT_MAX];
     _Atomic uint32_t *same_address; /* connection counter of the peer's address; NULL if the address has no limit */
 };
@@ -97,6 +98,7 @@ struct kl_net__timeouts {
     uint64_t timeout_ms;
 };
 
+#define KL_NET__MUX_PATH "/v1/internal/streams" /* where another node opens a multiplexed connection */
 /* The protocols of the streams on a multiplexed connection between nodes (mux.h). */
 enum kl_net__mux_protocol { KL_NET__MUX_HTTP = 1, KL_NET__MUX_POSTGRES, KL_NET__MUX_PROTOCOLS };
 

@@ -3,6 +3,10 @@
  *
  *     u8 type | u8 protocol | u16 length | u64 stream | payload
  *
+ * The accepting node first sends a random challenge, and the other proves that it knows the cluster's secret. The
+ * signature of the request would not suffice, because anyone who has seen it can repeat it for a minute, and the
+ * requests on the connection are not signed.
+ *
  * Only the node that has connected opens streams. A stream's first frame names its protocol, and all others have 0.
  *
  * A long message is split into frames, and the streams with pending frames take turns, so a large result delays a short
@@ -14,10 +18,14 @@
 
 #include "net/core/routing.h"
 
+#include <openssl/crypto.h>
+#include <openssl/hmac.h>
+#include <openssl/rand.h>
 #include <stdlib.h>
 
 #define UPGRADE "kalamdb-streams-1"
 #define HEAD_BYTES 12
+#define PROOF_BYTES 32
 #define FRAME_BYTES ((size_t)16 << 10)  /* maximum payload of a frame */
 #define OUTPUT_BYTES ((size_t)64 << 10) /* streams wait while this much output is unsent */
 #define TICK_MS 250
@@ -32,6 +40,8 @@ enum frame_type {
     FRAME_ABORT,
     FRAME_REJECT, /* the stream was not accepted, so its request has had no effect */
     FRAME_HEARTBEAT,
+    FRAME_CHALLENGE,
+    FRAME_PROOF,
 };
 
 struct kl_net__mux {
@@ -41,7 +51,9 @@ struct kl_net__mux {
     struct kl_ip ip;          /* address of the peer of an incoming connection */
     struct kl_net__call handshake;
     struct kl_buf handshake_head;
-    bool is_open;          /* the handshake has succeeded */
+    uint8_t challenge[16]; /* of an incoming connection */
+    bool is_open;          /* the connection has been upgraded */
+    bool is_proven;        /* the proof has been sent or verified, so streams may use the connection */
     bool is_retired;       /* the other node has rejected a stream or has moved, so new streams use a new connection */
     bool needs_flush;      /* the loop calls flush() before it waits */
     struct kl_map streams; /* maps an id to its struct kl_net__mux_stream */
@@ -112,7 +124,7 @@ static void on_gone(struct kl_net__transport *w) { close_mux(mux_of(w), "the con
 
 /* Lets the blocked streams write one frame each in turn, until the output is full. */
 static void resume_blocked(struct kl_net__mux *m) {
-    while (has_blocked(m) && m->output.len < OUTPUT_BYTES) {
+    while (m->is_proven && has_blocked(m) && m->output.len < OUTPUT_BYTES) {
         struct kl_net__mux_stream *s = KL_CONTAINER_OF(m->blocked.next, struct kl_net__mux_stream, blocked);
         kl_net__list_del(&s->blocked);
         s->ops->writable(s);
@@ -176,7 +188,7 @@ static void put_head(struct kl_net__mux *m, enum frame_type type, uint8_t protoc
 bool kl_net__mux_write(struct kl_net__mux_stream *s, struct iovec *iov, size_t n, bool is_last) {
     struct kl_net__mux *m = s->mux;
     kl_net__list_del(&s->blocked);
-    if (!m->is_open || m->output.len >= OUTPUT_BYTES) {
+    if (!m->is_proven || m->output.len >= OUTPUT_BYTES) {
         kl_net__list_add(&m->blocked, &s->blocked);
         return false;
     }
@@ -285,6 +297,32 @@ static void receive_frame(struct kl_net__mux *m, uint8_t type, uint8_t protocol,
     }
 }
 
+/* Computes the response to a challenge. Its input cannot be the text of a signed request, which begins with a digit. */
+static void prove(const uint8_t key[32], struct kl_slice challenge, uint8_t ret[PROOF_BYTES]) {
+    kl_auto_buf text = {0};
+    kl_buf_puts(&text, UPGRADE);
+    kl_buf_slice(&text, challenge);
+    KL_ASSERT(!text.failed && HMAC(EVP_sha256(), key, 32, (const uint8_t *)text.data, text.len, ret, NULL) != NULL);
+}
+
+/* Handles the first frame, which must be the challenge or its proof. Returns false if it is invalid. */
+static bool authenticate(struct kl_net__mux *m, uint8_t type, struct kl_slice payload) {
+    const struct kl_net *n = m->transport.loop->net;
+    uint8_t proof[PROOF_BYTES];
+    if (m->node != 0 && type == FRAME_CHALLENGE) {
+        prove(n->member_keys[0], payload, proof);
+        put_head(m, FRAME_PROOF, 0, 0, sizeof proof);
+        kl_buf_append(&m->output, proof, sizeof proof);
+        m->is_proven = true;
+    } else if (m->node == 0 && type == FRAME_PROOF && payload.len == sizeof proof) {
+        for (size_t i = 0; i < KL_LEN(n->member_keys); i++) {
+            prove(n->member_keys[i], kl_slice(m->challenge, sizeof m->challenge), proof);
+            m->is_proven |= CRYPTO_memcmp(payload.ptr, proof, sizeof proof) == 0;
+        }
+    }
+    return m->is_proven;
+}
+
 /* Handles the complete frames, and keeps the beginning of the next one. */
 static void on_input(struct kl_net__transport *w, const char *bytes, size_t n) {
     struct kl_net__mux *m = mux_of(w);
@@ -307,7 +345,12 @@ static void on_input(struct kl_net__transport *w, const char *bytes, size_t n) {
             break;
         }
         rest = kl_slice_from(rest, HEAD_BYTES + length);
-        receive_frame(m, type, protocol, id, payload);
+        if (m->is_proven) {
+            receive_frame(m, type, protocol, id, payload);
+        } else if (!authenticate(m, type, payload)) {
+            close_mux(m, "the connection could not be authenticated");
+            return;
+        }
     }
     if (rest.len > 0) {
         memmove(m->input.data, rest.ptr, rest.len);
@@ -348,7 +391,7 @@ static void on_tick(struct kl_task *t) {
     } else if (!is_outgoing && l->phase != KL_NET_SERVING && kl_clock_mono_ms() - l->stopping_ns / 1000000 > STOP_MS) {
         close_mux(m, "the server is shutting down");
     } else {
-        if (m->is_open && m->output.len == 0) {
+        if (m->is_proven && m->output.len == 0) {
             put_head(m, FRAME_HEARTBEAT, 0, 0, 0);
         }
         kl_loop_post_later(l->loop, &m->tick, TICK_MS);
@@ -375,7 +418,7 @@ void kl_net__muxes_free(struct kl_net__loop *l) {
 
 static struct kl_net__mux *mux_new(struct kl_net__loop *l, uint16_t node) {
     static const struct kl_net__transport_ops ops = {
-        .input = on_input, .writable = on_writable, .gone = on_gone, .request_response = true};
+        .input = on_input, .writable = on_writable, .gone = on_gone, .request_response = true, .large_reads = true};
     struct kl_net__mux *m = kl_xmalloc(sizeof *m);
     *m = (struct kl_net__mux){.transport = {.loop = l, .ops = &ops}, .node = node};
     kl_net__list_init(&m->blocked);
@@ -401,8 +444,8 @@ static void on_handshake_failed(struct kl_net__call *c, enum kl_rc rc, const str
 static void on_connected(struct kl_net__call *c, struct kl_net__transport *from, struct kl_slice input) {
     struct kl_net__mux *m = KL_CONTAINER_OF(c, struct kl_net__mux, handshake);
     kl_net__transport_move(&m->transport, from);
+    kl_net__transport_limit_unsent(&m->transport, OUTPUT_BYTES);
     m->is_open = true;
-    request_flush(m);
     on_input(&m->transport, input.ptr, input.len);
 }
 
@@ -454,12 +497,16 @@ void kl_net__mux_open(
 
 /* ---- accepting ---- */
 
-/* Takes over the connection, and handles the frames that have already arrived. */
+/* Takes over the connection, and sends the challenge. Any frame that has already arrived ends the connection. */
 static void on_upgraded(struct kl_net__request *r) {
     struct kl_net__mux *m = mux_new(r->loop, 0);
     m->ip = r->conn->ip;
     m->is_open = true;
     kl_net__conn_hand_over(r->conn, &m->transport, &m->input);
+    kl_net__transport_limit_unsent(&m->transport, OUTPUT_BYTES);
+    KL_ASSERT(RAND_bytes(m->challenge, sizeof m->challenge) == 1);
+    put_head(m, FRAME_CHALLENGE, 0, 0, sizeof m->challenge);
+    kl_buf_append(&m->output, m->challenge, sizeof m->challenge);
     start_ticks(m);
     on_input(&m->transport, "", 0);
 }

@@ -12,8 +12,6 @@
 
 #include "net/core/internal.h"
 
-#define KL_NET__MUX_PATH "/v1/internal/streams"
-
 /* ==== mux.c ==== */
 /* The callbacks of a stream. Each may open and close any stream. */
 struct kl_net__mux_ops {

@@ -193,12 +193,21 @@ static ssize_t receive(struct kl_net__transport *w, char *buffer, size_t size) {
         }
         return n < 0 && (errno == EAGAIN || errno == EINTR) ? 0 : -1;
     }
+
+    /* A full record suggests that more have arrived. Each needs space for all of its content, because epoll would not
+     * report the rest. An error after some input is reported again by the next event. */
+    size_t total = 0;
+    int n;
     ERR_clear_error();
-    int n = SSL_read(w->tls, buffer, (int)size);
-    if (n > 0) {
-        return n;
+    do {
+        n = SSL_read(w->tls, buffer + total, (int)(size - total));
+        total += (size_t)KL_MAX(n, 0);
+    } while (n == SSL3_RT_MAX_PLAIN_LENGTH && size - total >= SSL3_RT_MAX_PLAIN_LENGTH);
+    bool has_ended = n <= 0 && tls_error(w, n) != SSL_ERROR_WANT_READ;
+    if (has_ended && total > 0) {
+        (void)shutdown(w->fd, SHUT_RD); /* makes sure that there is such an event */
     }
-    return tls_error(w, n) == SSL_ERROR_WANT_READ ? 0 : -1;
+    return has_ended && total == 0 ? -1 : (ssize_t)total;
 }
 
 static void read_some(struct kl_net__transport *w) {
@@ -346,6 +355,10 @@ ssize_t kl_net__transport_drain(struct kl_net__transport *w, struct iovec *iov, 
         left += (ssize_t)iov[i].iov_len;
     }
     return left;
+}
+
+void kl_net__transport_limit_unsent(struct kl_net__transport *w, size_t bytes) {
+    set_option(w->fd, IPPROTO_TCP, TCP_NOTSENT_LOWAT, (int)bytes);
 }
 
 void kl_net__transport_wait(struct kl_net__transport *w, bool wait) {

@@ -73,6 +73,8 @@ bool kl_net__transport_accept(struct kl_net__transport *w, int fd);
 bool kl_net__transport_connect(struct kl_net__transport *w, const struct addrinfo *address, SSL *tls);
 /* Accepts a TLS handshake as the next input of an unencrypted PostgreSQL connection. */
 void kl_net__transport_start_tls(struct kl_net__transport *w);
+/* Makes the kernel accept output only while it holds less than `bytes` that it has not sent yet. */
+void kl_net__transport_limit_unsent(struct kl_net__transport *w, size_t bytes);
 /* Transfers the connection to the transport of a long-lived protocol, and resumes reading. `from` becomes invalid. */
 void kl_net__transport_move(struct kl_net__transport *to, struct kl_net__transport *from);
 /* Pauses or resumes calls to `input`. */

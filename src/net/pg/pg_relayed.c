@@ -143,6 +143,9 @@ static void execute(struct kl_task *t) {
     } else if (s->checks_grant && kl_grant_check(o->tokens, o->store, x->session.user, &s->grant) != KL_GRANT_VALID) {
         x->rc = kl_fail(&x->err, KL_E_MISSING_AUTHORIZATION, "the login of this connection is no longer valid");
         continue_result(s);
+    } else if (!kl_charge_add(x->charge, s->request.len)) {
+        x->rc = kl_charge_error(x->charge, &x->err);
+        continue_result(s);
     } else {
         kl_engine_exec(l->engine, x);
     }

@@ -1,9 +1,11 @@
 // Tests the multiplexed connection on which a follower forwards HTTP requests and PostgreSQL statements. Each node has
 // one event loop, and a TCP proxy in front of its api_addr that can delay responses and break connections.
 import assert from 'node:assert/strict';
+import { createHmac } from 'node:crypto';
+import { once } from 'node:events';
 import { connect, createServer, type Server as Proxy, type Socket } from 'node:net';
 import { after, before, test } from 'node:test';
-import { findLeader, startCluster, untilHealthy } from '../lib/cluster.js';
+import { findLeader, SECRET, startCluster, untilHealthy } from '../lib/cluster.js';
 import { assertSeries, readIds, resultFiles } from '../lib/large_results.js';
 import { listen } from '../lib/ports.js';
 import { eventually } from '../lib/random.js';
@@ -49,10 +51,15 @@ const insert = (label: string) => `INSERT INTO notes VALUES ('${label}')`;
 const count = (label: string) => leader.root().value(`SELECT count(*)::int FROM notes WHERE label = '${label}'`);
 const untilLeaderHas = (n: number, rows: string) =>
   eventually(async () => assert.equal(await leader.root().value(`SELECT count(*)::int FROM ${rows}`), n));
+const MAX_CONNECTIONS = 100;
 const RUNNING = "system.queries WHERE user_id = 'admin'";
 
 before(async () => {
-  const config = { 'server.workers': 1, 'cluster.replication_timeout_ms': 30_000 };
+  const config = {
+    'server.workers': 1,
+    'cluster.replication_timeout_ms': 30_000,
+    'performance.max_connections': MAX_CONNECTIONS,
+  };
   nodes = await startCluster({ config }, startProxy);
   await untilHealthy(nodes);
   leader = await findLeader(nodes);
@@ -175,11 +182,59 @@ test('a client that does not read a large result delays no other client, and hol
   [slow, other].forEach((wire) => wire.close());
 });
 
+/** Requests a multiplexed connection from the leader, and returns the socket with the beginning of the response. */
+async function upgrade(headers: string): Promise<[Socket, string]> {
+  const socket = connect(leader.port, '127.0.0.1').on('error', () => undefined);
+  const upgrades = 'Connection: upgrade\r\nUpgrade: kalamdb-streams-1';
+  socket.write(`GET /v1/internal/streams HTTP/1.1\r\nHost: x\r\n${upgrades}\r\n${headers}\r\n`);
+  return [socket, String(await once(socket, 'data'))];
+}
+const claim = () => `${Math.floor(Date.now() / 1000)} - 127.0.0.1`;
+
 test('only a node can open a multiplexed connection', async () => {
-  const socket = connect(leader.port, '127.0.0.1');
-  socket.write(
-    'GET /v1/internal/streams HTTP/1.1\r\nHost: x\r\nConnection: upgrade\r\nUpgrade: kalamdb-streams-1\r\n\r\n',
-  );
-  assert.match(String(await new Promise((resolve) => socket.once('data', resolve))), /^HTTP\/1.1 403 /);
-  socket.destroy();
+  for (const headers of ['', `X-Kalam-Forwarded: ${claim()} -\r\n`]) {
+    const [socket, response] = await upgrade(headers);
+    assert.match(response, /^HTTP\/1.1 403 /);
+    socket.destroy();
+  }
+});
+
+test('a copy of a signed handshake cannot open a stream', async () => {
+  const key = createHmac('sha256', SECRET).update('kalamdb requests between members\0').digest();
+  const frame = (type: number, protocol: number, payload: string) =>
+    Buffer.concat([Buffer.from([type, protocol, payload.length, 0, 1, 0, 0, 0, 0, 0, 0, 0]), Buffer.from(payload)]);
+  const [request, wrongProof] = [
+    frame(2, 1, 'GET /health/live HTTP/1.1\r\nHost: x\r\n\r\n'),
+    frame(7, 0, 'x'.repeat(32)),
+  ];
+
+  for (const frames of [[request], [wrongProof, request]]) {
+    const claimed = claim();
+    const signature = createHmac('sha256', key).update(`${claimed}\nGET /v1/internal/streams\n\n`).digest('hex');
+    const [socket, response] = await upgrade(`X-Kalam-Forwarded: ${claimed} ${signature}\r\n`);
+    assert.match(response, /^HTTP\/1.1 101 /);
+    let received = '';
+    socket.on('data', (data) => (received += data)).write(Buffer.concat(frames));
+    await new Promise((resolve) => socket.on('close', resolve));
+    assert.doesNotMatch(received, /HTTP/);
+  }
+});
+
+test('a leader that accepts no more clients still runs forwarded statements', async (t) => {
+  const [wire] = await connectMany(1);
+  breakConnections();
+
+  // Connections that have sent a request stay open, until the leader closes one without a response.
+  const clients: Socket[] = [];
+  t.after(() => clients.forEach((client) => client.destroy()));
+  for (let isServed = true; isServed; ) {
+    assert.ok(clients.length <= 2 * MAX_CONNECTIONS);
+    const client = connect(leader.port, '127.0.0.1').on('error', () => undefined);
+    clients.push(client);
+    client.write('GET /health/live HTTP/1.1\r\nHost: x\r\n\r\n');
+    isServed = await new Promise((resolve) => client.on('data', () => resolve(true)).on('close', () => resolve(false)));
+  }
+
+  assert.equal(await wire.value(`${insert('full')} RETURNING label`), 'full');
+  wire.close();
 });
