@@ -1,5 +1,5 @@
 /* Commits, and the state record of each shard. The record is part of the same atomic write as the rows, so the two are
- * always consistent after a crash. */
+ * always consistent after a crash. README.md explains why an acknowledged commit survives one. */
 #include "commit/internal.h"
 
 #include <stdlib.h>
@@ -45,10 +45,16 @@ enum kl_rc kl_commit_log_commit(
     KL_ASSERT(n <= MAX_SHARDS);
     struct kl_batch *batches[MAX_SHARDS];
     int64_t now_us = kl_clock_wall_us();
+
+    /* The state record must be the last operation of its batch, because it ends the shard's section for readers of the
+     * log (kl_entry_add). */
     for (size_t i = 0; i < n; i++) {
+        KL_ASSERT(commits[i].shard < MAX_SHARDS);
         put_state(&commits[i], l->commits[commits[i].shard] + 1, now_us);
         batches[i] = commits[i].batch;
     }
+
+    /* The counters advance only on success, so that a commit that a full disk rejects leaves no gap in the numbers. */
     KL_TRY(kl_kv_commit(l->store, batches, n, l->sync, err));
     for (size_t i = 0; i < n; i++) {
         l->commits[commits[i].shard]++;
@@ -73,6 +79,20 @@ enum kl_rc kl__state_decode(struct kl_slice key, struct kl_slice value, struct k
     return KL_OK;
 }
 
+/* Reads the state record of a shard. *ret is zeroed if the shard has never committed. */
+static enum kl_rc read_state(
+    struct kl_kv *s, struct kl_snapshot *snap, uint16_t shard, struct kl__state *ret, struct kl_err *err) {
+    char key[3];
+    kl_auto_pinned p = {0};
+    *ret = (struct kl__state){0};
+    enum kl_rc rc = kl_kv_get(s, snap, KL_CF_META, state_key(shard, key), &p, err);
+    if (rc == KL_E_NOT_FOUND) {
+        return KL_OK;
+    }
+    KL_TRY(rc);
+    return kl__state_decode(state_key(shard, key), p.value, ret, err);
+}
+
 /* ---- applying a replicated log ---- */
 
 static const char applied_key[] = {KL_META_APPLIED};
@@ -86,11 +106,15 @@ enum kl_rc kl_commit_log_apply(struct kl_commit_log *l, const struct kl_position
         batches[i] = commits[i].batch;
         l->applied_seq = KL_MAX(l->applied_seq, commits[i].last_seq);
     }
+
+    /* The position is part of the same atomic write as the entry, so after a crash it identifies exactly the entries
+     * that the store contains. */
     memcpy(value + 1, &at->index, 8);
     memcpy(value + 9, &at->term, 8);
     memcpy(value + 17, &l->applied_seq, 8);
     kl_batch_save_point(batches[0]);
     kl_batch_put(batches[0], KL_CF_META, kl_slice(applied_key, 1), kl_slice(value, sizeof(value)));
+
     enum kl_rc rc = kl_kv_commit(l->store, batches, n, l->sync, err);
     if (rc == KL_OK) {
         kl_batch_release_save_point(batches[0]);
@@ -137,25 +161,19 @@ static enum kl_rc decode_applied(
 
 static enum kl_rc read_applied(
     struct kl_kv *s, bool durable, struct kl_position *ret, int64_t *ret_last_seq, struct kl_err *err) {
-    struct kl_pinned p;
+    kl_auto_pinned p = {0};
     *ret = (struct kl_position){0};
     *ret_last_seq = 0;
     struct kl_slice key = kl_slice(applied_key, 1);
-    enum kl_rc rc =
-        durable ? kl_kv_get_durable(s, KL_CF_META, key, &p, err) : kl_kv_get(s, NULL, KL_CF_META, key, &p, err);
-    KL_TRY(rc);
-    rc = decode_applied(p.value, ret, ret_last_seq, err);
-    kl_pinned_release(&p);
-    return rc;
+    KL_TRY(durable ? kl_kv_get_durable(s, KL_CF_META, key, &p, err) : kl_kv_get(s, NULL, KL_CF_META, key, &p, err));
+    return decode_applied(p.value, ret, ret_last_seq, err);
 }
 
 enum kl_rc kl_commit_log_checkpoint(struct kl_kv *s, const char *path, struct kl_position *ret, struct kl_err *err) {
-    struct kl_buf value = {0};
+    kl_auto_buf value = {0};
     int64_t last_seq;
-    enum kl_rc rc = kl_kv_checkpoint(s, path, kl_slice(applied_key, 1), &value, err);
-    rc = rc == KL_OK ? decode_applied(kl_buf_view(&value), ret, &last_seq, err) : rc;
-    kl_buf_deinit(&value);
-    return rc;
+    KL_TRY(kl_kv_checkpoint(s, path, kl_slice(applied_key, 1), &value, err));
+    return decode_applied(kl_buf_view(&value), ret, &last_seq, err);
 }
 
 enum kl_rc kl_commit_log_applied(struct kl_kv *s, struct kl_position *ret, struct kl_err *err) {
@@ -172,16 +190,10 @@ enum kl_rc kl_commit_log_durable(struct kl_kv *s, struct kl_position *ret, struc
 
 enum kl_rc kl_commit_log_last_seq(
     struct kl_kv *s, struct kl_snapshot *snap, uint16_t shard, int64_t *ret, struct kl_err *err) {
-    char key[3];
-    struct kl_pinned p;
-    struct kl__state state = {0};
-    enum kl_rc rc = kl_kv_get(s, snap, KL_CF_META, state_key(shard, key), &p, err);
-    if (rc == KL_OK) {
-        rc = kl__state_decode(state_key(shard, key), p.value, &state, err);
-        kl_pinned_release(&p);
-    }
+    struct kl__state state;
+    enum kl_rc rc = read_state(s, snap, shard, &state, err);
     *ret = state.last_seq;
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return rc;
 }
 
 enum kl_rc kl_commit_log_applied_seq(struct kl_kv *s, struct kl_snapshot *snap, int64_t *ret, struct kl_err *err) {
@@ -199,23 +211,20 @@ enum kl_rc kl_commit_log_applied_seq(struct kl_kv *s, struct kl_snapshot *snap, 
 /* ---- recovery at startup ---- */
 
 enum kl_rc kl_commit_log_recover(struct kl_commit_log *l, uint16_t shard, int64_t *ret_last_seq, struct kl_err *err) {
-    char key[3];
-    struct kl_pinned p;
-    struct kl__state state = {0};
-    struct kl_position at;
     KL_ASSERT(shard < MAX_SHARDS);
+    struct kl_position at;
     enum kl_rc rc = read_applied(l->store, false, &at, &l->applied_seq, err);
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         return rc;
     }
-    rc = kl_kv_get(l->store, NULL, KL_CF_META, state_key(shard, key), &p, err);
-    if (rc == KL_OK) {
-        rc = kl__state_decode(state_key(shard, key), p.value, &state, err);
-        kl_pinned_release(&p);
-    }
+
+    /* Nothing is replayed here, because kl_kv_open has recovered the store. A store that has applied a log keeps its
+     * last _seq in the APPLIED record instead of the shard's, so either may be the higher one. */
+    struct kl__state state;
+    KL_TRY(read_state(l->store, NULL, shard, &state, err));
     l->commits[shard] = state.number;
     *ret_last_seq = KL_MAX(state.last_seq, l->applied_seq);
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    return KL_OK;
 }
 
 /* ---- records ---- */
