@@ -7,12 +7,12 @@
  *   kl_bulk_new       For each column family and table with many operations, writes table files that do not overlap
  *                     those of other large commits. Also writes the same operations to an operations file, for
  *                     recovery. All files are synced.
- *   kl_kv_commit   1. Blocks other commits, and directs reads of the latest state to a snapshot (latest.c).
+ *   kl_kv_commit      1. Blocks other commits, and directs reads of the latest state to a snapshot (latest.c).
  *                     2. Writes and syncs the few remaining operations and a record that names the large commit.
  *                        This is the commit point.
  *                     3. Ingests the table files, one at a time.
  *                     4. Deletes the record with a synced write, and makes everything visible at once.
- *   kl_kv_open     Finds the record after a crash between steps 2 and 4, and replays the operations file.
+ *   kl_kv_open        Finds the record after a crash between steps 2 and 4, and replays the operations file.
  *                     Replaying operations that were already ingested is harmless, because nothing was committed
  *                     after them.
  *
@@ -535,6 +535,8 @@ static enum kl_rc end_bulk(struct kl_kv *s, struct kl_bulk *b, bool ingested, st
     } else if (kl_batch_count(b->piece) > 0) {
         KL_TRY(kl_kv__write(s, kl_batch__rep(b->piece), s->write_unsynced, err));
     }
+
+    /* The deletion of the record is synced, which also makes the unsynced writes above durable. */
     KL_TRY(kl_fault_check("bulk.end", err));
     KL_TRY(remove_record(s, name, err));
     b->state = COMMITTED;
@@ -558,6 +560,9 @@ enum kl_rc kl_kv__ingest_bulks(struct kl_kv *s, struct kl_batch *const *batches,
             b->position = position;
         }
     }
+
+    /* The commit point has passed, so a failed ingestion cannot abort the commit. end_bulk replays the operations file
+     * instead. */
     bool ingested = ingest_families(s, batches, n, err) == KL_OK;
     for (size_t i = 0; i < n; i++) {
         b = kl_batch__bulk(batches[i]);
@@ -626,8 +631,12 @@ static enum kl_rc replay_unfinished(struct kl_kv *s, struct kl_err *err) {
         if (!kl_slice_starts_with(name, prefix)) {
             break;
         }
+
+        /* The record is deleted last, so a crash during the replay only repeats it. */
         rc = replay_ops(s, kl_slice_from(name, prefix.len), err);
-        rc = rc == KL_OK ? remove_record(s, name, err) : rc;
+        if (rc == KL_OK) {
+            rc = remove_record(s, name, err);
+        }
         rc = rc == KL_E_NOT_FOUND ? KL_E_CORRUPT : rc;
     }
     rocksdb_iter_destroy(it);

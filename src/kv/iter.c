@@ -195,7 +195,9 @@ enum kl_rc kl_iter_status(struct kl_iter *it, struct kl_err *err) {
 }
 
 enum kl_rc kl_iter_end(struct kl_iter *it, enum kl_rc rc, struct kl_err *err) {
-    rc = rc == KL_OK ? kl_iter_status(it, err) : rc;
+    if (rc == KL_OK) {
+        rc = kl_iter_status(it, err);
+    }
     kl_iter_free(it);
     return rc;
 }

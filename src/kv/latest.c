@@ -13,9 +13,13 @@
 static struct kl_snapshot *take_snapshot(struct kl_kv *s) {
     struct kl_snapshot *snap = kl_xcalloc(1, sizeof(*snap));
     snap->refs = 1;
+
+    /* Commits may finish meanwhile. `commit` is a lower bound and `position` an upper bound of what the snapshot
+     * contains, so the first is read before it is created, and the second afterwards. */
     snap->commit = s->finished_commit;
     snap->snap = rocksdb_create_snapshot(s->db);
     snap->position = kl_kv_last_position(s);
+
     snap->read = rocksdb_readoptions_create();
     rocksdb_readoptions_set_snapshot(snap->read, snap->snap);
     return snap;
@@ -35,6 +39,8 @@ struct kl_kv__latest kl_kv__latest_begin(struct kl_kv *s) {
 }
 
 bool kl_kv__latest_end(struct kl_kv *s, struct kl_kv__latest *l) {
+    /* The epoch changes when a large commit begins and when it ends, so an unchanged epoch means that none overlapped
+     * the read. */
     bool consistent = l->snap != NULL || atomic_load(&s->epoch) == l->epoch;
     kl_snapshot_release(s, l->snap);
     l->snap = NULL;
@@ -47,6 +53,8 @@ struct kl_snapshot *kl_snapshot_take(struct kl_kv *s) {
         if (l.snap != NULL) {
             return l.snap;
         }
+
+        /* If a large commit begins now, the snapshot may contain only part of it, and is discarded. */
         struct kl_snapshot *snap = take_snapshot(s);
         if (kl_kv__latest_end(s, &l)) {
             return snap;
@@ -67,6 +75,7 @@ void kl_snapshot_release(struct kl_kv *s, struct kl_snapshot *snap) {
 /* ---- visibility of a large commit ---- */
 
 void kl_kv__hide_writes(struct kl_kv *s) {
+    /* The snapshot is stored before the epoch becomes odd, so that a reader that sees the odd epoch finds it. */
     struct kl_snapshot *before = take_snapshot(s);
     pthread_mutex_lock(&s->before_lock);
     s->before = before;
@@ -75,10 +84,12 @@ void kl_kv__hide_writes(struct kl_kv *s) {
 }
 
 void kl_kv__publish_writes(struct kl_kv *s) {
+    /* The epoch changes first, so that a reader that saw the odd epoch but finds no snapshot retries. */
     atomic_fetch_add(&s->epoch, 1);
     pthread_mutex_lock(&s->before_lock);
     struct kl_snapshot *before = s->before;
     s->before = NULL;
     pthread_mutex_unlock(&s->before_lock);
+    KL_ASSERT(before != NULL);
     kl_snapshot_release(s, before);
 }

@@ -1,4 +1,8 @@
-/* Opening and closing the database. Both run on one thread while no other thread uses the store. */
+/* Opening and closing the database. Both run on one thread while no other thread uses the store.
+ *
+ * Opening is also crash recovery, in two steps. RocksDB replays its write-ahead log, which restores whole commits only
+ * (options.c). kl_kv__recover_bulks then completes any large commit whose record is still in the store (bulk.c). Both
+ * steps can be repeated if the server crashes again. */
 #include "kv/internal.h"
 #include "os/os.h"
 #include <stdlib.h>
@@ -27,6 +31,7 @@ static enum kl_rc open_families(struct kl_kv *s, const struct kl_kv_options *opt
     s->headroom_bytes = write_buffer;
     KL_TRY(kl_kv__open_keys(s, options->master_key, err));
     KL_TRY(kl_kv__use_reserve(s, err));
+
     rocksdb_options_t *db = kl_kv__db_options(options, write_buffer);
     kl_kv__env_select(s->env, db);
     rocksdb_options_t *per_family[KL_CF_COUNT + 1];
@@ -39,6 +44,7 @@ static enum kl_rc open_families(struct kl_kv *s, const struct kl_kv_options *opt
     names[KL_CF_COUNT] = "default";
     per_family[KL_CF_COUNT] = kl_kv__family_options(KL_CF_META, s->cache, write_buffer);
 
+    /* This call replays the write-ahead log. */
     char *error = NULL;
     s->db = rocksdb_open_column_families(
         db, s->path, KL_CF_COUNT + 1, names, (const rocksdb_options_t *const *)per_family, handles, &error);
@@ -56,6 +62,7 @@ static enum kl_rc open_families(struct kl_kv *s, const struct kl_kv_options *opt
         }
         return rc;
     }
+
     memcpy(s->cf, handles, sizeof(s->cf));
     for (int i = 0; i < KL_CF_COUNT; i++) {
         s->cf_id[i] = rocksdb_column_family_handle_get_id(s->cf[i]);
@@ -100,12 +107,33 @@ static void init_commit_lock(pthread_rwlock_t *lock) {
     pthread_rwlockattr_destroy(&attr);
 }
 
+/* Creates the options for reads and writes. kl_kv_close destroys them. */
+static void create_access_options(struct kl_kv *s) {
+    s->read_latest = rocksdb_readoptions_create();
+    s->write_unsynced = rocksdb_writeoptions_create();
+    s->write_synced = rocksdb_writeoptions_create();
+    s->write_ranges = rocksdb_writeoptions_create();
+
+    /* A store without a write-ahead log has nothing to sync. In a cluster, the Raft log makes its commits durable. */
+    rocksdb_writeoptions_set_sync(s->write_synced, !s->no_log);
+    rocksdb_writeoptions_set_sync(s->write_ranges, !s->no_log);
+    rocksdb_writeoptions_disable_WAL(s->write_synced, s->no_log);
+    rocksdb_writeoptions_disable_WAL(s->write_ranges, s->no_log);
+    rocksdb_writeoptions_disable_WAL(s->write_unsynced, s->no_log);
+
+    /* With insert hints, concurrent writers each continue from their previous key instead of searching the memtable
+     * from the top. RocksDB shares one hint between keys and range deletions, although they are in different lists, so
+     * batches with a range deletion use write_ranges, which has no hint. */
+    rocksdb_writeoptions_set_memtable_insert_hint_per_batch(s->write_synced, 1);
+}
+
 enum kl_rc kl_kv_open(const struct kl_kv_options *options, struct kl_kv **ret, struct kl_err *err) {
     KL_TRY(kl_dir_create(options->path, 0700, err));
+
     struct kl_kv *s = kl_xcalloc(1, sizeof(*s));
     s->path = kl_xstrdup(options->path);
     if (options->no_log) {
-        s->bulk_ops = SIZE_MAX;
+        s->bulk_ops = SIZE_MAX; /* a large commit needs the write-ahead log for its commit record */
     } else {
         s->bulk_ops = options->bulk_ops > 0 ? options->bulk_ops : DEFAULT_BULK_OPS;
     }
@@ -118,26 +146,15 @@ enum kl_rc kl_kv_open(const struct kl_kv_options *options, struct kl_kv **ret, s
     s->no_log = options->no_log;
     s->reclaimer = kl_pool_new(&(struct kl_pool_options){.name = "reclaim", .threads = 1, .capacity = 1});
     s->cache = create_cache(options->block_cache_bytes ? options->block_cache_bytes : DEFAULT_CACHE_BYTES);
+
+    /* The store is returned only after recovery, so no reader sees part of a large commit, and no commit can be
+     * overwritten by its replay. */
     struct open_task o = {.store = s, .options = options, .err = err};
     enum kl_rc rc = open_lowered(&o);
-    if (rc != KL_OK) {
-        kl_kv_close(s);
-        return rc;
+    if (rc == KL_OK) {
+        create_access_options(s);
+        rc = kl_kv__recover_bulks(s, err);
     }
-    s->read_latest = rocksdb_readoptions_create();
-    s->write_unsynced = rocksdb_writeoptions_create();
-    s->write_synced = rocksdb_writeoptions_create();
-    s->write_ranges = rocksdb_writeoptions_create();
-    rocksdb_writeoptions_set_sync(s->write_synced, !options->no_log);
-    rocksdb_writeoptions_set_sync(s->write_ranges, !options->no_log);
-    rocksdb_writeoptions_disable_WAL(s->write_synced, options->no_log);
-    rocksdb_writeoptions_disable_WAL(s->write_ranges, options->no_log);
-    rocksdb_writeoptions_disable_WAL(s->write_unsynced, options->no_log);
-    /* With insert hints, concurrent writers each continue from their previous key instead of searching the memtable
-     * from the top. RocksDB shares one hint between keys and range deletions, although they are in different lists, so
-     * batches with a range deletion use write_ranges, which has no hint. */
-    rocksdb_writeoptions_set_memtable_insert_hint_per_batch(s->write_synced, 1);
-    rc = kl_kv__recover_bulks(s, err);
     if (rc != KL_OK) {
         kl_kv_close(s);
         return rc;
@@ -157,12 +174,14 @@ static void close_db(struct kl_kv *s) {
         rocksdb_flush_wal(s->db, 1, &error);
         rocksdb_free(error);
     }
+
     if (s->is_reclaiming) {
         /* Abort the compaction, which could take minutes, and any wait for a flush. */
         rocksdb_cancel_all_background_work(s->db, 0);
         s->failed = true;
     }
     kl_pool_stop(s->reclaimer);
+
     for (int i = 0; i < KL_CF_COUNT; i++) {
         rocksdb_column_family_handle_destroy(s->cf[i]);
     }

@@ -8,7 +8,7 @@
  * fails. The store therefore rejects all further writes until the process restarts and recovers from the log. Reads
  * continue to work. To avoid such a failure on a full disk, disk_space.c rejects writes before the disk fills up.
  *
- * The functions can be called from any thread. */
+ * commit/README.md has the whole argument for durability. The functions can be called from any thread. */
 #include "kv/internal.h"
 #include "kv/ingest.h"
 #include <stdlib.h>
@@ -48,6 +48,9 @@ static enum kl_rc merge(struct kl_batch *const *batches, size_t n, struct kl_buf
     for (size_t i = 0; i < n; i++) {
         bytes += kl_batch_bytes(batches[i]) - KL_BATCH__HEADER;
     }
+
+    /* RocksDB's header is a sequence number, which it assigns itself, and the number of operations, which is filled in
+     * below. */
     kl_buf_init(out, bytes);
     kl_buf_reserve(out, bytes);
     kl_buf_le64(out, 0);
@@ -61,6 +64,7 @@ static enum kl_rc merge(struct kl_batch *const *batches, size_t n, struct kl_buf
     if (out->failed) {
         return kl_fail(err, KL_E_NOMEM, "out of memory for a commit");
     }
+
     for (int i = 0; i < 4; i++) {
         out->data[8 + i] = (char)(count >> (8 * i));
     }
@@ -69,13 +73,9 @@ static enum kl_rc merge(struct kl_batch *const *batches, size_t n, struct kl_buf
 
 static enum kl_rc write_merged(struct kl_kv *s, struct kl_batch *const *batches, size_t n,
     const rocksdb_writeoptions_t *options, struct kl_err *err) {
-    struct kl_buf all;
-    enum kl_rc rc = merge(batches, n, &all, err);
-    if (rc == KL_OK) {
-        rc = kl_kv__write(s, kl_buf_view(&all), options, err);
-    }
-    kl_buf_deinit(&all);
-    return rc;
+    kl_auto_buf all = {0};
+    KL_TRY(merge(batches, n, &all, err));
+    return kl_kv__write(s, kl_buf_view(&all), options, err);
 }
 
 void kl_kv_count_deleted(struct kl_kv *s, enum kl_cf cf, uint64_t bytes) {
@@ -167,12 +167,16 @@ static enum kl_rc commit(struct kl_kv *s, struct kl_batch *const *batches, size_
     if (dirty == 0) {
         return KL_OK;
     }
+
+    /* A commit that is rejected here can be retried, whereas a failed write to the log makes the store read-only. */
     if (!s->no_log) {
         KL_TRY(kl_kv_check_commit(s, bytes, err));
     }
     if (kl_fault("store.commit")) {
         return kl_fail(err, KL_E_IO, "cannot commit: fault point");
     }
+
+    /* Each branch is a single RocksDB write, which is what makes the commit atomic. */
     const rocksdb_writeoptions_t *options = s->write_unsynced;
     if (sync) {
         options = ranges ? s->write_ranges : s->write_synced;
@@ -184,6 +188,7 @@ static enum kl_rc commit(struct kl_kv *s, struct kl_batch *const *batches, size_
     } else {
         KL_TRY(write_merged(s, batches, n, options, err));
     }
+
     if (ranges) {
         count_ranges(s, batches, n);
     }
@@ -196,17 +201,26 @@ static enum kl_rc commit(struct kl_kv *s, struct kl_batch *const *batches, size_
 static enum kl_rc commit_bulks(struct kl_kv *s, struct kl_batch *const *batches, size_t n, struct kl_err *err) {
     pthread_rwlock_wrlock(&s->commits);
     kl_kv__hide_writes(s);
-    /* keep the files for recovery, because the commit record may reach the disk even if the sync fails */
+
+    /* This write is the commit point. It is synced regardless of the durability setting, because a crash must not
+     * preserve an ingested file without the record that makes recovery complete the rest. The record may reach the disk
+     * even if the sync fails, so the operations files are kept from now on. */
     kl_kv__record_bulks(batches, n, true);
     enum kl_rc rc = commit(s, batches, n, true, err);
     if (rc == KL_E_DISK_FULL) {
         /* Nothing was written, so recovery does not need the files of the large commits. */
         kl_kv__record_bulks(batches, n, false);
     }
+
     if (rc == KL_OK) {
         rc = kl_kv__ingest_bulks(s, batches, n, err);
-        rc = rc == KL_E_DISK_FULL ? KL_E_IO : rc; /* part of the commit is already written, so it cannot be retried */
+        if (rc == KL_E_DISK_FULL) {
+            rc = KL_E_IO; /* part of the commit is already written, so it cannot be retried */
+        }
     }
+
+    /* The store now has all of the commit or none of it. After any other error, readers stay on the earlier snapshot
+     * until the restart. */
     if (rc == KL_OK || rc == KL_E_DISK_FULL) {
         kl_kv__publish_writes(s);
     }
@@ -250,18 +264,22 @@ enum kl_rc kl_kv_commit(struct kl_kv *s, struct kl_batch *const *batches, size_t
         large |= kl_batch__bulk(batches[i]) != NULL;
     }
 
+    /* The changed keys are recorded before they can become visible. Otherwise, a validation could skip a key that its
+     * snapshot already shows as changed (recent.h). */
     struct kl_kv__commit recorded;
     kl_kv__commit_begin(s, batches, n, &recorded);
     enum kl_rc rc;
     if (large) {
         rc = commit_bulks(s, batches, n, err);
     } else {
+        /* Ordinary commits exclude only large ones. RocksDB orders them, and lets concurrent ones share a sync. */
         pthread_rwlock_rdlock(&s->commits);
         rc = commit(s, batches, n, sync, err);
         pthread_rwlock_unlock(&s->commits);
     }
     kl_kv__commit_end(s, &recorded, rc == KL_OK);
 
+    /* Only KL_E_DISK_FULL guarantees that nothing was written. */
     if (rc == KL_OK) {
         notify_watches(s, batches, n);
     } else if (rc != KL_E_DISK_FULL) {
