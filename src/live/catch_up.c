@@ -14,7 +14,9 @@
  *   - the table is altered                                   kl_live__sub_table_altered
  *
  * To catch up, a subscription acquires a load slot on its event loop, requests a sync point from the writer thread, and
- * then starts the load. It holds no snapshot while it waits for a slot. */
+ * then starts the load. It holds no snapshot while it waits for a slot.
+ *
+ * README.md explains why these steps neither skip nor repeat a change. */
 #include "live/load.h"
 
 #include <stdio.h>
@@ -70,18 +72,30 @@ static void request_sync_point(struct kl_live__sub *s) {
 
 void kl_live__sub_continue(struct kl_live__sub *s) {
     bool rerun = kl_live__query_is_rerun(s->group->query);
-    if (s->state == KL_LIVE__LOADING) {
+    switch ((enum kl_live__state)s->state) {
+    case KL_LIVE__LOADING:
         kl_live__load_continue(s->load);
-    } else if (s->state == KL_LIVE__JOINING && !rerun) {
-        request_sync_point(s);
-    } else if (s->state == KL_LIVE__JOINING && !(s->flags & KL_LIVE__SUB_MEMBER)) {
-        kl_live__rerun_join(s, kl_live__sub_table_altered);
-    } else if (s->state == KL_LIVE__BEHIND && rerun) {
-        kl_live__rerun_catch_up(s);
-    } else if (s->state == KL_LIVE__BEHIND && !kl_live__output_has_space(s->client)) {
-        kl_live__output_stall(s->client);
-    } else if (s->state == KL_LIVE__BEHIND) {
-        request_sync_point(s);
+        break;
+    case KL_LIVE__JOINING:
+        if (!rerun) {
+            request_sync_point(s);
+        } else if (!(s->flags & KL_LIVE__SUB_MEMBER)) {
+            kl_live__rerun_join(s, kl_live__sub_table_altered);
+        }
+        break;
+    case KL_LIVE__BEHIND:
+        if (rerun) {
+            kl_live__rerun_catch_up(s);
+        } else if (kl_live__output_has_space(s->client)) {
+            request_sync_point(s);
+        } else {
+            /* A load that started now would hold a snapshot while it waits for the client. */
+            kl_live__output_stall(s->client);
+        }
+        break;
+    case KL_LIVE__LIVE:
+    case KL_LIVE__ENDED:
+        break;
     }
 }
 
@@ -91,6 +105,8 @@ static void set_cursor(struct kl_live__sub *s, int64_t seq) {
 }
 
 void kl_live__sub_fall_behind(struct kl_live__sub *s, int64_t seq) {
+    /* Only a LIVE subscription has received everything up to `seq`. A load sets the cursor when it ends, and a
+     * subscription that is already behind keeps its earlier cursor. */
     if (s->state == KL_LIVE__LOADING) {
         kl_live__load_drop_buffered(s->load);
     } else if (s->state == KL_LIVE__LIVE) {
@@ -102,6 +118,7 @@ void kl_live__sub_fall_behind(struct kl_live__sub *s, int64_t seq) {
 }
 
 void kl_live__sub_deliver(struct kl_live__sub *s, struct kl_frame *f, int64_t seq) {
+    /* A subscription that is BEHIND ignores the change, because the snapshot of its next sync point includes it. */
     if (s->state == KL_LIVE__LOADING) {
         kl_live__load_buffer(s->load, f);
     } else if (s->state == KL_LIVE__LIVE && kl_live__output_is_full(s->client, kl_frame_json(f).len)) {
@@ -166,13 +183,12 @@ static bool is_same_result(const struct kl_plan *a, const struct kl_plan *b) {
 static enum kl_rc bind_again(const struct kl_live__sub *s, struct kl_live__query **ret, struct kl_err *err) {
     struct kl_live__hub *h = s->client->hub;
     struct kl_session session = kl_live__client_session(s->client);
-    struct kl_arena arena;
+    kl_auto_arena arena;
     kl_arena_init(&arena, 0);
-    enum kl_rc rc =
-        s->as_len > 0 ? kl_engine_act_as(h->live->engine, &session, kl_live__sub_as(s), &arena, err) : KL_OK;
-    rc = rc != KL_OK ? rc : kl_live__query_bind_again(h, s->group->query, &session, ret, err);
-    kl_arena_deinit(&arena);
-    return rc;
+    if (s->as_len > 0) {
+        KL_TRY(kl_engine_act_as(h->live->engine, &session, kl_live__sub_as(s), &arena, err));
+    }
+    return kl_live__query_bind_again(h, s->group->query, &session, ret, err);
 }
 
 /* Binds the query to the altered table and moves the subscription to a new group for that query. If that is not
@@ -185,6 +201,7 @@ static bool rebind_query(struct kl_live__sub *s) {
     struct kl_err err;
     char dropped[160];
     kl_err_clear(&err);
+
     enum kl_rc rc = bind_again(s, &q, &err);
     if (is_dropped(c->hub->live, table, q)) {
         snprintf(dropped, sizeof(dropped), "table \"%.*s\" was dropped", KL_FMT(table->qualified));
@@ -211,10 +228,14 @@ void kl_live__sub_table_altered(struct kl_live__sub *s, int64_t seq) {
     if (!rebind_query(s)) {
         return;
     }
+
+    /* The load continues with its own reference to the old group. When it ends, on_loaded finds that the subscription
+     * is not a member, and joins the new one. */
     if (s->state == KL_LIVE__LOADING) {
         kl_live__load_drop_buffered(s->load);
         return;
     }
+
     if (s->state == KL_LIVE__LIVE) {
         set_cursor(s, KL_MAX(seq, s->cursor)); /* on a follower, the cursor may already be past `seq` */
     }
@@ -236,6 +257,7 @@ void kl_live__update_claims(struct kl_live_client *c, struct kl_slice as, struct
             stale[n++] = s;
         }
     }
+
     for (size_t i = 0; i < n; i++) {
         struct kl_live__sub *s = stale[i];
         if (!(s->flags & KL_LIVE__SUB_MEMBER)) {
@@ -263,10 +285,13 @@ static void replace_sets(struct kl_sets **at, struct kl_sets *sets) {
 /* Completes the reading of a subscription's rows by sending the changes that were buffered meanwhile. The subscription
  * becomes LIVE, unless changes were dropped and must be read from storage. */
 static void finish_load(struct kl_live__sub *s, struct kl_live__load *ld) {
+    /* The buffered changes were committed after the sync point, so they follow every row of the load. If any was
+     * dropped, the buffer is empty, and the catch-up from `upto` reads them all. */
     for (size_t i = 0; i < ld->buffered.n; i++) {
         kl_live__sub_send(s, ld->buffered.at[i].frame);
     }
     ld->buffered.n = 0;
+
     if (ld->resync) {
         kl_count(&ld->hub->resyncs, 1);
     }
@@ -287,6 +312,7 @@ static void interrupt_load(struct kl_live__sub *s, const struct kl_live__load *l
         s->remainder = kl_xmalloc(sizeof(*s->remainder));
         *s->remainder = (struct kl_live__load_remainder){ld->mode == KL_LIVE__LOAD_FULL ? ld->upto : 0, ld->batch_num};
     }
+
     s->flags |= between_sets ? KL_LIVE__SUB_NEW_COLUMNS : 0;
     s->cursor = between_sets ? ld->from : ld->cursor; /* the cursor may move backward, because a resync restarts at 0 */
 }
@@ -295,9 +321,12 @@ static void interrupt_load(struct kl_live__sub *s, const struct kl_live__load *l
  * catch-up, and frees `ld`. */
 static void on_loaded(struct kl_live__load *ld) {
     struct kl_live__sub *s = ld->sub;
+    KL_ASSERT(s->load == ld);
+    KL_ASSERT(s->state == KL_LIVE__LOADING || s->state == KL_LIVE__ENDED);
     s->load = NULL;
     free(s->remainder);
     s->remainder = NULL;
+
     if (s->state != KL_LIVE__ENDED && ld->rc != KL_OK) {
         kl_live__sub_fail(s, &ld->err);
     } else if (s->state != KL_LIVE__ENDED) {
@@ -310,11 +339,15 @@ static void on_loaded(struct kl_live__load *ld) {
         } else {
             interrupt_load(s, ld);
         }
+
+        /* Changes are still missing. A subscription that was bound again during the load must first join its new
+         * group. */
         if (s->state == KL_LIVE__LOADING) {
             kl_live__sub_set_state(s, s->flags & KL_LIVE__SUB_MEMBER ? KL_LIVE__BEHIND : KL_LIVE__JOINING);
             kl_live__sub_continue(s);
         }
     }
+
     kl_live__load_free(ld);
     kl_live__sub_release(s);
 }
@@ -328,6 +361,9 @@ static void start_sending(struct kl_live__sub *s, struct kl_live__sync_point *p)
     bool started = s->flags & KL_LIVE__SUB_STARTED;
     bool rows = needs_load(s);
     s->flags |= KL_LIVE__SUB_STARTED;
+
+    /* The client wants only later changes. The acknowledgement gives it `upto` as a cursor, so that it can resume even
+     * if no change ever arrives. */
     if (!rows) {
         const struct kl_plan_live *plan = s->group->query->plan->live;
         struct kl_live__ack ack = {
@@ -341,6 +377,9 @@ static void start_sending(struct kl_live__sub *s, struct kl_live__sync_point *p)
         }
         return;
     }
+
+    /* The load takes over the slot and the snapshot. The state is set before this task ends, so the first batch after
+     * the sync point is already buffered. */
     kl_live__sub_set_state(s, KL_LIVE__LOADING);
     if (started) {
         kl_live__load_start(p, KL_LIVE__LOAD_CATCH_UP, s->cursor, on_loaded);
@@ -380,6 +419,7 @@ static void on_sets_read(struct kl_live__sync_point *p, const struct kl_err *err
         kl_live__sync_point_post(s, needs_load(s), on_synced);
         return;
     }
+
     kl_live__hub_free_slot(p->hub, p->sub);
     if (is_current && p->rc == KL_E_STALE_PLAN) { /* an index was dropped */
         kl_live__sub_table_altered(s, s->cursor);
@@ -390,40 +430,51 @@ static void on_sets_read(struct kl_live__sync_point *p, const struct kl_err *err
     }
 }
 
-/* Handles the writer thread's reply to a request to join or catch up: evaluates the policy subqueries if their results
- * are missing, or starts sending. If the plan is stale, binds the query again and retries. */
-static void handle_sync_point(struct kl_live__sub *s, struct kl_live__sync_point *p) {
-    /* True if the query was bound again while the call to the writer thread was pending. */
-    bool altered = p->group != s->group;
-    s->flags &= (uint8_t)~KL_LIVE__SUB_SYNCING;
-    if (p->joined != NULL && p->joined != s->group) {
-        kl_live__sub_set_group(s, p->joined);
-    }
-    if (p->rc == KL_OK && !altered) {
-        s->tries = 0;
-        if (s->group->policy_sets != NULL && p->sets == NULL) {
-            s->flags |= KL_LIVE__SUB_SYNCING;
-            replace_sets(&s->group->policy_sets->read, NULL);
-            kl_live__sets_read(p, on_sets_read);
-            return;
-        }
-        if (s->group->policy_sets != NULL) {
-            s->group->policy_sets->is_rereading = false;
-        }
-        start_sending(s, p);
-        return;
-    }
+/* Handles a sync point that cannot be used: waits if the shard is moving, and otherwise requests another one for the
+ * current plan. `is_rebound` is true if the query has already been bound again. */
+static void retry_sync_point(struct kl_live__sub *s, const struct kl_live__sync_point *p, bool is_rebound) {
     kl_live__hub_free_slot(p->hub, p->sub);
     if (p->rc == KL_E_WRONG_GROUP) {
         if (kl_live__sub_await_shard(s)) {
             pause_sub(s);
         }
-    } else if (!altered && ++s->tries > TRIES_MAX) {
+    } else if (!is_rebound && ++s->tries > TRIES_MAX) {
         kl_live__sub_end(s, "SUBSCRIPTION_FAILED",
             KL_S("Subscription registration failed: the table's schema keeps changing; try again"));
-    } else if (altered || rebind_query(s)) {
+    } else if (is_rebound || rebind_query(s)) {
         kl_live__sub_continue(s);
     }
+}
+
+/* Handles the writer thread's reply to a request to join or catch up: evaluates the policy subqueries if their results
+ * are missing, or starts sending. If the plan is stale, binds the query again and retries. */
+static void handle_sync_point(struct kl_live__sub *s, struct kl_live__sync_point *p) {
+    /* True if the query was bound again while the call to the writer thread was pending. */
+    bool is_rebound = p->group != s->group;
+    s->flags &= (uint8_t)~KL_LIVE__SUB_SYNCING;
+    if (p->joined != NULL && p->joined != s->group) {
+        kl_live__sub_set_group(s, p->joined);
+    }
+    if (p->rc != KL_OK || is_rebound) {
+        retry_sync_point(s, p, is_rebound);
+        return;
+    }
+    s->tries = 0;
+
+    /* The writer thread cannot match changes without current results of the policy subqueries, and does not evaluate
+     * them itself. They are read from this snapshot in the query pool. */
+    struct kl_live__policy_sets *x = s->group->policy_sets;
+    if (x != NULL && p->sets == NULL) {
+        s->flags |= KL_LIVE__SUB_SYNCING;
+        replace_sets(&x->read, NULL);
+        kl_live__sets_read(p, on_sets_read);
+        return;
+    }
+
+    if (x != NULL) {
+        x->is_rereading = false;
+    }
+    start_sending(s, p);
 }
 
 static void on_synced(struct kl_live__sync_point *p) {

@@ -1,4 +1,7 @@
-/* Delivers change batches to subscriptions. Everything here runs on the subscriptions' event loop. */
+/* Delivers change batches to subscriptions. Everything here runs on the subscriptions' event loop.
+ *
+ * A batch holds no reference to its groups. A group that matches changes is freed only after the loop has learned that
+ * the writer thread has unregistered it, and that message follows all earlier events for the group. */
 #include "live/internal.h"
 
 /* A cached change message for one subscription id. Subscriptions with equal ids share the frame, which is common
@@ -35,6 +38,7 @@ static void deliver_change(struct kl_live__hub *h, const struct kl_live__event *
         if (f != NULL) {
             kl_live__sub_deliver(s, f, e->seq);
         } else {
+            /* Without memory for the message, the subscription reads the change from storage. */
             kl_live__sub_fall_behind(s, e->seq - 1);
         }
     }
@@ -46,8 +50,12 @@ static void deliver_change(struct kl_live__hub *h, const struct kl_live__event *
 /* Rebinds or ends all subscriptions of a group that the writer thread has unregistered. */
 static void end_group(const struct kl_live__event *e) {
     struct kl_live__group *g = e->group;
+
+    /* The hold keeps the group alive while its last member leaves. The writer thread has already unregistered the
+     * group, so it needs no request to do so. */
     kl_live__group_hold(g);
     g->on_unused = NULL;
+
     while (g->n_subs > 0) {
         struct kl_live__sub *s = kl_live__group_sub(g, g->n_subs - 1);
         if (e->kind == KL_LIVE__ALTERED) {
@@ -70,12 +78,12 @@ static void deliver_event(struct kl_live__hub *h, const struct kl_live__event *e
             kl_live__sub_fall_behind(kl_live__group_sub(e->group, i), e->seq - 1);
         }
         break;
-    /* for a STREAM table, keep the cursor, because its _seq values are not ordered relative to commits */
     case KL_LIVE__SETS_CHANGED:
-        if (e->group->n_subs > 0) {
+        if (e->group->n_subs > 0) { /* a group with policy subqueries has at most one member */
             struct kl_live__sub *s = kl_live__group_sub(e->group, 0);
-            kl_live__sub_fall_behind(
-                s, kl_table_is_stored(e->group->query->plan->table) ? KL_MAX(e->seq - 1, s->cursor) : s->cursor);
+            /* for a STREAM table, keep the cursor, because its _seq values are not ordered relative to commits */
+            bool is_stored = kl_table_is_stored(e->group->query->plan->table);
+            kl_live__sub_fall_behind(s, is_stored ? KL_MAX(e->seq - 1, s->cursor) : s->cursor);
         }
         break;
     case KL_LIVE__INVALIDATED:
@@ -96,6 +104,7 @@ void kl_live__deliver(struct kl_task *t) {
         deliver_event(h, &b->events[i]);
         kl_frame_unref(b->events[i].text);
     }
+
     atomic_fetch_sub_explicit(&h->backlog, b->bytes, memory_order_relaxed);
     h->committed_ns = h->committed_ns > 0 ? h->committed_ns : b->committed_ns;
     free(b);

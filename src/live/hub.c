@@ -36,6 +36,8 @@ static void wake_connections(struct kl_live__hub *h) {
         if (c->syncs != NULL) {
             h->live->respond_to_syncs(c);
         }
+
+        /* A closed client is freed here, because the list has referred to it until now. */
         c->to_wake = false;
         if (c->closed) {
             free(c);
@@ -43,6 +45,7 @@ static void wake_connections(struct kl_live__hub *h) {
             c->ops.ready(c->ops.ctx);
         }
     }
+
     if (h->first_to_wake < h->n_to_wake) {
         post_wake(h);
         return;
@@ -84,6 +87,7 @@ void kl_live__hub_wake(struct kl_live__hub *h, struct kl_live_client *c) {
         memmove(h->to_wake, h->to_wake + h->first_to_wake, h->n_to_wake * sizeof(*h->to_wake));
         h->first_to_wake = 0;
     }
+
     KL_GROW(h->to_wake, h->cap_to_wake, h->n_to_wake + 1);
     h->to_wake[h->n_to_wake++] = c;
     if (!h->working) {
@@ -104,6 +108,7 @@ bool kl_live__hub_take_slot(struct kl_live__hub *h, struct kl_live__sub *s, void
         lane->n_loads++;
         return true;
     }
+
     struct kl_live__slot_waiter *w = kl_xmalloc(sizeof(*w));
     *w = (struct kl_live__slot_waiter){.sub = s, .ready = ready};
     *(lane->first != NULL ? &lane->last->next : &lane->first) = w;
@@ -114,9 +119,12 @@ bool kl_live__hub_take_slot(struct kl_live__hub *h, struct kl_live__sub *s, void
 }
 
 void kl_live__hub_free_slot(struct kl_live__hub *h, const struct kl_live__sub *s) {
-    KL_ASSERT(h->lanes[s->lane].n_loads > 0);
+    KL_ASSERT(h->lanes[s->lane].n_loads > 0 && h->n_loads > 0);
     h->lanes[s->lane].n_loads--;
     h->n_loads--;
+
+    /* A waiter takes the slot itself, in `ready`. It does not if its subscription has ended, so continue until the
+     * slots are used up or a whole round of the lanes has found no waiter that may start. */
     for (unsigned passed = 0; h->n_slot_waiters > 0 && h->n_loads < LOADS_MAX && passed < KL_LIVE__LANES;) {
         passed++;
         h->last_lane = (h->last_lane + 1) % KL_LIVE__LANES;
@@ -142,6 +150,8 @@ struct kl_live__hub *kl_live__hub_of(struct kl_live *l, struct kl_loop *loop) {
     if (h != NULL) {
         return h;
     }
+
+    /* Only this loop creates its own hub, so the search above cannot race with another creation of it. */
     h = kl_xcalloc(1, sizeof(*h));
     h->live = l;
     h->loop = loop;
@@ -149,6 +159,8 @@ struct kl_live__hub *kl_live__hub_of(struct kl_live *l, struct kl_loop *loop) {
     h->plans = kl_plan_cache_new(PLANS_MAX);
     kl_buf_init(&h->text, 0);
     pthread_mutex_init(&h->lock, NULL);
+
+    /* The lock orders the insertions of different loops. Readers take no lock, so the hub is published last. */
     pthread_mutex_lock(&l->lock);
     h->next = l->hubs;
     h->index = h->next != NULL ? h->next->index + 1 : 0;

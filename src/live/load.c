@@ -61,10 +61,13 @@ static void run_load(struct kl_task *t) {
             break;
         }
     }
+
     if (ld->phase == KL_LIVE__DONE || ld->rc != KL_OK) {
         kl_snapshot_release(ld->live->store, ld->snap);
         ld->snap = NULL;
     }
+
+    /* The post hands the load to the event loop, which may free it at once, so it must be the last access. */
     ld->run_us = (uint64_t)(kl_clock_mono_ns() - began_ns) / 1000;
     ld->task.run = on_page_read;
     kl_loop_post(ld->hub->loop, &ld->task);
@@ -143,6 +146,9 @@ static void wait_for_client(struct kl_live__load *ld) {
     }
     h->waiting_loads = ld;
     sweep_later(h);
+
+    /* Release the slot, so that clients that do not read cannot block the loads of others. The snapshot is kept, and
+     * run_sweep limits for how long. */
     kl_live__output_stall(ld->sub->client);
     free_slot(ld);
 }
@@ -154,10 +160,14 @@ static void on_page_read(struct kl_task *t) {
     struct kl_live__hub *h = ld->hub;
     struct kl_live__sub *s = ld->sub;
     kl_live__hub_begin(h);
+
+    /* The page is queued even if the snapshot has expired, because ld->cursor is already past its rows. */
     if (s->state != KL_LIVE__ENDED) {
         queue_page(ld);
     }
-    if (s->state == KL_LIVE__ENDED || ld->rc != KL_OK || ld->phase == KL_LIVE__DONE || kl_live__load_is_expired(ld)) {
+
+    bool is_over = s->state == KL_LIVE__ENDED || ld->rc != KL_OK || ld->phase == KL_LIVE__DONE;
+    if (is_over || kl_live__load_is_expired(ld)) {
         end_load(ld);
     } else if (s->client->bytes > ld->live->options.max_output_bytes) {
         wait_for_client(ld);
@@ -175,6 +185,7 @@ void kl_live__load_continue(struct kl_live__load *ld) {
 }
 
 void kl_live__load_cancel(struct kl_live__load *ld) {
+    /* Unless the load is waiting, the query pool may be using it. It then ends in on_page_read. */
     atomic_store_explicit(&ld->cancelled, true, memory_order_relaxed);
     if (ld->waits) {
         leave_waiting(ld);
@@ -207,12 +218,14 @@ void kl_live__load_start(
     struct kl_live__load *ld = kl_xcalloc(1, sizeof(*ld));
     struct kl_live__sub *s = p->sub;
     const struct kl_live__sub_options *o = s->options;
+    KL_ASSERT(s->state == KL_LIVE__LOADING && s->load == NULL);
     ld->hub = p->hub;
     ld->live = p->hub->live;
     ld->sub = s;
     ld->group = s->group;
     kl_live__group_hold(ld->group);
     ld->done = done;
+
     ld->mode = mode;
     ld->upto = p->upto;
     ld->from = ld->maybe_from = from;
@@ -222,14 +235,21 @@ void kl_live__load_start(
     ld->sets_changed_seq = p->sets_changed_seq;
     ld->filter_is_stable =
         ld->old_sets != NULL && !s->group->policy_sets->was_interrupted && p->filter_changed_seq <= from;
-    if (s->flags & KL_LIVE__SUB_NEW_COLUMNS || (s->remainder != NULL && ld->sets != ld->old_sets)) {
+
+    /* An interrupted load cannot continue under other policy subquery results, because the rows that it has sent were
+     * selected with the old ones. */
+    bool cannot_continue = s->remainder != NULL && ld->sets != ld->old_sets;
+    if (s->flags & KL_LIVE__SUB_NEW_COLUMNS || cannot_continue) {
         announce_columns(ld, s);
     } else if (s->remainder != NULL) {
         continue_interrupted(ld, s->remainder);
     } else if (mode == KL_LIVE__LOAD_RESUME) {
+        /* The client's true cursor is somewhere in this interval. Reading from its lower end may repeat a change, but
+         * cannot skip one. */
         ld->from -= o->from_error;
         ld->maybe_from += o->from_error;
     }
+
     ld->snap = p->snap;
     p->snap = NULL;
     ld->snap_due_ms = INT64_MAX; /* no deadline yet; the snapshot's expiry time is set when reading starts */
@@ -242,6 +262,7 @@ void kl_live__load_start(
     kl_buf_init(&ld->rows, ROWS_BYTES);
     kl_buf_init(&ld->text, ROWS_BYTES + 4096);
     kl_buf_init(&ld->event, ROWS_BYTES);
+
     s->load = ld;
     s->tasks++;
     post_to_pool(ld);

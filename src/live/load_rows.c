@@ -103,23 +103,34 @@ static enum kl_rc has_unknown_client_version(struct kl_live__load *ld, bool *ret
 /* Sets *ret to true if the changes since `from` cannot be determined, so that the client must receive all rows
  * again. */
 static enum kl_rc needs_resync(struct kl_live__load *ld, bool *ret) {
-    struct kl_table *t = ld->group->query->plan->table;
+    const struct kl_plan *plan = ld->group->query->plan;
+    struct kl_table *t = plan->table;
     struct kl_slice user = kl_live__query_user(ld->group->query);
     *ret = true;
+
     /* A cursor above the snapshot's highest _seq comes from a different history of the data, for example from before a
-     * restore. A resume also cannot know the claims under which the client received its rows on an earlier
-     * connection. */
-    if (t->type == KL_TABLE_STREAM || ld->from > ld->upto ||
-        (ld->mode == KL_LIVE__LOAD_RESUME && ld->group->query->plan->uses & KL_USES_CLAIMS) ||
-        (ld->mode == KL_LIVE__LOAD_RESUME && kl_live__altered_since(t, ld->from)) ||
-        ld->from < kl_engine_gc_horizon(ld->live->engine, t, user)) {
+     * restore. */
+    if (t->type == KL_TABLE_STREAM || ld->from > ld->upto) {
         return KL_OK;
     }
+
+    /* A resume cannot know the claims or the columns with which the client received its rows on an earlier
+     * connection. */
+    if (ld->mode == KL_LIVE__LOAD_RESUME && (plan->uses & KL_USES_CLAIMS || kl_live__altered_since(t, ld->from))) {
+        return KL_OK;
+    }
+
+    /* The horizon is raised before any tombstone below it is removed, and it is read here after the snapshot was taken.
+     * If the cursor is not below it, the snapshot therefore has every tombstone after the cursor. */
+    if (ld->from < kl_engine_gc_horizon(ld->live->engine, t, user)) {
+        return KL_OK;
+    }
+
     *ret = false;
-    if (ld->group->query->plan->policy_filter != NULL) {
+    if (plan->policy_filter != NULL) {
         KL_TRY(kl_live__policies_need_resync(ld, ret));
     }
-    return *ret || ld->group->query->plan->live->keyed ? KL_OK : has_unknown_client_version(ld, ret);
+    return *ret || plan->live->keyed ? KL_OK : has_unknown_client_version(ld, ret);
 }
 
 /* Runs the PREPARE phase: decides whether a resync is needed, sets the starting position and the deadlines, and selects
@@ -137,12 +148,14 @@ static enum kl_rc prepare_load(struct kl_live__load *ld) {
     if (ld->mode == KL_LIVE__LOAD_FULL && !ld->resync && !ld->continues && ld->last_rows >= 0) {
         KL_TRY(kl_live__find_last_rows(ld, &ld->cursor));
     }
+
     bool catch_up = ld->mode == KL_LIVE__LOAD_CATCH_UP;
     if (catch_up && ld->new_columns) {
         KL_TRY(add_ack(ld, false, ld->from));
     }
     /* unless `acked` is set here, the acknowledgement is sent with the first batch */
     ld->acked = catch_up || (ld->continues && !ld->resync);
+
     ld->first_due_ms = kl_clock_mono_ms() + FIRST_BATCH_MS;
     ld->snap_due_ms = ld->snap != NULL ? kl_clock_mono_ms() + ld->live->options.max_snapshot_ms : INT64_MAX;
     if (catch_up) {
@@ -168,6 +181,9 @@ static enum kl_rc read_rows(struct kl_live__load *ld, struct kl_live__reader *r)
         }
         KL_TRY(rc);
         KL_TRY(kl_live__reader_test(ld, r, &match));
+
+        /* A batch is sent before the current row is added, and the cursor advances only afterwards. When the step ends
+         * here, every matching row up to the cursor is therefore in a message. */
         bool full = match && (n >= max_rows || ld->rows.len >= KL_LIVE__BATCH_BYTES);
         if (full || is_due(ld, began)) {
             if (n > 0 || !ld->acked) {
@@ -184,6 +200,9 @@ static enum kl_rc read_rows(struct kl_live__load *ld, struct kl_live__reader *r)
         }
         ld->cursor = r->row.seq;
     }
+
+    /* The last batch reports the boundary instead of its last row, so that a resume does not read the rows in between
+     * again. */
     KL_TRY(add_batch(ld, false, ld->upto));
     ld->phase = KL_LIVE__DONE;
     return KL_OK;
@@ -237,6 +256,10 @@ static enum kl_rc read_changes(struct kl_live__load *ld, struct kl_live__reader 
         if (!r->row.deleted) {
             KL_TRY(kl_live__reader_test(ld, r, &match));
         }
+
+        /* This scan does not see the client's version of the row, so in general it cannot test whether that version
+         * matched. If in doubt, the row counts as known: a needless delete is harmless, but a missing one leaves a
+         * stale row. */
         bool known = r->origin <= ld->from;
         if (known) {
             KL_TRY(kl_live__load_was_visible(ld, &r->row, &known));
@@ -244,6 +267,7 @@ static enum kl_rc read_changes(struct kl_live__load *ld, struct kl_live__reader 
         if (known && !match && ld->filter_is_stable) {
             KL_TRY(kl_live__reader_test(ld, r, &known)); /* a tombstone has the values of the row that it deleted */
         }
+
         KL_TRY(kl_live__load_add_change(ld, &ld->page, &r->row, caught_up_change(ld, r, match, known)));
         ld->cursor = r->row.seq;
         if (kl_live__load_page_full(ld)) {
@@ -275,6 +299,8 @@ static enum kl_rc add_mixed(struct kl_live__load *ld, size_t n_rows, int64_t las
 
 /* Completes a resume by adding the last batch and the changes that follow it. */
 static enum kl_rc finish_mixed(struct kl_live__load *ld, int64_t last_row) {
+    /* The batch may report the boundary only if no change follows it. Otherwise a client that disconnects in between
+     * would resume after those changes. */
     KL_TRY(add_batch(ld, false, ld->pending.n == 0 ? ld->upto : last_row));
     ld->phase = KL_LIVE__DONE;
     return add_mixed(ld, 0, 0);
@@ -297,8 +323,11 @@ static enum kl_rc read_mixed(struct kl_live__load *ld, struct kl_live__reader *r
             KL_TRY(kl_live__reader_test(ld, r, &match));
         }
         bool row = match && !replaces_known(ld, r);
-        bool full = row ? ld->pending.n > 0 || n >= max_rows || ld->rows.len >= KL_LIVE__BATCH_BYTES
-                        : ld->pending.n == PENDING_MAX;
+
+        /* A batch is sent before the pending changes, so a row that is newer than one of them must start the next
+         * batch. */
+        bool ends_batch = ld->pending.n > 0 || n >= max_rows || ld->rows.len >= KL_LIVE__BATCH_BYTES;
+        bool full = row ? ends_batch : ld->pending.n == PENDING_MAX;
         if (full || is_due(ld, began)) {
             KL_TRY(add_mixed(ld, n, last_row));
             n = 0;
@@ -306,6 +335,7 @@ static enum kl_rc read_mixed(struct kl_live__load *ld, struct kl_live__reader *r
                 return KL_OK; /* stop here; the next step resumes after the cursor, so it reads this row again */
             }
         }
+
         if (row) {
             add_row(ld, &r->row, n++);
             last_row = r->row.seq;
@@ -324,6 +354,9 @@ enum kl_rc kl_live__load_read(struct kl_live__load *ld) {
     if (kl_live__load_in_sets_phase(ld)) {
         return kl_live__load_sets(ld);
     }
+
+    /* Each step opens a new scan after the cursor, so a load that waits for its client holds no iterator. Only a full
+     * load can omit tombstones. */
     enum kl_rc rc = kl_live__reader_open(ld, &r, rows_after_cursor(ld, ld->phase != KL_LIVE__ROWS));
     if (rc == KL_OK) {
         if (ld->phase == KL_LIVE__ROWS) {

@@ -109,8 +109,12 @@ static enum kl_rc test_versions(struct kl_live__registry *r, const struct kl_liv
     if (*paid_until_ns - began_ns > TIME_SHARE * BURST_NS) {
         return KL_E_DECLINED;
     }
+
     enum kl_rc rc = test_row(r, g, &v->new_row, ret_new_matches, err);
-    rc = rc == KL_OK ? test_row(r, g, &v->old, ret_old_matches, err) : rc;
+    if (rc == KL_OK) {
+        rc = test_row(r, g, &v->old, ret_old_matches, err);
+    }
+
     int64_t took_ns = KL_MIN(kl_clock_mono_ns() - began_ns, TEST_NS_MAX);
     *paid_until_ns = KL_MAX(*paid_until_ns, began_ns) + TIME_SHARE * took_ns;
     return rc;
@@ -130,6 +134,7 @@ static void match_group(struct kl_live__registry *r, struct kl_live__versions *v
         kl_live__batch_error(r, g, "SUBSCRIPTION_FAILED", "a changed row could not be read");
         return;
     }
+
     kl_err_clear(&err);
     enum kl_rc rc = test_versions(r, g, v, &old_matches, &new_matches, &err);
     if (rc == KL_E_DECLINED) {
@@ -146,10 +151,12 @@ static void match_group(struct kl_live__registry *r, struct kl_live__versions *v
     if (!new_matches && !old_matches) {
         return;
     }
+
     int kind = KIND_DELETE;
     if (new_matches) {
         kind = old_matches ? KIND_UPDATE : KIND_INSERT;
     }
+
     struct kl_frame *event;
     if (find_event(r, g, v, kind, &event) != KL_OK) {
         kl_live__batch_mark_lost(r, g, v->change->seq);
@@ -191,6 +198,9 @@ static void match_change(struct kl_live__registry *r, const struct kl_change *c)
     if (p->steps == ALL_LOST) {
         return;
     }
+
+    /* Once the budget is spent, the rest of the commit is treated as one change of many rows that starts at this _seq,
+     * so the subscriptions read it from storage. */
     struct kl_change rest = {.op = KL_CHANGE_MANY, .table = c->table, .prev_seq = c->seq};
     if (p->steps <= 0 && c->op != KL_CHANGE_MANY) {
         v.change = &rest;
@@ -202,6 +212,7 @@ static void match_change(struct kl_live__registry *r, const struct kl_change *c)
         p->steps = ALL_LOST;
         return;
     }
+
     kl_live__registry_find_versions(r, p, &v);
     p->steps -= kl_live__change_steps(c, ++p->n_changes, r->n_matches);
     /* `p` must not be used in or after this loop, because match_group may end the partition's last group and so free
@@ -209,6 +220,7 @@ static void match_change(struct kl_live__registry *r, const struct kl_change *c)
     for (size_t i = 0; i < r->n_matches; i++) {
         match_group(r, &v, r->matches[i]);
     }
+
     /* Release the events that were cached for this change. */
     for (size_t i = 0; i < r->n_encoded; i++) {
         kl_frame_unref(r->encoded[i].event);
@@ -225,6 +237,9 @@ void kl_live__committed(void *ctx, unsigned writer, const struct kl_change *chan
     }
     r = &all[writer];
     kl_live__batches_begin(r);
+
+    /* Policies come first. If the commit changes a subquery's result, none of its rows may be matched under the old
+     * one. */
     if (r->histories.count > 0) {
         kl_live__policies_commit(r, changes, n);
     }

@@ -140,7 +140,9 @@ enum kl_rc kl_live__find_last_rows(struct kl_live__load *ld, int64_t *ret) {
     while (rc == KL_OK && left > 0) {
         bool match = false;
         rc = kl_live__reader_next(ld, &r);
-        rc = rc == KL_OK ? kl_live__reader_test(ld, &r, &match) : rc;
+        if (rc == KL_OK) {
+            rc = kl_live__reader_test(ld, &r, &match);
+        }
         if (rc == KL_OK && match && --left == 0) {
             *ret = r.row.seq - 1;
         }

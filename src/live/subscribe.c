@@ -28,6 +28,7 @@ static struct kl_live__sub *create_sub(struct kl_live_client *c, const struct kl
         o.from_error = rounding_error(o.from);
     }
     bool has_options = o.from >= 0 || o.last_rows >= 0 || o.batch_size >= 0;
+
     s->client = c;
     s->created_cs = kl_live__now_cs(c->hub->live);
     s->updated_cs = s->created_cs;
@@ -78,6 +79,8 @@ static bool check_request(struct kl_live_client *c, const struct kl_live_subscri
         return reject_request(
             c, req->id, "INVALID_SQL", "subscription query and its parameters are longer than 65536 bytes");
     }
+
+    /* End the old subscription first, so that a client at its limit can still replace one. */
     kl_live_unsubscribe(c, req->id);
     if (limit > 0 && c->subs.n >= limit) {
         return reject_request(c, req->id, "SUBSCRIPTION_LIMIT_EXCEEDED", "too many subscriptions on this connection");
@@ -103,6 +106,9 @@ static bool check_options(struct kl_live__sub *s, const struct kl_live__query *q
         return reject_request(s->client, kl_live__sub_id(s), "UNSUPPORTED",
             "last_rows requires a query on one table without LIMIT; use ORDER BY ... DESC LIMIT n instead");
     }
+
+    /* This check is last, because it counts the subscription, and the caller frees a rejected one without undoing
+     * that. */
     if (!kl_live__sub_count(s)) {
         return reject_request(
             s->client, kl_live__sub_id(s), "SUBSCRIPTION_LIMIT_EXCEEDED", "too many subscriptions for this user");
@@ -112,63 +118,75 @@ static bool check_options(struct kl_live__sub *s, const struct kl_live__query *q
 
 /* ---- starting a subscription ---- */
 
-/* Binds the request's query into *ret and creates the subscription. Returns NULL after sending an error to the
- * client. */
-static struct kl_live__sub *bind_sub(
-    struct kl_live_client *c, const struct kl_live_subscribe *req, struct kl_live__query **ret) {
-    struct kl_live_subscribe in_text;
-    struct kl_live__sub *s = NULL;
+/* Sends the error of a request that could not be bound to the client, and reports the failed request to the engine. */
+static void report_failure(struct kl_live_client *c, const struct kl_live_subscribe *req, const struct kl_err *err) {
+    kl_log_if_internal("live", "subscribe", err->rc, err);
+    kl_live__output_failure(c, req->id, err);
+    const struct kl_request_end end = {.user = kl_live__client_user(c),
+        .address = req->client_ip,
+        .path = KL_S("/v1/ws"),
+        .sql = req->sql,
+        .code = kl_slice_str(kl_live__error_code(err->rc)),
+        .error = kl_slice_str(err->msg),
+        .status = kl_rc_http_status(err->rc),
+        .ended_ns = kl_clock_mono_ns()};
+    kl_engine_request_ended(c->hub->live->engine, &end);
+}
+
+/* Binds the request's query and creates its subscription. The caller owns both. */
+static enum kl_rc bind_sub(struct kl_live_client *c, const struct kl_live_subscribe *req, struct kl_live__sub **ret,
+    struct kl_live__query **ret_query, struct kl_err *err) {
+    struct kl_engine *e = c->hub->live->engine;
+    kl_auto_arena arena;
+    kl_arena_init(&arena, 2 * KL_LIVE__QUERY_MAX);
     struct kl_session session;
     struct kl_slice as, sql;
-    struct kl_arena arena;
-    struct kl_err err;
-    kl_err_clear(&err);
-    kl_arena_init(&arena, 2 * KL_LIVE__QUERY_MAX);
-    enum kl_rc rc = kl_live__act_as(c, req, &arena, &session, &as, &sql, &err);
-    rc = rc != KL_OK ? rc : kl_live__query_bind(c->hub, &session, sql, &req->params, ret, &in_text, &err);
-    if (rc == KL_OK && kl__may_lack_shards(c->hub->live->engine)) {
-        rc = kl_engine_check_subscription(c->hub->live->engine, (*ret)->plan, session.user, &err);
-        if (rc != KL_OK) {
-            kl_live__query_free(*ret);
-        }
-    }
+    KL_TRY(kl_live__act_as(c, req, &arena, &session, &as, &sql, err));
+
+    struct kl_live__query *q;
+    struct kl_live_subscribe in_text;
+    KL_TRY(kl_live__query_bind(c->hub, &session, sql, &req->params, &q, &in_text, err));
+    enum kl_rc rc = kl__may_lack_shards(e) ? kl_engine_check_subscription(e, q->plan, session.user, err) : KL_OK;
     if (rc != KL_OK) {
-        kl_log_if_internal("live", "subscribe", rc, &err);
-        err.rc = rc;
-        kl_live__output_failure(c, req->id, &err);
-        kl_engine_request_ended(c->hub->live->engine, &(struct kl_request_end){.user = kl_live__client_user(c),
-                                                          .address = req->client_ip,
-                                                          .path = KL_S("/v1/ws"),
-                                                          .sql = req->sql,
-                                                          .code = kl_slice_str(kl_live__error_code(rc)),
-                                                          .error = kl_slice_str(err.msg),
-                                                          .status = kl_rc_http_status(rc),
-                                                          .ended_ns = kl_clock_mono_ns()});
-    } else {
-        s = create_sub(c, req, &in_text, as);
-        if (as.len > 0) {
-            kl_engine_audit_act_as(c->hub->live->engine, &session, KL_PLAN_SUBSCRIBE, &arena);
-        }
+        kl_live__query_free(q);
+        return rc;
     }
-    kl_arena_deinit(&arena);
-    return s;
+
+    *ret = create_sub(c, req, &in_text, as);
+    *ret_query = q;
+    if (as.len > 0) {
+        kl_engine_audit_act_as(e, &session, KL_PLAN_SUBSCRIBE, &arena);
+    }
+    return KL_OK;
 }
 
 static void add_to_client(struct kl_live__sub *s) {
     struct kl_live *l = s->client->hub->live;
+
+    /* Only this loop modifies the map, but other threads read it for system.live. */
     pthread_mutex_lock(&s->client->hub->lock);
     kl_live__map_add(&s->client->subs, &s->link);
     pthread_mutex_unlock(&s->client->hub->lock);
+
     uint64_t now = atomic_fetch_add(&l->n_subs, 1) + 1, peak = l->n_subs_peak;
     while (now > peak && !atomic_compare_exchange_weak(&l->n_subs_peak, &peak, now)) {
     }
 }
 
 void kl_live_subscribe(struct kl_live_client *c, const struct kl_live_subscribe *req) {
-    struct kl_live__query *q;
     atomic_store_explicit(&c->active_cs, kl_live__now_cs(c->hub->live), memory_order_relaxed);
-    struct kl_live__sub *s = check_request(c, req) ? bind_sub(c, req, &q) : NULL;
-    if (s == NULL) {
+    if (!check_request(c, req)) {
+        return;
+    }
+
+    struct kl_live__sub *s;
+    struct kl_live__query *q;
+    struct kl_err err;
+    kl_err_clear(&err);
+    enum kl_rc rc = bind_sub(c, req, &s, &q, &err);
+    if (rc != KL_OK) {
+        err.rc = rc;
+        report_failure(c, req, &err);
         return;
     }
     if (!check_options(s, q, req)) {
@@ -176,13 +194,17 @@ void kl_live_subscribe(struct kl_live_client *c, const struct kl_live_subscribe 
         kl_live__sub_free(s);
         return;
     }
+
+    /* The subscription starts with a group of its own, which owns the query. When it joins, it may be moved to an equal
+     * group. From here on, a failure must end the subscription instead of freeing it. */
     kl_live__sub_set_group(s, kl_live__group_new(s, q));
     add_to_client(s);
-    struct kl_err err = {0};
+    kl_err_clear(&err);
     if (kl_live__sub_count_bytes(s, kl_live__query_bytes(q), &err) != KL_OK) {
         kl_live__sub_fail(s, &err);
         return;
     }
+
     if (req->flushes) {
         kl_live__sub_watch_flushes(s);
     }

@@ -52,6 +52,8 @@ static void on_leave_reply(struct kl_task *t) {
     if (c->unregistered) {
         g->on_unused = NULL;
     }
+
+    /* If the group is still unused, releasing a hold frees it or reports the members that have left meanwhile. */
     kl_live__group_hold(g);
     kl_live__group_unhold(g);
     free(c);
@@ -64,6 +66,7 @@ static void leave_writer(struct kl_live__group *g) {
          * reply arrives */
         return;
     }
+
     struct leave_call *c = kl_xcalloc(1, sizeof(*c));
     c->call.shard = kl_live__query_shard(g->hub->live, g->query);
     c->call.run = run_leave;
@@ -84,6 +87,8 @@ static bool is_altered(const struct kl_cat *cat, const struct kl_table *bound_ta
     return t == NULL || t->version != bound_table->version;
 }
 
+/* Returns true if the query must be bound again. A registered group needs no catalog lookup, because the writer thread
+ * unregisters it when its table is altered. */
 static bool is_stale(struct kl_live *l, const struct kl_live__sync_point *p) {
     const struct kl_plan *plan = p->group->query->plan;
     if (!p->join) {
@@ -98,30 +103,44 @@ static bool is_stale(struct kl_live *l, const struct kl_live__sync_point *p) {
     return stale;
 }
 
-/* Executes a sync point on the writer thread: checks that the plan is current, joins the group, takes the _seq boundary
- * and any snapshot, and posts the reply. */
-static void run_sync_point(struct kl_shard_call *call) {
-    struct kl_live__sync_point *p = KL_CONTAINER_OF(call, struct kl_live__sync_point, call);
+/* Executes a sync point on the writer thread: checks that the plan is current, joins the group, and takes the _seq
+ * boundary and any snapshot. */
+static enum kl_rc take_sync_point(struct kl_live__sync_point *p) {
     struct kl_live *l = p->hub->live;
+    uint16_t shard = p->call.shard;
+    if (is_stale(l, p)) {
+        return KL_E_STALE_PLAN;
+    }
+    if (shard >= KL_SHARD_USER0 && !kl__serves_shard(l->engine, shard)) {
+        return KL_E_WRONG_GROUP; /* a cursor from here could skip the commits of the shard's next owner */
+    }
+
     struct kl_live__group *g = p->group;
     const struct kl_table *t = g->query->plan->table;
-    if (is_stale(l, p)) {
-        p->rc = KL_E_STALE_PLAN;
-    } else if (call->shard >= KL_SHARD_USER0 && !kl__serves_shard(l->engine, call->shard)) {
-        p->rc = KL_E_WRONG_GROUP; /* a cursor from here could skip the commits of the shard's next owner */
-    } else {
-        if (p->join) {
-            g = p->joined = kl_live__registry_add(kl_live__registry_of(l, call->shard), g);
-            g->joins++;
-        }
-        g->lost = false;
-        if (g->query->plan->policy_filter != NULL) {
-            kl_live__policies_sync(kl_live__registry_of(l, call->shard), g, p);
-        }
-        p->upto = kl_engine_table_cursor(l->engine, t);
-        bool reads_sets = g->policy_sets != NULL && p->sets == NULL;
-        p->snap = reads_sets || (p->snapshot && t->type != KL_TABLE_STREAM) ? kl_snapshot_take(l->store) : NULL;
+    if (p->join) {
+        g = p->joined = kl_live__registry_add(kl_live__registry_of(l, shard), g);
+        g->joins++;
     }
+
+    /* Send changes to the group again. This is safe for its other members: the event that stopped the changes reaches
+     * them first, and they ignore later ones until their own sync points. */
+    g->lost = false;
+    if (g->query->plan->policy_filter != NULL) {
+        kl_live__policies_sync(kl_live__registry_of(l, shard), g, p);
+    }
+
+    /* The writer has committed its pending batch before this call, and cannot commit to the partition during it. The
+     * registration, the boundary and the snapshot therefore all describe the same state. */
+    p->upto = kl_engine_table_cursor(l->engine, t);
+    bool reads_sets = g->policy_sets != NULL && p->sets == NULL;
+    bool reads_rows = p->snapshot && t->type != KL_TABLE_STREAM;
+    p->snap = reads_sets || reads_rows ? kl_snapshot_take(l->store) : NULL;
+    return KL_OK;
+}
+
+static void run_sync_point(struct kl_shard_call *call) {
+    struct kl_live__sync_point *p = KL_CONTAINER_OF(call, struct kl_live__sync_point, call);
+    p->rc = take_sync_point(p);
     kl_loop_post(p->hub->loop, &p->reply);
 }
 
@@ -133,6 +152,9 @@ static void run_reply(struct kl_task *t) {
     struct kl_live__sync_point *p = KL_CONTAINER_OF(t, struct kl_live__sync_point, reply);
     struct kl_live__hub *h = p->hub;
     kl_live__hub_begin(h);
+
+    /* The subscription becomes a member only now, so it receives none of the batches that precede the reply. If it has
+     * ended meanwhile, the writer thread has still counted it, and must be notified that it has left. */
     if (p->joined != NULL) {
         kl_live__group_hold(p->joined);
         p->joined->on_unused = leave_writer;
@@ -142,7 +164,9 @@ static void run_reply(struct kl_task *t) {
             kl_live__group_enter(p->joined, p->sub);
         }
     }
+
     p->done(p);
+
     if (p->joined != NULL) {
         kl_live__group_unhold(p->joined);
     }
@@ -154,6 +178,7 @@ static void run_reply(struct kl_task *t) {
 }
 
 void kl_live__sync_point_post(struct kl_live__sub *s, bool snapshot, void (*done)(struct kl_live__sync_point *p)) {
+    KL_ASSERT(s->flags & KL_LIVE__SUB_SYNCING); /* the flag prevents a second request before the reply */
     struct kl_live__sync_point *p = kl_xcalloc(1, sizeof(*p));
     struct kl_live__hub *h = s->client->hub;
     p->call.shard = kl_live__query_shard(h->live, s->group->query);
@@ -166,6 +191,9 @@ void kl_live__sync_point_post(struct kl_live__sub *s, bool snapshot, void (*done
     p->snapshot = snapshot;
     p->sets = s->group->policy_sets != NULL ? kl_sets_ref(s->group->policy_sets->read) : NULL;
     p->done = done;
+
+    /* The client may unsubscribe before the reply arrives. These references keep the group and the subscription
+     * alive. */
     kl_live__group_hold(p->group);
     s->tasks++;
     if (!kl_live__post(h->live, &p->call)) {
