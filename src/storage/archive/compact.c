@@ -7,7 +7,14 @@
  *
  * The new segment covers exactly the _seq range of the old ones, even where rows were removed, so the partition's
  * watermark does not change. Tombstones are dropped once their retention period has passed. Old files are kept as long
- * as a snapshot may read them (garbage.c). */
+ * as a snapshot may read them (garbage.c).
+ *
+ * One commit replaces the old segment records with the new one (apply_merge), so a snapshot has either the old segments
+ * or the new one, and each row once. The merge reads a snapshot while writes continue. A version that is removed after
+ * that snapshot is copied to the new file, and stays hidden because drop_marks deletes only the snapshot's marks.
+ *
+ * No other flush or merge changes the partition's segments meanwhile. STORAGE COMPACT holds the table's row movement
+ * lock exclusively. A flush holds it in shared mode, and merges on the only thread that flushes the partition. */
 #include "storage/archive/archive.h"
 #include "storage/archive/segment_writer.h"
 #include "storage/jobs/tasks.h"
@@ -56,12 +63,16 @@ static enum kl_rc apply_merge(struct kl__cmd *c, struct kl__writer *w, struct kl
     struct merging *g = KL_CONTAINER_OF(KL__SEGMENT_BUILD_OF(c), struct merging, build);
     struct kl_key key;
     KL_TRY(kl__segment_build_may_commit(&g->build, w, &c->err));
+
     for (size_t i = 0; i < g->n_old; i++) {
         kl_key_row(&key, &g->build.scope, g->build.table->id, g->old[i].last_seq);
         kl_batch_del(s->batch, KL_CF_SEG, kl_key_view(&key));
     }
-    /* The merged segment's record reuses the key of the last old segment. */
+    /* The merged segment's record reuses the key of the last old segment, so it must follow the deletions. */
     kl__segment_build_put(&g->build, w, s, g->build.covers_to);
+
+    /* kl__garbage_segments reads the batch to decide whether a manifest is still needed, so it must see the new
+     * record. */
     for (size_t i = 0; i < g->n_old; i++) {
         const struct kl_segment *old = &g->old[i];
         const struct kl__garbage_segments one = {.scope = g->build.scope, .list = old, .n = 1};
@@ -76,6 +87,7 @@ static enum kl_rc apply_merge(struct kl__cmd *c, struct kl__writer *w, struct kl
     return KL_OK;
 }
 
+/* Commits a merge that has left no rows. The placeholder record preserves the watermark. */
 static enum kl_rc commit_empty(struct merging *g, struct kl_err *err) {
     kl_buf_clear(&g->build.record);
     kl_buf_slice(&g->build.record, KL__NO_SEGMENT);
@@ -119,35 +131,56 @@ static enum kl_rc drop_marks(struct merging *g, const struct kl__partition *p, s
         g->marks[g->n_marks++] = seq;
         rc = g->n_marks == MARKS ? delete_marks(g, err) : KL_OK;
     }
-    rc = kl_iter_end(it, rc, err);
-    return rc == KL_OK && g->n_marks > 0 ? delete_marks(g, err) : rc;
+    KL_TRY(kl_iter_end(it, rc, err));
+    return g->n_marks > 0 ? delete_marks(g, err) : KL_OK;
 }
 
-static enum kl_rc merge_at(struct merging *g, struct kl_snapshot *snap, struct kl_arena *values, struct kl_err *err) {
+/* Writes the snapshot's live rows and unexpired tombstones to a new segment, commits it, and removes the obsolete
+ * delete marks. */
+static enum kl_rc merge_at(struct merging *g, struct kl_snapshot *snap, struct kl_err *err) {
+    kl_auto_arena values;
+    kl_arena_init(&values, VALUES_BYTES);
     struct kl_scan scan;
-    struct filtered filtered = {
-        .source = {.next = filtered_next, .close = filtered_close}, .swept = g->swept, .progress = g->progress};
     KL_TRY(kl__segment_build_refresh(&g->build, err));
-    KL_TRY(kl__segment_build_scan(&g->build, snap, values, &scan, err));
+    KL_TRY(kl__segment_build_scan(&g->build, snap, &values, &scan, err));
     scan.after_seq = g->build.covers_from - 1;
+
     struct kl__partition p = kl__partition_of(g->build.engine, &scan);
-    filtered.from = kl__scan_archived(&p, &scan, g->build.covers_to);
+    struct filtered filtered = {.source = {.next = filtered_next, .close = filtered_close},
+        .from = kl__scan_archived(&p, &scan, g->build.covers_to),
+        .swept = g->swept,
+        .progress = g->progress};
     enum kl_rc rc = kl__segment_build_write(&g->build, &filtered.source, err);
     filtered.from->close(filtered.from);
-    rc = rc == KL_E_END ? commit_empty(g, err) : rc;
-    return rc == KL_OK ? drop_marks(g, &p, err) : rc;
+    if (rc == KL_E_END) {
+        rc = commit_empty(g, err);
+    }
+    KL_TRY(rc);
+
+    /* The marks are deleted last, because the old segments need them. A crash at this point leaves marks for rows that
+     * no segment has, which scans pass over. */
+    return drop_marks(g, &p, err);
 }
 
-static enum kl_rc merge_segments(struct merging *g, struct kl_err *err) {
-    struct kl_arena values;
-    struct kl_snapshot *snap = kl_snapshot_take(g->build.engine->options.store);
-    kl_arena_init(&values, VALUES_BYTES);
+/* Merges `n` adjacent segments into one. */
+static enum kl_rc merge_segments(struct merging *g, const struct kl_segment *old, size_t n, struct kl_err *err) {
+    KL_ASSERT(n > 0);
+    if (*g->build.stop) {
+        return kl_fail(err, KL_E_CANCELLED, "the compaction was stopped");
+    }
+
+    kl_arena_reset(&g->build.arena);
+    g->old = old;
+    g->n_old = n;
     g->build.commit = apply_merge;
-    g->build.covers_from = g->old[0].first_seq;
-    g->build.covers_to = g->old[g->n_old - 1].last_seq;
+    g->build.covers_from = old[0].first_seq;
+    g->build.covers_to = old[n - 1].last_seq;
+
+    /* `swept` was committed with a horizon that is at least as high. A live query that needs a dropped tombstone
+     * therefore resumes from below the horizon, and receives all rows instead (retention.c). */
+    struct kl_snapshot *snap = kl_snapshot_take(g->build.engine->options.store);
     g->swept = kl__gc_swept(g->build.engine, g->build.table->id);
-    enum kl_rc rc = merge_at(g, snap, &values, err);
-    kl_arena_deinit(&values);
+    enum kl_rc rc = merge_at(g, snap, err);
     kl_snapshot_release(g->build.engine->options.store, snap);
     return rc;
 }
@@ -199,53 +232,66 @@ static size_t next_run(
         bytes += list[end].bytes;
         rows += list[end++].rows;
     }
-    bool is_worthwhile =
-        end - at > 1 || (list[at].rows > 0 && (strcmp(list[at].storage_id, home) != 0 || dead_rows(p, &list[at]) > 0));
-    return is_worthwhile ? end - at : 0;
+    if (end - at > 1) {
+        return end - at;
+    }
+
+    /* A single segment is rewritten only to move it to the current storage or to remove its dead rows. */
+    bool is_worthwhile = list[at].rows > 0 && (strcmp(list[at].storage_id, home) != 0 || dead_rows(p, &list[at]) > 0);
+    return is_worthwhile ? 1 : 0;
+}
+
+/* Returns the latest state of the partition. The result is valid until the next merge, which may replace the table. */
+static struct kl__partition partition_of(const struct merging *g) {
+    return (struct kl__partition){.engine = g->build.engine, .table = g->build.table, .scope = g->build.scope};
+}
+
+/* Chooses and merges segments; see kl__compact_partition. */
+static enum kl_rc compact_segments(struct merging *g, bool thorough, uint64_t *merged, struct kl_err *err) {
+    kl_auto_arena arena;
+    kl_arena_init(&arena, (size_t)64 << 20);
+    uint64_t done = g->progress != NULL ? g->progress->done : 0;
+    struct kl__partition p = partition_of(g);
+    struct kl_segment *list;
+    size_t n;
+    KL_TRY(kl__segments(&p, &arena, &list, &n, err));
+
+    if (thorough) {
+        const char *home;
+        KL_TRY(kl__archive_storage(p.engine, p.table, p.scope.user, &arena, &home, err));
+        for (size_t at = 0; at < n;) {
+            p = partition_of(g);
+            size_t run = next_run(&p, home, list, n, at);
+            if (run > 0) {
+                *merged += run;
+                KL_TRY(merge_segments(g, list + at, run, err));
+            }
+            at += KL_MAX(run, (size_t)1);
+        }
+    } else {
+        size_t tier = newest_tier(list, n, kl__segment_max_bytes(p.engine));
+        if (tier >= FAN_IN) {
+            *merged += tier;
+            KL_TRY(merge_segments(g, list + n - tier, tier, err));
+        }
+    }
+
+    if (g->progress != NULL) {
+        /* Add the dead rows and the rows of unmerged segments to the job's progress, because they count toward it
+         * although they were not read. */
+        kl__job_rows(g->progress, done + count_rows(list, n) - g->progress->done);
+    }
+    return KL_OK;
 }
 
 enum kl_rc kl__compact_partition(
     struct kl__segment_build *like, bool thorough, struct kl__job_rows *rows, uint64_t *merged, struct kl_err *err) {
     struct merging g = {.progress = rows};
-    uint64_t done = rows != NULL ? rows->done : 0;
-    struct kl_arena arena;
-    struct kl_segment *list;
-    size_t n;
-    if (kl__segment_build_init(&g.build, like->engine, like->table->id, like->stop) != KL_OK) {
-        kl__segment_build_deinit(&g.build);
-        return KL_OK; /* the table was dropped */
+    enum kl_rc rc = KL_OK; /* a dropped table needs no compaction */
+    if (kl__segment_build_init(&g.build, like->engine, like->table->id, like->stop) == KL_OK) {
+        g.build.scope = like->scope;
+        rc = compact_segments(&g, thorough, merged, err);
     }
-    g.build.scope = like->scope;
-    kl_arena_init(&arena, (size_t)64 << 20);
-    struct kl__partition p = {.engine = g.build.engine, .table = g.build.table, .scope = g.build.scope};
-    const char *home = NULL;
-    enum kl_rc rc = kl__segments(&p, &arena, &list, &n, err);
-    if (rc == KL_OK && thorough) {
-        rc = kl__archive_storage(g.build.engine, g.build.table, g.build.scope.user, &arena, &home, err);
-    }
-    size_t tier = rc == KL_OK ? newest_tier(list, n, kl__segment_max_bytes(g.build.engine)) : 0;
-    for (size_t at = thorough ? 0 : n - tier; rc == KL_OK && at < n;) {
-        size_t run = 0;
-        if (thorough) {
-            run = next_run(&p, home, list, n, at);
-        } else if (tier >= FAN_IN) {
-            run = tier;
-        }
-        if (run > 0) {
-            g.old = list + at;
-            g.n_old = run;
-            kl_arena_reset(&g.build.arena);
-            rc = *g.build.stop ? kl_fail(err, KL_E_CANCELLED, "the compaction was stopped") : merge_segments(&g, err);
-            *merged += run;
-        }
-        at += thorough ? KL_MAX(run, (size_t)1) : n;
-    }
-    if (rc == KL_OK && rows != NULL) {
-        /* Add the dead rows and the rows of unmerged segments to the job's progress, because they count toward it
-         * although they were not read. */
-        kl__job_rows(rows, done + count_rows(list, n) - rows->done);
-    }
-    kl_arena_deinit(&arena);
     kl__segment_build_deinit(&g.build);
     return rc;
 }
@@ -286,6 +332,7 @@ static enum kl_rc run_compaction(struct kl_engine *e, struct kl__job *job, struc
     if (kl__job_needs_groups(e, job)) {
         return kl__task_run_job(e, job, err);
     }
+
     struct compaction c = {0};
     enum kl_rc rc = kl__segment_build_init(&c.build, e, kl__job_table(job), kl__job_stop(job));
     if (rc == KL_OK) {
@@ -293,10 +340,13 @@ static enum kl_rc run_compaction(struct kl_engine *e, struct kl__job *job, struc
         c.progress.job = job;
         kl__job_set_message(
             job, "Compacting %llu rows of %s", (unsigned long long)c.progress.known, c.build.table->qualified.ptr);
-        rc = rc == KL_OK ? kl__each_partition(e, c.build.table->id, compact_scope, &c, err) : rc;
+        if (rc == KL_OK) {
+            rc = kl__each_partition(e, c.build.table->id, compact_scope, &c, err);
+        }
         kl__job_set_message(job, "Compaction completed: %s:%s (%llu files merged)", c.build.table->ns,
             c.build.table->name, (unsigned long long)c.merged);
     }
+
     rc = kl__segment_build_ended(&c.build, rc, err);
     kl__segment_build_deinit(&c.build);
     kl__garbage_sweep(e, 1000);

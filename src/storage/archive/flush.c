@@ -1,18 +1,32 @@
-/* A flush moves the oldest rows of a partition from the hot store into a segment, in four steps:
+/* A flush moves the oldest rows of a partition from the hot store into a segment, in four steps (flush_segment):
  *
  *   begin    from now on, the writer adds a delete mark for each version up to _seq X that it removes
  *            (kl__flush_watermark)
  *   write    the rows of a snapshot up to X are written to a Parquet file in the partition's storage
- *   commit   the writer adds one record to the seg column family; later readers find the rows in the segment, and
- *            earlier snapshots still find them in the hot store
+ *   commit   the writer adds one record to the seg column family, which raises the partition's watermark to the
+ *            segment's last _seq
  *   purge    the hot copies, which are no longer read, are deleted
  *
- * Versions that were replaced or deleted while the file was written are included in it, and hidden by their delete
- * marks. A crash before the commit leaves an unreferenced file. A crash after it leaves hot copies, which the
- * partition's next flush deletes. Delete marks without a segment have no effect.
+ * Why a read sees each row exactly once. A scan reads the watermark, the segment records, the delete marks and the hot
+ * rows from one snapshot. It takes the rows up to the watermark from segments, and only the later ones from the hot
+ * store (kl__scan_tiers). A snapshot from before the commit has the old watermark and all hot rows, because the purge
+ * is a later commit. A snapshot from after it has the new watermark, and ignores the hot copies, purged or not.
  *
- * Each step ends with a sync. Several threads flush partitions concurrently, so that they share disk syncs and commits.
- * Flushing thousands of users with a few rows each therefore takes only seconds. */
+ * Why no removed version returns. The snapshot is taken after `begin` has completed. A version that was replaced or
+ * deleted before `begin` is therefore not in the file. One that is removed later may be in the file, but the commit
+ * that removes it also writes its delete mark: because of the flush's registration until `commit`, and because of the
+ * watermark afterwards. The writer thread orders all of these, so no removal falls between the two cases.
+ *
+ * Why a crash loses nothing. The hot rows are deleted only after the commit, and the commit happens only after the file
+ * is stored, in a cluster on a quorum of nodes or in a remote storage (store_and_commit in segment_writer.c).
+ *
+ *   before the commit   all rows are still hot. The file got a garbage record before it was moved to the storage, so
+ *                       scan/garbage.c deletes it. The delete marks refer to versions that no later flush can read.
+ *   after the commit    hot copies remain, which the partition's next flush deletes first.
+ *
+ * Only one flush job runs for a table at a time (kl__table_job), and it gives each partition to one thread. Several
+ * threads flush partitions concurrently, so that they share disk syncs and commits. Flushing thousands of users with a
+ * few rows each therefore takes only seconds. */
 #include "storage/archive/archive.h"
 #include "catalog/account_table.h"
 #include "storage/archive/segment_writer.h"
@@ -53,7 +67,8 @@ struct flushes {
 struct flush {
     struct kl__segment_build build;
     struct flushes *all;
-    int64_t watermark, upto;
+    int64_t watermark;  /* last _seq of the partition's newest segment */
+    int64_t upto;       /* highest _seq that the current segment may contain */
     int64_t limit;      /* the flush policy keeps the rows above this _seq hot */
     size_t n;           /* number of rows in the current segment */
     const int64_t *few; /* _seq values of the archived rows that the writer deletes from the hot store next */
@@ -68,6 +83,8 @@ static struct flush *flush_of(struct kl__cmd *c) {
     return KL_CONTAINER_OF(KL__SEGMENT_BUILD_OF(c), struct flush, build);
 }
 
+/* Registers the flush with the shard, and fixes its upper bound. Runs on the writer thread, so every version that is
+ * written later has a higher _seq. */
 static enum kl_rc apply_begin(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct flush *f = flush_of(c);
     (void)w;
@@ -87,7 +104,11 @@ static enum kl_rc apply_commit(struct kl__cmd *c, struct kl__writer *w, struct k
     struct kl__segment_build *m = KL__SEGMENT_BUILD_OF(c);
     char table[KL__COLD_KEY_BYTES];
     KL_TRY(kl__segment_build_may_commit(m, w, &c->err));
+
     kl__segment_build_put(m, w, s, m->segment.last_seq);
+
+    /* A restarted server and a follower learn from this record that the table has segments (kl__may_have_segments). It
+     * must be in the same commit, or their scans would miss the archived rows. */
     kl_batch_put(s->batch, KL_CF_META, kl__cold_table_key(m->table->id, m->scope.shard, table), KL_S("\x01"));
     return KL_OK;
 }
@@ -121,13 +142,19 @@ static enum kl_rc limited_next(struct kl_source *source, struct kl_val *row, str
 
 static void limited_close(struct kl_source *source) { (void)source; }
 
-static enum kl_rc write_rows(struct flush *f, struct kl_snapshot *snap, struct kl_arena *values, struct kl_err *err) {
+/* Writes the hot rows with watermark < _seq <= upto, including tombstones, to a segment, and commits it. Returns
+ * KL_E_END if the snapshot has no such rows. */
+static enum kl_rc write_segment(struct flush *f, struct kl_snapshot *snap, struct kl_err *err) {
+    kl_auto_arena values;
+    kl_arena_init(&values, VALUES_BYTES);
     struct limited limited = {.source = {.next = limited_next, .close = limited_close}, .flush = f};
     struct kl_scan scan;
+
     KL_TRY(kl__segment_build_refresh(&f->build, err));
-    KL_TRY(kl__segment_build_scan(&f->build, snap, values, &scan, err));
+    KL_TRY(kl__segment_build_scan(&f->build, snap, &values, &scan, err));
     scan.after_seq = f->watermark;
     scan.upto_seq = f->upto;
+
     KL_TRY(kl__scan_rows(f->build.engine, &scan, &limited.from));
     enum kl_rc rc = kl__segment_build_write(&f->build, &limited.source, err);
     limited.from->close(limited.from);
@@ -187,10 +214,10 @@ static enum kl_rc delete_copies(struct flush *f, struct kl_err *err) {
          kl_iter_next(it)) {
         seqs[n++] = kl_key_row_seq(kl_iter_key(it));
     }
-    enum kl_rc rc = kl_iter_status(it, err);
-    kl_iter_free(it);
-    if (rc != KL_OK || n < FEW) {
-        return rc != KL_OK ? rc : delete_few(f, seqs, n, err);
+    KL_TRY(kl_iter_end(it, KL_OK, err));
+
+    if (n < FEW) {
+        return delete_few(f, seqs, n, err);
     }
     f->first_copy = seqs[0];
     KL_TRY(kl_fault_check("flush.copies", err));
@@ -213,60 +240,72 @@ static void notify_listener(const struct flush *f) {
 /* Flushes one segment of the partition, and then compacts the newest segments. Returns KL_E_END if there were no
  * rows. */
 static enum kl_rc flush_segment(struct flush *f, struct kl_err *err) {
-    struct kl_err ignored;
-    struct kl_arena values;
+    struct kl_engine *e = f->build.engine;
     if (f->first == 0) { /* a crash or failure in the last flush may have left archived rows in the hot store */
-        KL_TRY(kl__watermark(
-            &(struct kl__partition){.engine = f->build.engine, .table = f->build.table, .scope = f->build.scope},
-            &f->watermark, err));
+        const struct kl__partition p = {.engine = e, .table = f->build.table, .scope = f->build.scope};
+        KL_TRY(kl__watermark(&p, &f->watermark, err));
         KL_TRY(delete_copies(f, err));
     }
     if (f->limit <= f->watermark) {
         return KL_E_END;
     }
+
+    /* The step returns after its batch has ended, so the snapshot includes every removal that was made without a delete
+     * mark. If the snapshot came first, such a version could be written to the file and become live again. */
     KL_TRY(kl_fault_check("flush.begin", err));
     KL_TRY(kl__segment_build_step(&f->build, apply_begin, err));
-    kl_arena_init(&values, VALUES_BYTES);
-    struct kl_snapshot *snap = kl_snapshot_take(f->build.engine->options.store);
-    enum kl_rc rc = write_rows(f, snap, &values, err);
-    kl_snapshot_release(f->build.engine->options.store, snap);
-    kl_arena_deinit(&values);
+    struct kl_snapshot *snap = kl_snapshot_take(e->options.store);
+    enum kl_rc rc = write_segment(f, snap, err);
+    kl_snapshot_release(e->options.store, snap);
+
+    /* Unregister after a failure too. If this step fails itself, the remaining registration only causes unnecessary
+     * delete marks, and the next flush reuses it. */
+    struct kl_err ignored;
     kl__segment_build_step(&f->build, apply_end, &ignored);
-    if (rc == KL_OK) {
-        f->rows += f->build.segment.rows;
-        f->files++;
-        f->bytes += f->build.segment.bytes;
-        notify_listener(f);
-        f->watermark = f->build.segment.last_seq;
-        rc = delete_copies(f, err);
-    }
-    return rc == KL_OK ? kl__compact_partition(&f->build, false, NULL, &f->merged, err) : rc;
+    KL_TRY(rc);
+
+    f->rows += f->build.segment.rows;
+    f->files++;
+    f->bytes += f->build.segment.bytes;
+    notify_listener(f);
+
+    /* Purge up to the segment's last row, not up to f->upto: a full segment ends earlier, and the rest is only hot. */
+    f->watermark = f->build.segment.last_seq;
+    KL_TRY(delete_copies(f, err));
+    return kl__compact_partition(&f->build, false, NULL, &f->merged, err);
 }
 
 /* Flushes the hot rows of a partition, or those that its policy selects, one segment at a time. */
 static enum kl_rc flush_partition(struct flush *f, const struct kl_scope *scope, struct kl_err *err) {
-    enum kl_rc rc;
+    struct kl_engine *e = f->build.engine;
     f->build.scope = *scope;
     f->first = 0;
     f->limit = KL_SEQ_MAX;
     if (f->all->only_due) {
-        KL_TRY(kl__flush_due(f->build.engine, f->build.table, scope, &f->limit, err));
+        KL_TRY(kl__flush_due(e, f->build.table, scope, &f->limit, err));
     }
     if (f->limit == 0 || f->build.table->options.flush_rows == KL_FLUSH_NEVER) {
         return KL_OK;
     }
-    do {
+
+    for (bool is_full = true; is_full;) {
         kl_arena_reset(&f->build.arena);
         f->n = 0;
         if (*f->build.stop) {
             return kl_fail(err, KL_E_CANCELLED, "the flush was stopped");
         }
-        kl__cold_lock_shared(f->build.engine, f->build.table->id);
-        rc = flush_segment(f, err);
-        kl__cold_unlock(f->build.engine, f->build.table->id);
-    } while (
-        rc == KL_OK && (f->n == KL__SEGMENT_ROWS || f->build.segment.bytes >= kl__segment_max_bytes(f->build.engine)));
-    return rc == KL_E_END ? KL_OK : rc;
+
+        /* The lock is released after each segment, so that a long flush does not hold up an erasure, an index build or
+         * STORAGE COMPACT, which take it exclusively. */
+        kl__cold_lock_shared(e, f->build.table->id);
+        enum kl_rc rc = flush_segment(f, err);
+        kl__cold_unlock(e, f->build.table->id);
+        if (rc != KL_OK) {
+            return rc == KL_E_END ? KL_OK : rc;
+        }
+        is_full = f->n == KL__SEGMENT_ROWS || f->build.segment.bytes >= kl__segment_max_bytes(e);
+    }
+    return KL_OK;
 }
 
 /* ---- flushing many partitions ---- */
@@ -298,14 +337,20 @@ static void *flush_thread(void *arg) {
     struct listed *l;
     struct kl_err err;
     kl_err_clear(&err);
+
+    /* Each thread has its own build. If the table has been dropped, end_partition records that failure, which stops the
+     * other threads. */
     enum kl_rc rc = kl__segment_build_init(&f.build, all->build.engine, all->build.table->id, all->build.stop);
     f.build.commit = apply_commit;
     while ((l = take_listed(all)) != NULL) {
-        rc = rc == KL_OK ? flush_partition(&f, &l->scope, &err) : rc;
+        if (rc == KL_OK) {
+            rc = flush_partition(&f, &l->scope, &err);
+        }
         end_partition(all, rc, &err);
         free(l);
     }
     kl__segment_build_deinit(&f.build);
+
     pthread_mutex_lock(&all->lock);
     all->rows += f.rows;
     all->files += f.files;
@@ -331,10 +376,13 @@ static enum kl_rc flush_listed(struct flushes *all, struct kl_err *err) {
     while (n < KL_MIN(all->listed, (size_t)THREADS) && kl_thread_start(&threads[n], flush_thread, all) == 0) {
         n++;
     }
+
+    /* The calling thread works too, so the list is flushed even if no thread could be started. */
     flush_thread(all);
     while (--n > 0) {
         pthread_join(threads[n], NULL);
     }
+
     free_list(all);
     if (all->rc != KL_OK) {
         *err = all->err;
@@ -381,16 +429,14 @@ static enum kl_rc find_and_flush(void *ctx, const struct kl_scope *scope, struct
 
 /* Finds and flushes the table's partitions. Finding them is slow because the scan must skip every recently archived
  * row, so the list from the first scan is used directly unless it exceeds LISTED_MAX. In that case, a second scan
- * flushes them in groups. */
+ * flushes them in groups. After a failure, the caller frees the list. */
 static enum kl_rc flush_partitions(struct flushes *all, struct kl_err *err) {
-    enum kl_rc rc = each_partition(all, find_partition, err);
-    if (rc == KL_OK && all->partitions > LISTED_MAX) {
+    KL_TRY(each_partition(all, find_partition, err));
+    if (all->partitions > LISTED_MAX) {
         free_list(all);
-        rc = each_partition(all, find_and_flush, err);
+        KL_TRY(each_partition(all, find_and_flush, err));
     }
-    rc = rc == KL_OK ? flush_listed(all, err) : rc;
-    free_list(all);
-    return rc;
+    return flush_listed(all, err);
 }
 
 /* Runs a flush job, and then reclaims the space in the hot store. Returns KL_E_UNCHANGED if there was nothing to
@@ -402,31 +448,41 @@ static enum kl_rc run_flush(struct kl_engine *e, struct kl__job *job, struct kl_
     if (!all.only_due && kl__job_needs_groups(e, job)) {
         return kl__task_run_job(e, job, err);
     }
+
     if (kl__segment_build_init(&all.build, e, kl__job_table(job), kl__job_stop(job)) != KL_OK) {
         enum kl_rc rc = kl__segment_build_ended(&all.build, KL_OK, err);
         kl__segment_build_deinit(&all.build);
         return rc;
     }
+
+    /* This must precede the first `begin`: for an unregistered table, the writer adds no delete marks and readers look
+     * for no segments. */
     const struct kl_table *t = all.build.table;
     kl__cold_register_table(e, t->id);
+
     kl__job_set_message(job, "Moving rows of %s", t->qualified.ptr);
     enum kl_rc rc = flush_partitions(&all, err);
+    free_list(&all);
     kl__job_set_message(job, "Flushed %s:%s successfully (%llu rows, %llu files)", t->ns, t->name,
         (unsigned long long)all.rows, (unsigned long long)all.files);
     rc = kl__segment_build_ended(&all.build, rc, err);
     kl__segment_build_deinit(&all.build);
+
     /* Reclaim twice the bytes written, because rows take at least twice as much space in the hot store as in a
      * segment. */
     if (rc == KL_OK) {
         rc = kl_kv_reclaim(e->options.store, KL_CF_ROW, 2 * all.bytes, err);
     }
+
+    /* Both a merge and a failed flush can leave unreferenced files. */
     if (all.merged > 0 || rc != KL_OK) {
         kl__garbage_sweep(e, 0);
     }
     if (all.files > 0) {
         kl_histogram_ns_shared(&e->stats.flush_ns, kl_clock_mono_ns() - start_ns);
     }
-    return rc == KL_OK && all.files == 0 ? KL_E_UNCHANGED : rc;
+    KL_TRY(rc);
+    return all.files > 0 ? KL_OK : KL_E_UNCHANGED;
 }
 
 const struct kl__job_kind kl__flush_kind = {"flush", "FL", 0, true, run_flush, NULL};

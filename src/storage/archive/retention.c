@@ -147,6 +147,8 @@ static enum kl_rc advance_table(struct kl_engine *e, const struct kl_table *t, s
     if (upto <= kl__gc_swept(e, t->id)) {
         return KL_OK;
     }
+
+    /* Commit first: the in-memory value allows tombstones to be removed, so a crash must not be able to undo it. */
     char key[KEY_BYTES], value[VALUE_BYTES];
     struct horizon h = {KL_MAX(upto, kl__gc_horizon(e, t->id)), upto};
     struct step raise = {.put_key = horizon_key(e, t->id, key), .put_value = horizon_value(h, value)};
@@ -172,10 +174,13 @@ static void schedule_tombstone(const struct kl__due_record *record, struct kl__d
 }
 
 static enum kl_rc delete_keys(struct kl__due_work *work, const struct kl_key *keys, size_t n, struct kl_err *err) {
-    if (kl_key_row_seq(kl_key_view(&keys[n - 1])) > kl__gc_swept(work->engine, work->table->id)) {
+    /* The horizon must cover a tombstone before it is deleted, or a resuming subscriber would miss the deletion. The
+     * keys are in ascending order. */
+    int64_t newest = kl_key_row_seq(kl_key_view(&keys[n - 1]));
+    if (newest > kl__gc_swept(work->engine, work->table->id)) {
         KL_TRY(advance_table(work->engine, work->table, err));
     }
-    if (kl_key_row_seq(kl_key_view(&keys[n - 1])) > kl__gc_swept(work->engine, work->table->id)) {
+    if (newest > kl__gc_swept(work->engine, work->table->id)) {
         return kl_fail(err, KL_E_AGAIN, "the clock was set back");
     }
     return run_step(work->engine, work->scope.shard, &(struct step){.del = keys, .n_del = n}, err);
@@ -189,6 +194,7 @@ static enum kl_rc remove_tombstones(struct kl__due_work *work, struct kl_err *er
     struct kl_key *keys = kl_xmalloc(KEYS_PER_COMMAND * sizeof(*keys));
     enum kl_rc rc = KL_OK;
     size_t n = 0;
+
     kl_key_partition(&part, &work->scope, t->id);
     struct kl_iter_options o = {.cf = KL_CF_ROW, .prefix = kl_key_view(&part)};
     struct kl_iter *it = kl_iter_new(work->engine->options.store, &o);
@@ -208,6 +214,7 @@ static enum kl_rc remove_tombstones(struct kl__due_work *work, struct kl_err *er
         }
     }
     rc = kl_iter_end(it, rc, err);
+
     if (rc == KL_OK && n > 0) {
         rc = delete_keys(work, keys, n, err);
     }

@@ -99,6 +99,8 @@ void kl__segment_build_put(struct kl__segment_build *m, struct kl__writer *w, st
     struct kl_key key;
     kl_key_row(&key, &m->scope, m->table->id, last_seq);
     kl_batch_put(s->batch, KL_CF_SEG, kl_key_view(&key), kl_buf_view(&m->record));
+
+    /* The garbage record is deleted in the same commit, so the file always has exactly one of the two records. */
     if (m->segment.path != NULL) {
         kl__garbage_drop(w, s, m->segment.storage_id, m->segment.path);
     }
@@ -122,11 +124,17 @@ static enum kl_rc apply_announce(struct kl__cmd *c, struct kl__writer *w, struct
  * failure, garbage.c removes the file unless the commit succeeded after all. */
 static enum kl_rc store_and_commit(
     struct kl__segment_build *m, struct kl__open_storage *o, const char *file, struct kl_err *err) {
+    /* The garbage record comes first. If the server crashes or loses leadership before the commit, a later sweep finds
+     * the file through it. */
     KL_TRY(kl_fault_check("segment.announce", err));
     KL_TRY(kl__segment_build_step(m, apply_announce, err));
+
+    /* The commit allows the rows' previous copies to be deleted, so the file must be as durable as the commit before
+     * then. */
     KL_TRY(kl_fault_check("segment.put", err));
     KL_TRY(kl_object_store_move_file(kl__archive_blob(o), m->segment.path, file, &m->until, err));
     KL_TRY(kl__replicate_file(m->engine, o, m->segment.path, m->stop, err));
+
     m->segment.created_us = kl_clock_wall_us();
     kl_buf_clear(&m->record);
     kl_segment_encode(&m->segment, &m->record);
@@ -154,6 +162,9 @@ static enum kl_rc commit_file(
     if (m->segment.path == NULL) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
+
+    /* Until the commit, the file has a garbage record. The claim keeps a sweep on this node from deleting it, and
+     * kl__segment_build_may_commit rejects the commit if another leader may have done so. */
     kl__archive_claim(m->engine, m->segment.storage_id, m->segment.path, true);
     enum kl_rc rc = store_and_commit(m, o, file, err);
     kl__archive_release(m->engine, m->segment.storage_id, m->segment.path);
@@ -163,22 +174,20 @@ static enum kl_rc commit_file(
 /* Opens the partition's storage, and commits the local file as a segment in the partition's directory. */
 static enum kl_rc archive_file(struct kl__segment_build *m, const char *file, struct kl_err *err) {
     struct kl__open_storage *o;
-    struct kl_buf dir = {0};
+    kl_auto_buf dir = {0};
     KL_TRY(kl__archive_storage(m->engine, m->table, m->scope.user, &m->arena, &m->segment.storage_id, err));
+
     struct kl_cat *cat = kl_catalog_acquire(m->engine->options.catalog);
     const struct kl_storage *s = kl_cat_storage(cat, kl_slice_str(m->segment.storage_id));
     enum kl_rc rc = s != NULL ? kl__archive_partition_dir(m->engine, s, m->table, &m->scope, &dir, err)
                               : kl_fail(err, KL_E_NOT_FOUND, "Storage '%s' does not exist", m->segment.storage_id);
     kl_cat_release(cat);
+    KL_TRY(rc);
     kl_buf_u8(&dir, 0);
-    if (rc == KL_OK) {
-        rc = kl__archive_open(m->engine, m->segment.storage_id, &o, err);
-    }
-    if (rc == KL_OK) {
-        rc = commit_file(m, o, dir.data, file, err);
-        kl__archive_close(m->engine, o);
-    }
-    kl_buf_deinit(&dir);
+
+    KL_TRY(kl__archive_open(m->engine, m->segment.storage_id, &o, err));
+    rc = commit_file(m, o, dir.data, file, err);
+    kl__archive_close(m->engine, o);
     return rc;
 }
 
@@ -191,19 +200,23 @@ enum kl_rc kl__segment_build_write(struct kl__segment_build *m, struct kl_source
         KL_TRY(kl__owner_key(m->engine, m->scope.user, &key, err));
         w.key = &key;
     }
+
     snprintf(file, sizeof(file), "%s/segment-%016llx.parquet", m->engine->options.temp_dir,
         (unsigned long long)kl_random_u64());
     KL_TRY(kl_parquet_write(m->engine->archive.cold->files, &w, &m->arena, &m->segment, err));
+
+    /* A merged segment keeps the range of its inputs even if their last rows were dead. Otherwise the watermark would
+     * move back. */
     if (m->covers_to != 0) {
         m->segment.first_seq = m->covers_from;
         m->segment.last_seq = m->covers_to;
     }
+
     enum kl_rc rc = archive_file(m, file, err);
-    unlink(file);
-    if (rc == KL_OK) {
-        kl__segment_build_manifest(m);
-    }
-    return rc;
+    unlink(file); /* the temporary file still exists unless the storage has renamed it */
+    KL_TRY(rc);
+    kl__segment_build_manifest(m);
+    return KL_OK;
 }
 
 /* ---- manifest ---- */
@@ -224,6 +237,7 @@ static enum kl_rc put_manifest(
     if (n == 0) {
         return KL_OK;
     }
+
     const struct kl_segment newest = list[n - 1];
     for (size_t i = 0; i < n; i++) {
         if (list[i].rows > 0 && kl__segments_share_dir(&list[i], &newest)) {
@@ -235,6 +249,7 @@ static enum kl_rc put_manifest(
     if (json->failed) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
+
     kl__manifest_path(newest.path, path);
     KL_TRY(kl_fault_check("segment.manifest", err));
     KL_TRY(kl__archive_open(p->engine, newest.storage_id, &o, err));

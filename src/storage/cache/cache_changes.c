@@ -106,16 +106,23 @@ void kl__cache_commit_begin(struct kl__partition_cache *r, struct kl__cache_comm
     if (c->n == 0) {
         return;
     }
+
+    /* Register before looking for cached partitions. A loader that adds a partition too late for this commit to find it
+     * then waits for the commit, so that its snapshot includes the changes (kl__cache_load_begin). */
     pthread_mutex_lock(&r->lock);
     c->epoch = r->epoch;
     r->commits[c->epoch]++;
     pthread_mutex_unlock(&r->lock);
+
+    if (r->count == 0) {
+        return;
+    }
     int64_t lowest = INT64_MAX;
-    bool any = r->count > 0;
-    for (size_t i = 0; any && i < c->n; i++) {
+    for (size_t i = 0; i < c->n; i++) {
         lowest = KL_MIN(lowest, c->changes[i].seq);
     }
-    for (size_t from = 0, to = 0; any && from < c->n; from = to) {
+
+    for (size_t from = 0, to = 0; from < c->n; from = to) {
         struct kl__cached_partition *p = next_run(r, c, &to);
         if (p == NULL) {
             continue;
@@ -124,6 +131,9 @@ void kl__cache_commit_begin(struct kl__partition_cache *r, struct kl__cache_comm
         while (from < to && apply_change(p, &c->changes[from], lowest - 1)) {
             from++;
         }
+
+        /* A partition that has missed a change must not serve later snapshots. Its current readers keep their
+         * references, and their snapshots precede this commit. */
         if (from < to) {
             kl__cached_partition_drop(p);
         }
@@ -136,6 +146,8 @@ void kl__cache_commit_end(struct kl__partition_cache *r, const struct kl__cache_
     if (c->n == 0) {
         return;
     }
+
+    /* Applied changes cannot be undone, and the stamp of the next commit would make them visible. */
     for (size_t at = 0; !committed && at < c->n;) {
         struct kl__cached_partition *p = next_run(r, c, &at);
         if (p != NULL) {
@@ -143,7 +155,9 @@ void kl__cache_commit_end(struct kl__partition_cache *r, const struct kl__cache_
             kl__cached_partition_release(p);
         }
     }
+
     pthread_mutex_lock(&r->lock);
+    KL_ASSERT(r->commits[c->epoch] > 0);
     if (--r->commits[c->epoch] == 0 && c->epoch != r->epoch) {
         pthread_cond_signal(&r->commit_ended);
     }
@@ -156,6 +170,8 @@ struct kl__cached_partition *kl__cache_load_begin(
     struct kl__partition_cache *r, uint32_t table, struct kl_slice user, size_t expected_bytes) {
     struct kl__cached_partition *p = kl__cached_partition_insert(r, table, user, expected_bytes);
     if (p != NULL) {
+        /* Commits that begin from now on find the partition, and count under the other epoch. Waiting only for the
+         * earlier ones ends even if the writers are never idle. */
         pthread_mutex_lock(&r->lock);
         r->epoch = !r->epoch;
         while (r->commits[!r->epoch] > 0) {
@@ -174,15 +190,20 @@ bool kl__cache_load_row(struct kl__cached_partition *p, int64_t seq, struct kl_s
 
 bool kl__cache_load_end(struct kl__cached_partition *p, const struct kl_table *t, int64_t last_seq) {
     pthread_mutex_lock(&p->lock);
+    KL_ASSERT(!p->ready);
     bool ok = t != NULL && !p->overflow;
     p->version = ok ? t->version : 0;
     p->since = last_seq;
     p->loaded = p->newest = KL_MAX(KL_MAX(p->newest, last_seq), 1);
+
+    /* The backlog began before the snapshot was taken, so its changes up to last_seq are already loaded. The lock is
+     * held until `ready` is set, so that each later change is either in the backlog or applied directly. */
     for (const struct kl__backlog *b = p->backlog; ok && b != NULL; b = b->next) {
         struct kl__index_change c = {.seq = b->seq, .prev_seq = b->prev_seq, .row = b->row};
         ok = b->seq <= last_seq || change_rows(p, &c);
     }
     end_backlog(p);
+
     if (!ok) {
         kl__cached_partition_drop(p);
     }
@@ -195,6 +216,9 @@ bool kl__index_cache_build(struct kl__cached_partition *p, const struct kl_table
     if (speculative && p->cache->bytes + p->rows * ENTRY_BYTES_GUESS > p->cache->max_bytes / 2) {
         return false;
     }
+
+    /* The stamp is taken and the backlog is started under one lock, so the backlog has exactly the changes after the
+     * stamp. */
     pthread_mutex_lock(&p->lock);
     bool exists = kl__cached_index_exists(p, t, id);
     int64_t stamp = p->newest;
@@ -203,7 +227,11 @@ bool kl__index_cache_build(struct kl__cached_partition *p, const struct kl_table
     if (exists) {
         return true;
     }
+
+    /* The build is slow, so it runs without the lock, which the writer thread needs for every commit to this
+     * partition. */
     struct kl__cached_index *x = kl__cached_index_new(p, t, id, stamp);
+
     pthread_mutex_lock(&p->lock);
     bool ok = x != NULL && !p->overflow;
     for (const struct kl__backlog *b = p->backlog; ok && b != NULL; b = b->next) {

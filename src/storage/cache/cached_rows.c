@@ -72,6 +72,8 @@ bool kl__cached_rows_append(struct kl__cached_partition *p, int64_t seq, struct 
     if (c == NULL) {
         return false;
     }
+
+    /* Readers take no lock, so the row is complete before the release store of `n` makes it visible. */
     uint32_t i = c->n;
     row->ptr = memcpy(c->bytes + c->used, row->ptr, row->len);
     c->seq[i] = seq;
@@ -115,6 +117,8 @@ struct found {
 
 /* Returns the position of the first row whose _seq is greater than `seq`, using binary search. */
 static struct found first_above(const struct kl__cached_partition *p, int64_t seq) {
+    /* The count is loaded before the list, and publish_chunk stores them in the opposite order, so the list has at
+     * least that many chunks. */
     size_t n_chunks = atomic_load_explicit(&p->n_chunks, memory_order_acquire), lo = 0, hi = n_chunks;
     struct kl__cached_partition_chunk **chunks = atomic_load_explicit(&p->chunks, memory_order_acquire);
     while (lo < hi) {
@@ -126,6 +130,7 @@ static struct found first_above(const struct kl__cached_partition *p, int64_t se
             hi = mid;
         }
     }
+
     struct found f = {.chunk = lo < n_chunks ? chunks[lo] : NULL, .k = lo};
     for (size_t n = f.chunk != NULL ? f.chunk->n : 0; n > 1; n -= n / 2) { /* branchless binary search */
         f.i += f.chunk->seq[f.i + n / 2 - 1] <= seq ? n / 2 : 0;
@@ -152,6 +157,9 @@ bool kl__cached_rows_mark_dead(struct kl__cached_partition *p, int64_t seq, int6
     if (!find_row(p, seq, &f) || f.chunk->rows[f.i].dead != 0) {
         return false;
     }
+
+    /* The row stays in place for readers with an earlier stamp. No reader has a stamp of `by` or later yet, because the
+     * change has not been committed or the partition is still loading. */
     f.chunk->has_dead = true;
     f.chunk->rows[f.i].dead = by;
     p->dead++;
@@ -177,6 +185,7 @@ void kl__cached_partition_start(const struct kl__cached_partition *p, int64_t st
         for (ret->last_n = c->n; ret->last_n > 0 && c->seq[ret->last_n - 1] > stamp; ret->last_n--) {
         }
     }
+
     ret->chunk = backward ? ret->n_chunks : 0;
     if (backward || after <= 0) {
         return;

@@ -94,15 +94,15 @@ static enum kl_rc apply_backfill(struct kl__cmd *c, struct kl__writer *w, struct
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         return rc;
     }
-    struct kl_batch *keys = kl_batch_new(w->engine->options.store); /* a batch cannot be written while it is iterated */
+
+    kl_auto_batch *keys = kl_batch_new(w->engine->options.store); /* a batch cannot be written while it is iterated */
     int64_t from = before;
-    rc = collect_keys(s->batch, &from, keys, &c->err);
-    if (rc == KL_OK && from < before) {
+    KL_TRY(collect_keys(s->batch, &from, keys, &c->err));
+    if (from < before) {
         kl_batch_append(s->batch, keys, NULL);
         put_indexed_from(s->batch, from);
     }
-    kl_batch_free(keys);
-    return rc == KL_OK && from == before ? KL_E_END : rc;
+    return from == before ? KL_E_END : KL_OK;
 }
 
 enum kl_rc kl__by_user_backfill(struct kl_engine *e, struct kl_err *err) {

@@ -95,7 +95,9 @@ enum kl_rc kl__history_check_file_visible(
     kl_batch_set_snapshot(h.batch, scan->snap);
     kl__row_source_init(&rows, scan, scan->table, &no_slots);
     enum kl_rc rc = find_holder(&h, id, &holder, err);
-    rc = rc == KL_OK ? kl__row_source_decode(&rows, holder.before, holder.before_seq, false, &none, err) : rc;
+    if (rc == KL_OK) {
+        rc = kl__row_source_decode(&rows, holder.before, holder.before_seq, false, &none, err);
+    }
     kl_batch_free(h.batch);
     kl_buf_deinit(&value);
     return rc == KL_E_ROW_FILTERED ? KL_E_NOT_FOUND : rc;

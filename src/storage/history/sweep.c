@@ -74,7 +74,9 @@ static enum kl_rc prepare_batch(struct sweep *s, uint16_t shard, struct kl_err *
 }
 
 static enum kl_rc sweep_end(struct sweep *s, enum kl_rc rc, struct kl_err *err) {
-    rc = rc == KL_OK ? commit_batch(s, err) : rc;
+    if (rc == KL_OK) {
+        rc = commit_batch(s, err);
+    }
     kl_batch_free(s->batch);
     kl_arena_deinit(&s->arena);
     return rc;
@@ -132,7 +134,9 @@ static enum kl_rc apply_raise(struct kl__cmd *c, struct kl__writer *w, struct kl
     int64_t start_us;
     kl__start_key(&key, r->table);
     enum kl_rc rc = kl_batch_get(shard->batch, KL_CF_DEAD, kl_key_view(&key), &w->value, &c->err);
-    rc = rc == KL_OK ? kl__history_start_decode(kl_buf_view(&w->value), &start_us, &c->err) : rc;
+    if (rc == KL_OK) {
+        rc = kl__history_start_decode(kl_buf_view(&w->value), &start_us, &c->err);
+    }
     if (rc == KL_OK && start_us < r->start_us) {
         kl__history_put_start(shard->batch, r->table, r->start_us);
     }
@@ -261,7 +265,9 @@ static enum kl_rc sweep_index(struct sweep *s, struct kl_snapshot *snap, int64_t
         kl__by_user_key(&next, user, -1);
         kl_key_append(&next, KL_S("z"));
         rc = prepare_batch(s, KL_SHARD_SHARED, err);
-        rc = rc == KL_OK ? remove_keys(s, it, &from, &to, err) : rc;
+        if (rc == KL_OK) {
+            rc = remove_keys(s, it, &from, &to, err);
+        }
     }
     return kl_iter_end(it, rc, err);
 }
@@ -436,7 +442,9 @@ enum kl_rc kl__history_erase_rows(struct kl_engine *e, struct kl_table *t, struc
     struct kl_iter *it = entries_iter(e, &prefix, snap);
     for (kl_iter_seek_last(it); rc == KL_OK && kl_iter_valid(it) && !is_below(it, &first); kl_iter_prev(it)) {
         rc = prepare_batch(&x.sweep, KL_SHARD_SHARED, err);
-        rc = rc == KL_OK ? erase_entry(&x, kl_iter_key(it), kl_iter_value(it), err) : rc;
+        if (rc == KL_OK) {
+            rc = erase_entry(&x, kl_iter_key(it), kl_iter_value(it), err);
+        }
     }
     rc = kl_iter_end(it, rc, err);
     kl_map_deinit(&x.unowned);
@@ -580,12 +588,16 @@ static enum kl_rc erase_versions(struct kl_engine *e, const struct noted *noted,
     x.table = kl_catalog_table(e->options.catalog, noted->table);
     for (kl_iter_seek(it, kl_key_view(&from)); rc == KL_OK && x.table != NULL && is_below(it, &to); kl_iter_next(it)) {
         rc = prepare_batch(&x.sweep, KL_SHARD_SHARED, err);
-        rc = rc == KL_OK ? erase_if_noted(&x, noted, it, err) : rc;
+        if (rc == KL_OK) {
+            rc = erase_if_noted(&x, noted, it, err);
+        }
     }
     rc = kl_iter_end(it, rc, err);
     note_key(&from, noted->table, 0);
     note_key(&to, noted->table, noted->last_seq + 1);
-    rc = rc == KL_OK ? remove_keys(&x.sweep, notes, &from, &to, err) : rc;
+    if (rc == KL_OK) {
+        rc = remove_keys(&x.sweep, notes, &from, &to, err);
+    }
     kl_table_unref(x.table);
     kl_buf_deinit(&x.after);
     kl_buf_deinit(&x.value);

@@ -328,7 +328,10 @@ enum kl_rc kl__text_open(struct kl_engine *e, const struct kl_scan *scan, const 
         if (rc == KL_OK && found->upto > 0) {
             return kl__scan_ranges_or_found(e, scan, path, ev, found, ret, err);
         }
-        return rc == KL_OK || rc == KL_E_NOT_FOUND ? kl__open_path(e, scan, path, ev, NULL, ret, err) : rc;
+        if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+            return rc;
+        }
+        return kl__open_path(e, scan, path, ev, NULL, ret, err);
     }
 
     enum kl_rc rc = kl__text_find(e, scan, path->search, ev, found, err);

@@ -385,7 +385,7 @@ static enum kl_rc put_state(struct extension *x, struct kl_buf *tmp) {
  * writer thread. */
 static enum kl_rc put_all(struct extension *x) {
     struct kl_key prefix;
-    struct kl_buf block = {0};
+    kl_auto_buf block = {0};
     const struct kl_map_entry *e;
     enum kl_rc rc = KL_OK;
     kl_key_index(&prefix, &x->scope, x->index, kl_slice("\1", 1), 0);
@@ -397,13 +397,14 @@ static enum kl_rc put_all(struct extension *x) {
         rc = put_word(x, it, w->stem, w->first, &block);
     }
     kl_iter_free(it);
-    for (size_t at = 0; rc == KL_OK && (e = kl_map_next(&x->by_written, &at)) != NULL;) {
-        rc = put_written(x, kl_slice(e->key, e->key_len), x->words[(uintptr_t)e->value - 1].stem);
+    KL_TRY(rc);
+
+    for (size_t at = 0; (e = kl_map_next(&x->by_written, &at)) != NULL;) {
+        KL_TRY(put_written(x, kl_slice(e->key, e->key_len), x->words[(uintptr_t)e->value - 1].stem));
     }
+
     /* the state record is written last, because it marks the rows as indexed */
-    rc = rc == KL_OK ? put_state(x, &block) : rc;
-    kl_buf_deinit(&block);
-    return rc;
+    return put_state(x, &block);
 }
 
 /* ---- the extension task in the query pool ---- */

@@ -184,7 +184,9 @@ static enum kl_rc search_graph(
     enum kl_rc rc = kl__graph_find(kl__vector_graph(p, &watermark), q, s->seqs);
     /* Rows that the transaction has replaced may return, so they must not cause a rebuild. */
     kl__vector_release(p, j->found, scan->batch == NULL ? j->dead : 0);
-    rc = j->rc != KL_OK ? j->rc : rc;
+    if (j->rc != KL_OK) {
+        rc = j->rc;
+    }
     s->found = rc == KL_OK ? (struct kl__found){s->seqs, q->limit, watermark} : (struct kl__found){0};
     return rc;
 }

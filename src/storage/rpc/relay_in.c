@@ -241,7 +241,9 @@ static enum kl_rc run_session(struct kl__relay_in *in, uint16_t leader, struct k
     kl__wait_init(&s.wait);
     while (rc == KL_OK && !in->stopped) {
         rc = poll_leader(&s, &response);
-        rc = rc == KL_OK ? apply_records(&s) : rc;
+        if (rc == KL_OK) {
+            rc = apply_records(&s);
+        }
         if (s.bytes.len == 0 && s.bytes.cap > KL_PEER_BODY_MAX) {
             kl_buf_fit(&s.bytes);
         }

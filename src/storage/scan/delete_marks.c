@@ -2,7 +2,12 @@
  *
  * Segment files are immutable. A commit that removes a version in a segment's range writes a marker to the KL_CF_DEAD
  * column family, and scans skip marked versions. Everything here runs on the shard's writer thread, except for looking
- * up a marker in a snapshot. */
+ * up a marker in a snapshot.
+ *
+ * While a flush is writing its file, the watermark does not yet cover the rows in that file. The flush therefore
+ * registers its upper bound here, and kl__flush_watermark returns the higher of the two. A statement uses it when it
+ * removes a version (kl__dml_remove_version). A transaction uses it again when it commits (txn/commit.c), because a
+ * flush may have begun since its snapshot. The registration is only in memory, because a crash also ends the flush. */
 #include "storage/scan/tiers.h"
 
 #include <stdlib.h>
@@ -64,7 +69,9 @@ void kl__flushing_free(struct kl__shard *s) {
 enum kl_rc kl__flush_watermark(struct kl__shard *s, const struct kl__partition *p, int64_t *ret, struct kl_err *err) {
     KL_TRY(kl__watermark(p, ret, err));
     const struct kl__flushing *f = find_flushing(s, p->table->id, p->scope.user);
-    *ret = f != NULL ? KL_MAX(*ret, f->upto) : *ret;
+    if (f != NULL) {
+        *ret = KL_MAX(*ret, f->upto);
+    }
     return KL_OK;
 }
 

@@ -23,10 +23,14 @@ enum kl_rc kl__fetch_open(struct kl__fetch *f, const struct kl_scan *scan, struc
     struct kl_engine *e = f->partition.engine;
     KL_ASSERT(f->partition.snap != NULL || f->partition.batch != NULL);
     bool archived = kl__may_have_segments(e, scan->table->id);
+
+    /* A write batch has changes that the cache lacks, so it gets no stamp. The cache can still supply the contents of
+     * archived rows, which saves reading their files. */
     if (f->partition.may_use_cache || (archived && scan->batch != NULL)) {
         f->cached = kl__cached_partition_find(e->cache.partitions, scan->table, scan->user);
         f->stamp = kl__cached_stamp(&f->partition, f->cached);
     }
+
     return archived && f->stamp == 0 ? kl__watermark(&f->partition, &f->watermark, err) : KL_OK;
 }
 
@@ -55,7 +59,11 @@ static bool step_to(struct kl__fetch *f, struct kl_slice key) {
     if (!kl_iter_valid(f->rows)) {
         return false;
     }
-    f->backward ? kl_iter_prev(f->rows) : kl_iter_next(f->rows);
+    if (f->backward) {
+        kl_iter_prev(f->rows);
+    } else {
+        kl_iter_next(f->rows);
+    }
     if (kl_iter_valid(f->rows) && kl_slice_eq(kl_iter_key(f->rows), key)) {
         f->misses -= f->misses > 0;
         return true;
@@ -134,6 +142,7 @@ static enum kl_rc fetch_stored(struct kl__fetch *f, int64_t seq, struct kl_slice
     } else if (in_block(f, seq, ret)) {
         return KL_OK;
     }
+
     *ret = KL_SLICE_NONE;
     kl_block_release(f->block);
     f->block = NULL;
@@ -158,6 +167,8 @@ enum kl_rc kl__fetch_row(struct kl__fetch *f, int64_t seq, struct kl_slice *ret,
     if (f->cached != NULL && kl__cached_partition_row(f->cached, f->stamp, seq, ret)) {
         return KL_OK;
     }
+
+    /* With a stamp, the cache has every live row of the snapshot, so a miss is final. */
     return f->stamp != 0 ? KL_E_NOT_FOUND : fetch_stored(f, seq, ret, err);
 }
 
@@ -165,9 +176,16 @@ enum kl_rc kl__fetch_live_row(struct kl__fetch *f, int64_t seq, struct kl_slice 
     if (f->stamp != 0) {
         return kl__fetch_row(f, seq, ret, err);
     }
-    enum kl_rc rc = seq <= f->watermark ? kl__cold_is_dead(&f->partition, seq, err) : KL_E_NOT_FOUND;
-    if (rc != KL_E_NOT_FOUND) {
-        return rc == KL_OK ? KL_E_NOT_FOUND : rc;
+
+    /* A removed version is deleted from the hot store, but remains in its segment. */
+    if (seq <= f->watermark) {
+        enum kl_rc rc = kl__cold_is_dead(&f->partition, seq, err);
+        if (rc == KL_OK) {
+            return KL_E_NOT_FOUND;
+        }
+        if (rc != KL_E_NOT_FOUND) {
+            return rc;
+        }
     }
     return fetch_stored(f, seq, ret, err);
 }

@@ -3,6 +3,11 @@
  * written, and the commit that references the file deletes that record. As a result, readers never find a file missing,
  * and a crash leaves no orphaned files.
  *
+ * A sweep (clear_garbage) lists the garbage records, and then notes the store's position. Every snapshot from that
+ * position on includes the commits that wrote those records, so it has no segment record for the files. The sweep
+ * therefore waits only for older snapshots. A listed file can also gain a reference, for example because it was still
+ * being written, so remove_claimed reads its garbage record again.
+ *
  * In a cluster, the leader collects garbage for all nodes (replicas.h). It also waits for their snapshots, and keeps
  * the record until every node has removed its replica. A node that was offline thus receives the removal when it
  * returns, regardless of how it caught up.
@@ -240,6 +245,7 @@ static enum kl_rc remove_claimed(struct sweep *s, const struct file *f, struct k
         .deadline_ns = kl_clock_mono_ns() + REMOVE_MS * 1000000ll, .cancelled = &e->stopping};
     struct kl__open_storage *o;
     struct kl_pinned record;
+
     /* Check leadership before reading the record: on a follower, a commit that references the file may not have been
      * applied yet. */
     if (e->follows) {
@@ -250,6 +256,7 @@ static enum kl_rc remove_claimed(struct sweep *s, const struct file *f, struct k
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
     kl_pinned_release(&record);
+
     uint16_t shard = kl_placement(KL_CF_META, f->key).shard;
     if (!kl__serves_shard(e, shard) || kl__shard_arrived_since(e, shard, s->begun_ns)) {
         return KL_OK; /* the record may be from an incomplete copy, or another group may read the file */
@@ -257,6 +264,7 @@ static enum kl_rc remove_claimed(struct sweep *s, const struct file *f, struct k
     if (kl_kv_failed(e->options.store)) { /* the outcome of the last commit is unknown, and it may reference the file */
         return kl_fail(err, KL_E_IO, "the database is read-only");
     }
+
     KL_TRY(kl_fault_check("garbage.remove", err));
     rc = kl__archive_open(e, f->storage_id, &o, err);
     if (rc == KL_OK) {
@@ -264,7 +272,9 @@ static enum kl_rc remove_claimed(struct sweep *s, const struct file *f, struct k
         kl__archive_close(e, o);
         kl__archive_drop_copy(e, f->storage_id, f->path);
     }
-    rc = rc == KL_E_TIMEOUT ? KL_E_IO : rc;
+    if (rc == KL_E_TIMEOUT) {
+        return KL_E_IO; /* to the callers, KL_E_TIMEOUT means that a reader still uses the file */
+    }
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         /* KL_E_NOT_FOUND means that the storage was dropped, so its files cannot be removed */
         return rc;
@@ -273,6 +283,8 @@ static enum kl_rc remove_claimed(struct sweep *s, const struct file *f, struct k
         !record_removal(s, f->key, kl__replicas_remove(e, &s->peers, f->storage_id, f->path))) {
         return KL_OK;
     }
+
+    /* The record is deleted last, so that after a crash the next sweep repeats the removal. */
     KL_TRY(kl_fault_check("garbage.forget", err));
     struct delete_record x = {.key = f->key};
     kl__awaited_init(
@@ -327,6 +339,7 @@ static struct file *select_unreadable(struct kl_engine *e, struct file *files, u
         kl_map_clear(&c->listed);
         c->listed_first_id = e->first_id;
     }
+
     for (struct file *f = files, *next; f != NULL; f = next) {
         uint64_t first = (uintptr_t)kl_map_get(&c->listed, f->key);
         next = f->next;
@@ -358,6 +371,7 @@ static enum kl_rc wait_for_groups(
     if (files == NULL) {
         return KL_OK;
     }
+
     int64_t now_ns = kl_clock_mono_ns();
     struct kl__feed_position at;
     KL_TRY(kl__feed_position_at(e, NULL, &at, err));
@@ -370,44 +384,65 @@ static enum kl_rc wait_for_groups(
     return KL_OK;
 }
 
+/* Waits until this node has no snapshot from before the position `listed`. If the sweep need not remove every file, and
+ * some are already unreadable, reduces *files to those instead. */
+static enum kl_rc wait_for_snapshots(
+    const struct sweep *s, uint64_t listed, int64_t timeout_ms, struct file **files, struct kl_err *err) {
+    struct kl_engine *e = s->engine;
+    if (kl_kv_oldest_snapshot(e->options.store) >= listed) {
+        return KL_OK;
+    }
+
+    if (s->wait) {
+        kl_kv_recall_snapshots(e->options.store);
+    } else {
+        struct file *unreadable = select_unreadable(e, *files, listed);
+        if (unreadable != NULL) {
+            *files = unreadable;
+            return KL_OK;
+        }
+    }
+
+    for (int64_t waited = 0; waited < timeout_ms && !e->stopping; waited += POLL_MS) {
+        nanosleep(&(struct timespec){.tv_nsec = POLL_MS * 1000000}, NULL);
+        if (kl_kv_oldest_snapshot(e->options.store) >= listed) {
+            return KL_OK;
+        }
+    }
+    return kl_fail(err, KL_E_TIMEOUT, "timed out waiting for queries that still read obsolete files");
+}
+
 /* Lists the garbage files of one storage, or of all if storage_id is NULL. Then waits until no node has a snapshot that
  * could read them, and removes them. */
 static enum kl_rc clear_garbage(
     struct kl_engine *e, const char *storage_id, int64_t timeout_ms, bool wait, struct kl_err *err) {
-    struct kl_arena arena;
-    struct file *files;
     struct sweep s = {
         .engine = e, .begun_ns = kl_clock_mono_ns(), .storage_id = storage_id, .wait = wait, .peers.all_present = true};
     if (e->cluster != NULL) {
         kl__peers_status(e, &s.peers);
     }
+    kl_auto_arena arena;
     kl_arena_init(&arena, LIST_BYTES);
-    enum kl_rc rc = list_files(&s, &arena, &files, err);
-    uint64_t listed = kl_kv_last_position(e->options.store), index = e->cluster != NULL ? kl__stored_index(e) : 0;
-    bool in_use = files != NULL && kl_kv_oldest_snapshot(e->options.store) < listed;
-    struct file *earlier = in_use && !wait ? select_unreadable(e, files, listed) : NULL;
-    if (in_use && wait) {
-        kl_kv_recall_snapshots(e->options.store);
+    struct file *files;
+    KL_TRY(list_files(&s, &arena, &files, err));
+
+    if (files != NULL) {
+        /* Both positions are read after the listing, so that they cover the commit of every listed record. Other nodes
+         * have their own store positions, so they are given the Raft index. */
+        uint64_t listed = kl_kv_last_position(e->options.store);
+        uint64_t index = e->cluster != NULL ? kl__stored_index(e) : 0;
+        KL_TRY(wait_for_snapshots(&s, listed, timeout_ms, &files, err));
+        KL_TRY(kl__replicas_wait_for_readers(e, index, timeout_ms, err));
+        if (kl__has_other_groups(e)) {
+            KL_TRY(wait_for_groups(e, files, timeout_ms, err));
+        }
+        KL_TRY(remove_files(&s, files, err));
     }
-    for (int64_t waited = 0; in_use && earlier == NULL && waited < timeout_ms && !e->stopping; waited += POLL_MS) {
-        nanosleep(&(struct timespec){.tv_nsec = POLL_MS * 1000000}, NULL);
-        in_use = kl_kv_oldest_snapshot(e->options.store) < listed;
+
+    if (s.incomplete) {
+        return kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "another node has not yet removed its obsolete files");
     }
-    if (earlier != NULL) {
-        files = earlier;
-    } else if (rc == KL_OK && in_use) {
-        rc = kl_fail(err, KL_E_TIMEOUT, "timed out waiting for queries that still read obsolete files");
-    }
-    rc = rc == KL_OK && files != NULL ? kl__replicas_wait_for_readers(e, index, timeout_ms, err) : rc;
-    if (rc == KL_OK && kl__has_other_groups(e)) {
-        rc = wait_for_groups(e, files, timeout_ms, err);
-    }
-    rc = rc == KL_OK ? remove_files(&s, files, err) : rc;
-    if (rc == KL_OK && s.incomplete) {
-        rc = kl_fail(err, KL_E_CLUSTER_UNAVAILABLE, "another node has not yet removed its obsolete files");
-    }
-    kl_arena_deinit(&arena);
-    return rc;
+    return KL_OK;
 }
 
 enum kl_rc kl__garbage_clear(struct kl_engine *e, const char *storage_id, int64_t timeout_ms, struct kl_err *err) {

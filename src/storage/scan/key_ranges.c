@@ -92,7 +92,9 @@ static enum kl_rc encode_equal(struct builder *b, size_t col, const struct kl_ex
     bool same;
     KL_TRY(eval_value(b, e, &v));
     enum kl_rc rc = cast_value(b, col, &v, &same);
-    rc = rc == KL_OK ? encode_value(b, col, &v) : rc;
+    if (rc == KL_OK) {
+        rc = encode_value(b, col, &v);
+    }
     return rc == KL_E_NOT_FOUND ? KL_E_END : rc;
 }
 
@@ -234,7 +236,9 @@ static enum kl_rc add_listed(struct builder *b, const struct kl_range_values *ke
     const struct kl_access_path *p = b->arm;
     for (size_t i = 0; i < (keys ? keys->n_in : p->n_in); i++) {
         enum kl_rc rc = keys ? encode_value(b, p->n_eq, &keys->in[i]) : encode_equal(b, p->n_eq, p->in[i]);
-        rc = rc == KL_OK ? add_value(b) : rc;
+        if (rc == KL_OK) {
+            rc = add_value(b);
+        }
         if (rc != KL_OK && rc != KL_E_END && rc != KL_E_NOT_FOUND) {
             return rc;
         }

@@ -52,7 +52,9 @@ static enum kl_rc fetch_from(struct kl_engine *e, uint16_t node, struct kl__open
     if (rc == KL_E_CORRUPT) {
         kl_fail(err, rc, "file \"%s\" in storage \"%s\" on node %u is corrupt", f->path, f->storage_id, node);
     }
-    rc = rc == KL_OK ? kl_object_store_move_file(kl__archive_blob(s), f->path, file, until, err) : rc;
+    if (rc == KL_OK) {
+        rc = kl_object_store_move_file(kl__archive_blob(s), f->path, file, until, err);
+    }
     unlink(file);
     return rc;
 }

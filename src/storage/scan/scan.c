@@ -4,7 +4,16 @@
  *   scan_cold.c    archived rows, alone or combined with the hot rows
  *   scan_key.c     one row by primary key
  *   scan_index.c   ranges of the primary key or of indexes
- *   scan_min_max.c    the first row of each of several paths, for MIN and MAX */
+ *   scan_cached.c  a partition in the cache
+ *   scan_min_max.c the first row of each of several paths, for MIN and MAX
+ *
+ * A SELECT takes one snapshot for all its tables (request/read.c), opens their sources, usually with kl__open_path, and
+ * passes them to the executor (sql/exec/select.c). A single lookup by primary key on an event loop takes no snapshot
+ * (scan_key.c).
+ *
+ * Each row version has one _seq, and the snapshot's watermark decides whether that _seq is read from a segment or from
+ * the hot store. archive/flush.c explains why this holds while rows move. The partition cache replaces both tiers
+ * if it can show the state of the same snapshot (use_cache.c). */
 #include "storage/scan/scan_internal.h"
 #include "storage/scan/tiers.h"
 #include "storage/writer/shard_map.h"
@@ -66,6 +75,7 @@ enum kl_rc kl_engine_scan(struct kl_engine *e, const struct kl_scan *scan, struc
     if (kl__is_sharded(e) && !kl__holds_lost_shard(e, kl_shard_of_user(scan->user, e->user_shards))) {
         KL_TRY(kl__fence_read(e, scan->table, scan->user, scan->snap, err));
     }
+
     switch (scan->table->type) {
     case KL_TABLE_USER:
     case KL_TABLE_SHARED:
@@ -106,6 +116,8 @@ static enum kl_rc bound_scan(
     if (path->upto_seq) {
         KL_TRY(seq_bound(path->upto_seq, ev, &upto, err));
     }
+
+    /* In a kl_scan, 0 means no bound, so an upper bound that excludes every row cannot be passed on. */
     if (upto <= 0) {
         return KL_E_END;
     }
@@ -159,6 +171,7 @@ enum kl_rc kl__open_path(struct kl_engine *e, const struct kl_scan *scan, const 
         kl__cached_partition_size(e->cache.partitions, scan->table, scan->user) > 0) {
         return open_cached_point(e, scan, path, ev, ret, err);
     }
+
     if (stored && path->pk) {
         struct kl_val key[KL_PK_COLS_MAX];
         bool none;
@@ -168,9 +181,12 @@ enum kl_rc kl__open_path(struct kl_engine *e, const struct kl_scan *scan, const 
             return KL_OK;
         }
         KL_TRY(kl__scan_point(e, scan, key, cache, ret, err));
+
+        /* Rescans read the key and the row separately without retrying, so they need a state that does not change. */
         bool has_snapshot = scan->snap != NULL || (scan->batch != NULL && scan->plan_checked);
         return has_snapshot ? kl__point_enable_rescan(*ret, e, scan, path, err) : KL_OK;
     }
+
     bool has_rows = true;
     if (path->when != NULL) {
         KL_TRY(kl_expr_test_row(path->when, ev, &has_rows, err));
@@ -179,18 +195,22 @@ enum kl_rc kl__open_path(struct kl_engine *e, const struct kl_scan *scan, const 
         *ret = kl__scan_empty();
         return KL_OK;
     }
+
     if (stored && kl_access_reads_entries(path)) {
         if (path->n_ends > 0) {
             return open_ends(e, scan, path, ev, ret, err);
         }
         return kl__scan_ranges(e, scan, path, ev, ret, err);
     }
+
+    /* The plan is a partition scan. Whether a skip scan is cheaper depends on the data, so that is decided only now. */
     struct kl_source *skipping =
         stored && path->n_alternatives > 0 ? kl__scan_skipping(e, scan, path->alternatives, ev) : NULL;
     if (skipping != NULL) {
         *ret = skipping;
         return KL_OK;
     }
+
     struct kl_scan bounded = *scan;
     bounded.filter_ranges = kl__path_ranges(e, scan->table, path, ev, scan->filter_ranges);
     enum kl_rc rc = bound_scan(path, ev, &bounded, err);
@@ -221,17 +241,22 @@ enum kl_rc kl_engine_path_seqs(struct kl_engine *e, const struct kl_scan *scan, 
     struct kl_val seq;
     struct kl_err ignored = {0};
     size_t cap = 0;
-    enum kl_rc rc;
+    enum kl_rc rc = KL_OK;
+
     *ret = NULL;
     *ret_n = 0;
     KL_TRY(kl__open_path(e, &entries, path, ev, NULL, &source, &ignored));
-    while ((rc = *ret_n < PATH_SEQS_MAX ? source->next(source, &seq, &ignored) : KL_E_TOO_LARGE) == KL_OK) {
+    while (*ret_n < PATH_SEQS_MAX && (rc = source->next(source, &seq, &ignored)) == KL_OK) {
         KL_GROW(*ret, cap, *ret_n + 1);
         (*ret)[(*ret_n)++] = seq.i;
     }
     source->close(source);
-    if (rc == KL_E_END && *ret_n > 1) {
+    if (rc != KL_E_END) {
+        return rc == KL_OK ? KL_E_TOO_LARGE : rc;
+    }
+
+    if (*ret_n > 1) {
         qsort(*ret, *ret_n, sizeof(**ret), kl__compare_seqs);
     }
-    return rc == KL_E_END ? KL_OK : rc;
+    return KL_OK;
 }

@@ -1,5 +1,9 @@
 /* Row sources for partitions that have segments: one reads the archived rows, and one concatenates archived and hot
- * rows. */
+ * rows.
+ *
+ * The tiers hold disjoint ranges of _seq that meet at the watermark, so combining them needs no comparison of keys. An
+ * outdated version in a segment is hidden by its delete marker. Markers and rows are both ordered by _seq, so one
+ * iterator over the markers follows the scan (move_mark). */
 #include "storage/scan/projection.h"
 #include "storage/scan/scan_internal.h"
 #include "storage/scan/tiers.h"
@@ -63,9 +67,14 @@ static enum kl_rc move_mark(struct cold_scan *s, int64_t seq, struct kl_err *err
 static enum kl_rc next_group(struct cold_scan *s, struct kl_err *err) {
     while (!s->inside || s->group >= s->segment.n_groups) {
         if (s->inside) {
-            s->backward ? kl_iter_prev(s->segments) : kl_iter_next(s->segments);
+            if (s->backward) {
+                kl_iter_prev(s->segments);
+            } else {
+                kl_iter_next(s->segments);
+            }
             s->inside = false;
         }
+
         /* Enter the next segment at its first row group within the scan's bounds. */
         if (!kl_iter_valid(s->segments)) {
             KL_TRY(kl_iter_status(s->segments, err));
@@ -76,6 +85,9 @@ static enum kl_rc next_group(struct cold_scan *s, struct kl_err *err) {
         if (s->backward ? s->segment.last_seq <= s->after : s->segment.first_seq > s->upto) {
             return KL_E_END;
         }
+
+        /* If a backward scan starts above all rows, it starts in the last row group. In a segment without rows, the
+         * decrement wraps around, so the loop continues with the next segment. */
         s->group = kl__segment_group(&s->segment, s->backward ? s->upto : s->after + 1);
         if (s->backward && s->group == s->segment.n_groups) {
             s->group--;
@@ -105,12 +117,14 @@ static enum kl_rc cold_next(struct kl_source *source, struct kl_val *row, struct
             s->group += s->backward ? (size_t)-1 : 1;
             continue;
         }
+
         int64_t seq;
         struct kl_slice bytes = kl_block_row(s->block, s->backward ? --s->i : s->i++, &seq);
         if (s->backward ? seq <= s->after : seq > s->upto) {
             return KL_E_END;
         }
         s->cost++;
+
         KL_TRY(move_mark(s, seq, err));
         if (s->mark == seq) {
             continue;
@@ -135,6 +149,9 @@ static enum kl_rc cached_next(struct kl_source *source, struct kl_val *row, stru
             rc = kl__row_source_decode(&s->base, bytes, seq, false, row, err);
             continue;
         }
+
+        /* The segment's range is exhausted. Position the cache's iterator on the range of the next one that may
+         * match. */
         s->group = s->segment.n_groups;
         KL_TRY(next_group(s, err));
         kl__cached_partition_start(s->cached, s->pos.stamp, KL_MAX(s->after, s->segment.first_seq - 1),
@@ -165,9 +182,13 @@ struct kl_source *kl__scan_archived(const struct kl__partition *p, const struct 
     s->upto = upto;
     s->backward = scan->newest_first || scan->newest_likely;
     s->tombstones = scan->tombstones;
+
+    /* The records and the markers must come from the same state, because a compaction deletes the markers of the
+     * segments that it replaces. */
     s->segments = kl__partition_iter(p, KL_CF_SEG);
     s->marks = kl__partition_iter(p, KL_CF_DEAD);
     kl_arena_init(&s->arena, RECORD_BYTES);
+
     if (s->backward) {
         seek_segment(s, s->segments, s->upto); /* finds the first segment that ends at or after `upto` */
         if (!kl_iter_valid(s->segments)) {
@@ -252,17 +273,20 @@ struct kl_source *kl__scan_concat(
  * snapshot or batch in `p`. */
 static enum kl_rc open_tiers(
     struct tiers *t, const struct kl__partition *p, const struct kl_scan *scan, int64_t watermark) {
-    struct kl_scan hot = *scan;
+    KL_ASSERT(p->snap != NULL || p->batch != NULL);
     int64_t upto = scan->upto_seq > 0 ? scan->upto_seq : INT64_MAX - 1;
     bool backward = scan->newest_first || scan->newest_likely;
-    hot.snap = p->snap;
-    hot.after_seq = KL_MAX(scan->after_seq, watermark);
     if (scan->after_seq < watermark) {
         t->parts[backward ? 1 : 0] = kl__scan_archived(p, scan, KL_MIN(upto, watermark));
     }
     if (upto <= watermark) {
         return KL_OK;
     }
+
+    /* Start above the watermark, because the hot store may still have copies of the archived rows. */
+    struct kl_scan hot = *scan;
+    hot.snap = p->snap;
+    hot.after_seq = KL_MAX(scan->after_seq, watermark);
     struct kl_source **part = &t->parts[backward ? 0 : 1];
     return kl__scan_cached_partition(t->engine, &hot, part) ? KL_OK : kl__scan_rows(t->engine, &hot, part);
 }
@@ -271,32 +295,40 @@ static enum kl_rc open_tiers(
  * more than half of its rows, or are likely to after the newest rows have been read. */
 static bool should_prune_segments(const struct kl__partition *p, const struct kl_scan *scan) {
     const struct kl_range_values *ranges = p->filter_ranges;
-    if (ranges == NULL || (ranges->col < 0 && ranges->next == NULL && !scan->newest_likely) || p->snap == NULL ||
-        !kl__may_have_segments(p->engine, p->table->id)) {
+    bool may_skip = ranges != NULL && (ranges->col >= 0 || ranges->next != NULL || scan->newest_likely);
+    if (!may_skip || p->snap == NULL || !kl__may_have_segments(p->engine, p->table->id)) {
         return false;
     }
-    size_t rows = kl__cached_partition_size(p->engine->cache.partitions, p->table, p->scope.user), skipped = 0, n;
-    struct kl_arena arena;
+
+    size_t rows = kl__cached_partition_size(p->engine->cache.partitions, p->table, p->scope.user), n;
     struct kl_segment *list;
     struct kl_err ignored = {0};
+    kl_auto_arena arena;
     kl_arena_init(&arena, RECORD_BYTES);
-    if (rows >= PRUNE_MIN_ROWS && kl__segments(p, &arena, &list, &n, &ignored) == KL_OK) {
-        for (size_t i = 0; i < n; i++) {
-            skipped += (scan->newest_likely && i + 1 < n) || !kl__segment_may_match(p, &list[i]) ? list[i].rows : 0;
+    if (rows < PRUNE_MIN_ROWS || kl__segments(p, &arena, &list, &n, &ignored) != KL_OK) {
+        return false;
+    }
+
+    size_t skipped = 0;
+    for (size_t i = 0; i < n; i++) {
+        bool is_likely_unread = scan->newest_likely && i + 1 < n;
+        if (is_likely_unread || !kl__segment_may_match(p, &list[i])) {
+            skipped += list[i].rows;
         }
     }
-    kl_arena_deinit(&arena);
     return skipped > rows / 2;
 }
 
-/* A scan without a snapshot checks for segments again after opening the hot rows. If the table still has none, then no
- * row can have been archived before the iterator was created. */
 enum kl_rc kl__scan_tiers(struct kl_engine *e, const struct kl_scan *scan, struct kl_source **ret, struct kl_err *err) {
     struct kl__partition p = kl__partition_of(e, scan);
     int64_t watermark;
     if (!should_prune_segments(&p, scan) && kl__scan_cached_partition(e, scan, ret)) {
         return KL_OK;
     }
+
+    /* Without a snapshot, the table's first flush could purge rows between this check and the creation of the iterator.
+     * A table is registered before any of its rows move, so the iterator is complete if the table is still unregistered
+     * afterwards. */
     if (!kl__may_have_segments(e, scan->table->id)) {
         KL_TRY(kl__scan_rows(e, scan, ret));
         if (!kl__may_have_segments(e, scan->table->id)) {
@@ -304,6 +336,9 @@ enum kl_rc kl__scan_tiers(struct kl_engine *e, const struct kl_scan *scan, struc
         }
         (*ret)->close(*ret);
     }
+
+    /* The watermark and both tiers must be read from one state. Otherwise a flush between the reads could archive and
+     * purge rows that the old watermark assigns to the hot store. */
     struct tiers *t = new_tiers(e, scan->n_slots);
     if (p.snap == NULL && p.batch == NULL) {
         p.snap = t->snap = kl_snapshot_take(e->options.store);
@@ -344,7 +379,8 @@ static enum kl_rc visit_all(struct kl_source *source, kl__visit_row *visit, void
 enum kl_rc kl__each_row(
     struct kl_engine *e, const struct kl__partition_at *at, kl__visit_row *visit, void *ctx, struct kl_err *err) {
     static const int16_t slots[] = {KL_COL_SEQ};
-    struct kl_arena arena;
+    kl_auto_arena arena;
+    kl_arena_init(&arena, RECORD_BYTES);
     struct kl_source *source;
     struct kl_scan scan = {.table = at->table,
         .user = at->scope->user,
@@ -354,11 +390,8 @@ enum kl_rc kl__each_row(
         .n_slots = 1,
         .bypass_policies = true,
         .arena = &arena};
-    kl_arena_init(&arena, RECORD_BYTES);
-    enum kl_rc rc = kl__scan_tiers(e, &scan, &source, err);
-    rc = rc == KL_OK ? visit_all(source, visit, ctx, err) : rc;
-    kl_arena_deinit(&arena);
-    return rc;
+    KL_TRY(kl__scan_tiers(e, &scan, &source, err));
+    return visit_all(source, visit, ctx, err);
 }
 
 enum kl_rc kl__each_archived_change(
@@ -389,6 +422,9 @@ enum kl_rc kl__visit_row_at(
     struct kl_block *block;
     struct kl_slice bytes;
     struct kl_key key;
+
+    /* A hot row needs no marker check even if it is a leftover copy of an archived one, because removing a version
+     * always deletes its hot key (kl__dml_remove_version). */
     kl_key_row(&key, &p->scope, p->table->id, seq);
     enum kl_rc rc = kl_kv_get(p->engine->options.store, p->snap, KL_CF_ROW, kl_key_view(&key), &hot, err);
     if (rc == KL_OK) {
@@ -399,6 +435,7 @@ enum kl_rc kl__visit_row_at(
     if (rc != KL_E_NOT_FOUND || !kl__may_have_segments(p->engine, p->table->id)) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
+
     rc = kl__cold_is_dead(p, seq, err);
     if (rc != KL_E_NOT_FOUND) {
         return rc; /* KL_OK means that the archived row has a delete marker, so there is no row to visit */

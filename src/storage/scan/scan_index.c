@@ -215,9 +215,12 @@ static struct candidate cheapest_path(struct range_scan *s) {
      * the join materializes itself */
     bool may_scan = p->limit == NULL && !is_inner;
     struct candidate best = {.cost = NEVER};
-    if (p->n_alternatives == 0 && !s->planned.unbounded && !(may_scan && kl__path_entries_in_memory(&s->planned))) {
+    bool has_choice =
+        p->n_alternatives > 0 || s->planned.unbounded || (may_scan && kl__path_entries_in_memory(&s->planned));
+    if (!has_choice) {
         return (struct candidate){.path = p};
     }
+
     for (uint64_t max = DECISION_INTERVAL; best.cost == NEVER && max <= store_max; max *= 8) {
         best = estimate_path(s, &s->planned, NEVER, max);
         consider_alternatives(s, max, &best);
@@ -225,6 +228,7 @@ static struct candidate cheapest_path(struct range_scan *s) {
     if (best.cost == NEVER) {
         return (struct candidate){.path = s->planned.unbounded ? NULL : p};
     }
+
     if (may_scan) {
         bool in_batches = kl__path_entries_in_memory(&s->planned) && s->fetch.stamp != 0 && !s->scan.limit_reads &&
                           s->scan.policy_filter == NULL;
@@ -262,7 +266,9 @@ static enum kl_rc fill_list(struct range_scan *s, struct kl_err *err) {
         if (h->n % 4096 == 4095 && s->scan.until != NULL) {
             KL_TRY(kl_deadline_check(s->scan.until, err));
         }
-        s->list_max = h->n % 4096 == 4095 && !charge_memory(s, h->n) ? h->n + 1 : s->list_max;
+        if (h->n % 4096 == 4095 && !charge_memory(s, h->n)) {
+            s->list_max = h->n + 1;
+        }
         KL_GROW(h->list, h->cap, h->n + 1);
         h->list[h->n].entry = s->planned.last;
     }
@@ -309,11 +315,15 @@ static enum kl_rc choose_unordered(struct range_scan *s, struct kl_err *err) {
     if (w.path != p) {
         return open_delegate(s, w.path, err);
     }
+
     /* If newer rows are preferred, read archived rows last, because most of their segments can then be skipped. */
     bool cheap = s->fetch.stamp != 0 || s->fetch.watermark > 0;
     s->fetch.backward = s->planned.backward = p->newest_likely && cheap;
     s->mode = is_union(p) ? LISTING : STREAMING;
     s->decide_at = s->needs_row && !is_union(p) ? DECISION_INTERVAL : NEVER;
+
+    /* If a union fills the list, it may have more entries, and a second list could repeat rows of the first. No row has
+     * been returned yet, so a partition scan can still take over. */
     s->list_max = LIST_MAX;
     if (is_union(p)) {
         KL_TRY(fill_list(s, err));
@@ -384,10 +394,14 @@ static enum kl_rc sort_rest(struct range_scan *s, struct candidate w, struct kl_
         return KL_E_COSTLY;
     }
     KL_TRY(kl_eval_spend(&s->ev, w.cost));
+
     struct kl_arena_mark mark = kl_arena_mark(&s->arena);
     enum kl_rc rc = kl__sort_rows(s->engine, &s->scan, &options, &s->ev, &s->heap, err);
-    rc = rc != KL_OK || charge_memory(s, s->heap.n) ? rc : kl__scan_no_memory(err);
-    s->decide_at = NEVER;
+    if (rc == KL_OK && !charge_memory(s, s->heap.n)) {
+        rc = kl__scan_no_memory(err);
+    }
+
+    s->decide_at = NEVER; /* the sort is attempted only once */
     if (rc == KL_OK) {
         s->mode = SORTED;
         kl__record_path_stats(
@@ -457,10 +471,13 @@ static enum kl_rc next_entry(struct range_scan *s, struct kl__entry *ret, struct
     if (s->n_read >= s->decide_at && has_order(p)) {
         KL_TRY(decide_ordered(s, err));
     } else if (s->n_read >= s->decide_at) {
+        /* The unordered path has many entries. Unless the rows are cached, fetch the rest in _seq order, in which they
+         * are stored. */
         s->mode = s->fetch.stamp == 0 ? LISTING : STREAMING;
         s->list_max = p->limit != NULL ? DECISION_INTERVAL : LIST_MAX;
         s->decide_at = NEVER;
     }
+
     if (s->mode == LISTING) {
         return next_listed(s, ret, err);
     }
@@ -494,11 +511,15 @@ static enum kl_rc test_residual(struct range_scan *s, struct kl_val *row, struct
     enum kl_rc rc = kl_expr_test_row(residual->test, &s->ev, &passes, err);
     s->ev.row = outer;
     kl_arena_rewind(&s->arena, mark);
-    if (rc != KL_OK && !must_stop(rc)) {
-        kl_err_clear(err);
-        return KL_OK;
+
+    if (rc == KL_OK) {
+        return passes ? KL_OK : KL_E_ROW_FILTERED;
     }
-    return rc == KL_OK && !passes ? KL_E_ROW_FILTERED : rc;
+    if (must_stop(rc)) {
+        return rc;
+    }
+    kl_err_clear(err);
+    return KL_OK;
 }
 
 /* Fetches and decodes the entry's row, and updates the filter statistics. Returns KL_E_ROW_FILTERED if the caller
@@ -514,11 +535,17 @@ static enum kl_rc read_entry_row(
         return kl_fail(
             err, KL_E_CORRUPT, "an index entry of table \"%s\" references a missing row", s->base.table->qualified.ptr);
     }
-    bool is_visible = rc == KL_OK,
-         is_sampled = s->n_read > DECISION_INTERVAL && s->decide_at != NEVER && s->planned.path->residual;
-    rc = is_visible && is_sampled ? test_residual(s, row, err) : rc;
+
+    /* The residual filter is tested here only to measure its pass rate for should_fall_back, and so only while a
+     * decision is still to come. The caller tests the returned rows in any case. */
+    bool is_visible = rc == KL_OK;
+    bool is_sampled = s->n_read > DECISION_INTERVAL && s->decide_at != NEVER && s->planned.path->residual != NULL;
+    if (is_visible && is_sampled) {
+        rc = test_residual(s, row, err);
+    }
     s->tested += is_sampled;
     s->passed += is_sampled && rc == KL_OK;
+
     if (rc == KL_E_ROW_FILTERED) {
         kl__record_path_stats(&s->scan,
             &(struct kl_path_stats){.path = s->planned.path, .chosen = s->planned.path, .discarded_rows = is_visible});
@@ -588,6 +615,7 @@ static enum kl_rc range_skip(struct kl_source *source, uint64_t n, uint64_t *ret
     if (!s->planned.exact || s->mode != CHOOSING || (n != NEVER && !has_order(s->planned.path))) {
         return KL_OK;
     }
+
     KL_TRY(choose_ordered(s, err));
     if (n == NEVER) {
         KL_TRY(kl__path_entries_count(&s->planned, max, ret, err));
@@ -599,6 +627,7 @@ static enum kl_rc range_skip(struct kl_source *source, uint64_t n, uint64_t *ret
         }
         return kl_eval_spend(&s->ev, *ret / (in_memory ? 256 : 1));
     }
+
     enum kl_rc rc = n > max ? KL_E_COSTLY : KL_OK;
     while (rc == KL_OK && *ret < n && (rc = kl__path_entries_next(&s->planned, err)) == KL_OK) {
         rc = ++*ret % 4096 == 0 && s->scan.until != NULL ? kl_deadline_check(s->scan.until, err) : KL_OK;
@@ -647,10 +676,12 @@ static enum kl_rc start_scan(struct range_scan *s, const struct kl_eval *ev, str
     s->heap.n = s->listed = 0;
     s->n_read = s->tested = s->passed = 0;
     s->n_planned = s->fallback.cost = NEVER;
+
     s->scan.filter_ranges = kl__path_ranges(s->engine, s->scan.table, s->planned.path, &s->ev, s->caller_ranges);
     s->fetch.partition.filter_ranges = s->scan.filter_ranges;
     /* the cached result of segment pruning was computed for the previous parameter values */
     s->fetch.segment.last_seq = 0;
+
     KL_TRY(kl__path_entries_begin(&s->planned, &s->ev, err));
     if (s->planned.path->n_merged > 0 && !charge_memory(s, 0)) {
         /* The memory budget does not cover one cursor per key range, so sort the rows instead of merging the ranges,
@@ -683,6 +714,7 @@ static enum kl_rc open_ranges(struct kl_engine *e, const struct kl_scan *scan, c
     /* Do not skip rows for a live query, which must evaluate its filter to learn when the passage of time changes the
      * result. */
     s->base.source.skip = path->exact && scan->policy_filter == NULL && ev->until_change_us == NULL ? range_skip : NULL;
+
     s->engine = e;
     s->scan = *scan;
     s->scan.slots = s->slots;
@@ -690,15 +722,19 @@ static enum kl_rc open_ranges(struct kl_engine *e, const struct kl_scan *scan, c
     if (!scan->batch && !scan->snap && !scan->view) {
         s->scan.snap = s->own_snap = kl_snapshot_take(e->options.store);
     }
+
     /* A transaction has already validated the plans of its statements after taking its snapshot, so do not check again
      * that the indexes exist. A failed check could not be handled by retrying a read-only transaction, and an index may
      * exist only inside the transaction. */
     s->planned = (struct kl__path_entries){
         .engine = e, .scan = &s->scan, .path = path, .plan_checked = scan->plan_checked || (scan->snap && !scan->view)};
+
     kl_arena_init(&s->arena, ARENA_BYTES);
     kl__fetch_init(&s->fetch, e, &s->scan);
     enum kl_rc rc = s->needs_row ? kl__fetch_open(&s->fetch, &s->scan, err) : KL_OK;
-    rc = rc == KL_OK ? start_scan(s, ev, err) : rc;
+    if (rc == KL_OK) {
+        rc = start_scan(s, ev, err);
+    }
     if (rc != KL_OK) {
         range_close(&s->base.source);
         return rc;

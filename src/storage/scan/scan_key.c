@@ -40,8 +40,12 @@ static enum kl_rc point_next(struct kl_source *source, struct kl_val *row, struc
         s->base.view.head = (struct kl_row_head){.seq = s->seq};
         return kl__fill_slots(s->base.table, &s->base.view, s->slots, s->base.n_slots, s->base.arena, row);
     }
-    struct kl_slice bytes = s->cached || s->pinned || s->block || s->partition ? s->row.value : kl_buf_view(&s->bytes);
+
+    bool is_borrowed = s->cached || s->pinned || s->block != NULL || s->partition != NULL;
+    struct kl_slice bytes = is_borrowed ? s->row.value : kl_buf_view(&s->bytes);
     enum kl_rc rc = kl__row_source_decode(&s->base, bytes, s->seq, false, row, err);
+
+    /* A primary key entry never references a tombstone. */
     if (rc == KL_E_NOT_FOUND) {
         return kl__scan_corrupt(s->base.table, s->seq, err);
     }
@@ -95,6 +99,9 @@ static bool get_cached(struct kl_engine *e, const struct kl_scan *scan, struct p
         (scan->view != NULL || scan->plan_checked || scan->nonblocking || scan->batch != NULL)) {
         s->partition = kl__cached_partition_find(e->cache.partitions, scan->table, scan->user);
     }
+
+    /* No visibility check is needed (stamp 0): the primary key entry has chosen the version, and versions are
+     * immutable. */
     s->found = s->partition != NULL && kl__cached_partition_row(s->partition, 0, s->seq, &s->row.value);
     if (!s->found) {
         kl__cached_partition_release(s->partition);
@@ -134,11 +141,17 @@ static enum kl_rc find_by_key(struct kl_engine *e, const struct kl_scan *scan, c
             s->found = true;
             return KL_OK;
         }
+
+        /* A flush commits the segment before it deletes the hot copy, so with the hot store read first, a row that is
+         * moving is found in one of the two. The delete markers need no check, because the version was live when its
+         * entry was read. */
         struct kl_key k;
         kl_key_row(&k, scope, scan->table->id, s->seq);
         rc = kl_kv_get(e->options.store, scan->snap, KL_CF_ROW, kl_key_view(&k), &s->row, err);
         s->found = s->pinned = rc == KL_OK;
-        rc = rc == KL_E_NOT_FOUND ? get_cold(e, scan, s, err) : rc;
+        if (rc == KL_E_NOT_FOUND) {
+            rc = get_cold(e, scan, s, err);
+        }
         if (rc != KL_E_NOT_FOUND || scan->snap) {
             break;
         }
@@ -159,6 +172,7 @@ static enum kl_rc find_in_batch(struct kl_engine *e, const struct kl_scan *scan,
         s->found = true;
         return KL_OK;
     }
+
     kl_key_row(&k, scope, scan->table->id, s->seq);
     enum kl_rc rc = kl_batch_get(scan->batch, KL_CF_ROW, kl_key_view(&k), &s->bytes, err);
     s->found = rc == KL_OK;
@@ -175,11 +189,16 @@ static enum kl_rc find_row(struct kl_engine *e, const struct kl_scan *scan, cons
     struct kl_scope scope = kl_table_scope(scan->table, scan->user, e->user_shards);
     struct kl_key pk;
     KL_TRY(key_of(scan->table, &scope, key, &pk, err));
+
+    /* The stamp is loaded before the store is read. If a commit changes the row in between, the row is cached under an
+     * outdated stamp, and is never used (cache/row_cache.c). */
     struct kl_slice name = kl_key_view(&pk);
     uint64_t hash = kl_slice_hash(name), stamp = kl__key_stamp(e->cache.key_stamps, hash);
     if (kl__key_is_large(stamp) && scan->limit_reads) {
         return KL_E_COSTLY;
     }
+
+    /* The row cache has only the latest committed state. */
     bool uses_cache = cache != NULL && scan->snap == NULL && scan->batch == NULL;
     if (uses_cache && kl__row_cache_get(cache, hash, name, stamp, &s->seq, &s->row.value)) {
         s->found = s->cached = true;
@@ -207,8 +226,12 @@ enum kl_rc kl__scan_point(struct kl_engine *e, const struct kl_scan *scan, const
     kl__row_source_init(&s->base, scan, scan->table, s->slots);
     s->base.source.next = point_next;
     s->base.source.close = point_close;
+
+    /* With a row cache, the row is read even if the entry would suffice, because find_row stores it for later
+     * statements. */
     s->needs_row = cache != NULL || kl__scan_needs_row(scan);
     s->base.source.fill = s->needs_row ? s->base.source.fill : NULL;
+
     enum kl_rc rc = key != NULL ? find_row(e, scan, key, cache, s, err) : KL_OK;
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         point_close(&s->base.source);
@@ -234,11 +257,15 @@ static enum kl_rc find_for_rescan(struct point_scan *s, const struct kl_val *key
             KL_TRY(kl__fetch_open(&r->fetch, &r->scan, err));
         }
     }
-    enum kl_rc rc = kl_table_encode_pk(s->base.table, key, &pk, NULL);
-    rc = rc == KL_OK ? kl__entries_find(r->entries, kl_buf_view(&pk), &entry, err) : KL_E_NOT_FOUND;
+
+    if (kl_table_encode_pk(s->base.table, key, &pk, NULL) != KL_OK) {
+        return KL_OK; /* no row can have a key that cannot be encoded */
+    }
+    enum kl_rc rc = kl__entries_find(r->entries, kl_buf_view(&pk), &entry, err);
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
+
     if (s->needs_row && entry.row.ptr == NULL) {
         rc = kl__fetch_row(&r->fetch, entry.seq, &entry.row, err);
         if (rc == KL_E_NOT_FOUND) {

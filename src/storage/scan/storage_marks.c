@@ -107,7 +107,9 @@ static enum kl_rc mark_storage(struct kl_engine *e, const char *id, struct kl_er
     struct record r = {.id = id};
     KL_TRY(kl__archive_open(e, id, &o, err));
     enum kl_rc rc = verify_directory(e, kl__archive_blob(o), id, err);
-    rc = rc == KL_OK ? kl_object_store_create_marker(kl__archive_blob(o), id, err) : rc;
+    if (rc == KL_OK) {
+        rc = kl_object_store_create_marker(kl__archive_blob(o), id, err);
+    }
     kl__archive_close(e, o);
     KL_TRY(rc);
     kl__awaited_init(&r.awaited, e, KL_SHARD_META, apply_record);

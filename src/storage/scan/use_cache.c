@@ -1,6 +1,10 @@
 /* Connects statements to the partition cache (cache/cache.h). Maps a statement's snapshot to the highest cached _seq
  * that it sees (its stamp), and accumulates the cost of uncached reads. When that cost is high enough, it posts a task
- * for load_cache.c. */
+ * for load_cache.c.
+ *
+ * The stamp is read from the snapshot itself, and the cache receives each change before the store does
+ * (cache/cache_changes.c). A partition that is looked up after the snapshot was taken therefore has every change up to
+ * the stamp, and the reader ignores the later ones. */
 #include "storage/scan/load_cache.h"
 #include "storage/writer/feed.h"
 
@@ -17,16 +21,18 @@ bool kl__last_seq_at(const struct kl__partition *p, int64_t *ret) {
         *ret = at.seq;
         return found;
     }
-    return (e->cluster != NULL || e->options.follows
-                   ? kl_commit_log_applied_seq(e->options.store, p->snap, ret, &err)
-                   : kl_commit_log_last_seq(e->options.store, p->snap, p->scope.shard, ret, &err)) == KL_OK;
+    if (e->cluster != NULL || e->options.follows) {
+        return kl_commit_log_applied_seq(e->options.store, p->snap, ret, &err) == KL_OK;
+    }
+    return kl_commit_log_last_seq(e->options.store, p->snap, p->scope.shard, ret, &err) == KL_OK;
 }
 
 int64_t kl__cached_stamp(const struct kl__partition *p, const struct kl__cached_partition *cached) {
     int64_t last_seq;
-    return cached != NULL && p->may_use_cache && p->snap != NULL && kl__last_seq_at(p, &last_seq)
-               ? kl__cached_partition_stamp(cached, last_seq)
-               : 0;
+    if (cached == NULL || !p->may_use_cache || p->snap == NULL || !kl__last_seq_at(p, &last_seq)) {
+        return 0;
+    }
+    return kl__cached_partition_stamp(cached, last_seq);
 }
 
 struct kl__cached_partition *kl__cached_at(const struct kl__partition *p, int64_t *ret_stamp) {
@@ -58,6 +64,8 @@ static void record_miss(const struct kl__partition *p, bool is_index, uint32_t i
     if (missed == 0) {
         return;
     }
+
+    /* The task outlives the statement, so it has its own copy of the user, and only the id of the table. */
     struct kl__load *l = kl_xmalloc(sizeof(*l) + user.len);
     *l = (struct kl__load){.task.run = e->cache.load,
         .engine = e,

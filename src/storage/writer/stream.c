@@ -345,10 +345,8 @@ static enum kl_rc record_rows(struct kl__streams *s, struct kl__writer *w, struc
     const struct kl__stream_row *rows = x->rows;
     size_t n = x->n;
     struct kl__ring *p = kl__ring_find(s, of.table->id, of.user);
-    struct kl_map newest; /* primary key -> the statement's latest row with that key */
-    enum kl_rc rc = KL_OK;
-    kl_map_init(&newest);
-    for (size_t i = 0; rc == KL_OK && i < n; i++) {
+    kl_auto_map newest = {0}; /* primary key -> the statement's latest row with that key */
+    for (size_t i = 0; i < n; i++) {
         const struct kl__stream_row *same =
             n > 1 && rows[i].key.len > 0 ? kl_map_put(&newest, rows[i].key, (void *)&rows[i]) : NULL;
         const struct kl__ring_row *old = same == NULL && p != NULL ? find_key(p, rows[i].key) : NULL;
@@ -366,12 +364,11 @@ static enum kl_rc record_rows(struct kl__streams *s, struct kl__writer *w, struc
             of.old_row = KL_SLICE_NONE;
         }
         if (x->steps != NULL) {
-            rc = kl_publisher_test(w->publisher, &of, &w->drain, x->steps, err);
+            KL_TRY(kl_publisher_test(w->publisher, &of, &w->drain, x->steps, err));
         }
-        rc = rc == KL_OK ? kl__writer_change(w, &of, err) : rc;
+        KL_TRY(kl__writer_change(w, &of, err));
     }
-    kl_map_deinit(&newest);
-    return rc;
+    return KL_OK;
 }
 
 /* Appends a copy of the row to the partition, removing any row with the same primary key. */
