@@ -200,10 +200,14 @@ static enum kl_rc bind_with_role(const struct kl_sql_ctx *ctx, struct kl_slice s
         }
         kl_plan_unref(plan);
     }
-    if (rc != KL_OK && err != NULL) {
+
+    if (rc == KL_OK) {
+        return KL_E_PERMISSION_DENIED;
+    }
+    if (err != NULL) {
         *err = other;
     }
-    return rc != KL_OK ? rc : KL_E_PERMISSION_DENIED;
+    return rc;
 }
 
 enum kl_rc kl_sql__bind_for_agent(const struct kl_sql_ctx *ctx, struct kl_slice stmt, struct kl_params params,

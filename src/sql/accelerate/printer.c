@@ -5,7 +5,9 @@
 #define SIZE_MAX_NODES 50000 /* DuckDB's planner needs about a kilobyte for each node (ADR 085) */
 
 bool kl_print__check(struct kl_printer *p, enum kl_rc rc) {
-    p->rc = p->rc == KL_OK ? rc : p->rc;
+    if (p->rc == KL_OK) {
+        p->rc = rc;
+    }
     return p->rc == KL_OK;
 }
 

@@ -733,7 +733,9 @@ static enum kl_rc choose_ranges(const struct kl_access_input *in, struct kl_acce
     struct kl_chooser c;
     struct kl_predicate_range *ranges = NULL;
     enum kl_rc rc = kl_chooser__init(&c, in, err);
-    rc = rc == KL_OK ? kl_chooser__ranges(&c, &ranges, &ret->n_filter_ranges) : rc;
+    if (rc == KL_OK) {
+        rc = kl_chooser__ranges(&c, &ranges, &ret->n_filter_ranges);
+    }
     ret->filter_ranges = ranges;
     kl_chooser__deinit(&c);
     return rc;
@@ -759,7 +761,9 @@ enum kl_rc kl_sql__choose_access(const struct kl_access_input *in, struct kl_acc
         input.count_only = false;
     }
     enum kl_rc rc = kl_chooser__init(&c, &input, err);
-    rc = rc == KL_OK ? choose_access(&c, ret) : rc;
+    if (rc == KL_OK) {
+        rc = choose_access(&c, ret);
+    }
     kl_chooser__deinit(&c);
     if (rc == KL_OK && in->as_of) {
         ret->exact = ret->ordered = false;

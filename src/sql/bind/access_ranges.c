@@ -105,7 +105,9 @@ enum kl_rc kl_sql__choose_range(const struct kl_access_input *in, struct kl_pred
     int best = 0;
     *ret = (struct kl_predicate_range){.col = -1};
     enum kl_rc rc = kl_chooser__init(&c, in, err);
-    rc = rc == KL_OK ? kl_chooser__ranges(&c, &list, &n) : rc;
+    if (rc == KL_OK) {
+        rc = kl_chooser__ranges(&c, &list, &n);
+    }
     kl_chooser__deinit(&c);
     for (size_t i = 0; i < n; i++) {
         int score = score_range(in->table, &list[i]);

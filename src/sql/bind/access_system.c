@@ -96,7 +96,9 @@ enum kl_rc kl_sql__choose_system_access(
         if (table->table == in->table->id) {
             struct kl_chooser c;
             enum kl_rc rc = kl_chooser__init(&c, in, err);
-            rc = rc == KL_OK ? choose(&c, table, ret) : rc;
+            if (rc == KL_OK) {
+                rc = choose(&c, table, ret);
+            }
             kl_chooser__deinit(&c);
             return rc;
         }

@@ -241,7 +241,6 @@ static enum kl_rc copy_from(struct kl_parser *p, struct kl_plan_file *f) {
     struct kl_slice names = KL_SLICE_NONE;
     struct kl_table_name name;
     struct kl_table *t;
-    struct kl_buf text = {0};
     const char *start = p->tok.text.ptr;
     char *target, *columns;
     KL_TRY(kl_sql__take_table(p, &name));
@@ -257,12 +256,12 @@ static enum kl_rc copy_from(struct kl_parser *p, struct kl_plan_file *f) {
         return kl_fail(
             p->err, KL_E_INVALID_SQL, "%s applies only to COPY .. TO", f->overwrite ? "OVERWRITE" : "COMPRESSION");
     }
+
+    kl_auto_buf text = {0};
     kl_buf_printf(&text, "INSERT INTO %s OVERRIDING SYSTEM VALUE SELECT ", target);
-    enum kl_rc rc = put_source(p, t, kl_slice_str(columns), f, &text);
+    KL_TRY(put_source(p, t, kl_slice_str(columns), f, &text));
     kl_buf_u8(&text, 0);
-    rc = rc == KL_OK ? bind_insert(p, t, kl_buf_view(&text), name.position) : rc;
-    kl_buf_deinit(&text);
-    return rc;
+    return bind_insert(p, t, kl_buf_view(&text), name.position);
 }
 
 /* ---- Dispatch on the direction ---- */

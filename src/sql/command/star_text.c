@@ -128,5 +128,6 @@ enum kl_rc kl_sql__expand_stars(struct kl_parser *p, struct kl_slice *text) {
         n && n->node_case == PG_QUERY__NODE__NODE_SELECT_STMT ? write_text(&w, p->arena, n, text, p->err) : KL_OK;
     kl_buf_deinit(&w.out);
     pg_query__parse_result__free_unpacked(tree, NULL);
-    return rc == KL_OK && text->ptr != w.text.ptr ? rebind_query(p, *text) : rc;
+    KL_TRY(rc);
+    return text->ptr != w.text.ptr ? rebind_query(p, *text) : KL_OK;
 }

@@ -124,7 +124,9 @@ static enum kl_rc sample_end(
     for (; rc == KL_OK && n < SAMPLE_ROWS && hits < SAMPLE_HITS; n++) {
         bool passes = false;
         rc = source->next(source, row + step->first, &ignored);
-        rc = rc == KL_OK ? kl_expr_test_row(step->fixed, &ev, &passes, &ignored) : rc;
+        if (rc == KL_OK) {
+            rc = kl_expr_test_row(step->fixed, &ev, &passes, &ignored);
+        }
         hits += rc == KL_OK && passes;
     }
     source->close(source);
@@ -142,7 +144,9 @@ static double sample_path(const struct kl_step *step, struct kl_access_path path
     path.residual = NULL;
     enum kl_rc rc = sample_end(step, &path, ev, &first);
     path.backward = path.newest_likely = true;
-    rc = rc == KL_OK && sample_end(step, &path, ev, &last) != KL_OK ? KL_E_DECLINED : rc;
+    if (rc == KL_OK && sample_end(step, &path, ev, &last) != KL_OK) {
+        rc = KL_E_DECLINED;
+    }
     kl_arena_rewind(ev->arena, mark);
     if (rc == KL_E_END) {
         return first;

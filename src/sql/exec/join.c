@@ -157,7 +157,8 @@ static enum kl_rc next_from_batches(const struct loop *l, const struct kl_expr *
     if (rc != KL_OK && rc != KL_E_END) {
         return rc;
     }
-    return paid != KL_OK ? paid : rc;
+    KL_TRY(paid);
+    return rc;
 }
 
 /* Reads the next row from the step's source and charges its cost. Rows that fail `condition` may be skipped. */
@@ -431,21 +432,27 @@ static enum kl_rc find_rows(const struct loop *l, bool is_repeated, struct kl_er
     if (l->ev->reads != NULL && l->step->table != NULL) {
         kl_reads_record(l->ev, l->step->table, l->step->path, (int)l->step->number);
     }
+
     if (!run->stats.is_materialized && l->step->query != NULL) {
         KL_TRY(materialize_query(l, err));
     } else if (!run->stats.is_materialized && is_repeated && should_materialize(l)) {
         KL_TRY(materialize_table(l, err));
     }
+
     run->stats.loops++;
     run->from_source = l->step->table != NULL && !run->stats.is_materialized;
     if (run->from_source) {
         return open_source(l, l->step->path, err);
     }
+
     run->hash = 0;
     enum kl_rc rc =
         run->materialized.buckets != NULL && run->materialized.n > 0 ? hash_keys(l, false, &run->hash, err) : KL_OK;
     run->next_materialized = rc == KL_OK ? kl_materialized_find(&run->materialized, run->hash) : NULL;
-    return rc == KL_OK || rc == KL_E_END ? charge_cost(l->ev, KL_COST_ROW, err) : rc;
+    if (rc != KL_OK && rc != KL_E_END) {
+        return rc;
+    }
+    return charge_cost(l->ev, KL_COST_ROW, err);
 }
 
 /* Returns true if some conjunct of e reads only outer values and is not true, so that no row can match. */
@@ -594,7 +601,9 @@ static enum kl_rc advance_step(struct join *j, size_t i, bool begins, struct kl_
         i + 1 < j->sel->n_steps ? step->n_slots : j->source.n_first - KL_MIN(j->source.n_first, step->first);
     int64_t began = joins->is_timed ? kl_clock_mono_ns() : 0;
     enum kl_rc rc = begins && !j->step_started ? start_step(&l, j->is_repeated || i > 0, err) : KL_OK;
-    rc = rc == KL_OK ? next_row(&l, KL_MIN(wanted, step->n_slots), err) : rc;
+    if (rc == KL_OK) {
+        rc = next_row(&l, KL_MIN(wanted, step->n_slots), err);
+    }
     l.run->stats.ns += joins->is_timed ? kl_clock_mono_ns() - began : 0;
     return rc;
 }

@@ -141,17 +141,16 @@ static enum kl_rc next_match(struct run *r, struct kl_err *err) {
         if (r->batches != NULL || should_use_batches(r)) {
             return next_from_batches(r, err);
         }
+
         if (r->scanned % CHECK_EVERY == 0) {
             KL_TRY(kl_deadline_check(&r->limits->until, err));
         }
-        enum kl_rc rc = r->src->next(r->src, r->row, err);
-        if (rc != KL_OK) {
-            return rc;
-        }
+        KL_TRY(r->src->next(r->src, r->row, err));
         r->scanned++;
         if (r->limits->max_scan_rows && r->scanned > r->limits->max_scan_rows) {
             return kl_fail(err, KL_E_COSTLY, "scan exceeds the row limit of the fast path for short queries");
         }
+
         /* Mark the arena after next(), so that the source's own allocations survive the rewind. */
         r->mark = kl_arena_mark(r->ev->arena);
         r->marked = true;
@@ -329,7 +328,9 @@ static enum kl_rc send_late(struct run *r, const struct kl_sorter *s, struct kl_
 
     /* The sink may insert a row that a function must see when it computes the next one. */
     bool sends_at_once = r->ev->routines != NULL && r->limits->max_scan_rows == 0 && r->ev->routines->n_streams > 0;
-    KL_TRY(sends_at_once ? begin(r, err) : KL_OK);
+    if (sends_at_once) {
+        KL_TRY(begin(r, err));
+    }
     for (size_t i = 0; i < s->n && (done->n < r->offset || done->n - r->offset < r->limit); i++) {
         const struct kl_val *early = s->rows[i]->vals + s->n_keys;
         bool is_locked;
@@ -345,7 +346,9 @@ static enum kl_rc send_late(struct run *r, const struct kl_sorter *s, struct kl_
         }
     }
 
-    KL_TRY(sends_at_once ? KL_OK : begin(r, err));
+    if (!sends_at_once) {
+        KL_TRY(begin(r, err));
+    }
     for (uint64_t i = r->offset; !sends_at_once && i < done->n; i++) {
         if (i % CHECK_EVERY == 0) {
             KL_TRY(kl_deadline_check(&r->limits->until, err));
@@ -364,6 +367,8 @@ static enum kl_rc run_stream(struct run *r, struct kl_err *err) {
     uint64_t skipped = 0;
     enum kl_rc rc = KL_OK;
     while (r->sent < r->limit && (rc = next_match(r, err)) == KL_OK) {
+        /* A row that OFFSET skips is still locked, and its volatile outputs are still evaluated, as in PostgreSQL.
+         * `is_locked` means that SKIP LOCKED omits the row, which then does not count toward OFFSET. */
         bool is_locked = false;
         bool needs_output = skipped >= r->offset || r->has_volatile_output;
         if (needs_output || r->sel->n_locks > 0) {
@@ -383,6 +388,7 @@ static enum kl_rc run_stream(struct run *r, struct kl_err *err) {
     if (rc != KL_OK && rc != KL_E_END) {
         return rc;
     }
+
     if (r->sent > 0 && r->sent == r->limit) {
         narrow_reads(r, NULL);
     }
@@ -412,6 +418,7 @@ static enum kl_rc fill_sorter(struct run *r, struct kl_sorter *s, struct kl_err 
     bool ordered = r->sel->n_order > 0;
     enum kl_rc rc = KL_OK;
     while ((ordered ? s->bound > 0 : s->n < s->bound) && (rc = next_match(r, err)) == KL_OK) {
+        /* Decode only the columns of the sort keys for now, because with a LIMIT, the sorter may reject the row. */
         KL_TRY(fill(r, r->sel->n_filter_slots, r->sel->n_order_slots, err));
         for (size_t i = 0; i < r->sel->n_order; i++) {
             KL_TRY(kl_expr_eval(r->sel->order[i].expr, r->ev, &r->keys[i], err));
@@ -426,6 +433,7 @@ static enum kl_rc fill_sorter(struct run *r, struct kl_sorter *s, struct kl_err 
             }
             continue;
         }
+
         KL_TRY(fill(r, r->sel->n_order_slots, r->sel->n_slots, err));
         KL_TRY(project_seqs(r, err));
         KL_TRY(r->has_volatile_output ? project_early(r, err) : project(r, err));
@@ -492,13 +500,18 @@ static enum kl_rc run_sorted(struct run *r, struct kl_err *err) {
 }
 
 static enum kl_rc run_rows(struct run *r, struct kl_err *err) {
-    uint64_t skipped = 0;
-    if (r->sel->n_order == 0 && r->offset > 0 && r->limit > 0 && r->src->skip != NULL && r->sel->n_locks == 0 &&
-        !r->has_volatile_output) {
+    /* The source may skip rows without reading them only if they are already in order and reading them has no
+     * effect. */
+    bool has_row_effects = r->sel->n_locks > 0 || r->has_volatile_output;
+    bool can_skip = r->src->skip != NULL && r->sel->n_order == 0 && !has_row_effects;
+    if (can_skip && r->offset > 0 && r->limit > 0) {
+        uint64_t skipped = 0;
         KL_TRY(r->src->skip(r->src, r->offset, &skipped, err));
         r->offset -= skipped;
     }
-    return r->sel->n_order > 0 || r->limits->max_scan_rows ? run_sorted(r, err) : run_stream(r, err);
+
+    bool must_buffer = r->sel->n_order > 0 || r->limits->max_scan_rows > 0;
+    return must_buffer ? run_sorted(r, err) : run_stream(r, err);
 }
 
 /* Reads the next row that passes the filter, and fills all of its columns. */
@@ -550,11 +563,16 @@ static enum kl_rc aggregate(struct run *r, struct kl_aggregator *a, struct kl_er
     enum kl_rc rc = states != NULL ? count_unread(r, states, err) : kl_sql__no_memory(err);
     while (rc == KL_OK && (rc = next_filled(&r->matches, r->row, err)) == KL_OK) {
         rc = kl_agg__add(a, states, err);
-        rc = rc == KL_OK && r->batches != NULL && supports_batches ? add_batches(r, a, states, err) : rc;
+        if (rc == KL_OK && r->batches != NULL && supports_batches) {
+            rc = add_batches(r, a, states, err);
+        }
     }
     if (rc != KL_E_END) {
         return rc;
     }
+
+    /* The output is evaluated before the sink receives anything, because the evaluation can still fail or exhaust the
+     * budget. */
     KL_TRY(kl_agg__finish(a, states, r->row + r->sel->n_slots, err));
     bool has_row = r->limit > 0 && r->offset == 0;
     if (has_row) {
@@ -566,6 +584,18 @@ static enum kl_rc aggregate(struct run *r, struct kl_aggregator *a, struct kl_er
     }
     r->sink->end(r->sink, r->sent);
     return KL_OK;
+}
+
+/* Stacks the query's stages on in->from, in the order in which SQL applies them. The caller closes in->from, also after
+ * a failure. */
+static enum kl_rc add_stages(const struct kl_stages *stages, struct kl_stage_input *in, struct kl_err *err) {
+    if (stages->grouped) {
+        KL_TRY(kl_stage__groups(in, err));
+    }
+    if (stages->n_windows > 0) {
+        KL_TRY(kl_stage__windows(in, err));
+    }
+    return stages->distinct.n_keys > 0 ? kl_stage__distinct(in, err) : KL_OK;
 }
 
 /* Builds the chain of stages for grouping, windows and DISTINCT, and uses the last one as the source of a second run
@@ -584,10 +614,12 @@ static enum kl_rc run_stages(struct run *r, struct kl_err *err) {
         rest.n_presorted = in.n_ordered = KL_MIN(in.n_ordered, stages->groups.n_order);
         rest.n_order = in.n_ordered < rest.n_order_requested ? rest.n_order_requested : rest.n_order;
     }
+
     r->matches = (struct kl_source){.next = next_for_stage, .close = close_filled};
-    enum kl_rc rc = stages->grouped ? kl_stage__groups(&in, err) : KL_OK;
-    rc = rc == KL_OK && stages->n_windows > 0 ? kl_stage__windows(&in, err) : rc;
-    rc = rc == KL_OK && stages->distinct.n_keys > 0 ? kl_stage__distinct(&in, err) : rc;
+    enum kl_rc rc = add_stages(stages, &in, err);
+
+    /* The first run has applied the filter. The second must not narrow the table's scan by its sort keys, because the
+     * stages need all matching rows. */
     struct kl_select_limits limits = *r->limits;
     struct run after = *r;
     rest.filter = NULL;
@@ -597,7 +629,9 @@ static enum kl_rc run_stages(struct run *r, struct kl_err *err) {
     after.src = in.from;
     after.staged = false;
     after.batches = NULL;
-    rc = rc == KL_OK ? run_rows(&after, err) : rc;
+    if (rc == KL_OK) {
+        rc = run_rows(&after, err);
+    }
     in.from->close(in.from);
     return rc;
 }
@@ -607,6 +641,7 @@ static enum kl_rc run_query(struct run *r, struct kl_err *err) {
     const struct kl_select *sel = r->sel;
     KL_TRY(eval_limits(r, err));
     KL_TRY(find_late_inputs(r, err));
+
     r->row = KL_ARENA_ARRAY(r->ev->arena, struct kl_val, row_width(sel) + 1);
     r->keys = KL_ARENA_ARRAY(r->ev->arena, struct kl_val, KL_MAX(sel->n_order, sel->n_order_requested) + 1);
     r->out = KL_ARENA_ARRAY(r->ev->arena, struct kl_val, sel->n_output + sel->n_locks + r->n_late_inputs + 1);
@@ -615,10 +650,13 @@ static enum kl_rc run_query(struct run *r, struct kl_err *err) {
     }
     r->ev->row = r->row;
     r->ev->results = r->row + sel->n_slots;
+
+    /* Let the source decode only the filter's columns. fill() decodes the others for the rows that pass. */
     r->staged = sel->staged && r->src->fill && sel->n_filter_slots < sel->n_slots;
     if (r->staged) {
         r->src->n_first = sel->n_filter_slots;
     }
+
     if (sel->stages != NULL) {
         return run_stages(r, err);
     }
@@ -640,6 +678,7 @@ enum kl_rc kl_select__run(const struct kl_select *sel, struct kl_eval *ev, struc
     struct kl_expr_set *sets = NULL, **outer = ev->sets;
     ev->sets = outer ? outer : &sets;
     r.first_read = ev->reads != NULL ? ev->reads->n : 0;
+
     enum kl_rc rc = run_query(&r, err);
     kl_batch_reader_free(r.batches);
     ev->row = NULL; /* ev->row and ev->sets point to memory that belongs to this run */

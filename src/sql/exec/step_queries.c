@@ -166,7 +166,9 @@ static enum kl_rc run_intersect_or_except(struct queries *q, struct kl_step_run 
     counting.sink.row = count_right_row;
     enum kl_rc rc = run_one(q, q->step->more[0], &order, &counting.sink, err);
     counting.sink.row = match_left_row;
-    rc = rc == KL_OK ? run_one(q, q->step->query, &run->query, &counting.sink, err) : rc;
+    if (rc == KL_OK) {
+        rc = run_one(q, q->step->query, &run->query, &counting.sink, err);
+    }
     kl_materialized_deinit(&memory);
     return rc;
 }

@@ -455,7 +455,9 @@ static enum kl_rc next_row(struct kl_source *source, struct kl_val *row, struct 
     while (s->n_sent >= s->n_ready && !s->ended) {
         KL_TRY(read_rows(s, row, err));
         enum kl_rc rc = settle_rows(s, err);
-        rc = rc == KL_OK ? run_windows(s, err) : rc;
+        if (rc == KL_OK) {
+            rc = run_windows(s, err);
+        }
         s->in.ev->row = row;
         s->in.ev->results = row + s->in.sel->n_slots;
         KL_TRY(rc);

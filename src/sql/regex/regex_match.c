@@ -503,5 +503,6 @@ enum kl_rc kl_regex_search(struct kl_regex *re, struct kl_steps *budget, struct 
         free(w);
     }
     *ret = found && x.rc == KL_OK;
-    return x.rc == KL_OK ? kl_steps_charge(budget, x.steps, err) : x.rc;
+    KL_TRY(x.rc);
+    return kl_steps_charge(budget, x.steps, err);
 }

@@ -759,7 +759,8 @@ static enum kl_rc compile(struct parser *p) {
         rc = parse_branches(p, &re->root);
     }
     re->flags = p->flags;
-    return rc != KL_OK || kl_regex__compile(re) ? rc : invalid(p, "regular expression is too complex");
+    KL_TRY(rc);
+    return kl_regex__compile(re) ? KL_OK : invalid(p, "regular expression is too complex");
 }
 
 enum kl_rc kl_regex_new(
@@ -771,8 +772,13 @@ enum kl_rc kl_regex_new(
     struct kl_regex *re = kl_xcalloc(1, sizeof(*re));
     struct parser p = {.re = re, .in = pattern, .flags = flags, .err = err};
     add_node(re, KL_REGEX__RE_EMPTY, 0); /* reserve index 0, which means no node */
-    enum kl_rc rc = compile(&p), charged = kl_steps_charge(budget, re->cost, rc == KL_OK ? err : NULL);
-    rc = rc == KL_OK ? charged : rc;
+    enum kl_rc rc = compile(&p);
+    if (rc == KL_OK) {
+        rc = kl_steps_charge(budget, re->cost, err);
+    } else {
+        /* A failed compilation is charged too, but its own error is the one to report. */
+        (void)kl_steps_charge(budget, re->cost, NULL);
+    }
     if (rc != KL_OK) {
         kl_regex_free(re);
         return rc;

@@ -31,9 +31,13 @@ enum kl_rc kl_sql__plan_select(const struct kl_sql_ctx *ctx, const struct kl_que
     }
     KL_TRY(kl_sql__check_deleted_select(&b, s, err));
     enum kl_rc rc = kl_sql__bind_select(&b, s, err);
-    if (rc != KL_E_UNSUPPORTED || in->internal) {
-        return rc == KL_OK ? kl_sql__accelerate_select(&b, err) : rc;
+    if (rc == KL_OK) {
+        return kl_sql__accelerate_select(&b, err);
     }
+    if (rc != KL_E_UNSUPPORTED || in->internal) {
+        return rc;
+    }
+
     kl_err_clear(err);
     kl_sql__plan_reset(plan, KL_PLAN_SELECT);
     kl_sql__binder_init(&b, ctx, in, plan);
