@@ -100,17 +100,17 @@ void kl_peer_serve_groups(struct kl_raft *c, const _Atomic bool *is_sharded) { c
 static enum kl_rc find_source(
     struct kl__bulk *b, const char *name, struct kl_peer_source *ret, const char **ret_rest, struct kl_err *err) {
     const char *slash = strchr(name, '/');
-    enum kl_rc rc = KL_E_NOT_FOUND;
+    bool found = false;
     pthread_mutex_lock(&b->lock);
     for (size_t i = 0; slash && i < b->n_sources; i++) {
         if (kl_slice_eq_str(kl_slice(name, (size_t)(slash - name)), b->sources[i].kind)) {
             *ret = b->sources[i];
             *ret_rest = slash + 1;
-            rc = KL_OK;
+            found = true;
         }
     }
     pthread_mutex_unlock(&b->lock);
-    return rc == KL_OK ? rc : kl_fail(err, rc, "no handler is registered for \"%s\"", name);
+    return found ? KL_OK : kl_fail(err, KL_E_NOT_FOUND, "no handler is registered for \"%s\"", name);
 }
 
 /* ---- incoming calls ---- */

@@ -228,16 +228,15 @@ static enum kl_rc secure(struct kl__channel *ch, SSL_CTX *tls, const struct kl__
 
 enum kl_rc kl__channel_dial(struct kl__channel *ch, const struct kl__dial *d, struct kl_err *err) {
     const struct kl__key *key = NULL;
-    struct kl_buf hello = {0};
+    kl_auto_buf hello = {0};
     ch->fd = -1;
     ch->ssl = NULL;
     KL_TRY(connect_to(ch, d->address, err));
     KL_TRY(greet(ch, d->keys, &key, err));
     KL_TRY(secure(ch, d->tls, key, err));
     kl__hello_encode(&hello, d->self);
-    enum kl_rc rc = send_frame(ch, KL__FRAME_CHANNEL, kl_buf_view(&hello), err);
-    kl_buf_deinit(&hello);
-    return rc == KL_OK ? wait_until_accepted(ch, err) : rc;
+    KL_TRY(send_frame(ch, KL__FRAME_CHANNEL, kl_buf_view(&hello), err));
+    return wait_until_accepted(ch, err);
 }
 
 enum kl_rc kl__channel_accept(struct kl__channel *ch, struct kl_err *err) {

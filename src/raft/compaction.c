@@ -34,22 +34,33 @@ static bool is_online(struct kl_raft *c, uint64_t id) {
     return false;
 }
 
+/* Returns the oldest entry that is retained for a member, however far behind it is. */
+static uint64_t retention_limit(struct kl_raft *c, uint64_t id) {
+    /* The entries after a checkpoint must outlast its transfer, or the member would need another one. */
+    if (is_online(c, id)) {
+        uint64_t extra = ONLINE_EXTRA_BYTES + kl__checkpoints_bytes(c->checkpoints);
+        return kl__raft_log_before(c->log, c->config.log_keep_bytes + extra);
+    }
+
+    uint64_t after_purge = c->compaction.purge_index > 0 ? c->compaction.purge_index + 1 : 0;
+    return KL_MAX(kl__raft_log_before(c->log, c->config.log_keep_bytes), after_purge);
+}
+
 /* Returns the first index that a member or a backup still needs. A member's last entry is retained too, because
  * AppendEntries needs its term. */
 static uint64_t first_needed(struct kl_raft *c) {
     struct kl__member list[KL__MAX_MEMBERS];
-    uint64_t more = ONLINE_EXTRA_BYTES + kl__checkpoints_bytes(c->checkpoints), first = c->delivery.index;
+    uint64_t first = c->delivery.index;
     for (size_t i = kl__core_members(c->core, list); i-- > 0;) {
         if (list[i].id != c->identity.id) {
-            uint64_t limit = is_online(c, list[i].id)
-                                 ? kl__raft_log_before(c->log, c->config.log_keep_bytes + more)
-                                 : KL_MAX(kl__raft_log_before(c->log, c->config.log_keep_bytes),
-                                       c->compaction.purge_index + (c->compaction.purge_index > 0));
+            uint64_t limit = retention_limit(c, list[i].id);
             first = KL_MIN(first, KL_MAX(kl__core_match(c->core, list[i].id), limit));
         }
     }
-    return KL_MIN(
-        first, KL_MAX(atomic_load(&c->shared.first_wanted), kl__raft_log_before(c->log, c->config.log_keep_bytes)));
+
+    uint64_t backup_limit = kl__raft_log_before(c->log, c->config.log_keep_bytes);
+    uint64_t for_backups = KL_MAX(atomic_load(&c->shared.first_wanted), backup_limit);
+    return KL_MIN(first, for_backups);
 }
 
 static void announce_retention(struct kl_raft *c) {
@@ -69,6 +80,8 @@ void kl__node_on_retain(struct kl_raft *c, uint64_t from, struct kl_slice body) 
     struct kl_reader r;
     kl_reader_init(&r, body);
     uint64_t needed = kl_read_le64(&r), term = kl_read_le64(&r);
+
+    /* A deposed leader no longer knows what the members need. */
     if (!r.failed && term >= c->compaction.retain_sender.term) {
         c->compaction.needed = needed;
         c->compaction.retain_sender.node = from & KL__NODE_MAX;
@@ -95,10 +108,16 @@ void kl__node_compact(struct kl_raft *c, int64_t now_ms) {
     if (kl__core_leader_term(c->core)) {
         announce_retention(c);
     }
-    uint64_t durable = atomic_load(&c->shared.durable), first = KL_MIN(durable, c->compaction.needed);
+
+    /* The store has no write-ahead log, so a crash takes it back to its last flush. The limit is therefore the durable
+     * index, and not the applied one: the entries between them are on this node's disk only in the log. */
+    uint64_t durable = atomic_load(&c->shared.durable);
+    uint64_t first = KL_MIN(durable, c->compaction.needed);
     if (first <= c->compaction.log_first || !kl__core_base(c->core, durable, &base)) {
         return;
     }
+
+    /* The core goes first, so that it no longer tries to send the entries whose files the log thread deletes. */
     if (kl__core_compact(c->core, now_ms, &base, first)) {
         c->compaction.log_first = first;
         kl__raft_log_compact(c->log, &base, first);

@@ -20,7 +20,8 @@
 
 /* ---- entries ---- */
 
-/* Discards the entries from `index` on, both from the cache and from the pending appends. */
+/* Discards the entries from `index` on, both from the cache and from the pending appends. Otherwise the sync of an
+ * earlier append would count the entries that replace them as stored. */
 static void truncate_entries(struct kl__core *c, uint64_t index) {
     kl__window_truncate(&c->window, index);
     for (size_t i = c->n_unsynced; i-- > 0 && c->unsynced[i].last >= index;) {
@@ -48,6 +49,9 @@ uint64_t kl__core_term_of(const struct kl__core *c, uint64_t index) {
     if (index == t->snapshot.index) {
         return t->snapshot.term;
     }
+
+    /* The trail is a ring with the last index of each term. Search backward for the oldest record that covers the
+     * index. */
     for (unsigned i = t->back; index > t->offset && i != t->front;) {
         i = (i + t->size - 1) % t->size;
         if (t->records[i].index < index) {
@@ -81,11 +85,15 @@ static void save_entries(
     } else {
         entries = event_entries + (u->entries.index - first);
     }
+
+    /* Only stored entries are evicted from the cache, because get() could not read the others from disk. */
     truncate_entries(c, u->entries.index);
     for (unsigned i = 0; i < u->entries.n; i++) {
         kl__window_add(&c->window, entries[i]);
     }
     kl__window_shrink(&c->window, c->raft.last_stored, MEMORY_BYTES);
+
+    /* libraft treats the entries as stored only after kl__core_persisted has reported this append. */
     KL_GROW(c->unsynced, c->unsynced_cap, c->n_unsynced + 1);
     c->unsynced[c->n_unsynced++] = (struct kl__unsynced){++c->appends, c->window.last};
     c->ops->append(c->ctx, c->appends, entries, u->entries.n);
@@ -148,21 +156,22 @@ static bool throttle_follower(struct kl__core *c, uint64_t member, struct raft_a
 /* Attaches the entries to an AppendEntries message, up to MESSAGE_BYTES, and sends it. */
 static void send_entries(struct kl__core *c, struct kl__message *m) {
     struct raft_append_entries *a = &m->raft.append_entries;
-    struct kl__entry *entries[KL__MESSAGE_ENTRIES];
-    unsigned n = 0;
-    size_t bytes = 0;
     if (!throttle_follower(c, m->raft.server_id, a)) {
         return;
     }
-    a->n_entries = limit_before_demotion(c, m->raft.server_id, a->prev_log_index, a->n_entries);
-    if (a->n_entries) {
-        n = get(c, a->prev_log_index + 1, entries, KL_MIN(a->n_entries, KL__MESSAGE_ENTRIES));
-    }
+
+    struct kl__entry *entries[KL__MESSAGE_ENTRIES];
+    unsigned wanted = limit_before_demotion(c, m->raft.server_id, a->prev_log_index, a->n_entries);
+    unsigned n = wanted ? get(c, a->prev_log_index + 1, entries, KL_MIN(wanted, KL__MESSAGE_ENTRIES)) : 0;
+
     /* Limit the message to about MESSAGE_BYTES. Omitting entries is safe, because the follower detects the gap and the
      * leader then resends them. */
-    for (a->n_entries = 0; a->n_entries < n && (a->n_entries == 0 || bytes < MESSAGE_BYTES); a->n_entries++) {
+    a->n_entries = 0;
+    for (size_t bytes = 0; a->n_entries < n && bytes < MESSAGE_BYTES; a->n_entries++) {
         bytes += kl__entry_bytes(entries[a->n_entries]);
     }
+
+    /* The follower echoes the send time, from which kl__core_quorum_ack_ms derives the lease. */
     m->entries = entries;
     m->clock_ms = c->now_ms;
     c->ops->send(c->ctx, m);
@@ -181,11 +190,13 @@ static void send(struct kl__core *c, const struct raft_message *raft) {
          * the leader's id. */
         return;
     }
+
     switch (raft->type) {
     case RAFT_APPEND_ENTRIES:
         send_entries(c, &m);
         return;
     case RAFT_APPEND_ENTRIES_RESULT:
+        /* A time from another term may be from another leader's clock, and must not extend this leader's lease. */
         m.clock_ms = c->contact_term == raft->append_entries_result.term ? c->leader_clock_ms : 0;
         m.raft.append_entries_result.capacity = c->is_full ? 0 : UINT16_MAX;
         break;
@@ -207,9 +218,12 @@ static void note_role(struct kl__core *c) {
     if (c->raft.state != RAFT_LEADER) {
         c->leader_term = 0;
     } else if (c->leader_term != c->term) {
+        /* A new leader's log may have commits beyond its commit index, so it serves nothing until the whole log has
+         * been delivered. Acknowledgments from earlier terms do not count. */
         c->leader_term = c->term;
         c->leader_ready_index = kl_fault("core.barrier") ? 0 : c->window.last;
         c->n_followers = 0;
+
         /* Rule: a new leader's commit index covers the last committed membership change. After a restart, libraft
          * infers that the second to last change in the log is committed, but leaves the commit index below it. No
          * checkpoint can be made below that change, so a quorum that needs a checkpoint would never form. */
@@ -233,10 +247,14 @@ static enum kl_rc step(struct kl__core *c, struct raft_event *event, struct kl__
         return kl_fail(
             err, KL_E_CORRUPT, "the local Raft log is inconsistent with the cluster: %s", raft_strerror(status));
     }
-    save_vote(c); /* the term and vote must be on disk before any message is sent */
+
+    /* The term and vote must be on disk before any message is sent, or a restart could make this member vote twice in
+     * one term. Entries are only queued, so a leader replicates them while its own disk syncs. */
+    save_vote(c);
     if (u.flags & RAFT_UPDATE_ENTRIES) {
         save_entries(c, &u, event_entries, first);
     }
+
     note_role(c);
     for (unsigned i = 0; u.flags & RAFT_UPDATE_MESSAGES && i < u.messages.n; i++) {
         send(c, &u.messages.batch[i]);
@@ -256,6 +274,7 @@ enum kl_rc kl__core_process_event(struct kl__core *c, struct raft_event *event, 
     uint64_t first, struct kl_err *err) {
     uint64_t term = c->term;
     KL_TRY(step(c, event, event_entries, first, err));
+
     /* Rule: a membership change counts as committed as soon as the commit index covers it, even if the entry is not on
      * the local disk yet. Otherwise a later change or a log conflict would treat it as uncommitted and roll it back. */
     uint64_t change = c->raft.configuration_uncommitted_index;
@@ -264,6 +283,7 @@ enum kl_rc kl__core_process_event(struct kl__core *c, struct raft_event *event, 
         copy_members(&c->raft.configuration, &committed.configuration.conf);
         KL_TRY(step(c, &committed, NULL, 0, err));
     }
+
     /* Rule: the election timeout is randomized again in each term. libraft keeps its first value, so a member that drew
      * a long timeout would make every failover slow. */
     if (c->term != term && c->raft.state != RAFT_LEADER && !kl_fault("core.redraw")) {
@@ -295,11 +315,14 @@ void kl__core_persisted(struct kl__core *c, int64_t now_ms, uint64_t number) {
     size_t n = 0;
     uint64_t last = 0;
     kl__core_tick(c, now_ms);
+
+    /* Appends complete in order, so the last completed one determines how much of the log is on disk. */
     for (; n < c->n_unsynced && c->unsynced[n].number <= number; n++) {
         last = c->unsynced[n].last;
     }
     c->n_unsynced -= n;
     memmove(c->unsynced, c->unsynced + n, c->n_unsynced * sizeof(*c->unsynced));
+
     if (last > c->raft.last_stored) {
         struct raft_event event = {.type = RAFT_PERSISTED_ENTRIES, .persisted_entries.index = last};
         KL_ASSERT(kl__core_process_event(c, &event, NULL, 0, NULL) == KL_OK);
@@ -332,6 +355,9 @@ static enum kl_rc receive(struct kl__core *c, const struct raft_message *raft, s
     if (n == 0) {
         return kl__core_process_event(c, &event, NULL, 0, err);
     }
+
+    /* libraft expects entries to belong to an allocation that it may free. They are reference counted here, so it
+     * receives a dummy. */
     void *batch = raft_malloc(1);
     m.append_entries.entries = to_raft_entries(c, entries, n, batch);
     m.append_entries.n_entries = n;
@@ -350,10 +376,12 @@ static bool is_well_formed(const struct raft_append_entries *a, struct kl__entry
     if ((a->prev_log_index == 0) != (term == 0) || term > a->term || a->n_entries > KL__MESSAGE_ENTRIES) {
         return false;
     }
+
     for (unsigned i = 0; i < a->n_entries; i++) {
         const struct kl__entry *e = entries[i];
-        if (e->shown.at.index != a->prev_log_index + 1 + i || e->shown.at.term < KL_MAX(term, 1) ||
-            e->shown.at.term > a->term ||
+        bool is_next = e->shown.at.index == a->prev_log_index + 1 + i;
+        bool has_valid_term = e->shown.at.term >= KL_MAX(term, 1) && e->shown.at.term <= a->term;
+        if (!is_next || !has_valid_term ||
             (e->type == KL__ENTRY_MEMBERS && !kl__members_decode(e->bytes, members, &n))) {
             return false;
         }
@@ -366,9 +394,12 @@ static bool is_well_formed(const struct raft_append_entries *a, struct kl__entry
  * member has lost entries that it acknowledged. */
 static enum kl_rc check_committed(const struct kl__core *c, const struct raft_append_entries *a,
     struct kl__entry *const *entries, struct kl_err *err) {
+    /* After a restart, libraft's commit index begins at the store's position. The log may have recorded a higher
+     * one. */
     uint64_t commit = KL_MAX(c->raft.commit_index, KL_MIN(c->recovered_commit, c->window.last));
     for (unsigned i = 0; i <= a->n_entries && a->prev_log_index + i <= commit; i++) {
-        uint64_t index = a->prev_log_index + i, term = i > 0 ? entries[i - 1]->shown.at.term : a->prev_log_term;
+        uint64_t index = a->prev_log_index + i;
+        uint64_t term = i > 0 ? entries[i - 1]->shown.at.term : a->prev_log_term;
         uint64_t own = kl__core_term_of(c, index);
         /* The term of a compacted entry is unknown, but it cannot exceed the term at the commit index, because terms
          * never decrease. */
@@ -423,17 +454,23 @@ static enum kl_rc on_append_entries(struct kl__core *c, const struct kl__message
     if (a->term == c->term && c->raft.state == RAFT_LEADER) {
         return kl_fail(err, KL_E_CORRUPT, "term %llu has two leaders", a->term);
     }
+
+    /* The response will extend the leader's lease. on_request_vote honors that lease by means of contact_ms. */
     c->leader_clock_ms = c->contact_term == a->term ? KL_MAX(c->leader_clock_ms, m->clock_ms) : m->clock_ms;
     c->contact_term = a->term;
     c->contact_ms = c->now_ms;
+
+    /* The check comes first, because stripping the committed entries would hide a conflict among them. */
     KL_TRY(check_committed(c, a, entries, err));
     strip_committed(c, a, &entries);
+
     /* If the disk is full, drop the entries and treat the message as a heartbeat; the member still votes based on its
      * log. */
     if (c->is_full) {
         a->n_entries = 0;
         a->leader_commit = KL_MIN(a->leader_commit, a->prev_log_index);
     }
+
     /* Rule: a message is split before each membership change, because libraft records the index of the message's first
      * entry as the index of the change. */
     unsigned left = a->n_entries;
@@ -483,14 +520,19 @@ static enum kl_rc on_append_result(struct kl__core *c, const struct kl__message 
             c->ops->stale(c->ctx, m->raft.server_id);
             return KL_OK;
         }
+
         /* Rule: a rejection of entries that the follower is known to have is a delayed message, and is ignored. libraft
          * would otherwise back up past the match index. */
-        if (r->rejected && (r->rejected <= match || r->last_log_index < match) && !kl_fault("core.late_refusal")) {
+        bool is_delayed = r->rejected && (r->rejected <= match || r->last_log_index < match);
+        if (is_delayed && !kl_fault("core.late_refusal")) {
             return KL_OK;
         }
         record_response(c, m);
     }
+
     KL_TRY(receive(c, &m->raft, NULL, 0, err));
+
+    /* has_lost_entries needs this time to distinguish a shrunken log from a delayed rejection. */
     struct kl__follower *a = find_follower(c, m->raft.server_id);
     if (a && kl__core_match(c, m->raft.server_id) > match) {
         a->match_ms = c->now_ms;
@@ -504,12 +546,14 @@ static enum kl_rc on_request_vote(struct kl__core *c, const struct kl__message *
     if (!c->may_vote && c->now_ms - c->started_ms < c->election_ms * 105 / 100 && !kl_fault("core.vote_after_start")) {
         return KL_OK;
     }
+
     /* Rule: a follower forgets its leader after the minimum election timeout without contact. libraft waits for the
      * follower's own randomized timeout, so a failover would take the longer of two timeouts. */
     if (c->raft.state == RAFT_FOLLOWER && c->now_ms - c->contact_ms >= c->election_ms &&
         !kl_fault("core.silent_leader")) {
         c->raft.follower_state.current_leader.id = 0;
     }
+
     /* Rule: a member votes even if it has not yet received its promotion to voter. The candidate may be the only member
      * that has that entry, and may need this vote for a quorum. */
     struct raft_server *self = find_member(&c->raft.configuration, c->raft.id);
@@ -537,6 +581,7 @@ enum kl_rc kl__core_receive(struct kl__core *c, int64_t now_ms, const struct kl_
     if (m->raft.server_id == 0 || m->raft.server_id == c->raft.id) {
         return kl_fail(err, KL_E_INVALID_INPUT, "invalid sender id %llu", m->raft.server_id);
     }
+
     switch (m->raft.type) {
     case RAFT_APPEND_ENTRIES:
         return on_append_entries(c, m, err);
@@ -564,6 +609,7 @@ bool kl__core_submit(struct kl__core *c, int64_t now_ms, struct kl__entry *e) {
     if (c->raft.state != RAFT_LEADER || raft_transferee(&c->raft) || full) {
         return false;
     }
+
     e->shown.at = (struct kl_position){c->window.last + 1, c->term};
     struct raft_event event = {.type = RAFT_SUBMIT, .submit = {to_raft_entries(c, &e, 1, e), 1}};
     return kl__core_process_event(c, &event, &e, c->window.last + 1, NULL) == KL_OK;
@@ -582,33 +628,51 @@ uint64_t kl__core_match(const struct kl__core *c, uint64_t member) {
     return raft_match_index(&c->raft, member, &match) == 0 ? match : 0;
 }
 
+/* Returns the send time of the newest message that a member has acknowledged in this term, or 0. For the leader itself,
+ * that is the current time. */
+static int64_t ack_ms_of(const struct kl__core *c, uint64_t member) {
+    for (size_t i = 0; i < c->n_followers; i++) {
+        if (c->followers[i].member == member) {
+            return c->followers[i].clock_ms;
+        }
+    }
+    return member == c->raft.id ? c->now_ms : 0;
+}
+
 int64_t kl__core_quorum_ack_ms(const struct kl__core *c) {
-    const struct raft_configuration *members = &c->raft.configuration;
-    int64_t clocks[KL__MAX_MEMBERS] = {0}; /* acknowledgment times of all voters, newest first */
-    unsigned voters = 0;
     if (!kl__core_leader_term(c)) {
         return 0;
     }
-    for (unsigned i = 0; i < members->n; i++) {
-        int64_t clock = members->servers[i].id == c->raft.id ? c->now_ms : 0;
-        for (size_t k = 0; k < c->n_followers; k++) {
-            clock = c->followers[k].member == members->servers[i].id ? c->followers[k].clock_ms : clock;
+
+    /* Sort the voters' acknowledgment times, newest first. */
+    int64_t clocks[KL__MAX_MEMBERS] = {0};
+    unsigned voters = 0;
+    for (unsigned i = 0; i < c->raft.configuration.n; i++) {
+        const struct raft_server *s = &c->raft.configuration.servers[i];
+        if (s->role != RAFT_VOTER) {
+            continue;
         }
-        unsigned at = voters;
-        if (members->servers[i].role == RAFT_VOTER) {
-            for (voters++; at > 0 && clocks[at - 1] < clock; at--) {
-                clocks[at] = clocks[at - 1];
-            }
-            clocks[at] = clock;
+        int64_t clock = ack_ms_of(c, s->id);
+        unsigned at = voters++;
+        for (; at > 0 && clocks[at - 1] < clock; at--) {
+            clocks[at] = clocks[at - 1];
         }
+        clocks[at] = clock;
     }
+
+    /* The voters up to this position are a majority, and each has acknowledged a message at least this new. */
     return clocks[voters / 2];
 }
 
 int64_t kl__core_lease_ms(const struct kl__core *c) {
     int64_t ack_ms = kl__core_quorum_ack_ms(c);
-    bool none = ack_ms == 0 || (c->transfer_term == c->term && !kl_fault("core.lease_hand_over"));
-    return none ? 0 : ack_ms + c->election_ms * 9 / 10;
+    if (ack_ms == 0 || (c->transfer_term == c->term && !kl_fault("core.lease_hand_over"))) {
+        return 0;
+    }
+
+    /* Except in a transfer, a follower helps to elect no other leader for election_ms after it has received a message.
+     * The lease starts earlier, when the message was sent, and is a tenth shorter to allow for unequal clock rates. */
+    return ack_ms + c->election_ms * 9 / 10;
 }
 
 void kl__core_send_heartbeats(struct kl__core *c, int64_t now_ms) {
@@ -617,8 +681,10 @@ void kl__core_send_heartbeats(struct kl__core *c, int64_t now_ms) {
         struct raft_message m = {.type = RAFT_APPEND_ENTRIES, .server_id = c->raft.configuration.servers[i].id};
         uint64_t match = kl__core_match(c, m.server_id), term = kl__core_term_of(c, match);
         m.append_entries.term = c->term;
+
+        /* The follower is known to have the entry at the match index, so it accepts the message. If that entry's term
+         * is unknown, the previous index stays 0, which matches every log. */
         if (term) {
-            /* if the term at the match index is unknown, use index 0 as the previous entry, which matches every log */
             m.append_entries.prev_log_index = match;
             m.append_entries.prev_log_term = term;
             m.append_entries.leader_commit = KL_MIN(match, c->raft.commit_index);
@@ -632,11 +698,15 @@ void kl__core_send_heartbeats(struct kl__core *c, int64_t now_ms) {
 /* ---- results ---- */
 
 struct kl__entry *kl__core_committed(struct kl__core *c) {
+    /* A quorum can commit an entry before this member has synced it. Waiting for the local disk keeps the store from
+     * getting ahead of the log, which kl__core_start would reject after a crash. */
     uint64_t end = KL_MIN(c->raft.commit_index, c->raft.last_stored);
     struct kl__entry *e = NULL;
     if (c->delivered >= end) {
         return NULL;
     }
+
+    /* Prefetching is safe, because committed entries are never replaced. */
     if (c->read_next == c->read_end) {
         c->read_next = 0;
         c->read_end = get(c, c->delivered + 1, c->read, (unsigned)KL_MIN(end - c->delivered, KL_LEN(c->read)));

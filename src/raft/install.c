@@ -4,7 +4,10 @@
  *     "KLFL" | version u8, 1 | term u64 | vote u64 | base | xxh3 u64
  *
  * The node has acknowledged nothing since it wrote the marker. Every step is idempotent and the marker is removed last,
- * so after a crash at any point the next startup completes the installation. */
+ * so after a crash at any point the next startup completes the installation.
+ *
+ * Discarding the old log loses no commit. The marker is written only if that log lacks the checkpoint's last entry
+ * (kl__core_has), so it cannot have a later committed entry either, and the checkpoint has the earlier ones. */
 #include "raft/snapshot_transfer.h"
 
 #include <dirent.h>
@@ -44,17 +47,17 @@ static char *mark_path(const char *dir) { return kl_xprintf("%s/filled", dir); }
 
 enum kl_rc kl__install_mark(const char *dir, const struct kl__raft_log_state *log, struct kl_err *err) {
     kl_autofree char *path = mark_path(dir);
-    struct kl_buf b = {0};
+    kl_auto_buf b = {0};
     kl_buf_puts(&b, MAGIC);
     kl_buf_u8(&b, VERSION);
     kl_buf_le64(&b, log->term);
     kl_buf_le64(&b, log->vote);
     kl__base_encode(&b, &log->base);
     kl_buf_le64(&b, XXH3_64bits(b.data, b.len));
-    enum kl_rc rc = kl_file_write_atomic(path, kl_buf_view(&b), 0600, err);
-    kl_buf_deinit(&b);
-    return rc;
+    return kl_file_write_atomic(path, kl_buf_view(&b), 0600, err);
 }
+
+static void log_state_deinit(struct kl__raft_log_state *log) { kl_buf_deinit(&log->base.members); }
 
 static bool decode_mark(struct kl_slice file, struct kl__raft_log_state *ret) {
     struct kl_reader r;
@@ -66,13 +69,12 @@ static bool decode_mark(struct kl_slice file, struct kl__raft_log_state *ret) {
 }
 
 static enum kl_rc read_mark(const char *path, struct kl__raft_log_state *ret, struct kl_err *err) {
-    struct kl_buf file = {0};
-    enum kl_rc rc = kl_file_read(path, FILE_MAX, &file, err);
-    if (rc == KL_OK && !decode_mark(kl_buf_view(&file), ret)) {
-        rc = kl_fail(err, KL_E_CORRUPT, "file \"%s\" is corrupt: start this node with an empty data directory", path);
+    kl_auto_buf file = {0};
+    KL_TRY(kl_file_read(path, FILE_MAX, &file, err));
+    if (!decode_mark(kl_buf_view(&file), ret)) {
+        return kl_fail(err, KL_E_CORRUPT, "file \"%s\" is corrupt: start this node with an empty data directory", path);
     }
-    kl_buf_deinit(&file);
-    return rc;
+    return KL_OK;
 }
 
 /* ---- the store ---- */
@@ -89,9 +91,13 @@ static enum kl_rc move(const char *from, const char *to, struct kl_err *err) {
  * the server runs. */
 static enum kl_rc swap_store(const char *dir, const char *store, struct kl_err *err) {
     kl_autofree char *in = kl_xprintf("%s/in", dir), *old = kl_xprintf("%s/old", dir);
+
+    /* If the download directory is gone, an interrupted installation has already moved it. */
     if (!kl_path_exists(in)) {
         return KL_OK;
     }
+
+    /* After a crash between the two moves there is no store, and only the second move remains. */
     if (kl_path_exists(store)) {
         (void)kl_dir_remove(old);
         KL_TRY(move(store, old, err));
@@ -106,9 +112,12 @@ enum kl_rc kl__log_begin_after_base(
     kl_autofree char *path = kl_xprintf("%s/base", dir);
     struct kl__raft_log_base base = {log->base.at, log->base.members_index, {0}};
     kl_buf_slice(&base.members, kl_buf_view(&log->base.members));
+
     /* Delete the old `base` file first, so that finding the file afterward proves that the new one was written. */
     unlink(path);
     kl__raft_log_compact(l, &base, base.at.index + 1);
+
+    /* The log thread runs its jobs in order, so waiting for the vote also waits for the base. */
     bool ok = kl__raft_log_vote(l, log->term, log->vote) && kl_path_exists(path);
     return ok ? KL_OK : kl_fail(err, KL_E_IO, "cannot write the Raft log in \"%s\"", dir);
 }
@@ -137,12 +146,18 @@ static enum kl_rc replace_log(
         .dir = dir, .synced = ignore_synced, .failed = note_failure, .master_key = master_key};
     struct kl__raft_log_state old;
     struct kl__raft_log *l;
+
+    /* The segments hold the term and vote, which the node must never forget. The marker keeps a copy until the new log
+     * has them. */
     KL_TRY(remove_segments(dir, err));
     KL_TRY(kl_fault_check("fill.log", err));
+
     KL_TRY(kl__raft_log_open(&o, &old, &l, err));
     kl_buf_deinit(&old.base.members);
     enum kl_rc rc = kl__raft_log_replay(l, ignore_entry, NULL, err);
-    rc = rc == KL_OK ? kl__log_begin_after_base(l, dir, log, err) : rc;
+    if (rc == KL_OK) {
+        rc = kl__log_begin_after_base(l, dir, log, err);
+    }
     kl__raft_log_close(l);
     return rc;
 }
@@ -157,12 +172,13 @@ bool kl_raft_has_pending_snapshot(const char *dir) {
 enum kl_rc kl_raft_install_snapshot(
     const char *dir, const char *store, const struct kl_master_key *master_key, struct kl_err *err) {
     kl_autofree char *path = mark_path(dir);
-    struct kl__raft_log_state log = {0};
-    enum kl_rc rc = read_mark(path, &log, err);
-    rc = rc == KL_OK ? swap_store(dir, store, err) : rc;
-    rc = rc == KL_OK ? replace_log(dir, master_key, &log, err) : rc;
-    kl_buf_deinit(&log.base.members);
-    KL_TRY(rc);
+    __attribute__((cleanup(log_state_deinit))) struct kl__raft_log_state log = {0};
+    KL_TRY(read_mark(path, &log, err));
+    KL_TRY(swap_store(dir, store, err));
+    KL_TRY(replace_log(dir, master_key, &log, err));
+
+    /* The removal must be durable before the node acknowledges entries again. If the marker reappeared after a crash,
+     * the next startup would discard them with the log. */
     if (kl_fault("fill.unmark") ? (errno = EIO, true) : unlink(path) != 0) {
         return kl_fail(err, KL_E_IO, "cannot remove \"%s\": %s", path, strerror(errno));
     }

@@ -629,7 +629,9 @@ enum kl_rc kl__links_new(const struct kl__links_options *o, struct kl__links **r
     l->tls = kl__tls_new();
     char *address = kl_xprintf("%.*s", KL_FMT(o->self->rpc_addr));
     enum kl_rc rc = l->tls ? add_peers(l, err) : kl_fail(err, KL_E_INTERNAL, "cannot initialize TLS");
-    rc = rc == KL_OK ? start_listening(l, address, err) : rc;
+    if (rc == KL_OK) {
+        rc = start_listening(l, address, err);
+    }
     free(address);
     if (rc != KL_OK) {
         kl__links_free(l);

@@ -63,18 +63,17 @@ static enum kl_rc decode(struct kl_slice file, const char *path, const char *clu
 enum kl_rc kl__identity_load(
     const char *dir, const char *cluster_id, uint16_t node, struct kl__identity *ret, struct kl_err *err) {
     kl_autofree char *path = path_of(dir);
-    struct kl_buf file;
     if (!kl_path_exists(path)) {
         uint64_t random;
         kl_random_bytes(&random, sizeof random);
         *ret = (struct kl__identity){.id = (random << 14 >> 4) | node};
         return kl__identity_save(dir, cluster_id, ret, err);
     }
+
+    kl_auto_buf file = {0};
     kl_buf_init(&file, FILE_MAX);
-    enum kl_rc rc = kl_file_read(path, FILE_MAX, &file, err);
-    rc = rc == KL_OK ? decode(kl_buf_view(&file), path, cluster_id, node, ret, err) : rc;
-    kl_buf_deinit(&file);
-    return rc;
+    KL_TRY(kl_file_read(path, FILE_MAX, &file, err));
+    return decode(kl_buf_view(&file), path, cluster_id, node, ret, err);
 }
 
 struct kl_incarnation kl_raft_incarnation(struct kl_raft *c) {
@@ -88,15 +87,14 @@ struct kl_incarnation kl_raft_incarnation(struct kl_raft *c) {
 
 enum kl_rc kl__identity_check_retired(const char *dir, struct kl_err *err) {
     kl_autofree char *path = kl_xprintf("%s/retired", dir);
-    struct kl_buf reason;
     if (!kl_path_exists(path)) {
         return KL_OK;
     }
+
+    kl_auto_buf reason = {0};
     kl_buf_init(&reason, FILE_MAX);
-    enum kl_rc rc = kl_file_read(path, FILE_MAX, &reason, err);
-    rc = rc == KL_OK ? kl_fail(err, KL_E_PERMISSION_DENIED, "%.*s", KL_FMT(kl_slice_trim(kl_buf_view(&reason)))) : rc;
-    kl_buf_deinit(&reason);
-    return rc;
+    KL_TRY(kl_file_read(path, FILE_MAX, &reason, err));
+    return kl_fail(err, KL_E_PERMISSION_DENIED, "%.*s", KL_FMT(kl_slice_trim(kl_buf_view(&reason))));
 }
 
 void kl__node_retire(struct kl_raft *c, const struct kl_err *reason) {

@@ -8,7 +8,8 @@
  * `committed`, with at most 64 MB delivered but not yet applied. If a commit takes longer than commit_timeout_ms, the
  * engine acts as a follower until the entry's outcome is known.
  *
- * open.c starts the thread, and bootstrap.c creates the core of a new member. */
+ * open.c starts the thread, and bootstrap.c creates the core of a new member. README.md explains why an acknowledged
+ * commit survives crashes. */
 #include "raft/snapshot_transfer.h"
 
 #include <inttypes.h>
@@ -27,17 +28,18 @@ static void halt_on_log_error(struct kl_raft *c) {
 
 /* ---- callbacks of the core ---- */
 
+/* Returns the record of the commit index that a member has been sent, and creates it if necessary. */
 static struct kl__sent_commit *find_sent_commit(struct kl_raft *c, uint64_t member) {
-    size_t i = 0;
-    while (i < c->commit.n_sent && c->commit.sent[i].member != member) {
-        i++;
+    for (size_t i = 0; i < c->commit.n_sent; i++) {
+        if (c->commit.sent[i].member == member) {
+            return &c->commit.sent[i];
+        }
     }
-    if (i == c->commit.n_sent) {
-        /* If sent_commits is full, overwrite its first element. In that case, most of its elements belong to former
-         * members. */
-        i = c->commit.n_sent < KL_LEN(c->commit.sent) ? c->commit.n_sent++ : 0;
-        c->commit.sent[i] = (struct kl__sent_commit){member, 0};
-    }
+
+    /* Former members can fill the array. Overwriting a record is harmless, because its loss only causes an extra
+     * heartbeat. */
+    size_t i = c->commit.n_sent < KL_LEN(c->commit.sent) ? c->commit.n_sent++ : 0;
+    c->commit.sent[i] = (struct kl__sent_commit){member, 0};
     return &c->commit.sent[i];
 }
 
@@ -49,15 +51,23 @@ static uint64_t commit_to_send(const struct kl_raft *c, uint64_t commit_index) {
 
 static void core_send(void *ctx, const struct kl__message *m) {
     struct kl_raft *c = ctx;
-    struct kl__message sent = *m;
-    struct raft_append_entries *a = &sent.raft.append_entries;
+
+    /* A message may depend on a term or vote that is not on disk. Dropping it is safe, because Raft tolerates lost
+     * messages. */
     if (c->halted || c->disk.vote_waits) {
         return;
     }
+
+    struct kl__message sent = *m;
     if (m->raft.type == RAFT_APPEND_ENTRIES) {
-        struct kl__sent_commit *sent_commit = find_sent_commit(c, m->raft.server_id);
+        struct raft_append_entries *a = &sent.raft.append_entries;
         a->leader_commit = commit_to_send(c, a->leader_commit);
-        sent_commit->commit = KL_MAX(sent_commit->commit, KL_MIN(a->leader_commit, a->prev_log_index + a->n_entries));
+
+        /* The message establishes the commit index only as far as its own entries reach. mark_commit_sent arranges a
+         * heartbeat for the rest. */
+        struct kl__sent_commit *sent_commit = find_sent_commit(c, m->raft.server_id);
+        uint64_t last_sent = a->prev_log_index + a->n_entries;
+        sent_commit->commit = KL_MAX(sent_commit->commit, KL_MIN(a->leader_commit, last_sent));
     }
     kl__links_send(c->links, &sent);
 }
@@ -72,6 +82,8 @@ static void core_vote(void *ctx, uint64_t term, uint64_t vote) {
 
 static void core_append(void *ctx, uint64_t number, struct kl__entry *const *entries, unsigned n) {
     struct kl_raft *c = ctx;
+
+    /* The log has accepted entries, so this node no longer needs a snapshot. */
     kl__transfer_cancel(c->transfer);
     kl__raft_log_append(c->log, number, entries, n, c->commit.index);
 }
@@ -108,7 +120,8 @@ static const struct kl__core_ops core_ops = {
 
 /* ---- handling the results of an event ---- */
 
-/* Returns true if `e` is the pending proposal, which the writer applies itself without the `committed` callback. */
+/* Returns true if `e` is the pending proposal, which the writer applies itself without the `committed` callback.
+ * The index alone is not enough, because a later leader may have committed another entry there. */
 static bool is_proposed(struct kl_raft *c, const struct kl__entry *e) {
     return c->proposal.submitted && c->proposal.submitted->shown.at.index == e->shown.at.index &&
            c->proposal.submitted->shown.at.term == e->shown.at.term;
@@ -117,19 +130,25 @@ static bool is_proposed(struct kl_raft *c, const struct kl__entry *e) {
 /* Delivers committed entries to the writer in batches, until UNAPPLIED_MAX bytes are outstanding, and completes the
  * pending proposal. */
 static void deliver_committed(struct kl_raft *c, uint64_t applied) {
-    struct kl_raft_entry *batch[DELIVERY_BATCH];
-    size_t n = 0;
-    struct kl__entry *e = NULL;
+    /* The writer reports only an index, so the byte count is reset once it has applied everything. */
     if (applied >= c->delivery.index) {
         c->delivery.unapplied_bytes = 0;
     }
+
+    struct kl_raft_entry *batch[DELIVERY_BATCH];
+    size_t n = 0;
+    struct kl__entry *e = NULL;
     while (c->delivery.unapplied_bytes < UNAPPLIED_MAX && (e = kl__core_committed(c->core))) {
+        KL_ASSERT(e->shown.at.index == c->delivery.index + 1);
         c->delivery.index = e->shown.at.index;
+
+        /* This is the only place where a proposal succeeds. The entry is on the disks of a quorum and of this node. */
         if (is_proposed(c, e)) {
             kl__node_finish_proposal(c, KL_OK);
             kl__entry_unref(e);
             continue;
         }
+
         c->delivery.unapplied_bytes += e->shown.bytes.len;
         batch[n++] = &e->shown;
         if (n == DELIVERY_BATCH) {
@@ -144,24 +163,38 @@ static void deliver_committed(struct kl_raft *c, uint64_t applied) {
 
 /* Returns true if the pending proposal has exceeded commit_timeout_ms. Large entries get an extra second per MB. */
 static bool is_overdue(struct kl_raft *c) {
-    return c->proposal.submitted && (kl_clock_mono_ns() - c->proposal.submitted_ns) / 1000000 >
-                                        c->config.commit_timeout_ms + (int64_t)(c->proposal.submitted->bytes.len >> 10);
+    if (!c->proposal.submitted) {
+        return false;
+    }
+    int64_t waited_ms = (kl_clock_mono_ns() - c->proposal.submitted_ns) / 1000000;
+    int64_t extra_ms = (int64_t)(c->proposal.submitted->bytes.len >> 10);
+    return waited_ms > c->config.commit_timeout_ms + extra_ms;
 }
 
 /* Notifies the engine when it gains or loses leadership. After a commit times out, the engine stays a follower until
  * that entry is committed or the term changes. */
 static void notify_role(struct kl_raft *c) {
     uint64_t term = kl__core_leader_term(c->core);
+
+    /* An overdue entry stays in the log and may still be committed. The writer has not applied it, so it would compute
+     * its next entry from the wrong state. */
     if (term == c->delivery.engine_term && is_overdue(c)) {
         c->proposal.unknown = c->proposal.submitted->shown.at;
     }
     if (c->proposal.unknown.term != term || c->delivery.index >= c->proposal.unknown.index) {
         c->proposal.unknown = (struct kl_position){0};
     }
-    term = c->proposal.unknown.index ? 0 : term;
+    if (c->proposal.unknown.index) {
+        term = 0;
+    }
+
+    /* The engine also steps down between two terms that this node leads, so that role changes alternate. */
     if (c->delivery.engine_term != term) {
         kl__node_step_down(c);
     }
+
+    /* The core reports a term only after all entries of earlier terms have been delivered. The writer may not have
+     * applied them yet, which leader_ready_index lets other functions test. */
     if (term && !c->delivery.engine_term && kl__node_may_assume_leadership(c, kl__now_ms())) {
         c->delivery.engine_term = term;
         c->shared.leader_since_ms = kl_clock_mono_ms();
@@ -173,9 +206,12 @@ static void notify_role(struct kl_raft *c) {
 /* Advances the waiting read barriers. Returns true if it must be called again in a millisecond. */
 static bool advance_reads(struct kl_raft *c, const struct kl__core_state *s, uint64_t applied, int64_t now_ms) {
     struct kl__reads_view v = {.now_ms = now_ms, .applied = applied, .commit_index = s->commit_index};
+
+    /* A node that needs a snapshot cannot reach any read index, so its readers should not wait for the timeout. */
     if (c->published.state.leader && kl_raft_needs_snapshot(&c->published.state)) {
         kl__reads_fail_all(&c->reads);
     }
+
     if (c->core) {
         v.is_leader = kl__core_leader_term(c->core) != 0;
         v.leader = s->leader == c->identity.id ? 0 : s->leader;
@@ -192,9 +228,13 @@ static bool mark_commit_sent(struct kl_raft *c, uint64_t commit_index) {
     struct kl__member members[KL__MAX_MEMBERS];
     bool any = false;
     for (size_t i = kl__core_members(c->core, members); i-- > 0;) {
-        uint64_t id = members[i].id, known = KL_MIN(kl__core_match(c->core, id), commit_index);
-        struct kl__sent_commit *sent_commit = id != c->identity.id ? find_sent_commit(c, id) : NULL;
-        if (sent_commit && sent_commit->commit < known) {
+        uint64_t id = members[i].id;
+        if (id == c->identity.id) {
+            continue;
+        }
+        uint64_t known = KL_MIN(kl__core_match(c->core, id), commit_index);
+        struct kl__sent_commit *sent_commit = find_sent_commit(c, id);
+        if (sent_commit->commit < known) {
             sent_commit->commit = known;
             any = true;
         }
@@ -209,9 +249,15 @@ static bool propagate_commit(struct kl_raft *c, uint64_t commit_index, int64_t n
         c->commit.index = commit_index;
         c->commit.changed_ms = now_ms;
     }
-    if (!c->delivery.engine_term || now_ms <= c->commit.changed_ms) {
-        return c->delivery.engine_term != 0;
+    if (!c->delivery.engine_term) {
+        return false;
     }
+
+    /* Wait for the next millisecond, because under load the next entry carries the index at no cost. */
+    if (now_ms <= c->commit.changed_ms) {
+        return true;
+    }
+
     uint64_t sendable = commit_to_send(c, commit_index);
     if (mark_commit_sent(c, sendable)) {
         kl__core_send_heartbeats(c->core, now_ms);
@@ -219,6 +265,7 @@ static bool propagate_commit(struct kl_raft *c, uint64_t commit_index, int64_t n
     return sendable < commit_index;
 }
 
+/* Moves the timer to an earlier time. It is never postponed, because on_timer tolerates firing too early. */
 static void arm_timer(struct kl_raft *c, int64_t due_ms, int64_t now_ms) {
     if (due_ms < c->timer_ms) {
         kl_loop_cancel(c->loop, &c->timer);
@@ -245,21 +292,31 @@ void kl__node_after_event(struct kl_raft *c) {
         advance_reads(c, &s, applied, now_ms);
         return;
     }
+
+    /* Deliver before the role is updated. A proposal that this event has committed can then succeed even if the event
+     * has also ended the leadership. */
     deliver_committed(c, applied);
     notify_role(c);
+
     kl__core_state(c->core, &s);
     bool soon = advance_reads(c, &s, applied, now_ms);
     soon = propagate_commit(c, s.commit_index, now_ms) || soon;
+
+    /* A read under the lease skips the read barrier, so the store must first have the commits of earlier leaders. */
     bool serves = c->delivery.engine_term && applied >= c->delivery.leader_ready_index;
-    bool wants = kl__reads_pending(&c->reads) || c->delivery.unapplied_bytes >= UNAPPLIED_MAX ||
-                 (c->delivery.engine_term && !serves);
     atomic_store(&c->shared.lease_ms, serves && !c->config.no_lease ? kl__core_lease_ms(c->core) : 0);
+
+    /* The writer wakes this thread after an entry only if something here waits for its progress. */
+    bool is_throttled = c->delivery.unapplied_bytes >= UNAPPLIED_MAX;
+    bool lease_waits = c->delivery.engine_term && !serves;
+    bool wants = kl__reads_pending(&c->reads) || is_throttled || lease_waits;
     atomic_store(&c->shared.wants_applied, wants);
     if (wants && atomic_load(&c->shared.applied) != applied) {
         /* The writer thread advanced `applied` before wants_applied was set, so it will not wake the cluster thread.
          * Post the wakeup here instead. */
         post_wakeup(c);
     }
+
     arm_timer(c, soon ? now_ms + 1 : kl__core_deadline_ms(c->core), now_ms);
 }
 
@@ -277,12 +334,15 @@ static void on_timer(struct kl_task *t) {
 
 static void on_wakeup(struct kl_task *t) {
     struct kl_raft *c = KL_CONTAINER_OF(t, struct kl_raft, shared.wakeup);
-    /* clear the flag before reading, so that a later change posts the task again */
+
+    /* Clear the flag before reading, so that a later change posts the task again. */
     atomic_store(&c->shared.wakeup_posted, false);
     uint64_t synced = atomic_load(&c->shared.synced);
     if (atomic_load(&c->shared.log_failed)) {
         halt_on_log_error(c);
     }
+
+    /* Entries count toward a quorum only from here on, after the log thread has synced them. */
     if (c->core && !c->halted && synced > c->core_synced) {
         c->core_synced = synced;
         kl__core_persisted(c->core, kl__now_ms(), synced);
@@ -317,12 +377,17 @@ void kl_raft_applied(struct kl_raft *c, struct kl_position p) {
 static void on_propose(struct kl_task *t) {
     struct kl_raft *c = KL_CONTAINER_OF(t, struct kl_raft, proposal.task);
     int64_t now_ms = kl__now_ms();
-    kl__node_yield_leadership(c, now_ms); /* a safe time to transfer leadership, because no proposal is pending */
+    KL_ASSERT(!c->proposal.submitted);
+
+    /* No proposal is pending, so a leadership transfer now leaves no outcome unknown. */
+    kl__node_yield_leadership(c, now_ms);
     if (!c->delivery.engine_term || !kl__core_submit(c->core, now_ms, c->proposal.entry)) {
         c->proposal.result = KL_E_NOT_LEADER;
         sem_post(&c->proposal.decided);
         return;
     }
+
+    /* From here on, kl__node_finish_proposal wakes the writer: after the commit, or when this node steps down. */
     c->proposal.submitted = c->proposal.entry;
     c->proposal.submitted_ns = kl_clock_mono_ns();
     kl__node_after_event(c);
@@ -331,14 +396,20 @@ static void on_propose(struct kl_task *t) {
 enum kl_rc kl_raft_commit(struct kl_raft *c, struct kl_buf *entry, struct kl_position *ret, struct kl_err *err) {
     struct kl__entry *e = kl__entry_new(KL__ENTRY_COMMAND, (struct kl_position){0}, entry);
     enum kl_rc rc = KL_E_NOT_LEADER;
+
+    /* The cluster thread owns the proposal until it posts the semaphore. The wait needs no timeout, because
+     * notify_role ends an overdue proposal. */
     c->proposal.entry = e;
     if (kl__node_post(c, &c->proposal.task)) {
         while (sem_wait(&c->proposal.decided) != 0) {
         }
         rc = c->proposal.result;
-        *ret = rc == KL_OK ? e->shown.at : *ret;
+    }
+    if (rc == KL_OK) {
+        *ret = e->shown.at;
     }
     kl__entry_unref(e);
+
     if (rc == KL_E_NOT_LEADER) {
         return kl__node_not_leader(c, err);
     }
@@ -427,9 +498,12 @@ static void ignore_entry(void *ctx, enum kl__entry_type type, struct kl_position
 
 /* Creates the Raft core from the log's persistent state, without starting it. */
 static void create_core(struct kl_raft *c, const struct kl__raft_log_state *f) {
+    /* A standalone server's data stands for the entries up to KL__DATA_INDEX, which are therefore never delivered. */
     if (c->config.has_data) {
         atomic_store(&c->shared.applied, KL__DATA_INDEX);
     }
+
+    /* Delivery resumes after the store's position. That replays the entries which the store has lost in a crash. */
     c->compaction.log_first = f->base.at.index + 1;
     struct kl__core_options o = {.id = c->identity.id,
         .heartbeat_ms = c->config.heartbeat_ms,
@@ -461,6 +535,9 @@ enum kl_rc kl__node_open_log(struct kl_raft *c, const struct kl_master_key *mast
         .dir = c->config.dir, .synced = log_synced, .failed = log_failed, .ctx = c, .master_key = master_key};
     struct kl__raft_log_state found = {0};
     KL_TRY(kl__raft_log_open(&o, &found, &c->log, err));
+
+    /* bootstrap.c saves the incarnation after it has written the log. Without an incarnation, the log holds at most the
+     * remains of an interrupted bootstrap. */
     if (c->identity.incarnation.number) {
         create_core(c, &found);
     }
@@ -470,6 +547,8 @@ enum kl_rc kl__node_open_log(struct kl_raft *c, const struct kl_master_key *mast
             "the data belongs to a standalone server, but the Raft log in \"%s\" was not created from that data",
             c->config.dir);
     }
+
+    /* Even a log that is ignored must be replayed, because that finds its end and starts the log thread. */
     KL_TRY(kl__raft_log_replay(c->log, c->core ? replay_entry : ignore_entry, c, err));
     if (!c->core) {
         return KL_OK;

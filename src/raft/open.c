@@ -216,25 +216,33 @@ static struct kl_raft *new_cluster(const struct kl_raft_options *o) {
     return c;
 }
 
+/* Loads the node's persistent state and starts the cluster thread. After a failure, that thread is not running. */
+static enum kl_rc start_node(struct kl_raft *c, const struct kl_raft_options *o, struct kl_err *err) {
+    c->loop = kl_loop_new(0);
+    if (!c->loop) {
+        return kl_fail(err, KL_E_IO, "out of file descriptors");
+    }
+
+    KL_TRY(kl_dir_create(c->config.dir, 0700, err));
+    KL_TRY(kl__identity_load(c->config.dir, c->config.cluster_id, c->config.self.node, &c->identity, err));
+    KL_TRY(kl__identity_check_retired(c->config.dir, err));
+    KL_TRY(open_links(c, o, err));
+    KL_TRY(kl__node_open_log(c, o->master_key, err));
+
+    c->published.hello = c->hello; /* other threads need the incarnation before the first tick */
+    kl_loop_post(c->loop, &c->start);
+    if (kl_loop_start(c->loop) != KL_OK) {
+        return kl_fail(err, KL_E_NOMEM, "cannot start the cluster thread");
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl_raft_open(const struct kl_raft_options *o, struct kl_raft **ret, struct kl_err *err) {
     if (o->n_peers > KL__PEERS_MAX) {
         return kl_fail(err, KL_E_INVALID_INPUT, "cluster.peers exceeds the limit of %d peers", KL__PEERS_MAX);
     }
     struct kl_raft *c = new_cluster(o);
-    c->loop = kl_loop_new(0);
-    enum kl_rc rc =
-        c->loop ? kl_dir_create(c->config.dir, 0700, err) : kl_fail(err, KL_E_IO, "out of file descriptors");
-    if (rc == KL_OK) {
-        rc = kl__identity_load(c->config.dir, c->config.cluster_id, c->config.self.node, &c->identity, err);
-    }
-    rc = rc == KL_OK ? kl__identity_check_retired(c->config.dir, err) : rc;
-    rc = rc == KL_OK ? open_links(c, o, err) : rc;
-    rc = rc == KL_OK ? kl__node_open_log(c, o->master_key, err) : rc;
-    if (rc == KL_OK) {
-        c->published.hello = c->hello; /* other threads need the incarnation before the first tick */
-        kl_loop_post(c->loop, &c->start);
-        rc = kl_loop_start(c->loop) == KL_OK ? KL_OK : kl_fail(err, KL_E_NOMEM, "cannot start the cluster thread");
-    }
+    enum kl_rc rc = start_node(c, o, err);
     if (rc == KL_E_CORRUPT) {
         kl_err_hint(err, KL__CORRUPT_LOG_HINT);
     }

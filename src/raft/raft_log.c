@@ -35,6 +35,8 @@ struct job {
 
 static bool is_disk_full(void) { return errno == ENOSPC || errno == EDQUOT; }
 
+/* Records the first error, after which no append or vote is reported as written. A failed sync cannot be retried,
+ * because the kernel may have discarded the pages that it could not write. */
 static void fail_log(struct kl__raft_log *l, const char *action, const char *path) {
     if (l->err.rc == KL_OK) {
         enum kl_rc rc = is_disk_full() ? KL_E_DISK_FULL : KL_E_IO;
@@ -62,6 +64,8 @@ static void write_out(struct kl__raft_log *l) {
         }
         done += n > 0 ? (size_t)n : 0;
     }
+
+    /* A single large entry must not keep its memory allocated. */
     if (l->out.cap > 2 * WRITE_BYTES) {
         kl_buf_deinit(&l->out);
     }
@@ -142,12 +146,15 @@ static void put(struct kl__raft_log *l, struct kl__record r) {
     if (l->err.rc != KL_OK) {
         return;
     }
+
+    /* Recovery uses this position to distinguish a torn write from corruption; see raft_log_start.c. */
     r.synced = l->synced_to;
     size_t before = l->out.len;
     kl__segment_put(&l->codec, l->at, &r, &l->out);
     size_t bytes = l->out.len - before;
     l->at += bytes;
     KL_ASSERT(!l->out.failed);
+
     if (r.kind == KL__RECORD_ENTRY) {
         pthread_mutex_lock(&l->lock);
         kl__extents_add(&l->extents, r.index, kl__position(l->segment, l->at - bytes), kl__position(l->segment, l->at));
@@ -195,6 +202,7 @@ static bool allocate_next(struct kl__raft_log *l, size_t bytes) {
         }
         return false;
     }
+
     keep_reserve(l, l->next_fd, &l->next_allocated, 2 * start_bytes(l) + bytes);
     size_t least = 2 * start_bytes(l) + l->segment_bytes / RESERVE_PART / 8;
     return !l->lacks_reserve || (l->fd < 0 && allocate(l, l->next_fd, &l->next_allocated, least));
@@ -204,6 +212,8 @@ static bool allocate_next(struct kl__raft_log *l, size_t bytes) {
 static void begin_segment(struct kl__raft_log *l) {
     kl_autofree char *path = kl__segment_path(l->dir, l->segment + 1), *next = next_path(l);
     struct stat st;
+
+    /* The old segment is synced before the new one gets its name, so only the last segment can end in a torn write. */
     if (l->fd >= 0) {
         sync_segment(l);
     }
@@ -214,6 +224,7 @@ static void begin_segment(struct kl__raft_log *l) {
         }
         return;
     }
+
     if (l->fd >= 0) {
         /* truncating to the current size frees the space that was preallocated beyond it */
         (void)!(fstat(l->fd, &st) == 0 && ftruncate(l->fd, st.st_size) == 0);
@@ -224,31 +235,46 @@ static void begin_segment(struct kl__raft_log *l) {
     l->allocated = l->next_allocated;
     l->next_fd = -1;
     l->next_bytes = l->next_allocated = l->at = 0;
+
+    /* Syncing the file does not make its name durable, and a crash must not lose a segment with acknowledged
+     * entries. */
     if (fsync(l->dir_fd) != 0) {
         fail_log(l, "create", path);
     }
+
+    /* Compaction may remove the segment in which the vote was first written. */
     put(l, (struct kl__record){.kind = KL__RECORD_VOTE, .term = l->term, .index = l->vote});
 }
 
 /* Ensures space for `bytes` of records, starting a new segment if needed. Returns false if fewer than `spare`
  * preallocated bytes would remain. If there is no space for a new segment, the current one keeps growing. */
 static bool reserve_space(struct kl__raft_log *l, size_t bytes, size_t spare) {
-    if (l->fd >= 0 && (l->at + bytes <= l->segment_bytes || l->at <= start_bytes(l))) {
+    /* An empty segment accepts records of any size, because the next one would be no larger. */
+    bool fits = l->at + bytes <= l->segment_bytes || l->at <= start_bytes(l);
+    if (l->fd >= 0 && fits) {
         keep_reserve(l, l->fd, &l->allocated, l->at + bytes);
     } else if (l->err.rc == KL_OK && allocate_next(l, bytes)) {
         begin_segment(l);
     }
-    return l->err.rc != KL_OK || (l->fd >= 0 && l->at + bytes + spare <= l->allocated);
+
+    /* A failed log lets its jobs pass, so that they are freed. put() writes nothing for them. */
+    if (l->err.rc != KL_OK) {
+        return true;
+    }
+    return l->fd >= 0 && l->at + bytes + spare <= l->allocated;
 }
 
 static void put_entries(struct kl__raft_log *l, const struct job *j) {
     uint64_t index = j->entries[0]->shown.at.index;
+
+    /* Entries are replaced by appending a record, so a crash cannot damage records that were already synced. */
     if (index <= l->last) {
         put(l, (struct kl__record){.kind = KL__RECORD_TRUNCATE, .index = index, .commit = j->commit});
         pthread_mutex_lock(&l->lock);
         kl__extents_truncate(&l->extents, index);
         pthread_mutex_unlock(&l->lock);
     }
+
     for (unsigned i = 0; i < j->n; i++) {
         const struct kl__entry *e = j->entries[i];
         put(l, (struct kl__record){
@@ -268,6 +294,7 @@ static void compact(struct kl__raft_log *l, struct job *j) {
     kl_buf_le64(&bytes, j->base.members_index);
     kl_buf_slice(&bytes, kl_buf_view(&j->base.members));
     kl_buf_le64(&bytes, XXH3_64bits(bytes.data, bytes.len));
+
     struct kl_err err = {0};
     bool written = l->err.rc == KL_OK && kl_file_write_atomic(path, kl_buf_view(&bytes), 0600, &err) == KL_OK;
     kl_buf_deinit(&bytes);
@@ -279,6 +306,8 @@ static void compact(struct kl__raft_log *l, struct job *j) {
     if (!written) {
         return;
     }
+
+    /* The extents are removed before the files, so that no new read looks for an entry in them. */
     pthread_mutex_lock(&l->lock);
     kl__extents_compact(&l->extents, j->first);
     uint32_t first = l->extents.n ? (uint32_t)(l->extents.items[0].from >> 32) : l->segment;
@@ -286,6 +315,8 @@ static void compact(struct kl__raft_log *l, struct job *j) {
     for (; l->first_segment < first; l->first_segment++) {
         recycle_segment(l, l->first_segment);
     }
+
+    /* An erasure may rely on the deletion of the sealed segments only once that is durable. */
     if (l->first_segment >= l->sealed_segment && l->scrubbed < l->sealed_index && fsync(l->dir_fd) == 0) {
         l->scrubbed = l->sealed_index;
     }
@@ -324,6 +355,8 @@ static void put_waiting(struct kl__raft_log *l, struct kl_task **done) {
         put(l, (struct kl__record){.kind = KL__RECORD_VOTE, .term = l->term, .index = l->vote});
         l->vote_waits = false;
     }
+
+    /* No append overtakes a vote, because recovery rejects an entry whose term is higher than the stored term. */
     while (l->appends && !l->vote_waits) {
         struct job *j = KL_CONTAINER_OF(l->appends, struct job, task);
         if (!reserve_space(l, bytes_of_append(l, j), for_votes)) {
@@ -345,6 +378,8 @@ static void process_job(struct kl__raft_log *l, struct job *j, struct kl_task **
         l->appends_end = &j->task.next;
         return;
     }
+
+    /* Callers rely on the order of jobs: a vote also makes the earlier appends durable, if they fit on the disk. */
     put_waiting(l, done);
     if (j->kind == JOB_VOTE) {
         l->term = j->term;
@@ -367,6 +402,8 @@ static uint64_t end_jobs(struct kl__raft_log *l, struct kl_task *first) {
         struct job *j = KL_CONTAINER_OF(first, struct job, task);
         first = first->next;
         number = KL_MAX(number, j->number);
+
+        /* The result is on the stack of kl__raft_log_vote, which may return as soon as the lock is released. */
         if (j->result) {
             pthread_mutex_lock(&l->lock);
             *j->result = l->err.rc == KL_OK && !l->vote_waits ? 1 : -1;
@@ -387,6 +424,7 @@ static void do_jobs(struct kl__raft_log *l, struct kl_task *first) {
     if (!first) {
         (void)(l->fd < 0 ? allocate_next(l, 0) : reserve_space(l, 0, 0));
     }
+
     for (struct kl_task *next; first; first = next) {
         next = first->next;
         process_job(l, KL_CONTAINER_OF(first, struct job, task), &done);
@@ -395,15 +433,23 @@ static void do_jobs(struct kl__raft_log *l, struct kl_task *first) {
     if (l->fd >= 0 && l->err.rc == KL_OK && l->synced_to != kl__position(l->segment, l->at)) {
         sync_segment(l);
     }
+
+    /* Publish the level before a waiting thread is woken, because the caller of a rejected vote uses it to find out
+     * when the vote has been written. */
     if (l->appends || l->vote_waits) {
         l->space = KL_SPACE_NONE;
     } else {
         l->space = l->lacks_reserve ? KL_SPACE_LOW : KL_SPACE_AMPLE;
     }
+
+    /* The node acknowledges entries to the leader, or counts them toward a quorum, because of this callback. */
     uint64_t number = end_jobs(l, done);
     if (number && l->err.rc == KL_OK) {
+        KL_ASSERT(l->synced_to == kl__position(l->segment, l->at));
         l->synced(l->ctx, number);
     }
+
+    /* This comes last, so that it does not delay the commits of these jobs. */
     if (l->err.rc == KL_OK && l->fd >= 0) {
         prefill_next(l);
     }
@@ -502,9 +548,14 @@ unsigned kl__raft_log_read(struct kl__raft_log *l, uint64_t index, struct kl__en
     if (!found) {
         return 0;
     }
+
+    /* The file is read without the lock. If compaction deletes or recycles it meanwhile, open() or the checksums fail,
+     * and fewer entries are returned. */
     uint32_t segment = (uint32_t)(x.from >> 32);
     kl_autofree char *path = kl__segment_path(l->dir, segment), *bytes = kl_xmalloc(x.to - x.from);
     int fd = open(path, O_RDONLY | O_CLOEXEC);
+
+    /* The codec needs the first record, which holds the key header of an encrypted segment. */
     char start[KL__KEY_RECORD_BYTES];
     struct kl__segment_codec codec = {.segment = segment, .keys = l->keys};
     struct kl_slice left = read_at(fd, start, sizeof(start), 0);
@@ -520,6 +571,7 @@ unsigned kl__raft_log_read(struct kl__raft_log *l, uint64_t index, struct kl__en
             ret_entries[got++] = kl__entry_new(r.type, (struct kl_position){r.index, r.term}, &copy);
         }
     }
+
     kl__segment_codec_deinit(&codec);
     if (fd >= 0) {
         close(fd);
@@ -535,6 +587,7 @@ void kl__raft_log_close(struct kl__raft_log *l) {
     if (l->runs) {
         pthread_join(l->thread, NULL);
     }
+
     drop_next(l);
     for (int i = 0, fds[] = {l->fd, l->dir_fd}; i < 2; i++) {
         if (fds[i] >= 0) {

@@ -74,8 +74,11 @@ static enum kl_rc replay_segment(struct kl__raft_log *l, uint32_t segment, struc
         .segment = segment, .keys = l->keys};
     struct kl_slice left = bytes;
     enum kl_rc rc;
+
     for (l->at = 0; (rc = kl__segment_get(&codec, l->at, &left, &r)) == KL_OK; l->at = bytes.len - left.len) {
         uint64_t from = kl__position(segment, l->at);
+
+        /* A segment's first record states where the previous segment ended, which reveals a lost tail there. */
         if (l->at == 0 && segment > l->first_segment && r.synced != l->synced_to) {
             return fail_corrupt(l, l->synced_to, err);
         }
@@ -83,11 +86,18 @@ static enum kl_rc replay_segment(struct kl__raft_log *l, uint32_t segment, struc
             return fail_corrupt(l, from, err);
         }
     }
+
+    /* The valid records end here. That is the end of the segment, unless the next record is not authentic, or a later
+     * record shows that more had been synced. */
     uint64_t end = kl__position(segment, l->at);
     if (rc != KL_E_END || was_synced(bytes, segment, l->at)) {
         return fail_corrupt(l, end, err);
     }
-    l->synced_to = l->at > 0 || segment < l->segment ? end : l->synced_to;
+
+    /* An empty last segment is replaced by the next new one, which must then refer to the end of its predecessor. */
+    if (l->at > 0 || segment < l->segment) {
+        l->synced_to = end;
+    }
     return KL_OK;
 }
 
@@ -116,37 +126,38 @@ static enum kl_rc read_segment(struct kl__raft_log *l, uint32_t segment, struct 
 }
 
 enum kl_rc kl__raft_log_replay(struct kl__raft_log *l, kl__raft_log_each *each, void *ctx, struct kl_err *err) {
-    struct kl_buf file;
-    enum kl_rc rc = KL_OK;
+    kl_auto_buf file = {0};
     kl_buf_init(&file, LARGEST_SEGMENT);
-    for (uint32_t i = l->first_segment; rc == KL_OK && l->segment && i <= l->segment; i++) {
-        rc = read_segment(l, i, &file, err);
-        rc = rc == KL_OK ? replay_segment(l, i, kl_buf_view(&file), each, ctx, err) : rc;
+    for (uint32_t i = l->first_segment; l->segment && i <= l->segment; i++) {
+        KL_TRY(read_segment(l, i, &file, err));
+        KL_TRY(replay_segment(l, i, kl_buf_view(&file), each, ctx, err));
     }
-    kl_buf_deinit(&file);
-    if (rc == KL_OK && l->segment) {
-        rc = end_last_segment(l, err);
+
+    /* After a crash of the process alone, the last records may exist only in the page cache. The core treats every
+     * replayed entry as stored, so they must be synced before it starts. */
+    if (l->segment) {
+        KL_TRY(end_last_segment(l, err));
     }
-    if (rc == KL_OK) {
-        KL_ASSERT(kl_thread_start(&l->thread, kl__raft_log_run, l) == 0);
-        l->runs = true;
-    }
-    return rc;
+
+    KL_ASSERT(kl_thread_start(&l->thread, kl__raft_log_run, l) == 0);
+    l->runs = true;
+    return KL_OK;
 }
 
 uint64_t kl__raft_log_commit(const struct kl__raft_log *l) { return l->replayed_commit; }
 
 /* Reads the latest term and vote. Every segment starts with a vote record, so the last non-empty segment has them. */
 static enum kl_rc find_vote(struct kl__raft_log *l, struct kl__raft_log_state *state, struct kl_err *err) {
-    struct kl_buf file;
-    struct kl__record r;
-    enum kl_rc rc = KL_OK;
+    kl_auto_buf file = {0};
     kl_buf_init(&file, LARGEST_SEGMENT);
-    for (uint32_t i = l->segment; rc == KL_OK && state->term == 0 && i >= l->first_segment && i > 0; i--) {
-        rc = read_segment(l, i, &file, err);
+    for (uint32_t i = l->segment; state->term == 0 && i >= l->first_segment && i > 0; i--) {
+        KL_TRY(read_segment(l, i, &file, err));
+
+        /* An invalid record just ends this search. kl__raft_log_replay reports it later if it is corruption. */
         struct kl_slice left = kl_buf_view(&file);
         struct kl__segment_codec codec = {.segment = i, .keys = l->keys};
-        while (rc == KL_OK && kl__segment_get(&codec, file.len - left.len, &left, &r) == KL_OK) {
+        struct kl__record r;
+        while (kl__segment_get(&codec, file.len - left.len, &left, &r) == KL_OK) {
             if (r.kind == KL__RECORD_VOTE) {
                 state->term = r.term;
                 state->vote = r.index;
@@ -154,30 +165,32 @@ static enum kl_rc find_vote(struct kl__raft_log *l, struct kl__raft_log_state *s
         }
         kl__segment_codec_deinit(&codec);
     }
-    kl_buf_deinit(&file);
-    return rc;
+    return KL_OK;
 }
 
 /* Reads and verifies the file `base`, which holds Raft's snapshot metadata. Leaves *base unchanged if the file does not
  * exist. */
 static enum kl_rc find_base(const struct kl__raft_log *l, struct kl__raft_log_base *base, struct kl_err *err) {
     kl_autofree char *path = kl_xprintf("%s/base", l->dir);
-    struct kl_buf file = {0};
-    struct kl_reader r;
-    enum kl_rc rc = kl_path_exists(path) ? kl_file_read(path, WRITE_BYTES, &file, err) : KL_E_END;
-    if (rc == KL_OK) {
-        kl_reader_init(&r, kl_buf_view(&file));
-        base->at.index = kl_read_le64(&r);
-        base->at.term = kl_read_le64(&r);
-        base->members_index = kl_read_le64(&r);
-        kl_buf_slice(&base->members, kl_read_bytes(&r, file.len < 32 ? SIZE_MAX : file.len - 32));
-        uint64_t sum = kl_read_le64(&r);
-        if (r.failed || sum != XXH3_64bits(file.data, file.len - 8)) {
-            rc = kl_fail(err, KL_E_CORRUPT, "file \"%s\" is corrupt", path);
-        }
+    if (!kl_path_exists(path)) {
+        return KL_OK;
     }
-    kl_buf_deinit(&file);
-    return rc == KL_E_END ? KL_OK : rc;
+    kl_auto_buf file = {0};
+    KL_TRY(kl_file_read(path, WRITE_BYTES, &file, err));
+
+    /* The membership has no length field. It is what remains besides the three numbers and the checksum. */
+    const size_t fixed_bytes = 4 * sizeof(uint64_t);
+    struct kl_reader r;
+    kl_reader_init(&r, kl_buf_view(&file));
+    base->at.index = kl_read_le64(&r);
+    base->at.term = kl_read_le64(&r);
+    base->members_index = kl_read_le64(&r);
+    kl_buf_slice(&base->members, kl_read_bytes(&r, file.len < fixed_bytes ? SIZE_MAX : file.len - fixed_bytes));
+    uint64_t sum = kl_read_le64(&r);
+    if (r.failed || sum != XXH3_64bits(file.data, file.len - sizeof(sum))) {
+        return kl_fail(err, KL_E_CORRUPT, "file \"%s\" is corrupt", path);
+    }
+    return KL_OK;
 }
 
 /* Scans the log directory for the lowest and highest segment numbers. */
@@ -198,6 +211,23 @@ static enum kl_rc find_segments(struct kl__raft_log *l, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Opens the directory, and reads its segment numbers, keys, base and vote. */
+static enum kl_rc load_state(struct kl__raft_log *l, const struct kl_master_key *master_key,
+    struct kl__raft_log_state *state, struct kl_err *err) {
+    l->dir_fd = open(l->dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
+    if (l->dir_fd < 0) {
+        return kl_fail(err, KL_E_IO, "cannot open \"%s\": %s", l->dir, strerror(errno));
+    }
+    KL_TRY(find_segments(l, err));
+
+    kl_autofree char *sample = l->segment > 0 ? kl__segment_path(l->dir, l->segment) : NULL;
+    KL_TRY(kl_keyset_open(master_key, l->dir, sample, &l->keys, err));
+    l->codec.keys = l->keys;
+
+    KL_TRY(find_base(l, &state->base, err));
+    return find_vote(l, state, err);
+}
+
 enum kl_rc kl__raft_log_open(const struct kl__raft_log_options *o, struct kl__raft_log_state *ret_state,
     struct kl__raft_log **ret, struct kl_err *err) {
     KL_TRY(kl_dir_create(o->dir, 0700, err));
@@ -211,18 +241,12 @@ enum kl_rc kl__raft_log_open(const struct kl__raft_log_options *o, struct kl__ra
     l->first_segment = 1;
     l->fd = l->next_fd = -1;
     l->appends_end = &l->appends;
-    l->dir_fd = open(o->dir, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     kl_mailbox_init(&l->jobs, JOBS);
     pthread_mutex_init(&l->lock, NULL);
     pthread_cond_init(&l->voted, NULL);
     kl_buf_init(&l->out, LARGEST_SEGMENT);
-    enum kl_rc rc = l->dir_fd < 0 ? kl_fail(err, KL_E_IO, "cannot open \"%s\": %s", o->dir, strerror(errno)) : KL_OK;
-    rc = rc == KL_OK ? find_segments(l, err) : rc;
-    kl_autofree char *sample = l->segment > 0 ? kl__segment_path(l->dir, l->segment) : NULL;
-    rc = rc == KL_OK ? kl_keyset_open(o->master_key, l->dir, sample, &l->keys, err) : rc;
-    l->codec.keys = l->keys;
-    rc = rc == KL_OK ? find_base(l, &state.base, err) : rc;
-    rc = rc == KL_OK ? find_vote(l, &state, err) : rc;
+
+    enum kl_rc rc = load_state(l, o->master_key, &state, err);
     if (rc != KL_OK) {
         kl_buf_deinit(&state.base.members);
         kl__raft_log_close(l);

@@ -66,6 +66,9 @@ void kl__reads_on_response(struct kl__reads *r, uint64_t ticket, uint64_t index)
          * before the machine rebooted. */
         return;
     }
+
+    /* A response covers only the reads that arrived before its request was sent. A later read may need a commit that
+     * the leader made after it had responded. */
     r->acked_ticket = KL_MAX(r->acked_ticket, ticket);
     for (struct kl__read *read = r->first; read; read = read->next) {
         if (!read->from && read->ticket && (read->ticket <= ticket || kl_fault("reads.later_question"))) {
@@ -77,35 +80,52 @@ void kl__reads_on_response(struct kl__reads *r, uint64_t ticket, uint64_t index)
 /* Completes the read if it is ready or has failed, by posting its task or responding to the follower. Returns true if
  * the read can be freed. */
 static bool finish(struct kl__reads *r, struct kl__read *read, const struct kl__reads_view *v) {
-    bool late = v->now_ms - read->arrived_ms >= r->timeout_ms || (read->for_leader && !v->is_leader);
+    bool timed_out = v->now_ms - read->arrived_ms >= r->timeout_ms;
+    bool fails = timed_out || (read->for_leader && !v->is_leader);
+
+    /* A follower needs only the index. It is not notified of a failure, because it repeats its request. */
     if (read->from) {
         if (read->index) {
             r->ops->send_index(r->ctx, read->from, read->ticket, read->index);
         }
-        return read->index || late;
+        return read->index || fails;
     }
+
+    /* A node with a full disk cannot apply the entries that it lacks, so it does not wait for them. */
     bool ok = read->index && read->index <= v->applied;
-    late = late || (read->index && v->is_full);
+    if (!ok && !fails && !(read->index && v->is_full)) {
+        return false;
+    }
+
+    /* The barrier proves freshness as of its arrival, and not as of now. */
     if (ok && read->arrived_ms > r->caught_up_ms) {
         r->caught_up_ms = read->arrived_ms;
     }
-    if ((ok || late) && read->then) {
+    if (read->then) {
         kl_histogram_ns(&r->took_ns, kl_clock_mono_ns() - read->arrived_ns);
         *read->ret_ok = ok;
         r->ops->post(read->loop, read->then);
     }
-    return ok || late;
+    return true;
 }
 
 /* On the leader, assigns the read index if leadership is confirmed, and otherwise starts a heartbeat round. Returns
  * true if the round must wait for the next millisecond, because messages with the read's timestamp may have been sent
  * before it arrived. */
 static bool confirm_leadership(struct kl__reads *r, struct kl__read *read, const struct kl__reads_view *v) {
-    if (v->now_ms < v->lease_ms || read->arrived_ms < v->quorum_ack_ms) {
+    /* Either condition proves that no later leader had committed anything when the read arrived. */
+    bool has_lease = v->now_ms < v->lease_ms;
+    bool is_confirmed = read->arrived_ms < v->quorum_ack_ms;
+    if (has_lease || is_confirmed) {
         read->index = v->commit_index;
-    } else if (read->arrived_ms == v->now_ms) {
+        return false;
+    }
+    if (read->arrived_ms == v->now_ms) {
         return true;
-    } else if (r->round_ms <= read->arrived_ms) {
+    }
+
+    /* One round serves all reads that arrived before it. */
+    if (r->round_ms <= read->arrived_ms) {
         r->round_ms = v->now_ms;
         r->ops->send_heartbeats(r->ctx);
     }
@@ -118,12 +138,15 @@ static void request_read_index(struct kl__reads *r, const struct kl__reads_view 
     if (in_flight || v->leader == 0) {
         return;
     }
-    /* derive the request id from the time since boot, so that it exceeds the ids used before a process restart */
+
+    /* Derive the request id from the time since boot, so that it exceeds the ids used before a process restart. */
     r->ticket = KL_MAX(r->ticket + 1, (uint64_t)v->now_ms << 16);
     r->leader = v->leader;
     r->requested_ms = v->now_ms;
     for (struct kl__read *read = r->first; read; read = read->next) {
-        read->ticket = read->from || read->index ? read->ticket : r->ticket;
+        if (!read->from && !read->index) {
+            read->ticket = r->ticket;
+        }
     }
     r->ops->request_index(r->ctx, v->leader, r->ticket);
 }
@@ -144,6 +167,8 @@ bool kl__reads_advance(struct kl__reads *r, const struct kl__reads_view *v) {
         }
         r->end = at;
     }
+
+    /* This includes reads that arrived while this node was still the leader. */
     if (unknown && !v->is_leader) {
         request_read_index(r, v);
     }

@@ -258,7 +258,9 @@ enum kl_rc kl_raft_recover(const struct kl_raft_options *o, struct kl_recovered 
     if (rc == KL_E_CORRUPT) {
         kl_err_hint(err, "Run the recovery on another node, or restore a backup into a new cluster.");
     }
-    rc = rc == KL_OK ? begin_incarnation(&r, ret->last.index + 1, err) : rc;
+    if (rc == KL_OK) {
+        rc = begin_incarnation(&r, ret->last.index + 1, err);
+    }
     ret->incarnation = r.identity.incarnation.number;
     kl__raft_log_close(r.log);
     kl_buf_deinit(&r.state.base.members);

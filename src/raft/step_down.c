@@ -14,15 +14,18 @@ void kl__node_finish_proposal(struct kl_raft *c, enum kl_rc result) {
     }
 }
 
-/* The engine is notified before the writer is woken, so that no command can run in between as if this node were still
- * the leader. */
 void kl__node_step_down(struct kl_raft *c) {
+    /* Readers test the lease on their own threads, so it ends at once, whereas the role change waits in the writer's
+     * mailbox. */
     atomic_store(&c->shared.lease_ms, 0);
     if (c->delivery.engine_term) {
         c->ops->role(c->ctx, false, c->delivery.engine_term);
         c->delivery.engine_term = 0;
         c->shared.leader_since_ms = 0;
     }
+
+    /* A pending entry may have reached other nodes, so a leader can still commit it. The writer is woken last, because
+     * kl_raft_commit promises that the role change has been reported by then. */
     kl__node_finish_proposal(c, KL_E_COMMIT_UNKNOWN);
 }
 
