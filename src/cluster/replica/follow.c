@@ -95,6 +95,8 @@ static enum kl_rc apply_record(struct follow *f, uint32_t id, const struct kl_op
     if (f->owner.kind == NULL || f->owner.kind->id != id) {
         f->owner = kl__kind_find(f->engine, id);
     }
+
+    /* An unknown record may need an update of state in memory, so storing it silently could give wrong results. */
     const struct kl__record_kind *kind = f->owner.kind;
     if (kind == NULL && op->cf == KL_CF_META) {
         return kl_fail(err, KL_E_UNSUPPORTED,
@@ -103,6 +105,7 @@ static enum kl_rc apply_record(struct follow *f, uint32_t id, const struct kl_op
     if (kind == NULL || kind->apply == NULL) {
         return KL_OK;
     }
+
     f->replicated = (struct kl__replicated){f->engine, &f->writer->scratch, &f->entry, &f->pending[f->owner.module]};
     return kind->apply(&f->replicated, op, err);
 }
@@ -131,10 +134,13 @@ static enum kl_rc read_flush(struct follow *f, const struct kl_op *op, struct kl
     if (t == NULL || f->engine->options.listener.flushed == NULL || kl_slice_eq(op->value, KL__NO_SEGMENT)) {
         return KL_OK;
     }
+
+    /* The entry is not stored yet, so this is the end of the segments before it. */
     KL_TRY(kl__watermark(&(struct kl__partition){.engine = f->engine, .table = t, .scope = e->scope}, &watermark, err));
     if (last <= watermark) {
         return KL_OK;
     }
+
     enum kl_rc rc = kl_segment_decode(op->value, last, &f->writer->scratch, &s);
     if (rc != KL_OK) {
         return kl_fail(err, rc, "a segment record of table %s is corrupt", t->qualified.ptr);
@@ -172,13 +178,17 @@ static void record_key(struct follow *f, const struct kl_op *op) {
 
 /* Adds an operation to the batch, and records the in-memory updates that it requires. */
 static enum kl_rc apply_op(struct follow *f, const struct kl_op *op, struct kl_err *err) {
+    /* Later steps decode these keys without checking their length. */
     bool by_seq = op->kind == KL_OP_PUT && (op->cf == KL_CF_ROW || op->cf == KL_CF_SEG);
     if (by_seq && op->key.len != sizeof(int64_t)) {
         return kl_fail(err, KL_E_CORRUPT,
             "the log contains a row or segment of table %u without a valid sequence number", f->entry.id);
     }
+
+    /* Every operation is stored as it is. The rest of this function affects only state in memory. */
     KL_TRY(kl_entry_apply(&f->entry, op, f->batch, err));
     kl__repair_collect(&f->files, &f->entry, op);
+
     switch (op->cf) {
     case KL_CF_META:
         return apply_record(f, op->key.len > 0 ? (uint8_t)op->key.ptr[0] : 0, op, err);
@@ -220,30 +230,36 @@ static struct kl_slice seq_key(const int64_t *seq) { return kl_slice(seq, sizeof
  * entries and reads wait for this entry, and a slow storage must not delay them once per row. */
 static bool has_time(struct follow *f) {
     int64_t now_ns = kl_clock_mono_ns();
-    f->until.deadline_ns = f->until.deadline_ns != 0 ? f->until.deadline_ns : now_ns + OLD_ROWS_NS;
+    if (f->until.deadline_ns == 0) {
+        f->until.deadline_ns = now_ns + OLD_ROWS_NS;
+    }
     return now_ns < f->until.deadline_ns;
 }
 
 /* Returns the row version that c replaces, from this entry, the hot store or an archived segment. Returns an empty
  * slice if it cannot be read, and the listener then receives the change without an old row. */
 static struct kl_slice find_old_row(struct follow *f, const struct kl_change *c) {
-    const struct kl__partition partition = {
-        .engine = f->engine, .table = c->table, .scope = f->entry.scope, .until = &f->until};
+    /* A version that this entry has written is not in the store yet. */
     uintptr_t change_number = (uintptr_t)kl_map_get(&f->rows, seq_key(&c->prev_seq));
-    struct kl_slice found = KL_SLICE_NONE;
-    struct kl_pinned p;
-    struct kl_block *block;
-    struct kl_key key;
-    struct kl_err err;
     if (change_number > 0) {
         return f->writer->changes[change_number - 1].new_row;
     }
+
+    const struct kl__partition partition = {
+        .engine = f->engine, .table = c->table, .scope = f->entry.scope, .until = &f->until};
+    kl_auto_pinned hot = {0};
+    struct kl_key key;
+    struct kl_err err;
     kl_key_row(&key, &partition.scope, c->table->id, c->prev_seq);
-    if (kl_kv_get(f->engine->options.store, NULL, KL_CF_ROW, kl_key_view(&key), &p, &err) == KL_OK) {
-        found = kl_arena_dup(&f->writer->scratch, p.value);
-        kl_pinned_release(&p);
-    } else if (kl__may_have_segments(f->engine, c->table->id) && has_time(f) &&
-               kl__cold_row(&partition, c->prev_seq, &block, &found, &err) == KL_OK) {
+    if (kl_kv_get(f->engine->options.store, NULL, KL_CF_ROW, kl_key_view(&key), &hot, &err) == KL_OK) {
+        return kl_arena_dup(&f->writer->scratch, hot.value);
+    }
+
+    /* Errors are ignored, because an unavailable storage must not keep this node from applying the entry. */
+    struct kl_slice found = KL_SLICE_NONE;
+    struct kl_block *block;
+    if (kl__may_have_segments(f->engine, c->table->id) && has_time(f) &&
+        kl__cold_row(&partition, c->prev_seq, &block, &found, &err) == KL_OK) {
         found = kl_arena_dup(&f->writer->scratch, found);
         kl_block_release(block);
     }
@@ -265,6 +281,7 @@ static enum kl_rc record_row(struct follow *f, const struct kl_op *op, struct kl
     if (op->cf != KL_CF_ROW || op->kind != KL_OP_PUT || is_copy(f)) {
         return KL_OK;
     }
+
     c.table = kl_cat_table_by_id(f->cat, e->id);
     c.seq = kl_key_row_seq(op->key);
     if (kl_row_head(op->value, c.seq, &head) != KL_OK) {
@@ -273,12 +290,16 @@ static enum kl_rc record_row(struct follow *f, const struct kl_op *op, struct kl
     if (c.table == NULL) { /* the table is still being restored, so no query can refer to it yet */
         return KL_OK;
     }
+
+    /* The log has no record of the statement, so the kind of change is derived from the row's header. */
     c.prev_seq = head.prev_seq;
     if (head.tombstone) {
         c.op = KL_CHANGE_DELETE;
     } else {
         c.op = head.prev_seq != 0 ? KL_CHANGE_UPDATE : KL_CHANGE_INSERT;
     }
+
+    /* kl__writer_change copies the rows, so the scratch memory of the old row can be reused for the next one. */
     struct kl_arena_mark mark = kl_arena_mark(&f->writer->scratch);
     if (has_listener(f, &c)) {
         c.old_row = c.prev_seq != 0 ? find_old_row(f, &c) : KL_SLICE_NONE;
@@ -317,6 +338,8 @@ static void publish_catalog(struct follow *f, int64_t seq) {
     struct kl_engine *e = f->engine;
     kl_catalog_publish(e->options.catalog);
     f->drafting = false;
+
+    /* The writer still holds the old catalog, until kl__writer_refresh below. */
     for (struct kl_cat_diff d = {0}; kl_cat_diff(f->writer->cat, f->cat, &d);) {
         if (d.old_table != NULL && d.new_table != NULL && d.new_table->type == KL_TABLE_STREAM) {
             /* Restart the relay, which replicates STREAM rows outside the log, because rows in transit from the leader
@@ -330,6 +353,7 @@ static void publish_catalog(struct follow *f, int64_t seq) {
             }
         }
     }
+
     kl__tables_changed(e, f->writer->cat, f->cat, seq);
     kl__writer_refresh(f->writer);
 }
@@ -356,10 +380,8 @@ static enum kl_rc wait_for_disk_space(const struct follow *f, struct kl_err *err
     if (kl_kv_is_writable(e->options.store)) {
         return KL_OK;
     }
-    struct kl_batch *batch = kl_batch_new(e->options.store);
-    enum kl_rc rc = kl__apply_commits(e, &(struct kl_commit){KL_SHARD_META, batch, 0}, 1, err);
-    kl_batch_free(batch);
-    return rc;
+    kl_auto_batch *batch = kl_batch_new(e->options.store);
+    return kl__apply_commits(e, &(struct kl_commit){KL_SHARD_META, batch, 0}, 1, err);
 }
 
 /* Commits the entry's batch and advances each shard's _seq. Then publishes any catalog change, and reports flushes and
@@ -367,19 +389,27 @@ static enum kl_rc wait_for_disk_space(const struct follow *f, struct kl_err *err
 static enum kl_rc commit_entry(struct follow *f, const struct kl_position *at, struct kl_err *err) {
     const struct kl_commit commit = {KL_SHARD_META, f->batch, f->last_seq};
     const int64_t seq = f->engine->shards[KL_SHARD_META].last_seq; /* highest _seq as of the previous entry */
+
+    /* wait_for_disk_space may store e->replication.applied, which must therefore still be the previous position.
+     * Otherwise a restart could skip this entry. */
     if (f->drafting) {
         KL_TRY(wait_for_disk_space(f, err));
     }
+
+    /* The position is stored in the same write as the batch, so after a crash the store has both or neither. */
     f->engine->replication.applied = *at;
     if (f->drafting) {
-        /* mark the catalog change as pending first, because the commit may contain rows that use the new definitions */
+        /* Announce the catalog change first, because the commit may contain rows that use the new definitions. */
         kl_catalog_announce(f->engine->options.catalog);
     }
     KL_TRY(kl__apply_commits(f->engine, &commit, 1, err));
+
+    /* If this node becomes the leader, its _seq values must exceed those in the log, even if its clock is behind. */
     for (unsigned i = 0; i < f->engine->n_shards; i++) {
         f->engine->shards[i].last_seq = KL_MAX(f->engine->shards[i].last_seq, f->last_seq);
     }
     kl_snowflake_observe(f->engine->options.ids, f->last_seq);
+
     if (f->drafting) {
         publish_catalog(f, seq);
     }
@@ -410,11 +440,14 @@ static enum kl_rc apply_entry(
     struct kl__partition_cache *cache = f->engine->cache.partitions;
     KL_TRY(read_entry(f, bytes, apply_op, err));
     KL_TRY(read_rows(f, bytes, err));
+
+    /* The cached partitions must have the changes before any reader can see them in the store. */
     struct kl__cache_commit cached = {.changes = w->changes, .n = w->n_changes};
     kl__cache_commit_begin(cache, &cached);
     enum kl_rc rc = commit_entry(f, at, err);
     kl__cache_commit_end(cache, &cached, rc == KL_OK);
     KL_TRY(rc);
+
     kl__format_adopt(f->engine, f->format);
     kl__repair_enqueue(f->engine->replica->repair, &f->files);
     for (size_t i = 0; i < f->engine->registry.n; i++) {
@@ -429,12 +462,18 @@ enum kl_rc kl__follow(struct kl__writer *w, struct kl_slice entry, const struct 
     struct follow f = {.writer = w, .engine = w->engine, .batch = w->engine->shards[KL_SHARD_META].batch};
     struct kl_map *const maps[] = {&f.catalog, &f.erased, &f.flushes, &f.files, &f.rows};
     KL_ASSERT(w->engine->n_writers == 1 && w->n_changes == 0 && kl_batch_count(f.batch) == 0);
+
     enum kl_rc rc = apply_entry(&f, entry, at, err);
     if (f.drafting) {
         kl_catalog_abort(w->engine->options.catalog);
     }
-    w->n_changes = rc == KL_OK ? w->n_changes : 0;
+
+    /* Ending the batch reports its changes to live queries, which must not receive those of a failed entry. */
+    if (rc != KL_OK) {
+        w->n_changes = 0;
+    }
     kl__writer_end_batch(w);
+
     kl_batch_clear(f.batch);
     kl_arena_reset(&w->scratch);
     for (size_t i = 0; i < KL_LEN(maps); i++) {

@@ -7,7 +7,9 @@
  *
  * Each node initializes its store with its own records. The first leader replicates its records as the first log entry,
  * and they replace those of the other nodes. The data of a former standalone server is in no log entry, so the other
- * nodes receive it by snapshot transfer. */
+ * nodes receive it by snapshot transfer.
+ *
+ * raft/README.md explains why no acknowledged commit is lost, although the store has no write-ahead log. */
 #include "raft/history.h"
 #include "ddl/upgrade.h"
 #include "cluster/replica/follow.h"
@@ -45,7 +47,9 @@ enum kl_rc kl__resume_leader_work(struct kl_engine *e, struct kl_err *err) {
      * delete that data. */
     struct kl_snapshot *before = kl_snapshot_take(e->options.store);
     enum kl_rc rc = kl__jobs_start(e->jobs, true, err);
-    rc = rc == KL_OK ? kl__cleanup_resume(e, before, err) : rc;
+    if (rc == KL_OK) {
+        rc = kl__cleanup_resume(e, before, err);
+    }
     kl_snapshot_release(e->options.store, before);
     KL_TRY(rc);
 
@@ -91,6 +95,8 @@ static enum kl_rc store_copied_entry(struct kl_engine *e, const struct kl_raft_e
 static enum kl_rc restart_for_copy(struct kl_engine *e, struct kl_err *err) {
     kl_autofree char *graphs = kl_xprintf("%s/vectors", e->options.data_dir);
     (void)kl_dir_remove(graphs); /* they were derived from the old rows */
+
+    /* The next startup chooses its mode from the store before it replays the log, so this entry must be flushed. */
     KL_TRY(kl_kv_flush(e->options.store, KL_CF_META, err));
     kl_log_info(TARGET, "restarting because group %u %s the global data", kl__own_group(e),
         kl__is_joining(e) ? "has copied" : "must copy");
@@ -107,6 +113,7 @@ static void apply_entry(struct kl_engine *e, const struct kl_raft_entry *x) {
     if (e->replication.broken || x->at.index <= e->replication.applied.index) {
         return;
     }
+
     kl_err_clear(&err);
     enum kl_rc rc = KL_OK;
     if (x->bytes.len > 0) {
@@ -115,21 +122,30 @@ static void apply_entry(struct kl_engine *e, const struct kl_raft_entry *x) {
     if (rc == KL_OK && kl__lacks_global_data(e) != kl__is_joining(e)) {
         rc = restart_for_copy(e, &err);
     }
+
+    /* A committed entry cannot be skipped, or this node would differ from the others. It applies nothing more, and a
+     * restart tries the entry again. */
     if (rc != KL_OK) {
         e->follows = true;
         e->replication.broken = true;
         kl__leave_cluster(e, &err);
         return;
     }
+
+    /* This releases read barriers, so it comes after the store and the state in memory have been updated. */
     e->replication.applied = x->at; /* empty entries advance the applied position too */
     kl_raft_applied(e->cluster, x->at);
 }
 
 enum kl_rc kl__commit_entry(struct kl_engine *e, struct kl_slice entry, struct kl_err *err) {
+    /* A joining group rejects ordinary writes, so e->follows stays set on its leader, which must still commit the
+     * copy. */
     if (!e->replication.leads || e->replication.broken || (e->follows && !kl__is_joining(e))) {
         return kl__fail_not_leader(e, err);
     }
     KL_TRY(kl_raft_check_disk_space(e->cluster, KL_SPACE_LOW, err));
+
+    /* kl_raft_commit takes over the memory of its argument, and the entry is needed again afterward. */
     struct kl_raft_entry committed = {.bytes = entry};
     struct kl_buf copy;
     kl_buf_init(&copy, entry.len + 1);
@@ -141,6 +157,9 @@ enum kl_rc kl__commit_entry(struct kl_engine *e, struct kl_slice entry, struct k
         e->follows = true; /* as in kl__replicate */
     }
     KL_TRY(rc);
+
+    /* The `committed` callback omits a node's own proposal. */
+    KL_ASSERT(committed.at.index > e->replication.applied.index);
     apply_entry(e, &committed);
     if (e->replication.out_of_cluster) {
         return kl_fail(err, KL_E_COMMIT_UNKNOWN, "the cluster committed the entry, but this node could not store it");
@@ -150,6 +169,8 @@ enum kl_rc kl__commit_entry(struct kl_engine *e, struct kl_slice entry, struct k
 
 static void run_committed(struct kl_task *t) {
     struct cluster_event *x = KL_CONTAINER_OF(t, struct cluster_event, task);
+
+    /* Pending commands end first, because kl__follow needs an empty batch. */
     kl__writer_flush(&x->engine->writers[0]);
     for (size_t i = 0; i < x->n; i++) {
         apply_entry(x->engine, x->entries[i]);
@@ -169,14 +190,20 @@ static void on_committed(void *ctx, struct kl_raft_entry *const *entries, size_t
 
 /* Replicates this node's initial records as the cluster's first entry, if nothing has been committed yet. */
 static enum kl_rc bootstrap_cluster(struct kl_engine *e, struct kl_err *err) {
-    struct kl_batch *batch = e->shards[KL_SHARD_META].batch;
-    const struct kl_commit first = {KL_SHARD_META, batch, e->shards[KL_SHARD_META].last_seq};
+    /* A store without an applied log position holds the data of a former standalone server. */
     struct kl_position stored;
     enum kl_rc rc = kl_commit_log_applied(e->options.store, &stored, err);
-    if (rc != KL_OK || stored.index > 0) {
-        /* a store without an applied log position holds the data of a former standalone server */
-        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    if (rc == KL_E_NOT_FOUND) {
+        return KL_OK;
     }
+    KL_TRY(rc);
+
+    /* A new leader has applied all commits, so position 0 proves that no earlier leader has committed its records. */
+    if (stored.index > 0) {
+        return KL_OK;
+    }
+
+    struct kl_batch *batch = e->shards[KL_SHARD_META].batch;
     struct kl_iter *it = kl_iter_new(e->options.store, &(struct kl_iter_options){.cf = KL_CF_META});
     for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
         if (!kl_record_is_local(kl_iter_key(it))) {
@@ -184,8 +211,15 @@ static enum kl_rc bootstrap_cluster(struct kl_engine *e, struct kl_err *err) {
         }
     }
     rc = kl_iter_end(it, KL_OK, err);
-    rc = rc == KL_OK ? kl__replicate(e, &first, 1, err) : rc;
-    rc = rc == KL_OK ? kl__commit(e, &first, 1, err) : rc;
+
+    /* The batch belongs to the writer, so it is cleared in any case. */
+    const struct kl_commit first = {KL_SHARD_META, batch, e->shards[KL_SHARD_META].last_seq};
+    if (rc == KL_OK) {
+        rc = kl__replicate(e, &first, 1, err);
+    }
+    if (rc == KL_OK) {
+        rc = kl__commit(e, &first, 1, err);
+    }
     kl_batch_clear(batch);
     return rc;
 }
@@ -209,12 +243,16 @@ static void become_leader(struct kl_engine *e) {
     if (kl__is_joining(e)) {
         return; /* the group creates no records of its own; see cluster/sharding/join.c */
     }
+
     struct kl_err err;
     kl_err_clear(&err);
     enum kl_rc rc = bootstrap_cluster(e, &err);
-    rc = rc == KL_OK ? kl__format_begin(e, &err) : rc;
-    bool is_retry = e->replica->leadership_pending;
+    if (rc == KL_OK) {
+        rc = kl__format_begin(e, &err);
+    }
+
     /* Retry after a failure, except after KL_E_COMMIT_UNKNOWN, which ends this node's leadership. */
+    bool is_retry = e->replica->leadership_pending;
     e->replica->leadership_pending = rc != KL_OK && rc != KL_E_COMMIT_UNKNOWN;
     if (rc != KL_OK) {
         if (!is_retry) {
@@ -222,6 +260,9 @@ static void become_leader(struct kl_engine *e) {
         }
         return;
     }
+
+    /* State that only a leader maintains has missed the commits of other leaders. It is reset before e->follows admits
+     * the first write. */
     for (unsigned i = 0; i < e->n_shards; i++) {
         free(e->shards[i].max_keys);
         e->shards[i].max_keys = NULL;
@@ -231,6 +272,8 @@ static void become_leader(struct kl_engine *e) {
         m->become_leader(e);
     }
     e->follows = false;
+
+    /* Resuming waits for the writer thread, so it must run on another one. */
     struct cluster_event *x = kl_xcalloc(1, sizeof(*x));
     x->engine = e;
     x->task.run = run_resume;
@@ -258,9 +301,11 @@ static void retry_leadership(struct kl_engine *e) {
 static void become_follower(struct kl_engine *e) {
     struct kl_err err;
     e->follows = true;
+
     /* Retain the whole Raft log, so that if this node is elected again, no entry is discarded before it knows which
      * entries backups have yet to archive. */
     kl_raft_retain_log(e->cluster, 0);
+
     KL__EACH_MODULE (m, e, become_follower) {
         m->become_follower(e);
     }
@@ -276,6 +321,8 @@ static void run_role(struct kl_task *t) {
     struct kl_engine *e = x->engine;
     kl__writer_flush(&e->writers[0]);
     kl__writer_refresh(&e->writers[0]);
+
+    /* A broken node has stopped applying entries, so it must not lead, even if it is elected. */
     if (x->is_leader != e->replication.leads && !e->replication.broken) {
         if (x->is_leader) {
             kl__relay_finish(e);
@@ -311,6 +358,7 @@ static enum kl_disk_space poll_disk_space(void *ctx) {
         e->replica->requested_restart = true;
         kill(getpid(), KL_ENGINE_RESTART);
     }
+
     if (kl_kv_is_writable(s)) {
         return KL_SPACE_AMPLE;
     }
@@ -363,9 +411,13 @@ static void store_applied_position(struct kl_shard_call *call) {
     struct position_call *n = KL_CONTAINER_OF(call, struct position_call, call);
     struct kl_engine *e = n->engine;
     const struct kl_commit empty = {KL_SHARD_META, e->shards[KL_SHARD_META].batch, e->replication.last_seq};
-    n->rc = e->replication.broken || e->replication.applied.index == 0
-                ? kl_fail(n->err, KL_E_AGAIN, "the store has not applied any log entry yet")
-                : kl_commit_log_apply(e->log, &e->replication.applied, &empty, 1, n->err);
+
+    /* The position of a broken node may name an entry that its store lacks. */
+    if (e->replication.broken || e->replication.applied.index == 0) {
+        n->rc = kl_fail(n->err, KL_E_AGAIN, "the store has not applied any log entry yet");
+    } else {
+        n->rc = kl_commit_log_apply(e->log, &e->replication.applied, &empty, 1, n->err);
+    }
     kl_batch_clear(empty.batch);
     kl__wait_done(&n->wait);
 }
@@ -414,7 +466,7 @@ static void serve_peer_requests(struct kl_engine *e) {
 
 /* Opens the cluster and registers the handlers for peer requests. Runs on the writer thread, so that thread cannot
  * process a cluster event before e->cluster is set. */
-static void run_join(struct kl_shard_call *call) {
+static enum kl_rc open_cluster(struct kl_engine *e, struct kl_raft_options *options, struct kl_err *err) {
     static const struct kl_raft_ops ops = {.committed = on_committed,
         .role = on_role,
         .failed = on_failed,
@@ -422,25 +474,33 @@ static void run_join(struct kl_shard_call *call) {
         .clock_went_back = on_clock,
         .snapshot_received = on_snapshot_received,
         .checkpoint = create_checkpoint};
-    struct join_call *j = KL_CONTAINER_OF(call, struct join_call, call);
-    struct kl_engine *e = j->engine;
-    struct kl_raft *c;
-    j->rc = kl_commit_log_applied(e->options.store, &e->replication.applied, j->err);
-    j->options.has_data = j->rc == KL_E_NOT_FOUND;
-    j->rc = j->options.has_data ? KL_OK : j->rc;
-    j->options.ops = &ops;
-    j->options.ctx = e;
-    j->options.applied = e->replication.applied;
-    j->rc = j->rc == KL_OK ? kl_raft_open(&j->options, &c, j->err) : j->rc;
-    if (j->rc == KL_OK) {
-        e->cluster = c;
-        kl_raft_retain_log(c, 0);
-        e->replica->repair = kl__repair_start(e);
-        e->replication.peer_pools = kl__peer_pools_new(j->options.commit_timeout_ms);
-        serve_peer_requests(e);
-        e->replication.relay_out = kl__relay_out_new(e, c);
-        e->replication.relay_in = kl__relay_in_start(e, c);
+
+    /* A crash may have taken the store back to an earlier position. Raft delivers the later entries again. */
+    enum kl_rc rc = kl_commit_log_applied(e->options.store, &e->replication.applied, err);
+    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+        return rc;
     }
+    options->has_data = rc == KL_E_NOT_FOUND;
+    options->applied = e->replication.applied;
+    options->ops = &ops;
+    options->ctx = e;
+
+    struct kl_raft *c;
+    KL_TRY(kl_raft_open(options, &c, err));
+    e->cluster = c;
+    kl_raft_retain_log(c, 0); /* as in become_follower */
+
+    e->replica->repair = kl__repair_start(e);
+    e->replication.peer_pools = kl__peer_pools_new(options->commit_timeout_ms);
+    serve_peer_requests(e);
+    e->replication.relay_out = kl__relay_out_new(e, c);
+    e->replication.relay_in = kl__relay_in_start(e, c);
+    return KL_OK;
+}
+
+static void run_join(struct kl_shard_call *call) {
+    struct join_call *j = KL_CONTAINER_OF(call, struct join_call, call);
+    j->rc = open_cluster(j->engine, &j->options, j->err);
     kl__wait_done(&j->wait);
 }
 

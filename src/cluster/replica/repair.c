@@ -361,6 +361,13 @@ static void remove_orphans(struct full_scan *s, struct kl_object_store *local) {
     }
 }
 
+/* Visits every record at s->snap that references a file. */
+static enum kl_rc scan_records(struct full_scan *s, struct kl_err *err) {
+    KL_TRY(scan_segments(s, err));
+    KL_TRY(scan_uploads(s, err));
+    return kl__garbage_each_at(s->repair->engine, s->snap, mark_referenced, s, err);
+}
+
 /* Scans the store for missing files, and deletes orphaned files. An orphan arises when a deposed leader finishes a file
  * after its successor has deleted the record. Orphans are recognized by name, and only in the storage `local`, because
  * other directories may also hold another database's files. The files are listed before the store catches up, so the
@@ -374,17 +381,17 @@ static enum kl_rc scan_store(struct full_scan *s, struct kl_object_store *local,
     }
     KL_TRY(kl__wait_current(e, err));
     s->snap = kl_snapshot_take(e->options.store);
-    enum kl_rc rc = scan_segments(s, err);
-    rc = rc == KL_OK ? scan_uploads(s, err) : rc;
-    rc = rc == KL_OK ? kl__garbage_each_at(e, s->snap, mark_referenced, s, err) : rc;
+    enum kl_rc rc = scan_records(s, err);
     kl_snapshot_release(e->options.store, s->snap);
+    KL_TRY(rc);
+
     /* In a shared directory, a file that this store does not reference may belong to another group or database. */
     const char *url = e->options.sharding.local_url;
     bool is_private = (url == NULL || url[0] == '\0') && !kl__has_other_groups(e);
-    if (rc == KL_OK && !e->stopping && is_private) {
+    if (!e->stopping && is_private) {
         remove_orphans(s, local);
     }
-    return rc;
+    return KL_OK;
 }
 
 /* Runs a full scan and schedules the next one. If the scan could not start, for example without a leader, it is retried
@@ -400,7 +407,9 @@ static void run_full_scan(struct kl__repair *r) {
     kl_cat_release(cat);
     kl_err_clear(&err);
     enum kl_rc rc = kl__wait_current(e, &err); /* check for a leader first, which is cheaper than listing the files */
-    rc = rc == KL_OK ? kl__archive_open(e, "local", &local, &err) : rc;
+    if (rc == KL_OK) {
+        rc = kl__archive_open(e, "local", &local, &err);
+    }
     if (rc == KL_OK) {
         rc = scan_store(&s, kl__archive_blob(local), &err);
         kl__archive_close(e, local);

@@ -39,17 +39,15 @@ static enum kl_rc put_page(struct kl_engine *e, struct kl_batch *b, void *ctx, s
 enum kl_rc kl__copy_audit_log(struct kl_engine *e, uint16_t group, struct kl_err *err) {
     static const char start[] = {KL_META_AUDIT};
     struct page p = {.last = kl_slice(start, sizeof(start))};
-    struct kl_buf request = {0}, response = {0};
-    enum kl_rc rc = KL_OK;
-    while (rc == KL_OK && p.last.len > 0) {
+    kl_auto_buf request = {0};
+    kl_auto_buf response = {0};
+    while (p.last.len > 0) {
         kl_buf_clear(&request);
         kl_buf_lstr(&request, p.last);
         p.last = KL_SLICE_NONE;
         const struct kl__group_request q = {.group = group, .name = "groups/audit", .body = kl_buf_view(&request)};
-        rc = kl__sharding_call(e, q, &response, &p.records, err);
-        rc = rc == KL_OK ? kl__sharding_change(e, put_page, &p, err) : rc;
+        KL_TRY(kl__sharding_call(e, q, &response, &p.records, err));
+        KL_TRY(kl__sharding_change(e, put_page, &p, err));
     }
-    kl_buf_deinit(&request);
-    kl_buf_deinit(&response);
-    return rc;
+    return KL_OK;
 }

@@ -129,7 +129,9 @@ static void run_change(struct kl_shard_call *call) {
         meta->last_seq = kl_snowflake_next(e->options.ids);
         const struct kl_commit commit = {KL_SHARD_META, meta->batch, meta->last_seq};
         x->rc = kl__replicate(e, &commit, 1, x->err);
-        x->rc = x->rc == KL_OK ? kl__commit(e, &commit, 1, x->err) : x->rc;
+        if (x->rc == KL_OK) {
+            x->rc = kl__commit(e, &commit, 1, x->err);
+        }
     }
     kl_batch_clear(meta->batch);
     kl__wait_done(&x->wait);

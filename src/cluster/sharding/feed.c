@@ -30,7 +30,9 @@ enum kl_rc kl__feed_current(struct kl_engine *e, struct kl__feed_position *ret, 
 enum kl_rc kl__feed_contains(struct kl_engine *e, struct kl__feed_position at, bool *ret, struct kl_err *err) {
     struct kl__feed_position own;
     KL_TRY(kl__feed_current(e, &own, err));
-    if (at.position > own.position) { /* a deposed leader is also behind */
+
+    /* A deposed leader is also behind, so only a current one may conclude that group 0 lacks the position. */
+    if (at.position > own.position) {
         KL_TRY(kl__wait_until_current(e, true, err));
         KL_TRY(kl__feed_current(e, &own, err));
     }
@@ -41,17 +43,19 @@ enum kl_rc kl__feed_contains(struct kl_engine *e, struct kl__feed_position at, b
 
     /* The next entry has the hash of this position. */
     struct kl_key key;
-    struct kl_pinned piece;
+    kl_auto_pinned piece = {0};
     enum kl_rc rc = kl_kv_get(e->options.store, NULL, KL_CF_META, kl__feed_key(at.position + 1, 0, &key), &piece, err);
     *ret = true;
-    if (rc == KL_OK) {
-        struct kl_reader r;
-        kl_reader_init(&r, piece.value);
-        kl_read_u8(&r);
-        *ret = kl_read_le64(&r) == at.hash;
-        kl_pinned_release(&piece);
+    if (rc == KL_E_NOT_FOUND) {
+        return KL_OK; /* the entry has been trimmed, so nothing contradicts the position */
     }
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    KL_TRY(rc);
+
+    struct kl_reader r;
+    kl_reader_init(&r, piece.value);
+    kl_read_u8(&r);
+    *ret = kl_read_le64(&r) == at.hash;
+    return KL_OK;
 }
 
 enum kl_rc kl__feed_verify(const struct kl__sharding_call *call, struct kl__feed_position at, struct kl_err *err) {
@@ -87,6 +91,8 @@ enum kl_rc kl__serve_feed(struct kl__sharding_call *call, struct kl_err *err) {
     KL_TRY(kl__feed_verify(call, at, err));
     (void)kl__gap_record(e, &(struct kl_err){0}); /* the next request retries it */
 
+    /* The confirmation allows trimming, and may complete statements that wait for all groups. It is kept only in
+     * memory, because each group repeats it with every request. */
     int64_t until_ms = kl_clock_mono_ms() + POLL_MS;
     pthread_mutex_lock(&map->lock);
     map->layer->confirmed[call->group] = at.position;
@@ -97,8 +103,10 @@ enum kl_rc kl__serve_feed(struct kl__sharding_call *call, struct kl_err *err) {
         kl__shard_map_wait(e, IDLE_MS);
     }
     pthread_mutex_unlock(&map->lock);
-    uint64_t last = KL_MIN((uint64_t)map->feed_position, position + ENTRIES_MAX);
 
+    /* feed_position advances only after its entry is stored, and the iterator is created later. A missing piece will
+     * therefore never appear, and the group must copy the global data again. */
+    uint64_t last = KL_MIN((uint64_t)map->feed_position, position + ENTRIES_MAX);
     struct kl_key key;
     enum kl_rc rc = KL_OK;
     struct kl_iter *it = kl_record_iter(e->options.store, KL_META_FEED, NULL);
@@ -109,7 +117,8 @@ enum kl_rc kl__serve_feed(struct kl__sharding_call *call, struct kl_err *err) {
             break;
         }
         kl_buf_lstr(call->response, kl_iter_value(it));
-        if (kl_slice_starts_with(kl_iter_value(it), KL_S("\1"))) {
+        bool is_last_piece = kl_slice_starts_with(kl_iter_value(it), KL_S("\1"));
+        if (is_last_piece) {
             position++;
             piece = 0;
         }
@@ -136,10 +145,12 @@ static enum kl_rc plan_trim(
     /* The entry after a barrier is included, because a group's work on a task follows the barrier in its log. */
     uint64_t barrier = kl__has_other_groups(e) ? e->sharding->feed_barrier : confirmed;
     uint64_t expired = barrier <= confirmed ? KL_MIN(barrier + 1, confirmed) : 0;
-    if (confirmed <= r->trimmed || (confirmed <= r->counted && expired <= r->trimmed && r->bytes <= RETAINED_BYTES)) {
+    bool is_within_limits = confirmed <= r->counted && expired <= r->trimmed && r->bytes <= RETAINED_BYTES;
+    if (confirmed <= r->trimmed || is_within_limits) {
         return KL_OK;
     }
 
+    /* Only the newly confirmed entries are measured, so that the retained ones are not scanned on every call. */
     struct kl_key from, to, uncounted;
     struct kl_iter *it = kl_record_iter(e->options.store, KL_META_FEED, NULL);
     kl_iter_narrow(it, kl__feed_key(r->trimmed + 1, 0, &from), kl__feed_key(confirmed + 1, 0, &to));
@@ -149,6 +160,9 @@ static enum kl_rc plan_trim(
         }
         r->counted = confirmed;
     }
+
+    /* If the loop stops inside an entry, that entry does not count as trimmed, and the next call finds its other
+     * pieces. */
     r->trimmed = confirmed;
     for (kl_iter_seek(it, kl_key_view(&from)); kl_iter_valid(it); kl_iter_next(it)) {
         struct kl_reader key;
@@ -164,9 +178,28 @@ static enum kl_rc plan_trim(
     return kl_iter_end(it, KL_OK, err);
 }
 
-/* Deletes single keys, because a range deletion every second would slow down all reads of records. */
+/* Commits the deletions that plan_trim selects, until there are none. It deletes single keys, because a range deletion
+ * every second would slow down all reads of records. */
+static enum kl_rc trim_entries(
+    struct kl_engine *e, uint64_t confirmed, struct kl__retained_feed *r, struct kl_err *err) {
+    kl_auto_batch *deletions = kl_batch_new(e->options.store);
+    for (;;) {
+        KL_TRY(plan_trim(e, confirmed, r, deletions, err));
+        if (kl_batch_count(deletions) == 0) {
+            return KL_OK;
+        }
+
+        struct trim x = {.deletions = deletions};
+        kl__awaited_init(&x.awaited, e, KL_SHARD_META, apply_trim);
+        KL_TRY(kl__awaited_end(&x.awaited, kl__cmd_post(&x.awaited.cmd), err));
+        kl_batch_clear(deletions);
+    }
+}
+
 void kl__feed_trim(struct kl_engine *e) {
     struct kl__sharding *map = e->sharding;
+
+    /* A group that has not sent this node a request yet has confirmed 0, which prevents all trimming. */
     uint64_t last = map->feed_position;
     pthread_mutex_lock(&map->lock);
     for (size_t group = 1; group < KL_RAFT_GROUPS_MAX; group++) {
@@ -176,21 +209,16 @@ void kl__feed_trim(struct kl_engine *e) {
     }
     pthread_mutex_unlock(&map->lock);
 
+    /* The counts are rebuilt in each term, because another leader may have trimmed the feed meanwhile. */
     struct kl__retained_feed retained = map->layer->retained;
     if (retained.first_id != e->first_id) {
         retained = (struct kl__retained_feed){.first_id = e->first_id};
     }
-    struct trim x = {.deletions = kl_batch_new(e->options.store)};
+
+    /* After a failure, the counts include deletions that may not have been committed. */
     struct kl_err err;
-    enum kl_rc rc = plan_trim(e, last, &retained, x.deletions, &err);
-    while (rc == KL_OK && kl_batch_count(x.deletions) > 0) {
-        kl__awaited_init(&x.awaited, e, KL_SHARD_META, apply_trim);
-        rc = kl__awaited_end(&x.awaited, kl__cmd_post(&x.awaited.cmd), &err);
-        kl_batch_clear(x.deletions);
-        rc = rc == KL_OK ? plan_trim(e, last, &retained, x.deletions, &err) : rc;
-    }
-    map->layer->retained = rc == KL_OK ? retained : (struct kl__retained_feed){0};
-    kl_batch_free(x.deletions);
+    bool is_trimmed = trim_entries(e, last, &retained, &err) == KL_OK;
+    map->layer->retained = is_trimmed ? retained : (struct kl__retained_feed){0};
 }
 
 /* ---- in the other groups ---- */
@@ -206,6 +234,7 @@ struct fetch {
 static enum kl_rc next_entry(struct fetch *f, struct kl__feed_position at, bool may_request, struct kl_err *err) {
     kl_buf_clear(&f->entry);
     for (uint32_t piece = 0;; piece++) {
+        /* A large entry spans several responses. Each request repeats the same position, and names the next piece. */
         if (f->pieces.ptr == f->pieces.end && may_request) {
             char bytes[32];
             struct kl_buf body = kl_buf_on(bytes, sizeof(bytes));
@@ -217,6 +246,7 @@ static enum kl_rc next_entry(struct fetch *f, struct kl__feed_position at, bool 
         if (f->pieces.ptr == f->pieces.end) {
             return KL_E_END;
         }
+
         const struct kl_slice value = kl_read_lstr(&f->pieces);
         if (value.len <= PIECE_HEAD_BYTES) {
             return kl_fail(err, KL_E_CORRUPT, "a feed entry is corrupt");
@@ -250,13 +280,18 @@ enum kl_rc kl__feed_fetch(
     struct fetch f = {.engine = e};
     enum kl_rc rc = KL_OK;
     kl_buf_init(&f.entry, ENTRY_MAX);
+
     /* Only the first entry may send requests, because a request confirms all earlier entries. */
     for (bool is_first = true; at->position < last && kl_batch_bytes(out) < KL__SHARDING_PAGE_BYTES; is_first = false) {
         size_t first = kl_batch_count(out);
         int64_t seq = at->seq;
         kl_batch_save_point(out);
         rc = next_entry(&f, *at, is_first, err);
-        rc = rc == KL_OK ? kl__entry_to_batch(kl_buf_view(&f.entry), out, &seq, err) : rc;
+        if (rc == KL_OK) {
+            rc = kl__entry_to_batch(kl_buf_view(&f.entry), out, &seq, err);
+        }
+
+        /* An entry that is rolled back does not advance *at, so the next call fetches it again, as its first. */
         bool is_alone = !kl__is_joining(e) && !can_merge(out, first);
         if (rc != KL_OK || (is_alone && !is_first)) {
             kl_batch_rollback(out);
@@ -268,6 +303,7 @@ enum kl_rc kl__feed_fetch(
             break;
         }
     }
+
     kl_buf_deinit(&f.response);
     kl_buf_deinit(&f.entry);
     return rc == KL_E_END ? KL_OK : rc;
@@ -303,6 +339,8 @@ static enum kl_rc commit_entries(
     if (!kl__is_reconciled(e)) {
         kl__recovery_mark_tables(e, import->batch);
     }
+
+    /* The position is committed with the entries, so a new leader of this group neither skips nor repeats one. */
     kl__feed_position_put(import->batch, at);
     import->seq = at.seq;
     return kl__sharding_import(e, import, err);
@@ -313,15 +351,20 @@ static enum kl_rc apply_next(struct kl_engine *e, struct kl_err *err) {
     struct kl__feed_position at;
     KL_TRY(kl__feed_position_at(e, NULL, &at, err));
     struct origin before = {at.position, e->sharding->promised};
-    struct kl__import import = {.batch = kl_batch_new(e->options.store), .check = check_origin, .ctx = &before};
-    enum kl_rc rc = kl__feed_fetch(e, &at, UINT64_MAX, import.batch, err);
+    kl_auto_batch *batch = kl_batch_new(e->options.store);
+    enum kl_rc rc = kl__feed_fetch(e, &at, UINT64_MAX, batch, err);
     if (rc == KL_E_NOT_FOUND) {
-        rc = copy_again(e, err);
-    } else if (rc == KL_OK && at.position > before.position) {
-        rc = commit_entries(e, &import, at, err);
+        return copy_again(e, err);
     }
-    kl_batch_free(import.batch);
-    return rc;
+    KL_TRY(rc);
+    if (at.position == before.position) {
+        return KL_OK;
+    }
+
+    /* This node may have lost and regained its leadership during the request. Applying older entries after newer ones
+     * would move the shard map back, so check_origin compares the position again on the writer thread. */
+    struct kl__import import = {.batch = batch, .check = check_origin, .ctx = &before};
+    return commit_entries(e, &import, at, err);
 }
 
 void *kl__feed_main(void *engine) {

@@ -1,4 +1,5 @@
-/* The functions that all participants of a shard move use; see move_internal.h. */
+/* The functions that all participants of a shard move use; see move_internal.h. README.md explains why a shard never
+ * has two owners. */
 #include "cluster/sharding/move_internal.h"
 #include "cluster/sharding/moves.h"
 #include "storage/writer/relay.h"
@@ -42,6 +43,9 @@ enum kl_rc kl__move_read_request(struct kl__sharding_call *call, struct kl__move
     uint64_t position = kl_read_le64(&call->body);
     call->body.failed |= ret->shard < KL_SHARD_USER0 || ret->shard >= call->engine->n_shards || ret->id == 0;
     KL_TRY(kl__check_read(&call->body, err));
+
+    /* The sender may know of a move whose start has not reached this group. Without the wait, the check would report
+     * that move as ended. */
     KL_TRY(kl__wait_for_feed(call->engine, position, err));
     return kl__move_check(call->engine, *ret, err);
 }
@@ -56,12 +60,11 @@ void kl__move_wait_for_map(struct kl_engine *e, uint64_t *version) {
 }
 
 enum kl_rc kl__move_digest(struct kl_engine *e, uint16_t shard, uint64_t *ret, struct kl_err *err) {
-    struct kl_batch *page = kl_batch_new(e->options.store);
-    enum kl_rc rc = KL_OK;
+    kl_auto_batch *page = kl_batch_new(e->options.store);
     *ret = 0;
-    for (struct kl__pull pull = {.placement = {KL_PLACED_SHARD, shard}}; rc == KL_OK && pull.cf < KL_CF_COUNT;) {
+    for (struct kl__pull pull = {.placement = {KL_PLACED_SHARD, shard}}; pull.cf < KL_CF_COUNT;) {
         kl_batch_clear(page);
-        rc = kl__pull_read(e, NULL, &pull, page, err);
+        KL_TRY(kl__pull_read(e, NULL, &pull, page, err));
         for (size_t i = 0; i < kl_batch_count(page); i++) {
             struct kl_op op;
             kl_batch_op(page, i, &op);
@@ -69,8 +72,7 @@ enum kl_rc kl__move_digest(struct kl_engine *e, uint16_t shard, uint64_t *ret, s
             *ret = XXH3_64bits_withSeed(op.value.ptr, op.value.len, *ret);
         }
     }
-    kl_batch_free(page);
-    return rc;
+    return KL_OK;
 }
 
 void kl_moves_listen(struct kl_engine *e, void (*released)(void *ctx, uint16_t shard), void *ctx) {

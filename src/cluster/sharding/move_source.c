@@ -49,9 +49,11 @@ static enum kl_rc read_log(
         struct kl_raft_entry *entries[KL_RAFT_READ_MAX];
         size_t n = 0;
         rc = kl_raft_read(e->cluster, *index + 1, entries, &n, err);
+
+        /* The loop continues after the last entry that is used, because every entry must be released. */
         for (size_t i = 0; i < n; i++) {
-            if (rc == KL_OK &&
-                (*index == last || bytes >= LOG_BYTES || kl_batch_bytes(out) >= KL__SHARDING_PAGE_BYTES)) {
+            bool is_full = bytes >= LOG_BYTES || kl_batch_bytes(out) >= KL__SHARDING_PAGE_BYTES;
+            if (rc == KL_OK && (*index == last || is_full)) {
                 rc = KL_E_END;
             }
             if (rc == KL_OK) {
@@ -75,9 +77,15 @@ enum kl_rc kl__serve_pull(struct kl__sharding_call *call, struct kl_err *err) {
     KL_TRY(kl__pull_decode(&call->body, &pull, err));
     KL_TRY(kl_fault_check("move.pull", err));
 
+    /* The store has at least the entries up to `last`. Each source of that index can lag: the stored one omits empty
+     * entries at the end, and the Raft state is published only periodically. */
     struct kl_raft_state state;
     kl_raft_state(e->cluster, &state);
-    uint64_t stored = kl__stored_index(e), last = KL_MAX(stored, state.applied_index);
+    uint64_t stored = kl__stored_index(e);
+    uint64_t last = KL_MAX(stored, state.applied_index);
+
+    /* The first request fixes the index before any page is read, so the log after it has every change that the pages
+     * miss. Later requests may reach another leader, which has the same log unless the group was recovered. */
     if (log_id == 0) {
         log_id = kl_raft_log_id(e->cluster);
         index = last;
@@ -87,21 +95,22 @@ enum kl_rc kl__serve_pull(struct kl__sharding_call *call, struct kl_err *err) {
         return kl__fail_not_leader(e, err); /* a page from this node would overwrite newer operations */
     }
 
+    /* The page comes last in the batch, because it is at least as new as the operations from the log. */
+    kl_auto_batch *batch = kl_batch_new(e->options.store);
+    KL_TRY(read_log(e, move.shard, &index, last, batch, err));
+    KL_ASSERT(index <= last);
+    KL_TRY(kl__pull_read(e, NULL, &pull, batch, err));
+
+    /* The feed position is read after the rows, so that it covers the table definitions that they use. */
     struct kl__feed_position feed;
-    struct kl_batch *batch = kl_batch_new(e->options.store);
-    enum kl_rc rc = read_log(e, move.shard, &index, last, batch, err);
-    rc = rc == KL_OK ? kl__pull_read(e, NULL, &pull, batch, err) : rc;
-    rc = rc == KL_OK ? kl__feed_position_at(e, NULL, &feed, err) : rc;
-    if (rc == KL_OK) {
-        kl_buf_le64(call->response, (uint64_t)log_id);
-        kl_buf_le64(call->response, index);
-        kl_buf_u8(call->response, index == last);
-        kl_buf_le64(call->response, feed.position);
-        kl__pull_encode(&pull, call->response);
-        rc = kl__entry_from_batch(batch, e->replication.last_seq, call->response, err);
-    }
-    kl_batch_free(batch);
-    return rc;
+    KL_TRY(kl__feed_position_at(e, NULL, &feed, err));
+
+    kl_buf_le64(call->response, (uint64_t)log_id);
+    kl_buf_le64(call->response, index);
+    kl_buf_u8(call->response, index == last);
+    kl_buf_le64(call->response, feed.position);
+    kl__pull_encode(&pull, call->response);
+    return kl__entry_from_batch(batch, e->replication.last_seq, call->response, err);
 }
 
 struct freeze {
@@ -113,7 +122,11 @@ struct freeze {
 static enum kl_rc freeze_shard(struct kl_engine *e, struct kl_batch *b, void *ctx, struct kl_err *err) {
     struct freeze *x = ctx;
     const struct kl_cat *cat = kl__writer_current()->cat;
+
+    /* The move may have ended since the request was checked. Only this thread changes the shard map, so the result now
+     * holds until the commit. */
     KL_TRY(kl__move_check(e, x->move, err));
+
     kl_buf_le32(x->state, (uint32_t)kl_cat_n_tables(cat));
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
@@ -125,6 +138,8 @@ static enum kl_rc freeze_shard(struct kl_engine *e, struct kl_batch *b, void *ct
     if (x->state->failed) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
+
+    /* A large state takes longer to send, so kl__mover_main waits longer before it requests the abort. */
     e->sharding->layer->moves.transfer_ms = (int64_t)(x->state->len / STATE_BYTES_PER_MS);
     kl__move_stage_put(b, x->move.shard, KL__MOVE_FROZEN, x->move.id);
     return KL_OK;
@@ -135,15 +150,22 @@ enum kl_rc kl__serve_freeze(struct kl__sharding_call *call, struct kl_err *err) 
     struct kl__move move;
     KL_TRY(kl__move_read_request(call, &move, err));
     KL_TRY(kl_fault_check("move.freeze", err));
-    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf state = {.limit = KL__PAGED_BYTES_MAX}, leases = {0};
+
+    /* FROZEN is committed before the response is sent, so every later leader of this group finds the shard frozen. A
+     * repeated request commits the same record again. */
+    kl_auto_buf state = {.limit = KL__PAGED_BYTES_MAX};
     KL_TRY(kl__sharding_change(e, freeze_shard, &(struct freeze){move, &state}, err));
+
+    /* Every commit to the shard precedes FROZEN, so a copy that has reached this index is complete. */
     uint64_t index = kl__stored_index(e);
     if (index == 0) {
         return kl_fail(err, KL_E_IO, "could not read the position of the store");
     }
 
     /* Consumers take leases without the writer thread, so the leases are final only now that the shard is frozen. */
+    kl_auto_buf leases = {0};
     kl_topic_log_export_leases(e->topics, move.shard, kl__shard_placement(e, move.shard).epoch, &leases);
+
     kl_buf_le64(call->response, index);
     kl_buf_le64(call->response, (uint64_t)kl_snowflake_next(e->options.ids));
     kl_buf_le64(call->response, (uint64_t)kl_clock_mono_ns());
@@ -158,5 +180,7 @@ enum kl_rc kl__serve_digest(struct kl__sharding_call *call, struct kl_err *err) 
     KL_TRY(kl__move_read_request(call, &move, err));
     KL_TRY(kl__move_digest(call->engine, move.shard, &digest, err));
     kl_buf_le64(call->response, digest);
+
+    /* If the move has ended meanwhile, the shard may have changed during the scan, and the digest is meaningless. */
     return kl__move_check(call->engine, move, err);
 }

@@ -2,7 +2,10 @@
  * with the requests of move_source.c. As the source, it requests the abort of a move that stays frozen.
  *
  * Each log entry of a copy starts with the group's stage record for the move, which marks it as a copy. The position of
- * the copy is only in memory, so a leader that finds this record before READY requests the abort. */
+ * the copy is only in memory, so a leader that finds this record before READY requests the abort.
+ *
+ * This thread only requests the outcome of a move, which group 0 decides. It may therefore fail at any point; README.md
+ * lists the cases. */
 #include "cluster/sharding/move_internal.h"
 #include "cluster/sharding/pages.h"
 #include "storage/archive/archive.h"
@@ -37,6 +40,8 @@ static bool has_stage_record(struct kl_engine *e, struct kl__move move) {
     return has;
 }
 
+/* Fails if the move has ended, or if another attempt has begun to copy the shard. Starting again on top of that attempt
+ * would keep the keys that the source has deleted since. The abort deletes the partial copy instead. */
 static enum kl_rc check_copy(struct kl_engine *e, void *ctx, struct kl_err *err) {
     const struct copy *c = ctx;
     if (!c->has_begun && has_stage_record(e, c->move)) {
@@ -59,11 +64,14 @@ static enum kl_rc pull_more(struct copy *c, struct kl_err *err) {
     kl_buf_le64(&c->request, c->index);
     kl__pull_encode(&c->pull, &c->request);
     KL_TRY(call_source(c, "groups/pull", &c->response, &r, err));
+
+    /* The position advances before the batch is committed. That is safe, because any failure ends the whole attempt. */
     c->log_id = kl_read_le64(&r);
     c->index = kl_read_le64(&r);
     c->is_close = kl_read_u8(&r) != 0 && c->response.len < SMALL_BYTES;
     uint64_t position = kl_read_le64(&r);
     KL_TRY(kl__pull_decode(&r, &c->pull, err));
+
     KL_TRY(kl__wait_for_feed(c->engine, position, err)); /* the rows may need the source's newest definitions */
     kl__move_stage_put(c->import.batch, c->move.shard, KL__MOVE_NONE, c->move.id);
     return kl__entry_to_batch(kl_slice(r.ptr, (size_t)(r.end - r.ptr)), c->import.batch, &c->import.seq, err);
@@ -91,6 +99,8 @@ static enum kl_rc copy_keys(struct copy *c, struct kl_err *err) {
         KL_TRY(kl__sharding_import(c->engine, &c->import, err));
         c->has_begun = true;
         KL_TRY(kl_fault_check("move.copy", err));
+
+        /* Progress reports keep group 0 from aborting the move, so a copy that never catches up must stop by itself. */
         if (c->pull.cf < KL_CF_COUNT) {
             next_ms += (int64_t)(c->response.len * 1000 / c->engine->options.sharding.move_bytes_per_sec);
             paged_ms = next_ms;
@@ -115,6 +125,9 @@ static enum kl_rc install_state(struct kl_engine *e, void *ctx, struct kl_err *e
 static enum kl_rc finish_copy(struct copy *c, struct kl_err *err) {
     struct kl_engine *e = c->engine;
     struct kl_reader r;
+    KL_ASSERT(c->has_begun && c->pull.cf == KL_CF_COUNT);
+
+    /* Once this request succeeds, the source no longer serves the shard, unless group 0 aborts the move. */
     c->frozen_ms = kl_clock_mono_ms();
     kl__move_begin_request(e, c->move, &c->request);
     KL_TRY(call_source(c, "groups/freeze", &c->frozen, &r, err));
@@ -124,14 +137,15 @@ static enum kl_rc finish_copy(struct copy *c, struct kl_err *err) {
     c->streams.clock_ns = (int64_t)((uint64_t)received_ns - kl_read_le64(&r));
     c->leases = kl_read_lstr(&r);
     KL_TRY(kl__pages_receive(e, c->source, &r, &c->state, err));
-    kl_reader_init(&r, kl_buf_view(&c->state));
 
+    /* The last response stays in the batch and is committed with READY, which shortens the freeze by one commit. */
     KL_TRY(pull_more(c, err));
     while (c->index < frozen_index) {
         KL_TRY(kl__sharding_import(e, &c->import, err));
         KL_TRY(pull_more(c, err));
     }
 
+    kl_reader_init(&r, kl_buf_view(&c->state));
     for (uint32_t n = kl_read_le32(&r); n > 0 && !r.failed; n--) {
         uint32_t table = kl_read_le32(&r);
         int64_t horizon = (int64_t)kl_read_le64(&r);
@@ -144,6 +158,8 @@ static enum kl_rc finish_copy(struct copy *c, struct kl_err *err) {
     r.failed |= seq > KL_SEQ_MAX;
     KL_TRY(kl__check_read(&r, err));
 
+    /* READY does not make this group serve the shard. It records that the copy is complete, so that any leader of this
+     * group may request the switch. */
     KL_TRY(kl_fault_check("move.caught_up", err));
     kl__move_stage_put(c->import.batch, c->move.shard, KL__MOVE_READY, c->move.id);
     c->import.seq = KL_MAX(c->import.seq, seq);
@@ -167,6 +183,26 @@ static enum kl_rc verify_copy(struct copy *c, struct kl_err *err) {
     return KL_OK;
 }
 
+static void copy_deinit(struct copy *c) {
+    kl_batch_free(c->import.batch);
+    kl_buf_deinit(&c->request);
+    kl_buf_deinit(&c->response);
+    kl_buf_deinit(&c->frozen);
+    kl_buf_deinit(&c->state);
+}
+
+/* Copies the shard and commits READY. The caller calls copy_deinit, also after a failure. */
+static enum kl_rc copy_shard(struct copy *c, struct kl_err *err) {
+    c->import.batch = kl_batch_new(c->engine->options.store);
+    kl_buf_init(&c->response, KL_PEER_BODY_MAX);
+    kl_buf_init(&c->frozen, KL_PEER_BODY_MAX);
+
+    KL_TRY(check_copy(c->engine, c, err));
+    KL_TRY(copy_keys(c, err));
+    KL_TRY(finish_copy(c, err));
+    return verify_copy(c, err);
+}
+
 /* Copies a shard unless the copy is READY, and requests the switch or the abort. */
 static enum kl_rc receive_shard(struct kl_engine *e, struct kl__move move, uint16_t source, struct kl_err *err) {
     struct copy c = {.engine = e,
@@ -176,24 +212,20 @@ static enum kl_rc receive_shard(struct kl_engine *e, struct kl__move move, uint1
         .pull.placement = {KL_PLACED_SHARD, move.shard},
         .reported_ms = kl_clock_mono_ms(),
         .frozen_ms = kl_clock_mono_ms()};
+
+    /* READY may be from an earlier leader, or from an attempt whose request for the switch failed. That copy is still
+     * complete, because the source stays frozen for as long as group 0 would accept the switch. */
     enum kl_rc rc = KL_OK;
     if (kl__move_stage(e, move.shard) != KL__MOVE_READY) {
-        c.import.batch = kl_batch_new(e->options.store);
-        kl_buf_init(&c.response, KL_PEER_BODY_MAX);
-        kl_buf_init(&c.frozen, KL_PEER_BODY_MAX);
-        rc = check_copy(e, &c, err);
-        rc = rc == KL_OK ? copy_keys(&c, err) : rc;
-        rc = rc == KL_OK ? finish_copy(&c, err) : rc;
-        rc = rc == KL_OK ? verify_copy(&c, err) : rc;
-        kl_batch_free(c.import.batch);
-        kl_buf_deinit(&c.request);
-        kl_buf_deinit(&c.response);
-        kl_buf_deinit(&c.frozen);
-        kl_buf_deinit(&c.state);
+        rc = copy_shard(&c, err);
+        copy_deinit(&c);
     }
     if (rc == KL_OK) {
         return kl__move_report(e, move, KL__MOVE_SWITCH, (uint32_t)(kl_clock_mono_ms() - c.frozen_ms), err);
     }
+
+    /* READY may have been committed despite the error, and another leader may request the switch. Group 0 accepts only
+     * the first of the two requests. */
     if (rc != KL_E_CANCELLED && !e->stopping) {
         kl_log_warn("groups", "aborting the move of shard %d: %s", move.shard - KL_SHARD_USER0, err->msg);
     }
@@ -210,22 +242,30 @@ void *kl__mover_main(void *engine) {
         for (unsigned shard = KL_SHARD_USER0; shard < e->n_shards && !e->follows; shard++) {
             const struct kl__shard_placement p = kl__shard_placement(e, (uint16_t)shard);
             const struct kl__move move = {(uint16_t)shard, p.move_id};
+
+            /* The map still shows a move that this thread has ended, until the feed delivers the outcome. */
             if (move.id == 0 || move.id == ended_id) {
                 continue;
             }
+
+            /* The source times the freeze from when this thread first sees it. After the limit it only requests the
+             * abort: it must not resume by itself, because group 0 may already have committed the switch. */
             if (move.id != frozen_id && kl__move_stage(e, move.shard) == KL__MOVE_FROZEN) {
                 frozen_id = move.id;
                 frozen_ms = kl_clock_mono_ms();
             }
+            int64_t limit_ms = FROZEN_MS + e->sharding->layer->moves.transfer_ms;
+            bool is_stuck = move.id == frozen_id && kl_clock_mono_ms() - frozen_ms >= limit_ms;
+
             struct kl_err err = {0};
             if (p.target == kl__own_group(e)) {
                 err.rc = receive_shard(e, move, p.owner, &err);
-            } else if (move.id == frozen_id &&
-                       kl_clock_mono_ms() - frozen_ms >= FROZEN_MS + e->sharding->layer->moves.transfer_ms) {
+            } else if (is_stuck) {
                 err.rc = kl__move_report(e, move, KL__MOVE_ABORT, 0, &err);
             } else {
                 continue;
             }
+
             if (err.rc == KL_OK) {
                 ended_id = move.id;
             }

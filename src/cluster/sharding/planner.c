@@ -5,8 +5,8 @@
  *     KL_META_REBALANCE u8            -> enum kl__goal u8 */
 #include "cluster/sharding/tasks_internal.h"
 
-#define LONG_MOVE_MS                                                                                                   \
-    60000               /* a move that lasts this long counts as progress, because a stalled one is aborted earlier */
+/* A move that lasts this long counts as progress, because a stalled one is aborted earlier. */
+#define LONG_MOVE_MS 60000
 #define BACKOFF_MS 1000 /* time after an abort in which the planner starts no move */
 
 static const char goal_key[] = {KL_META_REBALANCE};
@@ -42,6 +42,8 @@ uint64_t kl__move_start(struct kl_engine *e, struct kl_batch *b, uint16_t shard,
     struct kl__shard_placement p = kl__shard_placement(e, shard);
     KL_ASSERT(p.move_id == 0 && p.owner != target);
     KL_ASSERT(kl__group_matches(e, target, kl_tag_map()->of_shard[shard]));
+
+    /* The id is unique, so the stage records and delayed requests of earlier moves never match it. */
     p.move_id = (uint64_t)kl_snowflake_next(e->options.ids);
     p.target = target;
     kl__shard_placement_put(b, shard, &p);
@@ -54,6 +56,9 @@ bool kl__move_abort(struct kl_engine *e, struct kl_batch *b, uint16_t shard) {
     if (p.move_id == 0) {
         return false;
     }
+
+    /* An abort is safe at every stage, because the target serves nothing before the switch. Clearing the id unfreezes
+     * the source, and makes the target delete its copy. */
     p.move_id = p.target = 0;
     kl__shard_placement_put(b, shard, &p);
     e->sharding->layer->moves.n_aborted++;
@@ -97,13 +102,20 @@ struct event {
     uint32_t pause_ms;
 };
 
+/* Adds the outcome of a move to the batch. */
 static enum kl_rc end_move(struct kl_engine *e, struct kl_batch *b, void *ctx, struct kl_err *err) {
     const struct event *x = ctx;
+
+    /* Both outcomes clear the move's id, and this check runs on the writer thread just before the commit. If a switch
+     * and an abort compete, the second one therefore fails. */
     KL_TRY(kl__move_check(e, x->move, err));
     if (x->kind == KL__MOVE_ABORT) {
         kl__move_abort(e, b, x->move.shard);
         return kl_fault_check("move.abort", err);
     }
+
+    /* The target requests the switch only after READY, so the source is frozen and need not be contacted. The new epoch
+     * makes kl__fence_shard reject snapshots from before the move. */
     const struct kl__shard_placement p = kl__shard_placement(e, x->move.shard);
     kl__shard_placement_put(b, x->move.shard,
         &(struct kl__shard_placement){.owner = p.target, .epoch = p.epoch + 1, .last_pause_ms = x->pause_ms});
@@ -118,6 +130,7 @@ static enum kl_rc handle_event(struct kl_engine *e, struct event x, struct kl_er
         moves->progress_ms[kl__shard_placement(e, x.move.shard).target] = kl_clock_mono_ms();
         return KL_OK;
     }
+
     KL_TRY(kl__sharding_change(e, end_move, &x, err));
     if (x.kind == KL__MOVE_ABORT) {
         return KL_OK;
@@ -143,21 +156,20 @@ enum kl_rc kl__move_report(
     if (kl__owns_global_data(e)) {
         return handle_event(e, (struct event){move, event, pause_ms}, err);
     }
-    struct kl_buf body = {0}, response = {0};
+
+    kl_auto_buf body = {0};
+    kl_auto_buf response = {0};
     struct kl_reader r;
     kl__move_begin_request(e, move, &body);
     kl_buf_u8(&body, (uint8_t)event);
     kl_buf_le32(&body, pause_ms);
     const struct kl__group_request q = {.name = "groups/move", .body = kl_buf_view(&body)};
-    enum kl_rc rc = kl__sharding_call(e, q, &response, &r, err);
-    kl_buf_deinit(&body);
-    kl_buf_deinit(&response);
-    return rc;
+    return kl__sharding_call(e, q, &response, &r, err);
 }
 
 /* ---- planning ---- */
 
-/* A group's part of one *placement* of shards, which is either those of a placement or the untagged ones. Each class is
+/* A group's part of one *class* of shards, which is either those of a placement or the untagged ones. Each class is
  * balanced separately. */
 struct share {
     bool is_eligible, is_available; /* an available group is online, and takes part in no move */
@@ -185,17 +197,23 @@ static bool compute_shares(struct kl_engine *e, const struct kl_tag_placement *p
             shares[group].is_available = kl__group_is_online(&status) && !status.is_suspended;
         }
     }
+
+    /* A moving shard counts for its target, so that no second move is planned for the same imbalance. A move of any
+     * class makes both groups unavailable, because a group takes part in one move at a time. */
     for (unsigned shard = KL_SHARD_USER0; shard < e->n_shards; shard++) {
         const struct kl__shard_placement p = kl__shard_placement(e, (uint16_t)shard);
         struct share *holder = &shares[p.move_id != 0 ? p.target : p.owner];
         bool counts = !p.is_lost && kl_tag_map()->of_shard[shard] == placement;
-        holder->excess = holder->shards += counts;
+        holder->shards += counts;
+        holder->excess = holder->shards;
         n_shards += counts;
         if (p.move_id != 0) {
             shares[p.owner].is_available = shares[p.target].is_available = false;
             is_moving = true;
         }
     }
+
+    /* An ineligible group gets no quota, so all of its shards are excess. */
     for (int rank = 0; rank < n_eligible; rank++) {
         struct share *largest = NULL;
         for (struct share *s = shares; s < shares + KL_RAFT_GROUPS_MAX; s++) {
@@ -230,6 +248,8 @@ static bool plan_class(
         return true;
     }
 
+    /* The source is the available group with the largest excess, and the target is the one furthest below its quota. A
+     * group that should give up shards counts as remaining work even while it is unavailable. */
     struct share shares[KL_RAFT_GROUPS_MAX];
     bool has_work = compute_shares(e, placement, is_eligible, shares);
     int source = -1, target = -1;
@@ -249,8 +269,8 @@ static bool plan_class(
     for (unsigned i = 0; source >= 0 && target >= 0 && i < e->user_shards; i++) {
         uint16_t shard = (uint16_t)(KL_SHARD_USER0 + (first + i) % e->user_shards);
         const struct kl__shard_placement p = kl__shard_placement(e, shard);
-        if (p.owner == source && !p.is_lost && kl_tag_map()->of_shard[shard] == placement &&
-            !kl__shard_is_pinned(e, shard, NULL)) {
+        bool is_candidate = p.owner == source && !p.is_lost && kl_tag_map()->of_shard[shard] == placement;
+        if (is_candidate && !kl__shard_is_pinned(e, shard, NULL)) {
             kl__move_start(e, b, shard, (uint16_t)target);
             break;
         }
@@ -267,6 +287,8 @@ static enum kl_rc plan_move(struct kl_engine *e, struct kl_batch *b, void *ctx, 
         return KL_OK;
     }
 
+    /* The map does not show the records in the batch until they are committed, so planning stops at the first
+     * change. */
     bool has_work = false;
     for (size_t i = 0; i <= map->n_placements && kl_batch_count(b) == 0; i++) {
         has_work |= plan_class(e, b, i < map->n_placements ? &map->placements[i] : NULL, goal);
@@ -281,9 +303,15 @@ static enum kl_rc plan_move(struct kl_engine *e, struct kl_batch *b, void *ctx, 
 static enum kl_rc abort_stalled(struct kl_engine *e, int64_t elected_ms, struct kl_err *err) {
     for (unsigned shard = KL_SHARD_USER0; shard < e->n_shards; shard++) {
         const struct kl__shard_placement p = kl__shard_placement(e, (uint16_t)shard);
+        if (p.move_id == 0) {
+            continue;
+        }
+
+        /* Progress reports are not replicated, so a new leader counts from its election. */
         int64_t progress_ms = e->sharding->layer->moves.progress_ms[p.target];
-        int64_t idle_ms = p.move_id != 0 ? kl_clock_mono_ms() - KL_MAX(progress_ms, elected_ms) : 0;
-        if (idle_ms > KL__MOVE_STALL_MS || (idle_ms > KL__GROUP_SILENT_MS && kl__group_is_silent(e, p.target))) {
+        int64_t idle_ms = kl_clock_mono_ms() - KL_MAX(progress_ms, elected_ms);
+        bool is_offline = idle_ms > KL__GROUP_SILENT_MS && kl__group_is_silent(e, p.target);
+        if (idle_ms > KL__MOVE_STALL_MS || is_offline) {
             KL_TRY(kl__move_report(e, (struct kl__move){(uint16_t)shard, p.move_id}, KL__MOVE_ABORT, 0, err));
             kl_log_warn("groups", "aborted the move of shard %u, because group %u made no progress",
                 shard - KL_SHARD_USER0, p.target);
@@ -324,10 +352,13 @@ void *kl__planner_main(void *engine) {
             elected_ms = kl_clock_mono_ms();
             continue;
         }
+
         struct kl_err err = {0};
         err.rc = abort_stalled(e, elected_ms, &err);
-        if (err.rc == KL_OK && moves->n_statements == 0 && kl_clock_mono_ms() - moves->aborted_ms >= BACKOFF_MS &&
-            e->sharding->is_rebalancing) {
+
+        /* A running MOVE SHARD statement takes precedence over the planner. */
+        bool may_plan = moves->n_statements == 0 && kl_clock_mono_ms() - moves->aborted_ms >= BACKOFF_MS;
+        if (err.rc == KL_OK && may_plan && e->sharding->is_rebalancing) {
             err.rc = kl__sharding_change(e, plan_move, NULL, &err);
         }
         kl__sharding_log_failure(e, "plan shard moves", &err, &last);

@@ -25,12 +25,17 @@ enum kl_rc kl__pull_read(
         struct kl_iter *it = kl_iter_new(e->options.store, &options);
         for (kl_iter_seek(it, kl_key_view(&pull->from)); kl_iter_valid(it); n_keys++) {
             const struct kl_slice key = kl_iter_key(it);
-            if ((bytes >= KL__SHARDING_PAGE_BYTES || n_keys >= KEYS_MAX) && key.len <= sizeof(pull->from.data)) {
+
+            /* The next page starts at this key, so a page can end only at a key that fits into the position. */
+            bool is_full = bytes >= KL__SHARDING_PAGE_BYTES || n_keys >= KEYS_MAX;
+            if (is_full && key.len <= sizeof(pull->from.data)) {
                 pull->from.len = 0;
                 kl_key_append(&pull->from, key);
                 return kl_iter_end(it, KL_OK, err);
             }
 
+            /* Keys of other placements are skipped a prefix at a time, so that a pull does not scan the rows of other
+             * shards. */
             const struct kl_placement p = kl_placement(pull->cf, key);
             struct kl_key next;
             if (p.kind == pull->placement.kind && p.shard == pull->placement.shard) {

@@ -265,14 +265,12 @@ static enum kl_rc put_outcome(const struct survey *s, struct kl_batch *b, struct
 /* Ends the recovery. It uses an import, because the fences reject all other commits of global data. */
 static enum kl_rc finish(const struct survey *s, struct kl_err *err) {
     struct kl_engine *e = s->engine;
-    const struct kl__import import = {
-        .batch = kl_batch_new(e->options.store), .seq = kl_snowflake_next(e->options.ids)};
+    kl_auto_batch *batch = kl_batch_new(e->options.store);
+    const struct kl__import import = {.batch = batch, .seq = kl_snowflake_next(e->options.ids)};
     struct kl__recovery_record record = {
         .revision = s->record.revision, .promised = s->number, .reconciled_in = kl__count_recoveries(e) + 1};
-    enum kl_rc rc = put_outcome(s, import.batch, err);
-    rc = rc == KL_OK ? kl__recovery_commit(e, &import, &record, err) : rc;
-    kl_batch_free(import.batch);
-    return rc;
+    KL_TRY(put_outcome(s, batch, err));
+    return kl__recovery_commit(e, &import, &record, err);
 }
 
 /* Runs the steps in the file comment. */

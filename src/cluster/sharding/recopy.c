@@ -64,12 +64,10 @@ static enum kl_rc put_forked_shards(struct kl_engine *e, int64_t source_seq, str
 
 enum kl_rc kl__recopy_begin(
     struct kl_engine *e, struct kl__recovery_record *record, int64_t source_seq, struct kl_err *err) {
-    const struct kl__import import = {.batch = kl_batch_new(e->options.store)};
+    kl_auto_batch *batch = kl_batch_new(e->options.store);
     record->is_copying = true;
-    enum kl_rc rc = put_forked_shards(e, source_seq, import.batch, err);
-    rc = rc == KL_OK ? kl__recovery_commit(e, &import, record, err) : rc;
-    kl_batch_free(import.batch);
-    return rc;
+    KL_TRY(put_forked_shards(e, source_seq, batch, err));
+    return kl__recovery_commit(e, &(struct kl__import){.batch = batch}, record, err);
 }
 
 /* ---- the last commit ---- */

@@ -62,17 +62,22 @@ static const struct kl__task_kind *find_kind(const struct kl_engine *e, struct k
     return name.len == 0 ? &whole_job : NULL;
 }
 
+/* Runs the work and issues its receipt. */
+static enum kl_rc run_work(struct kl__task_work *w, struct kl_err *err) {
+    KL_TRY(kl_fault_check("task.run", err));
+    KL_TRY(w->kind->run(&w->task, err));
+    if (w->task.result.failed || w->task.result.len > KL__TASK_BYTES_MAX) {
+        return kl_fail(err, KL_E_TOO_LARGE, "the result of a task exceeds %zu bytes", KL__TASK_BYTES_MAX);
+    }
+    return kl__receipt_issue(w->task.engine, w->kind, &w->receipt, err);
+}
+
 /* Runs the work, and wakes the requests that wait for it. */
 static void *work_main(void *arg) {
     struct kl__task_work *w = arg;
     struct kl__tasks *all = &w->task.engine->sharding->layer->tasks;
     kl_thread_name("task");
-    enum kl_rc rc = kl_fault_check("task.run", &w->err);
-    rc = rc == KL_OK ? w->kind->run(&w->task, &w->err) : rc;
-    if (rc == KL_OK && (w->task.result.failed || w->task.result.len > KL__TASK_BYTES_MAX)) {
-        rc = kl_fail(&w->err, KL_E_TOO_LARGE, "the result of a task exceeds %zu bytes", KL__TASK_BYTES_MAX);
-    }
-    w->err.rc = rc == KL_OK ? kl__receipt_issue(w->task.engine, w->kind, &w->receipt, &w->err) : rc;
+    w->err.rc = run_work(w, &w->err);
     kl__hide_placed_values(w->task.engine, &w->err);
     pthread_mutex_lock(&all->lock);
     w->is_done = true;

@@ -310,7 +310,9 @@ static enum kl_rc run_task(struct kl_engine *e, const struct kl__task_request *q
     if (!kl__has_other_groups(e) && q->kind != NULL && q->kind->run != NULL) {
         struct kl__task t = {.engine = e, .job = q->job, .input = q->input};
         enum kl_rc rc = q->kind->run(&t, err);
-        rc = rc == KL_OK && q->collect != NULL ? q->collect(q->ctx, 0, kl_buf_view(&t.result), err) : rc;
+        if (rc == KL_OK && q->collect != NULL) {
+            rc = q->collect(q->ctx, 0, kl_buf_view(&t.result), err);
+        }
         kl_buf_deinit(&t.result);
         return rc;
     }

@@ -49,11 +49,9 @@ enum kl_rc kl__feed_position_decode(struct kl_slice value, struct kl__feed_posit
 
 enum kl_rc kl__feed_position_at(
     const struct kl_engine *e, struct kl_snapshot *snap, struct kl__feed_position *ret, struct kl_err *err) {
-    struct kl_pinned record;
+    kl_auto_pinned record = {0};
     KL_TRY(kl_kv_get(e->options.store, snap, KL_CF_META, kl_slice(position_key, 1), &record, err));
-    enum kl_rc rc = kl__feed_position_decode(record.value, ret, err);
-    kl_pinned_release(&record);
-    return rc;
+    return kl__feed_position_decode(record.value, ret, err);
 }
 
 struct kl_slice kl__feed_key(uint64_t position, uint32_t piece, struct kl_key *out) {
@@ -71,13 +69,15 @@ struct builder {
     struct kl_entry section; /* the header of the open section */
 };
 
+/* Starts an entry. Its time comes from `seq` rather than the clock, so that all nodes derive the same feed entry. */
 static struct builder begin_entry(int64_t seq, struct kl_buf *out) {
     struct builder b = {.section = {.last_seq = seq, .time_us = kl_snowflake_ms(seq) * 1000}};
     kl_entry_begin(&b.writer, out);
     return b;
 }
 
-/* Adds an operation, in a new section if its scope is in another shard. */
+/* Adds an operation. It starts a new section if its scope is in another shard, because an entry stores the shard only
+ * once per section, and not in each key. */
 static enum kl_rc add_op(struct builder *b, const struct kl_op *op, struct kl_err *err) {
     if (op->cf != KL_CF_META && op->cf != KL_CF_LOG && op->key.len >= 2) {
         uint16_t shard = (uint16_t)((uint8_t)op->key.ptr[0] << 8 | (uint8_t)op->key.ptr[1]);
@@ -152,15 +152,27 @@ struct kl_commit kl__feed_commit_of(struct kl_engine *e, struct kl__shard *s) {
 }
 
 enum kl_rc kl__feed_record(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err) {
+    KL_ASSERT(n > 0);
+
+    /* Each node derives the entry only from the commits and the previous position, which are equal on all nodes. A
+     * group can therefore continue its feed from any leader of group 0. */
     const struct kl__feed_position before = {e->sharding->feed_position, e->sharding->feed_seq, e->sharding->feed_hash};
     int64_t seq = before.seq;
     for (size_t i = 0; i < n; i++) {
         seq = KL_MAX(seq, commits[i].last_seq);
     }
-    struct kl_buf entry, value = {0};
+    kl_auto_buf entry = {0};
     kl_buf_init(&entry, UINT32_MAX);
-    enum kl_rc rc = encode_global(commits, n, seq, &entry, err);
-    for (size_t offset = 0; rc == KL_OK && offset < entry.len; offset += PIECE_BYTES) {
+    KL_TRY(encode_global(commits, n, seq, &entry, err));
+    if (entry.len == 0) {
+        return KL_OK;
+    }
+
+    /* The pieces and the position are stored in the same write as the commits. A crash loses all of them or none, and
+     * the replay of the Raft log derives them again. */
+    struct kl_batch *batch = commits[n - 1].batch;
+    kl_auto_buf value = {0};
+    for (size_t offset = 0; offset < entry.len; offset += PIECE_BYTES) {
         struct kl_key key;
         size_t len = KL_MIN(entry.len - offset, PIECE_BYTES);
         kl_buf_clear(&value);
@@ -169,12 +181,8 @@ enum kl_rc kl__feed_record(struct kl_engine *e, const struct kl_commit *commits,
         kl_buf_append(&value, entry.data + offset, len);
         KL_ASSERT(!value.failed);
         kl__feed_key(before.position + 1, (uint32_t)(offset / PIECE_BYTES), &key);
-        kl_batch_put(commits[n - 1].batch, KL_CF_META, kl_key_view(&key), kl_buf_view(&value));
+        kl_batch_put(batch, KL_CF_META, kl_key_view(&key), kl_buf_view(&value));
     }
-    if (rc == KL_OK && entry.len > 0) {
-        kl__feed_position_put(commits[n - 1].batch, kl__feed_next(before, kl_buf_view(&entry), seq));
-    }
-    kl_buf_deinit(&entry);
-    kl_buf_deinit(&value);
-    return rc;
+    kl__feed_position_put(batch, kl__feed_next(before, kl_buf_view(&entry), seq));
+    return KL_OK;
 }

@@ -26,6 +26,9 @@ static enum kl_rc delete_keys(
     if (cf != KL_CF_META && cf != KL_CF_LOG) {
         options.prefix = kl_slice(scopes, sizeof(scopes));
     }
+
+    /* All keys under a placement prefix are in the same shard, so one range deletion and one seek handle them all. Only
+     * a key without such a prefix is handled alone. */
     struct kl_iter *it = kl_iter_new(e->options.store, &options);
     for (kl_iter_seek_first(it); kl_iter_valid(it);) {
         const struct kl_slice key = kl_iter_key(it), prefix = kl__placement_prefix(cf, key);
@@ -57,8 +60,13 @@ static void compare_placement(struct kl_engine *e, const struct kl_op *op, struc
     if (shard < KL_SHARD_USER0 || shard >= e->n_shards || !kl__shard_placement_decode(op->value, &now)) {
         return;
     }
+
+    /* The map still has the old record, because kl__handovers_end updates it. */
     const struct kl__shard_placement old = kl__shard_placement(e, shard);
-    bool was_owner = old.owner == self && !old.is_lost, is_owner = now.owner == self && !now.is_lost;
+    bool was_owner = old.owner == self && !old.is_lost;
+    bool is_owner = now.owner == self && !now.is_lost;
+
+    /* The target of an aborted move is the owner neither before nor after it, but has a copy to delete. */
     bool ends_copy = old.move_id != 0 && old.target == self && now.move_id != old.move_id;
     if (was_owner != is_owner || ends_copy) {
         KL_GROW(h->all, h->cap, h->n + 1);
@@ -68,6 +76,7 @@ static void compare_placement(struct kl_engine *e, const struct kl_op *op, struc
 
 enum kl_rc kl__handovers_begin(
     struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl__handovers *ret, struct kl_err *err) {
+    KL_ASSERT(n > 0);
     for (const struct kl_commit *c = commits; c < commits + n; c++) {
         for (size_t i = 0; c->shard == KL_SHARD_META && i < kl_batch_count(c->batch); i++) {
             struct kl_op op;
@@ -77,6 +86,9 @@ enum kl_rc kl__handovers_begin(
             }
         }
     }
+
+    /* The deletions are in the same write as the placement record, so a crash cannot leave keys behind that a later
+     * move to this group would mix with its copy. */
     for (size_t i = 0; i < ret->n; i++) {
         KL_TRY(kl_fault_check(ret->all[i].is_acquired ? "move.acquire" : "move.release", err));
         for (enum kl_cf cf = 0; !ret->all[i].is_acquired && cf < KL_CF_COUNT; cf++) {
@@ -91,6 +103,9 @@ enum kl_rc kl__handovers_end(
     if (kl__is_joining(e)) { /* the modules load their state after the restart */
         return kl__shard_map_update(e, commits, n, err);
     }
+
+    /* The modules load a gained shard's state first, because the update of the map opens the fences to other
+     * threads. */
     for (size_t i = 0; i < h->n; i++) {
         if (h->all[i].is_acquired) {
             e->sharding->shards[h->all[i].shard].acquired_ns = kl_clock_mono_ns();
@@ -100,6 +115,8 @@ enum kl_rc kl__handovers_end(
         }
     }
     KL_TRY(kl__shard_map_update(e, commits, n, err));
+
+    /* They release a shard afterward, when the map already names the group that owns it. */
     for (size_t i = 0; i < h->n; i++) {
         if (!h->all[i].is_acquired) {
             KL__EACH_MODULE (m, e, release_shard) {

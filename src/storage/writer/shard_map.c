@@ -1,4 +1,5 @@
-/* The shard map and its fences; see shard_map.h. */
+/* The shard map and its fences; see shard_map.h. cluster/sharding/README.md explains why a shard never has two
+ * owners. */
 #include "storage/writer/shard_map.h"
 #include "commit/filter.h"
 #include "storage/writer/feed.h"
@@ -108,6 +109,7 @@ static bool set_group(struct kl__sharding *map, uint16_t id, struct kl_slice val
         group.n_nodes > KL__GROUP_NODES_MAX || tag.len > KL_TAG_MAX) {
         return false;
     }
+
     memcpy(group.tag, tag.ptr, tag.len);
     map->n_groups = map->n_groups + (group.state != KL__GROUP_ABSENT) - (map->groups[id].state != KL__GROUP_ABSENT);
     map->groups[id] = group;
@@ -115,14 +117,45 @@ static bool set_group(struct kl__sharding *map, uint16_t id, struct kl_slice val
     return true;
 }
 
+/* Returns the group's stage in the shard's current move. A stage record is not deleted at the end of its move. It just
+ * stops matching, so the record that ends a move also ends the freeze, with no further commit that could be lost. */
 static enum kl__move_stage current_stage(const struct kl__mapped_shard *s) {
     return s->placement.move_id != 0 && s->stage_move_id == s->placement.move_id ? s->stage : KL__MOVE_NONE;
 }
 
+/* Decides whether this node serves a shard. The result is a single atomic value, so that fences need no lock. */
 static void update_served(const struct kl_engine *e, struct kl__mapped_shard *s) {
-    bool serves =
-        s->placement.owner == kl__own_group(e) && !s->placement.is_lost && current_stage(s) != KL__MOVE_FROZEN;
-    s->served_epoch = serves && e->sharding->suspension == KL__NOT_SUSPENDED ? (int64_t)s->placement.epoch : -1;
+    bool has_data = s->placement.owner == kl__own_group(e) && !s->placement.is_lost;
+    bool is_frozen = current_stage(s) == KL__MOVE_FROZEN;
+    bool is_suspended = e->sharding->suspension != KL__NOT_SUSPENDED;
+    s->served_epoch = has_data && !is_frozen && !is_suspended ? (int64_t)s->placement.epoch : -1;
+}
+
+/* Replaces a shard's placement in the map, whose lock the caller holds. Returns false if the value is malformed. The
+ * shard then counts as lost, because its owner is unknown. */
+static bool set_placement(struct kl_engine *e, uint16_t shard, struct kl_slice value) {
+    struct kl__sharding *map = e->sharding;
+    struct kl__mapped_shard *s = &map->shards[shard];
+    struct kl__shard_placement placement;
+    bool ok = kl__shard_placement_decode(value, &placement);
+    if (!ok) {
+        placement = (struct kl__shard_placement){.is_lost = true};
+    }
+
+    map->n_lost = map->n_lost + placement.is_lost - s->placement.is_lost;
+    s->placement = placement;
+    update_served(e, s);
+    return ok;
+}
+
+/* Replaces a shard's stage in the map, whose lock the caller holds. Returns false if the value is malformed. */
+static bool set_stage(struct kl_engine *e, uint16_t shard, struct kl_slice value) {
+    struct kl__mapped_shard *s = &e->sharding->shards[shard];
+    struct kl_reader r = open_value(value);
+    s->stage = kl_read_u8(&r);
+    s->stage_move_id = kl_read_le64(&r);
+    update_served(e, s);
+    return !r.failed && s->stage <= KL__MOVE_READY;
 }
 
 static enum kl_rc set_feed_position(struct kl__sharding *map, struct kl_slice value, struct kl_err *err) {
@@ -160,12 +193,13 @@ static enum kl_rc apply_record(struct kl_engine *e, struct kl_slice key, struct 
     struct kl_reader r;
     kl_reader_init(&r, key);
     uint8_t kind = kl_read_u8(&r);
+
+    /* Three keys share this kind: the feed position, the recovery record, and one of cluster/sharding/receipts.c. */
     if (kind == KL_META_FEED_POSITION) {
         if (key.len == 1) {
             return set_feed_position(map, value, err);
         }
-        return kl_read_u8(&r) == 0 ? set_recovery(map, value, err)
-                                   : KL_OK; /* cluster/sharding/receipts.c has the other key */
+        return kl_read_u8(&r) == 0 ? set_recovery(map, value, err) : KL_OK;
     }
     if (kind == KL_META_TAG_MAP) {
         return install_tag_map(e, value, err);
@@ -173,6 +207,7 @@ static enum kl_rc apply_record(struct kl_engine *e, struct kl_slice key, struct 
     if (kind != KL_META_GROUP && kind != KL_META_PLACEMENT && kind != KL_META_MOVE) {
         return KL_OK;
     }
+
     uint16_t id = kl_read_be16(&r);
     bool ok = !r.failed && (kind == KL_META_GROUP || (id >= KL_SHARD_USER0 && id < e->n_shards));
 
@@ -180,17 +215,9 @@ static enum kl_rc apply_record(struct kl_engine *e, struct kl_slice key, struct 
     if (ok && kind == KL_META_GROUP) {
         ok = set_group(map, id, value);
     } else if (ok && kind == KL_META_PLACEMENT) {
-        struct kl__shard_placement placement;
-        ok = kl__shard_placement_decode(value, &placement);
-        map->n_lost = map->n_lost + (!ok || placement.is_lost) - map->shards[id].placement.is_lost;
-        map->shards[id].placement = ok ? placement : (struct kl__shard_placement){.is_lost = true};
-        update_served(e, &map->shards[id]);
+        ok = set_placement(e, id, value);
     } else if (ok) {
-        r = open_value(value);
-        map->shards[id].stage = kl_read_u8(&r);
-        map->shards[id].stage_move_id = kl_read_le64(&r);
-        ok = !r.failed && map->shards[id].stage <= KL__MOVE_READY;
-        update_served(e, &map->shards[id]);
+        ok = set_stage(e, id, value);
     }
     map->version++;
     pthread_cond_broadcast(&map->new_version);
@@ -209,6 +236,8 @@ enum kl_rc kl__shard_map_load(struct kl_engine *e, struct kl_err *err) {
     pthread_cond_init(&map->new_version, &monotonic);
     pthread_condattr_destroy(&monotonic);
     pthread_mutex_init(&map->lock, NULL);
+
+    /* A shard without a record belongs to group 0, which is what a zeroed placement says. */
     map->is_enabled = kl__own_group(e) != 0;
     map->shards = kl_xcalloc(e->n_shards, sizeof(*map->shards));
     e->sharding = map;
@@ -216,6 +245,8 @@ enum kl_rc kl__shard_map_load(struct kl_engine *e, struct kl_err *err) {
         update_served(e, &map->shards[i]);
     }
 
+    /* After a crash, these records may be older than the log. That is safe, because the node replays the log before it
+     * leads or passes a read barrier. */
     for (size_t i = 0; i < KL_LEN(kinds); i++) {
         enum kl_rc rc = KL_OK;
         struct kl_iter *it = kl_record_iter(e->options.store, kinds[i], NULL);
@@ -247,6 +278,9 @@ enum kl_rc kl__shard_map_update(struct kl_engine *e, const struct kl_commit *com
         for (size_t i = 0; i < kl_batch_count(c->batch); i++) {
             struct kl_op op;
             kl_batch_op(c->batch, i, &op);
+
+            /* Without sharding, this is the whole cost for a commit, because the one that enables it starts with a
+             * group. */
             if (!kl__is_sharded(e) && !kl_op_has_kind(&op, KL_META_GROUP)) {
                 return KL_OK;
             }
@@ -314,17 +348,16 @@ enum kl_rc kl__tag_map_read(struct kl_kv *s, struct kl_snapshot *snap, struct kl
 }
 
 enum kl_rc kl__tag_map_load(const struct kl_engine *e, struct kl_err *err) {
-    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf json = {0};
+    kl_auto_buf json = {0};
     KL_TRY(kl__tag_map_read(e->options.store, NULL, &json, err));
     return json.len > 0 ? install_tag_map(e, kl_buf_view(&json), err) : KL_OK;
 }
 
 void kl__tag_map_put(struct kl_batch *b, const struct kl_tag_map *map) {
-    struct kl_buf json = {0};
+    kl_auto_buf json = {0};
     kl_tag_map_encode(map, &json);
     KL_ASSERT(!json.failed);
     kl_batch_put(b, KL_CF_META, kl_slice(tag_map_key, sizeof(tag_map_key)), kl_buf_view(&json));
-    kl_buf_deinit(&json);
 }
 
 bool kl__group_matches(struct kl_engine *e, uint16_t group, const struct kl_tag_placement *p) {
@@ -402,6 +435,7 @@ static enum kl_rc fail_not_served(struct kl_engine *e, uint16_t shard, struct kl
         kl_err_hint(err, "An administrator must run RESTORE SHARDS or CLUSTER RESET SHARD.");
         return KL_E_CLUSTER_UNAVAILABLE;
     }
+
     if (shard < KL_SHARD_USER0) {
         kl_fail(
             err, KL_E_WRONG_GROUP, "global data belongs to group 0, but this node is in group %u", kl__own_group(e));
@@ -420,30 +454,33 @@ enum kl_rc kl__fence_shard(
     if (shard >= e->n_shards) {
         return kl_fail(err, KL_E_INVALID_INPUT, "shard %d does not exist", shard - KL_SHARD_USER0);
     }
+
     int64_t epoch = e->sharding->shards[shard].served_epoch;
     if (epoch < 0) {
         return fail_not_served(e, shard, err);
     }
+
+    /* In epoch 0 the shard has never changed its owner, so every snapshot has its data. */
     if (epoch == 0 || (snap == NULL && batch == NULL)) {
         return KL_OK;
     }
 
-    /* A snapshot from before the shard arrived has none or only a part of its data. */
+    /* A snapshot from before the shard arrived has none or only a part of its data. The placement record is stored
+     * after the last of that data, so a snapshot with the current epoch has all of it. */
     char bytes[KEY_BYTES];
     const struct kl_slice key = record_key(KL_META_PLACEMENT, shard, bytes);
-    struct kl__shard_placement then;
-    struct kl_pinned pinned = {0};
-    struct kl_buf copy = {0};
+    kl_auto_pinned pinned = {0};
+    kl_auto_buf copy = {0};
     enum kl_rc rc = batch != NULL ? kl_batch_get(batch, KL_CF_META, key, &copy, err)
                                   : kl_kv_get(e->options.store, snap, KL_CF_META, key, &pinned, err);
-    bool is_current = rc == KL_OK &&
-                      kl__shard_placement_decode(batch != NULL ? kl_buf_view(&copy) : pinned.value, &then) &&
-                      then.epoch == epoch;
-    kl_pinned_release(&pinned);
-    kl_buf_deinit(&copy);
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-        return rc;
+    if (rc == KL_E_NOT_FOUND) {
+        return fail_not_served(e, shard, err);
     }
+    KL_TRY(rc);
+
+    const struct kl_slice value = batch != NULL ? kl_buf_view(&copy) : pinned.value;
+    struct kl__shard_placement then;
+    bool is_current = kl__shard_placement_decode(value, &then) && then.epoch == epoch;
     return is_current ? KL_OK : fail_not_served(e, shard, err);
 }
 
@@ -463,6 +500,9 @@ enum kl_rc kl__fence_batch(struct kl_engine *e, const struct kl_batch *b, size_t
     for (size_t i = first; i < kl_batch_count(b); i++) {
         struct kl_op op;
         kl_batch_op(b, i, &op);
+
+        /* Keys that are neither local nor in a user shard are fenced by the metadata shard, which only group 0
+         * serves. */
         const struct kl_placement p = kl_placement(op.cf, op.key);
         if (p.kind != KL_PLACED_LOCAL && !kl__holds_lost_shard(e, p.shard)) {
             KL_TRY(kl__fence_shard(e, p.kind == KL_PLACED_SHARD ? p.shard : KL_SHARD_META, NULL, NULL, err));
