@@ -267,7 +267,9 @@ static void check_upload(struct check *c, const struct kl_file_column_record *f,
     enum kl_rc rc = kl__archive_open(&c->engine, storage_id, &o, err);
     if (rc == KL_OK) {
         rc = kl_object_store_size(kl__archive_blob(o), path, &size, NULL, err);
-        rc = rc == KL_OK ? compute_checksum(kl__archive_blob(o), path, size, &checksum, err) : rc;
+        if (rc == KL_OK) {
+            rc = compute_checksum(kl__archive_blob(o), path, size, &checksum, err);
+        }
         kl__archive_close(&c->engine, o);
     }
     if (rc == KL_OK && f->header.len > 0) {
@@ -330,7 +332,9 @@ static enum kl_rc check_uploads(void *ctx, const struct kl_scope *scope, struct 
         kl_arena_rewind(&c->arena, mark);
     }
     rc = kl_iter_end(it, rc, err);
-    rc = rc == KL_OK ? check_total_size(c, scope, bytes, err) : rc;
+    if (rc == KL_OK) {
+        rc = check_total_size(c, scope, bytes, err);
+    }
     c->scope = NULL;
     return rc;
 }
@@ -412,7 +416,9 @@ static enum kl_rc check_tables(struct check *c, struct kl_err *err) {
         c->vals = kl_xcalloc(t->n_cols + 1, sizeof(*c->vals));
         c->report->tables++;
         rc = kl__each_partition(&c->engine, t->id, check_partition, c, err);
-        rc = rc == KL_OK ? kl__each_partition_in(&c->engine, KL_CF_IDX, t->id, check_uploads, c, err) : rc;
+        if (rc == KL_OK) {
+            rc = kl__each_partition_in(&c->engine, KL_CF_IDX, t->id, check_uploads, c, err);
+        }
         free(c->vals);
     }
     c->table = NULL;

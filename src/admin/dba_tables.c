@@ -231,7 +231,9 @@ void kl__dba_sample(struct kl_engine *e) {
     /* Samples are written only if dba.stats exists, so dropping that table disables sampling. */
     if (t != NULL && t->type == KL_TABLE_SHARED && !e->stopping) {
         rc = write_sample(e, cat, now_us, &arena, &err);
-        rc = rc == KL_OK ? prune_samples(e, t, now_us, &arena, &err) : rc;
+        if (rc == KL_OK) {
+            rc = prune_samples(e, t, now_us, &arena, &err);
+        }
     }
     if (rc != KL_OK) {
         kl_log_warn(TARGET, "could not update dba.stats: %s", err.msg[0] != '\0' ? err.msg : kl_rc_name(rc));

@@ -164,7 +164,9 @@ static enum kl_rc visit_messages(struct kl_topic_log *ts, struct kl_topic__state
             }
             continue;
         }
-        rc = rc == KL_OK ? decode_message(&r, record, &m, err) : rc;
+        if (rc == KL_OK) {
+            rc = decode_message(&r, record, &m, err);
+        }
         if (rc == KL_E_CORRUPT || rc == KL_E_TOO_LARGE) {
             skip_unreadable(c, rc, err, &m);
             rc = KL_OK;
@@ -174,7 +176,9 @@ static enum kl_rc visit_messages(struct kl_topic_log *ts, struct kl_topic__state
         if (bytes > 0 && bytes + size_of(&m) > KL_PAYLOAD_MAX) {
             break; /* leave the message for the next response */
         }
-        rc = rc == KL_OK ? visit(ctx, &m, err) : rc;
+        if (rc == KL_OK) {
+            rc = visit(ctx, &m, err);
+        }
         bytes += size_of(&m);
     }
     reader_deinit(&r);
@@ -340,8 +344,12 @@ static enum kl_rc take_for_group(struct kl_topic_log *ts, struct kl_topic__state
         rc = lease_messages(ts, s, c, selected, &n, err);
     }
     pthread_mutex_unlock(&ts->state_lock);
-    rc = rc == KL_OK && n > 0 ? visit_messages(ts, s, c, selected, n, visit, ctx, &visited, err) : rc;
-    rc = rc == KL_OK && c->commit != NULL ? c->commit(ctx, err) : rc;
+    if (rc == KL_OK && n > 0) {
+        rc = visit_messages(ts, s, c, selected, n, visit, ctx, &visited, err);
+    }
+    if (rc == KL_OK && c->commit != NULL) {
+        rc = c->commit(ctx, err);
+    }
     size_t delivered = rc == KL_OK ? visited : 0;
     untake(ts, s, c, selected + delivered, n - delivered);
     if (c->began && rc != KL_OK) {
@@ -479,8 +487,12 @@ static enum kl_rc read_without_group(struct kl_topic_log *ts, struct kl_topic__s
         .ts = ts, .state = s, .n = c->partition >= 0 ? 1 : kl_topic__count(s), .backward = c->start == KL_START_NEWEST};
     size_t n = 0, visited = 0;
     enum kl_rc rc = begin_spans(&l, c, err);
-    rc = rc == KL_OK ? choose_messages(&l, c, selected, &n, err) : rc;
-    rc = rc == KL_OK && n > 0 ? visit_messages(ts, s, c, selected, n, visit, ctx, &visited, err) : rc;
+    if (rc == KL_OK) {
+        rc = choose_messages(&l, c, selected, &n, err);
+    }
+    if (rc == KL_OK && n > 0) {
+        rc = visit_messages(ts, s, c, selected, n, visit, ctx, &visited, err);
+    }
     c->next_partition = visited > 0 ? selected[visited - 1].partition : l.spans[0].partition;
     c->next_offset = visited > 0 ? selected[visited - 1].lease.offset + 1 : l.spans[0].from;
     c->count = visited;

@@ -285,7 +285,9 @@ enum kl_rc kl_topic__lock_group(struct kl_topic_log *ts, const struct kl_topic_o
     KL_TRY(kl_topic__check_group(op->group, err));
     pthread_mutex_lock(&ts->state_lock);
     enum kl_rc rc = kl_topic__state_get(ts, op->topic->id, op->topic->options.partitions, ret_s, err);
-    rc = rc == KL_OK ? kl_topic__find_group(ts, *ret_s, op->partition, op->group, ret, err) : rc;
+    if (rc == KL_OK) {
+        rc = kl_topic__find_group(ts, *ret_s, op->partition, op->group, ret, err);
+    }
     if (rc != KL_OK) {
         pthread_mutex_unlock(&ts->state_lock);
     }
@@ -537,7 +539,9 @@ enum kl_rc kl_topic_position(struct kl_topic_log *ts, struct kl_topic *t, uint32
     KL_TRY(kl_topic__check_group(group, err));
     pthread_mutex_lock(&ts->state_lock);
     enum kl_rc rc = kl_topic__state_get(ts, t->id, t->options.partitions, &s, err);
-    rc = rc == KL_OK && group.len > 0 ? kl_topic__find_group(ts, s, partition, group, &p, err) : rc;
+    if (rc == KL_OK && group.len > 0) {
+        rc = kl_topic__find_group(ts, s, partition, group, &p, err);
+    }
     if (rc == KL_OK) {
         const struct kl_topic__log *l = kl_topic__log(s, partition);
         *ret = (struct kl_topic_position){
@@ -560,7 +564,9 @@ static enum kl_rc measure_group(
     KL_TRY(kl_topic__check_group(g->name, err));
     pthread_mutex_lock(&ts->state_lock);
     enum kl_rc rc = kl_topic__state_get(ts, t->id, t->options.partitions, &s, err);
-    rc = rc == KL_OK ? kl_topic__find_group(ts, s, g->partition, g->name, &p, err) : rc;
+    if (rc == KL_OK) {
+        rc = kl_topic__find_group(ts, s, g->partition, g->name, &p, err);
+    }
     if (rc == KL_OK) {
         struct kl_progress_count n = kl_progress_count(p, kl_clock_mono_ns());
         uint64_t end = kl_topic__log(s, g->partition)->end;

@@ -147,7 +147,8 @@ static enum kl_rc put_all_cells(struct kl_buf *out, const struct kl_topic__row *
  * representation. */
 static enum kl_rc put_changes(
     struct kl_buf *out, const struct kl_topic__row *now, const struct kl_topic__row *before, struct kl_arena *arena) {
-    struct kl_buf a = {0}, b = {0};
+    kl_auto_buf a = {0};
+    kl_auto_buf b = {0};
     enum kl_rc rc = KL_OK;
     bool first = true;
     kl_buf_puts(out, ",\"_changes\":{");
@@ -155,8 +156,12 @@ static enum kl_rc put_changes(
         kl_buf_clear(&a);
         kl_buf_clear(&b);
         rc = now->exists ? put_cell(&a, now, i, arena) : KL_OK;
-        rc = rc == KL_OK && before->exists ? put_cell(&b, before, i, arena) : rc;
-        rc = a.failed || b.failed ? KL_E_TOO_LARGE : rc;
+        if (rc == KL_OK && before->exists) {
+            rc = put_cell(&b, before, i, arena);
+        }
+        if (a.failed || b.failed) {
+            rc = KL_E_TOO_LARGE;
+        }
         if (rc != KL_OK || (now->exists && before->exists && kl_slice_eq(kl_buf_view(&a), kl_buf_view(&b)))) {
             continue;
         }
@@ -173,9 +178,6 @@ static enum kl_rc put_changes(
         kl_buf_putc(out, '}');
     }
     kl_buf_putc(out, '}');
-    rc = rc == KL_OK && (a.failed || b.failed) ? KL_E_NOMEM : rc;
-    kl_buf_deinit(&a);
-    kl_buf_deinit(&b);
     return rc;
 }
 
@@ -212,9 +214,13 @@ static enum kl_rc put_key_message(struct kl_buf *out, const struct kl_change *c,
     struct kl_buf key = {0}, value = {0};
     bool first = true;
     enum kl_rc rc = open_row(c->table, c->new_row, c->seq, &r);
-    rc = rc == KL_OK ? kl_topic__put_key(&key, &r, arena) : rc;
+    if (rc == KL_OK) {
+        rc = kl_topic__put_key(&key, &r, arena);
+    }
     kl_buf_putc(&value, '{');
-    rc = rc == KL_OK ? put_key_cells(&value, &r, arena, &first) : rc;
+    if (rc == KL_OK) {
+        rc = put_key_cells(&value, &r, arena, &first);
+    }
     kl_buf_putc(&value, '}');
     kl_buf_u8(out, c->table->n_pk > 0);
     kl_buf_lstr(out, kl_buf_view(&key));
@@ -359,7 +365,9 @@ enum kl_rc kl_topic__decode(const struct kl_topic__head *head, struct kl_slice r
                 add_type(text, end, kl_slice_str(newer->cols[i].name), newer->cols[i].type);
             }
         }
-        rc = rc == KL_OK && text->failed ? KL_E_TOO_LARGE : rc;
+        if (rc == KL_OK && text->failed) {
+            rc = KL_E_TOO_LARGE;
+        }
         ret->key = table->n_pk > 0 ? kl_slice(text->data, key_len) : KL_SLICE_NONE;
         ret->payload = kl_slice(text->data + key_len, end - key_len);
         ret->types = kl_slice_from(kl_buf_view(text), end);

@@ -451,7 +451,8 @@ enum kl_rc kl_topic_log_sweep(struct kl_topic_log *ts, struct kl_catalog *catalo
         }
     }
     kl_cat_release(cat);
-    return rc == KL_OK ? sweep_all_dropped(ts, catalog, err) : rc;
+    KL_TRY(rc);
+    return sweep_all_dropped(ts, catalog, err);
 }
 
 /* ---- erasure of users ---- */
@@ -514,11 +515,15 @@ static enum kl_rc erase_in_topic(struct erasure *e, struct kl_topic *t, const _A
         kl_iter_new(e->ts->store, &(struct kl_iter_options){.cf = KL_CF_LOG, .prefix = kl_slice(prefix.data, 4)});
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         rc = add_erased(e, t, kl_iter_key(it), kl_iter_value(it), err);
-        rc = rc == KL_OK && stop != NULL && *stop ? kl_fail(err, KL_E_CANCELLED, "stopped") : rc;
-        rc = rc == KL_OK && (e->n == ERASE_MAX || e->texts.used >= ERASE_BYTES) ? commit_erased(e, err) : rc;
+        if (rc == KL_OK && stop != NULL && *stop) {
+            rc = kl_fail(err, KL_E_CANCELLED, "stopped");
+        }
+        if (rc == KL_OK && (e->n == ERASE_MAX || e->texts.used >= ERASE_BYTES)) {
+            rc = commit_erased(e, err);
+        }
     }
-    rc = kl_iter_end(it, rc, err);
-    return rc == KL_OK ? commit_erased(e, err) : rc;
+    KL_TRY(kl_iter_end(it, rc, err));
+    return commit_erased(e, err);
 }
 
 enum kl_rc kl_topic_log_erase_users(struct kl_topic_log *ts, struct kl_catalog *catalog, const struct kl_map *users,
@@ -535,5 +540,6 @@ enum kl_rc kl_topic_log_erase_users(struct kl_topic_log *ts, struct kl_catalog *
     kl_cat_release(cat);
     kl_arena_deinit(&e->texts);
     free(e);
-    return rc == KL_OK ? sweep_all_dropped(ts, catalog, err) : rc;
+    KL_TRY(rc);
+    return sweep_all_dropped(ts, catalog, err);
 }

@@ -481,7 +481,9 @@ static enum kl_rc run_backup(struct kl_engine *e, struct kl__job *job, struct kl
 
     e->admin->is_starting_backup = true;
     enum kl_rc rc = kl__backup_snapshot_take(e, job, &j.at, err);
-    rc = rc == KL_OK ? create_backup(&j, err) : rc;
+    if (rc == KL_OK) {
+        rc = create_backup(&j, err);
+    }
     e->admin->is_starting_backup = false;
     KL_TRY(rc);
     kl__job_set_message(job, "Writing"); /* the BACKUP statement waits for this status message */

@@ -292,7 +292,9 @@ enum kl_rc kl__backup_upload(
     enum kl_rc rc = check_empty(&r, location, err);
     if (rc == KL_OK) {
         rc = upload_files(&r, job, b, err);
-        rc = rc == KL_OK ? upload_manifest(&r, job, err) : rc;
+        if (rc == KL_OK) {
+            rc = upload_manifest(&r, job, err);
+        }
         clean_up_upload(&r, rc == KL_OK);
     }
     kl__archive_close(e, r.storage);
@@ -383,7 +385,8 @@ enum kl_rc kl__backup_open(struct kl_engine *e, const struct kl_backup_rules *ru
     KL_TRY(open_remote(e, location, NULL, &r, err));
     enum kl_rc rc = download_manifest(&r, location, stage, err);
     kl__archive_close(e, r.storage);
-    return rc == KL_OK ? kl_backup_open(&unrestricted, stage, ret, err) : rc;
+    KL_TRY(rc);
+    return kl_backup_open(&unrestricted, stage, ret, err);
 }
 
 /* ---- reusing the files of the previous backup ----
@@ -402,7 +405,9 @@ enum kl_rc kl__backup_upload_begin(
     struct remote r;
     KL_TRY(open_remote(e, location, kl__job_stop(job), &r, err));
     enum kl_rc rc = check_empty(&r, location, err);
-    rc = rc == KL_OK ? begin_upload(&r, err) : rc;
+    if (rc == KL_OK) {
+        rc = begin_upload(&r, err);
+    }
     if (rc != KL_OK) {
         kl__archive_close(e, r.storage);
         return rc;

@@ -138,6 +138,14 @@ enum kl_rc kl__restore_check_encryption(
     return kl__backup_keys_get(&keys, b->key.id, &(struct kl_crypto_key){0}, err);
 }
 
+/* Checks that this database can restore from an open backup. */
+static enum kl_rc check_restorable(struct kl_engine *e, struct kl_backup *b, const char *path, struct kl_slice ns,
+    bool has_keyring, struct kl_err *err) {
+    KL_TRY(kl__backup_require_whole(b, err));
+    KL_TRY(require_namespace(b, path, ns, err));
+    return kl__restore_check_encryption(e, b, has_keyring, err);
+}
+
 /* Checks that a backup exists at `path`, and that it contains the namespace `ns` unless that is empty. A backup that is
  * still in progress passes, because it has no manifest yet. */
 static enum kl_rc check_source(struct kl_engine *e, const struct kl_backup_rules *rules, const char *path,
@@ -148,12 +156,16 @@ static enum kl_rc check_source(struct kl_engine *e, const struct kl_backup_rules
     }
     listing_begin(e, &l);
     enum kl_rc rc = kl__backup_open(e, rules, path, l.stage, &l.backup, err);
-    rc = rc == KL_OK ? kl__backup_require_whole(l.backup, err) : rc;
-    rc = rc == KL_OK ? require_namespace(l.backup, path, ns, err) : rc;
-    rc = rc == KL_OK ? kl__restore_check_encryption(e, l.backup, has_keyring, err) : rc;
+    if (rc == KL_OK) {
+        rc = check_restorable(e, l.backup, path, ns, has_keyring, err);
+    }
     listing_end(&l);
-    /* report a corrupt backup as KL_E_EXEC, because KL_E_CORRUPT is reserved for the server's own data */
-    return rc == KL_E_CORRUPT ? (err->rc = KL_E_EXEC) : rc;
+
+    /* Report a corrupt backup as KL_E_EXEC, because KL_E_CORRUPT is reserved for the server's own data. */
+    if (rc == KL_E_CORRUPT) {
+        rc = err->rc = KL_E_EXEC;
+    }
+    return rc;
 }
 
 /* Resolves the location in a KEYRING clause. The result is empty if the statement has none. */

@@ -27,8 +27,11 @@ static enum kl_rc create_schedule(struct kl__ddl *d, struct kl_err *err) {
         kl__ddl_set_notice(d, "Backup schedule '%.*s' already exists (skipped)", KL_FMT(s.name));
         return KL_E_UNCHANGED;
     }
+    if (rc == KL_OK) {
+        return kl_fail(err, KL_E_EXISTS, "backup schedule \"%.*s\" already exists", KL_FMT(s.name));
+    }
     if (rc != KL_E_NOT_FOUND) {
-        return rc == KL_OK ? kl_fail(err, KL_E_EXISTS, "backup schedule \"%.*s\" already exists", KL_FMT(s.name)) : rc;
+        return rc;
     }
     KL_TRY(kl_backup_schedules_each(d->run->engine->options.store, NULL, arena, count_one, &n, err));
     int64_t now_us = kl_clock_wall_us();

@@ -132,7 +132,9 @@ enum kl_rc kl_backup_create(
     const struct kl_backup_rules *r, const char *path, struct kl_backup **ret, struct kl_err *err) {
     struct kl_backup *b = backup_new();
     enum kl_rc rc = open_dir(b, r, path, true, err);
-    rc = rc == KL_OK ? prepare_dir(b, err) : rc;
+    if (rc == KL_OK) {
+        rc = prepare_dir(b, err);
+    }
     if (rc != KL_OK) {
         kl_backup_close(b);
         return rc;
@@ -241,22 +243,21 @@ static enum kl_rc open_data(struct kl_backup *b, struct kl_err *err) {
 }
 
 static enum kl_rc load_backup(struct kl_backup *b, struct kl_err *err) {
-    struct kl_buf text;
+    kl_auto_buf text = {0};
     kl_buf_init(&text, KL_BACKUP__MANIFEST_MAX);
-    enum kl_rc rc = read_manifest(b, &text, err);
-    if (rc == KL_OK) {
-        set_digest(b, kl_buf_view(&text));
-        rc = kl_backup__manifest_decode(b, kl_buf_view(&text), err);
-    }
-    kl_buf_deinit(&text);
-    return rc == KL_OK ? open_data(b, err) : rc;
+    KL_TRY(read_manifest(b, &text, err));
+    set_digest(b, kl_buf_view(&text));
+    KL_TRY(kl_backup__manifest_decode(b, kl_buf_view(&text), err));
+    return open_data(b, err);
 }
 
 enum kl_rc kl_backup_open(
     const struct kl_backup_rules *r, const char *path, struct kl_backup **ret, struct kl_err *err) {
     struct kl_backup *b = backup_new();
     enum kl_rc rc = open_dir(b, r, path, false, err);
-    rc = rc == KL_OK ? load_backup(b, err) : rc;
+    if (rc == KL_OK) {
+        rc = load_backup(b, err);
+    }
     if (rc != KL_OK) {
         kl_backup_close(b);
         return rc;
@@ -265,15 +266,22 @@ enum kl_rc kl_backup_open(
     return KL_OK;
 }
 
+/* Opens a file of a backup whose manifest is not loaded. The number 0 selects the manifest. */
+static enum kl_rc open_part(struct kl_backup *b, uint32_t number, int *ret_fd, struct kl_err *err) {
+    KL_TRY(open_data(b, err));
+    if (number > 0) {
+        return kl_backup_open_file(b, number, ret_fd, err);
+    }
+    *ret_fd = kl_backup__open_regular(b->dir_fd, KL_BACKUP__MANIFEST);
+    return *ret_fd >= 0 ? KL_OK : kl_backup__io_error("read", b->path, errno, err);
+}
+
 enum kl_rc kl_backup_open_part(
     const struct kl_backup_rules *r, const char *path, uint32_t number, int *ret_fd, struct kl_err *err) {
     struct kl_backup *b = backup_new();
     enum kl_rc rc = open_dir(b, r, path, false, err);
-    rc = rc == KL_OK ? open_data(b, err) : rc;
-    if (rc == KL_OK && number > 0) {
-        rc = kl_backup_open_file(b, number, ret_fd, err);
-    } else if (rc == KL_OK && (*ret_fd = kl_backup__open_regular(b->dir_fd, KL_BACKUP__MANIFEST)) < 0) {
-        rc = kl_backup__io_error("read", b->path, errno, err);
+    if (rc == KL_OK) {
+        rc = open_part(b, number, ret_fd, err);
     }
     kl_backup_close(b);
     return rc;
@@ -322,7 +330,9 @@ enum kl_rc kl_backup_remove(const struct kl_backup_rules *r, const char *path, s
     struct kl_backup *b = backup_new();
     char full_path[KL_BACKUP_PATH_MAX];
     enum kl_rc rc = open_dir(b, r, path, false, err);
-    rc = rc == KL_OK ? remove_files(b, err) : rc;
+    if (rc == KL_OK) {
+        rc = remove_files(b, err);
+    }
     memcpy(full_path, b->path, sizeof(full_path));
     kl_backup_close(b);
     if (rc == KL_OK) {

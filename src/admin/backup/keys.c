@@ -157,7 +157,8 @@ enum kl_rc kl__block_decrypt(
         kl_map_put(&k->destroyed, kl__key_id_encode(header.key, id), k);
         return KL_OK;
     }
-    return rc == KL_OK ? kl_decrypt(&key, object, out, err) : rc;
+    KL_TRY(rc);
+    return kl_decrypt(&key, object, out, err);
 }
 
 static void compute_mac(const struct kl_crypto_key *key, const struct kl_buf *text, uint8_t ret[KL__SHA_BYTES]) {

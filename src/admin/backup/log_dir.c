@@ -270,7 +270,9 @@ static enum kl_rc copy_content(
     const struct object in_log = {f->blob, log_path}, in_storage = {kl__archive_blob(o), path};
     enum kl_rc rc =
         to_storage ? copy_object(f, &in_log, &in_storage, file, err) : copy_object(f, &in_storage, &in_log, NULL, err);
-    rc = rc == KL_OK && to_storage ? kl__replicate_file(f->engine, o, path, f->until.cancelled, err) : rc;
+    if (rc == KL_OK && to_storage) {
+        rc = kl__replicate_file(f->engine, o, path, f->until.cancelled, err);
+    }
     kl__archive_close(f->engine, o);
     return rc;
 }

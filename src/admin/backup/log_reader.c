@@ -304,7 +304,9 @@ static enum kl_rc read_entries(struct pass *p, struct reader *r, struct kl_err *
     enum kl_rc rc = kl_raft_read(p->engine->cluster, r->index, entries, &n, err);
     for (size_t i = 0; i < n; i++) {
         r->index++;
-        rc = rc == KL_OK && entries[i]->bytes.len > 0 ? append_entry(p, r, entries[i]->bytes, r->index, err) : rc;
+        if (rc == KL_OK && entries[i]->bytes.len > 0) {
+            rc = append_entry(p, r, entries[i]->bytes, r->index, err);
+        }
         kl_raft_entry_unref(entries[i]);
     }
     return rc;

@@ -75,7 +75,9 @@ static enum kl_rc serve_file(void *ctx, const char *rest, int *ret_fd, struct kl
     kl_autofree char *name = kl_xprintf("%.*s", (int)(end - rest - 5), rest + 5);
     struct call *x = kl_xcalloc(1, sizeof(*x));
     enum kl_rc rc = call_begin(x, ctx, kl_slice_str(end + 1), err);
-    rc = rc == KL_OK ? open_part(x, name, ret_fd, err) : rc;
+    if (rc == KL_OK) {
+        rc = open_part(x, name, ret_fd, err);
+    }
     call_free(x);
     return rc;
 }
@@ -145,7 +147,9 @@ static enum kl_rc serve_request(
     struct call *x = kl_xcalloc(1, sizeof(*x));
     kl_reader_init(&x->request, request);
     enum kl_rc rc = call_begin(x, ctx, kl_read_lstr(&x->request), err);
-    rc = rc == KL_OK ? dispatch_request(x, from, rest, response, err) : rc;
+    if (rc == KL_OK) {
+        rc = dispatch_request(x, from, rest, response, err);
+    }
     call_free(x);
     return rc;
 }

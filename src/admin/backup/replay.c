@@ -571,20 +571,27 @@ static enum kl_rc check_restore_time(const struct kl__replay *r, struct kl_err *
     return KL_E_EXEC;
 }
 
+/* Opens the backup's log, checks that it covers the restore time, and makes the first pass over it. */
+static enum kl_rc scan_log(struct kl__replay *r, const struct kl_backup_rules *rules, struct kl_err *err) {
+    const struct kl__restore_run *run = r->run;
+    const struct kl_deadline until = {.cancelled = run->stop};
+    const struct kl__log_location source = {rules, run->source.location, run->source.backup->node};
+    uint64_t position = kl_backup_info(run->source.backup)->position;
+    KL_TRY(kl__log_dir_open(run->engine, &source, until, &r->log_dir, err));
+    KL_TRY(kl__log_files(r->log_dir, position, &r->files, &r->n_files, err));
+    KL_TRY(check_restore_time(r, err));
+    return walk_log(r, scan_op, err);
+}
+
 enum kl_rc kl__replay_open(
     struct kl__restore_run *run, const struct kl_backup_rules *rules, struct kl__replay **ret, struct kl_err *err) {
     struct kl__replay *r = kl_xcalloc(1, sizeof(*r));
-    const struct kl_deadline until = {.cancelled = run->stop};
-    uint64_t position = kl_backup_info(run->source.backup)->position;
     r->run = run;
     r->source = run->source;
     kl_arena_init(&r->arena, TEXT_BYTES);
     kl_arena_init(&r->due, FILES_BYTES);
-    const struct kl__log_location source = {rules, run->source.location, run->source.backup->node};
-    enum kl_rc rc = kl__log_dir_open(run->engine, &source, until, &r->log_dir, err);
-    rc = rc == KL_OK ? kl__log_files(r->log_dir, position, &r->files, &r->n_files, err) : rc;
-    rc = rc == KL_OK ? check_restore_time(r, err) : rc;
-    rc = rc == KL_OK ? walk_log(r, scan_op, err) : rc;
+
+    enum kl_rc rc = scan_log(r, rules, err);
     if (rc != KL_OK) {
         kl__replay_free(r);
         return rc;

@@ -138,9 +138,11 @@ static enum kl_rc bind_plans(struct replace *r, struct kl_cat *cat, struct kl_er
 static enum kl_rc track_key(struct replace *r, const struct kl_key *k, struct kl_err *err) {
     struct kl_slice key = kl_key_view(k);
     enum kl_rc rc = kl_batch_get(r->shard->batch, KL_CF_IDX, key, &r->writer->idx, err);
+    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
     struct kl_slice value = rc == KL_OK ? kl_buf_view(&r->writer->idx) : KL_SLICE_NONE;
-    return rc == KL_OK || rc == KL_E_NOT_FOUND ? kl__writer_track_read(r->writer, r->shard, KL_CF_IDX, key, value, err)
-                                               : rc;
+    return kl__writer_track_read(r->writer, r->shard, KL_CF_IDX, key, value, err);
 }
 
 /* Transfers a file that was loaded from the backup to the existing table if the table no longer has it. The file is
@@ -411,7 +413,9 @@ static enum kl_rc run_in_workspace(struct replace *r, struct kl_err *err) {
             kl_err_prefix(err, "table %s of user \"%.*s\"", r->loaded->qualified.ptr, KL_FMT(r->request->user));
         }
     }
-    rc = rc == KL_OK ? kl__keys_check_deferred(r->writer, &r->ctx, true, err) : rc;
+    if (rc == KL_OK) {
+        rc = kl__keys_check_deferred(r->writer, &r->ctx, true, err);
+    }
     kl__workspace_leave(r->ws);
     kl__workspace_pause(r->ws);
     KL_TRY(rc);

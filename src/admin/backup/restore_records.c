@@ -140,7 +140,9 @@ enum kl_rc kl__restore_records(struct kl__restore_run *run, uint32_t file, struc
     KL_TRY(kl__restore_prepare_records(run, file, err));
     struct loading l = {run, kl__restore_out_new(run->engine)};
     enum kl_rc rc = kl__backup_each_user_record(run->source.backup, file, load_record, &l, err);
-    rc = rc == KL_OK ? kl__restore_out_commit(l.out, err) : rc;
+    if (rc == KL_OK) {
+        rc = kl__restore_out_commit(l.out, err);
+    }
     kl__restore_out_free(l.out);
     return rc;
 }
@@ -273,7 +275,8 @@ static enum kl_rc put_change(
     if (rc == KL_E_NOT_FOUND) {
         return m->is_final ? KL_OK : add_change(m, w, s, c, err);
     }
-    return rc == KL_OK ? update_change(m, w, s->batch, c, err) : rc;
+    KL_TRY(rc);
+    return update_change(m, w, s->batch, c, err);
 }
 
 enum kl_rc kl__restore_put_change(const struct kl__restore_run *run, struct kl__writer *w, const struct kl_scope *scope,

@@ -52,7 +52,9 @@ static enum kl_rc put_file(struct load *l, const struct file *f, struct kl_err *
         rc = kl_object_store_put_file(kl__archive_blob(o), f->path, path, &until, err);
         close(fd);
     }
-    rc = rc == KL_OK ? kl__replicate_file(l->run->engine, o, f->path, l->run->stop, err) : rc;
+    if (rc == KL_OK) {
+        rc = kl__replicate_file(l->run->engine, o, f->path, l->run->stop, err);
+    }
     kl__archive_close(l->run->engine, o);
     return rc;
 }

@@ -102,8 +102,12 @@ static enum kl_rc each_part(struct kl__restore_run *run, enum parts which,
         run->source =
             (struct kl__restore_source){part.location, part.backup, whole.token + (i + 1) * KL_RAFT_GROUPS_MAX};
         enum kl_rc rc = kl__restore_prepare_file(run, kl_backup_n_files(part.backup), err);
-        rc = rc == KL_OK ? kl__part_unlock(part.backup, run->backup, err) : rc;
-        rc = rc == KL_OK ? visit(run, ctx, err) : rc;
+        if (rc == KL_OK) {
+            rc = kl__part_unlock(part.backup, run->backup, err);
+        }
+        if (rc == KL_OK) {
+            rc = visit(run, ctx, err);
+        }
         run->source = whole;
         if (rc != KL_OK) {
             kl_err_prefix(err, "the part of group %u", info->parts[i].group);

@@ -368,32 +368,34 @@ static void await_holder(const struct kl__restore_run *run, const struct kl_back
 enum kl_rc kl__restore_open(struct kl__restore_run *run, struct kl_err *err) {
     char stage[KL_BACKUP_PATH_MAX];
     kl__backup_stage(run->engine, kl__job_id(run->job), stage);
-    struct kl__backup_location *location = kl_xcalloc(1, sizeof(*location));
+    kl_autofree struct kl__backup_location *location = kl_xcalloc(1, sizeof(*location));
     while (!*run->stop && kl__backup_in_progress(run->engine, run->location)) {
         nanosleep(&(struct timespec){.tv_nsec = POLL_MS * 1000000}, NULL);
     }
+
     enum kl_rc rc = kl__backup_location(run->engine, location, err);
-    if (rc == KL_OK && run->engine->cluster != NULL) {
-        await_holder(run, &location->rules);
-    }
-    rc = rc == KL_OK ? kl__backup_open(run->engine, &location->rules, run->location, stage, &run->backup, err) : rc;
-    run->source = (struct kl__restore_source){run->location, run->backup, run->token + kl__own_group(run->engine)};
-    rc = rc == KL_OK ? kl__restore_unlock(run, &location->rules, err) : rc;
-    if (rc == KL_OK && run->restore_time_us != 0) {
-        /* flush recent commits to the backup's log, so that it covers a very recent target time */
-        kl__log_readers_flush(run->engine);
-        if (run->task != NULL && kl__owns_global_data(run->engine)) {
-            kl__log_flush_groups(run->engine);
+    if (rc == KL_OK) {
+        if (run->engine->cluster != NULL) {
+            await_holder(run, &location->rules);
         }
+        rc = kl__backup_open(run->engine, &location->rules, run->location, stage, &run->backup, err);
     }
-    if (rc == KL_OK && run->restore_time_us == KL_RESTORE_LATEST) {
-        rc = kl__restore_log_end(run, &run->restore_time_us, err);
+    run->source = (struct kl__restore_source){run->location, run->backup, run->token + kl__own_group(run->engine)};
+    KL_TRY(rc);
+    KL_TRY(kl__restore_unlock(run, &location->rules, err));
+    if (run->restore_time_us == 0) {
+        return KL_OK;
     }
-    if (rc == KL_OK && run->restore_time_us != 0) {
-        rc = kl__replay_open(run, &location->rules, &run->replay, err);
+
+    /* Flush recent commits to the backup's log, so that it covers a very recent target time. */
+    kl__log_readers_flush(run->engine);
+    if (run->task != NULL && kl__owns_global_data(run->engine)) {
+        kl__log_flush_groups(run->engine);
     }
-    free(location);
-    return rc;
+    if (run->restore_time_us == KL_RESTORE_LATEST) {
+        KL_TRY(kl__restore_log_end(run, &run->restore_time_us, err));
+    }
+    return run->restore_time_us != 0 ? kl__replay_open(run, &location->rules, &run->replay, err) : KL_OK;
 }
 
 void kl__restore_deinit(struct kl__restore_run *run) {
@@ -505,7 +507,9 @@ enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__
     }
     if (rc == KL_OK && (!run->was_done || run->continues)) {
         rc = kl__restore_open(run, err);
-        rc = rc == KL_OK ? steps(run, err) : rc;
+        if (rc == KL_OK) {
+            rc = steps(run, err);
+        }
     }
     /* A backup of a tenant can create accounts, and any restore without a user can replace auth.users. */
     bool keeps_accounts =

@@ -152,19 +152,22 @@ static enum kl_rc finish(struct work *w, struct kl_err *err) {
     return kl__restore_changes(run, true, err);
 }
 
-/* Runs the phase that the task's plan names. The job itself restores the shards of group 0. */
+/* Runs the phase that the task's plan names. The caller frees `w`, also after a failure. */
+static enum kl_rc run_phase(struct kl__task *t, struct work *w, struct kl_err *err) {
+    KL_TRY(kl__restore_init(t->engine, t->job, &w->run, err));
+    KL_TRY(decode_plan(w, t->input, err));
+    KL_TRY(find_tables(w, err));
+    KL_TRY(w->phase == KL__RESTORE_LOAD ? kl__restore_load_shards(&w->run, err) : finish(w, err));
+    return kl_fault_check("restore.phase", err);
+}
+
+/* Runs a phase in this group and reports its counts. The job itself restores the shards of group 0. */
 static enum kl_rc run_task(struct kl__task *t, struct kl_err *err) {
     if (kl__owns_global_data(t->engine)) {
         return KL_OK;
     }
     struct work w = {.run.task = &kl__restore_task};
-    enum kl_rc rc = kl__restore_init(t->engine, t->job, &w.run, err);
-    rc = rc == KL_OK ? decode_plan(&w, t->input, err) : rc;
-    rc = rc == KL_OK ? find_tables(&w, err) : rc;
-    if (rc == KL_OK) {
-        rc = w.phase == KL__RESTORE_LOAD ? kl__restore_load_shards(&w.run, err) : finish(&w, err);
-    }
-    rc = rc == KL_OK ? kl_fault_check("restore.phase", err) : rc;
+    enum kl_rc rc = run_phase(t, &w, err);
 
     kl_buf_le64(&t->result, w.run.files);
     kl_buf_le64(&t->result, w.run.partitions);

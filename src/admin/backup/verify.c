@@ -396,7 +396,9 @@ static enum kl_rc verify_part(struct verify *v, const struct kl_backup_part *par
     enum kl_rc rc = verify_files(v, err);
     if (rc == KL_OK && is_readable) {
         rc = kl__backup_definitions(v->backup, verify_definition, v, err);
-        rc = rc == KL_OK ? verify_log(v, err) : rc;
+        if (rc == KL_OK) {
+            rc = verify_log(v, err);
+        }
     }
     v->backup = whole;
     return rc;
