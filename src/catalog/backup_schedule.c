@@ -128,22 +128,22 @@ enum kl_rc kl_backup_schedules_each(struct kl_kv *store, struct kl_snapshot *sna
     kl_visit_backup_schedule *visit, void *ctx, struct kl_err *err) {
     const char kind = KL_META_BACKUP_SCHEDULE;
     const struct kl_iter_options o = {.cf = KL_CF_META, .prefix = kl_slice(&kind, 1), .snap = snap};
-    struct kl_iter *it = kl_iter_new(store, &o);
-    enum kl_rc rc = KL_OK;
-    for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
+    kl_auto_iter *it = kl_iter_new(store, &o);
+    for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
         struct kl_backup_schedule s;
         struct kl_slice name = kl_slice_from(kl_iter_key(it), 1);
-        rc = kl_backup_schedule_decode(name, kl_iter_value(it), arena, &s, err);
+        enum kl_rc rc = kl_backup_schedule_decode(name, kl_iter_value(it), arena, &s, err);
         if (rc == KL_E_CORRUPT) {
             s = (struct kl_backup_schedule){.name = kl_arena_dup(arena, name),
                 .paused = true,
                 .failures = 1,
                 .error = KL_S("the schedule's record is corrupt; drop the schedule and create it again")};
-            rc = KL_OK;
+        } else if (rc != KL_OK) {
+            return rc;
         }
-        rc = rc == KL_OK ? visit(ctx, &s, err) : rc;
+        KL_TRY(visit(ctx, &s, err));
     }
-    return kl_iter_end(it, rc, err);
+    return kl_iter_status(it, err);
 }
 
 void kl_backup_schedule_dir(const struct kl_backup_schedule *s, int64_t at_us, struct kl_buf *out) {

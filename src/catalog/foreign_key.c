@@ -430,12 +430,10 @@ enum kl_rc kl_catalog__relink(struct kl_catalog *c, const struct kl_table *befor
 }
 
 enum kl_rc kl_catalog__store_linked(struct kl_catalog *c, const struct kl_table *spec, struct kl_err *err) {
-    struct kl_table *before = kl_cat_table_by_id(kl_catalog__base(c), spec->id);
+    kl_auto_table *before = kl_cat_table_by_id(kl_catalog__base(c), spec->id);
     kl_table_ref(before);
-    enum kl_rc rc = kl_catalog__store_spec(c, spec, err);
-    rc = rc == KL_OK ? kl_catalog__relink(c, before, err) : rc;
-    kl_table_unref(before);
-    return rc;
+    KL_TRY(kl_catalog__store_spec(c, spec, err));
+    return kl_catalog__relink(c, before, err);
 }
 
 enum kl_rc kl_cat_copy_foreign_keys(

@@ -20,7 +20,9 @@ static bool cast_rows(const struct custom_cast *c, duckdb_function_info info, si
         struct kl_err err = {0};
         kl_arena_reset(arena);
         enum kl_rc rc = kl_duckdb__read(in, row, arena, &v, &err);
-        rc = rc == KL_OK ? kl_val_cast(&v, c->to, KL_CAST_EXPLICIT, arena, &converted, &err) : rc;
+        if (rc == KL_OK) {
+            rc = kl_val_cast(&v, c->to, KL_CAST_EXPLICIT, arena, &converted, &err);
+        }
         if (rc == KL_OK) {
             rc = kl_duckdb__write(out, row, &converted);
         }

@@ -73,7 +73,8 @@ static enum kl_rc allow_directories(struct kl_duckdb *d, struct kl_err *err) {
     if (o->n_directories == 0) {
         return KL_OK;
     }
-    struct kl_buf sql;
+
+    kl_auto_buf sql;
     kl_buf_init(&sql, 0);
     const char *separator = "SET allowed_directories = ['";
     for (size_t i = 0; i < o->n_directories; i++) {
@@ -88,14 +89,14 @@ static enum kl_rc allow_directories(struct kl_duckdb *d, struct kl_err *err) {
         separator = "','";
     }
     kl_buf_append(&sql, "']", 3);
-    enum kl_rc rc = sql.failed ? kl_fail(err, KL_E_TOO_LARGE,
-                                     "the list of directories that the analytical engine may access is too long")
-                               : run_setup(d, sql.data, err);
-    kl_buf_deinit(&sql);
-    if (rc == KL_OK) {
-        rc = run_setup(d, o->copy_only ? "PRAGMA disable_optimizer" : "SET parquet_metadata_cache = true", err);
+    if (sql.failed) {
+        return kl_fail(
+            err, KL_E_TOO_LARGE, "the list of directories that the analytical engine may access is too long");
     }
-    return rc == KL_OK ? run_setup(d, "SET enable_external_access = false", err) : rc;
+
+    KL_TRY(run_setup(d, sql.data, err));
+    KL_TRY(run_setup(d, o->copy_only ? "PRAGMA disable_optimizer" : "SET parquet_metadata_cache = true", err));
+    return run_setup(d, "SET enable_external_access = false", err);
 }
 
 static void close_instance(struct kl_duckdb *d) {

@@ -199,15 +199,20 @@ enum kl_rc kl_duckdb_run(
     limit_footer_cache(d, q);
     KL_TRY(kl_duckdb__reopen_if_broken(d, err));
     KL_TRY(kl_duckdb__ensure_scans(d, q->n_scans, err));
+
     kl_err_clear(&d->failure);
     d->query = q;
     kl_duckdb__watchdog_begin(d);
     kl_duckdb__memory_begin(d);
     enum kl_rc rc = run_query(d, q, sink, err);
+
     kl_duckdb__planning_release(d);
     kl_duckdb__memory_end(d);
     enum kl_rc watchdog_rc = kl_duckdb__watchdog_end(d);
     kl_duckdb__close_sources(d);
     d->query = NULL;
-    return rc != KL_OK && watchdog_rc != KL_OK && rc != watchdog_rc ? kl_deadline_fail(watchdog_rc, err) : rc;
+    if (rc != KL_OK && watchdog_rc != KL_OK && rc != watchdog_rc) {
+        return kl_deadline_fail(watchdog_rc, err);
+    }
+    return rc;
 }

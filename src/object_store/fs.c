@@ -257,7 +257,9 @@ static enum kl_rc write_in(const struct kl_object_store *b, int parent, const ch
     int fd = openat(temp_dir, temp, O_WRONLY | O_CREAT | O_EXCL | O_NOFOLLOW | O_CLOEXEC, 0600);
     enum kl_rc rc = fd >= 0 && flock(fd, LOCK_EX) == 0 ? copy_in(fd, s, until, err)
                                                        : fail_errno(err, "cannot create a temporary file");
-    rc = rc == KL_OK ? rename_into_place(temp_dir, temp, parent, name, err) : rc;
+    if (rc == KL_OK) {
+        rc = rename_into_place(temp_dir, temp, parent, name, err);
+    }
     if (rc != KL_OK) {
         unlinkat(temp_dir, temp, 0); /* remove the temporary file, unless it has already been renamed */
     }

@@ -263,7 +263,10 @@ enum kl_rc kl_object_store_open_file(struct kl_object_store *b, const char *path
         return KL_E_DECLINED;
     }
     enum kl_rc rc = check_path(path, false, err);
-    return kl_object_store__prefix_error(b, "read", path, rc == KL_OK ? b->ops->open(b, path, ret_fd, err) : rc, err);
+    if (rc == KL_OK) {
+        rc = b->ops->open(b, path, ret_fd, err);
+    }
+    return kl_object_store__prefix_error(b, "read", path, rc, err);
 }
 
 enum kl_rc kl_object_store_size(struct kl_object_store *b, const char *path, uint64_t *ret_bytes,

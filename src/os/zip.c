@@ -311,7 +311,8 @@ enum kl_rc kl_zip_add_file(struct kl_zip *z, const char *name, const char *path,
         rc = kl_fail(err, KL_E_IO, "cannot read \"%s\": %s", path, strerror(errno));
     }
     close(fd);
-    return rc == KL_OK ? kl_zip_end(z, err) : rc;
+    KL_TRY(rc);
+    return kl_zip_end(z, err);
 }
 
 enum kl_rc kl_zip_finish(struct kl_zip *z, uint64_t *ret_bytes, struct kl_err *err) {

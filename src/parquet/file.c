@@ -269,7 +269,8 @@ static enum kl_rc verify(int fd, uint64_t bytes, uint64_t expected, struct kl_er
     enum kl_rc rc = hash_range(&sums, fd, 0, bytes, false, err);
     uint64_t actual = XXH3_64bits_digest(sums.whole);
     XXH3_freeState(sums.whole);
-    return rc == KL_OK ? kl_parquet__check_sum(actual, expected, err) : rc;
+    KL_TRY(rc);
+    return kl_parquet__check_sum(actual, expected, err);
 }
 
 enum kl_rc kl_parquet_verify(const struct kl_segment *s, const char *file, struct kl_err *err) {

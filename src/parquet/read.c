@@ -174,15 +174,19 @@ static enum kl_rc decode_group(const struct kl_parquet_projection *p, const stru
         return kl_fail(err, KL_E_CORRUPT, "the archived file uses schema version %u, which the table does not have",
             s->schema_version);
     }
+
     struct kl_block *b = kl_parquet__block_new();
     r.n_cols = KL_PARQUET__FIRST + r.version->n_cols;
     skip_other_columns(&r, p);
     kl_arena_init(&r.arena, KL_PARQUET__BLOCK_BYTES_MAX);
     enum kl_rc rc = read_columns(&r, err);
-    rc = rc == KL_OK ? encode_rows(&r, b, err) : rc;
+    if (rc == KL_OK) {
+        rc = encode_rows(&r, b, err);
+    }
     if (rc == KL_OK && b->entries[b->n_rows - 1].seq != s->group_ends[group]) {
         rc = kl_fail(err, KL_E_CORRUPT, "rows are missing from a row group of the archived file");
     }
+
     kl_arena_deinit(&r.arena);
     free(r.vals);
     if (rc != KL_OK) {

@@ -280,11 +280,15 @@ static enum kl_rc formula_not(struct kl_text__builder *b, struct kl_text__part *
     }
     if (b->text.ptr[b->at++] == '!') {
         rc = formula_not(b, ret);
-        rc = rc == KL_OK ? kl_text__negate(b, *ret, ret) : rc;
+        if (rc == KL_OK) {
+            rc = kl_text__negate(b, *ret, ret);
+        }
     } else {
         rc = formula(b, KL_TEXT__OR, ret);
         skip_blanks(b);
-        rc = rc == KL_OK && next(b) != ')' ? bad_formula(b) : rc;
+        if (rc == KL_OK && next(b) != ')') {
+            rc = bad_formula(b);
+        }
         b->at++;
     }
     b->depth--;

@@ -147,7 +147,8 @@ static enum kl_rc cast_json(const struct kl_types__cast *c, struct kl_val *ret) 
         return kl_fail_state(
             c->err, rc, KL_STATE_INVALID_TEXT_REPRESENTATION, "\"$vector\" is not a binary vector in URL-safe base64");
     }
-    return rc != KL_OK ? rc : kl_val_cast(&vector, c->to, c->mode, c->arena, ret, c->err);
+    KL_TRY(rc);
+    return kl_val_cast(&vector, c->to, c->mode, c->arena, ret, c->err);
 }
 
 /* Casts an array, a JSON value or a vector of the right dimension. An explicit cast also accepts a string. */

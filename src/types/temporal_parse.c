@@ -390,9 +390,13 @@ static enum status to_days(const struct parts *p, int64_t *ret) {
 
 /* Validates the time, and converts it to microseconds. It may be 24:00:00, and may have a leap second. */
 static enum status to_time_of_day(const struct parts *p, int64_t *ret) {
-    int64_t hour = p->seen & HALF_DAY ? p->hour % 12 + (p->is_pm ? 12 : 0) : p->hour;
     if (p->hour > (p->seen & HALF_DAY ? 12 : 24) || p->minute > 59 || p->second > 60) {
         return BAD_FIELD;
+    }
+
+    int64_t hour = p->hour;
+    if (p->seen & HALF_DAY) {
+        hour = hour % 12 + (p->is_pm ? 12 : 0);
     }
     *ret = hour * KL_US_PER_HOUR + p->minute * KL_US_PER_MIN + p->second * KL_US_PER_SEC + p->us;
     return *ret <= KL_US_PER_DAY ? FINE : BAD_FIELD;
