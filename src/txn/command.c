@@ -1,4 +1,13 @@
-/* Runs a writer command that changes one or more shards, which may belong to different writer threads. */
+/* Runs a writer command that changes one or more shards, which may belong to different writer threads.
+ *
+ * A command must have exclusive access to its shards from its first read until its changes are in their batches.
+ * kl__txn_command_post chooses one of three ways to provide that:
+ *
+ *   apply_command   One writer owns all the shards, and the command shares its batch with other commands.
+ *   run_collected   The shards belong to several writers. Writer 0 pauses the others once for a group of commands.
+ *   run_alone       The command needs a commit of its own, for example because it is large or changes the catalog.
+ *
+ * In each case, all of its shards are part of one atomic commit (commit/README.md). */
 #include "storage/writer/exclusive.h"
 #include "storage/writer/replicate.h"
 #include "storage/writer/shard_map.h"
@@ -21,6 +30,7 @@ static void end_shards(struct kl__txn_command *c, bool keep) {
             kl_batch_rollback(t->shard->batch);
             t->shard->last_seq = t->last_seq;
         } else if (kl_batch_count(t->shard->batch) != t->ops) {
+            /* The shard joins the next commit, and the command fails if that commit does. */
             t->shard->dirty = true;
             c->cmd.durable = true;
         }
@@ -44,11 +54,13 @@ static enum kl_rc run_with_ddl(struct kl__txn_command *c, struct kl__writer *w, 
     struct kl_catalog *catalog = w->engine->options.catalog;
     KL_TRY(kl_catalog_begin(catalog, kl__shard(w->engine, KL_SHARD_META)->batch, err));
     c->defined_seq = kl_engine_cursor(w->engine, KL_TABLE_USER);
+
     enum kl_rc rc = c->run(c, w, err);
     if (rc != KL_OK) {
         kl_catalog_abort(catalog);
         return rc;
     }
+
     kl__catalog_record(w);
     /* Refresh the publisher, so that topics receive this commit's rows in the format of the new table definitions. */
     kl_publisher_refresh(w->publisher, kl_catalog_draft(catalog));
@@ -59,9 +71,13 @@ static enum kl_rc run_with_ddl(struct kl__txn_command *c, struct kl__writer *w, 
 
 /* Runs the command atomically: afterwards, either all of its changes are in the batches of its shards, or none is. */
 static enum kl_rc run_command(struct kl__txn_command *c, struct kl__writer *w) {
+    KL_ASSERT(w->kind == KL__ON_WRITER && (!c->pauses_writers || w->index == 0));
+
+    /* The batches and lists may contain the work of earlier commands, which a failure of this one must preserve. */
     size_t changes = w->n_changes, topic_ops = kl_publisher_count(w->publisher), notified = w->notifications.len;
     w->earlier_changes = changes;
     begin_shards(c);
+
     enum kl_rc rc;
     if (w->engine->follows) {
         rc = kl__fail_not_leader(w->engine, &c->cmd.err);
@@ -70,10 +86,13 @@ static enum kl_rc run_command(struct kl__txn_command *c, struct kl__writer *w) {
     } else {
         rc = c->run(c, w, &c->cmd.err);
     }
+
+    /* The commit checks the same fence, but a failure there would affect every command in the batch. */
     for (size_t i = 0; rc == KL_OK && kl__is_sharded(w->engine) && i < c->n_shards; i++) {
         rc = kl__fence_batch(w->engine, c->shards[i].shard->batch, c->shards[i].ops, &c->cmd.err);
     }
     end_shards(c, rc == KL_OK);
+
     /* `run` must call kl__journal_end, or its rows would be committed without their undo history. */
     KL_ASSERT(rc != KL_OK || w->journal == NULL);
     w->journal = NULL;
@@ -106,12 +125,14 @@ static void run_alone(struct kl_shard_call *call) {
     struct kl__txn_command *c = KL_CONTAINER_OF(call, struct kl__txn_command, call);
     struct kl__writer *w = kl__writer_current();
     struct kl_engine *e = w->engine;
-    bool pauses_writers = c->pauses_writers;
+    bool pauses_writers = c->pauses_writers; /* copied, because the command may be freed as soon as it is committed */
     uint16_t shard;
     if (pauses_writers && w->index != 0) {
         kl_engine_call_always(e, call);
         return;
     }
+
+    /* The pause comes first, because `closed` reads the lists of the other writers. */
     if (pauses_writers) {
         kl__writers_pause(w);
     }
@@ -120,8 +141,7 @@ static void run_alone(struct kl_shard_call *call) {
     } else {
         c->cmd.rc = run_command(c, w);
         w->no_messages = c->no_messages;
-        /* The command may be freed as soon as it is committed. */
-        KL_ASSERT(w->first == NULL);
+        KL_ASSERT(w->first == NULL); /* pending commands are committed before a kl_shard_call runs */
         kl__writer_add(w, &c->cmd);
         if (pauses_writers) {
             kl__writer_flush_all(w);
@@ -130,6 +150,7 @@ static void run_alone(struct kl_shard_call *call) {
         }
         w->no_messages = false;
     }
+
     if (pauses_writers) {
         kl__writers_resume(w);
     }
@@ -156,11 +177,12 @@ static void run_collected(struct kl_shard_call *call) {
     while (next != NULL) {
         struct kl__txn_command *c = KL_CONTAINER_OF(next, struct kl__txn_command, cmd);
         uint16_t shard;
-        next = next->next;
+        next = next->next; /* kl__writer_add reuses this link */
         if (c->closed != NULL && c->closed(c, &shard)) {
             kl__wait_for_opening(&e->writers[kl_engine_writer_of(e, shard)], &c->cmd.task);
             continue;
         }
+
         size_t before = pending_bytes(c, w);
         c->cmd.rc = run_command(c, w);
         w->bytes += pending_bytes(c, w) - before;
@@ -169,6 +191,8 @@ static void run_collected(struct kl_shard_call *call) {
             kl__writer_flush_all(w);
         }
     }
+
+    /* The batches of the other writers must be committed before their owners use them again. */
     kl__writer_flush_all(w);
     kl__writers_resume(w);
 }
@@ -199,10 +223,12 @@ enum kl_rc kl__txn_command_post(struct kl__txn_command *c) {
     if (first == KL_SHARD_SHARED && !kl__owns_global_data(e)) {
         first = KL_SHARD_META; /* the command may only read SHARED tables, and a cluster has a single writer */
     }
+
     c->pauses_writers = c->changes_catalog;
     for (size_t i = 1; i < c->n_shards; i++) {
         c->pauses_writers |= kl_engine_writer_of(e, c->shards[i].shard->id) != kl_engine_writer_of(e, first);
     }
+
     c->cmd.shard = first;
     c->cmd.is_closed = cmd_is_closed;
     c->cmd.apply = apply_command;

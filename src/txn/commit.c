@@ -75,6 +75,8 @@ static enum kl_rc write_bulks(struct kl__workspace *ws, size_t n_ops, struct kl_
     ws->ahead =
         kl_snowflake_propose(ws->engine->options.ids, KL_MAX(w->n_seqs, 1), AHEAD_MS + (int64_t)n_ops / OPS_PER_MS);
     ws->bulks = kl_xcalloc(w->n_own, sizeof(*ws->bulks));
+
+    /* The keys are announced here, because the commit may skip kl__writer_take, which does so otherwise. */
     kl__keys_changing(w, true);
     for (size_t i = 0; i < w->n_own; i++) {
         const struct kl_batch *b = ws->shards[i].batch;
@@ -88,22 +90,30 @@ static enum kl_rc write_bulks(struct kl__workspace *ws, size_t n_ops, struct kl_
 enum kl_rc kl__workspace_prepare(struct kl__workspace *ws, struct kl_err *err) {
     KL_ASSERT(ws->snap == NULL);
     kl__txn_drop_bulks(ws);
+
+    /* History entries are operations of the private batches, so they must be added before those are sorted and written
+     * to files. */
     if (ws->writer.journal != NULL) {
         KL_TRY(kl__journal_put_entries(&ws->writer, err));
     }
     ws->prepared = true;
     ws->needs_prepare = false;
     kl__txn_note_replaced(ws);
+
     for (size_t i = 0; i < ws->writer.n_own; i++) {
         if (kl_batch_bytes(ws->shards[i].batch) > SORT_BYTES || kl_batch_is_large(ws->shards[i].batch)) {
             kl_batch_sort(ws->shards[i].batch);
         }
     }
+
+    /* Validate before writing files, which a conflict would make useless. */
     KL_TRY(validate_until_few(ws, err));
     size_t n_ops = count_large(ws);
     if (n_ops == 0) {
         return KL_OK;
     }
+
+    /* Others keep committing while the files are written, so catch up again afterwards. */
     KL_TRY(write_bulks(ws, n_ops, err));
     return validate_until_few(ws, err);
 }
@@ -156,16 +166,21 @@ static enum kl_rc commit_partition(
     struct kl__partition now = kl__txn_partition(ws, p, NULL);
     int64_t upto = 0;
     now.batch = s->batch;
+
     bool has_owners = p->table->type != KL_TABLE_SHARED || p->table->options.owner_column != 0;
     if (has_owners && kl__is_erased_since(ws->engine, p->user, ws->begun_ns)) {
         return kl_fail(err, KL_E_NOT_FOUND, "user \"%.*s\" was dropped", KL_FMT(p->user));
     }
+
+    /* Archiving a row is not a conflict. However, the private batch deletes only the hot copy of a version that was
+     * archived later, so the version would reappear without a mark. */
     if (kl__may_have_segments(ws->engine, p->table->id)) {
         KL_TRY(kl__flush_watermark(s, &now, &upto, err));
     }
     if (upto > p->watermark) {
         kl__txn_mark_archived(ws, p, s, upto);
     }
+
     kl_key_partition(&key, &p->scope, p->table->id);
     kl__max_key_forget(s, kl_key_view(&key));
     return KL_OK;
@@ -226,11 +241,14 @@ static enum kl_rc check_leadership(const struct kl__workspace *ws, struct kl_err
     return KL_OK;
 }
 
-enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, struct kl_err *err) {
+/* Validates the transaction against the commits since its preparation and against the pending batches. */
+static enum kl_rc validate_on_writer(struct kl__workspace *ws, struct kl__writer *w, struct kl_err *err) {
     struct kl__writer *own = &ws->writer;
     size_t n;
-    KL_ASSERT(ws->prepared);
     KL_TRY(check_leadership(ws, err));
+
+    /* Other writes must not wait for a slow validation, such as one that reads archived rows. The query pool has to
+     * catch up instead. */
     enum kl_rc rc = kl__txn_validate(ws, NULL, &n, err);
     if (rc == KL_E_COSTLY) {
         kl_err_clear(err);
@@ -238,13 +256,60 @@ enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, 
         return KL_E_CONFLICT;
     }
     KL_TRY(rc);
+
     KL_TRY(kl__txn_validate_watched(ws, &n, err));
     for (size_t i = 0; !kl__owns_global_data(ws->engine) && i < own->n_changes; i++) {
         const struct kl_change *c = &own->changes[i];
         KL_TRY(kl__proposals_check_write(w, c, kl__writer_shard(own, c->shard)->batch, err));
     }
+    return kl__workspace_has_ddl(ws) ? kl__txn_validate_migration(ws, err) : KL_OK;
+}
+
+/* Assigns the real _seq values, and appends the private operations to the pending batches. Returns true if the files of
+ * a large transaction are used. */
+static bool append_operations(struct kl__workspace *ws) {
+    const struct kl__writer *own = &ws->writer;
+
+    /* Either way, the values exceed all that the generator has issued so far. The validation of other transactions
+     * relies on that to find these rows. */
+    bool uses_files = ws->bulks != NULL && kl_snowflake_claim(ws->engine->options.ids, &ws->ahead);
+    if (uses_files) {
+        ws->seqs = ws->ahead;
+    } else if (own->n_seqs > 0) {
+        ws->seqs = kl_snowflake_block(ws->engine->options.ids, own->n_seqs);
+    }
+
+    for (size_t i = 0; i < own->n_own; i++) {
+        struct kl__shard *s = kl__shard(ws->engine, own->own[i].id);
+        if (uses_files && ws->bulks[i] != NULL) {
+            kl_batch_append_bulk(s->batch, ws->bulks[i]);
+        } else if (kl_batch_count(own->own[i].batch) > 0) {
+            kl_batch_append(s->batch, own->own[i].batch, &ws->seqs);
+        } else {
+            continue; /* a shard without changes may belong to another writer thread */
+        }
+        if (own->n_seqs > 0) {
+            s->last_seq = kl_snowflake_at(&ws->seqs, own->n_seqs - 1);
+        }
+    }
+
+    for (const struct kl__txn_partition *p = ws->partitions; uses_files && p != NULL; p = p->next) {
+        if (p->written) {
+            kl__due_put_partition(ws->engine, &p->scope, p->table);
+        }
+    }
+    return uses_files;
+}
+
+enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, struct kl_err *err) {
+    struct kl__writer *own = &ws->writer;
+    KL_ASSERT(ws->prepared && w->kind == KL__ON_WRITER);
+
+    /* This thread owns the command's shards, or has paused their writers, so no other write can come between this
+     * validation and append_operations. */
+    KL_TRY(validate_on_writer(ws, w, err));
+
     if (kl__workspace_has_ddl(ws)) {
-        KL_TRY(kl__txn_validate_migration(ws, err));
         KL_TRY(kl_catalog_merge(ws->engine->options.catalog, ws->own, err));
         KL_TRY(kl__all_users_check_catalog(w, err));
     }
@@ -255,35 +320,19 @@ enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, 
     }
     KL_TRY(kl__workspace_commit_topic_ops(ws, w, err));
     KL_TRY(kl__notifications_commit(w, own, err));
+
+    /* Usage is added to the latest stored totals only now, so concurrent writes of one user do not conflict on them. */
     const struct kl_cat *cat = kl__workspace_has_ddl(ws) ? kl_catalog_draft(ws->engine->options.catalog) : w->cat;
     KL_TRY(kl__quota_apply(w, &own->quota, cat, err));
     commit_counters(ws, cat);
-    bool wanted = needs_row_changes(ws, w);
-    bool written = ws->bulks != NULL && kl_snowflake_claim(ws->engine->options.ids, &ws->ahead);
-    if (written) {
-        ws->seqs = ws->ahead;
-    } else if (own->n_seqs > 0) {
-        ws->seqs = kl_snowflake_block(ws->engine->options.ids, own->n_seqs);
-    }
-    for (size_t i = 0; i < own->n_own; i++) {
-        struct kl__shard *s = kl__shard(ws->engine, own->own[i].id);
-        if (written && ws->bulks[i] != NULL) {
-            kl_batch_append_bulk(s->batch, ws->bulks[i]);
-            /* Skip shards without changes, because they may belong to another writer thread. */
-        } else if (kl_batch_count(own->own[i].batch) > 0) {
-            kl_batch_append(s->batch, own->own[i].batch, &ws->seqs);
-        } else {
-            continue;
-        }
-        s->last_seq = own->n_seqs > 0 ? kl_snowflake_at(&ws->seqs, own->n_seqs - 1) : s->last_seq;
-    }
-    for (const struct kl__txn_partition *p = ws->partitions; written && p != NULL; p = p->next) {
-        if (p->written) {
-            kl__due_put_partition(ws->engine, &p->scope, p->table);
-        }
-    }
+
+    bool needs_each_change = needs_row_changes(ws, w);
+    bool uses_files = append_operations(ws);
     ws->change = own->journal != NULL ? kl__journal_put_records(own, &ws->seqs) : 0;
-    if (written && !wanted) {
+
+    /* Renumbering every change of a large transaction would delay other writes, so one change per partition is reported
+     * if that is enough. */
+    if (uses_files && !needs_each_change) {
         add_partition_changes(ws, w);
         return KL_OK;
     }

@@ -144,7 +144,9 @@ bool kl__txn_has_parents(const struct kl__workspace *ws, struct kl_table *t, con
             continue;
         }
         enum kl_rc rc = kl_cat_reference(ws->cat, t, &t->foreign_keys[i], &r, NULL);
-        rc = rc == KL_OK ? kl__parent_entry_of_row(&r, scope, row, arena, &entry) : rc;
+        if (rc == KL_OK) {
+            rc = kl__parent_entry_of_row(&r, scope, row, arena, &entry);
+        }
         if (rc == KL_OK) {
             bool is_own = own != NULL && kl_batch_has(own, entry.cf, kl_key_view(&entry.key));
             rc = kl__parent_find(ws->engine->options.store, is_own ? own : NULL, NULL, &entry, NULL);

@@ -1,4 +1,7 @@
-/* Connects locks (writer/locks.h) with the validation and commit of a workspace. */
+/* Connects locks (writer/locks.h) with the validation and commit of a workspace.
+ *
+ * A lock stops only the writes that come after it. A statement finds a row in its snapshot and locks it afterwards, so
+ * kl__workspace_check_outdated must look for a write in between. */
 #include "txn/internal.h"
 
 enum kl_rc kl__txn_record_locked_row(struct kl__writer *w, struct kl_table *t, struct kl_slice user,
@@ -7,10 +10,12 @@ enum kl_rc kl__txn_record_locked_row(struct kl__writer *w, struct kl_table *t, s
     if (head->seq >= KL_PROVISIONAL_SEQ) {
         return KL_OK; /* a row that the transaction wrote itself is already validated as a write */
     }
+
     KL_TRY(kl__workspace_open(ws, t, user, err));
     struct kl__txn_partition *p = kl__txn_partition_of(ws, &(struct kl_change){.table = t, .user = user}, NULL);
     p->locked = true;
     p->is_key_shared |= mode == KL_LOCK_KEY_SHARE;
+
     /* The list and the sets that are built from it have no memory limit, so their size is charged to the arena. */
     if (kl_arena_alloc(&w->drain, 4 * sizeof(*ws->locked_rows)) == NULL) {
         return kl_fail(err, KL_E_TOO_LARGE, "the transaction exceeds its memory limit, because it locks too many rows");
@@ -27,6 +32,8 @@ static enum kl_rc apply_nothing(struct kl__cmd *c, struct kl__writer *w, struct 
 static void await_pending_batch(struct kl_engine *e, uint16_t shard) {
     struct kl__awaited a;
     struct kl_err ignored; /* an error only means that the transaction's own commit may fail */
+
+    /* The empty command joins the pending batch or a later one, and finishes only after that batch has ended. */
     kl_pool_wait_begin();
     kl__awaited_init(&a, e, shard, apply_nothing);
     kl__awaited_end(&a, kl__cmd_post(&a.cmd), &ignored);
@@ -53,6 +60,9 @@ enum kl_rc kl__workspace_check_outdated(
     if (ws->writer.is_on_loop && kl__locks_are_unsettled(locker)) {
         return KL_E_COSTLY;
     }
+
+    /* A batch that took no locks may still change a locked row, and a snapshot shows that only after its commit. If
+     * there is neither such a batch nor a new lock, the rows were already protected. */
     if (!kl__await_unlocked_batches(ws->engine, locker) && !has_new_locks) {
         return KL_OK;
     }
@@ -73,12 +83,16 @@ enum kl_rc kl__workspace_lock(
             KL_TRY(kl__lock_table_for_rows(w, locker, p->table, p->user, KL_LOCK_ROW_EXCLUSIVE));
         }
     }
+
+    /* These are the row locks that the statements have deferred until the commit (dml/lock.c). */
     for (size_t i = 0; i < ws->writer.n_commit_locks; i++) {
         const struct kl__lock *lock = &ws->writer.commit_locks[i];
         if (kl__batch_needs_locks(&w->locks, lock->stripe)) {
             KL_TRY(kl__batch_lock(&w->locks, locker, *lock));
         }
     }
+
+    /* A waiter that took over a lock now would read the row without the changes of the pending batch. */
     return kl__batch_pin_locks(&w->locks, locker, err);
 }
 

@@ -63,7 +63,10 @@ void kl__workspace_free(struct kl__workspace *ws) {
     kl__workspace_pause(ws);
     kl__txn_end_watches(ws);
     kl__counters_release(&ws->writer.counters);
+
     if (kl__workspace_is_large(ws)) { /* Freeing hundreds of megabytes would block the event loop for too long. */
+
+        /* The caller ends the charge when this function returns, possibly before the task has run. */
         ws->writer.drain.charge = ws->writer.scratch.charge = NULL;
         ws->freeing.run = run_free;
         if (kl_engine_pool_post(ws->engine, &ws->freeing) == KL_OK) {
@@ -90,6 +93,7 @@ static enum kl_rc move_to(struct kl__workspace *ws, struct kl_snapshot *snap, st
     size_t n;
     kl__txn_note_replaced(ws);
     KL_TRY(kl__txn_validate(ws, snap, &n, err));
+
     for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
         int64_t before = p->watermark, now = 0;
         const struct kl__partition partition = kl__txn_partition(ws, p, snap);
@@ -99,6 +103,7 @@ static enum kl_rc move_to(struct kl__workspace *ws, struct kl_snapshot *snap, st
             KL_TRY(kl__txn_sync_partition(ws, p, snap, err));
             continue;
         }
+
         if (kl__may_have_segments(ws->engine, p->table->id)) {
             KL_TRY(kl__watermark(&partition, &now, err));
         }
@@ -107,6 +112,7 @@ static enum kl_rc move_to(struct kl__workspace *ws, struct kl_snapshot *snap, st
             p->watermark = now;
         }
     }
+
     for (size_t i = 0; i < ws->writer.n_own; i++) {
         kl_batch_set_snapshot(ws->shards[i].batch, snap);
         /* discard the cached greatest primary keys, because other transactions may have written higher ones */
@@ -119,19 +125,28 @@ static enum kl_rc move_to(struct kl__workspace *ws, struct kl_snapshot *snap, st
 enum kl_rc kl__workspace_begin(struct kl__workspace *ws, struct kl_err *err) {
     KL_ASSERT(ws->snap == NULL);
     bool first = ws->cat == NULL;
+
+    /* The version is read before the snapshot is taken, and the catalog is acquired after it. If the two differ, the
+     * catalog may be newer than the snapshot. */
     uint64_t version = kl_catalog_version(ws->engine->options.catalog);
     struct kl_snapshot *snap = kl_snapshot_take(ws->engine->options.store);
     enum kl_rc rc = first ? KL_OK : move_to(ws, snap, err);
-    rc = rc == KL_OK ? kl__txn_refresh_catalog(ws, err) : rc;
+    if (rc == KL_OK) {
+        rc = kl__txn_refresh_catalog(ws, err);
+    }
     if (rc != KL_OK) {
         kl_snapshot_release(ws->engine->options.store, snap);
         return rc;
     }
+
+    /* Every commit in the snapshot has been validated, or precedes the first statement. */
     ws->snap = snap;
     ws->validated_commit = kl_snapshot_commit(snap);
     ws->snap_ns = kl_clock_mono_ns();
     ws->writer.cat_is_ahead = kl_cat_version(ws->own != NULL ? kl_catalog_base(ws->own) : ws->cat) != version;
-    ws->validated_ms = first ? kl_clock_wall_ms() : ws->validated_ms;
+    if (first) {
+        ws->validated_ms = kl_clock_wall_ms();
+    }
     return KL_OK;
 }
 
@@ -143,6 +158,7 @@ void kl__workspace_pause(struct kl__workspace *ws) {
 struct kl_snapshot *kl__workspace_snapshot(const struct kl__workspace *ws) {
     return ws->snap;
 }
+
 const struct kl_cat *kl__workspace_cat(const struct kl__workspace *ws) { return ws->cat; }
 
 /* ---- statements ---- */
@@ -168,8 +184,10 @@ void kl__workspace_set_loop(struct kl__workspace *ws, struct kl__worker *worker)
 }
 
 struct kl__writer *kl__workspace_enter(struct kl__workspace *ws) {
+    /* Further changes would be missing from the files of an earlier preparation. */
     ws->prepared = false;
     kl__txn_drop_bulks(ws);
+
     kl__writer_set_current(&ws->writer);
     return &ws->writer;
 }
@@ -197,9 +215,17 @@ struct kl__savepoint kl__workspace_save(struct kl__workspace *ws) {
         kl_batch_save_point(ws->shards[i].batch);
     }
     w->quota.n_saved = w->quota.n;
-    return (struct kl__savepoint){w->n_changes, kl_publisher_count(w->publisher), w->n_own, w->deferred, w->journal,
-        ws->own != NULL ? kl_catalog_save(ws->own) : (struct kl_catalog_state){0}, w->quota.n, w->n_commit_locks,
-        ws->n_locked_rows, ws->n_parents, w->notifications.len};
+    return (struct kl__savepoint){.n_changes = w->n_changes,
+        .n_topic_ops = kl_publisher_count(w->publisher),
+        .n_shards = w->n_own,
+        .deferred = w->deferred,
+        .journal = w->journal,
+        .definitions = ws->own != NULL ? kl_catalog_save(ws->own) : (struct kl_catalog_state){0},
+        .n_quota_changes = w->quota.n,
+        .n_commit_locks = w->n_commit_locks,
+        .n_locked_rows = ws->n_locked_rows,
+        .n_parents = ws->n_parents,
+        .notification_bytes = w->notifications.len};
 }
 
 void kl__workspace_forget(struct kl__workspace *ws, struct kl__savepoint *s) {
@@ -225,6 +251,8 @@ static void find_written(struct kl__workspace *ws) {
 
 void kl__workspace_restore(struct kl__workspace *ws, struct kl__savepoint *s) {
     struct kl__writer *w = &ws->writer;
+
+    /* A shard that was opened after the savepoint has no save point in its batch. */
     for (size_t i = 0; i < w->n_own; i++) {
         if (i < s->n_shards) {
             kl_batch_rollback(ws->shards[i].batch);
@@ -232,6 +260,8 @@ void kl__workspace_restore(struct kl__workspace *ws, struct kl__savepoint *s) {
             kl_batch_clear(ws->shards[i].batch);
         }
     }
+
+    /* The read set is kept, because the client may have acted on what the rolled-back statements read. */
     w->n_changes = s->n_changes;
     w->deferred = s->deferred;
     w->notifications.len = s->notification_bytes;
@@ -239,14 +269,17 @@ void kl__workspace_restore(struct kl__workspace *ws, struct kl__savepoint *s) {
     w->quota.n = w->quota.n_saved = s->n_quota_changes;
     w->n_commit_locks = s->n_commit_locks;
     ws->n_locked_rows = s->n_locked_rows;
+
     /* Force a rebuild of the sets of row versions, because rolled-back changes and locks cannot conflict. */
     ws->n_noted = ws->n_noted_locks = 0;
     ws->n_left = KL_MIN(ws->n_left, s->n_changes);
     kl_publisher_truncate(w->publisher, s->n_topic_ops);
+
     find_written(ws);
     if (ws->own != NULL) {
         kl__txn_restore_definitions(ws, &s->definitions);
     }
+
     for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
         /* Delete marks may have been added after the savepoint for rows that were replaced before it and archived
          * since. The rollback has removed those marks too, so add them again. */

@@ -13,7 +13,8 @@
  *   a row of a table that a policy has read                                if the policy can tell (policy_reads.c)
  *   a tombstone horizon beyond the last validation                         always, as deletions may have been missed
  *
- * Usually screen.c proves from memory that no rule can apply, and the rows are not read.
+ * README.md explains why these rules give the documented isolation. Usually screen.c proves from memory that no rule
+ * can apply, and the rows are not read.
  *
  * tests/unit/engine/test_workspace.c has a case for each rule, which fails if that rule is removed. */
 #include "txn/validate.h"
@@ -80,10 +81,14 @@ static void note_locked(struct kl__workspace *ws) {
 void kl__txn_note_replaced(struct kl__workspace *ws) {
     const struct kl__writer *w = &ws->writer;
     note_locked(ws);
+
+    /* Each change adds up to two values, so this keeps the set at most half full, and find_slot terminates. */
     if (ws->n_noted == 0 || ws->replaced.cap < 4 * w->n_changes) {
         empty_set(&ws->replaced, 2 * w->n_changes);
         ws->n_noted = 0;
     }
+
+    /* Other transactions cannot see a provisional version, so replacing one is never a conflict. */
     for (size_t i = ws->n_noted; i < w->n_changes; i++) {
         const struct kl_change *c = &w->changes[i];
         struct kl_row_head head;
@@ -110,6 +115,21 @@ struct validation {
     size_t n, bytes;       /* the rows that have been read */
 };
 
+/* Initializes a validation. If `is_brief` is true, other requests wait for it, so index expressions get a budget. */
+static void validation_init(struct validation *l, struct kl__workspace *ws, bool is_brief) {
+    *l = (struct validation){.ws = ws};
+    if (is_brief) {
+        l->steps = kl_steps_brief();
+    }
+    kl_arena_init(&l->scratch, SCRATCH_BYTES);
+    kl_buf_init(&l->tmp, KL_ROW_MAX_BYTES);
+}
+
+static void validation_deinit(struct validation *l) {
+    kl_buf_deinit(&l->tmp);
+    kl_arena_deinit(&l->scratch);
+}
+
 static enum kl_rc read_columns(struct validation *l, const struct kl__txn_partition *p, const struct kl_row_view *view,
     const uint16_t *cols, size_t n, struct kl_val *vals) {
     for (size_t i = 0; i < n; i++) {
@@ -127,6 +147,7 @@ static enum kl_rc validate_primary_key(struct validation *l, const struct kl__tx
     if (t->n_pk == 0) {
         return KL_OK;
     }
+
     KL_TRY(read_columns(l, p, view, t->pk, t->n_pk, vals));
     for (size_t i = 0; i < t->n_pk; i++) {
         pk[i] = vals[t->pk[i]];
@@ -171,26 +192,35 @@ static enum kl_rc validate_row(void *ctx, struct kl_slice bytes, int64_t seq, st
         return KL_E_COSTLY;
     }
 
-    struct kl_row_view view;
+    /* The read set does not record which rows a scan wanted, so any row may have changed its result. */
     if (p->read || p->is_read_by_policy) {
         return KL_E_CONFLICT;
     }
+
+    struct kl_row_view view;
     enum kl_rc rc = kl_table_open_row(p->table, bytes, seq, &view);
     struct kl_val *vals = KL_ARENA_ARRAY(&l->scratch, struct kl_val, p->table->n_cols);
-    if (rc != KL_OK || vals == NULL) {
-        return kl_fail(err, rc != KL_OK ? rc : KL_E_NOMEM, "row %lld of table %s cannot be read", (long long)seq,
-            p->table->qualified.ptr);
+    if (rc == KL_OK && vals == NULL) {
+        rc = KL_E_NOMEM;
     }
+    if (rc != KL_OK) {
+        return kl_fail(err, rc, "row %lld of table %s cannot be read", (long long)seq, p->table->qualified.ptr);
+    }
+
+    /* If a row was changed twice, its intermediate version may be gone, and only the origin links it to the version
+     * that this transaction saw. */
     if (succeeds_any(&view.head, &l->ws->replaced) || succeeds_any(&view.head, &l->ws->locked) ||
         (view.head.tombstone && succeeds_any(&view.head, &l->ws->key_shared))) {
         return KL_E_CONFLICT;
     }
+
     if (!view.head.tombstone || view.head.origin_seq == 0) { /* without an origin, only the key identifies the row */
         KL_TRY(validate_primary_key(l, p, &view, vals, err));
     }
     if (!view.head.tombstone) {
         KL_TRY(validate_unique_values(l, p, &view, err));
     }
+
     if (p->related) {
         KL_TRY(kl__txn_validate_related(l->ws, p, &view, &l->scratch, err));
     }
@@ -227,6 +257,7 @@ static enum kl_rc validate_rows(
     struct kl_key prefix, from;
     int64_t seen = p->seen;
     enum kl_rc rc = KL_OK;
+
     kl_key_row(&from, &p->scope, p->table->id, seen + 1);
     kl_key_partition(&prefix, &p->scope, p->table->id);
     const struct kl_iter_options o = {.cf = KL_CF_ROW,
@@ -235,10 +266,13 @@ static enum kl_rc validate_rows(
         .max_deleted = l->ws->writer.is_on_loop ? LOOP_ROWS : 0};
     struct kl_iter *it =
         now->batch != NULL ? kl_batch_iter(now->batch, &o) : kl_iter_new(now->engine->options.store, &o);
+
     for (kl_iter_seek(it, kl_key_view(&from)); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         seen = kl_key_row_seq(kl_iter_key(it));
         rc = validate_row(l, kl_iter_value(it), seen, err);
     }
+
+    /* After a failure, p->seen must stay, so that the next validation examines the offending row again. */
     KL_TRY(kl_iter_end(it, rc, err));
     p->seen = seen;
     return KL_OK;
@@ -285,6 +319,8 @@ static enum kl_rc validate_partition(
     l->own = kl__writer_shard(&l->ws->writer, p->scope.shard)->batch;
     int64_t horizon = kl__gc_horizon(l->ws->engine, p->table->id);
     l->partition = p;
+
+    /* Archived rows come first, because they have lower _seq values, and the hot rows advance p->seen past them. */
     KL_TRY(validate_archived(l, p, &now, err));
     if (kl__txn_may_conflict(l->ws, p, &recent, &l->screen)) {
         KL_TRY(validate_rows(l, p, &now, err));
@@ -292,6 +328,9 @@ static enum kl_rc validate_partition(
         KL_TRY(skip_rows(l, p, &now, err));
     }
     KL_TRY(kl__txn_validate_unique_parents(p, &now, err));
+
+    /* If tombstones that are newer than the last validation may have been purged, the steps above may have missed a
+     * deletion. */
     if (horizon != p->horizon && horizon > kl_snowflake_floor(l->ws->validated_ms - CLOCK_MS)) {
         return KL_E_CONFLICT;
     }
@@ -331,27 +370,30 @@ static enum kl_rc validate_keys(struct validation *l, struct kl_snapshot *snap, 
     struct kl_engine *e = l->ws->engine;
     bool skips_primary_keys = snap != NULL && l->ws->writer.read_set != NULL && !may_have_new_rows(l->ws, snap);
     for (const struct kl__key_read *k = l->ws->writer.read_set; k != NULL; k = k->next) {
-        struct kl_pinned stored = {0};
         if (k->cf == KL_CF_PK && skips_primary_keys) {
             continue;
         }
+
+        /* With self-checks, the writer thread also reads the untouched keys, to verify that kv/recent.h misses no
+         * change. */
         const struct kl_recent recent = changes_in(l->ws, k->shard, snap);
         bool may_differ = kl_recent_has_key(&recent, k->cf, k->key);
         if (!may_differ && !(kl_self_checks && snap == NULL)) {
             continue;
         }
 
+        kl_auto_pinned stored = {0};
         enum kl_rc rc = snap == NULL ? kl_batch_get(kl__shard(e, k->shard)->batch, k->cf, k->key, &l->tmp, err)
                                      : kl_kv_get(e->options.store, snap, k->cf, k->key, &stored, err);
         if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
             return rc;
         }
+
+        /* A primary key entry contains its row's _seq, so it changes with every update of the row. */
         struct kl_slice value = snap == NULL ? kl_buf_view(&l->tmp) : stored.value;
-        bool same = rc != KL_OK ? k->value.ptr == NULL
-                                : (k->value.ptr != NULL && kl_slice_eq(value, k->value)) || is_late_entry(l, k, value);
-        if (rc == KL_OK && snap != NULL) {
-            kl_pinned_release(&stored);
-        }
+        bool existed = k->value.ptr != NULL;
+        bool same =
+            rc == KL_E_NOT_FOUND ? !existed : (existed && kl_slice_eq(value, k->value)) || is_late_entry(l, k, value);
         if (!same) {
             KL_ASSERT(may_differ);
             return KL_E_CONFLICT;
@@ -473,7 +515,22 @@ static struct kl_cat *acquire_catalog(const struct kl__workspace *ws) {
 
 void kl__workspace_reads_all_users(struct kl__workspace *ws) { ws->reads_all_users = true; }
 
+/* Validates the partitions and keys that the transaction depends on. `cat` is the committed catalog. */
+static enum kl_rc validate_dependencies(
+    struct validation *l, const struct kl_cat *cat, struct kl_snapshot *snap, struct kl_err *err) {
+    /* The tables come first, because the new rows may have been written under newer definitions. */
+    KL_TRY(check_tables(l->ws, cat));
+
+    for (struct kl__txn_partition *p = l->ws->partitions; p != NULL; p = p->next) {
+        if (kl__txn_depends_on(p)) {
+            KL_TRY(validate_partition(l, p, snap, err));
+        }
+    }
+    return validate_keys(l, snap, err);
+}
+
 enum kl_rc kl__txn_validate(struct kl__workspace *ws, struct kl_snapshot *snap, size_t *ret_new, struct kl_err *err) {
+    KL_ASSERT(snap != NULL || kl__writer_current()->kind == KL__ON_WRITER); /* only a writer may read pending batches */
     if (ws->reads_all_users) {
         kl_fail(err, KL_E_UNSUPPORTED,
             "a serializable transaction that reads over all users cannot write or change its snapshot");
@@ -481,34 +538,25 @@ enum kl_rc kl__txn_validate(struct kl__workspace *ws, struct kl_snapshot *snap, 
         return KL_E_UNSUPPORTED;
     }
 
-    struct validation l = {.ws = ws};
-    if (snap == NULL || ws->writer.is_on_loop) {
-        l.steps = kl_steps_brief();
-    }
+    /* The catalog is acquired after the snapshot, so that no row in the snapshot has a newer schema. */
     int64_t now_ms = kl_clock_wall_ms();
-    /* The catalog must be acquired after the snapshot. */
-    struct kl_cat *cat = snap != NULL ? acquire_catalog(ws) : NULL;
+    kl_auto_cat *cat = snap != NULL ? acquire_catalog(ws) : NULL;
     if (snap != NULL && cat == NULL) {
         return KL_E_COSTLY;
     }
-    enum kl_rc rc = check_tables(ws, snap != NULL ? cat : kl__writer_current()->cat);
-    kl_cat_release(cat);
-    kl_arena_init(&l.scratch, SCRATCH_BYTES);
-    kl_buf_init(&l.tmp, KL_ROW_MAX_BYTES);
-    for (struct kl__txn_partition *p = ws->partitions; rc == KL_OK && p != NULL; p = p->next) {
-        rc = kl__txn_depends_on(p) ? validate_partition(&l, p, snap, err) : KL_OK;
-    }
-    rc = rc == KL_OK ? validate_keys(&l, snap, err) : rc;
-    kl_buf_deinit(&l.tmp);
-    kl_arena_deinit(&l.scratch);
-    if (rc == KL_OK) {
-        ws->validated_ms = now_ms;
-    }
-    if (rc == KL_OK && snap != NULL && ws->snap == NULL) { /* otherwise statements may still read the older snapshot */
+
+    struct validation l;
+    validation_init(&l, ws, snap == NULL || ws->writer.is_on_loop);
+    enum kl_rc rc = validate_dependencies(&l, snap != NULL ? cat : kl__writer_current()->cat, snap, err);
+    *ret_new = l.n;
+    validation_deinit(&l);
+    KL_TRY(rc);
+
+    ws->validated_ms = now_ms;
+    if (snap != NULL && ws->snap == NULL) { /* otherwise statements may still read the older snapshot */
         ws->validated_commit = kl_snapshot_commit(snap);
     }
-    *ret_new = l.n;
-    return rc;
+    return KL_OK;
 }
 
 enum kl_rc kl__txn_validate_latest(struct kl__workspace *ws, size_t *ret_new, struct kl_err *err) {
@@ -535,9 +583,8 @@ static enum kl_rc validate_policy_table(struct validation *l, const struct kl__t
 enum kl_rc kl__workspace_validate_policies(struct kl__workspace *ws, struct kl_err *err) {
     struct kl_snapshot *snap = kl_snapshot_take(ws->engine->options.store);
     struct kl_cat *cat = acquire_catalog(ws);
-    struct validation l = {.ws = ws, .steps = ws->writer.is_on_loop ? kl_steps_brief() : (struct kl_steps){0}};
-    kl_arena_init(&l.scratch, SCRATCH_BYTES);
-    kl_buf_init(&l.tmp, KL_ROW_MAX_BYTES);
+    struct validation l;
+    validation_init(&l, ws, ws->writer.is_on_loop);
 
     enum kl_rc rc = cat != NULL ? KL_OK : KL_E_COSTLY;
     for (struct kl__txn_partition *p = ws->partitions; rc == KL_OK && p != NULL; p = p->next) {
@@ -552,8 +599,7 @@ enum kl_rc kl__workspace_validate_policies(struct kl__workspace *ws, struct kl_e
         }
     }
 
-    kl_buf_deinit(&l.tmp);
-    kl_arena_deinit(&l.scratch);
+    validation_deinit(&l);
     kl_cat_release(cat);
     kl_snapshot_release(ws->engine->options.store, snap);
     return rc;

@@ -188,7 +188,8 @@ enum kl_rc kl__dml_get_row(struct kl__dml *d, int64_t seq, struct kl_slice *ret)
         rc = get_archived(d, seq, d->err);
     }
     *ret = kl_buf_view(&d->writer->old);
-    return rc == KL_OK ? count_bytes(d, ret->len) : rc;
+    KL_TRY(rc);
+    return count_bytes(d, ret->len);
 }
 
 uint64_t kl__dml_nested_writes(const struct kl__dml *d) {

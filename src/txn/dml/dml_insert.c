@@ -62,17 +62,21 @@ static enum kl_rc find_key(struct inserting *in, int64_t *ret_seq) {
     struct kl__dml *d = in->dml;
     KL_TRY(kl__dml_key(d, in->vals, in->key));
     enum kl_rc rc = kl__dml_find_key(d, in->key, ret_seq);
+
     /* A trigger may have chosen the key or derived other values from it, so it cannot be generated again. */
     int col = rc == KL_OK && d->cmd->bound->plan->write->before_insert == NULL ? generated_part(in) : -1;
     if (col < 0) {
         return rc;
     }
+
     for (size_t i = 1; rc == KL_OK; i++) {
         KL_TRY(kl__dml_check_stop(d, i));
         KL_TRY(kl_sql_eval_default(&d->table->cols[col], NULL, &d->ev, &in->vals[col], d->err));
         KL_TRY(kl__dml_key(d, in->vals, in->key));
         rc = kl__dml_find_key(d, in->key, ret_seq);
     }
+
+    /* Generated columns and checks may depend on the key that has just changed. */
     *ret_seq = 0;
     KL_TRY(kl__dml_finish_row(d, d->cmd->bound->plan->write->insert_policy_filter, in->vals));
     return rc;
@@ -95,7 +99,9 @@ static enum kl_rc find_conflict(const struct inserting *in, int64_t by_key, int6
         if (ix->unique && (c->any || c->index_id == ix->id)) {
             struct kl_key key;
             rc = kl__index_find(d, ix, in->vals, &key, ret_seq);
-            rc = rc == KL_OK && !c->update ? kl__dml_lock_existing(d, KL_CF_IDX, &key, KL_LOCK_DUPLICATE) : rc;
+            if (rc == KL_OK && !c->update) {
+                rc = kl__dml_lock_existing(d, KL_CF_IDX, &key, KL_LOCK_DUPLICATE);
+            }
         }
     }
     return rc;
@@ -126,12 +132,15 @@ static enum kl_rc update_on_conflict(struct inserting *in, int64_t old_seq) {
         kl_err_hint(d->err, "No two rows of one INSERT may have the same key.");
         return KL_E_CONSTRAINT;
     }
+
     enum kl_rc rc = kl__dml_get_row(d, old_seq, &bytes);
     if (rc == KL_E_NOT_FOUND) {
         return kl_fail(
             d->err, KL_E_CORRUPT, "a unique key of table \"%s\" points to a missing row", d->table->qualified.ptr);
     }
     KL_TRY(rc);
+
+    /* The row is in the writer's buffer, which the next row lookup overwrites. */
     bytes = kl_arena_dup(&d->writer->scratch, bytes);
     if (bytes.ptr == NULL) {
         return kl_fail(d->err, KL_E_NOMEM, "out of memory");
@@ -139,6 +148,7 @@ static enum kl_rc update_on_conflict(struct inserting *in, int64_t old_seq) {
     KL_TRY(kl__dml_open_row(d, bytes, old_seq, &view, in->wide));
     memcpy(in->wide + n + 1, in->vals, n * sizeof(*in->vals));
     memcpy(in->vals, in->wide, (n + 1) * sizeof(*in->vals));
+
     struct kl_eval ev = d->ev;
     ev.row = in->wide;
     /* the existing row must pass the policy filter before WHERE and SET see it */
@@ -155,11 +165,14 @@ static enum kl_rc update_on_conflict(struct inserting *in, int64_t old_seq) {
     if (kl__dml_nested_writes(d) > 0) {
         d->max_key = max_key_of(d, 1);
     }
+
     if (chosen && changed) {
         KL_TRY(kl__dml_replace(d, bytes, &view, in->wide, in->vals));
         KL_TRY(kl__triggers_queue_row(d, in->wide, in->vals));
         return return_row(in, true);
     }
+
+    /* No new version is written, but a transaction that keeps its locks still depends on the row. */
     KL_TRY(kl__dml_keep_row(d, &view.head));
     if (!chosen) {
         return KL_OK;
@@ -234,16 +247,24 @@ static enum kl_rc insert_stored_row(struct inserting *in) {
     if (kl__dml_nested_writes(d) > 0) { /* they may have replaced the cached bound */
         d->max_key = max_key_of(d, 1);
     }
+
+    /* The lookup reads through the batch, so it also finds keys that are not committed yet. In a workspace, it misses
+     * those that others commit after the snapshot, which validation detects. */
     enum kl_rc rc = d->table->n_pk > 0 ? find_key(in, &by_key) : KL_E_NOT_FOUND;
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         return rc;
     }
+
+    /* A duplicate primary key remains an error if ON CONFLICT names another index that has no match. */
     if (c != NULL && (rc = find_conflict(in, by_key, &seq)) != KL_E_NOT_FOUND) {
-        return rc == KL_OK && c->update ? update_on_conflict(in, seq) : rc;
+        KL_TRY(rc);
+        return c->update ? update_on_conflict(in, seq) : KL_OK;
     }
     if (by_key != 0) {
         return kl__dml_fail_duplicate_key(d, in->key, in->vals);
     }
+
+    /* The row, its primary key and its index entries go into one batch, so they are committed together. */
     KL_TRY(kl__dml_check_files(d, NULL, in->vals));
     const struct kl_row_head *restored = d->cmd->restored_heads != NULL ? &d->cmd->restored_heads[in->row] : NULL;
     KL_TRY(kl__dml_put_row(d, in->key, in->vals, restored != NULL ? restored->origin_seq : 0, 0));
@@ -255,6 +276,7 @@ static enum kl_rc insert_stored_row(struct inserting *in) {
     if (d->keys != NULL) {
         KL_TRY(kl__keys_row(d, NULL, in->vals));
     }
+
     KL_TRY(kl__dml_record_change(d, KL_CHANGE_INSERT, seq, 0, kl_buf_view(&d->writer->row), KL_SLICE_NONE));
     KL_TRY(kl__triggers_queue_row(d, NULL, in->vals));
     d->cmd->affected++;
@@ -317,16 +339,20 @@ static enum kl_rc try_input_row(struct inserting *in, const struct kl_val *input
     struct kl__dml *d = in->dml;
     size_t changes = d->writer->n_changes, stream = in->n_stream;
     uint64_t nested_writes = kl__dml_nested_writes(d);
+
     kl_batch_save_point(d->shard->batch);
     /* If invalid rows may be skipped, pass the row number 0, which omits the number from error messages. The caller
      * numbers skipped rows differently. */
     size_t number = d->cmd->rejected_rows != NULL ? 0 : r + 1;
     enum kl_rc rc = kl_sql_insert_query_row(d->cmd->bound, input, number, &d->ev, in->vals, d->err);
-    rc = rc == KL_OK ? insert_row(in, r) : rc;
+    if (rc == KL_OK) {
+        rc = insert_row(in, r);
+    }
     if (!may_skip(in, rc) || kl__dml_nested_writes(d) > nested_writes) { /* a trigger's writes cannot be skipped */
         kl_batch_release_save_point(d->shard->batch);
         return rc;
     }
+
     kl_batch_rollback(d->shard->batch);
     d->writer->n_changes = changes;
     in->n_stream = stream;
@@ -440,11 +466,13 @@ enum kl_rc kl__dml_insert(struct kl__dml *d) {
     if (in.vals == NULL || in.wide == NULL || (stream && in.stream == NULL)) {
         return kl_fail(d->err, KL_E_TOO_LARGE, "the inserted rows exceed the memory limit of a single write");
     }
+
     struct kl__stream_rows rows = {
         d->table, d->scope, in.stream, n, d->policy_state != NULL, &d->cmd->ctx->steps, d->cmd->ctx->session};
     if (stream) {
         KL_TRY(kl__stream_check_count(d->shard->streams, &rows, d->err));
     }
+
     d->max_key = max_key_of(d, n);
     if (d->cmd->stream_input != NULL) {
         struct streamed_input input = {{begin_input, insert_streamed_row, end_input, NULL}, &in, 0};
@@ -454,6 +482,8 @@ enum kl_rc kl__dml_insert(struct kl__dml *d) {
     } else {
         KL_TRY(insert_values(&in));
     }
+
+    /* STREAM rows cannot be rolled back, so they are appended only after all of them have been checked. */
     rows.n = in.n_stream;
     return in.n_stream > 0 ? kl__stream_append(d->shard->streams, d->writer, &rows, d->err) : KL_OK;
 }

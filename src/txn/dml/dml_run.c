@@ -1,4 +1,7 @@
-/* Runs one write of rows: checks that its plan is still valid, and sets up its policies and foreign keys. */
+/* Runs one write of rows: checks that its plan is still valid, and sets up its policies and foreign keys.
+ *
+ * The same code writes to the pending batch of a writer thread and to the private batch of a workspace. It commits
+ * nothing, and after an error it may leave part of the statement in the batch, which the caller must roll back. */
 #include "sql/expr/node.h"
 #include "catalog/account_table.h"
 #include "storage/history/history.h"
@@ -104,6 +107,7 @@ static enum kl_rc write_with_policies(struct kl__dml *d) {
     g.subqueries.unseen_seq = d->first_seq;
     g.subqueries.sets = kl_sets_ref(d->cmd->sets);
     d->policy_state = &g;
+
     bool is_single_row;
     if (d->cmd->input_rows != NULL) {
         is_single_row = d->cmd->input_rows->n <= 1 && d->cmd->stream_input == NULL;
@@ -115,7 +119,10 @@ static enum kl_rc write_with_policies(struct kl__dml *d) {
     bool checks_updates = p->kind == KL_PLAN_MERGE || p->write->update_policy_filter != NULL ||
                           (p->kind == KL_PLAN_UPDATE && p->write->insert_policy_filter != NULL);
     enum kl_rc rc = checks_updates && !is_single_row ? kl_subqueries_read(&d->ev, d->table, d->err) : KL_OK;
-    rc = rc == KL_OK ? write_rows(d) : rc;
+    if (rc == KL_OK) {
+        rc = write_rows(d);
+    }
+
     kl_policy_state_deinit(&g);
     kl_batch_free(before);
     return rc;
@@ -144,6 +151,9 @@ static enum kl_rc check_emptied_on_commit(const struct kl__context *ctx, struct 
 
 enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__shard *s, struct kl_err *err) {
     const struct kl_plan *plan = x->bound->plan;
+
+    /* DDL may have been committed since the plan was bound. The catalog of `w` decides, because the rows are written
+     * under it. */
     struct kl_table *t = kl_cat_table_by_id(w->cat, plan->table->id);
     if (t == NULL || t->version != plan->table->version || !conflict_target_exists(plan, t) ||
         !subqueries_are_current(plan, w->cat)) {
@@ -152,6 +162,7 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     if (kl_deadline_status(&x->ctx->until) == KL_E_CANCELLED) {
         return kl_deadline_fail(KL_E_CANCELLED, err);
     }
+
     /* A write also reads, and may change nothing that the commit could fence. */
     if (kl__is_sharded(w->engine) && !(x->ctx->is_restore && kl__holds_lost_shard(w->engine, s->id))) {
         KL_TRY(kl__fence_shard(w->engine, s->id, NULL, w->kind == KL__PRIVATE ? s->batch : NULL, err));
@@ -159,12 +170,15 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     if (plan->n_subqueries > 0 && t->type == KL_TABLE_USER && w->kind != KL__PRIVATE) {
         return KL_E_COSTLY; /* the policies read another shard, which only optimistic execution can validate */
     }
+
+    /* A request that began before its user was erased must not create rows that the erasure would miss. */
     bool is_erased = (t->type != KL_TABLE_SHARED || t->options.owner_column != 0) &&
                      kl__is_erased_since(w->engine, x->ctx->session->user, x->ctx->begun_ns);
     if (is_erased) {
         return kl_fail(err, KL_E_NOT_FOUND, "user \"%.*s\" was dropped", KL_FMT(x->ctx->session->user));
     }
     KL_TRY(kl__lock_table_for_rows(w, x->ctx->locker, t, x->ctx->session->user, KL_LOCK_ROW_EXCLUSIVE));
+
     bool adds = plan->kind != KL_PLAN_DELETE && t->type != KL_TABLE_STREAM;
     if (adds && t->options.empties_on_commit) {
         KL_TRY(check_emptied_on_commit(x->ctx, err));
@@ -173,6 +187,7 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     if (adds && !(kl_table_has_accounts(t) && plan->kind == KL_PLAN_UPDATE && !plan->write->fires_triggers)) {
         KL_TRY(kl__check_disk_space(w->engine, err));
     }
+
     size_t n_input = x->input_rows != NULL ? x->input_rows->n : x->bound->n_rows;
     KL_TRY(kl__dml_check_work_limit(w, t, n_input, bytes_of_values(x->bound)));
     if (kl_table_is_stored(t)) {
@@ -186,6 +201,7 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     if (t->type == KL_TABLE_STREAM) {
         KL_TRY(kl__allowance_reserve(allowance, n_input, err));
     }
+
     KL_TRY(begin_returning(x, err));
     x->ctx->steps = kl__writer_may_wait(w) ? kl_steps_with_deadline(x->ctx->until) : kl_steps_brief();
     if (t->type == KL_TABLE_STREAM) { /* the write cannot move to the query pool, so a batch gets up to 10 ms more */
@@ -222,6 +238,7 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
             .routines = x->ctx->routines,
             .notices = x->ctx->notices},
     };
+
     if (plan->truncate) {
         KL_TRY(kl__dml_check_truncate(&d, t));
         KL_TRY(kl__lock_for_truncate(x->ctx->locker, x->ctx->session, t));
@@ -229,6 +246,8 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     x->affected = x->unchanged = 0;
     x->earlier_nested_writes = x->ctx->routines != NULL ? x->ctx->routines->n_writes : 0;
     w->engine->stats.writes++;
+
+    /* A plan without policy filters would bypass row-level security, so check that the session needs none. */
     bool has_policy = plan->kind == KL_PLAN_MERGE || plan->policy_filter != NULL ||
                       plan->write->insert_policy_filter != NULL || plan->write->file_policy_filter != NULL;
     KL_ASSERT(has_policy || !kl_auth_policies_restrict(x->ctx->session, t, policy_command(plan)));
@@ -238,6 +257,8 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     if (rc == KL_OK && allowance != NULL && t->type != KL_TABLE_STREAM) {
         rc = kl__allowance_reserve(allowance, w->n_changes - w->earlier_changes, err);
     }
+
+    /* This is called after an error too, because it releases the counters that a writer thread has used. */
     KL_TRY(kl__dml_end_counters(&d, rc));
     return x->extend_batch != NULL ? x->extend_batch(x, w, s, err) : KL_OK;
 }

@@ -87,8 +87,12 @@ static enum kl_rc collect_seqs(struct kl__dml *d, struct kl_source *src, struct 
         struct kl_arena_mark mark = kl_arena_mark(&d->writer->scratch);
         bool hit = false;
         rc = kl__dml_check_stop(d, i);
-        rc = rc == KL_OK ? src->next(src, row, d->err) : rc;
-        rc = rc == KL_OK ? kl_expr_test_row(filter, &d->ev, &hit, d->err) : rc;
+        if (rc == KL_OK) {
+            rc = src->next(src, row, d->err);
+        }
+        if (rc == KL_OK) {
+            rc = kl_expr_test_row(filter, &d->ev, &hit, d->err);
+        }
         kl_arena_rewind(&d->writer->scratch, mark);
         if (rc == KL_OK && hit && row[d->table->n_cols].i < unseen) {
             rc = add_match(d, KL_SLICE_NONE, row[d->table->n_cols].i, NULL, m);
@@ -262,7 +266,8 @@ static enum kl_rc collect_input_row(struct kl__dml *d, const struct kl_val *inpu
         }
         return d->cmd->unseen_seq > 0 ? KL_OK : KL_E_CONFLICT;
     }
-    return rc == KL_OK ? consider_row(d, bytes, input->i, input, m) : rc;
+    KL_TRY(rc);
+    return consider_row(d, bytes, input->i, input, m);
 }
 
 /* Collects the rows that the query selected, in _seq order. If a row was selected more than once, only its first

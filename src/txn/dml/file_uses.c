@@ -99,7 +99,9 @@ static enum kl_rc resolve_value(
         return reject_value(d, c, false);
     }
     enum kl_rc rc = find_file(d, id, &f);
-    rc = rc == KL_OK ? check_file_access(d, &f, is_visible) : rc;
+    if (rc == KL_OK) {
+        rc = check_file_access(d, &f, is_visible);
+    }
     if (rc == KL_E_NOT_FOUND) {
         /* If the request uploaded files, a missing file means that the table was replaced since the upload. Dangling
          * references are meant only for restored rows, so this one is rejected. */
@@ -167,8 +169,11 @@ static enum kl_rc reject_copied_document(struct kl__dml *d, const struct kl_colu
         kl_file_column_key_document_size(&key, &scope, t->id, id);
         enum kl_rc rc = kl_kv_get(e->options.store, NULL, KL_CF_IDX, kl_key_view(&key), &size, d->err);
         kl_pinned_release(&size);
+        if (rc == KL_OK) {
+            return reject_document(d, c);
+        }
         if (rc != KL_E_NOT_FOUND) {
-            return rc == KL_OK ? reject_document(d, c) : rc;
+            return rc;
         }
     }
     return KL_OK;

@@ -744,7 +744,9 @@ enum kl_rc kl__keys_end(struct kl__dml *d, enum kl_rc rc) {
     if (d->keys == NULL) {
         return rc;
     }
-    rc = rc == KL_OK ? run_actions(d) : rc;
+    if (rc == KL_OK) {
+        rc = run_actions(d);
+    }
     for (struct link *l = d->keys->links; rc == KL_OK && l != NULL; l = l->next) {
         rc = check_link(d, l);
     }

@@ -12,12 +12,11 @@
 /* ---- encoding ---- */
 
 static enum kl_rc put_table(const struct kl_table *t, struct kl_buf *out, struct kl_err *err) {
-    struct kl_buf record = {0};
-    enum kl_rc rc = kl_table_encode(t, &record, err);
+    kl_auto_buf record = {0};
+    KL_TRY(kl_table_encode(t, &record, err));
     kl_buf_le32(out, t->id);
     kl_buf_lstr(out, kl_buf_view(&record));
-    kl_buf_deinit(&record);
-    return rc == KL_OK && out->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : rc;
+    return out->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
 }
 
 static enum kl_rc read_table(struct kl_reader *r, struct kl_table **ret, struct kl_err *err) {

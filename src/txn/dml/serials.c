@@ -63,7 +63,9 @@ static enum kl_rc restart_counters(struct kl__dml *d) {
 
 enum kl_rc kl__dml_end_counters(struct kl__dml *d, enum kl_rc rc) {
     struct kl__writer *w = d->writer;
-    rc = rc == KL_OK && d->cmd->bound->plan->restart ? restart_counters(d) : rc;
+    if (rc == KL_OK && d->cmd->bound->plan->restart) {
+        rc = restart_counters(d);
+    }
     if (w->kind == KL__ON_WRITER && w->counters.n > 0) {
         for (size_t i = 0; rc == KL_OK && i < w->counters.n; i++) {
             kl__counter_store(w->engine, w->counters.all[i], w->cat, d->shard, NULL);
