@@ -10,9 +10,13 @@ void kl__partition_close(struct kl__writer *w, struct kl__closed *c) {
 void kl__partition_open(struct kl__writer *w, const struct kl__closed *c) {
     struct kl__closed **at = &w->closed;
     while (*at != c) {
+        KL_ASSERT(*at != NULL);
         at = &(*at)->next;
     }
     *at = c->next;
+
+    /* The list does not record which partition a task waits for. Each task checks again, and returns to the list if
+     * necessary. */
     struct kl_task *t = w->waiting;
     w->waiting = w->last_waiting = NULL;
     for (struct kl_task *next; t != NULL; t = next) {

@@ -5,7 +5,10 @@
  *
  * Writer threads avoid that mutex with two counters for each stripe of partitions. A batch announces that it writes a
  * stripe without locks and then reads the number of interested lockers. A locker registers its interest and then reads
- * the number of such batches. At least one of them sees the other, as in Dekker's algorithm. */
+ * the number of such batches. At least one of them sees the other, as in Dekker's algorithm. If the batch
+ * sees the locker, it takes locks. If the locker sees the batch, it waits for its commit and then validates its rows.
+ *
+ * txn/README.md explains how locks and validation together provide isolation. */
 #include "storage/writer/lock_mirror.h"
 
 #include <stdlib.h>
@@ -178,12 +181,16 @@ static bool has_lasted(int64_t since_ns, int64_t ms) {
 /* Returns true if `waiter` need not wait for request q any longer. */
 static bool has_lapsed(const struct kl__lock_request *q, const struct kl__locker *waiter) {
     const struct kl__locker *other = q->owner;
+
+    /* The owner's commit is in a pending batch, and can no longer be prevented (kl__batch_pin_locks). */
     if (other->batch != NULL && other->batch->number == other->batch_number) {
         return false;
     }
     if (has_lasted(other->idle_since_ns, other->locks->idle_ms)) {
         return true;
     }
+
+    /* A statement outside a transaction runs again after its own wait, so it need not keep others waiting meanwhile. */
     if (!other->is_open && other->awaited != NULL && q->state == GRANTED &&
         has_lasted(other->awaited_since_ns, YIELD_MS)) {
         return true;
@@ -191,6 +198,7 @@ static bool has_lapsed(const struct kl__lock_request *q, const struct kl__locker
     if (!other->is_limited) {
         return false;
     }
+
     /* Users get an exclusive lock in turn, but overlapping holders of a shared lock could keep it forever. */
     bool is_shared = !(conflicting_modes[q->lock.mode] >> q->lock.mode & 1);
     bool has_total_limit = !waiter->is_limited || !waiter->is_open || is_shared;
@@ -264,6 +272,7 @@ static struct kl__lock_request *add_request(
         .older = me->newest, .owner = me, .lock = *lock, .attempt = me->attempt, .state = WAITING};
     me->newest = r;
     me->n_locks++;
+
     if (queue == NULL) {
         kl_map_put(&me->locks->queues, id_of(lock), r);
         return r;
@@ -277,12 +286,16 @@ static struct kl__lock_request *add_request(
 /* Grants the waiting request r and wakes its owner, if possible. Returns whether it was granted. */
 static bool try_grant(struct kl__lock_request *queue, struct kl__lock_request *r) {
     struct kl__locker *owner = r->owner;
+    KL_ASSERT(r->state == WAITING && owner->awaited == r);
     if (must_wait(queue, owner, &r->lock)) {
         return false;
     }
+
     revoke_lapsed(queue, owner, &r->lock);
     r->state = GRANTED;
     set_awaited(owner, NULL);
+
+    /* Clearing `wake` lets kl__lock_withdraw_wake know that the task has been posted. */
     if (owner->wake != NULL) {
         kl_loop_post(owner->loop, owner->wake);
         owner->wake = NULL;
@@ -307,11 +320,14 @@ static void remove_request(struct kl__lock_request **link) {
         at = &(*at)->next;
     }
     *at = r->next;
+
+    /* The map points to the first request, so it changes only if that one was removed. */
     if (queue == NULL) {
         kl_map_del(&l->queues, id_of(&r->lock));
     } else if (at == &queue) {
         kl_map_put(&l->queues, id_of(&r->lock), queue);
     }
+
     if (me->awaited == r) {
         set_awaited(me, NULL);
     }
@@ -342,10 +358,13 @@ static bool leads_to(const struct kl__locker *from, struct search *s, unsigned d
         if ((q->state != GRANTED && !defers) || !conflicts(q, from, lock) || (holder->is_limited && s->ignores_users)) {
             continue;
         }
+
+        /* A holder that is not waiting itself is still blocked if another locker of its connection is. */
         struct kl__locker *next = holder->awaited != NULL ? holder : kl_map_get(&l->waiters, connection_of(holder));
         if (next == NULL || next->search == l->n_searches) {
             continue;
         }
+
         next->search = l->n_searches;
         if (next == s->target || (depth < SEARCH_DEPTH_MAX && leads_to(next, s, depth + 1))) {
             /* Prefer the lock of the new waiter, which is found first. The earlier waiters then keep their locks and
@@ -362,10 +381,14 @@ static bool leads_to(const struct kl__locker *from, struct search *s, unsigned d
 /* Breaks the cycles through the new waiter `me`, by revoking locks of statements that will run again anyway. Returns
  * false if a cycle has no such lock. */
 static bool break_cycles(struct kl__locker *me) {
+    /* Several cycles may pass through `me`, so the search is repeated until none is left or its lock is granted. */
     while (me->awaited != NULL) {
         struct search s = {.target = me};
         me->locks->n_searches++;
         bool has_cycle = leads_to(me, &s, 0);
+
+        /* Unless it waits for an advisory lock, a trusted locker does not fail because of an untrusted account, whose
+         * locks it can take when they lapse. */
         if (has_cycle && s.revocable == NULL && !me->is_limited && me->blocked.mode < KL_LOCK_ADVISORY_SHARE) {
             s.ignores_users = true;
             me->locks->n_searches++;
@@ -377,6 +400,7 @@ static bool break_cycles(struct kl__locker *me) {
 
         /* An open transaction must restart if one of its earlier statements has taken the lock. */
         struct kl__locker *holder = s.revocable->owner;
+        KL_ASSERT(s.revocable->state == GRANTED);
         s.revocable->state = LOST;
         s.revocable->prevents_commit = holder->is_open && !is_leftover(s.revocable);
         holder->n_lost += s.revocable->prevents_commit;
@@ -409,6 +433,8 @@ static bool may_overtake(const struct kl__lock_request *queue, const struct kl__
 static enum kl_rc acquire(struct kl__locker *me, struct kl__locker *owner, const struct kl__lock *lock) {
     struct kl__lock_request *queue = queue_of(me->locks, lock);
     KL_ASSERT(owner->awaited == NULL);
+
+    /* If an earlier attempt of this statement took the lock, it is needed again, and is no longer a leftover. */
     struct kl__lock_request *held = find_held(queue, owner, lock);
     if (held != NULL && held->attempt >= owner->first_attempt) {
         held->attempt = owner->attempt;
@@ -416,11 +442,15 @@ static enum kl_rc acquire(struct kl__locker *me, struct kl__locker *owner, const
     if (held != NULL || (me != owner && find_held(queue, me, lock) != NULL)) {
         return KL_OK;
     }
+
+    /* The owner joins the queue only after its statement has been rolled back (kl__lock_enqueue). */
     if (must_wait(queue, owner, lock)) {
         owner->blocked = *lock;
         return KL_E_LOCKED;
     }
     revoke_lapsed(queue, owner, lock);
+
+    /* A lock that excludes no further writes does not count, so that it causes no further validation. */
     me->n_acquired += !is_covered(queue, me, lock);
     if (me->n_locks < KL__LOCKS_MAX || lock->mode > KL_LOCK_ROW_EXCLUSIVE) {
         add_request(queue, me, lock)->state = GRANTED;
@@ -435,6 +465,8 @@ static void register_interest(struct kl__locker *me, const struct kl__lock *lock
             return;
         }
     }
+
+    /* The increment must precede the read; see kl__batch_needs_locks. Both are sequentially consistent. */
     me->locks->stripes[lock->stripe].lockers++;
     bool is_unsettled = me->locks->stripes[lock->stripe].unlocked_batches > 0;
     KL_GROW(me->interests, me->cap_interests, me->n_interests + 1);
@@ -442,10 +474,12 @@ static void register_interest(struct kl__locker *me, const struct kl__lock *lock
 }
 
 enum kl_rc kl__lock_acquire(struct kl__locker *me, struct kl__lock lock) {
+    /* Writer threads ignore the queues of a stripe without interested lockers, so a lock alone would not stop them. */
     bool blocks_writers = conflicting_modes[lock.mode] & (BIT(WRITE_KEY) | BIT(ROW_EXCLUSIVE));
     if (blocks_writers && !lock.for_commit) {
         register_interest(me, &lock);
     }
+
     pthread_mutex_lock(&me->locks->mutex);
     enum kl_rc rc = acquire(me, me, &lock);
     pthread_mutex_unlock(&me->locks->mutex);
@@ -498,6 +532,8 @@ void kl__locks_forget_lost(struct kl__locker *me) {
 void kl__locks_keep_all(struct kl__locker *me) { me->first_attempt = ++me->attempt; }
 
 void kl__locks_end_statement(struct kl__locker *me) {
+    /* Only the owner links and unlinks its requests, so it can walk them without the mutex. Those of the current
+     * statement come first. */
     for (struct kl__lock_request **link = &me->newest; *link != NULL && (*link)->attempt >= me->first_attempt;) {
         if (*link == me->awaited || is_leftover(*link)) {
             pthread_mutex_lock(&me->locks->mutex);
@@ -507,6 +543,7 @@ void kl__locks_end_statement(struct kl__locker *me) {
             link = &(*link)->older;
         }
     }
+
     /* Other threads read these fields only while `me` is waiting. */
     me->first_attempt = ++me->attempt;
     me->stalled_since_ns = 0;
@@ -526,6 +563,8 @@ void kl__locks_retain(struct kl__locker *me, bool (*keeps)(void *ctx, const stru
 
 void kl__locks_release_after(struct kl__locker *me, size_t n) {
     struct kl__locks *l = me->locks;
+
+    /* The mutex is released between steps, so that a transaction with many locks does not stall the writer threads. */
     while (me->n_locks > n) {
         pthread_mutex_lock(&l->mutex);
         for (size_t i = 0; i < RELEASE_STEP && me->n_locks > n; i++) {
@@ -541,8 +580,11 @@ void kl__locks_release_after(struct kl__locker *me, size_t n) {
 
 void kl__locks_release(struct kl__locker *me) {
     kl__locks_release_after(me, 0);
+    KL_ASSERT(me->newest == NULL && me->awaited == NULL && me->n_lost == 0);
     me->contended_since_ns = 0;
     me->batch = NULL;
+
+    /* The interests are withdrawn last, because writer threads must check the queues as long as a lock is held. */
     for (size_t i = 0; i < me->n_interests; i++) {
         me->locks->stripes[me->interests[i].stripe].lockers--;
     }
@@ -559,9 +601,14 @@ bool kl__batch_needs_locks(struct kl__batch_locks *b, uint16_t stripe) {
     if (l->stripes[stripe].lockers > 0) {
         return true;
     }
+
+    /* The batch has already announced itself, so any locker that arrives from now on sees it. */
     if (*word & bit) {
         return false;
     }
+
+    /* A locker may have registered since the first read, without seeing this batch. Therefore, read its counter again
+     * after the announcement. */
     *word |= bit;
     l->stripes[stripe].unlocked_batches++;
     return l->stripes[stripe].lockers > 0;
@@ -579,6 +626,8 @@ enum kl_rc kl__batch_pin_locks(const struct kl__batch_locks *b, struct kl__locke
     if (owner->n_locks == 0) {
         return KL_OK;
     }
+
+    /* Locks are revoked under the mutex, so none can be lost between the check and the pin. */
     pthread_mutex_lock(&owner->locks->mutex);
     enum kl_rc rc = kl__locks_check(owner, err);
     if (rc == KL_OK) {
@@ -590,8 +639,11 @@ enum kl_rc kl__batch_pin_locks(const struct kl__batch_locks *b, struct kl__locke
 }
 
 void kl__batch_unlock(struct kl__batch_locks *b) {
-    b->number++;
+    b->number++; /* unpins the locks of all transactions in the batch */
     kl__locks_release(&b->locker);
+
+    /* A locker that no longer sees the batch here does not wait for it, so its commit must be visible or have failed by
+     * now. */
     for (size_t i = 0; i < KL_LEN(b->unlocked); i++) {
         for (; b->unlocked[i] != 0; b->unlocked[i] &= b->unlocked[i] - 1) {
             b->locker.locks->stripes[i * 64 + (size_t)__builtin_ctzll(b->unlocked[i])].unlocked_batches--;
@@ -614,6 +666,7 @@ enum kl_rc kl__lock_enqueue(struct kl__locker *me, int64_t waited_ms, struct kl_
     struct kl__locks *l = me->locks;
     pthread_mutex_lock(&l->mutex);
     KL_ASSERT(me->awaited == NULL);
+
     struct kl__lock_request *queue = queue_of(l, &me->blocked);
     size_t max_waiters = is_row_lock(&me->blocked) ? KL__LOCK_WAITERS_MAX : KL__TABLE_LOCK_WAITERS_MAX;
     bool is_full = me->is_limited && count_waiters(queue) >= max_waiters;
@@ -624,6 +677,9 @@ enum kl_rc kl__lock_enqueue(struct kl__locker *me, int64_t waited_ms, struct kl_
             me->stalled_since_ns = me->awaited_since_ns - KL_MIN(waited_ms, KL__LOCK_CONTENDED_MS) * 1000000;
         }
     }
+
+    /* The new wait may have closed a cycle. If that cannot be broken, `me` is the victim, and withdraws the request
+     * that it has just added. */
     bool is_deadlock = !break_cycles(me);
     if (is_deadlock) {
         remove_request(&me->newest);
@@ -648,11 +704,15 @@ bool kl__lock_poll(struct kl__locker *me, struct kl_loop *loop, struct kl_task *
         r->overtakes = may_overtake(queue, r);
     }
     bool is_granted = r == NULL || try_grant(queue, r);
+
+    /* Start the time after which an untrusted holder loses its locks (has_lapsed). */
     for (const struct kl__lock_request *q = queue; !is_granted && q != NULL; q = q->next) {
         if (q->state == GRANTED && q->owner->contended_since_ns == 0 && conflicts(q, me, &r->lock)) {
             q->owner->contended_since_ns = kl_clock_mono_ns();
         }
     }
+
+    /* The task is registered under the same mutex as the check above, so a grant cannot be missed. */
     me->loop = loop;
     me->wake = is_granted ? NULL : wake;
     pthread_mutex_unlock(&me->locks->mutex);
