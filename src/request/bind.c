@@ -266,6 +266,25 @@ static const struct kl_sql_piece *prepare_action(const struct kl__stmt *s) {
     return s->action;
 }
 
+/* Checks the restrictions on a plan that depend on the request. `policy_table` is the result of find_policy_table. */
+static enum kl_rc check_plan(
+    struct kl__run *r, struct kl__stmt *s, enum kl_users_mode users, const struct kl_table *policy_table) {
+    KL_TRY(kl__check_locking_clause(s, r->err));
+    if (users != KL_USERS_OWN) {
+        KL_TRY(kl__all_users_check(r, s, r->err));
+    }
+    enum kl_rc rc = kl__migration_check_marked(r, s, r->err);
+    if (rc != KL_OK) {
+        shift_position(r, s);
+        return rc;
+    }
+    KL_TRY(check_dump(r, s));
+    if (policy_table == NULL) {
+        return KL_OK;
+    }
+    return check_row_security(&s->session, s->bound.plan, policy_table, kl__statement_arena(r), r->err);
+}
+
 enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_cache *cache) {
     struct kl_slice target = KL_SLICE_NONE, inner;
     struct kl_catalog *catalog = kl__run_catalog(r);
@@ -274,11 +293,15 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
         kl_bound_release(&s->bound);
         s->is_bound = false;
     }
+
+    /* Each statement has its own copy of the session, so that EXECUTE AS affects no other statement. */
     s->session = r->request->session;
     s->session.sequences = &r->sequences;
     s->inner = s->text.text;
     s->all_users = false;
     kl_err_clear(r->err);
+
+    /* The user must be known before binding, because the binder checks permissions and adds policies. */
     const struct kl_params params = {s->part->params, s->part->n_params};
     KL_TRY(kl_sql_execute_as_all(s->text.text, &inner, r->err));
     if (inner.ptr == NULL) {
@@ -298,12 +321,15 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
     } else {
         KL_TRY(kl__all_users_mode(r, s, inner.ptr != NULL, &users, r->err));
     }
+
     if (own) {
         /* Other transactions may have created objects that the statement uses. A conflict is ignored here, because it
          * is reported when the statement starts. */
         struct kl_err ignored;
         (void)kl_catalog_rebase(catalog, &ignored);
     }
+
+    /* A transaction with DDL has a private catalog, whose plans must stay out of the cache that other requests use. */
     struct kl_sql_budget in_pool = kl__run_pool_budget(r);
     struct kl__file_describer files = {{kl__data_files_describe}, r, s->part};
     struct kl_sql_ctx ctx = {
@@ -336,18 +362,23 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
         ctx.step = s->step;
         rc = list_step_results(r, s, &ctx);
     }
-    rc = rc != KL_OK ? rc
-                     : kl_sql_bind(&ctx, s->inner, params.vals, params.n, kl__statement_arena(r), &s->bound, r->err);
+    if (rc == KL_OK) {
+        rc = kl_sql_bind(&ctx, s->inner, params.vals, params.n, kl__statement_arena(r), &s->bound, r->err);
+    }
     if (rc == KL_E_PERMISSION_DENIED && target.ptr != NULL) {
         rc = explain_shared_write(r, s, ctx, rc);
     }
     if (rc == KL_OK && (rc = kl__guard_server_tables(&ctx, s->bound.plan, account_hook != NULL, r->err)) != KL_OK) {
         kl_bound_release(&s->bound);
     }
-    rc = rc == KL_OK && !own ? fit_snapshot(r, s, ctx, &params) : rc;
+    if (rc == KL_OK && !own) {
+        rc = fit_snapshot(r, s, ctx, &params);
+    }
+
     if (rc != KL_OK && keeps && kl_cat_version(ctx.cat) != kl_catalog_version(catalog)) {
         rc = KL_E_COSTLY; /* the error may result from the outdated catalog, so bind again in the query pool */
     }
+
     if (rc != KL_OK || r->n_stmts > 1 || r->request->describe != NULL) { /* the statement does not run next */
         kl__data_files_close(r);
     }
@@ -359,24 +390,14 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
         shift_position(r, s);
         return rc;
     }
+
     const struct kl_table *policy_table = find_policy_table(&s->session, s->bound.plan);
-    rc = kl__check_locking_clause(s, r->err);
-    if (rc == KL_OK && users != KL_USERS_OWN) {
-        rc = kl__all_users_check(r, s, r->err);
-    }
-    if (rc == KL_OK && (rc = kl__migration_check_marked(r, s, r->err)) != KL_OK) {
-        shift_position(r, s);
-    }
-    if (rc == KL_OK) {
-        rc = check_dump(r, s);
-    }
-    if (rc == KL_OK && policy_table != NULL) {
-        rc = check_row_security(&s->session, s->bound.plan, policy_table, kl__statement_arena(r), r->err);
-    }
+    rc = check_plan(r, s, users, policy_table);
     if (rc != KL_OK) {
         kl_bound_release(&s->bound);
         return rc;
     }
+
     s->is_bound = true;
     kl_log_debug("sql", "request %.*s: statement %zu has plan kind %d (%s)", KL_FMT(s->session.request_id), s->number,
         (int)s->bound.plan->kind, kl_plan_kind_name(s->bound.plan->kind));

@@ -157,7 +157,9 @@ static void parse_in_pool(struct kl_task *t) {
     struct kl__copy *c = KL_CONTAINER_OF(t, struct kl__copy, turn.task);
     c->parse_rc = kl__copy_parser_add(&c->parser, kl_buf_view(&c->chunks[1]), &c->parse_err);
     kl_buf_clear(&c->chunks[1]);
-    c->parse_rc = c->parse_rc == KL_OK ? kl__copy_parse_batch(&c->parser, c->filling, &c->parse_err) : c->parse_rc;
+    if (c->parse_rc == KL_OK) {
+        c->parse_rc = kl__copy_parse_batch(&c->parser, c->filling, &c->parse_err);
+    }
     if (c->position.is_stored && !c->claimed && !is_empty(c->filling)) {
         /* Claim the Idempotency-Key before the first row is written, so that no other request can use it. */
         const struct kl__run *r = c->run;

@@ -313,5 +313,6 @@ enum kl_rc kl__data_relation(const struct kl__data_reader *r, struct kl_buf *out
     }
     free(c.at);
     kl_arena_deinit(&c.arena);
-    return rc == KL_OK && out->failed ? kl_fail(err, KL_E_TOO_LARGE, "the files have too many columns") : rc;
+    KL_TRY(rc);
+    return out->failed ? kl_fail(err, KL_E_TOO_LARGE, "the files have too many columns") : KL_OK;
 }

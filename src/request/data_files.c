@@ -252,16 +252,15 @@ static enum kl_rc find_columns(
 /* Fetches the files that t->file names, and sets the columns and the SQL of t. */
 static enum kl_rc open_files(struct kl__data_files *f, struct file_table *t, struct kl_err *err) {
     size_t from = f->list.n;
-    struct kl_buf query;
     if (++f->n_open > KL_PLAN_FILES_MAX) {
         return kl_fail(err, KL_E_INVALID_SQL, "a statement can read files at most %d times", KL_PLAN_FILES_MAX);
     }
     KL_TRY(kl__data_add(f->run, &t->file, t->file.path, f->dir, &f->list, err));
+
+    kl_auto_buf query = {0};
     kl_buf_init(&query, COLUMNS_BYTES);
-    enum kl_rc rc = describe_files(f, &t->file, from, &query, err);
-    rc = rc == KL_OK ? find_columns(f, kl_buf_view(&query), t, err) : rc;
-    kl_buf_deinit(&query);
-    return rc;
+    KL_TRY(describe_files(f, &t->file, from, &query, err));
+    return find_columns(f, kl_buf_view(&query), t, err);
 }
 
 /* ---- tables ---- */

@@ -211,9 +211,11 @@ enum kl_rc kl__data_add(struct kl__run *r, const struct kl_plan_file *file, stru
     /* opening the storage ensures that its directory exists */
     KL_TRY(kl__archive_open(r->engine, file->storage.ptr, &o, err));
     enum kl_rc rc = is_pattern(path) ? KL_OK : kl__data_path(r->engine, file->storage.ptr, input, path, err);
-    kl_pool_wait_begin();
-    rc = rc == KL_OK ? add_from(&s, kl__archive_blob(o), dir, err) : rc;
-    kl_pool_wait_end();
+    if (rc == KL_OK) {
+        kl_pool_wait_begin();
+        rc = add_from(&s, kl__archive_blob(o), dir, err);
+        kl_pool_wait_end();
+    }
     kl__archive_close(r->engine, o);
     return rc;
 }

@@ -51,7 +51,8 @@ static enum kl_rc bind_query(
         vals[i] = kl_pg_is_array(types[i]) ? kl_pg_untyped_text(types[i], kl_slice_str(kl_sql_placeholder_array))
                                            : kl_pg_null(types[i]);
     }
-    return rc == KL_OK ? bind_steps(r, cache) : rc;
+    KL_TRY(rc);
+    return bind_steps(r, cache);
 }
 
 /* Binds a KalamDB-specific statement with placeholder values. Ignores errors that those values may have caused. */

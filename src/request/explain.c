@@ -92,8 +92,12 @@ static enum kl_rc count_policies(
     enum kl_rc rc;
     do {
         rc = kl_deadline_check(&r->ctx.until, err);
-        rc = rc == KL_OK ? source->next(source, row, err) : rc;
-        rc = rc == KL_OK ? count_policies_row(c, *ev, row, err) : rc;
+        if (rc == KL_OK) {
+            rc = source->next(source, row, err);
+        }
+        if (rc == KL_OK) {
+            rc = count_policies_row(c, *ev, row, err);
+        }
         kl_arena_rewind(ev->arena, mark);
     } while (rc == KL_OK);
     source->close(source);
@@ -212,7 +216,6 @@ enum kl_rc kl__explain_analyze(struct kl__run *r, const struct kl_bound *b, stru
     struct kl__scanned scanned = {.path_stats = &path_stats};
     struct kl__analysis analysis = {0};
     uint64_t files = 0;
-    struct kl_buf text;
     if (b->explain == KL_EXPLAIN_POLICIES && (r->writer != NULL || r->snap != NULL)) {
         return kl_fail(err, KL_E_UNSUPPORTED,
             "EXPLAIN (POLICIES) cannot run inside a transaction, because it counts committed rows");
@@ -232,12 +235,15 @@ enum kl_rc kl__explain_analyze(struct kl__run *r, const struct kl_bound *b, stru
     kl_map_deinit(&scanned.files);
     KL_TRY(rc);
     int64_t us = (kl_clock_mono_ns() - start) / 1000;
+
     /* Count all archived files in the partitions that the plan reads. */
     struct kl_partition reads[KL_QUERY_PARTITIONS_MAX];
     size_t n = kl_engine_query_reads(r->engine, b->plan, r->ctx.session->user, reads);
     for (size_t i = 0; i < n; i++) {
         KL_TRY(kl__cold_count(r->engine, reads[i].table, reads[i].user, &files, err));
     }
+
+    kl_auto_buf text = {0};
     kl_buf_init(&text, 0);
     kl_sql_explain(b, r->fallback_cost != KL__IMMEDIATE_FALLBACK ? analysis.steps : NULL, &path_stats, &text);
     put_executor(r, b->plan, &analysis, &text);
@@ -249,8 +255,8 @@ enum kl_rc kl__explain_analyze(struct kl__run *r, const struct kl_bound *b, stru
         kl_buf_printf(&text, "\nArchived files read: %zu of %llu", files_read, (unsigned long long)files);
     }
     kl_buf_printf(&text, "\nTime: %lld.%03lld ms", (long long)(us / 1000), (long long)(us % 1000));
-    rc = b->explain == KL_EXPLAIN_POLICIES ? explain_policies(r, b, w, &text, err) : KL_OK;
-    rc = rc == KL_OK ? send_buffer(r, &text, err) : rc;
-    kl_buf_deinit(&text);
-    return rc;
+    if (b->explain == KL_EXPLAIN_POLICIES) {
+        KL_TRY(explain_policies(r, b, w, &text, err));
+    }
+    return send_buffer(r, &text, err);
 }

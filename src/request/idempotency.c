@@ -339,16 +339,19 @@ enum kl_rc kl__idempotency_use_record(struct kl__run *r, struct kl_slice record,
 /* Reads the request's record from the owner of a shard. Returns KL_E_UNCHANGED if the record has a response. */
 static enum kl_rc fetch_record(struct kl__run *r, uint16_t shard, bool reserves, struct kl_err *err) {
     struct kl__idempotency *o = r->idempotency;
-    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf request = {0}, record = {0};
+    kl_auto_buf request = {0}, record = {0};
     kl_buf_le16(&request, shard);
     kl_buf_u8(&request, reserves);
     kl_buf_append(&request, o->name, sizeof(o->name));
     kl_buf_append(&request, o->response.digest, sizeof(o->response.digest));
     kl_buf_lstr(&request, o->user);
-    enum kl_rc rc = r->engine->cluster == NULL
-                        ? serve_fetch(r->engine, 0, "", kl_buf_view(&request), &record, err)
-                        : kl__request_from_owner(r->engine, shard, &fetch_service, kl_buf_view(&request), &record, err);
-    return rc == KL_OK ? kl__idempotency_use_record(r, kl_buf_view(&record), err) : rc;
+
+    if (r->engine->cluster == NULL) {
+        KL_TRY(serve_fetch(r->engine, 0, "", kl_buf_view(&request), &record, err));
+    } else {
+        KL_TRY(kl__request_from_owner(r->engine, shard, &fetch_service, kl_buf_view(&request), &record, err));
+    }
+    return kl__idempotency_use_record(r, kl_buf_view(&record), err);
 }
 
 /* Works like kl__idempotency_arbitrate, but returns KL_OK if the attempt's own result is valid. */
@@ -630,8 +633,8 @@ static enum kl_rc expire_records(struct kl__due_work *work, struct kl_err *err) 
         memcpy(o->keys[o->n++].data, key.ptr, key.len);
         rc = o->n == SWEEP_BATCH ? remove_keys(o, scope->shard, err) : KL_OK;
     }
-    rc = kl_iter_end(it, rc, err);
-    return rc == KL_OK ? remove_keys(o, scope->shard, err) : rc;
+    KL_TRY(kl_iter_end(it, rc, err));
+    return remove_keys(o, scope->shard, err);
 }
 
 static void schedule_record(const struct kl__due_record *record, struct kl__due_key *key) {

@@ -77,8 +77,11 @@ enum kl_rc kl__inbox_store(struct kl__workspace *ws, struct kl__writer *w, struc
         struct kl_batch *batch = kl__shard(w->engine, scope.shard)->batch;
         struct kl_key key;
         enum kl_rc rc = find_record(w->engine, &scope, op, &key, err);
+        if (rc == KL_OK) {
+            return fail_acknowledged(op, err);
+        }
         if (rc != KL_E_NOT_FOUND) {
-            return rc == KL_OK ? fail_acknowledged(op, err) : rc;
+            return rc;
         }
         if (kl_batch_has(batch, KL_CF_DEAD, kl_key_view(&key))) {
             return KL_E_CONFLICT; /* the other transaction's commit may still fail */

@@ -121,7 +121,8 @@ static enum kl_rc lock_own_row(struct locking *l, int64_t seq, struct kl_err *er
     if (rc == KL_E_NOT_FOUND) { /* an earlier step of the same statement has replaced the row */
         return KL_OK;
     }
-    return rc == KL_OK ? lock_stored_row(l, kl_buf_view(&w->old), seq, err) : rc;
+    KL_TRY(rc);
+    return lock_stored_row(l, kl_buf_view(&w->old), seq, err);
 }
 
 enum kl_rc kl__txn_lock_row(struct kl_row_locker *locker, const struct kl_row_lock *clause, int64_t seq,

@@ -1,5 +1,8 @@
 /* Suspends a request until a lock (writer/locks.h) is granted to it. The request waits on its event loop and
- * occupies no thread. */
+ * occupies no thread.
+ *
+ * Two tasks continue the wait: `granted`, which the lock manager posts from any thread, and a timer. Both run on the
+ * request's loop, and each withdraws the other before it calls check_wait, so the request continues exactly once. */
 #include "request/run.h"
 
 #define POLL_MS 50 /* interval at which a waiting request checks its time limits and those of the lock's holders */
@@ -43,6 +46,8 @@ static enum kl_rc check_limits(struct kl__run *r) {
 /* Continues the request if the lock has been granted or a time limit has passed, and otherwise waits again. */
 static void check_wait(struct kl__run *r) {
     struct kl__lock_wait *w = &r->lock_wait;
+
+    /* A wait that is about to fail registers no task, because the request may be gone before that task would run. */
     r->rc = check_limits(r);
     if (kl__lock_poll(r->ctx.locker, r->engine_loop->loop, r->rc == KL_OK ? &w->granted : NULL)) {
         r->rc = r->rc == KL_E_LOCK_PENDING ? KL_OK : r->rc; /* the limits of the client still apply */
@@ -51,6 +56,7 @@ static void check_wait(struct kl__run *r) {
         kl_loop_post_later(r->engine_loop->loop, &w->timer, POLL_MS);
         return;
     }
+
     r->query.waits = false;
     w->then(r);
 }
@@ -72,6 +78,8 @@ void kl__run_resume_lock_wait(struct kl__run *r, void (*then)(struct kl__run *r)
     r->lock_wait = (struct kl__lock_wait){
         .granted.run = on_granted, .timer.task.run = on_timer, .since_ms = kl_clock_mono_ms(), .then = then};
     kl_err_clear(r->err);
+
+    /* The caller may be a pool thread, but the timer belongs to the request's loop. */
     kl__run_to_loop(r, check_wait);
 }
 
@@ -79,6 +87,8 @@ void kl__run_wait_for_lock(struct kl__run *r, void (*then)(struct kl__run *r)) {
     /* The start time of a statement that is sent again includes its earlier waits. */
     bool was_resent = is_forwarded_statement(r) && r->open == NULL && r->request->block.started_us != 0;
     int64_t waited_ms = was_resent ? (kl_clock_wall_us() - r->request->block.started_us) / 1000 : 0;
+
+    /* The holder may have released the lock since the statement failed. The first poll then grants it. */
     r->rc = kl__lock_enqueue(r->ctx.locker, KL_MAX(waited_ms, 0), r->err);
     if (r->rc == KL_OK) {
         kl__run_resume_lock_wait(r, then);

@@ -82,7 +82,8 @@ static enum kl_rc check_other_users(
         enum kl_rc rc =
             kl__run_task(c->run, &kl__other_users_task, kl_slice_str(use->user), kl_buf_view(&table), c->err);
         if (rc != KL_E_EXISTS) {
-            return rc == KL_OK ? kl__check_no_lost_rows(c->run->engine, t, c->err) : rc;
+            KL_TRY(rc);
+            return kl__check_no_lost_rows(c->run->engine, t, c->err);
         }
     } else if (!found) {
         KL_TRY(kl__table_has_other_users(c->run->engine, t, kl_slice_str(use->user), &found, c->err));

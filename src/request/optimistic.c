@@ -33,10 +33,13 @@ static void start_attempt(struct kl__run *r) {
 static void on_hold_acquired(void *run) {
     struct kl__run *r = run;
     struct kl__optimistic *b = r->optimistic;
+    KL_ASSERT(b->hold != NULL);
+
     int64_t limit_ms = r->engine->options.transaction_timeout_ms;
     if (r->locker.is_limited && (limit_ms == 0 || limit_ms > KL__LOCK_CONTENDED_MS)) {
         limit_ms = KL__LOCK_CONTENDED_MS;
     }
+
     /* A write that cannot lock all of its rows might never finish if it kept waiting for others. */
     b->ignores_locks = r->locker.n_locks >= KL__LOCKS_MAX;
     /* The hold of an untrusted account omits SHARED tables, so only row locks keep others from changing its rows. */
@@ -65,16 +68,21 @@ static void retry_after_wait(struct kl__run *r) {
  * the event loop after each attempt. */
 static void finish_attempt(struct kl__run *r) {
     struct kl__optimistic *b = r->optimistic;
+
+    /* A conflicting attempt has committed no rows, and its results have not been sent, so it can be repeated. */
     if (b->rc == KL_E_CONFLICT &&
         (++b->conflicts <= CONFLICTS_MAX || (b->calls_function && kl__call_may_retry(&b->call_retries)))) {
         if (b->conflicts < HOLD_AFTER || b->hold != NULL) {
             start_attempt(r);
             return;
         }
+
+        /* The failed workspace still lists the partitions that the next attempt is likely to use. */
         b->hold = kl__workspace_hold(b->ws, r->locker.is_limited ? KL_ROLE_USER : r->request->session.actor_role);
         kl__txn_hold_begin(b->hold, on_hold_acquired, r);
         return;
     }
+
     if (b->deadline_shortened) {
         r->ctx.until.deadline_ns = b->original_deadline_ns;
     }
@@ -88,6 +96,7 @@ static void finish_attempt(struct kl__run *r) {
         kl__run_wait_for_lock(r, retry_after_wait);
         return;
     }
+
     if (b->rc == KL_E_CONFLICT || (b->rc == KL_E_TIMEOUT && b->deadline_shortened)) {
         b->rc = kl_fail(&b->err, KL_E_CONFLICT,
             "could not serialize access: rows that the statement reads or changes kept changing; try again");
@@ -108,9 +117,13 @@ static bool is_closed(const struct kl__txn_command *c, uint16_t *ret_shard) {
 
 static enum kl_rc run_commit(struct kl__txn_command *c, struct kl__writer *w, struct kl_err *err) {
     struct kl__optimistic *b = from_command(c);
+
+    /* Validation sees only the changes of others, so it cannot protect a row that another transaction has merely
+     * locked. */
     if (!b->ignores_locks) {
         KL_TRY(kl__workspace_lock(b->ws, w, b->run->ctx.locker, err));
     }
+
     enum kl_rc rc = b->commit != NULL ? b->commit(b->run, w, err) : kl__workspace_commit(b->ws, w, err);
     if (rc == KL_OK) {
         /* Unblock other commits to the write's partitions now, so that other users do not wait for standing queries,
@@ -166,28 +179,37 @@ static enum kl_rc run_write(struct kl__run *r, struct kl_err *err) {
     enum kl_rc rc = b->write(r, b->ws, kl_pool_thread_state(), err);
     r->snap = NULL;
     kl__workspace_pause(b->ws);
+
+    /* If the write needed a newer snapshot, even its error may be the result of outdated rows. */
     if (kl__workspace_take_stale(b->ws) && rc != KL_E_LOCKED) {
         return KL_E_CONFLICT;
     }
-    rc = rc == KL_OK ? kl__workspace_prepare(b->ws, err) : rc;
+    if (rc == KL_OK) {
+        rc = kl__workspace_prepare(b->ws, err);
+    }
     return kl__workspace_error(b->ws, rc, err);
 }
 
 /* Runs one attempt of the write in a new workspace, and starts its commit. */
 static void run_in_pool(struct kl__run *r) {
     struct kl__optimistic *b = r->optimistic;
+
+    /* Nothing of the previous attempt is used, so a lock that it has lost need not prevent this commit. */
     kl_err_clear(&b->err);
     kl__locks_forget_lost(&r->locker);
     kl__workspace_free(b->ws);
     kl_charge_end(&b->charge);
     kl_charge_begin(&b->charge, r->engine->txn->long_writes, r->request->session.actor);
     b->ws = kl__workspace_new(r->engine, &b->charge);
+
     enum kl_rc rc = run_write(r, &b->err);
     if (rc == KL_OK && r->counters.n > 0) {
         kl__run_to_loop(r, store_counters);
         return;
     }
-    rc = rc == KL_OK ? post_commit(r) : rc;
+    if (rc == KL_OK) {
+        rc = post_commit(r);
+    }
     if (rc != KL_OK) { /* access the request only on failure, because on success the writer thread now owns it */
         b->rc = rc;
         kl__run_to_loop(r, finish_attempt);

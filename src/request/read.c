@@ -247,8 +247,10 @@ static enum kl_rc run_select(
         if (opened != KL_OK) {
             /* Opening an index search already reads rows, and a row written with a newer schema than the plan's looks
              * corrupt. Before reporting corruption, check whether the plan is stale. */
-            enum kl_rc plan_rc = opened == KL_E_CORRUPT ? check_plan(r, p) : KL_OK;
-            return plan_rc == KL_OK ? opened : plan_rc;
+            if (opened == KL_E_CORRUPT) {
+                KL_TRY(check_plan(r, p));
+            }
+            return opened;
         }
     }
     enum kl_rc plan_rc = check_plan(r, p);
@@ -612,8 +614,12 @@ static enum kl_rc read_fallback(
     struct kl_sink *sink = kl__limit_rows(r, to, b->plan->select->limit != NULL, &limited);
     kl__eval_init(r, b, &w->scratch, &ev);
     enum kl_rc rc = kl_acceleration_init(&native, b->plan, &ev, sink, err);
-    rc = rc == KL_OK ? read_at_snapshot(&d, &native.sink, w, err) : rc;
-    rc = rc == KL_OK ? kl_acceleration_finish(&native, err) : rc;
+    if (rc == KL_OK) {
+        rc = read_at_snapshot(&d, &native.sink, w, err);
+    }
+    if (rc == KL_OK) {
+        rc = kl_acceleration_finish(&native, err);
+    }
     kl_acceleration_deinit(&native);
     bool ends =
         rc == KL_OK || rc == KL_E_CANCELLED || rc == KL_E_TIMEOUT || rc == KL_E_STALE_PLAN || rc == KL_E_MEMORY_LOW;

@@ -185,7 +185,9 @@ enum kl_rc kl__read_steps(struct kl__run *r, const struct kl__steps_read *in, st
     joins.is_timed = r->analysis != NULL;
     ev->joins = &joins;
     ev->budget = &budget;
-    rc = rc == KL_OK ? run_orders(&tables, ev, err) : rc;
+    if (rc == KL_OK) {
+        rc = run_orders(&tables, ev, err);
+    }
     if (rc == KL_E_COSTLY && !r->on_loop && budget.limit != UINT64_MAX) {
         r->fallback_cost = budget.spent > budget.limit ? budget.spent : KL__IMMEDIATE_FALLBACK;
     }

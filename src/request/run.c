@@ -35,16 +35,19 @@ struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*
         x->queried.n = 0;
         x->queried.has_overflowed = false;
     }
+
     r->request = x;
     r->err = &x->err;
     r->engine_loop = l;
     r->engine = l->engine;
     r->resume = resume;
+
     r->query.session = &x->session;
     r->query.sql = x->parts[0].sql;
     r->query.rows = &x->rows_so_far;
     r->query.percent = x->feed != NULL ? &x->feed->percent : NULL;
     r->query.cancelled = &x->cancelled;
+
     r->binding.cpu_ns = KL__TURN_NS;
     r->timeout_ms = x->sets_timeout ? x->timeout_ms : r->engine->options.statement_timeout_ms;
     r->timeout_is_explicit = x->sets_timeout;
@@ -60,6 +63,8 @@ struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*
     }
     r->ctx.last_ids =
         x->session.connection != NULL ? (struct kl_last_ids *)&x->session.connection->last_ids : &r->last_ids;
+
+    /* The actor is the account that sent the request. It stays the same if a statement runs as another user. */
     x->run = r;
     x->session.actor = x->session.user;
     x->session.actor_role = x->session.role;
@@ -77,7 +82,10 @@ struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*
  * memory can cause many different errors, but only that one explains what to do. */
 static enum kl_rc prefer_memory_error(struct kl__run *r, enum kl_rc rc) {
     const struct kl_charge *c = r->request->charge;
-    return rc != KL_OK && rc != KL_E_CANCELLED && c != NULL && c->refused > 0 ? kl_charge_error(c, r->err) : rc;
+    if (rc == KL_OK || rc == KL_E_CANCELLED || c == NULL || c->refused == 0) {
+        return rc;
+    }
+    return kl_charge_error(c, r->err);
 }
 
 void kl__run_release_statements(struct kl__run *r) {
@@ -104,15 +112,22 @@ static void end_run(struct kl__run *r, enum kl_rc rc) {
         r->engine->stats.plans += plans - r->engine_loop->plans_counted;
         r->engine_loop->plans_counted = plans;
     }
+
     kl__counters_release(&r->counters);
     kl__locks_release(&r->locker);
     if (r->compound_results != NULL) {
         kl__compound_end(r, false);
     }
-    rc = r->open != NULL ? kl__run_detach_open(r, rc) : rc;
-    rc = rc != KL_OK && r->idempotency != NULL ? kl__idempotency_after_failure(r, rc) : rc;
+    if (r->open != NULL) {
+        rc = kl__run_detach_open(r, rc);
+    }
+    if (rc != KL_OK && r->idempotency != NULL) {
+        rc = kl__idempotency_after_failure(r, rc);
+    }
     kl__run_release_statements(r);
     kl__running_leave(r->engine->activity.queries, &r->query.running);
+
+    /* The run is in the request's arena, which the callback may free, so the callback comes last. */
     kl_notices_finish(x->notices, x->arena);
     x->rc = x->err.rc = rc;
     x->done(x);
@@ -155,6 +170,7 @@ void kl__run_fail(struct kl__run *r, enum kl_rc rc) {
         kl_deadline_fail(rc, r->err);
     }
     rc = prefer_memory_error(r, rc);
+
     if (kl__has_other_groups(r->engine)) {
         rc = kl__run_redirect(r, rc);
         if (rc == KL_E_CLUSTER_UNAVAILABLE && has_changed_something(r)) { /* a client would send the request again */
@@ -169,9 +185,12 @@ void kl__run_fail(struct kl__run *r, enum kl_rc rc) {
             "the cluster's leader changed: the statements before this one were executed, but this one and the rest "
             "were not");
     }
+
+    /* This code is internal. The client receives a conflict, after which it may retry. */
     if (rc == KL_E_STALE_PLAN) {
         rc = kl_fail(r->err, KL_E_CONFLICT, "the schema of the table keeps changing; try again");
     }
+
     if (r->err->msg[0] == '\0') {
         kl_fail(r->err, rc, "%s", rc == KL_E_OVERLOADED ? "the server is overloaded; try again" : kl_rc_name(rc));
     }
@@ -376,6 +395,8 @@ void kl__run_send(struct kl__run *r, size_t bytes, void (*send)(struct kl__run *
             return;
         }
     }
+
+    /* A large result is also sent here if the pool rejects the task, because its statement may have committed. */
     send(r);
     sent(r);
 }

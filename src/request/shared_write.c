@@ -96,7 +96,9 @@ enum kl_rc kl__shared_undo_send(
             row[i] = is_null ? kl_val_null(cols[i].type.id) : kl_val_str(cols[i].type.id, kl_read_lstr(&c.in));
         }
         rc = kl__check_read(&c.in, err);
-        rc = rc == KL_OK ? to->row(to, row, err) : rc;
+        if (rc == KL_OK) {
+            rc = to->row(to, row, err);
+        }
     }
     kl_buf_deinit(&c.response);
     return rc;

@@ -130,8 +130,12 @@ static enum kl_rc consume(struct kl__run *r, const struct kl_plan_topic *p, stru
     a.rows = kl__rows_new(r->ctx.charge);
     enum kl_rc rc = kl__begin_fixed_result(r, &a.rows->sink, err);
     const struct kl__consumer by = {r->ctx.session->role, acts_for};
-    rc = rc == KL_OK ? kl__consume_anywhere(r->engine, &c, by, add_message, &a, err) : rc;
-    rc = rc == KL_OK ? kl__rows_send(a.rows, r->request->sink, err) : rc;
+    if (rc == KL_OK) {
+        rc = kl__consume_anywhere(r->engine, &c, by, add_message, &a, err);
+    }
+    if (rc == KL_OK) {
+        rc = kl__rows_send(a.rows, r->request->sink, err);
+    }
     kl__rows_free(a.rows);
     return rc;
 }

@@ -19,7 +19,8 @@
  *     ├──────────────────> OPTIMISTIC ───┤
  *     └──> READING ──────────────────────┘
  *
- * A failing statement rolls all shards back to the command's savepoints. ROLLBACK does the same without an error. */
+ * A failing statement rolls all shards back to the command's savepoints. ROLLBACK does the same without an error.
+ * txn/README.md explains why each stage is isolated. */
 #include "request/attempt.h"
 #include "request/function_call.h"
 #include "request/home.h"
@@ -86,12 +87,16 @@ static bool is_stale(const struct kl__txn *x, const struct kl_cat *cat) {
  * pending commit succeeds, because its idempotency record may be part of that commit. */
 static enum kl_rc run_on_writer(struct kl__txn *x, struct kl__writer *w, struct kl__cmd *cmd, struct kl_err *err) {
     struct kl__run *r = x->run;
+    KL_ASSERT(x->stage == KL__STAGE_SHORT || x->stage == KL__STAGE_OPTIMISTIC);
     if (is_stale(x, w->cat)) {
         return KL_E_STALE_PLAN;
     }
     for (size_t i = 0; i < x->n_shards; i++) {
         x->entry.seq = KL_MAX(x->entry.seq, x->shards[i].shard->last_seq);
     }
+
+    /* A duplicate of the request may have been executed since this one began. This check and the record that is stored
+     * below belong to one command, so only one of the two requests takes effect. */
     bool has_record = r->idempotency != NULL && !x->has_next_pass;
     enum kl_rc rc = has_record ? kl__idempotency_recheck(r, w, err) : KL_OK;
     if (rc == KL_E_END) {
@@ -99,6 +104,7 @@ static enum kl_rc run_on_writer(struct kl__txn *x, struct kl__writer *w, struct 
         return KL_OK;
     }
     KL_TRY(rc);
+
     if (r->open != NULL) { /* optimistic.c has taken the locks of any other workspace */
         KL_TRY(kl__workspace_lock(x->ws, w, r->ctx.locker, err));
     }
@@ -113,6 +119,9 @@ static enum kl_rc run_on_writer(struct kl__txn *x, struct kl__writer *w, struct 
         KL_TRY(kl__quota_end(w, err));
         KL_TRY(kl__journal_end(w, &x->change, err));
     }
+
+    /* The hook's records and the stored response join the same commit as the rows, so a crash preserves all of them or
+     * none. */
     if (r->request->commit_hook != NULL) {
         KL_TRY(r->request->commit_hook->apply(r->request->commit_hook, w, x->matched, err));
     }
@@ -158,6 +167,7 @@ static void run_reads(struct kl__run *r) {
     /* The catalog is acquired after the snapshot, so that no row in the snapshot has a newer schema. */
     struct kl_cat *cat = kl_catalog_acquire(r->engine->options.catalog);
     r->rc = is_stale(x, cat) ? KL_E_STALE_PLAN : kl__txn_run(x, NULL, kl_pool_thread_state(), r->err);
+
     kl_cat_release(cat);
     kl_snapshot_release(r->engine->options.store, r->snap);
     r->snap = NULL;
@@ -180,9 +190,11 @@ static enum kl_rc write_optimistic(
     if (is_stale(x, kl__workspace_cat(ws))) {
         return KL_E_STALE_PLAN;
     }
+
     KL_TRY(kl__txn_open_tables(x, err));
     enum kl_rc rc = kl__txn_run(x, kl__workspace_enter(ws), q, err);
     kl__workspace_leave(ws);
+
     uint16_t shard;
     for (size_t i = 0; kl__workspace_shard(ws, i, &shard); i++) {
         /* Add the shards that the transaction has actually used, because the plan of an UNDO does not name the shards
@@ -224,6 +236,7 @@ static void optimistic_done(struct kl__run *r) {
         kl__optimistic_start(r, &x->optimistic);
         return;
     }
+
     if (r->rc != KL_OK && x->undo_pass > 0) {
         if (r->rc == KL_E_WRONG_GROUP) { /* the statement has had an effect, so it must not be redirected */
             r->rc = kl_fail(r->err, KL_E_COMMIT_UNKNOWN, "group %u must complete the statement", r->err->argument);
@@ -233,6 +246,7 @@ static void optimistic_done(struct kl__run *r) {
         kl_err_prefix(r->err, "the changes to USER tables were undone, but %s",
             is_unknown ? "possibly not those to SHARED tables" : "not those to SHARED tables");
     }
+
     for (size_t i = 0; i < KL_LEN(x->undo_rows); i++) {
         kl__rows_free(x->undo_rows[i]);
     }
@@ -256,7 +270,10 @@ static void start_optimistic(struct kl__txn *x) {
 /* Posts the transaction's writer command again after a wait for a row lock. */
 static void repost_after_wait(struct kl__run *r) {
     kl_err_clear(&r->txn->command.cmd.err);
-    enum kl_rc rc = r->rc == KL_OK ? kl__txn_command_post(&r->txn->command) : r->rc;
+    enum kl_rc rc = r->rc;
+    if (rc == KL_OK) {
+        rc = kl__txn_command_post(&r->txn->command);
+    }
     if (rc != KL_OK) { /* access the request only on failure, because on success the writer thread now owns it */
         r->rc = rc;
         end_transaction(r);
@@ -274,14 +291,20 @@ static void command_done(struct kl_task *t) {
         kl__run_wait_for_lock(r, repost_after_wait);
         return;
     }
+
+    /* If the validation of an open transaction was only too costly for the writer thread, the pool can do it instead,
+     * without running the statements again. */
     if (r->rc == KL_E_CONFLICT && r->open != NULL && kl__workspace_needs_prepare(x->ws) &&
         kl__run_to_pool(r, prepare_again) == KL_OK) {
         return;
     }
+
+    /* The command was rolled back, and its results were only buffered, so the transaction can start over. */
     if (x->stage == KL__STAGE_SHORT && kl__needs_pool(r->rc)) {
         start_optimistic(x);
         return;
     }
+
     if (r->rc != KL_OK) {
         *r->err = c->cmd.err;
     }
@@ -335,12 +358,15 @@ static void end_transaction(struct kl__run *r) {
         kl__validation_end(&x->validation, end_transaction);
         return;
     }
+
     bool rolled_back = r->rc == KL_E_END;
     enter_stage(x, KL__STAGE_ENDED);
     if (r->open != NULL) {
         kl__open_committed(r);
     }
     kl__running_leave(r->engine->activity.txns, &x->entry.running);
+
+    /* Set r->current to the statement that the request retries, reports as failed, or continues after. */
     if (r->rc == KL_E_STALE_PLAN) {
         /* Nothing has been sent yet, so the transaction can restart. Its statements are rebound when it does. */
         r->current = x->implicit ? x->from : x->from - 1;
@@ -383,6 +409,7 @@ struct kl__txn *kl__txn_new(struct kl__run *r, size_t from, size_t to) {
     if (x == NULL || shards == NULL) {
         return NULL;
     }
+
     uint8_t uuid[16];
     x->run = r;
     x->from = from;
@@ -411,10 +438,12 @@ static void begin_transaction(struct kl__txn *x, size_t at) {
     for (size_t i = x->from; i < x->to && r->retries == 0; i++) {
         kl__run_audit(r, &r->stmts[i]);
     }
+
     x->entry.id = x->id;
     x->entry.owner = r->request->session.request_id;
     x->entry.state = x->writes ? KL__TXN_OPEN_WRITE : KL__TXN_OPEN_READ;
     kl__running_enter(r->engine->activity.txns, &x->entry.running);
+
     if (x->writes && !may_be_short(x)) {
         start_optimistic(x);
         return;
@@ -494,7 +523,9 @@ static void post_open(struct kl__run *r, enum kl_rc rc) {
             .changes_catalog = kl__workspace_has_ddl(x->ws),
             .run = run_short,
             .closed = open_is_closed};
-    rc = rc == KL_OK ? kl__txn_command_post(&x->command) : rc;
+    if (rc == KL_OK) {
+        rc = kl__txn_command_post(&x->command);
+    }
     if (rc != KL_OK) { /* access the request only on failure, because on success the writer thread now owns it */
         r->rc = rc;
         kl__run_to_loop(r, end_transaction);
@@ -503,12 +534,19 @@ static void post_open(struct kl__run *r, enum kl_rc rc) {
 
 static void prepare_again(struct kl__run *r) { post_open(r, kl__workspace_prepare(r->txn->ws, r->err)); }
 
-static void commit_open(struct kl__run *r) {
+/* Prepares the commit of an open transaction in the query pool. */
+static enum kl_rc prepare_open(struct kl__run *r) {
     struct kl__txn *x = r->txn;
-    enum kl_rc rc = kl__on_commit_has_actions(r, x->ws) ? kl__open_step(r, kl__on_commit_run, r->err) : KL_OK;
-    rc = rc == KL_OK ? kl__validate_commit(r, x->ws, &x->validation, r->err) : rc;
-    post_open(r, rc == KL_OK ? kl__workspace_prepare(x->ws, r->err) : rc);
+
+    /* ON COMMIT actions change the workspace, which would invalidate its preparation. */
+    if (kl__on_commit_has_actions(r, x->ws)) {
+        KL_TRY(kl__open_step(r, kl__on_commit_run, r->err));
+    }
+    KL_TRY(kl__validate_commit(r, x->ws, &x->validation, r->err));
+    return kl__workspace_prepare(x->ws, r->err);
 }
+
+static void commit_open(struct kl__run *r) { post_open(r, prepare_open(r)); }
 
 void kl__txn_commit_open(struct kl__run *r, struct kl__workspace *ws, const char *id) {
     bool whole = r->stmts[r->current].bound.plan->kind != KL_PLAN_COMMIT;
@@ -518,16 +556,22 @@ void kl__txn_commit_open(struct kl__run *r, struct kl__workspace *ws, const char
         fail_without_memory(r);
         return;
     }
+
     x->implicit = whole;
     memcpy(x->id, id, sizeof(x->id));
     x->ws = ws;
     x->writes = true;
+
+    /* The command also needs the shards that were only read, because they must not change between the last validation
+     * and the commit. */
     for (uint16_t shard; kl__workspace_shard(ws, x->n_shards, &shard);) {
         x->shards[x->n_shards++].shard = kl__shard(r->engine, shard);
     }
     x->footprint = *kl__workspace_footprint(ws);
     kl__txn_add_record_shards(x);
     enter_stage(x, KL__STAGE_OPTIMISTIC);
+
+    /* A small transaction is prepared on the event loop, which saves a round trip to the pool. */
     if (!kl__on_commit_has_actions(r, ws) && kl__workspace_try_fast_prepare(ws)) {
         post_open(r, KL_OK);
         return;
@@ -547,10 +591,14 @@ void kl__txn_start(struct kl__run *r) {
         one_by_one |= needs_open_transaction(r, &r->stmts[end]);
         end++;
     }
+
+    /* The transaction must stay open between statements if they cannot run as one unit, or if a later request ends
+     * it. */
     if (one_by_one || (end == r->n_stmts && r->request->keep_transaction)) {
         kl__open_start(r);
         return;
     }
+
     struct kl__txn *x = kl__txn_new(r, begun + 1, end);
     if (x == NULL) {
         fail_without_memory(r);
@@ -562,6 +610,7 @@ void kl__txn_start(struct kl__run *r) {
         fail_here(r, rc);
         return;
     }
+
     if (end == r->n_stmts) {
         rc = kl_fail(
             r->err, KL_E_EXEC, "Request completed with an open explicit transaction; rolled back automatically");
@@ -569,6 +618,7 @@ void kl__txn_start(struct kl__run *r) {
         kl__run_end(r, rc);
         return;
     }
+
     x->rollback = r->stmts[end].bound.plan->kind == KL_PLAN_ROLLBACK;
     begin_transaction(x, begun);
 }

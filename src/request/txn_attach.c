@@ -86,8 +86,12 @@ enum kl_rc kl__run_acquire_open(struct kl__run *r) {
     if (rc != KL_OK && rc != KL_E_END) {
         return rc;
     }
-    rc = rc == KL_OK ? kl__open_acquire(r->engine, x->transaction_id, x->session.actor, &r->open, r->err) : rc;
-    rc = rc == KL_E_NOT_FOUND ? explain_missing(r) : rc;
+    if (rc == KL_OK) {
+        rc = kl__open_acquire(r->engine, x->transaction_id, x->session.actor, &r->open, r->err);
+    }
+    if (rc == KL_E_NOT_FOUND) {
+        rc = explain_missing(r);
+    }
     if (rc != KL_OK && rc != KL_E_OVERLOADED && !kl__commit_needs_search(r, rc)) {
         x->transaction_id = KL_SLICE_NONE;
     }

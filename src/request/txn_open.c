@@ -64,7 +64,9 @@ void kl__open_start(struct kl__run *r) {
  * statement is bound again and run inside the transaction. */
 void kl__open_start_whole(struct kl__run *r) {
     r->rc = kl__open_begin(r->engine, &r->request->session, false, &r->open, r->err);
-    r->rc = r->rc == KL_OK ? KL_E_STALE_PLAN : r->rc;
+    if (r->rc == KL_OK) {
+        r->rc = KL_E_STALE_PLAN;
+    }
     kl__run_resume(r);
 }
 

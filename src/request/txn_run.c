@@ -65,10 +65,12 @@ static enum kl_rc run_write(
     struct kl__write write;
     struct kl_scope scope = kl_table_scope(s->bound.plan->table, s->session.user, r->engine->user_shards);
     KL_TRY(check_continued_copy(s, err));
+
     kl__write_init(r, &s->bound, &write);
     write.triggers = x->triggers;
     write.unseen_seq = x->unseen_seq;
     write.keys = s->step != NULL || s->n_pieces > 0 ? KL__KEYS_LATER : KL__KEYS_AS_DECLARED;
+
     enum kl_rc rc =
         s->bound.plan->write->query != NULL ? kl__write_query(r, &write, q, kl__statement_arena(r), err) : KL_OK;
     if (rc == KL_OK) {
@@ -81,6 +83,9 @@ static enum kl_rc run_write(
          * this writer. */
         rc = kl_fail(err, KL_E_INTERNAL, "unexpected write conflict between statements of the same transaction");
     }
+
+    /* At READ COMMITTED, the read set does not cover what earlier statements have read, so these checks keep a
+     * migration from destroying rows that it has not copied. */
     if (rc == KL_OK && x->ws != NULL && x->read_committed && s->bound.plan->truncate) {
         rc = kl__workspace_check_overwrite(x->ws, s->bound.plan->table->id, err);
     } else if (rc == KL_OK && x->ws != NULL && x->read_committed) {
@@ -89,7 +94,10 @@ static enum kl_rc run_write(
     if (rc == KL_OK) {
         rc = kl__txn_note_write(x, &write, &w->scratch, err);
     }
-    rc = rc == KL_OK ? send_write_result(x, s, &write, err) : rc;
+    if (rc == KL_OK) {
+        rc = send_write_result(x, s, &write, err);
+    }
+
     kl__write_deinit(&write);
     kl_arena_reset(&w->scratch);
     return rc;
@@ -294,6 +302,7 @@ static enum kl_rc run_all(struct kl__txn *x, struct kl__writer *w, struct kl__wo
         kl__run_begin_statement(r, x->from - 1);
         kl__run_message(r, 0, "Transaction started (%s)", x->id);
     }
+
     for (size_t i = x->from; i < x->to; i++) {
         struct kl__stmt *s = &r->stmts[i];
         kl__run_begin_statement(r, i);
@@ -302,12 +311,15 @@ static enum kl_rc run_all(struct kl__txn *x, struct kl__writer *w, struct kl__wo
         if (r->request->cancelled) {
             return kl_deadline_fail(KL_E_CANCELLED, err);
         }
+
         begin_step(x, s);
         if (w != NULL && w->kind == KL__ON_WRITER) {
             KL_TRY(run_short(x, s, w, err));
         } else {
             KL_TRY(run_timed(x, s, w, q, err));
         }
+
+        /* The foreign keys of a statement with several steps or parts are checked only after the last one. */
         if (x->ws != NULL && (s->step != NULL ? s->step_index + 1 == s->n_steps : s->piece + 1 == s->n_pieces)) {
             kl__workspace_mark(x->ws, false);
             KL_TRY(kl__keys_check_deferred(w, &r->ctx, false, err));
@@ -315,6 +327,7 @@ static enum kl_rc run_all(struct kl__txn *x, struct kl__writer *w, struct kl__wo
         if (x->triggers != NULL && s->step_index + 1 >= s->n_steps) {
             KL_TRY(kl__txn_fire_triggers(x, err));
         }
+
         x->entry.bytes = w != NULL ? bytes_written(x) - before : 0;
         /* UNDO is exempt from the transaction size limit, because it must be able to revert any commit. Its memory is
          * still limited. */
@@ -323,6 +336,7 @@ static enum kl_rc run_all(struct kl__txn *x, struct kl__writer *w, struct kl__wo
                 x->id, MAX_BYTES);
         }
     }
+
     r->current = x->to;
     if (x->ws != NULL && r->open == NULL && !x->rollback) {
         KL_TRY(kl__keys_check_deferred(w, &r->ctx, true, err));
@@ -347,6 +361,7 @@ enum kl_rc kl__txn_run(struct kl__txn *x, struct kl__writer *w, struct kl__worke
         r->txn_started_us = 0;
         return rc;
     }
+
     struct kl_sink *to = r->request->sink;
     int64_t limit_ms = time_limit_ms(r), deadline = r->ctx.until.deadline_ns;
     int64_t until = kl_clock_mono_ns() + limit_ms * 1000000;
@@ -354,6 +369,8 @@ enum kl_rc kl__txn_run(struct kl__txn *x, struct kl__writer *w, struct kl__worke
     if (is_shortened) {
         r->ctx.until.deadline_ns = until;
     }
+
+    /* This may be a repeated attempt, whose results and totals replace those of the previous one. */
     kl__results_clear(&x->results);
     x->entry.writes = x->matched = 0;
     x->read_ns = x->unseen_seq = 0;
@@ -366,7 +383,9 @@ enum kl_rc kl__txn_run(struct kl__txn *x, struct kl__writer *w, struct kl__worke
     x->triggers = &triggers;
     struct kl__routine_host host;
     kl__routine_host_begin(&host, x);
+
     enum kl_rc rc = run_all(x, w, q, err);
+
     kl__routine_host_end(&host);
     x->triggers = NULL;
     kl__trigger_queue_clear(&triggers);
@@ -374,6 +393,7 @@ enum kl_rc kl__txn_run(struct kl__txn *x, struct kl__writer *w, struct kl__worke
     r->writer = NULL;
     r->request->sink = to;
     r->ctx.until.deadline_ns = deadline;
+
     if (rc == KL_E_TIMEOUT && is_shortened && kl_clock_mono_ns() >= until) {
         kl_fail(err, rc, "canceling statement due to transaction timeout (execution.transaction_timeout_ms = %lld)",
             (long long)limit_ms);

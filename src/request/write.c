@@ -34,6 +34,7 @@ enum kl_rc kl__write_send_result(
     if (p->write->n_returning > 0) {
         return kl__send_result_rows(x->returning, ws, r->request->sink, err);
     }
+
     const char *verb = kl_write_result_verb(p);
     /* PostgreSQL clients expect the number of matched rows, including unchanged ones. */
     uint64_t n = x->affected + (r->request->session.connection != NULL ? x->unchanged : 0);
@@ -41,8 +42,7 @@ enum kl_rc kl__write_send_result(
         r->request->result.has_notice = true;
         kl__run_message(r, n,
             "%s %llu row(s). Notice: %s is a USER table, so the statement did not apply to the rows of other users. "
-            "Use "
-            "EXECUTE AS USER for one user's rows, or EXECUTE AS ALL USERS for all rows",
+            "Use EXECUTE AS USER for one user's rows, or EXECUTE AS ALL USERS for all rows",
             verb, (unsigned long long)n, p->table->qualified.ptr);
         return KL_OK;
     }
@@ -56,6 +56,12 @@ static void end_write(struct kl__run *r) {
     kl__write_deinit(&r->write);
     kl__optimistic_end(r);
     r->resume(r);
+}
+
+/* Ends the statement with an error. May be called from any thread that owns the run. */
+static void fail_write(struct kl__run *r, enum kl_rc rc) {
+    r->rc = rc;
+    kl__run_to_loop(r, end_write);
 }
 
 static void send_result(struct kl__run *r) {
@@ -119,11 +125,14 @@ static enum kl_rc write_with_triggers(
         rc = kl__txn_fire_triggers(&txn, err);
     }
 
+    /* The host and the queue are on this stack, so the run must stop referring to them even after an error. */
     r->writer = NULL;
     kl__routine_host_end(&host);
     x->triggers = NULL;
     kl__trigger_queue_clear(&triggers);
-    return rc == KL_OK && ws != NULL ? kl__keys_check_deferred(w, x->ctx, true, err) : rc;
+    KL_TRY(rc);
+
+    return ws != NULL ? kl__keys_check_deferred(w, x->ctx, true, err) : KL_OK;
 }
 
 enum kl_rc kl__write_in_workspace(
@@ -131,6 +140,7 @@ enum kl_rc kl__write_in_workspace(
     struct kl_slice user = x->ctx->session->user;
     KL_TRY(kl__workspace_open(ws, x->bound->plan->table, user, err));
     KL_TRY(kl__footprint_add_write(r, x->bound->plan->table, err)); /* selects the partition for pg_notify() */
+
     struct kl__writer *w = kl__workspace_enter(ws);
     enum kl_rc rc = write_with_triggers(r, ws, x, w, err);
     kl__workspace_leave(ws);
@@ -157,6 +167,8 @@ static enum kl_rc run_optimistic(
     if (!kl__plan_is_valid(kl__workspace_cat(ws), r->write.bound->plan)) {
         return KL_E_STALE_PLAN;
     }
+
+    /* An earlier attempt may have raised the same notices. */
     kl__run_reset_notices(r);
     if (kl_write_runs_queries(r->write.bound->plan)) {
         KL_TRY(kl__lock_tables(r, &r->stmts[r->current], err));
@@ -180,8 +192,7 @@ static void optimistic_done(struct kl__run *r) {
 static void start_optimistic(struct kl__run *r) {
     struct kl__optimistic *b = KL_ARENA_NEW(r->request->arena, struct kl__optimistic);
     if (b == NULL) {
-        r->rc = kl_fail_memory_limit(r->err);
-        kl__run_to_loop(r, end_write);
+        fail_write(r, kl_fail_memory_limit(r->err));
         return;
     }
     *b = (struct kl__optimistic){.write = run_optimistic, .done = optimistic_done};
@@ -195,9 +206,14 @@ static enum kl_rc apply_with_triggers(struct kl__cmd *c, struct kl__writer *w, s
     if (!kl__plan_is_valid(w->cat, r->write.bound->plan)) {
         return KL_E_STALE_PLAN;
     }
+
+    /* The write may have to run again, in the pool or after a wait for a lock. The attempt tracks the effects that a
+     * rollback of the batch does not undo. */
     struct kl__attempt attempt;
     kl__attempt_begin(&attempt, &r->ctx);
     KL_TRY(kl__attempt_end(&attempt, r->engine, &r->ctx, write_with_triggers(r, NULL, &r->write, w, &c->err)));
+
+    /* Quotas and history cover the rows of the triggers too, so they come last. */
     KL_TRY(kl__quota_end(w, &c->err));
     return kl__journal_end(w, &r->write.change, &c->err);
 }
@@ -275,33 +291,46 @@ static void prepare_stream_write(struct kl__run *r) {
     struct kl_expr_set *in_lists = NULL;
     struct kl_arena *scratch = &((struct kl__worker *)kl_pool_thread_state())->scratch;
     struct kl_arena_mark mark = kl_arena_mark(scratch);
+
     kl__run_reset_notices(r);
     kl__eval_init(r, r->write.bound, scratch, &ev);
     ev.sets = &in_lists;
     kl_policy_state_init(&g, r->engine, r->write.bound->plan, &ev);
     kl__read_view_take(r->engine->options.store, &view);
     g.base_scan = (struct kl_scan){.view = &view, .snap = view.snap, .until = &r->ctx.until};
+
+    /* The plan is checked after the snapshot is taken, so that no row in the snapshot has a newer schema. */
     enum kl_rc rc = kl__plan_is_valid_now(r->engine, r->write.bound->plan) ? KL_OK : KL_E_STALE_PLAN;
-    rc = rc == KL_OK ? kl_subqueries_read(&g.ev, NULL, r->err) : rc;
+    if (rc == KL_OK) {
+        rc = kl_subqueries_read(&g.ev, NULL, r->err);
+    }
     if (rc == KL_OK && has_pending_filter(&r->write)) {
         rc = choose_stream_rows(r, &g, &ev);
     }
+
+    /* Only the results of the subqueries go to the writer. The rest is released before the post, after which this
+     * thread may not use the run. */
     r->write.sets = kl_sets_ref(g.subqueries.sets);
     kl_policy_state_deinit(&g);
     kl_expr__sets_free(in_lists);
     kl_arena_rewind(scratch, mark);
     kl_snapshot_release(r->engine->options.store, view.snap);
+
     kl_err_clear(&r->write.cmd.err);
-    rc = rc == KL_OK ? kl__cmd_post(&r->write.cmd) : rc;
+    if (rc == KL_OK) {
+        rc = kl__cmd_post(&r->write.cmd);
+    }
     if (rc != KL_OK) {
-        r->rc = rc;
-        kl__run_to_loop(r, end_write);
+        fail_write(r, rc);
     }
 }
 
 static void repost_after_wait(struct kl__run *r) {
     kl__run_reset_notices(r);
-    enum kl_rc rc = r->rc == KL_OK ? kl__cmd_post(&r->write.cmd) : r->rc;
+    enum kl_rc rc = r->rc;
+    if (rc == KL_OK) {
+        rc = kl__cmd_post(&r->write.cmd);
+    }
     if (rc != KL_OK) {
         r->rc = rc;
         end_write(r);
@@ -314,23 +343,30 @@ static void write_done(struct kl_task *t) {
     struct kl__cmd *c = KL_CONTAINER_OF(t, struct kl__cmd, task);
     struct kl__run *r = KL_CONTAINER_OF(c, struct kl__run, write.cmd);
     bool in_stream = r->write.bound->plan->table->type == KL_TABLE_STREAM;
+
+    /* The writer finishes a command only after the commit of its batch, so a success can be acknowledged. */
     r->rc = c->rc;
     if (r->rc == KL_OK) {
         finish_write(r);
         return;
     }
+
+    /* The writer has rolled a failed command back, so the write can run again from the start. */
     if (r->rc == KL_E_LOCKED) {
         kl__run_wait_for_lock(r, repost_after_wait);
         return;
     }
     bool takes_long = kl__needs_pool(r->rc);
     if (takes_long && !in_stream) {
+        /* The next writes to this table would probably be abandoned too, after delaying the writer. */
         if (c->apply == apply_with_triggers && r->rc == KL_E_COSTLY) {
             *writes_to_bypass(r) = BYPASSED_WRITES;
         }
         start_optimistic(r);
         return;
     }
+
+    /* prepare_stream_write supplies both the sets and the filtered rows, so a write is not prepared twice. */
     bool lacks_sets = r->write.bound->plan->n_subqueries > 0 && r->write.sets == NULL;
     if (takes_long && (lacks_sets || has_pending_filter(&r->write))) {
         enum kl_rc rc = kl__run_to_pool(r, prepare_stream_write);
@@ -340,6 +376,7 @@ static void write_done(struct kl_task *t) {
         }
         return;
     }
+
     *r->err = c->err;
     r->err->position = 0;
     if (r->rc == KL_E_COSTLY) {
@@ -356,10 +393,11 @@ static void write_done(struct kl_task *t) {
  * owns the request's state. */
 static void run_stream_query(struct kl__run *r) {
     enum kl_rc rc = kl__write_query(r, &r->write, kl_pool_thread_state(), r->request->arena, r->err);
-    rc = rc == KL_OK ? kl__cmd_post(&r->write.cmd) : rc;
+    if (rc == KL_OK) {
+        rc = kl__cmd_post(&r->write.cmd);
+    }
     if (rc != KL_OK) {
-        r->rc = rc;
-        kl__run_to_loop(r, end_write);
+        fail_write(r, rc);
     }
 }
 
@@ -370,6 +408,7 @@ void kl__write_start(struct kl__run *r) {
     bool has_query = kl_write_runs_queries(b->plan);
     bool has_triggers = write->after_insert != NULL || write->after_update != NULL || write->after_delete != NULL ||
                         (kl_table_is_stored(b->plan->table) && kl_triggers_need_host(write));
+
     kl__write_init(r, b, &r->write);
     r->write.cmd = (struct kl__cmd){.engine = r->engine,
         .loop = r->engine_loop->loop,
@@ -379,15 +418,18 @@ void kl__write_start(struct kl__run *r) {
         .reads_batch = b->plan->table->type != KL_TABLE_STREAM,
         .finish = write_done};
 
+    /* A query could delay every other write of the writer thread, and so could triggers that were recently too slow for
+     * it. */
     bool bypasses_writer = has_triggers && *writes_to_bypass(r) > 0;
     *writes_to_bypass(r) -= bypasses_writer;
     if (bypasses_writer || (has_query && b->plan->table->type != KL_TABLE_STREAM)) {
         start_optimistic(r);
         return;
     }
+
+    /* After a successful post, another thread owns the run. */
     enum kl_rc rc = has_query ? kl__run_to_pool(r, run_stream_query) : kl__cmd_post(&r->write.cmd);
     if (rc != KL_OK) {
-        r->rc = rc;
-        kl__run_to_loop(r, end_write);
+        fail_write(r, rc);
     }
 }
