@@ -32,20 +32,20 @@
 
 enum kl_rc kl_engine_init_store(struct kl_kv *s, unsigned user_shards, bool follows, struct kl_err *err) {
     static const struct kl_position zero_position = {0};
-    struct kl_commit_log *log = kl_commit_log_new(s, true);
-    struct kl_batch *batch = kl_batch_new(s);
-    struct kl_commit first = {.shard = KL_SHARD_META, .batch = batch};
-    enum kl_rc rc = kl_catalog_init_store(batch, user_shards, err);
+    kl_auto_batch *batch = kl_batch_new(s);
+    KL_TRY(kl_catalog_init_store(batch, user_shards, err));
     /* Only a new store is given an applied Raft log position, because the existing store of a standalone server must
      * not be mistaken for that of a follower. */
     bool is_new = kl_batch_count(batch) > 0;
-    rc = rc == KL_OK ? kl_auth_init_store(batch, err) : rc;
-    rc = rc == KL_OK ? kl_commit_log_recover(log, KL_SHARD_META, &first.last_seq, err) : rc;
+    KL_TRY(kl_auth_init_store(batch, err));
+
+    struct kl_commit_log *log = kl_commit_log_new(s, true);
+    struct kl_commit first = {.shard = KL_SHARD_META, .batch = batch};
+    enum kl_rc rc = kl_commit_log_recover(log, KL_SHARD_META, &first.last_seq, err);
     if (rc == KL_OK && kl_batch_count(batch) > 0) {
         rc = follows && is_new ? kl_commit_log_apply(log, &zero_position, &first, 1, err)
                                : kl_commit_log_commit(log, &first, 1, err);
     }
-    kl_batch_free(batch);
     kl_commit_log_free(log);
     return rc;
 }

@@ -2,7 +2,19 @@
  *
  * A statement that completes immediately runs here, on the request's event loop. Any other statement is handed to a
  * subdirectory's code together with the run (request/run.h). That code returns control through r->resume, which is
- * next_statement. */
+ * next_statement.
+ *
+ * A request passes through these functions, which appear below roughly in reverse order:
+ *
+ *   kl_engine_resume   in a cluster, waits until this node has caught up (the read barrier)
+ *   begin_request      attaches the request's open transaction, and checks its limits
+ *   prepare_request    splits and binds the statements (request/bind.c)
+ *   begin_statements   checks that this Raft group can run them
+ *   run_bound          looks for a stored response to the request's Idempotency-Key
+ *   run_statements     starts each statement, and ends the request after the last one
+ *
+ * A run belongs to one thread at a time, and therefore needs no lock. commit/README.md follows an INSERT from here to
+ * the disk. */
 #include "admin/backup/backup.h"
 #include "raft/members.h"
 #include "catalog/cron_tables.h"
@@ -12,6 +24,7 @@
 #include "modules/users/account_change.h"
 #include "ddl/ddl.h"
 #include "request/account_request.h"
+#include "request/attempt.h"
 #include "request/commit_search.h"
 #include "request/copy.h"
 #include "request/describe.h"
@@ -158,6 +171,8 @@ static bool run_immediately(struct kl__run *r, const struct kl__stmt *s) {
 
 static bool start_in_pool(struct kl__run *r, void (*step)(struct kl__run *r)) {
     kl__run_enter(r);
+
+    /* After a successful post, a pool thread may already be using the run, so r->rc is set only on failure. */
     enum kl_rc rc = kl__run_to_pool(r, step);
     if (rc != KL_OK) {
         r->rc = rc;
@@ -178,7 +193,7 @@ static bool start_read(struct kl__run *r, const struct kl_bound *b) {
             }
             r->request->sink->end(r->request->sink, 0); /* a full pool only suppresses the notice */
         }
-        if (r->rc != KL_E_COSTLY && r->rc != KL_E_ARCHIVED) {
+        if (!kl__needs_pool(r->rc)) {
             return true;
         }
         kl_err_clear(r->err);
@@ -192,6 +207,7 @@ static bool start_statement(struct kl__run *r, struct kl__stmt *s) {
     if (r->retries == 0) {
         kl__run_audit(r, s);
     }
+
     if (s->bound.explain >= KL_EXPLAIN_ANALYZE) {
         return start_in_pool(r, explain_in_pool);
     }
@@ -208,6 +224,9 @@ static bool start_statement(struct kl__run *r, struct kl__stmt *s) {
     if (run_immediately(r, s)) {
         return true;
     }
+
+    /* The remaining statements continue asynchronously, so the request is listed as running, where KILL QUERY can find
+     * it. */
     kl__run_enter(r);
     switch (s->bound.plan->kind) {
     case KL_PLAN_SHOW_STATS:
@@ -311,6 +330,7 @@ static void fail_statement(struct kl__run *r, enum kl_rc rc) {
  * statement failed, which ends the request, or it was the last part of a split statement (such as DROP TABLE a, b) and
  * the commit of all parts has started, or its withheld result is being sent. */
 static bool end_statement(struct kl__run *r) {
+    /* These are only the locks of a statement outside an open transaction, which has a locker of its own. */
     kl__locks_release(&r->locker);
     if (r->rc == KL_OK && r->compound_results != NULL && !kl__compound_must_commit(r) && kl__compound_send_row(r)) {
         return false;
@@ -326,6 +346,7 @@ static bool end_statement(struct kl__run *r) {
         r->request->sink->message(r->request->sink, 0, r->message);
         r->message = KL_SLICE_NONE;
     }
+
     if (r->compound_results != NULL && r->stmts[r->current].piece + 1 >= r->stmts[r->current].n_pieces) {
         if (kl__compound_must_commit(r)) {
             kl__compound_before_commit(r);
@@ -334,6 +355,8 @@ static bool end_statement(struct kl__run *r) {
         }
         kl__compound_end(r, true);
     }
+
+    /* A statement of an open transaction can still be rolled back, so it is not final yet. */
     kl__allowance_commit(r->open == NULL ? r->request->session.allowance : NULL);
     r->current++;
     r->n_final = r->open == NULL ? r->current : r->n_final;
@@ -395,12 +418,16 @@ static void create_account_table(struct kl__run *r) {
  * its own transaction, and opens that transaction if none is open. If the whole request is one transaction, that
  * transaction must begin first. */
 static enum kl_rc begin_pieces(struct kl__run *r, const struct kl__stmt *s) {
-    bool begins = r->compound_results == NULL && (s->n_pieces > 0 || kl__ddl_alters_each_row(s->bound.plan) ||
-                                                     kl__ddl_constrains_domain(s->bound.plan) ||
-                                                     (s->step == NULL && s->bound.explain == KL_EXPLAIN_NONE &&
-                                                         kl__on_commit_needs_transaction(s->bound.plan)) ||
-                                                     s->bound.plan->kind == KL_PLAN_DO || kl__is_block_call(r, s));
-    return begins && (r->open != NULL || !r->request->transaction || r->current > 0) ? kl__compound_begin(r) : KL_OK;
+    bool awaits_request_transaction = r->open == NULL && r->request->transaction && r->current == 0;
+    if (r->compound_results != NULL || awaits_request_transaction) {
+        return KL_OK;
+    }
+
+    const struct kl_plan *p = s->bound.plan;
+    bool checks_rows = kl__ddl_alters_each_row(p) || kl__ddl_constrains_domain(p);
+    bool acts_on_commit = s->step == NULL && s->bound.explain == KL_EXPLAIN_NONE && kl__on_commit_needs_transaction(p);
+    bool is_block = p->kind == KL_PLAN_DO || kl__is_block_call(r, s);
+    return s->n_pieces > 0 || checks_rows || acts_on_commit || is_block ? kl__compound_begin(r) : KL_OK;
 }
 
 /* Returns true for a write to several users' partitions that cannot run as a job. */
@@ -474,6 +501,50 @@ static bool has_default_timeout(const struct kl__run *r, const struct kl_plan *p
     return p->kind != KL_PLAN_COPY_TO;
 }
 
+/* Checks that a bound statement can run in this Raft group. Opens a transaction if the statement needs one for its
+ * PostgreSQL transaction block or for its parts. */
+static enum kl_rc admit_statement(struct kl__run *r, struct kl__stmt *s) {
+    if (kl__may_lack_shards(r->engine) && !kl__run_unblocks_recovery(r)) {
+        KL_TRY(kl__run_check_home(r));
+    }
+    KL_TRY(kl__block_enter(r, s));
+    return begin_pieces(r, s);
+}
+
+/* Sets the deadline of a statement, and its start time unless it is being retried. */
+static void start_clock(struct kl__run *r, const struct kl_plan *p) {
+    if (r->retries == 0) {
+        r->started_ns = kl_clock_mono_ns();
+    }
+    if (r->do_block == NULL) { /* the statements of a DO block share its deadline */
+        bool is_limited = r->timeout_ms > 0 && (r->timeout_is_explicit || has_default_timeout(r, p));
+        r->ctx.until.deadline_ns = is_limited ? r->started_ns + r->timeout_ms * 1000000 : 0;
+    }
+}
+
+/* Continues after the last statement of the request, or of the DO block that is running. */
+static void end_statements(struct kl__run *r) {
+    if (r->do_block != NULL) {
+        kl__do_continue(r, KL_OK);
+        return;
+    }
+
+    /* A request that is one transaction has no COMMIT statement, so its last statement stands for the commit. */
+    if (r->open != NULL && r->request->transaction && r->stmts[0].bound.plan->kind != KL_PLAN_BEGIN) {
+        r->current--;
+        kl__open_commit(r);
+        return;
+    }
+
+    /* Advanced sequences are committed before the response, so that a crash cannot reissue their values. */
+    if (r->counters.n > 0) {
+        kl__run_enter(r);
+        kl__run_store_counters(r, end_after_counters);
+        return;
+    }
+    kl__run_end(r, KL_OK);
+}
+
 /* Runs statements from r->current onward, until one continues asynchronously or the request ends. */
 static void run_statements(struct kl__run *r) {
     int64_t turn_end_ns = 0;
@@ -485,6 +556,7 @@ static void run_statements(struct kl__run *r) {
             kl__run_to_loop(r, run_statements);
             return;
         }
+
         if (r->counters.n > 0 && r->open == NULL && kl__has_other_groups(r->engine)) {
             kl__run_enter(r); /* another group may run the rest of the request */
             kl__run_store_counters(r, continue_after_counters);
@@ -499,35 +571,32 @@ static void run_statements(struct kl__run *r) {
             }
             return;
         }
+
+        /* The catalog may have changed since the request was prepared, even through one of its own statements. */
         enum kl_rc rc = r->request->cancelled ? KL_E_CANCELLED : kl__run_bind_if_stale(r, s, r->engine_loop->cache);
         if (rc == KL_E_COSTLY) {
             r->bind_until = r->current + 1;
             start_binding_ahead(r);
             return;
         }
-        if (rc == KL_OK && kl__may_lack_shards(r->engine) && !kl__run_unblocks_recovery(r)) {
-            rc = kl__run_check_home(r);
+        if (rc == KL_OK) {
+            rc = admit_statement(r, s);
         }
-        rc = rc == KL_OK ? kl__block_enter(r, s) : rc;
-        rc = rc == KL_OK ? begin_pieces(r, s) : rc;
         if (rc != KL_OK) {
             fail_statement(r, rc);
             return;
         }
+
         kl__run_begin_statement(r, r->current);
         kl__run_reset_notices(r);
         r->is_repeatable = (kl_plan_is_dml(s->bound.plan) || s->bound.plan->kind == KL_PLAN_SELECT) &&
                            r->compound_results == NULL && r->do_block == NULL;
-        if (r->retries == 0) {
-            r->started_ns = kl_clock_mono_ns();
-        }
+        start_clock(r, s->bound.plan);
         if (turn_end_ns == 0) {
             turn_end_ns = r->started_ns + KL__TURN_NS;
         }
-        bool limited = r->timeout_ms > 0 && (r->timeout_is_explicit || has_default_timeout(r, s->bound.plan));
-        if (r->do_block == NULL) { /* the statements of a DO block share its deadline */
-            r->ctx.until.deadline_ns = limited ? r->started_ns + r->timeout_ms * 1000000 : 0;
-        }
+
+        /* Unless the statement completes here, another thread may already be using the run when these calls return. */
         if (r->open != NULL && kl__open_includes(r, s)) {
             start_in_open_txn(r, s);
             return;
@@ -535,6 +604,7 @@ static void run_statements(struct kl__run *r) {
         if (start_atomic(r, s) || !start_statement(r, s)) {
             return;
         }
+
         r->bound_until = 0;
         if (r->rc == KL_E_STALE_PLAN && r->retries < KL__STALE_RETRIES) {
             /* The plan is stale because an index was dropped. The next iteration binds the statement again. */
@@ -545,21 +615,7 @@ static void run_statements(struct kl__run *r) {
             return;
         }
     }
-    if (r->do_block != NULL) {
-        kl__do_continue(r, KL_OK);
-        return;
-    }
-    if (r->open != NULL && r->request->transaction && r->stmts[0].bound.plan->kind != KL_PLAN_BEGIN) {
-        r->current--;
-        kl__open_commit(r);
-        return;
-    }
-    if (r->counters.n > 0) {
-        kl__run_enter(r);
-        kl__run_store_counters(r, end_after_counters);
-        return;
-    }
-    kl__run_end(r, KL_OK);
+    end_statements(r);
 }
 
 static void end_and_continue(struct kl__run *r) {
@@ -599,15 +655,20 @@ static void next_statement(struct kl__run *r) {
         start_binding_ahead(r);
         return;
     }
+
     if (r->defined.own != NULL && r->rc == KL_OK && kl__index_build_committed(r)) {
         return;
     }
     bool has_committed_ddl = r->defined.own != NULL;
     kl_catalog_state_release(&r->defined);
+
     if (r->rc == KL_E_CONFLICT && kl__compound_restart(r)) {
         run_statements(r);
         return;
     }
+
+    /* A statement with a stale plan has had no effect, so it can run again. If the retries run out, kl__run_fail
+     * reports a conflict. */
     if (r->rc == KL_E_STALE_PLAN && r->retries < KL__STALE_RETRIES) {
         r->retries++;
         r->binding = (struct kl_sql_budget){.cpu_ns = KL__TURN_NS};
@@ -622,6 +683,7 @@ static void next_statement(struct kl__run *r) {
             return;
         }
     }
+
     if (may_orphan_jobs(r) && kl__run_to_pool(r, deactivate_jobs_in_pool) == KL_OK) {
         return;
     }
@@ -641,6 +703,8 @@ static void run_bound(struct kl__run *r) {
     } else if (r->request->idempotency_key.len > 0) {
         r->rc = kl__idempotency_begin(r);
     }
+
+    /* KL_E_END means that a stored response replaces the statements. */
     if (r->rc != KL_OK) {
         kl__run_end(r, r->rc == KL_E_END ? KL_OK : r->rc);
         return;
@@ -662,14 +726,18 @@ static void begin_statements(struct kl__run *r) {
         kl_err_clear(r->err); /* the catalog may be outdated */
         r->rc = kl__check_suspension(r->engine, r->err);
     }
+
     if (r->request->describe != NULL) {
         kl__describe_start(r);
         return;
     }
+
     if (r->rc == KL_OK && r->n_stmts > 0 && r->open == NULL && kl__has_other_groups(r->engine)) {
         r->rc = kl__run_check_home(r);
     }
-    r->rc = r->rc == KL_OK ? kl__run_check_audit(r) : r->rc;
+    if (r->rc == KL_OK) {
+        r->rc = kl__run_check_audit(r);
+    }
     if (!kl__has_other_groups(r->engine) || !kl__run_await_feed(r, fetch_and_run, prepare_request)) {
         fetch_and_run(r);
     }
@@ -690,6 +758,8 @@ static bool prepare_on_loop(struct kl__run *r) {
     if (r->rc != KL_E_COSTLY) {
         return true;
     }
+
+    /* The query pool prepares the request from the start. */
     kl__run_release_statements(r);
     r->n_stmts = 0;
     r->request->failed_sql = KL_SLICE_NONE;
@@ -713,7 +783,9 @@ static void prepared_in_pool(struct kl__run *r) {
 static void prepare_in_pool(struct kl__run *r) {
     struct kl__worker *w = kl_pool_thread_state();
     r->rc = kl_deadline_check(&r->ctx.until, r->err);
-    r->rc = r->rc == KL_OK ? prepare(r, w->cache) : r->rc;
+    if (r->rc == KL_OK) {
+        r->rc = prepare(r, w->cache);
+    }
     kl__run_to_loop(r, prepared_in_pool);
 }
 
@@ -728,7 +800,10 @@ static void begin_request(struct kl__run *r) {
         }
         kl_fail(r->err, r->rc, "the server is overloaded; try again");
     }
-    r->rc = r->rc == KL_OK ? kl__run_check_limits(r) : r->rc;
+
+    if (r->rc == KL_OK) {
+        r->rc = kl__run_check_limits(r);
+    }
     if (r->rc == KL_OK && kl__is_joining(r->engine)) {
         r->rc = kl_fail(r->err, KL_E_CLUSTER_UNAVAILABLE, "this node's group is still joining the cluster");
     }
@@ -768,7 +843,9 @@ enum kl_rc kl_engine_read_barrier_error(struct kl_engine *e, bool forwarded, str
 static void after_read_barrier(struct kl__run *r) {
     struct kl_exec *x = r->request;
     enum kl_rc rc = r->is_caught_up ? KL_OK : kl_engine_read_barrier_error(r->engine, x->forwarded, r->err);
-    rc = rc == KL_OK && x->check_caller != NULL ? x->check_caller(x) : rc;
+    if (rc == KL_OK && x->check_caller != NULL) {
+        rc = x->check_caller(x);
+    }
     if (rc == KL_OK) {
         begin_request(r);
     } else {
@@ -799,12 +876,15 @@ static bool is_status_query(struct kl__run *r) {
         kl__must_bind_in_pool(r) || kl_sql_split(sql, r->request->arena, &texts, &n, r->err) != KL_OK || n != 1) {
         return false;
     }
+
     struct kl__stmt s = {.text = texts[0], .part = &r->request->parts[0], .number = 1};
     bool matches = kl__run_bind(r, &s, r->engine_loop->cache) == KL_OK && s.bound.plan->kind == KL_PLAN_SELECT;
     matches = matches && s.bound.plan->table != NULL && is_status_table(s.bound.plan->table->id);
     if (s.is_bound) {
         kl_bound_release(&s.bound);
     }
+
+    /* The request is bound again when it begins, so this trial must leave no error and use up no budget. */
     kl_err_clear(r->err);
     r->binding = (struct kl_sql_budget){.cpu_ns = KL__TURN_NS};
     return matches;
@@ -833,11 +913,9 @@ static enum kl_rc check_role(struct kl_sequence_calls *calls, struct kl_slice ro
         return KL_OK;
     }
 
-    struct kl_arena arena;
+    kl_auto_arena arena;
     kl_arena_init(&arena, 0);
-    enum kl_rc rc = kl_engine_act_as(r->engine, &login, role, &arena, err);
-    kl_arena_deinit(&arena);
-    return rc;
+    return kl_engine_act_as(r->engine, &login, role, &arena, err);
 }
 
 void kl_engine_exec(struct kl_engine_loop *l, struct kl_exec *x) {
@@ -852,12 +930,14 @@ void kl_engine_resume(struct kl_engine_loop *l, struct kl_exec *x, const struct 
         x->done(x);
         return;
     }
+
     if (last_ids != NULL) {
         r->last_ids = *last_ids;
     }
     r->sequences.call = kl__sequence_call;
     r->sequences.notify = kl__notify;
     r->sequences.check_role = check_role;
+
     if (!can_skip_read_barrier(l->engine->cluster, x) && !is_status_query(r)) {
         kl__run_after_read_barrier(r, after_read_barrier);
     } else {

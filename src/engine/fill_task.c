@@ -71,7 +71,9 @@ static enum kl_rc run_fill(struct kl__task *t, struct kl_err *err) {
         kl__awaited_init(&f.start, t->engine, f.shard, put_start);
         rc = kl__awaited_end(&f.start, kl__cmd_post(&f.start.cmd), err);
     }
-    rc = rc == KL_OK ? kl__request_runner_commit(&runner, &x, err) : rc;
+    if (rc == KL_OK) {
+        rc = kl__request_runner_commit(&runner, &x, err);
+    }
     kl__request_runner_deinit(&runner);
     return rc;
 }
