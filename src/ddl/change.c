@@ -31,18 +31,24 @@ static enum kl_rc commit_change(struct kl__ddl_change *c, struct kl__writer *w, 
         kl__catalog_record(w);
         rc = kl_publish(w->publisher, NULL, 0, meta->batch, err); /* the operation may have changed consumer groups */
     }
+
     size_t n = 0;
     for (struct kl__shard *s = meta; s < meta + (c->pause ? e->n_shards : 1); s++) {
         if (s == meta || kl_batch_count(s->batch) > 0) {
             w->commits[n++] = kl__feed_commit_of(e, s);
         }
     }
-    rc = rc == KL_OK ? kl__replicate(e, w->commits, n, err) : rc;
+    if (rc == KL_OK) {
+        rc = kl__replicate(e, w->commits, n, err);
+    }
     if (rc == KL_OK && kl_publisher_count(w->publisher) > 0) {
         /* Otherwise the topic sweep could find a new topic's group before the topic, and delete the group. */
         kl_catalog_announce(e->options.catalog);
     }
-    rc = rc == KL_OK ? kl__commit(e, w->commits, n, err) : rc;
+    if (rc == KL_OK) {
+        rc = kl__commit(e, w->commits, n, err);
+    }
+
     kl_publish_end(w->publisher, rc == KL_OK);
     for (size_t i = 0; i < n; i++) {
         kl_batch_clear(w->commits[i].batch);
@@ -215,12 +221,16 @@ static enum kl_rc run_op_in_transaction(struct kl__ddl *d, kl__ddl_op *op, struc
  * thread then owns the request, so this function must not access it afterwards. */
 static void post_when_locked(struct kl__run *r) {
     struct kl__ddl *d = r->ddl;
-    enum kl_rc rc = r->rc == KL_OK ? kl__lock_tables(r, d->stmt, r->err) : r->rc;
+    enum kl_rc rc = r->rc;
+    if (rc == KL_OK) {
+        rc = kl__lock_tables(r, d->stmt, r->err);
+    }
     if (rc == KL_OK) {
         rc = kl_engine_call(r->engine, &d->call);
     } else if (rc == KL_E_COSTLY) {
         rc = kl__run_to_pool(r, post_when_locked);
     }
+
     if (rc == KL_E_LOCKED) {
         kl__run_wait_for_lock(r, post_when_locked);
     } else if (rc != KL_OK) {

@@ -172,23 +172,25 @@ static enum kl_rc run_locked(struct kl__ddl *d) {
     bind_later_pieces(d);
     bool forbids_writes = kl__ddl_alters_each_row(p) || (p->kind == KL_PLAN_CREATE_INDEX && p->index->unique);
     bool checks_rows = forbids_writes || (p->kind == KL_PLAN_ALTER_TABLE && kl__ddl_alter_checks_rows(p));
-    enum kl_rc rc = kl__migration_check(d->run, d->stmt, d->run->err);
-    if (rc == KL_OK && checks_rows && !kl__workspace_created_table(ws, p->table->id)) {
-        rc = kl__workspace_watch(ws, p->table->id, forbids_writes, d->run->err);
+    KL_TRY(kl__migration_check(d->run, d->stmt, d->run->err));
+
+    if (checks_rows && !kl__workspace_created_table(ws, p->table->id)) {
+        KL_TRY(kl__workspace_watch(ws, p->table->id, forbids_writes, d->run->err));
     }
     uint32_t parent = p->kind == KL_PLAN_ALTER_TABLE ? kl__ddl_checked_parent(d) : 0;
-    if (rc == KL_OK && parent != 0 && !kl__workspace_created_table(ws, parent)) {
-        rc = kl__workspace_watch(ws, parent, false, d->run->err);
+    if (parent != 0 && !kl__workspace_created_table(ws, parent)) {
+        KL_TRY(kl__workspace_watch(ws, parent, false, d->run->err));
     }
-    if (rc == KL_OK && kl__ddl_constrains_domain(p)) {
-        rc = kl__ddl_watch_domain(d, ws, d->run->err);
+    if (kl__ddl_constrains_domain(p)) {
+        KL_TRY(kl__ddl_watch_domain(d, ws, d->run->err));
     }
+
     bool had_ddl = kl__workspace_has_ddl(ws);
-    rc = rc == KL_OK ? kl__open_step(d->run, change_in_transaction, d->run->err) : rc;
-    if (rc == KL_OK && !had_ddl && kl__workspace_has_ddl(ws)) {
+    KL_TRY(kl__open_step(d->run, change_in_transaction, d->run->err));
+    if (!had_ddl && kl__workspace_has_ddl(ws)) {
         kl__migration_add_notice(d->run, d->message, sizeof(d->message));
     }
-    return rc;
+    return KL_OK;
 }
 
 /* Checks that LOCK TABLE has locked the table that has the name now. As in PostgreSQL, this takes no snapshot. */
@@ -257,7 +259,10 @@ static void start_checked_drop(struct kl__ddl *d) {
  * the statement if r->rc is an error. */
 static void check_rows_after_writers(struct kl__run *r) {
     struct kl__ddl *d = r->ddl;
-    enum kl_rc rc = r->rc == KL_OK ? kl__lock_tables(r, d->stmt, r->err) : r->rc;
+    enum kl_rc rc = r->rc;
+    if (rc == KL_OK) {
+        rc = kl__lock_tables(r, d->stmt, r->err);
+    }
     if (rc == KL_E_LOCKED) {
         kl__run_wait_for_lock(r, check_rows_after_writers);
         return;
@@ -265,11 +270,14 @@ static void check_rows_after_writers(struct kl__run *r) {
     if (rc == KL_E_COSTLY && (rc = kl__run_to_pool(r, check_rows_after_writers)) == KL_OK) {
         return;
     }
+
     kl__locks_release(&r->locker);
-    if (rc == KL_OK && kl__plan_is_valid_now(r->engine, d->stmt->bound.plan)) {
-        kl__ddl_to_pool(d, kl__ddl_alter_start);
+    if (rc != KL_OK) {
+        kl__ddl_finish(d, rc);
+    } else if (!kl__plan_is_valid_now(r->engine, d->stmt->bound.plan)) {
+        kl__ddl_finish(d, KL_E_STALE_PLAN);
     } else {
-        kl__ddl_finish(d, rc == KL_OK ? KL_E_STALE_PLAN : rc);
+        kl__ddl_to_pool(d, kl__ddl_alter_start);
     }
 }
 

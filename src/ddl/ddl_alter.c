@@ -226,7 +226,9 @@ static enum kl_rc check_new_rows(struct row_check *p, size_t *ret_n, struct kl_e
         rc = check_watched_row(p, &w.rows[i], err);
     }
     kl_arena_deinit(&p->arena);
-    rc = rc == KL_OK && w.too_many ? check_all_rows(p, err) : rc;
+    if (rc == KL_OK && w.too_many) {
+        rc = check_all_rows(p, err);
+    }
     kl__watched_free(&w);
     return rc;
 }
@@ -470,28 +472,32 @@ void kl__ddl_alter_start(struct kl__ddl *d) {
     *p = (struct row_check){.ddl = d, .table = d->stmt->bound.plan->table, .alter = d->stmt->bound.plan->alter};
     d->ctx = p;
     d->end = end_watch;
+
     enum kl_rc rc = kl__ddl_check_type_change(d, r->err);
     if (rc == KL_OK && p->table != NULL) {
         rc = choose_row_check(p, r->err);
     }
-    rc = rc == KL_OK ? check_other_groups(p, r->err) : rc;
+    if (rc == KL_OK) {
+        rc = check_other_groups(p, r->err);
+    }
     if (rc == KL_OK && d->ws != NULL) {
         rc = check_in_transaction(p, r->err);
-        if (rc != KL_OK) {
-            kl__ddl_finish(d, rc);
-            return;
-        }
     }
-    if (rc == KL_OK && (d->ws != NULL || p->check_row == NULL || p->table->type == KL_TABLE_STREAM)) {
+    if (rc != KL_OK) {
+        kl__ddl_finish(d, rc);
+        return;
+    }
+
+    if (d->ws != NULL || p->check_row == NULL || p->table->type == KL_TABLE_STREAM) {
         kl__ddl_to_writer(d, kl__ddl_alter_table);
         return;
     }
-    if (rc == KL_OK && p->alter->op == KL_ALTER_VALIDATE) {
+    if (p->alter->op == KL_ALTER_VALIDATE) {
         check_in_pool(d);
         return;
     }
     d->call = (struct kl_shard_call){.shard = KL_SHARD_META, .run = begin_watch};
-    rc = rc == KL_OK ? kl_engine_call(r->engine, &d->call) : rc;
+    rc = kl_engine_call(r->engine, &d->call);
     if (rc != KL_OK) {
         kl__ddl_finish(d, rc);
     }

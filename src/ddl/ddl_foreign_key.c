@@ -57,7 +57,9 @@ enum kl_rc kl__ddl_key_check_row(struct kl__ddl *d, const struct kl__key_check *
     struct kl__parent_entry entry;
     struct kl_val vals[KL_FOREIGN_KEY_COLS_MAX];
     enum kl_rc rc = kl__parent_entry_of_row(r, at->scope, row, arena, &entry);
-    rc = rc == KL_OK ? kl__parent_find(d->run->engine->options.store, at->batch, at->snap, &entry, err) : rc;
+    if (rc == KL_OK) {
+        rc = kl__parent_find(d->run->engine->options.store, at->batch, at->snap, &entry, err);
+    }
     if (rc != KL_E_NOT_FOUND) {
         return rc == KL_E_END ? KL_OK : rc;
     }

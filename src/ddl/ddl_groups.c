@@ -63,7 +63,9 @@ static enum kl_rc run_validation(struct kl__task *t, struct kl_err *err) {
     struct kl_cat *cat = kl_catalog_acquire(t->engine->options.catalog);
     enum kl_rc rc = kl__proposals_decode(cat, t->input, &list, err);
     kl_cat_release(cat);
-    rc = rc == KL_OK ? check_proposals(t, list, err) : rc;
+    if (rc == KL_OK) {
+        rc = check_proposals(t, list, err);
+    }
     kl__proposals_free(list);
     return rc;
 }
@@ -84,10 +86,13 @@ enum kl_rc kl__validate_alter(struct kl__ddl *d, struct kl_err *err) {
         uint32_t version;
         a.missing = kl_val_null(a.add.type.id);
         rc = kl_cat_alter_table(fork, kl_slice_str(t->ns), kl_slice_str(t->name), &a, kl__ddl_now_us(e), &version, err);
-        rc = rc == KL_OK ? kl__validation_add(d->run, t, kl_catalog_draft(fork), &d->validation, err) : rc;
+        if (rc == KL_OK) {
+            rc = kl__validation_add(d->run, t, kl_catalog_draft(fork), &d->validation, err);
+        }
         kl_catalog_abort(fork);
     }
     kl_catalog_close(fork);
     kl_batch_free(unused);
-    return rc == KL_OK ? kl__validation_run(d->validation, err) : rc;
+    KL_TRY(rc);
+    return kl__validation_run(d->validation, err);
 }

@@ -116,8 +116,11 @@ static enum kl_rc put_entry(struct entries *e, struct kl_batch *b, const struct 
     memcpy(key.data, x->key.ptr, x->key.len);
     if (x->unique) {
         enum kl_rc rc = kl__index_owner(b, &key, &kl__writer_current()->value, &owner, err);
+        if (rc == KL_OK) {
+            return kl__index_fail_duplicate(e->table, e->ix, err);
+        }
         if (rc != KL_E_NOT_FOUND) {
-            return rc == KL_OK ? kl__index_fail_duplicate(e->table, e->ix, err) : rc;
+            return rc;
         }
     }
     kl__index_put(b, &key, x->unique, x->seq);

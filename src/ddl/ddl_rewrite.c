@@ -85,7 +85,9 @@ static enum kl_rc update_partition(void *ctx, const struct kl_scope *scope, stru
     KL_TRY(bind_update(x, &session, &update, err));
     struct kl__write write = {.ctx = &as, .bound = &update};
     enum kl_rc rc = kl__workspace_open(x->ddl->ws, update.plan->table, session.user, err);
-    rc = rc == KL_OK ? kl__dml_run(&write, w, kl__writer_shard(w, scope->shard), err) : rc;
+    if (rc == KL_OK) {
+        rc = kl__dml_run(&write, w, kl__writer_shard(w, scope->shard), err);
+    }
     kl__write_deinit(&write);
     kl_bound_release(&update);
     kl_arena_reset(&w->scratch);
@@ -191,7 +193,8 @@ static enum kl_rc change_type(struct rewrite *x, const struct kl_alter *a, struc
 static enum kl_rc check_and_alter(struct rewrite *x, struct kl_alter a, struct kl_err *err) {
     enum kl_rc rc = kl__ddl_check_rows(x->ddl, current_table(x), &a, err);
     err->position = 0;
-    return rc == KL_OK ? alter(x, a) : rc;
+    KL_TRY(rc);
+    return alter(x, a);
 }
 
 /* Creates x->index again, under a new ID. */

@@ -33,23 +33,29 @@ static enum kl_rc end_session(struct kl__ddl *d, struct kl_err *err) {
 
 void kl__ddl_kill_session(struct kl__ddl *d) {
     const struct kl_session *s = &d->stmt->session;
-    struct kl_slice id = d->stmt->bound.plan->name;
+    struct kl_slice id = d->stmt->bound.plan->name, user = d->stmt->bound.plan->text;
     struct session_search *x = KL_ARENA_NEW(d->run->request->arena, struct session_search);
     struct kl_err *err = d->run->err;
-    enum kl_rc rc = x ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
-    if (rc == KL_OK) {
-        *x = (struct session_search){.id = id, .arena = d->run->request->arena};
-        struct kl_slice user = d->stmt->bound.plan->text;
-        if (kl_role_is_admin(s->role)) {
-            rc = kl_login_each(d->run->engine->options.tokens, user, match_login, x, err);
-        } else if (user.len == 0 || kl_slice_eq(user, s->user)) {
-            rc = kl_login_each(d->run->engine->options.tokens, s->user, match_login, x, err);
-        }
-    }
-    if (rc != KL_E_END) {
-        kl__ddl_finish(d, rc != KL_OK ? rc : kl_fail(err, KL_E_NOT_FOUND, "session \"%.*s\" not found", KL_FMT(id)));
+    if (x == NULL) {
+        kl__ddl_finish(d, kl_fail(err, KL_E_NOMEM, "out of memory"));
         return;
     }
+
+    *x = (struct session_search){.id = id, .arena = d->run->request->arena};
+    enum kl_rc rc = KL_OK;
+    if (kl_role_is_admin(s->role)) {
+        rc = kl_login_each(d->run->engine->options.tokens, user, match_login, x, err);
+    } else if (user.len == 0 || kl_slice_eq(user, s->user)) {
+        rc = kl_login_each(d->run->engine->options.tokens, s->user, match_login, x, err);
+    }
+    if (rc == KL_OK) {
+        rc = kl_fail(err, KL_E_NOT_FOUND, "session \"%.*s\" not found", KL_FMT(id));
+    }
+    if (rc != KL_E_END) {
+        kl__ddl_finish(d, rc);
+        return;
+    }
+
     d->ctx = &x->found;
     kl__ddl_to_writer(d, end_session);
 }

@@ -75,7 +75,9 @@ static enum kl_rc define_query(struct change *c, struct kl_slice written, struct
     q->ns = c->ddl->stmt->session.ns;
     enum kl_rc rc =
         kl_sql_fill_params(written, &(struct kl_params){part->params, part->n_params}, arena, &q->text, err);
-    rc = rc == KL_OK ? kl__standing_bind(q, ctx, arena, &c->bound, err) : rc;
+    if (rc == KL_OK) {
+        rc = kl__standing_bind(q, ctx, arena, &c->bound, err);
+    }
     if (rc != KL_OK) {
         const char *at = memmem(part->sql.ptr, part->sql.len, q->text.ptr, q->text.len);
         err->position = at != NULL && err->position > 0 ? err->position + (int)(at - part->sql.ptr) : 0;
@@ -277,7 +279,9 @@ static enum kl_rc post_change(struct kl__ddl *d, struct kl_cat *cat, struct kl_e
         .apply = apply_change,
         .finish = finish_change,
         .reads_batch = true};
-    rc = rc == KL_OK ? kl__cmd_post(&c->cmd) : rc;
+    if (rc == KL_OK) {
+        rc = kl__cmd_post(&c->cmd);
+    }
     if (rc != KL_OK) {
         kl_bound_release(&c->bound);
     }

@@ -175,7 +175,9 @@ static enum kl_rc probe_storage(
     kl_object_store_run_probe(b, &until, ret);
     if (c.marker == NULL && ret->error[0] == '\0') {
         rc = kl__has_other_groups(e) ? probe_groups(d, *s, b, err) : KL_OK;
-        rc = rc == KL_OK ? kl_object_store_create_marker(b, s->id, err) : rc;
+        if (rc == KL_OK) {
+            rc = kl_object_store_create_marker(b, s->id, err);
+        }
     }
     kl_object_store_close(b);
     return rc;
@@ -419,8 +421,10 @@ static enum kl_rc release_storage(struct kl__task *t, struct kl_err *err) {
     struct kl_cat *cat = kl_catalog_acquire(t->engine->options.catalog);
     enum kl_rc rc = check_unused(t->engine, cat, kl_slice_str(id), err);
     kl_cat_release(cat);
+    KL_TRY(rc);
+
     const struct kl_deadline until = {kl_clock_mono_ns() + RELEASE_NS, kl__job_stop(t->job)};
-    return rc == KL_OK && t->input.len == 0 ? wait_until_empty(t->engine, id, until, err) : rc;
+    return t->input.len == 0 ? wait_until_empty(t->engine, id, until, err) : KL_OK;
 }
 
 const struct kl__task_kind kl__release_storage_task = {.name = "release_storage", .run = release_storage};

@@ -397,7 +397,9 @@ enum kl_rc kl__index_build_proposed(struct kl__task *task, struct kl_table *t, u
         b->is_proposed = true;
     }
     enum kl_rc rc = t != NULL ? KL_OK : refresh_table(b);
-    rc = rc == KL_OK ? fill(b) : rc;
+    if (rc == KL_OK) {
+        rc = fill(b);
+    }
     *err = b->err;
     build_free(b);
     return rc;
@@ -415,7 +417,9 @@ enum kl_rc kl__index_rebuild(struct kl_engine *e, uint32_t table, struct kl_err 
         b->table = table;
         b->index = t->indexes[i].id;
         rc = refresh_table(b);
-        rc = rc == KL_OK ? fill(b) : rc;
+        if (rc == KL_OK) {
+            rc = fill(b);
+        }
         *err = b->err;
         build_free(b);
     }

@@ -29,7 +29,9 @@ static enum kl_rc commit_format(struct kl_engine *e, unsigned format, struct kl_
     const struct kl_commit commit = {KL_SHARD_META, meta->batch, meta->last_seq};
     kl_format_put(meta->batch, format);
     enum kl_rc rc = kl__replicate(e, &commit, 1, err);
-    rc = rc == KL_OK ? kl__commit(e, &commit, 1, err) : rc;
+    if (rc == KL_OK) {
+        rc = kl__commit(e, &commit, 1, err);
+    }
     kl_batch_clear(meta->batch);
     KL_TRY(rc);
     kl__format_adopt(e, format);

@@ -110,7 +110,9 @@ static void run_mark_call(struct kl_shard_call *call) {
     kl_buf_le64(&key, m->id);
     kl_batch_del(commit.batch, KL_CF_META, kl_buf_view(&key));
     m->rc = e->follows ? kl__fail_not_leader(e, m->err) : kl__replicate(e, &commit, 1, m->err);
-    m->rc = m->rc == KL_OK ? kl__commit(e, &commit, 1, m->err) : m->rc;
+    if (m->rc == KL_OK) {
+        m->rc = kl__commit(e, &commit, 1, m->err);
+    }
     kl_batch_clear(commit.batch);
     if (m->rc == KL_OK) {
         m->index = e->replication.applied.index;

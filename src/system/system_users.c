@@ -149,7 +149,8 @@ enum kl_rc kl__sys_quota(struct kl__sys *r, struct kl_slice key, struct kl_slice
         table_quota_rows(r, user.id, &report.tables[i]);
     }
     free(report.tables);
-    return rc == KL_OK ? kl__sys_rc(r) : rc;
+    KL_TRY(rc);
+    return kl__sys_rc(r);
 }
 
 /* ---- exports ----
