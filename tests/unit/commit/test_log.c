@@ -1,6 +1,6 @@
 /* Reads commits back from the store's write-ahead log as entries, and checks that applying them reproduces the
  * store. */
-#include "../store/store_test.h"
+#include "../kv/store_test.h"
 #include "commit/commit.h"
 
 #include <sys/stat.h>

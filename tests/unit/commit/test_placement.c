@@ -1,5 +1,5 @@
 /* Checks the placement of each class of key. */
-#include "../store/store_test.h"
+#include "../kv/store_test.h"
 #include "commit/placement.h"
 
 /* Checks one key of each class. The keys are written with octal escapes. */

@@ -1,7 +1,7 @@
 /* Tests segment pruning by column statistics. A scan must never skip a segment with a row that passes the filter,
  * whatever the types and even if the table was altered later. It should skip a segment whose statistics rule out a
  * match. */
-#include "../cold/helper.h"
+#include "../parquet/helper.h"
 
 #include "parquet/internal.h"
 #include "storage/scan/tiers.h"
