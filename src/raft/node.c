@@ -49,6 +49,7 @@ static uint64_t commit_to_send(const struct kl_raft *c, uint64_t commit_index) {
     return c->delivery.engine_term ? KL_MIN(commit_index, atomic_load(&c->shared.applied)) : commit_index;
 }
 
+/* Sends a message of the core to another node, or drops it. */
 static void core_send(void *ctx, const struct kl__message *m) {
     struct kl_raft *c = ctx;
 
@@ -332,6 +333,7 @@ static void on_timer(struct kl_task *t) {
 
 /* ---- notifications from other threads ---- */
 
+/* Handles the progress that other threads have reported, on the cluster thread. */
 static void on_wakeup(struct kl_task *t) {
     struct kl_raft *c = KL_CONTAINER_OF(t, struct kl_raft, shared.wakeup);
 
@@ -374,6 +376,7 @@ void kl_raft_applied(struct kl_raft *c, struct kl_position p) {
 
 /* ---- proposals from the writer thread ---- */
 
+/* Submits the writer's entry to the core, or rejects it with KL_E_NOT_LEADER. */
 static void on_propose(struct kl_task *t) {
     struct kl_raft *c = KL_CONTAINER_OF(t, struct kl_raft, proposal.task);
     int64_t now_ms = kl__now_ms();
@@ -381,7 +384,11 @@ static void on_propose(struct kl_task *t) {
 
     /* No proposal is pending, so a leadership transfer now leaves no outcome unknown. */
     kl__node_yield_leadership(c, now_ms);
-    if (!c->delivery.engine_term || !kl__core_submit(c->core, now_ms, c->proposal.entry)) {
+
+    /* A busy writer can miss a whole term of another leader, and still act on this node's earlier leadership. Its entry
+     * is then based on outdated data, and applying it would skip that leader's entries, which wait in its mailbox. */
+    bool is_current = c->delivery.engine_term && atomic_load(&c->shared.applied) >= c->delivery.leader_ready_index;
+    if (!is_current || !kl__core_submit(c->core, now_ms, c->proposal.entry)) {
         c->proposal.result = KL_E_NOT_LEADER;
         sem_post(&c->proposal.decided);
         return;

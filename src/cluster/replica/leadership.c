@@ -106,11 +106,15 @@ static enum kl_rc restart_for_copy(struct kl_engine *e, struct kl_err *err) {
     return KL_OK;
 }
 
-/* Applies a committed entry unless it has already been applied, and leaves the cluster if that fails. A no-op (barrier)
- * entry is empty, and may arrive after a later entry that this node committed itself. */
+/* Applies a committed entry, and leaves the cluster if that fails. An empty entry, such as a membership change, may
+ * arrive after a later entry that this node committed itself, and is then skipped. */
 static void apply_entry(struct kl_engine *e, const struct kl_raft_entry *x) {
     struct kl_err err;
-    if (e->replication.broken || x->at.index <= e->replication.applied.index) {
+    if (e->replication.broken) {
+        return;
+    }
+    if (x->at.index <= e->replication.applied.index) {
+        KL_ASSERT(x->bytes.len == 0); /* kl_raft_commit accepts no entry that would overtake one with data */
         return;
     }
 
@@ -298,6 +302,7 @@ static void retry_leadership(struct kl_engine *e) {
     }
 }
 
+/* Stops the work that only a leader does, and ends the open transactions. */
 static void become_follower(struct kl_engine *e) {
     struct kl_err err;
     e->follows = true;

@@ -7,6 +7,7 @@
 #include <cmocka.h>
 
 #include "raft/bulk.h"
+#include "raft/members.h"
 #include "../listener.h"
 #include "../wait.h"
 
@@ -29,6 +30,7 @@ struct engine {
     struct kl_position applied;    /* position of the last applied entry; protected by lock */
     _Atomic uint64_t leader_term;  /* term in which this node is the leader, or 0 if it is not the leader */
     _Atomic bool failed, snapshot_received;
+    _Atomic bool is_stalled; /* the engine reports no progress, like a writer thread that is busy */
     struct kl_raft_peer at;
     char dir[200], rpc_addr[32], api_addr[48];
 };
@@ -62,16 +64,23 @@ static struct kl_position applied_of(struct engine *e) {
     return at;
 }
 
+/* Reports the applied position. The lock keeps a concurrent call from replacing it with an older one. */
+static void report_applied(struct engine *e) {
+    pthread_mutex_lock(&e->lock);
+    struct kl_raft *c = e->cluster;
+    if (c && !e->is_stalled) {
+        kl_raft_applied(c, e->applied);
+    }
+    pthread_mutex_unlock(&e->lock);
+}
+
 static void on_committed(void *ctx, struct kl_raft_entry *const *entries, size_t n) {
     struct engine *e = ctx;
-    struct kl_raft *c = e->cluster;
     for (size_t i = 0; i < n; i++) {
         apply(e, entries[i]->at, entries[i]->bytes);
         kl_raft_entry_unref(entries[i]);
     }
-    if (c) {
-        kl_raft_applied(c, applied_of(e));
-    }
+    report_applied(e);
 }
 
 static void on_role(void *ctx, bool is_leader, uint64_t term) {
@@ -136,7 +145,7 @@ static enum kl_rc open_member(struct engine *e, const char *secret, struct kl_er
     enum kl_rc rc = kl_raft_open(&o, &c, err);
     if (rc == KL_OK) {
         e->cluster = c;
-        kl_raft_applied(c, applied_of(e));
+        report_applied(e);
     }
     return rc;
 }
@@ -173,7 +182,7 @@ static int new_cluster(void **state) {
         close(fds[i]);
         e->n = 0;
         e->applied = (struct kl_position){0};
-        e->failed = e->snapshot_received = false;
+        e->failed = e->snapshot_received = e->is_stalled = false;
         snprintf(e->dir, sizeof e->dir, "%s/cluster-%d-%zu", KL_TEST_TMP, (int)getpid(), i);
         snprintf(command, sizeof command, "rm -rf '%s'", e->dir);
         assert_int_equal(system(command), 0);
@@ -232,7 +241,7 @@ static enum kl_rc write_at(struct engine *e, uint32_t number, size_t len) {
     enum kl_rc rc = kl_raft_commit(e->cluster, &entry, &at, &err);
     if (rc == KL_OK) {
         apply(e, at, kl_slice(&number, sizeof number));
-        kl_raft_applied(e->cluster, at);
+        report_applied(e);
     } else {
         assert_int_equal(at.index, 77);
     }
@@ -400,6 +409,41 @@ static void leader_fails_over_and_restarted_nodes_catch_up(void **state) {
         start(&engines[i]);
         WAIT_FOR(all_caught_up());
     }
+    assert_same_entries();
+}
+
+/* Returns true if `e` is the leader, and otherwise attempts a leadership transfer to it. */
+static bool try_to_elect(struct engine *e) {
+    struct engine *l = leader();
+    if (l != e) {
+        (void)kl_raft_transfer_leadership(l->cluster, e->at.node, &(uint16_t){0}, &(struct kl_err){0});
+    }
+    return l == e;
+}
+
+static bool try_to_write_at(struct engine *e) {
+    enum kl_rc rc = write_at(e, next_number, 100);
+    unknown += rc == KL_E_COMMIT_UNKNOWN;
+    next_number += rc == KL_OK;
+    return rc == KL_OK;
+}
+
+/* Checks that a node whose writer was busy throughout another leader's term commits nothing until the writer has
+ * applied that term's entries. */
+static void a_reelected_leader_rejects_entries_from_a_stale_writer(void **state) {
+    election_ms = 600;
+    start_all();
+    write_some(1);
+    WAIT_FOR(all_caught_up());
+    struct engine *stalled = leader(), *other = stalled == &engines[0] ? &engines[1] : &engines[0];
+    stalled->is_stalled = true;
+    WAIT_FOR(try_to_elect(other) && try_to_write_at(other));
+    WAIT_FOR(try_to_elect(stalled));
+    assert_int_equal(write_at(stalled, next_number, 100), KL_E_NOT_LEADER);
+
+    stalled->is_stalled = false;
+    report_applied(stalled);
+    WAIT_FOR(try_to_elect(stalled) && try_to_write_at(stalled));
     assert_same_entries();
 }
 
@@ -731,6 +775,7 @@ int main(void) {
     const struct CMUnitTest tests[] = {
         TEST(three_nodes_form_a_cluster),
         TEST(leader_fails_over_and_restarted_nodes_catch_up),
+        TEST(a_reelected_leader_rejects_entries_from_a_stale_writer),
         TEST(a_restarted_node_learns_the_commit_index),
         TEST(the_log_keeps_entries_for_a_stopped_node),
         TEST(the_cluster_resumes_after_a_full_restart),
