@@ -639,8 +639,14 @@ static enum kl_rc replay_unfinished(struct kl_kv *s, struct kl_err *err) {
         }
         rc = rc == KL_E_NOT_FOUND ? KL_E_CORRUPT : rc;
     }
+
+    /* A read error also ends the loop. Ignoring it could leave part of a commit in the store. */
+    char *error = NULL;
+    if (rc == KL_OK) {
+        rocksdb_iter_get_error(it, &error);
+    }
     rocksdb_iter_destroy(it);
-    return rc;
+    return error ? kl_kv__error(error, "cannot read the records of unfinished commits", err) : rc;
 }
 
 /* Retains the operations files in the directory, which log readers may need. Deletes the table files, which either were

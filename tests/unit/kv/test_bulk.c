@@ -377,6 +377,41 @@ static void test_killed(void **state) {
     }
 }
 
+/* Corrupts the table files of the "default" column family, which holds the commit records, or repairs them again. */
+static void toggle_corrupt_records(void) {
+    static const char property[] = "namedefault"; /* the end of rocksdb.column.family.name, and its value */
+    size_t n = 0;
+    DIR *dir = opendir(store_dir);
+    assert_non_null(dir);
+    for (const struct dirent *en; (en = readdir(dir)) != NULL;) {
+        if (strstr(en->d_name, ".sst") == NULL) {
+            continue;
+        }
+        kl_autofree char *path = kl_xprintf("%s/%s", store_dir, en->d_name);
+        kl_auto_buf file = {0};
+        assert_ok(kl_file_read(path, (size_t)64 << 20, &file, NULL));
+        if (memmem(file.data, file.len, property, sizeof(property) - 1) != NULL) {
+            file.data[0] ^= 1;
+            assert_ok(kl_file_write_atomic(path, kl_buf_view(&file), 0600, NULL));
+            n++;
+        }
+    }
+    closedir(dir);
+    assert_true(n > 0);
+}
+
+/* Checks that a store with part of a large commit does not open if the record of that commit cannot be read. */
+static void test_unreadable_commit_record(void **state) {
+    run_and_kill(1, "bulk.take:3!", UINT32_MAX);
+    run_and_kill(2, "bulk.again:1!", UINT32_MAX); /* opening moves the record from the log to a table file */
+    toggle_corrupt_records();
+    struct kl_kv *s = NULL;
+    assert_int_equal(kl_kv_open(&(struct kl_kv_options){.path = store_dir}, &s, NULL), KL_E_CORRUPT);
+
+    toggle_corrupt_records();
+    assert_int_equal(expect_complete_version(0), 1);
+}
+
 /* ---- operation files for log readers ---- */
 
 /* Returns the number of the single .ops file in the bulk directory, and stores its path in `path`. */
@@ -544,6 +579,7 @@ int main(int argc, char **argv) {
         cmocka_unit_test_teardown(test_bulk_commit_matches_ordinary_commit, clean_up),
         cmocka_unit_test_teardown(test_readers_see_all_or_nothing, clean_up),
         cmocka_unit_test_teardown(test_killed, clean_up),
+        cmocka_unit_test_teardown(test_unreadable_commit_record, clean_up),
         cmocka_unit_test_teardown(test_bulk_numbers_are_not_reused, clean_up),
         cmocka_unit_test_teardown(test_few_wide_values_are_large, clean_up),
         cmocka_unit_test_teardown(test_failures, clean_up),
