@@ -188,6 +188,14 @@ test('each statement has one audit entry, without its values', async () => {
   assert.doesNotMatch((await entries()).join(), /private/);
 });
 
+test('the first statement of a transactional request with a savepoint has one audit entry', async () => {
+  const [first, last] = ['opening', 'closing'].map((name) => all(`SELECT count(*) AS ${name} FROM app.messages`));
+  await root.post('/v1/api/sql', { sql: `${first}; SAVEPOINT s; ${last}`, transaction: true });
+  const entries = (name: string) => root.value(`SELECT count(*) FROM system.audit_log WHERE details LIKE '%${name}%'`);
+  await eventually(async () => assert.equal(await entries('closing'), '1'));
+  assert.equal(await entries('opening'), '1');
+});
+
 test('statements that cannot cover all users are rejected', async () => {
   await root.all(`CREATE VIEW app.titled AS SELECT title FROM app.messages m JOIN app.chats c ON c.id = m.chat;
     CREATE FUNCTION app.total() RETURNS BIGINT LANGUAGE sql AS '${COUNT}';
