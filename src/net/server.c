@@ -77,20 +77,15 @@ static bool admit_connection(struct kl_net__loop *l, int fd, const struct sockad
     _Atomic uint32_t *same_address;
     size_t count = atomic_load_explicit(&n->connections, memory_order_relaxed);
 
-    /* Clients must not be able to keep other nodes from forwarding statements. Only the first bytes of a connection
-     * show whether it is from a node, so a few are accepted beyond the limit until then. */
+    /* A full server must still accept the statements that other nodes forward. Only its request shows whether a
+     * connection is from a node, so a few are accepted beyond the limit for a short time. */
     size_t spare = kl_engine_cluster(n->options.engine) != NULL ? NODE_CONNECTIONS : 0;
     if (!kl_ip_from_sockaddr(peer, &ip) || kl_process_fd_is_reserved(fd) ||
         count >= n->options.max_connections + spare || !count_address(n, &ip, &same_address)) {
         close(fd);
         return false;
     }
-
-    struct kl_net__conn *c = kl_net__conn_open(l, fd, &ip, same_address);
-    if (c != NULL) {
-        c->is_over_limit = count >= n->options.max_connections;
-    }
-    return c != NULL;
+    return kl_net__conn_open(l, fd, &ip, same_address) != NULL;
 }
 
 /* Accepts a batch of connections. Pauses if resources are exhausted, because the listener would stay readable. */

@@ -56,6 +56,11 @@ static void start_timeout(struct kl_net__conn *c, struct kl_net__timeouts *queue
     }
 }
 
+/* Starts the timeout for the head of a request. It is the short one if the connection occupies a node's place. */
+static void await_head(struct kl_net__conn *c) {
+    start_timeout(c, c->is_over_limit ? &c->loop->lingering : &c->loop->reading);
+}
+
 /* Advances the scheduled connections. One that is scheduled again waits for the next iteration of the event loop. */
 static void on_idle(uv_idle_t *idle) {
     struct kl_net__loop *l = KL_CONTAINER_OF(idle, struct kl_net__loop, scheduler);
@@ -299,6 +304,17 @@ static void read_head(struct kl_net__conn *c, struct kl_slice *in) {
     r->body.left = length;
     r->body.has_more = r->head.chunked || length > 0;
     kl_net__request_read_head(r);
+
+    /* A connection beyond the limit gets one request, which must be the upgrade of another node. */
+    if (c->is_over_limit) {
+        r->head.keep_alive = false;
+        if (r->body.has_more || !kl_slice_eq(r->head.target, KL_S(KL_NET__MUX_PATH))) {
+            c->loop->handlers->reject(
+                start_handling(c), 503, "TOO_MANY_CONNECTIONS", "the server has reached performance.max_connections");
+            return;
+        }
+    }
+
     bool may_be_long = r->head.chunked || length > KL_NET__SHORT_BODY;
     if (!r->body.has_more || (may_be_long && c->loop->handlers->accept_long_body(r))) {
         c->loop->handlers->route(start_handling(c));
@@ -328,7 +344,7 @@ static void consume(struct kl_net__conn *c, struct kl_slice *in) {
     if (c->state == KL_CONN_IDLE && in->len > 0) {
         c->request = kl_net__request_new(c);
         c->state = KL_CONN_HEAD;
-        start_timeout(c, &c->loop->reading); /* the idle time does not count against the request */
+        await_head(c); /* the idle time does not count against the request */
     }
     if (c->state == KL_CONN_HEAD) {
         read_head(c, in);
@@ -380,12 +396,12 @@ static void on_input(struct kl_net__transport *w, const char *bytes, size_t n) {
     if (c->state == KL_CONN_LINGERING) {
         return;
     }
-    if (c->is_over_limit && !kl_slice_starts_with(in, KL_S("GET " KL_NET__MUX_PATH " "))) {
-        destroy(c);
-        return;
-    }
     if (c->state == KL_CONN_NEW) {
         /* A PostgreSQL startup message begins with its length, whose first byte is 0. */
+        if (bytes[0] == '\0' && c->is_over_limit) {
+            destroy(c);
+            return;
+        }
         if (bytes[0] == '\0' && c->loop->net->options.postgres.enabled) {
             c->loop->handlers->postgres(c, in);
             return;
@@ -454,7 +470,9 @@ struct kl_net__conn *kl_net__conn_open(
         conn_free(c);
         return NULL;
     }
-    start_timeout(c, &l->reading);
+    c->is_over_limit =
+        atomic_load_explicit(&l->net->connections, memory_order_relaxed) > l->net->options.max_connections;
+    await_head(c);
     return c;
 }
 

@@ -326,7 +326,6 @@ static bool authenticate(struct kl_net__mux *m, uint8_t type, struct kl_slice pa
 /* Handles the complete frames, and keeps the beginning of the next one. */
 static void on_input(struct kl_net__transport *w, const char *bytes, size_t n) {
     struct kl_net__mux *m = mux_of(w);
-    m->silent_ms = 0;
     kl_buf_append(&m->input, bytes, n);
     if (m->input.failed) {
         close_mux(m, "out of memory");
@@ -356,6 +355,11 @@ static void on_input(struct kl_net__transport *w, const char *bytes, size_t n) {
         memmove(m->input.data, rest.ptr, rest.len);
     }
     m->input.len = rest.len;
+
+    /* Bytes do not extend the time for the proof, so an impostor cannot hold the connection. */
+    if (m->is_proven) {
+        m->silent_ms = 0;
+    }
 }
 
 void kl_net__mux_open_tunnel(struct kl_net__mux_stream *s, struct kl_net__tunnel *t, struct kl_slice request) {

@@ -224,16 +224,29 @@ test('a leader that accepts no more clients still runs forwarded statements', as
   const [wire] = await connectMany(1);
   breakConnections();
 
-  // Connections that have sent a request stay open, until the leader closes one without a response.
+  // Connections that have sent a request stay open, until the leader rejects one.
+  const health = 'GET /health/live HTTP/1.1\r\nHost: x\r\n\r\n';
   const clients: Socket[] = [];
   t.after(() => clients.forEach((client) => client.destroy()));
-  for (let isServed = true; isServed; ) {
-    assert.ok(clients.length <= 2 * MAX_CONNECTIONS);
+  function send(requests: string) {
     const client = connect(leader.port, '127.0.0.1').on('error', () => undefined);
     clients.push(client);
-    client.write('GET /health/live HTTP/1.1\r\nHost: x\r\n\r\n');
-    isServed = await new Promise((resolve) => client.on('data', () => resolve(true)).on('close', () => resolve(false)));
+    client.write(requests);
+    return client;
   }
+  while (!String(await once(send(health), 'data')).startsWith('HTTP/1.1 503 ')) {
+    assert.ok(clients.length <= 2 * MAX_CONNECTIONS);
+  }
+
+  // A client cannot take a node's place by sending another request after a failed upgrade.
+  await eventually(async () => {
+    const client = send(`GET /v1/internal/streams HTTP/1.1\r\nHost: x\r\n\r\n${health}`);
+    let responses = '';
+    await new Promise((resolve) =>
+      client.on('close', resolve).on('data', (data) => (responses += data).includes(' 200 ') && resolve(undefined)),
+    );
+    assert.deepEqual(responses.match(/HTTP\/1.1 \d+/g), ['HTTP/1.1 403']);
+  });
 
   assert.equal(await wire.value(`${insert('full')} RETURNING label`), 'full');
   wire.close();
