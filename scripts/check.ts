@@ -77,7 +77,7 @@ const banned: Rule[] = [
   { files: /^ui\/src\/pages\/\w+\//, pattern: /from '\.\.\/\w/, advice: 'a page must not import from another page' },
   ...Object.entries(headers).map(([name, directory]) => ({
     files: new RegExp(`^src/(?!${directory}/).*\\.[ch]$`),
-    pattern: new RegExp(`#include [<"]${name}`),
+    pattern: new RegExp(`#include [<"]${name.replace('.', '\\.')}`),
     advice: `only src/${directory}/ may include it`,
   })),
 ];
@@ -247,6 +247,7 @@ const parts: Record<string, () => Result | Promise<Result>> = {
   format: () => withTool('clang-format', checkFormat),
   lines: checkLines,
   calls: () => checkRules(banned),
+  flow: () => run('', 'node_modules/.bin/tsx', 'scripts/conditionals.ts'),
   config: checkConfig,
   paths: checkPaths,
   layers: () => run('', 'node_modules/.bin/tsx', 'scripts/layers.ts', '--allow', ALLOWED_LAYER_FAULTS),

@@ -40,7 +40,8 @@ function fault(tokens: Token[], at: number): string | undefined {
   if (branches.split(' ').includes('?')) return 'nested conditional operators; use if, switch or a table';
 
   const result = /(\S+) [=!]= KL_OK\b/.exec(side(tokens, at, -1).join(' '))?.[1];
-  if (result && (branches.startsWith(`${result} :`) || branches.endsWith(`: ${result}`))) {
+  const isStep = branches.includes('(');
+  if (result && isStep && (branches.startsWith(`${result} :`) || branches.endsWith(`: ${result}`))) {
     return `a step depends on "${result}" through a conditional operator; use KL_TRY or if`;
   }
 }

@@ -251,8 +251,11 @@ enum kl_rc kl_engine_path_seqs(struct kl_engine *e, const struct kl_scan *scan, 
         (*ret)[(*ret_n)++] = seq.i;
     }
     source->close(source);
+    if (rc == KL_OK) {
+        return KL_E_TOO_LARGE;
+    }
     if (rc != KL_E_END) {
-        return rc == KL_OK ? KL_E_TOO_LARGE : rc;
+        return rc;
     }
 
     if (*ret_n > 1) {
