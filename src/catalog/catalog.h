@@ -425,7 +425,7 @@ void kl_table_ref(struct kl_table *t);
 void kl_table_unref(struct kl_table *t);
 /* Declares a reference that is released when it goes out of scope: `kl_auto_table *t = ...;` */
 #define kl_auto_table __attribute__((cleanup(kl_table_unref_ptr_))) struct kl_table
-static inline void kl_table_unref_ptr_(struct kl_table **p) { kl_table_unref(*p); }
+static inline void kl_table_unref_ptr_(struct kl_table **p) { kl_table_unref(*p); } /* used by the macro */
 /* Returns the table's index with this ID, or NULL. */
 const struct kl_index *kl_table_index(const struct kl_table *t, uint32_t id);
 /* Parses the options of an index, whose method must be KL_INDEX_HNSW. */
@@ -526,7 +526,7 @@ struct kl_table *kl_catalog_table(struct kl_catalog *c, uint32_t id);
 void kl_cat_release(struct kl_cat *cat); /* Releases a reference to a snapshot. Accepts NULL. */
 /* Declares a reference that is released when it goes out of scope: `kl_auto_cat *cat = ...;` */
 #define kl_auto_cat __attribute__((cleanup(kl_cat_release_ptr_))) struct kl_cat
-static inline void kl_cat_release_ptr_(struct kl_cat **p) { kl_cat_release(*p); }
+static inline void kl_cat_release_ptr_(struct kl_cat **p) { kl_cat_release(*p); } /* used by the macro */
 /* Returns the snapshot's version number, which changes with every catalog change. */
 uint64_t kl_cat_version(const struct kl_cat *cat);
 /* Returns the version of the latest snapshot, using a single atomic read. */

@@ -276,6 +276,7 @@ static enum kl_rc find_columns(struct import *m, const struct kl_copy_columns *t
     return KL_E_NOT_FOUND;
 }
 
+/* Parses the name of the table, reads its definition, and determines the columns to import. */
 static enum kl_rc prepare(struct import *m, struct kl_err *err) {
     struct kl_copy_columns table = {0};
     struct kl_slice rest;

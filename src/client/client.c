@@ -407,6 +407,7 @@ static enum kl_rc write_query(const struct kl_query *query, bool read_only, stru
     return body->failed ? kl_fail(err, KL_E_TOO_LARGE, "the statement is larger than 64 MiB") : KL_OK;
 }
 
+/* Sends a query, and parses its reply. It may be repeated if it is read-only or has an idempotency key. */
 static enum kl_rc send_query(
     struct kl_client *client, const struct kl_query *query, bool read_only, struct kl_reply *ret, struct kl_err *err) {
     kl_auto_buf body;

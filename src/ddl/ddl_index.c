@@ -110,6 +110,7 @@ static enum kl_rc put_key(struct entries *e, struct kl_batch *b, const struct en
     return KL_OK;
 }
 
+/* Adds an index entry to the batch. Fails if it must be unique and its key is already in use. */
 static enum kl_rc put_entry(struct entries *e, struct kl_batch *b, const struct entry *x, struct kl_err *err) {
     struct kl_key key = {.len = (uint16_t)x->key.len};
     int64_t owner;

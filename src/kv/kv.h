@@ -254,7 +254,7 @@ struct kl_iter *kl_iter_new(struct kl_kv *s, const struct kl_iter_options *optio
 void kl_iter_free(struct kl_iter *it);
 /* Declares an iterator that is freed when it goes out of scope: `kl_auto_iter *it = ...;` */
 #define kl_auto_iter __attribute__((cleanup(kl_iter_free_ptr_))) struct kl_iter
-static inline void kl_iter_free_ptr_(struct kl_iter **p) { kl_iter_free(*p); }
+static inline void kl_iter_free_ptr_(struct kl_iter **p) { kl_iter_free(*p); } /* used by the macro */
 /* Restricts the iterator to [from, to) from the next seek on, so that it does not step through deleted keys outside
  * that range. The bounds must be within the prefix, and are copied. They do not apply to keys that come from a
  * batch. */
@@ -288,7 +288,7 @@ struct kl_batch *kl_batch_new(struct kl_kv *s);
 void kl_batch_free(struct kl_batch *b);
 /* Declares a batch that is freed when it goes out of scope: `kl_auto_batch *b = ...;` */
 #define kl_auto_batch __attribute__((cleanup(kl_batch_free_ptr_))) struct kl_batch
-static inline void kl_batch_free_ptr_(struct kl_batch **p) { kl_batch_free(*p); }
+static inline void kl_batch_free_ptr_(struct kl_batch **p) { kl_batch_free(*p); } /* used by the macro */
 /* Returns a copy of the batch without its save points. The caller frees it. */
 struct kl_batch *kl_batch_copy(const struct kl_batch *b);
 /* Removes all operations and save points from the batch. */

@@ -8,7 +8,8 @@
  * fails. The store therefore rejects all further writes until the process restarts and recovers from the log. Reads
  * continue to work. To avoid such a failure on a full disk, disk_space.c rejects writes before the disk fills up.
  *
- * commit/README.md has the whole argument for durability. The functions can be called from any thread. */
+ * The store of a cluster node has no log (`no_log`). commit/README.md explains the durability of a standalone server,
+ * and raft/README.md that of a cluster. The functions can be called from any thread. */
 #include "kv/internal.h"
 #include "kv/ingest.h"
 #include <stdlib.h>

@@ -30,6 +30,7 @@ static struct kl_frame *address_change(
     return f;
 }
 
+/* Delivers a change to every subscription of its group. */
 static void deliver_change(struct kl_live__hub *h, const struct kl_live__event *e) {
     struct addressed cache[16] = {0};
     for (uint32_t i = 0; i < e->group->n_subs; i++) {

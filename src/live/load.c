@@ -136,6 +136,7 @@ static void run_sweep(struct kl_task *t) {
     kl_live__hub_end(h);
 }
 
+/* Suspends a load until its client has read more of its output. */
 static void wait_for_client(struct kl_live__load *ld) {
     struct kl_live__hub *h = ld->hub;
     ld->waits = true;

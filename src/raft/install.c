@@ -140,6 +140,7 @@ static void ignore_entry(void *ctx, enum kl__entry_type type, struct kl_position
 static void ignore_synced(void *ctx, uint64_t number) {}
 static void note_failure(void *ctx, const struct kl_err *err) { kl_log_error("cluster", "%s", err->msg); }
 
+/* Replaces the Raft log in `dir` with an empty one that has the state `log`. */
 static enum kl_rc replace_log(
     const char *dir, const struct kl_master_key *master_key, const struct kl__raft_log_state *log, struct kl_err *err) {
     const struct kl__raft_log_options o = {

@@ -264,6 +264,7 @@ static bool reserve_space(struct kl__raft_log *l, size_t bytes, size_t spare) {
     return l->fd >= 0 && l->at + bytes + spare <= l->allocated;
 }
 
+/* Appends the records of a job's entries, which replace any entries from their first index on. */
 static void put_entries(struct kl__raft_log *l, const struct job *j) {
     uint64_t index = j->entries[0]->shown.at.index;
 

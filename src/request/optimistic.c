@@ -115,6 +115,7 @@ static bool is_closed(const struct kl__txn_command *c, uint16_t *ret_shard) {
     return b->hold == NULL && kl__workspace_is_closed(b->ws, ret_shard);
 }
 
+/* Locks the rows of the workspace and commits it, on a writer thread. */
 static enum kl_rc run_commit(struct kl__txn_command *c, struct kl__writer *w, struct kl_err *err) {
     struct kl__optimistic *b = from_command(c);
 
@@ -172,6 +173,7 @@ static void store_counters(struct kl__run *r) { kl__run_store_counters(r, commit
 
 /* ---- in the query pool ---- */
 
+/* Runs one attempt of the write against a snapshot, in the query pool, and prepares its commit. */
 static enum kl_rc run_write(struct kl__run *r, struct kl_err *err) {
     struct kl__optimistic *b = r->optimistic;
     KL_TRY(kl__workspace_begin(b->ws, err));

@@ -162,6 +162,7 @@ enum kl_rc kl__write_in_workspace(
     return KL_OK;
 }
 
+/* Runs the write, and its query if it has one, in a workspace. */
 static enum kl_rc run_optimistic(
     struct kl__run *r, struct kl__workspace *ws, struct kl__worker *q, struct kl_err *err) {
     if (!kl__plan_is_valid(kl__workspace_cat(ws), r->write.bound->plan)) {
@@ -201,6 +202,7 @@ static void start_optimistic(struct kl__run *r) {
 
 /* ---- on the writer thread ---- */
 
+/* Runs a write and its triggers directly on the writer thread. */
 static enum kl_rc apply_with_triggers(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct kl__run *r = KL_CONTAINER_OF(c, struct kl__run, write.cmd);
     if (!kl__plan_is_valid(w->cat, r->write.bound->plan)) {

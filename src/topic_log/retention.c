@@ -507,6 +507,7 @@ static enum kl_rc commit_erased(struct erasure *e, struct kl_err *err) {
     return rc;
 }
 
+/* Scans all messages of a topic, and commits the erasure of those that match in batches. */
 static enum kl_rc erase_in_topic(struct erasure *e, struct kl_topic *t, const _Atomic bool *stop, struct kl_err *err) {
     struct kl_topic__key prefix;
     enum kl_rc rc = KL_OK;

@@ -70,6 +70,7 @@ static size_t count_large(const struct kl__workspace *ws) {
     return n;
 }
 
+/* Writes the workspace's large batches to table files ahead of the commit. */
 static enum kl_rc write_bulks(struct kl__workspace *ws, size_t n_ops, struct kl_err *err) {
     struct kl__writer *w = &ws->writer;
     ws->ahead =

@@ -120,6 +120,7 @@ struct change_call {
     struct kl_err *err;
 };
 
+/* Builds and commits a change to the metadata shard, on its writer thread, and wakes the caller. */
 static void run_change(struct kl_shard_call *call) {
     struct change_call *x = KL_CONTAINER_OF(call, struct change_call, call);
     struct kl_engine *e = kl__writer_current()->engine;

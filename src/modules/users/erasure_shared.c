@@ -173,6 +173,7 @@ static enum kl_rc commit_workspace(struct kl_engine *e, struct kl__workspace *ws
     return rc;
 }
 
+/* Runs a write to the SHARED table in the workspace, and commits it. */
 static enum kl_rc write_in_workspace(
     struct erasing *x, struct kl__workspace *ws, struct kl__write *write, struct kl_err *err) {
     KL_TRY(kl__workspace_begin(ws, err));

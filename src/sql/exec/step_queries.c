@@ -156,6 +156,7 @@ static enum kl_rc match_left_row(struct kl_sink *sink, const struct kl_val *vals
     return passes ? q->to->row(q->to, vals, err) : KL_OK;
 }
 
+/* Counts the rows of the right query, and then matches the rows of the left query against them. */
 static enum kl_rc run_intersect_or_except(struct queries *q, struct kl_step_run *run, struct kl_err *err) {
     struct kl_query_order order = {0};
     struct kl_materialized memory;

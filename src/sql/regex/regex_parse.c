@@ -746,6 +746,7 @@ static enum kl_rc parse_start(struct parser *p) {
     return KL_OK;
 }
 
+/* Parses the pattern, and compiles its tree. */
 static enum kl_rc compile(struct parser *p) {
     struct kl_regex *re = p->re;
     enum kl_rc rc = parse_start(p);

@@ -6,7 +6,9 @@
  *
  * A standalone server's commit is thus durable after the second phase (commit/commit_log.c), and a cluster's after the
  * first. A node's write includes the position of its entry, so after a crash the store shows where the Raft log must be
- * replayed from. A node has only one writer thread, and therefore applies the entries in the order of the log. */
+ * replayed from. A node has only one writer thread, and therefore applies the entries in the order of the log.
+ *
+ * With storage.durability = "async", a standalone server does not wait for the sync. */
 #include "auth/user_keys.h"
 #include "storage/writer/due.h"
 #include "storage/writer/feed.h"

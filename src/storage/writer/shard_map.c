@@ -279,8 +279,8 @@ enum kl_rc kl__shard_map_update(struct kl_engine *e, const struct kl_commit *com
             struct kl_op op;
             kl_batch_op(c->batch, i, &op);
 
-            /* Without sharding, this is the whole cost for a commit, because the one that enables it starts with a
-             * group. */
+            /* Without sharding, only the first operation is examined, because the commit that enables sharding starts
+             * with a group record. */
             if (!kl__is_sharded(e) && !kl_op_has_kind(&op, KL_META_GROUP)) {
                 return KL_OK;
             }

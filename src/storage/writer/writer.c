@@ -9,8 +9,9 @@
  *   kl_shard_call  a barrier; pending commands are committed first, so it sees exactly the acknowledged writes
  *
  * A response is sent only by finish_commands, at the end of flush_batch, and so only after kl__commit (replicate.c) has
- * made the batch durable. Until then the batch exists only in memory: a crash loses all of it, and no client was told
- * otherwise. Commands of one batch can read each other's writes, which fail_durable accounts for if the commit fails.
+ * made the batch as durable as storage.durability requires. Until then the batch exists only in memory: a crash loses
+ * all of it, and no client was told otherwise. Commands of one batch can read each other's writes, which fail_durable
+ * accounts for if the commit fails.
  *
  * After a commit, the listener (live queries) is notified before the responses are sent. A client that has received its
  * response can therefore rely on the event having been queued.

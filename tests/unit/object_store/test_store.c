@@ -215,6 +215,7 @@ static void lists_more_than_a_page(void **state) {
     assert_int_equal(l.n, 0);
 }
 
+/* Checks the results of operations on an object that does not exist. */
 static void reports_missing_objects(void **state) {
     struct kl_buf got = {0};
     uint64_t size;
