@@ -8,7 +8,7 @@ export FUZZ_SECONDS
 export PATH := $(CURDIR)/build/deps/bin:$(PATH)
 
 .PHONY: help setup build run cluster debug check test test-long test-sanitize sdk generate docs docs-serve bench \
-    bench-page fuzz fmt package test-packages test-chart install clean
+    bench-page fuzz coverage fmt package test-packages test-chart install clean
 
 help: ## list the targets
 	@sed -nE 's/^([a-z-]+):.*## (.*)/\1              \2/p' $(firstword $(MAKEFILE_LIST)) | sed -E 's/^(.{14}) */  make \1 /'
@@ -77,6 +77,10 @@ fuzz: ## run each fuzz target for FUZZ_SECONDS (60); FUZZ=name selects one
 	@scripts/setup.sh fuzz
 	@scripts/fuzz.sh
 
+coverage: ## run the tests with gcov's counters, and write a report to build/coverage/report; accepts ONLY
+	@scripts/setup.sh test coverage
+	@scripts/coverage.sh $(ONLY)
+
 fmt: ## format C with clang-format, and TypeScript with Biome
 	@scripts/setup.sh test check
 	@scripts/fmt.sh
@@ -99,4 +103,4 @@ install: build ## install into PREFIX (/usr/local), under DESTDIR if that is set
 	@DESTDIR=$(DESTDIR) cmake --install build/release --prefix $(PREFIX)
 
 clean: ## remove the compiled output, but keep build/deps and the data
-	@rm -rf build/release build/debug build/asan build/tsan build/fuzz
+	@rm -rf build/release build/debug build/asan build/tsan build/fuzz build/coverage
