@@ -8,7 +8,7 @@ export FUZZ_SECONDS
 export PATH := $(CURDIR)/build/deps/bin:$(PATH)
 
 .PHONY: help setup build run cluster debug check test test-long test-sanitize sdk generate docs docs-serve bench \
-    bench-page fuzz coverage fmt package test-packages test-chart install clean
+    bench-page fuzz coverage fmt package release test-packages test-chart install clean
 
 help: ## list the targets
 	@sed -nE 's/^([a-z-]+):.*## (.*)/\1              \2/p' $(firstword $(MAKEFILE_LIST)) | sed -E 's/^(.{14}) */  make \1 /'
@@ -90,7 +90,14 @@ package: build ## build a .deb, a tarball and a container image in build/package
 	@scripts/setup.sh package
 	@scripts/package.sh $(WHAT)
 
-test-packages: package ## test the packages and the commands in docs/operating on new Debian 12 machines; needs root
+release: build ## build all files of a release, with their checksums, in build/dist
+	@node_modules/.bin/tsx scripts/check.ts version
+	@scripts/setup.sh package
+	@scripts/package.sh release
+
+test-packages: ## test the last `make release`, and the commands in docs/operating, on new machines; needs root
+	@[ -e build/dist/SHA256SUMS ] || $(MAKE) release
+	@scripts/setup.sh package containers
 	@scripts/test-packages.sh
 	@scripts/test-pages.sh
 
@@ -103,4 +110,4 @@ install: build ## install into PREFIX (/usr/local), under DESTDIR if that is set
 	@DESTDIR=$(DESTDIR) cmake --install build/release --prefix $(PREFIX)
 
 clean: ## remove the compiled output, but keep build/deps and the data
-	@rm -rf build/release build/debug build/asan build/tsan build/fuzz build/coverage
+	@rm -rf build/release build/debug build/asan build/tsan build/fuzz build/coverage build/dist

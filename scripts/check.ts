@@ -125,6 +125,32 @@ function checkConfig(): Result {
   return { summary: `${keys.length} keys, all read`, faults };
 }
 
+// Reports parts of a release whose version differs from the server's. On GitHub, that includes the tag being built.
+function checkVersion(): Result {
+  const version = /^project\(kalamdb VERSION (\S+)/m.exec(read('CMakeLists.txt'))![1]!;
+  const duckdb: string = JSON.parse(read('scripts/duckdb/package.json')).dependencies.duckdb;
+  const manifests = matching(/^sdk\/\w+\/package\.json$/);
+  const dependents = manifests.filter((file) => file !== 'sdk/client/package.json');
+  const places: [files: string[], pattern: RegExp, expected: string][] = [
+    [manifests, /"version": "(.*)"/, version],
+    [dependents, /"@kalamdb\/client": "\^(.*)"/, version],
+    [['sdk/python/pyproject.toml'], /^version = "(.*)"/m, version],
+    [['deploy/helm/kalamdb/Chart.yaml'], /^version: (.*)/m, version],
+    [['deploy/helm/kalamdb/Chart.yaml'], /^appVersion: (.*)/m, version],
+    [['CHANGELOG.md'], /^## (\d\S*)/m, version],
+    [['scripts/duckdb/source.txt'], /^duckdb==(\S+)/m, duckdb], // the packaged licenses must be those of the library
+  ];
+  const faults = places.flatMap(([files, pattern, expected]) =>
+    files.flatMap((file) => {
+      const found = pattern.exec(read(file))?.[1];
+      return found === expected ? [] : [`${file}: expected version ${expected}, but found ${found ?? 'none'}`];
+    }),
+  );
+  const { GITHUB_REF_TYPE: type, GITHUB_REF_NAME: tag } = process.env;
+  if (type === 'tag' && tag !== `v${version}`) faults.push(`the tag is ${tag}, but the version is ${version}`);
+  return { summary: version, faults };
+}
+
 // Reports broken links and anchors in documents, and paths in code spans that are not the suffix of an existing path.
 function checkPaths(): Result {
   const there = new Set<string>();
@@ -250,6 +276,7 @@ const parts: Record<string, () => Result | Promise<Result>> = {
   flow: () => run('', 'node_modules/.bin/tsx', 'scripts/conditionals.ts'),
   config: checkConfig,
   paths: checkPaths,
+  version: checkVersion,
   layers: () => run('', 'node_modules/.bin/tsx', 'scripts/layers.ts', '--allow', ALLOWED_LAYER_FAULTS),
   biome: () => run('', 'node_modules/.bin/biome', 'check', '--error-on-warnings', '--colors=off'),
   types: () => run('tsc', 'node_modules/.bin/tsc', '--noEmit'),
@@ -271,6 +298,7 @@ const advice: Record<string, string> = {
   lines: `a line has at most ${COLUMNS} columns`,
   prose: 'see the writing rules in CONTRIBUTING.md',
   ui: '`make setup` installs its packages',
+  version: 'see docs/internals/release.md',
 };
 
 const chosen = process.argv.length > 2 ? process.argv.slice(2) : Object.keys(parts);

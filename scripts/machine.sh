@@ -1,24 +1,16 @@
 # shellcheck shell=bash
 # Provides new Debian machines for tests, which source this file as root. A machine is a systemd instance in its own
 # namespaces, on an overlay of a Debian tree that debootstrap creates once in build/package. It shares the host's
-# network. DEBIAN selects the release: 12 (the default) or 13.
+# network. DEBIAN selects the default release: 12 or 13.
 #
-#   start_machine           starts a new machine, which replaces the previous one
+#   start_machine [RELEASE] starts a new machine, which replaces the previous one
 #   on_machine COMMAND...   runs a command on the machine, as in a new login session of root
 #   script_on_machine       runs the script from standard input in the same environment
 #   $machine                the path of the machine's root directory on the host
-
-case "${DEBIAN:-12}" in
-12) suite=bookworm ;;
-13) suite=trixie ;;
-*)
-    echo "DEBIAN must be 12 or 13" >&2
-    exit 2
-    ;;
-esac
+#   create_debian [RELEASE] creates only the Debian tree, and sets $debian to its path
 
 machine=
-debian=$PWD/build/package/debian-$suite
+mkdir -p build/package
 work=$(mktemp -d -p "$PWD/build/package")
 cgroup=$(findmnt -n -t cgroup2 -o TARGET | head -n 1)/$(basename "$work")
 starter=
@@ -32,6 +24,16 @@ stop_machine() {
 trap 'stop_machine; rmdir "$work"' EXIT
 
 create_debian() {
+    local suite
+    case "${1:-${DEBIAN:-12}}" in
+    12) suite=bookworm ;;
+    13) suite=trixie ;;
+    *)
+        echo "DEBIAN must be 12 or 13" >&2
+        exit 2
+        ;;
+    esac
+    debian=$PWD/build/package/debian-$suite
     [ ! -e "$debian/made" ] || return 0
     rm -rf "$debian"
     debootstrap --variant=minbase --include=systemd-sysv,dbus,sudo,curl,ca-certificates "$suite" "$debian" >/dev/null
@@ -63,7 +65,7 @@ boot() {
 
 start_machine() {
     stop_machine
-    create_debian
+    create_debian "${1:-}"
     mkdir "$work"/{files,rest,root} "$cgroup"
     (
         echo $BASHPID >"$cgroup/cgroup.procs"

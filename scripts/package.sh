@@ -1,14 +1,23 @@
 #!/usr/bin/env bash
-# package.sh [deb|tar|image]...: packages build/release into build/package. Without arguments, it creates all three:
+# package.sh [FORMAT...]: packages build/release into build/package. The default formats are deb, tar and image.
 #
-#   kalamdb_VERSION_ARCH.deb            a package for Debian 12, with a service that runs as its own user
-#   kalamdb-VERSION-linux-ARCH.tar.gz   a directory that runs on any system with glibc 2.36 (Debian 12) or later
-#   kalamdb-VERSION-image.tar           an image for `docker load` or `podman load`, equivalent to the Dockerfile
+#   deb            kalamdb_VERSION_ARCH.deb, for Debian 12, with a service that runs as its own user
+#   tar            kalamdb-VERSION-linux-MACHINE.tar.gz, which runs on any system with glibc 2.36 (Debian 12) or later
+#   image          kalamdb-VERSION-ARCH-image.tar, for `docker load` or `podman load`, and the list of its libraries
+#   chart          kalamdb-VERSION-chart.tgz, the Helm chart
+#   compose        compose.yml and compose.cluster.yml
+#   devcontainer   kalamdb-devcontainer.tar.gz, which contains the directory .devcontainer for a project
+#   sdk            the npm packages and the Python wheel
+#
+# `package.sh release` creates all of them and their checksums in build/dist, which then contains nothing else.
 #
 # The image contains the tarball's files and a minimal base system. The script reads the image's settings from
-# deploy/docker/Dockerfile, and needs no container engine.
+# deploy/docker/Dockerfile, and needs neither a container engine nor root.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+source scripts/repository.sh
+umask 022
+PATH=$PATH:/sbin
 
 out=build/package
 dockerfile=deploy/docker/Dockerfile
@@ -36,6 +45,8 @@ make_deb() {
     install -Dm 644 -t "$root/usr/share/doc/kalamdb" docs/server.toml.example docs/grafana.json \
         docs/operating/{alerts.yml,postgresql.sql}
     install -Dm 644 LICENSE "$root/usr/share/doc/kalamdb/copyright"
+    gzip -9n <CHANGELOG.md >"$root/usr/share/doc/kalamdb/changelog.gz"
+    scripts/licenses.sh "$root/usr/share/doc/kalamdb"
     mkdir -p "$root/usr/share/man/man1"
     help2man --no-info --name 'SQL and live queries from the command line' build/release/kalam |
         gzip -9n >"$root/usr/share/man/man1/kalam.1.gz"
@@ -61,7 +72,7 @@ make_deb() {
 Package: kalamdb
 Version: $version
 Architecture: $arch
-Maintainer: KalamDB <maintainers@kalamdb.org>
+Maintainer: $maintainer
 Installed-Size: $size
 Depends: $depends, adduser, tzdata$legacy_zones
 Recommends: libcurl4, librdkafka1, ca-certificates
@@ -72,32 +83,32 @@ Description: SQL database for live applications
  over WebSocket, workers consume changes from topics, and old rows are archived
  to Parquet files on disk or in object storage.
 END
+    [ -z "$homepage" ] || echo "Homepage: $homepage" >>"$root/DEBIAN/control"
     fakeroot dpkg-deb --build -Zzstd -z9 "$root" "$out/kalamdb_${version}_$arch.deb" >/dev/null
     echo "$out/kalamdb_${version}_$arch.deb"
 }
 
-# copy_libraries DIRECTORY PROGRAM...: copies the programs' shared libraries, except glibc's, into the directory. Each
-# copy then loads its own dependencies from there.
-copy_libraries() {
-    local directory=$1 file
-    shift
-    ldd "$@" | awk '$3 ~ /^\// { print $3 }' | sort -u |
-        grep -vE '/lib(c|m|dl|rt|pthread|resolv|anl|util|nss_[a-z]+)\.so' | xargs cp -Lnt "$directory"
-    for file in "$directory"/*.so.*; do
+# install_bundle ROOT [FILE...]: installs the programs with all their libraries and licenses, for systems that provide
+# only glibc. The FILEs are the other files of this system that the caller bundles, whose licenses are included too.
+install_bundle() {
+    local root=$1 directory=$1/lib/kalamdb loaded libraries file
+    install_programs / "$root"
+
+    # libcurl is loaded when a remote storage is used, and librdkafka by the first Kafka connector.
+    mapfile -t loaded < <(ldconfig -p | awk '$1 ~ /^lib(curl\.so\.4|rdkafka\.so\.1)$/ && !seen[$1]++ { print $NF }')
+    [ ${#loaded[@]} -eq 2 ]
+    mapfile -t libraries < <(ldd "$root"/bin/{kalamdb-server,kalam} "$directory"/*.so "${loaded[@]}" |
+        awk '$3 ~ /^\// { print $3 }' | sort -u | grep -vE '/lib(c|m|dl|rt|pthread|resolv|anl|util|nss_[a-z]+)\.so')
+    cp -Lt "$directory" "${loaded[@]}" "${libraries[@]}"
+
+    # Each library loads its own dependencies from the same directory.
+    for file in "$directory"/*; do
         patchelf --set-rpath "\$ORIGIN" "$file"
     done
-}
+    patchelf --set-rpath "\$ORIGIN/../lib/kalamdb" "$root"/bin/{kalamdb-server,kalam}
 
-# install_bundle ROOT: installs the programs with all their libraries, for systems that provide only glibc.
-install_bundle() {
-    local curl kafka
-    install_programs / "$1"
-    curl=$(ldconfig -p | awk '/libcurl\.so\.4 / { print $NF; exit }') # loaded when a remote storage is used
-    kafka=$(ldconfig -p | awk '/librdkafka\.so\.1 / { print $NF; exit }') # loaded by the first Kafka connector
-    cp -L "$curl" "$kafka" "$1/lib/kalamdb/"
-    copy_libraries "$1/lib/kalamdb" "$1/bin/kalamdb-server" "$1/bin/kalam" "$1/lib/kalamdb/libduckdb.so" \
-        "$curl" "$kafka"
-    patchelf --set-rpath "\$ORIGIN/../lib/kalamdb" "$1/bin/kalamdb-server" "$1/bin/kalam"
+    install -Dm 644 LICENSE "$root/share/doc/kalamdb/copyright"
+    scripts/licenses.sh "$root/share/doc/kalamdb" "${loaded[@]}" "${libraries[@]}" "${@:2}"
 }
 
 pack() {
@@ -107,27 +118,30 @@ pack() {
 make_tar() {
     local name=kalamdb-$version-linux-$machine
     install_bundle "$work/$name"
-    cp LICENSE docs/server.toml.example deploy/package/completion.bash "$work/$name/"
-    pack -C "$work" -cf - "$name" | gzip -9n >"$out/$name.tar.gz"
+    cp LICENSE CHANGELOG.md docs/server.toml.example deploy/package/completion.bash "$work/$name/"
+    pack -C "$work" -cf - "$name" | gzip -n >"$out/$name.tar.gz"
     echo "$out/$name.tar.gz"
 }
 
-# Creates the image's root file system: programs, glibc, CA certificates, time zones, a user and writable directories.
+# make_rootfs [ROOT]: creates the image's root file system: programs, glibc, CA certificates, time zones, a user and
+# writable directories.
 make_rootfs() {
-    local root=$out/rootfs loader
+    local root=${1:-$out/rootfs} loader
     rm -rf "$root"
     mkdir -p "$root"/{data,secret,etc/ssl/certs,tmp,run,lib64}
-    install_bundle "$root/usr"
+    install_bundle "$root/usr" "/lib/$machine-linux-gnu/libc.so.6" /usr/share/zoneinfo/Etc/UTC \
+        /usr/share/ca-certificates/mozilla
     rm -r "${root:?}"/usr/{include,lib/pkgconfig,lib/libkalamdb.so*}
     loader=$(ldd /bin/true | awk '/ld-linux/ { print $1 }')
-    install -D "$loader" "$root$loader"
     mkdir -p "$root/usr/lib/$machine-linux-gnu"
     ln -s usr/lib "$root/lib"
+    install "$loader" "$root$loader"
     cp -L /lib/"$machine"-linux-gnu/lib{c,m,dl,rt,pthread,resolv}.so.? "$root/usr/lib/$machine-linux-gnu/"
     cp -r "/usr/lib/$machine-linux-gnu/gconv" "$root/usr/lib/$machine-linux-gnu/" # for COPY's ENCODING option
     mkdir -p "$root/usr/share/zoneinfo"
     cp -a /usr/share/zoneinfo/[[:upper:]]* "$root/usr/share/zoneinfo/"
-    cp /etc/ssl/certs/ca-certificates.crt "$root/etc/ssl/certs/"
+    # The build machine's own bundle may include the private authority of a proxy, which users must not trust.
+    awk 1 /usr/share/ca-certificates/mozilla/*.crt >"$root/etc/ssl/certs/ca-certificates.crt"
     printf 'root:x:0:0::/:/sbin/nologin\nkalamdb:x:10001:10001::/data:/sbin/nologin\n' >"$root/etc/passwd"
     printf 'root:x:0:\nkalamdb:x:10001:\n' >"$root/etc/group"
     printf '127.0.0.1 localhost\n::1 localhost\n' >"$root/etc/hosts"
@@ -157,8 +171,7 @@ add_healthcheck() {
 
 # Builds the last stage of deploy/docker/Dockerfile without a container engine, with the same files and settings.
 make_image() {
-    local image=$work/image:kalamdb name=$out/kalamdb-$version-image.tar line word settings=()
-    make_rootfs >/dev/null
+    local layout=$work/image:kalamdb name=$out/kalamdb-$version-$arch-image.tar line word settings=()
     while read -r word line; do
         case $word in
         USER) settings+=(--config.user "$line") ;;
@@ -168,20 +181,85 @@ make_image() {
         VOLUME) settings+=(--config.volume "$line") ;;
         STOPSIGNAL) settings+=(--config.stopsignal "$line") ;;
         ENTRYPOINT) settings+=(--config.entrypoint "$(tr -d '[]"' <<<"$line")") ;;
-        FROM | COPY | HEALTHCHECK) ;; # COPY corresponds to the layer that is inserted below
+        FROM | COPY | HEALTHCHECK) ;; # COPY corresponds to the layer that is added below
         *) echo "deploy/docker/Dockerfile: unsupported instruction $word" >&2 && return 1 ;;
         esac
     done < <(sed -n '/^FROM scratch/,$ { /^[A-Z]/p }' $dockerfile)
+    settings+=(--config.label "org.opencontainers.image.version=$version")
+    # GitHub's registry uses this label to connect the image to the repository.
+    [ -z "$homepage" ] || settings+=(--config.label "org.opencontainers.image.source=$homepage")
+
+    # tar sets the owners, so that they do not depend on the user who runs this script.
+    make_rootfs "$work/rootfs" >/dev/null
+    pack -C "$work/rootfs" -cf "$work/layer.tar" --anchored --exclude=./{data,secret,run} .
+    pack -C "$work/rootfs" -rf "$work/layer.tar" --owner=10001 --group=10001 ./{data,secret,run}
     umoci init --layout "$work/image"
-    umoci new --image "$image"
-    umoci insert --image "$image" "$out/rootfs" /
-    umoci config --image "$image" "${settings[@]}"
+    umoci new --image "$layout"
+    umoci raw add-layer --image "$layout" "$work/layer.tar"
+    umoci config --image "$layout" "${settings[@]}"
+
+    # The Compose files in a release use the first additional tag, and those in the source tree use the second.
     rm -f "$name"
-    # deploy/docker/compose.yml uses the tag "latest".
-    skopeo --insecure-policy copy --quiet --additional-tag kalamdb:latest \
-        "oci:$image" "docker-archive:$name:kalamdb:$version"
+    skopeo --insecure-policy copy --quiet --additional-tag "$image:$version" --additional-tag kalamdb:latest \
+        "oci:$layout" "docker-archive:$name:kalamdb:$version"
     add_healthcheck "$PWD/$name"
+    # The image has every library that another package has.
+    cp "$work/rootfs/usr/share/doc/kalamdb/libraries.tsv" "$out/kalamdb-$version-$arch-libraries.tsv"
     echo "$name"
+}
+
+# use_released_image FILE...: makes Compose files or Helm values refer to the image of this release.
+use_released_image() {
+    sed -i "s|image: kalamdb:latest|image: $image:$version|" "$@"
+}
+
+# Creates the same archive as `helm package`, because Debian does not have Helm.
+make_chart() {
+    local name=$out/kalamdb-$version-chart.tgz
+    cp -r deploy/helm/kalamdb "$work/"
+    cp LICENSE "$work/kalamdb/"
+    use_released_image "$work/kalamdb/values.yaml"
+    [ -z "$homepage" ] || echo "home: $homepage" >>"$work/kalamdb/Chart.yaml"
+    pack -C "$work" -cf - kalamdb | gzip -9n >"$name"
+    echo "$name"
+}
+
+make_compose() {
+    cp deploy/docker/compose*.yml "$out/"
+    use_released_image "$out"/compose*.yml
+    sed -i 's|deploy/docker/||' "$out"/compose*.yml
+    ls "$out"/compose*.yml
+}
+
+make_devcontainer() {
+    local name=$out/kalamdb-devcontainer.tar.gz url=${homepage:+$homepage/releases/download/v$version}
+    cp -r deploy/devcontainer "$work/.devcontainer"
+    sed -i "s|^ARG VERSION=|&$version|; s|^ARG RELEASE_URL=|&$url|" "$work/.devcontainer/Dockerfile"
+    pack -C "$work" -cf - .devcontainer | gzip -9n >"$name"
+    echo "$name"
+}
+
+# Copies the packages that the server serves at /sdk/.
+make_sdk() {
+    local file
+    for file in build/release/src/assets/sdk/*.{tgz,whl}; do
+        cp "$file" "$out/"
+        echo "$out/${file##*/}"
+    done
+}
+
+make_release() {
+    local out=build/dist format
+    [ -n "$homepage" ] || echo "The repository is not on GitHub, so the files contain no addresses." >&2
+    rm -rf "$out"
+    mkdir "$out"
+    for format in deb tar image chart compose devcontainer sdk; do
+        "make_$format"
+    done
+    # This file is written last, so it marks a complete release.
+    (cd "$out" && sha256sum -- *) >"$work/SHA256SUMS"
+    mv "$work/SHA256SUMS" "$out/"
+    echo "$out/SHA256SUMS"
 }
 
 [ $# -gt 0 ] || set -- deb tar image

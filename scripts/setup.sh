@@ -9,6 +9,7 @@
 #   build/deps/llhttp    llhttp, a static library from the same release
 #   build/deps/postgresql  PostgreSQL 15, if LIST includes "test" and the system has another version
 #   build/deps/regress   PostgreSQL 15's regression suite, if LIST includes "regress"
+#   build/deps/licenses  the licenses of DuckDB, its libraries and usearch, if LIST includes "package"
 #   build/deps/clients   the packages that test the Python SDK and the project template, if LIST includes "test"
 #   ui/node_modules      the console's build tools; a link into build/deps
 #   docs/node_modules    the generator of the documentation site, if LIST includes "docs"; a link into build/deps
@@ -104,6 +105,28 @@ install_usearch() {
     mv "$deps/usearch/libusearch.so.new" "$deps/usearch/libusearch.so"
     rm -rf "$new"
     mark_done usearch scripts/usearch/package-lock.json
+}
+
+# Extracts the licenses that the packages must include, and that the build does not otherwise need.
+install_licenses() {
+    local new=$deps/duckdb-source pins=(scripts/duckdb/source.txt scripts/usearch/package-lock.json)
+    local pip=("$new/bin/pip" --quiet --disable-pip-version-check)
+    is_done licenses "${pins[@]}" && [ -d "$deps/licenses/duckdb" ] && return
+    rm -rf "$new" "$deps/licenses"
+    npm_install scripts/usearch "$deps/licenses"
+
+    # pip runs the build backend of a source distribution to read its metadata. That needs no CMake.
+    python3 -m venv "$new"
+    retry "${pip[@]}" install --only-binary :all: --no-deps --requirement scripts/duckdb/source-tools.txt
+    retry env SKBUILD_WHEEL_CMAKE=false "${pip[@]}" download --no-binary duckdb --no-deps --no-build-isolation \
+        --requirement scripts/duckdb/source.txt --dest "$new"
+
+    # The excluded directories are not compiled into libduckdb.so.
+    mkdir "$deps/licenses/duckdb"
+    tar -xf "$new"/duckdb-*.tar.gz -C "$deps/licenses/duckdb" --no-same-owner --strip-components=3 \
+        --exclude={data,tools,tpch,snowball} --wildcards '*/external/duckdb/*LICENSE' '*/external/duckdb/*NOTICES'
+    rm -rf "$new"
+    mark_done licenses "${pins[@]}"
 }
 
 # download_debian DIRECTORY SOURCES COMMAND...: runs an apt-get command in DIRECTORY/apt, without modifying the system.
@@ -229,5 +252,6 @@ install_ui_packages
 case " $* " in *" test "*) install_root_packages npm ;; *) install_sdk_packages ;; esac
 case " $* " in *" test "*) scripts/setup-clients.sh python-sdk assistant-web ;; esac
 case " $* " in *" test "*) install_postgresql ;; esac
+case " $* " in *" package "*) install_licenses ;; esac
 case " $* " in *" docs "*) install_docs_packages ;; esac
 case " $* " in *" regress "*) install_regress ;; esac

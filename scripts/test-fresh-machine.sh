@@ -7,7 +7,6 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 [ "$(id -u)" -eq 0 ] || exec sudo env "DEBIAN=${DEBIAN:-12}" "$PWD/scripts/test-fresh-machine.sh" "$@"
 scripts/install-packages.sh scripts/packages-package.txt
-mkdir -p build/package
 # shellcheck source=scripts/machine.sh
 source scripts/machine.sh
 

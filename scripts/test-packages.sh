@@ -1,30 +1,104 @@
 #!/usr/bin/env bash
-# Tests the output of `make package` on new Debian 12 machines (scripts/machine.sh). The script needs root. It checks:
+# test-packages.sh [PART...]: tests the output of `make release`, in build/dist. The script needs root. The parts are:
 #
-#   - the Debian package: the service, the first login, an import of 500,000 rows, and a backup that is restored after
-#     the package has been removed and installed again;
-#   - the tarball, on a machine without the package;
-#   - the image archive: its digests, its size, and the time until the first query succeeds;
-#   - that none of them contains the path of this source tree.
+#   files          the checksums, and the name of the image in the chart and the Compose files
+#   deb            on a new Debian 12 machine (scripts/machine.sh): the service, the first login, an import of 500,000
+#                  rows, and a backup that is restored after the package has been removed and installed again
+#   tar            on a new Debian 13 machine that has only the tarball and Node: the README's example, and `kalam init`
+#   image          under Podman: the health check, a published port, and the data after a restart and a replacement
+#   devcontainer   under Podman: the build of its Dockerfile, `kalam init` and `kalam dev`
 #
+# No package may contain the path of this source tree, and each must have the licenses of its libraries.
 # scripts/test-pages.sh tests the commands in docs/operating on such machines.
 set -euo pipefail
 cd "$(dirname "$0")/.."
+
+# The script has its own mounts, because crun needs cgroup v2 in /sys/fs/cgroup, even if the host also uses v1.
+[ -n "${KL_OWN_MOUNTS:-}" ] || KL_OWN_MOUNTS=1 exec unshare --mount scripts/test-packages.sh "$@"
+if [ "$(stat --file-system --format %T /sys/fs/cgroup)" != cgroup2fs ]; then
+    umount --lazy /sys/fs/cgroup
+    mount -t cgroup2 cgroup2 /sys/fs/cgroup
+fi
+
 . scripts/machine.sh
+here=$PWD
+dist=build/dist
 report_ok() { printf '%s\n' "ok     $*"; }
 
-# has_no_path PATH...: fails if a file under these paths, relative to $machine, contains the path of the source tree.
+# Podman keeps its state in $work, and does not depend on systemd or on the host's firewall.
+engine() {
+    DISABLE_HC_SYSTEMD=true podman --root "$work/storage" --runroot "$runtime/storage" --tmpdir "$runtime/libpod" \
+        --storage-opt overlay.skip_mount_home=true --storage-driver overlay --runtime crun --cgroup-manager cgroupfs \
+        --events-backend none "$@"
+}
+runtime=$(mktemp -d -p /tmp) # Podman limits the length of this path
+# Podman's default limits may exceed those that this process is allowed to set.
+limits=(--ulimit "nofile=$(ulimit -Hn)" --ulimit nproc=4096)
+run_options=(--detach --cgroups disabled "${limits[@]}")
+downloads=
+
+remove_containers() {
+    [ ! -d "$work/storage" ] || engine rm --all --force --time 0 >/dev/null
+    [ -z "$downloads" ] || kill "$downloads" 2>/dev/null || true
+    downloads=
+}
+trap 'remove_containers; stop_machine; rm -rf "$work" "$runtime"' EXIT
+
+# eventually SECONDS COMMAND...: repeats a command until it succeeds. The last attempt prints its errors.
+eventually() {
+    local deadline=$((SECONDS + $1))
+    while [ $SECONDS -lt $deadline ]; do
+        "${@:2}" >/dev/null 2>&1 && return
+        sleep 0.2
+    done
+    "${@:2}"
+}
+
+# has_no_path ROOT PATH...: fails if a file under these paths, relative to ROOT, contains the path of the source tree.
 has_no_path() {
-    if (cd "$machine" && grep -rlF "$here" "$@"); then
+    if (cd "$1" && grep -rlF "$here" "${@:2}"); then
         echo "The files above contain the build path $here" >&2
         return 1
     fi
 }
-here=$PWD
 
-start_machine
-cp build/package/kalamdb_*.deb "$machine/root/kalamdb.deb"
-script_on_machine <<'END'
+# has_licenses DIRECTORY LIBRARY...: checks that a package lists these libraries and those that every package contains,
+# and that each listed library has a license.
+has_licenses() {
+    local name
+    for name in raft llhttp duckdb duckdb-icu duckdb-jemalloc usearch preact @codemirror/view "${@:2}"; do
+        grep -qP "^$name\t" "$1/libraries.tsv" || { echo "$1/libraries.tsv does not list $name" >&2 && return 1; }
+    done
+    while read -r name _; do
+        [ -n "$(find "$1/licenses/$name" -type f -size +0)" ] || { echo "$name has no license" >&2 && return 1; }
+    done < <(tail -n +2 "$1/libraries.tsv")
+}
+
+# install_node ROOT: installs the pinned Node and npm into ROOT/usr/local.
+install_node() {
+    cp -L build/deps/bin/node "$1/usr/local/bin/"
+    cp -rL build/deps/nodes/node_modules/npm "$1/usr/local/lib/"
+    ln -s ../lib/npm/bin/npm-cli.js "$1/usr/local/bin/npm"
+}
+
+test_files() {
+    local name names tags
+    (cd $dist && sha256sum --quiet --check SHA256SUMS)
+    diff <(ls -I SHA256SUMS $dist) <(awk '{ print $2 }' $dist/SHA256SUMS)
+
+    # The chart and the Compose files must name a tag that loading the archive creates.
+    tags=$(tar -xOf $dist/*-image.tar manifest.json)
+    names=$(tar -xOf $dist/*-chart.tgz kalamdb/values.yaml | cat - $dist/compose*.yml | grep -oP 'image: \K.*')
+    for name in $names; do
+        [[ $name != *:latest && $tags =~ [\"/]"$name"\" ]] || { echo "the image has no tag $name" >&2 && return 1; }
+    done
+    report_ok "the checksums match, and the chart and the Compose files use the released image"
+}
+
+test_deb() {
+    start_machine 12
+    cp $dist/kalamdb_*.deb "$machine/root/kalamdb.deb"
+    script_on_machine <<'END'
 install() { apt-get install -q ./kalamdb.deb >/dev/null 2>&1; }
 sums() { kalam --csv -c 'SELECT count(*), sum(price) FROM shop.items' | tail -n 1; }
 install
@@ -51,44 +125,132 @@ kalam -c "RESTORE DATABASE FROM '/var/backups/kalamdb/one'" >/dev/null
 [ "$(sums)" = "$before" ]
 echo 'ok     removing the package keeps the data, and a new installation restores the backup'
 END
-has_no_path usr/bin/kalam usr/bin/kalamdb-server usr/lib/kalamdb usr/share/doc/kalamdb
+    has_no_path "$machine" usr/bin/kalam usr/bin/kalamdb-server usr/lib/kalamdb usr/share/doc/kalamdb
+    has_licenses "$machine/usr/share/doc/kalamdb"
+}
 
-start_machine
-tar xzf build/package/kalamdb-*-linux-*.tar.gz -C "$machine/opt"
-script_on_machine <<'END'
-cd /opt/kalamdb-*
-bin/kalamdb-server --data /var/data >/dev/null 2>&1 &
-until curl -sf http://127.0.0.1:8080/health >/dev/null; do sleep 0.1; done
-bin/kalam -c 'SELECT a FROM (VALUES (1)) t(a) GROUP BY a' >/dev/null # loads DuckDB
-kill %1
-wait %1
-END
-has_no_path opt
-report_ok "the tarball runs on a machine without the package"
+# readme_block LANGUAGE: prints the first block of that language in the README.
+readme_block() {
+    awk -v fence='```'"$1" '$0 == fence { inside = 1; next } inside && /^```/ { exit } inside' README.md
+}
 
-start_machine
-archives=(build/package/kalamdb-*-image.tar)
-skopeo --insecure-policy copy --quiet "docker-archive:${archives[-1]}" "oci:$work/oci:kalamdb" # verifies the digests
-skopeo inspect --config --raw "docker-archive:${archives[-1]}" | grep -q '"Healthcheck"'
-umoci unpack --image "$work/oci:kalamdb" "$work/bundle"
-image=$work/bundle/rootfs
-megabytes=$(du -sm "$image" | cut -f1)
-[ "$megabytes" -lt 150 ]
-cp -a "$image" "$machine/srv/image"
-has_no_path srv/image
-settings="$(skopeo inspect --format '{{range .Env}}{{.}} {{end}}' "oci:$work/oci:kalamdb")"
-settings+=" KALAMDB_JWT_SECRET=$(openssl rand -hex 32)"
-took=$({ echo "export $settings" && cat <<'END'; } | script_on_machine
-mkdir /srv/image/proc # a container engine would mount /proc too
-mount -t proc proc /srv/image/proc
-inside=(/usr/sbin/chroot --userspec=10001:10001 /srv/image)
-start=$(date +%s%N)
-"${inside[@]}" /usr/bin/kalamdb-server >/dev/null 2>&1 &
-until "${inside[@]}" /usr/bin/kalam -c 'SELECT 1' >/dev/null 2>&1; do sleep 0.01; done
-echo $((($(date +%s%N) - start) / 1000000))
-"${inside[@]}" /usr/bin/kalam -c "SELECT now() AT TIME ZONE 'Asia/Calcutta'" >/dev/null
-kill %1
-wait %1
+test_tar() {
+    start_machine 13
+    tar xzf $dist/kalamdb-*-linux-*.tar.gz -C "$machine/opt"
+    install_node "$machine"
+    readme_block sql >"$machine/root/hello.sql"
+    readme_block ts >"$machine/root/hello.mjs"
+    { declare -f eventually && cat <<'END'; } | script_on_machine
+PATH=$(echo /opt/kalamdb-*/bin):$PATH
+kalamdb-server --data /var/data >/dev/null 2>&1 &
+server=$!
+eventually 60 kalam -c 'SELECT 1'
+kalam -c 'SELECT a FROM (VALUES (1)) t(a) GROUP BY a' >/dev/null # loads DuckDB
+
+curl -fsSO http://127.0.0.1:8080/sdk/client.tgz
+npm init -y >/dev/null && npm install --offline --silent ./client.tgz
+kalam -f hello.sql >/dev/null
+node hello.mjs >hello.out &
+eventually 60 grep Hello hello.out
+kill $! $server
+wait $server
+
+kalam init my-app >/dev/null
+cmp client.tgz my-app/vendor/client.tgz
+cd my-app
+kalam dev --test </dev/null | grep -q '"url"' # starts a server, and applies the project's migrations
 END
-)
-report_ok "the image is $megabytes MB, and its first query succeeds after $took ms"
+    cmp $dist/client.tgz "$machine/root/client.tgz"
+    has_no_path "$machine" opt
+    has_licenses "$machine"/opt/kalamdb-*/share/doc/kalamdb 'librocksdb[0-9.]+' 'libcurl4(t64)?' librdkafka1
+    report_ok "on Debian 13, the tarball runs the README's example and kalam init"
+}
+
+# start_server: starts the image as the container `db`, on the volume `data`, and waits for its health check.
+start_server() {
+    engine run "${run_options[@]}" --name db --network slirp4netns --publish 127.0.0.1::8080 --volume data:/data \
+        kalamdb:latest >/dev/null
+    eventually 60 engine healthcheck run db
+}
+
+# query_notes TOKEN: checks through the published port that the token is valid, and that its user's row exists.
+query_notes() {
+    curl -fsS "http://$(engine port db 8080)/v1/api/sql" -H "Authorization: Bearer $1" \
+        --json '{"sql": "SELECT body FROM app.notes"}' | grep -q persistent
+}
+
+test_image() {
+    local archive root megabytes token
+    archive=$(echo $dist/kalamdb-*-image.tar)
+    skopeo --insecure-policy copy --quiet "docker-archive:$archive" "oci:$work/oci:kalamdb" # verifies the digests
+    umoci unpack --image "$work/oci:kalamdb" "$work/bundle"
+    root=$work/bundle/rootfs
+    megabytes=$(du -sm "$root" | cut -f1)
+    [ "$megabytes" -lt 150 ]
+    has_no_path "$root" .
+    has_licenses "$root/usr/share/doc/kalamdb" 'librocksdb[0-9.]+' libc6 tzdata ca-certificates
+    report_ok "skopeo accepts the image, which has $megabytes MB"
+
+    engine load --quiet --input "$archive" >/dev/null
+    start_server
+    engine exec --interactive db kalam >/dev/null <<'END'
+CREATE NAMESPACE app;
+CREATE TABLE app.notes (id INT PRIMARY KEY, body TEXT) WITH (TYPE = 'USER');
+CREATE USER 'alice' WITH PASSWORD 'SecureKey123!';
+EXECUTE AS USER 'alice' (INSERT INTO app.notes VALUES (1, 'persistent'));
+SELECT now() AT TIME ZONE 'Asia/Calcutta';
+SELECT a FROM (VALUES (1)) t(a) GROUP BY a;
+END
+    engine exec db kalam export system.users /tmp/users.parquet >/dev/null # kalam loads DuckDB too
+    token=$(curl -fsS "http://$(engine port db 8080)/v1/api/auth/login" \
+        --json '{"user": "alice", "password": "SecureKey123!"}' | grep -oP '"access_token":"\K[^"]+')
+    query_notes "$token"
+
+    engine stop --time 90 db >/dev/null
+    [ "$(engine inspect --format '{{.State.ExitCode}}' db)" = 0 ]
+    engine start db >/dev/null
+    eventually 60 query_notes "$token"
+
+    # A new container has only the volume, as after an upgrade. The old one is killed.
+    engine rm --force --time 0 db >/dev/null
+    start_server
+    query_notes "$token"
+    report_ok "the image runs under Podman, and keeps its data and logins after a restart and in a new container"
+}
+
+# Builds the released Dockerfile without a registry. Debian 12 with Node replaces its base image, and a local web
+# server replaces the download address.
+test_devcontainer() {
+    local project=$work/project base=$work/base port
+    create_debian 12
+    cp -a "$debian" "$base"
+    install_node "$base"
+    chroot "$base" useradd --create-home --uid 1000 node
+    cp -r /usr/local/share/ca-certificates "$base/usr/local/share/" # a proxy may need them
+    chroot "$base" update-ca-certificates >/dev/null 2>&1
+    tar -C "$base" -c . | engine import --quiet - localhost/base >/dev/null
+
+    install -d -o 1000 "$project"
+    tar -xzf $dist/kalamdb-devcontainer.tar.gz -C "$project"
+    python3 -u -m http.server --bind 127.0.0.1 --directory $dist 0 >"$work/downloads" 2>/dev/null &
+    downloads=$!
+    eventually 60 grep port "$work/downloads"
+    port=$(grep -oP 'port \K\d+' "$work/downloads")
+    engine build --quiet --layers=false --isolation chroot "${limits[@]}" --from localhost/base --tag dev \
+        --build-arg "RELEASE_URL=http://127.0.0.1:$port" "$project/.devcontainer" >/dev/null
+
+    # An editor forwards ports by connecting to 127.0.0.1 inside the container.
+    engine run "${run_options[@]}" --name dev --network slirp4netns --user node --volume "$project:/app" \
+        --workdir /app --env={NODE_EXTRA_CA_CERTS,PIP_CERT}=/etc/ssl/certs/ca-certificates.crt \
+        dev sh -c 'kalam init && exec kalam dev' >/dev/null
+    eventually 600 engine exec dev curl -fsS http://127.0.0.1:{5173/,8000/openapi.json,8080/health} --fail-early ||
+        { engine logs dev >&2 && return 1; }
+    report_ok "the development container runs kalam init and kalam dev"
+}
+
+[ $# -gt 0 ] || set -- files deb tar image devcontainer
+for part in "$@"; do
+    "test_$part"
+    remove_containers
+    stop_machine
+done

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # test-pages.sh [PAGE...]: runs the commands in the pages of docs/operating, verbatim and in order. Each page gets a new
-# Debian 12 machine with KalamDB installed, except install.md, which installs it. Run it as root after `make package`.
+# Debian 12 machine with KalamDB installed, except install.md, which installs it. Run it as root after `make release`.
 #
 # A page is one shell session. Its ```sh blocks run unchanged, and its ```sql blocks run in `kalam`. A block must
 # succeed, unless a ```text block follows it. In that case, it must print that text, in which … matches any string.
@@ -81,7 +81,7 @@ fi
 failed=0
 for page in "$@"; do
     start_machine
-    cp build/package/kalamdb[_-]* "$machine/root/"
+    cp build/dist/* "$machine/root/"
     [ "$(basename "$page")" = install.md ] || on_machine sh -c 'apt-get install -q ./kalamdb_*.deb' >/dev/null 2>&1
     to_script "$page" >"$machine/root/.page"
     # Write to a file, because a server that the page starts would keep a pipe open.

@@ -64,6 +64,7 @@ function publish({ exports, bin, browser, ...rest }: Manifest): object {
   const main = exports['.']!;
   return {
     ...rest,
+    private: true, // prevents `npm publish`, because these names on the public registry belong to another project
     main: compiled(main, 'cjs'),
     module: compiled(main, 'esm'),
     types: compiled(main, 'cjs', 'd.ts'), // fallback for tools that do not support the `exports` field of package.json

@@ -135,7 +135,7 @@ const sections: [string, string, string[]][] = [
     'reference',
     ['http', 'http-auth', 'http-data', 'http-topics', 'http-health', 'websocket', 'messages'],
   ],
-  ['Internals', 'internals', ['architecture', 'threads', 'formats', 'recipes', 'adr/README']],
+  ['Internals', 'internals', ['architecture', 'threads', 'formats', 'recipes', 'release', 'adr/README']],
 ];
 
 export const sidebar = sections.map(([text, directory, names], i) => ({

@@ -58,6 +58,7 @@ files.set(
     `Summary: ${setting('description')}`,
     `License-Expression: ${setting('license')}`,
     'License-File: LICENSE',
+    'Classifier: Private :: Do Not Upload', // PyPI rejects the wheel, whose name there is not this project's
     `Requires-Python: ${setting('requires-python')}`,
     ...setting('dependencies').map((requirement) => `Requires-Dist: ${requirement}`),
   ),

@@ -2,4 +2,5 @@ apiVersion: v2
 name: kalamdb
 description: A replicated and optionally sharded KalamDB cluster
 version: 0.1.0
+appVersion: 0.1.0
 kubeVersion: ">=1.31.0-0"

@@ -1,0 +1,16 @@
+# Runs the checks and the tests for each change.
+name: CI
+on:
+  push:
+    branches: [main]
+  pull_request:
+permissions:
+  contents: read
+concurrency:
+  group: ci-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+jobs:
+  test:
+    uses: ./.github/workflows/debian.yml
+    with:
+      command: .ci/run
