@@ -71,10 +71,12 @@ void kl__goal_put(struct kl_engine *e, struct kl_batch *b, enum kl__goal goal);
 enum kl_rc kl__check_tag_remains(struct kl_engine *e, uint16_t group, struct kl_err *err);
 /* Fails if the shard belongs to a placement whose tag the target lacks. */
 enum kl_rc kl__check_move_target(struct kl_engine *e, uint16_t shard, uint16_t target, struct kl_err *err);
-/* Adds the records of a statement about tags or placements. The context is its struct kl__ddl. */
-kl__sharding_builder kl__change_tags;
 
 struct kl__ddl;
+/* Runs a statement about tags or placements (tag_statements.c). Blocks in the query pool. */
+enum kl_rc kl__change_tags(struct kl__ddl *d, struct kl_err *err);
+/* Searches a group for the data of users whose placement such a statement would change. */
+extern const struct kl__task_kind kl__check_prefixes_task;
 /* Runs a statement that moves shards or changes a group's state (move_statements.c). Blocks in the query pool. */
 void kl__move_statement_run(struct kl__ddl *d);
 

@@ -287,7 +287,7 @@ static enum kl_rc run_statement(struct kl__ddl *d, struct kl_err *err) {
         KL_TRY(save_audit_log(e, p, err));
     }
     if (p->action >= KL_CLUSTER_SET_TAG) {
-        return kl__sharding_change(e, kl__change_tags, d, err);
+        return kl__change_tags(d, err);
     }
     return p->action == KL_CLUSTER_MOVE_SHARD ? move_shard(d, p, err) : kl__sharding_change(e, change_groups, d, err);
 }

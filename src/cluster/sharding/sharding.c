@@ -238,6 +238,7 @@ const struct kl__module kl__sharding_module = {
         {.id = KL_META_REBALANCE}, {.id = KL_META_TAG_MAP}},
     .services = {&service, &kl__group_readers_service, &kl__user_rows_service, &kl__notify_service, &kl__gather_service,
         &kl__group_locks_service},
+    .tasks = {&kl__check_prefixes_task},
     .start = start,
     .stop_producers = stop_threads,
     .deinit = deinit,

@@ -153,13 +153,43 @@ test('the examples of the guide place users, and no statement violates the place
   assertOnlyIn(cluster, marker, [one]);
   assert.notDeepEqual(filesOf(storage, marker), []);
   assert.deepEqual(filesOf(String(cluster.config['storage.local_url']), marker), []);
+
+  await t.test('rows without an account keep their prefix', async () => {
+    // One user has a hot row in group 1, and the other an archived row in group 0.
+    await root.ok("CLUSTER ALTER PLACEMENT 'eu' ADD PREFIX 'hot:'");
+    const source = await Server.start();
+    await source.root().all(SCHEMA);
+    await (await source.createUser('cold:1')).ok("INSERT INTO a.t (id, v) VALUES (1, 'orphan')");
+    await flush(source.root(), 'a.t');
+    await (await source.createUser('hot:1')).ok("INSERT INTO a.t (id, v) VALUES (1, 'orphan')");
+    const backup = `${makeTempDir()}/all`;
+    await completes(source.root(), `BACKUP DATABASE TO '${backup}'`);
+    await source.stop();
+    await completes(root, `RESTORE TABLE a.t FROM '${backup}' INTO a.copy`);
+
+    await root.all(
+      "CLUSTER ALTER PLACEMENT 'eu' ADD PREFIX 'cold:2'; CLUSTER ALTER PLACEMENT 'eu' DROP PREFIX 'cold:2'",
+    );
+    for (const [id, change] of [
+      ['hot:1', "DROP PREFIX 'hot:'"],
+      ['cold:1', "ADD PREFIX 'cold:1'"],
+    ]) {
+      const sql = `CLUSTER ALTER PLACEMENT 'eu' ${change}`;
+      await rejects(root, sql, new RegExp(`user "${id}" has data but no account`));
+      await root.ok(`CREATE USER '${id}'`);
+      await until(root, `EXECUTE AS USER '${id}' (SELECT v FROM a.copy)`, [['orphan']]);
+      await root.ok(`DROP USER '${id}' IMMEDIATELY`);
+      await soon(() => root.ok(sql));
+    }
+  });
 });
 
 longTest(
   'an account cannot be created before its shard has arrived, and dropped accounts keep their prefix',
   async (t) => {
     const { zero, root, nodes } = await start(t, ['eu', 'us']);
-    await nodes[2].stop();
+    nodes[2].arm('move.ready:1+');
+    await nodes[2].restart();
     await root.ok("CLUSTER CREATE PLACEMENT 'us' SHARDS 1");
     await root.ok("CLUSTER ALTER PLACEMENT 'us' ADD PREFIX 'yank:'");
     await rejects(
@@ -167,7 +197,8 @@ longTest(
       "CREATE USER 'yank:1' WITH PASSWORD 'A-long-password-1' ROLE user",
       /not in a group with that tag/,
     );
-    await nodes[2].start();
+    nodes[2].arm('');
+    await nodes[2].restart();
     await untilArrived(root);
     const user = await zero.createUser('yank:1');
     await user.fail("CLUSTER DROP PLACEMENT 'us'", 'PERMISSION_DENIED');
@@ -260,6 +291,7 @@ longTest('lost shards are restored only within the tag, also after group 0 is re
   await rejects(root, 'CLUSTER REMOVE GROUP 1 FORCE', /needs an active group/);
   const three = await addTagged('eu');
   await soon(() => root.ok('CLUSTER REMOVE GROUP 1 FORCE'));
+  await rejects(root, "CLUSTER ALTER PLACEMENT 'eu' ADD PREFIX 'new:'", /while shards are lost/);
   await completes(root, `RESTORE SHARDS FROM '${backup}'`);
   await assertRows(root, ids, marker);
   assertOnlyIn(cluster, marker, [one, three]);
@@ -314,17 +346,20 @@ longTest('a restore from a bucket needs the placement, and stages no rows in oth
     CLUSTER ALTER PLACEMENT 'eu' ADD PREFIX 'acme:'; CLUSTER REBALANCE SHARDS`);
   await untilShares(root, [4, 3, 1]);
 
-  // Staged files exist only while the restore runs.
-  const staged = new Set<string>();
-  const watcher = setInterval(() => {
-    for (const node of [zero, one]) {
-      try {
-        filesOf(`${node.dataDir}/tmp`, marker).forEach((path) => staged.add(path));
-      } catch {} // A directory was removed while it was listed.
-    }
-  }, 1);
-  const message = await completes(root, restore).finally(() => clearInterval(watcher));
-  assert.deepEqual([...staged], []);
+  // Staged files exist only while the restore runs, so they are searched at each of its requests to the bucket.
+  const restoreAndWatch = async (target: Client, watched: Server[]) => {
+    const staged = new Set<string>();
+    store.gcs.onRequest = () => {
+      for (const node of watched) {
+        try {
+          filesOf(`${node.dataDir}/tmp`, marker).forEach((path) => staged.add(path));
+        } catch {} // A directory was removed while it was listed.
+      }
+    };
+    return { message: await completes(target, restore), staged: [...staged] };
+  };
+  const { message, staged } = await restoreAndWatch(root, [zero, one]);
+  assert.deepEqual(staged, []);
   assert.match(message, new RegExp(`omitted ${ids.length + 1} topic message`));
   await assertRows(root, ids, marker);
   await assertRows(root, ['acme:ann'], archived);
@@ -341,8 +376,10 @@ longTest('a restore from a bucket needs the placement, and stages no rows in oth
   await assertRows(root, ids, marker);
   assertOnlyIn(cluster, marker, [two]);
 
+  // A server without placements does stage the rows, which shows that the search would find them.
   const single = await Server.start({ config: CONFIG });
   t.after(() => single.stop());
-  await completes(single.root(), `RESTORE DATABASE FROM '${directory}'`);
+  await single.root().ok(bucket);
+  assert.notDeepEqual((await restoreAndWatch(single.root(), [single])).staged, []);
   await assertRows(single.root(), ids, marker);
 });

@@ -23,6 +23,7 @@ export class Gcs {
   readonly objects = new Map<string, Buffer>();
   tokensIssued = 0;
   revokeEvery = Infinity; // All tokens are revoked each time this many requests have been received.
+  onRequest?: () => void; // Called before each request is served.
   private requests = 0;
   private readonly uploads = new Map<string, Map<number, Buffer>>();
   // expiry time of each access token, in milliseconds since the epoch
@@ -58,6 +59,7 @@ export class Gcs {
     for await (const chunk of request) {
       chunks.push(chunk as Buffer);
     }
+    this.onRequest?.();
     try {
       const url = new URL(request.url!, this.url);
       this.serve(request, url, Buffer.concat(chunks), response);
