@@ -1,5 +1,7 @@
-/* The range of supported format versions. Until the first release, an incompatible change raises the baseline, so the
- * range has one version. Afterward, each release adds at most one, which is described here. */
+/* The range of supported format versions. A released version is frozen, and every later release must read it, so the
+ * baseline never rises. Each release adds at most one version, which is listed here, and its own tests/fixtures.
+ *
+ *     15   KalamDB 0.1.0 */
 #include "base/format.h"
 
 #include <stdatomic.h>

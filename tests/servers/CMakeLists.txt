@@ -28,3 +28,8 @@ set_target_properties(embedding-host PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${CMAKE
 add_executable(cipher-filter cipher_filter.c)
 target_link_libraries(cipher-filter PRIVATE kl_crypto)
 set_target_properties(cipher-filter PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/tests)
+
+# Lets tests/fixtures/generate.ts list the kinds of records in a store.
+add_executable(record-kinds record_kinds.c)
+target_link_libraries(record-kinds PRIVATE kl_kv)
+set_target_properties(record-kinds PROPERTIES RUNTIME_OUTPUT_DIRECTORY ${CMAKE_BINARY_DIR}/tests)

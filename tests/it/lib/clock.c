@@ -2,6 +2,7 @@
  * is a 64-bit integer in the memory-mapped file that KL_CLOCK names. */
 #define _GNU_SOURCE
 #include <fcntl.h>
+#include <pthread.h>
 #include <stdint.h>
 #include <stdlib.h>
 #include <sys/mman.h>
@@ -45,4 +46,18 @@ int gettimeofday(struct timeval *restrict ret, void *restrict zone) {
     clock_gettime(CLOCK_REALTIME, &now);
     *ret = (struct timeval){now.tv_sec, now.tv_nsec / 1000};
     return 0;
+}
+
+/* The kernel compares a deadline with the real time, so a thread whose clock is behind would spin instead of waiting. A
+ * deadline of the monotonic clock is recognized by its size. */
+int pthread_cond_timedwait(
+    pthread_cond_t *restrict c, pthread_mutex_t *restrict m, const struct timespec *restrict at) {
+    struct timespec real = *at;
+    if (at->tv_sec < 1000000000) {
+        return pthread_cond_clockwait(c, m, CLOCK_MONOTONIC, at);
+    }
+    if (offset != NULL && *offset < 0) {
+        real.tv_sec -= *offset;
+    }
+    return pthread_cond_clockwait(c, m, CLOCK_REALTIME, &real);
 }

@@ -1,0 +1,114 @@
+// Opens the data directories and restores the backups that each release has written. See tests/fixtures/README.md.
+import assert from 'node:assert/strict';
+import { execFileSync, spawnSync } from 'node:child_process';
+import { createHash } from 'node:crypto';
+import { readdirSync, readFileSync } from 'node:fs';
+import { join } from 'node:path';
+import { type TestContext, test } from 'node:test';
+import * as fixture from '../../fixtures/fixture.js';
+import { adjustableClock } from '../lib/clock.js';
+import { flushAll } from '../lib/cold.js';
+import { runJob } from '../lib/group_recovery.js';
+import { longTest } from '../lib/long.js';
+import { cleanEnv, makeStorageDir, Server, serverBinary } from '../lib/server.js';
+
+/** The contents that no fixture has, with the reasons. */
+const ABSENT: Record<string, string> = {
+  'record DIGEST': 'it is never stored',
+  'record ALL_USERS': 'it exists only while a write over all users runs',
+  'record CLEANUP': 'it exists only until the rows of a dropped table are removed',
+  'record DUE_RESCAN': 'it exists only until a table has been scanned for due work',
+  'record ERASED_ROWS': 'it exists only while an erasure runs',
+  'record RESTORED': 'it exists only while a restore runs',
+  'record TASK': 'it exists only while a job of several groups runs',
+  'record TASK_STATE': 'it exists only while a job of several groups runs',
+  'record WALK': 'it exists only while a scan of all users runs',
+};
+
+const clock = adjustableClock();
+const fixtures = readdirSync(fixture.FIXTURES, { recursive: true, encoding: 'utf8' })
+  .filter((path) => path.endsWith('.tar.gz'))
+  .sort()
+  .map((path) => {
+    const dir = makeStorageDir();
+    execFileSync('tar', ['-xzf', join(fixture.FIXTURES, path), '-C', dir, '--no-same-owner']);
+    return { path, dir, expected: JSON.parse(readFileSync(join(dir, 'expected.json'), 'utf8')) as fixture.Expected };
+  });
+const newest = Math.max(...fixtures.map(({ expected }) => expected.format));
+
+async function assertProbes(server: Server, { passwords }: fixture.Expected, probes: fixture.Probe[]): Promise<void> {
+  const clients = await fixture.logIn(server, passwords);
+  for (const probe of probes) {
+    await fixture.assertProbe(clients, probe);
+  }
+}
+
+/** Runs --check for each node, which reads the node's server.toml if it has been started. */
+function assertConsistent(dir: string, { groups, config }: fixture.Expected): void {
+  const key = config['encryption.master_key'];
+  for (let group = 0; group < Math.max(groups, 1); group++) {
+    const cwd = fixture.nodeDir(dir, group);
+    const env = cleanEnv(cwd, { ...clock.env, ...(key && { KALAMDB_MASTER_KEY: String(key) }) });
+    const { stdout, stderr } = spawnSync(serverBinary, ['--check', '--data', 'data'], { cwd, env, encoding: 'utf8' });
+    assert.match(stdout + stderr, /no problems/);
+  }
+}
+
+const killAfter = (t: TestContext, nodes: Server[]) =>
+  t.after(() => Promise.all(nodes.filter((node) => node.alive()).map((node) => node.kill())));
+
+test('the released fixtures are unchanged', () => {
+  assert.ok(fixture.released().length > 0);
+  for (const { path, sha256 } of fixture.released()) {
+    const content = readFileSync(join(fixture.FIXTURES, path));
+    assert.equal(createHash('sha256').update(content).digest('hex'), sha256, path);
+  }
+});
+
+test('the fixtures have every kind of object, record, type, table and index', () => {
+  const required = Object.entries({
+    object: fixture.scanSource('src/system/pg_catalog/objects.def', /^[A-Z]+\((\w+)/gm),
+    record: fixture.recordKinds(),
+    type: fixture.scanSource('api/types.def', /^KL_COLUMN_TYPE\((\w+)/gm),
+    table: fixture.scanSource('src/catalog/catalog.h', /^ +KL_TABLE_(\w+) = \d/gm),
+    index: fixture.scanSource('src/catalog/catalog.h', /^ +KL_INDEX_(?!BUILDING|READY)(\w+) = \d/gm),
+  }).flatMap(([kind, matches]) => {
+    assert.ok(matches.length >= 4, `too few kinds of ${kind} were found`);
+    return matches.map(([name]) => `${kind} ${name}`);
+  });
+  const contents = new Set(fixtures.flatMap(({ expected }) => expected.contents));
+  assert.deepEqual(required.filter((name) => !contents.has(name)).sort(), Object.keys(ABSENT).sort());
+});
+
+for (const { path, dir, expected } of fixtures) {
+  // A backup of several groups consists of ordinary backups, so `make test` omits it.
+  const declare = expected.groups > 0 ? longTest : test;
+  declare(`the backup of ${path} is restored with its log`, async (t: TestContext) => {
+    fixture.setTime(clock, expected.time);
+    const server = await Server.start({ dir: makeStorageDir(), config: expected.config, env: clock.env });
+    killAfter(t, [server]);
+    assert.equal(Number(readFileSync(join(server.dataDir, 'format'), 'utf8')), newest, 'a new format needs fixtures');
+    const keyring = expected.config['encryption.master_key'] ? `KEYRING '${dir}/keyring'` : '';
+    const job = await runJob(server.root(), `RESTORE DATABASE FROM '${dir}/${expected.backup}' TO LATEST ${keyring}`);
+    assert.equal(job.status, 'completed', JSON.stringify(job));
+    assert.doesNotMatch(String(job.message), /decrypt/);
+    await assertProbes(server, expected, [...expected.reads, ...expected.writes]);
+    await server.stop();
+  });
+
+  test(`the data directory of ${path} is consistent, has its contents, and accepts writes`, async (t) => {
+    fixture.setTime(clock, expected.time);
+    // The store of a killed cluster node lags behind its files until the node has replayed its Raft log.
+    if (expected.groups === 0) {
+      assertConsistent(dir, expected);
+    }
+    const nodes = await fixture.startNodes(dir, expected, { env: clock.env });
+    killAfter(t, nodes);
+    await assertProbes(nodes[0], expected, [...expected.localReads, ...expected.reads, ...expected.writes]);
+
+    // The new segments must fit with the old ones.
+    await flushAll(nodes[0].root(), ['f.types', 'f.docs']);
+    await Promise.all(nodes.map((node) => node.stop()));
+    assertConsistent(dir, expected);
+  });
+}
