@@ -54,8 +54,8 @@ export const SAMPLES: Record<string, Sample> = {
   },
   table: {
     create: [
-      `CREATE TABLE o.notes (id SERIAL PRIMARY KEY, body VARCHAR(20) NOT NULL, mood o.mood, parent INT, v EMBEDDING(2))
-        WITH (TYPE = 'USER', HISTORY = '1 day');
+      `CREATE TABLE o.notes (id SERIAL PRIMARY KEY, body VARCHAR(20) NOT NULL, mood o.mood, parent INT, v EMBEDDING(2),
+        size INT GENERATED ALWAYS AS (length(body)) STORED) WITH (TYPE = 'USER', HISTORY = '1 day');
       CREATE SHARED TABLE o.board (id INT PRIMARY KEY, author TEXT);
       CREATE TABLE o.typing (n INT) WITH (TYPE = 'STREAM', TTL_SECONDS = 60)`,
     ],
@@ -69,7 +69,7 @@ export const SAMPLES: Record<string, Sample> = {
     read: ["SELECT column_name, default_value FROM system.columns WHERE table_name = 'board'"],
   },
   generated: {
-    create: ['ALTER TABLE o.notes ADD size INT GENERATED ALWAYS AS (length(body)) STORED'],
+    create: [], // o.notes has the column, because a sharded cluster cannot add one
     read: [rejects('UPDATE o.notes SET size = 1 WHERE id = 1', /size/)],
   },
   check: {
