@@ -34,7 +34,7 @@ async function runSuite(s: ObjectStore, listsPages = false): Promise<void> {
     // Skip the pagination test, because the emulators need many seconds for a thousand objects.
     ...(!long && !listsPages && { KALAMDB_TEST_STORAGE_SKIP: 'lists_more_than_a_page' }),
   };
-  const done = await promisify(execFile)(join(build, 'tests/unit/unit'), ['blob/store'], {
+  const done = await promisify(execFile)(join(build, 'tests/unit/unit'), ['object_store/store'], {
     env,
     timeout: 300_000,
   }).catch((e: { stdout: string; stderr: string }) => assert.fail(`${e.stdout}\n${e.stderr}`));
