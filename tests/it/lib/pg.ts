@@ -1,10 +1,21 @@
 // Runs PostgreSQL as a reference for comparisons: a private instance of version 15 in a temporary directory.
 // The client connects over a Unix socket and uses only the simple query protocol.
-import { execFileSync, spawn, spawnSync, type ChildProcess } from 'node:child_process';
-import { chownSync, existsSync, mkdtempSync, readdirSync, readFileSync, rmSync } from 'node:fs';
+import { execFileSync, spawn, type ChildProcess, type SpawnSyncOptions } from 'node:child_process';
+import {
+  chownSync,
+  existsSync,
+  mkdirSync,
+  mkdtempSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  statSync,
+} from 'node:fs';
 import { createConnection, type Socket } from 'node:net';
-import { join } from 'node:path';
+import { dirname, join } from 'node:path';
 import { sleep } from './random.js';
+import { build } from './server.js';
 
 // KalamDB follows version 15. If the system has another one, scripts/setup.sh unpacks that version into build/deps.
 const PROGRAMS = 'lib/postgresql/15/bin';
@@ -140,6 +151,32 @@ function readError(body: Buffer): PgError {
   return { code: fields.get('C') ?? '', message: fields.get('M') ?? '' };
 }
 
+// Returns the path of the cached output of initdb, which is specific to the installed programs and to the user.
+function templateOf(bin: string): string {
+  const { size, mtimeMs } = statSync(join(bin, 'postgres'));
+  return join(build, 'tests/initdb', `${size}-${Math.floor(mtimeMs)}-${process.getuid!()}`);
+}
+
+// Creates the data directory `data`. Only the first call runs initdb, because a copy takes a tenth of its time.
+function createDataDirectory(data: string, bin: string, template: string, options: SpawnSyncOptions): void {
+  if (existsSync(template)) {
+    execFileSync('cp', ['-a', template, data]);
+    return;
+  }
+  const args = ['-A', 'trust', '-U', 'postgres', '-E', 'UTF8', '--locale=C', '--lc-ctype=C.UTF-8', '--no-sync'];
+  execFileSync(join(bin, 'initdb'), ['-D', data, ...args], { ...options, stdio: 'pipe' });
+
+  // The rename publishes a complete template. It fails if a concurrent job has published one first.
+  const staged = `${template}.${process.pid}`;
+  mkdirSync(dirname(template), { recursive: true });
+  execFileSync('cp', ['-aT', data, staged]);
+  try {
+    renameSync(staged, template);
+  } catch {
+    rmSync(staged, { recursive: true });
+  }
+}
+
 const instances = new Set<Postgres>();
 process.on('exit', () => instances.forEach((p) => p.discard()));
 
@@ -166,6 +203,7 @@ export class Postgres {
   // supports Unicode. Durability is disabled. `bin` is the directory of the programs.
   static async start(more: string[] = [], bin = pgBin): Promise<Postgres> {
     const runAs = process.getuid!() === 0 ? owner() : undefined;
+    const template = templateOf(bin);
     // The path must be short, because the length of a socket path is limited.
     const dir = mkdtempSync('/tmp/kalamdb-pg-');
     if (runAs !== undefined) {
@@ -178,14 +216,11 @@ export class Postgres {
     }
     const options = { ...runAs, cwd: dir, env: { PATH: process.env.PATH, HOME: dir, LC_ALL: 'C.UTF-8' } };
     const data = join(dir, 'data');
-    const made = spawnSync(
-      join(bin, 'initdb'),
-      ['-D', data, '-A', 'trust', '-U', 'postgres', '-E', 'UTF8', '--locale=C', '--lc-ctype=C.UTF-8', '--no-sync'],
-      { ...options, encoding: 'utf8' },
-    );
-    if (made.status !== 0) {
+    try {
+      createDataDirectory(data, bin, template, options);
+    } catch (e) {
       rmSync(dir, { recursive: true, force: true });
-      throw new Error(`initdb: ${made.stdout}${made.stderr}`);
+      throw e;
     }
     const settings = [
       'listen_addresses=',
