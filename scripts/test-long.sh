@@ -6,7 +6,7 @@ cd "$(dirname "$0")/.." || exit
 stages=(suite regress clients scenarios simulator models cluster fuzz fresh)
 
 stage_suite() {
-    scripts/test.sh --long sql/ it/ encrypted/ sdk/ ui/ unit/
+    scripts/test.sh --long sql/ it/ encrypted/ sdk/ ui/ unit/ sim/
 }
 stage_regress() {
     scripts/test-regress.sh

@@ -135,7 +135,7 @@ function movingJobs(bundles: string): Job[] {
 export const failedTests = (output: string): string[] =>
   [...(output.split('failing tests:')[1] ?? '').matchAll(/^✖ (.*?)(?: \([\d.]+ms\))?$/gm)].map(([, name]) => name);
 
-/** Returns the jobs of `make test`, or with `long` those of `make test-long`. `bundles` is the output of compile(). */
+/** Returns the jobs, with `long` including those that exist only in the long run. `bundles` is compile()'s output. */
 export function findJobs(build: string, bundles: string, long: boolean): Job[] {
   const suites = { it: 'tests/it', sdk: 'sdk/test', ui: 'ui/test' };
   const longSuites = long ? { long: 'tests/long', clients: 'tests/clients' } : {};

@@ -6,6 +6,7 @@ import { parseArgs } from 'node:util';
 import { compile } from './compile.js';
 import { failedTests, findJobs, type Job } from './jobs.js';
 import { runAll, runJob, type Outcome } from './queue.js';
+import { shorten } from './short.js';
 
 const DURATIONS = 'tests/runner/durations.json';
 const UNKNOWN_SECONDS = 10; // The assumed duration of a job that has not been recorded.
@@ -15,8 +16,10 @@ const SUMMARY_LINES = 8;
 
 const USAGE = `usage: scripts/test.sh [OPTION...] [PATTERN...]
 
-Runs the jobs whose names begin with one of the regular expressions, such as unit/sql or it/backup/basics$, or all jobs.
+Runs the jobs whose names begin with one of the regular expressions, such as unit/sql or it/backup/basics$.
+Without a pattern, it runs the tests of make test.
 
+  --short          leave out the tests in tests/long_only.txt, which is the default without a pattern and --long
   --long           add tests/long and tests/clients, use new seeds, and set KL_IT_SCALE to 10 unless it is set
   --share I/N      run only every Nth job that needs a server, beginning with the Ith
   --jobs N         run N jobs at once, instead of adapting to the load
@@ -27,6 +30,7 @@ Runs the jobs whose names begin with one of the regular expressions, such as uni
 const { values: options, positionals: patterns } = parseArgs({
   allowPositionals: true,
   options: {
+    short: { type: 'boolean', default: false },
     long: { type: 'boolean', default: false },
     share: { type: 'string', default: '1/1' },
     jobs: { type: 'string' },
@@ -119,7 +123,9 @@ if (options.help) {
 }
 const build = resolve(process.env.KALAMDB_BUILD ?? 'build/release');
 const bundles = join(build, 'tests/bundles');
-const jobs = selectJobs(findJobs(build, bundles, options.long));
+const found = findJobs(build, bundles, options.long);
+const isShort = options.short || (patterns.length === 0 && !options.long);
+const jobs = selectJobs(isShort ? shorten(found) : found);
 if (options.list) {
   console.log(jobs.map(({ name }) => name).join('\n'));
   process.exit(0);

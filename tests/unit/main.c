@@ -5,9 +5,14 @@
 #include "os/os.h"
 
 #include <glob.h>
+#include <setjmp.h>
+#include <stdarg.h>
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
+
+#include <cmocka.h>
 
 #define UNIT_FILE(name, function) int function(int argc, char **argv);
 #include FILES_DEF
@@ -39,6 +44,9 @@ static void remove_temporary_files(void) {
 }
 
 int main(int argc, char **argv) {
+    /* The runner sets this variable for `make test`. The cmocka of Debian 12 does not read it. */
+    cmocka_set_skip_filter(getenv("CMOCKA_SKIP_FILTER"));
+
     size_t n_files = sizeof files / sizeof files[0];
     for (int arg = 0; arg < argc && arg < 2; arg++) {
         for (size_t i = 0; i < n_files; i++) {
