@@ -79,7 +79,7 @@ enum kl_rc kl__state_decode(struct kl_slice key, struct kl_slice value, struct k
     return KL_OK;
 }
 
-/* Reads the state record of a shard. *ret is zeroed if the shard has never committed. */
+/* Reads the state record of a shard. *ret is zeroed if there is none. */
 static enum kl_rc read_state(
     struct kl_kv *s, struct kl_snapshot *snap, uint16_t shard, struct kl__state *ret, struct kl_err *err) {
     char key[3];

@@ -4,9 +4,10 @@
  * crash. A synced commit returns after fdatasync of the log. RocksDB syncs every log file that has unsynced bytes, so
  * this also holds if a memtable switch opens a new log file in between.
  *
- * After a failed commit, the contents of the disk are unknown, because the kernel may drop dirty pages when fsync
- * fails. The store therefore rejects all further writes until the process restarts and recovers from the log. Reads
- * continue to work. To avoid such a failure on a full disk, disk_space.c rejects writes before the disk fills up.
+ * After a commit fails with an error other than KL_E_DISK_FULL, the contents of the disk are unknown, because the
+ * kernel may drop dirty pages when fsync fails. The store therefore rejects all further writes until the process
+ * restarts and recovers from the log. Reads continue to work. To avoid such a failure on a full disk, disk_space.c
+ * rejects writes before the disk fills up.
  *
  * The store of a cluster node has no log (`no_log`). commit/README.md explains the durability of a standalone server,
  * and raft/README.md that of a cluster. The functions can be called from any thread. */
@@ -220,8 +221,8 @@ static enum kl_rc commit_bulks(struct kl_kv *s, struct kl_batch *const *batches,
         }
     }
 
-    /* The store now has all of the commit or none of it. After any other error, readers stay on the earlier snapshot
-     * until the restart. */
+    /* With these results, the store has all of the commit or none of it. After any other error it may have a part, so
+     * the writes are not published. */
     if (rc == KL_OK || rc == KL_E_DISK_FULL) {
         kl_kv__publish_writes(s);
     }
@@ -273,7 +274,7 @@ enum kl_rc kl_kv_commit(struct kl_kv *s, struct kl_batch *const *batches, size_t
     if (large) {
         rc = commit_bulks(s, batches, n, err);
     } else {
-        /* Ordinary commits exclude only large ones. RocksDB orders them, and lets concurrent ones share a sync. */
+        /* Ordinary commits do not exclude each other. RocksDB orders them, and lets concurrent ones share a sync. */
         pthread_rwlock_rdlock(&s->commits);
         rc = commit(s, batches, n, sync, err);
         pthread_rwlock_unlock(&s->commits);

@@ -10,7 +10,8 @@
  *   - the snapshot of a load expires                         interrupt_load
  *   - a commit changes the policy sets                       KL_LIVE__SETS_CHANGED, from policies.c
  *   - the policies take too long for a changed row           KL_LIVE__LOST, from match_changes.c
- *   - the user has used up a quota of writer time            KL_LIVE__LOST, from match_changes.c
+ *   - its lane has used up its share of writer time          KL_LIVE__LOST, from match_changes.c
+ *   - a commit is too large to be matched row by row         KL_LIVE__LOST, from match_changes.c
  *   - the table is altered                                   kl_live__sub_table_altered
  *
  * To catch up, a subscription acquires a load slot on its event loop, requests a sync point from the writer thread, and
@@ -118,7 +119,7 @@ void kl_live__sub_fall_behind(struct kl_live__sub *s, int64_t seq) {
 }
 
 void kl_live__sub_deliver(struct kl_live__sub *s, struct kl_frame *f, int64_t seq) {
-    /* A subscription that is BEHIND ignores the change, because the snapshot of its next sync point includes it. */
+    /* A subscription that is BEHIND ignores the change, because its next load reads the rows from storage. */
     if (s->state == KL_LIVE__LOADING) {
         kl_live__load_buffer(s->load, f);
     } else if (s->state == KL_LIVE__LIVE && kl_live__output_is_full(s->client, kl_frame_json(f).len)) {

@@ -108,8 +108,7 @@ static enum kl_rc needs_resync(struct kl_live__load *ld, bool *ret) {
     struct kl_slice user = kl_live__query_user(ld->group->query);
     *ret = true;
 
-    /* A cursor above the snapshot's highest _seq comes from a different history of the data, for example from before a
-     * restore. */
+    /* A cursor above `upto` may come from a different history of the data, for example from before a restore. */
     if (t->type == KL_TABLE_STREAM || ld->from > ld->upto) {
         return KL_OK;
     }
@@ -120,7 +119,7 @@ static enum kl_rc needs_resync(struct kl_live__load *ld, bool *ret) {
         return KL_OK;
     }
 
-    /* The horizon is raised before any tombstone below it is removed, and it is read here after the snapshot was taken.
+    /* A tombstone is removed only after the horizon has reached it, and the horizon is read after taking the snapshot.
      * If the cursor is not below it, the snapshot therefore has every tombstone after the cursor. */
     if (ld->from < kl_engine_gc_horizon(ld->live->engine, t, user)) {
         return KL_OK;

@@ -110,7 +110,7 @@ void kl__node_compact(struct kl_raft *c, int64_t now_ms) {
     }
 
     /* The store has no write-ahead log, so a crash takes it back to its last flush. The limit is therefore the durable
-     * index, and not the applied one: the entries between them are on this node's disk only in the log. */
+     * index, and not the applied one: the entries between them may be on this node's disk only in the log. */
     uint64_t durable = atomic_load(&c->shared.durable);
     uint64_t first = KL_MIN(durable, c->compaction.needed);
     if (first <= c->compaction.log_first || !kl__core_base(c->core, durable, &base)) {

@@ -5,8 +5,8 @@
  *     log thread       receives appends and votes (raft_log.c); reports completed syncs
  *
  * The writer proposes one entry at a time and receives its result directly. All other entries arrive through
- * `committed`, with at most 64 MB delivered but not yet applied. If a commit takes longer than commit_timeout_ms, the
- * engine acts as a follower until the entry's outcome is known.
+ * `committed`, which pauses once 64 MB are delivered but not applied. If a commit takes longer than commit_timeout_ms,
+ * the engine acts as a follower until the entry's outcome is known.
  *
  * open.c starts the thread, and bootstrap.c creates the core of a new member. README.md explains why an acknowledged
  * commit survives crashes. */
@@ -36,8 +36,7 @@ static struct kl__sent_commit *find_sent_commit(struct kl_raft *c, uint64_t memb
         }
     }
 
-    /* Former members can fill the array. Overwriting a record is harmless, because its loss only causes an extra
-     * heartbeat. */
+    /* Former members can fill the array. Overwriting a record is safe, because it only causes extra heartbeats. */
     size_t i = c->commit.n_sent < KL_LEN(c->commit.sent) ? c->commit.n_sent++ : 0;
     c->commit.sent[i] = (struct kl__sent_commit){member, 0};
     return &c->commit.sent[i];

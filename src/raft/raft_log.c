@@ -268,7 +268,7 @@ static bool reserve_space(struct kl__raft_log *l, size_t bytes, size_t spare) {
 static void put_entries(struct kl__raft_log *l, const struct job *j) {
     uint64_t index = j->entries[0]->shown.at.index;
 
-    /* Entries are replaced by appending a record, so a crash cannot damage records that were already synced. */
+    /* Entries are replaced by appending a record, so records that were already synced are not overwritten. */
     if (index <= l->last) {
         put(l, (struct kl__record){.kind = KL__RECORD_TRUNCATE, .index = index, .commit = j->commit});
         pthread_mutex_lock(&l->lock);
@@ -550,8 +550,8 @@ unsigned kl__raft_log_read(struct kl__raft_log *l, uint64_t index, struct kl__en
         return 0;
     }
 
-    /* The file is read without the lock. If compaction deletes or recycles it meanwhile, open() or the checksums fail,
-     * and fewer entries are returned. */
+    /* The file is read without the lock. If compaction deletes or recycles it meanwhile, open() or the checksums may
+     * fail, and fewer entries are then returned. */
     uint32_t segment = (uint32_t)(x.from >> 32);
     kl_autofree char *path = kl__segment_path(l->dir, segment), *bytes = kl_xmalloc(x.to - x.from);
     int fd = open(path, O_RDONLY | O_CLOEXEC);

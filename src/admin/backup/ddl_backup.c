@@ -161,7 +161,7 @@ static enum kl_rc check_source(struct kl_engine *e, const struct kl_backup_rules
     }
     listing_end(&l);
 
-    /* Report a corrupt backup as KL_E_EXEC, because KL_E_CORRUPT is reserved for the server's own data. */
+    /* Report a corrupt backup as KL_E_EXEC, so that it is not mistaken for corruption of the server's own data. */
     if (rc == KL_E_CORRUPT) {
         rc = err->rc = KL_E_EXEC;
     }

@@ -185,7 +185,7 @@ static enum kl_rc apply_op(struct follow *f, const struct kl_op *op, struct kl_e
             "the log contains a row or segment of table %u without a valid sequence number", f->entry.id);
     }
 
-    /* Every operation is stored as it is. The rest of this function affects only state in memory. */
+    /* Every operation is stored as it is. The rest of this function adds nothing to the batch. */
     KL_TRY(kl_entry_apply(&f->entry, op, f->batch, err));
     kl__repair_collect(&f->files, &f->entry, op);
 

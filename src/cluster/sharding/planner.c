@@ -248,8 +248,9 @@ static bool plan_class(
         return true;
     }
 
-    /* The source is the available group with the largest excess, and the target is the one furthest below its quota. A
-     * group that should give up shards counts as remaining work even while it is unavailable. */
+    /* The source has the largest excess among the available groups that should give up shards, and the target is the
+     * available group furthest below its quota. A group that should give up shards counts as remaining work even while
+     * it is unavailable. */
     struct share shares[KL_RAFT_GROUPS_MAX];
     bool has_work = compute_shares(e, placement, is_eligible, shares);
     int source = -1, target = -1;
