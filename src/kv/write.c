@@ -198,10 +198,9 @@ static enum kl_rc commit(struct kl_kv *s, struct kl_batch *const *batches, size_
 }
 
 /* Commits batches that include a large commit (one that ingests table files). The write blocks all other commits, and
- * becomes visible only when it is complete. After a failure that may have applied part of it, all of it stays
- * hidden. */
+ * becomes visible only when it is complete. After a failure that may have applied part of it, all of it stays hidden.
+ * The caller holds the commits lock exclusively. */
 static enum kl_rc commit_bulks(struct kl_kv *s, struct kl_batch *const *batches, size_t n, struct kl_err *err) {
-    pthread_rwlock_wrlock(&s->commits);
     kl_kv__hide_writes(s);
 
     /* This write is the commit point. It is synced regardless of the durability setting, because a crash must not
@@ -226,7 +225,6 @@ static enum kl_rc commit_bulks(struct kl_kv *s, struct kl_batch *const *batches,
     if (rc == KL_OK || rc == KL_E_DISK_FULL) {
         kl_kv__publish_writes(s);
     }
-    pthread_rwlock_unlock(&s->commits);
     return rc;
 }
 
@@ -260,7 +258,6 @@ static void notify_watches(struct kl_kv *s, struct kl_batch *const *batches, siz
 
 enum kl_rc kl_kv_commit(struct kl_kv *s, struct kl_batch *const *batches, size_t n, bool sync, struct kl_err *err) {
     bool large = false;
-    KL_TRY(kl_kv__check_not_failed(s, err));
     kl_kv__disable_counters();
     for (size_t i = 0; i < n; i++) {
         large |= kl_batch__bulk(batches[i]) != NULL;
@@ -270,22 +267,28 @@ enum kl_rc kl_kv_commit(struct kl_kv *s, struct kl_batch *const *batches, size_t
      * snapshot already shows as changed (recent.h). */
     struct kl_kv__commit recorded;
     kl_kv__commit_begin(s, batches, n, &recorded);
-    enum kl_rc rc;
-    if (large) {
-        rc = commit_bulks(s, batches, n, err);
-    } else {
-        /* Ordinary commits do not exclude each other. RocksDB orders them, and lets concurrent ones share a sync. */
-        pthread_rwlock_rdlock(&s->commits);
-        rc = commit(s, batches, n, sync, err);
-        pthread_rwlock_unlock(&s->commits);
-    }
-    kl_kv__commit_end(s, &recorded, rc == KL_OK);
 
-    /* Only KL_E_DISK_FULL guarantees that nothing was written. */
+    /* Ordinary commits do not exclude each other. RocksDB orders them, and lets concurrent ones share a sync. */
+    if (large) {
+        pthread_rwlock_wrlock(&s->commits);
+    } else {
+        pthread_rwlock_rdlock(&s->commits);
+    }
+
+    /* A failure is checked and recorded under the lock, so that no commit follows part of a large one. Only
+     * KL_E_DISK_FULL guarantees that nothing was written. */
+    enum kl_rc rc = kl_kv__check_not_failed(s, err);
+    if (rc == KL_OK) {
+        rc = large ? commit_bulks(s, batches, n, err) : commit(s, batches, n, sync, err);
+    }
+    if (rc != KL_OK && rc != KL_E_DISK_FULL) {
+        mark_failed(s);
+    }
+    pthread_rwlock_unlock(&s->commits);
+
+    kl_kv__commit_end(s, &recorded, rc == KL_OK);
     if (rc == KL_OK) {
         notify_watches(s, batches, n);
-    } else if (rc != KL_E_DISK_FULL) {
-        mark_failed(s);
     }
     return rc;
 }
