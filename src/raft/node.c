@@ -36,8 +36,11 @@ static struct kl__sent_commit *find_sent_commit(struct kl_raft *c, uint64_t memb
         }
     }
 
-    /* Former members can fill the array. Overwriting a record is safe, because it only causes extra heartbeats. */
-    size_t i = c->commit.n_sent < KL_LEN(c->commit.sent) ? c->commit.n_sent++ : 0;
+    /* Former members can fill the array. Discarding all records only causes one extra heartbeat for each member. */
+    if (c->commit.n_sent == KL_LEN(c->commit.sent)) {
+        c->commit.n_sent = 0;
+    }
+    size_t i = c->commit.n_sent++;
     c->commit.sent[i] = (struct kl__sent_commit){member, 0};
     return &c->commit.sent[i];
 }
