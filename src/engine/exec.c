@@ -1,12 +1,12 @@
 /* Drives a request: runs its statements in order, and dispatches each one to the component that executes it.
  *
- * A statement that completes immediately runs here, on the request's event loop. Any other statement is handed to a
- * subdirectory's code together with the run (request/run.h). That code returns control through r->resume, which is
+ * A statement that completes immediately runs here, on the request's event loop. Any other statement is handed to
+ * another component together with the run (request/run.h). That component returns control through r->resume, which is
  * next_statement.
  *
  * A request passes through these functions, which appear below roughly in reverse order:
  *
- *   kl_engine_resume   in a cluster, waits until this node has caught up (the read barrier)
+ *   kl_engine_resume   in a cluster, waits for the read barrier unless the request may skip it
  *   begin_request      attaches the request's open transaction, and checks its limits
  *   prepare_request    splits and binds the statements (request/bind.c)
  *   begin_statements   checks that this Raft group can run them
@@ -667,8 +667,7 @@ static void next_statement(struct kl__run *r) {
         return;
     }
 
-    /* A statement with a stale plan has had no effect, so it can run again. If the retries run out, kl__run_fail
-     * reports a conflict. */
+    /* If the retries for a stale plan run out, kl__run_fail reports a conflict. */
     if (r->rc == KL_E_STALE_PLAN && r->retries < KL__STALE_RETRIES) {
         r->retries++;
         r->binding = (struct kl_sql_budget){.cpu_ns = KL__TURN_NS};

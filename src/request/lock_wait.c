@@ -1,5 +1,5 @@
-/* Suspends a request until a lock (writer/locks.h) is granted to it. The request waits on its event loop and
- * occupies no thread.
+/* Suspends a request until a lock (writer/locks.h) is granted to it. The request waits on its event loop, without
+ * blocking it.
  *
  * Two tasks continue the wait: `granted`, which the lock manager posts from any thread, and a timer. Both run on the
  * request's loop, and each withdraws the other before it calls check_wait, so the request continues exactly once. */

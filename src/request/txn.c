@@ -1,8 +1,8 @@
 /* Transactions that run from BEGIN to COMMIT or ROLLBACK within one request.
  *
- * A transaction is serializable in every stage: it could have run alone at the time of its commit. None of its effects
- * is visible, published or acknowledged before then. Its results are buffered (results.c), because it may have to run
- * again.
+ * Unless it runs at READ COMMITTED, a transaction is serializable in every stage. None of its rows is visible,
+ * published or acknowledged before its commit. If it writes, its results are buffered (results.c), because it may have
+ * to run again.
  *
  *   SHORT        Key lookups and small writes run in order on the writer that owns their shards, as one command over
  *                the store and the pending batch, so no other write can intervene. Reads are limited to

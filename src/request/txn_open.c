@@ -65,7 +65,7 @@ void kl__open_start(struct kl__run *r) {
 void kl__open_start_whole(struct kl__run *r) {
     r->rc = kl__open_begin(r->engine, &r->request->session, false, &r->open, r->err);
     if (r->rc == KL_OK) {
-        /* The first statement starts again inside the transaction. That counts as a retry, and is not audited. */
+        /* The first statement starts again inside the transaction. Retries are not audited, so it is audited here. */
         size_t n_parts = KL_MAX(r->stmts[0].n_steps, 1u);
         for (size_t i = 0; i < n_parts && r->retries == 0; i++) {
             kl__run_audit(r, &r->stmts[i]);

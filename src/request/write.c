@@ -310,8 +310,8 @@ static void prepare_stream_write(struct kl__run *r) {
         rc = choose_stream_rows(r, &g, &ev);
     }
 
-    /* Only the results of the subqueries go to the writer. The rest is released before the post, after which this
-     * thread may not use the run. */
+    /* The results of the subqueries and of the filter go to the writer. The rest is released before the post, after
+     * which this thread may not use the run. */
     r->write.sets = kl_sets_ref(g.subqueries.sets);
     kl_policy_state_deinit(&g);
     kl_expr__sets_free(in_lists);
@@ -353,7 +353,7 @@ static void write_done(struct kl_task *t) {
         return;
     }
 
-    /* The writer has rolled a failed command back, so the write can run again from the start. */
+    /* A command that needs a lock or is too slow has been rolled back, so the write can run again from the start. */
     if (r->rc == KL_E_LOCKED) {
         kl__run_wait_for_lock(r, repost_after_wait);
         return;

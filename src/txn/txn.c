@@ -126,8 +126,8 @@ enum kl_rc kl__workspace_begin(struct kl__workspace *ws, struct kl_err *err) {
     KL_ASSERT(ws->snap == NULL);
     bool first = ws->cat == NULL;
 
-    /* The version is read before the snapshot is taken, and the catalog is acquired after it. If the two differ, the
-     * catalog may be newer than the snapshot. */
+    /* The version is read before the snapshot is taken, and the catalog is acquired after it. If the catalog has
+     * another version, it may be newer than the snapshot. */
     uint64_t version = kl_catalog_version(ws->engine->options.catalog);
     struct kl_snapshot *snap = kl_snapshot_take(ws->engine->options.store);
     enum kl_rc rc = first ? KL_OK : move_to(ws, snap, err);

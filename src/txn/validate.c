@@ -8,7 +8,7 @@
  *   a row whose first or previous version the transaction replaced         always
  *   a row whose first or previous version the transaction locked           unless FOR KEY SHARE allows the change
  *   a live row with a primary key or unique value the transaction wrote    always
- *   a different value for a key in the read set                            always
+ *   a different value for a key in the read set                            unless is_late_entry allows it
  *   a child row, or the removal of a parent row                            if it leaves an orphan (foreign_keys.c)
  *   a row of a table that a policy has read                                if the policy can tell (policy_reads.c)
  *   a tombstone horizon beyond the last validation                         always, as deletions may have been missed
@@ -16,7 +16,7 @@
  * README.md explains why these rules give the documented isolation. Usually screen.c proves from memory that no rule
  * can apply, and the rows are not read.
  *
- * tests/unit/engine/test_workspace.c has a case for each rule, which fails if that rule is removed. */
+ * tests/unit/engine/test_workspace.c tests the rules for replaced rows, written keys and the tombstone horizon. */
 #include "txn/validate.h"
 
 #include "base/self_check.h"

@@ -618,7 +618,7 @@ static enum kl_rc run_stages(struct run *r, struct kl_err *err) {
     r->matches = (struct kl_source){.next = next_for_stage, .close = close_filled};
     enum kl_rc rc = add_stages(stages, &in, err);
 
-    /* The first run has applied the filter. The second must not narrow the table's scan by its sort keys, because the
+    /* The first run applies the filter. The second must not narrow the table's scan by its sort keys, because the
      * stages need all matching rows. */
     struct kl_select_limits limits = *r->limits;
     struct run after = *r;

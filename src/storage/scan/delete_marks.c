@@ -1,13 +1,14 @@
 /* Delete markers for row versions that are replaced or deleted while they are in a segment or being flushed into one.
  *
  * Segment files are immutable. A commit that removes a version in a segment's range writes a marker to the KL_CF_DEAD
- * column family, and scans skip marked versions. Everything here runs on the shard's writer thread, except for looking
- * up a marker in a snapshot.
+ * column family, and scans skip marked versions. A marker is written to a writer thread's batch, or to the private
+ * batch of a transaction.
  *
  * While a flush is writing its file, the watermark does not yet cover the rows in that file. The flush therefore
- * registers its upper bound here, and kl__flush_watermark returns the higher of the two. A statement uses it when it
- * removes a version (kl__dml_remove_version). A transaction uses it again when it commits (txn/commit.c), because a
- * flush may have begun since its snapshot. The registration is only in memory, because a crash also ends the flush. */
+ * registers its upper bound here, and kl__flush_watermark returns the higher of the two. A statement on the writer
+ * thread uses it when it removes a version (kl__dml_remove_version). A workspace cannot see the registration, so its
+ * commit adds the missing markers (txn/commit.c). The registration is only in memory, because a crash also ends the
+ * flush. */
 #include "storage/scan/tiers.h"
 
 #include <stdlib.h>

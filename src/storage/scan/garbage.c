@@ -1,7 +1,7 @@
 /* Garbage collection of files that no segment references. The commit that removes a segment writes a garbage record for
  * its file, and the file is deleted once no snapshot can read it. A new file also gets a garbage record before it is
- * written, and the commit that references the file deletes that record. As a result, readers never find a file missing,
- * and a crash leaves no orphaned files.
+ * moved to its storage, and the commit that references the file deletes that record. As a result, readers never find a
+ * file missing, and a crash leaves no orphaned files.
  *
  * A sweep (clear_garbage) lists the garbage records, and then notes the store's position. Every snapshot from that
  * position on includes the commits that wrote those records, so it has no segment record for the files. The sweep

@@ -40,7 +40,7 @@ void kl__release_disk_reserve(struct kl_engine *e) {
 }
 
 enum kl_rc kl__replicate(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err) {
-    /* In a cluster, only this thread changes the shard map, so the fence stays valid until the entry is appended. */
+    /* In a cluster, only this thread applies shard map records, so no shard can move before the entry is appended. */
     for (size_t i = 0; kl__is_sharded(e) && i < n; i++) {
         KL_TRY(kl__fence_batch(e, commits[i].batch, 0, err));
     }

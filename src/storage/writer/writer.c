@@ -8,10 +8,10 @@
  *                  that command
  *   kl_shard_call  a barrier; pending commands are committed first, so it sees exactly the acknowledged writes
  *
- * A response is sent only by finish_commands, at the end of flush_batch, and so only after kl__commit (replicate.c) has
- * made the batch as durable as storage.durability requires. Until then the batch exists only in memory: a crash loses
- * all of it, and no client was told otherwise. Commands of one batch can read each other's writes, which fail_durable
- * accounts for if the commit fails.
+ * A command is finished at the end of flush_batch (finish_commands) or later (kl__cmd_release). A write is therefore
+ * acknowledged only after its batch is as durable as storage.durability requires (replicate.c). An earlier crash
+ * preserves either all of the batch or none of it. Commands of one batch can read each other's writes, which
+ * fail_durable accounts for if the commit fails.
  *
  * After a commit, the listener (live queries) is notified before the responses are sent. A client that has received its
  * response can therefore rely on the event having been queued.
@@ -581,7 +581,7 @@ static void flush_batch(struct kl__writer *w, bool all) {
         first->committed(first, w, rc == KL_OK);
     }
 
-    /* Live queries and listeners receive their events before the writers receive their responses. */
+    /* The events for live queries and LISTEN are queued before the commands are finished. */
     end_batch(w, all);
     kl__notifications_end(w, rc == KL_OK);
     finish_commands(w);
@@ -839,7 +839,7 @@ static void *writer_main(void *arg) {
             continue;
         }
 
-        /* All tasks that arrived during the previous commit share the next one, up to KL__DRAIN_MAX (group commit). */
+        /* The dequeued commands share one commit (group commit), unless a barrier or KL__BATCH_BYTES divides them. */
         kl__writer_refresh(w);
         uint64_t n = 0;
         for (struct kl_task *next; list != NULL; list = next, n++) {

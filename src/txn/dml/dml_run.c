@@ -1,7 +1,8 @@
 /* Runs one write of rows: checks that its plan is still valid, and sets up its policies and foreign keys.
  *
- * The same code writes to the pending batch of a writer thread and to the private batch of a workspace. It commits
- * nothing, and after an error it may leave part of the statement in the batch, which the caller must roll back. */
+ * The same code writes to the pending batch of a writer thread and to the private batch of a workspace. It does not
+ * commit the batch, and after an error it may leave part of the statement in the batch, which the caller must roll
+ * back. */
 #include "sql/expr/node.h"
 #include "catalog/account_table.h"
 #include "storage/history/history.h"
