@@ -1,5 +1,5 @@
-/* Commits, and the state record of each shard. The record is part of the same atomic write as the rows, so the two are
- * always consistent after a crash. README.md explains why an acknowledged commit survives one. */
+/* Commits, and the state record of each shard. A standalone server writes the record atomically with the rows, so the
+ * two are consistent after a crash. README.md explains why an acknowledged commit survives one. */
 #include "commit/internal.h"
 
 #include <stdlib.h>

@@ -9,7 +9,7 @@
  *   kl_engine_resume   in a cluster, waits for the read barrier unless the request may skip it
  *   begin_request      attaches the request's open transaction, and checks its limits
  *   prepare_request    splits and binds the statements (request/bind.c)
- *   begin_statements   checks that this Raft group can run them
+ *   begin_statements   checks that this Raft group can run the first statement or transaction
  *   run_bound          looks for a stored response to the request's Idempotency-Key
  *   run_statements     starts each statement, and ends the request after the last one
  *
@@ -501,8 +501,8 @@ static bool has_default_timeout(const struct kl__run *r, const struct kl_plan *p
     return p->kind != KL_PLAN_COPY_TO;
 }
 
-/* Checks that a bound statement can run in this Raft group. Opens a transaction if the statement needs one for its
- * PostgreSQL transaction block or for its parts. */
+/* Checks that a bound statement can run in this Raft group and in its PostgreSQL transaction block. Opens a
+ * transaction if that block or begin_pieces needs one. */
 static enum kl_rc admit_statement(struct kl__run *r, struct kl__stmt *s) {
     if (kl__may_lack_shards(r->engine) && !kl__run_unblocks_recovery(r)) {
         KL_TRY(kl__run_check_home(r));
@@ -529,14 +529,14 @@ static void end_statements(struct kl__run *r) {
         return;
     }
 
-    /* A request that is one transaction has no COMMIT statement, so its last statement stands for the commit. */
+    /* The request's implicit transaction has no COMMIT statement, so the last statement stands for the commit. */
     if (r->open != NULL && r->request->transaction && r->stmts[0].bound.plan->kind != KL_PLAN_BEGIN) {
         r->current--;
         kl__open_commit(r);
         return;
     }
 
-    /* Advanced sequences are committed before the response, so that a crash cannot reissue their values. */
+    /* Advanced sequences are committed before the request succeeds, or a restart would reissue their values. */
     if (r->counters.n > 0) {
         kl__run_enter(r);
         kl__run_store_counters(r, end_after_counters);

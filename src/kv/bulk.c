@@ -4,9 +4,8 @@
  * batch is therefore written to table files first, concurrently with other commits. Its commit ingests those files into
  * the database, which takes milliseconds regardless of their size.
  *
- *   kl_bulk_new       For each column family and table with many operations, writes table files that do not overlap
- *                     those of other large commits. Also writes the same operations to an operations file, for
- *                     recovery. All files are synced.
+ *   kl_bulk_new       For each column family and table with many operations, writes separate table files. Also writes
+ *                     the same operations to an operations file, for recovery. All files are synced.
  *   kl_kv_commit      1. Blocks other commits, and directs reads of the latest state to a snapshot (latest.c).
  *                     2. Writes and syncs the few remaining operations and a record that names the large commit.
  *                        This is the commit point.

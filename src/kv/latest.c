@@ -39,8 +39,8 @@ struct kl_kv__latest kl_kv__latest_begin(struct kl_kv *s) {
 }
 
 bool kl_kv__latest_end(struct kl_kv *s, struct kl_kv__latest *l) {
-    /* The epoch changes when a large commit begins and when it ends, so an unchanged epoch means that none overlapped
-     * the read. */
+    /* The epoch changes when a large commit begins and when it ends, so an unchanged, even epoch means that none
+     * overlapped the read. */
     bool consistent = l->snap != NULL || atomic_load(&s->epoch) == l->epoch;
     kl_snapshot_release(s, l->snap);
     l->snap = NULL;

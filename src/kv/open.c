@@ -1,4 +1,4 @@
-/* Opening and closing the database. Both run on one thread while no other thread uses the store.
+/* Opening and closing the database. No other caller may use the store meanwhile.
  *
  * Opening is also crash recovery, in two steps. RocksDB replays its write-ahead log, which restores whole commits only
  * (options.c). kl_kv__recover_bulks then completes any large commit whose record is still in the store (bulk.c). Both

@@ -9,7 +9,7 @@
  *   - too many changes arrive during a load to be buffered   kl_live__load_drop_buffered
  *   - the snapshot of a load expires                         interrupt_load
  *   - a commit changes the policy sets                       KL_LIVE__SETS_CHANGED, from policies.c
- *   - the policies take too long for a changed row           KL_LIVE__LOST, from match_changes.c
+ *   - the policies or the encoding of a row take too long    KL_LIVE__LOST, from match_changes.c
  *   - its lane has used up its share of writer time          KL_LIVE__LOST, from match_changes.c
  *   - a commit is too large to be matched row by row         KL_LIVE__LOST, from match_changes.c
  *   - the table is altered                                   kl_live__sub_table_altered
@@ -90,7 +90,7 @@ void kl_live__sub_continue(struct kl_live__sub *s) {
         } else if (kl_live__output_has_space(s->client)) {
             request_sync_point(s);
         } else {
-            /* A load that started now would hold a snapshot while it waits for the client. */
+            /* A load that started now could hold a snapshot while it waits for the client. */
             kl_live__output_stall(s->client);
         }
         break;
@@ -341,7 +341,7 @@ static void on_loaded(struct kl_live__load *ld) {
             interrupt_load(s, ld);
         }
 
-        /* Changes are still missing. A subscription that was bound again during the load must first join its new
+        /* Changes may be missing. A subscription that was bound again during the load must first join its new
          * group. */
         if (s->state == KL_LIVE__LOADING) {
             kl_live__sub_set_state(s, s->flags & KL_LIVE__SUB_MEMBER ? KL_LIVE__BEHIND : KL_LIVE__JOINING);
@@ -379,8 +379,8 @@ static void start_sending(struct kl_live__sub *s, struct kl_live__sync_point *p)
         return;
     }
 
-    /* The load takes over the slot and the snapshot. The state is set before this task ends, so the first batch after
-     * the sync point is already buffered. */
+    /* The load takes over the slot and the snapshot. The state is set before this task ends, so the batches that
+     * follow the sync point are buffered. */
     kl_live__sub_set_state(s, KL_LIVE__LOADING);
     if (started) {
         kl_live__load_start(p, KL_LIVE__LOAD_CATCH_UP, s->cursor, on_loaded);
@@ -432,7 +432,7 @@ static void on_sets_read(struct kl_live__sync_point *p, const struct kl_err *err
 }
 
 /* Handles a sync point that cannot be used: waits if the shard is moving, and otherwise requests another one for the
- * current plan. `is_rebound` is true if the query has already been bound again. */
+ * current plan. May end the subscription instead. `is_rebound` is true if the query has already been bound again. */
 static void retry_sync_point(struct kl_live__sub *s, const struct kl_live__sync_point *p, bool is_rebound) {
     kl_live__hub_free_slot(p->hub, p->sub);
     if (p->rc == KL_E_WRONG_GROUP) {

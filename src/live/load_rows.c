@@ -354,8 +354,8 @@ enum kl_rc kl_live__load_read(struct kl_live__load *ld) {
         return kl_live__load_sets(ld);
     }
 
-    /* Each step opens a new scan after the cursor, so a load that waits for its client holds no iterator. Only a full
-     * load can omit tombstones. */
+    /* Each step opens a new scan after the cursor, so a load that waits for its client holds no iterator. The ROWS
+     * phase sends no deletions, so it needs no tombstones. */
     enum kl_rc rc = kl_live__reader_open(ld, &r, rows_after_cursor(ld, ld->phase != KL_LIVE__ROWS));
     if (rc == KL_OK) {
         if (ld->phase == KL_LIVE__ROWS) {

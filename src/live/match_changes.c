@@ -103,7 +103,7 @@ static enum kl_rc test_row(struct kl_live__registry *r, const struct kl_live__gr
     return KL_OK;
 }
 
-/* Tests both versions of a row. Returns KL_E_DECLINED if the lane of the group has used up its share of time. */
+/* Tests both versions of a row. Returns KL_E_DECLINED as test_row does, or if the group's lane has no time left. */
 static enum kl_rc test_versions(struct kl_live__registry *r, const struct kl_live__group *g,
     const struct kl_live__versions *v, bool *ret_old_matches, bool *ret_new_matches, struct kl_err *err) {
     int64_t *paid_until_ns = &r->paid_until_ns[g->lane], began_ns = kl_clock_mono_ns();

@@ -118,7 +118,7 @@ static bool check_options(struct kl_live__sub *s, const struct kl_live__query *q
 
 /* ---- starting a subscription ---- */
 
-/* Sends the error of a request that could not be bound to the client, and reports the failed request to the engine. */
+/* Reports a failure of bind_sub to the client and to the engine's request log. */
 static void report_failure(struct kl_live_client *c, const struct kl_live_subscribe *req, const struct kl_err *err) {
     kl_log_if_internal("live", "subscribe", err->rc, err);
     kl_live__output_failure(c, req->id, err);

@@ -77,8 +77,8 @@ static bool admit_connection(struct kl_net__loop *l, int fd, const struct sockad
     _Atomic uint32_t *same_address;
     size_t count = atomic_load_explicit(&n->connections, memory_order_relaxed);
 
-    /* A full server must still accept the statements that other nodes forward. Only its request shows whether a
-     * connection is from a node, so a few are accepted beyond the limit for a short time. */
+    /* A full server must still accept the statements that other nodes forward. It is not known yet whether a
+     * connection is from a node, so a few are accepted beyond the limit. read_head rejects those of clients. */
     size_t spare = kl_engine_cluster(n->options.engine) != NULL ? NODE_CONNECTIONS : 0;
     if (!kl_ip_from_sockaddr(peer, &ip) || kl_process_fd_is_reserved(fd) ||
         count >= n->options.max_connections + spare || !count_address(n, &ip, &same_address)) {

@@ -20,8 +20,8 @@
 
 /* ---- entries ---- */
 
-/* Discards the entries from `index` on, both from the cache and from the pending appends. Otherwise the sync of an
- * earlier append would count the entries that replace them as stored. */
+/* Discards the cached entries from `index` on. Also lowers the last index that each pending append will report, because
+ * its sync would otherwise count the entries that replace them as stored. */
 static void truncate_entries(struct kl__core *c, uint64_t index) {
     kl__window_truncate(&c->window, index);
     for (size_t i = c->n_unsynced; i-- > 0 && c->unsynced[i].last >= index;) {
@@ -171,7 +171,7 @@ static void send_entries(struct kl__core *c, struct kl__message *m) {
         bytes += kl__entry_bytes(entries[a->n_entries]);
     }
 
-    /* The follower echoes the send time, from which kl__core_quorum_ack_ms derives the lease. */
+    /* The follower echoes the send time, from which kl__core_lease_ms derives the lease. */
     m->entries = entries;
     m->clock_ms = c->now_ms;
     c->ops->send(c->ctx, m);
@@ -455,7 +455,7 @@ static enum kl_rc on_append_entries(struct kl__core *c, const struct kl__message
         return kl_fail(err, KL_E_CORRUPT, "term %llu has two leaders", a->term);
     }
 
-    /* The response will extend the leader's lease. on_request_vote honors that lease by means of contact_ms. */
+    /* The response may extend the leader's lease, which on_request_vote honors for election_ms after contact_ms. */
     c->leader_clock_ms = c->contact_term == a->term ? KL_MAX(c->leader_clock_ms, m->clock_ms) : m->clock_ms;
     c->contact_term = a->term;
     c->contact_ms = c->now_ms;

@@ -86,7 +86,7 @@ static void core_vote(void *ctx, uint64_t term, uint64_t vote) {
 static void core_append(void *ctx, uint64_t number, struct kl__entry *const *entries, unsigned n) {
     struct kl_raft *c = ctx;
 
-    /* The log has accepted entries, so this node no longer needs a snapshot. */
+    /* The log accepts entries, so a snapshot is probably unnecessary. Otherwise the leader restarts the transfer. */
     kl__transfer_cancel(c->transfer);
     kl__raft_log_append(c->log, number, entries, n, c->commit.index);
 }
@@ -346,7 +346,7 @@ static void on_wakeup(struct kl_task *t) {
         halt_on_log_error(c);
     }
 
-    /* Entries count toward a quorum only from here on, after the log thread has synced them. */
+    /* This node's new entries count toward a quorum only from here on, after the log thread has synced them. */
     if (c->core && !c->halted && synced > c->core_synced) {
         c->core_synced = synced;
         kl__core_persisted(c->core, kl__now_ms(), synced);

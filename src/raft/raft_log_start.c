@@ -153,7 +153,7 @@ static enum kl_rc find_vote(struct kl__raft_log *l, struct kl__raft_log_state *s
     for (uint32_t i = l->segment; state->term == 0 && i >= l->first_segment && i > 0; i--) {
         KL_TRY(read_segment(l, i, &file, err));
 
-        /* An invalid record just ends this search. kl__raft_log_replay reports it later if it is corruption. */
+        /* An invalid record just ends this segment. kl__raft_log_replay reports it later if it is corruption. */
         struct kl_slice left = kl_buf_view(&file);
         struct kl__segment_codec codec = {.segment = i, .keys = l->keys};
         struct kl__record r;

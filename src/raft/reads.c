@@ -91,7 +91,7 @@ static bool finish(struct kl__reads *r, struct kl__read *read, const struct kl__
         return read->index || fails;
     }
 
-    /* A node with a full disk cannot apply the entries that it lacks, so it does not wait for them. */
+    /* A follower with a full disk may be unable to store the entries that it lacks, so it does not wait for them. */
     bool ok = read->index && read->index <= v->applied;
     if (!ok && !fails && !(read->index && v->is_full)) {
         return false;

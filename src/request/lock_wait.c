@@ -88,7 +88,7 @@ void kl__run_wait_for_lock(struct kl__run *r, void (*then)(struct kl__run *r)) {
     bool was_resent = is_forwarded_statement(r) && r->open == NULL && r->request->block.started_us != 0;
     int64_t waited_ms = was_resent ? (kl_clock_wall_us() - r->request->block.started_us) / 1000 : 0;
 
-    /* The holder may have released the lock since the statement failed. The first poll then grants it. */
+    /* The holder may have released the lock since the statement failed. The first poll can then grant it. */
     r->rc = kl__lock_enqueue(r->ctx.locker, KL_MAX(waited_ms, 0), r->err);
     if (r->rc == KL_OK) {
         kl__run_resume_lock_wait(r, then);

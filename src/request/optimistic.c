@@ -69,7 +69,7 @@ static void retry_after_wait(struct kl__run *r) {
 static void finish_attempt(struct kl__run *r) {
     struct kl__optimistic *b = r->optimistic;
 
-    /* A conflicting attempt has committed no rows, and its results have not been sent, so it can be repeated. */
+    /* After a conflict, the workspace is uncommitted and no result has been sent, so the attempt can be repeated. */
     if (b->rc == KL_E_CONFLICT &&
         (++b->conflicts <= CONFLICTS_MAX || (b->calls_function && kl__call_may_retry(&b->call_retries)))) {
         if (b->conflicts < HOLD_AFTER || b->hold != NULL) {

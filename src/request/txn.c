@@ -96,7 +96,8 @@ static enum kl_rc run_on_writer(struct kl__txn *x, struct kl__writer *w, struct 
     }
 
     /* A duplicate of the request may have been executed since this one began. This check and the record that is stored
-     * below belong to one command, so only one of the two requests takes effect. */
+     * below belong to one command, so only one of the two requests commits here. If a sharded UNDO has two passes, the
+     * first commits without the check or the record. */
     bool has_record = r->idempotency != NULL && !x->has_next_pass;
     enum kl_rc rc = has_record ? kl__idempotency_recheck(r, w, err) : KL_OK;
     if (rc == KL_E_END) {
@@ -571,7 +572,7 @@ void kl__txn_commit_open(struct kl__run *r, struct kl__workspace *ws, const char
     kl__txn_add_record_shards(x);
     enter_stage(x, KL__STAGE_OPTIMISTIC);
 
-    /* A small transaction is prepared on the event loop, which saves a round trip to the pool. */
+    /* A small transaction can be prepared on the event loop, which saves a round trip to the pool. */
     if (!kl__on_commit_has_actions(r, ws) && kl__workspace_try_fast_prepare(ws)) {
         post_open(r, KL_OK);
         return;

@@ -141,7 +141,7 @@ static void run_alone(struct kl_shard_call *call) {
     } else {
         c->cmd.rc = run_command(c, w);
         w->no_messages = c->no_messages;
-        KL_ASSERT(w->first == NULL); /* pending commands are committed before a kl_shard_call runs */
+        KL_ASSERT(w->first == NULL); /* run_call has committed the pending commands */
         kl__writer_add(w, &c->cmd);
         if (pauses_writers) {
             kl__writer_flush_all(w);

@@ -242,7 +242,7 @@ static enum kl_rc check_leadership(const struct kl__workspace *ws, struct kl_err
     return KL_OK;
 }
 
-/* Validates the transaction against the commits since its preparation and against the pending batches. */
+/* Validates the transaction against the commits since its last validation and against the pending batches. */
 static enum kl_rc validate_on_writer(struct kl__workspace *ws, struct kl__writer *w, struct kl_err *err) {
     struct kl__writer *own = &ws->writer;
     size_t n;
@@ -287,7 +287,7 @@ static bool append_operations(struct kl__workspace *ws) {
         } else if (kl_batch_count(own->own[i].batch) > 0) {
             kl_batch_append(s->batch, own->own[i].batch, &ws->seqs);
         } else {
-            continue; /* a shard without changes may belong to another writer thread */
+            continue; /* a shard without changes keeps its last _seq */
         }
         if (own->n_seqs > 0) {
             s->last_seq = kl_snowflake_at(&ws->seqs, own->n_seqs - 1);

@@ -10,7 +10,7 @@
  *   a live row with a primary key or unique value the transaction wrote    always
  *   a different value for a key in the read set                            unless is_late_entry allows it
  *   a child row, or the removal of a parent row                            if it leaves an orphan (foreign_keys.c)
- *   a row of a table that a policy has read                                if the policy can tell (policy_reads.c)
+ *   a row of a table that a policy has read                                if its result may change (policy_reads.c)
  *   a tombstone horizon beyond the last validation                         always, as deletions may have been missed
  *
  * README.md explains why these rules give the documented isolation. Usually screen.c proves from memory that no rule

@@ -64,7 +64,8 @@ static enum kl_rc open_outgoing(const struct kl_engine *e, const char *name, int
     return *ret_fd >= 0 ? KL_OK : kl_fail(err, KL_E_IO, "cannot read %s: %s", path, strerror(errno));
 }
 
-/* Opens a file that another server requests: an outgoing file, or a part whose name is followed by the call. */
+/* Opens a file that another server requests: "out/NAME", or "part/NAME" followed by a newline and the backup's
+ * location. */
 static enum kl_rc serve_file(void *ctx, const char *rest, int *ret_fd, struct kl_err *err) {
     const char *end = strchr(rest, '\n');
     if (strncmp(rest, "out/", 4) == 0) {

@@ -178,7 +178,7 @@ static void record_key(struct follow *f, const struct kl_op *op) {
 
 /* Adds an operation to the batch, and records the in-memory updates that it requires. */
 static enum kl_rc apply_op(struct follow *f, const struct kl_op *op, struct kl_err *err) {
-    /* Later steps decode these keys without checking their length. */
+    /* Later steps decode these keys with kl_key_row_seq, which aborts on a short one. */
     bool by_seq = op->kind == KL_OP_PUT && (op->cf == KL_CF_ROW || op->cf == KL_CF_SEG);
     if (by_seq && op->key.len != sizeof(int64_t)) {
         return kl_fail(err, KL_E_CORRUPT,

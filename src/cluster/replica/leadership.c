@@ -128,7 +128,7 @@ static void apply_entry(struct kl_engine *e, const struct kl_raft_entry *x) {
     }
 
     /* A committed entry cannot be skipped, or this node would differ from the others. It applies nothing more, and a
-     * restart tries the entry again. */
+     * restart continues from the position in the store. */
     if (rc != KL_OK) {
         e->follows = true;
         e->replication.broken = true;
@@ -162,7 +162,7 @@ enum kl_rc kl__commit_entry(struct kl_engine *e, struct kl_slice entry, struct k
     }
     KL_TRY(rc);
 
-    /* The `committed` callback omits a node's own proposal. */
+    /* The `committed` callback omits a proposal for which kl_raft_commit has succeeded. */
     KL_ASSERT(committed.at.index > e->replication.applied.index);
     apply_entry(e, &committed);
     if (e->replication.out_of_cluster) {

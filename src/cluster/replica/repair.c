@@ -361,7 +361,7 @@ static void remove_orphans(struct full_scan *s, struct kl_object_store *local) {
     }
 }
 
-/* Visits every record at s->snap that references a file. */
+/* Visits the segment, upload and garbage records at s->snap, which reference files. */
 static enum kl_rc scan_records(struct full_scan *s, struct kl_err *err) {
     KL_TRY(scan_segments(s, err));
     KL_TRY(scan_uploads(s, err));

@@ -31,7 +31,7 @@ enum kl_rc kl__feed_contains(struct kl_engine *e, struct kl__feed_position at, b
     struct kl__feed_position own;
     KL_TRY(kl__feed_current(e, &own, err));
 
-    /* A deposed leader is also behind, so only a current one may conclude that group 0 lacks the position. */
+    /* A deposed leader may be behind, so only a current one may conclude that group 0 lacks the position. */
     if (at.position > own.position) {
         KL_TRY(kl__wait_until_current(e, true, err));
         KL_TRY(kl__feed_current(e, &own, err));
@@ -47,7 +47,7 @@ enum kl_rc kl__feed_contains(struct kl_engine *e, struct kl__feed_position at, b
     enum kl_rc rc = kl_kv_get(e->options.store, NULL, KL_CF_META, kl__feed_key(at.position + 1, 0, &key), &piece, err);
     *ret = true;
     if (rc == KL_E_NOT_FOUND) {
-        return KL_OK; /* the entry has been trimmed, so nothing contradicts the position */
+        return KL_OK; /* the entry was trimmed or never stored, so nothing contradicts the position */
     }
     KL_TRY(rc);
 
@@ -104,7 +104,7 @@ enum kl_rc kl__serve_feed(struct kl__sharding_call *call, struct kl_err *err) {
     }
     pthread_mutex_unlock(&map->lock);
 
-    /* feed_position advances only after its entry is stored, and the iterator is created later. A missing piece will
+    /* No entry is stored after feed_position has reached it, and the iterator is created later. A missing piece will
      * therefore never appear, and the group must copy the global data again. */
     uint64_t last = KL_MIN((uint64_t)map->feed_position, position + ENTRIES_MAX);
     struct kl_key key;
@@ -161,7 +161,7 @@ static enum kl_rc plan_trim(
         r->counted = confirmed;
     }
 
-    /* If the loop stops inside an entry, that entry does not count as trimmed, and the next call finds its other
+    /* If the loop stops inside an entry, that entry does not count as trimmed, and a later call finds its other
      * pieces. */
     r->trimmed = confirmed;
     for (kl_iter_seek(it, kl_key_view(&from)); kl_iter_valid(it); kl_iter_next(it)) {

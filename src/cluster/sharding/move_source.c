@@ -123,8 +123,8 @@ static enum kl_rc freeze_shard(struct kl_engine *e, struct kl_batch *b, void *ct
     struct freeze *x = ctx;
     const struct kl_cat *cat = kl__writer_current()->cat;
 
-    /* The move may have ended since the request was checked. Only this thread changes the shard map, so the result now
-     * holds until the commit. */
+    /* The move may have ended since the request was checked. Only this thread applies shard map records, so the
+     * result now holds until the commit. */
     KL_TRY(kl__move_check(e, x->move, err));
 
     kl_buf_le32(x->state, (uint32_t)kl_cat_n_tables(cat));

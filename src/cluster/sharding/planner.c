@@ -288,8 +288,8 @@ static enum kl_rc plan_move(struct kl_engine *e, struct kl_batch *b, void *ctx, 
         return KL_OK;
     }
 
-    /* The map does not show the records in the batch until they are committed, so planning stops at the first
-     * change. */
+    /* The map does not show the records in the batch until they are committed, so planning stops after the first
+     * class that adds any. */
     bool has_work = false;
     for (size_t i = 0; i <= map->n_placements && kl_batch_count(b) == 0; i++) {
         has_work |= plan_class(e, b, i < map->n_placements ? &map->placements[i] : NULL, goal);

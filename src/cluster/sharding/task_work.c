@@ -62,7 +62,7 @@ static const struct kl__task_kind *find_kind(const struct kl_engine *e, struct k
     return name.len == 0 ? &whole_job : NULL;
 }
 
-/* Runs the work and issues its receipt. */
+/* Runs the work, and issues a receipt if its kind needs one. */
 static enum kl_rc run_work(struct kl__task_work *w, struct kl_err *err) {
     KL_TRY(kl_fault_check("task.run", err));
     KL_TRY(w->kind->run(&w->task, err));

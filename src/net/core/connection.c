@@ -56,7 +56,7 @@ static void start_timeout(struct kl_net__conn *c, struct kl_net__timeouts *queue
     }
 }
 
-/* Starts the timeout for the head of a request. It is the short one if the connection is beyond the limit. */
+/* Starts the timeout for the head of a request. It is LINGER_MS if the connection exceeds max_connections. */
 static void await_head(struct kl_net__conn *c) {
     start_timeout(c, c->is_over_limit ? &c->loop->lingering : &c->loop->reading);
 }

@@ -10,7 +10,7 @@
  * Only the node that has connected opens streams. A stream's first frame names its protocol, and all others have 0.
  *
  * A long message is split into frames, and the streams with pending frames take turns, so a large result delays a short
- * one only by the bytes that are already buffered. Frames are collected while the loop handles events, and are sent
+ * one only by the buffered bytes and one frame. Frames are collected while the loop handles events, and are sent
  * just before it waits for the next ones.
  *
  * Both nodes send heartbeats, because a connection to a machine that has failed stays open for a long time. */
@@ -356,7 +356,7 @@ static void on_input(struct kl_net__transport *w, const char *bytes, size_t n) {
     }
     m->input.len = rest.len;
 
-    /* Bytes do not extend the time for the proof, so an impostor cannot hold the connection. */
+    /* Bytes do not extend the time for the proof, so an impostor cannot hold the connection beyond SILENT_MS. */
     if (m->is_proven) {
         m->silent_ms = 0;
     }

@@ -427,8 +427,8 @@ static enum kl_rc find_and_flush(void *ctx, const struct kl_scope *scope, struct
     return all->listed == LISTED_MAX ? flush_listed(all, err) : KL_OK;
 }
 
-/* Finds and flushes the table's partitions. Finding them is slow because the scan must skip every recently archived
- * row, so the list from the first scan is used directly unless it exceeds LISTED_MAX. In that case, a second scan
+/* Finds and flushes the table's partitions. Finding them can be slow because a scan must skip every recently archived
+ * row, so the list from the first search is used directly unless it exceeds LISTED_MAX. In that case, a second search
  * flushes them in groups. After a failure, the caller frees the list. */
 static enum kl_rc flush_partitions(struct flushes *all, struct kl_err *err) {
     KL_TRY(each_partition(all, find_partition, err));

@@ -205,8 +205,8 @@ enum kl_rc kl__segment_build_write(struct kl__segment_build *m, struct kl_source
         (unsigned long long)kl_random_u64());
     KL_TRY(kl_parquet_write(m->engine->archive.cold->files, &w, &m->arena, &m->segment, err));
 
-    /* A merged segment keeps the range of its inputs even if their last rows were dead. Otherwise the watermark would
-     * move back. */
+    /* A merged segment keeps the range of its inputs even if rows at its ends were dropped. Its record has covers_to in
+     * the key, and first_seq is decoded relative to that (parquet/segment.c). */
     if (m->covers_to != 0) {
         m->segment.first_seq = m->covers_from;
         m->segment.last_seq = m->covers_to;

@@ -1,16 +1,16 @@
 /* Garbage collection of files that no segment references. The commit that removes a segment writes a garbage record for
  * its file, and the file is deleted once no snapshot can read it. A new file also gets a garbage record before it is
- * moved to its storage, and the commit that references the file deletes that record. As a result, readers never find a
- * file missing, and a crash leaves no orphaned files.
+ * moved to its storage, and the commit that references the file deletes that record. As a result, a crash leaves no
+ * orphaned files in a storage.
  *
  * A sweep (clear_garbage) lists the garbage records, and then notes the store's position. Every snapshot from that
  * position on includes the commits that wrote those records, so it has no segment record for the files. The sweep
  * therefore waits only for older snapshots. A listed file can also gain a reference, for example because it was still
  * being written, so remove_claimed reads its garbage record again.
  *
- * In a cluster, the leader collects garbage for all nodes (replicas.h). It also waits for their snapshots, and keeps
- * the record until every node has removed its replica. A node that was offline thus receives the removal when it
- * returns, regardless of how it caught up.
+ * In a cluster, the leader collects garbage for all nodes (replicas.h). It also waits for their snapshots, unless a
+ * node lags far behind or has long been unresponsive. It keeps the record until every node has removed its replica, so
+ * a node that was offline receives the removal when it returns, regardless of how it caught up.
  *
  *   Key:    KL_META_GARBAGE u8 | shard u16 be | hash of the value u64
  *   Value:  version u8 (1) | storage id, 0 | path, 0 */

@@ -536,7 +536,7 @@ static enum kl_rc read_entry_row(
             err, KL_E_CORRUPT, "an index entry of table \"%s\" references a missing row", s->base.table->qualified.ptr);
     }
 
-    /* The residual filter is tested here only to measure its pass rate for should_fall_back, and so only while a
+    /* The residual filter is tested here only to measure its pass rate for decide_ordered, and so only while a
      * decision is still to come. The caller tests the returned rows in any case. */
     bool is_visible = rc == KL_OK;
     bool is_sampled = s->n_read > DECISION_INTERVAL && s->decide_at != NEVER && s->planned.path->residual != NULL;

@@ -227,7 +227,7 @@ enum kl_rc kl__scan_point(struct kl_engine *e, const struct kl_scan *scan, const
     s->base.source.next = point_next;
     s->base.source.close = point_close;
 
-    /* With a row cache, the row is read even if the entry would suffice, because find_row stores it for later
+    /* With a row cache, the row is read even if the entry would suffice, because find_row may store it for later
      * statements. */
     s->needs_row = cache != NULL || kl__scan_needs_row(scan);
     s->base.source.fill = s->needs_row ? s->base.source.fill : NULL;

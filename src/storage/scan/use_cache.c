@@ -1,6 +1,6 @@
-/* Connects statements to the partition cache (cache/cache.h). Maps a statement's snapshot to the highest cached _seq
- * that it sees (its stamp), and accumulates the cost of uncached reads. When that cost is high enough, it posts a task
- * for load_cache.c.
+/* Connects statements to the partition cache (cache/cache.h). Maps a statement's snapshot to the _seq up to which it
+ * sees cached changes (its stamp), and accumulates the cost of uncached reads. When that cost is high enough, it posts
+ * a task for load_cache.c.
  *
  * The stamp is read from the snapshot itself, and the cache receives each change before the store does
  * (cache/cache_changes.c). A partition that is looked up after the snapshot was taken therefore has every change up to

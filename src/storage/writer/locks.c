@@ -443,7 +443,7 @@ static enum kl_rc acquire(struct kl__locker *me, struct kl__locker *owner, const
         return KL_OK;
     }
 
-    /* The owner joins the queue only after its statement has been rolled back (kl__lock_enqueue). */
+    /* The owner joins the queue later (kl__lock_enqueue), so that a statement can be rolled back first. */
     if (must_wait(queue, owner, lock)) {
         owner->blocked = *lock;
         return KL_E_LOCKED;

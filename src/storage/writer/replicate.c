@@ -134,7 +134,7 @@ enum kl_rc kl__commit(struct kl_engine *e, const struct kl_commit *commits, size
         return kl__shard_map_update(e, commits, n, err);
     }
 
-    /* The leader announces a commit to its followers only after kl_raft_applied, so no follower shows a row earlier. */
+    /* While this node leads, it announces a commit only after kl_raft_applied, so no follower shows a row earlier. */
     enum kl_rc rc = kl_fault("cluster.store") ? kl_fail(err, KL_E_IO, "fault point cluster.store")
                                               : kl__apply_commits(e, commits, n, err);
     if (rc == KL_OK) {

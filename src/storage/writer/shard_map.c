@@ -123,7 +123,7 @@ static enum kl__move_stage current_stage(const struct kl__mapped_shard *s) {
     return s->placement.move_id != 0 && s->stage_move_id == s->placement.move_id ? s->stage : KL__MOVE_NONE;
 }
 
-/* Decides whether this node serves a shard. The result is a single atomic value, so that fences need no lock. */
+/* Decides whether this node serves a shard. The result is atomic, so that fences can read it without the lock. */
 static void update_served(const struct kl_engine *e, struct kl__mapped_shard *s) {
     bool has_data = s->placement.owner == kl__own_group(e) && !s->placement.is_lost;
     bool is_frozen = current_stage(s) == KL__MOVE_FROZEN;

@@ -1,12 +1,12 @@
 /* Shard writer threads.
  *
  * A writer is one thread with one bounded mailbox. It dequeues up to KL__DRAIN_MAX tasks, runs them, commits them
- * together and sends the responses. The next batch accumulates in the mailbox during the commit. There are two kinds of
- * tasks:
+ * together and sends the responses. The next batch accumulates in the mailbox during the commit. The main kinds of
+ * tasks are:
  *
  *   kl__cmd        shares the batch; runs under a savepoint of its shard's kl_batch, so a failure rolls back only
  *                  that command
- *   kl_shard_call  a barrier; pending commands are committed first, so it sees exactly the acknowledged writes
+ *   kl_shard_call  a barrier if posted with kl_engine_call; the writer's pending commands are committed first
  *
  * A command is finished at the end of flush_batch (finish_commands) or later (kl__cmd_release). A write is therefore
  * acknowledged only after its batch is as durable as storage.durability requires (replicate.c). An earlier crash
@@ -16,9 +16,9 @@
  * After a commit, the listener (live queries) is notified before the responses are sent. A client that has received its
  * response can therefore rely on the event having been queued.
  *
- * A catalog change to a table runs on writer 0 while all other writers are paused between batches. This orders the
- * schema change before the first row written under it on every writer, and keeps a check such as "the table is empty"
- * valid while the change is made. */
+ * A catalog change such as ALTER TABLE runs on writer 0 while all other writers are paused between batches. This orders
+ * the schema change before the first row written under it on every writer, and keeps a check such as "the table is
+ * empty" valid while the change is made. */
 #include "storage/writer/channels.h"
 #include "storage/writer/exclusive.h"
 #include "storage/writer/pool.h"
@@ -519,7 +519,7 @@ static void end_batch(struct kl__writer *w, bool all) {
         notify_committed(w, all);
     }
 
-    /* The changes point into the `drain` arena, so it is reset last. */
+    /* The changes may point into the `drain` arena, so it is reset last. */
     w->n_changes = 0;
     w->bytes = 0;
     shrink_change_lists(w);
@@ -537,16 +537,16 @@ static void flush_batch(struct kl__writer *w, bool all) {
         return;
     }
 
-    /* In a cluster, this step decides the commit. It can wait long for a quorum, so it precedes the steps that other
-     * threads notice. */
+    /* In a cluster, this step decides the commit. It can wait long for a quorum, so it precedes
+     * kl_catalog_announce, which blocks other threads. */
     struct kl_err err;
     kl_err_clear(&err);
     size_t n;
     int64_t start_ns = kl_clock_mono_ns();
     enum kl_rc rc = gather_commits(w, all, &n, &err);
 
-    /* A reader can take a snapshot as soon as the store has the commit. The catalog and the cached partitions must
-     * therefore be ready before. The command's `committed` callback publishes or aborts the announced change. */
+    /* A reader can take a snapshot as soon as the store has the commit. A catalog change must therefore be
+     * announced first, and the cached partitions updated. The `committed` callback publishes or aborts that change. */
     bool changes_catalog = first != NULL && first->committed != NULL;
     if (rc == KL_OK && changes_catalog) {
         kl_catalog_announce(e->options.catalog);
@@ -731,7 +731,7 @@ static void pause_writers(struct kl__writer *w, bool wakes_all) {
     e->pause.wanted = true;
     pthread_mutex_unlock(&e->pause.lock);
 
-    /* A woken writer commits its batch before it pauses, so all writes under the old catalog precede the change. */
+    /* A woken writer commits its batch before it pauses, so its earlier writes precede the caller's work. */
     unsigned n_woken = 0;
     for (struct kl__writer *other = w + 1; other < w + e->n_writers; other++) {
         other->is_borrowed = !wakes_all && try_borrow(other);
