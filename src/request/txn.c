@@ -242,6 +242,9 @@ static void optimistic_done(struct kl__run *r) {
         if (r->rc == KL_E_WRONG_GROUP) { /* the statement has had an effect, so it must not be redirected */
             r->rc = kl_fail(r->err, KL_E_COMMIT_UNKNOWN, "group %u must complete the statement", r->err->argument);
             kl_err_hint(r->err, "Run it again.");
+        } else if (r->rc == KL_E_STALE_PLAN) { /* a silent retry would omit the first pass's rows from the result */
+            r->rc = kl_fail(r->err, KL_E_CONFLICT, "the schema has changed");
+            kl_err_hint(r->err, "Run the statement again.");
         }
         bool is_unknown = r->rc == KL_E_COMMIT_UNKNOWN || r->rc == KL_E_CLUSTER_UNAVAILABLE;
         kl_err_prefix(r->err, "the changes to USER tables were undone, but %s",
