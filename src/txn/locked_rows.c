@@ -36,7 +36,12 @@ static void await_pending_batch(struct kl_engine *e, uint16_t shard) {
     /* The empty command joins the pending batch or a later one, and finishes only after that batch has ended. */
     kl_pool_wait_begin();
     kl__awaited_init(&a, e, shard, apply_nothing);
-    kl__awaited_end(&a, kl__cmd_post(&a.cmd), &ignored);
+    enum kl_rc posted = kl__cmd_post(&a.cmd);
+    if (posted == KL_E_OVERLOADED) { /* without the wait, the lock would not exclude that batch */
+        kl__cmd_post_always(&a.cmd);
+        posted = KL_OK;
+    }
+    kl__awaited_end(&a, posted, &ignored);
     kl_pool_wait_end();
 }
 
