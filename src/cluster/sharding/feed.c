@@ -112,6 +112,9 @@ enum kl_rc kl__serve_feed(struct kl__sharding_call *call, struct kl_err *err) {
     struct kl_iter *it = kl_record_iter(e->options.store, KL_META_FEED, NULL);
     kl_iter_seek(it, kl__feed_key(position, piece, &key));
     for (; position <= last && call->response->len < KL__SHARDING_PAGE_BYTES; kl_iter_next(it)) {
+        if ((rc = kl_iter_status(it, err)) != KL_OK) {
+            break;
+        }
         if (!kl_iter_valid(it) || !kl_slice_eq(kl_iter_key(it), kl__feed_key(position, piece++, &key))) {
             rc = kl_fail(err, KL_E_NOT_FOUND, "group 0 no longer has feed entry %llu", (unsigned long long)position);
             break;
