@@ -671,7 +671,8 @@ int64_t kl__core_lease_ms(const struct kl__core *c) {
     }
 
     /* Except in a transfer, a follower helps to elect no other leader for election_ms after it has received a message.
-     * The lease starts earlier, when the message was sent, and is a tenth shorter to allow for unequal clock rates. */
+     * The lease starts earlier, when the message was sent, and is a tenth shorter to allow for unequal clock rates.
+     * This assumes that all members have the same election_ms, which lease_end_ms in node.c checks. */
     return ack_ms + c->election_ms * 9 / 10;
 }
 

@@ -206,6 +206,23 @@ static void notify_role(struct kl_raft *c) {
     }
 }
 
+static bool peer_has_other_timeout(const struct kl_raft *c) {
+    for (size_t peer = 0; peer < c->peers.n; peer++) {
+        for (uint32_t bits = c->peers.differing_settings[peer]; bits != 0; bits &= bits - 1) {
+            if (strcmp(c->config.settings[__builtin_ctz(bits)].name, "cluster.election_timeout_ms") == 0) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
+/* Returns the end of the leader's lease, or 0 if it has none. A peer with a shorter election timeout could vote before
+ * that end, so reads ask a quorum while the timeouts differ. */
+static int64_t lease_end_ms(const struct kl_raft *c) {
+    return c->config.no_lease || peer_has_other_timeout(c) ? 0 : kl__core_lease_ms(c->core);
+}
+
 /* Advances the waiting read barriers. Returns true if it must be called again in a millisecond. */
 static bool advance_reads(struct kl_raft *c, const struct kl__core_state *s, uint64_t applied, int64_t now_ms) {
     struct kl__reads_view v = {.now_ms = now_ms, .applied = applied, .commit_index = s->commit_index};
@@ -218,7 +235,7 @@ static bool advance_reads(struct kl_raft *c, const struct kl__core_state *s, uin
     if (c->core) {
         v.is_leader = kl__core_leader_term(c->core) != 0;
         v.leader = s->leader == c->identity.id ? 0 : s->leader;
-        v.lease_ms = c->config.no_lease ? 0 : kl__core_lease_ms(c->core);
+        v.lease_ms = lease_end_ms(c);
         v.quorum_ack_ms = kl__core_quorum_ack_ms(c->core);
         v.is_full = c->disk.space == KL_SPACE_NONE && !v.is_leader;
     }
@@ -307,7 +324,7 @@ void kl__node_after_event(struct kl_raft *c) {
 
     /* A read under the lease skips the read barrier, so the store must first have the commits of earlier leaders. */
     bool serves = c->delivery.engine_term && applied >= c->delivery.leader_ready_index;
-    atomic_store(&c->shared.lease_ms, serves && !c->config.no_lease ? kl__core_lease_ms(c->core) : 0);
+    atomic_store(&c->shared.lease_ms, serves ? lease_end_ms(c) : 0);
 
     /* The writer wakes this thread after an entry only if something here waits for its progress. */
     bool is_throttled = c->delivery.unapplied_bytes >= UNAPPLIED_MAX;
