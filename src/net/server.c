@@ -78,7 +78,7 @@ static bool admit_connection(struct kl_net__loop *l, int fd, const struct sockad
     size_t count = atomic_load_explicit(&n->connections, memory_order_relaxed);
 
     /* A full server must still accept the statements that other nodes forward. It is not known yet whether a
-     * connection is from a node, so a few are accepted beyond the limit. read_head rejects those of clients. */
+     * connection is from a node, so some are accepted beyond the limit. connection.c rejects those of clients. */
     size_t spare = kl_engine_cluster(n->options.engine) != NULL ? NODE_CONNECTIONS : 0;
     if (!kl_ip_from_sockaddr(peer, &ip) || kl_process_fd_is_reserved(fd) ||
         count >= n->options.max_connections + spare || !count_address(n, &ip, &same_address)) {

@@ -307,8 +307,8 @@ static void become_follower(struct kl_engine *e) {
     struct kl_err err;
     e->follows = true;
 
-    /* Retain the whole Raft log, so that if this node is elected again, no entry is discarded before it knows which
-     * entries backups have yet to archive. */
+    /* Retain as much of the Raft log as log_keep_bytes allows, because if this node is elected again, it does not know
+     * at first which entries backups have yet to archive. */
     kl_raft_retain_log(e->cluster, 0);
 
     KL__EACH_MODULE (m, e, become_follower) {

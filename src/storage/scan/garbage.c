@@ -1,7 +1,7 @@
-/* Garbage collection of files that no segment references. The commit that removes a segment writes a garbage record for
- * its file, and the file is deleted once no snapshot can read it. A new file also gets a garbage record before it is
- * moved to its storage, and the commit that references the file deletes that record. As a result, a crash leaves no
- * orphaned files in a storage.
+/* Garbage collection of files that no segment references. A file gets a garbage record no later than the commit that
+ * removes its segment, and is deleted once no snapshot can read it. A file from a flush or a compaction also gets one
+ * before it is moved to its storage, and the commit that references the file deletes that record. As a result, a crash
+ * leaves no orphaned segment files.
  *
  * A sweep (clear_garbage) lists the garbage records, and then notes the store's position. Every snapshot from that
  * position on includes the commits that wrote those records, so it has no segment record for the files. The sweep

@@ -16,9 +16,9 @@
  * After a commit, the listener (live queries) is notified before the responses are sent. A client that has received its
  * response can therefore rely on the event having been queued.
  *
- * A catalog change such as ALTER TABLE runs on writer 0 while all other writers are paused between batches. This orders
- * the schema change before the first row written under it on every writer, and keeps a check such as "the table is
- * empty" valid while the change is made. */
+ * A catalog change runs on writer 0. If it affects other writers, as ALTER TABLE does, they are paused between batches.
+ * This orders the schema change before the first row written under it on every writer, and keeps a check such as "the
+ * table is empty" valid while the change is made. */
 #include "storage/writer/channels.h"
 #include "storage/writer/exclusive.h"
 #include "storage/writer/pool.h"
