@@ -24,6 +24,7 @@
 #include "raft/history.h"
 #include "commit/filter.h"
 #include "kv/scrub.h"
+#include "storage/rpc/routing.h"
 #include "system/state.h"
 #include "topic_log/backup.h"
 
@@ -388,13 +389,21 @@ static enum kl_rc stop_after_error(struct pass *p, struct reader *r, struct kl_e
     return rc;
 }
 
+/* Returns true if no other node can have committed anything before the call. Without a lease, this asks a quorum,
+ * unless that would delay a shutdown. */
+static bool is_still_leader(struct kl_engine *e) {
+    if (e->cluster == NULL || kl_raft_has_lease(e->cluster)) {
+        return true;
+    }
+    return !e->stopping && kl__wait_until_current(e, true, NULL) == KL_OK;
+}
+
 /* Reads all available commits, and writes each log file that is full or due. Returns KL_E_NOT_FOUND if the log has a
  * gap. */
 static enum kl_rc catch_up(struct pass *p, struct reader *r, struct kl_err *err) {
     while (r->read_rc == KL_OK) {
         int64_t now_us = kl_clock_wall_us(); /* taken before reading, so that the file contains all older commits */
-        /* only a leader with a lease can be sure that it has all commits, because no other node can be the leader */
-        bool has_all = p->engine->cluster == NULL || kl_raft_has_lease(p->engine->cluster);
+        bool has_all = is_still_leader(p->engine);
         enum kl_rc rc = read_file(p, r, err);
         if (has_all && rc == KL_E_END) {
             r->read_us = KL_MAX(r->read_us, now_us);

@@ -1,5 +1,6 @@
 /* Status of and requests to the other cluster members. See peers.h. */
 #include "storage/rpc/peers.h"
+#include "storage/rpc/routing.h"
 #include "storage/writer/replicate.h"
 
 #include <stdlib.h>
@@ -79,9 +80,7 @@ static enum kl_rc serve_stored_index(
     void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
     struct kl_engine *e = ctx;
     (void)from, (void)rest, (void)request;
-    if (!kl_raft_has_lease(e->cluster)) {
-        return kl__fail_not_leader(e, err);
-    }
+    KL_TRY(kl__wait_until_current(e, true, err));
     kl_buf_le64(response, kl__stored_index(e));
     return KL_OK;
 }
@@ -95,8 +94,8 @@ enum kl_rc kl__wait_current(struct kl_engine *e, struct kl_err *err) {
     struct kl_raft_state s;
     struct kl_buf response = {0};
     struct kl_reader r;
-    if (kl_raft_has_lease(e->cluster)) {
-        return KL_OK;
+    if (!e->follows) {
+        return kl__wait_until_current(e, true, err);
     }
     kl_raft_state(e->cluster, &s);
     const struct kl_peer_request q = {.node = s.leader, .name = "stored/", .until = &until};
