@@ -1,6 +1,7 @@
 /* Implements home.h. A home is represented by a shard, where KL_SHARD_META stands for group 0. */
 #include "request/home.h"
 #include "request/shared_write.h"
+#include "request/write_reach.h"
 #include "sql/plan/standing.h"
 #include "sql/plan/undo.h"
 #include "txn/topic_ops.h"
@@ -55,7 +56,10 @@ static int home_of(const struct kl_engine *e, const struct kl__stmt *s) {
     case KL_PLAN_MERGE:
     case KL_PLAN_COPY:
     case KL_PLAN_LOCK:
-        return s->all_users ? ANYWHERE : kl_table_scope(p->table, user, e->user_shards).shard;
+        if (s->all_users && kl__write_reach(s) != KL__REACH_NAMED) {
+            return ANYWHERE;
+        }
+        return kl_table_scope(p->table, kl__first_user(s), e->user_shards).shard;
     case KL_PLAN_EXPORT:
         return kl_shard_of_user(user, e->user_shards);
     case KL_PLAN_UNDO:

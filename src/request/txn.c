@@ -29,6 +29,7 @@
 #include "request/inbox.h"
 #include "request/txn.h"
 #include "request/validation.h"
+#include "request/write_reach.h"
 #include "storage/history/history.h"
 #include "storage/quota/quota.h"
 #include "storage/writer/exclusive.h"
@@ -177,7 +178,11 @@ static void run_reads(struct kl__run *r) {
 
 enum kl_rc kl__txn_open_tables(struct kl__txn *x, struct kl_err *err) {
     for (size_t i = x->from; i < x->to; i++) {
-        KL_TRY(kl__txn_open_plan(x->ws, x->run->stmts[i].session.user, x->run->stmts[i].bound.plan, err));
+        /* each_user.c opens the partitions of named users. The caller's own may be in another Raft group. */
+        const struct kl__stmt *s = &x->run->stmts[i];
+        if (kl__write_reach(s) != KL__REACH_NAMED) {
+            KL_TRY(kl__txn_open_plan(x->ws, s->session.user, s->bound.plan, err));
+        }
     }
     return KL_OK;
 }

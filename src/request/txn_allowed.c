@@ -97,7 +97,7 @@ static enum kl_rc add_table(struct kl__txn *x, const struct kl_table *t, const s
         kl__txn_add_shard(x, kl__shard(x->run->engine, KL_SHARD_META));
     }
     kl__txn_add_shard(
-        x, kl__shard(x->run->engine, kl_table_scope(t, s->session.user, x->run->engine->user_shards).shard));
+        x, kl__shard(x->run->engine, kl_table_scope(t, kl__first_user(s), x->run->engine->user_shards).shard));
     return KL_OK;
 }
 

@@ -14,6 +14,12 @@ enum kl__write_reach kl__write_reach(const struct kl__stmt *s) {
     return kl_insert_owners(p)->rows != NULL ? KL__REACH_NAMED : KL__REACH_ONE;
 }
 
+struct kl_slice kl__first_user(const struct kl__stmt *s) {
+    bool names_users = kl__write_reach(s) == KL__REACH_NAMED;
+    const struct kl_slice named = names_users ? kl_insert_owner_of(&s->bound, 0) : KL_S("");
+    return named.len > 0 && named.len <= KL_USER_ID_MAX ? named : s->session.user;
+}
+
 static enum kl_rc save_position(
     struct kl_exec_commit_hook *hook, struct kl__writer *w, uint64_t matched, struct kl_err *err) {
     const struct kl__user_batch *batch = KL_CONTAINER_OF(hook, struct kl__user_batch, hook);

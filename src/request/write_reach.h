@@ -13,6 +13,9 @@ enum kl__write_reach {
 };
 /* Classifies a statement of any kind. */
 enum kl__write_reach kl__write_reach(const struct kl__stmt *s);
+/* Returns the user whose shard a statement needs first. That is the caller, unless the statement names its users. Such
+ * a name has not been validated. */
+struct kl_slice kl__first_user(const struct kl__stmt *s);
 
 /* The commit hook of a request that is one batch of a job. It limits the statement to the next few users, and commits
  * the new position with their rows. */
