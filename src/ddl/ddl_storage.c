@@ -427,7 +427,8 @@ static enum kl_rc release_storage(struct kl__task *t, struct kl_err *err) {
     return t->input.len == 0 ? wait_until_empty(t->engine, id, until, err) : KL_OK;
 }
 
-const struct kl__task_kind kl__release_storage_task = {.name = "release_storage", .run = release_storage};
+const struct kl__task_kind kl__release_storage_task = {
+    .name = "release_storage", .run = release_storage, .quotes_no_values = true};
 
 /* Waits for the removal of the storage's files. If the drop is invalid, the catalog change reports that. */
 static enum kl_rc prepare_drop(

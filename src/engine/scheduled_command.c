@@ -8,9 +8,11 @@
  *     response   the leader's node id as a varint, or: s result | error (kl_err_encode) */
 #include "engine/scheduled_command.h"
 #include "base/err_codec.h"
+#include "catalog/tag_map.h"
 #include "request/migration.h"
 #include "storage/rpc/peer_requests.h"
 #include "storage/rpc/routing.h"
+#include "storage/writer/shard_map.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -168,6 +170,17 @@ static enum kl_rc run_in_group(
     return rc;
 }
 
+/* Returns true if the rows of some users must not reach this group's disks. */
+static bool lacks_a_placement(struct kl_engine *e) {
+    const struct kl_tag_map *map = kl_tag_map();
+    for (size_t i = 0; i < map->n_placements; i++) {
+        if (!kl__group_matches(e, kl__own_group(e), &map->placements[i])) {
+            return true;
+        }
+    }
+    return false;
+}
+
 enum kl_rc kl__command_run(struct kl__request_runner *runner, struct kl__scheduled_command *c, struct kl_err *err) {
     struct kl_engine *e = runner->engine_loop->engine;
     enum kl_rc rc = run_here(runner, c, err);
@@ -177,6 +190,13 @@ enum kl_rc kl__command_run(struct kl__request_runner *runner, struct kl__schedul
         const uint16_t group = (uint16_t)err->argument;
         KL_TRY(kl__wait_for_move(e, &since_ms, err));
         rc = group == kl__own_group(e) ? run_here(runner, c, err) : run_in_group(runner, group, c, err);
+    }
+
+    /* This group records the error. Wherever the command ran, it may have read the rows of all users. */
+    if (rc != KL_OK && kl_rc_http_status(rc) < 500 && lacks_a_placement(e)) {
+        const struct kl_err cause = *err;
+        kl_fail_state(err, rc, cause.state, "error %s, whose message may quote a placed user's rows",
+            kl_err_sqlstate(&cause, rc));
     }
     return rc;
 }

@@ -60,7 +60,8 @@ static enum kl_rc find_other_users(struct kl__task *task, struct kl_err *err) {
     return found ? KL_E_EXISTS : rc;
 }
 
-const struct kl__task_kind kl__other_users_task = {.name = "other_users", .run = find_other_users};
+const struct kl__task_kind kl__other_users_task = {
+    .name = "other_users", .run = find_other_users, .quotes_no_values = true};
 
 /* Fails if a user other than use->user has rows in the table. `use` updates, copies or reads the table's rows; `ddl`
  * names the DDL statement that it is combined with. */

@@ -539,4 +539,4 @@ static enum kl_rc run_part(struct kl__task *t, struct kl_err *err) {
     return KL_OK;
 }
 
-const struct kl__task_kind kl__backup_part_task = {.name = "backup_part", .run = run_part};
+const struct kl__task_kind kl__backup_part_task = {.name = "backup_part", .run = run_part, .quotes_no_values = true};

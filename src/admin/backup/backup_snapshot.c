@@ -90,7 +90,8 @@ static enum kl_rc run_task(struct kl__task *t, struct kl_err *err) {
     return rc;
 }
 
-const struct kl__task_kind kl__backup_snapshot_task = {.name = "backup_snapshot", .run = run_task};
+const struct kl__task_kind kl__backup_snapshot_task = {
+    .name = "backup_snapshot", .run = run_task, .quotes_no_values = true};
 
 enum kl_rc kl__backup_snapshot_claim(
     struct kl_engine *e, uint64_t id, struct kl__backup_snapshot *ret, struct kl_err *err) {

@@ -111,7 +111,8 @@ static enum kl_rc check_no_data(struct kl__task *t, struct kl_err *err) {
     return KL_OK;
 }
 
-const struct kl__task_kind kl__check_prefixes_task = {.name = "check_prefixes", .run = check_no_data};
+const struct kl__task_kind kl__check_prefixes_task = {
+    .name = "check_prefixes", .run = check_no_data, .quotes_no_values = true};
 
 /* ---- prefixes ---- */
 

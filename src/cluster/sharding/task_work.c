@@ -78,7 +78,9 @@ static void *work_main(void *arg) {
     struct kl__tasks *all = &w->task.engine->sharding->layer->tasks;
     kl_thread_name("task");
     w->err.rc = run_work(w, &w->err);
-    kl__hide_placed_values(w->task.engine, &w->err);
+    if (!w->kind->quotes_no_values) {
+        kl__hide_placed_values(w->task.engine, &w->err);
+    }
     pthread_mutex_lock(&all->lock);
     w->is_done = true;
     pthread_cond_broadcast(&all->done);

@@ -415,7 +415,7 @@ static enum kl_rc run_task(struct kl__task *t, struct kl_err *err) {
     return KL_OK;
 }
 
-const struct kl__task_kind kl__encryption_task = {.name = KIND, .run = run_task};
+const struct kl__task_kind kl__encryption_task = {.name = KIND, .run = run_task, .quotes_no_values = true};
 
 /* ---- starting the job ---- */
 

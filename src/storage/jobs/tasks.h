@@ -30,7 +30,8 @@ struct kl__task_kind {
      * before kl__task_run. Must be idempotent, and return soon after *kl__job_stop(t->job) becomes true. An error that
      * a leader change causes starts the work again; any other error fails the task. */
     enum kl_rc (*run)(struct kl__task *t, struct kl_err *err);
-    bool is_barrier; /* a group that has lost the work must not recover, so the feed is not retained */
+    bool is_barrier;       /* a group that has lost the work must not recover, so the feed is not retained */
+    bool quotes_no_values; /* it evaluates nothing on rows, so group 0 may record the errors of a placement's group */
 };
 
 #define KL__TASK_ALL_SHARDS 0

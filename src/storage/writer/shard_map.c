@@ -389,13 +389,12 @@ void kl__hide_placed_values(struct kl_engine *e, struct kl_err *err) {
         return;
     }
 
-    /* Data exceptions, constraint violations and RAISE can quote values. RAISE can also choose its SQLSTATE. */
+    /* A function can quote a value in any error that the request is blamed for, and RAISE can choose its SQLSTATE. The
+     * message is not logged either, because an erasure does not reach the log. */
     const struct kl_err cause = *err;
-    const char *state = kl_err_sqlstate(&cause, cause.rc);
-    if (state[0] == '2' || state[0] == 'P' || cause.fields_len > 0) {
-        kl_log_warn("groups", "a job failed: %s", cause.msg);
-        kl_fail_state(err, cause.rc, cause.state, "error %s in group %u, whose leader has logged the details", state,
-            kl__own_group(e));
+    if (kl_rc_http_status(cause.rc) < 500 || cause.fields_len > 0) {
+        kl_fail_state(err, cause.rc, cause.state, "error %s in group %u, whose message may quote a placed user's rows",
+            kl_err_sqlstate(&cause, cause.rc), kl__own_group(e));
     }
 }
 

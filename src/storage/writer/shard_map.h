@@ -168,8 +168,8 @@ bool kl__group_matches(struct kl_engine *e, uint16_t group, const struct kl_tag_
 bool kl__shard_is_misplaced(struct kl_engine *e, uint16_t shard);
 /* Fails with SQLSTATE 55000 if the shard is misplaced. Call it before anything lets a placed user's rows into it. */
 enum kl_rc kl__check_shard_placed(struct kl_engine *e, uint16_t shard, struct kl_err *err);
-/* Prepares an error of this group's work for a job record in group 0. If it may quote the values of a placed user, logs
- * the message here, and replaces it with one that has only the SQLSTATE. */
+/* Prepares an error of this group's work for a job record in group 0. If it may quote the values of a placed user,
+ * replaces its message with one that has only the SQLSTATE. */
 void kl__hide_placed_values(struct kl_engine *e, struct kl_err *err);
 
 /* ---- fences ----

@@ -54,7 +54,7 @@ const filesOf = (dir: string, marker: string) => filesWith(dir, (content) => con
 /** Asserts that exactly these nodes have the marker on their disks. The Raft logs also retain deleted rows. */
 function assertOnlyIn(cluster: Sharded, marker: string, expected: Server[]): void {
   for (const node of cluster.groups.flat()) {
-    const files = filesOf(node.dir, marker);
+    const files = [...new Set([node.dir, node.dataDir].flatMap((dir) => filesOf(dir, marker)))];
     assert.equal(files.length > 0, expected.includes(node), `${node.url}: ${files}`);
   }
 }
@@ -120,6 +120,15 @@ test('the examples of the guide place users, and no statement violates the place
   }
 
   const shard = await shardOf(root, 'acme:ann');
+  await root.ok('CREATE USER TABLE named (id INT PRIMARY KEY)');
+  const insert = 'EXECUTE AS ALL USERS (INSERT INTO named (_user, id) VALUES ($1, $2))';
+  await root.ok(insert, ['acme:ann', 1]); // the caller's own shard is in the other group
+  await one.root().ok(insert, ['acme:ann', 2]);
+  await root.all("BEGIN; EXECUTE AS ALL USERS (INSERT INTO named (_user, id) VALUES ('acme:ann', 3)); COMMIT");
+  await assert.rejects(root.ok(insert, ['acme:'.padEnd(500, 'x'), 4]), /not found|invalid|does not exist/i);
+  assert.deepEqual(await root.rows("EXECUTE AS USER 'acme:ann' (SELECT id FROM named ORDER BY id)"), [[1], [2], [3]]);
+  await root.ok('DROP TABLE named');
+
   await rejects(root, `CLUSTER MOVE SHARD ${shard} TO GROUP 0`, /group 0 does not have that tag/);
   for (const sql of ['DRAIN GROUP 1', 'REMOVE GROUP 1 FORCE', 'ALTER GROUP 1 DROP TAG']) {
     await rejects(root, `CLUSTER ${sql}`, /needs an active group other than group 1/);
@@ -214,6 +223,30 @@ longTest(
     ]);
   },
 );
+
+longTest('the errors of jobs reveal no values to group 0 or to a log', async (t) => {
+  const { cluster, zero, root, nodes } = await start(t, ['eu']);
+  const marker = newMarker();
+  await root.all(`${SCHEMA}; CREATE EXTENSION pg_cron; CREATE FUNCTION a.quote(v TEXT) RETURNS TEXT LANGUAGE plpgsql
+    AS $$BEGIN RAISE EXCEPTION 'no %', v USING ERRCODE = '42501'; END$$`);
+  const [user] = await plant(zero, marker);
+
+  for (const value of ['a.quote(v)', 'current_setting(v)', 'v::int::text']) {
+    await root.fail(`EXECUTE AS ALL USERS (UPDATE a.t SET v = ${value} WHERE true)`, undefined, /error \w+ in group 1/);
+  }
+  for (const command of [
+    `EXECUTE AS USER '${user}' (UPDATE a.t SET id = v::int WHERE true)`,
+    'EXECUTE AS ALL USERS (SELECT v::int FROM a.t)',
+  ]) {
+    await root.ok("SELECT cron.schedule('1 seconds', $1)", [command]);
+  }
+  await until(root, "SELECT count(DISTINCT jobid)::int FROM cron.job_run_details WHERE return_message ~ '22P02'", [
+    [2],
+  ]);
+
+  assertOnlyIn(cluster, marker, [nodes[1]]);
+  nodes.forEach((node) => assert.ok(!node.log().includes(marker)));
+});
 
 longTest('a rebalance, a drain and a removal keep rows, files and exports within the tag', async (t) => {
   const storage = makeTempDir();
