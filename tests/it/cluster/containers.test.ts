@@ -13,7 +13,7 @@ import { freePort } from '../lib/ports.js';
 import { eventually } from '../lib/random.js';
 import { cleanEnv, cliBinary, makeTempDir, Server } from '../lib/server.js';
 
-const dir = resolve(fileURLToPath(import.meta.url), '../../../../docker');
+const dir = resolve(fileURLToPath(import.meta.url), '../../../../deploy/docker');
 const parser = (utils as { yaml: { parseAllDocuments(text: string, o: object): { toJS(): unknown }[] } }).yaml;
 const read = <T>(file: string) =>
   parser.parseAllDocuments(readFileSync(join(dir, file), 'utf8'), { merge: true }).map((one) => one.toJS()) as T[];
