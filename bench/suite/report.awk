@@ -345,7 +345,7 @@ function cluster_table() {
 
 function cluster_targets() {
     if (!has("cluster-failover")) return
-    target("INSERT, 64 clients: cluster vs. single, rate", ratio("cluster-insert64.leader", "cluster-insert64.alone", "throughput"), ">=", 0.6, "x")
+    target("INSERT, 64 clients: cluster vs. single, rate", ratio("cluster-insert64.leader", "cluster-insert64.alone", "throughput"), ">=", 0.65, "x")
     target("INSERT, 1 client: cluster vs. single, p50", ratio("cluster-insert1.leader", "cluster-insert1.alone", "p50_us"), "<=", 2, "x")
     target("SELECT, 1 client: leader vs. single, p50", ratio("cluster-select1.leader", "cluster-select1.alone", "p50_us"), "<=", 1.1, "x")
     target("SELECT, 1 client: follower vs. single, p50", ratio("cluster-select1.follower", "cluster-select1.alone", "p50_us"), "<=", 2, "x")
