@@ -9,7 +9,7 @@
  *   has seen is therefore a cursor from which it can resume (`from`), no matter where the connection broke.
  * - A row that starts to match the filter is sent as an insert, and a row that no longer matches as a delete.
  * - A resume sends the changes since `from`. If they can no longer be determined, the acknowledgement contains
- *   "resync": true and all rows follow.
+ *   "resync": true and all rows follow. They begin at the lowest _seq again, so the client discards its cursor.
  * - After an ALTER TABLE that changes the columns of the result, the acknowledgement is sent again with "resync": true,
  *   followed by all rows. A client that requested only changes receives just the acknowledgement. Other ALTER TABLE
  *   statements send nothing, except on STREAM tables, whose subscriptions receive all rows again.
