@@ -52,8 +52,9 @@ struct kl_placement kl_placement(enum kl_cf cf, struct kl_slice key) {
 
     uint8_t kind = kl_read_u8(&r);
     switch (kind) {
-    case KL_META_GC_HORIZON: /* groups other than 0 add a byte to the keys of their own horizons */
-        return placed(key.len > KL_TABLE_KEY_BYTES ? KL_PLACED_LOCAL : KL_PLACED_GLOBAL);
+    case KL_META_GC_HORIZON: /* a last byte other than 1 marks a group's own record (retention.c, cursors.h) */
+        kl_read_be32(&r);
+        return placed(key.len > KL_TABLE_KEY_BYTES && kl_read_u8(&r) != 1 ? KL_PLACED_LOCAL : KL_PLACED_GLOBAL);
     case KL_META_DUE: /* the due list of the shared scope is global, because it also lists standing queries */
         return read_shard(&r, KL_PLACED_GROUP0, KL_PLACED_GLOBAL);
     case KL_META_COLD:

@@ -183,9 +183,6 @@ struct kl_live__evaluation {
  * `arena`. */
 void kl_live__evaluation_init(
     struct kl_live__evaluation *x, const struct kl_live__query *q, struct kl_sets *sets, struct kl_arena *arena);
-/* Returns true if the table may have been created or altered since `seq` was assigned. This matters to a resume because
- * ALTER TABLE changes rows without changing their _seq, and after a rename the name may refer to a different table. */
-bool kl_live__altered_since(const struct kl_table *t, int64_t seq);
 
 /* ---- the old and new versions of a changed row (versions.c) ---- */
 struct kl_live__versions {

@@ -19,13 +19,14 @@
  *   so it receives all rows.
  *
  * Resync. If the changes cannot be determined, the client receives an acknowledgement with "resync": true and all rows.
- * This happens if the necessary tombstones have been purged, if the table was altered while the client was away, in the
- * case above, and for STREAM tables, which keep no record of expired rows. load_sets.c adds further reasons for tables
- * with policies.
+ * This happens if the necessary tombstones have been purged, if the table was altered or commits were lost while the
+ * client was away, in the case above, and for STREAM tables, which keep no record of expired rows. load_sets.c adds
+ * further reasons for tables with policies.
  *
  * A STREAM partition has no snapshot. Its rows are read up to the boundary _seq, and a row that expires meanwhile is
  * reported as a deletion. */
 #include "live/reader.h"
+#include "storage/writer/cursors.h"
 
 #define BATCH_ROWS_MAX 100000
 #define PENDING_MAX 256    /* maximum number of changes that are held back until the preceding batch is sent */
@@ -114,9 +115,13 @@ static enum kl_rc needs_resync(struct kl_live__load *ld, bool *ret) {
     }
 
     /* A resume cannot know the claims or the columns with which the client received its rows on an earlier
-     * connection. */
-    if (ld->mode == KL_LIVE__LOAD_RESUME && (plan->uses & KL_USES_CLAIMS || kl_live__altered_since(t, ld->from))) {
-        return KL_OK;
+     * connection, and those rows may come from commits that were lost. */
+    if (ld->mode == KL_LIVE__LOAD_RESUME) {
+        bool is_stale;
+        KL_TRY(kl__cursor_is_stale(ld->live->engine, ld->snap, t, ld->from, &is_stale, &ld->err));
+        if (is_stale || plan->uses & KL_USES_CLAIMS) {
+            return KL_OK;
+        }
     }
 
     /* A tombstone is removed only after the horizon has reached it, and the horizon is read after taking the snapshot.

@@ -10,6 +10,7 @@
  * None of these events has a _seq above `from`, so a client that disconnects during them resumes from before the change
  * to its memberships. A resume does not know the old sets, so the client receives all rows if they may have changed. */
 #include "live/reader.h"
+#include "storage/writer/cursors.h"
 
 static enum kl_rc is_visible(struct kl_live__load *ld, struct kl_sets *sets, const struct kl_val *vals, bool *ret) {
     const struct kl_deadline until = {.cancelled = &ld->cancelled};
@@ -83,8 +84,8 @@ static enum kl_rc has_set_changed(struct kl_live__load *ld, const struct kl_subq
         .tombstones = true,
         .bypass_policies = true,
         .arena = &ld->arena};
-    *ret = kl_live__altered_since(q->table, ld->from) ||
-           ld->from < kl_engine_gc_horizon(ld->live->engine, q->table, KL_SLICE_NONE);
+    KL_TRY(kl__cursor_is_stale(ld->live->engine, ld->snap, q->table, ld->from, ret, &ld->err));
+    *ret |= ld->from < kl_engine_gc_horizon(ld->live->engine, q->table, KL_SLICE_NONE);
     if (*ret) {
         return KL_OK;
     }

@@ -317,11 +317,3 @@ enum kl_rc kl_live__subquery_test(const struct kl_live__query *q, const struct k
     kl_arena_rewind(arena, mark);
     return rc;
 }
-
-bool kl_live__altered_since(const struct kl_table *t, int64_t seq) {
-    int64_t newest_us = t->created_us;
-    for (size_t i = 1; i < t->n_versions; i++) {
-        newest_us = KL_MAX(newest_us, t->versions[i].created_us);
-    }
-    return newest_us / 1000 >= kl_snowflake_ms(seq);
-}

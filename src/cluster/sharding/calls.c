@@ -79,33 +79,32 @@ struct import_call {
     struct kl_shard_call call;
     struct kl__wait wait;
     const struct kl__import *import;
-    struct kl_buf entry;
     enum kl_rc rc;
     struct kl_err *err;
 };
 
+static enum kl_rc commit_import(struct kl_engine *e, const struct kl__import *import, struct kl_err *err) {
+    kl_auto_buf entry;
+    kl_buf_init(&entry, ENTRY_MAX);
+    KL_TRY(import->check(e, import->ctx, err));
+    KL_TRY(kl__entry_from_batch(import->batch, import->seq, &entry, err));
+    kl_batch_clear(import->batch); /* the commit needs a second copy of the operations */
+    return kl__commit_entry(e, kl_buf_view(&entry), err);
+}
+
 static void run_import(struct kl_shard_call *call) {
     struct import_call *x = KL_CONTAINER_OF(call, struct import_call, call);
-    struct kl_engine *e = kl__writer_current()->engine;
-    x->rc = x->import->check(e, x->import->ctx, x->err);
-    if (x->rc == KL_OK) {
-        x->rc = kl__commit_entry(e, kl_buf_view(&x->entry), x->err);
-    }
+    x->rc = commit_import(kl__writer_current()->engine, x->import, x->err);
     kl__wait_done(&x->wait);
 }
 
 enum kl_rc kl__sharding_import(struct kl_engine *e, const struct kl__import *import, struct kl_err *err) {
     struct import_call x = {.call = {.shard = KL_SHARD_META, .run = run_import}, .import = import, .err = err};
-    kl_buf_init(&x.entry, ENTRY_MAX);
-    x.rc = kl__entry_from_batch(import->batch, import->seq, &x.entry, err);
+    kl__wait_init(&x.wait);
+    kl_engine_call_always(e, &x.call);
+    kl__wait_for(&x.wait);
+    kl__wait_deinit(&x.wait);
     kl_batch_clear(import->batch);
-    if (x.rc == KL_OK) {
-        kl__wait_init(&x.wait);
-        kl_engine_call_always(e, &x.call);
-        kl__wait_for(&x.wait);
-        kl__wait_deinit(&x.wait);
-    }
-    kl_buf_deinit(&x.entry);
     return x.rc;
 }
 

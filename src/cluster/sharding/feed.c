@@ -6,6 +6,7 @@
  * A request confirms the entries up to its position. Group 0 retains the newest confirmed entries, because
  * --cluster-recover can move a group back. The limit is a size, because an outage can last for any time. */
 #include "cluster/sharding/internal.h"
+#include "storage/writer/cursors.h"
 #include "storage/writer/due_groups.h"
 #include "commit/filter.h"
 #include "storage/rpc/routing.h"
@@ -316,13 +317,18 @@ enum kl_rc kl__feed_fetch(
 struct origin {
     uint64_t position;
     uint32_t promised;
+    struct kl__import *import;
 };
 
-/* Fails if another leader has applied feed entries since these were requested, or group 0 is being replaced. */
-static enum kl_rc check_origin(struct kl_engine *e, void *ctx, struct kl_err *err) {
+/* Fails if another leader has applied feed entries since these were requested, or group 0 is being replaced.
+ * Otherwise invalidates the cursors of altered tables, which the group issues until this commit. */
+static enum kl_rc complete_entries(struct kl_engine *e, void *ctx, struct kl_err *err) {
     const struct origin *x = ctx;
-    bool is_same = e->sharding->feed_position == x->position && e->sharding->promised == x->promised;
-    return is_same ? KL_OK : kl__fail_not_leader(e, err);
+    if (e->sharding->feed_position != x->position || e->sharding->promised != x->promised) {
+        return kl__fail_not_leader(e, err);
+    }
+    kl__cursors_on_feed_entry(e, x->import->batch, &x->import->seq);
+    return KL_OK;
 }
 
 static enum kl_rc copy_again(struct kl_engine *e, struct kl_err *err) {
@@ -353,7 +359,7 @@ static enum kl_rc commit_entries(
 static enum kl_rc apply_next(struct kl_engine *e, struct kl_err *err) {
     struct kl__feed_position at;
     KL_TRY(kl__feed_position_at(e, NULL, &at, err));
-    struct origin before = {at.position, e->sharding->promised};
+    struct origin before = {.position = at.position, .promised = e->sharding->promised};
     kl_auto_batch *batch = kl_batch_new(e->options.store);
     enum kl_rc rc = kl__feed_fetch(e, &at, UINT64_MAX, batch, err);
     if (rc == KL_E_NOT_FOUND) {
@@ -365,8 +371,9 @@ static enum kl_rc apply_next(struct kl_engine *e, struct kl_err *err) {
     }
 
     /* This node may have lost and regained its leadership during the request. Applying older entries after newer ones
-     * would move the shard map back, so check_origin compares the position again on the writer thread. */
-    struct kl__import import = {.batch = batch, .check = check_origin, .ctx = &before};
+     * would move the shard map back, so complete_entries compares the position again on the writer thread. */
+    struct kl__import import = {.batch = batch, .check = complete_entries, .ctx = &before};
+    before.import = &import;
     return commit_entries(e, &import, at, err);
 }
 

@@ -102,7 +102,7 @@ enum kl_rc kl__sharding_call(
 struct kl__import {
     struct kl_batch *batch;
     int64_t seq; /* highest _seq of the operations */
-    /* Runs on the writer thread just before the commit, which an error prevents. */
+    /* Runs on the writer thread just before the commit, which an error prevents. May extend `batch` and `seq`. */
     enum kl_rc (*check)(struct kl_engine *e, void *ctx, struct kl_err *err);
     void *ctx;
 };

@@ -5,7 +5,8 @@
  *     groups/freeze -> log index u64 | _seq i64 | monotonic clock in ns i64 | s topic leases |
  *                      state, in pages (pages.h)
  *     groups/digest -> hash u64
- *     state           count u32 | (table u32 | GC horizon i64), ... | scans (due_groups.h) | copy of the STREAM rows
+ *     state           count u32 | (table u32 | limit i64), ... | scans (due_groups.h) | copy of the STREAM rows
+ *     limit           the table's GC horizon if positive, or the negated local floor of its cursors (cursors.h)
  *
  * A pull returns the shard's operations in the log after the index, followed by the next page of keys. The page may be
  * newer than those operations. Operations are physical, so the copy converges once it has all of them. */
@@ -13,6 +14,7 @@
 #include "cluster/sharding/move_internal.h"
 #include "cluster/sharding/pages.h"
 #include "storage/archive/archive.h"
+#include "storage/writer/cursors.h"
 #include "storage/writer/due_groups.h"
 #include "storage/rpc/peers.h"
 #include "storage/writer/relay.h"
@@ -127,11 +129,16 @@ static enum kl_rc freeze_shard(struct kl_engine *e, struct kl_batch *b, void *ct
      * result now holds until the commit. */
     KL_TRY(kl__move_check(e, x->move, err));
 
-    kl_buf_le32(x->state, (uint32_t)kl_cat_n_tables(cat));
+    kl_buf_le32(x->state, 2 * (uint32_t)kl_cat_n_tables(cat));
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
         kl_buf_le32(x->state, t->id);
         kl_buf_le64(x->state, t->type == KL_TABLE_USER ? (uint64_t)kl__gc_horizon(e, t->id) : 0);
+
+        int64_t floor = 0;
+        KL_TRY(t->type == KL_TABLE_USER ? kl__cursors_local_floor(e, t->id, &floor, err) : KL_OK);
+        kl_buf_le32(x->state, t->id);
+        kl_buf_le64(x->state, (uint64_t)-floor);
     }
     KL_TRY(kl__due_encode_scans(e, x->state, err));
     kl__streams_copy(kl__shard(e, x->move.shard)->streams, 0, x->state);

@@ -9,6 +9,7 @@
 #include "cluster/sharding/move_internal.h"
 #include "cluster/sharding/pages.h"
 #include "storage/archive/archive.h"
+#include "storage/writer/cursors.h"
 #include "storage/writer/due_groups.h"
 #include "storage/writer/relay.h"
 #include "topic_log/shards.h"
@@ -30,6 +31,7 @@ struct copy {
     int64_t reported_ms, frozen_ms;
     struct kl_buf frozen, state;     /* the response to the freeze, and its pages */
     struct kl_slice leases;          /* points into `frozen` */
+    struct kl_reader limits;         /* the start of `state` */
     struct kl__relay_record streams; /* points into `state` */
 };
 
@@ -112,10 +114,40 @@ static enum kl_rc copy_keys(struct copy *c, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Adds the records that invalidate the source's outdated cursors to the entry with READY. Runs on the writer thread, so
+ * a change that arrives later gets a floor above all of the source's cursors. */
+static enum kl_rc adopt_cursor_floors(struct copy *c, struct kl_err *err) {
+    struct kl_engine *e = c->engine;
+    const struct kl_cat *cat = kl__writer_current()->cat;
+    struct kl_reader r = c->limits;
+    int64_t floor;
+    for (uint32_t n = kl_read_le32(&r); n > 0; n--) {
+        uint32_t table = kl_read_le32(&r);
+        int64_t limit = (int64_t)kl_read_le64(&r);
+        if (limit < 0 && kl_cat_table_by_id(cat, table) != NULL) {
+            KL_TRY(kl__cursors_local_floor(e, table, &floor, err));
+            kl__cursors_put_local_floor(c->import.batch, table, KL_MAX(floor, -limit));
+        }
+    }
+
+    /* The source has applied the feed up to the start of the move, but may lack the changes after it. */
+    kl_snowflake_observe(e->options.ids, c->import.seq);
+    c->import.seq = kl_snowflake_next(e->options.ids);
+    for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
+        uint32_t table = kl_cat_table_at(cat, i)->id;
+        KL_TRY(kl__cursors_global_floor(e, table, &floor, err));
+        if ((uint64_t)floor > c->move.id) {
+            kl__cursors_put_local_floor(c->import.batch, table, c->import.seq);
+        }
+    }
+    return KL_OK;
+}
+
 /* Installs the leases and the STREAM rows just before READY is committed. An abort removes the rows again. */
 static enum kl_rc install_state(struct kl_engine *e, void *ctx, struct kl_err *err) {
-    const struct copy *c = ctx;
+    struct copy *c = ctx;
     KL_TRY(e->follows ? kl__fail_not_leader(e, err) : kl__move_check(e, c->move, err));
+    KL_TRY(adopt_cursor_floors(c, err));
     KL_TRY(kl_topic_log_import_leases(e->topics, c->leases, c->streams.clock_ns, err));
     return kl__streams_import(kl__writer_current(), &c->streams, err);
 }
@@ -146,9 +178,11 @@ static enum kl_rc finish_copy(struct copy *c, struct kl_err *err) {
     }
 
     kl_reader_init(&r, kl_buf_view(&c->state));
+    c->limits = r;
     for (uint32_t n = kl_read_le32(&r); n > 0 && !r.failed; n--) {
         uint32_t table = kl_read_le32(&r);
         int64_t horizon = (int64_t)kl_read_le64(&r);
+        r.failed |= horizon < -KL_SEQ_MAX;
         if (horizon > 0) {
             kl__gc_horizon_raise(e, c->import.batch, table, horizon);
         }

@@ -8,6 +8,7 @@
 #include "cluster/sharding/internal.h"
 #include "commit/filter.h"
 #include "modules/users/erasure.h"
+#include "storage/writer/cursors.h"
 
 #include <stdlib.h>
 
@@ -176,8 +177,14 @@ enum kl_rc kl__recopy_finish(
         kl__recovery_mark_tables(e, import->batch);
     }
 
+    /* The copy replaces feed entries that may have altered any table. The group has issued no cursor since it began. */
+    struct kl__import last = *import;
+    kl_snowflake_observe(e->options.ids, KL_MAX(last.seq, (int64_t)e->replication.last_seq));
+    last.seq = kl_snowflake_next(e->options.ids);
+    kl__cursors_put_local_floor(last.batch, 0, last.seq);
+
     struct kl__recovery_record record;
     KL_TRY(kl__recovery_record_get(e, &record, err));
     record.is_copying = false;
-    return kl__recovery_commit(e, import, &record, err);
+    return kl__recovery_commit(e, &last, &record, err);
 }

@@ -3,6 +3,7 @@
 #include "storage/index/vector.h"
 #include "storage/scan/storages.h"
 #include "storage/scan/tiers.h"
+#include "storage/writer/cursors.h"
 #include "storage/writer/module.h"
 
 /* interval of the storage check, which repeats because a storage's disk may be mounted after startup */
@@ -22,6 +23,7 @@ static enum kl_rc start(struct kl_engine *e, struct kl_err *err) {
     if (e->options.flush_check_ms > 0) {
         kl__timer_add(e, kl__flush_check, e->options.flush_check_ms, e->options.flush_check_ms, KL__ON_LEADER);
     }
+    KL_TRY(kl__cursors_start(e, err));
     return kl__retention_load(e, err);
 }
 
@@ -77,5 +79,6 @@ const struct kl__module kl__archive_module = {
     .due = {[KL__DUE_FLUSH] = &kl__flush_task, [KL__DUE_TOMBSTONES] = &kl__tombstones_task},
     .init = init,
     .start = start,
+    .flush = kl__cursors_stop,
     .deinit = deinit,
 };

@@ -94,6 +94,10 @@ enum kl_rc kl__gc_horizon_read(struct kl_engine *e, struct kl_slice key, struct 
     kl_reader_init(&k, kl_slice_from(key, 1));
     kl_reader_init(&v, value);
     uint32_t table = kl_read_be32(&k);
+    if (key.len == KEY_BYTES && kl_read_u8(&k) != 0) {
+        return KL_OK; /* a record of writer/cursors.h */
+    }
+
     uint8_t version = kl_read_u8(&v);
     struct horizon h = {.seq = (int64_t)kl_read_le64(&v)};
     h.swept = version == 1 ? h.seq : (int64_t)kl_read_le64(&v);

@@ -1,0 +1,257 @@
+/* Implements cursors.h. Only a resume needs the records, so they are read on demand and have no copy in memory. */
+#include "storage/writer/cursors.h"
+#include "commit/filter.h"
+
+#define KEY_BYTES (KL_TABLE_KEY_BYTES + 1)
+#define GAPS_MAX 32
+#define NO_GAP (-1)
+
+enum record { GLOBAL = 1, LOCAL, GAPS };
+
+struct gap {
+    int64_t after, before;
+};
+struct gaps {
+    int64_t open_after; /* if the current run is the store's last one, the cursors above this are lost; or NO_GAP */
+    size_t n;
+    struct gap closed[GAPS_MAX];
+};
+
+static struct kl_slice record_key(enum record record, uint32_t table, char key[KEY_BYTES]) {
+    kl_table_key(KL_META_GC_HORIZON, table, key);
+    key[KL_TABLE_KEY_BYTES] = (char)record;
+    return kl_slice(key, KEY_BYTES);
+}
+
+static enum kl_rc fail_corrupt(struct kl_err *err) {
+    return kl_fail(err, KL_E_CORRUPT, "a record of invalid cursors is corrupt");
+}
+
+/* ---- definitions ---- */
+
+static void put_floor(struct kl_batch *b, enum record record, uint32_t table, int64_t seq) {
+    char key[KEY_BYTES], value[9] = {1};
+    memcpy(value + 1, &seq, 8);
+    kl_batch_put(b, KL_CF_META, record_key(record, table, key), kl_slice(value, sizeof(value)));
+}
+
+static void delete_floor(struct kl_batch *b, enum record record, uint32_t table) {
+    char key[KEY_BYTES];
+    kl_batch_del(b, KL_CF_META, record_key(record, table, key));
+}
+
+/* Raises *floor to the _seq in a record, if that exists. */
+static enum kl_rc read_floor(struct kl_engine *e, struct kl_snapshot *snap, enum record record, uint32_t table,
+    int64_t *floor, struct kl_err *err) {
+    char key[KEY_BYTES];
+    kl_auto_pinned p = {0};
+    enum kl_rc rc = kl_kv_get(e->options.store, snap, KL_CF_META, record_key(record, table, key), &p, err);
+    if (rc != KL_OK) {
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+
+    struct kl_reader r;
+    kl_reader_init(&r, p.value);
+    uint8_t version = kl_read_u8(&r);
+    int64_t seq = (int64_t)kl_read_le64(&r);
+    *floor = KL_MAX(*floor, seq);
+    return r.failed || version != 1 ? fail_corrupt(err) : KL_OK;
+}
+
+static enum kl_rc read_local_floor(
+    struct kl_engine *e, struct kl_snapshot *snap, uint32_t table, int64_t *floor, struct kl_err *err) {
+    KL_TRY(read_floor(e, snap, LOCAL, 0, floor, err));
+    return read_floor(e, snap, LOCAL, table, floor, err);
+}
+
+enum kl_rc kl__cursors_global_floor(struct kl_engine *e, uint32_t table, int64_t *ret, struct kl_err *err) {
+    *ret = 0;
+    return read_floor(e, NULL, GLOBAL, table, ret, err);
+}
+
+enum kl_rc kl__cursors_local_floor(struct kl_engine *e, uint32_t table, int64_t *ret, struct kl_err *err) {
+    *ret = 0;
+    return read_local_floor(e, NULL, table, ret, err);
+}
+
+void kl__cursors_put_local_floor(struct kl_batch *b, uint32_t table, int64_t seq) { put_floor(b, LOCAL, table, seq); }
+
+void kl__cursors_on_catalog_change(struct kl_engine *e, const struct kl_cat *before, const struct kl_cat *after) {
+    struct kl__shard *meta = kl__shard(e, KL_SHARD_META);
+    for (struct kl_cat_diff d = {0}; kl_cat_diff(before, after, &d);) {
+        const struct kl_table *old = d.old_table, *t = d.new_table;
+        if (!kl_table_is_stored(t != NULL ? t : old)) {
+            continue;
+        }
+        if (t == NULL) {
+            delete_floor(meta->batch, GLOBAL, old->id);
+            delete_floor(meta->batch, LOCAL, old->id);
+        } else if (old == NULL || old->version != t->version || !kl_slice_eq(old->qualified, t->qualified)) {
+            /* The _seq becomes part of the commit, so that no cursor after the commit is below it. */
+            meta->last_seq = kl_snowflake_next(e->options.ids);
+            put_floor(meta->batch, GLOBAL, t->id, meta->last_seq);
+        }
+    }
+}
+
+void kl__cursors_on_feed_entry(struct kl_engine *e, struct kl_batch *entry, int64_t *seq) {
+    for (size_t i = 0, n = kl_batch_count(entry); i < n; i++) {
+        struct kl_op op;
+        kl_batch_op(entry, i, &op);
+        if (!kl_op_has_kind(&op, KL_META_GC_HORIZON) || op.key.len != KEY_BYTES) {
+            continue;
+        }
+
+        struct kl_reader key;
+        kl_reader_init(&key, kl_slice_from(op.key, 1));
+        uint32_t table = kl_read_be32(&key);
+        if (op.kind == KL_OP_PUT) {
+            kl_snowflake_observe(e->options.ids, *seq);
+            *seq = kl_snowflake_next(e->options.ids);
+            put_floor(entry, LOCAL, table, *seq);
+        } else {
+            delete_floor(entry, LOCAL, table);
+        }
+    }
+}
+
+/* ---- lost commits ---- */
+
+/* Appends a gap. If the list is full, its two oldest gaps become one, which also invalidates the run between them. */
+static void add_gap(struct gaps *g, struct gap gap) {
+    while (g->n > 0 && g->closed[g->n - 1].after >= gap.after) {
+        g->n--;
+        gap.before = KL_MAX(gap.before, g->closed[g->n].before);
+    }
+    if (g->n == GAPS_MAX) {
+        g->closed[1].after = g->closed[0].after;
+        memmove(g->closed, g->closed + 1, --g->n * sizeof(*g->closed));
+    }
+    g->closed[g->n++] = gap;
+}
+
+/* Reads the gaps. If an earlier run wrote the record, its open gap is closed at the start of the current run, so the
+ * result is correct even if the current run could not update the record. */
+static enum kl_rc read_gaps(struct kl_engine *e, struct kl_snapshot *snap, struct gaps *ret, struct kl_err *err) {
+    char key[KEY_BYTES];
+    kl_auto_pinned p = {0};
+    *ret = (struct gaps){.open_after = NO_GAP};
+    enum kl_rc rc = kl_kv_get(e->options.store, snap, KL_CF_META, record_key(GAPS, 0, key), &p, err);
+    if (rc != KL_OK) {
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+
+    struct kl_reader r;
+    kl_reader_init(&r, p.value);
+    uint8_t version = kl_read_u8(&r);
+    int64_t first_id = (int64_t)kl_read_le64(&r);
+    ret->open_after = (int64_t)kl_read_le64(&r);
+    while (!r.failed && r.ptr != r.end) {
+        struct gap gap = {.after = (int64_t)kl_read_le64(&r)};
+        gap.before = (int64_t)kl_read_le64(&r);
+        add_gap(ret, gap);
+    }
+    if (r.failed || version != 1) {
+        return fail_corrupt(err);
+    }
+
+    /* In a cluster, the record is left over from a standalone server, and first_id changes with each term. */
+    if (ret->open_after != NO_GAP && first_id != e->first_id && !e->options.follows) {
+        add_gap(ret, (struct gap){ret->open_after, e->first_id});
+    }
+    return KL_OK;
+}
+
+/* Commits the gaps with a sync, which also makes all earlier commits durable. The ids of later runs exceed `seq`. */
+static enum kl_rc commit_gaps(struct kl_engine *e, const struct gaps *g, int64_t seq, struct kl_err *err) {
+    char key[KEY_BYTES];
+    kl_auto_buf value = {0};
+    kl_buf_u8(&value, 1);
+    kl_buf_le64(&value, (uint64_t)e->first_id);
+    kl_buf_le64(&value, (uint64_t)g->open_after);
+    for (size_t i = 0; i < g->n; i++) {
+        kl_buf_le64(&value, (uint64_t)g->closed[i].after);
+        kl_buf_le64(&value, (uint64_t)g->closed[i].before);
+    }
+    KL_ASSERT(!value.failed);
+    kl_auto_batch *batch = kl_batch_new(e->options.store);
+    kl_batch_put(batch, KL_CF_META, record_key(GAPS, 0, key), kl_buf_view(&value));
+
+    /* The engine's own log may not sync. It reloads the shard's state afterwards, to continue the commit numbers. */
+    int64_t *last_seq = &kl__shard(e, KL_SHARD_META)->last_seq;
+    struct kl_commit_log *log = kl_commit_log_new(e->options.store, true);
+    enum kl_rc rc = kl_commit_log_recover(log, KL_SHARD_META, last_seq, err);
+    if (rc == KL_OK) {
+        rc = kl_commit_log_commit(log, &(struct kl_commit){KL_SHARD_META, batch, seq}, 1, err);
+    }
+    kl_commit_log_free(log);
+    KL_TRY(rc);
+    return kl_commit_log_recover(e->log, KL_SHARD_META, last_seq, err);
+}
+
+enum kl_rc kl__cursors_start(struct kl_engine *e, struct kl_err *err) {
+    struct gaps g;
+    KL_TRY(read_gaps(e, NULL, &g, err));
+    bool was_open = g.open_after != NO_GAP;
+    if (e->options.follows || (e->options.sync && !was_open)) {
+        return KL_OK;
+    }
+
+    /* A crash invalidates all cursors, and not only those above the last surviving commit. An earlier commit may be
+     * lost as well (kv/README.md), and a client with an old cursor may have seen a lost policy or membership. */
+    g.open_after = e->options.sync ? NO_GAP : 0;
+    enum kl_rc rc = commit_gaps(e, &g, e->first_id, err);
+
+    /* The server must start on a full disk. A gap that stays open covers this run too. */
+    return rc == KL_E_DISK_FULL && was_open ? KL_OK : rc;
+}
+
+/* Makes all commits durable before the record reports that they are, because one sync is not atomic. */
+static enum kl_rc record_shutdown(struct kl_engine *e, struct kl_err *err) {
+    struct gaps g;
+    int64_t seq = kl_snowflake_next(e->options.ids);
+    KL_TRY(read_gaps(e, NULL, &g, err));
+    g.open_after = 0;
+    KL_TRY(commit_gaps(e, &g, seq, err));
+    g.open_after = seq;
+    return commit_gaps(e, &g, seq, err);
+}
+
+void kl__cursors_stop(struct kl_engine *e) {
+    struct kl_err err = {0};
+    bool has_started = e->first_id != 0;
+    if (has_started && !e->options.follows && !e->options.sync && record_shutdown(e, &err) != KL_OK) {
+        kl_log_warn("live", "could not record the shutdown, so subscribers will receive all rows again: %s", err.msg);
+    }
+}
+
+/* ---- resuming ---- */
+
+/* Returns the lowest cursor that the timestamps of a table's definition allow. */
+static int64_t floor_by_time(const struct kl_table *t) {
+    int64_t newest_us = t->created_us;
+    for (size_t i = 1; i < t->n_versions; i++) {
+        newest_us = KL_MAX(newest_us, t->versions[i].created_us);
+    }
+    return kl_snowflake_floor(newest_us / 1000 + 1);
+}
+
+enum kl_rc kl__cursor_is_stale(struct kl_engine *e, struct kl_snapshot *snap, const struct kl_table *t, int64_t cursor,
+    bool *ret, struct kl_err *err) {
+    int64_t floor = 0;
+    KL_TRY(read_floor(e, snap, GLOBAL, t->id, &floor, err));
+    if (floor == 0) { /* the table was last changed by a version that wrote no record */
+        floor = floor_by_time(t);
+    }
+    if (t->type == KL_TABLE_USER) { /* the cursors of a SHARED table are those of group 0 */
+        KL_TRY(read_local_floor(e, snap, t->id, &floor, err));
+    }
+
+    struct gaps g;
+    KL_TRY(read_gaps(e, snap, &g, err));
+    *ret = cursor < floor;
+    for (size_t i = 0; i < g.n; i++) {
+        *ret |= g.closed[i].after < cursor && cursor < g.closed[i].before;
+    }
+    return KL_OK;
+}

@@ -1,0 +1,47 @@
+/* Records that invalidate the cursors of live queries. A cursor is a _seq, and a resume sends only the rows above it.
+ * That is wrong if the client's other rows have changed without a new _seq, which happens in two cases.
+ *
+ * Definitions. A commit that creates or alters a table assigns a _seq to that change, so a lower cursor belongs to an
+ * earlier definition. In a sharded cluster, a group issues cursors of USER tables under the old definition until the
+ * change arrives, so it records a second, local _seq when it commits the feed entry.
+ *
+ * Lost commits. A gap is an interval of cursors that may describe commits which the store does not have. Only a
+ * standalone server with durability = "async" creates gaps. While it runs, its record declares all cursors lost, and a
+ * clean shutdown reduces that to the cursors after the shutdown. The next startup closes the interval at its first id.
+ * The gap after a clean shutdown contains cursors only if the data directory is an older copy.
+ *
+ *   key          KL_META_GC_HORIZON u8 | table id u32 be | 1 u8 (global), 2 u8 (local) or 3 u8 (gaps)
+ *   definition   version u8 (1) | _seq i64 le             the local record of table 0 applies to all USER tables
+ *   gaps         version u8 (1) | first id of the run i64 le | start of the open gap i64 le, or -1 |
+ *                (after i64 le | before i64 le), ...      table 0; the bounds are exclusive, and ascend */
+#ifndef KL_STORAGE_WRITER_CURSORS_H
+#define KL_STORAGE_WRITER_CURSORS_H
+
+#include "storage/writer/writer.h"
+
+/* Sets *ret to true if a client must not resume from `cursor` in a stored table. Reads at `snap`, on any thread. */
+enum kl_rc kl__cursor_is_stale(struct kl_engine *e, struct kl_snapshot *snap, const struct kl_table *t, int64_t cursor,
+    bool *ret, struct kl_err *err);
+
+/* ---- definitions; on the metadata shard's writer thread ---- */
+
+/* Adds the records of the tables that a catalog change creates, alters or drops to the metadata shard's batch. */
+void kl__cursors_on_catalog_change(struct kl_engine *e, const struct kl_cat *before, const struct kl_cat *after);
+/* Adds local records for the global ones in a feed entry, and raises *seq, the entry's highest _seq, to cover them. */
+void kl__cursors_on_feed_entry(struct kl_engine *e, struct kl_batch *entry, int64_t *seq);
+/* Sets *ret to the _seq of the table's last change in group 0, or to 0 if it has no record. */
+enum kl_rc kl__cursors_global_floor(struct kl_engine *e, uint32_t table, int64_t *ret, struct kl_err *err);
+/* Sets *ret to the lowest cursor of a USER table that this group's local records allow. */
+enum kl_rc kl__cursors_local_floor(struct kl_engine *e, uint32_t table, int64_t *ret, struct kl_err *err);
+/* Invalidates the cursors below `seq` in this group, for one USER table or, if `table` is 0, for all. `seq` must not be
+ * below the current floor, and the commit's highest _seq must not be below `seq`. Any thread. */
+void kl__cursors_put_local_floor(struct kl_batch *b, uint32_t table, int64_t seq);
+
+/* ---- lost commits; while no writer thread runs ---- */
+
+/* Closes the gap that the previous run has left open, and opens one if commits are not synced. */
+enum kl_rc kl__cursors_start(struct kl_engine *e, struct kl_err *err);
+/* Records a clean shutdown. After a failure, which is logged, the next startup invalidates the cursors. */
+void kl__cursors_stop(struct kl_engine *e);
+
+#endif
