@@ -251,6 +251,11 @@ void kl_live__load_start(
         ld->maybe_from += o->from_error;
     }
 
+    if (ld->mode == KL_LIVE__LOAD_RESUME) { /* a copy, because the client may be freed during the load */
+        const struct kl_slice user = s->as_len > 0 ? kl_live__sub_as(s) : kl_live__client_user(s->client);
+        ld->user = kl_slice(kl_xprintf("%.*s", KL_FMT(user)), user.len);
+    }
+
     ld->snap = p->snap;
     p->snap = NULL;
     ld->snap_due_ms = INT64_MAX; /* no deadline yet; the snapshot's expiry time is set when reading starts */
@@ -274,6 +279,7 @@ void kl_live__load_free(struct kl_live__load *ld) {
     kl_sets_unref(ld->sets);
     kl_sets_unref(ld->old_sets);
     free(ld->index_lookup.seqs);
+    free((char *)ld->user.ptr);
     kl_arena_deinit(&ld->arena);
     kl_buf_deinit(&ld->rows);
     kl_buf_deinit(&ld->text);

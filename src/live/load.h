@@ -56,6 +56,7 @@ struct kl_live__load {
     int64_t maybe_from;
     int64_t snap_due_ms;           /* monotonic time at which the snapshot expires */
     int64_t cursor;                /* _seq after which the current phase continues */
+    struct kl_slice user;          /* in a resume, the user whose role applies; owned by the load */
     int64_t batch_size, last_rows; /* last_rows is -1 if the client wants all rows */
     uint32_t batch_num;
     bool new_columns; /* the catch-up starts with an acknowledgement that announces changed columns */

@@ -25,6 +25,7 @@
  *
  * A STREAM partition has no snapshot. Its rows are read up to the boundary _seq, and a row that expires meanwhile is
  * reported as a deletion. */
+#include "auth/auth.h"
 #include "live/reader.h"
 #include "storage/writer/cursors.h"
 
@@ -101,6 +102,19 @@ static enum kl_rc has_unknown_client_version(struct kl_live__load *ld, bool *ret
     return rc == KL_E_END ? KL_OK : rc;
 }
 
+/* Sets *ret to true if the table's policies may have applied differently at `from`, because the user's account has
+ * changed since. The account does not record whether the change affected the role. */
+static enum kl_rc has_account_changed(struct kl_live__load *ld, const struct kl_table *t, bool *ret) {
+    struct kl_user u;
+    *ret = false;
+    if (t->type != KL_TABLE_SHARED && t->n_policies == 0) {
+        return KL_OK;
+    }
+    enum kl_rc rc = kl_user_get(ld->live->store, ld->user, &ld->arena, &u, &ld->err);
+    *ret = rc == KL_OK && u.updated_us != u.created_us && u.updated_us / 1000 >= kl_snowflake_ms(ld->from);
+    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+}
+
 /* Sets *ret to true if the changes since `from` cannot be determined, so that the client must receive all rows
  * again. */
 static enum kl_rc needs_resync(struct kl_live__load *ld, bool *ret) {
@@ -114,12 +128,13 @@ static enum kl_rc needs_resync(struct kl_live__load *ld, bool *ret) {
         return KL_OK;
     }
 
-    /* A resume cannot know the claims or the columns with which the client received its rows on an earlier
+    /* A resume cannot know the claims, the role or the columns with which the client received its rows on an earlier
      * connection, and those rows may come from commits that were lost. */
     if (ld->mode == KL_LIVE__LOAD_RESUME) {
-        bool is_stale;
+        bool is_stale, has_new_role;
         KL_TRY(kl__cursor_is_stale(ld->live->engine, ld->snap, t, ld->from, &is_stale, &ld->err));
-        if (is_stale || plan->uses & KL_USES_CLAIMS) {
+        KL_TRY(has_account_changed(ld, t, &has_new_role));
+        if (is_stale || has_new_role || plan->uses & KL_USES_CLAIMS) {
             return KL_OK;
         }
     }

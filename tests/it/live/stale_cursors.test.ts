@@ -85,6 +85,15 @@ describe('definitions', { concurrency: false }, () => {
     await root.ok('TRUNCATE other');
     await resume(all, 0);
   });
+
+  test('a changed role invalidates the cursors of its user', async () => {
+    await createTables();
+    await root.ok('ALTER POLICY p ON t USING (id = 1)');
+    const [demoted, other] = [await loaded(await server.createUser('bob', 'dba')), await loaded(ann)];
+    await root.ok("ALTER USER bob SET ROLE 'user'");
+    await resume(demoted, 1, await server.login('bob'));
+    await resume(other, 0);
+  });
 });
 
 longTest(
