@@ -1,10 +1,13 @@
 /* record-kinds STORE [MASTER_KEY]: prints the kinds of records in a store that is not in use, one on each line. A
  * record of the meta column family has its number in commit/kinds.def, and one of the dead column family has its pseudo
- * table id in catalog/catalog.h. */
+ * table id in catalog/catalog.h. A key of the due list also prints "due" and its task (storage/writer/due.h). */
 #include "catalog/catalog.h"
+#include "commit/commit.h"
 #include "crypto/master_key.h"
 
 #include <stdio.h>
+
+#define DUE_TASK_OFFSET 11
 
 static enum kl_rc print_kinds(struct kl_kv *store, enum kl_cf cf, struct kl_err *err) {
     struct kl_iter *it = kl_iter_new(store, &(struct kl_iter_options){.cf = cf});
@@ -14,6 +17,9 @@ static enum kl_rc print_kinds(struct kl_kv *store, enum kl_cf cf, struct kl_err 
         if (cf == KL_CF_META || (kl_key_parse(key, &(struct kl_scope){0}, &kind, &(struct kl_slice){0}) == KL_OK &&
                                     kind >= KL_IDEMPOTENCY_ID)) {
             printf("%u\n", kind);
+        }
+        if (cf == KL_CF_META && kind == KL_META_DUE) {
+            printf("due %u\n", (uint8_t)key.ptr[DUE_TASK_OFFSET]);
         }
     }
     return kl_iter_end(it, KL_OK, err);

@@ -2,27 +2,28 @@
 import assert from 'node:assert/strict';
 import { execFileSync, spawnSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
-import { readdirSync, readFileSync } from 'node:fs';
+import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
+import { serveBuckets } from '../../fixtures/bucket.js';
 import * as fixture from '../../fixtures/fixture.js';
 import { adjustableClock } from '../lib/clock.js';
 import { flushAll } from '../lib/cold.js';
 import { runJob } from '../lib/group_recovery.js';
 import { longTest } from '../lib/long.js';
+import { eventually } from '../lib/random.js';
 import { cleanEnv, makeStorageDir, Server, serverBinary } from '../lib/server.js';
 
 /** The contents that no fixture has, with the reasons. */
 const ABSENT: Record<string, string> = {
   'record DIGEST': 'it is never stored',
-  'record ALL_USERS': 'it exists only while a write over all users runs',
-  'record CLEANUP': 'it exists only until the rows of a dropped table are removed',
-  'record DUE_RESCAN': 'it exists only until a table has been scanned for due work',
-  'record ERASED_ROWS': 'it exists only while an erasure runs',
-  'record RESTORED': 'it exists only while a restore runs',
-  'record TASK': 'it exists only while a job of several groups runs',
-  'record TASK_STATE': 'it exists only while a job of several groups runs',
-  'record WALK': 'it exists only while a scan of all users runs',
+  'record TASK_STATE': 'it exists only within one statement, or during the recovery of a group',
+  'due FILE_COLUMNS': 'it is due as soon as it is written',
+  'storage gcs': 'it has the same record and files as s3',
+  'storage azure': 'it has the same record and files as s3',
+  'job backup': 'it would write to the absolute path in its record, outside the directories of the test',
+  'job restore': 'it would read from the absolute path in its record, outside the directories of the test',
+  'job backup_cleanup': 'it has no state except the name of its schedule',
 };
 
 const clock = adjustableClock();
@@ -54,8 +55,32 @@ function assertConsistent(dir: string, { groups, config }: fixture.Expected): vo
   }
 }
 
+/** Returns the names and modification times of the graph files of vector indexes. */
+function graphFiles(dir: string): string[] {
+  const graphs = join(fixture.nodeDir(dir, 0), 'data/vectors');
+  return (existsSync(graphs) ? readdirSync(graphs) : []).map(
+    (name) => `${name} ${statSync(join(graphs, name)).mtimeMs}`,
+  );
+}
+
 const killAfter = (t: TestContext, nodes: Server[]) =>
   t.after(() => Promise.all(nodes.filter((node) => node.alive()).map((node) => node.kill())));
+
+/** Returns the stored name of each type of job. A definition has either the name or a macro that expands to it. */
+function jobTypes(): string[][] {
+  const args = ['-rl', '--include=*.c', '^const struct kl__job_kind ', 'src'];
+  const files = execFileSync('grep', args, { cwd: join(fixture.FIXTURES, '../..'), encoding: 'utf8' });
+  return files
+    .trim()
+    .split('\n')
+    .flatMap((file) =>
+      fixture
+        .scanSource(file, /^const struct kl__job_kind \w+ = \{\s*(?:\.name = )?("?)(\w+)/gm)
+        .flatMap(([quote, name]) =>
+          quote ? [[name]] : fixture.scanSource(file, new RegExp(`^#define ${name} "(\\w+)"`, 'gm')),
+        ),
+    );
+}
 
 test('the released fixtures are unchanged', () => {
   assert.ok(fixture.released().length > 0);
@@ -65,10 +90,14 @@ test('the released fixtures are unchanged', () => {
   }
 });
 
-test('the fixtures have every kind of object, record, type, table and index', () => {
+test('the fixtures have every kind of stored data', () => {
   const required = Object.entries({
     object: fixture.scanSource('src/system/pg_catalog/objects.def', /^[A-Z]+\((\w+)/gm),
     record: fixture.recordKinds(),
+    due: fixture.dueKinds(),
+    job: jobTypes(),
+    section: fixture.scanSource('src/catalog/table_record.c', /^ +SECTION_(?!END)(\w+) = \d/gm),
+    storage: fixture.scanSource('src/catalog/storage.c', /(?<=known\[\] = \{[^}]*)"(\w+)"/g),
     type: fixture.scanSource('api/types.def', /^KL_COLUMN_TYPE\((\w+)/gm),
     table: fixture.scanSource('src/catalog/catalog.h', /^ +KL_TABLE_(\w+) = \d/gm),
     index: fixture.scanSource('src/catalog/catalog.h', /^ +KL_INDEX_(?!BUILDING|READY)(\w+) = \d/gm),
@@ -80,7 +109,7 @@ test('the fixtures have every kind of object, record, type, table and index', ()
   assert.deepEqual(required.filter((name) => !contents.has(name)).sort(), Object.keys(ABSENT).sort());
 });
 
-for (const { path, dir, expected } of fixtures) {
+for (const { path, dir, expected } of fixtures.filter(({ expected }) => expected.backup)) {
   // A backup of several groups consists of ordinary backups, so `make test` omits it.
   const declare = expected.groups > 0 ? longTest : test;
   declare(`the backup of ${path} is restored with its log`, async (t: TestContext) => {
@@ -102,12 +131,40 @@ for (const { path, dir, expected } of fixtures) {
     if (expected.groups === 0) {
       assertConsistent(dir, expected);
     }
+    const graphs = graphFiles(dir);
+    assert.notDeepEqual(graphs, []);
     const nodes = await fixture.startNodes(dir, expected, { env: clock.env });
     killAfter(t, nodes);
     await assertProbes(nodes[0], expected, [...expected.localReads, ...expected.reads, ...expected.writes]);
 
     // The new segments must fit with the old ones.
     await flushAll(nodes[0].root(), ['f.types', 'f.docs']);
+    await Promise.all(nodes.map((node) => node.stop()));
+    assertConsistent(dir, expected);
+
+    // The server would have replaced a graph that it could not find or load.
+    assert.deepEqual(graphFiles(dir), graphs);
+  });
+}
+
+for (const { path, dir, expected } of fixtures.filter(({ expected }) => expected.bucketStorage)) {
+  test(`the files of ${path} are read from their bucket with the stored credentials`, async (t) => {
+    fixture.setTime(clock, expected.time);
+    const nodes = await fixture.startNodes(dir, expected, { env: clock.env });
+    killAfter(t, nodes);
+    const config = await serveBuckets(join(dir, 'buckets'));
+    await nodes[0].root().ok(`ALTER STORAGE ${expected.bucketStorage} SET CONFIG '${config}'`);
+    await assertProbes(nodes[0], expected, expected.reads);
+  });
+}
+
+for (const { path, dir, expected } of fixtures.filter(({ expected }) => expected.awaited)) {
+  const declare = expected.groups > 0 ? longTest : test;
+  declare(`the interrupted job of ${path} is resumed`, async (t: TestContext) => {
+    fixture.setTime(clock, expected.time);
+    const nodes = await fixture.startNodes(dir, expected, { env: clock.env });
+    killAfter(t, nodes);
+    await eventually(() => assertProbes(nodes[0], expected, expected.awaited!), 60_000);
     await Promise.all(nodes.map((node) => node.stop()));
     assertConsistent(dir, expected);
   });
