@@ -32,7 +32,8 @@ static void check_path(struct kl_val path, struct kl_slice json, struct kl_arena
     struct kl_steps steps = kl_steps_brief();
     struct kl_eval ev = {.arena = arena, .steps = &steps};
     struct kl_val args[] = {kl_val_text(json), path, kl_val_text(KL_S("{\"v\": [1, \"a\"]}"))}, result;
-    struct kl_expr call = {.n_args = KL_LEN(args)};
+    const struct kl_func function = {.name = "jsonb_path_query_first"};
+    struct kl_expr call = {.func = &function, .n_args = KL_LEN(args)};
     struct kl_err err = {0};
     if (kl_func__jsonpath(&call, &ev, &path, &result, &err) == KL_OK &&
         kl_func__jsonpath_first(&call, &ev, args, &result, &err) == KL_OK && result.type == KL_T_JSON) {
