@@ -456,12 +456,29 @@ static enum kl_rc fire_triggers(struct acting *a, const struct kl_val *row, stru
     return KL_OK;
 }
 
-/* Returns true if a changed child row violates a CHECK constraint. Other errors recur when the row is written. */
-static bool violates_check(struct kl__dml *d, struct kl_val *vals) {
-    enum kl_rc rc = kl__dml_finish_row(d, NULL, vals);
-    if (rc != KL_OK) {
-        kl_err_clear(d->err);
+/* Returns KL_E_CONSTRAINT if a row other than `seq` has the same values in a unique index. */
+static enum kl_rc check_unique(struct kl__dml *d, const struct kl_val *vals, int64_t seq) {
+    for (size_t i = 0; i < d->table->n_indexes; i++) {
+        const struct kl_index *ix = &d->table->indexes[i];
+        struct kl_key key;
+        int64_t other = seq;
+        enum kl_rc rc = ix->unique ? kl__index_find(d, ix, vals, &key, &other) : KL_E_NOT_FOUND;
+        if (rc != KL_E_NOT_FOUND) {
+            KL_TRY(rc);
+            KL_TRY(other == seq ? KL_OK : KL_E_CONSTRAINT);
+        }
     }
+    return KL_OK;
+}
+
+/* Returns true if the new values of the child row `seq` violate a CHECK constraint or a unique index. Other errors
+ * recur when the row is written. */
+static bool violates_constraint(struct kl__dml *d, struct kl_val *vals, int64_t seq) {
+    enum kl_rc rc = kl__dml_finish_row(d, NULL, vals);
+    if (rc == KL_OK) {
+        rc = check_unique(d, vals, seq);
+    }
+    kl_err_clear(d->err);
     return rc == KL_E_CONSTRAINT;
 }
 
@@ -497,7 +514,7 @@ static enum kl_rc write_child(struct acting *a, const struct child_row *x) {
     KL_TRY(kl__dml_lock_row(d, &view.head, row, KL_LOCK_NO_KEY_UPDATE));
     memcpy(vals, row, width * sizeof(*row));
     KL_TRY(set_columns(a, action, x->value, vals));
-    if (d->cmd->ctx->is_erasure && violates_check(d, vals)) {
+    if (d->cmd->ctx->is_erasure && violates_constraint(d, vals, x->seq)) {
         return kl__dml_delete(d, bytes, x->seq, row); /* an erasure fires no triggers */
     }
     if (key_changes(a->reference, a->reference->cols, row, vals)) {

@@ -226,12 +226,18 @@ test('a foreign key does not block the erasure of a user', async () => {
     CREATE TABLE er.likes (post INT NOT NULL REFERENCES er.posts ON DELETE RESTRICT);
     CREATE TABLE er.quotes (post INT REFERENCES er.posts);
     CREATE TABLE er.replies (id INT, post INT REFERENCES er.posts, CHECK (post IS NOT NULL OR id = 1));
+    CREATE TABLE er.pins (board INT, post INT REFERENCES er.posts, UNIQUE NULLS NOT DISTINCT (board, post));
+    CREATE TABLE er.stars (id INT UNIQUE, post INT REFERENCES er.posts);
+    CREATE UNIQUE INDEX ON er.stars ((coalesce(post, 2)));
     INSERT INTO er.posts VALUES (1, 'leaver'), (2, 'root'); INSERT INTO er.replies VALUES (1, 1), (2, 1), (3, 2);
+    INSERT INTO er.pins VALUES (1, NULL), (1, 1), (2, 1); INSERT INTO er.stars VALUES (1, 1), (2, 2);
     INSERT INTO er.likes VALUES (1), (2); INSERT INTO er.quotes VALUES (1), (2); DROP USER 'leaver' IMMEDIATELY`);
   await eventually(async () => assert.equal(await count('er.posts'), 1));
   assert.deepEqual(await root.rows('SELECT post FROM er.likes'), [[2]]);
   assert.deepEqual(await root.rows('SELECT post FROM er.quotes ORDER BY 1'), [[2], [null]]);
   assert.equal(JSON.stringify(await root.rows('SELECT id, post FROM er.replies ORDER BY 1')), '[[1,null],[3,2]]');
+  assert.equal(JSON.stringify(await root.rows('SELECT board, post FROM er.pins ORDER BY 1')), '[[1,null],[2,null]]');
+  assert.deepEqual(await root.rows('SELECT id, post FROM er.stars'), [[2, 2]]);
 });
 
 test('a restore recovers foreign keys, runs no referential actions and creates no orphans', async () => {
