@@ -50,7 +50,7 @@ struct kl_net_options {
     uint32_t ws_messages_per_sec;
     size_t ws_max_message_bytes;
     uint32_t ws_auth_timeout_s, ws_client_timeout_s, ws_heartbeat_s;
-    bool strict_ws_origin, cookie_secure, allow_remote_setup, connection_protection;
+    bool strict_ws_origin, cookie_secure, allow_local_setup, allow_remote_setup, connection_protection;
     const char *const *trusted_proxies; /* addresses or CIDR ranges of the trusted proxies */
     size_t n_trusted_proxies;
     struct kl_net_cors cors;

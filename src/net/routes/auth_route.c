@@ -370,6 +370,12 @@ void kl_net__auth_setup(struct kl_net__request *r) {
     if (!kl_net__admit_login(r)) {
         return;
     }
+    if (!r->loop->net->options.allow_local_setup && !r->loop->net->options.allow_remote_setup) {
+        kl_net__respond_error(r, 403, "forbidden",
+            "setup over HTTP is disabled; run kalam on the server's machine, and create an administrator with "
+            "CREATE USER name WITH PASSWORD '...' ROLE dba");
+        return;
+    }
     if (!r->local && !r->loop->net->options.allow_remote_setup) {
         kl_net__respond_error(r, 403, "forbidden", "setup is only allowed from the server's machine");
         return;

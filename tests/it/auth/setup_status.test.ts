@@ -24,3 +24,16 @@ test('needs_setup follows the accounts of administrators, also across a restart'
   await server.restart();
   assert.equal(await needsSetup(), false);
 });
+
+test('with auth.allow_local_setup disabled, a local client cannot set the password of root', async (t) => {
+  const server = await Server.start({ config: { 'auth.root_password': '', 'auth.allow_local_setup': false } });
+  t.after(() => server.stop());
+  const response = await fetch(`${server.url}/v1/api/auth/setup`, {
+    method: 'POST',
+    headers: { 'content-type': 'application/json' },
+    body: JSON.stringify({ user: 'eve', password: 'Long-Enough-7!', root_password: 'Long-Enough-7!' }),
+  });
+  assert.equal(response.status, 403);
+  assert.match(await response.text(), /setup over HTTP is disabled; run kalam/);
+  await assert.rejects(server.login('root', 'Long-Enough-7!'), /401/);
+});
