@@ -18,14 +18,12 @@ uint32_t kl_utf8_lower(uint32_t code) {
     if (code < 0x80) {
         return code >= 'A' && code <= 'Z' ? code + 32 : code;
     }
-    locale_t l = kl_utf8_locale();
-    return l ? (uint32_t)towlower_l((wint_t)code, l) : code;
+    return (uint32_t)towlower_l((wint_t)code, kl_utf8_locale());
 }
 
 uint32_t kl_utf8_upper(uint32_t code) {
     if (code < 0x80) {
         return code >= 'a' && code <= 'z' ? code - 32 : code;
     }
-    locale_t l = kl_utf8_locale();
-    return l ? (uint32_t)towupper_l((wint_t)code, l) : code;
+    return (uint32_t)towupper_l((wint_t)code, kl_utf8_locale());
 }

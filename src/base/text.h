@@ -18,8 +18,8 @@ size_t kl_utf8_char(struct kl_slice s, uint32_t *ret_code);
 struct kl_slice kl_utf8_cut(struct kl_slice s, size_t max_bytes);
 /* Appends a code point as UTF-8. An invalid code point is replaced with U+FFFD. */
 void kl_utf8_put(struct kl_buf *b, uint32_t code);
-/* Returns the lowercase form of a code point, or the code point itself if it has none. Only ASCII is converted if
- * kl_utf8_locale is unavailable. */
+/* Returns the lowercase form of a code point, or the code point itself if it has none. For a code point outside ASCII,
+ * kl_utf8_locale must be available. A server does not start without it. */
 uint32_t kl_utf8_lower(uint32_t code);
 /* Returns the uppercase form of a code point, with the same rules as kl_utf8_lower. */
 uint32_t kl_utf8_upper(uint32_t code);

@@ -86,11 +86,22 @@ static enum kl_rc record_format(const struct kl_config *c, struct kl_err *err) {
     return kl_file_write_atomic(path, kl_slice_str(text), 0600, err);
 }
 
+/* Fails without the locale that classifies and converts letters, because queries and stored indexes depend on it. */
+static enum kl_rc require_locale(struct kl_err *err) {
+    if (kl_utf8_locale() == (locale_t)0) {
+        kl_fail(err, KL_E_UNSUPPORTED, "the locale C.UTF-8 is not installed");
+        kl_err_hint(err, "Install the package that contains /usr/lib/locale/C.utf8, such as libc-bin or glibc-common.");
+        return KL_E_UNSUPPORTED;
+    }
+    return KL_OK;
+}
+
 /* Creates the data directory if necessary and locks it. Then sets the paths of its subdirectories, and empties the
  * directories for temporary files and uploads. Changes nothing if the directory has an unsupported format. */
 static enum kl_rc open_data_dir(struct kl_server *s, struct kl_err *err) {
     const char *dir = s->config->storage_data_path;
     unsigned format;
+    KL_TRY(require_locale(err));
     KL_TRY(read_format(dir, &format, err));
 
     KL_TRY(kl_dir_create(dir, 0700, err));
@@ -463,6 +474,7 @@ static enum kl_rc start_net(struct kl_server *s, struct kl_err *err) {
             .temp_space = s->temp_space},
         .strict_ws_origin = c->security_strict_ws_origin_check,
         .cookie_secure = c->auth_cookie_secure,
+        .allow_local_setup = c->auth_allow_local_setup,
         .allow_remote_setup = c->auth_allow_remote_setup,
         .connection_protection = c->rate_limit_enable_connection_protection,
         .ui = c->server_ui,
@@ -635,7 +647,15 @@ static enum kl_rc check(struct kl_server *s, struct kl_err *err) {
         return KL_OK;
     }
     printf("%llu problem(s)\n", (unsigned long long)r.problems);
-    return kl_fail(err, KL_E_CORRUPT, "the data directory %s is corrupt", s->config->storage_data_path);
+    if (!kl_server_is_clustered(s->config)) {
+        return kl_fail(err, KL_E_CORRUPT, "the data directory %s is corrupt", s->config->storage_data_path);
+    }
+
+    /* The check does not replay the Raft log, because only the cluster knows which entries are committed. */
+    kl_fail(err, KL_E_CORRUPT, "the data directory %s is corrupt or incomplete", s->config->storage_data_path);
+    kl_err_hint(err, "After a crash, a node's files can be newer than its store. Start the node, let it catch up, "
+                     "stop it, and check again.");
+    return KL_E_CORRUPT;
 }
 
 enum kl_rc kl_server_check(const struct kl_config *config, struct kl_err *err) {

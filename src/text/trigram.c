@@ -68,9 +68,6 @@ static enum kl_rc take_character(const struct kl_trigram_ctx *c, struct kl_slice
         *ret = code - '0' < 10 || (code | 32) - 'a' < 26 ? code | 32 : ' ';
         return kl_steps_charge(c->steps, CHARACTER_STEPS, c->err);
     }
-    if (!kl_utf8_locale()) {
-        return kl_fail(c->err, KL_E_UNSUPPORTED, "trigrams of non-ASCII text require the locale C.UTF-8 on the server");
-    }
 
     /* The lowercase form decides, so that characters that are equal for ILIKE are treated alike. */
     *rest = kl_slice_from(*rest, kl_utf8_char(*rest, &code));

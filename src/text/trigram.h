@@ -4,8 +4,7 @@
  * behind, and each three consecutive characters of it are a trigram. A trigram is represented by 24 bits: its three
  * bytes, or a hash if it has a character outside ASCII. Indexes store these numbers, so they must never change.
  *
- * The functions fail if the arena is full or the CPU budget stops them, and with KL_E_UNSUPPORTED if a string has a
- * character outside ASCII and the locale C.UTF-8 is missing. */
+ * The functions fail if the arena is full or the CPU budget stops them. */
 #ifndef KL_TEXT_TRIGRAM_H
 #define KL_TEXT_TRIGRAM_H
 

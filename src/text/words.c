@@ -27,8 +27,7 @@ static bool is_letter(uint32_t c) {
     if (c < 0x80) {
         return lower[c];
     }
-    locale_t l = kl_utf8_locale();
-    return l ? iswalnum_l((wint_t)c, l) != 0 : c >= 0xC0;
+    return iswalnum_l((wint_t)c, kl_utf8_locale()) != 0;
 }
 
 /* Returns true for the characters that join words in email addresses, host names and file paths. */

@@ -201,9 +201,6 @@ static enum kl_rc eval_like(const struct kl_expr *e, struct kl_eval *ev, struct 
         *ret = kl_val_null(KL_T_BOOLEAN);
         return KL_OK;
     }
-    if (e->fold && !kl_utf8_locale()) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "ILIKE requires the C.UTF-8 locale on the server");
-    }
     like.pattern = kl_val_slice(&pattern);
     KL_TRY(kl_expr__like_match(&like, kl_val_slice(&text), ev, &match, err));
     *ret = kl_val_bool(match != e->negate);

@@ -12,7 +12,7 @@ static size_t put_char(char *out, uint32_t code) {
     return b.len;
 }
 
-/* Converts a string to upper or lower case. Fails on non-ASCII input if the C.UTF-8 locale is not installed. */
+/* Converts a string to upper or lower case. */
 static enum kl_rc map_case(
     struct kl_eval *ev, struct kl_slice s, bool to_upper, struct kl_val *ret, struct kl_err *err) {
     const char from = to_upper ? 'a' : 'A';
@@ -25,9 +25,6 @@ static enum kl_rc map_case(
         i += code < 0x80 ? 1 : kl_utf8_char(kl_slice_from(s, i), &code);
         if (code < 0x80) {
             out[n++] = (char)(code - (uint32_t)from < 26 ? code ^ ('a' - 'A') : code);
-        } else if (!kl_utf8_locale()) {
-            return kl_fail(err, KL_E_UNSUPPORTED,
-                "case conversion of non-ASCII letters requires the locale C.UTF-8 on the server");
         } else {
             KL_TRY(kl_steps_charge(kl_steps_prepaid(ev->steps), CHARACTER_STEPS, err));
             n += put_char(out + n, to_upper ? kl_utf8_upper(code) : kl_utf8_lower(code));
@@ -52,7 +49,7 @@ enum kl_rc kl_func__initcap(KL_FUNC_ARGS) {
         kl_utf8_put(&out, inside ? kl_utf8_lower(code) : kl_utf8_upper(code));
         inside = code < 0x80
                      ? (code >= '0' && code <= '9') || (code >= 'a' && code <= 'z') || (code >= 'A' && code <= 'Z')
-                     : locale && iswalnum_l((wint_t)code, locale);
+                     : iswalnum_l((wint_t)code, locale);
     }
     return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
 }

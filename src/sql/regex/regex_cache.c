@@ -82,9 +82,6 @@ enum kl_rc kl_regex_get(
             victim = k;
         }
     }
-    if (!kl_utf8_locale()) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "regular expressions require the locale C.UTF-8 on the server");
-    }
     struct kl_regex *re;
     evict_to_limit(cache);
     KL_TRY(kl_regex_new(pattern, flags, budget, &re, err));
