@@ -172,7 +172,7 @@ struct kl__node_preference {
     int64_t yielded_ms;
 };
 
-/* What the cluster thread has told the writer thread (node.c). */
+/* The role and the entries that the cluster thread has delivered to the writer thread (node.c). */
 struct kl__node_delivery {
     uint64_t engine_term;        /* term in which the engine acts as leader; 0 if it is a follower */
     uint64_t leader_ready_index; /* index that the writer must apply before the leader can serve reads */
@@ -249,7 +249,7 @@ struct kl_raft {
     struct kl__links *links;
     struct kl__raft_log *log;
     struct kl__bulk *bulk;
-    struct kl__checkpoints *checkpoints; /* of the store, for other nodes; see snapshot_transfer.h */
+    struct kl__checkpoints *checkpoints; /* checkpoints served to other nodes; see snapshot_transfer.h */
     struct kl__transfer *transfer;
     int64_t started_ms;
 

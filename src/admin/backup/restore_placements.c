@@ -1,4 +1,4 @@
-/* What placements (catalog/tag_map.h) add to a restore: no group may write the rows of another tag's users to its
+/* Enforces placements (catalog/tag_map.h) in a restore: no group may write the rows of another tag's users to its
  * disks. Placements do not change while a restore runs. Runs on the job's thread. */
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/restore_groups.h"

@@ -40,7 +40,7 @@ enum kl_rc kl__move_digest(struct kl_engine *e, uint16_t shard, uint64_t *ret, s
 
 /* The values of these enums are sent to other nodes or stored on disk. */
 enum kl__move_event { KL__MOVE_PROGRESS, KL__MOVE_SWITCH, KL__MOVE_ABORT };
-/* What the planner works toward. Each goal includes the previous one. KL__GOAL_DRAIN also moves misplaced shards. */
+/* The goals of the planner. Each goal includes the previous one. KL__GOAL_DRAIN also moves misplaced shards. */
 enum kl__goal { KL__GOAL_NONE, KL__GOAL_DRAIN, KL__GOAL_BALANCE };
 
 /* Reports an event to group 0, from the leader of any group. Returns after its commit, if it needs one. */

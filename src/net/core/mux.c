@@ -51,7 +51,7 @@ struct kl_net__mux {
     struct kl_ip ip;          /* address of the peer of an incoming connection */
     struct kl_net__call handshake;
     struct kl_buf handshake_head;
-    uint8_t challenge[16]; /* of an incoming connection */
+    uint8_t challenge[16]; /* sent to the peer of an incoming connection */
     bool is_open;          /* the connection has been upgraded */
     bool is_proven;        /* the proof has been sent or verified, so streams may use the connection */
     bool is_retired;       /* the other node has rejected a stream or has moved, so new streams use a new connection */
