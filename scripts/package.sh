@@ -123,14 +123,15 @@ make_tar() {
     echo "$out/$name.tar.gz"
 }
 
-# make_rootfs [ROOT]: creates the image's root file system: programs, glibc, CA certificates, time zones, a user and
-# writable directories.
+# make_rootfs [ROOT]: creates the image's root file system: programs, glibc and its locale, CA certificates, time zones,
+# terminal descriptions, a user and writable directories.
 make_rootfs() {
-    local root=${1:-$out/rootfs} loader
+    local root=${1:-$out/rootfs} loader terminals
     rm -rf "$root"
-    mkdir -p "$root"/{data,secret,etc/ssl/certs,tmp,run,lib64}
+    mkdir -p "$root"/{data,secret,etc/ssl/certs,tmp,var/tmp,run,lib64,usr/lib/{locale,ssl}}
+    terminals=$(dpkg-query --listfiles ncurses-base | grep '/terminfo/x$')/..
     install_bundle "$root/usr" "/lib/$machine-linux-gnu/libc.so.6" /usr/share/zoneinfo/Etc/UTC \
-        /usr/share/ca-certificates/mozilla
+        /usr/share/ca-certificates/mozilla /usr/lib/locale/C.utf8 "$terminals/x/xterm"
     rm -r "${root:?}"/usr/{include,lib/pkgconfig,lib/libkalamdb.so*}
     loader=$(ldd /bin/true | awk '/ld-linux/ { print $1 }')
     mkdir -p "$root/usr/lib/$machine-linux-gnu"
@@ -138,15 +139,18 @@ make_rootfs() {
     install "$loader" "$root$loader"
     cp -L /lib/"$machine"-linux-gnu/lib{c,m,dl,rt,pthread,resolv}.so.? "$root/usr/lib/$machine-linux-gnu/"
     cp -r "/usr/lib/$machine-linux-gnu/gconv" "$root/usr/lib/$machine-linux-gnu/" # for COPY's ENCODING option
+    cp -r /usr/lib/locale/C.utf8 "$root/usr/lib/locale/"
+    cp -rL "$terminals/." "$root/usr/share/terminfo" # for line editing in kalam
     mkdir -p "$root/usr/share/zoneinfo"
     cp -a /usr/share/zoneinfo/[[:upper:]]* "$root/usr/share/zoneinfo/"
     # The build machine's own bundle may include the private authority of a proxy, which users must not trust.
     awk 1 /usr/share/ca-certificates/mozilla/*.crt >"$root/etc/ssl/certs/ca-certificates.crt"
+    ln -s /etc/ssl/certs/ca-certificates.crt "$root/usr/lib/ssl/cert.pem" # OpenSSL's default location
     printf 'root:x:0:0::/:/sbin/nologin\nkalamdb:x:10001:10001::/data:/sbin/nologin\n' >"$root/etc/passwd"
     printf 'root:x:0:\nkalamdb:x:10001:\n' >"$root/etc/group"
     printf '127.0.0.1 localhost\n::1 localhost\n' >"$root/etc/hosts"
     printf 'hosts: files dns\n' >"$root/etc/nsswitch.conf"
-    chmod 1777 "$root/tmp"
+    chmod 1777 "$root/tmp" "$root/var/tmp"
     chown 10001:10001 "$root/data" "$root/secret" "$root/run" 2>/dev/null || true
     echo "$root"
 }

@@ -56,8 +56,10 @@ eventually() {
 
 # has_no_path ROOT PATH...: fails if a file under these paths, relative to ROOT, contains the path of the source tree.
 has_no_path() {
-    if (cd "$1" && grep -rlF "$here" "${@:2}"); then
-        echo "The files above contain the build path $here" >&2
+    local status=0
+    env -C "$1" grep -rlF "$here" "${@:2}" || status=$?
+    if [ $status -ne 1 ]; then
+        echo "The files above contain the build path $here, or cannot be read" >&2
         return 1
     fi
 }
@@ -103,7 +105,9 @@ install() { apt-get install -q ./kalamdb.deb >/dev/null 2>&1; }
 sums() { kalam --csv -c 'SELECT count(*), sum(price) FROM shop.items' | tail -n 1; }
 install
 [ "$(kalam --csv -c 'SELECT CURRENT_USER()' | tail -n 1)" = root ]
-echo 'ok     the package installs, its service starts, and the system user root logs in as root'
+curl -s http://127.0.0.1:8080/v1/api/auth/setup \
+    --json '{"user": "eve", "password": "SecureKey123!", "root_password": "SecureKey123!"}' | grep disabled >/dev/null
+echo 'ok     the package installs, its service starts, and only the system user root logs in as root'
 
 seq 500000 | awk 'BEGIN { print "id,name,price" } { print $1 ",name " $1 "," $1 / 100 }' >items.csv
 kalam -c 'CREATE NAMESPACE shop' >/dev/null
@@ -116,6 +120,10 @@ echo "ok     the server imports 500,000 rows: $before"
 kalam -c "BACKUP DATABASE TO 'one'" >/dev/null
 # If a backup to /tmp succeeds, it must be in the real /tmp and not in a private one of the service.
 if kalam -c "BACKUP DATABASE TO '/tmp/one'" 2>/dev/null; then [ -e /tmp/one/backup.json ]; fi
+apt-get remove -q kalamdb >/dev/null 2>&1
+install
+[ "$(systemctl is-enabled kalamdb)" = enabled ]
+[ "$(sums)" = "$before" ]
 apt-get purge -q kalamdb >/dev/null 2>&1
 [ "$(systemctl is-active kalamdb)" != active ]
 [ -e /var/lib/kalamdb/rocksdb ]
@@ -151,14 +159,19 @@ curl -fsSO http://127.0.0.1:8080/sdk/client.tgz
 npm init -y >/dev/null && npm install --offline --silent ./client.tgz
 kalam -f hello.sql >/dev/null
 node hello.mjs >hello.out &
+program=$!
 eventually 60 grep Hello hello.out
-kill $! $server
+# The program prints the row before the server has stored it.
+is_stored() { [[ $(kalam -c "EXECUTE AS USER 'alice' (SELECT body FROM chat.messages)") == *Hello* ]]; }
+eventually 60 is_stored
+kill $program # fails if the program has exited
+kill $server
 wait $server
 
 kalam init my-app >/dev/null
 cmp client.tgz my-app/vendor/client.tgz
 cd my-app
-kalam dev --test </dev/null | grep -q '"url"' # starts a server, and applies the project's migrations
+kalam dev --test </dev/null | grep '"url"' >/dev/null # starts a server, and applies the project's migrations
 END
     cmp $dist/client.tgz "$machine/root/client.tgz"
     has_no_path "$machine" opt
@@ -177,6 +190,17 @@ start_server() {
 query_notes() {
     curl -fsS "http://$(engine port db 8080)/v1/api/sql" -H "Authorization: Bearer $1" \
         --json '{"sql": "SELECT body FROM app.notes"}' | grep -q persistent
+}
+
+# Checks that OpenSSL in the image reads the bundle of authorities, by replacing it with a server's certificate.
+has_default_authorities() {
+    openssl req -x509 -newkey rsa:2048 -noenc -subj /CN=test -addext subjectAltName=IP:127.0.0.1 \
+        -keyout "$work/key.pem" -out "$work/cert.pem" 2>/dev/null
+    chmod 644 "$work/key.pem"
+    engine run "${run_options[@]}" --name tls --network none --volume "$work/key.pem:/key.pem:ro" \
+        --volume "$work/cert.pem:/etc/ssl/certs/ca-certificates.crt:ro" \
+        --env KALAMDB_SERVER_TLS_{CERT=/etc/ssl/certs/ca-certificates.crt,KEY=/key.pem} kalamdb:latest >/dev/null
+    eventually 60 engine exec tls kalam -u https://127.0.0.1:8080 -c '\health live'
 }
 
 test_image() {
@@ -201,6 +225,8 @@ EXECUTE AS USER 'alice' (INSERT INTO app.notes VALUES (1, 'persistent'));
 SELECT now() AT TIME ZONE 'Asia/Calcutta';
 SELECT a FROM (VALUES (1)) t(a) GROUP BY a;
 END
+    [[ $(engine exec db kalam --csv -c "SELECT lower('JOSÉ'), to_tsvector('simple', 'Über')") == *josé*über* ]]
+    has_default_authorities
     engine exec db kalam export system.users /tmp/users.parquet >/dev/null # kalam loads DuckDB too
     token=$(curl -fsS "http://$(engine port db 8080)/v1/api/auth/login" \
         --json '{"user": "alice", "password": "SecureKey123!"}' | grep -oP '"access_token":"\K[^"]+')

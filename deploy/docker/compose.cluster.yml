@@ -16,17 +16,17 @@ x-environment: &environment
 services:
   kalamdb1:
     <<: *server
-    ports: ["8080:8080"]
+    ports: ["127.0.0.1:8080:8080"]
     environment: { <<: *environment, KALAMDB_NODE_ID: 1 }
     volumes: [data1:/data, secret:/secret]
   kalamdb2:
     <<: *server
-    ports: ["8081:8080"]
+    ports: ["127.0.0.1:8081:8080"]
     environment: { <<: *environment, KALAMDB_NODE_ID: 2 }
     volumes: [data2:/data, secret:/secret]
   kalamdb3:
     <<: *server
-    ports: ["8082:8080"]
+    ports: ["127.0.0.1:8082:8080"]
     environment: { <<: *environment, KALAMDB_NODE_ID: 3 }
     volumes: [data3:/data, secret:/secret]
 volumes: { data1: {}, data2: {}, data3: {}, secret: {} }

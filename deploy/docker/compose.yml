@@ -4,7 +4,7 @@ services:
   kalamdb:
     image: kalamdb:latest
     restart: unless-stopped
-    ports: ["8080:8080"]
+    ports: ["127.0.0.1:8080:8080"] # Set up TLS before you accept connections from other machines.
     environment:
       KALAMDB_JWT_SECRET: ${KALAMDB_JWT_SECRET:-}
       KALAMDB_ROOT_PASSWORD: ${KALAMDB_ROOT_PASSWORD:-}

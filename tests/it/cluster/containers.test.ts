@@ -68,7 +68,7 @@ test('deploy/docker/compose.cluster.yml starts a working cluster', { timeout: 60
   const services = Object.entries(file!.services);
   assert.deepEqual(
     services.flatMap(([, { ports }]) => ports),
-    ['8080:8080', '8081:8080', '8082:8080'],
+    ['127.0.0.1:8080:8080', '127.0.0.1:8081:8080', '127.0.0.1:8082:8080'],
   );
   const volumes = services.flatMap(([, one]) => one.volumes.map((volume) => volume.split(':')[0]!));
   assert.deepEqual([...new Set(volumes)].sort(), Object.keys(file!.volumes).sort());
