@@ -39,6 +39,8 @@ export interface Package {
   peers: Record<string, string>;
 }
 
+const CLIENT = '@kalamdb/client';
+
 const sources = () =>
   readdirSync(join(root, 'sdk')).filter((dir) => existsSync(join(root, 'sdk', dir, 'package.json')));
 const readManifest = (dir: string) =>
@@ -65,6 +67,8 @@ function publish({ exports, bin, browser, ...rest }: Manifest): object {
   return {
     ...rest,
     private: true, // prevents `npm publish`, because these names on the public registry belong to another project
+    // npm would install a missing required peer from that registry.
+    ...(rest.peerDependencies?.[CLIENT] && { peerDependenciesMeta: { [CLIENT]: { optional: true } } }),
     main: compiled(main, 'cjs'),
     module: compiled(main, 'esm'),
     types: compiled(main, 'cjs', 'd.ts'), // fallback for tools that do not support the `exports` field of package.json
@@ -164,7 +168,7 @@ export async function buildPackages(out: string, { types = true } = {}): Promise
         }
       }
       writeJson(join(path, 'cjs/package.json'), { type: 'commonjs' });
-      const other = { browser: undefined, dependencies: { [manifest.name]: manifest.version } };
+      const other = { browser: undefined, peerDependencies: { [manifest.name]: manifest.version } };
       writeJson(join(path, 'package.json'), publish({ ...manifest, ...(name !== manifest.name && other), name }));
       cpSync(join(root, 'LICENSE'), join(path, 'LICENSE'));
       for (const file of readdirSync(join(root, 'sdk', dir)).filter((one) => one.endsWith('.sql'))) {

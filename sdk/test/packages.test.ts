@@ -2,7 +2,7 @@
 // type-checked there, and run on the oldest supported and the newest version of Node.
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
-import { existsSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs';
+import { existsSync, mkdirSync, readdirSync, symlinkSync, writeFileSync } from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
 import { after, before, test } from 'node:test';
 import { promisify } from 'node:util';
@@ -68,6 +68,18 @@ test('each entry point has the same exports with import and with require', async
   const esm = await keysOf('module', 'await import');
   assert.equal(esm.match(/: \w/g)?.length, names.length, esm);
   assert.equal(await keysOf('commonjs', 'require'), esm);
+});
+
+test('a package that is installed without client.tgz does not fetch the client from a registry', async () => {
+  for (const name of ['kalam-link', '@kalamdb/consumer']) {
+    const cwd = makeTempDir();
+    writeFileSync(join(cwd, 'package.json'), '{"private": true}');
+    const archive = readdirSync(project).find((file) => file.startsWith(name.replace('@', '').replace('/', '-')))!;
+    const offline = ['--offline', '--cache', join(cwd, 'cache'), '--no-audit', '--no-fund'];
+    await run('npm', ['install', ...offline, join(project, archive)], { cwd });
+    assert.ok(existsSync(join(cwd, 'node_modules', name)));
+    assert.ok(!existsSync(join(cwd, 'node_modules/@kalamdb/client')));
+  }
 });
 
 test('kalam-link re-exports @kalamdb/client instead of copying it', async () => {
