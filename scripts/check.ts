@@ -148,6 +148,9 @@ function checkVersion(): Result {
   );
   const { GITHUB_REF_TYPE: type, GITHUB_REF_NAME: tag } = process.env;
   if (type === 'tag' && tag !== `v${version}`) faults.push(`the tag is ${tag}, but the version is ${version}`);
+  if (type === 'tag' && !read('tests/fixtures/released.sha256').includes(` ${version}/`)) {
+    faults.push(`tests/fixtures/released.sha256 lists no fixture of version ${version}`);
+  }
   return { summary: version, faults };
 }
 

@@ -34,7 +34,7 @@ create_debian() {
         ;;
     esac
     debian=$PWD/build/package/debian-$suite
-    [ ! -e "$debian/made" ] || return 0
+    [ ! -e "$debian/created" ] || return 0
     rm -rf "$debian"
     debootstrap --variant=minbase --include=systemd-sysv,dbus,sudo,curl,ca-certificates "$suite" "$debian" >/dev/null
     echo 'APT::Get::Assume-Yes "true";' >"$debian/etc/apt/apt.conf.d/90yes" # confirm all prompts
@@ -45,7 +45,7 @@ create_debian() {
         >>"$debian/etc/apt/sources.list"
     chroot "$debian" apt-get update -q >/dev/null
     DEBIAN_FRONTEND=noninteractive chroot "$debian" apt-get upgrade -q >/dev/null
-    touch "$debian/made"
+    touch "$debian/created"
 }
 
 # boot DEBIAN WORK: mounts the file systems and starts systemd. Runs in the new namespaces, so the mounts are temporary.
@@ -57,9 +57,9 @@ boot() {
     mount -t sysfs -o ro sysfs sys
     mount -t cgroup2 cgroup2 sys/fs/cgroup
     mount -t tmpfs tmpfs run
-    mkdir run/before
-    pivot_root . run/before
-    umount -l run/before
+    mkdir run/old-root
+    pivot_root . run/old-root
+    umount -l run/old-root
     exec env -i container=test /lib/systemd/systemd --log-target=null </dev/null >/dev/null 2>&1
 }
 
@@ -74,8 +74,12 @@ start_machine() {
     ) 2>/dev/null &
     starter=$!
     # The state can be "degraded" because the machine has no console.
+    local deadline=$((SECONDS + 300))
     until [[ $(on_machine systemctl is-system-running 2>/dev/null) =~ running|degraded ]]; do
-        kill -0 "$starter"
+        if ! kill -0 "$starter" || [ $SECONDS -ge $deadline ]; then
+            echo "the machine did not start" >&2
+            return 1
+        fi
         sleep 0.2
     done
     machine=/proc/$(pgrep -P "$starter")/root
@@ -90,5 +94,5 @@ on_machine() {
 # Runs the script from standard input on the machine.
 script_on_machine() {
     cat >"$machine/root/.script"
-    on_machine bash -e .script </dev/null
+    on_machine bash -eo pipefail .script </dev/null
 }

@@ -3,10 +3,13 @@
 # failure and ends with one line for each stage. tests/README.md describes the stages.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
-stages=(suite regress clients scenarios simulator models cluster fuzz fresh)
+stages=(suite sharding regress clients scenarios simulator models cluster fuzz fresh)
 
 stage_suite() {
     scripts/test.sh --long sql/ it/ encrypted/ sdk/ ui/ unit/ sim/
+}
+stage_sharding() {
+    scripts/test.sh --long sharded/ moving/
 }
 stage_regress() {
     scripts/test-regress.sh

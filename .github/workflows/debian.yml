@@ -37,6 +37,7 @@ jobs:
           fetch-depth: 0 # the checks compare with the main branch
           persist-credentials: false
       - run: git config --system --add safe.directory "$PWD"
+      - run: mount -o remount,exec /dev/shm # Docker forbids execution there, and the tests would use the disk
       - name: ${{ inputs.command }}
         run: bash -ec "$COMMAND"
         env:

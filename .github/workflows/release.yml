@@ -32,6 +32,9 @@ jobs:
     permissions:
       contents: write
       packages: write
+    defaults:
+      run:
+        shell: bash # enables pipefail
     env:
       GH_TOKEN: ${{ github.token }}
     steps:
