@@ -227,22 +227,10 @@ void kl__cursors_stop(struct kl_engine *e) {
 
 /* ---- resuming ---- */
 
-/* Returns the lowest cursor that the timestamps of a table's definition allow. */
-static int64_t floor_by_time(const struct kl_table *t) {
-    int64_t newest_us = t->created_us;
-    for (size_t i = 1; i < t->n_versions; i++) {
-        newest_us = KL_MAX(newest_us, t->versions[i].created_us);
-    }
-    return kl_snowflake_floor(newest_us / 1000 + 1);
-}
-
 enum kl_rc kl__cursor_is_stale(struct kl_engine *e, struct kl_snapshot *snap, const struct kl_table *t, int64_t cursor,
     bool *ret, struct kl_err *err) {
     int64_t floor = 0;
     KL_TRY(read_floor(e, snap, GLOBAL, t->id, &floor, err));
-    if (floor == 0) { /* the table was last changed by a version that wrote no record */
-        floor = floor_by_time(t);
-    }
     if (t->type == KL_TABLE_USER) { /* the cursors of a SHARED table are those of group 0 */
         KL_TRY(read_local_floor(e, snap, t->id, &floor, err));
     }
