@@ -375,11 +375,12 @@ static enum kl_rc has_other_groups(struct check *c, bool *ret, struct kl_err *er
     return kl_iter_end(it, KL_OK, err);
 }
 
-/* Reports the unreferenced files, unless other groups share the storage and may reference them. */
+/* Reports the unreferenced files, unless the storage may also hold the files of other groups, or backups. */
 static enum kl_rc check_files(struct check *c, struct kl_err *err) {
+    const char *url = c->engine.options.sharding.local_url;
     bool is_shared;
     KL_TRY(has_other_groups(c, &is_shared, err));
-    if (is_shared) {
+    if (is_shared || (url != NULL && url[0] != '\0')) {
         return KL_OK;
     }
 
