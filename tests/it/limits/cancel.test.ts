@@ -197,8 +197,8 @@ describe('KILL QUERY', { concurrency: false }, () => {
 });
 
 describe('cancellation', { concurrency: false }, () => {
-  // A disconnect and a timeout cancel a statement through the same checks, so `make test` tries only one of them for
-  // each workload.
+  // A disconnect and a timeout cancel a statement through the same checks, so only the long run tries both for each
+  // workload.
   for (const [i, [name, sql]] of workloads.entries()) {
     const [testDisconnect, testTimeout] = i % 2 === 0 ? [test, longTest] : [longTest, test];
     testDisconnect(`client disconnect: ${name}`, { timeout: 60_000 }, async () => {

@@ -1,6 +1,6 @@
 // Tests that every function, operator and cast respects the budget of an event loop, the statement timeout and the
-// memory limit, whatever its arguments. `make test` checks a sample of the forms of ../lib/costly.ts, and
-// `make test-long` all of them. KL_IT_FORMS selects forms by a regular expression.
+// memory limit, whatever its arguments. `make test-long` checks all forms of ../lib/costly.ts, and other runs
+// check a sample. KL_IT_FORMS selects forms by a regular expression.
 //
 // The tests measure CPU time, which other load on the machine does not increase much.
 import assert from 'node:assert/strict';

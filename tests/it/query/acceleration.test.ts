@@ -1,5 +1,5 @@
 // Runs every function and operator on awkward values, natively and in DuckDB, on hot and archived rows, and requires
-// equal results. `make test` runs a sample of the expressions, and `make test-long` runs all of them.
+// equal results. `make test-long` runs all expressions, and other runs use a sample.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { flush } from '../lib/cold.js';
