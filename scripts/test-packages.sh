@@ -199,7 +199,7 @@ has_default_authorities() {
     chmod 644 "$work/key.pem"
     engine run "${run_options[@]}" --name tls --network none --volume "$work/key.pem:/key.pem:ro" \
         --volume "$work/cert.pem:/etc/ssl/certs/ca-certificates.crt:ro" \
-        --env KALAMDB_SERVER_TLS_{CERT=/etc/ssl/certs/ca-certificates.crt,KEY=/key.pem} kalamdb:latest >/dev/null
+        --env=KALAMDB_SERVER_TLS_{CERT=/etc/ssl/certs/ca-certificates.crt,KEY=/key.pem} kalamdb:latest >/dev/null
     eventually 60 engine exec tls kalam -u https://127.0.0.1:8080 -c '\health live'
 }
 
