@@ -27,6 +27,7 @@ struct kl_memory_trimmer {
 void kl_memory_init(void) {
     mallopt(M_MMAP_THRESHOLD, LARGE_BYTES);
     mallopt(M_TRIM_THRESHOLD, TOP_BYTES);
+    mallopt(M_TOP_PAD, 0); /* calloc clears the padding, which makes the unused part of a large table resident */
     mallopt(M_ARENA_MAX, (int)KL_MAX(4u, kl_cpu_count()));
 }
 
