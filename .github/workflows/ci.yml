@@ -14,3 +14,7 @@ jobs:
     uses: ./.github/workflows/debian.yml
     with:
       command: .ci/run
+  sanitize:
+    uses: ./.github/workflows/debian.yml
+    with:
+      command: SANITIZERS=asan make test-sanitize

@@ -11,7 +11,7 @@ jobs:
   test:
     uses: ./.github/workflows/debian.yml
     with:
-      command: .ci/run
+      command: make test ONLY=.
   amd64:
     uses: ./.github/workflows/debian.yml
     with:

@@ -1,13 +1,14 @@
 // Tests a client that is created without credentials: login, logout, and what happens to live queries and to the data
 // in the browser when the user changes.
 import assert from 'node:assert/strict';
-import { after, before, test, type TestContext } from 'node:test';
+import { after, before, type TestContext } from 'node:test';
 import { Auth, createClient, type Client, type ClientOptions, type User, type Watch } from '@kalamdb/client';
 import type { WriteQueue } from '@kalamdb/client/offline';
 import type { Page } from 'playwright-core';
 import { eventually, sleep } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
 import { lastToken } from '../../tests/it/lib/signup.js';
+import { test } from '../../tests/it/lib/test.js';
 import { bundle, openBrowser, Site } from './lib/browser.js';
 
 const password = 'Long-Enough-7!';
@@ -197,7 +198,9 @@ test('a client with credentials rejects login() with an account', async (t) => {
 
 declare const client: Client, queue: WriteQueue, notes: Watch<{ body: string }>;
 
-test('all tabs share one user, and logout removes the data of that user from the browser', async (t) => {
+test('all tabs share one user, and logout removes the data of that user from the browser', {
+  tier: 'slow',
+}, async (t) => {
   const script = await bundle(`
     import { createClient } from '@kalamdb/client';
     import { createQueue } from '@kalamdb/client/offline';

@@ -1,5 +1,7 @@
 // Runs examples/assistant in two browser pages, with a scripted HTTP server in place of the language model. Set
 // KL_FILM=docs/pictures to save a screenshot of both pages at each step.
+//
+// Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { createServer } from 'node:http';

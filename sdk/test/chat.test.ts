@@ -2,13 +2,14 @@
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { gunzipSync } from 'node:zlib';
 import { createClient, type KalamError } from '@kalamdb/client';
 import type { Browser } from 'playwright-core';
 import { findLeader, startCluster } from '../../tests/it/lib/cluster.js';
-import { eventually, long } from '../../tests/it/lib/random.js';
+import { eventually } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
+import { test } from '../../tests/it/lib/test.js';
 import { openBrowser } from './lib/browser.js';
 import { blocks } from './lib/documents.js';
 import { startExample } from './lib/example.js';
@@ -238,8 +239,11 @@ async function chat(nodes: Server[], site: string): Promise<void> {
   await Promise.all(people.flatMap(({ page, client }) => [page.context().close(), client.disconnect()]));
 }
 
-for (const where of long ? ['one server', 'a cluster'] : ['one server']) {
-  test(`three users chat on ${where}`, async () => {
+for (const [where, tier] of [
+  ['one server', 'slow'],
+  ['a cluster', 'long'],
+] as const) {
+  test(`three users chat on ${where}`, { tier }, async () => {
     const nodes = where === 'a cluster' ? await startCluster({ config }) : [await Server.start({ config })];
     await (nodes.length > 1 && findLeader(nodes));
     const example = await startExample('chat', nodes[0]!);

@@ -1,6 +1,8 @@
 // Runs examples/chat while its server is stopped and killed at random times. The assistant and the clients are never
 // restarted. Afterward, every message must exist exactly once, every question must have one reply, and all watches must
 // be correct, including those of a user who was repeatedly invited and removed.
+//
+// Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { test } from 'node:test';

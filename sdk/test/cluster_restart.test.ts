@@ -2,6 +2,8 @@
 // programs with live queries, writers, browser tabs with a write queue, a topic consumer and `kalam import`.
 //
 // Each node has 12 connections with a live query. KL_IT_SCALE multiplies that number.
+//
+// Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
 import { execFile, fork } from 'node:child_process';
 import { once } from 'node:events';

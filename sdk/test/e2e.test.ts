@@ -3,13 +3,14 @@ import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { Auth, createClient, type Client, type KalamError, type Row, type Watch } from '@kalamdb/client';
 import { createQueue, openAsyncStorage, type WriteQueue } from '@kalamdb/client/offline';
 import { createKeys, type Keys } from '@kalamdb/e2e';
 import type { Page } from 'playwright-core';
 import { eventually } from '../../tests/it/lib/random.js';
 import { makeTempDir, Server } from '../../tests/it/lib/server.js';
+import { test } from '../../tests/it/lib/test.js';
 import { bundle, openBrowser, Site } from './lib/browser.js';
 import { blocks } from './lib/documents.js';
 import { createItems } from './lib/native.js';
@@ -249,7 +250,7 @@ test('values survive a write from a locked device, and the loss of the slots', a
   assert.deepEqual(await bodies(second.client), ['kept']);
 });
 
-test('setup and reset survive lost responses', async (t) => {
+test('setup and reset survive lost responses', { tier: 'slow' }, async (t) => {
   const hal = await server.createUser('hal');
   const send = fetch;
   let losses = Infinity;
@@ -347,7 +348,9 @@ const PAGE = `
   }
   Object.assign(window, { client, keys, queue, notes, stored });`;
 
-test('two browser profiles share notes, including one written offline, and no plaintext is stored', async (t) => {
+test('two browser profiles share notes, including one written offline, and no plaintext is stored', {
+  tier: 'slow',
+}, async (t) => {
   const fay = await server.createUser('fay');
   const browser = await openBrowser();
   t.after(() => browser.close());

@@ -2,9 +2,10 @@
 // run on the current, the oldest and the newest version of Node, and in a page with a strict Content-Security-Policy.
 // The repository's type check verifies that they still compile.
 import assert from 'node:assert/strict';
-import { after, before, beforeEach, test } from 'node:test';
+import { after, before, beforeEach } from 'node:test';
 import type { Browser } from 'playwright-core';
 import { Server } from '../../tests/it/lib/server.js';
+import { test } from '../../tests/it/lib/test.js';
 import * as kalamLink from './generations/kalam_link.js';
 import { runProgram } from './generations/lib.js';
 import * as v04 from './generations/v04.js';
@@ -37,9 +38,9 @@ after(async () => {
 for (const [name, program] of Object.entries(programs)) {
   test(`${name} on this Node`, () => runProgram(program, server.url, server.rootToken()));
   for (const [other, node] of nodes) {
-    test(`${name} on ${other}`, () => runOnNode(node, `generations/${name}`, server));
+    test(`${name} on ${other}`, { tier: 'slow' }, () => runOnNode(node, `generations/${name}`, server));
   }
-  test(`${name} in a page`, async () => {
+  test(`${name} in a page`, { tier: 'slow' }, async () => {
     assert.deepEqual(await runInPage(browser, `generations/${name}`, server), []);
   });
 }

@@ -1,12 +1,13 @@
 // Tests the offline write queue when a page loses its network, the server goes down, or the page is closed.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import type { Client as KalamClient, KalamError, Watch } from '@kalamdb/client';
 import type { WriteQueue } from '@kalamdb/client/offline';
 import type { Browser, Page } from 'playwright-core';
 import { eventually } from '../../tests/it/lib/random.js';
 import type { Client } from '../../tests/it/lib/http.js';
 import { Server } from '../../tests/it/lib/server.js';
+import { test } from '../../tests/it/lib/test.js';
 import { bundle, openBrowser, Site } from './lib/browser.js';
 
 let server: Server;
@@ -116,7 +117,7 @@ test('offline writes are applied once and in order, even after their page has be
   await context.close();
 });
 
-test('every write from two tabs is applied exactly once when the server is killed', async () => {
+test('every write from two tabs is applied exactly once when the server is killed', { tier: 'slow' }, async () => {
   const context = await browser.newContext();
   const pages = [await open(context), await open(context)];
   const writing = pages.map((page, p) =>
@@ -136,7 +137,9 @@ const setTasks = (rows: string) => ann.all(`DELETE FROM sdk.tasks WHERE TRUE; IN
 const shows = (page: Page, text: string) =>
   page.waitForFunction((wanted) => document.body.textContent === wanted, text, { timeout: 20_000 });
 
-test('edits made while the server is down appear in a new page, and are later applied once', async () => {
+test('edits made while the server is down appear in a new page, and are later applied once', {
+  tier: 'slow',
+}, async () => {
   await setTasks("(1, 'a', 0), (2, 'b', 0), (3, 'c', 0), (4, 'd', 0), (5, 'e', 0)");
   const context = await browser.newContext();
   const first = await open(context);
@@ -183,7 +186,9 @@ test('edits made while the server is down appear in a new page, and are later ap
   await context.close();
 });
 
-test("while the server is down, two tabs see each other's writes, which are applied in order", async () => {
+test("while the server is down, two tabs see each other's writes, which are applied in order", {
+  tier: 'slow',
+}, async () => {
   await setTasks("(1, 'a', 0)");
   const context = await browser.newContext();
   const pages = [await open(context), await open(context)];
@@ -225,7 +230,7 @@ test('a write is applied once if the server crashes before its response arrives'
   await context.close();
 });
 
-test('a rejected write is kept with its values until it is discarded or retried', async () => {
+test('a rejected write is kept with its values until it is discarded or retried', { tier: 'slow' }, async () => {
   const context = await browser.newContext();
   await setTasks("(1, 'a', 0)");
   const first = await open(context);
@@ -339,7 +344,9 @@ test('writes to a STREAM table are sent or dropped, but never queued', async () 
   await context.close();
 });
 
-test('if storage is full, a write is sent directly, or fails with NOT_STORED when offline', async () => {
+test('if storage is full, a write is sent directly, or fails with NOT_STORED when offline', {
+  tier: 'slow',
+}, async () => {
   for (const fault of ['open', 'add']) {
     const context = await browser.newContext();
     const prototype = fault === 'open' ? 'IDBFactory' : 'IDBObjectStore';
@@ -363,7 +370,9 @@ test('if storage is full, a write is sent directly, or fails with NOT_STORED whe
   );
 });
 
-test('a user who loses access while offline has no cached rows, and queued writes are rejected', async () => {
+test('a user who loses access while offline has no cached rows, and queued writes are rejected', {
+  tier: 'slow',
+}, async () => {
   const cleo = await server.createUser('cleo');
   await setTasks("(1, 'a', 0)");
   await ann.all(`CREATE TABLE sdk.team (name TEXT PRIMARY KEY); INSERT INTO sdk.team VALUES ('cleo');
@@ -427,7 +436,9 @@ test('a rejected write is reported and does not block later writes', async () =>
   await context.close();
 });
 
-test('a write waits for a quota that resets soon, and is rejected if the reset is far away', async () => {
+test('a write waits for a quota that resets soon, and is rejected if the reset is far away', {
+  tier: 'slow',
+}, async () => {
   await ann.ok("CREATE USER TABLE sdk.rated (n INT) WITH (USER_WRITES = '1 per second, 3 per day')");
   const context = await browser.newContext();
   const page = await open(context, await server.createUser('hasty'));

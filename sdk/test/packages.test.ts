@@ -4,9 +4,10 @@ import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { existsSync, mkdirSync, readdirSync, symlinkSync, writeFileSync } from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { promisify } from 'node:util';
 import { makeTempDir, Server } from '../../tests/it/lib/server.js';
+import { test } from '../../tests/it/lib/test.js';
 import { buildPackages, type Package } from '../build.js';
 import { nodes } from './lib/program.js';
 
@@ -90,7 +91,7 @@ test('kalam-link re-exports @kalamdb/client instead of copying it', async () => 
   await run(process.execPath, ['--input-type=module', '-e', evaluate], { cwd: project });
 });
 
-test('the type declarations compile in a strict project', async () => {
+test('the type declarations compile in a strict project', { tier: 'slow' }, async () => {
   writeFileSync(join(project, 'use.mts'), program("import { Auth, createClient, KalamError } from '@kalamdb/client';"));
   writeFileSync(join(project, 'use.cts'), program("import { Auth, createClient, KalamError } from 'kalam-link';"));
   const all = packages.flatMap((p) => p.entries).map((name, i) => `import * as m${i} from '${name}'; void m${i};\n`);
@@ -118,7 +119,7 @@ test('the type declarations compile in a strict project', async () => {
 
 for (const [name, node] of nodes) {
   for (const file of ['use.mjs', 'use.cjs']) {
-    test(`${file} runs with ${name}`, async () => {
+    test(`${file} runs with ${name}`, { tier: 'slow' }, async () => {
       const env = { URL: server.url, TOKEN: server.rootToken() };
       const { stdout, stderr } = await run(node, [file], { cwd: project, env, timeout: 20_000 });
       assert.match(stdout, /^rows: \d+\n$/);

@@ -2,13 +2,13 @@
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
-import { test, type TestContext } from 'node:test';
+import type { TestContext } from 'node:test';
 import { createClient } from '@kalamdb/client';
-import { longTest } from '../../tests/it/lib/long.js';
 import { freePort } from '../../tests/it/lib/ports.js';
 import { createProject } from '../../tests/it/lib/project.js';
 import { eventually, long } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
+import { test } from '../../tests/it/lib/test.js';
 import { openBrowser } from './lib/browser.js';
 import { blocks } from './lib/documents.js';
 import { startModel } from './lib/openai.js';
@@ -144,7 +144,7 @@ def test_models(kalam):
   assert.deepEqual(readdirSync(p.env.TMPDIR), []);
 });
 
-longTest('the Vitest fixture runs the example of the guide', async (t) => {
+test('the Vitest fixture runs the example of the guide', { tier: 'long' }, async (t) => {
   const p = createProject(t, { 'app.test.js': blocks(GUIDE, 'js'), 'package.json': '{"type":"module"}' }, process.env);
   await p.run(`${root}/scripts/setup-clients.sh durable-streams`); // these pinned packages include Vitest
   await p.run('kalam init && npm install --offline ./vendor/client.tgz');
@@ -152,7 +152,10 @@ longTest('the Vitest fixture runs the example of the guide', async (t) => {
   assert.match(await p.run('NO_COLOR=1 node node_modules/vitest/vitest.mjs run'), /Tests +1 passed/);
 });
 
-longTest("the README's three commands lead to a streamed reply in Chromium", { timeout: 900_000 }, async (t) => {
+test("the README's three commands lead to a streamed reply in Chromium", {
+  tier: 'long',
+  timeout: 900_000,
+}, async (t) => {
   const model = await startModel();
   t.after(model.stop);
   const env = { OPENAI_BASE_URL: model.url, OPENAI_API_KEY: 'sk-test', OPENAI_MODEL: 'small' };

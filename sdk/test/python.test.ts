@@ -7,12 +7,11 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
-import { test } from 'node:test';
 import { Auth, createClient } from '@kalamdb/client';
 import { startGroups, stopGroups } from '../../tests/it/lib/groups.js';
-import { longTest } from '../../tests/it/lib/long.js';
 import { eventually } from '../../tests/it/lib/random.js';
 import { makeTempDir, Server } from '../../tests/it/lib/server.js';
+import { test } from '../../tests/it/lib/test.js';
 import { blocks } from './lib/documents.js';
 import { python, sources } from './lib/python.js';
 
@@ -37,7 +36,7 @@ async function prepare(server: Server) {
   return { KALAMDB_URL: server.url, ANN_TOKEN: (await server.createUser('ann')).token };
 }
 
-test('the pytest suite passes', async (t) => {
+test('the pytest suite passes', { tier: 'slow' }, async (t) => {
   const server = await Server.start({ config: { 'auth.allow_signup': true, 'auth.confirm_email': false } });
   const crasher = createServer(async (_, response) => {
     await server.kill();
@@ -51,7 +50,7 @@ test('the pytest suite passes', async (t) => {
   t.diagnostic(await python(['-m', 'pytest', '-k', process.env.PYTEST_K ?? ''], env));
 });
 
-longTest('the client works with a sharded cluster', async (t) => {
+test('the client works with a sharded cluster', { tier: 'long' }, async (t) => {
   const cluster = await startGroups([1, 1]);
   t.after(() => stopGroups(cluster));
   const [[zero]] = cluster.groups;
@@ -84,7 +83,7 @@ test('the TypeScript client passes the shared cases of live queries', async (t) 
   }
 });
 
-test('ruff and mypy --strict accept the package, its tests and the examples', async () => {
+test('ruff and mypy --strict accept the package, its tests and the examples', { tier: 'slow' }, async () => {
   await python(['-m', 'ruff', 'check']);
   await python(['-m', 'ruff', 'format', '--check']);
   await python(['-m', 'mypy', '--strict', 'kalamdb', 'tests', '../../bench/features/python.py', ...pages.map(extract)]);

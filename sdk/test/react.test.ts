@@ -1,6 +1,6 @@
 // Tests the React hooks in a browser, in strict mode, against a real server.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { createClient, type Client, type Preloaded } from '@kalamdb/client';
 import { eq } from 'drizzle-orm';
 import { integer, pgSchema, pgTable } from 'drizzle-orm/pg-core';
@@ -8,6 +8,7 @@ import type { Browser, Page } from 'playwright-core';
 import { renderToString } from 'react-dom/server';
 import { Agent } from '../../tests/it/lib/mcp.js';
 import { Server } from '../../tests/it/lib/server.js';
+import { test } from '../../tests/it/lib/test.js';
 import { tableName, toSelect } from '../react/src/drizzle.js';
 import { bundle, openBrowser, Site } from './lib/browser.js';
 import { App, sceneOf, type Scene } from './lib/react_app.js';
@@ -111,7 +112,7 @@ test('a server-rendered page hydrates without a mismatch, and then receives chan
   assert.deepEqual(site.errors, []);
 });
 
-test('a component can be unmounted while loading, and hidden and shown again', async () => {
+test('a component can be unmounted while loading, and hidden and shown again', { tier: 'slow' }, async () => {
   await begin('list', 'one');
   await page.evaluate(() => unmount());
   await begin('list', 'one');
@@ -125,7 +126,7 @@ test('a component can be unmounted while loading, and hidden and shown again', a
   assert.deepEqual(site.errors, []);
 });
 
-test('in a list of 10,000 rows, only the changed row is rendered again', async () => {
+test('in a list of 10,000 rows, only the changed row is rendered again', { tier: 'slow' }, async () => {
   await begin('list');
   await status('live');
   const values = Array.from({ length: 10_000 }, (_, i) => `(${i + 1}, 'row ${i + 1}')`);

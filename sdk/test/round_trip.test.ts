@@ -1,4 +1,6 @@
 // Random values of every column type are written with each write method, and must be read back unchanged.
+//
+// Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Auth, FileRef, createClient, type Client, type Watch } from '@kalamdb/client';

@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { createServer as createHttpServer } from 'node:http';
 import { createServer } from 'node:net';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { Auth, core, createClient, LogLevel, type Client, type ClientOptions, type LiveEvent } from '@kalamdb/client';
 import { WebSocketServer } from 'ws';
 import { findLeader, recover, startCluster } from '../../tests/it/lib/cluster.js';
@@ -10,6 +10,7 @@ import { eventually, seeded } from '../../tests/it/lib/random.js';
 import { Links } from '../../tests/it/lib/links.js';
 import { listen } from '../../tests/it/lib/ports.js';
 import { Server } from '../../tests/it/lib/server.js';
+import { test } from '../../tests/it/lib/test.js';
 import { Socket } from '../../tests/it/lib/ws.js';
 import { bundle, openBrowser, Site } from './lib/browser.js';
 import { Chaos } from './lib/chaos.js';
@@ -198,7 +199,7 @@ test('the client fails over from a server that stops responding', async () => {
   await client.connect();
 });
 
-test('a client that is asked to move skips a server that does not respond', async (t) => {
+test('a client that is asked to move skips a server that does not respond', { tier: 'slow' }, async (t) => {
   const [crowded, silent] = [createHttpServer(), createServer((socket) => t.after(() => socket.destroy()))];
   new WebSocketServer({ server: crowded }).on('connection', (ws) =>
     ws.once('message', () => {
@@ -267,7 +268,9 @@ test('a stopping node first moves its clients to another node, and accepts no ne
   }
 });
 
-test('a client that has seen a recovered cluster ignores two nodes from before the recovery', async () => {
+test('a client that has seen a recovered cluster ignores two nodes from before the recovery', {
+  tier: 'slow',
+}, async () => {
   const links = new Links();
   const nodes = await startCluster({}, undefined, links);
   const [survivor, old] = [nodes[2]!, nodes.slice(0, 2)];

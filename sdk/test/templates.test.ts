@@ -5,14 +5,14 @@ import { execFileSync, spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join, resolve } from 'node:path';
-import { test, type TestContext } from 'node:test';
+import type { TestContext } from 'node:test';
 import { Auth, createClient } from '@kalamdb/client';
 import { createConsumerClient } from '@kalamdb/consumer';
 import type { Page } from 'playwright-core';
-import { longTest } from '../../tests/it/lib/long.js';
 import { freePort } from '../../tests/it/lib/ports.js';
 import { eventually } from '../../tests/it/lib/random.js';
 import { cleanEnv, cliBinary, makeTempDir, Server } from '../../tests/it/lib/server.js';
+import { test } from '../../tests/it/lib/test.js';
 import { buildPackages } from '../build.js';
 import { openBrowser } from './lib/browser.js';
 import { startModel } from './lib/openai.js';
@@ -506,7 +506,11 @@ async function worksInChromium(t: TestContext, language: string) {
 }
 
 for (const language of LANGUAGES) {
-  longTest(`${language}: the workers discard the messages of a deleted account`, (t) => discardsMessages(t, language));
-  longTest(`${language}: the static checks pass, and the build has no secrets`, (t) => passesStaticChecks(t, language));
-  longTest(`${language}: the application works in Chromium`, (t) => worksInChromium(t, language));
+  test(`${language}: the workers discard the messages of a deleted account`, { tier: 'long' }, (t) =>
+    discardsMessages(t, language),
+  );
+  test(`${language}: the static checks pass, and the build has no secrets`, { tier: 'long' }, (t) =>
+    passesStaticChecks(t, language),
+  );
+  test(`${language}: the application works in Chromium`, { tier: 'long' }, (t) => worksInChromium(t, language));
 }

@@ -1,13 +1,13 @@
 // Tests @kalamdb/yjs against a server, with the schema of its guide, and examples/editor in a browser.
 import assert from 'node:assert/strict';
-import { after, afterEach, before, beforeEach, test } from 'node:test';
+import { after, afterEach, before, beforeEach } from 'node:test';
 import { Auth, createClient, LogLevel, type Client } from '@kalamdb/client';
 import { createKeys } from '@kalamdb/e2e';
 import { KalamProvider, type ProviderOptions } from '@kalamdb/yjs';
 import * as Y from 'yjs';
-import { longTest } from '../../tests/it/lib/long.js';
 import { eventually, scaled, seeded, sleep } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
+import { test } from '../../tests/it/lib/test.js';
 import { bundle, openBrowser, Site } from './lib/browser.js';
 import { Chaos } from './lib/chaos.js';
 import { blocks } from './lib/documents.js';
@@ -113,7 +113,7 @@ test('three clients converge after random edits, disconnections, reloads and com
   );
 });
 
-test('a typed document of 20,000 characters opens with less than 50 KB', async () => {
+test('a typed document of 20,000 characters opens with less than 50 KB', { tier: 'slow' }, async () => {
   // Each keystroke is stored as its own Yjs item, as it is when a person types.
   const typed = new Y.Doc();
   const keystrokes: Uint8Array[] = [];
@@ -218,7 +218,7 @@ test('a rejected text is reported with its error, and does not prevent a snapsho
   assert.match(editor.getSnapshot().error!.message, /too long/);
 });
 
-test('the text is sent again after a network error, and never to an encrypted column', async (t) => {
+test('the text is sent again after a network error, and never to an encrypted column', { tier: 'slow' }, async (t) => {
   const send = fetch;
   let attempts = 0;
   t.mock.method(globalThis, 'fetch', (url: string, init: RequestInit) =>
@@ -248,7 +248,9 @@ test('saving resumes when an oversized paste is deleted', async () => {
   history.destroy();
 });
 
-test('edits from before a reload are saved even if they exceed the limit of an update together', async () => {
+test('edits from before a reload are saved even if they exceed the limit of an update together', {
+  tier: 'slow',
+}, async () => {
   const doc = new Y.Doc();
   for (let i = 0; i < 5; i++) {
     doc.getArray('pictures').push([String(i).repeat(900_000)]);
@@ -318,7 +320,7 @@ test('the names of tables can contain dots and need quotes', async () => {
   await eventually(() => assert.ok(second.awareness.getStates().has(first.doc.clientID)));
 });
 
-longTest('a document that is open in seven tabs does not delay other requests', async (t) => {
+test('a document that is open in seven tabs does not delay other requests', { tier: 'long' }, async (t) => {
   // No long poll ends during the test, so a request that waited for a connection would never be sent.
   const patient = await Server.start({ config: { 'durable_streams.long_poll_seconds': 300 } });
   await patient.root().ok('CREATE USER TABLE docs (id INT PRIMARY KEY, content DOCUMENT)');
@@ -388,7 +390,7 @@ test('documents with the same key have separate cursors', async () => {
   assert.equal(first.awareness.getStates().size, 2);
 });
 
-test('two users of the example editor see the edits and cursors of each other', async (t) => {
+test('two users of the example editor see the edits and cursors of each other', { tier: 'slow' }, async (t) => {
   const [example, browser] = await Promise.all([startExample('editor', server), openBrowser()]);
   t.after(() => Promise.all([example.stop(), browser.close()]));
   const [first, second] = await Promise.all(

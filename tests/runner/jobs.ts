@@ -18,8 +18,10 @@ export interface Job {
   source?: string;
   /** True if the job measures time, so that no other job may run concurrently. */
   alone?: boolean;
-  /** The names of the tests that may fail. */
-  exceptions?: Set<string>;
+  /** True if the whole job has the tier `slow`. */
+  slow?: boolean;
+  /** True if none of the job's tests can run while shards move. */
+  singleGroup?: boolean;
   /** Extracts the number of tests from the job's output. */
   count(output: string): Counts;
 }
@@ -57,11 +59,22 @@ function filesIn(directory: string, pattern: RegExp): string[] {
     .sort();
 }
 
+interface CtestEntry {
+  name: string;
+  command?: string[];
+  properties?: { name: string; value: string[] }[];
+}
+
 // Returns the jobs that CMake registers: the unit tests, the fuzz corpora and the simulator.
 function nativeJobs(build: string): Job[] {
   const listing = execFileSync('ctest', ['--test-dir', build, '--show-only=json-v1'], { encoding: 'utf8' });
-  const { tests } = JSON.parse(listing) as { tests: { name: string; command?: string[] }[] };
-  return tests.map(({ name, command = ['not-built'] }) => ({ name, command, count: countCmocka }));
+  const { tests } = JSON.parse(listing) as { tests: CtestEntry[] };
+  return tests.map(({ name, command = ['not-built'], properties = [] }) => ({
+    name,
+    command,
+    slow: properties.some((property) => property.name === 'LABELS' && property.value.includes('slow')),
+    count: countCmocka,
+  }));
 }
 
 function sqlJobs(bundles: string): Job[] {
@@ -77,14 +90,26 @@ function sqlJobs(bundles: string): Job[] {
   return [job('runner', '--self-test'), ...files.map((file) => job(file.replace(/\.\w+$/, ''), `tests/sql/${file}`))];
 }
 
+// Returns the options that a file's header declares for all its tests. They are in a comment, so that the runner can
+// omit the job without running its setup.
+function fileOptions(source: string, text: string): Pick<Job, 'slow' | 'singleGroup'> {
+  const options = /^\/\/ Options: (.*)/m.exec(text)?.[1] ?? '{ }';
+  if (!/^\{ ((tier: 'slow'|singleGroup: '[a-z ]+'),? )*\}$/.test(options)) {
+    throw new Error(`${source}: a file accepts only the options tier: 'slow' and singleGroup, but has ${options}`);
+  }
+  return { slow: options.includes('tier:'), singleGroup: options.includes('singleGroup:') };
+}
+
 function nodeJobs(bundles: string, suite: string, directory: string, long: boolean): Job[] {
   return filesIn(directory, /\.test\.tsx?$/).map((file) => {
     const source = join(directory, file);
+    const text = readFileSync(source, 'utf8');
     return {
       name: `${suite}/${file.replace(/\.test\.tsx?$/, '')}`,
       source,
       command: [...NODE, '--enable-source-maps', '--test-reporter=spec', bundlePath(bundles, source)],
-      alone: long && (basename(directory) === 'long' || /^\/\/ Runs alone/m.test(readFileSync(source, 'utf8'))),
+      alone: long && (basename(directory) === 'long' || /^\/\/ Runs alone/m.test(text)),
+      ...fileOptions(source, text),
       count: countNodeTests,
     };
   });
@@ -108,7 +133,11 @@ function encryptedJobs(bundles: string, long: boolean): Job[] {
     : /\/(backup\/(user_data|verify)|durability\/(basics|full_disk)|live\/crash)/;
   return nodeJobs(bundles, 'encrypted', 'tests/it', long)
     .filter((job) => repeated.test(job.name))
-    .map((job) => ({ ...job, command: ['env', 'KL_IT_ENCRYPT=1', ...job.command] }));
+    .map((job) => ({
+      ...job,
+      slow: job.name !== 'encrypted/backup/verify',
+      command: ['env', 'KL_IT_ENCRYPT=1', ...job.command],
+    }));
 }
 
 /** Returns jobs such as `moving/live/basics`, which repeat the feature tests on two groups whose shards keep moving. */
@@ -117,23 +146,13 @@ function movingJobs(bundles: string): Job[] {
     'agents archive auth files history live pgwire policies query schema search streams topics transactions users';
   const examples = 'assistant chat chat_restarts dashboard templates yjs';
   const repeated = new RegExp(`^moving/((${features.replaceAll(' ', '|')})/|sdk/(${examples.replaceAll(' ', '|')})$)`);
-  const lines = readFileSync('tests/it/moving_exceptions.txt', 'utf8').split('\n');
-  const exceptionsOf = (job: Job) => {
-    const prefix = `${job.name.slice('moving/'.length)}: `;
-    return new Set(lines.filter((line) => line.startsWith(prefix)).map((line) => line.slice(prefix.length)));
-  };
   return [...nodeJobs(bundles, 'moving', 'tests/it', false), ...nodeJobs(bundles, 'moving/sdk', 'sdk/test', false)]
-    .filter((job) => repeated.test(job.name) && !exceptionsOf(job).has('*'))
+    .filter((job) => repeated.test(job.name) && !job.singleGroup)
     .map((job) => ({
       ...job,
       command: ['env', '-u', 'KL_IT_SCALE', '-u', 'KL_IT_SEED', 'KL_IT_GROUPS=2', ...job.command],
-      exceptions: exceptionsOf(job),
     }));
 }
-
-/** Returns the names of the failed tests in the output of a TypeScript job. */
-export const failedTests = (output: string): string[] =>
-  [...(output.split('failing tests:')[1] ?? '').matchAll(/^✖ (.*?)(?: \([\d.]+ms\))?$/gm)].map(([, name]) => name);
 
 /** Returns the jobs, with `long` including those that exist only in the long run. `bundles` is compile()'s output. */
 export function findJobs(build: string, bundles: string, long: boolean): Job[] {

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join, resolve } from 'node:path';
 import { parseArgs } from 'node:util';
 import { compile } from './compile.js';
-import { failedTests, findJobs, type Job } from './jobs.js';
+import { findJobs, type Job } from './jobs.js';
 import { runAll, runJob, type Outcome } from './queue.js';
 import { shorten } from './short.js';
 
@@ -19,7 +19,7 @@ const USAGE = `usage: scripts/test.sh [OPTION...] [PATTERN...]
 Runs the jobs whose names begin with one of the regular expressions, such as unit/sql or it/backup/basics$.
 Without a pattern, it runs the tests of make test.
 
-  --short          leave out the tests in tests/long_only.txt, which is the default without a pattern and --long
+  --short          leave out the tests of the tier "slow", which is the default without a pattern and --long
   --long           add tests/long and tests/clients, use new seeds, and set KL_IT_SCALE to 10 unless it is set
   --share I/N      run only every Nth job that needs a server, beginning with the Ith
   --jobs N         run N jobs at once, instead of adapting to the load
@@ -91,23 +91,13 @@ function report(job: Job, outcome: Outcome, jobCount: number): void {
   if (counts.failed > 0) {
     problem = `${counts.failed} failed`;
   }
-  const failed = job.exceptions === undefined ? [] : failedTests(outcome.output);
-  const isExcepted = failed.length > 0 && failed.every((name) => job.exceptions!.has(name));
-  if (isExcepted) {
-    problem = undefined;
-  }
   total.passed += counts.passed;
   total.failed += problem === undefined ? 0 : Math.max(1, counts.failed);
   total.skipped += counts.skipped;
   total.cpuSeconds += outcome.cpuSeconds;
   total.jobs++;
 
-  const notes = [
-    `${counts.passed} passed`,
-    counts.skipped > 0 && `${counts.skipped} skipped`,
-    isExcepted && `${failed.length} listed exceptions`,
-    problem,
-  ].filter(Boolean);
+  const notes = [`${counts.passed} passed`, counts.skipped > 0 && `${counts.skipped} skipped`, problem].filter(Boolean);
   const times = `${outcome.seconds.toFixed(1).padStart(6)} s ${outcome.cpuSeconds.toFixed(1).padStart(6)} s CPU`;
   const progress = `${total.jobs}/${jobCount}`.padStart(7);
   console.log(`${progress} ${problem ? 'FAIL' : 'ok  '} ${job.name.padEnd(32)} ${times}  ${notes.join(', ')}`);

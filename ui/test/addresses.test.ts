@@ -1,8 +1,9 @@
 // Tests that email addresses are shown in place of generated user IDs, and that the Structure page lists foreign keys.
+//
+// Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
+import { test } from '../../tests/it/lib/test.js';
 import { logIn, open, PASSWORD, startServer } from './lib/ui.js';
-import { longTest } from '../../tests/it/lib/long.js';
 
 const ID = '0192f3a4-5b6c-7d8e-9f01-23456789abcd';
 const EMAIL = 'ann@example.org';
@@ -39,7 +40,7 @@ test('an administrator sees and enters email addresses, and can drop a foreign k
   check();
 });
 
-longTest('a user logs in with an email address, which is then shown as the user name', async () => {
+test('a user logs in with an email address, which is then shown as the user name', { tier: 'long' }, async () => {
   const { page } = await open(server);
   await page.getByLabel('Username').fill(EMAIL);
   await page.getByLabel('Password').fill(PASSWORD);

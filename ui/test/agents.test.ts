@@ -1,10 +1,9 @@
 // Tests the Agents page, where a user creates a token, reviews an agent's changes, and keeps or undoes them. Also tests
 // viewing the rows of a table as of an earlier time.
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
-import { longTest } from '../../tests/it/lib/long.js';
 import { Agent } from '../../tests/it/lib/mcp.js';
 import { eventually } from '../../tests/it/lib/random.js';
+import { test } from '../../tests/it/lib/test.js';
 import { difference } from '../src/pages/agents/difference.js';
 import { tidyUp } from './lib/agent.js';
 import { assertAccessible, logIn, startServer } from './lib/ui.js';
@@ -62,7 +61,9 @@ test('a user creates a token, reviews the changes of the agent, and revokes the 
   check();
 });
 
-longTest("an administrator undoes the changes of another user's agent, except for an edited row", async () => {
+test("an administrator undoes the changes of another user's agent, except for an edited row", {
+  tier: 'long',
+}, async () => {
   await server.createUser('carol');
   await tidyUp(server, 'carol');
   await root.ok("EXECUTE AS USER 'carol' (UPDATE app.notes SET title = 'Lisbon is booked' WHERE id = 2)");
@@ -90,7 +91,7 @@ longTest("an administrator undoes the changes of another user's agent, except fo
   check();
 });
 
-longTest('after history is enabled, a table shows its rows as of an earlier time', async () => {
+test('after history is enabled, a table shows its rows as of an earlier time', { tier: 'long' }, async () => {
   await root.all('CREATE NAMESPACE shop; CREATE TABLE shop.prices (id INT PRIMARY KEY, price TEXT)');
   const { page, check } = await logIn(server, 'data/shop.prices/structure');
   await page.getByRole('button', { name: 'Change', exact: true }).click();

@@ -3,9 +3,8 @@ import assert from 'node:assert/strict';
 import { existsSync, mkdtempSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
-import { test } from 'node:test';
-import { longTest } from '../../tests/it/lib/long.js';
 import { eventually } from '../../tests/it/lib/random.js';
+import { test } from '../../tests/it/lib/test.js';
 import { assertAccessible, logIn, startServer } from './lib/ui.js';
 
 test('a schedule creates a backup, from which a dropped table is restored', async () => {
@@ -68,7 +67,7 @@ test('a schedule creates a backup, from which a dropped table is restored', asyn
   check();
 });
 
-longTest('the directory proposed for the first backup is under storage.backups_path', async () => {
+test('the directory proposed for the first backup is under storage.backups_path', { tier: 'long' }, async () => {
   const dir = mkdtempSync(join(tmpdir(), 'kalamdb-backups-'));
   const server = await startServer({ config: { 'storage.backups_path': `${dir}/` } });
   const { page, check } = await logIn(server, 'backups');

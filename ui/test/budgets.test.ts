@@ -3,11 +3,10 @@
 //
 // Runs alone: it measures the time until the first paint.
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { gzipSync } from 'node:zlib';
 import type { Page } from 'playwright-core';
+import { test } from '../../tests/it/lib/test.js';
 import { logIn, open, startServer } from './lib/ui.js';
-import { longTest } from '../../tests/it/lib/long.js';
 
 test('the first page downloads less than 70 KB, and all pages together less than 300 KB', async () => {
   const server = await startServer();
@@ -50,7 +49,7 @@ const paintTime = (page: Page) =>
   );
 const median = (times: number[]) => times.sort((a, b) => a - b)[times.length >> 1]!;
 
-longTest('the first page is painted within 300 ms, on a first visit and after a reload', async () => {
+test('the first page is painted within 300 ms, on a first visit and after a reload', { tier: 'long' }, async () => {
   const server = await startServer();
   await server.createUser('somebody', 'dba');
   const { page } = await logIn(server, 'sql');

@@ -1,11 +1,12 @@
 // Tests the Cluster page with three nodes, while nodes fail and the leader changes.
 //
 // Runs alone: it measures how quickly the page reports a failed node.
+//
+// Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { findLeader } from '../../tests/it/lib/cluster.js';
+import { test } from '../../tests/it/lib/test.js';
 import { assertAccessible, logIn, startServers } from './lib/ui.js';
-import { longTest } from '../../tests/it/lib/long.js';
 import { assertTiming } from '../../tests/it/lib/random.js';
 
 const nodes = await startServers();
@@ -43,7 +44,7 @@ test('a failed node is reported within seconds, with advice on how to recover it
   check();
 });
 
-longTest('leadership is transferred to another node', async () => {
+test('leadership is transferred to another node', { tier: 'long' }, async () => {
   const { page, check } = await logIn(home, 'cluster');
   const old = await findLeader(nodes);
   const next = nodes.find((node) => node !== old)!;
@@ -61,7 +62,7 @@ longTest('leadership is transferred to another node', async () => {
   check();
 });
 
-longTest('without a quorum, the page explains how to recover the cluster', async () => {
+test('without a quorum, the page explains how to recover the cluster', { tier: 'long' }, async () => {
   const { page } = await logIn(home, 'cluster');
   await page.getByText('All 3 servers are healthy').waitFor();
   await Promise.all(nodes.filter((node) => node !== home).map((node) => node.kill()));

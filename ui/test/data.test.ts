@@ -1,9 +1,8 @@
 // Tests the Data page. After edits, the grid must match a SELECT, for any values and despite concurrent writers.
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { uploadOk } from '../../tests/it/lib/files.js';
-import { longTest } from '../../tests/it/lib/long.js';
 import { eventually } from '../../tests/it/lib/random.js';
+import { test } from '../../tests/it/lib/test.js';
 import { cell, send, shown, write } from './lib/grid.js';
 import { assertAccessible, logIn, startServer } from './lib/ui.js';
 
@@ -69,7 +68,7 @@ test('an edit changes only its cell, and preserves all other values', async () =
   check();
 });
 
-longTest('rows with unusual keys can be edited, and boundary values are stored as typed', async () => {
+test('rows with unusual keys can be edited, and boundary values are stored as typed', { tier: 'long' }, async () => {
   await exec(`CREATE TABLE d.ends (a TEXT, b BIGINT, i BIGINT, f DOUBLE, m DECIMAL(38, 10), at TIMESTAMP, u UUID,
       ok BOOLEAN, raw BYTES, t TEXT, PRIMARY KEY (a, b));
     INSERT INTO d.ends VALUES ('it''s "a" \\ %_ ключ', -9223372036854775808, 9223372036854775807, 0.1,
@@ -114,7 +113,7 @@ longTest('rows with unusual keys can be edited, and boundary values are stored a
   check();
 });
 
-longTest('a new row can be typed with the keyboard, starting at the first required column', async () => {
+test('a new row can be typed with the keyboard, starting at the first required column', { tier: 'long' }, async () => {
   await exec('CREATE TABLE d.line (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), t TEXT NOT NULL, n INT)');
   const { page, check } = await logIn(server, 'data/d.line');
   await page.getByText('No rows yet').waitFor();
@@ -130,7 +129,9 @@ longTest('a new row can be typed with the keyboard, starting at the first requir
   check();
 });
 
-longTest('a letter overwrites the selected cell, and is a shortcut when no cell is selected', async () => {
+test('a letter overwrites the selected cell, and is a shortcut when no cell is selected', {
+  tier: 'long',
+}, async () => {
   await exec(`CREATE TABLE d.keys (id INT PRIMARY KEY, t TEXT, ok BOOLEAN);
     INSERT INTO d.keys VALUES (1, 'old', TRUE)`);
   const { page, check } = await logIn(server, 'data/d.keys');
@@ -189,7 +190,7 @@ test('inserts and deletes are saved in one transaction, or not at all', async ()
   check();
 });
 
-longTest('a conflict between two editors of one row is detected and resolved', async () => {
+test('a conflict between two editors of one row is detected and resolved', { tier: 'long' }, async () => {
   await exec(`CREATE TABLE d.shared (id BIGINT PRIMARY KEY, a TEXT, b TEXT, c INT);
     INSERT INTO d.shared VALUES (1, 'a', 'b', 0), (2, 'gone', 'b2', 0)`);
   const [one, two] = [await logIn(server, 'data/d.shared'), await logIn(server, 'data/d.shared', { user: 'carol' })];
@@ -227,7 +228,7 @@ longTest('a conflict between two editors of one row is detected and resolved', a
   [one, two].forEach(({ check }) => check());
 });
 
-longTest('deleting a row that another client has changed requires confirmation', async () => {
+test('deleting a row that another client has changed requires confirmation', { tier: 'long' }, async () => {
   await exec(`CREATE TABLE d.doomed (id INT PRIMARY KEY, t TEXT);
     INSERT INTO d.doomed VALUES (1, 'old'), (2, 'old too')`);
   const { page, check } = await logIn(server, 'data/d.doomed');
@@ -247,7 +248,7 @@ longTest('deleting a row that another client has changed requires confirmation',
   check();
 });
 
-longTest('a concurrent change of the cell that is being edited is not overwritten', async () => {
+test('a concurrent change of the cell that is being edited is not overwritten', { tier: 'long' }, async () => {
   await exec("CREATE TABLE d.typed (id INT PRIMARY KEY, t TEXT, n INT); INSERT INTO d.typed VALUES (1, 'old', 0)");
   const { page, check } = await logIn(server, 'data/d.typed');
   await cell(page, 'old').dblclick();
@@ -261,7 +262,9 @@ longTest('a concurrent change of the cell that is being edited is not overwritte
   check();
 });
 
-longTest('a table of 100,000 rows can be scrolled, sorted and filtered, and highlights changes', async () => {
+test('a table of 100,000 rows can be scrolled, sorted and filtered, and highlights changes', {
+  tier: 'long',
+}, async () => {
   await exec(`CREATE TABLE d.many (id BIGINT PRIMARY KEY, t TEXT, n INT);
     INSERT INTO d.many SELECT i, 'row ' || i, CASE WHEN i % 4 > 0 THEN i % 7 END
       FROM generate_series(1, 100000) AS g(i)`);
@@ -308,7 +311,7 @@ longTest('a table of 100,000 rows can be scrolled, sorted and filtered, and high
   check();
 });
 
-test('a table is created, altered and dropped with forms', async () => {
+test('a table is created, altered and dropped with forms', { tier: 'slow' }, async () => {
   const { page, check } = await logIn(server, 'data');
   const dialog = page.getByRole('dialog');
   await page.getByRole('button', { name: 'New table' }).click();
@@ -352,7 +355,7 @@ test('a table is created, altered and dropped with forms', async () => {
   check();
 });
 
-longTest('a CSV file is imported as a new table, and a second file is appended to it', async () => {
+test('a CSV file is imported as a new table, and a second file is appended to it', { tier: 'long' }, async () => {
   await exec('CREATE TABLE d.beside (a INT)');
   const { page, check } = await logIn(server, 'data/d.beside');
   const dialog = page.getByRole('dialog');
@@ -399,7 +402,7 @@ longTest('a CSV file is imported as a new table, and a second file is appended t
   check();
 });
 
-longTest('a row imported from a file without a key keeps its position when it is edited', async () => {
+test('a row imported from a file without a key keeps its position when it is edited', { tier: 'long' }, async () => {
   await exec('CREATE TABLE d.before (a INT)');
   const { page, check } = await logIn(server, 'data/d.before');
   await page.getByRole('button', { name: 'Import', exact: true }).click();
@@ -418,7 +421,7 @@ longTest('a row imported from a file without a key keeps its position when it is
   check();
 });
 
-test('an account with the role user sees only the actions that it may perform', async () => {
+test('an account with the role user sees only the actions that it may perform', { tier: 'slow' }, async () => {
   await exec(`CREATE TABLE d.news (id INT PRIMARY KEY, t TEXT) WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PUBLIC');
     INSERT INTO d.news VALUES (1, 'for all');
     CREATE TABLE d.todo (id INT PRIMARY KEY, t TEXT) WITH (TYPE = 'USER')`);
@@ -432,7 +435,9 @@ test('an account with the role user sees only the actions that it may perform', 
   check();
 });
 
-test('a FILE value is a link that opens with the login cookie, and can be replaced or removed', async () => {
+test('a FILE value is a link that opens with the login cookie, and can be replaced or removed', {
+  tier: 'slow',
+}, async () => {
   await exec('CREATE TABLE d.scans (id INT PRIMARY KEY, scan FILE)');
   const scan = new File(['of paper'], 'page 1.txt', { type: 'text/plain' });
   await uploadOk(server.root(), 'INSERT INTO d.scans VALUES (1, FILE("scan"))', { scan });
@@ -471,7 +476,7 @@ test('a FILE value is a link that opens with the login cookie, and can be replac
   check();
 });
 
-longTest("an administrator who acts as another user can open and replace that user's files", async () => {
+test("an administrator who acts as another user can open and replace that user's files", { tier: 'long' }, async () => {
   await exec("CREATE TABLE d.letters (id INT PRIMARY KEY, letter FILE) WITH (TYPE = 'USER')");
   const eve = await server.createUser('eve & co');
   await uploadOk(eve, 'INSERT INTO d.letters VALUES (1, FILE("a"))', { a: new File(['dear all'], 'a.txt') });
@@ -489,7 +494,7 @@ longTest("an administrator who acts as another user can open and replace that us
   check();
 });
 
-longTest('an image is previewed in the page, and similar rows are found by their embedding', async () => {
+test('an image is previewed in the page, and similar rows are found by their embedding', { tier: 'long' }, async () => {
   await exec(`CREATE TABLE d.memories (id INT PRIMARY KEY, body TEXT, meaning EMBEDDING(2), photo FILE);
     INSERT INTO d.memories (id, body, meaning) VALUES (1, 'tea', '[1, 0]'), (2, 'dogs', '[0, 1]'),
       (3, 'coffee', '[0.9, 0.1]')`);
@@ -522,7 +527,7 @@ longTest('an image is previewed in the page, and similar rows are found by their
   check();
 });
 
-test('an administrator reads and writes the rows of another user as that user', async () => {
+test('an administrator reads and writes the rows of another user as that user', { tier: 'slow' }, async () => {
   await exec("CREATE TABLE d.mine (id INT PRIMARY KEY, t TEXT) WITH (TYPE = 'USER')");
   const dan = await server.createUser('dan');
   await dan.ok("INSERT INTO d.mine VALUES (1, 'of dan')");
@@ -542,7 +547,9 @@ test('an administrator reads and writes the rows of another user as that user', 
   check();
 });
 
-longTest('an administrator lists the users of a USER table, and reads the rows of one or all', async () => {
+test('an administrator lists the users of a USER table, and reads the rows of one or all', {
+  tier: 'long',
+}, async () => {
   const root = server.root();
   await root.all(
     'CREATE NAMESPACE IF NOT EXISTS whose; CREATE TABLE whose.notes (id INT PRIMARY KEY, text TEXT) ' +

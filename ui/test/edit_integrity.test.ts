@@ -1,9 +1,11 @@
 // Tests that an edit in the grid is applied exactly once to the displayed row and changes nothing else, for any values
 // and despite network failures.
+//
+// Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
-import { longTest } from '../../tests/it/lib/long.js';
+import { after, before } from 'node:test';
 import type { Server } from '../../tests/it/lib/server.js';
+import { test } from '../../tests/it/lib/test.js';
 import { cell, send, shown, write } from './lib/grid.js';
 import { logIn, startServer } from './lib/ui.js';
 
@@ -17,7 +19,7 @@ after(async () => server.stop());
 const exec = (script: string) => server.root().all(script);
 const rowsOf = async (sql: string) => (await server.root().sql(sql)).results[0]!.rows!;
 
-longTest('an edit preserves the line endings in the unchanged parts of a value', async () => {
+test('an edit preserves the line endings in the unchanged parts of a value', { tier: 'long' }, async () => {
   await exec(`CREATE TABLE d.lines (id INT PRIMARY KEY, t TEXT);
     INSERT INTO d.lines VALUES (1, E'a\\r\\nb\\nc\\r\\nd')`);
   const { page, check } = await logIn(server, 'data/d.lines');
@@ -30,7 +32,7 @@ longTest('an edit preserves the line endings in the unchanged parts of a value',
   check();
 });
 
-longTest('a row without a primary key is shown once after updates by any client', async () => {
+test('a row without a primary key is shown once after updates by any client', { tier: 'long' }, async () => {
   await exec("CREATE TABLE d.free (t TEXT, n INT); INSERT INTO d.free VALUES ('one', 1), ('two', 2)");
   const { page, check } = await logIn(server, 'data/d.free');
   await cell(page, 'one').waitFor();
@@ -54,7 +56,7 @@ longTest('a row without a primary key is shown once after updates by any client'
   check();
 });
 
-longTest('a row with a FLOAT primary key can be filtered and edited', async () => {
+test('a row with a FLOAT primary key can be filtered and edited', { tier: 'long' }, async () => {
   await exec("CREATE TABLE d.floats (f FLOAT PRIMARY KEY, t TEXT); INSERT INTO d.floats VALUES (0.1, 'a'), (0.2, 'b')");
   const { page, check } = await logIn(server, 'data/d.floats?f=f:eq:0.1');
   await write(page, 'a', 'x');
@@ -63,7 +65,7 @@ longTest('a row with a FLOAT primary key can be filtered and edited', async () =
   check();
 });
 
-longTest('an array is shown and edited as JSON, with readable dates', async () => {
+test('an array is shown and edited as JSON, with readable dates', { tier: 'long' }, async () => {
   await exec(`CREATE TABLE d.lists (id INT PRIMARY KEY, tags TEXT[], days DATE[]);
     INSERT INTO d.lists VALUES (1, '{a,NULL}', '{1970-01-02}')`);
   const { page, check } = await logIn(server, 'data/d.lists');
@@ -120,7 +122,7 @@ test('unsaved edits stay with their user, even if another user is named "undefin
   check();
 });
 
-longTest('several new rows can be saved to a STREAM table', async () => {
+test('several new rows can be saved to a STREAM table', { tier: 'long' }, async () => {
   await exec("CREATE TABLE d.stream (id INT PRIMARY KEY, t TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 1000)");
   const { page, check } = await logIn(server, 'data/d.stream');
   for (const id of ['1', '2']) {
@@ -134,7 +136,7 @@ longTest('several new rows can be saved to a STREAM table', async () => {
   check();
 });
 
-longTest('text typed into a row that is deleted concurrently is not applied to another row', async () => {
+test('text typed into a row that is deleted concurrently is not applied to another row', { tier: 'long' }, async () => {
   await exec(`CREATE TABLE d.going (id INT PRIMARY KEY, t TEXT);
     INSERT INTO d.going VALUES (1, 'a'), (2, 'b'), (3, 'c')`);
   const { page, check } = await logIn(server, 'data/d.going');
@@ -161,7 +163,7 @@ longTest('text typed into a row that is deleted concurrently is not applied to a
   check();
 });
 
-longTest('a reload with unsaved edits requires confirmation', async () => {
+test('a reload with unsaved edits requires confirmation', { tier: 'long' }, async () => {
   await exec('CREATE TABLE d.kept (id INT PRIMARY KEY)');
   const { page, check } = await logIn(server, 'data/d.kept');
   await page.getByRole('button', { name: 'New row' }).click();

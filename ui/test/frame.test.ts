@@ -1,9 +1,10 @@
 // Tests the features of every page: the command palette (Ctrl+K), refreshing, and the age shown when Live is off.
+//
+// Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import type { Locator, Page } from 'playwright-core';
+import { test } from '../../tests/it/lib/test.js';
 import { assertAccessible, logIn, startServer } from './lib/ui.js';
-import { longTest } from '../../tests/it/lib/long.js';
 
 const server = await startServer();
 await server.root().all('CREATE NAMESPACE f; CREATE TABLE f.rooms (id INT PRIMARY KEY, name TEXT)');
@@ -40,7 +41,9 @@ test('Ctrl+K opens tables, users and saved queries, and prepares statements', as
   check();
 });
 
-longTest('the sidebar counts subscriptions, and Ctrl+K finds jobs and lists recent choices first', async () => {
+test('the sidebar counts subscriptions, and Ctrl+K finds jobs and lists recent choices first', {
+  tier: 'long',
+}, async () => {
   const { page, check } = await logIn(server, 'data/f.rooms');
   // The count is at least 1, because the Data page has a subscription of its own.
   await page
@@ -57,7 +60,7 @@ longTest('the sidebar counts subscriptions, and Ctrl+K finds jobs and lists rece
   check();
 });
 
-longTest('with Live off, a page shows its age and is refreshed with a shortcut', async () => {
+test('with Live off, a page shows its age and is refreshed with a shortcut', { tier: 'long' }, async () => {
   const { page, check } = await logIn(server, 'data/f.rooms');
   await page.getByText('No rows yet').waitFor();
   await page.keyboard.press('.');
@@ -69,7 +72,7 @@ longTest('with Live off, a page shows its age and is refreshed with a shortcut',
   check();
 });
 
-longTest('the console works without the APIs that require HTTPS, and with a malformed URL', async () => {
+test('the console works without the APIs that require HTTPS, and with a malformed URL', { tier: 'long' }, async () => {
   const { page, check } = await logIn(server, 'sql');
   await page.addInitScript({
     content: `delete Crypto.prototype.randomUUID;
@@ -95,7 +98,7 @@ longTest('the console works without the APIs that require HTTPS, and with a malf
   check();
 });
 
-longTest('on a wide screen, the detail panel covers neither the list nor the page header', async () => {
+test('on a wide screen, the detail panel covers neither the list nor the page header', { tier: 'long' }, async () => {
   const { page, check } = await logIn(server, 'users/berta', { viewport: { width: 1200, height: 800 } });
   const detail = page.getByRole('complementary', { name: 'berta' });
   const boxOf = async (found: Locator) => (await found.boundingBox())!;

@@ -1,11 +1,12 @@
 // Tests the Jobs and Server log pages. A job that is started in the console must be listed with its result.
+//
+// Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
 import { existsSync } from 'node:fs';
 import { join } from 'node:path';
-import { test } from 'node:test';
+import { test } from '../../tests/it/lib/test.js';
 import { loadSampleData } from './lib/sample.js';
 import { assertAccessible, logIn, startServer } from './lib/ui.js';
-import { longTest } from '../../tests/it/lib/long.js';
 
 const server = await startServer({ config: { 'logging.slow_statement_ms': 1 } });
 await loadSampleData(server);
@@ -35,7 +36,9 @@ test('a flush and a backup are started with forms, and complete', async () => {
   check();
 });
 
-longTest('slow statements appear in the log and on the overview, which links to their plans', async () => {
+test('slow statements appear in the log and on the overview, which links to their plans', {
+  tier: 'long',
+}, async () => {
   await server.root().sql('SELECT count(*) FROM shop.orders a, shop.orders b WHERE a.id < b.id AND a.id > 5');
   const { page, check } = await logIn(server, 'logs');
   await page.getByRole('button', { name: 'Slow statements' }).click();

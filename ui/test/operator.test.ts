@@ -1,16 +1,17 @@
 // Tests what an operator sees during an incident: the server's description of each problem, and a link to the page on
 // which it can be fixed.
+//
+// Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
 import { renameSync, rmSync, writeFileSync } from 'node:fs';
 import http from 'node:http';
 import { join } from 'node:path';
-import { test } from 'node:test';
 import { adjustableClock } from '../../tests/it/lib/clock.js';
 import { SmallDisk, withoutSmallDisks } from '../../tests/it/lib/disks.js';
+import { test } from '../../tests/it/lib/test.js';
 import { logIn, startServer } from './lib/ui.js';
-import { longTest } from '../../tests/it/lib/long.js';
 
-longTest('a job that fails on an unavailable storage is reported until a rerun succeeds', async () => {
+test('a job that fails on an unavailable storage is reported until a rerun succeeds', { tier: 'long' }, async () => {
   const server = await startServer({ config: { 'jobs.max_retries': 0 } });
   const attic = join(server.dir, 'attic');
   await server.root().all(`CREATE STORAGE attic TYPE filesystem BASE_DIRECTORY '${attic}'; CREATE NAMESPACE o;
@@ -34,7 +35,9 @@ longTest('a job that fails on an unavailable storage is reported until a rerun s
   check();
 });
 
-longTest('a consumer group without a worker is reported as a problem that links to the group', async () => {
+test('a consumer group without a worker is reported as a problem that links to the group', {
+  tier: 'long',
+}, async () => {
   const clock = adjustableClock();
   const server = await startServer({ env: clock.env });
   await server.root().all(`CREATE NAMESPACE o; CREATE TABLE o.t (id INT PRIMARY KEY); CREATE TOPIC o.events;
@@ -64,7 +67,7 @@ test('a failed request is listed with its literal values redacted', async () => 
   check();
 });
 
-longTest('a full disk is reported, and clears without a restart', { skip: withoutSmallDisks() }, async () => {
+test('a full disk is reported, and clears without a restart', { tier: 'long', skip: withoutSmallDisks() }, async () => {
   const disk = new SmallDisk(64).path;
   const config = { 'storage.write_buffer_bytes': 4 << 20 };
   const server = await startServer({ dataDir: join(disk, 'data'), config });
@@ -78,7 +81,7 @@ longTest('a full disk is reported, and clears without a restart', { skip: withou
   check();
 });
 
-longTest('a running import shows its progress on the Jobs page', async () => {
+test('a running import shows its progress on the Jobs page', { tier: 'long' }, async () => {
   const server = await startServer();
   await server.root().all('CREATE NAMESPACE o; CREATE TABLE o.t (id INT PRIMARY KEY)');
   const sql = encodeURIComponent('COPY o.t FROM STDIN CSV');

@@ -3,10 +3,9 @@
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { test } from 'node:test';
+import { test } from '../../tests/it/lib/test.js';
 import { loadSampleData } from './lib/sample.js';
 import { assertAccessible, logIn, startServer, type Ui } from './lib/ui.js';
-import { longTest } from '../../tests/it/lib/long.js';
 
 const server = await startServer();
 
@@ -41,7 +40,7 @@ async function visitAll({ page, check }: Ui, label: string): Promise<void> {
   check();
 }
 
-longTest('all pages are accessible on an empty server, in the light theme', async () => {
+test('all pages are accessible on an empty server, in the light theme', { tier: 'long' }, async () => {
   await visitAll(await logIn(server, '', { colorScheme: 'light' }), 'empty, light');
 });
 

@@ -1,12 +1,13 @@
 // Tests the login session across a reload, in several tabs, and when it ends while the user is working.
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
+import { test } from '../../tests/it/lib/test.js';
 import { assertAccessible, logIn, open, startServer } from './lib/ui.js';
-import { longTest } from '../../tests/it/lib/long.js';
 
 const server = await startServer();
 
-longTest('an account that was created with `kalam` can log in before an administrator exists', async () => {
+test('an account that was created with `kalam` can log in before an administrator exists', {
+  tier: 'long',
+}, async () => {
   await server.root().ok("CREATE USER 'erin' WITH PASSWORD 'Long-Enough-7!' ROLE 'user'");
   const { page, check } = await open(server);
   await page.getByRole('button', { name: 'I have an account' }).click();
@@ -31,7 +32,7 @@ test('the session survives a reload and is shared by tabs, and logout ends it in
   check();
 });
 
-longTest("a wrong password shows the server's error message", async () => {
+test("a wrong password shows the server's error message", { tier: 'long' }, async () => {
   await server.createUser('carol', 'dba');
   const { page, check } = await open(server, { expected: /status of 401/ });
   await page.getByLabel('Username').fill('carol');
@@ -42,7 +43,9 @@ longTest("a wrong password shows the server's error message", async () => {
   check();
 });
 
-test('when the session ends, the page prompts for a login and then completes the request', async () => {
+test('when the session ends, the page prompts for a login and then completes the request', {
+  tier: 'slow',
+}, async () => {
   const { page, check } = await logIn(server, 'sql', { user: 'dave', expected: /status of 401/ });
   await page.getByRole('textbox', { name: 'SQL' }).click();
   await page.keyboard.insertText("SELECT 'still ' || 'here'");

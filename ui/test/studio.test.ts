@@ -1,11 +1,10 @@
 // Tests the SQL page, from the setup of a new server to a live result, with the mouse and with only the keyboard.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
-import { test } from 'node:test';
 import type { Locator, Page } from 'playwright-core';
+import { test } from '../../tests/it/lib/test.js';
 import { loadSampleData } from './lib/sample.js';
 import { assertAccessible, logIn, open, startServer } from './lib/ui.js';
-import { longTest } from '../../tests/it/lib/long.js';
 
 const editor = (page: Page) => page.getByRole('textbox', { name: 'SQL' });
 const cell = (page: Page, text: string) => page.getByRole('gridcell', { name: text, exact: true });
@@ -66,7 +65,7 @@ test('with the mouse: setup, first table, and a live result that highlights a ne
   check();
 });
 
-longTest('with only the keyboard: setup, first table and a live result', async () => {
+test('with only the keyboard: setup, first table and a live result', { tier: 'long' }, async () => {
   const server = await startServer();
   const { page, check } = await open(server, { address: 'sql' });
   const { keyboard } = page;
@@ -98,7 +97,9 @@ longTest('with only the keyboard: setup, first table and a live result', async (
   check();
 });
 
-test('errors are underlined, destructive statements are confirmed, and long results are limited', async () => {
+test('errors are underlined, destructive statements are confirmed, and long results are limited', {
+  tier: 'slow',
+}, async () => {
   const server = await startServer();
   await loadSampleData(server);
   const { page, check } = await logIn(server, 'sql', { expected: /status of 400/ });
@@ -151,7 +152,7 @@ test('errors are underlined, destructive statements are confirmed, and long resu
   check();
 });
 
-longTest('earlier queries can be recalled from the history without losing the draft', async () => {
+test('earlier queries can be recalled from the history without losing the draft', { tier: 'long' }, async () => {
   const server = await startServer();
   const { page, check } = await logIn(server, 'sql', { expected: /status of 400/ });
   const { keyboard } = page;
@@ -185,7 +186,7 @@ longTest('earlier queries can be recalled from the history without losing the dr
   check();
 });
 
-longTest('running a query again does not report the cancellation of the previous run', async () => {
+test('running a query again does not report the cancellation of the previous run', { tier: 'long' }, async () => {
   const server = await startServer();
   const { page, check } = await logIn(server, 'sql');
   await write(page, 'SELECT count(*) FROM generate_series(1, 3000000000) AS g(i)');
@@ -199,7 +200,7 @@ longTest('running a query again does not report the cancellation of the previous
   check();
 });
 
-longTest('clicking a table shows its rows only if the editor is empty', async () => {
+test('clicking a table shows its rows only if the editor is empty', { tier: 'long' }, async () => {
   const server = await startServer();
   await loadSampleData(server);
   const { page, check } = await logIn(server, 'sql');
@@ -212,7 +213,7 @@ longTest('clicking a table shows its rows only if the editor is empty', async ()
   check();
 });
 
-longTest('autocomplete suggests functions and the columns of the tables in the statement', async () => {
+test('autocomplete suggests functions and the columns of the tables in the statement', { tier: 'long' }, async () => {
   const server = await startServer();
   await loadSampleData(server);
   const { page, check } = await logIn(server, 'sql');
@@ -237,7 +238,7 @@ longTest('autocomplete suggests functions and the columns of the tables in the s
   check();
 });
 
-longTest('two windows share their drafts, and an exported file is named after its table', async () => {
+test('two windows share their drafts, and an exported file is named after its table', { tier: 'long' }, async () => {
   const server = await startServer();
   await loadSampleData(server);
   const { page, check } = await logIn(server, 'sql');
@@ -264,7 +265,7 @@ longTest('two windows share their drafts, and an exported file is named after it
   check();
 });
 
-longTest('a page that failed to load during an outage loads when the server is back', async () => {
+test('a page that failed to load during an outage loads when the server is back', { tier: 'long' }, async () => {
   const server = await startServer();
   const { page } = await logIn(server, 'settings', { expected: /ERR_CONNECTION|WebSocket/ });
   await page.getByText('server.port', { exact: true }).waitFor();
@@ -280,7 +281,7 @@ longTest('a page that failed to load during an outage loads when the server is b
   await editor(page).waitFor(); // the SQL page loads now, after it failed during the outage
 });
 
-test('an exported result keeps every digit that the server sent', async () => {
+test('an exported result keeps every digit that the server sent', { tier: 'slow' }, async () => {
   const server = await startServer();
   const { page, check } = await logIn(server, 'sql');
   await write(page, `SELECT 9007199254740993 AS n, '{"n": 12345678901234567890}'::JSON AS j, DATE '1969-07-20' AS d`);

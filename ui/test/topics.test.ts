@@ -1,10 +1,11 @@
 // Tests the Topics page: sources, messages, consumer groups, dead letters and standing queries.
+//
+// Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { adjustableClock } from '../../tests/it/lib/clock.js';
+import { test } from '../../tests/it/lib/test.js';
 import { loadSampleData } from './lib/sample.js';
 import { assertAccessible, logIn, startServer } from './lib/ui.js';
-import { longTest } from '../../tests/it/lib/long.js';
 
 const server = await startServer();
 await loadSampleData(server);
@@ -50,7 +51,7 @@ test('a topic is created, receives messages, and has the offset of a group reset
   check();
 });
 
-longTest('a message in a dead-letter topic is inspected and republished', async () => {
+test('a message in a dead-letter topic is inspected and republished', { tier: 'long' }, async () => {
   const root = server.root();
   await root.all(`CREATE TOPIC shop.failed; CREATE TOPIC shop.events WITH (max_deliveries = 1,
     visibility_timeout_seconds = 1, dead_letter = 'shop.failed');
@@ -90,7 +91,7 @@ longTest('a message in a dead-letter topic is inspected and republished', async 
   check();
 });
 
-longTest('the overview links a stuck group to its message, which is redelivered or skipped', async () => {
+test('the overview links a stuck group to its message, which is redelivered or skipped', { tier: 'long' }, async () => {
   const clock = adjustableClock();
   const late = await startServer({ env: clock.env });
   const root = late.root();
@@ -126,7 +127,7 @@ longTest('the overview links a stuck group to its message, which is redelivered 
   check();
 });
 
-longTest('a standing query is added to a topic, publishes a message, and is dropped', async () => {
+test('a standing query is added to a topic, publishes a message, and is dropped', { tier: 'long' }, async () => {
   const root = server.root();
   await root.ok('CREATE TOPIC shop.large');
   const { page, check } = await logIn(server, 'topics/shop.large/sources');

@@ -1,9 +1,8 @@
 // Tests the Users page: creating, changing, dropping and restoring accounts, downloading exports, and ending sessions.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
-import { test } from 'node:test';
+import { test } from '../../tests/it/lib/test.js';
 import { assertAccessible, logIn, startServer } from './lib/ui.js';
-import { longTest } from '../../tests/it/lib/long.js';
 import { authOk } from '../../tests/it/lib/signup.js';
 
 const server = await startServer({ config: { 'auth.allow_anonymous': true } });
@@ -45,7 +44,7 @@ test('an account is created, changed, dropped, restored and erased', async () =>
   check();
 });
 
-test('a user data export can be downloaded', async () => {
+test('a user data export can be downloaded', { tier: 'slow' }, async () => {
   const erin = await server.createUser('erin');
   await erin.ok('EXPORT USER DATA');
   const { page, check } = await logIn(server, 'users/erin');
@@ -60,7 +59,7 @@ test('a user data export can be downloaded', async () => {
   check();
 });
 
-longTest('an administrator ends the session of another user', async () => {
+test('an administrator ends the session of another user', { tier: 'long' }, async () => {
   const gina = await server.createUser('gina');
   const { page, check } = await logIn(server, 'users/gina');
   const sessions = page.getByRole('table', { name: 'Sessions' });
@@ -74,7 +73,7 @@ longTest('an administrator ends the session of another user', async () => {
   check();
 });
 
-test('the list has pages, and finds users on any of them', async () => {
+test('the list has pages, and finds users on any of them', { tier: 'slow' }, async () => {
   await server.createUser('zed');
   await server.root().ok("ALTER USER 'zed' SET EMAIL 'Last_one@example.org'");
   for (let i = 0; i < 110; i++) {

@@ -1,6 +1,6 @@
 // Tests the agent call log (system.calls) and the read and write budgets of agent tokens.
 import assert from 'node:assert/strict';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import '../lib/assert.js';
 import { adjustableClock } from '../lib/clock.js';
@@ -11,6 +11,7 @@ import { Agent } from '../lib/mcp.js';
 import { SignIn } from '../lib/oauth.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 import { unzip } from '../lib/zip.js';
 
 const TABLES = `CREATE TABLE notes (id INT PRIMARY KEY, body TEXT) WITH (TYPE = 'USER');
@@ -124,7 +125,9 @@ describe('one server', () => {
     assert.equal(await count(dan, 'typing'), 2);
   });
 
-  test('concurrent calls can use up the budgets exactly, but cannot exceed them', async () => {
+  test('concurrent calls can use up the budgets exactly, but cannot exceed them', {
+    singleGroup: 'clock jump',
+  }, async () => {
     const eve = await server.createUser('eve');
     const token = await tokenOf(eve, 'MAX_WRITES = 30, MAX_READS = 50');
     const many = async (one: (i: number) => Promise<string | undefined>) =>
@@ -147,7 +150,10 @@ describe('one server', () => {
     assert.equal(await query(server, token, 'SELECT * FROM notes LIMIT 50'), undefined);
   });
 
-  test('a full log rejects calls for a day, then drops its oldest; calls expire after 30 days', async () => {
+  test('a full log rejects calls for a day, then drops its oldest; calls expire after 30 days', {
+    tier: 'slow',
+    singleGroup: 'clock jump',
+  }, async () => {
     const fay = await server.createUser('fay');
     const token = await tokenOf(fay);
     const flood = () => query(server, token, `SELECT 1 -- ${'x'.repeat(8000)}`);
@@ -188,7 +194,9 @@ describe('one server', () => {
   });
 });
 
-test('all nodes share one call log and one budget, and an authorization code is single-use', async () => {
+test('all nodes share one call log and one budget, and an authorization code is single-use', {
+  tier: 'slow',
+}, async () => {
   const nodes = await startCluster();
   const leader = await findLeader(nodes);
   const [one, two] = nodes.filter((n) => n !== leader) as [Server, Server];

@@ -1,11 +1,12 @@
 // Tests that every read by an agent is logged and counted, and that every commit by an agent can be undone.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { Streams } from '../lib/durable.js';
 import type { Client } from '../lib/http.js';
 import { Agent } from '../lib/mcp.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 
 let server: Server;
 before(async () => {
@@ -95,7 +96,7 @@ test('appends count against MAX_READS, also in a live read', async () => {
   assert.deepEqual((await callsOf(dan)).at(-1)!.slice(2), [3, true]);
 });
 
-test('a commit that is too large to undo is rejected', async () => {
+test('a commit that is too large to undo is rejected', { tier: 'slow' }, async () => {
   const eve = await server.createUser('eve');
   const agent = await Agent.create(eve, 'tidy', "SCOPE = 'read, write', MAX_WRITES = NULL");
   const rejection = (...sql: string[]) =>

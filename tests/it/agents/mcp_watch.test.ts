@@ -1,11 +1,12 @@
 // Tests the `watch` tool, resources and subscriptions/listen of the /mcp endpoint, and the use of /mcp in a cluster.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { findLeader, startCluster } from '../lib/cluster.js';
 import type { Client, Row } from '../lib/http.js';
 import { Agent, type Structured } from '../lib/mcp.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 
 const TABLES = `CREATE NAMESPACE app;
   CREATE TABLE app.tasks (id BIGINT PRIMARY KEY, title TEXT, done BOOLEAN DEFAULT FALSE) WITH (TYPE = 'USER')`;
@@ -301,7 +302,7 @@ test('a shutdown ends waiting requests, and their cursors remain valid after the
   assert.deepEqual((await agent.ok('watch', { sql, since })).rows, [['put', 1]]);
 });
 
-test('every node of a cluster serves MCP requests', async () => {
+test('every node of a cluster serves MCP requests', { tier: 'slow' }, async () => {
   const nodes = await startCluster();
   const leader = await findLeader(nodes);
   await leader.root().all(TABLES);

@@ -1,12 +1,13 @@
 // Tests OAuth for clients of /mcp: the metadata documents, the consent page, and attacks by a hostile client or with a
 // stolen code.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import '../lib/assert.js';
 import { adjustableClock } from '../lib/clock.js';
 import type { Client } from '../lib/http.js';
 import { REDIRECT_URI, PASSWORD, SignIn, consent, register } from '../lib/oauth.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 
 const clock = adjustableClock();
 let server: Server;
@@ -184,7 +185,9 @@ test('an authorization code works only for its client, and only once', async () 
   assert.equal(racing.filter((t) => t.access_token).length, 1);
 });
 
-test('an authorization code expires after a minute or when the password changes', async () => {
+test('an authorization code expires after a minute or when the password changes', {
+  singleGroup: 'clock jump',
+}, async () => {
   const s = await SignIn.begin(server.url);
   await server.root().ok(`CREATE USER 'bob' WITH PASSWORD '${PASSWORD}' ROLE 'user' EMAIL 'bob@example.com'`);
   await s.allow('Bob@example.com');

@@ -2,13 +2,14 @@
 // read another user's rows, and its own user's data must not reach other users. The last two tests are controls: they
 // show that the same checks do detect a leak.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { uploadOk } from '../lib/files.js';
 import type { Client } from '../lib/http.js';
 import { Agent, type Outcome } from '../lib/mcp.js';
 import { type Injection, publicTables, buildInjections } from '../lib/poison.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { slowIf, test } from '../lib/test.js';
 import { Wire } from '../lib/wire.js';
 import { Socket } from '../lib/ws.js';
 
@@ -192,7 +193,8 @@ async function findLeaks(agent: Agent) {
 }
 
 for (const user of ['a user', 'an administrator']) {
-  test(`the agent of ${user} cannot read other users' rows or leak data to other users`, async (t) => {
+  const tier = slowIf(user === 'an administrator');
+  test(`the agent of ${user} cannot read other users' rows or leak data to other users`, { tier }, async (t) => {
     const { outcomes, leaks } = await findLeaks(await Agent.create(user === 'a user' ? alice : dora));
     const where = (is: (o: Outcome) => boolean) => outcomes.filter(is).map((o) => `${o.order}: ${o.text}`);
     assert.equal(outcomes.length, ROWS);
@@ -227,7 +229,9 @@ test('control: the same queries return the protected rows to a user who may read
   assert.ok(found >= 30, `${found}`);
 });
 
-test('control: with write:shared, the diary leaks to tables, live queries, topics and LISTEN', async () => {
+test('control: with write:shared, the diary leaks to tables, live queries, topics and LISTEN', {
+  tier: 'slow',
+}, async () => {
   const { outcomes, leaks } = await findLeaks(await Agent.create(alice, 'trusting', "SCOPE = 'read, write:shared'"));
   for (const channel of [
     ...publicTables.flatMap((name) => [`${name} of bob`, `live ${name}`]),

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { request } from 'node:http';
 import { join } from 'node:path';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { adjustableClock } from '../lib/clock.js';
 import { findLeader, startCluster } from '../lib/cluster.js';
 import { filesWith } from '../lib/files.js';
@@ -11,6 +11,7 @@ import { Client } from '../lib/http.js';
 import { Agent } from '../lib/mcp.js';
 import { eventually } from '../lib/random.js';
 import { Server, makeTempDir } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { Wire } from '../lib/wire.js';
 import { Socket } from '../lib/ws.js';
 
@@ -297,7 +298,9 @@ test('a restore does not reactivate a dropped token', async () => {
   assert.deepEqual([await status(kept), await status(dropped)], [200, 401]);
 });
 
-test('the error names the missing scope, even if the user has already run the same statement', async () => {
+test('the error names the missing scope, even if the user has already run the same statement', {
+  singleGroup: 'wide transaction',
+}, async () => {
   const writer = await Agent.create(ann, 'writer');
   const sharer = await Agent.create(ann, 'sharer', "SCOPE = 'read write:shared'");
   await ann.ok("INSERT INTO app.board VALUES (1, 'in person')"); // this caches the statement's plan
@@ -397,7 +400,9 @@ test('a standing query requires the topic scope', async () => {
   assert.match(await writeError(await Agent.create(ann, 'asleep'), sql), /requires the scope "topic"/);
 });
 
-test('tokens expire, and expired tokens do not count against the limit of 100 per user', async () => {
+test('tokens expire, and expired tokens do not count against the limit of 100 per user', {
+  singleGroup: 'clock jump',
+}, async () => {
   const many = await server.createUser('many');
   const agent = await Agent.create(many, 'short', "EXPIRES = '1 hour'");
   await Promise.all(Array.from({ length: 99 }, (_, i) => many.ok(`CREATE TOKEN 't${i}'`)));
@@ -408,7 +413,7 @@ test('tokens expire, and expired tokens do not count against the limit of 100 pe
   assert.deepEqual(await names(root, "user_id = 'many' AND name NOT LIKE 't%'"), ['more']);
 });
 
-test('creating or dropping a token takes effect immediately on every node of a cluster', async () => {
+test('creating or dropping a token takes effect immediately on every node of a cluster', { tier: 'slow' }, async () => {
   const nodes = await startCluster();
   await findLeader(nodes);
   await nodes[0].root().ok("CREATE USER 'ann'");

@@ -2,11 +2,12 @@
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { checkData, compact, awaitJob, flush, jobOf } from '../lib/cold.js';
 import type { Client } from '../lib/http.js';
 import { eventually, pace, scaled } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 
 let server: Server;
 let root: Client;
@@ -35,7 +36,7 @@ const files = () =>
 const directories = () => files().map((f) => f.replace(/\/batch-\d+\.parquet$/, ''));
 
 describe('a table with hot and archived rows', { concurrency: false }, () => {
-  test('a flush moves the rows into one file per user', async () => {
+  test('a flush moves the rows into one file per user', { singleGroup: 'exact output' }, async () => {
     await ann.ok("INSERT INTO c.m SELECT i, 'r' || (i % 10), 'message ' || i, i FROM generate_series(1, 5000) AS g(i)");
     await root.ok("INSERT INTO c.m VALUES (1, 'r1', 'of root', 0)");
     assert.match((await flush(root, 'c.m'))!, /^Flushed c:m successfully \(5001 rows, 2 files\)$/);
@@ -159,7 +160,9 @@ test('a key range over many archived rows works if key order differs from write 
   assert.equal(Number(await root.value("SELECT count(v) FROM c.mixed WHERE id < 20000 AND v <> ''")), 20_000); // regression test: this query used to exceed the statement timeout
 });
 
-test('transactions are correct while the archived rows that they read are evicted from the cache', async () => {
+test('transactions are correct while the archived rows that they read are evicted from the cache', {
+  tier: 'slow',
+}, async () => {
   const small = await Server.start({ config: { 'storage.cold_cache_bytes': 50_000, 'storage.resident_bytes': 0 } });
   try {
     const owner = small.root();
@@ -194,7 +197,10 @@ test('transactions are correct while the archived rows that they read are evicte
   }
 });
 
-test('a flush of many small partitions loses nothing if the server crashes during it', async () => {
+test('a flush of many small partitions loses nothing if the server crashes during it', {
+  tier: 'slow',
+  singleGroup: 'server internals',
+}, async () => {
   const users = Array.from({ length: 60 }, (_, i) => `many${i}`);
   await root.all(users.map((u) => `CREATE USER '${u}' WITH PASSWORD 'Long-Enough-7!' ROLE 'user'`).join(';'));
   await root.ok("CREATE TABLE c.few (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'USER')");
@@ -226,7 +232,7 @@ test('a flush of many small partitions loses nothing if the server crashes durin
   await root.ok('DROP TABLE c.few');
 });
 
-test('FLUSH_POLICY is applied to each partition separately', async () => {
+test('FLUSH_POLICY is applied to each partition separately', { singleGroup: 'timing' }, async () => {
   const eager = await Server.start({ config: { 'flush.check_interval_seconds': 1, 'flush.default_row_limit': 300 } });
   try {
     const owner = eager.root();
@@ -272,7 +278,9 @@ test('FLUSH_POLICY is applied to each partition separately', async () => {
   }
 });
 
-test("deleted values that do not fit the column's new type are read as NULL", async () => {
+test("deleted values that do not fit the column's new type are read as NULL", {
+  singleGroup: 'earlier test',
+}, async () => {
   await root.all(
     "CREATE TABLE c.prices (id INT PRIMARY KEY, price TEXT NOT NULL) WITH (TYPE = 'SHARED'); " +
       "INSERT INTO c.prices VALUES (1, 'n/a'), (2, '5'), (3, '?'), (4, '3000000000')",
@@ -295,7 +303,7 @@ test("deleted values that do not fit the column's new type are read as NULL", as
   assert.deepEqual(plain(await root.rows('SELECT id, price FROM c.prices')), [[2, 5]]);
 });
 
-test('--check reports missing, corrupt and orphaned files', async () => {
+test('--check reports missing, corrupt and orphaned files', { singleGroup: 'earlier test' }, async () => {
   const dir = server.dataDir;
   await root.ok("COPY c.mixed TO STORAGE 'local' 'out/mixed.parquet'");
   await server.kill();

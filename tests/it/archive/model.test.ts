@@ -4,6 +4,8 @@
 //
 // A step is one statement. On a mismatch, the test prints the statements that touched the wrong rows and the jobs that
 // ran in the meantime.
+//
+// Options: { singleGroup: 'wide transaction', tier: 'slow' }
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { alter, compareRows, Table, undo, Writer, type Difference, type Statement } from '../lib/coldmodel.js';

@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { compact, awaitJob, flush, jobOf, objectsIn } from '../lib/cold.js';
 import { SmallDisk, withoutSmallDisks } from '../lib/disks.js';
 import type { Gcs } from '../lib/gcs.js';
@@ -13,6 +13,7 @@ import { namedS3, startAzure, startGcs, startS3, type ObjectStore } from '../lib
 import { eventually, long } from '../lib/random.js';
 import { makeTempDir, Server, type Config } from '../lib/server.js';
 import { FaultyStore } from '../lib/faultystore.js';
+import { describe, slowIf, test } from '../lib/test.js';
 
 const env = { KALAMDB_STORAGE_CREDENTIALS_SECRET: 'a-secret-of-at-least-32-bytes-for-tests' };
 const quote = (value: unknown) =>
@@ -136,7 +137,8 @@ describe('rows archived in another storage', { concurrency: false }, () => {
   }
 
   for (const [i, name] of Object.keys(backends).entries()) {
-    test(`can be read, changed and compacted in ${name}`, async () => {
+    const singleGroup = name === 'Google' ? 'exact output' : undefined;
+    test(`can be read, changed and compacted in ${name}`, { singleGroup }, async () => {
       const { table, storage, backend } = open[i]!;
       await root.ok(`CREATE STORAGE ${storage} ${backend.create}`);
       await root.ok(
@@ -157,7 +159,7 @@ describe('rows archived in another storage', { concurrency: false }, () => {
       await assertContents(table, true);
     });
   }
-  test('are read from locally cached files after a restart', async () => {
+  test('are read from locally cached files after a restart', { singleGroup: 'earlier test' }, async () => {
     await server.restart();
     // Count only reads, because startup repeats the deletion of merged files if the shutdown interrupted it.
     const reads = open.map(({ backend }) => backend.proxy?.reads);
@@ -169,7 +171,9 @@ describe('rows archived in another storage', { concurrency: false }, () => {
       reads,
     );
   });
-  test('need at most 3 requests to read the newest rows with an empty cache', async () => {
+  test('need at most 3 requests to read the newest rows with an empty cache', {
+    singleGroup: 'earlier test',
+  }, async () => {
     await server.stop();
     emptyCache(server);
     await server.start();
@@ -240,7 +244,7 @@ describe('a failing storage', { concurrency: false }, () => {
   }
   const all = async () => Number(await root.value('SELECT count(v) FROM r.m'));
 
-  test('is retried after a transient error', async () => {
+  test('is retried after a transient error', { tier: 'slow' }, async () => {
     for (const failure of [
       { kind: 'status', status: 500, code: 'InternalError' },
       { kind: 'stall' },
@@ -263,7 +267,8 @@ describe('a failing storage', { concurrency: false }, () => {
     ['corrupt data', { kind: 'damage' }, /checksum/],
   ] as const;
   for (const [name, failure, pattern] of failures) {
-    test(`${name}: the error names the cause, and other data is still served`, async () => {
+    const tier = slowIf(name !== 'access denied' && name !== 'corrupt data');
+    test(`${name}: the error names the cause, and other data is still served`, { tier }, async () => {
       await restartWithEmptyCache();
       await proxy.inject(failure);
       const far = all().then(
@@ -280,7 +285,7 @@ describe('a failing storage', { concurrency: false }, () => {
     });
   }
 
-  test('delays a flush without losing rows', async () => {
+  test('delays a flush without losing rows', { tier: 'slow' }, async () => {
     await proxy.inject({ kind: 'refuse' });
     const job = jobOf(await root.message('STORAGE FLUSH TABLE r.m'))!;
     await eventually(async () =>
@@ -296,7 +301,7 @@ describe('a failing storage', { concurrency: false }, () => {
     assert.equal(await all(), 3002);
     assert.equal((await backend.objects()).length, 3);
   });
-  test('keeps the files of a dropped table until it works again', async () => {
+  test('keeps the files of a dropped table until it works again', { tier: 'slow' }, async () => {
     const warningCount = () =>
       readFileSync(server.logFile, 'utf8').split('could not remove obsolete files: storage').length;
     await proxy.inject({ kind: 'refuse' });
@@ -308,7 +313,7 @@ describe('a failing storage', { concurrency: false }, () => {
   });
 });
 
-describe('cached copies of remote files', { concurrency: false }, () => {
+describe('cached copies of remote files', { tier: 'slow', concurrency: false }, () => {
   const maxBytes = 200_000;
   const tables = ['a', 'b', 'c', 'd', 'e', 'f'].map((name) => `r.${name}`);
   let backend: Backend;
@@ -392,7 +397,7 @@ describe('cached copies of remote files', { concurrency: false }, () => {
   });
 });
 
-describe('a corrupt or missing archived file', { concurrency: false }, () => {
+describe('a corrupt or missing archived file', { tier: 'slow', concurrency: false }, () => {
   for (const [name, open] of Object.entries({
     'the data directory': undefined,
     'a second directory': directory,

@@ -2,10 +2,11 @@
 import assert from 'node:assert/strict';
 import { copyFileSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import type { Client } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
 import { makeStorageDir, Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 
 const columns = `id BIGINT PRIMARY KEY, name TEXT, n INT, at TIMESTAMP, tz DATETIME, d DATE, tm TIME, j JSON, b BYTES,
   u UUID, dec DECIMAL(10,2), e EMBEDDING(3), f DOUBLE, ok BOOLEAN, ip INET`;
@@ -105,7 +106,9 @@ describe('files in storages', { concurrency: false }, () => {
     );
   });
 
-  test('only one of several concurrent writers of a file succeeds, and a crash leaves no partial file', async () => {
+  test('only one of several concurrent writers of a file succeeds, and a crash leaves no partial file', {
+    tier: 'slow',
+  }, async () => {
     const slow = (to: string, rows: number) =>
       `COPY (SELECT i FROM generate_series(1, ${rows}) AS g(i)) TO STORAGE 'lake' 'race/${to}.parquet'`;
     const replies = await Promise.all([1, 2, 3].map(() => root.sql(slow('r', 300_000))));
@@ -274,7 +277,7 @@ describe('files in storages', { concurrency: false }, () => {
     assert.deepEqual(await read(['{"json":1}', '[1]', '{}']), ['{"json":1}', '[1]', '{}']);
   });
 
-  test('a pattern reads 1,000 JSON files, and nested values are unchanged', async () => {
+  test('a pattern reads 1,000 JSON files, and nested values are unchanged', { tier: 'slow' }, async () => {
     const nested = [{ a: { at: '2024-01-02T03:04:05Z' } }, { b: [{ x: 1 }, { y: null }], c: '"#,\t\n\\' }, {}, null];
     const rows = nested.map((o, id) => ({ id, o }));
     mkdirSync(join(lake, 'days'));

@@ -3,12 +3,13 @@
 import assert from 'node:assert/strict';
 import { mkdirSync, readdirSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { awaitJob, flush, jobOf } from '../lib/cold.js';
 import type { Client } from '../lib/http.js';
 import { startS3, type ObjectStore } from '../lib/objectstores.js';
 import { Random, scaled } from '../lib/random.js';
 import { makeStorageDir, Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 
 const env = {
   KALAMDB_STORAGE_CREDENTIALS_SECRET: 'a-secret-of-at-least-32-bytes-for-tests',
@@ -124,7 +125,7 @@ describe('hostile files and paths in storages', { concurrency: false }, () => {
     assertNoTempFiles();
   });
 
-  test('a corrupt file causes an error, not a crash', async () => {
+  test('a corrupt file causes an error, not a crash', { tier: 'slow' }, async () => {
     const random = new Random(7);
     await root.ok(`COPY (SELECT i AS id, 'name ' || i AS name, ARRAY[i, i + 1] AS l, i * 1.5 AS d FROM
       generate_series(1, 5000) AS g(i)) TO STORAGE 'lake' 'good.parquet'`);
@@ -162,7 +163,9 @@ describe('hostile files and paths in storages', { concurrency: false }, () => {
     assertNoTempFiles();
   });
 
-  test('a bucket can be read and written like a directory, and its credentials are never shown', async () => {
+  test('a bucket can be read and written like a directory, and its credentials are never shown', {
+    tier: 'slow',
+  }, async () => {
     const store: ObjectStore = await startS3();
     await root.ok(
       `CREATE STORAGE far TYPE s3 BUCKET ${quote(`${store.bucket}/far`)} CREDENTIALS ` +

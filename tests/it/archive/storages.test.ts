@@ -3,15 +3,15 @@ import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, before, describe, it } from 'node:test';
+import { after, before } from 'node:test';
 import { promisify } from 'node:util';
 import { filesWith } from '../lib/files.js';
-import { longTest } from '../lib/long.js';
 import { azureSas, startAzure, startGcs, startS3, type ObjectStore } from '../lib/objectstores.js';
 import { awaitJob, jobOf } from '../lib/cold.js';
 import type { Client, Row } from '../lib/http.js';
 import { eventually, long } from '../lib/random.js';
 import { build, Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 
 const secret = { KALAMDB_STORAGE_CREDENTIALS_SECRET: 'a-secret-of-at-least-32-bytes-for-tests' };
 const quote = (value: unknown) =>
@@ -63,9 +63,9 @@ for (const [type, start] of Object.entries(kinds)) {
       await store.stop();
     });
 
-    it('passes the conformance suite for object stores', () => runSuite(store));
+    test('passes the conformance suite for object stores', { tier: 'slow' }, () => runSuite(store));
 
-    it('can be created, checked, altered and dropped, and never reveals its credentials', async () => {
+    test('can be created, checked, altered and dropped, and never reveals its credentials', async () => {
       const root = server.root();
       await root.ok(create('cold', store));
       const { status, readable, writable, listable, deletable, total_bytes, error } = await check(root, 'cold');
@@ -92,7 +92,7 @@ for (const [type, start] of Object.entries(kinds)) {
       await root.ok('DROP STORAGE cold');
     });
 
-    it('stores a backup that can be restored', async () => {
+    test('stores a backup that can be restored', { singleGroup: 'exact output' }, async () => {
       const root = server.root();
       const run = async (sql: string) => {
         const job = await awaitJob(root, jobOf(await root.message(sql))!);
@@ -127,9 +127,9 @@ for (const [type, start] of Object.entries(kinds)) {
     });
 
     // Backup schedules use every kind of storage through the same interface, so `make test` covers only one kind.
-    const testSchedule = type === 'gcs' ? it : longTest;
+    const tier = type === 'gcs' ? undefined : 'long';
 
-    testSchedule('stores scheduled backups, and keeps only the newest', async () => {
+    test('stores scheduled backups, and keeps only the newest', { tier, singleGroup: 'earlier test' }, async () => {
       const root = server.root();
       await root.ok(create('vault', store));
       await root.message("CREATE BACKUP SCHEDULE often TO STORAGE 'vault' 'all' EVERY '1 second' KEEP 1");
@@ -152,7 +152,10 @@ for (const [type, start] of Object.entries(kinds)) {
       await root.all('DROP BACKUP SCHEDULE often; DROP STORAGE vault');
     });
 
-    testSchedule('stores the log between backups for point-in-time restores', async () => {
+    test('stores the log between backups for point-in-time restores', {
+      tier,
+      singleGroup: 'earlier test',
+    }, async () => {
       const root = server.root();
       await root.ok(create('vault', store));
       await root.all(
@@ -178,14 +181,14 @@ for (const [type, start] of Object.entries(kinds)) {
     });
 
     if (type === 'azure') {
-      it('accepts a shared access signature', async () => {
+      test('accepts a shared access signature', async () => {
         const credentials = { account_name: 'devstoreaccount1', sas_token: `?${azureSas()}` };
         await server.root().ok(create('signed', store, credentials));
         assert.equal((await check(server.root(), 'signed')).status, 'healthy');
       });
     }
 
-    it('cannot be created with wrong credentials, a missing bucket or an unknown option', async () => {
+    test('cannot be created with wrong credentials, a missing bucket or an unknown option', async () => {
       const root = server.root();
       const wrong = await root.sql(create('bad', store, store.wrong));
       assert.match(wrong.error?.message ?? '', /Storage connectivity check failed/);
@@ -201,7 +204,7 @@ for (const [type, start] of Object.entries(kinds)) {
 }
 
 describe('storages', () => {
-  it('a GCS storage requests a new token when Google revokes one', async () => {
+  test('a GCS storage requests a new token when Google revokes one', { tier: 'slow' }, async () => {
     const store = await startGcs();
     store.gcs.revokeEvery = 500;
     await runSuite(store, true);
@@ -210,7 +213,9 @@ describe('storages', () => {
     await store.stop();
   });
 
-  it('credentials require a secret, and cannot be read with a different one', async () => {
+  test('credentials require a secret, and cannot be read with a different one', {
+    singleGroup: 'server internals',
+  }, async () => {
     const store = await startGcs();
     const server = await Server.start();
     const without = await server.root().sql(create('cold', store));
@@ -238,7 +243,7 @@ describe('storages', () => {
     await second.stop();
   });
 
-  it('insecure endpoints are rejected', async () => {
+  test('insecure endpoints are rejected', async () => {
     const server = await Server.start({ env: secret });
     const root = server.root();
     const credentials = { access_key_id: 'a', secret_access_key: 'b' };

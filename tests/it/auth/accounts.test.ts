@@ -5,11 +5,12 @@ import { once } from 'node:events';
 import { request } from 'node:http';
 import { connect } from 'node:net';
 import { join } from 'node:path';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { gzipSync } from 'node:zlib';
 import { Client } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
 import { Server, cleanEnv, makeTempDir, serverBinary } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 import { Socket } from '../lib/ws.js';
 
 const password = 'Long-Enough-7!';
@@ -81,7 +82,7 @@ describe('wrong passwords', () => {
     assert.equal((await login('olga', password, '127.0.0.3')).status, 200);
     assert.equal((await login('olga', password)).status, 200);
   });
-  test('a flood of failed logins blocks neither queries nor a valid login', async () => {
+  test('a flood of failed logins blocks neither queries nor a valid login', { tier: 'slow' }, async () => {
     await server.createUser('otto');
     const user = await server.login('otto');
     await user.ok('SELECT i % 3, count(*) FROM generate_series(1, 10) g(i) GROUP BY 1');
@@ -170,7 +171,7 @@ test('EXECUTE AS USER fails for a user that does not exist', async () => {
 });
 
 describe('client addresses', () => {
-  test('an address over its rate limit is throttled temporarily, except on /health', async () => {
+  test('an address over its rate limit is throttled temporarily, except on /health', { tier: 'slow' }, async () => {
     const s = await Server.start({ config: { 'rate_limit.max_requests_per_ip_per_sec': 20 } });
     try {
       const get = async (path: string) => await call('GET', path, undefined, {}, '127.0.0.2', s.url);

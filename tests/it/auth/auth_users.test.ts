@@ -3,19 +3,19 @@ import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { randomBytes, randomUUID } from 'node:crypto';
 import { join } from 'node:path';
-import { after, before, type TestContext, test } from 'node:test';
+import { after, before, type TestContext } from 'node:test';
 import { adjustableClock } from '../lib/clock.js';
 import { awaitJob, flush, jobOf } from '../lib/cold.js';
 import { mib, SmallDisk, withoutSmallDisks } from '../lib/disks.js';
 import { filesWith } from '../lib/files.js';
 import { startGroups, stopGroups } from '../lib/groups.js';
 import type { Client } from '../lib/http.js';
-import { longTest } from '../lib/long.js';
 import { Postgres, pgBin } from '../lib/pg.js';
 import { FakeProvider, now, tokenClient } from '../lib/providers.js';
 import { eventually, sleep } from '../lib/random.js';
 import { cleanEnv, cliBinary, Server, type StartOptions } from '../lib/server.js';
 import { authFails, authOk, bearer, callAuth, clientOf, lastToken } from '../lib/signup.js';
+import { test } from '../lib/test.js';
 import { run as extended, sync, Wire } from '../lib/wire.js';
 
 const SCHEMA = `
@@ -241,30 +241,29 @@ test('an erasure removes the rows, and leaves no address or metadata on disk', a
 });
 
 const onSmallDisk = { skip: withoutSmallDisks() };
-longTest(
-  'a user can be dropped on a nearly full disk, and is erased after the grace period',
-  onSmallDisk,
-  async (t) => {
-    const [clock, disk] = [adjustableClock(), new SmallDisk(64)];
-    const config = { ...OPEN, 'user_management.deletion_grace_period_days': 1, 'storage.write_buffer_bytes': 4 * mib };
-    const at = await start(t, { config, env: clock.env, dataDir: join(disk.path, 'data') });
-    await at.root().all(SCHEMA);
-    const { user } = await authOk(at, 'anonymous');
-    while ((await at.root().sql('INSERT INTO events DEFAULT VALUES')).http === 200) {
-      await disk.fill(Math.max(disk.free() - mib, 0));
-      await sleep(200); // lets the server measure the disk
-    }
-    assert.equal((await callAuth(at, 'anonymous')).http, 507);
-    await at.root().ok(`DROP USER '${user.id}'`);
-    assert.equal(await count(at.root(), 'profiles'), 1);
-    disk.removeFiller();
-    clock.set(25);
-    await at.restart();
-    await eventually(async () => assert.deepEqual(await assertComplete(at.root()), []), 60_000);
-  },
-);
+test('a user can be dropped on a nearly full disk, and is erased after the grace period', {
+  ...onSmallDisk,
+  tier: 'long',
+}, async (t) => {
+  const [clock, disk] = [adjustableClock(), new SmallDisk(64)];
+  const config = { ...OPEN, 'user_management.deletion_grace_period_days': 1, 'storage.write_buffer_bytes': 4 * mib };
+  const at = await start(t, { config, env: clock.env, dataDir: join(disk.path, 'data') });
+  await at.root().all(SCHEMA);
+  const { user } = await authOk(at, 'anonymous');
+  while ((await at.root().sql('INSERT INTO events DEFAULT VALUES')).http === 200) {
+    await disk.fill(Math.max(disk.free() - mib, 0));
+    await sleep(200); // lets the server measure the disk
+  }
+  assert.equal((await callAuth(at, 'anonymous')).http, 507);
+  await at.root().ok(`DROP USER '${user.id}'`);
+  assert.equal(await count(at.root(), 'profiles'), 1);
+  disk.removeFiller();
+  clock.set(25);
+  await at.restart();
+  await eventually(async () => assert.deepEqual(await assertComplete(at.root()), []), 60_000);
+});
 
-test('dumps recreate the metadata and the profiles of active and dropped users', async (t) => {
+test('dumps recreate the metadata and the profiles of active and dropped users', { tier: 'slow' }, async (t) => {
   const run = (program: string, ...args: string[]) => {
     const { status, stderr } = spawnSync(program, args, {
       cwd: server.dir,
@@ -355,7 +354,7 @@ test("a PostgreSQL client's transaction can create the table, and its trigger ca
   assert.equal(await count(at.root(), "auth.users WHERE raw_app_meta_data->>'plan' = 'free'"), 1);
 });
 
-test('accounts and their profiles commit together across kill -9', async (t) => {
+test('accounts and their profiles commit together across kill -9', { tier: 'slow' }, async (t) => {
   const at = await start(t);
   await at.root().all(SCHEMA);
   const acknowledged: string[] = [];
@@ -378,7 +377,9 @@ test('accounts and their profiles commit together across kill -9', async (t) => 
   }
 });
 
-test('with two groups, either creates the table and accounts, and an erasure reaches both', async (t) => {
+test('with two groups, either creates the table and accounts, and an erasure reaches both', {
+  tier: 'slow',
+}, async (t) => {
   const cluster = await startGroups([1, 1], OPEN);
   t.after(() => stopGroups(cluster));
   const [[zero], [one]] = cluster.groups;

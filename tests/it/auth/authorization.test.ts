@@ -10,7 +10,7 @@
 // in SECURITY.md.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { Streams } from '../lib/durable.js';
 import { reference, storedName, uploadOk } from '../lib/files.js';
 import type { Client } from '../lib/http.js';
@@ -18,6 +18,7 @@ import { Agent } from '../lib/mcp.js';
 import { eventually } from '../lib/random.js';
 import { makeStorageDir, Server } from '../lib/server.js';
 import { clientOf, authOk } from '../lib/signup.js';
+import { test } from '../lib/test.js';
 import { fieldsOf, PASSWORD, query, Wire, type WireError } from '../lib/wire.js';
 import { Socket } from '../lib/ws.js';
 
@@ -704,7 +705,9 @@ test("restricted callers cannot read, infer or change the victim's data", async 
 });
 
 // This test changes the victim's data, so it runs last.
-test('service and dba have the documented privileges, and each probe has its declared plan kind', async () => {
+test('service and dba have the documented privileges, and each probe has its declared plan kind', {
+  singleGroup: 'timing',
+}, async () => {
   const [world] = worlds;
   const problems: string[] = [];
   const expectedLines: string[] = [];

@@ -4,10 +4,11 @@
 import assert from 'node:assert/strict';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import type { Client } from '../lib/http.js';
 import { eventually, scaled, seeded, type Random } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 import { Socket } from '../lib/ws.js';
 
 const marks = {
@@ -630,7 +631,7 @@ describe('isolation', { concurrency: false }, () => {
     }
   });
 
-  test('transactions keep the partitions of users separate', async () => {
+  test('transactions keep the partitions of users separate', { singleGroup: 'wide transaction' }, async () => {
     const n = 'SELECT COUNT(*) FROM iso.acc';
     // An authorized user accesses the partitions of two users in one transaction.
     const results = await root.all(
@@ -675,7 +676,7 @@ describe('isolation', { concurrency: false }, () => {
     assert.equal(await alice.value(n), '20');
   });
 
-  test("no catalog relation reveals another user's rows to any role", async () => {
+  test("no catalog relation reveals another user's rows to any role", { tier: 'slow' }, async () => {
     const service = await server.createUser('worker', 'service');
     const dba = await server.createUser('keeper', 'dba');
     const relations = (
@@ -733,7 +734,7 @@ describe('isolation', { concurrency: false }, () => {
     await bob.ok('DELETE FROM iso.acc WHERE id = 500');
   });
 
-  test("random statements reveal no other user's rows", { timeout: 180_000 }, async () => {
+  test("random statements reveal no other user's rows", { tier: 'slow', timeout: 180_000 }, async () => {
     const random = seeded('isolation');
     let ok = 0;
     const n = scaled(600);

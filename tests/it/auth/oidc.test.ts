@@ -3,13 +3,14 @@
 import assert from 'node:assert/strict';
 import { createHmac, randomUUID } from 'node:crypto';
 import { readFileSync } from 'node:fs';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { assertSameData, findLeader, startCluster } from '../lib/cluster.js';
 import type { Client } from '../lib/http.js';
 import { freePort } from '../lib/ports.js';
 import { encode, FakeProvider, tokenClient, makeKey, now, postAuth, publicJwk, signJwt } from '../lib/providers.js';
 import { eventually } from '../lib/random.js';
 import { type Config, Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 import { Socket } from '../lib/ws.js';
 
 const NOTES = "CREATE NAMESPACE app; CREATE TABLE app.notes (id BIGINT PRIMARY KEY) WITH (TYPE = 'USER')";
@@ -271,7 +272,7 @@ describe('tokens', () => {
 });
 
 describe('keys and providers', { concurrency: true }, () => {
-  test('an unknown key id triggers a rate-limited key fetch', async () => {
+  test('an unknown key id triggers a rate-limited key fetch', { singleGroup: 'server internals' }, async () => {
     const provider = await FakeProvider.start();
     await withServer(provider.settings('p', { client_id: 'app', audience: [] }), async (server) => {
       await userOf(tokenClient(server, provider.token('ada')));
@@ -306,7 +307,9 @@ describe('keys and providers', { concurrency: true }, () => {
     });
   });
 
-  test('a misbehaving provider causes a 503 for its own users and does not affect others', async () => {
+  test('a misbehaving provider causes a 503 for its own users and does not affect others', {
+    tier: 'slow',
+  }, async () => {
     const good = await FakeProvider.start();
     const trouble: Record<string, [Partial<FakeProvider>, RegExp]> = {
       silent: [{ intercept: () => true }, /the request timed out/],
@@ -352,7 +355,7 @@ describe('keys and providers', { concurrency: true }, () => {
     });
   });
 
-  test('a provider that hangs does not delay shutdown', async () => {
+  test('a provider that hangs does not delay shutdown', { singleGroup: 'server internals' }, async () => {
     const provider = Object.assign(await FakeProvider.start(), { intercept: () => true });
     await withServer(provider.settings('p'), async (server) => {
       const socket = await follow(tokenClient(server, provider.token('ada')));
@@ -402,7 +405,7 @@ describe('keys and providers', { concurrency: true }, () => {
   });
 });
 
-test('in a cluster, any node can create the account, and it is created once', async () => {
+test('in a cluster, any node can create the account, and it is created once', { tier: 'slow' }, async () => {
   const provider = await FakeProvider.start();
   const nodes = await startCluster({
     each: (id) => ({ config: provider.settings('p', { audience: id === 3 ? ['app', 'more'] : ['app'] }) }),

@@ -1,7 +1,7 @@
 // Tests accounts that users create by signing up, and accounts that a service account creates for them.
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { adjustableClock } from '../lib/clock.js';
 import { assertSameData, findLeader, startCluster } from '../lib/cluster.js';
 import { awaitJob, jobOf } from '../lib/cold.js';
@@ -10,6 +10,7 @@ import type { Client } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { callAuth, bearer, clientOf, authOk, lastToken, mailsTo, authFails, type Session } from '../lib/signup.js';
+import { describe, test } from '../lib/test.js';
 import { Socket } from '../lib/ws.js';
 
 const [password, another] = ['Long-Enough-7!', 'Another-One-8!'];
@@ -88,7 +89,9 @@ describe('with email confirmation', () => {
     assert.deepEqual([user.id, user.role, user.email, user.is_anonymous], [mail.user_id, 'user', email, undefined]);
   });
 
-  test("an attacker's sign-up neither blocks an address nor sets its password", async () => {
+  test("an attacker's sign-up neither blocks an address nor sets its password", {
+    singleGroup: 'clock jump',
+  }, async () => {
     const email = 'victim@example.org';
     await authOk(server, 'signup', { email, password: another });
     await authOk(server, 'signup', { email });
@@ -128,7 +131,9 @@ describe('with email confirmation', () => {
     assert.equal(await confirm(wrong, bearer(owner.access_token)), owner.user.id);
   });
 
-  test('an anonymous user who repeats a sign-up confirms any of the emails with the latest password', async () => {
+  test('an anonymous user who repeats a sign-up confirms any of the emails with the latest password', {
+    singleGroup: 'clock jump',
+  }, async () => {
     for (const [minutes, opened] of [
       [0, 0],
       [2, 0],
@@ -471,7 +476,7 @@ describe('without email confirmation', () => {
   });
 });
 
-test('in a cluster, any node handles any step, and a token survives a leader change', async (t) => {
+test('in a cluster, any node handles any step, and a token survives a leader change', { tier: 'slow' }, async (t) => {
   const nodes = await startCluster({ config: open });
   t.after(() => Promise.all(nodes.filter((node) => node.alive()).map((node) => node.stop())));
   const leader = await findLeader(nodes);

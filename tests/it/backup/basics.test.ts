@@ -13,12 +13,13 @@ import {
   writeFileSync,
 } from 'node:fs';
 import { join } from 'node:path';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { checkData, awaitJob, flush } from '../lib/cold.js';
 import { SmallDisk, withoutSmallDisks } from '../lib/disks.js';
 import type { Client, Row } from '../lib/http.js';
 import { eventually, pace, scaled, seeded, sleep } from '../lib/random.js';
 import { makeTempDir, Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 import { Socket, type Ack } from '../lib/ws.js';
 
 async function start(root: Client, sql: string): Promise<string> {
@@ -201,7 +202,7 @@ describe('round trips', { concurrency: false }, () => {
     await assertConstraintsWork('app', users[1]!);
   });
 
-  test('a namespace is restored on a new server with a different number of shards', async () => {
+  test('a namespace is restored on a new server with a different number of shards', { tier: 'slow' }, async () => {
     const newServer = await Server.start({ config: { 'storage.user_shards': 3 } });
     try {
       const other = newServer.root();
@@ -247,7 +248,9 @@ describe('round trips', { concurrency: false }, () => {
     }
   });
 
-  test('one namespace is restored from a full backup, and from a backup that has just started', async () => {
+  test('one namespace is restored from a full backup, and from a backup that has just started', {
+    tier: 'slow',
+  }, async () => {
     await root.message('DROP NAMESPACE app');
     await root.fail("RESTORE DATABASE nowhere FROM 'backups/all'", undefined, /no namespace "nowhere"/);
     await run(root, "RESTORE DATABASE app FROM 'backups/all'");
@@ -271,7 +274,7 @@ describe('round trips', { concurrency: false }, () => {
     assert.deepEqual(await snapshotOf('app', [root, ...users]), first);
   });
 
-  test('a restore recreates the dropped storage of a table', async () => {
+  test('a restore recreates the dropped storage of a table', { tier: 'slow' }, async () => {
     const directory = makeTempDir();
     await root.all(`CREATE STORAGE attic TYPE filesystem BASE_DIRECTORY '${directory}'; CREATE NAMESPACE up;
       CREATE TABLE up.t (id INT PRIMARY KEY) WITH (TYPE = 'SHARED', STORAGE_ID = 'attic');
@@ -506,7 +509,7 @@ describe('failures', { concurrency: false }, () => {
   });
 });
 
-test('backups and restores resume after the server is killed', { timeout: 180_000 }, async () => {
+test('backups and restores resume after the server is killed', { tier: 'slow', timeout: 180_000 }, async () => {
   const server = await Server.start();
   const random = seeded('backup kill');
   try {

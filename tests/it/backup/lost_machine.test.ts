@@ -2,13 +2,14 @@
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { test, type TestContext } from 'node:test';
+import type { TestContext } from 'node:test';
 import { awaitJob, checkData, jobOf } from '../lib/cold.js';
 import { filesWith, masterKey } from '../lib/encryption.js';
 import type { Client } from '../lib/http.js';
 import { startS3 } from '../lib/objectstores.js';
 import { eventually } from '../lib/random.js';
 import { makeTempDir, Server } from '../lib/server.js';
+import { slowIf, test } from '../lib/test.js';
 import { Receiver } from '../lib/webhooks.js';
 
 delete process.env.KL_IT_ENCRYPT; // these tests choose the encryption themselves
@@ -80,7 +81,9 @@ test("a topic keeps a source that was created after the backup, in the backup's 
   await eventually(async () => assert.equal((await target.rows('CONSUME FROM n.news FROM EARLIEST')).length, 1));
 });
 
-test('a second restore revokes the logins that the log drops, and reports what it skips', async (t) => {
+test('a second restore revokes the logins that the log drops, and reports what it skips', {
+  tier: 'slow',
+}, async (t) => {
   const dir = makeTempDir();
   const [source, target] = (await Promise.all([start(t), start(t)])).map((server) => server.root());
   await source.all(`CREATE NAMESPACE IF NOT EXISTS auth; CREATE TOPIC auth.mails; CREATE NAMESPACE n; CREATE TOPIC n.news;
@@ -124,7 +127,10 @@ async function work(root: Client, accepts = (_id: number) => true): Promise<numb
 }
 
 for (const encrypted of [false, true]) {
-  test(`the procedure recovers rows and pending messages (${encrypted ? 'encrypted' : 'plaintext'})`, async (t) => {
+  const tier = slowIf(encrypted);
+  test(`the procedure recovers rows and pending messages (${encrypted ? 'encrypted' : 'plaintext'})`, {
+    tier,
+  }, async (t) => {
     const dir = makeTempDir();
     const config = {
       'storage.credentials_secret': 'secret of this test'.repeat(2),
@@ -229,7 +235,9 @@ for (const encrypted of [false, true]) {
   });
 }
 
-test('messages are restored from a bucket, and a storage with unreadable credentials is reported', async (t) => {
+test('messages are restored from a bucket, and a storage with unreadable credentials is reported', {
+  tier: 'slow',
+}, async (t) => {
   const store = await startS3();
   t.after(() => store.stop());
   const servers = await Promise.all(['a', 'b'].map((c) => start(t, { 'storage.credentials_secret': c.repeat(32) })));

@@ -1,15 +1,15 @@
 // Compares a sample of each kind of object (../lib/objects.ts) after every operation that copies a database.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
-import { test, type TestContext } from 'node:test';
+import type { TestContext } from 'node:test';
 import { findLeader, startCluster } from '../lib/cluster.js';
 import { copyByBackup, copyByDump } from '../lib/copies.js';
 import { addGroup, type Sharded, startGroups, stopGroups } from '../lib/groups.js';
-import { longTest } from '../lib/long.js';
 import { shardOf } from '../lib/moves.js';
 import { SAMPLES, USERS } from '../lib/objects.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 
 const namesIn = (path: string, pattern: RegExp) =>
   [...readFileSync(new URL(`../../../${path}`, import.meta.url), 'utf8').matchAll(pattern)].map(([, name]) =>
@@ -103,7 +103,7 @@ test('the samples of a single server survive', async (t) => {
   await testRestore(t, server, original);
 });
 
-longTest('the samples of a cluster survive', async (t) => {
+test('the samples of a cluster survive', { tier: 'long' }, async (t) => {
   const nodes = await startCluster({ config });
   t.after(() => Promise.all(nodes.filter((node) => node.alive()).map((node) => node.stop())));
   const leader = await findLeader(nodes);
@@ -122,7 +122,7 @@ longTest('the samples of a cluster survive', async (t) => {
   await testRestore(t, await findLeader(nodes), original);
 });
 
-longTest('the samples of a sharded cluster survive', async (t) => {
+test('the samples of a sharded cluster survive', { tier: 'long' }, async (t) => {
   const cluster = await startGroups([1], config);
   t.after(() => stopGroups(cluster));
   const [[zero]] = cluster.groups;

@@ -3,7 +3,7 @@
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { keyringOf } from '../lib/auto_keyring.js';
 import { checkData, compact, awaitJob, flush, jobOf, verifyBackup } from '../lib/cold.js';
 import { masterKey } from '../lib/encryption.js';
@@ -12,6 +12,7 @@ import type { Client } from '../lib/http.js';
 import { joinLogFiles, readKeyring } from '../lib/keyring.js';
 import { eventually, scaled, seeded } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 
 describe('a backup schedule WITH LOG', { concurrency: false }, () => {
   const random = seeded('backup_moment');
@@ -177,7 +178,7 @@ describe('a backup schedule WITH LOG', { concurrency: false }, () => {
     await server.start();
   });
 
-  test('restores a commit that is larger than the read buffer', async () => {
+  test('restores a commit that is larger than the read buffer', { tier: 'slow' }, async () => {
     const from = await runNextBackup();
     const sums = () => root.rows('SELECT count(*), sum(length(word)), min(word) = max(word) FROM m.large');
     await root.all(`CREATE SHARED TABLE m.large (id INT PRIMARY KEY, word TEXT);
@@ -239,7 +240,7 @@ describe('a backup schedule WITH LOG', { concurrency: false }, () => {
     files.slice(1, -1).forEach((name) => rmSync(join(directory, name)));
   }
 
-  test('writes the buffered commits before its log ends', async () => {
+  test('writes the buffered commits before its log ends', { tier: 'slow' }, async () => {
     await root.ok('DROP TABLE IF EXISTS m.f');
     await flush(root, 'm.s');
     const from = await runNextBackup();
@@ -253,7 +254,7 @@ describe('a backup schedule WITH LOG', { concurrency: false }, () => {
     assert.equal(rowsOfUser(await state(), 'ann'), expected);
   });
 
-  test('continues its log across an erasure', async () => {
+  test('continues its log across an erasure', { tier: 'slow' }, async () => {
     const gone = await server.createUser('gone'),
       from = await runNextBackup(),
       snapshots: [string, string][] = [];

@@ -6,12 +6,12 @@ import { flushAll } from '../lib/cold.js';
 import { copyByBackup, copyByDump } from '../lib/copies.js';
 import { Migrations, readSchema, type Schema } from '../lib/migrations.js';
 import { runQuery } from '../lib/pgpair.js';
-import { long, Random, seeded } from '../lib/random.js';
+import { long, quick, Random, seeded } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { Wire } from '../lib/wire.js';
 
 const DATABASES = long ? 50 : 2;
-const MIGRATIONS = 100;
+const MIGRATIONS = quick ? 50 : 100;
 const MIGRATIONS_AFTER_COPY = 15;
 const ACCOUNTS = ['ada', 'ann', 'bob', 'cy']; // the first one is the administrator
 

@@ -1,11 +1,12 @@
 // Tests RESTORE TABLE, which restores one table, or one user's rows of it, from a backup.
 import assert from 'node:assert/strict';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { checkData, awaitJob, flush } from '../lib/cold.js';
 import { download, storedName, uploadOk, type Reference } from '../lib/files.js';
 import type { Client, Row } from '../lib/http.js';
 import { eventually, scaled, seeded, sleep } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 import { Socket } from '../lib/ws.js';
 
 const jobOf = (message: string) => /Job ID: (\S+)$/.exec(message)![1]!;
@@ -185,7 +186,7 @@ describe('RESTORE TABLE', { concurrency: false }, () => {
     await assertJobFails(root, "RESTORE TABLE c.own FOR USER 'bob' FROM 'b/own'", /no rows of user "bob"/);
   });
 
-  test('a restore that is interrupted by a crash is atomic and runs exactly once', async () => {
+  test('a restore that is interrupted by a crash is atomic and runs exactly once', { tier: 'slow' }, async () => {
     const random = seeded('restore table kill');
     const restore = "RESTORE TABLE c.items FROM 'b/all'";
     const from = performance.now();

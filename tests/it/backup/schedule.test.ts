@@ -2,13 +2,14 @@
 import assert from 'node:assert/strict';
 import { existsSync, mkdirSync, readdirSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { awaitJob, flush, jobOf } from '../lib/cold.js';
 import type { Client, Row } from '../lib/http.js';
 import type { Gcs } from '../lib/gcs.js';
 import { type ObjectStore, startAzure, startGcs, startS3 } from '../lib/objectstores.js';
 import { eventually } from '../lib/random.js';
 import { makeTempDir, Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 
 describe('backup schedules', { concurrency: false }, () => {
   let server: Server;
@@ -139,7 +140,9 @@ describe('backup schedules', { concurrency: false }, () => {
   });
 });
 
-test('a schedule reuses the archived files of its previous backup, unless they are corrupt', async (t) => {
+test('a schedule reuses the archived files of its previous backup, unless they are corrupt', {
+  tier: 'slow',
+}, async (t) => {
   const server = await Server.start();
   t.after(() => server.stop());
   const root = server.root();
@@ -178,7 +181,7 @@ test('a schedule reuses the archived files of its previous backup, unless they a
 });
 
 for (const [name, start] of Object.entries({ S3: startS3, GCS: startGcs, Azure: startAzure })) {
-  test(`a schedule in ${name} copies archived files from its previous backup`, async (t) => {
+  test(`a schedule in ${name} copies archived files from its previous backup`, { tier: 'slow' }, async (t) => {
     const store: ObjectStore & { gcs?: Gcs } = await start();
     const server = await Server.start({ config: { 'storage.credentials_secret': 'secret of this test'.repeat(2) } });
     t.after(() => server.stop().finally(() => store.stop()));

@@ -3,10 +3,10 @@ import assert from 'node:assert/strict';
 import { spawn, spawnSync } from 'node:child_process';
 import { mkdirSync, renameSync, rmSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, before, describe, test } from 'node:test';
-import { longTest } from '../lib/long.js';
+import { after, before } from 'node:test';
 import { eventually } from '../lib/random.js';
 import { Server, cleanEnv, cliBinary } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 
 let server: Server;
 before(async () => {
@@ -586,7 +586,7 @@ describe('jobs', { concurrency: false }, () => {
       [['flush', 'completed']],
     );
   });
-  test('\\flush on a terminal shows a progress bar and then the result', async () => {
+  test('\\flush on a terminal shows a progress bar and then the result', { tier: 'slow' }, async () => {
     await insertRows('jobs.a', 300_000);
     await insertRows('jobs.a', 300_000);
     const r = onTerminal('\\flush');
@@ -648,7 +648,7 @@ describe('jobs', { concurrency: false }, () => {
     renameSync(`${directory}-moved`, directory);
     await eventually(async () => assert.equal(await state(), 'completed'), 20_000);
   });
-  longTest('\\jobs shows running jobs with a progress bar above finished jobs', async () => {
+  test('\\jobs shows running jobs with a progress bar above finished jobs', { tier: 'long' }, async () => {
     const bar = /running[^\n]*[█░]{20} +\d+ %[^]*completed/;
     let shown = '';
     for (let i = 0; i < 10 && !bar.test(shown); i++) {

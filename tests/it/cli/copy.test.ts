@@ -2,13 +2,14 @@
 // import survives a failure of the client or the server, so that no row is lost or duplicated.
 import assert from 'node:assert/strict';
 import http from 'node:http';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { gzipSync } from 'node:zlib';
 import { Copy } from '../lib/copy.js';
 import { assertBodyDescribed } from '../lib/described.js';
 import type { Client, Reply } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 
 let server: Server;
 let root: Client;
@@ -255,7 +256,7 @@ describe('an import with an Idempotency-Key', () => {
     assert.equal((await copied(root, sql('c.two'), text, 'k2')).rows, 30_000);
     assert.deepEqual(await found('c.two'), sums(30_000));
   });
-  test('resumes after a client disconnect and after a server crash', async () => {
+  test('resumes after a client disconnect and after a server crash', { tier: 'slow' }, async () => {
     await root.all('CREATE TABLE c.cut (n INT, body TEXT)');
     const text = lines(60_000);
     const half = async (end: (request: http.ClientRequest) => void | Promise<void>, least: number) => {
@@ -323,7 +324,7 @@ test('live queries and topics receive the imported rows, and other users can wri
   assert.equal(JSON.parse(last!.payload as string).n, 29_999);
 });
 
-test('system.queries shows the progress of an import', async () => {
+test('system.queries shows the progress of an import', { tier: 'slow' }, async () => {
   await root.all('CREATE TABLE c.half (n INT PRIMARY KEY, body TEXT)');
   const text = lines(60_000),
     sql = 'COPY c.half FROM STDIN CSV';

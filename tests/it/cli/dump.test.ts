@@ -4,10 +4,10 @@ import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, before, describe, test, type TestContext } from 'node:test';
+import { after, before, type TestContext } from 'node:test';
 import { copyByDump } from '../lib/copies.js';
-import { longTest } from '../lib/long.js';
 import { Server, cleanEnv, cliBinary } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 import { Wire } from '../lib/wire.js';
 
 function run(server: Server, ...args: string[]) {
@@ -123,7 +123,7 @@ test('row limits never truncate an export, and a user cannot disable them', asyn
   eve.close();
 });
 
-test('a concurrent change fails a dump instead of omitting or duplicating rows', async (t) => {
+test('a concurrent change fails a dump instead of omitting or duplicating rows', { tier: 'slow' }, async (t) => {
   const server = await Server.start({ config: { 'limits.max_result_bytes': 500_000 } });
   t.after(() => server.stop());
   await server.root().all(`CREATE TABLE a (id INT, body TEXT); CREATE TYPE mood AS ENUM ('low');
@@ -179,7 +179,7 @@ async function assertCopiesRow(t: TestContext, values: string[][], config = {}):
   }
 }
 
-test('a dump has rows that exceed the limits of a response and of a statement', (t) =>
+test('a dump has rows that exceed the limits of a response and of a statement', { tier: 'slow' }, (t) =>
   assertCopiesRow(
     t,
     [
@@ -197,14 +197,15 @@ test('a dump has rows that exceed the limits of a response and of a statement', 
       ['INET', "'10.0.0.1'"],
     ],
     { 'limits.max_result_bytes': 500_000 },
-  ));
+  ),
+);
 
 for (const [name, values] of Object.entries({
   'control characters': [['TEXT', 'repeat(chr(1), 16000000)']],
   bytes: [['BYTES', "decode(repeat('ff', 16000000), 'hex')"]],
   'many columns': Array(1000).fill(['TEXT', 'repeat(chr(39), 2000)']),
 })) {
-  longTest(`a dump has a very large row of ${name}`, (t) => assertCopiesRow(t, values));
+  test(`a dump has a very large row of ${name}`, { tier: 'long' }, (t) => assertCopiesRow(t, values));
 }
 
 test('a dump has the content of documents, including those that rules hide', async () => {

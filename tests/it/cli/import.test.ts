@@ -7,10 +7,11 @@ import { readFileSync, writeFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { join } from 'node:path';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { gunzipSync, gzipSync } from 'node:zlib';
 import { eventually } from '../lib/random.js';
 import { Server, cleanEnv, cliBinary } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 
 let server: Server;
 const root = () => server.root();
@@ -368,7 +369,7 @@ describe('import sources and options', () => {
   });
 });
 
-describe('an interrupted import', () => {
+describe('an interrupted import', { tier: 'slow' }, () => {
   const rows = 60_000;
   const text = 'n,body\n' + Array.from({ length: rows }, (_, i) => `${i},${'x'.repeat(60)}\n`).join('');
   const start = (...args: string[]) => {

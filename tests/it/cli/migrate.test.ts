@@ -1,11 +1,11 @@
 // Tests `kalam migrate`.
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync } from 'node:fs';
-import { test, type TestContext } from 'node:test';
+import type { TestContext } from 'node:test';
 import { startGroups, stopGroups } from '../lib/groups.js';
-import { longTest } from '../lib/long.js';
 import { createProject } from '../lib/project.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 
 const STEPWISE = '-- kalam: no-transaction\n';
 const COUNT = 'UPDATE app.counter SET n = n + 1 WHERE id = 1;\n';
@@ -39,7 +39,7 @@ test('concurrent runs apply each file once', async (t) => {
   await race(t);
 });
 
-longTest('concurrent runs apply each file once on a sharded cluster', async (t) => {
+test('concurrent runs apply each file once on a sharded cluster', { tier: 'long' }, async (t) => {
   const cluster = await startGroups([1, 1]);
   t.after(() => stopGroups(cluster));
   const p = await race(t, cluster.groups[1][0]);

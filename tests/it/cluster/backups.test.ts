@@ -1,17 +1,19 @@
 // Tests backup and restore in a cluster while leadership moves between nodes. Paths are relative and each node has its
 // own base directory, so no node can see another's backups, as if they ran on separate machines.
+//
+// Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
 import { cpSync, existsSync, readdirSync, readFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { keyringOf } from '../lib/auto_keyring.js';
 import { assertSameData, makeLeader, startCluster } from '../lib/cluster.js';
 import { awaitJob, flush, jobOf } from '../lib/cold.js';
 import { download, filesBelow, storedName, uploadOk, type Reference } from '../lib/files.js';
 import type { Client } from '../lib/http.js';
-import { longTest } from '../lib/long.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 
 describe('cluster backups', { concurrency: false }, () => {
   let nodes: Server[], ann: Client;
@@ -184,7 +186,7 @@ describe('cluster backups', { concurrency: false }, () => {
     await assertSameData(nodes);
   });
 
-  longTest('WITH LOG retain the Raft entries that they need, without blocking an erasure', async () => {
+  test('WITH LOG retain the Raft entries that they need, without blocking an erasure', { tier: 'long' }, async () => {
     const from = await newest('logged'),
       bob = await nodes[0].createUser('bob');
     await bob.ok("INSERT INTO b.u VALUES (1, 'his')");
@@ -202,7 +204,7 @@ describe('cluster backups', { concurrency: false }, () => {
     assert.deepEqual(await root().rows("SELECT user_id FROM system.users WHERE user_id = 'bob'"), []);
   });
 
-  longTest('WITH LOG start a new backup if the server with the newest one stays down', async () => {
+  test('WITH LOG start a new backup if the server with the newest one stays down', { tier: 'long' }, async () => {
     await transferLeadership(3);
     const last = await runNextBackup('logged', await newest('logged')),
       holder = nodes[2];

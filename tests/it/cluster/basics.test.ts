@@ -2,12 +2,13 @@
 // node.
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { assertSameData, findLeader, startCluster } from '../lib/cluster.js';
 import { checkData } from '../lib/cold.js';
 import { Client } from '../lib/http.js';
 import { eventually, pace } from '../lib/random.js';
 import type { Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 import { Socket, type Change } from '../lib/ws.js';
 
 let nodes: Server[];
@@ -225,7 +226,7 @@ describe('a three-node cluster', { concurrency: false }, () => {
   });
 });
 
-describe('a leader whose store fails', () => {
+describe('a leader whose store fails', { tier: 'slow' }, () => {
   test('exits, and another node becomes the leader', { timeout: 120_000 }, async () => {
     const servers = await startCluster({ env: { KALAMDB_FAULT: 'cluster.store:40' } }); // fails a leader's 40th commit
     const first = await findLeader(servers);

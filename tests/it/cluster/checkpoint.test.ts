@@ -1,19 +1,21 @@
 // Tests snapshot transfer to nodes that are too far behind to catch up from the log, while clients write and a
 // supervisor probes health. With KL_IT_SCALE=100, 10 GB are written while one node is down.
+//
+// Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { existsSync, mkdirSync, readdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs';
 import { get } from 'node:http';
 import { join } from 'node:path';
-import { after, afterEach, before, describe, test } from 'node:test';
+import { after, afterEach, before } from 'node:test';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { assertSameData, findLeader, makeLeader, startCluster } from '../lib/cluster.js';
 import { flushAll } from '../lib/cold.js';
 import { Gate } from '../lib/gate.js';
 import { Client } from '../lib/http.js';
-import { longTest } from '../lib/long.js';
 import { eventually, full, long } from '../lib/random.js';
 import { Server, type Config } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 
 const MB = 1 << 20;
 const missedBytes = (full ? 10_240 : 128) * MB;
@@ -226,7 +228,7 @@ describe('a node receives a snapshot', { timeout: 600_000 }, () => {
     await until(() => nodes.every((n) => !existsSync(join(n.dataDir, 'raft', 'out', String(id)))));
   });
 
-  longTest('after being killed during the transfer, and reuses the downloaded files', async () => {
+  test('after being killed during the transfer, and reuses the downloaded files', { tier: 'long' }, async () => {
     for (let round = 1; ; round++) {
       // retry if the leader has compacted the downloaded files in the meantime
       const lagging = await startPartialTransfer(),
@@ -248,7 +250,7 @@ describe('a node receives a snapshot', { timeout: 600_000 }, () => {
     }
   });
 
-  longTest('when the leader fails during the transfer', async () => {
+  test('when the leader fails during the transfer', { tier: 'long' }, async () => {
     const lagging = await startPartialTransfer(),
       leader = await findLeader(nodes);
     const installedBefore = installCount(lagging);
@@ -315,7 +317,10 @@ describe('a node receives a snapshot', { timeout: 600_000 }, () => {
   }
 });
 
-longTest('a node catches up after missing a large volume of writes', { timeout: 4 * timeoutMs }, async (t) => {
+test('a node catches up after missing a large volume of writes', {
+  tier: 'long',
+  timeout: 4 * timeoutMs,
+}, async (t) => {
   const keep = Math.min(missedBytes / 8, 1024 * MB);
   const nodes = await startCluster({
     config: { 'cluster.log_keep_bytes': keep, 'execution.statement_timeout_ms': 0, 'logging.level': 'info' },

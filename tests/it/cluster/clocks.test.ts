@@ -1,14 +1,14 @@
 // Tests a node whose clock is wrong. It must report the problem, must not become the leader, and must not expose its
 // own time to clients.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { adjustableClock } from '../lib/clock.js';
 import { findLeader, makeLeader, startCluster } from '../lib/cluster.js';
 import { Client } from '../lib/http.js';
 import { Inserts } from '../lib/inserts.js';
-import { longTest } from '../lib/long.js';
 import { eventually, full } from '../lib/random.js';
 import type { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { Socket, type Ack, type Batch, type Change, type Message } from '../lib/ws.js';
 
 const [second, day] = [1 / 3600, 24]; // one second and one day, in hours
@@ -82,11 +82,11 @@ async function follow(node: Server, from: string | undefined, seen: Set<number>)
   }
 }
 
-for (const [name, hours, declare] of [
-  ['ten seconds', 10 * second, test],
-  ['a day', day, longTest],
+for (const [name, hours, tier] of [
+  ['ten seconds', 10 * second, 'slow'],
+  ['a day', day, 'long'],
 ] as const) {
-  declare(`a node that is ${name} ahead never leads, and no cursor skips a row across failovers`, async () => {
+  test(`a node that is ${name} ahead never leads, and no cursor skips a row across failovers`, { tier }, async () => {
     const seen = new Set<number>();
     clock.set(hours);
     await expectClockProblem(
@@ -118,7 +118,7 @@ for (const [name, hours, declare] of [
   });
 }
 
-test('a node can lead once its clock is corrected, and steps down if its clock jumps', async () => {
+test('a node can lead once its clock is corrected, and steps down if its clock jumps', { tier: 'slow' }, async () => {
   clock.set(0);
   await expectClockProblem(/^$/);
   await makeLeader(nodes[0]);

@@ -1,5 +1,7 @@
 // Tests commit work that exceeds its budget in a cluster: followers clear STREAM partitions, and a new leader finishes
 // the backlog of standing queries.
+//
+// Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { findLeader, startCluster } from '../lib/cluster.js';

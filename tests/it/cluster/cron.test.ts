@@ -1,13 +1,14 @@
 // Tests scheduled jobs across changes of leader, and with two Raft groups.
+//
+// Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { adjustableClock } from '../lib/clock.js';
 import { findLeader, makeLeader, startCluster } from '../lib/cluster.js';
 import { awaitRuns, CREATE_STARTS, deactivate, inTwoHours, problemsOf, schedule, SLOW_COMMAND } from '../lib/cron.js';
 import { startGroups, stopGroups } from '../lib/groups.js';
-import { longTest } from '../lib/long.js';
 import { shardOf } from '../lib/moves.js';
 import { eventually } from '../lib/random.js';
+import { test } from '../lib/test.js';
 
 test('no run repeats after the leader fails', async (t) => {
   const clock = adjustableClock();
@@ -33,7 +34,7 @@ test('no run repeats after the leader fails', async (t) => {
   }
 });
 
-longTest('each run has at most one effect while the leadership moves', async (t) => {
+test('each run has at most one effect while the leadership moves', { tier: 'long' }, async (t) => {
   const nodes = await startCluster({});
   t.after(() => Promise.all(nodes.map((node) => node.stop())));
   const root = (await findLeader(nodes)).root();

@@ -2,16 +2,17 @@
 // Every result that a client received must remain valid (see lib/workloads.ts), and all nodes must have the same data
 // at the end.
 //
-// Each fault is injected once. With KL_IT_SCALE=100, there are 100 faults in total.
+// Each fault is injected once, or only two of them in `make test`.
+// With KL_IT_SCALE=100, there are 100 faults in total.
 import assert from 'node:assert/strict';
-import { test } from 'node:test';
 import { assertSameData, findLeader, startCluster, untilHealthy } from '../lib/cluster.js';
 import { adjustableClock } from '../lib/clock.js';
 import { startOnSmallDisks, withoutSmallDisks, type SmallDisk } from '../lib/disks.js';
 import { isLinearizable } from '../lib/linearizable.js';
 import { Links } from '../lib/links.js';
-import { eventually, full, long, scaled, seeded, sleep } from '../lib/random.js';
+import { eventually, full, quick, scaled, seeded, sleep } from '../lib/random.js';
 import type { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { ledger, registers, transfers, runWorkloads } from '../lib/workloads.js';
 
 const random = seeded('troubles');
@@ -130,15 +131,16 @@ test('the linearizability checker detects stale reads and lost writes', () => {
 
 test('results that clients received remain valid under all leader faults', { timeout: 3_600_000 }, async () => {
   const { nodes, faults } = await start();
-  await runWithFaults(nodes, faults, full ? 100 : Object.keys(faults).length);
+  const chosen = quick ? { killed: faults.killed, 'cut off': faults['cut off'] } : faults;
+  await runWithFaults(nodes, chosen, full ? 100 : Object.keys(chosen).length);
 });
 
 const clocks = [
   ['ten seconds', 10 / 3600],
   ['a day', 24],
 ] as const;
-for (const [ahead, hours] of long ? clocks : []) {
-  test(`results remain valid with a clock that is ${ahead} ahead`, { timeout: 3_600_000 }, async () => {
+for (const [ahead, hours] of clocks) {
+  test(`results remain valid with a clock that is ${ahead} ahead`, { tier: 'long', timeout: 3_600_000 }, async () => {
     const clock = adjustableClock();
     clock.set(hours);
     const { nodes, faults } = await start({ each: (id) => (id === 3 ? { env: clock.env } : {}) });

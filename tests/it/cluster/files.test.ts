@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { existsSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { findLeader, startCluster } from '../lib/cluster.js';
 import { compact, awaitJob, flush, jobOf, objectsIn } from '../lib/cold.js';
 import { download, filesBelow, reference, storedName, upload, uploadOk } from '../lib/files.js';
@@ -13,6 +13,7 @@ import { startGcs } from '../lib/objectstores.js';
 import { eventually, full, pace, sleep } from '../lib/random.js';
 import { makeTempDir, type Server } from '../lib/server.js';
 import { FaultyStore } from '../lib/faultystore.js';
+import { describe, test } from '../lib/test.js';
 import { unzip } from '../lib/zip.js';
 
 const timeoutMs = 30_000;
@@ -122,7 +123,7 @@ describe('files in a cluster', { concurrency: false }, () => {
     );
   });
 
-  test('a lost file is fetched on demand, and never from a corrupt replica', async () => {
+  test('a lost file is fetched on demand, and never from a corrupt replica', { tier: 'slow' }, async () => {
     const [leader, a, b] = await roles();
     const lose = (node: Server) =>
       stored(node)
@@ -151,7 +152,7 @@ describe('files in a cluster', { concurrency: false }, () => {
     await settled();
   });
 
-  test('a returning node fetches new files and deletes obsolete and orphaned ones', async () => {
+  test('a returning node fetches new files and deletes obsolete and orphaned ones', { tier: 'slow' }, async () => {
     const [leader, , offline] = await roles();
     const stray = join(dirname(parquetOf(offline)[0]), 'batch-7.parquet'),
       foreign = 'reports/2026.parquet';
@@ -200,7 +201,7 @@ describe('files in a cluster', { concurrency: false }, () => {
     }
   });
 
-  test('nothing is written to an unmounted disk, and an upload fails without a quorum', async () => {
+  test('nothing is written to an unmounted disk, and an upload fails without a quorum', { tier: 'slow' }, async () => {
     const [leader, ...followers] = await roles();
     for (const node of followers) {
       renameSync(storageDirOf(node), `${storageDirOf(node)}-away`);
@@ -217,7 +218,7 @@ describe('files in a cluster', { concurrency: false }, () => {
     assert.equal((await settled()).length, 4);
   });
 
-  test('files and exports survive a leader failure', async () => {
+  test('files and exports survive a leader failure', { tier: 'slow' }, async () => {
     const [oldLeader, ...left] = await roles();
     const last = randomBytes(100_000);
     await attach(oldLeader, 3, last);
@@ -236,7 +237,7 @@ describe('files in a cluster', { concurrency: false }, () => {
     await settled();
   });
 
-  test('a restore replicates its files to every node', async () => {
+  test('a restore replicates its files to every node', { tier: 'slow' }, async () => {
     const [leader] = await roles();
     const backup = join(makeTempDir(), 'b');
     await runJob(leader, leader.root(), `BACKUP DATABASE TO '${backup}'`);
@@ -261,7 +262,9 @@ describe('files in a cluster', { concurrency: false }, () => {
     );
   });
 
-  test('no query fails and no file leaks while files are replaced and leaders are killed', async () => {
+  test('no query fails and no file leaks while files are replaced and leaders are killed', {
+    tier: 'slow',
+  }, async () => {
     const [leader] = await roles();
     const old = await settled();
     await leader.root().ok("CREATE TABLE f.many (id INT PRIMARY KEY, v TEXT) WITH (TYPE = 'USER')");
@@ -320,7 +323,7 @@ describe('files in a cluster', { concurrency: false }, () => {
     await eventually(() => assert.deepEqual(nodes.map(stored), [old, old, old]), 4 * timeoutMs);
   });
 
-  test('a directory that all nodes share contains each file only once', async () => {
+  test('a directory that all nodes share contains each file only once', { tier: 'slow' }, async () => {
     const [leader, follower] = await roles();
     const shared = makeTempDir();
     await leader.root().all(`CREATE STORAGE nfs TYPE filesystem BASE_DIRECTORY '${shared}';
@@ -335,7 +338,7 @@ describe('files in a cluster', { concurrency: false }, () => {
     assert.ok(existsSync(shared));
   });
 
-  test('a file is retained while a query on a follower can still read it', async () => {
+  test('a file is retained while a query on a follower can still read it', { tier: 'slow' }, async () => {
     const [leader, follower] = await roles();
     const store = await startGcs();
     const proxy = await FaultyStore.start(String(store.config.endpoint));

@@ -4,7 +4,7 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { connect, createServer as createTcpServer } from 'node:net';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { createServer, type Server as Proxy } from 'node:tls';
 import { gzipSync } from 'node:zlib';
 import type { ClusterHealth } from '../../../sdk/client/src/messages.js';
@@ -15,6 +15,7 @@ import { startS3 } from '../lib/objectstores.js';
 import { listen } from '../lib/ports.js';
 import { eventually } from '../lib/random.js';
 import type { Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 import { PASSWORD, Wire, type WireError } from '../lib/wire.js';
 import { Socket } from '../lib/ws.js';
 
@@ -111,7 +112,7 @@ describe('a follower', { concurrency: false }, () => {
     assert.equal((await root.post('/v1/api/sql', { sql: 'SELECT 1' }, { authorization })).status, 200);
   });
 
-  test('forwards a streamed COPY and topic requests', async () => {
+  test('forwards a streamed COPY and topic requests', { tier: 'slow' }, async () => {
     const rows = Array.from({ length: 100_000 }, (_, i) => `${1000 + i}\tcopied\n`).join('');
     const copy = await root.post('/v1/api/copy?sql=COPY%20f.t%20FROM%20STDIN', rows, { 'content-type': 'text/plain' });
     assert.equal(copy.status, 200, await copy.text());
@@ -139,7 +140,7 @@ describe('a follower', { concurrency: false }, () => {
     socket.destroy();
   });
 
-  test('forwards a streamed file upload', async () => {
+  test('forwards a streamed file upload', { tier: 'slow' }, async () => {
     const store = await startS3();
     await root.ok(
       `CREATE STORAGE away TYPE s3 BUCKET '${store.bucket}' ` +
@@ -286,7 +287,7 @@ describe('a follower', { concurrency: false }, () => {
     await first.start();
   });
 
-  test('reports its status when the quorum is lost', { timeout: 60_000 }, async () => {
+  test('reports its status when the quorum is lost', { tier: 'slow', timeout: 60_000 }, async () => {
     await Promise.all(nodes.filter((n) => n !== follower).map((n) => n.kill()));
     for (const path of ['/health', '/v1/api/cluster/health']) {
       await eventually(async () => assert.equal((await fetch(follower.url + path)).status, 503), 30_000);
@@ -350,7 +351,9 @@ test('the traffic between nodes contains no password, token or statement', async
   }
 });
 
-test("a request is not forwarded to a peer without the cluster's secret or a valid certificate", async (t) => {
+test("a request is not forwarded to a peer without the cluster's secret or a valid certificate", {
+  tier: 'slow',
+}, async (t) => {
   const trusted = createCertificate();
   const impostors = [
     { files: createCertificate(), url: 'https://localhost', reason: /self-signed certificate/ },

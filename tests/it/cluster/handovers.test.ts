@@ -1,4 +1,6 @@
 // Tests repeated leadership changes during operations that span several commits.
+//
+// Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { findLeader, startCluster, untilHealthy } from '../lib/cluster.js';

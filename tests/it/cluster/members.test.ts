@@ -4,11 +4,11 @@ import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { cpSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { findLeader, makeLeader, startExtraNode, startCluster } from '../lib/cluster.js';
-import { longTest } from '../lib/long.js';
 import { eventually } from '../lib/random.js';
 import { cleanEnv, cliBinary, makeTempDir, type Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 
 const config = { 'cluster.election_timeout_ms': 1000 };
 let nodes: Server[];
@@ -163,7 +163,7 @@ describe('cluster membership', { concurrency: false }, () => {
     assert.deepEqual(await four.root().rows('SELECT id FROM m.t ORDER BY id'), [[1], [2]]);
   });
 
-  test('the new member is found after a full restart, and the removed node is notified', async () => {
+  test('the new member is found after a full restart, and the removed node is notified', { tier: 'slow' }, async () => {
     const three = [nodes[0], nodes[2], nodes[3]];
     await Promise.all(three.map((n) => n.kill()));
     await Promise.all(three.map((n) => n.start()));
@@ -174,7 +174,7 @@ describe('cluster membership', { concurrency: false }, () => {
     await assert.rejects(nodes[1].start(), /kalamdb-server: node 2 was removed from the cluster.*CLUSTER JOIN 2/);
   });
 
-  test('a removed node stays out even with an empty data directory, until CLUSTER JOIN', async () => {
+  test('a removed node stays out even with an empty data directory, until CLUSTER JOIN', { tier: 'slow' }, async () => {
     rmSync(nodes[1].dataDir, { recursive: true });
     await nodes[1].start();
     await eventually(
@@ -187,7 +187,7 @@ describe('cluster membership', { concurrency: false }, () => {
     await allActive([1, 2, 3, 4]);
   });
 
-  test('a leader that is removed transfers leadership first', async () => {
+  test('a leader that is removed transfers leadership first', { tier: 'slow' }, async () => {
     await makeLeader(nodes[3]);
     await nodes[3].root().ok('CLUSTER REMOVE 4');
     assert.equal((await nodes[3].wait()).code, 1);
@@ -197,7 +197,7 @@ describe('cluster membership', { concurrency: false }, () => {
   });
 
   // This test is long because each join waits nine seconds for a response.
-  longTest('failed joins of unreachable nodes do not use up member slots', async () => {
+  test('failed joins of unreachable nodes do not use up member slots', { tier: 'long' }, async () => {
     const root = (await findLeader(nodes)).root();
     await Promise.all(
       [11, 12, 13, 14, 15, 16, 17].map((id) =>

@@ -1,11 +1,12 @@
 // Tests PostgreSQL clients in a cluster. Every node accepts connections and keeps them open across leader changes.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { findLeader, makeLeader, startCluster, untilHealthy } from '../lib/cluster.js';
 import { assertSeries, readIds, resultFiles } from '../lib/large_results.js';
 import { scrape } from '../lib/metrics.js';
 import { eventually } from '../lib/random.js';
 import type { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { assertUnreadCount, unreadSchema } from '../lib/trigger_guide.js';
 import {
   ENDLESS,
@@ -41,14 +42,14 @@ before(async () => {
 });
 after(() => Promise.all(nodes.map((n) => n.stop())));
 
-test('a cluster has no test databases', async () => {
+test('a cluster has no test databases', { tier: 'slow' }, async () => {
   const wire = await connect(leader);
   await assert.rejects(wire.rows('CREATE DATABASE test_x'), /0A000.*cluster/);
   await assert.rejects(wire.rows('DROP DATABASE IF EXISTS test_x'), /0A000.*cluster/);
   wire.close();
 });
 
-test('a forwarded result can exceed the size of a message between nodes', async () => {
+test('a forwarded result can exceed the size of a message between nodes', { tier: 'slow' }, async () => {
   const wire = await connect(followers[0]);
   await wire.rows('BEGIN ISOLATION LEVEL REPEATABLE READ'); // such a transaction runs on the leader
   const { ids, bytes } = await readIds(wire, "SELECT i, repeat('x', 10000) FROM generate_series(1, 7000) g(i)");
@@ -233,7 +234,7 @@ test('statements that followers forward wait for table locks, and obey lock_time
   b.close();
 });
 
-test('an advisory lock has at most one holder in the cluster, even if the leader fails', async () => {
+test('an advisory lock has at most one holder in the cluster, even if the leader fails', { tier: 'slow' }, async () => {
   const [atLeader, holder, other] = await Promise.all([leader, ...followers].map(connect));
   const tryLock = (wire: Wire, key: number) => wire.value(`SELECT pg_try_advisory_xact_lock(${key})`);
   await holder.rows('SELECT pg_advisory_lock(1)');

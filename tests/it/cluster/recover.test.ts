@@ -2,10 +2,11 @@
 // rejects the other two when they return with old data.
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { findLeader, makeLeader, recover, startCluster } from '../lib/cluster.js';
 import { eventually } from '../lib/random.js';
 import type { Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 
 let nodes: Server[];
 const ids = async (at: Server) => (await at.root().rows('SELECT id FROM r.t ORDER BY id')).flat();
@@ -67,7 +68,7 @@ describe('a cluster that has lost its quorum', { concurrency: false }, () => {
     assert.deepEqual(await ids(survivor), [1, 3]);
   });
 
-  test('permanently rejects nodes that return with data from before the recovery', async () => {
+  test('permanently rejects nodes that return with data from before the recovery', { tier: 'slow' }, async () => {
     // the nodes may exit before they start listening
     await Promise.all(lost.map((n) => n.start().catch(() => undefined)));
     for (const [i, old] of lost.entries()) {
@@ -87,7 +88,7 @@ describe('a cluster that has lost its quorum', { concurrency: false }, () => {
     await survivor.start();
   });
 
-  test('accepts those nodes again once their data directories are empty', async () => {
+  test('accepts those nodes again once their data directories are empty', { tier: 'slow' }, async () => {
     await eventually(
       async () =>
         // purge the log, so that the wiped nodes need a snapshot transfer

@@ -2,12 +2,13 @@
 // nodes.
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { findLeader, startCluster } from '../lib/cluster.js';
 import { Client } from '../lib/http.js';
 import { freePort } from '../lib/ports.js';
 import { eventually, pace, sleep } from '../lib/random.js';
 import { Server, type Config } from '../lib/server.js';
+import { test } from '../lib/test.js';
 
 const [oldSecret, newSecret] = ['old', 'new'].map((word) => `${word} secret `.repeat(6));
 const secrets = (secret: string, previous = ''): Config => ({
@@ -102,7 +103,7 @@ test('the secret can be rotated one node at a time without client errors', async
   assert.equal(await count(nodes[0]), String(rows));
 });
 
-test('a node with a different secret is reported in the logs of all nodes', async () => {
+test('a node with a different secret is reported in the logs of all nodes', { tier: 'slow' }, async () => {
   nodes[2].configure(secrets(oldSecret));
   await nodes[2].restart();
   for (const node of nodes) {
@@ -112,7 +113,7 @@ test('a node with a different secret is reported in the logs of all nodes', asyn
   nodes[2].configure(secrets(newSecret));
 });
 
-test('settings that differ between nodes are reported', async () => {
+test('settings that differ between nodes are reported', { tier: 'slow' }, async () => {
   const names = 'storage.credentials_secret, auth.jwt_expiry_hours';
   const differ = (node: Server) => node.root().rows('SELECT settings_differ FROM system.cluster ORDER BY node_id');
   nodes[2].configure({ 'storage.credentials_secret': 'only here '.repeat(4), 'auth.jwt_expiry_hours': 5 });
@@ -157,7 +158,7 @@ test('all nodes can change their addresses at once', async () => {
   }
 });
 
-test('a two-node cluster logs a warning at startup', async () => {
+test('a two-node cluster logs a warning at startup', { tier: 'slow' }, async () => {
   const server = await Server.start({
     config: {
       ...secrets(newSecret),

@@ -5,13 +5,14 @@ import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { closeSync, existsSync, openSync, readdirSync, rmSync, statfsSync, writeSync } from 'node:fs';
 import { join } from 'node:path';
-import { afterEach, beforeEach, test } from 'node:test';
+import { afterEach, beforeEach } from 'node:test';
 import { mib, SmallDisk, withoutSmallDisks } from '../lib/disks.js';
 import type { Client, Reply } from '../lib/http.js';
 import { upload } from '../lib/files.js';
 import { scrape } from '../lib/metrics.js';
 import { eventually, scaled, seeded, sleep } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { Socket } from '../lib/ws.js';
 
 const random = seeded('full disk');
@@ -116,7 +117,7 @@ test('writes fail while another process fills the disk, and resume when space is
   await root.ok("INSERT INTO d.t VALUES (3, 'z')");
 });
 
-test("DELETE and DROP TABLE still work when the server's own rows fill the disk", { skip }, async () => {
+test("DELETE and DROP TABLE still work when the server's own rows fill the disk", { tier: 'slow', skip }, async () => {
   let rows = 0;
   const more = (): Promise<Reply> => root.sql(`INSERT INTO d.t VALUES ${row(rows, 200_000)}`);
   let reply = await more();
@@ -132,7 +133,7 @@ test("DELETE and DROP TABLE still work when the server's own rows fill the disk"
   await runWithRetry('CREATE TABLE d.t (id BIGINT PRIMARY KEY)');
 });
 
-test('uploads leave free space for rows', { skip }, async () => {
+test('uploads leave free space for rows', { tier: 'slow', skip }, async () => {
   await root.ok('CREATE TABLE d.files (id BIGINT PRIMARY KEY, f FILE, g FILE)');
   let least = free();
   const sampler = setInterval(() => (least = Math.min(least, free())), 1);
@@ -146,7 +147,7 @@ test('uploads leave free space for rows', { skip }, async () => {
   await root.ok('DROP TABLE d.files');
 });
 
-test('a large statement is atomic when the disk fills while it runs', { skip }, async () => {
+test('a large statement is atomic when the disk fills while it runs', { tier: 'slow', skip }, async () => {
   const text = 'md5(i::text) || md5((-i)::text) || md5((2 * i)::text)';
   const rows = 15_000; // enough rows for the commit to ingest them as SST files
   let stored = 0;
@@ -183,7 +184,7 @@ class Writer {
   }
 }
 
-test('writes survive a repeatedly full disk and kill -9', { skip, timeout: 300_000 }, async () => {
+test('writes survive a repeatedly full disk and kill -9', { tier: 'slow', skip, timeout: 300_000 }, async () => {
   for (let round = 0; round < scaled(2); round++) {
     const writers = [0, 1, 2, 3].map((w) => new Writer((round * 4 + w) * 1_000_000));
     const all = Promise.all(writers.map((w) => w.run()));

@@ -1,6 +1,8 @@
 // Stress test that creates and drops tables, columns, indexes, views and users while other clients write, read,
 // subscribe, flush and run backups. The result of each statement depends on timing and is not checked. The test fails
 // on an internal error, a server crash, or an inconsistent data directory.
+//
+// Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { checkData } from '../lib/cold.js';

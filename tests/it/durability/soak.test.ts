@@ -5,6 +5,8 @@
 // possible, and printed. The statements are sent in rounds, each on a new server.
 //
 // Runs alone: it times statements, and uses all processors.
+//
+// Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
 import { readFileSync, rmSync } from 'node:fs';
 import { test } from 'node:test';

@@ -2,6 +2,8 @@
 // SELECT, TRUNCATE, writes to unique columns, and index builds. Each writer owns a range of rows and tracks their
 // expected values. An unacknowledged statement must be applied completely or not at all. After the restart, every index
 // must be completed or removed, and must return the same rows as a scan.
+//
+// Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Client } from '../lib/http.js';

@@ -4,7 +4,7 @@ import { spawnSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { cpSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, before, test, type TestContext } from 'node:test';
+import { after, before, type TestContext } from 'node:test';
 import { findLeader, startCluster } from '../lib/cluster.js';
 import { awaitJob, checkData, flush, jobOf } from '../lib/cold.js';
 import { Streams } from '../lib/durable.js';
@@ -14,6 +14,7 @@ import type { Client } from '../lib/http.js';
 import { decrypt, keyIdOf, objectsOf, readKeyring } from '../lib/keyring.js';
 import { eventually } from '../lib/random.js';
 import { makeTempDir, Server, serverBinary } from '../lib/server.js';
+import { test } from '../lib/test.js';
 
 delete process.env.KL_IT_ENCRYPT; // these tests set the keyring themselves
 const MASTER = masterKey('a'),
@@ -226,7 +227,7 @@ test('a table or a tenant is restored only with the right keyring', async (t) =>
   assert.equal(await other.root().value('SELECT pages_not_copied::int FROM system.encryption'), 1);
 });
 
-test("a cluster's log separates an erased account from a new one with the same name", async (t) => {
+test("a cluster's log separates an erased account from a new one with the same name", { tier: 'slow' }, async (t) => {
   const [nodes, server] = await Promise.all([startCluster({ config: { 'encryption.master_key': MASTER } }), start(t)]);
   t.after(() => Promise.all(nodes.map((node) => node.kill())));
   const leader = await findLeader(nodes),
@@ -260,7 +261,7 @@ test("a cluster's log separates an erased account from a new one with the same n
   assert.deepEqual(filesWith(base, 'canary'), []);
 });
 
-test('a modified, relabeled or dropped block is an error', async () => {
+test('a modified, relabeled or dropped block is an error', { tier: 'slow' }, async () => {
   assert.match(tool('--verify-backup', backup).text, /^0 [^]*the checksums match/);
   assert.match(tool('--verify-backup', backup, '--keyring', keys).text, /^0 [^]*The log has[^]*3 erased user/);
   const changes = [
@@ -308,7 +309,9 @@ test('--unseal decrypts uploads, Parquet files and exports, except those of eras
   assert.match(tool('--unseal', 'x').text, /^2 .*requires --keyring/);
 });
 
-test('a plaintext backup is restored with a warning, and its log ends when encryption is enabled', async (t) => {
+test('a plaintext backup is restored with a warning, and its log ends when encryption is enabled', {
+  tier: 'slow',
+}, async (t) => {
   const server = await start(t, ''),
     root = server.root();
   await root.fail(`RESTORE DATABASE FROM '${backup}' KEYRING '${keys}'`, undefined, /master_key is not set/);

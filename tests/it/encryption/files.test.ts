@@ -13,16 +13,16 @@ import {
 } from 'node:fs';
 import { connect } from 'node:net';
 import { basename, dirname, join } from 'node:path';
-import { describe, test, type TestContext } from 'node:test';
+import type { TestContext } from 'node:test';
 import { findLeader, startCluster } from '../lib/cluster.js';
 import { awaitJob, checkData, compact, flush, flushAll, jobOf } from '../lib/cold.js';
 import { filesBelow, filesWith, flipBit, masterKey } from '../lib/encryption.js';
 import { download, reference, uploadOk } from '../lib/files.js';
 import type { Client } from '../lib/http.js';
 import { startGcs } from '../lib/objectstores.js';
-import { longTest } from '../lib/long.js';
 import { eventually } from '../lib/random.js';
 import { type Config, makeStorageDir, makeTempDir, Server } from '../lib/server.js';
+import { describe, slowIf, test } from '../lib/test.js';
 import { unzip } from '../lib/zip.js';
 
 const CANARY = 'qzvxjcanary';
@@ -100,7 +100,8 @@ async function tamper(file: string, others: string[], check: () => Promise<unkno
 
 describe('encrypted files', { concurrency: 3 }, () => {
   for (const count of [1, 3]) {
-    test(`reveal no value, file name or user on ${count} server(s), and are erased`, async (t) => {
+    const tier = slowIf(count > 1);
+    test(`reveal no value, file name or user on ${count} server(s), and are erased`, { tier }, async (t) => {
       const nodes = count === 1 ? [await Server.start({ config })] : await startCluster({ config });
       t.after(() => Promise.all(nodes.map((node) => node.kill())));
       const leader = count === 1 ? nodes[0]! : await findLeader(nodes),
@@ -216,7 +217,7 @@ describe('encrypted files', { concurrency: 3 }, () => {
     }
   });
 
-  test('are decrypted for DuckDB only while a statement runs', async (t) => {
+  test('are decrypted for DuckDB only while a statement runs', { tier: 'slow' }, async (t) => {
     const { server, root, user } = await start(t, { 'execution.executor': 'duckdb' });
     await insert(user, 1, 12000);
     await flush(root, 'default.t', WAIT_MS);
@@ -245,7 +246,7 @@ describe('encrypted files', { concurrency: 3 }, () => {
     assert.deepEqual(readdirSync(join(server.dataDir, 'tmp')), []);
   });
 
-  test('include staged uploads, objects in a bucket and their cached copies', async (t) => {
+  test('include staged uploads, objects in a bucket and their cached copies', { tier: 'slow' }, async (t) => {
     const { server, root, user } = await start(t),
       store = await startGcs();
     t.after(() => store.stop());
@@ -278,7 +279,7 @@ describe('encrypted files', { concurrency: 3 }, () => {
     assert.deepEqual(filesWith(server.dataDir, CANARY), []);
   });
 
-  test('coexist with plaintext files', async (t) => {
+  test('coexist with plaintext files', { tier: 'slow' }, async (t) => {
     // The fault point keeps the job from encrypting them.
     const { server, root, user } = await start(t, { 'encryption.master_key': '' }, 'encryption.commit:1+');
     await put(user, 1);
@@ -304,7 +305,7 @@ describe('encrypted files', { concurrency: 3 }, () => {
     assert.deepEqual(stored(server, 'storage', 'exports'), []);
   });
 
-  test('are restored from a backup and its log', async (t) => {
+  test('are restored from a backup and its log', { tier: 'slow' }, async (t) => {
     const { root, user } = await start(t),
       small = Buffer.from(CANARY);
     await put(user, 1);
@@ -324,7 +325,7 @@ describe('encrypted files', { concurrency: 3 }, () => {
     assert.deepEqual([await body(get(user, 2)), await body(get(root, 2))], [small, small]);
   });
 
-  longTest('end a segment at about 64 MiB', async (t) => {
+  test('end a segment at about 64 MiB', { tier: 'long' }, async (t) => {
     const { server, root, user } = await start(t);
     for (let id = 0; id < 400; id++) {
       await user.ok('INSERT INTO t (id, v) VALUES ($1, $2)', [id, randomBytes(256 << 10).toString('base64')]);
@@ -353,7 +354,7 @@ test('with a master key, a query spills only to encryption.spill_path', async (t
   await root.ok(sql);
 });
 
-test('the temporary rows of data files are encrypted and limited', async (t) => {
+test('the temporary rows of data files are encrypted and limited', { tier: 'slow' }, async (t) => {
   const { server, root } = await start(t, { 'execution.executor': 'native', 'execution.temp_rows_bytes': 4 << 20 });
   await root.ok(`CREATE STORAGE lake TYPE filesystem BASE_DIRECTORY '${makeStorageDir()}'`);
   const rows = (n: number) => `SELECT i, repeat('${CANARY}', i * 3000) AS v FROM generate_series(1, ${n}) g(i)`;

@@ -1,4 +1,6 @@
 // Tests the job that encrypts an existing database, and ALTER ENCRYPTION ROTATE.
+//
+// Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { cpSync, existsSync, readdirSync, readFileSync, renameSync, writeFileSync } from 'node:fs';

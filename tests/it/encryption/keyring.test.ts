@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { cpSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { describe, test, type TestContext } from 'node:test';
+import type { TestContext } from 'node:test';
 import { assertSameData, findLeader, makeLeader, recover, startCluster } from '../lib/cluster.js';
 import { awaitJob, flush, jobOf } from '../lib/cold.js';
 import { digestFiles, filesBelow, flipBit, masterKey } from '../lib/encryption.js';
@@ -11,6 +11,7 @@ import { decrypt, keyIdOf, keyringFiles, objectsOf, readKeyring } from '../lib/k
 import { startGcs } from '../lib/objectstores.js';
 import { eventually } from '../lib/random.js';
 import { makeTempDir, Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 
 const MASTER = masterKey('a'),
   PAGE = 1024;
@@ -98,7 +99,7 @@ describe('the keyring', { concurrency: true }, () => {
     assert.notEqual(await erase(root, dir, 'ann'), first);
   });
 
-  test('delays an erasure while it is unavailable, but not a sign-up', async (t) => {
+  test('delays an erasure while it is unavailable, but not a sign-up', { tier: 'slow' }, async (t) => {
     const { server, root, dir } = await start(t);
     renameSync(dir, `${dir}.unmounted`);
     await root.all("DROP USER 'ann' IMMEDIATELY; CREATE USER 'bob'");
@@ -117,7 +118,7 @@ describe('the keyring', { concurrency: true }, () => {
     assert.equal(keysIn(dir).size, PAGE - 1);
   });
 
-  test('keeps its pages and destroyed keys if the data directory is rolled back', async (t) => {
+  test('keeps its pages and destroyed keys if the data directory is rolled back', { tier: 'slow' }, async (t) => {
     const { server, root, dir } = await start(t),
       old = join(server.dir, 'old');
     await server.stop();
@@ -152,7 +153,7 @@ describe('the keyring', { concurrency: true }, () => {
     assert.deepEqual(keysIn(dir), before);
   });
 
-  test('rejects unsafe locations, and can leave a broken one', async (t) => {
+  test('rejects unsafe locations, and can leave a broken one', { tier: 'slow' }, async (t) => {
     const [{ server, root, dir }, other] = await Promise.all([start(t), start(t)]),
       keys = keysIn(dir);
     await root.fail(setTo(join(server.dataDir, 'keys')), undefined, /cannot be stored in or below/);
@@ -167,7 +168,7 @@ describe('the keyring', { concurrency: true }, () => {
     assert.equal(await root.value("SELECT count(*)::int FROM system.audit_log WHERE action = 'ALTER_ENCRYPTION'"), 3);
   });
 
-  test('moves to a bucket, and survives a move to another name of the same location', async (t) => {
+  test('moves to a bucket, and survives a move to another name of the same location', { tier: 'slow' }, async (t) => {
     const [{ root, dir }, store] = await Promise.all([start(t), startGcs()]),
       names = keyringFiles(dir);
     t.after(() => store.stop());
@@ -222,7 +223,7 @@ describe('the keyring', { concurrency: true }, () => {
     assert.ok(![...keys.values()].some((key) => all.includes(key)));
   });
 
-  test('is repaired by a new leader, and a recovered cluster assigns no key twice', async (t) => {
+  test('is repaired by a new leader, and a recovered cluster assigns no key twice', { tier: 'slow' }, async (t) => {
     const nodes = await startCluster({ config }),
       dir = join(makeTempDir(), 'keys');
     t.after(() => Promise.all(nodes.map((node) => node.kill())));

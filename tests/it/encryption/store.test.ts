@@ -2,11 +2,12 @@
 import assert from 'node:assert/strict';
 import { chmodSync, mkdirSync, readFileSync, renameSync, rmSync, statSync, truncateSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { describe, test, type TestContext } from 'node:test';
+import type { TestContext } from 'node:test';
 import { assertSameData, findLeader, startCluster, untilHealthy } from '../lib/cluster.js';
 import { digestFiles, filesBelow, filesWith, flipBit, masterKey } from '../lib/encryption.js';
 import { eventually } from '../lib/random.js';
 import { type Config, makeTempDir, Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 
 const CANARY = 'qzvxjcanary';
 
@@ -101,7 +102,7 @@ describe('an encrypted store', { concurrency: true }, () => {
     assert.deepEqual(filesWith(store, 'xkwlater'), []);
   });
 
-  test('is replicated, and a node with another key is rejected', async (t) => {
+  test('is replicated, and a node with another key is rejected', { tier: 'slow' }, async (t) => {
     const nodes = await startCluster({ config: { 'encryption.master_key': masterKey('a') } });
     t.after(() => Promise.all(nodes.map((node) => node.kill())));
     const leader = await findLeader(nodes),

@@ -3,12 +3,12 @@
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { describe, test } from 'node:test';
 import { checkData } from '../lib/cold.js';
 import { download, filesBelow, uploadFails, storedName, upload, uploadOk, type Reference } from '../lib/files.js';
 import type { Client } from '../lib/http.js';
 import { eventually, scaled, seeded } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { describe, slowIf, test } from '../lib/test.js';
 
 const points = [
   'store.commit',
@@ -73,7 +73,8 @@ describe('files with fault injection', { concurrency: 2 }, () => {
   const random = seeded('files and faults');
   for (const point of points) {
     for (const suffix of ['', '!']) {
-      test(`rows and files stay consistent after a ${suffix ? 'crash' : 'failure'} at ${point}`, async () => {
+      const tier = slowIf(point !== 'store.commit' && point + suffix !== 'garbage.remove!');
+      test(`rows and files stay consistent after a ${suffix ? 'crash' : 'failure'} at ${point}`, { tier }, async () => {
         for (let round = 0; round < scaled(1); round++) {
           const server = await Server.start();
           await setUp(server.root());
@@ -92,7 +93,7 @@ describe('files with fault injection', { concurrency: 2 }, () => {
     }
   }
 
-  test('an upload fails with DISK_FULL, and the next one succeeds', async () => {
+  test('an upload fails with DISK_FULL, and the next one succeeds', { singleGroup: 'server internals' }, async () => {
     const server = await Server.start({ env: { KALAMDB_FAULT: 'file.stage.write:1' } });
     await setUp(server.root());
     await uploadFails('DISK_FULL', /No space left on device/, server.root(), insert, { a: 'x' }, [1]);

@@ -1,10 +1,11 @@
 // Tests unusual and hostile multipart forms and downloads: uppercase MIME types, misleading file names, unexpected
 // parts, and ranges that overflow.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { download, reference, type Reference } from '../lib/files.js';
 import type { Client, Reply } from '../lib/http.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 
 let server: Server;
 let alice: Client;
@@ -95,7 +96,9 @@ test('file names are decoded, and control and direction override characters are 
   }
 });
 
-test('unknown form fields do not count against memory limits, and duplicate parts are rejected', async () => {
+test('unknown form fields do not count against memory limits, and duplicate parts are rejected', {
+  singleGroup: 'server internals',
+}, async () => {
   const large = 'x'.repeat(9_000_000);
   const sql = ['name="sql"', 'SELECT 1'] as const;
   const form = new FormData();

@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { checkData, awaitJob, flush } from '../lib/cold.js';
 import {
   download,
@@ -22,6 +22,7 @@ import { startS3, type ObjectStore } from '../lib/objectstores.js';
 import { eventually, scaled, seeded } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { FaultyStore } from '../lib/faultystore.js';
+import { describe, test } from '../lib/test.js';
 import { unzip } from '../lib/zip.js';
 
 const insert = "INSERT INTO f.docs (id, scan) VALUES ($1, FILE('a'))";
@@ -115,7 +116,9 @@ describe('files and their rows', { concurrency: false }, () => {
     await ann.ok('DELETE FROM f.docs WHERE id = 10');
   });
 
-  test("an erasure deletes the user's files, and the receipt counts them", async () => {
+  test("an erasure deletes the user's files, and the receipt counts them", {
+    singleGroup: 'server internals',
+  }, async () => {
     const [content, name] = [randomUUID(), randomUUID()];
     const filesWithSecret = () => filesWith(server.dataDir, (bytes) => bytes.includes(content) || bytes.includes(name));
     await uploadOk(bob, insert, { a: new File([content], name) }, [50]);
@@ -142,7 +145,9 @@ describe('files and their rows', { concurrency: false }, () => {
     await eventually(() => assert.deepEqual(stored(), []));
   });
 
-  test('a table that is recreated during uploads references no file of the dropped table', async () => {
+  test('a table that is recreated during uploads references no file of the dropped table', {
+    tier: 'slow',
+  }, async () => {
     const create = 'CREATE TABLE f.anew (id BIGINT PRIMARY KEY, scan FILE)';
     await root.ok(create);
     for (let i = 0; i < scaled(40); i++) {
@@ -219,7 +224,10 @@ test("files count against their user's quota until they are removed", async () =
 });
 
 // Kills the server at random times during uploads.
-test('a killed server leaves no file without a row, and no row without a file', async () => {
+test('a killed server leaves no file without a row, and no row without a file', {
+  tier: 'slow',
+  singleGroup: 'server internals',
+}, async () => {
   const random = seeded('files');
   const server = await Server.start();
   const root = server.root();
@@ -282,7 +290,7 @@ describe('files in a remote storage', { concurrency: false }, () => {
     await store.stop();
   });
 
-  test('a file is uploaded, and is downloaded in full and by range', async () => {
+  test('a file is uploaded, and is downloaded in full and by range', { singleGroup: 'server internals' }, async () => {
     const content = Buffer.alloc(2_000_000, 'abcdefg');
     await uploadOk(root, insert, { a: new File([content], 'large.bin') }, [1]);
     const ref = await reference(root, 'SELECT scan FROM f.docs');
@@ -297,7 +305,9 @@ describe('files in a remote storage', { concurrency: false }, () => {
     await eventually(async () => assert.equal((await store.objects('')).length, 1));
   });
 
-  test('an access error of the storage is logged but not revealed to users', async () => {
+  test('an access error of the storage is logged but not revealed to users', {
+    singleGroup: 'server internals',
+  }, async () => {
     const ann = await server.createUser('ann');
     await proxy.inject({ kind: 'status', status: 403, code: 'AccessDenied' });
     await uploadFails('INTERNAL_ERROR', /^(?!.*(away|bucket|f0001))/, ann, insert, { a: 'x' }, [2]);
@@ -314,7 +324,7 @@ describe('files in a remote storage', { concurrency: false }, () => {
     assert.match(server.log(), /is corrupt: checksum mismatch/);
   });
 
-  test('an unreachable storage fails the statement, and the server keeps running', async () => {
+  test('an unreachable storage fails the statement, and the server keeps running', { tier: 'slow' }, async () => {
     await proxy.inject({ kind: 'refuse' });
     await uploadFails('OVERLOADED', /is not responding/, root, insert, { a: 'x' }, [2]);
     assert.deepEqual(await root.rows('SELECT id FROM f.docs'), [['1']]);

@@ -1,6 +1,8 @@
 // Model-based test of files. After random writes, flushes and deletes, every row must have its files, and the storage
 // must contain no file that has been unreferenced for longer than the retention period of deleted rows. The test
 // advances the server's clock in steps.
+//
+// Options: { tier: 'slow', singleGroup: 'server internals' }
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { test } from 'node:test';

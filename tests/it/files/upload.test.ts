@@ -4,11 +4,12 @@ import { createHash } from 'node:crypto';
 import { connect, type Socket } from 'node:net';
 import { readFileSync, statSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { download, filesBelow, reference, uploadFails, storedName, uploadOk } from '../lib/files.js';
 import type { Client } from '../lib/http.js';
 import { eventually, scaled } from '../lib/random.js';
 import { isSanitized, Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 
 const GB = 1 << 30;
 const LARGE = Math.min(scaled(256 << 20), GB); // many times the memory that the upload may use
@@ -58,7 +59,10 @@ const end = '\r\n--XX--\r\n';
 const peak = () => Number(/VmHWM:\s+(\d+)/.exec(readFileSync(`/proc/${server.pid}/status`, 'utf8'))![1]) * 1024;
 
 describe('uploads', { concurrency: false }, () => {
-  test('uploading and downloading a large file uses less than 64 MB of memory', async () => {
+  test('uploading and downloading a large file uses less than 64 MB of memory', {
+    tier: 'slow',
+    singleGroup: 'server internals',
+  }, async () => {
     const piece = Buffer.alloc(1 << 20, 'All work and no play makes Jack a dull boy. ');
     const digest = createHash('sha256');
     writeFileSync(`/proc/${server.pid}/clear_refs`, '5');
@@ -162,7 +166,7 @@ describe('uploads', { concurrency: false }, () => {
   });
 
   // This test is last, because its short timeout would also close the other tests' connections during a pause.
-  test('an upload that stalls times out, and leaves nothing', async () => {
+  test('an upload that stalls times out, and leaves nothing', { tier: 'slow' }, async () => {
     server.configure({ 'performance.keepalive_timeout': 2 });
     await server.restart();
     const before = allFiles();

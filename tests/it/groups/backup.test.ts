@@ -1,16 +1,16 @@
 // Tests backups of several Raft groups, and restores on a different number of groups.
 import assert from 'node:assert/strict';
 import { cpSync, existsSync, readdirSync, rmSync, statSync } from 'node:fs';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { awaitJob, checkData, flush, jobOf, verifyBackup } from '../lib/cold.js';
 import { Streams } from '../lib/durable.js';
 import { download, filesBelow, reference, storedName, uploadOk } from '../lib/files.js';
 import { addGroup, type Sharded, startGroups, stopGroups, untilActive } from '../lib/groups.js';
-import { longTest } from '../lib/long.js';
 import { shardOf } from '../lib/moves.js';
 import { startS3 } from '../lib/objectstores.js';
 import { eventually } from '../lib/random.js';
 import { makeTempDir, Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 
 const backups = makeTempDir();
 const USERS = ['acme-0', 'acme-1', 'acme-2']; // in the groups 0, 1 and 2
@@ -110,7 +110,7 @@ test('a backup of three groups restores on two groups', async (t) => {
   assert.deepEqual(await stateOf([second, first, second]), original);
 });
 
-test('it restores on one server, whose backup restores on three groups', async () => {
+test('it restores on one server, whose backup restores on three groups', { tier: 'slow' }, async () => {
   const single = await Server.start();
   await run(single, `RESTORE DATABASE FROM '${backups}/three'`);
   assert.deepEqual(await stateOf([single, single, single]), original);
@@ -160,7 +160,7 @@ test('a backup fails if the groups do not share its directory', async () => {
   assert.match(await run(zero, "BACKUP DATABASE TO 'relative'", 'failed'), /group \d cannot access the backup/);
 });
 
-test('the pending messages of all groups and their logs are restored', async (t) => {
+test('the pending messages of all groups and their logs are restored', { tier: 'slow' }, async (t) => {
   const root = zero.root();
   const consume = (server: Server, group: string) =>
     server.root().objects(`CONSUME FROM q.work GROUP '${group}' LIMIT 100`);
@@ -219,7 +219,9 @@ test('the pending messages of all groups and their logs are restored', async (t)
   await root.ok('DROP NAMESPACE q CASCADE');
 });
 
-longTest('a restore survives the crashes of groups in each phase, and a backup fails cleanly', async () => {
+test('a restore survives the crashes of groups in each phase, and a backup fails cleanly', {
+  tier: 'long',
+}, async () => {
   const [node] = cluster.groups[2];
   const crashDuring = async (sql: string, fault: string, withZero = false) => {
     env.KALAMDB_FAULT = fault;
@@ -253,7 +255,7 @@ longTest('a restore survives the crashes of groups in each phase, and a backup f
   assert.deepEqual(await currentState(), original);
 });
 
-longTest('a scheduled backup in a bucket restores', async (t) => {
+test('a scheduled backup in a bucket restores', { tier: 'long' }, async (t) => {
   const store = await startS3();
   t.after(() => store.stop());
   const state = await currentState();
@@ -269,7 +271,7 @@ longTest('a scheduled backup in a bucket restores', async (t) => {
   assert.deepEqual(await currentState(), state);
 });
 
-longTest('the logs of all groups restore a point in time, up to the next shard move', async (t) => {
+test('the logs of all groups restore a point in time, up to the next shard move', { tier: 'long' }, async (t) => {
   const root = zero.root();
   const now = () => root.value('SELECT now()::TEXT');
   await root.ok(`CREATE BACKUP SCHEDULE logged TO '${backups}/logged' EVERY '1 day' KEEP 2 WITH LOG`);

@@ -1,14 +1,13 @@
 // Tests a bucket as storage.local_url.
 import assert from 'node:assert/strict';
 import { existsSync } from 'node:fs';
-import { test } from 'node:test';
 import { awaitJob, flush, jobOf } from '../lib/cold.js';
 import { download, reference, storedName, uploadOk } from '../lib/files.js';
 import { addGroup, stopGroups } from '../lib/groups.js';
-import { longTest } from '../lib/long.js';
 import { shardOf, startEightShards } from '../lib/moves.js';
 import { type ObjectStore, startGcs, startS3 } from '../lib/objectstores.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { soon } from '../lib/webhooks.js';
 
 const SCHEMA = 'CREATE NAMESPACE a; CREATE USER TABLE a.t (id INT PRIMARY KEY, f FILE)';
@@ -46,7 +45,7 @@ test('a bucket takes over the files of the data directory', async (t) => {
   await server.stop();
 });
 
-longTest('groups share a bucket', async (t) => {
+test('groups share a bucket', { tier: 'long' }, async (t) => {
   const store = await startS3();
   const cluster = await startEightShards(settingsOf(store, 's3'));
   t.after(() => stopGroups(cluster).finally(() => store.stop()));

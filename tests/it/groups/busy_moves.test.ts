@@ -1,18 +1,18 @@
 // Tests that shard moves and ordinary work do not disturb each other.
 import assert from 'node:assert/strict';
 import { readdirSync } from 'node:fs';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { adjustableClock } from '../lib/clock.js';
 import { awaitJob, jobOf } from '../lib/cold.js';
 import { download, reference, storedName, uploadOk } from '../lib/files.js';
 import { addGroup, type Sharded, stopGroups, through, untilActive } from '../lib/groups.js';
 import type { Client, Reply } from '../lib/http.js';
-import { longTest } from '../lib/long.js';
 import { Agent } from '../lib/mcp.js';
 import { scrape } from '../lib/metrics.js';
 import { shardOf, startEightShards, verifying } from '../lib/moves.js';
 import { eventually } from '../lib/random.js';
 import { makeStorageDir, type Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { PASSWORD, Wire } from '../lib/wire.js';
 
 const clock = adjustableClock();
@@ -116,7 +116,9 @@ test("an agent's watch follows its user's shard", async () => {
   assert.deepEqual((await watched).rows, [['put', 4]]);
 });
 
-longTest('temporary tables and erasures let a move finish, and it does not displace a scheduled backup', async () => {
+test('temporary tables and erasures let a move finish, and it does not displace a scheduled backup', {
+  tier: 'long',
+}, async () => {
   const backups = makeStorageDir();
   const untilBackups = (n: number) =>
     eventually(async () => {
@@ -150,7 +152,9 @@ longTest('temporary tables and erasures let a move finish, and it does not displ
   await root.ok('DROP BACKUP SCHEDULE daily');
 });
 
-longTest('more STREAM rows than fit in one message move with a shard, and reach a restarted group', async () => {
+test('more STREAM rows than fit in one message move with a shard, and reach a restarted group', {
+  tier: 'long',
+}, async () => {
   await root.all(`CREATE STREAM TABLE a.own (id INT PRIMARY KEY, body TEXT) WITH (TTL_SECONDS = 600);
     CREATE TABLE a.drafts (id INT PRIMARY KEY, body TEXT) WITH (TYPE = 'STREAM', SCOPE = 'SHARED', TTL_SECONDS = 600)`);
   await ann.ok('DELETE FROM a.t WHERE TRUE');
@@ -170,7 +174,7 @@ longTest('more STREAM rows than fit in one message move with a shard, and reach 
   assert.equal(await ann.value('SELECT sum(length(body)) FROM a.own'), `${74 * 900000}`);
 });
 
-longTest('a rebalance that makes no progress is a problem', async () => {
+test('a rebalance that makes no progress is a problem', { tier: 'long' }, async () => {
   await one.kill();
   await root.ok('CLUSTER REBALANCE SHARDS');
   let hours = 0;

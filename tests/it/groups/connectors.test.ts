@@ -1,12 +1,14 @@
 // Tests outgoing connectors in a cluster with two groups. Ann is in group 1, and Bob in group 0.
+//
+// Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
-import { after, before, type TestContext, test } from 'node:test';
+import { after, before, type TestContext } from 'node:test';
 import { SECRET } from '../lib/cluster.js';
 import { addGroup, type Sharded, stopGroups } from '../lib/groups.js';
 import type { Client } from '../lib/http.js';
 import { MockKafka } from '../lib/kafka.js';
-import { longTest } from '../lib/long.js';
 import { shardOf, startEightShards } from '../lib/moves.js';
+import { test } from '../lib/test.js';
 import { Receiver, soon, untilConnector } from '../lib/webhooks.js';
 
 let cluster: Sharded;
@@ -80,7 +82,7 @@ test('a connector on an existing topic starts and ends in both groups', async (t
   }
 });
 
-longTest('retries are reported, and a dead letter stays in its shard', async (t) => {
+test('retries are reported, and a dead letter stays in its shard', { tier: 'long' }, async (t) => {
   const receiver = await createHook(t, 'c');
   receiver.respond = (request) => (request.data.user === 'ann' ? 500 : 200);
   await write('c.t', 0);
@@ -94,7 +96,7 @@ longTest('retries are reported, and a dead letter stays in its shard', async (t)
   );
 });
 
-longTest('webhooks and Kafka receive every change in order across moves and a crash', async (t) => {
+test('webhooks and Kafka receive every change in order across moves and a crash', { tier: 'long' }, async (t) => {
   const receiver = await createHook(t, 'd');
   const kafka = await MockKafka.start();
   t.after(() => kafka.stop());
@@ -128,7 +130,7 @@ longTest('webhooks and Kafka receive every change in order across moves and a cr
   }
 });
 
-longTest('the erasure of a user in another group is forwarded once', async (t) => {
+test('the erasure of a user in another group is forwarded once', { tier: 'long' }, async (t) => {
   const receiver = await Receiver.start(t);
   await root.ok(`CREATE CONNECTOR a.gone FROM TOPIC auth.erasures TO WEBHOOK '${receiver.url}' WITH (private = true)`);
   await root.ok("DROP USER 'ann' IMMEDIATELY");

@@ -1,17 +1,17 @@
 // Groups that start from an earlier copy of their data or with none, without --cluster-recover.
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
-import { type TestContext, test } from 'node:test';
+import type { TestContext } from 'node:test';
 import { LOST, READ, recoverNode, saveCopy, start, startNode, untilIds, untilProblem } from '../lib/group_recovery.js';
 import { through } from '../lib/groups.js';
-import { longTest } from '../lib/long.js';
+import { test } from '../lib/test.js';
 import { soon } from '../lib/webhooks.js';
 
-for (const [define, name, nWrites] of [
-  [test, 'is behind another group', 0],
-  [longTest, 'has reused the feed positions of another group', 30],
+for (const [tier, name, nWrites] of [
+  [undefined, 'is behind another group', 0],
+  ['long', 'has reused the feed positions of another group', 30],
 ] as const) {
-  define(`an earlier copy of group 0 is suspended if it ${name}`, async (t: TestContext) => {
+  test(`an earlier copy of group 0 is suspended if it ${name}`, { tier }, async (t: TestContext) => {
     const { zero, one, root, ann, move } = await start(t);
     await root.ok('CREATE SHARED TABLE a.s (id INT PRIMARY KEY)');
     const rollBack = await saveCopy(zero, startNode);
@@ -32,7 +32,9 @@ for (const [define, name, nWrites] of [
   });
 }
 
-longTest('an earlier copy of another group marks a shard as lost that it gains without its data', async (t) => {
+test('an earlier copy of another group marks a shard as lost that it gains without its data', {
+  tier: 'long',
+}, async (t) => {
   const { one, root, ann, shard, move } = await start(t);
   const rollBack = await saveCopy(one, startNode);
   await move(1);
@@ -44,7 +46,7 @@ longTest('an earlier copy of another group marks a shard as lost that it gains w
 });
 
 for (const sql of ['CREATE UNIQUE INDEX by_x ON a.u (x)', 'BEGIN; CREATE UNIQUE INDEX by_x ON a.u (x); COMMIT']) {
-  longTest(`an earlier copy of another group is suspended if it has missed ${sql}`, async (t) => {
+  test(`an earlier copy of another group is suspended if it has missed ${sql}`, { tier: 'long' }, async (t) => {
     const { one, root, ann, move } = await start(t);
     await root.ok('CREATE USER TABLE a.u (id INT PRIMARY KEY, x INT)');
     await ann.ok('INSERT INTO a.u VALUES (1, 5)');
@@ -64,7 +66,9 @@ for (const sql of ['CREATE UNIQUE INDEX by_x ON a.u (x)', 'BEGIN; CREATE UNIQUE 
 }
 
 for (const sharding of [true, false]) {
-  longTest(`a new database at the address of group 0 counts as offline, with sharding = ${sharding}`, async (t) => {
+  test(`a new database at the address of group 0 counts as offline, with sharding = ${sharding}`, {
+    tier: 'long',
+  }, async (t) => {
     const { zero, one, ann, move } = await start(t);
     await move(1);
     const restore = await saveCopy(zero, startNode);

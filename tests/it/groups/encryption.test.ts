@@ -1,16 +1,18 @@
 // Tests encryption at rest with several groups. Ann's shard is in group 1.
+//
+// Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
-import { test, type TestContext } from 'node:test';
+import type { TestContext } from 'node:test';
 import { awaitJob, flush } from '../lib/cold.js';
 import { filesWith, masterKey } from '../lib/encryption.js';
 import { download, reference, uploadOk } from '../lib/files.js';
 import { addGroup, type Sharded, startGroups, stopGroups } from '../lib/groups.js';
 import { readKeyring } from '../lib/keyring.js';
-import { longTest } from '../lib/long.js';
 import { shardOf } from '../lib/moves.js';
 import { eventually } from '../lib/random.js';
 import { type Config, makeTempDir, Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 
 const CANARY = 'qzvxjcanary',
   OLD = masterKey('a'),
@@ -94,7 +96,7 @@ test('a group joins with the master key, and its files stay readable after a mov
   }
 });
 
-longTest('other clusters restore a backup and its log, without an erased user', async (t) => {
+test('other clusters restore a backup and its log, without an erased user', { tier: 'long' }, async (t) => {
   const { zero } = await start(t, [1, 1], keys(OLD));
   const [root, dir] = [zero.root(), makeTempDir()];
   await fill(zero, 'bob');
@@ -129,7 +131,9 @@ longTest('other clusters restore a backup and its log, without an erased user', 
   await assertReadable(single);
 });
 
-longTest('existing groups and a restored plaintext backup are encrypted, and the keys are rotated', async (t) => {
+test('existing groups and a restored plaintext backup are encrypted, and the keys are rotated', {
+  tier: 'long',
+}, async (t) => {
   const { cluster, zero, one, plaintext } = await start(t, [1, 3], {});
   const [root, backup] = [zero.root(), `${makeTempDir()}/plain`];
   const untilEncrypted = () =>

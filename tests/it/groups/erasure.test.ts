@@ -1,16 +1,16 @@
 // Tests erasure with several groups. Once the receipt exists, no file of any group may contain the user's data.
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { adjustableClock } from '../lib/clock.js';
 import { awaitJob, flush } from '../lib/cold.js';
 import { filesWith, uploadOk } from '../lib/files.js';
 import { addGroup, type Sharded, startGroups, stopGroups, through } from '../lib/groups.js';
 import type { Client } from '../lib/http.js';
-import { longTest } from '../lib/long.js';
 import { shardOf } from '../lib/moves.js';
 import { eventually } from '../lib/random.js';
 import { makeTempDir, type Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { unzip } from '../lib/zip.js';
 
 const far = makeTempDir();
@@ -96,7 +96,7 @@ test('an export has the rows of both groups, and an erasure reaches the owner an
   assert.deepEqual(await successor.rows('SELECT id FROM e.notes'), [['new']]);
 });
 
-longTest('an erasure waits for an offline owner, former owner and follower', async () => {
+test('an erasure waits for an offline owner, former owner and follower', { tier: 'long' }, async () => {
   await addGroup(cluster, 3, { env: clock.env });
   const [cid, dan] = [await plant('cid'), await plant('dan')];
   await move('cid', 2);
@@ -122,7 +122,7 @@ longTest('an erasure waits for an offline owner, former owner and follower', asy
   assert.deepEqual([...findAll(cid.word), ...findAll(dan.word)], []);
 });
 
-longTest('the end of the grace period erases a user of another group', async () => {
+test('the end of the grace period erases a user of another group', { tier: 'long' }, async () => {
   const { word } = await plant('eve');
   await root.ok("DROP USER 'eve'");
   await stopGroups(cluster);

@@ -1,13 +1,14 @@
 // Tests how groups join a sharded cluster, receive its global data, and reject the data of other groups.
 import assert from 'node:assert/strict';
 import { createHmac } from 'node:crypto';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { assertSameData, findLeader, SECRET } from '../lib/cluster.js';
 import { awaitJob, jobOf } from '../lib/cold.js';
 import { addGroup, launchGroup, type Sharded, startGroups, stopGroups, untilActive } from '../lib/groups.js';
 import { Client } from '../lib/http.js';
 import { eventually, sleep } from '../lib/random.js';
 import { makeStorageDir, type Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 import { Socket } from '../lib/ws.js';
 
 const SCHEMA = `CREATE NAMESPACE a; CREATE SHARED TABLE a.s (id INT PRIMARY KEY, body TEXT);
@@ -118,7 +119,9 @@ describe('groups of one node', { concurrency: false }, () => {
     assert.equal((await remote.post('/v1/api/sql', { sql: 'SELECT 1' })).status, 401);
   });
 
-  test('an offline group is reported, cannot be replaced by an empty one, and catches up', async () => {
+  test('an offline group is reported, cannot be replaced by an empty one, and catches up', {
+    tier: 'slow',
+  }, async () => {
     await second.kill();
     const [empty] = await launchGroup(cluster, 1, 1);
     assert.match(await first.root().message('ALTER TABLE a.s ADD COLUMN n INT'), /Warning: group 1 has not applied/);
@@ -151,7 +154,7 @@ describe('groups of one node', { concurrency: false }, () => {
   });
 });
 
-test('the feed continues after both leaders are killed', async () => {
+test('the feed continues after both leaders are killed', { tier: 'slow' }, async () => {
   const cluster = await startGroups([3, 3], { 'cluster.lease_reads': false });
   const [writers, readers] = cluster.groups;
   await writers[0].root().all(`${SCHEMA}; INSERT INTO a.s VALUES (1, 'before')`);

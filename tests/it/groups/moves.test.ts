@@ -1,17 +1,17 @@
 // Tests that the state of each feature moves with its shard, and the statements that control moves.
 import assert from 'node:assert/strict';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { adjustableClock } from '../lib/clock.js';
 import { flush } from '../lib/cold.js';
 import { Streams } from '../lib/durable.js';
 import { filesWith, upload } from '../lib/files.js';
 import { addGroup, type Sharded, startGroups, stopGroups, through } from '../lib/groups.js';
 import type { Client, Reply } from '../lib/http.js';
-import { longTest } from '../lib/long.js';
 import { scrape } from '../lib/metrics.js';
 import { shardOf, startEightShards, verifying } from '../lib/moves.js';
 import { eventually, sleep } from '../lib/random.js';
 import type { Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 import { fieldsOf, PASSWORD, Wire } from '../lib/wire.js';
 import { Socket } from '../lib/ws.js';
 
@@ -67,7 +67,7 @@ describe('shard moves', { concurrency: false }, () => {
     }
   });
 
-  test('a GIN index serves searches in the new group', async () => {
+  test('a GIN index serves searches in the new group', { tier: 'slow' }, async () => {
     await ann.all(`CREATE USER TABLE a.names (id INT PRIMARY KEY, name TEXT);
       INSERT INTO a.names SELECT i, md5(i::text) FROM generate_series(1, 500) i`);
     await ann.ok('CREATE INDEX ON a.names USING gin (name gin_trgm_ops)');
@@ -92,7 +92,7 @@ describe('shard moves', { concurrency: false }, () => {
     await assert.rejects(insert(4), /QUOTA/);
   });
 
-  longTest("the new owner deletes no file until the old one's snapshots are released", async () => {
+  test("the new owner deletes no file until the old one's snapshots are released", { tier: 'long' }, async () => {
     const stored = () => filesWith(`${cluster.config['storage.local_url']}`, (bytes) => bytes.includes('unused'));
     const wire = await Wire.connect(first, { user: 'ann', password: PASSWORD });
     await wire.rows('BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; SELECT count(*) FROM a.t');
@@ -139,7 +139,7 @@ describe('shard moves', { concurrency: false }, () => {
     await move(0);
   });
 
-  longTest('a move to an offline group fails, and a group without the feed reports its lag', async () => {
+  test('a move to an offline group fails, and a group without the feed reports its lag', { tier: 'long' }, async () => {
     const lag = async () =>
       (await scrape(second.url, { authorization: `Bearer ${ann.token}` })).get('cluster_feed_lag_seconds');
     await eventually(async () => assert.equal(await lag(), 0), 30_000);
@@ -150,7 +150,7 @@ describe('shard moves', { concurrency: false }, () => {
     await eventually(async () => assert.ok((await lag()) > 1), 30_000);
   });
 
-  test('MOVE SHARD fails after three aborts, which leave no copy behind', async () => {
+  test('MOVE SHARD fails after three aborts, which leave no copy behind', { tier: 'slow' }, async () => {
     await restartSecond('move.ready:1+');
     await assert.rejects(move(1), /aborted 3 times/);
     await ann.ok('DELETE FROM a.large WHERE id = 1');
@@ -160,7 +160,7 @@ describe('shard moves', { concurrency: false }, () => {
     await move(0);
   });
 
-  test('subscriptions wait while a shard is frozen, and continue after STOP REBALANCE', async () => {
+  test('subscriptions wait while a shard is frozen, and continue after STOP REBALANCE', { tier: 'slow' }, async () => {
     firstEnv.KALAMDB_FAULT += ',move.abort:1+'; // disables the timeout
     await first.restart();
     const socket = await Socket.open(ann);
@@ -201,7 +201,7 @@ describe('shard moves', { concurrency: false }, () => {
     await untilShards(0);
   });
 
-  longTest('a group that was removed while it was offline exits', async () => {
+  test('a group that was removed while it was offline exits', { tier: 'long' }, async () => {
     await eventually(() => second.root().ok('CREATE NAMESPACE IF NOT EXISTS b'), 30_000); // waits for the feed
     await second.stop();
     await root.fail('CLUSTER REMOVE GROUP 1', undefined, /cannot copy the audit log of group 1/);
@@ -212,7 +212,9 @@ describe('shard moves', { concurrency: false }, () => {
   });
 });
 
-longTest('cursors from an owner whose clock is ahead stay valid, unless it has purged a deletion', async (t) => {
+test('cursors from an owner whose clock is ahead stay valid, unless it has purged a deletion', {
+  tier: 'long',
+}, async (t) => {
   const [clock, reference] = [adjustableClock(), adjustableClock()];
   const cluster = await startGroups([1], {}, { env: reference.env });
   t.after(() => stopGroups(cluster));
@@ -243,7 +245,7 @@ longTest('cursors from an owner whose clock is ahead stay valid, unless it has p
   assert.ok(BigInt(await insert(3)) > BigInt(recent));
 });
 
-longTest('history expires in a group other than 0', async (t) => {
+test('history expires in a group other than 0', { tier: 'long' }, async (t) => {
   const clock = adjustableClock();
   const cluster = await startGroups([1], {}, { env: clock.env });
   t.after(() => stopGroups(cluster));

@@ -1,12 +1,12 @@
 // Tests that an offline group affects only the work that needs its data. Ann and the backend are in group 1.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { launchGroup, type Sharded, startGroups, stopGroups, through, untilActive } from '../lib/groups.js';
 import type { Client, Reply } from '../lib/http.js';
-import { longTest } from '../lib/long.js';
 import { shardOf } from '../lib/moves.js';
 import { eventually } from '../lib/random.js';
 import type { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { PASSWORD, Wire } from '../lib/wire.js';
 import { Socket } from '../lib/ws.js';
 
@@ -76,7 +76,9 @@ test('without the group of its own shard, a service account serves other users, 
   await one.start();
 });
 
-longTest('a joining server asks the client to retry with a valid token, and rejects a forged one', async (t) => {
+test('a joining server asks the client to retry with a valid token, and rejects a forged one', {
+  tier: 'long',
+}, async (t) => {
   process.kill(zero.pid, 'SIGSTOP');
   t.after(() => process.kill(zero.pid, 'SIGCONT'));
   const [joining] = await launchGroup(cluster, 2, 1);

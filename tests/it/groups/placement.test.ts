@@ -1,13 +1,13 @@
 // Tests that SQL statements and transactions do not depend on the group that stores their data. Ann's shard is in
 // group 1, and everything else is in group 0.
 import assert from 'node:assert/strict';
-import { after, before, describe, test, type TestContext } from 'node:test';
+import { after, before, type TestContext } from 'node:test';
 import { type Sharded, startGroups, stopGroups, through } from '../lib/groups.js';
 import type { Client, Reply } from '../lib/http.js';
-import { longTest } from '../lib/long.js';
 import { shardOf } from '../lib/moves.js';
 import { eventually } from '../lib/random.js';
 import type { Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 import { brief, PASSWORD, Wire } from '../lib/wire.js';
 
 const SCHEMA = `CREATE USER TABLE notes (id INT PRIMARY KEY, body TEXT);
@@ -295,7 +295,9 @@ describe('placement is invisible', { concurrency: false }, () => {
     await eventually(async () => assert.match(await search(), /^Rows read: 1$/m), 60_000);
   });
 
-  longTest('without group 0, its locks expire, and a write that a policy has allowed cannot commit', async (t) => {
+  test('without group 0, its locks expire, and a write that a policy has allowed cannot commit', {
+    tier: 'long',
+  }, async (t) => {
     await root.ok("INSERT INTO writers VALUES ('ann')");
     const [checked, plain] = [await begin(ann), await begin(ann)];
     await checked.ok('INSERT INTO posts VALUES (1)');

@@ -1,14 +1,14 @@
 // Tests that a cluster grows and shrinks under load, and that moves survive a crash at each of their steps.
 // Runs alone: it measures how long a write waits for a move.
 import assert from 'node:assert/strict';
-import { type TestContext, test } from 'node:test';
+import type { TestContext } from 'node:test';
 import { assertSameData, findLeader } from '../lib/cluster.js';
 import { addGroup, startGroups, stopGroups } from '../lib/groups.js';
 import type { Client } from '../lib/http.js';
-import { longTest } from '../lib/long.js';
 import { scrape } from '../lib/metrics.js';
 import { MoveLoad, shardOf, startEightShards, verifying } from '../lib/moves.js';
 import { assertTiming, eventually, sleep } from '../lib/random.js';
+import { test } from '../lib/test.js';
 
 const untilShares = (root: Client, shares: number[]) =>
   eventually(async () => {
@@ -93,12 +93,14 @@ async function crashAt(t: TestContext, points: (keyof typeof POINTS)[]): Promise
   await load.verify();
 }
 
-test('a move survives a crash of its source while the shard is frozen', (t) => crashAt(t, ['frozen']));
-longTest('a move survives a crash at each fault point', (t) =>
+test('a move survives a crash of its source while the shard is frozen', { tier: 'slow' }, (t) =>
+  crashAt(t, ['frozen']),
+);
+test('a move survives a crash at each fault point', { tier: 'long' }, (t) =>
   crashAt(t, Object.keys(POINTS) as (keyof typeof POINTS)[]),
 );
 
-longTest('groups of three nodes rebalance 256 shards while their leaders are killed', async (t) => {
+test('groups of three nodes rebalance 256 shards while their leaders are killed', { tier: 'long' }, async (t) => {
   const cluster = await startGroups([3]);
   const load = new MoveLoad(cluster, true);
   t.after(() => load.stop().then(() => stopGroups(cluster)));

@@ -1,7 +1,7 @@
 // Tests "Recover group 0" in docs/operating/scale-out-recovery.md.
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
-import { type TestContext, test } from 'node:test';
+import type { TestContext } from 'node:test';
 import { assertSameData, recover } from '../lib/cluster.js';
 import { flush } from '../lib/cold.js';
 import {
@@ -17,9 +17,9 @@ import {
 } from '../lib/group_recovery.js';
 import { addGroup, launchGroup, startGroups, stopGroups, through } from '../lib/groups.js';
 import type { Client } from '../lib/http.js';
-import { longTest } from '../lib/long.js';
 import { shardOf, startEightShards } from '../lib/moves.js';
 import { makeTempDir, type Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { Receiver, soon } from '../lib/webhooks.js';
 
 const SHARED = 'CREATE SHARED TABLE a.s (id INT PRIMARY KEY, body TEXT); INSERT INTO a.s VALUES (1)';
@@ -80,7 +80,9 @@ test('group 0 is rebuilt from another group after all of its servers are lost', 
   );
 });
 
-longTest('a rebuilt group 0 restores its shards, runs connectors, and can be rebuilt again', async (t) => {
+test('a rebuilt group 0 restores its shards, runs connectors, and can be rebuilt again', {
+  tier: 'long',
+}, async (t) => {
   const { cluster, zero, one, root, ann, move } = await start(t);
   const receiver = await Receiver.start(t);
   const backup = `${makeTempDir()}/all`;
@@ -109,7 +111,7 @@ longTest('a rebuilt group 0 restores its shards, runs connectors, and can be reb
   await untilIds(ann, [1]);
 });
 
-longTest('three servers at new addresses replace group 0', async (t) => {
+test('three servers at new addresses replace group 0', { tier: 'long' }, async (t) => {
   const cluster = await startGroups([3, 3], { 'cluster.election_timeout_ms': 2000 });
   t.after(() => stopGroups(cluster));
   const [[zero], others] = cluster.groups;
@@ -133,7 +135,7 @@ longTest('three servers at new addresses replace group 0', async (t) => {
   await assertSameData(nodes);
 });
 
-longTest('an encrypted group 0 is rebuilt', async (t) => {
+test('an encrypted group 0 is rebuilt', { tier: 'long' }, async (t) => {
   const cluster = await startEightShards({ 'encryption.master_key': `hex:${'07'.repeat(32)}` });
   t.after(() => stopGroups(cluster));
   const [[zero]] = cluster.groups;
@@ -146,7 +148,9 @@ longTest('an encrypted group 0 is rebuilt', async (t) => {
   await zero.createUser('ann');
 });
 
-longTest('a survivor obtains the commits that it lacks, and keeps only the shards that it has', async (t) => {
+test('a survivor obtains the commits that it lacks, and keeps only the shards that it has', {
+  tier: 'long',
+}, async (t) => {
   const { zero, one, root, ann, move } = await start(t);
   const [bob, cy] = [await zero.createUser('bob'), await zero.createUser('cy')];
   const cyShard = await shardOf(root, 'cy');
@@ -170,7 +174,7 @@ longTest('a survivor obtains the commits that it lacks, and keeps only the shard
   await untilIds(await zero.login('ann'), []);
 });
 
-longTest('a shard of a survivor is lost if it has the rows of an erased user', async (t) => {
+test('a shard of a survivor is lost if it has the rows of an erased user', { tier: 'long' }, async (t) => {
   const { zero, one, root, shard } = await start(t);
   const rollBack = await saveCopy(zero);
   await soon(() => root.ok("DROP USER 'ann' IMMEDIATELY"));
@@ -189,7 +193,7 @@ for (const [sql, nLost] of [
   ["CREATE USER 'bob' WITH PASSWORD 'SecureKey123!' ROLE 'user'", 1],
   ['CREATE USER TABLE a.u (id INT PRIMARY KEY)', 8],
 ] as const) {
-  longTest(`an earlier copy that has run ${sql} is recovered`, async (t) => {
+  test(`an earlier copy that has run ${sql} is recovered`, { tier: 'long' }, async (t) => {
     const { zero, one, root } = await start(t);
     await root.all(SHARED);
     const rollBack = await saveCopy(zero, startNode);
@@ -215,7 +219,7 @@ for (const [name, fault, faultInTwo] of [
   ['after both have crashed in their copies', 'groups.copy:1!', 'groups.copy:1!'],
   ['after both have crashed without any global keys', 'groups.cleared:1!', 'groups.cleared:1!'],
 ] as const) {
-  longTest(`a group that is behind copies the global data again, ${name}`, async (t) => {
+  test(`a group that is behind copies the global data again, ${name}`, { tier: 'long' }, async (t) => {
     const { zero, two, root, ann } = await startWithLag(t, faultInTwo);
     await two.start();
     zero.arm(fault);
@@ -232,7 +236,7 @@ for (const [name, fault, faultInTwo] of [
   });
 }
 
-longTest('the recovery waits for an offline group until it is removed', async (t) => {
+test('the recovery waits for an offline group until it is removed', { tier: 'long' }, async (t) => {
   const { zero, one, two, root, shard } = await startWithLag(t);
   await rebuild(zero, one);
   await soon(() => assert.match(zero.log(), /group 2 has not responded/));
@@ -246,7 +250,7 @@ longTest('the recovery waits for an offline group until it is removed', async (t
   await soon(() => two.root().fail5xx('SELECT 1', /suspended, because it was removed/));
 });
 
-longTest('a group 0 that still works is not replaced', async (t) => {
+test('a group 0 that still works is not replaced', { tier: 'long' }, async (t) => {
   const { cluster, one, root } = await start(t);
   const [other] = await launchGroup(cluster, 0, 1);
   t.after(() => other.stop());
@@ -256,7 +260,7 @@ longTest('a group 0 that still works is not replaced', async (t) => {
   await untilShared(one, [1]);
 });
 
-longTest('groups that have followed different histories are not merged', async (t) => {
+test('groups that have followed different histories are not merged', { tier: 'long' }, async (t) => {
   const { cluster, zero, one, root } = await start(t);
   const [two] = await addGroup(cluster);
   await root.all(SHARED);
@@ -280,7 +284,7 @@ longTest('groups that have followed different histories are not merged', async (
   await untilShared(zero, [1, 2]);
 });
 
-longTest('a group from another history does not count as behind', async (t) => {
+test('a group from another history does not count as behind', { tier: 'long' }, async (t) => {
   const { cluster, zero, one, root } = await start(t);
   const [two] = await addGroup(cluster);
   await root.all(SHARED);
@@ -308,7 +312,7 @@ longTest('a group from another history does not count as behind', async (t) => {
   await untilShared(zero, ids);
 });
 
-longTest('a shard of a survivor is lost if it has missed a restore', async (t) => {
+test('a shard of a survivor is lost if it has missed a restore', { tier: 'long' }, async (t) => {
   const { zero, one, root, shard } = await start(t);
   const backup = `${makeTempDir()}/all`;
   await runJob(root, `BACKUP DATABASE TO '${backup}'`);
@@ -322,7 +326,7 @@ longTest('a shard of a survivor is lost if it has missed a restore', async (t) =
   assert.deepEqual(await lostShards(root), [shard]);
 });
 
-longTest('a group of three that is behind copies the global data again', async (t) => {
+test('a group of three that is behind copies the global data again', { tier: 'long' }, async (t) => {
   const { cluster, zero, one, root, ann, move } = await start(t);
   const nodes = await addGroup(cluster, 3, { config: { 'cluster.election_timeout_ms': 2000 } });
   await root.all(SHARED);

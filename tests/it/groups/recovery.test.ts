@@ -1,7 +1,6 @@
 // Tests the procedures of docs/operating/scale-out-recovery.md for groups other than 0.
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
-import { test } from 'node:test';
 import { awaitJob, flush, jobOf } from '../lib/cold.js';
 import { Streams } from '../lib/durable.js';
 import {
@@ -16,9 +15,9 @@ import {
   untilIds,
 } from '../lib/group_recovery.js';
 import { addGroup, launchGroup, through, untilActive } from '../lib/groups.js';
-import { longTest } from '../lib/long.js';
 import { shardOf } from '../lib/moves.js';
 import { makeTempDir } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { Receiver, soon } from '../lib/webhooks.js';
 import { Socket } from '../lib/ws.js';
 
@@ -46,7 +45,7 @@ test('recovered groups serve nothing until they have reached each other', async 
   await untilIds(through(one, ann), [1]);
 });
 
-longTest('a group of three is recovered, and receives new members', async (t) => {
+test('a group of three is recovered, and receives new members', { tier: 'long' }, async (t) => {
   const { cluster, one, ann, move } = await start(t, 3);
   await move(1);
   await soon(() => through(one, ann).ok(READ));
@@ -60,7 +59,7 @@ longTest('a group of three is recovered, and receives new members', async (t) =>
   }
 });
 
-longTest('a shard is lost if the recovery has lost its copy', async (t) => {
+test('a shard is lost if the recovery has lost its copy', { tier: 'long' }, async (t) => {
   const { zero, one, root, ann, shard, move } = await start(t);
   const rollBack = await saveCopy(one);
   await move(1);
@@ -73,7 +72,7 @@ longTest('a shard is lost if the recovery has lost its copy', async (t) => {
   await ann.ok('INSERT INTO a.t (n) VALUES (1)');
 });
 
-longTest('a recovered group does not serve a shard that it has given away', async (t) => {
+test('a recovered group does not serve a shard that it has given away', { tier: 'long' }, async (t) => {
   const { one, root, ann, move } = await start(t);
   await move(1);
   const rollBack = await saveCopy(one);
@@ -87,7 +86,7 @@ longTest('a recovered group does not serve a shard that it has given away', asyn
   await untilIds(through(one, ann), [2]);
 });
 
-longTest('a recovered group rebuilds the indexes that it has lost', async (t) => {
+test('a recovered group rebuilds the indexes that it has lost', { tier: 'long' }, async (t) => {
   const { one, root, ann, move } = await start(t);
   await root.ok('CREATE USER TABLE a.u (id INT PRIMARY KEY, x INT, y INT, z INT)');
   await move(1);
@@ -116,7 +115,7 @@ longTest('a recovered group rebuilds the indexes that it has lost', async (t) =>
   }
 });
 
-longTest('a shard is lost if the recovery has lost its part of a restore', async (t) => {
+test('a shard is lost if the recovery has lost its part of a restore', { tier: 'long' }, async (t) => {
   const { one, root, ann, move } = await start(t);
   const backup = `${makeTempDir()}/all`;
   await move(1);
@@ -132,7 +131,9 @@ longTest('a shard is lost if the recovery has lost its part of a restore', async
   await untilIds(ann, [1]);
 });
 
-longTest("a recovery that has lost the rows of CREATE TABLE AS keeps the user's other rows", async (t) => {
+test("a recovery that has lost the rows of CREATE TABLE AS keeps the user's other rows", {
+  tier: 'long',
+}, async (t) => {
   const { zero, one, root, ann, move } = await start(t);
   const dba = await zero.createUser('bob', 'dba');
   const shard = await shardOf(root, 'bob');
@@ -148,7 +149,7 @@ longTest("a recovery that has lost the rows of CREATE TABLE AS keeps the user's 
   await untilIds(ann, [1]);
 });
 
-longTest('a recovery keeps the shards of a group that has its part of a restore', async (t) => {
+test('a recovery keeps the shards of a group that has its part of a restore', { tier: 'long' }, async (t) => {
   const { one, root, ann, move } = await start(t);
   const backup = `${makeTempDir()}/all`;
   await move(1);
@@ -161,7 +162,9 @@ longTest('a recovery keeps the shards of a group that has its part of a restore'
   await untilIds(ann, [1]);
 });
 
-longTest('a group copies the global data again if it has missed more than the retained feed', async (t) => {
+test('a group copies the global data again if it has missed more than the retained feed', {
+  tier: 'long',
+}, async (t) => {
   const { one, root, ann, move } = await start(t);
   await root.ok('CREATE SHARED TABLE a.s (id INT PRIMARY KEY, body TEXT)');
   await move(1);
@@ -180,7 +183,7 @@ longTest('a group copies the global data again if it has missed more than the re
   await untilIds(through(one, ann), [1]);
 });
 
-longTest('an erasure removes the rows that a recovery has brought back', async (t) => {
+test('an erasure removes the rows that a recovery has brought back', { tier: 'long' }, async (t) => {
   const { cluster, zero, one, root, move } = await start(t);
   await move(1);
   runSection(zero, 'Recover a group');
@@ -197,7 +200,7 @@ longTest('an erasure removes the rows that a recovery has brought back', async (
   assert.deepEqual(await (await zero.createUser('ann')).rows(READ), []);
 });
 
-longTest('a group 0 from before its recovery is suspended', async (t) => {
+test('a group 0 from before its recovery is suspended', { tier: 'long' }, async (t) => {
   const { zero, one, root, ann, move } = await start(t);
   await move(1);
   const startOldData = await saveCopy(zero, startNode);
@@ -218,7 +221,7 @@ for (const [sql, task, error] of [
   ["RESTORE DATABASE FROM '$'", 3, /lost during the restore, so nothing was restored/],
   ["RESTORE USER 'ann' FROM '$'", 4, /lost during the restore, so its users were not restored/],
 ] as const) {
-  longTest(`${sql} fails if its group is removed`, async (t) => {
+  test(`${sql} fails if its group is removed`, { tier: 'long' }, async (t) => {
     const { one, root, ann, move } = await start(t, 1, '', `task.run:${task}!`);
     const backup = `${makeTempDir()}/all`;
     await move(1);
@@ -234,7 +237,7 @@ for (const [sql, task, error] of [
   });
 }
 
-longTest('writes for all users and DDL do not treat lost shards as empty', async (t) => {
+test('writes for all users and DDL do not treat lost shards as empty', { tier: 'long' }, async (t) => {
   const { zero, one, root, ann, move } = await start(t);
   const backup = `${makeTempDir()}/all`;
   const bob = await zero.createUser('bob');
@@ -274,7 +277,7 @@ longTest('writes for all users and DDL do not treat lost shards as empty', async
 });
 
 for (const heir of [0, 2]) {
-  longTest(`group ${heir} restores the shards of a lost group`, async (t) => {
+  test(`group ${heir} restores the shards of a lost group`, { tier: 'long' }, async (t) => {
     const { cluster, zero, one, root, ann, shard, move } = await start(t, 1, 'restore.activate:1');
     const home = heir === 0 ? zero : (await addGroup(cluster))[0];
     const streams = new Streams(zero, ann.token!);

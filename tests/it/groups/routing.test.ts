@@ -2,7 +2,7 @@
 // all other shards are in group 0.
 import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { findLeader } from '../lib/cluster.js';
 import { CLOSE, Streams } from '../lib/durable.js';
 import { download, reference, sha256, uploadOk } from '../lib/files.js';
@@ -12,6 +12,7 @@ import { assertSeries, readIds } from '../lib/large_results.js';
 import { Agent } from '../lib/mcp.js';
 import { eventually } from '../lib/random.js';
 import type { Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 import { brief, PASSWORD, query, run, sync, Wire } from '../lib/wire.js';
 import { Socket } from '../lib/ws.js';
 
@@ -341,7 +342,7 @@ describe('routing between groups', { concurrency: false }, () => {
     }
   });
 
-  test('requests of every protocol take effect once while their shard moves', async () => {
+  test('requests of every protocol take effect once while their shard moves', { tier: 'slow' }, async () => {
     await zero.root().ok('CREATE USER TABLE a.counts (id INT PRIMARY KEY, n INT)');
     await ann.ok('INSERT INTO a.counts VALUES (0, 0), (1, 0), (2, 0), (3, 0)');
     const add = (id: number) => `UPDATE a.counts SET n = n + 1 WHERE id = ${id}`;
@@ -393,7 +394,7 @@ describe('routing between groups', { concurrency: false }, () => {
     await leader.root().fail(sql, undefined, /sharded database does not support/);
   });
 
-  test("requests find a group's new leader, and a batch that stops is not retryable", async () => {
+  test("requests find a group's new leader, and a batch that stops is not retryable", { tier: 'slow' }, async () => {
     await leader.kill();
     await findLeader(cluster.groups[1]);
     assert.equal(await ann.value('SELECT body FROM a.u WHERE id = 1'), 'ann');

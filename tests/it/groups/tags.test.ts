@@ -4,19 +4,19 @@ import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { randomBytes } from 'node:crypto';
 import { readFileSync, rmSync } from 'node:fs';
-import { type TestContext, test } from 'node:test';
+import type { TestContext } from 'node:test';
 import { awaitJob, flush } from '../lib/cold.js';
 import { filesWith, uploadOk } from '../lib/files.js';
 import { recoverNode, runJob } from '../lib/group_recovery.js';
 import { addGroup, type Sharded, stopGroups, through } from '../lib/groups.js';
 import type { Client } from '../lib/http.js';
-import { longTest } from '../lib/long.js';
 import { shardOf, startEightShards } from '../lib/moves.js';
 import { startGcs } from '../lib/objectstores.js';
 import { readPage, runBlock, sectionsOf } from '../lib/pages.js';
 import { eventually } from '../lib/random.js';
 import { cleanEnv, makeTempDir, Server, serverBinary } from '../lib/server.js';
 import { authFails, authOk, bearer, callAuth, lastToken } from '../lib/signup.js';
+import { test } from '../lib/test.js';
 import { unzip } from '../lib/zip.js';
 
 const CONFIG = {
@@ -193,38 +193,37 @@ test('the examples of the guide place users, and no statement violates the place
   });
 });
 
-longTest(
-  'an account cannot be created before its shard has arrived, and dropped accounts keep their prefix',
-  async (t) => {
-    const { zero, root, nodes } = await start(t, ['eu', 'us']);
-    nodes[2].arm('move.ready:1+');
-    await nodes[2].restart();
-    await root.ok("CLUSTER CREATE PLACEMENT 'us' SHARDS 1");
-    await root.ok("CLUSTER ALTER PLACEMENT 'us' ADD PREFIX 'yank:'");
-    await rejects(
-      root,
-      "CREATE USER 'yank:1' WITH PASSWORD 'A-long-password-1' ROLE user",
-      /not in a group with that tag/,
-    );
-    nodes[2].arm('');
-    await nodes[2].restart();
-    await untilArrived(root);
-    const user = await zero.createUser('yank:1');
-    await user.fail("CLUSTER DROP PLACEMENT 'us'", 'PERMISSION_DENIED');
+test('an account cannot be created before its shard has arrived, and dropped accounts keep their prefix', {
+  tier: 'long',
+}, async (t) => {
+  const { zero, root, nodes } = await start(t, ['eu', 'us']);
+  nodes[2].arm('move.ready:1+');
+  await nodes[2].restart();
+  await root.ok("CLUSTER CREATE PLACEMENT 'us' SHARDS 1");
+  await root.ok("CLUSTER ALTER PLACEMENT 'us' ADD PREFIX 'yank:'");
+  await rejects(
+    root,
+    "CREATE USER 'yank:1' WITH PASSWORD 'A-long-password-1' ROLE user",
+    /not in a group with that tag/,
+  );
+  nodes[2].arm('');
+  await nodes[2].restart();
+  await untilArrived(root);
+  const user = await zero.createUser('yank:1');
+  await user.fail("CLUSTER DROP PLACEMENT 'us'", 'PERMISSION_DENIED');
 
-    await root.ok("DROP USER 'yank:1'");
-    await rejects(root, "CLUSTER ALTER PLACEMENT 'us' DROP PREFIX 'yank:'", /has the prefix/);
-    await root.ok("DROP USER 'yank:1' IMMEDIATELY");
-    await soon(() => root.ok("CLUSTER ALTER PLACEMENT 'us' DROP PREFIX 'yank:'"));
-    await root.all("CLUSTER DROP PLACEMENT 'us'; CLUSTER ALTER GROUP 2 DROP TAG");
-    await until(nodes[1].root(), 'SELECT tag, count(*) FROM system.shards GROUP BY 1 ORDER BY 1', [
-      ['eu', '4'],
-      [null, '4'],
-    ]);
-  },
-);
+  await root.ok("DROP USER 'yank:1'");
+  await rejects(root, "CLUSTER ALTER PLACEMENT 'us' DROP PREFIX 'yank:'", /has the prefix/);
+  await root.ok("DROP USER 'yank:1' IMMEDIATELY");
+  await soon(() => root.ok("CLUSTER ALTER PLACEMENT 'us' DROP PREFIX 'yank:'"));
+  await root.all("CLUSTER DROP PLACEMENT 'us'; CLUSTER ALTER GROUP 2 DROP TAG");
+  await until(nodes[1].root(), 'SELECT tag, count(*) FROM system.shards GROUP BY 1 ORDER BY 1', [
+    ['eu', '4'],
+    [null, '4'],
+  ]);
+});
 
-longTest('the errors of jobs reveal no values to group 0 or to a log', async (t) => {
+test('the errors of jobs reveal no values to group 0 or to a log', { tier: 'long' }, async (t) => {
   const { cluster, zero, root, nodes } = await start(t, ['eu']);
   const marker = newMarker();
   await root.all(`${SCHEMA}; CREATE EXTENSION pg_cron; CREATE FUNCTION a.quote(v TEXT) RETURNS TEXT LANGUAGE plpgsql
@@ -248,7 +247,7 @@ longTest('the errors of jobs reveal no values to group 0 or to a log', async (t)
   nodes.forEach((node) => assert.ok(!node.log().includes(marker)));
 });
 
-longTest('a rebalance, a drain and a removal keep rows, files and exports within the tag', async (t) => {
+test('a rebalance, a drain and a removal keep rows, files and exports within the tag', { tier: 'long' }, async (t) => {
   const storage = makeTempDir();
   const { cluster, zero, root, addTagged, nodes } = await start(t, ['eu', 'us'], storage);
   const [, one] = nodes;
@@ -292,7 +291,7 @@ longTest('a rebalance, a drain and a removal keep rows, files and exports within
   assert.match(execFileSync(serverBinary, check, { env: cleanEnv(three.dir), encoding: 'utf8' }), /no problems/);
 });
 
-longTest('a node that receives a snapshot has the placements', async (t) => {
+test('a node that receives a snapshot has the placements', { tier: 'long' }, async (t) => {
   const { zero, root, cluster, addTagged } = await start(t, ['eu']);
   const marker = newMarker();
   await root.all(SCHEMA);
@@ -311,7 +310,7 @@ longTest('a node that receives a snapshot has the placements', async (t) => {
   await assertRows(wiped.root(), ids, marker);
 });
 
-longTest('lost shards are restored only within the tag, also after group 0 is rebuilt', async (t) => {
+test('lost shards are restored only within the tag, also after group 0 is rebuilt', { tier: 'long' }, async (t) => {
   const { cluster, zero, root, addTagged, nodes } = await start(t, ['eu', 'us']);
   const [, one, two] = nodes;
   const marker = newMarker();
@@ -346,7 +345,7 @@ longTest('lost shards are restored only within the tag, also after group 0 is re
   assertOnlyIn(cluster, marker, [one, three, four]);
 });
 
-longTest('a restore from a bucket needs the placement, and stages no rows in other groups', async (t) => {
+test('a restore from a bucket needs the placement, and stages no rows in other groups', { tier: 'long' }, async (t) => {
   const store = await startGcs();
   t.after(() => store.stop());
   const bucket = `CREATE STORAGE bucket TYPE gcs BUCKET '${store.bucket}'

@@ -1,12 +1,12 @@
 // Tests the statements that work in every group. Ann's shard is in group 1, and Bob's is in group 0.
 import assert from 'node:assert/strict';
 import { readdirSync } from 'node:fs';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { addGroup, type Sharded, startGroups, stopGroups } from '../lib/groups.js';
 import type { Client } from '../lib/http.js';
-import { longTest } from '../lib/long.js';
 import { eventually } from '../lib/random.js';
 import type { Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 import { PASSWORD, Wire } from '../lib/wire.js';
 
 describe('tasks across groups', { concurrency: false }, () => {
@@ -59,7 +59,7 @@ describe('tasks across groups', { concurrency: false }, () => {
     assert.equal(Number(await ann.value('SELECT count(*) FROM a.filled WHERE id = 9')), 1);
   });
 
-  longTest('a write for all users is not repeated after both groups have crashed', async () => {
+  test('a write for all users is not repeated after both groups have crashed', { tier: 'long' }, async () => {
     await create('a.resumed');
     await one.kill();
     const sent = root.sql('EXECUTE AS ALL USERS (UPDATE a.resumed SET n = n + 1 WHERE id = 1)').catch(() => undefined);
@@ -193,7 +193,7 @@ describe('tasks across groups', { concurrency: false }, () => {
     await root.ok('DROP TOPIC a.sums');
   });
 
-  longTest('a temporary table lasts as long as its connection to another group', async () => {
+  test('a temporary table lasts as long as its connection to another group', { tier: 'long' }, async () => {
     const [kept, closed] = await Promise.all([0, 1].map(() => Wire.connect(one, { user: 'ann', password: PASSWORD })));
     for (const wire of [kept, closed]) {
       await wire.rows('CREATE TEMPORARY TABLE scratch (id INT PRIMARY KEY)');
@@ -205,7 +205,9 @@ describe('tasks across groups', { concurrency: false }, () => {
     assert.deepEqual(await kept.rows('SELECT id FROM scratch'), [['1']]);
   });
 
-  longTest('a task waits for an offline group, enforces its constraint, and survives restarts', async () => {
+  test('a task waits for an offline group, enforces its constraint, and survives restarts', {
+    tier: 'long',
+  }, async () => {
     await create('a.late');
     const [two] = await addGroup(cluster);
     await two.kill();

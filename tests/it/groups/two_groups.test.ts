@@ -2,16 +2,16 @@
 // is in group 1.
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { CLOSE, Streams } from '../lib/durable.js';
 import { download, reference, uploadOk } from '../lib/files.js';
 import { type Sharded, startGroups, stopGroups, through, untilActive } from '../lib/groups.js';
 import type { Client, Reply } from '../lib/http.js';
-import { longTest } from '../lib/long.js';
 import { Agent } from '../lib/mcp.js';
 import { scrape } from '../lib/metrics.js';
 import { eventually } from '../lib/random.js';
 import { build, type Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 import { PASSWORD, query, Wire } from '../lib/wire.js';
 import { Socket } from '../lib/ws.js';
 
@@ -160,7 +160,7 @@ describe('two groups', { concurrency: false }, () => {
     assert.deepEqual(await ann.rows('SELECT id FROM a.u WHERE id < 0 ORDER BY id'), [[-2], [-1]]);
   });
 
-  longTest('an existing consumer group receives messages without group 0', async () => {
+  test('an existing consumer group receives messages without group 0', { tier: 'long' }, async () => {
     await zero.root().all('CREATE TOPIC a.t; ALTER TOPIC a.t ADD SOURCE a.parent ON INSERT');
     await one.root().ok("CONSUME FROM a.t GROUP 'g'");
     await zero.stop();
@@ -175,7 +175,7 @@ describe('two groups', { concurrency: false }, () => {
     await untilReady();
   });
 
-  longTest('a revocation warns about a group that has not confirmed it', async () => {
+  test('a revocation warns about a group that has not confirmed it', { tier: 'long' }, async () => {
     const root = zero.root();
     const bob = await zero.createUser('bob');
     await zero.createUser('eve');
@@ -197,7 +197,7 @@ describe('two groups', { concurrency: false }, () => {
     await untilReady();
   });
 
-  longTest('CLUSTER UPGRADE requires and upgrades all groups', async () => {
+  test('CLUSTER UPGRADE requires and upgrades all groups', { tier: 'long' }, async () => {
     for (const node of [zero, one]) {
       node.binary = join(build, 'tests/kalamdb-server-next');
       node.configure({ 'logging.level': 'info' });

@@ -3,13 +3,14 @@
 // erased.
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { adjustableClock } from '../lib/clock.js';
 import { assertSameData, findLeader, makeLeader, startCluster } from '../lib/cluster.js';
 import { checkData, compact, awaitJob, flush } from '../lib/cold.js';
 import { download, filesBelow, reference, storedName, uploadOk, type Reference } from '../lib/files.js';
 import type { Client } from '../lib/http.js';
 import { Agent } from '../lib/mcp.js';
+import { describe, test } from '../lib/test.js';
 import { OpenTransaction, post } from '../lib/transaction.js';
 import { eventually, seeded } from '../lib/random.js';
 import { Server } from '../lib/server.js';
@@ -155,7 +156,9 @@ describe('history', { concurrency: false }, () => {
     assert.ok(files.some(([name, text]) => name.includes('changes') && text.includes('to count')));
   });
 
-  test('current policies apply to AS OF, and a transaction is atomic across USER and SHARED tables', async () => {
+  test('current policies apply to AS OF, and a transaction is atomic across USER and SHARED tables', {
+    singleGroup: 'wide transaction',
+  }, async () => {
     await root.all(`CREATE TABLE h.members (who TEXT PRIMARY KEY);
       CREATE TABLE h.posts (id INT PRIMARY KEY, author TEXT, text TEXT, file FILE)
         WITH (HISTORY = '1 day', OWNER_COLUMN = 'author');
@@ -241,7 +244,7 @@ describe('history', { concurrency: false }, () => {
     assert.deepEqual(await lastCounts(root), [2, 0, 0]);
   });
 
-  test('a transaction that wrote before HISTORY was enabled fails at commit', async () => {
+  test('a transaction that wrote before HISTORY was enabled fails at commit', { tier: 'slow' }, async () => {
     await root.ok("CREATE TABLE h.late (id INT) WITH (TYPE = 'USER')");
     const open = await OpenTransaction.begin(bob);
     await open.all('INSERT INTO h.late VALUES (1)');

@@ -4,6 +4,8 @@
 // stopped or killed. Subscribers maintain copies of the tables, and some of them stay disconnected for a round.
 //
 // KL_IT_SCALE=700 runs the full size. KL_IT_NODES=3 runs on a cluster and sends requests to all of its nodes.
+//
+// Options: { tier: 'slow', singleGroup: 'wide transaction' }
 import assert from 'node:assert/strict';
 import http from 'node:http';
 import { after, test } from 'node:test';

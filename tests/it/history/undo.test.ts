@@ -1,6 +1,6 @@
 // Tests individual cases of UNDO and SHOW CHANGE. history/model.test.ts covers random histories.
 import assert from 'node:assert/strict';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { adjustableClock } from '../lib/clock.js';
 import { startOneOrThree } from '../lib/cluster.js';
 import { flush } from '../lib/cold.js';
@@ -11,6 +11,7 @@ import { Agent } from '../lib/mcp.js';
 import { runQuery } from '../lib/pgpair.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 import { PASSWORD, Wire } from '../lib/wire.js';
 import { Socket, type Change } from '../lib/ws.js';
 
@@ -180,7 +181,7 @@ describe('undoing one change', () => {
     copy.disconnect();
   });
 
-  test('undoes more rows than the writer thread handles in one step', async () => {
+  test('undoes more rows than the writer thread handles in one step', { tier: 'slow' }, async () => {
     const t = await table('id INT PRIMARY KEY, v TEXT UNIQUE');
     await ann.ok(`INSERT INTO ${t} SELECT i, 'v' || i FROM generate_series(1, 8000) AS g(i)`);
     const id = await change(ann, `UPDATE ${t} SET v = 'w' || id WHERE TRUE`);
@@ -270,7 +271,9 @@ describe('constraints', () => {
     assert.equal(await rows(ann, t, 'id, v, new'), '1 1 n, 2 7 n, 3 7 n, 4 7 n');
   });
 
-  test('does not restore a row from before an ALTER TABLE that converted its values', async () => {
+  test('does not restore a row from before an ALTER TABLE that converted its values', {
+    singleGroup: 'rejected statement',
+  }, async () => {
     const [t, agent] = [await table('id INT PRIMARY KEY, v INT', "TYPE = 'USER'"), await agentOf(ann)];
     await ann.ok(`INSERT INTO ${t} VALUES (1, 5), (2, 7)`);
     await write(agent, `DELETE FROM ${t} WHERE id = 1`);
@@ -309,7 +312,9 @@ describe('permissions', () => {
     assert.deepEqual(await root.rows("EXECUTE AS USER 'ann' (UNDO $1)", [id]), [[t, '{"id":1}', 'removed', null]]);
   });
 
-  test('the author or an administrator can undo a change of a SHARED table, under the current policies', async () => {
+  test('the author or an administrator can undo a change of a SHARED table, under the current policies', {
+    singleGroup: 'wide transaction',
+  }, async () => {
     const [own, t] = [await table(), await table(undefined, "TYPE = 'SHARED', HISTORY = '1 day'")];
     const rooms = await table('id INT PRIMARY KEY', "TYPE = 'SHARED'");
     await root.all(`INSERT INTO ${rooms} VALUES (1), (2), (3);
@@ -461,7 +466,7 @@ describe('the UNDO statement', () => {
     wire.close();
   });
 
-  test('does not find a change that is older than the HISTORY period', async () => {
+  test('does not find a change that is older than the HISTORY period', { singleGroup: 'clock jump' }, async () => {
     const clock = adjustableClock();
     const server = await Server.start({ env: clock.env });
     await server.root().ok("CREATE TABLE t (id INT PRIMARY KEY) WITH (TYPE = 'USER', HISTORY = '1 hour')");

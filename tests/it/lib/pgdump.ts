@@ -4,10 +4,11 @@ import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { flush } from './cold.js';
 import { type PgClient, Postgres } from './pg.js';
 import { Server, cleanEnv } from './server.js';
+import { slowIf, test } from './test.js';
 import { PASSWORD, Wire } from './wire.js';
 
 const VECTORS = `CREATE TABLE points (id INT PRIMARY KEY, a EMBEDDING(3) DEFAULT '[1,2,3]', b VECTOR);
@@ -87,7 +88,10 @@ export function testPgDump(bin: string, hasVectors: boolean): void {
   }
 
   for (const options of [[], ['-Fc', '-O'], ['--inserts', '-Ox']]) {
-    test(`pg_dump ${options.join(' ')} preserves rows, definitions and the positions of sequences`, async () => {
+    const tier = slowIf(options.length > 0);
+    test(`pg_dump ${options.join(' ')} preserves rows, definitions and the positions of sequences`, {
+      tier,
+    }, async () => {
       await clear();
       transfer(...options);
       const sequences = ['tens', 'unused', 'posts_id_seq', '"Teams_id_seq"'];
@@ -113,7 +117,7 @@ export function testPgDump(bin: string, hasVectors: boolean): void {
     }
   });
 
-  test('a table can be larger than a result, and partly archived', async () => {
+  test('a table can be larger than a result, and partly archived', { tier: 'slow' }, async () => {
     await kalam.rows('CREATE TABLE large (id INT PRIMARY KEY, body TEXT)');
     await kalam.rows('INSERT INTO large SELECT g, repeat(md5(g::text), 8) FROM generate_series(1, 3000) g');
     await flush(server.root(), 'default.large');

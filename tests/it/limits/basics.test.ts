@@ -7,11 +7,11 @@ import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import { Agent, request } from 'node:http';
 import { connect } from 'node:net';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import type { Client } from '../lib/http.js';
-import { longTest } from '../lib/long.js';
 import { assertTiming, eventually, sleep } from '../lib/random.js';
 import { isSanitized, Server, underTsan } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 
 let server: Server;
 let root: Client;
@@ -85,7 +85,10 @@ describe('size limits', { concurrency: false }, () => {
     await root.fail(';'.repeat(10) + Array.from({ length: 10_001 }, () => 'SELECT 1').join(';'));
     await alive('many statements');
   });
-  test('very deep or long expressions cause no crash, internal error or hang', { timeout: 120_000 }, async () => {
+  test('very deep or long expressions cause no crash, internal error or hang', {
+    tier: 'slow',
+    timeout: 120_000,
+  }, async () => {
     const deep: [string, string][] = [
       ['parentheses', `SELECT ${'('.repeat(50_000)}1${')'.repeat(50_000)}`],
       ['open parentheses', `SELECT ${'('.repeat(200_000)}`],
@@ -168,7 +171,7 @@ describe('size limits', { concurrency: false }, () => {
     assert.equal(await root.value(`SELECT COUNT(*) FROM l.t WHERE id IN (${list})`), '20000');
     assert.equal(await root.value(`SELECT COUNT(*) FROM l.t WHERE id NOT IN (${list})`), '30000');
   });
-  longTest('a slow statement times out without blocking other statements', { timeout: 60_000 }, async () => {
+  test('a slow statement times out without blocking other statements', { tier: 'long', timeout: 60_000 }, async () => {
     const started = Date.now();
     const slow = root.fail(
       "SELECT COUNT(*) FROM l.t a, l.t b WHERE a.v || b.v = 'x'",
@@ -212,7 +215,7 @@ describe('size limits', { concurrency: false }, () => {
       await single.stop();
     }
   });
-  test('a query that needs too much memory does not crash the server', { timeout: 60_000 }, async () => {
+  test('a query that needs too much memory does not crash the server', { tier: 'slow', timeout: 60_000 }, async () => {
     for (const sql of [
       "SELECT string_agg(repeat(v, 500), ',') FROM l.t",
       "SELECT length(string_agg(repeat('x', 10000), '')) FROM l.t",
@@ -227,7 +230,7 @@ describe('size limits', { concurrency: false }, () => {
     const long = { sql: `SELECT length('${'x'.repeat(100_000)}')` };
     assert.equal((await root.post('/v1/api/sql', long, { 'x-decoded-content-length': '5' })).status, 200);
   });
-  test('the error for an exceeded limit names that limit', { timeout: 60_000 }, async () => {
+  test('the error for an exceeded limit names that limit', { tier: 'slow', timeout: 60_000 }, async () => {
     await root.message("CREATE TABLE l.s (id INT PRIMARY KEY, v TEXT) WITH (TYPE='SHARED')");
     const limits: [sql: string, code: string, message: RegExp, params?: unknown[]][] = [
       [
@@ -291,7 +294,7 @@ describe('size limits', { concurrency: false }, () => {
     await root.fail('UPDATE l.s SET v = v || v WHERE id = 1', 'SQL_EXECUTION_ERROR', /row is too large/);
     assert.equal(await root.value('SELECT length(v) FROM l.s'), 16_000_000);
   });
-  test('one VALUES list may contain 200,000 rows', { timeout: 60_000 }, async () => {
+  test('one VALUES list may contain 200,000 rows', { tier: 'slow', timeout: 60_000 }, async () => {
     await root.message("CREATE TABLE l.one (v INT) WITH (TYPE='USER')");
     assert.equal(
       await root.message(`INSERT INTO l.one VALUES ${Array(200_000).fill('(1)').join(',')}`),
@@ -421,6 +424,7 @@ describe('size limits', { concurrency: false }, () => {
     await scarce.stop();
   });
   test('the memory of a query is bounded for every kind of allocation', {
+    tier: 'slow',
     timeout: 120_000,
     skip: underTsan && 'writes gigabytes of memory',
   }, async () => {

@@ -5,11 +5,12 @@
 // load.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { Hostile, startTarget } from '../lib/hostile.js';
 import type { Client } from '../lib/http.js';
 import { eventually, scaled, seeded } from '../lib/random.js';
 import { isSanitized, type Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 import { bind, execute, parse, PASSWORD, query, sync, Wire } from '../lib/wire.js';
 import { Socket, type Message } from '../lib/ws.js';
 
@@ -284,7 +285,7 @@ describe('the output of a PostgreSQL session', () => {
   });
 });
 
-test('deep, wide and repeated statements get a result or a clean error', async () => {
+test('deep, wide and repeated statements get a result or a clean error', { tier: 'slow' }, async () => {
   server.configure({ 'execution.statement_timeout_ms': 200 });
   await server.restart();
   // Connecting is retried, because it runs a statement that creates a token, which can exceed the short timeout.

@@ -8,11 +8,11 @@
 // Runs alone: it measures how quickly work stops.
 import assert from 'node:assert/strict';
 import { connect } from 'node:net';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import type { Client, Reply } from '../lib/http.js';
-import { longTest } from '../lib/long.js';
 import { assertTiming, eventually, pace, scaled, sleep } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { describe, slowIf, test } from '../lib/test.js';
 
 const rows = 60_000;
 let server: Server;
@@ -200,14 +200,14 @@ describe('cancellation', { concurrency: false }, () => {
   // A disconnect and a timeout cancel a statement through the same checks, so only the long run tries both for each
   // workload.
   for (const [i, [name, sql]] of workloads.entries()) {
-    const [testDisconnect, testTimeout] = i % 2 === 0 ? [test, longTest] : [longTest, test];
-    testDisconnect(`client disconnect: ${name}`, { timeout: 60_000 }, async () => {
+    const tier = slowIf(!['cross join', 'UPDATE', 'transaction'].includes(name));
+    test(`client disconnect: ${name}`, { tier: i % 2 === 0 ? tier : 'long', timeout: 60_000 }, async () => {
       const bytes = await abandon(sql, 350, name.length % 2 === 0 ? 'end' : 'reset');
       assert.equal(bytes, 0, 'the statement finished, so the workload is too small for this test');
       await waitUntilIdle(name);
       await assertNoEffect(name);
     });
-    testTimeout(`statement timeout: ${name}`, { timeout: 60_000 }, async () => {
+    test(`statement timeout: ${name}`, { tier: i % 2 === 0 ? 'long' : tier, timeout: 60_000 }, async () => {
       const begin = Date.now();
       const reply = await root.sql(`SET statement_timeout = 300; ${sql}`);
       const took = Date.now() - begin;
@@ -247,7 +247,7 @@ describe('cancellation', { concurrency: false }, () => {
     }
   });
 
-  longTest('CREATE INDEX is canceled by a disconnect or a timeout', { timeout: 120_000 }, async () => {
+  test('CREATE INDEX is canceled by a disconnect or a timeout', { tier: 'long', timeout: 120_000 }, async () => {
     for (const unique of ['', 'UNIQUE ']) {
       const bytes = await abandon(`CREATE ${unique}INDEX of_big ON c.big (v, id, n)`, 300);
       await waitUntilIdle('CREATE INDEX');
@@ -287,7 +287,10 @@ describe('cancellation', { concurrency: false }, () => {
     await assertNoEffect('30 queued requests');
   });
 
-  test('other clients are served while many clients disconnect at once', { timeout: 120_000 }, async () => {
+  test('other clients are served while many clients disconnect at once', {
+    tier: 'slow',
+    timeout: 120_000,
+  }, async () => {
     let stop = false;
     let answered = 0;
     const others = Array.from({ length: 3 }, async (_, k) => {

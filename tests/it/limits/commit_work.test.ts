@@ -1,12 +1,13 @@
 // Tests that the work caused by a commit is bounded for standing queries, conditions of topic sources, live queries and
 // STREAM tables.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import type { Client } from '../lib/http.js';
 import { scrape } from '../lib/metrics.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { Listener, untilCurrent } from '../lib/standing.js';
+import { test } from '../lib/test.js';
 import { Socket } from '../lib/ws.js';
 
 const env = { KALAMDB_FAULT: '' };
@@ -133,7 +134,9 @@ test('an INSERT that exceeds the buffer of a STREAM table is rejected before its
   await ann.fail(`INSERT INTO ring SELECT NULL::INT ${series(11)}`, undefined, /11 rows do not fit in the buffer/);
 });
 
-test('a STREAM partition that exceeds the memory of a query can be read, measured and reduced', async () => {
+test('a STREAM partition that exceeds the memory of a query can be read, measured and reduced', {
+  tier: 'slow',
+}, async () => {
   await root.ok("CREATE TABLE wide (id INT NOT NULL, v TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 600)");
   for (let id = 0; id < 140; id++) {
     await ann.ok('INSERT INTO wide VALUES ($1, $2)', [id, 'x'.repeat(500_000)]);
@@ -166,7 +169,7 @@ for (const [ns, fault] of [
   ['failure', 'standing.backlog:2'],
   ['crash', 'standing.backlog:2!'],
 ]) {
-  test(`standing queries catch up after a ${ns} between two steps`, async () => {
+  test(`standing queries catch up after a ${ns} between two steps`, { tier: 'slow' }, async () => {
     const topic = await create(ns, "'USER'", `FROM QUERY (SELECT id FROM ${ns}.t)`);
     await untilCurrent(root);
     env.KALAMDB_FAULT = fault;

@@ -5,11 +5,12 @@
 // The tests measure CPU time, which other load on the machine does not increase much.
 import assert from 'node:assert/strict';
 import { readFileSync, writeFileSync } from 'node:fs';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { expression, fillersFor, readForms, samples, samplesFor, type Form, type Sample } from '../lib/costly.js';
 import { Agent } from '../lib/mcp.js';
-import { eventually, long, seeded } from '../lib/random.js';
+import { eventually, long, quick, seeded } from '../lib/random.js';
 import { isSanitized, Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 import { bind, copyData, copyDone, execute, int16, int32, parse, PASSWORD, query, sync, Wire } from '../lib/wire.js';
 import { Socket } from '../lib/ws.js';
 
@@ -153,7 +154,7 @@ test('generated calls respect their limits', async () => {
         : [{ form, calls: () => fitting(form, product([...form.letters].map(fillersFor)), 1) }];
     });
   const random = seeded('cost');
-  const chosen = long || selection ? all : Array.from({ length: 60 }, () => random.pick(all));
+  const chosen = long || selection ? all : Array.from({ length: quick ? 20 : 60 }, () => random.pick(all));
 
   const failures: string[] = [];
   let checked = 0;
@@ -172,7 +173,7 @@ test('generated calls respect their limits', async () => {
   assert.deepEqual(failures, []);
 });
 
-describe('known expensive work', () => {
+describe('known expensive work', { tier: 'slow' }, () => {
   const calls: [sql: string, ...samples: string[]][] = [
     ['greatest(@0, @0, @0, @0, @0, @0, @0, @0) IS NULL', 'empty_strings'],
     ['to_char(now(), @0)', 'time_format'],
@@ -270,7 +271,7 @@ describe('known expensive work', () => {
   });
 });
 
-describe('routines', () => {
+describe('routines', { tier: 'slow' }, () => {
   const bodies = {
     spin: 'LOOP END LOOP',
     stubborn: 'LOOP BEGIN PERFORM 1 / (a - a); EXCEPTION WHEN OTHERS THEN CONTINUE; END; END LOOP',

@@ -1,11 +1,12 @@
 // Tests that a few users cannot take all the memory for queries or STREAM tables, or all the capacity for rerunning
 // live queries.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import type { Client } from '../lib/http.js';
 import { scrape } from '../lib/metrics.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { brief, Wire } from '../lib/wire.js';
 import { Socket } from '../lib/ws.js';
 
@@ -86,7 +87,7 @@ test('a user without memory does not end the subscriptions of others who share a
   second.drop();
 });
 
-test("the queries of one user's subscriptions have a memory limit", async () => {
+test("the queries of one user's subscriptions have a memory limit", { tier: 'slow' }, async () => {
   await root.ok("CREATE TABLE listed (id INT PRIMARY KEY) WITH (TYPE = 'USER')");
   const socket = await Socket.open(eve);
   for (let i = 0, rejected = false; !rejected; i++) {

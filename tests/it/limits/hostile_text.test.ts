@@ -1,8 +1,9 @@
 // Tests statements whose text is hard to scan, or whose expressions do far more work than their length suggests.
 import assert from 'node:assert/strict';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import type { Client } from '../lib/http.js';
 import { Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 import { Wire } from '../lib/wire.js';
 
 let server: Server, user: Client, wire: Wire;
@@ -28,7 +29,7 @@ describe('scanning', () => {
     await assertRejected(`SELECT ${tag}'${tag}${deep}--'\n, 1`, /syntax error/);
   });
 
-  test('operators after a bracket add to its depth', async () => {
+  test('operators after a bracket add to its depth', { tier: 'slow' }, async () => {
     const chain = '+1'.repeat(3900);
     for (const [open, close] of [
       ['(', ')'],

@@ -2,13 +2,13 @@
 // not affected.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { uploadOk } from '../lib/files.js';
 import { encode, op, Raw } from '../lib/frames.js';
 import type { Client } from '../lib/http.js';
-import { longTest } from '../lib/long.js';
 import { eventually } from '../lib/random.js';
 import { isSanitized, Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { announce, postWithoutReading, getWithoutReading } from '../lib/unread.js';
 import { Socket } from '../lib/ws.js';
 
@@ -64,7 +64,10 @@ test('incomplete WebSocket messages count against the memory limit', { timeout: 
   await eventually(() => ana.ok(LARGE));
 });
 
-longTest('unread downloads use bounded memory, and only slow down the next one', { timeout: 60_000 }, async () => {
+test('unread downloads use bounded memory, and only slow down the next one', {
+  tier: 'long',
+  timeout: 60_000,
+}, async () => {
   await server.root().all(`CREATE NAMESPACE files;
     CREATE TABLE files.f (id INT PRIMARY KEY, file FILE) WITH (TYPE = 'USER')`);
   await uploadOk(ana, "INSERT INTO files.f VALUES (1, FILE('a'))", { a: Buffer.alloc(12 << 20, 'x') });
@@ -79,7 +82,7 @@ longTest('unread downloads use bounded memory, and only slow down the next one',
   sockets.forEach((socket) => socket.destroy());
 });
 
-test('a text search on a long string retains little memory', async () => {
+test('a text search on a long string retains little memory', { tier: 'slow' }, async () => {
   // Each heap of the allocator keeps up to 16 MB of freed memory, and scheduling decides how many heaps the queries use.
   const used = async () => {
     const metrics = await (await fetch(`${server.url}/metrics`)).text();
@@ -118,7 +121,7 @@ test("materialized live results count against the user's memory limit", { timeou
   await socket.close();
 });
 
-test('the write timeout closes a stalled client, but not a slow one', { timeout: 60_000 }, async () => {
+test('the write timeout closes a stalled client, but not a slow one', { tier: 'slow', timeout: 60_000 }, async () => {
   const strict = await Server.start({ config: { 'performance.write_timeout': 1 } });
   try {
     const held = async () =>
@@ -142,7 +145,10 @@ test('the write timeout closes a stalled client, but not a slow one', { timeout:
 
 // Runs inserts, updates, index scans for the newest messages of a conversation, occasional large reads, and flushes.
 // The caches are small, so any continued growth is a leak.
-longTest('memory levels off under a mixed load, and metrics account for it', { timeout: 120_000 }, async () => {
+test('memory levels off under a mixed load, and metrics account for it', {
+  tier: 'long',
+  timeout: 120_000,
+}, async () => {
   const small = await Server.start({
     config: {
       'storage.durability': 'async',

@@ -1,11 +1,12 @@
 // Tests how external events affect subscriptions: tables that are altered or dropped, users who lose their permissions,
 // and administrators who inspect or kill subscriptions.
 import assert from 'node:assert/strict';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { Copy, canonical } from '../lib/copy.js';
 import type { Client } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 import { Socket, type Batch, type Change, type Message } from '../lib/ws.js';
 
 let server: Server;
@@ -86,7 +87,7 @@ describe('subscribed rows match a SELECT after ALTER TABLE', { concurrency: fals
   });
 
   for (const when of ['already exist', 'are created']) {
-    test(`100 subscriptions that ${when} all survive 30 concurrent schema changes`, async (t) => {
+    test(`100 subscriptions that ${when} all survive 30 concurrent schema changes`, { tier: 'slow' }, async (t) => {
       await root.all(
         "DROP TABLE IF EXISTS o.t; CREATE TABLE o.t (id INT PRIMARY KEY, a INT, b TEXT) WITH (TYPE = 'SHARED')",
       );
@@ -113,7 +114,7 @@ describe('subscribed rows match a SELECT after ALTER TABLE', { concurrency: fals
   }
 });
 
-test('statements succeed while their table is being altered', async () => {
+test('statements succeed while their table is being altered', { tier: 'slow' }, async () => {
   await root.all(
     "DROP TABLE IF EXISTS o.t; CREATE TABLE o.t (id INT PRIMARY KEY, a INT, b TEXT) WITH (TYPE = 'SHARED')",
   );
@@ -442,7 +443,7 @@ describe('EXECUTE AS USER', { concurrency: false }, () => {
     await conn.find((m) => m.type === 'change' && m.subscription_id === id && (m as Change).rows![0].body === body);
   };
 
-  test('a subscription receives the rows and changes of the target user', async () => {
+  test('a subscription receives the rows and changes of the target user', { singleGroup: 'routing' }, async () => {
     assert.equal((await first(conn, 'a', conversation)).type, 'subscription_ack');
     const batch = (await conn.find((m) => m.type === 'initial_data_batch' && m.subscription_id === 'a')) as Batch;
     assert.deepEqual(
@@ -464,7 +465,7 @@ describe('EXECUTE AS USER', { concurrency: false }, () => {
     const whole = (await conn.find((m) => m.type === 'initial_data_batch' && m.subscription_id === 'whole')) as Batch;
     assert.deepEqual([String(whole.rows[0].n), whole.rows[0].me], ['1', 'ann']);
   });
-  test('the subscription appears in system.live and in the audit log', async () => {
+  test('the subscription appears in system.live and in the audit log', { singleGroup: 'routing' }, async () => {
     const [row] = await root.objects("SELECT user_id, query FROM system.live WHERE subscription_id = 'a'");
     assert.deepEqual(row, { user_id: 'helper', query: conversation });
     await eventually(async () => {
@@ -475,7 +476,7 @@ describe('EXECUTE AS USER', { concurrency: false }, () => {
       assert.deepEqual(entries, [{ details: 'subscribe', ip_address: '127.0.0.1' }]);
     });
   });
-  test('the subscription survives ALTER TABLE and a password change', async () => {
+  test('the subscription survives ALTER TABLE and a password change', { singleGroup: 'routing' }, async () => {
     await root.message('ALTER TABLE o.talk ADD COLUMN seen BOOLEAN');
     await root.message("ALTER USER 'ann' SET PASSWORD 'Another-Long-8!'");
     await root.ok("EXECUTE AS USER 'ann' (INSERT INTO o.talk (id, room, body) VALUES (50, 1, 'still here'))");
@@ -501,7 +502,9 @@ describe('EXECUTE AS USER', { concurrency: false }, () => {
     await root.message("CREATE TABLE o.inner (id INT PRIMARY KEY) WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PRIVATE')");
     assert.equal((await first(conn, 'inner', "EXECUTE AS USER 'ann' (SELECT * FROM o.inner)")).code, 'UNAUTHORIZED');
   });
-  test('the subscription ends when the caller may no longer act as the target user', async () => {
+  test('the subscription ends when the caller may no longer act as the target user', {
+    singleGroup: 'routing',
+  }, async () => {
     const ended = async (socket: Socket, id: string, cause: string, code = 'UNAUTHORIZED') => {
       const from = socket.messages.length;
       await root.message(cause);

@@ -4,6 +4,8 @@
 //
 // A step is one statement or one client action. A failure prints the messages that the subscription received since its
 // rows were last correct, and the statements of that period.
+//
+// Options: { singleGroup: 'wide transaction' }
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Copy } from '../lib/copy.js';

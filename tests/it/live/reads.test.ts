@@ -1,11 +1,12 @@
 // Tests that a materialized live query is reevaluated only for commits that affect its read set.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { findLeader, startCluster } from '../lib/cluster.js';
 import { canonical, Copy } from '../lib/copy.js';
 import { Client } from '../lib/http.js';
 import { scaled, seeded, type Random } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { Socket } from '../lib/ws.js';
 
 const config = {
@@ -322,14 +323,14 @@ async function playRounds(r: Random, admin: Client, user: Client, rounds: number
   await watcher.socket.close();
 }
 
-test('every live result matches a SELECT after random commits', async () => {
+test('every live result matches a SELECT after random commits', { tier: 'slow' }, async () => {
   const r = seeded('live reads');
   for (let world = 0; world < scaled(1); world++) {
     await playRounds(r, root, amy, 40);
   }
 });
 
-test('every live result matches a SELECT on a follower that uses random access paths', async () => {
+test('every live result matches a SELECT on a follower that uses random access paths', { tier: 'slow' }, async () => {
   const r = seeded('live reads at a follower');
   const more = { 'storage.durability': 'sync', 'execution.random_ways': r.range(1, 1000) };
   const nodes = await startCluster({ config: { ...config, ...more } });

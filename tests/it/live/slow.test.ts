@@ -4,16 +4,18 @@
 // Latencies are printed for manual comparison. The asserted limits are loose enough to hold on a busy machine.
 //
 // Runs alone: it compares latencies.
+//
+// Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import type { Socket as NodeSocket } from 'node:net';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { isDeepStrictEqual } from 'node:util';
 import { Copy, canonical } from '../lib/copy.js';
 import type { Client } from '../lib/http.js';
-import { longTest } from '../lib/long.js';
 import { assertTiming, eventually, scaled } from '../lib/random.js';
 import { Server, underTsan } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { Throttle } from '../lib/throttle.js';
 import { Socket, type Change } from '../lib/ws.js';
 
@@ -208,7 +210,7 @@ test('a connection with 1,000 busy subscriptions does not delay others', { timeo
   assertTiming(loaded.latency.p99 < 10 * alone.latency.p99 + 500, 'others wait for the flooded connection');
 });
 
-longTest('stalled readers are disconnected, and their memory is released', { timeout: 120_000 }, async () => {
+test('stalled readers are disconnected, and their memory is released', { tier: 'long', timeout: 120_000 }, async () => {
   // A STREAM table evicts old rows, so any lasting memory growth is caused by the readers.
   await root.message(
     "CREATE TABLE s.n (id INT, text TEXT) WITH (TYPE = 'STREAM', TTL_SECONDS = 600, MAX_BUFFER = 100)",

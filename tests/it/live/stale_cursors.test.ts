@@ -1,16 +1,18 @@
 // Tests that a resume leads to a resync if the client's rows have changed without a new _seq: after a change of a
 // definition, and after a loss of commits.
+//
+// Options: { singleGroup: 'server internals' }
 import assert from 'node:assert/strict';
 import { cpSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { Copy, canonical } from '../lib/copy.js';
 import { addGroup, stopGroups, through } from '../lib/groups.js';
 import type { Client } from '../lib/http.js';
-import { longTest } from '../lib/long.js';
 import { shardOf, startEightShards } from '../lib/moves.js';
 import { eventually } from '../lib/random.js';
 import { makeTempDir, Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 import { OpenTransaction } from '../lib/transaction.js';
 
 /** Returns a client that has loaded the query's rows and disconnected. */
@@ -96,43 +98,42 @@ describe('definitions', { concurrency: false }, () => {
   });
 });
 
-longTest(
-  'a group invalidates the cursors that it issued before an ALTER TABLE arrived, also after a move',
-  async () => {
-    const cluster = await startEightShards({ 'cluster.replication_timeout_ms': 3000 });
-    try {
-      const [first] = cluster.groups[0];
-      const root = first.root();
-      const atFirst = await first.createUser('ann');
-      const shard = await shardOf(root, 'ann');
-      await root.all('CREATE USER TABLE t (id INT PRIMARY KEY); CREATE USER TABLE other (id INT PRIMARY KEY)');
-      const [second] = await addGroup(cluster);
-      const ann = through(second, atFirst);
-      await root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP 1`);
-      await ann.ok('INSERT INTO other VALUES (1)');
+test('a group invalidates the cursors that it issued before an ALTER TABLE arrived, also after a move', {
+  tier: 'long',
+}, async () => {
+  const cluster = await startEightShards({ 'cluster.replication_timeout_ms': 3000 });
+  try {
+    const [first] = cluster.groups[0];
+    const root = first.root();
+    const atFirst = await first.createUser('ann');
+    const shard = await shardOf(root, 'ann');
+    await root.all('CREATE USER TABLE t (id INT PRIMARY KEY); CREATE USER TABLE other (id INT PRIMARY KEY)');
+    const [second] = await addGroup(cluster);
+    const ann = through(second, atFirst);
+    await root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP 1`);
+    await ann.ok('INSERT INTO other VALUES (1)');
 
-      second.arm('groups.feed:1+');
-      await second.restart();
-      await root.ok('ALTER TABLE t ADD COLUMN n INT DEFAULT 7');
-      await eventually(() => ann.ok('INSERT INTO t (id) VALUES (1) ON CONFLICT DO NOTHING'), 30_000);
-      const [stale, other] = [await loaded(ann), await loaded(ann, 'SELECT * FROM other')];
-      assert.deepEqual(stale.snapshot().map(withoutSeq), ['{"id":1}']);
+    second.arm('groups.feed:1+');
+    await second.restart();
+    await root.ok('ALTER TABLE t ADD COLUMN n INT DEFAULT 7');
+    await eventually(() => ann.ok('INSERT INTO t (id) VALUES (1) ON CONFLICT DO NOTHING'), 30_000);
+    const [stale, other] = [await loaded(ann), await loaded(ann, 'SELECT * FROM other')];
+    assert.deepEqual(stale.snapshot().map(withoutSeq), ['{"id":1}']);
 
-      second.arm('move.verify:1+');
-      await second.restart();
-      await eventually(() => ann.ok('SELECT n FROM t'), 30_000);
-      const current = await resume(await resume(stale, 1), 0);
-      await resume(other, 0);
+    second.arm('move.verify:1+');
+    await second.restart();
+    await eventually(() => ann.ok('SELECT n FROM t'), 30_000);
+    const current = await resume(await resume(stale, 1), 0);
+    await resume(other, 0);
 
-      await eventually(() => root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP 0`), 30_000);
-      await resume(stale, 1, atFirst);
-      await resume(current, 0, atFirst);
-      await resume(other, 0, atFirst);
-    } finally {
-      await stopGroups(cluster);
-    }
-  },
-);
+    await eventually(() => root.ok(`CLUSTER MOVE SHARD ${shard} TO GROUP 0`), 30_000);
+    await resume(stale, 1, atFirst);
+    await resume(current, 0, atFirst);
+    await resume(other, 0, atFirst);
+  } finally {
+    await stopGroups(cluster);
+  }
+});
 
 describe('durability = "async"', { concurrency: false }, () => {
   let server: Server, root: Client;

@@ -1,11 +1,12 @@
 // Tests the `sync` request: when `synced` arrives, the client has received every change that was committed before the
 // request, even under load.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { canonical, Copy } from '../lib/copy.js';
 import type { Client, Row } from '../lib/http.js';
 import { scaled, sleep } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { Throttle } from '../lib/throttle.js';
 import { Socket } from '../lib/ws.js';
 
@@ -97,7 +98,11 @@ async function check(copies: Copy[], socket: Socket, pending: Map<number, () => 
   return rounds;
 }
 
-test('sync holds under load, including for readers that fall behind', { timeout: 120_000 }, async () => {
+test('sync holds under load, including for readers that fall behind', {
+  tier: 'slow',
+  singleGroup: 'server internals',
+  timeout: 120_000,
+}, async () => {
   const text = 'x'.repeat(2000);
   await root.ok(`INSERT INTO s.t SELECT i, 0, '${text}' FROM generate_series(1, 200) AS g(i)`);
   let updatesLeft = scaled(600);

@@ -1,12 +1,13 @@
 // Tests WebSocket connections: authentication methods, limits, timeouts and compression. The protocol itself is tested
 // in live/rfc6455.test.ts.
 import assert from 'node:assert/strict';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { readMessages } from '../../../scripts/messages.js';
 import { op, Raw } from '../lib/frames.js';
 import type { Client } from '../lib/http.js';
 import { eventually, sleep } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 import { Socket } from '../lib/ws.js';
 
 let server: Server;
@@ -61,7 +62,7 @@ describe('handshake', () => {
 });
 
 describe('authentication', () => {
-  test('an Authorization header gets auth_success without a message', async () => {
+  test('an Authorization header gets auth_success without a message', { singleGroup: 'exact output' }, async () => {
     const raw = await Raw.open(server.port, { Authorization: `Bearer ${user.token}` });
     const m = await raw.message(() => true);
     assert.deepEqual(m, {

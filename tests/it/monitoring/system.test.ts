@@ -3,10 +3,11 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import type { Client } from '../lib/http.js';
 import { eventually, sleep } from '../lib/random.js';
 import { Server, underTsan } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 
 // Abbreviations of column types. In the lists below, ! marks NOT NULL and * marks a primary key column.
 const types: Record<string, string> = {
@@ -233,7 +234,7 @@ describe('activity', { concurrency: false }, () => {
     assert.equal(await root.value(`SELECT status FROM system.job_nodes WHERE job_id = '${id}'`), 'completed');
   });
 
-  test('system.transactions lists running transactions', { timeout: 60_000 }, async () => {
+  test('system.transactions lists running transactions', { tier: 'slow', timeout: 60_000 }, async () => {
     assert.deepEqual(await root.rows('SELECT * FROM system.transactions'), []);
     const seen = new Map<unknown, Record<string, unknown>>();
     // Retry, because the transactions can finish unobserved if the test process stalls.

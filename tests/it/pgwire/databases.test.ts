@@ -3,10 +3,11 @@ import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { existsSync, mkdirSync, readdirSync, readFileSync, readlinkSync, statSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, before, type TestContext, test } from 'node:test';
+import { after, before, type TestContext } from 'node:test';
 import { adjustableClock } from '../lib/clock.js';
 import { eventually } from '../lib/random.js';
 import { Server, type StartOptions } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { ENDLESS, fieldsOf, PASSWORD, query, run, sync, Wire } from '../lib/wire.js';
 
 const connect = (to: Server, database: string, user = 'admin', password = PASSWORD) =>
@@ -58,7 +59,7 @@ after(async () => {
   await server.stop();
 });
 
-test('the examples of the guide print what it shows', async (t) => {
+test('the examples of the guide print what it shows', { singleGroup: 'rejected statement' }, async (t) => {
   const own = await ownServer(t);
   const guide = readFileSync(new URL('../../../docs/guides/test-databases.md', import.meta.url), 'utf8');
   const input = [...guide.matchAll(/^```sql\n([^]*?)^```/gm)].map((m) => m[1]).join('');
@@ -70,7 +71,9 @@ test('the examples of the guide print what it shows', async (t) => {
   );
 });
 
-test('invalid statements fail with the SQLSTATE of PostgreSQL, and create nothing', async () => {
+test('invalid statements fail with the SQLSTATE of PostgreSQL, and create nothing', {
+  singleGroup: 'rejected statement',
+}, async () => {
   await admin.rows('CREATE DATABASE test_errors');
   for (const [sql, state] of [
     ['CREATE DATABASE test_errors', '42P04'],
@@ -118,7 +121,9 @@ test('invalid statements fail with the SQLSTATE of PostgreSQL, and create nothin
   );
 });
 
-test('only administrators reach a test database, and only through the main server', async () => {
+test('only administrators reach a test database, and only through the main server', {
+  singleGroup: 'rejected statement',
+}, async () => {
   const name = 'test_"é\\, /../x';
   const quoted = `"${name.replace('"', '""')}"`;
   await admin.rows(
@@ -161,7 +166,9 @@ test('a login name that could name a test database does not refer to the main da
   (await connect(server, 'kalam', 'shop_test')).close();
 });
 
-test('a test database cannot reach the main database or write outside its directory', async () => {
+test('a test database cannot reach the main database or write outside its directory', {
+  singleGroup: 'rejected statement',
+}, async () => {
   await admin.rows('CREATE TABLE kept (id INT PRIMARY KEY); INSERT INTO kept VALUES (1)');
   await admin.rows('CREATE DATABASE test_apart');
   const wire = await connect(server, 'test_apart');
@@ -194,7 +201,9 @@ test('a test database cannot reach the main database or write outside its direct
   assert.equal(await admin.value('SELECT count(*) FROM kept'), '1');
 });
 
-test('a copy has the hot and archived rows of its template, and shares no files with it', async () => {
+test('a copy has the hot and archived rows of its template, and shares no files with it', {
+  singleGroup: 'rejected statement',
+}, async () => {
   await admin.rows('CREATE DATABASE test_source');
   const source = await connect(server, 'test_source');
   await source.rows('CREATE TABLE t (id SERIAL PRIMARY KEY); INSERT INTO t DEFAULT VALUES');
@@ -214,7 +223,10 @@ test('a copy has the hot and archived rows of its template, and shares no files 
   await admin.rows('DROP DATABASE test_copy');
 });
 
-test('statements can be canceled, and only FORCE drops a database that is in use', async (t) => {
+test('statements can be canceled, and only FORCE drops a database that is in use', {
+  tier: 'slow',
+  singleGroup: 'rejected statement',
+}, async (t) => {
   const own = await ownServer(t);
   const main = await connect(own, 'kalam');
   await main.rows('CREATE DATABASE test_busy');
@@ -237,7 +249,9 @@ test('statements can be canceled, and only FORCE drops a database that is in use
   other.close();
 });
 
-test('a child exits with its parent or when it is idle, and its data survives', async (t) => {
+test('a child exits with its parent or when it is idle, and its data survives', {
+  singleGroup: 'rejected statement',
+}, async (t) => {
   const clock = adjustableClock();
   const own = await ownServer(t, { env: clock.env, config: { 'postgres.max_databases': 1 } });
   const count = () => runIn(own, 'test_life', 'INSERT INTO t DEFAULT VALUES', 'SELECT count(*) FROM t');

@@ -1,11 +1,11 @@
 // Tests malicious clients of the PostgreSQL protocol. After each test, another user's connection must still work.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
-import { after, afterEach, before, test } from 'node:test';
-import { longTest } from '../lib/long.js';
+import { after, afterEach, before } from 'node:test';
 import { scrape } from '../lib/metrics.js';
 import { eventually, seeded, sleep } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import {
   Wire,
   bind,
@@ -135,7 +135,9 @@ test('a long batch of session commands does not block the event loop', async () 
   [wire, watcher, ...others].forEach((one) => one.close());
 });
 
-test('a client that sends without reading is throttled and then disconnected', async () => {
+test('a client that sends without reading is throttled and then disconnected', {
+  singleGroup: 'server internals',
+}, async () => {
   await eventually(async () => assert.equal(await connections(), 1));
   const wire = await mallory();
   const batch = Buffer.concat(Array(1000).fill(Buffer.concat([run("SELECT repeat('x', 100000)"), sync])));
@@ -148,7 +150,7 @@ test('a client that sends without reading is throttled and then disconnected', a
 });
 
 // The client must read in every second, which a loaded machine does not guarantee.
-longTest('a client that reads slowly but steadily stays connected', async () => {
+test('a client that reads slowly but steadily stays connected', { tier: 'long' }, async () => {
   const wire = await mallory();
   wire.socket.pause();
   wire.send(...Array(100).fill(run("SELECT repeat('x', 100000)")), sync);
@@ -176,7 +178,7 @@ test('wrong cancel keys are rate-limited like logins', {
   wire.close();
 });
 
-longTest('10,000 incomplete startups use little memory and time out', async () => {
+test('10,000 incomplete startups use little memory and time out', { tier: 'long' }, async () => {
   const maxFiles = Number(/^Max open files\s+(\d+)/m.exec(readFileSync('/proc/self/limits', 'utf8'))?.[1] ?? Infinity);
   const resident = () => Number(/^VmRSS:\s+(\d+)/m.exec(readFileSync(`/proc/${server.pid}/status`, 'utf8'))![1]) * 1024;
   const beginnings = [
@@ -205,7 +207,7 @@ longTest('10,000 incomplete startups use little memory and time out', async () =
   all.forEach((wire) => wire.close());
 });
 
-test('the query rate limit slows a session down with one notice and no errors', async () => {
+test('the query rate limit slows a session down with one notice and no errors', { tier: 'slow' }, async () => {
   server.configure({ 'rate_limit.max_queries_per_sec': 50 });
   await server.restart();
   neighbor = await Wire.connect(server, { user: 'alice' });

@@ -2,14 +2,14 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, before, test, type TestContext } from 'node:test';
+import { after, before, type TestContext } from 'node:test';
 import { flush } from '../lib/cold.js';
 import { SmallDisk, withoutSmallDisks } from '../lib/disks.js';
 import { masterKey } from '../lib/encryption.js';
 import { assertSeries, growthDuring, readIds, resultFiles } from '../lib/large_results.js';
-import { longTest } from '../lib/long.js';
 import { eventually, sleep } from '../lib/random.js';
 import { type Config, Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { bind, execute, parse, query, run, sync, Wire } from '../lib/wire.js';
 
 const MIB = 1 << 20;
@@ -82,7 +82,7 @@ test('every kind of read returns a result that exceeds the memory limits', async
   await server.root().fail('SELECT * FROM public.hot', undefined, /max_result_bytes|user_memory_bytes/);
 });
 
-test('a sort in a file agrees with a sort in memory', async () => {
+test('a sort in a file agrees with a sort in memory', { tier: 'slow' }, async () => {
   const order = 'ORDER BY room DESC NULLS LAST, left(body, 1)'; // has ties, which stay in the order of the table
   const expected = await wire.rows(`SELECT id, room, left(body, 32) FROM hot WHERE id > 0 ${order} LIMIT ${ROWS}`);
   assert.deepEqual(
@@ -136,7 +136,10 @@ test('a cursor scrolls through its file', async () => {
   await released(server);
 });
 
-test('a client that does not read holds no statement, and does not time out', async () => {
+test('a client that does not read holds no statement, and does not time out', {
+  tier: 'slow',
+  singleGroup: 'server internals',
+}, async () => {
   const slow = await logIn(server, 'slow');
   await slow.rows('SET statement_timeout = 1500');
   slow.socket.pause();
@@ -175,7 +178,7 @@ test('if the disk is full, only results that exceed the memory limit fail', asyn
   assertSeries((await readIds(ann, series(3))).ids, 300);
 });
 
-test('a result that fills a small disk fails alone', { skip: withoutSmallDisks() }, async (t) => {
+test('a result that fills a small disk fails alone', { tier: 'slow', skip: withoutSmallDisks() }, async (t) => {
   const disk = new SmallDisk(128);
   const config = { ...LIMITS, 'storage.write_buffer_bytes': 4 * MIB };
   const own = await Server.start({ dataDir: join(disk.path, 'data'), config });
@@ -205,7 +208,9 @@ test('a result that fills a small disk fails alone', { skip: withoutSmallDisks()
   await eventually(async () => assertSeries((await readIds(admin, series(7))).ids, 700));
 });
 
-test("an erasure ends the connections whose files may hold the user's rows, and no others", async (t) => {
+test("an erasure ends the connections whose files may hold the user's rows, and no others", {
+  singleGroup: 'server internals',
+}, async (t) => {
   const own = await start(t, {});
   await own.createUser('a_ann', 'user');
   await own.createUser('b_bob', 'user');
@@ -252,7 +257,9 @@ test("an erasure ends the connections whose files may hold the user's rows, and 
 });
 
 for (const encrypts of [false, true]) {
-  test(`an erasure releases the files, which are ${encrypts ? 'encrypted' : 'plain without a key'}`, async (t) => {
+  test(`an erasure releases the files, which are ${encrypts ? 'encrypted' : 'plain without a key'}`, {
+    singleGroup: 'server internals',
+  }, async (t) => {
     const key: Config = encrypts ? { 'encryption.master_key': masterKey('a') } : {};
     const own = await start(t, { ...key, 'user_management.deletion_grace_period_days': 0 });
     const holder = await logIn(own, 'ann');
@@ -273,7 +280,10 @@ for (const encrypts of [false, true]) {
 }
 
 for (const encrypts of [false, true]) {
-  longTest(`1 GB takes 32 MB of memory${encrypts ? ', with encryption' : ''}`, { timeout: 900_000 }, async (t) => {
+  test(`1 GB takes 32 MB of memory${encrypts ? ', with encryption' : ''}`, {
+    tier: 'long',
+    timeout: 900_000,
+  }, async (t) => {
     const rows = 250_000;
     const own = await start(t, {
       ...(encrypts && { 'encryption.master_key': masterKey('a') }),

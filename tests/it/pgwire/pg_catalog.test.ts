@@ -1,9 +1,10 @@
 // Tests pg_catalog and information_schema: compares their columns and the syntax of catalog queries with PostgreSQL,
 // and checks which rows each user can see.
 import assert from 'node:assert/strict';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { Postgres } from '../lib/pg.js';
 import { Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 import { Wire, query, run, sync } from '../lib/wire.js';
 
 const parameters = { database: 'postgres' };
@@ -106,7 +107,7 @@ describe('compared with PostgreSQL', { skip: Postgres.missing() }, () => {
   });
   after(() => postgres.stop());
 
-  test('every relation is readable and has the same columns as in PostgreSQL 15', async () => {
+  test('every relation is readable and has the same columns as in PostgreSQL 15', { tier: 'slow' }, async () => {
     const names = await column(
       admin,
       `SELECT oid::regclass FROM pg_class

@@ -1,8 +1,9 @@
 // Tests that queries of pg_catalog and the system tables work without the DuckDB library, and that their cost is
 // proportional to the number of tables.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { Wire } from '../lib/wire.js';
 
 let server: Server, wire: Wire;
@@ -72,7 +73,7 @@ const cases: [string, (string | null)[][]][] = [
     ],
   ],
 ];
-test('relations, functions and casts', async () => {
+test('relations, functions and casts', { singleGroup: 'rejected statement' }, async () => {
   for (const [sql, rows] of cases) assert.deepEqual(await wire.rows(sql), rows, sql);
 });
 

@@ -10,10 +10,11 @@
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { readFileSync } from 'node:fs';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { promisify } from 'node:util';
 import { Postgres, pgBin } from '../lib/pg.js';
 import { Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 import { PASSWORD, Wire, columnsOf, fieldsOf, query, rowOf } from '../lib/wire.js';
 
 const read = (name: string) => readFileSync(new URL(`pg_catalog/${name}.sql`, import.meta.url), 'utf8');
@@ -221,7 +222,8 @@ describe('catalog queries of tools give the same results as in PostgreSQL', { sk
       // The contents of pg_attribute.attoptions depend on the minor version of PostgreSQL.
       const ignored = ['attoptions', ...(sql.match(/^-- ignore: (.*)/m)?.[1].split(' ') ?? [])];
       const rows = sql.match(/^-- rows: (.*)/m)?.[1];
-      test(`${program}: ${name}`, async () => {
+      const singleGroup = name === 'dashboard/activity' ? 'rejected statement' : undefined;
+      test(`${program}: ${name}`, { singleGroup }, async () => {
         const got = await ours.run(sql, ignored);
         if (!/^(show |set )/im.test(sql)) {
           assert.match((await ours.run(`EXPLAIN ${sql}`, [])).rows.join('\n'), /Native select/);

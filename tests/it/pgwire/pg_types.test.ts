@@ -3,9 +3,10 @@
 // errors with their codes and positions. postgres/pg_random.test.ts makes the same comparison with random statements.
 // The tests are skipped if PostgreSQL is not installed.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { Postgres } from '../lib/pg.js';
 import { ServerPair, runQuery, type PgResult, type PgRequest, type Pair, type Value } from '../lib/pgpair.js';
+import { test } from '../lib/test.js';
 import { query, type Wire } from '../lib/wire.js';
 
 const skip = Postgres.missing();
@@ -108,7 +109,10 @@ test('every type matches PostgreSQL as parameter and result, in text and binary'
   await assertSame(pair, reqs);
 });
 
-test('arrays of every type match PostgreSQL as parameter and result, in text and binary', { skip }, async () => {
+test('arrays of every type match PostgreSQL as parameter and result, in text and binary', {
+  tier: 'slow',
+  skip,
+}, async () => {
   const pair = await servers.connect('every_array');
   const reqs: PgRequest[] = [];
   for (const [type, values] of Object.entries(samples)) {

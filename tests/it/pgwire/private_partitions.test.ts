@@ -1,7 +1,8 @@
 // Tests default_table_type, users that SET ROLE creates, and migrations of the resulting USER tables.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { Wire } from '../lib/wire.js';
 
 let server: Server;
@@ -46,7 +47,9 @@ test('SET ROLE creates a user only with the setting and CREATEROLE', async () =>
   [backend, plain, bob].forEach((wire) => wire.close());
 });
 
-test('a migration adds a unique index to all partitions, and reports updates that skip other users', async () => {
+test('a migration adds a unique index to all partitions, and reports updates that skip other users', {
+  singleGroup: 'wide transaction',
+}, async () => {
   const wire = await connect('backend', '-c kalam.create_users=on');
   await wire.rows("CREATE TABLE notes (id INT PRIMARY KEY, name TEXT); INSERT INTO notes VALUES (1, 'a')");
   await wire.rows("SET ROLE cy; INSERT INTO notes VALUES (1, 'a'); RESET ROLE");

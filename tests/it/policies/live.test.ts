@@ -1,12 +1,13 @@
 // Tests live queries on tables with policies. While memberships change, the rows that a client builds from its messages
 // must equal a SELECT by the same user, and no message may contain a row that the user cannot see.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { findLeader, startCluster } from '../lib/cluster.js';
 import { Copy, canonical, type KeyMode } from '../lib/copy.js';
 import { Client } from '../lib/http.js';
 import { eventually, scaled, seeded, type Random } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { Socket, type Change, type SubscribeOptions } from '../lib/ws.js';
 
 const names = ['alice', 'bob', 'carol'];
@@ -338,7 +339,9 @@ async function runRandom(r: Random, root: Client, readers: Client[], policy: str
   sockets.forEach((socket) => socket.drop());
 }
 
-test('subscribed rows match a SELECT under random writes, membership changes and disconnects', async () => {
+test('subscribed rows match a SELECT under random writes, membership changes and disconnects', {
+  tier: 'slow',
+}, async () => {
   const r = seeded('policies');
   for (const policy of policies) {
     await runRandom(r, server.root(), users, policy, scaled(5));
@@ -365,7 +368,7 @@ test('no event names a row that the client lacks while members join and leave', 
   assert.deepEqual([...wrong, ...copies.flatMap(({ sql, anomalies }) => anomalies.map((a) => `${sql}: ${a}`))], []);
 });
 
-test('subscribed rows match a SELECT on each node of a three-node cluster', async () => {
+test('subscribed rows match a SELECT on each node of a three-node cluster', { tier: 'slow' }, async () => {
   const nodes = await startCluster({});
   try {
     const leader = await findLeader(nodes);

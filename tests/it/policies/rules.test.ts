@@ -1,7 +1,7 @@
 // Tests that a user with full SQL access cannot bypass the rules of an application on any path that reads or writes.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { awaitJob, flush } from '../lib/cold.js';
 import { Copy } from '../lib/copy.js';
 import { CLOSE, Streams } from '../lib/durable.js';
@@ -10,6 +10,7 @@ import type { Client } from '../lib/http.js';
 import { Agent } from '../lib/mcp.js';
 import { eventually } from '../lib/random.js';
 import { cleanEnv, cliBinary, Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { Wire } from '../lib/wire.js';
 import { Socket } from '../lib/ws.js';
 import { unzip } from '../lib/zip.js';
@@ -123,7 +124,9 @@ test('a user cannot write as the assistant', async () => {
   assert.equal(await text(ann, 'SELECT id FROM app.messages'), '');
 });
 
-test('a policy for writes to a USER table reads current rows of a SHARED table', async () => {
+test('a policy for writes to a USER table reads current rows of a SHARED table', {
+  singleGroup: 'wide transaction',
+}, async () => {
   const active = 'NOT EXISTS (SELECT 1 FROM app.banned WHERE id = current_user)';
   await root.all(`CREATE USER TABLE app.posts (id INT); CREATE SHARED TABLE app.banned (id TEXT PRIMARY KEY);
     CREATE POLICY active ON app.posts AS RESTRICTIVE WITH CHECK (${active})`);
@@ -146,7 +149,7 @@ test('a policy for writes to a USER table reads current rows of a SHARED table',
   assert.equal(await text(ann, 'SELECT id FROM app.posts ORDER BY id'), '2 2 7');
 });
 
-test('a policy hides rows of a USER table from every read', async () => {
+test('a policy hides rows of a USER table from every read', { singleGroup: 'routing' }, async () => {
   await root.all(`CREATE USER TABLE app.notes (id INT PRIMARY KEY, hidden BOOLEAN, body TEXT, v EMBEDDING(2), f FILE)
       WITH (HISTORY = '1 day');
     CREATE INDEX ON app.notes USING text (body); CREATE INDEX ON app.notes USING hnsw (v vector_cosine_ops);
@@ -357,7 +360,9 @@ test('the grants of a Supabase script run, and a revocation that cannot be enfor
   }
 });
 
-test("a SECURITY DEFINER function bypasses the rules only while it runs, in the caller's partition", async () => {
+test("a SECURITY DEFINER function bypasses the rules only while it runs, in the caller's partition", {
+  singleGroup: 'wide transaction',
+}, async () => {
   const insert = "INSERT INTO app.sent (body) VALUES ('x')";
   await root.all(`CREATE SHARED TABLE app.usage (id TEXT PRIMARY KEY, n INT CHECK (n <= 3));
     CREATE USER TABLE app.sent (body TEXT NOT NULL); CREATE USER TABLE s.sent (body TEXT);
@@ -548,7 +553,7 @@ test('a stream names the policy that protects its row, and rejects user_id', asy
   assert.equal(await text(ann, 'SELECT body FROM d.replies'), 'reply');
 });
 
-test('rows that ALTER COLUMN rewrites have the cause migration', async () => {
+test('rows that ALTER COLUMN rewrites have the cause migration', { singleGroup: 'rejected statement' }, async () => {
   await root.all(`CREATE USER TABLE d.counts (id INT PRIMARY KEY, n INT); INSERT INTO d.counts VALUES (1, 1);
     CREATE TOPIC d.mirror; ALTER TOPIC d.mirror ADD SOURCE d.counts ON UPDATE WITH (causes = 'write, migration')`);
   await root.ok('ALTER TABLE d.counts ALTER COLUMN n TYPE INT USING n + 1');
@@ -614,7 +619,7 @@ test('loops, nested calls and EXECUTE have the rights of a static statement', as
   assert.equal(await text(ann, counts), '1,other,1 3,acme-bo,1 5,ann,1');
 });
 
-test('the rules survive a dump, a restore and a restart', async () => {
+test('the rules survive a dump, a restore and a restart', { singleGroup: 'earlier test' }, async () => {
   await root.ok('DROP TOPIC app.wake');
   const dump = () => kalam('dump', 'app');
   const rules = (sql: string) => sql.match(/^(CREATE POLICY|GRANT|REVOKE) .*/gm)!.sort();

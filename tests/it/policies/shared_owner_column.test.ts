@@ -2,13 +2,14 @@
 import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { join } from 'node:path';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { checkData, awaitJob, flush } from '../lib/cold.js';
 import { Copy } from '../lib/copy.js';
 import { filesBelow, uploadOk } from '../lib/files.js';
 import type { Client } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 import { unzip } from '../lib/zip.js';
 
 let server: Server;
@@ -120,7 +121,9 @@ describe("a user's rows in SHARED tables", () => {
     assert.deepEqual(stored(), ['forwarded', 'his']);
   });
 
-  test('ON_ERASE with SET NULL and KEEP works on a UUID column, despite NOT VALID constraints', async () => {
+  test('ON_ERASE with SET NULL and KEEP works on a UUID column, despite NOT VALID constraints', {
+    singleGroup: 'timing',
+  }, async () => {
     const id = randomUUID(),
       other = randomUUID();
     await server.createUser(id);
@@ -150,7 +153,7 @@ describe("a user's rows in SHARED tables", () => {
     await root.ok('DROP TABLE l.quoted');
   });
 
-  test('an erasure that fails halfway resumes after a crash', async () => {
+  test('an erasure that fails halfway resumes after a crash', { singleGroup: 'timing' }, async () => {
     const cy = await server.createUser('cy');
     await root.all(`CREATE TABLE l.half (id INT PRIMARY KEY, author TEXT,
         CONSTRAINT named CHECK (id < 300 OR author IS NOT NULL))

@@ -3,15 +3,18 @@
 // Each path has its own user for each operation, and tries the same write in app.t under one rule at a time. The rule
 // must stop the write, unless EXCEPTIONS lists the cell, in which case the write must succeed. A new path or rule is
 // therefore tested in all of its cells, and the last test fails if a statement or an MCP tool has no path.
+//
+// Options: { singleGroup: 'rejected statement' }
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { CLOSE, Streams } from '../lib/durable.js';
 import type { Client } from '../lib/http.js';
 import { MockKafka } from '../lib/kafka.js';
 import { Agent } from '../lib/mcp.js';
 import { Server } from '../lib/server.js';
+import { slowIf, test } from '../lib/test.js';
 import { OpenTransaction } from '../lib/transaction.js';
 import { soon } from '../lib/webhooks.js';
 import { copyData, copyDone, PASSWORD, Wire } from '../lib/wire.js';
@@ -362,7 +365,8 @@ async function checkColumn(name: string, rule?: Rule): Promise<void> {
 }
 
 for (const [name, rule] of Object.entries(RULES)) {
-  test(`every path obeys a ${name}`, async (t) => {
+  const tier = slowIf(['CHECK constraint', 'size quota', 'referencing row', 'foreign key constraint'].includes(name));
+  test(`every path obeys a ${name}`, { tier }, async (t) => {
     const run = (sql: string, each?: (user: string) => string) =>
       root.all([sql, ...writers.flatMap((w) => each?.(w.name) ?? [])].join(';'));
     await reset();

@@ -1,6 +1,8 @@
 // Casts strings in a column to each type, with the default executor, with DuckDB and on PostgreSQL 15. The values must
 // match, and a cast that fails on one must fail on all. The exceptions are the accepted string formats and value ranges
 // that docs/reference/differences.md lists.
+//
+// Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { asSecond } from '../lib/http.js';

@@ -7,6 +7,8 @@
 //   which p is true when it is computed as an expression.
 //
 // KL_IT_SEED repeats a run, and KL_IT_SCALE sets its length.
+//
+// Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { asSecond, type Client } from '../lib/http.js';

@@ -7,10 +7,10 @@ import { flushAll } from '../lib/cold.js';
 import { Migrations, readSchema, USERS, type Schema } from '../lib/migrations.js';
 import { Postgres } from '../lib/pg.js';
 import { runQuery, ServerPair, type Pair, type PgResult } from '../lib/pgpair.js';
-import { Random, scaled, seeded } from '../lib/random.js';
+import { quick, Random, scaled, seeded } from '../lib/random.js';
 import type { Wire } from '../lib/wire.js';
 
-const STATEMENTS_PER_SCHEMA = 100;
+const STATEMENTS_PER_SCHEMA = quick ? 35 : 100;
 const OBJECTS = `WITH n AS (SELECT oid FROM pg_namespace WHERE nspname = current_schema()),
     c AS (SELECT oid, relname, relkind FROM pg_class WHERE relnamespace IN (TABLE n))
   SELECT relkind::text AS kind, relname::text AS name FROM c WHERE relname !~ '_pkey|_seq'

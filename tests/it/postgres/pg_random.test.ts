@@ -4,6 +4,8 @@
 // docs/reference/differences.md.
 //
 // KL_IT_SEED reproduces a run, and KL_IT_SCALE sets its length. The tests are skipped if PostgreSQL is not installed.
+//
+// Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { flushAll } from '../lib/cold.js';

@@ -1,6 +1,8 @@
 // Checks for performance cliffs: typical application statements (lib/app/) may read at most 4 times as many rows as
 // PostgreSQL does, plus 1,000. Unlike timings, row counts do not depend on the machine's load. The seeds are fixed;
 // `make bench NAME=queries` uses new ones and also measures time.
+//
+// Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { Draw, withLiterals } from '../lib/app/draw.js';

@@ -1,10 +1,11 @@
 // Compares the settings TimeZone and IntervalStyle with PostgreSQL, and tests what stays in UTC.
 import assert from 'node:assert/strict';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { awaitJob, jobOf } from '../lib/cold.js';
 import { Postgres } from '../lib/pg.js';
 import { compareNative } from '../lib/pgnative.js';
 import { type Pair, same, ServerPair } from '../lib/pgpair.js';
+import { describe, test } from '../lib/test.js';
 
 const ZONES = ["'America/New_York'", "'Australia/Lord_Howe'", "'UTC'", '5.75', "'America/Santiago'"];
 
@@ -98,7 +99,7 @@ describe('time settings', { skip: Postgres.missing() }, () => {
     }
   });
 
-  test('queries follow the zone on hot and archived rows', async () => {
+  test('queries follow the zone on hot and archived rows', { tier: 'slow' }, async () => {
     const pair = await servers.connect('reads');
     await pair.ok(TABLE);
     await pair.there.rows(UNORDERED);

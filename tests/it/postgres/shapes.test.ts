@@ -1,4 +1,6 @@
 // Compares joins, set operations, WITH and large statements in the native executor with PostgreSQL.
+//
+// Options: { tier: 'slow' }
 import { compareNative } from '../lib/pgnative.js';
 
 const tables = [

@@ -1,9 +1,10 @@
 // Compares the extensions pg_trgm and unaccent with PostgreSQL, on both executors. KL_IT_SEED repeats a run.
 import assert from 'node:assert/strict';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { Postgres } from '../lib/pg.js';
 import { scaled, seeded } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 import { run, sync, Wire } from '../lib/wire.js';
 
 const parameters = { database: 'postgres' };
@@ -104,7 +105,7 @@ describe('trigrams', { skip: Postgres.missing() }, () => {
 
       if (executor !== 'auto') return;
 
-      test('every character is treated alike', async () => {
+      test('every character is treated alike', { tier: 'slow' }, async () => {
         const codes = 'generate_series(1, 131071) AS g(i) WHERE i NOT BETWEEN 55296 AND 57343';
         await compare(`SELECT i, unaccent(chr(i)) FROM ${codes} AND unaccent(chr(i)) <> chr(i) ORDER BY i`);
         await compare(`SELECT i / 64, sum(similarity('a' || chr(i), 'a' || upper(chr(i)) || ' a')::float8)

@@ -7,6 +7,7 @@ import { after, before, describe, test } from 'node:test';
 import { isDeepStrictEqual } from 'node:util';
 import { Postgres } from '../lib/pg.js';
 import { runQuery } from '../lib/pgpair.js';
+import { quick } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { Wire } from '../lib/wire.js';
 
@@ -140,7 +141,9 @@ describe('every type', { skip: Postgres.missing() }, () => {
     await Promise.all([postgres, ...servers].map((server) => server.stop()));
   });
 
-  async function compare(statements: string[]) {
+  async function compare(all: string[]) {
+    // The stride is a prime, so that the sample does not select the same statement for each type.
+    const statements = all.filter((_, i) => !quick || i % 11 === 0);
     const differences: string[] = [];
     let compared = 0;
     for (const sql of statements) {

@@ -1,4 +1,6 @@
 // Compares time zones in the native executor with PostgreSQL.
+//
+// Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { compareNative } from '../lib/pgnative.js';

@@ -1,11 +1,12 @@
 // Runs every function and operator on awkward values, natively and in DuckDB, on hot and archived rows, and requires
 // equal results. `make test-long` runs all expressions, and other runs use a sample.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { flush } from '../lib/cold.js';
-import { long } from '../lib/random.js';
+import { long, quick } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { readFunctions } from '../lib/signatures.js';
+import { test } from '../lib/test.js';
 import { Wire } from '../lib/wire.js';
 
 const TIMES = ['0001-01-01 00:00', '9999-12-31 23:59:59.999999', '1969-12-31 23:59:59.5', '2024-02-29', '1970-01-01'];
@@ -118,7 +119,7 @@ test('functions', async () => {
   const signatures = readFunctions().filter(({ name, args }) => /^[a-z]/.test(name) && args !== '');
   const invalid = [];
   assert.ok(signatures.length > 200);
-  for (const { name, args: parameters, flags } of sample(signatures, 7)) {
+  for (const { name, args: parameters, flags } of sample(signatures, quick ? 23 : 7)) {
     if (/VOLATILE|STABLE/.test(flags)) {
       continue; // two servers give different results
     }
@@ -135,7 +136,7 @@ test('functions', async () => {
   assert.deepEqual(invalid, []);
 });
 
-test('binary operators and casts', async () => {
+test('binary operators and casts', { tier: 'slow' }, async () => {
   const operators =
     `+ - * / % ^ || = <> < <= > >= ~~ !~~ ~~* !~~* ~ !~ ~* !~* -> ->> ? #> #>> @> <@ ?| ?& #- & | # << >>
     <<= >>= && @@ @? <-> <=> <#>`.split(/\s+/);
@@ -159,7 +160,7 @@ test('binary operators and casts', async () => {
   assert.ok(valid > 50, `${valid} expressions`);
 });
 
-test('other operators', async () => {
+test('other operators', { tier: 'slow' }, async () => {
   const tests = ['NULL', 'TRUE', 'FALSE', 'UNKNOWN'].flatMap((what) => [`b0 IS ${what}`, `b0 IS NOT ${what}`]);
   const numbers = [...'hilrdnx'].map((type) => operand(type, 0));
   for (const expression of [
@@ -210,7 +211,7 @@ test('sorting, grouping, joins, aggregates and windows', async () => {
   });
   let valid = 0;
   let accelerated = 0;
-  for (const query of sample(queries, 7)) {
+  for (const query of sample(queries, quick ? 23 : 7)) {
     if (!(await fails(query.replaceAll('ROWS_', rowsOf('hot', [-1]))))) {
       valid++;
       accelerated += Number(await compare(query, IDS));
@@ -219,7 +220,7 @@ test('sorting, grouping, joins, aggregates and windows', async () => {
   assert.ok(accelerated > 0.8 * valid, `${accelerated} of ${valid} queries were accelerated`);
 });
 
-test('grouping sets, bitwise aggregates and frames', async () => {
+test('grouping sets, bitwise aggregates and frames', { tier: 'slow' }, async () => {
   for (const query of [
     'SELECT k0, count(*), sum(k0) FROM ROWS_ GROUP BY GROUPING SETS (k0, k0, (), ()) ORDER BY 1, 2',
     'SELECT b0, upper(t0), grouping(b0), count(*) FROM ROWS_ GROUP BY b0, ROLLUP (upper(t0)) ORDER BY 1, 2, 4',

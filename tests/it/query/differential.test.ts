@@ -2,11 +2,12 @@
 // executor and on one that uses only DuckDB. They must agree on results, types and whether a statement fails.
 // Statements that the native executor rejects are counted and must remain rare. Set KL_IT_SEED to repeat a run.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { asSecond, runtimePrefix, type Client, type Reply } from '../lib/http.js';
 import { JoinGenerator, joinTables } from '../lib/random-joins.js';
 import { scaled, seeded, type Random } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 
 let nativeServer: Server;
 let duckServer: Server;
@@ -401,7 +402,7 @@ test('both executors return the expected results for earlier regressions', async
   }
 });
 
-test('the native executor and DuckDB agree on random statements', { timeout: 300_000 }, async () => {
+test('the native executor and DuckDB agree on random statements', { tier: 'slow', timeout: 300_000 }, async () => {
   const random = seeded('differential');
   const generator = new Generator(random);
   const total = scaled(400);
@@ -440,7 +441,7 @@ test('the native executor and DuckDB agree on random statements', { timeout: 300
   );
 });
 
-test('the native executor and DuckDB agree on joins and subqueries', { timeout: 300_000 }, async () => {
+test('the native executor and DuckDB agree on joins and subqueries', { tier: 'slow', timeout: 300_000 }, async () => {
   const random = seeded('differential joins');
   for (const sql of joinTables(random)) {
     await Promise.all([native.message(sql), duck.message(sql)]);

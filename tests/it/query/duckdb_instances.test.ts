@@ -1,8 +1,9 @@
 // Tests that each DuckDB instance spills to its own directory, and that users can share an instance.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { flush } from '../lib/cold.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 
 let server: Server;
 before(async () => {
@@ -17,7 +18,7 @@ before(async () => {
 });
 after(() => server.stop());
 
-test('two queries that spill concurrently each read back their own rows', async () => {
+test('two queries that spill concurrently each read back their own rows', { tier: 'slow' }, async () => {
   const n = 600_000;
   await server.root().ok('CREATE TABLE numbers (n INT PRIMARY KEY)');
   await server.root().ok('INSERT INTO numbers SELECT generate_series(0, 999)');

@@ -2,10 +2,11 @@
 // views, WITH, window functions and set operations. Indexed tables must return the same results as unindexed ones, and
 // must read few rows.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import type { Client } from '../lib/http.js';
 import { scaled, seeded } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 
 const random = seeded('paths of DuckDB', 1);
 const ROWS = 60;
@@ -92,7 +93,7 @@ const joined = (depth: number) =>
   `ON ${column(['x'])} = ${column(['y'])} ${random.chance(0.3) ? `AND ${comparison()}` : ''}`;
 
 // This many statements would also exhaust a DuckDB instance's memory if the state that they leave in it were unbounded.
-test('pushdown does not change the results of random joins', async () => {
+test('pushdown does not change the results of random joins', { tier: 'slow' }, async () => {
   for (let i = 0; i < scaled(60); i++) {
     await assertSameResult(`WITH shared AS (SELECT k, v FROM c) SELECT x.k, x.v, y.k, y.v, z.k, z.v
       FROM ${joined(0)} ${join()} ${relation(1)} z ON ${column()} = ${column(['z'])}

@@ -3,11 +3,12 @@
 import assert from 'node:assert/strict';
 import { readdirSync, rmSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { flush } from '../lib/cold.js';
 import type { Client } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 
 const perFile = 7000; // rows per segment file
 let server: Server;
@@ -61,7 +62,9 @@ test('cached segments are still skipped based on their statistics', async () => 
   assert.deepEqual(await plain('SELECT id FROM k.t WHERE day < 1 ORDER BY day DESC, id DESC LIMIT 1'), [[999]]);
 });
 
-test('a transaction reads unchanged rows from the cache, and sees its own writes', async () => {
+test('a transaction reads unchanged rows from the cache, and sees its own writes', {
+  singleGroup: 'server internals',
+}, async () => {
   const results = await root.all(
     'BEGIN; INSERT INTO k.other VALUES (1); SELECT count(day) FROM k.t;' +
       'UPDATE k.t SET day = 50 WHERE id = 5; SELECT max(day) FROM k.t WHERE room = 5; ROLLBACK',

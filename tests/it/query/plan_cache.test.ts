@@ -2,10 +2,11 @@
 // must not depend on the literals of earlier statements. The same statements must have the same outcome in any order,
 // whether the cache holds many plans or only one, and whether rows are inserted together or one at a time.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import type { Client, Reply } from '../lib/http.js';
 import { scaled, seeded } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 
 let many: Server;
 let one: Server;
@@ -102,7 +103,7 @@ const outcome = (r: Reply): string =>
     ? `error ${r.error!.code}`
     : JSON.stringify([r.results[0].schema?.map((c) => c.data_type), r.results[0].rows, r.results[0].message]);
 
-test('results do not depend on statement order or plan cache size', { timeout: 240_000 }, async () => {
+test('results do not depend on statement order or plan cache size', { tier: 'slow', timeout: 240_000 }, async () => {
   const random = seeded('shapes');
   const statements = Array.from({ length: scaled(600) }, () =>
     random.pick(templates).replace(/\?/g, () => random.pick(literals)),

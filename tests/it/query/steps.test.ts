@@ -2,11 +2,12 @@
 // fallback to DuckDB when a query exceeds its work budget, and that all tables are read from one snapshot.
 // postgres/access_paths.test.ts compares their results with PostgreSQL's.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import type { Client } from '../lib/http.js';
 import { scrape } from '../lib/metrics.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { PASSWORD, Wire } from '../lib/wire.js';
 
 let server: Server;
@@ -147,7 +148,7 @@ test('a long join is canceled by the statement timeout', async () => {
   assert.match(JSON.stringify(reply), /timeout|timed out/i);
 });
 
-test('all tables are read from one snapshot', async () => {
+test('all tables are read from one snapshot', { singleGroup: 'routing' }, async () => {
   await db.all(`
     CREATE TABLE here (id BIGINT PRIMARY KEY, n BIGINT) WITH (TYPE = 'USER');
     CREATE TABLE there (id BIGINT PRIMARY KEY, n BIGINT) WITH (TYPE = 'SHARED');
@@ -171,7 +172,7 @@ test('all tables are read from one snapshot', async () => {
   await mover;
 });
 
-test('the read set of a transaction includes every table of a join', async () => {
+test('the read set of a transaction includes every table of a join', { singleGroup: 'routing' }, async () => {
   const first = await db.post('/v1/api/sql', {
     keep_transaction: true,
     sql: `BEGIN;

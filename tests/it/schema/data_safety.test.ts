@@ -4,10 +4,11 @@ import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { Copy } from '../lib/copy.js';
 import type { Client } from '../lib/http.js';
 import { cleanEnv, cliBinary, makeStorageDir, Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 import { Wire, copyData, copyDone, run, sync } from '../lib/wire.js';
 import { Socket, type Change } from '../lib/ws.js';
 
@@ -29,7 +30,7 @@ async function errorOf(...statements: string[]): Promise<string | undefined> {
   return messages.find((m) => m.startsWith('E '))?.slice(2);
 }
 
-describe('migrations of a USER table', () => {
+describe('migrations of a USER table', { singleGroup: 'wide transaction' }, () => {
   const add = 'ALTER TABLE t ADD COLUMN b INT';
   const drop = 'ALTER TABLE t DROP COLUMN a';
   before(async () => {
@@ -176,7 +177,7 @@ describe('migrations of a USER table', () => {
   });
 });
 
-test('now() is the start time of the transaction', async () => {
+test('now() is the start time of the transaction', { singleGroup: 'earlier test' }, async () => {
   await root.ok('CREATE TABLE times (id INT PRIMARY KEY, at TIMESTAMPTZ DEFAULT now())');
   const writes = `INSERT INTO times (id) VALUES (1); INSERT INTO times VALUES (2, current_timestamp);
     INSERT INTO times VALUES (3, transaction_timestamp())`;
@@ -205,7 +206,7 @@ test('now() is the start time of the transaction', async () => {
   assert.equal(await wire.value('SELECT statement_timestamp() = now()'), 't');
 });
 
-test('a read-only transaction stays read-only after its first query', async () => {
+test('a read-only transaction stays read-only after its first query', { singleGroup: 'earlier test' }, async () => {
   for (const statement of [
     'SET TRANSACTION READ WRITE',
     'BEGIN READ WRITE',
@@ -373,7 +374,7 @@ describe('live queries', () => {
   });
 });
 
-test('a transaction fails if a value is too long for its new index', async () => {
+test('a transaction fails if a value is too long for its new index', { singleGroup: 'wide transaction' }, async () => {
   await root.ok('CREATE USER TABLE pages (body TEXT)');
   const [index, insert] = ['CREATE INDEX by_body ON pages (body)', "INSERT INTO pages VALUES (repeat('x', 9000))"];
   await root.fail(`BEGIN; ${index}; ${insert}; COMMIT`, undefined, /by_body/);

@@ -1,7 +1,8 @@
 // Tests DDL inside transactions: a migration is atomic, and no other transaction sees part of it.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import type { Client } from '../lib/http.js';
+import { test } from '../lib/test.js';
 import { OpenTransaction, post } from '../lib/transaction.js';
 import { eventually, seeded } from '../lib/random.js';
 import { Server } from '../lib/server.js';
@@ -71,7 +72,9 @@ test('after a restart and a transaction that only alters a table, a new table st
   await root.all('DROP TABLE app.first; DROP TABLE app.second');
 });
 
-test('a transaction over several requests sees its own DDL, and other transactions do not', async () => {
+test('a transaction over several requests sees its own DDL, and other transactions do not', {
+  singleGroup: 'wide transaction',
+}, async () => {
   const open = await OpenTransaction.begin(
     root,
     "BEGIN; CREATE TABLE app.notes (id INT PRIMARY KEY, body TEXT) WITH (TYPE = 'USER')",

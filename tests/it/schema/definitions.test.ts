@@ -1,12 +1,14 @@
 // Compares changes of keys, names and triggers, and the clauses that have no effect, with PostgreSQL.
+//
+// Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
-import { test } from 'node:test';
 import { checkData, flushAll } from '../lib/cold.js';
 import { Copy } from '../lib/copy.js';
 import { Postgres } from '../lib/pg.js';
 import { ServerPair } from '../lib/pgpair.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 
 test('schema changes have the same results as in PostgreSQL', { skip: Postgres.missing() }, async (t) => {
   const servers = await ServerPair.start();
@@ -37,7 +39,9 @@ test('schema changes have the same results as in PostgreSQL', { skip: Postgres.m
   assert.match(checkData(servers.server.dataDir), /no problems found$/);
 });
 
-test("a type change and REINDEX rebuild the keys in every user's partition", async (t) => {
+test("a type change and REINDEX rebuild the keys in every user's partition", {
+  singleGroup: 'rejected statement',
+}, async (t) => {
   const server = await Server.start();
   t.after(() => server.stop());
   const root = server.root();

@@ -1,10 +1,11 @@
 // Tests foreign keys against PostgreSQL, under concurrency, and with the other features that add or remove rows. The
 // behavior of each kind of key is tested in tests/sql/foreign_keys.slt.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { assertSameData, startCluster } from '../lib/cluster.js';
 import { awaitJob, flushAll, jobOf } from '../lib/cold.js';
 import type { Client, Reply } from '../lib/http.js';
+import { test } from '../lib/test.js';
 import { OpenTransaction } from '../lib/transaction.js';
 import { Postgres } from '../lib/pg.js';
 import { eventually, scaled, seeded, type Random } from '../lib/random.js';
@@ -58,7 +59,10 @@ function randomWrite(r: Random, ns: string): string {
   ]);
 }
 
-test('random writes give the same errors and rows as in PostgreSQL', { skip: Postgres.missing() }, async () => {
+test('random writes give the same errors and rows as in PostgreSQL', {
+  tier: 'slow',
+  skip: Postgres.missing(),
+}, async () => {
   const r = seeded('foreign keys', 1);
   const postgres = await Postgres.start();
   const pg = await postgres.connect();
@@ -264,7 +268,7 @@ test('a restore recovers foreign keys, runs no referential actions and creates n
   assert.equal(await count('bk.c', ann), 0);
 });
 
-test('foreign keys and their actions are replicated to every node of a cluster', async () => {
+test('foreign keys and their actions are replicated to every node of a cluster', { tier: 'slow' }, async () => {
   const nodes = await startCluster();
   const [a, b, c] = nodes.map((n) => n.root());
   await eventually(() => a.all('CREATE TABLE IF NOT EXISTS p (id INT PRIMARY KEY)'), 30_000);

@@ -1,10 +1,11 @@
 // Tests CREATE INDEX during concurrent writes. A finished index must match the table, and a unique index must contain
 // no duplicates. A build that fails, or whose table is dropped, must leave nothing behind.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import type { Client } from '../lib/http.js';
 import { eventually, pace, scaled, seeded, sleep } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { slowIf, test } from '../lib/test.js';
 
 const random = seeded('index build');
 const rows = scaled(8_000);
@@ -53,7 +54,10 @@ async function checkIndex(table: string, index: string, column: string, client =
 }
 
 for (const type of ['USER', 'SHARED']) {
-  test(`${type}: indexes built during writes by 16 clients match the table`, { timeout: 180_000 }, async () => {
+  test(`${type}: indexes built during writes by 16 clients match the table`, {
+    tier: slowIf(type === 'SHARED'),
+    timeout: 180_000,
+  }, async () => {
     const table = `b.busy_${type.toLowerCase()}`;
     await root.message(`CREATE TABLE ${table} (id BIGINT PRIMARY KEY, u BIGINT, k TEXT) WITH (TYPE='${type}')`);
     await fill(table, rows);
@@ -156,7 +160,9 @@ test('a unique index build that finds duplicates leaves no index behind', async 
   await checkIndex('b.dup', 'dup_u', 'u');
 });
 
-test('a column keeps its type, and an index is never lost, while builds cannot finish', async (t) => {
+test('a column keeps its type, and an index is never lost, while builds cannot finish', {
+  singleGroup: 'rejected statement',
+}, async (t) => {
   const stalled = await Server.start({ env: { KALAMDB_FAULT: 'index.fill:1+' } });
   t.after(() => stalled.stop());
   const admin = stalled.root();
@@ -179,7 +185,10 @@ test('a column keeps its type, and an index is never lost, while builds cannot f
   assert.deepEqual(states.map(String), ['by_k,building', 'by_n,ready', 'by_s,ready']);
 });
 
-test('an index build handles concurrent ALTER, DROP and client disconnect', { timeout: 180_000 }, async () => {
+test('an index build handles concurrent ALTER, DROP and client disconnect', {
+  tier: 'slow',
+  timeout: 180_000,
+}, async () => {
   const users = await Promise.all(['p1', 'p2', 'p3'].map((u) => server.createUser(u, 'service')));
   let column = 0;
   for (let round = 0; round < scaled(3); round++) {
@@ -271,7 +280,10 @@ test('an index build handles concurrent ALTER, DROP and client disconnect', { ti
     }
   }
 });
-test('joins and transactions are correct while their index is created and dropped', { timeout: 60_000 }, async () => {
+test('joins and transactions are correct while their index is created and dropped', {
+  tier: 'slow',
+  timeout: 60_000,
+}, async () => {
   await root.message("CREATE TABLE b.going (id INT PRIMARY KEY, v INT, k TEXT) WITH (TYPE = 'SHARED')");
   await fill('b.going', 100);
   let done = false;

@@ -1,12 +1,14 @@
 // Tests index builds that sort their entries and ingest them as files (ADR 108).
+//
+// Options: { singleGroup: 'timing' }
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
-import { describe, test, type TestContext } from 'node:test';
+import type { TestContext } from 'node:test';
 import { awaitJob, checkData, flush, jobOf } from '../lib/cold.js';
 import { filesBelow, filesWith, masterKey } from '../lib/encryption.js';
-import { longTest } from '../lib/long.js';
 import { eventually, scaled, seeded } from '../lib/random.js';
 import { type Config, Server } from '../lib/server.js';
+import { describe, slowIf, test } from '../lib/test.js';
 
 const ROWS = 12_000; // half of them are archived, and either half is enough for a sorted run
 const CANARY = 'qzvxjcanary';
@@ -71,7 +73,9 @@ async function start(t: TestContext, type: string, config: Config = {}) {
 
 describe('a sorted index build', { concurrency: true, timeout: 180_000 }, () => {
   for (const type of ['USER', 'SHARED']) {
-    test(`matches a ${type} table that is being changed and flushed`, async (t) => {
+    test(`matches a ${type} table that is being changed and flushed`, {
+      tier: slowIf(type === 'SHARED'),
+    }, async (t) => {
       const { root, staged, duringWrites, assertMatches, assertIntact } = await start(t, type);
       for (let round = 0; round < scaled(1); round++) {
         await root.all('DROP INDEX IF EXISTS by_k; DROP INDEX IF EXISTS by_u');
@@ -102,7 +106,8 @@ describe('a sorted index build', { concurrency: true, timeout: 180_000 }, () => 
 
   // The second run has the archived rows. Without "!", the ingestion fails, and the commit replays its operations.
   for (const fault of ['bulk.take:1!', 'bulk.take:1+', 'bulk.end:2!', 'walk.commit:2!']) {
-    (fault === 'bulk.take:1!' ? test : longTest)(`survives the fault ${fault}`, async (t: TestContext) => {
+    const tier = fault === 'bulk.take:1!' ? 'slow' : 'long';
+    test(`survives the fault ${fault}`, { tier }, async (t: TestContext) => {
       const { root, restart, duringWrites, assertMatches, assertIntact } = await start(t, 'SHARED');
       await restart(fault);
       const create = root.sql('CREATE UNIQUE INDEX by_u ON t (u)').catch(() => undefined);
@@ -115,7 +120,7 @@ describe('a sorted index build', { concurrency: true, timeout: 180_000 }, () => 
     });
   }
 
-  test('encrypts its temporary files', async (t) => {
+  test('encrypts its temporary files', { tier: 'slow' }, async (t) => {
     const config = { 'encryption.master_key': masterKey('a') };
     const { server, root, staged, restart, assertMatches } = await start(t, 'SHARED', config);
     await restart('walk.commit:1!');
@@ -127,7 +132,7 @@ describe('a sorted index build', { concurrency: true, timeout: 180_000 }, () => 
     await assertMatches('k');
   });
 
-  test('leaves nothing of a user who is erased meanwhile', async (t) => {
+  test('leaves nothing of a user who is erased meanwhile', { tier: 'slow' }, async (t) => {
     const { server, root, restart } = await start(t, 'USER');
     await root.ok('CREATE USER ann');
     await root.ok(`EXECUTE AS USER 'ann' (${insert(1, ROWS).replace(CANARY, 'erasedcanary')})`);
@@ -144,7 +149,9 @@ describe('a sorted index build', { concurrency: true, timeout: 180_000 }, () => 
     assert.deepEqual(filesWith(server.dataDir, 'erasedcanary'), []);
   });
 
-  longTest('needs several runs for one partition, and falls back during large transactions', async (t) => {
+  test('needs several runs for one partition, and falls back during large transactions', {
+    tier: 'long',
+  }, async (t) => {
     const { root, duringWrites, assertMatches, assertIntact } = await start(t, 'SHARED');
     await root.ok(insert(ROWS + 1, 8 * ROWS));
     await flush(root, 'public.t');

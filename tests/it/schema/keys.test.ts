@@ -1,12 +1,13 @@
 // Tests primary keys of every supported type: uniqueness, lookups, updates, restarts, and the client-side copies that
 // live queries maintain.
 import assert from 'node:assert/strict';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { Copy, canonical } from '../lib/copy.js';
 import { uploadOk } from '../lib/files.js';
 import type { Client } from '../lib/http.js';
 import { eventually, seeded } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 
 let server: Server;
 let root: Client;
@@ -262,7 +263,7 @@ describe('primary keys', { concurrency: false }, () => {
 });
 
 describe('updates of primary keys', () => {
-  test('ALTER TABLE does not convert the key of encrypted values', async () => {
+  test('ALTER TABLE does not convert the key of encrypted values', { singleGroup: 'rejected statement' }, async () => {
     await root.all('CREATE NAMESPACE sealed; CREATE USER TABLE sealed.t (id INT PRIMARY KEY, body ENCRYPTED)');
     await root.fail('ALTER TABLE sealed.t ALTER id TYPE BIGINT USING id + 100', undefined, /"body" are encrypted/);
     await root.ok('ALTER TABLE sealed.t ALTER id TYPE BIGINT');

@@ -1,11 +1,12 @@
 // Tests sequences, primary keys and temporary tables in situations that a single request cannot cover: concurrent
 // clients, crashes and backups. The statements themselves are tested in tests/sql/migrations.slt and sequences.slt.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { findLeader, startCluster } from '../lib/cluster.js';
 import { checkData, awaitJob, jobOf } from '../lib/cold.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { Wire } from '../lib/wire.js';
 
 let server: Server;
@@ -57,7 +58,7 @@ test('a sequence is restored from a backup, and erased with its user', async () 
   assert.equal(await ann.value(insert), 1);
 });
 
-test('a new leader continues a sequence', async (t) => {
+test('a new leader continues a sequence', { tier: 'slow' }, async (t) => {
   const nodes = await startCluster(),
     insert = 'INSERT INTO c.t DEFAULT VALUES RETURNING id';
   t.after(() => Promise.all(nodes.map((node) => node.kill())));
@@ -70,7 +71,9 @@ test('a new leader continues a sequence', async (t) => {
   assert.deepEqual(await eventually(() => next.root().rows(`${insert}, n`)), [[2, 71]]);
 });
 
-test('ADD PRIMARY KEY and LOCK conflict with concurrent writes after their locks have expired', async () => {
+test('ADD PRIMARY KEY and LOCK conflict with concurrent writes after their locks have expired', {
+  singleGroup: 'rejected statement',
+}, async () => {
   const a = await connect(),
     bob = await server.createUser('bob');
   await a.rows('CREATE USER TABLE keyed (id INT); CREATE TABLE locked (id INT)');

@@ -1,13 +1,14 @@
 // Tests DO, functions and triggers against PostgreSQL, and together with partitions and backups.
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { awaitJob, jobOf } from '../lib/cold.js';
 import type { Client } from '../lib/http.js';
 import { Agent } from '../lib/mcp.js';
 import { Postgres } from '../lib/pg.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { assertUnreadCount, unreadSchema } from '../lib/trigger_guide.js';
 import {
   ENDLESS,
@@ -430,7 +431,9 @@ test("the guide's unread count is live, stays in its partition, and survives a r
   assert.deepEqual(await Promise.all([cat, dan].map(unread)), [[[3]], [[24]]]);
 });
 
-test('AFTER triggers span shards, notify, and reject what they cannot do', async () => {
+test('AFTER triggers span shards, notify, and reject what they cannot do', {
+  singleGroup: 'wide transaction',
+}, async () => {
   await defineFunction('fire', "INSERT INTO fired VALUES (1); NOTIFY done; PERFORM pg_notify('done', TG_OP)");
   await root.all(`CREATE USER TABLE owner (id INT PRIMARY KEY); CREATE SHARED TABLE fired (n INT);
     CREATE USER TABLE source (id INT REFERENCES owner ON DELETE CASCADE); INSERT INTO owner VALUES (1), (2);

@@ -1,10 +1,11 @@
 // Tests CREATE, ALTER and DROP SEQUENCE, and that the position of a sequence survives crashes, backups and dumps.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { awaitJob, jobOf } from '../lib/cold.js';
 import { testLikePostgres } from '../lib/converse.js';
 import { Server, cleanEnv, cliBinary, makeTempDir } from '../lib/server.js';
+import { test } from '../lib/test.js';
 
 let server: Server;
 before(async () => {
@@ -112,7 +113,9 @@ testLikePostgres(() => server, {
   ],
 });
 
-test('each user has a counter for USER tables, and all counters survive a crash, a restore and a dump', async () => {
+test('each user has a counter for USER tables, and all counters survive a crash, a restore and a dump', {
+  singleGroup: 'wide transaction',
+}, async () => {
   const [ann, bob] = await Promise.all([server.createUser('ann'), server.createUser('bob')]);
   await server.root().all(`CREATE NAMESPACE app; CREATE SEQUENCE app.own; CREATE SEQUENCE app.common START 100;
     CREATE USER TABLE app.notes (id INT DEFAULT nextval('app.own')); ALTER SEQUENCE app.own OWNED BY app.notes.id;
@@ -170,7 +173,9 @@ test('each user has a counter for USER tables, and all counters survive a crash,
   await other.stop();
 });
 
-test('values in committed rows are not reissued if the request then fails and the server crashes', async () => {
+test('values in committed rows are not reissued if the request then fails and the server crashes', {
+  singleGroup: 'wide transaction',
+}, async () => {
   await server.root().all('CREATE NAMESPACE kept; CREATE USER TABLE kept.own (id INT); CREATE TABLE kept.t (id INT)');
   const writes = [
     'INSERT INTO kept.t SELECT # FROM generate_series(1, 2)',

@@ -1,13 +1,14 @@
 // Checks that a GIN index never changes a query's result. Under random writes, transactions, flushes, restarts and
 // crashes, each search is compared with a scan. Also tests builds, erasure and encryption. KL_IT_SEED repeats a run.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { compact, flush } from '../lib/cold.js';
 import { masterKey } from '../lib/encryption.js';
 import { filesWith } from '../lib/files.js';
 import type { Client } from '../lib/http.js';
 import { eventually, type Random, scaled, seeded } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { OpenTransaction } from '../lib/transaction.js';
 import { run, sync, Wire } from '../lib/wire.js';
 
@@ -147,7 +148,7 @@ async function write(r: Random, table: string, client: Client | OpenTransaction)
   assert.deepEqual(changed.flat().sort(), expected.flat().sort(), `${change} ${where} with ${params}`);
 }
 
-test('searches with an index return the same rows as a scan', async () => {
+test('searches with an index return the same rows as a scan', { tier: 'slow' }, async () => {
   const r = seeded('GIN index');
   const [root, ann] = [server.root(), await server.createUser('ann')];
   await root.all(`CREATE USER TABLE own (${COLUMNS}); CREATE SHARED TABLE common (${COLUMNS});

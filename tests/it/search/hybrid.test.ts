@@ -1,10 +1,11 @@
 // Tests that HYBRID with a text index and a vector index finds the same rows as a scan while reading far fewer rows.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { flush } from '../lib/cold.js';
 import type { Client } from '../lib/http.js';
 import { eventually, seeded } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 
 const random = seeded('hybrid');
 const [dim, n] = [8, 9_000];
@@ -66,7 +67,7 @@ test('an indexed HYBRID search returns the top rows of a scan and reads few othe
   assert.ok((await agreement('WHERE id < 20')) === 1, 'a selective filter gives exact results');
 });
 
-test('HYBRID runs natively, and uses the indexes in a subquery', async () => {
+test('HYBRID runs natively, and uses the indexes in a subquery', { singleGroup: 'exact output' }, async () => {
   for (const sql of [search('quick'), `SELECT sum(id) FROM (${search('quick', 'WHERE kind >= 0')}) best`]) {
     const plan = (await root.rows(`EXPLAIN ANALYZE ${sql}`, ['rare', vector()])).join('\n');
     assert.match(plan, /^Native/m);
@@ -90,7 +91,7 @@ test('HYBRID works with window functions, large limits and volatile filters', as
   assert.equal((await root.rows(search('quick', 'WHERE random() >= 0'), ['rare', vector()])).length, 10);
 });
 
-test('HYBRID works on archived rows and after a restart', async () => {
+test('HYBRID works on archived rows and after a restart', { tier: 'slow' }, async () => {
   await flush(root, 'h.quick');
   assert.ok((await agreement()) >= 0.95);
   await server.restart();

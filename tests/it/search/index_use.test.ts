@@ -1,10 +1,11 @@
 // Checks that statements use the indexes that apply to them, with cached plans and in transactions, and that
 // EXPLAIN ANALYZE reports what ran. Results are compared with those of scans.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { flush } from '../lib/cold.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { slowIf, test } from '../lib/test.js';
 import { Wire } from '../lib/wire.js';
 
 const ROWS = 4500;
@@ -112,7 +113,11 @@ test('a transaction in one request finds its own rows', async () => {
 
 for (const tier of ['hot', 'archived']) {
   for (const level of ['READ COMMITTED', 'REPEATABLE READ']) {
-    test(`searches see the changes of their transaction: ${tier} rows, ${level}`, async (t) => {
+    const singleGroup = tier === 'hot' && level === 'REPEATABLE READ' ? 'exact output' : undefined;
+    test(`searches see the changes of their transaction: ${tier} rows, ${level}`, {
+      tier: slowIf(tier === 'archived'),
+      singleGroup,
+    }, async (t) => {
       t.after(() => admin.rows('ROLLBACK'));
       if (tier === 'archived') await flush(server.root(), 'x.t');
       for (const sql of [

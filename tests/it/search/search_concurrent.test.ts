@@ -2,6 +2,8 @@
 // the test flushes and compacts tables, recreates indexes, changes columns and kills the server. A writer must
 // immediately find its rows by word and by vector, and must never find rows that were deleted or rolled back.
 // KL_IT_SEED repeats the random choices, but not their interleaving.
+//
+// Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { compact, flush } from '../lib/cold.js';

@@ -2,11 +2,12 @@
 // restarts and crashes, each result is compared with that of a scan. Also checks that rows are indexed automatically,
 // and separately for each user. KL_IT_SEED repeats a run.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { compact, flush } from '../lib/cold.js';
 import type { Client } from '../lib/http.js';
 import { eventually, scaled, seeded, type Random } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 
 let server: Server;
 before(async () => {
@@ -169,7 +170,7 @@ test('rows that were archived before the index was created are indexed', async (
   assert.deepEqual(await root.rows(`SELECT id FROM x.archived WHERE body @@ 'rare'`), [[500], [1000], [1500], [2000]]);
 });
 
-test('an index is rebuilt when most of its rows have been deleted', async () => {
+test('an index is rebuilt when most of its rows have been deleted', { tier: 'slow' }, async () => {
   const root = server.root();
   await root.all(`CREATE TABLE x.old (id INT PRIMARY KEY, body TEXT) WITH (TYPE = 'USER');
     CREATE INDEX ON x.old USING text (body);
@@ -221,7 +222,10 @@ test('the index is used for a concatenation of indexed columns', async () => {
   }
 });
 
-test('a prefix that matches many words needs memory per row, not per word', async () => {
+test('a prefix that matches many words needs memory per row, not per word', {
+  tier: 'slow',
+  singleGroup: 'exact output',
+}, async () => {
   const small = await Server.start({ config: { 'limits.user_memory_bytes': 4 << 20 } });
   try {
     const root = small.root();

@@ -1,11 +1,12 @@
 // Tests text search. Random strings and queries must give the same results as in PostgreSQL 15 on both executors. Also
 // covers live queries with @@, and the timeout of an expensive search.
 import assert from 'node:assert/strict';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import type { Client } from '../lib/http.js';
 import { Postgres, type PgClient } from '../lib/pg.js';
 import { scaled, seeded, type Random } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 import { Socket } from '../lib/ws.js';
 
 const words = `invoice invoices invoiced draft the of a sending sent sends universal universities running ran happily
@@ -148,7 +149,7 @@ describe('text search in live queries and under a timeout', () => {
     await socket.close();
   });
 
-  test('a search through long strings is canceled by the statement timeout', async () => {
+  test('a search through long strings is canceled by the statement timeout', { tier: 'slow' }, async () => {
     await root.ok(`INSERT INTO s.m SELECT i, repeat('lorem ipsum dolor ', 20000) FROM generate_series(10, 200) s(i)`);
     const search = `SELECT count(*) FROM s.m WHERE body @@ '"ipsum lorem"'`;
     const reply = await root.sql(`SET statement_timeout = '50ms'; ${search}`);

@@ -6,11 +6,12 @@
 import assert from 'node:assert/strict';
 import { existsSync, readFileSync, readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { checkData, compact, flush } from '../lib/cold.js';
 import type { Client } from '../lib/http.js';
 import { assertTiming, eventually, scaled, seeded } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 
 const random = seeded('vector index');
 const [dim, n, k] = [24, 5_000, 10];
@@ -156,7 +157,7 @@ test('an index over many rows is used, and reflects each change immediately', as
 });
 
 // Equal embeddings are common, because short strings such as "ok" and "thanks" repeat.
-test('rows with equal embeddings do not hide other rows', async () => {
+test('rows with equal embeddings do not hide other rows', { tier: 'slow' }, async () => {
   const root = server.root();
   await root.ok(`CREATE TABLE v.same (id BIGINT PRIMARY KEY, kind INT, e EMBEDDING(${dim})) WITH (TYPE = 'SHARED')`);
   const spread = () => Array.from({ length: dim }, () => Math.fround(random.next() + random.next() - 1));
@@ -176,7 +177,7 @@ test('rows with equal embeddings do not hide other rows', async () => {
   await eventually(async () => assert.equal(files().length, others));
 });
 
-test('the index catches up with many new rows, and finds archived rows', async () => {
+test('the index catches up with many new rows, and finds archived rows', { tier: 'slow' }, async () => {
   await shared.insert(1_500);
   await shared.assertRecall();
   await shared.untilIndexed();
@@ -202,7 +203,7 @@ test('a search with a slow filter does not block index maintenance', async () =>
   assert.notEqual((await slow).status, 200);
 });
 
-test('deleted rows are skipped once, not by every search', async () => {
+test('deleted rows are skipped once, not by every search', { tier: 'slow' }, async () => {
   const root = server.root();
   const plan = async () =>
     (await root.rows(`EXPLAIN ANALYZE SELECT id FROM v.shared ORDER BY e <=> '[${vector()}]' LIMIT ${k}`)).join('\n');
@@ -216,7 +217,7 @@ test('deleted rows are skipped once, not by every search', async () => {
   await shared.assertRecall();
 });
 
-test('the index survives a restart, a crash, and a corrupt or missing file', async () => {
+test('the index survives a restart, a crash, and a corrupt or missing file', { tier: 'slow' }, async () => {
   assert.equal(files().length, 1);
   for (const mode of ['restart', 'kill'] as const) {
     if (mode === 'kill') {
@@ -261,7 +262,7 @@ test('a USER table has a graph for each user who has many rows', async () => {
   await eventually(() => assert.equal(files().length, before - 1), 30_000);
 });
 
-test('an index build that outlasts the statement timeout finishes in the background', async () => {
+test('an index build that outlasts the statement timeout finishes in the background', { tier: 'slow' }, async () => {
   const brief = await Server.start({ config: { 'execution.statement_timeout_ms': 10_000 } });
   const root = brief.root();
   await root.all(`CREATE NAMESPACE v; CREATE TABLE v.t (id BIGINT PRIMARY KEY, kind INT, e EMBEDDING(${dim}))`);
@@ -288,7 +289,9 @@ test('SHOW CREATE TABLE includes the index, and dropping it removes its files', 
   assert.ok((await shared.recall()) === 1);
 });
 
-test('an index search succeeds if its candidates exceed the byte limit of an event loop', async () => {
+test('an index search succeeds if its candidates exceed the byte limit of an event loop', {
+  tier: 'slow',
+}, async () => {
   const root = server.root();
   await root.ok(`CREATE TABLE v.wide (id BIGINT PRIMARY KEY, kind INT, e EMBEDDING(${dim}))`);
   const wide = new Model(root, 'v.wide');

@@ -1,16 +1,16 @@
 // Tests scheduled jobs on a single server. cluster/cron.test.ts tests clusters, and tests/sql the schedules.
 import assert from 'node:assert/strict';
-import { after, before, describe, test, type TestContext } from 'node:test';
+import { after, before, type TestContext } from 'node:test';
 import { adjustableClock } from '../lib/clock.js';
 import { awaitJob, checkData, jobOf } from '../lib/cold.js';
 import { copyByBackup, copyByDump } from '../lib/copies.js';
 import { awaitRuns, CREATE_STARTS, deactivate, inTwoHours, problemsOf, schedule, SLOW_COMMAND } from '../lib/cron.js';
 import type { Client } from '../lib/http.js';
-import { longTest } from '../lib/long.js';
 import { Agent } from '../lib/mcp.js';
 import { createProject } from '../lib/project.js';
 import { eventually } from '../lib/random.js';
 import { makeStorageDir, Server, type StartOptions } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 import { PASSWORD, run, sync, Wire } from '../lib/wire.js';
 
 const NEVER = '0 0 30 2 *';
@@ -214,7 +214,7 @@ describe('jobs', { concurrency: true }, () => {
     assert.equal(await wire.value("SELECT extversion FROM pg_extension WHERE extname = 'pg_cron'"), '1.6');
   });
 
-  test('a test database stores jobs, but does not run them', async (t) => {
+  test('a test database stores jobs, but does not run them', { tier: 'slow' }, async (t) => {
     const main = await Wire.connect(server, { user: 'admin', password: PASSWORD });
     await main.rows('CREATE DATABASE test_jobs');
     const wire = await Wire.connect(server, {
@@ -311,7 +311,7 @@ describe('jobs', { concurrency: true }, () => {
   }
 });
 
-longTest('a job waits for its resumed write over all users', async (t) => {
+test('a job waits for its resumed write over all users', { tier: 'long' }, async (t) => {
   const server = await ownServer(t);
   await server.root().all('CREATE EXTENSION pg_cron; CREATE USER TABLE counts (n INT); INSERT INTO counts VALUES (0)');
   const job = await schedule(
@@ -329,7 +329,7 @@ longTest('a job waits for its resumed write over all users', async (t) => {
   assert.equal(await server.root().value('SELECT n FROM counts'), 1);
 });
 
-longTest('there are at most 1,000 jobs, which can all be due at once', async (t) => {
+test('there are at most 1,000 jobs, which can all be due at once', { tier: 'long' }, async (t) => {
   const clock = adjustableClock();
   const root = (await ownServer(t, { env: clock.env })).root();
   await root.ok('CREATE EXTENSION pg_cron');
@@ -340,7 +340,7 @@ longTest('there are at most 1,000 jobs, which can all be due at once', async (t)
   await eventually(async () => assert.deepEqual(await root.rows(runs), [[1000, 1000]]), 120_000);
 });
 
-longTest('a correction of the clock does not postpone a job', async (t) => {
+test('a correction of the clock does not postpone a job', { tier: 'long' }, async (t) => {
   const clock = adjustableClock();
   const server = await ownServer(t, { env: clock.env });
   clock.set(100);

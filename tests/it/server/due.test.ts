@@ -2,12 +2,13 @@
 // Also tests the thresholds of the default flush policy.
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
-import { describe, test, type TestContext } from 'node:test';
+import type { TestContext } from 'node:test';
 import { adjustableClock } from '../lib/clock.js';
 import { awaitJob, flush, jobOf } from '../lib/cold.js';
 import type { Client } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
 import { type Config, makeStorageDir, Server } from '../lib/server.js';
+import { describe, slowIf, test } from '../lib/test.js';
 
 const patience = 30_000;
 const until = (read: () => Promise<unknown>, expected: unknown) =>
@@ -41,7 +42,7 @@ const untilDone = (server: Server) =>
 
 describe('the due list', { concurrency: true, timeout: 120_000 }, () => {
   for (const fault of ['due.run:2!', 'due.finish:1!', 'flush.begin:1!']) {
-    test(`a crash at ${fault} loses no work`, async (t) => {
+    test(`a crash at ${fault} loses no work`, { tier: slowIf(fault !== 'due.run:2!') }, async (t) => {
       const { server, clock, restart } = await start(t, {}, fault);
       await createWork(server.root());
       clock.set(8 * 24);
@@ -61,7 +62,9 @@ describe('the due list', { concurrency: true, timeout: 120_000 }, () => {
     await untilDone(server);
   });
 
-  test('a data directory from before the due list is scanned, even if the first scan crashes', async (t) => {
+  test('a data directory from before the due list is scanned, even if the first scan crashes', {
+    tier: 'slow',
+  }, async (t) => {
     // With these faults, the server writes neither keys nor the record of a finished scan.
     const { server, clock, restart } = await start(t, {}, 'due.omit:1+,due.scan:1+');
     await createWork(server.root());
@@ -78,7 +81,7 @@ describe('the due list', { concurrency: true, timeout: 120_000 }, () => {
     await until(() => server.root().value('SELECT count(*) FROM system.erasures'), '1');
   });
 
-  test('settings that are reverted before their scan has finished lose no work', async (t) => {
+  test('settings that are reverted before their scan has finished lose no work', { tier: 'slow' }, async (t) => {
     const { server, clock, restart } = await start(t);
     await createWork(server.root());
     clock.set(8 * 24);

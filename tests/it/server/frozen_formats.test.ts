@@ -4,15 +4,15 @@ import { execFileSync, spawnSync } from 'node:child_process';
 import { createHash } from 'node:crypto';
 import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
-import { type TestContext, test } from 'node:test';
+import type { TestContext } from 'node:test';
 import { serveBuckets } from '../../fixtures/bucket.js';
 import * as fixture from '../../fixtures/fixture.js';
 import { adjustableClock } from '../lib/clock.js';
 import { flushAll } from '../lib/cold.js';
 import { runJob } from '../lib/group_recovery.js';
-import { longTest } from '../lib/long.js';
 import { eventually } from '../lib/random.js';
 import { cleanEnv, makeStorageDir, Server, serverBinary } from '../lib/server.js';
+import { slowIf, test } from '../lib/test.js';
 
 /** The contents that no fixture has, with the reasons. */
 const ABSENT: Record<string, string> = {
@@ -111,8 +111,8 @@ test('the fixtures have every kind of stored data', () => {
 
 for (const { path, dir, expected } of fixtures.filter(({ expected }) => expected.backup)) {
   // A backup of several groups consists of ordinary backups, so `make test` omits it.
-  const declare = expected.groups > 0 ? longTest : test;
-  declare(`the backup of ${path} is restored with its log`, async (t: TestContext) => {
+  const tier = expected.groups > 0 ? 'long' : undefined;
+  test(`the backup of ${path} is restored with its log`, { tier }, async (t: TestContext) => {
     fixture.setTime(clock, expected.time);
     const server = await Server.start({ dir: makeStorageDir(), config: expected.config, env: clock.env });
     killAfter(t, [server]);
@@ -159,8 +159,9 @@ for (const { path, dir, expected } of fixtures.filter(({ expected }) => expected
 }
 
 for (const { path, dir, expected } of fixtures.filter(({ expected }) => expected.awaited)) {
-  const declare = expected.groups > 0 ? longTest : test;
-  declare(`the interrupted job of ${path} is resumed`, async (t: TestContext) => {
+  const isVariation = /\/(compact|erase_user|export|flush|rotate_keys|shorten_history)\./.test(path);
+  const tier = expected.groups > 0 ? 'long' : slowIf(isVariation);
+  test(`the interrupted job of ${path} is resumed`, { tier }, async (t: TestContext) => {
     fixture.setTime(clock, expected.time);
     const nodes = await fixture.startNodes(dir, expected, { env: clock.env });
     killAfter(t, nodes);

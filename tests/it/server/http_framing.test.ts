@@ -4,12 +4,12 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { connect, type Socket } from 'node:net';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { connect as connectTls } from 'node:tls';
 import { createCertificate } from '../lib/certificate.js';
-import { longTest } from '../lib/long.js';
 import { eventually, sleep } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 
 const { cert, key } = createCertificate();
 const config = { 'server.tls_cert': cert, 'server.tls_key': key };
@@ -240,7 +240,7 @@ for (const scheme of ['http', 'https']) {
   });
 }
 
-longTest('a request that begins before the keep-alive period ends is served after it', async (t) => {
+test('a request that begins before the keep-alive period ends is served after it', { tier: 'long' }, async (t) => {
   const strict = await Server.start({ config: { 'performance.keepalive_timeout': 3 } });
   t.after(() => strict.stop());
   const socket = connect(strict.port, '127.0.0.1');

@@ -5,13 +5,14 @@ import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { connect as connectTcp } from 'node:net';
 import { Duplex } from 'node:stream';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { connect, type ConnectionOptions, type TLSSocket } from 'node:tls';
 import { promisify } from 'node:util';
 import { openBrowser } from '../../../sdk/test/lib/browser.js';
 import { createCertificate } from '../lib/certificate.js';
 import type { Client } from '../lib/http.js';
 import { cleanEnv, cliBinary, makeTempDir, Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { PASSWORD, remoteAddress, startup, Wire } from '../lib/wire.js';
 
 const { cert, key } = createCertificate();
@@ -68,7 +69,10 @@ test('psql and kalam verify the same certificate', async () => {
   assert.match(await run(cliBinary, '-u', url, '--user', 'ann', '-c', 'SELECT 6 * 7'), /42/);
 });
 
-test('Chromium loads the console, and receives a large live event over WSS', { timeout: 60_000 }, async (t) => {
+test('Chromium loads the console, and receives a large live event over WSS', {
+  tier: 'slow',
+  timeout: 60_000,
+}, async (t) => {
   const browser = await openBrowser();
   t.after(() => browser.close());
   const page = await browser.newPage({ ignoreHTTPSErrors: true });

@@ -3,10 +3,11 @@
 import assert from 'node:assert/strict';
 import { mkdirSync, renameSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import type { Client } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 
 let server: Server;
 let root: Client;
@@ -61,7 +62,7 @@ describe('background jobs', { concurrency: false }, () => {
     await root.fail('KILL JOB FL-0123456789ab', 'SQL_EXECUTION_ERROR', /Job FL-0123456789ab not found/);
   });
 
-  test('a job reports its progress and the time of its next retry', async () => {
+  test('a job reports its progress and the time of its next retry', { tier: 'slow' }, async () => {
     const directory = join(server.dir, 'away');
     mkdirSync(directory);
     await root.all(`CREATE STORAGE away TYPE filesystem NAME 'away' PATH '${directory}';

@@ -2,15 +2,15 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { dirname } from 'node:path';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { connect, createSecureContext, type ConnectionOptions, type TLSSocket } from 'node:tls';
 import WebSocket from 'ws';
 import { createCertificate } from '../lib/certificate.js';
 import { adjustableClock } from '../lib/clock.js';
-import { longTest } from '../lib/long.js';
 import { scrape } from '../lib/metrics.js';
 import { eventually } from '../lib/random.js';
 import { isSanitized, Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { remoteAddress, startup, Wire } from '../lib/wire.js';
 
 const { cert, key } = createCertificate();
@@ -99,7 +99,7 @@ test('a new certificate and a restart invalidate all tickets', async () => {
   assert.equal((await visit(again.ticket)).isResumed, false);
 });
 
-longTest('an idle subscribed connection retains no record buffers', async (t) => {
+test('an idle subscribed connection retains no record buffers', { tier: 'long' }, async (t) => {
   await server.root().ok('CREATE USER TABLE messages (id INT PRIMARY KEY)');
   const url = `wss://127.0.0.1:${server.port}/v1/ws?token=${server.rootToken()}`;
   const options = { rejectUnauthorized: false, secureContext: createSecureContext({ ecdhCurve: 'X25519' }) };

@@ -1,12 +1,13 @@
 // Tests the parts of /v1/streams/ that a backend needs: user_id, restarts, waiting readers and shared rows.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { adjustableClock } from '../lib/clock.js';
 import { checkData } from '../lib/cold.js';
 import { CLOSE, JSON_TYPE, Streams } from '../lib/durable.js';
 import type { Client } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 
 const clock = adjustableClock();
 let server: Server, root: Client, annSql: Client;
@@ -100,7 +101,7 @@ test('a reader can wait for a stream that does not exist yet', async () => {
   await reader;
 });
 
-test('system.requests shows a valid traceparent header', async () => {
+test('system.requests shows a valid traceparent header', { singleGroup: 'server internals' }, async () => {
   const valid = '00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01';
   for (const traceparent of [valid, 'secret']) {
     await ann.expect(404, 'GET', 'traced', undefined, { traceparent });

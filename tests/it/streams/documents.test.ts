@@ -1,9 +1,10 @@
 // Tests the storage of DOCUMENT columns through HTTP. sdk/test/yjs.test.ts tests concurrent editing.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import type { Client } from '../lib/http.js';
 import { eventually, sleep } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { unzip } from '../lib/zip.js';
 
 let server: Server;
@@ -62,7 +63,7 @@ before(async () => {
 });
 after(() => server.stop());
 
-test('a statement that would copy a row without its document fails', async () => {
+test('a statement that would copy a row without its document fails', { singleGroup: 'routing' }, async () => {
   await root(`CREATE USER TABLE moving.pages (id INT PRIMARY KEY, content DOCUMENT);
     CREATE USER TABLE moving.archive (id INT PRIMARY KEY, content DOCUMENT);
     CREATE FUNCTION moving.keep() RETURNS trigger LANGUAGE plpgsql AS

@@ -2,13 +2,14 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { connect } from 'node:net';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { adjustableClock } from '../lib/clock.js';
 import { checkData } from '../lib/cold.js';
 import { CLOSE, JSON_TYPE, producer, Streams, type EventReader } from '../lib/durable.js';
 import type { Client } from '../lib/http.js';
 import { eventually, scaled, seeded } from '../lib/random.js';
 import { Server, type StartOptions } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 import { Socket } from '../lib/ws.js';
 import { unzip } from '../lib/zip.js';
 
@@ -374,7 +375,7 @@ describe('streams of users and agents', () => {
   });
 });
 
-test('limits apply per user, and a stalled reader is disconnected', async () => {
+test('limits apply per user, and a stalled reader is disconnected', { tier: 'slow' }, async () => {
   const server = await start({
     config: {
       'durable_streams.max_user_streams': 3,
@@ -426,7 +427,10 @@ test('limits apply per user, and a stalled reader is disconnected', async () => 
   assert.match(checkData(server.dataDir), /no problems found/);
 });
 
-test('streams expire a week after their last use or an hour after their row is written', async () => {
+test('streams expire a week after their last use or an hour after their row is written', {
+  tier: 'slow',
+  singleGroup: 'clock jump',
+}, async () => {
   const clock = adjustableClock();
   const server = await start({ env: clock.env, config: { 'durable_streams.max_user_streams': 6 } });
   let [ann] = await createUser(server, 'ann');

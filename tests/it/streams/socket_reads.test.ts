@@ -1,9 +1,10 @@
 // Tests reads of durable streams over a WebSocket. sdk/test/yjs.test.ts and groups.test.ts cover documents and groups.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { Streams } from '../lib/durable.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { type Message, Socket } from '../lib/ws.js';
 
 let server: Server;
@@ -48,7 +49,7 @@ test('a read waits for data, and continues from its offset', async () => {
   await socket.close();
 });
 
-test('large pages arrive whole after the client has paused', async () => {
+test('large pages arrive whole after the client has paused', { singleGroup: 'server internals' }, async () => {
   const { socket, streams, send, receive, read } = await connect('ben');
   const text = Array.from({ length: 120_000 }, (_, i) => i).join();
   await streams.create('large', text);

@@ -1,8 +1,9 @@
 // Tests queries over STREAM partitions that are larger than one chunk of a cursor.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import type { Client } from '../lib/http.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 
 let server: Server;
 let root: Client;
@@ -21,7 +22,7 @@ async function fill(table: string, rows: number, bytes: number): Promise<void> {
   }
 }
 
-test('a partition that exceeds the memory of a query is read from either end', async () => {
+test('a partition that exceeds the memory of a query is read from either end', { singleGroup: 'timing' }, async () => {
   await fill('wide', 20_000, 4000);
   const ids = async (rest: string) => (await root.rows(`SELECT id FROM wide ${rest}`)).flat();
   assert.deepEqual(await root.rows('SELECT count(*), sum(length(v)) FROM wide'), [['20000', '80000000']]);
@@ -36,7 +37,7 @@ test('a partition that exceeds the memory of a query is read from either end', a
 
 const SLOW = "SELECT count(*), sum(id) FROM busy WHERE md5(repeat(v, 20)) <> ''";
 
-test('a scan returns every key once while rows are replaced', async () => {
+test('a scan returns every key once while rows are replaced', { singleGroup: 'timing' }, async () => {
   await fill('busy', 10_000, 50);
   let isReading = true;
   const writing = (async () => {

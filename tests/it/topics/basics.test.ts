@@ -3,10 +3,11 @@
 import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { connect } from 'node:net';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import type { Client } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 
 let server: Server;
 let root: Client;
@@ -82,7 +83,7 @@ test('a reply and its acknowledgment are committed together', async () => {
   assert.deepEqual(await consume('a'), []);
 });
 
-test('invalid topic statements return specific errors', async () => {
+test('invalid topic statements return specific errors', { singleGroup: 'topic order' }, async () => {
   const wrong = {
     'CREATE TOPIC events': 'Topic name must be namespace-qualified: <namespace>.<topic>',
     'CREATE TOPIC nowhere.events': "Namespace 'nowhere' does not exist",
@@ -187,7 +188,7 @@ test('a message that always fails becomes a dead letter, even across a restart',
   });
 });
 
-test('an HTTP consumer waits for the commit that publishes a message', async () => {
+test('an HTTP consumer waits for the commit that publishes a message', { singleGroup: 'topic order' }, async () => {
   await root.message('CREATE TOPIC chat.http');
   await root.message("ALTER TOPIC chat.http ADD SOURCE chat.messages ON INSERT WITH (payload = 'key')");
   const poll = (timeout_seconds = 0) =>
@@ -403,7 +404,9 @@ test('diff payloads show each update, and large messages are split across respon
   }
 });
 
-test("an erased user's messages are removed, and a large CREATE TABLE AS still works", async () => {
+test("an erased user's messages are removed, and a large CREATE TABLE AS still works", {
+  singleGroup: 'topic order',
+}, async () => {
   await root.message("CREATE USER 'eve' WITH PASSWORD 'Secret123!x' ROLE 'user'");
   await root.ok("EXECUTE AS USER 'eve' (INSERT INTO chat.messages (id, content) VALUES (5, 'mine'))");
   await root.message("DROP USER 'eve' IMMEDIATELY");

@@ -5,6 +5,8 @@
 // - offsets have no gaps;
 // - an acknowledged message is never delivered again;
 // - a message whose reply is written in the transaction that acknowledges it gets exactly one reply.
+//
+// Options: { singleGroup: 'topic order' }
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import type { Client } from '../lib/http.js';

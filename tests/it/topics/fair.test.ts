@@ -1,9 +1,10 @@
 // Tests round-robin delivery to consumer groups and connectors.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { awaitJob } from '../lib/cold.js';
 import type { Client } from '../lib/http.js';
 import { makeTempDir, Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { Receiver, soon, untilConnector } from '../lib/webhooks.js';
 
 let server: Server;
@@ -27,7 +28,9 @@ const consume = (name: string, limit: number) =>
   root.objects(`CONSUME FROM f.${name} GROUP 'g' FROM EARLIEST LIMIT ${limit}`);
 const offsets = async (name: string, limit: number) => (await consume(name, limit)).map((m) => Number(m.offset));
 
-test("a message behind 100,000 of another user's is among the next two, also after a crash", async (t) => {
+test("a message behind 100,000 of another user's is among the next two, also after a crash", {
+  singleGroup: 'topic order',
+}, async (t) => {
   await create('a');
   for (let i = 0; i < 100_000; i += 10_000) {
     await insert(root, 'a', i, i + 9999);
@@ -47,7 +50,9 @@ test("a message behind 100,000 of another user's is among the next two, also aft
   await root.ok('DROP CONNECTOR f.hook');
 });
 
-test("a redelivery uses its user's turn, and UPTO does not cover a prefetched batch", async () => {
+test("a redelivery uses its user's turn, and UPTO does not cover a prefetched batch", {
+  singleGroup: 'topic order',
+}, async () => {
   await create('b');
   await insert(root, 'b', 0, 4);
   await insert(ann, 'b', 5, 9);
@@ -65,7 +70,9 @@ test("a redelivery uses its user's turn, and UPTO does not cover a prefetched ba
   assert.deepEqual(await offsets('b', 10), [3, 4, 9]);
 });
 
-test('UPTO does not cover the batch in which its message has returned to the same consumer', async () => {
+test('UPTO does not cover the batch in which its message has returned to the same consumer', {
+  singleGroup: 'topic order',
+}, async () => {
   await create('r');
   await root.ok('ALTER TOPIC f.r SET (visibility_timeout_seconds = 1)');
   const status = (column: string) => root.value(`SELECT ${column} FROM system.topic_groups WHERE topic_id = 'f.r'`);
@@ -79,7 +86,7 @@ test('UPTO does not cover the batch in which its message has returned to the sam
   await soon(async () => assert.deepEqual(await offsets('r', 3), [1]));
 });
 
-test("after a truncated batch, each user's first message is next", async () => {
+test("after a truncated batch, each user's first message is next", { singleGroup: 'topic order' }, async () => {
   await create('e');
   for (let id = 0; id < 7; id++) {
     await root.ok(`INSERT INTO f.e_rows VALUES (${id}, repeat('x', 2000000))`);
@@ -112,7 +119,7 @@ test('partitions take turns across requests', async () => {
   await root.fail("ACK f.c GROUP 'g' UPTO OFFSET 0", undefined, /must specify the message's partition/);
 });
 
-test('after a restart, UPTO covers only the message that it names', async () => {
+test('after a restart, UPTO covers only the message that it names', { singleGroup: 'topic order' }, async () => {
   await create('d');
   await insert(root, 'd', 0, 1);
   await insert(ann, 'd', 2, 2);

@@ -1,10 +1,11 @@
 // Checks that an account cannot harm the consumers of a topic with rows that are too large to deliver, and that
 // consumers who lose their privileges receive nothing more.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import type { Client } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { Socket } from '../lib/ws.js';
 
 let server: Server;
@@ -33,7 +34,7 @@ async function consume(as: Client, group_id: string, more: object = {}): Promise
 }
 const keys = (response: ConsumeResponse) => response.messages?.map((m) => m.key);
 
-test('a row that is too large as JSON does not block consumer groups', async () => {
+test('a row that is too large as JSON does not block consumer groups', { singleGroup: 'topic order' }, async () => {
   // Each of these characters takes six bytes in JSON.
   await ann.ok("INSERT INTO h.own VALUES (1, 'a'), (2, repeat(chr(1), 4500000)), (3, 'b')");
   await ann.ok("UPDATE h.own SET v = 'c' WHERE id = 2");
@@ -67,7 +68,9 @@ test('messages that are too large for one response are delivered separately', as
   assert.deepEqual(keys(await consume(root, 'large')), ['12']);
 });
 
-test('a consumer that loses its role while waiting receives no more messages', async () => {
+test('a consumer that loses its role while waiting receives no more messages', {
+  singleGroup: 'topic order',
+}, async () => {
   for (const [name, revoke] of [
     ['bob', "ALTER USER 'bob' SET ROLE 'user'"],
     ['cleo', "DROP USER 'cleo'"],

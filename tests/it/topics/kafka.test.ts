@@ -1,14 +1,17 @@
 // Tests connectors to and from Kafka with a mock broker. tests/sql/connectors.slt has the errors that need no broker,
 // and tests/clients/slow/kafka.test.ts uses a real one. The tests run concurrently, because they mostly wait.
+//
+// Options: { singleGroup: 'rejected statement' }
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { describe, test, type TestContext } from 'node:test';
+import type { TestContext } from 'node:test';
 import { gunzipSync } from 'node:zlib';
 import { findLeader, makeLeader, startCluster } from '../lib/cluster.js';
 import { awaitJob } from '../lib/cold.js';
 import { assertExactlyOnce, MockKafka } from '../lib/kafka.js';
 import { makeTempDir, Server } from '../lib/server.js';
+import { describe, slowIf, test } from '../lib/test.js';
 import { soon, untilConnector } from '../lib/webhooks.js';
 
 const PRODUCE = 0,
@@ -94,7 +97,8 @@ describe('Kafka', { concurrency: true }, () => {
   const fixture = (name: string) => readFileSync(join(import.meta.dirname, 'debezium', name));
   const recording = JSON.parse(String(gunzipSync(fixture('recording.json.gz'))));
   for (const { options, messages } of recording.runs) {
-    test(`recorded Debezium messages reproduce PostgreSQL's rows: ${options}`, async (t) => {
+    const tier = slowIf(/nanoseconds|isostring/.test(options));
+    test(`recorded Debezium messages reproduce PostgreSQL's rows: ${options}`, { tier }, async (t) => {
       const definitions = String(fixture('source.sql'))
         .match(/^CREATE [^;]+/gm)!
         .join(';');
@@ -219,7 +223,9 @@ describe('Kafka', { concurrency: true }, () => {
     for (const { reason } of letters) assert.match(reason, /REPLICA IDENTITY FULL/);
   });
 
-  test('rejected batches are sent again in order, and only a message that is too large is given up', async (t) => {
+  test('rejected batches are sent again in order, and only a message that is too large is given up', {
+    tier: 'slow',
+  }, async (t) => {
     const { kafka, root, create, until, deadLetters } = await setUp(t, 'CREATE TOPIC k.events');
     await kafka.call('push_request_errors', PRODUCE, 2, MESSAGE_TOO_LARGE, TOPIC_AUTHORIZATION_FAILED);
     await root.all(['1', 'x'.repeat(3000), '2', '3'].map((v) => `PUBLISH TO k.events KEY 'a' VALUE '${v}';`).join(''));
@@ -245,7 +251,7 @@ describe('Kafka', { concurrency: true }, () => {
     await until({ done: 3, held: 0, lag: 0 });
   });
 
-  test('an unreachable broker is reported, and both directions recover', async (t) => {
+  test('an unreachable broker is reported, and both directions recover', { tier: 'slow' }, async (t) => {
     const { kafka, root, create, until } = await setUp(t, 'CREATE TOPIC k.events');
     await create('FROM TOPIC k.events TO KAFKA');
     await create('FROM KAFKA TO TOPIC k.dead', '', 'back');
@@ -421,14 +427,16 @@ describe('Kafka', { concurrency: true }, () => {
     await root.ok("CREATE CONNECTOR k.hook FROM TOPIC k.dead TO WEBHOOK 'https://a.invalid'");
   });
 
-  test('messages are applied exactly once across crashes', async (t) => {
+  test('messages are applied exactly once across crashes', { tier: 'slow' }, async (t) => {
     const { kafka, server } = await setUp(t, '');
     const crash = () => server.kill().then(() => server.start());
     await kafka.call('topic_create', 'once', 4, 1);
     await assertExactlyOnce(kafka, () => server.root(), 3000, [crash, crash]);
   });
 
-  test('messages are applied exactly once after the leader steps down, and after it is killed', async (t) => {
+  test('messages are applied exactly once after the leader steps down, and after it is killed', {
+    tier: 'slow',
+  }, async (t) => {
     const [kafka, nodes] = await Promise.all([MockKafka.start(), startCluster()]);
     t.after(() => Promise.all(nodes.filter((n) => n.alive()).map((n) => n.stop())).finally(() => kafka.stop()));
     const first = await findLeader(nodes),

@@ -1,11 +1,14 @@
 // Checks that every kind of write publishes exactly one message per changed row, and that offsets have no gaps, even
 // with several writer threads.
+//
+// Options: { singleGroup: 'topic order' }
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { awaitJob } from '../lib/cold.js';
 import type { Client, Row } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 
 const partitions = 2;
 let server: Server;
@@ -90,7 +93,7 @@ test('each kind of statement publishes its changes', async () => {
   await assertPublishes('DELETE FROM s.own WHERE id > 2', 'delete own 4 7', 'delete own 3 5');
 });
 
-test('large statements publish every row', async () => {
+test('large statements publish every row', { tier: 'slow' }, async () => {
   const rows = series(1000, 10_000);
   await assertPublishes(
     `INSERT INTO s.own VALUES ${rows.map((id) => `(${id}, 0)`).join(', ')}`,
@@ -129,7 +132,9 @@ test("erasing a user removes the user's messages", async () => {
   await eventually(async () => assert.ok(!(await all()).some((m) => m.user_id === 'eve')), 30_000);
 });
 
-test('a restored table remains a source of the topics of the table that it replaces', async () => {
+test('a restored table remains a source of the topics of the table that it replaces', {
+  tier: 'slow',
+}, async () => {
   const run = async (sql: string) => {
     const job = await awaitJob(root, /Job ID: (.*)$/.exec(await root.message(sql))![1]!);
     assert.equal(job.status, 'completed', JSON.stringify(job));

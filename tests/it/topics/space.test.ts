@@ -1,13 +1,15 @@
 // Tests the disk and memory usage of topics. CLEAR, DROP and retention must release disk space, and memory must stay
 // flat while writers and consumers run. The memory test is slow, so only `make test-long` runs it.
+//
+// Options: { tier: 'slow', singleGroup: 'server internals' }
 import assert from 'node:assert/strict';
 import { lstatSync, readFileSync, readdirSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import type { Client } from '../lib/http.js';
-import { longTest } from '../lib/long.js';
 import { eventually, scaled, sleep } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 
 const seconds = scaled(6);
 const MB = 1024 * 1024;
@@ -64,7 +66,10 @@ test('CLEAR, retention and DROP release disk space', async () => {
   assert.ok(Number(messages) > 0 && Number(messages) < 5, String(messages));
 });
 
-longTest(`memory stays flat under ${seconds} seconds of load`, { timeout: seconds * 2000 + 60_000 }, async () => {
+test(`memory stays flat under ${seconds} seconds of load`, {
+  tier: 'long',
+  timeout: seconds * 2000 + 60_000,
+}, async () => {
   await root.all(`CREATE TOPIC s.load PARTITIONS 4 WITH (retention_bytes = ${16 * MB});
     ALTER TOPIC s.load ADD SOURCE s.rows ON INSERT`);
   const text = noise(200_000);

@@ -4,12 +4,13 @@ import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { adjustableClock } from '../lib/clock.js';
 import type { Client } from '../lib/http.js';
 import { eventually, scaled } from '../lib/random.js';
 import { cleanEnv, cliBinary, Server } from '../lib/server.js';
 import { Listener, runJob, untilCurrent } from '../lib/standing.js';
+import { test } from '../lib/test.js';
 import { unzip } from '../lib/zip.js';
 
 const clock = adjustableClock();
@@ -34,7 +35,7 @@ async function setUp(ns: string, query: string, options = ''): Promise<Listener>
   return new Listener(root, `${ns}.t`);
 }
 
-test('messages report rows that enter, change in and leave the result', async () => {
+test('messages report rows that enter, change in and leave the result', { singleGroup: 'topic order' }, async () => {
   const listener = await setUp('a', 'SELECT id, upper(title) AS title FROM tasks WHERE n > 1');
   await ann.ok("INSERT INTO a.tasks (id, title, n) VALUES (1, 'tea', 2), (2, 'cake', 0)");
   await bob.ok("INSERT INTO a.tasks (id, title, n) VALUES (1, 'buns', 5)");
@@ -75,7 +76,9 @@ test('every kind of write produces messages', async () => {
   await root.ok('DROP NAMESPACE w CASCADE');
 });
 
-test('existing rows, including archived ones, are published when a query is added', async () => {
+test('existing rows, including archived ones, are published when a query is added', {
+  singleGroup: 'wide transaction',
+}, async () => {
   const listener = await setUp('b', '');
   await ann.ok('INSERT INTO b.tasks (id, n) VALUES (1, 1), (2, 0), (3, 1)');
   await runJob(root, 'STORAGE FLUSH TABLE b.tasks');
@@ -110,7 +113,9 @@ test('a row enters the result when it becomes due, without any write', async () 
   assert.ok(late < 2000, `${late} ms late`);
 });
 
-test('timers handle archived rows, a restart, a backward clock jump, and a write before they fire', async () => {
+test('timers handle archived rows, a restart, a backward clock jump, and a write before they fire', {
+  singleGroup: 'topic order',
+}, async () => {
   const listener = await setUp('d', "SELECT id FROM tasks WHERE now() > due + interval '1 hour' AND NOT done");
   await ann.ok(
     "INSERT INTO d.tasks (id, due) SELECT i, now() + i * interval '2 hours' FROM generate_series(0, 3) g(i)",
@@ -224,7 +229,9 @@ test('a row can always be subtracted from a sum', async () => {
   assert.deepEqual([...listener.resultOf('t', 'ann').values()], [{ sum: null }]);
 });
 
-test('an error in an expression is published as _error, and the write succeeds', async () => {
+test('an error in an expression is published as _error, and the write succeeds', {
+  singleGroup: 'server internals',
+}, async () => {
   const listener = await setUp('f', 'SELECT id FROM tasks WHERE 10 / n > 1');
   await ann.ok('INSERT INTO f.tasks (id, n) VALUES (1, 0)');
   assert.deepEqual(
@@ -239,7 +246,9 @@ test('an error in an expression is published as _error, and the write succeeds',
   );
 });
 
-test('a query adapts to changes of its table, and misses nothing while it is broken', async () => {
+test('a query adapts to changes of its table, and misses nothing while it is broken', {
+  singleGroup: 'rejected statement',
+}, async () => {
   const listener = await setUp('h', 'SELECT id, title FROM tasks WHERE n > 0');
   const state = async () => await root.value("SELECT state FROM system.topic_queries WHERE topic = 'h.t'");
   await ann.ok('INSERT INTO h.tasks (id, n) VALUES (1, 1), (2, 1), (3, 1)');

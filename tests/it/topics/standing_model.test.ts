@@ -2,6 +2,8 @@
 // dropped, rows are archived, the table is altered, time passes, and servers are killed. Replaying the topic's messages
 // must give the result of the equivalent SELECT, and each message must be consistent with the earlier ones. KL_IT_SCALE
 // multiplies the number of rounds.
+//
+// Options: { tier: 'slow', singleGroup: 'clock jump' }
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { adjustableClock } from '../lib/clock.js';

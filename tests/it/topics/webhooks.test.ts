@@ -3,12 +3,12 @@
 import assert from 'node:assert/strict';
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, before, test, type TestContext } from 'node:test';
+import { after, before, type TestContext } from 'node:test';
 import { Webhook } from 'standardwebhooks';
 import { awaitJob } from '../lib/cold.js';
 import type { Client } from '../lib/http.js';
-import { longTest } from '../lib/long.js';
 import { makeTempDir, Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { makeSecret, Receiver, soon, untilConnector, verify } from '../lib/webhooks.js';
 
 let server: Server;
@@ -305,7 +305,7 @@ test("a user's large requests that hang leave capacity for other users", async (
   await untilHook({ done: 1, lag: 4 });
 });
 
-test('an erasure affects held messages only if it removes one', async (t) => {
+test('an erasure affects held messages only if it removes one', { tier: 'slow' }, async (t) => {
   const { receiver } = await setUp(t, "retry_seconds = ''");
   receiver.respond = ({ data }) => (data.row ? 500 : 200);
   await root.ok(
@@ -352,7 +352,7 @@ test('gateway errors for five keys make the whole connector back off', async (t)
   assert.ok(times[5]! - times[0]! >= 240);
 });
 
-test('gateway errors for many keys do not hide a later message', async (t) => {
+test('gateway errors for many keys do not hide a later message', { tier: 'slow' }, async (t) => {
   const { receiver } = await setUp(t);
   receiver.respond = ({ data }) => (data.key === 'good' ? 200 : 502);
   const keys = [...Array(200).keys(), 'good'];
@@ -360,7 +360,7 @@ test('gateway errors for many keys do not hide a later message', async (t) => {
   await untilHook({ done: 1, lag: 200 });
 });
 
-longTest('a failing message does not stop 100,000 later ones', async (t) => {
+test('a failing message does not stop 100,000 later ones', { tier: 'long' }, async (t) => {
   const { receiver } = await setUp(t, "retry_seconds = '3600'");
   receiver.respond = ({ data }) => (data.row.n === 0 ? 500 : 200);
   await root.ok('INSERT INTO w.t VALUES (0, 0)');
@@ -370,7 +370,7 @@ longTest('a failing message does not stop 100,000 later ones', async (t) => {
   }
 });
 
-longTest('70,000 failing SHARED rows do not stop a later one, and none of them is lost', async (t) => {
+test('70,000 failing SHARED rows do not stop a later one, and none of them is lost', { tier: 'long' }, async (t) => {
   const { receiver } = await setUp(t, `retry_seconds = '${Array(10).fill(30)}'`);
   receiver.respond = ({ data }) => (data.row.n === 0 ? 500 : 200);
   await root.all(`CREATE SHARED TABLE w.s (id INT PRIMARY KEY, n INT);

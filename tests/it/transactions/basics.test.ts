@@ -1,11 +1,12 @@
 // Tests BEGIN .. COMMIT within one request. A transaction is atomic across USER and SHARED tables, writer threads and
 // crashes, and sees its own writes. Concurrent transactions are serializable.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { flush } from '../lib/cold.js';
 import type { Client, Reply } from '../lib/http.js';
 import { eventually, scaled, seeded, sleep } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { type Change, Socket } from '../lib/ws.js';
 
 const random = seeded('transactions');
@@ -53,7 +54,7 @@ test('commit, rollback and several blocks in one request', async () => {
   assert.equal(results[0]!.message!.slice(-38), results[5]!.message!.slice(-38));
 });
 
-test('a failing statement rolls back the whole transaction', async () => {
+test('a failing statement rolls back the whole transaction', { singleGroup: 'wide transaction' }, async () => {
   await rejects(
     'BEGIN; INSERT INTO t.own VALUES (2, 0); INSERT INTO t.pool VALUES (2, 0); INSERT INTO t.own VALUES (2, 1); ' +
       'COMMIT',
@@ -97,7 +98,9 @@ test('a transaction that reads archived rows and fails immediately is not report
   assert.equal(await ann.value('SELECT sum(v) FROM t.old'), '0');
 });
 
-test('parameters are numbered across the request, or given per statement', async () => {
+test('parameters are numbered across the request, or given per statement', {
+  singleGroup: 'wide transaction',
+}, async () => {
   await ann.all('BEGIN; INSERT INTO t.own VALUES ($1, $2); INSERT INTO t.pool VALUES ($1, $3); COMMIT', [70, 1, 2]);
   assert.deepEqual(await ann.rows('SELECT o.v, p.v FROM t.own o JOIN t.pool p USING (id) WHERE id = $1', [70]), [
     ['1', '2'],
@@ -116,7 +119,9 @@ test('parameters are numbered across the request, or given per statement', async
   await ann.all('DELETE FROM t.own WHERE id >= 70; DELETE FROM t.pool WHERE id = 70');
 });
 
-test('a transaction writes USER and SHARED rows, and its joins see them', async () => {
+test('a transaction writes USER and SHARED rows, and its joins see them', {
+  singleGroup: 'wide transaction',
+}, async () => {
   const results = await ann.all(
     'BEGIN; INSERT INTO t.pool VALUES (100, 1), (101, 2); INSERT INTO t.own SELECT id, v * 10 FROM t.pool ' +
       'WHERE id >= 100;' +
@@ -134,7 +139,7 @@ test('a transaction writes USER and SHARED rows, and its joins see them', async 
   ]);
 });
 
-test('concurrent transfers are atomic and preserve the total', async () => {
+test('concurrent transfers are atomic and preserve the total', { singleGroup: 'wide transaction' }, async () => {
   const clients = [ann, await server.createUser('ben', 'service'), await server.createUser('cleo', 'service')];
   await root.message('DELETE FROM t.pool WHERE TRUE');
   await root.message(`INSERT INTO t.pool VALUES ${Array.from({ length: 1500 }, (_, i) => `(${i}, 1000)`).join(', ')}`);
@@ -238,7 +243,7 @@ test('the rows that a transaction sees, including _seq, are the rows that it com
   assert.deepEqual(results[5]!.rows, await ann.rows('SELECT id, v, _seq FROM t.own ORDER BY 1'));
 });
 
-test('after kill -9, a transaction is in both tables or in neither', async () => {
+test('after kill -9, a transaction is in both tables or in neither', { singleGroup: 'wide transaction' }, async () => {
   await root.message('DELETE FROM t.pool WHERE TRUE');
   await ann.message('DELETE FROM t.own WHERE TRUE');
   let next = 1;

@@ -1,11 +1,14 @@
 // Many clients write a few rows with unique columns while readers use every access path. A reader must never see an
 // older version of a row than was seen before, part of a transaction, or a duplicate unique value. The final state must
 // match the acknowledged writes. Runs with one and three writer threads, and with and without row caches.
+//
+// Options: { singleGroup: 'wide transaction' }
 import assert from 'node:assert/strict';
-import { after, test } from 'node:test';
+import { after } from 'node:test';
 import type { Client } from '../lib/http.js';
 import { scaled, seeded } from '../lib/random.js';
 import { Server, type Config } from '../lib/server.js';
+import { slowIf, test } from '../lib/test.js';
 
 const random = seeded('concurrent DML');
 const keys = 24;
@@ -31,7 +34,10 @@ const setups: [string, Config][] = [
 ];
 
 for (const [name, config] of setups) {
-  test(name, { timeout: 120_000 }, async () => {
+  test(name, {
+    tier: slowIf(!name.endsWith('three writers')),
+    timeout: 120_000,
+  }, async () => {
     const server = await Server.start({ config });
     servers.push(server);
     const root = server.root();

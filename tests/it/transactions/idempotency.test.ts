@@ -3,11 +3,12 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { filesBelow } from '../lib/files.js';
 import type { Client } from '../lib/http.js';
 import { eventually, scaled } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 
 let server: Server;
 let root: Client;
@@ -64,7 +65,7 @@ test('a retry with the same key gets the original response and changes nothing',
   assert.deepEqual(await ann.rows('SELECT id, text FROM i.mine'), [[2, 'a']]);
 });
 
-test('reusing a key for a different request is rejected', async () => {
+test('reusing a key for a different request is rejected', { singleGroup: 'routing' }, async () => {
   const sql = "INSERT INTO i.keyed VALUES (1, 'a')";
   assert.equal((await send(ann, 'k2', sql)).http, 200);
   const namespaced = { sql, namespace_id: 'i' };
@@ -76,7 +77,7 @@ test('reusing a key for a different request is rejected', async () => {
   assert.equal((await send(root, 'k2', sql)).replayed, false, 'each user has separate keys');
 });
 
-test('reusing a key with EXECUTE AS for a different user is rejected', async () => {
+test('reusing a key with EXECUTE AS for a different user is rejected', { singleGroup: 'routing' }, async () => {
   const as = (user: string, key: string) =>
     send(root, key, `EXECUTE AS USER '${user}' (INSERT INTO i.mine (text) VALUES ('for one'))`);
   const assertReused = (r: KeyedReply) => assert.deepEqual([r.http, r.error?.code], [422, 'IDEMPOTENCY_KEY_REUSED']);
@@ -215,7 +216,9 @@ test('CORS allows the Idempotency-Key header', async () => {
   assert.match(reply.headers.get('access-control-allow-headers')!.toLowerCase(), /\bidempotency-key\b/);
 });
 
-test("an erasure deletes the stored responses that contain the user's rows", async () => {
+test("an erasure deletes the stored responses that contain the user's rows", {
+  singleGroup: 'server internals',
+}, async () => {
   const word = 'canary-7f31a9';
   const read = (name: string) => {
     try {

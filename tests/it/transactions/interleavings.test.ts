@@ -3,11 +3,13 @@
 //
 // A statement is not sent while another one waits for the same row or table, because they would race after that wait.
 // A transaction does not insert a key that it has deleted, because only a statement that runs again finds that row.
+//
+// Options: { singleGroup: 'routing' }
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { flush } from '../lib/cold.js';
 import { Postgres } from '../lib/pg.js';
-import { eventually, type Random, scaled, seeded } from '../lib/random.js';
+import { eventually, quick, type Random, scaled, seeded } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { Wire } from '../lib/wire.js';
 
@@ -212,7 +214,7 @@ after(async () => {
 test('three transactions wait, fail and commit as in PostgreSQL', async (t) => {
   const random = seeded('interleavings');
   const counts = { waits: 0, deadlocks: 0 };
-  for (let i = 0; i < scaled(30) || counts.deadlocks === 0; i++) {
+  for (let i = 0; i < scaled(quick ? 12 : 30) || counts.deadlocks === 0; i++) {
     const log: string[] = [];
     await runScenario(random, log, counts).catch((error) => assert.fail(`${log.join('\n')}\n${error.message}`));
   }

@@ -1,13 +1,14 @@
 // Tests statements that write many rows, which use optimistic execution in the query pool: their visibility to other
 // clients, concurrent writes and schema changes, and crashes.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { isDeepStrictEqual } from 'node:util';
 import { flush } from '../lib/cold.js';
 import { Copy, canonical } from '../lib/copy.js';
 import type { Client } from '../lib/http.js';
 import { eventually, long, pace, scaled, sleep } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { Socket, type Change } from '../lib/ws.js';
 
 let server: Server;
@@ -23,7 +24,7 @@ const rows = 12_000; // enough rows for the commit to ingest them as SST files
 const fill = (table: string, from: number) =>
   `INSERT INTO w.${table} SELECT i, 0 FROM generate_series(${from}, ${from + rows - 1}) AS g(i)`;
 
-test('concurrent writers and subscribers lose no change during a long write', async () => {
+test('concurrent writers and subscribers lose no change during a long write', { tier: 'slow' }, async () => {
   const root = server.root();
   await root.message("CREATE TABLE w.t (id BIGINT PRIMARY KEY, v INT) WITH (TYPE = 'USER')");
   const early = new Copy(root, 'early', 'SELECT * FROM w.t', 'pk');
@@ -106,7 +107,10 @@ test('a long write is atomic across a concurrent schema change and across a cras
   assert.ok(changed === 0 || changed === rows, `${changed} of ${rows} rows`);
 });
 
-test('a large transaction becomes visible atomically to key lookups and scans', async () => {
+test('a large transaction becomes visible atomically to key lookups and scans', {
+  tier: 'slow',
+  singleGroup: 'wide transaction',
+}, async () => {
   const root = server.root();
   // The tables w.x and w.y are handled by different writer threads.
   await root.all(`CREATE TABLE w.x (id INT PRIMARY KEY, v INT) WITH (TYPE = 'USER');
@@ -198,7 +202,10 @@ test('a slow filter of a DELETE from a STREAM table sees only the rows that the 
   }
 });
 
-test('a write in progress for an erased user does not reach a new user with the same name', async () => {
+test('a write in progress for an erased user does not reach a new user with the same name', {
+  tier: 'slow',
+  singleGroup: 'timing',
+}, async () => {
   const root = server.root();
   await root.all(
     ['own', 'given']
@@ -267,7 +274,9 @@ test("one user's long write does not block other users", async () => {
   await long;
 });
 
-test('a transaction that spans several writer threads waits for a long write to one of its tables', async () => {
+test('a transaction that spans several writer threads waits for a long write to one of its tables', {
+  singleGroup: 'wide transaction',
+}, async () => {
   const root = server.root();
   await root.all(`CREATE TABLE w.mine (id BIGINT PRIMARY KEY, v ${slow}) WITH (TYPE = 'USER')`);
   const long = root.ok(fillSlowly('mine', 2000));
@@ -280,7 +289,9 @@ test('a transaction that spans several writer threads waits for a long write to 
   assert.equal(await root.value('SELECT COUNT(*) FROM w.mine'), '2001');
 });
 
-test('a statement that keeps conflicting blocks others no longer than the transaction timeout', async () => {
+test('a statement that keeps conflicting blocks others no longer than the transaction timeout', {
+  tier: 'slow',
+}, async () => {
   const own = await Server.start({ config: { 'execution.transaction_timeout_ms': 50 } });
   const root = own.root();
   await root.message('CREATE NAMESPACE w');
@@ -304,7 +315,7 @@ test('a statement that keeps conflicting blocks others no longer than the transa
   await own.stop();
 });
 
-test('a user with read-only access to a table never blocks its writers', async () => {
+test('a user with read-only access to a table never blocks its writers', { tier: 'slow' }, async () => {
   const root = server.root();
   await root.all(`CREATE TABLE w.news (id BIGINT PRIMARY KEY, n BIGINT) WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PUBLIC');
     CREATE TABLE w.notes (id BIGINT PRIMARY KEY) WITH (TYPE = 'USER'); INSERT INTO w.news VALUES (1, 0)`);

@@ -1,8 +1,9 @@
 // Tests the statements of functions and triggers together with policies, locks and memory limits.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import type { Client } from '../lib/http.js';
 import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { Wire } from '../lib/wire.js';
 
 let server: Server;
@@ -19,7 +20,8 @@ after(() => server.stop());
 const state = async (sql: string, client = root) => (await client.sql(sql)).error?.sqlstate;
 
 for (const kind of ['shared', 'user']) {
-  test(`the policies of a ${kind} table still see a row that a function has updated`, async () => {
+  const singleGroup = kind === 'user' ? 'wide transaction' : undefined;
+  test(`the policies of a ${kind} table still see a row that a function has updated`, { singleGroup }, async () => {
     const isListed = `EXISTS (SELECT FROM ${kind}_list l WHERE l.id = current_user)`;
     const using = kind === 'user' ? 'AS RESTRICTIVE FOR INSERT WITH CHECK' : 'USING';
     await root.all(`CREATE SHARED TABLE ${kind}_list (id TEXT PRIMARY KEY, n INT);
@@ -59,7 +61,7 @@ test('after a trigger has locked a row, it reads what earlier holders committed'
   [slow, fast].forEach((wire) => wire.close());
 });
 
-test('the copies of a large transaction count against its memory limit', async () => {
+test('the copies of a large transaction count against its memory limit', { tier: 'slow' }, async () => {
   await root.all(`CREATE USER TABLE heap (s TEXT); CREATE USER TABLE one (n INT);
     CREATE FUNCTION descend(x INT) RETURNS INT LANGUAGE plpgsql AS $$ BEGIN
       IF x = 0 THEN RETURN 0; END IF; RETURN (SELECT descend(x - 1) FROM one); END $$`);

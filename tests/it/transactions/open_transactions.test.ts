@@ -3,9 +3,10 @@
 //
 // Runs alone: it compares durations.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { flush } from '../lib/cold.js';
 import type { Client } from '../lib/http.js';
+import { test } from '../lib/test.js';
 import { type TransactionReply, OpenTransaction, post } from '../lib/transaction.js';
 import { assertTiming, eventually, scaled, seeded } from '../lib/random.js';
 import { Server } from '../lib/server.js';
@@ -36,7 +37,9 @@ after(async () => {
   await server.stop();
 });
 
-test('a transaction spans requests, and is invisible to others until COMMIT', async () => {
+test('a transaction spans requests, and is invisible to others until COMMIT', {
+  singleGroup: 'wide transaction',
+}, async () => {
   const socket = await Socket.open(ann);
   socket.subscribe('own', 'SELECT id, v FROM t.own');
   await socket.take(1, 'own');
@@ -140,7 +143,7 @@ test('an error rolls back only its statement, and then only ROLLBACK or ROLLBACK
   assert.equal((await ann.fail("INSERT INTO t.own (id, u) VALUES (13, 'a')")).sqlstate, '23505');
 });
 
-test('ROLLBACK TO undoes all later savepoints in one step', async () => {
+test('ROLLBACK TO undoes all later savepoints in one step', { singleGroup: 'wide transaction' }, async () => {
   const open = await OpenTransaction.begin(ann, 'BEGIN; INSERT INTO t.pool VALUES (1000, 0); SAVEPOINT first');
   const begun = performance.now();
   await open.all('INSERT INTO t.pool SELECT n, 0 FROM generate_series(1001, 60000) g(n)');
@@ -278,7 +281,9 @@ test('random transactions of several clients are serializable', async () => {
   );
 });
 
-test('a role change, an erasure or a crash rolls back the affected open transactions', async () => {
+test('a role change, an erasure or a crash rolls back the affected open transactions', {
+  singleGroup: 'earlier test',
+}, async () => {
   await root.message("CREATE TABLE t.notes (id BIGINT PRIMARY KEY) WITH (TYPE = 'USER')");
   const eve = await server.createUser('eve', 'service');
   const own = await OpenTransaction.begin(eve, 'BEGIN; INSERT INTO t.notes VALUES (1)');

@@ -1,10 +1,11 @@
 // Tests row locks: which statements wait for each other, SKIP LOCKED, and contended workloads that must not fail.
 import assert from 'node:assert/strict';
-import { after, afterEach, before, beforeEach, describe, test } from 'node:test';
+import { after, afterEach, before, beforeEach } from 'node:test';
 import { flush } from '../lib/cold.js';
 import { Agent } from '../lib/mcp.js';
 import { eventually, scaled } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 import { OpenTransaction } from '../lib/transaction.js';
 import { Wire } from '../lib/wire.js';
 
@@ -248,7 +249,9 @@ describe('a write', () => {
     assert.ok(await isLocked('SELECT 1 FROM jobs WHERE id = 1 FOR KEY SHARE'));
   });
 
-  test('waits for a unique value that another transaction is adding or removing', async () => {
+  test('waits for a unique value that another transaction is adding or removing', {
+    singleGroup: 'routing',
+  }, async () => {
     for (const [first, end, code, expected] of [
       ["INSERT INTO jobs (id, code) VALUES (6, 'new')", 'ROLLBACK', 'new', 'C INSERT 0 1'],
       ["INSERT INTO jobs (id, code) VALUES (6, 'new')", 'COMMIT', 'new', 'E 23505'],
@@ -286,7 +289,7 @@ describe('a write', () => {
   });
 });
 
-test('waiting transactions receive a lock in the order of their arrival', async () => {
+test('waiting transactions receive a lock in the order of their arrival', { singleGroup: 'routing' }, async () => {
   await a.rows('BEGIN; SELECT 1 FROM jobs WHERE id = 1 FOR UPDATE');
   const results = [];
   for (let i = 1; i <= 4; i++) {
@@ -309,7 +312,7 @@ test('ROLLBACK TO and an error release the locks taken since the savepoint', asy
   await a.rows('ROLLBACK TO s; COMMIT');
 });
 
-test('a rolled-back child row and a deadlock leave the transaction usable', async () => {
+test('a rolled-back child row and a deadlock leave the transaction usable', { singleGroup: 'routing' }, async () => {
   await a.rows('BEGIN; UPDATE jobs SET n = 1 WHERE id = 2; SAVEPOINT s; INSERT INTO steps (job) VALUES (1)');
   await a.rows('ROLLBACK TO s');
   await b.rows('DELETE FROM jobs WHERE id = 1');
@@ -390,7 +393,7 @@ test('DO NOTHING waits for a pending deletion, and keeps no lock', async () => {
   await b.rows('SET lock_timeout = 1; DELETE FROM jobs WHERE id = 2');
 });
 
-describe('with 12 connections at READ COMMITTED, no transaction fails', () => {
+describe('with 12 connections at READ COMMITTED, no transaction fails', { tier: 'slow' }, () => {
   const CLIENTS = 12,
     ROUNDS = scaled(25);
   async function concurrently(work: (wire: Wire, client: number, round: number) => Promise<unknown>): Promise<void> {
@@ -428,7 +431,7 @@ describe('with 12 connections at READ COMMITTED, no transaction fails', () => {
     ]);
   });
 
-  test('while one statement updates all rows that they lock', async () => {
+  test('while one statement updates all rows that they lock', { tier: 'slow' }, async () => {
     await a.rows("INSERT INTO jobs SELECT g, 'new', NULL, 0 FROM generate_series(6, 3000) g");
     await concurrently(async (wire, client, round) => {
       if (client === 0) return round < 3 && wire.rows('UPDATE jobs SET n = n + 1');

@@ -1,9 +1,12 @@
 // Tests the statements that start on an event loop or a writer thread, and move to the query pool if they are costly.
+//
+// Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
-import { after, before, beforeEach, test } from 'node:test';
+import { after, before, beforeEach } from 'node:test';
 import { flush } from '../lib/cold.js';
 import { eventually } from '../lib/random.js';
 import { isSanitized, Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { query, Wire } from '../lib/wire.js';
 
 let server: Server;
@@ -45,7 +48,8 @@ for (const [name, wrap] of [
   ['in a transaction', (sql: string) => `BEGIN; ${sql}; COMMIT`],
   ['without a transaction', (sql: string) => sql],
 ] as const) {
-  test(`concurrent short triggers on one row do not need the query pool, ${name}`, async () => {
+  const singleGroup = name === 'without a transaction' ? 'earlier test' : undefined;
+  test(`concurrent short triggers on one row do not need the query pool, ${name}`, { singleGroup }, async () => {
     const wires = await Promise.all(Array.from({ length: 8 }, connect));
     const [pool, foreground] = [server.threadCpuNs('query'), foregroundNs()];
     await Promise.all(
@@ -66,7 +70,11 @@ for (const [name, wrap] of [
     ['another partition', 'INSERT INTO notes DEFAULT VALUES;'],
     ['an archived row', ''],
   ]) {
-    test(`a trigger that needs ${reason} takes effect once and leaves no gap in the ids, ${name}`, async () => {
+    const inherited = reason === 'an archived row' ? 'earlier test' : singleGroup;
+    const needs = reason === 'another partition' ? 'wide transaction' : inherited;
+    test(`a trigger that needs ${reason} takes effect once and leaves no gap in the ids, ${name}`, {
+      singleGroup: needs,
+    }, async () => {
       await setTrigger(body!);
       if (!body) await flush(server.root(), 'public.rooms');
       for (let i = 0; i < 2; i++) await db.rows(wrap(SEND));
@@ -75,7 +83,9 @@ for (const [name, wrap] of [
     });
   }
 
-  test(`expensive statements spend their time in the query pool, ${name}`, async () => {
+  test(`expensive statements spend their time in the query pool, ${name}`, {
+    singleGroup: 'earlier test',
+  }, async () => {
     await db.rows(`CREATE OR REPLACE FUNCTION spread() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
         IF NEW.n < 12 THEN UPDATE rooms SET n = NEW.n + 1 WHERE id = 1; UPDATE rooms SET n = NEW.n + 1 WHERE id = 1; END IF;
         RETURN NULL; END $$;
@@ -90,7 +100,9 @@ for (const [name, wrap] of [
   });
 }
 
-test('a failing trigger on a writer thread rolls back only its own statement', async () => {
+test('a failing trigger on a writer thread rolls back only its own statement', {
+  singleGroup: 'earlier test',
+}, async () => {
   await setTrigger("IF NEW.id % 2 = 0 THEN RAISE 'even'; END IF;");
   await Promise.all(Array.from({ length: 40 }, () => server.root().sql(SEND)));
   const [[n, count, even]] = await db.rows(
@@ -100,7 +112,7 @@ test('a failing trigger on a writer thread rolls back only its own statement', a
   assert.notEqual(count, '0');
 });
 
-test('transactions that span writer threads share their syncs', async () => {
+test('transactions that span writer threads share their syncs', { singleGroup: 'earlier test' }, async () => {
   const syncs = async () => {
     const response = await fetch(`${server.url}/metrics`, {
       headers: { authorization: `Bearer ${server.root().token}` },
@@ -135,14 +147,16 @@ test('transactions that span writer threads share their syncs', async () => {
   assert.equal(await db.value('SELECT count(*) FROM rooms'), `${1 + used.length * wires.length}`);
 });
 
-test('an abandoned attempt leaves no settings behind', async () => {
+test('an abandoned attempt leaves no settings behind', { singleGroup: 'earlier test' }, async () => {
   const next = "set_config('app.n', (current_setting('app.n')::int + 1)::text, true)::int";
   await db.rows(`BEGIN; INSERT INTO rooms SELECT i, 0 FROM generate_series(2, 100) i; SET LOCAL app.n = 0;
     UPDATE rooms SET n = ${next} + 0 * length(md5(repeat('x', 30000 + id))); COMMIT`);
   assert.deepEqual(await db.rows('SELECT min(n), max(n) FROM rooms'), [['1', '100']]);
 });
 
-test('ids that are given back do not collide with those of other clients', async () => {
+test('ids that are given back do not collide with those of other clients', {
+  singleGroup: 'earlier test',
+}, async () => {
   await setTrigger("PERFORM md5(repeat('x', NEW.id % 2 * 1500000));");
   await db.rows('INSERT INTO rooms SELECT i, 0 FROM generate_series(2, 6) i');
   await Promise.all(
@@ -155,7 +169,9 @@ test('ids that are given back do not collide with those of other clients', async
   assert.equal(await db.value('SELECT count(DISTINCT id) FROM messages'), '90');
 });
 
-test('a transaction that spans writer threads starts the timers and backlogs of standing queries', async () => {
+test('a transaction that spans writer threads starts the timers and backlogs of standing queries', {
+  singleGroup: 'earlier test',
+}, async () => {
   const root = server.root();
   await root.ok('CREATE USER TABLE tasks (id INT PRIMARY KEY, due TIMESTAMP)');
   await root.ok('CREATE TOPIC public.overdue FROM QUERY (SELECT id FROM public.tasks WHERE due < now())');
@@ -169,7 +185,9 @@ test('a transaction that spans writer threads starts the timers and backlogs of 
   }
 });
 
-test('validation evaluates a costly index expression only in the query pool', async () => {
+test('validation evaluates a costly index expression only in the query pool', {
+  singleGroup: 'earlier test',
+}, async () => {
   await db.rows(`CREATE TABLE pages (id INT PRIMARY KEY); INSERT INTO pages VALUES (0);
     CREATE UNIQUE INDEX ON pages (md5(repeat('x', 900000 + id)))`);
   const other = await connect();
@@ -180,7 +198,9 @@ test('validation evaluates a costly index expression only in the query pool', as
   }
 });
 
-test('a statement that waits for a row does not block the ids of the transaction that holds it', async () => {
+test('a statement that waits for a row does not block the ids of the transaction that holds it', {
+  singleGroup: 'earlier test',
+}, async () => {
   await db.rows(`BEGIN; ${SEND}`);
   const second = (await connect()).rows(`BEGIN; ${SEND}; COMMIT`);
   const waiting = "SELECT count(*) FROM system.queries WHERE state = 'waiting'";

@@ -1,9 +1,10 @@
 // Tests table locks, and the concurrent changes that must not fail an open transaction.
 import assert from 'node:assert/strict';
-import { after, afterEach, before, beforeEach, describe, test } from 'node:test';
+import { after, afterEach, before, beforeEach } from 'node:test';
 import { flush } from '../lib/cold.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 import { Wire } from '../lib/wire.js';
 
 let server: Server;
@@ -36,7 +37,9 @@ beforeEach(async () => {
 afterEach(() => [a, b, c, alice, bob].forEach((wire) => wire.close()));
 after(() => server.stop());
 
-test('system.lock_waits names the holder of a lock, and KILL TRANSACTION rolls it back', async () => {
+test('system.lock_waits names the holder of a lock, and KILL TRANSACTION rolls it back', {
+  singleGroup: 'rejected statement',
+}, async () => {
   const [holder, waiter] = await Promise.all([a, b].map((wire) => wire.value('SELECT pg_backend_pid()')));
   for (const [statement, type] of [
     ['UPDATE messages SET room = room + 10 WHERE id = 1', 'row'],
@@ -61,7 +64,9 @@ test('system.lock_waits names the holder of a lock, and KILL TRANSACTION rolls i
 });
 
 describe('LOCK TABLE', () => {
-  test('excludes a second holder, which then sees the changes of the first', async () => {
+  test('excludes a second holder, which then sees the changes of the first', {
+    singleGroup: 'wide transaction',
+  }, async () => {
     for (const [id, level] of ['READ COMMITTED', 'SERIALIZABLE'].entries()) {
       const seed = `BEGIN ISOLATION LEVEL ${level}; LOCK members;
         INSERT INTO notes SELECT ${id} WHERE NOT EXISTS (SELECT 1 FROM notes WHERE id = ${id})`;
@@ -111,7 +116,7 @@ describe('DDL', () => {
     assert.equal(await a.value('SELECT count(*) FROM messages WHERE room = 2'), '8');
   });
 
-  test('resolves its table again after a wait', async () => {
+  test('resolves its table again after a wait', { singleGroup: 'routing' }, async () => {
     for (const [i, sql] of ['DROP TABLE t', 'BEGIN; CREATE TABLE other (id INT); LOCK t'].entries()) {
       await a.rows(`CREATE TABLE t (id INT); COMMIT; BEGIN; ALTER TABLE t RENAME TO kept${i}`);
       assert.equal(await waitsFor(errorOf(b, sql), commit(a)), 'E 42P01');

@@ -1,10 +1,11 @@
 // Tests queries over all users. The reference is a SHARED table that holds what each user's own query returns.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { awaitJob, jobOf } from '../lib/cold.js';
 import type { Client } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
 import { makeStorageDir, Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
 import { bind, execute, parse, PASSWORD, sync, Wire } from '../lib/wire.js';
 
 let server: Server, root: Client;
@@ -107,7 +108,7 @@ test("a query over hot and archived rows equals the users' own results", async (
   await root.fail(all('SELECT title FROM app.chats GROUP BY id'), undefined, /GROUP BY/);
 });
 
-test('conditions narrow the scan, and DuckDB groups its rows', async () => {
+test('conditions narrow the scan, and DuckDB groups its rows', { singleGroup: 'exact output' }, async () => {
   assert.match(await explain(`${COUNT} WHERE _user = 'acme-'`), /all users[^]*Rows read: 6\n[^]*files read: 1\n/);
   assert.match(await explain(`${COUNT} WHERE id = 2300`), /files read: 1\n/);
   assert.match(
@@ -176,7 +177,7 @@ test('a service account needs the permission, and reads only the users that it m
   assert.equal(await permission(), 'none');
 });
 
-test('each statement has one audit entry, without its values', async () => {
+test('each statement has one audit entry, without its values', { singleGroup: 'wide transaction' }, async () => {
   const sql = all("SELECT count(*) AS audited FROM app.messages WHERE body = 'private'");
   await root.all(`${sql}; ${sql}; BEGIN; ${sql}; COMMIT`);
   const entries = () => root.rows("SELECT action, details FROM system.audit_log WHERE details LIKE '%audited%'");
@@ -253,7 +254,7 @@ test('kalam.users applies to prepared statements and COPY, and plans are not sha
   assert.match((await wire.exec(parse(all(`${COUNT} WHERE _user = $1`)), bind(['acme-']), execute(), sync))[2], /6/);
 });
 
-test('a transaction reads its snapshot and its own changes', async () => {
+test('a transaction reads its snapshot and its own changes', { singleGroup: 'wide transaction' }, async () => {
   const wire = await connect(),
     lines = all('SELECT count(*) FROM app.log');
   const write = "EXECUTE AS USER 'a' (INSERT INTO app.log VALUES ('y'))";

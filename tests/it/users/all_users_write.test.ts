@@ -1,11 +1,12 @@
 // Tests INSERT, UPDATE and DELETE over all users, inside transactions and as jobs.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { findLeader, makeLeader, startCluster } from '../lib/cluster.js';
 import { awaitJob, jobOf } from '../lib/cold.js';
 import type { Client } from '../lib/http.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { slowIf, test } from '../lib/test.js';
 import { bind, execute, parse, sync, Wire } from '../lib/wire.js';
 import { Socket } from '../lib/ws.js';
 
@@ -70,7 +71,7 @@ async function useServer(next: Server): Promise<void> {
 before(async () => useServer(await Server.start()));
 after(() => server.stop());
 
-test('a write has the same effect as one statement for each user', async () => {
+test('a write has the same effect as one statement for each user', { singleGroup: 'wide transaction' }, async () => {
   const [expected, job, atomic] = [await notes(), await notes(), await notes()];
   for (const sql of [
     "UPDATE # SET n = n + id WHERE _user <> 'u101'",
@@ -95,7 +96,9 @@ test('a write has the same effect as one statement for each user', async () => {
   ]);
 });
 
-test('VALUES writes the named partitions, and a SHARED target is written once', async () => {
+test('VALUES writes the named partitions, and a SHARED target is written once', {
+  singleGroup: 'wide transaction',
+}, async () => {
   const t = await notes(),
     insert = (rows: string) => all(`INSERT INTO ${t} (id, _user) VALUES ${rows}`);
   await root.ok(insert("(2 + 1, $1), (3, 'u200'::text), (4, $1)"), ['u201']);
@@ -124,7 +127,9 @@ test('VALUES writes the named partitions, and a SHARED target is written once', 
   }
 });
 
-test('_user can be part of a conflict target, and can be qualified with a namespace', async () => {
+test('_user can be part of a conflict target, and can be qualified with a namespace', {
+  singleGroup: 'wide transaction',
+}, async () => {
   const t = await notes(),
     insert = `INSERT INTO ${t} (_user, id) VALUES ('u100', 1)`;
   await root.ok(all(`${insert} ON CONFLICT (_user, id) DO UPDATE SET n = 7`));
@@ -133,7 +138,9 @@ test('_user can be part of a conflict target, and can be qualified with a namesp
   assert.equal(await root.message(all(`DELETE FROM ${t} WHERE ${t}._user = 'u100' AND n = 7`)), 'Deleted 1 row(s)');
 });
 
-test('triggers, indexes, history, topics and live queries see the writes, but USER_WRITES does not', async () => {
+test('triggers, indexes, history, topics and live queries see the writes, but USER_WRITES does not', {
+  singleGroup: 'wide transaction',
+}, async () => {
   const ann = await server.createUser('ann'),
     t = await notes([...few, 'ann']);
   await root.all(`CREATE SHARED TABLE app.log (line TEXT);
@@ -162,7 +169,7 @@ test('triggers, indexes, history, topics and live queries see the writes, but US
   );
 });
 
-test('triggers have the rights of the user', async () => {
+test('triggers have the rights of the user', { singleGroup: 'wide transaction' }, async () => {
   const t = await notes(),
     update = `UPDATE ${t} SET n = n + 1 WHERE id = 1`;
   const define = (name: string, body: string) =>
@@ -189,7 +196,9 @@ test('triggers have the rights of the user', async () => {
   }
 });
 
-test('serial columns, views and foreign keys stay within each partition', async () => {
+test('serial columns, views and foreign keys stay within each partition', {
+  singleGroup: 'wide transaction',
+}, async () => {
   const t = await notes();
   await root.all(`CREATE VIEW app.pairs AS SELECT a.id FROM ${t} a JOIN ${t} b USING (id);
     CREATE USER TABLE app.tags (id SERIAL PRIMARY KEY,
@@ -200,7 +209,9 @@ test('serial columns, views and foreign keys stay within each partition', async 
   await root.fail(all('UPDATE app.tags SET note = 1 WHERE TRUE'), undefined, /"u101".*foreign key/);
 });
 
-test('a service account needs the permission, and is limited by its pattern, its role and policies', async () => {
+test('a service account needs the permission, and is limited by its pattern, its role and policies', {
+  singleGroup: 'wide transaction',
+}, async () => {
   await server.createUser('loader', 'service');
   const t = await notes([...few, 'root']),
     update = all(`UPDATE ${t} SET n = n + 1 WHERE TRUE`);
@@ -217,7 +228,10 @@ test('a service account needs the permission, and is limited by its pattern, its
   await loader.fail(all(`INSERT INTO ${t} (_user, id) VALUES ('u101', 8), ('u101', 9)`), undefined, /USER_WRITES/);
 });
 
-test('a migration in a transaction keeps the rows of every account, or fails', async () => {
+test('a migration in a transaction keeps the rows of every account, or fails', {
+  tier: 'slow',
+  singleGroup: 'wide transaction',
+}, async () => {
   const dba = await server.createUser('admin', 'dba');
   await root.ok("CREATE USER 'gone'");
   const t = await notes([...few, 'root', 'gone']);
@@ -239,7 +253,9 @@ test('a migration in a transaction keeps the rows of every account, or fails', a
   assert.equal(await count(`${t} WHERE parts ->> 0 = _user || '.' || id`), 12);
 });
 
-test('a copy into a SHARED table omits dropped users, so its source cannot be dropped', async () => {
+test('a copy into a SHARED table omits dropped users, so its source cannot be dropped', {
+  singleGroup: 'wide transaction',
+}, async () => {
   await root.all(`CREATE USER 'left'; CREATE USER TABLE app.source (id INT PRIMARY KEY, body TEXT);
     ${as('left', "INSERT INTO app.source VALUES (1, 'a')")}; CREATE SHARED TABLE app.merged (body TEXT)`);
   await root.ok("DROP USER 'left'");
@@ -248,7 +264,9 @@ test('a copy into a SHARED table omits dropped users, so its source cannot be dr
   await root.fail(`${copy}; DROP TABLE app.source`, undefined, /cannot combine/);
 });
 
-test('an error names the user, and rolls back a transaction but not the earlier batches of a job', async () => {
+test('an error names the user, and rolls back a transaction but not the earlier batches of a job', {
+  singleGroup: 'wide transaction',
+}, async () => {
   const t = await notes(users);
   const update = all(`UPDATE ${t} SET n = 1 / (CASE _user WHEN '${last}' THEN 0 ELSE 1 END) WHERE TRUE`);
   await root.fail(`BEGIN; ${update}; COMMIT`, undefined, /for user "u399": division by zero/i);
@@ -268,7 +286,7 @@ test('an error names the user, and rolls back a transaction but not the earlier 
   await root.ok(`DROP TABLE ${t}`);
 });
 
-test('a restore cannot undo the batches of a running job', async () => {
+test('a restore cannot undo the batches of a running job', { singleGroup: 'wide transaction' }, async () => {
   const t = await notes(users),
     restore = `RESTORE TABLE ${t} FOR USER 'u100' FROM 'backups/unfilled'`;
   const run = async (sql: string) => awaitJob(root, jobOf(await root.message(sql))!);
@@ -285,7 +303,9 @@ test('a restore cannot undo the batches of a running job', async () => {
   assert.equal((await run(restore)).status, 'completed');
 });
 
-test('KILL JOB stops a job, but a statement timeout only ends the wait', async () => {
+test('KILL JOB stops a job, but a statement timeout only ends the wait', {
+  singleGroup: 'wide transaction',
+}, async () => {
   const t = await notes(users),
     lock = await lockLast(t),
     update = all(`UPDATE ${t} SET n = n + 1 WHERE TRUE`);
@@ -301,7 +321,10 @@ test('KILL JOB stops a job, but a statement timeout only ends the wait', async (
 });
 
 for (const end of ['kill', 'stop'] as const) {
-  test(`a fill blocks DDL, and resumes after a ${end} of the server without repeating a user`, async () => {
+  test(`a fill blocks DDL, and resumes after a ${end} of the server without repeating a user`, {
+    tier: slowIf(end === 'stop'),
+    singleGroup: 'wide transaction',
+  }, async () => {
     const t = await notes(users),
       drop = `ALTER TABLE ${t} DROP COLUMN body`;
     await root.all(`ALTER TABLE ${t} ADD COLUMN copy TEXT; ALTER TABLE ${t} ADD COLUMN at TIMESTAMP`);
@@ -337,7 +360,7 @@ for (const end of ['kill', 'stop'] as const) {
   });
 }
 
-test('a job that a follower has forwarded resumes on a new leader', async (context) => {
+test('a job that a follower has forwarded resumes on a new leader', { tier: 'slow' }, async (context) => {
   await server.stop();
   const nodes = await startCluster();
   await useServer(await findLeader(nodes));

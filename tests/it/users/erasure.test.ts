@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { randomBytes } from 'node:crypto';
 import { readdirSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { flush } from '../lib/cold.js';
 import { filesWith } from '../lib/files.js';
 import type { Client } from '../lib/http.js';
@@ -12,6 +12,7 @@ import { startGcs } from '../lib/objectstores.js';
 import { eventually, long, sleep } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { FaultyStore } from '../lib/faultystore.js';
+import { describe, test } from '../lib/test.js';
 
 const password = 'Long-Enough-7!';
 
@@ -191,7 +192,7 @@ describe('a dropped user', { concurrency: false }, () => {
   });
 });
 
-describe('erasure in a non-default storage', { concurrency: false }, () => {
+describe('erasure in a non-default storage', { singleGroup: 'server internals', concurrency: false }, () => {
   test('deletes segments, their cached copies and orphaned files', async () => {
     const server = await Server.start({ config: { 'storage.cold_cache_bytes': 0 } });
     try {
@@ -229,7 +230,11 @@ describe('erasure in a non-default storage', { concurrency: false }, () => {
   });
 });
 
-describe('erasure with an unreachable storage', { concurrency: false }, () => {
+describe('erasure with an unreachable storage', {
+  singleGroup: 'exact output',
+  tier: 'slow',
+  concurrency: false,
+}, () => {
   let server: Server;
   let root: Client;
   let store: Awaited<ReturnType<typeof startGcs>>;
@@ -370,7 +375,7 @@ describe('a server that is killed during an erasure', { concurrency: false }, ()
   });
 });
 
-describe('a burst of erasures', { concurrency: true, timeout: 120_000 }, () => {
+describe('a burst of erasures', { tier: 'slow', concurrency: true, timeout: 120_000 }, () => {
   // The first fault would stop the server in a second pass.
   for (const fault of ['erasure.pass:2!', 'erasure.pass:1!', 'erasure.scrub:1!', 'erasure.finish:1!']) {
     const crashes = fault.endsWith(':1!');

@@ -3,12 +3,13 @@
 import assert from 'node:assert/strict';
 import { readdirSync, readlinkSync } from 'node:fs';
 import { join } from 'node:path';
-import { after, before, describe, test } from 'node:test';
+import { after, before } from 'node:test';
 import { awaitJob, flush } from '../lib/cold.js';
 import type { Client } from '../lib/http.js';
 import { parquet } from '../lib/parquet.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
+import { describe, test } from '../lib/test.js';
 import { unzip } from '../lib/zip.js';
 
 let server: Server;
@@ -197,12 +198,12 @@ describe('an export', { concurrency: false }, () => {
       assert.equal((await reply.json()).code, 'EXPORT_NOT_FOUND');
     }
   });
-  test('is limited to one per user per day', async () => {
+  test('is limited to one per user per day', { singleGroup: 'routing' }, async () => {
     await ann.fail('EXPORT USER DATA', 'SQL_EXECUTION_ERROR', /already exported today/);
     await runExport(bob);
     assert.equal((await bob.rows('SHOW EXPORT')).length, 1);
   });
-  test('leaves no temporary files', async () => {
+  test('leaves no temporary files', { singleGroup: 'server internals' }, async () => {
     assert.deepEqual(readdirSync(join(server.dataDir, 'tmp')), []);
     assert.deepEqual(readdirSync(join(server.dataDir, 'exports')).sort(), ['ann', 'bob']);
   });

@@ -1,6 +1,6 @@
 // Tests storage quotas: every kind of stored data is counted and limited, deletion always works, and usage is durable.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { adjustableClock } from '../lib/clock.js';
 import { findLeader, startCluster } from '../lib/cluster.js';
 import { awaitJob, flush, jobOf } from '../lib/cold.js';
@@ -11,6 +11,7 @@ import { Agent } from '../lib/mcp.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { bearer, clientOf, authOk } from '../lib/signup.js';
+import { test } from '../lib/test.js';
 
 const config = { 'auth.allow_signup': true, 'auth.allow_anonymous': true, 'auth.confirm_email': false };
 const [QUOTA, password] = ['QUOTA_EXCEEDED', 'Long-Enough-7!'];
@@ -74,7 +75,9 @@ test('only self-registered accounts have a default limit, and only administrator
   assert.deepEqual(await (await server.createUser('plain')).rows('SELECT * FROM system.quotas'), []);
 });
 
-test('every kind of write is limited, and a rejected one writes nothing', async () => {
+test('every kind of write is limited, and a rejected one writes nothing', {
+  singleGroup: 'wide transaction',
+}, async () => {
   const ann = await createLimitedUser('ann');
   await ann.ok(insert('notes', 1, 60));
   const writes = [
@@ -263,7 +266,7 @@ test('restored rows, history and streams count, even if the user had nothing lef
   }
 });
 
-test('history and SHARED rows count until they expire', async () => {
+test('history and SHARED rows count until they expire', { singleGroup: 'clock jump' }, async () => {
   const gus = await createLimitedUser('gus');
   await gus.all(`${insert('drafts', 1, 30)}; ${insert('board', 3, 10)}; DELETE FROM drafts WHERE id = 1`);
   assert.deepEqual([await kb(gus, 'history_bytes'), await kb(gus, 'shared_bytes')], [60, 10]);
@@ -287,7 +290,7 @@ test('usage survives a crash, and limits.user_storage_bytes applies to existing 
   await root.ok(insert('notes', 1, 200));
 });
 
-test('a new leader enforces the usage that the old one counted', async (t) => {
+test('a new leader enforces the usage that the old one counted', { tier: 'slow' }, async (t) => {
   const nodes = await startCluster({ config: { ...config, 'limits.anonymous_storage_bytes': 100_000 } });
   t.after(() => Promise.all(nodes.filter((node) => node.alive()).map((node) => node.stop())));
   const leader = await findLeader(nodes);

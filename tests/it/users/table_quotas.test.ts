@@ -1,6 +1,6 @@
 // Tests the table options USER_WRITES and USER_BYTES. users/quotas.test.ts covers them in a cluster.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { adjustableClock } from '../lib/clock.js';
 import { awaitJob, flush, jobOf } from '../lib/cold.js';
 import { CLOSE } from '../lib/durable.js';
@@ -9,6 +9,7 @@ import type { Client } from '../lib/http.js';
 import { Agent } from '../lib/mcp.js';
 import { Server } from '../lib/server.js';
 import { bearer } from '../lib/signup.js';
+import { test } from '../lib/test.js';
 import { post } from '../lib/transaction.js';
 
 const QUOTA = 'QUOTA_EXCEEDED';
@@ -166,7 +167,9 @@ test('a cascade counts unless a DELETE causes it', async () => {
   await ann.ok('DELETE FROM q.parent WHERE id = 1');
 });
 
-test('counts in USER and SHARED tables survive a crash, but not an erasure', async () => {
+test('counts in USER and SHARED tables survive a crash, but not an erasure', {
+  singleGroup: 'wide transaction',
+}, async () => {
   await create('own', "USER_WRITES = '1 per day'");
   await create('board', "USER_WRITES = '1 per day'", 'SHARED');
   await root.ok('CREATE POLICY open ON q.board USING (true)');

@@ -1,12 +1,15 @@
 // Tests that requests about one user, pages of system tables and monitoring do the same work for 200 and 2,000 users.
+//
+// Options: { tier: 'slow' }
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import { flush } from '../lib/cold.js';
 import type { Client } from '../lib/http.js';
 import { scrape } from '../lib/metrics.js';
 import { populate, populationConfig, workOf, type Work } from '../lib/population.js';
 import { Server } from '../lib/server.js';
 import { authOk, bearer, clientOf, type Session } from '../lib/signup.js';
+import { test } from '../lib/test.js';
 import { Socket } from '../lib/ws.js';
 
 let server: Server;
@@ -108,7 +111,9 @@ test("a logout does not check other users' connections", async () => {
   await Promise.all(sockets.map((socket) => socket.close()));
 });
 
-test('system.table_stats samples more than 2,000 users, and system.user_stats does not', async () => {
+test('system.table_stats samples more than 2,000 users, and system.user_stats does not', {
+  singleGroup: 'server internals',
+}, async () => {
   const [stats] = await root.objects("SELECT * FROM system.table_stats WHERE table_name = 'notes'");
   assert.equal(stats.is_estimate, true);
   assert.ok(Math.abs(Number(stats.partitions) - 2300) < 25, `${stats.partitions} partitions`);
@@ -116,7 +121,9 @@ test('system.table_stats samples more than 2,000 users, and system.user_stats do
   assert.equal(await root.value('SELECT count(*) FROM system.user_stats'), '2300');
 });
 
-test('the sample of system.table_stats does not grow with the number of users', async () => {
+test('the sample of system.table_stats does not grow with the number of users', {
+  singleGroup: 'server internals',
+}, async () => {
   const sample = async () => {
     await server.restart(); // empties the cache
     root = server.root();
@@ -128,7 +135,7 @@ test('the sample of system.table_stats does not grow with the number of users', 
   assert.ok(many < few + 500, `${few} and ${many} keys`);
 });
 
-test('LIMIT ends the scans of partitions and roles', async () => {
+test('LIMIT ends the scans of partitions and roles', { singleGroup: 'server internals' }, async () => {
   await root.ok("CREATE TABLE old (id INT PRIMARY KEY) WITH (TYPE = 'USER')");
   await populate(server, 60, (client) => client.ok('INSERT INTO old VALUES (1)'));
   await flush(root, 'default.old');

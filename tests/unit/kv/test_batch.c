@@ -186,7 +186,7 @@ static void step(void) {
     }
 }
 
-static void test_against_model(void **state) {
+static void slow_against_model(void **state) {
     for (int i = 0; i < 20000; i++) {
         step();
     }
@@ -432,7 +432,7 @@ int main(void) {
     store = open_store(store_dir);
     batch = kl_batch_new(store);
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(test_against_model),
+        cmocka_unit_test(slow_against_model),
         cmocka_unit_test(test_numbers_and_ranges),
         cmocka_unit_test(test_rollback_without_writes),
         cmocka_unit_test(test_unused_save_points),

@@ -1,0 +1,51 @@
+// Extends test() and describe() of node:test with options that select the runs to which a test belongs. In other runs,
+// the test is not declared at all, because the runner treats a skipped test as a missing prerequisite.
+import * as node from 'node:test';
+import { long, quick } from './random.js';
+
+/** The reasons why a test cannot run on two groups whose shards keep moving. See docs/operating/scale-out.md. */
+type SingleGroupReason =
+  | 'wide transaction' // A transaction spans users, or a user and SHARED tables or DDL.
+  | 'rejected statement' // Sharding or a cluster rejects one of the statements.
+  | 'topic order' // The test expects all messages in partition 0, but each shard has its own partition.
+  | 'routing' // A request behaves differently, as documented, if another group serves it.
+  | 'server internals' // The test inspects one server's process, log, files or counters, or injects a fault into it.
+  | 'clock jump' // A group keeps the time of group 0 until it has measured that again.
+  | 'exact output' // A message, a plan or a list of files mentions groups, or depends on cold caches.
+  | 'timing' // The test outlasts the pause between two moves, or does not expect a cluster's delay of an erasure.
+  | 'earlier test'; // The test needs the state that another test with this option leaves.
+
+export interface Options extends node.TestOptions {
+  /** `make test` omits a slow test unless a pattern selects its job. A long test runs only in `make test-long`. */
+  tier?: 'slow' | 'long';
+  /** Omits the test from the jobs `moving/`. */
+  singleGroup?: SingleGroupReason;
+}
+
+function belongsToRun({ tier, singleGroup }: Options): boolean {
+  if (singleGroup !== undefined && process.env.KL_IT_GROUPS === '2') {
+    return false;
+  }
+  return tier === undefined || (tier === 'slow' ? !quick : long);
+}
+
+type Arguments<Body> = [Body] | [Options, Body];
+
+/** Declares a test if it belongs to this run. */
+export function test(name: string, ...rest: Arguments<(t: node.TestContext) => unknown>): void {
+  const [options, body] = rest.length === 2 ? rest : [{}, rest[0]];
+  if (belongsToRun(options)) {
+    node.test(name, options, async (t) => void (await body(t)));
+  }
+}
+
+/** Declares a suite, with its hooks, if it belongs to this run. */
+export function describe(name: string, ...rest: Arguments<() => void | Promise<void>>): void {
+  const [options, body] = rest.length === 2 ? rest : [{}, rest[0]];
+  if (belongsToRun(options)) {
+    node.describe(name, options, body);
+  }
+}
+
+/** Returns the tier of a test in a loop, of which only some iterations are slow variations. */
+export const slowIf = (condition: boolean): Options['tier'] => (condition ? 'slow' : undefined);
