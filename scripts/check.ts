@@ -9,6 +9,7 @@ import { execFileSync, spawn } from 'node:child_process';
 import { existsSync, readFileSync } from 'node:fs';
 import { cpus } from 'node:os';
 import { basename, dirname, join } from 'node:path';
+import { unlistedPages } from '../docs/.vitepress/sidebar.js';
 import { anchorsOf, linksOf } from './docs/markdown.js';
 
 // The number of upward dependencies and cycles that are allowed between the directories of src/.
@@ -199,6 +200,23 @@ function checkPaths(): Result {
   return { summary: `${count} paths in documents`, faults };
 }
 
+// Reports what would break `make docs`, apart from links, without the cost of building the site. VitePress compiles
+// each page as a Vue template, so a placeholder in angle brackets is an element, and double braces are an expression.
+function checkSite(): Result {
+  const pages = matching(/\.md$/);
+  const faults = unlistedPages(pages).map((page) => `${page}: add this page to docs/.vitepress/sidebar.ts`);
+  for (const page of pages) {
+    const text = read(page).replace(/^ *(`{3,})[^]*?^ *\1|<!--[^]*?-->|\n\n(?: {4}.*\n)+/gm, '');
+    if (/\{\{[^]*\}\}/.test(text)) faults.push(`${page}: double braces are allowed only in code blocks`);
+
+    const prose = text.replace(/(`+)[^]*?\1|\\</g, '');
+    for (const [tag, name] of prose.matchAll(/<(?!(?:br|hr|img)\b)([a-z][\w-]*)(?: [^<>]*)?>/gi)) {
+      if (!prose.includes(`</${name}>`)) faults.push(`${page}: ${tag} has no end tag; put it in a code span`);
+    }
+  }
+  return { summary: `${pages.length} pages`, faults };
+}
+
 // Runs a program. If it fails, each line of its output is a fault.
 async function run(summary: string, command: string, ...args: string[]): Promise<Result> {
   const child = spawn(command, args, { stdio: ['ignore', 'pipe', 'pipe'] });
@@ -279,6 +297,7 @@ const parts: Record<string, () => Result | Promise<Result>> = {
   flow: () => run('', 'node_modules/.bin/tsx', 'scripts/conditionals.ts'),
   config: checkConfig,
   paths: checkPaths,
+  site: checkSite,
   version: checkVersion,
   layers: () => run('', 'node_modules/.bin/tsx', 'scripts/layers.ts', '--allow', ALLOWED_LAYER_FAULTS),
   biome: () => run('', 'node_modules/.bin/biome', 'check', '--error-on-warnings', '--colors=off'),

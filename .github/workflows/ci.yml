@@ -18,3 +18,7 @@ jobs:
     uses: ./.github/workflows/debian.yml
     with:
       command: SANITIZERS=asan make test-sanitize
+  docs:
+    uses: ./.github/workflows/debian.yml
+    with:
+      command: make docs

@@ -5,7 +5,7 @@ import { cpSync, readFileSync, writeFileSync } from 'node:fs';
 import { dirname, join } from 'node:path';
 import { defineConfig } from 'vitepress';
 import { linksOf, slugify } from '../../scripts/docs/markdown.js';
-import { root, sidebar } from './sidebar.js';
+import { root, sidebar, unlistedPages } from './sidebar.js';
 
 const pages = execFileSync('git', ['ls-files', '--cached', '--others', '--exclude-standard', '*.md'], { cwd: root })
   .toString()
@@ -13,9 +13,7 @@ const pages = execFileSync('git', ['ls-files', '--cached', '--others', '--exclud
   .split('\n');
 const entries = sidebar.flatMap(({ items }) => items);
 
-const unlisted = pages
-  .filter((page) => /^docs\/\w+\/(?!adr\/)/.test(page))
-  .filter((page) => !entries.some(({ link }) => `${link}.md` === `/${page}`));
+const unlisted = unlistedPages(pages);
 if (unlisted.length > 0) {
   throw new Error(`add these pages to docs/.vitepress/sidebar.ts: ${unlisted.join(', ')}`);
 }

@@ -50,6 +50,7 @@ const sections: [string, string, string[]][] = [
       'kafka',
       'standing-queries',
       'triggers',
+      'scheduled-jobs',
       'rules',
       'quotas',
       'table-quotas',
@@ -146,3 +147,9 @@ export const sidebar = sections.map(([text, directory, names], i) => ({
     return { link, text: /^# (.*)/m.exec(readFileSync(join(root, `${link}.md`), 'utf8'))![1]! };
   }),
 }));
+
+/** Returns the pages of the manual among `pages` that the navigation omits. The paths are relative to `root`. */
+export function unlistedPages(pages: string[]): string[] {
+  const listed = new Set(sidebar.flatMap(({ items }) => items.map(({ link }) => `${link.slice(1)}.md`)));
+  return pages.filter((page) => /^docs\/\w+\/(?!adr\/)/.test(page) && !listed.has(page));
+}
