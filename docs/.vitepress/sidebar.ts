@@ -24,6 +24,7 @@ const sections: [string, string, string[]][] = [
       'limits',
       'benchmarks',
       'status',
+      'known-defects',
     ],
   ],
   [
