@@ -113,7 +113,7 @@ static enum kl_rc open_rows(struct kl__run *r, struct kl_table *t, const struct 
     scan->scanned = r->scanned;
     scan->bypass_policies = !kl_auth_has_policy_filter(r->ctx.session, t);
     scan->policy_state = r->policy_state;
-    ev->subqueries = r->policy_state != NULL ? &r->policy_state->subqueries : NULL;
+    KL_ASSERT(r->policy_state == NULL || ev->subqueries == &r->policy_state->subqueries);
     if (t->per_user != NULL) {
         const struct kl__stmt *s = &r->stmts[r->current];
         KL_ASSERT(s->all_users && !r->on_loop);
@@ -219,7 +219,6 @@ static void note_reads(struct kl__run *r, const struct kl_bound *b, const struct
     struct kl_eval ev;
     if (r->reads != NULL) {
         kl__eval_init(r, b, arena, &ev);
-        ev.subqueries = r->policy_state != NULL ? &r->policy_state->subqueries : NULL;
         kl_reads_record(&ev, t, path, step);
     }
 }
@@ -307,7 +306,6 @@ static enum kl_rc run_steps(
         .must_finish = r->fallback_cost != 0};
     KL_TRY(check_plan(r, b->plan));
     kl__eval_init(r, b, scratch, &ev);
-    ev.subqueries = r->policy_state != NULL ? &r->policy_state->subqueries : NULL;
     return kl__limit_reached(in.sink, to, kl__read_steps(r, &in, &ev, err));
 }
 
@@ -384,14 +382,20 @@ enum kl_rc kl__write_with_subqueries(struct kl__dml *d, enum kl_rc (*write)(stru
     KL_ASSERT(r->policy_state == NULL && r->pg_catalog == NULL); /* the source query has ended */
     KL_TRY(kl__footprint_add_plan(r, p, d->err));
 
-    struct kl_policy_state policy_state;
-    struct kl_eval ev = d->ev;
-    begin_policies(r, p, &ev, &policy_state);
     begin_catalog(r, p);
     d->ev.catalog = r->pg_catalog != NULL ? kl__pg_catalog_calls(r->pg_catalog) : NULL;
+
+    /* The steps evaluate their policies in the write's own context. This state reads the tables as they were before the
+     * statement, so it is also correct for the policies of the written table. */
+    struct kl_subqueries *outer_subqueries = d->ev.subqueries;
+    struct kl_policy_state policy_state;
+    if (p->n_steps > 0) {
+        begin_policies(r, p, &d->ev, &policy_state);
+    }
     const struct kl__steps_read in = {.plan = p, .open = open_counted, .count = count_path};
     enum kl_rc rc = kl__write_with_steps(r, &in, d, write);
 
+    d->ev.subqueries = outer_subqueries;
     d->ev.catalog = NULL;
     kl__pg_catalog_free(r->pg_catalog);
     r->pg_catalog = NULL;

@@ -287,6 +287,7 @@ void kl__eval_init(struct kl__run *r, const struct kl_bound *b, struct kl_arena 
         .arena = arena,
         .steps = &r->ctx.steps,
         .until_change_us = r->turns_us,
+        .subqueries = r->policy_state != NULL ? &r->policy_state->subqueries : NULL,
         .reads = r->reads,
         .row_locker = r->row_locker,
         .routines = r->ctx.routines,
