@@ -131,8 +131,9 @@ static void put_object(struct export *x, const json_t *row) {
     if (!lines) {
         kl_buf_puts(&x->out, x->pages.n_rows == 1 ? "[\n" : ",\n");
     }
+    kl_buf_putc(&x->out, '{');
     for (size_t i = 0; i < x->pages.columns.n; i++) {
-        kl_buf_putc(&x->out, i > 0 ? ',' : '{');
+        kl_buf_puts(&x->out, i > 0 ? "," : "");
         kl_json_str(&x->out, kl_slice_str(x->pages.columns.all[i].name));
         kl_buf_putc(&x->out, ':');
         warn_about_null(x, json_array_get(row, i), x->pages.columns.all[i].type);

@@ -266,12 +266,13 @@ static struct kl_slice next_cell(struct kl_slice *left) {
 
 static void put_row(const struct kl_live__result *r, const struct kl_live__text_rows *t, size_t i, struct kl_buf *out) {
     struct kl_slice cells = kl_live__row_text(t, i), labels = kl_buf_view(&r->labels);
-    char before = '{';
+    kl_buf_putc(out, '{');
     for (size_t c = 0; c < r->n_cols; c++) {
-        kl_buf_putc(out, before);
+        if (c > 0) {
+            kl_buf_putc(out, ',');
+        }
         kl_buf_slice(out, next_cell(&labels));
         kl_buf_slice(out, next_cell(&cells));
-        before = ',';
     }
     kl_buf_putc(out, '}');
 }
