@@ -22,16 +22,11 @@
 #include <stdlib.h>
 
 struct kl__ctas {
-    struct kl_sink sink; /* receives the query's rows and forwards them to `rows` without the system columns */
+    struct kl_sink sink; /* receives the query's rows and forwards them to `rows` */
     struct kl__ddl *ddl;
-    struct kl__rows *rows;    /* buffered result of the query; owned */
-    bool *keep;               /* for each query column, whether it is copied to the table */
-    bool *is_seq;             /* for each query column, whether it holds a _seq value */
-    struct kl_sink_col *cols; /* columns that are copied to the table */
-    struct kl_val *vals;
-    size_t n_query_cols, n_table_cols;
-    bool is_remote; /* another Raft group has the user's shard, and runs the query after the table is created */
-    bool dropping;  /* the table is being dropped again because the insert failed with `rc` and `err` */
+    struct kl__rows *rows; /* buffered result of the query; owned */
+    bool is_remote;        /* another Raft group has the user's shard, and runs the query after the table is created */
+    bool dropping;         /* the table is being dropped again because the insert failed with `rc` and `err` */
     enum kl_rc rc;
     struct kl_err err;
     struct kl_bound insert;
@@ -42,42 +37,21 @@ struct kl__ctas {
 
 /* ---- the query ---- */
 
-/* Receives the query's columns, omits `_seq` and `_deleted`, and derives the table's column definitions from the
- * rest. */
+/* Receives the query's columns, and derives the table's column definitions from them. */
 static enum kl_rc query_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct kl__ctas *c = KL_CONTAINER_OF(s, struct kl__ctas, sink);
-    struct kl_arena *arena = c->ddl->run->request->arena;
-    c->keep = KL_ARENA_ARRAY(arena, bool, n + 1);
-    c->is_seq = KL_ARENA_ARRAY(arena, bool, n + 1);
-    c->cols = KL_ARENA_ARRAY(arena, struct kl_sink_col, n + 1);
-    c->vals = KL_ARENA_ARRAY(arena, struct kl_val, n + 1);
-    if (c->keep == NULL || c->is_seq == NULL || c->cols == NULL || c->vals == NULL) {
-        return kl_fail_memory_limit(err);
-    }
-    c->n_query_cols = n;
-    for (size_t i = 0; i < n; i++) {
-        c->keep[i] = !kl_slice_eq_str(cols[i].name, "_seq") && !kl_slice_eq_str(cols[i].name, "_deleted");
-        c->is_seq[i] = kl_type_is_seq(cols[i].type);
-        if (c->keep[i]) {
-            c->cols[c->n_table_cols++] = cols[i];
-        }
-    }
     KL_TRY(kl__ddl_columns(c->ddl, cols, n, true, err));
-    return c->rows->sink.begin(&c->rows->sink, c->cols, c->n_table_cols, err);
+    return c->rows->sink.begin(&c->rows->sink, cols, n, err);
 }
 
 static enum kl_rc query_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
     struct kl__ctas *c = KL_CONTAINER_OF(s, struct kl__ctas, sink);
-    size_t n = 0;
-    for (size_t i = 0; i < c->n_query_cols; i++) {
-        if (c->keep[i] && c->is_seq[i] && !vals[i].null) {
+    for (size_t i = 0; i < c->rows->n_cols; i++) {
+        if (kl_type_is_seq(c->rows->cols[i].type) && !vals[i].null) {
             KL_TRY(kl_check_committed_seq(vals[i].i, err));
         }
-        if (c->keep[i]) {
-            c->vals[n++] = vals[i];
-        }
     }
-    return c->rows->sink.row(&c->rows->sink, c->vals, err);
+    return c->rows->sink.row(&c->rows->sink, vals, err);
 }
 
 static void query_end(struct kl_sink *s, uint64_t n) {

@@ -89,7 +89,7 @@ enum kl_rc kl__index_fail_duplicate(const struct kl_table *t, const struct kl_in
  * pool. */
 enum kl_rc kl__ddl_query_columns(struct kl__ddl *d, struct kl_err *err);
 /* Converts the result columns of a query into column definitions in d->def. If `stored` is true, they are for a table
- * rather than a view: system columns are omitted, and each type must be one that a table can store. */
+ * rather than a view, and each type must be one that a table can store. */
 enum kl_rc kl__ddl_columns(
     struct kl__ddl *d, const struct kl_sink_col *cols, size_t n, bool stored, struct kl_err *err);
 /* Starts CREATE VIEW in the query pool: determines the view's columns, and then changes the catalog. */

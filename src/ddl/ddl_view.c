@@ -11,34 +11,26 @@
 
 /* ---- columns ---- */
 
-static bool is_system(struct kl_slice name) {
-    return kl_slice_eq_str(name, "_seq") || kl_slice_eq_str(name, "_deleted");
-}
-
 enum kl_rc kl__ddl_columns(
     struct kl__ddl *d, const struct kl_sink_col *cols, size_t n, bool stored, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
     struct kl_arena *arena = d->run->request->arena;
     struct kl_column_def *defs = KL_ARENA_ARRAY(arena, struct kl_column_def, n + 1);
-    size_t n_defs = 0;
     if (defs == NULL) {
         return kl_fail_memory_limit(err);
     }
     for (size_t i = 0; i < n; i++) {
-        if (stored && is_system(cols[i].name)) {
-            continue; /* skip the query's system columns, because the new table has its own */
-        }
-        struct kl_slice name = n_defs < p->n_columns ? p->columns[n_defs] : cols[i].name;
-        struct kl_column_def *c = &defs[n_defs++];
+        struct kl_slice name = i < p->n_columns ? p->columns[i] : cols[i].name;
+        struct kl_column_def *c = &defs[i];
         *c = (struct kl_column_def){.name = kl_arena_dup(arena, name), .type = cols[i].type, .nullable = true};
         KL_TRY(kl_table_fit_type(&c->type, stored, c->name, err));
     }
-    if (p->n_columns > n_defs) {
-        return kl_fail(err, KL_E_INVALID_SQL, "%zu column names are specified, but the query has %zu columns",
-            p->n_columns, n_defs);
+    if (p->n_columns > n) {
+        return kl_fail(
+            err, KL_E_INVALID_SQL, "%zu column names are specified, but the query has %zu columns", p->n_columns, n);
     }
     d->def.cols = defs;
-    d->def.n_cols = n_defs;
+    d->def.n_cols = n;
     return KL_OK;
 }
 
@@ -79,7 +71,7 @@ static bool is_same_type(struct kl_type a, struct kl_type b) {
 
 /* Checks that a view's new query keeps the names, types and order of its columns, on which clients rely. */
 static enum kl_rc check_replacement(const struct kl_table *old, const struct kl_table_def *def, struct kl_err *err) {
-    for (size_t i = 0; i < old->n_cols && !is_system(kl_slice_str(old->cols[i].name)); i++) {
+    for (size_t i = 0; i < old->n_cols; i++) {
         if (i == def->n_cols || !kl_slice_eq_str(def->cols[i].name, old->cols[i].name) ||
             !is_same_type(def->cols[i].type, old->cols[i].type)) {
             kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_INVALID_TABLE_DEFINITION,

@@ -10,6 +10,7 @@
  *
  * A writer thread has no workspace. It runs AFTER triggers directly over its pending batch, so that they cannot
  * conflict. A routine that needs more than that returns KL_E_COSTLY. */
+#include "sql/plan/implied.h"
 #include "request/routine_host.h"
 #include "request/attempt.h"
 #include "request/cross_shard.h"
@@ -115,8 +116,7 @@ enum kl_rc kl__check_assigned_seqs(const struct kl_frame *f, const struct kl__ro
     for (size_t i = 0; i < rows->n_cols; i++) {
         struct kl__rows_pos pos = {0};
         const struct kl_val *row;
-        bool is_seq =
-            kl_type_is_seq(rows->cols[i].type) && !kl_routine_ignores_columns(f, rows->cols + i, rows->n_cols - i);
+        bool is_seq = kl_type_is_seq(rows->cols[i].type) && !(rows->cols[i].flags & KL_COL_IMPLIED);
         while (is_seq && (row = kl__rows_next(rows, &pos)) != NULL) {
             KL_TRY(row[i].null ? KL_OK : kl_check_committed_seq(row[i].i, err));
         }

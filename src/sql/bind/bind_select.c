@@ -3,6 +3,7 @@
  *
  * Without ORDER BY, rows are returned in primary key order if the table has a primary key. Clients paginate tables
  * without specifying an order, and must get the same result from either executor. */
+#include "sql/plan/implied.h"
 #include "catalog/pg_relations.h"
 #include "sql/bind/bind_rows.h"
 #include "sql/bind/bind_catalog.h"
@@ -97,6 +98,7 @@ static enum kl_rc add_scope_column(
     return KL_OK;
 }
 
+/* Expands * or t.* in a query with several relations or subqueries. */
 static enum kl_rc add_scope_star(
     struct kl_binder *b, struct kl_outputs *o, const PgQuery__ColumnRef *ref, struct kl_err *err) {
     const struct kl_scope_column **columns;
@@ -109,6 +111,7 @@ static enum kl_rc add_scope_star(
             .name = columns[i]->result_col.name.ptr});
         kl_scope__record_use(columns[i], ref->location, i + 1);
         KL_TRY(add_scope_column(b, o, columns[i], NULL, err));
+        o->cols[o->n - 1].flags |= columns[i]->is_system ? KL_COL_IMPLIED : 0;
     }
     return KL_OK;
 }
@@ -144,6 +147,7 @@ static enum kl_rc add_star(
         int col = kl_sql__nth_column(b->table, i);
         KL_TRY(kl_sql__bind_slot(b, col, &e, err));
         KL_TRY(add_output(b, o, kl_sql__sink_col(b->table, col), col, e, err));
+        o->cols[o->n - 1].flags |= col < 0 ? KL_COL_IMPLIED : 0;
     }
     return KL_OK;
 }

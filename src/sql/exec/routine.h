@@ -148,8 +148,6 @@ struct kl_routine_result {
     const struct kl_fields *fields;
     struct kl_expr *const *exprs;
 };
-/* Returns true if `cols` starts with the two system columns that `*` adds over HTTP, which a result omits. */
-bool kl_routine_ignores_columns(const struct kl_frame *f, const struct kl_sink_col *cols, size_t n);
 /* Starts the result of the current instruction's statement, in the frame's arena. */
 enum kl_rc kl_routine_begin_rows(
     struct kl_frame *f, const struct kl_sink_col *cols, size_t n, struct kl_routine_result *ret, struct kl_err *err);

@@ -2,6 +2,7 @@
  *
  * A frame that loops moves to an arena of its own. Whenever that has doubled, the next backward jump copies the
  * variables to a new one. See routine_frame.h. Any thread. */
+#include "sql/plan/implied.h"
 #include "sql/exec/routine_frame.h"
 #include "base/steps_scope.h"
 
@@ -109,14 +110,6 @@ static void take_values(struct kl_slice *list, size_t n, struct kl_val *ret) {
     *list = kl_slice(r.rest.ptr, (size_t)(r.rest.end - r.rest.ptr));
 }
 
-bool kl_routine_ignores_columns(const struct kl_frame *f, const struct kl_sink_col *cols, size_t n) {
-    if (n < 2 || !kl_slice_eq_str(cols[0].name, "_seq") || !kl_slice_eq_str(cols[1].name, "_deleted")) {
-        return false;
-    }
-    const char *sql = f->at->is_dynamic ? f->prepared->first_row[0].s : f->at->sql;
-    return strcasestr(sql, "_seq") == NULL || strcasestr(sql, "_deleted") == NULL;
-}
-
 enum kl_rc kl_routine_begin_rows(
     struct kl_frame *f, const struct kl_sink_col *cols, size_t n, struct kl_routine_result *ret, struct kl_err *err) {
     *ret = (struct kl_routine_result){.returns_rows = true};
@@ -130,9 +123,7 @@ enum kl_rc kl_routine_begin_rows(
     struct kl_fields *fields;
     KL_TRY(kl_fields_new(n, f->arena, &fields, err));
     for (size_t i = 0; i < n; i++) {
-        if (kl_routine_ignores_columns(f, cols + i, n - i)) {
-            i++;
-        } else {
+        if (!(cols[i].flags & KL_COL_IMPLIED)) { /* a row type has no system columns */
             fields->items[ret->n_columns++] =
                 (struct kl_field){.name = cols[i].name, .type = cols[i].type, .column = (uint32_t)i};
         }
