@@ -152,6 +152,18 @@ function needsMovingShards({ config, dir, dataDir }: StartOptions): boolean {
   return process.env.KL_IT_GROUPS === '2' && !configuresCluster && dir === undefined && dataDir === undefined;
 }
 
+function readThreadFile(thread: string, name: string): string | undefined {
+  try {
+    return readFileSync(`${thread}/${name}`, 'utf8');
+  } catch {
+    return undefined; // The thread has exited.
+  }
+}
+
+/** Returns the total processor time, in nanoseconds, of threads that Server.threads() has listed. */
+export const cpuNs = (threads: string[]): number =>
+  threads.reduce((sum, thread) => sum + parseInt(readThreadFile(thread, 'schedstat') ?? '0', 10), 0);
+
 export class Server {
   companion?: Companion;
   readonly dir: string;
@@ -268,17 +280,15 @@ export class Server {
     return (Number(fields[11]) + Number(fields[12])) * 10;
   }
 
+  /** Returns the directories in /proc of the running threads whose name starts with `prefix`. */
+  threads(prefix: string): string[] {
+    const tasks = readdirSync(`/proc/${this.pid}/task`).map((id) => `/proc/${this.pid}/task/${id}`);
+    return tasks.filter((task) => readThreadFile(task, 'comm')?.startsWith(prefix));
+  }
+
   /** Returns the processor time, in nanoseconds, of the running threads whose name starts with `prefix`. */
   threadCpuNs(prefix = ''): number {
-    const tasks = `/proc/${this.pid}/task`;
-    return readdirSync(tasks).reduce((sum, id) => {
-      try {
-        const matches = readFileSync(`${tasks}/${id}/comm`, 'utf8').startsWith(prefix);
-        return sum + (matches ? parseInt(readFileSync(`${tasks}/${id}/schedstat`, 'utf8'), 10) : 0);
-      } catch {
-        return sum; // The thread has exited.
-      }
-    }, 0);
+    return cpuNs(this.threads(prefix));
   }
 
   alive(): boolean {
