@@ -36,10 +36,14 @@ const files = () =>
 const directories = () => files().map((f) => f.replace(/\/batch-\d+\.parquet$/, ''));
 
 describe('a table with hot and archived rows', { concurrency: false }, () => {
-  test('a flush moves the rows into one file per user', { singleGroup: 'exact output' }, async () => {
+  let report: string | undefined;
+  before(async () => {
     await ann.ok("INSERT INTO c.m SELECT i, 'r' || (i % 10), 'message ' || i, i FROM generate_series(1, 5000) AS g(i)");
     await root.ok("INSERT INTO c.m VALUES (1, 'r1', 'of root', 0)");
-    assert.match((await flush(root, 'c.m'))!, /^Flushed c:m successfully \(5001 rows, 2 files\)$/);
+    report = await flush(root, 'c.m');
+  });
+  test('a flush moves the rows into one file per user', { singleGroup: 'exact output' }, async () => {
+    assert.match(report!, /^Flushed c:m successfully \(5001 rows, 2 files\)$/);
     assert.deepEqual(directories(), ['user/ann/c/m', 'user/root/c/m']);
     const manifest = JSON.parse(readFileSync(join(server.dataDir, 'storage/user/ann/c/m/manifest.json'), 'utf8'));
     assert.equal(manifest.segments[0].row_count, 5000);

@@ -315,7 +315,7 @@ describe('files in a remote storage', { concurrency: false }, () => {
     assert.match(server.log(), /cannot write .* 403 AccessDenied/);
   });
 
-  test('a download fails if its content is corrupted in transit', async () => {
+  test('a download fails if its content is corrupted in transit', { singleGroup: 'earlier test' }, async () => {
     const ref = await reference(root, 'SELECT scan FROM f.docs');
     await proxy.inject({ kind: 'damage' });
     const reply = await download(root, server.url, 'f.docs', { sub: ref.sub, at: ref.id });
@@ -324,7 +324,10 @@ describe('files in a remote storage', { concurrency: false }, () => {
     assert.match(server.log(), /is corrupt: checksum mismatch/);
   });
 
-  test('an unreachable storage fails the statement, and the server keeps running', { tier: 'slow' }, async () => {
+  test('an unreachable storage fails the statement, and the server keeps running', {
+    singleGroup: 'earlier test',
+    tier: 'slow',
+  }, async () => {
     await proxy.inject({ kind: 'refuse' });
     await uploadFails('OVERLOADED', /is not responding/, root, insert, { a: 'x' }, [2]);
     assert.deepEqual(await root.rows('SELECT id FROM f.docs'), [['1']]);

@@ -191,7 +191,9 @@ describe('history', { concurrency: false }, () => {
     assert.deepEqual([await ann.value(shared), await bob.value(shared), await root.value(shared)], [2, 0, 2]);
   });
 
-  test('an erasure removes the row versions and the name of the user from SHARED history', async () => {
+  test('an erasure removes the row versions and the name of the user from SHARED history', {
+    singleGroup: 'earlier test',
+  }, async () => {
     const past = new Snapshots(["SELECT id, text FROM h.posts WHERE author = 'bob' AND id <> 4 ORDER BY id"]);
     await root.ok("INSERT INTO h.posts VALUES (3, NULL, 'hers later'), (4, 'bob', 'given'), (5, 'bob', 'his')");
     const first = await lastChangeTime(root);

@@ -408,7 +408,9 @@ test("a SECURITY DEFINER function bypasses the rules only while it runs, in the 
   assert.equal(await text(root, 'SELECT id FROM app.usage'), '');
 });
 
-test('agents call functions within their scopes and budgets, and the backend calls them for a user', async () => {
+test('agents call functions within their scopes and budgets, and the backend calls them for a user', {
+  singleGroup: 'earlier test',
+}, async () => {
   await root.all(`CREATE FUNCTION app.note() RETURNS text SECURITY DEFINER LANGUAGE sql AS $$
       INSERT INTO sent VALUES ('note');
       INSERT INTO sent VALUES ('note') RETURNING concat(current_user, auth.actor()) $$;
@@ -568,7 +570,9 @@ test('a SECURITY DEFINER function with BEGIN ATOMIC resolves names in its own na
   assert.equal(await root.value('SELECT d.reader()'), 'ann');
 });
 
-test('the error names the Idempotency-Key if it prevents a data-modifying WITH in a function', async () => {
+test('the error names the Idempotency-Key if it prevents a data-modifying WITH in a function', {
+  singleGroup: 'earlier test',
+}, async () => {
   await root.ok(`CREATE FUNCTION d.add() RETURNS int LANGUAGE sql
     AS 'WITH w AS (INSERT INTO d.counts VALUES (2, 5) RETURNING n) SELECT n FROM w'`);
   const response = await ann.post('/v1/api/sql', { sql: 'SELECT d.add()' }, { 'idempotency-key': 'with' });

@@ -189,7 +189,9 @@ test('each statement has one audit entry, without its values', { singleGroup: 'w
   assert.doesNotMatch((await entries()).join(), /private/);
 });
 
-test('the first statement of a transactional request with a savepoint has one audit entry', async () => {
+test('the first statement of a transactional request with a savepoint has one audit entry', {
+  singleGroup: 'wide transaction',
+}, async () => {
   const [first, last] = ['opening', 'closing'].map((name) => all(`SELECT count(*) AS ${name} FROM app.messages`));
   await root.post('/v1/api/sql', { sql: `${first}; SAVEPOINT s; ${last}`, transaction: true });
   const entries = (name: string) => root.value(`SELECT count(*) FROM system.audit_log WHERE details LIKE '%${name}%'`);
