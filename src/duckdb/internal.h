@@ -144,7 +144,8 @@ struct kl_duckdb {
     /* The following fields are protected by the watchdog's lock. */
     struct kl_duckdb *watchdog_next;
     bool watched;
-    enum kl_rc watchdog_rc; /* KL_OK, KL_E_TIMEOUT or KL_E_CANCELLED */
+    const _Atomic bool *preempted; /* the flag of the query's thread (base/preemption.h), or NULL */
+    enum kl_rc watchdog_rc;        /* KL_OK, KL_E_TIMEOUT or KL_E_CANCELLED */
 };
 
 /* ---- instance.c ---- */

@@ -8,6 +8,7 @@
  * condition variable. A worker signals it only in that state, so an ordinary query costs just two uncontended lock
  * operations. The thread runs as long as at least one instance exists. */
 #include "duckdb/internal.h"
+#include "base/preemption.h"
 
 #include <pthread.h>
 #include <time.h>
@@ -28,7 +29,7 @@ static struct {
 
 static void interrupt_expired(void) {
     for (struct kl_duckdb *d = watchdog.running; d; d = d->watchdog_next) {
-        enum kl_rc rc = kl_deadline_status(&d->query->until);
+        enum kl_rc rc = d->preempted != NULL && *d->preempted ? KL_E_TIMEOUT : kl_deadline_status(&d->query->until);
         if (rc == KL_OK) {
             continue;
         }
@@ -114,6 +115,7 @@ void kl_duckdb__watchdog_begin(struct kl_duckdb *d) {
         return;
     }
     pthread_mutex_lock(&watchdog.lock);
+    d->preempted = kl_preemption_flag(until);
     d->watchdog_next = watchdog.running;
     watchdog.running = d;
     if (watchdog.sleeping) {

@@ -34,6 +34,7 @@
 #include "request/home.h"
 #include "request/idempotency.h"
 #include "request/remote_rows.h"
+#include "request/timeout.h"
 #include "storage/writer/pool.h"
 #include "request/notices.h"
 #include "storage/writer/replicate.h"
@@ -90,7 +91,7 @@ static enum kl_rc change_setting(struct kl__run *r, const struct kl_plan *p) {
     /* Only the timeouts have an effect, because every other setting has a single valid value. An empty value restores
      * the default, and an empty name applies to both. */
     if (p->name.len == 0 || kl_slice_ieq_str(p->name, "statement_timeout")) {
-        r->timeout_ms = r->engine->options.statement_timeout_ms;
+        r->timeout_ms = kl_statement_timeout_ms(&r->request->session, r->engine->options.statement_timeout_ms);
         r->timeout_is_explicit = kl_parse_i64(p->text, &r->timeout_ms);
     }
     if (p->name.len == 0 || kl_slice_ieq_str(p->name, "lock_timeout")) {

@@ -2,6 +2,7 @@
 #ifndef KL_OS_INTERNAL_H
 #define KL_OS_INTERNAL_H
 
+#include "base/map.h"
 #include "os/os.h"
 
 /* Starts a thread like kl_thread_start, but with the default stack size, for threads that run no statements. */
@@ -22,16 +23,20 @@ bool kl_os__thread_lower_priority(pid_t id, int levels);
 /* ---- fair_queue.c ---- */
 
 /* A fair queue schedules tasks round-robin among their owners, regardless of how many tasks each owner has queued. The
- * tasks of an owner wait in a lane, which is chosen by a hash. Two owners may share a lane, which only halves the
- * throughput that each of them gets. The queue has no threads or locks; the pool provides those. */
+ * tasks of an owner wait in a lane, which exists while the owner has queued or running tasks. The queue has no threads
+ * or locks; the pool provides those. pool_limits.h describes the classes of owners. */
+enum kl_os__owner_class { KL_OS__TRUSTED, KL_OS__UNTRUSTED, KL_OS__SLOW };
 struct kl_os__lane {
     struct kl_task *head, *tail;
     struct kl_os__lane *next; /* next lane that has queued tasks */
     unsigned running;         /* number of this lane's tasks that were dequeued and have not finished */
+    uint64_t owner;
+    bool is_trusted;
 };
 struct kl_os__fair_queue {
-    /* array of all lanes (per-owner task queues); the first holds the tasks that have no owner */
-    struct kl_os__lane *lanes;
+    struct kl_map lanes;            /* maps an owner to its lane */
+    struct kl_os__lane unowned;     /* the tasks that have no owner */
+    struct kl_os__slow_owner *slow; /* a hash table without chaining, or NULL if no owner has been slow yet */
     struct kl_os__lane *first, *last;
     size_t count;
     unsigned share; /* maximum number of tasks of one owner that run concurrently; 0 means no limit */
@@ -41,15 +46,24 @@ void kl_os__fair_queue_init(struct kl_os__fair_queue *q, unsigned share);
 /* Frees the lanes of the queue. Queued tasks are not run. */
 void kl_os__fair_queue_deinit(struct kl_os__fair_queue *q);
 /* Enqueues a task. `fair` is the struct that contains `t`, or NULL if the task has no owner. */
-void kl_os__fair_queue_put(struct kl_os__fair_queue *q, struct kl_task *t, const struct kl_fair_task *fair);
-/* Dequeues the next task of an owner that is below its concurrency limit, or returns NULL. When the task has finished,
- * pass *ret_lane to kl_os__fair_queue_done. */
-struct kl_task *kl_os__fair_queue_take(struct kl_os__fair_queue *q, struct kl_os__lane **ret_lane);
+void kl_os__fair_queue_put(
+    struct kl_os__fair_queue *q, struct kl_task *t, const struct kl_fair_task *fair, bool is_trusted);
+/* Returns the class of a lane's owner. */
+enum kl_os__owner_class kl_os__fair_queue_class(
+    const struct kl_os__fair_queue *q, const struct kl_os__lane *l, int64_t now_ns);
+/* Treats a lane's owner as slow until at least the given time, unless it is trusted. */
+void kl_os__fair_queue_mark_slow(struct kl_os__fair_queue *q, const struct kl_os__lane *l, int64_t until_ns);
+/* Returns true if a lane's owner is below its concurrency limit. */
+bool kl_os__fair_queue_has_share(const struct kl_os__fair_queue *q, const struct kl_os__lane *l);
+/* Dequeues the next task of an owner that is below its concurrency limit and whose class is at most `admitted`, or
+ * returns NULL. When the task has finished, pass *ret_lane to kl_os__fair_queue_done. */
+struct kl_task *kl_os__fair_queue_take(
+    struct kl_os__fair_queue *q, enum kl_os__owner_class admitted, int64_t now_ns, struct kl_os__lane **ret_lane);
 /* Dequeues a task that is first in its owner's queue and past its deadline, ignoring the concurrency limit. Returns
  * NULL if there is none. */
 struct kl_task *kl_os__fair_queue_take_expired(
     struct kl_os__fair_queue *q, int64_t now_ns, struct kl_os__lane **ret_lane);
-/* Records that a task that was dequeued from this lane has finished. */
-static inline void kl_os__fair_queue_done(struct kl_os__lane *l) { l->running--; }
+/* Records that a task that was dequeued from this lane has finished, which may free the lane. */
+void kl_os__fair_queue_done(struct kl_os__fair_queue *q, struct kl_os__lane *l);
 
 #endif

@@ -15,8 +15,12 @@
  * cannot raise its priority again, so such a worker exits after its task and the monitor replaces it. The monitor
  * sleeps while no worker is busy. It is woken when a task starts, a worker exits, or a new task cannot start.
  *
+ * pool_limits.h describes how the threads are divided once nearly all of them are busy.
+ *
  * A pool must not be freed by one of its own tasks. */
 #include "os/internal.h"
+#include "base/preemption.h"
+#include "os/pool_limits.h"
 
 #include <sched.h>
 #include <stdio.h>
@@ -32,6 +36,16 @@
 #define SLICE_NS 10000000
 #define LONG_NS 100000000 /* CPU time after which a task's thread gets a lower priority */
 #define LONG_NICE 5
+#define SECOND_NS INT64_C(1000000000)
+#define SLOW_TASK_NS (SECOND_NS / 2) /* a task makes its owner slow after this time, or after LONG_NS of CPU time */
+#define SLOW_FACTOR 10               /* the owner stays slow for this multiple of the task's duration */
+#define SLOW_MAX_NS (60 * SECOND_NS)
+/* A task can be preempted after GRACE_NS if it has used GRACE_CPU_NS, and otherwise after GRACE_MAX_NS. The CPU time
+ * protects the short tasks of a burst, which take longer because they share the cores. */
+#define GRACE_NS SECOND_NS
+#define GRACE_CPU_NS (SECOND_NS / 4)
+#define GRACE_MAX_NS (3 * SECOND_NS)
+#define STOP_NS SECOND_NS /* if a preempted task has not returned after this time, another one is preempted */
 
 struct worker {
     struct kl_pool *pool;
@@ -39,14 +53,16 @@ struct worker {
     pthread_t thread;
     void *stack;
     pthread_cond_t wakeup;
-    pid_t id;     /* kernel thread ID; this and the following fields are protected by pool->lock */
-    bool idle;    /* the worker is waiting and has not been signaled */
-    bool running; /* the worker is running a task, which started at since_ns */
+    pid_t id;                 /* kernel thread ID; this and the following fields are protected by pool->lock */
+    bool idle;                /* the worker is waiting and has not been signaled */
+    struct kl_os__lane *lane; /* the lane of the running task, or NULL if there is none */
     bool has_slot;
     bool lowered;                        /* the thread's priority was lowered, so it exits after its task */
     enum { ABSENT, ALIVE, ENDED } state; /* ENDED: the thread has exited but has not been joined */
-    int64_t since_ns;
+    int64_t since_ns;                    /* when the worker acquired its slot */
+    int64_t started_ns, preempted_ns;
     int64_t cpu_ns; /* the thread's CPU time when the monitor first saw the task, or 0 until then */
+    _Atomic bool is_preemptible, is_preempted; /* the running task accesses these without the lock */
 };
 
 struct kl_pool {
@@ -89,12 +105,39 @@ static void release_slot(struct worker *w) {
     w->has_slot = false;
 }
 
+static bool has_free_thread(const struct kl_pool *p) { return p->busy < p->options.threads + p->options.spare; }
+
+static unsigned max_untrusted(const struct kl_pool_options *o) { return o->threads + o->spare - o->spare / 8; }
+
+static unsigned max_slow(const struct kl_pool_options *o) { return max_untrusted(o) - o->spare / 4; }
+
+/* Returns the last class of owners that is below its common limit. */
+static enum kl_os__owner_class admitted_class(const struct kl_pool *p, int64_t now) {
+    const struct kl_pool_options *o = &p->options;
+    if (p->busy < max_slow(o)) {
+        return KL_OS__SLOW;
+    }
+
+    unsigned held[KL_OS__SLOW + 1] = {0};
+    for (const struct worker *w = p->workers; w < p->workers + p->started; w++) {
+        if (w->lane != NULL) {
+            held[kl_os__fair_queue_class(&p->tasks, w->lane, now)]++;
+        }
+    }
+    if (held[KL_OS__UNTRUSTED] + held[KL_OS__SLOW] >= max_untrusted(o)) {
+        return KL_OS__TRUSTED;
+    }
+    return held[KL_OS__SLOW] >= max_slow(o) ? KL_OS__UNTRUSTED : KL_OS__SLOW;
+}
+
+/* Dequeues a task that may start now, or else one whose deadline has expired. Returns NULL if there is neither. */
 static struct kl_task *next_task(struct worker *w, struct kl_os__lane **ret_lane) {
     struct kl_pool *p = w->pool;
     const struct kl_pool_options *o = &p->options;
     struct kl_task *t = NULL;
-    if (p->tasks.count > 0 && p->slots_used < o->threads && p->busy < o->threads + o->spare) {
-        t = kl_os__fair_queue_take(&p->tasks, ret_lane);
+    if (p->tasks.count > 0 && p->slots_used < o->threads && has_free_thread(p)) {
+        int64_t now = now_ns();
+        t = kl_os__fair_queue_take(&p->tasks, admitted_class(p, now), now, ret_lane);
     }
     if (t) {
         acquire_slot(w);
@@ -134,8 +177,8 @@ static void wake_all_workers(struct kl_pool *p) {
 static void run_task(struct worker *w, struct kl_task *t, struct kl_os__lane *lane) {
     struct kl_pool *p = w->pool;
     p->busy++;
-    w->running = true;
-    w->since_ns = now_ns();
+    w->lane = lane;
+    w->started_ns = now_ns();
     w->cpu_ns = 0;
     p->checks_left = IDLE_CHECKS;
     wake_monitor(p);
@@ -144,11 +187,13 @@ static void run_task(struct worker *w, struct kl_task *t, struct kl_os__lane *la
     }
     pthread_mutex_unlock(&p->lock);
     t->run(t);
+    kl_preemption_attach(NULL, NULL);
     pthread_mutex_lock(&p->lock);
     p->busy--;
-    w->running = false;
+    w->lane = NULL;
+    w->is_preemptible = w->is_preempted = false;
     release_slot(w);
-    kl_os__fair_queue_done(lane);
+    kl_os__fair_queue_done(&p->tasks, lane);
 }
 
 /* Runs tasks until the pool is closed and empty, or until this thread's priority has been lowered. */
@@ -253,11 +298,72 @@ static void check_worker(struct worker *w, int64_t now) {
     if (w->state == ABSENT && (!p->closed || p->tasks.count > 0)) {
         start_worker(w); /* if the thread cannot be started, the monitor's next check tries again */
     }
-    if (w->running && !w->lowered) {
+    if (w->lane != NULL && !w->lowered) {
         lower_if_long_running(w);
+    }
+    if (w->lane != NULL && (w->lowered || now - w->started_ns > SLOW_TASK_NS)) {
+        kl_os__fair_queue_mark_slow(&p->tasks, w->lane, now + KL_MIN(SLOW_FACTOR * (now - w->started_ns), SLOW_MAX_NS));
     }
     if (w->has_slot && p->tasks.count > 0 && now - w->since_ns > SLICE_NS) {
         release_slot(w);
+    }
+}
+
+static bool may_preempt(const struct worker *w, int64_t now) {
+    if (w->lane == NULL || w->lane->is_trusted || !w->is_preemptible || w->is_preempted) {
+        return false;
+    }
+    int64_t age_ns = now - w->started_ns;
+    return age_ns > GRACE_MAX_NS || (age_ns > GRACE_NS && cpu_ns(w) - w->cpu_ns > GRACE_CPU_NS);
+}
+
+/* Returns the worker with the oldest preemptible task of the owner that holds the most threads, or NULL. */
+static struct worker *choose_victim(struct kl_pool *p, int64_t now) {
+    struct worker *best = NULL;
+    for (struct worker *w = p->workers; w < p->workers + p->started; w++) {
+        if (may_preempt(w, now) && (best == NULL || w->lane->running > best->lane->running ||
+                                       (w->lane->running == best->lane->running && w->started_ns < best->started_ns))) {
+            best = w;
+        }
+    }
+    return best;
+}
+
+/* Returns true if slow tasks and owners hold most threads. Otherwise a thread will soon be free without preemption. */
+static bool is_congested(const struct kl_pool *p, int64_t now) {
+    unsigned n = 0;
+    for (const struct worker *w = p->workers; w < p->workers + p->started; w++) {
+        n += w->lane != NULL &&
+             (now - w->started_ns > SLOW_TASK_NS || kl_os__fair_queue_class(&p->tasks, w->lane, now) == KL_OS__SLOW);
+    }
+    return n >= max_slow(&p->options);
+}
+
+/* Preempts one task if an owner that has a better claim to its thread is waiting. The caller holds the lock. */
+static void preempt_if_needed(struct kl_pool *p, int64_t now) {
+    struct worker *victim = p->tasks.count > 0 && is_congested(p, now) ? choose_victim(p, now) : NULL;
+    if (victim == NULL) {
+        return;
+    }
+
+    /* An owner that waits only for a slot or for its own tasks would gain nothing. */
+    enum kl_os__owner_class admitted = admitted_class(p, now);
+    int needed = 0;
+    for (const struct kl_os__lane *l = p->tasks.first; l != NULL; l = l->next) {
+        enum kl_os__owner_class class = kl_os__fair_queue_class(&p->tasks, l, now);
+        bool lacks_thread = kl_os__fair_queue_has_share(&p->tasks, l) && (!has_free_thread(p) || class > admitted);
+        bool has_claim = l->running + 1 < victim->lane->running || (class != KL_OS__SLOW && l->running == 0);
+        needed += lacks_thread && has_claim;
+    }
+
+    /* Tasks that were preempted earlier are about to release their threads. */
+    for (const struct worker *w = p->workers; w < p->workers + p->started; w++) {
+        needed -= w->is_preempted && now - w->preempted_ns < STOP_NS;
+    }
+    if (needed > 0) {
+        victim->is_preempted = true;
+        victim->preempted_ns = now;
+        kl_os__fair_queue_mark_slow(&p->tasks, victim->lane, now + SLOW_MAX_NS);
     }
 }
 
@@ -267,6 +373,7 @@ static void check_workers(struct kl_pool *p) {
     for (unsigned i = 0; i < p->started; i++) {
         check_worker(&p->workers[i], now);
     }
+    preempt_if_needed(p, now);
     if (p->tasks.count > 0 && !wake_worker(p) && p->started > 0 && p->started < max_threads(&p->options)) {
         add_worker(p);
     }
@@ -382,7 +489,7 @@ static void wake_for_task(struct kl_pool *p) {
     }
 }
 
-static enum kl_rc post(struct kl_pool *p, struct kl_task *t, const struct kl_fair_task *fair) {
+static enum kl_rc post(struct kl_pool *p, struct kl_task *t, const struct kl_fair_task *fair, bool is_trusted) {
     enum kl_rc rc = KL_OK;
     pthread_mutex_lock(&p->lock);
     if (p->closed) {
@@ -390,7 +497,7 @@ static enum kl_rc post(struct kl_pool *p, struct kl_task *t, const struct kl_fai
     } else if (p->tasks.count >= p->options.capacity || !ensure_threads(p)) {
         rc = KL_E_OVERLOADED;
     } else {
-        kl_os__fair_queue_put(&p->tasks, t, fair);
+        kl_os__fair_queue_put(&p->tasks, t, fair, is_trusted);
         wake_for_task(p);
     }
     pthread_mutex_unlock(&p->lock);
@@ -406,16 +513,18 @@ static void post_always(struct kl_pool *p, struct kl_task *t, const struct kl_fa
         usleep(10000);
         pthread_mutex_lock(&p->lock);
     }
-    kl_os__fair_queue_put(&p->tasks, t, fair);
+    kl_os__fair_queue_put(&p->tasks, t, fair, false);
     wake_for_task(p);
     pthread_mutex_unlock(&p->lock);
 }
 
-enum kl_rc kl_pool_post(struct kl_pool *p, struct kl_task *t) { return post(p, t, NULL); }
+enum kl_rc kl_pool_post(struct kl_pool *p, struct kl_task *t) { return post(p, t, NULL, true); }
 
 void kl_pool_post_always(struct kl_pool *p, struct kl_task *t) { post_always(p, t, NULL); }
 
-enum kl_rc kl_pool_post_fair(struct kl_pool *p, struct kl_fair_task *t) { return post(p, &t->task, t); }
+enum kl_rc kl_pool_post_fair(struct kl_pool *p, struct kl_fair_task *t) { return post(p, &t->task, t, false); }
+
+enum kl_rc kl_pool_post_trusted(struct kl_pool *p, struct kl_fair_task *t) { return post(p, &t->task, t, true); }
 
 void kl_pool_post_fair_always(struct kl_pool *p, struct kl_fair_task *t) { post_always(p, &t->task, t); }
 
@@ -427,6 +536,12 @@ size_t kl_pool_queued(struct kl_pool *p) {
 }
 
 void *kl_pool_thread_state(void) { return thread_state; }
+
+void kl_pool_allow_preemption(const _Atomic bool *cancelled) {
+    KL_ASSERT(thread_worker != NULL);
+    kl_preemption_attach(&thread_worker->is_preempted, cancelled);
+    thread_worker->is_preemptible = true;
+}
 
 bool kl_pool_may_wait(void) { return thread_worker != NULL && thread_worker->pool->options.spare > 0; }
 

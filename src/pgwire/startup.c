@@ -8,6 +8,7 @@
  * unsupported setting in the StartupMessage causes only a warning, because drivers send settings there that their
  * users did not choose. */
 #include "pgwire/internal.h"
+#include "request/timeout.h"
 #include "sql/settings/created_database.h"
 #include "sql/settings/database.h"
 
@@ -459,6 +460,7 @@ void kl_pgwire_accept(struct kl_pgwire *s, const struct kl_session *caller) {
         s->caller.actor = caller->user;
         s->caller.actor_role = caller->role;
         s->caller.connection = &s->connection;
+        s->options.statement_timeout_ms = kl_statement_timeout_ms(caller, s->options.statement_timeout_ms);
         snprintf(s->request_id, sizeof s->request_id, "pg-%d", s->connection.id);
         s->caller.request_id = kl_slice_str(s->request_id);
         if (s->options.budget != NULL) {

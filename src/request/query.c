@@ -2,6 +2,8 @@
  * code path as any other SELECT (read.c), using a temporary struct kl__run and the memory and DuckDB instance of the
  * calling query pool thread. */
 #include "request/run.h"
+#include "os/pool_limits.h"
+#include "request/timeout.h"
 #include "storage/writer/pool.h"
 
 static size_t add_partition(
@@ -40,7 +42,8 @@ enum kl_rc kl_engine_query(struct kl_engine *e, const struct kl_query_run *q, st
     if (p->catalog_version != kl_catalog_version(e->options.catalog)) {
         return KL_E_STALE_PLAN;
     }
-    int64_t timeout_ms = q->timeout_ms > 0 ? q->timeout_ms : e->options.statement_timeout_ms;
+    int64_t timeout_ms =
+        q->timeout_ms > 0 ? q->timeout_ms : kl_statement_timeout_ms(q->session, e->options.statement_timeout_ms);
     struct kl_exec x = {.session = *q->session, .sink = q->sink};
     struct kl__run r = {.request = &x,
         .engine = e,
@@ -49,7 +52,10 @@ enum kl_rc kl_engine_query(struct kl_engine *e, const struct kl_query_run *q, st
         .reads = q->reads,
         .ctx = {.session = q->session,
             .now_us = kl_clock_wall_us(),
-            .until = {.cancelled = q->cancelled,
+            .until = {.cancelled = q->cancelled != NULL ? q->cancelled : &x.cancelled,
                 .deadline_ns = timeout_ms > 0 ? kl_clock_mono_ns() + timeout_ms * 1000000 : 0}}};
+    if (!kl_auth_bypasses_policies(q->session)) {
+        kl_pool_allow_preemption(r.ctx.until.cancelled);
+    }
     return kl__read(&r, q->bound, q->sink, w, err);
 }

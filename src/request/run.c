@@ -3,6 +3,8 @@
  *
  * engine/exec.c decides which statement runs next, and statements return to it through r->resume. */
 #include "modules/users/audit.h"
+#include "os/pool_limits.h"
+#include "request/timeout.h"
 #include "system/pg_catalog/pg_catalog.h"
 #include "modules/users/users.h"
 #include "request/data_files.h"
@@ -49,7 +51,8 @@ struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*
     r->query.cancelled = &x->cancelled;
 
     r->binding.cpu_ns = KL__TURN_NS;
-    r->timeout_ms = x->sets_timeout ? x->timeout_ms : r->engine->options.statement_timeout_ms;
+    r->timeout_ms =
+        x->sets_timeout ? x->timeout_ms : kl_statement_timeout_ms(&x->session, r->engine->options.statement_timeout_ms);
     r->timeout_is_explicit = x->sets_timeout;
     r->ctx = (struct kl__context){.session = &x->session,
         .charge = x->charge,
@@ -369,18 +372,30 @@ void kl__run_after_read_barrier(struct kl__run *r, void (*step)(struct kl__run *
     kl_raft_read_barrier(r->engine->cluster, r->engine_loop->loop, &r->task, r->request->forwarded, &r->is_caught_up);
 }
 
-enum kl_rc kl__run_to_pool(struct kl__run *r, void (*step)(struct kl__run *r)) {
-    r->step = step;
-    r->query.waits = true;
-    r->turn = (struct kl_fair_task){.task.run = run_step,
-        .owner = kl_slice_hash(r->request->session.actor),
-        .deadline_ns = r->ctx.until.deadline_ns};
-    return r->engine->stopping ? KL_E_SHUTTING_DOWN : kl_pool_post_fair(r->engine->pool, &r->turn);
-}
-
 static void send_in_pool(struct kl__run *r) {
     r->send(r);
     kl__run_to_loop(r, r->sent);
+}
+
+static void run_step_in_pool(struct kl_task *t) {
+    struct kl__run *r = KL_CONTAINER_OF(t, struct kl__run, task);
+    if (r->step != send_in_pool) { /* that statement may have committed */
+        kl_pool_allow_preemption(&r->request->cancelled);
+    }
+    run_step(t);
+}
+
+enum kl_rc kl__run_to_pool(struct kl__run *r, void (*step)(struct kl__run *r)) {
+    r->step = step;
+    r->query.waits = true;
+    r->turn = (struct kl_fair_task){.task.run = run_step_in_pool,
+        .owner = kl_slice_hash(r->request->session.actor),
+        .deadline_ns = r->ctx.until.deadline_ns};
+    if (r->engine->stopping) {
+        return KL_E_SHUTTING_DOWN;
+    }
+    return kl__may_block_others(&r->request->session) ? kl_pool_post_trusted(r->engine->pool, &r->turn)
+                                                      : kl_pool_post_fair(r->engine->pool, &r->turn);
 }
 
 void kl__run_send(struct kl__run *r, size_t bytes, void (*send)(struct kl__run *r), void (*sent)(struct kl__run *r)) {

@@ -1,0 +1,20 @@
+/* Limits that keep a pool with spare threads responsive, however many owners post long tasks.
+ *
+ * 1. Untrusted owners together leave an eighth of the spare threads to trusted owners and to tasks without an owner.
+ * 2. An untrusted owner is *slow* for a while after one of its tasks was. Slow owners together leave another quarter.
+ * 3. An owner is not known to be slow when its first tasks start, so those can occupy that quarter too. If another
+ *    owner then has to wait, a long task of the owner with the most threads is preempted.
+ *
+ * Slow owners with equal shares do not preempt each other, because an overloaded pool would then finish nothing. */
+#ifndef KL_OS_POOL_LIMITS_H
+#define KL_OS_POOL_LIMITS_H
+
+#include "os/os.h"
+
+/* Works like kl_pool_post_fair, and treats the owner as trusted for as long as it has tasks. */
+enum kl_rc kl_pool_post_trusted(struct kl_pool *p, struct kl_fair_task *t) KL_MUST_CHECK;
+/* Allows the pool to preempt the calling task, unless its owner is trusted. The deadlines whose cancellation flag is
+ * `cancelled` then expire on this thread (base/preemption.h). The caller must be a pool thread. */
+void kl_pool_allow_preemption(const _Atomic bool *cancelled);
+
+#endif
