@@ -8,6 +8,7 @@
 #include "catalog/sequence.h"
 #include "request/cross_shard.h"
 #include "request/run.h"
+#include "storage/quota/unused_ids.h"
 #include "storage/writer/sequence.h"
 #include "storage/writer/shard_map.h"
 #include "txn/open.h"
@@ -153,10 +154,21 @@ static const struct kl_table *table_on_writer(const struct kl__run *r) {
     return is_writing && kl_table_is_stored(p->table) ? p->table : NULL;
 }
 
+/* Counts the value of a call of nextval() toward the quota of the table that owns the sequence, if there is one. */
+static enum kl_rc count_unused(struct kl__run *r, const struct kl_cat *cat, const struct kl__counter_ref *ref,
+    const struct kl_session *s, struct kl_err *err) {
+    struct kl_table *owner = NULL;
+    const struct kl_column *column =
+        kl_table_is_sequence(ref->table) ? kl_cat_sequence_owner(cat, ref->table, &owner) : NULL;
+    bool is_default = column != NULL && column->def.kind == KL_DEFAULT_NEXTVAL;
+    int64_t max = kl_sequence_max(&ref->column->def.sequence, is_default ? column->type : ref->column->type);
+    return kl__unused_ids_take(r->engine, s, is_default ? owner : ref->table, max, r->ctx.now_us, err);
+}
+
 /* Implements nextval() and setval(): checks permissions and bounds, changes the counter, and records the value for
  * currval(). */
-static enum kl_rc change_counter(struct kl__run *r, struct kl_table *t, const struct kl__counter_ref *ref,
-    struct kl_sequence_call *c, struct kl_err *err) {
+static enum kl_rc change_counter(struct kl__run *r, const struct kl_cat *cat, struct kl_table *t,
+    const struct kl__counter_ref *ref, struct kl_sequence_call *c, struct kl_err *err) {
     const struct kl_sequence *s = &ref->column->def.sequence;
     int64_t max = kl_sequence_max(s, ref->column->type);
     struct kl__held_counters *held = &r->counters;
@@ -192,6 +204,7 @@ static enum kl_rc change_counter(struct kl__run *r, struct kl_table *t, const st
     if (c->op == KL_SETVAL) {
         KL_TRY(kl__counter_set(r->engine, ref, own, held, c->value, c->is_called, err));
     } else {
+        KL_TRY(count_unused(r, cat, ref, c->session, err));
         KL_TRY(kl__counter_next(r->engine, ref, own, held, &c->value, err));
     }
     if (c->op == KL_NEXTVAL || c->is_called) {
@@ -233,7 +246,7 @@ static enum kl_rc call(struct kl__run *r, struct kl_cat *cat, struct kl_sequence
         return find_last(r->ctx.last_ids, &ref, &c->value, err);
     }
     KL_TRY(check_rules(cat, c, t, err));
-    return change_counter(r, t, &ref, c, err);
+    return change_counter(r, cat, t, &ref, c, err);
 }
 
 enum kl_rc kl__sequence_call(struct kl_sequence_calls *s, struct kl_sequence_call *c, struct kl_err *err) {

@@ -5,6 +5,7 @@
 #include "auth/changes.h"
 #include "storage/history/history.h"
 #include "storage/quota/ledger.h"
+#include "storage/quota/unused_ids.h"
 #include "storage/writer/erased.h"
 #include "storage/writer/shard_map.h"
 
@@ -20,6 +21,7 @@ struct kl__quota_delta {
     bool is_enforced;           /* true if the delta includes a write that the storage quota may reject */
     bool adds_rows, adds_files; /* the delta includes rows or files that USER_BYTES may reject */
     uint64_t writes;            /* rows that count toward USER_WRITES */
+    uint64_t used_ids;          /* sequence values that the rows return (unused_ids.h) */
     int64_t bytes[KL__USAGE_KINDS];
 };
 
@@ -120,6 +122,7 @@ static enum kl_rc add_delta(struct kl__writer *w, const struct kl__quota_delta *
             d->adds_rows |= more->adds_rows;
             d->adds_files |= more->adds_files;
             d->writes += more->writes;
+            d->used_ids += more->used_ids;
             for (size_t kind = 0; kind < KL__USAGE_KINDS; kind++) {
                 d->bytes[kind] += more->bytes[kind];
             }
@@ -139,7 +142,10 @@ static enum kl_rc add_delta(struct kl__writer *w, const struct kl__quota_delta *
 enum kl_rc kl__quota_count_row(
     struct kl__writer *w, const struct kl_session *s, const struct kl_change *c, struct kl_err *err) {
     const struct kl_table_quotas *quotas = &c->table->options.quotas;
-    if ((!w->quota.is_tracked && !kl_quotas_any(quotas)) || !kl_table_is_stored(c->table)) {
+    /* Rows that a DELETE updates through a foreign key do not count toward USER_WRITES, so they return nothing. */
+    bool is_write = c->op != KL_CHANGE_DELETE && (w->quota.obeys_table_quotas || s->role != KL_ROLE_USER);
+    unsigned used_ids = is_write ? kl__unused_ids_per_row(s, c->table) : 0;
+    if ((!w->quota.is_tracked && !kl_quotas_any(quotas) && used_ids == 0) || !kl_table_is_stored(c->table)) {
         return KL_OK;
     }
     /* This is checked for each row, because cascades and UNDO write tables that the statement does not name. */
@@ -154,6 +160,7 @@ enum kl_rc kl__quota_count_row(
         .is_shared = c->table->type == KL_TABLE_SHARED,
         .is_enforced = w->quota.is_tracked && w->quota.is_enforced && c->op != KL_CHANGE_DELETE,
         .adds_rows = is_limited,
+        .used_ids = used_ids,
         .writes = is_limited && kl_quotas_limit_writes(quotas) && s->cause != KL_CAUSE_MIGRATION,
         .bytes[KL__USAGE_ROWS] = after - before};
     /* History holds only the last version that a commit writes, so the charge for an earlier one is refunded. */
@@ -342,6 +349,12 @@ enum kl_rc kl__quota_apply(
         enum kl_rc rc = apply_deltas(&a, w, changes->all + first, end - first, changes == &w->quota, err);
         account_deinit(&a);
         KL_TRY(rc);
+    }
+
+    /* This comes last, because the values of a rejected transaction remain unused. */
+    for (size_t i = 0; i < changes->n; i++) {
+        const struct kl__quota_delta *d = &changes->all[i];
+        kl__unused_ids_return(w->engine, d->user, d->table, d->used_ids);
     }
     return KL_OK;
 }

@@ -103,15 +103,15 @@ static int64_t lifetime_s(const struct kl__ledger *l, uint32_t table, enum kl__u
     }
 }
 
-static const int64_t period_s[KL_PERIODS] = {1, 60, 3600, 86400};
+const int64_t kl__period_s[KL_PERIODS] = {1, 60, 3600, 86400};
 
 int64_t kl__ledger_reset_s(const struct kl__ledger_entry *en) {
-    return en->first_s + period_s[en->kind - KL__USAGE_WRITES];
+    return en->first_s + kl__period_s[en->kind - KL__USAGE_WRITES];
 }
 
 /* A period also ends if it lies far in the future, so that correcting a wrong clock does not lock the user out. */
 static bool is_current_period(const struct kl__ledger *l, const struct kl__ledger_entry *en) {
-    return llabs(l->now_s - en->first_s) < period_s[en->kind - KL__USAGE_WRITES];
+    return llabs(l->now_s - en->first_s) < kl__period_s[en->kind - KL__USAGE_WRITES];
 }
 
 static bool counts(const struct kl__ledger *l, const struct kl__ledger_entry *en) {

@@ -27,6 +27,8 @@ enum kl__usage_kind {
  * another user's DELETE cannot release their bytes. */
 #define KL__SHARED_USAGE_S (30 * 86400)
 
+extern const int64_t kl__period_s[KL_PERIODS]; /* the length of each period of USER_WRITES */
+
 struct kl__ledger_entry {
     uint32_t table;
     enum kl__usage_kind kind;
@@ -108,6 +110,7 @@ enum kl_rc kl__quota_check_writes(const struct kl__ledger *own, const struct kl_
 #define KL__RECOUNT_SLOTS 256
 struct kl__quotas {
     kl__stream_bytes *stream_bytes;
+    struct kl__unused_ids *unused_ids;
     /* A cache of the users who have never had a storage limit, which saves two reads per statement. Each slot holds
      * the hash of a user id plus kl_tokens_changed_at, which increases when the account changes. Accessed from any
      * thread. */

@@ -1,5 +1,6 @@
 /* The module descriptor of storage quotas. */
 #include "storage/quota/quota.h"
+#include "storage/quota/unused_ids.h"
 #include "storage/writer/module.h"
 
 static enum kl_rc sum_module_bytes(
@@ -25,6 +26,7 @@ static enum kl_rc erase_usage(struct kl__writer *w, struct kl__shard *s, struct 
 const struct kl__module kl__quotas_module = {
     .name = "quotas",
     .records = {{.id = KL_USAGE_ID, .is_unexported = true, .erase = erase_usage}},
+    .timers = {{kl__unused_ids_sweep, KL__SWEEP_MS, KL__SWEEP_MS, KL__ON_ALL_NODES}},
     .init = init,
     .deinit = deinit,
 };

@@ -5,6 +5,7 @@
  * user without a storage quota, only the tables with USER_BYTES are measured. */
 #include "storage/history/history.h"
 #include "storage/quota/ledger.h"
+#include "storage/quota/unused_ids.h"
 #include "storage/scan/user_records.h"
 #include "storage/writer/erased.h"
 #include "storage/writer/shard_map.h"
@@ -20,10 +21,16 @@
 struct kl__quotas *kl__quotas_new(kl__stream_bytes *stream_bytes) {
     struct kl__quotas *q = kl_xcalloc(1, sizeof(*q));
     q->stream_bytes = stream_bytes;
+    q->unused_ids = kl__unused_ids_new();
     return q;
 }
 
-void kl__quotas_free(struct kl__quotas *q) { free(q); }
+void kl__quotas_free(struct kl__quotas *q) {
+    if (q != NULL) {
+        kl__unused_ids_free(q->unused_ids);
+        free(q);
+    }
+}
 
 /* ---- limits and totals ---- */
 

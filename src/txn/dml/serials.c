@@ -1,5 +1,6 @@
 /* Uses the counters of SERIAL and identity columns during a write (writer/sequence.h). */
 #include "catalog/sequence.h"
+#include "storage/quota/unused_ids.h"
 #include "storage/writer/sequence.h"
 #include "txn/dml/dml.h"
 
@@ -24,12 +25,15 @@ enum kl_rc kl__dml_next_id(struct kl_serials *s, const struct kl_column *c, int6
         ref.table = sequence;
         ref.column = &sequence->cols[0];
     }
-    struct kl_batch *own = d->writer->kind == KL__PRIVATE ? d->shard->batch : NULL;
-    KL_TRY(kl__counter_next(d->writer->engine, &ref, own, &d->writer->counters, ret, err));
-    kl__last_id_record(d->cmd->ctx->last_ids, (struct kl_last_id){ref.table->id, ref.column->id, *ret});
 
     /* A standalone sequence can have a wider type than the column. */
     int64_t max = kl_sequence_max(&(struct kl_sequence){.max = INT64_MAX}, c->type);
+    int64_t usable = KL_MIN(max, kl_sequence_max(&ref.column->def.sequence, ref.column->type));
+    KL_TRY(kl__unused_ids_take(d->writer->engine, d->cmd->ctx->session, d->table, usable, d->cmd->ctx->now_us, err));
+
+    struct kl_batch *own = d->writer->kind == KL__PRIVATE ? d->shard->batch : NULL;
+    KL_TRY(kl__counter_next(d->writer->engine, &ref, own, &d->writer->counters, ret, err));
+    kl__last_id_record(d->cmd->ctx->last_ids, (struct kl_last_id){ref.table->id, ref.column->id, *ret});
     if (*ret > max || *ret < -max - 1) {
         return kl_fail_state(err, KL_E_TYPE, KL_STATE_NUMERIC_VALUE_OUT_OF_RANGE,
             "value %lld of sequence \"%s\" is out of range for column \"%s\"", (long long)*ret, ref.table->name,
