@@ -21,6 +21,7 @@
 #include "server/databases.h"
 #include "server/local_storage.h"
 #include "sql/settings/database.h"
+#include "storage/index/text.h"
 
 #include <errno.h>
 #include <stdio.h>
@@ -384,6 +385,7 @@ static enum kl_rc start_engine(struct kl_server *s, struct kl_err *err) {
         .server_info = kl_server_info_callbacks(s),
     };
     KL_TRY(kl_engine_start(&o, &s->engine, err));
+    kl_engine_charge_indexing(s->engine, s->budget);
     s->temp_space = kl_temp_space_new(&(struct kl_temp_space_options){.dir = s->temp_dir,
         .store = s->store,
         .encrypts = s->user_keys != NULL,

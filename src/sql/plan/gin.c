@@ -100,8 +100,11 @@ static enum kl_rc add_scalars(struct kl_gin_sink *sink, struct kl_slice json, ui
     }
     if (kind != KL_JSON_OBJECT && kind != KL_JSON_ARRAY) {
         struct kl_val key;
+        struct kl_arena_mark mark = kl_arena_mark(sink->ev->arena);
         KL_TRY(kl_jsonb_key(json, sink->ev->steps, sink->ev->arena, &key, sink->err));
-        return add_hash(sink, hash_step(path, '#', kl_val_slice(&key)));
+        uint64_t hash = hash_step(path, '#', kl_val_slice(&key));
+        kl_arena_rewind(sink->ev->arena, mark); /* the sink may allocate in the same arena */
+        return add_hash(sink, hash);
     }
 
     struct kl_json_walk w;

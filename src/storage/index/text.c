@@ -10,7 +10,8 @@
  * version differs, all rows are added again, and the existing entries remain valid.
  *
  * A word of a GIN index is the 1-based position of a part of its key, followed by a term of that part (sql/plan/gin.h).
- * If an expression fails for a row, the row is listed under the empty word, and is a candidate of every search.
+ * If an expression fails for a row, or computing its terms exceeds a user's memory, the row is listed under the empty
+ * word, and is a candidate of every search.
  *
  * Writes do not update the index. It covers a partition's rows up to some _seq, and a search scans the later rows
  * itself. If there are many of those, it starts a task that indexes them (text_extend.c).
@@ -249,14 +250,11 @@ static enum kl_rc find_term(
 /* ---- searching ---- */
 
 /* Adds the terms of a search to a group of the kind KL_TERMS_ANY. */
-static enum kl_rc add_terms(struct kl_terms *group, const struct kl_table *t, const struct kl_access_search *search,
-    struct kl_eval *ev, struct kl_err *err) {
+static enum kl_rc add_terms(
+    struct kl_terms *group, const struct kl_access_search *search, struct kl_eval *ev, struct kl_err *err) {
     const struct kl_gin_condition *condition = kl_gin_condition_of(search);
     if (condition != NULL) {
-        const struct kl_index *ix = kl_table_index(t, search->index_id);
-        if (ix == NULL || kl_index_has_expressions(ix)) {
-            KL_TRY(kl_terms_add(group, KL__TEXT_FAILED_ROWS, KL_TEXT_WHOLE, err));
-        }
+        KL_TRY(kl_terms_add(group, KL__TEXT_FAILED_ROWS, KL_TEXT_WHOLE, err));
         return kl_gin_add_condition(group, condition, ev, err);
     }
 
@@ -299,7 +297,7 @@ static enum kl_rc find_within(struct kl_engine *e, const struct kl_scan *scan, c
     KL_TRY(kl__text_read_state(&l.partition, l.index, &state, err));
     l.upto = state.upto;
     if (l.upto > 0) {
-        KL_TRY(add_terms(&terms, scan->table, search, ev, err));
+        KL_TRY(add_terms(&terms, search, ev, err));
         KL_TRY(kl_terms_find(&terms, max_bytes, find_term, &l, &set, err));
     }
 

@@ -3,8 +3,12 @@
  * commands, and rejects them if the index was dropped or the user was erased.
  *
  * An extension runs in the query pool, or on the thread that builds the index. A partition has at most one extension
- * for each index, because an extension rewrites the last block of a word. */
+ * for each index, because an extension rewrites the last block of a word.
+ *
+ * Its memory is charged to the partition's owner, and all SHARED tables together count as one more user. If the words
+ * reach their limit, they are written at once, even within a row, and the step ends after that row. */
 #include "sql/bind/table_expressions.h"
+#include "base/budget.h"
 #include "sql/plan/gin.h"
 #include "storage/index/text_internal.h"
 #include "storage/writer/erased.h"
@@ -20,7 +24,8 @@
 #define TARGET "index"
 #define ROWS_MAX 50000 /* maximum rows that one step of an indexing task adds */
 #define WORDS_MAX ((size_t)48 << 20)
-#define WORD_BYTES 100 /* estimated memory for each distinct word in the maps */
+#define WORDS_SHARE 4  /* the words may also use at most this fraction of a user's memory */
+#define WORD_BYTES 160 /* memory for each distinct word in the maps, in addition to its text */
 /* Minimum number of rows added before live rows are counted to decide on a rebuild; a small index keeps its dead
  * rows. */
 #define FIRST_COUNT 10000
@@ -39,8 +44,9 @@
 struct kl__text_indexing {
     pthread_mutex_t lock;
     const struct extension *running[MAX_EXTENSIONS]; /* the running indexing tasks; protected by lock */
-    _Atomic int64_t requested_ms; /* time at which this node last requested the leader to index new rows */
-    _Atomic bool is_requesting;   /* a request to group 0 is pending */
+    _Atomic int64_t requested_ms;     /* time at which this node last requested the leader to index new rows */
+    _Atomic bool is_requesting;       /* a request to group 0 is pending */
+    struct kl_budget *_Atomic budget; /* borrowed; may be NULL */
 };
 
 struct kl__text_indexing *kl__text_indexing_new(void) {
@@ -55,6 +61,8 @@ void kl__text_indexing_free(struct kl__text_indexing *x) {
         free(x);
     }
 }
+
+void kl_engine_charge_indexing(struct kl_engine *e, struct kl_budget *budget) { e->indexes.text->budget = budget; }
 
 struct posting {
     uint32_t row, next; /* index into `rows`, and index of the word's next posting (0 if there is none) */
@@ -80,8 +88,11 @@ struct extension {
     struct kl__text_state state;
     struct kl_snapshot *snap;
     /* state of the task's current step, which indexes one batch of rows */
-    int64_t upto; /* last _seq that the index will cover after this step */
-    struct kl_arena arena;
+    int64_t upto;          /* last _seq that the index will cover after this step */
+    struct kl_arena arena; /* holds the keys and values of `puts` */
+    struct kl_charge charge;
+    size_t word_bytes;     /* memory of the words and postings, which is included in `charge` */
+    bool has_spilled;      /* some words of this step have already been written */
     struct kl_map by_stem; /* maps a stem to its 1-based index in `words` */
     /* maps a written form that differs from its stem to the stem's 1-based index in `words` */
     struct kl_map by_written;
@@ -97,6 +108,37 @@ struct extension {
     struct kl_err err;
 };
 
+static enum kl_rc put_words(struct extension *x);
+
+/* Counts memory of the words. It is never rejected, because spill_if_needed bounds it. */
+static void charge_words(struct extension *x, size_t bytes) {
+    x->word_bytes += bytes;
+    x->charge.forced = true;
+    (void)kl_charge_add(&x->charge, bytes);
+    x->charge.forced = false;
+}
+
+static void clear_words(struct extension *x) {
+    kl_charge_sub(&x->charge, x->word_bytes);
+    x->word_bytes = x->n_words = 0;
+    x->n_postings = 1;
+    kl_map_clear(&x->by_stem);
+    kl_map_clear(&x->by_written);
+}
+
+/* Writes and frees the collected words if they have reached their limit. Searches ignore these postings until the
+ * state record covers their rows. */
+static enum kl_rc spill_if_needed(struct extension *x) {
+    if (x->word_bytes < KL_MIN(WORDS_MAX, kl_charge_limit(&x->charge) / WORDS_SHARE)) {
+        return KL_OK;
+    }
+    KL_TRY(x->engine->stopping ? KL_E_SHUTTING_DOWN : kl_deadline_check(x->until, &x->err));
+    KL_TRY(put_words(x));
+    clear_words(x);
+    x->has_spilled = true;
+    return KL_OK;
+}
+
 static size_t intern_word(struct extension *x, struct kl_slice stem) {
     size_t at = (size_t)(uintptr_t)kl_map_get(&x->by_stem, stem);
     if (at == 0) {
@@ -104,6 +146,7 @@ static size_t intern_word(struct extension *x, struct kl_slice stem) {
         x->words[x->n_words++] = (struct word){0};
         at = x->n_words;
         kl_map_put(&x->by_stem, stem, (void *)(uintptr_t)at);
+        charge_words(x, WORD_BYTES + stem.len);
     }
     return at;
 }
@@ -118,9 +161,11 @@ static void add_posting(struct extension *x, struct word *word) {
     x->postings[at] = (struct posting){.row = row};
     *(word->last ? &x->postings[word->last].next : &word->first) = at;
     word->last = at;
+    charge_words(x, sizeof(struct posting));
 }
 
-static void add_text(struct extension *x, int language, struct kl_slice text) {
+/* Collects the stems and written forms of the words in a string. */
+static enum kl_rc add_text(struct extension *x, int language, struct kl_slice text) {
     struct kl_text_reader r;
     struct kl_text_word w;
     for (kl_text_read(&r, language, text); kl_text_next(&r, &w);) {
@@ -130,25 +175,26 @@ static void add_text(struct extension *x, int language, struct kl_slice text) {
         size_t plain = intern_word(x, w.plain), stem = w.accents ? intern_word(x, w.stem) : plain;
         add_posting(x, &x->words[plain - 1]);
         add_posting(x, &x->words[stem - 1]);
-        if (!kl_slice_eq(w.written, w.plain)) {
-            kl_map_put(&x->by_written, w.written, (void *)(uintptr_t)plain);
+        if (!kl_slice_eq(w.written, w.plain) &&
+            kl_map_put(&x->by_written, w.written, (void *)(uintptr_t)plain) == NULL) {
+            charge_words(x, WORD_BYTES + w.written.len);
         }
+        KL_TRY(spill_if_needed(x));
     }
+    return KL_OK;
 }
 
-static bool is_full(const struct extension *x) {
-    return x->n_rows == ROWS_MAX ||
-           x->n_postings * sizeof(*x->postings) + (x->n_words + x->by_written.count) * WORD_BYTES > WORDS_MAX;
-}
+static bool is_full(const struct extension *x) { return x->n_rows == ROWS_MAX || x->has_spilled; }
 
 /* Extracts the words of rows. */
 struct reader {
     struct kl_gin_sink sink;
     struct extension *extension;
     const struct kl_index *index;
-    int language;      /* language of a text index */
-    uint8_t column;    /* 1-based position of the part of a GIN index that is being read */
-    struct kl_eval ev; /* its row has all columns of the table, but only those that the index uses are set */
+    int language;        /* language of a text index */
+    uint8_t column;      /* 1-based position of the part of a GIN index that is being read */
+    enum kl_rc spill_rc; /* distinguishes a failed write from an error that the row has caused */
+    struct kl_eval ev;   /* its row has all columns of the table, but only those that the index uses are set */
 };
 
 static void add_word(struct extension *x, struct kl_slice word) {
@@ -160,7 +206,8 @@ static enum kl_rc add_term(struct kl_gin_sink *sink, struct kl_slice term) {
     struct reader *r = KL_CONTAINER_OF(sink, struct reader, sink);
     char storage[KL_TEXT_STEM_BYTES];
     add_word(r->extension, kl__text_gin_word(r->column, term, storage));
-    return KL_OK;
+    r->spill_rc = spill_if_needed(r->extension);
+    return r->spill_rc;
 }
 
 /* Collects the words of the row r->ev.row. */
@@ -174,7 +221,8 @@ static enum kl_rc add_words(struct reader *r) {
             continue;
         }
         if (kl_index_has_words(r->index)) {
-            add_text(x, r->language, kl_val_slice(&key[i]));
+            r->spill_rc = add_text(x, r->language, kl_val_slice(&key[i]));
+            KL_TRY(r->spill_rc);
             continue;
         }
         const struct kl_gin_extractor *extractor = kl_gin_extractor_of(&r->index->declared->parts[i]);
@@ -188,17 +236,22 @@ static enum kl_rc add_words(struct reader *r) {
     return KL_OK;
 }
 
+/* Collects the words of a row, or lists it as a candidate of every search if they cannot be computed. */
 static enum kl_rc add_row(struct reader *r, int64_t seq) {
     struct extension *x = r->extension;
     KL_GROW(x->rows, x->cap_rows, x->n_rows + 1);
     x->rows[x->n_rows++] = x->upto = seq;
+    x->charge.refused = 0;
     enum kl_rc rc = add_words(r);
     kl_arena_reset(r->ev.arena);
-    if (rc == KL_OK || !kl_index_has_expressions(r->index)) {
+    if (rc == KL_OK || rc == KL_E_CORRUPT || r->spill_rc != KL_OK || kl_index_has_words(r->index)) {
         return rc;
     }
+    if (x->charge.refused > 0 && kl_charge_error(&x->charge, &x->err) == KL_E_OVERLOADED) {
+        return KL_E_OVERLOADED; /* the shortage is temporary, and a later search starts another extension */
+    }
 
-    /* The row is already committed. A search evaluates the expression again, and reports the error as a scan would. */
+    /* The row is already committed. A search rechecks it, and reports an error as a scan would. */
     kl_err_clear(&x->err);
     add_word(x, KL__TEXT_FAILED_ROWS);
     return x->engine->stopping ? KL_E_SHUTTING_DOWN : kl_deadline_check(x->until, &x->err);
@@ -209,9 +262,11 @@ static enum kl_rc add_row(struct reader *r, int64_t seq) {
 static enum kl_rc read_rows(struct reader *r) {
     struct extension *x = r->extension;
     const struct kl_table *t = x->table;
-    int16_t *slots = KL_ARENA_ARRAY(&x->arena, int16_t, t->n_cols + 1);
-    struct kl_val *scanned = KL_ARENA_ARRAY(&x->arena, struct kl_val, t->n_cols + 1);
-    struct kl_val *row = KL_ARENA_ARRAY(&x->arena, struct kl_val, t->n_cols);
+    kl_auto_arena arena;
+    kl_arena_init(&arena, 0);
+    int16_t *slots = KL_ARENA_ARRAY(&arena, int16_t, t->n_cols + 1);
+    struct kl_val *scanned = KL_ARENA_ARRAY(&arena, struct kl_val, t->n_cols + 1);
+    struct kl_val *row = KL_ARENA_ARRAY(&arena, struct kl_val, t->n_cols);
     if (slots == NULL || scanned == NULL || row == NULL) {
         return kl_fail(&x->err, KL_E_NOMEM, "out of memory");
     }
@@ -222,7 +277,7 @@ static enum kl_rc read_rows(struct reader *r) {
         .slots = slots,
         .after_seq = x->state.upto,
         .until = x->until,
-        .arena = &x->arena};
+        .arena = &arena};
     slots[scan.n_slots++] = KL_COL_SEQ;
     for (size_t i = 0; i < t->n_cols; i++) {
         if (kl_index_uses_column(r->index, &t->cols[i])) {
@@ -233,10 +288,10 @@ static enum kl_rc read_rows(struct reader *r) {
 
     struct kl_source *source;
     KL_TRY(kl_engine_scan(x->engine, &scan, &source, &x->err));
-    struct kl_arena_mark mark = kl_arena_mark(&x->arena);
+    struct kl_arena_mark mark = kl_arena_mark(&arena);
     enum kl_rc rc = KL_OK;
     while (rc == KL_OK && !is_full(x) && !x->engine->stopping) {
-        kl_arena_rewind(&x->arena, mark);
+        kl_arena_rewind(&arena, mark);
         rc = source->next(source, scanned, &x->err);
         if (rc == KL_OK) {
             for (size_t i = 1; i < scan.n_slots; i++) {
@@ -261,9 +316,9 @@ static enum kl_rc collect(struct extension *x, const struct kl_index *ix) {
     }
 
     kl_arena_init(&arena, ROW_BYTES);
+    arena.charge = &x->charge;
     enum kl_rc rc = read_rows(&r);
     kl_arena_deinit(&arena);
-    kl_arena_reset(&x->arena);
     const struct kl__partition p = {.engine = x->engine, .table = x->table, .scope = x->scope, .snap = x->snap};
     return rc == KL_E_END ? kl__newest_seq(&p, &x->upto, &x->err) : rc;
 }
@@ -311,7 +366,9 @@ static enum kl_rc last_block(struct extension *x, struct kl_iter *it, struct kl_
     struct kl_reader r;
     *ret_first = *ret_last = 0;
     kl_buf_clear(ret);
-    if (x->state.upto == 0) {
+    /* After a spill, the snapshot's block may be out of date. The remaining postings all belong to the step's last row,
+     * so a new block can only replace one that begins with that row, and that has no earlier one. */
+    if (x->state.upto == 0 || x->has_spilled) {
         return KL_OK;
     }
     kl__text_word_key(&all, &x->scope, x->index, KL__TEXT_WORD, word, true, 0);
@@ -368,22 +425,21 @@ static enum kl_rc put_written(struct extension *x, struct kl_slice written, stru
     return rc == KL_E_NOT_FOUND ? put(x, &key, stem) : rc;
 }
 
-static enum kl_rc put_state(struct extension *x, struct kl_buf *tmp) {
+static enum kl_rc put_state(struct extension *x) {
     struct kl_key key;
-    kl_buf_clear(tmp);
-    kl_buf_u8(tmp, KL__TEXT_VERSION);
+    kl_auto_buf record = {0};
+    kl_buf_u8(&record, KL__TEXT_VERSION);
     struct kl__text_state s = {x->upto, x->state.added + x->n_rows, x->state.recount_at};
-    kl_buf_varint(tmp, (uint64_t)s.upto);
-    kl_buf_varint(tmp, s.added);
-    kl_buf_varint(tmp, s.recount_at ? s.recount_at : 2 * s.added + FIRST_COUNT);
+    kl_buf_varint(&record, (uint64_t)s.upto);
+    kl_buf_varint(&record, s.added);
+    kl_buf_varint(&record, s.recount_at ? s.recount_at : 2 * s.added + FIRST_COUNT);
     kl__text_state_key(&key, &x->scope, x->index);
-    KL_TRY(put(x, &key, kl_buf_view(tmp)));
+    KL_TRY(put(x, &key, kl_buf_view(&record)));
     return x->n_puts ? send_puts(x) : KL_OK;
 }
 
-/* Writes the collected postings, the mappings from word forms to stems, and the index's new state record through the
- * writer thread. */
-static enum kl_rc put_all(struct extension *x) {
+/* Queues the collected postings, and the mappings from word forms to stems, for the writer thread. */
+static enum kl_rc put_words(struct extension *x) {
     struct kl_key prefix;
     kl_auto_buf block = {0};
     const struct kl_map_entry *e;
@@ -402,9 +458,7 @@ static enum kl_rc put_all(struct extension *x) {
     for (size_t at = 0; (e = kl_map_next(&x->by_written, &at)) != NULL;) {
         KL_TRY(put_written(x, kl_slice(e->key, e->key_len), x->words[(uintptr_t)e->value - 1].stem));
     }
-
-    /* the state record is written last, because it marks the rows as indexed */
-    return put_state(x, &block);
+    return KL_OK;
 }
 
 /* ---- the extension task in the query pool ---- */
@@ -459,6 +513,7 @@ static void extension_free(struct extension *x) {
     free(x->words);
     free(x->postings);
     free(x->rows);
+    kl_charge_end(&x->charge);
     free(x);
 }
 
@@ -474,13 +529,17 @@ static enum kl_rc index_batch(struct extension *x) {
     KL_TRY(clear_if_mostly_dead(x));
 
     x->upto = x->state.upto;
-    x->n_words = x->n_rows = 0;
-    x->n_postings = 1;
-    KL_GROW(x->postings, x->cap_postings, 1);
-    kl_map_clear(&x->by_stem);
-    kl_map_clear(&x->by_written);
+    x->n_rows = 0;
+    x->has_spilled = false;
+    clear_words(x);
     KL_TRY(collect(x, ix));
-    return x->upto > x->state.upto ? put_all(x) : KL_OK;
+    if (x->upto <= x->state.upto) {
+        return KL_OK;
+    }
+
+    /* The state record is written last, because it marks the rows as indexed. */
+    KL_TRY(put_words(x));
+    return put_state(x);
 }
 
 static enum kl_rc step(struct extension *x) {
@@ -499,7 +558,7 @@ static void run(struct kl_task *t) {
         /* The task has been reposted, which lets queries run between indexing steps. */
         return;
     }
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND && rc != KL_E_SHUTTING_DOWN) {
+    if (rc != KL_OK && rc != KL_E_NOT_FOUND && rc != KL_E_SHUTTING_DOWN && rc != KL_E_OVERLOADED) {
         kl_log_warn(TARGET, "could not extend a text index of table \"%s\": %s", x->table->qualified.ptr, x->err.msg);
     }
     extension_free(x);
@@ -540,6 +599,7 @@ static struct extension *extension_new(
     x->table = t;
     kl_table_ref(t);
     kl_arena_init(&x->arena, 0);
+    kl_charge_begin(&x->charge, e->indexes.text->budget, x->scope.user);
     kl_map_init(&x->by_stem);
     kl_map_init(&x->by_written);
     return x;
@@ -582,8 +642,9 @@ enum kl_rc kl__text_build(struct kl_engine *e, struct kl_table *t, const struct 
     x->until = until;
     enum kl_rc rc = run_to_end(x);
 
-    /* The rows of an erased user need no entries, and those of a shard that has moved are indexed by a search. */
-    if (rc == KL_E_NOT_FOUND || rc == KL_E_WRONG_GROUP) {
+    /* The rows of an erased user need no entries, and those of a shard that has moved are indexed by a search.
+     * So are those of a user who has no memory left, who must not be able to fail the build. */
+    if (rc == KL_E_NOT_FOUND || rc == KL_E_WRONG_GROUP || (rc == KL_E_OVERLOADED && x->charge.refused > 0)) {
         rc = KL_OK;
     } else if (rc != KL_OK) {
         *err = x->err;

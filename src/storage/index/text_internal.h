@@ -12,7 +12,7 @@
 #define KL__TEXT_WRITTEN 2
 #define KL__TEXT_BLOCK_BYTES 4096     /* a posting list continues in a new block after this size */
 #define KL__TEXT_TAIL_ROWS 256        /* a search that finds this many unindexed rows starts a task that indexes them */
-#define KL__TEXT_FAILED_ROWS KL_S("") /* the word of the rows for which an expression of a GIN index fails */
+#define KL__TEXT_FAILED_ROWS KL_S("") /* the word of the rows whose terms in a GIN index are unknown */
 
 struct kl__text_state {
     int64_t upto; /* last indexed _seq; 0 if the index is empty or has a different format version */
