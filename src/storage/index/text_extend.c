@@ -373,8 +373,11 @@ static enum kl_rc last_block(struct extension *x, struct kl_iter *it, struct kl_
     }
     kl__text_word_key(&all, &x->scope, x->index, KL__TEXT_WORD, word, true, 0);
     kl__text_word_key(&after, &x->scope, x->index, KL__TEXT_WORD, word, true, x->state.upto + 1);
-    kl__iter_before(it, kl_key_view(&after));
-    if (!kl_iter_valid(it) || !kl_slice_starts_with(kl_iter_key(it), kl_key_view(&all))) {
+
+    /* Without bounds, each seek would step over the blocks of other words that were written after the snapshot. */
+    kl_iter_narrow(it, kl_key_view(&all), kl_key_view(&after));
+    kl_iter_seek_last(it);
+    if (!kl_iter_valid(it)) {
         return kl_iter_status(it, &x->err);
     }
     if (kl_iter_value(it).len >= KL__TEXT_BLOCK_BYTES) {
