@@ -96,7 +96,7 @@ if (named) {
 
 const emptyCache = (server: Server) => rmSync(join(server.dataDir, 'cache'), { recursive: true, force: true });
 
-describe('rows archived in another storage', { concurrency: false }, () => {
+describe('rows archived in another storage', { singleGroup: 'exact output', concurrency: false }, () => {
   const open: { name: string; table: string; storage: string; backend: Backend }[] = [];
   let server: Server;
   let root: Client;
@@ -137,8 +137,7 @@ describe('rows archived in another storage', { concurrency: false }, () => {
   }
 
   for (const [i, name] of Object.keys(backends).entries()) {
-    const singleGroup = name === 'Google' ? 'exact output' : undefined;
-    test(`can be read, changed and compacted in ${name}`, { singleGroup }, async () => {
+    test(`can be read, changed and compacted in ${name}`, async () => {
       const { table, storage, backend } = open[i]!;
       await root.ok(`CREATE STORAGE ${storage} ${backend.create}`);
       await root.ok(
@@ -159,7 +158,7 @@ describe('rows archived in another storage', { concurrency: false }, () => {
       await assertContents(table, true);
     });
   }
-  test('are read from locally cached files after a restart', { singleGroup: 'earlier test' }, async () => {
+  test('are read from locally cached files after a restart', async () => {
     await server.restart();
     // Count only reads, because startup repeats the deletion of merged files if the shutdown interrupted it.
     const reads = open.map(({ backend }) => backend.proxy?.reads);
@@ -171,9 +170,7 @@ describe('rows archived in another storage', { concurrency: false }, () => {
       reads,
     );
   });
-  test('need at most 3 requests to read the newest rows with an empty cache', {
-    singleGroup: 'earlier test',
-  }, async () => {
+  test('need at most 3 requests to read the newest rows with an empty cache', async () => {
     await server.stop();
     emptyCache(server);
     await server.start();
