@@ -9,6 +9,7 @@
  * A tool's statements run with a copy of the token that has only that tool's scopes. The engine checks the scopes
  * against the plan, so `query` cannot write regardless of its SQL text. */
 #include "mcp/internal.h"
+#include "base/steps_scope.h"
 
 #include "base/text.h"
 
@@ -222,14 +223,41 @@ void kl_mcp__begin_call(struct kl_mcp__call *c) {
 
 /* ---- statements ---- */
 
+void kl_mcp__mark_result(struct kl_mcp__call *c) {
+    c->mark.result = c->result;
+    c->mark.n_tables = c->n_tables;
+}
+
+enum kl_rc kl_mcp__check_budget(struct kl_mcp__call *c, struct kl_err *err) {
+    enum kl_rc rc = kl_steps_spend(0, err);
+    if (rc != KL_OK) {
+        struct kl_mcp__result *now = &c->result, restored = c->mark.result;
+        now->members.len = restored.members.len;
+        now->lines.len = restored.lines.len;
+
+        /* The buffers may have been reallocated since the mark. */
+        restored.note = now->note;
+        restored.members = now->members;
+        restored.lines = now->lines;
+        *now = restored;
+        c->n_tables = c->mark.n_tables;
+    }
+    return rc;
+}
+
 static enum kl_rc begin_rows(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
-    return kl_mcp__begin_table(&KL_CONTAINER_OF(s, struct kl_mcp__call, sink)->result, ",", cols, n, err);
+    struct kl_mcp__call *c = KL_CONTAINER_OF(s, struct kl_mcp__call, sink);
+    kl_mcp__mark_result(c);
+    return kl_mcp__begin_table(&c->result, ",", cols, n, err);
 }
 
 /* Adds a row to the result. If the result is full, returns an error to stop the query; on_executed treats that error as
  * success. */
 static enum kl_rc on_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
-    if (!kl_mcp__add_row(&KL_CONTAINER_OF(s, struct kl_mcp__call, sink)->result, vals)) {
+    struct kl_mcp__call *c = KL_CONTAINER_OF(s, struct kl_mcp__call, sink);
+    bool fits = kl_mcp__add_row(&c->result, vals);
+    KL_TRY(kl_mcp__check_budget(c, err));
+    if (!fits) {
         return kl_fail(err, KL_E_TOO_LARGE, "the tool result exceeds its size limit");
     }
     return KL_OK;

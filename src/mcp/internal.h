@@ -98,6 +98,11 @@ struct kl_mcp__call {
     int64_t started_ms;
     uint64_t rows_undone, rows_skipped;
     size_t n_tables;
+    /* The state before the current statement's rows. Only the lengths of the result's buffers are valid. */
+    struct {
+        struct kl_mcp__result result;
+        size_t n_tables;
+    } mark;
     /* State for live queries */
     struct kl_live_client *client;
     struct kl_delayed tick;
@@ -153,6 +158,11 @@ void kl_mcp__put_text(const struct kl_mcp__result *a, struct kl_buf *out);
 void kl_mcp__begin_call(struct kl_mcp__call *c);
 /* Logs the outcome of the call, and then sends the response. If `rc` is an error, c->err must describe it. */
 void kl_mcp__finish(struct kl_mcp__call *c, enum kl_rc rc);
+/* Saves the state of the result in c->mark. A sink calls it before it begins a statement's rows. */
+void kl_mcp__mark_result(struct kl_mcp__call *c);
+/* Checks the thread's CPU budget after a sink has added a row. If it is exhausted, restores the result to c->mark, so
+ * that the query pool can add the statement's rows again. */
+enum kl_rc kl_mcp__check_budget(struct kl_mcp__call *c, struct kl_err *err);
 /* Runs statements into c->sink, which by default builds one table from the rows that fit. Calls `executed` on success,
  * and finishes the call on error. */
 void kl_mcp__execute(

@@ -35,7 +35,7 @@ static void on_queried(struct kl_mcp__call *c) {
 
 void kl_mcp__query(struct kl_mcp__call *c) { kl_mcp__execute(c, &c->args.statement, 1, on_queried); }
 
-/* ---- write and undo: their sinks never fail, because rows may arrive after the commit ---- */
+/* ---- write and undo: a full result is not an error, because rows may arrive after the commit ---- */
 
 static void skip_end(struct kl_sink *s, uint64_t n) {}
 
@@ -51,6 +51,7 @@ static void add_row_in_budget(struct kl_mcp__call *c, const struct kl_val *vals)
 static enum kl_rc begin_returned(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct kl_mcp__call *c = call_of(s);
     struct kl_mcp__result *a = &c->result;
+    kl_mcp__mark_result(c);
     a->has_more =
         a->has_more || kl_mcp__begin_table(a, c->n_tables > 0 ? ",{" : ",\"returning\":[{", cols, n, NULL) != KL_OK;
     c->n_tables += a->in_table;
@@ -59,7 +60,7 @@ static enum kl_rc begin_returned(struct kl_sink *s, const struct kl_sink_col *co
 
 static enum kl_rc on_returned_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
     add_row_in_budget(call_of(s), vals);
-    return KL_OK;
+    return kl_mcp__check_budget(call_of(s), err);
 }
 
 static void end_returned(struct kl_sink *s, uint64_t n) {
@@ -103,7 +104,10 @@ void kl_mcp__write(struct kl_mcp__call *c) {
 
 static enum kl_rc begin_outcomes(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     KL_ASSERT(n > 2 && kl_slice_eq_str(cols[2].name, "outcome"));
-    return kl_mcp__begin_table(&call_of(s)->result, ",", cols, n, err);
+    struct kl_mcp__call *c = call_of(s);
+    kl_mcp__mark_result(c);
+    c->rows_undone = c->rows_skipped = 0;
+    return kl_mcp__begin_table(&c->result, ",", cols, n, err);
 }
 
 /* Counts the rows of an UNDO by outcome. Only skipped rows are added to the result, because the agent must decide what
@@ -116,7 +120,7 @@ static enum kl_rc on_outcome_row(struct kl_sink *s, const struct kl_val *vals, s
     } else {
         c->rows_undone++;
     }
-    return KL_OK;
+    return kl_mcp__check_budget(c, err);
 }
 
 static void on_undone(struct kl_mcp__call *c) {

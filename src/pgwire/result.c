@@ -3,6 +3,7 @@
  * A result is fully materialized before its first row is sent (rows.c). A client that reads slowly, or leaves many
  * portals suspended, therefore holds only its user's memory and temporary files, and never a thread or a snapshot. */
 #include "pgwire/internal.h"
+#include "base/steps_scope.h"
 
 static struct kl_pgwire_result *result_of(struct kl_sink *sink) {
     return KL_CONTAINER_OF(sink, struct kl_pgwire_result, sink);
@@ -12,7 +13,10 @@ static struct kl_pgwire_result *result_of(struct kl_sink *sink) {
  * that their number is unchanged. */
 static enum kl_rc begin_rows(struct kl_sink *sink, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct kl_pgwire_result *r = result_of(sink);
-    kl_pgwire__rows_clear(&r->rows); /* the statement may be running again with a newer plan */
+    kl_pgwire__rows_clear(&r->rows); /* the statement may be running again, with a newer plan or in the query pool */
+    if (r->request != NULL) {
+        atomic_store_explicit(&r->request->rows_so_far, 0, memory_order_relaxed);
+    }
     r->time = r->request != NULL ? kl_session_time(&r->request->session) : KL_TIME_DEFAULTS;
     if (r->described) {
         return r->has_rows && n == r->n_cols ? KL_OK : kl_pgwire__columns_changed(err);
@@ -30,7 +34,8 @@ static enum kl_rc begin_rows(struct kl_sink *sink, const struct kl_sink_col *col
     return KL_OK;
 }
 
-/* Appends one row as a DataRow message. Fails if neither the memory nor the disk has space for it. */
+/* Appends one row as a DataRow message, and charges its bytes to the thread's CPU budget. Fails if that is exhausted,
+ * or if neither the memory nor the disk has space for the row. */
 static enum kl_rc put_row(struct kl_sink *sink, const struct kl_val *vals, struct kl_err *err) {
     struct kl_pgwire_result *r = result_of(sink);
     struct kl_buf *out = &r->rows.window;
@@ -52,6 +57,7 @@ static enum kl_rc put_row(struct kl_sink *sink, const struct kl_val *vals, struc
         }
         uint32_t length = vals[i].null ? UINT32_MAX : __builtin_bswap32((uint32_t)(out->len - at - sizeof length));
         memcpy(out->data + at, &length, sizeof length);
+        KL_TRY(kl_steps_spend(out->len - at, err));
     }
     kl_pgwire__end_message(out, row);
     KL_TRY(kl_pgwire__rows_added(&r->rows, 1, err));

@@ -7,6 +7,9 @@
  * Over HTTP, the own transaction of a DO block or function call is serializable, and restarts after a conflict. It
  * locks the rows that it writes, and keeps the locks for its next attempt, so calls on one row take turns. */
 #include "request/do_block.h"
+#include "base/steps_scope.h"
+#include "request/attempt.h"
+#include "request/results.h"
 #include "request/function_call.h"
 #include "storage/writer/replicate.h"
 #include "txn/open.h"
@@ -132,18 +135,19 @@ static void send_value(struct kl__run *r) {
     struct kl__compound_results *g = r->compound_results;
     r->rc = g->to->begin(g->to, g->columns, g->n_columns, r->err);
     if (r->rc == KL_OK) {
-        r->rc = g->to->row(g->to, g->value, r->err);
+        struct kl_steps *outer = kl_steps_enter(kl__steps_after_commit(r));
+        r->rc = kl_steps_leave(outer, g->to->row(g->to, g->value, r->err), r->err);
     }
-    if (r->rc != KL_OK) {
-        kl_err_prefix(r->err, "the transaction has committed, but its results cannot be sent");
+    kl__explain_unsent_results(r);
+    if (!kl__needs_pool(r->rc)) {
+        g->value = NULL;
     }
-    g->value = NULL;
 }
 
 bool kl__compound_send_row(struct kl__run *r) {
     const struct kl_val *value = r->compound_results->value;
     if (value != NULL) {
-        kl__run_send(r, kl_row_output_steps(value, r->compound_results->n_columns), send_value, r->resume);
+        kl__run_send(r, kl_row_copy_steps(value, r->compound_results->n_columns), send_value, r->resume);
     }
     return value != NULL;
 }

@@ -244,7 +244,7 @@ static enum kl_rc run_statement(struct each_user *x, struct kl_err *err) {
         KL_TRY(kl__workspace_check_altered(x->txn->ws, err));
     }
     if (x->returning != NULL) {
-        return kl__send_result_rows(x->returning, NULL, x->run->request->sink, err);
+        return kl__send_result_rows(x->returning, NULL, x->run->request->sink, NULL, err);
     }
     kl__each_user_send_count(x->run, &x->progress);
     return KL_OK;

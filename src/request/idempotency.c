@@ -491,8 +491,8 @@ enum kl_rc kl__idempotency_store(struct kl__run *r, const struct kl__results *a,
     int64_t change, struct kl_err *err) {
     bool fits = kl__results_bytes(a) <= ROWS_MAX;
     if (fits) {
-        struct kl_steps steps = {.left = RESPONSE_STEPS, .brief = true}, *outer = kl_steps_enter(&steps);
-        enum kl_rc rc = kl_steps_leave(outer, kl__results_send(a, ws, err), err);
+        struct kl_steps steps = {.left = RESPONSE_STEPS, .brief = true};
+        enum kl_rc rc = kl__results_send(a, ws, &steps, err);
         fits = rc != KL_E_COSTLY;
         KL_TRY(fits ? rc : KL_OK);
     }

@@ -54,7 +54,7 @@ struct row_buffer {
     struct kl_sink sink;
     struct kl_sink *to;
     struct kl_budget *budget;
-    struct kl_steps *steps; /* lets a timeout interrupt the encoding of a row; NULL on an event loop */
+    struct kl_steps *steps; /* the CPU budget for encoding the rows */
     bool on_loop, is_flushed;
     const struct kl_sink_col *cols;
     size_t n_cols;
@@ -113,7 +113,7 @@ static enum kl_rc run_buffered(struct kl__run *r, const struct kl_select *order,
     struct row_buffer h = {.sink = {buffer_begin, buffer_row, buffer_end, NULL},
         .to = to,
         .budget = ev->budget,
-        .steps = kl_steps_prepaid(ev->steps),
+        .steps = ev->steps,
         .on_loop = r->on_loop};
     struct kl_select_limits limits = {
         .until = {.cancelled = r->ctx.until.cancelled, .deadline_ns = r->on_loop ? 0 : r->ctx.until.deadline_ns}};

@@ -1,10 +1,14 @@
 /* Buffers a transaction's results until it has committed. A transaction may have to run again, and results that were
  * sent to the client cannot be retracted. */
 #include "request/results.h"
+#include "base/steps_scope.h"
+#include "request/attempt.h"
 #include "request/run.h"
 #include "txn/txn.h"
 #include "types/cost.h"
 #include "sql/expr/seq.h"
+
+#define AFTER_COMMIT_NS ((int64_t)1000000000) /* minimum time for encoding the results of a commit */
 
 struct kl__buffered_result {
     struct kl__buffered_result *next;
@@ -17,6 +21,7 @@ struct kl__buffered_result {
     uint64_t n;
     struct kl_slice message;
     struct kl_result_fields fields;
+    bool is_interrupted; /* the sink has discarded this result, but has all earlier ones */
 };
 
 static struct kl__buffered_result *new_result(struct kl__results *a) {
@@ -101,7 +106,7 @@ size_t kl__result_weight(const struct kl__rows *rows) {
     struct kl__rows_pos position = {0};
     const struct kl_val *row;
     while (rows != NULL && bytes <= KL__LOOP_BYTES_MAX && (row = kl__rows_next(rows, &position)) != NULL) {
-        bytes += kl_row_output_steps(row, rows->n_cols);
+        bytes += kl_row_copy_steps(row, rows->n_cols);
     }
     return bytes;
 }
@@ -140,8 +145,8 @@ static void replace_seqs(const struct kl__rows *rows, size_t column, const struc
     }
 }
 
-enum kl_rc kl__send_result_rows(
-    const struct kl__rows *rows, const struct kl__workspace *ws, struct kl_sink *to, struct kl_err *err) {
+enum kl_rc kl__send_result_rows(const struct kl__rows *rows, const struct kl__workspace *ws, struct kl_sink *to,
+    struct kl_steps *steps, struct kl_err *err) {
     struct kl__rows_pos pos = {0};
     const struct kl_val *vals;
     for (size_t i = 0; ws != NULL && i < rows->n_cols; i++) {
@@ -151,15 +156,26 @@ enum kl_rc kl__send_result_rows(
     }
     KL_TRY(to->begin(to, rows->cols, rows->n_cols, err));
     while ((vals = kl__rows_next(rows, &pos)) != NULL) {
-        KL_TRY(to->row(to, vals, err));
+        struct kl_steps *outer = kl_steps_enter(steps);
+        KL_TRY(kl_steps_leave(outer, to->row(to, vals, err), err));
     }
     to->end(to, rows->n);
     return KL_OK;
 }
 
-enum kl_rc kl__results_send(const struct kl__results *a, const struct kl__workspace *ws, struct kl_err *err) {
+static struct kl__buffered_result *first_unsent(const struct kl__results *a) {
+    for (struct kl__buffered_result *r = a->first; r != NULL; r = r->next) {
+        if (r->is_interrupted) {
+            return r;
+        }
+    }
+    return a->first;
+}
+
+enum kl_rc kl__results_send(
+    const struct kl__results *a, const struct kl__workspace *ws, struct kl_steps *steps, struct kl_err *err) {
     struct kl_sink *to = a->request->sink;
-    for (const struct kl__buffered_result *r = a->first; r != NULL; r = r->next) {
+    for (struct kl__buffered_result *r = first_unsent(a); r != NULL; r = r->next) {
         a->request->statement = r->statement;
         a->request->as_user = r->as_user;
         if (r->direct_row != NULL) {
@@ -168,8 +184,32 @@ enum kl_rc kl__results_send(const struct kl__results *a, const struct kl__worksp
             a->request->result = r->fields;
             to->message(to, r->n, r->message);
         } else {
-            KL_TRY(kl__send_result_rows(r->rows, ws, to, err));
+            enum kl_rc rc = kl__send_result_rows(r->rows, ws, to, steps, err);
+            r->is_interrupted = kl__needs_pool(rc);
+            KL_TRY(rc);
         }
     }
     return KL_OK;
+}
+
+/* ---- after a commit ---- */
+
+struct kl_steps *kl__steps_after_commit(struct kl__run *r) {
+    struct kl_deadline *until = &r->ctx.steps.until;
+    until->cancelled = NULL;
+    if (until->deadline_ns > 0) {
+        int64_t earliest_ns = kl_clock_mono_ns() + AFTER_COMMIT_NS;
+        until->deadline_ns = KL_MAX(until->deadline_ns, earliest_ns);
+    }
+    return &r->ctx.steps;
+}
+
+void kl__explain_unsent_results(struct kl__run *r) {
+    if (r->rc == KL_E_TIMEOUT) { /* that code would imply a rollback */
+        kl_err_clear(r->err);
+        r->rc = kl_fail(r->err, KL_E_TOO_LARGE, "encoding them exceeds the statement timeout");
+    }
+    if (r->rc != KL_OK && !kl__needs_pool(r->rc)) {
+        kl_err_prefix(r->err, "the transaction has committed, but its results cannot be sent");
+    }
 }

@@ -5,6 +5,7 @@
 #include "modules/users/audit.h"
 #include "os/pool_limits.h"
 #include "request/timeout.h"
+#include "request/attempt.h"
 #include "system/pg_catalog/pg_catalog.h"
 #include "modules/users/users.h"
 #include "request/data_files.h"
@@ -399,20 +400,29 @@ enum kl_rc kl__run_to_pool(struct kl__run *r, void (*step)(struct kl__run *r)) {
 }
 
 void kl__run_send(struct kl__run *r, size_t bytes, void (*send)(struct kl__run *r), void (*sent)(struct kl__run *r)) {
-    if (bytes > KL__LOOP_BYTES_MAX) {
-        if (r->optimistic != NULL) {
-            /* Unblock other commits to the write's partitions, so that they do not wait for the query pool. */
-            kl__txn_hold_end(r->optimistic->hold);
-            r->optimistic->hold = NULL;
-        }
-        r->send = send;
-        r->sent = sent;
-        if (kl__run_to_pool(r, send_in_pool) == KL_OK) {
+    if (bytes <= KL__LOOP_BYTES_MAX) {
+        enum kl_rc outcome = r->rc;
+        r->ctx.steps = kl_steps_brief();
+        send(r);
+        if (!kl__needs_pool(r->rc)) {
+            sent(r);
             return;
         }
+        kl_err_clear(r->err);
+        r->rc = outcome;
     }
 
-    /* A large result is also sent here if the pool rejects the task, because its statement may have committed. */
-    send(r);
-    sent(r);
+    if (r->optimistic != NULL) {
+        /* Unblock other commits to the write's partitions, so that they do not wait for the query pool. */
+        kl__txn_hold_end(r->optimistic->hold);
+        r->optimistic->hold = NULL;
+    }
+    r->ctx.steps = kl_steps_with_deadline(r->ctx.until);
+    r->send = send;
+    r->sent = sent;
+    if (kl__run_to_pool(r, send_in_pool) != KL_OK) {
+        /* The result is sent here if the pool rejects the task, because its statement may have committed. */
+        send(r);
+        sent(r);
+    }
 }

@@ -176,8 +176,8 @@ static inline void kl__run_resume(struct kl__run *r) { kl__run_to_loop(r, r->res
 /* Posts `step` to the query pool, which schedules users fairly and runs a task promptly once its deadline has passed so
  * that it can fail. Returns an error if the pool is full or the server is shutting down. */
 enum kl_rc kl__run_to_pool(struct kl__run *r, void (*step)(struct kl__run *r)) KL_MUST_CHECK;
-/* Calls `send`, which writes `bytes` bytes of rows to the sink, and then calls `sent` on the event loop. Large results
- * are written in the query pool. Called on the event loop. */
+/* Calls `send`, which encodes `bytes` bytes of buffered rows within r->ctx.steps and sets r->rc, then `sent`. If the
+ * event loop's budget does not suffice, calls `send` again in the query pool. This and `sent` run on the event loop. */
 void kl__run_send(struct kl__run *r, size_t bytes, void (*send)(struct kl__run *r), void (*sent)(struct kl__run *r));
 /* Writes audit log entries for the use of EXECUTE AS USER and for statements that commit no changes, such as SHOW,
  * DESCRIBE, SUBSCRIBE, KILL LIVE QUERY and KILL JOB. Call it once per statement, after authorization. */
@@ -314,9 +314,9 @@ enum kl_rc kl__write_query(
 /* Fails if rows that may be stored contain the _seq of an uncommitted row, which is only provisional. */
 enum kl_rc kl__check_stored_seqs(const struct kl__rows *rows, size_t first_col, struct kl_err *err);
 /* Sends the result of a write: its RETURNING rows or the number of changed rows. ws is the workspace of the committed
- * optimistic transaction in which x ran, or NULL. */
-enum kl_rc kl__write_send_result(
-    struct kl__run *r, const struct kl__write *x, const struct kl__workspace *ws, struct kl_err *err);
+ * optimistic transaction in which x ran, or NULL. The encoding is charged to `steps`, which may be NULL. */
+enum kl_rc kl__write_send_result(struct kl__run *r, const struct kl__write *x, const struct kl__workspace *ws,
+    struct kl_steps *steps, struct kl_err *err);
 /* Applies the write x and its AFTER triggers in the workspace of r->optimistic, and sets the shards of its commit. Does
  * not run the query inside the statement. Called in the query pool. */
 enum kl_rc kl__write_in_workspace(struct kl__run *r, struct kl__workspace *ws, struct kl__write *x, struct kl_err *err);

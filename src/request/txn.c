@@ -340,14 +340,14 @@ static void send_results(struct kl__run *r) {
     if (charge != NULL) {
         charge->forced = true;
     }
-    r->rc = kl__results_send(&x->results, x->ws, r->err);
+    r->rc = kl__results_send(&x->results, x->ws, kl__steps_after_commit(r), r->err);
     if (charge != NULL) {
         charge->forced = false;
     }
     if (r->rc == KL_OK) {
         send_end_message(x, rolled_back);
     } else if (!x->rollback) {
-        kl_err_prefix(r->err, "the transaction has committed, but its results cannot be sent");
+        kl__explain_unsent_results(r);
     }
 }
 

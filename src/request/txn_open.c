@@ -287,8 +287,7 @@ static void run_in_pool(struct kl__run *r) {
 /* ---- on the event loop ---- */
 
 static void send_results(struct kl__run *r) {
-    struct kl_steps steps = kl_steps_with_deadline(r->ctx.until), *outer = kl_steps_enter(&steps);
-    r->rc = kl_steps_leave(outer, kl__results_send(&r->txn->results, r->txn->ws, r->err), r->err);
+    r->rc = kl__results_send(&r->txn->results, r->txn->ws, &r->ctx.steps, r->err);
 }
 
 static void release_results(struct kl__run *r) {

@@ -36,7 +36,7 @@ static enum kl_rc send_write_result(
         kl__write_find_notice(x->run->engine, write);
     }
     if (s->step == NULL || s->step->name.len == 0) {
-        return kl__write_send_result(x->run, write, NULL, err);
+        return kl__write_send_result(x->run, write, NULL, NULL, err);
     }
     kl__rows_free(s->rows); /* keep the RETURNING rows for the later steps */
     s->rows = write->returning;

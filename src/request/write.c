@@ -28,11 +28,11 @@
 
 #define BYPASSED_WRITES 32 /* see kl_engine_loop.costly_triggers */
 
-enum kl_rc kl__write_send_result(
-    struct kl__run *r, const struct kl__write *x, const struct kl__workspace *ws, struct kl_err *err) {
+enum kl_rc kl__write_send_result(struct kl__run *r, const struct kl__write *x, const struct kl__workspace *ws,
+    struct kl_steps *steps, struct kl_err *err) {
     const struct kl_plan *p = x->bound->plan;
     if (p->write->n_returning > 0) {
-        return kl__send_result_rows(x->returning, ws, r->request->sink, err);
+        return kl__send_result_rows(x->returning, ws, r->request->sink, steps, err);
     }
 
     const char *verb = kl_write_result_verb(p);
@@ -71,7 +71,9 @@ static void send_result(struct kl__run *r) {
     }
     int64_t change = r->optimistic != NULL ? kl__workspace_change(r->optimistic->ws) : r->write.change;
     r->request->change = change != 0 ? change : r->request->change;
-    r->rc = kl__write_send_result(r, &r->write, r->optimistic != NULL ? r->optimistic->ws : NULL, r->err);
+    r->rc = kl__write_send_result(
+        r, &r->write, r->optimistic != NULL ? r->optimistic->ws : NULL, kl__steps_after_commit(r), r->err);
+    kl__explain_unsent_results(r);
     if (charge != NULL) {
         charge->forced = false;
     }

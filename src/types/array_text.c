@@ -8,7 +8,8 @@
 #include "base/steps_scope.h"
 #include "types/cost.h"
 
-#define ELEMENT_STEPS 40 /* CPU steps charged for parsing or printing an element, in addition to its bytes */
+#define QUOTED_BYTE_STEPS 4 /* CPU steps charged for checking and escaping one byte of an element */
+#define ELEMENT_STEPS 40    /* CPU steps charged for parsing or printing an element, in addition to its bytes */
 
 /* ---- casting elements ---- */
 
@@ -251,7 +252,8 @@ static bool needs_quotes(struct kl_slice s) {
  * quotes. */
 static void quote_element(struct kl_buf *out, size_t start) {
     size_t end = out->len, more = 2;
-    if (out->failed || !needs_quotes(kl_slice(out->data + start, end - start))) {
+    if (!kl_steps_may_append(out, QUOTED_BYTE_STEPS * (end - start)) ||
+        !needs_quotes(kl_slice(out->data + start, end - start))) {
         return;
     }
     for (size_t i = start; i < end; i++) {

@@ -353,9 +353,9 @@ struct kl_net__request {
     int64_t acked_ns;
     struct kl_sink sink;
     size_t n_rows, n_cols;
-    int json_col; /* index of the column that is written as JSON rather than as a string, or -1 */
-    bool any_result;
-    size_t results_at; /* offset in `out` at which the list of results begins */
+    int json_col;             /* index of the column that is written as JSON rather than as a string, or -1 */
+    size_t results_at;        /* offset in `out` at which the list of results begins */
+    size_t current_result_at; /* offset in `out` of the current result, including the comma before it */
     struct kl_session session;
     int64_t session_expires_s;
     /* callback that runs once the caller is authenticated and the body is available */

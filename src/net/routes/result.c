@@ -2,15 +2,27 @@
  * thread produces them. Only one thread writes at a time, and the request is held meanwhile. The format is sql_response
  * of api/messages.def. */
 #include "net/routes/routes.h"
+#include "base/steps_scope.h"
 #include "sql/exec/notices.h"
 
 static struct kl_net__request *owner(struct kl_sink *s) { return KL_CONTAINER_OF(s, struct kl_net__request, sink); }
 
 static void begin_result(struct kl_net__request *r) {
-    if (r->any_result) {
+    r->current_result_at = r->out.len;
+    if (r->out.len > r->results_at) {
         kl_buf_putc(&r->out, ',');
     }
-    r->any_result = true;
+}
+
+/* Charges written bytes to the thread's CPU budget. If that is exhausted, removes the current result from the response,
+ * so that the query pool can write it again. */
+static enum kl_rc charge_output(struct kl_net__request *r, size_t bytes, struct kl_err *err) {
+    enum kl_rc rc = kl_steps_spend(bytes, err);
+    if (rc != KL_OK) {
+        r->out.len = r->current_result_at;
+        r->out.failed = false; /* an interrupted encoder sets it, and sink_begin has checked the earlier results */
+    }
+    return rc;
 }
 
 static enum kl_rc check_result_size(const struct kl_net__request *r, struct kl_err *err) {
@@ -73,7 +85,9 @@ static enum kl_rc sink_row(struct kl_sink *s, const struct kl_val *vals, struct 
         if (i) {
             kl_buf_putc(&r->out, ',');
         }
+        size_t at = r->out.len;
         put_cell(r, vals, i);
+        KL_TRY(charge_output(r, r->out.len - at, err));
     }
     kl_buf_putc(&r->out, ']');
     return check_result_size(r, err);
@@ -136,7 +150,6 @@ static void sink_message(struct kl_sink *s, uint64_t row_count, struct kl_slice 
 
 void kl_net__sink_init(struct kl_net__request *r) {
     r->sink = (struct kl_sink){.begin = sink_begin, .row = sink_row, .end = sink_end, .message = sink_message};
-    r->any_result = false;
     r->n_cols = r->n_rows = 0;
     r->json_col = -1;
     kl_buf_clear(&r->out);

@@ -198,7 +198,7 @@ static enum kl_rc project(struct run *r, struct kl_err *err) {
     for (size_t i = 0; i < r->sel->n_output; i++) {
         KL_TRY(kl_expr_eval(r->sel->output[i], r->ev, &r->out[i], err));
     }
-    return kl_eval_charge(r->ev, kl_row_output_steps(r->out, r->sel->n_output), err);
+    return kl_eval_charge(r->ev, kl_row_copy_steps(r->out, r->sel->n_output), err);
 }
 
 static enum kl_rc begin(struct run *r, struct kl_err *err) {
@@ -206,9 +206,8 @@ static enum kl_rc begin(struct run *r, struct kl_err *err) {
 }
 
 static enum kl_rc send(struct run *r, const struct kl_val *vals, struct kl_err *err) {
-    /* A timeout can interrupt the encoding of a large value. A brief budget must not, because the statement cannot
-     * restart after its first row; project() has charged it in advance. */
-    struct kl_steps *outer = kl_steps_enter(kl_steps_prepaid(r->ev->steps));
+    /* A sink that exhausts the budget discards its result, so the statement can restart even after its first row. */
+    struct kl_steps *outer = kl_steps_enter(r->ev->steps);
     KL_TRY(kl_steps_leave(outer, r->sink->row(r->sink, vals, err), err));
     r->sent++;
     return KL_OK;
@@ -295,7 +294,7 @@ static enum kl_rc project_early(struct run *r, struct kl_err *err) {
     for (size_t i = 0; i < r->n_late_inputs; i++) {
         r->out[sel->n_output + sel->n_locks + i] = r->row[r->late_inputs[i]];
     }
-    return kl_eval_charge(r->ev, kl_row_output_steps(r->out, sel->n_output + sel->n_locks + r->n_late_inputs), err);
+    return kl_eval_charge(r->ev, kl_row_copy_steps(r->out, sel->n_output + sel->n_locks + r->n_late_inputs), err);
 }
 
 /* Completes a row of project_early() after the sort, and appends it to `to`. */
@@ -310,7 +309,7 @@ static enum kl_rc project_late(struct run *r, const struct kl_val *early, struct
         r->out[i] = early[i];
         if (is_late(sel, i)) {
             KL_TRY(kl_expr_eval(sel->output[i], r->ev, &r->out[i], err));
-            KL_TRY(kl_eval_charge(r->ev, kl_row_output_steps(&r->out[i], 1), err));
+            KL_TRY(kl_eval_charge(r->ev, kl_row_copy_steps(&r->out[i], 1), err));
         }
     }
     if (kl_sorter__accepts(to, r->keys)) {

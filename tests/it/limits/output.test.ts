@@ -1,0 +1,76 @@
+// Tests that the encoding of a result respects the budget of an event loop and the statement timeout, and that a result
+// which the query pool encodes again arrives exactly once.
+import assert from 'node:assert/strict';
+import { after, before, test } from 'node:test';
+import type { Client } from '../lib/http.js';
+import { Agent } from '../lib/mcp.js';
+import { isSanitized, Server } from '../lib/server.js';
+import { Wire } from '../lib/wire.js';
+
+/** Returns a small value whose text has about 4^depth bytes. */
+const nested = (depth: number) => `${'ARRAY[ROW('.repeat(depth)}'"'${')]'.repeat(depth)}`;
+/** Returns an array whose elements take microseconds to print. */
+const floats = (n: number) => `ARRAY(SELECT 1e-300::float8 / 3 FROM generate_series(1, ${n}))`;
+
+let server: Server, eve: Client, wire: Wire, agent: Agent;
+before(async () => {
+  server = await Server.start();
+  await server.root().ok('CREATE USER TABLE t (id INT PRIMARY KEY, n INT, v FLOAT8[])');
+  eve = await server.createUser('eve');
+  await eve.ok(`INSERT INTO t SELECT i, 0, ${floats(150)} FROM generate_series(1, 8) g(i)`);
+  wire = await Wire.connect(server, { user: 'eve' });
+  agent = await Agent.create(eve);
+});
+after(() => {
+  wire.close();
+  return server.stop();
+});
+
+test('a small value with a long text is not printed on an event loop', async () => {
+  const write = (depth: number) => `UPDATE t SET n = n + 1 WHERE id = 1 RETURNING ${nested(depth)}`;
+  for (const action of [
+    () => wire.rows(`SELECT ${nested(12)}`),
+    () => wire.rows(`SELECT ${nested(12)} FROM t a JOIN t b USING (id) WHERE id = 1`),
+    () => wire.rows(write(12)),
+    () => wire.rows(`BEGIN; ${write(12)}; COMMIT`),
+    () => agent.rows(`SELECT ${nested(10)}`),
+    () => agent.write(write(10)),
+  ]) {
+    const start = server.threadCpuNs('loop');
+    await action();
+    const ms = (server.threadCpuNs('loop') - start) / 1e6;
+    assert.ok(isSanitized || ms < 60, `${ms} ms: ${action}`);
+  }
+});
+
+test('a result that exhausts the budget after some rows has each row once', async () => {
+  const ids = (rows: unknown[][]) => rows.map((row) => Number(row[0])).sort();
+  const all = [1, 2, 3, 4, 5, 6, 7, 8];
+  const write = 'UPDATE t SET n = n + 1 WHERE TRUE RETURNING id, v';
+  await eve.ok('UPDATE t SET n = 0 WHERE TRUE');
+  for (const sql of ['SELECT id, v FROM t', 'SELECT id, a.v FROM t a JOIN t b USING (id)', write]) {
+    assert.deepEqual(ids(await eve.rows(sql)), all);
+    assert.deepEqual(ids(await wire.rows(sql)), all);
+    for (const script of [`SELECT 10; ${sql}; SELECT 20`, `BEGIN; SELECT 10; ${sql}; SELECT 20; COMMIT`]) {
+      const results = (await eve.all(script)).filter((result) => result.rows?.length);
+      assert.deepEqual(
+        results.map((result) => ids(result.rows!)),
+        [[10], all, [20]],
+      );
+    }
+  }
+  assert.deepEqual(await eve.rows('SELECT DISTINCT n FROM t'), [[4]]);
+  assert.deepEqual(ids(await agent.rows('SELECT id, v[1:40] FROM t')), all);
+});
+
+test('the timeout interrupts the encoding, and the error states if the write has committed', async () => {
+  const columns = Array(1200).fill('v').join();
+  await eve.ok(`INSERT INTO t VALUES (9, 0, ${floats(2000)})`);
+  await wire.rows('SET statement_timeout = 500');
+  await assert.rejects(wire.rows(`SELECT ${columns} FROM t WHERE id = 9`), /57014/);
+  await assert.rejects(
+    wire.rows(`UPDATE t SET n = 1 WHERE id = 9 RETURNING ${columns}`),
+    /54000 .*has committed.*statement timeout/,
+  );
+  assert.equal(await eve.value('SELECT n FROM t WHERE id = 9'), 1);
+});
