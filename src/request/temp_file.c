@@ -4,6 +4,7 @@
 #include "crypto/crypto.h"
 #include "os/os.h"
 #include "kv/kv.h"
+#include "storage/quota/ledger.h"
 
 #include <errno.h>
 #include <fcntl.h>
@@ -12,6 +13,9 @@
 #include <unistd.h>
 
 #define RESERVE_BYTES ((uint64_t)1 << 20) /* a file reserves its space in multiples of this */
+#define DEFAULT_USER_BYTES ((uint64_t)16 << 30)
+/* A user must be able to read all of their rows. Text is larger than stored rows, and a sort needs a second copy. */
+#define QUOTA_MULTIPLE 4
 
 struct kl_temp_space {
     struct kl_temp_space_options options;
@@ -58,11 +62,26 @@ static enum kl_rc fail_disk_full(struct kl_err *err) {
     return KL_E_DISK_FULL;
 }
 
+/* Sets *ret to the total size that the files of a user may have. */
+static enum kl_rc user_limit(
+    const struct kl_temp_space_options *o, struct kl_slice user, uint64_t *ret, struct kl_err *err) {
+    if (o->user_bytes > 0) {
+        *ret = o->user_bytes;
+        return KL_OK;
+    }
+    uint64_t quota;
+    KL_TRY(kl__quota_limit_of(o->engine, user, &quota, err));
+    bool is_lower = quota > 0 && quota < DEFAULT_USER_BYTES / QUOTA_MULTIPLE;
+    *ret = is_lower ? KL_MAX(quota * QUOTA_MULTIPLE, o->min_user_bytes) : DEFAULT_USER_BYTES;
+    return KL_OK;
+}
+
 /* Reserves more space for a file. Like an upload, it must leave the space that the store's writes need. All files
  * together take at most half of what would be free without them, and those of one user at most a third. */
 static enum kl_rc reserve(struct kl_temp_file *f, uint64_t bytes, struct kl_err *err) {
     struct kl_temp_space *space = f->space;
-    uint64_t free_bytes, total_bytes;
+    uint64_t free_bytes, total_bytes, limit;
+    KL_TRY(user_limit(&space->options, f->user, &limit, err));
     if (kl_fault("temp.room") || kl_kv_check_file_space(space->options.store, err) != KL_OK) {
         return fail_disk_full(err);
     }
@@ -71,7 +90,7 @@ static enum kl_rc reserve(struct kl_temp_file *f, uint64_t bytes, struct kl_err 
     pthread_mutex_lock(&space->lock);
     uint64_t *held = kl_map_get(&space->users, f->user);
     uint64_t after = (held != NULL ? *held : 0) + bytes;
-    bool is_allowed = after <= space->options.user_bytes;
+    bool is_allowed = after <= limit;
     bool fits = total_bytes == 0 || space->bytes + bytes + after <= free_bytes;
     if (is_allowed && fits) {
         if (held == NULL) {
@@ -87,7 +106,7 @@ static enum kl_rc reserve(struct kl_temp_file *f, uint64_t bytes, struct kl_err 
     if (!is_allowed) {
         kl_fail(err, KL_E_TOO_LARGE,
             "the temporary files of this user's results exceed the limit of %llu bytes (limits.user_temp_bytes)",
-            (unsigned long long)space->options.user_bytes);
+            (unsigned long long)limit);
         kl_err_hint(err, "Close unused cursors, or read the result in pages: WHERE id > $1 ORDER BY id LIMIT 10000.");
         return KL_E_TOO_LARGE;
     }

@@ -10,13 +10,16 @@
 
 #include "base/base.h"
 
+struct kl_engine;
 struct kl_kv;
 struct kl_temp_space;
 struct kl_temp_space_options {
     const char *dir;     /* must outlive the space */
     struct kl_kv *store; /* its writes have priority on the disk */
     bool encrypts;
-    uint64_t user_bytes; /* total size limit of one user's files */
+    uint64_t user_bytes;     /* total size limit of one user's files, or 0 to derive it from the user's storage quota */
+    uint64_t min_user_bytes; /* lower bound of a derived limit */
+    struct kl_engine *engine; /* supplies the quotas */
 };
 /* Creates a space with a copy of the options. */
 struct kl_temp_space *kl_temp_space_new(const struct kl_temp_space_options *o);

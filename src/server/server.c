@@ -389,7 +389,9 @@ static enum kl_rc start_engine(struct kl_server *s, struct kl_err *err) {
     s->temp_space = kl_temp_space_new(&(struct kl_temp_space_options){.dir = s->temp_dir,
         .store = s->store,
         .encrypts = s->user_keys != NULL,
-        .user_bytes = (uint64_t)c->limits_user_temp_bytes});
+        .user_bytes = (uint64_t)c->limits_user_temp_bytes,
+        .min_user_bytes = (uint64_t)c->limits_max_result_bytes,
+        .engine = s->engine});
     kl_live_attach(s->live, s->engine);
     return kl_server_is_clustered(c) ? kl_server_join(s, err) : KL_OK;
 }

@@ -166,6 +166,14 @@ test('the disk limit applies to all files of one user, and to no other user', as
   assertSeries((await readIds(second, series(7))).ids, 700);
 });
 
+test('the default disk limit follows the storage quota', async (t) => {
+  const own = await start(t, { ...LIMITS, 'limits.user_storage_bytes': 2 * MIB });
+  const [ann, backend] = [await logIn(own, 'ann'), await logIn(own, 'backend', 'service')];
+  assertSeries((await readIds(ann, series(6))).ids, 600);
+  await assert.rejects(ann.rows(series(11)), /54000 .*8388608 bytes \(limits.user_temp_bytes/);
+  assertSeries((await readIds(backend, series(11))).ids, 1100);
+});
+
 test('the rows of a committed write need no temporary space', async (t) => {
   const admin = await logIn(await start(t, { ...LIMITS, 'limits.user_temp_bytes': MIB }), 'admin', 'dba');
   await fill(admin, 't', 2000, "repeat('x', 1300)");
