@@ -79,11 +79,17 @@ static bool admit_connection(struct kl_net__loop *l, int fd, const struct sockad
 
     /* A full server must still accept the statements that other nodes forward. It is not known yet whether a
      * connection is from a node, so some are accepted beyond the limit. connection.c rejects those of clients. */
-    size_t spare = kl_engine_cluster(n->options.engine) != NULL ? NODE_CONNECTIONS : 0;
-    if (!kl_ip_from_sockaddr(peer, &ip) || kl_process_fd_is_reserved(fd) ||
-        count >= n->options.max_connections + spare || !count_address(n, &ip, &same_address)) {
+    bool is_full = count >= n->options.max_connections && kl_engine_cluster(n->options.engine) == NULL;
+    if (!kl_ip_from_sockaddr(peer, &ip) || kl_process_fd_is_reserved(fd) || is_full ||
+        !count_address(n, &ip, &same_address)) {
         close(fd);
         return false;
+    }
+
+    /* Silent sockets must not keep a node out. If they all belong to other loops, the new connection is the next one
+     * that this loop evicts, so each loop exceeds the total by only one. */
+    if (count >= n->options.max_connections + NODE_CONNECTIONS) {
+        kl_net__conns_evict(l);
     }
     return kl_net__conn_open(l, fd, &ip, same_address) != NULL;
 }

@@ -47,18 +47,15 @@ static void on_timer(uv_timer_t *timer) {
     }
 }
 
+/* Restarts the connection's timeout. One that exceeds max_connections always waits in the queue for eviction. */
 static void start_timeout(struct kl_net__conn *c, struct kl_net__timeouts *queue) {
+    queue = c->is_over_limit ? &c->loop->over_limit : queue;
     c->deadline_ms = uv_now(c->loop->uv) + queue->timeout_ms;
     kl_net__list_del(&c->timeout);
     kl_net__list_add(&queue->conns, &c->timeout);
     if (!uv_is_active((uv_handle_t *)&queue->timer)) {
         uv_timer_start(&queue->timer, on_timer, queue->timeout_ms, 0);
     }
-}
-
-/* Starts the timeout for the head of a request. It is LINGER_MS if the connection exceeds max_connections. */
-static void await_head(struct kl_net__conn *c) {
-    start_timeout(c, c->is_over_limit ? &c->loop->lingering : &c->loop->reading);
 }
 
 /* Advances the scheduled connections. One that is scheduled again waits for the next iteration of the event loop. */
@@ -344,7 +341,7 @@ static void consume(struct kl_net__conn *c, struct kl_slice *in) {
     if (c->state == KL_CONN_IDLE && in->len > 0) {
         c->request = kl_net__request_new(c);
         c->state = KL_CONN_HEAD;
-        await_head(c); /* the idle time does not count against the request */
+        start_timeout(c, &c->loop->reading); /* the idle time does not count against the request */
     }
     if (c->state == KL_CONN_HEAD) {
         read_head(c, in);
@@ -472,7 +469,7 @@ struct kl_net__conn *kl_net__conn_open(
     }
     c->is_over_limit =
         atomic_load_explicit(&l->net->connections, memory_order_relaxed) > l->net->options.max_connections;
-    await_head(c);
+    start_timeout(c, &c->loop->reading);
     return c;
 }
 
@@ -517,6 +514,14 @@ void kl_net__conns_init(struct kl_net__loop *l) {
     uv_idle_init(l->uv, &l->scheduler);
     timeouts_init(&l->reading, l->uv, (uint64_t)l->net->options.keepalive_s * 1000);
     timeouts_init(&l->lingering, l->uv, LINGER_MS);
+    timeouts_init(&l->over_limit, l->uv, LINGER_MS);
+}
+
+void kl_net__conns_evict(struct kl_net__loop *l) {
+    struct kl_net__link *queue = &l->over_limit.conns;
+    if (queue->next != queue) {
+        destroy(KL_CONTAINER_OF(queue->next, struct kl_net__conn, timeout));
+    }
 }
 
 void kl_net__conns_hang_up(struct kl_net__loop *l, bool force) {
@@ -535,4 +540,5 @@ void kl_net__conns_deinit(struct kl_net__loop *l) {
     uv_close((uv_handle_t *)&l->scheduler, NULL);
     uv_close((uv_handle_t *)&l->reading.timer, NULL);
     uv_close((uv_handle_t *)&l->lingering.timer, NULL);
+    uv_close((uv_handle_t *)&l->over_limit.timer, NULL);
 }

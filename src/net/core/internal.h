@@ -66,7 +66,7 @@ struct kl_net__conn {
     struct kl_net__loop *loop;
     struct kl_net__link link;      /* entry in loop->conns */
     struct kl_net__link scheduled; /* entry in loop->scheduled */
-    struct kl_net__link timeout;   /* entry in loop->reading or loop->lingering */
+    struct kl_net__link timeout;   /* entry in loop->reading, loop->lingering or loop->over_limit */
     uint64_t deadline_ms;          /* time of the event loop at which that timeout expires */
     enum {
         KL_CONN_NEW, /* the protocol is not known yet */
@@ -152,7 +152,7 @@ struct kl_net__loop {
     struct kl_net__link scheduled;     /* connections that `scheduler` advances in the next iteration (connection.c) */
     struct kl_net__link scheduled_end; /* marks the end of the current iteration in that list */
     uv_idle_t scheduler;
-    struct kl_net__timeouts reading, lingering;
+    struct kl_net__timeouts reading, lingering, over_limit;
     struct kl_net__link upstreams;         /* idle connections to other nodes */
     struct kl_net__link calls;             /* outgoing requests that wait for a connection to another node */
     unsigned connecting;                   /* number of connections to other nodes that are being established */
@@ -475,6 +475,8 @@ void kl_net__conns_init(struct kl_net__loop *l);
 void kl_net__conns_deinit(struct kl_net__loop *l);
 /* Makes each HTTP connection of the loop close after its current response, or immediately if `force` is true. */
 void kl_net__conns_hang_up(struct kl_net__loop *l, bool force);
+/* Closes the loop's oldest connection that exceeds max_connections and has not proved to be a node, if there is one. */
+void kl_net__conns_evict(struct kl_net__loop *l);
 /* Starts to serve an accepted socket. Takes ownership of `fd` and of its count in `same_address`, even if it returns
  * NULL because the kernel has no resources. */
 struct kl_net__conn *kl_net__conn_open(

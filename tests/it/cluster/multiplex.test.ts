@@ -248,6 +248,17 @@ test('a leader that accepts no more clients still runs forwarded statements', as
     assert.deepEqual(responses.match(/HTTP\/1.1 \d+/g), ['HTTP/1.1 403']);
   });
 
+  // Silent sockets cannot occupy the reserved connections, because a new connection evicts the oldest one.
+  const silent: Socket[] = [];
+  for (let i = 0; i < 300; i++) {
+    silent.push(send('').resume());
+    await once(silent[i], 'connect');
+  }
+  const newest = send(health);
+  assert.match(String(await Promise.race([once(newest, 'data'), once(newest, 'close')])), /^HTTP\/1.1 503 /);
+  await eventually(async () => assert.ok(silent.slice(0, 40).some((socket) => socket.destroyed)));
+  assert.ok(!silent.at(-1)!.destroyed);
+
   assert.equal(await wire.value(`${insert('full')} RETURNING label`), 'full');
   wire.close();
 });
