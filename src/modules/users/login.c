@@ -4,6 +4,7 @@
  * thread, and tokens are issued at the end, on the event loop. An unknown user costs the same bcrypt work and gets the
  * same response as a wrong password. Wrong passwords delay further attempts from the same address. */
 #include "auth/agent.h"
+#include "sql/settings/created_database.h"
 #include "auth/directory.h"
 #include "catalog/account_table.h"
 #include "modules/state.h"
@@ -364,6 +365,23 @@ static enum kl_rc check_login(struct op_run *r) {
     return KL_OK;
 }
 
+static void note_database(void *ctx, uint32_t id, struct kl_slice name) { *(bool *)ctx = true; }
+
+/* Returns true if the server has accounts, tables or databases other than the built-in ones, or if that is unknown. */
+static bool is_in_use(struct kl_engine *e) {
+    struct kl_directory_counts count;
+    bool is_used = kl_directory_count(e->options.store, &count, NULL) != KL_OK || count.accounts > 1;
+    kl_database_each(note_database, &is_used);
+
+    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
+    for (size_t i = 0; !is_used && i < kl_cat_n_tables(cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(cat, i);
+        is_used = t->type != KL_TABLE_SYSTEM && strcmp(t->ns, "dba") != 0;
+    }
+    kl_cat_release(cat);
+    return is_used;
+}
+
 /* Validates a setup request, and hashes the passwords of root and of the new dba account. */
 static enum kl_rc hash_setup(struct op_run *r) {
     struct kl_auth_op *op = r->op;
@@ -372,6 +390,14 @@ static enum kl_rc hash_setup(struct op_run *r) {
     if (!kl_engine_needs_setup(r->engine)) {
         return reject_login(op, KL_E_EXISTS, "already_configured", "the server is already set up");
     }
+
+    /* A loopback address is not a credential, because a reverse proxy gives it to every visitor. */
+    if (op->proof == NULL && is_in_use(r->engine)) {
+        return reject_login(op, KL_E_PERMISSION_DENIED, "forbidden",
+            "this server already has users or tables, so setup requires root's token or a one-time code; run "
+            "`kalam ui` or `kalam` on the server's machine, and create a user with the role dba");
+    }
+
     if (kl_slice_eq_str(op->user, "root")) {
         return reject_login(op, KL_E_INVALID_INPUT, "invalid_user",
             "the new user cannot be named \"root\", because that user already exists");
@@ -505,7 +531,7 @@ void kl_engine_auth(struct kl_engine_loop *l, struct kl_auth_op *op) {
         rc = start_refresh(r);
     } else if (op->kind == KL_AUTH_LOGOUT) {
         rc = start_logout(r);
-    } else if (op->proof) {
+    } else if (op->kind == KL_AUTH_LOGIN && op->proof != NULL) {
         rc = start_preauthenticated(r);
     } else {
         rc = queue_hash_job(r);

@@ -12,7 +12,7 @@ struct kl_auth_op {
     struct kl_slice root_password, email; /* used by SETUP; LOGIN also accepts `email` in place of `user` */
     /* for REFRESH, the refresh token; for LOGOUT, the tokens that the client presented, either of which may be empty */
     struct kl_slice token, token2;
-    /* for LOGIN without a password, how the user was authenticated, for the audit log; otherwise NULL */
+    /* for LOGIN without a password and SETUP, how the caller was authenticated, for the audit log; otherwise NULL */
     const char *proof;
     /* for LOGOUT, the verified claims of `token` if an identity provider signed it */
     const struct kl_token_claims *verified;

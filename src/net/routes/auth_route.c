@@ -364,6 +364,17 @@ static bool is_same_origin(const struct kl_net__request *r) {
     return !r->local || kl_slice_ieq(name, KL_S("localhost")) || kl_ip_parse(host, &ip);
 }
 
+/* Returns how a local request has authenticated as root, or NULL if it has not. Consumes a one-time code. */
+static const char *proof_of_root(struct kl_net__request *r) {
+    if (!r->local) {
+        return NULL;
+    }
+    if (kl_net__is_root_token(r->loop->net, bearer(r))) {
+        return "with the local root token";
+    }
+    return kl_login_code_use(r->loop->net->codes, bearer(r), kl_clock_mono_ns()) ? "with a one-time code" : NULL;
+}
+
 void kl_net__auth_setup(struct kl_net__request *r) {
     struct kl_msg_setup_request m;
     struct kl_err err = {0};
@@ -393,6 +404,7 @@ void kl_net__auth_setup(struct kl_net__request *r) {
         .user = m.user,
         .password = m.password,
         .root_password = m.root_password,
+        .proof = proof_of_root(r),
         .email = m.email};
     kl_net__submit_auth(r);
 }

@@ -37,3 +37,32 @@ test('with auth.allow_local_setup disabled, a local client cannot set the passwo
   assert.match(await response.text(), /setup over HTTP is disabled; run kalam/);
   await assert.rejects(server.login('root', 'Long-Enough-7!'), /401/);
 });
+
+for (const [sql, credential] of [
+  ["CREATE USER ann WITH PASSWORD 'Long-Enough-7!'", 'token'],
+  ['CREATE TABLE notes (body TEXT)', 'code'],
+]) {
+  test(`after ${sql.split(' ', 2).join(' ')}, setup needs credentials, such as root's ${credential}`, async (t) => {
+    const server = await Server.start({ config: { 'auth.root_password': '' } });
+    t.after(() => server.stop());
+    const post = (path: string, token?: string) =>
+      fetch(`${server.url}/v1/api/auth/${path}`, {
+        method: 'POST',
+        headers: { 'content-type': 'application/json', ...(token && { authorization: `Bearer ${token}` }) },
+        body: JSON.stringify({ user: 'boss', password: 'Long-Enough-7!', root_password: 'Long-Enough-7!' }),
+      });
+    const root = server.root();
+    await root.ok(sql);
+    const { code } = (await (await post('code', root.token)).json()) as { code: string };
+
+    for (const wrong of [undefined, '0'.repeat(code.length)]) {
+      const response = await post('setup', wrong);
+      assert.equal(response.status, 403);
+      assert.match(await response.text(), /requires root's token or a one-time code/);
+    }
+    await assert.rejects(server.login('root', 'Long-Enough-7!'), /401/);
+
+    assert.equal((await post('setup', credential === 'code' ? code : root.token)).status, 200);
+    await server.login('boss', 'Long-Enough-7!');
+  });
+}
