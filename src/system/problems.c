@@ -35,6 +35,7 @@
  * sooner. */
 #define UNREACHABLE_MS 5000
 #define BEHIND_MESSAGES 10000 /* lag of a consumer group, summed over its partitions, that is reported as a problem */
+#define HIDDEN_CLIENT_US (10 * MINUTE_US) /* how long a request without its client's address is reported */
 #define DISK_LOW_PERCENT 10
 #define RECORDS_BYTES ((size_t)64 << 20)
 
@@ -106,6 +107,9 @@ static const struct {
         "The schedule makes a new backup when the moves have ended. CLUSTER STOP REBALANCE ends them now."},
     [KL_PROBLEM_REBALANCE_STALLED] = {"rebalance_stalled", false,
         "Check for offline groups and for running jobs, which prevent moves. The log says why moves are aborted."},
+    [KL_PROBLEM_PROXY_HIDES_CLIENTS] = {"proxy_hides_clients", false,
+        "Make the proxy set X-Forwarded-For, and list it in security.trusted_proxy_ranges. Until then, all visitors "
+        "share the rate limits of one address, and some may count as clients on the server's machine."},
 };
 
 const char *kl_problem_name(enum kl_problem_kind k) { return kinds[k].name; }
@@ -716,7 +720,18 @@ static void check_clients(struct checker *l) {
     }
 }
 
+static void check_proxy(struct checker *l) {
+    if (l->now_us - l->engine->modules->hidden_client_us < HIDDEN_CLIENT_US) {
+        kl_buf_puts(&l->message, "A proxy on this machine seems to forward requests without the client's address");
+        kl_buf_puts(&l->page, "settings");
+        kl_buf_puts(&l->sql, "SELECT * FROM system.requests LIMIT 20");
+        report(l, KL_PROBLEM_PROXY_HIDES_CLIENTS, KL_SLICE_NONE, 0);
+    }
+}
+
 /* ---- entry points ---- */
+
+void kl_engine_note_hidden_client(struct kl_engine *e) { e->modules->hidden_client_us = kl_clock_wall_us(); }
 
 void kl_engine_problems(struct kl_engine *e, kl_visit_problem *visit, void *ctx) {
     struct checker l = {.engine = e,
@@ -740,6 +755,7 @@ void kl_engine_problems(struct kl_engine *e, kl_visit_problem *visit, void *ctx)
     check_rebalance(&l);
     check_encryption(&l);
     check_clients(&l);
+    check_proxy(&l);
     kl_cat_release(l.cat);
     kl_buf_deinit(&l.page);
     kl_buf_deinit(&l.message);

@@ -91,6 +91,7 @@ enum kl_problem_kind {
     KL_PROBLEM_CRON_FAILED,
     KL_PROBLEM_BACKUP_LOG_PAUSED,
     KL_PROBLEM_REBALANCE_STALLED,
+    KL_PROBLEM_PROXY_HIDES_CLIENTS,
     KL_PROBLEM_KINDS
 };
 /* Returns the static name of a problem kind, such as "disk_full". */
@@ -107,6 +108,8 @@ struct kl_problem {
 typedef void kl_visit_problem(void *ctx, const struct kl_problem *p);
 /* Calls `visit` for each current problem. The strings are valid only during the callback. Reads the store. */
 void kl_engine_problems(struct kl_engine *e, kl_visit_problem *visit, void *ctx);
+/* Records that a proxy on this machine has forwarded a request without its client's address. Any thread. */
+void kl_engine_note_hidden_client(struct kl_engine *e);
 
 /* Creates an empty cache of table and partition sizes (system_sizes.c). */
 struct kl__size_cache *kl__size_cache_new(void);

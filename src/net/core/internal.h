@@ -334,6 +334,7 @@ struct kl_net__request {
     bool sends_chunks;  /* the response has the chunked transfer coding */
     bool busy;          /* an asynchronous operation holds the request, and its callback is pending */
     bool local;         /* the client is on this machine, and the request did not come through a proxy */
+    bool hides_client;  /* the request came through a proxy on this machine that did not add the client's address */
     bool https;         /* the client used HTTPS, to this server or to a trusted proxy */
     bool auth_envelope; /* errors use the format of /v1/api/auth */
     bool stopped;       /* the request was canceled by the server's shutdown rather than by the client */

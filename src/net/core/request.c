@@ -172,13 +172,40 @@ static void find_forwarded(struct kl_net__request *r) {
     }
 }
 
+/* Returns true if a Host header has a domain name, which a client on this machine does not need. */
+static bool is_public_name(struct kl_slice host) {
+    const char *dot = host.len > 0 ? memrchr(host.ptr, '.', host.len) : NULL;
+    if (dot == NULL) {
+        return false;
+    }
+    struct kl_slice label = kl_slice_from(host, (size_t)(dot + 1 - host.ptr));
+    bool is_address = label.len > 0 && label.ptr[0] >= '0' && label.ptr[0] <= '9';
+    return !is_address && !kl_slice_starts_with(label, KL_S("localhost"));
+}
+
+/* Returns true if a request from a loopback address shows signs of a reverse proxy, such as HTTP/1.0, which nginx uses
+ * by default. A proxy need not leave any sign, so no data may be protected by this check alone. */
+static bool seems_proxied(const struct kl_net__request *r) {
+    const struct kl_net__conn *c = r->conn;
+    if (c->in_process || c->tunnel != NULL) {
+        return false;
+    }
+    /* With TLS, a local client also uses the name in the certificate. */
+    bool has_sign = !r->head.is_http_1_1 || (c->transport.tls == NULL && is_public_name(r->head.host)) ||
+                    r->headers.forwarded_proto.len > 0 || kl_net__header(r, "via").len > 0 ||
+                    kl_net__header(r, "x-forwarded-host").len > 0;
+    return has_sign && !kl_net__is_root_token(r->loop->net, kl_auth_scheme(r->headers.authorization, "Bearer"));
+}
+
 /* Determines the client's address and whether the client is local. A proxied request is never local, even if the proxy
  * is on this machine. */
 static void find_client(struct kl_net__request *r) {
     const struct kl_net__conn *c = r->conn;
     const struct kl_net__headers *h = &r->headers;
     r->ip = c->ip;
-    r->local = c->loopback && !h->forwarded_for.len && !h->real_ip.len && !h->forwarded.len;
+    bool has_only_loopback = c->loopback && !h->forwarded_for.len && !h->real_ip.len && !h->forwarded.len;
+    r->hides_client = has_only_loopback && seems_proxied(r);
+    r->local = has_only_loopback && !r->hides_client;
     r->https = c->transport.tls != NULL || c->tunnel != NULL; /* a tunnel's carrier has passed server.require_tls */
     if (r->loop->net->options.n_trusted_proxies && kl_net__trusted_proxy(r->loop->net, &c->ip)) {
         find_forwarded(r);

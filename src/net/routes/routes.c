@@ -1,6 +1,7 @@
 /* Maps paths to endpoints. One function serves every path, because the table is short and all paths need the same
  * checks in the same order: limits, preflight, method. */
 #include "net/core/feed_wait.h"
+#include "system/system.h"
 #include "net/core/oauth.h"
 #include "net/core/routing.h"
 #include "net/pg/pg.h"
@@ -191,6 +192,9 @@ void kl_net__route(struct kl_net__request *r) {
     }
     const struct route *route = find_route(r->path);
     bool is_probe = route && route->flags & UNLIMITED;
+    if (r->hides_client && !is_probe && !r->forwarded) {
+        kl_engine_note_hidden_client(kl_net__engine(r));
+    }
     if (!is_probe && !kl_net__is_known_service(r) && !kl_net__admit(r)) {
         return;
     }
