@@ -616,6 +616,7 @@ const catalog: Record<string, Trigger> = {
     never: 'needs a concurrent write to rows that a transaction reads; tested in transactions/basics.test.ts',
   },
   STALE_PLAN: { never: 'internal: makes the server plan the statement again' },
+  NEEDS_POOL: { never: 'internal: makes the server run the statement in the query pool' },
   ARCHIVED: { never: 'internal: makes the server fetch the archived rows' },
   AGAIN: { never: 'used only inside the server' },
   UNCHANGED: { never: 'used only inside the server' },
