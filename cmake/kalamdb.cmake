@@ -24,8 +24,8 @@ function(kl_library name)
     endforeach()
 endfunction()
 
-# kl_fuzz_target(NAME SOURCE DEPS ...): with KL_FUZZ, defines the libFuzzer program fuzz_<name>. Otherwise, defines a
-# test that replays tests/fuzz/corpus/<name>.
+# kl_fuzz_target(NAME SOURCE DEPS ...): with KL_FUZZ, defines the libFuzzer program fuzz_<name>. Otherwise, adds the
+# target to the program `replay` as the function kl_fuzz_<name>, and defines a test that replays its corpus.
 function(kl_fuzz_target name source)
     cmake_parse_arguments(ARG "" "" "DEPS;LIBS" ${ARGN})
     list(TRANSFORM ARG_DEPS PREPEND kl_)
@@ -36,8 +36,10 @@ function(kl_fuzz_target name source)
         # The C driver omits UBSan's C++ runtime, which kv/encrypted_env.cc needs.
         target_link_options(fuzz_${name} PRIVATE -fsanitize=fuzzer -fsanitize-link-c++-runtime)
     else()
-        add_executable(replay_${name} ${source} ${CMAKE_SOURCE_DIR}/tests/fuzz/replay_main.c)
-        target_link_libraries(replay_${name} PRIVATE ${ARG_DEPS} ${ARG_LIBS})
-        add_test(NAME fuzz/${name} COMMAND replay_${name} ${corpus})
+        target_sources(replay PRIVATE ${source})
+        set_property(SOURCE ${source} PROPERTY COMPILE_DEFINITIONS LLVMFuzzerTestOneInput=kl_fuzz_${name})
+        set_property(TARGET replay APPEND_STRING PROPERTY KL_FUZZ_TARGETS "KL_FUZZ_TARGET(${name})\n")
+        target_link_libraries(replay PRIVATE ${ARG_DEPS} ${ARG_LIBS})
+        add_test(NAME fuzz/${name} COMMAND replay ${name} ${corpus})
     endif()
 endfunction()

@@ -1,6 +1,12 @@
 # There is one libFuzzer target per decoder: fuzz_<name>.c, with its corpus in corpus/<name>. Every build replays the
 # corpora as tests, and the fuzz preset builds the fuzzers themselves.
 # To add a target, call kl_fuzz_target(name source DEPS libraries).
+if(NOT KL_FUZZ)
+    add_executable(replay replay_main.c)
+    file(GENERATE OUTPUT fuzz_targets.def CONTENT "$<TARGET_PROPERTY:replay,KL_FUZZ_TARGETS>")
+    target_include_directories(replay PRIVATE ${CMAKE_CURRENT_BINARY_DIR})
+endif()
+
 kl_fuzz_target(toml fuzz_toml.c DEPS config)
 kl_fuzz_target(encrypted_object fuzz_encrypted_object.c DEPS crypto)
 kl_fuzz_target(object_xml fuzz_object_xml.c DEPS object_store)

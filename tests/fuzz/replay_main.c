@@ -1,6 +1,7 @@
-/* Runs a fuzz target on saved inputs, so that every build can replay the corpora without libFuzzer.
+/* Runs a fuzz target on saved inputs, so that every build can replay the corpora without libFuzzer. One program
+ * contains all targets, because linking one for each would slow down every build. CMake generates fuzz_targets.def.
  *
- * Usage: replay FILE_OR_DIRECTORY...
+ * Usage: replay TARGET FILE_OR_DIRECTORY...
  *
  * Each regular file is one input. Directories are read in name order, without recursion. The exit status is 1 if a path
  * cannot be read, or if there are no inputs, because an empty corpus indicates a mistake. */
@@ -11,8 +12,20 @@
 #include <string.h>
 #include <sys/stat.h>
 
-int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size);
+#define KL_FUZZ_TARGET(name) int kl_fuzz_##name(const uint8_t *data, size_t size);
+#include "fuzz_targets.def"
+#undef KL_FUZZ_TARGET
 
+static const struct target {
+    const char *name;
+    int (*run)(const uint8_t *data, size_t size);
+} targets[] = {
+#define KL_FUZZ_TARGET(name) {#name, kl_fuzz_##name},
+#include "fuzz_targets.def"
+#undef KL_FUZZ_TARGET
+};
+
+static const struct target *selected;
 static size_t inputs;
 
 /* Runs the fuzz target on one file. Returns 1 if the file cannot be read, otherwise 0. */
@@ -34,7 +47,7 @@ static int replay_file(const char *path) {
         return 1;
     }
     fclose(f);
-    LLVMFuzzerTestOneInput(data, (size_t)size);
+    selected->run(data, (size_t)size);
     free(data);
     inputs++;
     return 0;
@@ -63,8 +76,18 @@ static int replay_directory(const char *path) {
 }
 
 int main(int argc, char **argv) {
+    for (size_t i = 0; argc > 1 && i < sizeof(targets) / sizeof(targets[0]); i++) {
+        if (strcmp(argv[1], targets[i].name) == 0) {
+            selected = &targets[i];
+        }
+    }
+    if (selected == NULL) {
+        fprintf(stderr, "usage: replay TARGET FILE_OR_DIRECTORY...\nTARGET is a name such as %s.\n", targets[0].name);
+        return 2;
+    }
+
     int failures = 0;
-    for (int i = 1; i < argc; i++) {
+    for (int i = 2; i < argc; i++) {
         struct stat st;
         if (stat(argv[i], &st) != 0) {
             perror(argv[i]);
