@@ -5,7 +5,8 @@
 // The layer order is that of `foreach(folder ..)` in src/CMakeLists.txt, and within a directory that of `set(folders
 // ..)` in its own CMakeLists.txt. Files directly in such a directory rank above its subdirectories, except for state.h.
 // Calls are read from the object files, so build first. Calling a function that is restricted to another directory
-// also counts as a violation, and so does a function that two files define.
+// also counts as a violation, and so does a function that two files define, and a header that is included in
+// more C files than `maxReach` allows.
 //
 // The script prints the first 40 violations and the first 40 large cycles, or all of them with --all. It exits with
 // status 1 if there are any, or more than --allow permits.
@@ -48,6 +49,20 @@ function files(dir: string): string[] {
 // Functions that may be called from only one directory.
 const restricted = new Map([['kl_kv_commit', 'src/commit']]);
 
+// The largest share of the C files that may include each of these headers, directly or indirectly. Few files use them,
+// but one include in a central header would make each change to them recompile most of the server.
+const maxReach = new Map([
+  ['src/catalog/system_tables.def', 1 / 3],
+  ['src/duckdb/api.h', 1 / 3],
+  ['src/object_store/object_store.h', 1 / 3],
+  ['src/raft/api.h', 1 / 2],
+  ['src/sql/bind/bind.h', 1 / 3],
+  ['src/sql/command/command.h', 1 / 3],
+  ['src/sql/exec/exec.h', 1 / 3],
+  ['src/storage/writer/locks.h', 1 / 3],
+  ['src/topic_log/topic_log.h', 1 / 3],
+]);
+
 const upward: string[] = [];
 function check(from: string, to: string, relation: string) {
   const a = rankOf(from),
@@ -56,11 +71,26 @@ function check(from: string, to: string, relation: string) {
 }
 
 const sources = files('src');
+const includers = new Map<string, string[]>(sources.map((file) => [file, []])); // header -> its direct includers
 for (const file of sources) {
   if (rankOf(file) === undefined) upward.push(`${file} is in a directory that no CMakeLists.txt lists`);
   for (const m of readFileSync(file, 'utf8').matchAll(/^#include "([^"]+)"/gm)) {
     if (existsSync(`src/${m[1]}`)) check(file, `src/${m[1]}`, 'includes');
+    (includers.get(join(dirname(file), m[1])) ?? includers.get(`src/${m[1]}`))?.push(file);
   }
+}
+
+const countCFiles = (paths: Iterable<string>) => [...paths].filter((path) => path.endsWith('.c')).length;
+for (const [header, share] of maxReach) {
+  if (!includers.has(header)) throw new Error(`maxReach lists ${header}, which does not exist`);
+  // The iterator of a Set also visits the elements that the loop adds.
+  const reached = new Set([header]);
+  for (const file of reached) for (const includer of includers.get(file)!) reached.add(includer);
+
+  const count = countCFiles(reached);
+  const limit = Math.floor(countCFiles(sources) * share);
+  if (count > limit)
+    upward.push(`${header} reaches ${count} C files, but the limit is ${limit}; include it in fewer headers`);
 }
 
 // Determine which file defines each symbol, and which files reference it.

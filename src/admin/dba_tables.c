@@ -11,6 +11,7 @@
  * DELETE is a single command that occupies a writer thread. */
 #include "admin/dba_tables.h"
 #include "ddl/change.h"
+#include "sql/sql.h"
 #include "storage/writer/module.h"
 #include "storage/writer/shard_map.h"
 #include "system/system_internal.h"

@@ -21,6 +21,7 @@
  * flush or compact tables (api/statements.def). */
 #include "auth/internal.h"
 #include "catalog/account_table.h"
+#include "catalog/system_ids.h"
 
 static const char *const names[] = {"anonymous", "user", "service", "dba", "system"};
 /* role names as they appear in error messages */

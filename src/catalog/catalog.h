@@ -25,14 +25,6 @@
 
 /* First ID of the system relations. User-defined tables have lower IDs. */
 #define KL_SYS_TABLE_BASE 0xF0000000u
-enum kl_sys_table {
-#define KL_SYS_TABLE(id, ns, name, comment) KL_SYS_INDEX_##id,
-#define KL_SYS_COL(id, name, type, flags)
-#include "catalog/system_tables.def"
-#undef KL_SYS_TABLE
-#undef KL_SYS_COL
-    KL_SYS_COUNT
-};
 /* Pseudo table ID in the keys of the stored responses to requests with an Idempotency-Key (request/idempotency.c). */
 #define KL_IDEMPOTENCY_ID 0xE0000000u
 /* Pseudo table IDs in the keys of internal records that belong to a user and are erased with that user. */
@@ -49,14 +41,6 @@ enum kl_sys_table {
 #define KL_USAGE_ID 0xE0000020u
 /* First ID of the transient tables that exist only within one statement. See kl_table_of_rows. */
 #define KL_ROWS_TABLE_BASE 0xFF000000u
-/* Table IDs of the system relations (KL_SYS_NAMESPACES, KL_SYS_IS_COLUMNS, ...), for use in a switch on kl_table.id. */
-enum {
-#define KL_SYS_TABLE(id, ns, name, comment) KL_SYS_##id = KL_SYS_TABLE_BASE + KL_SYS_INDEX_##id,
-#define KL_SYS_COL(id, name, type, flags)
-#include "catalog/system_tables.def"
-#undef KL_SYS_TABLE
-#undef KL_SYS_COL
-};
 
 enum kl_table_type {
     KL_TABLE_USER = 1,

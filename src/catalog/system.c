@@ -1,6 +1,7 @@
 /* Builds the table definitions of the system relations from system_tables.def. They are created once when the catalog
  * is opened, and all snapshots share them. */
 #include "catalog/internal.h"
+#include "catalog/system_ids.h"
 
 enum { KEY = 1, REQ = 2, OPT = 4 };
 

@@ -13,8 +13,9 @@
 #ifndef KL_COMMIT_H
 #define KL_COMMIT_H
 
-#include "raft/api.h"
 #include "kv/kv.h"
+
+struct kl_position;
 
 /* The first byte of every key in the meta column family, which determines the format of the rest of the key and of the
  * value. kinds.def lists the kinds. */

@@ -1,6 +1,7 @@
 /* Commits, and the state record of each shard. A standalone server writes the record atomically with the rows, so the
  * two are consistent after a crash. README.md explains why an acknowledged commit survives one. */
 #include "commit/internal.h"
+#include "raft/position.h"
 
 #include <stdlib.h>
 

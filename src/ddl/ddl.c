@@ -6,6 +6,7 @@
 #include "request/lock_tables.h"
 #include "request/migration.h"
 #include "request/validation.h"
+#include "storage/writer/locks.h"
 #include "storage/writer/shard_map.h"
 #include "txn/open.h"
 #include "txn/validate.h"

@@ -7,6 +7,7 @@
  *
  * This way no row escapes the check, and the writers are normally paused only while a few rows are checked. */
 #include "ddl/ddl_groups.h"
+#include "sql/bind/bind.h"
 #include "sql/command/show_create.h"
 #include "ddl/ddl_internal.h"
 #include "storage/scan/tiers.h"

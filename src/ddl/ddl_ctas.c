@@ -15,6 +15,7 @@
 #include "request/migration.h"
 #include "request/txn.h"
 #include "sql/settings/session_codec.h"
+#include "sql/sql.h"
 #include "storage/rpc/peer_requests.h"
 #include "storage/writer/pool.h"
 #include "sql/expr/seq.h"

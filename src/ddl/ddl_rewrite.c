@@ -7,6 +7,7 @@
  * type. Keys, indexes and CHECK constraints on the column are dropped first, and created again afterwards. */
 #include "catalog/index.h"
 #include "ddl/ddl_internal.h"
+#include "sql/sql.h"
 #include "storage/history/history.h"
 #include "txn/validate.h"
 #include "ddl/dependents.h"

@@ -4,6 +4,7 @@
  * the query pool with every table treated as empty, and is stopped at that point. */
 #include "ddl/ddl_internal.h"
 #include "sql/expr/node.h"
+#include "sql/sql.h"
 #include "types/pg_type.h"
 #include "sql/bind/postgres_rules.h"
 

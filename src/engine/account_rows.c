@@ -9,6 +9,7 @@
 #include "modules/state.h"
 #include "ddl/change.h"
 #include "request/account_request.h"
+#include "sql/sql.h"
 #include "storage/writer/erased.h"
 #include "storage/writer/pool.h"
 #include "storage/writer/replicate.h"

@@ -35,6 +35,8 @@
 #include "request/idempotency.h"
 #include "request/remote_rows.h"
 #include "request/timeout.h"
+#include "sql/command/command.h"
+#include "storage/writer/locks.h"
 #include "storage/writer/pool.h"
 #include "request/notices.h"
 #include "storage/writer/replicate.h"

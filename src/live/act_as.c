@@ -5,6 +5,7 @@
  * subscription that started under the old permission. A change to the client's own user ends all its subscriptions; see
  * system_live.c. */
 #include "live/internal.h"
+#include "sql/sql.h"
 
 #define CHECK_BYTES ((size_t)1 << 20)
 

@@ -5,6 +5,7 @@
  * the result depends on them. */
 #include "live/registry.h"
 #include "sql/plan/plan_cache.h"
+#include "sql/sql.h"
 
 #include <stdlib.h>
 

@@ -5,6 +5,7 @@
  * may read them. A listing holds the lock for a few hundred subscriptions at a time. Only the event loop ends a
  * subscription; other threads post a request. */
 #include "live/internal.h"
+#include "sql/sql.h"
 
 #include <stdio.h>
 

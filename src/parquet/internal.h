@@ -10,6 +10,8 @@
 #include <xxhash.h>
 #include <zstd.h>
 
+struct kl_duckdb;
+
 /* ---- parquet.c: a pool of DuckDB instances, each borrowed to write one file ---- */
 #define KL_PARQUET__INSTANCES 2
 

@@ -2,6 +2,7 @@
  *
  * Creating an instance takes about 10 ms, and an instance serves one thread at a time, so instances are kept and reused
  * across threads. */
+#include "duckdb/api.h"
 #include "parquet/internal.h"
 
 #include <stdlib.h>

@@ -16,7 +16,6 @@
 #define KL_PARQUET_H
 
 #include "catalog/catalog.h"
-#include "duckdb/api.h"
 
 #define KL_PARQUET_GROUP_ROWS 2048 /* maximum number of rows in a row group */
 /* Maximum length of a text or bytes bound in the statistics. Longer values are truncated, and a truncated upper bound

@@ -1,4 +1,5 @@
 /* Builds the SQL that exposes segment files as a relation in a DuckDB query. */
+#include "duckdb/api.h"
 #include "parquet/internal.h"
 
 bool kl_parquet_is_plain(const struct kl_table *table, const struct kl_segment *s) {

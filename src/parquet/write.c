@@ -6,6 +6,7 @@
  *
  * Dictionary encoding is disabled, because DuckDB's dictionaries treat -0 as 0, and because files are smaller and
  * faster to write without it. column.c can decode only the output of these options. */
+#include "duckdb/api.h"
 #include "parquet/internal.h"
 
 #include <stdlib.h>

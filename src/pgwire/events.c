@@ -9,6 +9,7 @@
  *     insert, update, delete */
 #include "base/json.h"
 #include "pgwire/internal.h"
+#include "sql/sql.h"
 
 #define SUBSCRIPTION KL_S("subscribe")
 

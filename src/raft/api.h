@@ -7,13 +7,9 @@
 #define KL_RAFT_API_H
 
 #include "os/os.h"
+#include "raft/position.h"
 
 struct kl_raft;
-
-/* A position in the Raft log. Index 0 means no entry. */
-struct kl_position {
-    uint64_t index, term;
-};
 
 /* A committed log entry. It is reference counted, and its bytes stay valid until the last reference is released. */
 struct kl_raft_entry {

@@ -8,6 +8,7 @@
 #include "request/write_reach.h"
 #include "modules/users/audit.h"
 #include "modules/users/users.h"
+#include "sql/exec/exec.h"
 #include "sql/settings/settings.h"
 
 /* Sets s->all_users and s->acts_for if the session has the permission `needed`. Audits a denial. */

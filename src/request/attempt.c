@@ -2,6 +2,7 @@
 #include "request/attempt.h"
 
 #include "request/run.h"
+#include "sql/exec/exec.h"
 #include "sql/settings/settings.h"
 
 void kl__attempt_begin(struct kl__attempt *a, struct kl__context *ctx) {

@@ -2,6 +2,7 @@
  * its own transaction (txn/open.h) when the first statement needs one. */
 #include "request/function_call.h"
 #include "request/txn.h"
+#include "storage/writer/locks.h"
 #include "storage/writer/replicate.h"
 #include "txn/open.h"
 

@@ -14,6 +14,7 @@
  * DuckDB's estimated cost. A wrong estimate therefore costs at most twice as much as the better choice
  * (ADR 065). */
 #include "auth/directory.h"
+#include "catalog/system_ids.h"
 #include "request/read_parquet.h"
 #include "request/read_join.h"
 #include "request/read_sorted.h"

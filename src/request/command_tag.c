@@ -1,6 +1,7 @@
 /* Builds PostgreSQL command tags. A statement with a row count gets the tag of its plan kind. Any other statement is
  * tagged with its first words in PostgreSQL's spelling, because drivers and ORMs compare the tags. */
 #include "request/run.h"
+#include "sql/sql.h"
 
 static bool is_one_of(struct kl_slice word, const char *const *list, size_t n) {
     for (size_t i = 0; i < n; i++) {

@@ -4,6 +4,7 @@
  * file is then moved into place if the storage is a directory on the same disk, and copied otherwise. If several
  * statements write the same path, the first one to claim it wins. */
 #include "request/data_files.h"
+#include "sql/exec/exec.h"
 #include "sql/func/func.h"
 #include "sql/expr/node.h"
 #include "storage/scan/storages.h"

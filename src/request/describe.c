@@ -9,6 +9,7 @@
  * PostgreSQL, errors in such a statement other than syntax errors are reported only when it runs. */
 #include "request/describe.h"
 #include "sql/bind/routine_call.h"
+#include "sql/sql.h"
 #include "types/pg_type.h"
 
 static const char placeholder_text[] = "1", placeholder_date[] = "2000-01-01";

@@ -7,6 +7,7 @@
 #include "request/do_block.h"
 #include "request/home.h"
 #include "sql/bind/routine_call.h"
+#include "sql/exec/exec.h"
 #include "storage/writer/pool.h"
 #include "txn/open.h"
 #include "base/steps_scope.h"

@@ -4,6 +4,7 @@
 #include "request/write_reach.h"
 #include "sql/plan/standing.h"
 #include "sql/plan/undo.h"
+#include "topic_log/topic_log.h"
 #include "txn/topic_ops.h"
 #include "txn/transfer.h"
 

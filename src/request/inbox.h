@@ -8,6 +8,7 @@
 #ifndef KL_REQUEST_INBOX_H
 #define KL_REQUEST_INBOX_H
 
+#include "topic_log/topic_log.h"
 #include "txn/topic_ops.h"
 
 /* Queues a transaction's ACK or PUBLISH. Returns KL_E_COSTLY on a writer thread, because it needs a workspace. */

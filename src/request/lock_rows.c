@@ -4,6 +4,7 @@
 #include "request/cross_shard.h"
 #include "request/txn.h"
 #include "storage/scan/tiers.h"
+#include "storage/writer/locks.h"
 
 struct locking {
     struct kl__txn *txn;

@@ -5,6 +5,7 @@
 #include "request/lock_tables.h"
 
 #include "catalog/user_type.h"
+#include "sql/exec/exec.h"
 #include "sql/plan/grant.h"
 #include "storage/rpc/routing.h"
 #include "txn/group_locks.h"

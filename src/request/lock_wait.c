@@ -4,6 +4,7 @@
  * Two tasks continue the wait: `granted`, which the lock manager posts from any thread, and a timer. Both run on the
  * request's loop, and each withdraws the other before it calls check_wait, so the request continues exactly once. */
 #include "request/run.h"
+#include "storage/writer/locks.h"
 
 #define POLL_MS 50 /* interval at which a waiting request checks its time limits and those of the lock's holders */
 #define FORWARDED_WAIT_MS 100

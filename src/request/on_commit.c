@@ -2,6 +2,7 @@
 #include "request/on_commit.h"
 #include "catalog/sequence.h"
 #include "sql/depend/depend.h"
+#include "sql/sql.h"
 #include "txn/dml/dml.h"
 #include "txn/open.h"
 

@@ -10,6 +10,7 @@
  * After HOLD_AFTER conflicts, the write closes its partitions to other commits (txn/hold.c) until it ends or
  * execution.transaction_timeout_ms has passed. For an untrusted account, that time is at most KL__LOCK_CONTENDED_MS. */
 #include "request/run.h"
+#include "storage/writer/locks.h"
 #include "txn/state.h"
 #include "txn/validate.h"
 

@@ -15,6 +15,7 @@
 #include "request/read_parquet.h"
 
 #include "crypto/object.h"
+#include "sql/plan/plan.h"
 #include "storage/index/vector.h"
 #include "storage/scan/storages.h"
 #include "storage/rpc/owner_key.h"

@@ -2,8 +2,11 @@
 #ifndef KL_REQUEST_READ_PARQUET_H
 #define KL_REQUEST_READ_PARQUET_H
 
+#include "duckdb/api.h"
 #include "os/memory_file.h"
 #include "storage/scan/tiers.h"
+
+struct kl_plan_scan;
 
 /* Minimum number of archived rows in a partition for reading its files directly. Fewer rows are read through blocks
  * that stay cached in memory. */

@@ -6,6 +6,7 @@
 #include "os/pool_limits.h"
 #include "request/timeout.h"
 #include "request/attempt.h"
+#include "storage/writer/locks.h"
 #include "system/pg_catalog/pg_catalog.h"
 #include "modules/users/users.h"
 #include "request/data_files.h"

@@ -1,5 +1,6 @@
 /* Statements that return one row with fixed columns: SUBSCRIBE TO over HTTP, and SHOW STATS FOR TABLE. */
 #include "request/run.h"
+#include "sql/sql.h"
 #include "storage/archive/archive.h"
 #include "storage/scan/tiers.h"
 #include "storage/writer/stream_cursor.h"

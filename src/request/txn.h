@@ -8,6 +8,7 @@
 
 #include "request/results.h"
 #include "request/run.h"
+#include "sql/exec/exec.h"
 #include "storage/jobs/running.h"
 #include "txn/footprint.h"
 #include "txn/txn.h"

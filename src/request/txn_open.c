@@ -23,6 +23,7 @@
 #include "request/migration.h"
 #include "request/txn.h"
 #include "request/write_reach.h"
+#include "storage/writer/locks.h"
 #include "storage/writer/replicate.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/open.h"

@@ -7,6 +7,7 @@
 #include "request/notices.h"
 #include "request/shared_write.h"
 #include "request/txn.h"
+#include "sql/statement/statement.h"
 #include "storage/writer/pool.h"
 #include "storage/writer/shard_map.h"
 #include "txn/dml/foreign_keys.h"

@@ -1,6 +1,7 @@
 /* Applies storage.local_url at startup. The old directory is removed only after all of its files have been copied, so
  * the next startup continues after a crash. */
 #include "server/local_storage.h"
+#include "object_store/object_store.h"
 
 #include <ftw.h>
 #include <stdlib.h>

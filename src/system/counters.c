@@ -2,6 +2,7 @@
  * The per-thread counters need no lock and share no cache line: only the owning thread updates a counter, and readers
  * compute the sum. */
 #include "modules/encryption/encryption.h"
+#include "sql/plan/plan.h"
 #include "storage/index/vector.h"
 #include "storage/jobs/jobs.h"
 #include "storage/scan/tiers.h"

@@ -1,6 +1,7 @@
 /* The entry point for scans of system.* and information_schema.*. Rows are generated on demand from one catalog
  * snapshot, in the column order of catalog/system_tables.def. The system_*.c files fill the individual tables. Scans
  * normally run in the query pool. */
+#include "sql/plan/plan.h"
 #include "storage/scan/scan.h"
 #include "system/gather.h"
 #include "system/system_partitions.h"

@@ -4,6 +4,7 @@
 #include "catalog/index.h"
 #include "catalog/privilege.h"
 #include "catalog/sequence.h"
+#include "catalog/system_ids.h"
 #include "sql/bind/routine.h"
 #include "sql/command/show_create.h"
 #include "storage/archive/archive.h"

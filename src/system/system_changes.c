@@ -1,4 +1,5 @@
 /* Generates the rows of system.changes that the session may see. Runs in the query pool. */
+#include "sql/plan/plan.h"
 #include "storage/history/list.h"
 #include "system/system_internal.h"
 

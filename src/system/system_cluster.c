@@ -1,5 +1,6 @@
 /* Generates the tables that describe nodes, shards and groups, and the status report that this node sends to the other
  * nodes (raft/report.c). A standalone server is shown as the only member of a cluster. */
+#include "raft/api.h"
 #include "storage/rpc/group_requests.h"
 #include "system/system_internal.h"
 

@@ -1,6 +1,7 @@
 /* Generates the information_schema tables, with the names that the SQL standard defines. Every role can read them, so
  * they contain only the names and structure of objects, and never owners, creators or data. A view's query is shown
  * only to roles that may create views. */
+#include "catalog/system_ids.h"
 #include "system/system_internal.h"
 
 #include <stdio.h>

@@ -3,6 +3,7 @@
  * The source finds the partitions in key order and builds one row at a time, so its memory is constant and a LIMIT ends
  * the scan. Runs in the query pool. */
 #include "system/system_partitions.h"
+#include "catalog/system_ids.h"
 
 #include <stdlib.h>
 

@@ -5,8 +5,10 @@
  * sql/bind/access_system.c promises. Runs in the query pool. */
 #include "auth/agent.h"
 #include "auth/directory.h"
+#include "catalog/system_ids.h"
 #include "sql/expr/expr_in.h"
 #include "sql/func/in_array.h"
+#include "sql/plan/plan.h"
 #include "system/system_internal.h"
 
 #include <stdlib.h>

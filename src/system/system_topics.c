@@ -1,5 +1,6 @@
 /* Generates the system tables that describe topics, consumer groups and standing queries. SHOW TOPICS also reads these
  * rows, and is open to the roles that may consume. */
+#include "catalog/system_ids.h"
 #include "modules/standing/standing.h"
 #include "system/system_internal.h"
 #include "topic_log/shards.h"

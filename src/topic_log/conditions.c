@@ -2,6 +2,7 @@
  *
  * Each transaction has its own publisher, and compiling a condition costs more than a short transaction. Writer threads
  * therefore cache the conditions that they compile after a catalog change, and transactions look them up. */
+#include "sql/bind/bind.h"
 #include "topic_log/internal.h"
 
 #include <stdlib.h>

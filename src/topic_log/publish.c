@@ -7,6 +7,7 @@
  * A source's condition is evaluated by the statement that changes the row, within its step budget, so expensive
  * conditions run in the query pool. The commit evaluates only conditions without a cached result: those added since the
  * statement ran, and those for STREAM rows that expire or are evicted. */
+#include "sql/expr/expr.h"
 #include "topic_log/internal.h"
 
 #include <stdlib.h>

@@ -15,7 +15,7 @@
 #ifndef KL_TOPIC_LOG_H
 #define KL_TOPIC_LOG_H
 
-#include "sql/sql.h"
+#include "catalog/catalog.h"
 
 #define KL_CONNECTOR_GROUP_PREFIX "connector/"
 #define KL_NACK_REASON_BYTES 256 /* maximum size of the reason for a nack, including the terminating NUL */

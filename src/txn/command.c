@@ -12,6 +12,7 @@
 #include "storage/writer/replicate.h"
 #include "storage/writer/shard_map.h"
 #include "storage/writer/standing_ops.h"
+#include "topic_log/topic_log.h"
 #include "txn/txn.h"
 
 static void begin_shards(const struct kl__txn_command *c) {

@@ -18,6 +18,7 @@
 #include "storage/writer/sequence.h"
 #include "storage/writer/shard_map.h"
 #include "storage/writer/standing_ops.h"
+#include "topic_log/topic_log.h"
 #include "txn/dml/proposal.h"
 #include "txn/internal.h"
 #include "txn/topic_ops.h"

@@ -2,6 +2,7 @@
  *
  * A lock stops only the writes that come after it. A statement finds a row in its snapshot and locks it afterwards, so
  * kl__workspace_check_outdated must look for a write in between. */
+#include "storage/writer/locks.h"
 #include "txn/internal.h"
 
 enum kl_rc kl__txn_record_locked_row(struct kl__writer *w, struct kl_table *t, struct kl_slice user,

@@ -1,5 +1,6 @@
 /* The list of open transactions, with their limits and savepoints. See open.h. */
 #include "storage/rpc/routing.h"
+#include "storage/writer/locks.h"
 #include "txn/open.h"
 #include "txn/state.h"
 

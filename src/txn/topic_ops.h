@@ -5,6 +5,8 @@
 #include "storage/writer/writer.h"
 #include "txn/footprint.h"
 
+struct kl_topic_op;
+
 /* Validates a topic operation, such as a publish or an acknowledgment, and adds it to the current commit. Call on a
  * writer thread or in an optimistic transaction. */
 enum kl_rc kl__topic_add(struct kl__writer *w, const struct kl_topic_op *op, struct kl_err *err);

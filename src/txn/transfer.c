@@ -14,6 +14,7 @@
 #include "sql/settings/session_codec.h"
 #include "storage/rpc/peer_requests.h"
 #include "storage/rpc/routing.h"
+#include "topic_log/topic_log.h"
 #include "txn/internal.h"
 #include "txn/validate.h"
 

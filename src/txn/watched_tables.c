@@ -4,6 +4,7 @@
  * commit, so the commit knows every row written since. Each must satisfy the new definition, including its types and
  * its NOT NULL, CHECK and foreign key constraints. A row that does not is a conflict: the transaction restarts, and its
  * DDL statement then reports the violation. */
+#include "sql/bind/bind.h"
 #include "storage/writer/watch.h"
 #include "txn/dml/proposal.h"
 #include "txn/internal.h"

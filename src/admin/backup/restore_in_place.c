@@ -9,6 +9,7 @@
 #include "admin/backup/restore.h"
 #include "modules/durable/internal.h"
 #include "modules/users/erasure.h"
+#include "sql/sql.h"
 #include "storage/history/internal.h"
 #include "storage/jobs/all_users_record.h"
 #include "storage/quota/documents.h"

@@ -2,9 +2,10 @@
 #ifndef KL_CLUSTER_REPLICA_H
 #define KL_CLUSTER_REPLICA_H
 
-#include "raft/api.h"
 #include "commit/commit.h"
 #include "storage/writer/shard.h"
+
+struct kl_raft_options;
 
 /* ---- replicating another server (follow.c) ---- */
 /* Applies an entry of another server's log (commit/entry.c), whose position in that log is `at`. Requires the option

@@ -5,6 +5,8 @@
 #include "request/run.h"
 #include "storage/writer/shard_map.h"
 
+struct kl_raft_peer;
+
 /* Enables sharding if cluster.sharding is set and this node is the leader. Blocks on the writer thread. */
 void kl__sharding_apply_setting(struct kl_engine *e);
 /* Starts a CLUSTER statement that manages shards or groups, and calls r->resume when it has finished. Called on the

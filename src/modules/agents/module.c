@@ -1,5 +1,6 @@
 /* The module descriptor of agents' tokens and calls. */
 #include "auth/agent.h"
+#include "catalog/system_ids.h"
 #include "modules/agents/call_log.h"
 #include "storage/writer/module.h"
 

@@ -4,6 +4,7 @@
 #include "auth/privilege.h"
 #include "modules/files/files.h"
 
+#include "sql/sql.h"
 #include "storage/writer/shard_map.h"
 #include "txn/dml/dml.h"
 #include "storage/history/files.h"

@@ -3,6 +3,7 @@
  * life cycle of a file. */
 #include "auth/privilege.h"
 #include "modules/files/files.h"
+#include "sql/sql.h"
 #include "storage/quota/file_records.h"
 #include "storage/writer/erased.h"
 #include "storage/rpc/peer_requests.h"

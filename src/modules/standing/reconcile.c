@@ -18,6 +18,7 @@
  * scratch arena. */
 #include "modules/standing/internal.h"
 #include "modules/state.h"
+#include "topic_log/topic_log.h"
 
 #include <stdlib.h>
 

@@ -2,7 +2,9 @@
 #ifndef KL_MODULES_TOPICS_TOPICS_H
 #define KL_MODULES_TOPICS_TOPICS_H
 
+#include "sql/plan/plan.h"
 #include "storage/writer/writer.h"
+#include "topic_log/topic_log.h"
 
 void kl__topics_open(struct kl_engine *e); /* Opens the engine's topics. Call after the commit log has been opened. */
 

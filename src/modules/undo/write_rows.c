@@ -9,6 +9,7 @@
  * A skipped row keeps its unique values and its parent, which may cause another row to violate a constraint. A round
  * that skips a row is therefore rolled back, and the next round runs without the skipped rows. */
 #include "modules/undo/internal.h"
+#include "sql/exec/exec.h"
 #include "storage/writer/replicate.h"
 #include "txn/dml/foreign_keys.h"
 

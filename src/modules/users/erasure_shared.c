@@ -14,6 +14,7 @@
  *                   history (history/sweep.c). Step 1 itself records no history.
  *   4  files        See storage/quota/file_delete.c. */
 #include "modules/users/erasure.h"
+#include "sql/sql.h"
 #include "storage/archive/archive.h"
 #include "storage/history/history.h"
 #include "storage/quota/documents.h"

@@ -2,6 +2,7 @@
 #ifndef KL_MODULES_USERS_USERS_H
 #define KL_MODULES_USERS_USERS_H
 
+#include "sql/plan/plan.h"
 #include "storage/writer/shard.h"
 
 /* ---- authentication operations that change state; `done` runs on the event loop ---- */

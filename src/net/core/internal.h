@@ -13,6 +13,7 @@
 #include "net/core/transport.h"
 #include "oidc/oidc.h"
 #include "http/websocket/websocket.h"
+#include "raft/api.h"
 
 #include <sys/queue.h>
 #include <uv.h>

@@ -19,6 +19,7 @@
  * The conditions of a policy filter are used like those of the statement's filter. The complete filter is still
  * evaluated on every row, so a path may return extra rows but must never omit a matching one. */
 #include "sql/bind/access.h"
+#include "catalog/system_ids.h"
 #include "sql/bind/access_gin.h"
 #include "sql/exec/agg.h"
 #include "sql/expr/slots.h"

@@ -6,6 +6,7 @@
  *
  * Unrecognized expressions are omitted, which can only admit more rows. A comparison is used only if casting its value
  * to the column's type preserves the order and does not affect the column's own values (see `comparable`). */
+#include "catalog/system_ids.h"
 #include "sql/bind/access.h"
 #include "sql/func/in_array.h"
 #include "sql/plan/step.h"

@@ -1,5 +1,6 @@
 /* Chooses the access path of a system table that has rows for each user. The path lists or bounds the user ids, or the
  * email addresses of system.users. The statement's filter is still applied to every row. */
+#include "catalog/system_ids.h"
 #include "sql/bind/access.h"
 #include "sql/func/in_array.h"
 

@@ -1,6 +1,7 @@
 /* Evaluates predicate ranges, which are a filter's restrictions on single columns, for one execution. A range's
  * expressions are evaluated with the execution's parameter values and cast to the column's type, so that row values can
  * be compared with them directly. */
+#include "sql/exec/exec.h"
 #include "sql/exec/subquery.h"
 #include "sql/expr/node.h"
 

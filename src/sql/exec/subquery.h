@@ -7,7 +7,6 @@
 #ifndef KL_SQL_EXEC_SUBQUERY_H
 #define KL_SQL_EXEC_SUBQUERY_H
 
-#include "sql/exec/exec.h"
 #include "sql/plan/policy_filter.h"
 
 /* ---- sets (set.c) ---- */

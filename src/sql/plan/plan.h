@@ -6,6 +6,7 @@
 #include "copy/copy.h"
 #include "sql/expr/expr.h"
 #include "sql/lex/lex.h"
+#include "sql/plan/executor.h"
 #include "sql/plan/lock_mode.h"
 
 struct kl_select;        /* defined in sql/exec/exec.h */
@@ -602,7 +603,6 @@ struct kl_plan_cache_stats {
 /* Reads the hit and miss counters. May be called from any thread. */
 void kl_plan_cache_stats(const struct kl_plan_cache *c, struct kl_plan_cache_stats *ret);
 
-enum kl_executor { KL_EXECUTOR_AUTO, KL_EXECUTOR_NATIVE, KL_EXECUTOR_DUCKDB };
 /* The rows that a data-modifying WITH item returned, which the rest of the statement reads under the item's name. */
 struct kl_cte_result {
     struct kl_slice name;

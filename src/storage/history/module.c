@@ -1,4 +1,5 @@
 /* The module descriptor of the history of rows. */
+#include "catalog/system_ids.h"
 #include "storage/history/internal.h"
 #include "storage/history/list.h"
 #include "storage/writer/module.h"

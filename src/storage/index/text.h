@@ -4,6 +4,8 @@
 
 #include "storage/scan/scan_search.h"
 
+struct kl_access_search;
+
 struct kl__text_indexing; /* an engine's set of text indexes to which background tasks are currently adding rows */
 /* Creates an engine's text indexing state. Free it with kl__text_indexing_free. */
 struct kl__text_indexing *kl__text_indexing_new(void);

@@ -5,6 +5,8 @@
 
 #include "storage/writer/shard_map.h"
 
+struct kl_raft_peer;
+
 #define KL__GROUP_SILENT_MS 5000 /* a group whose status is older than this is offline */
 
 struct kl__group_node {

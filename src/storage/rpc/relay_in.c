@@ -6,6 +6,7 @@
 #include "storage/writer/channels.h"
 #include "storage/writer/relay.h"
 #include "storage/writer/replicate.h"
+#include "topic_log/topic_log.h"
 
 #include <stdlib.h>
 #include <unistd.h>

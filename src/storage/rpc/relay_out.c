@@ -12,6 +12,7 @@
 #include "storage/writer/relay.h"
 #include "storage/writer/replicate.h"
 #include "storage/rpc/routing.h"
+#include "topic_log/topic_log.h"
 
 #include <stdlib.h>
 #include <time.h>

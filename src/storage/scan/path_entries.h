@@ -7,6 +7,7 @@
 #ifndef KL_STORAGE_SCAN_PATH_ENTRIES_H
 #define KL_STORAGE_SCAN_PATH_ENTRIES_H
 
+#include "sql/plan/plan.h"
 #include "storage/scan/cursor.h"
 
 /* maximum number of entries that an event loop reads for one path without returning their rows */

@@ -14,6 +14,7 @@
  * Each row version has one _seq, and the snapshot's watermark decides whether that _seq is read from a segment or from
  * the hot store. archive/flush.c explains why this holds while rows move. The partition cache replaces both tiers
  * if it can show the state of the same snapshot (use_cache.c). */
+#include "sql/exec/exec.h"
 #include "storage/scan/scan_internal.h"
 #include "storage/scan/tiers.h"
 #include "storage/writer/shard_map.h"

@@ -5,6 +5,9 @@
 #include "storage/writer/shard.h"
 #include "types/rows.h"
 
+struct kl_access_path;
+struct kl_range_values;
+
 /* Additional pseudo columns that a scan can return. */
 #define KL_COL_ORIGIN (-3) /* the _seq of the row's first version (origin_seq), as BIGINT */
 #define KL_COL_PREV (-4)   /* the _seq of the version that this one replaced (prev_seq), as BIGINT */

@@ -2,6 +2,7 @@
 #ifndef KL_STORAGE_SCAN_SCAN_SEARCH_H
 #define KL_STORAGE_SCAN_SCAN_SEARCH_H
 
+#include "sql/plan/plan.h"
 #include "storage/scan/scan.h"
 
 /* Returns the alternative of a path that is a search, or NULL. */

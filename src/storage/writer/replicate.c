@@ -10,6 +10,7 @@
  *
  * With storage.durability = "async", a standalone server does not wait for the sync. */
 #include "auth/user_keys.h"
+#include "raft/api.h"
 #include "storage/writer/due.h"
 #include "storage/writer/feed.h"
 #include "storage/writer/handover.h"

@@ -6,7 +6,7 @@
 #include "auth/auth.h"
 #include "file_column/file_column.h"
 #include "os/os.h"
-#include "sql/sql.h"
+#include "sql/plan/executor.h"
 #include "storage/cache/cache.h"
 
 struct kl_engine;

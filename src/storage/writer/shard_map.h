@@ -12,6 +12,7 @@
 #ifndef KL_STORAGE_WRITER_SHARD_MAP_H
 #define KL_STORAGE_WRITER_SHARD_MAP_H
 
+#include "catalog/system_ids.h"
 #include "catalog/tag_map.h"
 #include "commit/placement.h"
 #include "storage/writer/state.h"

@@ -2,9 +2,11 @@
 #ifndef KL_STORAGE_WRITER_STATE_H
 #define KL_STORAGE_WRITER_STATE_H
 
-#include "raft/api.h"
 #include "commit/commit.h"
+#include "raft/position.h"
 #include "storage/writer/shard.h"
+
+struct kl_raft;
 
 /* Periodic work on the background thread. */
 struct kl__timer {

@@ -20,6 +20,7 @@
 #include "storage/writer/shard_map.h"
 #include "storage/writer/stream_cursor.h"
 #include "storage/writer/stream_rows.h"
+#include "topic_log/topic_log.h"
 
 #include <stdlib.h>
 

@@ -21,6 +21,7 @@
  * table is empty" valid while the change is made. */
 #include "storage/writer/channels.h"
 #include "storage/writer/exclusive.h"
+#include "storage/writer/locks.h"
 #include "storage/writer/pool.h"
 #include "storage/writer/feed.h"
 #include "storage/writer/replicate.h"
@@ -30,6 +31,7 @@
 #include "storage/writer/watch.h"
 #include "storage/writer/writer.h"
 #include "catalog/compare.h"
+#include "topic_log/topic_log.h"
 
 #include <stdio.h>
 #include <stdlib.h>

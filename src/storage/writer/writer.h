@@ -2,13 +2,13 @@
 #ifndef KL_STORAGE_WRITER_H
 #define KL_STORAGE_WRITER_H
 
-#include "object_store/object_store.h"
-#include "raft/api.h"
-#include "duckdb/api.h"
 #include "commit/commit.h"
-#include "storage/writer/locks.h"
+#include "sql/plan/lock_mode.h"
+#include "storage/writer/locker.h"
 #include "storage/writer/state.h"
-#include "topic_log/topic_log.h"
+
+struct kl_access_path;
+struct kl_subquery;
 
 #define KL__DRAIN_MAX 512                  /* maximum number of commands in one batch */
 #define KL__BATCH_BYTES ((size_t)16 << 20) /* larger pending batches are committed before the next command */

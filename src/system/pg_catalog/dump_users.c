@@ -1,5 +1,6 @@
 /* Lists the records of kalam_definitions() that belong to users: accounts, storage limits, scheduled jobs and
  * standing queries. They are not part of the catalog snapshot. Runs in the query pool. */
+#include "catalog/system_ids.h"
 #include "modules/cron/jobs.h"
 #include "storage/quota/quota.h"
 #include "system/pg_catalog/dump.h"

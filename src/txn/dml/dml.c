@@ -8,10 +8,12 @@
  * and deletes the old version and the entries that point to it. A row has one primary key entry (this file) and one
  * entry in each secondary index (index_entries.c). */
 #include "catalog/routine.h"
+#include "sql/exec/exec.h"
 #include "sql/plan/insert_owners.h"
 #include "storage/history/history.h"
 #include "storage/quota/quota.h"
 #include "storage/scan/tiers.h"
+#include "topic_log/topic_log.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/dml/proposal.h"
 #include "txn/dml/work_limit.h"

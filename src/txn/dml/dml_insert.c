@@ -1,4 +1,5 @@
 /* INSERT of rows from VALUES or from a query, including ON CONFLICT. */
+#include "sql/exec/exec.h"
 #include "sql/exec/routine.h"
 #include "sql/plan/insert_owners.h"
 #include "storage/history/history.h"

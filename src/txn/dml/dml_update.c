@@ -5,6 +5,7 @@
  * a query supplies their _seq values (UPDATE ... FROM, DELETE ... USING, and conditions with subqueries).
  * That query ran earlier on a snapshot. If one of its rows has since been changed, the command fails with KL_E_CONFLICT
  * and the query runs again. */
+#include "sql/exec/exec.h"
 #include "sql/exec/routine.h"
 #include "sql/expr/node.h"
 #include "storage/history/history.h"
@@ -13,6 +14,7 @@
 #include "storage/scan/tiers.h"
 #include "storage/writer/standing_ops.h"
 #include "storage/writer/stream_rows.h"
+#include "topic_log/topic_log.h"
 #include "txn/dml/allowance.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/dml/trigger_queue.h"

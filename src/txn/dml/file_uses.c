@@ -7,6 +7,7 @@
  *
  * A user who cannot read all rows can reference only files that the user uploaded or that a visible row references.
  * Other files appear not to exist. */
+#include "sql/exec/exec.h"
 #include "storage/quota/documents.h"
 #include "sql/expr/node.h"
 #include "storage/quota/file_records.h"

@@ -4,6 +4,7 @@
  * Actions use the code of UPDATE and DELETE, so indexes, files, live queries and topics are maintained as usual. Their
  * rows count toward the statement's work limit, so on a writer thread it fails with KL_E_COSTLY if there are many. */
 #include "catalog/domain.h"
+#include "sql/bind/bind.h"
 #include "sql/bind/routine.h"
 #include "sql/exec/trigger_depth.h"
 #include "sql/exec/trigger_session.h"

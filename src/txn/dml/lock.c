@@ -4,6 +4,7 @@
  *   in an open READ COMMITTED transaction     immediately, until the transaction ends
  *   in a DO block or call within one request  the same (kl__open_txn.locks_writes)
  *   in any other workspace, unless it waited  when the workspace is committed */
+#include "storage/writer/locks.h"
 #include "txn/dml/dml.h"
 
 enum kl_rc kl__row_lock_key(const struct kl_table *t, const struct kl_scope *scope, const struct kl_row_head *head,

@@ -1,6 +1,7 @@
 /* Encodes proposed table definitions, and checks rows and writes against them; see proposal.h. */
 #include "catalog/domain.h"
 #include "catalog/reference.h"
+#include "sql/bind/bind.h"
 #include "storage/jobs/tasks.h"
 #include "txn/dml/proposal.h"
 #include "catalog/compare.h"

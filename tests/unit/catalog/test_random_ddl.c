@@ -1,6 +1,7 @@
 /* Runs a random sequence of DDL, including restarts and aborted changes, and compares the catalog with a trivial
  * model. */
 #include "../seed.h"
+#include "catalog/system_ids.h"
 #include "helper.h"
 
 enum { NAMESPACES = 4, TABLES = 4, COLUMNS = 6, STEPS = 1500 };

@@ -2,6 +2,7 @@
  * store. */
 #include "../kv/store_test.h"
 #include "commit/commit.h"
+#include "raft/position.h"
 
 #include <sys/stat.h>
 

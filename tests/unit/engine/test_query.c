@@ -8,6 +8,7 @@
 
 #include "harness.h"
 #include "../wait.h"
+#include "sql/sql.h"
 
 static struct harness H;
 

@@ -4,6 +4,7 @@
 #include "../parquet/helper.h"
 
 #include "parquet/internal.h"
+#include "sql/sql.h"
 #include "storage/scan/tiers.h"
 
 struct bound_query {

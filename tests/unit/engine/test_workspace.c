@@ -9,6 +9,7 @@
 
 #include "base/self_check.h"
 #include "ddl/ddl.h"
+#include "sql/sql.h"
 #include "storage/archive/archive.h"
 #include "storage/scan/storages.h"
 #include "storage/writer/pool.h"
