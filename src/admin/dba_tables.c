@@ -191,7 +191,7 @@ static enum kl_rc prune_samples(
     struct kl_engine *e, struct kl_table *t, int64_t now_us, struct kl_arena *arena, struct kl_err *err) {
     int64_t cutoff_ms = now_us / 1000 - (int64_t)e->options.dba_stats_days * 86400000;
     static const int16_t slots[] = {0};
-    struct kl_scan scan = {.table = t, .slots = slots, .n_slots = 1, .arena = arena};
+    struct kl_scan scan = {.thread = KL_THREAD_BACKGROUND, .table = t, .slots = slots, .n_slots = 1, .arena = arena};
     struct kl_source *src;
     struct kl_val id;
     /* sample time in the first row's id, in milliseconds; INT64_MAX if the id has no timestamp */

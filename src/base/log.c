@@ -12,6 +12,7 @@
 #include "base/clock.h"
 #include "base/internal.h"
 #include "base/log_recent.h"
+#include "base/self_check.h"
 #include "base/text.h"
 
 #include <errno.h>
@@ -202,6 +203,7 @@ void kl_log_event(enum kl_log_level level, const char *target, struct kl_slice m
 }
 
 void kl_log_if_internal(const char *target, const char *during, enum kl_rc rc, const struct kl_err *err) {
+    kl_self_check_reported(rc);
     if (kl_rc_http_status(rc) == 500) {
         kl_log_error(target, "%s: %s: %s", during, kl_rc_name(rc), err->msg);
     }

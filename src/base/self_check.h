@@ -2,10 +2,14 @@
 #ifndef KL_BASE_SELF_CHECK_H
 #define KL_BASE_SELF_CHECK_H
 
-#include <stdbool.h>
+#include "base/assert.h"
+#include "base/err.h"
 
 /* If true, a fast path also runs the code that it avoids, and asserts that both agree. Only test programs set it,
  * before they start any thread. */
 extern bool kl_self_checks;
+
+/* Aborts a test program if rc, which is about to be reported, should have moved the work to the query pool. */
+static inline void kl_self_check_reported(enum kl_rc rc) { KL_ASSERT(!kl_self_checks || rc != KL_E_NEEDS_POOL); }
 
 #endif

@@ -229,7 +229,7 @@ static void post_when_locked(struct kl__run *r) {
     }
     if (rc == KL_OK) {
         rc = kl_engine_call(r->engine, &d->call);
-    } else if (rc == KL_E_COSTLY) {
+    } else if (rc == KL_E_NEEDS_POOL) {
         rc = kl__run_to_pool(r, post_when_locked);
     }
 

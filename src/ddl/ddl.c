@@ -268,7 +268,7 @@ static void check_rows_after_writers(struct kl__run *r) {
         kl__run_wait_for_lock(r, check_rows_after_writers);
         return;
     }
-    if (rc == KL_E_COSTLY && (rc = kl__run_to_pool(r, check_rows_after_writers)) == KL_OK) {
+    if (rc == KL_E_NEEDS_POOL && (rc = kl__run_to_pool(r, check_rows_after_writers)) == KL_OK) {
         return;
     }
 

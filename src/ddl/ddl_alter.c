@@ -212,8 +212,10 @@ static enum kl_rc check_all_rows(struct row_check *p, struct kl_err *err) {
  * replacement has been recorded for checking too. */
 static enum kl_rc check_watched_row(struct row_check *p, const struct kl__watched_row *row, struct kl_err *err) {
     struct kl_engine *e = p->ddl->run->engine;
-    const struct kl__partition partition = {
-        .engine = e, .table = p->table, .scope = kl_table_scope(p->table, row->user, e->user_shards)};
+    const struct kl__partition partition = {.engine = e,
+        .thread = KL_THREAD_BACKGROUND,
+        .table = p->table,
+        .scope = kl_table_scope(p->table, row->user, e->user_shards)};
     p->scope = &partition.scope;
     return kl__visit_row_at(&partition, row->seq, visit_row, p, err);
 }

@@ -144,8 +144,8 @@ static struct kl_slice row_key(const struct build *b, const struct kl__built_ent
 /* Marks the entries whose hot rows still exist, because one iterator is much cheaper than a lookup for each row. It may
  * stop early. */
 static void mark_live_entries(struct build *b, struct kl__shard *s) {
-    struct kl_iter *it =
-        kl_batch_iter(s->batch, &(struct kl_iter_options){.cf = KL_CF_ROW, .max_deleted = KL__DELETED_MAX});
+    struct kl_iter *it = kl_batch_iter(
+        s->batch, &(struct kl_iter_options){.cf = KL_CF_ROW, .max_deleted = kl__limits(KL_THREAD_WRITER)->max_deleted});
     struct kl__built_entry *en = kl__built_next(&b->rows.walk.items, NULL);
     for (bool is_first = true; en != NULL && !en->is_archived && (is_first || kl_iter_valid(it)); is_first = false) {
         struct kl_key key;

@@ -577,7 +577,7 @@ static void run_statements(struct kl__run *r) {
 
         /* The catalog may have changed since the request was prepared, even through one of its own statements. */
         enum kl_rc rc = r->request->cancelled ? KL_E_CANCELLED : kl__run_bind_if_stale(r, s, r->engine_loop->cache);
-        if (rc == KL_E_COSTLY) {
+        if (kl__needs_pool(rc)) {
             r->bind_until = r->current + 1;
             start_binding_ahead(r);
             return;
@@ -675,7 +675,7 @@ static void next_statement(struct kl__run *r) {
         r->retries++;
         r->binding = (struct kl_sql_budget){.cpu_ns = KL__TURN_NS};
         r->rc = kl__run_bind(r, &r->stmts[r->current], r->engine_loop->cache);
-        if (r->rc == KL_E_COSTLY) {
+        if (kl__needs_pool(r->rc)) {
             r->bind_until = r->current + 1;
             start_binding_ahead(r);
             return;
@@ -757,7 +757,7 @@ static bool prepare_on_loop(struct kl__run *r) {
         original = *r->request->describe;
     }
     r->rc = prepare(r, r->engine_loop->cache);
-    if (r->rc != KL_E_COSTLY) {
+    if (!kl__needs_pool(r->rc)) {
         return true;
     }
 

@@ -17,7 +17,7 @@ enum kl_rc kl_kv__error(char *rocks_error, const char *doing, struct kl_err *err
     } else if (strncmp(rocks_error, "Invalid argument", 16) == 0 || strncmp(rocks_error, "Not implemented", 15) == 0) {
         rc = KL_E_INTERNAL;
     } else if (strncmp(rocks_error, "Result incomplete", 17) == 0 || strncmp(rocks_error, "Operation timed", 15) == 0) {
-        rc = KL_E_COSTLY; /* the iterator exceeded a limit; see kl_iter_options.max_deleted */
+        rc = KL_E_NEEDS_POOL; /* the iterator exceeded a limit; see kl_iter_options.max_deleted */
     }
     kl_fail(err, rc, "%s: %s", doing, rocks_error);
     rocksdb_free(rocks_error);

@@ -242,8 +242,8 @@ struct kl_iter_options {
      * range of interest. */
     struct kl_slice from;
     /* Limits the work of a caller on an event loop or a writer thread; 0 means no limit. The iterator ends with
-     * KL_E_COSTLY if one step would skip more deleted keys than this, or if it still has to read rows from a file after
-     * 20 ms. */
+     * KL_E_NEEDS_POOL if one step would skip more deleted keys than this, or if it still has to read rows from a file
+     * after 20 ms. */
     uint64_t max_deleted;
     bool reads_once; /* the blocks that the iterator reads are not added to the block cache */
 };

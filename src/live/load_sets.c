@@ -76,7 +76,8 @@ static enum kl_rc has_set_changed(struct kl_live__load *ld, const struct kl_subq
     slots[q->n_slots - 1] = KL_COL_ORIGIN;
     slots[q->n_slots] = KL_COL_DELETED;
     slots[q->n_slots + 1] = KL_COL_PREV;
-    const struct kl_scan scan = {.table = q->table,
+    const struct kl_scan scan = {.thread = KL_THREAD_BACKGROUND,
+        .table = q->table,
         .snap = ld->snap,
         .slots = slots,
         .n_slots = q->n_slots + 2,

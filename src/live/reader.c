@@ -72,9 +72,11 @@ enum kl_rc kl_live__reader_open(struct kl_live__load *ld, struct kl_live__reader
     /* allows cancellation even while the scan is skipping hidden rows */
     r->evaluation.steps = kl_steps_with_deadline((struct kl_deadline){.cancelled = &ld->cancelled});
     kl_policy_state_init(&r->policy_state, ld->live->engine, q->plan, &r->evaluation.ev);
+    r->policy_state.base_scan.thread = KL_THREAD_BACKGROUND;
     r->policy_state.subqueries.open = NULL;
     r->policy_state.subqueries.sets = kl_sets_ref(read.sets);
-    struct kl_scan scan = {.table = q->plan->table,
+    struct kl_scan scan = {.thread = KL_THREAD_BACKGROUND,
+        .table = q->plan->table,
         .user = kl_live__query_user(q),
         .snap = kl_table_is_stored(q->plan->table) ? ld->snap : NULL,
         .slots = r->cols,

@@ -57,7 +57,7 @@ static void run_read(struct kl_task *t) {
     kl_live__evaluation_init(&x, p->group->query, NULL, &arena);
     x.ev.steps = NULL;
     kl_policy_state_init(&g, p->hub->live->engine, p->group->query->plan, &x.ev);
-    g.base_scan = (struct kl_scan){.snap = p->snap, .view = &view};
+    g.base_scan = (struct kl_scan){.thread = KL_THREAD_BACKGROUND, .snap = p->snap, .view = &view};
     p->rc = kl_subqueries_read(&x.ev, NULL, &r->err);
     p->sets = p->rc == KL_OK ? kl_sets_ref(g.subqueries.sets) : NULL;
     kl_policy_state_deinit(&g);

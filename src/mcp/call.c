@@ -11,6 +11,7 @@
 #include "mcp/internal.h"
 #include "base/steps_scope.h"
 
+#include "base/self_check.h"
 #include "base/text.h"
 
 /* ---- the response ---- */
@@ -163,6 +164,7 @@ static void on_call_ended(struct kl_agent_call *logged) {
 
 void kl_mcp__finish(struct kl_mcp__call *c, enum kl_rc rc) {
     c->rc = rc;
+    kl_self_check_reported(rc);
     if (kl_rc_http_status(rc) == 500) {
         struct kl_slice id = c->request->session.request_id;
         kl_log_error("mcp", "request %.*s: %s: %s", KL_FMT(id), kl_rc_name(rc), c->err.msg);

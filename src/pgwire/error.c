@@ -1,7 +1,9 @@
 /* Builds the fields of an ErrorResponse. See value.h. */
+#include "base/self_check.h"
 #include "pgwire/value.h"
 
 void kl_pgwire_error_of(const struct kl_err *err, enum kl_rc rc, struct kl_slice sql, struct kl_pgwire_error *ret) {
+    kl_self_check_reported(rc);
     *ret = (struct kl_pgwire_error){.sqlstate = kl_err_sqlstate(err, rc),
         .message = err->msg[0] != '\0' ? kl_err_primary_message(err) : kl_slice_str(kl_rc_name(rc)),
         .detail = kl_err_field(err, KL_ERR_DETAIL),

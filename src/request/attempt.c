@@ -35,7 +35,7 @@ int64_t kl__deadline_shorten(struct kl__context *ctx, int64_t limit_ns) {
 
 enum kl_rc kl__deadline_restore(struct kl__context *ctx, int64_t deadline_ns, enum kl_rc rc) {
     ctx->until.deadline_ns = deadline_ns;
-    return rc == KL_E_TIMEOUT && (deadline_ns == 0 || kl_clock_mono_ns() < deadline_ns) ? KL_E_COSTLY : rc;
+    return rc == KL_E_TIMEOUT && (deadline_ns == 0 || kl_clock_mono_ns() < deadline_ns) ? KL_E_NEEDS_POOL : rc;
 }
 
 bool kl__plan_may_be_short(const struct kl_plan *p) {

@@ -6,9 +6,6 @@
 #include "storage/writer/sequence.h"
 #include "txn/dml/dml.h"
 
-/* Returns true if a statement that ended with rc must run again in the query pool. */
-static inline bool kl__needs_pool(enum kl_rc rc) { return rc == KL_E_COSTLY || rc == KL_E_ARCHIVED; }
-
 /* The effects of an attempt that a rollback does not undo. */
 struct kl__attempt {
     struct kl__counter_moves moves;
@@ -24,7 +21,7 @@ enum kl_rc kl__attempt_end(struct kl__attempt *a, struct kl_engine *e, struct kl
 
 /* Lets the statement run for at most limit_ns from now, and returns its own deadline. */
 int64_t kl__deadline_shorten(struct kl__context *ctx, int64_t limit_ns);
-/* Restores that deadline. Returns rc, or KL_E_COSTLY if only the shorter one has passed. */
+/* Restores that deadline. Returns rc, or KL_E_NEEDS_POOL if only the shorter one has passed. */
 enum kl_rc kl__deadline_restore(struct kl__context *ctx, int64_t deadline_ns, enum kl_rc rc);
 
 /* Returns true if the plan suggests that a writer thread can run the statement. */

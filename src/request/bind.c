@@ -376,7 +376,7 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
     }
 
     if (rc != KL_OK && keeps && kl_cat_version(ctx.cat) != kl_catalog_version(catalog)) {
-        rc = KL_E_COSTLY; /* the error may result from the outdated catalog, so bind again in the query pool */
+        rc = KL_E_NEEDS_POOL; /* the error may result from the outdated catalog, so bind again in the query pool */
     }
 
     if (rc != KL_OK || r->n_stmts > 1 || r->request->describe != NULL) { /* the statement does not run next */
@@ -475,7 +475,7 @@ static bool changes_definitions(const struct kl_plan *p) {
  * name, and ALTER or DROP can also change columns and types. Inside a transaction any error can be deferred, because a
  * failure rolls everything back. */
 static bool may_defer_error(enum kl_rc rc, bool altered, bool in_transaction) {
-    if (rc == KL_E_COSTLY || rc == KL_E_TIMEOUT || rc == KL_E_CANCELLED) {
+    if (kl__needs_pool(rc) || rc == KL_E_TIMEOUT || rc == KL_E_CANCELLED) {
         return false;
     }
     return in_transaction || rc == KL_E_NOT_FOUND || (altered && rc != KL_E_INVALID_SQL);

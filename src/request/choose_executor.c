@@ -7,8 +7,9 @@
  *            scans of many archived rows, which DuckDB reads directly from their Parquet files (read_parquet.c).
  *
  * The choice is made first on the event loop, using only information in memory, and again in the query pool, where
- * archived rows can be counted. A scan that seemed short on the loop stops with KL_E_COSTLY after KL__LOOP_SCAN_ROWS
- * rows, or with KL_E_ARCHIVED when it needs a file. It has sent nothing at that point, and restarts in the pool.
+ * archived rows can be counted. A scan that seemed short on the loop stops with KL_E_NEEDS_POOL after
+ * KL__LOOP_SCAN_ROWS rows, or with KL_E_ARCHIVED when it needs a file. It has sent nothing at that point, and restarts
+ * in the pool.
  *
  * Plans with steps have a cost budget instead. On the loop it equals the cost of such a scan, and in the pool it is
  * DuckDB's estimated cost. A wrong estimate therefore costs at most twice as much as the better choice
@@ -67,15 +68,16 @@ static uint64_t count_rows(struct kl__run *r, struct kl_table *t, const struct k
     struct kl_key from, to;
     uint64_t n = 0;
     kl_key_pk(&from, scope, t->id, KL_SLICE_NONE);
-    struct kl_iter *it = kl_iter_new(
-        store, &(struct kl_iter_options){.cf = KL_CF_PK, .prefix = kl_key_view(&from), .max_deleted = KL__DELETED_MAX});
+    struct kl_iter *it = kl_iter_new(store,
+        &(struct kl_iter_options){
+            .cf = KL_CF_PK, .prefix = kl_key_view(&from), .max_deleted = kl__limits(KL_THREAD_LOOP)->max_deleted});
     for (kl_iter_seek_first(it); n < COUNTED_ROWS && kl_iter_valid(it); kl_iter_next(it)) {
         n++;
     }
     bool is_all = n < COUNTED_ROWS && kl_iter_status(it, NULL) == KL_OK;
     kl_iter_free(it);
     to = from;
-    if (is_all || r->on_loop || !kl_key_next_prefix(&to)) {
+    if (is_all || kl__run_thread(r) == KL_THREAD_LOOP || !kl_key_next_prefix(&to)) {
         return is_all ? n : UNCOUNTED_ROWS;
     }
     uint64_t bytes = kl_kv_range_bytes(store, KL_CF_PK, kl_key_view(&from), kl_key_view(&to));
@@ -106,8 +108,8 @@ static uint64_t estimate_rows(struct kl__run *r, struct kl_table *t) {
     if (cached > 0) {
         return cached;
     }
-    bool has_archived_count =
-        !r->on_loop && kl__may_have_segments(r->engine, t->id) && kl__archived_rows(&at, &archived, &ignored) == KL_OK;
+    bool has_archived_count = kl__run_thread(r) != KL_THREAD_LOOP && kl__may_have_segments(r->engine, t->id) &&
+                              kl__archived_rows(&at, &archived, &ignored) == KL_OK;
     return has_archived_count && archived >= COUNTED_ROWS ? archived : count_rows(r, t, &at.scope);
 }
 
@@ -135,7 +137,7 @@ static uint64_t estimate_passes(const struct kl_plan *p) {
 }
 
 uint64_t kl__native_budget(struct kl__run *r, struct kl__table_sizes *known, const struct kl_plan *p) {
-    if (r->on_loop) {
+    if (kl__run_thread(r) == KL_THREAD_LOOP) {
         return LOOP_BUDGET;
     }
     if (p->duck == NULL) {
@@ -168,14 +170,10 @@ static bool may_group_many(struct kl__run *r, const struct kl_plan *p) {
            !is_native_distinct_faster(p->select) && estimate_rows(r, p->table) >= GROUPED_ROWS;
 }
 
-static bool may_use_duckdb(const struct kl__run *r) {
-    return !r->on_loop && (r->writer == NULL || kl__writer_may_wait(r->writer));
-}
-
 /* For a cached table with a filter, the native executor tries first: it filters faster, and the number of matching rows
  * is known only after running the filter. */
 uint64_t kl__groups_budget(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev) {
-    if (p->table == NULL || p->duck == NULL || !may_use_duckdb(r)) {
+    if (p->table == NULL || p->duck == NULL || !kl__run_may_wait(r)) {
         return UINT64_MAX;
     }
     if (p->select->stages == NULL) {
@@ -276,11 +274,11 @@ static bool should_read_files(struct kl__run *r, const struct kl_plan *p, struct
 }
 
 bool kl__duckdb_filters_faster(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev) {
-    return p->duck != NULL && p->select->filter != NULL && may_use_duckdb(r) && should_read_files(r, p, ev);
+    return p->duck != NULL && p->select->filter != NULL && kl__run_may_wait(r) && should_read_files(r, p, ev);
 }
 
 bool kl__starts_in_duckdb(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev) {
-    if (p->duck == NULL || !may_use_duckdb(r)) {
+    if (p->duck == NULL || !kl__run_may_wait(r)) {
         return false;
     }
     /* DuckDB needs much more memory for a large sort than a sort in a file does. */

@@ -238,7 +238,11 @@ static enum kl_rc bind_again(struct kl__copy *c) {
         return kl_fail(r->err, KL_E_CONFLICT, "the schema of the table keeps changing; try again");
     }
     r->binding = (struct kl_sql_budget){.cpu_ns = KL_SQL_LOOP_ONLY_NS};
-    KL_TRY(kl__run_bind(r, s, r->engine_loop->cache));
+    enum kl_rc rc = kl__run_bind(r, s, r->engine_loop->cache);
+    if (rc == KL_E_NEEDS_POOL) { /* another catalog change is in progress */
+        return kl_fail(r->err, KL_E_CONFLICT, "the schema of the table keeps changing; try again");
+    }
+    KL_TRY(rc);
     return kl__copy_columns_same(&c->parser.columns, s->bound.plan)
                ? KL_OK
                : kl_fail(r->err, KL_E_EXEC, "the columns of the table changed during COPY");

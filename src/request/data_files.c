@@ -302,7 +302,7 @@ enum kl_rc kl__data_files_describe(struct kl_file_describer *d, const struct kl_
     const struct kl__file_describer *own = KL_CONTAINER_OF(d, struct kl__file_describer, base);
     struct kl_plan_file call = *file;
     if (kl_pool_thread_state() == NULL) {
-        return KL_E_COSTLY;
+        return KL_E_NEEDS_POOL;
     }
     if (file->path_value > 0) {
         const struct kl_val *v =

@@ -65,7 +65,7 @@ static enum kl_rc bind_command(struct kl__run *r, struct kl_plan_cache *cache, s
         }
         rc = bind_steps(r, cache);
     }
-    if (rc == KL_E_COSTLY || rc == KL_E_TIMEOUT || rc == KL_E_CANCELLED) {
+    if (kl__needs_pool(rc) || rc == KL_E_TIMEOUT || rc == KL_E_CANCELLED) {
         return rc;
     }
     if (rc == KL_E_INVALID_SQL && (r->request->describe->n_params == 0 || r->err->is_syntax)) {

@@ -80,7 +80,8 @@ static enum kl_rc count_policies(
     }
     slots[t->n_cols] = KL_COL_SEQ;
     slots[t->n_cols + 1] = KL_COL_DELETED;
-    const struct kl_scan scan = {.table = t,
+    const struct kl_scan scan = {.thread = KL_THREAD_BACKGROUND,
+        .table = t,
         .user = r->ctx.session->user,
         .until = &r->ctx.until,
         .slots = slots,
@@ -114,7 +115,7 @@ static enum kl_rc put_policies(struct kl__run *r, const struct kl_bound *b, cons
     kl__worker_begin(w, r->ctx.charge);
     kl__eval_init(r, b, &w->scratch, &ev);
     kl_policy_state_init(&policy_state, r->engine, p, &ev);
-    policy_state.base_scan.until = &r->ctx.until;
+    policy_state.base_scan = (struct kl_scan){.thread = KL_THREAD_BACKGROUND, .until = &r->ctx.until};
     enum kl_rc rc = count_policies(r, &c, &ev, err);
     kl_policy_state_deinit(&policy_state);
     kl__worker_end(w);
@@ -220,8 +221,8 @@ enum kl_rc kl__explain_analyze(struct kl__run *r, const struct kl_bound *b, stru
         return kl_fail(err, KL_E_UNSUPPORTED,
             "EXPLAIN (POLICIES) cannot run inside a transaction, because it counts committed rows");
     }
-    if (r->on_loop || (r->writer != NULL && !kl__writer_may_wait(r->writer))) {
-        return KL_E_COSTLY; /* counting the archived files has no budget */
+    if (!kl__run_may_wait(r)) {
+        return KL_E_NEEDS_POOL; /* counting the archived files has no budget */
     }
 
     int64_t start = kl_clock_mono_ns();

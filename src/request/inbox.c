@@ -18,7 +18,7 @@ enum kl_rc kl__inbox_add_op(struct kl__writer *w, struct kl_topic_op op, struct 
         KL_TRY(kl_topic_check(w->engine->topics, &op, err));
     }
     if (w->kind != KL__PRIVATE) {
-        return KL_E_COSTLY;
+        return KL_E_NEEDS_POOL;
     }
     if (op.kind == KL_TOPIC_PUBLISH) {
         return kl__topic_add(w, &op, err);

@@ -11,7 +11,7 @@
 #include "topic_log/topic_log.h"
 #include "txn/topic_ops.h"
 
-/* Queues a transaction's ACK or PUBLISH. Returns KL_E_COSTLY on a writer thread, because it needs a workspace. */
+/* Queues a transaction's ACK or PUBLISH. Returns KL_E_NEEDS_POOL on a writer thread, because it needs a workspace. */
 enum kl_rc kl__inbox_add_op(struct kl__writer *w, struct kl_topic_op op, struct kl_err *err);
 /* Returns true if the transaction has an ACK that its commit cannot include. Accepts NULL. */
 bool kl__inbox_is_used(struct kl__workspace *ws);

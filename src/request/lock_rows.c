@@ -132,8 +132,12 @@ enum kl_rc kl__txn_lock_row(struct kl_row_locker *locker, const struct kl_row_lo
     const struct kl__run *r = x->run;
     struct locking l = {
         x, clause, ev, kl_table_scope(clause->table, r->ctx.session->user, r->engine->user_shards), false};
-    const struct kl__partition at = {
-        .engine = r->engine, .table = clause->table, .scope = l.scope, .snap = r->snap, .until = &r->ctx.until};
+    const struct kl__partition at = {.engine = r->engine,
+        .thread = kl__run_thread(r),
+        .table = clause->table,
+        .scope = l.scope,
+        .snap = r->snap,
+        .until = &r->ctx.until};
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);
     KL_TRY(check_privilege(r->ctx.session, clause, err));
     KL_TRY(kl__footprint_add_write(x->run, clause->table, err));

@@ -29,7 +29,7 @@ static enum kl_rc lock_everywhere(struct kl__run *r, const struct kl_table *t, s
         return kl__lock_acquire(r->ctx.locker, lock);
     }
     if (!kl_pool_may_wait()) {
-        return KL_E_COSTLY;
+        return KL_E_NEEDS_POOL;
     }
 
     struct kl__group_lock remote = {.table = t->id,
@@ -205,7 +205,7 @@ enum kl_rc kl__lock_tables(struct kl__run *r, const struct kl__stmt *s, struct k
     }
     if (r->open != NULL && kl__locks_are_unsettled(r->ctx.locker)) {
         if (kl_loop_is_current(r->engine_loop->loop)) {
-            return KL_E_COSTLY;
+            return KL_E_NEEDS_POOL;
         }
         kl__await_unlocked_batches(r->engine, r->ctx.locker);
     }

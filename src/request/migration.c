@@ -68,7 +68,7 @@ const struct kl__task_kind kl__other_users_task = {
 static enum kl_rc check_other_users(
     const struct check *c, struct kl_table *t, const struct kl__table_use *use, const char *ddl) {
     if (c->run->open != NULL && kl_loop_is_current(c->run->engine_loop->loop)) {
-        return KL_E_COSTLY;
+        return KL_E_NEEDS_POOL;
     }
     KL_TRY(kl__check_no_lost_rows(c->run->engine, t, c->err));
     if (use->user[0] == '\0') {

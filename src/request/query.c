@@ -47,6 +47,7 @@ enum kl_rc kl_engine_query(struct kl_engine *e, const struct kl_query_run *q, st
     struct kl_exec x = {.session = *q->session, .sink = q->sink};
     struct kl__run r = {.request = &x,
         .engine = e,
+        .thread = KL_THREAD_BACKGROUND,
         .err = err,
         .turns_us = q->turns_us,
         .reads = q->reads,

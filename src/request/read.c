@@ -57,8 +57,7 @@ static void set_scan_snapshot(const struct kl__run *r, const struct kl_table *t,
     } else {
         scan->snap = kl_table_is_stored(t) && scan->batch == NULL ? r->snap : NULL;
     }
-    scan->nonblocking = r->on_loop;
-    scan->limit_reads = r->on_loop;
+    scan->thread = kl__run_thread(r);
 }
 
 /* Sets up the evaluation of the plan's policy filters, and makes their subqueries available in ev. Called after the
@@ -84,6 +83,7 @@ static void end_policies(struct kl__run *r) {
 /* Opens a source for the caller's rows of one table. The caller has already set the plan's policy filter in `scan`. */
 static enum kl_rc open_rows(struct kl__run *r, struct kl_table *t, const struct kl_access_path *path,
     struct kl_scan *scan, struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
+    scan->thread = kl__run_thread(r);
     if (t->id >= KL_FILE_TABLE_BASE) {
         return kl__data_files_scan(r, t, scan, ret, err);
     }
@@ -91,9 +91,8 @@ static enum kl_rc open_rows(struct kl__run *r, struct kl_table *t, const struct 
         *ret = kl__rows_source(r->stmts[t->id - KL_ROWS_TABLE_BASE].rows, scan->slots, scan->n_slots);
         return KL_OK;
     }
-    if (t->type == KL_TABLE_SYSTEM && kl__system_is_gathered(r->engine, t) &&
-        (r->on_loop || (r->writer != NULL && !kl__writer_may_wait(r->writer)))) {
-        return KL_E_COSTLY;
+    if (t->type == KL_TABLE_SYSTEM && kl__system_is_gathered(r->engine, t) && !kl__run_may_wait(r)) {
+        return KL_E_NEEDS_POOL;
     }
     if (kl_table_is_pg_relation(t)) {
         return kl__pg_catalog_scan(r->pg_catalog, t, scan->slots, scan->n_slots, ret, err);
@@ -116,7 +115,7 @@ static enum kl_rc open_rows(struct kl__run *r, struct kl_table *t, const struct 
     KL_ASSERT(r->policy_state == NULL || ev->subqueries == &r->policy_state->subqueries);
     if (t->per_user != NULL) {
         const struct kl__stmt *s = &r->stmts[r->current];
-        KL_ASSERT(s->all_users && !r->on_loop);
+        KL_ASSERT(s->all_users && kl__run_thread(r) != KL_THREAD_LOOP);
         const struct kl__users_reader reader = {s->session.user, s->session.role, s->acts_for, r->writer};
         scan->snap = r->view != NULL ? r->view->snap : r->snap;
         *ret = kl__scan_users(r->engine, scan, &reader, path, ev);
@@ -187,16 +186,16 @@ static void end_view(struct kl__run *r) {
 
 /* Returns KL_E_STALE_PLAN if a table was altered before the snapshot, because the plan may be unable to read its rows.
  * It must be called after the snapshot is taken, because the catalog changes before the rows do. Transactions have
- * already checked all their plans. On the event loop, returns KL_E_COSTLY instead of waiting for a catalog change in
- * progress. */
+ * already checked all their plans. On the event loop, returns KL_E_NEEDS_POOL instead of waiting for a catalog change
+ * in progress. */
 static enum kl_rc check_plan(struct kl__run *r, const struct kl_plan *p) {
     if (r->writer != NULL || r->snap != NULL) {
         return KL_OK;
     }
-    if (r->on_loop && p->catalog_version != kl_catalog_version(r->engine->options.catalog)) {
+    if (kl__run_thread(r) == KL_THREAD_LOOP && p->catalog_version != kl_catalog_version(r->engine->options.catalog)) {
         struct kl_cat *cat = kl_catalog_try_acquire(r->engine->options.catalog);
         if (cat == NULL) {
-            return KL_E_COSTLY;
+            return KL_E_NEEDS_POOL;
         }
         kl_cat_release(cat);
     }
@@ -258,8 +257,9 @@ static enum kl_rc run_select(
         return plan_rc;
     }
     struct kl_select_limits limits = {
-        .until = {.cancelled = r->ctx.until.cancelled, .deadline_ns = r->on_loop ? 0 : r->ctx.until.deadline_ns},
-        .max_scan_rows = r->on_loop ? KL__LOOP_SCAN_ROWS : 0,
+        .until = {.cancelled = r->ctx.until.cancelled,
+            .deadline_ns = kl__run_thread(r) == KL_THREAD_LOOP ? 0 : r->ctx.until.deadline_ns},
+        .max_scan_rows = kl__run_thread(r) == KL_THREAD_LOOP ? KL__LOOP_SCAN_ROWS : 0,
         .top_n_range = &first,
     };
     struct kl_sink *sink = kl__limit_rows(r, to, p->select->limit != NULL, &limited);
@@ -333,7 +333,7 @@ enum kl_rc kl__read_on_loop(struct kl__run *r, const struct kl_bound *b, struct 
     const struct kl_plan *p = b->plan;
     struct kl__read_view view;
     kl__migration_note_query(r, p);
-    r->on_loop = true;
+    r->thread = KL_THREAD_LOOP;
     r->rows = r->engine_loop->rows;
     bool stored = p->table != NULL && kl_table_is_stored(p->table);
     if (p->n_steps > 0 || (stored && (p->access.pk == NULL || p->n_subqueries > 0))) {
@@ -344,7 +344,7 @@ enum kl_rc kl__read_on_loop(struct kl__run *r, const struct kl_bound *b, struct 
     end_view(r);
     kl_arena_reset(&r->engine_loop->scratch);
     r->rows = NULL;
-    r->on_loop = false;
+    r->thread = KL_THREAD_BACKGROUND;
     return rc;
 }
 
@@ -376,7 +376,7 @@ enum kl_rc kl__write_with_subqueries(struct kl__dml *d, enum kl_rc (*write)(stru
     struct kl__run *r = KL_CONTAINER_OF(d->cmd->ctx, struct kl__run, ctx);
     const struct kl_plan *p = d->cmd->bound->plan;
     if (!kl__writer_may_wait(d->writer)) {
-        return KL_E_COSTLY;
+        return KL_E_NEEDS_POOL;
     }
     KL_ASSERT(r->writer->reads_before || p->n_steps == 0);
     KL_ASSERT(r->policy_state == NULL && r->pg_catalog == NULL); /* the source query has ended */
@@ -419,6 +419,7 @@ static struct kl__partition scan_partition(void *ctx, const struct kl_plan_scan 
     struct kl_eval ev;
     kl__eval_init(r, d->bound, d->arena, &ev);
     return (struct kl__partition){.engine = r->engine,
+        .thread = kl__run_thread(r),
         .table = s->table,
         .scope = kl_table_scope(s->table, r->ctx.session->user, r->engine->user_shards),
         .snap = r->view != NULL ? r->view->snap : r->snap,
@@ -670,17 +671,17 @@ static enum kl_rc read_select(
 
 enum kl_rc kl__read(
     struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl__worker *w, struct kl_err *err) {
-    KL_ASSERT(!r->on_loop && b->plan->kind == KL_PLAN_SELECT);
+    KL_ASSERT(r->thread == KL_THREAD_BACKGROUND && b->plan->kind == KL_PLAN_SELECT);
     KL_TRY(kl_deadline_check(&r->ctx.until, err)); /* the statement may have timed out in the pool's queue */
     kl__migration_note_query(r, b->plan);
-    if (r->writer != NULL && r->writer->is_on_loop) {
-        return kl__runs_on_loop(r, b) ? kl__read_on_loop(r, b, to, err) : KL_E_COSTLY;
+    if (kl__run_thread(r) == KL_THREAD_LOOP) {
+        return kl__runs_on_loop(r, b) ? kl__read_on_loop(r, b, to, err) : KL_E_NEEDS_POOL;
     }
     bool is_past = b->as_of_us != 0;
     if (is_past && r->writer != NULL && r->writer->kind == KL__ON_WRITER) {
         /* AS OF needs a snapshot, so the transaction must be rerun with optimistic execution instead of on the writer
          * thread. */
-        return KL_E_COSTLY;
+        return KL_E_NEEDS_POOL;
     }
     r->as_of = is_past ? kl__as_of_new(r->engine, b->as_of_us) : NULL;
     kl__worker_begin(w, r->ctx.charge);

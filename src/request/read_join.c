@@ -55,7 +55,8 @@ struct row_buffer {
     struct kl_sink *to;
     struct kl_budget *budget;
     struct kl_steps *steps; /* the CPU budget for encoding the rows */
-    bool on_loop, is_flushed;
+    enum kl_thread_kind thread;
+    bool is_flushed;
     const struct kl_sink_col *cols;
     size_t n_cols;
     struct kl_materialized rows;
@@ -86,13 +87,13 @@ static enum kl_rc buffer_begin(struct kl_sink *s, const struct kl_sink_col *cols
  * sending instead, because it evidently finds rows about as fast as they can be sent. */
 static enum kl_rc buffer_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
     struct row_buffer *h = KL_CONTAINER_OF(s, struct row_buffer, sink);
-    if (!h->is_flushed && h->rows.arena.used < (h->on_loop ? KL__LOOP_BYTES_MAX : BUFFER_BYTES) &&
+    if (!h->is_flushed && h->rows.arena.used < (h->thread == KL_THREAD_LOOP ? KL__LOOP_BYTES_MAX : BUFFER_BYTES) &&
         kl_materialized_add(&h->rows, vals, h->n_cols, 0)) {
         return KL_OK;
     }
     if (!h->is_flushed) {
-        if (h->on_loop) {
-            return KL_E_COSTLY;
+        if (h->thread == KL_THREAD_LOOP) {
+            return KL_E_NEEDS_POOL;
         }
         KL_TRY(flush_rows(h, err));
     }
@@ -114,9 +115,10 @@ static enum kl_rc run_buffered(struct kl__run *r, const struct kl_select *order,
         .to = to,
         .budget = ev->budget,
         .steps = ev->steps,
-        .on_loop = r->on_loop};
+        .thread = kl__run_thread(r)};
     struct kl_select_limits limits = {
-        .until = {.cancelled = r->ctx.until.cancelled, .deadline_ns = r->on_loop ? 0 : r->ctx.until.deadline_ns}};
+        .until = {.cancelled = r->ctx.until.cancelled,
+            .deadline_ns = kl__run_thread(r) == KL_THREAD_LOOP ? 0 : r->ctx.until.deadline_ns}};
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);
     kl_materialized_init(&h.rows, r->ctx.charge);
     enum kl_rc rc = rows != NULL ? kl_select_run(order, ev, rows, &h.sink, &limits, err)
@@ -153,7 +155,7 @@ static enum kl_rc run_orders(struct tables *t, struct kl_eval *ev, struct kl_err
     struct kl_query_cost best = {.select = sel}, safe = best;
     uint64_t most = in->must_finish ? UINT64_MAX : randomize_budget(ev, kl__native_budget(r, &t->sizes, in->plan));
     budget->limit = most;
-    if (sel->alternative != NULL || (!r->on_loop && most != UINT64_MAX)) {
+    if (sel->alternative != NULL || (kl__run_thread(r) != KL_THREAD_LOOP && most != UINT64_MAX)) {
         kl_joins_estimate_cost(sel, ev, &best, &safe);
     }
     if (r->analysis != NULL) {
@@ -167,11 +169,11 @@ static enum kl_rc run_orders(struct tables *t, struct kl_eval *ev, struct kl_err
         uint64_t trial = budget->spent + randomize_budget(ev, (uint64_t)safe.worst_case + KL_COST_STORED_LOOKUP);
         budget->limit = KL_MIN(most, trial);
         enum kl_rc rc = run_buffered(r, best.select, NULL, in->sink, ev, err);
-        if (rc != KL_E_COSTLY || budget->limit == UINT64_MAX) {
+        if ((rc != KL_E_COSTLY && rc != KL_E_NEEDS_POOL) || budget->limit == UINT64_MAX) {
             return rc;
         }
         kl_err_clear(err);
-        budget->limit = most == UINT64_MAX || r->on_loop ? most : most + budget->spent;
+        budget->limit = most == UINT64_MAX || kl__run_thread(r) == KL_THREAD_LOOP ? most : most + budget->spent;
         best = safe;
     }
     return run_buffered(r, best.select, NULL, in->sink, ev, err);
@@ -188,7 +190,7 @@ enum kl_rc kl__read_steps(struct kl__run *r, const struct kl__steps_read *in, st
     if (rc == KL_OK) {
         rc = run_orders(&tables, ev, err);
     }
-    if (rc == KL_E_COSTLY && !r->on_loop && budget.limit != UINT64_MAX) {
+    if (rc == KL_E_COSTLY && kl__run_thread(r) != KL_THREAD_LOOP && budget.limit != UINT64_MAX) {
         r->fallback_cost = budget.spent > budget.limit ? budget.spent : KL__IMMEDIATE_FALLBACK;
     }
     for (size_t i = 0; r->analysis != NULL && joins.steps != NULL && i < in->plan->n_steps; i++) {

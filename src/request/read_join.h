@@ -18,8 +18,8 @@ struct kl__table_sizes {
     } of[16];
     size_t n;
 };
-/* Returns the estimated number of rows in the caller's partition of a table. May wait for disk I/O unless r->on_loop is
- * set. */
+/* Returns the estimated number of rows in the caller's partition of a table. May wait for disk I/O except on an
+ * event loop. */
 uint64_t kl__table_rows(struct kl__run *r, struct kl__table_sizes *known, struct kl_table *t);
 /* Returns the cost that the native executor may spend on a plan before the query restarts: in the query pool if it was
  * on the event loop, or in DuckDB if it was in the pool. Returns UINT64_MAX if the query cannot restart. */

@@ -9,7 +9,7 @@
  * (kl__txn_isolate_reads), and the nested statement puts aside all state that the two would share (struct suspended).
  *
  * A writer thread has no workspace. It runs AFTER triggers directly over its pending batch, so that they cannot
- * conflict. A routine that needs more than that returns KL_E_COSTLY. */
+ * conflict. A routine that needs more than that returns KL_E_NEEDS_POOL. */
 #include "sql/plan/implied.h"
 #include "request/routine_host.h"
 #include "request/attempt.h"
@@ -213,7 +213,7 @@ static enum kl_rc open_tables(struct nested *n, const struct kl_plan *p, struct 
     struct kl__run *r = n->txn->run;
     KL_TRY(check_tables(n, p, err));
     if (n->txn->ws == NULL) {
-        return fits_writer(r, p) ? KL_OK : KL_E_COSTLY;
+        return fits_writer(r, p) ? KL_OK : KL_E_NEEDS_POOL;
     }
     KL_TRY(kl__footprint_add_plan(r, p, err));
     KL_TRY(kl__run_check_routine_plan(r, p, err));
@@ -386,7 +386,7 @@ static enum kl_rc run_statement(struct kl_routine_host *base, struct kl_frame *f
     struct kl__routine_host *host = KL_CONTAINER_OF(base, struct kl__routine_host, base);
     struct kl__run *r = host->txn->run;
     if (!host->is_between_statements && !kl__writer_may_wait(r->writer)) {
-        return KL_E_COSTLY;
+        return KL_E_NEEDS_POOL;
     }
     if (r->writer->cat_is_ahead) {
         return KL_E_STALE_PLAN; /* a new plan could use an index whose entries the snapshot lacks */
@@ -425,7 +425,7 @@ static enum kl_rc begin_block(struct kl_routine_host *base, struct kl_err *err) 
     struct kl__routine_host *host = KL_CONTAINER_OF(base, struct kl__routine_host, base);
     struct kl__workspace *ws = host->txn->ws;
     if (ws == NULL) {
-        return KL_E_COSTLY;
+        return KL_E_NEEDS_POOL;
     }
     struct kl__block_savepoint *savepoint = kl_xmalloc(sizeof(*savepoint));
     kl__workspace_leave(ws);

@@ -45,6 +45,7 @@ struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*
     r->engine_loop = l;
     r->engine = l->engine;
     r->resume = resume;
+    r->thread = KL_THREAD_BACKGROUND;
 
     r->query.session = &x->session;
     r->query.sql = x->parts[0].sql;
@@ -279,8 +280,7 @@ void kl__run_report_namespace(struct kl__run *r, struct kl_slice name) {
 }
 
 void kl__eval_init(struct kl__run *r, const struct kl_bound *b, struct kl_arena *arena, struct kl_eval *ret) {
-    bool others_wait = r->on_loop || (r->writer != NULL && !kl__writer_may_wait(r->writer));
-    r->ctx.steps = others_wait ? kl_steps_brief() : kl_steps_with_deadline(r->ctx.until);
+    r->ctx.steps = kl__run_may_wait(r) ? kl_steps_with_deadline(r->ctx.until) : kl_steps_brief();
     *ret = (struct kl_eval){
         .params = b->vals,
         .n_params = b->n_vals,

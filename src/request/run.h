@@ -118,7 +118,7 @@ struct kl__run {
     int missing_group;     /* the group that did not respond during the last such wait, or -1 */
     struct kl__remote_rows *remote_rows; /* system table rows fetched from other cluster nodes; see remote_rows.h */
     void (*after_remote_rows)(struct kl__run *r);
-    bool on_loop;                /* true while reading on the event loop, where nothing may block */
+    enum kl_thread_kind thread;  /* where a query runs if `writer` is NULL; see kl__run_thread */
     struct kl__row_cache *rows;  /* the event loop's row cache while reading on the loop; otherwise NULL */
     struct kl__scanned *scanned; /* scan statistics for EXPLAIN ANALYZE; otherwise NULL */
     /* the writer state (of a writer thread or an optimistic transaction) through which a transaction is currently
@@ -241,6 +241,12 @@ enum kl_rc kl__run_bind_if_stale(struct kl__run *r, struct kl__stmt *s, struct k
 enum kl_rc kl__run_bind_ahead(struct kl__run *r, struct kl_plan_cache *cache);
 /* Releases the plans and rows of all statements. */
 void kl__run_release_statements(struct kl__run *r);
+/* Returns the kind of thread on which the current statement reads its rows. */
+static inline enum kl_thread_kind kl__run_thread(const struct kl__run *r) {
+    return r->writer != NULL ? r->writer->thread : r->thread;
+}
+/* Returns true if the current statement may block or run for a long time. */
+static inline bool kl__run_may_wait(const struct kl__run *r) { return kl__limits(kl__run_thread(r))->may_wait; }
 /* Returns a budget for binding in the query pool, which ends with the statement's deadline. */
 static inline struct kl_sql_budget kl__run_pool_budget(const struct kl__run *r) {
     return (struct kl_sql_budget){.until = r->ctx.until, .charge = r->request->charge};
@@ -274,7 +280,7 @@ static inline bool kl__is_kill_on_any_node(enum kl_plan_kind k) {
 /* ---- reading (choose_executor.c, read.c) ---- */
 /* Returns true if a query is expected to be short enough to run on the event loop. */
 bool kl__runs_on_loop(const struct kl__run *r, const struct kl_bound *b);
-/* Runs a short query on the event loop. Returns KL_E_COSTLY or KL_E_ARCHIVED, without having sent anything, if the
+/* Runs a short query on the event loop. Returns a code of kl__needs_pool, without having sent anything, if the
  * query must move to the query pool after all. */
 enum kl_rc kl__read_on_loop(struct kl__run *r, const struct kl_bound *b, struct kl_sink *to, struct kl_err *err);
 /* Runs a query and sends its rows to `to`. b is the current statement or the query inside it. Called in the query pool,
@@ -361,7 +367,7 @@ void kl__topic_start(struct kl__run *r);
 enum kl_rc kl__topic_in_transaction(
     struct kl__run *r, const struct kl_plan *plan, struct kl__writer *w, struct kl_err *err);
 /* Implements pg_notify(): adds a topic message or a notification to the transaction in which the expression is
- * evaluated. Returns KL_E_COSTLY on a writer thread, so that the statement runs again in a workspace. */
+ * evaluated. Returns KL_E_NEEDS_POOL on a writer thread, so that the statement runs again in a workspace. */
 enum kl_rc kl__notify(struct kl_sequence_calls *calls, const struct kl_session *s, struct kl_slice channel,
     struct kl_slice payload, struct kl_err *err);
 /* Returns true if a query, or the query inside a write, calls pg_notify(), which requires a transaction. */

@@ -196,7 +196,7 @@ static enum kl_rc change_counter(struct kl__run *r, const struct kl_cat *cat, st
     } else if (target != NULL) {
         if (r->stmts[r->current].bound.plan->write->query != NULL ||
             kl_table_scope(target, c->session->user, r->engine->user_shards).shard != ref->scope.shard) {
-            return KL_E_COSTLY; /* optimistic execution commits the counter before the rows */
+            return KL_E_NEEDS_POOL; /* optimistic execution commits the counter before the rows */
         }
         held = &kl__writer_current()->counters; /* commit the position together with the rows that contain its values */
     }

@@ -238,7 +238,7 @@ bool kl_durable_row_existed_at(
         .slots = slots,
         .n_slots = KL_LEN(slots),
         .arena = arena,
-        .nonblocking = true,
+        .thread = KL_THREAD_PINNED,
         .bypass_policies = true};
     struct kl_source *source;
     struct kl_err ignored = {0};

@@ -422,7 +422,7 @@ enum kl_rc kl__notify(struct kl_sequence_calls *calls, const struct kl_session *
         return kl_fail(err, KL_E_UNSUPPORTED, "pg_notify() cannot be called in this statement");
     }
     if (w->kind != KL__PRIVATE) {
-        return KL_E_COSTLY;
+        return KL_E_NEEDS_POOL;
     }
 
     struct kl_topic *topic = topic_of_channel(w->cat, s, channel);

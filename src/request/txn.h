@@ -72,7 +72,7 @@ void kl__txn_add_shard(struct kl__txn *x, struct kl__shard *shard);
 /* Adds the shards that idempotency records, inbox records and the commit hook need, once the footprint is complete. */
 void kl__txn_add_record_shards(struct kl__txn *x);
 /* Runs all statements of the transaction. w is a writer thread's writer, the workspace's private writer, or NULL for a
- * read-only transaction. Returns KL_E_END for ROLLBACK, and KL_E_COSTLY or KL_E_ARCHIVED if the work would block the
+ * read-only transaction. Returns KL_E_END for ROLLBACK, and a code of kl__needs_pool if the work would block the
  * writer thread for too long. */
 enum kl_rc kl__txn_run(struct kl__txn *x, struct kl__writer *w, struct kl__worker *q, struct kl_err *err);
 /* Implements kl_row_locker.lock for the `row_locker` member of a transaction that has a workspace. Returns KL_E_LOCKED

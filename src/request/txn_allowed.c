@@ -237,7 +237,8 @@ enum kl_rc kl__txn_check(struct kl__txn *x) {
         r->current++;
     }
     r->request->session.ns = ns;
-    if (rc == KL_E_COSTLY) { /* engine/exec.c restarts the transaction after the query pool has bound its statements. */
+    if (kl__needs_pool(rc)) {
+        /* engine/exec.c restarts the transaction after the query pool has bound its statements. */
         r->current = first;
         r->bind_until = x->to;
         return rc;

@@ -216,9 +216,9 @@ enum kl_rc kl__open_step(struct kl__run *r, kl__step_in_open *step, struct kl_er
 static bool may_send_directly(const struct kl__run *r) {
     const struct kl__stmt *s = &r->stmts[r->current];
     const struct kl_plan *p = s->bound.plan;
-    return r->request->temp_space != NULL && r->n_stmts == 1 && r->do_block == NULL && !r->writer->is_on_loop &&
-           p->kind == KL_PLAN_SELECT && s->bound.explain == KL_EXPLAIN_NONE && !(p->uses & KL_USES_STATEMENTS) &&
-           s->step == NULL && s->n_pieces == 0;
+    return r->request->temp_space != NULL && r->n_stmts == 1 && r->do_block == NULL &&
+           r->writer->thread != KL_THREAD_LOOP && p->kind == KL_PLAN_SELECT && s->bound.explain == KL_EXPLAIN_NONE &&
+           !(p->uses & KL_USES_STATEMENTS) && s->step == NULL && s->n_pieces == 0;
 }
 
 /* Runs the current statement in the workspace. Returns KL_E_STALE_PLAN if it must be bound again. */
@@ -356,7 +356,7 @@ static void start_statement(struct kl__run *r) {
     struct kl__txn *x = r->txn;
     int64_t begun_ns = kl_clock_mono_ns();
     r->current = x->from;
-    r->rc = may_run_on_loop(r) ? attempt_on_loop(r) : KL_E_COSTLY;
+    r->rc = may_run_on_loop(r) ? attempt_on_loop(r) : KL_E_NEEDS_POOL;
     if (r->rc == KL_E_LOCKED) {
         kl__run_wait_for_lock(r, run_after_wait);
         return;

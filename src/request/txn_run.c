@@ -32,7 +32,7 @@ static enum kl_rc send_write_result(
                         p->table->type == KL_TABLE_USER && s->session.role > KL_ROLE_USER;
     if (is_migration || kl__write_may_need_notice(write)) {
         if (!kl__writer_may_wait(x->run->writer)) {
-            return KL_E_COSTLY;
+            return KL_E_NEEDS_POOL;
         }
         kl__write_find_notice(x->run->engine, write);
     }
@@ -254,13 +254,13 @@ static enum kl_rc run_timed(
     return rc;
 }
 
-/* Runs a statement on a writer thread, where it blocks other writes, and returns KL_E_COSTLY if it reads rows for too
- * long. INSERT is limited by the bytes that the transaction has written and by the steps of its expressions, instead of
- * by time. */
+/* Runs a statement on a writer thread, where it blocks other writes, and returns KL_E_NEEDS_POOL if it reads rows for
+ * too long. INSERT is limited by the bytes that the transaction has written and by the steps of its expressions,
+ * instead of by time. */
 static enum kl_rc run_short(struct kl__txn *x, struct kl__stmt *s, struct kl__writer *w, struct kl_err *err) {
     if (s->bound.plan->kind == KL_PLAN_INSERT) {
         if (x->insert_steps + x->entry.bytes > SHORT_STEPS) {
-            return KL_E_COSTLY;
+            return KL_E_NEEDS_POOL;
         }
         KL_TRY(run_timed(x, s, w, w->worker, err));
         x->insert_steps += (uint64_t)(KL_BRIEF_STEPS - x->run->ctx.steps.left);

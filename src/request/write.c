@@ -265,7 +265,8 @@ static enum kl_rc send_matching_seqs(const struct kl_plan *p, struct kl_source *
 static enum kl_rc choose_stream_rows(struct kl__run *r, struct kl_policy_state *g, struct kl_eval *ev) {
     const struct kl_plan *p = r->write.bound->plan;
     struct kl_val *row = KL_ARENA_ARRAY(ev->arena, struct kl_val, p->dml->n_slots);
-    const struct kl_scan scan = {.table = p->table,
+    const struct kl_scan scan = {.thread = KL_THREAD_BACKGROUND,
+        .table = p->table,
         .user = kl_table_scope(p->table, r->ctx.session->user, r->engine->user_shards).user,
         .slots = p->dml->slots,
         .n_slots = p->dml->n_slots,
@@ -301,7 +302,8 @@ static void prepare_stream_write(struct kl__run *r) {
     ev.sets = &in_lists;
     kl_policy_state_init(&g, r->engine, r->write.bound->plan, &ev);
     kl__read_view_take(r->engine->options.store, &view);
-    g.base_scan = (struct kl_scan){.view = &view, .snap = view.snap, .until = &r->ctx.until};
+    g.base_scan =
+        (struct kl_scan){.thread = KL_THREAD_BACKGROUND, .view = &view, .snap = view.snap, .until = &r->ctx.until};
 
     /* The plan is checked after the snapshot is taken, so that no row in the snapshot has a newer schema. */
     enum kl_rc rc = kl__plan_is_valid_now(r->engine, r->write.bound->plan) ? KL_OK : KL_E_STALE_PLAN;
@@ -363,7 +365,7 @@ static void write_done(struct kl_task *t) {
     bool takes_long = kl__needs_pool(r->rc);
     if (takes_long && !in_stream) {
         /* The next writes to this table would probably be abandoned too, after delaying the writer. */
-        if (c->apply == apply_with_triggers && r->rc == KL_E_COSTLY) {
+        if (c->apply == apply_with_triggers && r->rc != KL_E_ARCHIVED) {
             *writes_to_bypass(r) = BYPASSED_WRITES;
         }
         start_optimistic(r);
@@ -383,7 +385,7 @@ static void write_done(struct kl_task *t) {
 
     *r->err = c->err;
     r->err->position = 0;
-    if (r->rc == KL_E_COSTLY) {
+    if (r->rc == KL_E_COSTLY || r->rc == KL_E_NEEDS_POOL) {
         r->rc = kl_fail(r->err, KL_E_EXEC,
             "an expression in a write to a STREAM table is too expensive to evaluate, because it would block other "
             "writes");

@@ -108,8 +108,12 @@ static enum kl_rc put_own_rows(struct kl__sys query, uint32_t relation, struct k
         slots[i] = (int16_t)i;
     }
     kl_arena_init(&arena, e->options.query_memory_bytes);
-    const struct kl_scan scan = {
-        .table = t, .until = query.until, .slots = slots, .n_slots = t->n_cols, .arena = &arena};
+    const struct kl_scan scan = {.thread = KL_THREAD_BACKGROUND,
+        .table = t,
+        .until = query.until,
+        .slots = slots,
+        .n_slots = t->n_cols,
+        .arena = &arena};
     const struct kl__system_reader reader = {.engine = e, .catalog = e->options.catalog, .session = query.session};
     struct kl__sys r = {.engine = e,
         .session = query.session,

@@ -132,9 +132,9 @@ bool kl__workspace_try_fast_prepare(struct kl__workspace *ws) {
     if (age_ms < 0 || age_ms > RECENT_MS) {
         struct kl_err ignored = {0};
         size_t n;
-        ws->writer.is_on_loop = true;
+        ws->writer.thread = KL_THREAD_LOOP;
         enum kl_rc rc = kl__txn_validate_latest(ws, &n, &ignored);
-        ws->writer.is_on_loop = false;
+        ws->writer.thread = KL_THREAD_BACKGROUND;
         if (rc != KL_OK) {
             return false;
         }
@@ -252,7 +252,7 @@ static enum kl_rc validate_on_writer(struct kl__workspace *ws, struct kl__writer
     /* Other writes must not wait for a slow validation, such as one that reads archived rows. The query pool has to
      * catch up instead. */
     enum kl_rc rc = kl__txn_validate(ws, NULL, &n, err);
-    if (rc == KL_E_COSTLY) {
+    if (kl__needs_pool(rc)) {
         kl_err_clear(err);
         ws->needs_prepare = true;
         return KL_E_CONFLICT;

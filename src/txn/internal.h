@@ -143,7 +143,7 @@ bool kl__txn_has_replaced(const struct kl__workspace *ws, int64_t seq);
 /* Validates the transaction against the commits visible in `snap`. On a writer thread, `snap` is NULL, and the store
  * and the pending batches are read instead. *ret_new receives the number of new rows from other transactions. Returns
  * KL_E_CONFLICT on a conflict, or KL_E_STALE_PLAN if a table has changed. Outside the query pool, returns
- * KL_E_COSTLY if it would take long. */
+ * KL_E_NEEDS_POOL if it would take long. */
 enum kl_rc kl__txn_validate(struct kl__workspace *ws, struct kl_snapshot *snap, size_t *ret_new, struct kl_err *err);
 /* Calls kl__txn_validate with a new snapshot. */
 enum kl_rc kl__txn_validate_latest(struct kl__workspace *ws, size_t *ret_new, struct kl_err *err);

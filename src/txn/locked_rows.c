@@ -63,8 +63,8 @@ bool kl__await_unlocked_batches(struct kl_engine *e, struct kl__locker *locker) 
 enum kl_rc kl__workspace_check_outdated(
     struct kl__workspace *ws, struct kl__locker *locker, bool has_new_locks, bool *ret) {
     *ret = false;
-    if (ws->writer.is_on_loop && kl__locks_are_unsettled(locker)) {
-        return KL_E_COSTLY;
+    if (ws->writer.thread == KL_THREAD_LOOP && kl__locks_are_unsettled(locker)) {
+        return KL_E_NEEDS_POOL;
     }
 
     /* A batch that took no locks may still change a locked row, and a snapshot shows that only after its commit. If
@@ -79,7 +79,7 @@ enum kl_rc kl__workspace_check_outdated(
     kl__txn_note_replaced(ws);
     enum kl_rc rc = kl__txn_validate_latest(ws, &n, &ignored);
     *ret = rc == KL_E_CONFLICT || rc == KL_E_STALE_PLAN;
-    return rc == KL_E_COSTLY ? rc : KL_OK;
+    return kl__needs_pool(rc) ? rc : KL_OK;
 }
 
 enum kl_rc kl__workspace_lock(

@@ -10,7 +10,7 @@
 struct kl__partition kl__txn_partition(
     const struct kl__workspace *ws, const struct kl__txn_partition *p, struct kl_snapshot *snap) {
     return (struct kl__partition){
-        .engine = ws->engine, .table = p->table, .scope = p->scope, .snap = snap, .nonblocking = ws->writer.is_on_loop};
+        .engine = ws->engine, .table = p->table, .scope = p->scope, .snap = snap, .thread = ws->writer.thread};
 }
 
 enum kl_rc kl__txn_sync_partition(

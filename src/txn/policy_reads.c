@@ -158,7 +158,7 @@ enum kl_rc kl__txn_record_policy_read(struct kl__writer *w, const struct kl_subq
     const struct kl_scan scan = {.table = q->table,
         .snap = ws->snap,
         .plan_checked = true,
-        .limit_reads = w->is_on_loop,
+        .thread = w->thread,
         .until = &ev->steps->until,
         .slots = read->slots,
         .n_slots = read->n_cols + read->n_identity,
@@ -172,7 +172,7 @@ enum kl_rc kl__txn_record_policy_read(struct kl__writer *w, const struct kl_subq
     }
 
     /* A statement that moves to the query pool records the read again. An earlier entry already has all its rows. */
-    if (w->is_on_loop && (rc == KL_E_COSTLY || rc == KL_E_ARCHIVED || rc == KL_E_TIMEOUT)) {
+    if (w->thread == KL_THREAD_LOOP && (kl__needs_pool(rc) || rc == KL_E_TIMEOUT)) {
         if (p->policy_reads != earlier) {
             kl_map_deinit(&read->rows);
             p->policy_reads = earlier;

@@ -18,6 +18,7 @@ struct kl__workspace *kl__workspace_new(struct kl_engine *e, struct kl_charge *c
     ws->begun_ns = kl_clock_mono_ns();
     ws->writer.engine = e;
     ws->writer.kind = KL__PRIVATE;
+    ws->writer.thread = KL_THREAD_BACKGROUND;
     ws->writer.record_policy_read = kl__txn_record_policy_read;
     ws->writer.record_foreign_key_read = kl__txn_relate;
     ws->writer.record_locked_row = kl__txn_record_locked_row;
@@ -180,7 +181,7 @@ bool kl__workspace_is_small(const struct kl__workspace *ws) {
 }
 
 void kl__workspace_set_loop(struct kl__workspace *ws, struct kl__worker *worker) {
-    ws->writer.is_on_loop = worker != NULL;
+    ws->writer.thread = worker != NULL ? KL_THREAD_LOOP : KL_THREAD_BACKGROUND;
     ws->writer.worker = worker;
 }
 

@@ -46,7 +46,7 @@ enum kl_rc kl__workspace_error(const struct kl__workspace *ws, enum kl_rc rc, st
 /* Returns true if the transaction has no DDL, and is small enough to be validated and rolled back on an event loop. */
 bool kl__workspace_is_small(const struct kl__workspace *ws);
 /* Declares that a small transaction is used on an event loop, whose queries run with `worker`, until the call with
- * NULL. Meanwhile, any function that would block or take long returns KL_E_COSTLY or KL_E_ARCHIVED instead. */
+ * NULL. Meanwhile, any function that would block or take long returns a code of kl__needs_pool instead. */
 void kl__workspace_set_loop(struct kl__workspace *ws, struct kl__worker *worker);
 /* Takes the newest snapshot, and then the newest catalog, so that no row in the snapshot is newer than the catalog. A
  * transaction that has already run statements is validated first. */
@@ -140,7 +140,7 @@ enum kl_rc kl__workspace_validate_policies(struct kl__workspace *ws, struct kl_e
 bool kl__await_unlocked_batches(struct kl_engine *e, struct kl__locker *locker);
 /* Sets *ret to true if a row that the latest statement locked had changed since the snapshot, so that the statement
  * must be rolled back and run again. Otherwise its rows can no longer change. Called after kl__workspace_leave. It may
- * wait for a writer thread's commit; on an event loop, it returns KL_E_COSTLY instead. */
+ * wait for a writer thread's commit; on an event loop, it returns KL_E_NEEDS_POOL instead. */
 enum kl_rc kl__workspace_check_outdated(
     struct kl__workspace *ws, struct kl__locker *locker, bool has_new_locks, bool *ret);
 /* Returns true if the transaction has locked rows without changing them. */

@@ -188,8 +188,8 @@ static enum kl_rc validate_row(void *ctx, struct kl_slice bytes, int64_t seq, st
     struct kl__txn_partition *p = l->partition;
     l->n++;
     l->bytes += bytes.len;
-    if (l->ws->writer.is_on_loop && (l->n > LOOP_ROWS || l->bytes > KL__LOOP_BYTES_MAX)) {
-        return KL_E_COSTLY;
+    if (l->ws->writer.thread == KL_THREAD_LOOP && (l->n > LOOP_ROWS || l->bytes > KL__LOOP_BYTES_MAX)) {
+        return KL_E_NEEDS_POOL;
     }
 
     /* The read set does not record which rows a scan wanted, so any row may have changed its result. */
@@ -242,8 +242,8 @@ static enum kl_rc validate_archived(
     if (watermark <= p->seen) {
         return KL_OK;
     }
-    if (now->snap == NULL || l->ws->writer.is_on_loop) {
-        return KL_E_COSTLY;
+    if (now->snap == NULL || l->ws->writer.thread == KL_THREAD_LOOP) {
+        return KL_E_NEEDS_POOL;
     }
     KL_TRY(kl__each_archived_change(now, p->seen, watermark, validate_row, l, err));
     p->seen = watermark;
@@ -263,7 +263,7 @@ static enum kl_rc validate_rows(
     const struct kl_iter_options o = {.cf = KL_CF_ROW,
         .prefix = kl_key_view(&prefix),
         .snap = now->snap,
-        .max_deleted = l->ws->writer.is_on_loop ? LOOP_ROWS : 0};
+        .max_deleted = l->ws->writer.thread == KL_THREAD_LOOP ? LOOP_ROWS : 0};
     struct kl_iter *it =
         now->batch != NULL ? kl_batch_iter(now->batch, &o) : kl_iter_new(now->engine->options.store, &o);
 
@@ -510,7 +510,7 @@ static enum kl_rc check_tables(struct kl__workspace *ws, const struct kl_cat *ca
 /* Returns the committed catalog. Returns NULL on an event loop if that would wait for the commit of a change. */
 static struct kl_cat *acquire_catalog(const struct kl__workspace *ws) {
     struct kl_catalog *catalog = ws->engine->options.catalog;
-    return ws->writer.is_on_loop ? kl_catalog_try_acquire(catalog) : kl_catalog_acquire(catalog);
+    return ws->writer.thread == KL_THREAD_LOOP ? kl_catalog_try_acquire(catalog) : kl_catalog_acquire(catalog);
 }
 
 void kl__workspace_reads_all_users(struct kl__workspace *ws) { ws->reads_all_users = true; }
@@ -542,11 +542,11 @@ enum kl_rc kl__txn_validate(struct kl__workspace *ws, struct kl_snapshot *snap, 
     int64_t now_ms = kl_clock_wall_ms();
     kl_auto_cat *cat = snap != NULL ? acquire_catalog(ws) : NULL;
     if (snap != NULL && cat == NULL) {
-        return KL_E_COSTLY;
+        return KL_E_NEEDS_POOL;
     }
 
     struct validation l;
-    validation_init(&l, ws, snap == NULL || ws->writer.is_on_loop);
+    validation_init(&l, ws, snap == NULL || ws->writer.thread == KL_THREAD_LOOP);
     enum kl_rc rc = validate_dependencies(&l, snap != NULL ? cat : kl__writer_current()->cat, snap, err);
     *ret_new = l.n;
     validation_deinit(&l);
@@ -584,9 +584,9 @@ enum kl_rc kl__workspace_validate_policies(struct kl__workspace *ws, struct kl_e
     struct kl_snapshot *snap = kl_snapshot_take(ws->engine->options.store);
     struct kl_cat *cat = acquire_catalog(ws);
     struct validation l;
-    validation_init(&l, ws, ws->writer.is_on_loop);
+    validation_init(&l, ws, ws->writer.thread == KL_THREAD_LOOP);
 
-    enum kl_rc rc = cat != NULL ? KL_OK : KL_E_COSTLY;
+    enum kl_rc rc = cat != NULL ? KL_OK : KL_E_NEEDS_POOL;
     for (struct kl__txn_partition *p = ws->partitions; rc == KL_OK && p != NULL; p = p->next) {
         if (p->policy_reads != NULL || p->is_read_by_policy) {
             rc = validate_policy_table(&l, p, cat, snap, err);

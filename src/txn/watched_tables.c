@@ -154,6 +154,7 @@ static enum kl_rc validate_table(struct kl__workspace *ws, struct kl__txn_watch 
     rc = w.too_many || x->none ? fail_violation(f.table, err) : bind_checks(&f, err);
     for (size_t i = 0; rc == KL_OK && i < w.n; i++) {
         const struct kl__partition partition = {.engine = ws->engine,
+            .thread = ws->writer.thread,
             .table = f.table,
             .scope = kl_table_scope(f.table, w.rows[i].user, ws->engine->user_shards)};
         f.user = w.rows[i].user;

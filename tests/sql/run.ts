@@ -12,7 +12,7 @@ import { basename } from 'node:path';
 import { startGroups } from '../it/lib/groups.js';
 import type { Client, Reply } from '../it/lib/http.js';
 import { Random, seeded } from '../it/lib/random.js';
-import { Server } from '../it/lib/server.js';
+import { fewDeletedKeys, Server } from '../it/lib/server.js';
 import { parse, type Statement, type Step } from './format.js';
 import { selfTests } from './selftest.js';
 import { Archiver, tiers, type Tier } from './tiers.js';
@@ -160,7 +160,10 @@ function selectedVariants(): Variant[] {
 /** Starts the servers of a run. The first one receives the statements. */
 async function startServers(variant: Variant): Promise<Server[]> {
   const config = { 'execution.executor': variant.executor };
-  const single = await Server.start({ config: { ...config, ...(variant.hasGroups && { 'storage.user_shards': 8 }) } });
+  const single = await Server.start({
+    config: { ...config, ...(variant.hasGroups && { 'storage.user_shards': 8 }) },
+    env: variant.tier === 'mixed' ? fewDeletedKeys : {},
+  });
   if (!variant.hasGroups) {
     return [single];
   }

@@ -230,7 +230,8 @@ enum kl_rc kl__backup_add_owners(const struct kl__backup_run *run, struct kl_tab
     scoped_arena arena;
     kl_arena_init(&arena, ARENA_BYTES);
     const struct kl_deadline until = {.cancelled = run->stop};
-    const struct kl_scan scan = {.table = t,
+    const struct kl_scan scan = {.thread = KL_THREAD_BACKGROUND,
+        .table = t,
         .snap = run->snap,
         .until = &until,
         .slots = &slot,

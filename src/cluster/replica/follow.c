@@ -245,8 +245,11 @@ static struct kl_slice find_old_row(struct follow *f, const struct kl_change *c)
         return f->writer->changes[change_number - 1].new_row;
     }
 
-    const struct kl__partition partition = {
-        .engine = f->engine, .table = c->table, .scope = f->entry.scope, .until = &f->until};
+    const struct kl__partition partition = {.engine = f->engine,
+        .thread = KL_THREAD_BACKGROUND,
+        .table = c->table,
+        .scope = f->entry.scope,
+        .until = &f->until};
     kl_auto_pinned hot = {0};
     struct kl_key key;
     struct kl_err err;

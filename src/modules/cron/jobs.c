@@ -36,7 +36,8 @@ enum kl_rc kl__cron_each_job(
 
     __attribute__((cleanup(kl_arena_deinit))) struct kl_arena arena;
     kl_arena_init(&arena, 0);
-    const struct kl_scan scan = {.table = t, .slots = slots, .n_slots = JOB_COLUMNS, .arena = &arena};
+    const struct kl_scan scan = {
+        .thread = KL_THREAD_BACKGROUND, .table = t, .slots = slots, .n_slots = JOB_COLUMNS, .arena = &arena};
     struct kl_source *source;
     KL_TRY(kl_engine_scan(e, &scan, &source, err));
 

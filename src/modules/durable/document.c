@@ -101,7 +101,7 @@ static enum kl_rc read_page(
 
     p->next = x->from = x->from_tail ? s->tail : x->from;
     if (!may_wait && !kl__durable_is_near_tail(s, x->from)) {
-        return KL_E_COSTLY;
+        return KL_E_NEEDS_POOL;
     }
     if (x->from.appends >= s->base.appends) {
         rc = kl__durable_each_append(in, s, x->from, put_update, p, err);
@@ -110,7 +110,7 @@ static enum kl_rc read_page(
         }
     }
     x->restarted = true;
-    return may_wait ? read_from_start(in, s, p, err) : KL_E_COSTLY;
+    return may_wait ? read_from_start(in, s, p, err) : KL_E_NEEDS_POOL;
 }
 
 enum kl_rc kl__document_read(

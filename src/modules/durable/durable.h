@@ -187,7 +187,7 @@ struct kl_durable_read {
     uint64_t stamp;
 };
 /* Reads one page of the stream and appends it to `out`, as raw bytes or as one JSON array. If `may_wait` is false,
- * returns KL_E_COSTLY when too much remains to be read on an event loop. Returns KL_E_STREAM_REJECTED, and sets
+ * returns KL_E_NEEDS_POOL when too much remains to be read on an event loop. Returns KL_E_STREAM_REJECTED, and sets
  * x->refusal, if the stream is missing or the offset is invalid. */
 enum kl_rc kl_durable_read(
     struct kl_engine *e, struct kl_durable_read *x, bool may_wait, struct kl_buf *out, struct kl_err *err);

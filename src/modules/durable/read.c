@@ -102,7 +102,7 @@ static enum kl_rc read_page(const struct kl__durable_scope *in, struct kl_durabl
     KL_TRY(find_stream(in, x, err));
     x->next = x->from = x->from_tail ? s->tail : x->from;
     if (!may_wait && !kl__durable_is_near_tail(s, x->from)) {
-        return KL_E_COSTLY;
+        return KL_E_NEEDS_POOL;
     }
     struct page p = {.read = x, .out = out, .is_json = kl_durable_is_json(s->content_type), .at = x->from};
     p.whole_characters = x->whole_characters && kl_durable_is_text(s->content_type);

@@ -134,8 +134,10 @@ static enum kl_rc check_policy_access(const struct search *s, int64_t id, struct
     KL_TRY(kl_sql_bind(&ctx, kl_slice_str(sql), NULL, 0, s->arena, &b, err));
     KL_ASSERT(b.plan->policy_filter != NULL);
     kl_policy_state_init(&g, e, b.plan, &ev);
-    g.base_scan = (struct kl_scan){.snap = kl_snapshot_take(e->options.store), .until = &until};
-    const struct kl_scan scan = {.table = s->table,
+    g.base_scan =
+        (struct kl_scan){.thread = KL_THREAD_BACKGROUND, .snap = kl_snapshot_take(e->options.store), .until = &until};
+    const struct kl_scan scan = {.thread = KL_THREAD_BACKGROUND,
+        .table = s->table,
         .user = s->session.user,
         .snap = g.base_scan.snap,
         .until = &until,
@@ -166,7 +168,11 @@ static enum kl_rc find_referenced(
     KL_TRY(read_record(s->engine, &scope, s->table->id, id, s->arena, ret, err));
     kl_file_column_key_uses(&k, &scope, s->table->id, id);
     const struct kl_iter_options uses = {.cf = KL_CF_IDX, .prefix = kl_key_view(&k)};
-    const struct kl_scan all = {.table = s->table, .user = s->session.user, .arena = s->arena, .bypass_policies = true};
+    const struct kl_scan all = {.thread = KL_THREAD_BACKGROUND,
+        .table = s->table,
+        .user = s->session.user,
+        .arena = s->arena,
+        .bypass_policies = true};
     bool has_policies = kl_auth_has_policy_filter(&s->session, s->table);
     enum kl_rc rc =
         has_policies ? check_policy_access(s, id, uses.prefix, err) : kl_kv_has(s->engine->options.store, &uses, err);

@@ -199,7 +199,8 @@ static enum kl_rc backfill_partition(void *ctx, const struct kl_scope *scope, st
     kl_arena_init(&arena, SCAN_BYTES);
     struct kl_eval ev = kl_standing_eval(&f->query->bound, &arena, &steps);
     steps = kl_steps_with_deadline(*f->until);
-    const struct kl_scan scan = {.table = p->table,
+    const struct kl_scan scan = {.thread = KL_THREAD_BACKGROUND,
+        .table = p->table,
         .user = scope->user,
         .snap = kl_snapshot_take(e->options.store),
         .until = f->until,

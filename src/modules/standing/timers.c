@@ -34,8 +34,8 @@ static struct kl_scope scope_of(const struct kl_engine *e, const struct kl__stan
     return kl__standing_scope(e, kl_slice(a->user, a->user_len));
 }
 
-/* Advances `at` to the first timer at or after it. Returns KL_E_END if there is none, or KL_E_COSTLY if none is due and
- * too many tombstones precede the next one. */
+/* Advances `at` to the first timer at or after it. Returns KL_E_END if there is none, or KL_E_NEEDS_POOL if none is due
+ * and too many tombstones precede the next one. */
 static enum kl_rc find_timer(struct kl__standing_work *x, struct kl_buf *at, int64_t now_us) {
     struct kl__standing_key prefix, from, to;
     struct kl_batch *batch = kl__shard(x->writer->engine, x->scope.shard)->batch;
@@ -49,8 +49,9 @@ static enum kl_rc find_timer(struct kl__standing_work *x, struct kl_buf *at, int
             continue;
         }
 
-        const struct kl_iter_options o = {
-            .cf = KL_CF_DEAD, .prefix = kl__standing_key_view(&prefix), .max_deleted = later ? KL__DELETED_MAX : 0};
+        const struct kl_iter_options o = {.cf = KL_CF_DEAD,
+            .prefix = kl__standing_key_view(&prefix),
+            .max_deleted = later ? kl__limits(KL_THREAD_WRITER)->max_deleted : 0};
         struct kl_iter *it = kl_batch_iter(batch, &o);
         kl_iter_narrow(it, kl__standing_key_view(&from), kl__standing_key_view(&to));
         kl_iter_seek(it, kl__standing_key_view(&from));
@@ -88,7 +89,7 @@ static enum kl_rc fire_scope(struct kl__standing_work *x, struct due_scope *scop
     for (size_t i = 0; i == 0 || (i < TIMERS_MAX && kl_clock_mono_ns() < end_ns); i++) {
         struct kl_reader r;
         enum kl_rc rc = find_timer(x, &scope->next, now_us);
-        if (rc == KL_E_END || rc == KL_E_COSTLY) {
+        if (rc == KL_E_END || rc == KL_E_NEEDS_POOL) {
             scope->next.len = rc == KL_E_END ? 0 : scope->next.len;
             scope->wakeup_us = now_us + POLL_US;
             return KL_OK;

@@ -202,7 +202,8 @@ static enum kl_rc bind_rules(struct kl__undo *u, struct kl__undo_table *t) {
     if (kl_auth_policies_restrict(ctx->session, t->table, KL_POLICY_ALL)) {
         kl_policy_state_init(&t->policy_state, u->call->engine, t->rules.plan, &t->dml.ev);
         t->policy_state.writer = u->writer;
-        t->policy_state.base_scan = (struct kl_scan){.snap = u->call->snap, .until = &ctx->until};
+        t->policy_state.base_scan =
+            (struct kl_scan){.thread = KL_THREAD_BACKGROUND, .snap = u->call->snap, .until = &ctx->until};
         t->dml.policy_state = &t->policy_state;
     }
     return KL_OK;
@@ -216,7 +217,8 @@ void kl__undo_refresh_policies(struct kl__undo *u) {
             kl_policy_state_init(state, u->call->engine, t->rules.plan, &t->dml.ev);
             state->writer = u->writer;
             state->uses_shared_batch = true;
-            state->base_scan = (struct kl_scan){.plan_checked = true, .until = &u->call->ctx->until};
+            state->base_scan =
+                (struct kl_scan){.thread = u->writer->thread, .plan_checked = true, .until = &u->call->ctx->until};
             state->subqueries.unseen_seq = kl__writer_first_seq(u->writer);
         }
     }

@@ -224,7 +224,8 @@ static enum kl_rc gather_change(struct kl__undo *u, struct kl__history_reader *h
  * reinsert a row. */
 static enum kl_rc find_keyless_rows(struct kl__undo *u, struct kl__undo_table *t) {
     static const int16_t slots[] = {KL_COL_ORIGIN, KL_COL_SEQ};
-    const struct kl_scan scan = {.table = t->table,
+    const struct kl_scan scan = {.thread = KL_THREAD_BACKGROUND,
+        .table = t->table,
         .user = t->dml.scope.user,
         .snap = u->call->snap,
         .slots = slots,

@@ -104,7 +104,8 @@ static enum kl_rc read_table(struct erasing *x, struct kl_snapshot *snap, struct
         return KL_OK;
     }
     const int16_t slots[] = {(int16_t)kl_table_owner_col(x->table), KL_COL_SEQ, KL_COL_DELETED};
-    const struct kl_scan scan = {.table = x->table,
+    const struct kl_scan scan = {.thread = KL_THREAD_BACKGROUND,
+        .table = x->table,
         .snap = snap,
         .until = &x->ctx.until,
         .slots = slots,

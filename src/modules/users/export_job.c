@@ -273,7 +273,8 @@ static enum kl_rc open_table(struct export *x, struct kl_table *t, struct kl_err
     for (size_t i = 0; i < t->n_cols; i++) {
         slots[i] = (int16_t)i;
     }
-    const struct kl_scan scan = {.table = t,
+    const struct kl_scan scan = {.thread = KL_THREAD_BACKGROUND,
+        .table = t,
         .user = x->user,
         .snap = x->snap,
         .slots = slots,

@@ -1,5 +1,6 @@
 /* HTTP responses: headers, CORS, bodies and errors. The response body stays in the request's `out` buffer until it has
  * been sent, and is not copied. */
+#include "base/self_check.h"
 #include "net/core/routing.h"
 
 #include <stdio.h>
@@ -317,6 +318,7 @@ static void put_failure(struct kl_net__request *r, enum kl_rc rc, const struct k
 }
 
 void kl_net__hide_internals(struct kl_net__request *r, enum kl_rc rc, struct kl_err *err) {
+    kl_self_check_reported(rc);
     if (kl_rc_http_status(rc) != 500) {
         return;
     }

@@ -467,11 +467,11 @@ static void read_page(struct kl_net__stream_reader *d) {
     d->is_page_logged = d->is_page_authorized = false;
     kl_buf_clear(&r->out);
     fill_page(d, false);
-    if (d->rc == KL_E_COSTLY && r->loop->phase == KL_NET_SERVING) {
+    if (d->rc == KL_E_NEEDS_POOL && r->loop->phase == KL_NET_SERVING) {
         kl_net__in_pool(r, read_in_pool, on_page);
         return;
     }
-    d->rc = d->rc == KL_E_COSTLY ? kl_fail(&r->exec.err, KL_E_SHUTTING_DOWN, "the server is shutting down") : d->rc;
+    d->rc = d->rc == KL_E_NEEDS_POOL ? kl_fail(&r->exec.err, KL_E_SHUTTING_DOWN, "the server is shutting down") : d->rc;
     on_page(r);
 }
 

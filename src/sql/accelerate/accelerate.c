@@ -47,7 +47,7 @@ static enum kl_rc attach(struct kl_planner *planner, const struct kl_query_block
 
 /* Undoes a failed attempt, and returns its error only if binding was interrupted. */
 static enum kl_rc end_attempt(struct kl_planner *planner, struct kl_arena_mark before, enum kl_rc rc) {
-    if (rc == KL_OK || rc == KL_E_COSTLY || rc == KL_E_CANCELLED || rc == KL_E_TIMEOUT) {
+    if (rc == KL_OK || rc == KL_E_COSTLY || rc == KL_E_NEEDS_POOL || rc == KL_E_CANCELLED || rc == KL_E_TIMEOUT) {
         return rc;
     }
     kl_arena_rewind(&planner->top->plan->arena, before);

@@ -100,7 +100,7 @@ enum kl_rc kl_from__add_files(const struct kl_from_side *to, const PgQuery__Func
     kl_pg__reads_files(f, &file.format);
     KL_TRY(take_call(to->scope, f, &file));
     enum kl_rc rc = ctx->files->describe(ctx->files, &file, &t, &naming.columns, to->scope->planner->err);
-    if (rc == KL_E_COSTLY) {
+    if (rc == KL_E_NEEDS_POOL) {
         ctx->budget->rc = rc; /* makes the request bind the statement again in the query pool */
     }
     KL_TRY(rc);

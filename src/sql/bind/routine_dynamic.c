@@ -215,7 +215,8 @@ static enum kl_rc check_names(struct kl_frame *f, kl_routine_probe *probe, void 
             kl_err_hint(err, "It could refer to either a PL/pgSQL variable or a table column.");
             return KL_E_EXEC;
         }
-        if (rc == KL_E_TOO_LARGE || rc == KL_E_TIMEOUT || rc == KL_E_CANCELLED || rc == KL_E_COSTLY) {
+        if (rc == KL_E_TOO_LARGE || rc == KL_E_TIMEOUT || rc == KL_E_CANCELLED || rc == KL_E_COSTLY ||
+            rc == KL_E_NEEDS_POOL) {
             return rc;
         }
         kl_err_clear(err);

@@ -147,8 +147,8 @@ enum kl_cost {
 struct kl_select_limits {
     struct kl_deadline until; /* deadline and cancellation, checked every few hundred rows */
     size_t max_sort_bytes;    /* memory limit for ORDER BY and for each stage; 0 means the user's memory limit */
-    /* The maximum number of rows to scan, or 0 for no limit. A longer scan fails with KL_E_COSTLY before anything is
-     * sent to the sink, so that the caller can run the query elsewhere. */
+    /* The maximum number of rows to scan, or 0 for no limit. A longer scan fails with KL_E_NEEDS_POOL before anything
+     * is sent to the sink, so that the caller can run the query elsewhere. */
     uint64_t max_scan_rows;
     /* A range of column values outside which the source skips rows, or NULL. With ORDER BY and LIMIT, the executor
      * narrows the range to the values that can still appear in the result. */

@@ -748,7 +748,7 @@ enum kl_rc kl_joins_run(const struct kl_select *sel, struct kl_eval *ev, struct 
     enum kl_rc rc = kl_joins__run_steps(sel, false, ev, sink, limits, err);
     struct kl_step_run *first = sel->n_steps > 0 ? ev->joins->steps[sel->steps[0].number] : NULL;
     if (first != NULL) {
-        first->stats.abandoned = rc == KL_E_COSTLY;
+        first->stats.abandoned = rc == KL_E_COSTLY || rc == KL_E_NEEDS_POOL;
     }
     return rc;
 }

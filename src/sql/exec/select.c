@@ -148,7 +148,7 @@ static enum kl_rc next_match(struct run *r, struct kl_err *err) {
         KL_TRY(r->src->next(r->src, r->row, err));
         r->scanned++;
         if (r->limits->max_scan_rows && r->scanned > r->limits->max_scan_rows) {
-            return kl_fail(err, KL_E_COSTLY, "scan exceeds the row limit of the fast path for short queries");
+            return kl_fail(err, KL_E_NEEDS_POOL, "scan exceeds the row limit of the fast path for short queries");
         }
 
         /* Mark the arena after next(), so that the source's own allocations survive the rewind. */

@@ -32,6 +32,8 @@ static enum kl_rc budget_error(struct kl_sql_budget *b, struct kl_err *err) {
             (long long)b->cpu_ns / 1000000);
         kl_err_hint(err, "Use fewer tables, conditions or values.");
         return KL_E_COSTLY;
+    case KL_E_NEEDS_POOL:
+        return b->rc;
     case KL_E_TOO_LARGE:
         return kl_sql__no_memory(err);
     case KL_E_MEMORY_LOW:

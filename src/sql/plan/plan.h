@@ -315,7 +315,7 @@ char kl_data_delimiter(struct kl_slice s);
 /* The engine's interface for finding the columns of data files. */
 struct kl_file_describer {
     /* Returns a table for the files, and its columns under their names in the files. The request owns both. Returns
-     * KL_E_COSTLY outside the query pool. */
+     * KL_E_NEEDS_POOL outside the query pool. */
     enum kl_rc (*describe)(struct kl_file_describer *d, const struct kl_plan_file *file, struct kl_table **ret,
         const struct kl_sink_col **ret_cols, struct kl_err *err);
 };

@@ -63,7 +63,8 @@ enum kl_rc kl__segment_build_scan(struct kl__segment_build *m, struct kl_snapsho
     for (size_t i = 0; i < m->table->n_cols; i++) {
         slots[SYSTEM_SLOTS + i] = (int16_t)i;
     }
-    *ret = (struct kl_scan){.table = m->table,
+    *ret = (struct kl_scan){.thread = KL_THREAD_BACKGROUND,
+        .table = m->table,
         .bypass_policies = true,
         .user = m->scope.user,
         .snap = snap,

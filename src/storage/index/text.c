@@ -169,7 +169,7 @@ static enum kl_rc read_blocks(struct lookup *l, struct kl_iter *it, struct ids *
             return KL_E_DECLINED;
         }
         if (l->blocks_left == 0) {
-            return KL_E_COSTLY;
+            return KL_E_NEEDS_POOL;
         }
         l->bytes_left -= kl_iter_value(it).len;
         l->blocks_left--;
@@ -208,7 +208,7 @@ static enum kl_rc add_rows_written(struct lookup *l, struct kl_slice written, st
     for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
         struct kl_slice stem = kl_iter_value(it);
         if (l->blocks_left == 0) {
-            rc = KL_E_COSTLY;
+            rc = KL_E_NEEDS_POOL;
         } else if (stem.len > KL_TEXT_STEM_BYTES) {
             rc = kl_fail(err, KL_E_CORRUPT, "a word entry of a text index is corrupt");
         } else if (!kl_slice_starts_with(stem, written) && kl_map_put(&seen, stem, &seen) == NULL) {
@@ -283,10 +283,9 @@ static bool needs_extension(const struct kl__partition *p, int64_t upto) {
 /* Works like kl__text_find, but treats a term whose lists exceed max_bytes as if every row had it. */
 static enum kl_rc find_within(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_search *search,
     size_t max_bytes, struct kl_eval *ev, struct kl__found *ret, struct kl_err *err) {
-    bool others_wait = scan->batch != NULL && !kl__writer_may_wait(kl__writer_current());
     struct lookup l = {.partition = kl__partition_of(e, scan),
         .index = search->index_id,
-        .blocks_left = scan->limit_reads || others_wait ? LOOP_BLOCKS : SIZE_MAX,
+        .blocks_left = kl__limits(scan->thread)->may_wait ? SIZE_MAX : LOOP_BLOCKS,
         .steps = ev->steps};
     struct kl_terms terms = {.op = KL_TERMS_ANY, .arena = ev->arena};
     struct kl_terms_found set = {0};

@@ -270,7 +270,8 @@ static enum kl_rc read_rows(struct reader *r) {
     if (slots == NULL || scanned == NULL || row == NULL) {
         return kl_fail(&x->err, KL_E_NOMEM, "out of memory");
     }
-    struct kl_scan scan = {.table = x->table,
+    struct kl_scan scan = {.thread = KL_THREAD_BACKGROUND,
+        .table = x->table,
         .bypass_policies = true,
         .user = x->scope.user,
         .snap = x->snap,
@@ -319,7 +320,8 @@ static enum kl_rc collect(struct extension *x, const struct kl_index *ix) {
     arena.charge = &x->charge;
     enum kl_rc rc = read_rows(&r);
     kl_arena_deinit(&arena);
-    const struct kl__partition p = {.engine = x->engine, .table = x->table, .scope = x->scope, .snap = x->snap};
+    const struct kl__partition p = {
+        .engine = x->engine, .thread = KL_THREAD_BACKGROUND, .table = x->table, .scope = x->scope, .snap = x->snap};
     return rc == KL_E_END ? kl__newest_seq(&p, &x->upto, &x->err) : rc;
 }
 

@@ -215,7 +215,8 @@ static enum kl_rc add_row(
  * success. */
 static enum kl_rc skip_deleted(struct kl__vector_part *p, const struct step *s, struct graph_state *to,
     struct kl_snapshot *snap, int64_t since_seq, struct kl_err *err) {
-    const struct kl__partition partition = {.engine = p->engine, .table = s->table, .scope = p->scope, .snap = snap};
+    const struct kl__partition partition = {
+        .engine = p->engine, .thread = KL_THREAD_BACKGROUND, .table = s->table, .scope = p->scope, .snap = snap};
     int64_t newest;
     KL_TRY(kl__newest_seq(&partition, &newest, err));
     if (newest > to->watermark) {
@@ -234,7 +235,8 @@ static enum kl_rc add_batch(struct kl__vector_part *p, struct step *s, struct gr
     struct kl_val row[2];
     struct kl_snapshot *snap = kl_snapshot_take(p->engine->options.store);
     int64_t since_seq = last_commit(p, snap);
-    struct kl_scan scan = {.table = s->table,
+    struct kl_scan scan = {.thread = KL_THREAD_BACKGROUND,
+        .table = s->table,
         .bypass_policies = true,
         .user = p->scope.user,
         .snap = snap,

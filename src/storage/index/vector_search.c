@@ -144,7 +144,7 @@ static enum kl_rc tester_init(struct tester *j, struct kl_engine *e, const struc
         return kl_fail(err, KL_E_TOO_LARGE, "query exceeds its memory limit");
     }
     KL_TRY(kl__finder_new(e, &rows, &j->blocking, err));
-    rows.nonblocking = true;
+    rows.thread = KL_THREAD_PINNED; /* this finder reads while the graph is locked */
     return kl__finder_new(e, &rows, &j->nonblocking, err);
 }
 
@@ -262,8 +262,8 @@ enum kl_rc kl__vector_search(struct kl_engine *e, const struct kl__vector_read *
     if (ix == NULL) {
         return KL_E_DECLINED;
     }
-    if (read->snap == NULL || scan->nonblocking || scan->limit_reads) {
-        return kl__vector_has_graph(e, scan->table, ix->id, scan->user) ? KL_E_COSTLY : KL_E_DECLINED;
+    if (read->snap == NULL || !kl__limits(scan->thread)->may_wait) {
+        return kl__vector_has_graph(e, scan->table, ix->id, scan->user) ? KL_E_NEEDS_POOL : KL_E_DECLINED;
     }
     if (scan->after_seq > 0) {
         /* DuckDB reads the archived rows directly from their files, so the vector graph is not used. That only happens

@@ -104,7 +104,7 @@ enum kl_rc kl__quota_begin(struct kl__writer *w, const struct kl_session *s, enu
             *slot = stamp;
         }
         if (adds && has_ledger && kl__ledger_is_incomplete(&a.own, a.limit)) {
-            rc = kl__writer_may_wait(w) ? kl__quota_prepare(w->engine, s->user, cancelled, err) : KL_E_COSTLY;
+            rc = kl__writer_may_wait(w) ? kl__quota_prepare(w->engine, s->user, cancelled, err) : KL_E_NEEDS_POOL;
         }
     }
     account_deinit(&a);
@@ -277,7 +277,7 @@ static enum kl_rc apply_to_tables(
             continue;
         }
         if (may_restart && d->adds_rows && kl__ledger_lacks_table(&a->own, t)) {
-            return KL_E_COSTLY; /* the hint in kl__quotas.measured was out of date */
+            return KL_E_NEEDS_POOL; /* the hint in kl__quotas.measured was out of date */
         }
         kl__ledger_add_writes(d->is_shared ? &a->shared : &a->own, t, d->writes);
         if (t->options.quotas.bytes > 0 && !is_tracked(a)) { /* otherwise apply_to_storage has added the bytes */

@@ -65,16 +65,16 @@ enum kl__quota_write {
     KL__QUOTA_UNDO    /* UNDO, which may exceed the storage quota unless earlier undos wrote too much history */
 };
 /* Starts tracking the usage of a statement that writes stored rows. If the user's data has to be measured first, an
- * optimistic transaction does so in this call, whereas a writer thread gets KL_E_COSTLY. */
+ * optimistic transaction does so in this call, whereas a writer thread gets KL_E_NEEDS_POOL. */
 enum kl_rc kl__quota_begin(struct kl__writer *w, const struct kl_session *s, enum kl__quota_write kind,
     const _Atomic bool *cancelled, struct kl_err *err);
 /* Ensures that the user's ledger has the size of a table with USER_BYTES. If the table has to be measured, an
- * optimistic transaction does so in this call, whereas a writer thread gets KL_E_COSTLY. Calling it before the first
- * row avoids a restart that would skip serial values. */
+ * optimistic transaction does so in this call, whereas a writer thread gets KL_E_NEEDS_POOL. Calling it before the
+ * first row avoids a restart that would skip serial values. */
 enum kl_rc kl__quota_open_table(
     struct kl__writer *w, struct kl_slice user, const struct kl_table *t, struct kl_err *err);
 /* Counts a row that the current statement has changed, including the history that the change adds. If the table
- * has USER_BYTES, may measure it or return KL_E_COSTLY, like kl__quota_begin. */
+ * has USER_BYTES, may measure it or return KL_E_NEEDS_POOL, like kl__quota_begin. */
 enum kl_rc kl__quota_count_row(
     struct kl__writer *w, const struct kl_session *s, const struct kl_change *c, struct kl_err *err);
 /* Returns false if the user's deleted rows take so much space that this tombstone should be stored without its long

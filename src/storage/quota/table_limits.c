@@ -31,7 +31,7 @@ enum kl_rc kl__quota_open_table(
         *slot = hash;
         return KL_OK;
     }
-    return kl__writer_may_wait(w) ? kl__quota_prepare(w->engine, user, w->quota.cancelled, err) : KL_E_COSTLY;
+    return kl__writer_may_wait(w) ? kl__quota_prepare(w->engine, user, w->quota.cancelled, err) : KL_E_NEEDS_POOL;
 }
 
 /* Returns true if the account's role exempts it. The account is read because an upload is counted without a session. */

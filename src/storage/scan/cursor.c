@@ -40,7 +40,7 @@ struct kl__entries *kl__entries_open(struct kl_engine *e, const struct kl_scan *
     struct kl__entries *x = kl_xmalloc(sizeof(*x));
     x->partition = kl__partition_of(e, scan);
     x->index = index;
-    x->max_deleted = kl__scan_max_deleted(scan);
+    x->max_deleted = kl__limits(scan->thread)->max_deleted;
     x->it = NULL;
     x->positioned = NULL;
     x->cost = 0;

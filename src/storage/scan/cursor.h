@@ -20,8 +20,8 @@ void kl__entries_close(struct kl__entries *x); /* Closes and frees the open inde
 /* Returns true if the entries are read from the index cache instead of the store. */
 bool kl__entries_in_memory(const struct kl__entries *x);
 /* Counts the live entries in the range, up to `max`. A cached index is counted page by page. In the store every entry
- * must be read, so `max` should be small unless the count is the query's result. Returns KL_E_COSTLY in the same case
- * as kl__cursor_next. */
+ * must be read, so `max` should be small unless the count is the query's result. Returns KL_E_NEEDS_POOL in the same
+ * case as kl__cursor_next. */
 enum kl_rc kl__entries_count(
     struct kl__entries *x, struct kl__key_range range, uint64_t max, uint64_t *ret, struct kl_err *err);
 
@@ -49,7 +49,7 @@ void kl__cursor_seek(struct kl__cursor *c, struct kl__entries *x, struct kl__key
 /* Refills the read-ahead buffer. Only kl__cursor_next calls this. */
 enum kl_rc kl__cursor_refill(struct kl__cursor *c, struct kl_err *err);
 /* Returns the next entry in *ret, or KL_E_END. The entry and its key are valid until the next call on this cursor.
- * Returns KL_E_COSTLY if an event loop or writer thread would have to skip too many deleted entries. */
+ * Returns KL_E_NEEDS_POOL if an event loop or writer thread would have to skip too many deleted entries. */
 static inline enum kl_rc kl__cursor_next(struct kl__cursor *c, const struct kl__entry **ret, struct kl_err *err) {
     if (c->i >= c->n) {
         KL_TRY(kl__cursor_refill(c, err));

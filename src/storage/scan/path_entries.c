@@ -140,8 +140,8 @@ bool kl__path_entries_in_memory(const struct kl__path_entries *x) {
 /* Checks the event loop's limit and the deadline before range number n is read. An IN list can have thousands of
  * values, each of which costs a seek even if it matches nothing. */
 static enum kl_rc check_ranges(const struct kl__path_entries *x, size_t n, struct kl_err *err) {
-    if (x->scan->limit_reads && n > KL__LOOP_ENTRIES_MAX) {
-        return KL_E_COSTLY;
+    if (n > kl__limits(x->scan->thread)->max_entries) {
+        return KL_E_NEEDS_POOL;
     }
     return n % 256 == 255 && x->scan->until != NULL ? kl_deadline_check(x->scan->until, err) : KL_OK;
 }

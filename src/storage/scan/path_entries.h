@@ -10,9 +10,6 @@
 #include "sql/plan/plan.h"
 #include "storage/scan/cursor.h"
 
-/* maximum number of entries that an event loop reads for one path without returning their rows */
-#define KL__LOOP_ENTRIES_MAX 2048
-
 struct kl__path_range {
     struct kl__key_range keys;
     uint32_t index; /* index id, or 0 for the primary key */

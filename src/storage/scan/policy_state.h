@@ -13,8 +13,8 @@ struct kl_policy_state {
     struct kl_engine *engine;
     struct kl_eval ev;      /* evaluation context with the statement's session, clock and step counter */
     bool uses_shared_batch; /* base_scan.batch belongs to a user's shard, so subqueries need that of the shared shard */
-    /* Template for the scans of policy subqueries. It supplies snap, batch, plan_checked, view, nonblocking,
-     * limit_reads and until. All SHARED tables are in one shard, so one write batch serves all of them. */
+    /* Template for the scans of policy subqueries. It supplies thread, snap, batch, plan_checked, view
+     * and until. All SHARED tables are in one shard, so one write batch serves all of them. */
     struct kl_scan base_scan;
     /* if this is the private writer of an optimistic transaction, subquery reads are added to its read set; may be NULL
      * otherwise */
@@ -22,7 +22,7 @@ struct kl_policy_state {
     struct kl_arena arena; /* scratch memory for testing one row */
 };
 /* Initializes the state with a copy of *ev. Also sets ev->subqueries, because an access path may evaluate policy
- * subqueries. Subqueries read the latest committed state until the caller sets base_scan. Allocates no memory before
+ * subqueries. The caller sets base_scan, or only its thread to read the latest state. Allocates no memory before
  * the first row is tested. */
 void kl_policy_state_init(
     struct kl_policy_state *g, struct kl_engine *e, const struct kl_plan *plan, struct kl_eval *ev);

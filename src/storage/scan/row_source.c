@@ -99,7 +99,7 @@ void kl__row_source_init(struct kl__row_source *s, const struct kl_scan *scan, s
     s->arena = scan->arena;
     s->slots = slots_buf;
     s->n_slots = scan->n_slots;
-    s->bytes_left = scan->limit_reads ? KL__LOOP_BYTES_MAX : SIZE_MAX;
+    s->bytes_left = kl__limits(scan->thread)->max_bytes;
     s->source.fill = kl__row_source_fill;
     s->source.n_first = scan->n_slots;
 }
@@ -107,7 +107,7 @@ void kl__row_source_init(struct kl__row_source *s, const struct kl_scan *scan, s
 enum kl_rc kl__row_source_decode(struct kl__row_source *s, struct kl_slice bytes, int64_t seq, bool tombstones,
     struct kl_val *row, struct kl_err *err) {
     if (bytes.len > s->bytes_left) {
-        return KL_E_COSTLY;
+        return KL_E_NEEDS_POOL;
     }
     s->bytes_left -= bytes.len;
     enum kl_rc rc = s->n_slots > 0 || s->policy_filter != NULL ? kl_table_open_row(s->table, bytes, seq, &s->view)

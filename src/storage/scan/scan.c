@@ -230,7 +230,8 @@ enum kl_rc kl_engine_path_seqs(struct kl_engine *e, const struct kl_scan *scan, 
     static const int16_t slots[] = {KL_COL_SEQ};
     /* Pass a read view, because the row source then checks that the index still exists. */
     const struct kl__read_view view = {.snap = scan->snap};
-    const struct kl_scan entries = {.table = scan->table,
+    const struct kl_scan entries = {.thread = scan->thread,
+        .table = scan->table,
         .user = scan->user,
         .snap = scan->snap,
         .view = &view,

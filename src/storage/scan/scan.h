@@ -3,6 +3,7 @@
 #define KL_STORAGE_SCAN_SCAN_H
 
 #include "storage/writer/shard.h"
+#include "storage/writer/thread_kind.h"
 #include "types/rows.h"
 
 struct kl_access_path;
@@ -11,11 +12,6 @@ struct kl_range_values;
 /* Additional pseudo columns that a scan can return. */
 #define KL_COL_ORIGIN (-3) /* the _seq of the row's first version (origin_seq), as BIGINT */
 #define KL_COL_PREV (-4)   /* the _seq of the version that this one replaced (prev_seq), as BIGINT */
-#define KL__LOOP_BYTES_MAX ((size_t)512 << 10) /* maximum row bytes that an event loop reads for one statement */
-/* Maximum number of deleted keys that one iterator step may skip on an event loop or a writer thread, where a slow scan
- * delays other clients. After a large UPDATE, the deleted versions precede the first live row, and skipping them takes
- * a fraction of a second. */
-#define KL__DELETED_MAX 5000
 /* The snapshot that a statement reads outside a transaction. */
 struct kl__read_view {
     struct kl_snapshot *snap;
@@ -25,20 +21,17 @@ static inline void kl__read_view_take(struct kl_kv *store, struct kl__read_view 
     ret->snap = kl_snapshot_take(store);
 }
 struct kl_scan {
-    struct kl_table *table;   /* a USER, SHARED or STREAM table; the caller holds the reference */
-    struct kl_slice user;     /* user who owns the partition to scan */
-    struct kl_snapshot *snap; /* snapshot to read, or NULL for the latest state; always NULL for STREAM tables */
+    enum kl_thread_kind thread; /* required; determines the limits of the scan */
+    struct kl_table *table;     /* a USER, SHARED or STREAM table; the caller holds the reference */
+    struct kl_slice user;       /* user who owns the partition to scan */
+    struct kl_snapshot *snap;   /* snapshot to read, or NULL for the latest state; always NULL for STREAM tables */
     /* on the shard's writer thread, the write batch to read on top of the store (snap is then NULL); otherwise NULL */
     struct kl_batch *batch;
     /* the scan or its batch reads a snapshot, and the plan was validated after that snapshot was taken */
     bool plan_checked;
     /* the statement's read view, whose snapshot is `snap`, or NULL; set only inside the engine */
     const struct kl__read_view *view;
-    struct kl__scanned *scanned; /* collects statistics about the scan, or NULL; set only inside the engine */
-    bool nonblocking;            /* the scan returns KL_E_ARCHIVED instead of waiting for an archived file */
-    /* The scan returns KL_E_COSTLY instead of exceeding the limits of an event loop: KL__LOOP_BYTES_MAX of rows, and
-     * the limits on index entries and deleted keys. */
-    bool limit_reads;
+    struct kl__scanned *scanned;     /* collects statistics about the scan, or NULL; set only inside the engine */
     const struct kl_deadline *until; /* limits the wait for a storage; NULL waits until the engine stops */
     const int16_t *slots;
     size_t n_slots;
@@ -181,7 +174,7 @@ struct kl__partition_at {
 };
 typedef enum kl_rc kl__visit_row(void *ctx, struct kl_slice bytes, int64_t seq, struct kl_err *err);
 /* Calls `visit` for every live row of the partition, hot or archived, oldest first (scan_cold.c). The callback may
- * return KL_E_END to stop early without an error. May block. */
+ * return KL_E_END to stop early without an error. May block, and has no limits (KL_THREAD_BACKGROUND). */
 enum kl_rc kl__each_row(
     struct kl_engine *e, const struct kl__partition_at *at, kl__visit_row *visit, void *ctx, struct kl_err *err);
 /* Counts the live rows of the partition, up to `max`. This reads the rows, because no count is stored. */

@@ -35,7 +35,7 @@ bool kl__scan_cached_partition(struct kl_engine *e, const struct kl_scan *scan, 
     kl__row_source_init(&s->base, scan, scan->table, s->slots);
     s->base.source.next = cached_next;
     s->base.source.close = cached_close;
-    s->base.source.batch = scan->limit_reads ? NULL : kl__cached_scan_batch;
+    s->base.source.batch = scan->thread == KL_THREAD_LOOP ? NULL : kl__cached_scan_batch;
     s->partition = p;
     s->after = scan->after_seq;
     s->upto = scan->upto_seq;

@@ -382,7 +382,8 @@ enum kl_rc kl__each_row(
     kl_auto_arena arena;
     kl_arena_init(&arena, RECORD_BYTES);
     struct kl_source *source;
-    struct kl_scan scan = {.table = at->table,
+    struct kl_scan scan = {.thread = KL_THREAD_BACKGROUND,
+        .table = at->table,
         .user = at->scope->user,
         .snap = at->snap,
         .batch = at->batch,
@@ -397,7 +398,8 @@ enum kl_rc kl__each_row(
 enum kl_rc kl__each_archived_change(
     const struct kl__partition *p, int64_t after, int64_t upto, kl__visit_row *visit, void *ctx, struct kl_err *err) {
     static const int16_t slots[] = {KL_COL_SEQ};
-    const struct kl_scan scan = {.table = p->table,
+    const struct kl_scan scan = {.thread = p->thread,
+        .table = p->table,
         .slots = slots,
         .n_slots = 1,
         .after_seq = after,
@@ -410,7 +412,8 @@ enum kl_rc kl__each_archived_change(
 enum kl_rc kl__each_archived_row(const struct kl__partition *p, int64_t upto,
     const struct kl_parquet_projection *projection, kl__visit_row *visit, void *ctx, struct kl_err *err) {
     static const int16_t slots[] = {KL_COL_SEQ};
-    const struct kl_scan scan = {.table = p->table, .slots = slots, .n_slots = 1, .bypass_policies = true};
+    const struct kl_scan scan = {
+        .thread = p->thread, .table = p->table, .slots = slots, .n_slots = 1, .bypass_policies = true};
     struct kl_source *source = kl__scan_archived(p, &scan, upto);
     KL_CONTAINER_OF(source, struct cold_scan, base.source)->projection = projection;
     return visit_all(source, visit, ctx, err);

@@ -89,13 +89,11 @@ static bool has_order(const struct kl_access_path *p) { return p->ordered || p->
 static bool is_union(const struct kl_access_path *p) { return p->n_arms > 0 && p->index_id == 0 && !p->by_key; }
 
 /* Returns true if `rc` means that the statement must be aborted or moved to another thread or executor. */
-static bool must_stop(enum kl_rc rc) {
-    return rc == KL_E_COSTLY || rc == KL_E_ARCHIVED || rc == KL_E_TIMEOUT || rc == KL_E_CANCELLED;
-}
+static bool must_stop(enum kl_rc rc) { return kl__needs_pool(rc) || rc == KL_E_TIMEOUT || rc == KL_E_CANCELLED; }
 
 enum kl_rc kl__scan_charge_discarded(const struct kl_scan *scan, struct kl_eval *ev, uint64_t n, struct kl_err *err) {
-    if (scan->limit_reads && n > KL__LOOP_ENTRIES_MAX) {
-        return KL_E_COSTLY;
+    if (n > kl__limits(scan->thread)->max_entries) {
+        return KL_E_NEEDS_POOL;
     }
     KL_TRY(kl_eval_spend(ev, KL_COST_ENTRY));
     return n % 256 == 0 && scan->until != NULL ? kl_deadline_check(scan->until, err) : KL_OK;
@@ -209,7 +207,7 @@ static enum kl_rc open_candidate(struct kl_engine *e, const struct kl_scan *scan
 static struct candidate cheapest_path(struct range_scan *s) {
     const struct kl_access_path *p = s->planned.path;
     /* count fewer index entries on an event loop or a writer thread */
-    uint64_t store_max = kl__scan_max_deleted(&s->scan) > 0 ? STORE_COUNT / 8 : STORE_COUNT;
+    uint64_t store_max = kl__limits(s->scan.thread)->may_wait ? STORE_COUNT : STORE_COUNT / 8;
     bool is_inner = s->is_rescan || (p->n_eq > 0 && p->eq[0]->flags & (KL_EXPR_ROW | KL_EXPR_OUTER_PARAM));
     /* no partition scan with a LIMIT, where a few rows are likely to suffice, or for the inner table of a join, which
      * the join materializes itself */
@@ -230,8 +228,8 @@ static struct candidate cheapest_path(struct range_scan *s) {
     }
 
     if (may_scan) {
-        bool in_batches = kl__path_entries_in_memory(&s->planned) && s->fetch.stamp != 0 && !s->scan.limit_reads &&
-                          s->scan.policy_filter == NULL;
+        bool in_batches = kl__path_entries_in_memory(&s->planned) && s->fetch.stamp != 0 &&
+                          s->scan.thread != KL_THREAD_LOOP && s->scan.policy_filter == NULL;
         consider_partition_scan(s, in_batches ? BATCH_SHARE : 1, &best);
     }
     return best;
@@ -257,11 +255,8 @@ static enum kl_rc fill_list(struct range_scan *s, struct kl_err *err) {
     struct kl__heap *h = &s->heap;
     enum kl_rc rc = KL_OK;
     for (h->n = s->listed = 0; h->n < s->list_max && (rc = kl__path_entries_next(&s->planned, err)) == KL_OK; h->n++) {
-        if (h->n > KL__LOOP_ENTRIES_MAX && s->scan.limit_reads) {
-            return KL_E_COSTLY;
-        }
-        if (h->n > KL__DELETED_MAX && kl__scan_max_deleted(&s->scan) > 0) {
-            return KL_E_COSTLY;
+        if (h->n > kl__limits(s->scan.thread)->max_listed) {
+            return KL_E_NEEDS_POOL;
         }
         if (h->n % 4096 == 4095 && s->scan.until != NULL) {
             KL_TRY(kl_deadline_check(s->scan.until, err));
@@ -284,7 +279,7 @@ static enum kl_rc fill_list(struct range_scan *s, struct kl_err *err) {
 static enum kl_rc next_listed(struct range_scan *s, struct kl__entry *ret, struct kl_err *err) {
     const struct kl__heap *h = &s->heap;
     if (s->listed == h->n) {
-        s->list_max = KL_MIN(s->list_max * 4, (size_t)(kl__scan_max_deleted(&s->scan) > 0 ? 1024 : LIST_MAX));
+        s->list_max = KL_MIN(s->list_max * 4, (size_t)(kl__limits(s->scan.thread)->may_wait ? LIST_MAX : 1024));
         KL_TRY(fill_list(s, err));
     }
     if (h->n == 0) {
@@ -390,8 +385,8 @@ static enum kl_rc sort_rest(struct range_scan *s, struct candidate w, struct kl_
         .by = w.path,
         .found = w.path != NULL && w.path->search != NULL ? s->found : NULL,
         .after = s->n_read > 0 ? &s->planned.last : NULL};
-    if (s->scan.limit_reads && w.rows > KL__LOOP_ENTRIES_MAX) {
-        return KL_E_COSTLY;
+    if (w.rows > kl__limits(s->scan.thread)->max_entries) {
+        return KL_E_NEEDS_POOL;
     }
     KL_TRY(kl_eval_spend(&s->ev, w.cost));
 
@@ -606,10 +601,10 @@ static enum kl_rc range_batch(struct kl_source *source, struct kl_row_batch **re
 static enum kl_rc range_skip(struct kl_source *source, uint64_t n, uint64_t *ret, struct kl_err *err) {
     struct range_scan *s = KL_CONTAINER_OF(source, struct range_scan, base.source);
     bool in_memory = kl__path_entries_in_memory(&s->planned);
-    uint64_t max = NEVER;
-    if (s->scan.limit_reads) {
+    uint64_t max = kl__limits(s->scan.thread)->max_entries;
+    if (max != NEVER) {
         uint64_t cached_factor = n == NEVER ? 512 : 16;
-        max = KL__LOOP_ENTRIES_MAX * (in_memory ? cached_factor : 1);
+        max *= in_memory ? cached_factor : 1;
     }
     *ret = 0;
     if (!s->planned.exact || s->mode != CHOOSING || (n != NEVER && !has_order(s->planned.path))) {
@@ -623,12 +618,12 @@ static enum kl_rc range_skip(struct kl_source *source, uint64_t n, uint64_t *ret
         kl__record_path_stats(&s->scan,
             &(struct kl_path_stats){.path = s->planned.path, .chosen = s->planned.path, .counted_entries = *ret});
         if (*ret == max) {
-            return KL_E_COSTLY;
+            return KL_E_NEEDS_POOL;
         }
         return kl_eval_spend(&s->ev, *ret / (in_memory ? 256 : 1));
     }
 
-    enum kl_rc rc = n > max ? KL_E_COSTLY : KL_OK;
+    enum kl_rc rc = n > max ? KL_E_NEEDS_POOL : KL_OK;
     while (rc == KL_OK && *ret < n && (rc = kl__path_entries_next(&s->planned, err)) == KL_OK) {
         rc = ++*ret % 4096 == 0 && s->scan.until != NULL ? kl_deadline_check(s->scan.until, err) : KL_OK;
     }

@@ -27,7 +27,7 @@ struct kl__row_source {
 void kl__row_source_init(struct kl__row_source *s, const struct kl_scan *scan, struct kl_table *t, int16_t *slots_buf);
 /* Makes `bytes` the current row and decodes the columns that next() must return. The caller skips the row on
  * KL_E_NOT_FOUND (an unwanted tombstone) and on KL_E_ROW_FILTERED (the row fails the policy filter). Returns
- * KL_E_COSTLY if the row exceeds the source's remaining byte limit. */
+ * KL_E_NEEDS_POOL if the row exceeds the source's remaining byte limit. */
 enum kl_rc kl__row_source_decode(struct kl__row_source *s, struct kl_slice bytes, int64_t seq, bool tombstones,
     struct kl_val *row, struct kl_err *err);
 /* Implements kl_source.fill: decodes slots [from, to) of the current row into `row`. */
@@ -40,12 +40,6 @@ bool kl__scan_needs_row(const struct kl_scan *scan);
 enum kl_rc kl__scan_corrupt(const struct kl_table *t, int64_t seq, struct kl_err *err);
 /* Sets `err` to report that the query exceeds its memory limit, and returns KL_E_TOO_LARGE. */
 enum kl_rc kl__scan_no_memory(struct kl_err *err);
-
-/* Returns how many deleted keys the scan's iterators may skip in one step: KL__DELETED_MAX on an event loop or a writer
- * thread, and otherwise 0 (unlimited). */
-static inline uint64_t kl__scan_max_deleted(const struct kl_scan *scan) {
-    return scan->limit_reads || (scan->batch != NULL && !scan->plan_checked) ? KL__DELETED_MAX : 0;
-}
 
 /* Opens a source over the partition's hot rows in the store, in _seq order (scan_rows.c). */
 enum kl_rc kl__scan_rows(struct kl_engine *e, const struct kl_scan *scan, struct kl_source **ret);
@@ -123,7 +117,7 @@ enum kl_rc kl__scan_ranges(struct kl_engine *e, const struct kl_scan *scan, cons
 struct kl_source *kl__scan_skipping(
     struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path, struct kl_eval *ev);
 /* Charges the statement's cost budget for the nth row that a source has read and discarded, and periodically checks the
- * deadline. Returns KL_E_COSTLY if the budget or the event loop's limit is exceeded. */
+ * deadline. Returns KL_E_COSTLY if the budget is exceeded, and KL_E_NEEDS_POOL at the thread's limit. */
 enum kl_rc kl__scan_charge_discarded(const struct kl_scan *scan, struct kl_eval *ev, uint64_t n, struct kl_err *err);
 
 /* ---- scan_min_max.c: MIN and MAX paths ---- */

@@ -97,7 +97,7 @@ static enum kl_rc fail_corrupt_entry(const struct kl_table *t, struct kl_err *er
  * archived rows, because it is not worthwhile otherwise. */
 static bool get_cached(struct kl_engine *e, const struct kl_scan *scan, struct point_scan *s) {
     if (kl__may_have_segments(e, scan->table->id) &&
-        (scan->view != NULL || scan->plan_checked || scan->nonblocking || scan->batch != NULL)) {
+        (scan->view != NULL || scan->plan_checked || !kl__limits(scan->thread)->may_wait || scan->batch != NULL)) {
         s->partition = kl__cached_partition_find(e->cache.partitions, scan->table, scan->user);
     }
 
@@ -184,7 +184,7 @@ static enum kl_rc find_in_batch(struct kl_engine *e, const struct kl_scan *scan,
 }
 
 /* Looks up the row with the given key, using the event loop's row cache for reads of the latest state. On an event
- * loop, returns KL_E_COSTLY if the row cache has marked the key as having a large row. */
+ * loop, returns KL_E_NEEDS_POOL if the row cache has marked the key as having a large row. */
 static enum kl_rc find_row(struct kl_engine *e, const struct kl_scan *scan, const struct kl_val *key,
     struct kl__row_cache *cache, struct point_scan *s, struct kl_err *err) {
     struct kl_scope scope = kl_table_scope(scan->table, scan->user, e->user_shards);
@@ -195,8 +195,8 @@ static enum kl_rc find_row(struct kl_engine *e, const struct kl_scan *scan, cons
      * outdated stamp, and is never used (cache/row_cache.c). */
     struct kl_slice name = kl_key_view(&pk);
     uint64_t hash = kl_slice_hash(name), stamp = kl__key_stamp(e->cache.key_stamps, hash);
-    if (kl__key_is_large(stamp) && scan->limit_reads) {
-        return KL_E_COSTLY;
+    if (kl__key_is_large(stamp) && scan->thread == KL_THREAD_LOOP) {
+        return KL_E_NEEDS_POOL;
     }
 
     /* The row cache has only the latest committed state. */

@@ -167,7 +167,7 @@ enum kl_rc kl__scan_rows(struct kl_engine *e, const struct kl_scan *scan, struct
     struct kl_iter_options o = {.cf = KL_CF_ROW,
         .prefix = kl_key_view(&partition),
         .snap = scan->snap,
-        .max_deleted = kl__scan_max_deleted(scan)};
+        .max_deleted = kl__limits(scan->thread)->max_deleted};
     struct kl_key from;
     if (s->after > 0) {
         kl_key_row(&from, &s->partition.scope, scan->table->id, s->after + 1);

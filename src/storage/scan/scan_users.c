@@ -457,6 +457,7 @@ static struct users_scan *scan_new(
         s->id_prefix.len++;
     }
     s->partition = (struct kl__partition){.engine = e,
+        .thread = scan->thread,
         .table = stored,
         .snap = scan->snap,
         .until = scan->until,
@@ -658,7 +659,9 @@ static enum kl_rc open_cursor(struct cursor *c, struct kl_err *err) {
         c->vals = is_requested(c, i) ? NULL : kl_xcalloc(t->n_cols, sizeof(*c->vals));
     }
 
-    c->scan = scan_new(e, &(struct kl_scan){.snap = c->snap, .until = &c->until, .bypass_policies = true}, t, &reader);
+    c->scan = scan_new(e,
+        &(struct kl_scan){.thread = KL_THREAD_BACKGROUND, .snap = c->snap, .until = &c->until, .bypass_policies = true},
+        t, &reader);
     c->scan->has_one_range = true;
     KL_TRY(open_local_range(c->scan, &scope, err));
     advance(c->scan->rows, &from);

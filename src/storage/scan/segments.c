@@ -20,12 +20,12 @@ struct kl__partition kl__partition_of(struct kl_engine *e, const struct kl_scan 
         .scope = kl_table_scope(scan->table, scan->user, e->user_shards),
         .snap = scan->snap,
         .batch = scan->batch,
-        .nonblocking = scan->nonblocking,
+        .thread = scan->thread,
         .until = scan->until,
         .filter_ranges = scan->filter_ranges,
         .scanned = scan->scanned,
-        .may_use_cache = (scan->view != NULL || scan->plan_checked || scan->nonblocking) && scan->batch == NULL &&
-                         !scan->tombstones};
+        .may_use_cache = (scan->view != NULL || scan->plan_checked || !kl__limits(scan->thread)->may_wait) &&
+                         scan->batch == NULL && !scan->tombstones};
 }
 
 struct kl_iter *kl__partition_iter(const struct kl__partition *p, enum kl_cf cf) {
@@ -208,20 +208,19 @@ static struct kl_block *try_block(
 static enum kl_rc get_block(const struct kl__partition *p, const struct kl_segment *s, struct request r,
     struct kl_block **ret, struct kl_err *err) {
     struct kl_parquet *files = p->engine->archive.cold->files;
-    const struct kl__writer *w = kl__writer_current();
-    bool may_block = !p->nonblocking && (p->batch == NULL ? w == NULL || !w->is_on_loop : kl__writer_may_wait(w));
-    if (may_block && p->scanned != NULL) {
+    const struct kl__thread_limits *limits = kl__limits(p->thread);
+    if (limits->may_wait && p->scanned != NULL) {
         kl_map_put(&p->scanned->files, kl_slice_str(s->path), p->scanned);
     }
     bool is_row = r.row.seq != ALL_ROWS;
     *ret = is_row ? kl_parquet_cached_row(files, s, r.row) : kl_parquet_cached(files, s, r.row.group);
-    if (*ret == NULL && is_row && r.file == NULL && p->nonblocking) { /* many rows would delay the loop too long */
+    if (*ret == NULL && is_row && r.file == NULL && limits->tries_row_copy) { /* many rows would take too long */
         *ret = try_block(p, s, r.row);
     }
     if (*ret != NULL) {
         return KL_OK;
     }
-    if (!may_block) {
+    if (!limits->may_wait) {
         return kl_fail(err, KL_E_ARCHIVED, "the query needs archived rows that have not been read from storage yet");
     }
 
@@ -324,7 +323,7 @@ static enum kl_rc find_row(
  * read. */
 enum kl_rc kl__cold_row(
     const struct kl__partition *p, int64_t seq, struct kl_block **ret_block, struct kl_slice *ret, struct kl_err *err) {
-    if (p->snap != NULL || p->batch != NULL || p->nonblocking) {
+    if (p->snap != NULL || p->batch != NULL || !kl__limits(p->thread)->may_wait) {
         return find_row(p, seq, ret_block, ret, err);
     }
     struct kl__partition now = *p;

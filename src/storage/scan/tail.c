@@ -14,7 +14,7 @@ enum kl_rc kl__newest_seq(const struct kl__partition *p, int64_t *ret, struct kl
         .prefix = kl_key_view(&prefix),
         .from = kl_key_view(&from),
         .snap = p->snap,
-        .max_deleted = p->nonblocking ? KL__DELETED_MAX : 0};
+        .max_deleted = kl__limits(p->thread)->max_deleted};
     int64_t last;
     KL_TRY(kl_kv_last_seq(p->engine->options.store, p->batch, &o, &last, err));
     *ret = KL_MAX(*ret, last);

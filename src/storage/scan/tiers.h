@@ -78,7 +78,7 @@ struct kl__partition {
     struct kl_scope scope;
     struct kl_snapshot *snap;        /* snapshot to read, or NULL for the latest state */
     struct kl_batch *batch;          /* write batch to read through on the shard's writer thread; snap is then NULL */
-    bool nonblocking;                /* the read must not wait for an archived file */
+    enum kl_thread_kind thread;      /* required for reading archived rows, and for kl__newest_seq */
     const struct kl_deadline *until; /* limits the wait for a storage; NULL means no time limit */
     /* rows whose column values are outside these ranges may be skipped; NULL means that all rows are needed */
     const struct kl_range_values *filter_ranges;

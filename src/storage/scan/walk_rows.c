@@ -4,8 +4,11 @@
 
 static struct kl__partition partition_of(const struct kl__row_walk *rows) {
     const struct kl__walk *walk = &rows->walk;
-    return (struct kl__partition){
-        .engine = walk->engine, .table = rows->table, .scope = walk->scope, .snap = walk->snap};
+    return (struct kl__partition){.engine = walk->engine,
+        .thread = KL_THREAD_BACKGROUND,
+        .table = rows->table,
+        .scope = walk->scope,
+        .snap = walk->snap};
 }
 
 static enum kl_rc enter_partition(struct kl__row_walk *rows, struct kl_err *err) {

@@ -239,7 +239,7 @@ static enum kl_rc move(struct kl_engine *e, const struct kl__counter_ref *ref, s
     struct kl__counter *c;
     struct kl__counter_position restarted;
     if (ref->moves != NULL && ref->moves->n == KL_LEN(ref->moves->all)) {
-        return KL_E_COSTLY;
+        return KL_E_NEEDS_POOL;
     }
     pthread_mutex_lock(&e->counters->lock);
     enum kl_rc rc = open_counter(e, ref, held, &c, err);

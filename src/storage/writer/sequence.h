@@ -17,7 +17,7 @@ struct kl__counter_position {
     int64_t value;
     bool is_taken;
 };
-/* How one caller has moved counters since another caller last did. Once it is full, a move returns KL_E_COSTLY. */
+/* How one caller has moved counters since another caller last did. Once it is full, a move returns KL_E_NEEDS_POOL. */
 struct kl__counter_moves {
     size_t n;
     struct kl__counter_move {

@@ -889,6 +889,7 @@ void kl__writer_buffers_deinit(struct kl__writer *w) {
 static enum kl_rc writer_start(struct kl_engine *e, unsigned index, struct kl_err *err) {
     struct kl__writer *w = &e->writers[index];
     w->engine = e;
+    w->thread = KL_THREAD_WRITER;
     w->index = index;
     w->locks.locker.locks = e->locks;
     kl_mailbox_init(&w->box, KL__WRITER_BOX);
@@ -897,7 +898,7 @@ static enum kl_rc writer_start(struct kl_engine *e, unsigned index, struct kl_er
     w->worker = kl__worker_new(e);
     w->commits = kl_xcalloc(e->n_shards, sizeof(*w->commits));
     w->dirty = kl_xcalloc(e->n_shards, sizeof(*w->dirty));
-    if (kl_thread_start(&w->thread, writer_main, w) != 0) {
+    if (kl_thread_start(&w->pthread, writer_main, w) != 0) {
         w->engine = NULL; /* marks the thread as not running, for kl__writers_stop */
         return kl_fail(err, KL_E_INTERNAL, "cannot start a writer thread");
     }
@@ -928,7 +929,7 @@ void kl__writers_stop(struct kl_engine *e) {
     }
     for (unsigned i = 0; e->writers != NULL && i < e->n_writers; i++) {
         if (e->writers[i].engine != NULL) {
-            pthread_join(e->writers[i].thread, NULL);
+            pthread_join(e->writers[i].pthread, NULL);
         }
     }
 }

@@ -6,6 +6,7 @@
 #include "sql/plan/lock_mode.h"
 #include "storage/writer/locker.h"
 #include "storage/writer/state.h"
+#include "storage/writer/thread_kind.h"
 
 struct kl_access_path;
 struct kl_subquery;
@@ -106,8 +107,8 @@ struct kl__quota_changes {
 struct kl__writer {
     struct kl_engine *engine;
     enum kl__writer_kind kind;
-    /* KL__PRIVATE only: the transaction is in use on an event loop, so long work fails with KL_E_COSTLY */
-    bool is_on_loop;
+    /* KL_THREAD_WRITER for KL__ON_WRITER. Otherwise KL_THREAD_BACKGROUND, unless an event loop uses the transaction. */
+    enum kl_thread_kind thread;
     struct kl__shard *own;
     size_t n_own;
     /* KL__PRIVATE only: queries see only the changes made before the last call to kl__workspace_mark. */
@@ -135,7 +136,7 @@ struct kl__writer {
     /* length-prefixed batches of notifications in the pending commit, or a single batch if KL__PRIVATE (channels.h) */
     struct kl_buf notifications;
     unsigned index;
-    pthread_t thread;
+    pthread_t pthread;
     struct kl_mailbox box;
     struct kl_cat *cat; /* latest catalog snapshot that this writer has acquired */
     /* number of table changes in engine->table_log.changes that this writer has processed; protected by
@@ -170,7 +171,7 @@ struct kl__writer {
     bool is_borrowed; /* accessed by writer 0 only */
 };
 /* Returns true if a statement may block on disk I/O or run for a long time, because it is in the query pool. */
-static inline bool kl__writer_may_wait(const struct kl__writer *w) { return w->kind == KL__PRIVATE && !w->is_on_loop; }
+static inline bool kl__writer_may_wait(const struct kl__writer *w) { return kl__limits(w->thread)->may_wait; }
 struct kl__writer *kl__writer_current(void); /* Returns the calling thread's writer, or NULL. */
 /* Makes the KL__PRIVATE writer w the calling thread's writer. Pass NULL to reset it. */
 void kl__writer_set_current(struct kl__writer *w);

@@ -135,7 +135,8 @@ static enum kl_rc read_queries(struct kl__dump *d, struct query **all, size_t *n
     static const int16_t slots[] = {TOPIC, NAME, USER, QUERY, NAMESPACE, STATE};
     const struct kl__pg_catalog *c = d->rows->catalog;
     const struct kl__system_reader reader = {c->engine, c->engine->options.catalog, c->session, NULL};
-    const struct kl_scan scan = {.table = kl_cat_table_by_id(d->cat, KL_SYS_TOPIC_QUERIES),
+    const struct kl_scan scan = {.thread = KL_THREAD_BACKGROUND,
+        .table = kl_cat_table_by_id(d->cat, KL_SYS_TOPIC_QUERIES),
         .slots = slots,
         .n_slots = N_COLUMNS,
         .until = c->until,

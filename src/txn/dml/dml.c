@@ -116,9 +116,9 @@ enum kl_rc kl__dml_find_key(struct kl__dml *d, const struct kl_key *key, int64_t
         return KL_E_NOT_FOUND;
     }
     KL_TRY(kl_batch_get(d->shard->batch, KL_CF_PK, kl_key_view(key), &d->writer->value, d->err));
-    if (d->writer->is_on_loop &&
+    if (d->writer->thread == KL_THREAD_LOOP &&
         kl__key_is_large(kl__key_stamp(d->writer->engine->cache.key_stamps, kl_slice_hash(kl_key_view(key))))) {
-        return KL_E_COSTLY;
+        return KL_E_NEEDS_POOL;
     }
     kl_reader_init(&r, kl_buf_view(&d->writer->value));
     uint8_t tag = kl_read_u8(&r);
@@ -133,6 +133,7 @@ enum kl_rc kl__dml_find_key(struct kl__dml *d, const struct kl_key *key, int64_t
 
 static struct kl__partition partition_of(const struct kl__dml *d) {
     return (struct kl__partition){.engine = d->writer->engine,
+        .thread = d->writer->thread,
         .table = d->table,
         .scope = d->scope,
         .batch = d->shard->batch,

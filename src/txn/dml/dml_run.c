@@ -103,7 +103,7 @@ static enum kl_rc write_with_policies(struct kl__dml *d) {
     g.uses_shared_batch = d->table->type == KL_TABLE_USER && before == NULL;
     g.base_scan = (struct kl_scan){.batch = before != NULL ? before : d->shard->batch,
         .plan_checked = d->writer->kind == KL__PRIVATE,
-        .limit_reads = d->writer->is_on_loop,
+        .thread = d->writer->thread,
         .until = &d->cmd->ctx->until};
     g.subqueries.unseen_seq = d->first_seq;
     g.subqueries.sets = kl_sets_ref(d->cmd->sets);
@@ -169,7 +169,7 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
         KL_TRY(kl__fence_shard(w->engine, s->id, NULL, w->kind == KL__PRIVATE ? s->batch : NULL, err));
     }
     if (plan->n_subqueries > 0 && t->type == KL_TABLE_USER && w->kind != KL__PRIVATE) {
-        return KL_E_COSTLY; /* the policies read another shard, which only optimistic execution can validate */
+        return KL_E_NEEDS_POOL; /* the policies read another shard, which only optimistic execution can validate */
     }
 
     /* A request that began before its user was erased must not create rows that the erasure would miss. */

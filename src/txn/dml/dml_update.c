@@ -183,7 +183,7 @@ static enum kl_rc collect_stored(struct kl__dml *d, struct kl_val *row, struct m
         .user = d->scope.user,
         .batch = d->shard->batch,
         .plan_checked = d->writer->kind == KL__PRIVATE,
-        .limit_reads = d->writer->is_on_loop,
+        .thread = d->writer->thread,
         .slots = p->dml->slots,
         .n_slots = p->dml->n_slots,
         .arena = &d->writer->scratch,

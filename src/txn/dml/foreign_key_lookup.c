@@ -209,7 +209,7 @@ static bool choose_path(const struct kl_reference *r, struct path *ret) {
 static struct kl_iter *open_entries(struct kl__dml *d, const struct path *p, struct kl_slice prefix) {
     const struct kl_iter_options o = {.cf = p->index != NULL ? KL_CF_IDX : KL_CF_PK,
         .prefix = prefix,
-        .max_deleted = kl__writer_may_wait(d->writer) ? 0 : KL__DELETED_MAX};
+        .max_deleted = kl__limits(d->writer->thread)->max_deleted};
     return kl_batch_iter(d->shard->batch, &o);
 }
 
@@ -311,7 +311,7 @@ static enum kl_rc each_by_scan(struct kl__dml *d, const struct kl__children *c) 
         .user = d->scope.user,
         .batch = d->shard->batch,
         .plan_checked = d->writer->kind == KL__PRIVATE,
-        .limit_reads = d->writer->is_on_loop,
+        .thread = d->writer->thread,
         .slots = slots,
         .n_slots = r->key->n_cols + 1,
         .arena = &d->writer->scratch,

@@ -2,7 +2,8 @@
  * the keys. See foreign_keys.h.
  *
  * Actions use the code of UPDATE and DELETE, so indexes, files, live queries and topics are maintained as usual. Their
- * rows count toward the statement's work limit, so on a writer thread it fails with KL_E_COSTLY if there are many. */
+ * rows count toward the statement's work limit, so on a writer thread it fails with KL_E_NEEDS_POOL if there are
+ * many. */
 #include "catalog/domain.h"
 #include "sql/bind/bind.h"
 #include "sql/bind/routine.h"
@@ -408,7 +409,7 @@ static enum kl_rc bind_triggers(struct acting *a, const struct kl__key_value *va
         return KL_OK;
     }
     if (!kl__writer_may_wait(d->writer)) {
-        return KL_E_COSTLY; /* compiling functions can be too slow for a writer thread */
+        return KL_E_NEEDS_POOL; /* compiling functions can be too slow for a writer thread */
     }
     KL_TRY(find_link(d, d->table, a->reference->key, &l));
     bool is_listed = sets_listed(d, a->reference, values);
@@ -535,7 +536,7 @@ static enum kl_rc write_children(struct kl__dml *d, const struct kl_reference *r
         kl__scope_is_closed(d->writer->engine, &d->scope, r->child->id)) {
         /* the child's partition is temporarily closed to writes, so retry with optimistic execution, which can wait for
          * it */
-        return KL_E_COSTLY;
+        return KL_E_NEEDS_POOL;
     }
     a.plan = (struct kl_plan){.kind = KL_PLAN_UPDATE, .table = r->child, .write = &a.checks};
     a.bound.plan = &a.plan;
@@ -647,12 +648,12 @@ struct checking {
     bool may_defer;
 };
 
-/* Defers the check of a value until the commit. Returns KL_E_COSTLY on a writer thread, because only an optimistic
+/* Defers the check of a value until the commit. Returns KL_E_NEEDS_POOL on a writer thread, because only an optimistic
  * transaction can store deferred checks. */
 static enum kl_rc defer_check(struct kl__dml *d, const struct kl_reference *r, const struct kl__key_value *v) {
     struct kl__writer *w = d->writer;
     if (w->kind != KL__PRIVATE) {
-        return KL_E_COSTLY;
+        return KL_E_NEEDS_POOL;
     }
     struct kl__deferred_check *c = KL_ARENA_NEW(&w->drain, struct kl__deferred_check);
     if (c == NULL) {

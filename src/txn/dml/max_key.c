@@ -44,8 +44,7 @@ struct kl__max_key *kl__max_key_find(struct kl__shard *s, struct kl_slice partit
 }
 
 struct kl__max_key *kl__max_key_load(const struct kl__writer *w, struct kl__shard *s, struct kl_slice partition) {
-    struct kl_iter_options o = {
-        .cf = KL_CF_PK, .prefix = partition, .max_deleted = kl__writer_may_wait(w) ? 0 : KL__DELETED_MAX};
+    struct kl_iter_options o = {.cf = KL_CF_PK, .prefix = partition, .max_deleted = kl__limits(w->thread)->max_deleted};
     struct kl_err err;
     if (partition.len > KEY_BYTES) {
         return NULL;

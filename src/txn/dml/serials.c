@@ -42,11 +42,11 @@ enum kl_rc kl__dml_next_id(struct kl_serials *s, const struct kl_column *c, int6
     return KL_OK;
 }
 
-/* Returns KL_E_COSTLY on a writer thread, because only a transaction's private batch can roll back a restart. */
+/* Returns KL_E_NEEDS_POOL on a writer thread, because only a transaction's private batch can roll back a restart. */
 static enum kl_rc restart_counter(struct kl__dml *d, const struct kl_table *t, const struct kl_column *c) {
     const struct kl__counter_ref ref = {.table = t, .column = c, .scope = d->scope};
     if (d->writer->kind != KL__PRIVATE) {
-        return KL_E_COSTLY;
+        return KL_E_NEEDS_POOL;
     }
     return kl__counter_restart(d->writer->engine, &ref, d->shard->batch, &d->writer->counters, d->err);
 }

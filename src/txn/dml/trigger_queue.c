@@ -30,7 +30,7 @@ enum kl_rc kl__triggers_begin(const struct kl__dml *d) {
     if (d->cmd->triggers != NULL || (d->after_insert == NULL && d->after_update == NULL && d->after_delete == NULL)) {
         return KL_OK;
     }
-    return kl_fail(d->err, kl__writer_may_wait(d->writer) ? KL_E_UNSUPPORTED : KL_E_COSTLY,
+    return kl_fail(d->err, kl__writer_may_wait(d->writer) ? KL_E_UNSUPPORTED : KL_E_NEEDS_POOL,
         "this statement cannot fire the AFTER triggers of table %s", d->table->qualified.ptr);
 }
 

@@ -27,7 +27,7 @@ struct kl__trigger_queue {
 void kl__trigger_queue_init(struct kl__trigger_queue *queue, struct kl_charge *charge);
 /* Frees all events. The queue can be used again. */
 void kl__trigger_queue_clear(struct kl__trigger_queue *queue);
-/* Checks that the caller of the write can fire its AFTER triggers. Returns KL_E_COSTLY on a writer thread. */
+/* Checks that the caller of the write can fire its AFTER triggers. Returns KL_E_NEEDS_POOL on a writer thread. */
 enum kl_rc kl__triggers_begin(const struct kl__dml *d);
 /* Queues the row-level triggers whose conditions a written row satisfies. old_vals is NULL for an insertion, and vals
  * for a deletion. Queues nothing if it fails. */

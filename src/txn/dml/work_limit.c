@@ -13,13 +13,13 @@
 #define PLAN_BYTES_PER_BYTE 128
 
 enum kl_rc kl__dml_check_work_limit(const struct kl__writer *w, const struct kl_table *t, size_t rows, size_t bytes) {
-    bool is_long =
-        w->is_on_loop ? rows > LOOP_ROWS || bytes > KL__LOOP_BYTES_MAX : rows > LONG_ROWS || bytes > LONG_BYTES;
-    return is_long && !kl__writer_may_wait(w) && t->type != KL_TABLE_STREAM ? KL_E_COSTLY : KL_OK;
+    bool is_long = w->thread == KL_THREAD_LOOP ? rows > LOOP_ROWS || bytes > KL__LOOP_BYTES_MAX
+                                               : rows > LONG_ROWS || bytes > LONG_BYTES;
+    return is_long && !kl__writer_may_wait(w) && t->type != KL_TABLE_STREAM ? KL_E_NEEDS_POOL : KL_OK;
 }
 
 enum kl_rc kl__dml_check_stop(struct kl__dml *d, size_t i) {
-    size_t every = d->writer->is_on_loop ? LOOP_CHECK_EVERY : CHECK_EVERY;
+    size_t every = d->writer->thread == KL_THREAD_LOOP ? LOOP_CHECK_EVERY : CHECK_EVERY;
     if (i % every != 0) {
         return KL_OK;
     }

@@ -96,8 +96,8 @@ export class ServerPair {
     readonly server: Server,
     private readonly postgres: Postgres,
   ) {}
-  static async start(): Promise<ServerPair> {
-    const [server, postgres] = await Promise.all([Server.start(), Postgres.start()]);
+  static async start(env: Record<string, string> = {}): Promise<ServerPair> {
+    const [server, postgres] = await Promise.all([Server.start({ env }), Postgres.start()]);
     await server.createUser('ada', 'dba');
     return new ServerPair(server, postgres);
   }

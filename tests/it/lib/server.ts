@@ -113,6 +113,9 @@ export const isSanitized = /asan|tsan/.test(build);
 /** True under ThreadSanitizer, which makes DuckDB about 60 times slower and multiplies memory use. */
 export const underTsan = /tsan/.test(process.env.KALAMDB_BUILD ?? '');
 
+/** The environment of a test server whose event loops and writer threads skip at most two deleted keys in a row. */
+export const fewDeletedKeys = { KALAMDB_MAX_DELETED: '2' };
+
 export function makeTempDir(parent = tmpdir()): string {
   const dir = mkdtempSync(join(parent, 'kalamdb-it-'));
   directories.add(dir);
@@ -129,6 +132,7 @@ export function cleanEnv(dir: string, more: Record<string, string> = {}): NodeJS
     XDG_RUNTIME_DIR: join(dir, 'run'),
     LANG: 'C.UTF-8',
     TMPDIR: tmpdir(),
+    ...(process.env.KL_IT_FEW_DELETED && fewDeletedKeys),
   };
   for (const name of ['ASAN_OPTIONS', 'UBSAN_OPTIONS', 'TSAN_OPTIONS', 'LSAN_OPTIONS', 'LD_LIBRARY_PATH']) {
     if (process.env[name]) {

@@ -8,6 +8,7 @@ import { Migrations, readSchema, USERS, type Schema } from '../lib/migrations.js
 import { Postgres } from '../lib/pg.js';
 import { runQuery, ServerPair, type Pair, type PgResult } from '../lib/pgpair.js';
 import { quick, Random, scaled, seeded } from '../lib/random.js';
+import { fewDeletedKeys } from '../lib/server.js';
 import type { Wire } from '../lib/wire.js';
 
 const STATEMENTS_PER_SCHEMA = quick ? 35 : 100;
@@ -57,7 +58,7 @@ describe('random migrations', { skip: Postgres.missing() }, () => {
   const reasons: Record<string, number> = {};
 
   before(async () => {
-    servers = await ServerPair.start();
+    servers = await ServerPair.start(fewDeletedKeys);
     admin = await servers.connect('setup');
     readers.push(admin);
     for (const user of USERS) {

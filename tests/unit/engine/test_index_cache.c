@@ -54,7 +54,8 @@ static void take_snapshot(struct snapshot *m) {
     m->table = kl_cat_table(cat, KL_S("c"), KL_S("t"));
     kl_table_ref(m->table);
     kl_cat_release(cat);
-    m->cached = m->stored = (struct kl_scan){.table = m->table, .user = KL_S("ann"), .snap = m->view.snap};
+    m->cached = m->stored =
+        (struct kl_scan){.thread = KL_THREAD_BACKGROUND, .table = m->table, .user = KL_S("ann"), .snap = m->view.snap};
     m->cached.view = &m->view;
     m->held = kl__entries_open(H.engine, &m->cached, 0);
 }

@@ -212,7 +212,8 @@ static void stream_rows_with_newer_schema(void **state) {
     run("root", "ALTER TABLE q.ticks ADD COLUMN n INT");
     run("cleo", "INSERT INTO q.ticks VALUES (2, 'y', 3)");
     kl_arena_init(&arena, 0);
-    const struct kl_scan scan = {.table = kl_cat_table(before, KL_S("q"), KL_S("ticks")),
+    const struct kl_scan scan = {.thread = KL_THREAD_BACKGROUND,
+        .table = kl_cat_table(before, KL_S("q"), KL_S("ticks")),
         .user = KL_S("cleo"),
         .slots = slots,
         .n_slots = 1,

@@ -437,8 +437,8 @@ static void test_commits_from_many_threads(void **state) {
     kl_iter_free(it);
 }
 
-/* Checks that an iterator fails with KL_E_COSTLY instead of skipping more than max_deleted deleted entries. The limit
- * keeps latency-sensitive threads from scanning everything that a large UPDATE deleted. */
+/* Checks that an iterator fails with KL_E_NEEDS_POOL instead of skipping more than max_deleted deleted entries. The
+ * limit keeps latency-sensitive threads from scanning everything that a large UPDATE deleted. */
 static void test_iterator_limits_skipped_deletions(void **state) {
     struct kl_batch *b = kl_batch_new(store);
     char key[16];
@@ -461,7 +461,7 @@ static void test_iterator_limits_skipped_deletions(void **state) {
             struct kl_iter *it = over_batch ? kl_batch_iter(b, &options) : kl_iter_new(store, &options);
             kl_iter_seek_first(it);
             assert_int_equal(kl_iter_valid(it), finds);
-            assert_int_equal(kl_iter_end(it, KL_OK, &err), finds ? KL_OK : KL_E_COSTLY);
+            assert_int_equal(kl_iter_end(it, KL_OK, &err), finds ? KL_OK : KL_E_NEEDS_POOL);
         }
     }
     kl_batch_free(b);
@@ -476,7 +476,7 @@ static void test_limited_iterator_stops_reading_files(void **state) {
     usleep(25000); /* wait until the limited iterator's deadline has passed */
     kl_iter_seek_first(limited);
     assert_false(kl_iter_valid(limited));
-    assert_int_equal(kl_iter_end(limited, KL_OK, &err), KL_E_COSTLY);
+    assert_int_equal(kl_iter_end(limited, KL_OK, &err), KL_E_NEEDS_POOL);
     kl_iter_seek_first(unlimited);
     assert_true(kl_iter_valid(unlimited));
     assert_ok(kl_iter_end(unlimited, KL_OK, &err));

@@ -380,7 +380,7 @@ static void sorting_has_a_budget(void **state) {
 
 /* ---- execution limits ---- */
 
-/* Checks that a scan of more than max_scan_rows rows fails with KL_E_COSTLY before anything reaches the sink. */
+/* Checks that a scan of more than max_scan_rows rows fails with KL_E_NEEDS_POOL before anything reaches the sink. */
 static void a_long_scan_fails_as_costly(void **state) {
     for (size_t i = 0; i < 1000; i++) {
         put(i, (int64_t)i, "x", 0);
@@ -388,7 +388,7 @@ static void a_long_scan_fails_as_costly(void **state) {
     f.table.n = 1000;
     out("k");
     f.limits.max_scan_rows = 999;
-    assert_int_equal(run(), KL_E_COSTLY);
+    assert_int_equal(run(), KL_E_NEEDS_POOL);
     assert_false(f.sink.begun);
     f.limits.max_scan_rows = 1000;
     assert_int_equal(run(), KL_OK);
@@ -398,12 +398,12 @@ static void a_long_scan_fails_as_costly(void **state) {
     assert_int_equal(run(), KL_OK);
     assert_int_equal(f.sink.n, 10);
     f.sel.offset = ex("1");
-    assert_int_equal(run(), KL_E_COSTLY);
+    assert_int_equal(run(), KL_E_NEEDS_POOL);
     f.sel.limit = f.sel.offset = NULL;
     f.aggs[0] = (struct kl_agg){.kind = KL_AGG_COUNT_STAR, .type = KL_TYPE(BIGINT)};
     f.sel.n_aggs = 1;
     f.n_parsers = 15;
-    assert_int_equal(run(), KL_E_COSTLY);
+    assert_int_equal(run(), KL_E_NEEDS_POOL);
     assert_false(f.sink.begun);
 }
 
