@@ -13,6 +13,7 @@
 #include "catalog/routine.h"
 #include "catalog/view.h"
 #include "sql/depend/depend.h"
+#include "sql/bind/policy_graph.h"
 #include "sql/bind/postgres_rules.h"
 
 /* ---- errors ---- */
@@ -204,8 +205,16 @@ static bool has_call(const struct kl_uses *uses, const struct kl_use *call) {
     return false;
 }
 
-/* Checks that a table's definition can still call its functions after one of them has changed. A policy also gives its
- * table a new version, so that running statements and live queries bind it again. */
+/* Gives a table with policies a new version, so that running statements and live queries bind them again. */
+static enum kl_rc renew_policies(struct kl__ddl *d, const struct kl_table *t, struct kl_err *err) {
+    KL_ASSERT(t->n_policies > 0);
+    const struct kl_alter same = {.op = KL_ALTER_POLICY, .old_policy = t->policies[0].name, .policy = &t->policies[0]};
+    uint32_t version;
+    return kl_cat_alter_table(
+        d->catalog, kl_slice_str(t->ns), kl_slice_str(t->name), &same, kl__ddl_now_us(d->run->engine), &version, err);
+}
+
+/* Checks that a table's definition can still call its functions after one of them has changed. A policy is renewed. */
 static enum kl_rc follow_function(struct kl__ddl *d, const struct kl_transition *x, const struct kl_definition *old,
     const struct kl_definition *now, struct kl_err *err) {
     __attribute__((cleanup(kl_uses_deinit))) struct kl_uses uses = {0};
@@ -226,11 +235,7 @@ static enum kl_rc follow_function(struct kl__ddl *d, const struct kl_transition 
     if (old->kind != KL_DEFINITION_POLICY || now->table->version != t->version) {
         return KL_OK;
     }
-    const struct kl_alter same = {
-        .op = KL_ALTER_POLICY, .old_policy = old->name, .policy = kl_table_policy(t, old->name)};
-    uint32_t version;
-    return kl_cat_alter_table(
-        d->catalog, kl_slice_str(t->ns), kl_slice_str(t->name), &same, kl__ddl_now_us(d->run->engine), &version, err);
+    return renew_policies(d, t, err);
 }
 
 /* Keeps, rewrites or drops one definition. The definitions that it uses have already been updated. */
@@ -277,6 +282,41 @@ static enum kl_rc update_dependent(
     return old->kind == KL_DEFINITION_VIEW ? rewrite_view(d, x, old, now, err) : fail_changed(old, reason.msg, err);
 }
 
+/* ---- nested policies ---- */
+
+/* Rejects a new cycle of policies through a changed table, and renews the other tables of its previous cycles. */
+static enum kl_rc follow_cycles(struct kl__ddl *d, const struct kl_transition *x, const struct kl_table *old,
+    const struct kl_table *now, struct kl_err *err) {
+    /* A restore or concurrent DDL can leave a forbidden cycle, on which statements fail. Any DDL is allowed in that
+     * case, because the repair can take several steps. */
+    struct kl_policy_cycles before, after;
+    if (kl_sql_find_policy_cycles(x->before, old, &before, &(struct kl_err){0}) == KL_OK) {
+        KL_TRY(kl_sql_find_policy_cycles(x->after, now, &after, err));
+    }
+
+    /* A plan skips policies because of a cycle, but may have only some of the cycle's tables. */
+    for (size_t i = 0; i < before.n; i++) {
+        const struct kl_table *other = kl_cat_table_by_id(x->after, before.tables[i]->id);
+        if (other != NULL && other->version == before.tables[i]->version) {
+            KL_TRY(renew_policies(d, before.tables[i], err));
+        }
+    }
+    return KL_OK;
+}
+
+/* Calls follow_cycles for each changed table with policies. Every change to a cycle changes one of its tables. */
+static enum kl_rc follow_policies(struct kl__ddl *d, const struct kl_transition *x, struct kl_err *err) {
+    for (struct kl_cat_diff diff = {0}; kl_cat_diff(x->before, x->after, &diff);) {
+        const struct kl_table *old = diff.old_table, *now = diff.new_table;
+        if (old != NULL && now != NULL && old->version != now->version && old->n_policies + now->n_policies > 0) {
+            KL_TRY(follow_cycles(d, x, old, now, err));
+        }
+    }
+    return KL_OK;
+}
+
+/* ---- entry points ---- */
+
 enum kl_rc kl__ddl_update_dependents(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_transition x = {.before = kl__writer_current()->cat, .after = kl_catalog_draft(d->catalog)};
     if (x.before == x.after) {
@@ -289,7 +329,7 @@ enum kl_rc kl__ddl_update_dependents(struct kl__ddl *d, struct kl_err *err) {
         KL_TRY(update_dependent(d, &x, &affected.items[i], err));
         KL_ASSERT(kl_catalog_draft(d->catalog) == x.after); /* operations modify the draft in place */
     }
-    return KL_OK;
+    return follow_policies(d, &x, err);
 }
 
 /* Returns true if a string in a constraint or index could denote another value after a column changes its type. For

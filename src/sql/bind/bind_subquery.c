@@ -87,7 +87,7 @@ static enum kl_rc find_table(
             (*ret)->type == KL_TABLE_VIEW ? "stored" : kl_table_type_name((*ret)->type),
             (*ret)->type == KL_TABLE_VIEW ? "query" : "table");
         kl_err_hint(
-            err, "Store memberships in a SHARED table. Users need no access to that table for policies to read it.");
+            err, "Store memberships in a SHARED table. If it has no policies, only policies and backends can read it.");
         return KL_E_UNSUPPORTED;
     }
     /* A service account can write a policy, and the function may be defined after that policy was checked. */
@@ -286,20 +286,31 @@ static bool uses_outer_value(const struct kl_table *t, const struct kl_access_pa
     return uses;
 }
 
-/* Chooses the subquery's two access paths. One loads all candidate rows into memory, using only the conditions without
- * outer values. The other looks up the rows for one outer row, using all conditions in `list`. */
-static enum kl_rc choose_paths(
-    struct kl_policy_scope *s, struct kl_subquery *q, struct kl_expr **list, size_t n, struct kl_err *err) {
+enum kl_rc kl_policy__finish_subquery(struct kl_policy_subquery *bound, struct kl_expr *visibility,
+    const struct kl_plan *plan, struct kl_expr_builder *eb, struct kl_err *err) {
+    struct kl_subquery *q = &bound->base;
+    struct kl_expr **list = bound->conditions;
+    size_t n = bound->n_conditions;
+    if (visibility != NULL) {
+        struct kl_expr *both[] = {visibility, (struct kl_expr *)q->fixed}, *fixed;
+        KL_TRY(kl_sql__combine_conditions(eb, KL_EXPR_AND, both, q->fixed != NULL ? 2 : 1, &fixed, err));
+        q->fixed = fixed;
+        list[n++] = visibility;
+    }
+    bound->slots[q->n_slots++] = KL_COL_SEQ;
+
+    /* One path loads all candidate rows into memory, using only the conditions without outer values. The other looks up
+     * the rows for one outer row, using all conditions. */
     struct kl_expr *all;
     struct kl_access_input in = {.table = q->table,
         .slots = q->slots,
         .n_slots = q->n_slots,
         .filter = q->fixed,
-        .plan = s->binder.plan,
-        .arena = s->binder.eb.arena};
+        .plan = plan,
+        .arena = eb->arena};
     KL_TRY(kl_sql__choose_access(&in, &q->all, err));
     KL_TRY(kl_sql__choose_range(&in, &q->range, err));
-    KL_TRY(kl_sql__combine_conditions(&s->binder.eb, KL_EXPR_AND, list, n, &all, err));
+    KL_TRY(kl_sql__combine_conditions(eb, KL_EXPR_AND, list, n, &all, err));
     in.filter = all;
     KL_TRY(kl_sql__choose_access(&in, &q->lookup, err));
     q->is_narrow = uses_outer_value(q->table, &q->lookup);
@@ -310,10 +321,11 @@ static enum kl_rc choose_paths(
     return KL_OK;
 }
 
-/* Fills in q from `list`, the conditions on the scope's table. They are divided into those that use values of the outer
- * row and those that do not (q->fixed). */
+/* Fills in a subquery from `list`, the conditions on the scope's table. They are divided into those that use values of
+ * the outer row and those that do not (q->fixed). */
 static enum kl_rc fill_subquery(
-    struct kl_policy_scope *s, struct kl_subquery *q, struct kl_expr **list, size_t n, struct kl_err *err) {
+    struct kl_policy_scope *s, struct kl_policy_subquery *bound, struct kl_expr **list, size_t n, struct kl_err *err) {
+    struct kl_subquery *q = &bound->base;
     struct kl_expr *parts[2][CONDITIONS_MAX + 1], *fixed, *rest;
     size_t count[2] = {0};
     for (size_t i = 0; i < n; i++) {
@@ -327,13 +339,21 @@ static enum kl_rc fill_subquery(
     }
     KL_TRY(kl_sql__combine_conditions(&s->binder.eb, KL_EXPR_AND, parts[false], count[false], &fixed, err));
     KL_TRY(kl_sql__combine_conditions(&s->binder.eb, KL_EXPR_AND, parts[true], count[true], &rest, err));
-    s->binder.slots[s->binder.n_slots++] = KL_COL_SEQ;
     q->table = s->binder.table;
-    q->slots = s->binder.slots;
+    q->slots = bound->slots = s->binder.slots;
     q->n_slots = s->binder.n_slots;
     q->fixed = fixed;
     q->rest = rest;
-    return choose_paths(s, q, list, n, err);
+
+    bound->conditions = KL_ARENA_ARRAY(s->binder.eb.arena, struct kl_expr *, n + 1);
+    if (bound->conditions == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    memcpy(bound->conditions, list, n * sizeof(*list));
+    bound->n_conditions = n;
+    bound->in_function = is_in_function(s);
+    bound->in_definer = s->binder.ctx->session->in_definer;
+    return KL_OK;
 }
 
 /* Adds q to the plan, and creates its expression node in the scope that encloses s. */
@@ -357,9 +377,6 @@ static enum kl_rc add_subquery(
     (*ret)->flags |= KL_EXPR_STATEMENT | KL_EXPR_SUBQUERY | (q->value != NULL ? KL_EXPR_NULLABLE : 0);
     (*ret)->eval = kl_subquery_eval;
     (*ret)->index = (unsigned)plan->n_subqueries;
-    if (s->in_definer != NULL) {
-        s->in_definer[plan->n_subqueries] = s->binder.ctx->session->in_definer;
-    }
     kl_table_ref(q->table);
     plan->subqueries[plan->n_subqueries++] = q;
     s->outer->binder.uses |= s->binder.uses;
@@ -431,7 +448,6 @@ static enum kl_rc open_scope(
                                       .narrow = outer->binder.narrow,
                                       .in_definition = true,
                                       .definition_ns = outer->binder.definition_ns},
-        .in_definer = outer->in_definer,
         .outer = outer,
         .args = KL_ARENA_ARRAY(outer->binder.eb.arena, struct kl_expr *, ARGS_MAX),
         .attempts = outer->attempts};
@@ -469,7 +485,7 @@ static enum kl_rc assign_conditions(struct kl_policy_scope *s, const struct part
 static enum kl_rc bind_from(
     struct kl_policy_scope *outer, const struct parts *p, size_t first, struct kl_expr **ret, struct kl_err *err) {
     struct kl_arena *arena = outer->binder.eb.arena;
-    struct kl_subquery *q = KL_ARENA_NEW(arena, struct kl_subquery);
+    struct kl_policy_subquery *q = KL_ARENA_NEW(arena, struct kl_policy_subquery);
     struct parts inner = {.kind = KL_SUBQUERY_EXISTS};
     struct kl_expr *list[CONDITIONS_MAX + 1], *value;
     struct kl_policy_scope s;
@@ -490,16 +506,16 @@ static enum kl_rc bind_from(
     if (inner.n_tables > 0) {
         KL_TRY(bind_tables(&s, &inner, &list[n++], err));
     }
-    q->kind = p->kind;
+    q->base.kind = p->kind;
     if (p->kind == KL_SUBQUERY_VALUE || p->kind == KL_SUBQUERY_FIRST) {
         KL_TRY(kl_sql__bind_expr(&s.binder, p->value, &value, err));
         if (kl_expr__is_unknown(value)) {
             KL_TRY(kl_expr__coerce(&s.binder.eb, value, KL_TYPE(TEXT), 0, &value, err));
         }
-        q->value = value;
+        q->base.value = value;
     }
     KL_TRY(fill_subquery(&s, q, list, n, err));
-    return add_subquery(&s, q, ret, err);
+    return add_subquery(&s, &q->base, ret, err);
 }
 
 static enum kl_rc bind_tables(

@@ -1,4 +1,4 @@
-/* Binds the conditions of policies. Shared by bind_policy.c, bind_subquery.c and policy_calls.c. */
+/* Binds the conditions of policies. Shared by bind_policy.c, bind_subquery.c and the files policy_*.c. */
 #ifndef KL_SQL_BIND_POLICY_H
 #define KL_SQL_BIND_POLICY_H
 
@@ -20,9 +20,51 @@ struct kl_policy_scope {
      * the enclosing ones. */
     struct kl_call *call;
     struct kl_scope_item variables;
-    bool *in_definer; /* if not NULL, records for each subquery whether a SECURITY DEFINER function contains it */
 };
 
+/* A subquery of a policy, with the facts that only the binder needs. It cannot run until it has been finished. */
+struct kl_policy_subquery {
+    struct kl_subquery base;
+    int16_t *slots;              /* base.slots, with space for all columns */
+    struct kl_expr **conditions; /* the conjuncts as they were written, with space for one more */
+    size_t n_conditions;
+    bool in_function, in_definer;   /* whether a function, or a SECURITY DEFINER function, contains the subquery */
+    const struct kl_policy *policy; /* borrowed from its table; set by kl_policy__bind_conditions */
+    bool restricts_select;          /* whether it is in the USING condition of a policy FOR SELECT or FOR ALL */
+};
+/* Returns subquery i of a plan that is being bound. */
+static inline struct kl_policy_subquery *kl_policy__subquery(const struct kl_plan *plan, size_t i) {
+    return KL_CONTAINER_OF((struct kl_subquery *)plan->subqueries[i], struct kl_policy_subquery, base);
+}
+
+/* ---- bind_policy.c ---- */
+/* Selects those policies of a table that apply to one kind of access. */
+struct kl_policy_selection {
+    const struct kl_table *table;
+    struct kl_policy_use use;
+    bool only_restrictive;
+};
+struct kl_policy_conditions {
+    struct kl_policy_filter_part *parts;
+    size_t n;
+    struct kl_expr *test; /* the combination of the parts; NULL if only_restrictive selects none */
+    uint16_t uses;        /* enum kl_plan_uses */
+};
+/* Binds the selected policies that apply to the caller. Their subqueries are added to the plan, but not finished. */
+enum kl_rc kl_policy__bind_conditions(const struct kl_sql_ctx *ctx, struct kl_plan *plan,
+    struct kl_policy_selection which, struct kl_policy_conditions *ret, struct kl_err *err);
+/* Returns a table with row-level security that policy p of table t reads, and whose hidden rows can make p allow more
+ * rows, as with NOT EXISTS. Otherwise returns NULL. The table t counts as having row-level security. */
+const struct kl_table *kl_policy__negated_table(
+    const struct kl_cat *cat, const struct kl_table *t, const struct kl_policy *p);
+/* Returns a table with a policy that would allow more rows if rows of t were hidden, or NULL. */
+const struct kl_table *kl_policy__negating_reader(const struct kl_cat *cat, const struct kl_table *t);
+
+/* ---- bind_subquery.c ---- */
+/* Adds the condition `visibility`, unless it is NULL, and chooses the subquery's access paths. That condition is
+ * evaluated first, so that the others never see a hidden row. */
+enum kl_rc kl_policy__finish_subquery(struct kl_policy_subquery *bound, struct kl_expr *visibility,
+    const struct kl_plan *plan, struct kl_expr_builder *eb, struct kl_err *err);
 /* Initializes the outermost scope, for the policy's table t. In that scope, position i of the row holds column i. */
 enum kl_rc kl_sql__policy_scope(struct kl_policy_scope *s, const struct kl_sql_ctx *ctx, struct kl_plan *plan,
     const struct kl_table *t, unsigned *attempts, struct kl_err *err);

@@ -1,6 +1,6 @@
 /* Parses CREATE, ALTER and DROP POLICY, and ALTER TABLE .. ROW LEVEL SECURITY, using PostgreSQL's grammar. All of them
  * are planned as ALTER TABLE. */
-#include "sql/bind/binder.h"
+#include "sql/bind/policy.h"
 #include "sql/command/parse.h"
 
 /* Consumes a policy name. A quoted name keeps its case, because policies are often named with a whole sentence. */
@@ -153,22 +153,21 @@ static enum kl_rc take_condition(struct kl_parser *p, const char *words, const c
     return KL_OK;
 }
 
-/* Sets a notice if a policy's subquery will read a table that has policies of its own, because PostgreSQL, unlike
- * KalamDB, would apply them in the subquery. That happens if the new policy reads such a table, or if it is the first
- * one on a table that a policy reads. */
-static enum kl_rc warn_of_subqueries(struct kl_parser *p, const struct kl_policy *policy) {
-    const struct kl_table *t = p->plan->table, *reader = t;
-    const struct kl_table *read = kl_sql__protected_table_read(p->ctx->cat, t, policy);
-    if (read == NULL && t->n_policies == 0) {
+/* Sets a notice if a policy will test for the absence of rows that the caller may not see, which fails open. That
+ * happens if `policy`, which may be NULL, reads such rows, or if table t now gets row-level security. */
+static enum kl_rc warn_of_negation(struct kl_parser *p, const struct kl_table *t, const struct kl_policy *policy) {
+    const struct kl_table *reader = t;
+    const struct kl_table *read = policy != NULL ? kl_policy__negated_table(p->ctx->cat, t, policy) : NULL;
+    if (read == NULL && !kl_table_has_row_security(t)) {
         read = t;
-        reader = kl_sql__policy_reader(p->ctx->cat, t);
+        reader = kl_policy__negating_reader(p->ctx->cat, t);
     }
     if (read == NULL || reader == NULL) {
         return KL_OK;
     }
     p->plan->notice = kl_arena_printf(p->arena,
-        "a subquery in a policy of %s reads all rows of %s and ignores its policies, unlike in PostgreSQL; add their "
-        "conditions to the subquery if it relies on them",
+        "a policy of %s tests for the absence of rows in %s, but sees only the rows that the caller can select; use a "
+        "SECURITY DEFINER function to test all rows",
         reader->qualified.ptr, read->qualified.ptr);
     return p->plan->notice != NULL ? KL_OK : kl_sql__no_memory(p->err);
 }
@@ -199,7 +198,7 @@ static enum kl_rc take_clauses(struct kl_parser *p, struct kl_policy base) {
     }
     p->plan->alter->policy = policy;
     KL_TRY(kl_sql_check_policy(p->ctx, p->plan->table, policy, p->err));
-    return warn_of_subqueries(p, policy);
+    return warn_of_negation(p, p->plan->table, policy);
 }
 
 static enum kl_rc take_command(struct kl_parser *p, struct kl_policy *policy) {
@@ -282,6 +281,7 @@ enum kl_rc kl_sql__take_row_security(struct kl_parser *p, struct kl_table *t, st
         *a = (struct kl_alter){.op = KL_ALTER_FORCE_ROW_SECURITY, .force = false};
     } else if (kl_sql__take(p, "enable row level security")) {
         *a = (struct kl_alter){.op = KL_ALTER_ROW_SECURITY, .row_security = KL_ROW_SECURITY_ENABLED};
+        KL_TRY(warn_of_negation(p, t, NULL));
     } else if (kl_sql__take(p, "disable row level security")) {
         *a = (struct kl_alter){.op = KL_ALTER_ROW_SECURITY, .row_security = KL_ROW_SECURITY_DISABLED};
         p->plan->notice =

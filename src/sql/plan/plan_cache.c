@@ -105,8 +105,9 @@ static bool is_in_a_view(const struct kl_cat *cat, const struct kl_table *t) {
 static bool affects(const struct kl_table *changed, const struct entry *e) {
     const struct kl_plan *p = e->content.plan;
     bool affected = mentions(kl_slice(e->key, e->key_len), changed->name);
-    for (size_t i = 0; !affected && i < p->n_subqueries;
-         i++) { /* Also check the tables that the plan's policies read. */
+    /* A policy needs privileges even on the tables of nested policies that the plan omits. */
+    affected |= p->n_subqueries > 0 && kl_table_has_row_security(changed);
+    for (size_t i = 0; !affected && i < p->n_subqueries; i++) {
         affected = kl_name_same(kl_slice_str(p->subqueries[i]->table->name), kl_slice_str(changed->name));
     }
     return affected;

@@ -5,8 +5,8 @@
 
 #define ARENA_BYTES ((size_t)256 << 20)
 
-/* Opens the table of a policy subquery, bypassing that table's own policies. Records the read if the transaction or the
- * evaluation context tracks reads. */
+/* Opens the table of a policy subquery, which tests the table's policies itself. Records the read if the transaction or
+ * the evaluation context tracks reads. */
 static enum kl_rc open_subquery(struct kl_subqueries *s, const struct kl_subquery *q, const struct kl_access_path *path,
     bool entries_only, struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
     struct kl_policy_state *g = KL_CONTAINER_OF(s, struct kl_policy_state, subqueries);

@@ -260,7 +260,7 @@ export class Migrations {
     const n = this.random.int(4);
     const column = this.pick(columns).name;
     const policy = (condition: string) => `CREATE POLICY p${n} ON ${name} USING (${condition})`;
-    // KalamDB does not apply policies inside the subquery of a policy, so the subquery reads an open table.
+    // The subquery reads an open table, because PostgreSQL accepts a cycle of policies that KalamDB rejects.
     const sources = this.schema.relations.filter((r) => r.isOpen && !table.isOpen);
     return this.oneOf(
       () => policy(this.condition(columns)),

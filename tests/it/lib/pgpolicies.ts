@@ -1,4 +1,4 @@
-// Generates random tables, policies and statements for comparing row-level security with PostgreSQL.
+// Generates random schemas and statements for comparing access rules with PostgreSQL. Both servers get the same SQL.
 //
 // No result depends on the order in which rows are scanned. Scalar subqueries select by key, and a statement that could
 // fail with two different errors has only one row or a defined row order.
@@ -21,24 +21,42 @@ export interface Statement {
   withoutWhere?: string;
 }
 
-// An @ marks a table that a policy reads. KalamDB reads such a table without applying its policies. PostgreSQL gets the
-// same behavior through a view that a superuser owns.
-export const policyForKalam = (sql: string) => sql.replaceAll('@', '');
-export const policyForPg = (sql: string) => sql.replaceAll('@', 'all_');
-
 export class PolicyGenerator {
   readonly tables: Table[];
   private aliases = 0;
   private stamps = 0;
   private readonly ids: number;
+  private readonly paths = new Map<string, string>(); // qualified names of the tables, views and functions
+  private readonly functions: string[] = []; // names of the functions
+  private readonly definitions: string[] = []; // statements that create them
+  // The context of the condition that is being generated.
+  private readable: Table[];
+  private inPolicy = false;
+  private inDefiner = false;
 
-  constructor(private readonly random: Random) {
+  /** Most objects are in the first of the two schemas. */
+  constructor(
+    private readonly random: Random,
+    private readonly schemas: [string, string],
+  ) {
     this.ids = random.pick([8, 20, 70]);
-    this.tables = ['t0', 't1', 't2'].map((name) => ({
-      name,
+    this.tables = this.readable = this.some(3, 5, (i) => ({
+      name: this.place(`t${i}`),
       key: random.pick([['id'], ['id'], ['who', 'room'], ['room', 'id']]),
       unique: random.chance(0.2),
     }));
+  }
+
+  private place(name: string): string {
+    this.paths.set(name, `${this.schemas[Number(this.random.chance(0.2))]}.${name}`);
+    return name;
+  }
+  /** Qualifies the names of objects. Those of the first schema stay unqualified unless `all` is set. */
+  qualify(sql: string, all = true): string {
+    return sql.replace(/(?<!\.|AS )\b[tvf]\d+\b(?!\.)/g, (name) => {
+      const path = this.paths.get(name)!;
+      return all || path.startsWith(`${this.schemas[1]}.`) ? path : name;
+    });
   }
 
   private one<T>(...makers: (() => T)[]): T {
@@ -59,6 +77,8 @@ export class PolicyGenerator {
       `CREATE TABLE ${name} (id INT, room INT, who TEXT DEFAULT CURRENT_USER, n ${this.random.pick(['INT', 'BIGINT'])},
         stamp INT, PRIMARY KEY (${key})${unique ? ', UNIQUE (id, n)' : ''})`,
       ...indexes.map((list) => `CREATE INDEX ON ${name} (${list})`),
+      `CREATE VIEW ${this.place(name.replace('t', 'v'))} WITH (security_invoker = true) AS
+        SELECT ${columns} FROM ${name} WHERE ${this.plain(name)}`,
     ];
   }
   private value(column: string): string {
@@ -81,7 +101,8 @@ export class PolicyGenerator {
   // ---- conditions; `scope` lists the visible table aliases, innermost last ----
 
   private me(): string {
-    return this.random.pick(['CURRENT_USER', 'auth.uid()', '(SELECT auth.uid())']);
+    // In a SECURITY DEFINER function, PostgreSQL's CURRENT_USER is the owner.
+    return this.random.pick([this.inDefiner ? 'auth.uid()' : 'CURRENT_USER', 'auth.uid()', '(SELECT auth.uid())']);
   }
   private number(rel: string): string {
     return `${rel}.${this.random.pick(['room', 'room', 'n', 'id'])}`;
@@ -121,7 +142,7 @@ export class PolicyGenerator {
     const where: string[] = [];
     const commas = this.random.chance(0.3);
     const from = names.map((name, i) => {
-      const table = `@${this.random.pick(this.tables).name} ${name}`;
+      const table = `${this.random.pick(this.readable).name} ${name}`;
       const on = i > 0 ? this.link(name, this.random.pick(names.slice(0, i))) : '';
       where.push(...(commas && on ? [on] : []));
       if (i === 0) {
@@ -138,17 +159,46 @@ export class PolicyGenerator {
     const conditions = where.filter(Boolean).join(' AND ');
     return [`FROM ${from.join('')}${conditions && ` WHERE ${conditions}`}`, any()];
   }
+  // Defines a function that tests a row, and returns a call for the row of `rel`.
+  private call(rel: string): string {
+    const { readable, inDefiner } = this;
+    const name = this.place(`f${this.aliases++}`);
+    const isDefiner = readable.length === 0 || this.random.chance(0.4);
+    this.inDefiner ||= isDefiner;
+    this.readable = isDefiner ? this.tables : readable;
+    const test = this.qualify(this.subquery([name], 1));
+    const body = this.one(
+      () => `sql AS $$SELECT ${test}$$`,
+      () => `sql AS $$SELECT ${test}$$`,
+      () => `plpgsql AS $$BEGIN RETURN ${test}; END$$`,
+    );
+    Object.assign(this, { readable, inDefiner });
+
+    this.functions.push(name);
+    this.definitions.push(
+      `CREATE FUNCTION ${name}(id INT, room INT, who TEXT, n BIGINT) RETURNS BOOLEAN STABLE
+        SECURITY ${isDefiner ? 'DEFINER' : 'INVOKER'} LANGUAGE ${body}`,
+      `GRANT EXECUTE ON FUNCTION ${name} TO authenticated`,
+    );
+    return `${name}(${rel}.id, ${rel}.room, ${rel}.who, ${rel}.n)`;
+  }
   private subquery(scope: string[], depth: number): string {
     const rel = scope.at(-1)!;
+    if (this.inPolicy && this.random.chance(0.12)) {
+      return this.call(rel);
+    }
+    if (this.readable.length === 0) {
+      return this.plain(rel);
+    }
     const column = this.random.pick(['room', 'room', 'room', 'who', 'id', 'n']);
     const list = () => {
       const [source, inner] = this.source(scope, depth, 0.2);
       return `SELECT ${inner}.${column} ${source}`;
     };
     const byKey = () => {
-      const [t, inner] = [this.random.pick(this.tables), `s${this.aliases++}`];
+      const [t, inner] = [this.random.pick(this.readable), `s${this.aliases++}`];
       const key = t.key.map((k) => `${inner}.${k} = ${k === 'who' ? this.me() : this.number(rel)}`);
-      return `(SELECT ${inner}.n FROM @${t.name} ${inner} WHERE ${key.join(' AND ')})`;
+      return `(SELECT ${inner}.n FROM ${t.name} ${inner} WHERE ${key.join(' AND ')})`;
     };
     const left = column === 'who' && this.random.chance(0.5) ? this.me() : `${rel}.${column}`;
     return this.one(
@@ -192,12 +242,14 @@ export class PolicyGenerator {
 
   // ---- policies ----
 
-  policies({ name }: Table): string[] {
+  // A policy reads only earlier tables, except in SECURITY DEFINER functions, because PostgreSQL rejects recursion.
+  private policies({ name }: Table, position: number): string[] {
+    this.readable = this.tables.slice(0, position);
     const commands = [
       ...this.random.pick([['ALL'], ['ALL', 'SELECT'], ['SELECT', 'INSERT', 'UPDATE', 'DELETE']]),
       ...this.some(0, 3, () => this.random.pick(['ALL', 'SELECT', 'INSERT', 'UPDATE', 'DELETE'])),
     ];
-    const condition = () => (this.random.chance(0.12) ? 'TRUE' : this.condition([name], 2));
+    const condition = () => (this.random.chance(0.12) ? 'TRUE' : this.condition([name], this.random.pick([1, 1, 2])));
     return [
       `ALTER TABLE ${name} ENABLE ROW LEVEL SECURITY`,
       ...commands.map((command, i) => {
@@ -211,6 +263,35 @@ export class PolicyGenerator {
         );
       }),
     ];
+  }
+
+  private grant(): string {
+    const table = this.random.pick(this.tables).name;
+    const role = this.random.pick(['authenticated', 'PUBLIC, authenticated', 'anon']);
+    const privilege = this.random.pick(['SELECT', 'INSERT', 'UPDATE', 'DELETE', 'ALL']);
+    return this.one(
+      () => `REVOKE ${privilege} ON ${table} FROM ${role}`,
+      () => `GRANT ${privilege} ON ${table} TO ${role}`,
+      () => `REVOKE UPDATE ON ${table} FROM ${role}; GRANT UPDATE (stamp, n) ON ${table} TO ${role}`,
+      () =>
+        this.maybe(
+          this.functions.length,
+          () => `REVOKE EXECUTE ON FUNCTION ${this.random.pick(this.functions)} FROM ${role}`,
+        ),
+    );
+  }
+
+  /** Returns the DDL of the access rules. `setup` must run first, and `rules` are in a random order. */
+  rules(): { setup: string[]; rules: string[] } {
+    this.inPolicy = true;
+    const policies = this.tables.flatMap((t, i) => this.policies(t, i));
+    Object.assign(this, { inPolicy: false, readable: this.tables });
+
+    const rules: string[] = [];
+    for (const sql of [...policies, ...this.some(0, this.random.pick([0, 4]), () => this.grant()).filter(Boolean)]) {
+      rules.splice(this.random.int(rules.length + 1), 0, sql);
+    }
+    return { setup: this.definitions, rules };
   }
 
   // ---- statements ----
@@ -228,7 +309,7 @@ export class PolicyGenerator {
       () => this.byKey(t),
       () => `${t.name}.room = ${this.value('room')}`,
       () => `${plain()} ${this.random.pick(['AND', 'OR'])} ${plain()}`,
-      () => `${t.name}.stamp > 0 AND ${policyForKalam(this.subquery([t.name], 1))}`,
+      () => `${t.name}.stamp > 0 AND ${this.subquery([t.name], 1)}`,
     );
   }
   private select(t: Table): Statement {
@@ -239,6 +320,14 @@ export class PolicyGenerator {
     const order = [...new Set([...this.random.pick([[], [], ['room', 'id'], ['n'], ['who']]), ...t.key])];
     return this.one<Statement>(
       () => ({ sql: `SELECT ${columns} FROM ${name}${where}` }),
+      () => ({ sql: `SELECT ${columns} FROM ${name.replace('t', 'v')} AS ${name}${where}` }),
+      () => {
+        const call = this.maybe(
+          this.functions.length,
+          () => `, ${this.random.pick(this.functions)}(id, room, who, n)::int`,
+        );
+        return { sql: `SELECT stamp${call} FROM ${name}${where}` };
+      },
       () => ({ sql: `SELECT ${this.random.pick(['1', 'stamp', t.key.join()])} FROM ${name}${where}` }),
       () => ({
         sql:
@@ -310,6 +399,15 @@ export class PolicyGenerator {
     return this.random.chance(0.15)
       ? { sql: `UPDATE ${t.name} SET ${column} = ${value}${target}`, mayChangeNothing: true }
       : { sql: `UPDATE ${t.name} SET ${column} = ${value}, stamp = ${++this.stamps}${target}${this.returning(t)}` };
+  }
+  /** Returns a query that is maintained incrementally, or one that is evaluated again. */
+  liveQuery(): string {
+    const { name } = this.random.pick(this.tables);
+    return this.one(
+      () => `SELECT ${columns} FROM ${name}`,
+      () => `SELECT ${columns} FROM ${name} WHERE room = ${this.value('room')}`,
+      () => `SELECT room, count(*) AS total FROM ${name} GROUP BY room`,
+    );
   }
   statement(): Statement {
     const t = this.random.pick(this.tables);

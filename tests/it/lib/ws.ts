@@ -47,6 +47,7 @@ export class Socket {
   readonly handlers = new Map<string, (m: Message) => void>(); // message handlers, keyed by subscription ID
   private keep = true;
   private dropped = false;
+  private syncs = 0;
   closed: { code: number; reason: string } | undefined;
   private readonly waiting = new Set<() => void>();
   private constructor(readonly ws: WebSocket) {
@@ -108,6 +109,12 @@ export class Socket {
   }
   subscribe(id: string, sql: string, options?: SubscribeOptions | null): void {
     this.send({ type: 'subscribe', subscription: { id, sql, ...(options === undefined ? {} : { options }) } });
+  }
+  /** Waits until the socket has received all committed changes. */
+  async sync(): Promise<void> {
+    const [id, from] = [++this.syncs, this.messages.length];
+    this.send({ type: 'sync', id });
+    await this.find((m) => m.type === 'synced' && m.id === id, from, 30_000);
   }
   unsubscribe(id: string): void {
     this.send({ type: 'unsubscribe', subscription_id: id });

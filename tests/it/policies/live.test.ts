@@ -31,15 +31,6 @@ async function createTables(root: Client, policy = mine, indexed = true): Promis
     CREATE POLICY p ON t.messages FOR SELECT USING (${policy})`);
 }
 
-let syncs = 0;
-/** Waits until the socket has received all committed changes. */
-async function sync(socket: Socket): Promise<void> {
-  const id = ++syncs;
-  const from = socket.messages.length;
-  socket.send({ type: 'sync', id });
-  await socket.find((m) => m.type === 'synced' && m.id === id, from, 30_000);
-}
-
 async function watch(user: Client, sql: string, options: SubscribeOptions | null = {}): Promise<Copy> {
   const copy = Object.assign(new Copy(user, 'w', sql, 'pk', options), { hasPolicy: true, keepHistory: true });
   await copy.connect();
@@ -47,7 +38,7 @@ async function watch(user: Client, sql: string, options: SubscribeOptions | null
 }
 /** Returns the events since the previous call, each as its change type and row id, for example "insert 1". */
 async function newEvents(copy: Copy): Promise<string[]> {
-  await sync(copy.socket!);
+  await copy.socket!.sync();
   return copy.history.splice(0).flatMap((m) => {
     const { change_type, rows, old_values } = m as Change;
     if (m.type === 'change') {
@@ -203,7 +194,7 @@ test('resuming from a cursor before a deletion does not reveal the deleted row',
     await root.ok('DELETE FROM t.messages WHERE id = 1');
     const socket = await Socket.open(users[0]);
     socket.subscribe('w', 'SELECT * FROM t.messages', { from: String(seq) });
-    await sync(socket);
+    await socket.sync();
     socket.drop();
     assert.doesNotMatch(JSON.stringify(socket.messages), /canary/);
     assert.ok(socket.messages.some((m) => m.change_type === 'delete'));
@@ -292,7 +283,7 @@ function statement(r: Random): string {
 }
 
 async function differences(copies: Copy[]): Promise<string[]> {
-  await Promise.all([...new Set(copies.map((copy) => copy.socket!))].map(sync));
+  await Promise.all([...new Set(copies.map((copy) => copy.socket!))].map((socket) => socket.sync()));
   const found = await Promise.all(
     copies.map(async (copy) => {
       const want = canonical(await copy.client.objects(copy.sql)).join(' ');

@@ -173,13 +173,17 @@ test("a policy sees the claims of a trusted issuer's token", async () => {
   }
 });
 
-test('CREATE POLICY warns about a subquery on a table with policies', async () => {
+test('CREATE POLICY warns about a negated subquery on a table with policies', async () => {
   await root.all('CREATE TABLE t.rooms (id INT PRIMARY KEY); CREATE TABLE t.posts (room INT)');
-  const create = (name: string) => `CREATE POLICY ${name} ON t.posts USING (room IN (SELECT id FROM rooms))`;
-  const notice = /a subquery in a policy of t.posts reads all rows of t.rooms and ignores its policies/;
+  const create = (name: string) => `CREATE POLICY ${name} ON t.posts USING (room NOT IN (SELECT id FROM t.rooms))`;
+  const notice = /a policy of t.posts tests for the absence of rows in t.rooms/;
   assert.doesNotMatch(await root.message(create('first')), /Notice/);
   assert.match(await root.message('CREATE POLICY p ON t.rooms USING (id = 1)'), notice);
-  assert.match(await root.message('ALTER POLICY first ON t.posts USING (EXISTS (SELECT 1 FROM rooms))'), notice);
+  const alter = (condition: string) => root.message(`ALTER POLICY first ON t.posts USING (${condition})`);
+  assert.doesNotMatch(await alter('EXISTS (SELECT FROM t.rooms)'), /Notice/);
+  assert.match(await alter('NOT EXISTS (SELECT FROM t.rooms)'), notice);
+  assert.match(await alter('room <> ALL (SELECT id FROM t.rooms)'), notice);
+  assert.match(await alter('(SELECT count(*) FROM t.rooms) < 3'), notice);
   const wire = await Wire.connect(server, { user: 'backend' });
   wire.send(simpleQuery(create('second')));
   assert.match(String((await wire.until()).find((m) => m.letter === 'N')?.body), notice);
