@@ -219,21 +219,28 @@ enum kl_privilege {
     KL_PRIVILEGE_TRUNCATE = 16,
     KL_PRIVILEGE_ALL = 31
 };
-/* The roles that can lack a table privilege. Grantee g is the bit 1 << g of enum kl_policy_role. */
-enum kl_grantee { KL_GRANTEE_ANONYMOUS, KL_GRANTEE_USER, KL_GRANTEES };
-/* The differences between a table's privileges and the default, in which every role has all of them. */
+/* The recipients of privileges. Grantee g is the bit 1 << g of a mask, which for a role is its enum kl_policy_role. */
+enum kl_grantee { KL_GRANTEE_ANONYMOUS, KL_GRANTEE_USER, KL_GRANTEE_SERVICE, KL_GRANTEE_PUBLIC, KL_GRANTEES };
+#define KL_USER_ROLES 2 /* number of leading grantees that can lack a privilege on a table or a namespace */
+#define KL_GRANTED_TO_PUBLIC (1u << KL_GRANTEE_PUBLIC)
+/* Returns the roles (enum kl_policy_role) that a mask of grantees covers. */
+static inline unsigned kl_grantee_roles(unsigned grantees) {
+    return grantees & KL_GRANTED_TO_PUBLIC ? KL_POLICY_TO_PUBLIC : grantees;
+}
+/* The privileges on a table, as bit masks of enum kl_privilege. Initially, every role has all of them. */
 struct kl_privileges {
-    uint8_t revoked[KL_GRANTEES];          /* bit masks of enum kl_privilege */
-    const struct kl_column_grant *columns; /* revoked privileges that were granted again for single columns */
+    uint8_t revoked[KL_USER_ROLES];        /* privileges that a role has neither initially nor through a grant */
+    uint8_t granted[KL_GRANTEES];          /* grants on the whole table */
+    const struct kl_column_grant *columns; /* grants on single columns */
     size_t n_columns;
 };
 
-/* The effect of ALTER DEFAULT PRIVILEGES. Element i is for the bit 1 << i of enum kl_policy_role, and is a bit mask of
- * enum kl_privilege and KL_PRIVILEGE_EXECUTE. A privilege that is in neither mask has not been named. */
+/* The effect of ALTER DEFAULT PRIVILEGES. Each element is a bit mask of enum kl_privilege, KL_PRIVILEGE_EXECUTE and
+ * KL_PRIVILEGE_USAGE. A privilege that is in neither mask has not been named. */
 #define KL_PRIVILEGE_EXECUTE 32
-#define KL_POLICY_ROLES 3
+#define KL_PRIVILEGE_USAGE 64
 struct kl_default_privileges {
-    uint8_t granted[KL_POLICY_ROLES], revoked[KL_POLICY_ROLES];
+    uint8_t granted[KL_GRANTEES], revoked[KL_GRANTEES];
 };
 
 /* Action for the rows of a SHARED table when their owner is erased. The values are stored on disk. */
@@ -453,6 +460,7 @@ struct kl_namespace {
     struct kl_functions *functions; /* functions of the namespace (routine.h), or NULL if it has none */
     /* Default privileges for this namespace and, only in the namespace "default", for all namespaces (privilege.h). */
     struct kl_default_privileges own_privileges, global_privileges;
+    uint8_t usage; /* mask of the grantees that have the USAGE privilege */
 };
 
 /* ---- row change events, for live queries and topics ---- */
@@ -613,7 +621,7 @@ struct kl_table_def {
     const struct kl_index_def *indexes; /* indexes and UNIQUE constraints that LIKE copies */
     size_t n_indexes;
     struct kl_included pk_included;
-    uint8_t revoked[KL_GRANTEES]; /* as in struct kl_privileges */
+    uint8_t revoked[KL_USER_ROLES], granted[KL_GRANTEES]; /* as in struct kl_privileges */
     const struct kl_check_def *checks;
     size_t n_checks;
     const struct kl_foreign_key_def *foreign_keys;

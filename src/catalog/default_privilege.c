@@ -14,7 +14,7 @@ enum kl_rc kl_cat_change_default_privileges(
     struct kl_namespace changed = *old;
     struct kl_default_privileges *d = ns.len > 0 ? &changed.own_privileges : &changed.global_privileges;
     uint8_t *adds = change->revokes ? d->revoked : d->granted, *removes = change->revokes ? d->granted : d->revoked;
-    for (unsigned i = 0; i < KL_POLICY_ROLES; i++) {
+    for (unsigned i = 0; i < KL_GRANTEES; i++) {
         uint8_t privileges = change->roles & 1u << i ? change->on_table : 0;
         adds[i] |= privileges;
         removes[i] &= (uint8_t)~privileges;
@@ -34,7 +34,7 @@ struct kl_default_privileges kl_cat_default_privileges(const struct kl_cat *cat,
     }
 
     d = global->global_privileges;
-    for (unsigned i = 0; own != NULL && i < KL_POLICY_ROLES; i++) {
+    for (unsigned i = 0; own != NULL && i < KL_GRANTEES; i++) {
         /* As in PostgreSQL, a namespace cannot revoke what is granted globally, which initially includes EXECUTE. The
          * initial privileges on tables count as those of the namespace, as on Supabase. */
         uint8_t granted = own->own_privileges.granted[i];
@@ -71,11 +71,11 @@ static void put_statement(const char *schema, bool revokes, unsigned privileges,
 }
 
 static void put_statements(const char *schema, const struct kl_default_privileges *d, struct kl_buf *out) {
-    for (unsigned i = 0; i < KL_POLICY_ROLES; i++) {
+    for (unsigned i = 0; i < KL_GRANTEES; i++) {
         put_statement(schema, false, d->granted[i] & KL_PRIVILEGE_ALL, 1u << i, out);
         put_statement(schema, false, d->granted[i] & KL_PRIVILEGE_EXECUTE, 1u << i, out);
         /* A service account keeps its table privileges, so the statement that names it would be rejected. */
-        put_statement(schema, true, i < KL_GRANTEES ? d->revoked[i] & KL_PRIVILEGE_ALL : 0, 1u << i, out);
+        put_statement(schema, true, i < KL_USER_ROLES ? d->revoked[i] & KL_PRIVILEGE_ALL : 0, 1u << i, out);
         put_statement(schema, true, d->revoked[i] & KL_PRIVILEGE_EXECUTE, 1u << i, out);
     }
 }

@@ -25,7 +25,7 @@ enum kl_rc kl_catalog__change_privileges(const struct kl_table *t, const struct 
     }
     *ret = (struct kl_privileges){.columns = columns};
     *ret_changed = false;
-    for (unsigned g = 0; g < KL_GRANTEES; g++) {
+    for (unsigned g = 0; g < KL_USER_ROLES; g++) {
         bool is_named = change->roles & 1u << g;
         unsigned on_table = is_named ? change->on_table : 0, old = t->privileges.revoked[g];
         ret->revoked[g] = (uint8_t)(change->revokes ? old | on_table : old & ~on_table);
@@ -81,7 +81,7 @@ static void put_column_grant(
 }
 
 void kl_table_privileges_text(const struct kl_table *t, struct kl_slice name, struct kl_buf *out) {
-    for (unsigned g = 0; g < KL_GRANTEES; g++) {
+    for (unsigned g = 0; g < KL_USER_ROLES; g++) {
         if (t->privileges.revoked[g] == 0) {
             continue;
         }

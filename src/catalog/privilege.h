@@ -12,7 +12,7 @@
 
 struct kl_column_grant {
     uint32_t column_id; /* may identify a dropped column, because IDs are never reused */
-    uint8_t granted[KL_GRANTEES];
+    uint8_t granted[KL_USER_ROLES];
 };
 
 /* The effect of one GRANT or REVOKE on one object. */

@@ -6,16 +6,16 @@
 
 void kl_catalog__privileges_encode(struct kl_buf *out, const struct kl_table *t) {
     const struct kl_privileges *p = &t->privileges;
-    kl_buf_append(out, p->revoked, KL_GRANTEES);
+    kl_buf_append(out, p->revoked, KL_USER_ROLES);
     kl_buf_varint(out, p->n_columns);
     for (size_t i = 0; i < p->n_columns; i++) {
         kl_buf_le32(out, p->columns[i].column_id);
-        kl_buf_append(out, p->columns[i].granted, KL_GRANTEES);
+        kl_buf_append(out, p->columns[i].granted, KL_USER_ROLES);
     }
 }
 
-static void decode_masks(struct kl_reader *r, unsigned allowed, uint8_t ret[KL_GRANTEES]) {
-    for (unsigned g = 0; g < KL_GRANTEES; g++) {
+static void decode_masks(struct kl_reader *r, unsigned allowed, uint8_t ret[KL_USER_ROLES]) {
+    for (unsigned g = 0; g < KL_USER_ROLES; g++) {
         ret[g] = kl_read_u8(r);
         r->failed |= (ret[g] & ~allowed) != 0;
     }

@@ -72,21 +72,20 @@ static void put_target(const struct kl_cat *cat, const char *ns, const struct kl
     }
 }
 
-void kl_function_privileges_text(const struct kl_cat *cat, const char *ns, const struct kl_function *f, unsigned roles,
+void kl_function_privileges_text(const struct kl_cat *cat, const char *ns, const struct kl_function *f,
     kl_write_name *write_name, struct kl_buf *out) {
     /* A missing grant differs from a revoked one, because it lets policies call a SECURITY DEFINER function. */
-    unsigned revoked = f->revoked & KL_POLICY_TO_PUBLIC;
-    if (revoked != 0) {
+    if (f->revoked != 0) {
         kl_buf_puts(out, ";\nREVOKE EXECUTE ON ");
         put_target(cat, ns, f, write_name, out);
         kl_buf_puts(out, " FROM ");
-        kl_policy_roles_text((roles | revoked) == KL_POLICY_TO_PUBLIC ? KL_POLICY_TO_PUBLIC : revoked, ", ", out);
+        kl_policy_roles_text(f->revoked, ", ", out);
     }
-    if (roles != 0 && (roles != KL_POLICY_TO_PUBLIC || f->granted == roles)) {
+    if (f->granted != 0) {
         kl_buf_puts(out, ";\nGRANT EXECUTE ON ");
         put_target(cat, ns, f, write_name, out);
         kl_buf_puts(out, " TO ");
-        kl_policy_roles_text(roles, ", ", out);
+        kl_policy_roles_text(f->granted, ", ", out);
     }
 }
 

@@ -20,8 +20,8 @@ struct kl_function {
     const char *signature;  /* normalized types of the input arguments, such as "int4, text" */
     const char *result;     /* normalized result type, such as "trigger"; empty for a procedure */
     const char *definition; /* text of CREATE FUNCTION after the name */
-    /* Roles (enum kl_policy_role) for which EXECUTE was last granted or revoked. Others have the default. */
-    uint8_t granted, revoked;
+    uint8_t granted;        /* mask of the grantees (enum kl_grantee) to which EXECUTE has been granted */
+    uint8_t revoked;        /* roles (enum kl_policy_role) that have lost the initial EXECUTE privilege */
 };
 /* Returns true if f was defined with CREATE PROCEDURE. */
 static inline bool kl_function_is_procedure(const struct kl_function *f) { return f->result[0] == '\0'; }
@@ -77,9 +77,8 @@ typedef void kl_write_name(const char *name, struct kl_buf *out);
 /* Appends the statement that creates a function of the namespace `ns`. */
 void kl_function_text(const struct kl_cat *cat, const char *ns, const struct kl_function *f, kl_write_name *write_name,
     struct kl_buf *out);
-/* Appends the statements that restore a function's privileges, each preceded by a semicolon and a newline. `roles` are
- * those that may call it. */
-void kl_function_privileges_text(const struct kl_cat *cat, const char *ns, const struct kl_function *f, unsigned roles,
+/* Appends the statements that restore a function's privileges, each preceded by a semicolon and a newline. */
+void kl_function_privileges_text(const struct kl_cat *cat, const char *ns, const struct kl_function *f,
     kl_write_name *write_name, struct kl_buf *out);
 /* Appends the statement that creates a trigger. */
 void kl_trigger_text(const struct kl_cat *cat, const struct kl_table *t, const struct kl_trigger *trigger,

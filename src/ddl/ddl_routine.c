@@ -44,7 +44,7 @@ static enum kl_rc prepare_create(
     KL_TRY(check_free(cat, p->routine->name, ret->signature, err));
     struct kl_slice ns = kl_slice_str(p->routine->name.ns);
     const struct kl_default_privileges privileges = kl_cat_default_privileges(cat, ns);
-    for (unsigned i = 0; i < KL_POLICY_ROLES; i++) {
+    for (unsigned i = 0; i < KL_GRANTEES; i++) {
         ret->granted |= privileges.granted[i] & KL_PRIVILEGE_EXECUTE ? 1u << i : 0;
         ret->revoked |= privileges.revoked[i] & KL_PRIVILEGE_EXECUTE ? 1u << i : 0;
     }

@@ -97,7 +97,7 @@ enum kl_rc kl__ddl_create_table(struct kl__ddl *d, struct kl_err *err) {
         filled.options.deleted_retention_hours = d->run->engine->options.deleted_retention_hours;
     }
     const struct kl_default_privileges privileges = kl_cat_default_privileges(kl__writer_current()->cat, def->ns);
-    for (unsigned g = 0; g < KL_GRANTEES; g++) {
+    for (unsigned g = 0; g < KL_USER_ROLES; g++) {
         filled.revoked[g] = privileges.revoked[g] & KL_PRIVILEGE_ALL;
     }
     bool created_namespace = false;

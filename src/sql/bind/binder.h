@@ -61,7 +61,8 @@ struct kl_binder {
     enum kl_rc (*bind_body)(
         struct kl_binder *b, struct kl_call *call, const PgQuery__SubLink *link, struct kl_expr **ret);
     bool in_definition; /* true in an expression that a table stores, and in the functions that it calls */
-    /* the namespace of that table, which replaces the search path for calls; NULL inside a function */
+    /* Replaces the caller's search path: the namespace of that table, or a path as in search_path.h. NULL inside a
+     * function. */
     const char *definition_ns;
     const struct kl_sql_ctx
         *call_ctx; /* replaces `ctx` for calls in a default or a check constraint, which have none */

@@ -50,7 +50,8 @@ enum kl_rc kl_sql_check_replacement(
     const struct kl_function *old, const struct kl_function *function, struct kl_arena *arena, struct kl_err *err);
 /* Returns the roles (enum kl_policy_role) that may call a function. SECURITY DEFINER requires an explicit grant. */
 static inline unsigned kl_sql_function_roles(const struct kl_function *f, const struct kl_function_header *header) {
-    return header->is_security_definer ? f->granted : KL_POLICY_TO_PUBLIC & ~(unsigned)f->revoked;
+    unsigned initial = header->is_security_definer ? 0 : KL_POLICY_TO_PUBLIC & ~(unsigned)f->revoked;
+    return initial | kl_grantee_roles(f->granted);
 }
 /* Finds the routine that ALTER, DROP or GRANT names. Fails if the name is ambiguous or the kind is wrong. If there is
  * none, fails unless `may_be_missing` is true, in which case *ret is NULL. */

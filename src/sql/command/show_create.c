@@ -421,7 +421,7 @@ void kl_sql_print_function(const struct kl_cat *cat, const char *ns, const struc
     struct kl_err ignored;
     kl_arena_init(&arena, 0);
     out->failed |= kl_sql_function_header(f->definition, &arena, &header, &ignored) != KL_OK;
-    kl_function_privileges_text(cat, ns, f, kl_sql_function_roles(f, &header), write_name, out);
+    kl_function_privileges_text(cat, ns, f, write_name, out);
     kl_arena_deinit(&arena);
 }
 
