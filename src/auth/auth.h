@@ -129,6 +129,8 @@ struct kl_user {
     struct kl_slice storage_id;
     /* pattern of the user ids that a service account may act as, where % matches any string; empty means all users */
     struct kl_slice acts_for;
+    /* JSON copies of raw_app_meta_data and raw_user_meta_data in auth.users, for the claims; empty if there are none */
+    struct kl_slice app_metadata, user_metadata;
     /* times of the last login and of the account's creation, last change and deletion; 0 means never */
     int64_t last_login_us, created_us, updated_us, deleted_us;
     uint32_t token_epoch; /* incremented to invalidate all of the user's tokens */
