@@ -10,7 +10,6 @@
  *
  * A writer thread has no workspace. It runs AFTER triggers directly over its pending batch, so that they cannot
  * conflict. A routine that needs more than that returns KL_E_NEEDS_POOL. */
-#include "sql/plan/implied.h"
 #include "request/routine_host.h"
 #include "request/attempt.h"
 #include "request/cross_shard.h"

@@ -3,7 +3,6 @@
  *
  * Without ORDER BY, rows are returned in primary key order if the table has a primary key. Clients paginate tables
  * without specifying an order, and must get the same result from either executor. */
-#include "sql/plan/implied.h"
 #include "catalog/pg_relations.h"
 #include "sql/bind/bind_rows.h"
 #include "sql/bind/bind_catalog.h"

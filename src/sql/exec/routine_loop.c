@@ -2,7 +2,6 @@
  *
  * A frame that loops moves to an arena of its own. Whenever that has doubled, the next backward jump copies the
  * variables to a new one. See routine_frame.h. Any thread. */
-#include "sql/plan/implied.h"
 #include "sql/exec/routine_frame.h"
 #include "base/steps_scope.h"
 
