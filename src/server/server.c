@@ -21,7 +21,6 @@
 #include "server/databases.h"
 #include "server/local_storage.h"
 #include "sql/settings/database.h"
-#include "storage/index/text.h"
 
 #include <errno.h>
 #include <stdio.h>
@@ -383,9 +382,9 @@ static enum kl_rc start_engine(struct kl_server *s, struct kl_err *err) {
         .deleted_retention_hours = (uint32_t)c->retention_default_deleted_retention_hours,
         .listener = kl_live_listener(s->live),
         .server_info = kl_server_info_callbacks(s),
+        .budget = s->budget,
     };
     KL_TRY(kl_engine_start(&o, &s->engine, err));
-    kl_engine_charge_indexing(s->engine, s->budget);
     s->temp_space = kl_temp_space_new(&(struct kl_temp_space_options){.dir = s->temp_dir,
         .store = s->store,
         .encrypts = s->user_keys != NULL,

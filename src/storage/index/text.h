@@ -11,8 +11,6 @@ struct kl__text_indexing; /* an engine's set of text indexes to which background
 struct kl__text_indexing *kl__text_indexing_new(void);
 /* Frees the text indexing state after the query pool has stopped. Accepts NULL. */
 void kl__text_indexing_free(struct kl__text_indexing *x);
-/* Charges the memory of later indexing tasks to the users' budget, which must outlive the engine's threads. */
-void kl_engine_charge_indexing(struct kl_engine *e, struct kl_budget *budget);
 /* Handles a follower's request to add unindexed rows to a text index, which it sends when a search finds many such
  * rows. */
 extern const struct kl_peer_source kl__text_extend_requests;

@@ -44,9 +44,8 @@
 struct kl__text_indexing {
     pthread_mutex_t lock;
     const struct extension *running[MAX_EXTENSIONS]; /* the running indexing tasks; protected by lock */
-    _Atomic int64_t requested_ms;     /* time at which this node last requested the leader to index new rows */
-    _Atomic bool is_requesting;       /* a request to group 0 is pending */
-    struct kl_budget *_Atomic budget; /* borrowed; may be NULL */
+    _Atomic int64_t requested_ms; /* time at which this node last requested the leader to index new rows */
+    _Atomic bool is_requesting;   /* a request to group 0 is pending */
 };
 
 struct kl__text_indexing *kl__text_indexing_new(void) {
@@ -61,8 +60,6 @@ void kl__text_indexing_free(struct kl__text_indexing *x) {
         free(x);
     }
 }
-
-void kl_engine_charge_indexing(struct kl_engine *e, struct kl_budget *budget) { e->indexes.text->budget = budget; }
 
 struct posting {
     uint32_t row, next; /* index into `rows`, and index of the word's next posting (0 if there is none) */
@@ -604,7 +601,7 @@ static struct extension *extension_new(
     x->table = t;
     kl_table_ref(t);
     kl_arena_init(&x->arena, 0);
-    kl_charge_begin(&x->charge, e->indexes.text->budget, x->scope.user);
+    kl_charge_begin(&x->charge, e->options.budget, x->scope.user);
     kl_map_init(&x->by_stem);
     kl_map_init(&x->by_written);
     return x;

@@ -121,6 +121,7 @@ struct kl_engine_options {
     struct kl_catalog *catalog;
     struct kl_tokens *tokens;
     struct kl_snowflake *ids;
+    struct kl_budget *budget;   /* the users' memory, to which background indexing is charged; may be NULL */
     bool sync;                  /* sync each commit to disk */
     bool follows;               /* start as a follower, which writes only the changes passed to kl_engine_follow */
     unsigned writers;           /* number of writer threads; 0 means one per four cores */
