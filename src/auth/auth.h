@@ -82,6 +82,7 @@ struct kl_session {
     uint64_t view_temporary; /* with in_view: the number of the view's namespace if it is temporary, or else 0 */
     /* true inside a SECURITY DEFINER function, which bypasses policies and privileges, and may use SHARED tables */
     bool in_definer;
+    bool in_policy; /* true inside a function of a policy, which reads all SHARED tables without row-level security */
     /* true while binding names that the author of a view, policy or other definition chose, which need no USAGE */
     bool skips_usage;
     /* callback with which the current request runs sequence functions, such as nextval(); NULL outside a request */

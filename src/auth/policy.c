@@ -38,7 +38,7 @@ bool kl_auth_bypasses_policies_of(const struct kl_session *s, const struct kl_ta
 }
 
 enum kl_role kl_auth_role_for_table(const struct kl_session *s, const struct kl_table *t) {
-    if (s->in_definer && (kl_table_is_shared(t) || t->type == KL_TABLE_VIEW)) {
+    if (kl_auth_needs_no_grant(s, t) && (kl_table_is_shared(t) || t->type == KL_TABLE_VIEW)) {
         return KL_MAX(s->role, KL_ROLE_SERVICE);
     }
     bool is_restricted = t->type == KL_TABLE_USER

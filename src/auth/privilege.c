@@ -8,9 +8,13 @@ unsigned kl_auth_policy_role(const struct kl_session *s) {
     return kl_auth_bypasses_policies(s) ? KL_POLICY_TO_SERVICE : KL_POLICY_TO_USER;
 }
 
+bool kl_auth_needs_no_grant(const struct kl_session *s, const struct kl_table *t) {
+    return s->in_definer || (s->in_policy && t->type == KL_TABLE_SHARED && !kl_table_has_row_security(t));
+}
+
 bool kl_auth_has_privilege(const struct kl_session *s, const struct kl_table *t, enum kl_privilege privilege, int col) {
     unsigned grantee = s->role == KL_ROLE_ANONYMOUS ? KL_GRANTEE_ANONYMOUS : KL_GRANTEE_USER;
-    if (!(t->privileges.revoked[grantee] & privilege) || kl_auth_bypasses_policies(s) || s->in_definer ||
+    if (!(t->privileges.revoked[grantee] & privilege) || kl_auth_bypasses_policies(s) || kl_auth_needs_no_grant(s, t) ||
         kl_session_delegate(s).len > 0) {
         return true;
     }

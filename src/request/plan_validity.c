@@ -60,6 +60,10 @@ static bool all_fit(const struct kl_cat *cat, const struct kl_plan *p, table_tes
     for (size_t i = 0; valid && i < p->n_subqueries; i++) {
         const struct kl_subquery *q = p->subqueries[i];
         valid = fits(cat, q->table, &q->lookup) && fits(cat, q->table, &q->all);
+        for (size_t k = 0; valid && q->kind == KL_SUBQUERY_TABLE && k < q->table->n_indexes; k++) {
+            const struct kl_index *x = &q->table->indexes[k]; /* a function's queries can use any index */
+            valid = x->state != KL_INDEX_READY || fits(cat, q->table, &(struct kl_access_path){.index_id = x->id});
+        }
     }
     bool reads = kl_plan_is_dml(p);
     return valid && (!reads || p->write->query == NULL || all_fit(cat, p->write->query, fits));

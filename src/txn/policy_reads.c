@@ -3,7 +3,8 @@
  *
  * A read is described by the subquery's conditions of the form `column = value`, which select a superset of its rows.
  * For each such row at the snapshot, a digest of the columns that the subquery uses is kept. A later row conflicts if
- * it enters or leaves that set, or has another digest. Larger reads make the whole table a dependency. */
+ * it enters or leaves that set, or has another digest. Larger reads, and those of interpreted functions, make the whole
+ * table a dependency. */
 #include "sql/expr/node.h"
 #include "sql/expr/slots.h"
 #include "sql/plan/policy_filter.h"
@@ -146,7 +147,8 @@ enum kl_rc kl__txn_record_policy_read(struct kl__writer *w, const struct kl_subq
     KL_TRY(kl__workspace_open(ws, q->table, KL_SLICE_NONE, err));
     struct kl__txn_partition *p = kl__txn_partition_of(ws, &(struct kl_change){.table = q->table}, NULL);
     struct kl__policy_read wanted, *read = NULL, *earlier = p->policy_reads;
-    if (!p->is_read_by_policy && p->table == p->committed_table && describe(q, path, ev, &wanted)) {
+    if (!p->is_read_by_policy && p->table == p->committed_table && q->kind != KL_SUBQUERY_TABLE &&
+        describe(q, path, ev, &wanted)) {
         read = find_or_add(p, &wanted, &w->drain);
     }
     if (read == NULL) {

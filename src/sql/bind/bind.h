@@ -71,12 +71,6 @@ enum kl_rc kl_sql__check_filter(
  * refer to. */
 enum kl_rc kl_sql_check_policy(
     const struct kl_sql_ctx *ctx, const struct kl_table *t, const struct kl_policy *p, struct kl_err *err);
-/* Returns a table that is read by a subquery of policy p and has row-level security, or would have it once p is added
- * to table t. Returns NULL if there is no such table. */
-const struct kl_table *kl_sql__protected_table_read(
-    const struct kl_cat *cat, const struct kl_table *t, const struct kl_policy *p);
-/* Returns a table with a policy whose subquery reads t, or NULL. */
-const struct kl_table *kl_sql__policy_reader(const struct kl_cat *cat, const struct kl_table *t);
 /* Fails with KL_E_PERMISSION_DENIED if the caller is subject to policies and some policy reads table t. Such a caller
  * may change t only through policies on t itself, because it could otherwise grant itself any membership. Call this for
  * callers whose role allows them to write or alter t. */

@@ -137,10 +137,16 @@ static enum kl_rc check_policy(const struct kl_sql_ctx *ctx, struct kl_plan *pla
         if (texts[i][0] != '\0') {
             KL_TRY(bind_text(&s, texts[i], &test, err));
         }
-        if (i == 0 && t->type == KL_TABLE_USER && p->commands & KL_POLICY_SELECT && plan->n_subqueries > 0) {
+        if (i == 0 && t->type == KL_TABLE_USER && p->commands & KL_POLICY_SELECT &&
+            (plan->n_subqueries > 0 || plan->policy_cat != NULL)) {
             /* Live queries and short transactions read on the user's writer thread, which does not own shared rows. */
             kl_fail(err, KL_E_UNSUPPORTED, "a policy that restricts SELECT on a USER table cannot read other tables");
             kl_err_hint(err, "Use the subquery in WITH CHECK, or in a policy FOR UPDATE or FOR DELETE.");
+            return KL_E_UNSUPPORTED;
+        }
+        if (t->type == KL_TABLE_STREAM && plan->policy_cat != NULL) { /* its writes cannot move to the query pool */
+            kl_fail(err, KL_E_UNSUPPORTED, "a policy on a STREAM table cannot call a function that is not inlined");
+            kl_err_hint(err, "Write the function as one query with EXISTS or IN.");
             return KL_E_UNSUPPORTED;
         }
         KL_TRY(reject_text_json_comparison(plan, test, err));

@@ -18,6 +18,7 @@
 #include "sql/bind/query.h"
 #include "sql/exec/subquery.h"
 #include "sql/expr/uses.h"
+#include "sql/func/array.h"
 
 #define TABLES_MAX 4
 #define CONDITIONS_MAX 64
@@ -50,7 +51,7 @@ struct parts {
 static enum kl_rc unsupported(struct kl_err *err, const char *what) {
     kl_fail(err, KL_E_UNSUPPORTED, "%s is not supported in a policy subquery", what);
     kl_err_hint(err, "A policy can use EXISTS (..), x IN (..), and subqueries that return a single value or count(*). "
-                     "They can read SHARED tables, with inner joins and WHERE.");
+                     "They can read SHARED tables, with inner joins and WHERE. Put any other query in a function.");
     return KL_E_UNSUPPORTED;
 }
 
@@ -83,12 +84,15 @@ static enum kl_rc find_table(
     kl_uses__add(
         &(struct kl_use){.kind = KL_USE_RELATION, .location = v->location, .name = (*ret)->name, .table = *ret});
     if ((*ret)->type != KL_TABLE_SHARED) {
-        kl_fail(err, KL_E_UNSUPPORTED, "a policy can read SHARED tables only, and %s is a %s %s", (*ret)->qualified.ptr,
+        /* After KL_E_UNSUPPORTED, a function is interpreted instead, and can then read a view. */
+        enum kl_rc rc = (*ret)->type == KL_TABLE_VIEW ? KL_E_UNSUPPORTED : KL_E_EXEC;
+        kl_fail_state(err, rc, KL_STATE_FEATURE_NOT_SUPPORTED,
+            "a policy can read SHARED tables only, and %s is a %s %s", (*ret)->qualified.ptr,
             (*ret)->type == KL_TABLE_VIEW ? "stored" : kl_table_type_name((*ret)->type),
             (*ret)->type == KL_TABLE_VIEW ? "query" : "table");
         kl_err_hint(
             err, "Store memberships in a SHARED table. If it has no policies, only policies and backends can read it.");
-        return KL_E_UNSUPPORTED;
+        return rc;
     }
     /* A service account can write a policy, and the function may be defined after that policy was checked. */
     if (is_in_function(s)) {
@@ -356,6 +360,34 @@ static enum kl_rc fill_subquery(
     return KL_OK;
 }
 
+static enum kl_rc add_to_plan(struct kl_plan *plan, struct kl_subquery *q, struct kl_err *err) {
+    if (plan->subqueries == NULL) {
+        plan->subqueries = KL_ARENA_ARRAY(&plan->arena, const struct kl_subquery *, KL_SUBQUERIES_MAX);
+    }
+    if (plan->subqueries == NULL || plan->n_subqueries == KL_SUBQUERIES_MAX) {
+        return kl_fail(
+            err, KL_E_TOO_LARGE, "the policies of a statement may have at most %d subqueries", KL_SUBQUERIES_MAX);
+    }
+    kl_table_ref(q->table);
+    plan->subqueries[plan->n_subqueries++] = q;
+    return KL_OK;
+}
+
+enum kl_rc kl_policy__declare_table(struct kl_plan *plan, struct kl_table *t, struct kl_err *err) {
+    for (size_t i = 0; i < plan->n_subqueries; i++) {
+        if (plan->subqueries[i]->kind == KL_SUBQUERY_TABLE && plan->subqueries[i]->table == t) {
+            return KL_OK;
+        }
+    }
+    struct kl_policy_subquery *q = KL_ARENA_NEW(&plan->arena, struct kl_policy_subquery);
+    int16_t *slots = KL_ARENA_NEW(&plan->arena, int16_t);
+    if (q == NULL || slots == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    *q = (struct kl_policy_subquery){.base = {.kind = KL_SUBQUERY_TABLE, .table = t, .slots = slots}, .slots = slots};
+    return add_to_plan(plan, &q->base, err);
+}
+
 /* Adds q to the plan, and creates its expression node in the scope that encloses s. */
 static enum kl_rc add_subquery(
     struct kl_policy_scope *s, struct kl_subquery *q, struct kl_expr **ret, struct kl_err *err) {
@@ -366,21 +398,12 @@ static enum kl_rc add_subquery(
     } else if (q->kind == KL_SUBQUERY_COUNT) {
         type = KL_TYPE(BIGINT);
     }
-    if (plan->subqueries == NULL) {
-        plan->subqueries = KL_ARENA_ARRAY(&plan->arena, const struct kl_subquery *, KL_SUBQUERIES_MAX);
-    }
-    if (plan->subqueries == NULL || plan->n_subqueries == KL_SUBQUERIES_MAX) {
-        return kl_fail(
-            err, KL_E_TOO_LARGE, "the policies of a statement may have at most %d subqueries", KL_SUBQUERIES_MAX);
-    }
     KL_TRY(kl_expr__node(&s->outer->binder.eb, KL_EXPR_KIND_SUBQUERY, type, s->args, s->n_args, ret, err));
     (*ret)->flags |= KL_EXPR_STATEMENT | KL_EXPR_SUBQUERY | (q->value != NULL ? KL_EXPR_NULLABLE : 0);
     (*ret)->eval = kl_subquery_eval;
     (*ret)->index = (unsigned)plan->n_subqueries;
-    kl_table_ref(q->table);
-    plan->subqueries[plan->n_subqueries++] = q;
     s->outer->binder.uses |= s->binder.uses;
-    return KL_OK;
+    return add_to_plan(plan, q, err);
 }
 
 /* ---- binding ---- */
@@ -407,6 +430,17 @@ static void undo_attempt(struct kl_policy_scope *s, const struct attempt *a) {
     for (size_t i = 0; s != NULL; s = s->outer) {
         s->n_args = a->n_args[i++];
     }
+}
+
+/* Implements kl_binder.bind_body. A failure leaves no subqueries behind, so the caller can interpret the function. */
+static enum kl_rc bind_body(
+    struct kl_binder *b, struct kl_call *call, const PgQuery__SubLink *link, struct kl_expr **ret) {
+    const struct attempt before = begin_attempt(scope_of(b));
+    enum kl_rc rc = kl_policy__bind_body(b, call, link, ret);
+    if (rc != KL_OK) {
+        undo_attempt(scope_of(b), &before);
+    }
+    return rc;
 }
 
 static enum kl_rc bind_comparison(
@@ -444,7 +478,8 @@ static enum kl_rc open_scope(
                                       .has_alias = v->alias != NULL,
                                       .bind_column = bind_column,
                                       .bind_link = bind_link,
-                                      .bind_body = kl_policy__bind_body,
+                                      .bind_body = bind_body,
+                                      .interpret_call = kl_policy__interpret_call,
                                       .narrow = outer->binder.narrow,
                                       .in_definition = true,
                                       .definition_ns = outer->binder.definition_ns},
@@ -583,20 +618,11 @@ static enum kl_rc compare_with_query(
     return bind_tables(s, &p, ret, err);
 }
 
-/* Implements bind_some for the rows of a user-defined function. */
-static enum kl_rc compare_with_call(
-    struct comparison c, const PgQuery__FuncCall *node, struct kl_expr **ret, struct kl_err *err) {
+/* Implements bind_some for the query of the function c.call. */
+static enum kl_rc compare_with_body(struct comparison c, struct kl_expr **ret, struct kl_err *err) {
     struct kl_binder *b = &c.scope->binder;
-    kl_autofree struct kl_call *call = c.call = kl_xmalloc(sizeof(*call));
+    struct kl_call *call = c.call;
     struct kl_expr *both[2];
-    KL_TRY(kl_call__resolve(call, b, kl_sql__bind_expr, node, err));
-    if (call->query.sql == NULL) {
-        return unsupported(err, "a function that returns rows and is not one query");
-    }
-    KL_TRY(kl_call__describe(call));
-    if (!call->is_scalar) {
-        return unsupported(err, "a function that returns several columns");
-    }
     KL_TRY(kl_call__convert_arguments(call, b));
     KL_TRY(kl_call__runs(call, b, &both[1]));
 
@@ -614,6 +640,35 @@ static enum kl_rc compare_with_call(
     return kl_sql__combine_conditions(&b->eb, KL_EXPR_AND, both, call->header.is_strict ? 2 : 1, ret, err);
 }
 
+/* Implements bind_some for the rows of a user-defined function, which is inlined if possible. `all` is true for ALL. */
+static enum kl_rc compare_with_call(
+    struct comparison c, bool all, const PgQuery__FuncCall *node, struct kl_expr **ret, struct kl_err *err) {
+    struct kl_binder *b = &c.scope->binder;
+    kl_autofree struct kl_call *call = c.call = kl_xmalloc(sizeof(*call));
+    KL_TRY(kl_call__resolve(call, b, kl_sql__bind_expr, node, err));
+    KL_TRY(kl_call__describe(call));
+    if (!call->is_scalar || !call->header.returns_set || call->columns[0].type.id == KL_T_ARRAY) {
+        return unsupported(err, "a function that returns several columns or a set of arrays");
+    }
+
+    const struct attempt before = begin_attempt(c.scope);
+    enum kl_rc rc = call->query.sql != NULL ? compare_with_body(c, ret, err) : KL_E_UNSUPPORTED;
+    if (rc != KL_E_UNSUPPORTED) {
+        return rc;
+    }
+    undo_attempt(c.scope, &before);
+    kl_err_clear(err);
+
+    /* bind_any_all tests for UNKNOWN only if no row decides the result, so the result of all rows can stand in. */
+    struct kl_expr *operands[2] = {c.left};
+    KL_TRY(kl_policy__interpret_call(b, call, &operands[1]));
+    if (kl_expr__is_unknown(c.left)) {
+        KL_TRY(kl_expr__coerce(&b->eb, c.left, call->columns[0].type, 0, &operands[0], err));
+    }
+    KL_TRY(kl_expr_quantified(&b->eb, c.op, all, operands, ret, err));
+    return kl_expr_is(&b->eb, c.test, *ret, 0, ret, err);
+}
+
 /* Builds an expression that is true if the comparison of an IN, ANY or ALL has the result `test` for at least one row
  * of the subquery. */
 static enum kl_rc bind_some(struct kl_policy_scope *s, const PgQuery__SubLink *link, enum kl_expr_test test,
@@ -627,7 +682,8 @@ static enum kl_rc bind_some(struct kl_policy_scope *s, const PgQuery__SubLink *l
     }
     KL_TRY(kl_sql__bind_expr(&s->binder, link->testexpr, &c.left, err));
     const PgQuery__FuncCall *node = kl_policy__set_call(s, link->subselect);
-    return node != NULL ? compare_with_call(c, node, ret, err) : compare_with_query(c, link, ret, err);
+    bool all = link->sub_link_type == PG_QUERY__SUB_LINK_TYPE__ALL_SUBLINK;
+    return node != NULL ? compare_with_call(c, all, node, ret, err) : compare_with_query(c, link, ret, err);
 }
 
 /* Binds ANY or ALL with three-valued logic. ANY is true if any comparison is true, and ALL is false if any is false.
@@ -702,7 +758,8 @@ enum kl_rc kl_sql__policy_scope(struct kl_policy_scope *s, const struct kl_sql_c
                                       .table = (struct kl_table *)t,
                                       .bind_column = bind_column,
                                       .bind_link = bind_link,
-                                      .bind_body = kl_policy__bind_body,
+                                      .bind_body = bind_body,
+                                      .interpret_call = kl_policy__interpret_call,
                                       .in_definition = true,
                                       .definition_ns = t->ns},
         .attempts = attempts};

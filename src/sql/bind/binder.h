@@ -60,6 +60,8 @@ struct kl_binder {
     /* Replaces bind_link for the body of an inlined function. Set only in policies. */
     enum kl_rc (*bind_body)(
         struct kl_binder *b, struct kl_call *call, const PgQuery__SubLink *link, struct kl_expr **ret);
+    /* Binds the call of a function that runs statements and cannot be inlined. Set only in policies. */
+    enum kl_rc (*interpret_call)(struct kl_binder *b, struct kl_call *call, struct kl_expr **ret);
     bool in_definition; /* true in an expression that a table stores, and in the functions that it calls */
     /* Replaces the caller's search path: the namespace of that table, or a path as in search_path.h. NULL inside a
      * function. */
@@ -262,7 +264,7 @@ enum kl_rc kl_sql__check_locking(const PgQuery__SelectStmt *s, struct kl_err *er
 enum kl_rc kl_sql__bind_locks(
     struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_select *sel, struct kl_err *err);
 
-/* ---- bind_policy.c ---- */
+/* ---- policy_nesting.c ---- */
 struct kl_policy_use {
     unsigned command; /* the operation to authorize, an enum kl_policy_command */
     bool is_check;    /* true to check a row that is being written (WITH CHECK) instead of an existing row (USING) */

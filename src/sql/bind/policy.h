@@ -65,6 +65,8 @@ const struct kl_table *kl_policy__negating_reader(const struct kl_cat *cat, cons
  * evaluated first, so that the others never see a hidden row. */
 enum kl_rc kl_policy__finish_subquery(struct kl_policy_subquery *bound, struct kl_expr *visibility,
     const struct kl_plan *plan, struct kl_expr_builder *eb, struct kl_err *err);
+/* Adds a subquery of the kind KL_SUBQUERY_TABLE for t, unless the plan has one. */
+enum kl_rc kl_policy__declare_table(struct kl_plan *plan, struct kl_table *t, struct kl_err *err);
 /* Initializes the outermost scope, for the policy's table t. In that scope, position i of the row holds column i. */
 enum kl_rc kl_sql__policy_scope(struct kl_policy_scope *s, const struct kl_sql_ctx *ctx, struct kl_plan *plan,
     const struct kl_table *t, unsigned *attempts, struct kl_err *err);
@@ -77,12 +79,16 @@ enum kl_rc kl_sql__policy_condition(
 enum kl_rc kl_policy__enter_call(struct kl_policy_scope *s, struct kl_call *call, struct kl_policy_scope *ret_saved);
 /* Reverts kl_policy__enter_call. */
 void kl_policy__leave_call(struct kl_policy_scope *s, const struct kl_policy_scope *saved);
-/* Implements kl_binder.bind_body. */
+/* Binds the body of an inlined function. */
 enum kl_rc kl_policy__bind_body(
     struct kl_binder *b, struct kl_call *call, const PgQuery__SubLink *link, struct kl_expr **ret);
 /* Returns the variable of s->call that a reference names, or NULL. */
 struct kl_expr *kl_policy__variable(const struct kl_policy_scope *s, const PgQuery__ColumnRef *ref);
 /* Returns the call if a query is SELECT f(..) or SELECT * FROM f(..), and f returns rows. Otherwise returns NULL. */
 const PgQuery__FuncCall *kl_policy__set_call(const struct kl_policy_scope *s, const PgQuery__Node *query);
+
+/* ---- policy_routines.c ---- */
+/* Implements kl_binder.interpret_call. A set is returned as an array, and must have one column (kl_call__describe). */
+enum kl_rc kl_policy__interpret_call(struct kl_binder *b, struct kl_call *call, struct kl_expr **ret);
 
 #endif

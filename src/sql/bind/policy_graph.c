@@ -138,7 +138,8 @@ void kl_policy_graph_deinit(struct kl_policy_graph *g) {
 }
 
 bool kl_policy_graph_is_edge(const struct kl_policy_graph *g, const struct kl_policy_subquery *q) {
-    return !q->in_definer && kl_auth_has_policy_filter(g->ctx->session, q->base.table);
+    return q->base.kind != KL_SUBQUERY_TABLE && !q->in_definer &&
+           kl_auth_has_policy_filter(g->ctx->session, q->base.table);
 }
 
 size_t kl_policy_graph_find(const struct kl_policy_graph *g, const struct kl_table *t) {

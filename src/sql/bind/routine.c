@@ -369,8 +369,7 @@ static bool call_needs_statements(const struct kl_call *call) {
     return needs_statements(call->compiler.routine) || has_no_result(call);
 }
 
-/* Creates the node that interprets a function. */
-static enum kl_rc make_call(struct kl_call *call, struct kl_binder *b, struct kl_expr **ret) {
+enum kl_rc kl_call__interpret(struct kl_call *call, struct kl_binder *b, struct kl_expr **ret) {
     const struct kl_compiler *c = &call->compiler;
     struct kl_routine_call *bound = KL_ARENA_NEW(c->arena, struct kl_routine_call);
     const char *label = kl_arena_printf(c->arena, "%s.%s", call->ns, c->name);
@@ -443,7 +442,7 @@ static enum kl_rc bind_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, con
     uint16_t declared = call->header.volatility == 'v' && !b->in_definition ? KL_USES_RANDOM : 0;
     c->uses |= declared;
     if (!call_needs_statements(call)) {
-        return make_call(call, b, ret);
+        return kl_call__interpret(call, b, ret);
     }
 
     /* A plan has the privileges of one session, except that the subqueries of policies need none. */
@@ -454,7 +453,14 @@ static enum kl_rc bind_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, con
     if (may_inline && call->query.sql != NULL && !needs_assignment(c)) {
         b->uses |= declared;
         n_inlined++;
-        return kl_call__inline(call, b, ret);
+        enum kl_rc rc = kl_call__inline(call, b, ret);
+        if (rc != KL_E_UNSUPPORTED || b->interpret_call == NULL) {
+            return rc;
+        }
+        kl_err_clear(err);
+    }
+    if (b->interpret_call != NULL) {
+        return b->interpret_call(b, call, ret);
     }
     if (b->in_definition || kl_call__is_inlining()) {
         return kl_fail(err, KL_E_UNSUPPORTED,
@@ -469,7 +475,7 @@ static enum kl_rc bind_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, con
             b->plan->uses |= b->plan->uses & KL_USES_STATEMENTS ? KL_USES_SEVERAL_CALLS : KL_USES_STATEMENTS;
         }
     }
-    return make_call(call, b, ret);
+    return kl_call__interpret(call, b, ret);
 }
 
 enum kl_rc kl_sql__bind_routine_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, const PgQuery__FuncCall *call,

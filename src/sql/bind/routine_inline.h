@@ -42,6 +42,8 @@ enum kl_rc kl_sql__function_query(
  * call->function to NULL if there is no such function. */
 enum kl_rc kl_call__resolve(struct kl_call *call, struct kl_binder *b, kl_sql__bind_fn *bind_expr,
     const PgQuery__FuncCall *node, struct kl_err *err);
+/* Creates the node that interprets a resolved call. */
+enum kl_rc kl_call__interpret(struct kl_call *call, struct kl_binder *b, struct kl_expr **ret);
 /* Binds a call for which kl_sql__interprets_rows is true. It returns a record, or a set as an array of records. */
 enum kl_rc kl_sql__bind_rows_call(struct kl_binder *b, kl_sql__bind_fn *bind_expr, const PgQuery__FuncCall *call,
     struct kl_expr **ret, struct kl_err *err);

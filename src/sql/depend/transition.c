@@ -6,10 +6,10 @@
 #include "catalog/routine.h"
 #include "catalog/sequence.h"
 #include "sql/depend/depend.h"
+#include "sql/lex/words.h"
 #include "sql/bind/table_expressions.h"
 #include "catalog/compare.h"
 
-#include <ctype.h>
 #include <stdlib.h>
 
 /* ---- following objects ---- */
@@ -133,53 +133,6 @@ bool kl_transition_follow(const struct kl_transition *x, const struct kl_use *us
 
 /* ---- selecting candidates ---- */
 
-/* A set of lowercase words. */
-struct words {
-    struct kl_map map;
-    bool has_all;
-};
-
-static bool is_word_byte(char c) { return isalnum((unsigned char)c) || c == '_'; }
-
-/* Consumes the next word of *text, and returns it in `buffer`, folded and truncated like an identifier. Returns an
- * empty slice at the end. Quotes are ignored, because strings can name objects too. */
-static struct kl_slice next_word(struct kl_slice *text, char buffer[KL_NAME_PARSED_BYTES]) {
-    size_t at = 0, n = 0;
-    while (at < text->len && !is_word_byte(text->ptr[at])) {
-        at++;
-    }
-    for (; at < text->len && is_word_byte(text->ptr[at]); at++) {
-        if (n < KL_NAME_PARSED_BYTES) {
-            buffer[n++] = (char)tolower((unsigned char)text->ptr[at]);
-        }
-    }
-    *text = kl_slice_from(*text, at);
-    return kl_slice(buffer, n);
-}
-
-static void add_name(struct words *w, struct kl_slice name) {
-    char buffer[KL_NAME_PARSED_BYTES];
-    struct kl_slice key = next_word(&name, buffer);
-    if (key.len == 0) {
-        w->has_all = true;
-    } else {
-        kl_map_put(&w->map, key, w);
-    }
-}
-
-static bool mentions(const struct words *w, struct kl_slice text) {
-    if (w->has_all || memmem(text.ptr, text.len, "&\"", 2) != NULL) { /* U&"..." can spell any name */
-        return true;
-    }
-    char buffer[KL_NAME_PARSED_BYTES];
-    for (struct kl_slice word; (word = next_word(&text, buffer)).len > 0;) {
-        if (kl_map_get(&w->map, word) != NULL) {
-            return true;
-        }
-    }
-    return false;
-}
-
 static bool same_type(const struct kl_column *a, const struct kl_column *b) {
     const struct kl_user_type *x = a->type.labels, *y = b->type.labels;
     return kl_type_same(a->type, b->type) && (x != NULL && y != NULL ? x->created_us == y->created_us : x == y);
@@ -205,16 +158,16 @@ static bool binds_alike(const struct kl_table *a, const struct kl_table *b) {
 }
 
 /* Adds the names of the objects of `cat` that are missing or different in `other`. */
-static void add_changed_names(struct words *w, const struct kl_cat *cat, const struct kl_cat *other) {
+static void add_changed_names(struct kl_words *w, const struct kl_cat *cat, const struct kl_cat *other) {
     for (struct kl_cat_diff diff = {0}; kl_cat_diff(cat, other, &diff);) {
         const struct kl_table *t = diff.old_table;
         if (t == NULL || binds_alike(t, diff.new_table)) {
             continue;
         }
-        add_name(w, kl_slice_str(t->name));
+        kl_words_add_name(w, kl_slice_str(t->name));
         for (size_t i = 0; i < t->n_cols; i++) {
             if (sequence_name(&t->cols[i]).len > 0) {
-                add_name(w, sequence_name(&t->cols[i]));
+                kl_words_add_name(w, sequence_name(&t->cols[i]));
             }
         }
     }
@@ -229,7 +182,7 @@ static void add_changed_names(struct words *w, const struct kl_cat *cat, const s
                 kl_cat_function(other, (struct kl_qualified){ns->name, f->name}, f->signature);
             if (g == NULL || strcmp(f->definition, g->definition) != 0 || f->granted != g->granted ||
                 f->revoked != g->revoked) {
-                add_name(w, kl_slice_str(f->name));
+                kl_words_add_name(w, kl_slice_str(f->name));
             }
         }
 
@@ -237,11 +190,11 @@ static void add_changed_names(struct words *w, const struct kl_cat *cat, const s
         for (size_t k = 0; types_differ && k < ns->types->n; k++) {
             const struct kl_user_type *e = &ns->types->all[k], *same = type_by_id(other, e->created_us);
             if (same == NULL || strcmp(e->name, same->name) != 0) {
-                add_name(w, kl_slice_str(e->name));
+                kl_words_add_name(w, kl_slice_str(e->name));
             }
             for (size_t label = 0; same != NULL && label < e->n_labels; label++) {
                 if (!keeps_label(e, same, label)) {
-                    add_name(w, kl_slice_str(e->labels[label]));
+                    kl_words_add_name(w, kl_slice_str(e->labels[label]));
                 }
             }
         }
@@ -249,7 +202,7 @@ static void add_changed_names(struct words *w, const struct kl_cat *cat, const s
 }
 
 /* Lists and resolves the definitions that mention one of the words, and frees the words. */
-static void select_candidates(struct words changed, const struct kl_cat *cat, struct kl_definitions *list) {
+static void select_candidates(struct kl_words changed, const struct kl_cat *cat, struct kl_definitions *list) {
     KL_ASSERT(list->n == 0);
     if (changed.has_all || changed.map.count > 0) {
         kl_definitions_list(list, cat);
@@ -261,33 +214,34 @@ static void select_candidates(struct words changed, const struct kl_cat *cat, st
         has_new_name = false;
         for (size_t i = n; i < list->n; i++) {
             const struct kl_definition d = list->items[i];
-            if (!mentions(&changed, d.text) && (d.table == NULL || !mentions(&changed, kl_slice_str(d.table->name)))) {
+            if (!kl_words_occur_in(&changed, d.text) &&
+                (d.table == NULL || !kl_words_occur_in(&changed, kl_slice_str(d.table->name)))) {
                 continue;
             }
             list->items[i] = list->items[n];
             list->items[n++] = d;
             if (d.kind == KL_DEFINITION_VIEW || d.kind == KL_DEFINITION_FUNCTION) {
-                add_name(&changed, kl_slice_str(d.name));
+                kl_words_add_name(&changed, kl_slice_str(d.name));
                 has_new_name = true;
             }
         }
     }
     list->n = n;
 
-    kl_map_deinit(&changed.map);
+    kl_words_deinit(&changed);
     kl_definitions_resolve(list, cat);
 }
 
 void kl_transition_affected(const struct kl_transition *x, struct kl_definitions *list) {
-    struct words changed = {0};
+    struct kl_words changed = {0};
     add_changed_names(&changed, x->before, x->after);
     add_changed_names(&changed, x->after, x->before);
     select_candidates(changed, x->before, list);
 }
 
 void kl_definitions_near(struct kl_definitions *list, const struct kl_cat *cat, const struct kl_table *t) {
-    struct words name = {0};
-    add_name(&name, kl_slice_str(t->name));
+    struct kl_words name = {0};
+    kl_words_add_name(&name, kl_slice_str(t->name));
     select_candidates(name, cat, list);
 }
 

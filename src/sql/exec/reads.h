@@ -64,6 +64,8 @@ void kl_reads_deinit(struct kl_reads *r);
  * restrictions of the path's filter, evaluated with the current values in ev. If path is NULL, the result depends on
  * all rows. `step` is the number of the join step, 0 for the only table of a plan, or otherwise KL_READ_NO_STEP. */
 void kl_reads_record(struct kl_eval *ev, const struct kl_table *t, const struct kl_access_path *path, int step);
+/* Adds the reads of another plan to r, and finishes `from`. A LIMIT of r's own plan does not narrow them. */
+void kl_reads_merge(struct kl_reads *r, struct kl_reads *from);
 /* Narrows the recorded reads of a query that has reached its LIMIT, because rows that sort after the last result row
  * cannot affect the result. The first ORDER BY key must be a plain column, and `last` is its value in that row. `mark`
  * is the value of r->n when this run of the query started. */

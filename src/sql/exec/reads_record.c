@@ -174,3 +174,11 @@ void kl_reads_record(struct kl_eval *ev, const struct kl_table *t, const struct 
     }
     kl_arena_rewind(ev->arena, mark);
 }
+
+void kl_reads_merge(struct kl_reads *r, struct kl_reads *from) {
+    kl_reads_finish(from);
+    for (size_t i = 0; i < from->n; i++) {
+        from->all[i].step = KL_READ_NO_STEP;
+        append_read(r, from->all[i]);
+    }
+}

@@ -71,7 +71,8 @@ enum kl_rc kl_subqueries_read(struct kl_eval *ev, const struct kl_table *table, 
     const struct kl_plan *p = ev->subqueries->plan;
     for (unsigned i = 0; i < p->n_subqueries; i++) {
         const struct kl_set *set;
-        if (table == NULL || p->subqueries[i]->table->id == table->id) {
+        if (p->subqueries[i]->kind != KL_SUBQUERY_TABLE &&
+            (table == NULL || p->subqueries[i]->table->id == table->id)) {
             KL_TRY(kl_subquery_set(ev, i, &set, err));
         }
     }
@@ -104,6 +105,8 @@ static enum kl_rc accumulate_row(
     case KL_SUBQUERY_VALUE:
     case KL_SUBQUERY_FIRST:
         break;
+    case KL_SUBQUERY_TABLE:
+        KL_ASSERT(false);
     }
     if (n > 0) {
         return kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_CARDINALITY_VIOLATION,

@@ -54,12 +54,16 @@ bool kl_set_keys(const struct kl_set *set, const struct kl_subquery *q, struct k
     struct kl_range_values *ret);
 
 /* ---- state of one execution (subquery.c); not thread-safe ---- */
+struct kl_frame;
 struct kl_subqueries {
     const struct kl_plan *plan;
     /* Opens a source over q->table that delivers q->slots. If this callback is NULL, storage is not accessible, and
      * evaluating a subquery whose rows are not cached in `sets` returns KL_E_AGAIN. */
     enum kl_rc (*open)(struct kl_subqueries *s, const struct kl_subquery *q, const struct kl_access_path *path,
         bool entries_only, struct kl_eval *ev, struct kl_source **ret, struct kl_err *err);
+    /* Runs a function whose arguments are in `f`, and which may run queries. Set together with `open`. */
+    enum kl_rc (*call)(struct kl_subqueries *s, struct kl_frame *f, size_t n_args, struct kl_eval *ev,
+        struct kl_val *ret, struct kl_err *err);
     int64_t unseen_seq; /* rows at or above this _seq are the statement's own writes and are ignored; 0 ignores none */
     struct kl_sets *sets;       /* owned reference to the subqueries' cached rows, or NULL if none have been loaded */
     struct kl_lookups *lookups; /* lookup state of each subquery; private to subquery.c */

@@ -61,6 +61,9 @@ static void drop_content(struct kl_plan *p) {
     if (p->write) {
         kl_plan_unref(p->write->query);
     }
+    if (p->policy_cat != NULL) {
+        kl_cat_release(p->policy_cat);
+    }
     kl_plan_unref(p->query);
     kl_table_unref(p->table);
     kl_arena_deinit(&p->arena);

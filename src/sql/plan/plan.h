@@ -486,8 +486,10 @@ struct kl_plan {
     struct kl_access_path access;
     const struct kl_policy_filter
         *policy_filter;                    /* policy filter for `table`, or NULL if the user may access every row */
-    const struct kl_subquery **subqueries; /* subqueries of all policy filters of the plan, innermost first */
+    const struct kl_subquery **subqueries; /* subqueries of all policy filters of the plan */
     size_t n_subqueries;
+    /* The catalog in which the functions of its policies bind their statements, or NULL if they have none. Owned. */
+    struct kl_cat *policy_cat;
     /* The join steps (one per FROM item, see step.h) of all queries of a SELECT, or of the subqueries that a write
      * evaluates for each row, indexed by step number. The plan holds references to their tables. */
     const struct kl_step **steps;

@@ -11,7 +11,7 @@
 
 #define KL_SUBQUERIES_MAX 256 /* maximum number of subqueries in all policy filters of one plan */
 
-/* A subquery in a policy. It reads one SHARED table, without applying that table's policies. A join is represented as
+/* A subquery in a policy. It reads one SHARED table, whose own policies are part of `fixed`. A join is represented as
  * one subquery nested in another.
  *
  * The arguments of its expression node (KL_EXPR_KIND_SUBQUERY) are the outer values that it references; inside the
@@ -23,6 +23,8 @@ struct kl_subquery {
         KL_SUBQUERY_COUNT,
         KL_SUBQUERY_VALUE, /* scalar subquery; more than one row is an error */
         KL_SUBQUERY_FIRST, /* scalar subquery with LIMIT 1 */
+        /* Declares a table that an interpreted function may read. It has no conditions, and is never evaluated. */
+        KL_SUBQUERY_TABLE,
     } kind;
     struct kl_table *table; /* the table that the subquery reads; the plan holds a reference to it */
     const int16_t *slots;   /* columns that the subquery reads, followed by KL_COL_SEQ */

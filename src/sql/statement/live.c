@@ -412,7 +412,7 @@ enum kl_rc kl_sql__bind_live(const struct kl_sql_ctx *ctx, const struct kl_query
     kl_sql__plan_reset(plan, KL_PLAN_SUBSCRIBE);
     kl_sql__binder_init(&b, ctx, in, plan);
     enum kl_rc rc = bind_rows(&b, s, err);
-    if (rc == KL_OK && !(plan->uses & KL_USES_CLOCK) && !sorts_by_key(plan)) {
+    if (rc == KL_OK && !(plan->uses & KL_USES_CLOCK) && plan->policy_cat == NULL && !sorts_by_key(plan)) {
         return check_uses(plan, err);
     }
     if (rc != KL_OK && rc != KL_E_UNSUPPORTED) {
@@ -420,7 +420,7 @@ enum kl_rc kl_sql__bind_live(const struct kl_sql_ctx *ctx, const struct kl_query
     }
     kl_err_clear(err);
     kl_sql__plan_reset(plan, KL_PLAN_SUBSCRIBE);
-    /* set if the query could be maintained row by row, except that it reads the clock or sorts by a key */
+    /* set if the query could be maintained row by row, except for the clock, a sort key or a policy's function */
     plan->has_row_seq = rc == KL_OK && s->n_target_list > 0;
     return bind_rerun(ctx, in, s, plan, err);
 }

@@ -1,27 +1,34 @@
 /* Opens the tables that policy subqueries read; see policy_state.h. */
-#include "storage/scan/policy_state.h"
+#include "storage/scan/policy_host.h"
 
 #include "sql/exec/reads.h"
 
 #define ARENA_BYTES ((size_t)256 << 20)
+
+enum kl_rc kl__policy_begin_scan(struct kl_policy_state *g, const struct kl_subquery *q,
+    const struct kl_access_path *path, struct kl_eval *ev, struct kl_scan *ret, struct kl_err *err) {
+    *ret = g->base_scan;
+    ret->table = q->table;
+    ret->arena = ev->arena;
+    if (g->writer != NULL && g->writer->kind == KL__PRIVATE) {
+        KL_TRY(g->writer->record_policy_read(g->writer, q, path, ev, err)); /* also opens the shared shard */
+        if (g->uses_shared_batch) {
+            ret->batch = kl__writer_shard(g->writer, KL_SHARD_SHARED)->batch;
+        }
+    }
+    return KL_OK;
+}
 
 /* Opens the table of a policy subquery, which tests the table's policies itself. Records the read if the transaction or
  * the evaluation context tracks reads. */
 static enum kl_rc open_subquery(struct kl_subqueries *s, const struct kl_subquery *q, const struct kl_access_path *path,
     bool entries_only, struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
     struct kl_policy_state *g = KL_CONTAINER_OF(s, struct kl_policy_state, subqueries);
-    struct kl_scan scan = g->base_scan;
-    scan.table = q->table;
+    struct kl_scan scan;
+    KL_TRY(kl__policy_begin_scan(g, q, path, ev, &scan, err));
     scan.bypass_policies = true;
     scan.slots = entries_only ? &q->slots[q->n_slots - 1] : q->slots;
     scan.n_slots = entries_only ? 1 : q->n_slots;
-    scan.arena = ev->arena;
-    if (g->writer != NULL && g->writer->kind == KL__PRIVATE) {
-        KL_TRY(g->writer->record_policy_read(g->writer, q, path, ev, err)); /* also opens the shared shard */
-        if (g->uses_shared_batch) {
-            scan.batch = kl__writer_shard(g->writer, KL_SHARD_SHARED)->batch;
-        }
-    }
     if (ev->reads != NULL) {
         kl_reads_record(ev, q->table, path, KL_READ_NO_STEP);
     }
@@ -31,7 +38,8 @@ static enum kl_rc open_subquery(struct kl_subqueries *s, const struct kl_subquer
 void kl_policy_state_init(
     struct kl_policy_state *g, struct kl_engine *e, const struct kl_plan *plan, struct kl_eval *ev) {
     ev->subqueries = &g->subqueries;
-    *g = (struct kl_policy_state){.subqueries = {.plan = plan, .open = open_subquery}, .engine = e, .ev = *ev};
+    *g = (struct kl_policy_state){
+        .subqueries = {.plan = plan, .open = open_subquery, .call = kl__policy_call}, .engine = e, .ev = *ev};
     g->ev.arena = &g->arena;
     g->ev.sets = NULL;
     kl_arena_init(&g->arena, ARENA_BYTES);
@@ -39,6 +47,7 @@ void kl_policy_state_init(
 
 void kl_policy_state_deinit(struct kl_policy_state *g) {
     if (g->engine != NULL) {
+        kl__policy_calls_deinit(g);
         kl_subqueries_deinit(&g->subqueries);
         kl_arena_deinit(&g->arena);
     }

@@ -20,6 +20,10 @@ struct kl_policy_state {
      * otherwise */
     struct kl__writer *writer;
     struct kl_arena arena; /* scratch memory for testing one row */
+    /* The following fields belong to policy_host.c. */
+    struct kl_policy_host *host;   /* owned, unless `is_nested` is set; NULL before the first call */
+    bool is_nested;                /* the plan is a statement of a function that another plan's policy has called */
+    struct kl_call_cache *results; /* owned; NULL before the first call */
 };
 /* Initializes the state with a copy of *ev. Also sets ev->subqueries, because an access path may evaluate policy
  * subqueries. The caller sets base_scan, or only its thread to read the latest state. Allocates no memory before

@@ -75,10 +75,10 @@ static enum kl_rc write_rows(struct kl__dml *d) {
 }
 
 /* Returns a copy of the transaction's changes to SHARED tables, if functions or triggers may add to them while the
- * policies of a write still need the earlier state. Otherwise returns NULL. */
+ * policies of a write still need the earlier state, or if those policies run queries. Otherwise returns NULL. */
 static struct kl_batch *copy_policy_batch(const struct kl__dml *d) {
     const struct kl_plan *p = d->cmd->bound->plan;
-    bool runs_statements = p->uses & KL_USES_STATEMENTS || kl_triggers_need_host(p->write);
+    bool runs_statements = p->uses & KL_USES_STATEMENTS || kl_triggers_need_host(p->write) || p->policy_cat != NULL;
     if (p->n_subqueries == 0 || !runs_statements || !kl__writer_may_wait(d->writer)) {
         return NULL;
     }

@@ -171,6 +171,8 @@ export class PolicyGenerator {
       () => `sql AS $$SELECT ${test}$$`,
       () => `sql AS $$SELECT ${test}$$`,
       () => `plpgsql AS $$BEGIN RETURN ${test}; END$$`,
+      () => `plpgsql AS $$BEGIN IF (${test}) THEN RETURN TRUE; END IF; RETURN FALSE; END$$`,
+      () => `sql AS $$SELECT ${test} UNION ALL SELECT NULL WHERE FALSE$$`,
     );
     Object.assign(this, { readable, inDefiner });
 

@@ -1,4 +1,4 @@
-// Tests inlined functions in queries, policies and live queries, with the privileges of ordinary users.
+// Tests functions in queries, policies and live queries, with the privileges of ordinary users.
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { after, before, test } from 'node:test';
@@ -97,6 +97,19 @@ for (const [name, condition, definition] of [
     'counted(room)',
     `(room INT) RETURNS BOOL LANGUAGE plpgsql
       AS 'DECLARE n INT; BEGIN SELECT count(*) ${own} AND members.room = counted.room INTO n; RETURN n > 0; END'`,
+  ],
+  ['united', 'room IN (SELECT united())', `() RETURNS SETOF INT LANGUAGE sql AS 'SELECT room ${own} UNION SELECT 0'`],
+  [
+    'looped',
+    'NOT room <> ALL (SELECT looped())',
+    `() RETURNS SETOF INT LANGUAGE plpgsql
+      AS 'DECLARE r INT; BEGIN FOR r IN SELECT room ${own} LOOP RETURN NEXT r; END LOOP; END'`,
+  ],
+  [
+    'dynamic',
+    'dynamic(room)',
+    `(r INT) RETURNS BOOL LANGUAGE plpgsql
+      AS $$DECLARE ok BOOL; BEGIN EXECUTE 'SELECT true ${own} AND room = $1' INTO ok USING r; RETURN ok; END$$`,
   ],
 ]) {
   test(`a removed member receives no later row with the policy ${condition}`, async (t) => {
@@ -237,4 +250,38 @@ test('dumps and backups restore the definitions that call functions', async () =
     assert.equal(await text(root, 'INSERT INTO app.codes DEFAULT VALUES RETURNING n'), '42');
     assert.equal(await state('INSERT INTO app.codes VALUES (0)', ann), '23514');
   }
+});
+
+test('an interpreted function in a policy can only read the tables that it names', async () => {
+  await createPosts('app.scripted');
+  await root.all(`CREATE SHARED TABLE app.script (sql TEXT); INSERT INTO app.script VALUES ('');
+    CREATE FUNCTION app.run(r INT) RETURNS BOOL LANGUAGE plpgsql AS $$
+      DECLARE ok BOOL; -- reads app.members, app.scripted and app.reserved
+      BEGIN EXECUTE (SELECT sql FROM app.script) INTO ok USING r; RETURN ok; END $$;
+    CREATE POLICY p ON app.scripted USING (app.run(room))`);
+  const wire = await Wire.connect(server, { user: 'token', password: ann.token });
+  await wire.rows("SET app.room = '8'");
+  for (const [sql, expected] of [
+    ['SELECT $1 = min(room) FROM app.members', '1'],
+    ["SELECT $1::text = current_setting('app.room', true)", ''],
+    ['SELECT true FROM app.open', '42501'],
+    ['SELECT true FROM app.reserved', '42501'],
+    ['SELECT true FROM app.items', '42501'],
+    ['SELECT true FROM app.members FOR UPDATE', '42501'],
+    ['DELETE FROM app.members WHERE true RETURNING true', '42501'],
+    ['SELECT true FROM app.scripted', '54001'],
+  ]) {
+    await root.ok('UPDATE app.script SET sql = $1 WHERE true', [sql]);
+    assert.equal(await text(wire, 'SELECT id FROM app.scripted').catch((error) => error.fields.C), expected, sql);
+  }
+  wire.close();
+});
+
+test('a transaction fails if a row that an interpreted function has read changes before the commit', async () => {
+  await root.ok("UPDATE app.script SET sql = 'SELECT true' WHERE true");
+  const wire = await Wire.connect(server, { user: 'token', password: ann.token });
+  await wire.rows('BEGIN; INSERT INTO app.scripted VALUES (3, 7)');
+  await root.ok("UPDATE app.script SET sql = 'SELECT false' WHERE true");
+  await assert.rejects(wire.rows('COMMIT'), /40001/);
+  wire.close();
 });
