@@ -14,6 +14,7 @@ const names = ['alice', 'bob', 'carol'];
 const config = { 'storage.durability': 'async' };
 let server: Server;
 let users: Client[];
+let serial = 0; // makes values and subscription ids unique
 before(async () => {
   server = await Server.start({ config });
   users = await Promise.all(names.map((name) => server.createUser(name)));
@@ -165,7 +166,7 @@ test("a resume sends only changes in the user's rooms, and removes rows that the
   const copy = await watch(users[0], 'SELECT * FROM t.messages');
   const away = async (sql: string) => {
     // This write advances the subscription's cursor past the earlier schema changes.
-    await root.ok(`UPDATE t.messages SET body = '${++syncs}' WHERE id = 1`);
+    await root.ok(`UPDATE t.messages SET body = '${++serial}' WHERE id = 1`);
     await newEvents(copy);
     copy.disconnect();
     await root.all(sql);
@@ -307,7 +308,7 @@ async function runRandom(r: Random, root: Client, readers: Client[], policy: str
       copy.take = (m) => {
         take(m);
         if (i < 4 && r.chance(0.05)) {
-          clones.push(copy.clone(`b${++syncs}`));
+          clones.push(copy.clone(`b${++serial}`));
         }
       };
       copy.attach(sockets[u]);
