@@ -9,7 +9,8 @@ unsigned kl_auth_policy_role(const struct kl_session *s) {
 }
 
 bool kl_auth_needs_no_grant(const struct kl_session *s, const struct kl_table *t) {
-    return s->in_definer || (s->in_policy && t->type == KL_TABLE_SHARED && !kl_table_has_row_security(t));
+    return s->in_definer ||
+           (s->in_policy && t->type == KL_TABLE_SHARED && t->n_policies == 0 && !kl_table_has_row_security(t));
 }
 
 bool kl_auth_has_privilege(const struct kl_session *s, const struct kl_table *t, enum kl_privilege privilege, int col) {

@@ -61,13 +61,27 @@ static struct kl_expr *move_to_slots(const struct kl_expr *e, struct kl_policy_s
     return copy;
 }
 
+/* Rejects a subquery on a table whose policies are disabled. PostgreSQL reads all of its rows, but here DISABLE closes
+ * a table, and a restore relies on that. */
+static enum kl_rc check_enabled(const struct kl_session *s, const struct kl_policy_subquery *q, struct kl_err *err) {
+    const struct kl_table *t = q->base.table;
+    if (t->n_policies == 0 || q->in_definer || q->base.kind == KL_SUBQUERY_TABLE ||
+        kl_auth_bypasses_policies_of(s, t)) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied for table %s: its policies are disabled", t->name);
+    kl_err_hint(
+        err, "Policy \"%s\" reads the table. Enable its row-level security, or drop its policies.", q->policy->name);
+    return KL_E_PERMISSION_DENIED;
+}
+
 /* Sets *ret to the condition under which subquery q, in a policy of `from`, sees a row, or to NULL if it sees all. */
 static enum kl_rc bind_visibility(struct nesting *n, const struct kl_table *from, struct kl_policy_subquery *q,
     struct kl_expr **ret, struct kl_err *err) {
     struct kl_policy_graph *g = &n->graph;
     *ret = NULL;
     if (!kl_policy_graph_is_edge(g, q)) {
-        return KL_OK;
+        return check_enabled(g->ctx->session, q, err);
     }
     KL_TRY(kl_policy_graph_follow(g, q, err));
 

@@ -119,3 +119,8 @@ test('the conditions of a subquery never see a hidden row', async () => {
     ALTER POLICY see ON t.messages USING (room IN (SELECT id FROM t.rooms WHERE 1 / (id - 4) < 1))`);
   assert.deepEqual(await visible(), [1]);
 });
+
+test('DISABLE does not open the tables whose policies read the table', async () => {
+  await root.all('CREATE POLICY own ON t.rooms USING (FALSE); ALTER TABLE t.rooms DISABLE ROW LEVEL SECURITY');
+  await ann.fail('SELECT * FROM t.messages', 'PERMISSION_DENIED', /disabled/);
+});
