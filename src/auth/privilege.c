@@ -8,9 +8,18 @@ unsigned kl_auth_policy_role(const struct kl_session *s) {
     return kl_auth_bypasses_policies(s) ? KL_POLICY_TO_SERVICE : KL_POLICY_TO_USER;
 }
 
+bool kl_auth_has_select_policy(const struct kl_table *t) {
+    for (size_t i = 0; i < t->n_policies; i++) {
+        if (t->policies[i].commands & KL_POLICY_SELECT) {
+            return true;
+        }
+    }
+    return false;
+}
+
 bool kl_auth_needs_no_grant(const struct kl_session *s, const struct kl_table *t) {
-    return s->in_definer ||
-           (s->in_policy && t->type == KL_TABLE_SHARED && t->n_policies == 0 && !kl_table_has_row_security(t));
+    return s->in_definer || (s->in_policy && t->type == KL_TABLE_SHARED && !kl_auth_has_select_policy(t) &&
+                                !kl_table_has_row_security(t));
 }
 
 bool kl_auth_has_privilege(const struct kl_session *s, const struct kl_table *t, enum kl_privilege privilege, int col) {

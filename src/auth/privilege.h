@@ -12,6 +12,8 @@
 
 /* Returns the enum kl_policy_role under which policies and grants name the caller. */
 unsigned kl_auth_policy_role(const struct kl_session *s);
+/* Returns true if the table has a policy FOR SELECT or FOR ALL, even a disabled one. */
+bool kl_auth_has_select_policy(const struct kl_table *t);
 /* Returns true if the running function has a service account's access to the table, whichever account has called it. */
 bool kl_auth_needs_no_grant(const struct kl_session *s, const struct kl_table *t);
 /* Returns true if the caller has the privilege on the whole table, or on the column with index `col`. */

@@ -4,6 +4,7 @@
  * subquery's conditions, recursively. The result consists of ordinary subqueries, so scans, transactions and live
  * queries need not know that policies nest. Any thread. */
 #include "auth/auth.h"
+#include "auth/privilege.h"
 #include "sql/bind/policy_graph.h"
 
 struct nesting {
@@ -61,11 +62,11 @@ static struct kl_expr *move_to_slots(const struct kl_expr *e, struct kl_policy_s
     return copy;
 }
 
-/* Rejects a subquery on a table whose policies are disabled. PostgreSQL reads all of its rows, but here DISABLE closes
- * a table, and a restore relies on that. */
+/* Rejects a subquery on a table whose SELECT policies are disabled. PostgreSQL reads all of its rows, but here DISABLE
+ * closes a table, and a restore relies on that. */
 static enum kl_rc check_enabled(const struct kl_session *s, const struct kl_policy_subquery *q, struct kl_err *err) {
     const struct kl_table *t = q->base.table;
-    if (t->n_policies == 0 || q->in_definer || q->base.kind == KL_SUBQUERY_TABLE ||
+    if (!kl_auth_has_select_policy(t) || q->in_definer || q->base.kind == KL_SUBQUERY_TABLE ||
         kl_auth_bypasses_policies_of(s, t)) {
         return KL_OK;
     }

@@ -152,7 +152,8 @@ test('backups contain policies, and restoring a single table never widens access
   const policies = await root.rows('SHOW POLICIES');
   await job("BACKUP DATABASE TO 'all'");
   await root.all(`DROP POLICY published ON s.posts; ALTER TABLE s.members ENABLE ROW LEVEL SECURITY;
-    CREATE POLICY visible ON s.members FOR SELECT USING (who = CURRENT_USER()); ALTER TABLE s.news ENABLE ROW LEVEL SECURITY`);
+    CREATE POLICY visible ON s.members FOR SELECT USING (who = CURRENT_USER());
+    ALTER TABLE s.news ENABLE ROW LEVEL SECURITY`);
 
   await job("RESTORE TABLE s.posts FROM 'all'"); // An in-place restore keeps the current policies.
   assert.equal(await seen('s.posts'), '1,2');
