@@ -3,6 +3,7 @@
  * The claims of a local account come from its record rather than its token, so they are the same for a password login
  * and for EXECUTE AS USER. Names and values follow Supabase, so that policies written for Supabase work unchanged. A
  * token from auth.jwt_trusted_issuers adds its own claims. All functions may be called from any thread. */
+#include "auth/claims.h"
 #include "auth/internal.h"
 #include "base/json.h"
 
@@ -17,10 +18,36 @@ enum kl_rc kl_user_claims(const struct kl_user *u, struct kl_arena *arena, struc
         kl_buf_puts(&json, ",\"email\":");
         kl_json_str(&json, u->email);
     }
+    const struct kl_slice app = u->app_metadata.len > 0 ? u->app_metadata : KL_S("{}");
+    const struct kl_slice own = u->user_metadata.len > 0 ? u->user_metadata : KL_S("{}");
+    kl_buf_printf(
+        &json, ",\"aud\":\"authenticated\",\"app_metadata\":%.*s,\"user_metadata\":%.*s", KL_FMT(app), KL_FMT(own));
     kl_buf_printf(&json, ",\"is_anonymous\":%s}", u->auth_type == KL_AUTH_ANONYMOUS ? "true" : "false");
     *ret = json.failed ? KL_SLICE_NONE : kl_arena_dup(arena, kl_buf_view(&json));
     kl_buf_deinit(&json);
     return ret->ptr != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
+}
+
+static enum kl_rc add_missing(
+    const char *name, struct kl_slice value, struct kl_arena *arena, struct kl_slice *claims, struct kl_err *err) {
+    if (value.len == 0 || kl_json_member(*claims, kl_slice_str(name)).ptr != NULL) {
+        return KL_OK;
+    }
+    const struct kl_slice object = kl_slice_trim(*claims);
+    const char *json =
+        kl_arena_printf(arena, "%.*s,\"%s\":%.*s}", (int)object.len - 1, object.ptr, name, KL_FMT(value));
+    if (json == NULL || strlen(json) > KL_CLAIMS_MAX) {
+        return kl_fail(
+            err, KL_E_TOO_LARGE, "the token's claims and the account's metadata exceed %d bytes", KL_CLAIMS_MAX);
+    }
+    *claims = kl_slice_str(json);
+    return KL_OK;
+}
+
+enum kl_rc kl_claims_add_metadata(
+    const struct kl_user *u, struct kl_arena *arena, struct kl_slice *claims, struct kl_err *err) {
+    KL_TRY(add_missing("app_metadata", u->app_metadata, arena, claims, err));
+    return add_missing("user_metadata", u->user_metadata, arena, claims, err);
 }
 
 bool kl_claims_are_foreign(struct kl_slice claims) { return kl_json_member(claims, KL_S("iss")).ptr != NULL; }

@@ -6,10 +6,10 @@
  *       bits 27 and 28 enum kl_all_users; other bits are ignored
  *     | u64 storage limit, ignored unless bit 29 is set
  *     | i64 last login | i64 created | i64 updated | i64 deleted
- *     | u32 token epoch | s storage | s acts for
+ *     | u32 token epoch | s storage | s acts for | s app metadata | s user metadata
  *
- * Integers are little-endian, and `s` is a string (LEB128 length, then bytes). The last two strings are omitted if they
- * are empty and no later field follows. Times are microseconds since 1970, with 0 meaning never. */
+ * Integers are little-endian, and `s` is a string (LEB128 length, then bytes). The last four strings are omitted if
+ * they are empty and no later field follows. Times are microseconds since 1970, with 0 meaning never. */
 #include "auth/internal.h"
 #include "auth/directory.h"
 
@@ -71,11 +71,14 @@ static void encode(struct kl_buf *out, const struct kl_user *u) {
     kl_buf_le64(out, (uint64_t)u->updated_us);
     kl_buf_le64(out, (uint64_t)u->deleted_us);
     kl_buf_le32(out, u->token_epoch);
-    if (u->storage_id.len > 0 || u->acts_for.len > 0) {
-        kl_buf_lstr(out, u->storage_id);
+
+    const struct kl_slice last[] = {u->storage_id, u->acts_for, u->app_metadata, u->user_metadata};
+    size_t n = KL_LEN(last);
+    while (n > 0 && last[n - 1].len == 0) {
+        n--;
     }
-    if (u->acts_for.len > 0) {
-        kl_buf_lstr(out, u->acts_for);
+    for (size_t i = 0; i < n; i++) {
+        kl_buf_lstr(out, last[i]);
     }
 }
 
@@ -99,7 +102,7 @@ enum kl_rc kl_user_decode(struct kl_slice id, struct kl_slice rec, struct kl_use
     u.updated_us = (int64_t)kl_read_le64(&r);
     u.deleted_us = (int64_t)kl_read_le64(&r);
     u.token_epoch = kl_read_le32(&r);
-    struct kl_slice *const last[] = {&u.storage_id, &u.acts_for};
+    struct kl_slice *const last[] = {&u.storage_id, &u.acts_for, &u.app_metadata, &u.user_metadata};
     bool complete = true;
     for (size_t i = 0; i < KL_LEN(last) && !r.failed && r.ptr != r.end; i++) {
         *last[i] = kl_read_lstr(&r);
@@ -129,7 +132,8 @@ static enum kl_rc decode_and_copy(
     struct kl_user u;
     KL_TRY(kl_user_decode(id, rec, &u, err));
     if (dup_slice(arena, &u.id) && dup_slice(arena, &u.password_hash) && dup_slice(arena, &u.email) &&
-        dup_slice(arena, &u.auth_data) && dup_slice(arena, &u.storage_id) && dup_slice(arena, &u.acts_for)) {
+        dup_slice(arena, &u.auth_data) && dup_slice(arena, &u.storage_id) && dup_slice(arena, &u.acts_for) &&
+        dup_slice(arena, &u.app_metadata) && dup_slice(arena, &u.user_metadata)) {
         *ret = u;
         return KL_OK;
     }

@@ -27,9 +27,11 @@ static const char definition[] =
     "CREATE TABLE auth.users (id UUID PRIMARY KEY, email VARCHAR(255), raw_user_meta_data JSONB, "
     "raw_app_meta_data JSONB, is_anonymous BOOLEAN NOT NULL DEFAULT FALSE, email_confirmed_at TIMESTAMPTZ, "
     "created_at TIMESTAMPTZ, updated_at TIMESTAMPTZ, deleted_at TIMESTAMPTZ, "
-    "CONSTRAINT " SIZE_CHECK " CHECK (octet_length(raw_user_meta_data::text) <= 4096)) "
+    "CONSTRAINT " SIZE_CHECK " CHECK (octet_length(raw_user_meta_data::text) <= 4096), "
+    "CONSTRAINT users_raw_app_meta_data_size CHECK (octet_length(raw_app_meta_data::text) <= 3072)) "
     "WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PRIVATE', OWNER_COLUMN = 'id', ON_ERASE = 'DELETE')";
 _Static_assert(KL_ACCOUNT_METADATA_MAX == 4096, "the definition repeats the limit");
+_Static_assert(4096 + 3072 + 1024 <= KL_CLAIMS_MAX, "the claims contain both kinds of metadata");
 
 /* ---- statements ---- */
 

@@ -153,7 +153,7 @@ enum kl_rc kl__write_in_workspace(
 
     /* The shards are known only now, because triggers can use both USER and SHARED tables. */
     struct kl__optimistic *b = r->optimistic;
-    b->shards = KL_ARENA_ARRAY(&w->drain, struct kl__txn_shard, w->n_own);
+    b->shards = KL_ARENA_ARRAY(&w->drain, struct kl__txn_shard, w->n_own + 1); /* and the metadata shard */
     if (b->shards == NULL) {
         return kl_fail_memory_limit(err);
     }

@@ -9,6 +9,7 @@
  *
  * In each case, all of its shards are part of one atomic commit (commit/README.md). */
 #include "storage/writer/exclusive.h"
+#include "storage/writer/account_metadata.h"
 #include "storage/writer/replicate.h"
 #include "storage/writer/shard_map.h"
 #include "storage/writer/standing_ops.h"
@@ -50,13 +51,26 @@ static void publish(struct kl__cmd *cmd, struct kl__writer *w, bool committed) {
     w->engine->registry.standing->refresh(w->engine, NULL);
 }
 
+/* Calls `run`. A command that inserts or updates rows of auth.users holds the metadata shard, and updates the
+ * accounts. */
+static enum kl_rc run_body(struct kl__txn_command *c, struct kl__writer *w, struct kl_err *err) {
+    size_t first = w->n_changes;
+    KL_TRY(c->run(c, w, err));
+    for (size_t i = 0; i < c->n_shards; i++) {
+        if (c->shards[i].shard->id == KL_SHARD_META) {
+            return kl__account_metadata_copy(w, first, c->shards[i].shard, err);
+        }
+    }
+    return KL_OK;
+}
+
 /* Runs a command that changes the catalog, and arranges for the change to be published after the commit. */
 static enum kl_rc run_with_ddl(struct kl__txn_command *c, struct kl__writer *w, struct kl_err *err) {
     struct kl_catalog *catalog = w->engine->options.catalog;
     KL_TRY(kl_catalog_begin(catalog, kl__shard(w->engine, KL_SHARD_META)->batch, err));
     c->defined_seq = kl_engine_cursor(w->engine, KL_TABLE_USER);
 
-    enum kl_rc rc = c->run(c, w, err);
+    enum kl_rc rc = run_body(c, w, err);
     if (rc != KL_OK) {
         kl_catalog_abort(catalog);
         return rc;
@@ -85,7 +99,7 @@ static enum kl_rc run_command(struct kl__txn_command *c, struct kl__writer *w) {
     } else if (c->changes_catalog) {
         rc = run_with_ddl(c, w, &c->cmd.err);
     } else {
-        rc = c->run(c, w, &c->cmd.err);
+        rc = run_body(c, w, &c->cmd.err);
     }
 
     /* The commit checks the same fence, but a failure there would affect every command in the batch. */

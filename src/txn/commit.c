@@ -10,6 +10,7 @@
  * future, and the commit advances the generator to them. If the generator has already passed them, the operations are
  * copied after all. */
 #include "storage/history/history.h"
+#include "catalog/account_table.h"
 #include "storage/jobs/all_users_record.h"
 #include "storage/quota/quota.h"
 #include "storage/writer/channels.h"
@@ -204,7 +205,7 @@ static bool needs_row_changes(const struct kl__workspace *ws, const struct kl__w
     for (const struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
         bool each = l->wants_each != NULL ? l->wants_each(l->ctx, p->table->id, p->scope.shard, p->scope.user)
                                           : l->committed != NULL;
-        if (p->written && (each || kl_publisher_wants(w->publisher, p->table->id) ||
+        if (p->written && (each || kl_table_has_accounts(p->table) || kl_publisher_wants(w->publisher, p->table->id) ||
                               ws->engine->registry.standing->wants(ws->engine, p->table->id, p->scope.user))) {
             return true;
         }

@@ -1,5 +1,6 @@
 /* The workspace of a transaction, which holds its snapshot, private batches and read set. See txn.h. */
 #include "storage/writer/exclusive.h"
+#include "catalog/account_table.h"
 #include "storage/writer/sequence.h"
 #include "topic_log/topic_log.h"
 #include "txn/internal.h"
@@ -360,8 +361,19 @@ bool kl__workspace_writes(const struct kl__workspace *ws) {
 bool kl__workspace_shard(const struct kl__workspace *ws, size_t i, uint16_t *ret) {
     if (i < ws->writer.n_own) {
         *ret = ws->shards[i].id;
+        return true;
     }
-    return i < ws->writer.n_own;
+
+    /* A commit of auth.users also writes the accounts' records (writer/account_metadata.h). */
+    bool needs_meta = false;
+    for (const struct kl__txn_partition *p = ws->partitions; i == ws->writer.n_own && p != NULL; p = p->next) {
+        needs_meta |= p->written && kl_table_has_accounts(p->table);
+    }
+    for (size_t k = 0; needs_meta && k < ws->writer.n_own; k++) {
+        needs_meta = ws->shards[k].id != KL_SHARD_META;
+    }
+    *ret = KL_SHARD_META;
+    return needs_meta;
 }
 
 bool kl__workspace_is_closed(const struct kl__workspace *ws, uint16_t *ret_shard) {

@@ -7,6 +7,7 @@
  * matched by id, so renamed columns get their values, types are converted, and new columns read as they do in old rows.
  * If the table has been recreated since, or was restored and then altered differently, columns are matched by name. */
 #include "admin/backup/restore.h"
+#include "catalog/account_table.h"
 #include "modules/durable/internal.h"
 #include "modules/users/erasure.h"
 #include "sql/sql.h"
@@ -38,7 +39,7 @@ struct replace {
     struct kl__write write;
     struct kl__context ctx;
     struct kl__txn_command command;
-    struct kl__txn_shard changed;
+    struct kl__txn_shard changed[2]; /* the table's shard, and the metadata shard that auth.users also needs */
     struct kl_charge charge;
     struct kl__workspace *ws;
     struct kl__txn_hold *hold;
@@ -369,8 +370,8 @@ static void commit_done(struct kl_task *t) {
 
 static enum kl_rc commit(struct replace *r, struct kl_err *err) {
     r->command = (struct kl__txn_command){.cmd = {.engine = r->run->engine, .finish = commit_done},
-        .shards = &r->changed,
-        .n_shards = 1,
+        .shards = r->changed,
+        .n_shards = 1 + kl_table_has_accounts(r->insert.plan->table),
         .no_messages = true,
         .run = run_commit,
         .closed = is_closed};
@@ -395,7 +396,8 @@ static enum kl_rc replace_table(struct replace *r, struct kl_err *err) {
     const struct kl_scope scope = kl_table_scope(t, r->session.user, r->run->engine->user_shards);
     KL_TRY(kl__workspace_open(r->ws, t, r->session.user, err));
     kl__workspace_reads(r->ws, t, r->session.user);
-    r->changed.shard = kl__shard(r->run->engine, scope.shard);
+    r->changed[0].shard = kl__shard(r->run->engine, scope.shard);
+    r->changed[1].shard = kl__shard(r->run->engine, KL_SHARD_META);
     r->shard = kl__writer_shard(r->writer, scope.shard);
     return replace_rows(r, err);
 }

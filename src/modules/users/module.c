@@ -111,6 +111,8 @@ static enum kl_rc apply_user(struct kl__replicated *r, const struct kl_op *op, s
     if (rc == KL_OK && (op->value.ptr == NULL || now.token_epoch != old.token_epoch)) {
         add_change(r, id, CACHE_INVALID | SESSIONS_END);
     } else if (rc == KL_OK && (now.auth_type != old.auth_type || !kl_slice_eq(now.email, old.email) ||
+                                  !kl_slice_eq(now.app_metadata, old.app_metadata) ||
+                                  !kl_slice_eq(now.user_metadata, old.user_metadata) ||
                                   kl__quota_limit(r->engine, &now) != kl__quota_limit(r->engine, &old))) {
         add_change(r, id, CACHE_INVALID);
     }

@@ -8,6 +8,7 @@
  * An agent token is accepted only by endpoints that explicitly allow it. It is checked against the store on every
  * request, in a cluster after a read barrier, so DROP TOKEN takes effect on all nodes at once. */
 #include "net/core/feed_wait.h"
+#include "auth/claims.h"
 #include "net/core/oauth.h"
 #include "net/core/page.h"
 
@@ -94,12 +95,11 @@ static enum kl_rc verify_provider_token(const struct kl_net_options *o, struct k
         .grant = kl_grant_of(&identity.token),
         .expires_s = identity.token.expires_s,
         .has_new_email = identity.has_new_email};
-    if (identity.token.role == KL_ROLE_SERVICE) {
-        struct kl_user user;
-        KL_TRY(kl_user_get(o->store, ret->user, arena, &user, err));
-        ret->grant.acts_for_all = kl_user_acts_for_all(&user);
-    }
-    return KL_OK;
+
+    struct kl_user user;
+    KL_TRY(kl_user_get(o->store, ret->user, arena, &user, err));
+    ret->grant.acts_for_all = identity.token.role == KL_ROLE_SERVICE && kl_user_acts_for_all(&user);
+    return kl_claims_add_metadata(&user, arena, &ret->claims, err);
 }
 
 /* Verifies a token that is not in the session cache, and caches the result unless the user's email address must be

@@ -20,6 +20,8 @@
  * This orders the schema change before the first row written under it on every writer, and keeps a check such as "the
  * table is empty" valid while the change is made. */
 #include "storage/writer/channels.h"
+#include "catalog/account_table.h"
+#include "storage/writer/account_metadata.h"
 #include "storage/writer/exclusive.h"
 #include "storage/writer/locks.h"
 #include "storage/writer/pool.h"
@@ -210,7 +212,7 @@ enum kl_rc kl__awaited_end(struct kl__awaited *a, enum kl_rc posted, struct kl_e
 enum kl_rc kl__writer_change(struct kl__writer *w, const struct kl_change *c, struct kl_err *err) {
     if (w->kind == KL__ON_WRITER && w->engine->options.listener.committed == NULL &&
         w->engine->options.resident_bytes == 0 && w->engine->watches.n == 0 && w->journal == NULL &&
-        !kl_publisher_wants(w->publisher, c->table->id) &&
+        !kl_table_has_accounts(c->table) && !kl_publisher_wants(w->publisher, c->table->id) &&
         !w->engine->registry.standing->wants(w->engine, c->table->id, c->user)) {
         return KL_OK;
     }
@@ -578,6 +580,7 @@ static void flush_batch(struct kl__writer *w, bool all) {
         }
         fail_durable(w, rc, &err);
     }
+    kl__account_metadata_committed(w);
     e->registry.standing->end_commit(w, rc == KL_OK);
     if (changes_catalog) {
         first->committed(first, w, rc == KL_OK);

@@ -171,6 +171,10 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     if (plan->n_subqueries > 0 && t->type == KL_TABLE_USER && w->kind != KL__PRIVATE) {
         return KL_E_NEEDS_POOL; /* the policies read another shard, which only optimistic execution can validate */
     }
+    if (kl_table_has_accounts(t) && plan->kind == KL_PLAN_UPDATE && plan->write->fires_triggers &&
+        w->kind != KL__PRIVATE) {
+        return KL_E_COSTLY; /* the commit also needs the metadata shard, which the server's own requests hold */
+    }
 
     /* A request that began before its user was erased must not create rows that the erasure would miss. */
     bool is_erased = (t->type != KL_TABLE_SHARED || t->options.owner_column != 0) &&

@@ -35,13 +35,14 @@ before(async () => {
 after(() => Promise.all(nodes.map((node) => node.stop())));
 
 const claimsOf = async (client: Client, sql = 'SELECT auth.jwt()::TEXT') => JSON.parse(String(await client.value(sql)));
-const annClaims = { sub: 'ann', role: 'authenticated', email, is_anonymous: false };
+const common = { aud: 'authenticated', app_metadata: {}, user_metadata: {}, is_anonymous: false };
+const annClaims = { sub: 'ann', role: 'authenticated', email, ...common };
 
 test('a token, a password and EXECUTE AS USER have the same claims', async () => {
   // the second call is served from a cache
   assert.deepEqual([await claimsOf(ann), await claimsOf(ann)], [annClaims, annClaims]);
   assert.equal((await claimsOf(bot)).role, 'service_role');
-  assert.deepEqual(await claimsOf(server.root()), { sub: 'root', role: 'service_role', is_anonymous: false });
+  assert.deepEqual(await claimsOf(server.root()), { sub: 'root', role: 'service_role', ...common });
   assert.deepEqual(await claimsOf(bot, 'EXECUTE AS USER ann (SELECT auth.jwt()::TEXT)'), annClaims);
   const leader = await findLeader(nodes);
   for (const node of [server, leader, leader]) {
@@ -95,4 +96,14 @@ test('live queries see the claims, and are resynchronized when the account chang
   // The idle socket sees the new claims too, although it has not sent a new token.
   assert.deepEqual(await rowsOf(idle, 'matched', idleFrom), [true, ['false']]);
   [own, idle, leaderSocket].forEach((socket) => socket.drop());
+});
+
+test('new metadata replaces the cached claims', async () => {
+  const root = (await findLeader(nodes)).root();
+  await root.ok('GRANT SELECT ON auth.users TO service_role');
+  const guest = clientOf(server, await authOk(server, 'anonymous'));
+  await guest.post('/v1/api/auth/metadata', { data: { name: 'Cy' } });
+  assert.deepEqual((await claimsOf(guest)).user_metadata, { name: 'Cy' });
+  await root.ok(`UPDATE auth.users SET raw_app_meta_data = '{"suspended": true}' WHERE true`);
+  await eventually(async () => assert.deepEqual((await claimsOf(guest)).app_metadata, { suspended: true }));
 });

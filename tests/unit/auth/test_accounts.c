@@ -7,11 +7,13 @@ static void claims(void **state) {
     struct kl_slice json;
     struct kl_user u = {.id = KL_S("a\"b"), .role = KL_ROLE_USER, .auth_type = KL_AUTH_ANONYMOUS};
     OK(kl_user_claims(&u, &world.arena, &json, &world.err));
-    assert_string_equal(json.ptr, "{\"sub\":\"a\\\"b\",\"role\":\"authenticated\",\"is_anonymous\":true}");
+    assert_string_equal(json.ptr, "{\"sub\":\"a\\\"b\",\"role\":\"authenticated\",\"aud\":\"authenticated\","
+                                  "\"app_metadata\":{},\"user_metadata\":{},\"is_anonymous\":true}");
     u = (struct kl_user){.id = KL_S("s"), .role = KL_ROLE_SERVICE, .email = KL_S("s@x.org")};
     OK(kl_user_claims(&u, &world.arena, &json, &world.err));
-    assert_string_equal(
-        json.ptr, "{\"sub\":\"s\",\"role\":\"service_role\",\"email\":\"s@x.org\",\"is_anonymous\":false}");
+    assert_string_equal(json.ptr,
+        "{\"sub\":\"s\",\"role\":\"service_role\",\"email\":\"s@x.org\",\"aud\":\"authenticated\","
+        "\"app_metadata\":{},\"user_metadata\":{},\"is_anonymous\":false}");
 
     struct kl_slice first = KL_S("{\"sub\":\"a\",\"exp\":1,\"org\":[1],\"iat\":0}");
     assert_true(kl_claims_same(first, KL_S("{\"jti\":\"x\",\"sub\":\"a\",\"exp\":2,\"org\":[1]}")));
