@@ -1,13 +1,12 @@
 /* Implements account_table.h. */
 #include "catalog/account_table.h"
-#include "base/snowflake.h"
 
 bool kl_account_id_is_uuid(struct kl_slice id) {
-    uint8_t uuid[16];
-    char text[37];
-    if (!kl_uuid_parse(id, uuid)) {
-        return false;
+    bool is = id.len == 36;
+    for (size_t i = 0; is && i < id.len; i++) {
+        char c = id.ptr[i];
+        bool is_digit = (c >= '0' && c <= '9') || (c >= 'a' && c <= 'f');
+        is = i == 8 || i == 13 || i == 18 || i == 23 ? c == '-' : is_digit;
     }
-    kl_uuid_format(uuid, text);
-    return kl_slice_eq_str(id, text);
+    return is;
 }

@@ -1,5 +1,6 @@
 /* Implements account_change.h. */
 #include "modules/users/account_change.h"
+#include "auth/database_role.h"
 #include "base/json.h"
 #include "modules/state.h"
 #include "storage/writer/shard_map.h"
@@ -91,6 +92,7 @@ enum kl_rc kl__account_check_placed(struct kl__writer *w, struct kl_slice id, st
 enum kl_rc kl__account_save(
     struct kl__account_change *c, struct kl__writer *w, const struct kl_user *u, struct kl_slice metadata) {
     struct kl_batch *batch = kl__shard(w->engine, KL_SHARD_META)->batch;
+    KL_TRY(u->deleted_us == 0 ? kl_database_role_check_account(u, &c->cmd.err) : KL_OK);
     KL_TRY(kl__account_check_placed(w, u->id, &c->cmd.err));
     const struct kl_table *t = find_table(w, u);
     if (t == NULL) {

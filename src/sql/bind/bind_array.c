@@ -1,6 +1,7 @@
 /* Binds array constructors, casts, subscripts, ANY and ALL. See bind_array.h. */
 #include "sql/bind/bind_array.h"
 #include "sql/bind/bind_catalog.h"
+#include "sql/expr/caller.h"
 #include "sql/func/func.h"
 #include "sql/func/in_array.h"
 #include "sql/expr/key.h"
@@ -166,6 +167,13 @@ enum kl_rc kl_sql__bind_quantified(struct kl_binder *b, kl_sql__bind_fn *bind, c
                       (value->type.id == KL_T_TEXT && !compares);
     struct kl_type element = takes_text ? KL_TYPE(TEXT) : value->type;
     KL_TRY(kl_expr_as_array(&b->eb, &array, element, at, err));
+
+    struct kl_expr *pair[] = {value, array};
+    bool is_equality = opcode == KL_OP_EQ || opcode == KL_OP_NE;
+    KL_TRY(kl_expr_match_user_ids(&b->eb, is_equality ? KL_UUID_EQUALITY : KL_UUID_VALUE, pair, 2, err));
+    value = pair[0];
+    array = pair[1];
+
     element = kl_array_element(array->type);
     if (kl_expr__is_unknown(value)) {
         KL_TRY(kl_expr__coerce(&b->eb, value, element, at, &value, err));

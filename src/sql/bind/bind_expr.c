@@ -7,6 +7,7 @@
 #include "sql/bind/bind_array.h"
 #include "sql/bind/bind_group.h"
 #include "sql/bind/scope.h"
+#include "sql/expr/caller.h"
 #include "sql/expr/condition_order.h"
 #include "sql/expr/uses.h"
 
@@ -522,6 +523,7 @@ static enum kl_rc bind_bool(struct kl_binder *b, const PgQuery__BoolExpr *e, str
     return kl_expr_logic(&b->eb, op, args, e->n_args, kl_sql__at(b, e->location), ret, err);
 }
 
+/* Binds IS NULL or IS NOT NULL. */
 static enum kl_rc bind_null_test(
     struct kl_binder *b, const PgQuery__NullTest *t, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr *arg;
@@ -530,6 +532,10 @@ static enum kl_rc bind_null_test(
     if (arg->type.id == KL_T_RECORD) {
         *ret = arg;
         return kl_expr_test_fields(&b->eb, !not_null, ret, err);
+    }
+    if (arg->kind == KL_EXPR_KIND_CALL && arg->func->flags & KL_FUNC_USER_ID) {
+        /* The test must agree with the comparison in auth.uid() IS NULL OR owner <> auth.uid(). */
+        KL_TRY(kl_expr_user_uuid(&b->eb, KL_UUID_EQUALITY, &arg, err));
     }
     return kl_expr_is(
         &b->eb, not_null ? KL_EXPR_IS_NOT_NULL : KL_EXPR_IS_NULL, arg, kl_sql__at(b, t->location), ret, err);

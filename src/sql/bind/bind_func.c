@@ -4,7 +4,9 @@
 #include "sql/bind/bind_list.h"
 #include "sql/bind/hybrid.h"
 #include "sql/bind/bind_catalog.h"
+#include "sql/bind/role_tests.h"
 #include "sql/bind/supabase.h"
+#include "sql/expr/caller.h"
 #include "sql/func/func.h"
 #include "sql/bind/routine_compiler.h"
 #include "sql/bind/routine_overload.h"
@@ -289,6 +291,21 @@ enum kl_rc kl_sql__bind_call(
     return kl_expr_call(&b->eb, name, args, n, at, ret, err);
 }
 
+/* Selects the role for a role test. The binder decides it if possible, because a SECURITY DEFINER function that is
+ * inlined or needs no tables is evaluated in its caller's session. */
+static enum kl_role_source role_source(const struct kl_binder *b, const PgQuery__SQLValueFunction *f) {
+    if (kl_role_test_of(f) & KL_ROLE_TEST_SETTING) {
+        return KL_ROLE_OF_SETTING;
+    }
+    if (f->op == PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_SESSION_USER) {
+        return KL_ROLE_OF_LOGIN;
+    }
+    if (b->ctx != NULL && b->ctx->session->in_definer) {
+        return KL_ROLE_OF_OWNER;
+    }
+    return b->eb.in_policy ? KL_ROLE_OF_CALLER : KL_ROLE_OF_CONTEXT;
+}
+
 enum kl_rc kl_sql__bind_value_function(
     struct kl_binder *b, const PgQuery__SQLValueFunction *f, struct kl_expr **ret, struct kl_err *err) {
     struct kl_slice name;
@@ -330,5 +347,7 @@ enum kl_rc kl_sql__bind_value_function(
     if (f->typmod >= 0) {
         KL_TRY(kl_expr_const(&b->eb, kl_val_i64(f->typmod), &precision, err));
     }
-    return kl_expr_call(&b->eb, name, &precision, precision != NULL, kl_sql__at(b, f->location), ret, err);
+    KL_TRY(kl_expr_call(&b->eb, name, &precision, precision != NULL, kl_sql__at(b, f->location), ret, err));
+    unsigned roles = kl_role_test_of(f);
+    return roles != 0 ? kl_expr_database_role(&b->eb, role_source(b, f), roles, ret, err) : KL_OK;
 }

@@ -6,6 +6,7 @@
  *
  * The grammar is that of PostgreSQL 15, even if the library is newer. See pg_dialect.h. */
 #include "sql/bind/pg_dialect.h"
+#include "sql/bind/role_tests.h"
 #include "sql/bind/scope.h"
 #include "sql/bind/routine_compiler.h"
 
@@ -240,6 +241,21 @@ static enum kl_rc unpack_tree(
     return KL_OK;
 }
 
+/* Marks the comparisons with role names. Frees the tree if that fails. */
+static enum kl_rc mark_role_tests(const char *text, PgQuery__ParseResult **tree, struct kl_err *err) {
+    struct kl_role_tests tests;
+    if (!kl_role_tests_begin(&tests, text)) {
+        return KL_OK;
+    }
+    walk_message(&(*tree)->base, &(struct walk){NULL, kl_role_tests_visit, &tests});
+    enum kl_rc rc = kl_role_tests_end(&tests, err);
+    if (rc != KL_OK) {
+        pg_query__parse_result__free_unpacked(*tree, NULL);
+        *tree = NULL;
+    }
+    return rc;
+}
+
 enum kl_rc kl_pg__parse(const char *text, bool plain, PgQuery__ParseResult **ret, struct kl_err *err) {
     struct kl_slice written = kl_slice_str(text);
     KL_TRY(kl_sql__check_depth(written, err));
@@ -263,7 +279,7 @@ enum kl_rc kl_pg__parse(const char *text, bool plain, PgQuery__ParseResult **ret
     pg_query_free_protobuf_parse_result(result);
     kl_pg__quoted_deinit(&quoted);
     free(copy);
-    return rc;
+    return rc == KL_OK ? mark_role_tests(text, ret, err) : rc;
 }
 
 struct relations {

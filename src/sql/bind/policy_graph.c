@@ -26,13 +26,7 @@ static const struct kl_expr *without_casts(const struct kl_expr *e) {
 
 /* Returns true for CURRENT_USER, its aliases and auth.uid(). */
 static bool is_caller(const struct kl_expr *e) {
-    static const char *const names[] = {"current_user", "current_user_id", "kdb_current_user", "user"};
-    for (size_t i = 0; e->kind == KL_EXPR_KIND_CALL && i < KL_LEN(names); i++) {
-        if (e->func->flags & KL_FUNC_USER_ID || strcmp(e->func->name, names[i]) == 0) {
-            return true;
-        }
-    }
-    return false;
+    return e->kind == KL_EXPR_KIND_CALL && e->func->flags & KL_FUNC_CALLER;
 }
 
 /* Returns true if one of the subquery's conditions is `column = caller`. */

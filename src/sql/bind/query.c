@@ -2,6 +2,7 @@
  * or subqueries. See query.h. */
 #include "sql/bind/query.h"
 #include "sql/exec/stages.h"
+#include "sql/expr/caller.h"
 
 #define WORK_MAX 5000000
 /* maximum number of expression nodes that are substituted for column references; the limit is low because they are
@@ -84,7 +85,11 @@ enum kl_rc kl_planner__variable(struct kl_planner *p, const struct kl_relation *
     if (column > INT16_MAX) {
         return kl_planner__too_many(p, "a query", INT16_MAX, "columns");
     }
-    return kl_expr_slot(&eb, kl_variable(r->number, column), type, nullable, ret, p->err);
+    KL_TRY(kl_expr_slot(&eb, kl_variable(r->number, column), type, nullable, ret, p->err));
+    const struct kl_select *source = r->query != NULL ? &r->query->select : NULL;
+    (*ret)->is_user_id = type.id == KL_T_TEXT && source != NULL && column < source->n_output &&
+                         kl_expr_is_user_id(source->output[column]);
+    return KL_OK;
 }
 
 enum kl_rc kl_query__add(struct kl_planner *p, struct kl_query_block *q, const struct kl_relation *r, bool left) {

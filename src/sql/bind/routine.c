@@ -6,6 +6,7 @@
 #include "sql/bind/routine_call.h"
 #include "sql/bind/routine_inline.h"
 #include "sql/exec/trigger_depth.h"
+#include "sql/expr/caller.h"
 #include "sql/expr/node.h"
 #include "auth/privilege.h"
 #include "base/steps_scope.h"
@@ -30,6 +31,19 @@ static const char *namespace_of(const struct kl_cat *cat, const struct kl_functi
         }
     }
     return NULL;
+}
+
+/* Converts the expressions with auth.uid() that a compiled routine assigns to UUID variables. */
+static enum kl_rc convert_user_ids(struct kl_compiler *c) {
+    struct kl_expr_builder eb = {.arena = c->arena};
+    for (const struct kl_instruction *in = c->routine->first; in != NULL; in = in->next) {
+        const size_t *targets = in->op == KL_DO_ASSIGN ? &in->variable : in->targets;
+        size_t n = in->op == KL_DO_ASSIGN ? 1 : in->n_targets;
+        for (size_t i = 0; in->error == NULL && i < KL_MIN(in->n_exprs, n); i++) {
+            KL_TRY(kl_expr_assign_user_id(&eb, c->routine->variables[targets[i]].column.type, &in->exprs[i], c->err));
+        }
+    }
+    return KL_OK;
 }
 
 enum kl_rc kl_compiler__function(
@@ -77,7 +91,7 @@ enum kl_rc kl_compiler__function(
     kl_uses__resume();
     n_callers--;
     c->ctx = outer;
-    return rc;
+    return rc == KL_OK ? convert_user_ids(c) : rc;
 }
 
 /* ---- calls ---- */
@@ -382,6 +396,9 @@ enum kl_rc kl_call__interpret(struct kl_call *call, struct kl_binder *b, struct 
         .is_strict = call->header.is_strict,
         .needs_statements = call_needs_statements(call),
         .has_no_result = has_no_result(call)};
+    for (size_t i = 0; i < call->header.n_arguments; i++) {
+        KL_TRY(kl_expr_assign_user_id(&b->eb, c->routine->variables[i].column.type, &call->args[i], c->err));
+    }
     KL_TRY(kl_expr__node(&b->eb, KL_EXPR_KIND_CALL, c->routine->variables[c->routine->result].column.type, call->args,
         call->header.n_arguments, ret, c->err));
     (*ret)->func = &bound->func;

@@ -4,6 +4,7 @@
 #include "sql/bind/routine_inline.h"
 #include "sql/bind/search_path.h"
 #include "sql/bind/table_expressions.h"
+#include "sql/expr/caller.h"
 #include "sql/expr/node.h"
 #include "sql/expr/uses.h"
 #include "types/composite.h"
@@ -145,8 +146,12 @@ static bool converts_implicitly(struct kl_type from, struct kl_type to) {
     return category_of(from) == 'S' && category_of(to) == 'S';
 }
 
-static bool is_user_id(const struct kl_expr *e) {
-    return e->kind == KL_EXPR_KIND_CALL && e->func->flags & KL_FUNC_USER_ID;
+/* Returns UUID or UUID[] for auth.uid() or an array of it, and otherwise the expression's own type. */
+static struct kl_type type_as_uuid(const struct kl_expr *e) {
+    if (!kl_expr_is_user_id(e)) {
+        return e->type;
+    }
+    return e->type.id == KL_T_ARRAY ? kl_array_type(KL_TYPE(UUID)) : KL_TYPE(UUID);
 }
 
 static bool accepts_type(struct kl_type from, struct kl_type to) {
@@ -171,7 +176,7 @@ bool kl_sql__accepts_http_value(const struct kl_binder *b, const struct kl_expr 
 }
 
 bool kl_sql__accepts_argument(const struct kl_expr *argument, struct kl_type to) {
-    return (to.id == KL_T_UUID && is_user_id(argument)) || accepts_type(argument->type, to);
+    return accepts_type(type_as_uuid(argument), to) || accepts_type(argument->type, to);
 }
 
 /* ---- signatures ---- */
@@ -378,7 +383,7 @@ static struct kl_type argument_type(const struct kl_binder *b, const PgQuery__No
         return KL_TYPE(DECIMAL);
     }
     kl_sql__missed_constants += !b->narrow && e->kind == KL_EXPR_KIND_PARAM && kl_type_is_number(e->type.id);
-    return is_user_id(e) ? KL_TYPE(UUID) : e->type;
+    return type_as_uuid(e);
 }
 
 /* Adds a candidate, unless an earlier one hides it by taking the same types. */
@@ -431,7 +436,8 @@ static bool keep_convertible(struct resolution *r, const struct kl_binder *b, st
     for (struct choice *c = r->choices; c < r->choices + r->n; c++) {
         bool is_implicit = true, is_accepted = true;
         for (size_t i = 0; i < r->n_arguments; i++) {
-            bool converts = converts_implicitly(r->types[i], c->types[i]), is_loose = !b->narrow || is_user_id(args[i]);
+            bool converts = converts_implicitly(r->types[i], c->types[i]),
+                 is_loose = !b->narrow || kl_expr_is_user_id(args[i]);
             is_implicit &= converts;
             is_accepted &= converts || kl_sql__accepts_http_value(b, args[i], c->types[i]) ||
                            (is_loose && kl_sql__accepts_argument(args[i], c->types[i]));

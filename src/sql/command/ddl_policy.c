@@ -1,6 +1,7 @@
 /* Parses CREATE, ALTER and DROP POLICY, and ALTER TABLE .. ROW LEVEL SECURITY, using PostgreSQL's grammar. All of them
  * are planned as ALTER TABLE. */
 #include "sql/bind/policy.h"
+#include "sql/command/check_roles.h"
 #include "sql/command/parse.h"
 
 /* Consumes a policy name. A quoted name keeps its case, because policies are often named with a whole sentence. */
@@ -197,6 +198,7 @@ static enum kl_rc take_clauses(struct kl_parser *p, struct kl_policy base) {
         return KL_E_INVALID_SQL;
     }
     p->plan->alter->policy = policy;
+    KL_TRY(kl_sql__check_roles(p, (struct kl_role_check){.expressions = {policy->using, policy->check}}));
     KL_TRY(kl_sql_check_policy(p->ctx, p->plan->table, policy, p->err));
     return warn_of_negation(p, p->plan->table, policy);
 }

@@ -1,6 +1,7 @@
 /* Parses DO, and the statements that create, alter and drop functions and triggers. Only administrators may define
  * these objects, because their code runs inside the statements of other users. */
 #include "sql/bind/routine.h"
+#include "sql/command/check_roles.h"
 #include "sql/command/parse.h"
 #include "catalog/sequence.h"
 #include "sql/bind/builtin_names.h"
@@ -233,6 +234,7 @@ static enum kl_rc parse_create(struct kl_parser *p, enum kl_routine_kind kind) {
     KL_TRY(kl_sql_function_header(definition, p->arena, &header, p->err));
     KL_TRY(check_kind(p, &header, kind));
     KL_TRY(kl_sql__check_function(p->ctx, &header, p->arena, &p->plan->notice, p->err));
+    KL_TRY(kl_sql__check_roles(p, (struct kl_role_check){.function = &header}));
     if (strcmp(header.result, "trigger") == 0 && header.n_arguments > 0) {
         return kl_fail_state(p->err, KL_E_INVALID_SQL, KL_STATE_INVALID_FUNCTION_DEFINITION,
             "trigger functions cannot have declared arguments");
@@ -599,6 +601,7 @@ enum kl_rc kl_sql__parse_create_trigger(struct kl_parser *p) {
         KL_TRY(take_trigger_arguments(p, trigger));
     }
     KL_TRY(kl_sql__need_end(p));
+    KL_TRY(kl_sql__check_roles(p, (struct kl_role_check){.trigger = &p->plan->routine->trigger}));
     return kl_sql__check_new_trigger(p);
 }
 

@@ -2,6 +2,7 @@
  * queried, and it runs with the privileges and rows of the querying user. The query is bound here to check that it is
  * currently valid. */
 #include "sql/bind/search_path.h"
+#include "sql/command/check_roles.h"
 #include "sql/command/parse.h"
 #include "sql/depend/depend.h"
 
@@ -133,6 +134,7 @@ enum kl_rc kl_sql__parse_create_view(struct kl_parser *p, bool is_temporary) {
     if (p->plan->n_columns > 0) {
         KL_TRY(kl_sql__expand_stars(p, &text));
     }
+    KL_TRY(kl_sql__check_roles(p, (struct kl_role_check){.expressions = {text.ptr}}));
     *def = (struct kl_table_def){.ns = name.ns, .name = name.name, .type = KL_TABLE_VIEW, .view_sql = text};
     p->plan->create = def;
     KL_TRY(kl_sql__plan_dup(p->plan,

@@ -82,14 +82,6 @@ static enum kl_rc number_as_text(
     return kl_expr__coerce(b, *e, KL_TYPE(TEXT), position, e, err);
 }
 
-/* Casts auth.uid() to UUID if it is compared with a UUID. An account ID that is not a UUID becomes NULL, and so matches
- * nothing. */
-static enum kl_rc uid_as_uuid(
-    struct kl_expr_builder *b, struct kl_expr **e, const struct kl_expr *other, int position, struct kl_err *err) {
-    bool is = other->type.id == KL_T_UUID && (*e)->kind == KL_EXPR_KIND_CALL && (*e)->func->flags & KL_FUNC_USER_ID;
-    return is ? kl_expr_try_cast(b, *e, KL_TYPE(UUID), position, e, err) : KL_OK;
-}
-
 /* Casts an array or a JSON parameter to the type that it has in common with another array. */
 static enum kl_rc match_array(
     struct kl_expr_builder *b, struct kl_expr **e, const struct kl_expr *other, int position, struct kl_err *err) {
@@ -133,8 +125,6 @@ enum kl_rc kl_expr__cmp_resolve(struct kl_expr_builder *b, enum kl_expr_opcode o
     KL_TRY(match_array(b, r, *l, position, err));
     KL_TRY(number_as_text(b, l, *r, position, err));
     KL_TRY(number_as_text(b, r, *l, position, err));
-    KL_TRY(uid_as_uuid(b, l, *r, position, err));
-    KL_TRY(uid_as_uuid(b, r, *l, position, err));
     *ret = kl_expr__cmp_fn((*l)->type, (*r)->type);
     return *ret ? KL_OK : kl_expr__no_operator(op, *l, *r, position, err);
 }

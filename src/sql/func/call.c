@@ -4,6 +4,7 @@
  * A function is strict unless it has KL_FUNC_CALLED_ON_NULL: all arguments are evaluated, and the result is NULL if any
  * argument is NULL. */
 #include "sql/func/family.h"
+#include "sql/expr/caller.h"
 #include "sql/expr/catalog.h"
 #include "sql/func/array.h"
 #include "sql/func/signature.h"
@@ -100,7 +101,7 @@ static bool matches(const struct kl_func *f, struct kl_expr *const *args, size_t
         enum kl_sig param = kl_sig_param(f->params, i);
         bool fits =
             param == KL_SIG_ANY_ARRAY ? kl_expr_may_be_array(args[i]) : kl_sig_accepts(param, args[i]->type, &ignored);
-        if (!fits) {
+        if (!fits && !(param == KL_SIG_UUID && args[i]->type.id == KL_T_TEXT && kl_expr_is_user_id(args[i]))) {
             return false;
         }
     }
@@ -145,6 +146,8 @@ static enum kl_rc call_node(struct kl_expr_builder *b, const struct kl_func *f, 
         kl_sig_accepts(param, inputs[i]->type, &to);
         if (takes_instant(f, inputs, n, i)) {
             to = KL_TYPE(DATETIME);
+        } else if (param == KL_SIG_UUID) {
+            to = KL_TYPE(UUID);
         } else if (i == 0 && f->flags & KL_FUNC_PADS && kl_type_is_bpchar(inputs[i]->type)) {
             to = kl_pg_type(KL_PG_BPCHAR);
         } else if (param == KL_SIG_JSONB && f->result == KL_SIG_TEXT && kl_expr__is_unknown(inputs[i])) {
@@ -163,6 +166,9 @@ static enum kl_rc call_node(struct kl_expr_builder *b, const struct kl_func *f, 
             KL_TRY(kl_expr_oid_as_name(b, &args[i], err));
             KL_TRY(kl_expr_pad(b, &args[i], err));
         }
+    }
+    if (has_arrays && f->result == KL_SIG_BOOLEAN) { /* @>, <@ and && only test elements for equality */
+        KL_TRY(kl_expr_match_user_ids(b, KL_UUID_EQUALITY, args, n, err));
     }
     if (has_arrays) {
         KL_TRY(kl_expr_unify_arrays(b, f->params, args, n, position, err));
@@ -288,6 +294,7 @@ static enum kl_rc build_nullif(struct kl_expr_builder *b, const struct kl_func *
     size_t n, int position, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr *args[2] = {inputs[0], inputs[1]}, *e;
     kl_expr_cmp_fn *cmp;
+    KL_TRY(kl_expr_match_user_ids(b, KL_UUID_VALUE, args, 2, err));
     if (args[1]->type.id == KL_T_DATETIME && kl_expr__mixes_zones(b, args[0]->type, args[1]->type)) {
         struct kl_expr_when differs = {.result = args[0]}; /* the result is not converted */
         KL_TRY(kl_expr_distinct(b, false, args[0], args[1], position, &differs.cond, err));

@@ -1,6 +1,7 @@
 /* Functions that identify the caller, under the names that Supabase policies use, and functions that read or change the
  * settings of the caller's connection. */
 #include "sql/func/family.h"
+#include "sql/expr/caller.h"
 #include "sql/func/settings.h"
 
 /* Returns the caller's session, or NULL if the caller is anonymous. */
@@ -8,13 +9,8 @@ static const struct kl_session *caller(const struct kl_eval *ev) {
     return ev->session != NULL && ev->session->role != KL_ROLE_ANONYMOUS ? ev->session : NULL;
 }
 
-/* Implements auth.uid(). The result is untyped so that it can be assigned to a UUID column. expr_cmp.c handles its
- * comparison with a UUID. */
 enum kl_rc kl_func__auth_uid(KL_FUNC_ARGS) {
-    if (caller(ev) != NULL) {
-        *ret = kl_val_text(ev->session->user);
-        ret->flags = KL_VAL_UNKNOWN;
-    }
+    *ret = kl_caller_uid(ev->session);
     return KL_OK;
 }
 

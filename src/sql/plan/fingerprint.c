@@ -4,6 +4,7 @@
  * collapsible or a GROUP BY is found. This code runs for every statement, so it uses no parser and allocates only from
  * the arena. */
 #include "sql/plan/fingerprint.h"
+#include "auth/database_role.h"
 #include "sql/func/func.h"
 #include "types/pg_type.h"
 #include "types/array.h"
@@ -44,6 +45,7 @@ struct fingerprinter {
     enum prev prev;
     enum kl_fingerprint_keyword prev_word;
     bool prev_string;
+    bool names_caller; /* a word may refer to the caller's role; see bind/role_tests.h */
     uint8_t type_next; /* position in a type name: 1 after :: or AS, 2 after a word of the name, otherwise 0 */
     /* State of parsing the VALUES list of an INSERT. */
     enum { ROWS_NO, ROWS_WAIT, ROWS_OPEN, ROWS_IN, ROWS_AFTER, ROWS_TAIL } rows;
@@ -272,9 +274,12 @@ static enum outcome on_word(struct fingerprinter *s) {
         }
         break;
     case KL_W_NILADIC:
+        s->names_caller |= !kl_slice_ieq_str(s->tok.text, "current_timestamp");
         skip_empty_parens(&s->scan);
         break;
     default:
+        s->names_caller |=
+            kl_slice_ieq(s->tok.text, KL_S("user")) || kl_slice_ieq(s->tok.text, KL_S("current_setting"));
         break;
     }
     return DONE;
@@ -815,6 +820,18 @@ static bool copy_tail_to_rows(struct fingerprinter *s) {
     return true;
 }
 
+/* Returns true if the statement may compare the caller with a role name, which the binder must see as a literal. */
+static bool may_test_role(const struct fingerprinter *s) {
+    for (size_t i = 0; s->names_caller && i < s->n_vals; i++) {
+        const struct kl_val *v = &s->vals[i];
+        if (v->type == KL_T_TEXT && !v->null &&
+            (kl_database_roles_in(kl_val_slice(v)) != 0 || kl_database_role_is_in_pattern(kl_val_slice(v)))) {
+            return true;
+        }
+    }
+    return false;
+}
+
 enum kl_rc kl_sql__fingerprint(const struct kl_fingerprint_input *in, struct kl_fingerprint *ret, struct kl_err *err) {
     struct fingerprinter s = {.in = in, .err = err, .cap = in->prefix.len + KL_MIN(in->stmt.len, (size_t)4096) + 128};
     *ret = (struct kl_fingerprint){0};
@@ -830,7 +847,7 @@ enum kl_rc kl_sql__fingerprint(const struct kl_fingerprint_input *in, struct kl_
     if (o == FAILED) {
         return s.rc == KL_E_INVALID_PARAMETER ? s.rc : kl_fail(err, s.rc, "statement is too large");
     }
-    if (o != DONE || s.len > KL_FINGERPRINT_MAX_KEY) {
+    if (o != DONE || s.len > KL_FINGERPRINT_MAX_KEY || may_test_role(&s)) {
         return KL_OK;
     }
     bool collapsed = s.rows >= ROWS_AFTER;

@@ -1,0 +1,286 @@
+/* Implements role_tests.h. Each side of a comparison is reduced to its leaves, the expressions that supply its
+ * values. For example, the leaves of ANY (ARRAY['anon'::name, x]) are 'anon' and x. */
+#include "sql/bind/role_tests.h"
+
+#include <stdlib.h>
+
+static _Thread_local struct kl_role_uses *collected;
+
+void kl_role_tests_collect(struct kl_role_uses *uses) { collected = uses; }
+
+/* ---- leaves ---- */
+
+struct side {
+    PgQuery__Node **leaves; /* owned */
+    size_t n, capacity;
+    unsigned roles; /* the roles that its literals name */
+    bool has_caller;
+    bool has_other_string, has_role_pattern;
+    bool has_variable;   /* a leaf could have received current_user or a role name elsewhere */
+    bool is_transformed; /* a function or cast can change a leaf's value */
+};
+
+static struct kl_slice string_of(const PgQuery__AConst *c) {
+    return c->val_case == PG_QUERY__A__CONST__VAL_SVAL ? kl_pg__slice(c->sval->sval) : KL_SLICE_NONE;
+}
+
+static const char *last_name(PgQuery__Node *const *names, size_t n) {
+    return n > 0 ? kl_pg__string(names[n - 1]) : "=";
+}
+
+static bool is_one_of(const char *name, const char *const *list) {
+    while (*list != NULL && strcmp(name, *list) != 0) {
+        list++;
+    }
+    return *list != NULL;
+}
+#define IS_ONE_OF(name, ...) is_one_of(name, (const char *const[]){__VA_ARGS__, NULL})
+
+static bool is_caller(const ProtobufCMessage *m) {
+    if (m->descriptor == &pg_query__func_call__descriptor) {
+        const PgQuery__FuncCall *f = (const PgQuery__FuncCall *)m;
+        return strcmp(last_name(f->funcname, f->n_funcname), "current_setting") == 0 && f->n_args > 0 &&
+               f->args[0]->node_case == PG_QUERY__NODE__NODE_A_CONST &&
+               kl_slice_ieq_str(string_of(f->args[0]->a_const), "role");
+    }
+    const PgQuery__SQLValueFunction *f = (const PgQuery__SQLValueFunction *)m;
+    return m->descriptor == &pg_query__sqlvalue_function__descriptor &&
+           f->op >= PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_CURRENT_ROLE &&
+           f->op <= PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_SESSION_USER;
+}
+
+/* Returns the message in a node. All members of the node's union point to a struct that starts with one. */
+static ProtobufCMessage *message_of(const PgQuery__Node *n) { return (ProtobufCMessage *)n->a_const; }
+
+static void add_leaf(struct side *s, PgQuery__Node *n) {
+    KL_GROW(s->leaves, s->capacity, s->n + 1);
+    s->leaves[s->n++] = n;
+    if (n->node_case == PG_QUERY__NODE__NODE_A_CONST) {
+        struct kl_slice text = string_of(n->a_const);
+        unsigned roles = kl_database_roles_in(text);
+        s->roles |= roles;
+        s->has_other_string |= roles == 0 && text.len > 0;
+        s->has_role_pattern |= roles == 0 && kl_database_role_is_in_pattern(text);
+    } else if (is_caller(message_of(n))) {
+        s->has_caller = true;
+    } else {
+        s->has_variable = true;
+    }
+}
+
+static void add_value(struct side *s, PgQuery__Node *n);
+
+static void add_values(struct side *s, PgQuery__Node *const *nodes, size_t n) {
+    for (size_t i = 0; i < n; i++) {
+        add_value(s, nodes[i]);
+    }
+}
+
+/* Adds the values of a query's only column. */
+static void add_query(struct side *s, const PgQuery__SelectStmt *q) {
+    if (q->larg != NULL) {
+        add_query(s, q->larg);
+        add_query(s, q->rarg);
+    } else if (q->n_values_lists > 0 && q->values_lists[0]->list->n_items == 1) {
+        add_values(s, q->values_lists, q->n_values_lists);
+    } else if (q->n_target_list == 1) {
+        PgQuery__Node *output = q->target_list[0]->res_target->val;
+        add_value(s, output);
+        if (output->node_case == PG_QUERY__NODE__NODE_COLUMN_REF && q->n_from_clause == 1) {
+            add_value(s, q->from_clause[0]);
+        }
+    } else {
+        s->has_variable = true;
+    }
+}
+
+static void add_call(struct side *s, PgQuery__Node *n) {
+    const PgQuery__FuncCall *f = n->func_call;
+    const char *name = last_name(f->funcname, f->n_funcname);
+    bool is_claim = kl_slice_eq_str(kl_sql__func_name(f), "auth.role") || strcmp(name, "current_setting") == 0;
+    if (IS_ONE_OF(name, "lower", "upper", "btrim", "ltrim", "rtrim", "like_escape", "similar_to_escape", "unnest")) {
+        s->is_transformed |= strcmp(name, "unnest") != 0;
+        add_values(s, f->args, f->n_args > 0);
+    } else if (!is_claim || is_caller(&f->base)) {
+        add_leaf(s, n);
+    }
+}
+
+/* Adds the leaves of n, which may be NULL. */
+static void add_value(struct side *s, PgQuery__Node *n) {
+    switch (n != NULL ? n->node_case : PG_QUERY__NODE__NODE__NOT_SET) {
+    case PG_QUERY__NODE__NODE__NOT_SET:
+        break;
+    case PG_QUERY__NODE__NODE_TYPE_CAST: {
+        const PgQuery__TypeName *to = n->type_cast->type_name;
+        s->is_transformed |=
+            to->n_typmods > 0 || !IS_ONE_OF(last_name(to->names, to->n_names), "text", "name", "varchar");
+        add_value(s, n->type_cast->arg);
+        break;
+    }
+    case PG_QUERY__NODE__NODE_COLLATE_CLAUSE:
+        add_value(s, n->collate_clause->arg);
+        break;
+    case PG_QUERY__NODE__NODE_LIST:
+        add_values(s, n->list->items, n->list->n_items);
+        break;
+    case PG_QUERY__NODE__NODE_A_ARRAY_EXPR:
+        add_values(s, n->a_array_expr->elements, n->a_array_expr->n_elements);
+        break;
+    case PG_QUERY__NODE__NODE_COALESCE_EXPR:
+        add_values(s, n->coalesce_expr->args, n->coalesce_expr->n_args);
+        break;
+    case PG_QUERY__NODE__NODE_CASE_WHEN:
+        add_value(s, n->case_when->expr);
+        break;
+    case PG_QUERY__NODE__NODE_RANGE_FUNCTION:
+        add_values(s, n->range_function->functions, n->range_function->n_functions);
+        break;
+    case PG_QUERY__NODE__NODE_RANGE_SUBSELECT:
+        add_value(s, n->range_subselect->subquery);
+        break;
+    case PG_QUERY__NODE__NODE_SUB_LINK:
+        add_value(s, n->sub_link->testexpr == NULL ? n->sub_link->subselect : NULL);
+        break;
+    case PG_QUERY__NODE__NODE_SELECT_STMT:
+        add_query(s, n->select_stmt);
+        break;
+    case PG_QUERY__NODE__NODE_FUNC_CALL:
+        add_call(s, n);
+        break;
+    case PG_QUERY__NODE__NODE_A_EXPR:
+        if (n->a_expr->kind == PG_QUERY__A__EXPR__KIND__AEXPR_NULLIF) {
+            add_value(s, n->a_expr->lexpr);
+        } else if (!IS_ONE_OF(last_name(n->a_expr->name, n->a_expr->n_name), "->>", "#>>")) { /* these read claims */
+            add_leaf(s, n);
+        }
+        break;
+    default:
+        add_leaf(s, n);
+    }
+}
+
+/* ---- comparisons ---- */
+
+enum comparison {
+    EQUALITY,
+    PATTERN,
+    NULLIF, /* an equality that also returns its left side */
+};
+
+static void mark(PgQuery__Node *caller, unsigned roles) {
+    if (caller->node_case == PG_QUERY__NODE__NODE_FUNC_CALL) {
+        PgQuery__SQLValueFunction *f = kl_xmalloc(sizeof(*f)); /* freed with the tree */
+        *f = (PgQuery__SQLValueFunction)PG_QUERY__SQLVALUE_FUNCTION__INIT;
+        f->op = PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_CURRENT_USER;
+        f->location = caller->func_call->location;
+        protobuf_c_message_free_unpacked(message_of(caller), NULL);
+        caller->node_case = PG_QUERY__NODE__NODE_SQLVALUE_FUNCTION;
+        caller->sqlvalue_function = f;
+        roles |= KL_ROLE_TEST_SETTING;
+    }
+    caller->sqlvalue_function->typmod = (int32_t) ~(roles | kl_role_test_of(caller->sqlvalue_function));
+}
+
+/* Marks the leaves of `own` that are tested against role names in `other`, and records the uses of the others. */
+static void resolve_side(struct kl_role_tests *t, const struct side *own, const struct side *other, enum comparison c) {
+    /* In an equality, an id can remain for the other items of a list, because it differs from every role name. That is
+     * not true of a transformed id, such as a trimmed one. */
+    bool keeps_id = c != PATTERN && !own->is_transformed;
+    if (own->has_caller && !keeps_id) {
+        t->is_ambiguous |= (c == PATTERN && other->has_role_pattern) || (other->roles != 0 && other->has_other_string);
+    }
+
+    for (size_t i = 0; i < own->n; i++) {
+        if (other->roles != 0 && is_caller(message_of(own->leaves[i]))) {
+            mark(own->leaves[i], keeps_id ? other->roles : KL_ROLE_TEST_SETTING - 1);
+        }
+        ProtobufCMessage *m = message_of(own->leaves[i]);
+        if (collected != NULL && (c != NULLIF || other->has_caller)) {
+            kl_map_put(&t->compared, kl_slice(&m, sizeof(m)), m);
+        }
+    }
+
+    if (collected != NULL && other->has_variable) {
+        collected->of_caller |= own->has_caller ? KL_ROLE_USE_COMPARED : 0;
+        collected->of_names |= own->roles != 0 ? KL_ROLE_USE_COMPARED : 0;
+    }
+}
+
+static void compare(
+    struct kl_role_tests *t, PgQuery__Node *left, PgQuery__Node *const *right, size_t n_right, enum comparison c) {
+    if (left == NULL) {
+        return;
+    }
+    struct side l = {0}, r = {0};
+    add_value(&l, left);
+    add_values(&r, right, n_right);
+    resolve_side(t, &l, &r, c);
+    resolve_side(t, &r, &l, c);
+    free(l.leaves);
+    free(r.leaves);
+}
+
+static void visit_operator(struct kl_role_tests *t, const PgQuery__AExpr *e) {
+    const char *op = last_name(e->name, e->n_name);
+    if (IS_ONE_OF(op, "=", "<>", "@>", "<@", "&&")) {
+        compare(t, e->lexpr, &e->rexpr, 1, e->kind == PG_QUERY__A__EXPR__KIND__AEXPR_NULLIF ? NULLIF : EQUALITY);
+    } else if (strchr(op, '~') != NULL) {
+        compare(t, e->lexpr, &e->rexpr, 1, PATTERN);
+    }
+}
+
+/* ---- the traversal ---- */
+
+bool kl_role_tests_begin(struct kl_role_tests *tests, const char *text) {
+    if (collected == NULL && (!strpbrk(text, "'$") || (!strcasestr(text, "user") && !strcasestr(text, "role")))) {
+        return false;
+    }
+    *tests = (struct kl_role_tests){0};
+    kl_map_init(&tests->compared);
+    return true;
+}
+
+/* Records a call, or a use of current_user or a role name that no enclosing comparison has classified. */
+static void collect(struct kl_role_tests *t, ProtobufCMessage *m) {
+    if (m->descriptor == &pg_query__func_call__descriptor) {
+        const PgQuery__FuncCall *f = (PgQuery__FuncCall *)m;
+        const char *name = last_name(f->funcname, f->n_funcname);
+        kl_map_put(&collected->functions, kl_slice_str(name), collected);
+        for (size_t i = 0; strcmp(name, "pg_has_role") == 0 && i < f->n_args; i++) {
+            compare(t, f->args[i], NULL, 0, EQUALITY); /* the function finds the role of an account itself */
+        }
+    }
+
+    bool is_name =
+        m->descriptor == &pg_query__a__const__descriptor && kl_database_roles_in(string_of((PgQuery__AConst *)m)) != 0;
+    if ((is_name || is_caller(m)) && kl_map_get(&t->compared, kl_slice(&m, sizeof(m))) == NULL) {
+        *(is_name ? &collected->of_names : &collected->of_caller) |= KL_ROLE_USE_PASSED;
+    }
+}
+
+void kl_role_tests_visit(void *tests, ProtobufCMessage *m) {
+    if (m->descriptor == &pg_query__a__expr__descriptor) {
+        visit_operator(tests, (PgQuery__AExpr *)m);
+    } else if (m->descriptor == &pg_query__case_expr__descriptor) {
+        const PgQuery__CaseExpr *e = (PgQuery__CaseExpr *)m;
+        compare(tests, e->arg, e->args, e->n_args, EQUALITY);
+    } else if (m->descriptor == &pg_query__sub_link__descriptor) {
+        const PgQuery__SubLink *e = (PgQuery__SubLink *)m;
+        bool is_equality = IS_ONE_OF(last_name(e->oper_name, e->n_oper_name), "=", "<>");
+        compare(tests, e->testexpr, &e->subselect, 1, is_equality ? EQUALITY : PATTERN);
+    } else if (collected != NULL) {
+        collect(tests, m);
+    }
+}
+
+enum kl_rc kl_role_tests_end(struct kl_role_tests *tests, struct kl_err *err) {
+    kl_map_deinit(&tests->compared);
+    if (!tests->is_ambiguous) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_UNSUPPORTED, "current_user could mean the account id or the database role in this comparison");
+    kl_err_hint(
+        err, "Use current_user_id() for the id, or list the roles, as in current_user IN ('anon', 'authenticated').");
+    return KL_E_UNSUPPORTED;
+}

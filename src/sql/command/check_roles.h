@@ -1,0 +1,18 @@
+/* Rejects definitions in which current_user could meet a role name through a variable, an argument or a result. It
+ * would be the account id there, so a guard would never apply (ADR 121). Any thread. */
+#ifndef KL_SQL_COMMAND_CHECK_ROLES_H
+#define KL_SQL_COMMAND_CHECK_ROLES_H
+
+#include "sql/bind/routine.h"
+#include "sql/command/parse.h"
+
+/* The SQL of a new definition. Each part is optional. */
+struct kl_role_check {
+    const char *expressions[2];
+    const struct kl_function_header *function;
+    const struct kl_trigger *trigger;
+};
+/* Checks a definition together with the existing functions that it calls. Returns KL_E_UNSUPPORTED to reject it. */
+enum kl_rc kl_sql__check_roles(struct kl_parser *p, struct kl_role_check definition);
+
+#endif

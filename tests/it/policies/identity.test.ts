@@ -1,0 +1,231 @@
+// Tests the caller's database role, UUID and metadata, as guards that were written for Supabase use them.
+import assert from 'node:assert/strict';
+import { after, before, describe, test } from 'node:test';
+import type { Client } from '../lib/http.js';
+import { Server } from '../lib/server.js';
+import { Wire } from '../lib/wire.js';
+import { Socket, type Batch } from '../lib/ws.js';
+
+const [ANN, BEN] = ['a', 'b'].map((last) => `00000000-0000-4000-8000-00000000000${last}`);
+const text = async (client: Client | Wire, sql: string) => (await client.rows(sql)).join(' ');
+const plpgsql = (header: string, body: string) =>
+  `CREATE OR REPLACE FUNCTION ${header} LANGUAGE plpgsql AS $$ ${body} $$`;
+
+async function liveIds(client: Client, sql: string): Promise<string> {
+  const socket = await Socket.open(client);
+  socket.subscribe('s', sql, {});
+  const batch = (await socket.take(2, 's'))[1] as Batch;
+  socket.drop();
+  return batch.rows.map((row) => row.id).join(' ');
+}
+
+/** Conditions that are true for users, and false for backends and owners. */
+const IS_CLIENT = [
+  "current_user = 'authenticated'",
+  "'authenticated'::name = user",
+  "current_role::text IN ('anon', 'authenticated', 'other')",
+  "current_user NOT IN ('postgres', 'service_role', 'supabase_admin')",
+  "current_user = ANY (ARRAY['anon', 'authenticated'])",
+  "current_user <> ALL ('{postgres,service_role}')",
+  "current_user IS NOT DISTINCT FROM 'authenticated'",
+  "(CASE current_user WHEN 'anon' THEN true WHEN 'authenticated' THEN true ELSE false END)",
+  "nullif(current_user, 'authenticated') IS NULL",
+  "upper(coalesce(current_user, '')) = 'AUTHENTICATED'",
+  "(SELECT current_user) = 'authenticated'",
+  "ARRAY['authenticated'] @> ARRAY[current_user::text]",
+];
+
+/** Conditions that are true for the owner of a room, and false for other users. */
+const IS_OWNER = [
+  'owner = auth.uid()',
+  'NOT (owner <> (SELECT auth.uid()))',
+  'auth.uid() IN (owner, owner)',
+  'owner IN (auth.uid(), auth.uid())',
+  'owner IN (SELECT auth.uid())',
+  'auth.uid() = ANY (members)',
+  'owner = ANY (ARRAY[auth.uid()])',
+  'members @> ARRAY[auth.uid()]',
+  'members = ARRAY[auth.uid()]',
+  '(owner, 1) = (auth.uid(), 1)',
+  `owner = coalesce(auth.uid(), '${BEN}')`,
+  'owner = CASE WHEN id > 0 THEN auth.uid() END',
+  'CASE auth.uid() WHEN owner THEN true ELSE false END',
+  'EXISTS (WITH me AS MATERIALIZED (SELECT auth.uid() AS uid) SELECT FROM me WHERE uid = owner)',
+];
+
+for (const executor of ['native', 'duckdb']) {
+  describe(executor, () => {
+    let server: Server;
+    let root: Client, ann: Client, mallory: Client, twin: Client, backend: Client;
+    before(async () => {
+      server = await Server.start({ config: { 'execution.executor': executor } });
+      root = server.root();
+      ann = await server.createUser(ANN);
+      twin = await server.createUser(ANN.toUpperCase());
+      mallory = await server.createUser('mallory');
+      backend = await server.createUser('backend', 'service');
+      await root.all(`
+        CREATE SHARED TABLE rooms (id INT PRIMARY KEY, owner UUID DEFAULT auth.uid(), members UUID[], plan TEXT);
+        CREATE INDEX ON rooms (owner);
+        CREATE POLICY open ON rooms USING (true);
+        INSERT INTO rooms VALUES (1, '${ANN}', '{${ANN}}', 'authenticated');
+        CREATE SHARED TABLE guarded (id INT PRIMARY KEY, flag BOOLEAN);
+        CREATE POLICY guard ON guarded USING (true);
+        INSERT INTO guarded VALUES (1, NULL)`);
+    });
+    after(() => server.stop());
+
+    test('current_user is the role in comparisons with role names', async () => {
+      await root.ok(plpgsql('note() RETURNS trigger', 'BEGIN RETURN NEW; END'));
+      await root.ok('CREATE TRIGGER note BEFORE UPDATE ON guarded FOR EACH ROW EXECUTE FUNCTION note()');
+      for (const is of IS_CLIENT) {
+        const query = `RETURNS boolean STABLE LANGUAGE sql AS $$ SELECT ${is} FROM rooms WHERE id = 1 $$`;
+        const branch = `BEGIN IF ${is} THEN RETURN true; END IF; RETURN false; END`;
+        await root.all(`
+          CREATE OR REPLACE FUNCTION inlined() ${query};
+          CREATE OR REPLACE FUNCTION inlined_definer() ${query} SECURITY DEFINER;
+          ${plpgsql('interpreted() RETURNS boolean', branch)};
+          ${plpgsql('definer() RETURNS boolean SECURITY DEFINER', 'BEGIN RETURN interpreted(); END')};
+          ${plpgsql('note() RETURNS trigger', `BEGIN NEW.flag := ${is}; RETURN NEW; END`)};
+          GRANT EXECUTE ON FUNCTION inlined_definer, definer TO PUBLIC;
+          ALTER POLICY guard ON guarded USING (${is} AND inlined() AND NOT inlined_definer())`);
+        for (const client of [ann, backend, root]) {
+          const want = client === ann;
+          assert.equal(await client.value(`SELECT bool_and(${is}) FROM rooms`), want, is);
+          assert.equal(await client.value('UPDATE guarded SET flag = NULL WHERE id = 1 RETURNING flag'), want, is);
+          const calls = await text(client, 'SELECT inlined(), interpreted(), inlined_definer(), definer()');
+          assert.equal(calls, `${want},${want},false,false`, is);
+        }
+        assert.equal(await liveIds(ann, `SELECT id FROM guarded WHERE ${is}`), '1', is);
+      }
+    });
+
+    test('a trigger has the role of the function that fires it, and a WHEN condition has the same', async () => {
+      const update = 'UPDATE guarded SET flag = NULL WHERE id = 1 RETURNING flag';
+      const body = "BEGIN NEW.flag := current_user = 'postgres'; RETURN NEW; END";
+      await root.all(`${plpgsql('note() RETURNS trigger', body)};
+        CREATE FUNCTION touch() RETURNS boolean LANGUAGE sql SECURITY DEFINER AS $$ ${update} $$;
+        GRANT EXECUTE ON FUNCTION touch TO PUBLIC`);
+      assert.deepEqual([await ann.value('SELECT touch()'), await ann.value(update)], [true, false]);
+      await root.all(`${plpgsql('note() RETURNS trigger SECURITY DEFINER', body)};
+        CREATE OR REPLACE TRIGGER note BEFORE UPDATE ON guarded FOR EACH ROW
+          WHEN (current_user = 'authenticated') EXECUTE FUNCTION note()`);
+      assert.deepEqual([await ann.value('SELECT touch()'), await ann.value(update)], [null, true]);
+    });
+
+    test('ids, logins and settings keep their meanings', async () => {
+      const sql = `SELECT current_user IN ('mallory', 'postgres'), session_user = 'authenticator', plan = current_user,
+        current_setting('role', true) = 'authenticated', current_user IN (VALUES ('authenticated')) FROM rooms`;
+      assert.equal(await text(mallory, sql), 'true,true,false,true,true');
+      assert.equal(await text(ann, sql), 'false,true,false,true,true');
+      assert.equal(await text(root, sql), 'true,false,false,false,false');
+      assert.equal(await text(root, `EXECUTE AS USER '${ANN}' (${sql})`), await text(ann, sql));
+      const body = "BEGIN CASE current_user WHEN 'anon', 'authenticated' THEN RETURN 1; ELSE RETURN 2; END CASE; END";
+      await root.ok(plpgsql('branch() RETURNS int', body));
+      assert.deepEqual([await ann.value('SELECT branch()'), await root.value('SELECT branch()')], [1, 2]);
+      await root.fail('CREATE USER service_role', undefined, /reserved/);
+      await server.createUser('postgres', 'dba');
+      await root.fail('ALTER USER postgres SET ROLE user', undefined, /reserved/);
+    });
+
+    test('indirect comparisons with role names are rejected', async () => {
+      await root.all(`CREATE FUNCTION is_me(who text) RETURNS boolean RETURN current_user = who;
+        CREATE FUNCTION me() RETURNS text RETURN current_user`);
+      for (const sql of [
+        plpgsql('f() RETURNS boolean', "DECLARE r text := current_user; BEGIN RETURN r = 'anon'; END"),
+        plpgsql('f() RETURNS boolean', "DECLARE r text[] := '{anon}'; BEGIN RETURN current_user = ANY (r); END"),
+        plpgsql('f() RETURNS boolean', "BEGIN RETURN is_me('authenticated'); END"),
+        "CREATE POLICY p ON rooms USING (me() <> 'authenticated')",
+        "CREATE VIEW v AS SELECT (current_user, 1) = ('anon', 1) AS guest",
+        "SELECT current_user LIKE 'supabase%'",
+      ]) {
+        await root.fail(sql, undefined, /current_user.* role/);
+      }
+      await root.ok("CREATE POLICY p ON rooms USING (plan = current_user AND plan <> 'anon')");
+      await root.ok("CREATE POLICY q ON rooms USING (is_me(current_user) AND auth.role() = 'authenticated')");
+    });
+
+    test('an id that is not a lowercase UUID is unequal to every UUID', async () => {
+      for (const is of IS_OWNER) {
+        for (const client of [ann, mallory, twin]) {
+          assert.equal(await client.value(`SELECT bool_and(${is}) FROM rooms`), client === ann, is);
+          assert.equal(await liveIds(client, `SELECT id FROM rooms WHERE ${is}`), client === ann ? '1' : '', is);
+        }
+      }
+      assert.match(await text(root, 'EXPLAIN SELECT id FROM rooms WHERE owner = auth.uid()'), /rooms_owner_idx/);
+    });
+
+    test('auth.uid() is a UUID value, which is NULL for a backend', async () => {
+      await root.all(`${plpgsql('held() RETURNS uuid', 'DECLARE u uuid := auth.uid(); BEGIN RETURN u; END')};
+        ${plpgsql('queried() RETURNS uuid', 'DECLARE u uuid; BEGIN SELECT auth.uid() INTO u LIMIT 1; RETURN u; END')};
+        ${plpgsql('listed() RETURNS uuid', 'DECLARE u uuid[] := ARRAY[auth.uid()]; BEGIN RETURN u[1]; END')};
+        CREATE FUNCTION head(list uuid[]) RETURNS uuid RETURN list[1];
+        CREATE USER TABLE notes (owner UUID DEFAULT auth.uid(), readers UUID[]);
+        CREATE USER TABLE lists (readers UUID[] DEFAULT ARRAY[auth.uid()])`);
+      for (const sql of [
+        'SELECT auth.uid()::uuid',
+        'SELECT held()',
+        'SELECT listed()',
+        'INSERT INTO notes (owner) SELECT DISTINCT auth.uid() FROM rooms ORDER BY 1 RETURNING owner',
+        'SELECT queried()',
+        'SELECT head(ARRAY[auth.uid()])',
+        'SELECT coalesce(NULL::uuid, auth.uid())',
+        `SELECT nullif(auth.uid(), '${BEN}'::uuid)`,
+        'SELECT (array_append(members, auth.uid()))[2] FROM rooms',
+        'SELECT (members || auth.uid())[2] FROM rooms',
+        'SELECT (ARRAY[owner, auth.uid()])[2] FROM rooms',
+        'SELECT auth.uid() UNION SELECT owner FROM rooms WHERE id = 0',
+        'INSERT INTO notes DEFAULT VALUES RETURNING owner',
+        'INSERT INTO notes (owner) VALUES (auth.uid()) RETURNING owner',
+        'INSERT INTO notes (owner) SELECT auth.uid() FROM rooms RETURNING owner',
+        'INSERT INTO notes VALUES (NULL, ARRAY[auth.uid()]) RETURNING readers[1]',
+        'INSERT INTO lists DEFAULT VALUES RETURNING readers[1]',
+        'UPDATE rooms SET owner = auth.uid() WHERE id = 1 RETURNING owner',
+        'UPDATE rooms SET members = ARRAY[auth.uid()] WHERE id = 1 RETURNING members[1]',
+      ]) {
+        assert.deepEqual([await backend.value(sql), await ann.value(sql)], [null, ANN], sql);
+        await twin.fail(sql, undefined, /not a lowercase UUID/);
+      }
+      const sql = 'SELECT auth.uid(), auth.uid() IS NULL';
+      assert.deepEqual([await text(backend, sql), await text(mallory, sql)], ['backend,true', 'mallory,false']);
+    });
+
+    test('auth.jwt() follows every committed change of the metadata', async () => {
+      const level = "auth.jwt() -> 'app_metadata' ->> 'level'";
+      const set = (n: string) =>
+        `UPDATE auth.users SET raw_app_meta_data = jsonb_build_object('level', ${n}) WHERE id = '${ANN}'`;
+      await root.ok('GRANT SELECT ON auth.users TO service_role');
+      await root.all(`CREATE SHARED TABLE levels (id INT PRIMARY KEY);
+        ${plpgsql('promote() RETURNS trigger', `BEGIN ${set('NEW.id')}; RETURN NEW; END`)};
+        CREATE TRIGGER promote AFTER INSERT ON levels FOR EACH ROW EXECUTE FUNCTION promote();
+        ALTER POLICY guard ON guarded USING (${level} IS NULL)`);
+      const socket = await Socket.open(ann);
+      socket.subscribe('s', 'SELECT id FROM guarded', {});
+      assert.equal(((await socket.take(2, 's'))[1] as Batch).rows.length, 1);
+
+      const admin = await Wire.connect(server, { user: 'backend' });
+      const changes = [
+        () => root.ok(set('0')),
+        () => root.all(`BEGIN; ${set('1')}; COMMIT`),
+        () => root.ok('INSERT INTO levels VALUES (2)'),
+        () => root.post('/v1/api/copy?sql=COPY levels FROM STDIN', '3\n'),
+        () => admin.rows(`BEGIN; ${set('4')}`).then(() => admin.rows('COMMIT')),
+      ];
+      for (const [i, change] of changes.entries()) {
+        await change();
+        assert.equal(await ann.value(`SELECT ${level}`), String(i));
+      }
+      assert.deepEqual(((await socket.take(4, 's'))[3] as Batch).rows, []);
+
+      await root.all(`BEGIN; ${set('9')}; ROLLBACK`);
+      await root.fail(set("repeat('x', 4000)"), undefined, /users_raw_app_meta_data_size/);
+      await root.ok(`ALTER USER '${ANN}' SET EMAIL 'ann@example.org'`);
+      await root.ok(`UPDATE auth.users SET raw_user_meta_data = '{"name": "Ann"}' WHERE true`);
+      const wire = await Wire.connect(server, { user: ANN });
+      assert.equal(await text(wire, `SELECT ${level}, auth.jwt() #>> '{user_metadata,name}'`), '4,Ann');
+      socket.drop();
+      admin.close();
+      wire.close();
+    });
+  });
+}
