@@ -20,6 +20,7 @@
 #include "request/read_join.h"
 #include "request/read_sorted.h"
 #include "sql/exec/stages.h"
+#include "sql/plan/hidden_rows.h"
 #include "storage/index/vector.h"
 #include "txn/txn.h"
 
@@ -39,6 +40,8 @@
 /* cost factor for correlated subqueries, which DuckDB evaluates by hashing and sorting all rows */
 #define CORRELATED_FACTOR 4
 #define GENERATED_ROWS 250000 /* cost budget of a query without tables, whose size is unknown */
+/* cost budget of a deterministic plan (sql/plan/hidden_rows.h), which must not depend on the sizes of its tables */
+#define DETERMINISTIC_BUDGET 5000000
 
 #define ROWS_PER_USER 20       /* assumed size of a partition in a scan over all users */
 #define ALL_USERS_LOOKUP 10000 /* cost of starting such a scan, which seeks through all shards */
@@ -143,6 +146,9 @@ uint64_t kl__native_budget(struct kl__run *r, struct kl__table_sizes *known, con
     if (p->duck == NULL) {
         return UINT64_MAX;
     }
+    if (kl_plan_hides_rows(p)) {
+        return DETERMINISTIC_BUDGET;
+    }
     uint64_t cost = p->duck->n_scans == 0 ? GENERATED_ROWS : 0;
     for (size_t i = 0; i < p->duck->n_scans; i++) {
         const struct kl_plan_scan *s = &p->duck->scans[i];
@@ -180,7 +186,7 @@ uint64_t kl__groups_budget(struct kl__run *r, const struct kl_plan *p, struct kl
         return p->select->n_order > 0 || p->select->n_aggs > 0 ? UNTIL_MEMORY_IS_FULL : UINT64_MAX;
     }
     uint64_t budget = UNTIL_MEMORY_IS_FULL;
-    if (may_group_many(r, p)) {
+    if (!kl_plan_hides_rows(p) && may_group_many(r, p)) {
         bool tries = p->select->filter != NULL && kl__table_costs(r, p->table).in_memory;
         budget = tries ? GROUPED_ROWS + estimate_rows(r, p->table) / DUCKDB_GROUPS : 0;
     }

@@ -282,8 +282,7 @@ static enum kl_rc run_select(
     return kl__limit_reached(sink, to, rc);
 }
 
-/* Counts the rows on an access path from its index entries alone. Rows hidden by policies are included, because they
- * cost as much to read. Returns false if no count is available. */
+/* Counts the rows on an access path from its index entries alone. Returns false if no count is available. */
 static bool count_path(
     struct kl__run *r, struct kl_table *t, const struct kl_access_path *path, struct kl_eval *ev, uint64_t *ret) {
     struct kl_scan scan = {.table = t, .user = r->ctx.session->user, .arena = ev->arena, .bypass_policies = true};

@@ -11,6 +11,11 @@
 
 #define BUFFER_BYTES ((size_t)4 << 20)
 
+/* The statistics that a deterministic plan (sql/plan/hidden_rows.h) assumes for every stored table. */
+#define ASSUMED_SHARED_ROWS 20000
+#define ASSUMED_USER_ROWS 1000
+#define ASSUMED_SCAN_COST 4 /* for each visible row of a SHARED table; this exceeds an entry's, to favor indexes */
+
 /* ---- tables ---- */
 
 struct tables {
@@ -18,7 +23,13 @@ struct tables {
     struct kl__run *run;
     const struct kl__steps_read *in;
     struct kl__table_sizes sizes;
+    const struct kl_joins *joins;
 };
+
+static bool has_assumed_statistics(const struct tables *t, const struct kl_table *table) {
+    return t->joins->is_deterministic && kl_table_is_stored(table) && table->id < KL_ROWS_TABLE_BASE &&
+           table->per_user == NULL;
+}
 
 static enum kl_rc open_step(struct kl_opener *o, const struct kl_step *step, const struct kl_access_path *path,
     struct kl_eval *ev, struct kl_source **ret, struct kl_err *err) {
@@ -32,17 +43,27 @@ static enum kl_rc open_step(struct kl_opener *o, const struct kl_step *step, con
 }
 
 static void step_costs(struct kl_opener *o, const struct kl_step *step, struct kl_table_costs *ret) {
-    *ret = kl__table_costs(KL_CONTAINER_OF(o, struct tables, opener)->run, step->table);
+    const struct tables *t = KL_CONTAINER_OF(o, struct tables, opener);
+    *ret = kl__table_costs(t->run, step->table);
+    if (has_assumed_statistics(t, step->table)) {
+        ret->lookup = KL_COST_LOOKUP;
+        ret->entry = KL_COST_ENTRY;
+        ret->scan = kl_table_is_shared(step->table) ? ASSUMED_SCAN_COST : KL_COST_ROW;
+    }
 }
 
 static uint64_t size_step(struct kl_opener *o, const struct kl_step *step) {
     struct tables *t = KL_CONTAINER_OF(o, struct tables, opener);
+    if (has_assumed_statistics(t, step->table)) {
+        return kl_table_is_shared(step->table) ? ASSUMED_SHARED_ROWS : ASSUMED_USER_ROWS;
+    }
     return kl__table_rows(t->run, &t->sizes, step->table);
 }
 
 static bool count_step(struct kl_opener *o, const struct kl_step *step, const struct kl_access_path *path,
     struct kl_eval *ev, uint64_t *ret) {
     const struct tables *t = KL_CONTAINER_OF(o, struct tables, opener);
+    KL_ASSERT(!t->joins->is_deterministic);
     /* Counting evaluates the access path's key values, which may be subqueries, and each join order has its own copy of
      * those. Do not count if the plan uses a sequence, because the extra evaluation could advance it. */
     return !(t->in->plan->uses & KL_USES_SEQUENCE) && t->in->count(t->run, step->table, path, ev, ret);
@@ -162,14 +183,18 @@ static enum kl_rc run_orders(struct tables *t, struct kl_eval *ev, struct kl_err
         r->analysis->budget = most;
         r->analysis->expected = best.best_case;
     }
-    if (kl_eval_pick(ev, 8, best.best_case <= (double)most) == 0 && most != UINT64_MAX) {
+    /* The estimates of a deterministic plan are good enough only to compare join orders. */
+    bool is_deterministic = t->joins->is_deterministic;
+    if (kl_eval_pick(ev, 8, is_deterministic || best.best_case <= (double)most) == 0 && most != UINT64_MAX) {
         return KL_E_COSTLY;
     }
     if (best.select != safe.select && safe.worst_case < (double)most && !(in->plan->uses & KL_USES_SEQUENCE)) {
         uint64_t trial = budget->spent + randomize_budget(ev, (uint64_t)safe.worst_case + KL_COST_STORED_LOOKUP);
         budget->limit = KL_MIN(most, trial);
         enum kl_rc rc = run_buffered(r, best.select, NULL, in->sink, ev, err);
-        if ((rc != KL_E_COSTLY && rc != KL_E_NEEDS_POOL) || budget->limit == UINT64_MAX) {
+        /* Hidden rows count toward the limits of the thread, so those must not change the join order. */
+        bool may_switch = budget->spent > budget->limit || !is_deterministic;
+        if (!may_switch || (rc != KL_E_COSTLY && rc != KL_E_NEEDS_POOL) || budget->limit == UINT64_MAX) {
             return rc;
         }
         kl_err_clear(err);
@@ -180,9 +205,10 @@ static enum kl_rc run_orders(struct tables *t, struct kl_eval *ev, struct kl_err
 }
 
 enum kl_rc kl__read_steps(struct kl__run *r, const struct kl__steps_read *in, struct kl_eval *ev, struct kl_err *err) {
-    struct tables tables = {.opener = {open_step, step_costs, size_step, count_step}, .run = r, .in = in};
-    struct kl_budget budget = {0};
     struct kl_joins joins;
+    struct tables tables = {
+        .opener = {open_step, step_costs, size_step, count_step}, .run = r, .in = in, .joins = &joins};
+    struct kl_budget budget = {0};
     enum kl_rc rc = kl_joins_init(&joins, in->plan, &tables.opener, r->ctx.charge, err);
     joins.is_timed = r->analysis != NULL;
     ev->joins = &joins;
@@ -205,9 +231,10 @@ enum kl_rc kl__read_steps(struct kl__run *r, const struct kl__steps_read *in, st
 
 enum kl_rc kl__write_with_steps(
     struct kl__run *r, const struct kl__steps_read *in, struct kl__dml *d, enum kl_rc (*write)(struct kl__dml *d)) {
-    struct tables tables = {.opener = {open_step, step_costs, size_step, count_step}, .run = r, .in = in};
-    struct kl_budget budget = {.limit = UINT64_MAX};
     struct kl_joins joins;
+    struct tables tables = {
+        .opener = {open_step, step_costs, size_step, count_step}, .run = r, .in = in, .joins = &joins};
+    struct kl_budget budget = {.limit = UINT64_MAX};
     enum kl_rc rc = kl_joins_init(&joins, in->plan, &tables.opener, r->ctx.charge, d->err);
     if (rc == KL_OK) {
         d->ev.joins = &joins;

@@ -23,6 +23,7 @@
 #include "sql/bind/access_gin.h"
 #include "sql/exec/agg.h"
 #include "sql/expr/slots.h"
+#include "sql/plan/hidden_rows.h"
 #include "sql/plan/step.h"
 
 #define MAX_OTHERS 3
@@ -700,7 +701,8 @@ static enum kl_rc choose_access(struct kl_chooser *c, struct kl_access_path *p) 
     bool stored = in->table->type != KL_TABLE_STREAM;
     KL_TRY(choose_path(c, p));
     kl_sql__missed_constants += p->score < SCORE_UNIQUE && kl_chooser__misses_constants(c);
-    if (in->filter && stored && p->score < SCORE_PREFIX) {
+    /* The duration of an index search would reveal the words of hidden rows, so the policy narrows the scan instead. */
+    if (in->filter && stored && p->score < SCORE_PREFIX && !kl_policy_filter_depends_on_row(in->policy_filter)) {
         KL_TRY(kl_sql__find_search(in, &search, c->err));
         if (!search) {
             KL_TRY(add_gin_search(c, p, &search));

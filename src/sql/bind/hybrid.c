@@ -2,6 +2,7 @@
 #include "sql/bind/hybrid.h"
 #include "sql/bind/scope.h"
 #include "sql/exec/stages.h"
+#include "sql/plan/hidden_rows.h"
 
 enum { MATCHES, TEXT_RANK, DISTANCE, DISTANCE_RANK, N_ARGS };
 
@@ -77,6 +78,9 @@ enum kl_rc kl_sql__choose_hybrid(
         if (parts[i] != NULL && parts[i]->flags & (KL_EXPR_VOLATILE | KL_EXPR_QUERY | KL_EXPR_OUTER_PARAM)) {
             return KL_OK;
         }
+    }
+    if (kl_policy_filter_depends_on_row(in->policy_filter)) {
+        return KL_OK; /* the text index also holds the words of hidden rows */
     }
     struct kl_access_input by = *in;
     const struct kl_access_search *search;

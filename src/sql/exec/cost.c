@@ -6,9 +6,12 @@
  * tested on a sample of rows, and the rows that match the first values of a *list* (VALUES or a set-returning function
  * in FROM) are counted.
  *
+ * A plan that runs deterministically (plan/hidden_rows.h) counts and samples nothing, and guesses all row counts.
+ *
  * An estimate may be far off, but the statement's cost budget (ev->budget) limits the cost of a bad choice. */
 #include "sql/exec/join_internal.h"
 #include "sql/exec/stages.h"
+#include "sql/plan/hidden_rows.h"
 
 #include <math.h>
 
@@ -65,6 +68,31 @@ struct runs {
 
 /* ---- cost of reading a table ---- */
 
+/* Guesses the number of visible rows on an access path from its conditions alone. */
+static uint64_t guess_path(const struct kl_access_path *path, uint64_t table_rows) {
+    uint64_t rows = table_rows;
+    if (path->score >= KL_SCORE_UNIQUE) {
+        rows = 1;
+    } else if (path->n_in > 0 && path->by_key) {
+        rows = path->n_in;
+    } else if (kl_access_is_policy_set(path)) {
+        rows = table_rows;
+    } else if (path->search != NULL || path->n_in > 0 ||
+               (path->in_set != NULL && path->in_set->kind != KL_EXPR_KIND_SUBQUERY)) {
+        rows = MIN_UNCOUNTED_ROWS;
+    } else if (path->score >= KL_SCORE_EQUAL) {
+        rows = (uint64_t)((double)table_rows * DEFAULT_SELECTIVITY * DEFAULT_SELECTIVITY);
+    } else if (path->score >= KL_SCORE_RANGE) {
+        rows = (uint64_t)((double)table_rows * DEFAULT_SELECTIVITY);
+    }
+
+    for (size_t i = 0; i < path->n_alternatives; i++) {
+        uint64_t other = guess_path(&path->alternatives[i], table_rows);
+        rows = KL_MIN(rows, other);
+    }
+    return KL_MIN(rows, table_rows);
+}
+
 /* Counts or estimates the rows on an access path, using the values in ev. */
 static uint64_t count_path(
     const struct kl_step *step, const struct kl_step_run *run, const struct kl_access_path *path, struct kl_eval *ev) {
@@ -73,6 +101,9 @@ static uint64_t count_path(
     uint64_t rows = run->table_rows;
     if (path->pk != NULL) {
         return 1;
+    }
+    if (ev->joins->is_deterministic) {
+        return guess_path(path, rows);
     }
     bool narrows = path->n_eq > 0 || path->score >= KL_SCORE_RANGE || path->search != NULL;
     bool needs_query = path->in_set != NULL && path->in_set->kind == KL_EXPR_KIND_QUERY;
@@ -164,10 +195,8 @@ static double sample_step(struct estimator *p, const struct kl_step *step, const
         }
     }
     bool is_short = rows <= SAMPLE_ROWS, narrows = rows < (double)run->table_rows;
-    /* Sampling is unreliable under a policy filter, which may skip any number of rows, and for a wide range, which may
-     * be read by a scan that also returns other rows. */
-    bool is_fair = is_short || ((step->policy_filter == NULL || path->in_set != NULL) &&
-                                   (!narrows || rows < (double)run->table_rows * DEFAULT_SELECTIVITY));
+    /* Sampling is unreliable for a wide range, which may be read by a scan that also returns other rows. */
+    bool is_fair = is_short || !narrows || rows < (double)run->table_rows * DEFAULT_SELECTIVITY;
     /* do not read archived segments for a sample, because the statement itself may never need them */
     bool is_cheap = !run->costs.is_copied && !run->costs.in_files;
     if (!p->may_sample || p->n_samples == MAX_SAMPLES || !is_fair || !is_cheap || step->fixed == NULL ||
@@ -470,6 +499,10 @@ static struct kl_query_cost estimate_order(struct estimator *p, const struct kl_
     out = groups_stream && sel->n_steps > 1 ? KL_MIN(rows, first_rows) : out;
     bool ends_early = !gathers || groups_stream || (sel->n_presorted > 0 && sel->n_aggs == 0);
     double fraction = ends_early && out > wanted ? wanted / out : 1;
+    if (ends_early && p->ev->joins->is_deterministic && sel->limit != NULL && first_rows > wanted) {
+        /* Guesses must not rule out an order that can stop early. Its trial has a budget. */
+        fraction = KL_MIN(fraction, wanted / first_rows);
+    }
     out = KL_MIN(out, limit);
     for (size_t i = 0; i < sel->n_output; i++) {
         double each = estimate_expr(p, sel->output[i], runs.times * out, at.outer_rows, &once);
@@ -509,7 +542,7 @@ void kl_joins_estimate_cost(
     estimate_all_orders(&p, sel, once, ret_best, ret_safe);
     bool needs_sampling =
         sel->alternative != NULL ? ret_best->worst_case > SAMPLE_MIN_COST : ret_best->best_case > KL_COST_DUCKDB;
-    if (needs_sampling && ev->outer_params == NULL) {
+    if (needs_sampling && ev->outer_params == NULL && !ev->joins->is_deterministic) {
         p = (struct estimator){.ev = ev, .may_sample = true};
         estimate_all_orders(&p, sel, once, ret_best, ret_safe);
     }

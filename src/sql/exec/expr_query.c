@@ -46,8 +46,11 @@ static enum kl_rc run_speculatively(const struct kl_query_order *order, struct k
     budget->limit = run_limit;
     kl_materialized_init(&w.rows, ev->joins->arena.charge);
     enum kl_rc rc = kl_joins__run_steps(order->select, ev->outer_params != NULL, ev, &w.sink, NULL, err);
+    /* A scan can also stop at the limits of its thread. Hidden rows count toward those, so they must not change the
+     * join order. */
+    bool may_switch = budget->spent > budget->limit || !ev->joins->is_deterministic;
     budget->limit = statement_limit;
-    *ret_exceeded = (rc == KL_E_COSTLY || rc == KL_E_NEEDS_POOL) && budget->spent <= statement_limit;
+    *ret_exceeded = may_switch && (rc == KL_E_COSTLY || rc == KL_E_NEEDS_POOL) && budget->spent <= statement_limit;
     for (const struct kl_materialized_row *row = w.rows.first; rc == KL_OK && row != NULL; row = row->next) {
         rc = sink->row(sink, row->vals, err);
     }

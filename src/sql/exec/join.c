@@ -17,6 +17,7 @@
 #include "sql/exec/reads.h"
 #include "sql/expr/slots.h"
 #include "sql/exec/routine.h"
+#include "sql/plan/hidden_rows.h"
 
 #define ROW_STEPS 100           /* CPU steps (struct kl_steps) per row, so that long joins check their deadline */
 #define MATERIALIZE_MIN_COST 64 /* minimum cost that a join step must incur before its rows may be materialized */
@@ -48,7 +49,7 @@ struct loop {
 
 enum kl_rc kl_joins_init(struct kl_joins *j, const struct kl_plan *plan, struct kl_opener *opener,
     struct kl_charge *charge, struct kl_err *err) {
-    *j = (struct kl_joins){.plan = plan, .opener = opener};
+    *j = (struct kl_joins){.plan = plan, .opener = opener, .is_deterministic = kl_plan_hides_rows(plan)};
     kl_arena_init(&j->arena, 0);
     j->arena.charge = charge;
     j->steps = KL_ARENA_ARRAY(&j->arena, struct kl_step_run *, plan->n_steps);
@@ -242,6 +243,10 @@ static bool should_materialize(const struct loop *l) {
         return false;
     }
     bool wants = run->costs.is_copied || run->scans_often;
+    if (l->ev->joins->is_deterministic && l->step->path->score <= l->step->fixed_path.score) {
+        /* The outer row does not narrow the path, and the cost so far omits the hidden rows. */
+        wants |= run->n_complete_reads >= 2;
+    }
     if (!wants && run->spent >= MATERIALIZE_MIN_COST) {
         uint64_t fixed_path_cost = kl_joins__fixed_path_cost(l->step, run, l->ev);
         /* repeating a full scan never pays off, so materialize sooner */

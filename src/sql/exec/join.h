@@ -100,6 +100,7 @@ struct kl_query_run_state;
 struct kl_joins {
     const struct kl_plan *plan;
     struct kl_opener *opener;
+    bool is_deterministic;      /* see plan/hidden_rows.h */
     bool is_timed;              /* whether to measure stats.ns */
     struct kl_arena arena;      /* holds the per-step and per-subquery state */
     struct kl_step_run **steps; /* indexed by step number; an element is NULL until that step is used */

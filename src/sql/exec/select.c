@@ -19,6 +19,8 @@
 #include "sql/exec/rows.h"
 #include "sql/exec/stages.h"
 #include "base/steps_scope.h"
+#include "sql/exec/subquery.h"
+#include "sql/plan/hidden_rows.h"
 #include "types/cost.h"
 #include "sql/exec/routine.h"
 
@@ -365,11 +367,16 @@ static enum kl_rc run_stream(struct run *r, struct kl_err *err) {
     KL_TRY(begin(r, err));
     uint64_t skipped = 0;
     enum kl_rc rc = KL_OK;
+    /* An event loop buffers the outputs of the rows before OFFSET. Their errors must not show whether hidden rows have
+     * moved the query to the pool. */
+    const struct kl_subqueries *policies = r->ev->subqueries;
+    bool projects_all = r->has_volatile_output || (r->offset > 0 && r->ev->joins == NULL && policies != NULL &&
+                                                      kl_plan_hides_rows(policies->plan));
     while (r->sent < r->limit && (rc = next_match(r, err)) == KL_OK) {
         /* A row that OFFSET skips is still locked, and its volatile outputs are still evaluated, as in PostgreSQL.
          * `is_locked` means that SKIP LOCKED omits the row, which then does not count toward OFFSET. */
         bool is_locked = false;
-        bool needs_output = skipped >= r->offset || r->has_volatile_output;
+        bool needs_output = skipped >= r->offset || projects_all;
         if (needs_output || r->sel->n_locks > 0) {
             KL_TRY(fill(r, r->sel->n_filter_slots, r->sel->n_slots, err));
             KL_TRY(project_seqs(r, err));

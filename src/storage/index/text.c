@@ -22,9 +22,14 @@
  * Row versions are immutable, so a posting never becomes wrong. An interrupted extension is simply repeated, and a _seq
  * may then appear in two blocks. Searches ignore the postings of deleted rows, and the index is rebuilt when most of
  * its rows have been deleted. */
+#include "sql/exec/subquery.h"
+#include "sql/expr/node.h"
 #include "sql/plan/gin.h"
+#include "sql/plan/hidden_rows.h"
+#include "sql/plan/policy_filter.h"
 #include "storage/index/text_internal.h"
 #include "storage/scan/path_stats.h"
+#include "storage/scan/policy_state.h"
 #include "storage/scan/tiers.h"
 #include "storage/writer/writer.h"
 
@@ -280,6 +285,20 @@ static bool needs_extension(const struct kl__partition *p, int64_t upto) {
     return kl__is_tail_long(p, upto, KL_MIN(rows, (size_t)KL__TEXT_TAIL_ROWS));
 }
 
+/* Sets *ret to whether the caller sees the table's rows. A search is planned only if that is all of them or none. */
+static enum kl_rc test_policies(const struct kl_scan *scan, struct kl_arena *arena, bool *ret, struct kl_err *err) {
+    KL_ASSERT(!kl_policy_filter_depends_on_row(scan->policy_filter));
+    *ret = true;
+    for (const struct kl_policy_filter *g = scan->policy_filter; *ret && g != NULL; g = g->next) {
+        if (g->n_cols == 0) { /* any other filter is always true */
+            struct kl_eval ev = scan->policy_state->ev;
+            ev.arena = arena;
+            KL_TRY(kl_policy_filter_mask_error(kl_expr_test_row(g->test, &ev, ret, err), scan->table, err));
+        }
+    }
+    return KL_OK;
+}
+
 /* Works like kl__text_find, but treats a term whose lists exceed max_bytes as if every row had it. */
 static enum kl_rc find_within(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_search *search,
     size_t max_bytes, struct kl_eval *ev, struct kl__found *ret, struct kl_err *err) {
@@ -295,7 +314,9 @@ static enum kl_rc find_within(struct kl_engine *e, const struct kl_scan *scan, c
     }
     KL_TRY(kl__text_read_state(&l.partition, l.index, &state, err));
     l.upto = state.upto;
-    if (l.upto > 0) {
+    bool is_visible;
+    KL_TRY(test_policies(scan, ev->arena, &is_visible, err));
+    if (l.upto > 0 && is_visible) {
         KL_TRY(add_terms(&terms, search, ev, err));
         KL_TRY(kl_terms_find(&terms, max_bytes, find_term, &l, &set, err));
     }

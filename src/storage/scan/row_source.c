@@ -1,4 +1,5 @@
 /* Row decoding that all sources over stored rows share, and simple sources over values in memory. */
+#include "storage/scan/deterministic.h"
 #include "storage/scan/scan_internal.h"
 #include "types/row_batch.h"
 
@@ -92,6 +93,8 @@ void kl__row_source_init(struct kl__row_source *s, const struct kl_scan *scan, s
     KL_ASSERT(scan->policy_filter != NULL || scan->bypass_policies || !kl_table_has_row_security(t));
     s->policy_filter = scan->policy_filter;
     s->policy_state = scan->policy_state;
+    s->is_deterministic = kl__scan_is_deterministic(scan);
+    s->filter_ranges = scan->filter_ranges;
     if (scan->n_slots > 0) {
         memcpy(slots_buf, scan->slots, scan->n_slots * sizeof(*slots_buf));
     }
@@ -120,6 +123,7 @@ enum kl_rc kl__row_source_decode(struct kl__row_source *s, struct kl_slice bytes
     }
     if (s->policy_filter != NULL) {
         KL_TRY(test_policy_filter(s, err));
+        KL_TRY(s->is_deterministic ? kl__test_filter_ranges(s, err) : KL_OK);
     }
     s->bytes = bytes;
     return kl__row_source_fill(&s->source, 0, s->source.n_first, row, err);

@@ -15,6 +15,7 @@
  * the hot store. archive/flush.c explains why this holds while rows move. The partition cache replaces both tiers
  * if it can show the state of the same snapshot (use_cache.c). */
 #include "sql/exec/exec.h"
+#include "storage/scan/deterministic.h"
 #include "storage/scan/scan_internal.h"
 #include "storage/scan/tiers.h"
 #include "storage/writer/shard_map.h"
@@ -205,8 +206,8 @@ enum kl_rc kl__open_path(struct kl_engine *e, const struct kl_scan *scan, const 
     }
 
     /* The plan is a partition scan. Whether a skip scan is cheaper depends on the data, so that is decided only now. */
-    struct kl_source *skipping =
-        stored && path->n_alternatives > 0 ? kl__scan_skipping(e, scan, path->alternatives, ev) : NULL;
+    bool may_skip = stored && path->n_alternatives > 0 && !kl__scan_is_deterministic(scan);
+    struct kl_source *skipping = may_skip ? kl__scan_skipping(e, scan, path->alternatives, ev) : NULL;
     if (skipping != NULL) {
         *ret = skipping;
         return KL_OK;

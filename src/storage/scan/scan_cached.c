@@ -1,5 +1,8 @@
 /* Row source that reads a cached partition row by row; see partition_cache.c. */
 #include "storage/scan/scan_cached.h"
+#include "sql/exec/exec.h"
+#include "sql/expr/node.h"
+#include "storage/scan/policy_state.h"
 
 #include <stdlib.h>
 
@@ -25,6 +28,43 @@ static void cached_close(struct kl_source *source) {
     free(s);
 }
 
+/* Returns true if e only compares columns, constants and parameters. */
+static bool is_leakproof(const struct kl_expr *e) {
+    switch (e->kind) {
+    case KL_EXPR_KIND_CONST:
+    case KL_EXPR_KIND_PARAM:
+    case KL_EXPR_KIND_SLOT:
+    case KL_EXPR_KIND_CMP:
+    case KL_EXPR_KIND_BETWEEN:
+    case KL_EXPR_KIND_IN:
+    case KL_EXPR_KIND_IS:
+    case KL_EXPR_KIND_LOGIC:
+        break;
+    default:
+        return false;
+    }
+
+    bool all = true;
+    for (uint32_t i = 0; all && i < e->n_args; i++) {
+        all = is_leakproof(e->args[i]);
+    }
+    return all;
+}
+
+/* Returns true if the plan is a single-table SELECT whose filter and sort keys cannot fail and have no side effects,
+ * so that the caller cannot observe for which rows they are evaluated. */
+static bool is_plan_leakproof(const struct kl_plan *p) {
+    if (p->kind != KL_PLAN_SELECT || p->n_steps > 0) {
+        return false;
+    }
+    const struct kl_select *sel = p->select;
+    bool all = sel->filter == NULL || is_leakproof(sel->filter);
+    for (size_t i = 0; all && i < sel->n_order; i++) {
+        all = is_leakproof(sel->order[i].expr);
+    }
+    return all;
+}
+
 bool kl__scan_cached_partition(struct kl_engine *e, const struct kl_scan *scan, struct kl_source **ret) {
     int64_t stamp;
     struct kl__cached_partition *p = kl__scan_cached(e, scan, &stamp);
@@ -35,7 +75,9 @@ bool kl__scan_cached_partition(struct kl_engine *e, const struct kl_scan *scan, 
     kl__row_source_init(&s->base, scan, scan->table, s->slots);
     s->base.source.next = cached_next;
     s->base.source.close = cached_close;
-    s->base.source.batch = scan->thread == KL_THREAD_LOOP ? NULL : kl__cached_scan_batch;
+    /* A batch tests the conditions in another order, so an error could show that the partition is cached. */
+    bool is_observable = s->base.is_deterministic && !is_plan_leakproof(scan->policy_state->subqueries.plan);
+    s->base.source.batch = scan->thread == KL_THREAD_LOOP || is_observable ? NULL : kl__cached_scan_batch;
     s->partition = p;
     s->after = scan->after_seq;
     s->upto = scan->upto_seq;

@@ -8,10 +8,15 @@
  * the fallback and sorted (scan_sorted.c). The consumer receives the same rows in the same order, so nothing needs to
  * be buffered or restarted.
  *
+ * A deterministic scan (deterministic.h) returns only the rows that all of its candidate paths contain. If it is
+ * unordered and has a choice, it returns them in _seq order.
+ *
  * Entries and rows are read from one snapshot (the caller's, or one taken here), or through the writer thread's batch.
  * An entry without its row therefore indicates corruption. */
 #include "sql/expr/node.h"
+#include "sql/plan/hidden_rows.h"
 #include "sql/plan/skip.h"
+#include "storage/scan/deterministic.h"
 #include "storage/scan/path_entries.h"
 #include "storage/scan/path_stats.h"
 #include "storage/scan/scan_internal.h"
@@ -40,6 +45,7 @@ enum mode {
     STREAMING,
     LISTING,   /* entries are read in groups, and each group is sorted by _seq */
     SORTED,    /* entries are taken in order from a heap that holds all remaining matches */
+    SEQ_ORDER, /* the rows of one candidate path are taken from `by_seq` */
     DELEGATED, /* another source supplies the rows */
 };
 
@@ -71,6 +77,12 @@ struct range_scan {
     struct kl_source *delegate;
     struct kl__heap heap; /* the heap in SORTED mode, or the list sorted by _seq in LISTING mode */
     size_t listed, list_max;
+
+    /* state of a deterministic scan */
+    const struct kl_access_path *forced; /* the path to read regardless of any count, or NULL */
+    unsigned alternatives_tested;        /* bitmask of the alternative paths whose ranges each row must be in */
+    struct kl__seq_order by_seq;
+    struct kl_budget own_budget; /* replaces the statement's budget, which must not be charged for hidden rows */
 
     /* progress of the index scan */
     uint64_t n_read, n_discarded; /* number of entries read, and how many of their rows were discarded */
@@ -125,13 +137,14 @@ static struct candidate estimate_path(
     return w;
 }
 
-/* Opens alternative path number i on first use, and returns its entries. Returns NULL if its index has been dropped, or
- * if its values cannot be evaluated, which the statement's filter will report. A search has no entries either. */
-static struct kl__path_entries *open_alternative(struct range_scan *s, size_t i) {
+/* Returns true if an alternative has key ranges that the scan may use. Those of a skip scan depend on hidden rows. */
+static bool has_usable_ranges(const struct range_scan *s, const struct kl_access_path *alternative) {
+    return alternative->search == NULL && !(s->base.is_deterministic && kl_access_skips(alternative));
+}
+
+/* Computes the ranges of alternative path number i, and records whether that has failed. */
+static enum kl_rc begin_alternative(struct range_scan *s, size_t i, struct kl_err *err) {
     const struct kl_access_path *p = s->planned.path;
-    if (p->alternatives[i].search != NULL) {
-        return NULL;
-    }
     if (s->alternatives == NULL) {
         s->alternatives = kl_xcalloc(p->n_alternatives, sizeof(*s->alternatives));
         for (size_t k = 0; k < p->n_alternatives; k++) {
@@ -141,11 +154,21 @@ static struct kl__path_entries *open_alternative(struct range_scan *s, size_t i)
                 .plan_checked = s->planned.plan_checked};
         }
     }
+    enum kl_rc rc = kl__path_entries_begin(&s->alternatives[i], &s->ev, err);
+    s->alternatives_opened |= 1u << i;
+    s->alternatives_failed |= (unsigned)(rc != KL_OK) << i;
+    return rc;
+}
+
+/* Opens alternative path number i on first use, and returns its entries. Returns NULL if it has no usable ranges, if
+ * its index has been dropped, or if its values cannot be evaluated, which the statement's filter will report. */
+static struct kl__path_entries *open_alternative(struct range_scan *s, size_t i) {
+    if (!has_usable_ranges(s, &s->planned.path->alternatives[i])) {
+        return NULL;
+    }
     if (!(s->alternatives_opened >> i & 1)) {
         struct kl_err ignored = {0};
-        s->alternatives_opened |= 1u << i;
-        s->alternatives_failed |= (unsigned)(kl__path_entries_begin(&s->alternatives[i], &s->ev, &ignored) != KL_OK)
-                                  << i;
+        (void)begin_alternative(s, i, &ignored);
     }
     return s->alternatives_failed >> i & 1 ? NULL : &s->alternatives[i];
 }
@@ -211,7 +234,7 @@ static struct candidate cheapest_path(struct range_scan *s) {
     bool is_inner = s->is_rescan || (p->n_eq > 0 && p->eq[0]->flags & (KL_EXPR_ROW | KL_EXPR_OUTER_PARAM));
     /* no partition scan with a LIMIT, where a few rows are likely to suffice, or for the inner table of a join, which
      * the join materializes itself */
-    bool may_scan = p->limit == NULL && !is_inner;
+    bool may_scan = p->limit == NULL && !is_inner && !s->base.is_deterministic;
     struct candidate best = {.cost = NEVER};
     bool has_choice =
         p->n_alternatives > 0 || s->planned.unbounded || (may_scan && kl__path_entries_in_memory(&s->planned));
@@ -324,6 +347,88 @@ static enum kl_rc choose_unordered(struct range_scan *s, struct kl_err *err) {
         KL_TRY(fill_list(s, err));
     }
     return s->heap.n == s->list_max ? open_delegate(s, NULL, err) : KL_OK;
+}
+
+/* ---- deterministic scans ---- */
+
+/* Opens the alternatives that restrict the rows of a deterministic scan. If rows cannot be tested against one of the
+ * candidates, the choice could be observed, so the path with the best score is forced instead. */
+static enum kl_rc prepare_candidates(struct range_scan *s, struct kl_err *err) {
+    const struct kl_access_path *p = s->planned.path;
+    bool is_computed = kl__path_is_computed(s->scan.table, p);
+    s->alternatives_tested = 0;
+    s->forced = p;
+    if (!s->needs_row || s->planned.n_ranges == 0) {
+        return KL_OK;
+    }
+
+    for (size_t i = 0; i < p->n_alternatives; i++) {
+        const struct kl_access_path *other = &p->alternatives[i];
+        if (!has_usable_ranges(s, other)) {
+            continue;
+        }
+        is_computed |= kl__path_is_computed(s->scan.table, other);
+        if (!is_computed && kl_access_is_policy_set(other)) {
+            continue; /* it contains every visible row */
+        }
+        enum kl_rc rc = begin_alternative(s, i, err);
+        if (must_stop(rc)) {
+            return rc;
+        }
+        if (rc != KL_OK) {
+            kl_err_clear(err);
+        } else {
+            s->alternatives_tested |= 1u << i;
+        }
+    }
+
+    if (!is_computed) {
+        s->forced = NULL;
+    } else if ((s->alternatives_tested & 1) && has_order(p) && p->alternatives[0].score >= p->score) {
+        s->forced = &p->alternatives[0]; /* the planned path was chosen only for its order */
+    }
+    return KL_OK;
+}
+
+/* Returns KL_E_ROW_FILTERED unless every candidate path contains the current row. */
+static enum kl_rc test_candidates(struct range_scan *s, struct kl_err *err) {
+    const struct kl__path_entries *in_use = s->mode == SEQ_ORDER ? s->by_seq.entries : NULL;
+    if (s->mode != STREAMING && in_use != &s->planned) {
+        KL_TRY(kl__test_key_ranges(&s->base, &s->planned, err));
+    }
+    for (size_t i = 0; i < s->planned.path->n_alternatives; i++) {
+        if ((s->alternatives_tested >> i & 1) && in_use != &s->alternatives[i]) {
+            KL_TRY(kl__test_key_ranges(&s->base, &s->alternatives[i], err));
+        }
+    }
+    return KL_OK;
+}
+
+/* Chooses how a deterministic scan reads an unordered path. The order of the rows follows from the plan and its
+ * parameters, and counts decide only which path supplies them. */
+static enum kl_rc choose_deterministic(struct range_scan *s, struct kl_err *err) {
+    const struct kl_access_path *p = s->planned.path, *by = p;
+    bool has_choice = s->forced == NULL && p->n_alternatives > 0 && has_usable_ranges(s, p->alternatives);
+    if (has_choice) {
+        by = (s->ev.rng_state != NULL ? pick_random_path(s) : cheapest_path(s)).path;
+        by = by != NULL ? by : p;
+    } else if (s->needs_row && s->planned.unbounded) {
+        by = NULL;
+    }
+    kl__record_path_stats(&s->scan, &(struct kl_path_stats){.path = p, .chosen = by, .times = 1});
+    if (by == NULL) {
+        return open_delegate(s, NULL, err);
+    }
+
+    s->mode = has_choice || is_union(p) ? SEQ_ORDER : STREAMING;
+    s->decide_at = NEVER;
+    s->fetch.backward = p->newest_likely;
+    s->planned.backward = p->newest_likely && s->mode == STREAMING;
+    s->by_seq = (struct kl__seq_order){.entries = by == p ? &s->planned : &s->alternatives[by - p->alternatives],
+        .backward = p->newest_likely,
+        .keys = s->by_seq.keys,
+        .cap = s->by_seq.cap};
+    return KL_OK;
 }
 
 /* ---- ordered paths ---- */
@@ -441,7 +546,7 @@ static enum kl_rc decide_ordered(struct range_scan *s, struct kl_err *err) {
  * merged in order, sorts all rows instead. */
 static enum kl_rc choose_ordered(struct range_scan *s, struct kl_err *err) {
     const struct kl_access_path *p = s->planned.path;
-    bool may_fall_back = p->residual != NULL && s->needs_row && s->planned.n_ranges > 0;
+    bool may_fall_back = p->residual != NULL && s->needs_row && s->planned.n_ranges > 0 && s->forced == NULL;
     kl__record_path_stats(&s->scan, &(struct kl_path_stats){.path = p, .chosen = p, .times = 1});
     s->mode = STREAMING;
     s->fetch.backward = p->backward;
@@ -453,6 +558,9 @@ static enum kl_rc choose_ordered(struct range_scan *s, struct kl_err *err) {
         s->decide_at = kl_eval_pick(&s->ev, DECISION_INTERVAL + 1, DECISION_INTERVAL);
     }
     s->count_at = p->n_alternatives > 0 ? 0 : 2 * DECISION_INTERVAL;
+    if (s->forced != NULL && s->forced != p) {
+        return sort_rest(s, (struct candidate){.path = s->forced}, err);
+    }
     return s->planned.unmerged ? sort_rest(s, (struct candidate){.rows = UNKNOWN_ROWS, .cost = UNKNOWN_ROWS}, err)
                                : KL_OK;
 }
@@ -475,6 +583,10 @@ static enum kl_rc next_entry(struct range_scan *s, struct kl__entry *ret, struct
 
     if (s->mode == LISTING) {
         return next_listed(s, ret, err);
+    }
+    if (s->mode == SEQ_ORDER) {
+        *ret = (struct kl__entry){0};
+        return kl__seq_order_next(&s->by_seq, &ret->seq, err);
     }
     if (s->mode == SORTED) {
         if (s->heap.n == 0) {
@@ -535,7 +647,9 @@ static enum kl_rc read_entry_row(
      * decision is still to come. The caller tests the returned rows in any case. */
     bool is_visible = rc == KL_OK;
     bool is_sampled = s->n_read > DECISION_INTERVAL && s->decide_at != NEVER && s->planned.path->residual != NULL;
-    if (is_visible && is_sampled) {
+    if (is_visible && s->base.is_deterministic) {
+        rc = s->forced == NULL ? test_candidates(s, err) : KL_OK;
+    } else if (is_visible && is_sampled) {
         rc = test_residual(s, row, err);
     }
     s->tested += is_sampled;
@@ -550,7 +664,10 @@ static enum kl_rc read_entry_row(
 }
 
 static enum kl_rc choose_mode(struct range_scan *s, struct kl_err *err) {
-    return has_order(s->planned.path) ? choose_ordered(s, err) : choose_unordered(s, err);
+    if (has_order(s->planned.path)) {
+        return choose_ordered(s, err);
+    }
+    return s->base.is_deterministic ? choose_deterministic(s, err) : choose_unordered(s, err);
 }
 
 /* Implements kl_source.next. Chooses the access path and how to read it on the first call, and does not fetch the row
@@ -644,6 +761,7 @@ static void close_delegate(struct range_scan *s) {
     }
 }
 
+/* Implements kl_source.close. Accepts a scan that has failed to open. */
 static void range_close(struct kl_source *source) {
     struct range_scan *s = KL_CONTAINER_OF(source, struct range_scan, base.source);
     close_delegate(s);
@@ -656,6 +774,7 @@ static void range_close(struct kl_source *source) {
     kl_expr__sets_free(s->sets);
     kl_arena_deinit(&s->arena);
     free(s->alternatives);
+    free(s->by_seq.keys);
     free(s->heap.list);
     free(s);
 }
@@ -673,7 +792,7 @@ static enum kl_rc start_scan(struct range_scan *s, const struct kl_eval *ev, str
     s->n_planned = s->fallback.cost = NEVER;
 
     s->scan.filter_ranges = kl__path_ranges(s->engine, s->scan.table, s->planned.path, &s->ev, s->caller_ranges);
-    s->fetch.partition.filter_ranges = s->scan.filter_ranges;
+    s->base.filter_ranges = s->fetch.partition.filter_ranges = s->scan.filter_ranges;
     /* the cached result of segment pruning was computed for the previous parameter values */
     s->fetch.segment.last_seq = 0;
 
@@ -683,6 +802,13 @@ static enum kl_rc start_scan(struct range_scan *s, const struct kl_eval *ev, str
          * which may need less memory. */
         s->planned.unmerged = true;
         s->planned.exact = false;
+    }
+
+    if (s->base.is_deterministic) {
+        KL_TRY(prepare_candidates(s, err));
+        uint64_t max_entries = kl__limits(s->scan.thread)->max_entries;
+        s->own_budget.limit = s->scan.thread == KL_THREAD_LOOP ? max_entries * KL_COST_STORED_ENTRY : UINT64_MAX;
+        s->ev.budget = ev->budget != NULL ? &s->own_budget : NULL;
     }
     return charge_memory(s, 0) ? KL_OK : kl__scan_no_memory(err);
 }
@@ -752,6 +878,9 @@ enum kl_rc kl__scan_ranges_or_found(struct kl_engine *e, const struct kl_scan *s
     KL_ASSERT(path->ordered && kl__search_alternative(path) != NULL);
     KL_TRY(open_ranges(e, scan, path, ev, &s, err));
     s->found = found;
+    if (s->base.is_deterministic) {
+        s->forced = kl__search_alternative(path);
+    }
     s->base.source.rescan = NULL; /* the search depends on the parameters */
     *ret = &s->base.source;
     return KL_OK;

@@ -21,6 +21,8 @@ struct kl__row_source {
     size_t bytes_left; /* number of row bytes that the source may still read */
     const struct kl_policy_filter *policy_filter;
     struct kl_policy_state *policy_state;
+    bool is_deterministic; /* see deterministic.h */
+    const struct kl_range_values *filter_ranges;
 };
 /* Initializes the base from the scan, and copies scan->slots into `slots_buf`, which must hold n_slots elements. The
  * caller sets the next and close callbacks. */

@@ -162,7 +162,8 @@ enum kl_rc kl__scan_rows(struct kl_engine *e, const struct kl_scan *scan, struct
     s->base.source.close = row_scan_close;
     s->after = scan->after_seq;
     s->upto = scan->upto_seq;
-    s->newest_first = scan->newest_first;
+    /* A deterministic scan must have the direction that it would have in the cache and in segments. */
+    s->newest_first = scan->newest_first || (scan->newest_likely && s->base.is_deterministic);
     s->tombstones = scan->tombstones;
     struct kl_iter_options o = {.cf = KL_CF_ROW,
         .prefix = kl_key_view(&partition),

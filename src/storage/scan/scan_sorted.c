@@ -2,7 +2,10 @@
  *
  * The rows are read by another path or by a partition scan. For each row that passes the residual filter, the key that
  * it has in the ordered path's index is computed and added to a heap. The heap yields exactly the order of the index
- * scan, including ties, so it can replace the index scan at any entry. */
+ * scan, including ties, so it can replace the index scan at any entry.
+ *
+ * A deterministic scan (deterministic.h) does not evaluate the residual filter, and tests the sorted rows itself. */
+#include "storage/scan/deterministic.h"
 #include "storage/scan/path_entries.h"
 #include "storage/scan/path_stats.h"
 #include "storage/scan/scan_internal.h"
@@ -62,7 +65,7 @@ static enum kl_rc collect_rows(
         .staged = true,
         .n_filter_slots = c->first,
         .n_order_slots = c->first,
-        .filter = residual != NULL ? residual->test : NULL};
+        .filter = residual != NULL && !kl__scan_is_deterministic(scan) ? residual->test : NULL};
     const struct kl_select_limits limits = {.until = scan->until != NULL ? *scan->until : (struct kl_deadline){0}};
     struct kl_source *rows;
     uint64_t n_read = 0;

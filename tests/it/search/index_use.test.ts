@@ -36,7 +36,11 @@ async function compare(): Promise<void> {
       const expected = await admin.rows(as(scan));
       assert.deepEqual(await admin.rows(as(search)), expected);
       const plan = (await admin.rows(as(`EXPLAIN ANALYZE ${search}`))).join('\n');
-      assertIndexed(plan);
+      if (search === WORDS && as(search) !== search) {
+        assert.doesNotMatch(plan, /text index/); // it contains the words of hidden rows
+      } else {
+        assertIndexed(plan);
+      }
       assert.match(plan, new RegExp(`Rows returned: ${expected.length}\n`));
     }
   }
