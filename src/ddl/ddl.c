@@ -2,6 +2,7 @@
  * prepare their change in the query pool first. */
 #include "ddl/ddl_connector.h"
 #include "ddl/ddl_internal.h"
+#include "ddl/foreign_rows.h"
 #include "request/cross_shard.h"
 #include "request/lock_tables.h"
 #include "request/migration.h"
@@ -173,6 +174,7 @@ static enum kl_rc run_locked(struct kl__ddl *d) {
     bind_later_pieces(d);
     bool forbids_writes = kl__ddl_alters_each_row(p) || (p->kind == KL_PLAN_CREATE_INDEX && p->index->unique);
     bool checks_rows = forbids_writes || (p->kind == KL_PLAN_ALTER_TABLE && kl__ddl_alter_checks_rows(p));
+    KL_TRY(kl__ddl_check_foreign_rows(d->run, d->stmt, d->run->err));
     KL_TRY(kl__migration_check(d->run, d->stmt, d->run->err));
 
     if (checks_rows && !kl__workspace_created_table(ws, p->table->id)) {
@@ -299,16 +301,12 @@ static void place_temporary(const struct kl__run *r, const struct kl__stmt *s) {
     }
 }
 
-void kl__ddl_start(struct kl__run *r, struct kl__stmt *s) {
+/* Starts a statement outside a transaction, on the event loop or in the query pool. */
+static void start_alone(struct kl__ddl *d) {
+    struct kl__run *r = d->run;
+    const struct kl__stmt *s = d->stmt;
     enum kl_plan_kind kind = s->bound.plan->kind;
-    struct kl__ddl *d = kl__ddl_new(r, s);
-    if (d == NULL) {
-        return;
-    }
-    place_temporary(r, s);
-    if (r->open != NULL) {
-        kl__ddl_to_pool(d, run_in_transaction);
-    } else if (kl__migration_spans_request(r, s)) {
+    if (kl__migration_spans_request(r, s)) {
         kl__ddl_to_pool(d, start_checked_drop);
     } else if (kind == KL_PLAN_ALTER_TABLE && kl__ddl_alter_checks_rows(s->bound.plan)) {
         r->rc = KL_OK;
@@ -320,5 +318,29 @@ void kl__ddl_start(struct kl__run *r, struct kl__stmt *s) {
     } else {
         kl__ddl_finish(
             d, kl_fail(r->err, KL_E_UNSUPPORTED, "%s is not available in this version", kl_plan_kind_name(kind)));
+    }
+}
+
+static void start_for_service(struct kl__ddl *d) {
+    enum kl_rc rc = kl__ddl_check_foreign_rows(d->run, d->stmt, d->run->err);
+    if (rc == KL_OK) {
+        start_alone(d);
+    } else {
+        kl__ddl_finish(d, rc);
+    }
+}
+
+void kl__ddl_start(struct kl__run *r, struct kl__stmt *s) {
+    struct kl__ddl *d = kl__ddl_new(r, s);
+    if (d == NULL) {
+        return;
+    }
+    place_temporary(r, s);
+    if (r->open != NULL) {
+        kl__ddl_to_pool(d, run_in_transaction);
+    } else if (kl__ddl_may_affect_foreign_rows(s)) {
+        kl__ddl_to_pool(d, start_for_service);
+    } else {
+        start_alone(d);
     }
 }

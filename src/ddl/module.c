@@ -1,6 +1,7 @@
 /* The module descriptor of index builds, temporary tables and CLUSTER statements. */
 #include "ddl/ddl.h"
 #include "ddl/ddl_groups.h"
+#include "ddl/foreign_rows.h"
 #include "request/migration.h"
 #include "storage/writer/module.h"
 
@@ -15,7 +16,8 @@ static enum kl_rc resume(struct kl_engine *e, struct kl_err *err) {
 
 const struct kl__module kl__ddl_module = {
     .name = "ddl",
-    .tasks = {&kl__validate_task, &kl__index_task, &kl__release_storage_task, &kl__other_users_task},
+    .tasks = {&kl__validate_task, &kl__index_task, &kl__release_storage_task, &kl__other_users_task,
+        &kl__foreign_rows_task},
     .timers =
         {
             {kl__temporary_sweep, TEMPORARY_MS, TEMPORARY_MS, KL__ON_LEADER},
