@@ -479,6 +479,7 @@ static enum kl_rc build_table(struct kl_catalog *c, const struct kl_table_def *d
     KL_TRY(kl_catalog__set_pk_name(spec, def->pk_name, arena, err));
     KL_TRY(kl_catalog__set_pk_included(spec, spec->versions[0].cols, def->n_cols, def->pk_included, arena, err));
     memcpy(spec->privileges.revoked, def->revoked, sizeof(def->revoked));
+    memcpy(spec->privileges.granted, def->granted, sizeof(def->granted));
     KL_TRY(add_constraints(c, def, arena, spec, err));
     KL_TRY(kl_catalog__store_spec(c, spec, err));
     for (size_t i = 0; i < def->n_foreign_keys; i++) {

@@ -15,7 +15,7 @@ enum kl_rc kl_cat_change_default_privileges(
     struct kl_default_privileges *d = ns.len > 0 ? &changed.own_privileges : &changed.global_privileges;
     uint8_t *adds = change->revokes ? d->revoked : d->granted, *removes = change->revokes ? d->granted : d->revoked;
     for (unsigned i = 0; i < KL_GRANTEES; i++) {
-        uint8_t privileges = change->roles & 1u << i ? change->on_table : 0;
+        uint8_t privileges = change->grantees & 1u << i ? change->on_table : 0;
         adds[i] |= privileges;
         removes[i] &= (uint8_t)~privileges;
     }
@@ -48,7 +48,7 @@ struct kl_default_privileges kl_cat_default_privileges(const struct kl_cat *cat,
 /* ---- default privileges as SQL ---- */
 
 /* Appends a statement for privileges of one kind of object, unless there are none. `schema` is NULL for all. */
-static void put_statement(const char *schema, bool revokes, unsigned privileges, unsigned role, struct kl_buf *out) {
+static void put_statement(const char *schema, bool revokes, unsigned privileges, unsigned grantee, struct kl_buf *out) {
     if (privileges == 0) {
         return;
     }
@@ -67,7 +67,7 @@ static void put_statement(const char *schema, bool revokes, unsigned privileges,
         }
     }
     kl_buf_printf(out, " ON %s %s ", on_functions ? "FUNCTIONS" : "TABLES", revokes ? "FROM" : "TO");
-    kl_policy_roles_text(role, "", out);
+    kl_grantees_text(grantee, out);
 }
 
 static void put_statements(const char *schema, const struct kl_default_privileges *d, struct kl_buf *out) {
@@ -75,7 +75,7 @@ static void put_statements(const char *schema, const struct kl_default_privilege
         put_statement(schema, false, d->granted[i] & KL_PRIVILEGE_ALL, 1u << i, out);
         put_statement(schema, false, d->granted[i] & KL_PRIVILEGE_EXECUTE, 1u << i, out);
         /* A service account keeps its table privileges, so the statement that names it would be rejected. */
-        put_statement(schema, true, i < KL_USER_ROLES ? d->revoked[i] & KL_PRIVILEGE_ALL : 0, 1u << i, out);
+        put_statement(schema, true, i != KL_GRANTEE_SERVICE ? d->revoked[i] & KL_PRIVILEGE_ALL : 0, 1u << i, out);
         put_statement(schema, true, d->revoked[i] & KL_PRIVILEGE_EXECUTE, 1u << i, out);
     }
 }

@@ -8,13 +8,42 @@ const char *kl_privilege_name(unsigned privilege) {
     return names[__builtin_ctz(privilege)];
 }
 
-unsigned kl_column_privileges(const struct kl_table *t, size_t col, unsigned grantee) {
+static unsigned column_grants(const struct kl_table *t, size_t col, unsigned grantee) {
     for (size_t i = 0; i < t->privileges.n_columns; i++) {
         if (t->privileges.columns[i].column_id == t->cols[col].id) {
             return t->privileges.columns[i].granted[grantee];
         }
     }
     return 0;
+}
+
+unsigned kl_column_privileges(const struct kl_table *t, size_t col, unsigned role) {
+    KL_ASSERT(role < KL_USER_ROLES);
+    return (column_grants(t, col, role) | column_grants(t, col, KL_GRANTEE_PUBLIC)) & t->privileges.revoked[role];
+}
+
+/* Returns a grantee's privileges after a change that names those in `named`. */
+static uint8_t apply(const struct kl_privilege_change *change, unsigned grantee, unsigned had, unsigned named) {
+    if (!(change->grantees & 1u << grantee)) {
+        return (uint8_t)had;
+    }
+    return (uint8_t)(change->revokes ? had & ~named : had | named);
+}
+
+/* Rejects a REVOKE on a column from a role that has the privilege on the table. PostgreSQL accepts this and leaves the
+ * column writable, which the author cannot have intended. */
+static enum kl_rc check_columns(
+    const struct kl_table *t, const struct kl_privilege_change *change, unsigned revoked, struct kl_err *err) {
+    for (size_t i = 0; change->revokes && i < t->n_cols; i++) {
+        if (change->on_columns[i] & ~revoked) {
+            kl_fail(err, KL_E_EXEC,
+                "cannot revoke a privilege on column \"%s\" from a role that has it on all of table %s",
+                t->cols[i].name, t->qualified.ptr);
+            kl_err_hint(err, "Revoke the privilege on the table, and then grant it on the other columns.");
+            return KL_E_EXEC;
+        }
+    }
+    return KL_OK;
 }
 
 enum kl_rc kl_catalog__change_privileges(const struct kl_table *t, const struct kl_privilege_change *change,
@@ -24,47 +53,57 @@ enum kl_rc kl_catalog__change_privileges(const struct kl_table *t, const struct 
         return kl_catalog__too_large(err);
     }
     *ret = (struct kl_privileges){.columns = columns};
-    *ret_changed = false;
-    for (unsigned g = 0; g < KL_USER_ROLES; g++) {
-        bool is_named = change->roles & 1u << g;
-        unsigned on_table = is_named ? change->on_table : 0, old = t->privileges.revoked[g];
-        ret->revoked[g] = (uint8_t)(change->revokes ? old | on_table : old & ~on_table);
-        *ret_changed |= ret->revoked[g] != old;
+    *ret_changed = change->renews;
+    for (unsigned g = 0; g < KL_GRANTEES; g++) {
+        ret->granted[g] = apply(change, g, t->privileges.granted[g], change->on_table);
+        *ret_changed |= ret->granted[g] != t->privileges.granted[g];
+    }
 
-        for (size_t i = 0; i < t->n_cols; i++) {
-            unsigned on_column = is_named ? change->on_columns[i] : 0, had = kl_column_privileges(t, i, g);
-            if (change->revokes && on_column & ~(unsigned)ret->revoked[g]) {
-                /* PostgreSQL accepts this and leaves the column writable, which the author cannot have intended. */
-                kl_fail(err, KL_E_EXEC,
-                    "cannot revoke a privilege on column \"%s\" from a role that has it on all of table %s",
-                    t->cols[i].name, t->qualified.ptr);
-                kl_err_hint(err, "Revoke the privilege on the table, and then grant it on the other columns.");
-                return KL_E_EXEC;
-            }
-            /* As in PostgreSQL, revoking a privilege on the table also revokes it on each column. */
-            unsigned has = change->revokes ? had & ~(on_column | on_table) : had | on_column;
-            columns[i].granted[g] = (uint8_t)(has & ret->revoked[g]);
-            *ret_changed |= columns[i].granted[g] != had;
+    /* Once a statement has covered a role and a privilege, only the grants decide whether the role has it. */
+    for (unsigned role = 0; role < KL_USER_ROLES; role++) {
+        ret->revoked[role] = t->privileges.revoked[role];
+        if (kl_grantee_roles(change->grantees) & 1u << role) {
+            ret->revoked[role] |= change->on_table;
+            ret->revoked[role] &= (uint8_t) ~(ret->granted[role] | ret->granted[KL_GRANTEE_PUBLIC]);
+            *ret_changed |= ret->revoked[role] != t->privileges.revoked[role];
+            KL_TRY(check_columns(t, change, ret->revoked[role], err));
         }
     }
 
+    /* As in PostgreSQL, revoking a privilege on the table also revokes it on each column. */
     for (size_t i = 0; i < t->n_cols; i++) {
-        columns[i].column_id = t->cols[i].id;
-        if (columns[i].granted[KL_GRANTEE_ANONYMOUS] != 0 || columns[i].granted[KL_GRANTEE_USER] != 0) {
-            columns[ret->n_columns++] = columns[i];
+        struct kl_column_grant *column = &columns[ret->n_columns];
+        unsigned named = change->on_columns[i] | (change->revokes ? change->on_table : 0), any = 0;
+        column->column_id = t->cols[i].id;
+        for (unsigned g = 0; g < KL_GRANTEES; g++) {
+            unsigned had = column_grants(t, i, g);
+            column->granted[g] = apply(change, g, had, named);
+            any |= column->granted[g];
+            *ret_changed |= column->granted[g] != had;
         }
+        ret->n_columns += any != 0;
     }
     return KL_OK;
 }
 
 /* ---- privileges as SQL ---- */
 
+void kl_grantees_text(unsigned grantees, struct kl_buf *out) {
+    for (unsigned g = 0; g < KL_GRANTEES; g++) {
+        if (grantees & 1u << g) {
+            kl_policy_roles_text(kl_grantee_roles(1u << g), "", out);
+            kl_buf_puts(out, grantees >> g > 1 ? ", " : "");
+        }
+    }
+}
+
 /* Appends the GRANT of one privilege on the columns that have it, if there are any. */
-static void put_column_grant(
-    const struct kl_table *t, struct kl_slice name, unsigned grantee, unsigned privilege, struct kl_buf *out) {
+static void put_column_grant(const struct kl_table *t, struct kl_slice name, unsigned grantee, unsigned privilege,
+    bool only_restrictions, struct kl_buf *out) {
     size_t n = 0;
     for (size_t i = 0; i < t->n_cols; i++) {
-        if (!(kl_column_privileges(t, i, grantee) & privilege)) {
+        unsigned granted = only_restrictions ? kl_column_privileges(t, i, grantee) : column_grants(t, i, grantee);
+        if (!(granted & privilege)) {
             continue;
         }
         if (n++ == 0) {
@@ -76,25 +115,33 @@ static void put_column_grant(
     }
     if (n > 0) {
         kl_buf_printf(out, ") ON %.*s TO ", KL_FMT(name));
-        kl_policy_roles_text(1u << grantee, "", out);
+        kl_grantees_text(1u << grantee, out);
     }
 }
 
-void kl_table_privileges_text(const struct kl_table *t, struct kl_slice name, struct kl_buf *out) {
-    for (unsigned g = 0; g < KL_USER_ROLES; g++) {
-        if (t->privileges.revoked[g] == 0) {
-            continue;
+/* Appends a GRANT or REVOKE on the whole table, unless `privileges` is empty. */
+static void put_statement(
+    bool revokes, unsigned privileges, struct kl_slice name, unsigned grantee, struct kl_buf *out) {
+    if (privileges == 0) {
+        return;
+    }
+    const char *separator = revokes ? ";\nREVOKE " : ";\nGRANT ";
+    for (unsigned privilege = 1; privilege < KL_PRIVILEGE_ALL; privilege <<= 1) {
+        if (privileges & privilege) {
+            kl_buf_printf(out, "%s%s", separator, kl_privilege_name(privilege));
+            separator = ", ";
         }
-        const char *separator = ";\nREVOKE ";
-        for (unsigned privilege = 1; privilege < KL_PRIVILEGE_ALL; privilege <<= 1) {
-            if (t->privileges.revoked[g] & privilege) {
-                kl_buf_printf(out, "%s%s", separator, kl_privilege_name(privilege));
-                separator = ", ";
-            }
-        }
-        kl_buf_printf(out, " ON %.*s FROM ", KL_FMT(name));
-        kl_policy_roles_text(1u << g, "", out);
-        put_column_grant(t, name, g, KL_PRIVILEGE_INSERT, out);
-        put_column_grant(t, name, g, KL_PRIVILEGE_UPDATE, out);
+    }
+    kl_buf_printf(out, " ON %.*s %s ", KL_FMT(name), revokes ? "FROM" : "TO");
+    kl_grantees_text(1u << grantee, out);
+}
+
+void kl_table_privileges_text(
+    const struct kl_table *t, struct kl_slice name, bool only_restrictions, struct kl_buf *out) {
+    for (unsigned g = 0; g < (only_restrictions ? KL_USER_ROLES : KL_GRANTEES); g++) {
+        put_statement(true, g < KL_USER_ROLES ? t->privileges.revoked[g] : 0, name, g, out);
+        put_statement(false, only_restrictions ? 0 : t->privileges.granted[g], name, g, out);
+        put_column_grant(t, name, g, KL_PRIVILEGE_INSERT, only_restrictions, out);
+        put_column_grant(t, name, g, KL_PRIVILEGE_UPDATE, only_restrictions, out);
     }
 }

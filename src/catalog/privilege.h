@@ -1,5 +1,9 @@
-/* The privileges that GRANT and REVOKE change. They are stored in the record of their table, so replication,
+/* The privileges that GRANT and REVOKE change. They are stored in the record of their object, so replication,
  * transactions and backups cover them. A change creates a schema version, which invalidates plans and live queries.
+ *
+ * As in PostgreSQL, PUBLIC is a grantee of its own, and REVOKE removes only the grants to the grantees that it names.
+ * The initial privileges on a table have no grantee, so any REVOKE that covers a role removes them. The initial EXECUTE
+ * on a function belongs to PUBLIC.
  *
  * A privilege is necessary but not sufficient: the caller's role and the table's policies must allow the access too.
  * auth/privilege.h decides to whom privileges apply. Any thread. */
@@ -8,17 +12,19 @@
 
 #include "catalog/routine.h"
 
+#define KL_ALL_GRANTEES ((1u << KL_GRANTEES) - 1)
 #define KL_COLUMN_PRIVILEGES (KL_PRIVILEGE_INSERT | KL_PRIVILEGE_UPDATE)
 
 struct kl_column_grant {
     uint32_t column_id; /* may identify a dropped column, because IDs are never reused */
-    uint8_t granted[KL_USER_ROLES];
+    uint8_t granted[KL_GRANTEES];
 };
 
 /* The effect of one GRANT or REVOKE on one object. */
 struct kl_privilege_change {
     bool revokes;
-    uint8_t roles;       /* bit mask of enum kl_policy_role */
+    bool renews;         /* creates a schema version even if the privileges stay the same */
+    uint8_t grantees;    /* mask of enum kl_grantee */
     uint8_t on_table;    /* bit mask of enum kl_privilege */
     uint8_t *on_columns; /* one such mask for each column of the table */
 };
@@ -29,11 +35,16 @@ const char *kl_privilege_name(unsigned privilege);
 static inline bool kl_table_has_revoked(const struct kl_table *t) {
     return t->privileges.revoked[KL_GRANTEE_ANONYMOUS] != 0 || t->privileges.revoked[KL_GRANTEE_USER] != 0;
 }
-/* Returns the privileges that a grantee has on the column with index `col`, but not on the whole table. */
-unsigned kl_column_privileges(const struct kl_table *t, size_t col, unsigned grantee);
+/* Returns true if no GRANT or REVOKE is in effect on the table. */
+bool kl_table_has_initial_privileges(const struct kl_table *t);
+/* Returns the privileges that a role has on the column with index `col`, but not on the whole table. */
+unsigned kl_column_privileges(const struct kl_table *t, size_t col, unsigned role);
+/* Appends the names in a mask of grantees, separated by commas. */
+void kl_grantees_text(unsigned grantees, struct kl_buf *out);
 /* Appends the statements that restore the table's privileges, each preceded by a semicolon and a newline. `name` is the
- * table's name as SQL. */
-void kl_table_privileges_text(const struct kl_table *t, struct kl_slice name, struct kl_buf *out);
+ * table's name as SQL. `only_restrictions` omits the grants that are not exceptions to a REVOKE. */
+void kl_table_privileges_text(
+    const struct kl_table *t, struct kl_slice name, bool only_restrictions, struct kl_buf *out);
 
 /* ---- default privileges (default_privilege.c) ---- */
 /* Applies ALTER DEFAULT PRIVILEGES to the namespace `ns`, or to all namespaces if that is empty. change->on_table may

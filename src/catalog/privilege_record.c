@@ -1,30 +1,39 @@
 /* Encodes and decodes the privileges of a table. See privilege.h. The notation is defined in record.c.
  *
- *   privileges:  u8 revoked from anon | u8 revoked from authenticated
- *                | v columns, each: u32 column ID | u8 granted to anon | u8 granted to authenticated */
+ *   privileges:  u8 revoked from anon | u8 revoked from authenticated | grants
+ *                | v columns, each: u32 column ID | grants
+ *   grants:      u8 for each enum kl_grantee */
 #include "catalog/privilege.h"
+
+bool kl_table_has_initial_privileges(const struct kl_table *t) {
+    static const uint8_t none[KL_GRANTEES];
+    return !kl_table_has_revoked(t) && t->privileges.n_columns == 0 &&
+           memcmp(t->privileges.granted, none, sizeof(none)) == 0;
+}
 
 void kl_catalog__privileges_encode(struct kl_buf *out, const struct kl_table *t) {
     const struct kl_privileges *p = &t->privileges;
     kl_buf_append(out, p->revoked, KL_USER_ROLES);
+    kl_buf_append(out, p->granted, KL_GRANTEES);
     kl_buf_varint(out, p->n_columns);
     for (size_t i = 0; i < p->n_columns; i++) {
         kl_buf_le32(out, p->columns[i].column_id);
-        kl_buf_append(out, p->columns[i].granted, KL_USER_ROLES);
+        kl_buf_append(out, p->columns[i].granted, KL_GRANTEES);
     }
 }
 
-static void decode_masks(struct kl_reader *r, unsigned allowed, uint8_t ret[KL_USER_ROLES]) {
-    for (unsigned g = 0; g < KL_USER_ROLES; g++) {
+static void decode_masks(struct kl_reader *r, unsigned allowed, size_t n, uint8_t *ret) {
+    for (size_t g = 0; g < n; g++) {
         ret[g] = kl_read_u8(r);
         r->failed |= (ret[g] & ~allowed) != 0;
     }
 }
 
 enum kl_rc kl_catalog__privileges_decode(struct kl_reader *r, struct kl_table *t) {
-    decode_masks(r, KL_PRIVILEGE_ALL, t->privileges.revoked);
+    decode_masks(r, KL_PRIVILEGE_ALL, KL_USER_ROLES, t->privileges.revoked);
+    decode_masks(r, KL_PRIVILEGE_ALL, KL_GRANTEES, t->privileges.granted);
     uint64_t n = kl_read_varint(r);
-    if (n > KL_ROW_MAX_COLS || !kl_table_has_revoked(t)) {
+    if (n > KL_ROW_MAX_COLS) {
         return KL_E_CORRUPT;
     }
     struct kl_column_grant *columns = KL_ARENA_ARRAY(&t->arena, struct kl_column_grant, n + 1);
@@ -33,9 +42,9 @@ enum kl_rc kl_catalog__privileges_decode(struct kl_reader *r, struct kl_table *t
     }
     for (size_t i = 0; i < n; i++) {
         columns[i].column_id = kl_read_le32(r);
-        decode_masks(r, KL_COLUMN_PRIVILEGES, columns[i].granted);
+        decode_masks(r, KL_COLUMN_PRIVILEGES, KL_GRANTEES, columns[i].granted);
     }
     t->privileges.columns = columns;
     t->privileges.n_columns = n;
-    return r->failed ? KL_E_CORRUPT : KL_OK;
+    return r->failed || kl_table_has_initial_privileges(t) ? KL_E_CORRUPT : KL_OK;
 }

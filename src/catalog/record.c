@@ -9,7 +9,7 @@
  *   u8 format 1 | i64 created | s options (JSON object, or empty) | [enum types: see user_type_record.c]
  *   A namespace with functions has format 2, in which `s functions` (see routine_record.c) follows the options.
  *   With default privileges, 4 is added to the format, and they directly follow the options: first those of the
- *   namespace and then the global ones, each: 3 u8 granted | 3 u8 revoked (see struct kl_default_privileges).
+ *   namespace and then the global ones, each: 4 u8 granted | 4 u8 revoked (see struct kl_default_privileges).
  *
  * storage, key 0b id
  *   u8 format 1 | u8 flags (1 description, 2 credentials, 4 config) | i64 created | i64 updated | s name | s type
@@ -21,6 +21,7 @@
  * See table_record.c and topic_record.c for the records of tables and topics. */
 #include "catalog/internal.h"
 #include "base/format.h"
+#include "catalog/privilege.h"
 #include <stdlib.h>
 
 #define FORMAT 1

@@ -1,6 +1,7 @@
 /* Looks up functions, and formats functions and triggers as SQL. Any thread. */
 #include "catalog/routine.h"
 #include "catalog/compare.h"
+#include "catalog/privilege.h"
 
 const struct kl_function *kl_cat_function(const struct kl_cat *cat, struct kl_qualified name, const char *signature) {
     const struct kl_namespace *ns = kl_cat_namespace(cat, kl_slice_str(name.ns));
@@ -85,7 +86,7 @@ void kl_function_privileges_text(const struct kl_cat *cat, const char *ns, const
         kl_buf_puts(out, ";\nGRANT EXECUTE ON ");
         put_target(cat, ns, f, write_name, out);
         kl_buf_puts(out, " TO ");
-        kl_policy_roles_text(f->granted, ", ", out);
+        kl_grantees_text(f->granted, out);
     }
 }
 

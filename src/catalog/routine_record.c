@@ -9,6 +9,7 @@
  * Any thread. */
 #include "catalog/routine.h"
 #include "catalog/internal.h"
+#include "catalog/privilege.h"
 #include <stdlib.h>
 
 static enum kl_rc decode_text(struct kl_reader *r, struct kl_arena *arena, const char **ret) {
@@ -168,7 +169,7 @@ static enum kl_rc decode_functions(struct kl_functions *list) {
     for (size_t i = 0; has_privileges && i < list->n; i++) {
         list->all[i].granted = kl_read_u8(&r);
         list->all[i].revoked = kl_read_u8(&r);
-        r.failed |= (list->all[i].granted | list->all[i].revoked) > KL_POLICY_TO_PUBLIC;
+        r.failed |= list->all[i].granted > KL_ALL_GRANTEES || list->all[i].revoked > KL_POLICY_TO_PUBLIC;
     }
     return !r.failed && r.ptr == r.end ? KL_OK : KL_E_CORRUPT;
 }

@@ -269,7 +269,7 @@ static void encode_section(struct kl_buf *out, const struct kl_table *t, enum se
         kl_buf_u8(out, o->force_row_security);
     } else if (tag == SECTION_POLICIES && t->n_policies > 0) {
         encode_policies(out, t);
-    } else if (tag == SECTION_PRIVILEGES && kl_table_has_revoked(t)) {
+    } else if (tag == SECTION_PRIVILEGES && !kl_table_has_initial_privileges(t)) {
         kl_catalog__privileges_encode(out, t);
     } else if (tag == SECTION_KEY_INCLUDE) {
         for (size_t i = 0; i < t->n_pk_included; i++) {

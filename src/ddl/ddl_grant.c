@@ -2,16 +2,32 @@
 #include "ddl/ddl_internal.h"
 #include "sql/plan/grant.h"
 
-static enum kl_rc change_function(struct kl__ddl *d, const struct kl_plan_grant *g, struct kl_err *err) {
+/* Each change_* function sets *ret_is_public if PUBLIC has one of the named privileges afterward. */
+
+static uint8_t change_grantees(uint8_t had, const struct kl_privilege_change *change) {
+    return (uint8_t)(change->revokes ? had & ~change->grantees : had | change->grantees);
+}
+
+static enum kl_rc change_function(
+    struct kl__ddl *d, const struct kl_plan_grant *g, bool *ret_is_public, struct kl_err *err) {
     struct kl_function function = *kl_cat_function(kl__writer_current()->cat, g->name, g->signature);
-    if (g->change.revokes) {
-        function.granted &= (uint8_t)~g->change.roles;
-        function.revoked |= g->change.roles;
-    } else {
-        function.granted |= g->change.roles;
-        function.revoked &= (uint8_t)~g->change.roles;
+    function.granted = change_grantees(function.granted, &g->change);
+    if (g->change.grantees & KL_GRANTED_TO_PUBLIC) {
+        function.revoked = g->change.revokes ? KL_POLICY_TO_PUBLIC : 0;
     }
+    *ret_is_public = function.revoked == 0;
     return kl_cat_change_function(d->catalog, g->name.ns, &function, &function, kl__ddl_now_us(d->run->engine), err);
+}
+
+static enum kl_rc change_table(
+    struct kl__ddl *d, const struct kl_plan_grant *g, bool *ret_is_public, struct kl_err *err) {
+    const struct kl_alter alter = {.op = KL_ALTER_PRIVILEGES, .privileges = &g->change};
+    struct kl_slice ns = kl_slice_str(g->name.ns), name = kl_slice_str(g->name.name);
+    uint32_t version;
+    KL_TRY(kl_cat_alter_table(d->catalog, ns, name, &alter, kl__ddl_now_us(d->run->engine), &version, err));
+    const struct kl_table *t = kl_cat_table(kl_catalog_draft(d->catalog), ns, name);
+    *ret_is_public = t->privileges.granted[KL_GRANTEE_PUBLIC] & g->change.on_table;
+    return KL_OK;
 }
 
 enum kl_rc kl__ddl_change_privileges(struct kl__ddl *d, struct kl_err *err) {
@@ -19,21 +35,27 @@ enum kl_rc kl__ddl_change_privileges(struct kl__ddl *d, struct kl_err *err) {
     if (p->catalog_version != kl_cat_version(kl__writer_current()->cat)) {
         return KL_E_STALE_PLAN;
     }
+
+    const char *notice = p->notice;
     for (const struct kl_plan_grant *g = p->grant; g != NULL; g = g->next) {
-        if (g->is_default) {
+        bool is_public = false;
+        switch (g->object) {
+        case KL_GRANT_ON_TABLE:
+            KL_TRY(change_table(d, g, &is_public, err));
+            break;
+        case KL_GRANT_ON_FUNCTION:
+            KL_TRY(change_function(d, g, &is_public, err));
+            break;
+        case KL_GRANT_ON_DEFAULTS:
             KL_TRY(kl_cat_change_default_privileges(d->catalog, kl_slice_str(g->name.ns), &g->change, err));
-            continue;
+            break;
         }
-        if (g->signature != NULL) {
-            KL_TRY(change_function(d, g, err));
-            continue;
+        if (g->change.revokes && is_public) {
+            notice = "the roles keep the privileges that PUBLIC has; revoke those from PUBLIC too";
         }
-        const struct kl_alter alter = {.op = KL_ALTER_PRIVILEGES, .privileges = &g->change};
-        uint32_t version;
-        KL_TRY(kl_cat_alter_table(d->catalog, kl_slice_str(g->name.ns), kl_slice_str(g->name.name), &alter,
-            kl__ddl_now_us(d->run->engine), &version, err));
     }
+
     kl__ddl_set_message(d, "Privileges %s successfully", p->kind == KL_PLAN_GRANT ? "granted" : "revoked");
-    kl__ddl_add_notice(d, p->notice);
+    kl__ddl_add_notice(d, notice);
     return kl__ddl_audit(d, p->text.ptr);
 }

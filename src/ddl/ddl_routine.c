@@ -46,8 +46,8 @@ static enum kl_rc prepare_create(
     const struct kl_default_privileges privileges = kl_cat_default_privileges(cat, ns);
     for (unsigned i = 0; i < KL_GRANTEES; i++) {
         ret->granted |= privileges.granted[i] & KL_PRIVILEGE_EXECUTE ? 1u << i : 0;
-        ret->revoked |= privileges.revoked[i] & KL_PRIVILEGE_EXECUTE ? 1u << i : 0;
     }
+    ret->revoked = privileges.revoked[KL_GRANTEE_PUBLIC] & KL_PRIVILEGE_EXECUTE ? KL_POLICY_TO_PUBLIC : 0;
 
     bool needs_namespace = kl_temporary_number(ns) != 0 && kl_cat_namespace(cat, ns) == NULL;
     return needs_namespace ? kl__ddl_ensure_temporary_namespace(d, ns, err) : KL_OK;

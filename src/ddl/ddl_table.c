@@ -88,6 +88,19 @@ enum kl_rc kl__ddl_ensure_namespace(struct kl__ddl *d, struct kl_slice ns, bool 
     return *ret_made ? kl_cat_create_namespace(d->catalog, ns, kl_clock_wall_us(), err) : KL_OK;
 }
 
+/* Gives a new table the initial privileges, as modified by ALTER DEFAULT PRIVILEGES. */
+static void set_default_privileges(struct kl__ddl *d, struct kl_table_def *def) {
+    const struct kl_default_privileges defaults = kl_cat_default_privileges(kl__writer_current()->cat, def->ns);
+    for (unsigned g = 0; g < KL_GRANTEES; g++) {
+        def->granted[g] = defaults.granted[g] & KL_PRIVILEGE_ALL;
+    }
+    for (unsigned role = 0; role < KL_USER_ROLES; role++) {
+        unsigned lost = defaults.revoked[role] | defaults.revoked[KL_GRANTEE_PUBLIC];
+        def->revoked[role] =
+            lost & KL_PRIVILEGE_ALL & ~(unsigned)(def->granted[role] | def->granted[KL_GRANTEE_PUBLIC]);
+    }
+}
+
 enum kl_rc kl__ddl_create_table(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
     struct kl_table_def filled = p->kind == KL_PLAN_CREATE_TABLE_AS ? d->def : *p->create;
@@ -96,10 +109,7 @@ enum kl_rc kl__ddl_create_table(struct kl__ddl *d, struct kl_err *err) {
     if (filled.options.deleted_retention_hours == 0) {
         filled.options.deleted_retention_hours = d->run->engine->options.deleted_retention_hours;
     }
-    const struct kl_default_privileges privileges = kl_cat_default_privileges(kl__writer_current()->cat, def->ns);
-    for (unsigned g = 0; g < KL_USER_ROLES; g++) {
-        filled.revoked[g] = privileges.revoked[g] & KL_PRIVILEGE_ALL;
-    }
+    set_default_privileges(d, &filled);
     bool created_namespace = false;
     bool temporary = kl_temporary_number(def->ns) != 0;
     if (temporary) {

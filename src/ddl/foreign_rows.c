@@ -92,7 +92,7 @@ static enum kl_rc check_tables(
     const struct kl_plan *p = s->bound.plan;
     bool grants = p->kind == KL_PLAN_GRANT || p->kind == KL_PLAN_REVOKE;
     for (const struct kl_plan_grant *g = grants ? p->grant : NULL; g != NULL; g = g->next) {
-        if (g->signature == NULL && !g->is_default && g->name.name != NULL) {
+        if (g->object == KL_GRANT_ON_TABLE) {
             const struct kl_table *t = kl_cat_table(cat, kl_slice_str(g->name.ns), kl_slice_str(g->name.name));
             KL_TRY(check_table(r, t, s->session.user, err));
         }

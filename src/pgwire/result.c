@@ -85,10 +85,10 @@ static void set_tag(struct kl_sink *sink, uint64_t row_count) {
  * the command tag is enough, unless the statement did nothing or produced a warning. KalamDB's own statements always
  * send their message, which may name a job. */
 static bool needs_notice(const char *tag, const struct kl_result_fields *fields) {
-    static const char *const plain[] = {"INSERT", "SELECT", "COMMIT", "ROLLBACK", "SAVEPOINT", "RELEASE", "SET",
-        "REVOKE", "VACUUM", "ANALYZE", "LOCK", "CALL"};
+    static const char *const plain[] = {
+        "INSERT", "SELECT", "COMMIT", "ROLLBACK", "SAVEPOINT", "RELEASE", "SET", "VACUUM", "ANALYZE", "LOCK", "CALL"};
     static const char *const standard[] = {
-        "CREATE", "ALTER", "DROP", "UPDATE", "DELETE", "MERGE", "TRUNCATE", "COMMENT", "GRANT", "COPY", "DO"};
+        "CREATE", "ALTER", "DROP", "UPDATE", "DELETE", "MERGE", "TRUNCATE", "COMMENT", "GRANT", "REVOKE", "COPY", "DO"};
     struct kl_slice verb = kl_slice(tag, strcspn(tag, " "));
     if (fields->n_warnings > 0) {
         return true;

@@ -160,7 +160,7 @@ static enum kl_rc lock_related(struct kl__run *r, const struct kl_cat *cat, cons
     }
 
     for (const struct kl_plan_grant *g = p->kind == KL_PLAN_GRANT ? p->grant : NULL; g != NULL; g = g->next) {
-        KL_TRY(g->signature != NULL || g->is_default ? KL_OK : lock_by_name(r, cat, g->name));
+        KL_TRY(g->object != KL_GRANT_ON_TABLE ? KL_OK : lock_by_name(r, cat, g->name));
     }
     bool affects_many = p->kind == KL_PLAN_DROP_NAMESPACE || p->kind == KL_PLAN_ALTER_TYPE;
     for (size_t i = 0; affects_many && i < kl_cat_n_tables(cat); i++) {

@@ -24,11 +24,15 @@ struct grant {
     struct kl_parser *parser;
     struct kl_parser privileges; /* start of the list of privileges, which is parsed again for each object */
     bool revokes;
-    uint8_t roles;
-    bool names_service; /* service_role is named, and not just implied by PUBLIC */
+    uint8_t grantees; /* mask of enum kl_grantee */
 };
 
 /* ---- privileges and grantees ---- */
+
+static bool covers_users(const struct grant *g) { return kl_grantee_roles(g->grantees) & USER_ROLES; }
+
+/* Returns true for a REVOKE that names service_role, and does not just imply it by PUBLIC. */
+static bool revokes_from_service(const struct grant *g) { return g->revokes && g->grantees & KL_POLICY_TO_SERVICE; }
 
 /* Consumes a list of columns after its opening parenthesis, and adds `privilege` to their masks. */
 static enum kl_rc take_columns(struct kl_parser *p, const struct kl_table *t, unsigned privilege, uint8_t *masks) {
@@ -91,8 +95,7 @@ static enum kl_rc read_privileges(
 static enum kl_rc take_grantees(struct kl_parser *p, struct grant *g) {
     do {
         uint8_t roles = kl_sql__take_policy_role(p);
-        g->roles |= roles & KL_POLICY_TO_PUBLIC;
-        g->names_service |= roles == KL_POLICY_TO_SERVICE;
+        g->grantees |= roles == KL_POLICY_TO_PUBLIC ? KL_GRANTED_TO_PUBLIC : roles & KL_POLICY_TO_PUBLIC;
         if (roles != 0) {
             continue;
         }
@@ -112,7 +115,7 @@ static enum kl_rc take_grantees(struct kl_parser *p, struct grant *g) {
     if (g->revokes) {
         kl_sql__take_cascade(p); /* without grant options, no privilege depends on another */
     }
-    g->revokes &= g->roles != 0; /* a role without members loses nothing, so any REVOKE from it can be enforced */
+    g->revokes &= g->grantees != 0; /* a role without members loses nothing, so any such REVOKE can be enforced */
     return kl_sql__need_end(p);
 }
 
@@ -126,7 +129,7 @@ static enum kl_rc add_entry(struct grant *g, struct kl_plan_grant entry) {
         return kl_sql__no_memory(g->parser->err);
     }
     entry.change.revokes = g->revokes;
-    entry.change.roles = g->roles;
+    entry.change.grantees = g->grantees;
     entry.next = g->parser->plan->grant;
     *copy = entry;
     g->parser->plan->grant = copy;
@@ -145,7 +148,7 @@ static enum kl_rc add_table(struct grant *g, const struct kl_table *t) {
     unsigned on_table;
     KL_TRY(read_privileges(g, TABLE_PRIVILEGES, t, on_columns, &on_table));
 
-    if (g->revokes && g->names_service) {
+    if (revokes_from_service(g)) {
         return kl_sql__unavailable(p->err, "REVOKE on a table from service_role");
     }
     if (t->type == KL_TABLE_VIEW) {
@@ -156,7 +159,7 @@ static enum kl_rc add_table(struct grant *g, const struct kl_table *t) {
         kl_err_hint(p->err, "A view runs with its caller's privileges. Revoke the privileges on its tables.");
         return rc;
     }
-    if (!g->revokes && g->roles & USER_ROLES) {
+    if (!g->revokes && covers_users(g)) {
         if (kl_table_is_shared(t) && t->n_policies == 0) {
             p->plan->notice =
                 "a grant alone does not give users access to a SHARED table; they also need CREATE POLICY";
@@ -164,7 +167,8 @@ static enum kl_rc add_table(struct grant *g, const struct kl_table *t) {
             p->plan->notice = "REFERENCES and TRIGGER have no effect, because users cannot run DDL";
         }
     }
-    return add_entry(g, (struct kl_plan_grant){.name = {t->ns, t->name},
+    return add_entry(g, (struct kl_plan_grant){.object = KL_GRANT_ON_TABLE,
+                            .name = {t->ns, t->name},
                             .change = {.on_table = on_table & KL_PRIVILEGE_ALL, .on_columns = on_columns}});
 }
 
@@ -214,7 +218,8 @@ static enum kl_rc add_function(struct grant *g, const char *ns, const struct kl_
     if (signature == NULL) {
         return kl_sql__no_memory(g->parser->err);
     }
-    return add_entry(g, (struct kl_plan_grant){.name = {ns, f->name}, .signature = signature});
+    return add_entry(
+        g, (struct kl_plan_grant){.object = KL_GRANT_ON_FUNCTION, .name = {ns, f->name}, .signature = signature});
 }
 
 static enum kl_rc take_function(struct grant *g) {
@@ -242,12 +247,12 @@ static enum kl_rc take_schema(struct grant *g) {
     unsigned privileges;
     KL_TRY(take_namespace(g->parser, &ns));
     KL_TRY(read_privileges(g, USAGE | CREATE, NULL, NULL, &privileges));
-    if (g->revokes && (privileges & USAGE || g->names_service)) {
+    if (g->revokes && (privileges & USAGE || revokes_from_service(g))) {
         enum kl_rc rc = kl_sql__unavailable(g->parser->err, "REVOKE on a schema");
         kl_err_hint(g->parser->err, "Use REVOKE ... ON ALL TABLES IN SCHEMA.");
         return rc;
     }
-    if (!g->revokes && privileges & CREATE && g->roles & USER_ROLES) {
+    if (!g->revokes && privileges & CREATE && covers_users(g)) {
         g->parser->plan->notice = "CREATE has no effect, because users cannot run DDL";
     }
     return KL_OK;
@@ -373,8 +378,7 @@ static enum kl_rc take_default_objects(struct grant *g, unsigned *ret) {
     if (kl_sql__take(p, "tables")) {
         KL_TRY(read_privileges(g, TABLE_PRIVILEGES, NULL, NULL, ret));
         *ret &= KL_PRIVILEGE_ALL;
-        return g->revokes && g->names_service ? kl_sql__unavailable(p->err, "REVOKE on a table from service_role")
-                                              : KL_OK;
+        return revokes_from_service(g) ? kl_sql__unavailable(p->err, "REVOKE on a table from service_role") : KL_OK;
     }
     if (kl_sql__take(p, "functions") || kl_sql__take(p, "routines")) {
         *ret = EXECUTE;
@@ -439,7 +443,7 @@ enum kl_rc kl_sql__parse_default_privileges(struct kl_parser *p) {
     KL_TRY(kl_sql__need(p, revokes ? "from" : "to"));
 
     struct kl_plan_grant entry = {
-        .name = {"", ""}, .is_default = true, .change.on_table = applies ? (uint8_t)privileges : 0};
+        .name = {"", ""}, .object = KL_GRANT_ON_DEFAULTS, .change.on_table = applies ? (uint8_t)privileges : 0};
     if (schemas.plan == NULL) {
         return add_entry(&g, entry);
     }

@@ -345,7 +345,7 @@ static void put_row_security(struct kl_buf *out, const struct kl_table *t) {
 static void put_privileges(struct kl_buf *out, const struct kl_table *t) {
     struct kl_buf name = {0};
     put_table(&name, t);
-    kl_table_privileges_text(t, kl_buf_view(&name), out);
+    kl_table_privileges_text(t, kl_buf_view(&name), false, out);
     out->failed |= name.failed;
     kl_buf_deinit(&name);
 }
@@ -415,14 +415,7 @@ static void write_name(const char *name, struct kl_buf *out) { kl_name_to_sql(kl
 
 void kl_sql_print_function(const struct kl_cat *cat, const char *ns, const struct kl_function *f, struct kl_buf *out) {
     kl_function_text(cat, ns, f, write_name, out);
-
-    struct kl_function_header header;
-    struct kl_arena arena;
-    struct kl_err ignored;
-    kl_arena_init(&arena, 0);
-    out->failed |= kl_sql_function_header(f->definition, &arena, &header, &ignored) != KL_OK;
     kl_function_privileges_text(cat, ns, f, write_name, out);
-    kl_arena_deinit(&arena);
 }
 
 void kl_sql_print_trigger(

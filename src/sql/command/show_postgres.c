@@ -476,10 +476,11 @@ static void put_expressions(struct kl_buf *out, const struct kl_table *t) {
     }
 }
 
+/* Appends only restrictions, because in PostgreSQL a grant would expose a table without row-level security. */
 static void put_privileges(struct kl_buf *out, const struct kl_table *t) {
     struct kl_buf name = {0};
     put_table(&name, "", t);
-    kl_table_privileges_text(t, kl_buf_view(&name), out);
+    kl_table_privileges_text(t, kl_buf_view(&name), true, out);
     out->failed |= name.failed;
     kl_buf_deinit(&name);
 }

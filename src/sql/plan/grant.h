@@ -1,4 +1,4 @@
-/* The plan of GRANT and REVOKE: a list with one entry per table or function. The list is empty if the statement has
+/* The plan of GRANT and REVOKE: a list with one entry per object. The list is empty if the statement has
  * nothing to store, and is valid only for the plan's catalog version. */
 #ifndef KL_SQL_PLAN_GRANT_H
 #define KL_SQL_PLAN_GRANT_H
@@ -7,9 +7,13 @@
 
 struct kl_plan_grant {
     const struct kl_plan_grant *next;
+    enum {
+        KL_GRANT_ON_TABLE,
+        KL_GRANT_ON_FUNCTION,
+        KL_GRANT_ON_DEFAULTS, /* ALTER DEFAULT PRIVILEGES in the namespace name.ns, or in all if that is empty */
+    } object;
     struct kl_qualified name;
-    const char *signature; /* the argument types of a function, or NULL for a table */
-    bool is_default;       /* ALTER DEFAULT PRIVILEGES in the namespace name.ns, or in all if that is empty */
+    const char *signature; /* the argument types of a function */
     struct kl_privilege_change change;
 };
 

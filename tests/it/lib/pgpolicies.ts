@@ -270,15 +270,18 @@ export class PolicyGenerator {
   private grant(): string {
     const table = this.random.pick(this.tables).name;
     const role = this.random.pick(['authenticated', 'PUBLIC, authenticated', 'anon']);
+    const grantee = this.random.pick([role, 'PUBLIC']);
     const privilege = this.random.pick(['SELECT', 'INSERT', 'UPDATE', 'DELETE', 'ALL']);
     return this.one(
+      // Without the grant, KalamDB would also remove the initial privilege, which Supabase gives to the role.
+      () => `GRANT ${privilege} ON ${table} TO authenticated; REVOKE ${privilege} ON ${table} FROM PUBLIC`,
       () => `REVOKE ${privilege} ON ${table} FROM ${role}`,
       () => `GRANT ${privilege} ON ${table} TO ${role}`,
       () => `REVOKE UPDATE ON ${table} FROM ${role}; GRANT UPDATE (stamp, n) ON ${table} TO ${role}`,
       () =>
         this.maybe(
           this.functions.length,
-          () => `REVOKE EXECUTE ON FUNCTION ${this.random.pick(this.functions)} FROM ${role}`,
+          () => `REVOKE EXECUTE ON FUNCTION ${this.random.pick(this.functions)} FROM ${grantee}`,
         ),
     );
   }

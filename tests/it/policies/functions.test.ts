@@ -130,7 +130,7 @@ for (const [name, condition, definition] of [
     await shows(copy, '5');
     assert.doesNotMatch(JSON.stringify(copy.history), /"id":"?-4/);
     await root.ok("UPDATE app.members SET room = 7 WHERE who = 'ann'");
-    await root.ok(`REVOKE EXECUTE ON FUNCTION app.${name} FROM authenticated`);
+    await root.ok(`REVOKE EXECUTE ON FUNCTION app.${name} FROM PUBLIC, authenticated`);
     await isRevoked(copy);
   });
 }
@@ -145,7 +145,7 @@ test('a policy of an administrator calls a SECURITY DEFINER function without a g
       AS 'SELECT EXISTS (SELECT 1 FROM allowed WHERE n = k)';
     CREATE FUNCTION secret() RETURNS INT SECURITY DEFINER RETURN 7;
     CREATE POLICY p ON shown USING (may(id)); CREATE POLICY p ON closed USING (id = secret());
-    REVOKE EXECUTE ON FUNCTION secret FROM authenticated`);
+    REVOKE EXECUTE ON FUNCTION secret FROM PUBLIC`);
   await copyByDump(source, copy, ['ann', 'backend']);
 
   for (const each of [source, copy]) {

@@ -300,7 +300,7 @@ for (const type of ['user', 'shared']) {
     }
     const isListed = async () => JSON.stringify(await agent.ok('schema')).includes(`"${t}"`);
     assert.ok(await isListed());
-    await root.ok(`REVOKE SELECT ON ${t} FROM PUBLIC`);
+    await root.ok(`REVOKE SELECT ON ${t} FROM PUBLIC, authenticated`);
     assert.ok(!(await isListed()));
     for (const i of reads.keys()) {
       await socket.find((m) => m.subscription_id === `s${i}` && m.code === 'UNAUTHORIZED');
