@@ -53,3 +53,42 @@ enum kl_rc kl_auth_need_privilege(
 bool kl_auth_may_execute(const struct kl_session *s, unsigned roles) {
     return kl_role_is_admin(s->role) || s->in_definer || roles & kl_auth_policy_role(s);
 }
+
+/* ---- namespaces ---- */
+
+bool kl_auth_has_function_usage(const struct kl_session *s, const struct kl_cat *cat, struct kl_slice ns) {
+    /* An agent's DDL is bound with the role of its user, but must not create a view of what the agent cannot name. */
+    unsigned role = s->agent != NULL ? KL_POLICY_TO_USER : kl_auth_policy_role(s);
+    if (role == KL_POLICY_TO_SERVICE || s->in_definer || s->skips_usage) {
+        return true;
+    }
+    const struct kl_namespace *found = kl_cat_namespace(cat, ns);
+    return found == NULL || kl_grantee_roles(found->usage) & role;
+}
+
+bool kl_auth_has_usage(const struct kl_session *s, const struct kl_cat *cat, struct kl_slice ns) {
+    return kl_auth_has_function_usage(s, cat, ns) || kl_session_delegate(s).len > 0;
+}
+
+enum kl_rc kl_auth_fail_usage(struct kl_slice ns, struct kl_err *err) {
+    kl_fail(
+        err, KL_E_PERMISSION_DENIED, "permission denied for schema %.*s: the USAGE privilege is required", KL_FMT(ns));
+    kl_err_hint(err, "An administrator can open the schema with GRANT USAGE ON SCHEMA.");
+    return KL_E_PERMISSION_DENIED;
+}
+
+enum kl_rc kl_auth_need_usage(
+    const struct kl_session *s, const struct kl_cat *cat, struct kl_slice ns, struct kl_err *err) {
+    return kl_auth_has_usage(s, cat, ns) ? KL_OK : kl_auth_fail_usage(ns, err);
+}
+
+bool kl_auth_has_select(const struct kl_session *s, const struct kl_cat *cat, const struct kl_table *t) {
+    return kl_auth_has_privilege(s, t, KL_PRIVILEGE_SELECT, KL_WHOLE_TABLE) &&
+           kl_auth_has_usage(s, cat, kl_slice_str(t->ns));
+}
+
+enum kl_rc kl_auth_need_select(
+    const struct kl_session *s, const struct kl_cat *cat, const struct kl_table *t, struct kl_err *err) {
+    KL_TRY(kl_auth_need_usage(s, cat, kl_slice_str(t->ns), err));
+    return kl_auth_need_privilege(s, t, KL_PRIVILEGE_SELECT, KL_WHOLE_TABLE, err);
+}

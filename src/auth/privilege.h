@@ -24,4 +24,20 @@ enum kl_rc kl_auth_need_privilege(
 /* Returns true if the caller may call a function on which `roles` have the EXECUTE privilege. */
 bool kl_auth_may_execute(const struct kl_session *s, unsigned roles);
 
+/* Returns true if the caller may name the functions of a namespace, or if that namespace does not exist. */
+bool kl_auth_has_function_usage(const struct kl_session *s, const struct kl_cat *cat, struct kl_slice ns);
+/* Does the same for other objects. Like table privileges, this does not restrict an account that acts for a user. */
+bool kl_auth_has_usage(const struct kl_session *s, const struct kl_cat *cat, struct kl_slice ns);
+/* Reports that USAGE on the namespace is missing, and returns KL_E_PERMISSION_DENIED. */
+enum kl_rc kl_auth_fail_usage(struct kl_slice ns, struct kl_err *err);
+/* Calls kl_auth_fail_usage unless kl_auth_has_usage is true. */
+enum kl_rc kl_auth_need_usage(
+    const struct kl_session *s, const struct kl_cat *cat, struct kl_slice ns, struct kl_err *err);
+/* Returns true if the caller has SELECT on the table and USAGE on its namespace. For reads that bypass name
+ * resolution. */
+bool kl_auth_has_select(const struct kl_session *s, const struct kl_cat *cat, const struct kl_table *t);
+/* Returns KL_E_PERMISSION_DENIED unless kl_auth_has_select is true. */
+enum kl_rc kl_auth_need_select(
+    const struct kl_session *s, const struct kl_cat *cat, const struct kl_table *t, struct kl_err *err);
+
 #endif

@@ -54,7 +54,7 @@ enum kl_rc kl_catalog_init_store(struct kl_batch *b, unsigned user_shards, struc
     kl_catalog__identity_encode(&rec, &id);
     put_record(b, KL_META_IDENTITY, KL_SLICE_NONE, &rec);
     for (size_t i = 0; i < KL_LEN(first); i++) {
-        struct kl_namespace ns = {.name = first[i], .created_us = id.created_us};
+        struct kl_namespace ns = {.name = first[i], .created_us = id.created_us, .usage = KL_GRANTED_TO_PUBLIC};
         kl_catalog__ns_encode(&rec, &ns);
         put_record(b, KL_META_NAMESPACE, kl_slice_str(first[i]), &rec);
     }

@@ -11,7 +11,7 @@ struct kl_cat *kl_cat_ref(const struct kl_cat *cat) {
 static bool has_namespaces_of(const struct kl_cat *cat, const struct kl_cat *other) {
     for (size_t i = 0; i < other->n_ns; i++) {
         const struct kl_namespace *ns = &other->ns[i]->pub, *own = kl_cat_namespace(cat, kl_slice_str(ns->name));
-        if (own != NULL ? own->types != ns->types || own->functions != ns->functions
+        if (own != NULL ? own->types != ns->types || own->functions != ns->functions || own->usage != ns->usage
                         : ns->types != NULL || ns->functions != NULL || !kl_temporary_number(kl_slice_str(ns->name))) {
             return false;
         }

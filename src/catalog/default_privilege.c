@@ -1,4 +1,4 @@
-/* Default privileges, which a table or function receives when it is created. See privilege.h.
+/* Default privileges, which a table, function or schema receives when it is created. See privilege.h.
  *
  * They are stored in the record of their namespace. The global ones are stored in that of "default", which always
  * exists. Objects have no owner, so the defaults apply regardless of the account that creates an object. */
@@ -58,25 +58,30 @@ static void put_statement(const char *schema, bool revokes, unsigned privileges,
         kl_name_print(schema, out);
     }
 
-    bool on_functions = privileges == KL_PRIVILEGE_EXECUTE;
     const char *separator = revokes ? " REVOKE " : " GRANT ";
-    for (unsigned privilege = 1; privilege <= KL_PRIVILEGE_EXECUTE; privilege <<= 1) {
-        if (privileges & privilege) {
-            kl_buf_printf(out, "%s%s", separator, on_functions ? "EXECUTE" : kl_privilege_name(privilege));
-            separator = ", ";
+    if (privileges & KL_PRIVILEGE_ALL) {
+        for (unsigned privilege = 1; privilege < KL_PRIVILEGE_ALL; privilege <<= 1) {
+            if (privileges & privilege) {
+                kl_buf_printf(out, "%s%s", separator, kl_privilege_name(privilege));
+                separator = ", ";
+            }
         }
+        kl_buf_puts(out, " ON TABLES");
+    } else {
+        kl_buf_puts(out, separator);
+        kl_buf_puts(out, privileges == KL_PRIVILEGE_EXECUTE ? "EXECUTE ON FUNCTIONS" : "USAGE ON SCHEMAS");
     }
-    kl_buf_printf(out, " ON %s %s ", on_functions ? "FUNCTIONS" : "TABLES", revokes ? "FROM" : "TO");
+    kl_buf_puts(out, revokes ? " FROM " : " TO ");
     kl_grantees_text(grantee, out);
 }
 
 static void put_statements(const char *schema, const struct kl_default_privileges *d, struct kl_buf *out) {
-    for (unsigned i = 0; i < KL_GRANTEES; i++) {
-        put_statement(schema, false, d->granted[i] & KL_PRIVILEGE_ALL, 1u << i, out);
-        put_statement(schema, false, d->granted[i] & KL_PRIVILEGE_EXECUTE, 1u << i, out);
-        /* A service account keeps its table privileges, so the statement that names it would be rejected. */
-        put_statement(schema, true, i != KL_GRANTEE_SERVICE ? d->revoked[i] & KL_PRIVILEGE_ALL : 0, 1u << i, out);
-        put_statement(schema, true, d->revoked[i] & KL_PRIVILEGE_EXECUTE, 1u << i, out);
+    static const unsigned kinds[] = {KL_PRIVILEGE_ALL, KL_PRIVILEGE_EXECUTE, KL_PRIVILEGE_USAGE};
+    for (unsigned g = 0; g < KL_GRANTEES; g++) {
+        for (size_t i = 0; i < KL_LEN(kinds); i++) {
+            put_statement(schema, false, d->granted[g] & kinds[i], 1u << g, out);
+            put_statement(schema, true, d->revoked[g] & kinds[i], 1u << g, out);
+        }
     }
 }
 

@@ -46,9 +46,22 @@ void kl_grantees_text(unsigned grantees, struct kl_buf *out);
 void kl_table_privileges_text(
     const struct kl_table *t, struct kl_slice name, bool only_restrictions, struct kl_buf *out);
 
+/* ---- namespaces (usage.c) ---- */
+/* Returns true if a role of users lacks USAGE on the namespace. */
+static inline bool kl_namespace_is_restricted(const struct kl_namespace *ns) {
+    return (kl_grantee_roles(ns->usage) | KL_POLICY_TO_SERVICE) != KL_POLICY_TO_PUBLIC;
+}
+/* Returns true if USAGE differs for a namespace that both snapshots have. */
+bool kl_cat_usage_differs(const struct kl_cat *a, const struct kl_cat *b);
+/* Replaces the grantees that have USAGE on a namespace. Call it after kl_catalog_begin. */
+enum kl_rc kl_cat_set_usage(
+    struct kl_catalog *c, struct kl_slice ns, unsigned grantees, int64_t now_us, struct kl_err *err);
+/* Appends the statements that restore USAGE on a namespace, with a semicolon after any earlier text. */
+void kl_usage_text(const struct kl_cat *cat, const struct kl_namespace *ns, struct kl_buf *out);
+
 /* ---- default privileges (default_privilege.c) ---- */
 /* Applies ALTER DEFAULT PRIVILEGES to the namespace `ns`, or to all namespaces if that is empty. change->on_table may
- * include KL_PRIVILEGE_EXECUTE. Call it after kl_catalog_begin. */
+ * include KL_PRIVILEGE_EXECUTE and KL_PRIVILEGE_USAGE. Call it after kl_catalog_begin. */
 enum kl_rc kl_cat_change_default_privileges(
     struct kl_catalog *c, struct kl_slice ns, const struct kl_privilege_change *change, struct kl_err *err);
 /* Returns the privileges of a new object in the namespace, whose own settings add to the global ones. They do not

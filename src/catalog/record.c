@@ -10,6 +10,7 @@
  *   A namespace with functions has format 2, in which `s functions` (see routine_record.c) follows the options.
  *   With default privileges, 4 is added to the format, and they directly follow the options: first those of the
  *   namespace and then the global ones, each: 4 u8 granted | 4 u8 revoked (see struct kl_default_privileges).
+ *   Unless exactly PUBLIC has USAGE, 8 is added, and `u8 grantees` precedes the functions.
  *
  * storage, key 0b id
  *   u8 format 1 | u8 flags (1 description, 2 credentials, 4 config) | i64 created | i64 updated | s name | s type
@@ -27,6 +28,7 @@
 #define FORMAT 1
 #define FORMAT_FUNCTIONS 2
 #define FORMAT_PRIVILEGES 4 /* added to one of the other formats */
+#define FORMAT_USAGE 8      /* likewise */
 
 /* ---- keys ---- */
 
@@ -78,11 +80,16 @@ enum kl_rc kl_catalog__identity_decode(struct kl_slice rec, struct kl_catalog__i
 void kl_catalog__ns_encode(struct kl_buf *out, const struct kl_namespace *ns) {
     const struct kl_default_privileges privileges[2] = {ns->own_privileges, ns->global_privileges}, none[2] = {0};
     bool has_privileges = memcmp(privileges, none, sizeof(none)) != 0;
-    kl_buf_u8(out, (ns->functions ? FORMAT_FUNCTIONS : FORMAT) | (has_privileges ? FORMAT_PRIVILEGES : 0));
+    bool has_usage = ns->usage != KL_GRANTED_TO_PUBLIC;
+    kl_buf_u8(out, (ns->functions ? FORMAT_FUNCTIONS : FORMAT) | (has_privileges ? FORMAT_PRIVILEGES : 0) |
+                       (has_usage ? FORMAT_USAGE : 0));
     kl_buf_le64(out, (uint64_t)ns->created_us);
     kl_buf_lstr(out, kl_slice_str(ns->options_json));
     if (has_privileges) {
         kl_buf_append(out, privileges, sizeof(privileges));
+    }
+    if (has_usage) {
+        kl_buf_u8(out, ns->usage);
     }
     if (ns->functions) {
         kl_buf_lstr(out, ns->functions->record);
@@ -103,9 +110,11 @@ enum kl_rc kl_catalog__ns_decode(
     struct kl_default_privileges privileges[2] = {0};
     for (size_t i = 0; format & FORMAT_PRIVILEGES && i < sizeof(privileges); i++) {
         uint8_t mask = ((uint8_t *)privileges)[i] = kl_read_u8(&r);
-        fits &= mask <= (KL_PRIVILEGE_ALL | KL_PRIVILEGE_EXECUTE);
+        fits &= mask <= (KL_PRIVILEGE_ALL | KL_PRIVILEGE_EXECUTE | KL_PRIVILEGE_USAGE);
     }
-    format &= (uint8_t)~FORMAT_PRIVILEGES;
+    uint8_t usage = format & FORMAT_USAGE ? kl_read_u8(&r) : KL_GRANTED_TO_PUBLIC;
+    fits &= usage <= KL_ALL_GRANTEES && !(format & FORMAT_USAGE && usage == KL_GRANTED_TO_PUBLIC);
+    format &= (uint8_t) ~(FORMAT_PRIVILEGES | FORMAT_USAGE);
 
     struct kl_user_types *types = NULL;
     struct kl_functions *functions = NULL;
@@ -119,6 +128,7 @@ enum kl_rc kl_catalog__ns_decode(
     *ret = kl_catalog__ns_new(name, options, created_us, 0);
     (*ret)->pub.own_privileges = privileges[0];
     (*ret)->pub.global_privileges = privileges[1];
+    (*ret)->pub.usage = usage;
     (*ret)->pub.types = types;
     (*ret)->pub.functions = functions;
     return KL_OK;

@@ -20,7 +20,8 @@ struct kl_catalog__ns *kl_catalog__ns_new(
     atomic_init(&ns->refs, 1);
     char *text = (char *)(ns + 1);
     memcpy(text, name.ptr, name.len);
-    ns->pub = (struct kl_namespace){.name = text, .created_us = created_us, .n_tables = n_tables};
+    ns->pub = (struct kl_namespace){
+        .name = text, .created_us = created_us, .n_tables = n_tables, .usage = KL_GRANTED_TO_PUBLIC};
     if (options_json.len) {
         memcpy(text + name.len + 1, options_json.ptr, options_json.len);
         ns->pub.options_json = text + name.len + 1;
@@ -31,6 +32,7 @@ struct kl_catalog__ns *kl_catalog__ns_new(
 struct kl_catalog__ns *kl_catalog__ns_with_objects(struct kl_catalog__ns *ns, const struct kl_namespace *source) {
     ns->pub.own_privileges = source->own_privileges;
     ns->pub.global_privileges = source->global_privileges;
+    ns->pub.usage = source->usage;
     ns->pub.types = source->types;
     ns->pub.functions = kl_catalog__functions_ref(source->functions);
     if (source->types) {

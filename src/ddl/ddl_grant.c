@@ -30,6 +30,14 @@ static enum kl_rc change_table(
     return KL_OK;
 }
 
+static enum kl_rc change_schema(
+    struct kl__ddl *d, const struct kl_plan_grant *g, bool *ret_is_public, struct kl_err *err) {
+    struct kl_slice ns = kl_slice_str(g->name.ns);
+    unsigned grantees = change_grantees(kl_cat_namespace(kl__writer_current()->cat, ns)->usage, &g->change);
+    *ret_is_public = grantees & KL_GRANTED_TO_PUBLIC;
+    return kl_cat_set_usage(d->catalog, ns, grantees, kl__ddl_now_us(d->run->engine), err);
+}
+
 enum kl_rc kl__ddl_change_privileges(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
     if (p->catalog_version != kl_cat_version(kl__writer_current()->cat)) {
@@ -45,6 +53,9 @@ enum kl_rc kl__ddl_change_privileges(struct kl__ddl *d, struct kl_err *err) {
             break;
         case KL_GRANT_ON_FUNCTION:
             KL_TRY(change_function(d, g, &is_public, err));
+            break;
+        case KL_GRANT_ON_SCHEMA:
+            KL_TRY(change_schema(d, g, &is_public, err));
             break;
         case KL_GRANT_ON_DEFAULTS:
             KL_TRY(kl_cat_change_default_privileges(d->catalog, kl_slice_str(g->name.ns), &g->change, err));

@@ -3,10 +3,26 @@
 #include "catalog/sequence.h"
 #include "ddl/ddl_connector.h"
 #include "ddl/ddl_internal.h"
+#include "sql/plan/grant.h"
 #include "storage/archive/archive.h"
 #include "txn/open.h"
 
 #include <stdio.h>
+
+/* Creates a namespace on which `grantees`, as modified by ALTER DEFAULT PRIVILEGES, have USAGE. */
+static enum kl_rc create_namespace(struct kl__ddl *d, struct kl_slice name, unsigned grantees, struct kl_err *err) {
+    const struct kl_default_privileges defaults = kl_cat_default_privileges(kl__writer_current()->cat, name);
+    for (unsigned g = 0; g < KL_GRANTEES; g++) {
+        if (defaults.granted[g] & KL_PRIVILEGE_USAGE) {
+            grantees |= 1u << g;
+        } else if (defaults.revoked[g] & KL_PRIVILEGE_USAGE) {
+            grantees &= ~(1u << g);
+        }
+    }
+    int64_t now_us = kl_clock_wall_us();
+    KL_TRY(kl_cat_create_namespace(d->catalog, name, now_us, err));
+    return kl_cat_set_usage(d->catalog, name, grantees, now_us, err);
+}
 
 enum kl_rc kl__ddl_create_namespace(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
@@ -14,7 +30,7 @@ enum kl_rc kl__ddl_create_namespace(struct kl__ddl *d, struct kl_err *err) {
         kl__ddl_set_notice(d, "Namespace '%.*s' already exists: it is an alias of 'default'", KL_FMT(p->name));
         return KL_E_UNCHANGED;
     }
-    enum kl_rc rc = kl_cat_create_namespace(d->catalog, p->name, kl_clock_wall_us(), err);
+    enum kl_rc rc = create_namespace(d, p->name, p->grant != NULL ? p->grant->change.grantees : 0, err);
     if (rc == KL_E_EXISTS && p->if_not_exists) {
         kl__ddl_set_notice(d, "Namespace '%.*s' already exists", KL_FMT(p->name));
         return KL_E_UNCHANGED;
@@ -85,7 +101,7 @@ enum kl_rc kl__ddl_ensure_namespace(struct kl__ddl *d, struct kl_slice ns, bool 
     struct kl_err ignored;
     *ret_made = d->stmt->session.connection == NULL && kl_cat_namespace(kl__writer_current()->cat, ns) == NULL &&
                 kl_auth_may(d->stmt->session.role, KL_MAY_NAMESPACE_DDL, &ignored) == KL_OK;
-    return *ret_made ? kl_cat_create_namespace(d->catalog, ns, kl_clock_wall_us(), err) : KL_OK;
+    return *ret_made ? create_namespace(d, ns, KL_GRANTED_TO_PUBLIC, err) : KL_OK;
 }
 
 /* Gives a new table the initial privileges, as modified by ALTER DEFAULT PRIVILEGES. */

@@ -188,7 +188,7 @@ void kl_mcp__topic(struct kl_mcp__call *c);
 /* ==== tables.c: the tools that read the catalog ==== */
 /* Returns whether a table appears in listings: the session may query it, and it is neither a system table nor
  * temporary. */
-bool kl_mcp__is_listed(const struct kl_session *s, const struct kl_table *t);
+bool kl_mcp__is_listed(const struct kl_session *s, const struct kl_cat *cat, const struct kl_table *t);
 /* Runs the `schema` tool, which lists all tables or describes one table with sample rows. */
 void kl_mcp__schema(struct kl_mcp__call *c);
 /* Runs the `search` tool, which performs a full-text, vector or hybrid search of one table. */

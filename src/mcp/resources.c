@@ -68,7 +68,7 @@ void kl_mcp__list_resources(struct kl_mcp__call *c) {
     kl_buf_puts(r->out, "\"resources\":[");
     for (size_t n = 0; at < end && r->out->len < LIST_BYTES; at++) {
         const struct kl_table *t = kl_cat_table_at(cat, at);
-        if (kl_mcp__is_listed(&r->session, t)) {
+        if (kl_mcp__is_listed(&r->session, cat, t)) {
             kl_buf_printf(r->out, "%s{\"uri\":\"" KL_MCP__URI_PREFIX "%s.", n++ > 0 ? "," : "", t->ns);
             kl_name_to_path(t->name, r->out);
             kl_buf_printf(r->out, "\",\"name\":\"%s\",\"mimeType\":\"application/json\"}", t->qualified.ptr);

@@ -14,9 +14,9 @@
 #define DEFINITION_BYTES 8000 /* maximum number of response bytes for a table's definition */
 #define SEARCH_LIMIT 10
 
-bool kl_mcp__is_listed(const struct kl_session *s, const struct kl_table *t) {
+bool kl_mcp__is_listed(const struct kl_session *s, const struct kl_cat *cat, const struct kl_table *t) {
     return t->type != KL_TABLE_SYSTEM && !kl_table_is_sequence(t) && kl_temporary_number(kl_slice_str(t->ns)) == 0 &&
-           kl_auth_may_query(s, t) && kl_auth_has_privilege(s, t, KL_PRIVILEGE_SELECT, KL_WHOLE_TABLE);
+           kl_auth_may_query(s, t) && kl_auth_has_select(s, cat, t);
 }
 
 /* Looks up the table named by the `table` argument. It binds a trivial query, so that the binder checks existence and
@@ -155,7 +155,7 @@ static enum kl_rc list_tables(struct kl_mcp__call *c) {
     for (int is_own = 1; is_own >= 0; is_own--) {
         for (size_t i = 0; i < kl_cat_n_tables(cat) && !a->has_more; i++) {
             const struct kl_table *t = kl_cat_table_at(cat, i);
-            if (kl_slice_ieq_str(c->session.ns, t->ns) == is_own && kl_mcp__is_listed(&c->session, t)) {
+            if (kl_slice_ieq_str(c->session.ns, t->ns) == is_own && kl_mcp__is_listed(&c->session, cat, t)) {
                 add_table_row(a, t);
             }
         }

@@ -217,11 +217,12 @@ static enum kl_rc change_counter(struct kl__run *r, const struct kl_cat *cat, st
 static enum kl_rc call(struct kl__run *r, struct kl_cat *cat, struct kl_sequence_call *c, struct kl_err *err) {
     struct kl_slice ns = kl_sql_namespace_of(cat, c->session, c->ns, c->name);
     struct kl_table *t;
-    if (c->op == KL_SEQUENCE_OF) {
-        return name_sequence(cat, ns, c, err);
-    }
     if (c->op == KL_LASTVAL) {
         return find_last(r->ctx.last_ids, NULL, &c->value, err);
+    }
+    KL_TRY(kl_auth_need_usage(c->session, cat, ns, err));
+    if (c->op == KL_SEQUENCE_OF) {
+        return name_sequence(cat, ns, c, err);
     }
     const struct kl_column *column = kl_cat_sequence(cat, ns, c->name, &t);
     if (column == NULL) {

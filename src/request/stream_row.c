@@ -14,6 +14,7 @@
 #include "request/stream_row.h"
 
 #include "auth/agent.h"
+#include "auth/privilege.h"
 #include "modules/durable/internal.h"
 #include "request/idempotency.h"
 #include "storage/quota/documents.h"
@@ -178,6 +179,7 @@ static enum kl_rc find_cell(
     if (t == NULL || (kl_table_is_for_admins(t) && !kl_role_is_admin(x->session->role))) {
         return REFUSE(x, "the stream's target table %.*s.%.*s does not exist", KL_FMT(ns), KL_FMT(name));
     }
+    KL_TRY(kl_auth_need_usage(x->session, cat, kl_slice_str(t->ns), &x->err));
     if (!kl_table_is_stored(t) || t->n_pk != 1) {
         return REFUSE(x, "the stream's target %s is not a USER or SHARED table with a single-column primary key",
             t->qualified.ptr);

@@ -132,6 +132,11 @@ static void choose_restrictions(struct job *j) {
     j->is_closed = must_close(original, by_name) || must_close(original, by_id);
     j->disables_triggers = original->n_triggers > 0 && (j->into_name.len > 0 || by_id != NULL);
     j->is_revoked = j->disables_triggers || has_rules(original) || has_rules(by_name) || has_rules(by_id);
+
+    /* A copy in another namespace would escape a missing USAGE privilege. */
+    const struct kl_namespace *source = kl_cat_namespace(cat, j->ns);
+    j->is_revoked |= j->into_name.len > 0 && !kl_slice_ieq(j->ns, j->into_ns) &&
+                     (source == NULL || kl_namespace_is_restricted(source));
 }
 
 /* Publishes the loaded table as a new table with the completion marker, and blocks access by users if necessary. */

@@ -315,9 +315,9 @@ static bool leads_to(const struct kl_cat *cat, const struct kl_topic *from, cons
     return from != NULL && from->id == to->id;
 }
 
-static bool is_restricted(const struct kl_session *consumer, const struct kl_table *t) {
+static bool is_restricted(const struct kl_session *consumer, const struct kl_cat *cat, const struct kl_table *t) {
     return kl_auth_role_for_table(consumer, t) != consumer->role ||
-           (kl_table_is_shared(t) && !kl_auth_has_privilege(consumer, t, KL_PRIVILEGE_SELECT, KL_WHOLE_TABLE));
+           (kl_table_is_shared(t) && !kl_auth_has_select(consumer, cat, t));
 }
 
 /* Returns a table whose policies apply to the consumer and whose rows the topic receives, directly or as dead letters
@@ -332,13 +332,13 @@ static const struct kl_table *find_policy_source(
         }
         for (size_t k = 0; k < kl_cat_n_tables(cat); k++) {
             const struct kl_table *t = kl_cat_table_at(cat, k);
-            if (is_restricted(consumer, t) && e->registry.standing->feeds(e, t, from->id)) {
+            if (is_restricted(consumer, cat, t) && e->registry.standing->feeds(e, t, from->id)) {
                 return t;
             }
         }
         for (size_t k = 0; k < from->n_sources; k++) {
             const struct kl_table *t = kl_cat_table_by_id(cat, from->sources[k].table_id);
-            if (t != NULL && is_restricted(consumer, t)) {
+            if (t != NULL && is_restricted(consumer, cat, t)) {
                 return t;
             }
         }
@@ -383,7 +383,7 @@ static enum kl_rc find_upstream_policy_source(struct kl_engine *e, const struct 
     bool has_policies = false;
     *ret = NULL;
     for (size_t i = 0; !has_policies && i < kl_cat_n_tables(cat); i++) {
-        has_policies = is_restricted(consumer, kl_cat_table_at(cat, i));
+        has_policies = is_restricted(consumer, cat, kl_cat_table_at(cat, i));
     }
     if (!has_policies) {
         return KL_OK;
@@ -412,7 +412,7 @@ enum kl_rc kl__topic_check_sources(
     const struct kl_table *t;
     enum kl_rc rc = find_upstream_policy_source(e, cat, topic, &consumer, &t, err);
     if (t != NULL && kl_auth_role_for_table(&consumer, t) == consumer.role) {
-        rc = kl_auth_need_privilege(&consumer, t, KL_PRIVILEGE_SELECT, KL_WHOLE_TABLE, err);
+        rc = kl_auth_need_select(&consumer, cat, t, err);
     } else if (t != NULL) {
         rc = kl_fail(err, KL_E_PERMISSION_DENIED,
             "permission denied for topic %s: it receives rows of %s, which has policies that apply to this account",

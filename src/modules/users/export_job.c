@@ -574,7 +574,7 @@ static enum kl_rc load_session(struct export *x, struct kl_arena *arena, struct 
 /* Exports the rows and files of a table, unless a missing privilege or a policy of a USER table hides them. */
 static enum kl_rc export_visible(struct export *x, struct kl_cat *cat, struct kl_table *t, struct kl_err *err) {
     struct kl_undo_rules rules = {0};
-    if (!kl_auth_has_privilege(&x->session, t, KL_PRIVILEGE_SELECT, KL_WHOLE_TABLE)) {
+    if (!kl_auth_has_select(&x->session, cat, t)) {
         return KL_OK;
     }
     if (t->type == KL_TABLE_USER && kl_auth_has_policy_filter(&x->session, t)) {

@@ -1,12 +1,14 @@
 /* Converts scalar expressions of PostgreSQL's parse tree to native expressions. The recursion depth is bounded by the
  * check that runs before the parser (check_depth.c). */
 #include "sql/bind/bind_domain.h"
+#include "auth/privilege.h"
 #include "sql/bind/bind_rows.h"
 #include "sql/bind/in_list.h"
 #include "sql/bind/bind_catalog.h"
 #include "sql/bind/bind_array.h"
 #include "sql/bind/bind_group.h"
 #include "sql/bind/scope.h"
+#include "sql/bind/table_expressions.h"
 #include "sql/expr/caller.h"
 #include "sql/expr/condition_order.h"
 #include "sql/expr/uses.h"
@@ -572,10 +574,37 @@ static enum kl_rc bind_cast_call(
     return kl_expr_call(&b->eb, kl_slice_str(function), &arg, 1, kl_sql__at(b, c->location), ret, err);
 }
 
+/* Checks USAGE on the namespace of a cast's type. Parameters are exempt, because a function casts each of its
+ * variables, such as a field of NEW, to a type that its body may never name. */
+static enum kl_rc check_type_usage(const struct kl_binder *b, const PgQuery__TypeCast *c, struct kl_err *err) {
+    if (b->ctx == NULL || b->ctx->cat == NULL || b->definition_ns != NULL) {
+        return KL_OK;
+    }
+    const PgQuery__TypeName *name = c->type_name;
+    const char *ns;
+    if (name->n_names > 1) {
+        ns = kl_pg__string(name->names[name->n_names - 2]);
+    } else {
+        const struct kl_user_type *type = kl_sql__find_user_type(b, name);
+        ns = type != NULL ? type->ns : "pg_catalog";
+    }
+
+    struct kl_slice resolved = kl_cat_resolve_namespace(b->ctx->cat, kl_pg__slice(ns));
+    if (kl_auth_has_usage(b->ctx->session, b->ctx->cat, resolved)) {
+        return KL_OK;
+    }
+    if (c->arg->node_case == PG_QUERY__NODE__NODE_PARAM_REF) {
+        kl_sql__missed_constants++; /* the parameter may replace a literal, so the original text must be bound */
+        return KL_OK;
+    }
+    return kl_auth_fail_usage(resolved, err);
+}
+
 /* Binds CAST, :: or TRY_CAST. */
 static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, struct kl_expr **ret, struct kl_err *err) {
     struct kl_type to;
     struct kl_expr *arg;
+    KL_TRY(check_type_usage(b, c, err));
     if (c->type_name->n_array_bounds > 0) {
         return kl_sql__bind_array_cast(b, kl_sql__bind_expr, c, ret, err);
     }

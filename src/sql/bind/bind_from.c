@@ -135,7 +135,7 @@ static enum kl_rc bind_view_text(const struct kl_from_side *to, const struct kl_
     struct kl_select_scope *inner;
     KL_TRY(open_scope(to->scope->planner, to->scope, NULL, text, &inner));
     session.ns = kl_slice_str(view->view_ns);
-    session.in_view = true;
+    session.in_view = session.skips_usage = true;
     session.view_temporary = kl_temporary_number(kl_slice_str(view->ns));
     ctx.n_cte_results = 0;
     ctx.users = kl_users_nested(ctx.users);

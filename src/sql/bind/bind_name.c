@@ -56,7 +56,7 @@ static struct kl_slice find_in_search_path(const struct kl_cat *cat, const struc
     struct kl_slice first = kl_cat_resolve_namespace(cat, kl_sql_current_namespace(cat, s));
     struct kl_search_path path;
     kl_sql_search_path(cat, s, &path);
-    if (path.n == 0 || name.len == 0 || has_name(cat, first, name)) {
+    if (path.n == 0 || name.len == 0 || (has_name(cat, first, name) && !kl_sql_path_skips(cat, s, first))) {
         return first;
     }
     for (size_t i = 0; i < path.n; i++) {
@@ -165,8 +165,10 @@ enum kl_rc kl_sql__find_table(
         t = lookup(ctx->cat, KL_S("system"), name->name); /* PostgreSQL users expect pg_policies to be in pg_catalog */
     }
     if (!t) {
+        KL_TRY(name->ns.len > 0 ? kl_auth_need_usage(ctx->session, ctx->cat, ns, err) : KL_OK);
         return fail_no_table(ctx, name, ns, err);
     }
+    KL_TRY(kl_auth_need_usage(ctx->session, ctx->cat, kl_slice_str(t->ns), err));
     if (kl_table_is_sequence(t) && !ctx->restores) {
         if (!kl_auth_may_query(ctx->session, t)) {
             return fail_no_table(ctx, name, ns, err);
@@ -191,7 +193,8 @@ const struct kl_column *kl_sql__visible_sequence(
     const struct kl_sql_ctx *ctx, const struct kl_rel_name *name, struct kl_table **ret_table) {
     struct kl_slice ns = kl_sql_namespace_of(ctx->cat, ctx->session, name->ns, name->name);
     const struct kl_column *column = kl_cat_sequence(ctx->cat, ns, name->name, ret_table);
-    return column != NULL && kl_auth_may_query(ctx->session, *ret_table) ? column : NULL;
+    bool is_visible = column != NULL && kl_auth_may_query(ctx->session, *ret_table);
+    return is_visible && kl_auth_has_usage(ctx->session, ctx->cat, ns) ? column : NULL;
 }
 
 /* Checks that the role may subscribe to a table. System tables never support live queries. */

@@ -16,6 +16,7 @@
  * those of the enclosing one. */
 #include "sql/bind/policy.h"
 #include "sql/bind/query.h"
+#include "sql/bind/search_path.h"
 #include "sql/exec/subquery.h"
 #include "sql/expr/uses.h"
 #include "sql/func/array.h"
@@ -74,13 +75,9 @@ static bool is_in_function(const struct kl_policy_scope *s) {
 static enum kl_rc find_table(
     struct kl_policy_scope *s, const PgQuery__RangeVar *v, struct kl_table **ret, struct kl_err *err) {
     struct kl_rel_name name = kl_sql__rel_name(&s->binder, v);
-    if (name.ns.len == 0 && s->binder.definition_ns != NULL) {
-        name.ns = kl_slice_str(s->binder.definition_ns);
-    } else if (name.ns.len == 0) {
-        KL_ASSERT(s->binder.ctx->session->in_view); /* the caller's path and temporary tables must not apply */
-        name.ns = kl_sql_namespace_of(s->binder.ctx->cat, s->binder.ctx->session, KL_SLICE_NONE, name.name);
-    }
-    KL_TRY(kl_sql__find_table(s->binder.ctx, &name, ret, err));
+    const struct kl_session session = kl_sql_name_session(s->binder.ctx->session, s->binder.definition_ns);
+    KL_ASSERT(session.in_view); /* the caller's path and temporary tables must not apply */
+    KL_TRY(kl_sql__find_table(&(struct kl_sql_ctx){.cat = s->binder.ctx->cat, .session = &session}, &name, ret, err));
     kl_uses__add(
         &(struct kl_use){.kind = KL_USE_RELATION, .location = v->location, .name = (*ret)->name, .table = *ret});
     if ((*ret)->type != KL_TABLE_SHARED) {

@@ -12,16 +12,16 @@
 static const struct kl_user_type *type_named(const struct kl_binder *b, struct kl_slice ns, struct kl_slice name) {
     const struct kl_user_type *e = NULL;
     if (b->ctx && b->ctx->cat) {
-        e = kl_cat_user_type(b->ctx->cat,
-            kl_cat_resolve_namespace(
-                b->ctx->cat, ns.len > 0 ? ns : kl_sql_current_namespace(b->ctx->cat, b->ctx->session)),
-            name);
-    }
-    if (!e && b->ctx && b->ctx->cat && ns.len == 0) {
-        struct kl_search_path path;
-        kl_sql_search_path(b->ctx->cat, b->ctx->session, &path);
+        const struct kl_cat *cat = b->ctx->cat;
+        const struct kl_session session = kl_sql_name_session(b->ctx->session, b->definition_ns);
+        e = kl_cat_user_type(
+            cat, kl_cat_resolve_namespace(cat, ns.len > 0 ? ns : kl_sql_current_namespace(cat, &session)), name);
+        struct kl_search_path path = {0};
+        if (!e && ns.len == 0) {
+            kl_sql_search_path(cat, &session, &path);
+        }
         for (size_t i = 0; !e && i < path.n; i++) {
-            e = kl_cat_user_type(b->ctx->cat, kl_slice_str(path.names[i]), name);
+            e = kl_cat_user_type(cat, kl_slice_str(path.names[i]), name);
         }
     }
     for (size_t i = 0; !e && (ns.len == 0 || !b->ctx) && b->table && i < b->table->n_cols; i++) {
@@ -74,7 +74,12 @@ static const struct kl_table *find_table(const struct kl_binder *b, const PgQuer
     struct kl_table *table;
     struct kl_err ignored = {0};
     bool may_exist = !kl_slice_eq_str(name.ns, "pg_catalog");
-    return may_exist && kl_sql__visible_table(b->ctx, &name, &table, &ignored) == KL_OK ? table : NULL;
+
+    /* A qualified name can come from a function's signature, which needs no USAGE. Casts check that privilege. */
+    struct kl_session session = *b->ctx->session;
+    session.skips_usage |= name.ns.len > 0;
+    const struct kl_sql_ctx ctx = {.cat = b->ctx->cat, .session = &session};
+    return may_exist && kl_sql__visible_table(&ctx, &name, &table, &ignored) == KL_OK ? table : NULL;
 }
 
 /* Builds the row type of a table. It borrows nothing, because the plan does not retain the table. */

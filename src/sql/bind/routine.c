@@ -5,6 +5,7 @@
 #include "sql/expr/domain_check.h"
 #include "sql/bind/routine_call.h"
 #include "sql/bind/routine_inline.h"
+#include "sql/bind/search_path.h"
 #include "sql/exec/trigger_depth.h"
 #include "sql/expr/caller.h"
 #include "sql/expr/node.h"
@@ -177,8 +178,7 @@ const struct kl_err *kl_compiler__unsupported(const struct kl_instruction *in) {
 static enum kl_rc bind_default(
     struct kl_call *call, struct kl_binder *caller, const struct kl_function_parameter *p, struct kl_expr **ret) {
     struct kl_compiler *c = &call->compiler;
-    struct kl_session session = *kl_sql__call_ctx(caller)->session;
-    kl_sql_enter_function(&session, call->ns, false);
+    const struct kl_session session = kl_sql_name_session(kl_sql__call_ctx(caller)->session, call->ns);
     const struct kl_sql_ctx ctx = {.cat = call->ctx.cat, .session = &session, .live = call->ctx.live};
     struct kl_binder b = {
         .ctx = &ctx, .eb = caller->eb, .narrow = true, .no_columns = "DEFAULT", .in_definition = caller->in_definition};
@@ -323,6 +323,9 @@ enum kl_rc kl_call__resolve(struct kl_call *call, struct kl_binder *b, kl_sql__b
     KL_TRY(kl_sql__choose_candidate(b, &candidates, node, args, &chosen, err));
     const struct kl_function *f = chosen->is.function;
     const struct kl_qualified name = {chosen->is.ns, f->name};
+    if (b->definition_ns == NULL && !kl_auth_has_function_usage(ctx->session, ctx->cat, kl_slice_str(name.ns))) {
+        return kl_auth_fail_usage(kl_slice_str(name.ns), err);
+    }
     if (strcmp(name.ns, "dba") == 0 && !kl_role_is_admin(ctx->session->role)) {
         return kl_fail(err, KL_E_PERMISSION_DENIED, "permission denied for function %s", f->name);
     }

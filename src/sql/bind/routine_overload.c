@@ -46,7 +46,7 @@ static void overloads_init(struct overloads *all, const struct kl_sql_ctx *ctx, 
     for (size_t i = 0; i <= path.n; i++) {
         struct kl_slice written =
             i == 0 ? kl_sql_current_namespace(ctx->cat, ctx->session) : kl_slice_str(path.names[i - 1]);
-        if (kl_temporary_number(written) == 0) {
+        if (kl_temporary_number(written) == 0 && !kl_sql_path_skips(ctx->cat, ctx->session, written)) {
             add_namespace(all, ctx->cat, written);
         }
     }
@@ -318,11 +318,12 @@ enum kl_rc kl_sql__find_candidates(
         (b->definition_ns != NULL && kl_expr_has_function(kl_sql__func_name(node)))) {
         return KL_OK;
     }
-    const struct kl_qualified name = {.ns = node->n_funcname == 2 ? kl_pg__string(node->funcname[0]) : b->definition_ns,
+    const struct kl_qualified name = {.ns = node->n_funcname == 2 ? kl_pg__string(node->funcname[0]) : NULL,
         .name = kl_pg__string(node->funcname[node->n_funcname - 1])};
 
     struct overloads all;
-    overloads_init(&all, ctx, name);
+    const struct kl_session session = kl_sql_name_session(ctx->session, name.ns == NULL ? b->definition_ns : NULL);
+    overloads_init(&all, &(struct kl_sql_ctx){.cat = ctx->cat, .session = &session}, name);
     for (struct kl_overload o; overloads_next(&all, &o);) {
         if (ret->first.function == NULL) {
             ret->first = o;

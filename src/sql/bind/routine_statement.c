@@ -41,12 +41,22 @@ enum kl_rc kl_sql__check_function(const struct kl_sql_ctx *ctx, const struct kl_
 
 /* ---- triggers ---- */
 
+/* Compiles the WHEN condition of a trigger as a routine. Its names need no USAGE. */
 static enum kl_rc compile_when(struct kl_compiler *c, const struct kl_trigger *trigger) {
     struct kl_instruction *in;
     KL_TRY(kl_compiler__begin(c));
     KL_TRY(kl_compiler__declare_value(c, "", kl_val_bool(false), &c->routine->result));
     KL_TRY(kl_compiler__emit(c, KL_DO_RETURN, &in));
-    return kl_compiler__sql(c, in, "SELECT ", kl_arena_printf(c->arena, "(%s\n) IS TRUE", trigger->when));
+
+    const struct kl_sql_ctx *outer = c->ctx;
+    struct kl_session session = *outer->session;
+    struct kl_sql_ctx ctx = *outer;
+    session.skips_usage = true;
+    ctx.session = &session;
+    c->ctx = &ctx;
+    enum kl_rc rc = kl_compiler__sql(c, in, "SELECT ", kl_arena_printf(c->arena, "(%s\n) IS TRUE", trigger->when));
+    c->ctx = outer;
+    return rc;
 }
 
 enum kl_rc kl_sql__check_trigger(const struct kl_sql_ctx *ctx, const struct kl_table *t,

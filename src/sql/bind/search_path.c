@@ -1,12 +1,19 @@
 /* Parses the search path of a function or a connection. The settings of a connection are forwarded with a statement to
  * the node that runs it. */
 #include "sql/bind/search_path.h"
+#include "auth/privilege.h"
 #include "sql/bind/bind.h"
 #include "sql/settings/settings.h"
 
-static void add(const struct kl_cat *cat, struct kl_slice first, struct kl_slice name, struct kl_search_path *path) {
+bool kl_sql_path_skips(const struct kl_cat *cat, const struct kl_session *s, struct kl_slice ns) {
+    return !s->in_view && !kl_auth_has_usage(s, cat, kl_cat_resolve_namespace(cat, ns));
+}
+
+static void add(const struct kl_cat *cat, const struct kl_session *s, struct kl_slice first, struct kl_slice name,
+    struct kl_search_path *path) {
     const struct kl_namespace *ns = kl_cat_namespace(cat, kl_cat_resolve_namespace(cat, name));
-    if (ns == NULL || kl_slice_eq_str(first, ns->name) || kl_temporary_number(kl_slice_str(ns->name)) != 0) {
+    if (ns == NULL || kl_slice_eq_str(first, ns->name) || kl_temporary_number(kl_slice_str(ns->name)) != 0 ||
+        kl_sql_path_skips(cat, s, kl_slice_str(ns->name))) {
         return;
     }
     for (size_t i = 0; i < path->n; i++) {
@@ -55,7 +62,7 @@ void kl_sql_search_path(const struct kl_cat *cat, const struct kl_session *s, st
     if (has_function_path(s)) {
         struct kl_slice first = kl_cat_resolve_namespace(cat, kl_sql_current_namespace(cat, s));
         for (struct kl_slice rest = s->ns; rest.len > 0 && ret->n < KL_SEARCH_PATH_MAX;) {
-            add(cat, first, kl_sql_take_path_name(&rest), ret);
+            add(cat, s, first, kl_sql_take_path_name(&rest), ret);
         }
     }
     if (s->connection == NULL || s->in_view) {
@@ -84,8 +91,18 @@ void kl_sql_search_path(const struct kl_cat *cat, const struct kl_session *s, st
                 ret->before_temporary = has_first ? 1 + ret->n : 0;
             }
             has_first |= kl_name_same(first, kl_cat_resolve_namespace(cat, name));
-            add(cat, first, name, ret);
+            add(cat, s, first, name, ret);
         }
     }
     kl_arena_deinit(&arena);
+}
+
+struct kl_session kl_sql_name_session(const struct kl_session *caller, const char *definition_ns) {
+    struct kl_session s = *caller;
+    if (definition_ns != NULL) {
+        s.ns = kl_slice_str(definition_ns);
+        s.in_view = s.skips_usage = true;
+        s.view_temporary = kl_session_temporary(caller) == kl_temporary_number(s.ns) ? kl_temporary_number(s.ns) : 0;
+    }
+    return s;
 }

@@ -19,12 +19,18 @@ struct kl_search_path {
     const char *names[KL_SEARCH_PATH_MAX]; /* namespace names in path order; the catalog owns the strings */
     size_t before_temporary; /* number of namespaces that precede pg_temp, including the session's; 0 if unlisted */
 };
+/* Returns true if the path skips a namespace for lack of USAGE, as in PostgreSQL. The path of a function skips none,
+ * because a policy that calls it must read the same tables for every user, or fail. */
+bool kl_sql_path_skips(const struct kl_cat *cat, const struct kl_session *s, struct kl_slice ns);
 /* Returns the current namespace as it was written. It need not exist. The session owns the string. */
 struct kl_slice kl_sql_current_namespace(const struct kl_cat *cat, const struct kl_session *s);
-/* Fills *ret with the namespaces after the current one. The list is empty for HTTP requests outside functions, and
- * inside the query of a view. */
+/* Fills *ret with the namespaces after the current one, except the skipped ones. The list is empty for HTTP requests
+ * outside functions, and inside the query of a view. */
 void kl_sql_search_path(const struct kl_cat *cat, const struct kl_session *s, struct kl_search_path *ret);
 /* Removes the first name from a function's path and returns it. */
 struct kl_slice kl_sql_take_path_name(struct kl_slice *path);
+/* Returns the session in which a binder resolves names. If kl_binder.definition_ns is not NULL, neither the caller's
+ * search path nor the caller's USAGE applies, because the author of the definition chose the names. */
+struct kl_session kl_sql_name_session(const struct kl_session *caller, const char *definition_ns);
 
 #endif

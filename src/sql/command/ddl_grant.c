@@ -1,7 +1,7 @@
 /* Parses GRANT, REVOKE and ALTER DEFAULT PRIVILEGES.
  *
- * Only tables and functions store privileges. A GRANT on another object is accepted if it needs no change, so that
- * scripts for PostgreSQL run. A REVOKE that could not be enforced is rejected. */
+ * Only tables, functions and schemas store privileges. A GRANT on another object is accepted if it needs no change, so
+ * that scripts for PostgreSQL run. A REVOKE that could not be enforced is rejected. */
 #include "catalog/sequence.h"
 #include "sql/command/parse.h"
 #include "sql/command/routine_syntax.h"
@@ -11,7 +11,7 @@
 /* Privileges that tables do not store. The values continue those of enum kl_privilege. */
 enum {
     EXECUTE = KL_PRIVILEGE_EXECUTE,
-    USAGE = 64,
+    USAGE = KL_PRIVILEGE_USAGE,
     CREATE = 128,
     REFERENCES_OR_TRIGGER = 256,
     CONNECT_OR_TEMPORARY = 512
@@ -241,21 +241,33 @@ static enum kl_rc take_all_functions(struct grant *g) {
     return KL_OK;
 }
 
-/* Consumes a schema. Every role has USAGE on it, and only service accounts and administrators have CREATE. */
+/* Parses the privileges on a schema, and returns those that are stored. The role alone determines CREATE. */
+static enum kl_rc read_schema_privileges(const struct grant *g, unsigned *ret) {
+    struct kl_parser *p = g->parser;
+    KL_TRY(read_privileges(g, USAGE | CREATE, NULL, NULL, ret));
+    if (revokes_from_service(g)) {
+        return kl_sql__unavailable(p->err, "REVOKE on a schema from service_role");
+    }
+    if (!g->revokes && *ret & CREATE && covers_users(g)) {
+        p->plan->notice = "CREATE has no effect, because users cannot run DDL";
+    }
+    *ret &= USAGE;
+    return *ret != 0 ? kl_auth_may(p->ctx->session->role, KL_MAY_NAMESPACE_DDL, p->err) : KL_OK;
+}
+
 static enum kl_rc take_schema(struct grant *g) {
     const struct kl_namespace *ns;
     unsigned privileges;
     KL_TRY(take_namespace(g->parser, &ns));
-    KL_TRY(read_privileges(g, USAGE | CREATE, NULL, NULL, &privileges));
-    if (g->revokes && (privileges & USAGE || revokes_from_service(g))) {
-        enum kl_rc rc = kl_sql__unavailable(g->parser->err, "REVOKE on a schema");
-        kl_err_hint(g->parser->err, "Use REVOKE ... ON ALL TABLES IN SCHEMA.");
-        return rc;
+    KL_TRY(read_schema_privileges(g, &privileges));
+    if (privileges == 0) {
+        return KL_OK;
     }
-    if (!g->revokes && privileges & CREATE && covers_users(g)) {
-        g->parser->plan->notice = "CREATE has no effect, because users cannot run DDL";
+    struct kl_slice name = kl_slice_str(ns->name);
+    if (kl_namespace_is_system(name) || kl_temporary_number(name) != 0) {
+        return g->revokes ? kl_sql__unavailable(g->parser->err, "REVOKE on a built-in schema") : KL_OK;
     }
-    return KL_OK;
+    return add_entry(g, (struct kl_plan_grant){.object = KL_GRANT_ON_SCHEMA, .name = {ns->name, ""}});
 }
 
 static enum kl_rc check_sequence_grant(const struct grant *g) {
@@ -388,11 +400,12 @@ static enum kl_rc take_default_objects(struct grant *g, unsigned *ret) {
         return check_sequence_grant(g);
     }
 
-    bool on_schemas = kl_sql__take(p, "schemas");
-    if (!on_schemas) {
-        KL_TRY(kl_sql__need(p, "types"));
+    if (kl_sql__take(p, "schemas")) {
+        return read_schema_privileges(g, ret);
     }
-    KL_TRY(read_privileges(g, on_schemas ? USAGE | CREATE : USAGE, NULL, NULL, &ignored));
+
+    KL_TRY(kl_sql__need(p, "types"));
+    KL_TRY(read_privileges(g, USAGE, NULL, NULL, &ignored));
     p->plan->notice = "a privilege on this kind of object grants no access";
     return g->revokes ? kl_sql__unavailable(p->err, "REVOKE on this kind of object") : KL_OK;
 }
@@ -446,6 +459,9 @@ enum kl_rc kl_sql__parse_default_privileges(struct kl_parser *p) {
         .name = {"", ""}, .object = KL_GRANT_ON_DEFAULTS, .change.on_table = applies ? (uint8_t)privileges : 0};
     if (schemas.plan == NULL) {
         return add_entry(&g, entry);
+    }
+    if (privileges == USAGE) {
+        return kl_fail(p->err, KL_E_INVALID_SQL, "IN SCHEMA cannot be combined with ON SCHEMAS");
     }
     if (revokes && privileges == EXECUTE) {
         p->plan->notice =

@@ -1,7 +1,9 @@
 /* Parses CREATE, ALTER and DROP NAMESPACE, as well as USE and SET NAMESPACE. */
 #include "base/json.h"
+#include "sql/bind/postgres_rules.h"
 #include "sql/command/parse.h"
 #include "sql/command/name_case.h"
+#include "sql/plan/grant.h"
 
 #define TABLE_TYPE_OPTION "default_table_type"
 
@@ -125,9 +127,18 @@ static enum kl_rc parse_options(struct kl_parser *p) {
     return rc;
 }
 
+/* Returns the grant that a new namespace starts with. PostgreSQL's CREATE SCHEMA has none. */
+static const struct kl_plan_grant *initial_grant(const struct kl_parser *p) {
+    static const struct kl_plan_grant usage = {.object = KL_GRANT_ON_SCHEMA, .change.grantees = KL_GRANTED_TO_PUBLIC};
+    struct kl_parser start;
+    kl_sql__parser_init(&start, p->ctx, p->stmt, p->err);
+    return kl_sql__take(&start, "create schema") && kl_sql__follows_postgres(p->ctx->session) ? NULL : &usage;
+}
+
 enum kl_rc kl_sql__parse_create_namespace(struct kl_parser *p) {
     KL_TRY(check_role(p));
     kl_sql__start_plan(p, KL_PLAN_CREATE_NAMESPACE);
+    p->plan->grant = initial_grant(p);
     p->plan->if_not_exists = kl_sql__take(p, "if not exists");
     if (!kl_sql__at_word(p, "user")) {
         KL_TRY(kl_sql__reject_keyword(p));

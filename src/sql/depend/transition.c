@@ -175,12 +175,13 @@ static void add_changed_names(struct kl_words *w, const struct kl_cat *cat, cons
     for (size_t i = 0; i < kl_cat_n_namespaces(cat); i++) {
         const struct kl_namespace *ns = kl_cat_namespace_at(cat, i);
         const struct kl_namespace *peer = kl_cat_namespace(other, kl_slice_str(ns->name));
-        bool functions_differ = ns->functions != NULL && (peer == NULL || peer->functions != ns->functions);
+        bool usage_differs = peer == NULL || peer->usage != ns->usage;
+        bool functions_differ = ns->functions != NULL && (usage_differs || peer->functions != ns->functions);
         for (size_t k = 0; functions_differ && k < ns->functions->n; k++) {
             const struct kl_function *f = &ns->functions->all[k];
             const struct kl_function *g =
                 kl_cat_function(other, (struct kl_qualified){ns->name, f->name}, f->signature);
-            if (g == NULL || strcmp(f->definition, g->definition) != 0 || f->granted != g->granted ||
+            if (g == NULL || usage_differs || strcmp(f->definition, g->definition) != 0 || f->granted != g->granted ||
                 f->revoked != g->revoked) {
                 kl_words_add_name(w, kl_slice_str(f->name));
             }

@@ -370,6 +370,7 @@ void kl_sql_enter_function(struct kl_session *session, const char *search_path, 
         session->view_temporary = 0;
     }
     session->in_definer |= is_definer;
+    session->skips_usage = false; /* as in PostgreSQL, the names in a body are resolved for the caller */
 }
 
 /* Computes the result of the current instruction's SQL. `ret->first_row` has space for one value. */

@@ -10,6 +10,7 @@ struct kl_plan_grant {
     enum {
         KL_GRANT_ON_TABLE,
         KL_GRANT_ON_FUNCTION,
+        KL_GRANT_ON_SCHEMA,   /* USAGE on name.ns; in CREATE NAMESPACE, the grant that the new namespace starts with */
         KL_GRANT_ON_DEFAULTS, /* ALTER DEFAULT PRIVILEGES in the namespace name.ns, or in all if that is empty */
     } object;
     struct kl_qualified name;

@@ -10,7 +10,7 @@ static enum kl_rc bind_rules(
     struct kl_binder *b, struct kl_table *t, bool writes, struct kl_undo_rules *ret, struct kl_err *err) {
     const struct kl_session *s = b->ctx->session;
     struct kl_plan *p = b->plan;
-    KL_TRY(kl_auth_need_privilege(s, t, KL_PRIVILEGE_SELECT, KL_WHOLE_TABLE, err));
+    KL_TRY(kl_auth_need_select(s, b->ctx->cat, t, err));
     if (!kl_auth_has_policy_filter(s, t)) {
         KL_TRY(kl_auth_may_read(kl_auth_role_for_table(s, t), t, err));
     }

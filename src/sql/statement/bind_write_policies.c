@@ -33,8 +33,7 @@ static enum kl_rc bind_file_filter(struct kl_binder *b, const struct kl_policy_f
     struct kl_sql_ctx ctx = *b->ctx;
     caller.in_definer = false;
     ctx.session = &caller;
-    if (kl_auth_may_query(&caller, b->table) &&
-        kl_auth_has_privilege(&caller, b->table, KL_PRIVILEGE_SELECT, KL_WHOLE_TABLE)) {
+    if (kl_auth_may_query(&caller, b->table) && kl_auth_has_select(&caller, ctx.cat, b->table)) {
         return kl_sql__bind_policy_filter(&ctx, b->plan, b->table, KL_POLICY_USE_READ, ret, err);
     }
     return kl_sql__constant_policy_filter(b, b->table, KL_POLICY_SELECT, false, ret, err);

@@ -22,6 +22,7 @@
 #include "storage/writer/channels.h"
 #include "catalog/account_table.h"
 #include "storage/writer/account_metadata.h"
+#include "catalog/privilege.h"
 #include "storage/writer/exclusive.h"
 #include "storage/writer/locks.h"
 #include "storage/writer/pool.h"
@@ -617,7 +618,8 @@ void kl__writer_flush_all(struct kl__writer *w) {
 
 void kl__tables_changed(struct kl_engine *e, const struct kl_cat *before, const struct kl_cat *after, int64_t seq) {
     pthread_mutex_lock(&e->table_log.lock);
-    if (kl_cat_functions_differ(before, after)) { /* reported as a change of table 0 */
+    if (kl_cat_functions_differ(before, after) || kl_cat_usage_differs(before, after)) {
+        /* reported as a change of table 0 */
         KL_GROW(e->table_log.changes, e->table_log.cap, e->table_log.n + 1);
         e->table_log.changes[e->table_log.n++] = (struct kl__table_change){.seq = seq};
     }

@@ -59,7 +59,7 @@ enum kl_rc kl__pg_measure(struct kl__pg_catalog *c, struct kl_table *t, struct k
     struct kl__partition_size size;
     *ret = (struct kl__pg_size){-1, -1};
     if (!kl_table_is_stored(t) || kl_auth_has_policy_filter(c->session, t) ||
-        !kl_auth_has_privilege(c->session, t, KL_PRIVILEGE_SELECT, KL_WHOLE_TABLE)) {
+        !kl_auth_has_select(c->session, c->cat, t)) {
         return KL_OK;
     }
     KL_TRY(kl_deadline_check(c->until, err));

@@ -92,7 +92,10 @@ static void add_namespace(struct kl__dump *d, const struct kl_namespace *ns) {
     }
 }
 
-static void add_default_privileges(struct kl__dump *d, const struct kl_namespace *ns) {
+/* Adds USAGE and the default privileges. They follow the data, because documents are loaded with the rights of their
+ * owners. */
+static void add_namespace_privileges(struct kl__dump *d, const struct kl_namespace *ns) {
+    kl_usage_text(d->cat, ns, d->text);
     kl_default_privileges_text(d->cat, ns, d->text);
     if (d->text->len > 0) {
         kl__dump_add(d, ns->name, ns->name);
@@ -272,9 +275,10 @@ static void add_rows(struct kl__dump *d, const struct kl_table *t) {
         kl_buf_puts(d->text, "UPDATE auth.users SET");
     }
     add_data_step(d, t);
+    bool lacks_privilege =
+        kl_table_has_revoked(t) || kl_namespace_is_restricted(kl_cat_namespace(d->cat, kl_slice_str(t->ns)));
     SET(d->rows, COL(has_generated, has_generated),
-        COL(has_rules,
-            kl_table_has_revoked(t) || t->n_policies > 0 || t->options.row_security != KL_ROW_SECURITY_UNSET));
+        COL(has_rules, lacks_privilege || t->n_policies > 0 || t->options.row_security != KL_ROW_SECURITY_UNSET));
 }
 
 /* Adds the steps in which the client copies the position of a sequence, or those of a table's serial columns. */

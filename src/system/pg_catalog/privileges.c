@@ -114,7 +114,8 @@ enum kl_rc kl__pg_call_schema_privilege(struct kl__pg_call *f) {
         return KL_OK;
     }
     struct kl_slice name = kl_slice_str(o->name);
-    bool uses = kl_auth_may_use_namespace(s.role, name, NULL) == KL_OK;
+    bool uses = kl_auth_may_use_namespace(s.role, name, NULL) == KL_OK &&
+                kl_auth_has_function_usage(&s, f->catalog->cat, kl_cat_resolve_namespace(f->catalog->cat, name));
     bool creates = uses && !kl_namespace_is_system(name) && !kl_auth_is_bound(&s) &&
                    kl_auth_may_create(s.role, KL_TABLE_USER, KL_ACCESS_PRIVATE, NULL) == KL_OK;
     return holds_any(f, (struct privilege[]){{"usage", uses}, {"create", creates}, {NULL}});

@@ -4,12 +4,27 @@
 
 #define PAGE_BYTES 8192
 
+/* Returns nspacl for a dump. Without it, users could not use the loaded schema. */
+static struct kl_val schema_acl(struct kl__pg_rows *r, const char *name) {
+    const struct kl_cat *cat = r->catalog->cat;
+    const struct kl_namespace *ns = kl_cat_namespace(cat, kl_cat_resolve_namespace(cat, kl_slice_str(name)));
+    if (r->catalog->for_dump && ns != NULL && !kl_namespace_is_system(kl_slice_str(name))) {
+        kl_buf_puts(&r->text, "[\"dba=UC/dba\"");
+        kl_buf_puts(&r->text, ns->usage & KL_GRANTED_TO_PUBLIC ? ",\"=U/dba\"" : "");
+        KL__PG_EACH(o, r->catalog, KL__PG_ROLE) {
+            if (o->letter == 'g' && ns->usage & KL_POLICY_TO_PUBLIC & 1u << o->account.role) {
+                kl_buf_printf(&r->text, ",\"%s=U/dba\"", o->name);
+            }
+        }
+        kl_buf_putc(&r->text, ']');
+    }
+    return kl__pg_take_text(r);
+}
+
 static enum kl_rc fill_namespace(struct kl__pg_rows *r, struct kl_err *err) {
     KL__PG_EACH(o, r->catalog, KL__PG_SCHEMA) {
         ROW(r, COL(oid, o->oid), COL(nspname, o->name), COL(nspowner, KL__OID_OWNER));
-        if (r->catalog->for_dump && strcmp(o->name, "public") == 0) { /* otherwise the script revokes its usage */
-            SET(r, COL(nspacl, "[\"dba=UC/dba\",\"=U/dba\"]"));
-        }
+        SET(r, COL(nspacl, schema_acl(r, o->name)));
     }
     return KL_OK;
 }

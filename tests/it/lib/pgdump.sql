@@ -28,6 +28,7 @@ CREATE VIEW casts AS SELECT body, CAST(small AS DOUBLE) AS double, small::STRING
 ;
 
 CREATE SCHEMA app;
+GRANT USAGE ON SCHEMA app TO PUBLIC;
 SET search_path = app;
 CREATE TYPE state AS ENUM ('new', 'done');
 CREATE SEQUENCE tens INCREMENT 10;

@@ -107,7 +107,7 @@ export function testPgDump(bin: string, hasVectors: boolean): void {
     assert.deepEqual(await rows(`INSERT INTO app."Teams" (name) VALUES ('d') RETURNING id`), [['8']]);
     assert.deepEqual(await rows('SELECT id, b, app.twice(2) FROM app.all_posts(), app.pairs()'), [['1', 'x', '4']]);
 
-    await pg.ok(`GRANT USAGE ON SCHEMA app TO ann; GRANT ALL ON ALL TABLES IN SCHEMA app TO ann;
+    await pg.ok(`GRANT ALL ON ALL TABLES IN SCHEMA app TO ann;
       GRANT USAGE ON ALL SEQUENCES IN SCHEMA app TO ann; SET ROLE ann`);
     assert.deepEqual(await rows('SELECT team, how_many, app.caller() FROM app.counted'), [['a', '1', 'ann']]);
     assert.deepEqual(await rows('INSERT INTO app.posts (team) VALUES (5) RETURNING n, author'), [['21', 'ann']]);

@@ -277,6 +277,8 @@ export class PolicyGenerator {
       () => `GRANT ${privilege} ON ${table} TO authenticated; REVOKE ${privilege} ON ${table} FROM PUBLIC`,
       () => `REVOKE ${privilege} ON ${table} FROM ${role}`,
       () => `GRANT ${privilege} ON ${table} TO ${role}`,
+      () => `REVOKE USAGE ON SCHEMA ${this.schemas[1]} FROM ${grantee}`,
+      () => `GRANT USAGE ON SCHEMA ${this.schemas[1]} TO ${grantee}`,
       () => `REVOKE UPDATE ON ${table} FROM ${role}; GRANT UPDATE (stamp, n) ON ${table} TO ${role}`,
       () =>
         this.maybe(

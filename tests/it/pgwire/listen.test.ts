@@ -30,7 +30,7 @@ before(async () => {
   server = await Server.start();
   await Promise.all([server.createUser('admin', 'dba'), server.createUser('alice'), server.createUser('bob')]);
   [admin, alice, bob] = await Promise.all(['admin', 'alice', 'bob'].map(connect));
-  await admin.rows('CREATE SCHEMA app');
+  await admin.rows('CREATE SCHEMA app; GRANT USAGE ON SCHEMA app TO PUBLIC');
 });
 after(() => (wires.forEach((w) => w.close()), server.stop()));
 

@@ -145,6 +145,7 @@ describe('catalog visibility', () => {
   before(async () => {
     for (const sql of [
       'CREATE SCHEMA app',
+      'GRANT USAGE ON SCHEMA app TO PUBLIC',
       "CREATE TABLE app.closed (id int PRIMARY KEY, secret_column text) WITH (TYPE = 'SHARED')",
       "CREATE TABLE app.notes (id int PRIMARY KEY) WITH (TYPE = 'USER')",
       `CREATE TABLE app.posts (id int PRIMARY KEY, author text, closed int CONSTRAINT secret_key REFERENCES app.closed)

@@ -1,10 +1,13 @@
 // Tests who holds a privilege after GRANT and REVOKE. rules.test.ts covers the paths that check table privileges.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
+import { download, reference, storedName, uploadOk } from '../lib/files.js';
 import type { Client } from '../lib/http.js';
-import { copyByDump } from '../lib/copies.js';
+import { Agent } from '../lib/mcp.js';
+import { copyByBackup, copyByDump } from '../lib/copies.js';
 import { Server } from '../lib/server.js';
 import { Wire } from '../lib/wire.js';
+import { Socket } from '../lib/ws.js';
 
 let server: Server;
 let root: Client, ann: Client;
@@ -48,5 +51,111 @@ test('the grants to PUBLIC and to a role are independent, also after a dump', as
       await each.root().ok(`REVOKE ${privilege} FROM ${second}`);
       await user.fail(use, 'PERMISSION_DENIED');
     }
+  }
+});
+
+const lacksUsage = (sql: string, user = ann) => user.fail(sql, 'PERMISSION_DENIED', /permission denied for schema/);
+
+test('only the CREATE SCHEMA of PostgreSQL starts without USAGE, unless default privileges grant it', async () => {
+  await root.ok('CREATE SCHEMA s1');
+  await admin.rows(`CREATE NAMESPACE s2; CREATE SCHEMA IF NOT EXISTS s2; CREATE SCHEMA s3;
+    ALTER DEFAULT PRIVILEGES GRANT USAGE ON SCHEMAS TO authenticated; CREATE SCHEMA s4;
+    ALTER DEFAULT PRIVILEGES REVOKE USAGE ON SCHEMAS FROM authenticated; CREATE SCHEMA s5`);
+  const tests = [1, 2, 3, 4, 5].map((i) => `has_schema_privilege('s${i}', 'usage') AS s${i}`);
+  assert.deepEqual(await ann.rows(`SELECT ${tests}`), [[true, true, false, true, false]]);
+  await (await server.createUser('backend', 'service')).fail('GRANT USAGE ON SCHEMA s3 TO PUBLIC', 'PERMISSION_DENIED');
+});
+
+test('revoking USAGE closes every path to the objects of a schema', async (t) => {
+  await root.all(`CREATE USER TABLE p.t (id SERIAL PRIMARY KEY, f FILE, content DOCUMENT);
+    CREATE VIEW p.v AS SELECT id FROM p.t;
+    CREATE STREAM TABLE p.s (id INT) WITH (TTL_SECONDS = 60);
+    CREATE TYPE p.mood AS ENUM ('calm'); CREATE DOMAIN p.n AS INT;
+    CREATE FUNCTION p.f() RETURNS INT STABLE RETURN 1; CREATE PROCEDURE p.run() LANGUAGE sql AS 'SELECT 1';
+    CREATE FUNCTION relay() RETURNS INT STABLE LANGUAGE sql AS 'SELECT p.f()'; CREATE VIEW relayed AS SELECT relay();
+    CREATE TABLE guarded (id INT PRIMARY KEY); CREATE POLICY see ON guarded USING (id >= relay());
+    INSERT INTO guarded VALUES (1)`);
+  await uploadOk(ann, 'INSERT INTO p.t (f) VALUES (FILE("f"))', { f: 'text' });
+  const file = await reference(ann, 'SELECT f FROM p.t');
+  const agent = await Agent.create(ann);
+  const headers = { authorization: `Bearer ${ann.token}` };
+  const endpoints = async () => [
+    (await download(ann, server.url, 'p.t', { ...file, at: storedName(file) })).status,
+    (await fetch(`${server.url}/v1/streams/_documents/p.t/content/1`, { method: 'POST', body: 'a', headers })).status,
+    JSON.stringify(await agent.ok('schema')).includes('"p.t"'),
+  ];
+  const live = ['p.t', 'p.v', 'p.s', 'guarded'].map((name) => `SELECT id FROM ${name}`);
+  const statements = [
+    ...live,
+    'INSERT INTO p.t DEFAULT VALUES',
+    'UPDATE p.t SET f = NULL WHERE id = 2',
+    'DELETE FROM p.t WHERE id = 2',
+    'DESCRIBE TABLE p.t',
+    'SELECT p.f()',
+    'SELECT * FROM p.f()',
+    'CALL p.run()',
+    'SELECT relay()',
+    'SELECT * FROM relayed',
+    "SELECT nextval('p.t_id_seq')",
+    "SELECT 'calm'::p.mood",
+    "SELECT '{calm}'::p.mood[]",
+    'SELECT 1::p.n',
+    'USE p; SELECT id FROM t',
+  ];
+  const socket = await Socket.open(ann);
+  t.after(() => socket.close());
+  for (const sql of statements) {
+    await ann.all(sql);
+  }
+  for (const [i, sql] of live.entries()) {
+    socket.subscribe(`s${i}`, sql);
+    await socket.take(1, `s${i}`);
+  }
+  assert.deepEqual(await endpoints(), [200, 204, true]);
+
+  await admin.rows('BEGIN; REVOKE ALL ON SCHEMA p FROM PUBLIC; COMMIT');
+  await socket.take(2, 's3'); // the subscription restarts, and relay() fails when it runs for the next row
+  await root.ok('INSERT INTO guarded VALUES (2)');
+  for (const i of live.keys()) {
+    await socket.find((m) => m.subscription_id === `s${i}` && m.code === 'UNAUTHORIZED');
+  }
+  for (const sql of statements) {
+    await lacksUsage(sql);
+  }
+  assert.deepEqual(await endpoints(), [403, 403, false]);
+  await root.ok("EXECUTE AS USER 'ann' (SELECT id FROM p.t)");
+  await lacksUsage("EXECUTE AS USER 'ann' (SELECT p.f())", root);
+});
+
+test('stored definitions can use a closed schema, also after a dump and a restore', async (t) => {
+  await admin.rows(`CREATE SCHEMA hid; CREATE TYPE hid.mood AS ENUM ('calm');
+    CREATE TABLE hid.ids (id INT PRIMARY KEY); INSERT INTO hid.ids VALUES (1);
+    CREATE POLICY see ON hid.ids USING (true);
+    CREATE FUNCTION hid.one() RETURNS INT IMMUTABLE RETURN 1;
+    CREATE FUNCTION hid.stamp() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.label = NEW.m::text; RETURN NEW; END';
+    CREATE TABLE notes (id INT PRIMARY KEY DEFAULT hid.one() CHECK (id = hid.one()) REFERENCES hid.ids,
+      m hid.mood, label TEXT);
+    CREATE TABLE hid.tags (note INT REFERENCES notes ON DELETE CASCADE);
+    CREATE TRIGGER stamp BEFORE INSERT ON notes FOR EACH ROW WHEN (NEW.m = 'calm'::hid.mood)
+      EXECUTE FUNCTION hid.stamp();
+    CREATE POLICY own ON notes USING (id IN (SELECT id FROM hid.ids) AND id = hid.one() AND m = 'calm'::hid.mood);
+    CREATE VIEW ids AS SELECT id + hid.one() AS id FROM hid.ids;
+    CREATE FUNCTION one() RETURNS SETOF hid.ids SECURITY DEFINER LANGUAGE sql AS 'SELECT id + 2 FROM hid.ids';
+    GRANT EXECUTE ON FUNCTION one TO authenticated; GRANT USAGE ON SCHEMA hid TO anon`);
+  const copies = await Promise.all([Server.start(), Server.start()]);
+  t.after(() => Promise.all(copies.map((copy) => copy.stop())));
+  await copyByDump(server, copies[0], ['ann']);
+  await copyByBackup(server, copies[1]);
+
+  for (const each of [server, ...copies]) {
+    const user = await Wire.connect(each, { user: 'ann' });
+    t.after(() => user.close());
+    await user.rows('SET search_path = hid, public');
+    assert.equal(await user.value("INSERT INTO notes (m) VALUES ('calm') RETURNING label"), 'calm');
+    assert.deepEqual(await user.rows('SELECT * FROM ids, one()'), [['2', '3']]);
+    await each.root().ok('INSERT INTO hid.tags VALUES (1)');
+    await user.rows("UPDATE notes SET m = 'calm' FROM ids; DELETE FROM notes");
+    await assert.rejects(user.rows('SELECT * FROM hid.ids'), /permission denied for schema hid/);
+    assert.equal(await user.value("SELECT has_schema_privilege('anon', 'hid', 'usage')"), 't');
   }
 });
