@@ -168,6 +168,21 @@ enum kl_rc kl_sql_check_policy(
     return rc;
 }
 
+enum kl_rc kl_policy__try_condition(
+    const struct kl_sql_ctx *ctx, const struct kl_table *t, const char *text, const char *path, struct kl_err *err) {
+    struct kl_plan *plan = kl_sql__plan_new(KL_PLAN_SELECT, ctx);
+    struct kl_policy_scope s;
+    struct kl_expr *test;
+    unsigned attempts;
+    enum kl_rc rc = kl_sql__policy_scope(&s, ctx, plan, t, &attempts, err);
+    if (rc == KL_OK) {
+        s.binder.definition_ns = path;
+        rc = bind_text(&s, text, &test, err);
+    }
+    kl_plan_unref(plan);
+    return rc;
+}
+
 /* ---- tables that policies read ---- */
 
 /* Returns true if e can become true when its subqueries find fewer rows. Only the usual forms are recognized. */

@@ -70,8 +70,7 @@ static bool is_in_function(const struct kl_policy_scope *s) {
     return s != NULL;
 }
 
-/* Finds a table that a policy subquery reads, and checks that it is SHARED. An unqualified name is resolved in the
- * namespace of the policy's table, or in the search path of the enclosing function. */
+/* Finds a table that a policy subquery reads, and checks that it is SHARED. */
 static enum kl_rc find_table(
     struct kl_policy_scope *s, const PgQuery__RangeVar *v, struct kl_table **ret, struct kl_err *err) {
     struct kl_rel_name name = kl_sql__rel_name(&s->binder, v);

@@ -53,6 +53,9 @@ struct kl_policy_conditions {
 /* Binds the selected policies that apply to the caller. Their subqueries are added to the plan, but not finished. */
 enum kl_rc kl_policy__bind_conditions(const struct kl_sql_ctx *ctx, struct kl_plan *plan,
     struct kl_policy_selection which, struct kl_policy_conditions *ret, struct kl_err *err);
+/* Binds one condition for table t with a search path that ends with the table's namespace, and discards the result. */
+enum kl_rc kl_policy__try_condition(
+    const struct kl_sql_ctx *ctx, const struct kl_table *t, const char *text, const char *path, struct kl_err *err);
 /* Returns a table with row-level security that policy p of table t reads, and whose hidden rows can make p allow more
  * rows, as with NOT EXISTS. Otherwise returns NULL. The table t counts as having row-level security. */
 const struct kl_table *kl_policy__negated_table(

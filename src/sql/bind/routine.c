@@ -299,6 +299,21 @@ static unsigned roles_of_call(const struct kl_call *call) {
     return kl_sql_function_roles(call->function, &call->header) | (implied & ~(unsigned)call->function->revoked);
 }
 
+/* Finds the search path that replaces the caller's in a function of `ns` that a table's definition calls, or NULL. It
+ * is the table's namespace. A policy's helper in `public` searches there first, as with PostgreSQL's default path. */
+static enum kl_rc inherited_path(const struct kl_binder *b, const char *ns, const char **ret, struct kl_err *err) {
+    *ret = b->definition_ns;
+    if (*ret == NULL || !b->eb.in_policy) {
+        return KL_OK;
+    }
+    const char *comma = strrchr(*ret, ','); /* only a new policy has a longer path, which is not stored */
+    *ret = comma != NULL ? comma + 1 : *ret;
+    if (strcmp(kl_cat_schema_name(b->ctx->cat, ns), "public") == 0 && strcmp(ns, *ret) != 0) {
+        *ret = kl_arena_printf(b->eb.arena, "%s,%s", ns, *ret);
+    }
+    return *ret != NULL ? KL_OK : kl_sql__no_memory(err);
+}
+
 enum kl_rc kl_call__resolve(struct kl_call *call, struct kl_binder *b, kl_sql__bind_fn *bind_expr,
     const PgQuery__FuncCall *node, struct kl_err *err) {
     __attribute__((cleanup(kl_candidates_deinit))) struct kl_candidates candidates = {0};
@@ -343,7 +358,9 @@ enum kl_rc kl_call__resolve(struct kl_call *call, struct kl_binder *b, kl_sql__b
     call->ctx.session = &call->session;
     call->ctx.n_cte_results = 0;
     call->ctx.users = kl_users_nested(call->ctx.users);
-    kl_sql_enter_function(&call->session, b->definition_ns, false);
+    const char *path;
+    KL_TRY(inherited_path(b, name.ns, &path, err));
+    kl_sql_enter_function(&call->session, path, false);
     struct kl_compiler *c = &call->compiler;
     *c = (struct kl_compiler){.ctx = &call->ctx,
         .bind_expr = bind_expr,

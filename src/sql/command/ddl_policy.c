@@ -2,6 +2,7 @@
  * are planned as ALTER TABLE. */
 #include "sql/bind/policy.h"
 #include "sql/command/check_roles.h"
+#include "sql/bind/policy_names.h"
 #include "sql/command/parse.h"
 
 /* Consumes a policy name. A quoted name keeps its case, because policies are often named with a whole sentence. */
@@ -140,7 +141,7 @@ static enum kl_rc take_roles(struct kl_parser *p, struct kl_policy *policy) {
 }
 
 /* Consumes the keywords `words` and a parenthesized condition, if they are next. The condition is stored as it was
- * written, because listings display it. */
+ * written, apart from qualifiers, because listings display it. */
 static enum kl_rc take_condition(struct kl_parser *p, const char *words, const char **ret) {
     struct kl_slice text;
     if (kl_sql__take(p, words)) {
@@ -196,6 +197,14 @@ static enum kl_rc take_clauses(struct kl_parser *p, struct kl_policy base) {
         kl_fail(p->err, KL_E_INVALID_SQL, "WITH CHECK cannot be applied to SELECT or DELETE");
         kl_err_hint(p->err, "USING applies to existing rows, and WITH CHECK applies to rows that are being written.");
         return KL_E_INVALID_SQL;
+    }
+
+    /* ALTER POLICY must not resolve the names of an omitted clause again. */
+    if (policy->using != base.using) {
+        KL_TRY(kl_policy__qualify(p->ctx, p->plan->table, p->arena, &policy->using, p->err));
+    }
+    if (policy->check != base.check) {
+        KL_TRY(kl_policy__qualify(p->ctx, p->plan->table, p->arena, &policy->check, p->err));
     }
     p->plan->alter->policy = policy;
     KL_TRY(kl_sql__check_roles(p, (struct kl_role_check){.expressions = {policy->using, policy->check}}));

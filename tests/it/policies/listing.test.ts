@@ -8,7 +8,7 @@ import { awaitJob, jobOf } from '../lib/cold.js';
 import type { Client } from '../lib/http.js';
 import { cleanEnv, cliBinary, Server } from '../lib/server.js';
 
-const MEMBER = 'room IN (SELECT room FROM members WHERE who = auth.uid())';
+const MEMBER = 'room IN (SELECT room FROM s.members WHERE who = auth.uid())';
 let server: Server, root: Client, ann: Client;
 
 function kalam(at: Server, ...args: string[]): string {

@@ -77,7 +77,7 @@ class Round {
   }
 
   private async define(statements: string[]): Promise<void> {
-    for (const sql of statements.map((sql) => this.generator.qualify(sql))) {
+    for (const sql of statements.map((sql) => this.generator.qualify(sql, !sql.startsWith('CREATE POLICY')))) {
       this.log.push(sql);
       this.hasRevoked ||= sql.startsWith('REVOKE');
       await Promise.all([this.admin.rows(sql), this.pg.ok(`RESET ROLE; ${sql}`)]);
