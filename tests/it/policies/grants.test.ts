@@ -159,3 +159,19 @@ test('stored definitions can use a closed schema, also after a dump and a restor
     assert.equal(await user.value("SELECT has_schema_privilege('anon', 'hid', 'usage')"), 't');
   }
 });
+
+test('a script of pg_dump keeps its restrictions, or causes a warning', async () => {
+  const load = async (name: string) =>
+    (
+      await admin.exec(`SELECT pg_catalog.set_config('search_path', '', false); SET client_min_messages = warning;
+      SET row_security = off; CREATE TABLE ${name} (name TEXT, credits INT);
+      CREATE POLICY everyone ON ${name} USING (true);
+      GRANT SELECT, UPDATE (name) ON TABLE ${name} TO authenticated`)
+    ).join();
+  assert.match(await load('public.widened'), /N 01000/);
+  await admin.rows('SET kalam.initial_privileges = off');
+  assert.doesNotMatch(await load('public.wallets'), /\b[NE] /);
+  await admin.rows('RESET ALL');
+  await ann.ok("UPDATE wallets SET name = 'a' WHERE credits = 1");
+  await ann.fail('UPDATE wallets SET credits = 9 WHERE true', 'PERMISSION_DENIED', /column "credits"/);
+});
