@@ -212,7 +212,7 @@ static bool rebind_query(struct kl_live__sub *s) {
         kl_live__sub_end(s, rc == KL_E_PERMISSION_DENIED ? "UNAUTHORIZED" : "SCHEMA_CHANGED", kl_slice_str(err.msg));
     } else if (kl_live__query_is_rerun(q) != kl_live__query_is_rerun(old)) {
         kl_live__sub_end(
-            s, "SCHEMA_CHANGED", KL_S("a view was replaced by a table, or a table by a view; subscribe again"));
+            s, "SCHEMA_CHANGED", KL_S("a view or policy has changed how the query is maintained; subscribe again"));
     } else {
         if (s->flags & KL_LIVE__SUB_STARTED && !kl_live__query_is_rerun(q) && !is_same_result(old->plan, q->plan)) {
             s->flags |= KL_LIVE__SUB_NEW_COLUMNS;

@@ -24,6 +24,8 @@ const perRound = 50;
 const lanes = 4;
 
 const seeds: number[] = []; // seeds of the remaining rounds
+// The lanes take turns with DDL, because concurrent changes to functions of the same name can conflict.
+let lastDefinition: Promise<unknown> = Promise.resolve();
 const seen = {
   schemas: 0,
   statements: 0,
@@ -80,7 +82,8 @@ class Round {
     for (const sql of statements.map((sql) => this.generator.qualify(sql, !sql.startsWith('CREATE POLICY')))) {
       this.log.push(sql);
       this.hasRevoked ||= sql.startsWith('REVOKE');
-      await Promise.all([this.admin.rows(sql), this.pg.ok(`RESET ROLE; ${sql}`)]);
+      lastDefinition = lastDefinition.then(() => this.admin.rows(sql));
+      await Promise.all([lastDefinition, this.pg.ok(`RESET ROLE; ${sql}`)]);
     }
   }
 
@@ -144,10 +147,15 @@ class Round {
     await this.compareLiveQueries();
   }
 
-  // A subscription may end only because its query has lost a privilege.
+  // A subscription may end only because its query has lost a privilege, or a policy has begun to need an interpreter.
   private async compareLiveQueries(): Promise<void> {
     for (const copy of [...this.copies]) {
       await copy.socket!.sync();
+      if (/how the query is maintained/.test(String(copy.error?.message))) {
+        copy.cursor = undefined;
+        copy.attach(copy.socket!);
+        await copy.socket!.sync();
+      }
       const { results, error } = await post(copy.client, { sql: copy.sql });
       const label = `live query of ${copy.client.user}: ${copy.sql}: ${copy.error?.message}; SELECT: ${error?.message}`;
       assert.equal(error?.sqlstate, copy.error && '42501', label);
