@@ -162,7 +162,8 @@ export class PolicyGenerator {
   // Defines a function that tests a row, and returns a call for the row of `rel`.
   private call(rel: string): string {
     const { readable, inDefiner } = this;
-    const name = this.place(`f${this.aliases++}`);
+    // A change to any function of the same name would make concurrent transactions under the policy fail.
+    const name = this.place(`f${this.random.seed}${this.aliases++}`);
     const isDefiner = readable.length === 0 || this.random.chance(0.4);
     this.inDefiner ||= isDefiner;
     this.readable = isDefiner ? this.tables : readable;

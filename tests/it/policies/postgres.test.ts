@@ -24,7 +24,7 @@ const perRound = 50;
 const lanes = 4;
 
 const seeds: number[] = []; // seeds of the remaining rounds
-// The lanes take turns with DDL, because concurrent changes to functions of the same name can conflict.
+// The lanes take turns with DDL, because concurrent changes to functions and policies can conflict.
 let lastDefinition: Promise<unknown> = Promise.resolve();
 const seen = {
   schemas: 0,
