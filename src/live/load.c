@@ -14,6 +14,7 @@
  *
  * load_rows.c decides what is read. */
 #include "live/load.h"
+#include "os/pool_limits.h"
 
 #include <stdlib.h>
 
@@ -51,6 +52,10 @@ static void on_page_read(struct kl_task *t);
 static void run_load(struct kl_task *t) {
     struct kl_live__load *ld = KL_CONTAINER_OF(t, struct kl_live__load, task);
     int64_t began_ns = kl_clock_mono_ns();
+    const struct kl_session session = kl_live__query_session(ld->group->query);
+    if (!kl_auth_bypasses_policies(&session)) { /* a page can scan any number of rows that do not match */
+        kl_pool_allow_preemption(&ld->cancelled);
+    }
     if (ld->phase == KL_LIVE__PREPARE) {
         ld->rc = kl_live__load_read(ld);
     }

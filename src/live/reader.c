@@ -105,6 +105,7 @@ enum kl_rc kl_live__reader_open(struct kl_live__load *ld, struct kl_live__reader
 
 enum kl_rc kl_live__reader_next(struct kl_live__load *ld, struct kl_live__reader *r) {
     kl_arena_rewind(&ld->arena, r->mark);
+    KL_TRY(kl_deadline_check(&r->evaluation.steps.until, &ld->err));
     KL_TRY(r->source->next(r->source, r->slots, &ld->err));
     for (size_t i = 4; i < r->n; i++) {
         r->vals[r->cols[i]] = r->slots[i];

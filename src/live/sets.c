@@ -12,6 +12,7 @@
  * If memberships keep changing, every second attempt loads with the sets of its own snapshot and then starts again, so
  * that the client still receives updates. */
 #include "live/internal.h"
+#include "os/pool_limits.h"
 
 #define ARENA_BYTES ((size_t)256 << 20)
 
@@ -55,7 +56,9 @@ static void run_read(struct kl_task *t) {
     struct kl_arena arena;
     kl_arena_init(&arena, ARENA_BYTES);
     kl_live__evaluation_init(&x, p->group->query, NULL, &arena);
-    x.ev.steps = NULL;
+    const _Atomic bool never = false; /* the read cannot be canceled, but the pool can preempt it */
+    x.steps = kl_steps_with_deadline((struct kl_deadline){.cancelled = &never});
+    kl_pool_allow_preemption(&never);
     kl_policy_state_init(&g, p->hub->live->engine, p->group->query->plan, &x.ev);
     g.base_scan = (struct kl_scan){.thread = KL_THREAD_BACKGROUND, .snap = p->snap, .view = &view};
     p->rc = kl_subqueries_read(&x.ev, NULL, &r->err);

@@ -6,6 +6,7 @@ import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
 import { Wire } from '../lib/wire.js';
+import { Socket } from '../lib/ws.js';
 
 const SHORT = 'SELECT pg_sleep(0.001)'; // always runs in the pool
 const LOOP = "DO 'BEGIN LOOP BEGIN LOOP END LOOP; EXCEPTION WHEN OTHERS THEN NULL; END; END LOOP; END'";
@@ -64,4 +65,18 @@ test('a burst of short statements completes, and users have a shorter timeout', 
     wire.close();
   }
   await root.ok(SHORT);
+});
+
+test('the initial loads of subscriptions leave threads to other users', { tier: 'slow' }, async (t) => {
+  const { server, root, users } = await start(t, 7, { 'execution.query_threads': 8 });
+  await root.all(`CREATE TABLE t (id INT PRIMARY KEY, n INT) WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PUBLIC');
+    INSERT INTO t SELECT generate_series(1, 100000), 20000`);
+  const [bob, ...attackers] = users;
+  const sockets = await Promise.all(Array.from({ length: 30 }, (_, i) => Socket.open(attackers[i % 6])));
+  const startMs = server.cpuMs();
+  for (const [i, socket] of sockets.entries()) {
+    socket.subscribe('s', `SELECT id FROM t WHERE md5(repeat('a', n)) = '${i}'`, { last_rows: 1 });
+  }
+  await eventually(() => assert.ok(server.cpuMs() > startMs + 1000), 60_000);
+  await bob.ok(SHORT);
 });
