@@ -9,7 +9,9 @@
 /* The limit exceeds USER_WRITES, because the server itself repeats a statement after a conflict or a lock wait. */
 #define WRITES_FACTOR 3
 #define WRITES_MARGIN 10
-#define DAILY_ROWS 1000000               /* limit without USER_WRITES, which must allow for a large transaction */
+#define DAILY_ROWS 1000000 /* limit without USER_WRITES, which must allow for a large transaction */
+#define DAILY_SHARE 16     /* a small sequence has this fraction of its maximum as the limit */
+#define DAILY_ROWS_MIN 1000
 #define INEXHAUSTIBLE (INT64_C(1) << 52) /* a sequence with a larger maximum needs no such limit */
 
 struct key {
@@ -86,22 +88,24 @@ static bool has_write_quota(const struct kl_session *s, const struct kl_table *t
 }
 
 /* Returns the number of rows whose values may remain unused in a period, or 0 if there is no limit. */
-static uint64_t max_rows(const struct kl_session *s, const struct kl_table *t, enum kl_period p) {
+static uint64_t max_rows(const struct kl_session *s, const struct kl_table *t, int64_t max, enum kl_period p) {
     if (!has_write_quota(s, t)) {
-        return p == KL_PERIOD_DAY ? DAILY_ROWS : 0;
+        return p == KL_PERIOD_DAY
+                   ? (uint64_t)KL_MIN(KL_MAX(max / DAILY_SHARE, (int64_t)DAILY_ROWS_MIN), (int64_t)DAILY_ROWS)
+                   : 0;
     }
     uint64_t writes = t->options.quotas.writes[p];
     return writes > 0 ? WRITES_FACTOR * writes + WRITES_MARGIN : 0;
 }
 
 /* Adds one value to the counts of all limited periods, or to none. The caller holds the lock. */
-static enum kl_rc add_value(
-    struct count *counts, const struct kl_session *s, const struct kl_table *t, int64_t txn_us, struct kl_err *err) {
+static enum kl_rc add_value(struct count *counts, const struct kl_session *s, const struct kl_table *t, int64_t max,
+    int64_t txn_us, struct kl_err *err) {
     int64_t now_s = kl_clock_wall_us() / 1000000;
     unsigned per_row = KL_MAX(kl__unused_ids_per_row(s, t), 1u);
     for (enum kl_period p = KL_PERIODS; p-- > 0;) { /* the error names the longest period */
         struct count *c = &counts[p];
-        unsigned long long limit = max_rows(s, t, p) * per_row;
+        unsigned long long limit = max_rows(s, t, max, p) * per_row;
         if (!is_current(c, p, now_s)) {
             *c = (struct count){.first_s = now_s, .first_txn_us = txn_us};
         }
@@ -120,7 +124,7 @@ static enum kl_rc add_value(
     }
 
     for (enum kl_period p = 0; p < KL_PERIODS; p++) {
-        counts[p].n += max_rows(s, t, p) > 0;
+        counts[p].n += max_rows(s, t, max, p) > 0;
     }
     return KL_OK;
 }
@@ -138,7 +142,7 @@ enum kl_rc kl__unused_ids_take(struct kl_engine *e, const struct kl_session *s, 
         counts = kl_xcalloc(KL_PERIODS, sizeof(*counts));
         kl_map_put(&all->counts, key_bytes(&key), counts);
     }
-    enum kl_rc rc = add_value(counts, s, t, txn_us, err);
+    enum kl_rc rc = add_value(counts, s, t, max, txn_us, err);
     pthread_mutex_unlock(&all->lock);
     return rc;
 }

@@ -61,3 +61,9 @@ test('a table without USER_WRITES has a daily limit', { tier: 'slow' }, async ()
   await eve.fail(skip(500_001), QUOTA, /1000000 unused sequence values per day/);
   await bob.ok('INSERT INTO t VALUES (1)');
 });
+
+test('the daily limit of a small sequence is a fraction of its values', async () => {
+  await create('off', 'SMALLSERIAL');
+  await eve.fail(skip(40_000), QUOTA, /2047 unused sequence values per day/);
+  await bob.ok('INSERT INTO t VALUES (1)');
+});
