@@ -387,14 +387,16 @@ enum kl_rc kl__write_with_subqueries(struct kl__dml *d, enum kl_rc (*write)(stru
     /* The steps evaluate their policies in the write's own context. This state reads the tables as they were before the
      * statement, so it is also correct for the policies of the written table. */
     struct kl_subqueries *outer_subqueries = d->ev.subqueries;
-    struct kl_policy_state policy_state;
-    if (p->n_steps > 0) {
+    struct kl_policy_state policy_state, *outer_state = d->policy_state;
+    if (p->n_steps > 0 || d->cmd->unseen_seq > 0) {
         begin_policies(r, p, &d->ev, &policy_state);
+        d->policy_state = outer_state != NULL ? &policy_state : NULL;
     }
     const struct kl__steps_read in = {.plan = p, .open = open_counted, .count = count_path};
     enum kl_rc rc = kl__write_with_steps(r, &in, d, write);
 
     d->ev.subqueries = outer_subqueries;
+    d->policy_state = outer_state;
     d->ev.catalog = NULL;
     kl__pg_catalog_free(r->pg_catalog);
     r->pg_catalog = NULL;

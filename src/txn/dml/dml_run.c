@@ -70,7 +70,10 @@ static enum kl_rc write_by_kind(struct kl__dml *d) {
 
 static enum kl_rc write_rows(struct kl__dml *d) {
     KL_TRY(kl__triggers_begin(d));
-    KL_TRY(kl_write_has_subqueries(d->cmd->bound->plan) ? d->cmd->with_subqueries(d, write_by_kind) : write_by_kind(d));
+    /* In a data-modifying WITH, the policies must not see the changes of the other items either. */
+    const struct kl_plan *p = d->cmd->bound->plan;
+    bool reads_before = kl_write_has_subqueries(p) || (d->cmd->unseen_seq > 0 && p->n_subqueries > 0);
+    KL_TRY(reads_before ? d->cmd->with_subqueries(d, write_by_kind) : write_by_kind(d));
     return kl__triggers_queue_statement(d);
 }
 
@@ -173,7 +176,7 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     }
     if (kl_table_has_accounts(t) && plan->kind == KL_PLAN_UPDATE && plan->write->fires_triggers &&
         w->kind != KL__PRIVATE) {
-        return KL_E_COSTLY; /* the commit also needs the metadata shard, which the server's own requests hold */
+        return KL_E_NEEDS_POOL; /* the commit also needs the metadata shard, which the server's own requests hold */
     }
 
     /* A request that began before its user was erased must not create rows that the erasure would miss. */

@@ -46,3 +46,10 @@ for (const table of ['private_marks', 'shared_marks']) {
 test('RETURNING sees the memberships that the statement deletes', async () => {
   assert.deepEqual(await ann.rows(`BEGIN; DELETE FROM members k RETURNING ${count}; ROLLBACK`), [['10'], ['10']]);
 });
+
+test('policies do not see the changes of a WITH item', async () => {
+  const join = "WITH i AS (INSERT INTO members VALUES ('ann', 3) RETURNING room)";
+  await assert.rejects(ann.rows(`${join} INSERT INTO messages SELECT 99, room FROM i`), /42501/);
+  const leave = 'WITH d AS (DELETE FROM members) DELETE FROM messages WHERE id = 1 RETURNING id';
+  assert.deepEqual(await ann.rows(`BEGIN; ${leave}; ROLLBACK`), [['1']]);
+});
