@@ -7,6 +7,7 @@
  *
  * Cleartext authentication is requested only over TLS or the loopback interface. */
 #include "cluster/sharding/sharding.h"
+#include "base/json.h"
 #include "net/pg/pg.h"
 
 #include <stdlib.h>
@@ -283,6 +284,24 @@ void kl_net__pg_log_in(void *ctx, const struct kl_pgwire_login *l) {
 
 /* ---- after the login ---- */
 
+/* Returns true if the account's app_metadata, on which policies may rely, differs from the claims of a valid login. */
+static bool has_stale_claims(struct kl_net__loop *l, struct kl_net__login *login) {
+    struct kl_slice old = kl_net__login_claims(login), now;
+    if (login->claims_generation == login->generation || kl_claims_are_foreign(old)) {
+        return false;
+    }
+    kl_auto_arena arena;
+    struct kl_user user;
+    kl_arena_init(&arena, 0);
+    if (kl_user_get(l->net->options.store, kl_net__login_user(login), &arena, &user, NULL) != KL_OK ||
+        kl_user_claims(&user, &arena, &now, NULL) != KL_OK ||
+        !kl_slice_eq(kl_json_member(old, KL_S("app_metadata")), kl_json_member(now, KL_S("app_metadata")))) {
+        return true;
+    }
+    login->claims_generation = login->generation;
+    return false;
+}
+
 const char *kl_net__pg_login_problem(struct kl_net__loop *l, struct kl_net__login *login) {
     if (login->expires_s < INT64_MAX - 1 && kl_clock_wall_us() / KL_US_PER_SEC >= login->expires_s) {
         return "terminating connection: its token has expired";
@@ -293,6 +312,9 @@ const char *kl_net__pg_login_problem(struct kl_net__loop *l, struct kl_net__logi
     }
     if (state == KL_GRANT_UNVERIFIED) {
         return "terminating connection: this group has lost contact with group 0, and cannot verify the account";
+    }
+    if (state == KL_GRANT_VALID && login->grant.role == KL_ROLE_USER && has_stale_claims(l, login)) {
+        return "terminating connection: the user's app_metadata was changed";
     }
     return state == KL_GRANT_VALID ? NULL : "terminating connection: its login was revoked or the user was dropped";
 }
