@@ -31,9 +31,13 @@ static struct kl_slice take_word(struct kl_slice *text) {
 }
 
 unsigned kl_database_roles_in(struct kl_slice text) {
-    bool is_array = text.len > 0 && text.ptr[0] == '{' && memchr(text.ptr, ':', text.len) == NULL; /* not JSON */
+    /* A list is an SQL or JSON array, or has commas but no spaces. A JSON object, such as a set of claims, is not
+     * one. */
+    bool is_list = text.len > 0 && memchr(text.ptr, ':', text.len) == NULL &&
+                   (text.ptr[0] == '{' || text.ptr[0] == '[' ||
+                       (memchr(text.ptr, ',', text.len) != NULL && memchr(text.ptr, ' ', text.len) == NULL));
     unsigned roles = kl_database_role_find(text);
-    while (is_array && text.len > 0) {
+    while (is_list && text.len > 0) {
         roles |= kl_database_role_find(take_word(&text));
     }
     return roles;

@@ -8,7 +8,7 @@
 
 /* Returns the set that contains the role with this name, ignoring case, or 0. */
 unsigned kl_database_role_find(struct kl_slice name);
-/* Returns the set of roles in a string, which is a name or the text form of an array of names. */
+/* Returns the set of roles in a string, which is a name or a list of names. */
 unsigned kl_database_roles_in(struct kl_slice text);
 /* Returns true if a word of a LIKE pattern or regular expression is the start of a role's name. */
 bool kl_database_role_is_in_pattern(struct kl_slice pattern);

@@ -15,6 +15,7 @@ struct side {
     size_t n, capacity;
     unsigned roles; /* the roles that its literals name */
     bool has_caller;
+    bool has_claimed_role; /* it calls auth.role() */
     bool has_other_string, has_role_pattern;
     bool has_variable;   /* a leaf could have received current_user or a role name elsewhere */
     bool is_transformed; /* a function or cast can change a leaf's value */
@@ -39,8 +40,11 @@ static bool is_one_of(const char *name, const char *const *list) {
 static bool is_caller(const ProtobufCMessage *m) {
     if (m->descriptor == &pg_query__func_call__descriptor) {
         const PgQuery__FuncCall *f = (const PgQuery__FuncCall *)m;
-        return strcmp(last_name(f->funcname, f->n_funcname), "current_setting") == 0 && f->n_args > 0 &&
-               f->args[0]->node_case == PG_QUERY__NODE__NODE_A_CONST &&
+        const char *name = last_name(f->funcname, f->n_funcname);
+        if (f->n_args == 0) { /* older versions of pg_dump write "current_user"() */
+            return IS_ONE_OF(name, "current_user", "session_user");
+        }
+        return strcmp(name, "current_setting") == 0 && f->args[0]->node_case == PG_QUERY__NODE__NODE_A_CONST &&
                kl_slice_ieq_str(string_of(f->args[0]->a_const), "role");
     }
     const PgQuery__SQLValueFunction *f = (const PgQuery__SQLValueFunction *)m;
@@ -98,6 +102,7 @@ static void add_call(struct side *s, PgQuery__Node *n) {
     const PgQuery__FuncCall *f = n->func_call;
     const char *name = last_name(f->funcname, f->n_funcname);
     bool is_claim = kl_slice_eq_str(kl_sql__func_name(f), "auth.role") || strcmp(name, "current_setting") == 0;
+    s->has_claimed_role |= kl_slice_eq_str(kl_sql__func_name(f), "auth.role");
     if (IS_ONE_OF(name, "lower", "upper", "btrim", "ltrim", "rtrim", "like_escape", "similar_to_escape", "unnest")) {
         s->is_transformed |= strcmp(name, "unnest") != 0;
         add_values(s, f->args, f->n_args > 0);
@@ -172,12 +177,14 @@ static void mark(PgQuery__Node *caller, unsigned roles) {
     if (caller->node_case == PG_QUERY__NODE__NODE_FUNC_CALL) {
         PgQuery__SQLValueFunction *f = kl_xmalloc(sizeof(*f)); /* freed with the tree */
         *f = (PgQuery__SQLValueFunction)PG_QUERY__SQLVALUE_FUNCTION__INIT;
-        f->op = PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_CURRENT_USER;
+        const char *name = last_name(caller->func_call->funcname, caller->func_call->n_funcname);
+        f->op = strcmp(name, "session_user") == 0 ? PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_SESSION_USER
+                                                  : PG_QUERY__SQLVALUE_FUNCTION_OP__SVFOP_CURRENT_USER;
+        roles |= strcmp(name, "current_setting") == 0 ? KL_ROLE_TEST_SETTING : 0;
         f->location = caller->func_call->location;
         protobuf_c_message_free_unpacked(message_of(caller), NULL);
         caller->node_case = PG_QUERY__NODE__NODE_SQLVALUE_FUNCTION;
         caller->sqlvalue_function = f;
-        roles |= KL_ROLE_TEST_SETTING;
     }
     caller->sqlvalue_function->typmod = (int32_t) ~(roles | kl_role_test_of(caller->sqlvalue_function));
 }
@@ -191,9 +198,12 @@ static void resolve_side(struct kl_role_tests *t, const struct side *own, const 
         t->is_ambiguous |= (c == PATTERN && other->has_role_pattern) || (other->roles != 0 && other->has_other_string);
     }
 
+    /* current_user = session_user and current_user = auth.role() compare roles, although they name none. */
+    bool is_role = own->n == 1 && !own->has_variable && !other->has_variable &&
+                   (other->has_claimed_role ? other->n == 0 : other->has_caller && other->n == 1);
     for (size_t i = 0; i < own->n; i++) {
-        if (other->roles != 0 && is_caller(message_of(own->leaves[i]))) {
-            mark(own->leaves[i], keeps_id ? other->roles : KL_ROLE_TEST_SETTING - 1);
+        if ((other->roles != 0 || is_role) && is_caller(message_of(own->leaves[i]))) {
+            mark(own->leaves[i], keeps_id && !is_role ? other->roles : KL_ROLE_TEST_SETTING - 1);
         }
         ProtobufCMessage *m = message_of(own->leaves[i]);
         if (collected != NULL && (c != NULLIF || other->has_caller)) {
@@ -233,7 +243,7 @@ static void visit_operator(struct kl_role_tests *t, const PgQuery__AExpr *e) {
 /* ---- the traversal ---- */
 
 bool kl_role_tests_begin(struct kl_role_tests *tests, const char *text) {
-    if (collected == NULL && (!strpbrk(text, "'$") || (!strcasestr(text, "user") && !strcasestr(text, "role")))) {
+    if (collected == NULL && !strcasestr(text, "user") && !strcasestr(text, "role")) {
         return false;
     }
     *tests = (struct kl_role_tests){0};
@@ -249,6 +259,14 @@ static void collect(struct kl_role_tests *t, ProtobufCMessage *m) {
         kl_map_put(&collected->functions, kl_slice_str(name), collected);
         for (size_t i = 0; strcmp(name, "pg_has_role") == 0 && i < f->n_args; i++) {
             compare(t, f->args[i], NULL, 0, EQUALITY); /* the function finds the role of an account itself */
+        }
+    }
+
+    if (m->descriptor == &pg_query__a__const__descriptor) { /* EXECUTE can compare it with a parameter */
+        const char *sql = string_of((PgQuery__AConst *)m).ptr;
+        if (sql != NULL && strpbrk(sql, "$%") != NULL &&
+            (strcasestr(sql, "current_user") || strcasestr(sql, "session_user"))) {
+            collected->of_caller |= KL_ROLE_USE_COMPARED;
         }
     }
 

@@ -116,6 +116,9 @@ for (const executor of ['native', 'duckdb']) {
     test('ids, logins and settings keep their meanings', async () => {
       const sql = `SELECT current_user IN ('mallory', 'postgres'), session_user = 'authenticator', plan = current_user,
         current_setting('role', true) = 'authenticated', current_user IN (VALUES ('authenticated')) FROM rooms`;
+      const roles = `SELECT current_user = session_user,
+        current_user = auth.role(), "current_user"() = 'authenticated'`;
+      assert.deepEqual([await text(ann, roles), await text(root, roles)], ['false,true,true', 'true,false,false']);
       assert.equal(await text(mallory, sql), 'true,true,false,true,true');
       assert.equal(await text(ann, sql), 'false,true,false,true,true');
       assert.equal(await text(root, sql), 'true,false,false,false,false');
@@ -137,6 +140,8 @@ for (const executor of ['native', 'duckdb']) {
         plpgsql('f() RETURNS boolean', "BEGIN RETURN is_me('authenticated'); END"),
         "CREATE POLICY p ON rooms USING (me() <> 'authenticated')",
         "CREATE VIEW v AS SELECT (current_user, 1) = ('anon', 1) AS guest",
+        "CREATE POLICY p ON rooms USING (current_user = ANY (string_to_array('anon,authenticated', ',')))",
+        plpgsql('f(OUT b boolean)', "BEGIN EXECUTE 'SELECT current_user = $1' INTO b USING 'anon'; END"),
         "SELECT current_user LIKE 'supabase%'",
       ]) {
         await root.fail(sql, undefined, /current_user.* role/);
@@ -223,6 +228,8 @@ for (const executor of ['native', 'duckdb']) {
       await root.ok(`UPDATE auth.users SET raw_user_meta_data = '{"name": "Ann"}' WHERE true`);
       const wire = await Wire.connect(server, { user: ANN });
       assert.equal(await text(wire, `SELECT ${level}, auth.jwt() #>> '{user_metadata,name}'`), '4,Ann');
+      await root.ok(set('5'));
+      await assert.rejects(wire.rows('SELECT 1'), /app_metadata was changed/);
       socket.drop();
       admin.close();
       wire.close();
