@@ -17,7 +17,9 @@ static enum kl_rc take_options(struct kl_parser *p) {
     KL_TRY(kl_sql__need_punct(p, '('));
     bool invoker = kl_sql__take(p, "security_invoker");
     if (invoker && kl_sql__take_op(p, "=")) {
-        invoker = kl_sql__take(p, "true") || kl_sql__take(p, "on");
+        struct kl_slice value = p->tok.kind == KL_TOK_STRING ? kl_sql__tok_body(&p->tok) : p->tok.text;
+        invoker = kl_slice_ieq_str(value, "true") || kl_slice_ieq_str(value, "on");
+        kl_sql__advance(p);
     }
     if (!invoker || p->tok.punct != ')') {
         return kl_fail_at(
