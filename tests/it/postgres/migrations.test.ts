@@ -124,7 +124,7 @@ describe('random migrations', { skip: Postgres.missing() }, () => {
     test(`schema ${n} with ${archives ? 'archived' : 'hot'} rows`, async (t) => {
       const name = `m${n}`;
       const log: string[] = [];
-      await admin.ok(`CREATE SCHEMA ${name}`);
+      await admin.ok(`CREATE SCHEMA ${name}; GRANT USAGE ON SCHEMA ${name} TO PUBLIC`);
       t.after(() => admin.ok(`DROP SCHEMA ${name} CASCADE`));
       await Promise.all(readers.map((reader) => reader.ok(`SET search_path = ${name}`)));
       await evolve(name, random, archives, log).catch((error) => {
