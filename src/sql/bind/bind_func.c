@@ -259,7 +259,11 @@ enum kl_rc kl_sql__bind_call(
     if (!kl_expr_has_function(name)) {
         return unknown_function(b, f, err);
     }
-    b->uses |= kl_sql__func_uses(name, f->n_args);
+    uint16_t uses = kl_sql__func_uses(name, f->n_args);
+    if (uses & KL_USES_RANDOM && b->ctx != NULL && b->ctx->session->in_policy) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "volatile functions are not allowed in a policy");
+    }
+    b->uses |= uses;
     PgQuery__Node **arg_nodes;
     size_t n;
     KL_TRY(kl_sql__named_args(f, b->eb.arena, at, &arg_nodes, &n, err));

@@ -284,6 +284,11 @@ enum kl_rc kl_sql__readable_table(
     if (!*ret) {
         KL_TRY(kl_sql__find_table(ctx, name, ret, err));
     }
+    /* In PostgreSQL, a view normally bypasses policies. A test for the absence of its rows would fail open here. */
+    if ((*ret)->type == KL_TABLE_VIEW && ctx->session->in_policy && !ctx->session->in_definer) {
+        return kl_fail_state(err, KL_E_PERMISSION_DENIED, KL_STATE_FEATURE_NOT_SUPPORTED,
+            "a function in a policy must be SECURITY DEFINER to read view %s", (*ret)->qualified.ptr);
+    }
     if (ctx->users != KL_USERS_OWN && kl_table_has_owners(*ret)) {
         KL_TRY(cover_all_users(ctx, ret, err));
     } else {

@@ -214,6 +214,9 @@ static void mark_negated(const struct kl_plan *plan, const struct kl_expr *e, bo
     for (uint32_t i = 0; i < e->n_args; i++) {
         mark_negated(plan, e->args[i], is_negated || is_negation(plan, e), ret);
     }
+    for (size_t i = 0; is_negated && kl_policy__interprets_as_caller(e) && i < plan->n_subqueries; i++) {
+        ret[i] |= plan->subqueries[i]->kind == KL_SUBQUERY_TABLE;
+    }
     if (e->kind == KL_EXPR_KIND_SUBQUERY) {
         const struct kl_policy_subquery *q = kl_policy__subquery(plan, e->index);
         ret[e->index] |= is_negated && !q->in_definer;

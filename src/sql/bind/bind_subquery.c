@@ -80,8 +80,9 @@ static enum kl_rc find_table(
     kl_uses__add(
         &(struct kl_use){.kind = KL_USE_RELATION, .location = v->location, .name = (*ret)->name, .table = *ret});
     if ((*ret)->type != KL_TABLE_SHARED) {
-        /* After KL_E_UNSUPPORTED, a function is interpreted instead, and can then read a view. */
-        enum kl_rc rc = (*ret)->type == KL_TABLE_VIEW ? KL_E_UNSUPPORTED : KL_E_EXEC;
+        /* After KL_E_UNSUPPORTED, a SECURITY DEFINER function is interpreted instead, and can then read a view. */
+        enum kl_rc rc =
+            (*ret)->type == KL_TABLE_VIEW && s->binder.ctx->session->in_definer ? KL_E_UNSUPPORTED : KL_E_EXEC;
         kl_fail_state(err, rc, KL_STATE_FEATURE_NOT_SUPPORTED,
             "a policy can read SHARED tables only, and %s is a %s %s", (*ret)->qualified.ptr,
             (*ret)->type == KL_TABLE_VIEW ? "stored" : kl_table_type_name((*ret)->type),

@@ -91,6 +91,8 @@ struct kl_expr *kl_policy__variable(const struct kl_policy_scope *s, const PgQue
 const PgQuery__FuncCall *kl_policy__set_call(const struct kl_policy_scope *s, const PgQuery__Node *query);
 
 /* ---- policy_routines.c ---- */
+/* Returns true if e calls an interpreted function to whose queries the caller's policies apply. */
+bool kl_policy__interprets_as_caller(const struct kl_expr *e);
 /* Implements kl_binder.interpret_call. A set is returned as an array, and must have one column (kl_call__describe). */
 enum kl_rc kl_policy__interpret_call(struct kl_binder *b, struct kl_call *call, struct kl_expr **ret);
 

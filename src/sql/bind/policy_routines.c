@@ -137,6 +137,10 @@ static enum kl_rc eval_call(const struct kl_expr *e, struct kl_eval *ev, struct 
     return call->base.routine->returns_set ? unwrap_set(ret, kl_array_element(e->type), ev, err) : KL_OK;
 }
 
+bool kl_policy__interprets_as_caller(const struct kl_expr *e) {
+    return e->eval == eval_call && !((const struct policy_call *)e->func)->in_definer;
+}
+
 /* Rejects a body that evidently cannot run in a policy. The host checks each statement again. */
 static enum kl_rc check_only_reads(const struct kl_compiler *c) {
     static const char *const starts[] = {"select", "with", "values", "table", "("};

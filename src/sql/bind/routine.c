@@ -299,17 +299,18 @@ static unsigned roles_of_call(const struct kl_call *call) {
     return kl_sql_function_roles(call->function, &call->header) | (implied & ~(unsigned)call->function->revoked);
 }
 
-/* Finds the search path that replaces the caller's in a function of `ns` that a table's definition calls, or NULL. It
- * is the table's namespace. A policy's helper in `public` searches there first, as with PostgreSQL's default path. */
-static enum kl_rc inherited_path(const struct kl_binder *b, const char *ns, const char **ret, struct kl_err *err) {
+/* Finds the search path that replaces the caller's in a function that a table's definition calls, or NULL. It
+ * is the table's namespace. A policy's function searches `public` first, as with PostgreSQL's default path. */
+static enum kl_rc inherited_path(const struct kl_binder *b, const char **ret, struct kl_err *err) {
     *ret = b->definition_ns;
     if (*ret == NULL || !b->eb.in_policy) {
         return KL_OK;
     }
     const char *comma = strrchr(*ret, ','); /* only a new policy has a longer path, which is not stored */
     *ret = comma != NULL ? comma + 1 : *ret;
-    if (strcmp(kl_cat_schema_name(b->ctx->cat, ns), "public") == 0 && strcmp(ns, *ret) != 0) {
-        *ret = kl_arena_printf(b->eb.arena, "%s,%s", ns, *ret);
+    struct kl_slice first = kl_cat_resolve_namespace(b->ctx->cat, KL_S("public"));
+    if (!kl_slice_eq_str(first, *ret)) {
+        *ret = kl_arena_printf(b->eb.arena, "%.*s,%s", KL_FMT(first), *ret);
     }
     return *ret != NULL ? KL_OK : kl_sql__no_memory(err);
 }
@@ -359,7 +360,7 @@ enum kl_rc kl_call__resolve(struct kl_call *call, struct kl_binder *b, kl_sql__b
     call->ctx.n_cte_results = 0;
     call->ctx.users = kl_users_nested(call->ctx.users);
     const char *path;
-    KL_TRY(inherited_path(b, name.ns, &path, err));
+    KL_TRY(inherited_path(b, &path, err));
     kl_sql_enter_function(&call->session, path, false);
     struct kl_compiler *c = &call->compiler;
     *c = (struct kl_compiler){.ctx = &call->ctx,

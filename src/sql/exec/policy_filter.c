@@ -2,12 +2,18 @@
 #include "sql/exec/subquery.h"
 
 enum kl_rc kl_policy_filter_mask_error(enum kl_rc rc, const struct kl_table *t, struct kl_err *err) {
+    /* A function of an enclosing policy must not be able to catch the lack of a feature. */
+    bool is_unsupported =
+        rc == KL_E_UNSUPPORTED || (rc != KL_OK && err != NULL && err->state == KL_STATE_FEATURE_NOT_SUPPORTED);
     /* Do not propagate KL_E_NOT_FOUND or KL_E_UNSUPPORTED: a scan treats the first as "no such row", and a request
      * treats the second as "try another executor". */
     rc = rc == KL_E_NOT_FOUND || rc == KL_E_UNSUPPORTED ? KL_E_EXEC : rc;
     if (rc == KL_E_TYPE || rc == KL_E_INVALID_INPUT || rc == KL_E_EXEC || rc == KL_E_INVALID_SQL) {
         kl_err_clear(err);
         kl_fail(err, rc, "could not evaluate a policy for a row of table \"%s\"", t->qualified.ptr);
+        if (is_unsupported && err != NULL) {
+            err->state = KL_STATE_FEATURE_NOT_SUPPORTED;
+        }
         kl_err_hint(err,
             "If the policy calls current_setting(), a service account or a dba must set that setting first. "
             "To see any other cause, run a SELECT as a dba with the policy's condition as its WHERE.");

@@ -380,7 +380,7 @@ static enum kl_rc run_sql(struct kl_frame *f, struct kl_eval *ev, struct kl_rout
         return ev->routines->run(ev->routines, f, ev->session, ret, err);
     }
     if (in->exprs == NULL) {
-        return kl_fail(err, ev->steps != NULL && ev->steps->brief ? KL_E_COSTLY : KL_E_UNSUPPORTED,
+        return kl_fail(err, ev->steps != NULL && ev->steps->brief ? KL_E_NEEDS_POOL : KL_E_UNSUPPORTED,
             "a function or trigger that accesses tables is not supported in this statement");
     }
 

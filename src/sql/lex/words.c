@@ -4,7 +4,7 @@
 
 #include <ctype.h>
 
-static bool is_word_byte(char c) { return isalnum((unsigned char)c) || c == '_'; }
+static bool is_word_byte(char c) { return isalnum((unsigned char)c) || c == '_' || (unsigned char)c >= 0x80; }
 
 /* Consumes the next word of *text, and returns it in `buffer`, folded and truncated like an identifier. Returns an
  * empty slice at the end. */

@@ -76,20 +76,20 @@ static enum kl_rc check_declared(const struct query *q, const struct kl_table *t
     if (find_declaration(q, t) != NULL) {
         return KL_OK;
     }
-    kl_fail(err, KL_E_PERMISSION_DENIED, "a function in a policy cannot read table %s", t->qualified.ptr);
+    kl_fail_state(err, KL_E_PERMISSION_DENIED, KL_STATE_FEATURE_NOT_SUPPORTED,
+        "a function in a policy cannot read table %s", t->qualified.ptr);
     kl_err_hint(err, "It can read only SHARED tables that it names. If it computes a name, add that in a comment.");
     return KL_E_PERMISSION_DENIED;
 }
 
-/* Checks that a statement only reads the current rows of declared tables. */
+/* Checks that a statement only reads the current rows of declared tables. The code of the errors keeps them from being
+ * masked, and their condition keeps a handler from catching them and allowing the row. */
 static enum kl_rc check_query(const struct query *q, const struct kl_bound *b, struct kl_err *err) {
     const struct kl_plan *p = b->plan;
-    /* A user-defined function is VOLATILE by default, and its own statements are checked when they run. */
-    bool is_volatile = p->uses & KL_USES_RANDOM && !(p->uses & KL_USES_ROUTINE);
     if (p->kind != KL_PLAN_SELECT || b->explain != KL_EXPLAIN_NONE || b->as_of_us != 0 || p->select->tombstones ||
-        is_volatile || p->uses & (KL_USES_LOCKS | KL_USES_NOTIFY | KL_USES_CATALOG | KL_USES_FILES)) {
-        return kl_fail(err, KL_E_PERMISSION_DENIED,
-            "a function in a policy can only query SHARED tables, without locks or volatile functions");
+        p->uses & (KL_USES_LOCKS | KL_USES_NOTIFY | KL_USES_CATALOG | KL_USES_FILES)) {
+        return kl_fail_state(err, KL_E_PERMISSION_DENIED, KL_STATE_FEATURE_NOT_SUPPORTED,
+            "a function in a policy can only query SHARED tables, without locks or notifications");
     }
 
     const struct kl_table *t;
@@ -228,6 +228,7 @@ static enum kl_rc run_statement(struct kl_routine_host *base, struct kl_frame *f
         .session = *session,
         .budget.until = steps != NULL ? steps->until : (struct kl_deadline){0}};
     kl_arena_init(&q.arena, QUERY_BYTES);
+    q.arena.charge = q.budget.charge = host->root->charge;
     enum kl_rc rc = bind_and_run(&q, err);
     kl_arena_deinit(&q.arena);
     err->position = 0; /* it does not refer to the client's statement */

@@ -40,6 +40,7 @@ void kl_policy_state_init(
     ev->subqueries = &g->subqueries;
     *g = (struct kl_policy_state){
         .subqueries = {.plan = plan, .open = open_subquery, .call = kl__policy_call}, .engine = e, .ev = *ev};
+    g->charge = ev->arena != NULL ? ev->arena->charge : NULL;
     g->ev.arena = &g->arena;
     g->ev.sets = NULL;
     kl_arena_init(&g->arena, ARENA_BYTES);

@@ -19,7 +19,8 @@ struct kl_policy_state {
     /* if this is the private writer of an optimistic transaction, subquery reads are added to its read set; may be NULL
      * otherwise */
     struct kl__writer *writer;
-    struct kl_arena arena; /* scratch memory for testing one row */
+    struct kl_arena arena;    /* scratch memory for testing one row */
+    struct kl_charge *charge; /* the statement's memory account, or NULL */
     /* The following fields belong to policy_host.c. */
     struct kl_policy_host *host;   /* owned, unless `is_nested` is set; NULL before the first call */
     bool is_nested;                /* the plan is a statement of a function that another plan's policy has called */

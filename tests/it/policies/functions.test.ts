@@ -256,8 +256,11 @@ test('an interpreted function in a policy can only read the tables that it names
   await createPosts('app.scripted');
   await root.all(`CREATE SHARED TABLE app.script (sql TEXT); INSERT INTO app.script VALUES ('');
     CREATE FUNCTION app.run(r INT) RETURNS BOOL LANGUAGE plpgsql AS $$
-      DECLARE ok BOOL; -- reads app.members, app.scripted and app.reserved
-      BEGIN EXECUTE (SELECT sql FROM app.script) INTO ok USING r; RETURN ok; END $$;
+      DECLARE ok BOOL; -- reads app.members, app.scripted, app."名单" and app.reserved
+      BEGIN EXECUTE (SELECT sql FROM app.script) INTO ok USING r; RETURN ok;
+      EXCEPTION WHEN OTHERS THEN RETURN false; END $$;
+    CREATE SHARED TABLE app."名单" (n INT); CREATE VIEW app.listed_members WITH (security_invoker = 'true') AS
+      SELECT room FROM app.members;
     CREATE POLICY p ON app.scripted USING (app.run(room))`);
   const wire = await Wire.connect(server, { user: 'token', password: ann.token });
   await wire.rows("SET app.room = '8'");
@@ -265,8 +268,11 @@ test('an interpreted function in a policy can only read the tables that it names
     ['SELECT $1 = min(room) FROM app.members', '1'],
     ["SELECT $1::text = current_setting('app.room', true)", ''],
     ['SELECT true FROM app.open', '42501'],
-    ['SELECT true FROM app.reserved', '42501'],
+    ['SELECT random() < 2 AND app.positive(1)', '0A000'],
+    ['SELECT true FROM app."名单"', ''],
+    ['SELECT true FROM app.reserved', ''],
     ['SELECT true FROM app.items', '42501'],
+    ['SELECT true FROM app.listed_members', '42501'],
     ['SELECT true FROM app.members FOR UPDATE', '42501'],
     ['DELETE FROM app.members WHERE true RETURNING true', '42501'],
     ['SELECT true FROM app.scripted', '54001'],

@@ -182,6 +182,9 @@ test('CREATE POLICY warns about a negated subquery on a table with policies', as
   const alter = (condition: string) => root.message(`ALTER POLICY first ON t.posts USING (${condition})`);
   assert.doesNotMatch(await alter('EXISTS (SELECT FROM t.rooms)'), /Notice/);
   assert.match(await alter('NOT EXISTS (SELECT FROM t.rooms)'), notice);
+  await root.ok(`CREATE FUNCTION t.any_room() RETURNS BOOL LANGUAGE plpgsql
+    AS 'BEGIN PERFORM FROM t.rooms; RETURN FOUND; END'`);
+  assert.match(await alter('NOT t.any_room()'), notice);
   assert.match(await alter('room <> ALL (SELECT id FROM t.rooms)'), notice);
   assert.match(await alter('(SELECT count(*) FROM t.rooms) < 3'), notice);
   const wire = await Wire.connect(server, { user: 'backend' });
