@@ -209,7 +209,11 @@ static enum kl_rc bind_and_run(struct query *q, struct kl_err *err) {
     __attribute__((cleanup(kl_bound_release))) struct kl_bound bound = {0};
     struct kl_slice sql;
     KL_TRY(kl_routine_statement(q->frame, &q->budget, &sql, err));
-    KL_TRY(bind_sql(q, sql, &bound, err));
+    enum kl_rc rc = bind_sql(q, sql, &bound, err);
+    if (rc == KL_E_PERMISSION_DENIED) { /* PostgreSQL may allow the statement, so no handler may catch this either */
+        err->state = KL_STATE_FEATURE_NOT_SUPPORTED;
+    }
+    KL_TRY(rc);
     KL_TRY(check_query(q, &bound, err));
     KL_TRY(kl_routine_check_ambiguity(&q->host->ambiguity, q->frame, kl_slice_str(q->frame->at->sql), q, err));
     return run_query(q, &bound, err);

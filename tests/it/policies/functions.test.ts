@@ -270,7 +270,7 @@ test('an interpreted function in a policy can only read the tables that it names
     ['SELECT true FROM app.open', '42501'],
     ['SELECT random() < 2 AND app.positive(1)', '0A000'],
     ['SELECT true FROM app."名单"', ''],
-    ['SELECT true FROM app.reserved', ''],
+    ['SELECT true FROM app.reserved', '42501'],
     ['SELECT true FROM app.items', '42501'],
     ['SELECT true FROM app.listed_members', '42501'],
     ['SELECT true FROM app.members FOR UPDATE', '42501'],
