@@ -63,6 +63,7 @@ static void set_scan_snapshot(const struct kl__run *r, const struct kl_table *t,
 /* Sets up the evaluation of the plan's policy filters, and makes their subqueries available in ev. Called after the
  * snapshot has been taken. */
 static void begin_policies(struct kl__run *r, const struct kl_plan *p, struct kl_eval *ev, struct kl_policy_state *g) {
+    KL_ASSERT(r->policy_state == NULL);
     kl_policy_state_init(g, r->engine, p, ev);
     g->writer = r->writer;
     /* Policy subqueries read SHARED tables, all at one snapshot, or through the transaction's batch if it has written

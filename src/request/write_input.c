@@ -54,9 +54,12 @@ static enum kl_rc stream_query(struct kl__write *x, struct kl_sink *to, struct k
     KL_TRY(kl_sql_query_values(x->bound, x->bound->plan->write->query, &r->writer->scratch, &q, err));
 
     struct kl__worker worker = {.engine = r->engine}; /* an outer query may be using the thread's scratch arena */
+    struct kl_policy_state *write_policies = r->policy_state; /* the query sets up and ends a state of its own */
+    r->policy_state = NULL;
     r->ctx.routines->n_streams++;
     enum kl_rc rc = kl__read(r, &q, to, &worker, err);
     r->ctx.routines->n_streams--;
+    r->policy_state = write_policies;
     worker.scratch.charge = r->ctx.charge; /* the chunk that kl__worker_end has kept is still charged */
     kl_arena_deinit(&worker.scratch);
     return rc;

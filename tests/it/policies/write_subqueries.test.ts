@@ -53,3 +53,12 @@ test('policies do not see the changes of a WITH item', async () => {
   const leave = 'WITH d AS (DELETE FROM members) DELETE FROM messages WHERE id = 1 RETURNING id';
   assert.deepEqual(await ann.rows(`BEGIN; ${leave}; ROLLBACK`), [['1']]);
 });
+
+test('a source query that calls a function has its own policy state, also after a WITH item', async () => {
+  await server.root().ok(`CREATE FUNCTION mark(r INT) RETURNS INT LANGUAGE plpgsql AS $$
+    BEGIN INSERT INTO shared_marks VALUES (r, 0); RETURN r; END $$`);
+  const insert = (offset: number) => `WITH i AS (INSERT INTO members VALUES ('ann', 3))
+    INSERT INTO messages SELECT 100 + room, mark(room + ${offset}) FROM members RETURNING room`;
+  assert.deepEqual(await ann.rows(`BEGIN; ${insert(0)}; ROLLBACK`), [['1'], ['2']]);
+  await assert.rejects(ann.rows(insert(1)), /42501/);
+});
