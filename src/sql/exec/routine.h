@@ -198,7 +198,7 @@ enum kl_rc kl_routine_resume(struct kl_frame *f, struct kl_eval *ev, enum kl_rc 
 /* Converts a value to the variable's type and stores it. */
 enum kl_rc kl_routine_assign(struct kl_frame *f, size_t variable, struct kl_val value, struct kl_err *err);
 /* Runs a routine to its end, on the calling statement's budget. If it needs a host and the caller has none, returns
- * KL_E_COSTLY on a thread that must not block, and otherwise KL_E_UNSUPPORTED. */
+ * KL_E_NEEDS_POOL on a thread that must not block, and otherwise KL_E_UNSUPPORTED. */
 enum kl_rc kl_routine_eval(struct kl_frame *f, const struct kl_eval *caller, struct kl_err *err);
 /* Returns the SQLSTATE for the name of a condition in api/sqlstates.def, or NULL. */
 const char *kl_routine_condition(struct kl_slice name);
