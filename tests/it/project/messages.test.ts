@@ -83,7 +83,7 @@ test('the documented HTTP examples match the responses of the server', async () 
   let tokens = { access_token: '', refresh_token: '' };
   for (const block of blocks('http', 'http', 'http-auth', 'http-data', 'http-topics', 'http-health')) {
     const [, method, path, body, status, response] = /^(\S+) (\S+)\n([\s\S]*?)\n?(\d{3})\n([\s\S]*)$/.exec(block)!;
-    const own = path!.startsWith('/v1/api/auth/') && !path!.endsWith('/code');
+    const own = path!.startsWith('/v1/api/auth/') && !/\/(code|setup)$/.test(path!);
     const sessionToken = path!.endsWith('/refresh') ? tokens.refresh_token : tokens.access_token;
     const token = own ? sessionToken : root.token;
     const headers = { 'content-type': 'application/json', ...(token && { authorization: `Bearer ${token}` }) };
