@@ -58,6 +58,7 @@ for (const sql of [...withDetail, ...withNames]) {
 test('an error omits the keys of a table whose policy hides rows', async () => {
   await servers.server.root().all(`CREATE TABLE e.hidden (id INT PRIMARY KEY, mine BOOLEAN)
       WITH (TYPE='SHARED', ACCESS_LEVEL='PUBLIC');
+    GRANT USAGE ON SCHEMA e TO PUBLIC;
     ALTER TABLE e.hidden ENABLE ROW LEVEL SECURITY;
     CREATE POLICY own ON e.hidden USING (mine);
     INSERT INTO e.hidden VALUES (7770, true), (7771, false)`);
