@@ -340,7 +340,16 @@ enum kl_rc kl_net__check_caller(struct kl_exec *x) {
     if (!r->conn) {
         return kl_fail(&x->err, KL_E_CANCELLED, "the request was canceled");
     }
-    return r->token.ptr ? kl_net__check_token(r->loop, r->token, r->local, &r->arena, &identity, &x->err) : KL_OK;
+    if (!r->token.ptr) {
+        return KL_OK;
+    }
+    KL_TRY(kl_net__check_token(r->loop, r->token, r->local, &r->arena, &identity, &x->err));
+
+    /* The commits that were applied during a read barrier may also have changed the account's metadata. */
+    if (kl_slice_eq(x->session.user, identity.user)) {
+        x->session.claims = identity.claims;
+    }
+    return KL_OK;
 }
 
 void kl_net__authenticate(struct kl_net__request *r, void (*next)(struct kl_net__request *r)) {

@@ -625,7 +625,7 @@ void kl_net__authenticate_link(struct kl_net__request *r, void (*next)(struct kl
 void kl_net__authenticate_agent(struct kl_net__request *r, void (*next)(struct kl_net__request *r));
 /* Works like kl_net__authenticate, but accepts both agents and users. */
 void kl_net__authenticate_either(struct kl_net__request *r, void (*next)(struct kl_net__request *r));
-/* Checks that the request's token is still valid. This is the check_caller callback of struct kl_exec. */
+/* Implements kl_exec.check_caller: checks the token again, and renews x->session.claims in the request's arena. */
 enum kl_rc kl_net__check_caller(struct kl_exec *x);
 struct kl_net__identity {
     struct kl_slice user, claims; /* allocated in the arena; the claims have at most KL_CLAIMS_MAX bytes */

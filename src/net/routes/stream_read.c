@@ -100,7 +100,9 @@ static enum kl_rc check_token(struct kl_net__request *r) {
     const struct kl_arena_mark mark = kl_arena_mark(&r->arena);
     r->stream->generation = generation;
     r->exec.ctx = r;
+    const struct kl_slice claims = r->exec.session.claims;
     enum kl_rc rc = kl_net__check_caller(&r->exec);
+    r->exec.session.claims = claims; /* the new ones do not survive the rewind */
     kl_arena_rewind(&r->arena, mark);
     return rc;
 }

@@ -107,3 +107,12 @@ test('new metadata replaces the cached claims', async () => {
   await root.ok(`UPDATE auth.users SET raw_app_meta_data = '{"suspended": true}' WHERE true`);
   await eventually(async () => assert.deepEqual((await claimsOf(guest)).app_metadata, { suspended: true }));
 });
+
+test('a statement has the claims that the follower applies during its read barrier', async () => {
+  const account = await authOk(server, 'anonymous');
+  const [onLeader, onFollower] = [clientOf(await findLeader(nodes), account), clientOf(server, account)];
+  for (let n = 0; n < 20; n++) {
+    assert.equal((await onLeader.post('/v1/api/auth/metadata', { data: { n } })).status, 200);
+    assert.deepEqual((await claimsOf(onFollower)).user_metadata, { n });
+  }
+});
