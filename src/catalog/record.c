@@ -27,8 +27,8 @@
 
 #define FORMAT 1
 #define FORMAT_FUNCTIONS 2
-#define FORMAT_PRIVILEGES 4 /* added to one of the other formats */
-#define FORMAT_USAGE 8      /* likewise */
+#define FORMAT_PRIVILEGES 4 /* a flag that is added to FORMAT or FORMAT_FUNCTIONS */
+#define FORMAT_USAGE 8      /* a flag: the record includes the grantees of USAGE */
 
 /* ---- keys ---- */
 
