@@ -101,8 +101,9 @@ static void add_query(struct side *s, const PgQuery__SelectStmt *q) {
 static void add_call(struct side *s, PgQuery__Node *n) {
     const PgQuery__FuncCall *f = n->func_call;
     const char *name = last_name(f->funcname, f->n_funcname);
-    bool is_claim = kl_slice_eq_str(kl_sql__func_name(f), "auth.role") || strcmp(name, "current_setting") == 0;
-    s->has_claimed_role |= kl_slice_eq_str(kl_sql__func_name(f), "auth.role");
+    bool is_claimed_role = kl_slice_eq_str(kl_sql__func_name(f), "auth.role");
+    bool is_claim = is_claimed_role || strcmp(name, "current_setting") == 0;
+    s->has_claimed_role |= is_claimed_role;
     if (IS_ONE_OF(name, "lower", "upper", "btrim", "ltrim", "rtrim", "like_escape", "similar_to_escape", "unnest")) {
         s->is_transformed |= strcmp(name, "unnest") != 0;
         add_values(s, f->args, f->n_args > 0);
