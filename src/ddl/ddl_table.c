@@ -109,7 +109,7 @@ enum kl_rc kl__ddl_ensure_namespace(struct kl__ddl *d, struct kl_slice ns, bool 
 /* Returns true if the statement came over a PostgreSQL connection on which the setting has this value. */
 static bool has_setting(const struct kl__ddl *d, const char *name, const char *expected) {
     const struct kl_connection *connection = d->stmt->session.connection;
-    __attribute__((cleanup(kl_arena_deinit))) struct kl_arena arena;
+    kl_auto_arena arena;
     struct kl_slice value;
     kl_arena_init(&arena, 0);
     return connection != NULL &&

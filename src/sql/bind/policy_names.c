@@ -87,7 +87,7 @@ enum kl_rc kl_policy__qualify(const struct kl_sql_ctx *ctx, const struct kl_tabl
     bool is_complete = kl_uses__stop();
     KL_TRY(rc);
 
-    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf out = {0};
+    kl_auto_buf out = {0};
     put_qualified(ctx->cat, *text, plain, &uses, &out);
     *text = is_complete && !out.failed ? kl_arena_dup(arena, kl_buf_view(&out)).ptr : NULL;
     return *text != NULL ? KL_OK : kl_sql__no_memory(err);

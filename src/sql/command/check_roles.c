@@ -48,7 +48,7 @@ static bool read_callees(
 }
 
 enum kl_rc kl_sql__check_roles(struct kl_parser *p, struct kl_role_check d) {
-    __attribute__((cleanup(kl_arena_deinit))) struct kl_arena arena;
+    kl_auto_arena arena;
     struct kl_role_uses uses = {0};
     struct kl_map done;
     kl_arena_init(&arena, 0);

@@ -33,7 +33,7 @@ static bool read_change(const struct kl_change *c, struct account_row *ret) {
 
 /* Updates the record of the row's account, if it exists and has other metadata. */
 static enum kl_rc copy_row(const struct account_row *row, struct kl_batch *batch, struct kl_err *err) {
-    __attribute__((cleanup(kl_arena_deinit))) struct kl_arena arena;
+    kl_auto_arena arena;
     kl_arena_init(&arena, 0);
     struct kl_user u;
     enum kl_rc rc = kl_user_get_in_batch(batch, kl_slice_str(row->id), &arena, &u, err);
