@@ -73,7 +73,7 @@ const generators: Record<string, () => unknown> = {
       name: text(),
       size: random.int(1e9),
       mime: 'text/plain',
-      sha256: hex(32),
+      sha256: hex(16), // a reference with a complete digest needs its file
     }),
 };
 for (const type of ['TEXT', 'BIGINT', 'DATETIME', 'DATE', 'BYTES']) {

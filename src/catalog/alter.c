@@ -61,6 +61,11 @@ static enum kl_rc add_column(struct next_version *n, const struct kl_alter *alte
     }
     KL_TRY(kl_catalog__default_fit(def, n->arena, &c->def, err));
     KL_TRY(kl_val_cast(&alter->missing, def->type, KL_CAST_ASSIGN, n->arena, &c->missing, err));
+    if (def->type.id == KL_T_FILE && !c->missing.null) { /* the existing rows would not keep the file */
+        kl_fail(err, KL_E_UNSUPPORTED, "cannot add the FILE column \"%s\" with a default", c->name);
+        kl_err_hint(err, "Add the column without a default, and fill it with UPDATE.");
+        return KL_E_UNSUPPORTED;
+    }
     KL_TRY(kl_column_fit(c->type, n->arena, &c->missing, err));
     n->n_cols++;
     n->spec.next_column_id++;

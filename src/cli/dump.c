@@ -3,6 +3,7 @@
  *
  * The server lists the steps and prints the definitions (system/pg_catalog/dump.c). This file adds the data, and
  * reports everything that the script lacks on standard error. */
+#include "base/json.h"
 #include "cli/dump.h"
 #include "cli/documents.h"
 
@@ -26,6 +27,11 @@ static void put_cell(struct kl_buf *out, const json_t *cell, struct kl_type type
     }
     kl_buf_init(&text, KL_COPY_TEXT_MAX);
     kl_cli__cell_text(cell, type, &text);
+    if (type.id == KL_T_FILE && text.len > 0 && text.data[text.len - 1] == '}' &&
+        kl_json_member(kl_buf_view(&text), KL_S("detached")).len == 0) {
+        text.len--;
+        kl_buf_puts(&text, ",\"detached\":true}"); /* lets the server accept the reference without its file */
+    }
     if (kl_type_is_integer(type.id) || type.id == KL_T_DECIMAL || type.id == KL_T_BOOLEAN) {
         kl_buf_slice(out, kl_buf_view(&text));
     } else {

@@ -21,6 +21,7 @@
 #include "storage/writer/standing_ops.h"
 #include "topic_log/topic_log.h"
 #include "txn/dml/proposal.h"
+#include "txn/file_copies.h"
 #include "txn/internal.h"
 #include "txn/topic_ops.h"
 
@@ -326,6 +327,7 @@ enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, 
 
     /* Usage is added to the latest stored totals only now, so concurrent writes of one user do not conflict on them. */
     const struct kl_cat *cat = kl__workspace_has_ddl(ws) ? kl_catalog_draft(ws->engine->options.catalog) : w->cat;
+    KL_TRY(kl__file_copies_commit(ws, w, err));
     KL_TRY(kl__quota_apply(w, &own->quota, cat, err));
     commit_counters(ws, cat);
 

@@ -5,6 +5,7 @@
  * the metadata shard. Savepoints and errors therefore roll them back with all other changes, and definitions and rows
  * are committed atomically. */
 #include "storage/writer/ranges.h"
+#include "txn/file_copies.h"
 #include "txn/internal.h"
 #include "catalog/compare.h"
 #include "sql/depend/depend.h"
@@ -128,6 +129,7 @@ static void forget_rows(struct kl__workspace *ws, const struct kl__txn_partition
         kl__drop_partition(b, KL_CF_ROW, &p->scope, p->table->id);
         kl__drop_partition(b, KL_CF_PK, &p->scope, p->table->id);
         kl__drop_partition(b, KL_CF_IDX, &p->scope, p->table->id);
+        kl__file_copies_discard(ws, &p->scope, p->table->id);
     }
     for (size_t i = 0; i < p->table->n_indexes; i++) {
         uint32_t id = p->table->indexes[i].id;

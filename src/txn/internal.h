@@ -98,6 +98,8 @@ struct kl__workspace {
     struct kl_bulk **bulks;
     struct kl_snowflake_block ahead; /* _seq values that were reserved in advance for the rows in `bulks` */
     struct kl__footprint footprint;
+    struct kl_map file_copies;  /* key of a file's record -> struct kl__file_copy (file_copies.h) */
+    struct kl_map copied_bytes; /* user -> total size of the user's copies */
     struct kl_task freeing;
 };
 

@@ -3,6 +3,7 @@
 #include "catalog/account_table.h"
 #include "storage/writer/sequence.h"
 #include "topic_log/topic_log.h"
+#include "txn/file_copies.h"
 #include "txn/internal.h"
 
 #include <stdlib.h>
@@ -65,6 +66,7 @@ void kl__workspace_free(struct kl__workspace *ws) {
     }
     kl__workspace_pause(ws);
     kl__txn_end_watches(ws);
+    kl__file_copies_end(ws);
     kl__counters_release(&ws->writer.counters);
 
     if (kl__workspace_is_large(ws)) { /* Freeing hundreds of megabytes would block the event loop for too long. */

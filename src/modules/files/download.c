@@ -2,12 +2,14 @@
  * file must be visible to the caller at the time of the request. An earlier row version also counts if the caller could
  * read it, except for signed links. */
 #include "auth/privilege.h"
-#include "modules/files/files.h"
+#include "modules/files/internal.h"
 
 #include "sql/sql.h"
 #include "storage/writer/shard_map.h"
 #include "txn/dml/dml.h"
 #include "storage/history/files.h"
+#include "storage/rpc/group_requests.h"
+#include "storage/rpc/routing.h"
 #include "storage/scan/encrypted_upload.h"
 #include "storage/scan/replicas.h"
 #include "modules/users/users.h"
@@ -182,6 +184,96 @@ static enum kl_rc find_referenced(
     return rc == KL_E_NOT_FOUND ? no_file(err) : rc;
 }
 
+/* ---- originals of copies ---- */
+
+/* Returns true if the statement can copy files from the table. With sharding, a write to a SHARED table cannot read a
+ * user's partition, even if this Raft group has it. */
+static bool is_source(const struct kl__dml *d, const struct kl_table *t) {
+    uint64_t temporary = kl_temporary_number(kl_slice_str(t->ns));
+    if (!t->has_files || t->id == d->table->id ||
+        (temporary != 0 && temporary != kl_session_temporary(d->cmd->ctx->session))) {
+        return false;
+    }
+    return t->type == KL_TABLE_SHARED ||
+           (d->user.len > 0 && (d->table->type == KL_TABLE_USER || !kl__is_sharded(d->writer->engine)));
+}
+
+/* Reads the record of a file in s->table if the caller has uploaded it or can download it. The owner of a partition and
+ * the privileged roles can also copy a deleted file during its retention period. */
+static enum kl_rc find_original(
+    const struct search *s, const struct kl__dml *d, int64_t id, struct kl_file_column_record *ret) {
+    const struct kl_scope scope = kl_table_scope(s->table, s->session.user, s->engine->user_shards);
+    bool is_own = s->table->type == KL_TABLE_USER;
+    KL_TRY(read_record(s->engine, &scope, s->table->id, id, s->arena, ret, d->err));
+    if (ret->uploader.len > 0 && kl_slice_eq(ret->uploader, is_own ? s->session.actor : s->session.user) &&
+        (ret->is_new || s->session.agent == NULL)) {
+        return KL_OK;
+    }
+    if (may_search(s, d->err) != KL_OK) {
+        return KL_E_FILE_NOT_FOUND;
+    }
+
+    /* A trigger copies an upload before any committed row references it. */
+    bool needs_no_row = is_own || s->session.role >= KL_ROLE_SERVICE || (ret->is_new && d->cmd->ctx->has_uploads);
+    if (needs_no_row && !kl_auth_has_policy_filter(&s->session, s->table)) {
+        return KL_OK;
+    }
+    return find_referenced(s, id, ret, d->err);
+}
+
+/* Responds with the feed position of group 0 as a u64. */
+static enum kl_rc serve_position(
+    void *ctx, uint16_t from, const char *rest, struct kl_slice request, struct kl_buf *response, struct kl_err *err) {
+    struct kl_engine *e = ctx;
+    KL_TRY(kl__wait_until_current(e, true, err));
+    kl_buf_le64(response, e->sharding->feed_position);
+    return KL_OK;
+}
+
+const struct kl_peer_source kl__file_position_service = {.kind = "file-position", .handle = serve_position};
+
+/* Waits until this node has the current rows of SHARED tables, which the statement itself may not have needed. */
+static enum kl_rc await_global_data(struct kl_engine *e, struct kl_err *err) {
+    kl_auto_buf response = {0};
+    struct kl_reader r;
+    KL_TRY(kl__request_from_group(e, &(struct kl__group_request){.name = "file-position/"}, &response, err));
+    kl_reader_init(&r, kl_buf_view(&response));
+    return kl__wait_for_feed(e, kl_read_le64(&r), err);
+}
+
+/* Calls find_original for the committed tables of one type, until it finds the file. */
+static enum kl_rc find_in_tables(
+    struct search *s, const struct kl__dml *d, enum kl_table_type type, int64_t id, struct kl_file_column_record *ret) {
+    s->cat = kl_catalog_acquire(s->engine->options.catalog);
+    enum kl_rc rc = KL_E_FILE_NOT_FOUND;
+    for (size_t i = 0; rc == KL_E_FILE_NOT_FOUND && i < kl_cat_n_tables(s->cat); i++) {
+        s->table = kl_cat_table_at(s->cat, i);
+        if (s->table->type == type && is_source(d, s->table)) {
+            s->in_history = type == KL_TABLE_USER || s->table->options.history_seconds > 0;
+            rc = find_original(s, d, id, ret);
+        }
+    }
+    kl_cat_release(s->cat);
+    if (rc == KL_OK || rc == KL_E_FILE_NOT_FOUND) {
+        kl_err_clear(d->err); /* the errors of other tables would reveal where the file is */
+    }
+    return rc;
+}
+
+enum kl_rc kl__file_find_original(
+    const struct kl__dml *d, int64_t id, struct kl_arena *arena, struct kl_file_column_record *ret) {
+    struct search s = {.engine = d->writer->engine, .session = *d->cmd->ctx->session, .arena = arena};
+    s.session.in_definer = false; /* the caller can put any file ID in an argument */
+    enum kl_rc rc = find_in_tables(&s, d, KL_TABLE_USER, id, ret);
+    if (rc != KL_E_FILE_NOT_FOUND) {
+        return rc;
+    }
+    if (!kl__owns_global_data(s.engine)) {
+        KL_TRY(await_global_data(s.engine, d->err));
+    }
+    return find_in_tables(&s, d, KL_TABLE_SHARED, id, ret);
+}
+
 /* ---- signed links ---- */
 
 /* Searches all tables for the file of a signed link, with the role and claims of the user who created the link. */
@@ -218,8 +310,7 @@ static enum kl_rc find_linked(struct kl_engine *e, const struct kl_file_address 
     return rc == KL_E_FILE_NOT_FOUND ? no_file(err) : rc;
 }
 
-/* Opens the file's storage, and prepares to decrypt the content or to verify its checksum. */
-static enum kl_rc open_content(struct kl_engine *e, struct kl_open_file *f, struct kl_err *err) {
+enum kl_rc kl__file_open_content(struct kl_engine *e, struct kl_open_file *f, struct kl_err *err) {
     const struct kl__stored_file file = {
         f->about.storage_id.ptr, f->about.path.ptr, kl_file_column_stored_size(&f->about), f->about.checksum};
     enum kl_rc rc = kl__replica_ensure(e, &file, NULL, err);
@@ -249,7 +340,7 @@ static enum kl_rc open_link(struct kl_engine *e, const struct kl_file_address *a
         return kl_fail(err, KL_E_PERMISSION_DENIED, "the link is invalid or has expired");
     }
     KL_TRY(find_linked(e, a, id, arena, &ret->about, err));
-    return open_content(e, ret, err);
+    return kl__file_open_content(e, ret, err);
 }
 
 /* ---- storages ---- */
@@ -289,7 +380,7 @@ static enum kl_rc open_address(struct kl_engine *e, const struct kl_file_address
     if (!kl_slice_eq(ret->about.sub, a->sub)) {
         return no_file(err);
     }
-    return open_content(e, ret, err);
+    return kl__file_open_content(e, ret, err);
 }
 
 enum kl_rc kl_engine_file_open(struct kl_engine *e, const struct kl_file_address *a, struct kl_arena *arena,

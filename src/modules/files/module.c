@@ -1,14 +1,15 @@
 /* The module descriptor of uploaded files, whose records are stored with their tables. */
-#include "modules/files/files.h"
+#include "modules/files/internal.h"
 #include "storage/writer/module.h"
 
 extern const struct kl__due_task kl__file_columns_task, kl__files_task;
 
-extern const struct kl_peer_source kl__file_usage_service;
+extern const struct kl_peer_source kl__file_usage_service, kl__file_position_service;
 
 const struct kl__module kl__files_module = {
     .name = "files",
-    .services = {&kl__file_usage_service},
+    .copy_file = kl__file_copy,
+    .services = {&kl__file_usage_service, &kl__file_position_service},
     .timers = {{kl__files_collect_garbage, KL__STARTED_MS, KL__SWEEP_MS, KL__ON_LEADER}},
     .due = {[KL__DUE_FILE_COLUMNS] = &kl__file_columns_task, [KL__DUE_FILES] = &kl__files_task},
 };

@@ -2,7 +2,7 @@
  * content, and rewrites the statement into plain SQL for the rest of the server. See file_column/file_column.h for the
  * life cycle of a file. */
 #include "auth/privilege.h"
-#include "modules/files/files.h"
+#include "modules/files/internal.h"
 #include "sql/sql.h"
 #include "storage/quota/file_records.h"
 #include "storage/writer/erased.h"
@@ -276,41 +276,19 @@ static enum kl_rc request_usage(struct kl_engine *e, struct reserve *r, uint16_t
     return kl__check_read(&in, err);
 }
 
-static enum kl_rc read_other_shard_usage(
-    struct kl_engine *e, struct reserve *r, const struct kl_cat *cat, struct kl_err *err) {
-    const struct kl_upload *x = r->upload;
-    for (size_t i = 0; e->options.files.user_bytes > 0 && x->user.len > 0 && i < kl_cat_n_tables(cat); i++) {
+enum kl_rc kl__files_used_elsewhere(struct kl_engine *e, const struct kl_cat *cat, const struct kl_scope *scope,
+    struct kl_slice user, uint64_t *ret, struct kl_err *err) {
+    struct reserve r = {.upload = &(struct kl_upload){.scope = *scope, .user = user}};
+    for (size_t i = 0; e->options.files.user_bytes > 0 && user.len > 0 && i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
-        uint16_t shard = kl__files_may_count(t) ? kl_table_scope(t, x->user, e->user_shards).shard : x->scope.shard;
-        if (shard != x->scope.shard) {
-            return kl__serves_shard(e, shard) ? read_usage(e, r, shard, err) : request_usage(e, r, shard, err);
+        uint16_t shard = kl__files_may_count(t) ? kl_table_scope(t, user, e->user_shards).shard : scope->shard;
+        if (shard != scope->shard) {
+            KL_TRY(kl__serves_shard(e, shard) ? read_usage(e, &r, shard, err) : request_usage(e, &r, shard, err));
+            break;
         }
     }
+    *ret = r.used_elsewhere;
     return KL_OK;
-}
-
-/* Returns KL_E_FILE_QUOTA if the new files would make the user exceed files.user_bytes. */
-static enum kl_rc check_quota(const struct reserve *r, struct kl__writer *w, struct kl__shard *s, struct kl_err *err) {
-    const struct kl_upload *x = r->upload;
-    uint64_t max_bytes = w->engine->options.files.user_bytes, used, new_bytes = 0;
-    if (max_bytes == 0 || x->user.len == 0) {
-        return KL_OK;
-    }
-    KL_TRY(kl__files_bytes(w, s, x->user, &used, err));
-    used += r->used_elsewhere;
-    for (size_t i = 0; i < x->n_files; i++) {
-        new_bytes += x->files[i].size;
-    }
-    if (new_bytes <= max_bytes && used <= max_bytes - new_bytes) {
-        return KL_OK;
-    }
-    kl_fail(err, KL_E_FILE_QUOTA,
-        "the files of user \"%.*s\" are limited to %llu bytes in total (files.user_bytes): %llu bytes are in use, and "
-        "%llu more do not fit",
-        KL_FMT(x->user), (unsigned long long)max_bytes, (unsigned long long)used, (unsigned long long)new_bytes);
-    kl_err_hint(
-        err, "Deleted files count toward the limit until the DELETED_RETENTION_HOURS of their table have passed.");
-    return KL_E_FILE_QUOTA;
 }
 
 /* Assigns an ID and a path to file `i` and writes its record. Also schedules a check at the next startup, which removes
@@ -339,6 +317,7 @@ static enum kl_rc reserve_file(struct reserve *r, struct kl__writer *w, struct k
     return kl__files_count(s, &x->scope, x->table, f, 1, err);
 }
 
+/* Checks the user's limit, and writes the records of all files. Runs on the shard's writer thread. */
 static enum kl_rc apply_reserve(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct reserve *r = KL_CONTAINER_OF(c, struct reserve, awaited.cmd);
     struct kl_upload *x = r->upload;
@@ -348,7 +327,11 @@ static enum kl_rc apply_reserve(struct kl__cmd *c, struct kl__writer *w, struct 
     if (x->user.len > 0 && kl__is_erased_since(w->engine, x->user, x->begun_ns)) {
         return kl_fail(&c->err, KL_E_NOT_FOUND, "user \"%.*s\" was dropped", KL_FMT(x->user));
     }
-    KL_TRY(check_quota(r, w, s, &c->err));
+    uint64_t new_bytes = 0;
+    for (size_t i = 0; i < x->n_files; i++) {
+        new_bytes += x->files[i].size;
+    }
+    KL_TRY(kl__files_check_limit(w, s, x->user, r->used_elsewhere, new_bytes, &c->err));
     for (size_t i = 0; i < x->n_files; i++) {
         KL_TRY(reserve_file(r, w, s, i));
     }
@@ -382,7 +365,7 @@ static enum kl_rc reserve_files(
     if (x->user.len > 0) {
         KL_TRY(kl__quota_prepare(e, x->user, x->cancelled, err));
     }
-    KL_TRY(read_other_shard_usage(e, &r, cat, err));
+    KL_TRY(kl__files_used_elsewhere(e, cat, &x->scope, x->user, &r.used_elsewhere, err));
     kl_buf_init(&dir, KL_OBJECT_STORE_PATH_MAX);
     enum kl_rc rc = kl__archive_partition_dir(e, s, t, &x->scope, &dir, err);
     if (rc == KL_OK) {

@@ -4,6 +4,7 @@
  * a limit together. If another writer thread owns the user's second ledger, the check sees only its committed state. */
 #include "auth/changes.h"
 #include "storage/history/history.h"
+#include "storage/quota/file_records.h"
 #include "storage/quota/ledger.h"
 #include "storage/quota/unused_ids.h"
 #include "storage/writer/erased.h"
@@ -205,6 +206,18 @@ enum kl_rc kl__quota_count_file(struct kl__writer *w, const struct kl_scope *sco
     }
     KL_TRY(add_delta(w, &d, err));
     return on_writer ? kl__quota_end(w, err) : KL_OK;
+}
+
+enum kl_rc kl__quota_count_copy(struct kl__writer *w, const struct kl_scope *scope, uint32_t table,
+    const struct kl_file_column_record *f, struct kl__copy_quotas quotas, struct kl_err *err) {
+    bool is_shared = scope->kind == KL_SCOPE_SHARED;
+    const struct kl__quota_delta d = {.user = is_shared ? f->uploader : scope->user,
+        .table = table,
+        .is_shared = is_shared,
+        .is_enforced = quotas.of_account,
+        .adds_files = quotas.of_table,
+        .bytes[KL__USAGE_FILES] = kl__file_cost(f)};
+    return d.user.len > 0 ? add_delta(w, &d, err) : KL_OK;
 }
 
 enum kl_rc kl__quota_count_document(struct kl__writer *w, const struct kl_scope *scope, uint32_t table,

@@ -47,11 +47,11 @@ static enum kl_rc count_uploaded(
     return KL_OK;
 }
 
-enum kl_rc kl__files_count(struct kl__shard *s, const struct kl_scope *scope, uint32_t table,
+/* Updates the totals of the partition and the uploader, unless they have yet to be computed. */
+static enum kl_rc update_totals(struct kl__shard *s, const struct kl_scope *scope, uint32_t table,
     const struct kl_file_column_record *f, int sign, struct kl_err *err) {
     struct kl_key k;
     uint64_t sum;
-    KL_TRY(kl__quota_count_file(kl__writer_current(), scope, table, f, sign, err));
     kl_file_column_key_bytes(&k, scope, table);
     enum kl_rc rc = read_sum(s, &k, &sum, err);
     if (rc != KL_OK) {
@@ -63,6 +63,12 @@ enum kl_rc kl__files_count(struct kl__shard *s, const struct kl_scope *scope, ui
     }
     kl_file_column_key_uploaded(&k, scope, table, f->uploader);
     return count_uploaded(s, &k, f->size, sign, err);
+}
+
+enum kl_rc kl__files_count(struct kl__shard *s, const struct kl_scope *scope, uint32_t table,
+    const struct kl_file_column_record *f, int sign, struct kl_err *err) {
+    KL_TRY(kl__quota_count_file(kl__writer_current(), scope, table, f, sign, err));
+    return update_totals(s, scope, table, f, sign, err);
 }
 
 /* Adds up the file sizes in a partition's file records, in total and for each uploader. The sums are written after the
@@ -126,4 +132,31 @@ enum kl_rc kl__files_bytes(
         }
     }
     return KL_OK;
+}
+
+enum kl_rc kl__files_add_to_totals(struct kl__shard *s, const struct kl_scope *scope, uint32_t table,
+    const struct kl_file_column_record *f, struct kl_err *err) {
+    /* Compute missing totals now, because a later computation in this command would not find the record. */
+    KL_TRY(bytes_in(s, scope, table, KL_S(""), &(uint64_t){0}, err));
+    return update_totals(s, scope, table, f, 1, err);
+}
+
+enum kl_rc kl__files_check_limit(struct kl__writer *w, struct kl__shard *s, struct kl_slice user,
+    uint64_t used_elsewhere, uint64_t new_bytes, struct kl_err *err) {
+    uint64_t max_bytes = w->engine->options.files.user_bytes, used;
+    if (max_bytes == 0 || user.len == 0) {
+        return KL_OK;
+    }
+    KL_TRY(kl__files_bytes(w, s, user, &used, err));
+    used += used_elsewhere;
+    if (new_bytes <= max_bytes && used <= max_bytes - new_bytes) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_FILE_QUOTA,
+        "the files of user \"%.*s\" are limited to %llu bytes in total (files.user_bytes): %llu bytes are in use, and "
+        "%llu more do not fit",
+        KL_FMT(user), (unsigned long long)max_bytes, (unsigned long long)used, (unsigned long long)new_bytes);
+    kl_err_hint(
+        err, "Deleted files count toward the limit until the DELETED_RETENTION_HOURS of their table have passed.");
+    return KL_E_FILE_QUOTA;
 }

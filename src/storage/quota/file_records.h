@@ -17,6 +17,22 @@ enum kl_rc kl__files_bytes(
  * -1). */
 enum kl_rc kl__files_count(struct kl__shard *s, const struct kl_scope *scope, uint32_t table,
     const struct kl_file_column_record *f, int sign, struct kl_err *err);
+/* Adds a file to the totals only, before its record is added to the batch. */
+enum kl_rc kl__files_add_to_totals(struct kl__shard *s, const struct kl_scope *scope, uint32_t table,
+    const struct kl_file_column_record *f, struct kl_err *err);
+/* Returns KL_E_FILE_QUOTA if `new_bytes` would make the user exceed files.user_bytes. `used_elsewhere` is the size of
+ * the user's files that this shard's totals lack. An empty user has no limit. */
+enum kl_rc kl__files_check_limit(struct kl__writer *w, struct kl__shard *s, struct kl_slice user,
+    uint64_t used_elsewhere, uint64_t new_bytes, struct kl_err *err);
+
+/* ---- changes.c ---- */
+/* The quotas that may reject a copy of a file. */
+struct kl__copy_quotas {
+    bool of_account, of_table;
+};
+/* Works like kl__quota_count_file for a copy that a workspace has created. */
+enum kl_rc kl__quota_count_copy(struct kl__writer *w, const struct kl_scope *scope, uint32_t table,
+    const struct kl_file_column_record *f, struct kl__copy_quotas quotas, struct kl_err *err);
 
 /* ---- file_delete.c ---- */
 /* Deletes a file's record, if it exists. The content is marked as garbage unless another file shares it. If only_new is

@@ -14,6 +14,7 @@
  *
  *   Key:    KL_META_GARBAGE u8 | shard u16 be | hash of the value u64
  *   Value:  version u8 (1) | storage id, 0 | path, 0 */
+#include "storage/scan/pinned_paths.h"
 #include "storage/scan/replicas.h"
 #include "storage/writer/feed.h"
 #include "storage/rpc/group_requests.h"
@@ -205,7 +206,8 @@ static enum kl_rc list_files(struct sweep *s, struct kl_arena *arena, struct fil
             (s->storage_id != NULL && strcmp(s->storage_id, seen.storage_id) != 0)) {
             continue;
         }
-        if (!kl__serves_shard(s->engine, kl_placement(KL_CF_META, kl_iter_key(it)).shard)) {
+        if (!kl__serves_shard(s->engine, kl_placement(KL_CF_META, kl_iter_key(it)).shard) ||
+            kl__archive_is_pinned(s->engine, kl_slice_str(seen.path))) {
             continue;
         }
         if (waits_for_offline_node(s, kl_iter_key(it))) {

@@ -2,6 +2,7 @@
 #include "storage/scan/storages.h"
 #include "catalog/tag_map.h"
 #include "storage/rpc/owner_key.h"
+#include "storage/scan/pinned_paths.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -27,6 +28,7 @@ struct kl__archive {
     pthread_cond_t released;
     struct kl__open_storage *open;
     struct claim *claims; /* list of the paths that threads are writing or removing; protected by lock */
+    struct kl_map pinned; /* see pinned_paths.h; protected by lock */
 };
 
 /* ---- opening storages ---- */
@@ -196,6 +198,7 @@ void kl__archive_free(struct kl__archive *a) {
         KL_ASSERT(a->open->refs == 1);
         release_storage(a, a->open);
     }
+    kl_map_deinit(&a->pinned);
     pthread_cond_destroy(&a->released);
     pthread_mutex_destroy(&a->lock);
     free(a);
@@ -236,6 +239,25 @@ void kl__archive_release(struct kl_engine *e, const char *storage_id, const char
     free(c);
     pthread_cond_broadcast(&a->released);
     pthread_mutex_unlock(&a->lock);
+}
+
+void kl__archive_set_pinned(struct kl_engine *e, struct kl_slice path, bool is_pinned) {
+    struct kl__archive *a = e->archive.cold->archive;
+    pthread_mutex_lock(&a->lock);
+    if (is_pinned) {
+        kl_map_put(&a->pinned, path, a);
+    } else {
+        kl_map_del(&a->pinned, path);
+    }
+    pthread_mutex_unlock(&a->lock);
+}
+
+bool kl__archive_is_pinned(struct kl_engine *e, struct kl_slice path) {
+    struct kl__archive *a = e->archive.cold->archive;
+    pthread_mutex_lock(&a->lock);
+    bool is_pinned = kl_map_get(&a->pinned, path) != NULL;
+    pthread_mutex_unlock(&a->lock);
+    return is_pinned;
 }
 
 /* ---- file locations ---- */

@@ -98,6 +98,7 @@ struct kl__timer_spec {
 #define KL__ON_LEADER false /* also on a standalone server */
 #define KL__ON_ALL_NODES true
 
+struct kl__dml;
 struct kl__module {
     const char *name;
     struct kl__record_kind records[12];
@@ -136,6 +137,9 @@ struct kl__module {
     /* Sets *ret to the size of the user's records that count toward the quota, like kl__stream_bytes. */
     enum kl_rc (*quota_bytes)(
         struct kl_engine *e, struct kl_batch *batch, struct kl_slice user, uint64_t *ret, struct kl_err *err);
+    /* Gives the statement's partition a file that its caller can read in another table. Returns KL_E_FILE_NOT_FOUND if
+     * there is none. Runs in a workspace in the query pool. */
+    enum kl_rc (*copy_file)(struct kl__dml *d, int64_t id);
 
     /* Discards the in-memory state of a user whose scope was deleted. Runs on every node, on any thread. */
     void (*forget_user)(struct kl_engine *e, struct kl_slice user);

@@ -1,17 +1,19 @@
 /* Validates the values of FILE and DOCUMENT columns, and maintains the entries that record which rows use which files.
  * Runs on the writer of the rows' shard, in the same batch as the rows. See file_column/file_column.h for the formats.
  *
- * A row can reference only files in its own partition. A reference sent by a client is replaced with the stored
- * metadata of that file id, so a client cannot change a file's name or type. Service accounts and administrators may
- * write dangling references, because rows restored from elsewhere arrive before their files.
+ * A row's files are in its own partition, so a file from another table is copied there. A reference sent by a client is
+ * replaced with the stored metadata of that file id, so a client cannot change a file's name or type. Service accounts
+ * and administrators may import dangling references, because dumps contain no files.
  *
  * A user who cannot read all rows can reference only files that the user uploaded or that a visible row references.
  * Other files appear not to exist. */
+#include "base/json.h"
 #include "sql/exec/exec.h"
 #include "storage/quota/documents.h"
 #include "sql/expr/node.h"
 #include "storage/quota/file_records.h"
 #include "storage/scan/tiers.h"
+#include "storage/writer/module.h"
 #include "txn/dml/dml.h"
 
 #define RECORD_BYTES ((size_t)64 << 10)
@@ -91,6 +93,42 @@ static enum kl_rc check_file_access(
     return KL_OK;
 }
 
+/* Copies a file from another table, and reads its new record. Returns KL_E_FILE_NOT_FOUND if the caller has no access
+ * to such a file. */
+static enum kl_rc copy_file(struct kl__dml *d, int64_t id, struct kl_file_column_record *ret) {
+    if (d->cmd->ctx->is_restore || !kl_table_is_stored(d->table)) {
+        return KL_E_FILE_NOT_FOUND;
+    }
+    if (!kl__writer_may_wait(d->writer)) {
+        return KL_E_NEEDS_POOL;
+    }
+    KL__EACH_MODULE (m, d->writer->engine, copy_file) {
+        KL_TRY(m->copy_file(d, id));
+    }
+    return find_file(d, id, ret);
+}
+
+/* Accepts a reference without a file only if it is being imported. Any other reference that a server has generated may
+ * be that of a file in another user's partition, which the client expects to be copied. */
+static enum kl_rc check_dangling(struct kl__dml *d, const struct kl_column *c, struct kl_slice reference) {
+    const struct kl__context *ctx = d->cmd->ctx;
+    /* If the request uploaded files, a missing file means that the table was replaced since the upload. */
+    if (ctx->session->actor_role < KL_ROLE_SERVICE || ctx->has_uploads || !sees_all_rows(d)) {
+        return reject_value(d, c, true);
+    }
+
+    bool is_import = ctx->is_restore || d->is_undo || d->cmd->rejected_rows != NULL ||
+                     kl_slice_eq_str(kl_slice_trim(kl_json_member(reference, KL_S("detached"))), "true");
+    struct kl_slice quoted_digest = kl_slice_trim(kl_json_member(reference, KL_S("sha256")));
+    if (is_import || quoted_digest.len != 2 * KL_FILE_COLUMN_SHA_BYTES + 2) {
+        return KL_OK;
+    }
+    reject_value(d, c, true);
+    kl_err_hint(d->err, "Copy another user's file through a SHARED table, or upload it again. To store a reference "
+                        "without its file, add \"detached\":true to it.");
+    return KL_E_CONSTRAINT;
+}
+
 /* Validates one file reference, and replaces it with the canonical reference built from the file's record. */
 static enum kl_rc resolve_value(
     struct kl__dml *d, const struct kl_column *c, struct kl_val *v, kl__row_visible_fn *is_visible) {
@@ -104,10 +142,10 @@ static enum kl_rc resolve_value(
         rc = check_file_access(d, &f, is_visible);
     }
     if (rc == KL_E_NOT_FOUND) {
-        /* If the request uploaded files, a missing file means that the table was replaced since the upload. Dangling
-         * references are meant only for restored rows, so this one is rejected. */
-        bool may = d->cmd->ctx->session->actor_role >= KL_ROLE_SERVICE && !d->cmd->ctx->has_uploads;
-        return may && sees_all_rows(d) ? KL_OK : reject_value(d, c, true);
+        rc = copy_file(d, id, &f);
+    }
+    if (rc == KL_E_FILE_NOT_FOUND) {
+        return check_dangling(d, c, kl_val_slice(v));
     }
     KL_TRY(rc);
     struct kl_buf text = {0};

@@ -2,10 +2,11 @@
 import assert from 'node:assert/strict';
 import { spawn, spawnSync } from 'node:child_process';
 import { once } from 'node:events';
-import { readFileSync } from 'node:fs';
+import { readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, type TestContext } from 'node:test';
 import { copyByDump } from '../lib/copies.js';
+import { uploadOk } from '../lib/files.js';
 import { Server, cleanEnv, cliBinary } from '../lib/server.js';
 import { describe, test } from '../lib/test.js';
 import { Wire } from '../lib/wire.js';
@@ -22,6 +23,19 @@ function run(server: Server, ...args: string[]) {
 }
 
 const kalam = (server: Server, ...args: string[]) => run(server, ...args).stdout;
+
+test('FILE values are imported without their files', async (t) => {
+  const [one, two] = await Promise.all([Server.start(), Server.start()]);
+  t.after(() => Promise.all([one.stop(), two.stop()]));
+  await one.root().ok('CREATE TABLE photos (f FILE)');
+  await uploadOk(one.root(), "INSERT INTO photos VALUES (FILE('cat'))", { cat: 'content' });
+  const [dump, csv] = [join(one.dir, 'dump.sql'), join(one.dir, 'photos.csv')];
+  writeFileSync(dump, kalam(one, 'dump'));
+  kalam(two, '-f', dump);
+  kalam(one, 'export', 'photos', csv);
+  kalam(two, 'import', csv, 'photos');
+  assert.deepEqual(await two.root().rows("SELECT f ->> 'name' FROM photos"), [['cat'], ['cat']]);
+});
 
 test('a dump loads into an empty server, which then produces the same dump', async () => {
   const [one, two] = [await Server.start(), await Server.start()];

@@ -132,6 +132,20 @@ describe('two groups', { concurrency: false }, () => {
     await eventually(async () => assert.equal(await metric('piped_connections'), 0), 30_000);
   });
 
+  test('a file can be copied from a SHARED table to another group, but not back', async () => {
+    await uploadOk(ann, 'INSERT INTO a.s (id, f) VALUES (190, FILE("f"))', { f: 'shared' });
+    await ann.ok('INSERT INTO a.u (id, f) SELECT id, f FROM a.s WHERE id = 190');
+    await ann.ok('DELETE FROM a.s WHERE id = 190');
+    const { sub, id } = await reference(ann, 'SELECT f FROM a.u WHERE id = 190');
+    assert.equal(await (await download(ann, one.url, 'a.u', { sub, at: id })).text(), 'shared');
+
+    await uploadOk(ann, 'UPDATE a.u SET f = FILE("f") WHERE id = 190', { f: 'own' });
+    const own = await ann.value('DELETE FROM a.u WHERE id = 190 RETURNING f');
+    for (const client of [ann, zero.root()]) {
+      await client.fail('INSERT INTO a.s (id, f) VALUES (190, $1)', undefined, /file that is not stored/, [own]);
+    }
+  });
+
   test('without group 0, triggers and downloads fail only if they need SHARED rows', async () => {
     await ann.all('INSERT INTO a.parent VALUES (1), (2); INSERT INTO a.child VALUES (1), (2)');
     const downloads: (() => Promise<Response>)[] = [];
@@ -149,8 +163,10 @@ describe('two groups', { concurrency: false }, () => {
     }
     const statuses = () => Promise.all(downloads.map(async (get) => (await get()).status));
 
+    const shared = await ann.value('SELECT f FROM a.s WHERE id = 200');
     await zero.stop();
     assert.deepEqual(await statuses(), [200, 200, 503, 503]);
+    await ann.fail5xx(`INSERT INTO a.u (id, f) VALUES (201, '${shared}')`, /group 0/);
     await ann.ok('DELETE FROM a.child WHERE id = 1');
     await ann.fail5xx('DELETE FROM a.parent WHERE id = 2', /from group 0/);
     await zero.start();
