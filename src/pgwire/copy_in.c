@@ -3,7 +3,10 @@
  *
  * A COPY is therefore atomic, follows the same rules as an INSERT, and is forwarded to the leader of a cluster in the
  * same way. The session buffers one batch and one chunk of input. It processes no messages while a batch is being
- * inserted, which applies backpressure to the client. */
+ * inserted, which applies backpressure to the client.
+ *
+ * The last batch checks the foreign keys and fires the AFTER triggers of all rows. To know that a batch is not the
+ * last, the session reads one more row, which then starts the next batch. */
 #include "copy/copy.h"
 #include "pgwire/copy.h"
 
@@ -33,7 +36,8 @@ struct kl_pgwire__copy_in {
     struct kl_arena arena;
     struct kl_val *vals;
     size_t n_batch, batch_rows, batch_bytes;
-    uint64_t first_line;
+    uint64_t first_line, last_line;
+    size_t row_bytes; /* size of the newest row */
     struct kl_buf insert;
     size_t insert_rows; /* number of rows that the SQL text in `insert` can be reused for, or 0 */
 };
@@ -176,7 +180,7 @@ static enum kl_rc read_binary_row(struct kl_pgwire *s, struct kl_pgwire__copy_in
     return KL_OK;
 }
 
-/* Reads the header if necessary, and then adds rows to the batch. Returns KL_OK when the batch is full. */
+/* Reads the header if necessary, and then adds rows to the batch. Returns KL_OK when it has one row too many. */
 static enum kl_rc fill_batch(struct kl_pgwire *s) {
     struct kl_pgwire__copy_in *c = s->copy_in;
     if (c->has_ended) {
@@ -192,13 +196,16 @@ static enum kl_rc fill_batch(struct kl_pgwire *s) {
         }
     }
     c->has_begun = true;
-    for (; c->n_batch < c->batch_rows && c->batch_bytes < BATCH_BYTES; c->n_batch++) {
+    for (; c->n_batch <= c->batch_rows && c->batch_bytes - c->row_bytes < BATCH_BYTES; c->n_batch++) {
+        size_t earlier_bytes = c->batch_bytes;
         if (binary) {
             KL_TRY(read_binary_row(s, c));
         } else {
             KL_TRY(read_line(s, c));
         }
         c->first_line = c->n_batch == 0 ? c->line : c->first_line;
+        c->last_line = c->n_batch < c->batch_rows && earlier_bytes < BATCH_BYTES ? c->line : c->last_line;
+        c->row_bytes = c->batch_bytes - earlier_bytes;
     }
     return KL_OK;
 }
@@ -209,7 +216,7 @@ static enum kl_rc fill_batch(struct kl_pgwire *s) {
 static void write_insert(struct kl_pgwire__copy_in *c) {
     struct kl_buf *text = &c->insert;
     kl_buf_clear(text);
-    kl_buf_printf(text, "%s INTO %.*s ", c->n_rows > 0 ? KL_CONTINUED_COPY : "INSERT", KL_FMT(c->copy->table));
+    kl_buf_printf(text, "%s INTO %.*s ", c->has_ended ? "INSERT" : KL_CONTINUED_COPY, KL_FMT(c->copy->table));
     for (size_t i = 0; i < c->n_cols; i++) {
         kl_buf_putc(text, i == 0 ? '(' : ',');
         kl_pgwire__put_name(text, c->cols[i].name);
@@ -229,7 +236,23 @@ static void write_insert(struct kl_pgwire__copy_in *c) {
         }
         kl_buf_puts(text, " WHERE false");
     }
-    c->insert_rows = c->n_rows > 0 ? c->n_batch : 0;
+    c->insert_rows = c->n_batch;
+}
+
+/* Replaces the inserted rows with the one that was read after them. */
+static void start_next_batch(struct kl_pgwire *s, struct kl_pgwire__copy_in *c) {
+    struct kl_arena previous = c->arena;
+    c->arena = (struct kl_arena){.charge = previous.charge};
+    for (size_t i = 0; i < c->n_cols && s->rc == KL_OK; i++) {
+        if (!kl_val_dup(&c->arena, &c->vals[c->n_batch * c->n_cols + i], &c->vals[i])) {
+            kl_pgwire__no_memory(s);
+        }
+    }
+    kl_arena_deinit(&previous);
+
+    c->n_batch = 1;
+    c->batch_bytes = c->row_bytes;
+    c->first_line = c->last_line = c->line;
 }
 
 static void process_input(struct kl_pgwire *s);
@@ -239,8 +262,12 @@ static void process_input(struct kl_pgwire *s);
 static void on_inserted(struct kl_pgwire *s) {
     struct kl_pgwire__copy_in *c = s->copy_in;
     if (s->rc != KL_OK) {
+        /* The error of a foreign key or a trigger can come from a row of any batch. */
+        bool concerns_all = c->has_ended && c->n_rows > 0 &&
+                            (s->rc == KL_E_EXEC || kl_pgwire__err(s)->state == KL_STATE_FOREIGN_KEY_VIOLATION);
         snprintf(s->error_context, sizeof s->error_context, "COPY %.*s, lines %llu to %llu",
-            KL_FMT(kl_utf8_cut(c->copy->table, 64)), (unsigned long long)c->first_line, (unsigned long long)c->line);
+            KL_FMT(kl_utf8_cut(c->copy->table, 64)), concerns_all ? 1 : (unsigned long long)c->first_line,
+            (unsigned long long)c->last_line);
     }
     if (s->rc == KL_E_TOO_LARGE && c->n_rows > 0) {
         kl_err_hint(kl_pgwire__err(s),
@@ -255,13 +282,17 @@ static void on_inserted(struct kl_pgwire *s) {
         c->n_inserted += (uint64_t)inserted;
     }
     c->n_rows += c->n_batch;
-    c->n_batch = c->batch_bytes = 0;
-    kl_arena_reset(&c->arena);
+    if (c->has_ended || s->rc != KL_OK) {
+        c->n_batch = 0;
+    } else {
+        start_next_batch(s, c);
+    }
     process_input(s);
 }
 
 static void insert_batch(struct kl_pgwire *s, struct kl_pgwire__copy_in *c) {
-    if (c->insert_rows == 0 || c->insert_rows != c->n_batch) {
+    c->n_batch -= !c->has_ended;
+    if (c->has_ended || c->insert_rows != c->n_batch) {
         write_insert(c);
     }
     if (c->insert.failed) {
@@ -363,7 +394,7 @@ static enum kl_rc init_columns(struct kl_pgwire *s, struct kl_pgwire__copy_in *c
     c->cols = copy.cols;
     c->n_cols = copy.n_cols;
     c->batch_rows = rows_per_batch(s, c->n_cols);
-    c->vals = KL_ARENA_ARRAY(&s->portal->arena, struct kl_val, c->batch_rows * c->n_cols);
+    c->vals = KL_ARENA_ARRAY(&s->portal->arena, struct kl_val, (c->batch_rows + 1) * c->n_cols);
     if (c->vals == NULL) {
         return kl_pgwire__no_memory(s);
     }

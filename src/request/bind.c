@@ -122,10 +122,11 @@ static enum kl_rc explain_file_call(struct kl__run *r, const struct kl__stmt *s,
 
 /* Makes the RETURNING tables of the earlier items of a data-modifying WITH available to the binder, and disables the
  * plan cache. */
-static enum kl_rc list_step_results(struct kl__run *r, const struct kl__stmt *s, struct kl_sql_ctx *ctx) {
-    struct kl_cte_result *list = KL_ARENA_ARRAY(kl__statement_arena(r), struct kl_cte_result, s->step_index + 1);
+static enum kl_rc list_step_results(
+    const struct kl__stmt *s, struct kl_arena *arena, struct kl_sql_ctx *ctx, struct kl_err *err) {
+    struct kl_cte_result *list = KL_ARENA_ARRAY(arena, struct kl_cte_result, s->step_index + 1);
     if (list == NULL) {
-        return kl_fail_memory_limit(r->err);
+        return kl_fail_memory_limit(err);
     }
     for (const struct kl__stmt *before = s - s->step_index; before < s; before++) {
         if (before->result_table != NULL) {
@@ -138,10 +139,11 @@ static enum kl_rc list_step_results(struct kl__run *r, const struct kl__stmt *s,
     return KL_OK;
 }
 
-static enum kl_rc create_result_table(struct kl__run *r, struct kl__stmt *s) {
+/* Defines the table for the rows of a step, whose index in its statement list is `position`. */
+static enum kl_rc create_result_table(struct kl__stmt *s, size_t position, struct kl_err *err) {
     const struct kl_plan *p = s->bound.plan;
     kl_table_unref(s->result_table);
-    return kl_sql_cte_result_table(s->step, p, KL_ROWS_TABLE_BASE + (uint32_t)(s - r->stmts), &s->result_table, r->err);
+    return kl_sql_cte_result_table(s->step, p, KL_ROWS_TABLE_BASE + (uint32_t)position, &s->result_table, err);
 }
 
 struct kl_catalog *kl__run_catalog(const struct kl__run *r) {
@@ -360,7 +362,7 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
     enum kl_rc rc = KL_OK;
     if (s->step != NULL) {
         ctx.step = s->step;
-        rc = list_step_results(r, s, &ctx);
+        rc = list_step_results(s, kl__statement_arena(r), &ctx, r->err);
     }
     if (rc == KL_OK) {
         rc = kl_sql_bind(&ctx, s->inner, params.vals, params.n, kl__statement_arena(r), &s->bound, r->err);
@@ -408,15 +410,15 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
          * allows */
         s->session.role = s->session.agent->user_role;
     }
-    return s->step != NULL ? create_result_table(r, s) : KL_OK;
+    return s->step != NULL ? create_result_table(s, (size_t)(s - r->stmts), r->err) : KL_OK;
 }
 
-enum kl_rc kl__run_bind_nested(struct kl__run *r, const struct kl_exec_part *sql, struct kl_arena *arena,
-    struct kl_bound *ret, struct kl_err *err) {
+enum kl_rc kl__run_bind_nested(struct kl__run *r, struct kl__stmt *s, struct kl_arena *arena, struct kl_err *err) {
+    const struct kl_exec_part *sql = s->part;
     struct kl__worker *worker = kl__run_worker(r);
     struct kl_sql_budget budget = kl__run_nested_budget(r);
     struct kl__file_describer files = {{kl__data_files_describe}, r, sql};
-    const struct kl_sql_ctx ctx = {
+    struct kl_sql_ctx ctx = {
         .files = &files.base,
         .cache = kl__run_catalog(r) == r->engine->options.catalog ? worker->cache : NULL,
         .cat = r->writer->cat,
@@ -425,20 +427,21 @@ enum kl_rc kl__run_bind_nested(struct kl__run *r, const struct kl_exec_part *sql
         .budget = &budget,
     };
     KL_TRY(kl_deadline_check(&r->ctx.until, err));
-    KL_TRY(kl_sql_bind(&ctx, sql->sql, sql->params, sql->n_params, arena, ret, err));
-    const struct kl_table *policy_table = find_policy_table(ctx.session, ret->plan);
+    if (s->step != NULL) {
+        ctx.step = s->step;
+        KL_TRY(list_step_results(s, arena, &ctx, err));
+    }
+    KL_TRY(kl_sql_bind(&ctx, sql->sql, sql->params, sql->n_params, arena, &s->bound, err));
+    s->is_bound = true;
+
+    const struct kl_table *policy_table = find_policy_table(ctx.session, s->bound.plan);
     r->request->under_policy |= policy_table != NULL;
-    enum kl_rc rc = kl__guard_server_tables(&ctx, ret->plan, false, err);
-    if (rc == KL_OK) {
-        rc = kl__migration_check_nested(r, ret->plan, err);
+    KL_TRY(kl__guard_server_tables(&ctx, s->bound.plan, false, err));
+    KL_TRY(kl__migration_check_nested(r, s->bound.plan, err));
+    if (policy_table != NULL) {
+        KL_TRY(check_row_security(ctx.session, s->bound.plan, policy_table, arena, err));
     }
-    if (rc == KL_OK && policy_table != NULL) {
-        rc = check_row_security(ctx.session, ret->plan, policy_table, arena, err);
-    }
-    if (rc != KL_OK) {
-        kl_bound_release(ret);
-    }
-    return rc;
+    return s->step != NULL ? create_result_table(s, s->step_index, err) : KL_OK;
 }
 
 enum kl_rc kl__run_bind_if_stale(struct kl__run *r, struct kl__stmt *s, struct kl_plan_cache *cache) {

@@ -4,7 +4,8 @@
 #include "request/txn.h"
 #include "storage/writer/locks.h"
 #include "storage/writer/replicate.h"
-#include "txn/open.h"
+#include "txn/open_copy.h"
+#include "request/write_reach.h"
 
 static bool is_query(const struct kl_plan *p) { return p->kind == KL_PLAN_SELECT; }
 
@@ -42,6 +43,13 @@ static bool is_repeatable_query(const struct kl__run *r, const struct kl_plan *p
     return reads && r->n_stmts == 1 && !(p->uses & (KL_USES_STATEMENTS | KL_USES_SEQUENCE | KL_USES_NOTIFY));
 }
 
+/* Returns true if the statement can follow a batch of an unfinished COPY. COMMIT fails, but ends the transaction. */
+static bool may_follow_batch(const struct kl__stmt *s) {
+    const struct kl_plan *p = s->bound.plan;
+    return p->kind == KL_PLAN_ROLLBACK || p->kind == KL_PLAN_ROLLBACK_TO || p->kind == KL_PLAN_COMMIT ||
+           (kl__may_be_copy_batch(p) && s->step == NULL && kl__write_reach(s) == KL__REACH_ONE);
+}
+
 enum kl_rc kl__block_enter(struct kl__run *r, const struct kl__stmt *s) {
     struct kl_exec *x = r->request;
     const struct kl_plan *p = s->bound.plan;
@@ -57,6 +65,9 @@ enum kl_rc kl__block_enter(struct kl__run *r, const struct kl__stmt *s) {
     if (x->block.read_only && s->bound.explain == KL_EXPLAIN_NONE && is_query(p) && kl__plan_locks_rows(p)) {
         return kl_fail_state(r->err, KL_E_EXEC, KL_STATE_READ_ONLY_SQL_TRANSACTION,
             "cannot execute SELECT FOR UPDATE in a read-only transaction");
+    }
+    if (r->open != NULL && r->open->copy != NULL && !may_follow_batch(s)) {
+        return kl__fail_copy_in_progress(r->err);
     }
     if (r->open != NULL) {
         kl__open_expire_snapshot(r->open); /* the sweep cannot do this while requests keep the transaction busy */

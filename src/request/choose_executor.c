@@ -94,7 +94,7 @@ static uint64_t estimate_rows(struct kl__run *r, struct kl_table *t) {
         return UNCOUNTED_ROWS;
     }
     if (t->id >= KL_ROWS_TABLE_BASE) {
-        return r->stmts[t->id - KL_ROWS_TABLE_BASE].rows->n;
+        return kl__run_item_rows(r, t)->n;
     }
     if (!kl_table_is_stored(t)) {
         return KL__LOOP_SCAN_ROWS;

@@ -39,22 +39,36 @@ static void count_rows(struct kl_sink *s, uint64_t row_count, struct kl_slice me
 
 /* ---- in the query pool ---- */
 
+/* Binds the statement in r->stmts, which has several entries if it is a data-modifying WITH. */
+static enum kl_rc bind_steps(struct kl__run *r) {
+    struct kl__worker *worker = kl_pool_thread_state();
+    for (size_t i = 0; i < KL_MAX(r->stmts[0].n_steps, (size_t)1); i++) {
+        KL_TRY(kl_deadline_check(&r->ctx.until, r->err));
+        KL_TRY(kl__run_bind(r, &r->stmts[i], worker->cache));
+    }
+    return KL_OK;
+}
+
+/* Implements kl_routine_probe. `sql` differs from the current statement only in a name, so it has the same steps. */
 static enum kl_rc probe_statement(void *ctx, struct kl_slice sql, struct kl_err *err) {
     struct kl__run *r = ctx;
-    struct kl__worker *worker = kl_pool_thread_state();
-    struct kl__stmt probe = {.text.text = sql, .part = &r->do_block->part};
-    KL_TRY(kl_deadline_check(&r->ctx.until, err));
-    enum kl_rc rc = kl__run_bind(r, &probe, worker->cache);
-    if (probe.is_bound) {
-        kl_bound_release(&probe.bound);
+    KL_ASSERT(err == r->err);
+    struct kl__stmt *current = r->stmts;
+    kl_autofree struct kl__stmt *probe = kl_xcalloc(r->n_stmts, sizeof(*probe));
+    for (size_t i = 0; i < r->n_stmts; i++) {
+        const struct kl__stmt *s = &current[i];
+        probe[i] = (struct kl__stmt){
+            .text.text = sql, .part = s->part, .step = s->step, .step_index = s->step_index, .n_steps = s->n_steps};
     }
+
+    r->stmts = probe;
+    enum kl_rc rc = bind_steps(r);
+    r->stmts = current;
+    kl__release_statements(probe, r->n_stmts);
     return rc;
 }
 
 static enum kl_rc check_ambiguity(struct kl__run *r, struct kl__do_block *block) {
-    if (block->frame.at->uses != NULL && r->stmts[0].step != NULL) {
-        return kl_fail(r->err, KL_E_UNSUPPORTED, "variables are not supported in a data-modifying WITH statement");
-    }
     uint64_t version = kl_catalog_version(kl__run_catalog(r));
     if (version != block->checked_catalog) {
         block->ambiguity = (struct kl_ambiguity_checker){.probe = probe_statement};
@@ -63,8 +77,9 @@ static enum kl_rc check_ambiguity(struct kl__run *r, struct kl__do_block *block)
     return kl_routine_check_ambiguity(&block->ambiguity, &block->frame, block->part.sql, r, r->err);
 }
 
-/* Makes the SQL of the current instruction the request's statement list, and binds it if it is one plain statement. */
-static enum kl_rc load_statement(struct kl__run *r, struct kl__do_block *block, bool *ret_is_bound) {
+/* Makes the SQL of the current instruction the request's statement list, and binds it unless it has several
+ * actions. Sets *ret_is_plain if it has one plan. */
+static enum kl_rc load_statement(struct kl__run *r, struct kl__do_block *block, bool *ret_is_plain) {
     struct kl_sql_budget budget = kl__run_pool_budget(r);
     const struct kl_params params = kl_routine_parameters(&block->frame);
     block->part = (struct kl_exec_part){.params = params.vals, .n_params = params.n};
@@ -77,10 +92,9 @@ static enum kl_rc load_statement(struct kl__run *r, struct kl__do_block *block, 
     kl_arena_reset(&block->arena);
 
     KL_TRY(kl__run_split(r, &block->part, 1));
-    *ret_is_bound = r->n_stmts == 1 && r->stmts[0].step == NULL && r->stmts[0].n_pieces == 0;
-    if (*ret_is_bound) {
-        struct kl__worker *worker = kl_pool_thread_state();
-        KL_TRY(kl__run_bind(r, &r->stmts[0], worker->cache));
+    *ret_is_plain = r->n_stmts == 1 && r->stmts[0].step == NULL && r->stmts[0].n_pieces == 0;
+    if (*ret_is_plain || r->stmts[0].step != NULL) {
+        KL_TRY(bind_steps(r));
     }
     return check_ambiguity(r, block);
 }
@@ -91,14 +105,14 @@ static enum kl_rc run_statement(struct kl_routine_host *host, struct kl_frame *f
     struct kl__do_block *block = KL_CONTAINER_OF(host, struct kl__do_block, host);
     struct kl__run *r = block->request;
     KL_ASSERT(f == &block->frame && session == &r->request->session && err == r->err);
-    bool is_bound;
+    bool is_plain;
     KL_TRY(kl_deadline_check(&r->ctx.until, err));
-    KL_TRY(load_statement(r, block, &is_bound));
-    KL_TRY(kl__run_check_routine_plan(r, is_bound ? r->stmts[0].bound.plan : NULL, err));
+    KL_TRY(load_statement(r, block, &is_plain));
+    KL_TRY(kl__run_check_routine_plan(r, is_plain ? r->stmts[0].bound.plan : NULL, err));
 
     block->result = (struct kl_routine_result){0};
     block->awaits_result = true;
-    enum kl_rc rc = is_bound ? kl__open_run_in_place(r) : KL_E_DECLINED;
+    enum kl_rc rc = is_plain ? kl__open_run_in_place(r) : KL_E_DECLINED;
     if (rc != KL_E_DECLINED && rc != KL_E_LOCKED) {
         block->awaits_result = false;
         *ret = block->result;

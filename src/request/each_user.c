@@ -9,7 +9,7 @@
 #include "storage/writer/shard_map.h"
 
 #include "txn/dml/foreign_keys.h"
-#include "request/txn.h"
+#include "request/txn_execute.h"
 #include "storage/scan/tiers.h"
 #include "txn/validate.h"
 #include "modules/users/users.h"
@@ -37,18 +37,18 @@ struct each_user {
 
 /* ---- one user ---- */
 
-/* Fires the queued AFTER triggers with the user's rights. */
-static enum kl_rc fire_triggers(struct each_user *x, struct kl_err *err) {
+/* Ends the statement for one user. Its AFTER triggers run with the user's rights. */
+static enum kl_rc end_statement(struct each_user *x, struct kl_err *err) {
     const struct kl_session *outer = x->run->ctx.session;
     struct kl_session session;
     x->run->ctx.session = kl_trigger_session(outer, x->plan->table, &session);
-    enum kl_rc rc = kl__txn_fire_triggers(x->txn, err);
+    enum kl_rc rc = kl__txn_end_statement(x->txn, err);
     x->run->ctx.session = outer;
     return rc;
 }
 
 /* Runs the write and its triggers for the current user, and adds its result to the totals. */
-static enum kl_rc run_write(struct each_user *x, struct kl__write *write, struct kl_err *err) {
+static enum kl_rc write_partition(struct each_user *x, struct kl__write *write, struct kl_err *err) {
     struct kl__run *r = x->run;
     struct kl__writer *w = r->writer;
     struct kl_slice user = r->ctx.session->user;
@@ -57,12 +57,10 @@ static enum kl_rc run_write(struct each_user *x, struct kl__write *write, struct
     }
     KL_TRY(kl__footprint_add_plan(r, x->plan, err));
     KL_TRY(kl__txn_open_plan(x->txn->ws, user, x->plan, err));
-    if (x->plan->write->query != NULL) {
-        KL_TRY(kl__write_query(r, write, kl_pool_thread_state(), &x->arena, err));
-    }
-    KL_TRY(kl__dml_run(write, w, kl__writer_shard(w, kl_shard_of_user(user, r->engine->user_shards)), err));
-    KL_TRY(kl__txn_note_write(x->txn, write, &x->arena, err));
-    KL_TRY(fire_triggers(x, err));
+    const struct kl__txn_part part = {
+        .bound = write->bound, .write = write, .worker = kl_pool_thread_state(), .arena = &x->arena};
+    KL_TRY(kl__txn_execute(x->txn, &part, err));
+    KL_TRY(end_statement(x, err));
     if (x->batch != NULL) { /* checked before the commit, so that an error names the user */
         KL_TRY(kl__keys_check_deferred(w, &r->ctx, true, err));
     }
@@ -92,11 +90,10 @@ static enum kl_rc run_as(
     }
 
     struct kl_last_ids last_ids = {0}, *caller_ids = r->ctx.last_ids;
-    struct kl__write write = {
-        .ctx = &r->ctx, .bound = &x->stmt->bound, .keys = KL__KEYS_AS_DECLARED, .triggers = x->txn->triggers};
+    struct kl__write write = {.ctx = &r->ctx, .bound = &x->stmt->bound, .keys = KL__KEYS_AS_DECLARED};
     r->ctx.session = &session;
     r->ctx.last_ids = &last_ids;
-    enum kl_rc rc = run_write(x, &write, err);
+    enum kl_rc rc = write_partition(x, &write, err);
     r->ctx.session = &x->stmt->session;
     r->ctx.last_ids = caller_ids;
     if (rc == KL_OK && !may_read && write.returning != NULL && write.returning->n > 0) {
@@ -251,7 +248,7 @@ static enum kl_rc run_statement(struct each_user *x, struct kl_err *err) {
 }
 
 enum kl_rc kl__write_each_user(struct kl__txn *txn, const struct kl__stmt *s, struct kl_err *err) {
-    KL_ASSERT(txn->ws != NULL && txn->triggers != NULL);
+    KL_ASSERT(txn->ws != NULL);
     struct each_user x = {
         .txn = txn, .run = txn->run, .stmt = s, .plan = s->bound.plan, .batch = kl__user_batch_of(txn->run->request)};
     kl_arena_init(&x.arena, 0);
@@ -260,7 +257,15 @@ enum kl_rc kl__write_each_user(struct kl__txn *txn, const struct kl__stmt *s, st
         x.progress = x.batch->from;
         txn->read_committed = true; /* like any statement outside a transaction */
     }
-    enum kl_rc rc = run_statement(&x, err);
+
+    /* One copy of the earlier changes serves all users. */
+    struct kl__isolation isolation;
+    enum kl_rc rc = kl__txn_isolate_reads(txn, &s->bound, &isolation, err);
+    if (rc == KL_OK) {
+        rc = run_statement(&x, err);
+    }
+    kl__txn_end_isolation(txn, &isolation);
+
     if (x.batch != NULL) {
         x.batch->to = x.progress;
     }

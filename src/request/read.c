@@ -89,7 +89,7 @@ static enum kl_rc open_rows(struct kl__run *r, struct kl_table *t, const struct 
         return kl__data_files_scan(r, t, scan, ret, err);
     }
     if (t->id >= KL_ROWS_TABLE_BASE) {
-        *ret = kl__rows_source(r->stmts[t->id - KL_ROWS_TABLE_BASE].rows, scan->slots, scan->n_slots);
+        *ret = kl__rows_source(kl__run_item_rows(r, t), scan->slots, scan->n_slots);
         return KL_OK;
     }
     if (t->type == KL_TABLE_SYSTEM && kl__system_is_gathered(r->engine, t) && !kl__run_may_wait(r)) {

@@ -203,8 +203,8 @@ struct kl_partition {
 size_t kl_engine_query_reads(struct kl_engine *e, const struct kl_plan *p, struct kl_slice user,
     struct kl_partition ret[KL_QUERY_PARTITIONS_MAX]);
 
-/* The start of the INSERT statements for the second and later batches of a PostgreSQL COPY. It is part of the text, so
- * that it is forwarded to the leader. Its only effect is to reject tables with statement-level triggers. */
+/* The start of the INSERT statement for each batch of a PostgreSQL COPY except the last (txn/open_copy.h). It is part
+ * of the text, so that it is forwarded to the leader. */
 #define KL_CONTINUED_COPY "INSERT /* continues COPY */"
 
 #endif

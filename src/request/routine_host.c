@@ -18,7 +18,7 @@
 #include "sql/exec/trigger_depth.h"
 #include "sql/statement/statement.h"
 #include "storage/writer/exclusive.h"
-#include "txn/dml/trigger_queue.h"
+#include "request/txn_execute.h"
 #include "sql/bind/routine_call.h"
 #include "txn/validate.h"
 
@@ -39,8 +39,6 @@ struct nested {
     bool sees_writes;         /* see kl_routine_host */
 };
 
-static enum kl_rc fire_queue(struct kl__routine_host *host, struct kl__trigger_queue *queue, struct kl_err *err);
-
 /* Rejects a feature that only do_block.c provides. Omitting the Idempotency-Key may make a function run there. */
 static enum kl_rc fail_restricted(const struct nested *n, const char *feature, struct kl_err *err) {
     bool is_trigger = n->host->trigger_depth > 0;
@@ -56,39 +54,52 @@ static enum kl_rc fail_restricted(const struct nested *n, const char *feature, s
 
 /* ---- binding ---- */
 
-static enum kl_rc bind_sql(struct nested *n, struct kl_slice sql, struct kl_bound *ret, struct kl_err *err) {
-    const struct kl_params params = kl_routine_parameters(n->frame);
-    const struct kl_exec_part part = {sql, params.vals, params.n};
+/* The plans of a statement: one, or one for each step of a data-modifying WITH. */
+struct plans {
+    struct kl_exec_part sql;
+    struct kl__stmt *list, single;
+    size_t n;
+};
+
+static void plans_deinit(struct plans *plans) { kl__release_statements(plans->list, plans->n); }
+
+/* Binds `sql` with the frame's variables. The caller zeroes *ret first, and releases it even after an error. */
+static enum kl_rc bind_sql(struct nested *n, struct kl_slice sql, struct plans *ret, struct kl_err *err) {
     struct kl_sql_budget budget = kl__run_nested_budget(n->txn->run);
     struct kl_sql_step *steps;
     size_t n_steps;
     KL_TRY(kl_sql_steps(sql, &budget, &n->arena, &steps, &n_steps, err));
-    if (n_steps > 0) {
-        return fail_restricted(n, "a data-modifying WITH", err);
+    if (n_steps > 0 && !kl__run_may_wait(n->txn->run)) {
+        return KL_E_NEEDS_POOL;
     }
-    return kl__run_bind_nested(n->txn->run, &part, &n->arena, ret, err);
-}
 
-static enum kl_rc bind_instruction(struct nested *n, struct kl_bound *ret, struct kl_err *err) {
-    struct kl_sql_budget budget = kl__run_nested_budget(n->txn->run);
-    struct kl_slice sql;
-    KL_TRY(kl_routine_statement(n->frame, &budget, &sql, err));
-    return bind_sql(n, sql, ret, err);
+    const struct kl_params params = kl_routine_parameters(n->frame);
+    ret->sql = (struct kl_exec_part){sql, params.vals, params.n};
+    ret->list = n_steps > 0 ? KL_ARENA_ARRAY(&n->arena, struct kl__stmt, n_steps) : &ret->single;
+    if (ret->list == NULL) {
+        return kl_fail_memory_limit(err);
+    }
+    for (size_t i = 0; i < KL_MAX(n_steps, (size_t)1); i++) {
+        ret->list[ret->n++] = (struct kl__stmt){
+            .part = &ret->sql, .step = n_steps > 0 ? &steps[i] : NULL, .step_index = i, .n_steps = n_steps};
+        KL_TRY(kl__run_bind_nested(n->txn->run, &ret->list[i], &n->arena, err));
+    }
+    return KL_OK;
 }
 
 static enum kl_rc probe_statement(void *ctx, struct kl_slice sql, struct kl_err *err) {
-    struct kl_bound bound;
-    KL_TRY(bind_sql(ctx, sql, &bound, err));
-    kl_bound_release(&bound);
-    return KL_OK;
+    __attribute__((cleanup(plans_deinit))) struct plans plans = {0};
+    return bind_sql(ctx, sql, &plans, err);
 }
+
+static bool is_with_item(const struct kl_table *t) { return t->id >= KL_ROWS_TABLE_BASE && t->id < KL_FILE_TABLE_BASE; }
 
 /* Rejects the tables that are not transactional, and one whose changes a VOLATILE function would wrongly miss. */
 static enum kl_rc check_tables(struct nested *n, const struct kl_plan *p, struct kl_err *err) {
     const struct kl__write *delayed = n->host->base.delayed_write;
     const struct kl_table *t;
     for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
-        if (!kl__table_is_transactional(t)) {
+        if (!kl__table_is_transactional(t) && !is_with_item(t)) {
             kl_autofree char *feature = kl_xprintf("the STREAM or system table \"%s\"", t->name);
             return fail_restricted(n, feature, err);
         }
@@ -135,63 +146,6 @@ static enum kl_rc keep_result(
     return KL_OK;
 }
 
-static enum kl_rc run_query(
-    struct nested *n, const struct kl_bound *b, struct kl_routine_result *ret, struct kl_err *err) {
-    struct kl__run *r = n->txn->run;
-    /* The read set is recorded first, because a handler can observe an error that the rows have caused. */
-    KL_TRY(kl__txn_note_read(n->txn, b, &n->arena, err));
-    struct kl__rows *rows = kl__rows_new(r->ctx.charge);
-    enum kl_rc rc = kl__read(r, b, &rows->sink, &n->worker, err);
-    *ret = (struct kl_routine_result){0};
-    if (rc == KL_OK && !kl_sql_call_has_no_result(b->plan)) {
-        rc = keep_result(n->frame, rows, ret, err);
-    }
-    kl__rows_free(rows);
-    return rc;
-}
-
-/* Calls kl__dml_run, and preserves the state that an outer write keeps in the writer. */
-static enum kl_rc write_rows(struct kl__run *r, struct kl__write *write, struct kl_err *err) {
-    struct kl__writer *w = r->writer;
-    const struct kl_scope scope =
-        kl_table_scope(write->bound->plan->table, r->ctx.session->user, r->engine->user_shards);
-    const struct kl_arena_mark mark = kl_arena_mark(&w->scratch);
-    struct kl__quota_changes quota = w->quota;
-    const struct kl_buf old_row = w->old;
-    w->old = (struct kl_buf){0};
-
-    enum kl_rc rc = kl__dml_run(write, w, kl__writer_shard(w, scope.shard), err);
-
-    kl_buf_deinit(&w->old);
-    w->old = old_row;
-    kl_arena_rewind(&w->scratch, mark);
-    w->quota.is_enforced = quota.is_enforced;
-    w->quota.obeys_table_quotas = quota.obeys_table_quotas;
-    return rc;
-}
-
-/* Runs an INSERT, UPDATE or DELETE, and then the triggers that it fires. */
-static enum kl_rc run_write(
-    struct nested *n, struct kl__write *write, struct kl_routine_result *ret, struct kl_err *err) {
-    struct kl__run *r = n->txn->run;
-    n->host->base.n_writes++;
-    enum kl_rc rc =
-        write->bound->plan->write->query != NULL ? kl__write_query(r, write, &n->worker, &n->arena, err) : KL_OK;
-    if (rc == KL_OK) {
-        rc = write_rows(r, write, err);
-    }
-    if (rc != KL_E_LOCKED) { /* a handler can observe the error, so a failed write has a read set too */
-        KL_TRY(kl__txn_note_write(n->txn, write, &n->arena, err));
-    }
-    KL_TRY(rc);
-
-    *ret = (struct kl_routine_result){.n_rows = write->affected + write->unchanged};
-    if (write->returning != NULL) {
-        KL_TRY(keep_result(n->frame, write->returning, ret, err));
-    }
-    return fire_queue(n->host, write->triggers, err);
-}
-
 /* Returns true if a writer thread can run a trigger's statement. It must be simple, and stay in the scope of the
  * client's statement, because the command can roll back only that shard. */
 static bool fits_writer(const struct kl__run *r, const struct kl_plan *p) {
@@ -219,75 +173,6 @@ static enum kl_rc open_tables(struct nested *n, const struct kl_plan *p, struct 
     return kl__txn_open_plan(n->txn->ws, r->ctx.session->user, p, err);
 }
 
-static size_t count_calls(const struct kl_expr *e) {
-    size_t n = kl_sql_runs_statements(e);
-    for (size_t i = 0; i < e->n_args; i++) {
-        n += count_calls(e->args[i]);
-    }
-    return n;
-}
-
-/* Returns true for a write of one row whose only call precedes that write, and which reads nothing after the call. */
-static bool calls_before_writing(const struct kl_bound *b) {
-    const struct kl_plan *p = b->plan;
-    if (!kl_plan_is_dml(p) || p->uses & KL_USES_SEVERAL_CALLS || p->n_subqueries > 0 || kl_write_runs_queries(p) ||
-        p->write->n_returning > 0 || kl_triggers_need_host(p->write)) {
-        return false;
-    }
-    return p->kind == KL_PLAN_INSERT ? b->n_rows == 1 : p->access.pk != NULL;
-}
-
-/* Returns true if a plan may read, or call a STABLE routine, after it or one of its routines has written. */
-static bool needs_isolation(const struct kl_plan *p) {
-    if (p->uses & KL_USES_STATEMENTS) {
-        bool is_expression = p->kind == KL_PLAN_SELECT && p->table == NULL && !kl_plan_has_steps(p) &&
-                             p->select->n_output == 1 && p->select->filter == NULL;
-        return !is_expression || count_calls(p->select->output[0]) > 1;
-    }
-    if (!kl_plan_is_dml(p)) {
-        return false;
-    }
-    if (p->n_steps > 0) {
-        return true;
-    }
-
-    const struct kl_bound_trigger *lists[] = {
-        p->write->before_insert, p->write->before_update, p->write->before_delete};
-    for (size_t i = 0; i < KL_LEN(lists); i++) {
-        for (const struct kl_bound_trigger *t = lists[i]; t != NULL; t = t->next) {
-            if (t->body->needs_host && (t->body->is_stable || p->n_subqueries > 0)) {
-                return true;
-            }
-        }
-    }
-    return false;
-}
-
-enum kl_rc kl__txn_isolate_reads(
-    struct kl__txn *x, const struct kl_bound *b, struct kl__isolation *ret, struct kl_err *err) {
-    const struct kl_plan *p = b->plan;
-    *ret = (struct kl__isolation){0};
-    if (x->ws == NULL || !needs_isolation(p) || calls_before_writing(b)) {
-        return KL_OK;
-    }
-
-    /* A write makes further copies for its own scan and for its policies. */
-    struct kl_charge *charge = x->run->writer->scratch.charge;
-    size_t bytes = kl__workspace_bytes(x->ws) * (1 + kl_plan_is_dml(p) + (p->n_subqueries > 0));
-    if (!kl_charge_add(charge, bytes)) {
-        return kl_charge_error(charge, err);
-    }
-    *ret = (struct kl__isolation){x->run->writer->reads_before ? NULL : kl__workspace_push_mark(x->ws), bytes};
-    return KL_OK;
-}
-
-void kl__txn_end_isolation(struct kl__txn *x, const struct kl__isolation *isolation) {
-    kl__workspace_pop_mark(x->ws, isolation->previous);
-    if (isolation->bytes > 0) {
-        kl_charge_sub(x->run->writer->scratch.charge, isolation->bytes);
-    }
-}
-
 /* A routine that locks a row expects to read what the previous holder has committed, which the statement's snapshot may
  * lack. In that case, the statement runs again with its locks. */
 static enum kl_rc check_fresh(struct nested *n, const struct kl_plan *p, struct kl_err *err) {
@@ -296,14 +181,15 @@ static enum kl_rc check_fresh(struct nested *n, const struct kl_plan *p, struct 
     }
     const struct kl_table *t;
     for (size_t i = 0; (p->kind != KL_PLAN_INSERT || p->n_steps > 0) && (t = kl_plan_next_table(p, &i)) != NULL;) {
-        KL_TRY(kl__workspace_require_fresh(n->txn->ws, t, n->txn->run->ctx.session->user, err));
+        if (!is_with_item(t)) {
+            KL_TRY(kl__workspace_require_fresh(n->txn->ws, t, n->txn->run->ctx.session->user, err));
+        }
     }
     return kl_plan_is_dml(p) && p->write->query != NULL ? check_fresh(n, p->write->query, err) : KL_OK;
 }
 
-/* Checks and runs the bound SQL of the current instruction. */
-static enum kl_rc run_bound(
-    struct nested *n, const struct kl_bound *b, struct kl_routine_result *ret, struct kl_err *err) {
+/* Checks that a routine can run the plan here. */
+static enum kl_rc check_allowed(const struct nested *n, const struct kl_bound *b, struct kl_err *err) {
     struct kl__run *r = n->txn->run;
     const struct kl_plan *p = b->plan;
     if ((!kl_plan_is_dml(p) && p->kind != KL_PLAN_SELECT) || b->explain != KL_EXPLAIN_NONE) {
@@ -320,31 +206,71 @@ static enum kl_rc run_bound(
         kl_err_hint(err, "Call the function in the outermost query, or use COALESCE to call it conditionally.");
         return KL_E_UNSUPPORTED;
     }
-    KL_TRY(kl_routine_check_ambiguity(&n->host->ambiguity, n->frame, kl_slice_str(n->frame->at->sql), n, err));
+    return KL_OK;
+}
+
+/* Runs one plan of the instruction. Stores its rows, if any, in s->rows, and the count of a write in *ret. */
+static enum kl_rc run_plan(struct nested *n, struct kl__stmt *s, struct kl_routine_result *ret, struct kl_err *err) {
+    struct kl__run *r = n->txn->run;
+    const struct kl_plan *p = s->bound.plan;
     KL_TRY(open_tables(n, p, err));
     KL_TRY(check_fresh(n, p, err));
-
     r->row_locker = kl__plan_locks_rows(p) ? &n->txn->row_locker : NULL;
-    struct kl__isolation isolation;
-    KL_TRY(kl__txn_isolate_reads(n->txn, b, &isolation, err));
-    enum kl_rc rc;
-    if (kl_plan_is_dml(p)) {
-        struct kl__trigger_queue triggers;
-        struct kl__write write;
-        kl__write_init(r, b, &write);
-        write.keys = KL__KEYS_AS_DECLARED;
-        write.triggers = &triggers;
-        kl__trigger_queue_init(&triggers, n->arena.charge);
-        rc = run_write(n, &write, ret, err);
-        kl__trigger_queue_clear(&triggers);
-        kl__write_deinit(&write);
-    } else {
+    r->fallback_cost = 0;
+
+    struct kl__txn_part part = {.bound = &s->bound, .item = kl__with_item(s), .worker = &n->worker, .arena = &n->arena};
+    if (!kl_plan_is_dml(p)) {
+        if (part.item == NULL) {
+            s->rows = kl__rows_new(r->ctx.charge);
+            part.sink = &s->rows->sink;
+        }
         uint64_t n_locks = r->ctx.locker->n_acquired;
-        rc = run_query(n, b, ret, err);
+        enum kl_rc rc = kl__txn_execute(n->txn, &part, err);
         n->host->has_new_lock |= n->txn->ws != NULL && r->ctx.locker->n_acquired != n_locks;
+        *ret = (struct kl_routine_result){0};
+        return rc;
     }
-    kl__txn_end_isolation(n->txn, &isolation);
-    return rc;
+
+    __attribute__((cleanup(kl__write_deinit))) struct kl__write write;
+    kl__write_init(r, &s->bound, &write);
+    write.keys = KL__KEYS_AS_DECLARED;
+    part.write = &write;
+    n->host->base.n_writes++;
+    KL_TRY(kl__txn_execute(n->txn, &part, err));
+    *ret = (struct kl_routine_result){.n_rows = write.affected + write.unchanged};
+    if (part.item == NULL) {
+        s->rows = write.returning;
+        write.returning = NULL;
+    }
+    return KL_OK;
+}
+
+/* Binds, checks and runs the SQL of the current instruction. */
+static enum kl_rc run_instruction(struct nested *n, struct kl_routine_result *ret, struct kl_err *err) {
+    struct kl__run *r = n->txn->run;
+    struct kl_sql_budget budget = kl__run_nested_budget(r);
+    struct kl_slice sql;
+    KL_TRY(kl_routine_statement(n->frame, &budget, &sql, err));
+
+    __attribute__((cleanup(plans_deinit))) struct plans plans = {0};
+    KL_TRY(bind_sql(n, sql, &plans, err));
+    for (size_t i = 0; i < plans.n; i++) {
+        KL_TRY(check_allowed(n, &plans.list[i].bound, err));
+    }
+    KL_TRY(kl_routine_check_ambiguity(&n->host->ambiguity, n->frame, kl_slice_str(n->frame->at->sql), n, err));
+
+    kl__auto_statement statement;
+    KL_TRY(kl__txn_begin_statement(n->txn, &statement, plans.n > 1, err));
+    r->nested_steps = plans.n > 1 ? plans.list : NULL;
+    for (size_t i = 0; i < plans.n; i++) {
+        KL_TRY(run_plan(n, &plans.list[i], ret, err));
+    }
+
+    const struct kl__stmt *last = &plans.list[plans.n - 1];
+    if (last->rows != NULL && (kl_plan_is_dml(last->bound.plan) || !kl_sql_call_has_no_result(last->bound.plan))) {
+        KL_TRY(keep_result(n->frame, last->rows, ret, err));
+    }
+    return kl__txn_end_statement(n->txn, err);
 }
 
 /* The state of the outer statement while a nested one runs. */
@@ -354,6 +280,7 @@ struct suspended {
     struct kl_policy_state *policy_state;
     struct kl__pg_catalog *pg_catalog;
     struct kl_row_locker *row_locker;
+    const struct kl__stmt *nested_steps;
     uint64_t fallback_cost;
     bool reads_before, sees_writes, is_between_statements;
 };
@@ -373,6 +300,7 @@ static void exchange(struct kl__routine_host *host, struct suspended *s) {
     SWAP(s->policy_state, r->policy_state);
     SWAP(s->pg_catalog, r->pg_catalog);
     SWAP(s->row_locker, r->row_locker);
+    SWAP(s->nested_steps, r->nested_steps);
     SWAP(s->fallback_cost, r->fallback_cost);
     SWAP(s->reads_before, r->writer->reads_before);
     SWAP(s->sees_writes, host->base.sees_writes);
@@ -402,13 +330,8 @@ static enum kl_rc run_statement(struct kl_routine_host *base, struct kl_frame *f
         .sees_writes = base->sees_writes};
     struct suspended other = {
         .session = session, .steps = r->ctx.steps, .reads_before = r->writer->reads_before && !base->sees_writes};
-    struct kl_bound bound;
     exchange(host, &other);
-    enum kl_rc rc = bind_instruction(&n, &bound, err);
-    if (rc == KL_OK) {
-        rc = run_bound(&n, &bound, ret, err);
-        kl_bound_release(&bound);
-    }
+    enum kl_rc rc = run_instruction(&n, ret, err);
     exchange(host, &other);
 
     n.worker.scratch.charge = r->ctx.charge; /* the chunk that kl__worker_end has kept is still charged */
@@ -491,9 +414,6 @@ static enum kl_rc fire_event(struct kl__run *r, struct kl__trigger_queue *queue,
 
 /* Fires the events of a finished statement in order. */
 static enum kl_rc fire_queue(struct kl__routine_host *host, struct kl__trigger_queue *queue, struct kl_err *err) {
-    if (queue->first == NULL) {
-        return KL_OK;
-    }
     if (host->trigger_depth == TRIGGER_DEPTH_MAX) {
         return kl_fail_state(err, KL_E_TOO_LARGE, KL_STATE_STATEMENT_TOO_COMPLEX,
             "triggers can be nested at most %d levels deep", TRIGGER_DEPTH_MAX);
@@ -518,20 +438,22 @@ static struct kl__routine_host *host_of(const struct kl__txn *x) {
 }
 
 /* Fires the events within the time that the transaction may still use on the writer thread. */
-static enum kl_rc fire_on_writer(struct kl__txn *x, struct kl_err *err) {
+static enum kl_rc fire_on_writer(struct kl__txn *x, struct kl__trigger_queue *queue, struct kl_err *err) {
     int64_t begun_ns = kl_clock_mono_ns();
     int64_t deadline_ns = kl__deadline_shorten(&x->run->ctx, KL__TXN_READ_NS - x->read_ns);
-    enum kl_rc rc = fire_queue(host_of(x), x->triggers, err);
+    enum kl_rc rc = fire_queue(host_of(x), queue, err);
     x->read_ns += kl_clock_mono_ns() - begun_ns;
     return kl__deadline_restore(&x->run->ctx, deadline_ns, rc);
 }
 
-enum kl_rc kl__txn_fire_triggers(struct kl__txn *x, struct kl_err *err) {
-    bool is_on_writer = x->ws == NULL && x->triggers->first != NULL;
-    enum kl_rc rc = is_on_writer ? fire_on_writer(x, err) : fire_queue(host_of(x), x->triggers, err);
-    if (rc == KL_E_CROSS_SHARD) {
+enum kl_rc kl__txn_fire_triggers(struct kl__txn *x, struct kl__trigger_queue *queue, struct kl_err *err) {
+    if (queue->first == NULL) {
+        return KL_OK;
+    }
+    bool is_outermost = x->statement->outer == NULL;
+    enum kl_rc rc = is_outermost && x->ws == NULL ? fire_on_writer(x, queue, err) : fire_queue(host_of(x), queue, err);
+    if (rc == KL_E_CROSS_SHARD && is_outermost) {
         kl_err_prefix(err, "in a trigger");
     }
-    kl__trigger_queue_clear(x->triggers);
     return rc;
 }

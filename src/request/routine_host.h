@@ -20,16 +20,8 @@ void kl__routine_host_begin(struct kl__routine_host *host, struct kl__txn *x);
 /* Detaches the host from its request. */
 void kl__routine_host_end(struct kl__routine_host *host);
 
-struct kl__isolation {
-    struct kl__read_mark *previous;
-    size_t bytes; /* memory that has been charged for copies of the transaction's changes */
-};
-
-/* Hides the writes of a plan's routines from the plan's own reads, if necessary. Fails if the memory is exhausted. */
-enum kl_rc kl__txn_isolate_reads(
-    struct kl__txn *x, const struct kl_bound *b, struct kl__isolation *ret, struct kl_err *err);
-/* Ends the effect of a successful kl__txn_isolate_reads. */
-void kl__txn_end_isolation(struct kl__txn *x, const struct kl__isolation *isolation);
+/* Fires the queued AFTER triggers of a statement in order. Only kl__txn_end_statement calls it. */
+enum kl_rc kl__txn_fire_triggers(struct kl__txn *x, struct kl__trigger_queue *queue, struct kl_err *err);
 
 /* Fails if the frame's current instruction would assign a provisional _seq from `rows`, which may be NULL. */
 enum kl_rc kl__check_assigned_seqs(const struct kl_frame *f, const struct kl__rows *rows, struct kl_err *err);

@@ -94,9 +94,9 @@ static enum kl_rc prefer_memory_error(struct kl__run *r, enum kl_rc rc) {
     return kl_charge_error(c, r->err);
 }
 
-void kl__run_release_statements(struct kl__run *r) {
-    for (size_t i = 0; i < r->n_stmts; i++) {
-        struct kl__stmt *s = &r->stmts[i];
+void kl__release_statements(struct kl__stmt *list, size_t n) {
+    for (size_t i = 0; i < n; i++) {
+        struct kl__stmt *s = &list[i];
         if (s->is_bound) {
             kl_bound_release(&s->bound);
             s->is_bound = false;
@@ -106,6 +106,10 @@ void kl__run_release_statements(struct kl__run *r) {
         s->result_table = NULL;
         s->rows = NULL;
     }
+}
+
+void kl__run_release_statements(struct kl__run *r) {
+    kl__release_statements(r->stmts, r->n_stmts);
     kl__data_files_free(r);
 }
 

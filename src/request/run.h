@@ -111,6 +111,7 @@ struct kl__run {
     struct kl_slice message; /* the statement's result message, set together with rc; otherwise empty */
     enum kl_rc rc;           /* the statement's result code; the details are in *err */
     /* data sources of the current statement */
+    const struct kl__stmt *nested_steps; /* the steps of a routine's data-modifying WITH while it runs, or NULL */
     /* in a cluster, true if this node has applied everything that was committed when the request arrived */
     bool is_caught_up;
     bool has_awaited_feed; /* with several Raft groups, true once the request has waited for global data */
@@ -230,10 +231,9 @@ enum kl_rc kl__run_prepare(struct kl__run *r, struct kl_plan_cache *cache);
 /* Binds or rebinds a statement against the newest catalog, in the request's current namespace. On the event loop, the
  * work is charged to r->binding, and the result is KL_E_COSTLY when that budget is exhausted. */
 enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_cache *cache);
-/* Binds a statement of a trigger for the current session, against the catalog of r->writer. The values are allocated in
- * `arena`. Called in the query pool. */
-enum kl_rc kl__run_bind_nested(struct kl__run *r, const struct kl_exec_part *sql, struct kl_arena *arena,
-    struct kl_bound *ret, struct kl_err *err);
+/* Binds a routine's statement s->part, or its step s->step, for the current session and the catalog of r->writer. The
+ * values are allocated in `arena`. The caller must release s even after an error. */
+enum kl_rc kl__run_bind_nested(struct kl__run *r, struct kl__stmt *s, struct kl_arena *arena, struct kl_err *err);
 /* Binds the statement if it has no plan, or if the catalog has changed since it was bound. */
 enum kl_rc kl__run_bind_if_stale(struct kl__run *r, struct kl__stmt *s, struct kl_plan_cache *cache);
 /* Calls kl__run_bind_if_stale for the statements from r->current up to r->bind_until. On an error, r->current is the
@@ -241,6 +241,12 @@ enum kl_rc kl__run_bind_if_stale(struct kl__run *r, struct kl__stmt *s, struct k
 enum kl_rc kl__run_bind_ahead(struct kl__run *r, struct kl_plan_cache *cache);
 /* Releases the plans and rows of all statements. */
 void kl__run_release_statements(struct kl__run *r);
+/* Releases the plans and rows of a list of statements. */
+void kl__release_statements(struct kl__stmt *list, size_t n);
+/* Returns the rows of the WITH item that the running statement reads as table t. */
+static inline struct kl__rows *kl__run_item_rows(const struct kl__run *r, const struct kl_table *t) {
+    return (r->nested_steps != NULL ? r->nested_steps : r->stmts)[t->id - KL_ROWS_TABLE_BASE].rows;
+}
 /* Returns the kind of thread on which the current statement reads its rows. */
 static inline enum kl_thread_kind kl__run_thread(const struct kl__run *r) {
     return r->writer != NULL ? r->writer->thread : r->thread;

@@ -55,10 +55,8 @@ struct kl__txn {
     struct kl__results results; /* results of a writing transaction, buffered until it has committed */
     /* uncommitted changes and read set in KL__STAGE_OPTIMISTIC or of r->open; otherwise NULL */
     struct kl__workspace *ws;
-    /* while a statement with a data-modifying WITH runs, the rows that it writes have a _seq at or above this value */
-    int64_t unseen_seq;
-    struct kl__trigger_queue *triggers; /* pending AFTER triggers of the current statement; NULL if read-only */
-    int64_t change;                     /* ID of the commit in the history; 0 if there is none */
+    struct kl__txn_statement *statement; /* the innermost running statement (txn_execute.h), or NULL */
+    int64_t change;                      /* ID of the commit in the history; 0 if there is none */
     uint64_t matched; /* number of rows that the writes changed or found to have the new values already */
     int64_t read_ns;  /* time spent on reads while running on the writer thread */
     /* evaluation steps spent on the expressions of INSERT statements while running on the writer thread */
@@ -88,13 +86,9 @@ bool kl__table_is_transactional(
 enum kl_rc kl__txn_open_plan(
     struct kl__workspace *ws, struct kl_slice user, const struct kl_plan *p, struct kl_err *err);
 /* Adds what a query has read to the read set, if the transaction depends on its reads. */
-enum kl_rc kl__txn_note_read(struct kl__txn *x, const struct kl_bound *b, struct kl_arena *scratch, struct kl_err *err);
+void kl__txn_note_read(struct kl__txn *x, const struct kl_bound *b);
 /* Works like kl__txn_note_read, for a write that has run. */
-enum kl_rc kl__txn_note_write(
-    struct kl__txn *x, const struct kl__write *w, struct kl_arena *scratch, struct kl_err *err);
-/* Fires the triggers in x->triggers through r->writer, and empties the queue. After an error, the caller
- * must roll back the statement. Defined in routine_host.c. */
-enum kl_rc kl__txn_fire_triggers(struct kl__txn *x, struct kl_err *err);
+void kl__txn_note_write(struct kl__txn *x, const struct kl__write *w);
 
 /* Creates a transaction for the statements from `from` up to `to`, and stores it in r->txn. Returns NULL if the
  * request's memory is exhausted. */

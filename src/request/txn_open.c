@@ -26,7 +26,7 @@
 #include "storage/writer/locks.h"
 #include "storage/writer/replicate.h"
 #include "txn/dml/foreign_keys.h"
-#include "txn/open.h"
+#include "txn/open_copy.h"
 #include "txn/validate.h"
 #include "base/steps_scope.h"
 #include "request/do_block.h"
@@ -302,6 +302,7 @@ static void statement_done(struct kl__run *r) {
     struct kl__txn *x = r->txn;
     struct kl__txn_entry *entry = &r->open->entry;
     entry->active_ns = kl_clock_mono_ns();
+    kl__open_copy_end_batch(r->open, r->rc == KL_OK);
     if (r->rc == KL_E_STALE_PLAN) { /* the statement had no effect and will be bound again */
         r->current = x->from;
     } else if (r->rc != KL_OK) {
@@ -320,7 +321,8 @@ static void statement_done(struct kl__run *r) {
 static bool may_run_on_loop(const struct kl__run *r) {
     const struct kl__stmt *s = &r->stmts[r->current];
     const struct kl_plan *p = s->bound.plan;
-    if (r->txn->needs_pool || s->step != NULL || s->n_pieces > 0 || s->all_users || kl__is_function_call(s)) {
+    if (r->txn->needs_pool || r->open->copy != NULL || s->step != NULL || s->n_pieces > 0 || s->all_users ||
+        kl__is_function_call(s)) {
         return false;
     }
     if (kl_plan_is_dml(p) ? p->truncate || kl__write_reach(s) != KL__REACH_ONE : !kl__runs_on_loop(r, &s->bound)) {
@@ -513,6 +515,8 @@ void kl__open_commit(struct kl__run *r) {
     if (t->state == KL__OPEN_FAILED) {
         r->rc = kl_fail_state(r->err, KL_E_EXEC, KL_STATE_IN_FAILED_SQL_TRANSACTION,
             "the transaction had failed and was rolled back; nothing was committed");
+    } else if (t->copy != NULL) {
+        r->rc = kl__fail_copy_in_progress(r->err);
     } else {
         r->rc = kl__locks_check(&t->locker, r->err);
     }

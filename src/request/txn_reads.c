@@ -22,16 +22,29 @@ static bool reads_by_key(const struct kl_plan *p) {
            kl__table_is_transactional(p->table);
 }
 
-static enum kl_rc note_key(struct kl__txn *x, const struct kl_bound *b, struct kl_arena *scratch, struct kl_err *err) {
+/* Adds the row that a plan looks up by key to the read set. Adds the whole partition if that fails, as it does if
+ * evaluating the key has already failed the statement. */
+static void note_key(struct kl__txn *x, const struct kl_bound *b) {
     const struct kl_plan *p = b->plan;
-    struct kl_val key[KL_PK_COLS_MAX];
+    const struct kl_slice user = x->run->ctx.session->user;
+    struct kl_arena *scratch = &x->run->writer->scratch;
+    const struct kl_arena_mark mark = kl_arena_mark(scratch);
     struct kl_eval ev;
-    bool none;
     kl__eval_init(x->run, b, scratch, &ev);
     ev.notices = NULL; /* the statement has already evaluated these expressions */
-    KL_TRY(kl_sql_point_key(p->access.pk, p->table, &ev, key, &none, err));
-    enum kl_rc rc = none ? KL_OK : kl__workspace_reads_key(x->ws, p->table, x->run->ctx.session->user, key, err);
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+
+    struct kl_val key[KL_PK_COLS_MAX];
+    struct kl_err ignored;
+    bool none;
+    kl_err_clear(&ignored);
+    enum kl_rc rc = kl_sql_point_key(p->access.pk, p->table, &ev, key, &none, &ignored);
+    if (rc == KL_OK && !none) {
+        rc = kl__workspace_reads_key(x->ws, p->table, user, key, &ignored);
+    }
+    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+        kl__workspace_reads(x->ws, p->table, user);
+    }
+    kl_arena_rewind(scratch, mark);
 }
 
 /* Adds the caller's whole partition of every table that a query reads to the read set. */
@@ -47,31 +60,30 @@ static void note_query(struct kl__txn *x, const struct kl_plan *p) {
     }
 }
 
-enum kl_rc kl__txn_note_read(
-    struct kl__txn *x, const struct kl_bound *b, struct kl_arena *scratch, struct kl_err *err) {
+void kl__txn_note_read(struct kl__txn *x, const struct kl_bound *b) {
     if (!depends_on_reads(x)) {
-        return KL_OK;
+        return;
     }
     if (b->plan->kind == KL_PLAN_SELECT && reads_by_key(b->plan)) {
-        return note_key(x, b, scratch, err);
+        note_key(x, b);
+        return;
     }
     note_query(x, b->plan);
-    return KL_OK;
 }
 
 /* Adds what a write has read to the read set. The rows that it changes are validated individually at commit, but a
  * write also depends on the rows that it searched or left unchanged. */
-enum kl_rc kl__txn_note_write(
-    struct kl__txn *x, const struct kl__write *w, struct kl_arena *scratch, struct kl_err *err) {
+void kl__txn_note_write(struct kl__txn *x, const struct kl__write *w) {
     const struct kl_plan *p = w->bound->plan;
     if (!depends_on_reads(x)) {
-        return KL_OK;
+        return;
     }
     if (p->n_steps > 0) {
         note_query(x, p);
     }
     if (p->write->query == NULL && p->kind != KL_PLAN_INSERT && reads_by_key(p)) {
-        return note_key(x, w->bound, scratch, err);
+        note_key(x, w->bound);
+        return;
     }
     uint64_t n_input_rows = w->input_rows != NULL ? w->input_rows->n : w->bound->n_rows;
     if (p->write->query != NULL) {
@@ -80,5 +92,4 @@ enum kl_rc kl__txn_note_write(
     if (p->kind != KL_PLAN_INSERT || w->affected < n_input_rows || w->stream_input != NULL) {
         kl__workspace_reads(x->ws, p->table, x->run->ctx.session->user);
     }
-    return KL_OK;
 }

@@ -6,12 +6,12 @@
 #include "request/migration.h"
 #include "request/notices.h"
 #include "request/shared_write.h"
-#include "request/txn.h"
+#include "request/txn_execute.h"
 #include "sql/statement/statement.h"
 #include "storage/writer/pool.h"
 #include "storage/writer/shard_map.h"
 #include "txn/dml/foreign_keys.h"
-#include "txn/dml/trigger_queue.h"
+#include "txn/open_copy.h"
 #include "txn/open.h"
 #include "txn/validate.h"
 #include "request/routine_host.h"
@@ -24,7 +24,7 @@
 
 /* ---- running one statement ---- */
 
-/* Sends the result of a write, or keeps its RETURNING rows if it is a named step of a data-modifying WITH. */
+/* Sends the result of a write, unless it is a WITH item. */
 static enum kl_rc send_write_result(
     struct kl__txn *x, struct kl__stmt *s, struct kl__write *write, struct kl_err *err) {
     const struct kl_plan *p = s->bound.plan;
@@ -36,54 +36,23 @@ static enum kl_rc send_write_result(
         }
         kl__write_find_notice(x->run->engine, write);
     }
-    if (s->step == NULL || s->step->name.len == 0) {
-        return kl__write_send_result(x->run, write, NULL, NULL, err);
-    }
-    kl__rows_free(s->rows); /* keep the RETURNING rows for the later steps */
-    s->rows = write->returning;
-    write->returning = NULL;
-    return KL_OK;
+    return kl__with_item(s) == NULL ? kl__write_send_result(x->run, write, NULL, NULL, err) : KL_OK;
 }
 
-/* Fails if the statement continues a COPY whose first batch has already fired statement-level triggers. */
-static enum kl_rc check_continued_copy(const struct kl__stmt *s, struct kl_err *err) {
-    const struct kl_slice prefix = KL_S(KL_CONTINUED_COPY);
-    for (const struct kl_bound_trigger *t = s->bound.plan->write->after_insert; t != NULL; t = t->next) {
-        if (!t->is_per_row && kl_slice_eq(kl_slice(s->inner.ptr, KL_MIN(s->inner.len, prefix.len)), prefix)) {
-            kl_fail(err, KL_E_UNSUPPORTED,
-                "COPY of several batches is not supported for a table with a statement-level trigger");
-            kl_err_hint(err, "Send fewer rows per COPY, or use `kalam import`.");
-            return KL_E_UNSUPPORTED;
-        }
-    }
-    return KL_OK;
-}
-
-/* Runs an INSERT, UPDATE or DELETE through the writer w, records its read set, and sends its result. */
-static enum kl_rc run_write(
+/* Runs a client's write, counts its rows, and sends its result. */
+static enum kl_rc write_and_send(
     struct kl__txn *x, struct kl__stmt *s, struct kl__writer *w, struct kl__worker *q, struct kl_err *err) {
-    struct kl__run *r = x->run;
     struct kl__write write;
-    struct kl_scope scope = kl_table_scope(s->bound.plan->table, s->session.user, r->engine->user_shards);
-    KL_TRY(check_continued_copy(s, err));
-
-    kl__write_init(r, &s->bound, &write);
-    write.triggers = x->triggers;
-    write.unseen_seq = x->unseen_seq;
-    write.keys = s->step != NULL || s->n_pieces > 0 ? KL__KEYS_LATER : KL__KEYS_AS_DECLARED;
-
-    enum kl_rc rc =
-        s->bound.plan->write->query != NULL ? kl__write_query(r, &write, q, kl__statement_arena(r), err) : KL_OK;
-    if (rc == KL_OK) {
-        rc = kl__dml_run(&write, w, kl__writer_shard(w, scope.shard), err);
-    }
+    kl__write_init(x->run, &s->bound, &write);
+    write.keys = KL__KEYS_AS_DECLARED;
+    const struct kl__txn_part part = {.bound = &s->bound,
+        .write = &write,
+        .item = kl__with_item(s),
+        .worker = q,
+        .arena = kl__statement_arena(x->run)};
+    enum kl_rc rc = kl__txn_execute(x, &part, err);
     x->entry.writes += write.affected;
     x->matched += write.affected + write.unchanged;
-    if (rc == KL_E_CONFLICT) {
-        /* Report an internal error: a conflict should be impossible here, because no other transaction writes through
-         * this writer. */
-        rc = kl_fail(err, KL_E_INTERNAL, "unexpected write conflict between statements of the same transaction");
-    }
 
     /* At READ COMMITTED, the read set does not cover what earlier statements have read, so these checks keep a
      * migration from destroying rows that it has not copied. */
@@ -91,9 +60,6 @@ static enum kl_rc run_write(
         rc = kl__workspace_check_overwrite(x->ws, s->bound.plan->table->id, err);
     } else if (rc == KL_OK && x->ws != NULL && x->read_committed) {
         rc = kl__workspace_check_altered(x->ws, err);
-    }
-    if (rc == KL_OK) {
-        rc = kl__txn_note_write(x, &write, &w->scratch, err);
     }
     if (rc == KL_OK) {
         rc = send_write_result(x, s, &write, err);
@@ -104,34 +70,23 @@ static enum kl_rc run_write(
     return rc;
 }
 
-/* Runs a query and records its read set. The rows of a WITH item are stored for the later steps instead of sent. */
-static enum kl_rc run_read(struct kl__txn *x, struct kl__stmt *s, struct kl__worker *q, struct kl_err *err) {
-    struct kl_sink *sink = x->run->request->sink;
-    if (s->step != NULL && s->step->name.len > 0) {
-        if (s->result_table == NULL) {
-            return KL_OK; /* each step that reads the item evaluates it */
-        }
-        kl__rows_free(s->rows);
-        s->rows = kl__rows_new(x->run->ctx.charge);
-        sink = &s->rows->sink;
-    }
+/* Runs a client's query, and sends its result unless it is a WITH item. */
+static enum kl_rc read_and_send(struct kl__txn *x, struct kl__stmt *s, struct kl__worker *q, struct kl_err *err) {
     if (s->bound.explain == KL_EXPLAIN_PLAN) {
         return kl__explain(x->run, &s->bound, err);
     }
-    bool has_no_result = kl_sql_call_has_no_result(s->bound.plan);
-    if (has_no_result) {
-        kl__rows_free(s->rows);
-        s->rows = kl__rows_new(x->run->ctx.charge);
-        sink = &s->rows->sink;
+    struct kl__txn_part part = {
+        .bound = &s->bound, .sink = x->run->request->sink, .item = kl__with_item(s), .worker = q};
+    if (!kl_sql_call_has_no_result(s->bound.plan)) {
+        return kl__txn_execute(x, &part, err);
     }
-    KL_TRY(s->bound.explain == KL_EXPLAIN_NONE ? kl__read(x->run, &s->bound, sink, q, err)
-                                               : kl__explain_analyze(x->run, &s->bound, q, err));
-    if (has_no_result) {
-        kl__run_message(x->run, 0, "CALL");
-    }
-    enum kl_rc rc = kl__txn_note_read(x, &s->bound, &q->scratch, err);
-    kl_arena_reset(&q->scratch);
-    return rc;
+
+    kl__rows_free(s->rows);
+    s->rows = kl__rows_new(x->run->ctx.charge);
+    part.sink = &s->rows->sink;
+    KL_TRY(kl__txn_execute(x, &part, err));
+    kl__run_message(x->run, 0, "CALL");
+    return KL_OK;
 }
 
 /* Fires the AFTER triggers of an UNDO. With sharding, they are confined to the scope that the pass has written. */
@@ -149,7 +104,7 @@ static enum kl_rc fire_undo_triggers(const struct kl__undo_call *call, struct kl
             memcpy(f->user, c->user.ptr, c->user.len);
         }
     }
-    return kl__txn_fire_triggers(r->txn, err);
+    return kl__txn_end_statement(r->txn, err);
 }
 
 /* Runs an UNDO for one scope. The last pass sends the rows of both passes as one result. */
@@ -196,7 +151,7 @@ static enum kl_rc run_undo(struct kl__txn *x, const struct kl_plan *p, struct kl
         .plan = p->undo,
         .snap = r->snap,
         .to = r->request->sink,
-        .triggers = x->triggers,
+        .triggers = x->statement->triggers,
         .fire_triggers = fire_undo_triggers};
     if (p->kind == KL_PLAN_UNDO && kl__is_sharded(r->engine)) {
         return run_undo_pass(x, call, w, err);
@@ -222,7 +177,7 @@ static enum kl_rc run_statement(
         kl__run_message(x->run, 0, "SET CONSTRAINTS");
         return KL_OK;
     case KL_PLAN_SELECT:
-        return run_read(x, s, q, err);
+        return read_and_send(x, s, q, err);
     case KL_PLAN_UNDO:
     case KL_PLAN_SHOW_CHANGE:
         return run_undo(x, s->bound.plan, w, err);
@@ -233,7 +188,7 @@ static enum kl_rc run_statement(
         if (kl__write_reach(s) != KL__REACH_ONE) {
             return kl__write_each_user(x, s, err);
         }
-        return run_write(x, s, w, q, err);
+        return write_and_send(x, s, w, q, err);
     }
 }
 
@@ -242,11 +197,8 @@ static enum kl_rc run_timed(
     struct kl__txn *x, struct kl__stmt *s, struct kl__writer *w, struct kl__worker *q, struct kl_err *err) {
     struct kl__run *r = x->run;
     r->started_ns = kl_clock_mono_ns();
-    struct kl__isolation isolation;
-    KL_TRY(kl__txn_isolate_reads(x, &s->bound, &isolation, err));
     r->row_locker = x->ws != NULL && kl__statement_takes_locks(s) ? &x->row_locker : NULL;
     enum kl_rc rc = run_statement(x, s, w, q, err);
-    kl__txn_end_isolation(x, &isolation);
     r->row_locker = NULL;
     kl__slow_check(r, s, rc);
     r->started_ns = kl_clock_mono_ns();
@@ -276,14 +228,53 @@ static enum kl_rc run_short(struct kl__txn *x, struct kl__stmt *s, struct kl__wr
 
 /* ---- running all statements ---- */
 
-/* Makes all steps of a data-modifying WITH statement read the state from before its first step, and ends that mode at
- * the next statement. */
-static void begin_step(struct kl__txn *x, const struct kl__stmt *s) {
-    bool of_many = s->step != NULL;
-    if (x->ws != NULL && (of_many ? s->step_index == 0 : x->unseen_seq > 0)) {
-        kl__workspace_mark(x->ws, of_many);
-        x->unseen_seq = of_many ? kl__writer_first_seq(x->run->writer) : 0;
+/* Returns true if the statement is a batch of a COPY, and more batches follow. */
+static bool has_next_batch(const struct kl__run *r, const struct kl__stmt *s) {
+    return r->open != NULL && r->do_block == NULL && s->session.connection != NULL &&
+           kl_slice_starts_with(s->inner, KL_S(KL_CONTINUED_COPY)) && kl__may_be_copy_batch(s->bound.plan) &&
+           kl__write_reach(s) == KL__REACH_ONE;
+}
+
+/* Returns the factor for the limits of one statement. The last batch of a COPY runs the triggers of all batches. */
+static size_t limit_factor(const struct kl__run *r) {
+    return r->open != NULL && r->open->copy != NULL ? r->open->copy->n_batches + 1 : 1;
+}
+
+/* Runs the statement that starts at r->stmts[first], including all of its steps. */
+static enum kl_rc run_parts(
+    struct kl__txn *x, size_t first, struct kl__writer *w, struct kl__worker *q, struct kl_err *err) {
+    struct kl__run *r = x->run;
+    const struct kl__stmt *s = &r->stmts[first];
+    kl__auto_statement statement;
+    KL_TRY(kl__txn_begin_statement(x, &statement, s->step != NULL, err));
+
+    /* The batches of a COPY and the tables of a TRUNCATE are parts too, but each has its own call of this function. */
+    bool continues = has_next_batch(r, s);
+    if (continues || (r->open != NULL && r->open->copy != NULL)) {
+        KL_TRY(kl__open_copy_begin_batch(r->open, s->bound.plan, &s->session, !continues, err));
+        statement.triggers = &r->open->copy->triggers;
+        statement.postpones_keys = true;
     }
+    statement.postpones_keys |= s->n_pieces > 0 && x->ws != NULL;
+
+    for (size_t i = first; i < first + KL_MAX(s->n_steps, (size_t)1); i++) {
+        kl__run_begin_statement(r, i);
+        kl__run_reset_notices(r);
+        r->txn_started_us = r->ctx.now_us;
+        if (r->request->cancelled) {
+            return kl_deadline_fail(KL_E_CANCELLED, err);
+        }
+        if (w != NULL && w->kind == KL__ON_WRITER) {
+            KL_TRY(run_short(x, &r->stmts[i], w, err));
+        } else {
+            KL_TRY(run_timed(x, &r->stmts[i], w, q, err));
+        }
+    }
+
+    if (s->piece + 1 < s->n_pieces) {
+        statement.postpones_keys = false; /* the last table's call checks the keys of all */
+    }
+    return continues ? KL_OK : kl__txn_end_statement(x, err);
 }
 
 static size_t bytes_written(const struct kl__txn *x) {
@@ -304,35 +295,13 @@ static enum kl_rc run_all(struct kl__txn *x, struct kl__writer *w, struct kl__wo
         kl__run_message(r, 0, "Transaction started (%s)", x->id);
     }
 
-    for (size_t i = x->from; i < x->to; i++) {
-        struct kl__stmt *s = &r->stmts[i];
-        kl__run_begin_statement(r, i);
-        kl__run_reset_notices(r);
-        r->txn_started_us = r->ctx.now_us;
-        if (r->request->cancelled) {
-            return kl_deadline_fail(KL_E_CANCELLED, err);
-        }
-
-        begin_step(x, s);
-        if (w != NULL && w->kind == KL__ON_WRITER) {
-            KL_TRY(run_short(x, s, w, err));
-        } else {
-            KL_TRY(run_timed(x, s, w, q, err));
-        }
-
-        /* The foreign keys of a statement with several steps or parts are checked only after the last one. */
-        if (x->ws != NULL && (s->step != NULL ? s->step_index + 1 == s->n_steps : s->piece + 1 == s->n_pieces)) {
-            kl__workspace_mark(x->ws, false);
-            KL_TRY(kl__keys_check_deferred(w, &r->ctx, false, err));
-        }
-        if (x->triggers != NULL && s->step_index + 1 >= s->n_steps) {
-            KL_TRY(kl__txn_fire_triggers(x, err));
-        }
+    for (size_t i = x->from; i < x->to; i += KL_MAX(r->stmts[i].n_steps, (size_t)1)) {
+        KL_TRY(run_parts(x, i, w, q, err));
 
         x->entry.bytes = w != NULL ? bytes_written(x) - before : 0;
         /* UNDO is exempt from the transaction size limit, because it must be able to revert any commit. Its memory is
          * still limited. */
-        if (x->entry.bytes > MAX_BYTES && s->bound.plan->kind != KL_PLAN_UNDO) {
+        if (x->entry.bytes > MAX_BYTES * limit_factor(r) && r->stmts[i].bound.plan->kind != KL_PLAN_UNDO) {
             return kl_fail(err, KL_E_TOO_LARGE, "transaction \"%s\" exceeded buffer limit of %zu bytes and was aborted",
                 x->id, MAX_BYTES);
         }
@@ -351,7 +320,7 @@ static enum kl_rc run_all(struct kl__txn *x, struct kl__writer *w, struct kl__wo
 static int64_t time_limit_ms(const struct kl__run *r) {
     bool is_replaced =
         r->timeout_is_explicit && kl_role_is_admin(r->request->session.actor_role) && kl__migration_is_marked(r);
-    return is_replaced ? 0 : r->engine->options.transaction_timeout_ms;
+    return is_replaced ? 0 : r->engine->options.transaction_timeout_ms * (int64_t)limit_factor(r);
 }
 
 /* A writing transaction buffers its results and is subject to execution.transaction_timeout_ms. */
@@ -374,22 +343,17 @@ enum kl_rc kl__txn_run(struct kl__txn *x, struct kl__writer *w, struct kl__worke
     /* This may be a repeated attempt, whose results and totals replace those of the previous one. */
     kl__results_clear(&x->results);
     x->entry.writes = x->matched = 0;
-    x->read_ns = x->unseen_seq = 0;
+    x->read_ns = 0;
     x->insert_steps = 0;
     x->entry.bytes = 0;
     r->request->sink = &x->results.sink;
     r->writer = w;
-    struct kl__trigger_queue triggers;
-    kl__trigger_queue_init(&triggers, w->scratch.charge);
-    x->triggers = &triggers;
     struct kl__routine_host host;
     kl__routine_host_begin(&host, x);
 
     enum kl_rc rc = run_all(x, w, q, err);
 
     kl__routine_host_end(&host);
-    x->triggers = NULL;
-    kl__trigger_queue_clear(&triggers);
     r->txn_started_us = 0;
     r->writer = NULL;
     r->request->sink = to;
@@ -397,7 +361,7 @@ enum kl_rc kl__txn_run(struct kl__txn *x, struct kl__writer *w, struct kl__worke
 
     if (rc == KL_E_TIMEOUT && is_shortened && kl_clock_mono_ns() >= until) {
         kl_fail(err, rc, "canceling statement due to transaction timeout (execution.transaction_timeout_ms = %lld)",
-            (long long)limit_ms);
+            (long long)r->engine->options.transaction_timeout_ms);
         if (kl__migration_is_marked(r)) {
             kl_err_hint(err, "To replace this limit, start the file with SET statement_timeout.");
         }

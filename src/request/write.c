@@ -14,14 +14,13 @@
 #include "request/cross_shard.h"
 #include "request/lock_tables.h"
 #include "request/migration.h"
-#include "request/txn.h"
+#include "request/txn_execute.h"
 #include "sql/expr/node.h"
 #include "storage/history/history.h"
 #include "storage/quota/quota.h"
 #include "storage/writer/exclusive.h"
 #include "storage/writer/pool.h"
 #include "txn/dml/foreign_keys.h"
-#include "txn/dml/trigger_queue.h"
 #include "request/notices.h"
 #include "request/results.h"
 #include "request/routine_host.h"
@@ -98,57 +97,45 @@ static void finish_write(struct kl__run *r) {
 
 /* ---- optimistic execution ---- */
 
-/* Runs a write that is a transaction of its own, then its AFTER triggers, and then the deferred foreign key checks.
- * `ws` is NULL on a writer thread, which defers no checks. */
-static enum kl_rc write_with_triggers(
-    struct kl__run *r, struct kl__workspace *ws, struct kl__write *x, struct kl__writer *w, struct kl_err *err) {
+static enum kl_rc run_statement(struct kl__txn *txn, const struct kl__txn_part *part, struct kl_err *err) {
+    kl__auto_statement statement;
+    KL_TRY(kl__txn_begin_statement(txn, &statement, false, err));
+    KL_TRY(kl__txn_execute(txn, part, err));
+    return kl__txn_end_statement(txn, err);
+}
+
+/* Runs a write as a transaction of its own, up to the commit. `ws` is NULL on a writer thread, which defers no foreign
+ * key checks. `q` runs the write's query, and is NULL if the write already has its input. */
+static enum kl_rc run_transaction(
+    struct kl__run *r, struct kl__workspace *ws, struct kl__write *x, struct kl__worker *q, struct kl_err *err) {
+    struct kl__writer *w = kl__writer_current();
     const struct kl_table *t = x->bound->plan->table;
-    const struct kl_scope scope = kl_table_scope(t, x->ctx->session->user, w->engine->user_shards);
     if (x->rejected_rows == NULL && (t->n_triggers > 0 || t->n_children > 0)) {
         x->keys = KL__KEYS_AS_DECLARED; /* a trigger may still satisfy a deferred foreign key */
     }
 
-    struct kl__trigger_queue triggers;
-    struct kl__txn txn = {
-        .run = r, .ws = ws, .read_committed = true, .row_locker.lock = kl__txn_lock_row, .triggers = &triggers};
-    kl__trigger_queue_init(&triggers, w->scratch.charge);
-    x->triggers = &triggers;
+    struct kl__txn txn = {.run = r, .ws = ws, .read_committed = true, .row_locker.lock = kl__txn_lock_row};
+    const struct kl__txn_part part = {.bound = x->bound, .write = x, .worker = q, .arena = r->request->arena};
     struct kl__routine_host host;
     kl__routine_host_begin(&host, &txn);
     r->writer = w;
-
-    struct kl__isolation isolation;
-    enum kl_rc rc = kl__txn_isolate_reads(&txn, x->bound, &isolation, err);
-    if (rc == KL_OK) {
-        rc = kl__dml_run(x, w, kl__writer_shard(w, scope.shard), err);
-        kl__txn_end_isolation(&txn, &isolation);
-    }
-    if (rc == KL_OK) {
-        rc = kl__txn_fire_triggers(&txn, err);
-    }
-
-    /* The host and the queue are on this stack, so the run must stop referring to them even after an error. */
+    enum kl_rc rc = run_statement(&txn, &part, err);
     r->writer = NULL;
     kl__routine_host_end(&host);
-    x->triggers = NULL;
-    kl__trigger_queue_clear(&triggers);
     KL_TRY(rc);
 
     return ws != NULL ? kl__keys_check_deferred(w, x->ctx, true, err) : KL_OK;
 }
 
-enum kl_rc kl__write_in_workspace(
-    struct kl__run *r, struct kl__workspace *ws, struct kl__write *x, struct kl_err *err) {
-    struct kl_slice user = x->ctx->session->user;
-    KL_TRY(kl__workspace_open(ws, x->bound->plan->table, user, err));
+/* Calls run_transaction for a workspace, and sets the shards of its commit. */
+static enum kl_rc run_in_workspace(
+    struct kl__run *r, struct kl__workspace *ws, struct kl__write *x, struct kl__worker *q, struct kl_err *err) {
+    KL_TRY(kl__workspace_open(ws, x->bound->plan->table, x->ctx->session->user, err));
     KL_TRY(kl__footprint_add_write(r, x->bound->plan->table, err)); /* selects the partition for pg_notify() */
 
     struct kl__writer *w = kl__workspace_enter(ws);
-    enum kl_rc rc = write_with_triggers(r, ws, x, w, err);
+    enum kl_rc rc = run_transaction(r, ws, x, q, err);
     kl__workspace_leave(ws);
-    if (rc == KL_E_CONFLICT) {
-        return kl_fail(err, KL_E_INTERNAL, "unexpected write conflict in a statement that runs on a private snapshot");
-    }
     KL_TRY(rc);
 
     /* The shards are known only now, because triggers can use both USER and SHARED tables. */
@@ -164,6 +151,11 @@ enum kl_rc kl__write_in_workspace(
     return KL_OK;
 }
 
+enum kl_rc kl__write_in_workspace(
+    struct kl__run *r, struct kl__workspace *ws, struct kl__write *x, struct kl_err *err) {
+    return run_in_workspace(r, ws, x, NULL, err);
+}
+
 /* Runs the write, and its query if it has one, in a workspace. */
 static enum kl_rc run_optimistic(
     struct kl__run *r, struct kl__workspace *ws, struct kl__worker *q, struct kl_err *err) {
@@ -176,10 +168,7 @@ static enum kl_rc run_optimistic(
     if (kl_write_runs_queries(r->write.bound->plan)) {
         KL_TRY(kl__lock_tables(r, &r->stmts[r->current], err));
     }
-    if (r->write.bound->plan->write->query != NULL) {
-        KL_TRY(kl__write_query(r, &r->write, q, r->request->arena, err));
-    }
-    return kl__write_in_workspace(r, ws, &r->write, err);
+    return run_in_workspace(r, ws, &r->write, q, err);
 }
 
 static void optimistic_done(struct kl__run *r) {
@@ -215,7 +204,7 @@ static enum kl_rc apply_with_triggers(struct kl__cmd *c, struct kl__writer *w, s
      * rollback of the batch does not undo. */
     struct kl__attempt attempt;
     kl__attempt_begin(&attempt, &r->ctx);
-    KL_TRY(kl__attempt_end(&attempt, r->engine, &r->ctx, write_with_triggers(r, NULL, &r->write, w, &c->err)));
+    KL_TRY(kl__attempt_end(&attempt, r->engine, &r->ctx, run_transaction(r, NULL, &r->write, NULL, &c->err)));
 
     /* Quotas and history cover the rows of the triggers too, so they come last. */
     KL_TRY(kl__quota_end(w, &c->err));

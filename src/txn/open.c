@@ -3,6 +3,7 @@
 #include "storage/writer/locks.h"
 #include "txn/open.h"
 #include "txn/state.h"
+#include "txn/open_copy.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -43,6 +44,7 @@ static void drop_workspace(struct kl__open_txn *t) {
         kl__workspace_forget(t->ws, &s->at);
     }
     drop_savepoints(t, NULL);
+    kl__open_copy_free(t);
     kl__workspace_free(t->ws);
     t->ws = NULL;
     kl_charge_end(&t->charge);
@@ -347,6 +349,7 @@ void kl__open_restore(struct kl__open_txn *t, struct kl__savepoint *s) {
 }
 
 void kl__open_fail(struct kl__open_txn *t) {
+    kl__open_copy_free(t);
     t->state = KL__OPEN_FAILED;
     t->entry.state = KL__TXN_FAILED;
     kl__locks_release_after(&t->locker, t->savepoints != NULL ? t->savepoints->n_locks : 0);
@@ -418,6 +421,7 @@ enum kl_rc kl__open_rollback_to(struct kl__open_txn *t, struct kl_slice name, st
         kl__workspace_forget(t->ws, &s->at);
     }
     kl__open_restore(t, &to->at);
+    kl__open_copy_free(t); /* every savepoint precedes its first batch */
 
     /* Reads stay recorded, because their results can still decide which statements run. */
     size_t n_uses = to->n_uses;

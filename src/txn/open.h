@@ -84,7 +84,8 @@ struct kl__open_txn {
     struct kl_charge charge; /* accounts for the memory of `ws` */
     size_t batch_bytes;      /* number of bytes in `charge` that are for its write batches and row locks */
     struct kl__open_savepoint *savepoints;
-    uint32_t dropped[32]; /* IDs of the tables that were created with ON COMMIT DROP */
+    struct kl__open_copy *copy; /* the unfinished COPY (open_copy.h), or NULL; owned */
+    uint32_t dropped[32];       /* IDs of the tables that were created with ON COMMIT DROP */
     size_t n_dropped;
     struct kl__table_uses uses;
     struct kl__open_mark mark;

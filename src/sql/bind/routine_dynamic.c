@@ -86,9 +86,6 @@ enum kl_rc kl_compiler__check_statement(struct kl_compiler *c, struct kl_instruc
     }
     bool has_writing_cte = false;
     kl_pg__each(tree, &pg_query__common_table_expr__descriptor, note_writing_cte, &has_writing_cte);
-    if (has_writing_cte && c->is_trigger) {
-        return kl_sql__unavailable(c->err, "a data-modifying WITH in a trigger");
-    }
     if (has_writing_cte && c->routine->is_stable) {
         return reject_write(c);
     }

@@ -24,26 +24,21 @@ static bool is_query(const struct kl_instruction *in) {
 
 /* ---- triggers ---- */
 
-/* Fails if one of the statements of a trigger is not supported. As in PostgreSQL, names need not exist yet. */
-static enum kl_rc check_statement(
-    const struct kl_compiler *c, const char *search_path, const struct kl_instruction *in) {
-    struct kl_plan *plan;
-    enum kl_rc rc = kl_sql__bind_instruction(c, search_path, in, &plan);
-    if (rc != KL_OK) {
-        return strcmp(kl_err_sqlstate(c->err, rc), "0A000") == 0 ? rc : KL_OK;
-    }
-
-    for (const struct kl_plan *part = plan; part != NULL; part = part->write != NULL ? part->write->query : NULL) {
-        const struct kl_table *t;
-        for (size_t i = 0; (t = kl_plan_next_table(part, &i)) != NULL;) {
-            if (t->type != KL_TABLE_USER && t->type != KL_TABLE_SHARED) {
-                rc = kl_fail(
-                    c->err, KL_E_UNSUPPORTED, "a trigger cannot use the STREAM or system table \"%s\"", t->name);
-            }
+/* Rejects the tables that a trigger cannot use. Implements kl_sql__visit_plan. */
+static enum kl_rc check_tables(void *err, const struct kl_plan *p) {
+    const struct kl_table *t;
+    for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
+        if (t->type != KL_TABLE_USER && t->type != KL_TABLE_SHARED && t->id < KL_ROWS_TABLE_BASE) {
+            return kl_fail(err, KL_E_UNSUPPORTED, "a trigger cannot use the STREAM or system table \"%s\"", t->name);
         }
     }
-    kl_plan_unref(plan);
-    return rc;
+    return p->write != NULL && p->write->query != NULL ? check_tables(err, p->write->query) : KL_OK;
+}
+
+/* Fails if one of the statements of a trigger is not supported. As in PostgreSQL, names need not exist yet. */
+static enum kl_rc check_statement(const struct kl_compiler *c, const struct kl_instruction *in) {
+    enum kl_rc rc = kl_sql__each_instruction_plan(c, in, check_tables, c->err);
+    return rc != KL_OK && strcmp(kl_err_sqlstate(c->err, rc), "0A000") == 0 ? rc : KL_OK;
 }
 
 /* Checks that f can run as a trigger of t. The supported features are the same for all events, so one is compiled. */
@@ -69,7 +64,7 @@ static enum kl_rc check_trigger(
             cause = *problem;
             rc = KL_E_UNSUPPORTED;
         } else if (in->exprs == NULL && in->error == NULL && in->sql != NULL && !in->is_dynamic && !in->reads_fields) {
-            rc = check_statement(&c, c.routine->search_path, in);
+            rc = check_statement(&c, in);
         }
     }
     if (rc == KL_OK && c.routine->needs_host && !kl_table_is_stored(t)) {

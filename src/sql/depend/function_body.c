@@ -5,12 +5,18 @@
 #include "sql/plan/merge.h"
 #include "sql/statement/statement.h"
 
-enum kl_rc kl_sql__bind_instruction(
-    const struct kl_compiler *c, const char *search_path, const struct kl_instruction *in, struct kl_plan **ret) {
+/* Binds an instruction. `step` selects one of its steps, or is zeroed. */
+static enum kl_rc bind_step(const struct kl_compiler *c, const char *search_path, const struct kl_instruction *in,
+    const struct kl_sql_ctx *step, struct kl_plan **ret) {
     struct kl_session session = *c->ctx->session;
     kl_sql_enter_function(&session, search_path, false);
-    const struct kl_sql_ctx ctx = {
-        .cat = c->ctx->cat, .session = &session, .executor = KL_EXECUTOR_NATIVE, .skips_triggers = true};
+    const struct kl_sql_ctx ctx = {.cat = c->ctx->cat,
+        .session = &session,
+        .executor = KL_EXECUTOR_NATIVE,
+        .skips_triggers = true,
+        .step = step->step,
+        .cte_results = step->cte_results,
+        .n_cte_results = step->n_cte_results};
 
     size_t n = c->routine->n_variables;
     kl_autofree struct kl_type *types = kl_xcalloc(n + 1, sizeof(*types));
@@ -21,6 +27,45 @@ enum kl_rc kl_sql__bind_instruction(
         .text = in->sql, .types = types, .n_types = (unsigned)n, .plain = true, .declared = true, .narrow = true};
     enum kl_rc rc = kl_sql__bind_query(&ctx, &input, ret, c->err);
     c->err->position = 0;
+    return rc;
+}
+
+enum kl_rc kl_sql__bind_instruction(
+    const struct kl_compiler *c, const char *search_path, const struct kl_instruction *in, struct kl_plan **ret) {
+    return bind_step(c, search_path, in, &(struct kl_sql_ctx){0}, ret);
+}
+
+enum kl_rc kl_sql__each_instruction_plan(
+    const struct kl_compiler *c, const struct kl_instruction *in, kl_sql__visit_plan *visit, void *ctx) {
+    struct kl_sql_step *steps;
+    size_t n_steps;
+    KL_TRY(kl_sql_steps(kl_slice_str(in->sql), c->ctx->budget, c->arena, &steps, &n_steps, c->err));
+
+    /* The later steps need the plans and the result tables of the earlier ones. */
+    size_t n = KL_MAX(n_steps, (size_t)1);
+    kl_autofree struct kl_plan **plans = kl_xcalloc(n, sizeof(*plans));
+    kl_autofree struct kl_cte_result *results = kl_xcalloc(n, sizeof(*results));
+    struct kl_sql_ctx step = {.cte_results = results};
+    enum kl_rc rc = KL_OK;
+    for (size_t i = 0; rc == KL_OK && i < n; i++) {
+        struct kl_table *rows = NULL;
+        step.step = n_steps > 0 ? &steps[i] : NULL;
+        rc = bind_step(c, c->routine->search_path, in, &step, &plans[i]);
+        if (rc == KL_OK) {
+            rc = visit(ctx, plans[i]);
+        }
+        if (rc == KL_OK && step.step != NULL) {
+            rc = kl_sql_cte_result_table(step.step, plans[i], KL_ROWS_TABLE_BASE + (uint32_t)i, &rows, c->err);
+        }
+        if (rows != NULL) {
+            results[step.n_cte_results++] = (struct kl_cte_result){step.step->name, rows, plans[i]};
+        }
+    }
+
+    for (size_t i = 0; i < n; i++) {
+        kl_plan_unref(plans[i]);
+        kl_table_unref(results[i].table);
+    }
     return rc;
 }
 

@@ -8,6 +8,12 @@
 enum kl_rc kl_sql__bind_instruction(
     const struct kl_compiler *c, const char *search_path, const struct kl_instruction *in, struct kl_plan **ret);
 
+/* Receives a borrowed plan. An error ends the iteration. */
+typedef enum kl_rc kl_sql__visit_plan(void *ctx, const struct kl_plan *p);
+/* Binds an instruction of c->routine, and visits its plan, or that of each step of a data-modifying WITH. */
+enum kl_rc kl_sql__each_instruction_plan(
+    const struct kl_compiler *c, const struct kl_instruction *in, kl_sql__visit_plan *visit, void *ctx);
+
 /* Precedes the string into which a BEGIN ATOMIC body was converted. It depends on the objects that it names. */
 #define KL_ATOMIC_BODY " /* BEGIN ATOMIC */ AS "
 /* Binds the statements of an SQL function for the thread's recorder of uses (expr/uses.h). */

@@ -32,25 +32,20 @@ static void add_table(struct search *x, const struct kl_table *t, bool writes) {
     }
 }
 
-static void add_plan(struct search *x, const struct kl_plan *p) {
+static enum kl_rc add_plan(void *search, const struct kl_plan *p) {
     const struct kl_table *t;
     for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
-        add_table(x, t, kl_plan_is_dml(p) && t == p->table);
+        add_table(search, t, kl_plan_is_dml(p) && t == p->table);
     }
-    if (kl_plan_is_dml(p) && p->write->query != NULL) {
-        add_plan(x, p->write->query);
-    }
+    return kl_plan_is_dml(p) && p->write->query != NULL ? add_plan(search, p->write->query) : KL_OK;
 }
 
 /* Adds the tables of the compiled routine. A statement that cannot be bound in advance is skipped. */
 static void add_statements(struct search *x) {
     const struct kl_routine *routine = x->compiler.routine;
     for (const struct kl_instruction *in = routine->first; in != NULL; in = in->next) {
-        struct kl_plan *plan;
-        if (in->sql != NULL && !in->is_dynamic && !in->reads_fields &&
-            kl_sql__bind_instruction(&x->compiler, routine->search_path, in, &plan) == KL_OK) {
-            add_plan(x, plan);
-            kl_plan_unref(plan);
+        if (in->sql != NULL && !in->is_dynamic && !in->reads_fields) {
+            (void)kl_sql__each_instruction_plan(&x->compiler, in, add_plan, x);
         }
         kl_err_clear(&x->ignored);
     }

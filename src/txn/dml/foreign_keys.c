@@ -804,20 +804,32 @@ static enum kl_rc queue_deferred(struct kl__dml *d, const struct kl__deferred_ch
     return KL_OK;
 }
 
-enum kl_rc kl__keys_check_deferred(struct kl__writer *w, struct kl__context *ctx, bool all, struct kl_err *err) {
+/* Runs the pending checks that are newer than `end`. See queue_deferred for `all`. */
+static enum kl_rc check_pending(
+    struct kl__writer *w, struct kl__context *ctx, const struct kl__deferred_check *end, bool all, struct kl_err *err) {
     struct kl__write write = {.ctx = ctx, .keys = KL__KEYS_NOW};
-    if (w->deferred.checks != NULL && w->cat_is_ahead) {
+    if (w->deferred.checks != end && w->cat_is_ahead) {
         return KL_E_STALE_PLAN;
     }
-    for (const struct kl__deferred_check *first = w->deferred.checks, *c; first != NULL; first = c) {
+    for (const struct kl__deferred_check *first = w->deferred.checks, *c; first != end; first = c) {
         struct kl__dml d = {.cmd = &write, .writer = w, .user = first->user, .hides_values = first->hidden, .err = err};
         enum kl_rc rc = KL_OK;
         begin_keys(&d);
-        for (c = first; rc == KL_OK && c != NULL && same_scope(c, first); c = c->next) {
+        for (c = first; rc == KL_OK && c != end && same_scope(c, first); c = c->next) {
             rc = queue_deferred(&d, c, all);
         }
         KL_TRY(kl__keys_end(&d, rc));
     }
+    return KL_OK;
+}
+
+enum kl_rc kl__keys_check_since(
+    struct kl__writer *w, struct kl__context *ctx, const struct kl__deferred_check *earlier, struct kl_err *err) {
+    return check_pending(w, ctx, earlier, false, err);
+}
+
+enum kl_rc kl__keys_check_deferred(struct kl__writer *w, struct kl__context *ctx, bool all, struct kl_err *err) {
+    KL_TRY(check_pending(w, ctx, NULL, all, err));
     w->deferred.checks = all ? NULL : w->deferred.checks;
     return KL_OK;
 }

@@ -101,6 +101,9 @@ struct kl__key_mode {
 };
 /* Runs the deferred checks again. If `all` is false, only keys that are no longer deferred are checked. */
 enum kl_rc kl__keys_check_deferred(struct kl__writer *w, struct kl__context *ctx, bool all, struct kl_err *err);
+/* Runs the checks that were added after `earlier`, which may be NULL, except those of deferred keys. */
+enum kl_rc kl__keys_check_since(
+    struct kl__writer *w, struct kl__context *ctx, const struct kl__deferred_check *earlier, struct kl_err *err);
 /* Executes SET CONSTRAINTS. With IMMEDIATE, it runs the pending checks of the affected keys. */
 enum kl_rc kl__keys_set_mode(
     struct kl__writer *w, struct kl__context *ctx, const struct kl_plan *p, struct kl_err *err);

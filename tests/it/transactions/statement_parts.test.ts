@@ -1,0 +1,129 @@
+// Tests that the steps of a data-modifying WITH in stored code, and the batches of a COPY, form one statement.
+//
+// Options: { singleGroup: 'routing' }
+import assert from 'node:assert/strict';
+import { after, before, test } from 'node:test';
+import { Postgres } from '../lib/pg.js';
+import { eventually } from '../lib/random.js';
+import { Server } from '../lib/server.js';
+import { copyData, copyDone, query, Wire } from '../lib/wire.js';
+
+let server: Server, postgres: Postgres;
+let here: Wire, there: Wire;
+
+const outcome = async (wire: Wire, step: string | Buffer) => (await wire.exec(step)).filter((m) => /^[CDEZ]/.test(m));
+
+/** Runs the steps on both servers, compares their outcomes, and returns the SQLSTATEs of their errors. */
+async function compare(...steps: (string | Buffer)[]): Promise<string[]> {
+  const errors: string[] = [];
+  for (const step of steps) {
+    const expected = await outcome(there, step);
+    const label = String(step).slice(0, 80);
+    assert.deepEqual([label, await outcome(here, step)], [label, expected]);
+    errors.push(...expected.filter((m) => m[0] === 'E').map((m) => m.slice(2)));
+  }
+  return errors;
+}
+
+/** Builds a COPY of n messages, the first of which replies to `parent`. */
+function copy(n: number, parent = n, tail = ''): Buffer {
+  const lines = Array.from({ length: n }, (_, i) => `${i + 1}\t${i === 0 ? parent : '\\N'}\ttext ${i}\n`);
+  return Buffer.concat([query('COPY messages FROM STDIN'), copyData(lines.join('') + tail), copyDone]);
+}
+
+const LOG = 'SELECT kind, n FROM log ORDER BY kind, n';
+const RESET = 'TRUNCATE messages, log';
+
+before(async () => {
+  [server, postgres] = await Promise.all([Server.start(), Postgres.start()]);
+  await server.createUser('admin', 'dba');
+  here = await Wire.connect(server, { user: 'admin' });
+  there = await Wire.connect(postgres.socket, { user: 'postgres' });
+  const errors = await compare(`CREATE TABLE messages (id INT PRIMARY KEY, parent INT REFERENCES messages, body TEXT);
+    CREATE TABLE log (kind TEXT, n BIGINT); CREATE TABLE requests (id INT PRIMARY KEY);
+    CREATE FUNCTION log_row() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+      INSERT INTO log SELECT NEW.body, count(*) FROM messages; RETURN NULL; END $$;
+    CREATE FUNCTION log_all() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+      INSERT INTO log SELECT 'all', count(*) FROM added; RETURN NULL; END $$;
+    CREATE TRIGGER a AFTER INSERT ON messages FOR EACH ROW WHEN (NEW.id % 2000 = 1) EXECUTE FUNCTION log_row();
+    CREATE TRIGGER b AFTER INSERT ON messages REFERENCING NEW TABLE AS added EXECUTE FUNCTION log_all();
+    CREATE FUNCTION thread(k INT, step INT) RETURNS BIGINT LANGUAGE plpgsql AS $$ DECLARE total BIGINT; BEGIN
+      WITH reply AS (INSERT INTO messages VALUES (k, k + 1, 'reply') RETURNING id),
+        root AS (INSERT INTO messages SELECT id + step, NULL, 'root' FROM reply RETURNING id)
+      SELECT id + 1000 * (SELECT count(*) FROM messages) INTO total FROM root;
+      RETURN total; EXCEPTION WHEN foreign_key_violation THEN RETURN -1; END $$;
+    CREATE FUNCTION ambiguous(id INT) RETURNS INT LANGUAGE plpgsql AS $$ BEGIN
+      WITH gone AS (DELETE FROM messages WHERE id = id RETURNING 1) INSERT INTO log SELECT 'gone', 1 FROM gone;
+      RETURN 1; END $$;
+    CREATE FUNCTION archive() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+      WITH gone AS (DELETE FROM messages WHERE id = NEW.id RETURNING body) INSERT INTO log SELECT body, NEW.id FROM gone;
+      IF NOT FOUND THEN INSERT INTO log VALUES (TG_WHEN, NEW.id); END IF; RETURN NEW; END $$;
+    CREATE TRIGGER a BEFORE INSERT ON requests FOR EACH ROW WHEN (NEW.id > 1) EXECUTE FUNCTION archive();
+    CREATE TRIGGER b AFTER INSERT ON requests FOR EACH ROW EXECUTE FUNCTION archive()`);
+  assert.deepEqual(errors, []);
+});
+after(async () => {
+  here.close();
+  there.close();
+  await Promise.all([server.stop(), postgres.stop()]);
+});
+
+test('functions and triggers run a data-modifying WITH with variables', async () => {
+  const errors = await compare(
+    'SELECT thread(1, 1)',
+    'SELECT thread(5, 2)',
+    'SELECT thread(10 * g, 1 + g % 2) FROM generate_series(1, 4) g',
+    'WITH a AS (INSERT INTO messages VALUES (50, 51) RETURNING id) INSERT INTO log ' +
+      "SELECT 'outer', thread(id + 10, 1) + thread(id + 1, 1) FROM a",
+    'SELECT ambiguous(1)',
+    'SELECT ambiguous(1) + 1',
+    'INSERT INTO requests VALUES (1)',
+    'BEGIN; INSERT INTO requests VALUES (20), (99); COMMIT',
+    'SELECT id, parent FROM messages ORDER BY id',
+    LOG,
+  );
+  assert.deepEqual(errors, ['42702', '42702']);
+});
+
+test('such a function accepts an Idempotency-Key', async () => {
+  await here.rows(RESET);
+  const send = () => server.root().post('/v1/api/sql', { sql: 'SELECT thread(7776, 1)' }, { 'idempotency-key': 'k' });
+  assert.match(await (await send()).text(), /\[\["?7777"?\]\]/);
+  assert.match(await (await send()).text(), /\[\["?7777"?\]\]/);
+});
+
+test('COPY checks foreign keys and fires triggers after its last row', async () => {
+  for (const n of [2000, 2001, 4000, 4001]) {
+    assert.deepEqual(await compare(RESET, copy(n), LOG), []);
+  }
+});
+
+test('a failed COPY leaves no trigger events', async () => {
+  const failures = [copy(2500, 9999), copy(2500, 1, 'x\t1\tx\n'), copy(2500, 1, '1\t1\tx\n')];
+  const steps = failures.flatMap((failure) => [failure, 'ROLLBACK TO s']);
+  const errors = await compare(RESET, 'BEGIN; SAVEPOINT s', ...steps, copy(3), 'COMMIT', LOG);
+  assert.deepEqual(errors, ['23503', '22P02', '23505']);
+});
+
+test('a batch that waits for a lock queues its events once', async () => {
+  await compare(RESET);
+  const other = await Wire.connect(server, { user: 'admin' });
+  await other.rows('BEGIN; INSERT INTO messages VALUES (2400)');
+  const copying = compare(copy(4100), LOG);
+  await eventually(async () => {
+    const waiting = "SELECT count(*) FROM system.queries WHERE state = 'waiting' AND age_ms > 50";
+    assert.equal(Number(await server.root().value(waiting)), 1);
+  });
+  other.close();
+  assert.deepEqual(await copying, []);
+});
+
+test('a client cannot skip triggers by imitating a batch', async () => {
+  await here.rows(RESET);
+  for (const next of ['COMMIT', 'SAVEPOINT s', 'INSERT INTO requests VALUES (7)', 'DELETE FROM messages']) {
+    await here.rows('BEGIN; INSERT /* continues COPY */ INTO messages VALUES (1)');
+    await assert.rejects(here.rows(next), /unfinished COPY/);
+    await here.exec('COMMIT');
+    assert.equal(await here.value('SELECT count(*) FROM messages'), '0');
+  }
+});
