@@ -1,4 +1,4 @@
-/* Limits the attempts of a serializable function call or DO block.
+/* Limits the attempts of a single statement, a function call or a DO block.
  *
  * Row locks end the conflicts on the rows that a call writes, but not those on a table that it scans, and an untrusted
  * caller may not close a SHARED table to other writers. Concurrent calls then compete, and one of them commits in each

@@ -72,7 +72,7 @@ static void finish_attempt(struct kl__run *r) {
 
     /* After a conflict, the workspace is uncommitted and no result has been sent, so the attempt can be repeated. */
     if (b->rc == KL_E_CONFLICT &&
-        (++b->conflicts <= CONFLICTS_MAX || (b->calls_function && kl__call_may_retry(&b->call_retries)))) {
+        (++b->conflicts <= CONFLICTS_MAX || (b->retries_longer && kl__call_may_retry(&b->call_retries)))) {
         if (b->conflicts < HOLD_AFTER || b->hold != NULL) {
             start_attempt(r);
             return;

@@ -21,6 +21,7 @@
 #include "request/txn_execute.h"
 #include "sql/bind/routine_call.h"
 #include "txn/validate.h"
+#include "storage/writer/locks.h"
 
 #define TRIGGER_DEPTH_MAX 16
 
@@ -173,16 +174,42 @@ static enum kl_rc open_tables(struct nested *n, const struct kl_plan *p, struct 
     return kl__txn_open_plan(n->txn->ws, r->ctx.session->user, p, err);
 }
 
-/* A routine that locks a row expects to read what the previous holder has committed, which the statement's snapshot may
- * lack. In that case, the statement runs again with its locks. */
+/* Restarts the client's statement later if table t has changed between the snapshot and a row lock. */
+static enum kl_rc require_fresh(struct nested *n, const struct kl_table *t, struct kl_err *err) {
+    struct kl__run *r = n->txn->run;
+
+    /* An update that changes no value leaves nothing for validation to find, so only locks order such statements. */
+    uint64_t n_locks = r->ctx.locker->n_acquired;
+    KL_TRY(kl__workspace_lock_updates(n->txn->ws, r->ctx.locker));
+    n->host->reads.has_new_lock |= r->ctx.locker->n_acquired != n_locks;
+    if (!n->host->has_new_lock && !n->host->reads.has_new_lock) {
+        return KL_OK;
+    }
+
+    /* The previous writer of the row may be in a pending batch that has taken no locks. */
+    if (!kl__run_may_wait(r) && kl__locks_are_unsettled(r->ctx.locker)) {
+        return KL_E_NEEDS_POOL;
+    }
+    kl__await_unlocked_batches(r->engine, r->ctx.locker);
+
+    /* Validation finds a previous holder that has changed the row, so most updates need no restart. */
+    if (!n->host->has_new_lock && !kl__workspace_may_miss_lockers(n->txn->ws)) {
+        return KL_OK;
+    }
+    return kl__workspace_require_fresh(n->txn->ws, t, r->ctx.session->user, err);
+}
+
+/* A routine that locks or updates a row expects to read what the previous holder has committed, which the statement's
+ * snapshot may lack. In that case, the statement runs again with its locks. Above READ COMMITTED, validating the read
+ * set has the same effect. */
 static enum kl_rc check_fresh(struct nested *n, const struct kl_plan *p, struct kl_err *err) {
-    if (!n->host->has_new_lock || !n->txn->read_committed) {
+    if (n->txn->ws == NULL || !n->txn->read_committed) {
         return KL_OK;
     }
     const struct kl_table *t;
     for (size_t i = 0; (p->kind != KL_PLAN_INSERT || p->n_steps > 0) && (t = kl_plan_next_table(p, &i)) != NULL;) {
         if (!is_with_item(t)) {
-            KL_TRY(kl__workspace_require_fresh(n->txn->ws, t, n->txn->run->ctx.session->user, err));
+            KL_TRY(require_fresh(n, t, err));
         }
     }
     return kl_plan_is_dml(p) && p->write->query != NULL ? check_fresh(n, p->write->query, err) : KL_OK;
@@ -380,13 +407,16 @@ void kl__routine_host_begin(struct kl__routine_host *host, struct kl__txn *x) {
     *host =
         (struct kl__routine_host){.base = {.run = run_statement, .begin_block = begin_block, .end_block = end_block},
             .txn = x,
+            .reads.record = kl__txn_note_lookup,
             .ambiguity.probe = probe_statement};
     x->run->ctx.routines = &host->base;
+    x->run->ctx.read_tracker = x->ws != NULL ? &host->reads : NULL;
 }
 
 void kl__routine_host_end(struct kl__routine_host *host) {
     KL_ASSERT(host->savepoint == NULL && host->base.depth == 0);
     host->txn->run->ctx.routines = NULL;
+    host->txn->run->ctx.read_tracker = NULL;
 }
 
 /* ---- AFTER triggers ---- */

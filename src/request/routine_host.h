@@ -4,6 +4,7 @@
 
 #include "request/txn.h"
 #include "sql/bind/routine_dynamic.h"
+#include "txn/dml/read_tracker.h"
 
 struct kl__routine_host {
     struct kl_routine_host base;
@@ -12,6 +13,7 @@ struct kl__routine_host {
     unsigned trigger_depth;                /* number of nested queues of AFTER triggers that are firing */
     bool is_between_statements;            /* true while an AFTER trigger runs, except within its own statements */
     bool has_new_lock;                     /* true if a query has taken a lock since the snapshot */
+    struct kl__read_tracker reads;
     struct kl_ambiguity_checker ambiguity;
 };
 
@@ -19,6 +21,10 @@ struct kl__routine_host {
 void kl__routine_host_begin(struct kl__routine_host *host, struct kl__txn *x);
 /* Detaches the host from its request. */
 void kl__routine_host_end(struct kl__routine_host *host);
+
+/* Implements kl__read_tracker.record for the member `reads`. Defined in txn_reads.c. */
+enum kl_rc kl__txn_note_lookup(
+    struct kl__read_tracker *t, struct kl_slice user, const struct kl__lookup *l, struct kl_err *err);
 
 /* Fires the queued AFTER triggers of a statement in order. Only kl__txn_end_statement calls it. */
 enum kl_rc kl__txn_fire_triggers(struct kl__txn *x, struct kl__trigger_queue *queue, struct kl_err *err);

@@ -386,7 +386,7 @@ struct kl__optimistic {
     /* input fields */
     struct kl__txn_shard *shards; /* shards that the commit changes */
     size_t n_shards;
-    bool calls_function; /* true if the limits of call_retry.h apply */
+    bool retries_longer; /* true if the limits of call_retry.h apply */
     /* Performs the whole write in the workspace, which keeps its changes private until the commit. Called in the query
      * pool with r->snap set to the workspace's snapshot, and called again after each conflict. */
     enum kl_rc (*write)(struct kl__run *r, struct kl__workspace *ws, struct kl__worker *q, struct kl_err *err);

@@ -267,11 +267,12 @@ static void start_optimistic(struct kl__txn *x) {
     enter_stage(x, KL__STAGE_OPTIMISTIC);
     x->optimistic = (struct kl__optimistic){.shards = x->shards,
         .n_shards = x->n_shards,
+        .retries_longer = x->implicit && x->run->stmts[x->from].number == x->run->stmts[x->to - 1].number,
         .write = write_optimistic,
         .commit = commit_optimistic,
         .done = optimistic_done};
     for (size_t i = x->from; i < x->to; i++) {
-        x->optimistic.calls_function |= kl__is_function_call(&x->run->stmts[i]);
+        x->optimistic.retries_longer |= kl__is_function_call(&x->run->stmts[i]);
     }
     kl__optimistic_start(x->run, &x->optimistic);
 }
@@ -507,11 +508,9 @@ void kl__txn_start_whole(struct kl__run *r) {
     }
 }
 
-/* Like any single statement, one with FOR UPDATE depends only on the rows that it writes or locks. */
 void kl__txn_start_steps(struct kl__run *r) {
     const struct kl__stmt *s = &r->stmts[r->current];
-    bool is_single = s->step == NULL && !kl__is_function_call(s);
-    start_implicit(r, r->current, r->current + KL_MAX(s->n_steps, 1u), is_single || r->request->block.read_committed);
+    start_implicit(r, r->current, r->current + KL_MAX(s->n_steps, 1u), kl__statement_reads_committed(r));
 }
 
 /* ---- committing a transaction that outlives its request ---- */

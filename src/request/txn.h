@@ -90,6 +90,12 @@ void kl__txn_note_read(struct kl__txn *x, const struct kl_bound *b);
 /* Works like kl__txn_note_read, for a write that has run. */
 void kl__txn_note_write(struct kl__txn *x, const struct kl__write *w);
 
+/* Returns true if the current statement, which is a transaction of its own, runs at READ COMMITTED. It has the level of
+ * its session, except that a read over all users cannot be validated. */
+static inline bool kl__statement_reads_committed(const struct kl__run *r) {
+    return r->request->block.read_committed || r->stmts[r->current].all_users;
+}
+
 /* Creates a transaction for the statements from `from` up to `to`, and stores it in r->txn. Returns NULL if the
  * request's memory is exhausted. */
 struct kl__txn *kl__txn_new(struct kl__run *r, size_t from, size_t to);

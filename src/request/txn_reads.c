@@ -1,5 +1,7 @@
 /* Records the partitions and the read set of a statement in its workspace. Runs on the statement's thread. */
-#include "request/txn.h"
+#include "request/routine_host.h"
+#include "sql/plan/step.h"
+#include "txn/open.h"
 #include "txn/validate.h"
 
 enum kl_rc kl__txn_open_plan(
@@ -47,16 +49,12 @@ static void note_key(struct kl__txn *x, const struct kl_bound *b) {
     kl_arena_rewind(scratch, mark);
 }
 
-/* Adds the caller's whole partition of every table that a query reads to the read set. */
-static void note_query(struct kl__txn *x, const struct kl_plan *p) {
-    struct kl_slice user = x->run->ctx.session->user;
-    struct kl_table *t;
-    for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
-        if (t->per_user != NULL) {
-            kl__workspace_reads_all_users(x->ws);
-        } else if (kl__table_is_transactional(t)) {
-            kl__workspace_reads(x->ws, t, user);
-        }
+/* Adds the caller's whole partition of a table to the read set. */
+static void note_table(struct kl__txn *x, const struct kl_table *t) {
+    if (t->per_user != NULL) {
+        kl__workspace_reads_all_users(x->ws);
+    } else if (kl__table_is_transactional(t)) {
+        kl__workspace_reads(x->ws, t, x->run->ctx.session->user);
     }
 }
 
@@ -64,32 +62,79 @@ void kl__txn_note_read(struct kl__txn *x, const struct kl_bound *b) {
     if (!depends_on_reads(x)) {
         return;
     }
-    if (b->plan->kind == KL_PLAN_SELECT && reads_by_key(b->plan)) {
+    if (reads_by_key(b->plan)) {
         note_key(x, b);
         return;
     }
-    note_query(x, b->plan);
+    const struct kl_table *t;
+    for (size_t i = 0; (t = kl_plan_next_table(b->plan, &i)) != NULL;) {
+        note_table(x, t);
+    }
 }
 
-/* Adds what a write has read to the read set. The rows that it changes are validated individually at commit, but a
- * write also depends on the rows that it searched or left unchanged. */
+/* ---- writes ---- */
+
+/* Adds what the source query of a write has read. */
+static void note_source(struct kl__txn *x, const struct kl_bound *write) {
+    struct kl_arena *scratch = &x->run->writer->scratch;
+    const struct kl_arena_mark mark = kl_arena_mark(scratch);
+    struct kl_bound query = {.plan = write->plan->write->query};
+    if (reads_by_key(query.plan) &&
+        kl_sql_query_values(write, query.plan, scratch, &query, &(struct kl_err){0}) != KL_OK) {
+        note_table(x, write->plan->write->query->table);
+    } else {
+        kl__txn_note_read(x, &query);
+    }
+    kl_arena_rewind(scratch, mark);
+}
+
+/* Returns true if the transaction could continue after a rollback of the running statement. The rollback ends the
+ * validation of the statement's changes, although its result may have been used. */
+static bool has_savepoint(const struct kl__run *r) {
+    const struct kl__routine_host *host = KL_CONTAINER_OF(r->ctx.routines, struct kl__routine_host, base);
+    return host->savepoint != NULL || (r->open != NULL && r->open->savepoints != NULL);
+}
+
 void kl__txn_note_write(struct kl__txn *x, const struct kl__write *w) {
-    const struct kl_plan *p = w->bound->plan;
+    struct kl_plan *p = w->bound->plan;
     if (!depends_on_reads(x)) {
         return;
     }
-    if (p->n_steps > 0) {
-        note_query(x, p);
+    for (size_t i = 0; i < p->n_steps; i++) {
+        if (p->steps[i]->table != NULL) {
+            note_table(x, p->steps[i]->table);
+        }
     }
-    if (p->write->query == NULL && p->kind != KL_PLAN_INSERT && reads_by_key(p)) {
+
+    /* The query of an UPDATE, DELETE or MERGE also reads the target. An INSERT has reported its lookups. */
+    if (p->write->query != NULL) {
+        note_source(x, w->bound);
+    }
+    if (p->write->query != NULL || p->kind == KL_PLAN_INSERT) {
+        return;
+    }
+
+    if (reads_by_key(p)) {
         note_key(x, w->bound);
         return;
     }
-    uint64_t n_input_rows = w->input_rows != NULL ? w->input_rows->n : w->bound->n_rows;
-    if (p->write->query != NULL) {
-        note_query(x, p->write->query);
+    struct kl_eval ev;
+    kl__eval_init(x->run, w->bound, &x->run->writer->scratch, &ev);
+    if (x->run->open != NULL || has_savepoint(x->run) || !kl__workspace_reads_matches(x->ws, p, &ev)) {
+        note_table(x, p->table);
     }
-    if (p->kind != KL_PLAN_INSERT || w->affected < n_input_rows || w->stream_input != NULL) {
-        kl__workspace_reads(x->ws, p->table, x->run->ctx.session->user);
+}
+
+enum kl_rc kl__txn_note_lookup(
+    struct kl__read_tracker *t, struct kl_slice user, const struct kl__lookup *l, struct kl_err *err) {
+    const struct kl__txn *x = KL_CONTAINER_OF(t, struct kl__routine_host, reads)->txn;
+    if (!depends_on_reads(x) || !(l->is_only_read || has_savepoint(x->run))) {
+        return KL_OK;
     }
+    KL_TRY(kl__workspace_open(x->ws, l->table, user, err));
+    if (l->key != NULL) {
+        return kl__workspace_reads_entry(x->ws, l->table, user, l->cf, l->key, err);
+    }
+    kl__workspace_reads(x->ws, l->table, user);
+    return KL_OK;
 }

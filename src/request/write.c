@@ -4,8 +4,7 @@
  *             └ many rows, archived rows or a slow expression ┐
  *   loop ── a query or costly triggers ─────────────────────> optimistic execution (optimistic.c) ── loop: result
  *
- * A write that contains a query therefore sees what it would see in PostgreSQL's READ COMMITTED, and never overwrites a
- * row version that it has not seen.
+ * On the writer thread, a write is always serializable. An optimistic one has the isolation level of its session.
  *
  * Rows of STREAM tables are stored in the writer thread's own memory, so no other thread can write them. For such a
  * table, the nested query runs in the query pool and its rows are passed to the writer. Policy subqueries that the
@@ -114,7 +113,13 @@ static enum kl_rc run_transaction(
         x->keys = KL__KEYS_AS_DECLARED; /* a trigger may still satisfy a deferred foreign key */
     }
 
-    struct kl__txn txn = {.run = r, .ws = ws, .read_committed = true, .row_locker.lock = kl__txn_lock_row};
+    /* The batches of an import or of CREATE TABLE AS are not one transaction with the reads that produced them. */
+    bool read_committed = q == NULL || kl__statement_reads_committed(r);
+    if (!read_committed) {
+        KL_TRY(kl__txn_open_plan(ws, x->ctx->session->user, x->bound->plan, err));
+    }
+
+    struct kl__txn txn = {.run = r, .ws = ws, .read_committed = read_committed, .row_locker.lock = kl__txn_lock_row};
     const struct kl__txn_part part = {.bound = x->bound, .write = x, .worker = q, .arena = r->request->arena};
     struct kl__routine_host host;
     kl__routine_host_begin(&host, &txn);
@@ -187,7 +192,7 @@ static void start_optimistic(struct kl__run *r) {
         fail_write(r, kl_fail_memory_limit(r->err));
         return;
     }
-    *b = (struct kl__optimistic){.write = run_optimistic, .done = optimistic_done};
+    *b = (struct kl__optimistic){.retries_longer = true, .write = run_optimistic, .done = optimistic_done};
     kl__optimistic_start(r, b);
 }
 

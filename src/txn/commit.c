@@ -24,6 +24,7 @@
 #include "txn/file_copies.h"
 #include "txn/internal.h"
 #include "txn/topic_ops.h"
+#include "txn/dml/read_tracker.h"
 
 #include <stdlib.h>
 
@@ -318,6 +319,9 @@ enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, 
         KL_TRY(kl__all_users_check_catalog(w, err));
     }
     for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
+        if (p->locked) {
+            kl__note_unchanged_rows(p->table->id);
+        }
         if (p->written) {
             KL_TRY(commit_partition(ws, p, kl__shard(ws->engine, p->scope.shard), err));
         }

@@ -30,6 +30,7 @@ struct kl__txn_partition {
     bool used;         /* true if a statement has completed since the partition's rows were first used */
     bool ddl_only;     /* true if the transaction has altered or dropped the table, but has not used its rows */
     uint64_t children; /* kl__txn_children_digest of committed_table */
+    struct kl__write_filter *filters; /* see write_filters.c */
     /* fields used by policy_reads.c */
     struct kl__policy_read *policy_reads;
     bool is_read_by_policy; /* true if any change to the partition may affect a policy */
@@ -43,7 +44,8 @@ struct kl__txn_partition {
 };
 /* Returns true if writes of other transactions to the partition can cause a conflict. */
 static inline bool kl__txn_depends_on(const struct kl__txn_partition *p) {
-    return p->read || p->written || p->locked || p->related || p->policy_reads != NULL || p->is_read_by_policy;
+    return p->read || p->written || p->locked || p->related || p->policy_reads != NULL || p->is_read_by_policy ||
+           p->filters != NULL;
 }
 
 /* A hash set of _seq values. It holds the row versions that the transaction has replaced or deleted, and the first
@@ -85,7 +87,9 @@ struct kl__workspace {
     /* the versions in the first n_noted_locks of locked_rows that must not change, and that must not be deleted */
     struct kl__seq_set locked, key_shared;
     size_t n_noted_locks;
-    size_t n_parents; /* number of entries ever added to the partitions' needed_keys and needed_unique */
+    size_t n_early_locks; /* number of writer.commit_locks that kl__workspace_lock_updates has examined */
+    size_t n_entry_reads; /* number of calls of kl__workspace_reads_entry */
+    size_t n_parents;     /* number of entries ever added to the partitions' needed_keys and needed_unique */
     /* number of row changes when the transaction last stopped running statements (kl__workspace_leave) */
     size_t n_left;
     bool is_stale;                  /* see kl__workspace_require_fresh */
@@ -183,6 +187,14 @@ enum kl_rc kl__txn_validate_policy_reads(
     const struct kl__txn_partition *p, const struct kl_row_view *row, struct kl_arena *arena);
 /* Frees the memory of p->policy_reads that is not in an arena. */
 void kl__txn_free_policy_reads(struct kl__txn_partition *p);
+
+/* ---- write_filters.c ---- */
+/* Returns KL_E_CONFLICT if one of p->filters may match a row that another transaction wrote. Returns KL_E_NEEDS_POOL if
+ * `steps`, which may be NULL, is exhausted. */
+enum kl_rc kl__txn_validate_filters(
+    const struct kl__txn_partition *p, const struct kl_row_view *row, struct kl_arena *arena, struct kl_steps *steps);
+/* Releases the plans of p->filters. */
+void kl__txn_free_filters(struct kl__txn_partition *p);
 
 /* ---- foreign_keys.c ---- */
 /* Records that a foreign key check has read a partition of t, and which parent index entry it needs, if any. This is

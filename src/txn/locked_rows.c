@@ -4,6 +4,8 @@
  * kl__workspace_check_outdated must look for a write in between. */
 #include "storage/writer/locks.h"
 #include "txn/internal.h"
+#include "txn/validate.h"
+#include "txn/dml/read_tracker.h"
 
 enum kl_rc kl__txn_record_locked_row(struct kl__writer *w, struct kl_table *t, struct kl_slice user,
     const struct kl_row_head *head, enum kl_lock_mode mode, struct kl_err *err) {
@@ -80,6 +82,24 @@ enum kl_rc kl__workspace_check_outdated(
     enum kl_rc rc = kl__txn_validate_latest(ws, &n, &ignored);
     *ret = rc == KL_E_CONFLICT || rc == KL_E_STALE_PLAN;
     return kl__needs_pool(rc) ? rc : KL_OK;
+}
+
+enum kl_rc kl__workspace_lock_updates(struct kl__workspace *ws, struct kl__locker *locker) {
+    for (; ws->n_early_locks < ws->writer.n_commit_locks && locker->n_locks < KL__LOCKS_MAX; ws->n_early_locks++) {
+        const struct kl__lock *lock = &ws->writer.commit_locks[ws->n_early_locks];
+        if (lock->mode == KL_LOCK_WRITE_ROW) {
+            KL_TRY(kl__lock_acquire(locker, *lock));
+        }
+    }
+    return KL_OK;
+}
+
+bool kl__workspace_may_miss_lockers(const struct kl__workspace *ws) {
+    const struct kl__txn_partition *p = ws->partitions;
+    while (p != NULL && !kl__may_miss_unchanged_rows(p->table->id, ws->snap_ns)) {
+        p = p->next;
+    }
+    return p != NULL;
 }
 
 enum kl_rc kl__workspace_lock(

@@ -5,6 +5,7 @@
 
 /* maximum number of the current request's changes to search; with more, every partition is assumed to be written */
 #define MAX_SEARCHED_CHANGES 4096
+#define ENTRY_READS_MAX 4096 /* the writer thread validates each of them */
 #define OLD_SNAPSHOT_NS ((int64_t)60 * 1000000000)
 
 struct kl__partition kl__txn_partition(
@@ -146,12 +147,23 @@ void kl__workspace_reads(struct kl__workspace *ws, const struct kl_table *t, str
     p->read = true;
 }
 
+/* Adds a key to the read set, with the value that it has in the snapshot. */
+static enum kl_rc add_entry(struct kl__workspace *ws, const struct kl__txn_partition *p, enum kl_cf cf,
+    const struct kl_key *key, struct kl_err *err) {
+    kl_auto_pinned stored = {0};
+    enum kl_rc rc = kl_kv_get(ws->engine->options.store, ws->snap, cf, kl_key_view(key), &stored, err);
+    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
+    return kl__writer_add_read(&ws->writer, kl__writer_shard(&ws->writer, p->scope.shard), cf, kl_key_view(key),
+        rc == KL_OK ? stored.value : KL_SLICE_NONE, err);
+}
+
 enum kl_rc kl__workspace_reads_key(struct kl__workspace *ws, const struct kl_table *t, struct kl_slice user,
     const struct kl_val *vals, struct kl_err *err) {
     const struct kl__txn_partition *p = find_partition(ws, t->id, user);
     struct kl__writer *w = &ws->writer;
     struct kl_key key;
-    struct kl_pinned partition = {0};
     KL_ASSERT(p != NULL);
     kl_buf_clear(&w->pk);
     enum kl_rc rc = kl_table_encode_pk(t, vals, &w->pk, err);
@@ -160,14 +172,13 @@ enum kl_rc kl__workspace_reads_key(struct kl__workspace *ws, const struct kl_tab
     }
     KL_TRY(rc);
     kl_key_pk(&key, &p->scope, t->id, kl_buf_view(&w->pk));
-    rc = kl_kv_get(ws->engine->options.store, ws->snap, KL_CF_PK, kl_key_view(&key), &partition, err);
-    if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
-        return rc;
-    }
-    enum kl_rc recorded = kl__writer_add_read(w, kl__writer_shard(w, p->scope.shard), KL_CF_PK, kl_key_view(&key),
-        rc == KL_OK ? partition.value : KL_SLICE_NONE, err);
-    if (rc == KL_OK) {
-        kl_pinned_release(&partition);
-    }
-    return recorded;
+    return add_entry(ws, p, KL_CF_PK, &key, err);
+}
+
+enum kl_rc kl__workspace_reads_entry(struct kl__workspace *ws, const struct kl_table *t, struct kl_slice user,
+    enum kl_cf cf, const struct kl_key *key, struct kl_err *err) {
+    struct kl__txn_partition *p = find_partition(ws, t->id, user);
+    KL_ASSERT(p != NULL);
+    p->read |= ++ws->n_entry_reads > ENTRY_READS_MAX;
+    return p->read ? KL_OK : add_entry(ws, p, cf, key, err);
 }

@@ -41,6 +41,7 @@ static void free_workspace(struct kl__workspace *ws) {
     }
     for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
         kl__txn_free_policy_reads(p);
+        kl__txn_free_filters(p);
         kl_map_deinit(&p->needed_keys);
         kl_map_deinit(&p->needed_unique);
         kl_table_unref(p->table);
@@ -273,6 +274,7 @@ void kl__workspace_restore(struct kl__workspace *ws, struct kl__savepoint *s) {
     w->journal = s->journal;
     w->quota.n = w->quota.n_saved = s->n_quota_changes;
     w->n_commit_locks = s->n_commit_locks;
+    ws->n_early_locks = KL_MIN(ws->n_early_locks, s->n_commit_locks);
     ws->n_locked_rows = s->n_locked_rows;
 
     /* Force a rebuild of the sets of row versions, because rolled-back changes and locks cannot conflict. */

@@ -8,6 +8,7 @@
  *   a row whose first or previous version the transaction replaced         always
  *   a row whose first or previous version the transaction locked           unless FOR KEY SHARE allows the change
  *   a live row with a primary key or unique value the transaction wrote    always
+ *   a live row that a serializable UPDATE or DELETE would match            always (write_filters.c)
  *   a different value for a key in the read set                            unless is_late_entry allows it
  *   a child row, or the removal of a parent row                            if it leaves an orphan (foreign_keys.c)
  *   a row of a table that a policy has read                                if its result may change (policy_reads.c)
@@ -225,6 +226,7 @@ static enum kl_rc validate_row(void *ctx, struct kl_slice bytes, int64_t seq, st
         KL_TRY(kl__txn_validate_related(l->ws, p, &view, &l->scratch, err));
     }
     KL_TRY(kl__txn_validate_policy_reads(p, &view, &l->scratch));
+    KL_TRY(kl__txn_validate_filters(p, &view, &l->scratch, l->steps.brief ? &l->steps : NULL));
     kl_arena_reset(&l->scratch);
     return KL_OK;
 }

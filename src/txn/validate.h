@@ -23,6 +23,19 @@ enum kl_rc kl__workspace_check_altered(const struct kl__workspace *ws, struct kl
 /* Returns true if a policy has read a table for one of the transaction's statements. Any thread. */
 bool kl__workspace_has_policy_reads(const struct kl__workspace *ws);
 
+/* Adds a primary key or unique entry of an open partition, or its absence, to the read set. After many such calls, adds
+ * the whole partition instead. */
+enum kl_rc kl__workspace_reads_entry(struct kl__workspace *ws, const struct kl_table *t, struct kl_slice user,
+    enum kl_cf cf, const struct kl_key *key, struct kl_err *err);
+/* Makes every later row that an UPDATE or DELETE would match a conflict. `ev` has the statement's values. The statement
+ * must not be rolled back, and the workspace must end with the request. Returns false if the caller must add the whole
+ * partition to the read set instead. */
+bool kl__workspace_reads_matches(struct kl__workspace *ws, struct kl_plan *p, const struct kl_eval *ev);
+
+/* Acquires the locks on updated rows that were deferred until the commit. Returns KL_E_LOCKED if `locker` must wait. */
+enum kl_rc kl__workspace_lock_updates(struct kl__workspace *ws, struct kl__locker *locker);
+/* Returns true if a commit since the snapshot may have locked rows of the open tables without changing them. */
+bool kl__workspace_may_miss_lockers(const struct kl__workspace *ws);
 /* Marks the snapshot as stale if another transaction has since written to the user's partition of t. */
 enum kl_rc kl__workspace_require_fresh(
     struct kl__workspace *ws, const struct kl_table *t, struct kl_slice user, struct kl_err *err);

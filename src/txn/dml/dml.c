@@ -19,6 +19,7 @@
 #include "txn/dml/work_limit.h"
 #include "sql/bind/table_expressions.h"
 #include "sql/exec/routine.h"
+#include "txn/dml/read_tracker.h"
 
 #define PK_VALUE_BYTES 9
 #define TOMBSTONE_VALUE_BYTES 256 /* longer values become NULL when a tombstone is shortened */
@@ -452,6 +453,7 @@ static enum kl_rc delete_for_new_key(struct kl__dml *d, struct kl_slice old_byte
         kl_key_partition(&partition, &d->scope, d->table->id);
         kl__max_key_forget(d->shard, kl_key_view(&partition));
     }
+    KL_TRY(kl__dml_note_key(d, KL_CF_PK, key));
     enum kl_rc rc = kl__dml_find_key(d, key, &owner);
     if (rc == KL_OK) {
         return kl__dml_fail_duplicate_key(d, key, vals);

@@ -30,6 +30,8 @@ struct kl__context {
     struct kl_steps steps; /* limit on the work that evaluating expressions may do */
     struct kl_routine_host *routines; /* runs the statements of functions and triggers, or NULL */
     struct kl_notices *notices;       /* receives the messages of RAISE NOTICE, or NULL */
+    /* receives the lookups of writes in a workspace (read_tracker.h), or NULL */
+    struct kl__read_tracker *read_tracker;
 };
 
 /* The input rows that an INSERT rejected as invalid and skipped, as COPY allows. */

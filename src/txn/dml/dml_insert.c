@@ -8,6 +8,7 @@
 #include "txn/dml/foreign_keys.h"
 #include "txn/dml/trigger_queue.h"
 #include "sql/expr/seq.h"
+#include "txn/dml/read_tracker.h"
 
 #include <stdlib.h>
 
@@ -62,6 +63,7 @@ static int generated_part(const struct inserting *in) {
 static enum kl_rc find_key(struct inserting *in, int64_t *ret_seq) {
     struct kl__dml *d = in->dml;
     KL_TRY(kl__dml_key(d, in->vals, in->key));
+    KL_TRY(kl__dml_note_key(d, KL_CF_PK, in->key));
     enum kl_rc rc = kl__dml_find_key(d, in->key, ret_seq);
 
     /* A trigger may have chosen the key or derived other values from it, so it cannot be generated again. */
@@ -85,6 +87,12 @@ static enum kl_rc find_key(struct inserting *in, int64_t *ret_seq) {
 
 /* ---- ON CONFLICT ---- */
 
+/* Makes the statement depend on an existing key for which it does nothing. */
+static enum kl_rc skip_duplicate(struct kl__dml *d, enum kl_cf cf, const struct kl_key *key) {
+    KL_TRY(kl__dml_note_lookup(d, (struct kl__lookup){.table = d->table, .cf = cf, .key = key, .is_only_read = true}));
+    return kl__dml_lock_existing(d, cf, key, KL_LOCK_DUPLICATE);
+}
+
 /* Finds the existing row that ON CONFLICT applies to, or returns KL_E_NOT_FOUND. by_key is the _seq of the row with the
  * same primary key, or 0. */
 static enum kl_rc find_conflict(const struct inserting *in, int64_t by_key, int64_t *ret_seq) {
@@ -93,7 +101,7 @@ static enum kl_rc find_conflict(const struct inserting *in, int64_t by_key, int6
     enum kl_rc rc = KL_E_NOT_FOUND;
     if (by_key != 0 && (c->any || c->index_id == 0)) {
         *ret_seq = by_key;
-        return c->update ? KL_OK : kl__dml_lock_existing(d, KL_CF_PK, in->key, KL_LOCK_DUPLICATE);
+        return c->update ? KL_OK : skip_duplicate(d, KL_CF_PK, in->key);
     }
     for (size_t i = 0; rc == KL_E_NOT_FOUND && i < d->table->n_indexes; i++) {
         const struct kl_index *ix = &d->table->indexes[i];
@@ -101,7 +109,7 @@ static enum kl_rc find_conflict(const struct inserting *in, int64_t by_key, int6
             struct kl_key key;
             rc = kl__index_find(d, ix, in->vals, &key, ret_seq);
             if (rc == KL_OK && !c->update) {
-                rc = kl__dml_lock_existing(d, KL_CF_IDX, &key, KL_LOCK_DUPLICATE);
+                rc = skip_duplicate(d, KL_CF_IDX, &key);
             }
         }
     }
@@ -173,7 +181,7 @@ static enum kl_rc update_on_conflict(struct inserting *in, int64_t old_seq) {
         return return_row(in, true);
     }
 
-    /* No new version is written, but a transaction that keeps its locks still depends on the row. */
+    /* No new version is written, but the transaction still depends on the row. */
     KL_TRY(kl__dml_keep_row(d, &view.head));
     if (!chosen) {
         return KL_OK;

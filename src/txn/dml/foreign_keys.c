@@ -12,6 +12,7 @@
 #include "storage/writer/exclusive.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/dml/trigger_queue.h"
+#include "txn/dml/read_tracker.h"
 
 #include <stdlib.h>
 
@@ -160,7 +161,11 @@ static enum kl_rc find_parent(struct kl__dml *d, const struct kl_reference *r, c
         return KL_E_NOT_FOUND;
     }
     KL_TRY(kl__lock_table_for_rows(d->writer, d->cmd->ctx->locker, r->parent, d->user, KL_LOCK_ROW_SHARE));
-    KL_TRY(kl__parent_find(NULL, d->shard->batch, NULL, &entry, d->err));
+    enum kl_rc rc = kl__parent_find(NULL, d->shard->batch, NULL, &entry, d->err);
+    if (rc == KL_E_NOT_FOUND) {
+        KL_TRY(kl__dml_note_lookup(d, (struct kl__lookup){.table = r->parent, .cf = entry.cf, .key = &entry.key}));
+    }
+    KL_TRY(rc);
     KL_TRY(kl__dml_lock(d, r->parent, entry.cf, &entry.key, KL_LOCK_KEY_SHARE));
     return track_read(d, r->parent, &entry);
 }
@@ -170,6 +175,7 @@ static enum kl_rc each_child(struct kl__dml *d, enum kl_lock_mode table_mode, st
     if (c.values != NULL) {
         KL_TRY(kl__lock_table_for_rows(d->writer, d->cmd->ctx->locker, c.reference->child, d->user, table_mode));
         KL_TRY(track_read(d, c.reference->child, NULL));
+        KL_TRY(kl__dml_note_lookup(d, (struct kl__lookup){.table = c.reference->child}));
     }
     return kl__each_child(d, &c);
 }

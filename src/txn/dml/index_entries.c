@@ -7,6 +7,7 @@
 #include "auth/privilege.h"
 #include "txn/dml/dml.h"
 #include "sql/bind/table_expressions.h"
+#include "txn/dml/read_tracker.h"
 
 #define SEQ_BYTES 8
 
@@ -135,12 +136,14 @@ enum kl_rc kl__index_find(
     if (!entry.sole) {
         return KL_E_NOT_FOUND;
     }
+    KL_TRY(kl__dml_note_key(d, KL_CF_IDX, &entry.key));
     return kl__index_owner(d->shard->batch, &entry.key, &d->writer->value, ret_seq, d->err);
 }
 
 /* Returns the _seq of the row that a unique entry points to. While the index is being built, the entry is added to the
  * read set, because the builder may add it between the transaction's snapshot and its commit. */
 static enum kl_rc find_owner(struct kl__dml *d, const struct kl_index *ix, const struct kl_key *k, int64_t *ret_owner) {
+    KL_TRY(kl__dml_note_key(d, KL_CF_IDX, k));
     enum kl_rc rc = kl__index_owner(d->shard->batch, k, &d->writer->value, ret_owner, d->err);
     if (ix->state != KL_INDEX_READY && (rc == KL_OK || rc == KL_E_NOT_FOUND)) {
         KL_TRY(kl__writer_track_read(d->writer, d->shard, KL_CF_IDX, kl_key_view(k),

@@ -3,9 +3,10 @@
  *   on a writer thread                        immediately, until the batch has been committed
  *   in an open READ COMMITTED transaction     immediately, until the transaction ends
  *   in a DO block or call within one request  the same (kl__open_txn.locks_writes)
- *   in any other workspace, unless it waited  when the workspace is committed */
+ *   in any other workspace, unless it waited  when the workspace is committed, or by kl__workspace_lock_updates */
 #include "storage/writer/locks.h"
 #include "txn/dml/dml.h"
+#include "txn/dml/read_tracker.h"
 
 enum kl_rc kl__row_lock_key(const struct kl_table *t, const struct kl_scope *scope, const struct kl_row_head *head,
     const struct kl_val *row, struct kl_buf *tmp, enum kl_cf *ret_cf, struct kl_key *ret, struct kl_err *err) {
@@ -67,7 +68,11 @@ enum kl_rc kl__dml_lock(
         return kl__batch_lock(&w->locks, ctx->locker, lock);
     }
     if (ctx->holds_locks) {
+        uint64_t n_acquired = ctx->locker->n_acquired;
         KL_TRY(kl__lock_acquire(ctx->locker, lock));
+        if (ctx->read_tracker != NULL && mode == KL_LOCK_WRITE_ROW) {
+            ctx->read_tracker->has_new_lock |= ctx->locker->n_acquired != n_acquired;
+        }
     }
     return ctx->holds_locks && ctx->locker->n_locks < KL__LOCKS_MAX ? KL_OK : defer_lock(d, lock);
 }
@@ -133,9 +138,26 @@ enum kl_rc kl__dml_lock_row(
     return kl__row_is_private(d->table, head) ? KL_OK : kl__dml_lock(d, d->table, cf, &key, mode);
 }
 
+/* ---- rows that are locked but not changed ---- */
+
+#define COMMIT_NS ((int64_t)60 * 1000000000) /* time within which a pending commit becomes visible */
+
+/* The time until which such a commit may be pending. Tables and Raft groups can share an entry, which only causes
+ * needless restarts. */
+static _Atomic int64_t unchanged_until_ns[1024];
+
+void kl__note_unchanged_rows(uint32_t table) {
+    unchanged_until_ns[table % KL_LEN(unchanged_until_ns)] = kl_clock_mono_ns() + COMMIT_NS;
+}
+
+bool kl__may_miss_unchanged_rows(uint32_t table, int64_t snapshot_ns) {
+    return snapshot_ns < unchanged_until_ns[table % KL_LEN(unchanged_until_ns)];
+}
+
 enum kl_rc kl__dml_keep_row(struct kl__dml *d, const struct kl_row_head *head) {
-    if (!d->cmd->ctx->holds_locks) {
-        return KL_OK;
+    if (d->writer->kind != KL__PRIVATE) {
+        kl__note_unchanged_rows(d->table->id);
+        return KL_OK; /* no other write can intervene on a writer thread */
     }
     return d->writer->record_locked_row(d->writer, d->table, d->user, head, KL_LOCK_NO_KEY_UPDATE, d->err);
 }
