@@ -153,10 +153,10 @@ static enum kl_rc put_rows(
 }
 
 /* Writes the metadata of the rows in auth.users, which the server has filled from the accounts. An account that the
- * dump lacks may be referenced, so it is created without an address, and dropped last if it was dropped before. */
+ * dump lacks may be referenced, so it is created without an address, and dropped last if it was dropped or erased. */
 static enum kl_rc put_account_rows(
     struct kl_dump *d, const struct kl_dump_partition *part, struct kl_copy_pages *p, struct kl_err *err) {
-    enum { ID, USER_DATA = 2, APP_DATA, DELETED_AT = 8 };
+    enum { ID, USER_DATA = 2, APP_DATA, CREATED_AT = 6, DELETED_AT = 8 };
     json_auto_t *accounts = json_object();
     size_t i;
     json_t *user;
@@ -171,10 +171,11 @@ static enum kl_rc put_account_rows(
         if (id == NULL || p->columns.n <= DELETED_AT) {
             return kl_fail(err, KL_E_EXEC, "the table has unexpected columns");
         }
+        bool is_erased = json_is_null(json_array_get(row, CREATED_AT));
         if (json_object_get(accounts, id) == NULL) {
-            kl_buf_printf(&d->out, "CREATE USER IF NOT EXISTS '%s';\n", id);
+            kl_buf_printf(&d->out, "CREATE USER IF NOT EXISTS '%s'%s;\n", id, is_erased ? " REUSE NAME" : "");
         }
-        if (!json_is_null(json_array_get(row, DELETED_AT))) {
+        if (is_erased || !json_is_null(json_array_get(row, DELETED_AT))) {
             kl_buf_printf(&d->drops, "DROP USER '%s';\n", id);
         }
 

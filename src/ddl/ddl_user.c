@@ -161,6 +161,12 @@ static enum kl_rc create_user(
         .updated_us = u->now_us,
     };
     if (kl__was_erased(u->run->engine, p->id)) {
+        if (!u->stmt->bound.plan->replace) {
+            kl_fail(err, KL_E_EXISTS, "the name \"%.*s\" belonged to an erased user", KL_FMT(p->id));
+            kl_err_hint(err, "Choose another name, or run CREATE USER ... REUSE NAME. The new user then inherits the "
+                             "memberships and other SHARED rows that still contain the name.");
+            return KL_E_EXISTS;
+        }
         /* tokens must match the user's token_epoch, so a random one keeps the tokens of an erased user with the same ID
          * invalid */
         n.token_epoch = (uint32_t)kl_random_u64() | 1;
@@ -318,6 +324,7 @@ static struct kl_slice describe_change(const struct kl_plan *plan, struct kl_are
     if (p->set_role || plan->kind == KL_PLAN_CREATE_USER) {
         kl_buf_printf(&text, ", role %s", kl_role_name(p->role));
     }
+    kl_buf_puts(&text, plan->replace ? ", reuse name" : "");
     kl_buf_puts(&text, p->set_password ? ", password" : "");
     kl_buf_puts(&text, p->set_email ? ", email" : "");
     if (p->set_storage) {

@@ -68,11 +68,15 @@ static void list_values(const struct kl__account_row *row, struct kl_val ret[COL
     ret[DELETED_AT] = timestamp(row->deleted_us);
 }
 
-/* The end of an INSERT that corrects an existing row, which a restore may have left. That row keeps its metadata. */
+/* The end of an INSERT that corrects an existing row, which keeps its metadata. A restore may have left that row, or an
+ * erasure that has cleared its nullable columns. */
 static const char on_conflict[] =
     " ON CONFLICT (id) DO UPDATE SET email = excluded.email, is_anonymous = excluded.is_anonymous, "
     "email_confirmed_at = excluded.email_confirmed_at, updated_at = excluded.updated_at, "
-    "deleted_at = excluded.deleted_at WHERE u.email IS DISTINCT FROM excluded.email OR "
+    "raw_user_meta_data = coalesce(u.raw_user_meta_data, excluded.raw_user_meta_data), "
+    "raw_app_meta_data = coalesce(u.raw_app_meta_data, excluded.raw_app_meta_data), "
+    "created_at = coalesce(u.created_at, excluded.created_at), "
+    "deleted_at = excluded.deleted_at WHERE u.created_at IS NULL OR u.email IS DISTINCT FROM excluded.email OR "
     "u.is_anonymous <> excluded.is_anonymous OR u.deleted_at IS DISTINCT FROM excluded.deleted_at";
 
 static void print_insert(size_t n_rows, struct kl_buf *sql) {

@@ -4,6 +4,7 @@
  * thread, and tokens are issued at the end, on the event loop. An unknown user costs the same bcrypt work and gets the
  * same response as a wrong password. Wrong passwords delay further attempts from the same address. */
 #include "auth/agent.h"
+#include "modules/users/erasure.h"
 #include "sql/settings/created_database.h"
 #include "auth/directory.h"
 #include "catalog/account_table.h"
@@ -173,6 +174,10 @@ static enum kl_rc apply_setup(struct op_run *r, struct kl__shard *s, struct kl_a
     }
     if (rc != KL_E_NOT_FOUND) {
         return rc;
+    }
+    if (kl__was_erased(r->engine, op->user)) {
+        return reject_login(
+            op, KL_E_EXISTS, "user_exists", "the name \"%.*s\" belonged to an erased user", KL_FMT(op->user));
     }
     if (kl_account_id_is_uuid(op->user) && kl_cat_account_table(kl__writer_current()->cat) != NULL) {
         return reject_login(op, KL_E_INVALID_INPUT, "invalid_user",

@@ -17,6 +17,7 @@
 #include "modules/topics/topics.h"
 #include "modules/users/account_change.h"
 #include "modules/users/audit.h"
+#include "modules/users/erasure.h"
 #include "modules/users/hashing.h"
 #include "modules/users/signup.h"
 #include "storage/writer/pool.h"
@@ -117,11 +118,11 @@ static struct kl_user new_user(const struct signup *x, struct kl_slice id) {
 }
 
 /* Returns in *ret the account that a sign-up completes: the existing anonymous account, or a new record. Returns
- * KL_E_NOT_FOUND if the anonymous account has since signed up or been dropped, or if the new id is already in use. */
+ * KL_E_NOT_FOUND if the anonymous account has since signed up or been dropped, or if the new id was ever in use. */
 static enum kl_rc find_anonymous(
     struct signup *x, struct kl__writer *w, struct kl__shard *s, const struct kl_mail_token *t, struct kl_user *ret) {
     enum kl_rc rc = kl_user_get_in_batch(s->batch, t->user, &w->scratch, ret, &x->change.cmd.err);
-    if (rc == KL_E_NOT_FOUND && !t->user_exists) {
+    if (rc == KL_E_NOT_FOUND && !t->user_exists && !kl__was_erased(w->engine, t->user)) {
         *ret = new_user(x, t->user);
         return KL_OK;
     }

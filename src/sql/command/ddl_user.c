@@ -142,6 +142,8 @@ enum kl_rc kl_sql__parse_create_user(struct kl_parser *p) {
             KL_TRY(take_acts_for(p));
         } else if (!u->set_all_users && kl_sql__take(p, "all users")) {
             KL_TRY(take_all_users(p));
+        } else if (!p->plan->replace && kl_sql__take(p, "reuse name")) {
+            p->plan->replace = true;
         } else if (!take_create_role(p)) {
             return kl_sql__syntax_error(p);
         }

@@ -91,7 +91,7 @@ describe('one server', () => {
     await eventually(async () => assert.equal(await count(cat, "system.calls WHERE error = 'Not finished'"), 1));
     await root.ok("DROP USER 'cat'");
     assert.ok(await waiting);
-    const again = await eventually(() => server.createUser('cat'), 30_000);
+    const again = await eventually(() => server.recreateUser('cat'), 30_000);
     assert.equal(await count(again, 'system.calls'), 0);
   });
 

@@ -269,7 +269,7 @@ describe('round trips', { concurrency: false }, () => {
     assert.equal((await awaitJob(root, job)).status, 'completed');
     await run(root, "RESTORE DATABASE FROM 'backups/gone'");
     await assert.rejects(server.login('gone'));
-    const again = await server.createUser('gone');
+    const again = await server.recreateUser('gone');
     assert.deepEqual(await again.rows('SELECT v FROM app.plain'), []);
     assert.deepEqual(await snapshotOf('app', [root, ...users]), first);
   });

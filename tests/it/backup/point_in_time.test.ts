@@ -272,7 +272,7 @@ describe('a backup schedule WITH LOG', { concurrency: false }, () => {
       assert.equal(await state(), expected);
       assert.equal(await root.value("SELECT count(*) FROM system.users WHERE user_id = 'gone'"), '0');
     }
-    assert.deepEqual(await (await server.createUser('gone')).rows('SELECT * FROM m.u'), []);
+    assert.deepEqual(await (await server.recreateUser('gone')).rows('SELECT * FROM m.u'), []);
   });
 
   test('reports why a restore is not possible', async () => {

@@ -165,7 +165,7 @@ describe('RESTORE TABLE', { concurrency: false }, () => {
       "RESTORE TABLE c.own FOR USER 'gone' FROM 'b/own' INTO c.own_old",
       /erased since the backup/,
     );
-    await server.createUser('gone');
+    await server.recreateUser('gone');
     await assertJobFails(root, "RESTORE TABLE c.own FOR USER 'gone' FROM 'b/own'", /erased since the backup/);
   });
 

@@ -457,7 +457,7 @@ test('an erased user stays erased, and both data directories are consistent', as
   await eventually(async () => assert.ok(await root.value('SELECT done_at FROM system.erasures')), 60_000);
   await run(second, `RESTORE DATABASE FROM '${backups}/all'`);
   assert.equal(await root.value("SELECT count(*) FROM system.changes WHERE actor = 'other'"), '0');
-  await second.createUser('other');
+  await second.recreateUser('other');
   assert.deepEqual(await stateOf(second, 'other'), {
     notes: [],
     changes: [],

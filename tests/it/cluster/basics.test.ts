@@ -119,7 +119,7 @@ describe('a three-node cluster', { concurrency: false }, () => {
     }
     // A new user with the same name sees none of the erased rows.
     assert.deepEqual(
-      await at(await first.createUser('dora')),
+      await at(await first.recreateUser('dora')),
       nodes.map(() => []),
     );
   });

@@ -146,7 +146,7 @@ describe('STREAM tables in a cluster', { concurrency: false }, () => {
     await at(nodes[2]).ok("INSERT INTO s.gone VALUES (3, 'newer', 7)");
     await (await nodes[0].createUser('bob')).ok("INSERT INTO s.gone VALUES (4, 'his', 8)");
     await nodes[0].root().ok("DROP USER 'bob' IMMEDIATELY");
-    const next = await eventually(() => nodes[0].createUser('bob'), 30_000);
+    const next = await eventually(() => nodes[0].recreateUser('bob'), 30_000);
     for (const node of nodes) {
       assert.deepEqual(await at(node).rows('SELECT id, more FROM s.gone ORDER BY id'), [
         [2, null],

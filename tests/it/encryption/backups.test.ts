@@ -239,7 +239,7 @@ test("a cluster's log separates an erased account from a new one with the same n
     CREATE BACKUP SCHEDULE s TO '${base}/b' EVERY '30 days' WITH LOG`);
   const from = await newestBackup(root);
   for (const account of ['old', 'new']) {
-    await root.all(`CREATE USER '${ANN}'; EXECUTE AS USER '${ANN}' (INSERT INTO own VALUES ('${account}'));
+    await root.all(`CREATE USER '${ANN}' REUSE NAME; EXECUTE AS USER '${ANN}' (INSERT INTO own VALUES ('${account}'));
       INSERT INTO posts VALUES ('${account}', '${ANN}')`);
     times.push(String(await root.value('SELECT now()::text')));
     if (account === 'old') await run(leader, `DROP USER '${ANN}' IMMEDIATELY`);

@@ -94,7 +94,7 @@ describe('the keyring', { concurrency: true }, () => {
       before,
     );
     const first = await erase(root, dir, 'ann');
-    await root.ok("CREATE USER 'ann'");
+    await root.ok("CREATE USER 'ann' REUSE NAME");
     await server.restart(); // skips the pause after a slow erasure, which lasts 20 times as long as that erasure
     assert.notEqual(await erase(root, dir, 'ann'), first);
   });
@@ -102,7 +102,7 @@ describe('the keyring', { concurrency: true }, () => {
   test('delays an erasure while it is unavailable, but not a sign-up', { tier: 'slow' }, async (t) => {
     const { server, root, dir } = await start(t);
     renameSync(dir, `${dir}.unmounted`);
-    await root.all("DROP USER 'ann' IMMEDIATELY; CREATE USER 'bob'");
+    await root.all("DROP USER 'ann' IMMEDIATELY; CREATE USER 'bob' REUSE NAME");
     await soon(async () =>
       assert.match(
         String(await root.rows('SELECT pages_not_copied, last_error FROM system.encryption')),
@@ -135,7 +135,7 @@ describe('the keyring', { concurrency: true }, () => {
     assert.deepEqual(keysIn(dir), before);
     await root.ok(setTo(`${dir}2`));
     assert.deepEqual([keysIn(`${dir}2`), keyringFiles(dir)], [before, []]);
-    await root.ok("CREATE USER 'bob'");
+    await root.ok("CREATE USER 'bob' REUSE NAME");
     assert.ok(![ann, ...before.keys()].includes(await erase(root, `${dir}2`, 'bob')));
 
     const { message } = await awaitJob(root, jobOf(await root.message("BACKUP DATABASE TO 'b'"))!, 90_000);

@@ -91,7 +91,7 @@ test('an export has the rows of both groups, and an erasure reaches the owner an
   assert.deepEqual(await bob.user.rows('SELECT id, owner FROM e.notes, e.posts'), [[bob.word, 'bob']]);
   assert.deepEqual(await bob.user.rows('SELECT id FROM e.typing'), [['bob']]);
 
-  const successor = await one.createUser('ann');
+  const successor = await one.recreateUser('ann');
   await successor.ok("INSERT INTO e.notes (id) VALUES ('new')");
   assert.deepEqual(await successor.rows('SELECT id FROM e.notes'), [['new']]);
 });

@@ -185,7 +185,7 @@ test('a shard of a survivor is lost if it has the rows of an erased user', { tie
   await untilShared(zero, [1]);
   assert.deepEqual(await lostShards(root), [shard]);
   await root.ok(`CLUSTER RESET SHARD ${shard}`);
-  await untilIds(await zero.createUser('ann'), []);
+  await untilIds(await zero.recreateUser('ann'), []);
 });
 
 for (const [sql, nLost] of [

@@ -197,7 +197,7 @@ test('an erasure removes the rows that a recovery has brought back', { tier: 'lo
   await two.start();
   await zero.restart(); // skips the pause between passes
   await soon(async () => assert.ok(await root.value('SELECT done_at FROM system.erasures')));
-  assert.deepEqual(await (await zero.createUser('ann')).rows(READ), []);
+  assert.deepEqual(await (await zero.recreateUser('ann')).rows(READ), []);
 });
 
 test('a group 0 from before its recovery is suspended', { tier: 'long' }, async (t) => {

@@ -380,6 +380,12 @@ export class Server {
     return await this.login(id, password);
   }
 
+  /** Creates a user with the name of an erased one. */
+  async recreateUser(id: string): Promise<Client> {
+    await this.root().ok(`CREATE USER '${id}' WITH PASSWORD 'Long-Enough-7!' REUSE NAME`);
+    return await this.login(id);
+  }
+
   async login(id: string, password = 'Long-Enough-7!'): Promise<Client> {
     const reply = await postText(
       `${this.url}/v1/api/auth/login`,

@@ -54,7 +54,7 @@ test('a sequence is restored from a backup, and erased with its user', async () 
   await job("RESTORE TABLE kept._own FOR USER 'ann' FROM 'kept'");
   assert.equal(await ann.value(insert), 4);
   await root.ok("DROP USER 'ann' IMMEDIATELY");
-  ann = await eventually(() => server.createUser('ann'));
+  ann = await eventually(() => server.recreateUser('ann'));
   assert.equal(await ann.value(insert), 1);
 });
 

@@ -149,7 +149,7 @@ describe('the due list', { concurrency: true, timeout: 120_000 }, () => {
     await createWork(await server.createUser('ann'));
     await server.root().ok('DROP USER ann');
     await until(() => server.root().value('SELECT count(done_at) FROM system.erasures'), '1');
-    await createWork(await server.createUser('ann'));
+    await createWork(await server.recreateUser('ann'));
     clock.set(2);
     await until(async () => (await server.root().rows('SHOW MANIFEST')).some((row) => row[0] === 'd:aged:ann'), true);
   });

@@ -296,7 +296,7 @@ test('archiving, crashes, backups, exports and erasure cover documents', async (
   // An id is accepted in a new row only if its content no longer exists.
   const [[ownId]] = await kim.rows('SELECT content FROM d.own');
   await runJob("DROP USER 'kim' IMMEDIATELY");
-  const next = await eventually(() => server.createUser('kim'), 30_000);
+  const next = await eventually(() => server.recreateUser('kim'), 30_000);
   await next.all(`INSERT INTO d.own (id, content) VALUES (1, '${ownId}');
     INSERT INTO d.team VALUES (4, 'kim', NULL, '${ids[0]}'), (5, 'kim', NULL, '${ids[1]}')`);
   for (const doc of [open(next, 'd.own'), open(next, 'd.team', 4), open(next, 'd.team', 5)]) {

@@ -323,7 +323,8 @@ describe('streams of users and agents', () => {
     assert.deepEqual([files.get('streams/1.txt'), files.get('streams/2.json')].map(String), ['some words', '[1,2]']);
 
     await server.root().ok("DROP USER 'kim' IMMEDIATELY");
-    const [next, nextSql] = await eventually(() => createUser(server, 'kim'), 30_000);
+    const nextSql = await eventually(() => server.recreateUser('kim'), 30_000);
+    const next = new Streams(server, nextSql.token);
     await next.expect(404, 'GET', 'a/text');
     assert.deepEqual(await nextSql.rows('SELECT path FROM system.streams'), []);
   });

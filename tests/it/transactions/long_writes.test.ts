@@ -223,7 +223,7 @@ test('a write in progress for an erased user does not reach a new user with the 
     async () => assert.ok((await root.objects("SELECT * FROM system.erasures WHERE user_id = 'heir'")).at(-1)?.done_at),
     30_000,
   );
-  const heir = await server.createUser('heir');
+  const heir = await server.recreateUser('heir');
   await heir.ok("INSERT INTO w.own VALUES (1, 'b')");
   await Promise.all(lost);
   assert.deepEqual(await heir.rows('SELECT id FROM w.own UNION ALL SELECT id FROM w.given'), [['1']]);

@@ -161,7 +161,7 @@ describe('a dropped user', { concurrency: false }, () => {
 
   test('passes no data to a new user of the same name', async () => {
     const old = ann;
-    ann = await server.createUser('ann');
+    ann = await server.recreateUser('ann');
     assert.equal((await old.sql('SELECT 1')).http, 401);
     assert.deepEqual(await ann.rows('SELECT * FROM e.notes'), []);
     for (const id of ['cold', 'changed', 'hot']) {
@@ -363,7 +363,7 @@ describe('a server that is killed during an erasure', { concurrency: false }, ()
       await sleep(round * round * 6);
       await server.kill();
       await server.start();
-      await root.sql(`CREATE USER '${user}' WITH PASSWORD '${password}' ROLE 'user'`).then(async (reply) => {
+      await root.sql(`CREATE USER '${user}' WITH PASSWORD '${password}' REUSE NAME ROLE 'user'`).then(async (reply) => {
         assert.ok(reply.error || (await receipts(root, user))[0].done_at, 'the name is free only after the erasure');
       });
       await waitForErasure(root, user);

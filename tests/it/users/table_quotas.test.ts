@@ -182,7 +182,7 @@ test('counts in USER and SHARED tables survive a crash, but not an erasure', {
   await bob.fail(insert('board', 2), QUOTA);
   await ann.all(both(2));
   await runJob('DROP USER bob IMMEDIATELY');
-  await (await server.createUser('bob')).all(both(3));
+  await (await server.recreateUser('bob')).all(both(3));
 });
 
 test('each period resets by itself, and the error reports the longest wait', async () => {

@@ -56,5 +56,5 @@ while not admin.execute("SELECT 1 FROM system.erasures WHERE done_at IS NOT NULL
     time.sleep(0.1)  # polling interval
 show_owners()
 show_user("bob")
-admin.execute("CREATE USER 'ann'")
+admin.execute("CREATE USER 'ann' REUSE NAME")
 show_user("ann")
