@@ -13,6 +13,7 @@
 #include <string.h>
 
 #define CUSTOM_SQLSTATE ((enum kl_err_field)'C')
+#define RAISED ((enum kl_err_field)'!') /* tag of the field that kl_err_mark_raised adds */
 
 struct rc_info {
     const char *name, *wire;
@@ -239,6 +240,12 @@ bool kl_err_set_sqlstate(struct kl_err *err, struct kl_slice code) {
         add_field(err, CUSTOM_SQLSTATE, text);
     }
     return true;
+}
+
+void kl_err_mark_raised(struct kl_err *err) { add_field(err, RAISED, "t"); }
+
+bool kl_err_is_raised(const struct kl_err *err) {
+    return err->state == KL_STATE_RAISE_EXCEPTION || kl_err_field(err, RAISED).len > 0;
 }
 
 void kl_err_set_constraint(struct kl_err *err, const char *ns, const char *table, const char *constraint) {

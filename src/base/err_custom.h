@@ -7,5 +7,9 @@
 
 /* Sets the SQLSTATE of err, directly after kl_fail. Returns false unless `code` has five digits or capital letters. */
 bool kl_err_set_sqlstate(struct kl_err *err, struct kl_slice code);
+/* Records that stored code has composed the message, so that any part of it may be a row's value. */
+void kl_err_mark_raised(struct kl_err *err);
+/* Returns true for such an error. */
+bool kl_err_is_raised(const struct kl_err *err);
 
 #endif

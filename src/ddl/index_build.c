@@ -18,6 +18,7 @@
 #include "ddl/ddl_groups.h"
 #include "ddl/ddl_internal.h"
 #include "ddl/index_run.h"
+#include "sql/lex/redact_error.h"
 #include "storage/index/text.h"
 #include "storage/index/vector.h"
 #include "storage/scan/tiers.h"
@@ -86,6 +87,7 @@ static void end_build(struct build *b) {
     if (d != NULL && rc != KL_OK) {
         *d->run->err = b->err;
     } else if (rc != KL_OK && rc != KL_E_SHUTTING_DOWN) {
+        kl_sql_redact_error(&b->err);
         kl_log_warn(TARGET, "an index was not built%s: %s", b->retry_later ? " yet" : "", b->err.msg);
     }
     if (b->retry_later && waiting_run != NULL) {

@@ -15,6 +15,7 @@
 #include "engine/scheduled_command.h"
 #include "modules/cron/jobs.h"
 #include "modules/state.h"
+#include "sql/lex/redact_error.h"
 #include "storage/writer/module.h"
 #include "storage/writer/shard_map.h"
 
@@ -236,6 +237,7 @@ static void run_job(struct kl__request_runner *runner, int64_t job) {
     enum kl_rc rc = begin_run(runner, &run, &err);
     if (rc == KL_OK) {
         rc = kl__command_run(runner, &run.command, &err);
+        kl_sql_redact_error(&err);
         end_run(runner, &run, rc, &err);
         if (is_dropped(e, run.command.user)) {
             deactivate_jobs(runner, run.command.user);

@@ -3,6 +3,7 @@
 #include "system/remote.h"
 #include "system/state.h"
 #include "system/system.h"
+#include "system/system_internal.h"
 
 #define DIGESTS_MS (10 * 1000)
 #define REPORT_MS 1000
@@ -43,4 +44,5 @@ const struct kl__module kl__system_module = {
     .services = {&kl__digest_requests, &kl__list_requests, &kl__kill_requests},
     .init = init,
     .deinit = deinit,
+    .forget_user = kl__request_log_forget_user,
 };

@@ -31,7 +31,7 @@ struct entry {
 };
 
 struct ring {
-    size_t n; /* number of entries added since startup */
+    size_t n; /* position of the next entry, modulo RING_ENTRIES */
     struct entry *entries[RING_ENTRIES];
 };
 
@@ -167,6 +167,28 @@ void kl_engine_request_ended(struct kl_engine *e, const struct kl_request_end *r
         pthread_mutex_unlock(&l->lock);
     }
     free(new);
+}
+
+/* Frees the user's entries, and moves the older ones up, so that the ring buffer has no gaps. */
+static void remove_entries(struct ring *ring, struct kl_slice user) {
+    size_t kept = 0;
+    for (size_t i = 0; i < KL_MIN(ring->n, (size_t)RING_ENTRIES); i++) {
+        struct entry **slot = &ring->entries[(ring->n - 1 - i) % RING_ENTRIES], *e = *slot;
+        *slot = NULL;
+        if (e != NULL && !kl_slice_eq(text_of(e, USER), user)) {
+            ring->entries[(ring->n - 1 - kept++) % RING_ENTRIES] = e;
+        } else {
+            free(e);
+        }
+    }
+}
+
+void kl__request_log_forget_user(struct kl_engine *e, struct kl_slice user) {
+    struct kl__request_log *l = e->system->requests;
+    pthread_mutex_lock(&l->lock);
+    remove_entries(&l->notable, user);
+    remove_entries(&l->others, user);
+    pthread_mutex_unlock(&l->lock);
 }
 
 /* ---- reading ---- */

@@ -10,6 +10,7 @@
 #include "modules/cron/jobs.h"
 #include "modules/users/erasure.h"
 #include "ddl/ddl.h"
+#include "sql/lex/redact_error.h"
 #include "sql/plan/restore.h"
 #include "storage/archive/archive.h"
 #include "storage/history/history.h"
@@ -510,6 +511,9 @@ enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__
         if (rc == KL_OK) {
             rc = steps(run, err);
         }
+    }
+    if (rc == KL_E_CONSTRAINT || rc == KL_E_TYPE) { /* a table has rejected a row, and the job stores the error */
+        kl_sql_redact_error(err);
     }
     /* A backup of a tenant can create accounts, and any restore without a user can replace auth.users. */
     bool keeps_accounts =

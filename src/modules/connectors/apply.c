@@ -4,6 +4,7 @@
  * and only that message is rejected. */
 #include "modules/connectors/incoming.h"
 #include "modules/connectors/internal.h"
+#include "sql/lex/redact_error.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -56,6 +57,7 @@ static enum kl_rc reject(struct attempt *a, size_t i, struct kl_slice user, stru
     struct kl_connector__message m = a->batch->messages[i];
     kl_autofree char *summary = kl_xprintf("cannot apply offset %" PRId64 " of partition %d", m.offset, m.partition);
     if (a->dead_letter == NULL) {
+        kl_sql_redact_error(err);
         kl_err_prefix(err, "%s", summary);
         kl_autofree char *after = a->batch->position(a->batch, i + 1, &a->commit.status);
         free(a->batch->position(a->batch, i, &a->in->status));

@@ -3,6 +3,7 @@
  * index build thread, one query at a time. */
 #include "modules/standing/internal.h"
 #include "modules/state.h"
+#include "sql/lex/redact_error.h"
 #include "storage/scan/scan.h"
 #include "storage/writer/pool.h"
 #include "storage/writer/shard_map.h"
@@ -46,6 +47,7 @@ static void maintain_queries(struct kl__standing *s) {
             kl__standing_store(s->engine, q);
         } else if (!q->is_current && kl__standing_backfill_query(s->engine, q, &until, &err) != KL_OK &&
                    err.rc != KL_E_CANCELLED && !atomic_exchange(&q->has_logged_failure, true)) {
+            kl_sql_redact_error(&err);
             kl_log_warn(KL__STANDING_TARGET,
                 "the backfill of a standing query of topic \"%s\" failed and will be retried: %s",
                 q->topic->qualified.ptr, err.msg);

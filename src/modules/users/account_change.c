@@ -3,6 +3,7 @@
 #include "auth/database_role.h"
 #include "base/json.h"
 #include "modules/state.h"
+#include "sql/lex/redact_error.h"
 #include "storage/writer/shard_map.h"
 #include "types/jsonb.h"
 
@@ -179,6 +180,7 @@ enum kl_rc kl__account_change_run(struct kl__account_change *c) {
 
 void kl__account_change_hide_error(struct kl__account_change *c) {
     KL_ASSERT(c->is_rejected);
+    kl_sql_redact_error(&c->cmd.err);
     kl_log_warn("auth", "a trigger on auth.users rejected an account change: %s", c->cmd.err.msg);
     kl_err_clear(&c->cmd.err);
     c->cmd.rc = kl_fail(&c->cmd.err, KL_E_PERMISSION_DENIED, "the application rejected this account or its change");

@@ -1,7 +1,9 @@
 /* HTTP responses: headers, CORS, bodies and errors. The response body stays in the request's `out` buffer until it has
  * been sent, and is not copied. */
 #include "base/self_check.h"
+#include "base/err_custom.h"
 #include "net/core/routing.h"
+#include "sql/lex/redact_error.h"
 
 #include <stdio.h>
 #include <time.h>
@@ -261,6 +263,12 @@ void kl_net__log_request(struct kl_net__request *r, int status, const char *code
     struct kl_slice sql = KL_SLICE_NONE;
     if (x->parts != NULL) {
         sql = x->failed_sql.len > 0 ? x->failed_sql : x->parts[0].sql;
+    }
+    struct kl_err redacted;
+    if (status >= 400 && x->parts != NULL && x->rc != KL_OK && kl_err_is_raised(&x->err)) {
+        redacted = x->err;
+        kl_sql_redact_error(&redacted);
+        message = redacted.msg;
     }
     kl_engine_request_ended(
         r->loop->net->options.engine, &(struct kl_request_end){.id = kl_slice_str(r->id),

@@ -98,9 +98,12 @@ static enum kl_rc raise_message(
 
     /* A notice is built as an error too, because that validates its SQLSTATE. */
     kl_fail(err, KL_E_EXEC, "%.*s", KL_FMT(report.message));
+    kl_err_mark_raised(err);
     if (!kl_err_set_sqlstate(err, report.sqlstate)) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "RAISE with the condition \"%.*s\" is not supported: %.*s",
-            KL_FMT(condition), KL_FMT(report.message));
+        kl_fail(err, KL_E_UNSUPPORTED, "RAISE with the condition \"%.*s\" is not supported: %.*s", KL_FMT(condition),
+            KL_FMT(report.message));
+        kl_err_mark_raised(err);
+        return KL_E_UNSUPPORTED;
     }
     if (in->level == KL_RAISE_NOTICE) {
         kl_err_clear(err);

@@ -5,6 +5,8 @@
  * A stray apostrophe, as in 'it's', makes the lexer treat strings as code and code as strings. Such a statement is
  * truncated before its first quote. */
 #include "sql/lex/lex.h"
+#include "base/err_custom.h"
+#include "sql/lex/redact_error.h"
 
 /* maximum number of bytes examined; a longer statement is truncated before its first quote */
 #define READ_BYTES ((size_t)64 << 10)
@@ -207,4 +209,36 @@ void kl_sql_redact_message(
         i = from;
     }
     kl_buf_append(out, message.ptr + from, message.len - from);
+}
+
+/* Appends the name of a condition in lowercase words. */
+static void put_condition(enum kl_sqlstate state, struct kl_buf *out) {
+    static const char *const names[] = {
+        "ERROR",
+#define KL_SQLSTATE(name, code) #name,
+#include "../../../api/sqlstates.def"
+#undef KL_SQLSTATE
+    };
+    for (const char *c = names[state]; *c != '\0'; c++) {
+        kl_buf_putc(out, *c == '_' ? ' ' : (char)(*c | 0x20));
+    }
+}
+
+void kl_sql_redact_error(struct kl_err *err) {
+    if (err->rc == KL_OK || kl_rc_http_status(err->rc) >= 500) {
+        return;
+    }
+    const struct kl_err cause = *err;
+    const char *sqlstate = kl_err_sqlstate(&cause, cause.rc);
+    bool has_unquoted_values = kl_err_is_raised(&cause) || strncmp(sqlstate, "22", 2) == 0;
+
+    kl_auto_buf text = {0};
+    if (has_unquoted_values) {
+        put_condition(kl_sqlstate_parse(kl_slice_str(sqlstate)), &text);
+        kl_buf_printf(&text, " (SQLSTATE %s; the message is omitted because it may contain values)", sqlstate);
+    } else {
+        kl_sql_redact_message(kl_err_primary_message(&cause), KL_SLICE_NONE, KL_SLICE_NONE, &text);
+    }
+    kl_fail_state(err, cause.rc, cause.state, "%.*s", KL_FMT(kl_buf_view(&text)));
+    kl_err_hint(err, "%s", has_unquoted_values ? "" : cause.hint);
 }

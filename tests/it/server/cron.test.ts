@@ -47,6 +47,8 @@ describe('jobs', { concurrency: true }, () => {
       GRANT ALL PRIVILEGES ON ALL TABLES IN SCHEMA cron TO postgres;
       CREATE USER TABLE messages (id INT PRIMARY KEY, sent TIMESTAMPTZ);
       CREATE USER TABLE notes (id INT);
+      CREATE SHARED TABLE secrets (body TEXT PRIMARY KEY);
+      INSERT INTO secrets VALUES ('diagnosis');
       CREATE SHARED TABLE log (name TEXT, at TIMESTAMPTZ DEFAULT clock_timestamp());
       CREATE FUNCTION wipe() RETURNS INT LANGUAGE plpgsql AS $$ BEGIN DELETE FROM notes WHERE true; RETURN 1; END $$`);
   });
@@ -77,6 +79,23 @@ describe('jobs', { concurrency: true }, () => {
       const job = await schedule(root, command, command);
       assert.match(await awaitRuns(root, job, 'failed'), /only your own rows of USER table.*EXECUTE AS/s);
       await deactivate(root, job);
+    });
+  }
+
+  for (const [statement, expected] of [
+    ['PERFORM v::INT', /invalid text representation.*22P02/],
+    ["RAISE 'bad %', v", /P0001/],
+    ["RAISE 'bad %', v USING ERRCODE = '42501', HINT = v", /42501/],
+    ['INSERT INTO secrets VALUES (v)', /secrets_pkey/],
+  ] as const) {
+    test(`a stored error has no values: ${statement}`, async () => {
+      const command = `DO $$ DECLARE v TEXT := (SELECT body FROM secrets); BEGIN ${statement}; END $$`;
+      await root.fail(command, undefined, /diagnosis/);
+      const job = await schedule(root, statement, command);
+      const message = await awaitRuns(root, job, 'failed');
+      await deactivate(root, job);
+      assert.match(message, expected);
+      assert.doesNotMatch(message + server.log() + (await root.rows('SELECT error FROM system.requests')), /diagnosis/);
     });
   }
 

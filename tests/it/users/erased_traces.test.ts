@@ -11,11 +11,17 @@ let server: Server, root: Client;
 before(async () => {
   server = await Server.start();
   root = server.root();
-  await server.createUser('ann');
+  const ann = await server.createUser('ann');
+  for (const by of [root, ann, root, ann]) await by.fail('SELECT missing');
   const job = await awaitJob(root, jobOf(await root.message('DROP USER ann IMMEDIATELY'))!, 60_000);
   assert.equal(job.status, 'completed');
 });
 after(() => server.stop());
+
+test('system.requests keeps only the requests of other users', { singleGroup: 'server internals' }, async () => {
+  const users = await root.rows("SELECT user_id FROM system.requests WHERE user_id = 'ann' OR sql = 'SELECT missing'");
+  assert.deepEqual(users.flat(), ['root', 'root']);
+});
 
 test('the name requires REUSE NAME', async () => {
   const backend = await server.createUser('backend', 'service');
