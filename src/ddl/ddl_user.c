@@ -1,6 +1,7 @@
 /* CREATE, ALTER, DROP and RESTORE USER. Passwords are hashed on dedicated threads, and the metadata writer then changes
  * the user record, together with its row in auth.users (account_change.h). */
 #include "auth/changes.h"
+#include "auth/self_deleted.h"
 #include "modules/state.h"
 #include "modules/users/account_change.h"
 #include "modules/users/audit.h"
@@ -243,6 +244,9 @@ static enum kl_rc drop_user(struct user_stmt *u, struct kl_user *old, struct kl_
     old->token_epoch++;
     u->ends_sessions = true;
     KL_TRY(save_user(u, old));
+    if (kl_slice_eq(old->id, u->stmt->session.user)) {
+        KL_TRY(kl_self_deleted_add(s->batch, old, err));
+    }
     snprintf(u->message, sizeof(u->message), "User '%.*s' dropped (soft delete)", KL_FMT(old->id));
     if (u->stmt->bound.plan->user->immediately || u->run->engine->options.deletion_grace_days == 0) {
         char id[KL__JOB_ID_BYTES];

@@ -26,7 +26,10 @@
 static const char definition[] =
     "CREATE TABLE auth.users (id UUID PRIMARY KEY, email VARCHAR(255), raw_user_meta_data JSONB, "
     "raw_app_meta_data JSONB, is_anonymous BOOLEAN NOT NULL DEFAULT FALSE, email_confirmed_at TIMESTAMPTZ, "
-    "created_at TIMESTAMPTZ, updated_at TIMESTAMPTZ, deleted_at TIMESTAMPTZ, "
+    "created_at TIMESTAMPTZ, updated_at TIMESTAMPTZ, deleted_at TIMESTAMPTZ, last_sign_in_at TIMESTAMPTZ, "
+    "confirmed_at TIMESTAMPTZ, aud VARCHAR(255) DEFAULT 'authenticated', role VARCHAR(255) DEFAULT 'authenticated', "
+    "phone TEXT, phone_confirmed_at TIMESTAMPTZ, invited_at TIMESTAMPTZ, banned_until TIMESTAMPTZ, "
+    "is_sso_user BOOLEAN NOT NULL DEFAULT FALSE, "
     "CONSTRAINT " SIZE_CHECK " CHECK (octet_length(raw_user_meta_data::text) <= 4096), "
     "CONSTRAINT users_raw_app_meta_data_size CHECK (octet_length(raw_app_meta_data::text) <= 3072)) "
     "WITH (TYPE = 'SHARED', ACCESS_LEVEL = 'PRIVATE', OWNER_COLUMN = 'id', ON_ERASE = 'DELETE')";
@@ -35,7 +38,21 @@ _Static_assert(4096 + 3072 + 1024 <= KL_CLAIMS_MAX, "the claims contain both kin
 
 /* ---- statements ---- */
 
-enum column { ID, EMAIL, USER_DATA, APP_DATA, IS_ANONYMOUS, CONFIRMED_AT, CREATED_AT, UPDATED_AT, DELETED_AT, COLUMNS };
+/* The columns that the server writes. The others keep their defaults. */
+enum column {
+    ID,
+    EMAIL,
+    USER_DATA,
+    APP_DATA,
+    IS_ANONYMOUS,
+    EMAIL_CONFIRMED_AT,
+    CREATED_AT,
+    UPDATED_AT,
+    DELETED_AT,
+    SIGNED_IN_AT,
+    CONFIRMED_AT,
+    COLUMNS
+};
 
 /* Returns a parameter that is converted like a literal. An empty string becomes NULL. */
 static struct kl_val literal(const char *text) {
@@ -62,10 +79,11 @@ static void list_values(const struct kl__account_row *row, struct kl_val ret[COL
     ret[USER_DATA] = literal(row->metadata[0] != '\0' ? row->metadata : "{}");
     ret[APP_DATA] = literal(app_metadata(row->auth_type));
     ret[IS_ANONYMOUS] = kl_val_bool(row->auth_type == KL_AUTH_ANONYMOUS);
-    ret[CONFIRMED_AT] = timestamp(row->email[0] != '\0' ? confirmed_us : 0);
+    ret[CONFIRMED_AT] = ret[EMAIL_CONFIRMED_AT] = timestamp(row->email[0] != '\0' ? confirmed_us : 0);
     ret[CREATED_AT] = timestamp(row->created_us);
     ret[UPDATED_AT] = timestamp(row->updated_us);
     ret[DELETED_AT] = timestamp(row->deleted_us);
+    ret[SIGNED_IN_AT] = timestamp(row->signed_in_us);
 }
 
 /* The end of an INSERT that corrects an existing row, which keeps its metadata. A restore may have left that row, or an
@@ -75,12 +93,14 @@ static const char on_conflict[] =
     "email_confirmed_at = excluded.email_confirmed_at, updated_at = excluded.updated_at, "
     "raw_user_meta_data = coalesce(u.raw_user_meta_data, excluded.raw_user_meta_data), "
     "raw_app_meta_data = coalesce(u.raw_app_meta_data, excluded.raw_app_meta_data), "
+    "confirmed_at = excluded.confirmed_at, aud = excluded.aud, role = excluded.role, "
     "created_at = coalesce(u.created_at, excluded.created_at), "
     "deleted_at = excluded.deleted_at WHERE u.created_at IS NULL OR u.email IS DISTINCT FROM excluded.email OR "
     "u.is_anonymous <> excluded.is_anonymous OR u.deleted_at IS DISTINCT FROM excluded.deleted_at";
 
 static void print_insert(size_t n_rows, struct kl_buf *sql) {
-    kl_buf_puts(sql, "INSERT INTO auth.users AS u VALUES (");
+    kl_buf_puts(sql, "INSERT INTO auth.users AS u (id, email, raw_user_meta_data, raw_app_meta_data, is_anonymous, "
+                     "email_confirmed_at, created_at, updated_at, deleted_at, last_sign_in_at, confirmed_at) VALUES (");
     for (size_t i = 0; i < n_rows * COLUMNS; i++) {
         if (i > 0) {
             kl_buf_puts(sql, i % COLUMNS == 0 ? "), (" : ", ");
@@ -94,7 +114,11 @@ static void print_insert(size_t n_rows, struct kl_buf *sql) {
  * number of parameters, the last of which lists the keys to remove from the metadata. */
 static size_t print_update(const struct kl__account_row *row, struct kl_buf *sql) {
     kl_buf_puts(sql, "UPDATE auth.users SET updated_at = $8");
-    kl_buf_puts(sql, row->sets_email ? ", email = $2, email_confirmed_at = $6" : "");
+    if (row->signed_in_us != 0) {
+        kl_buf_puts(sql, ", last_sign_in_at = $10 WHERE id = $1");
+        return SIGNED_IN_AT + 1;
+    }
+    kl_buf_puts(sql, row->sets_email ? ", email = $2, email_confirmed_at = $6, confirmed_at = $6" : "");
     kl_buf_puts(sql, row->sets_deleted ? ", deleted_at = $9" : "");
     if (row->sets_anonymous) {
         kl_buf_puts(sql, ", is_anonymous = $5, raw_app_meta_data = coalesce(raw_app_meta_data, '{}') || $4::jsonb");
@@ -103,7 +127,7 @@ static size_t print_update(const struct kl__account_row *row, struct kl_buf *sql
         kl_buf_puts(sql, " WHERE id = $1");
         return row->sets_deleted ? DELETED_AT + 1 : UPDATED_AT + 1;
     }
-    kl_buf_puts(sql, ", raw_user_meta_data = (coalesce(raw_user_meta_data, '{}') || $3::jsonb) - $10::text[] "
+    kl_buf_puts(sql, ", raw_user_meta_data = (coalesce(raw_user_meta_data, '{}') || $3::jsonb) - $12::text[] "
                      "WHERE id = $1");
     return COLUMNS + 1;
 }
@@ -131,8 +155,8 @@ struct row_write {
     struct kl_sink sink;
     struct kl_task task;
     struct kl_arena arena; /* unused by a blocking write */
-    struct kl_exec_part part;
-    struct kl_val params[COLUMNS + 1];
+    struct kl_exec_part parts[2];
+    struct kl_val params[COLUMNS + 1], confirmation[2];
     struct kl_buf sql, null_keys;
     bool inserts;
     bool lacks_row;        /* an update has found no row, because a fill has not reached the account yet */
@@ -176,10 +200,19 @@ static void prepare_request(struct row_write *x) {
         kl_buf_puts(&x->sql, " RETURNING raw_user_meta_data");
     }
 
-    x->part = (struct kl_exec_part){kl_buf_view(&x->sql), x->params, n_params};
+    x->parts[0] = (struct kl_exec_part){kl_buf_view(&x->sql), x->params, n_params};
     x->sink = kl__discarding_sink();
     x->sink.row = keep_metadata;
-    x->exec = (struct kl_exec){.parts = &x->part, .n_parts = 1, .sink = &x->sink};
+    x->exec = (struct kl_exec){.parts = x->parts, .n_parts = 1, .sink = &x->sink};
+    if (row->is_new && row->email[0] != '\0') {
+        /* Triggers for Supabase expect an unconfirmed row, and then an update that confirms it. */
+        x->confirmation[0] = x->params[ID];
+        x->confirmation[1] = x->params[CONFIRMED_AT];
+        x->params[CONFIRMED_AT] = x->params[EMAIL_CONFIRMED_AT] = timestamp(0);
+        x->parts[x->exec.n_parts++] = (struct kl_exec_part){
+            KL_S("UPDATE auth.users SET email_confirmed_at = $2, confirmed_at = $2 WHERE id = $1"), x->confirmation,
+            KL_LEN(x->confirmation)};
+    }
     kl__account_request_init(&x->exec, &x->hook);
 }
 
@@ -294,6 +327,7 @@ static enum kl_rc verify_batch(struct kl__account_hook *hook, struct kl__writer 
         kl_autofree struct kl__account_row *old = f->rows[i];
         if (rc == KL_OK && !kl__is_erased(w->engine, u.id)) {
             f->rows[i] = kl__account_row_new(&u);
+            f->rows[i]->signed_in_us = old->signed_in_us; /* a later login has written its own row */
             is_outdated |= memcmp(old, f->rows[i], sizeof(*old)) != 0;
         } else {
             f->rows[i] = f->rows[--f->n_rows];
@@ -342,7 +376,8 @@ static enum kl_rc commit_batch(struct fill *f) {
 static enum kl_rc add_account(void *ctx, const struct kl_user *u) {
     struct fill *f = ctx;
     if (kl_account_id_is_uuid(u->id)) {
-        f->rows[f->n_rows++] = kl__account_row_new(u);
+        f->rows[f->n_rows] = kl__account_row_new(u);
+        f->rows[f->n_rows++]->signed_in_us = u->last_login_us;
     }
     return f->n_rows == BATCH_ROWS ? commit_batch(f) : KL_OK;
 }

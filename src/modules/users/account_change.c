@@ -57,6 +57,9 @@ static enum kl_rc stage_row(struct kl__account_change *c, const struct kl_table 
     struct kl__account_row *row = kl__account_row_new(u);
     row->table = t->id;
     row->is_new = old == NULL;
+    if (c->signed_in_us != 0) {
+        row->signed_in_us = row->updated_us = c->signed_in_us;
+    }
     if (old != NULL) {
         row->sets_email = !kl_slice_eq(old->email, u->email);
         row->sets_anonymous = (old->auth_type == KL_AUTH_ANONYMOUS) != (u->auth_type == KL_AUTH_ANONYMOUS);
@@ -64,7 +67,8 @@ static enum kl_rc stage_row(struct kl__account_change *c, const struct kl_table 
     }
     snprintf(row->metadata, sizeof(row->metadata), "%.*s", KL_FMT(metadata));
 
-    bool is_needed = row->is_new || row->sets_email || row->sets_anonymous || row->sets_deleted || metadata.len > 0;
+    bool is_needed = row->is_new || row->sets_email || row->sets_anonymous || row->sets_deleted || metadata.len > 0 ||
+                     c->signed_in_us != 0;
     if (is_needed && c->row == NULL) {
         c->row = row;
         return KL_E_DECLINED;
@@ -109,7 +113,7 @@ enum kl_rc kl__account_save(
     return stage_row(c, t, found == KL_OK ? &old : NULL, u, metadata);
 }
 
-enum kl_rc kl__account_set_metadata(
+enum kl_rc kl__account_update_row(
     struct kl__account_change *c, struct kl__writer *w, const struct kl_user *u, struct kl_slice metadata) {
     const struct kl_table *t = find_table(w, u);
     return t != NULL ? stage_row(c, t, u, u, metadata) : KL_OK;

@@ -21,6 +21,7 @@ struct kl__account_row {
     char id[37], email[KL_EMAIL_MAX + 1];
     enum kl_auth_type auth_type;
     int64_t created_us, updated_us, deleted_us;
+    int64_t signed_in_us; /* 0 in a change other than a login */
     bool is_new, sets_email, sets_anonymous, sets_deleted;
     char metadata[KL_ACCOUNT_METADATA_MAX + 1]; /* a JSON object to merge into raw_user_meta_data, or empty */
 };
@@ -31,6 +32,7 @@ struct kl__account_change {
     struct kl__cmd cmd;          /* the caller sets engine and apply; for an event loop, also loop and finish */
     struct kl_engine_loop *loop; /* the event loop of cmd.finish */
     struct kl_arena *arena;      /* optional; receives `metadata` */
+    int64_t signed_in_us;        /* the time of a login, if the change is one */
     /* results */
     bool is_rejected;         /* cmd.err comes from a trigger or constraint, and may reveal other users' data */
     struct kl_slice metadata; /* raw_user_meta_data after an update */
@@ -48,8 +50,8 @@ enum kl_rc kl__account_check_placed(struct kl__writer *w, struct kl_slice id, st
  * is ignored if the account has no row. The command must return the result unless it is KL_OK or KL_E_EXISTS. */
 enum kl_rc kl__account_save(
     struct kl__account_change *c, struct kl__writer *w, const struct kl_user *u, struct kl_slice metadata);
-/* Works like kl__account_save for an unchanged account. */
-enum kl_rc kl__account_set_metadata(
+/* Works like kl__account_save for a change of only the row: new metadata or a login. */
+enum kl_rc kl__account_update_row(
     struct kl__account_change *c, struct kl__writer *w, const struct kl_user *u, struct kl_slice metadata);
 
 /* ---- running the command ---- */

@@ -27,7 +27,7 @@
 #define NOT_SET_UP "Server requires initial setup. Root password is not configured."
 
 struct op_run {
-    struct kl__cmd cmd;
+    struct kl__account_change change;
     struct kl_auth_op *op;
     struct kl_engine_loop *engine_loop;
     struct kl_engine *engine;
@@ -119,7 +119,7 @@ static enum kl_rc record_session(struct op_run *r, struct kl__shard *s, int64_t 
         .used_us = r->now_us,
         .address = r->op->client_ip,
         .agent = kl_utf8_valid(agent) ? agent : KL_SLICE_NONE};
-    return kl_login_put(r->engine->options.tokens, s->batch, &l, &r->cmd.err);
+    return kl_login_put(r->engine->options.tokens, s->batch, &l, &r->change.cmd.err);
 }
 
 /* Builds the audit entry for a login. Returns true if it should be recorded, which is the case only for
@@ -140,7 +140,11 @@ static bool audit_of_login(
  * unless the operation only verifies the password. */
 static enum kl_rc apply_login(struct op_run *r, struct kl__shard *s, struct kl_arena *arena) {
     struct kl_user u;
-    KL_TRY(kl_user_get_in_batch(s->batch, r->op->user, arena, &u, &r->cmd.err));
+    KL_TRY(kl_user_get_in_batch(s->batch, r->op->user, arena, &u, &r->change.cmd.err));
+    if (!r->op->verify_only && u.deleted_us == 0) {
+        r->change.signed_in_us = r->now_us;
+        KL_TRY(kl__account_update_row(&r->change, kl__writer_current(), &u, KL_SLICE_NONE));
+    }
     u.last_login_us = r->now_us;
     if (r->hash[0] != '\0' && kl_slice_eq(u.password_hash, r->op->record.password_hash)) {
         u.password_hash = kl_slice_str(r->hash); /* the new value contains the same bcrypt hash plus a SCRAM verifier */
@@ -164,11 +168,11 @@ static enum kl_rc apply_login(struct op_run *r, struct kl__shard *s, struct kl_a
 static enum kl_rc apply_setup(struct op_run *r, struct kl__shard *s, struct kl_arena *arena) {
     struct kl_auth_op *op = r->op;
     struct kl_user root, old;
-    KL_TRY(kl_user_get_in_batch(s->batch, KL_S("root"), arena, &root, &r->cmd.err));
+    KL_TRY(kl_user_get_in_batch(s->batch, KL_S("root"), arena, &root, &r->change.cmd.err));
     if (root.password_hash.len > 0) {
         return reject_login(op, KL_E_EXISTS, "already_configured", "the server is already set up: root has a password");
     }
-    enum kl_rc rc = kl_user_get_in_batch(s->batch, op->user, arena, &old, &r->cmd.err);
+    enum kl_rc rc = kl_user_get_in_batch(s->batch, op->user, arena, &old, &r->change.cmd.err);
     if (rc == KL_OK) {
         return reject_login(op, KL_E_EXISTS, "user_exists", "User '%.*s' already exists", KL_FMT(op->user));
     }
@@ -183,7 +187,7 @@ static enum kl_rc apply_setup(struct op_run *r, struct kl__shard *s, struct kl_a
         return reject_login(op, KL_E_INVALID_INPUT, "invalid_user",
             "the first administrator cannot be named with a UUID if table auth.users exists; use CREATE USER");
     }
-    KL_TRY(kl__account_check_placed(kl__writer_current(), op->user, &r->cmd.err));
+    KL_TRY(kl__account_check_placed(kl__writer_current(), op->user, &r->change.cmd.err));
     root.password_hash = kl_slice_str(r->root_hash);
     root.updated_us = r->now_us;
     kl_user_put(s->batch, &root);
@@ -196,8 +200,8 @@ static enum kl_rc apply_setup(struct op_run *r, struct kl__shard *s, struct kl_a
         .created_us = r->now_us,
         .updated_us = r->now_us,
     };
-    rc = kl_user_change(s->batch, &op->record, KL_EMAIL_REJECT, arena, &r->cmd.err);
-    return rc == KL_E_EXISTS ? reject_login(op, rc, "user_exists", "%s", r->cmd.err.msg) : rc;
+    rc = kl_user_change(s->batch, &op->record, KL_EMAIL_REJECT, arena, &r->change.cmd.err);
+    return rc == KL_E_EXISTS ? reject_login(op, rc, "user_exists", "%s", r->change.cmd.err.msg) : rc;
 }
 
 /* Marks the refresh token as used and updates its session's record. If the token is rejected, the command still
@@ -213,12 +217,12 @@ static enum kl_rc apply_refresh(struct op_run *r, struct kl__shard *s) {
         return KL_OK;
     }
     return rc == KL_OK ? record_session(r, s, r->claims[0].issued_s * 1000000)
-                       : kl_fail_state(&r->cmd.err, rc, err.state, "%s", err.msg);
+                       : kl_fail_state(&r->change.cmd.err, rc, err.state, "%s", err.msg);
 }
 
 /* Applies the operation's changes to the metadata shard's batch. Runs on the metadata writer thread. */
 static enum kl_rc apply_op(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
-    struct op_run *r = KL_CONTAINER_OF(c, struct op_run, cmd);
+    struct op_run *r = KL_CONTAINER_OF(c, struct op_run, change.cmd);
     switch (r->op->kind) {
     case KL_AUTH_LOGIN:
         return apply_login(r, s, &w->scratch);
@@ -238,7 +242,14 @@ static enum kl_rc apply_op(struct kl__cmd *c, struct kl__writer *w, struct kl__s
 /* Completes the operation after its commit has succeeded or failed. Runs on the event loop. */
 static void op_applied(struct kl_task *t) {
     struct kl__cmd *c = KL_CONTAINER_OF(t, struct kl__cmd, task);
-    struct op_run *r = KL_CONTAINER_OF(c, struct op_run, cmd);
+    struct op_run *r = KL_CONTAINER_OF(c, struct op_run, change.cmd);
+    if (kl__account_change_continue(&r->change)) {
+        return;
+    }
+    if (r->change.is_rejected) {
+        kl__account_change_hide_error(&r->change);
+        reject_login(r->op, c->rc, "forbidden", "%s", c->err.msg);
+    }
     if (c->rc == KL_E_DISK_FULL && r->op->kind == KL_AUTH_LOGIN) {
         /* Queries still work on a full disk, so a login must succeed even though it cannot be recorded. */
         kl_log_warn("auth", "could not record the login of user \"%.*s\": the disk is full", KL_FMT(r->op->user));
@@ -267,12 +278,13 @@ static enum kl_rc submit_to_writer(struct op_run *r) {
         return KL_E_END;
     }
 
-    r->cmd = (struct kl__cmd){.engine = r->engine,
+    r->change.cmd = (struct kl__cmd){.engine = r->engine,
         .loop = r->engine_loop->loop,
         .shard = KL_SHARD_META,
         .apply = apply_op,
         .finish = op_applied};
-    enum kl_rc rc = kl__cmd_post(&r->cmd);
+    r->change.loop = r->engine_loop;
+    enum kl_rc rc = kl__cmd_post(&r->change.cmd);
     if (rc != KL_OK) {
         return internal_error(r->op, rc);
     }

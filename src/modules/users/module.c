@@ -1,5 +1,6 @@
 /* The module descriptor of accounts and sessions, and of their export and erasure. */
 #include "auth/changes.h"
+#include "auth/self_deleted.h"
 #include "modules/state.h"
 #include "modules/users/erasure_job.h"
 #include "modules/users/export_files.h"
@@ -9,6 +10,7 @@
 #include "modules/users/users.h"
 #include "storage/quota/quota.h"
 #include "storage/writer/module.h"
+#include "storage/writer/shard_map.h"
 
 #define LOGINS_MS 2000
 #define MEMBERS_MS 1000
@@ -162,6 +164,32 @@ static enum kl_rc erase_logins(struct kl__writer *w, struct kl__shard *s, struct
     return kl_logins_erase(w->engine->options.tokens, s->batch, user, err);
 }
 
+struct release {
+    struct kl__awaited awaited;
+    const struct kl_map *users;
+};
+
+static enum kl_rc apply_release(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    const struct release *x = KL_CONTAINER_OF(c, struct release, awaited.cmd);
+    const struct kl_map_entry *en;
+    for (size_t it = 0; (en = kl_map_next(x->users, &it)) != NULL;) {
+        KL_TRY(kl_self_deleted_remove(s->batch, kl_slice(en->key, en->key_len), &c->err));
+    }
+    return KL_OK;
+}
+
+/* Lets the sign-ups with the users' addresses continue, because the users' SHARED rows have been erased. */
+static enum kl_rc release_addresses(
+    struct kl_engine *e, const struct kl_map *users, const _Atomic bool *stop, struct kl_err *err) {
+    if (!kl__owns_global_data(e)) {
+        return KL_OK;
+    }
+    struct release x = {.users = users};
+    kl__awaited_init(&x.awaited, e, KL_SHARD_META, apply_release);
+    x.awaited.cmd.reads_batch = true;
+    return kl__awaited_end(&x.awaited, kl__cmd_post(&x.awaited.cmd), err);
+}
+
 const struct kl__module kl__users_module = {
     .name = "users",
     .records =
@@ -198,4 +226,5 @@ const struct kl__module kl__users_module = {
     .prepare = set_root_password,
     .resume = kl__erasures_start,
     .applied = update_sessions,
+    .erase_users = release_addresses,
 };

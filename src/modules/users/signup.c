@@ -12,6 +12,7 @@
  * reveals whether an address has an account, because every request computes the same hashes and commits a token. */
 #include "auth/changes.h"
 #include "auth/mail_metadata.h"
+#include "auth/self_deleted.h"
 #include "catalog/tag_map.h"
 #include "modules/state.h"
 #include "modules/topics/topics.h"
@@ -20,9 +21,13 @@
 #include "modules/users/erasure.h"
 #include "modules/users/hashing.h"
 #include "modules/users/signup.h"
+#include "storage/writer/erased.h"
 #include "storage/writer/pool.h"
 #include "txn/open.h"
 #include "txn/topic_ops.h"
+
+#define ERASURE_POLL_MS 200
+#define ERASURE_POLLS_MAX 40
 
 struct signup {
     struct kl__account_change change;
@@ -38,6 +43,12 @@ struct signup {
     struct kl_slice metadata; /* for the account's row; from the operation or its token */
     bool changes_user;        /* true if the operation has changed an existing account */
     int64_t now_us;
+    /* For CONFIRM, the state of a predecessor: an account with the same address that its own user has deleted. */
+    bool has_predecessor;       /* its SHARED rows have not been erased yet */
+    bool is_postponed;          /* the command has left the token unused, and must run again */
+    struct kl__erasure erasure; /* its user is empty unless the command has requested the erasure */
+    unsigned polls;
+    struct kl_delayed poll;
 };
 
 static enum kl_rc reject_signup(struct signup *x, enum kl_rc rc, const char *code, const char *message) {
@@ -224,11 +235,43 @@ static enum kl_rc find_signup(struct signup *x, struct kl__writer *w, struct kl_
     return KL_OK;
 }
 
+/* Ends the grace period of a predecessor. Postpones the confirmation for a limited time, until the erasure has removed
+ * the old profile, with which a trigger on auth.users could conflict. */
+static enum kl_rc erase_predecessor(
+    struct signup *x, struct kl__writer *w, struct kl__shard *s, struct kl_slice email) {
+    struct kl_user old;
+    enum kl_rc rc = kl_self_deleted_find(s->batch, email, &w->scratch, &old, &x->change.cmd.err);
+    x->has_predecessor = rc == KL_OK;
+    if (rc != KL_OK) {
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+    if (kl__is_erased(w->engine, old.id)) {
+        x->is_postponed = kl_cat_account_table(w->cat) != NULL && x->polls < ERASURE_POLLS_MAX;
+        return KL_OK;
+    }
+
+    const struct kl_slice id = kl_arena_dup(x->op->arena, old.id);
+    if (id.ptr == NULL) {
+        return kl_fail(&x->change.cmd.err, KL_E_NOMEM, "out of memory");
+    }
+    old.email = KL_SLICE_NONE; /* otherwise the erasure would delete the address's tokens, including this one */
+    kl_user_put(s->batch, &old);
+    kl__erasure_request(w->engine, s->batch, id, &x->erasure);
+    x->is_postponed = true;
+    return KL_OK;
+}
+
 /* Uses a confirmation token, and completes its account with the metadata of the token's sign-up. */
 static enum kl_rc apply_confirm(struct signup *x, struct kl__writer *w, struct kl__shard *s) {
     struct kl_mail_token t = {.purpose = KL_MAIL_CONFIRM};
     struct kl_user u;
     enum kl_rc rc = kl_mail_token_check(NULL, s->batch, x->op->token, &w->scratch, &t, &x->change.cmd.err);
+    if (rc == KL_OK && w->engine->options.signup.confirm_email && x->change.row == NULL) {
+        KL_TRY(erase_predecessor(x, w, s, t.email));
+        if (x->is_postponed) {
+            return KL_OK;
+        }
+    }
     if (rc == KL_OK) {
         if (kl_cat_account_table(w->cat) != NULL) {
             KL_TRY(kl_mail_token_metadata(s->batch, &t, &w->scratch, &x->metadata, &x->change.cmd.err));
@@ -342,7 +385,7 @@ static enum kl_rc apply_metadata(struct signup *x, struct kl__writer *w, struct 
         return reject_signup(x, KL_E_PERMISSION_DENIED, "forbidden", "the account has been deleted");
     }
     u.updated_us = x->now_us;
-    return kl__account_set_metadata(&x->change, w, &u, x->metadata);
+    return kl__account_update_row(&x->change, w, &u, x->metadata);
 }
 
 /* Rejects metadata that would be lost, because the account has no row. */
@@ -389,16 +432,49 @@ static enum kl_rc apply_signup(struct kl__cmd *c, struct kl__writer *w, struct k
 
 /* ---- completion (on the event loop) ---- */
 
+static void fail_signup(struct signup *x, enum kl_rc rc);
+
+static void repeat_command(struct kl_task *task) {
+    struct signup *x = KL_CONTAINER_OF(task, struct signup, poll.task);
+    x->polls++;
+    x->is_postponed = x->change.cmd.durable = false;
+    kl_err_clear(&x->change.cmd.err);
+    enum kl_rc rc = kl__cmd_post(&x->change.cmd);
+    if (rc != KL_OK) {
+        fail_signup(x, rc);
+    }
+}
+
+/* Starts the erasure that the command has requested, if any. Returns true if the command will run again. */
+static bool await_predecessor(struct signup *x) {
+    const struct kl__cmd *c = &x->change.cmd;
+    if (x->erasure.user.len > 0 && c->rc == KL_OK) {
+        kl__erasure_queue_job(c->engine, &x->erasure);
+    } else if (x->erasure.user.len > 0) {
+        kl__erasure_reread(c->engine, x->erasure.user);
+    }
+    x->erasure.user = KL_SLICE_NONE;
+    if (c->rc != KL_OK || !x->is_postponed) {
+        return false;
+    }
+    x->poll.task.run = repeat_command;
+    kl_loop_post_later(c->loop, &x->poll, ERASURE_POLL_MS);
+    return true;
+}
+
 /* Copies the result to the operation and calls its callback. First invalidates cached sessions if an existing account
  * has changed, and after a password reset also ends the user's open transactions and notifies the listener. */
 static void finish_signup(struct kl_task *task) {
     struct signup *x = KL_CONTAINER_OF(task, struct signup, change.cmd.task);
     struct kl_engine *e = x->change.cmd.engine;
     struct kl_signup_op *op = x->op;
-    if (kl__account_change_continue(&x->change)) {
+    if (kl__account_change_continue(&x->change) || await_predecessor(x)) {
         return;
     }
-    if (x->change.is_rejected) {
+    if (x->change.is_rejected && x->has_predecessor) {
+        x->change.cmd.rc = kl_fail(&x->change.cmd.err, KL_E_OVERLOADED,
+            "the previous account with this address is still being erased; try again");
+    } else if (x->change.is_rejected) {
         kl__account_change_hide_error(&x->change);
         op->code = "signup_rejected";
     } else if (x->change.cmd.rc == KL_E_INVALID_INPUT && op->code == NULL) {

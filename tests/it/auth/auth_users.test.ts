@@ -395,3 +395,53 @@ test('with two groups, either creates the table and accounts, and an erasure rea
   assert.deepEqual(await assertComplete(one.root()), []);
   assert.deepEqual([findWord(zero, word), findWord(one, word)], [[], []]);
 });
+
+const LIFECYCLE = `
+  CREATE TABLE people (id UUID PRIMARY KEY REFERENCES auth.users ON DELETE CASCADE, email TEXT UNIQUE, events TEXT);
+  CREATE FUNCTION track() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+    INSERT INTO people VALUES (NEW.id, coalesce(NEW.phone, NEW.email), NEW.role)
+      ON CONFLICT (id) DO UPDATE SET events = people.events || ' ' || TG_ARGV[0];
+    RETURN NULL; END $$;
+  CREATE TRIGGER created AFTER INSERT ON auth.users FOR EACH ROW EXECUTE FUNCTION track('created');
+  CREATE TRIGGER confirmed AFTER UPDATE ON auth.users FOR EACH ROW
+    WHEN (OLD.email_confirmed_at IS NULL AND NEW.confirmed_at IS NOT NULL) EXECUTE FUNCTION track('confirmed');
+  CREATE TRIGGER login AFTER UPDATE OF last_sign_in_at ON auth.users FOR EACH ROW EXECUTE FUNCTION track('login')`;
+
+for (const confirms of [true, false]) {
+  test(`only a confirmed sign-up erases a self-deleted account (confirm_email = ${confirms})`, async (t) => {
+    const at = await start(t, { config: { ...OPEN, 'auth.confirm_email': confirms } });
+    const admin = at.root();
+    await admin.all(LIFECYCLE);
+    const [leaver, banned] = [randomUUID(), randomUUID()];
+    for (const id of [leaver, banned]) {
+      await admin.ok(`CREATE USER '${id}' PASSWORD '${password}' EMAIL '${id}@example.org'`);
+      const { access_token } = await authOk(at, 'login', { user: id, password });
+      await authOk(at, 'delete', { password }, bearer(access_token));
+    }
+    await admin.all(`RESTORE USER '${banned}'; DROP USER '${banned}'`);
+
+    const signUpAgain = async (id: string) => {
+      const email = `${id}@example.org`;
+      const response = await callAuth(at, 'signup', { email, password });
+      assert.equal(await count(admin, 'system.erasures'), 0);
+      return confirms ? callAuth(at, 'confirm', { token: await lastToken(at, email), password }) : response;
+    };
+    assert.equal((await signUpAgain(banned)).error, 'signup_rejected');
+    assert.equal((await signUpAgain(leaver)).http, confirms ? 200 : 403);
+    assert.deepEqual(await admin.rows('SELECT user_id FROM system.erasures'), confirms ? [[leaver]] : []);
+    assert.deepEqual(await admin.rows('SELECT events FROM people'), Array(2).fill(['authenticated confirmed login']));
+    assert.doesNotMatch(at.log(), /@example/);
+  });
+}
+
+test('concurrent logins fire their triggers, and a failing trigger rejects the login', async (t) => {
+  const at = await start(t);
+  await at.root().all(LIFECYCLE);
+  const id = randomUUID();
+  await at.root().ok(`CREATE USER '${id}' PASSWORD '${password}'`);
+  await Promise.all([1, 2, 3].map(() => at.login(id)));
+  assert.equal(await at.root().value('SELECT events FROM people'), 'authenticated login login login');
+  await at.root().ok('ALTER TABLE people ADD CHECK (length(events) < 32)');
+  await authFails(callAuth(at, 'login', { user: id, password }), 403, 'forbidden');
+  assert.equal(await count(at.root(), `system.sessions WHERE user_id = '${id}'`), 3);
+});
