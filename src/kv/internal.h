@@ -52,7 +52,8 @@ struct kl_kv {
     uint64_t reclaim_bytes; /* the amount of deleted data that reclaim_task will remove */
     /* the last number assigned to a large commit (one that ingests table files); see bulk.c */
     _Atomic uint64_t last_bulk;
-    _Atomic uint64_t snapshot_recalls;
+    _Atomic uint64_t snapshot_recalls, untrusted_recalls;
+    _Atomic int64_t snapshot_max_age_ms;
     /* false if the last call of kl_kv_trim_log reported that the write-ahead log has no reader */
     atomic_bool log_has_reader;
     void (*drain)(void *ctx, const _Atomic bool *stop); /* see kl_kv_set_log_drain; may be NULL */

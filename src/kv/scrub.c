@@ -12,6 +12,7 @@
  * this, the scrub flushes a table file with a single key of half that size, which is listed as both the first and the
  * last key. The key is written to the "default" column family, which holds no user data. */
 #include "kv/internal.h"
+#include "kv/scrub.h"
 #include "os/os.h"
 #include "kv/key.h"
 
@@ -163,11 +164,17 @@ static enum kl_rc pause_ms(int64_t ms, const _Atomic bool *stop, struct kl_err *
     return stop && *stop ? kl_fail(err, KL_E_CANCELLED, "stopped") : KL_OK;
 }
 
+void kl_kv_set_snapshot_max_age(struct kl_kv *s, int64_t ms) { s->snapshot_max_age_ms = ms; }
+
+void kl_kv_recall_untrusted(struct kl_kv *s) { s->untrusted_recalls++; }
+
+uint64_t kl_kv_untrusted_recalls(struct kl_kv *s) { return s->untrusted_recalls; }
+
 static enum kl_rc wait_for_snapshots(struct kl_kv *s, const _Atomic bool *stop, struct kl_err *err) {
     uint64_t position = kl_kv_last_position(s);
-    kl_kv_recall_snapshots(s);
+    kl_kv_recall_untrusted(s);
     for (int64_t ms = 0; kl_kv_oldest_snapshot(s) < position; ms += POLL_MS) {
-        if (ms >= TIMEOUT_MS) {
+        if (ms >= s->snapshot_max_age_ms + TIMEOUT_MS) {
             return kl_fail(err, KL_E_TIMEOUT, "timed out waiting for readers of the deleted data");
         }
         KL_TRY(pause_ms(POLL_MS, stop, err));

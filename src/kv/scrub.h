@@ -1,4 +1,4 @@
-/* Scrubbing a store whose write-ahead log has readers. */
+/* Scrubbing a store that has long-lived snapshots, or whose write-ahead log has readers. */
 #ifndef KL_KV_SCRUB_H
 #define KL_KV_SCRUB_H
 
@@ -8,5 +8,12 @@
  * The callback waits, for a limited time, until the readers no longer need the commits that precede its call. Later
  * commits stay readable. Do not call this function during a scrub. */
 void kl_kv_set_log_drain(struct kl_kv *s, void (*drain)(void *ctx, const _Atomic bool *stop), void *ctx);
+
+/* Sets the time for which kl_kv_scrub waits for snapshots, in addition to its usual timeout. */
+void kl_kv_set_snapshot_max_age(struct kl_kv *s, int64_t ms);
+/* Works like kl_kv_recall_snapshots, but only for the snapshots of untrusted accounts. kl_kv_scrub calls it. */
+void kl_kv_recall_untrusted(struct kl_kv *s);
+/* Returns the number of calls to kl_kv_recall_untrusted. */
+uint64_t kl_kv_untrusted_recalls(struct kl_kv *s);
 
 #endif

@@ -158,6 +158,7 @@ static bool load_rows(struct kl_pgwire *s, struct kl_pgwire__portal *p) {
         kl_pgwire__has_stopped(s) ? KL_SLICE_NONE : s->options.ops->next_message(s->options.ctx, KL_PGWIRE_ROWS);
     kl_pgwire__rows_clear(&p->result.rows);
     p->sent = 0;
+    p->origin.started_ns = 0; /* an erasure does not wait for a subscription, which receives its deletions */
     if (message.len > 0 && !handle_error_message(s, message)) {
         emit_events(s, message, add_row, &p->result.sink);
     }

@@ -4,6 +4,7 @@
  * of messages is therefore answered with a single write. The session stops processing while too much output is unsent,
  * and during that time buffers at most INPUT_BYTES of further messages. */
 #include "pgwire/internal.h"
+#include "pgwire/open_results.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -103,6 +104,32 @@ bool kl_pgwire_end_if_erased(struct kl_pgwire *s) {
         kl_pgwire_end(s, "57P01", "terminating connection: an open result may hold the rows of an erased user");
     }
     return any;
+}
+
+/* Returns the earlier of oldest_ns and the start of the portal's statement, if the portal can still return rows. */
+static int64_t older_result(const struct kl_pgwire *s, const struct kl_pgwire__portal *p, int64_t oldest_ns) {
+    if (p == NULL || p->origin.started_ns == 0 || p->result.request != NULL) {
+        return oldest_ns;
+    }
+    const struct kl_pgwire_rows *rows = &p->result.rows;
+    bool is_open;
+    if (p == s->helper) { /* only COPY sends its rows */
+        is_open = p->sent > 0;
+    } else if (p == s->portal && s->is_waiting) { /* another thread may be copying its rows */
+        is_open = true;
+    } else {
+        is_open = rows->file != NULL || rows->n > (p->name.len > 0 ? 0 : p->sent); /* a cursor can move backward */
+    }
+    return is_open ? KL_MIN(oldest_ns, p->origin.started_ns) : oldest_ns;
+}
+
+int64_t kl_pgwire_oldest_result(const struct kl_pgwire *s) {
+    int64_t oldest_ns = older_result(s, s->unnamed_portal, older_result(s, s->helper, INT64_MAX));
+    const struct kl_map_entry *e;
+    for (size_t it = 0; (e = kl_map_next(&s->portals, &it)) != NULL;) {
+        oldest_ns = older_result(s, e->value, oldest_ns);
+    }
+    return oldest_ns != INT64_MAX ? oldest_ns : 0;
 }
 
 /* ---- input and output buffers ---- */

@@ -1,5 +1,6 @@
 /* The list of open transactions, with their limits and savepoints. See open.h. */
 #include "storage/rpc/routing.h"
+#include "kv/scrub.h"
 #include "storage/writer/locks.h"
 #include "txn/open.h"
 #include "txn/state.h"
@@ -324,18 +325,22 @@ void kl__open_detach(struct kl__open_txn *t) {
 
 /* ---- operations on an acquired transaction ---- */
 
+static uint64_t count_recalls(const struct kl__open_txn *t) {
+    struct kl_kv *store = t->engine->options.store;
+    return kl_kv_snapshot_recalls(store) + (t->locker.is_limited ? kl_kv_untrusted_recalls(store) : 0);
+}
+
 void kl__open_time_snapshot(struct kl__open_txn *t) {
     int64_t ms = t->engine->options.snapshot_max_age_ms;
     t->snapshot_until_ns = kl_clock_mono_ns() + (t->locker.is_limited ? KL_MIN(ms, USER_SNAPSHOT_MS) : ms) * 1000000;
-    t->snapshot_recalls = kl_kv_snapshot_recalls(t->engine->options.store);
+    t->snapshot_recalls = count_recalls(t);
 }
 
 void kl__open_expire_snapshot(struct kl__open_txn *t) {
     if (t->ws == NULL || kl__workspace_snapshot(t->ws) == NULL) {
         return;
     }
-    if (kl_clock_mono_ns() > t->snapshot_until_ns ||
-        t->snapshot_recalls != kl_kv_snapshot_recalls(t->engine->options.store)) {
+    if (kl_clock_mono_ns() > t->snapshot_until_ns || t->snapshot_recalls != count_recalls(t)) {
         kl__workspace_pause(t->ws);
         t->has_lost_snapshot = true;
     }
@@ -476,7 +481,7 @@ struct ending {
 };
 
 /* Returns true if the transaction must end now because of the user in `arg`. A transaction that only reads that user's
- * rows loses its snapshot instead. */
+ * rows loses its snapshot instead, unless its account is trusted, in which case the erasure waits. */
 static bool is_of_user(struct kl__open_txn *t, const void *arg) {
     const struct ending *x = arg;
     bool of = kl_slice_eq_str(x->user, t->actor);
@@ -488,6 +493,10 @@ static bool is_of_user(struct kl__open_txn *t, const void *arg) {
         return false;
     }
     bool has_user_rows = x->rows && t->ws != NULL && kl__workspace_touches_user(t->ws, x->user);
+    if (!of && has_user_rows && !t->locker.is_limited && kl__workspace_snapshot(t->ws) != NULL &&
+        !kl__workspace_writes(t->ws)) {
+        return false;
+    }
     if (!of && has_user_rows && t->needs_snapshot) { /* It can neither read nor write the rows without its snapshot. */
         kl__workspace_pause(t->ws);
         t->has_lost_snapshot = true;

@@ -32,6 +32,7 @@
 #include "modules/users/export_files.h"
 #include "storage/jobs/running.h"
 #include "storage/quota/file_records.h"
+#include "storage/scan/garbage.h"
 #include "storage/scan/storages.h"
 #include "storage/scan/user_records.h"
 #include "storage/writer/erased.h"
@@ -391,7 +392,7 @@ static enum kl_rc empty_storage(struct kl__erase *x, const struct kl_storage *s,
     struct copies copies = {x->engine, s->id};
     struct kl_err ignored;
     KL_TRY(check_stop(x, err));
-    enum kl_rc rc = kl__garbage_clear(x->engine, s->id, READERS_MS, err);
+    enum kl_rc rc = kl__garbage_clear_after_snapshots(x->engine, s->id, READERS_MS, x->stop, err);
     if (rc != KL_OK) { /* remove the locally cached copies of the files even if the storage has failed */
         kl__garbage_each(x->engine, drop_copy, &copies, &ignored);
     }
@@ -448,7 +449,6 @@ enum kl_rc kl__erase_files(struct kl__erase *x, struct kl_err *err) {
     struct kl_cat *cat = kl_catalog_acquire(x->engine->options.catalog);
     kl_buf_clear(&x->left);
     x->garbage_remains = false;
-    kl_kv_recall_snapshots(x->engine->options.store);
     enum kl_rc rc = empty_storages(x, cat, &x->left, err);
     kl_cat_release(cat);
     append_dropped_storages(x, &x->left);

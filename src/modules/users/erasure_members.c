@@ -13,6 +13,7 @@
  * The users are separated by NUL bytes. */
 #include "modules/users/erasure_job.h"
 #include "catalog/account_table.h"
+#include "modules/users/erasure_readers.h"
 #include "modules/users/export_files.h"
 #include "modules/users/scrub_groups.h"
 #include "storage/jobs/running.h"
@@ -131,6 +132,7 @@ enum kl_rc kl__erasure_scrub(
     free(prefixes);
     free(list.keys);
     KL_TRY(rc);
+    KL_TRY(kl__readers_wait_for_results(e, stop, err));
 
     /* The users' requests have all ended, so none can still use a transaction or repopulate the caches. */
     for (size_t it = 0; (en = kl_map_next(users, &it)) != NULL;) {

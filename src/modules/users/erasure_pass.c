@@ -3,10 +3,14 @@
  * A job removes its user's own data, and then waits in the job queue, where it occupies no thread. The first job that
  * runs when the pass is due performs it for all waiting users. Each of the other jobs then only returns its own result.
  *
+ * If this node has long readers, the pass is suspended after its deletions, and is repeated when they have ended or
+ * another erasure arrives. It waits on its thread only for readers that began later or are on other nodes.
+ *
  * Only one of these jobs runs at a time, so their state needs no lock. It is kept in memory: after a crash or a change
  * of the leader, each job repeats its own steps, which have little left to do, and waits for a new pass. */
 #include "modules/state.h"
 #include "modules/users/erasure_job.h"
+#include "modules/users/erasure_readers.h"
 #include "modules/users/keyring.h"
 #include "modules/users/scrub_groups.h"
 #include "storage/writer/due.h"
@@ -21,6 +25,7 @@
 #define BURST_MS 30000 /* time after which a burst ends in any case */
 #define REST_FACTOR 20 /* minimum pause after a pass, as a multiple of its duration */
 #define CHEAP_MS 2000  /* a shorter pass needs no pause */
+#define READERS_MS 300 /* readers that take longer suspend the pass */
 #define WAIT_MAX_MS (3600 * 1000)
 #define RECORD_BYTES ((size_t)1 << 20)
 
@@ -29,6 +34,8 @@ struct kl__erasure_queue {
     struct kl_map attempts; /* job subject -> owned struct kl__erase */
     size_t n_waiting;
     struct kl__erasure_times times;
+    size_t n_suspended;         /* number of attempts in the suspended pass, or 0 */
+    struct kl__readers readers; /* the readers for which it was first suspended */
 };
 struct pass {
     struct kl__awaited awaited;
@@ -41,6 +48,7 @@ struct pass {
     struct kl_buf nodes;     /* list of the nodes that have not finished */
     int64_t work_ms;         /* duration of the scans and scrubs, without the time spent waiting for storages */
     struct kl__erase_groups groups;
+    bool is_suspended;
 };
 
 /* ---- the pass ---- */
@@ -90,6 +98,17 @@ enum kl_rc kl__erase_mentions(
     return kl__due_erase_users(e, users, err); /* last, because the commits of the modules may schedule work */
 }
 
+/* Returns KL_E_AGAIN if the pass must be suspended, so that long readers block neither a thread nor other erasures. */
+static enum kl_rc check_readers(struct pass *p) {
+    struct kl__erasure_queue *queue = p->engine->modules->erasure_queue;
+    if (queue->n_suspended == 0) {
+        queue->readers = kl__readers_now(p->engine);
+    }
+    p->is_suspended =
+        p->n < KL__ERASURE_USERS_MAX && !kl__readers_wait(p->engine, &queue->readers, READERS_MS, p->stop);
+    return p->is_suspended ? KL_E_AGAIN : KL_OK;
+}
+
 /* Removes the users from the modules' records, the due list and the key pages, and scrubs the store (step 5). */
 static enum kl_rc erase_records(struct pass *p, bool has_files, struct kl_err *err) {
     struct kl_engine *e = p->engine;
@@ -97,6 +116,7 @@ static enum kl_rc erase_records(struct pass *p, bool has_files, struct kl_err *e
     KL_TRY(kl__erase_in_groups(e, &p->groups, KL__PHASE_RECORDS, &p->new_users, err));
     p->work_ms -= kl_clock_mono_ms() - start_ms; /* waiting for an offline group must not delay the next pass */
     KL_TRY(kl__erase_mentions(e, &p->new_users, p->stop, err));
+    KL_TRY(check_readers(p));
 
     /* The keys come last, because the commits of the modules may use them. */
     if (e->options.user_keys != NULL) {
@@ -219,7 +239,7 @@ static void attempt_free(struct kl__erase *x) {
     free(x);
 }
 
-/* Runs the pass for all waiting attempts, and marks them as finished. */
+/* Runs the pass for all waiting attempts, and marks them as finished unless it is suspended. */
 static void run_pass(struct kl_engine *e, struct kl__erasure_queue *queue, struct kl__job *job) {
     struct pass p = {.engine = e, .stop = kl__job_stop(job), .groups.job = job};
     struct kl_err err = {0};
@@ -240,12 +260,12 @@ static void run_pass(struct kl_engine *e, struct kl__erasure_queue *queue, struc
     }
 
     enum kl_rc rc = run_steps(&p, &err);
-    for (size_t i = 0; i < p.n; i++) {
+    for (size_t i = 0; !p.is_suspended && i < p.n; i++) {
         set_result(p.all[i], rc, &err);
         p.all[i]->is_finished = true;
     }
     kl_log_info(TARGET, "a pass for %zu users has ended after %" PRId64 " ms of work", p.n, p.work_ms);
-    queue->n_waiting = 0;
+    queue->n_waiting = queue->n_suspended = p.is_suspended ? p.n : 0;
     queue->times.pass_end_ms = kl_clock_mono_ms();
     queue->times.pass_ms = p.work_ms;
     kl_map_deinit(&p.users);
@@ -269,7 +289,7 @@ static void clear_attempts(struct kl__erasure_queue *queue) {
         attempt_free(en->value);
     }
     kl_map_clear(&queue->attempts);
-    queue->n_waiting = 0;
+    queue->n_waiting = queue->n_suspended = 0;
 }
 
 struct kl__erasure_queue *kl__erasure_queue_new(void) {
@@ -307,7 +327,7 @@ static enum kl_rc begin_attempt(
 
     struct kl__erasure_times *t = &queue->times;
     t->last_arrival_ms = kl_clock_mono_ms();
-    if (queue->n_waiting++ == 0) {
+    if (queue->n_waiting++ == queue->n_suspended) {
         t->first_arrival_ms = t->last_arrival_ms;
     }
     return KL_OK;
@@ -318,8 +338,18 @@ static void erase_files_early(const struct kl__erasure_times *t, struct kl__eras
     if (x->record.files > 0 && !x->tried_files && kl__erasure_pass_due_ms(t) > t->first_arrival_ms + 2 * QUIET_MS) {
         x->tried_files = true;
         x->stop = stop;
-        (void)kl__erase_files(x, &(struct kl_err){0});
+        const struct kl__readers readers = {.position = kl__readers_now(x->engine).position};
+        if (kl__readers_wait(x->engine, &readers, READERS_MS, stop)) {
+            (void)kl__erase_files(x, &(struct kl_err){0});
+        }
     }
+}
+
+/* Defers a job of a suspended pass. Each run is a commit, so the delay grows with the number of jobs. */
+static enum kl_rc defer_for_readers(const struct kl__erasure_queue *queue, struct kl__job *job) {
+    kl__job_set_message(job, "Waiting for open snapshots and cursors");
+    kl__job_defer(job, QUIET_MS + 100 * (int64_t)queue->n_suspended);
+    return KL_OK;
 }
 
 /* Runs a user_cleanup job until it has to wait for the pass or has its result. */
@@ -345,6 +375,9 @@ static enum kl_rc run_erasure(struct kl_engine *e, struct kl__job *job, struct k
     }
 
     if (!x->is_finished) {
+        if (queue->n_suspended == queue->n_waiting && !kl__readers_wait(e, &queue->readers, 0, kl__job_stop(job))) {
+            return defer_for_readers(queue, job);
+        }
         int64_t wait_ms = kl__erasure_pass_due_ms(&queue->times) - kl_clock_mono_ms();
         if (wait_ms > 0 && queue->n_waiting < KL__ERASURE_USERS_MAX) {
             erase_files_early(&queue->times, x, kl__job_stop(job));
@@ -358,6 +391,9 @@ static enum kl_rc run_erasure(struct kl_engine *e, struct kl__job *job, struct k
         if (*kl__job_stop(job)) {
             clear_attempts(queue); /* canceling this job must not fail the others */
             return kl_fail(err, KL_E_CANCELLED, "the erasure was canceled");
+        }
+        if (!x->is_finished) {
+            return defer_for_readers(queue, job);
         }
     }
 

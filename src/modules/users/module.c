@@ -1,6 +1,7 @@
 /* The module descriptor of accounts and sessions, and of their export and erasure. */
 #include "auth/changes.h"
 #include "auth/self_deleted.h"
+#include "kv/scrub.h"
 #include "modules/state.h"
 #include "modules/users/erasure_job.h"
 #include "modules/users/export_files.h"
@@ -24,6 +25,7 @@ static void init(struct kl_engine *e) {
     e->modules->erasure_queue = kl__erasure_queue_new();
     e->modules->hashing = kl__hashing_new();
     e->modules->login_throttle = kl_throttle_new();
+    kl_kv_set_snapshot_max_age(e->options.store, e->options.snapshot_max_age_ms);
 }
 
 /* Adds root's configured password to the initial records of a new cluster node. The first leader replicates its initial

@@ -54,6 +54,7 @@ struct kl_net__pg {
     uint64_t feed_position;
     bool must_restart; /* the last transaction began in the wrong group, and the next one begins in restart_group */
     uint16_t restart_group;
+    bool holds_results; /* the connection is registered with kl__results_track */
 };
 
 /* ==== pg_relayed.c: statements that other nodes have forwarded ==== */

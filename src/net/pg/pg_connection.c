@@ -6,6 +6,7 @@
  * has been rolled back. */
 #include "net/pg/adopt.h"
 #include "net/pg/pg.h"
+#include "pgwire/open_results.h"
 #include "storage/writer/erased.h"
 
 #include <stdlib.h>
@@ -13,6 +14,7 @@
 #define TICK_MS 200
 #define STOP_GRACE_MS 10000  /* time that a running statement gets at shutdown; the same as for HTTP */
 #define FINAL_OUTPUT_MS 1000 /* time that a client gets to read its final FATAL error */
+#define USER_RESULT_MS 60000 /* time for which an erasure waits for the results of an untrusted account */
 
 static struct kl_net__pg *connection_of(struct kl_net__transport *w) {
     return KL_CONTAINER_OF(w, struct kl_net__pg, transport);
@@ -33,6 +35,9 @@ static void destroy(struct kl_net__pg *c) {
     if (c->registered) {
         kl_engine_disconnect(n->options.engine, kl_pgwire_activity(c->session));
     }
+    if (c->holds_results) {
+        kl__results_track(n->options.engine, c, 0);
+    }
     kl_net__uncount_address(c->same_address);
     kl_net__list_del(&c->link);
     atomic_fetch_sub_explicit(&n->n_postgres, 1, memory_order_relaxed);
@@ -42,6 +47,43 @@ static void destroy(struct kl_net__pg *c) {
     kl_net__pg_login_free(c);
     free(c->login);
     free(c);
+}
+
+/* ---- open results ---- */
+
+/* Publishes the connection's oldest result. Returns the time since which an erasure has waited for it, or 0. */
+static int64_t track_results(struct kl_net__pg *c) {
+    int64_t oldest_ns = kl_pgwire_oldest_result(c->session);
+    if (oldest_ns == 0 && !c->holds_results) {
+        return 0;
+    }
+    c->holds_results = oldest_ns != 0;
+    return kl__results_track(c->loop->net->options.engine, c, oldest_ns);
+}
+
+/* Returns true for an administrator, or a service account without FOR. */
+static bool is_trusted(const struct kl_net__pg *c) {
+    if (c->login->grant.role != KL_ROLE_SERVICE) {
+        return kl_role_is_admin(c->login->grant.role);
+    }
+    struct kl_kv *store = c->loop->net->options.engine->options.store;
+    struct kl_user u;
+    kl_auto_arena arena;
+    kl_arena_init(&arena, 0);
+    return kl_user_get(store, kl_pgwire_activity(c->session)->user, &arena, &u, NULL) == KL_OK &&
+           (u.acts_for.len == 0 || kl_slice_eq_str(u.acts_for, "%"));
+}
+
+/* Ends the session and returns true if an erasure has waited for its results as long as it would for a snapshot. */
+static bool end_if_recalled(struct kl_net__pg *c, int64_t now_ms) {
+    int64_t recalled_ns = c->holds_results ? track_results(c) : 0, waited_ms = now_ms - recalled_ns / 1000000;
+    bool ends = recalled_ns != 0 && (waited_ms > c->loop->net->options.engine->options.snapshot_max_age_ms ||
+                                        (waited_ms > USER_RESULT_MS && !is_trusted(c)));
+    if (ends) {
+        kl_pgwire_end(
+            c->session, "57P01", "terminating connection: an open result may hold the rows of an erased user");
+    }
+    return ends;
 }
 
 /* ---- running and sending ---- */
@@ -93,6 +135,9 @@ static void advance(struct kl_net__pg *c) {
             c->has_turn = true;
             kl_loop_post(c->loop->loop, &c->turn);
         }
+    }
+    if (!c->holds_results) { /* otherwise, the next periodic check updates the entry */
+        track_results(c);
     }
     if (!c->has_turn && kl_pgwire_is_closed(c->session) && (c->closed || c->stuck_ms == 0)) {
         destroy(c);
@@ -150,6 +195,9 @@ static bool has_namespace(void *ctx, struct kl_slice name) {
 static bool was_erased(void *ctx, struct kl_slice user, int64_t since_ns) {
     const struct kl_net__pg *c = ctx;
     const struct kl_engine *e = c->loop->net->options.engine;
+    if (kl_role_is_admin(c->login->grant.role)) {
+        return false; /* the erasure waits instead, so that a dump can finish */
+    }
     if (user.len > 0) {
         return kl__is_erased_since(e, user, since_ns);
     }
@@ -218,7 +266,7 @@ static bool check_connection(struct kl_net__pg *c, int64_t now_ms, int64_t now_u
     } else {
         return l->phase != KL_NET_SERVING || !kl_net__pg_check_locks(c) || kl_pgwire_is_interrupted(c->session) ||
                (!kl_pgwire_is_waiting(c->session) && kl_pgwire_end_if_evicted(c->session)) ||
-               kl_pgwire_end_if_erased(c->session) ||
+               kl_pgwire_end_if_erased(c->session) || end_if_recalled(c, now_ms) ||
                (c->registered && (!kl_net__pg_check_login(c) || kl_pgwire_end_if_idle(c->session, now_us)));
     }
     return true;

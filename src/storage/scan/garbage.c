@@ -16,6 +16,8 @@
  *   Value:  version u8 (1) | storage id, 0 | path, 0 */
 #include "storage/scan/pinned_paths.h"
 #include "storage/scan/replicas.h"
+#include "kv/scrub.h"
+#include "storage/scan/garbage.h"
 #include "storage/writer/feed.h"
 #include "storage/rpc/group_requests.h"
 #include "storage/writer/replicate.h"
@@ -162,9 +164,10 @@ enum kl_rc kl__garbage_each(struct kl_engine *e, kl__visit_file *visit, void *ct
 struct sweep {
     struct kl_engine *engine;
     int64_t begun_ns;
-    const char *storage_id; /* storage to sweep, or NULL for all storages */
-    bool wait;              /* wait for a path that another thread is writing or removing, instead of skipping it */
-    struct kl__peers peers; /* the other nodes; empty outside a cluster */
+    const char *storage_id;   /* storage to sweep, or NULL for all storages */
+    bool wait;                /* wait for a path that another thread is writing or removing, instead of skipping it */
+    const _Atomic bool *stop; /* if not NULL, the sweep waits for trusted snapshots until this flag is set */
+    struct kl__peers peers;   /* the other nodes; empty outside a cluster */
     bool incomplete; /* some garbage record was kept because a node has not yet removed its replica of the file */
 };
 
@@ -395,7 +398,10 @@ static enum kl_rc wait_for_snapshots(
         return KL_OK;
     }
 
-    if (s->wait) {
+    if (s->stop != NULL) {
+        kl_kv_recall_untrusted(e->options.store);
+        timeout_ms += e->options.snapshot_max_age_ms;
+    } else if (s->wait) {
         kl_kv_recall_snapshots(e->options.store);
     } else {
         struct file *unreadable = select_unreadable(e, *files, listed);
@@ -406,6 +412,7 @@ static enum kl_rc wait_for_snapshots(
     }
 
     for (int64_t waited = 0; waited < timeout_ms && !e->stopping; waited += POLL_MS) {
+        KL_TRY(kl_deadline_check(&(struct kl_deadline){.cancelled = s->stop}, err));
         nanosleep(&(struct timespec){.tv_nsec = POLL_MS * 1000000}, NULL);
         if (kl_kv_oldest_snapshot(e->options.store) >= listed) {
             return KL_OK;
@@ -416,10 +423,14 @@ static enum kl_rc wait_for_snapshots(
 
 /* Lists the garbage files of one storage, or of all if storage_id is NULL. Then waits until no node has a snapshot that
  * could read them, and removes them. */
-static enum kl_rc clear_garbage(
-    struct kl_engine *e, const char *storage_id, int64_t timeout_ms, bool wait, struct kl_err *err) {
-    struct sweep s = {
-        .engine = e, .begun_ns = kl_clock_mono_ns(), .storage_id = storage_id, .wait = wait, .peers.all_present = true};
+static enum kl_rc clear_garbage(struct kl_engine *e, const char *storage_id, int64_t timeout_ms, bool wait,
+    const _Atomic bool *stop, struct kl_err *err) {
+    struct sweep s = {.engine = e,
+        .begun_ns = kl_clock_mono_ns(),
+        .storage_id = storage_id,
+        .wait = wait,
+        .stop = stop,
+        .peers.all_present = true};
     if (e->cluster != NULL) {
         kl__peers_status(e, &s.peers);
     }
@@ -448,13 +459,18 @@ static enum kl_rc clear_garbage(
 }
 
 enum kl_rc kl__garbage_clear(struct kl_engine *e, const char *storage_id, int64_t timeout_ms, struct kl_err *err) {
-    return clear_garbage(e, storage_id, timeout_ms, true, err);
+    return clear_garbage(e, storage_id, timeout_ms, true, NULL, err);
+}
+
+enum kl_rc kl__garbage_clear_after_snapshots(
+    struct kl_engine *e, const char *storage_id, int64_t timeout_ms, const _Atomic bool *stop, struct kl_err *err) {
+    return clear_garbage(e, storage_id, timeout_ms, true, stop, err);
 }
 
 void kl__garbage_sweep(struct kl_engine *e, int64_t timeout_ms) {
     struct kl_err err;
     kl_err_clear(&err);
-    enum kl_rc rc = clear_garbage(e, NULL, timeout_ms, false, &err);
+    enum kl_rc rc = clear_garbage(e, NULL, timeout_ms, false, NULL, &err);
     if (rc != KL_OK && rc != KL_E_TIMEOUT && rc != KL_E_CLUSTER_UNAVAILABLE && !e->stopping) {
         kl_log_warn(TARGET, "could not remove obsolete files: %s", err.msg);
     }

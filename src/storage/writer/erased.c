@@ -13,11 +13,15 @@ struct erased {
     bool is_removed;
     int64_t done_ns; /* time at which the erasure finished, or 0 if it is in progress */
 };
+struct holder {
+    int64_t oldest_ns, recalled_ns;
+};
 struct kl__erased {
     pthread_rwlock_t lock; /* leaf lock: no other lock is acquired while it is held */
     /* User -> struct erased; protected by lock. A finished erasure is kept while any older request is running. */
     struct kl_map users;
     _Atomic size_t n;
+    struct kl_map holders; /* address of a connection -> struct holder; protected by lock */
 };
 
 struct kl__erased *kl__erased_new(void) {
@@ -34,6 +38,7 @@ void kl__erased_free(struct kl__erased *x) {
     }
     if (x != NULL) {
         kl_map_deinit(&x->users);
+        kl_map_deinit(&x->holders);
         pthread_rwlock_destroy(&x->lock);
         free(x);
     }
@@ -113,3 +118,38 @@ bool kl__any_erased_since(const struct kl_engine *e, struct kl_slice pattern, in
 }
 
 bool kl__is_erased(const struct kl_engine *e, struct kl_slice user) { return kl__is_erased_since(e, user, INT64_MAX); }
+
+/* ---- open results ---- */
+
+int64_t kl__results_track(struct kl_engine *e, const void *connection, int64_t oldest_ns) {
+    struct kl__erased *x = e->erased;
+    const struct kl_slice key = kl_slice(&connection, sizeof(connection));
+    pthread_rwlock_wrlock(&x->lock);
+    struct holder *h = kl_map_get(&x->holders, key);
+    int64_t recalled_ns = h != NULL && oldest_ns != 0 && oldest_ns < h->recalled_ns ? h->recalled_ns : 0;
+    if (oldest_ns == 0) {
+        free(kl_map_del(&x->holders, key));
+    } else {
+        h = h != NULL ? h : kl_xmalloc(sizeof(*h));
+        *h = (struct holder){oldest_ns, recalled_ns};
+        kl_map_put(&x->holders, key, h);
+    }
+    pthread_rwlock_unlock(&x->lock);
+    return recalled_ns;
+}
+
+bool kl__results_recall(struct kl_engine *e, int64_t before_ns) {
+    struct kl__erased *x = e->erased;
+    const struct kl_map_entry *en;
+    bool any = false;
+    pthread_rwlock_wrlock(&x->lock);
+    for (size_t it = 0; (en = kl_map_next(&x->holders, &it)) != NULL;) {
+        struct holder *h = en->value;
+        if (h->oldest_ns < before_ns) {
+            h->recalled_ns = h->recalled_ns != 0 ? h->recalled_ns : before_ns;
+            any = true;
+        }
+    }
+    pthread_rwlock_unlock(&x->lock);
+    return any;
+}

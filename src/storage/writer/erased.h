@@ -1,4 +1,4 @@
-/* The set of users who are being erased. */
+/* The set of users who are being erased, and the open results for which their erasures wait. */
 #ifndef KL_STORAGE_WRITER_ERASED_H
 #define KL_STORAGE_WRITER_ERASED_H
 
@@ -22,5 +22,11 @@ bool kl__is_erased_since(const struct kl_engine *e, struct kl_slice user, int64_
 /* Returns true if, after since_ns, an erasure has begun or has removed the rows of any user who matches the pattern
  * (kl_acts_for_user). */
 bool kl__any_erased_since(const struct kl_engine *e, struct kl_slice pattern, int64_t since_ns);
+
+/* Records the start (kl_clock_mono_ns) of the oldest statement whose rows a connection still holds, or 0 if it holds
+ * none. Returns the time since which an erasure has waited for those rows, or 0. Any thread. */
+int64_t kl__results_track(struct kl_engine *e, const void *connection, int64_t oldest_ns);
+/* Returns true if any connection holds a result from before this time, and notifies those connections. Any thread. */
+bool kl__results_recall(struct kl_engine *e, int64_t before_ns);
 
 #endif

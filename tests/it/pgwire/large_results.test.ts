@@ -257,11 +257,14 @@ test("an erasure ends the connections whose files may hold the user's rows, and 
 
   await own.root().ok('DROP USER a_ann IMMEDIATELY');
   for (const holder of ended) assert.match(String((await holder.next())?.body), /57P01.*erased user/);
+  await eventually(async () =>
+    assert.match(String(await own.root().rows('SELECT message FROM system.jobs')), /cursors/),
+  );
+  assert.equal(resultFiles(own).length, 5);
+  for (const holder of spared) await holder.rows('ROLLBACK; CLOSE ALL');
   await eventually(async () => {
     assert.equal((await own.root().rows('SELECT 1 FROM system.erasures WHERE done_at IS NOT NULL')).length, 1);
   });
-  assert.equal(resultFiles(own).length, 5);
-  for (const holder of spared) await holder.rows('ROLLBACK');
 });
 
 for (const encrypts of [false, true]) {

@@ -98,21 +98,52 @@ test('obsolete archive files are kept for a snapshot, and removed although newer
   await second.all('COMMIT');
 });
 
-test('an erasure ends all snapshots', async () => {
-  await (await server.createUser('eve')).all('INSERT INTO notes VALUES (1)');
-  const notes = "EXECUTE AS USER 'eve' (SELECT id FROM notes)";
-  const reading = await OpenTransaction.begin(root, `BEGIN READ ONLY; ${notes}`);
-  const unrelated = await OpenTransaction.begin(root, `BEGIN READ ONLY; ${total}`);
+const receipts = (by: Client) => by.value('SELECT count(done_at)::INT FROM system.erasures');
+const articles = `CREATE TABLE articles (author TEXT PRIMARY KEY) WITH (OWNER_COLUMN = 'author');
+  CREATE POLICY everyone ON articles USING (true); INSERT INTO articles VALUES ('eve'), ('fay')`;
+const authors = 'SELECT author FROM articles ORDER BY 1';
+
+test("erasures delete their rows, end users' snapshots, and wait for those of administrators", async () => {
+  const eve = await server.createUser('eve');
+  await eve.all('INSERT INTO notes VALUES (101)');
+  await flush(root, 'default.notes');
+  await eve.all('INSERT INTO notes VALUES (102)');
+  await root.all(`${articles}; CREATE USER fay`);
+  const notes = 'EXECUTE AS ALL USERS (SELECT id FROM notes WHERE id > 100 ORDER BY id)';
+  const dump = await Wire.connect(server, { user: 'admin' });
+  await dump.rows("BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY; EXECUTE AS USER 'eve' (SELECT 1 FROM notes)");
+  const untrusted = await OpenTransaction.begin(await server.createUser('reader'), `BEGIN READ ONLY; ${authors}`);
   const undeclared = await OpenTransaction.begin(root, `BEGIN; ${total}`);
-  await root.message("DROP USER 'eve' IMMEDIATELY");
-  await eventually(async () =>
-    assert.deepEqual(await root.rows('SELECT count(*) FROM system.erasures WHERE done_at IS NOT NULL'), [['1']]),
-  );
-  for (const open of [reading, unrelated]) {
-    await open.fails(total, '72000');
-    await open.all('ROLLBACK');
+
+  for (const user of ['eve', 'fay']) {
+    await root.message(`DROP USER ${user} IMMEDIATELY`);
+    await eventually(async () => assert.ok(!(await root.rows(authors)).flat().includes(user)), 30_000);
   }
+  await untrusted.fails(authors, '72000');
+  assert.equal(String(await dump.rows(authors)), 'eve,fay');
+  assert.equal(String(await dump.rows(notes)), '101,102');
+  assert.deepEqual(await root.rows(notes), []);
   await undeclared.all(`${total}; ${pay}; COMMIT`);
+  assert.equal(await receipts(root), 0);
+  dump.close();
+  await eventually(async () => assert.equal(await receipts(root), 2), 30_000);
+});
+
+test('an erasure waits for snapshots and cursors only for the maximum age', async (t) => {
+  const own = await Server.start({ config: { 'execution.snapshot_max_age_ms': 50 } });
+  t.after(() => own.stop());
+  await own.root().all(`${articles}; CREATE USER eve`);
+  await own.createUser('reader');
+  const [holder, idle] = await Promise.all([1, 2].map(() => Wire.connect(own, { user: 'reader' })));
+  await holder.rows(`DECLARE c CURSOR WITH HOLD FOR ${authors}`);
+  await idle.rows(authors);
+  const snapshot = await OpenTransaction.begin(own.root(), `BEGIN READ ONLY; ${authors}`);
+  await own.root().message('DROP USER eve IMMEDIATELY');
+  await eventually(async () => assert.equal(await receipts(own.root()), 1), 30_000);
+  assert.match(String((await holder.next())?.body), /57P01.*erased user/);
+  await snapshot.fails(authors, '72000');
+  assert.equal(String(await idle.rows(authors)), 'fay');
+  idle.close();
 });
 
 test('a snapshot has a maximum age', async () => {
