@@ -7,6 +7,7 @@
 struct kl__admin_layer {
     struct kl_pool *log_reader; /* single thread that archives the log for backup schedules (backup/log_reader.c) */
     struct kl__log_readers *log_readers;
+    struct kl__receipt_writer *receipt_writer;
     _Atomic bool is_starting_backup;                   /* the running backup job does not have its snapshots yet */
     struct kl__backup_snapshot *_Atomic held_snapshot; /* owned; see backup/parts.h */
     _Atomic int64_t held_since_ms;

@@ -1,10 +1,13 @@
 /* The module descriptor of backups, restores and backup schedules. */
 #include "admin/backup/log_groups.h"
+#include "admin/backup/receipts.h"
 #include "admin/backup/restore_groups.h"
 #include "admin/backup/peer.h"
 #include "admin/backup/schedule.h"
 #include "admin/state.h"
 #include "storage/writer/module.h"
+
+#include <stdlib.h>
 
 #define POLL_MS 1000
 #define EXPIRE_MS 60000
@@ -13,6 +16,7 @@ static void init(struct kl_engine *e) {
     struct kl_pool_options log_reader = {.name = "log-reader", .threads = 1, .capacity = KL__POOL_BOX};
     e->admin->log_reader = kl_pool_new(&log_reader);
     e->admin->log_readers = kl__log_readers_new(e);
+    e->admin->receipt_writer = kl__receipt_writer_new(e);
 }
 
 static void stop(struct kl_engine *e) { kl_pool_stop(e->admin->log_reader); }
@@ -21,6 +25,7 @@ static void deinit(struct kl_engine *e) {
     kl__backup_snapshot_expire(e);
     kl_pool_free(e->admin->log_reader);
     kl__log_readers_free(e->admin->log_readers);
+    free(e->admin->receipt_writer);
 }
 
 const struct kl__module kl__backups_module = {
@@ -32,6 +37,7 @@ const struct kl__module kl__backups_module = {
         {
             {kl__schedules_poll, POLL_MS, POLL_MS, KL__ON_LEADER},
             {kl__log_readers_poll, POLL_MS, POLL_MS, KL__ON_LEADER},
+            {kl__receipts_poll, POLL_MS, POLL_MS, KL__ON_ALL_NODES},
             {kl__backup_snapshot_expire, EXPIRE_MS, EXPIRE_MS, KL__ON_ALL_NODES},
         },
     .services = {&kl__backup_requests, &kl__backup_log_service},

@@ -11,7 +11,7 @@
  *             remove    s location | s job
  *             log       s location               -> s name, repeated for each log file
  *             put       s location | s name | s file     fetches the file from the caller into the backup's log
- *   file      part/NAME, newline, LOCATION       NAME is a file number (0 for backup.json), or log/ and a name
+ *   file      part/NAME, newline, LOCATION       NAME is a number (0 for backup.json), erasures, or log/ and a name
  *             out/FILE                           a file in the temporary directory that a `put` refers to
  *
  * The functions that contact other nodes block. If `until` has no deadline, requests use a default timeout. */

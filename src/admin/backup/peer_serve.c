@@ -3,6 +3,7 @@
 #include "admin/backup/directory_internal.h"
 #include "admin/backup/log_dir.h"
 #include "admin/backup/peer.h"
+#include "admin/backup/receipts.h"
 #include "raft/bulk.h"
 
 #include <errno.h>
@@ -48,6 +49,9 @@ static enum kl_rc open_part(struct call *x, const char *name, int *ret_fd, struc
     if (kl_slice_starts_with(kl_slice_str(name), KL_S(LOG_PART))) {
         KL_TRY(open_log(x, err));
         return kl_object_store_open_file(kl__log_dir_blob(x->log), name + strlen(LOG_PART), ret_fd, err);
+    }
+    if (strcmp(name, KL__RECEIPTS_PART) == 0) {
+        return kl__receipts_open(&x->location.rules, x->path, ret_fd, err);
     }
     if (kl_parse_u64(kl_slice_str(name), &number) && number <= KL_BACKUP_FILES_MAX) {
         return kl_backup_open_part(&x->location.rules, x->path, (uint32_t)number, ret_fd, err);

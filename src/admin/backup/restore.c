@@ -4,6 +4,7 @@
  * during that phase, the next run of the job repeats only that phase. */
 #include "admin/backup/backup_queries.h"
 #include "admin/backup/backup_topics.h"
+#include "admin/backup/receipts.h"
 #include "admin/backup/replay.h"
 #include "admin/backup/restore_groups.h"
 #include "admin/backup/schedule.h"
@@ -491,6 +492,9 @@ static enum kl_rc restore_database(struct kl__restore_run *run, struct kl_err *e
     }
     KL_TRY(kl__restore_repeat_erasures(run, is_in_namespace, err));
     KL_TRY(kl__restore_in_groups(run, KL__RESTORE_FINISH, err));
+    if (j->ns.len == 0) {
+        KL_TRY(kl__receipts_import(run, err));
+    }
     if (run->was_done) {
         kl__job_set_message(run->job, "Restore completed before the server stopped");
     } else {

@@ -95,6 +95,7 @@ struct kl__restore_run {
     struct kl_map histories;       /* tables whose history is restored: old table id -> struct kl__restore_table */
     struct kl_arena arena;         /* owns the names and records in the lists */
     struct kl_map erased;          /* erased users: user -> time up to which that user's rows are not restored */
+    struct kl_buf receipts;        /* the erasure receipts beside the backup (receipts.h) */
     uint64_t token;                /* random number that identifies this run of the job */
     uint64_t losses;               /* identifies the shards that were lost when the load began; see restore_groups.c */
     uint64_t files;                /* number of segment files restored so far */

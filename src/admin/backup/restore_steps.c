@@ -1,6 +1,7 @@
 /* The steps that all kinds of restore share. See restore.h. */
 #include "admin/backup/log_end.h"
 #include "admin/backup/log_groups.h"
+#include "admin/backup/receipts.h"
 #include "admin/backup/restore_groups.h"
 #include "admin/backup/replay.h"
 #include "admin/backup/schedule.h"
@@ -384,6 +385,8 @@ enum kl_rc kl__restore_open(struct kl__restore_run *run, struct kl_err *err) {
     run->source = (struct kl__restore_source){run->location, run->backup, run->token + kl__own_group(run->engine)};
     KL_TRY(rc);
     KL_TRY(kl__restore_unlock(run, &location->rules, err));
+    KL_TRY(kl__receipts_load(run, &location->rules, err));
+    KL_TRY(kl__receipts_each(run, add_erased, run, err));
     if (run->restore_time_us == 0) {
         return KL_OK;
     }
@@ -435,6 +438,7 @@ void kl__restore_deinit(struct kl__restore_run *run) {
     kl_map_deinit(&run->new_accounts);
     kl_map_deinit(&run->histories);
     kl_map_deinit(&run->erased);
+    kl_buf_deinit(&run->receipts);
     kl_arena_deinit(&run->arena);
 
     char stage[KL_BACKUP_PATH_MAX];

@@ -21,6 +21,7 @@ struct kl__erased {
     /* User -> struct erased; protected by lock. A finished erasure is kept while any older request is running. */
     struct kl_map users;
     _Atomic size_t n;
+    _Atomic int64_t changed_ns;
     struct kl_map holders; /* address of a connection -> struct holder; protected by lock */
 };
 
@@ -57,9 +58,12 @@ void kl__erased_set(struct kl_engine *e, struct kl_slice user, bool erased) {
         *one = (struct erased){.visible_ns = kl_clock_mono_ns()};
     }
     one->done_ns = erased ? 0 : kl_clock_mono_ns();
+    x->changed_ns = kl_clock_mono_ns();
     x->n = x->users.count;
     pthread_rwlock_unlock(&x->lock);
 }
+
+int64_t kl__erased_changed_ns(const struct kl_engine *e) { return e->erased->changed_ns; }
 
 void kl__erased_mark_removed(struct kl_engine *e, struct kl_slice user) {
     struct kl__erased *x = e->erased;

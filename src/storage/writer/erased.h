@@ -9,6 +9,8 @@ struct kl__erased *kl__erased_new(void);
 void kl__erased_free(struct kl__erased *x); /* Frees the set. Accepts NULL. */
 /* Marks the user's erasure as started (erased is true) or finished (erased is false). */
 void kl__erased_set(struct kl_engine *e, struct kl_slice user, bool erased);
+/* Returns the time of the last kl__erased_set (kl_clock_mono_ns), or 0. Any thread. */
+int64_t kl__erased_changed_ns(const struct kl_engine *e);
 /* Records that no new query can read the user's rows. Only the first call during an erasure has an effect. */
 void kl__erased_mark_removed(struct kl_engine *e, struct kl_slice user);
 /* Forgets erasures that finished a minute before before_ns (kl_clock_mono_ns). No request that began before before_ns

@@ -1,6 +1,6 @@
 // Tests the procedure "A lost machine" of docs/operating/backups.md.
 import assert from 'node:assert/strict';
-import { readdirSync, readFileSync, rmSync } from 'node:fs';
+import { readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import type { TestContext } from 'node:test';
 import { awaitJob, checkData, jobOf } from '../lib/cold.js';
@@ -67,6 +67,32 @@ test('TO LATEST replays the whole log, and a restore reports a log that is unuse
   assert.equal(await count(), 2);
 });
 
+test('a restore on another server applies the receipts beside the backup', async (t) => {
+  const dir = makeTempDir();
+  const [source, target] = (await Promise.all([start(t), start(t)])).map((server) => server.root());
+  await source.all(`CREATE USER TABLE notes (id INT);
+    CREATE TABLE posts (author TEXT PRIMARY KEY) WITH (OWNER_COLUMN = 'author')`);
+  for (const user of ['leaver', 'stayer']) {
+    await source.all(`CREATE USER ${user}; INSERT INTO posts VALUES ('${user}');
+      EXECUTE AS USER '${user}' (INSERT INTO notes VALUES (1))`);
+  }
+  const restore = `RESTORE DATABASE FROM '${await schedule(source, dir)}'`;
+  const file = `${dir}/backups/nightly.erasures`;
+  await source.ok('DROP USER leaver IMMEDIATELY');
+  await eventually(() => assert.ok(readFileSync(file).includes('leaver')), WAIT_MS);
+  await source.ok('DROP BACKUP SCHEDULE nightly');
+
+  await run(target, restore);
+  assert.deepEqual(await target.rows('SELECT user_id, done_at IS NOT NULL FROM system.erasures'), [['leaver', true]]);
+  await target.fail('CREATE USER leaver', undefined, /erased user/);
+  await target.ok('CREATE USER leaver REUSE NAME');
+  assert.deepEqual(await target.rows('EXECUTE AS ALL USERS (SELECT _user FROM notes)'), [['stayer']]);
+  assert.deepEqual(await target.rows('SELECT author FROM posts'), [['stayer']]);
+
+  writeFileSync(file, readFileSync(file).subarray(0, -1));
+  assert.match(await run(target, restore, 'failed'), /erasures file is corrupt/);
+});
+
 test("a topic keeps a source that was created after the backup, in the backup's log", async (t) => {
   const dir = makeTempDir();
   const root = (await start(t)).root();
@@ -96,6 +122,8 @@ test('a second restore revokes the logins that the log drops, and reports what i
   await run(source, `BACKUP DATABASE TO '${dir}/unused'`); // also writes a log file
   assert.deepEqual(filesWith(dir, 'secret-link'), []);
   assert.notDeepEqual(filesWith(backup, 'plain-news'), []);
+  await source.ok('DROP BACKUP SCHEDULE nightly');
+  rmSync(`${dir}/backups/nightly.erasures`, { force: true }); // only the log reveals the erasure
 
   assert.match(await run(target, `RESTORE DATABASE FROM '${backup}'`), /start again with an empty one/);
   const job = await run(target, `RESTORE DATABASE FROM '${backup}' TO LATEST`);
@@ -252,4 +280,11 @@ test('messages are restored from a bucket, and a storage with unreadable credent
   const job = await run(target, "RESTORE DATABASE FROM STORAGE 'found' 'all' TO LATEST");
   assert.match(job, /cannot decrypt the secrets of 1 .* offsite .*storage\.credentials_secret/);
   assert.equal((await target.objects('CONSUME FROM app.news FROM EARLIEST'))[0].payload, 'pending');
+
+  await source.all("CREATE USER leaver; CREATE BACKUP SCHEDULE s TO STORAGE 'offsite' 'all2' EVERY '30 days' WITH LOG");
+  const last = () => source.value('SELECT last_backup FROM system.backup_schedules');
+  await eventually(async () => assert.ok(await last()), WAIT_MS);
+  await run(source, 'DROP USER leaver IMMEDIATELY');
+  const restore = `RESTORE USER 'leav%' FROM '${String(await last()).replace('offsite', 'found')}'`;
+  await eventually(async () => assert.match(await run(target, restore, 'failed'), /erased since/), WAIT_MS);
 });

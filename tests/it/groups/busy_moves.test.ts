@@ -122,7 +122,7 @@ test('temporary tables and erasures let a move finish, and it does not displace 
   const backups = makeStorageDir();
   const untilBackups = (n: number) =>
     eventually(async () => {
-      assert.ok(readdirSync(backups).length >= n);
+      assert.ok(readdirSync(backups).filter((name) => name.endsWith('Z')).length >= n);
       assert.equal((await root.objects('SHOW BACKUP SCHEDULES'))[0].status, 'active');
       assert.deepEqual(
         await root.rows("SELECT 1 FROM system.jobs WHERE job_type LIKE 'backup%' AND finished_at IS NULL"),

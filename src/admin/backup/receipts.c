@@ -1,0 +1,350 @@
+/* Implements receipts.h. Every node of group 0 writes the files in directories, because each may have backups on its
+ * own disk. Only the leader writes those in remote storages. */
+#include "admin/backup/receipts.h"
+#include "admin/backup/directory_internal.h"
+#include "admin/backup/log_dir.h"
+#include "admin/backup/peer.h"
+#include "admin/backup/schedule.h"
+#include "admin/state.h"
+#include "storage/rpc/peers.h"
+#include "storage/writer/erased.h"
+#include "storage/writer/shard_map.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <unistd.h>
+#include <xxhash.h>
+
+#define FORMAT 1
+#define SUM_BYTES 8
+#define FILE_BYTES_MAX ((size_t)1 << 30)
+#define STAMP "-0000-00-00T00-00-00Z" /* follows the schedule's name in the name of a backup */
+#define WRITE_MS 30000
+#define RETRY_MS 30000
+#define COMMIT_NS (15 * INT64_C(1000000000)) /* time that the record of an erasure may need to reach the store */
+#define IMPORT_BATCH 1000
+
+/* ---- the file ---- */
+
+struct file {
+    struct kl_engine *engine;
+    struct kl_object_store *blob;
+    struct kl__open_storage *storage; /* owns `blob`, unless it is NULL */
+    char path[KL_BACKUP_PATH_MAX];    /* within `blob` */
+};
+
+static void file_deinit(struct file *f) {
+    if (f->storage != NULL) {
+        kl__archive_close(f->engine, f->storage);
+    } else {
+        kl_object_store_close(f->blob);
+    }
+}
+
+static bool is_scheduled(const char *backup) {
+    size_t len = strlen(backup), n = strlen(STAMP);
+    bool matches = len > n;
+    for (size_t i = 0; matches && i < n; i++) {
+        char c = backup[len - n + i];
+        matches = STAMP[i] == '0' ? c >= '0' && c <= '9' : c == STAMP[i];
+    }
+    return matches;
+}
+
+/* Locates the file of a scheduled backup. Returns KL_E_NOT_FOUND if the schedule's directory does not exist. */
+static enum kl_rc locate(struct file *f, const struct kl_backup_rules *rules, const char *backup, struct kl_err *err) {
+    char dir[KL_BACKUP_PATH_MAX];
+    const char *name;
+    if (kl__backup_is_remote(backup)) {
+        KL_TRY(kl__backup_storage(f->engine, backup, &f->storage, &name, err));
+        f->blob = kl__archive_blob(f->storage);
+    } else {
+        KL_TRY(kl_backup__absolute(rules, backup, dir, err));
+        name = strrchr(dir, '/') + 1;
+        kl_autofree char *base = kl_xprintf("%.*s", KL_MAX((int)(name - dir) - 1, 1), dir);
+        int fd;
+        KL_TRY(kl_backup__open_dir(rules, base, false, &fd, err));
+        close(fd);
+        const struct kl_object_store_config c = {.type = KL_OBJECT_STORE_FILESYSTEM, .name = "backups", .base = base};
+        KL_TRY(kl_object_store_open(&c, &f->blob, err));
+    }
+    snprintf(f->path, sizeof(f->path), "%.*s.erasures", (int)(strlen(name) - strlen(STAMP)), name);
+    return KL_OK;
+}
+
+/* Verifies the contents of a file, and removes the checksum. */
+static enum kl_rc verify(struct kl_buf *contents, struct kl_err *err) {
+    if (contents->len > SUM_BYTES && contents->data[0] == FORMAT) {
+        struct kl_reader r;
+        contents->len -= SUM_BYTES;
+        kl_reader_init(&r, kl_slice(contents->data + contents->len, SUM_BYTES));
+        if (kl_read_le64(&r) == XXH3_64bits(contents->data, contents->len)) {
+            return KL_OK;
+        }
+    }
+    return kl_fail(err, KL_E_CORRUPT, "the schedule's .erasures file is corrupt; replace or delete it");
+}
+
+/* Returns a reader for the records of verified contents, which may be empty. */
+static struct kl_reader read_records(const struct kl_buf *contents) {
+    struct kl_reader r;
+    kl_reader_init(&r, contents->len > 0 ? kl_slice_from(kl_buf_view(contents), 1) : KL_S(""));
+    return r;
+}
+
+/* Reads the next record that the store lacks. Returns KL_E_END after the last one. */
+static enum kl_rc next_unknown(struct kl_engine *e, struct kl_reader *r, struct kl_slice *ret_key,
+    struct kl_slice *ret_value, struct kl_err *err) {
+    while (r->ptr != r->end) {
+        *ret_key = kl_read_lstr(r);
+        *ret_value = kl_read_lstr(r);
+        if (r->failed || ret_key->len <= sizeof(int64_t)) {
+            return kl_fail(err, KL_E_CORRUPT, "the schedule's .erasures file has a corrupt record");
+        }
+        struct kl_pinned own;
+        enum kl_rc rc = kl_kv_get(e->options.store, NULL, KL_CF_META, *ret_key, &own, err);
+        if (rc != KL_OK) {
+            return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+        }
+        kl_pinned_release(&own);
+    }
+    return KL_E_END;
+}
+
+/* ---- writing, on the log reader thread ---- */
+
+struct kl__receipt_writer {
+    struct kl_task task;
+    struct kl_engine *engine;
+    _Atomic bool is_pending;
+    uint64_t schedules_hash, receipts_hash; /* the state at the last complete update */
+    int64_t checked_ns, retry_ms;           /* monotonic times of that update, and of the next one after a failure */
+};
+struct update {
+    struct kl_engine *engine;
+    struct kl__backup_location location;
+    uint64_t schedules_hash; /* 0 if no schedule is active */
+    struct kl_slice records;
+    bool has_failed;
+};
+
+/* Replaces a schedule's file with this server's receipts and those that only the file has. */
+static enum kl_rc write_file(const struct update *u, const struct kl_backup_schedule *s, struct kl_err *err) {
+    struct kl_engine *e = u->engine;
+    char backup[KL_BACKUP_PATH_MAX];
+    KL_TRY(kl__schedule_path(e, &u->location.rules, s, s->created_us, backup, err));
+    if (kl__backup_is_remote(backup) && e->follows) {
+        return KL_OK;
+    }
+    __attribute__((cleanup(file_deinit))) struct file f = {.engine = e};
+    enum kl_rc rc = locate(&f, &u->location.rules, backup, err);
+    if (rc != KL_OK) {
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc; /* the first backup there causes another update */
+    }
+
+    const struct kl_deadline until = {kl__deadline_in(WRITE_MS), &e->stopping};
+    kl_auto_buf old = {.limit = FILE_BYTES_MAX};
+    rc = kl_object_store_get(f.blob, f.path, NULL, &old, &until, err);
+    if (rc != KL_E_NOT_FOUND) {
+        KL_TRY(rc);
+        KL_TRY(verify(&old, err));
+    }
+
+    kl_auto_buf out = {.limit = FILE_BYTES_MAX};
+    kl_buf_u8(&out, FORMAT);
+    kl_buf_slice(&out, u->records);
+    struct kl_slice key, value;
+    for (struct kl_reader r = read_records(&old); (rc = next_unknown(e, &r, &key, &value, err)) != KL_E_END;) {
+        KL_TRY(rc);
+        kl_buf_lstr(&out, key);
+        kl_buf_lstr(&out, value);
+    }
+    kl_buf_le64(&out, XXH3_64bits(out.data, out.len));
+    if (out.failed) {
+        return kl_fail(err, KL_E_TOO_LARGE, "the receipts exceed the limit of %zu bytes", FILE_BYTES_MAX);
+    }
+    return kl_object_store_put(f.blob, f.path, kl_buf_view(&out), &until, err);
+}
+
+/* Returns false for a paused schedule, which may have been restored from a server that still uses the location. */
+static bool is_active(const struct kl_backup_schedule *s) { return !s->paused && s->location.len > 0; }
+
+static enum kl_rc update_schedule(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
+    struct update *u = ctx;
+    if (is_active(s) && write_file(u, s, err) != KL_OK && !u->engine->stopping) {
+        kl_log_warn("backup", "schedule %.*s could not store the erasure receipts: %s", KL_FMT(s->name), err->msg);
+        u->has_failed = true;
+    }
+    return KL_OK;
+}
+
+static enum kl_rc hash_schedule(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
+    struct update *u = ctx;
+    const int64_t state[] = {s->created_us, s->success_us, u->engine->follows};
+    if (is_active(s)) {
+        u->schedules_hash = XXH3_64bits_withSeed(state, sizeof(state), u->schedules_hash) | 1;
+    }
+    return KL_OK;
+}
+
+/* Writes the files if the receipts have changed, and after each backup. */
+static enum kl_rc update_files(struct kl__receipt_writer *w, struct kl_err *err) {
+    struct kl_engine *e = w->engine;
+    struct update u = {.engine = e};
+    int64_t now_ns = kl_clock_mono_ns();
+    kl_auto_arena arena;
+    kl_arena_init(&arena, 0);
+    KL_TRY(kl_backup_schedules_each(e->options.store, NULL, &arena, hash_schedule, &u, err));
+    bool has_same_schedules = u.schedules_hash == w->schedules_hash;
+    if (u.schedules_hash == 0 || (has_same_schedules && kl__erased_changed_ns(e) + COMMIT_NS < w->checked_ns)) {
+        return KL_OK;
+    }
+
+    kl_auto_buf records = {.limit = FILE_BYTES_MAX};
+    struct kl_iter *it = kl_record_iter(e->options.store, KL_META_ERASURE, NULL);
+    for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
+        kl_buf_lstr(&records, kl_iter_key(it));
+        kl_buf_lstr(&records, kl_iter_value(it));
+    }
+    KL_TRY(kl_iter_end(it, records.failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK, err));
+
+    uint64_t hash = XXH3_64bits(records.data, records.len);
+    if (records.len > 0 && (!has_same_schedules || hash != w->receipts_hash)) {
+        u.records = kl_buf_view(&records);
+        KL_TRY(kl__backup_location(e, &u.location, err));
+        KL_TRY(kl_backup_schedules_each(e->options.store, NULL, &arena, update_schedule, &u, err));
+    }
+    if (u.has_failed) {
+        return kl_fail(err, KL_E_IO, "a schedule's location is unavailable");
+    }
+    w->schedules_hash = u.schedules_hash;
+    w->receipts_hash = hash;
+    w->checked_ns = now_ns;
+    return KL_OK;
+}
+
+static void run_update(struct kl_task *t) {
+    struct kl__receipt_writer *w = KL_CONTAINER_OF(t, struct kl__receipt_writer, task);
+    struct kl_err err = {0};
+    if (kl_clock_mono_ms() >= w->retry_ms && update_files(w, &err) != KL_OK) {
+        kl_log_warn("backup", "storing the erasure receipts will be retried: %s", err.msg);
+        w->retry_ms = kl_clock_mono_ms() + RETRY_MS;
+    }
+    w->is_pending = false;
+}
+
+struct kl__receipt_writer *kl__receipt_writer_new(struct kl_engine *e) {
+    struct kl__receipt_writer *w = kl_xmalloc(sizeof(*w));
+    *w = (struct kl__receipt_writer){.task.run = run_update, .engine = e};
+    return w;
+}
+
+void kl__receipts_poll(struct kl_engine *e) {
+    struct kl__receipt_writer *w = e->admin->receipt_writer;
+    bool writes = kl__owns_global_data(e) && e->options.data_dir != NULL && e->options.user_keys == NULL;
+    if (writes && !atomic_exchange(&w->is_pending, true) && kl_pool_post(e->admin->log_reader, &w->task) != KL_OK) {
+        w->is_pending = false;
+    }
+}
+
+/* ---- restoring ---- */
+
+enum kl_rc kl__receipts_open(const struct kl_backup_rules *rules, const char *backup, int *ret_fd, struct kl_err *err) {
+    if (!is_scheduled(backup)) {
+        return kl_fail(err, KL_E_NOT_FOUND, "the backup does not belong to a schedule");
+    }
+    __attribute__((cleanup(file_deinit))) struct file f = {0};
+    KL_TRY(locate(&f, rules, backup, err));
+    return kl_object_store_open_file(f.blob, f.path, ret_fd, err);
+}
+
+/* Reads the file from the directory, storage or node that has the backup. Returns KL_E_NOT_FOUND if there is none. */
+static enum kl_rc fetch(struct kl__restore_run *run, const struct kl_backup_rules *rules, struct kl_err *err) {
+    const struct kl_deadline until = {.cancelled = run->stop};
+    struct kl__backup_summary summary = {0};
+    if (run->engine->cluster != NULL &&
+        kl__backup_read_summary(run->engine, rules, run->location, &summary, err) != KL_OK) {
+        return KL_E_IO; /* the node with the backup has become unreachable, so the file may exist */
+    }
+    if (summary.node == 0) {
+        __attribute__((cleanup(file_deinit))) struct file f = {.engine = run->engine};
+        KL_TRY(locate(&f, rules, run->location, err));
+        return kl_object_store_get(f.blob, f.path, NULL, &run->receipts, &until, err);
+    }
+
+    const struct kl__peer_backup peer = {run->engine, summary.node, run->location, until};
+    kl_autofree char *copy = kl__log_temp_path(run->engine);
+    KL_TRY(kl__peer_get_part(&peer, KL__RECEIPTS_PART, copy, err));
+    enum kl_rc rc = kl_file_read(copy, FILE_BYTES_MAX, &run->receipts, err);
+    unlink(copy);
+    return rc;
+}
+
+enum kl_rc kl__receipts_load(struct kl__restore_run *run, const struct kl_backup_rules *rules, struct kl_err *err) {
+    kl_buf_init(&run->receipts, FILE_BYTES_MAX);
+    enum kl_rc rc = is_scheduled(run->location) ? fetch(run, rules, err) : KL_E_NOT_FOUND;
+    if (rc == KL_E_NOT_FOUND) {
+        kl_err_clear(err);
+        return KL_OK;
+    }
+    KL_TRY(rc);
+    return verify(&run->receipts, err);
+}
+
+static enum kl_rc next_receipt(struct kl_engine *e, struct kl_reader *r, struct kl__erasure *ret, struct kl_err *err) {
+    struct kl_slice key, value;
+    KL_TRY(next_unknown(e, r, &key, &value, err));
+    KL_TRY(kl__erasure_decode(key, value, ret, err));
+    return kl_user_id_check(ret->user, err);
+}
+
+enum kl_rc kl__receipts_each(struct kl__restore_run *run, kl__erasure_visit *visit, void *ctx, struct kl_err *err) {
+    struct kl_reader r = read_records(&run->receipts);
+    struct kl__erasure x;
+    enum kl_rc rc;
+    while ((rc = next_receipt(run->engine, &r, &x, err)) == KL_OK) {
+        KL_TRY(visit(ctx, &x));
+    }
+    return rc == KL_E_END ? KL_OK : rc;
+}
+
+struct import {
+    struct kl__awaited awaited;
+    struct kl__erasure receipts[IMPORT_BATCH];
+    size_t n;
+};
+
+/* Stores a batch. A receipt with the name of an existing account would make later restores omit that account. */
+static enum kl_rc apply_import(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    struct import *batch = KL_CONTAINER_OF(c, struct import, awaited.cmd);
+    for (struct kl__erasure *x = batch->receipts; x < batch->receipts + batch->n; x++) {
+        enum kl_rc rc = kl_user_get_in_batch(s->batch, x->user, &w->scratch, &(struct kl_user){0}, &c->err);
+        if (rc != KL_E_NOT_FOUND) {
+            KL_TRY(rc);
+            continue;
+        }
+        if (x->state != KL__ERASURE_DONE) { /* the restore has completed it */
+            x->state = KL__ERASURE_DONE;
+            x->done_us = kl_clock_wall_us();
+        }
+        kl__erasure_put(s->batch, x);
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__receipts_import(struct kl__restore_run *run, struct kl_err *err) {
+    kl_autofree struct import *batch = kl_xcalloc(1, sizeof(*batch));
+    struct kl_reader r = read_records(&run->receipts);
+    for (bool is_last = false; !is_last;) {
+        enum kl_rc rc = next_receipt(run->engine, &r, &batch->receipts[batch->n], err);
+        is_last = rc == KL_E_END;
+        KL_TRY(is_last ? KL_OK : rc);
+        batch->n += !is_last;
+        if (batch->n == IMPORT_BATCH || (is_last && batch->n > 0)) {
+            kl__awaited_init(&batch->awaited, run->engine, KL_SHARD_META, apply_import);
+            KL_TRY(kl__awaited_end(&batch->awaited, kl__cmd_post(&batch->awaited.cmd), err));
+            batch->n = 0;
+        }
+    }
+    return KL_OK;
+}
