@@ -178,6 +178,14 @@ static bool has_lasted(int64_t since_ns, int64_t ms) {
     return since_ns != 0 && kl_clock_mono_ns() - since_ns > ms * 1000000;
 }
 
+/* Returns true if a locker has been idle for long enough to lose its locks. */
+static bool is_idle(const struct kl__locker *holder) {
+    if (holder->locks->idle_ms != 0) {
+        return has_lasted(holder->idle_since_ns, holder->locks->idle_ms);
+    }
+    return holder->is_limited && has_lasted(holder->idle_since_ns, KL__LOCK_CONTENDED_MS);
+}
+
 /* Returns true if `waiter` need not wait for request q any longer. */
 static bool has_lapsed(const struct kl__lock_request *q, const struct kl__locker *waiter) {
     const struct kl__locker *other = q->owner;
@@ -186,7 +194,7 @@ static bool has_lapsed(const struct kl__lock_request *q, const struct kl__locker
     if (other->batch != NULL && other->batch->number == other->batch_number) {
         return false;
     }
-    if (has_lasted(other->idle_since_ns, other->locks->idle_ms)) {
+    if (is_idle(other)) {
         return true;
     }
 
@@ -748,7 +756,7 @@ bool kl__token_is_held(struct kl__locks *l, uint64_t token) {
 void kl__token_revoke(struct kl__locks *l, uint64_t token, bool if_idle) {
     pthread_mutex_lock(&l->mutex);
     struct kl__lock_request *q = queue_of(l, &(struct kl__lock){.id = token});
-    if (q != NULL && q->state == GRANTED && (!if_idle || has_lasted(q->owner->idle_since_ns, l->idle_ms))) {
+    if (q != NULL && q->state == GRANTED && (!if_idle || is_idle(q->owner))) {
         q->state = LOST;
         q->prevents_commit = !q->lock.is_optional;
         q->owner->n_lost += q->prevents_commit;

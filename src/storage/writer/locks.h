@@ -16,7 +16,7 @@
  * A holder can lose a lock to a waiter. It then cannot commit, because the application may rely on the lock to protect
  * other rows. A lock can be lost:
  *
- *   - after its holder has been idle for execution.row_lock_idle_ms;
+ *   - after its holder has been idle for execution.row_lock_idle_ms, which by default limits only untrusted holders;
  *   - if its holder is untrusted, KL__LOCK_CONTENDED_MS after the first wait for it began. A statement also
  *     waits at most that long for all such holders together, so that several connections cannot block it by taking
  *     turns. Only an open transaction of that role waits for each exclusive holder separately.
@@ -41,7 +41,7 @@
 
 struct kl__locks;
 /* Creates an empty lock table, which the caller frees with kl__locks_free. A locker that has been idle for longer than
- * idle_ms loses its locks. */
+ * idle_ms loses its locks. If idle_ms is 0, only untrusted lockers do, after KL__LOCK_CONTENDED_MS. */
 struct kl__locks *kl__locks_new(int64_t idle_ms);
 /* Frees a lock table whose lockers have all ended. Accepts NULL. */
 void kl__locks_free(struct kl__locks *l);

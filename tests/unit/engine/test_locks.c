@@ -263,6 +263,19 @@ static void a_locker_at_its_limit_still_respects_other_locks(void **state) {
 
 #define TEST(name) cmocka_unit_test_setup_teardown(name, setup, teardown)
 
+static void only_untrusted_idle_holders_expire_by_default(void **state) {
+    kl__locks_free(locks);
+    a.locks = b.locks = c.locks = locks = kl__locks_new(0);
+    b.is_limited = true;
+    assert_true(acquires(&a, 1, KL_LOCK_UPDATE) && acquires(&b, 2, KL_LOCK_UPDATE));
+    a.idle_since_ns = b.idle_since_ns = kl_clock_mono_ns();
+    now_ms += KL__LOCK_CONTENDED_MS;
+    assert_false(acquires(&c, 2, KL_LOCK_UPDATE));
+    now_ms++;
+    assert_true(acquires(&c, 2, KL_LOCK_UPDATE));
+    assert_false(acquires(&c, 1, KL_LOCK_UPDATE));
+}
+
 int main(void) {
     const struct CMUnitTest tests[] = {
         TEST(modes_conflict_as_in_postgresql),
@@ -282,6 +295,7 @@ int main(void) {
         TEST(a_transaction_waits_for_a_batch_that_took_no_locks),
         TEST(writes_outside_transactions_share_a_lock),
         TEST(a_locker_at_its_limit_still_respects_other_locks),
+        TEST(only_untrusted_idle_holders_expire_by_default),
     };
     kl_clock_set_ops(&(struct kl_clock_ops){.mono_ns = mono_ns});
     return cmocka_run_group_tests(tests, NULL, NULL);
