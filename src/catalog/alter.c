@@ -762,6 +762,7 @@ static enum kl_rc apply(struct next_version *n, const struct kl_alter *alter, st
         }
         return drop_check(n, alter, err);
     case KL_ALTER_VALIDATE:
+        n->same_version = true; /* a new version would fail the open transactions that have written to the table */
         if (kl_table_foreign_key(&n->spec, alter->column)) {
             return change_foreign_key(n, alter, err);
         }

@@ -577,7 +577,9 @@ static enum kl_rc change_table(
     if (a->op == KL_ALTER_TYPE && version != t->version) {
         KL_TRY(kl__ddl_check_expressions(d, kl_slice_str(t->ns), kl_slice_str(t->name), err));
     }
-    if (version == t->version) {
+    /* VALIDATE CONSTRAINT replaces the definition, but adds no version. */
+    bool is_validated = a->op == KL_ALTER_VALIDATE && kl_cat_table_by_id(kl_catalog_draft(d->catalog), t->id) != t;
+    if (version == t->version && !is_validated) {
         report_unchanged(d, t, a);
         return KL_E_UNCHANGED;
     }

@@ -31,6 +31,16 @@ static enum kl_rc check_row(void *ctx, struct kl_slice bytes, int64_t seq, struc
     return kl__proposal_check_row(walk->engine, s->proposal, &row, err);
 }
 
+/* Returns true if the proposal has a new schema version, or validates a constraint of the current one. */
+static bool needs_row_check(const struct kl__proposal *p) {
+    for (size_t i = 0; i < kl_table_n_conditions(p->table); i++) {
+        if (p->checks[i] != NULL) {
+            return true;
+        }
+    }
+    return p->n_keys > 0 || p->table->version != p->committed->version;
+}
+
 /* Builds the indexes, which new foreign keys may reference, and then checks the rows. */
 static enum kl_rc check_proposals(struct kl__task *t, struct kl__proposal *list, struct kl_err *err) {
     const struct kl_deadline until = {.cancelled = kl__job_stop(t->job)};
@@ -49,7 +59,7 @@ static enum kl_rc check_proposals(struct kl__task *t, struct kl__proposal *list,
     for (struct kl__proposal *p = list; rc == KL_OK && p != NULL; p = p->next) {
         struct scan s = {.rows = {.table = p->committed, .visit = check_row, .ctx = &s}, .proposal = p};
         s.rows.walk = (struct kl__walk){.engine = t->engine, .until = &until, .fixed_snap = snap};
-        rc = p->table->version != p->committed->version ? kl__walk_rows(&s.rows, err) : KL_OK;
+        rc = needs_row_check(p) ? kl__walk_rows(&s.rows, err) : KL_OK;
     }
     kl_snapshot_release(t->engine->options.store, snap);
     return rc;

@@ -179,6 +179,11 @@ static enum kl_rc lock_for_ddl(struct kl__run *r, const struct kl_plan *p) {
     case KL_PLAN_CREATE_INDEX:
         return lock_definition(r, p->table, KL_LOCK_SHARE_ROW_EXCLUSIVE);
     case KL_PLAN_ALTER_TABLE:
+        if (p->table != NULL && p->alter->op == KL_ALTER_VALIDATE) { /* writers already enforce the constraint */
+            return lock_definition(r, p->table, KL_LOCK_SHARE_UPDATE_EXCLUSIVE);
+        }
+        KL_TRY(lock_definition(r, p->table, KL_LOCK_EXCLUSIVE));
+        break;
     case KL_PLAN_DROP_TABLE:
     case KL_PLAN_DROP_INDEX:
     case KL_PLAN_CREATE_TRIGGER:

@@ -46,6 +46,20 @@ describe('a session in another group', { concurrency: false }, () => {
     assert.deepEqual(await ann.rows('SELECT id FROM copied ORDER BY id'), [[1], [2]]);
   });
 
+  test('VALIDATE CONSTRAINT checks the rows of every group', async () => {
+    await root.ok('CREATE USER TABLE replies (id INT PRIMARY KEY, parent INT)');
+    await ann.ok('INSERT INTO replies VALUES (1, -1)');
+    for (const [i, rule] of ['CHECK (parent > 0)', 'FOREIGN KEY (parent) REFERENCES replies'].entries()) {
+      await root.ok(`ALTER TABLE replies ADD CONSTRAINT rule${i} ${rule} NOT VALID`);
+      const validate = `ALTER TABLE replies VALIDATE CONSTRAINT rule${i}`;
+      await assert.rejects(root.all(validate), /violate/);
+      await assert.rejects(root.all(`BEGIN; ${validate}; COMMIT`), /violate/);
+    }
+    await ann.ok('DELETE FROM replies WHERE id = 1');
+    await root.ok('ALTER TABLE replies VALIDATE CONSTRAINT rule0, VALIDATE CONSTRAINT rule1');
+    assert.equal(await ann.value('SELECT count(*)::int FROM pg_constraint WHERE NOT convalidated'), 0);
+  });
+
   test('CREATE TABLE AS records the reason of its request', async () => {
     const sql = "CREATE USER TABLE explained WITH (HISTORY = '1 day') AS SELECT 1 AS id";
     const response = await ann.post('/v1/api/sql', { sql, reason: 'monthly report' });

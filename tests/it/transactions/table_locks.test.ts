@@ -220,3 +220,18 @@ describe('under a policy with a subquery', () => {
     assert.deepEqual(await alice.exec('SELECT * FROM messages'), ['E 40001', 'Z E']);
   });
 });
+
+test('VALIDATE CONSTRAINT neither blocks nor fails writers', async () => {
+  await a.rows(`CREATE TABLE rooms (id INT PRIMARY KEY); INSERT INTO rooms VALUES (1);
+    ALTER TABLE messages ADD CONSTRAINT in_room FOREIGN KEY (room) REFERENCES rooms NOT VALID;
+    ALTER TABLE messages ADD CONSTRAINT positive CHECK (id > 0) NOT VALID`);
+  for (const [i, name] of ['in_room', 'positive'].entries()) {
+    await b.rows(`BEGIN; INSERT INTO rooms VALUES (1${i}); INSERT INTO messages VALUES (1${i}, 1${i})`);
+    await a.rows(`BEGIN; ALTER TABLE messages VALIDATE CONSTRAINT ${name}`);
+    await c.rows(`INSERT INTO rooms VALUES (2${i}); INSERT INTO messages VALUES (2${i}, 2${i})`);
+    await waitsFor(c.rows(`COMMENT ON TABLE messages IS '${name}'`), commit(a));
+    await b.rows('COMMIT');
+    assert.equal(await a.value(`SELECT convalidated FROM pg_constraint WHERE conname = '${name}'`), 't');
+  }
+  assert.equal(await a.value('SELECT count(*) FROM messages'), '6');
+});
