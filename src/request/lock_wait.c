@@ -3,7 +3,7 @@
  *
  * Two tasks continue the wait: `granted`, which the lock manager posts from any thread, and a timer. Both run on the
  * request's loop, and each withdraws the other before it calls check_wait, so the request continues exactly once. */
-#include "request/run.h"
+#include "request/lock_wait.h"
 #include "storage/writer/locks.h"
 
 #define POLL_MS 50 /* interval at which a waiting request checks its time limits and those of the lock's holders */
@@ -30,17 +30,20 @@ static enum kl_rc check_forwarded(struct kl__run *r, int64_t waited_ms) {
         "transaction");
 }
 
+enum kl_rc kl__check_lock_wait(struct kl__run *r, int64_t waited_ms, struct kl_err *err) {
+    if (r->engine->stopping) {
+        return kl_fail(err, KL_E_SHUTTING_DOWN, "the server is shutting down");
+    }
+    if (r->request->lock_timeout_ms > 0 && waited_ms >= r->request->lock_timeout_ms) {
+        return kl_fail_state(err, KL_E_TIMEOUT, KL_STATE_LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout");
+    }
+    return kl_deadline_check(&r->ctx.until, err);
+}
+
 /* Returns the error with which the wait must end, or KL_OK if it may continue. */
 static enum kl_rc check_limits(struct kl__run *r) {
     int64_t waited_ms = kl_clock_mono_ms() - r->lock_wait.since_ms;
-    if (r->engine->stopping) {
-        return kl_fail(r->err, KL_E_SHUTTING_DOWN, "the server is shutting down");
-    }
-    if (r->request->lock_timeout_ms > 0 && waited_ms >= r->request->lock_timeout_ms) {
-        return kl_fail_state(
-            r->err, KL_E_TIMEOUT, KL_STATE_LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout");
-    }
-    KL_TRY(kl_deadline_check(&r->ctx.until, r->err));
+    KL_TRY(kl__check_lock_wait(r, waited_ms, r->err));
     return is_forwarded_statement(r) ? check_forwarded(r, waited_ms) : KL_OK;
 }
 

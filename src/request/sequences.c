@@ -7,13 +7,18 @@
 #include "auth/privilege.h"
 #include "catalog/sequence.h"
 #include "request/cross_shard.h"
-#include "request/run.h"
+#include "request/lock_wait.h"
 #include "storage/quota/unused_ids.h"
+#include "storage/writer/locks.h"
 #include "storage/writer/sequence.h"
 #include "storage/writer/shard_map.h"
 #include "txn/open.h"
 #include "sql/bind/bind.h"
 #include "sql/settings/settings.h"
+
+#include <unistd.h>
+
+#define LOCK_POLL_US 10000
 
 /* ---- sequence functions ---- */
 
@@ -201,6 +206,7 @@ static enum kl_rc change_counter(struct kl__run *r, const struct kl_cat *cat, st
         held = &kl__writer_current()->counters; /* commit the position together with the rows that contain its values */
     }
     KL_TRY(kl__footprint_add_write(r, t, err));
+    KL_TRY(kl__lock_table_for_rows(kl__writer_current(), r->ctx.locker, t, ref->scope.user, KL_LOCK_ROW_SHARE));
     if (c->op == KL_SETVAL) {
         KL_TRY(kl__counter_set(r->engine, ref, own, held, c->value, c->is_called, err));
     } else {
@@ -250,12 +256,43 @@ static enum kl_rc call(struct kl__run *r, struct kl_cat *cat, struct kl_sequence
     return change_counter(r, cat, t, &ref, c, err);
 }
 
+/* Blocks a pool thread until the request has the lock on a sequence that another transaction is altering. */
+static enum kl_rc await_sequence(struct kl__run *r, struct kl_err *err) {
+    if (kl_loop_is_current(r->engine_loop->loop)) {
+        return KL_E_NEEDS_POOL;
+    }
+    size_t n_locks = r->ctx.locker->n_locks;
+    int64_t since_ms = kl_clock_mono_ms();
+    enum kl_rc rc = kl__lock_enqueue(r->ctx.locker, 0, err);
+
+    kl_pool_wait_begin();
+    r->query.waits = true;
+    while (rc == KL_OK && !kl__lock_poll(r->ctx.locker, NULL, NULL)) {
+        usleep(LOCK_POLL_US);
+        rc = kl__check_lock_wait(r, kl_clock_mono_ms() - since_ms, err);
+    }
+    r->query.waits = false;
+    kl_pool_wait_end();
+
+    if (rc != KL_OK) {
+        kl__locks_release_after(r->ctx.locker, n_locks);
+    }
+    return rc;
+}
+
 enum kl_rc kl__sequence_call(struct kl_sequence_calls *s, struct kl_sequence_call *c, struct kl_err *err) {
     struct kl__run *r = KL_CONTAINER_OF(s, struct kl__run, sequences);
-    struct kl_cat *cat = kl_catalog_acquire(kl__run_catalog(r));
-    enum kl_rc rc = call(r, cat, c, err);
-    kl_cat_release(cat);
-    return rc;
+    for (;;) {
+        struct kl_cat *cat = kl_catalog_acquire(kl__run_catalog(r));
+        enum kl_rc rc = call(r, cat, c, err);
+        kl_cat_release(cat);
+
+        /* A statement with a writer runs again after its wait. A plain query may already have sent rows. */
+        if (rc != KL_E_LOCKED || r->writer != NULL || kl__writer_current() != NULL) {
+            return rc;
+        }
+        KL_TRY(await_sequence(r, err));
+    }
 }
 
 /* ---- committing changed counters ---- */

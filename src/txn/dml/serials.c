@@ -22,6 +22,7 @@ enum kl_rc kl__dml_next_id(struct kl_serials *s, const struct kl_column *c, int6
     if (c->def.kind == KL_DEFAULT_NEXTVAL) {
         struct kl_table *sequence;
         KL_TRY(kl_cat_default_sequence(d->writer->cat, d->table, &c->def, &sequence, err));
+        KL_TRY(kl__lock_table_for_rows(d->writer, d->cmd->ctx->locker, sequence, d->scope.user, KL_LOCK_ROW_SHARE));
         ref.table = sequence;
         ref.column = &sequence->cols[0];
     }

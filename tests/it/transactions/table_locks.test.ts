@@ -235,3 +235,21 @@ test('VALIDATE CONSTRAINT neither blocks nor fails writers', async () => {
   }
   assert.equal(await a.value('SELECT count(*) FROM messages'), '6');
 });
+
+test('nextval() waits for an uncommitted ALTER SEQUENCE', async () => {
+  await a.rows("CREATE SEQUENCE ids; CREATE TABLE rooms (id INT DEFAULT nextval('ids'), n SERIAL)");
+  for (const [i, [sequence, sql]] of [
+    ['ids', 'INSERT INTO rooms DEFAULT VALUES RETURNING id'],
+    ['ids', 'BEGIN; INSERT INTO rooms DEFAULT VALUES RETURNING id; COMMIT'],
+    ['ids', "INSERT INTO messages VALUES (nextval('ids')) RETURNING id"],
+    ['ids', "INSERT INTO messages SELECT nextval('ids') FROM members LIMIT 1 RETURNING id"],
+    ['ids', "SELECT nextval('ids')"],
+    ['ids', "BEGIN; DELETE FROM rooms; SELECT nextval('ids') FROM members LIMIT 1; COMMIT"],
+    ['rooms_n_seq', "SELECT nextval('rooms_n_seq')"],
+  ].entries()) {
+    await a.rows(`BEGIN; ALTER SEQUENCE ${sequence} RESTART WITH ${i + 1}00`);
+    assert.deepEqual(await waitsFor(b.rows(sql), commit(a)), [[`${i + 1}00`]], sql);
+  }
+  await a.rows('BEGIN; ALTER SEQUENCE ids RESTART');
+  assert.equal(await errorOf(b, "SET lock_timeout = 10; SELECT nextval('ids')"), 'E 55P03');
+});
