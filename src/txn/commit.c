@@ -306,6 +306,28 @@ static bool append_operations(struct kl__workspace *ws) {
     return uses_files;
 }
 
+/* Commits the notifications for the accounts that may read every private partition that the transaction has used. */
+static enum kl_rc commit_notifications(const struct kl__workspace *ws, struct kl__writer *w, struct kl_err *err) {
+    if (ws->writer.notifications.len == 0) {
+        return KL_OK;
+    }
+    struct kl__audience audience = {0};
+    for (const struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
+        if (!kl_table_is_shared(p->table)) {
+            KL_TRY(kl__audience_restrict(&audience, ws->engine, p->scope.user, err));
+        }
+    }
+
+    /* A single write and a query over all users read partitions without opening them. */
+    if (ws->footprint.user_table != 0) {
+        KL_TRY(kl__audience_restrict(&audience, ws->engine, kl__footprint_user(&ws->footprint), err));
+    }
+    if (ws->footprint.reads_all_users) {
+        KL_TRY(kl__audience_restrict(&audience, ws->engine, kl__notifications_sender(&ws->writer), err));
+    }
+    return kl__notifications_commit(w, &ws->writer, &audience, err);
+}
+
 enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, struct kl_err *err) {
     struct kl__writer *own = &ws->writer;
     KL_ASSERT(ws->prepared && w->kind == KL__ON_WRITER);
@@ -327,7 +349,7 @@ enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, 
         }
     }
     KL_TRY(kl__workspace_commit_topic_ops(ws, w, err));
-    KL_TRY(kl__notifications_commit(w, own, err));
+    KL_TRY(commit_notifications(ws, w, err));
 
     /* Usage is added to the latest stored totals only now, so concurrent writes of one user do not conflict on them. */
     const struct kl_cat *cat = kl__workspace_has_ddl(ws) ? kl_catalog_draft(ws->engine->options.catalog) : w->cat;

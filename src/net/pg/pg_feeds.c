@@ -235,8 +235,9 @@ static void on_notifications(void *ctx, struct kl_slice notifications) {
 }
 
 static void add_channel(struct kl_net__pg *c, struct kl_slice channel) {
-    const struct kl_session account = {
-        .actor = kl_net__login_user(c->login), .actor_role = (enum kl_role)c->login->grant.role};
+    const struct kl_session account = {.actor = kl_net__login_user(c->login),
+        .actor_role = (enum kl_role)c->login->grant.role,
+        .acts_for_all = c->login->grant.acts_for_all};
     if (c->feeds->notifications == NULL) {
         c->feeds->notifications =
             kl_engine_listen(c->loop->net->options.engine, &account, c->loop->loop, on_notifications, c);

@@ -184,15 +184,14 @@ static void handle_result(struct kl_net__pg_locks *k) {
 
 /* ---- for the connection ---- */
 
-/* All administrators share one namespace of advisory locks, so that their migrations are serialized. That namespace has
- * the empty name, which no user can have. */
+/* Administrators and service accounts without FOR share one key space. It has the empty name, which no user has. */
 void kl_net__pg_lock(void *ctx, struct kl_pgwire_lock_request *r) {
     struct kl_net__pg *c = ctx;
     if (c->locks == NULL) {
-        bool is_admin = kl_role_is_admin((enum kl_role)c->login->grant.role);
+        bool is_backend = kl_role_is_admin((enum kl_role)c->login->grant.role) || c->login->grant.acts_for_all;
         c->locks = kl_xmalloc(sizeof *c->locks);
         *c->locks = (struct kl_net__pg_locks){.connection = c,
-            .claim.scope = is_admin ? KL_S("") : kl_net__login_user(c->login),
+            .claim.scope = is_backend ? KL_S("") : kl_net__login_user(c->login),
             .later.task.run = claim_again};
         c->locks->claim.holder = kl_random_u64() << 32 | (uint32_t)kl_pgwire_activity(c->session)->connection->id;
     }

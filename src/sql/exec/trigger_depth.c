@@ -12,6 +12,8 @@ enum kl_rc kl_trigger_leave(enum kl_rc rc) {
     return rc;
 }
 
+bool kl_trigger_is_running(void) { return depth > 0; }
+
 static enum kl_rc eval_depth(const struct kl_expr *e, struct kl_eval *ev, struct kl_val *ret, struct kl_err *err) {
     *ret = kl_val_int(KL_T_INT, depth);
     return KL_OK;

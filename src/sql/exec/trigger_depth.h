@@ -8,6 +8,8 @@
 void kl_trigger_enter(void);
 /* Records its end, and returns rc. */
 enum kl_rc kl_trigger_leave(enum kl_rc rc);
+/* Returns true if the calling thread is running a trigger. */
+bool kl_trigger_is_running(void);
 /* Builds a call of pg_trigger_depth(). */
 enum kl_rc kl_trigger_depth_call(struct kl_expr_builder *b, struct kl_expr **ret, struct kl_err *err);
 
