@@ -26,26 +26,46 @@ enum kl_rc kl_func__md5(KL_FUNC_ARGS) {
 
 static uint32_t rotate(uint32_t x, unsigned bits) { return x << bits | x >> (32 - bits); }
 
-/* Implements hashtext() as Bob Jenkins' lookup3 with PostgreSQL's initial values. The result must match PostgreSQL,
- * because applications use it for advisory lock keys and may store it. In the final partial block, the third word is
- * shifted by one byte. */
-enum kl_rc kl_func__hashtext(KL_FUNC_ARGS) {
-    static const uint8_t mixing[] = {4, 6, 8, 16, 19, 4}, ending[] = {14, 11, 25, 16, 4, 14, 24};
-    struct kl_slice text = kl_val_slice(&args[0]);
-    uint32_t start = 0x9e3779b9u + (uint32_t)text.len + 3923095u, h[3] = {start, start, start};
+static void mix(uint32_t h[3]) {
+    static const uint8_t bits[] = {4, 6, 8, 16, 19, 4};
+    for (size_t k = 0; k < KL_LEN(bits); k++) {
+        h[k % 3] = (h[k % 3] - h[(k + 2) % 3]) ^ rotate(h[(k + 2) % 3], bits[k]);
+        h[(k + 2) % 3] += h[(k + 1) % 3];
+    }
+}
+
+/* Computes Bob Jenkins' lookup3 with PostgreSQL's initial values. The result must match PostgreSQL, because
+ * applications use it for advisory lock keys and may store it. In the final partial block, the third word is shifted by
+ * one byte. */
+static uint64_t hash_text(struct kl_slice text, uint64_t seed) {
+    static const uint8_t ending[] = {14, 11, 25, 16, 4, 14, 24};
+    uint32_t start = 0x9e3779b9u + (uint32_t)text.len + 3923095u;
+    uint32_t h[3] = {start + (uint32_t)(seed >> 32), start + (uint32_t)seed, start};
+    if (seed != 0) {
+        mix(h);
+    }
+
     for (size_t at = 0; at < text.len; at++) {
         size_t i = at % 12;
         bool is_shifted = i >= 8 && at >= text.len - text.len % 12;
         h[i / 4] += (uint32_t)(uint8_t)text.ptr[at] << 8 * (i % 4 + is_shifted);
-        for (size_t k = 0; i == 11 && k < KL_LEN(mixing); k++) {
-            h[k % 3] = (h[k % 3] - h[(k + 2) % 3]) ^ rotate(h[(k + 2) % 3], mixing[k]);
-            h[(k + 2) % 3] += h[(k + 1) % 3];
+        if (i == 11) {
+            mix(h);
         }
     }
     for (size_t k = 0; k < KL_LEN(ending); k++) {
         h[(k + 2) % 3] = (h[(k + 2) % 3] ^ h[(k + 1) % 3]) - rotate(h[(k + 1) % 3], ending[k]);
     }
-    *ret = (struct kl_val){.type = KL_T_INT, .i = (int32_t)h[2]};
+    return (uint64_t)h[1] << 32 | h[2];
+}
+
+enum kl_rc kl_func__hashtext(KL_FUNC_ARGS) {
+    *ret = kl_val_int(KL_T_INT, (int32_t)hash_text(kl_val_slice(&args[0]), 0));
+    return KL_OK;
+}
+
+enum kl_rc kl_func__hashtextextended(KL_FUNC_ARGS) {
+    *ret = kl_val_i64((int64_t)hash_text(kl_val_slice(&args[0]), (uint64_t)args[1].i));
     return KL_OK;
 }
 

@@ -233,6 +233,7 @@ const conversations: Record<string, Turn[]> = {
     'SELECT pg_advisory_unlock(1), pg_advisory_unlock_shared(1) b, pg_advisory_unlock(0, 1)',
     'SELECT pg_advisory_unlock(1), pg_advisory_unlock(1)',
     "SELECT pg_advisory_xact_lock(hashtext('a'))",
+    "SELECT hashtextextended(repeat('x', i::int), (i - 9) * 3000000000) FROM generate_series(0, 30) g(i) ORDER BY i",
     "SELECT hashtext(left('größer als vierundzwanzig Zeichen', i::int)) FROM generate_series(0, 30) g(i) ORDER BY i",
     'WITH k AS (SELECT 77 AS n) SELECT pg_try_advisory_lock(n) FROM k',
     'SELECT pg_advisory_unlock(77)',
