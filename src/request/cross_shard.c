@@ -6,6 +6,7 @@
 #include "txn/open.h"
 
 #define HINT "Use two transactions, or a topic and ctx.once."
+#define ADVISORY_LOCKS UINT32_MAX /* stands for the advisory locks in kl__footprint.shared_table */
 
 /* The accesses of one statement, which are added to a copy of the footprint, so that a rejection changes nothing. */
 struct access {
@@ -106,6 +107,10 @@ static enum kl_rc fail_cross_shard(const struct access *a, bool names_users, str
     } else if (f->reads_all_users) {
         kl_fail(err, KL_E_CROSS_SHARD, "a transaction that writes or needs one snapshot cannot read over all users");
         hint = "Run the query on its own, outside the transaction.";
+    } else if (f->shared_table == ADVISORY_LOCKS) {
+        kl_fail(err, KL_E_CROSS_SHARD, "a transaction cannot both take an advisory lock and access user table %s",
+            table_name(cat, f->user_table));
+        hint = "Lock one of the user's rows with SELECT ... FOR UPDATE instead.";
     } else if (f->shared_table != 0) {
         kl_fail(err, KL_E_CROSS_SHARD,
             "a transaction cannot both write or lock SHARED table %s and access user table %s",
@@ -160,6 +165,14 @@ enum kl_rc kl__footprint_add_plan(struct kl__run *r, const struct kl_plan *p, st
 enum kl_rc kl__footprint_add_write(struct kl__run *r, const struct kl_table *t, struct kl_err *err) {
     struct access a = begin_access(r, NULL);
     add_table(&a, t, r->ctx.session->user, true);
+    return end_access(&a, err);
+}
+
+enum kl_rc kl__footprint_add_advisory_lock(struct kl__run *r, struct kl_err *err) {
+    struct access a = begin_access(r, NULL);
+    if (a.next.shared_table == 0) {
+        a.next.shared_table = ADVISORY_LOCKS;
+    }
     return end_access(&a, err);
 }
 

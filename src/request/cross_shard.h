@@ -15,6 +15,8 @@ enum kl_rc kl__footprint_add_statement(struct kl__txn *x, const struct kl__stmt 
 enum kl_rc kl__footprint_add_plan(struct kl__run *r, const struct kl_plan *p, struct kl_err *err);
 /* Adds a table or sequence that the current statement writes or locks. */
 enum kl_rc kl__footprint_add_write(struct kl__run *r, const struct kl_table *t, struct kl_err *err);
+/* Adds an advisory lock, which is global data. */
+enum kl_rc kl__footprint_add_advisory_lock(struct kl__run *r, struct kl_err *err);
 /* Adds DDL or LOCK TABLE in an open transaction, or CREATE TABLE AS outside a transaction. */
 enum kl_rc kl__footprint_add_ddl(struct kl__run *r, const struct kl_plan *p, struct kl_err *err);
 

@@ -404,11 +404,13 @@ static enum kl_rc end_block(struct kl_routine_host *base, bool keeps_changes, st
 
 void kl__routine_host_begin(struct kl__routine_host *host, struct kl__txn *x) {
     KL_ASSERT(x->run->ctx.routines == NULL);
-    *host =
-        (struct kl__routine_host){.base = {.run = run_statement, .begin_block = begin_block, .end_block = end_block},
-            .txn = x,
-            .reads.record = kl__txn_note_lookup,
-            .ambiguity.probe = probe_statement};
+    *host = (struct kl__routine_host){.base = {.run = run_statement,
+                                          .begin_block = begin_block,
+                                          .end_block = end_block,
+                                          .advisory.lock = kl__lock_advisory},
+        .txn = x,
+        .reads.record = kl__txn_note_lookup,
+        .ambiguity.probe = probe_statement};
     x->run->ctx.routines = &host->base;
     x->run->ctx.read_tracker = x->ws != NULL ? &host->reads : NULL;
 }

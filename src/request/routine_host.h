@@ -19,6 +19,8 @@ struct kl__routine_host {
 
 /* Makes `host` serve the routines that the transaction's statements call, until kl__routine_host_end. */
 void kl__routine_host_begin(struct kl__routine_host *host, struct kl__txn *x);
+/* Implements kl_advisory_host.lock. Defined in lock_advisory.c. */
+enum kl_rc kl__lock_advisory(struct kl_routine_host *base, struct kl_advisory_call *call, struct kl_err *err);
 /* Detaches the host from its request. */
 void kl__routine_host_end(struct kl__routine_host *host);
 

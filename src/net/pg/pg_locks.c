@@ -17,6 +17,8 @@
 struct kl_net__advisory {
     struct kl_advisory *table;
     struct kl_pool *pool; /* threads that send lock requests to the leader; NULL without a cluster */
+    struct kl_net *net;
+    struct kl_delayed expiry; /* runs on the first event loop */
 };
 
 struct kl_net__pg_locks {
@@ -45,6 +47,15 @@ static enum kl_advisory_result decide(const struct kl_net *n, const struct kl_ad
     return cluster != NULL && since_ms == 0
                ? KL_ADVISORY_NOT_APPLIED
                : kl_advisory_apply(n->advisory->table, claim, kl_clock_mono_ms(), since_ms);
+}
+
+/* Periodically applies an empty claim, which removes expired leases. Stored code waits without sending claims. */
+static void expire_leases(struct kl_task *t) {
+    struct kl_net__advisory *a = KL_CONTAINER_OF(t, struct kl_net__advisory, expiry.task);
+    if (a->net->loops[0].phase == KL_NET_SERVING) {
+        decide(a->net, &(struct kl_advisory_claim){0});
+        kl_loop_post_later(a->net->loops[0].loop, &a->expiry, RENEW_MS);
+    }
 }
 
 static enum kl_rc serve_claim(
@@ -236,6 +247,9 @@ void kl_net__advisory_start(struct kl_net *n) {
         n->advisory->pool = kl_pool_new(&(struct kl_pool_options){
             .name = "advisory", .threads = THREADS, .share = THREADS / 2, .capacity = n->options.max_connections});
         kl_peer_serve(cluster, &(struct kl_peer_source){.kind = "advisory", .handle = serve_claim, .ctx = n});
+        n->advisory->net = n;
+        n->advisory->expiry.task.run = expire_leases;
+        kl_loop_post(n->loops[0].loop, &n->advisory->expiry.task);
     }
 }
 

@@ -7,6 +7,7 @@
 #include "sql/bind/role_tests.h"
 #include "sql/bind/supabase.h"
 #include "sql/expr/caller.h"
+#include "sql/func/advisory_call.h"
 #include "sql/func/func.h"
 #include "sql/bind/routine_compiler.h"
 #include "sql/bind/routine_overload.h"
@@ -48,6 +49,7 @@ uint16_t kl_sql__func_uses(struct kl_slice name, size_t n_args) {
         uses |= f->flags & KL_FUNC_CLAIMS ? KL_USES_CLAIMS : 0;
         uses |= f->flags & KL_FUNC_SEQUENCE ? KL_USES_SEQUENCE : 0;
         uses |= f->flags & KL_FUNC_NOTIFY ? KL_USES_SEQUENCE | KL_USES_NOTIFY : 0;
+        uses |= kl_func_takes_lock(f) ? KL_USES_SEQUENCE | KL_USES_STATEMENTS : 0; /* it needs a routine host */
         if (f->flags & KL_FUNC_VOLATILE) {
             uses |= KL_USES_RANDOM;
         } else if (f->flags & KL_FUNC_STABLE) {
@@ -264,6 +266,9 @@ enum kl_rc kl_sql__bind_call(
         return kl_fail(err, KL_E_UNSUPPORTED, "volatile functions are not allowed in a policy");
     }
     b->uses |= uses;
+    if (b->plan != NULL) { /* the plan of a write does not take the flags of its binders */
+        b->plan->uses |= uses & KL_USES_STATEMENTS;
+    }
     PgQuery__Node **arg_nodes;
     size_t n;
     KL_TRY(kl_sql__named_args(f, b->eb.arena, at, &arg_nodes, &n, err));

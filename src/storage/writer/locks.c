@@ -17,9 +17,10 @@
 /* After waiting this long, a request may pass earlier requests that are waiting too (may_overtake), and a statement
  * outside a transaction loses the locks that it already has. */
 #define YIELD_MS 1000
-#define SEARCH_DEPTH_MAX 100 /* maximum length of a cycle that deadlock detection finds */
-#define RELEASE_STEP 256     /* number of locks that are released without unlocking the mutex */
-#define KEPT_SLOTS 4096      /* an empty map with more slots than this is freed */
+#define SEARCH_DEPTH_MAX 100   /* maximum length of a cycle that deadlock detection finds */
+#define RELEASE_STEP 256       /* number of locks that are released without unlocking the mutex */
+#define KEPT_SLOTS 4096        /* an empty map with more slots than this is freed */
+#define RECOVERY_ID UINT64_MAX /* the lock of kl__advisory_check_recovery */
 
 #define BIT(mode) (1u << KL_LOCK_##mode)
 #define ANY_UPDATE (BIT(UPDATE) | BIT(WRITE_KEY))
@@ -64,6 +65,7 @@ struct kl__lock_interest {
 struct kl__locks {
     uint64_t seed;
     int64_t idle_ms;
+    _Atomic int64_t recovered_ms;    /* monotonic time from which RECOVERY_ID is granted */
     pthread_mutex_t mutex;           /* protects the next four fields, all requests, and the lockers' wait state */
     struct kl_map queues;            /* maps a lock ID to its first struct kl__lock_request */
     struct kl_map waiters;           /* maps a connection's ID to its waiting struct kl__locker */
@@ -121,6 +123,17 @@ struct kl__lock kl__advisory_lock(
     uint64_t seed = XXH3_64bits_withSeed(scope.ptr, scope.len, l->seed);
     return (struct kl__lock){.id = XXH3_64bits_withSeed(key.ptr, key.len, seed), .mode = mode};
 }
+
+enum kl_rc kl__advisory_check_recovery(struct kl__locker *me, int64_t led_since_ms) {
+    if (kl_clock_mono_ms() >= led_since_ms + KL__ADVISORY_RECOVERY_MS) {
+        return KL_OK;
+    }
+    me->locks->recovered_ms = led_since_ms + KL__ADVISORY_RECOVERY_MS;
+    me->blocked = (struct kl__lock){.id = RECOVERY_ID, .mode = KL_LOCK_ADVISORY_SHARE};
+    return KL_E_LOCKED;
+}
+
+static bool is_advisory(const struct kl__lock *lock) { return lock->mode >= KL_LOCK_ADVISORY_SHARE; }
 
 static bool is_row_lock(const struct kl__lock *lock) { return lock->mode < KL_LOCK_ROW_SHARE; }
 
@@ -214,9 +227,14 @@ static bool has_lapsed(const struct kl__lock_request *q, const struct kl__locker
            (has_total_limit && has_lasted(waiter->stalled_since_ns, KL__LOCK_CONTENDED_MS));
 }
 
+/* Returns true for a request of `me`. A connection and its transaction count as one owner of advisory locks. */
+static bool is_own(const struct kl__lock_request *q, const struct kl__locker *me) {
+    return q->owner == me || (is_advisory(&q->lock) && me->connection != 0 && q->owner->connection == me->connection);
+}
+
 /* Returns true if request q and a request of `me` for `lock` cannot both be granted. */
 static bool conflicts(const struct kl__lock_request *q, const struct kl__locker *me, const struct kl__lock *lock) {
-    return q->owner != me && q->state != LOST && !(q->lock.for_commit && lock->for_commit) &&
+    return !is_own(q, me) && q->state != LOST && !(q->lock.for_commit && lock->for_commit) &&
            conflicting_modes[q->lock.mode] >> lock->mode & 1;
 }
 
@@ -245,10 +263,13 @@ static bool is_covered(const struct kl__lock_request *queue, const struct kl__lo
 
 /* Returns true if the lock cannot be granted to `me` now, because of a holder or an earlier waiter. */
 static bool must_wait(const struct kl__lock_request *queue, const struct kl__locker *me, const struct kl__lock *lock) {
+    if (lock->id == RECOVERY_ID) {
+        return kl_clock_mono_ms() < me->locks->recovered_ms;
+    }
     bool is_earlier = true, has_earlier_waiter = false, is_holder = false;
     for (const struct kl__lock_request *q = queue; q != NULL; q = q->next) {
         is_earlier &= q != me->awaited;
-        is_holder |= q->owner == me && q->state == GRANTED;
+        is_holder |= is_own(q, me) && q->state == GRANTED;
         if (conflicts(q, me, lock) && !has_lapsed(q, me)) {
             if (q->state == GRANTED) {
                 return true;
@@ -258,6 +279,16 @@ static bool must_wait(const struct kl__lock_request *queue, const struct kl__loc
     }
     /* A holder that needs a stronger mode goes first, because the waiters may be waiting for it. */
     return has_earlier_waiter && !is_holder && !(me->awaited != NULL && me->awaited->overtakes);
+}
+
+/* Starts the time after which the untrusted holders that block `me` lose their locks (has_lapsed). */
+static void note_contention(
+    const struct kl__lock_request *queue, const struct kl__locker *me, const struct kl__lock *lock) {
+    for (const struct kl__lock_request *q = queue; q != NULL; q = q->next) {
+        if (q->state == GRANTED && q->owner->contended_since_ns == 0 && conflicts(q, me, lock)) {
+            q->owner->contended_since_ns = kl_clock_mono_ns();
+        }
+    }
 }
 
 /* Takes the lock away from the conflicting holders. Called when must_wait has found that all of them have lapsed. */
@@ -397,7 +428,7 @@ static bool break_cycles(struct kl__locker *me) {
 
         /* Unless it waits for an advisory lock, a trusted locker does not fail because of an untrusted account, whose
          * locks it can take when they lapse. */
-        if (has_cycle && s.revocable == NULL && !me->is_limited && me->blocked.mode < KL_LOCK_ADVISORY_SHARE) {
+        if (has_cycle && s.revocable == NULL && !me->is_limited && !is_advisory(&me->blocked)) {
             s.ignores_users = true;
             me->locks->n_searches++;
             has_cycle = leads_to(me, &s, 0);
@@ -453,6 +484,9 @@ static enum kl_rc acquire(struct kl__locker *me, struct kl__locker *owner, const
 
     /* The owner joins the queue later (kl__lock_enqueue), so that a statement can be rolled back first. */
     if (must_wait(queue, owner, lock)) {
+        if (is_advisory(lock)) { /* callers of pg_try_advisory_lock() never join the queue */
+            note_contention(queue, owner, lock);
+        }
         owner->blocked = *lock;
         return KL_E_LOCKED;
     }
@@ -712,12 +746,8 @@ bool kl__lock_poll(struct kl__locker *me, struct kl_loop *loop, struct kl_task *
         r->overtakes = may_overtake(queue, r);
     }
     bool is_granted = r == NULL || try_grant(queue, r);
-
-    /* Start the time after which an untrusted holder loses its locks (has_lapsed). */
-    for (const struct kl__lock_request *q = queue; !is_granted && q != NULL; q = q->next) {
-        if (q->state == GRANTED && q->owner->contended_since_ns == 0 && conflicts(q, me, &r->lock)) {
-            q->owner->contended_since_ns = kl_clock_mono_ns();
-        }
+    if (!is_granted) {
+        note_contention(queue, me, &r->lock);
     }
 
     /* The task is registered under the same mutex as the check above, so a grant cannot be missed. */

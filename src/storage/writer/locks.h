@@ -31,6 +31,7 @@
 #include "storage/writer/locker.h"
 
 #define KL__LOCK_CONTENDED_MS 10000
+#define KL__ADVISORY_RECOVERY_MS 7000 /* time in which connections report their advisory locks to a new leader */
 /* Maximum number of locks that one locker holds. Beyond it, a locker still waits for the locks of others. */
 #define KL__LOCKS_MAX 100000
 /* Maximum length of a queue that untrusted accounts may join. The work for each waiter grows with that length. */
@@ -58,6 +59,9 @@ struct kl__lock kl__table_lock(const struct kl__locks *l, uint32_t table, struct
 /* Returns the advisory lock on `key`. Locks in different scopes never conflict. */
 struct kl__lock kl__advisory_lock(
     const struct kl__locks *l, struct kl_slice scope, struct kl_slice key, enum kl_lock_mode mode);
+/* Returns KL_E_LOCKED if this node became the leader less than KL__ADVISORY_RECOVERY_MS ago. It then sets me->blocked
+ * to a lock that is granted when that time has passed. */
+enum kl_rc kl__advisory_check_recovery(struct kl__locker *me, int64_t led_since_ms);
 
 /* ---- locks that are held until the transaction ends ---- */
 /* Acquires a lock without waiting. Returns KL_E_LOCKED and sets me->blocked if that is not possible.

@@ -270,6 +270,31 @@ test('an advisory lock has at most one holder in the cluster, even if the leader
   await findRoles();
 });
 
+test('a function waits for the advisory locks of followers, until they expire', { tier: 'long' }, async () => {
+  const [atLeader, holder, other] = await Promise.all([leader, ...followers].map(connect));
+  await atLeader.rows(`CREATE FUNCTION take(k INT) RETURNS INT LANGUAGE plpgsql AS
+    $$ BEGIN PERFORM pg_advisory_xact_lock(k); RETURN k; END $$`);
+  await atLeader.rows('SELECT take(7)');
+  for (const sql of ['SELECT take(7)', 'SELECT take(7) + 0', 'BEGIN; SELECT take(7) + 0; COMMIT']) {
+    await holder.rows('BEGIN; SELECT pg_advisory_xact_lock(7); SELECT take(7)');
+    const taken = other.value(sql);
+    await eventually(async () => assert.notEqual(await atLeader.value('SELECT count(*) FROM system.lock_waits'), '0'));
+    await holder.rows('COMMIT');
+    assert.equal(await taken, '7');
+  }
+
+  await holder.rows('SELECT pg_advisory_lock(7)');
+  process.kill(followers[0].pid, 'SIGSTOP');
+  try {
+    assert.equal(await atLeader.value('SELECT take(7)'), '7');
+  } finally {
+    process.kill(followers[0].pid, 'SIGCONT');
+  }
+  [atLeader, holder, other].forEach((wire) => wire.close());
+  await untilHealthy(nodes);
+  await findRoles();
+});
+
 test('a leader change aborts open transactions completely but keeps the connections', async () => {
   const [onOldLeader, continues, commits] = await Promise.all([leader, followers[0], followers[1]].map(connect));
   await Promise.all([onOldLeader, continues, commits].map((wire, i) => wire.rows(`BEGIN; ${insert(10 + i)}`)));

@@ -221,6 +221,24 @@ describe('routing between groups', { concurrency: false }, () => {
     }
   });
 
+  test('a function takes its advisory lock in group 0', async (t) => {
+    const holder = await Wire.connect(zero, { user: 'root', password: zero.rootToken() });
+    t.after(() => holder.close());
+    await holder.rows(`CREATE FUNCTION a.try_lock(k INT) RETURNS BOOLEAN LANGUAGE plpgsql AS
+      $$ BEGIN RETURN pg_try_advisory_xact_lock(k); END $$`);
+    for (const [key, node] of [zero, leader, follower].entries()) {
+      const wire = await Wire.connect(node, { user: 'ann', password: PASSWORD });
+      t.after(() => wire.close());
+      await holder.rows('SELECT pg_advisory_lock(9)');
+      assert.equal(await wire.value('SELECT a.try_lock(9)'), 'f');
+      assert.equal(await wire.value(`BEGIN; SELECT a.try_lock(1${key})`), 't');
+      assert.equal(await holder.value(`SELECT pg_try_advisory_xact_lock(1${key})`), 'f');
+      assert.equal(await ann.value(`SELECT NOT a.try_lock(1${key})`), true);
+      await wire.rows('COMMIT');
+      await assert.rejects(wire.rows('SELECT a.try_lock(8) FROM a.u'), /cannot both take an advisory lock/);
+    }
+  });
+
   test("a PostgreSQL connection subscribes in its user's group, and can be canceled", async () => {
     for (const [node, user, login] of [
       [zero, ann, { user: 'ann', password: PASSWORD }],

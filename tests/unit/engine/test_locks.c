@@ -276,6 +276,25 @@ static void only_untrusted_idle_holders_expire_by_default(void **state) {
     assert_false(acquires(&c, 1, KL_LOCK_UPDATE));
 }
 
+static void a_user_loses_an_advisory_lock_that_others_only_try(void **state) {
+    a.is_limited = true;
+    assert_true(acquires(&a, 1, KL_LOCK_ADVISORY_EXCLUSIVE));
+    assert_false(acquires(&b, 1, KL_LOCK_ADVISORY_EXCLUSIVE));
+    now_ms += KL__LOCK_CONTENDED_MS + 1;
+    assert_true(acquires(&b, 1, KL_LOCK_ADVISORY_EXCLUSIVE));
+    assert_int_equal(kl__locks_check(&a, NULL), KL_E_CONFLICT);
+}
+
+static void advisory_locks_wait_for_the_recovery_of_a_new_leader(void **state) {
+    int64_t elected_ms = now_ms;
+    assert_int_equal(kl__advisory_check_recovery(&a, elected_ms), KL_E_LOCKED);
+    assert_int_equal(kl__lock_enqueue(&a, 0, NULL), KL_OK);
+    assert_false(is_granted(&a));
+    now_ms += KL__ADVISORY_RECOVERY_MS;
+    assert_true(is_granted(&a));
+    assert_int_equal(kl__advisory_check_recovery(&a, elected_ms), KL_OK);
+}
+
 int main(void) {
     const struct CMUnitTest tests[] = {
         TEST(modes_conflict_as_in_postgresql),
@@ -296,6 +315,8 @@ int main(void) {
         TEST(writes_outside_transactions_share_a_lock),
         TEST(a_locker_at_its_limit_still_respects_other_locks),
         TEST(only_untrusted_idle_holders_expire_by_default),
+        TEST(a_user_loses_an_advisory_lock_that_others_only_try),
+        TEST(advisory_locks_wait_for_the_recovery_of_a_new_leader),
     };
     kl_clock_set_ops(&(struct kl_clock_ops){.mono_ns = mono_ns});
     return cmocka_run_group_tests(tests, NULL, NULL);
