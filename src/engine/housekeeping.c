@@ -6,6 +6,7 @@
 #include "storage/writer/replicate.h"
 #include "storage/writer/sequence.h"
 #include "storage/writer/stream_rows.h"
+#include "txn/orphans.h"
 #include "txn/transfer.h"
 
 #include <stdlib.h>
@@ -48,7 +49,7 @@ extern const struct kl__task_kind kl__fill_task;
 
 const struct kl__module kl__housekeeping_module = {
     .name = "housekeeping",
-    .services = {&kl__shared_write_service, &kl__transfer_service},
+    .services = {&kl__shared_write_service, &kl__transfer_service, &kl__orphans_service},
     .records = {{.id = KL_META_DUE}, {.id = KL_META_DUE_SCANNED}, {.id = KL_META_DUE_RESCAN}, {.id = KL_META_WALK},
         {.id = KL_META_ALL_USERS}},
     .jobs = {&kl__all_users_kind},
@@ -59,6 +60,7 @@ const struct kl__module kl__housekeeping_module = {
             {kl__due_scan, POLL_MS, POLL_MS, KL__ON_LEADER},
             {kl__due_run, POLL_MS, POLL_MS, KL__ON_LEADER},
             {check_disk, POLL_MS, POLL_MS, KL__ON_ALL_NODES},
+            {kl__orphans_sweep, POLL_MS, POLL_MS, KL__ON_LEADER},
             {kl__open_sweep, POLL_MS, POLL_MS, KL__ON_ALL_NODES},
         },
     .deinit = kl__idle_runners_free,

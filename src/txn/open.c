@@ -456,9 +456,8 @@ enum kl_rc kl__open_release_savepoint(struct kl__open_txn *t, struct kl_slice na
 
 /* ---- ending transactions from outside their requests ---- */
 
-/* Ends the transactions of all users for which `ends` returns true. They are freed after the lock is released, because
- * that can be slow. */
-static void end_all(struct kl_engine *e, bool (*ends)(struct kl__open_txn *t, const void *arg), const void *arg) {
+/* The transactions are freed after the lock is released, because that can be slow. */
+void kl__open_end_if(struct kl_engine *e, bool (*ends)(struct kl__open_txn *t, const void *arg), const void *arg) {
     struct kl__open_list *l = e->txn->open;
     struct kl__open_txn *out = NULL;
     struct kl_map_entry *user;
@@ -506,7 +505,7 @@ static bool is_of_user(struct kl__open_txn *t, const void *arg) {
 }
 
 void kl__open_end_user(struct kl_engine *e, struct kl_slice user, bool rows) {
-    end_all(e, is_of_user, &(struct ending){user, rows});
+    kl__open_end_if(e, is_of_user, &(struct ending){user, rows});
 }
 
 static bool is_idle(struct kl__open_txn *t, const void *arg) {
@@ -514,7 +513,7 @@ static bool is_idle(struct kl__open_txn *t, const void *arg) {
     return !t->in_use;
 }
 
-void kl__open_end_all(struct kl_engine *e) { end_all(e, is_idle, NULL); }
+void kl__open_end_all(struct kl_engine *e) { kl__open_end_if(e, is_idle, NULL); }
 
 struct killing {
     struct kl_slice id;
@@ -531,7 +530,7 @@ static bool mark_killed(struct kl__open_txn *t, const void *arg) {
 
 enum kl_rc kl__open_kill(struct kl_engine *e, struct kl_slice id, struct kl_err *err) {
     bool is_found = false;
-    end_all(e, mark_killed, &(struct killing){id, &is_found});
+    kl__open_end_if(e, mark_killed, &(struct killing){id, &is_found});
     return is_found ? KL_OK
                     : kl_fail(err, KL_E_NOT_FOUND, "transaction \"%.*s\" not found", KL_FMT(kl_utf8_cut(id, 64)));
 }
@@ -561,7 +560,7 @@ static bool is_forgotten(struct kl__open_txn *t, const void *arg) {
 
 void kl__open_sweep(struct kl_engine *e) {
     struct kl__open_txn *idle = NULL;
-    end_all(e, is_forgotten, &(struct sweep){kl_clock_mono_ns(), &idle});
+    kl__open_end_if(e, is_forgotten, &(struct sweep){kl_clock_mono_ns(), &idle});
     for (struct kl__open_txn *t = idle, *next; t != NULL; t = next) {
         next = t->timed_out;
         kl__running_leave(e->activity.txns, &t->entry.running);

@@ -155,6 +155,8 @@ enum kl_rc kl__open_release_savepoint(struct kl__open_txn *t, struct kl_slice na
 enum kl_rc kl__open_drop_on_commit(struct kl__open_txn *t, uint32_t table, struct kl_err *err);
 
 /* ---- ending transactions from outside their requests ---- */
+/* Ends the transactions for which `ends` returns true, which must not be in use. It runs under the list's lock. */
+void kl__open_end_if(struct kl_engine *e, bool (*ends)(struct kl__open_txn *t, const void *arg), const void *arg);
 /* Rolls back the transactions that a user has begun. If `rows` is true, also rolls back the idle transactions of other
  * users that have read or written this user's rows. */
 void kl__open_end_user(struct kl_engine *e, struct kl_slice user, bool rows);

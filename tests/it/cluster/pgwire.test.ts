@@ -295,6 +295,26 @@ test('a function waits for the advisory locks of followers, until they expire', 
   await findRoles();
 });
 
+test("an idle backend keeps its locks until its connection's node fails", { tier: 'long' }, async () => {
+  const [atLeader, survivor] = await Promise.all([leader, followers[1]].map(connect));
+  await survivor.rows(`BEGIN; ${insert(900)}`);
+  for (const [i, restartsAtOnce] of [false, true].entries()) {
+    const orphan = await connect(followers[0]);
+    await orphan.rows(`BEGIN; ${insert(901 + i)}`);
+    await followers[0].kill();
+    const written = atLeader.rows(insert(901 + i));
+    if (!restartsAtOnce) await written;
+    await followers[0].restart();
+    await untilHealthy(nodes);
+    const successor = restartsAtOnce ? await connect(followers[0]) : orphan; // reuses the connection's id
+    await written;
+    successor.close();
+  }
+  await survivor.rows('COMMIT');
+  await atLeader.rows('DELETE FROM t WHERE id BETWEEN 900 AND 902');
+  [atLeader, survivor].forEach((wire) => wire.close());
+});
+
 test('a leader change aborts open transactions completely but keeps the connections', async () => {
   const [onOldLeader, continues, commits] = await Promise.all([leader, followers[0], followers[1]].map(connect));
   await Promise.all([onOldLeader, continues, commits].map((wire, i) => wire.rows(`BEGIN; ${insert(10 + i)}`)));
