@@ -70,6 +70,10 @@ static void retry_after_wait(struct kl__run *r) {
 static void finish_attempt(struct kl__run *r) {
     struct kl__optimistic *b = r->optimistic;
 
+    if (b->ws != NULL) {
+        kl__workspace_release_snapshots(b->ws); /* the request may now wait for a lock or for its client */
+    }
+
     /* After a conflict, the workspace is uncommitted and no result has been sent, so the attempt can be repeated. */
     if (b->rc == KL_E_CONFLICT &&
         (++b->conflicts <= CONFLICTS_MAX || (b->retries_longer && kl__call_may_retry(&b->call_retries)))) {

@@ -212,17 +212,6 @@ static enum kl_rc check_as_of(struct kl__run *r, const struct kl_plan *p, struct
     return KL_OK;
 }
 
-/* Records the rows that a live query depends on. This is done up front, regardless of whether and how the table is read
- * later. */
-static void note_reads(struct kl__run *r, const struct kl_bound *b, const struct kl_table *t,
-    const struct kl_access_path *path, int step, struct kl_arena *arena) {
-    struct kl_eval ev;
-    if (r->reads != NULL) {
-        kl__eval_init(r, b, arena, &ev);
-        kl_reads_record(&ev, t, path, step);
-    }
-}
-
 /* Runs a native SELECT over at most one table, and sends its rows to `to`. On the event loop, the number of scanned
  * rows is limited. */
 static enum kl_rc run_select(
@@ -241,7 +230,10 @@ static enum kl_rc run_select(
     if (p->table == NULL) {
         src = kl__scan_dual();
     } else {
-        note_reads(r, b, p->table, scan.tombstones ? NULL : &p->access, 0, scratch);
+        if (r->reads != NULL) { /* this is independent of how much of the table is read */
+            kl__eval_init(r, b, scratch, &ev);
+            kl_reads_record(&ev, p->table, p->policy_filter, scan.tombstones ? NULL : &p->access, 0);
+        }
         enum kl_rc opened = open_table(r, b, p->table, &p->access, &scan, &src, err);
         if (opened != KL_OK) {
             /* Opening an index search already reads rows, and a row written with a newer schema than the plan's looks
@@ -383,6 +375,7 @@ enum kl_rc kl__write_with_subqueries(struct kl__dml *d, enum kl_rc (*write)(stru
     KL_TRY(kl__footprint_add_plan(r, p, d->err));
 
     begin_catalog(r, p);
+    d->ev.reads = r->reads;
     d->ev.catalog = r->pg_catalog != NULL ? kl__pg_catalog_calls(r->pg_catalog) : NULL;
 
     /* The steps evaluate their policies in the write's own context. This state reads the tables as they were before the
@@ -399,6 +392,7 @@ enum kl_rc kl__write_with_subqueries(struct kl__dml *d, enum kl_rc (*write)(stru
     d->ev.subqueries = outer_subqueries;
     d->policy_state = outer_state;
     d->ev.catalog = NULL;
+    d->ev.reads = NULL;
     kl__pg_catalog_free(r->pg_catalog);
     r->pg_catalog = NULL;
     end_policies(r);
@@ -549,8 +543,10 @@ static enum kl_rc run_duck(struct duck_read *d, struct kl__worker *w, struct kl_
     struct kl__run *r = d->run;
     KL_TRY(check_plan(r, d->bound->plan));
     KL_TRY(check_as_of(r, d->bound->plan, err));
-    for (size_t i = 0; i < p->n_scans; i++) {
-        note_reads(r, d->bound, p->scans[i].table, &p->scans[i].access, KL_READ_NO_STEP, d->arena);
+    for (size_t i = 0; r->reads != NULL && i < p->n_scans; i++) {
+        struct kl_eval ev;
+        kl__eval_init(r, d->bound, d->arena, &ev);
+        kl_reads_record(&ev, p->scans[i].table, p->scans[i].policy_filter, &p->scans[i].access, KL_READ_NO_STEP);
     }
     struct kl_slice sql = d->native->sql;
     KL_TRY(read_directly(d, sql, w, err));

@@ -59,8 +59,7 @@ struct file_sort {
 
 bool kl__sorts_in_file(const struct kl__run *r, const struct kl_plan *p) {
     const struct kl_select *sel = p->select;
-    if (r->request == NULL || r->request->temp_space == NULL || !kl__run_may_wait(r) || r->reads != NULL ||
-        r->analysis != NULL) {
+    if (r->request == NULL || r->request->temp_space == NULL || !kl__run_may_wait(r) || r->analysis != NULL) {
         return false;
     }
     if (sel->n_order == 0 || sel->limit != NULL || sel->offset != NULL || sel->n_locks > 0 || sel->stages != NULL ||

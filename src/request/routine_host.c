@@ -409,7 +409,7 @@ void kl__routine_host_begin(struct kl__routine_host *host, struct kl__txn *x) {
                                           .end_block = end_block,
                                           .advisory.lock = kl__lock_advisory},
         .txn = x,
-        .reads.record = kl__txn_note_lookup,
+        .reads = {.record = kl__txn_note_lookup, .record_search = kl__txn_note_search},
         .ambiguity.probe = probe_statement};
     x->run->ctx.routines = &host->base;
     x->run->ctx.read_tracker = x->ws != NULL ? &host->reads : NULL;

@@ -24,6 +24,11 @@ enum kl_rc kl__lock_advisory(struct kl_routine_host *base, struct kl_advisory_ca
 /* Detaches the host from its request. */
 void kl__routine_host_end(struct kl__routine_host *host);
 
+/* Initializes *reads, and returns it if the plan must record its searches there, or else NULL. The caller stores the
+ * result in kl__run.reads until it has called kl__txn_note_read or kl__txn_note_write. Defined in txn_reads.c. */
+struct kl_reads *kl__txn_begin_reads(const struct kl__txn *x, const struct kl_plan *p, struct kl_reads *reads);
+/* Implements kl__read_tracker.record_search for the member `reads`. Defined in txn_reads.c. */
+void kl__txn_note_search(struct kl__read_tracker *t, struct kl__dml *d);
 /* Implements kl__read_tracker.record for the member `reads`. Defined in txn_reads.c. */
 enum kl_rc kl__txn_note_lookup(
     struct kl__read_tracker *t, struct kl_slice user, const struct kl__lookup *l, struct kl_err *err);

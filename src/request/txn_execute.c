@@ -2,6 +2,7 @@
 #include "request/txn_execute.h"
 #include "request/routine_host.h"
 #include "sql/bind/routine_call.h"
+#include "sql/exec/reads.h"
 #include "sql/expr/node.h"
 #include "txn/dml/foreign_keys.h"
 
@@ -150,20 +151,22 @@ enum kl_rc kl__txn_execute(struct kl__txn *x, const struct kl__txn_part *part, s
 
     struct kl__isolation isolation;
     KL_TRY(kl__txn_isolate_reads(x, part->bound, &isolation, err));
+    struct kl_reads reads, *outer_reads = x->run->reads;
+    x->run->reads = kl__txn_begin_reads(x, part->bound->plan, &reads);
     enum kl_rc rc = part->write != NULL ? execute_write(x, part, err) : execute_query(x, part, err);
     kl__txn_end_isolation(x, &isolation);
 
     /* The reads count even after an error, which a handler or the client can act on. Nobody sees an attempt that will
      * be repeated. */
-    if (rc == KL_E_LOCKED || rc == KL_E_STALE_PLAN || rc == KL_E_WRONG_GROUP || rc == KL_E_NEEDS_POOL ||
-        (!kl__run_may_wait(x->run) && (kl__needs_pool(rc) || rc == KL_E_TIMEOUT))) {
-        return rc;
-    }
-    if (part->write != NULL) {
+    bool will_repeat = rc == KL_E_LOCKED || rc == KL_E_STALE_PLAN || rc == KL_E_WRONG_GROUP || rc == KL_E_NEEDS_POOL ||
+                       (!kl__run_may_wait(x->run) && (kl__needs_pool(rc) || rc == KL_E_TIMEOUT));
+    if (!will_repeat && part->write != NULL) {
         kl__txn_note_write(x, part->write);
-    } else {
+    } else if (!will_repeat) {
         kl__txn_note_read(x, part->bound);
     }
+    x->run->reads = outer_reads;
+    kl_reads_deinit(&reads);
     return rc;
 }
 

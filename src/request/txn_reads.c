@@ -1,5 +1,7 @@
 /* Records the partitions and the read set of a statement in its workspace. Runs on the statement's thread. */
 #include "request/routine_host.h"
+#include "sql/exec/reads.h"
+#include "sql/exec/subquery.h"
 #include "sql/plan/step.h"
 #include "txn/open.h"
 #include "txn/validate.h"
@@ -49,12 +51,33 @@ static void note_key(struct kl__txn *x, const struct kl_bound *b) {
     kl_arena_rewind(scratch, mark);
 }
 
-/* Adds the caller's whole partition of a table to the read set. */
-static void note_table(struct kl__txn *x, const struct kl_table *t) {
-    if (t->per_user != NULL) {
-        kl__workspace_reads_all_users(x->ws);
-    } else if (kl__table_is_transactional(t)) {
-        kl__workspace_reads(x->ws, t, x->run->ctx.session->user);
+struct kl_reads *kl__txn_begin_reads(const struct kl__txn *x, const struct kl_plan *p, struct kl_reads *reads) {
+    const struct kl_plan *query = kl_plan_is_dml(p) && p->write->query != NULL ? p->write->query : p;
+    *reads = (struct kl_reads){.for_transaction = true};
+    if (!depends_on_reads(x) || (reads_by_key(query) && p->n_steps == 0)) {
+        return NULL; /* a key is cheaper to validate than a range (txn/screen.c) */
+    }
+    reads->has_side_effects = (p->uses | query->uses) & (KL_USES_STATEMENTS | KL_USES_NOTIFY) ||
+                              query->uses & KL_USES_SEQUENCE || kl__plan_locks_rows(p);
+    return reads;
+}
+
+static bool is_first_use(const struct kl_plan *p, const struct kl_table *t, size_t position) {
+    size_t first = 0;
+    while (kl_plan_next_table(p, &first) != t) {
+    }
+    return first == position;
+}
+
+/* Adds the searches that the running statement has recorded for the tables of a plan to the read set. */
+static void note_searches(struct kl__txn *x, const struct kl_plan *p) {
+    struct kl_table *t;
+    for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
+        if (t->per_user != NULL) {
+            kl__workspace_reads_all_users(x->ws);
+        } else if (x->run->reads != NULL && kl__table_is_transactional(t) && is_first_use(p, t, i)) {
+            kl__workspace_reads_ranges(x->ws, t, x->run->ctx.session->user, x->run->reads);
+        }
     }
 }
 
@@ -64,11 +87,8 @@ void kl__txn_note_read(struct kl__txn *x, const struct kl_bound *b) {
     }
     if (reads_by_key(b->plan)) {
         note_key(x, b);
-        return;
-    }
-    const struct kl_table *t;
-    for (size_t i = 0; (t = kl_plan_next_table(b->plan, &i)) != NULL;) {
-        note_table(x, t);
+    } else {
+        note_searches(x, b->plan);
     }
 }
 
@@ -81,7 +101,7 @@ static void note_source(struct kl__txn *x, const struct kl_bound *write) {
     struct kl_bound query = {.plan = write->plan->write->query};
     if (reads_by_key(query.plan) &&
         kl_sql_query_values(write, query.plan, scratch, &query, &(struct kl_err){0}) != KL_OK) {
-        note_table(x, write->plan->write->query->table);
+        kl__workspace_reads(x->ws, write->plan->write->query->table, x->run->ctx.session->user);
     } else {
         kl__txn_note_read(x, &query);
     }
@@ -100,28 +120,32 @@ void kl__txn_note_write(struct kl__txn *x, const struct kl__write *w) {
     if (!depends_on_reads(x)) {
         return;
     }
-    for (size_t i = 0; i < p->n_steps; i++) {
-        if (p->steps[i]->table != NULL) {
-            note_table(x, p->steps[i]->table);
-        }
-    }
+    note_searches(x, p);
 
     /* The query of an UPDATE, DELETE or MERGE also reads the target. An INSERT has reported its lookups. */
     if (p->write->query != NULL) {
         note_source(x, w->bound);
+    } else if (p->kind != KL_PLAN_INSERT && reads_by_key(p)) {
+        note_key(x, w->bound);
     }
-    if (p->write->query != NULL || p->kind == KL_PLAN_INSERT) {
+}
+
+void kl__txn_note_search(struct kl__read_tracker *t, struct kl__dml *d) {
+    const struct kl__txn *x = KL_CONTAINER_OF(t, struct kl__routine_host, reads)->txn;
+    const struct kl__run *r = x->run;
+    struct kl_plan *p = d->cmd->bound->plan;
+    if (r->reads == NULL || reads_by_key(p)) {
         return;
     }
 
-    if (reads_by_key(p)) {
-        note_key(x, w->bound);
-        return;
-    }
-    struct kl_eval ev;
-    kl__eval_init(x->run, w->bound, &x->run->writer->scratch, &ev);
-    if (x->run->open != NULL || has_savepoint(x->run) || !kl__workspace_reads_matches(x->ws, p, &ev)) {
-        note_table(x, p->table);
+    /* The exact condition needs the sets of the policies. Loading them pays off after a long scan or a conflict. */
+    bool wants_condition = p->n_subqueries == 0 ||
+                           (d->ev.subqueries != NULL && (d->ev.subqueries->sets != NULL ||
+                                                            (r->optimistic != NULL && r->optimistic->conflicts > 0)));
+    if (!wants_condition || r->open != NULL || has_savepoint(r) || !kl__workspace_reads_matches(x->ws, p, &d->ev)) {
+        struct kl_eval ev = d->ev;
+        ev.reads = r->reads;
+        kl_reads_record(&ev, p->table, p->policy_filter, &p->access, KL_READ_NO_STEP);
     }
 }
 

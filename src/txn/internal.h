@@ -31,6 +31,7 @@ struct kl__txn_partition {
     bool ddl_only;     /* true if the transaction has altered or dropped the table, but has not used its rows */
     uint64_t children; /* kl__txn_children_digest of committed_table */
     struct kl__write_filter *filters; /* see write_filters.c */
+    struct kl__range_reads *ranges;   /* see range_reads.c */
     /* fields used by policy_reads.c */
     struct kl__policy_read *policy_reads;
     bool is_read_by_policy; /* true if any change to the partition may affect a policy */
@@ -45,7 +46,7 @@ struct kl__txn_partition {
 /* Returns true if writes of other transactions to the partition can cause a conflict. */
 static inline bool kl__txn_depends_on(const struct kl__txn_partition *p) {
     return p->read || p->written || p->locked || p->related || p->policy_reads != NULL || p->is_read_by_policy ||
-           p->filters != NULL;
+           p->filters != NULL || p->ranges != NULL;
 }
 
 /* A hash set of _seq values. It holds the row versions that the transaction has replaced or deleted, and the first
@@ -67,6 +68,7 @@ struct kl__workspace {
     int64_t begun_ns;
     struct kl_snapshot *snap; /* current snapshot; NULL between kl__workspace_pause and the next kl__workspace_begin */
     int64_t snap_ns;          /* monotonic time at which `snap` was taken */
+    struct kl_snapshot *retained; /* the previous snapshot of a paused workspace, for range_reads.c; may be NULL */
     struct kl_cat *cat;
     struct kl_catalog *own; /* private catalog with the transaction's DDL changes; NULL if there are none */
     /* the engine's first_id when the transaction began; that value changes with each new leadership */
@@ -89,6 +91,7 @@ struct kl__workspace {
     size_t n_noted_locks;
     size_t n_early_locks; /* number of writer.commit_locks that kl__workspace_lock_updates has examined */
     size_t n_entry_reads; /* number of calls of kl__workspace_reads_entry */
+    size_t n_ranges;      /* number of intervals in the partitions' `ranges` */
     size_t n_parents;     /* number of entries ever added to the partitions' needed_keys and needed_unique */
     /* number of row changes when the transaction last stopped running statements (kl__workspace_leave) */
     size_t n_left;
@@ -187,6 +190,14 @@ enum kl_rc kl__txn_validate_policy_reads(
     const struct kl__txn_partition *p, const struct kl_row_view *row, struct kl_arena *arena);
 /* Frees the memory of p->policy_reads that is not in an arena. */
 void kl__txn_free_policy_reads(struct kl__txn_partition *p);
+
+/* ---- range_reads.c ---- */
+/* Returns KL_E_CONFLICT if another transaction's row or tombstone changes the rows in p->ranges. If `is_brief` is true,
+ * returns KL_E_NEEDS_POOL instead of waiting for a file. */
+enum kl_rc kl__txn_validate_ranges(const struct kl__workspace *ws, const struct kl__txn_partition *p,
+    const struct kl_row_view *changed, struct kl_arena *arena, bool is_brief, struct kl_err *err);
+/* Frees the memory of p->ranges that is not in an arena. */
+void kl__txn_free_ranges(struct kl__txn_partition *p);
 
 /* ---- write_filters.c ---- */
 /* Returns KL_E_CONFLICT if one of p->filters may match a row that another transaction wrote. Returns KL_E_NEEDS_POOL if

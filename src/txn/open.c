@@ -5,6 +5,7 @@
 #include "txn/open.h"
 #include "txn/state.h"
 #include "txn/open_copy.h"
+#include "txn/validate.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -337,12 +338,12 @@ void kl__open_time_snapshot(struct kl__open_txn *t) {
 }
 
 void kl__open_expire_snapshot(struct kl__open_txn *t) {
-    if (t->ws == NULL || kl__workspace_snapshot(t->ws) == NULL) {
+    if (t->ws == NULL) {
         return;
     }
     if (kl_clock_mono_ns() > t->snapshot_until_ns || t->snapshot_recalls != count_recalls(t)) {
-        kl__workspace_pause(t->ws);
-        t->has_lost_snapshot = true;
+        t->has_lost_snapshot |= kl__workspace_snapshot(t->ws) != NULL;
+        kl__workspace_release_snapshots(t->ws);
     }
 }
 
@@ -497,7 +498,7 @@ static bool is_of_user(struct kl__open_txn *t, const void *arg) {
         return false;
     }
     if (!of && has_user_rows && t->needs_snapshot) { /* It can neither read nor write the rows without its snapshot. */
-        kl__workspace_pause(t->ws);
+        kl__workspace_release_snapshots(t->ws);
         t->has_lost_snapshot = true;
         return false;
     }

@@ -39,7 +39,8 @@ static bool has_locked_row(
 /* Returns true if a few keys cover all that the transaction depends on in the partition. */
 static bool depends_on_keys(
     const struct kl__workspace *ws, const struct kl__txn_partition *p, const struct kl_batch *own) {
-    if (p->read || p->is_read_by_policy || p->policy_reads != NULL || p->filters != NULL || p->is_key_shared) {
+    if (p->read || p->is_read_by_policy || p->policy_reads != NULL || p->filters != NULL || p->ranges != NULL ||
+        p->is_key_shared) {
         return false;
     }
     if (ws->own != NULL) {

@@ -54,7 +54,7 @@ static void put_reads(const struct kl__open_txn *t, struct kl_buf *out) {
             kl_buf_u8(out, 1);
             kl_buf_le32(out, p->table->id);
             kl_buf_le32(out, p->table->version);
-            kl_buf_u8(out, p->read);
+            kl_buf_u8(out, p->read || p->ranges != NULL);
             kl_buf_u8(out, p->is_read_by_policy || p->policy_reads != NULL);
             kl_buf_le64(out, (uint64_t)p->seen);
             kl_buf_le64(out, (uint64_t)p->horizon);

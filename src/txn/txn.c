@@ -5,6 +5,7 @@
 #include "topic_log/topic_log.h"
 #include "txn/file_copies.h"
 #include "txn/internal.h"
+#include "txn/validate.h"
 
 #include <stdlib.h>
 
@@ -42,6 +43,7 @@ static void free_workspace(struct kl__workspace *ws) {
     for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
         kl__txn_free_policy_reads(p);
         kl__txn_free_filters(p);
+        kl__txn_free_ranges(p);
         kl_map_deinit(&p->needed_keys);
         kl_map_deinit(&p->needed_unique);
         kl_table_unref(p->table);
@@ -65,7 +67,7 @@ void kl__workspace_free(struct kl__workspace *ws) {
     if (ws == NULL) {
         return;
     }
-    kl__workspace_pause(ws);
+    kl__workspace_release_snapshots(ws);
     kl__txn_end_watches(ws);
     kl__file_copies_end(ws);
     kl__counters_release(&ws->writer.counters);
@@ -146,6 +148,7 @@ enum kl_rc kl__workspace_begin(struct kl__workspace *ws, struct kl_err *err) {
     }
 
     /* Every commit in the snapshot has been validated, or precedes the first statement. */
+    kl__workspace_release_snapshots(ws);
     ws->snap = snap;
     ws->validated_commit = kl_snapshot_commit(snap);
     ws->snap_ns = kl_clock_mono_ns();
@@ -157,8 +160,18 @@ enum kl_rc kl__workspace_begin(struct kl__workspace *ws, struct kl_err *err) {
 }
 
 void kl__workspace_pause(struct kl__workspace *ws) {
+    if (ws->n_ranges == 0) {
+        kl__workspace_release_snapshots(ws);
+    } else if (ws->snap != NULL) {
+        ws->retained = ws->snap;
+        ws->snap = NULL;
+    }
+}
+
+void kl__workspace_release_snapshots(struct kl__workspace *ws) {
     kl_snapshot_release(ws->engine->options.store, ws->snap);
-    ws->snap = NULL;
+    kl_snapshot_release(ws->engine->options.store, ws->retained);
+    ws->snap = ws->retained = NULL;
 }
 
 struct kl_snapshot *kl__workspace_snapshot(const struct kl__workspace *ws) {

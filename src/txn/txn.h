@@ -19,8 +19,8 @@
  * a new workspace. KL_E_STALE_PLAN means that a table that it wrote to has changed, so its statements must be bound
  * again before it restarts.
  *
- * Between kl__workspace_pause and the next kl__workspace_begin, a workspace holds memory but no snapshot. It
- * can wait for its client indefinitely without delaying any writer, flush, cleanup or erasure. Each kl__workspace_begin
+ * Between kl__workspace_pause and the next kl__workspace_begin, a workspace needs no snapshot, although it may retain
+ * one until that expires (range_reads.c). It can wait for its client without delaying writers. Each kl__workspace_begin
  * validates it and moves it to the newest snapshot. A serializable transaction cannot observe this, because nothing
  * that it has read has changed.
  *
@@ -51,7 +51,7 @@ void kl__workspace_set_loop(struct kl__workspace *ws, struct kl__worker *worker)
 /* Takes the newest snapshot, and then the newest catalog, so that no row in the snapshot is newer than the catalog. A
  * transaction that has already run statements is validated first. */
 enum kl_rc kl__workspace_begin(struct kl__workspace *ws, struct kl_err *err);
-/* Releases the transaction's snapshot until the next kl__workspace_begin. Calling it twice is harmless. */
+/* Stops reading the transaction's snapshot until the next kl__workspace_begin. Calling it twice is harmless. */
 void kl__workspace_pause(struct kl__workspace *ws);
 /* Returns the transaction's snapshot, or NULL after kl__workspace_pause. */
 struct kl_snapshot *kl__workspace_snapshot(const struct kl__workspace *ws);

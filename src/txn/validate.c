@@ -9,6 +9,7 @@
  *   a row whose first or previous version the transaction locked           unless FOR KEY SHARE allows the change
  *   a live row with a primary key or unique value the transaction wrote    always
  *   a live row that a serializable UPDATE or DELETE would match            always (write_filters.c)
+ *   a row that is or was in the range of a search                          always (range_reads.c)
  *   a different value for a key in the read set                            unless is_late_entry allows it
  *   a child row, or the removal of a parent row                            if it leaves an orphan (foreign_keys.c)
  *   a row of a table that a policy has read                                if its result may change (policy_reads.c)
@@ -193,7 +194,6 @@ static enum kl_rc validate_row(void *ctx, struct kl_slice bytes, int64_t seq, st
         return KL_E_NEEDS_POOL;
     }
 
-    /* The read set does not record which rows a scan wanted, so any row may have changed its result. */
     if (p->read || p->is_read_by_policy) {
         return KL_E_CONFLICT;
     }
@@ -227,6 +227,7 @@ static enum kl_rc validate_row(void *ctx, struct kl_slice bytes, int64_t seq, st
     }
     KL_TRY(kl__txn_validate_policy_reads(p, &view, &l->scratch));
     KL_TRY(kl__txn_validate_filters(p, &view, &l->scratch, l->steps.brief ? &l->steps : NULL));
+    KL_TRY(kl__txn_validate_ranges(l->ws, p, &view, &l->scratch, l->steps.brief, err));
     kl_arena_reset(&l->scratch);
     return KL_OK;
 }
@@ -573,6 +574,7 @@ static enum kl_rc validate_policy_table(struct validation *l, const struct kl__t
     const struct kl_cat *cat, struct kl_snapshot *snap, struct kl_err *err) {
     struct kl__txn_partition copy = *p;
     copy.read = false;
+    copy.ranges = NULL;
     copy.table = copy.committed_table = kl_cat_table_by_id(cat, p->table->id);
     if (copy.table == NULL || !kl_table_extends(copy.table, p->table)) {
         return KL_E_CONFLICT;

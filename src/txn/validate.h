@@ -28,9 +28,14 @@ bool kl__workspace_has_policy_reads(const struct kl__workspace *ws);
 enum kl_rc kl__workspace_reads_entry(struct kl__workspace *ws, const struct kl_table *t, struct kl_slice user,
     enum kl_cf cf, const struct kl_key *key, struct kl_err *err);
 /* Makes every later row that an UPDATE or DELETE would match a conflict. `ev` has the statement's values. The statement
- * must not be rolled back, and the workspace must end with the request. Returns false if the caller must add the whole
- * partition to the read set instead. */
-bool kl__workspace_reads_matches(struct kl__workspace *ws, struct kl_plan *p, const struct kl_eval *ev);
+ * must not be rolled back, and the workspace must end with the request. Returns false if the caller must add the
+ * ranges of the search to the read set instead. */
+bool kl__workspace_reads_matches(struct kl__workspace *ws, struct kl_plan *p, struct kl_eval *ev);
+/* Adds those of the recorded searches that concern an open partition to the read set. */
+void kl__workspace_reads_ranges(
+    struct kl__workspace *ws, struct kl_table *t, struct kl_slice user, const struct kl_reads *reads);
+/* Pauses the workspace, and also releases the snapshot that it would retain to validate those searches. */
+void kl__workspace_release_snapshots(struct kl__workspace *ws);
 
 /* Acquires the locks on updated rows that were deferred until the commit. Returns KL_E_LOCKED if `locker` must wait. */
 enum kl_rc kl__workspace_lock_updates(struct kl__workspace *ws, struct kl__locker *locker);

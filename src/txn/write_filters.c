@@ -4,25 +4,38 @@
  * transaction writes a row that satisfies the clause. Without this, a long statement could finish on a busy table only
  * by blocking all of its writers. Runs on the thread that owns the workspace. */
 #include "sql/exec/exec.h"
+#include "sql/exec/subquery.h"
 #include "sql/expr/node.h"
 #include "txn/internal.h"
 #include "txn/validate.h"
 
+#define SET_BYTES_MAX ((size_t)1 << 20)
 #define FILTERS_MAX 16 /* limit for one partition, because each new row is tested against all of its filters */
 
 struct kl__write_filter {
     struct kl__write_filter *next;
     struct kl_plan *plan; /* owned reference */
+    struct kl_sets *sets; /* owned reference to the rows of the policies' subqueries, which policy_reads.c validates */
     struct kl_session session;
     struct kl_eval ev;
 };
 
-/* Returns true if the plan's clause and policies depend only on the row, the parameters and the session. The policies
- * are needed because a retry would reveal that a hidden row satisfies the clause. */
+/* Returns true if the plan's clause and policies depend only on the row, the parameters, the session and the sets.
+ * The policies are needed because a retry would reveal that a hidden row satisfies the clause. */
 static bool is_self_contained(const struct kl_plan *p) {
-    return p->write->query == NULL && p->n_steps == 0 && p->n_subqueries == 0 && p->policy_cat == NULL &&
-           p->access.search == NULL && !(p->uses & (KL_USES_STATEMENTS | KL_USES_CATALOG)) && p->dml->filter != NULL &&
-           !(p->dml->filter->flags & KL_EXPR_VOLATILE);
+    return p->policy_cat == NULL && p->access.search == NULL && !(p->uses & (KL_USES_STATEMENTS | KL_USES_CATALOG)) &&
+           (p->dml->filter == NULL || !(p->dml->filter->flags & (KL_EXPR_VOLATILE | KL_EXPR_QUERY)));
+}
+
+/* Loads the sets of the policies' subqueries. Returns false if that fails, or would read a whole table. */
+static bool load_sets(const struct kl_plan *p, struct kl_eval *ev) {
+    for (size_t i = 0; i < p->n_subqueries; i++) {
+        if (p->subqueries[i]->fixed == NULL) {
+            return false;
+        }
+    }
+    return p->n_subqueries == 0 ||
+           (kl_subqueries_read(ev, NULL, &(struct kl_err){0}) == KL_OK && ev->subqueries->sets->bytes <= SET_BYTES_MAX);
 }
 
 /* Replaces a string with a copy. Returns false if the arena is full. */
@@ -30,7 +43,7 @@ static bool copy_string(struct kl_arena *arena, struct kl_slice *s) {
     return s->len == 0 || (*s = kl_arena_dup(arena, *s)).ptr != NULL;
 }
 
-bool kl__workspace_reads_matches(struct kl__workspace *ws, struct kl_plan *p, const struct kl_eval *ev) {
+bool kl__workspace_reads_matches(struct kl__workspace *ws, struct kl_plan *p, struct kl_eval *ev) {
     KL_ASSERT(p->kind == KL_PLAN_UPDATE || p->kind == KL_PLAN_DELETE);
     struct kl__txn_partition *partition =
         kl__txn_partition_of(ws, &(struct kl_change){.table = p->table, .user = ev->session->user}, NULL);
@@ -38,7 +51,7 @@ bool kl__workspace_reads_matches(struct kl__workspace *ws, struct kl_plan *p, co
     for (const struct kl__write_filter *f = partition->filters; f != NULL; f = f->next) {
         n++;
     }
-    if (n == FILTERS_MAX || partition->read || !is_self_contained(p)) {
+    if (n == FILTERS_MAX || partition->read || !is_self_contained(p) || !load_sets(p, ev)) {
         return false;
     }
 
@@ -68,6 +81,7 @@ bool kl__workspace_reads_matches(struct kl__workspace *ws, struct kl_plan *p, co
         .time = p->time};
     kl_plan_ref(p);
     f->plan = p;
+    f->sets = p->n_subqueries > 0 ? kl_sets_ref(ev->subqueries->sets) : NULL;
     f->next = partition->filters;
     partition->filters = f;
     return true;
@@ -92,7 +106,9 @@ enum kl_rc kl__txn_validate_filters(
             return KL_E_CONFLICT;
         }
         struct kl_steps row_steps = kl_steps_brief();
+        struct kl_subqueries subqueries = {.plan = f->plan, .sets = f->sets};
         struct kl_eval ev = f->ev;
+        ev.subqueries = &subqueries;
         ev.row = vals;
         ev.arena = arena;
         ev.steps = steps != NULL ? steps : &row_steps;
@@ -113,6 +129,7 @@ enum kl_rc kl__txn_validate_filters(
 
 void kl__txn_free_filters(struct kl__txn_partition *p) {
     for (struct kl__write_filter *f = p->filters; f != NULL; f = f->next) {
+        kl_sets_unref(f->sets);
         kl_plan_unref(f->plan);
     }
 }

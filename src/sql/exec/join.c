@@ -435,7 +435,7 @@ static enum kl_rc find_rows(const struct loop *l, bool is_repeated, struct kl_er
         return l->step->is_recursive ? start_recursion(l, err) : start_list(l, err);
     }
     if (l->ev->reads != NULL && l->step->table != NULL) {
-        kl_reads_record(l->ev, l->step->table, l->step->path, (int)l->step->number);
+        kl_reads_record(l->ev, l->step->table, l->step->policy_filter, l->step->path, (int)l->step->number);
     }
 
     if (!run->stats.is_materialized && l->step->query != NULL) {

@@ -1,5 +1,5 @@
 /* Tracks the rows on which a query's result depends, so that a live query runs again only when one of them changes
- * (ADR 070).
+ * (ADR 070). A serializable transaction conflicts only with changes to the same rows (txn/range_reads.c).
  *
  * A *read* describes a set of rows by value: some columns equal specific values, and one more column lies in a range.
  * It is derived from the query's conditions on a table and from the last row within a LIMIT. A read is therefore
@@ -15,6 +15,7 @@
 
 /* maximum number of recorded reads (struct kl_read) per table; beyond that, the query depends on the whole table */
 #define KL_READS_MAX 1024
+#define KL_TRANSACTION_READS_MAX 65536 /* the same limit for all tables of a transaction */
 #define KL_READ_COLS_MAX 4
 #define KL_READ_NO_RANGE INT16_MIN
 #define KL_READ_NO_STEP (-1)
@@ -50,6 +51,10 @@ uint64_t kl_value_order(const struct kl_val *v);
 struct kl_reads {
     /* Input: rows may start to match as time passes, so bounds that depend on the clock must be ignored. */
     bool clock_adds_rows;
+    /* Input: the reads enter a read set. They omit the tables that policies read, which it tracks separately. */
+    bool for_transaction;
+    /* Input: expressions may lock or write, so recording must neither run a subquery nor rely on LIMIT. */
+    bool has_side_effects;
     /* true once a subquery has returned too many values to record individually; no further subqueries are then
      * evaluated to record reads */
     bool has_large_set;
@@ -63,7 +68,8 @@ void kl_reads_deinit(struct kl_reads *r);
 /* Records in ev->reads, which must be set, that the result depends on the rows of t that satisfy the column
  * restrictions of the path's filter, evaluated with the current values in ev. If path is NULL, the result depends on
  * all rows. `step` is the number of the join step, 0 for the only table of a plan, or otherwise KL_READ_NO_STEP. */
-void kl_reads_record(struct kl_eval *ev, const struct kl_table *t, const struct kl_access_path *path, int step);
+void kl_reads_record(struct kl_eval *ev, const struct kl_table *t, const struct kl_policy_filter *policies,
+    const struct kl_access_path *path, int step);
 /* Adds the reads of another plan to r, and finishes `from`. A LIMIT of r's own plan does not narrow them. */
 void kl_reads_merge(struct kl_reads *r, struct kl_reads *from);
 /* Narrows the recorded reads of a query that has reached its LIMIT, because rows that sort after the last result row

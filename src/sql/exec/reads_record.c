@@ -1,10 +1,11 @@
-/* Records which rows of a table a live query's result depends on (its "reads"), based on the query's conditions on that
+/* Records which rows of a table a query's result depends on (its "reads"), based on the query's conditions on that
  * table. See reads.h. */
 #include "sql/exec/join.h"
 #include "sql/exec/reads.h"
 #include "sql/exec/subquery.h"
 #include "sql/expr/node.h"
 #include "sql/func/func.h"
+#include "sql/plan/hidden_rows.h"
 
 /* maximum number of reads per table before merging; beyond that, the query depends on the whole table */
 #define RECORDED_MAX 4096
@@ -12,7 +13,13 @@
 struct kl_reads_table {
     uint32_t id;
     size_t n_recorded;
+    size_t last;     /* index of the table's latest read */
+    bool is_covered; /* true if a limit has been reached, and the whole table has been recorded */
 };
+
+static size_t list_limit(const struct kl_reads *r) {
+    return r->for_transaction ? KL_TRANSACTION_READS_MAX : KL_READS_MAX;
+}
 
 bool kl_sql__reads_clock(const struct kl_expr *e) {
     bool reads = e->kind == KL_EXPR_KIND_CALL && e->func->flags & KL_FUNC_STABLE && !(e->func->flags & KL_FUNC_SESSION);
@@ -62,7 +69,7 @@ static bool eval_range(
         ev->reads->has_large_set =
             ev->joins == NULL ||
             kl_query_keys(d->in_set, ev, t->cols[d->col].type, ev->arena, ret, &ignored) != KL_OK ||
-            ret->n_in > KL_READS_MAX;
+            ret->n_in > list_limit(ev->reads);
         return !ev->reads->has_large_set;
     }
     if (d->in_set != NULL && ev->subqueries != NULL) {
@@ -73,17 +80,65 @@ static bool eval_range(
     return kl_sql_eval_range(d, t, ev, ret, &ignored) == KL_OK && ret->col >= 0;
 }
 
+/* Returns true if a column is part of the primary key or of a foreign key, or if a policy reads it. */
+static bool is_key_column(const struct kl_table *t, const struct kl_policy_filter *policies, int16_t col) {
+    bool is_key = t->cols[col].pk_pos != 0;
+    for (size_t i = 0; i < t->n_foreign_keys; i++) {
+        for (size_t k = 0; k < t->foreign_keys[i].n_cols; k++) {
+            is_key |= t->foreign_keys[i].column_ids[k] == t->cols[col].id;
+        }
+    }
+    for (; policies != NULL; policies = policies->next) {
+        for (size_t i = 0; i < policies->n_cols; i++) {
+            is_key |= policies->cols[i] == col;
+        }
+    }
+    return is_key;
+}
+
+static bool has_subquery(const struct kl_predicate_range *d) {
+    unsigned flags = (d->lo != NULL ? d->lo->flags : 0) | (d->hi != NULL ? d->hi->flags : 0) |
+                     (d->in_set != NULL ? d->in_set->flags : 0);
+    for (size_t i = 0; i < d->n_in; i++) {
+        flags |= d->in[i]->flags;
+    }
+    return flags & KL_EXPR_QUERY;
+}
+
+/* Works like eval_range for a transaction. `policies` is NULL unless the table has hidden rows. */
+static bool eval_for_transaction(const struct kl_predicate_range *d, const struct kl_table *t,
+    const struct kl_policy_filter *policies, const struct kl_access_path *path, struct kl_eval *ev,
+    struct kl_range_values *ret) {
+    /* A conflict shows that a row in the range has changed, so callers could otherwise search for hidden values. */
+    if (policies != NULL && ((d->n_in == 0 && d->in_set == NULL) || !is_key_column(t, policies, d->col))) {
+        return false;
+    }
+    /* Loading a policy's set would make a narrow search depend on all of the caller's memberships. */
+    if (d->in_set != NULL && d->in_set != path->in_set && path->score >= KL_SCORE_EQUAL) {
+        return false;
+    }
+    if (has_subquery(d)) {
+        return !ev->reads->has_side_effects && ev->joins != NULL && eval_range(d, t, ev, ret);
+    }
+
+    struct kl_eval silent = *ev; /* the statement evaluates the same expressions */
+    silent.routines = NULL;
+    silent.notices = NULL;
+    return eval_range(d, t, &silent, ret);
+}
+
 /* The conditions on one table, summarized as a read (see reads.h). If there is an IN list, it expands to one read per
  * list value. */
 struct pending_read {
     struct kl_read read;
-    struct kl_range_values list; /* list of values for one column; n_in is 0 if there is none */
-    bool is_closed;              /* whether the read's range has both bounds */
+    const struct kl_policy_filter *policies; /* set if they hide rows from a transaction */
+    struct kl_range_values list;             /* list of values for one column; n_in is 0 if there is none */
+    bool is_closed;                          /* whether the read's range has both bounds */
 };
 
 /* Adds one column's restriction to the read that is being built. Uses only the longest IN list, and the first range
  * with two bounds. Ignoring a condition is safe, because it only widens the read. */
-static void add_range(struct pending_read *x, const struct kl_range_values *v) {
+static void add_range(struct pending_read *x, const struct kl_range_values *v, size_t max_list) {
     struct kl_read_columns *s = &x->read.columns;
     const struct kl_val null = kl_val_null(KL_T_NULL);
     if (v->n_in == 1 || v->null == KL_RANGE_NULL) {
@@ -93,7 +148,7 @@ static void add_range(struct pending_read *x, const struct kl_range_values *v) {
             x->read.key = kl_reads__add_to_key(x->read.key, v->null == KL_RANGE_NULL ? &null : &v->in[0]);
         }
     } else if (v->n_in > 1) {
-        x->list = v->n_in > x->list.n_in && v->n_in <= KL_READS_MAX ? *v : x->list;
+        x->list = v->n_in > x->list.n_in && v->n_in <= max_list ? *v : x->list;
     } else if (v->null == KL_RANGE_VALUE && !(v->lo.null && v->hi.null) && !x->is_closed) {
         s->range_col = v->col;
         x->read.lo = v->lo.null ? 0 : kl_value_order(&v->lo);
@@ -113,13 +168,15 @@ static bool add_ranges(
         if ((ev->reads->clock_adds_rows && depends_on_clock(d)) || (correlated && (d->n_in > 1 || d->in_set != NULL))) {
             continue;
         }
-        if (!eval_range(d, t, ev, &v)) {
+        bool restricts = ev->reads->for_transaction ? eval_for_transaction(d, t, x->policies, path, ev, &v)
+                                                    : eval_range(d, t, ev, &v);
+        if (!restricts) {
             continue;
         }
         if (v.none) {
             return false;
         }
-        add_range(x, &v);
+        add_range(x, &v, list_limit(ev->reads));
     }
     return true;
 }
@@ -135,16 +192,22 @@ static struct kl_reads_table *find_table(struct kl_reads *r, uint32_t id) {
     return &r->tables[r->n_tables++];
 }
 
+/* Adds a read, or the whole table at the limit. For a transaction, skips a repetition of the previous read. */
 static void append_read(struct kl_reads *r, struct kl_read x) {
     struct kl_reads_table *table = find_table(r, x.columns.table);
-    if (table->n_recorded++ == RECORDED_MAX) {
+    const struct kl_read *last = r->for_transaction && table->n_recorded > 0 ? &r->all[table->last] : NULL;
+    if (table->is_covered || (last != NULL && last->step == x.step && kl_reads_cmp(last, &x) == 0)) {
+        return;
+    }
+    table->is_covered = r->for_transaction ? r->n >= KL_TRANSACTION_READS_MAX : table->n_recorded == RECORDED_MAX;
+    if (table->is_covered) {
         x = kl_reads_whole_table(table->id);
         x.step = KL_READ_NO_STEP;
     }
-    if (table->n_recorded <= RECORDED_MAX + 1) {
-        KL_GROW(r->all, r->cap, r->n + 1);
-        r->all[r->n++] = x;
-    }
+    table->n_recorded++;
+    table->last = r->n;
+    KL_GROW(r->all, r->cap, r->n + 1);
+    r->all[r->n++] = x;
 }
 
 static void append_pending_read(struct kl_reads *r, struct pending_read *x) {
@@ -160,14 +223,17 @@ static void append_pending_read(struct kl_reads *r, struct pending_read *x) {
     }
 }
 
-void kl_reads_record(struct kl_eval *ev, const struct kl_table *t, const struct kl_access_path *path, int step) {
+void kl_reads_record(struct kl_eval *ev, const struct kl_table *t, const struct kl_policy_filter *policies,
+    const struct kl_access_path *path, int step) {
     struct pending_read x = {.read = kl_reads_whole_table(t->id)};
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);
-    if (find_table(ev->reads, t->id)->n_recorded > RECORDED_MAX) {
+    if (find_table(ev->reads, t->id)->is_covered ||
+        (ev->reads->for_transaction && (!kl_table_is_stored(t) || t->id >= KL_ROWS_TABLE_BASE))) {
         return;
     }
     x.read.columns.version = t->version;
-    x.read.step = path != NULL ? step : KL_READ_NO_STEP;
+    x.policies = ev->reads->for_transaction && kl_policy_filter_hides_rows(policies) ? policies : NULL;
+    x.read.step = path != NULL && x.policies == NULL && !ev->reads->has_side_effects ? step : KL_READ_NO_STEP;
     /* The result of a vector search depends on all rows of the table. */
     if (path == NULL || path->nearest != NULL || add_ranges(&x, ev, t, path)) {
         append_pending_read(ev->reads, &x);

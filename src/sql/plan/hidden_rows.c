@@ -16,7 +16,7 @@ static bool is_always_true(const struct kl_expr *e) {
     return e->op == KL_EXPR_OR ? n_true > 0 : n_true == e->n_args;
 }
 
-static bool hides_rows(const struct kl_policy_filter *filter) {
+bool kl_policy_filter_hides_rows(const struct kl_policy_filter *filter) {
     while (filter != NULL && is_always_true(filter->test)) {
         filter = filter->next;
     }
@@ -24,9 +24,9 @@ static bool hides_rows(const struct kl_policy_filter *filter) {
 }
 
 bool kl_plan_hides_rows(const struct kl_plan *p) {
-    bool hides = hides_rows(p->policy_filter);
+    bool hides = kl_policy_filter_hides_rows(p->policy_filter);
     for (size_t i = 0; !hides && i < p->n_steps; i++) {
-        hides = hides_rows(p->steps[i]->policy_filter);
+        hides = kl_policy_filter_hides_rows(p->steps[i]->policy_filter);
     }
     return hides;
 }

@@ -8,6 +8,8 @@
 
 #include "sql/plan/plan.h"
 
+/* Returns true unless a list of policy filters is always true. Accepts NULL. */
+bool kl_policy_filter_hides_rows(const struct kl_policy_filter *filter);
 /* Returns true unless the policy filters of all tables that the plan scans are always true. */
 bool kl_plan_hides_rows(const struct kl_plan *p);
 /* Returns true if a list of policy filters can accept one row and reject another for the same caller. Accepts NULL. */

@@ -163,7 +163,7 @@ static enum kl_rc select_rows(struct query *q, const struct kl_plan *p, struct k
             .n_slots = p->select->n_slots,
             .policy_filter = p->policy_filter};
         if (ev->reads != NULL) {
-            kl_reads_record(ev, p->table, &p->access, 0);
+            kl_reads_record(ev, p->table, p->policy_filter, &p->access, 0);
         }
         KL_TRY(open_step(&q->opener, &step, &p->access, ev, &source, err));
     }

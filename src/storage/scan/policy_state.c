@@ -29,8 +29,8 @@ static enum kl_rc open_subquery(struct kl_subqueries *s, const struct kl_subquer
     scan.bypass_policies = true;
     scan.slots = entries_only ? &q->slots[q->n_slots - 1] : q->slots;
     scan.n_slots = entries_only ? 1 : q->n_slots;
-    if (ev->reads != NULL) {
-        kl_reads_record(ev, q->table, path, KL_READ_NO_STEP);
+    if (ev->reads != NULL && !ev->reads->for_transaction) {
+        kl_reads_record(ev, q->table, NULL, path, KL_READ_NO_STEP);
     }
     return kl__open_path(g->engine, &scan, path, ev, NULL, ret, err);
 }
@@ -43,6 +43,7 @@ void kl_policy_state_init(
     g->charge = ev->arena != NULL ? ev->arena->charge : NULL;
     g->ev.arena = &g->arena;
     g->ev.sets = NULL;
+    g->ev.reads = ev->reads != NULL && ev->reads->for_transaction ? NULL : ev->reads;
     kl_arena_init(&g->arena, ARENA_BYTES);
 }
 

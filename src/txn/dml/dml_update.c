@@ -17,6 +17,7 @@
 #include "topic_log/topic_log.h"
 #include "txn/dml/allowance.h"
 #include "txn/dml/foreign_keys.h"
+#include "txn/dml/read_tracker.h"
 #include "txn/dml/trigger_queue.h"
 
 #include <stdlib.h>
@@ -511,10 +512,13 @@ enum kl_rc kl__dml_update_delete(struct kl__dml *d) {
         KL_TRY(collect_input_rows(d, &m));
     } else if (d->table->type == KL_TABLE_STREAM) {
         KL_TRY(collect_stream(d, &m));
-    } else if (plan->access.pk != NULL) {
-        KL_TRY(collect_point(d, row, &m));
     } else {
-        KL_TRY(collect_stored(d, row, &m));
+        struct kl__read_tracker *tracker = d->cmd->ctx->read_tracker;
+        enum kl_rc rc = plan->access.pk != NULL ? collect_point(d, row, &m) : collect_stored(d, row, &m);
+        if (tracker != NULL) {
+            tracker->record_search(tracker, d);
+        }
+        KL_TRY(rc);
     }
     size_t i = 0;
     bool in_stream = d->table->type == KL_TABLE_STREAM, no_listeners = in_stream && !has_listeners(d);

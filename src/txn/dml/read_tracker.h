@@ -17,6 +17,8 @@ struct kl__lookup {
 struct kl__read_tracker {
     enum kl_rc (*record)(
         struct kl__read_tracker *t, struct kl_slice user, const struct kl__lookup *l, struct kl_err *err);
+    /* Called after an UPDATE or DELETE has searched its table, even if that has failed. */
+    void (*record_search)(struct kl__read_tracker *t, struct kl__dml *d);
     bool has_new_lock; /* true if an update has acquired a row lock since the snapshot */
 };
 
