@@ -483,6 +483,7 @@ struct kl_change {
     struct kl_slice actor;  /* account that wrote on behalf of a user, or empty; valid only until the commit */
     struct kl_table *table; /* table definition that the row was written with; borrowed during the call */
     uint16_t shard;
+    bool is_erasure; /* an erasure made the change, so topics must not receive the old values; set only on the leader */
     struct kl_slice user; /* owner of the partition; empty for a shared table */
     /* _seq (row version number) of the new version or tombstone; newly assigned for an expired STREAM row */
     int64_t seq;

@@ -4,6 +4,7 @@
  * abort. */
 #include "catalog/internal.h"
 #include "catalog/account_table.h"
+#include "catalog/profiles.h"
 #include "catalog/reference.h"
 #include "catalog/index.h"
 
@@ -448,4 +449,45 @@ enum kl_rc kl_cat_copy_foreign_keys(
         }
     }
     return spec.n_foreign_keys > 0 ? kl_catalog__store_linked(c, &spec, err) : KL_OK;
+}
+
+bool kl_cat_identifies_accounts(const struct kl_cat *cat, const struct kl_table *t) {
+    for (size_t i = 0; t != NULL && i < t->n_foreign_keys; i++) {
+        const struct kl_foreign_key *key = &t->foreign_keys[i];
+        if (kl_is_sole_primary_key(t, key->column_ids, key->n_cols) &&
+            kl_table_has_accounts(find_table(cat, key->parent))) {
+            return true;
+        }
+    }
+    return kl_table_has_accounts(t);
+}
+
+/* The parent may be a different table than in the backup, so the columns of both sides are checked. */
+static bool holds_account_id(const struct kl_cat *cat, const struct kl_table *t, const struct kl_foreign_key *key) {
+    const struct kl_table *parent = find_table(cat, key->parent);
+    bool is_uuid = false;
+    for (size_t i = 0; i < t->n_cols; i++) {
+        is_uuid |= t->cols[i].id == key->column_ids[0] && t->cols[i].type.id == KL_T_UUID;
+    }
+    return t->type == KL_TABLE_SHARED && is_uuid && kl_cat_identifies_accounts(cat, parent) &&
+           kl_is_sole_primary_key(parent, key->parent_column_ids, key->n_cols);
+}
+
+enum kl_rc kl_cat_copy_account_keys(struct kl_catalog *c, const struct kl_table *t, bool is_copy, struct kl_err *err) {
+    const struct kl_table *restored = kl_cat_table_by_id(kl_catalog__base(c), t->id);
+    struct kl_foreign_key keys[KL_FOREIGN_KEYS_MAX];
+    struct kl_table spec = kl_catalog__spec(restored);
+    spec.foreign_keys = keys;
+    spec.n_foreign_keys = 0;
+    for (const struct kl_foreign_key *key = t->foreign_keys; key < t->foreign_keys + t->n_foreign_keys; key++) {
+        const struct kl_foreign_key *existing = kl_table_foreign_key(restored, kl_slice_str(key->name));
+        bool blocks = key->rules.on_delete == KL_KEY_NO_ACTION || key->rules.on_delete == KL_KEY_RESTRICT;
+        if (existing != NULL) {
+            keys[spec.n_foreign_keys++] = *existing;
+        } else if (holds_account_id(kl_catalog__base(c), t, key) && !(is_copy && blocks)) {
+            keys[spec.n_foreign_keys] = *key;
+            keys[spec.n_foreign_keys++].rules.not_valid = true;
+        }
+    }
+    return spec.n_foreign_keys > restored->n_foreign_keys ? kl_catalog__store_linked(c, &spec, err) : KL_OK;
 }

@@ -232,6 +232,26 @@ static enum kl_rc alter_user(struct user_stmt *u, struct kl_user *old, struct kl
     return KL_OK;
 }
 
+static enum kl_rc request_erasure(struct user_stmt *u, struct kl__shard *s) {
+    char id[KL__JOB_ID_BYTES];
+    kl__erasure_request(u->run->engine, s->batch, u->stmt->bound.plan->user->id, &u->erasure);
+    kl__erasure_job_id(&u->erasure, id);
+    snprintf(u->message, sizeof(u->message), "User '%.*s' dropped, all its data is being erased. Job ID: %s",
+        KL_FMT(u->erasure.user), id);
+    return kl__run_add_job(u->run, id, &u->change.cmd.err);
+}
+
+/* Repeats an erasure that had to keep rows. A record without credentials reserves the name until it is done. */
+static enum kl_rc repeat_erasure(struct user_stmt *u, struct kl__shard *s) {
+    kl_user_put(s->batch, &(struct kl_user){.id = u->stmt->bound.plan->user->id,
+                              .role = KL_ROLE_ANONYMOUS,
+                              .auth_type = KL_AUTH_INTERNAL,
+                              .created_us = u->now_us,
+                              .updated_us = u->now_us,
+                              .deleted_us = u->now_us});
+    return request_erasure(u, s);
+}
+
 /* Marks the user as dropped, and requests erasure if there is no grace period or IMMEDIATELY is specified. IMMEDIATELY
  * also ends the grace period of a user who was dropped earlier. */
 static enum kl_rc drop_user(struct user_stmt *u, struct kl_user *old, struct kl__shard *s, struct kl_err *err) {
@@ -249,12 +269,7 @@ static enum kl_rc drop_user(struct user_stmt *u, struct kl_user *old, struct kl_
     }
     snprintf(u->message, sizeof(u->message), "User '%.*s' dropped (soft delete)", KL_FMT(old->id));
     if (u->stmt->bound.plan->user->immediately || u->run->engine->options.deletion_grace_days == 0) {
-        char id[KL__JOB_ID_BYTES];
-        kl__erasure_request(u->run->engine, s->batch, u->stmt->bound.plan->user->id, &u->erasure);
-        kl__erasure_job_id(&u->erasure, id);
-        snprintf(u->message, sizeof(u->message), "User '%.*s' dropped, all its data is being erased. Job ID: %s",
-            KL_FMT(u->erasure.user), id);
-        KL_TRY(kl__run_add_job(u->run, id, &u->change.cmd.err));
+        return request_erasure(u, s);
     }
     return KL_OK;
 }
@@ -299,6 +314,10 @@ static enum kl_rc change_user(struct user_stmt *u, struct kl__writer *w, struct 
     enum kl_rc rc = kl_user_get_in_batch(s->batch, p->id, &w->scratch, &old, &u->change.cmd.err);
     if (rc == KL_OK && applies_to_dropped_user(plan) && kl__is_erased(u->run->engine, p->id)) {
         return kl_fail(&u->change.cmd.err, KL_E_EXEC, "user \"%.*s\" is being erased", KL_FMT(p->id));
+    }
+    if (rc == KL_E_NOT_FOUND && plan->kind == KL_PLAN_DROP_USER && p->immediately &&
+        kl_role_is_admin(u->stmt->session.role) && kl__erasure_kept_since(u->run->engine, p->id) != 0) {
+        return repeat_erasure(u, s);
     }
     if (rc == KL_E_NOT_FOUND || (rc == KL_OK && old.deleted_us != 0 && !applies_to_dropped_user(plan))) {
         if (plan->kind == KL_PLAN_DROP_USER && p->if_exists) {

@@ -19,6 +19,7 @@
 
 #define REQUEST_BYTES ((size_t)256 << 20)
 #define BATCH_ROWS 200
+#define ERASURE_TIMEOUT_MS (600 * 1000)
 #define BATCH_ATTEMPTS 16
 #define CREATORS_MAX 8 /* fewer than the spare threads of the query pool, which their requests may need */
 #define SIZE_CHECK "users_raw_user_meta_data_size"
@@ -480,4 +481,20 @@ static enum kl_rc create_table(struct kl_engine *e, const _Atomic bool *stop, st
     return rc;
 }
 
-const struct kl__account_row_ops kl__account_row_ops = {start_write, run_write, synchronize, create_table};
+/* ---- erasures ---- */
+
+static enum kl_rc add_nothing(struct kl__account_hook *hook, struct kl__writer *w, uint64_t n, struct kl_err *err) {
+    return KL_OK;
+}
+
+/* Implements kl__account_row_ops.erase. */
+static enum kl_rc erase(struct kl_engine *e, const struct kl__erasure_statement *s, struct kl_err *err) {
+    struct kl__account_hook hook = {.apply = add_nothing, .skips_triggers = s->skips_triggers, .erasure = s->hooks};
+    const struct kl_exec_part part = {s->sql, s->params, s->n_params};
+    struct kl_exec x = {.parts = &part, .n_parts = 1, .sets_timeout = true, .timeout_ms = ERASURE_TIMEOUT_MS};
+    kl__account_request_init(&x, &hook);
+    x.session.role = s->role;
+    return kl__request_run_blocking(e, &x, err);
+}
+
+const struct kl__account_row_ops kl__account_row_ops = {start_write, run_write, synchronize, create_table, erase};

@@ -16,6 +16,7 @@
  * A run belongs to one thread at a time, and therefore needs no lock. commit/README.md follows an INSERT from here to
  * the disk. */
 #include "admin/backup/backup.h"
+#include "modules/users/erasure_shared.h"
 #include "raft/members.h"
 #include "catalog/cron_tables.h"
 #include "engine/all_users_job.h"
@@ -61,6 +62,13 @@ static void read_in_pool(struct kl__run *r) {
 
 static void explain_in_pool(struct kl__run *r) {
     r->rc = kl__explain_analyze(r, &r->stmts[r->current].bound, kl_pool_thread_state(), r->err);
+    kl__run_resume(r);
+}
+
+static void explain_erasure_in_pool(struct kl__run *r) {
+    const struct kl_bound *b = &r->stmts[r->current].bound;
+    r->rc = kl__erasure_explain(
+        r->engine, b->plan->user->id, r->ctx.until, kl__fixed_columns(b).list, r->request->sink, r->err);
     kl__run_resume(r);
 }
 
@@ -213,6 +221,9 @@ static bool start_statement(struct kl__run *r, struct kl__stmt *s) {
 
     if (s->bound.explain >= KL_EXPLAIN_ANALYZE) {
         return start_in_pool(r, explain_in_pool);
+    }
+    if (s->bound.explain != KL_EXPLAIN_NONE && s->bound.plan->kind == KL_PLAN_DROP_USER) {
+        return start_in_pool(r, explain_erasure_in_pool);
     }
     if (s->bound.explain != KL_EXPLAIN_NONE) {
         r->rc = kl__explain(r, &s->bound, r->err);
@@ -641,7 +652,8 @@ static void deactivate_jobs_in_pool(struct kl__run *r) {
 /* Returns true if the current statement has dropped an account that may have scheduled jobs. */
 static bool may_orphan_jobs(const struct kl__run *r) {
     const struct kl__stmt *s = &r->stmts[r->current];
-    if (r->rc != KL_OK || !s->is_bound || s->bound.plan->kind != KL_PLAN_DROP_USER) {
+    if (r->rc != KL_OK || !s->is_bound || s->bound.plan->kind != KL_PLAN_DROP_USER ||
+        s->bound.explain != KL_EXPLAIN_NONE) {
         return false;
     }
     struct kl_cat *cat = kl_catalog_acquire(r->engine->options.catalog);

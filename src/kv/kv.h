@@ -16,7 +16,7 @@
  *                                                                (request/idempotency.c)
  *   dead   scope | KL_HISTORY_ID or KL_CHANGES_ID u32 | ...      -> row history (storage/history/history.h)
  *   dead   scope | KL_CHANGES_BY_USER_ID u32 | ...            -> index of the history by user (same file)
- *   dead   scope | KL_ERASED_ROWS_ID u32 | ...                -> rows whose history an erasure removes (same file)
+ *   dead   scope | KL_ERASED_ROWS_ID u32 | ...                -> notes about erased rows (users/erasure_notes.h)
  *   dead   scope | KL_CALLS_ID u32 | ...                      -> tool calls of agents (modules/agents/call_log.c)
  *   dead   scope | KL_STREAMS_ID u32 | ...                    -> durable streams (modules/durable/record.c)
  *   dead   scope | KL_QUERIES_ID u32 | ...                    -> standing queries (modules/standing/record.c)
@@ -408,7 +408,7 @@ enum kl_rc kl_kv_reclaim(struct kl_kv *s, enum kl_cf cf, uint64_t more, struct k
 void kl_kv_count_deleted(struct kl_kv *s, enum kl_cf cf, uint64_t bytes);
 /* Physically removes previously deleted data from all files of the store. It covers the meta and log column families,
  * and the keys with the n prefixes in the others. It waits for snapshots that can still see the data and rewrites many
- * files, so call it only from background jobs. Returns KL_E_TIMEOUT if a reader holds the data for more than a minute,
+ * files, so call it only from background jobs. Returns KL_E_TIMEOUT if a reader holds the data beyond its time limit,
  * and KL_E_CANCELLED if *stop is set. `stop` may be NULL. */
 enum kl_rc kl_kv_scrub(
     struct kl_kv *s, const struct kl_slice *prefixes, size_t n, const _Atomic bool *stop, struct kl_err *err);

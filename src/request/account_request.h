@@ -9,6 +9,7 @@ struct kl__account_hook {
     struct kl_exec_commit_hook hook;
     enum kl_rc (*apply)(struct kl__account_hook *hook, struct kl__writer *w, uint64_t matched, struct kl_err *err);
     bool skips_triggers;
+    struct kl__erasure_hooks *erasure; /* set if the request is a statement of an erasure */
 };
 /* Makes `hook` the commit hook of x, and sets the session. In that session, auth.uid() is NULL, and only SHARED tables
  * are accessible. The request is exempt from size limits. */

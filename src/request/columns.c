@@ -7,6 +7,8 @@
 #define COLUMNS(list) ((struct kl__columns){list, KL_LEN(list)})
 
 static const struct kl_sink_col explain[] = {{.name = KL_S("plan"), .type = KL_TYPE(TEXT), .flags = KL_COL_NOT_NULL}};
+static const struct kl_sink_col erasure[] = {COLUMN("table_name", TEXT), COLUMN("deleted", BIGINT),
+    COLUMN("changed", BIGINT), COLUMN("kept", BIGINT), COLUMN("reason", TEXT)};
 static const struct kl_sink_col subscribe[] = {
     COLUMN("status", TEXT), COLUMN("ws_url", TEXT), COLUMN("subscription", JSON), COLUMN("message", TEXT)};
 static const struct kl_sink_col stats[] = {COLUMN("table_name", TEXT), COLUMN("namespace", TEXT),
@@ -60,7 +62,7 @@ static struct kl__columns cluster_columns(enum kl_cluster_action action) {
 
 struct kl__columns kl__fixed_columns(const struct kl_bound *b) {
     if (b->explain != KL_EXPLAIN_NONE) {
-        return COLUMNS(explain);
+        return b->plan->kind == KL_PLAN_DROP_USER ? COLUMNS(erasure) : COLUMNS(explain);
     }
     switch (b->plan->kind) {
     case KL_PLAN_SUBSCRIBE:

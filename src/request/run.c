@@ -4,6 +4,7 @@
  * engine/exec.c decides which statement runs next, and statements return to it through r->resume. */
 #include "modules/users/audit.h"
 #include "os/pool_limits.h"
+#include "request/account_request.h"
 #include "request/timeout.h"
 #include "request/attempt.h"
 #include "storage/writer/locks.h"
@@ -62,6 +63,8 @@ struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*
         .until.cancelled = &x->cancelled,
         .has_uploads = x->has_uploads,
         .notices = x->notices};
+    const struct kl__account_hook *account_hook = kl__account_hook_of(x);
+    r->ctx.erasure = account_hook != NULL ? account_hook->erasure : NULL;
     const struct kl_document_row *row = kl_document_row_of(x);
     if (row != NULL && (row->write->body.len > 0 || row->new_id != row->document.id)) { /* the content changes */
         r->ctx.document_id = row->new_id;

@@ -86,9 +86,10 @@ static enum kl_rc check_cron(const struct kl_cat *cat, const struct kl_plan *p, 
 
 enum kl_rc kl__guard_server_tables(
     const struct kl_sql_ctx *ctx, const struct kl_plan *p, bool is_account_change, struct kl_err *err) {
-    if (!is_account_change) {
-        KL_TRY(check_accounts(p, err));
+    if (is_account_change) { /* an erasure also deletes the user's scheduled jobs */
+        return KL_OK;
     }
+    KL_TRY(check_accounts(p, err));
     if (!kl_cron_is_trusted(ctx->session->ns)) {
         return check_cron(ctx->cat, p, err);
     }

@@ -134,8 +134,8 @@ static enum kl_rc check_undo(struct kl__txn *x, struct kl_err *err) {
 static enum kl_rc check_statement(struct kl__txn *x, const struct kl__stmt *s, struct kl_err *err) {
     const struct kl_plan *p = s->bound.plan;
     bool dml = kl_plan_is_dml(p);
-    if (s->bound.explain != KL_EXPLAIN_NONE &&
-        (dml || kl__plan_locks_rows(p) || p->uses & (KL_USES_NOTIFY | KL_USES_STATEMENTS))) {
+    if (s->bound.explain != KL_EXPLAIN_NONE && (dml || p->kind == KL_PLAN_DROP_USER || kl__plan_locks_rows(p) ||
+                                                   p->uses & (KL_USES_NOTIFY | KL_USES_STATEMENTS))) {
         kl_fail(
             err, KL_E_EXEC, "EXPLAIN of a statement that writes or locks rows is not supported in this transaction");
         kl_err_hint(err, "Send it before BEGIN or after COMMIT.");

@@ -428,6 +428,15 @@ static enum kl_rc check_impersonation(struct binding *b) {
 
 static enum kl_rc bind_any(struct binding *b);
 
+static bool is_drop_user(struct kl_slice stmt) {
+    struct kl_lexer lexer;
+    struct kl_tok first, second;
+    kl_sql__scan_init(&lexer, stmt);
+    kl_sql__scan(&lexer, &first);
+    kl_sql__scan(&lexer, &second);
+    return kl_slice_ieq_str(first.text, "drop") && kl_slice_ieq_str(second.text, "user");
+}
+
 /* Binds EXPLAIN. The inner statement is bound as if it had been sent alone, so that it has the same plan.
  * The permission check also considers the role of the impersonating user, so an administrator can see a user's
  * plan inside EXECUTE AS USER. */
@@ -438,7 +447,9 @@ static enum kl_rc bind_explain(struct binding *b) {
     KL_TRY(kl_auth_may(KL_MAX(ctx.session->role, ctx.session->actor_role), KL_MAY_EXPLAIN, b->err));
     KL_TRY(kl_sql__explain_options(b->stmt, &explain, &inner.stmt, b->err));
     enum form form = form_of(inner.stmt);
-    if (form != FORM_FINGERPRINT && form != FORM_PLAIN) {
+    if (is_drop_user(inner.stmt)) { /* the result counts the rows of all tables, regardless of policies */
+        KL_TRY(kl_auth_may(ctx.session->role, KL_MAY_USER_DDL, b->err));
+    } else if (form != FORM_FINGERPRINT && form != FORM_PLAIN) {
         return kl_sql__unavailable(b->err, "EXPLAIN of this statement");
     }
     ctx.cache = NULL;

@@ -4,6 +4,7 @@
  * Problems are computed on demand from records and metrics that the server maintains anyway. The exception is the
  * reachability of storages, which the background thread probes in advance (scan/storage_health.c). */
 #include "base/json.h"
+#include "modules/users/erasure.h"
 #include "raft/members.h"
 #include "modules/connectors/connector.h"
 #include "modules/cron/jobs.h"
@@ -110,6 +111,8 @@ static const struct {
     [KL_PROBLEM_PROXY_HIDES_CLIENTS] = {"proxy_hides_clients", false,
         "Make the proxy set X-Forwarded-For, and list it in security.trusted_proxy_ranges. Until then, all visitors "
         "share the rate limits of one address, and some may count as clients on the server's machine."},
+    [KL_PROBLEM_ERASURE_KEPT] = {"erasure_kept", false,
+        "Repair the constraint or trigger, or reassign the rows. Then repeat DROP USER … IMMEDIATELY for each user."},
 };
 
 const char *kl_problem_name(enum kl_problem_kind k) { return kinds[k].name; }
@@ -729,6 +732,48 @@ static void check_proxy(struct checker *l) {
     }
 }
 
+/* ---- erasures ---- */
+
+struct kept_tables {
+    struct checker *checker;
+    struct kl_map reported; /* set of the tables' names as JSON strings */
+    struct kl_arena scratch;
+};
+
+/* Reports each table of a receipt once, unless the erasure was repeated with success or the name has been reused. */
+static enum kl_rc check_receipt(void *ctx, const struct kl__erasure *x) {
+    struct kept_tables *k = ctx;
+    struct checker *l = k->checker;
+    struct kl_json_walk tables;
+    struct kl_slice unused, item, table, reason;
+    if (x->kept.len == 0 || !kl_json_walk(&tables, x->kept, false)) {
+        return KL_OK;
+    }
+    while (kl_json_next(&tables, &unused, &item)) {
+        const struct kl_slice quoted = kl_json_member(item, KL_S("table"));
+        if (kl_map_get(&k->reported, quoted) != NULL || kl__erasure_kept_since(l->engine, x->user) != x->requested_us ||
+            !kl__is_dropped(l->engine, x->user)) {
+            continue;
+        }
+        kl_map_put(&k->reported, quoted, k);
+        KL_TRY(kl_json_unquote(quoted, &k->scratch, &table, NULL));
+        KL_TRY(kl_json_unquote(kl_json_member(item, KL_S("reason")), &k->scratch, &reason, NULL));
+        kl_buf_printf(&l->message, "Table %.*s has kept rows of erased users: %.*s", KL_FMT(table), KL_FMT(reason));
+        kl_buf_puts(&l->page, "users");
+        kl_buf_puts(&l->sql, "SELECT user_id, done_at, kept FROM system.erasures WHERE kept IS NOT NULL");
+        report(l, KL_PROBLEM_ERASURE_KEPT, table, x->done_us);
+    }
+    return KL_OK;
+}
+
+static void check_erasures(struct checker *l) {
+    struct kept_tables k = {.checker = l};
+    kl_arena_init(&k.scratch, RECORDS_BYTES);
+    (void)kl__erasures_each(l->engine, check_receipt, &k, &(struct kl_err){0});
+    kl_arena_deinit(&k.scratch);
+    kl_map_deinit(&k.reported);
+}
+
 /* ---- entry points ---- */
 
 void kl_engine_note_hidden_client(struct kl_engine *e) { e->modules->hidden_client_us = kl_clock_wall_us(); }
@@ -746,6 +791,7 @@ void kl_engine_problems(struct kl_engine *e, kl_visit_problem *visit, void *ctx)
     int64_t backup_us = check_jobs(&l);
     if (kl__owns_global_data(e)) {
         check_backups(&l, backup_us);
+        check_erasures(&l);
         (void)kl__cron_each_job(e, l.cat, check_scheduled_job, &l, &(struct kl_err){0});
     }
     check_majority(&l);

@@ -2,6 +2,7 @@
 #include "auth/agent.h"
 #include "modules/state.h"
 #include "modules/users/erasure.h"
+#include "modules/users/erasure_notes.h"
 #include "modules/users/export_files.h"
 #include "storage/quota/quota.h"
 #include "system/system_internal.h"
@@ -230,6 +231,18 @@ enum kl_rc kl__sys_exports(struct kl__sys *r) {
 /* ---- erasures ---- */
 
 /* Appends the row of system.erasures for one erasure. */
+/* Appends the SHARED tables of whose erased rows copies remain. All pending erasures wait for the same pass. */
+static void append_unclean_tables(struct kl_engine *e, struct kl_buf *list) {
+    kl_auto_cat *cat = kl_catalog_acquire(e->options.catalog);
+    for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(cat, i);
+        if (t->type == KL_TABLE_SHARED && kl__has_notes(e, t->id)) {
+            kl_buf_printf(list, "%stable %s", list->len > 0 ? KL__ERASURE_SEPARATOR : "", t->qualified.ptr);
+        }
+    }
+}
+
+/* Appends the row of system.erasures for a record. */
 static enum kl_rc erasure_row(struct kl__sys *r, const struct kl__erasure *x) {
     struct kl_buf hex = {0};
     char job[KL__JOB_ID_BYTES];
@@ -248,11 +261,16 @@ static enum kl_rc erasure_row(struct kl__sys *r, const struct kl__erasure *x) {
 
     struct kl_buf outstanding = {0};
     kl_buf_slice(&outstanding, x->outstanding);
+    if (x->state != KL__ERASURE_DONE) {
+        append_unclean_tables(r->engine, &outstanding);
+    }
     if (r->engine->modules->keyring != NULL && x->state != KL__ERASURE_DONE && x->keys_destroyed_us == 0) {
         kl_buf_puts(&outstanding, outstanding.len > 0 ? KL__ERASURE_SEPARATOR "keyring" : "keyring");
     }
     kl__sys_optional(r, KL_T_TEXT, kl_buf_view(&outstanding));
     kl__sys_time(r, x->keys_destroyed_us);
+    kl__sys_i64(r, (int64_t)x->shared_rows);
+    kl__sys_optional(r, KL_T_JSON, x->kept);
     kl_buf_deinit(&outstanding);
     kl_buf_deinit(&hex);
     return kl__sys_rc(r);

@@ -206,10 +206,11 @@ static enum kl_rc export_change(const struct kl_topic__head *head, struct kl_sli
         KL_TRY(export_row(&before, false, arena, text, &ret->old));
     }
     /* The tombstone of a user who is over quota may lack values that the previous version has. */
-    return export_row(head->op == KL_CHANGE_DELETE && before.exists ? &before : &now, false, arena, text, &ret->row);
+    return export_row(head->op == KL_CHANGE_DELETE && before.exists ? &before : &now,
+        head->payload == KL_TOPIC__KEY_ROW, arena, text, &ret->row);
 }
 
-static enum kl_rc find_schema(struct kl_topic_log *ts, const struct kl_topic *topic, struct kl_topic__schema_id id,
+enum kl_rc kl_topic__find_schema(struct kl_topic_log *ts, const struct kl_topic *topic, struct kl_topic__schema_id id,
     struct kl_table **ret, struct kl_err *err) {
     struct kl_topic__state *s;
     pthread_mutex_lock(&ts->state_lock);
@@ -259,8 +260,8 @@ enum kl_rc kl_topic_read_event(struct kl_topic_log *ts, const struct kl_topic_cu
     kl_buf_init(&text, KL_PAYLOAD_MAX);
     if (kl_topic__schema_of(&head, rest, &id, &version)) {
         struct kl_table *table;
-        KL_TRY(
-            find_schema(ts, cursor->topic, (struct kl_topic__schema_id){cursor->partition, id, version}, &table, err));
+        KL_TRY(kl_topic__find_schema(
+            ts, cursor->topic, (struct kl_topic__schema_id){cursor->partition, id, version}, &table, err));
         rc = export_change(&head, rest, table, arena, &text, ret);
         kl_table_unref(table);
     } else {

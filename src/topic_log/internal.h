@@ -225,7 +225,7 @@ void kl_topic__wake_dropped(struct kl_topic_log *ts, struct kl_cat *cat);
 /* ---- message.c ---- */
 struct kl_topic__head {
     uint8_t op;      /* an enum kl_change_op, KL_TOPIC__PUBLISHED or KL_TOPIC__ERASED */
-    uint8_t payload; /* enum kl_payload */
+    uint8_t payload; /* an enum kl_payload or KL_TOPIC__KEY_ROW */
     uint64_t at;     /* total size of the messages written to the partition before this one */
     int64_t timestamp_ms;
     struct kl_slice user;
@@ -234,11 +234,12 @@ struct kl_topic__head {
     struct kl_slice actor;
 };
 #define KL_TOPIC__PUBLISHED 3
-#define KL_TOPIC__ERASED 4 /* the message's user was erased; only the header remains, without the user */
+#define KL_TOPIC__ERASED 4 /* the message's user or row was erased; only the header remains, without the user */
+#define KL_TOPIC__KEY_ROW (KL_PAYLOAD_BOTH + 1) /* the deletion of an erased row, which has only its primary key */
 /* Appends the header of a message. */
 void kl_topic__head_encode(struct kl_buf *out, const struct kl_topic__head *h);
-/* Encodes the message for a changed row, or only for its key if the payload is KL_PAYLOAD_KEY. Returns KL_E_CORRUPT if
- * the row cannot be decoded. */
+/* Encodes the message for a changed row, or only for its key if the payload is KL_PAYLOAD_KEY. Omits the old values if
+ * c->is_erasure is set. Returns KL_E_CORRUPT if the row cannot be decoded. */
 enum kl_rc kl_topic__encode_row(
     struct kl_buf *out, const struct kl_topic__head *head, const struct kl_change *c, struct kl_err *err);
 /* Encodes the placeholder for an erased message, which keeps only its byte position in the partition and its
@@ -254,6 +255,8 @@ enum kl_rc kl_topic__head_decode(struct kl_slice record, struct kl_topic__head *
  * schema. */
 bool kl_topic__schema_of(
     const struct kl_topic__head *head, struct kl_slice rest, uint32_t *ret_table, uint32_t *ret_version);
+/* Sets the _seq and the encoded rows of *ret from a message that contains a row, or returns KL_E_CORRUPT. */
+enum kl_rc kl_topic__split_rows(struct kl_slice rest, struct kl_change *ret);
 /* A decoded table row, which may be absent. */
 struct kl_topic__row {
     const struct kl_table *table;
@@ -309,7 +312,14 @@ void kl_topic__condition_unref(struct kl_topic__condition *c);
 /* Empties the cache of compiled source conditions. Conditions that are still referenced stay valid. */
 void kl_topic__conditions_clear(struct kl_topic_log *ts);
 
+/* ---- export.c ---- */
+/* Returns a new reference to a stored schema of the topic. Acquires state_lock. */
+enum kl_rc kl_topic__find_schema(struct kl_topic_log *ts, const struct kl_topic *topic, struct kl_topic__schema_id id,
+    struct kl_table **ret, struct kl_err *err);
+
 /* ---- retention.c ---- */
+/* Deletes all records of the topics that are no longer in the catalog. Blocks. */
+enum kl_rc kl_topic__sweep_dropped(struct kl_topic_log *ts, struct kl_catalog *catalog, struct kl_err *err);
 /* Applies a KL_TOPIC_TRIM in the current commit. Requires publish_lock. The value is:
  *
  *     number of gaps afterward varint | their bytes varint | offsets of the messages to evict, each a varint */

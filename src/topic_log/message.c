@@ -10,8 +10,10 @@
  * The rest depends on the kind of message:
  *
  *     payload full, diff or both      varint table id | varint schema version | _seq u64 le | s row | s previous row
- *     payload key, or published       has key u8 | s key | s value | for a standing query: s types, unless empty
+ *     payload key, or published       has key u8 | s key | s value | s types | s origin (erasure.h)
  *     erased                          nothing
+ *
+ * Trailing fields that are empty may be omitted. The deletion of an erased row has NULL in all but its key columns.
  *
  * The writer thread thus only copies row bytes that it already has. The JSON payload of a row contains:
  *
@@ -21,6 +23,7 @@
  *     diff   the primary key columns, _seq, _deleted, _table, and for the changed columns
  *            _changes: {"column": {"old": .., "new": ..}} */
 #include "topic_log/internal.h"
+#include "catalog/redaction.h"
 #include "types/array.h"
 
 #define FORMAT 1
@@ -54,7 +57,7 @@ enum kl_rc kl_topic__head_decode(struct kl_slice record, struct kl_topic__head *
     }
     *ret_rest = kl_slice(r.ptr, (size_t)(r.end - r.ptr));
     bool bad = r.failed || (format != FORMAT && !ret->has_cause) || ret->cause >= KL_CAUSES ||
-               ret->op > KL_TOPIC__ERASED || ret->payload > KL_PAYLOAD_BOTH;
+               ret->op > KL_TOPIC__ERASED || ret->payload > KL_TOPIC__KEY_ROW;
     return bad ? KL_E_CORRUPT : KL_OK;
 }
 
@@ -231,8 +234,34 @@ static enum kl_rc put_key_message(struct kl_buf *out, const struct kl_change *c,
     return rc;
 }
 
+static void put_rows(struct kl_buf *out, const struct kl_change *c, struct kl_slice new_row, struct kl_slice old_row) {
+    kl_buf_varint(out, c->table->id);
+    kl_buf_varint(out, c->table->version);
+    kl_buf_le64(out, (uint64_t)c->seq);
+    kl_buf_lstr(out, new_row);
+    kl_buf_lstr(out, old_row);
+}
+
+/* Unlike a message with KL_PAYLOAD_KEY, this one still names its table, which the source's consumers expect. */
+static enum kl_rc encode_erased_deletion(
+    struct kl_buf *out, struct kl_topic__head head, const struct kl_change *c, struct kl_err *err) {
+    kl_auto_buf key_row = {0};
+    struct kl_row_view row;
+    if (kl_table_open_row(c->table, c->new_row, c->seq, &row) != KL_OK ||
+        kl_redact_row(&(struct kl_redaction){.extent = KL_REDACT_ROW}, c->table, &row, &key_row) != KL_OK) {
+        return kl_fail(err, KL_E_CORRUPT, "cannot decode a row of table \"%.*s\"", KL_FMT(c->table->qualified));
+    }
+    head.payload = KL_TOPIC__KEY_ROW;
+    kl_topic__head_encode(out, &head);
+    put_rows(out, c, kl_buf_view(&key_row), KL_SLICE_NONE);
+    return KL_OK;
+}
+
 enum kl_rc kl_topic__encode_row(
     struct kl_buf *out, const struct kl_topic__head *head, const struct kl_change *c, struct kl_err *err) {
+    if (c->is_erasure && c->op == KL_CHANGE_DELETE && head->payload != KL_PAYLOAD_KEY) {
+        return encode_erased_deletion(out, *head, c, err);
+    }
     kl_topic__head_encode(out, head);
     if (head->payload == KL_PAYLOAD_KEY) {
         struct kl_arena arena;
@@ -244,11 +273,7 @@ enum kl_rc kl_topic__encode_row(
         }
         return KL_OK;
     }
-    kl_buf_varint(out, c->table->id);
-    kl_buf_varint(out, c->table->version);
-    kl_buf_le64(out, (uint64_t)c->seq);
-    kl_buf_lstr(out, c->new_row);
-    kl_buf_lstr(out, head->payload != KL_PAYLOAD_FULL ? c->old_row : KL_SLICE_NONE);
+    put_rows(out, c, c->new_row, head->payload != KL_PAYLOAD_FULL && !c->is_erasure ? c->old_row : KL_SLICE_NONE);
     return KL_OK;
 }
 
@@ -283,19 +308,23 @@ bool kl_topic__schema_of(
     return !r.failed;
 }
 
-enum kl_rc kl_topic__open_rows(struct kl_slice rest, const struct kl_table *table, struct kl_topic__row *ret_now,
-    struct kl_topic__row *ret_before) {
+enum kl_rc kl_topic__split_rows(struct kl_slice rest, struct kl_change *ret) {
     struct kl_reader r;
     kl_reader_init(&r, rest);
     kl_read_varint(&r);
     kl_read_varint(&r);
-    int64_t seq = (int64_t)kl_read_le64(&r);
-    struct kl_slice new_row = kl_read_lstr(&r), old_row = kl_read_lstr(&r);
-    if (r.failed || new_row.len == 0) {
-        return KL_E_CORRUPT;
-    }
-    KL_TRY(open_row(table, new_row, seq, ret_now));
-    return open_row(table, old_row, ret_now->view.head.prev_seq, ret_before);
+    ret->seq = (int64_t)kl_read_le64(&r);
+    ret->new_row = kl_read_lstr(&r);
+    ret->old_row = kl_read_lstr(&r);
+    return r.failed || ret->new_row.len == 0 ? KL_E_CORRUPT : KL_OK;
+}
+
+enum kl_rc kl_topic__open_rows(struct kl_slice rest, const struct kl_table *table, struct kl_topic__row *ret_now,
+    struct kl_topic__row *ret_before) {
+    struct kl_change c;
+    KL_TRY(kl_topic__split_rows(rest, &c));
+    KL_TRY(open_row(table, c.new_row, c.seq, ret_now));
+    return open_row(table, c.old_row, ret_now->view.head.prev_seq, ret_before);
 }
 
 /* Renders a row message into `text`: first the key, whose length is returned in *ret_key_len, then the JSON payload. */
@@ -308,7 +337,10 @@ static enum kl_rc decode_row(const struct kl_topic__head *head, struct kl_slice 
     *ret_key_len = text->len;
     kl_buf_putc(text, '{');
     bool deleted = head->op == KL_CHANGE_DELETE;
-    if (head->payload != KL_PAYLOAD_DIFF) {
+    if (head->payload == KL_TOPIC__KEY_ROW) {
+        KL_TRY(put_key_cells(text, &now, arena, &first));
+        put_system_cells(text, &now, deleted, &first);
+    } else if (head->payload != KL_PAYLOAD_DIFF) {
         KL_TRY(put_all_cells(text, deleted && before.exists ? &before : &now, table.newer, arena, &first));
         put_system_cells(text, &now, deleted, &first);
         if (!deleted && before.exists) {

@@ -334,8 +334,11 @@ static void publish_text(
         .user = op->user};
     kl_buf_clear(&p->record);
     kl_topic__encode_text(&p->record, &head, op->key, op->value);
-    if (op->types.len > 0) {
+    if (op->types.len > 0 || op->origin.len > 0) {
         kl_buf_lstr(&p->record, op->types);
+    }
+    if (op->origin.len > 0) {
+        kl_buf_lstr(&p->record, op->origin);
     }
     append(p, s, op->partition, batch);
     if (op->result) {
@@ -460,7 +463,9 @@ enum kl_rc kl_publisher_add(struct kl_publisher *p, const struct kl_topic_op *sr
     op.group = kl_arena_dup(&p->texts, src->group);
     op.user = kl_arena_dup(&p->texts, src->user);
     op.types = src->types.len > 0 ? kl_arena_dup(&p->texts, src->types) : KL_S("");
-    if (!op.types.ptr || !op.value.ptr || !op.group.ptr || !op.user.ptr || (src->key.ptr && !op.key.ptr)) {
+    op.origin = src->origin.len > 0 ? kl_arena_dup(&p->texts, src->origin) : KL_S("");
+    if (!op.origin.ptr || !op.types.ptr || !op.value.ptr || !op.group.ptr || !op.user.ptr ||
+        (src->key.ptr && !op.key.ptr)) {
         return kl_fail(err, KL_E_TOO_LARGE, "the messages exceed the size limit of one commit");
     }
     kl_topic_ref(op.topic);

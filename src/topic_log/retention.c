@@ -430,7 +430,7 @@ static enum kl_rc sweep_dropped(
     }
 }
 
-static enum kl_rc sweep_all_dropped(struct kl_topic_log *ts, struct kl_catalog *catalog, struct kl_err *err) {
+enum kl_rc kl_topic__sweep_dropped(struct kl_topic_log *ts, struct kl_catalog *catalog, struct kl_err *err) {
     static const char logs[] = {KL_META_TOPIC_LOG}, groups[] = {KL_META_TOPIC_GROUP};
     kl_topic__forget_dropped(ts, catalog);
     KL_TRY(sweep_dropped(ts, catalog, KL_CF_LOG, KL_SLICE_NONE, err));
@@ -452,95 +452,5 @@ enum kl_rc kl_topic_log_sweep(struct kl_topic_log *ts, struct kl_catalog *catalo
     }
     kl_cat_release(cat);
     KL_TRY(rc);
-    return sweep_all_dropped(ts, catalog, err);
-}
-
-/* ---- erasure of users ---- */
-
-#define ERASE_MAX 1000                /* maximum number of messages replaced in one commit */
-#define ERASE_BYTES ((size_t)4 << 20) /* size of the replacements at which they are committed early */
-
-/* A batch of operations that replace a user's messages with empty placeholders in one commit. */
-struct erasure {
-    struct kl_topic_log *ts;
-    const struct kl_map *users;
-    struct kl_topic_op ops[ERASE_MAX];
-    size_t n;
-    struct kl_arena texts;
-};
-
-/* Queues a placeholder for the record if it is a message of a user being erased. If that user is only the
- * actor, queues a copy without the actor. */
-static enum kl_rc add_erased(
-    struct erasure *e, struct kl_topic *t, struct kl_slice key, struct kl_slice record, struct kl_err *err) {
-    struct kl_topic__head head;
-    struct kl_slice rest;
-    struct kl_buf erased = {0};
-    struct kl_reader at;
-    if (!kl_topic__is_message(key) || kl_topic__head_decode(record, &head, &rest) != KL_OK) {
-        return KL_OK;
-    }
-    if (kl_map_get(e->users, head.user) != NULL) {
-        kl_topic__encode_erased(&erased, &head);
-    } else if (head.actor.len > 0 && kl_map_get(e->users, head.actor) != NULL) {
-        head.actor = KL_SLICE_NONE;
-        kl_buf_init(&erased, 2 * record.len);
-        kl_topic__head_encode(&erased, &head);
-        kl_buf_slice(&erased, rest);
-    } else {
-        return KL_OK;
-    }
-
-    kl_reader_init(&at, kl_slice_from(key, 4));
-    struct kl_topic_op *op = &e->ops[e->n++];
-    *op = (struct kl_topic_op){.kind = KL_TOPIC_REPLACE, .topic = t, .partition = kl_read_be16(&at)};
-    op->offset = kl_read_be64(&at);
-    op->value = erased.failed ? KL_SLICE_NONE : kl_arena_dup(&e->texts, kl_buf_view(&erased));
-    kl_buf_deinit(&erased);
-    return op->value.ptr != NULL ? KL_OK : kl_fail(err, KL_E_NOMEM, "out of memory");
-}
-
-static enum kl_rc commit_erased(struct erasure *e, struct kl_err *err) {
-    enum kl_rc rc = e->n > 0 ? e->ts->commits.commit(e->ts->commits.ctx, e->ops, e->n, err) : KL_OK;
-    e->n = 0;
-    kl_arena_reset(&e->texts);
-    return rc;
-}
-
-/* Scans all messages of a topic, and commits the erasure of those that match in batches. */
-static enum kl_rc erase_in_topic(struct erasure *e, struct kl_topic *t, const _Atomic bool *stop, struct kl_err *err) {
-    struct kl_topic__key prefix;
-    enum kl_rc rc = KL_OK;
-    kl_topic__message_key(&prefix, t->id, 0, 0);
-    struct kl_iter *it =
-        kl_iter_new(e->ts->store, &(struct kl_iter_options){.cf = KL_CF_LOG, .prefix = kl_slice(prefix.data, 4)});
-    for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
-        rc = add_erased(e, t, kl_iter_key(it), kl_iter_value(it), err);
-        if (rc == KL_OK && stop != NULL && *stop) {
-            rc = kl_fail(err, KL_E_CANCELLED, "stopped");
-        }
-        if (rc == KL_OK && (e->n == ERASE_MAX || e->texts.used >= ERASE_BYTES)) {
-            rc = commit_erased(e, err);
-        }
-    }
-    KL_TRY(kl_iter_end(it, rc, err));
-    return commit_erased(e, err);
-}
-
-enum kl_rc kl_topic_log_erase_users(struct kl_topic_log *ts, struct kl_catalog *catalog, const struct kl_map *users,
-    const _Atomic bool *stop, struct kl_err *err) {
-    struct erasure *e = kl_xcalloc(1, sizeof(*e));
-    struct kl_cat *cat = kl_catalog_acquire(catalog);
-    enum kl_rc rc = KL_OK;
-    e->ts = ts;
-    e->users = users;
-    kl_arena_init(&e->texts, 0);
-    for (size_t i = 0; rc == KL_OK && i < kl_cat_n_topics(cat); i++) {
-        rc = erase_in_topic(e, kl_cat_topic_at(cat, i), stop, err);
-    }
-    kl_cat_release(cat);
-    kl_arena_deinit(&e->texts);
-    free(e);
-    KL_TRY(rc);
-    return sweep_all_dropped(ts, catalog, err);
+    return kl_topic__sweep_dropped(ts, catalog, err);
 }

@@ -98,6 +98,7 @@ struct kl_topic_op {
     } kind;
     enum kl_change_op change;
     struct kl_slice types;      /* column types, as in struct kl_message */
+    struct kl_slice origin;     /* identifies the SHARED row that the value was derived from (erasure.h), or empty */
     struct kl_topic *topic;     /* the publisher holds a reference while the operation is queued */
     struct kl_slice key, value; /* key.ptr is NULL if the message has no key */
     struct kl_slice user;       /* user who owns the data in the value; empty if none */
@@ -293,10 +294,6 @@ void kl_topic_log_wake_all(struct kl_topic_log *ts);
 /* Removes the messages below an offset, for all groups. Blocks. */
 enum kl_rc kl_topic_trim(
     struct kl_topic_log *ts, struct kl_topic *t, uint32_t partition, uint64_t offset, struct kl_err *err);
-/* Replaces every message that contains the data of a user in the map with an empty placeholder, in all topics.
- * Offsets do not change. Scans all messages, and blocks. */
-enum kl_rc kl_topic_log_erase_users(struct kl_topic_log *ts, struct kl_catalog *catalog, const struct kl_map *users,
-    const _Atomic bool *stop, struct kl_err *err);
 /* Removes the messages that exceed their topic's retention limits, and all data of dropped topics. Blocks; call this on
  * a background thread. */
 enum kl_rc kl_topic_log_sweep(struct kl_topic_log *ts, struct kl_catalog *catalog, int64_t now_ms, struct kl_err *err);

@@ -172,7 +172,8 @@ static enum kl_rc commit_partition(
     int64_t upto = 0;
     now.batch = s->batch;
 
-    bool has_owners = p->table->type != KL_TABLE_SHARED || p->table->options.owner_column != 0;
+    bool has_owners =
+        p->table->type != KL_TABLE_SHARED || p->table->options.owner_column != 0 || p->table->n_foreign_keys > 0;
     if (has_owners && kl__is_erased_since(ws->engine, p->user, ws->begun_ns)) {
         return kl_fail(err, KL_E_NOT_FOUND, "user \"%.*s\" was dropped", KL_FMT(p->user));
     }

@@ -8,6 +8,7 @@
 #include "admin/backup/replay.h"
 #include "admin/backup/restore_groups.h"
 #include "admin/backup/schedule.h"
+#include "catalog/profiles.h"
 #include "catalog/topic_copy.h"
 #include "modules/connectors/secrets.h"
 #include "modules/topics/topics.h"
@@ -175,6 +176,7 @@ static enum kl_rc put_tables(struct job *j, struct kl__ddl_change *c, struct kl_
     }
     for (size_t i = 0; i < j->run.n_tables; i++) {
         KL_TRY(kl_cat_copy_foreign_keys(c->engine->options.catalog, j->run.tables[i].table, j->ns, err));
+        KL_TRY(kl_cat_copy_account_keys(c->engine->options.catalog, j->run.tables[i].table, false, err));
     }
     return KL_OK;
 }
@@ -487,6 +489,7 @@ static enum kl_rc restore_database(struct kl__restore_run *run, struct kl_err *e
     }
     KL_TRY(kl__restore_load(run, err));
     if (!run->was_done) {
+        KL_TRY(kl__restore_create_accounts_table(run, err));
         KL_TRY(load_topics(j, err));
         KL_TRY(switch_tables(j, err));
     }

@@ -181,6 +181,8 @@ enum kl_rc kl__restore_check_erased(struct kl__restore_run *run, struct kl_err *
  * that resumes. */
 enum kl_rc kl__restore_repeat_erasures(struct kl__restore_run *run,
     bool (*is_restored)(const struct kl__restore_run *run, const struct kl_table *t), struct kl_err *err);
+/* Creates auth.users if a restored table references it, and neither the server nor the restore has it. */
+enum kl_rc kl__restore_create_accounts_table(struct kl__restore_run *run, struct kl_err *err);
 /* Records that the restore creates this account of the backup, which allows its tokens to be restored. */
 void kl__restore_new_account(struct kl__restore_run *run, const struct kl_user *u);
 /* Writes the agent tokens of the newly created accounts to the batch. Call after writing the accounts. Existing

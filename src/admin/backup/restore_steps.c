@@ -12,6 +12,7 @@
 #include "modules/users/erasure.h"
 #include "ddl/ddl.h"
 #include "sql/lex/redact_error.h"
+#include "modules/users/erasure_shared.h"
 #include "sql/plan/restore.h"
 #include "storage/archive/archive.h"
 #include "storage/history/history.h"
@@ -446,12 +447,58 @@ void kl__restore_deinit(struct kl__restore_run *run) {
     kl_dir_remove(stage);
 }
 
+static bool is_auth_users(const char *ns, const char *name) {
+    return strcmp(ns, KL_ACCOUNT_NAMESPACE) == 0 && strcmp(name, KL_ACCOUNT_TABLE) == 0;
+}
+
+enum kl_rc kl__restore_create_accounts_table(struct kl__restore_run *run, struct kl_err *err) {
+    kl_auto_cat *cat = kl_catalog_acquire(run->engine->options.catalog);
+    bool exists = kl_cat_auth_users(cat) != NULL, is_referenced = false;
+    for (size_t i = 0; i < run->n_tables; i++) {
+        const struct kl_table *t = run->tables[i].table;
+        exists |= is_auth_users(t->ns, t->name);
+        for (size_t k = 0; k < t->n_foreign_keys; k++) {
+            is_referenced |= is_auth_users(t->foreign_keys[k].parent.ns, t->foreign_keys[k].parent.name);
+        }
+    }
+    return is_referenced && !exists ? run->engine->modules->account_rows->create_table(run->engine, run->stop, err)
+                                    : KL_OK;
+}
+
+/* Erases the users from the restored SHARED tables. Both maps are sets. */
+static enum kl_rc erase_again(
+    struct kl__restore_run *run, const struct kl_map *users, const struct kl_map *tables, struct kl_err *err) {
+    kl__auto_shared_erasure x;
+    kl__shared_erasure_init(&x, run->engine, users->count, (struct kl_deadline){.cancelled = run->stop});
+    x.only = tables;
+    const struct kl_map_entry *en;
+    for (size_t it = 0, n = 0; (en = kl_map_next(users, &it)) != NULL; n++) {
+        x.names[n] = kl_slice(en->key, en->key_len);
+        x.users[n].is_blocked = kl__erasure_kept_since(run->engine, x.names[n]) != 0;
+    }
+    KL_TRY(kl__erase_rows(&x, err));
+    KL_TRY(kl__erase_copies(&x, err));
+    KL_TRY(kl__erase_notes(&x, err));
+
+    for (size_t i = 0; i < x.n_users; i++) {
+        if (x.users[i].err.rc != KL_OK) {
+            *err = x.users[i].err;
+            return err->rc;
+        }
+        kl_auto_buf kept = {0};
+        kl__summarize_effects(run->engine, &x.users[i], &kept);
+        if (kept.len > 0) {
+            KL_TRY(kl__erasure_set_kept(run->engine, x.names[i], kl_buf_view(&kept), err));
+        }
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl__restore_repeat_erasures(struct kl__restore_run *run,
     bool (*is_restored)(const struct kl__restore_run *run, const struct kl_table *t), struct kl_err *err) {
     struct kl_map tables = {0};
     const struct kl_map_entry *e;
     enum kl_rc rc = kl_fault_check("restore.erase", err);
-    uint64_t rows = 0;
     struct kl_map users = {0};
     struct kl_cat *cat = kl_catalog_acquire(run->engine->options.catalog);
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
@@ -464,14 +511,14 @@ enum kl_rc kl__restore_repeat_erasures(struct kl__restore_run *run,
     for (size_t at = 0; rc == KL_OK && tables.count > 0 && (e = kl_map_next(&run->erased, &at)) != NULL;) {
         struct kl_slice user = kl_slice(e->key, e->key_len);
         if (kl__restore_skips_account(run, user)) {
-            kl_map_put(&users, user, &rows);
+            kl_map_put(&users, user, run);
         }
     }
     for (size_t at = 0; rc == KL_OK && tables.count > 0 && (e = kl_map_next(&run->erased_owners, &at)) != NULL;) {
-        kl_map_put(&users, kl_slice(e->key, e->key_len), &rows);
+        kl_map_put(&users, kl_slice(e->key, e->key_len), run);
     }
     if (users.count > 0) {
-        rc = kl__erase_shared(run->engine, &users, &tables, run->stop, err);
+        rc = erase_again(run, &users, &tables, err);
     }
     kl_map_deinit(&users);
     kl_map_deinit(&tables);

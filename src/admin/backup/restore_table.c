@@ -20,6 +20,7 @@
 #include "admin/backup/lost_shards.h"
 #include "admin/backup/restore_groups.h"
 #include "catalog/privilege.h"
+#include "catalog/profiles.h"
 #include "ddl/ddl.h"
 
 #include <stdlib.h>
@@ -150,6 +151,7 @@ static enum kl_rc op_new_table(struct kl__ddl_change *c, struct kl_err *err) {
     kl__restore_mark(&j->run, c->batch, KL_SLICE_NONE, j->run.files > 0);
     bool renamed = j->into_name.len > 0;
     KL_TRY(kl__restore_add_table(c, &j->run.tables[0], renamed ? &as : NULL, err));
+    KL_TRY(kl_cat_copy_account_keys(c->engine->options.catalog, j->run.tables[0].table, renamed, err));
 
     struct kl_slice ns = renamed ? j->into_ns : j->ns, name = renamed ? j->into_name : j->name;
     uint32_t version;
@@ -175,6 +177,7 @@ static enum kl_rc op_new_table(struct kl__ddl_change *c, struct kl_err *err) {
 /* Publishes the new table in all groups, and reports its restrictions in the job's message. */
 static enum kl_rc put_new_table(struct job *j, struct kl_err *err) {
     bool renamed = j->into_name.len > 0;
+    KL_TRY(kl__restore_create_accounts_table(&j->run, err));
     KL_TRY(kl__restore_publish(&j->run, op_new_table, false, err));
     KL_TRY(kl__restore_in_groups(&j->run, KL__RESTORE_FINISH, err));
     const char *closed = j->is_closed ? "; users have no access until ALTER TABLE .. ENABLE ROW LEVEL SECURITY" : "";

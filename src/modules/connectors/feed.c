@@ -23,6 +23,7 @@
  * frozen or leaves, the run ends, which aborts them. */
 #include "base/json.h"
 #include "modules/connectors/internal.h"
+#include "topic_log/erasure.h"
 #include "topic_log/shards.h"
 
 #include <inttypes.h>
@@ -400,13 +401,15 @@ static void move_to_dead_letters(struct kl_connector__feed *feed, struct kl_conn
         kl_buf_clear(&json);
         kl_connector__dead_letter_json(cursor_of(feed, d), d, failure, NULL, &json);
     }
-    const struct kl_topic_op op = {.kind = KL_TOPIC_PUBLISH,
+    struct kl_topic_op op = {.kind = KL_TOPIC_PUBLISH,
         .topic = to,
         .partition = d->partition >= KL_SHARD_PARTITION0 ? d->partition : 0,
         .key = event.key.ptr != NULL ? kl_arena_dup(&pending->texts, event.key) : KL_SLICE_NONE,
         .user = kl_arena_dup(&pending->texts, kl_connector__dead_letter_user(event.user, event.row.ptr != NULL)),
         .value = kl_arena_dup(&pending->texts, kl_buf_view(&json))};
-    if (json.failed || op.user.ptr == NULL || op.value.ptr == NULL) {
+    const struct kl_delivery at = {.partition = d->partition, .offset = d->offset};
+    rc = kl_topic_origin_of(feed->run->host->topics, cursor_of(feed, d)->topic, at, &pending->texts, &op.origin);
+    if (rc != KL_OK || json.failed || op.user.ptr == NULL || op.value.ptr == NULL) {
         kl_connector__retry(feed, d, KL_CONNECTOR__SECOND_NS);
     } else {
         add_op(feed, op);

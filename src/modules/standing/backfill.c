@@ -81,7 +81,7 @@ static enum kl_rc wait_for_writers(struct backfill *f, struct kl_err *err) {
 /* Decodes the next row of the chunk and updates the query's result for it, unless the row has been replaced or deleted
  * since the snapshot. */
 static enum kl_rc apply_row(struct kl__standing_work *x, struct kl__standing_query *q, struct kl_reader *r) {
-    struct kl__standing_row row;
+    struct kl__standing_row row = {0};
     struct kl_key key;
     int64_t seq = (int64_t)kl_read_le64(r), live_seq;
     row.pk = kl_read_lstr(r);

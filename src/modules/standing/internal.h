@@ -272,9 +272,10 @@ struct kl__standing_work {
 };
 /* A row's identity and the values that a query reads from it. */
 struct kl__standing_row {
-    struct kl_slice pk;         /* encoded primary key */
-    struct kl_slice key;        /* message key under which the row is published */
-    const struct kl_val *slots; /* values of the columns that the query reads, or NULL if the row is deleted */
+    struct kl_slice pk;             /* encoded primary key */
+    struct kl_slice key;            /* message key under which the row is published */
+    const struct kl_val *slots;     /* values of the columns that the query reads, or NULL if the row is deleted */
+    const struct kl_change *change; /* the commit's last change of the row; NULL in a backfill */
 };
 /* Computes ret->pk and ret->key from the values of the primary key, allocating them in the arena. */
 enum kl_rc kl__standing_make_row_keys(const struct kl_table *t, const struct kl_val *pk, struct kl_arena *arena,
@@ -357,6 +358,10 @@ void kl__standing_defer_group(struct kl__standing_deferred *d, struct kl__standi
 /* Posts a command that continues matching deferred changes for each of the writer's partitions that has some. Called
  * between two batches. */
 void kl__standing_continue_backlogs(struct kl__writer *w);
+
+/* ---- redact.c ---- */
+/* Appends the primary key columns of `columns`. Both have the format of kl__standing_entry.published. */
+void kl__standing_keep_key(const struct kl_table *t, struct kl_slice columns, struct kl_buf *out);
 
 /* ---- recover.c ---- */
 /* Records that no writer will finish the deferred matching of the transaction with this marker key. Any thread. */

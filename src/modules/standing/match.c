@@ -106,11 +106,11 @@ static int compare_queries(const void *a, const void *b) {
 
 /* Updates one query's result for one row, and publishes the difference. `is_new` is true if the row had no stored
  * result entry before the transaction, or if an earlier change has already handled that entry. */
-static enum kl_rc match_query(
-    struct kl__standing_matching *m, struct kl__standing_query *q, const struct kl_row_view *view, bool is_new) {
+static enum kl_rc match_query(struct kl__standing_matching *m, struct kl__standing_query *q,
+    const struct kl_change *last, const struct kl_row_view *view, bool is_new) {
     const struct kl_plan *p = q->bound.plan;
     struct kl_arena *arena = &m->work.writer->scratch;
-    struct kl__standing_row row = {0};
+    struct kl__standing_row row = {.change = last};
     struct kl_val pk[KL_PK_COLS_MAX];
     if (q->is_behind) {
         return kl__standing_fall_behind(&m->work, q);
@@ -181,7 +181,7 @@ static enum kl_rc match_found(struct kl__standing_matching *m, const struct kl_c
 
         struct kl_arena_mark mark = kl_arena_mark(arena);
         struct kl__standing_query *q = kl__standing_successor(m->standing, found[i]);
-        rc = q != NULL ? match_query(m, q, &view, c->op == KL_CHANGE_INSERT) : KL_OK;
+        rc = q != NULL ? match_query(m, q, last, &view, c->op == KL_CHANGE_INSERT) : KL_OK;
         if (rc == KL_E_TYPE && c->table->version != t->version) {
             rc = KL_OK;
         }

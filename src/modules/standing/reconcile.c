@@ -3,7 +3,7 @@
  *     published   current            message
  *     -           columns            insert
  *     columns     other columns      update
- *     columns     -                  delete, with the columns that were last published
+ *     columns     -                  delete, with the columns that were last published; for an erasure, only the key
  *
  * If an expression fails for a row, the row is published with `_error` instead of its columns. The write succeeds, and
  * the consumer is notified of the error.
@@ -18,7 +18,7 @@
  * scratch arena. */
 #include "modules/standing/internal.h"
 #include "modules/state.h"
-#include "topic_log/topic_log.h"
+#include "topic_log/erasure.h"
 
 #include <stdlib.h>
 
@@ -39,7 +39,9 @@ struct item {
     struct kl_slice stored; /* the entry's record as read from the store; ptr is NULL if there was none */
     struct kl__standing_entry entry;
     int64_t stored_due_us;
-    bool has_changed; /* the row has entered the result, changed, or left the result */
+    struct kl_slice pk;             /* encoded primary key of a row; empty for a group */
+    const struct kl_change *change; /* the change of the row that is being applied, or NULL */
+    bool has_changed;               /* the row has entered the result, changed, or left the result */
 };
 
 static struct kl_batch *batch_of(const struct kl__standing_work *x) {
@@ -166,6 +168,19 @@ static enum kl_rc write_item(struct item *it) {
 
 /* ---- messages ---- */
 
+/* Appends the origin of a row's message. Without a change, the row is not newer than the shard's last version. */
+static void put_origin(const struct item *it, enum kl_change_op op, struct kl_buf *out) {
+    const struct kl_change *c = it->change;
+    struct kl_row_version v = {.schema = it->query->bound.plan != NULL ? it->query->bound.plan->table : NULL,
+        .seq = kl__shard(it->work->writer->engine, it->work->scope.shard)->last_seq};
+    if (c != NULL) {
+        v = kl_row_version_of(c->table, c->new_row, c->seq);
+    }
+    v.key = it->pk;
+    v.is_previous = op == KL_CHANGE_DELETE;
+    kl_topic_origin_encode(&v, out);
+}
+
 /* Adds a message to the writer's publisher. The message contains the entry's published columns and the query's name. */
 static enum kl_rc publish_item(struct item *it, enum kl_change_op change) {
     struct kl__standing_work *x = it->work;
@@ -174,7 +189,15 @@ static enum kl_rc publish_item(struct item *it, enum kl_change_op change) {
     for (size_t i = 0; s != NULL && i < s->n_output; i++) {
         kl_message_add_type(&types, s->cols[i].name, s->cols[i].type);
     }
-    kl_buf_slice(&x->text, it->entry.published);
+    kl_auto_buf origin = {0};
+    if (change == KL_CHANGE_DELETE && it->change != NULL && it->change->is_erasure) {
+        kl__standing_keep_key(it->change->table, it->entry.published, &x->text);
+    } else {
+        kl_buf_slice(&x->text, it->entry.published);
+        if (it->pk.len > 0) {
+            put_origin(it, change, &origin);
+        }
+    }
     kl_buf_puts(&x->text, "\"_query\":");
     kl_json_str(&x->text, it->query->definition.name);
     kl_buf_putc(&x->text, '}');
@@ -184,6 +207,7 @@ static enum kl_rc publish_item(struct item *it, enum kl_change_op change) {
         .key = it->entry.key.len > 0 ? it->entry.key : KL_S(""),
         .value = kl_buf_view(&x->text),
         .types = kl_buf_view(&types),
+        .origin = kl_buf_view(&origin),
         .user = x->scope.user};
     enum kl_rc rc = x->text.failed ? fail_too_large(x->err) : kl_publisher_add(x->writer->publisher, &op, x->err);
     kl_buf_clear(&x->text);
@@ -499,7 +523,7 @@ static enum kl_rc update_row(
 
 static enum kl_rc open_row(
     struct item *it, struct kl__standing_work *x, struct kl__standing_query *q, struct kl_slice pk) {
-    *it = (struct item){.work = x, .query = q};
+    *it = (struct item){.work = x, .query = q, .pk = pk};
     kl__standing_state_key(&it->key, &x->scope, q->definition.id, KL__STANDING_ROW, pk);
     return read_item(it);
 }
@@ -508,6 +532,7 @@ enum kl_rc kl__standing_reconcile(
     struct kl__standing_work *x, struct kl__standing_query *q, const struct kl__standing_row *row) {
     struct item it;
     KL_TRY(open_row(&it, x, q, row->pk));
+    it.change = row->change;
     adopt_item(&it);
     return update_row(&it, row->pk, row, 0);
 }

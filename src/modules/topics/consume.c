@@ -7,6 +7,7 @@
 #include "storage/writer/ranges.h"
 #include "storage/writer/relay.h"
 #include "storage/writer/standing_ops.h"
+#include "topic_log/erasure.h"
 #include "txn/topic_ops.h"
 
 #include <stdlib.h>
@@ -254,8 +255,10 @@ static enum kl_rc handle_message(void *ctx, const struct kl_message *m, struct k
     }
     if (f->dead_letter != NULL && !hidden && f->consume->group.len > 0 &&
         (m->payload.ptr != NULL || m->reason != NULL)) {
-        struct kl_slice value = describe_failure(f, m);
-        if (value.ptr == NULL) {
+        struct kl_slice value = describe_failure(f, m), origin;
+        const struct kl_delivery at = {.partition = m->partition, .offset = m->offset};
+        if (value.ptr == NULL ||
+            kl_topic_origin_of(f->engine->topics, f->consume->topic, at, &f->texts, &origin) != KL_OK) {
             return kl_fail(err, KL_E_TOO_LARGE, "too many messages for the dead-letter topic in one request");
         }
         add_op(f, (struct kl_topic_op){.kind = KL_TOPIC_PUBLISH,
@@ -263,6 +266,7 @@ static enum kl_rc handle_message(void *ctx, const struct kl_message *m, struct k
                       .partition = m->partition >= KL_SHARD_PARTITION0 ? m->partition : 0,
                       .key = m->key.ptr ? kl_arena_dup(&f->texts, m->key) : KL_SLICE_NONE,
                       .value = value,
+                      .origin = origin,
                       .user = kl_arena_dup(&f->texts, m->user)});
     }
     if (f->consume->group.len > 0) {

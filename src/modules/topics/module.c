@@ -3,6 +3,7 @@
 #include "modules/topics/route_call.h"
 #include "modules/topics/topics.h"
 #include "storage/writer/module.h"
+#include "topic_log/erasure.h"
 
 /* interval for deleting expired messages; shorter than for other data because topics grow quickly */
 #define EXPIRY_MS (60 * 1000)

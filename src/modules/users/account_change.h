@@ -71,6 +71,16 @@ enum kl_rc kl__account_metadata_parse(
 /* Sets the error for metadata above KL_ACCOUNT_METADATA_MAX, and returns KL_E_INVALID_INPUT. */
 enum kl_rc kl__account_metadata_too_large(struct kl_err *err);
 
+/* An UPDATE or DELETE of a SHARED table for an erasure. */
+struct kl__erasure_statement {
+    struct kl_slice sql;
+    const struct kl_val *params;
+    size_t n_params;
+    struct kl__erasure_hooks *hooks;
+    enum kl_role role; /* anonymous, unless the table is closed even to SECURITY DEFINER code */
+    bool skips_triggers;
+};
+
 /* The operations that run SQL, which a higher layer provides. */
 struct kl__account_row_ops {
     /* Runs steps 2 and 3 on c->loop, stores the result in c->cmd, frees c->row, and calls cmd.finish. */
@@ -82,6 +92,8 @@ struct kl__account_row_ops {
     /* Creates and fills the table, or completes an interrupted fill. Does nothing if the application has a relation of
      * that name. Runs in the query pool. */
     enum kl_rc (*create_table)(struct kl_engine *e, const _Atomic bool *stop, struct kl_err *err);
+    /* Runs and commits the statement in the same session as the changes of accounts. Blocks. */
+    enum kl_rc (*erase)(struct kl_engine *e, const struct kl__erasure_statement *s, struct kl_err *err);
 };
 
 #endif

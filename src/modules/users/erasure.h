@@ -37,6 +37,8 @@ struct kl__erasure {
      * part (such as "server 2"). A storage that has since been dropped stays in the list permanently. */
     struct kl_slice outstanding;
     int64_t keys_destroyed_us; /* time since which no node and no keyring has the user's encryption keys, or 0 */
+    uint64_t shared_rows;      /* number of rows that were deleted or changed in SHARED tables */
+    struct kl_slice kept;      /* JSON array of the SHARED tables in which rows had to be kept, or empty */
 };
 #define KL__ERASURE_SEPARATOR ", "
 /* Returns the first item of a list joined by KL__ERASURE_SEPARATOR, and advances *rest past it. */
@@ -62,6 +64,10 @@ void kl__erasure_job_id(const struct kl__erasure *x, char ret[KL__JOB_ID_BYTES])
 void kl__erasures_retry(struct kl_engine *e);
 /* Returns true if an erasure was ever requested for this user id. Also returns true if the store cannot be read. */
 bool kl__was_erased(struct kl_engine *e, struct kl_slice user);
+/* Returns requested_us of the last erasure of this user id if it is done and has kept rows, and otherwise 0. */
+int64_t kl__erasure_kept_since(struct kl_engine *e, struct kl_slice user);
+/* Replaces `kept` in the last receipt of this user id, if there is one, after a restore. Blocks. */
+enum kl_rc kl__erasure_set_kept(struct kl_engine *e, struct kl_slice user, struct kl_slice kept, struct kl_err *err);
 /* Decodes an erasure record. The strings in *ret point into `key` and `rec`. */
 enum kl_rc kl__erasure_decode(struct kl_slice key, struct kl_slice rec, struct kl__erasure *ret, struct kl_err *err);
 /* Callback for kl__erasures_each. The record's strings are valid only during the call. */
@@ -106,16 +112,6 @@ enum kl_rc kl__erasure_fail_waiting(struct kl_slice outstanding, struct kl_err *
 /* Queues the erasure jobs again if one has failed because of an offline node and all nodes are now online. Runs on the
  * background thread. */
 void kl__erasures_retry_waiting(struct kl_engine *e);
-
-/* ---- rows in SHARED tables (erasure_shared.c) ---- */
-/* Converts the user id to a value of the table's owner column. The value may point into `user` or the arena. Returns
- * false if the table has no owner column or the conversion fails, as for a UUID column and an id that is not a UUID. */
-bool kl__owner_value(const struct kl_table *t, struct kl_slice user, struct kl_arena *arena, struct kl_val *ret);
-/* Applies ON_ERASE to the users' rows in SHARED tables, and removes their files there. `users` maps each user to a
- * uint64_t, to which the number of deleted or updated rows is added. If `only` is not NULL, its keys are the ids of the
- * tables to process, and change records keep the users' names. Blocks. */
-enum kl_rc kl__erase_shared(struct kl_engine *e, const struct kl_map *users, const struct kl_map *only,
-    const _Atomic bool *stop, struct kl_err *err);
 
 /* ---- the job (erasure_pass.c) ---- */
 /* A pass starts without delay for this many users, so that waiting erasures cannot fill the job queue. */

@@ -9,7 +9,7 @@
  *                    column family, while no rows move between tiers.
  *   4  account       Exports are removed, as is the personal data in the user's record.
  *                    The user id stays reserved, so that it cannot be reused yet.
- *   5  scrub         The user is removed from SHARED tables (erasure_shared.c), topics, the due list and the audit log.
+ *   5  scrub         The user is removed from SHARED tables (erasure_shared.h), topics, the due list and the audit log.
  *                    If a SHARED table fails, the other steps still run, and later runs of the job retry it.
  *                    The user's encryption keys are overwritten with zeros.
  *                    The store then rewrites its files that contained any of this data (kl_kv_scrub).

@@ -16,7 +16,6 @@ struct kl__erase {
     struct kl__erasure record;
     struct kl_scope scope;
     struct evp_md_ctx_st *digest;
-    uint64_t shared_rows; /* number of rows that this attempt has deleted or updated in SHARED tables */
     struct kl_buf left;   /* list of the storages that still have files of the user */
     bool garbage_remains; /* another node has yet to remove some files */
     bool tried_files;     /* the files were removed before the pass, as far as possible */

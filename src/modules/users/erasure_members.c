@@ -12,10 +12,12 @@
  *
  * The users are separated by NUL bytes. */
 #include "modules/users/erasure_job.h"
-#include "catalog/account_table.h"
 #include "modules/users/erasure_readers.h"
+#include "modules/users/erasure_notes.h"
 #include "modules/users/export_files.h"
+#include "modules/users/ownership.h"
 #include "modules/users/scrub_groups.h"
+#include "storage/index/vector.h"
 #include "storage/jobs/running.h"
 #include "storage/scan/file_cache.h"
 #include "storage/scan/storages.h"
@@ -84,33 +86,42 @@ static struct kl_key *add_prefix(struct prefixes *list) {
     return &list->keys[list->n++];
 }
 
-static void add_shared_table(struct prefixes *list, const struct kl_table *t) {
-    const struct kl_scope scope = {.shard = KL_SHARD_SHARED, .kind = KL_SCOPE_SHARED};
-    kl_key_partition(add_prefix(list), &scope, t->id);
-    for (size_t i = 0; i < t->n_indexes; i++) {
-        kl_key_partition(add_prefix(list), &scope, t->indexes[i].id);
+/* Returns true if the schema allows one of the users to own SHARED rows. The store's files can have deleted versions of
+ * such rows even if the erasure has found none. */
+static bool may_own_shared_rows(struct kl_engine *e, const struct kl_map *users) {
+    kl_autofree struct kl_slice *names = kl_xcalloc(users->count + 1, sizeof(*names));
+    const struct kl_map_entry *en;
+    for (size_t it = 0, n = 0; (en = kl_map_next(users, &it)) != NULL;) {
+        names[n++] = kl_slice(en->key, en->key_len);
     }
+    struct kl__ownership o;
+    kl__ownership_init(&o, e, names, users->count, NULL);
+    bool may_own = false;
+    for (size_t i = 0; i < kl_cat_n_tables(o.cat); i++) {
+        may_own |= kl__is_ownable(&o, kl_cat_table_at(o.cat, i));
+    }
+    kl__ownership_deinit(&o);
+    return may_own;
 }
 
-/* Adds auth.users, and the tables that reference it, to which triggers copy addresses and metadata. */
-static void add_account_tables(struct prefixes *list, struct kl_catalog *catalog) {
-    struct kl_cat *cat = kl_catalog_acquire(catalog);
-    const struct kl_table *accounts = kl_cat_account_table(cat), *previous = NULL;
-    if (accounts != NULL) {
-        add_shared_table(list, accounts);
-        for (struct kl_referencing r = {0}; kl_cat_next_referencing(cat, accounts, &r); previous = r.child) {
-            if (r.child != previous) {
-                add_shared_table(list, r.child);
+/* Drops the vector graphs of the SHARED tables with erased rows, because a graph keeps the vectors of deleted rows.
+ * Each is dropped twice, because a search can load its file in between. The next search starts a new graph. */
+static void drop_graphs(struct kl_engine *e) {
+    kl_auto_cat *cat = kl_catalog_acquire(e->options.catalog);
+    for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(cat, i);
+        for (const struct kl_index *ix = t->indexes; ix < t->indexes + t->n_indexes; ix++) {
+            if (ix->method == KL_INDEX_HNSW && kl__has_notes(e, t->id)) {
+                kl__vector_drop(e, ix->id);
+                kl__vector_drop(e, ix->id);
             }
         }
     }
-    kl_cat_release(cat);
 }
 
 enum kl_rc kl__erasure_scrub(
     struct kl_engine *e, const struct kl_map *users, const _Atomic bool *stop, struct kl_err *err) {
     struct prefixes list = {0};
-    bool has_rows = false;
     const struct kl_map_entry *en;
     for (size_t it = 0; (en = kl_map_next(users, &it)) != NULL;) {
         const struct kl_scope scope = kl__user_scope(e, kl_slice(en->key, en->key_len));
@@ -118,10 +129,9 @@ enum kl_rc kl__erasure_scrub(
         if (kl__is_sharded(e) && kl__owns_global_data(e)) { /* the stored responses of writes to SHARED tables */
             kl_key_scope(add_prefix(&list), &(struct kl_scope){KL_SHARD_META, KL_SCOPE_USER, scope.user});
         }
-        has_rows |= kl_account_id_is_uuid(scope.user);
     }
-    if (has_rows) {
-        add_account_tables(&list, e->options.catalog);
+    if (may_own_shared_rows(e, users) || kl__has_notes(e, 0)) {
+        kl_key_scope(add_prefix(&list), &KL__SHARED_SCOPE);
     }
 
     struct kl_slice *prefixes = kl_xcalloc(list.n + 1, sizeof(*prefixes));
@@ -133,6 +143,8 @@ enum kl_rc kl__erasure_scrub(
     free(list.keys);
     KL_TRY(rc);
     KL_TRY(kl__readers_wait_for_results(e, stop, err));
+
+    drop_graphs(e);
 
     /* The users' requests have all ended, so none can still use a transaction or repopulate the caches. */
     for (size_t it = 0; (en = kl_map_next(users, &it)) != NULL;) {

@@ -4,13 +4,16 @@
  * runs when the pass is due performs it for all waiting users. Each of the other jobs then only returns its own result.
  *
  * If this node has long readers, the pass is suspended after its deletions, and is repeated when they have ended or
- * another erasure arrives. It waits on its thread only for readers that began later or are on other nodes.
+ * another erasure arrives. It waits on its thread only for readers that began later or are on other nodes. A pass is
+ * also suspended if it would rewrite a table's archived files too soon after the previous one.
  *
  * Only one of these jobs runs at a time, so their state needs no lock. It is kept in memory: after a crash or a change
  * of the leader, each job repeats its own steps, which have little left to do, and waits for a new pass. */
 #include "modules/state.h"
 #include "modules/users/erasure_job.h"
 #include "modules/users/erasure_readers.h"
+#include "modules/users/erasure_notes.h"
+#include "modules/users/erasure_shared.h"
 #include "modules/users/keyring.h"
 #include "modules/users/scrub_groups.h"
 #include "storage/writer/due.h"
@@ -34,8 +37,10 @@ struct kl__erasure_queue {
     struct kl_map attempts; /* job subject -> owned struct kl__erase */
     size_t n_waiting;
     struct kl__erasure_times times;
-    size_t n_suspended;         /* number of attempts in the suspended pass, or 0 */
-    struct kl__readers readers; /* the readers for which it was first suspended */
+    size_t n_suspended;          /* number of attempts in the suspended pass, or 0 */
+    struct kl__readers readers;  /* the readers for which it was first suspended */
+    int64_t postponed_until_ms;  /* time before which it cannot rewrite its archived files, or 0 */
+    struct kl_map next_rewrites; /* see struct kl__shared_erasure */
 };
 struct pass {
     struct kl__awaited awaited;
@@ -49,6 +54,7 @@ struct pass {
     int64_t work_ms;         /* duration of the scans and scrubs, without the time spent waiting for storages */
     struct kl__erase_groups groups;
     bool is_suspended;
+    struct kl__shared_erasure shared; /* its users correspond to `all` */
 };
 
 /* ---- the pass ---- */
@@ -67,22 +73,62 @@ static enum kl_rc run_command(struct pass *p,
     return kl__awaited_end(&p->awaited, kl__cmd_post(&p->awaited.cmd), err);
 }
 
-/* Erases `n` users from the SHARED tables. If that fails, it tries each half of them, because a row that cannot be
- * deleted must not block the erasure of other users. */
-static void erase_shared_rows(struct pass *p, struct kl__erase **some, size_t n) {
-    struct kl_map users = {0};
-    struct kl_err err = {0};
-    for (size_t i = 0; i < n; i++) {
-        kl_map_put(&users, some[i]->scope.user, &some[i]->shared_rows);
+static enum kl_rc apply_records(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    const struct pass *p = KL_CONTAINER_OF(c, struct pass, awaited.cmd);
+    for (size_t i = 0; i < p->n; i++) {
+        kl__erasure_put(s->batch, &p->all[i]->record);
     }
-    enum kl_rc rc = kl__erase_shared(p->engine, &users, NULL, p->stop, &err);
-    kl_map_deinit(&users);
-    if (n == 1) {
-        set_result(some[0], rc, &err);
-    } else if (rc != KL_OK) {
-        erase_shared_rows(p, some, n / 2);
-        erase_shared_rows(p, some + n / 2, n - n / 2);
+    return KL_OK;
+}
+
+/* Updates the record's counts of SHARED rows, and returns true if they have changed. */
+static bool update_counts(struct kl__erase *x, const struct kl__erased_user *u) {
+    kl_auto_buf kept = {0};
+    uint64_t rows = kl__summarize_effects(x->engine, u, &kept);
+    if (rows <= x->record.shared_rows && kl_slice_eq(kl_buf_view(&kept), x->record.kept)) {
+        return false;
     }
+    x->record.shared_rows =
+        KL_MAX(x->record.shared_rows, rows); /* a pass may be repeated after its notes are deleted */
+    x->record.kept = kl_arena_dup(&x->arena, kl_buf_view(&kept));
+    if (x->record.kept.ptr == NULL) {
+        x->rc = kl_fail_memory_limit(&x->err);
+    }
+    return true;
+}
+
+/* Erases the users from the SHARED tables, and stores the counts. The errors of those tables are stored in the
+ * attempts, so that the private data is still scrubbed. */
+static enum kl_rc erase_shared(struct pass *p, struct kl_err *err) {
+    struct kl__shared_erasure *shared = &p->shared;
+    for (size_t i = 0; i < p->n; i++) {
+        shared->names[i] = p->all[i]->scope.user;
+        shared->users[i].is_blocked = p->all[i]->record.kept.len > 0;
+    }
+    enum kl_rc rc = kl__erase_rows(shared, err);
+    bool has_counts = false;
+    for (size_t i = 0; i < p->n; i++) {
+        set_result(p->all[i], rc, err);
+        set_result(p->all[i], shared->users[i].err.rc, &shared->users[i].err);
+        has_counts |= p->all[i]->rc == KL_OK && update_counts(p->all[i], &shared->users[i]);
+    }
+    if (has_counts) {
+        KL_TRY(run_command(p, apply_records, err));
+    }
+
+    rc = kl__erase_copies(shared, err);
+    for (size_t i = 0; i < p->n; i++) {
+        set_result(p->all[i], rc, err);
+    }
+    return KL_OK;
+}
+
+/* Deletes the notes of the users whose erasure has succeeded on all nodes. */
+static enum kl_rc finish_shared(struct pass *p, struct kl_err *err) {
+    for (size_t i = 0; i < p->n; i++) {
+        p->shared.users[i].err.rc = p->all[i]->rc;
+    }
+    return kl__erase_notes(&p->shared, err);
 }
 
 static enum kl_rc apply_destroy_keys(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
@@ -99,13 +145,14 @@ enum kl_rc kl__erase_mentions(
 }
 
 /* Returns KL_E_AGAIN if the pass must be suspended, so that long readers block neither a thread nor other erasures. */
-static enum kl_rc check_readers(struct pass *p) {
+static enum kl_rc check_suspension(struct pass *p) {
     struct kl__erasure_queue *queue = p->engine->modules->erasure_queue;
     if (queue->n_suspended == 0) {
         queue->readers = kl__readers_now(p->engine);
     }
     p->is_suspended =
-        p->n < KL__ERASURE_USERS_MAX && !kl__readers_wait(p->engine, &queue->readers, READERS_MS, p->stop);
+        p->shared.postponed_until_ms != 0 ||
+        (p->n < KL__ERASURE_USERS_MAX && !kl__readers_wait(p->engine, &queue->readers, READERS_MS, p->stop));
     return p->is_suspended ? KL_E_AGAIN : KL_OK;
 }
 
@@ -116,7 +163,7 @@ static enum kl_rc erase_records(struct pass *p, bool has_files, struct kl_err *e
     KL_TRY(kl__erase_in_groups(e, &p->groups, KL__PHASE_RECORDS, &p->new_users, err));
     p->work_ms -= kl_clock_mono_ms() - start_ms; /* waiting for an offline group must not delay the next pass */
     KL_TRY(kl__erase_mentions(e, &p->new_users, p->stop, err));
-    KL_TRY(check_readers(p));
+    KL_TRY(check_suspension(p));
 
     /* The keys come last, because the commits of the modules may use them. */
     if (e->options.user_keys != NULL) {
@@ -201,16 +248,20 @@ static enum kl_rc run_steps(struct pass *p, struct kl_err *err) {
         has_files |= p->all[i]->record.files > 0;
     }
     KL_TRY(kl_fault_check("erasure.pass", err));
-    erase_shared_rows(p, p->all, p->n);
+    KL_TRY(erase_shared(p, err));
+    bool has_shared_rows = kl__has_notes(e, 0);
     if (p->new_users.count > 0) {
         KL_TRY(erase_records(p, has_files, err));
+    } else if (has_shared_rows) {
+        KL_TRY(check_suspension(p));
+        KL_TRY(e->cluster == NULL ? kl__erasure_scrub(e, &p->users, p->stop, err) : KL_OK);
     }
     p->work_ms += kl_clock_mono_ms() - start_ms;
 
     for (size_t i = 0; i < p->n; i++) {
         enum kl_rc rc = kl__erase_files(p->all[i], err);
         set_result(p->all[i], rc, err);
-        removed_files |= rc == KL_OK && p->all[i]->record.files > 0;
+        removed_files |= rc == KL_OK && (p->all[i]->record.files > 0 || has_shared_rows);
     }
     enum kl_rc rc = e->cluster != NULL ? erase_cluster(p, err) : KL_OK;
     if (rc == KL_OK && e->modules->keyring != NULL) {
@@ -230,6 +281,7 @@ static enum kl_rc run_steps(struct pass *p, struct kl_err *err) {
     if (removed_files && e->cluster == NULL) {
         KL_TRY(kl_kv_scrub(e->options.store, NULL, 0, p->stop, err));
     }
+    KL_TRY(finish_shared(p, err));
     return kl_fault_check("erasure.finish", err);
 }
 
@@ -259,10 +311,17 @@ static void run_pass(struct kl_engine *e, struct kl__erasure_queue *queue, struc
         }
     }
 
+    kl__shared_erasure_init(&p.shared, e, p.n, (struct kl_deadline){.cancelled = p.stop});
+    p.shared.next_rewrites = p.n < KL__ERASURE_USERS_MAX ? &queue->next_rewrites : NULL;
     enum kl_rc rc = run_steps(&p, &err);
-    for (size_t i = 0; !p.is_suspended && i < p.n; i++) {
+    queue->postponed_until_ms = p.shared.postponed_until_ms;
+    kl__shared_erasure_deinit(&p.shared);
+    for (size_t i = 0; i < p.n; i++) {
         set_result(p.all[i], rc, &err);
-        p.all[i]->is_finished = true;
+        p.all[i]->is_finished = !p.is_suspended;
+        if (p.is_suspended) {
+            p.all[i]->rc = KL_OK; /* the repetition has its own result */
+        }
     }
     kl_log_info(TARGET, "a pass for %zu users has ended after %" PRId64 " ms of work", p.n, p.work_ms);
     queue->n_waiting = queue->n_suspended = p.is_suspended ? p.n : 0;
@@ -280,6 +339,16 @@ int64_t kl__erasure_pass_due_ms(const struct kl__erasure_times *t) {
     int64_t burst_end_ms = KL_MIN(t->last_arrival_ms + QUIET_MS, t->first_arrival_ms + BURST_MS);
     int64_t due_ms = KL_MAX(rested_ms, burst_end_ms);
     return KL_MIN(due_ms, t->first_arrival_ms + WAIT_MAX_MS);
+}
+
+/* Returns the time until the next pass. New erasures do not wait for a suspended one, so that their rows are
+ * deleted. */
+static int64_t time_to_pass_ms(const struct kl__erasure_queue *queue) {
+    int64_t due_ms = kl__erasure_pass_due_ms(&queue->times);
+    if (queue->n_suspended == queue->n_waiting) {
+        due_ms = KL_MAX(due_ms, queue->postponed_until_ms);
+    }
+    return due_ms - kl_clock_mono_ms();
 }
 
 /* Discards all attempts, so that their jobs start over. */
@@ -300,6 +369,7 @@ void kl__erasure_queue_free(struct kl__erasure_queue *queue) {
     if (queue != NULL) {
         clear_attempts(queue);
         kl_map_deinit(&queue->attempts);
+        kl_map_deinit(&queue->next_rewrites);
         free(queue);
     }
 }
@@ -374,11 +444,11 @@ static enum kl_rc run_erasure(struct kl_engine *e, struct kl__job *job, struct k
         }
     }
 
-    if (!x->is_finished) {
+    while (!x->is_finished) {
         if (queue->n_suspended == queue->n_waiting && !kl__readers_wait(e, &queue->readers, 0, kl__job_stop(job))) {
             return defer_for_readers(queue, job);
         }
-        int64_t wait_ms = kl__erasure_pass_due_ms(&queue->times) - kl_clock_mono_ms();
+        int64_t wait_ms = time_to_pass_ms(queue);
         if (wait_ms > 0 && queue->n_waiting < KL__ERASURE_USERS_MAX) {
             erase_files_early(&queue->times, x, kl__job_stop(job));
             kl__job_set_message(job, "Waiting for the next scrub of the store");
@@ -392,16 +462,14 @@ static enum kl_rc run_erasure(struct kl_engine *e, struct kl__job *job, struct k
             clear_attempts(queue); /* canceling this job must not fail the others */
             return kl_fail(err, KL_E_CANCELLED, "the erasure was canceled");
         }
-        if (!x->is_finished) {
-            return defer_for_readers(queue, job);
-        }
     }
 
     enum kl_rc rc = x->rc;
     *err = x->err;
-    kl_autofree char *more = kl_xprintf(", and %" PRIu64 " rows in SHARED tables", x->shared_rows);
-    kl__job_set_message(job, "Erased %" PRIu64 " rows and %" PRIu64 " files (%" PRIu64 " bytes)%s", x->record.rows,
-        x->record.files, x->record.bytes, x->shared_rows > 0 ? more : "");
+    kl_autofree char *more = kl_xprintf(", and %" PRIu64 " rows in SHARED tables", x->record.shared_rows);
+    kl__job_set_message(job, "Erased %" PRIu64 " rows and %" PRIu64 " files (%" PRIu64 " bytes)%s%s", x->record.rows,
+        x->record.files, x->record.bytes, x->record.shared_rows > 0 ? more : "",
+        x->record.kept.len > 0 ? "; system.erasures lists rows that were kept" : "");
     attempt_free(kl_map_del(&queue->attempts, subject));
     return rc;
 }

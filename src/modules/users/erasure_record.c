@@ -2,7 +2,7 @@
  *
  *   key     KL_META_ERASURE u8 | user id, 0 | time of the request in microseconds u64 be
  *   value   version u8 (1) | state u8 | job u64 | done at i64 | rows u64 | files u64 | bytes u64 | digest, 32 bytes
- *           | s outstanding, omitted if empty and last | keys destroyed at i64, omitted if 0
+ *           | s outstanding | keys destroyed at i64 | shared rows u64 | s kept
  *
  * Integers in the value are little-endian, and `s` is a LEB128 length followed by the bytes. */
 #include "auth/user_keys.h"
@@ -10,6 +10,7 @@
 #include "storage/jobs/running.h"
 #include "storage/writer/due.h"
 #include "storage/writer/erased.h"
+#include "storage/writer/ranges.h"
 #include "storage/writer/relay.h"
 #include "storage/writer/shard_map.h"
 #include "storage/writer/stream_rows.h"
@@ -66,12 +67,10 @@ void kl__erasure_put(struct kl_batch *batch, const struct kl__erasure *x) {
     kl_buf_le64(&rec, x->files);
     kl_buf_le64(&rec, x->bytes);
     kl_buf_append(&rec, x->digest, sizeof(x->digest));
-    if (x->outstanding.len > 0 || x->keys_destroyed_us != 0) {
-        kl_buf_lstr(&rec, x->outstanding);
-    }
-    if (x->keys_destroyed_us != 0) {
-        kl_buf_le64(&rec, (uint64_t)x->keys_destroyed_us);
-    }
+    kl_buf_lstr(&rec, x->outstanding);
+    kl_buf_le64(&rec, (uint64_t)x->keys_destroyed_us);
+    kl_buf_le64(&rec, x->shared_rows);
+    kl_buf_lstr(&rec, x->kept);
     kl_batch_put(batch, KL_CF_META, kl_buf_view(&key), kl_buf_view(&rec));
     kl_buf_deinit(&key);
     kl_buf_deinit(&rec);
@@ -92,12 +91,10 @@ enum kl_rc kl__erasure_decode(struct kl_slice key, struct kl_slice rec, struct k
     ret->files = kl_read_le64(&v);
     ret->bytes = kl_read_le64(&v);
     struct kl_slice digest = kl_read_bytes(&v, sizeof(ret->digest));
-    if (v.ptr != v.end) {
-        ret->outstanding = kl_read_lstr(&v);
-    }
-    if (v.ptr != v.end) {
-        ret->keys_destroyed_us = (int64_t)kl_read_le64(&v);
-    }
+    ret->outstanding = kl_read_lstr(&v);
+    ret->keys_destroyed_us = (int64_t)kl_read_le64(&v);
+    ret->shared_rows = kl_read_le64(&v);
+    ret->kept = kl_read_lstr(&v);
     if (k.failed || v.failed || v.ptr != v.end || format != FORMAT || ret->user.len == 0 ||
         ret->user.len > KL_USER_ID_MAX) {
         return kl_fail(err, KL_E_CORRUPT, "the record of an erasure is corrupt");
@@ -139,6 +136,34 @@ bool kl__was_erased(struct kl_engine *e, struct kl_slice user) {
     return found;
 }
 
+/* Reads the user's last erasure, and returns true if it is done. *ret points into *ret_it, which the caller frees. */
+static bool find_receipt(struct kl_engine *e, struct kl_slice user, struct kl_iter **ret_it, struct kl__erasure *ret) {
+    kl_auto_buf prefix = {0};
+    put_user(user, &prefix);
+    struct kl_iter *it = *ret_it =
+        kl_iter_new(e->options.store, &(struct kl_iter_options){.cf = KL_CF_META, .prefix = kl_buf_view(&prefix)});
+    kl_iter_seek_last(it);
+    return kl_iter_valid(it) && kl__erasure_decode(kl_iter_key(it), kl_iter_value(it), ret, NULL) == KL_OK &&
+           ret->state == KL__ERASURE_DONE;
+}
+
+int64_t kl__erasure_kept_since(struct kl_engine *e, struct kl_slice user) {
+    kl_auto_iter *it = NULL;
+    struct kl__erasure receipt;
+    return find_receipt(e, user, &it, &receipt) && receipt.kept.len > 0 ? receipt.requested_us : 0;
+}
+
+enum kl_rc kl__erasure_set_kept(struct kl_engine *e, struct kl_slice user, struct kl_slice kept, struct kl_err *err) {
+    kl_auto_iter *it = NULL;
+    kl_auto_batch *batch = kl_batch_new(e->options.store);
+    struct kl__erasure receipt;
+    if (find_receipt(e, user, &it, &receipt) && !kl_slice_eq(receipt.kept, kept)) {
+        receipt.kept = kept;
+        kl__erasure_put(batch, &receipt);
+    }
+    return kl__commit_batch(e, KL_SHARD_META, batch, err);
+}
+
 /* ---- job subject: "<time of the request> <user>" ---- */
 
 enum kl_rc kl__erasure_read(
@@ -156,6 +181,7 @@ enum kl_rc kl__erasure_read(
         rc = kl__erasure_decode(kl_buf_view(&key), p.value, ret, err);
         ret->user = user;
         ret->outstanding = kl_arena_dup(arena, ret->outstanding);
+        ret->kept = kl_arena_dup(arena, ret->kept);
         kl_pinned_release(&p);
     }
     kl_buf_deinit(&key);

@@ -1,5 +1,5 @@
-/* Writes an export: all of a user's rows in USER tables, and the rows in SHARED tables whose OWNER_COLUMN names the
- * user, read from one snapshot. The zip file contains:
+/* Writes an export: all of a user's rows in USER tables, and the rows in SHARED tables that the user owns
+ * (ownership.h), read from one snapshot. The zip file contains:
  *
  *   <namespace>.<table>.jsonl     one JSON object per row
  *   <namespace>.<table>.parquet   the same rows with their types
@@ -22,10 +22,12 @@
 #include "modules/durable/internal.h"
 #include "modules/users/erasure.h"
 #include "modules/users/export_files.h"
+#include "modules/users/ownership.h"
 #include "os/zip_stream.h"
 #include "sql/exec/subquery.h"
 #include "sql/plan/undo.h"
 #include "storage/scan/encrypted_upload.h"
+#include "storage/scan/policy_state.h"
 #include "storage/scan/replicas.h"
 #include "storage/writer/duckdb_pool.h"
 #include "storage/writer/erased.h"
@@ -64,10 +66,13 @@ struct export {
     struct kl_arena arena;
     uint64_t n, n_read;
     struct kl_session session;                    /* the user's session, for evaluating policies */
-    const struct kl_policy_filter *policy_filter; /* the SELECT policies of a USER table, or NULL */
+    const struct kl_policy_filter *policy_filter; /* the SELECT policies of the table, or NULL */
+    struct kl_eval ev;                            /* evaluates them */
+    bool may_read;                                /* the user may query the table */
     /* state used only if some rows of the partition are omitted */
-    int owner_col; /* index of the owner column, or -1 if the table has none */
-    struct kl_val owner;
+    struct kl__ownership ownership;
+    int64_t *seqs; /* the rows to export from a SHARED table, in ascending order */
+    size_t n_seqs, cap_seqs;
     struct kl_map files; /* set of the files that the user's rows reference, keyed by the bytes of the file id */
 };
 
@@ -122,9 +127,9 @@ static void collect_file_ids(struct export *x, const struct kl_val *row) {
     }
 }
 
-static bool omits_rows(const struct export *x) { return x->owner_col >= 0 || x->policy_filter != NULL; }
+static bool omits_rows(const struct export *x) { return x->table->type == KL_TABLE_SHARED || x->policy_filter != NULL; }
 
-/* Reads the next row that the user owns, and that no policy of a USER table hides. */
+/* Reads the next row that the user owns, and that no policy hides. */
 static enum kl_rc read_own_row(struct export *x, struct kl_val *row, struct kl_err *err) {
     bool is_included = true;
     do {
@@ -133,13 +138,9 @@ static enum kl_rc read_own_row(struct export *x, struct kl_val *row, struct kl_e
         }
         kl_arena_reset(&x->arena);
         KL_TRY(x->from->next(x->from, row, err));
-        if (x->owner_col >= 0) {
-            is_included = !row[x->owner_col].null && kl_val_cmp(&row[x->owner_col], &x->owner) == 0;
-        } else if (x->policy_filter != NULL) {
-            struct kl_steps steps = kl_steps_with_deadline((struct kl_deadline){.cancelled = kl__job_stop(x->job)});
-            struct kl_eval ev = {
-                .row = row, .session = &x->session, .now_us = kl_clock_wall_us(), .arena = &x->arena, .steps = &steps};
-            KL_TRY(kl_policy_filter_test(x->policy_filter, &ev, &is_included, err));
+        if (x->table->type == KL_TABLE_USER && x->policy_filter != NULL) {
+            x->ev.row = row;
+            KL_TRY(kl_policy_filter_test(x->policy_filter, &x->ev, &is_included, err));
         }
     } while (!is_included);
     if (omits_rows(x)) {
@@ -281,7 +282,9 @@ static enum kl_rc open_table(struct export *x, struct kl_table *t, struct kl_err
         .n_slots = t->n_cols,
         .arena = &x->arena,
         .bypass_policies = true};
-    enum kl_rc rc = kl__scan_tiers(x->engine, &scan, &x->from, err);
+    enum kl_rc rc = t->type == KL_TABLE_SHARED
+                        ? kl_engine_scan_seqs(x->engine, &scan, x->seqs, x->n_seqs, &x->from, err)
+                        : kl__scan_tiers(x->engine, &scan, &x->from, err);
     if (rc == KL_OK) {
         x->table = t;
         x->n = 0;
@@ -571,53 +574,108 @@ static enum kl_rc load_session(struct export *x, struct kl_arena *arena, struct 
     return kl_user_claims(&u, arena, &x->session.claims, err);
 }
 
-/* Exports the rows and files of a table, unless a missing privilege or a policy of a USER table hides them. */
+/* Adds a SHARED row to x->seqs if the user owns it. Unless the OWNER_COLUMN names the user, the policies must also
+ * allow it, because a row that only references the user may be, for example, a moderator's note. */
+static enum kl_rc select_if_owned(void *ctx, struct kl_table *t, const struct kl_row_view *row, struct kl_err *err) {
+    struct export *x = ctx;
+    const struct kl__link *first = kl__links_of(&x->ownership, t)->all;
+    int user = 0;
+    bool is_included = first->key == NULL && kl__link_user(&x->ownership, t, first, row) == user;
+    if (!is_included && x->may_read && kl__relation_of(&x->ownership, t, row, &user) >= KL__CASCADES) {
+        kl_arena_reset(&x->arena);
+        struct kl_val *values = KL_ARENA_ARRAY(&x->arena, struct kl_val, t->n_cols + 1);
+        if (values == NULL) {
+            return kl_fail_memory_limit(err);
+        }
+        for (unsigned i = 0; i < t->n_cols; i++) {
+            KL_TRY(kl_table_get(t, row, i, &x->arena, &values[i]));
+        }
+        values[t->n_cols] = kl_val_i64(row->head.seq);
+        x->ev.row = values;
+        KL_TRY(kl_policy_filter_test(x->policy_filter, &x->ev, &is_included, err));
+    }
+    if (is_included) {
+        KL_GROW(x->seqs, x->cap_seqs, x->n_seqs + 1);
+        x->seqs[x->n_seqs++] = row->head.seq;
+    }
+    return KL_OK;
+}
+
+/* Exports the selected rows of a table, and the files and documents that they reference. */
+static enum kl_rc export_with_files(struct export *x, struct kl_table *t, struct kl_err *err) {
+    x->n_seqs = 0;
+    if (t->type == KL_TABLE_SHARED) {
+        KL_TRY(kl__each_shared_row(&x->ownership, t, select_if_owned, x, err));
+        if (x->n_seqs == 0 && t->options.owner_column == 0) {
+            return KL_OK; /* the manifest must not reveal a table that is hidden from the user */
+        }
+    }
+    kl_map_clear(&x->files);
+    KL_TRY(export_table(x, t, err));
+    if (t->has_files) {
+        KL_TRY(add_files(x, t, err));
+        KL_TRY(add_documents(x, t, err));
+    }
+    return KL_OK;
+}
+
+/* Exports the rows and files of a table, unless a missing privilege or a policy hides them. */
 static enum kl_rc export_visible(struct export *x, struct kl_cat *cat, struct kl_table *t, struct kl_err *err) {
-    struct kl_undo_rules rules = {0};
     if (!kl_auth_has_select(&x->session, cat, t)) {
         return KL_OK;
     }
-    if (t->type == KL_TABLE_USER && kl_auth_has_policy_filter(&x->session, t)) {
-        KL_TRY(kl_sql_bind_undo_rules(&(struct kl_sql_ctx){.cat = cat, .session = &x->session}, t, false, &rules, err));
+    struct kl_undo_rules rules = {0};
+    x->may_read = kl_auth_may_read(kl_auth_role_for_table(&x->session, t), t, NULL) == KL_OK;
+    if (kl_auth_has_policy_filter(&x->session, t)) {
+        const struct kl_sql_ctx ctx = {.cat = cat, .session = &x->session};
+        enum kl_rc rc = kl_sql_bind_undo_rules(&ctx, t, false, &rules, err);
+        x->may_read = rc == KL_OK;
+        KL_TRY(rc == KL_E_PERMISSION_DENIED && t->type == KL_TABLE_SHARED ? KL_OK : rc);
     }
 
+    struct kl_steps steps = kl_steps_with_deadline(*x->ownership.until);
+    struct kl_policy_state policies = {0};
     x->policy_filter = rules.read_policy_filter;
-    enum kl_rc rc = export_table(x, t, err);
-    if (rc == KL_OK && t->has_files) {
-        rc = add_files(x, t, err);
+    x->ev = (struct kl_eval){.session = &x->session, .now_us = kl_clock_wall_us(), .arena = &x->arena, .steps = &steps};
+    if (rules.plan != NULL) {
+        kl_policy_state_init(&policies, x->engine, rules.plan, &x->ev);
+        policies.base_scan =
+            (struct kl_scan){.thread = KL_THREAD_BACKGROUND, .snap = x->snap, .until = x->ownership.until};
     }
-    if (rc == KL_OK && t->has_files) {
-        rc = add_documents(x, t, err);
-    }
+    enum kl_rc rc = export_with_files(x, t, err);
     x->policy_filter = NULL;
+    x->ev = (struct kl_eval){0};
+    kl_policy_state_deinit(&policies);
     kl_plan_unref(rules.plan);
     return rc;
+}
+
+static enum kl_rc export_owned(struct export *x, struct kl_err *err) {
+    struct kl_cat *cat = x->ownership.cat;
+    kl_auto_arena arena;
+    kl_arena_init(&arena, 0);
+    KL_TRY(load_session(x, &arena, err));
+    KL_TRY(kl__ownership_collect(&x->ownership, KL__KEYS_OF_ALL, err));
+    for (size_t i = 0, n = kl_cat_n_tables(cat); i < n; i++) {
+        struct kl_table *t = kl_cat_table_at(cat, i);
+        if ((t->type == KL_TABLE_USER && !kl_table_is_sequence(t)) || kl__is_ownable(&x->ownership, t)) {
+            KL_TRY(export_visible(x, cat, t, err));
+        }
+        kl__job_progress(x->job, (double)i / (double)n);
+    }
+    return export_records(x, cat, err);
 }
 
 /* Exports every table in which the user can own rows, with its files, and then the records of the modules. */
 static enum kl_rc export_tables(struct export *x, struct kl_err *err) {
     /* The catalog is acquired after the snapshot, so that it has the schema version of every row in the snapshot. */
-    struct kl_cat *cat = kl_catalog_acquire(x->engine->options.catalog);
-    size_t n = kl_cat_n_tables(cat);
-    struct kl_arena owners;
-    kl_arena_init(&owners, 0);
-    enum kl_rc rc = load_session(x, &owners, err);
-    for (size_t i = 0; rc == KL_OK && i < n; i++) {
-        struct kl_table *t = kl_cat_table_at(cat, i);
-        x->owner_col = kl_table_owner_col(t);
-        if ((t->type == KL_TABLE_USER && !kl_table_is_sequence(t)) || kl__owner_value(t, x->user, &owners, &x->owner)) {
-            kl_map_deinit(&x->files);
-            kl_map_init(&x->files);
-            rc = export_visible(x, cat, t, err);
-        }
-        kl__job_progress(x->job, (double)i / (double)n);
-    }
-    if (rc == KL_OK) {
-        rc = export_records(x, cat, err);
-    }
+    const struct kl_deadline until = {.cancelled = kl__job_stop(x->job)};
+    kl__ownership_init(&x->ownership, x->engine, &x->user, 1, &until);
+    x->ownership.snap = x->snap;
+    enum kl_rc rc = export_owned(x, err);
     kl_map_deinit(&x->files);
-    kl_arena_deinit(&owners);
-    kl_cat_release(cat);
+    free(x->seqs);
+    kl__ownership_deinit(&x->ownership);
     return rc;
 }
 

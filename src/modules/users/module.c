@@ -201,6 +201,7 @@ const struct kl__module kl__users_module = {
             {.id = KL_META_SECRET, .apply = apply_token},
             {.id = KL_META_LOGIN, .apply = apply_login, .erase = erase_logins},
             {.id = KL_META_ERASURE, .apply = apply_erasure},
+            {.id = KL_ERASED_ROWS_ID, .is_unexported = true},
             {.id = KL_META_EMAIL},
             {.id = KL_META_MAIL_TOKEN},
             {.id = KL_META_USED_TOKEN},

@@ -633,7 +633,8 @@ struct kl_sql_ctx {
     bool live;            /* set by kl_sql_bind_live: the query is bound for a subscription */
     bool restores;        /* the statement belongs to a restore, which treats a sequence as a table without rows */
     bool as_of;           /* the query reads past rows (AS OF), so indexes cannot be used to order or count them */
-    bool skips_triggers;  /* set for the writes of restores, erasure and ALTER TABLE */
+    bool skips_triggers;  /* set for the writes of restores and ALTER TABLE, which also skip NOT VALID checks */
+    bool keeps_checks;    /* NOT VALID checks apply despite skips_triggers, as in the preview of an erasure */
     bool avoids_inlining; /* scalar functions that read tables are called */
     /* An optional array with one type per parameter. Each KL_T_NULL element receives the type that the parameter's
      * context implies, if any. A plan that is bound this way must not be executed. */

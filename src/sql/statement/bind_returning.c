@@ -9,7 +9,7 @@ enum kl_rc kl_sql__open_write(struct kl_binder *b, struct kl_err *err) {
         return kl_sql__no_memory(err);
     }
     b->plan->write = write;
-    write->skips_unvalidated_checks = b->ctx->skips_triggers;
+    write->skips_unvalidated_checks = b->ctx->skips_triggers && !b->ctx->keeps_checks;
     if (b->plan->kind == KL_PLAN_DELETE) {
         return KL_OK;
     }

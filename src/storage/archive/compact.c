@@ -29,28 +29,34 @@ struct merging {
     struct kl__segment_build build;
     const struct kl_segment *old; /* the segments to merge, oldest first */
     size_t n_old;
-    int64_t swept;        /* tombstones at or below this _seq are dropped */
-    int64_t marks[MARKS]; /* _seq values of the dead-row markers to remove in the next commit */
+    int64_t swept;               /* tombstones at or below this _seq are dropped */
+    const struct kl_map *erased; /* set of the _seq values of further tombstones to drop, or NULL */
+    int64_t marks[MARKS];        /* _seq values of the dead-row markers to remove in the next commit */
     size_t n_marks;
     struct kl__job_rows *progress;
 };
 
 /* ---- rows ---- */
 
-/* A row source that omits the tombstones whose retention period has passed. */
+/* A row source that omits the tombstones that have expired or were erased. */
 struct filtered {
     struct kl_source source;
     struct kl_source *from;
     int64_t swept;
+    const struct kl_map *erased;
     struct kl__job_rows *progress;
 };
+
+static bool is_dropped(const struct filtered *k, int64_t seq) {
+    return seq <= k->swept || (k->erased != NULL && kl_map_get(k->erased, kl_slice(&seq, sizeof(seq))) != NULL);
+}
 
 static enum kl_rc filtered_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
     struct filtered *k = KL_CONTAINER_OF(source, struct filtered, source);
     do {
         KL_TRY(k->from->next(k->from, row, err));
         kl__job_rows(k->progress, 1);
-    } while (row[0].i <= k->swept && row[1].b); /* columns 0 and 1 are _seq and _deleted */
+    } while (row[1].b && is_dropped(k, row[0].i)); /* columns 0 and 1 are _seq and _deleted */
     return KL_OK;
 }
 
@@ -149,6 +155,7 @@ static enum kl_rc merge_at(struct merging *g, struct kl_snapshot *snap, struct k
     struct filtered filtered = {.source = {.next = filtered_next, .close = filtered_close},
         .from = kl__scan_archived(&p, &scan, g->build.covers_to),
         .swept = g->swept,
+        .erased = g->erased,
         .progress = g->progress};
     enum kl_rc rc = kl__segment_build_write(&g->build, &filtered.source, err);
     filtered.from->close(filtered.from);
@@ -291,6 +298,18 @@ enum kl_rc kl__compact_partition(
     if (kl__segment_build_init(&g.build, like->engine, like->table->id, like->stop) == KL_OK) {
         g.build.scope = like->scope;
         rc = compact_segments(&g, thorough, merged, err);
+    }
+    kl__segment_build_deinit(&g.build);
+    return rc;
+}
+
+enum kl_rc kl__compact_segment(
+    const struct kl__segment_build *like, const struct kl_segment *s, const struct kl_map *erased, struct kl_err *err) {
+    struct merging g = {.erased = erased};
+    enum kl_rc rc = KL_OK;
+    if (kl__segment_build_init(&g.build, like->engine, like->table->id, like->stop) == KL_OK) {
+        g.build.scope = like->scope;
+        rc = merge_segments(&g, s, 1, err);
     }
     kl__segment_build_deinit(&g.build);
     return rc;

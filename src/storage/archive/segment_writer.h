@@ -77,5 +77,9 @@ struct kl__job_rows; /* defined in jobs.h */
  * *merged, and the partition's archived row count to `rows`, which may be NULL. */
 enum kl_rc kl__compact_partition(
     struct kl__segment_build *like, bool thorough, struct kl__job_rows *rows, uint64_t *merged, struct kl_err *err);
+/* Rewrites one segment of that partition without its dead rows, and without the tombstones whose _seq is in the set
+ * `erased`. The caller has raised the table's horizon to cover those. */
+enum kl_rc kl__compact_segment(
+    const struct kl__segment_build *like, const struct kl_segment *s, const struct kl_map *erased, struct kl_err *err);
 
 #endif

@@ -19,11 +19,8 @@
  *   rewrite  start key | 'r'                                     -> i64 le time at which all rows were rewritten
  *   by user  shared | KL_CHANGES_BY_USER_ID u32 | length u8 | user | id i64   -> empty; for a record's user and actor
  *   indexed  shared | KL_CHANGES_BY_USER_ID u32 | 0 u8           -> id i64 be from which all records are indexed
- *   note     shared | KL_ERASED_ROWS_ID u32 | table u32 | _seq i64   of a version or tombstone that an erasure wrote
- *            -> u8 1 for a tombstone, else 0 | origin_seq i64 be | encoded primary key
  *
- * An erasure records no history. It commits a note with each row that it changes, and deletes the note after removing
- * the earlier versions of that row, so that no version is missed after a crash.
+ * An erasure records no history, and removes the earlier versions of the rows that it changes.
  *
  * The per-user index lacks restored records at first. Readers scan the records below `indexed`, and the sweep adds
  * those records to the index. An index key may outlive its record.
@@ -186,32 +183,9 @@ enum kl_rc kl__as_of_open(struct kl__as_of *a, const struct kl_scan *scan, const
 /* ---- removing history (sweep.c); these functions wait for the writer threads ---- */
 /* Adds the shared scope's changes that the per-user index lacks to that index. Runs on the background thread. */
 void kl__history_complete_index(struct kl_engine *e);
-/* The values that identify erased users in a table's owner column. */
-struct kl__owners {
-    struct kl__owner {
-        struct kl_val value;
-        uint64_t *rows; /* the user's count of erased rows */
-    } * all;
-    size_t n;
-};
-/* Sorts the owners, as the following functions require. */
-void kl__owners_sort(struct kl__owners *owners);
-/* Returns the owner with this non-null value, or NULL. */
-const struct kl__owner *kl__owners_find(const struct kl__owners *owners, const struct kl_val *value);
-/* Erases from the shared scope's history the row versions of `t` that have one of `owners` in the owner column. `t`
- * must have been acquired after the snapshot was taken. */
-enum kl_rc kl__history_erase_rows(struct kl_engine *e, struct kl_table *t, struct kl_snapshot *snap,
-    const struct kl__owners *owners, const _Atomic bool *stop, struct kl_err *err);
-/* Adds an erasure note, which marks a row's earlier versions for removal, for each row that an erasure's transaction
- * has changed, including cascades. Call with the transaction's `w` after the last statement. Does not wait. */
-enum kl_rc kl__history_note_erased(struct kl__writer *w, struct kl_err *err);
-/* Callback that removes a table's tombstones with the given _seq values, which are in ascending order. */
-typedef enum kl_rc kl__remove_tombstones(
-    struct kl_engine *e, uint32_t table, const int64_t *seqs, size_t n, struct kl_err *err);
-/* Removes the earlier versions of all rows that kl__history_note_erased has marked, and then those notes. Before that,
- * it passes the tombstones of those rows to `remove_tombstones`. */
-enum kl_rc kl__history_erase_noted(
-    struct kl_engine *e, kl__remove_tombstones *remove_tombstones, const _Atomic bool *stop, struct kl_err *err);
+struct kl_redactor; /* catalog/redaction.h */
+/* Passes the row versions in the history of a SHARED table to the redactor, and removes those that it selects. */
+enum kl_rc kl__history_redact(struct kl_engine *e, uint32_t table, struct kl_redactor *r, struct kl_err *err);
 /* Removes the name, token and reason from the change records of `users` in the shared scope, and deletes their
  * keys in the per-user index. */
 enum kl_rc kl__history_erase_actors(

@@ -79,7 +79,6 @@ const struct kl__module kl__history_module = {
                 .export_user = export_changes,
                 .export_table = KL_SYS_CHANGES},
             {.id = KL_CHANGES_BY_USER_ID, .is_unexported = true},
-            {.id = KL_ERASED_ROWS_ID, .is_unexported = true},
         },
     .timers = {{kl__history_complete_index, KL__STARTED_MS, KL__SWEEP_MS, KL__ON_LEADER},
         {kl__history_raise_starts, KL__STARTED_MS, RAISE_MS, KL__ON_LEADER}},

@@ -5,8 +5,10 @@
  * Change records and each table's entries are removed from the oldest up to the first that must be retained. An agent's
  * change to a table with a shorter HISTORY therefore also retains the later entries, for at most its 7 days. */
 #include "storage/history/internal.h"
+#include "catalog/redaction.h"
 #include "storage/scan/user_records.h"
 #include "storage/writer/due.h"
+#include "storage/writer/ranges.h"
 #include "storage/writer/shard_map.h"
 #include "kv/key.h"
 
@@ -18,12 +20,9 @@
 #define STEP_MAX_S 600 /* longest time for which expired history waits to be removed with later history */
 #define OPS_AT_ONCE 1000
 #define BYTES_AT_ONCE ((size_t)1 << 20)
-/* maximum number of erasure notes (records of rows that an erasure changed) per pass over a table's history */
-#define NOTES_AT_ONCE 200000
 #define ARENA_BYTES ((size_t)256 << 20)
 
 struct sweep {
-    struct kl__awaited awaited;
     struct kl_engine *engine;
     const _Atomic bool *stop;
     struct kl_batch *batch; /* operations that are not committed yet */
@@ -43,20 +42,8 @@ static void sweep_init(struct sweep *s, struct kl_engine *e, const _Atomic bool 
     kl_arena_init(&s->arena, ARENA_BYTES);
 }
 
-static enum kl_rc apply_batch(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *shard) {
-    const struct sweep *s = KL_CONTAINER_OF(c, struct sweep, awaited.cmd);
-    kl_batch_append(shard->batch, s->batch, NULL);
-    return KL_OK;
-}
-
 static enum kl_rc commit_batch(struct sweep *s, struct kl_err *err) {
-    if (kl_batch_count(s->batch) == 0) {
-        return KL_OK;
-    }
-    kl__awaited_init(&s->awaited, s->engine, s->shard, apply_batch);
-    KL_TRY(kl__awaited_end(&s->awaited, kl__cmd_post(&s->awaited.cmd), err));
-    kl_batch_clear(s->batch);
-    return KL_OK;
+    return kl__commit_batch(s->engine, s->shard, s->batch, err);
 }
 
 /* Prepares the batch for a group of operations on `shard` that must be committed together. Commits the batch first if
@@ -365,266 +352,61 @@ void kl__history_complete_index(struct kl_engine *e) {
     }
 }
 
-/* ---- erasing a user's row versions in the shared scope ---- */
+/* ---- erasing row versions in the shared scope ---- */
 
-static int compare_owners(const void *a, const void *b) {
-    return kl_val_cmp(&((const struct kl__owner *)a)->value, &((const struct kl__owner *)b)->value);
-}
-
-void kl__owners_sort(struct kl__owners *owners) { qsort(owners->all, owners->n, sizeof(*owners->all), compare_owners); }
-
-const struct kl__owner *kl__owners_find(const struct kl__owners *owners, const struct kl_val *value) {
-    return bsearch(&(struct kl__owner){.value = *value}, owners->all, owners->n, sizeof(*owners->all), compare_owners);
-}
-
-struct erasing {
-    struct sweep sweep;
-    struct kl_table *table;
-    const struct kl__owners *owners;
-    /* Set of the _seq values of ownerless row versions that were erased along with the user's later version. */
-    struct kl_map unowned;
-    struct kl_buf after, value;
-};
-enum owner { OWNER_ERASED, OWNER_NONE, OWNER_OTHER };
-
-/* Classifies the owner of a row version. A NULL value, or one that can no longer be read as the column's type, counts
- * as no owner. */
-static enum owner owner_of(struct erasing *x, struct kl_slice row, int64_t seq) {
-    struct kl_row_view view;
-    struct kl_val v;
-    if (row.len == 0) {
-        return OWNER_OTHER;
+/* Sets *ret to whether a version, which may be absent, must be removed. An erasure records no history, so the versions
+ * of a row that it has only changed no longer lead to the current one, and are removed too. */
+static enum kl_rc is_erased(
+    struct kl_redactor *r, struct kl_table *t, struct kl_slice row, int64_t seq, bool *ret, struct kl_err *err) {
+    const struct kl_row_version version = kl_row_version_of(t, row, seq);
+    struct kl_redaction redaction = {0};
+    if (row.len > 0) {
+        KL_TRY(r->inspect(r, &version, &redaction, err));
     }
-    bool has = kl_table_open_row(x->table, row, seq, &view) == KL_OK &&
-               kl_table_get(x->table, &view, (unsigned)kl_table_owner_col(x->table), &x->sweep.arena, &v) == KL_OK;
-    if (!has || v.null) {
-        return OWNER_NONE;
-    }
-    return kl__owners_find(x->owners, &v) != NULL ? OWNER_ERASED : OWNER_OTHER;
+    *ret = redaction.extent != KL_REDACT_NOTHING;
+    return KL_OK;
 }
 
-/* Removes the erased user's row versions from one history entry. Entries must be passed from the newest to the oldest,
- * so that an earlier version without an owner is erased if a later version of the same row belongs to the erased
- * user. */
-static enum kl_rc erase_entry(struct erasing *x, struct kl_slice key, struct kl_slice value, struct kl_err *err) {
+/* Removes the erased versions from an entry. The entry itself remains, because its change record counts it. */
+static enum kl_rc redact_entry(
+    struct sweep *s, struct kl_redactor *r, struct kl_table *t, struct kl_iter *it, struct kl_err *err) {
+    kl_auto_buf buffer = {0};
     struct kl__history_entry entry;
     struct kl_slice after;
-    kl_arena_reset(&x->sweep.arena);
-    KL_TRY(kl__entry_decode(value, kl_key_row_seq(key), &entry, err));
-    KL_TRY(kl__entry_after(&entry, &x->after, &after, err));
-    enum owner before = owner_of(x, entry.before, entry.before_seq);
-    bool erases_after = owner_of(x, after, entry.seq) == OWNER_ERASED ||
-                        kl_map_get(&x->unowned, kl_slice(&entry.seq, sizeof(entry.seq))) != NULL;
-    if (!erases_after && before != OWNER_ERASED) {
+    bool erases_before, erases_after;
+    KL_TRY(kl__entry_decode(kl_iter_value(it), kl_key_row_seq(kl_iter_key(it)), &entry, err));
+    KL_TRY(kl__entry_after(&entry, &buffer, &after, err));
+    KL_TRY(is_erased(r, t, entry.before, entry.before_seq, &erases_before, err));
+    KL_TRY(is_erased(r, t, after, entry.seq, &erases_after, err));
+    if (!erases_before && !erases_after) {
         return KL_OK;
     }
-    if (before == OWNER_NONE) {
-        kl_map_put(&x->unowned, kl_slice(&entry.before_seq, sizeof(entry.before_seq)), x);
-    }
-    kl_buf_clear(&x->value);
-    kl__entry_encode_erased(before == OWNER_OTHER ? entry.before : KL_SLICE_NONE, entry.before_seq, &x->value);
-    if (x->value.failed) {
+
+    kl_buf_clear(&buffer);
+    kl__entry_encode_erased(erases_before ? KL_SLICE_NONE : entry.before, entry.before_seq, &buffer);
+    if (buffer.failed) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
-    kl_batch_put(x->sweep.batch, KL_CF_DEAD, key, kl_buf_view(&x->value));
+    KL_TRY(prepare_batch(s, KL_SHARD_SHARED, err));
+    kl_batch_put(s->batch, KL_CF_DEAD, kl_iter_key(it), kl_buf_view(&buffer));
     return KL_OK;
 }
 
-enum kl_rc kl__history_erase_rows(struct kl_engine *e, struct kl_table *t, struct kl_snapshot *snap,
-    const struct kl__owners *owners, const _Atomic bool *stop, struct kl_err *err) {
-    struct erasing x = {.table = t, .owners = owners};
+enum kl_rc kl__history_redact(struct kl_engine *e, uint32_t table, struct kl_redactor *r, struct kl_err *err) {
+    struct sweep s;
     struct kl_key prefix, first;
-    enum kl_rc rc = KL_OK;
-    sweep_init(&x.sweep, e, stop);
-    kl_map_init(&x.unowned);
-    kl__entries_key(&prefix, &KL__SHARED_SCOPE, t->id);
-    kl__entry_key(&first, &KL__SHARED_SCOPE, t->id, 1);
-    struct kl_iter *it = entries_iter(e, &prefix, snap);
-    for (kl_iter_seek_last(it); rc == KL_OK && kl_iter_valid(it) && !is_below(it, &first); kl_iter_prev(it)) {
-        rc = prepare_batch(&x.sweep, KL_SHARD_SHARED, err);
-        if (rc == KL_OK) {
-            rc = erase_entry(&x, kl_iter_key(it), kl_iter_value(it), err);
-        }
-    }
-    rc = kl_iter_end(it, rc, err);
-    kl_map_deinit(&x.unowned);
-    kl_buf_deinit(&x.after);
-    kl_buf_deinit(&x.value);
-    return sweep_end(&x.sweep, rc, err);
-}
+    sweep_init(&s, e, r->stop);
+    kl__entries_key(&prefix, &KL__SHARED_SCOPE, table);
+    kl__entry_key(&first, &KL__SHARED_SCOPE, table, 1);
 
-/* ---- rows that an erasure has changed ---- */
-
-/* Appends the identity of a row version: origin_seq (the _seq of the row's first version), then the primary key if it
- * has a valid one. Both are needed, because a row that was deleted and inserted again has a new origin_seq, and a table
- * may be given its key later. */
-static enum kl_rc put_identity(const struct kl_table *t, struct kl_slice row, int64_t seq, struct kl_arena *arena,
-    struct kl_buf *out, struct kl_err *err) {
-    struct kl_arena_mark mark = kl_arena_mark(arena);
-    struct kl_val key[KL_PK_COLS_MAX];
-    struct kl_row_view view;
-    struct kl_buf encoded = {0};
-    struct kl_err ignored = {0};
-    if (kl_table_open_row(t, row, seq, &view) != KL_OK) {
-        return kl_fail(err, KL_E_CORRUPT, "row %lld of table %s cannot be read", (long long)seq, t->qualified.ptr);
-    }
-    kl_buf_be64(out, (uint64_t)view.head.origin_seq);
-    bool has_key = t->n_pk > 0;
-    for (size_t i = 0; has_key && i < t->n_pk; i++) {
-        has_key = kl_table_get(t, &view, t->pk[i], arena, &key[i]) == KL_OK && !key[i].null;
-    }
-    if (has_key && kl_table_encode_pk(t, key, &encoded, &ignored) == KL_OK) {
-        kl_buf_slice(out, kl_buf_view(&encoded));
-    }
-    kl_buf_deinit(&encoded);
-    kl_arena_rewind(arena, mark);
-    return out->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
-}
-
-static void note_key(struct kl_key *k, uint32_t table, int64_t seq) {
-    kl_key_partition(k, &KL__SHARED_SCOPE, KL_ERASED_ROWS_ID);
-    kl_key_append_be32(k, table);
-    kl_key_append_be64(k, (uint64_t)seq);
-}
-
-enum kl_rc kl__history_note_erased(struct kl__writer *w, struct kl_err *err) {
-    struct kl_key key;
-    KL_ASSERT(w->kind == KL__PRIVATE && w->journal == NULL);
-    for (const struct kl_change *c = w->changes; c < w->changes + w->n_changes; c++) {
-        kl_buf_clear(&w->value);
-        kl_buf_u8(&w->value, c->op == KL_CHANGE_DELETE);
-        KL_TRY(put_identity(c->table, c->old_row, c->prev_seq, &w->scratch, &w->value, err));
-        note_key(&key, c->table->id, c->seq);
-        kl_batch_put_seq(kl__writer_shard(w, KL_SHARD_SHARED)->batch, KL_CF_DEAD, kl_key_view(&key),
-            kl_buf_view(&w->value), KL_SEQ_IN_KEY);
-    }
-    return KL_OK;
-}
-
-/* A batch of erasure notes of one table. Each note identifies a row that an erasure changed, and whose earlier versions
- * must be removed from the history. */
-struct noted {
-    uint32_t table;
-    int64_t last_seq; /* _seq of the last erasure note in the batch; 0 if the batch is empty */
-    /* a row's origin_seq or encoded primary key -> _seq of the newest note about that row */
-    struct kl_map origins, keys;
-    int64_t *tombstones;
-    size_t n_tombstones, cap_tombstones;
-};
-
-/* Reads up to NOTES_AT_ONCE erasure notes (records of rows that an erasure changed) from the start of the iterator,
- * stopping at the first note of another table. */
-static enum kl_rc read_notes(struct kl_iter *it, size_t prefix_len, struct noted *x, struct kl_err *err) {
-    kl_iter_seek_first(it);
-    for (size_t n = 0; n < NOTES_AT_ONCE && kl_iter_valid(it); n++, kl_iter_next(it)) {
-        struct kl_reader key, value;
-        kl_reader_init(&key, kl_slice_from(kl_iter_key(it), prefix_len));
-        kl_reader_init(&value, kl_iter_value(it));
-        uint32_t table = kl_read_be32(&key);
-        int64_t seq = (int64_t)kl_read_be64(&key);
-        bool is_tombstone = kl_read_u8(&value) != 0;
-        struct kl_slice origin = kl_read_bytes(&value, sizeof(seq));
-        if (key.failed || value.failed || seq <= 0 || seq >= KL_PROVISIONAL_SEQ) {
-            return kl_fail(err, KL_E_CORRUPT, "the list of erased rows is corrupt");
-        }
-        if (n > 0 && table != x->table) {
-            break;
-        }
-        x->table = table;
-        x->last_seq = seq;
-        kl_map_put(&x->origins, origin, (void *)(intptr_t)seq);
-        if (value.ptr < value.end) {
-            kl_map_put(&x->keys, kl_slice(value.ptr, (size_t)(value.end - value.ptr)), (void *)(intptr_t)seq);
-        }
-        if (is_tombstone) {
-            KL_GROW(x->tombstones, x->cap_tombstones, x->n_tombstones + 1);
-            x->tombstones[x->n_tombstones++] = seq;
-        }
-    }
-    return kl_iter_status(it, err);
-}
-
-/* Empties the iterator's current history entry if an erasure changed its row later, as shown by an erasure note with a
- * higher _seq. The entry itself is kept, because its change record counts it. */
-static enum kl_rc erase_if_noted(struct erasing *x, const struct noted *noted, struct kl_iter *it, struct kl_err *err) {
-    struct kl__history_entry entry;
-    KL_TRY(kl__entry_decode(kl_iter_value(it), kl_key_row_seq(kl_iter_key(it)), &entry, err));
-    struct kl_slice row = entry.before;
-    int64_t seq = entry.before_seq;
-    if (seq == 0) {
-        KL_TRY(kl__entry_after(&entry, &x->after, &row, err));
-        seq = entry.seq;
-    }
-    if (row.len == 0) {
-        return KL_OK;
-    }
-    kl_buf_clear(&x->value);
-    KL_TRY(put_identity(x->table, row, seq, &x->sweep.arena, &x->value, err));
-    struct kl_slice identity = kl_buf_view(&x->value);
-    intptr_t by_origin = (intptr_t)kl_map_get(&noted->origins, kl_slice_head(identity, sizeof(seq)));
-    intptr_t by_key = (intptr_t)kl_map_get(&noted->keys, kl_slice_from(identity, sizeof(seq)));
-    if (entry.seq < KL_MAX(by_origin, by_key)) {
-        kl_buf_clear(&x->value);
-        kl__entry_encode_erased(KL_SLICE_NONE, 0, &x->value);
-        kl_batch_put(x->sweep.batch, KL_CF_DEAD, kl_iter_key(it), kl_buf_view(&x->value));
-    }
-    return KL_OK;
-}
-
-/* Removes the earlier versions of the rows that an erasure has changed, and then deletes the erasure notes that list
- * those rows, through the iterator `notes`. */
-static enum kl_rc erase_versions(struct kl_engine *e, const struct noted *noted, struct kl_iter *notes,
-    const _Atomic bool *stop, struct kl_err *err) {
-    struct erasing x = {0};
-    struct kl_key prefix, from, to;
-    enum kl_rc rc = KL_OK;
-    sweep_init(&x.sweep, e, stop);
-    kl__entries_key(&prefix, &KL__SHARED_SCOPE, noted->table);
-    kl__entry_key(&from, &KL__SHARED_SCOPE, noted->table, 1);
-    kl__entry_key(&to, &KL__SHARED_SCOPE, noted->table, noted->last_seq);
+    /* The definition is read after the iterator's snapshot, so that it can decode every entry. */
     struct kl_iter *it = entries_iter(e, &prefix, NULL);
-    /* x.table is NULL if the table was dropped. Its entries are then skipped, because its whole history is removed
-     * anyway. */
-    x.table = kl_catalog_table(e->options.catalog, noted->table);
-    for (kl_iter_seek(it, kl_key_view(&from)); rc == KL_OK && x.table != NULL && is_below(it, &to); kl_iter_next(it)) {
-        rc = prepare_batch(&x.sweep, KL_SHARD_SHARED, err);
-        if (rc == KL_OK) {
-            rc = erase_if_noted(&x, noted, it, err);
-        }
+    kl_auto_table *t = kl_catalog_table(e->options.catalog, table);
+    enum kl_rc rc = KL_OK;
+    for (kl_iter_seek(it, kl_key_view(&first)); rc == KL_OK && t != NULL && kl_iter_valid(it); kl_iter_next(it)) {
+        rc = redact_entry(&s, r, t, it, err);
     }
-    rc = kl_iter_end(it, rc, err);
-    note_key(&from, noted->table, 0);
-    note_key(&to, noted->table, noted->last_seq + 1);
-    if (rc == KL_OK) {
-        rc = remove_keys(&x.sweep, notes, &from, &to, err);
-    }
-    kl_table_unref(x.table);
-    kl_buf_deinit(&x.after);
-    kl_buf_deinit(&x.value);
-    return sweep_end(&x.sweep, rc, err);
-}
-
-enum kl_rc kl__history_erase_noted(
-    struct kl_engine *e, kl__remove_tombstones *remove_tombstones, const _Atomic bool *stop, struct kl_err *err) {
-    struct kl_key prefix;
-    kl_key_partition(&prefix, &KL__SHARED_SCOPE, KL_ERASED_ROWS_ID);
-    for (bool more = true; more;) {
-        struct noted x = {0};
-        struct kl_iter *notes = entries_iter(e, &prefix, NULL);
-        enum kl_rc rc = read_notes(notes, prefix.len, &x, err);
-        more = x.last_seq != 0;
-        if (rc == KL_OK && x.n_tombstones > 0) {
-            rc = remove_tombstones(e, x.table, x.tombstones, x.n_tombstones, err);
-        }
-        if (rc == KL_OK && more) {
-            rc = erase_versions(e, &x, notes, stop, err);
-        }
-        kl_map_deinit(&x.origins);
-        kl_map_deinit(&x.keys);
-        free(x.tombstones);
-        KL_TRY(kl_iter_end(notes, rc, err));
-    }
-    return KL_OK;
+    return sweep_end(&s, kl_iter_end(it, rc, err), err);
 }
 
 /* ---- erasing the user's name ---- */

@@ -11,6 +11,7 @@
 #include "base/budget.h"
 #include "sql/plan/gin.h"
 #include "storage/index/text_internal.h"
+#include "storage/scan/user_records.h"
 #include "storage/writer/erased.h"
 #include "storage/rpc/peer_requests.h"
 #include "storage/writer/ranges.h"
@@ -616,10 +617,9 @@ static void extend(struct kl_engine *e, struct kl_table *t, const struct kl_scop
     }
 }
 
-/* ---- CREATE INDEX ---- */
+/* ---- CREATE INDEX and erasures ---- */
 
-/* Runs an extension on this thread, until a step has reached the end of its snapshot. */
-static enum kl_rc run_to_end(struct extension *x) {
+static enum kl_rc wait_for_registration(struct extension *x) {
     while (!register_extension(x->engine->indexes.text, x)) {
         if (x->engine->stopping) {
             return KL_E_SHUTTING_DOWN;
@@ -627,6 +627,30 @@ static enum kl_rc run_to_end(struct extension *x) {
         KL_TRY(kl_deadline_check(x->until, &x->err));
         usleep(REGISTER_INTERVAL_MS * 1000);
     }
+    return KL_OK;
+}
+
+/* The pruning is registered as an extension, because another one would write its blocks back. */
+enum kl_rc kl__text_prune(
+    struct kl_engine *e, struct kl_table *t, uint32_t index, const struct kl_deadline *until, struct kl_err *err) {
+    struct extension *x = extension_new(e, t, &KL__SHARED_SCOPE, index);
+    x->until = until;
+    enum kl_rc rc = wait_for_registration(x);
+    struct kl_snapshot *snap = kl_snapshot_take(e->options.store);
+    if (rc == KL_OK && refresh_table(x) != NULL) {
+        const struct kl__partition p = {
+            .engine = e, .table = x->table, .scope = x->scope, .snap = snap, .until = until};
+        rc = kl__text_prune_at(&p, index, &x->err);
+    }
+    kl_snapshot_release(e->options.store, snap);
+    *err = x->err;
+    extension_free(x);
+    return rc;
+}
+
+/* Runs an extension on this thread, until a step has reached the end of its snapshot. */
+static enum kl_rc run_to_end(struct extension *x) {
+    KL_TRY(wait_for_registration(x));
     do {
         KL_TRY(kl_deadline_check(x->until, &x->err));
         KL_TRY(step(x));

@@ -1,4 +1,4 @@
-/* Declarations that text.c and text_extend.c share. text.c describes the format. */
+/* Declarations that the files of text indexes share. text.c describes the format. */
 #ifndef KL_STORAGE_INDEX_TEXT_INTERNAL_H
 #define KL_STORAGE_INDEX_TEXT_INTERNAL_H
 
@@ -36,5 +36,7 @@ struct kl_slice kl__text_gin_word(uint8_t column, struct kl_slice term, char sto
 /* Starts a task that indexes the new rows of a partition, or requests the leader to start it. Does nothing if too many
  * are running. Any thread. */
 void kl__text_extend(struct kl_engine *e, struct kl_table *t, const struct kl_scope *scope, uint32_t index);
+/* Does the work of kl__text_prune at p->snap. No extension of the index may run since that snapshot was taken. */
+enum kl_rc kl__text_prune_at(const struct kl__partition *p, uint32_t index, struct kl_err *err);
 
 #endif

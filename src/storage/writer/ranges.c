@@ -62,3 +62,24 @@ enum kl_rc kl__remove_scope(struct kl_engine *e, const struct kl_scope *scope, s
     kl__counters_forget(e, scope);
     return rc;
 }
+
+struct batch_command {
+    struct kl__awaited awaited;
+    struct kl_batch *batch;
+};
+
+static enum kl_rc apply_batch(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
+    kl_batch_append(s->batch, KL_CONTAINER_OF(c, struct batch_command, awaited.cmd)->batch, NULL);
+    return KL_OK;
+}
+
+enum kl_rc kl__commit_batch(struct kl_engine *e, uint16_t shard, struct kl_batch *batch, struct kl_err *err) {
+    if (kl_batch_count(batch) == 0) {
+        return KL_OK;
+    }
+    struct batch_command command = {.batch = batch};
+    kl__awaited_init(&command.awaited, e, shard, apply_batch);
+    KL_TRY(kl__awaited_end(&command.awaited, kl__cmd_post(&command.awaited.cmd), err));
+    kl_batch_clear(batch);
+    return KL_OK;
+}

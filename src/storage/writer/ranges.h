@@ -1,4 +1,4 @@
-/* Deletes unreachable key ranges. */
+/* Deletes unreachable keys on behalf of background work. */
 #ifndef KL_STORAGE_WRITER_RANGES_H
 #define KL_STORAGE_WRITER_RANGES_H
 
@@ -22,5 +22,7 @@ void kl__drop_partition(struct kl_batch *b, enum kl_cf cf, const struct kl_scope
 /* Deletes the rows, primary keys, index entries, segment records and delete marks of a scope (a user's or the shared
  * data), and waits for the commit. */
 enum kl_rc kl__remove_scope(struct kl_engine *e, const struct kl_scope *scope, struct kl_err *err);
+/* Commits the operations of a batch that has only keys of the shard, waits for the commit, and empties the batch. */
+enum kl_rc kl__commit_batch(struct kl_engine *e, uint16_t shard, struct kl_batch *batch, struct kl_err *err);
 
 #endif

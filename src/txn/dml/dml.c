@@ -14,6 +14,7 @@
 #include "storage/quota/quota.h"
 #include "storage/scan/tiers.h"
 #include "topic_log/topic_log.h"
+#include "txn/dml/erasure_hooks.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/dml/proposal.h"
 #include "txn/dml/work_limit.h"
@@ -47,8 +48,10 @@ static enum kl_rc count_quota(struct kl__dml *d, const struct kl_change *c) {
 enum kl_rc kl__dml_record_change(struct kl__dml *d, enum kl_change_op op, int64_t seq, int64_t prev,
     struct kl_slice new_row, struct kl_slice old_row) {
     const struct kl_session *session = d->cmd->ctx->session;
+    struct kl__erasure_hooks *erasure = d->cmd->ctx->erasure;
     struct kl_change c = {
         .op = op,
+        .is_erasure = erasure != NULL,
         .cause = d->is_undo ? KL_CAUSE_UNDO : session->cause,
         .actor = kl_session_delegate(session),
         .table = d->table,
@@ -59,7 +62,10 @@ enum kl_rc kl__dml_record_change(struct kl__dml *d, enum kl_change_op op, int64_
         .new_row = new_row,
         .old_row = old_row,
     };
-    if (kl__keeps_history(d->table, session) && !d->cmd->ctx->is_erasure) {
+    if (erasure != NULL && op != KL_CHANGE_INSERT && d->table->type == KL_TABLE_SHARED) {
+        KL_TRY(erasure->on_change(erasure, &c, d->shard->batch, d->err));
+    }
+    if (kl__keeps_history(d->table, session) && erasure == NULL) {
         KL_TRY(kl__journal_begin(d->writer, session, d->err));
     }
     if (d->writer->kind == KL__ON_WRITER && !kl__owns_global_data(d->writer->engine)) {

@@ -18,8 +18,8 @@ struct kl__context {
     /* the only document id that the statement may store, which the server has generated, and its table; or 0 */
     int64_t document_id;
     uint32_t document_table;
-    /* the statement is part of an erasure: it records no history, and its files are due for deletion immediately */
-    bool is_erasure;
+    /* set if the statement is part of an erasure: it records no history, and its files are due immediately */
+    struct kl__erasure_hooks *erasure;
     bool is_restore;                         /* the statement inserts rows from a backup, which keep their documents */
     struct kl_charge *charge;                /* account charged for rows held in memory, or NULL */
     struct kl_last_ids *last_ids;            /* the client's latest sequence values, or NULL */

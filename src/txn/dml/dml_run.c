@@ -180,7 +180,7 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
     }
 
     /* A request that began before its user was erased must not create rows that the erasure would miss. */
-    bool is_erased = (t->type != KL_TABLE_SHARED || t->options.owner_column != 0) &&
+    bool is_erased = (t->type != KL_TABLE_SHARED || t->options.owner_column != 0 || t->n_foreign_keys > 0) &&
                      kl__is_erased_since(w->engine, x->ctx->session->user, x->ctx->begun_ns);
     if (is_erased) {
         return kl_fail(err, KL_E_NOT_FOUND, "user \"%.*s\" was dropped", KL_FMT(x->ctx->session->user));

@@ -119,14 +119,14 @@ static bool has_listeners(const struct kl__dml *d) {
                (l->listens == NULL || l->listens(l->ctx, d->table->id, d->shard->id, d->scope.user)));
 }
 
-/* Returns true if no RETURNING, index, listener, history or quota needs the values of deleted rows. */
+/* Returns true if no RETURNING, index, listener, history, erasure or quota needs the values of deleted rows. */
 static bool can_delete_unread(const struct kl__dml *d) {
     const struct kl_plan *p = d->cmd->bound->plan;
     return d->writer->kind == KL__ON_WRITER && p->kind == KL_PLAN_DELETE && p->access.key_only &&
            p->write->before_delete == NULL && p->write->after_delete == NULL && p->write->n_returning == 0 &&
            d->table->n_indexes == 0 && !d->table->has_files && d->table->n_children == 0 &&
            !d->writer->quota.is_tracked && d->table->options.quotas.bytes == 0 && !has_listeners(d) &&
-           !kl__keeps_history(d->table, d->cmd->ctx->session);
+           !kl__keeps_history(d->table, d->cmd->ctx->session) && d->cmd->ctx->erasure == NULL;
 }
 
 /* Tests the WHERE clause on an archived row without reading it. `row` holds the primary key; its other columns are set

@@ -371,11 +371,11 @@ void kl__files_row_removed(
         kl_file_column_key_use(&k, &d->scope, d->table->id, id, d->table->cols[i].id, old_seq);
         kl_batch_del_seq(d->shard->batch, KL_CF_IDX, kl_key_view(&k));
         if (vals == NULL || vals[i].null || !kl_slice_eq(kl_val_slice(&vals[i]), kl_val_slice(&old_vals[i]))) {
-            if (id >= KL_DOCUMENT_ID_MIN && !d->cmd->ctx->is_erasure) {
+            if (id >= KL_DOCUMENT_ID_MIN && d->cmd->ctx->erasure == NULL) {
                 record_owner(d, old_vals, id);
             }
-            int64_t due_ms =
-                d->cmd->ctx->is_erasure ? KL__FILE_DUE_ERASED : kl_clock_wall_ms() + kl_table_retention_ms(d->table);
+            int64_t due_ms = d->cmd->ctx->erasure != NULL ? KL__FILE_DUE_ERASED
+                                                          : kl_clock_wall_ms() + kl_table_retention_ms(d->table);
             kl_file_column_key_due(&k, &d->scope, d->table->id, due_ms, id);
             kl_batch_put(d->shard->batch, KL_CF_IDX, kl_key_view(&k), KL_SLICE_NONE);
         }

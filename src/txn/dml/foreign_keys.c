@@ -10,6 +10,7 @@
 #include "sql/exec/trigger_depth.h"
 #include "sql/exec/trigger_session.h"
 #include "storage/writer/exclusive.h"
+#include "txn/dml/erasure_hooks.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/dml/trigger_queue.h"
 #include "txn/dml/read_tracker.h"
@@ -50,7 +51,9 @@ struct kl__keys {
     struct kl_arena arena;
     struct link *links, *last_link;
     struct table_links *tables;
-    size_t rows; /* number of rows examined or written */
+    size_t rows;              /* number of rows examined or written */
+    int64_t root_seq;         /* root_seq of the value whose action is running, or 0 */
+    struct kl_err *postponed; /* owned; an error of an erasure that kl__keys_end returns, or NULL */
 };
 
 static enum kl_rc fail_too_large(struct kl__dml *d) {
@@ -91,6 +94,20 @@ static enum kl_rc fail_violation(
 
 static bool hides_value(const struct kl__dml *d, const struct kl_reference *r, const struct kl__key_value *v) {
     return is_hidden(d, v->from_child ? r->child : r->parent);
+}
+
+/* Returns the error `rc` that a value has caused. An erasure is notified instead, and its statement fails at the
+ * end. */
+static enum kl_rc fail_value(struct kl__dml *d, const struct kl__key_value *v, enum kl_rc rc) {
+    struct kl__erasure_hooks *erasure = d->cmd->ctx->erasure;
+    if (erasure == NULL || v->root_seq == 0) {
+        return rc;
+    }
+    erasure->on_blocked(erasure, v->root_seq, d->err);
+    if (d->keys->postponed == NULL) {
+        d->keys->postponed = memcpy(kl_xmalloc(sizeof(*d->err)), d->err, sizeof(*d->err));
+    }
+    return KL_OK;
 }
 
 /* ---- the foreign keys of a table ---- */
@@ -200,6 +217,7 @@ static enum kl_rc record_value(
         return fail_too_large(d);
     }
     v->from_child = value.from_child;
+    v->root_seq = value.root_seq;
     v->vals = copy_values(arena, value.vals, l->reference.key->n_cols);
     v->new_vals = value.new_vals != NULL ? copy_values(arena, value.new_vals, l->reference.key->n_cols) : NULL;
     append(list, v);
@@ -256,8 +274,10 @@ static enum kl_rc parent_removed(
     if (row != NULL) {
         kl__key_values(&l->reference, l->reference.parent_cols, row, new_vals);
     }
-    return record_value(
-        d, l, (struct kl__key_value){.vals = vals, .new_vals = row != NULL ? new_vals : NULL}, &l->removed);
+    const struct kl__key_value value = {.vals = vals,
+        .new_vals = row != NULL ? new_vals : NULL,
+        .root_seq = d->keys->root_seq != 0 ? d->keys->root_seq : old_row[d->table->n_cols].i};
+    return record_value(d, l, value, &l->removed);
 }
 
 enum kl_rc kl__keys_row(struct kl__dml *d, const struct kl_val *old_vals, const struct kl_val *vals) {
@@ -280,7 +300,7 @@ enum kl_rc kl__keys_row(struct kl__dml *d, const struct kl_val *old_vals, const 
     }
     for (size_t i = 0; old_vals != NULL && i < t->n_children; i++) {
         struct link *l = t->children[i];
-        if (l->reference.key->rules.parent_disabled && !d->cmd->ctx->is_erasure) {
+        if (l->reference.key->rules.parent_disabled && d->cmd->ctx->erasure == NULL) {
             continue;
         }
         if (vals == NULL || key_changes(&l->reference, l->reference.parent_cols, old_vals, vals)) {
@@ -292,34 +312,20 @@ enum kl_rc kl__keys_row(struct kl__dml *d, const struct kl_val *old_vals, const 
 
 /* ---- referential actions ---- */
 
-/* Returns true if the action for a value sets only the columns that ON DELETE lists. An erasure sets all columns of a
- * MATCH FULL key, because a partly NULL key would block it. */
-static bool sets_listed(const struct kl__dml *d, const struct kl_reference *r, const struct kl__key_value *v) {
-    return r->key->rules.n_set > 0 && v->new_vals == NULL && !(d->cmd->ctx->is_erasure && r->key->rules.match_full);
+/* Returns true if the action for a value sets only the columns that ON DELETE lists. */
+static bool sets_listed(const struct kl_reference *r, const struct kl__key_value *v) {
+    return r->key->rules.n_set > 0 && v->new_vals == NULL;
 }
 
 /* Returns true if the action for a value sets the column at position i of the key. */
-static bool sets_column(
-    const struct kl__dml *d, const struct kl_reference *r, const struct kl__key_value *v, size_t i) {
-    return !sets_listed(d, r, v) || memchr(r->key->rules.set, (int)i, r->key->rules.n_set) != NULL;
+static bool sets_column(const struct kl_reference *r, const struct kl__key_value *v, size_t i) {
+    return !sets_listed(r, v) || memchr(r->key->rules.set, (int)i, r->key->rules.n_set) != NULL;
 }
 
-static bool may_be_null(const struct kl__dml *d, const struct kl_reference *r, const struct kl__key_value *v) {
-    bool all = true;
-    for (size_t i = 0; i < r->key->n_cols; i++) {
-        all &= kl_column_accepts_null(&r->child->cols[r->cols[i]]) || !sets_column(d, r, v, i);
-    }
-    return all;
-}
-
-/* Returns the action for a value removed from a parent. A foreign key must never block an erasure, so unless the delete
- * cascades anyway, the reference is set to NULL if possible, and the child row is deleted otherwise. */
+/* Returns the action for a value removed from a parent. */
 static enum kl_key_action action_of(
     const struct kl__dml *d, const struct kl_reference *r, const struct kl__key_value *v) {
     enum kl_key_action a = v->new_vals != NULL ? r->key->rules.on_update : r->key->rules.on_delete;
-    if (d->cmd->ctx->is_erasure && (a != KL_KEY_CASCADE || v->new_vals != NULL)) {
-        return may_be_null(d, r, v) ? KL_KEY_SET_NULL : KL_KEY_CASCADE;
-    }
     return d->cmd->keys == KL__KEYS_NO_ACTIONS || d->cmd->bound->plan->truncate ? KL_KEY_NO_ACTION : a;
 }
 
@@ -388,7 +394,7 @@ static enum kl_rc set_columns(
     struct acting *a, enum kl_key_action action, const struct kl__key_value *value, struct kl_val *vals) {
     struct kl__dml *d = &a->child;
     for (size_t i = 0; i < a->reference->key->n_cols; i++) {
-        if (!sets_column(d, a->reference, value, i)) {
+        if (!sets_column(a->reference, value, i)) {
             continue;
         }
         const struct kl_column *c = &d->table->cols[a->reference->cols[i]];
@@ -418,7 +424,7 @@ static enum kl_rc bind_triggers(struct acting *a, const struct kl__key_value *va
         return KL_E_NEEDS_POOL; /* compiling functions can be too slow for a writer thread */
     }
     KL_TRY(find_link(d, d->table, a->reference->key, &l));
-    bool is_listed = sets_listed(d, a->reference, values);
+    bool is_listed = sets_listed(a->reference, values);
     if (!l->has_bound_triggers || l->has_listed_triggers != is_listed) {
         struct kl_arena *arena = d->cmd->triggers != NULL ? &d->cmd->triggers->arena : &d->keys->arena;
         struct kl_sql_budget budget = {.until = d->cmd->ctx->until};
@@ -464,32 +470,6 @@ static enum kl_rc fire_triggers(struct acting *a, const struct kl_val *row, stru
     return KL_OK;
 }
 
-/* Returns KL_E_CONSTRAINT if a row other than `seq` has the same values in a unique index. */
-static enum kl_rc check_unique(struct kl__dml *d, const struct kl_val *vals, int64_t seq) {
-    for (size_t i = 0; i < d->table->n_indexes; i++) {
-        const struct kl_index *ix = &d->table->indexes[i];
-        struct kl_key key;
-        int64_t other = seq;
-        enum kl_rc rc = ix->unique ? kl__index_find(d, ix, vals, &key, &other) : KL_E_NOT_FOUND;
-        if (rc != KL_E_NOT_FOUND) {
-            KL_TRY(rc);
-            KL_TRY(other == seq ? KL_OK : KL_E_CONSTRAINT);
-        }
-    }
-    return KL_OK;
-}
-
-/* Returns true if the new values of the child row `seq` violate a CHECK constraint or a unique index. Other errors
- * recur when the row is written. */
-static bool violates_constraint(struct kl__dml *d, struct kl_val *vals, int64_t seq) {
-    enum kl_rc rc = kl__dml_finish_row(d, NULL, vals);
-    if (rc == KL_OK) {
-        rc = check_unique(d, vals, seq);
-    }
-    kl_err_clear(d->err);
-    return rc == KL_E_CONSTRAINT;
-}
-
 /* Applies the referential action to one child row, by deleting or updating it. */
 static enum kl_rc write_child(struct acting *a, const struct child_row *x) {
     struct kl__dml *d = &a->child;
@@ -508,9 +488,14 @@ static enum kl_rc write_child(struct acting *a, const struct child_row *x) {
     if (row == NULL || bytes.ptr == NULL) {
         return fail_too_large(d);
     }
-    if (action == KL_KEY_CASCADE && (x->value->new_vals == NULL || d->cmd->ctx->is_erasure)) {
-        if (d->table->n_triggers > 0) {
+    d->keys->root_seq = x->value->root_seq;
+    if (action == KL_KEY_CASCADE && x->value->new_vals == NULL) {
+        struct kl__erasure_hooks *erasure = d->cmd->ctx->erasure;
+        if (d->table->n_triggers > 0 || erasure != NULL) {
             KL_TRY(kl__dml_open_row(d, bytes, x->seq, &view, row));
+            if (erasure != NULL && (rc = erasure->check_cascade(erasure, a->reference, &view, d->err)) != KL_OK) {
+                return fail_value(d, x->value, rc);
+            }
             KL_TRY(fire_triggers(a, row, NULL));
         }
         return kl__dml_delete(d, bytes, x->seq, row);
@@ -522,9 +507,6 @@ static enum kl_rc write_child(struct acting *a, const struct child_row *x) {
     KL_TRY(kl__dml_lock_row(d, &view.head, row, KL_LOCK_NO_KEY_UPDATE));
     memcpy(vals, row, width * sizeof(*row));
     KL_TRY(set_columns(a, action, x->value, vals));
-    if (d->cmd->ctx->is_erasure && violates_constraint(d, vals, x->seq)) {
-        return kl__dml_delete(d, bytes, x->seq, row); /* an erasure fires no triggers */
-    }
     if (key_changes(a->reference, a->reference->cols, row, vals)) {
         KL_TRY(fire_triggers(a, row, vals));
         KL_TRY(kl__dml_replace(d, bytes, &view, row, vals));
@@ -669,7 +651,9 @@ static enum kl_rc defer_check(struct kl__dml *d, const struct kl_reference *r, c
         .child = r->child->id,
         .key = kl_arena_dup(&w->drain, kl_slice_str(r->key->name)).ptr,
         .user = kl_arena_dup(&w->drain, d->user),
-        .value = {.vals = copy_values(&w->drain, v->vals, r->key->n_cols), .from_child = v->from_child},
+        .value = {.vals = copy_values(&w->drain, v->vals, r->key->n_cols),
+            .from_child = v->from_child,
+            .root_seq = v->root_seq},
         .n_vals = r->key->n_cols,
         .is_shared = r->child->type == KL_TABLE_SHARED,
         .hidden = hides_value(d, r, v)};
@@ -713,7 +697,8 @@ static enum kl_rc found_orphan(void *ctx, const struct kl__key_value *v, int64_t
     if (!v->from_child && seq < KL_PROVISIONAL_SEQ) {
         KL_TRY(lock_child(c->dml, c->reference->child, seq));
     }
-    return fail_violation(c->reference, v, c->dml->hides_values || hides_value(c->dml, c->reference, v), c->dml->err);
+    bool hidden = c->dml->hides_values || hides_value(c->dml, c->reference, v);
+    return fail_value(c->dml, v, fail_violation(c->reference, v, hidden, c->dml->err));
 }
 
 static enum kl_rc find_orphans(
@@ -775,6 +760,11 @@ enum kl_rc kl__keys_end(struct kl__dml *d, enum kl_rc rc) {
     for (struct link *l = d->keys->links; rc == KL_OK && l != NULL; l = l->next) {
         rc = check_link(d, l);
     }
+    if (rc == KL_OK && d->keys->postponed != NULL) {
+        *d->err = *d->keys->postponed;
+        rc = d->err->rc;
+    }
+    free(d->keys->postponed);
     kl_arena_deinit(&d->keys->arena);
     free(d->keys);
     d->keys = NULL;

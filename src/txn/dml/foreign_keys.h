@@ -55,6 +55,7 @@ struct kl__key_value {
     /* True if the value comes from a child row whose parent was not found; false if it was removed from a parent
      * row. */
     bool from_child;
+    int64_t root_seq; /* for a removed value, the _seq of the statement's own row whose change led to it */
 };
 /* Callback of kl__each_child. Receives the _seq of a child row and the value that it matches. Must not write rows. */
 typedef enum kl_rc kl__visit_child(void *ctx, const struct kl__key_value *value, int64_t seq);

@@ -24,7 +24,8 @@ const SCHEMA = `
     name text check (name <> 'bad'), email text, creator uuid default auth.uid());
   alter table profiles enable row level security;
   create policy own on profiles using (id = auth.uid());
-  create table teams (id bigserial primary key, owner uuid references auth.users (id)) with (user_writes = '1 per day');
+  create table teams (id bigserial primary key, owner uuid references auth.users (id) on delete set null)
+    with (user_writes = '1 per day');
   create table members (
     team bigint references teams on delete cascade, member uuid references profiles on delete cascade);
   create table events (id uuid, what text);

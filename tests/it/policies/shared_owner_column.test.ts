@@ -3,6 +3,7 @@ import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { join } from 'node:path';
 import { after, before } from 'node:test';
+import { preview, untilErased } from '../lib/erasure.js';
 import { checkData, awaitJob, flush } from '../lib/cold.js';
 import { Copy } from '../lib/copy.js';
 import { filesBelow, uploadOk } from '../lib/files.js';
@@ -121,7 +122,7 @@ describe("a user's rows in SHARED tables", () => {
     assert.deepEqual(stored(), ['forwarded', 'his']);
   });
 
-  test('ON_ERASE with SET NULL and KEEP works on a UUID column, despite NOT VALID constraints', {
+  test('ON_ERASE with SET NULL and KEEP works on a UUID column, and respects NOT VALID constraints', {
     singleGroup: 'timing',
   }, async () => {
     const id = randomUUID(),
@@ -141,7 +142,13 @@ describe("a user's rows in SHARED tables", () => {
       INSERT INTO l.asked VALUES (1, '${id}'); INSERT INTO l.replied VALUES (1, 1);
       ALTER TABLE l.replied ADD CHECK (id > 1) NOT VALID`);
     await flush(root, 'l.nulled');
+    const expected = { 'l.asked': [0, 0, 1], 'l.kept': [0, 0, 1], 'l.nulled': [0, 0, 1] };
+    assert.deepEqual(await preview(root, id), expected);
     await erase(id);
+    assert.equal((await untilErased(root, id)).kept.length, 2);
+    await root.all(`ALTER TABLE l.nulled DROP CONSTRAINT nulled_id_check; ALTER TABLE l.replied DROP CONSTRAINT replied_id_check;
+      DROP USER '${id}' IMMEDIATELY`);
+    await untilErased(root, id);
     assert.deepEqual((await root.rows('SELECT author FROM l.nulled ORDER BY id')).flat(), [null, other, null]);
     assert.deepEqual((await root.rows('SELECT author FROM l.kept ORDER BY id')).flat(), [id, other, null]);
     assert.deepEqual(await root.rows('SELECT question FROM l.replied'), [[null]]);
@@ -153,7 +160,9 @@ describe("a user's rows in SHARED tables", () => {
     await root.ok('DROP TABLE l.quoted');
   });
 
-  test('an erasure that fails halfway resumes after a crash', { singleGroup: 'timing' }, async () => {
+  test('an erasure keeps the rows that a check protects, and its repetition survives a crash', {
+    singleGroup: 'timing',
+  }, async () => {
     const cy = await server.createUser('cy');
     await root.all(`CREATE TABLE l.half (id INT PRIMARY KEY, author TEXT,
         CONSTRAINT named CHECK (id < 300 OR author IS NOT NULL))
@@ -161,13 +170,13 @@ describe("a user's rows in SHARED tables", () => {
       INSERT INTO l.half SELECT i, 'cy' FROM generate_series(1, 500) AS g(i) ORDER BY i`);
     await cy.ok('INSERT INTO l.posts (id) VALUES (8)');
     await root.ok("DROP USER 'cy' IMMEDIATELY");
-    await eventually(async () => assert.match(await jobs(), /l\.half.*named/));
-    assert.deepEqual(await root.rows('SELECT count(author) FROM l.half'), [['300']]);
+    assert.match(JSON.stringify(await untilErased(root, 'cy')), /l\.half.*named/);
+    assert.deepEqual(await root.rows('SELECT count(author) FROM l.half'), [['201']]);
     assert.deepEqual(await root.rows('SELECT id FROM l.posts WHERE id = 8'), []);
-    await root.ok('ALTER TABLE l.half DROP CONSTRAINT named');
+    await root.all("ALTER TABLE l.half DROP CONSTRAINT named; DROP USER 'cy' IMMEDIATELY");
     await server.kill();
     await server.start();
-    await erased('cy');
+    await untilErased(root, 'cy');
     assert.deepEqual(await root.rows('SELECT count(*), count(author) FROM l.half'), [['500', '0']]);
     await server.stop();
     assert.match(checkData(server.dataDir), /no problems found$/);

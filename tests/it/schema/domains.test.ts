@@ -2,9 +2,9 @@
 // PostgreSQL.
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
+import { erase } from '../lib/erasure.js';
 import { flushAll } from '../lib/cold.js';
 import { copyByBackup, copyByDump } from '../lib/copies.js';
-import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { Wire, bind, execute, parse, sync } from '../lib/wire.js';
 
@@ -62,14 +62,13 @@ test('an erasure treats a column as NOT NULL if its domain is', async () => {
   const id = '11111111-1111-1111-1111-111111111111';
   await server.createUser(id);
   await server.root().all(`CREATE DOMAIN app.author AS UUID NOT NULL;
-    CREATE SHARED TABLE app.posts (id INT PRIMARY KEY, author app.author REFERENCES auth.users);
+    CREATE SHARED TABLE app.posts (id INT PRIMARY KEY, author app.author REFERENCES auth.users ON DELETE SET NULL);
     INSERT INTO app.posts VALUES (1, '${id}')`);
   const owned = "CREATE SHARED TABLE app.t (o app.author) WITH (OWNER_COLUMN = 'o', ON_ERASE = 'SET NULL')";
   assert.match((await server.root().sql(owned)).error!.message, /requires a nullable column/);
 
-  await server.root().ok(`DROP USER '${id}' IMMEDIATELY`);
-  await eventually(async () => assert.deepEqual(await server.root().rows('SELECT id FROM auth.users'), []));
-  assert.deepEqual(await server.root().rows('SELECT * FROM app.posts'), []);
+  assert.ok((await erase(server.root(), id)).kept.some(({ table }) => table === 'app.posts'));
+  assert.deepEqual(await server.root().rows('SELECT author FROM app.posts'), [[id]]);
   await server.root().ok('DROP TABLE app.posts');
 });
 

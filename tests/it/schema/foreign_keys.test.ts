@@ -2,6 +2,7 @@
 // behavior of each kind of key is tested in tests/sql/foreign_keys.slt.
 import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
+import { erase } from '../lib/erasure.js';
 import { assertSameData, startCluster } from '../lib/cluster.js';
 import { awaitJob, flushAll, jobOf } from '../lib/cold.js';
 import type { Client, Reply } from '../lib/http.js';
@@ -224,24 +225,25 @@ test('COPY reports the line that violates a foreign key', async () => {
   assert.match((await copy('3,1,\n4,9,\n')).error!.message, /line 2: .*"c_p_fkey"/);
 });
 
-test('a foreign key does not block the erasure of a user', async () => {
+test('an erasure keeps a row whose deletion a key or its action prevents', async () => {
   await server.createUser('leaver');
+  const nulling = 'post INT REFERENCES er.posts ON DELETE SET NULL';
   await root.all(`CREATE TABLE er.posts (id INT PRIMARY KEY, owner TEXT) WITH (OWNER_COLUMN = 'owner');
     CREATE TABLE er.likes (post INT NOT NULL REFERENCES er.posts ON DELETE RESTRICT);
     CREATE TABLE er.quotes (post INT REFERENCES er.posts);
-    CREATE TABLE er.replies (id INT, post INT REFERENCES er.posts, CHECK (post IS NOT NULL OR id = 1));
-    CREATE TABLE er.pins (board INT, post INT REFERENCES er.posts, UNIQUE NULLS NOT DISTINCT (board, post));
-    CREATE TABLE er.stars (id INT UNIQUE, post INT REFERENCES er.posts);
-    CREATE UNIQUE INDEX ON er.stars ((coalesce(post, 2)));
-    INSERT INTO er.posts VALUES (1, 'leaver'), (2, 'root'); INSERT INTO er.replies VALUES (1, 1), (2, 1), (3, 2);
-    INSERT INTO er.pins VALUES (1, NULL), (1, 1), (2, 1); INSERT INTO er.stars VALUES (1, 1), (2, 2);
-    INSERT INTO er.likes VALUES (1), (2); INSERT INTO er.quotes VALUES (1), (2); DROP USER 'leaver' IMMEDIATELY`);
-  await eventually(async () => assert.equal(await count('er.posts'), 1));
-  assert.deepEqual(await root.rows('SELECT post FROM er.likes'), [[2]]);
-  assert.deepEqual(await root.rows('SELECT post FROM er.quotes ORDER BY 1'), [[2], [null]]);
-  assert.equal(JSON.stringify(await root.rows('SELECT id, post FROM er.replies ORDER BY 1')), '[[1,null],[3,2]]');
-  assert.equal(JSON.stringify(await root.rows('SELECT board, post FROM er.pins ORDER BY 1')), '[[1,null],[2,null]]');
-  assert.deepEqual(await root.rows('SELECT id, post FROM er.stars'), [[2, 2]]);
+    CREATE TABLE er.replies (id INT, ${nulling}, CHECK (post IS NOT NULL OR id = 1));
+    CREATE TABLE er.pins (board INT, ${nulling}, UNIQUE NULLS NOT DISTINCT (board, post));
+    INSERT INTO er.posts SELECT i, 'leaver' FROM generate_series(1, 5) i;
+    INSERT INTO er.likes VALUES (1); INSERT INTO er.quotes VALUES (2); INSERT INTO er.replies VALUES (1, 5), (2, 3);
+    INSERT INTO er.pins VALUES (1, NULL), (1, 4), (2, 5)`);
+  assert.equal((await erase(root, 'leaver')).kept[0].rows, 4);
+  assert.deepEqual((await root.rows('SELECT id FROM er.posts ORDER BY 1')).flat(), [1, 2, 3, 4]);
+  assert.deepEqual(await root.rows('SELECT l.post, q.post FROM er.likes l, er.quotes q'), [[1, 2]]);
+  assert.equal(JSON.stringify(await root.rows('SELECT id, post FROM er.replies ORDER BY 1')), '[[1,null],[2,3]]');
+  assert.equal(
+    JSON.stringify(await root.rows('SELECT board, post FROM er.pins ORDER BY 1, 2')),
+    '[[1,4],[1,null],[2,null]]',
+  );
 });
 
 test('a restore recovers foreign keys, runs no referential actions and creates no orphans', async () => {

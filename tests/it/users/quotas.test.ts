@@ -242,7 +242,9 @@ test('usage is updated by DROP TABLE, a restore and an erasure', async () => {
   await finn.fail(insert('notes', 1, 30), QUOTA);
   assert.equal(await kb(finn), 80);
   await runJob('DROP USER finn IMMEDIATELY');
-  assert.equal(await bytes(await createLimitedUser('finn')), 0);
+  const successor = await server.recreateUser('finn');
+  await root.ok('ALTER USER finn SET STORAGE LIMIT 100000');
+  assert.equal(await bytes(successor), 0);
 });
 
 test('restored rows, history and streams count, even if the user had nothing left in the tables', async () => {

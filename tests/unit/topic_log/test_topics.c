@@ -1,6 +1,7 @@
 /* Tests topics from table changes to consumers, on a real store: which rows become messages, their order, and what
  * survives a restart, a failed commit or a dropped table. */
 #include "../catalog/helper.h"
+#include "topic_log/erasure.h"
 #include "topic_log/export.h"
 #include "topic_log/internal.h"
 

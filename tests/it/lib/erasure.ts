@@ -1,0 +1,40 @@
+// Erases users, and reads their receipts.
+import assert from 'node:assert/strict';
+import type { Client } from './http.js';
+import { eventually } from './random.js';
+
+export interface Kept {
+  table: string;
+  rows: number;
+  reason: string;
+}
+
+/** Waits until the user's last erasure is done. Returns its number of SHARED rows, and the tables that kept some. */
+export const untilErased = (root: Client, user: string, ms = 90_000) =>
+  eventually(async () => {
+    const [receipt] = await root.objects(
+      `SELECT done_at, outstanding, shared_rows, kept::text AS kept, job_id FROM system.erasures
+       WHERE user_id = $1 ORDER BY requested_at DESC`,
+      [user],
+    );
+    if (!receipt.done_at) {
+      const job = await root.rows('SELECT message, exception_trace FROM system.jobs WHERE job_id = $1', [
+        receipt.job_id,
+      ]);
+      assert.fail(`the erasure is not done: ${job}`);
+    }
+    assert.equal(receipt.outstanding, null);
+    return { rows: Number(receipt.shared_rows), kept: JSON.parse(String(receipt.kept ?? '[]')) as Kept[] };
+  }, ms);
+
+/** Erases a user, and returns the result of untilErased. */
+export async function erase(root: Client, user: string) {
+  await root.ok(`DROP USER '${user}' IMMEDIATELY`);
+  return untilErased(root, user);
+}
+
+/** Returns the deleted, changed and kept rows of each table, according to EXPLAIN DROP USER. */
+export async function preview(root: Client, user: string): Promise<Record<string, number[]>> {
+  const rows = await root.rows(`EXPLAIN DROP USER '${user}'`);
+  return Object.fromEntries(rows.map((row) => [row[0], row.slice(1, 4).map(Number)]));
+}

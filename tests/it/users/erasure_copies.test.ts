@@ -1,0 +1,199 @@
+// Passes a marker in SHARED rows through everything that stores copies. Once the receipt is complete, no query,
+// delivery, file or new backup may contain it, while another user's rows and messages must be unchanged.
+import assert from 'node:assert/strict';
+import { randomBytes, randomUUID } from 'node:crypto';
+import { checkData, flush, flushAll } from '../lib/cold.js';
+import { erase, preview, untilErased } from '../lib/erasure.js';
+import { filesBelow, filesWith, uploadOk } from '../lib/files.js';
+import { startGroups, stopGroups } from '../lib/groups.js';
+import type { Client } from '../lib/http.js';
+import { eventually, sleep } from '../lib/random.js';
+import { makeTempDir, Server } from '../lib/server.js';
+import { runJob } from '../lib/standing.js';
+import { test } from '../lib/test.js';
+
+const [ann, ben] = [randomUUID(), randomUUID()];
+const newWord = () => [...randomBytes(24)].map((byte) => 'bcdfghjklmnpqrtvwxz'[byte % 19]).join('');
+// Compression can hide a word, so rows also have random bytes, and a vector whose graph is not compressed.
+const [marker, control, noise] = [newWord(), newWord(), randomBytes(4096)];
+const vector = Array.from({ length: 4 }, () => Math.fround(Math.random()));
+const needles = [marker.slice(4), noise.subarray(2000, 2016), Buffer.from(new Float32Array(vector).buffer)];
+const filesWithMarker = (dirs: string[]) =>
+  dirs.flatMap((dir) => filesWith(dir, (content) => needles.some((needle) => content.includes(needle))));
+const tables = ['c.posts', 'c.links', 'c.rooms'];
+const topics = ['c.log', 'c.results', 'c.broken', 'c.dead'];
+
+async function messages(root: Client, topic: string) {
+  const rows = await root.objects(`CONSUME FROM ${topic} FROM EARLIEST LIMIT 1000`);
+  return rows.map(({ op, payload }) => `${op} ${Buffer.from(payload as number[])}`);
+}
+
+async function readEverything(root: Client): Promise<Record<string, string>> {
+  const results: Record<string, string> = { history: '' };
+  for (const table of tables) {
+    const all = await root.all(`SELECT body FROM ${table}; SELECT body FROM ${table} WHERE _deleted = TRUE`);
+    results[table] = JSON.stringify(all);
+  }
+  for (const topic of topics) {
+    results[topic] = String(await messages(root, topic));
+  }
+  for (const [id] of await root.rows('SELECT change_id FROM system.changes')) {
+    results.history += JSON.stringify(await root.sql(`SHOW CHANGE ${id}`));
+  }
+  return results;
+}
+
+/** Writes five posts with a link each: deleted before and after a flush, edited, moved to another key, and hot. */
+async function plant(root: Client): Promise<void> {
+  const sources = tables.flatMap((table) =>
+    ['INSERT', 'UPDATE', 'DELETE'].map(
+      (op) => `ALTER TOPIC c.log ADD SOURCE ${table} ON ${op} WITH (payload = 'both')`,
+    ),
+  );
+  await root.all(`CREATE USER '${ann}'; CREATE USER '${ben}'; CREATE NAMESPACE c;
+    CREATE TABLE c.rooms (id UUID PRIMARY KEY, body TEXT) WITH (HISTORY = '1 day');
+    CREATE TABLE c.posts (id INT PRIMARY KEY, author UUID REFERENCES auth.users ON DELETE CASCADE, body TEXT, raw BYTEA,
+      doc FILE, v VECTOR(4), spare INT) WITH (HISTORY = '1 day');
+    CREATE TABLE c.links (post INT REFERENCES c.posts ON DELETE CASCADE ON UPDATE CASCADE, body TEXT)
+      WITH (HISTORY = '1 day');
+    INSERT INTO c.posts (id, body, v) SELECT -i, 'filler', ('[1,2,3,' || i || ']')::vector(4) FROM generate_series(1, 3000) i;
+    INSERT INTO c.rooms VALUES ('${ann}', '${marker}'), ('${ben}', '${control}');
+    CREATE FUNCTION c.preview() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN UPDATE c.rooms r
+      SET body = coalesce((SELECT max(p.body || p.id) FROM c.posts p WHERE author = r.id AND p.body <> 'edited'), 'none')
+      WHERE id = OLD.author; RETURN NULL; END $$;
+    CREATE TRIGGER preview AFTER DELETE ON c.posts FOR EACH ROW EXECUTE FUNCTION c.preview();
+    CREATE INDEX ON c.posts (body);
+    CREATE TOPIC c.dead; CREATE TOPIC c.log WITH (MAX_DELIVERIES = 1, DEAD_LETTER = 'c.dead'); ${sources.join(';')};
+    CREATE TOPIC c.results FROM QUERY (SELECT id, body AS text FROM c.posts WHERE id > 0)`);
+  const write = async (n: number) => {
+    for (const [id, author, body, more] of [
+      [n, ann, marker, `X'${noise.toString('hex')}', '[${vector}]'`],
+      [n + 10, ben, control, 'NULL, NULL'],
+    ]) {
+      const sql = `INSERT INTO c.posts (id, author, body, raw, v, doc) VALUES (${id}, '${author}', '${body}', ${more}, FILE("f"))`;
+      await uploadOk(root, sql, { f: new File([`${body} ${id}`], 'f.txt') });
+      await root.ok(`INSERT INTO c.links VALUES (${id}, '${body}')`);
+    }
+  };
+  for (const n of [1, 2, 3, 4]) {
+    await write(n);
+  }
+  await root.all(`CREATE INDEX ON c.posts USING text (body); CREATE INDEX ON c.posts USING hnsw (v vector_l2_ops);
+    CREATE TOPIC c.broken FROM QUERY (SELECT id, body, spare FROM c.posts WHERE id > 0);
+    ALTER TABLE c.posts DROP COLUMN spare; DELETE FROM c.posts WHERE id IN (1, 11)`);
+  await flushAll(root, tables);
+  await root.all(`DELETE FROM c.posts WHERE id IN (2, 12); UPDATE c.posts SET body = 'edited', doc = NULL WHERE id IN (3, 13);
+    UPDATE c.posts SET id = id + 100 WHERE id IN (4, 14)`);
+  await write(5);
+
+  for (const m of await root.objects("CONSUME FROM c.log GROUP 'failing' FROM EARLIEST LIMIT 4")) {
+    await root.ok(`NACK c.log GROUP 'failing' PARTITION ${m.partition_id} OFFSET ${m.offset}`);
+  }
+  await eventually(async () => {
+    await root.ok("CONSUME FROM c.log GROUP 'failing' LIMIT 1");
+    assert.equal((await messages(root, 'c.dead')).length, 4);
+  });
+}
+
+/** Plants the marker, calls `run` to erase its user, and checks the result. */
+async function checkErasure(server: Server, dirs: string[], run: () => Promise<unknown>): Promise<void> {
+  await plant(server.root());
+  const before = await readEverything(server.root());
+  assert.deepEqual(
+    Object.keys(before).filter((place) => !before[place].includes(marker)),
+    [],
+  );
+  for (const dir of dirs) {
+    assert.notDeepEqual(filesWithMarker([dir]), []);
+  }
+
+  await run();
+  assert.deepEqual(filesWithMarker(dirs), []);
+  const root = server.root();
+  for (const [place, text] of Object.entries(await readEverything(root))) {
+    assert.ok(!text.includes(marker), `${place} has the marker`);
+    assert.equal(text.split(control).length, before[place].split(control).length, `the other user's rows in ${place}`);
+  }
+  for (const id of [1, 5]) {
+    const deletion = `delete {"id":${id},"_seq":"\\d+","_deleted":true,"_table":"c:posts"}`;
+    assert.match(String(await messages(root, 'c.log')), new RegExp(deletion));
+    assert.ok((await messages(root, 'c.results')).includes(`delete {"id":${id},"_query":"results"}`));
+  }
+  assert.deepEqual(await root.rows(`SELECT id FROM c.posts WHERE body @@ '${control}' ORDER BY 1`), [[15], [114]]);
+
+  await root.ok('ALTER TABLE c.posts ADD COLUMN spare INT');
+  await eventually(async () =>
+    assert.ok((await messages(root, 'c.broken')).includes('delete {"id":3,"_query":"broken"}')),
+  );
+  const backup = `${makeTempDir()}/backup`;
+  await runJob(root, `BACKUP DATABASE TO '${backup}'`);
+  assert.deepEqual(filesWithMarker([backup]), []);
+}
+
+const singleGroup = 'server internals';
+
+test('no copy of an erased row remains', { singleGroup }, async (t) => {
+  const server = await Server.start();
+  t.after(() => server.stop());
+  await checkErasure(server, [server.dataDir], () => erase(server.root(), ann));
+  await server.stop();
+  checkData(server.dataDir);
+});
+
+for (const point of ['erasure.copies', 'compact.marks', 'erasure.scrub', 'erasure.finish']) {
+  test(`no copy remains after a crash at ${point}`, { singleGroup, tier: 'slow' }, async (t) => {
+    const env = { KALAMDB_FAULT: `${point}:1!` };
+    const server = await Server.start({ env });
+    t.after(() => server.stop());
+    await checkErasure(server, [server.dataDir], async () => {
+      await server.root().ok(`DROP USER '${ann}' IMMEDIATELY`);
+      await server.wait();
+      env.KALAMDB_FAULT = '';
+      await server.start();
+      assert.deepEqual(await untilErased(server.root(), ann), { rows: 8, kept: [] });
+    });
+  });
+}
+
+test('no copy remains on any node of two groups', { singleGroup, tier: 'slow' }, async (t) => {
+  const cluster = await startGroups([3, 1]);
+  t.after(() => stopGroups(cluster));
+  const nodes = cluster.groups.flat();
+  const dirs = [...nodes.map((node) => node.dataDir), String(cluster.config['storage.local_url'])];
+  await checkErasure(nodes[0], dirs, async () => {
+    for (const node of nodes) {
+      await node.root().all("SELECT * FROM c.posts; SELECT id FROM c.posts ORDER BY v <-> '[0,0,0,0]' LIMIT 1");
+      assert.deepEqual((await preview(node.root(), ann))['c.posts'], [3, 0, 0]);
+    }
+    await erase(nodes[0].root(), ann);
+  });
+});
+
+test('100 erasures within a minute rewrite an archived file at most twice', {
+  singleGroup,
+  tier: 'long',
+}, async (t) => {
+  const server = await Server.start();
+  t.after(() => server.stop());
+  const root = server.root();
+  const users = Array.from({ length: 100 }, (_, i) => `u${i}`);
+  await root.all(`${users.map((user) => `CREATE USER '${user}'`).join(';')}; CREATE NAMESPACE c;
+    CREATE TABLE c.posts (id INT PRIMARY KEY, author TEXT) WITH (OWNER_COLUMN = 'author');
+    INSERT INTO c.posts SELECT i, 'u' || i % 101 FROM generate_series(1, 10100) i`);
+  await flush(root, 'c.posts');
+  const files = new Set<string>();
+  const list = () =>
+    filesBelow(`${server.dataDir}/storage`).forEach((path) => path.endsWith('.parquet') && files.add(path));
+
+  // The pauses end each burst, so that every five users get their own pass.
+  for (const [i, user] of users.entries()) {
+    list();
+    await root.ok(`DROP USER '${user}' IMMEDIATELY`);
+    await sleep(i % 5 === 4 ? 2000 : 0);
+  }
+  await eventually(async () => assert.equal(await root.value('SELECT count(*)::int FROM c.posts'), 100));
+  assert.equal(await root.value("SELECT outstanding FROM system.erasures WHERE user_id = 'u99'"), 'table c.posts');
+  assert.equal((await untilErased(root, 'u99')).rows, 100);
+  list();
+  assert.equal(files.size, 3);
+});

@@ -1,0 +1,165 @@
+// Tests which SHARED rows an erasure deletes, changes or keeps, and how the preview, the receipt and exports list them.
+import assert from 'node:assert/strict';
+import { randomUUID } from 'node:crypto';
+import { after, before } from 'node:test';
+import { awaitJob } from '../lib/cold.js';
+import { erase, preview } from '../lib/erasure.js';
+import type { Client } from '../lib/http.js';
+import { makeTempDir, Server } from '../lib/server.js';
+import { runJob } from '../lib/standing.js';
+import { describe, test } from '../lib/test.js';
+import { unzip } from '../lib/zip.js';
+
+describe('an erasure of SHARED rows', { concurrency: true }, () => {
+  let server: Server, root: Client;
+  const ben = randomUUID();
+  before(async () => {
+    server = await Server.start();
+    root = server.root();
+    await root.all(`CREATE USER '${ben}'; GRANT SELECT ON auth.users TO service_role`);
+  });
+  after(() => server.stop());
+
+  /** Creates a user and a namespace, and runs a script in it, in which ANN and BEN stand for the users' ids. */
+  async function setUp(namespace: string, script: string) {
+    const ann = randomUUID();
+    const client = await server.createUser(ann);
+    await root.all(`ALTER USER '${ann}' SET EMAIL '${ann}@example.org'; CREATE NAMESPACE ${namespace}`);
+    await root.all(
+      script.replaceAll('ANN', `'${ann}'::uuid`).replaceAll('BEN', `'${ben}'::uuid`),
+      undefined,
+      namespace,
+    );
+    return { ann, client };
+  }
+  const problems = async (namespace: string) =>
+    (await root.rows(`SELECT subject FROM system.problems WHERE subject LIKE '${namespace}.%' ORDER BY 1`)).flat();
+
+  test('keeps the rows of others if a key blocks it, also after a restore, and can be repeated', async () => {
+    const { ann } = await setUp(
+      'chat',
+      `CREATE TABLE profiles (id UUID PRIMARY KEY REFERENCES auth.users ON DELETE CASCADE, bio TEXT,
+         nick TEXT CHECK (nick IS NOT NULL));
+       CREATE TABLE rooms (id INT PRIMARY KEY, founder UUID REFERENCES profiles);
+       CREATE TABLE posts (id INT PRIMARY KEY, room INT REFERENCES rooms ON DELETE CASCADE,
+         author UUID REFERENCES profiles ON DELETE CASCADE);
+       CREATE TABLE likes (post INT REFERENCES posts ON DELETE CASCADE, fan UUID REFERENCES auth.users);
+       CREATE TABLE links (post INT REFERENCES posts ON DELETE CASCADE);
+       INSERT INTO profiles VALUES (ANN, 'bio', 'ann'), (BEN, 'bio', 'ben'); INSERT INTO rooms VALUES (1, ANN);
+       INSERT INTO posts SELECT i, 1, CASE WHEN i <= 500 THEN ANN ELSE BEN END FROM generate_series(1, 600) i;
+       INSERT INTO likes SELECT id, BEN FROM posts WHERE id % 10 = 0; INSERT INTO links SELECT id FROM posts`,
+    );
+    const backup = `${makeTempDir()}/backup`;
+    await runJob(root, `BACKUP DATABASE chat TO '${backup}'`);
+    assert.deepEqual(await preview(root, ann), {
+      'auth.users': [0, 1, 1],
+      'chat.links': [450, 0, 50],
+      'chat.posts': [450, 0, 50],
+      'chat.profiles': [0, 1, 1],
+    });
+    const { rows, kept } = await erase(root, ann);
+    const reasons = Object.fromEntries(kept.map(({ table, reason }) => [table, reason]));
+    assert.equal(rows, 902);
+    assert.match(reasons['auth.users'], /rooms_founder_fkey/);
+    assert.match(reasons['chat.posts'], /other users' rows in chat.likes/);
+    assert.deepEqual(await problems('chat'), ['chat.links', 'chat.posts', 'chat.profiles']);
+
+    const state = `SELECT (SELECT count(*)::int FROM chat.posts), (SELECT count(*)::int FROM chat.likes), bio, nick, email
+      FROM chat.profiles JOIN auth.users USING (id) WHERE id = '${ann}'`;
+    assert.deepEqual(await root.rows(state), [[150, 60, null, 'ann', null]]);
+    await runJob(root, `RESTORE DATABASE chat FROM '${backup}'`);
+    assert.deepEqual(await root.rows(state), [[150, 60, null, 'ann', null]]);
+
+    await root.ok(`UPDATE chat.rooms SET founder = '${ben}' WHERE id = 1`);
+    assert.deepEqual((await preview(root, ann))['chat.likes'], [50, 0, 0]);
+    assert.deepEqual(await erase(root, ann), { rows: 152, kept: [] });
+    assert.deepEqual(await problems('chat'), []);
+    await runJob(root, `RESTORE TABLE chat.posts FROM '${backup}' INTO chat.copy`);
+    assert.equal(await root.value('SELECT count(*)::int FROM chat.copy'), 100);
+    await runJob(root, `RESTORE DATABASE chat FROM '${backup}'`);
+    assert.equal(await root.value('SELECT count(*)::int FROM chat.posts'), 100);
+    await root.ok(`UPDATE chat.rooms SET founder = NULL WHERE id = 1`);
+    assert.deepEqual(await erase(root, ann), { rows: 1, kept: [] });
+    await root.fail(`DROP USER '${ann}' IMMEDIATELY`, undefined, /not found/);
+  });
+
+  test('applies ON_ERASE before cascades, and reports constraints and triggers without their values', async () => {
+    const author = 'id INT PRIMARY KEY, author UUID REFERENCES auth.users ON DELETE CASCADE';
+    const { ann } = await setUp(
+      'shop',
+      `CREATE TABLE invoices (${author}) WITH (OWNER_COLUMN = 'author', ON_ERASE = 'KEEP');
+       CREATE TABLE reviews (${author}, CONSTRAINT signed CHECK (author IS NOT NULL OR id <> 2))
+         WITH (OWNER_COLUMN = 'author', ON_ERASE = 'SET NULL');
+       CREATE TABLE carts (${author}, secret TEXT DEFAULT 'diagnosis');
+       CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN RAISE 'not %', OLD.secret; END $$;
+       CREATE TRIGGER refuse AFTER DELETE ON carts FOR EACH ROW WHEN (OLD.id = 3) EXECUTE FUNCTION refuse();
+       ${['invoices', 'reviews', 'carts'].map((t) => `INSERT INTO ${t} (id, author) SELECT i, ANN FROM generate_series(1, 5) i`).join(';')}`,
+    );
+    assert.deepEqual((await preview(root, ann))['shop.invoices'], [0, 0, 5]);
+    const { kept } = await erase(root, ann);
+    assert.deepEqual(
+      kept.filter(({ table }) => table !== 'auth.users').sort((a, b) => a.table.localeCompare(b.table)),
+      [
+        { table: 'shop.carts', rows: 1, reason: 'a trigger or an expression failed with SQLSTATE P0001' },
+        { table: 'shop.reviews', rows: 1, reason: 'the change violates constraint "signed" on table "reviews"' },
+      ],
+    );
+    for (const [table, counts] of Object.entries({ invoices: [5, 5], reviews: [5, 1], carts: [1, 1] })) {
+      assert.deepEqual(await root.rows(`SELECT count(*)::int, count(author)::int FROM shop.${table}`), [counts]);
+    }
+    assert.doesNotMatch(server.log(), /diagnosis/);
+  });
+
+  test('deletes owned rows that block each other, and ends if a trigger inserts them again', async () => {
+    const owned = (more: string) => `(id SERIAL PRIMARY KEY, author UUID ${more}) WITH (OWNER_COLUMN = 'author')`;
+    const { ann } = await setUp(
+      'blog',
+      `CREATE TABLE a ${owned('REFERENCES auth.users')}; CREATE TABLE b ${owned(', a INT REFERENCES a')};
+       ALTER TABLE a SET ACCESS LEVEL dba; ALTER TABLE b ENABLE ROW LEVEL SECURITY;
+       ALTER TABLE b FORCE ROW LEVEL SECURITY; REVOKE ALL ON SCHEMA blog FROM anon, authenticated;
+       CREATE TABLE weeds ${owned('')};
+       CREATE FUNCTION grow() RETURNS trigger LANGUAGE plpgsql
+         AS $$ BEGIN INSERT INTO blog.weeds (author) VALUES (OLD.author); RETURN NULL; END $$;
+       CREATE TRIGGER grow AFTER DELETE ON weeds FOR EACH ROW EXECUTE FUNCTION grow();
+       INSERT INTO a VALUES (1, ANN); INSERT INTO b VALUES (1, ANN, 1); INSERT INTO weeds (author) VALUES (ANN)`,
+    );
+    assert.deepEqual(
+      (await erase(root, ann)).kept.map(({ table }) => table),
+      ['blog.weeds'],
+    );
+  });
+
+  test('and an export have the same rows, except for those that the user cannot select', async () => {
+    const about = 'UUID REFERENCES auth.users ON DELETE CASCADE';
+    const { ann, client } = await setUp(
+      'app',
+      `CREATE TABLE posts (id INT PRIMARY KEY, author ${about}); CREATE POLICY read ON posts USING (id <> 3);
+       CREATE TABLE tags (id INT, post INT REFERENCES posts ON DELETE CASCADE, tagger UUID REFERENCES auth.users);
+       CREATE POLICY read ON tags USING (post IN (SELECT id FROM posts));
+       CREATE TABLE notes (subject ${about}); CREATE USER TABLE drafts (id INT);
+       INSERT INTO posts VALUES (1, ANN), (2, BEN), (3, ANN); INSERT INTO notes VALUES (ANN);
+       INSERT INTO tags VALUES (1, 1, NULL), (2, 1, BEN), (3, 2, NULL), (4, 3, NULL)`,
+    );
+    await client.ok('INSERT INTO app.drafts VALUES (1)');
+    await awaitJob(root, /UE-\w+/.exec(await client.message('EXPORT USER DATA'))![0]);
+    const url = String((await client.objects('SHOW EXPORT'))[0].download_url);
+    const response = await fetch(url, { headers: { authorization: `Bearer ${client.token}` } });
+    const zip = unzip(Buffer.from(await response.arrayBuffer()));
+    for (const table of ['posts', 'tags']) {
+      assert.deepEqual(String(zip.get(`app.${table}.jsonl`)).match(/"id":\d/g), ['"id":1']);
+    }
+    assert.doesNotMatch(`${[...zip.keys()]} ${zip.get('manifest.json')}`, /notes/);
+
+    assert.deepEqual(await preview(root, ann), {
+      'app.drafts': [1, 0, 0],
+      'app.notes': [1, 0, 0],
+      'app.posts': [2, 0, 0],
+      'app.tags': [3, 0, 0],
+      'auth.users': [1, 0, 0],
+    });
+    await client.fail(`EXPLAIN DROP USER '${ann}'`, 'PERMISSION_DENIED');
+    await root.fail("EXPLAIN DROP USER 'nobody'", undefined, /not found/);
+    await root.fail(`EXPLAIN ANALYZE DROP USER '${ann}'`, undefined, /EXPLAIN ANALYZE/);
+    await client.ok('SELECT 1');
+  });
+});
