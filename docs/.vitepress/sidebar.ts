@@ -34,6 +34,7 @@ const sections: [string, string, string[]][] = [
       'projects',
       'accounts',
       'auth-users',
+      'erasure',
       'identity-providers',
       'sharing',
       'group-chat',
