@@ -36,7 +36,12 @@ test('an account is created, changed, dropped, restored and erased', async () =>
   await act('Restore');
   await server.login("o'dora", password);
 
+  await server.root().all(`CREATE TABLE topics (id INT PRIMARY KEY, author TEXT) WITH (OWNER_COLUMN = 'author');
+    CREATE TABLE replies (topic INT REFERENCES topics);
+    INSERT INTO topics SELECT i, 'o''dora' FROM generate_series(1, 1201) i; INSERT INTO replies VALUES (1)`);
   await panel.getByRole('button', { name: 'Erase now' }).click();
+  await dialog.getByRole('row', { name: 'default.topics 1,200 0 1' }).waitFor();
+  await dialog.getByText('replies_topic_fkey').waitFor();
   assert.ok(await dialog.getByRole('button', { name: 'Erase now' }).isDisabled());
   await dialog.getByLabel("Type o'dora to confirm").fill("o'dora");
   await act('Erase now');

@@ -29,6 +29,8 @@ export interface Step {
   sql: (values: StepValues) => string;
   /** A description of the action's consequences. */
   about?: ComponentChildren;
+  /** Content below the description, such as a table. */
+  details?: ComponentChildren;
   danger?: boolean;
   /** A name that the user must type to confirm the action. */
   name?: string;
@@ -55,7 +57,7 @@ export function editStep(
 }
 
 export function StepForm({ step, close }: { step: Step; close: () => void }) {
-  const { title, fields = [], sql, about, danger, name: typed, then } = step;
+  const { title, fields = [], sql, about, details, danger, name: typed, then } = step;
   const [values, setValues] = useState<StepValues>(() =>
     Object.fromEntries(
       fields.map(({ name, value, options }) => [name, value ?? (options ? Object.keys(options)[0]! : '')]),
@@ -73,6 +75,7 @@ export function StepForm({ step, close }: { step: Step; close: () => void }) {
       close={close}
     >
       {about && <p>{about}</p>}
+      {details}
       {fields.map(({ name, label, options, proposals, hint: about, type, copies }, i) => {
         const common = {
           label,

@@ -6,6 +6,7 @@ import { quoteText as text } from '../../data/catalog.js';
 import { useSql } from '../../data/load.js';
 import type { StepValues, StepField, Step } from '../../parts/StepForm.js';
 import { named } from '../../parts/controls.js';
+import { ErasurePreview } from './ErasurePreview.js';
 import type { User } from './list.js';
 
 const roles = {
@@ -38,13 +39,13 @@ export const newUser: Step = {
 
 export function actionsFor(user: User, graceDays: string, storages: readonly string[]): Step[] {
   const name = text(user.user_id);
+  const details = <ErasurePreview user={user.user_id} />;
   const erase: Step = {
     title: 'Erase now',
     danger: true,
     name: nameOfAccount(user),
-    about:
-      'This permanently deletes the account with its rows, archived files and exports. ' +
-      'An erasure receipt and rows in shared tables are kept.',
+    about: 'This permanently deletes the account with its files and exports, and leaves a receipt.',
+    details,
     sql: () => `DROP USER ${name} IMMEDIATELY`,
   };
   if (user.deleted_at) {
@@ -97,6 +98,7 @@ export function actionsFor(user: User, graceDays: string, storages: readonly str
       about:
         `The user is logged out immediately. The account can be restored for ${graceDays} days, ` +
         'after which it is erased.',
+      details,
       sql: () => `DROP USER ${name}`,
     },
     erase,
