@@ -12,6 +12,9 @@
  * Operations enter the hash table only at the next lookup, because a long INSERT may never do one. They are sorted only
  * when an iterator is created (overlay.c).
  *
+ * A copy is a position in its source, whose buffers and indexes it shares. While a source has copies, it keeps the
+ * buffers that it outgrows, so their iterators stay valid.
+ *
  * A batch belongs to one thread. Writes cannot fail, because a batch is only memory and its size is bounded by the
  * commands that are admitted to it. */
 #include "kv/internal.h"
@@ -23,6 +26,10 @@
 /* A batch that has grown beyond these limits frees its memory when it is cleared. */
 #define KEEP_BYTES ((size_t)1 << 20)
 #define KEEP_OPS 8192
+/* At least RUN_OPS operations form a sorted run after iterators have scanned them RUN_SCANS times. */
+#define RUN_OPS 128
+#define RUN_SCANS 32
+#define RUNS_MAX 32
 
 struct save_point {
     size_t n_ops, len;
@@ -46,6 +53,14 @@ struct kl_batch {
     size_t range_op;      /* 1 + index of the first range deletion, or 0; can be stale after a rollback */
     /* for each column family, the table_bit of its operations, including rolled back ones */
     uint64_t tables[KL_CF_COUNT + 1];
+    struct kl_batch *source;   /* for a copy, the batch that owns `rep` and `ops`; otherwise NULL */
+    size_t n_copies, n_copied; /* the copies of this batch, and the number of operations in the oldest one */
+    void **retired;            /* earlier values of `rep` and `ops`, which copies may use */
+    size_t n_retired, cap_retired;
+    /* Run i has the operations from run_starts[i] up to run_starts[i + 1]. That part of `order` lists them by key. */
+    uint32_t *order, run_starts[RUNS_MAX + 1];
+    size_t n_runs, cap_order;
+    unsigned n_scans; /* number of scans of the operations after the last run */
 };
 
 static void start(struct kl_batch *b) {
@@ -64,23 +79,35 @@ struct kl_batch *kl_batch_new(struct kl_kv *s) {
 }
 
 struct kl_batch *kl_batch_copy(const struct kl_batch *b) {
-    struct kl_batch *c = kl_batch_new(b->store);
-    c->snap = b->snap;
-    KL_GROW(c->rep, c->cap, b->len);
-    KL_GROW(c->ops, c->cap_ops, b->n_ops + 1);
-    memcpy(c->rep, b->rep, b->len);
-    if (b->n_ops > 0) {
-        memcpy(c->ops, b->ops, b->n_ops * sizeof(*b->ops));
+    KL_ASSERT(b->source == NULL);
+    struct kl_batch *c = kl_xmalloc(sizeof(*c));
+    *c = (struct kl_batch){.store = b->store,
+        .snap = b->snap,
+        .rep = b->rep,
+        .len = b->len,
+        .ops = b->ops,
+        .n_ops = b->n_ops,
+        .range_op = b->range_op,
+        .source = (struct kl_batch *)b};
+    if (c->source->n_copies++ == 0) {
+        c->source->n_copied = b->n_ops;
     }
-    c->len = b->len;
-    c->n_ops = b->n_ops;
-    c->range_op = b->range_op;
     memcpy(c->tables, b->tables, sizeof(c->tables));
     return c;
 }
 
 void kl_batch_free(struct kl_batch *b) {
-    if (b) {
+    if (b != NULL && b->source != NULL) {
+        struct kl_batch *source = b->source;
+        source->n_copies--;
+        while (source->n_copies == 0 && source->n_retired > 0) {
+            free(source->retired[--source->n_retired]);
+        }
+        free(b);
+    } else if (b != NULL) {
+        KL_ASSERT(b->n_copies == 0);
+        free(b->retired);
+        free(b->order);
         free(b->rep);
         free(b->ops);
         free(b->heads);
@@ -128,10 +155,13 @@ static void link_new(struct kl_batch *b) {
 
 static const struct kl_batch__op *find(struct kl_batch *b, enum kl_cf cf, struct kl_slice key) {
     uint32_t hash = hash_of(cf, key);
-    link_new(b);
-    for (uint32_t at = *head_of(b, hash); at > 0; at = b->ops[at - 1].chain) {
-        const struct kl_batch__op *op = &b->ops[at - 1];
-        if (op->hash == hash && op->cf == cf && !op->range && kl_slice_eq(kl_batch__key(b, op), key)) {
+    struct kl_batch *owner = b->source != NULL ? b->source : b;
+    KL_ASSERT(b->n_ops <= owner->n_ops);
+    link_new(owner);
+    for (uint32_t at = *head_of(owner, hash); at > 0; at = owner->ops[at - 1].chain) {
+        const struct kl_batch__op *op = &owner->ops[at - 1];
+        if (at <= b->n_ops && op->hash == hash && op->cf == cf && !op->range &&
+            kl_slice_eq(kl_batch__key(b, op), key)) {
             return op;
         }
     }
@@ -159,13 +189,35 @@ static char *put_bytes(struct kl_batch *b, char *p, struct kl_slice s, uint32_t 
 /* Returns one of 64 bits for the table ID with which the prefix of a partition ends. */
 static uint64_t table_bit(struct kl_slice prefix) { return UINT64_C(1) << (uint8_t)prefix.ptr[prefix.len - 1] % 64; }
 
+/* Moves the `used` bytes of one of the batch's buffers to a larger one, and returns that. */
+static void *grow_buffer(struct kl_batch *b, void *old, size_t used, size_t size) {
+    if (b->n_copies == 0 || old == NULL) {
+        return kl_xrealloc(old, size);
+    }
+    KL_GROW(b->retired, b->cap_retired, b->n_retired + 1);
+    b->retired[b->n_retired++] = old;
+    return memcpy(kl_xmalloc(size), old, used);
+}
+
+/* Makes room for a total of `len` bytes and `n_ops` operations. */
+static inline void reserve(struct kl_batch *b, size_t len, size_t n_ops) {
+    KL_ASSERT(b->source == NULL);
+    if (len > b->cap) {
+        b->cap = KL_MAX(len, 2 * b->cap);
+        b->rep = grow_buffer(b, b->rep, b->len, b->cap);
+    }
+    if (n_ops > b->cap_ops) {
+        b->cap_ops = KL_MAX(n_ops, 2 * b->cap_ops + 8);
+        b->ops = grow_buffer(b, b->ops, b->n_ops * sizeof(*b->ops), b->cap_ops * sizeof(*b->ops));
+    }
+}
+
 /* Appends an operation and returns it. Reserves value_len bytes for the value, which the caller fills in. A negative
  * value_len makes the operation a deletion. */
 static struct kl_batch__op *add(struct kl_batch *b, enum kl_cf cf, struct kl_slice key, int64_t value_len) {
     size_t max_len = b->len + 1 + (size_t)3 * 5 + key.len + (size_t)KL_MAX(value_len, 0);
     KL_ASSERT(max_len < UINT32_MAX);
-    KL_GROW(b->rep, b->cap, max_len);
-    KL_GROW(b->ops, b->cap_ops, b->n_ops + 1);
+    reserve(b, max_len, b->n_ops + 1);
     struct kl_batch__op *op = &b->ops[b->n_ops];
     *op = (struct kl_batch__op){.key_len = (uint32_t)key.len, .cf = (uint8_t)cf, .del = value_len < 0};
     char *p = b->rep + b->len;
@@ -268,8 +320,7 @@ const struct kl_batch__op *kl_batch__append_op(struct kl_batch *to, const struct
 }
 
 void kl_batch_append(struct kl_batch *to, const struct kl_batch *from, const struct kl_snowflake_block *seqs) {
-    KL_GROW(to->rep, to->cap, to->len + from->len);
-    KL_GROW(to->ops, to->cap_ops, to->n_ops + from->n_ops + 1);
+    reserve(to, to->len + from->len, to->n_ops + from->n_ops + 1);
     for (const struct kl_batch__op *op = from->ops; op < from->ops + from->n_ops; op++) {
         if (op->range) {
             kl_batch_del_range(to, op->cf, kl_batch__key(from, op), kl_batch__value(from, op));
@@ -293,7 +344,25 @@ struct kl_kv *kl_batch__store(const struct kl_batch *b) {
     return b->store;
 }
 
+/* Removes the operations from index n_ops onward from the sorted runs. */
+static void truncate_runs(struct kl_batch *b, size_t n_ops) {
+    while (b->n_runs > 0 && b->run_starts[b->n_runs - 1] >= n_ops) {
+        b->n_runs--;
+    }
+    if (b->n_runs == 0 || b->run_starts[b->n_runs] <= n_ops) {
+        return;
+    }
+    for (size_t from = b->run_starts[b->n_runs - 1], to = from; to < n_ops; from++) {
+        if (b->order[from] < n_ops) {
+            b->order[to++] = b->order[from];
+        }
+    }
+    b->run_starts[b->n_runs] = (uint32_t)n_ops;
+}
+
 static void truncate_batch(struct kl_batch *b, size_t n_ops, size_t len) {
+    KL_ASSERT(b->n_copies == 0 || n_ops >= b->n_copied);
+    truncate_runs(b, n_ops);
     while (b->n_linked > n_ops) { /* the newest operation is always the head of its hash chain */
         const struct kl_batch__op *op = &b->ops[--b->n_linked];
         *head_of(b, op->hash) = op->chain;
@@ -304,7 +373,9 @@ static void truncate_batch(struct kl_batch *b, size_t n_ops, size_t len) {
 }
 
 void kl_batch_clear(struct kl_batch *b) {
+    KL_ASSERT(b->source == NULL && b->n_copies == 0);
     b->n_saves = 0;
+    b->n_scans = 0;
     memset(b->tables, 0, sizeof(b->tables));
     if (b->cap <= KEEP_BYTES && b->n_heads <= KEEP_OPS) {
         truncate_batch(b, 0, KL_BATCH__HEADER);
@@ -313,6 +384,9 @@ void kl_batch_clear(struct kl_batch *b) {
     free(b->rep);
     free(b->ops);
     free(b->heads);
+    free(b->order);
+    b->order = NULL;
+    b->n_runs = b->cap_order = 0;
     b->bulk = NULL;
     b->rep = NULL;
     b->ops = NULL;
@@ -415,6 +489,76 @@ void kl_batch_sort(struct kl_batch *b) {
     kl_batch_free(sorted);
 }
 
+/* ---- finding the keys with a prefix ---- */
+static int index_by_key(const void *x, const void *y, void *batch) {
+    const struct kl_batch__op *ops = ((const struct kl_batch *)batch)->ops;
+    const struct kl_batch__op *a = &ops[*(const uint32_t *)x], *b = &ops[*(const uint32_t *)y];
+    return by_key(&a, &b, batch);
+}
+
+/* Sorts the operations after the last run, together with all runs that are not much longer. */
+static void add_run(struct kl_batch *b) {
+    const uint32_t *starts = b->run_starts;
+    KL_GROW(b->order, b->cap_order, b->n_ops);
+    for (uint32_t i = starts[b->n_runs]; i < b->n_ops; i++) {
+        b->order[i] = i;
+    }
+    while (b->n_runs > 0 && starts[b->n_runs] - starts[b->n_runs - 1] <= 2 * (b->n_ops - starts[b->n_runs])) {
+        b->n_runs--;
+    }
+    KL_ASSERT(b->n_runs < RUNS_MAX);
+    qsort_r(b->order + starts[b->n_runs], b->n_ops - starts[b->n_runs], sizeof(*b->order), index_by_key, b);
+    b->run_starts[++b->n_runs] = (uint32_t)b->n_ops;
+    b->n_scans = 0;
+}
+
+/* Returns the first position of a run in b->order whose key is not below `key`. */
+static size_t seek_run(const struct kl_batch *b, size_t run, enum kl_cf cf, struct kl_slice key) {
+    size_t lo = b->run_starts[run], hi = b->run_starts[run + 1];
+    while (lo < hi) {
+        size_t mid = lo + (hi - lo) / 2;
+        const struct kl_batch__op *op = &b->ops[b->order[mid]];
+        if (op->cf != cf ? op->cf < cf : kl_slice_cmp(kl_batch__key(b, op), key) < 0) {
+            lo = mid + 1;
+        } else {
+            hi = mid;
+        }
+    }
+    return lo;
+}
+
+static bool op_has_prefix(const struct kl_batch *b, size_t i, enum kl_cf cf, struct kl_slice prefix) {
+    return b->ops[i].cf == cf && kl_slice_starts_with(kl_batch__key(b, &b->ops[i]), prefix);
+}
+
+const struct kl_batch__op **kl_batch__select(struct kl_batch *b, enum kl_cf cf, struct kl_slice prefix, size_t *ret_n) {
+    struct kl_batch *owner = b->source != NULL ? b->source : b;
+    KL_ASSERT(b->n_ops <= owner->n_ops);
+    if (b->n_ops >= owner->run_starts[owner->n_runs] + RUN_OPS && ++owner->n_scans >= RUN_SCANS) {
+        add_run(owner);
+    }
+
+    size_t n = 0, cap = 8;
+    const struct kl_batch__op **found = kl_xmalloc(cap * sizeof(*found));
+    for (size_t run = 0; run < owner->n_runs && owner->run_starts[run] < b->n_ops; run++) {
+        size_t at = seek_run(owner, run, cf, prefix);
+        for (; at < owner->run_starts[run + 1] && op_has_prefix(owner, owner->order[at], cf, prefix); at++) {
+            if (owner->order[at] < b->n_ops && !b->ops[owner->order[at]].range) {
+                KL_GROW(found, cap, n + 1);
+                found[n++] = &b->ops[owner->order[at]];
+            }
+        }
+    }
+    for (size_t i = owner->run_starts[owner->n_runs]; i < b->n_ops; i++) {
+        if (op_has_prefix(b, i, cf, prefix) && !b->ops[i].range) {
+            KL_GROW(found, cap, n + 1);
+            found[n++] = &b->ops[i];
+        }
+    }
+    *ret_n = n;
+    return found;
+}
+
 /* ---- reading ---- */
 const struct kl_batch__op *kl_batch__ops(const struct kl_batch *b, size_t *ret_n) {
     *ret_n = b->n_ops;
@@ -437,7 +581,7 @@ bool kl_batch__has_prefix(const struct kl_batch *b, enum kl_cf cf, struct kl_sli
         return false;
     }
     for (size_t i = b->n_ops; i-- > 0;) {
-        if (b->ops[i].cf == cf && kl_slice_starts_with(kl_batch__key(b, &b->ops[i]), prefix)) {
+        if (op_has_prefix(b, i, cf, prefix)) {
             return true;
         }
     }

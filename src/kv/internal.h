@@ -261,6 +261,8 @@ struct kl_batch__op {
 struct kl_kv *kl_batch__store(const struct kl_batch *b);
 /* Returns the operations in the order in which they were added. The array is valid until the batch changes. */
 const struct kl_batch__op *kl_batch__ops(const struct kl_batch *b, size_t *ret_n);
+/* Returns the puts and deletions whose keys have a prefix, in any order. The caller frees the array. */
+const struct kl_batch__op **kl_batch__select(struct kl_batch *b, enum kl_cf cf, struct kl_slice prefix, size_t *ret_n);
 /* Returns the key of an operation. It is valid until the batch changes. */
 struct kl_slice kl_batch__key(const struct kl_batch *b, const struct kl_batch__op *op);
 /* Returns the value of an operation. It is valid until the batch changes. */

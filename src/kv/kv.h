@@ -289,7 +289,7 @@ void kl_batch_free(struct kl_batch *b);
 /* Declares a batch that is freed when it goes out of scope: `kl_auto_batch *b = ...;` */
 #define kl_auto_batch __attribute__((cleanup(kl_batch_free_ptr_))) struct kl_batch
 static inline void kl_batch_free_ptr_(struct kl_batch **p) { kl_batch_free(*p); } /* used by the macro */
-/* Returns a copy of the batch without its save points. The caller frees it. */
+/* Returns a read-only copy in constant time. It borrows b's operations, which must stay until the caller frees it. */
 struct kl_batch *kl_batch_copy(const struct kl_batch *b);
 /* Removes all operations and save points from the batch. */
 void kl_batch_clear(struct kl_batch *b);

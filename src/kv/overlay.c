@@ -29,16 +29,10 @@ static int by_key(const void *x, const void *y, void *ctx) {
 struct kl_overlay *kl_overlay__new(
     struct kl_batch *b, rocksdb_iterator_t *base, enum kl_cf cf, struct kl_slice prefix) {
     struct kl_overlay *o = kl_xcalloc(1, sizeof(*o));
-    size_t n, n_unique = 0;
-    const struct kl_batch__op *ops = kl_batch__ops(b, &n);
+    size_t n_unique = 0;
     o->batch = b;
     o->base = base;
-    o->ops = kl_xcalloc(n + 1, sizeof(const struct kl_batch__op *));
-    for (size_t i = 0; i < n; i++) {
-        if (ops[i].cf == cf && !ops[i].range && kl_slice_starts_with(kl_batch__key(b, &ops[i]), prefix)) {
-            o->ops[o->n++] = &ops[i];
-        }
-    }
+    o->ops = kl_batch__select(b, cf, prefix, &o->n);
     qsort_r(o->ops, o->n, sizeof(const struct kl_batch__op *), by_key, b);
     for (size_t i = 0; i < o->n; i++) {
         if (n_unique == 0 || !kl_slice_eq(kl_batch__key(b, o->ops[i]), kl_batch__key(b, o->ops[n_unique - 1]))) {

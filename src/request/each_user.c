@@ -258,13 +258,9 @@ enum kl_rc kl__write_each_user(struct kl__txn *txn, const struct kl__stmt *s, st
         txn->read_committed = true; /* like any statement outside a transaction */
     }
 
-    /* One copy of the earlier changes serves all users. */
-    struct kl__isolation isolation;
-    enum kl_rc rc = kl__txn_isolate_reads(txn, &s->bound, &isolation, err);
-    if (rc == KL_OK) {
-        rc = run_statement(&x, err);
-    }
-    kl__txn_end_isolation(txn, &isolation);
+    struct kl__read_mark *outer_mark = kl__txn_isolate_reads(txn, &s->bound);
+    enum kl_rc rc = run_statement(&x, err);
+    kl__workspace_pop_mark(txn->ws, outer_mark);
 
     if (x.batch != NULL) {
         x.batch->to = x.progress;

@@ -5,7 +5,7 @@
  * writes therefore commit, roll back and restart with that statement. It has its own queue of events
  * (dml/trigger_queue.h), which fire before the routine continues.
  *
- * The outer statement may be in the middle of a scan or of a row. It scans a copy of the transaction's earlier changes
+ * The outer statement may be in the middle of a scan or of a row. It scans only the transaction's earlier changes
  * (kl__txn_isolate_reads), and the nested statement puts aside all state that the two would share (struct suspended).
  *
  * A writer thread has no workspace. It runs AFTER triggers directly over its pending batch, so that they cannot
@@ -287,7 +287,7 @@ static enum kl_rc run_instruction(struct nested *n, struct kl_routine_result *re
     KL_TRY(kl_routine_check_ambiguity(&n->host->ambiguity, n->frame, kl_slice_str(n->frame->at->sql), n, err));
 
     kl__auto_statement statement;
-    KL_TRY(kl__txn_begin_statement(n->txn, &statement, plans.n > 1, err));
+    kl__txn_begin_statement(n->txn, &statement, plans.n > 1);
     r->nested_steps = plans.n > 1 ? plans.list : NULL;
     for (size_t i = 0; i < plans.n; i++) {
         KL_TRY(run_plan(n, &plans.list[i], ret, err));

@@ -52,34 +52,13 @@ static bool needs_isolation(const struct kl_plan *p) {
     return false;
 }
 
-/* Makes reads see only the changes so far, and charges for `n_copies` of them. */
-static enum kl_rc isolate(struct kl__txn *x, size_t n_copies, struct kl__isolation *ret, struct kl_err *err) {
-    struct kl__writer *w = x->run->writer;
-    size_t bytes = kl__workspace_bytes(x->ws) * n_copies;
-    if (!kl_charge_add(w->scratch.charge, bytes)) {
-        return kl_charge_error(w->scratch.charge, err);
-    }
-    *ret = (struct kl__isolation){w->reads_before ? NULL : kl__workspace_push_mark(x->ws), bytes};
-    return KL_OK;
+/* Makes reads see only the changes so far, unless they are already limited to fewer. */
+static struct kl__read_mark *isolate(struct kl__txn *x) {
+    return x->run->writer->reads_before ? NULL : kl__workspace_push_mark(x->ws);
 }
 
-enum kl_rc kl__txn_isolate_reads(
-    struct kl__txn *x, const struct kl_bound *b, struct kl__isolation *ret, struct kl_err *err) {
-    const struct kl_plan *p = b->plan;
-    *ret = (struct kl__isolation){0};
-    if (x->ws == NULL || !needs_isolation(p) || calls_before_writing(b)) {
-        return KL_OK;
-    }
-    /* A write makes further copies for its own scan and for its policies. */
-    return isolate(x, 1 + (size_t)kl_plan_is_dml(p) + (p->n_subqueries > 0), ret, err);
-}
-
-void kl__txn_end_isolation(struct kl__txn *x, struct kl__isolation *isolation) {
-    kl__workspace_pop_mark(x->ws, isolation->previous);
-    if (isolation->bytes > 0) {
-        kl_charge_sub(x->run->writer->scratch.charge, isolation->bytes);
-    }
-    *isolation = (struct kl__isolation){0};
+struct kl__read_mark *kl__txn_isolate_reads(struct kl__txn *x, const struct kl_bound *b) {
+    return x->ws != NULL && needs_isolation(b->plan) && !calls_before_writing(b) ? isolate(x) : NULL;
 }
 
 /* ---- one part ---- */
@@ -149,12 +128,11 @@ enum kl_rc kl__txn_execute(struct kl__txn *x, const struct kl__txn_part *part, s
         }
     }
 
-    struct kl__isolation isolation;
-    KL_TRY(kl__txn_isolate_reads(x, part->bound, &isolation, err));
+    struct kl__read_mark *outer_mark = kl__txn_isolate_reads(x, part->bound);
     struct kl_reads reads, *outer_reads = x->run->reads;
     x->run->reads = kl__txn_begin_reads(x, part->bound->plan, &reads);
     enum kl_rc rc = part->write != NULL ? execute_write(x, part, err) : execute_query(x, part, err);
-    kl__txn_end_isolation(x, &isolation);
+    kl__workspace_pop_mark(x->ws, outer_mark);
 
     /* The reads count even after an error, which a handler or the client can act on. Nobody sees an attempt that will
      * be repeated. */
@@ -172,25 +150,26 @@ enum kl_rc kl__txn_execute(struct kl__txn *x, const struct kl__txn_part *part, s
 
 /* ---- the statement ---- */
 
-enum kl_rc kl__txn_begin_statement(struct kl__txn *x, struct kl__txn_statement *s, bool has_steps, struct kl_err *err) {
+void kl__txn_begin_statement(struct kl__txn *x, struct kl__txn_statement *s, bool has_steps) {
     struct kl__writer *w = x->run->writer;
     *s = (struct kl__txn_statement){.txn = x, .outer = x->statement, .triggers = &s->own_triggers};
     kl__trigger_queue_init(s->triggers, w != NULL ? w->scratch.charge : NULL);
     x->statement = s;
     if (!has_steps) {
-        return KL_OK;
+        return;
     }
 
     KL_ASSERT(x->ws != NULL && w != NULL);
     s->postpones_keys = true;
     s->outer_checks = w->deferred.checks;
     s->unseen_seq = kl__writer_first_seq(w);
-    return isolate(x, 1, &s->steps, err);
+    s->steps = isolate(x);
 }
 
 enum kl_rc kl__txn_end_statement(struct kl__txn *x, struct kl_err *err) {
     struct kl__txn_statement *s = x->statement;
-    kl__txn_end_isolation(x, &s->steps);
+    kl__workspace_pop_mark(x->ws, s->steps);
+    s->steps = NULL;
     if (s->postpones_keys) {
         KL_TRY(kl__keys_check_since(x->run->writer, &x->run->ctx, s->outer_checks, err));
     }
@@ -201,7 +180,7 @@ enum kl_rc kl__txn_end_statement(struct kl__txn *x, struct kl_err *err) {
 
 void kl__txn_statement_deinit(struct kl__txn_statement *s) {
     KL_ASSERT(s->txn->statement == s);
-    kl__txn_end_isolation(s->txn, &s->steps);
+    kl__workspace_pop_mark(s->txn->ws, s->steps);
     kl__trigger_queue_clear(&s->own_triggers);
     s->txn->statement = s->outer;
 }

@@ -12,12 +12,6 @@
 #include "request/txn.h"
 #include "txn/dml/trigger_queue.h"
 
-/* Hides the transaction's later writes from the reads of a statement. */
-struct kl__isolation {
-    struct kl__read_mark *previous;
-    size_t bytes; /* memory that has been charged for copies of the transaction's changes */
-};
-
 /* The state that the parts of a statement share. */
 struct kl__txn_statement {
     struct kl__txn *txn;
@@ -27,7 +21,7 @@ struct kl__txn_statement {
     bool postpones_keys; /* true if foreign keys are checked at its end, because a later part may satisfy them */
     const struct kl__deferred_check *outer_checks; /* the newest pending check that it must leave to others */
     /* For a data-modifying WITH, the state that all steps read, and the lowest _seq of the rows that they write. */
-    struct kl__isolation steps;
+    struct kl__read_mark *steps;
     int64_t unseen_seq;
 };
 
@@ -43,8 +37,8 @@ struct kl__txn_part {
 
 /* Declares a statement that is released when it goes out of scope. Call kl__txn_begin_statement next. */
 #define kl__auto_statement __attribute__((cleanup(kl__txn_statement_deinit))) struct kl__txn_statement
-/* Initializes *s, even if it fails, and makes it x->statement. `has_steps` is true for a data-modifying WITH. */
-enum kl_rc kl__txn_begin_statement(struct kl__txn *x, struct kl__txn_statement *s, bool has_steps, struct kl_err *err);
+/* Initializes *s, and makes it x->statement. `has_steps` is true for a data-modifying WITH. */
+void kl__txn_begin_statement(struct kl__txn *x, struct kl__txn_statement *s, bool has_steps);
 /* Runs a part of x->statement, and records its read set. Its tables must be open in the workspace, if there is one. */
 enum kl_rc kl__txn_execute(struct kl__txn *x, const struct kl__txn_part *part, struct kl_err *err);
 /* Checks the foreign keys and fires the triggers of the parts that have run since the previous call. */
@@ -56,10 +50,7 @@ void kl__txn_statement_deinit(struct kl__txn_statement *s);
 static inline struct kl__stmt *kl__with_item(struct kl__stmt *s) { return s->step_index + 1 < s->n_steps ? s : NULL; }
 
 /* Hides the writes of a plan's routines from the plan's own reads, if necessary. kl__txn_execute does that itself, but
- * reuses the copy of an enclosing call. Fails if the memory is exhausted. */
-enum kl_rc kl__txn_isolate_reads(
-    struct kl__txn *x, const struct kl_bound *b, struct kl__isolation *ret, struct kl_err *err);
-/* Ends the effect of kl__txn_isolate_reads. Idempotent. */
-void kl__txn_end_isolation(struct kl__txn *x, struct kl__isolation *isolation);
+ * reuses the mark of an enclosing call. Pass the result, which may be NULL, to kl__workspace_pop_mark. */
+struct kl__read_mark *kl__txn_isolate_reads(struct kl__txn *x, const struct kl_bound *b);
 
 #endif

@@ -246,7 +246,7 @@ static enum kl_rc run_parts(
     struct kl__run *r = x->run;
     const struct kl__stmt *s = &r->stmts[first];
     kl__auto_statement statement;
-    KL_TRY(kl__txn_begin_statement(x, &statement, s->step != NULL, err));
+    kl__txn_begin_statement(x, &statement, s->step != NULL);
 
     /* The batches of a COPY and the tables of a TRUNCATE are parts too, but each has its own call of this function. */
     bool continues = has_next_batch(r, s);

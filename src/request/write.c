@@ -98,7 +98,7 @@ static void finish_write(struct kl__run *r) {
 
 static enum kl_rc run_statement(struct kl__txn *txn, const struct kl__txn_part *part, struct kl_err *err) {
     kl__auto_statement statement;
-    KL_TRY(kl__txn_begin_statement(txn, &statement, false, err));
+    kl__txn_begin_statement(txn, &statement, false);
     KL_TRY(kl__txn_execute(txn, part, err));
     return kl__txn_end_statement(txn, err);
 }

@@ -12,6 +12,14 @@
 
 #define UNIQUE_ON_WRITER 2000 /* maximum number of unique index entries that the final validation may read again */
 
+struct kl__needed_parent {
+    struct kl__needed_parent *previous;
+    struct kl_map *map;
+    size_t number; /* the workspace's n_parents after the entry was added */
+    size_t key_len;
+    char key[];
+};
+
 enum kl_rc kl__txn_relate(struct kl__writer *w, struct kl_table *t, struct kl_slice user,
     const struct kl__parent_entry *entry, struct kl_err *err) {
     struct kl__workspace *ws = KL_CONTAINER_OF(w, struct kl__workspace, writer);
@@ -26,29 +34,22 @@ enum kl_rc kl__txn_relate(struct kl__writer *w, struct kl_table *t, struct kl_sl
     if (kl_map_get(needed, kl_key_view(&entry->key)) != NULL) {
         return KL_OK;
     }
-    kl_map_put(needed, kl_key_view(&entry->key), (void *)++ws->n_parents);
-    if (kl_arena_alloc(&w->drain, entry->key.len) == NULL) {
-        /* The map of referenced parent rows has no memory limit, so the size of each new key is charged to the arena
-         * instead. */
+    struct kl__needed_parent *parent = kl_arena_alloc(&w->drain, sizeof(*parent) + entry->key.len);
+    if (parent == NULL) {
         return kl_fail(err, KL_E_TOO_LARGE,
             "the transaction exceeds its memory limit, because it references too many rows through foreign keys");
     }
+    *parent = (struct kl__needed_parent){ws->last_parent, needed, ++ws->n_parents, entry->key.len};
+    memcpy(parent->key, entry->key.data, entry->key.len);
+    kl_map_put(needed, kl_key_view(&entry->key), parent);
+    ws->last_parent = parent;
     return KL_OK;
 }
 
-static void forget_after(struct kl_map *needed, size_t n) {
-    const struct kl_map_entry *e;
-    for (size_t it = 0; (e = kl_map_next(needed, &it)) != NULL;) {
-        if ((size_t)e->value > n) {
-            kl_map_del(needed, kl_slice(e->key, e->key_len));
-        }
-    }
-}
-
 void kl__workspace_forget_parents(struct kl__workspace *ws, const struct kl__savepoint *s) {
-    for (struct kl__txn_partition *p = ws->partitions; p != NULL && ws->n_parents > s->n_parents; p = p->next) {
-        forget_after(&p->needed_keys, s->n_parents);
-        forget_after(&p->needed_unique, s->n_parents);
+    while (ws->last_parent != NULL && ws->last_parent->number > s->n_parents) {
+        kl_map_del(ws->last_parent->map, kl_slice(ws->last_parent->key, ws->last_parent->key_len));
+        ws->last_parent = ws->last_parent->previous;
     }
 }
 

@@ -27,9 +27,12 @@ struct kl__txn_partition {
     bool is_key_shared; /* true if it has locked one FOR KEY SHARE, which also covers the row's later versions */
     /* `seen`, `horizon` and the time of the snapshot when the transaction first used the partition */
     int64_t first_seen, first_horizon, first_ms;
-    bool used;         /* true if a statement has completed since the partition's rows were first used */
-    bool ddl_only;     /* true if the transaction has altered or dropped the table, but has not used its rows */
-    uint64_t children; /* kl__txn_children_digest of committed_table */
+    size_t first_change; /* index of the change that has set `written` */
+    size_t marks_end;    /* number of operations in the private batch after the latest kl__txn_mark_archived */
+    bool has_lost_marks; /* true if the latest rollback has ended before marks_end */
+    bool used;           /* true if a statement has completed since the partition's rows were first used */
+    bool ddl_only;       /* true if the transaction has altered or dropped the table, but has not used its rows */
+    uint64_t children;   /* kl__txn_children_digest of committed_table */
     struct kl__write_filter *filters; /* see write_filters.c */
     struct kl__range_reads *ranges;   /* see range_reads.c */
     /* fields used by policy_reads.c */
@@ -37,8 +40,8 @@ struct kl__txn_partition {
     bool is_read_by_policy; /* true if any change to the partition may affect a policy */
     /* fields used by foreign_keys.c */
     bool related; /* true if a foreign key check has read rows of the partition */
-    /* Primary key and unique index entries of parent rows whose children the transaction has written. Each maps to the
-     * workspace's n_parents after it was added. */
+    /* Primary key and unique index entries of parent rows whose children the transaction has written. Each maps to its
+     * struct kl__needed_parent. */
     struct kl_map needed_keys, needed_unique;
     /* true if other transactions have replaced rows since the entries in needed_unique were read */
     bool unique_in_doubt;
@@ -54,6 +57,10 @@ static inline bool kl__txn_depends_on(const struct kl__txn_partition *p) {
 struct kl__seq_set {
     int64_t *slots; /* hash table of _seq values; 0 marks a free slot */
     size_t cap, n;  /* cap is a power of two, or 0 */
+    struct kl__seq_entry {
+        uint32_t slot;
+        uint32_t position; /* index of the change or locked row that has added the value */
+    } * entries;           /* the n values in the order in which they were added */
 };
 
 /* A row version that a transaction has locked but not replaced. */
@@ -91,8 +98,9 @@ struct kl__workspace {
     size_t n_noted_locks;
     size_t n_early_locks; /* number of writer.commit_locks that kl__workspace_lock_updates has examined */
     size_t n_entry_reads; /* number of calls of kl__workspace_reads_entry */
-    size_t n_ranges;      /* number of intervals in the partitions' `ranges` */
-    size_t n_parents;     /* number of entries ever added to the partitions' needed_keys and needed_unique */
+    struct kl__needed_parent *last_parent; /* the entries of needed_keys and needed_unique, newest first */
+    size_t n_ranges;                       /* number of intervals in the partitions' `ranges` */
+    size_t n_parents; /* number of entries ever added to the partitions' needed_keys and needed_unique */
     /* number of row changes when the transaction last stopped running statements (kl__workspace_leave) */
     size_t n_left;
     bool is_stale;                  /* see kl__workspace_require_fresh */
@@ -161,6 +169,8 @@ enum kl_rc kl__txn_validate_latest(struct kl__workspace *ws, size_t *ret_new, st
 enum kl_rc kl__txn_validate_migration(const struct kl__workspace *ws, struct kl_err *err);
 /* Records the row versions that the transaction has replaced or locked so far, for use in later validations. */
 void kl__txn_note_replaced(struct kl__workspace *ws);
+/* Forgets the row versions that were recorded for changes and locks after the savepoint. */
+void kl__txn_forget_replaced(struct kl__workspace *ws, const struct kl__savepoint *s);
 
 /* ---- screen.c ---- */
 /* The state of one validation's calls of kl__txn_may_conflict. It starts zeroed. */

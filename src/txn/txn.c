@@ -55,8 +55,11 @@ static void free_workspace(struct kl__workspace *ws) {
     kl_catalog_close(ws->own);
     free(ws->shards);
     free(ws->replaced.slots);
+    free(ws->replaced.entries);
     free(ws->locked.slots);
+    free(ws->locked.entries);
     free(ws->key_shared.slots);
+    free(ws->key_shared.entries);
     free(ws->locked_rows);
     free(ws);
 }
@@ -118,6 +121,7 @@ static enum kl_rc move_to(struct kl__workspace *ws, struct kl_snapshot *snap, st
         if (now > before) {
             kl__txn_mark_archived(ws, p, kl__writer_shard(&ws->writer, p->scope.shard), now);
             p->watermark = now;
+            p->marks_end = kl_batch_count(kl__writer_shard(&ws->writer, p->scope.shard)->batch);
         }
     }
 
@@ -220,6 +224,7 @@ void kl__workspace_leave(struct kl__workspace *ws) {
     for (size_t i = ws->n_left; i < w->n_changes; i++) {
         p = kl__txn_partition_of(ws, &w->changes[i], p);
         w->changes[i].user = p->scope.user;
+        p->first_change = p->written ? p->first_change : i;
         p->written = true;
     }
     ws->n_left = w->n_changes;
@@ -254,20 +259,6 @@ void kl__workspace_forget(struct kl__workspace *ws, struct kl__savepoint *s) {
     }
 }
 
-/* Recomputes which partitions the transaction has written. Call it before rolling back the transaction's catalog,
- * because that rollback keeps the definitions of the tables that the transaction still depends on. */
-static void find_written(struct kl__workspace *ws) {
-    struct kl__txn_partition *p = NULL;
-    for (struct kl__txn_partition *x = ws->partitions; x != NULL; x = x->next) {
-        x->written = false;
-        x->locked &= ws->n_locked_rows > 0;
-    }
-    for (size_t i = 0; i < ws->writer.n_changes; i++) {
-        p = kl__txn_partition_of(ws, &ws->writer.changes[i], p);
-        p->written = true;
-    }
-}
-
 void kl__workspace_restore(struct kl__workspace *ws, struct kl__savepoint *s) {
     struct kl__writer *w = &ws->writer;
 
@@ -290,12 +281,16 @@ void kl__workspace_restore(struct kl__workspace *ws, struct kl__savepoint *s) {
     ws->n_early_locks = KL_MIN(ws->n_early_locks, s->n_commit_locks);
     ws->n_locked_rows = s->n_locked_rows;
 
-    /* Force a rebuild of the sets of row versions, because rolled-back changes and locks cannot conflict. */
-    ws->n_noted = ws->n_noted_locks = 0;
+    kl__txn_forget_replaced(ws, s); /* rolled-back changes and locks cannot conflict */
     ws->n_left = KL_MIN(ws->n_left, s->n_changes);
     kl_publisher_truncate(w->publisher, s->n_topic_ops);
 
-    find_written(ws);
+    /* This precedes the rollback of the catalog, which keeps the tables that the transaction still depends on. */
+    for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
+        p->written &= p->first_change < s->n_changes;
+        p->locked &= ws->n_locked_rows > 0;
+        p->has_lost_marks = kl_batch_count(kl__writer_shard(w, p->scope.shard)->batch) < p->marks_end;
+    }
     if (ws->own != NULL) {
         kl__txn_restore_definitions(ws, &s->definitions);
     }
@@ -304,12 +299,14 @@ void kl__workspace_restore(struct kl__workspace *ws, struct kl__savepoint *s) {
         /* Delete marks may have been added after the savepoint for rows that were replaced before it and archived
          * since. The rollback has removed those marks too, so add them again. */
         int64_t upto = p->watermark;
-        if (upto == 0) {
+        struct kl__shard *shard = kl__writer_shard(w, p->scope.shard);
+        if (!p->has_lost_marks) {
             continue;
         }
         p->watermark = 0;
-        kl__txn_mark_archived(ws, p, kl__writer_shard(w, p->scope.shard), upto);
+        kl__txn_mark_archived(ws, p, shard, upto);
         p->watermark = upto;
+        p->marks_end = kl_batch_count(shard->batch);
     }
 }
 

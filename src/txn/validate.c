@@ -46,11 +46,11 @@ static bool has_seq(const struct kl__seq_set *s, int64_t seq) {
 
 bool kl__txn_has_replaced(const struct kl__workspace *ws, int64_t seq) { return has_seq(&ws->replaced, seq); }
 
-static void add_seq(struct kl__seq_set *s, int64_t seq) {
+static void add_seq(struct kl__seq_set *s, int64_t seq, size_t position) {
     int64_t *slot = seq != 0 ? find_slot(s, seq) : NULL;
     if (slot != NULL && *slot == 0) {
         *slot = seq;
-        s->n++;
+        s->entries[s->n++] = (struct kl__seq_entry){(uint32_t)(slot - s->slots), (uint32_t)position};
     }
 }
 
@@ -60,14 +60,29 @@ static void empty_set(struct kl__seq_set *s, size_t n) {
         cap *= 2;
     }
     free(s->slots);
+    free(s->entries);
     *s = (struct kl__seq_set){.slots = kl_xcalloc(cap, sizeof(*s->slots)), .cap = cap};
+    s->entries = kl_xmalloc(cap / 2 * sizeof(*s->entries));
+}
+
+/* Removes the values from a position onward. Removing the newest first leaves no gap in a probe sequence. */
+static void truncate_set(struct kl__seq_set *s, size_t position) {
+    while (s->n > 0 && s->entries[s->n - 1].position >= position) {
+        s->slots[s->entries[--s->n].slot] = 0;
+    }
+}
+
+void kl__txn_forget_replaced(struct kl__workspace *ws, const struct kl__savepoint *s) {
+    truncate_set(&ws->replaced, s->n_changes);
+    truncate_set(&ws->locked, s->n_locked_rows);
+    truncate_set(&ws->key_shared, s->n_locked_rows);
+    ws->n_noted = KL_MIN(ws->n_noted, s->n_changes);
+    ws->n_noted_locks = KL_MIN(ws->n_noted_locks, s->n_locked_rows);
 }
 
 /* Adds the new entries of ws->locked_rows to the sets that validation searches. */
 static void note_locked(struct kl__workspace *ws) {
-    if (ws->n_locked_rows == 0) {
-        ws->locked.n = ws->key_shared.n = 0;
-    } else if (ws->n_noted_locks == 0 || ws->locked.cap < 4 * ws->n_locked_rows) {
+    if (ws->locked.cap < 4 * ws->n_locked_rows) {
         empty_set(&ws->locked, 2 * ws->n_locked_rows);
         empty_set(&ws->key_shared, 2 * ws->n_locked_rows);
         ws->n_noted_locks = 0;
@@ -75,8 +90,8 @@ static void note_locked(struct kl__workspace *ws) {
     for (; ws->n_noted_locks < ws->n_locked_rows; ws->n_noted_locks++) {
         const struct kl__locked_row *row = &ws->locked_rows[ws->n_noted_locks];
         struct kl__seq_set *set = row->is_key_share ? &ws->key_shared : &ws->locked;
-        add_seq(set, row->seq);
-        add_seq(set, row->origin_seq);
+        add_seq(set, row->seq, ws->n_noted_locks);
+        add_seq(set, row->origin_seq, ws->n_noted_locks);
     }
 }
 
@@ -85,7 +100,7 @@ void kl__txn_note_replaced(struct kl__workspace *ws) {
     note_locked(ws);
 
     /* Each change adds up to two values, so this keeps the set at most half full, and find_slot terminates. */
-    if (ws->n_noted == 0 || ws->replaced.cap < 4 * w->n_changes) {
+    if (ws->replaced.cap < 4 * w->n_changes) {
         empty_set(&ws->replaced, 2 * w->n_changes);
         ws->n_noted = 0;
     }
@@ -97,8 +112,8 @@ void kl__txn_note_replaced(struct kl__workspace *ws) {
         if (c->prev_seq != 0 && c->prev_seq < KL_PROVISIONAL_SEQ) {
             enum kl_rc rc = kl_row_head(c->new_row, c->seq, &head);
             KL_ASSERT(rc == KL_OK);
-            add_seq(&ws->replaced, c->prev_seq);
-            add_seq(&ws->replaced, head.origin_seq);
+            add_seq(&ws->replaced, c->prev_seq, i);
+            add_seq(&ws->replaced, head.origin_seq, i);
         }
     }
     ws->n_noted = w->n_changes;

@@ -1,8 +1,9 @@
 // Tests the statements of functions and triggers together with policies, locks and memory limits.
 import assert from 'node:assert/strict';
+import { readFileSync } from 'node:fs';
 import { after, before } from 'node:test';
 import type { Client } from '../lib/http.js';
-import { Server } from '../lib/server.js';
+import { isSanitized, Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
 import { Wire } from '../lib/wire.js';
 
@@ -61,12 +62,15 @@ test('after a trigger has locked a row, it reads what earlier holders committed'
   [slow, fast].forEach((wire) => wire.close());
 });
 
-test('the copies of a large transaction count against its memory limit', { tier: 'slow' }, async () => {
+test('nested statements do not multiply the memory of a large transaction', { tier: 'slow' }, async () => {
   await root.all(`CREATE USER TABLE heap (s TEXT); CREATE USER TABLE one (n INT);
     CREATE FUNCTION descend(x INT) RETURNS INT LANGUAGE plpgsql AS $$ BEGIN
       IF x = 0 THEN RETURN 0; END IF; RETURN (SELECT descend(x - 1) FROM one); END $$`);
   const fill = "INSERT INTO one VALUES (1); INSERT INTO heap SELECT repeat('x', 300000) FROM generate_series(1, 100)";
-  await eve.fail(`BEGIN; ${fill}; SELECT descend(60) FROM one; COMMIT`, undefined, /memory/);
+  const peakMiB = () => Number(/VmHWM:\s+(\d+)/.exec(readFileSync(`/proc/${server.pid}/status`, 'utf8'))![1]) / 1024;
+  const earlier = peakMiB();
+  await eve.all(`BEGIN; ${fill}; SELECT descend(60) FROM one; COMMIT`);
+  assert.ok(peakMiB() - earlier < (isSanitized ? 1500 : 400), 'a copy for each level would take 1,800 MB');
 });
 
 test('a function is rejected where it would miss writes, or write for rows that are not needed', async () => {

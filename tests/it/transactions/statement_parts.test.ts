@@ -127,3 +127,20 @@ test('a client cannot skip triggers by imitating a batch', async () => {
     assert.equal(await here.value('SELECT count(*) FROM messages'), '0');
   }
 });
+
+test('a loop that calls a function and rolls back some rows has linear cost', async () => {
+  await here.rows(`CREATE TABLE tags (name TEXT UNIQUE); CREATE TABLE posts (id INT PRIMARY KEY, tag TEXT, body TEXT);
+    CREATE FUNCTION tag(k INT) RETURNS TEXT LANGUAGE plpgsql AS $$ BEGIN
+      PERFORM FROM tags WHERE name = 't' || k % 20; IF NOT FOUND THEN INSERT INTO tags VALUES ('t' || k % 20); END IF;
+      RETURN 't' || k % 20; END $$`);
+  const cost = async (n: number) => {
+    const before = server.cpuMs();
+    await here.rows(`DO $$ BEGIN FOR i IN ${n} + 1..2 * ${n} LOOP BEGIN
+      INSERT INTO posts SELECT g, tag(g), repeat('x', 4000) FROM generate_series(i, i) g;
+      IF i % 2 = 0 THEN RAISE 'undo'; END IF; EXCEPTION WHEN raise_exception THEN NULL; END; END LOOP; END $$`);
+    return server.cpuMs() - before;
+  };
+  const [small, large] = [await cost(1000), await cost(4000)];
+  assert.equal(await here.value('SELECT count(*) FROM posts'), '2500');
+  assert.ok(large < 10 * Math.max(small, 100), `${small} ms, and ${large} ms for four times the rows`);
+});

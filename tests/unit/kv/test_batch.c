@@ -426,6 +426,41 @@ static void test_copy_keeps_range_deletions(void **state) {
     kl_batch_free(original);
 }
 
+/* Counts the iterator's keys, and frees it. */
+static size_t count_and_free(struct kl_iter *it) {
+    size_t n = 0;
+    for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
+        n++;
+    }
+    kl_iter_free(it);
+    return n;
+}
+
+/* The source grows, forms sorted runs and rolls parts of them back, while a copy has an open iterator. */
+static void test_copy_is_a_position(void **state) {
+    const struct kl_iter_options options = {.cf = KL_CF_META, .prefix = KL_S("position1")};
+    kl_auto_batch *source = kl_batch_new(store);
+    size_t n = 0;
+    for (unsigned round = 0; round < 200; round++) {
+        kl_auto_batch *copy = kl_batch_copy(source);
+        struct kl_iter *early = kl_batch_iter(copy, &options);
+        kl_batch_save_point(source);
+        for (unsigned i = 0; i < 30; i++) {
+            kl_autofree char *key = kl_xprintf("position%u/%u/%u", i % 3, i, round);
+            kl_batch_put(source, KL_CF_META, kl_slice_str(key), KL_S("value"));
+            assert_false(kl_batch_has(copy, KL_CF_META, kl_slice_str(key)));
+        }
+        assert_int_equal(count_and_free(kl_batch_iter(source, &options)), n + 10);
+        assert_int_equal(count_and_free(kl_batch_iter(copy, &options)), n);
+        assert_int_equal(count_and_free(early), n);
+        if (round % 3 == 0) {
+            n += 10;
+        } else {
+            kl_batch_rollback(source);
+        }
+    }
+}
+
 int main(void) {
     seed_from_env();
     const char *store_dir = clean_test_dir("batch");
@@ -438,6 +473,7 @@ int main(void) {
         cmocka_unit_test(test_unused_save_points),
         cmocka_unit_test(test_large_values),
         cmocka_unit_test(test_copy_keeps_range_deletions),
+        cmocka_unit_test(test_copy_is_a_position),
     };
     int failures = cmocka_run_group_tests(tests, NULL, NULL);
     kl_batch_free(batch);
