@@ -81,8 +81,8 @@ void kl_pgwire__run_declare(struct kl_pgwire__parser *w, struct kl_pgwire__porta
         cursor->params = p->params;
         cursor->n_params = p->n_params;
         cursor->has_run = true;
-        cursor->cursor =
-            (struct kl_pgwire__cursor){.binary = d.binary, .no_scroll = d.no_scroll, .with_hold = d.with_hold};
+        cursor->cursor = (struct kl_pgwire__cursor){
+            .is_declared = true, .binary = d.binary, .no_scroll = d.no_scroll, .with_hold = d.with_hold};
         s->is_last = false;
         kl_pgwire__push_step(s, on_declared);
         kl_pgwire__exec_inner(s, cursor);

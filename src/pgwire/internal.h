@@ -41,7 +41,7 @@ struct kl_pgwire__statement {
 
 /* The cursor state of a portal: the options from DECLARE and the position after the last FETCH. */
 struct kl_pgwire__cursor {
-    bool binary, no_scroll, with_hold;
+    bool is_declared, binary, no_scroll, with_hold;
     int64_t position;
 };
 

@@ -26,7 +26,16 @@
 
 #define FORMAT 5
 
-enum { BEGUN = 1, IMPLICIT = 2, READ_COMMITTED = 4, READ_ONLY = 8, SETS_TIMEOUT = 16, DESCRIBES = 32, HAS_START = 64 };
+enum {
+    BEGUN = 1,
+    IMPLICIT = 2,
+    READ_COMMITTED = 4,
+    READ_ONLY = 8,
+    SETS_TIMEOUT = 16,
+    DESCRIBES = 32,
+    HAS_START = 64,
+    IS_CURSOR = 128
+};
 
 /* A reader that copies strings and arrays into an arena, and fails if the arena is full. */
 struct source {
@@ -156,10 +165,10 @@ void kl_pgwire_request_encode(const struct kl_pgwire_request *r, struct kl_buf *
     put_queried(out, &x->queried);
     kl_buf_lstr(out, x->transaction_id);
     kl_buf_lstr(out, x->role);
-    kl_buf_u8(
-        out, (uint8_t)(x->block.begun * BEGUN | x->block.implicit * IMPLICIT |
-                       x->block.read_committed * READ_COMMITTED | x->block.read_only * READ_ONLY |
-                       x->sets_timeout * SETS_TIMEOUT | (x->describe != NULL) * DESCRIBES | has_start * HAS_START));
+    kl_buf_u8(out,
+        (uint8_t)(x->block.begun * BEGUN | x->block.implicit * IMPLICIT | x->block.read_committed * READ_COMMITTED |
+                  x->block.read_only * READ_ONLY | x->sets_timeout * SETS_TIMEOUT | (x->describe != NULL) * DESCRIBES |
+                  has_start * HAS_START | x->block.is_cursor * IS_CURSOR));
     kl_buf_le64(out, (uint64_t)x->timeout_ms);
     kl_buf_le64(out, (uint64_t)x->lock_timeout_ms);
     if (has_start) {
@@ -200,7 +209,8 @@ static void read_statement(struct source *from, struct kl_pgwire_request *r) {
     x->block = (struct kl_exec_block){.begun = flags & BEGUN,
         .implicit = flags & IMPLICIT,
         .read_committed = flags & READ_COMMITTED,
-        .read_only = flags & READ_ONLY};
+        .read_only = flags & READ_ONLY,
+        .is_cursor = flags & IS_CURSOR};
     x->sets_timeout = flags & SETS_TIMEOUT;
     x->describe = flags & DESCRIBES ? &r->description : NULL;
     x->timeout_ms = (int64_t)kl_read_le64(&from->reader);

@@ -1,5 +1,6 @@
 /* Handles statements in a transaction block that the caller has started itself (struct kl_exec_block). The engine opens
  * its own transaction (txn/open.h) when the first statement needs one. */
+#include "request/routine_host.h"
 #include "request/function_call.h"
 #include "request/txn.h"
 #include "storage/writer/locks.h"
@@ -65,6 +66,9 @@ enum kl_rc kl__block_enter(struct kl__run *r, const struct kl__stmt *s) {
     if (x->block.read_only && s->bound.explain == KL_EXPLAIN_NONE && is_query(p) && kl__plan_locks_rows(p)) {
         return kl_fail_state(r->err, KL_E_EXEC, KL_STATE_READ_ONLY_SQL_TRANSACTION,
             "cannot execute SELECT FOR UPDATE in a read-only transaction");
+    }
+    if (x->block.is_cursor && (s->step != NULL || p->uses & KL_USES_NOTIFY || (!is_query(p) && kl_plan_is_write(p)))) {
+        return kl__fail_cursor_write(r->err);
     }
     if (r->open != NULL && r->open->copy != NULL && !may_follow_batch(s)) {
         return kl__fail_copy_in_progress(r->err);

@@ -48,6 +48,7 @@ struct kl_exec_block {
     bool implicit;
     bool read_committed; /* true for READ COMMITTED, false for SERIALIZABLE */
     bool read_only;      /* rejects writes, even if no transaction has begun */
+    bool is_cursor;      /* rejects writes, because the client may not fetch all rows of the query */
     int64_t started_us;  /* the value of now(), or 0 to use the engine's clock */
 };
 

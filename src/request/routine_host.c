@@ -215,6 +215,12 @@ static enum kl_rc check_fresh(struct nested *n, const struct kl_plan *p, struct 
     return kl_plan_is_dml(p) && p->write->query != NULL ? check_fresh(n, p->write->query, err) : KL_OK;
 }
 
+enum kl_rc kl__fail_cursor_write(struct kl_err *err) {
+    kl_fail(err, KL_E_UNSUPPORTED, "the query of a cursor cannot write, not even in a function");
+    kl_err_hint(err, "Fetch the keys, and write in a separate statement.");
+    return KL_E_UNSUPPORTED;
+}
+
 /* Checks that a routine can run the plan here. */
 static enum kl_rc check_allowed(const struct nested *n, const struct kl_bound *b, struct kl_err *err) {
     struct kl__run *r = n->txn->run;
@@ -226,6 +232,9 @@ static enum kl_rc check_allowed(const struct nested *n, const struct kl_bound *b
     if (writes && (n->txn->read_only || r->request->block.read_only)) {
         return kl_fail_state(err, KL_E_EXEC, KL_STATE_READ_ONLY_SQL_TRANSACTION,
             "a function cannot write or lock rows in a read-only transaction");
+    }
+    if (writes && r->request->block.is_cursor) {
+        return kl__fail_cursor_write(err);
     }
     if (writes && n->host->base.n_eager_queries > 0) {
         kl_fail(

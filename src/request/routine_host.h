@@ -36,6 +36,8 @@ enum kl_rc kl__txn_note_lookup(
 /* Fires the queued AFTER triggers of a statement in order. Only kl__txn_end_statement calls it. */
 enum kl_rc kl__txn_fire_triggers(struct kl__txn *x, struct kl__trigger_queue *queue, struct kl_err *err);
 
+/* Sets the error for a write in the query of a cursor. */
+enum kl_rc kl__fail_cursor_write(struct kl_err *err);
 /* Fails if the frame's current instruction would assign a provisional _seq from `rows`, which may be NULL. */
 enum kl_rc kl__check_assigned_seqs(const struct kl_frame *f, const struct kl__rows *rows, struct kl_err *err);
 

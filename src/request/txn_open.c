@@ -423,8 +423,8 @@ static bool may_run_in_place(struct kl__run *r, const struct kl__stmt *s) {
     const struct kl_plan *p = s->bound.plan;
     return (kl_plan_is_dml(p) || p->kind == KL_PLAN_SELECT) && r->open->state == KL__OPEN && kl__open_includes(r, s) &&
            s->bound.explain == KL_EXPLAIN_NONE && !s->all_users && !kl__is_block_call(r, s) &&
-           !kl__is_sharded(r->engine) && !r->request->block.read_only && r->request->role.len == 0 &&
-           s->inner.ptr == s->text.text.ptr;
+           !kl__is_sharded(r->engine) && !r->request->block.read_only && !r->request->block.is_cursor &&
+           r->request->role.len == 0 && s->inner.ptr == s->text.text.ptr;
 }
 
 enum kl_rc kl__open_run_in_place(struct kl__run *r) {

@@ -9,6 +9,7 @@
 #include "sql/bind/bind_group.h"
 #include "sql/bind/scope.h"
 #include "sql/bind/table_expressions.h"
+#include "sql/bind/routine_call.h"
 #include "sql/expr/caller.h"
 #include "sql/expr/condition_order.h"
 #include "sql/expr/uses.h"
@@ -767,6 +768,6 @@ enum kl_rc kl_sql__bind_condition(
         return kl_fail_at(err, KL_E_TYPE, kl_sql__at(b, kl_pg__leftmost(n)),
             "argument of %s must be type boolean, not type %s", what, kl_type_ops(t.id)->name);
     }
-    kl_expr_order_conditions(*ret);
+    kl_expr_order_conditions(*ret, kl_sql_may_write);
     return KL_OK;
 }

@@ -7,6 +7,7 @@
 #include "sql/bind/query.h"
 #include "sql/bind/hybrid.h"
 #include "sql/bind/step.h"
+#include "sql/bind/routine_call.h"
 #include "sql/exec/stages.h"
 #include "sql/expr/slots.h"
 
@@ -308,7 +309,7 @@ static enum kl_rc find_columns(struct layout *l, size_t i, kl_relation_set befor
 /* ---- steps ---- */
 
 /* Rewrites conditions to read the slots of the executor's row, and combines them with AND. Conditions that run a
- * subquery come last, so that they are evaluated only for rows that pass the others. */
+ * subquery follow the others, and those that may write come last, so that they see as few rows as possible. */
 static enum kl_rc map_conditions(struct layout *l, struct kl_conditions c, const struct kl_expr **ret) {
     struct kl_planner *p = l->mapping.planner;
     struct kl_expr **list = KL_ARENA_ARRAY(&p->scratch, struct kl_expr *, c.n + 1), *all;
@@ -316,9 +317,10 @@ static enum kl_rc map_conditions(struct layout *l, struct kl_conditions c, const
     if (list == NULL) {
         return kl_sql__no_memory(p->err);
     }
-    for (size_t i = 0; i < 2 * c.n; i++) {
+    for (size_t i = 0; i < 3 * c.n; i++) {
         const struct kl_expr *e = c.list[i % c.n].expr;
-        if (((e->flags & KL_EXPR_QUERY) != 0) == (i >= c.n)) {
+        size_t pass = kl_sql_may_write(e) ? 2 : (e->flags & KL_EXPR_QUERY) != 0;
+        if (pass == i / c.n) {
             KL_TRY(kl_mapping__expr(&l->mapping, &e));
             list[n++] = (struct kl_expr *)e;
         }

@@ -138,6 +138,17 @@ static struct kl_routine_call *incomplete_call(const struct kl_expr *e) {
 
 bool kl_sql_runs_statements(const struct kl_expr *e) { return incomplete_call(e) != NULL; }
 
+bool kl_sql_may_write(const struct kl_expr *e) {
+    if (!kl_expr_volatile(e)) {
+        return false;
+    }
+    bool may_write = e->kind == KL_EXPR_KIND_QUERY || kl_sql_runs_statements(e);
+    for (size_t i = 0; !may_write && i < e->n_args; i++) {
+        may_write = kl_sql_may_write(e->args[i]);
+    }
+    return may_write;
+}
+
 static bool needs_statements(const struct kl_routine *routine) {
     for (const struct kl_instruction *in = routine->first; in != NULL; in = in->next) {
         if (in->error != NULL && in->error->rc == KL_E_UNSUPPORTED) {

@@ -13,7 +13,7 @@ static bool is_plain(const struct kl_expr *e) {
     return is;
 }
 
-void kl_expr_order_conditions(struct kl_expr *condition) {
+void kl_expr_order_conditions(struct kl_expr *condition, bool (*may_write)(const struct kl_expr *e)) {
     if (condition->kind != KL_EXPR_KIND_LOGIC || condition->op != KL_EXPR_AND) {
         return;
     }
@@ -24,7 +24,16 @@ void kl_expr_order_conditions(struct kl_expr *condition) {
             memmove(parts + n_plain + 1, parts + n_plain, (i - n_plain) * sizeof(*parts));
             parts[n_plain++] = part;
         } else {
-            kl_expr_order_conditions(part);
+            kl_expr_order_conditions(part, may_write);
+        }
+    }
+
+    for (uint32_t i = condition->n_args, end = i; i-- > 0;) {
+        struct kl_expr *part = parts[i];
+        if (may_write(part)) {
+            end--;
+            memmove(parts + i, parts + i + 1, (end - i) * sizeof(*parts));
+            parts[end] = part;
         }
     }
 }

@@ -6,7 +6,7 @@
 
 /* Moves the plain tests of each AND in front of its other arguments, which keep their relative order. A plain test
  * compares columns and values directly. It is fast and cannot fail, and a row that it rejects needs no pattern match or
- * function call. */
-void kl_expr_order_conditions(struct kl_expr *condition);
+ * function call. The arguments for which `may_write` is true move to the end. */
+void kl_expr_order_conditions(struct kl_expr *condition, bool (*may_write)(const struct kl_expr *e));
 
 #endif

@@ -144,3 +144,21 @@ test('a loop that calls a function and rolls back some rows has linear cost', as
   assert.equal(await here.value('SELECT count(*) FROM posts'), '2500');
   assert.ok(large < 10 * Math.max(small, 100), `${small} ms, and ${large} ms for four times the rows`);
 });
+
+test('a function writes only for rows that pass all other conditions, and never in a cursor', async () => {
+  await compare(`CREATE TABLE plans (id INT PRIMARY KEY, state TEXT); INSERT INTO plans VALUES (1, 'Due'), (2, 'Paid');
+    CREATE FUNCTION charge(k INT) RETURNS BOOLEAN LANGUAGE plpgsql AS $$ BEGIN
+      INSERT INTO log VALUES ('charge', k); RETURN true; EXCEPTION WHEN OTHERS THEN RETURN false; END $$`);
+  for (const statement of [
+    "SELECT id FROM plans WHERE charge(id) AND lower(state) = 'due'",
+    "UPDATE plans SET id = id WHERE id > 0 AND (charge(id) AND id + 1 > 0) AND lower(state) = 'due'",
+    "SELECT a.id FROM plans a JOIN plans b ON a.id = b.id AND charge(a.id * b.id) WHERE lower(b.state) = 'due'",
+    'SELECT id FROM plans WHERE charge(id) AND id + 0 = (SELECT min(id) FROM plans)',
+  ]) {
+    assert.deepEqual(await compare(RESET, statement, LOG), []);
+  }
+  for (const cursor of ['SELECT charge(id) FROM plans', 'SELECT charge(1)']) {
+    assert.ok((await here.exec(`BEGIN; DECLARE c CURSOR FOR ${cursor}`)).includes('E 0A000'), cursor);
+    await here.rows('ROLLBACK');
+  }
+});
