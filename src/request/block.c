@@ -48,7 +48,7 @@ static bool is_repeatable_query(const struct kl__run *r, const struct kl_plan *p
 static bool may_follow_batch(const struct kl__stmt *s) {
     const struct kl_plan *p = s->bound.plan;
     return p->kind == KL_PLAN_ROLLBACK || p->kind == KL_PLAN_ROLLBACK_TO || p->kind == KL_PLAN_COMMIT ||
-           (kl__may_be_copy_batch(p) && s->step == NULL && kl__write_reach(s) == KL__REACH_ONE);
+           (kl__may_be_copy_batch(p) && s->step == NULL && kl__write_reach(s) != KL__REACH_ALL);
 }
 
 enum kl_rc kl__block_enter(struct kl__run *r, const struct kl__stmt *s) {

@@ -11,6 +11,7 @@
 #include "txn/dml/foreign_keys.h"
 #include "request/txn_execute.h"
 #include "storage/scan/tiers.h"
+#include "txn/open_copy.h"
 #include "txn/validate.h"
 #include "modules/users/users.h"
 #include "sql/exec/trigger_session.h"
@@ -29,6 +30,7 @@ struct each_user {
     const struct kl__stmt *stmt;
     const struct kl_plan *plan;
     struct kl__user_batch *batch; /* NULL outside a job */
+    struct kl__open_copy *copy;   /* NULL unless the statement is one of several batches of a COPY */
     struct kl__all_users_progress progress;
     struct kl__rows *returning; /* RETURNING rows of all users, or NULL without that clause */
     struct kl_arena arena;      /* reset after each user */
@@ -60,7 +62,11 @@ static enum kl_rc write_partition(struct each_user *x, struct kl__write *write, 
     const struct kl__txn_part part = {
         .bound = write->bound, .write = write, .worker = kl_pool_thread_state(), .arena = &x->arena};
     KL_TRY(kl__txn_execute(x->txn, &part, err));
-    KL_TRY(end_statement(x, err));
+    if (x->copy != NULL) {
+        x->copy->triggers.last_statement = NULL; /* the next user's statement event must not replace this one */
+    } else {
+        KL_TRY(end_statement(x, err));
+    }
     if (x->batch != NULL) { /* checked before the commit, so that an error names the user */
         KL_TRY(kl__keys_check_deferred(w, &r->ctx, true, err));
     }
@@ -75,16 +81,22 @@ static enum kl_rc write_partition(struct each_user *x, struct kl__write *write, 
     return KL_OK;
 }
 
-/* Runs the statement for one user. Unless `may_read` is true, neither rows nor error details reach the caller. */
-static enum kl_rc run_as(
-    struct each_user *x, struct kl_slice user, struct kl_slice claims, bool may_read, struct kl_err *err) {
-    struct kl__run *r = x->run;
+static struct kl_session session_for(const struct each_user *x, struct kl_slice user, struct kl_slice claims) {
     struct kl_session session = x->stmt->session;
-    session.user = kl_arena_dup(&r->writer->drain, user); /* the recorded changes refer to the id */
+    session.user = user;
     session.claims = claims;
     if (!kl_auth_bypasses_policies(&session)) {
         session.role = KL_ROLE_USER;
     }
+    return session;
+}
+
+/* Runs the statement for one user. Unless `may_read` is true, neither rows nor error details reach the caller. */
+static enum kl_rc run_as(
+    struct each_user *x, struct kl_slice user, struct kl_slice claims, bool may_read, struct kl_err *err) {
+    struct kl__run *r = x->run;
+    /* The recorded changes and trigger events refer to the id. */
+    const struct kl_session session = session_for(x, kl_arena_dup(&r->writer->drain, user), claims);
     if (session.user.ptr == NULL) {
         return kl_fail_memory_limit(err);
     }
@@ -215,6 +227,81 @@ static enum kl_rc run_for_owners(struct each_user *x, struct kl_err *err) {
     return rc;
 }
 
+/* ---- the end of a COPY ---- */
+
+/* The trigger events of all batches for one user. */
+struct user_events {
+    struct user_events *next;
+    struct kl__trigger_event *first, *last, *statement;
+};
+
+/* Groups the events of a COPY by user. It copies them, because the last batch may run again. */
+static enum kl_rc group_events(
+    const struct kl__open_copy *copy, struct kl_arena *arena, struct user_events **ret, struct kl_err *err) {
+    kl_auto_map users = {0};
+    for (const struct kl__trigger_event *queued = copy->triggers.first; queued != NULL; queued = queued->next) {
+        struct user_events *group = kl_map_get(&users, queued->user);
+        group = group != NULL ? group : KL_ARENA_NEW(arena, struct user_events);
+        struct kl__trigger_event *event = KL_ARENA_NEW(arena, struct kl__trigger_event);
+        if (group == NULL || event == NULL) {
+            return kl_fail_memory_limit(err);
+        }
+        if (group->first == NULL) {
+            kl_map_put(&users, queued->user, group);
+            *ret = group;
+            ret = &group->next;
+        }
+
+        *event = *queued;
+        event->next = NULL;
+        *(group->last != NULL ? &group->last->next : &group->first) = event;
+        group->last = event;
+        if (event->row.new_values == NULL) {
+            if (group->statement != NULL) {
+                group->statement->mask = 0;
+            }
+            group->statement = event;
+        }
+    }
+    return KL_OK;
+}
+
+/* Fires one user's events in that user's session. */
+static enum kl_rc fire_events(struct each_user *x, const struct user_events *group, struct kl_err *err) {
+    struct kl__run *r = x->run;
+    struct kl_session session = x->stmt->session;
+    KL_TRY(kl_engine_act_as(r->engine, &session, group->first->user, &x->arena, err));
+    session = session_for(x, group->first->user, session.claims);
+
+    struct kl_last_ids last_ids = {0}, *caller_ids = r->ctx.last_ids;
+    x->txn->statement->own_triggers.first = group->first;
+    x->txn->statement->own_triggers.last = group->last;
+    r->ctx.session = &session;
+    r->ctx.last_ids = &last_ids;
+    enum kl_rc rc = end_statement(x, err);
+    r->ctx.session = &x->stmt->session;
+    r->ctx.last_ids = caller_ids;
+    if (rc != KL_OK && err->msg[0] != '\0') {
+        kl_err_prefix(err, "for user \"%.*s\"", KL_FMT(session.user));
+    }
+    return rc;
+}
+
+/* Checks the foreign keys of all batches, and fires their triggers as a single INSERT would. */
+static enum kl_rc end_copy(struct each_user *x, struct kl_err *err) {
+    struct kl__txn_statement *statement = x->txn->statement;
+    statement->triggers = &statement->own_triggers;
+    KL_TRY(kl__txn_end_statement(x->txn, err));
+    statement->postpones_keys = false;
+
+    struct user_events *groups = NULL;
+    KL_TRY(group_events(x->copy, &x->arena, &groups, err));
+    for (const struct user_events *group = groups; group != NULL; group = group->next) {
+        KL_TRY(fire_events(x, group, err));
+    }
+    return KL_OK;
+}
+
 /* ---- the statement ---- */
 
 void kl__each_user_send_count(struct kl__run *r, const struct kl__all_users_progress *totals) {
@@ -253,6 +340,7 @@ enum kl_rc kl__write_each_user(struct kl__txn *txn, const struct kl__stmt *s, st
         .txn = txn, .run = txn->run, .stmt = s, .plan = s->bound.plan, .batch = kl__user_batch_of(txn->run->request)};
     kl_arena_init(&x.arena, 0);
     x.arena.charge = x.run->ctx.charge;
+    x.copy = x.run->open != NULL ? x.run->open->copy : NULL;
     if (x.batch != NULL) {
         x.progress = x.batch->from;
         txn->read_committed = true; /* like any statement outside a transaction */
@@ -261,6 +349,9 @@ enum kl_rc kl__write_each_user(struct kl__txn *txn, const struct kl__stmt *s, st
     struct kl__read_mark *outer_mark = kl__txn_isolate_reads(txn, &s->bound);
     enum kl_rc rc = run_statement(&x, err);
     kl__workspace_pop_mark(txn->ws, outer_mark);
+    if (rc == KL_OK && x.copy != NULL && x.copy->is_ending) {
+        rc = end_copy(&x, err);
+    }
 
     if (x.batch != NULL) {
         x.batch->to = x.progress;

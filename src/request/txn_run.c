@@ -232,7 +232,7 @@ static enum kl_rc run_short(struct kl__txn *x, struct kl__stmt *s, struct kl__wr
 static bool has_next_batch(const struct kl__run *r, const struct kl__stmt *s) {
     return r->open != NULL && r->do_block == NULL && s->session.connection != NULL &&
            kl_slice_starts_with(s->inner, KL_S(KL_CONTINUED_COPY)) && kl__may_be_copy_batch(s->bound.plan) &&
-           kl__write_reach(s) == KL__REACH_ONE;
+           kl__write_reach(s) != KL__REACH_ALL;
 }
 
 /* Returns the factor for the limits of one statement. The last batch of a COPY runs the triggers of all batches. */
@@ -251,7 +251,8 @@ static enum kl_rc run_parts(
     /* The batches of a COPY and the tables of a TRUNCATE are parts too, but each has its own call of this function. */
     bool continues = has_next_batch(r, s);
     if (continues || (r->open != NULL && r->open->copy != NULL)) {
-        KL_TRY(kl__open_copy_begin_batch(r->open, s->bound.plan, &s->session, !continues, err));
+        KL_TRY(kl__open_copy_begin_batch(
+            r->open, s->bound.plan, &s->session, kl__write_reach(s) == KL__REACH_NAMED, !continues, err));
         statement.triggers = &r->open->copy->triggers;
         statement.postpones_keys = true;
     }

@@ -8,8 +8,8 @@ enum kl_rc kl__fail_copy_in_progress(struct kl_err *err) {
     return kl_fail(err, KL_E_EXEC, "the transaction has an unfinished COPY");
 }
 
-enum kl_rc kl__open_copy_begin_batch(
-    struct kl__open_txn *t, struct kl_plan *p, const struct kl_session *session, bool is_last, struct kl_err *err) {
+enum kl_rc kl__open_copy_begin_batch(struct kl__open_txn *t, struct kl_plan *p, const struct kl_session *session,
+    bool names_users, bool is_last, struct kl_err *err) {
     KL_ASSERT(kl__may_be_copy_batch(p));
     struct kl__open_copy *c = t->copy;
     if (c == NULL) {
@@ -17,13 +17,15 @@ enum kl_rc kl__open_copy_begin_batch(
         *c = (struct kl__open_copy){.table = p->table->id,
             .table_version = p->table->version,
             .user = kl_xprintf("%.*s", KL_FMT(session->user)),
-            .role = session->role};
+            .role = session->role,
+            .names_users = names_users};
         kl__trigger_queue_init(&c->triggers, &t->charge);
         c->mark = kl_arena_mark(&c->triggers.arena);
     }
 
     /* All triggers fire in the session of the last batch, and a transition table has the rows of all batches. */
-    if (c->table != p->table->id || !kl_slice_eq_str(session->user, c->user) || c->role != session->role) {
+    if (c->table != p->table->id || !kl_slice_eq_str(session->user, c->user) || c->role != session->role ||
+        c->names_users != names_users) {
         return kl__fail_copy_in_progress(err);
     }
     if (c->last != NULL && c->table_version != p->table->version) {

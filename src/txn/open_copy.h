@@ -23,6 +23,7 @@ struct kl__open_copy {
     uint32_t table, table_version;
     char *user;
     enum kl_role role;
+    bool names_users; /* true if the rows have the column _user */
 };
 
 /* Returns true if the plan has the form of a batch. */
@@ -30,8 +31,8 @@ static inline bool kl__may_be_copy_batch(const struct kl_plan *p) {
     return p->kind == KL_PLAN_INSERT && p->insert->conflict == NULL && p->write->query == NULL;
 }
 /* Prepares t->copy, which is created if necessary, for an attempt to insert a batch. */
-enum kl_rc kl__open_copy_begin_batch(
-    struct kl__open_txn *t, struct kl_plan *p, const struct kl_session *session, bool is_last, struct kl_err *err);
+enum kl_rc kl__open_copy_begin_batch(struct kl__open_txn *t, struct kl_plan *p, const struct kl_session *session,
+    bool names_users, bool is_last, struct kl_err *err);
 /* Records the outcome of a batch, and frees t->copy after the last one. Does nothing if t->copy is NULL. */
 void kl__open_copy_end_batch(struct kl__open_txn *t, bool has_succeeded);
 /* Frees t->copy, which may be NULL. Unless the COPY has ended, its rows must be rolled back. */

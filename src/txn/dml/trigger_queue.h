@@ -13,6 +13,7 @@ struct kl__trigger_event {
     uint64_t mask;                           /* bit i is set if the i-th trigger fires */
     struct kl_trigger_row row;
     struct kl__trigger_event *previous_statement; /* only for statement-level events */
+    struct kl_slice user;                         /* borrowed from the session of the write */
     uint32_t table;
     enum kl_trigger_type type;
 };

@@ -162,3 +162,29 @@ test('a function writes only for rows that pass all other conditions, and never 
     await here.rows('ROLLBACK');
   }
 });
+
+test('a COPY with _user checks keys and fires triggers after its last row, for each user', async () => {
+  const users = [await server.createUser('u0'), await server.createUser('u1')];
+  await here.rows(`CREATE USER TABLE notes (id INT PRIMARY KEY, parent INT REFERENCES notes);
+    CREATE USER TABLE totals (kind TEXT, added INT, stored INT);
+    CREATE FUNCTION total() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN
+      INSERT INTO totals SELECT TG_LEVEL, count(*), (SELECT count(*) FROM notes) FROM fresh; RETURN NULL; END $$;
+    CREATE TRIGGER a AFTER INSERT ON notes REFERENCING NEW TABLE AS fresh EXECUTE FUNCTION total();
+    CREATE TRIGGER b AFTER INSERT ON notes REFERENCING NEW TABLE AS fresh
+      FOR EACH ROW WHEN (NEW.id < 2) EXECUTE FUNCTION total()`);
+  const load = (parent: number) => {
+    const lines = Array.from({ length: 4001 }, (_, i) => `u${i % 2}\t${i}\t${i === 1 ? parent : i}\n`).join('');
+    return outcome(
+      here,
+      Buffer.concat([query('COPY notes (_user, id, parent) FROM STDIN'), copyData(lines), copyDone]),
+    );
+  };
+  await here.rows("SET kalam.users = 'all'");
+  assert.equal((await load(4000))[0], 'E 23503');
+  assert.equal((await load(3999))[0], 'C COPY 4001');
+  await here.rows('RESET kalam.users');
+  for (const [i, user] of users.entries()) {
+    const expected = ['ROW', 'STATEMENT'].map((kind) => [kind, 2001 - i, 2001 - i]);
+    assert.deepEqual((await user.ok('SELECT kind, added, stored FROM totals ORDER BY kind')).rows, expected);
+  }
+});
