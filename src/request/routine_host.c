@@ -193,7 +193,7 @@ static enum kl_rc require_fresh(struct nested *n, const struct kl_table *t, stru
     kl__await_unlocked_batches(r->engine, r->ctx.locker);
 
     /* Validation finds a previous holder that has changed the row, so most updates need no restart. */
-    if (!n->host->has_new_lock && !kl__workspace_may_miss_lockers(n->txn->ws)) {
+    if (!n->host->has_new_lock && !kl__workspace_may_miss_lockers(n->txn->ws, n->host->reads.oldest_locked)) {
         return KL_OK;
     }
     return kl__workspace_require_fresh(n->txn->ws, t, r->ctx.session->user, err);
@@ -418,7 +418,10 @@ void kl__routine_host_begin(struct kl__routine_host *host, struct kl__txn *x) {
                                           .end_block = end_block,
                                           .advisory.lock = kl__lock_advisory},
         .txn = x,
-        .reads = {.record = kl__txn_note_lookup, .record_search = kl__txn_note_search},
+        .reads = {.record = kl__txn_note_lookup,
+            .record_search = kl__txn_note_search,
+            .is_read_committed = x->read_committed,
+            .oldest_locked = INT64_MAX},
         .ambiguity.probe = probe_statement};
     x->run->ctx.routines = &host->base;
     x->run->ctx.read_tracker = x->ws != NULL ? &host->reads : NULL;

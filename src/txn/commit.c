@@ -343,7 +343,7 @@ enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, 
     }
     for (struct kl__txn_partition *p = ws->partitions; p != NULL; p = p->next) {
         if (p->locked) {
-            kl__note_unchanged_rows(p->table->id);
+            kl__note_unchanged_row(p->table->id, p->newest_locked);
         }
         if (p->written) {
             KL_TRY(commit_partition(ws, p, kl__shard(ws->engine, p->scope.shard), err));

@@ -27,12 +27,13 @@ struct kl__txn_partition {
     bool is_key_shared; /* true if it has locked one FOR KEY SHARE, which also covers the row's later versions */
     /* `seen`, `horizon` and the time of the snapshot when the transaction first used the partition */
     int64_t first_seen, first_horizon, first_ms;
-    size_t first_change; /* index of the change that has set `written` */
-    size_t marks_end;    /* number of operations in the private batch after the latest kl__txn_mark_archived */
-    bool has_lost_marks; /* true if the latest rollback has ended before marks_end */
-    bool used;           /* true if a statement has completed since the partition's rows were first used */
-    bool ddl_only;       /* true if the transaction has altered or dropped the table, but has not used its rows */
-    uint64_t children;   /* kl__txn_children_digest of committed_table */
+    int64_t newest_locked; /* upper bound for the origin_seq of the locked rows */
+    size_t first_change;   /* index of the change that has set `written` */
+    size_t marks_end;      /* number of operations in the private batch after the latest kl__txn_mark_archived */
+    bool has_lost_marks;   /* true if the latest rollback has ended before marks_end */
+    bool used;             /* true if a statement has completed since the partition's rows were first used */
+    bool ddl_only;         /* true if the transaction has altered or dropped the table, but has not used its rows */
+    uint64_t children;     /* kl__txn_children_digest of committed_table */
     struct kl__write_filter *filters; /* see write_filters.c */
     struct kl__range_reads *ranges;   /* see range_reads.c */
     /* fields used by policy_reads.c */

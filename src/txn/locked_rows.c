@@ -17,6 +17,7 @@ enum kl_rc kl__txn_record_locked_row(struct kl__writer *w, struct kl_table *t, s
     KL_TRY(kl__workspace_open(ws, t, user, err));
     struct kl__txn_partition *p = kl__txn_partition_of(ws, &(struct kl_change){.table = t, .user = user}, NULL);
     p->locked = true;
+    p->newest_locked = KL_MAX(p->newest_locked, head->origin_seq != 0 ? head->origin_seq : head->seq);
     p->is_key_shared |= mode == KL_LOCK_KEY_SHARE;
 
     /* The list and the sets that are built from it have no memory limit, so their size is charged to the arena. */
@@ -94,9 +95,9 @@ enum kl_rc kl__workspace_lock_updates(struct kl__workspace *ws, struct kl__locke
     return KL_OK;
 }
 
-bool kl__workspace_may_miss_lockers(const struct kl__workspace *ws) {
+bool kl__workspace_may_miss_lockers(const struct kl__workspace *ws, int64_t origin_seq) {
     const struct kl__txn_partition *p = ws->partitions;
-    while (p != NULL && !kl__may_miss_unchanged_rows(p->table->id, ws->snap_ns)) {
+    while (p != NULL && !kl__may_miss_unchanged_rows(p->table->id, origin_seq, ws->snap_ns)) {
         p = p->next;
     }
     return p != NULL;

@@ -39,8 +39,9 @@ void kl__workspace_release_snapshots(struct kl__workspace *ws);
 
 /* Acquires the locks on updated rows that were deferred until the commit. Returns KL_E_LOCKED if `locker` must wait. */
 enum kl_rc kl__workspace_lock_updates(struct kl__workspace *ws, struct kl__locker *locker);
-/* Returns true if a commit since the snapshot may have locked rows of the open tables without changing them. */
-bool kl__workspace_may_miss_lockers(const struct kl__workspace *ws);
+/* Returns true if a commit since the snapshot may have locked rows of the open tables without changing them. Only
+ * rows that were inserted at or after origin_seq count. */
+bool kl__workspace_may_miss_lockers(const struct kl__workspace *ws, int64_t origin_seq);
 /* Marks the snapshot as stale if another transaction has since written to the user's partition of t. */
 enum kl_rc kl__workspace_require_fresh(
     struct kl__workspace *ws, const struct kl_table *t, struct kl_slice user, struct kl_err *err);

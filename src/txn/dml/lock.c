@@ -4,6 +4,7 @@
  *   in an open READ COMMITTED transaction     immediately, until the transaction ends
  *   in a DO block or call within one request  the same (kl__open_txn.locks_writes)
  *   in any other workspace, unless it waited  when the workspace is committed, or by kl__workspace_lock_updates */
+#include "sql/exec/routine.h"
 #include "storage/writer/locks.h"
 #include "txn/dml/dml.h"
 #include "txn/dml/read_tracker.h"
@@ -68,11 +69,7 @@ enum kl_rc kl__dml_lock(
         return kl__batch_lock(&w->locks, ctx->locker, lock);
     }
     if (ctx->holds_locks) {
-        uint64_t n_acquired = ctx->locker->n_acquired;
         KL_TRY(kl__lock_acquire(ctx->locker, lock));
-        if (ctx->read_tracker != NULL && mode == KL_LOCK_WRITE_ROW) {
-            ctx->read_tracker->has_new_lock |= ctx->locker->n_acquired != n_acquired;
-        }
     }
     return ctx->holds_locks && ctx->locker->n_locks < KL__LOCKS_MAX ? KL_OK : defer_lock(d, lock);
 }
@@ -127,6 +124,13 @@ enum kl_rc kl__lock_for_truncate(struct kl__locker *locker, const struct kl_sess
         NULL, locker, kl__table_lock(locker->locks, t->id, is_own ? s->user : KL_SLICE_NONE, KL_LOCK_EXCLUSIVE));
 }
 
+/* Returns true if a function or trigger may read tables after the write has locked a row. */
+static bool may_run_routines(const struct kl__dml *d) {
+    const struct kl_routine_host *host = d->cmd->ctx->routines;
+    return d->table->n_triggers > 0 || d->table->n_children > 0 || host->depth > 0 ||
+           (d->cmd->bound != NULL && d->cmd->bound->plan->uses & KL_USES_STATEMENTS);
+}
+
 enum kl_rc kl__dml_lock_row(
     struct kl__dml *d, const struct kl_row_head *head, const struct kl_val *row, enum kl_lock_mode mode) {
     struct kl_key key;
@@ -135,28 +139,57 @@ enum kl_rc kl__dml_lock_row(
         return KL_OK;
     }
     KL_TRY(kl__row_lock_key(d->table, &d->scope, head, row, &d->writer->pk, &cf, &key, d->err));
-    return kl__row_is_private(d->table, head) ? KL_OK : kl__dml_lock(d, d->table, cf, &key, mode);
+    if (kl__row_is_private(d->table, head)) {
+        return KL_OK;
+    }
+    const struct kl__context *ctx = d->cmd->ctx;
+    struct kl__read_tracker *tracker = ctx->read_tracker;
+    uint64_t n_acquired = ctx->locker->n_acquired;
+    KL_TRY(kl__dml_lock(d, d->table, cf, &key, mode));
+    if (tracker == NULL || !tracker->is_read_committed) {
+        return KL_OK;
+    }
+
+    /* kl__workspace_lock_updates skips the deferred lock of a deletion, which has the mode of a new key. */
+    if (mode == KL_LOCK_UPDATE && !ctx->holds_locks && ctx->locker->n_locks < KL__LOCKS_MAX && may_run_routines(d)) {
+        KL_TRY(kl__lock_acquire(ctx->locker,
+            kl__lock_of(ctx->locker->locks, &d->scope, d->table->id, cf, kl_key_view(&key), KL_LOCK_WRITE_KEY)));
+    }
+    bool is_new = ctx->locker->n_acquired != n_acquired;
+    tracker->has_new_lock |= is_new;
+    if (is_new || !ctx->holds_locks) {
+        tracker->oldest_locked = KL_MIN(tracker->oldest_locked, head->origin_seq);
+    }
+    return KL_OK;
 }
 
 /* ---- rows that are locked but not changed ---- */
 
 #define COMMIT_NS ((int64_t)60 * 1000000000) /* time within which a pending commit becomes visible */
 
-/* The time until which such a commit may be pending. Tables and Raft groups can share an entry, which only causes
- * needless restarts. */
-static _Atomic int64_t unchanged_until_ns[1024];
+/* Tables and Raft groups can share an entry, which only causes needless restarts. */
+static struct unchanged_rows {
+    _Atomic int64_t until_ns; /* the time until which such a commit may be pending */
+    /* The highest origin_seq of the rows. A repeated attempt usually locks only later rows, so it can finish. */
+    _Atomic int64_t newest;
+} unchanged[1024];
 
-void kl__note_unchanged_rows(uint32_t table) {
-    unchanged_until_ns[table % KL_LEN(unchanged_until_ns)] = kl_clock_mono_ns() + COMMIT_NS;
+void kl__note_unchanged_row(uint32_t table, int64_t origin_seq) {
+    struct unchanged_rows *rows = &unchanged[table % KL_LEN(unchanged)];
+    int64_t newest = rows->newest;
+    while (newest < origin_seq && !atomic_compare_exchange_weak(&rows->newest, &newest, origin_seq)) {
+    }
+    rows->until_ns = kl_clock_mono_ns() + COMMIT_NS;
 }
 
-bool kl__may_miss_unchanged_rows(uint32_t table, int64_t snapshot_ns) {
-    return snapshot_ns < unchanged_until_ns[table % KL_LEN(unchanged_until_ns)];
+bool kl__may_miss_unchanged_rows(uint32_t table, int64_t origin_seq, int64_t snapshot_ns) {
+    const struct unchanged_rows *rows = &unchanged[table % KL_LEN(unchanged)];
+    return snapshot_ns < rows->until_ns && origin_seq <= rows->newest;
 }
 
 enum kl_rc kl__dml_keep_row(struct kl__dml *d, const struct kl_row_head *head) {
     if (d->writer->kind != KL__PRIVATE) {
-        kl__note_unchanged_rows(d->table->id);
+        kl__note_unchanged_row(d->table->id, head->origin_seq);
         return KL_OK; /* no other write can intervene on a writer thread */
     }
     return d->writer->record_locked_row(d->writer, d->table, d->user, head, KL_LOCK_NO_KEY_UPDATE, d->err);

@@ -19,7 +19,9 @@ struct kl__read_tracker {
         struct kl__read_tracker *t, struct kl_slice user, const struct kl__lookup *l, struct kl_err *err);
     /* Called after an UPDATE or DELETE has searched its table, even if that has failed. */
     void (*record_search)(struct kl__read_tracker *t, struct kl__dml *d);
-    bool has_new_lock; /* true if an update has acquired a row lock since the snapshot */
+    bool is_read_committed;
+    bool has_new_lock;     /* true if an update or deletion has acquired a row lock since the snapshot */
+    int64_t oldest_locked; /* lowest origin_seq of the rows whose locks are new or deferred, or INT64_MAX */
 };
 
 /* Reports a lookup, if the statement has a tracker. */
@@ -33,9 +35,10 @@ static inline enum kl_rc kl__dml_note_key(const struct kl__dml *d, enum kl_cf cf
     return kl__dml_note_lookup(d, (struct kl__lookup){.table = d->table, .cf = cf, .key = key});
 }
 
-/* Records that a pending commit has locked rows of a table without changing them. Called on a writer thread. */
-void kl__note_unchanged_rows(uint32_t table);
-/* Returns false if every such commit is in a snapshot that was taken at this monotonic time. Any thread. */
-bool kl__may_miss_unchanged_rows(uint32_t table, int64_t snapshot_ns);
+/* Records that a pending commit has locked a row without changing it. Called on a writer thread. */
+void kl__note_unchanged_row(uint32_t table, int64_t origin_seq);
+/* Returns false if a snapshot from this monotonic time has every such commit for the rows that were inserted at or
+ * after origin_seq. Any thread. */
+bool kl__may_miss_unchanged_rows(uint32_t table, int64_t origin_seq, int64_t snapshot_ns);
 
 #endif

@@ -67,6 +67,14 @@ const races: Record<string, Race> = {
     sql: (room) => `UPDATE t SET v = 0 WHERE id = ${2 * room}`,
     setup: trigger('AFTER UPDATE ON t', 'INSERT INTO log SELECT NEW.room, 0, count(*) FROM log WHERE room = NEW.room'),
   },
+  'triggers of a deletion and of an update that changes nothing': {
+    sql: (room, _, side) => `${side === 0 ? 'UPDATE t SET v = 0' : 'DELETE FROM t'} WHERE id = ${2 * room}`,
+    setup: trigger(
+      'AFTER UPDATE OR DELETE ON t',
+      `INSERT INTO log SELECT OLD.room, (TG_OP = 'DELETE')::int, count(*) FROM log WHERE room = OLD.room;
+      PERFORM count(*) FROM generate_series(1, CASE TG_OP WHEN 'DELETE' THEN 30000 ELSE 1 END)`,
+    ),
+  },
   'conditional inserts': { sql: book, serializable: true },
   'conditional inserts that notify': {
     sql: (...args) => `${book(...args)} AND pg_notify('booked', '')::text IS DISTINCT FROM 'x'`,
@@ -156,3 +164,25 @@ for (const [name, race] of Object.entries(races)) {
     await check('HTTP', [http, http]);
   });
 }
+
+test('a long update with triggers finishes while others add rows and lock an old one', async () => {
+  const [wire, other] = here;
+  await wire.rows(`DROP TABLE IF EXISTS t, log; DROP FUNCTION IF EXISTS fire;
+    CREATE TABLE t (id SERIAL PRIMARY KEY, v INT); CREATE TABLE log (id SERIAL PRIMARY KEY);
+    INSERT INTO t (v) SELECT 0 FROM generate_series(1, ${LARGE});
+    ${trigger('AFTER UPDATE ON t', 'PERFORM FROM log WHERE id = NEW.id')}`);
+  let isDone = false;
+  const traffic = (async () => {
+    while (!isDone) {
+      await other.rows(`BEGIN ISOLATION LEVEL READ COMMITTED; SELECT FROM t WHERE id = 1 FOR UPDATE;
+        INSERT INTO t (v) VALUES (0); INSERT INTO log DEFAULT VALUES; COMMIT`);
+    }
+  })();
+  try {
+    await wire.rows('BEGIN ISOLATION LEVEL READ COMMITTED; UPDATE t SET v = v + 1 WHERE id > 1; COMMIT');
+  } finally {
+    isDone = true;
+    await traffic;
+  }
+  assert.equal(await wire.value(`SELECT sum(v) FROM t WHERE id <= ${LARGE}`), String(LARGE - 1));
+});
