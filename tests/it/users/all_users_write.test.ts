@@ -68,7 +68,7 @@ async function useServer(next: Server): Promise<void> {
   );
 }
 
-before(async () => useServer(await Server.start()));
+before(async () => useServer(await Server.start({ config: { 'execution.row_lock_idle_ms': 10_000 } })));
 after(() => server.stop());
 
 test('a write has the same effect as one statement for each user', { singleGroup: 'wide transaction' }, async () => {
