@@ -13,7 +13,7 @@ import { Links } from '../lib/links.js';
 import { eventually, full, quick, scaled, seeded, sleep } from '../lib/random.js';
 import type { Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
-import { ledger, registers, transfers, runWorkloads } from '../lib/workloads.js';
+import { ledger, listAppends, registers, transfers, runWorkloads } from '../lib/workloads.js';
 
 const random = seeded('troubles');
 
@@ -61,7 +61,7 @@ async function runWithFaults(
 ): Promise<void> {
   const scene = { nodes, random, token: (await (await findLeader(nodes)).createUser('witness', 'dba')).token };
   await nodes[0].root().ok("CREATE TABLE default.probes (id BIGINT DEFAULT SNOWFLAKE_ID()) WITH (TYPE = 'SHARED')");
-  const checkers = [await registers(scene), await ledger(scene), await transfers(scene)];
+  const checkers = [await registers(scene), await ledger(scene), await transfers(scene), await listAppends(scene)];
   const written = (at: Server[]) =>
     eventually(() => random.pick(at).root().ok('INSERT INTO default.probes DEFAULT VALUES'), 60_000);
   await runWorkloads(checkers, async (isOver) => {

@@ -129,6 +129,11 @@ export class WireError extends Error {
   }
 }
 
+/** Returns true if a commit that fails with this SQLSTATE may have taken effect. */
+export const isInDoubt = (code: string) => /^(40003|08)/.test(code);
+/** Returns true if a conflict or the failure of a node explains this SQLSTATE. */
+export const isTransient = (code: string) => /^(40|08|57P0|53100)/.test(code);
+
 export interface Login {
   user: string;
   password?: string;

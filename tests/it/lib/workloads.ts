@@ -5,8 +5,10 @@ import { after } from 'node:test';
 import { Auth, core, createClient, LogLevel, type ClientOptions, type KalamError } from '@kalamdb/client';
 import { Client, isNetworkError, type Reply } from './http.js';
 import { isLinearizable, type Call } from './linearizable.js';
+import { ListAppend } from './list_append.js';
 import { eventually, pace, sleep, type Random } from './random.js';
 import type { Server } from './server.js';
+import { Wire } from './wire.js';
 
 export interface Workload {
   /** The workload's operations. Each function is called in a loop, concurrently with the others. */
@@ -19,7 +21,7 @@ export interface Workload {
 
 export interface WorkloadContext {
   nodes: Server[];
-  /** The access token of a user with the dba role. */
+  /** The access token of the user `witness`, which has the dba role and the default password. */
   token: string;
   random: Random;
 }
@@ -274,6 +276,21 @@ export async function transfers(context: WorkloadContext): Promise<Workload> {
       const moved = Number(await clients[0].value('SELECT SUM(amount) FROM default.shared_money'));
       assert.ok(done <= moved && moved <= done + doubtful, `${moved} moved; ${done} commits and ${doubtful} in doubt`);
       return `${moved} transactions, ${doubtful} abandoned`;
+    },
+  };
+}
+
+/** Returns a workload of transactions that contend for a few lists, and must be strictly serializable. */
+export async function listAppends({ nodes, random }: WorkloadContext): Promise<Workload> {
+  const wire = await Wire.connect(nodes[0], { user: 'witness' });
+  await wire.rows(ListAppend.SCHEMA).finally(() => wire.close());
+  const lists = new ListAppend(random, 'witness');
+  return {
+    steps: [...nodes, ...nodes].map((node) => lists.client(node)),
+    async verify() {
+      assert.deepEqual(await lists.finish(nodes[0]), {});
+      const [committed, unknown] = [lists.count('committed'), lists.count('unknown')];
+      return `${lists.history.length} transactions on lists, ${committed} committed and ${unknown} in doubt`;
     },
   };
 }
