@@ -1,14 +1,15 @@
 // Sends two statements on two connections before reading either result. The results and the final rows must equal those
 // of one of the two serial orders, which PostgreSQL supplies. PostgreSQL also runs each race, to validate the test.
+// On a cluster, the statements go to a follower and to the leader, which then fails during further rounds.
 //
 // Options: { singleGroup: 'routing' }
 import assert from 'node:assert/strict';
 import { after, before, test } from 'node:test';
 import { flush } from '../lib/cold.js';
+import { Deployment, isCluster } from '../lib/deployment.js';
 import { Postgres } from '../lib/pg.js';
 import { quick, scaled } from '../lib/random.js';
-import { Server } from '../lib/server.js';
-import { Wire } from '../lib/wire.js';
+import { isInDoubt, isTransient, Wire } from '../lib/wire.js';
 
 const ROUNDS = quick ? 8 : scaled(40);
 const LARGE = 3000; // a scan of this many rows leaves the writer thread
@@ -96,18 +97,16 @@ const races: Record<string, Race> = {
 /** Runs a statement, and returns its rows. */
 type Send = (sql: string) => Promise<unknown[][]>;
 
-let server: Server, postgres: Postgres;
-let here: Wire[], there: Wire[];
+let deployment: Deployment, postgres: Postgres;
+let there: Wire[];
 
 before(async () => {
-  [server, postgres] = await Promise.all([Server.start(), Postgres.start(['deadlock_timeout=10'])]);
-  await server.createUser('admin', 'dba');
-  here = await Promise.all([0, 1].map(() => Wire.connect(server, { user: 'admin' })));
+  [deployment, postgres] = await Promise.all([Deployment.start(), Postgres.start(['deadlock_timeout=10'])]);
   there = await Promise.all([0, 1].map(() => Wire.connect(postgres.socket, { user: 'postgres' })));
 });
 after(async () => {
-  [...here, ...there].forEach((wire) => wire.close());
-  await Promise.all([server.stop(), postgres.stop()]);
+  there.forEach((wire) => wire.close());
+  await Promise.all([deployment.stop(), postgres.stop()]);
 });
 
 /** Returns a sender for PostgreSQL, which leaves retries to its client. */
@@ -116,6 +115,9 @@ function retrying(wire: Wire): Send {
     wire.rows(sql).catch((error) => (/^40/.test(error.fields?.C) ? send(sql) : Promise.reject(error)));
   return send;
 }
+
+const roomQuery = (room: number) => `SELECT 't', id % 2, v FROM t WHERE id IN (${2 * room}, ${2 * room + 1})
+  UNION ALL SELECT 'log', side, n FROM log WHERE room = ${room} ORDER BY 1, 2, 3`;
 
 /** Runs one round, concurrently unless `first` names a side, and describes its outcome. */
 async function play(race: Race, room: number, senders: Send[], first?: number): Promise<string> {
@@ -128,20 +130,53 @@ async function play(race: Race, room: number, senders: Send[], first?: number): 
     }
   }
   const returned = await Promise.all(results);
-  const rows = await senders[0](`SELECT 't', id % 2, v FROM t WHERE id IN (${2 * room}, ${2 * room + 1})
-    UNION ALL SELECT 'log', side, n FROM log WHERE room = ${room} ORDER BY 1, 2, 3`);
+  const rows = await senders[0](roomQuery(room));
   return [...returned, rows].map((list) => list.join(' ')).join(' | ');
 }
 
+/** Runs rounds from room `first` on while the leader fails. A statement with an unknown outcome may have committed. */
+async function checkFailover(race: Race, first: number, here: Wire[]): Promise<void> {
+  const rounds: string[][] = [];
+  let failover: Promise<void> | undefined;
+  for (let room = first; room < first + ROUNDS; room++) {
+    const results = here.map((wire, side) =>
+      wire.rows(race.sql(room, 2 * room + side, side)).then(String, (error) => {
+        assert.ok(isTransient(error.fields.C), error);
+        return isInDoubt(error.fields.C) ? 'unknown' : 'failed';
+      }),
+    );
+    await Promise.race(results);
+    failover ??= deployment.failOver();
+    rounds.push(await Promise.all(results));
+  }
+  await failover;
+
+  const allowed: string[][] = [];
+  for (const order of [[], [0], [1], [0, 1], [1, 0]]) {
+    const results = ['failed', 'failed'];
+    await there[0].rows('BEGIN');
+    for (const side of order) results[side] = `${await there[0].rows(race.sql(first, 2 * first + side, side))}`;
+    allowed.push([...results, `${await there[0].rows(`${roomQuery(first)}; ROLLBACK`)}`]);
+  }
+  for (const [i, results] of rounds.entries()) {
+    const outcome = [...results, `${await deployment.leader.root().rows(roomQuery(first + i))}`];
+    const isAllowed = allowed.some((serial) => outcome.every((part, n) => part === 'unknown' || part === serial[n]));
+    assert.ok(isAllowed, `failover: got ${outcome.join(' | ')}`);
+  }
+}
+
 for (const [name, race] of Object.entries(races)) {
-  test(`concurrent ${name} have a serial outcome`, async () => {
+  test(`concurrent ${name} have a serial outcome`, async (t) => {
+    const nodes = [deployment.follower, deployment.leader];
+    const here = await Promise.all(nodes.map((node) => Wire.connect(node, { user: 'postgres' })));
+    t.after(() => here.forEach((wire) => wire.close()));
     const schema = `DROP TABLE IF EXISTS t, log; DROP FUNCTION IF EXISTS fire;
       CREATE TABLE t (id INT PRIMARY KEY, room INT, v INT); CREATE TABLE log (room INT, side INT, n INT);
-      INSERT INTO t SELECT g, g / 2, 0 FROM generate_series(0, ${10 * ROUNDS + 3 + (race.large ? LARGE : 0)}) g;
+      INSERT INTO t SELECT g, g / 2, 0 FROM generate_series(0, ${(isCluster ? 12 : 10) * ROUNDS + 3 + (race.large ? LARGE : 0)}) g;
       ${race.setup ?? ''}`;
     await Promise.all([here[0].rows(schema), there[0].rows(schema)]);
     if (race.archived) {
-      await flush(server.root(), 'default.t');
+      await flush(deployment.leader.root(), 'default.t');
     }
 
     const reference = there.map(retrying);
@@ -160,8 +195,9 @@ for (const [name, race] of Object.entries(races)) {
       await check(`PostgreSQL at ${level}`, reference);
       await check(level, direct);
     }
-    const http: Send = async (sql) => (await server.root().ok(sql)).rows ?? [];
-    await check('HTTP', [http, http]);
+    const http = nodes.map((node) => async (sql: string) => (await node.root().ok(sql)).rows ?? []);
+    await check('HTTP', http);
+    if (isCluster) await checkFailover(race, room, here);
   });
 }
 
