@@ -9,6 +9,7 @@
 #   build/deps/llhttp    llhttp, a static library from the same release
 #   build/deps/postgresql  PostgreSQL 15, if LIST includes "test" and the system has another version
 #   build/deps/regress   PostgreSQL 15's regression suite, if LIST includes "regress"
+#   build/deps/isolation  PostgreSQL 15's isolation specifications, if LIST includes "regress"
 #   build/deps/licenses  the licenses of DuckDB, its libraries and usearch, if LIST includes "package"
 #   build/deps/clients   the packages that test the Python SDK and the project template, if LIST includes "test"
 #   ui/node_modules      the console's build tools; a link into build/deps
@@ -173,15 +174,16 @@ install_postgresql() {
     rm -rf "$new"
 }
 
-# Extracts the statements and data files of PostgreSQL's regression suite from Debian 12's source package.
+# Extracts PostgreSQL's regression suite and isolation specifications from Debian 12's source package.
 install_regress() {
     local new=$deps/debian-source sources
-    [ -d "$deps/regress" ] && return
+    [ -d "$deps/regress" ] && [ -d "$deps/isolation" ] && return
     sources=$(sed 's/^Suites:.*/Suites: bookworm/; s/^Types:.*/Types: deb-src/' scripts/debian.sources)
     download_debian "$new" "$sources" source --download-only postgresql-15
     tar -xf "$new"/apt/*.orig.tar.bz2 -C "$new" --no-same-owner --strip-components=3 \
-        --wildcards '*/src/test/regress/sql' '*/src/test/regress/data'
-    mv "$new/regress" "$deps/regress"
+        --wildcards '*/src/test/regress/sql' '*/src/test/regress/data' '*/src/test/isolation/specs'
+    rm -rf "$deps/regress" "$deps/isolation"
+    mv "$new/regress" "$new/isolation" "$deps/"
     rm -rf "$new"
 }
 
