@@ -3,7 +3,7 @@
 # failure and ends with one line for each stage. tests/README.md describes the stages.
 set -uo pipefail
 cd "$(dirname "$0")/.." || exit
-stages=(suite sharding regress clients scenarios simulator models cluster fuzz fresh)
+stages=(suite sharding regress clients scenarios simulator models checkers cluster fuzz fresh)
 
 stage_suite() {
     scripts/test.sh --long sql/ it/ encrypted/ sdk/ ui/ unit/ sim/
@@ -25,6 +25,9 @@ stage_simulator() {
 }
 stage_models() {
     KL_IT_NODES=3 scripts/test.sh --long 'it/(policies/postgres|policies/canary|history/model|history/undo)$'
+}
+stage_checkers() {
+    KL_IT_NODES=3 scripts/test.sh --long 'it/transactions/(races|list_append|schedules)$' 'long/(isolation|sqlsmith)$'
 }
 stage_cluster() {
     KL_IT_SCALE=100 scripts/test.sh --long --jobs 1 it/cluster/ sdk/cluster_

@@ -20,6 +20,7 @@ jobs:
           - make test-long ONLY=scenarios
           - make test-long ONLY=sharding
           - make test-long ONLY='regress simulator models'
+          - make test-long ONLY=checkers
           - make test-long ONLY=fresh
           # Without CI, the tests of drivers whose toolchain is missing are skipped instead of failing.
           - env -u CI make test-long ONLY=clients
