@@ -201,8 +201,9 @@ for (const [name, race] of Object.entries(races)) {
   });
 }
 
-test('a long update with triggers finishes while others add rows and lock an old one', async () => {
-  const [wire, other] = here;
+test('a long update with triggers finishes while others add rows and lock an old one', async (t) => {
+  const [wire, other] = await Promise.all([0, 1].map(() => Wire.connect(deployment.leader, { user: 'postgres' })));
+  t.after(() => [wire, other].forEach((each) => each.close()));
   await wire.rows(`DROP TABLE IF EXISTS t, log; DROP FUNCTION IF EXISTS fire;
     CREATE TABLE t (id SERIAL PRIMARY KEY, v INT); CREATE TABLE log (id SERIAL PRIMARY KEY);
     INSERT INTO t (v) SELECT 0 FROM generate_series(1, ${LARGE});
