@@ -80,7 +80,7 @@ function randomStatement(random: Random, keyChecks: boolean): string {
 
 function randomSchedule(random: Random, level: string, keyChecks: boolean): Schedule {
   const statement = () => randomStatement(random, keyChecks);
-  const part = () => (random.chance(0.45) ? [`SAVEPOINT s; ${statement()}`, 'ROLLBACK TO s'] : [statement()]);
+  const part = () => (random.chance(0.45) ? ['SAVEPOINT s', statement(), 'ROLLBACK TO s'] : [statement()]);
   const transaction = () =>
     random.chance(0.35)
       ? [statement()]
