@@ -6,7 +6,6 @@
 #include "sql/expr/node.h"
 #include "sql/sql.h"
 #include "types/pg_type.h"
-#include "sql/bind/postgres_rules.h"
 
 #include <stdlib.h>
 
@@ -54,8 +53,11 @@ static enum kl_rc bind_view(
         return kl_fail_memory_limit(err);
     }
     struct kl_sql_budget budget = kl__run_pool_budget(r);
-    struct kl_sql_ctx ctx = {
-        .cat = cat, .session = &d->stmt->session, .executor = r->engine->options.executor, .budget = &budget};
+    struct kl_sql_ctx ctx = {.cat = cat,
+        .session = &d->stmt->session,
+        .dialect = d->stmt->bound.plan->dialect,
+        .executor = r->engine->options.executor,
+        .budget = &budget};
     enum kl_rc rc = kl_sql_bind(&ctx, kl_slice_str(sql), NULL, 0, r->request->arena, &b, err);
     if (rc == KL_OK) {
         kl_bound_release(&b);
@@ -92,7 +94,7 @@ static enum kl_rc create_view(struct kl__ddl *d, struct kl_err *err) {
     }
 
     const struct kl_table *old = kl_cat_table(kl__writer_current()->cat, d->def.ns, d->def.name);
-    if (old != NULL && old->type == KL_TABLE_VIEW && p->replace && kl_sql__follows_postgres(&d->stmt->session)) {
+    if (old != NULL && old->type == KL_TABLE_VIEW && p->replace && p->dialect == KL_DIALECT_POSTGRES) {
         KL_TRY(check_replacement(old, &d->def, err));
     }
 

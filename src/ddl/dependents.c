@@ -14,7 +14,6 @@
 #include "catalog/view.h"
 #include "sql/depend/depend.h"
 #include "sql/bind/policy_graph.h"
-#include "sql/bind/postgres_rules.h"
 
 /* ---- errors ---- */
 
@@ -352,7 +351,7 @@ static bool may_reinterpret_string(const struct kl_definition *d, struct kl_type
 
 enum kl_rc kl__ddl_check_type_change(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
-    if (p->table == NULL || p->alter->op != KL_ALTER_TYPE || !kl_sql__follows_postgres(&d->stmt->session)) {
+    if (p->table == NULL || p->alter->op != KL_ALTER_TYPE || p->dialect == KL_DIALECT_HTTP) {
         return KL_OK;
     }
     int col = kl_table_col(p->table, p->alter->column);

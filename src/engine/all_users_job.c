@@ -17,6 +17,8 @@
 
 #include "engine/request_runner.h"
 #include "sql/settings/settings.h"
+#include "request/marks.h"
+#include "request/migration.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -46,7 +48,10 @@ static void encode_statement(const struct kl__run *r, struct kl_buf *out) {
     kl_buf_lstr(out, s->session.user);
     kl_buf_lstr(out, s->session.ns);
     kl_buf_lstr(out, s->session.reason);
-    kl_buf_lstr(out, s->text.text);
+    /* The mark gives the job's requests the dialect of this one. */
+    kl_autofree char *sql =
+        kl_xprintf("%.*s%s", KL_FMT(s->text.text), kl__migration_is_marked(r) ? "\n" KL__MIGRATION_MARKER : "");
+    kl_buf_lstr(out, kl_slice_str(sql));
     kl_buf_le16(out, (uint16_t)n_params);
     out->failed |= n_params > UINT16_MAX;
     for (size_t i = 0; i < n_params; i++) {

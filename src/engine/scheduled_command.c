@@ -13,6 +13,7 @@
 #include "storage/rpc/peer_requests.h"
 #include "storage/rpc/routing.h"
 #include "storage/writer/shard_map.h"
+#include "request/marks.h"
 
 #include <stdio.h>
 #include <stdlib.h>

@@ -287,6 +287,12 @@ static enum kl_rc check_plan(
     return check_row_security(&s->session, s->bound.plan, policy_table, kl__statement_arena(r), r->err);
 }
 
+/* Returns the dialect of the statements in r->stmts. */
+static enum kl_dialect dialect_of(const struct kl__run *r) {
+    bool is_stored = r->do_block != NULL || kl__migration_is_marked(r);
+    return is_stored || r->request->session.connection != NULL ? KL_DIALECT_POSTGRES : KL_DIALECT_HTTP;
+}
+
 enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_cache *cache) {
     struct kl_slice target = KL_SLICE_NONE, inner;
     struct kl_catalog *catalog = kl__run_catalog(r);
@@ -339,6 +345,7 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
         .cache = own ? NULL : cache,
         .cat = keeps ? newest_catalog(r->engine_loop) : kl_catalog_acquire(catalog),
         .session = &s->session,
+        .dialect = dialect_of(r),
         .executor = r->engine->options.executor,
         .action = prepare_action(s),
         .users = users,
@@ -349,14 +356,6 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
     if (account_hook != NULL && account_hook->skips_triggers) {
         ctx.skips_triggers = true;
         ctx.cache = NULL;
-    }
-    /* A migration is bound with PostgreSQL's rules. Any client can mark a request, so the cause must not reach the
-     * statement's own session, where it would lift quotas. */
-    struct kl_session migrating;
-    if (kl__migration_is_marked(r)) {
-        migrating = s->session;
-        migrating.cause = KL_CAUSE_MIGRATION;
-        ctx.session = &migrating;
     }
 
     enum kl_rc rc = KL_OK;
@@ -423,6 +422,7 @@ enum kl_rc kl__run_bind_nested(struct kl__run *r, struct kl__stmt *s, struct kl_
         .cache = kl__run_catalog(r) == r->engine->options.catalog ? worker->cache : NULL,
         .cat = r->writer->cat,
         .session = r->ctx.session,
+        .dialect = KL_DIALECT_POSTGRES,
         .executor = r->engine->options.executor,
         .budget = &budget,
     };

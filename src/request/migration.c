@@ -444,9 +444,6 @@ enum kl_rc kl__migration_check(struct kl__run *r, const struct kl__stmt *s, stru
 
 /* ---- requests that are marked as migrations ---- */
 
-/* `kalam migrate` ends its requests with this comment. It is part of the text, so that it is forwarded with them. */
-#define MARKER KL_S("/* kalam: migration */")
-
 /* Returns a permanent USER table of the plan or of a query inside it, or NULL. `p` may be NULL. */
 static const struct kl_table *find_user_table(const struct kl_plan *p) {
     const struct kl_table *t;
@@ -461,14 +458,9 @@ static const struct kl_table *find_user_table(const struct kl_plan *p) {
     return find_user_table(kl_plan_is_dml(p) ? p->write->query : p->query);
 }
 
-static bool has_marker(const struct kl__run *r, struct kl_slice marker) {
-    const struct kl_slice sql = r->request->n_parts > 0 ? r->request->parts[0].sql : KL_SLICE_NONE;
-    return sql.len >= marker.len && kl_slice_eq(kl_slice_from(sql, sql.len - marker.len), marker);
+bool kl__migration_is_marked(const struct kl__run *r) {
+    return r->mark == KL__MARK_MIGRATION || r->mark == KL__MARK_SCHEDULED;
 }
-
-static bool is_scheduled(const struct kl__run *r) { return has_marker(r, KL_S(KL__SCHEDULED_MARKER)); }
-
-bool kl__migration_is_marked(const struct kl__run *r) { return has_marker(r, MARKER) || is_scheduled(r); }
 
 /* Fails if `p`, which is the plan of `s` or of a statement that `s` calls, uses only the caller's rows. */
 static enum kl_rc check_names_users(
@@ -481,7 +473,7 @@ static enum kl_rc check_names_users(
         return KL_OK;
     }
     kl_fail_at(err, KL_E_UNSUPPORTED, 1, "the %s would use only your own rows of USER table %s",
-        is_scheduled(r) ? "job" : "migration", t->qualified.ptr);
+        r->mark == KL__MARK_SCHEDULED ? "job" : "migration", t->qualified.ptr);
     kl_err_hint(err,
         "Wrap the statement in EXECUTE AS ALL USERS (...), or in EXECUTE AS USER for one user, outside any "
         "DO block or function.");
@@ -493,7 +485,9 @@ enum kl_rc kl__migration_check_marked(const struct kl__run *r, const struct kl__
 }
 
 enum kl_rc kl__migration_check_nested(const struct kl__run *r, const struct kl_plan *p, struct kl_err *err) {
-    return is_scheduled(r) && r->current < r->n_stmts ? check_names_users(r, &r->stmts[r->current], p, err) : KL_OK;
+    return r->mark == KL__MARK_SCHEDULED && r->current < r->n_stmts
+               ? check_names_users(r, &r->stmts[r->current], p, err)
+               : KL_OK;
 }
 
 /* ---- the notice that other users' rows were not affected ---- */

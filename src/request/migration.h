@@ -15,8 +15,6 @@ enum kl_rc kl__migration_check(struct kl__run *r, const struct kl__stmt *s, stru
  * statement needs kl__migration_check even though no transaction is open. */
 bool kl__migration_spans_request(const struct kl__run *r, const struct kl__stmt *s);
 
-/* Ends the text of a scheduled job's request. The mark only restricts a request, so it needs no protection. */
-#define KL__SCHEDULED_MARKER "/* kalam: scheduled */"
 /* Returns true if the request is marked as a migration, as those of `kalam migrate` are, or as a scheduled job. */
 bool kl__migration_is_marked(const struct kl__run *r);
 /* Returns KL_E_UNSUPPORTED if the request is marked as a migration, and the plan of `s` uses the rows of a USER table

@@ -127,7 +127,7 @@ enum kl_rc kl__check_assigned_seqs(const struct kl_frame *f, const struct kl__ro
     for (size_t i = 0; i < rows->n_cols; i++) {
         struct kl__rows_pos pos = {0};
         const struct kl_val *row;
-        bool is_seq = kl_type_is_seq(rows->cols[i].type) && !(rows->cols[i].flags & KL_COL_IMPLIED);
+        bool is_seq = kl_type_is_seq(rows->cols[i].type);
         while (is_seq && (row = kl__rows_next(rows, &pos)) != NULL) {
             KL_TRY(row[i].null ? KL_OK : kl_check_committed_seq(row[i].i, err));
         }

@@ -2,8 +2,6 @@
 #include "request/row_limit.h"
 #include "sql/settings/settings.h"
 
-#define COMPLETE KL_S("\n/* kalam: complete */")
-
 static enum kl_rc limited_begin(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
     struct kl__row_limit *l = KL_CONTAINER_OF(s, struct kl__row_limit, sink);
     return l->to->begin(l->to, cols, n, err);
@@ -29,16 +27,11 @@ static void limited_end(struct kl_sink *s, uint64_t rows) {
     l->to->end(l->to, l->seen);
 }
 
-static bool requires_complete_result(const struct kl_exec *x) {
-    struct kl_slice sql = x->n_parts == 1 ? x->parts[0].sql : KL_S("");
-    return sql.len >= COMPLETE.len && kl_slice_eq(kl_slice_from(sql, sql.len - COMPLETE.len), COMPLETE);
-}
-
 struct kl_sink *kl__limit_rows(struct kl__run *r, struct kl_sink *to, bool has_limit, struct kl__row_limit *l) {
     const struct kl_engine_options *o = &r->engine->options;
     const struct kl_session *session = &r->request->session;
     uint64_t most = o->max_query_limit > 0 ? o->max_query_limit : UINT64_MAX;
-    if (!has_limit && o->default_query_limit > 0 && !requires_complete_result(r->request)) {
+    if (!has_limit && o->default_query_limit > 0 && r->mark != KL__MARK_COMPLETE) {
         most = KL_MIN(most, o->default_query_limit);
     }
 
@@ -50,7 +43,7 @@ struct kl_sink *kl__limit_rows(struct kl__run *r, struct kl_sink *to, bool has_l
     *l = (struct kl__row_limit){.sink = {limited_begin, limited_row, limited_end, NULL},
         .to = to,
         .left = most,
-        .must_be_complete = requires_complete_result(r->request)};
+        .must_be_complete = r->mark == KL__MARK_COMPLETE};
     return &l->sink;
 }
 

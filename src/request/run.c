@@ -22,10 +22,24 @@
 #include "storage/writer/replicate.h"
 #include "storage/writer/sequence.h"
 #include "txn/open.h"
+#include "request/marks.h"
 
 #include <stdio.h>
 
 #define FAILED_SQL_BYTES 4000 /* maximum length of a failed statement's text after its values have been redacted */
+
+/* Returns the mark of a request whose first SQL text is `sql`. */
+static enum kl__mark find_mark(struct kl_slice sql) {
+    const struct kl_slice comments[] = {[KL__MARK_MIGRATION] = KL_S(KL__MIGRATION_MARKER),
+        [KL__MARK_SCHEDULED] = KL_S(KL__SCHEDULED_MARKER),
+        [KL__MARK_COMPLETE] = KL_S(KL__COMPLETE_MARKER)};
+    for (size_t i = KL__MARK_MIGRATION; i < KL_LEN(comments); i++) {
+        if (sql.len >= comments[i].len && kl_slice_eq(kl_slice_from(sql, sql.len - comments[i].len), comments[i])) {
+            return (enum kl__mark)i;
+        }
+    }
+    return KL__MARK_NONE;
+}
 
 struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*resume)(struct kl__run *r)) {
     struct kl__run *r = KL_ARENA_NEW(x->arena, struct kl__run);
@@ -47,6 +61,7 @@ struct kl__run *kl__run_new(struct kl_engine_loop *l, struct kl_exec *x, void (*
     r->engine = l->engine;
     r->resume = resume;
     r->thread = KL_THREAD_BACKGROUND;
+    r->mark = find_mark(x->parts[0].sql);
 
     r->query.session = &x->session;
     r->query.sql = x->parts[0].sql;

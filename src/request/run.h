@@ -87,6 +87,8 @@ struct kl__run {
     struct kl_type *inferred;            /* receives inferred parameter types; see struct kl_sql_ctx */
     int64_t timeout_ms;                  /* statement timeout; 0 means no timeout */
     bool timeout_is_explicit; /* true if the client set the timeout; otherwise COPY .. TO STORAGE has no time limit */
+    /* The comment that ends the request's SQL; see marks.h. */
+    enum kl__mark { KL__MARK_NONE, KL__MARK_MIGRATION, KL__MARK_SCHEDULED, KL__MARK_COMPLETE } mark;
     struct kl_sequence_calls sequences;
     struct kl__held_counters counters; /* sequence counters that were changed outside an open transaction */
     struct kl_last_ids last_ids;       /* values for currval() and lastval() if the request has no connection */

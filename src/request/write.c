@@ -34,8 +34,8 @@ enum kl_rc kl__write_send_result(struct kl__run *r, const struct kl__write *x, c
     }
 
     const char *verb = kl_write_result_verb(p);
-    /* PostgreSQL clients expect the number of matched rows, including unchanged ones. */
-    uint64_t n = x->affected + (r->request->session.connection != NULL ? x->unchanged : 0);
+    /* PostgreSQL reports the number of matched rows, including unchanged ones. */
+    uint64_t n = x->affected + (p->dialect == KL_DIALECT_POSTGRES ? x->unchanged : 0);
     if (x->skipped_other_users) {
         r->request->result.has_notice = true;
         kl__run_message(r, n,

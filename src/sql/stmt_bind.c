@@ -9,7 +9,6 @@
 #include "sql/bind/search_path.h"
 #include "sql/plan/plan_cache.h"
 #include "sql/bind/table_expressions.h"
-#include "sql/bind/postgres_rules.h"
 
 #include <stdio.h>
 
@@ -75,17 +74,13 @@ bool kl_sql_is_command(struct kl_slice stmt) {
     return form == FORM_COMMAND || form == FORM_LIVE || form == FORM_WRAPPED;
 }
 
-/* Returns true for a statement from a PostgreSQL protocol connection, other than a live query. In such a statement, `*`
- * expands to the declared columns only, and integer literals have the type INT. */
-static bool uses_postgres_rules(const struct kl_sql_ctx *ctx) { return ctx->session->connection && !ctx->live; }
-
 /* Computes the casts of literals and parameters that the plan needs for each of `rows` rows, and stores the plan and
  * its values in b->ret. `vals` has space for `spare` more values after the first n_vals. */
 static enum kl_rc finish(
     struct binding *b, struct kl_plan *plan, struct kl_val *vals, size_t n_vals, size_t spare, size_t rows) {
     size_t from = plan->n_values, width = from + plan->n_derived;
     size_t n = plan->n_derived > 0 ? KL_MAX(rows, (size_t)1) : 0;
-    for (size_t i = 0; uses_postgres_rules(b->ctx) && i < n_vals; i++) {
+    for (size_t i = 0; b->ctx->dialect == KL_DIALECT_POSTGRES && i < n_vals; i++) {
         if (vals[i].flags & KL_VAL_UNKNOWN) {
             vals[i].flags |= KL_VAL_IGNORE_ZONE;
         }
@@ -164,7 +159,7 @@ static enum kl_rc new_plain_plan(struct binding *b, struct kl_plan **ret) {
     KL_TRY(kl_sql__plain_text(b->stmt, b->arena, &text, b->err));
     in.text = text;
     in.types = types;
-    in.declared = in.narrow = uses_postgres_rules(b->ctx);
+    in.declared = b->ctx->dialect == KL_DIALECT_POSTGRES;
     in.inferred = b->ctx->inferred ? types + b->n_params : NULL;
     enum kl_rc rc = kl_sql__bind_query(b->ctx, &in, ret, b->err);
     if (rc != KL_OK && b->err && b->err->position > 0) {
@@ -233,7 +228,7 @@ static enum kl_rc new_fingerprint_plan(
     KL_TRY(kl_sql__fingerprint_text(fingerprint, b->arena, &text, &types, b->err));
     in.text = text;
     in.types = types;
-    in.declared = in.narrow = uses_postgres_rules(b->ctx);
+    in.declared = b->ctx->dialect == KL_DIALECT_POSTGRES;
     unsigned missed = kl_sql__missed_constants;
     KL_TRY(kl_sql__bind_query(b->ctx, &in, ret, b->err));
     if (missed != kl_sql__missed_constants && !b->ctx->live) {
@@ -283,7 +278,7 @@ static enum kl_rc bind_by_fingerprint(struct binding *b, struct kl_slice prefix)
         .params = b->params,
         .n_params = b->n_params,
         .arena = b->arena,
-        .narrow = uses_postgres_rules(b->ctx),
+        .has_int_literals = b->ctx->dialect == KL_DIALECT_POSTGRES,
         .literals = b->ctx->live};
     struct kl_fingerprint fingerprint;
     bool is_new_fingerprint = false;
@@ -312,8 +307,7 @@ static enum kl_rc bind_by_fingerprint(struct binding *b, struct kl_slice prefix)
 static struct kl_slice key_prefix(const struct kl_sql_ctx *ctx, char *buf, size_t cap) {
     const struct kl_session *s = ctx->session;
     const uint8_t fields[] = {s->role, kl_auth_bypasses_policies(s), kl_session_delegate(s).len > 0, s->in_definer,
-        s->connection != NULL, kl_sql__follows_postgres(s), ctx->users, ctx->executor, (bool)ctx->live,
-        (bool)ctx->inferred, (bool)ctx->as_of};
+        ctx->dialect, ctx->users, ctx->executor, (bool)ctx->live, (bool)ctx->inferred, (bool)ctx->as_of};
     size_t n = 0;
     for (; n < KL_LEN(fields); n++) {
         buf[n] = (char)('0' + fields[n]);

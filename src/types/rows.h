@@ -39,7 +39,6 @@ enum kl_col_flag {
     KL_COL_UNIQUE = 4,
     KL_COL_HIDDEN = 8,     /* not selected; included only to order the rows of a live query */
     KL_COL_GENERATED = 16, /* a generated column that is read directly from its table */
-    KL_COL_IMPLIED = 32    /* a system column that the query does not name, but that `*` has added */
 };
 struct kl_sink_col {
     struct kl_slice name;

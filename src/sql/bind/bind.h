@@ -101,7 +101,6 @@ struct kl_query_input {
     /* true if * expands to the declared columns only, without _seq and _deleted, as when the rows are not sent directly
      * to a client */
     bool declared;
-    bool narrow; /* true if integer literals have type INT when they fit in it */
     /* receives the inferred types of the n_types parameters, as in struct kl_sql_ctx; may be NULL */
     struct kl_type *inferred;
     /* For the source of an INSERT: its table, and the columns that receive the first n_targets outputs. */

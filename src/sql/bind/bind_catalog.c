@@ -29,8 +29,13 @@ enum kl_rc kl_sql__bind_template(struct kl_binder *b, kl_sql__bind_fn *bind, con
     for (char *c = text; (c = strpbrk(c, "$#")) != NULL;) {
         *c = 'a';
     }
-    struct template_binder inner = {
-        {.ctx = b->ctx, .plan = b->plan, .in = b->in, .eb = b->eb, .narrow = true, .bind_column = bind_argument}, args};
+    struct template_binder inner = {{.ctx = b->ctx,
+                                        .plan = b->plan,
+                                        .in = b->in,
+                                        .eb = b->eb,
+                                        .dialect = KL_DIALECT_POSTGRES,
+                                        .bind_column = bind_argument},
+        args};
     PgQuery__ParseResult *tree;
     KL_TRY(kl_pg__parse(text, false, &tree, err));
     kl_uses__pause();
@@ -55,7 +60,7 @@ static enum kl_rc bind_field(struct kl_binder *b, kl_sql__bind_fn *bind, const P
 static struct kl_slice session_schema(const struct kl_sql_ctx *ctx) {
     const struct kl_namespace *ns = kl_cat_namespace(
         ctx->cat, kl_cat_resolve_namespace(ctx->cat, kl_sql_current_namespace(ctx->cat, ctx->session)));
-    bool is_postgres = ns != NULL && ctx->session->connection != NULL;
+    bool is_postgres = ns != NULL && ctx->dialect == KL_DIALECT_POSTGRES;
     return is_postgres ? kl_slice_str(kl_cat_schema_name(ctx->cat, ns->name))
                        : kl_sql_current_namespace(ctx->cat, ctx->session);
 }

@@ -28,7 +28,7 @@ static enum kl_rc number_const(
         return kl_fail_at(
             err, KL_E_TYPE, kl_sql__at(b, location), "number \"%.*s\" has more than 38 digits", KL_FMT(s));
     }
-    return kl_expr_const(&b->eb, b->narrow ? kl_sql__narrowed(v) : v, ret, err);
+    return kl_expr_const(&b->eb, b->dialect == KL_DIALECT_POSTGRES ? kl_sql__narrowed(v) : v, ret, err);
 }
 
 static enum kl_rc bit_const(
@@ -46,7 +46,7 @@ static enum kl_rc bit_const(
 
 /* Returns the flags of a string literal. */
 static uint8_t string_flags(const struct kl_binder *b) {
-    if (b->narrow) {
+    if (b->dialect == KL_DIALECT_POSTGRES) {
         return KL_VAL_UNKNOWN | KL_VAL_IGNORE_ZONE;
     }
     bool is_stored = b->ctx != NULL ? b->ctx->session->in_view : !b->plain;
@@ -60,7 +60,8 @@ static enum kl_rc bind_const(struct kl_binder *b, const PgQuery__AConst *c, stru
     }
     switch (c->val_case) {
     case PG_QUERY__A__CONST__VAL_IVAL:
-        return kl_expr_const(&b->eb, kl_val_int(b->narrow ? KL_T_INT : KL_T_BIGINT, c->ival->ival), ret, err);
+        return kl_expr_const(
+            &b->eb, kl_val_int(b->dialect == KL_DIALECT_POSTGRES ? KL_T_INT : KL_T_BIGINT, c->ival->ival), ret, err);
     case PG_QUERY__A__CONST__VAL_FVAL:
         return number_const(b, c->fval->fval, c->location, ret, err);
     case PG_QUERY__A__CONST__VAL_BOOLVAL:
@@ -643,7 +644,8 @@ static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, str
         KL_TRY(kl_expr_cast(&b->eb, arg, to, at, &arg, err)); /* gives a parameter its type */
         KL_TRY(kl_expr_call(&b->eb, KL_S(":single_byte"), &arg, 1, at, &arg, err));
     }
-    if (b->narrow && to.id == KL_T_TIMESTAMP && arg->type.id == KL_T_TEXT && !c->type_name->pct_type) {
+    if (b->dialect == KL_DIALECT_POSTGRES && to.id == KL_T_TIMESTAMP && arg->type.id == KL_T_TEXT &&
+        !c->type_name->pct_type) {
         KL_TRY(kl_expr_call(&b->eb, KL_S(":read_local"), &arg, 1, at, &arg, err));
     }
     return c->type_name->pct_type ? kl_expr_try_cast(&b->eb, arg, to, at, ret, err)

@@ -46,7 +46,7 @@ static enum kl_rc open_scope(struct kl_planner *p, const struct kl_select_scope 
         .types = b->types,
         .n_types = b->n_types,
         .plain = b->plain,
-        .narrow = b->narrow,
+        .dialect = b->dialect,
         .scope = s,
         .bind_column = kl_scope__bind_column,
         .bind_link = b->bind_link};
@@ -145,7 +145,7 @@ static enum kl_rc bind_view_text(const struct kl_from_side *to, const struct kl_
     inner->binder.n_types = 0;
     /* integer literals stay BIGINT, so that a view that works over HTTP does not overflow over the PostgreSQL
      * protocol */
-    inner->binder.narrow = false;
+    inner->binder.dialect = KL_DIALECT_HTTP;
 
     struct kl_scope_item item = {0};
     KL_TRY(bind_scope(inner));

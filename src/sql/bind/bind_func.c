@@ -121,8 +121,9 @@ static enum kl_rc bind_typeof(struct kl_binder *b, const PgQuery__Node *arg, str
     struct kl_type type = value->type;
     struct kl_type element = kl_pg_is_array(type) ? kl_pg_element_of(type) : type;
     const struct kl_user_type *e = kl_type_enum(type);
-    const char *base = b->narrow && element.id != KL_T_NULL ? kl_pg_types[kl_pg_type_id(element)].sql_name
-                                                            : kl_type_ops(element.id)->name;
+    const char *base = b->dialect == KL_DIALECT_POSTGRES && element.id != KL_T_NULL
+                           ? kl_pg_types[kl_pg_type_id(element)].sql_name
+                           : kl_type_ops(element.id)->name;
     if (kl_type_fields(type) != NULL && type.fields->name != NULL) {
         base = type.fields->name;
     }
@@ -219,7 +220,7 @@ enum kl_rc kl_sql__bind_call(
     struct kl_slice name = kl_sql__func_name(f);
     enum kl_agg_kind kind;
     const struct kl_list_function *set = kl_sql__list_function(f);
-    if (set != NULL && !b->narrow && kl_slice_eq_str(name, "json_object_keys")) {
+    if (set != NULL && b->dialect == KL_DIALECT_HTTP && kl_slice_eq_str(name, "json_object_keys")) {
         return bind_key_array(b, f, ret, err);
     }
     if (set != NULL && b->scope != NULL) {

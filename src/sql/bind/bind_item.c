@@ -170,9 +170,8 @@ static enum kl_rc select_by_name(
  * applies only to PostgreSQL clients, and not to an unmodified value that ALTER TABLE may have widened. */
 static bool needs_narrowing(
     const struct kl_select_scope *inner, const struct kl_table *view, const struct kl_expr *e, struct kl_type stored) {
-    const struct kl_query_input *in = inner->binder.in;
     bool is_computed = e->n_args > 0 || kl_expr__is_const(e);
-    return stored.id == KL_T_INT && e->type.id == KL_T_BIGINT && in != NULL && in->narrow &&
+    return stored.id == KL_T_INT && e->type.id == KL_T_BIGINT && inner->binder.plan->dialect == KL_DIALECT_POSTGRES &&
            (is_computed || inner->planner->changed_us <= view->updated_us);
 }
 

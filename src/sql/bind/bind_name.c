@@ -232,11 +232,11 @@ static struct kl_table *find_step_result(const struct kl_sql_ctx *ctx, struct kl
 }
 
 /* Returns the PostgreSQL catalog relation with this name, or NULL. A table in the session's namespace hides a
- * pg_catalog relation of the same name. Over HTTP, information_schema and pg_policies come from system_tables.def
- * instead. */
+ * pg_catalog relation of the same name. In HTTP's dialect, information_schema and pg_policies come from
+ * system_tables.def instead. */
 static struct kl_table *find_pg_relation(const struct kl_sql_ctx *ctx, const struct kl_rel_name *name) {
     bool own = kl_slice_ieq_str(name->ns, "information_schema") || kl_slice_ieq_str(name->name, "pg_policies");
-    if (own && ctx->session->connection == NULL) {
+    if (own && ctx->dialect == KL_DIALECT_HTTP) {
         return NULL;
     }
     if (name->ns.len > 0) {

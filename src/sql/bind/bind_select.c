@@ -110,7 +110,6 @@ static enum kl_rc add_scope_star(
             .name = columns[i]->result_col.name.ptr});
         kl_scope__record_use(columns[i], ref->location, i + 1);
         KL_TRY(add_scope_column(b, o, columns[i], NULL, err));
-        o->cols[o->n - 1].flags |= columns[i]->is_system ? KL_COL_IMPLIED : 0;
     }
     return KL_OK;
 }
@@ -146,7 +145,6 @@ static enum kl_rc add_star(
         int col = kl_sql__nth_column(b->table, i);
         KL_TRY(kl_sql__bind_slot(b, col, &e, err));
         KL_TRY(add_output(b, o, kl_sql__sink_col(b->table, col), col, e, err));
-        o->cols[o->n - 1].flags |= col < 0 ? KL_COL_IMPLIED : 0;
     }
     return KL_OK;
 }

@@ -143,7 +143,7 @@ static bool parses_time(const struct kl_expr *e, int *words) {
 
 enum kl_rc kl_sql_bind_immutable(const struct kl_table *t, const char *sql, enum kl_stored_use use,
     struct kl_arena *arena, struct kl_expr **ret, struct kl_err *err) {
-    struct kl_binder b = {.table = (struct kl_table *)t, .eb = {.arena = arena}, .narrow = true};
+    struct kl_binder b = {.table = (struct kl_table *)t, .eb = {.arena = arena}, .dialect = KL_DIALECT_POSTGRES};
     struct kl_lexer s;
     struct kl_tok tok;
     int words = 0;

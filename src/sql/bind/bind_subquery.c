@@ -477,7 +477,7 @@ static enum kl_rc open_scope(
                                       .bind_link = bind_link,
                                       .bind_body = bind_body,
                                       .interpret_call = kl_policy__interpret_call,
-                                      .narrow = outer->binder.narrow,
+                                      .dialect = outer->binder.dialect,
                                       .in_definition = true,
                                       .definition_ns = outer->binder.definition_ns},
         .outer = outer,

@@ -36,7 +36,7 @@ void kl_sql__binder_init(
         .n_types = in->n_types,
         .plain = in->plain,
         .internal = in->internal,
-        .narrow = in->narrow};
+        .dialect = ctx->dialect};
     b->eb = (struct kl_expr_builder){.arena = &plan->arena,
         .derive = derive,
         .derive_ctx = b,

@@ -12,7 +12,7 @@ enum kl_rc kl_policy__enter_call(struct kl_policy_scope *s, struct kl_call *call
     s->call = call;
     s->binder.ctx = &call->ctx;
     s->binder.definition_ns = NULL;
-    s->binder.narrow = true;
+    s->binder.dialect = KL_DIALECT_POSTGRES;
     return KL_OK;
 }
 
@@ -21,7 +21,7 @@ void kl_policy__leave_call(struct kl_policy_scope *s, const struct kl_policy_sco
     s->variables = saved->variables;
     s->binder.ctx = saved->binder.ctx;
     s->binder.definition_ns = saved->binder.definition_ns;
-    s->binder.narrow = saved->binder.narrow;
+    s->binder.dialect = saved->binder.dialect;
 }
 
 enum kl_rc kl_policy__bind_body(

@@ -79,7 +79,7 @@ enum kl_rc kl_compiler__function(
     }
     const struct kl_sql_ctx *outer = c->ctx;
     struct kl_session session = *outer->session;
-    const struct kl_sql_ctx ctx = {.cat = outer->cat, .session = &session};
+    const struct kl_sql_ctx ctx = {.cat = outer->cat, .session = &session, .dialect = KL_DIALECT_POSTGRES};
     if (header->search_path != NULL || outer->live) {
         session.time = kl_sql__plan_time(outer);
         session.connection = NULL;
@@ -190,9 +190,13 @@ static enum kl_rc bind_default(
     struct kl_call *call, struct kl_binder *caller, const struct kl_function_parameter *p, struct kl_expr **ret) {
     struct kl_compiler *c = &call->compiler;
     const struct kl_session session = kl_sql_name_session(kl_sql__call_ctx(caller)->session, call->ns);
-    const struct kl_sql_ctx ctx = {.cat = call->ctx.cat, .session = &session, .live = call->ctx.live};
-    struct kl_binder b = {
-        .ctx = &ctx, .eb = caller->eb, .narrow = true, .no_columns = "DEFAULT", .in_definition = caller->in_definition};
+    const struct kl_sql_ctx ctx = {
+        .cat = call->ctx.cat, .session = &session, .dialect = KL_DIALECT_POSTGRES, .live = call->ctx.live};
+    struct kl_binder b = {.ctx = &ctx,
+        .eb = caller->eb,
+        .dialect = KL_DIALECT_POSTGRES,
+        .no_columns = "DEFAULT",
+        .in_definition = caller->in_definition};
     KL_TRY(kl_call__enter(call, kl_arena_printf(c->arena, "SELECT (%.*s)", KL_FMT(p->default_sql))));
     enum kl_rc rc =
         c->bind_expr(&b, call->tree->stmts[0]->stmt->select_stmt->target_list[0]->res_target->val, ret, c->err);
@@ -368,6 +372,7 @@ enum kl_rc kl_call__resolve(struct kl_call *call, struct kl_binder *b, kl_sql__b
 
     *call = (struct kl_call){.function = f, .ns = name.ns, .session = *ctx->session, .ctx = *ctx};
     call->ctx.session = &call->session;
+    call->ctx.dialect = KL_DIALECT_POSTGRES;
     call->ctx.n_cte_results = 0;
     call->ctx.users = kl_users_nested(call->ctx.users);
     const char *path;

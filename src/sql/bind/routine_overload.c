@@ -165,7 +165,7 @@ static bool accepts_type(struct kl_type from, struct kl_type to) {
 }
 
 bool kl_sql__accepts_http_value(const struct kl_binder *b, const struct kl_expr *argument, struct kl_type to) {
-    if (b->narrow) {
+    if (b->dialect == KL_DIALECT_POSTGRES) {
         return false;
     }
     if (kl_expr__is_json_param(argument)) {
@@ -383,7 +383,8 @@ static struct kl_type argument_type(const struct kl_binder *b, const PgQuery__No
     if (n->node_case == PG_QUERY__NODE__NODE_A_CONST && kl_type_is_float(e->type.id)) {
         return KL_TYPE(DECIMAL);
     }
-    kl_sql__missed_constants += !b->narrow && e->kind == KL_EXPR_KIND_PARAM && kl_type_is_number(e->type.id);
+    kl_sql__missed_constants +=
+        b->dialect == KL_DIALECT_HTTP && e->kind == KL_EXPR_KIND_PARAM && kl_type_is_number(e->type.id);
     return type_as_uuid(e);
 }
 
@@ -438,7 +439,7 @@ static bool keep_convertible(struct resolution *r, const struct kl_binder *b, st
         bool is_implicit = true, is_accepted = true;
         for (size_t i = 0; i < r->n_arguments; i++) {
             bool converts = converts_implicitly(r->types[i], c->types[i]),
-                 is_loose = !b->narrow || kl_expr_is_user_id(args[i]);
+                 is_loose = b->dialect == KL_DIALECT_HTTP || kl_expr_is_user_id(args[i]);
             is_implicit &= converts;
             is_accepted &= converts || kl_sql__accepts_http_value(b, args[i], c->types[i]) ||
                            (is_loose && kl_sql__accepts_argument(args[i], c->types[i]));

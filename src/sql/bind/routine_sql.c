@@ -551,7 +551,7 @@ static enum kl_rc bind_outputs(struct kl_compiler *c, struct kl_instruction *in,
         .in_definition = c->in_definition,
         .types = types,
         .n_types = (unsigned)n,
-        .narrow = true};
+        .dialect = KL_DIALECT_POSTGRES};
     in->n_exprs = select->n_target_list;
     in->exprs = KL_ARENA_ARRAY(c->arena, struct kl_expr *, in->n_exprs + 1);
     if (in->exprs == NULL) {

@@ -473,7 +473,7 @@ static enum kl_rc check_automatic_cast(struct kl_parser *p, const struct kl_colu
     const struct kl_user_type *from = c->type.labels, *to = a->type.labels;
     bool has_labels =
         to == NULL || (from != NULL && strcmp(from->ns, to->ns) == 0 && strcmp(from->name, to->name) == 0);
-    if (!kl_sql__follows_postgres(p->ctx->session) || (has_labels && kl_sql__is_assignable(c->type, a->type))) {
+    if (p->ctx->dialect == KL_DIALECT_HTTP || (has_labels && kl_sql__is_assignable(c->type, a->type))) {
         return KL_OK;
     }
     kl_fail(p->err, KL_E_TYPE, "column \"%s\" cannot be cast automatically to type %s", c->name,

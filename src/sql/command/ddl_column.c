@@ -139,14 +139,14 @@ static enum kl_rc take_scalar_type(struct kl_parser *p, struct kl_type *ret, boo
         *ret = KL_TYPE(INT);
     }
     *ret_serial = is_one_of(first, small) || is_one_of(first, plain) || is_one_of(first, big);
-    if (ret->id == KL_T_TIMESTAMP && with_zone && kl_sql__follows_postgres(p->ctx->session)) {
+    if (ret->id == KL_T_TIMESTAMP && with_zone && p->ctx->dialect == KL_DIALECT_POSTGRES) {
         ret->id = KL_T_DATETIME;
     }
-    if (kl_sql__follows_postgres(p->ctx->session) && kl_slice_ieq_str(kl_slice(from, (size_t)(end - from)), "float")) {
+    if (p->ctx->dialect == KL_DIALECT_POSTGRES && kl_slice_ieq_str(kl_slice(from, (size_t)(end - from)), "float")) {
         *ret = KL_TYPE(DOUBLE); /* over HTTP, FLOAT has 32 bits */
     }
     if (ret->id == KL_T_DECIMAL && end == first.ptr + first.len &&
-        (kl_sql__follows_postgres(p->ctx->session) || kl_slice_ieq_str(first, "numeric"))) {
+        (p->ctx->dialect == KL_DIALECT_POSTGRES || kl_slice_ieq_str(first, "numeric"))) {
         *ret = KL_TYPE_NUMERIC;
     }
     if (ret->id == KL_T_DECIMAL && ret->precision > 0) {
@@ -349,9 +349,9 @@ enum kl_rc kl_sql__take_default(
     }
     struct kl_val v = ret->value;
     if (!v.null) {
-        KL_TRY(kl_sql__check_assignment(p->ctx->session, kl_sql__param_type(&v), column, type, p->err));
+        KL_TRY(kl_sql__check_assignment(p->ctx->dialect, kl_sql__param_type(&v), column, type, p->err));
     }
-    if (kl_sql__follows_postgres(p->ctx->session)) {
+    if (p->ctx->dialect == KL_DIALECT_POSTGRES) {
         v.flags |= KL_VAL_IGNORE_ZONE;
     }
     rc = kl_val_cast_in(p->plan->time, &v, type, KL_CAST_ASSIGN, p->arena, &ret->value, p->err);

@@ -379,7 +379,7 @@ static bool needs_declaration(const struct kl_parser *p, const struct clauses *c
         return false;
     }
     if (d->method == KL_USING_HNSW) {
-        return p->ctx->session->connection != NULL; /* PostgreSQL's tools expect only the parameters that they set */
+        return p->ctx->dialect == KL_DIALECT_POSTGRES; /* PostgreSQL's tools expect only the parameters that they set */
     }
     bool has_options = d->with != NULL;
     for (size_t i = 0; i < d->n_keys; i++) {

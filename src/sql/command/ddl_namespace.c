@@ -1,6 +1,5 @@
 /* Parses CREATE, ALTER and DROP NAMESPACE, as well as USE and SET NAMESPACE. */
 #include "base/json.h"
-#include "sql/bind/postgres_rules.h"
 #include "sql/command/parse.h"
 #include "sql/command/name_case.h"
 #include "sql/plan/grant.h"
@@ -132,7 +131,7 @@ static const struct kl_plan_grant *initial_grant(const struct kl_parser *p) {
     static const struct kl_plan_grant usage = {.object = KL_GRANT_ON_SCHEMA, .change.grantees = KL_GRANTED_TO_PUBLIC};
     struct kl_parser start;
     kl_sql__parser_init(&start, p->ctx, p->stmt, p->err);
-    return kl_sql__take(&start, "create schema") && kl_sql__follows_postgres(p->ctx->session) ? NULL : &usage;
+    return kl_sql__take(&start, "create schema") && p->ctx->dialect == KL_DIALECT_POSTGRES ? NULL : &usage;
 }
 
 enum kl_rc kl_sql__parse_create_namespace(struct kl_parser *p) {

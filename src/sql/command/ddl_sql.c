@@ -143,7 +143,7 @@ static enum kl_rc need_query_start(struct kl_parser *p) {
 }
 
 enum kl_rc kl_sql__bind_part(struct kl_parser *p, const struct kl_sql_ctx *ctx, struct kl_slice query) {
-    struct kl_query_input in = {.plain = true, .declared = true, .narrow = ctx->session->connection != NULL};
+    struct kl_query_input in = {.plain = true, .declared = true};
     char *text;
     KL_TRY(pad_to_position(p, query, "", "", &text));
     in.text = text;

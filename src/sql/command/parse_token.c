@@ -80,10 +80,11 @@ enum kl_rc kl_sql__need_end(struct kl_parser *p) {
     return p->tok.kind == KL_TOK_END ? KL_OK : kl_sql__syntax_error(p);
 }
 
-/* Consumes the identifier whose copy is `name`. Over the PostgreSQL protocol, truncates it as PostgreSQL does. */
+/* Consumes the identifier whose copy is `name`. Truncates it in PostgreSQL's dialect. */
 static enum kl_rc take_identifier(struct kl_parser *p, struct kl_slice name, struct kl_slice *ret) {
     *ret = name;
-    if (name.ptr != NULL && name.len > KL_NAME_PARSED_BYTES && p->plan != NULL && p->ctx->session->connection != NULL) {
+    if (name.ptr != NULL && name.len > KL_NAME_PARSED_BYTES && p->plan != NULL &&
+        p->ctx->dialect == KL_DIALECT_POSTGRES) {
         *ret = kl_arena_dup(p->arena, kl_utf8_cut(name, KL_NAME_PARSED_BYTES));
         p->plan->notice = "identifiers are truncated to 63 bytes";
     }
@@ -133,7 +134,7 @@ static enum kl_rc check_case(const struct kl_parser *p, struct kl_slice written,
     kl_sql__parser_init(&start, p->ctx, p->stmt, NULL);
     for (size_t i = 0; i < KL_LEN(verbs); i++) {
         if (kl_sql__at_word(&start, verbs[i])) {
-            return kl_sql__check_case(p->ctx->session, written, stored, p->err);
+            return kl_sql__check_case(p->ctx->dialect, written, stored, p->err);
         }
     }
     return KL_OK;

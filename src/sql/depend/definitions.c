@@ -377,17 +377,16 @@ static enum kl_rc bind_definition(
     return KL_OK;
 }
 
-/* Implements kl_definition_uses for a reader with a PostgreSQL connection, or without one if that is NULL. */
-static enum kl_rc record_uses(const struct kl_definition *d, const struct kl_cat *cat,
-    const struct kl_connection *connection, struct kl_uses *ret, struct kl_err *err) {
+/* Implements kl_definition_uses for a reader that has this dialect. */
+static enum kl_rc record_uses(const struct kl_definition *d, const struct kl_cat *cat, enum kl_dialect dialect,
+    struct kl_uses *ret, struct kl_err *err) {
     const char *ns = d->kind == KL_DEFINITION_VIEW ? d->table->view_ns : d->ns;
     const struct kl_session admin = {.role = KL_ROLE_SYSTEM,
         .actor_role = KL_ROLE_SYSTEM,
         .ns = kl_slice_str(ns),
         .in_view = true,
-        .view_temporary = d->kind == KL_DEFINITION_VIEW ? kl_temporary_number(kl_slice_str(d->ns)) : 0,
-        .connection = connection};
-    const struct kl_sql_ctx ctx = {.cat = (struct kl_cat *)cat, .session = &admin};
+        .view_temporary = d->kind == KL_DEFINITION_VIEW ? kl_temporary_number(kl_slice_str(d->ns)) : 0};
+    const struct kl_sql_ctx ctx = {.cat = (struct kl_cat *)cat, .session = &admin, .dialect = dialect};
     struct kl_arena arena;
     kl_arena_init(&arena, 0);
 
@@ -402,16 +401,15 @@ static enum kl_rc record_uses(const struct kl_definition *d, const struct kl_cat
 
 enum kl_rc kl_definition_uses(
     const struct kl_definition *d, const struct kl_cat *cat, struct kl_uses *ret, struct kl_err *err) {
-    enum kl_rc rc = record_uses(d, cat, NULL, ret, err);
+    enum kl_rc rc = record_uses(d, cat, KL_DIALECT_HTTP, ret, err);
     if (rc == KL_OK || (d->kind != KL_DEFINITION_VIEW && d->kind != KL_DEFINITION_FUNCTION)) {
         return rc;
     }
 
     /* Some queries are valid only over the PostgreSQL protocol, whose information_schema has more columns. */
-    const struct kl_connection connection = {.database = KL_S("")};
     kl_uses_deinit(ret);
     kl_err_clear(err);
-    return record_uses(d, cat, &connection, ret, err);
+    return record_uses(d, cat, KL_DIALECT_POSTGRES, ret, err);
 }
 
 /* Orders definitions by their dependencies, and then by name. A view nests deeper than any view that it reads. */

@@ -12,6 +12,7 @@ static enum kl_rc bind_step(const struct kl_compiler *c, const char *search_path
     kl_sql_enter_function(&session, search_path, false);
     const struct kl_sql_ctx ctx = {.cat = c->ctx->cat,
         .session = &session,
+        .dialect = KL_DIALECT_POSTGRES,
         .executor = KL_EXECUTOR_NATIVE,
         .skips_triggers = true,
         .step = step->step,
@@ -24,7 +25,7 @@ static enum kl_rc bind_step(const struct kl_compiler *c, const char *search_path
         types[i] = c->routine->variables[i].column.type;
     }
     const struct kl_query_input input = {
-        .text = in->sql, .types = types, .n_types = (unsigned)n, .plain = true, .declared = true, .narrow = true};
+        .text = in->sql, .types = types, .n_types = (unsigned)n, .plain = true, .declared = true};
     enum kl_rc rc = kl_sql__bind_query(&ctx, &input, ret, c->err);
     c->err->position = 0;
     return rc;

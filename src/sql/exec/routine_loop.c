@@ -122,12 +122,9 @@ enum kl_rc kl_routine_begin_rows(
     struct kl_fields *fields;
     KL_TRY(kl_fields_new(n, f->arena, &fields, err));
     for (size_t i = 0; i < n; i++) {
-        if (!(cols[i].flags & KL_COL_IMPLIED)) { /* a row type has no system columns */
-            fields->items[ret->n_columns++] =
-                (struct kl_field){.name = cols[i].name, .type = cols[i].type, .column = (uint32_t)i};
-        }
+        fields->items[i] = (struct kl_field){.name = cols[i].name, .type = cols[i].type, .column = (uint32_t)i};
     }
-    fields->n = ret->n_columns;
+    ret->n_columns = n;
     ret->fields = fields;
     ret->first_row = KL_ARENA_ARRAY(f->arena, struct kl_val, n + 1);
     return ret->first_row != NULL ? kl_frame__copy_fields(&ret->fields, f->arena, err) : kl_fail_memory_limit(err);

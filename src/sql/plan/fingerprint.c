@@ -354,7 +354,7 @@ static enum kl_rc parse_literal(struct fingerprinter *s, const struct kl_tok *t,
         return kl_sql__bytes(kl_sql__tok_body(t), s->in->arena, ret);
     default:
         KL_TRY(kl_sql__number(t->text, negative, ret));
-        *ret = s->in->narrow ? kl_sql__narrowed(*ret) : *ret;
+        *ret = s->in->has_int_literals ? kl_sql__narrowed(*ret) : *ret;
         return KL_OK;
     }
 }
@@ -392,7 +392,7 @@ static enum outcome on_literal(struct fingerprinter *s) {
     if (may_replace(s)) {
         struct kl_val v;
         enum kl_rc rc = parse_literal(s, &s->tok, false, &v);
-        if (rc == KL_OK && s->in->narrow && v.type == KL_T_BIGINT && v.i == -(int64_t)INT32_MIN) {
+        if (rc == KL_OK && s->in->has_int_literals && v.type == KL_T_BIGINT && v.i == -(int64_t)INT32_MIN) {
             return UNUSABLE; /* 2147483648 is a BIGINT, but an INT after a minus sign */
         }
         if (rc == KL_OK) {

@@ -46,8 +46,8 @@ struct kl_fingerprint_input {
     const struct kl_val *params;
     size_t n_params;
     struct kl_arena *arena;
-    bool narrow;   /* give integer literals the type INT if they fit in it */
-    bool literals; /* also record the source text of each value; only for statements without a VALUES list */
+    bool has_int_literals; /* give integer literals the type INT if they fit in it */
+    bool literals;         /* also record the source text of each value; only for statements without a VALUES list */
 };
 /* Computes the fingerprint of a statement and extracts its values. Returns KL_E_INVALID_PARAMETER if a $n has no value,
  * or KL_E_TOO_LARGE if the arena is full. */

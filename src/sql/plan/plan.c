@@ -26,6 +26,7 @@ struct kl_plan *kl_sql__plan_new(enum kl_plan_kind kind, const struct kl_sql_ctx
     p->refs = 1;
     p->kind = kind;
     p->time = kl_sql__plan_time(ctx);
+    p->dialect = ctx->dialect;
     p->id = atomic_fetch_add_explicit(&next_id, 1, memory_order_relaxed);
     p->catalog_version = kl_cat_version(ctx->cat);
     kl_arena_init(&p->arena, PLAN_BYTES);
@@ -70,7 +71,8 @@ static void drop_content(struct kl_plan *p) {
 }
 
 void kl_sql__plan_reset(struct kl_plan *p, enum kl_plan_kind kind) {
-    struct kl_plan empty = {.kind = kind, .id = p->id, .catalog_version = p->catalog_version, .time = p->time};
+    struct kl_plan empty = {
+        .kind = kind, .id = p->id, .catalog_version = p->catalog_version, .dialect = p->dialect, .time = p->time};
     drop_content(p);
     empty.refs = 1;
     *p = empty;

@@ -9,6 +9,10 @@
 #include "sql/plan/executor.h"
 #include "sql/plan/lock_mode.h"
 
+/* The rules by which SQL is bound. A client's own statement over HTTP or a WebSocket relaxes some of PostgreSQL's,
+ * which docs/reference/differences.md lists. Functions, triggers, DO blocks, migrations and scheduled jobs never do. */
+enum kl_dialect { KL_DIALECT_HTTP, KL_DIALECT_POSTGRES };
+
 struct kl_select;        /* defined in sql/exec/exec.h */
 struct kl_policy_filter; /* defined in sql/plan/policy_filter.h */
 struct kl_subquery;      /* defined in sql/plan/policy_filter.h */
@@ -466,8 +470,9 @@ struct kl_plan {
     enum kl_plan_kind kind;
     uint64_t id; /* unique within the process; other modules use it as the key of prepared statements */
     uint64_t catalog_version;
-    bool volatile_;               /* whether the plan must not be cached */
-    uint16_t uses;                /* bit mask of enum kl_plan_uses: the kinds of functions that the plan calls */
+    bool volatile_; /* whether the plan must not be cached */
+    uint16_t uses;  /* bit mask of enum kl_plan_uses: the kinds of functions that the plan calls */
+    enum kl_dialect dialect;
     struct kl_time_settings time; /* the settings that the plan was made for */
     struct kl_table *table;       /* the statement's only target table, or NULL; the plan holds a reference to it */
     bool if_exists, if_not_exists;
@@ -627,15 +632,17 @@ struct kl_sql_ctx {
     struct kl_plan_cache *cache;       /* plan cache, or NULL; must be NULL if there are cte_results */
     struct kl_cat *cat;
     const struct kl_session *session;
+    enum kl_dialect dialect;
     enum kl_executor executor; /* NATIVE accelerates no query, and DUCKDB every query that it can */
     bool forbids_source_query; /* rejects DML that needs a query to supply its rows, such as UPDATE with a subquery */
     enum kl_users_mode users;
-    bool live;            /* set by kl_sql_bind_live: the query is bound for a subscription */
-    bool restores;        /* the statement belongs to a restore, which treats a sequence as a table without rows */
-    bool as_of;           /* the query reads past rows (AS OF), so indexes cannot be used to order or count them */
-    bool skips_triggers;  /* set for the writes of restores and ALTER TABLE, which also skip NOT VALID checks */
-    bool keeps_checks;    /* NOT VALID checks apply despite skips_triggers, as in the preview of an erasure */
-    bool avoids_inlining; /* scalar functions that read tables are called */
+    bool live;              /* set by kl_sql_bind_live: the query is bound for a subscription */
+    bool restores;          /* the statement belongs to a restore, which treats a sequence as a table without rows */
+    bool as_of;             /* the query reads past rows (AS OF), so indexes cannot be used to order or count them */
+    bool skips_triggers;    /* set for the writes of restores and ALTER TABLE, which also skip NOT VALID checks */
+    bool keeps_checks;      /* NOT VALID checks apply despite skips_triggers, as in the preview of an erasure */
+    bool avoids_inlining;   /* scalar functions that read tables are called */
+    bool skips_body_checks; /* a migration has turned check_function_bodies off */
     /* An optional array with one type per parameter. Each KL_T_NULL element receives the type that the parameter's
      * context implies, if any. A plan that is bound this way must not be executed. */
     struct kl_type *inferred;
