@@ -2,6 +2,7 @@
 #include "sql/bind/routine_dynamic.h"
 #include "sql/bind/routine_compiler.h"
 #include "types/array.h"
+#include "sql/settings/settings.h"
 
 /* ---- restrictions for both static and dynamic statements ---- */
 
@@ -28,6 +29,40 @@ static enum kl_rc prepare_notify(struct kl_compiler *c, struct kl_instruction *i
     return in->sql != NULL ? KL_OK : kl_sql__no_memory(c->err);
 }
 
+/* Replaces SET LOCAL with a call of set_config(). Rejects a setting that would affect the running statement. */
+static enum kl_rc prepare_set(struct kl_compiler *c, struct kl_instruction *in, const PgQuery__VariableSetStmt *s) {
+    if (!s->is_local || s->n_args != 1 || s->args[0]->node_case != PG_QUERY__NODE__NODE_A_CONST ||
+        !kl_setting_is_allowed_in_routine(kl_pg__slice(s->name))) {
+        return kl_sql__unavailable(
+            c->err, "SET in PL/pgSQL, except SET LOCAL of statement_timeout or a planner setting,");
+    }
+    if (c->routine->is_stable) {
+        return kl_fail_state(
+            c->err, KL_E_EXEC, KL_STATE_FEATURE_NOT_SUPPORTED, "a function that runs SET must be VOLATILE");
+    }
+    if (kl_instruction_keeps_rows(in) || in->n_targets > 0) {
+        return kl_fail(c->err, KL_E_INVALID_SQL, "SET does not return rows");
+    }
+
+    const PgQuery__AConst *value = s->args[0]->a_const;
+    kl_auto_buf sql = {0};
+    kl_buf_puts(&sql, "SELECT set_config(");
+    kl_text_to_sql(kl_pg__slice(s->name), &sql);
+    kl_buf_putc(&sql, ',');
+    if (value->val_case == PG_QUERY__A__CONST__VAL_IVAL) {
+        kl_buf_printf(&sql, "'%d'", value->ival->ival);
+    } else if (value->val_case == PG_QUERY__A__CONST__VAL_FVAL) {
+        kl_text_to_sql(kl_pg__slice(value->fval->fval), &sql);
+    } else {
+        kl_text_to_sql(kl_pg__slice(kl_pg__text_const(s->args[0])), &sql);
+    }
+    kl_buf_puts(&sql, ",true)");
+
+    in->sql = sql.failed ? NULL : kl_arena_dup(c->arena, kl_buf_view(&sql)).ptr;
+    in->discards_rows = true;
+    return in->sql != NULL ? KL_OK : kl_sql__no_memory(c->err);
+}
+
 static enum kl_rc reject_write(struct kl_compiler *c) {
     return kl_fail_state(
         c->err, KL_E_EXEC, KL_STATE_FEATURE_NOT_SUPPORTED, "a write is not allowed in a non-volatile function");
@@ -47,7 +82,7 @@ enum kl_rc kl_compiler__check_statement(struct kl_compiler *c, struct kl_instruc
     case PG_QUERY__NODE__NODE_TRANSACTION_STMT:
         return kl_sql__unavailable(c->err, "transaction control in PL/pgSQL");
     case PG_QUERY__NODE__NODE_VARIABLE_SET_STMT:
-        return kl_sql__unavailable(c->err, "SET in PL/pgSQL");
+        return prepare_set(c, in, n->variable_set_stmt);
     case PG_QUERY__NODE__NODE_COPY_STMT:
         return kl_sql__unavailable(c->err, "COPY in PL/pgSQL");
     case PG_QUERY__NODE__NODE_DO_STMT:
@@ -207,6 +242,12 @@ static enum kl_rc check_names(struct kl_frame *f, kl_routine_probe *probe, void 
         enum kl_rc rc = probe(ctx, text, err);
         if (rc == KL_OK || rc == KL_E_TYPE || err->state == KL_STATE_GROUPING_ERROR ||
             err->state == KL_STATE_AMBIGUOUS_COLUMN) {
+            if (f->routine->prefers_columns) { /* PostgreSQL has no error here, so no handler may catch this one */
+                kl_fail(err, KL_E_UNSUPPORTED, "use_column cannot resolve \"%.*s\" in a function that is not inlined",
+                    KL_FMT(use->name));
+                kl_err_hint(err, "Qualify the column with the name of its table.");
+                return KL_E_UNSUPPORTED;
+            }
             kl_fail_state(
                 err, KL_E_EXEC, KL_STATE_AMBIGUOUS_COLUMN, "column reference \"%.*s\" is ambiguous", KL_FMT(use->name));
             kl_err_hint(err, "It could refer to either a PL/pgSQL variable or a table column.");
@@ -223,7 +264,7 @@ static enum kl_rc check_names(struct kl_frame *f, kl_routine_probe *probe, void 
 
 enum kl_rc kl_routine_check_ambiguity(
     struct kl_ambiguity_checker *checker, struct kl_frame *f, struct kl_slice sql, void *ctx, struct kl_err *err) {
-    if (f->at->uses == NULL) {
+    if (f->at->uses == NULL || f->routine->prefers_variables) {
         return KL_OK;
     }
     uint64_t hash = kl_slice_hash(sql) ^ (uintptr_t)f->at;

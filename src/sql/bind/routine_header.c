@@ -1,6 +1,7 @@
 /* Reads the clauses of CREATE FUNCTION. See routine.h. */
 #include "sql/bind/routine_compiler.h"
 #include "sql/bind/search_path.h"
+#include "sql/settings/settings.h"
 
 /* Returns a type's name without modifiers, which functions ignore, or NULL if the arena is full. */
 static const char *type_text(const PgQuery__TypeName *type, struct kl_arena *arena) {
@@ -107,8 +108,11 @@ static enum kl_rc read_option(
         if (strcmp(set->name, "search_path") == 0 && set->n_args > 0 && set->n_args <= KL_SEARCH_PATH_MAX) {
             return read_search_path(set, arena, h, err);
         }
-        h->search_path = "pg_catalog";
-        h->unsupported = "a SET clause other than a search_path with at most 32 schemas";
+        if (!kl_setting_is_allowed_in_routine(kl_pg__slice(set->name))) {
+            h->search_path = "pg_catalog";
+            h->unsupported =
+                "a SET clause other than statement_timeout, a planner setting or a search_path with at most 32 schemas";
+        }
     }
     return KL_OK;
 }

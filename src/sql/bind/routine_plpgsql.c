@@ -428,9 +428,15 @@ enum kl_rc kl_compiler__plpgsql(struct kl_compiler *c) {
     struct kl_pl p = {.c = c};
     kl_sql__scan_init(&p.lexer, body);
     kl_pl__advance(&p);
-    if (kl_pl__is_at(&p, "#")) {
-        return kl_pl__reject(&p, "an option that starts with #");
+    while (kl_pl__take(&p, "#")) {
+        if (!kl_pl__take(&p, "variable_conflict")) {
+            return kl_pl__reject(&p, "an option other than #variable_conflict");
+        }
+        c->routine->prefers_variables = kl_pl__is_at(&p, "use_variable");
+        c->routine->prefers_columns = kl_pl__is_at(&p, "use_column");
+        KL_TRY(kl_pl__expect(&p, "use_variable use_column error"));
     }
+
     KL_TRY(compile_scope(&p));
     kl_pl__take(&p, ";");
     return p.token.kind == KL_TOK_END ? KL_OK : kl_pl__syntax_error(&p);

@@ -117,6 +117,7 @@ struct kl_routine {
     bool is_stable;  /* declared STABLE or IMMUTABLE, so it cannot write, and reads the caller's snapshot */
     bool needs_host; /* the routine, or a function that it calls, has an instruction without bound expressions */
     bool has_loops, is_trigger, is_sql;
+    bool prefers_variables, prefers_columns; /* set by #variable_conflict */
     bool needs_deadline; /* called by a policy or a table's definition, for which no client may be waiting */
 
     /* A set is returned as an array of records, which have one field if `returns_scalars` is true. */

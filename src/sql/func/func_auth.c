@@ -81,9 +81,6 @@ enum kl_rc kl_func__current_setting(KL_FUNC_ARGS) {
 
 enum kl_rc kl_func__set_config(KL_FUNC_ARGS) {
     struct kl_settings *settings = kl_func__settings(ev);
-    if (settings == NULL) {
-        return kl_fail(err, KL_E_UNSUPPORTED, "set_config() requires a PostgreSQL protocol connection");
-    }
     if (args[0].null) {
         return kl_fail(err, KL_E_INVALID_INPUT, "SET requires parameter name");
     }
@@ -91,6 +88,16 @@ enum kl_rc kl_func__set_config(KL_FUNC_ARGS) {
     struct kl_slice value = KL_SLICE_NONE;
     if (!args[1].null) {
         value = args[1].len > 0 ? kl_val_slice(&args[1]) : KL_S("");
+    }
+
+    bool is_local = !args[2].null && args[2].b;
+    if (settings == NULL) {
+        if (!is_local || !kl_setting_is_allowed_in_routine(name)) {
+            return kl_fail(err, KL_E_UNSUPPORTED, "set_config() requires a PostgreSQL protocol connection");
+        }
+        KL_TRY(kl_setting_validate(name, value, ev->arena, &value, err));
+        *ret = kl_val_text(value);
+        return KL_OK;
     }
 
     if (kl_slice_ieq_str(name, "role") && value.len > 0) {
@@ -102,8 +109,7 @@ enum kl_rc kl_func__set_config(KL_FUNC_ARGS) {
     }
 
     KL_TRY(kl_settings_keep_read_only(settings, name, value, err));
-    KL_TRY(kl_settings_set(
-        settings, name, value, !args[2].null && args[2].b ? KL_SETTING_LOCAL : KL_SETTING_SESSION, err));
+    KL_TRY(kl_settings_set(settings, name, value, is_local ? KL_SETTING_LOCAL : KL_SETTING_SESSION, err));
     KL_TRY(kl_settings_get(settings, name, ev->arena, &value, err));
     *ret = kl_val_text(value);
     return KL_OK;

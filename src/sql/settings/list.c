@@ -132,6 +132,18 @@ const struct kl_setting_def *kl_setting_find(struct kl_slice name) {
     return NULL;
 }
 
+bool kl_setting_is_tuning(struct kl_slice name) {
+    const struct kl_setting_def *d = kl_setting_find(name);
+    if (d != NULL) {
+        return strcmp(d->description, NO_EFFECT) == 0;
+    }
+    return kl_slice_starts_with(name, KL_S("hnsw.")) || kl_slice_starts_with(name, KL_S("ivfflat."));
+}
+
+bool kl_setting_is_allowed_in_routine(struct kl_slice name) {
+    return kl_setting_is_tuning(name) || kl_slice_ieq_str(name, "statement_timeout");
+}
+
 /* ---- values ---- */
 
 static const struct {

@@ -266,6 +266,17 @@ enum kl_rc kl_settings_keep_read_only(
     return KL_OK;
 }
 
+enum kl_rc kl_setting_validate(
+    struct kl_slice name, struct kl_slice value, struct kl_arena *arena, struct kl_slice *ret, struct kl_err *err) {
+    struct kl_settings *s = kl_settings_new();
+    enum kl_rc rc = kl_settings_set(s, name, value, KL_SETTING_SESSION, err);
+    if (rc == KL_OK) {
+        rc = kl_settings_get(s, name, arena, ret, err);
+    }
+    kl_settings_free(s);
+    return rc;
+}
+
 enum kl_rc kl_settings_reset_all(struct kl_settings *s, struct kl_err *err) {
     enum kl_rc rc = KL_OK;
     pthread_mutex_lock(&s->lock);

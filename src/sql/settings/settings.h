@@ -38,6 +38,11 @@ extern const struct kl_setting_def kl_setting_list[];
 extern const size_t kl_setting_count;
 /* Returns the built-in setting with this name, or NULL. */
 const struct kl_setting_def *kl_setting_find(struct kl_slice name);
+/* Returns true for a setting that only tunes PostgreSQL or pgvector, and has no effect here. */
+bool kl_setting_is_tuning(struct kl_slice name);
+/* Returns true for a setting that stored code can change, because it does not affect the running statement. As in
+ * PostgreSQL, that is true of statement_timeout. */
+bool kl_setting_is_allowed_in_routine(struct kl_slice name);
 
 enum kl_setting_scope {
     KL_SETTING_SERVER,  /* set by the server, even if clients cannot change it; RESET restores this value */
@@ -71,6 +76,10 @@ bool kl_settings_all_users(struct kl_settings *s);
 /* Returns true if the session has the settings that pg_dump makes before its first query. Its application_name is not
  * reliable, because users can change it. */
 bool kl_session_is_dump(const struct kl_session *session);
+/* Returns the error that SET would raise, or else the value as SHOW would display it, copied into the arena. A `value`
+ * whose ptr is NULL stands for the default. */
+enum kl_rc kl_setting_validate(
+    struct kl_slice name, struct kl_slice value, struct kl_arena *arena, struct kl_slice *ret, struct kl_err *err);
 /* Parses the value of a DURATION setting into milliseconds. Returns -1 if it is invalid. */
 int64_t kl_setting_ms(struct kl_slice value);
 /* Returns a counter that increases with every change to the settings. */

@@ -118,3 +118,14 @@ CREATE TRIGGER shout_after AFTER INSERT ON vote FOR EACH ROW EXECUTE FUNCTION sh
 INSERT INTO vote VALUES (4, 1), (5, 1)
 INSERT INTO vote VALUES (6, 1), (5, 1)
 SET client_min_messages = warning; SELECT shout(1); RESET client_min_messages
+CREATE FUNCTION tuned(n int) RETURNS int LANGUAGE plpgsql SET statement_timeout = '1min' SET work_mem = '8MB' AS $$
+  #variable_conflict use_variable
+  BEGIN SET LOCAL enable_seqscan = off; SET LOCAL random_page_cost = 1.5;
+  RETURN (SELECT n FROM (VALUES (7)) v (n)); END $$;
+SELECT tuned(1);
+SELECT tuned(1) + tuned(2);
+BEGIN;
+DO $$ BEGIN SET LOCAL statement_timeout = 50000; END $$;
+SHOW statement_timeout;
+COMMIT;
+SHOW statement_timeout;
