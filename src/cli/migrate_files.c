@@ -107,21 +107,21 @@ static bool read_directives(struct kl_cli *cli, struct kl_migration *m) {
     return true;
 }
 
-/* Returns the offset of the parameter's name if a step is SET [LOCAL] statement_timeout or lock_timeout, or else 0. */
-static size_t timeout_offset(const struct kl_split_part *step) {
+/* Returns the offset of the parameter's name if a step is SET [LOCAL] of a parameter, or else 0. */
+static size_t setting_offset(const struct kl_split_part *step) {
     size_t pos = 0;
     struct kl_slice first = kl_cli__next_token(step->text, &pos), name = kl_cli__next_token(step->text, &pos);
     if (kl_slice_ieq_str(name, "local") || kl_slice_ieq_str(name, "session")) {
         name = kl_cli__next_token(step->text, &pos);
     }
-    bool is_timeout = kl_slice_ieq_str(name, "statement_timeout") || kl_slice_ieq_str(name, "lock_timeout");
-    return kl_slice_ieq_str(first, "set") && is_timeout && step->kind == KL_SPLIT_STATEMENT ? pos - name.len : 0;
+    bool is_parameter = !kl_slice_ieq_str(name, "constraints") && !kl_slice_ieq_str(name, "transaction");
+    return kl_slice_ieq_str(first, "set") && is_parameter && step->kind == KL_SPLIT_STATEMENT ? pos - name.len : 0;
 }
 
 void kl_migrate__put_settings(const struct kl_migration *m, struct kl_buf *out) {
     for (size_t i = 0; i < m->n_settings; i++) {
         kl_buf_puts(out, "SET ");
-        kl_buf_slice(out, kl_slice_from(m->steps[i].text, timeout_offset(&m->steps[i])));
+        kl_buf_slice(out, kl_slice_from(m->steps[i].text, setting_offset(&m->steps[i])));
     }
 }
 
@@ -160,17 +160,17 @@ bool kl_migrate__expand(struct kl_cli *cli, const struct kl_migration *m, struct
 /* Rejects a step that would end the migration's transaction, or whose effect would not reach the later steps. */
 static bool check_step(struct kl_cli *cli, const struct kl_migration *m, const struct kl_split_part *step) {
     size_t pos = 0;
-    struct kl_slice first = kl_cli__next_token(step->text, &pos), second = kl_cli__next_token(step->text, &pos);
+    struct kl_slice first = kl_cli__next_token(step->text, &pos);
     bool begins = kl_cli__begins_transaction(step->text);
     bool is_block = begins && kl_cli__statement_at(step->text, 0, 2) != SIZE_MAX;
-    bool sets = kl_slice_ieq_str(first, "set") && !kl_slice_ieq_str(second, "constraints");
     const char *message = NULL, *hint = NULL;
     if (step->kind == KL_SPLIT_OPEN && step->open != ';') {
         message = "unterminated string, comment or parenthesis";
-    } else if (step->kind == KL_SPLIT_COMMAND || kl_slice_ieq_str(first, "use") || sets) {
-        message = "a migration cannot contain USE, SET or backslash commands";
-        hint = "Qualify each name with its namespace. Only statement_timeout and lock_timeout can be set, at the start "
-               "of the file.";
+    } else if (step->kind == KL_SPLIT_COMMAND || kl_slice_ieq_str(first, "use")) {
+        message = "a migration cannot contain USE or backslash commands";
+        hint = "Qualify each name with its namespace.";
+    } else if (m->no_transaction && (setting_offset(step) > 0 || kl_slice_ieq_str(first, "reset"))) {
+        message = "without a transaction, settings must be at the start of the file";
     } else if (!m->no_transaction && (begins || kl_cli__ends_transaction(step->text))) {
         message = "a migration cannot begin or end a transaction";
         hint = "The file already runs in one. To control transactions, start it with \"-- kalam: no-transaction\".";
@@ -178,6 +178,68 @@ static bool check_step(struct kl_cli *cli, const struct kl_migration *m, const s
         message = "the transaction does not end with \"COMMIT;\"";
     }
     return message == NULL || kl_migrate__fail_at(cli, m, step->offset, message, hint);
+}
+
+/* Returns true if the tokens of `text` start with those of `pattern`, and sets *ret_len to their length. */
+static bool starts_with_tokens(struct kl_slice text, const char *pattern, size_t *ret_len) {
+    size_t in_text = 0, in_pattern = 0;
+    for (struct kl_slice token; (token = kl_cli__next_token(kl_slice_str(pattern), &in_pattern)).len > 0;) {
+        if (!kl_slice_ieq(token, kl_cli__next_token(text, &in_text))) {
+            return false;
+        }
+    }
+    *ret_len = in_text;
+    return true;
+}
+
+/* Overwrites a part of the file with spaces, which keeps the positions of errors. */
+static void blank(struct kl_migration *m, size_t offset, size_t len) {
+    for (char *c = m->text.data + offset; len > 0; c++, len--) {
+        *c = *c == '\n' ? '\n' : ' ';
+    }
+}
+
+/* Removes the parts of a step that tools generate for psql: pg_dump's precautions, and the BEGIN and COMMIT of a block
+ * in a file that is one transaction anyway. */
+static void remove_redundant(struct kl_migration *m, const struct kl_split_part *step) {
+    size_t begin, commit;
+    if (kl_slice_starts_with(step->text, KL_S("\\restrict ")) ||
+        kl_slice_starts_with(step->text, KL_S("\\unrestrict ")) ||
+        starts_with_tokens(step->text, "SELECT pg_catalog.set_config('search_path', '', false);", &begin)) {
+        blank(m, step->offset, step->text.len);
+        return;
+    }
+    if (m->no_transaction || !(starts_with_tokens(step->text, "BEGIN;", &begin) ||
+                                 starts_with_tokens(step->text, "BEGIN TRANSACTION;", &begin) ||
+                                 starts_with_tokens(step->text, "START TRANSACTION;", &begin))) {
+        return;
+    }
+
+    size_t last = 0;
+    for (size_t next; (next = kl_cli__statement_at(step->text, last, 2)) != SIZE_MAX;) {
+        last = next;
+    }
+    struct kl_slice end = kl_slice_from(step->text, last);
+    if (starts_with_tokens(end, "COMMIT;", &commit) || starts_with_tokens(end, "COMMIT TRANSACTION;", &commit) ||
+        starts_with_tokens(end, "END;", &commit)) {
+        blank(m, step->offset, begin);
+        blank(m, step->offset + last, commit);
+    }
+}
+
+/* Fills m->steps. Fails if there are none. */
+static bool split_steps(struct kl_cli *cli, struct kl_migration *m) {
+    m->n_steps = 0;
+    for (size_t pos = 0; pos < m->text.len;) {
+        m->steps = kl_xrealloc(m->steps, (m->n_steps + 1) * sizeof(*m->steps));
+        kl_cli__split_next(kl_buf_view(&m->text), &pos, &m->steps[m->n_steps]);
+        m->n_steps += m->steps[m->n_steps].kind != KL_SPLIT_NONE;
+    }
+    if (m->n_steps == 0) {
+        const char *hint = "Write the migration, or delete the file.";
+        return kl_project__fail(cli, hint, "%s has no statements", m->path);
+    }
+    return true;
 }
 
 /* Reads a file, and splits it into validated steps. */
@@ -189,20 +251,20 @@ static bool read_file(struct kl_cli *cli, struct kl_migration *m) {
     if (kl_slice_starts_with(kl_buf_view(&m->text), KL_S("\xef\xbb\xbf"))) {
         memset(m->text.data, ' ', 3); /* byte order mark */
     }
-    for (size_t pos = 0; pos < m->text.len;) {
-        m->steps = kl_xrealloc(m->steps, (m->n_steps + 1) * sizeof(*m->steps));
-        kl_cli__split_next(kl_buf_view(&m->text), &pos, &m->steps[m->n_steps]);
-        m->n_steps += m->steps[m->n_steps].kind != KL_SPLIT_NONE;
+    if (!split_steps(cli, m) || !read_directives(cli, m)) {
+        return false;
     }
-    if (m->n_steps == 0) {
-        const char *hint = "Write the migration, or delete the file.";
-        return kl_project__fail(cli, hint, "%s has no statements", m->path);
+    for (size_t i = 0; i < m->n_steps; i++) {
+        remove_redundant(m, &m->steps[i]);
+    }
+    if (!split_steps(cli, m)) {
+        return false;
     }
 
-    while (m->n_settings + 1 < m->n_steps && timeout_offset(&m->steps[m->n_settings]) > 0) {
+    while (m->n_settings + 1 < m->n_steps && setting_offset(&m->steps[m->n_settings]) > 0) {
         m->n_settings++;
     }
-    bool ok = read_directives(cli, m);
+    bool ok = true;
     for (size_t i = m->n_settings; ok && i < m->n_steps; i++) {
         ok = check_step(cli, m, &m->steps[i]);
     }

@@ -71,7 +71,7 @@ struct kl_migration {
     struct kl_buf text;
     struct kl_split_part *steps; /* the statements; a block from BEGIN to COMMIT is one step */
     size_t n_steps;
-    size_t n_settings; /* number of steps at the start of the file that set a timeout */
+    size_t n_settings; /* number of steps at the start of the file that set a parameter */
     bool no_transaction, allow_breaking;
 };
 struct kl_migrations {

@@ -7,6 +7,7 @@
 #include "sql/command/routine_syntax.h"
 #include "sql/bind/builtin_names.h"
 #include "sql/settings/created_database.h"
+#include "sql/bind/routine.h"
 
 static bool take_temporary(struct kl_parser *p) {
     return kl_sql__take(p, "temporary") || kl_sql__take(p, "temp") || kl_sql__take(p, "local temporary") ||
@@ -55,6 +56,20 @@ static enum kl_rc parse_create(struct kl_parser *p) {
     return kl_sql__take(p, "user") ? kl_sql__parse_create_user(p) : KL_E_DECLINED;
 }
 
+/* Plans the NOTIFY of a migration or scheduled job as a block, which turns it into a call of pg_notify(). */
+static enum kl_rc parse_notify(struct kl_parser *p) {
+    if (p->ctx->dialect == KL_DIALECT_HTTP) {
+        return KL_E_DECLINED;
+    }
+    const char *body = kl_arena_printf(p->arena, "BEGIN %.*s\n; END", KL_FMT(p->stmt));
+    if (body == NULL) {
+        return kl_sql__no_memory(p->err);
+    }
+    kl_sql__start_plan(p, KL_PLAN_DO);
+    p->plan->name = KL_S("NOTIFY");
+    return kl_sql__compile_do(p->ctx, body, p->arena, &p->plan->block, p->err);
+}
+
 /* Calls the parser that matches the statement's leading keywords. Returns KL_E_DECLINED, without setting an error, if
  * none matches. */
 static enum kl_rc dispatch(struct kl_parser *p) {
@@ -67,9 +82,10 @@ static enum kl_rc dispatch(struct kl_parser *p) {
         {"start", kl_sql__parse_session}, {"commit", kl_sql__parse_session}, {"end", kl_sql__parse_session},
         {"rollback", kl_sql__parse_session}, {"abort", kl_sql__parse_session}, {"savepoint", kl_sql__parse_session},
         {"release", kl_sql__parse_session}, {"set constraints", kl_sql__parse_set_constraints},
-        {"set", kl_sql__parse_session}, {"reset", kl_sql__parse_session}, {"comment on", kl_sql__parse_comment},
-        {"storage check", kl_sql__parse_check_storage}, {"storage flush", kl_sql__parse_flush},
-        {"flush", kl_sql__parse_flush}, {"storage compact", kl_sql__parse_compact}, {"compact", kl_sql__parse_compact},
+        {"set", kl_sql__parse_session}, {"reset", kl_sql__parse_session}, {"notify", parse_notify},
+        {"comment on", kl_sql__parse_comment}, {"storage check", kl_sql__parse_check_storage},
+        {"storage flush", kl_sql__parse_flush}, {"flush", kl_sql__parse_flush},
+        {"storage compact", kl_sql__parse_compact}, {"compact", kl_sql__parse_compact},
         {"backup", kl_sql__parse_backup}, {"restore user", kl_sql__parse_restore_user},
         {"restore table", kl_sql__parse_restore_table}, {"restore", kl_sql__parse_restore},
         {"export user data", kl_sql__parse_export}, {"clear topic", kl_sql__parse_clear_topic},

@@ -75,11 +75,46 @@ test('a file sets its own timeouts', async (t) => {
   const slow = 'CREATE SHARED TABLE numbers (n INT PRIMARY KEY); INSERT INTO numbers VALUES (1); SELECT pg_sleep(0.4);';
   p.write('migrations/1_slow.sql', slow);
   assert.match(await p.run('kalam migrate', 1), /transaction_timeout_ms = 300[^]*SET statement_timeout/);
-  p.write('migrations/1_slow.sql', `${slow} SET statement_timeout = 0; SELECT 1;`);
+  p.write('migrations/1_slow.sql', `${STEPWISE}${slow} SET statement_timeout = 0; SELECT 1;`);
   assert.match(await p.run('kalam migrate', 1), /at the start of the file/);
   p.write('migrations/1_slow.sql', `SET statement_timeout = '1min'; SET lock_timeout = '5s'; ${slow}`);
   await p.run('kalam migrate');
   assert.equal(await server.root().value('SELECT count(*) FROM numbers'), '1');
+});
+
+test('files have the meaning that they have in psql', async (t) => {
+  const p = await setup(t);
+  const files = [
+    `CREATE TABLE open (id INT, CONSTRAINT ${'k'.repeat(70)} PRIMARY KEY (id)); CREATE POLICY anyone ON open USING (true);`,
+    `DO $$ BEGIN IF EXISTS (SELECT FROM pg_policies WHERE schemaname = 'public') THEN DROP POLICY anyone ON open; END IF; END $$;`,
+    `BEGIN; CREATE TYPE mood AS ENUM ('calm'); COMMIT;\nBEGIN; ${COUNT} SET LOCAL lock_timeout = '9s'; COMMIT;`,
+    `\\restrict key\nSET statement_timeout = 0; SELECT pg_catalog.set_config('search_path', '', false);
+    SET check_function_bodies = false; SET client_min_messages = warning; SET row_security = off;
+    CREATE FUNCTION early() RETURNS bigint LANGUAGE sql AS 'SELECT count(*) FROM app.late';
+    SET default_tablespace = ''; SET search_path = app, pg_catalog; CREATE SHARED TABLE late (n INT);\n\\unrestrict key\n`,
+    `${COUNT}SET work_mem = '1GB'; UPDATE app.counter SET n = n + 1;`,
+    `INSERT INTO open VALUES (1); NOTIFY api, 'reload';`,
+    `${STEPWISE}SET search_path = app; EXECUTE AS USER 'ann' (INSERT INTO notes VALUES (1));
+    EXECUTE AS ALL USERS (UPDATE notes SET body = '2026-07-01 12:00+02'::timestamp::time); NOTIFY api;`,
+  ];
+  files.forEach((text, i) => p.write(`migrations/${i + 2}_step.sql`, text));
+  await p.root.ok("CREATE USER 'ann'");
+  await p.run('kalam migrate');
+  assert.deepEqual(await p.root.rows('SELECT policyname FROM pg_policies'), []);
+  assert.equal(await p.root.value('SELECT early()'), '0');
+  assert.equal(await p.root.value("EXECUTE AS USER 'ann' (SELECT body FROM app.notes)"), '12:00:00');
+
+  for (const [text, error] of [
+    [`BEGIN; ${COUNT}COMMIT;\nSELECT 1 / 0;`, /9_step.sql:3[^]*rolled back/],
+    [`BEGIN; ${COUNT}ROLLBACK;`, /cannot begin or end/],
+    [`SET search_path = app, public; ${COUNT}`, /one schema/],
+    [`SET TIME ZONE 'Asia/Tokyo'; ${COUNT}`, /only the value utc/],
+    ["CREATE FUNCTION broken() RETURNS int LANGUAGE sql AS 'SELECT n FROM missing';", /missing/],
+  ] as const) {
+    p.write('migrations/9_step.sql', text);
+    assert.match(await p.run('kalam migrate', 1), error);
+  }
+  assert.equal(await p.count(), 3);
 });
 
 test('a failing file changes nothing, and applied files cannot change', async (t) => {
