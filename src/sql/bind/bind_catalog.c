@@ -60,6 +60,7 @@ static enum kl_rc bind_field(struct kl_binder *b, kl_sql__bind_fn *bind, const P
 static struct kl_slice session_schema(const struct kl_sql_ctx *ctx) {
     const struct kl_namespace *ns = kl_cat_namespace(
         ctx->cat, kl_cat_resolve_namespace(ctx->cat, kl_sql_current_namespace(ctx->cat, ctx->session)));
+    kl_uses__add_dialect();
     bool is_postgres = ns != NULL && ctx->dialect == KL_DIALECT_POSTGRES;
     return is_postgres ? kl_slice_str(kl_cat_schema_name(ctx->cat, ns->name))
                        : kl_sql_current_namespace(ctx->cat, ctx->session);

@@ -1,6 +1,7 @@
 /* Binds the constraints of domains. See bind_domain.h. */
 #include "sql/bind/bind_domain.h"
 #include "sql/expr/uses.h"
+#include "sql/bind/stored_text.h"
 
 struct kl_table kl_sql__domain_row(struct kl_type base, struct kl_column *value) {
     *value = (struct kl_column){.name = KL_DOMAIN_VALUE, .type = base, .nullable = true};
@@ -17,7 +18,9 @@ static enum kl_rc bind_constraint(
     PgQuery__ParseResult *tree;
     const PgQuery__Node *n;
     KL_TRY(kl_sql__scope_slots(&b, false, err));
-    KL_TRY(kl_sql__parse_stored(kl_slice_str(kl_domain_constraint(check->type, i).expr), b.eb.arena, &tree, &n, err));
+    const struct kl_slice text = kl_slice_str(kl_domain_constraint(check->type, i).expr);
+    b.dialect = kl_sql__stored_dialect(text);
+    KL_TRY(kl_sql__parse_stored(text, b.eb.arena, &tree, &n, err));
 
     kl_uses__pause();
     enum kl_rc rc = n != NULL ? bind(&b, n, &check->conditions[i], err) : KL_E_CORRUPT;

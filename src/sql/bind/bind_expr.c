@@ -646,6 +646,7 @@ static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, str
     }
     if (b->dialect == KL_DIALECT_POSTGRES && to.id == KL_T_TIMESTAMP && arg->type.id == KL_T_TEXT &&
         !c->type_name->pct_type) {
+        kl_uses__add_dialect();
         KL_TRY(kl_expr_call(&b->eb, KL_S(":read_local"), &arg, 1, at, &arg, err));
     }
     return c->type_name->pct_type ? kl_expr_try_cast(&b->eb, arg, to, at, ret, err)

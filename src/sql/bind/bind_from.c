@@ -10,6 +10,7 @@
 #include "sql/exec/stages.h"
 #include "sql/expr/uses.h"
 #include "sql/bind/routine_inline.h"
+#include "sql/bind/stored_text.h"
 
 #define NESTING_MAX 128
 #define VIEWS_MAX 32 /* maximum nesting of views */
@@ -143,9 +144,7 @@ static enum kl_rc bind_view_text(const struct kl_from_side *to, const struct kl_
     inner->withs = NULL;
     inner->binder.ctx = &ctx;
     inner->binder.n_types = 0;
-    /* integer literals stay BIGINT, so that a view that works over HTTP does not overflow over the PostgreSQL
-     * protocol */
-    inner->binder.dialect = KL_DIALECT_HTTP;
+    inner->binder.dialect = ctx.dialect = kl_sql__stored_dialect(kl_slice_str(view->view_sql));
 
     struct kl_scope_item item = {0};
     KL_TRY(bind_scope(inner));

@@ -53,6 +53,7 @@ static enum kl_rc bind_text(
     PgQuery__ParseResult *tree;
     const PgQuery__Node *n;
     KL_TRY(kl_sql__parse_stored(expr, b->eb.arena, &tree, &n, err));
+    b->dialect = use == KL_STORED_CHECK ? kl_sql__stored_dialect(expr) : KL_DIALECT_POSTGRES;
     enum kl_rc rc = bind_tree(b, n, use, ret, err);
     pg_query__parse_result__free_unpacked(tree, NULL);
     return rc;
@@ -122,8 +123,7 @@ enum kl_rc kl_sql__bind_checks(struct kl_binder *b, struct kl_plan_write *write,
 }
 
 /* ---- immutable expressions ---- */
-/* Returns true if casting the string to a date or time reads the clock. */
-static bool is_clock_word(struct kl_slice s) {
+bool kl_sql__is_clock_word(struct kl_slice s) {
     s = kl_slice_trim(s);
     return kl_slice_ieq_str(s, "now") || kl_slice_ieq_str(s, "today") || kl_slice_ieq_str(s, "tomorrow") ||
            kl_slice_ieq_str(s, "yesterday");
@@ -133,8 +133,8 @@ static bool is_clock_word(struct kl_slice s) {
 static bool parses_time(const struct kl_expr *e, int *words) {
     bool does = e->kind == KL_EXPR_KIND_CAST && kl_type_is_temporal(e->type.id) &&
                 (e->args[0]->type.id == KL_T_TEXT || e->args[0]->type.id == KL_T_JSON);
-    *words +=
-        kl_expr__is_const(e) && !e->value.null && e->value.type == KL_T_TEXT && is_clock_word(kl_val_slice(&e->value));
+    *words += kl_expr__is_const(e) && !e->value.null && e->value.type == KL_T_TEXT &&
+              kl_sql__is_clock_word(kl_val_slice(&e->value));
     for (uint32_t i = 0; i < e->n_args; i++) {
         does |= parses_time(e->args[i], words);
     }
@@ -143,7 +143,7 @@ static bool parses_time(const struct kl_expr *e, int *words) {
 
 enum kl_rc kl_sql_bind_immutable(const struct kl_table *t, const char *sql, enum kl_stored_use use,
     struct kl_arena *arena, struct kl_expr **ret, struct kl_err *err) {
-    struct kl_binder b = {.table = (struct kl_table *)t, .eb = {.arena = arena}, .dialect = KL_DIALECT_POSTGRES};
+    struct kl_binder b = {.table = (struct kl_table *)t, .eb = {.arena = arena}};
     struct kl_lexer s;
     struct kl_tok tok;
     int words = 0;
@@ -152,7 +152,7 @@ enum kl_rc kl_sql_bind_immutable(const struct kl_table *t, const char *sql, enum
     /* A literal such as 'now' that is no longer a string has been replaced by the current time. */
     kl_sql__scan_init(&s, kl_slice_str(sql));
     for (kl_sql__scan(&s, &tok); tok.kind != KL_TOK_END && tok.kind != KL_TOK_BAD; kl_sql__scan(&s, &tok)) {
-        words -= tok.kind == KL_TOK_STRING && is_clock_word(kl_sql__tok_body(&tok));
+        words -= tok.kind == KL_TOK_STRING && kl_sql__is_clock_word(kl_sql__tok_body(&tok));
     }
     if (is_mutable || words < 0) {
         return kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_INVALID_OBJECT_DEFINITION,
@@ -170,6 +170,7 @@ enum kl_rc kl_sql__bind_default(struct kl_stored_ctx ctx, const char *ns, const 
     struct kl_sql_ctx calls;
     struct kl_binder b = stored_binder(ctx, ns, arena, &calls);
     b.plain = true;
+    b.dialect = kl_sql__stored_dialect(kl_slice_str(select));
     b.no_columns = "DEFAULT";
     enum kl_rc rc = n ? kl_sql__bind_expr(&b, n, ret, err)
                       : kl_fail(err, KL_E_INVALID_SQL, "a default must be a single expression");

@@ -4,6 +4,7 @@
 #include "sql/bind/bind_list.h"
 #include "sql/func/array.h"
 #include "sql/func/signature.h"
+#include "sql/expr/uses.h"
 
 static enum kl_rc no_function(struct kl_planner *p, const struct kl_list_function *fn) {
     return kl_fail_state(
@@ -14,8 +15,11 @@ static enum kl_rc no_function(struct kl_planner *p, const struct kl_list_functio
 static enum kl_rc type_time_series(struct kl_select_scope *s, const struct kl_list_function *fn, struct kl_list *l) {
     struct kl_planner *p = s->planner;
     uint8_t start = l->args[0]->type.id, stop = l->args[1]->type.id;
-    bool has_zone = start == KL_T_DATETIME || stop == KL_T_DATETIME ||
-                    (s->binder.dialect == KL_DIALECT_POSTGRES && start != KL_T_TIMESTAMP && stop != KL_T_TIMESTAMP);
+    bool has_zone = start == KL_T_DATETIME || stop == KL_T_DATETIME;
+    if (!has_zone && start != KL_T_TIMESTAMP && stop != KL_T_TIMESTAMP) {
+        kl_uses__add_dialect();
+        has_zone = s->binder.dialect == KL_DIALECT_POSTGRES;
+    }
     l->call.types[0] = has_zone ? KL_TYPE(DATETIME) : KL_TYPE(TIMESTAMP);
     for (size_t i = 0; i < 3; i++) {
         uint8_t type = l->args[i]->type.id;

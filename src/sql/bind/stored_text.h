@@ -4,10 +4,17 @@
 
 #include "sql/bind/binder.h"
 
+/* A comment in a stored definition that needs PostgreSQL's dialect. See depend/session_text.c. */
+#define KL_POSTGRES_COMMENT "/* kalam: postgres */"
+
+/* Returns the dialect in which a view, policy, check constraint or default is bound, for all callers. */
+enum kl_dialect kl_sql__stored_dialect(struct kl_slice text);
 /* Returns the text `SELECT (expr)` in *ret, which is allocated in the arena. */
 enum kl_rc kl_sql__as_select(struct kl_slice expr, struct kl_arena *arena, char **ret, struct kl_err *err);
 /* Returns the expression if the tree is exactly `SELECT (expression)`, and otherwise NULL. This prevents the stored
  * text from escaping the parentheses. */
 const PgQuery__Node *kl_sql__only_output(const PgQuery__ParseResult *tree);
+/* Returns true if casting the string to a date or time reads the clock. */
+bool kl_sql__is_clock_word(struct kl_slice s);
 
 #endif

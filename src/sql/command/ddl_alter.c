@@ -146,7 +146,7 @@ static enum kl_rc add_constraint(
         KL_TRY(kl_sql__take_check(p, &a->check));
         a->not_valid = !is_inline && kl_sql__take(p, "not valid");
         KL_TRY(kl_sql__constraint_tail(p));
-        return kl_sql__validate_check(p, t, a->check, at);
+        return kl_sql__validate_check(p, t, &a->check, at);
     }
     if (kl_sql__take(p, "unique using index")) {
         a->op = KL_ALTER_USE_INDEX;

@@ -3,6 +3,7 @@
 #include "sql/bind/bind_domain.h"
 #include "sql/bind/builtin_names.h"
 #include "sql/command/ddl_domain.h"
+#include "sql/depend/session_text.h"
 
 /* A definition under construction, in the plan's arena. */
 struct draft {
@@ -43,6 +44,7 @@ static enum kl_rc take_default(struct draft *d) {
     char *sql;
     KL_TRY(kl_sql__take_default_text(p, &sql));
     d->domain.default_sql = sql;
+    KL_TRY(kl_default_keep_meaning("", d->domain.base, p->ctx->cat, p->plan, &d->domain.default_sql, p->err));
 
     const struct kl_user_type type = {.domain = &d->domain};
     const struct kl_column column = {.name = "", .type = d->domain.base, .domain = &type};
@@ -118,6 +120,8 @@ static enum kl_rc take_check(struct draft *d, struct kl_slice name, const struct
     const struct kl_table row = kl_sql__domain_row(d->domain.base, &value);
     const struct kl_stored_ctx without_catalog = {.time = p->plan->time};
     KL_TRY(explain(kl_sql_bind_check(without_catalog, &row, sql, p->arena, &e, p->err), p->err));
+    const struct kl_definition definition = {.kind = KL_DEFINITION_CHECK, .table = &row};
+    KL_TRY(kl_definition_keep_meaning(definition, p->ctx->cat, p->plan, &sql.ptr, p->err));
     return insert_check(d, name, sql.ptr, ret);
 }
 

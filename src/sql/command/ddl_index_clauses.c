@@ -13,6 +13,7 @@
 #include "sql/command/parse.h"
 #include "sql/expr/node.h"
 #include "sql/plan/gin.h"
+#include "sql/depend/session_text.h"
 
 #include <ctype.h>
 
@@ -107,6 +108,8 @@ static enum kl_rc take_value(struct kl_parser *p, struct clauses *c, struct kl_i
     bool is_call =
         is_name && in.tok.punct == '(' && kl_sql__take_parens(&in, &ignored) == KL_OK && in.tok.kind == KL_TOK_END;
     struct kl_expr *e;
+    const struct kl_definition definition = {.kind = KL_DEFINITION_INDEX, .table = c->table};
+    KL_TRY(kl_definition_keep_meaning(definition, p->ctx->cat, p->plan, &sql, p->err));
     KL_TRY(kl_sql_bind_immutable(c->table, sql, KL_STORED_KEY, p->arena, &e, p->err));
     part->name = is_call ? kl_arena_dup(p->arena, name).ptr : "expr";
     part->expr = is_call ? sql : kl_arena_printf(p->arena, "(%s)", sql);
@@ -411,6 +414,8 @@ enum kl_rc kl_sql__take_index_clauses(struct kl_parser *p, struct kl_table *t, s
         struct kl_expr *e;
         KL_TRY(kl_sql__take_expression(p, &sql));
         KL_TRY(kl_sql__stored_expression(p, kl_slice_str(t->name), sql, &d->predicate));
+        const struct kl_definition definition = {.kind = KL_DEFINITION_INDEX, .table = t, .part = KL_PART_PREDICATE};
+        KL_TRY(kl_definition_keep_meaning(definition, p->ctx->cat, p->plan, &d->predicate, p->err));
         KL_TRY(kl_sql_bind_immutable(t, d->predicate, KL_STORED_PREDICATE, p->arena, &e, p->err));
     }
     KL_TRY(kl_sql__need_end(p));

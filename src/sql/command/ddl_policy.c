@@ -4,6 +4,7 @@
 #include "sql/command/check_roles.h"
 #include "sql/bind/policy_names.h"
 #include "sql/command/parse.h"
+#include "sql/depend/session_text.h"
 
 /* Consumes a policy name. A quoted name keeps its case, because policies are often named with a whole sentence. */
 static enum kl_rc take_policy_name(struct kl_parser *p, const char **ret) {
@@ -200,11 +201,14 @@ static enum kl_rc take_clauses(struct kl_parser *p, struct kl_policy base) {
     }
 
     /* ALTER POLICY must not resolve the names of an omitted clause again. */
+    const struct kl_definition condition = {.kind = KL_DEFINITION_POLICY, .table = p->plan->table};
     if (policy->using != base.using) {
         KL_TRY(kl_policy__qualify(p->ctx, p->plan->table, p->arena, &policy->using, p->err));
+        KL_TRY(kl_definition_keep_meaning(condition, p->ctx->cat, p->plan, &policy->using, p->err));
     }
     if (policy->check != base.check) {
         KL_TRY(kl_policy__qualify(p->ctx, p->plan->table, p->arena, &policy->check, p->err));
+        KL_TRY(kl_definition_keep_meaning(condition, p->ctx->cat, p->plan, &policy->check, p->err));
     }
     p->plan->alter->policy = policy;
     KL_TRY(kl_sql__check_roles(p, (struct kl_role_check){.expressions = {policy->using, policy->check}}));

@@ -11,6 +11,7 @@
 #include "sql/depend/function_body.h"
 #include "sql/command/routine_syntax.h"
 #include "sql/bind/search_path.h"
+#include "sql/depend/session_text.h"
 
 #define NAME_BYTES 63
 #define WHEN_BYTES 65536
@@ -588,6 +589,9 @@ enum kl_rc kl_sql__parse_create_trigger(struct kl_parser *p) {
             return kl_fail(p->err, KL_E_TOO_LARGE, "a WHEN condition can have at most %d bytes", WHEN_BYTES);
         }
         trigger->when = condition.ptr;
+        const struct kl_definition definition = {
+            .kind = KL_DEFINITION_TRIGGER, .table = p->plan->table, .part = KL_PART_WHEN};
+        KL_TRY(kl_definition_keep_meaning(definition, p->ctx->cat, p->plan, &trigger->when, p->err));
         KL_TRY(kl_sql__check_trigger(p->ctx, p->plan->table, trigger, p->arena, p->err));
     }
     if (!kl_sql__take(p, "execute procedure")) {

@@ -5,6 +5,8 @@
 
 #include "sql/command/parse.h"
 #include "sql/bind/table_expressions.h"
+#include "sql/bind/stored_text.h"
+#include "sql/depend/session_text.h"
 
 static enum kl_rc no_memory(struct kl_parser *p) { return kl_sql__no_memory(p->err); }
 
@@ -241,10 +243,14 @@ enum kl_rc kl_sql__take_check(struct kl_parser *p, struct kl_slice *ret) {
     return KL_OK;
 }
 
-enum kl_rc kl_sql__validate_check(struct kl_parser *p, const struct kl_table *t, struct kl_slice cond, int position) {
+enum kl_rc kl_sql__validate_check(struct kl_parser *p, const struct kl_table *t, struct kl_slice *cond, int position) {
+    const struct kl_definition definition = {.kind = KL_DEFINITION_CHECK, .table = t};
+    KL_TRY(kl_definition_keep_meaning(definition, p->ctx->cat, p->plan, &cond->ptr, p->err));
+    *cond = kl_slice_str(cond->ptr);
+
     struct kl_expr *e;
     const struct kl_stored_ctx ctx = {p->plan->time, p->ctx->cat, p->ctx->session};
-    enum kl_rc rc = kl_sql_bind_check(ctx, t, cond, p->arena, &e, p->err);
+    enum kl_rc rc = kl_sql_bind_check(ctx, t, *cond, p->arena, &e, p->err);
     if (rc != KL_OK && p->err && p->err->position == 0) {
         p->err->position = position;
     }
@@ -258,6 +264,9 @@ enum kl_rc kl_sql__validate_generated(struct kl_parser *p, const struct kl_table
         return KL_OK;
     }
     KL_TRY(kl_sql__stored_expression(p, kl_slice_str(t->name), kl_val_slice(&c->def.value), &sql));
+    const struct kl_column column = {.type = c->type};
+    const struct kl_definition definition = {.kind = KL_DEFINITION_GENERATED, .table = t, .column = &column};
+    KL_TRY(kl_definition_keep_meaning(definition, p->ctx->cat, p->plan, &sql, p->err));
     c->def.value = kl_val_text(kl_slice_str(sql));
     return kl_sql_bind_generated(t, sql, c->type, p->arena, &e, p->err);
 }
@@ -286,7 +295,7 @@ enum kl_rc kl_sql__validate_checks(struct kl_parser *p, const struct kl_table_de
         KL_TRY(kl_sql__validate_generated(p, &t, (struct kl_column_def *)&def->cols[i]));
     }
     for (size_t i = 0; i < def->n_checks; i++) {
-        enum kl_rc rc = kl_sql__validate_check(p, &t, def->checks[i].expr, 0);
+        enum kl_rc rc = kl_sql__validate_check(p, &t, (struct kl_slice *)&def->checks[i].expr, 0);
         if (rc != KL_OK) {
             kl_err_prefix(p->err, "CHECK (%.*s)", KL_FMT(kl_utf8_cut(def->checks[i].expr, 60)));
             return rc;
@@ -328,8 +337,8 @@ static struct kl_slice default_text(struct kl_parser *p) {
 
 /* Stores the bound expression e as a default. A constant is evaluated now. Any other expression is checked for a cast
  * to `type` and stored as text. */
-static enum kl_rc fold_default(
-    struct kl_parser *p, struct kl_slice piece, struct kl_expr *e, struct kl_type type, struct kl_default *ret) {
+static enum kl_rc fold_default(struct kl_parser *p, struct kl_slice piece, int position, struct kl_expr *e,
+    struct kl_type type, struct kl_default *ret) {
     struct kl_expr_builder eb = {.arena = p->arena};
     struct kl_steps steps = kl_steps_brief();
     struct kl_eval ev = {.session = p->ctx->session, .arena = p->arena, .steps = &steps};
@@ -339,7 +348,7 @@ static enum kl_rc fold_default(
         return kl_expr_eval(e, &ev, &ret->value, p->err);
     }
     ret->kind = KL_DEFAULT_EXPR;
-    KL_TRY(kl_expr_cast(&eb, e, type, (int)(piece.ptr - p->stmt.ptr) + 1, &e, p->err));
+    KL_TRY(kl_expr_cast(&eb, e, type, position, &e, p->err));
     KL_TRY(kl_sql__plain_text(piece, p->arena, &text, p->err));
     ret->value = kl_val_text(kl_slice_str(text));
     return KL_OK;
@@ -390,7 +399,16 @@ enum kl_rc kl_sql__take_default_expr(struct kl_parser *p, struct kl_type type, s
         }
         return rc;
     }
-    return fold_default(p, piece, e, type, ret);
+
+    struct kl_slice written;
+    KL_TRY(kl_sql__plan_dup(p->plan, piece, &written, p->err));
+    const char *stored = written.ptr;
+    KL_TRY(kl_default_keep_meaning(ns, type, p->ctx->cat, p->plan, &stored, p->err));
+    if (stored != written.ptr) {
+        KL_TRY(kl_sql__as_select(kl_slice_str(stored), p->arena, &text, p->err));
+        KL_TRY(kl_sql__bind_default(ctx, ns, text, p->arena, &e, p->err));
+    }
+    return fold_default(p, kl_slice_str(stored), (int)(piece.ptr - p->stmt.ptr) + 1, e, type, ret);
 }
 
 void kl_sql__plan_no_op(struct kl_parser *p, const char *statement, const char *notice) {

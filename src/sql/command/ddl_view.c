@@ -5,6 +5,7 @@
 #include "sql/command/check_roles.h"
 #include "sql/command/parse.h"
 #include "sql/depend/depend.h"
+#include "sql/depend/session_text.h"
 
 /* Consumes an optional WITH (security_invoker = true), which has no effect because views always run as their caller.
  * Rejects any other option. */
@@ -108,6 +109,18 @@ static enum kl_rc follow_temporary(struct kl_parser start, struct kl_table_def *
     return KL_OK;
 }
 
+/* Makes the query of a new view independent of the session. */
+static enum kl_rc keep_meaning(struct kl_parser *p, struct kl_table_def *def) {
+    struct kl_slice ns;
+    KL_TRY(kl_sql__plan_dup(p->plan, def->ns, &ns, p->err));
+    const struct kl_table view = {
+        .type = KL_TABLE_VIEW, .ns = ns.ptr, .view_ns = def->view_ns.ptr, .n_cols = p->plan->query->select->n_output};
+    const struct kl_definition definition = {.kind = KL_DEFINITION_VIEW, .table = &view};
+    KL_TRY(kl_definition_keep_meaning(definition, p->ctx->cat, p->plan, &def->view_sql.ptr, p->err));
+    def->view_sql = kl_slice_str(def->view_sql.ptr);
+    return KL_OK;
+}
+
 enum kl_rc kl_sql__parse_create_view(struct kl_parser *p, bool is_temporary) {
     struct kl_table_name name;
     struct kl_slice text;
@@ -143,6 +156,7 @@ enum kl_rc kl_sql__parse_create_view(struct kl_parser *p, bool is_temporary) {
         kl_cat_resolve_namespace(p->ctx->cat, kl_sql_current_namespace(p->ctx->cat, p->ctx->session)), &def->view_ns,
         p->err));
     KL_TRY(follow_temporary(at_name, def, &name));
+    KL_TRY(keep_meaning(p, def));
     return kl_sql__table_label(p, &name, &p->plan->name);
 }
 

@@ -503,8 +503,8 @@ enum kl_rc kl_sql__take_check(struct kl_parser *p, struct kl_slice *ret);
 /* Converts a part of the statement to the stored form of an expression over the table named `table`: removes comments,
  * enclosing parentheses and the table's name before columns. *ret is allocated in p->arena. */
 enum kl_rc kl_sql__stored_expression(struct kl_parser *p, struct kl_slice table, struct kl_slice sql, const char **ret);
-/* Validates a CHECK condition by binding it against t. An error without a position is given `position`. */
-enum kl_rc kl_sql__validate_check(struct kl_parser *p, const struct kl_table *t, struct kl_slice cond, int position);
+/* Converts a CHECK condition of t to its stored form and binds it. An error without a position is given `position`. */
+enum kl_rc kl_sql__validate_check(struct kl_parser *p, const struct kl_table *t, struct kl_slice *cond, int position);
 /* If `c` is a generated column, converts its expression to the stored form and validates it against t. */
 enum kl_rc kl_sql__validate_generated(struct kl_parser *p, const struct kl_table *t, struct kl_column_def *c);
 /* Validates all CHECK conditions and generated columns of a table definition by binding them against its columns. */

@@ -16,6 +16,7 @@
  *   PUBLISH TO ns.t [KEY 'k'] VALUE 'v' */
 #include "sql/command/parse.h"
 #include "sql/plan/standing.h"
+#include "sql/depend/session_text.h"
 
 #define PARTITION_MAX (KL_TOPIC_PARTITIONS_MAX + 255) /* the partition of the last user shard */
 
@@ -188,7 +189,8 @@ static enum kl_rc take_filter(struct kl_parser *p, const struct kl_table *table,
         return rc;
     }
     *ret = kl_arena_dup(p->arena, text).ptr;
-    return *ret ? KL_OK : kl_sql__no_memory(p->err);
+    const struct kl_definition definition = {.kind = KL_DEFINITION_TOPIC, .table = table};
+    return *ret ? kl_definition_keep_meaning(definition, p->ctx->cat, p->plan, ret, p->err) : kl_sql__no_memory(p->err);
 }
 
 /* Consumes = 'key' | 'full' | 'diff' | 'both'. */

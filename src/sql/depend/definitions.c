@@ -6,6 +6,7 @@
 #include "sql/bind/table_expressions.h"
 #include "sql/depend/depend.h"
 #include "sql/depend/function_body.h"
+#include "sql/bind/stored_text.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -330,7 +331,9 @@ static enum kl_rc bind_definition(
             kl_uses__add_sequence(quoted);
             return KL_OK;
         }
-        return kl_sql_bind_default(stored, t, d->column, arena, &e, err);
+        struct kl_column column = *d->column;
+        column.def.value = kl_val_text(kl_slice_str(text));
+        return kl_sql_bind_default(stored, t, &column, arena, &e, err);
     case KL_DEFINITION_GENERATED:
         return kl_sql_bind_generated(t, text, d->column->type, arena, &e, err);
     case KL_DEFINITION_CHECK:
@@ -350,13 +353,14 @@ static enum kl_rc bind_definition(
     case KL_DEFINITION_VIEW:
         return bind_view(ctx, t, text, err);
     case KL_DEFINITION_POLICY: {
-        struct kl_policy policy = *kl_table_policy(t, d->name);
+        struct kl_policy policy = d->name != NULL ? *kl_table_policy(t, d->name) : (struct kl_policy){0};
         policy.using = d->part == KL_PART_USING ? text : "";
         policy.check = d->part == KL_PART_CHECK ? text : "";
         return kl_sql_check_policy(ctx, t, &policy, err);
     }
     case KL_DEFINITION_TRIGGER: {
-        const struct kl_trigger *trigger = kl_table_trigger(t, d->name);
+        const struct kl_trigger unnamed = {.type = KL_TRIGGER_ROW | KL_TRIGGER_UPDATE, .when = text};
+        const struct kl_trigger *trigger = d->name != NULL ? kl_table_trigger(t, d->name) : &unnamed;
         if (d->part == KL_PART_WHEN) {
             return kl_sql__check_trigger(ctx, t, trigger, arena, err);
         }
@@ -377,16 +381,16 @@ static enum kl_rc bind_definition(
     return KL_OK;
 }
 
-/* Implements kl_definition_uses for a reader that has this dialect. */
-static enum kl_rc record_uses(const struct kl_definition *d, const struct kl_cat *cat, enum kl_dialect dialect,
-    struct kl_uses *ret, struct kl_err *err) {
+enum kl_rc kl_definition_uses(
+    const struct kl_definition *d, const struct kl_cat *cat, struct kl_uses *ret, struct kl_err *err) {
     const char *ns = d->kind == KL_DEFINITION_VIEW ? d->table->view_ns : d->ns;
     const struct kl_session admin = {.role = KL_ROLE_SYSTEM,
         .actor_role = KL_ROLE_SYSTEM,
         .ns = kl_slice_str(ns),
         .in_view = true,
         .view_temporary = d->kind == KL_DEFINITION_VIEW ? kl_temporary_number(kl_slice_str(d->ns)) : 0};
-    const struct kl_sql_ctx ctx = {.cat = (struct kl_cat *)cat, .session = &admin, .dialect = dialect};
+    const struct kl_sql_ctx ctx = {
+        .cat = (struct kl_cat *)cat, .session = &admin, .dialect = kl_sql__stored_dialect(d->text)};
     struct kl_arena arena;
     kl_arena_init(&arena, 0);
 
@@ -397,19 +401,6 @@ static enum kl_rc record_uses(const struct kl_definition *d, const struct kl_cat
 
     kl_arena_deinit(&arena);
     return is_complete ? rc : kl_sql__no_memory(err);
-}
-
-enum kl_rc kl_definition_uses(
-    const struct kl_definition *d, const struct kl_cat *cat, struct kl_uses *ret, struct kl_err *err) {
-    enum kl_rc rc = record_uses(d, cat, KL_DIALECT_HTTP, ret, err);
-    if (rc == KL_OK || (d->kind != KL_DEFINITION_VIEW && d->kind != KL_DEFINITION_FUNCTION)) {
-        return rc;
-    }
-
-    /* Some queries are valid only over the PostgreSQL protocol, whose information_schema has more columns. */
-    kl_uses_deinit(ret);
-    kl_err_clear(err);
-    return record_uses(d, cat, KL_DIALECT_POSTGRES, ret, err);
 }
 
 /* Orders definitions by their dependencies, and then by name. A view nests deeper than any view that it reads. */

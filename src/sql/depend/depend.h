@@ -36,11 +36,11 @@ struct kl_definition {
     enum kl_definition_kind kind;
     const struct kl_table *table;   /* the view itself, or the table that has the definition; NULL for a function */
     const struct kl_column *column; /* the column that has the definition, or NULL */
-    const char *ns, *name;
-    const char *signature; /* for a function, its argument types */
-    size_t part;           /* distinguishes the definitions of one index, policy, trigger or topic */
-    struct kl_slice text;  /* contains the names of all objects that are used, except for those of `table` */
-    bool with_bodies;      /* also finds the uses of inlined functions; their locations are invalid */
+    const char *ns, *name;          /* the name is NULL if the definition is not stored yet */
+    const char *signature;          /* for a function, its argument types */
+    size_t part;                    /* distinguishes the definitions of one index, policy, trigger or topic */
+    struct kl_slice text;           /* contains the names of all objects that are used, except for those of `table` */
+    bool with_bodies;               /* also finds the uses of inlined functions; their locations are invalid */
     /* The following fields are set by kl_definitions_resolve. */
     struct kl_uses uses;
     bool is_valid; /* false if the definition cannot be bound, for example after a partial restore */

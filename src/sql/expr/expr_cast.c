@@ -163,6 +163,7 @@ static enum kl_rc type_const(struct kl_expr_builder *b, struct kl_expr *e, struc
     } else if (!e->value.null) {
         struct kl_eval ev = {.arena = b->arena, .steps = kl_sql__cast_steps()};
         v = e->value;
+        kl_uses__mark_timestamp(e, to);
         KL_TRY(with_position(kl_eval_convert(&ev, b->time, to, KL_CAST_EXPLICIT, &v, err), position, err));
         v.flags = 0;
     }

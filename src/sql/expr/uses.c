@@ -137,6 +137,12 @@ void kl_uses__add_view_depth(unsigned depth) {
     }
 }
 
+void kl_uses__add_dialect(void) {
+    if (is_recording()) {
+        current->depends_on_dialect = true;
+    }
+}
+
 /* ---- string literals ---- */
 
 static struct kl_use *find_literal(const struct kl_expr *e) {
@@ -153,6 +159,14 @@ void kl_uses__mark_label(const struct kl_expr *e, const struct kl_user_type *typ
     if (use != NULL && kl_enum_position(type, kl_slice_str(use->name)) >= 0) {
         use->kind = KL_USE_LABEL;
         use->type_id = type->created_us;
+    }
+}
+
+void kl_uses__mark_timestamp(const struct kl_expr *e, struct kl_type type) {
+    uint8_t id = kl_type_scalar(type).id;
+    struct kl_use *use = id == KL_T_TIMESTAMP || id == KL_T_DATETIME ? find_literal(e) : NULL;
+    if (use != NULL) {
+        use->timestamp_type = kl_type_unmodified(type);
     }
 }
 

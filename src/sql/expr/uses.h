@@ -38,6 +38,7 @@ struct kl_use {
     const struct kl_table *table;
     const struct kl_column *column;
     int64_t type_id; /* kl_user_type.created_us of a type, a label, a column or a function's result; otherwise 0 */
+    struct kl_type timestamp_type; /* the type of a string that is a timestamp or an array of them; otherwise zero */
     /* The remaining fields are private. */
     const struct kl_expr *literal;
     size_t order;
@@ -46,8 +47,9 @@ struct kl_use {
 struct kl_uses {
     struct kl_use *items; /* sorted by location */
     size_t n, cap;
-    unsigned view_depth; /* the deepest nesting of views below the definition */
-    bool with_bodies;    /* functions are inlined, so that the uses of their bodies are recorded too */
+    unsigned view_depth;     /* the deepest nesting of views below the definition */
+    bool with_bodies;        /* functions are inlined, so that the uses of their bodies are recorded too */
+    bool depends_on_dialect; /* the dialect affects more than the literals of the definition */
     /* The remaining fields are private. */
     const struct kl_cat *cat;
     const char *ns;
@@ -86,6 +88,10 @@ void kl_uses__add_sequence(const char *name);
 void kl_uses__add_view_depth(unsigned depth);
 /* Marks `e` as a label of `type`, if it is a recorded string literal and `type` is not NULL. */
 void kl_uses__mark_label(const struct kl_expr *e, const struct kl_user_type *type);
+/* Marks `e` as a timestamp, if it is a recorded string literal and `type` or its element is a timestamp type. */
+void kl_uses__mark_timestamp(const struct kl_expr *e, struct kl_type type);
+/* Records that the binder has reached a construct whose meaning depends on the dialect. */
+void kl_uses__add_dialect(void);
 /* Marks `e` as the name of a sequence, if it is a recorded string literal and the sequence exists. */
 void kl_uses__mark_sequence(const struct kl_expr *e);
 

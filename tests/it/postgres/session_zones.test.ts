@@ -148,7 +148,7 @@ describe('time settings', { skip: Postgres.missing() }, () => {
     await allSame(await servers.connect('styles'), [select, 'SET IntervalStyle = iso_8601', select]);
   });
 
-  test('indexes, generated columns, policies and stored literals stay in UTC', async () => {
+  test('indexes, generated columns and policies stay in UTC, but a literal keeps its zone', async () => {
     const { here } = await servers.connect('stored');
     await here.rows(`SET TIME ZONE 'Asia/Tokyo';
       CREATE SHARED TABLE t (id int PRIMARY KEY, z timestamptz, day date GENERATED ALWAYS AS (z::date) STORED);
@@ -158,7 +158,7 @@ describe('time settings', { skip: Postgres.missing() }, () => {
       CREATE POLICY p ON t USING (z::date = '2024-01-01');
       INSERT INTO t VALUES (1, '2024-01-01 20:00Z'), (2, '2023-12-31 20:00Z')`);
     assert.deepEqual(await here.rows("SELECT id, day FROM t WHERE z::date = '2024-01-02'"), [['1', '2024-01-01']]);
-    assert.deepEqual(await here.rows('SELECT count(*) FROM v'), [['2']]);
+    assert.deepEqual(await here.rows('SELECT id FROM v'), [['2']]);
     const plan = await here.rows("EXPLAIN SELECT id FROM t WHERE (z AT TIME ZONE 'UTC')::date = '2024-01-01'");
     assert.match(String(plan), /by_utc_day/);
     await here.rows("CREATE USER alice WITH PASSWORD 'SecureKey123!'");

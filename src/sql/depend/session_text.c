@@ -1,0 +1,170 @@
+/* Makes the text of a new definition independent of the session that creates it. See session_text.h.
+ *
+ * A timestamp literal whose value depends on the time zone or the dialect is replaced with its value. If the binder
+ * reports that anything else depends on PostgreSQL's dialect, the text receives KL_POSTGRES_COMMENT. Both facts are in
+ * the text, so that a dump keeps them, whichever protocol loads it. */
+#include "sql/depend/session_text.h"
+#include "sql/bind/stored_text.h"
+
+struct rewrite {
+    struct kl_uses uses;
+    enum kl_dialect dialect;
+    struct kl_plan *plan;
+    struct kl_err *err;
+};
+
+/* Returns `text` with the comment, or NULL if the arena is full. It follows the first name or other token, because the
+ * parser of DDL drops a leading comment. */
+static const char *add_comment(const char *text, struct kl_arena *arena) {
+    struct kl_lexer lexer;
+    struct kl_tok token;
+    kl_sql__scan_init(&lexer, kl_slice_str(text));
+    do {
+        kl_sql__scan(&lexer, &token);
+    } while (kl_sql__scan_punct(&lexer, '.'));
+    const char *rest = token.text.ptr + token.text.len;
+    return kl_arena_printf(arena, "%.*s " KL_POSTGRES_COMMENT "%s", (int)(rest - text), text, rest);
+}
+
+/* ---- timestamp literals ---- */
+
+/* Reads a literal in a time zone and dialect, and prints its value in UTC. Returns an empty slice if it is invalid. */
+static struct kl_slice print_value(
+    const struct kl_use *use, struct kl_time_settings time, enum kl_dialect dialect, struct kl_arena *arena) {
+    struct kl_val text = kl_val_text(kl_slice_str(use->name)), value;
+    struct kl_err ignored = {0};
+    text.flags = KL_VAL_UNKNOWN | (dialect == KL_DIALECT_POSTGRES ? KL_VAL_IGNORE_ZONE : 0);
+    if (kl_val_cast_in(time, &text, use->timestamp_type, KL_CAST_EXPLICIT, arena, &value, &ignored) != KL_OK ||
+        kl_val_cast_in(KL_TIME_DEFAULTS, &value, KL_TYPE(TEXT), KL_CAST_EXPLICIT, arena, &text, &ignored) != KL_OK) {
+        return KL_S("");
+    }
+    return kl_val_slice(&text);
+}
+
+/* Returns true if the use is a timestamp that sessions can read differently. */
+static bool is_ambiguous(const struct kl_use *use) {
+    if (use->timestamp_type.id == KL_T_NULL || kl_sql__is_clock_word(kl_slice_str(use->name))) {
+        return false;
+    }
+    kl_auto_arena arena;
+    kl_arena_init(&arena, 0);
+    const struct kl_time_settings other_zone = {.offset_minutes = 60};
+    return !kl_slice_eq(print_value(use, KL_TIME_DEFAULTS, KL_DIALECT_HTTP, &arena),
+        print_value(use, other_zone, KL_DIALECT_POSTGRES, &arena));
+}
+
+static enum kl_rc fail_literal(const struct kl_use *use, struct kl_err *err) {
+    kl_fail(
+        err, KL_E_UNSUPPORTED, "cannot store the timestamp \"%.60s\", whose value depends on the session", use->name);
+    kl_err_hint(err, "Write a TIMESTAMPTZ with an offset, and a TIMESTAMP without one.");
+    return KL_E_UNSUPPORTED;
+}
+
+/* Returns the first use at or after `from` of the same string as `like`, or NULL. */
+static struct kl_use *next_occurrence(const struct kl_uses *uses, struct kl_use *from, const struct kl_use *like) {
+    for (; from < uses->items + uses->n; from++) {
+        if ((from->kind == KL_USE_STRING || from->kind == KL_USE_LABEL) && strcmp(from->name, like->name) == 0) {
+            return from;
+        }
+    }
+    return NULL;
+}
+
+/* Appends `text` with the ambiguous occurrences of one string replaced, and clears their types. Tokens are matched by
+ * their order, because the binder's locations can refer to a derived text. If the binder has skipped an occurrence, all
+ * the others must have one type. */
+static enum kl_rc replace_string(struct rewrite *x, struct kl_use literal, struct kl_slice text, struct kl_buf *out) {
+    struct kl_use *next = next_occurrence(&x->uses, x->uses.items, &literal);
+    bool has_one_type = true;
+    const char *copied = text.ptr;
+    struct kl_lexer lexer;
+    struct kl_tok token;
+    kl_sql__scan_init(&lexer, text);
+    for (kl_sql__scan(&lexer, &token); token.kind != KL_TOK_END; kl_sql__scan(&lexer, &token)) {
+        if (token.kind != KL_TOK_STRING || !kl_slice_eq_str(kl_sql__tok_body(&token), literal.name)) {
+            continue;
+        }
+        const struct kl_use use = next != NULL ? *next : literal;
+        if (next != NULL) {
+            has_one_type &= kl_type_same(use.timestamp_type, literal.timestamp_type);
+            next->timestamp_type = (struct kl_type){0};
+            next = next_occurrence(&x->uses, next + 1, &literal);
+        } else if (!has_one_type) {
+            return fail_literal(&literal, x->err);
+        }
+
+        if (is_ambiguous(&use)) {
+            struct kl_slice value = print_value(&use, x->plan->time, x->dialect, &x->plan->arena);
+            if (value.len == 0) {
+                return fail_literal(&literal, x->err);
+            }
+            kl_buf_append(out, copied, (size_t)(token.text.ptr - copied));
+            kl_text_to_sql(value, out);
+            copied = lexer.cur;
+        }
+    }
+    kl_buf_append(out, copied, (size_t)(lexer.end - copied));
+    return next == NULL ? KL_OK : fail_literal(&literal, x->err);
+}
+
+/* Replaces all ambiguous literals in *text. */
+static enum kl_rc replace_literals(struct rewrite *x, const char **text) {
+    kl_auto_buf result = {0};
+    struct kl_slice current = kl_slice_str(*text);
+    for (size_t i = 0; i < x->uses.n; i++) {
+        if (!is_ambiguous(&x->uses.items[i])) {
+            continue;
+        }
+        kl_auto_buf out = {0};
+        KL_TRY(kl_sql__work(current.len, x->err));
+        KL_TRY(replace_string(x, x->uses.items[i], current, &out));
+        kl_buf_clear(&result);
+        kl_buf_slice(&result, kl_buf_view(&out));
+        if (out.failed || result.failed) {
+            return kl_sql__no_memory(x->err);
+        }
+        current = kl_buf_view(&result);
+    }
+    if (result.len > 0) {
+        KL_TRY(kl_sql__plan_dup(x->plan, current, &current, x->err));
+        *text = current.ptr;
+    }
+    return KL_OK;
+}
+
+/* ---- definitions ---- */
+
+enum kl_rc kl_definition_keep_meaning(
+    struct kl_definition d, const struct kl_cat *cat, struct kl_plan *plan, const char **text, struct kl_err *err) {
+    bool has_comment = kl_sql__stored_dialect(kl_slice_str(*text)) == KL_DIALECT_POSTGRES;
+    struct rewrite x = {.dialect = has_comment || d.kind == KL_DEFINITION_TRIGGER ? KL_DIALECT_POSTGRES : plan->dialect,
+        .plan = plan,
+        .err = err};
+
+    /* Bind the text in the session's dialect. Some kinds are always bound in PostgreSQL's, and need no comment. */
+    bool is_fixed =
+        d.kind == KL_DEFINITION_TRIGGER || d.kind == KL_DEFINITION_INDEX || d.kind == KL_DEFINITION_GENERATED;
+    const char *bound =
+        x.dialect == KL_DIALECT_HTTP || has_comment || is_fixed ? *text : add_comment(*text, &plan->arena);
+    if (bound == NULL) {
+        return kl_sql__no_memory(err);
+    }
+    d.text = kl_slice_str(bound);
+    d.ns = d.table->ns;
+    (void)kl_definition_uses(&d, cat, &x.uses, &(struct kl_err){0});
+
+    if (x.uses.depends_on_dialect) {
+        *text = bound;
+    }
+    enum kl_rc rc = replace_literals(&x, text);
+    kl_uses_deinit(&x.uses);
+    return rc;
+}
+
+enum kl_rc kl_default_keep_meaning(const char *ns, struct kl_type type, const struct kl_cat *cat, struct kl_plan *plan,
+    const char **text, struct kl_err *err) {
+    struct kl_column column = {.name = "", .type = type, .def.kind = KL_DEFAULT_EXPR};
+    const struct kl_table table = {.ns = ns, .cols = &column, .n_cols = 1};
+    const struct kl_definition d = {.kind = KL_DEFINITION_DEFAULT, .table = &table, .column = &column};
+    return kl_definition_keep_meaning(d, cat, plan, text, err);
+}
