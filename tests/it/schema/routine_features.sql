@@ -128,4 +128,4 @@ BEGIN;
 DO $$ BEGIN SET LOCAL statement_timeout = 50000; END $$;
 SHOW statement_timeout;
 COMMIT;
-SHOW statement_timeout;
+SELECT current_setting('statement_timeout') = '50s';

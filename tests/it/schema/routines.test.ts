@@ -50,10 +50,41 @@ async function outcome(wire: Wire, sql: string) {
     .map((n) => `${[n.S, n.C, n.M, n.D, n.H].join(' ')}|`);
   const error = messages.filter((m) => m.letter === 'E').map(fieldsOf)[0];
   const text = raised.join('') + messages.map(brief).join('|') + (error?.C === 'P0001' ? error.M : '');
-  return { text, message: error?.M };
+  return { text, message: error?.M, sqlstate: error?.C, rows: messages.filter((m) => m.letter === 'D').map(brief) };
 }
 
-test('rows, command tags and SQLSTATEs match PostgreSQL', { skip: Postgres.missing() }, async (t) => {
+/** Returns true for a statement that can start stored code, and that itself has the same meaning over HTTP. */
+function suitsHttp(sql: string) {
+  const own = sql.replace(/\$\$[^]*?\$\$/g, '').replace(/;$/, '');
+  const canCall = /^(DO |CALL|INSERT|(UPDATE|DELETE) [^]*WHERE|SELECT (\* FROM )?[\w.]+\()/.test(own);
+  return canCall && !/;|pg_|current_|information_schema/.test(own);
+}
+
+/** Runs a statement over HTTP, and describes how its error, or its strings, integers and Booleans, differ. */
+async function differenceOverHttp(client: Client, sql: string, expected: Awaited<ReturnType<typeof outcome>>) {
+  const { error, results } = await client.sql(sql);
+  if (
+    error?.sqlstate !== expected.sqlstate ||
+    (error?.sqlstate === 'P0001' && !error.message.includes(expected.message))
+  ) {
+    return `${error?.sqlstate} ${error?.message}`;
+  }
+  const rows = results?.[0]?.rows ?? [];
+  const types = results?.[0]?.schema?.map((column) => (column.name.startsWith('_') ? '' : column.data_type)) ?? [];
+  const matches = (row: unknown[], i: number) =>
+    row.every(
+      (value, k) =>
+        value === null ||
+        String(value).startsWith('{"') || // HTTP sends a record as JSON
+        !/^(Text|Int|BigInt|Boolean)$/.test(String(types[k])) ||
+        expected.rows[i].includes(typeof value === 'boolean' ? String(value)[0] : String(value)),
+    );
+  return error || (rows.length === expected.rows.length && rows.every(matches)) ? undefined : JSON.stringify(rows);
+}
+
+test('rows, command tags and SQLSTATEs match PostgreSQL over both protocols', {
+  skip: Postgres.missing(),
+}, async (t) => {
   const postgres = await Postgres.start();
   t.after(() => postgres.stop());
   const [ours, theirs] = [await connect(), await Wire.connect(postgres.socket, { user: 'postgres' })];
@@ -73,18 +104,61 @@ test('rows, command tags and SQLSTATEs match PostgreSQL', { skip: Postgres.missi
     'writes.sql',
     'migration_statements.sql',
     'domains.sql',
+    'dialect.sql',
+    'session_meaning.sql',
   ]
     .map((name) => readFileSync(new URL(name, import.meta.url), 'utf8'))
     .join('')
     .trim()
     .split(/\n(?! )/);
+
+  // The second server receives a statement over HTTP unless it may depend on the state of the connection.
+  const second = await Server.start();
+  t.after(() => second.stop());
+  const mixed = await Wire.connect(second, { user: 'token', password: second.rootToken() });
+  let [isIdle, hasState, overHttp] = [true, false, 0];
   for (const sql of [...statements, ...listings]) {
     const [actual, expected] = [await outcome(ours, sql), await outcome(theirs, sql)];
     if (actual.text !== expected.text) {
       differences.push(`${sql}\n  ${actual.text} (${actual.message})\n  expected ${expected.text}`);
     }
+
+    let difference;
+    if (isIdle && !hasState && suitsHttp(sql)) {
+      difference = await differenceOverHttp(second.root(), sql, expected);
+      overHttp++;
+    } else {
+      const { text } = await outcome(mixed, sql);
+      difference = text === expected.text ? undefined : text;
+    }
+    if (difference !== undefined) {
+      differences.push(`${sql}\n  with HTTP ${difference}\n  expected ${expected.text}`);
+    }
+    isIdle = /Z ?I/.test(expected.text);
+    hasState = /(^|; )SET (?!LOCAL)|^CREATE TEMP/.test(sql) || (hasState && !/\bRESET |^DROP TABLE twin/.test(sql));
   }
   assert.ok(differences.length === 0, differences.join('\n'));
+  assert.ok(overHttp > 100, `${overHttp} statements`);
+});
+
+test('a policy and a reloaded view keep the meaning of their session', async () => {
+  const { text } = await outcome(
+    await connect(),
+    `SET TIME ZONE 'Asia/Tokyo'; CREATE SHARED TABLE zoned (sent timestamptz, note text);
+    INSERT INTO zoned VALUES ('2026-03-31 23:00', '2026-07-01 12:00+02'), ('2026-04-01 08:00', '2026-07-01 12:00+02');
+    CREATE POLICY early ON zoned USING (sent < '2026-04-01' AND note::timestamp::time = '12:00');
+    CREATE VIEW local_hour AS SELECT note::timestamp::time::text AS t FROM zoned`,
+  );
+  assert.match(text, /CREATE VIEW/);
+  const definition = await root.value(
+    "SELECT view_definition FROM information_schema.views WHERE table_name = 'local_hour'",
+  );
+  await root.ok("CREATE USER 'kei'");
+  await root.ok(`CREATE VIEW reloaded AS ${definition}`);
+  assert.equal(await root.value("EXECUTE AS USER 'kei' (SELECT string_agg(t, ',') FROM reloaded)"), '12:00:00');
+
+  await root.ok('CREATE VIEW utc_hour AS SELECT note::timestamp::time::text AS t FROM zoned');
+  assert.match((await outcome(await connect(), 'TABLE utc_hour')).text, /10:00:00/);
 });
 
 test('a temporary function is private to its connection, and no definition can depend on it', async () => {
