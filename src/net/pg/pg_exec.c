@@ -47,6 +47,7 @@ static void try_again(struct kl_net__pg *c, int64_t delay_ms) {
     r->description = c->description;
     r->request.session.ns = c->ns;
     r->sqlstate[0] = '\0';
+    r->request.notices = NULL; /* stored in the arena, and not replaced by an attempt that gets no response */
     kl_arena_reset(r->request.arena);
     kl_loop_post_later(c->loop->loop, &c->later, delay_ms);
 }
