@@ -136,9 +136,10 @@ test("a row lock wait ends with a deadlock, a timeout, a cancel request or the h
   void b.exec(add(1)).then((replies) => (response = replies));
   await eventually(async () => (await b.cancel(server), assert.deepEqual(response, ['E 57014', 'Z E'])));
   await b.rows('ROLLBACK TO s');
-  const both = await Promise.all([a.exec(add(2)), b.exec(add(1))]);
+  // A victim keeps the locks that it took before a savepoint, so the survivor waits for its rollback.
+  const update = (wire: Wire, id: number) => wire.exec(add(id)).finally(() => wire.rows('ROLLBACK'));
+  const both = await Promise.all([update(a, 2), update(b, 1)]);
   assert.deepEqual(both.map((replies) => replies[0]).sort(), ['C UPDATE 1', 'E 40P01']);
-  await Promise.all([a.rows('ROLLBACK'), b.rows('ROLLBACK')]);
 
   await a.rows('BEGIN; INSERT INTO counters VALUES (3, 0)');
   const second = b.exec('BEGIN; INSERT INTO counters VALUES (3, 1)');
