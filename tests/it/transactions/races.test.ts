@@ -202,7 +202,8 @@ for (const [name, race] of Object.entries(races)) {
 }
 
 test('a long update with triggers finishes while others add rows and lock an old one', async (t) => {
-  const [wire, other] = await Promise.all([0, 1].map(() => Wire.connect(deployment.leader, { user: 'postgres' })));
+  const connect = () => Wire.connect(deployment.leader, { user: 'postgres' });
+  const [wire, other] = await Promise.all([connect(), connect()]);
   t.after(() => [wire, other].forEach((each) => each.close()));
   await wire.rows(`DROP TABLE IF EXISTS t, log; DROP FUNCTION IF EXISTS fire;
     CREATE TABLE t (id SERIAL PRIMARY KEY, v INT); CREATE TABLE log (id SERIAL PRIMARY KEY);
