@@ -90,22 +90,13 @@ enum kl_rc kl__write_query(
 
     const struct kl_plan *p = x->bound->plan;
     if (p->kind == KL_PLAN_INSERT && p->write->query->uses & KL_USES_STATEMENTS && r->ctx.routines != NULL &&
-        p->write->query->select->n_output == p->insert->n_targets && !has_volatile_step(p->write->query) &&
-        !kl_write_has_subqueries(p)) {
+        !has_volatile_step(p->write->query) && !kl_write_has_subqueries(p)) {
         x->stream_input = stream_query;
         return KL_OK;
     }
 
     KL_TRY(kl_sql_query_values(x->bound, x->bound->plan->write->query, arena, &q, err));
     KL_TRY(collect_query(r, x, &q, w, err));
-    if (p->kind == KL_PLAN_INSERT && x->input_rows->n_cols != p->insert->n_targets) {
-        /* with SELECT * over data files, the number of columns is known only now */
-        kl_fail(err, KL_E_INVALID_SQL, "the query returns %zu columns, but INSERT expects %zu for table %s",
-            x->input_rows->n_cols, p->insert->n_targets, p->table->qualified.ptr);
-        kl_err_hint(err, "List the columns explicitly, as in INSERT INTO %s (a, b) SELECT x, y FROM ...",
-            p->table->qualified.ptr);
-        return KL_E_INVALID_SQL;
-    }
     /* For UPDATE and DELETE, the first column only identifies the row. */
     return kl__check_stored_seqs(x->input_rows, p->kind == KL_PLAN_INSERT ? 0 : 1, err);
 }

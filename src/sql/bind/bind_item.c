@@ -177,7 +177,7 @@ static bool needs_narrowing(
 
 enum kl_rc kl_from__name_as_view(
     const struct kl_select_scope *inner, const struct kl_table *view, bool has_star, struct kl_scope_item *item) {
-    if (has_star) {
+    if (has_star && item->n_columns != view->n_cols) { /* only after a restore, because DDL rewrites the view */
         KL_TRY(select_by_name(inner, view, item));
     }
     if (item->n_columns != view->n_cols) {

@@ -14,6 +14,7 @@
 #include "sql/expr/uses.h"
 #include "sql/expr/key.h"
 #include "sql/expr/seq.h"
+#include "sql/bind/target_cast.h"
 
 /* Returns the error on which the caller binds the query again with kl_sql__bind_joins, if its context allows joins. */
 static enum kl_rc needs_joins(struct kl_err *err, const char *what) {
@@ -187,7 +188,9 @@ enum kl_rc kl_sql__bind_outputs(
         if (kl_sql__whole_row(b, target->val) != NULL) {
             ref = NULL;
         }
-        KL_TRY(kl_sql__bind_expr(b, target->val, &e, err));
+        PgQuery__Node *value;
+        KL_TRY(kl_sql__output_value(b, target, o->n, &value, err));
+        KL_TRY(kl_sql__bind_expr(b, value, &e, err));
         if (ref && b->scope) {
             KL_TRY(add_scope_column(b, o, kl_scope__column(b->scope, ref), target->name, err));
             continue;

@@ -4,6 +4,7 @@
 #include "sql/expr/charged.h"
 #include "sql/exec/exec.h"
 #include "types/array.h"
+#include "sql/plan/insert_owners.h"
 
 static enum kl_rc to_embedding(const struct kl_column *c, struct kl_eval *ev, struct kl_val *v, struct kl_err *err) {
     struct kl_type any = c->type;
@@ -209,6 +210,7 @@ enum kl_rc kl_sql_insert_query_row(const struct kl_bound *b, const struct kl_val
     const struct kl_plan_insert *ins = b->plan->insert;
     const struct kl_table *t = b->plan->table;
     const struct kl_plan *query = b->plan->write->query;
+    bool lists_defaults = query && kl_insert_owners(b->plan)->lists_defaults;
     bool files = query && query->uses & KL_USES_FILES;
     bool *has_value = KL_ARENA_ARRAY(ev->arena, bool, t->n_cols + 1);
     if (!has_value) {
@@ -216,7 +218,7 @@ enum kl_rc kl_sql_insert_query_row(const struct kl_bound *b, const struct kl_val
     }
     for (size_t i = 0; i < ins->n_targets; i++) {
         unsigned col = ins->targets[i];
-        if (input[i].flags & KL_VAL_ABSENT) {
+        if (input[i].flags & KL_VAL_ABSENT || (lists_defaults && input[ins->n_targets].s[i] == KL_CELL_DEFAULT)) {
             continue;
         }
         vals[col] = input[i];

@@ -14,7 +14,10 @@ struct kl_insert_owners {
     struct kl_plan_insert insert;
     bool selects;                       /* the source is a query other than VALUES */
     const struct kl_insert_owner *rows; /* one for each row of insert.cells, or NULL if _user is not a target */
+    /* The source query is a VALUES list with DEFAULT. An extra output is a string with an enum kl_cell per target. */
+    bool lists_defaults;
 };
+enum kl_cell { KL_CELL_VALUE = 'v', KL_CELL_DEFAULT = 'd' };
 
 /* Returns the owners of an INSERT statement's plan. */
 static inline struct kl_insert_owners *kl_insert_owners(const struct kl_plan *p) {

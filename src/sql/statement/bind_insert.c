@@ -122,10 +122,8 @@ static enum kl_rc by_query(
     struct kl_binder *b, const PgQuery__InsertStmt *s, struct kl_plan_insert *ins, struct kl_err *err) {
     PgQuery__SelectStmt *source;
     struct kl_plan *query;
-    size_t width;
     b->plan->n_derived = 0; /* discard the state left by the failed attempt */
-    KL_TRY(kl_sql__insert_source(b, s, ins, &source, &width, err));
-    KL_TRY(set_width(b, s, width, ins, err));
+    KL_TRY(kl_sql__insert_source(b, s, ins, &source, err));
     struct kl_query_input in = *b->in;
     in.unordered = in.declared = true;
     in.target = b->table;
@@ -135,7 +133,7 @@ static enum kl_rc by_query(
     b->plan->write->query = query;
     ins->cells = NULL;
     ins->n_rows = 0;
-    return KL_OK;
+    return set_width(b, s, query->select->n_output - kl_insert_owners(b->plan)->lists_defaults, ins, err);
 }
 
 static bool is_plain_list(const PgQuery__InsertStmt *s, const PgQuery__SelectStmt *v) {
@@ -172,17 +170,15 @@ static enum kl_rc bind_rows(
 }
 
 /* Rejects a value for a GENERATED ALWAYS column, unless the statement has OVERRIDING SYSTEM VALUE. */
-static enum kl_rc check_identities(const struct kl_table *t, PgQuery__OverridingKind overriding,
-    const struct kl_plan_insert *ins, struct kl_err *err) {
+static enum kl_rc check_identities(
+    const struct kl_table *t, const PgQuery__InsertStmt *s, const struct kl_plan_insert *ins, struct kl_err *err) {
+    const PgQuery__OverridingKind overriding = s->override;
     if (overriding == PG_QUERY__OVERRIDING_KIND__OVERRIDING_USER_VALUE) {
         return kl_sql__unavailable(err, "INSERT ... OVERRIDING USER VALUE");
     }
     for (size_t i = 0; overriding != PG_QUERY__OVERRIDING_KIND__OVERRIDING_SYSTEM_VALUE && i < ins->n_targets; i++) {
-        bool has_value = ins->cells == NULL;
-        for (size_t r = 0; r < ins->n_rows && !has_value; r++) {
-            has_value = ins->cells[r * ins->n_targets + i] != NULL;
-        }
-        if (has_value) {
+        const PgQuery__SelectStmt *source = s->select_stmt->select_stmt;
+        if (source->n_values_lists == 0 || kl_sql__count_defaults(source, i) < source->n_values_lists) {
             KL_TRY(kl_sql__may_assign(&t->cols[ins->targets[i]], err));
         }
     }
@@ -207,7 +203,7 @@ enum kl_rc kl_sql__bind_insert(struct kl_binder *b, PgQuery__InsertStmt *s, stru
         ins->n_targets = 0;
         ins->n_rows = 1;
     }
-    KL_TRY(check_identities(b->table, s->override, ins, err));
+    KL_TRY(check_identities(b->table, s, ins, err));
     ins->stride = ins->n_rows == 1 && !b->plain ? b->n_types : 0;
     if (s->on_conflict_clause) {
         KL_TRY(kl_sql__bind_conflict(b, s, &ins->conflict, err));
@@ -230,6 +226,7 @@ enum kl_rc kl_sql__bind_insert_action(struct kl_binder *b, struct kl_binder *val
     PgQuery__SelectStmt list = {.n_values_lists = 1, .values_lists = &rows};
     const PgQuery__InsertStmt s = {.n_cols = clause->n_target_list,
         .cols = clause->target_list,
+        .override = clause->override,
         .select_stmt = &(PgQuery__Node){.select_stmt = &list}};
     KL_TRY(bind_targets(b, &s, *ret, err));
     for (size_t i = 0; i < clause->n_values; i++) {
@@ -239,5 +236,5 @@ enum kl_rc kl_sql__bind_insert_action(struct kl_binder *b, struct kl_binder *val
     }
     KL_TRY(set_width(b, &s, clause->n_values, *ret, err));
     KL_TRY(bind_cells(values, &list, *ret, err));
-    return check_identities(b->table, clause->override, *ret, err);
+    return check_identities(b->table, &s, *ret, err);
 }

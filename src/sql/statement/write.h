@@ -95,10 +95,11 @@ struct kl_change_parts {
     PgQuery__Node **returning;
     size_t n_returning;
 };
-/* Builds the source query of an INSERT, in which * excludes _seq and _deleted. Sets *ret_width to its number of
- * columns. */
+/* Returns the number of VALUES rows that have DEFAULT at a position. */
+size_t kl_sql__count_defaults(const PgQuery__SelectStmt *s, size_t position);
+/* Builds the source query of an INSERT, and sets the plan's lists_defaults (plan/insert_owners.h). */
 enum kl_rc kl_sql__insert_source(struct kl_binder *b, const PgQuery__InsertStmt *s, const struct kl_plan_insert *ins,
-    PgQuery__SelectStmt **ret, size_t *ret_width, struct kl_err *err);
+    PgQuery__SelectStmt **ret, struct kl_err *err);
 /* Builds the query that finds the rows of an UPDATE or DELETE and computes their new values:
  *   SELECT assignments FROM target, other tables WHERE ... */
 enum kl_rc kl_sql__change_source(

@@ -414,7 +414,8 @@ struct streamed_input {
 };
 
 static enum kl_rc begin_input(struct kl_sink *s, const struct kl_sink_col *cols, size_t n, struct kl_err *err) {
-    KL_ASSERT(n == KL_CONTAINER_OF(s, struct streamed_input, sink)->in->plan->n_targets);
+    const struct kl_plan *p = KL_CONTAINER_OF(s, struct streamed_input, sink)->in->dml->cmd->bound->plan;
+    KL_ASSERT(n == p->insert->n_targets + kl_insert_owners(p)->lists_defaults);
     return KL_OK;
 }
 

@@ -239,7 +239,7 @@ describe('files in storages', { concurrency: false }, () => {
     await root.fail(
       "INSERT INTO s.months (id) SELECT * FROM read_parquet(STORAGE 'lake', '2026/**')",
       'INVALID_SQL',
-      /the query returns 3 columns, but INSERT expects 1/,
+      /INSERT has more expressions than target columns/,
     );
   });
 

@@ -236,3 +236,11 @@ test('a BEGIN ATOMIC body keeps its meaning', async () => {
   await run('DROP TABLE t CASCADE');
   await fails('SELECT * FROM v', '42P01');
 });
+
+test('the column list of a view names the columns of * by position', async () => {
+  await setUp('CREATE VIEW v (a, k) AS SELECT * FROM u');
+  for (const change of ['SELECT 1', 'ALTER TABLE u ADD c INT', 'ALTER TABLE u RENAME k TO id']) {
+    await run(change);
+    assert.deepEqual(await run('SELECT a, k FROM v'), [['1', '10']]);
+  }
+});

@@ -611,8 +611,6 @@ static void invalid_source_queries(void **state) {
         "missing FROM-clause entry for table \"t\"");
     REJECTED("UPDATE app.kv SET (v, note) = (SELECT 1) WHERE k = 'a'", KL_E_INVALID_SQL,
         "number of columns does not match number of values");
-    REJECTED("INSERT INTO app.kv (k) VALUES ((SELECT 'a')), (DEFAULT)", KL_E_UNSUPPORTED,
-        "DEFAULT is not supported in a VALUES list that contains a subquery");
     REJECTED("WITH RECURSIVE x AS (SELECT * FROM x) INSERT INTO app.kv SELECT * FROM x", KL_E_UNSUPPORTED,
         "list the columns explicitly");
     REJECTED("UPDATE app.kv SET v = (SELECT 1) WHERE _deleted = true", KL_E_UNSUPPORTED, "_deleted");
