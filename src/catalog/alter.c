@@ -6,6 +6,7 @@
 #include "catalog/sequence.h"
 #include "catalog/privilege.h"
 #include "catalog/index.h"
+#include "catalog/stored_sql.h"
 
 /* The schema version under construction: a copy of the current columns, modified in place. Borrows from the table. */
 struct next_version {
@@ -86,20 +87,6 @@ static enum kl_rc find_user_column(
                            KL_FMT(name));
 }
 
-/* Fails if a generated column is computed from `c`. `action` completes the error message. */
-static enum kl_rc reject_if_generates(
-    const struct next_version *n, const struct kl_column *c, const char *action, struct kl_err *err) {
-    for (const struct kl_column *g = n->cols; g < n->cols + n->n_cols; g++) {
-        if (kl_column_is_generated_from(g, c)) {
-            kl_fail_state(err, KL_E_EXEC, KL_STATE_DEPENDENT_OBJECTS_STILL_EXIST,
-                "column \"%s\" is used by generated column \"%s\" and cannot %s", c->name, g->name, action);
-            kl_err_hint(err, "Drop the generated column first.");
-            return KL_E_EXEC;
-        }
-    }
-    return KL_OK;
-}
-
 /* Fails if `c` is a generated column. `action` completes the error message. */
 static enum kl_rc reject_if_generated(const struct kl_column *c, const char *action, struct kl_err *err) {
     if (c->def.kind != KL_DEFAULT_GENERATED) {
@@ -120,8 +107,8 @@ static enum kl_rc reject_if_owner(
     return KL_OK;
 }
 
-/* Returns KL_E_EXEC if the column is the owner column, or if an index, a CHECK constraint or a generated column
- * holds results for its old values. `action`, such as "change its type", completes the error message. */
+/* Returns KL_E_EXEC if the column is the owner column, or if an index lists it.
+ * `action`, such as "change its type", completes the error message. */
 static enum kl_rc reject_if_used(
     const struct next_version *n, const struct kl_column *c, const char *action, struct kl_err *err) {
     const struct kl_table *t = &n->spec;
@@ -139,29 +126,23 @@ static enum kl_rc reject_if_used(
             return KL_E_EXEC;
         }
     }
-    for (size_t i = 0; i < t->n_checks; i++) {
-        if (kl_catalog__expr_uses_column(t->checks[i].expr, kl_slice_str(c->name))) {
-            kl_fail(err, KL_E_EXEC, "column \"%s\" is used by CHECK constraint \"%s\" and cannot %s", c->name,
-                t->checks[i].name, action);
-            kl_err_hint(err, "Run ALTER TABLE %s.%s DROP CONSTRAINT %s first.", t->ns, t->name, t->checks[i].name);
-            return KL_E_EXEC;
-        }
-    }
-    return reject_if_generates(n, c, action, err);
+    return KL_OK;
 }
 
-/* Removes the indexes and CHECK constraints that may use a column, so that the caller can create them again. */
-static enum kl_rc drop_dependents(struct next_version *n, const struct kl_column *c, struct kl_err *err) {
+/* Removes the indexes and CHECK constraints that the caller will create again. alter->key has an element for each
+ * index and then for each constraint, which is its name, or empty to keep it. */
+static enum kl_rc drop_dependents(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
     struct kl_table *t = &n->spec;
     size_t indexes = 0, checks = 0;
+    KL_ASSERT(alter->n_key == t->n_indexes + t->n_checks);
     KL_TRY(kl_catalog__reserve(t, 0, 0, n->arena, err));
     for (size_t i = 0; i < t->n_indexes; i++) {
-        if (!kl_index_uses_column(&t->indexes[i], c)) {
+        if (alter->key[i].len == 0) {
             t->indexes[indexes++] = t->indexes[i];
         }
     }
     for (size_t i = 0; i < t->n_checks; i++) {
-        if (!kl_catalog__expr_uses_column(t->checks[i].expr, kl_slice_str(c->name))) {
+        if (alter->key[t->n_indexes + i].len == 0) {
             t->checks[checks++] = t->checks[i];
         }
     }
@@ -185,7 +166,7 @@ static enum kl_rc drop_column_lists(struct next_version *n, const struct kl_colu
     size_t n_indexes = 0;
     KL_TRY(kl_catalog__reserve(t, 0, 0, n->arena, err));
     for (size_t i = 0; i < t->n_indexes; i++) {
-        if (!kl_catalog__index_lists_column(&t->indexes[i], c)) {
+        if (!kl_index_uses_column(&t->indexes[i], c)) {
             t->indexes[n_indexes++] = t->indexes[i];
         }
     }
@@ -222,51 +203,7 @@ static enum kl_rc drop_column(struct next_version *n, const struct kl_alter *alt
     return KL_OK;
 }
 
-/* Renames a column in indexes, in generated columns, in CHECK constraints and in the WHEN conditions of triggers. */
-static enum kl_rc rename_in_checks(
-    struct next_version *n, struct kl_slice from, struct kl_slice to, struct kl_err *err) {
-    KL_TRY(kl_catalog__reserve(&n->spec, 0, 0, n->arena, err));
-    for (size_t i = 0; i < n->spec.n_checks; i++) {
-        struct kl_check *k = &n->spec.checks[i];
-        if (kl_catalog__expr_uses_column(k->expr, from)) {
-            k->expr = kl_catalog__expr_rename_column(k->expr, from, to, n->arena);
-            if (!k->expr) {
-                return kl_catalog__too_large(err);
-            }
-        }
-    }
-    for (size_t i = 0; i < n->spec.n_indexes; i++) {
-        if (!kl_catalog__index_rename_column(&n->spec.indexes[i], from, to, n->arena)) {
-            return kl_catalog__too_large(err);
-        }
-    }
-    for (struct kl_column *c = n->cols; c < n->cols + n->n_cols; c++) {
-        if (c->def.kind == KL_DEFAULT_GENERATED) {
-            const char *sql = kl_catalog__expr_rename_column(c->def.value.s, from, to, n->arena);
-            if (!sql) {
-                return kl_catalog__too_large(err);
-            }
-            c->def.value = kl_val_text(kl_slice_str(sql));
-        }
-    }
-    struct kl_trigger *triggers = KL_ARENA_ARRAY(n->arena, struct kl_trigger, n->spec.n_triggers + 1);
-    if (!triggers) {
-        return kl_catalog__too_large(err);
-    }
-    for (size_t i = 0; i < n->spec.n_triggers; i++) {
-        triggers[i] = n->spec.triggers[i];
-        if (kl_catalog__expr_uses_column(triggers[i].when, from)) {
-            triggers[i].when = kl_catalog__expr_rename_column(triggers[i].when, from, to, n->arena);
-        }
-        if (!triggers[i].when) {
-            return kl_catalog__too_large(err);
-        }
-    }
-    n->spec.triggers = triggers;
-    return KL_OK;
-}
-
-/* Renames a column, and updates the references to it in CHECK constraints. */
+/* Renames a column, also in the column lists of indexes. The caller rewrites expressions (ddl/dependents.c). */
 static enum kl_rc rename_column(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
     int i;
     KL_TRY(find_user_column(n, "rename", alter->column, &i, err));
@@ -276,7 +213,13 @@ static enum kl_rc rename_column(struct next_version *n, const struct kl_alter *a
         return kl_fail_state(
             err, KL_E_EXISTS, KL_STATE_DUPLICATE_COLUMN, "Column '%.*s' already exists", KL_FMT(alter->new_name));
     }
-    KL_TRY(rename_in_checks(n, kl_slice_str(n->cols[i].name), alter->new_name, err));
+
+    KL_TRY(kl_catalog__reserve(&n->spec, 0, 0, n->arena, err));
+    for (struct kl_index *x = n->spec.indexes; x < n->spec.indexes + n->spec.n_indexes; x++) {
+        if (!kl_catalog__index_rename_column(x, kl_slice_str(n->cols[i].name), alter->new_name, n->arena)) {
+            return kl_catalog__too_large(err);
+        }
+    }
     n->cols[i].name = kl_arena_dup(n->arena, alter->new_name).ptr;
     n->changed = true;
     return n->cols[i].name ? KL_OK : kl_catalog__too_large(err);
@@ -337,18 +280,10 @@ bool kl_table_type_needs_rebuild(const struct kl_table *t, const struct kl_colum
     bool same_keys = is_timestamp(c->type) && is_timestamp(type); /* these types have the same values and encoding */
     bool changes_values = !same_keys && !kl_type_same(c->type, type);
     bool changes_equality = kl_type_has_key(c->type, KL_KEY_EQUALITY) != kl_type_has_key(type, KL_KEY_EQUALITY);
-    bool changes_expressions =
-        !kl_user_type_same(c->type.labels, type.labels) ||
-        ((kl_type_is_bpchar(c->type) || kl_type_is_bpchar(type)) && !kl_type_identical(c->type, type));
 
     for (size_t i = 0; i < t->n_indexes; i++) {
         const struct kl_index *x = &t->indexes[i];
         if (kl_index_uses_column(x, c) && (changes_values || changes_equality || kl_index_is_computed(x))) {
-            return true;
-        }
-    }
-    for (size_t i = 0; (changes_values || changes_expressions) && i < t->n_checks; i++) {
-        if (kl_catalog__expr_uses_column(t->checks[i].expr, kl_slice_str(c->name))) {
             return true;
         }
     }
@@ -380,7 +315,7 @@ static enum kl_rc cast_column(
     }
     struct next_version affected = *n;
     if (!needs_rebuild) {
-        affected.spec.n_indexes = affected.spec.n_checks = 0;
+        affected.spec.n_indexes = 0;
     }
     KL_TRY(reject_if_used(&affected, c, "change its type", err));
     struct kl_val missing = c->missing;
@@ -405,7 +340,6 @@ static enum kl_rc change_type(struct next_version *n, const struct kl_alter *alt
     int i = -1;
     KL_TRY(find_user_column(n, "modify", alter->column, &i, err));
     struct kl_column *c = &n->cols[i];
-    KL_TRY(reject_if_generates(n, c, "change its type", err));
     n->changed |= !kl_type_identical(c->type, alter->type) ||
                   !kl_catalog__same_type(c->type.labels, alter->type.labels) ||
                   !kl_catalog__same_type(c->domain, alter->domain);
@@ -420,8 +354,7 @@ static enum kl_rc change_type(struct next_version *n, const struct kl_alter *alt
     return alter->null == KL_ALTER_NULL_KEEP ? KL_OK : make_nullable(n, c, alter->null == KL_ALTER_NULL_YES, err);
 }
 
-/* Fails if a key, index or condition uses the column, because key and index entries contain a label's text, and
- * conditions may contain it. */
+/* Fails if a key or index lists the column, because their entries contain a label's text. */
 static enum kl_rc check_label_rename(const struct next_version *n, const struct kl_column *c, struct kl_err *err) {
     if (c->pk_pos) {
         return kl_fail(err, KL_E_EXEC, "column \"%s\" is a PRIMARY KEY and cannot have a label renamed", c->name);
@@ -519,8 +452,17 @@ static enum kl_rc rename_table(struct next_version *n, const struct kl_alter *al
     return n->spec.name ? KL_OK : kl_catalog__too_large(err);
 }
 
+/* Adds a CHECK constraint. A generated name includes alter->column. */
 static enum kl_rc add_check(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
     struct kl_check_def def = {.name = alter->new_name, .expr = alter->check};
+    if (def.name.len == 0) {
+        const char *name = kl_cat_check_name(n->catalog, &n->spec, alter->column, n->arena);
+        if (name == NULL) {
+            return kl_catalog__too_large(err);
+        }
+        def.name = kl_slice_str(name);
+    }
+
     KL_TRY(kl_catalog__reserve(&n->spec, 0, 1, n->arena, err));
     n->changed = true;
     KL_TRY(kl_catalog__add_check(n->catalog, &n->spec, &def, n->arena, err));
@@ -776,7 +718,7 @@ static enum kl_rc apply(struct next_version *n, const struct kl_alter *alter, st
         return drop_key(n, err);
     case KL_ALTER_DROP_DEPENDENTS:
         n->changed = true;
-        return drop_dependents(n, &n->cols[find_column(n, alter->column)], err);
+        return drop_dependents(n, alter, err);
     case KL_ALTER_USE_INDEX:
         return use_index(n, alter, err);
     case KL_ALTER_RENAME_CONSTRAINT:
@@ -883,5 +825,76 @@ enum kl_rc kl_cat_alter_table(struct kl_catalog *c, struct kl_slice ns, struct k
     if (rc == KL_OK) {
         *ret_version = version;
     }
+    return rc;
+}
+
+/* ---- rewritten expressions ---- */
+
+static void replace_text(const char **text, struct kl_text_change change) {
+    *text = *text == change.old ? change.text : *text;
+}
+
+/* Copies the parts of the table that have expressions, and replaces one text. */
+static enum kl_rc replace_expression(struct next_version *n, struct kl_text_change change, struct kl_err *err) {
+    struct kl_table *t = &n->spec;
+    KL_TRY(kl_catalog__reserve(t, 0, 0, n->arena, err));
+    struct kl_index_declaration *declared = KL_ARENA_ARRAY(n->arena, struct kl_index_declaration, t->n_indexes + 1);
+    struct kl_policy *policies = KL_ARENA_ARRAY(n->arena, struct kl_policy, t->n_policies + 1);
+    struct kl_trigger *triggers = KL_ARENA_ARRAY(n->arena, struct kl_trigger, t->n_triggers + 1);
+    if (declared == NULL || policies == NULL || triggers == NULL) {
+        return kl_catalog__too_large(err);
+    }
+
+    for (struct kl_column *c = n->cols; c < n->cols + n->n_cols; c++) {
+        if ((c->def.kind == KL_DEFAULT_EXPR || c->def.kind == KL_DEFAULT_GENERATED) && c->def.value.s == change.old) {
+            c->def.value = kl_val_text(kl_slice_str(change.text));
+        }
+    }
+    for (size_t i = 0; i < t->n_checks; i++) {
+        replace_text(&t->checks[i].expr, change);
+    }
+    for (size_t i = 0; i < t->n_indexes; i++) {
+        if (t->indexes[i].declared == NULL) {
+            continue;
+        }
+        declared[i] = *t->indexes[i].declared;
+        t->indexes[i].declared = &declared[i];
+        replace_text(&declared[i].predicate, change);
+        for (size_t k = 0; k < declared[i].n_parts; k++) {
+            replace_text(&declared[i].parts[k].expr, change);
+        }
+    }
+
+    for (size_t i = 0; i < t->n_policies; i++) {
+        policies[i] = t->policies[i];
+        replace_text(&policies[i].using, change);
+        replace_text(&policies[i].check, change);
+    }
+    for (size_t i = 0; i < t->n_triggers; i++) {
+        triggers[i] = t->triggers[i];
+        replace_text(&triggers[i].when, change);
+    }
+    t->policies = policies;
+    t->triggers = triggers;
+    return KL_OK;
+}
+
+enum kl_rc kl_cat_set_expression(
+    struct kl_catalog *c, const struct kl_table *t, struct kl_text_change change, int64_t now_us, struct kl_err *err) {
+    KL_ASSERT(change.old != NULL && t->type != KL_TABLE_VIEW);
+    if (strlen(change.text) > KL_CATALOG_CHECK_MAX) {
+        return kl_fail(err, KL_E_TOO_LARGE, "an expression of table %s would exceed %u bytes", t->qualified.ptr,
+            KL_CATALOG_CHECK_MAX);
+    }
+
+    kl_auto_arena arena;
+    kl_arena_init(&arena, KL_CATALOG_RECORD_MAX * 4);
+    struct next_version n = {.arena = &arena, .catalog = c, .same_version = !change.adds_version};
+    KL_TRY(begin_version(&n, t, err));
+    KL_TRY(replace_expression(&n, change, err));
+
+    kl_table_ref((struct kl_table *)t);
+    enum kl_rc rc = store_version(c, &n, now_us, err);
+    kl_table_unref((struct kl_table *)t);
     return rc;
 }

@@ -12,6 +12,7 @@
 #include "catalog/internal.h"
 #include "catalog/reindex.h"
 #include "catalog/index.h"
+#include "catalog/stored_sql.h"
 #include <ctype.h>
 #include <stdio.h>
 
@@ -353,17 +354,9 @@ enum kl_rc kl_cat_reindex(struct kl_catalog *c, const struct kl_table *t, struct
 
 /* ---- CHECK ---- */
 
-/* Returns the name of the column that a condition uses, or an empty slice unless there is exactly one. */
-static struct kl_slice only_column(const struct kl_table_version *t, const char *expr) {
-    struct kl_slice name = KL_SLICE_NONE;
-    size_t n = 0;
-    for (size_t i = 0; i < t->n_cols; i++) {
-        if (kl_catalog__expr_uses_column(expr, kl_slice_str(t->cols[i].name))) {
-            name = kl_slice_str(t->cols[i].name);
-            n++;
-        }
-    }
-    return n == 1 ? name : KL_SLICE_NONE;
+const char *kl_cat_check_name(
+    struct kl_catalog *c, const struct kl_table *t, struct kl_slice column, struct kl_arena *arena) {
+    return kl_catalog__generate_name(kl_catalog__base(c), t, column, "check", arena);
 }
 
 const struct kl_check *kl_table_check(const struct kl_table *t, struct kl_slice name) {
@@ -387,8 +380,7 @@ enum kl_rc kl_catalog__add_check(struct kl_catalog *c, struct kl_table *spec, co
         return kl_catalog__too_large(err);
     }
     if (def->name.len == 0) {
-        k.name = kl_catalog__generate_name(
-            kl_catalog__base(c), spec, only_column(&spec->versions[spec->n_versions - 1], k.expr), "check", arena);
+        k.name = kl_cat_check_name(c, spec, KL_SLICE_NONE, arena);
     } else {
         KL_TRY(kl_catalog__check_constraint_name(spec, def->name, err));
         k.name = kl_catalog__text(arena, def->name);

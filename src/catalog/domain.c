@@ -17,10 +17,14 @@ struct kl_check kl_domain_constraint(const struct kl_user_type *type, size_t i) 
     return check;
 }
 
-struct kl_check kl_domain_constraint_on(struct kl_check constraint, const char *column, struct kl_arena *arena) {
-    constraint.expr =
-        kl_catalog__expr_rename_column(constraint.expr, KL_S(KL_DOMAIN_VALUE), kl_slice_str(column), arena);
-    return constraint;
+const struct kl_column *kl_domain_checked_column(const struct kl_table *t, size_t i) {
+    KL_ASSERT(i < kl_table_n_conditions(t));
+    const struct kl_column *c = NULL;
+    for (size_t col = 0, end = t->n_checks; end <= i; col++) {
+        c = &t->cols[col];
+        end += c->domain != NULL ? kl_domain_n_constraints(c->domain->domain) : 0;
+    }
+    return c;
 }
 
 enum kl_rc kl_domain_fail(const struct kl_check *constraint, struct kl_err *err) {
@@ -59,11 +63,7 @@ bool kl_catalog__add_domain_checks(struct kl_table *t) {
     t->checks = memcpy(all, t->checks, t->n_checks * sizeof(*all));
     for (const struct kl_column *c = t->cols; c < t->cols + t->n_cols; c++) {
         for (size_t i = 0; c->domain != NULL && i < kl_domain_n_constraints(c->domain->domain); i++) {
-            struct kl_check *check = &all[t->n_checks + t->n_domain_checks++];
-            *check = kl_domain_constraint_on(kl_domain_constraint(c->domain, i), c->name, &t->arena);
-            if (check->expr == NULL) {
-                return false;
-            }
+            all[t->n_checks + t->n_domain_checks++] = kl_domain_constraint(c->domain, i);
         }
     }
     return true;

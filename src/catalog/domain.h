@@ -23,8 +23,8 @@ struct kl_domain {
 static inline size_t kl_domain_n_constraints(const struct kl_domain *d) { return d->not_null + d->n_checks; }
 /* Returns constraint i of a domain. NOT NULL comes first, as a check with an empty name. */
 struct kl_check kl_domain_constraint(const struct kl_user_type *type, size_t i);
-/* Returns the constraint as a condition on a column. Its `expr` is in the arena, or NULL if that is exhausted. */
-struct kl_check kl_domain_constraint_on(struct kl_check constraint, const char *column, struct kl_arena *arena);
+/* Returns the column that VALUE stands for in t->checks[i], or NULL if that is the table's own constraint. */
+const struct kl_column *kl_domain_checked_column(const struct kl_table *t, size_t i);
 /* Returns KL_E_CONSTRAINT with PostgreSQL's error for a value that violates a constraint of a domain. */
 enum kl_rc kl_domain_fail(const struct kl_check *constraint, struct kl_err *err);
 

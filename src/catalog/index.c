@@ -5,7 +5,7 @@
 const char *const kl_access_method_names[] = {"btree", "text", "hnsw", "hash", "gin", "gist", "brin", "ivfflat"};
 const char *const kl_collation_names[] = {"default", "C", "POSIX"};
 
-bool kl_catalog__index_lists_column(const struct kl_index *x, const struct kl_column *c) {
+bool kl_index_uses_column(const struct kl_index *x, const struct kl_column *c) {
     const struct kl_index_declaration *d = x->declared;
     bool lists = false;
     for (size_t i = 0; i < x->n_cols; i++) {
@@ -15,16 +15,6 @@ bool kl_catalog__index_lists_column(const struct kl_index *x, const struct kl_co
         lists |= d->parts[i].expr == NULL && kl_slice_ieq_str(kl_slice_str(c->name), d->parts[i].name);
     }
     return lists;
-}
-
-bool kl_index_uses_column(const struct kl_index *x, const struct kl_column *c) {
-    const struct kl_index_declaration *d = x->declared;
-    struct kl_slice name = kl_slice_str(c->name);
-    bool uses = d != NULL && d->predicate != NULL && kl_catalog__expr_uses_column(d->predicate, name);
-    for (size_t i = 0; d != NULL && i < d->n_parts; i++) {
-        uses |= d->parts[i].expr != NULL && kl_catalog__expr_uses_column(d->parts[i].expr, name);
-    }
-    return uses || kl_catalog__index_lists_column(x, c);
 }
 
 bool kl_catalog__index_rename_column(
@@ -39,15 +29,8 @@ bool kl_catalog__index_rename_column(
     *d = *x->declared;
     x->declared = d;
     bool ok = true;
-    if (d->predicate != NULL) {
-        d->predicate = kl_catalog__expr_rename_column(d->predicate, from, to, arena);
-        ok = d->predicate != NULL;
-    }
     for (struct kl_index_part *p = d->parts; ok && p < d->parts + d->n_parts; p++) {
-        if (p->expr != NULL) {
-            p->expr = kl_catalog__expr_rename_column(p->expr, from, to, arena);
-            ok = p->expr != NULL;
-        } else if (kl_slice_ieq_str(from, p->name)) {
+        if (p->expr == NULL && kl_slice_ieq_str(from, p->name)) {
             p->name = kl_catalog__text(arena, to);
             ok = p->name != NULL;
         }

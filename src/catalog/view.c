@@ -3,7 +3,7 @@
  *
  * Thread: the metadata shard's writer, between kl_catalog_begin and publish or abort. */
 #include "catalog/internal.h"
-#include "catalog/view.h"
+#include "catalog/stored_sql.h"
 
 /* Validates the number of a view's columns, and checks that their names are valid and distinct. */
 static enum kl_rc check_columns(const struct kl_table_def *def, struct kl_err *err) {

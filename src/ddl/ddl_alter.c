@@ -16,6 +16,7 @@
 #include "sql/bind/table_expressions.h"
 #include "types/array.h"
 #include "ddl/dependents.h"
+#include "sql/bind/stored_columns.h"
 
 #include <stdio.h>
 
@@ -318,7 +319,10 @@ static enum kl_rc choose_row_check(struct row_check *p, struct kl_err *err) {
         struct kl_expr *e;
         struct kl_cat *cat = kl_catalog_acquire(kl__run_catalog(p->ddl->run));
         const struct kl_stored_ctx ctx = {p->ddl->stmt->bound.plan->time, cat, &p->ddl->stmt->session};
-        enum kl_rc rc = kl_sql_bind_check(ctx, p->table, condition, p->ddl->run->request->arena, &e, err);
+        struct kl_arena *arena = p->ddl->run->request->arena;
+        const struct kl_checked_value value = {p->col, p->table->cols[p->col].type};
+        enum kl_rc rc = a->domain != NULL ? kl_sql_bind_domain_check(ctx, value, condition, arena, &e, err)
+                                          : kl_sql_bind_check(ctx, p->table, condition, arena, &e, err);
         kl_cat_release(cat);
         KL_TRY(rc);
         p->check = e;
@@ -572,6 +576,7 @@ static void report_unchanged(struct kl__ddl *d, const struct kl_table *t, const 
 static enum kl_rc change_table(
     struct kl__ddl *d, const struct kl_table *t, const struct kl_alter *a, struct kl_err *err) {
     uint32_t version;
+    KL_TRY(kl__ddl_check_cast_column(t, a, err));
     KL_TRY(kl_cat_alter_table(
         d->catalog, kl_slice_str(t->ns), kl_slice_str(t->name), a, kl__ddl_now_us(d->run->engine), &version, err));
     if (a->op == KL_ALTER_TYPE && version != t->version) {

@@ -12,6 +12,7 @@
 #include "txn/validate.h"
 #include "ddl/dependents.h"
 #include "sql/bind/postgres_rules.h"
+#include "sql/bind/stored_columns.h"
 
 #define TEMP_COLUMN "new value of USING"
 
@@ -33,6 +34,7 @@ static struct kl_table *current_table(const struct rewrite *x) {
 static enum kl_rc alter_op(struct kl__ddl *d, struct kl_err *err) {
     const struct rewrite *x = d->ctx;
     uint32_t version;
+    KL_TRY(kl__ddl_check_cast_column(current_table(x), &x->alter, err));
     KL_TRY(kl_cat_alter_table(d->catalog, kl_slice_str(x->table->ns), kl_slice_str(x->table->name), &x->alter,
         kl__ddl_now_us(d->run->engine), &version, err));
     bool is_key =
@@ -207,6 +209,20 @@ static enum kl_rc check_and_alter(struct rewrite *x, struct kl_alter a, struct k
     return alter(x, a);
 }
 
+/* Drops the indexes and CHECK constraints that use a column of x->table. */
+static enum kl_rc drop_dependents(struct rewrite *x, const struct kl_column *c) {
+    const struct kl_table *t = x->table;
+    size_t n = t->n_indexes + t->n_checks;
+    kl_autofree struct kl_slice *names = kl_xcalloc(n + 1, sizeof(*names));
+    for (size_t i = 0; i < t->n_indexes; i++) {
+        names[i] = kl_slice_str(kl_sql_index_reads_column(t, &t->indexes[i], c) ? t->indexes[i].name : "");
+    }
+    for (size_t i = 0; i < t->n_checks; i++) {
+        names[t->n_indexes + i] = kl_slice_str(kl_sql_reads_column(t, t->checks[i].expr, c) ? t->checks[i].name : "");
+    }
+    return alter(x, (struct kl_alter){.op = KL_ALTER_DROP_DEPENDENTS, .key = names, .n_key = n});
+}
+
 /* Creates x->index again, under a new ID. */
 static enum kl_rc create_index_op(struct kl__ddl *d, struct kl_err *err) {
     const struct rewrite *x = d->ctx;
@@ -262,7 +278,7 @@ static enum kl_rc reject_running_build(const struct rewrite *x, const struct kl_
     enum kl_rc rc = KL_OK;
     for (size_t i = 0; rc == KL_OK && committed != NULL && i < x->table->n_indexes; i++) {
         const struct kl_index *ix = &x->table->indexes[i];
-        if (ix->state == KL_INDEX_BUILDING && kl_index_uses_column(ix, c) &&
+        if (ix->state == KL_INDEX_BUILDING && kl_sql_index_reads_column(x->table, ix, c) &&
             kl_table_index(committed, ix->id) != NULL) {
             rc = kl_fail_state(err, KL_E_EXEC, KL_STATE_OBJECT_NOT_IN_PREREQUISITE_STATE,
                 "column \"%s\" cannot change its type while index \"%s\" is being built", c->name, ix->name);
@@ -295,7 +311,7 @@ static enum kl_rc change_type_and_keys(
     }
     const struct kl_column *c = &x->table->cols[kl_table_col(x->table, a->column)];
     KL_TRY(reject_running_build(x, c, err));
-    KL_TRY(alter(x, (struct kl_alter){.op = KL_ALTER_DROP_DEPENDENTS, .column = a->column}));
+    KL_TRY(drop_dependents(x, c));
     /* A cast between integers preserves the values, so the primary key and the foreign keys to it can stay. */
     bool keeps_values = using.len == 0 && kl_type_is_integer(c->type.id) && kl_type_is_integer(a->type.id);
     if (c->pk_pos > 0 && !keeps_values) {

@@ -8,6 +8,8 @@
 #include "sql/settings/settings.h"
 #include "storage/archive/archive.h"
 #include "txn/open.h"
+#include "catalog/stored_sql.h"
+#include "sql/bind/stored_columns.h"
 
 #include <stdio.h>
 
@@ -150,6 +152,35 @@ static void set_default_privileges(struct kl__ddl *d, struct kl_table_def *def) 
     }
 }
 
+/* Gives the unnamed CHECK constraints of a new table PostgreSQL's names, which depend on the columns that they read. */
+static enum kl_rc name_checks(struct kl__ddl *d, struct kl_table_def *def, struct kl_err *err) {
+    struct kl_arena *arena = d->run->request->arena;
+    struct kl_check_def *named = KL_ARENA_ARRAY(arena, struct kl_check_def, def->n_checks);
+    struct kl_column *cols = KL_ARENA_ARRAY(arena, struct kl_column, def->n_cols);
+    struct kl_table t = {.ns = kl_arena_dup(arena, def->ns).ptr,
+        .name = kl_arena_dup(arena, def->name).ptr,
+        .cols = cols,
+        .n_cols = def->n_cols,
+        .checks = KL_ARENA_ARRAY(arena, struct kl_check, def->n_checks)};
+    bool fits = named != NULL && cols != NULL && t.ns != NULL && t.name != NULL && t.checks != NULL;
+    for (size_t i = 0; fits && i < def->n_cols; i++) {
+        cols[i].name = kl_arena_dup(arena, def->cols[i].name).ptr;
+        fits = cols[i].name != NULL;
+    }
+
+    for (size_t i = 0; fits && i < def->n_checks; i++) {
+        const struct kl_check_def *check = &def->checks[i];
+        const char *name = check->name.len > 0
+                               ? kl_arena_dup(arena, check->name).ptr
+                               : kl_cat_check_name(d->catalog, &t, kl_sql_only_column(&t, check->expr.ptr), arena);
+        fits = name != NULL;
+        named[i] = (struct kl_check_def){kl_slice_str(fits ? name : ""), check->expr};
+        t.checks[t.n_checks++].name = name;
+    }
+    def->checks = named;
+    return fits ? KL_OK : kl_fail_memory_limit(err);
+}
+
 enum kl_rc kl__ddl_create_table(struct kl__ddl *d, struct kl_err *err) {
     const struct kl_plan *p = d->stmt->bound.plan;
     struct kl_table_def filled = p->kind == KL_PLAN_CREATE_TABLE_AS ? d->def : *p->create;
@@ -159,6 +190,9 @@ enum kl_rc kl__ddl_create_table(struct kl__ddl *d, struct kl_err *err) {
         filled.options.deleted_retention_hours = d->run->engine->options.deleted_retention_hours;
     }
     set_default_privileges(d, &filled);
+    if (def->n_checks > 0) {
+        KL_TRY(name_checks(d, &filled, err));
+    }
     bool created_namespace = false;
     bool temporary = kl_temporary_number(def->ns) != 0;
     if (temporary) {

@@ -30,12 +30,11 @@ static enum kl_rc check_column(struct kl__ddl *d, struct kl_table *t, const stru
         return kl__ddl_check_rows(
             d, t, &(struct kl_alter){.op = KL_ALTER_SET_NOT_NULL, .column = kl_slice_str(c->name)}, err);
     }
-    const char *condition = kl_domain_constraint_on(*added, c->name, d->run->request->arena).expr;
-    if (condition == NULL) {
-        return kl_fail_memory_limit(err);
-    }
-    const struct kl_alter add = {
-        .op = KL_ALTER_ADD_CHECK, .new_name = kl_slice_str(added->name), .check = kl_slice_str(condition)};
+    const struct kl_alter add = {.op = KL_ALTER_ADD_CHECK,
+        .new_name = kl_slice_str(added->name),
+        .check = kl_slice_str(added->expr),
+        .column = kl_slice_str(c->name),
+        .domain = c->domain};
     return kl__ddl_check_rows(d, t, &add, err);
 }
 

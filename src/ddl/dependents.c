@@ -5,15 +5,17 @@
  * therefore calls this file after every operation, to compare the dependency graphs (sql/depend/) before and after it.
  *
  * The catalog itself updates or removes the parts of a table that refer to a renamed or dropped object, such as foreign
- * keys and triggers. This file decides whether the statement was allowed to remove them. Policies are never rewritten
- * or dropped implicitly, because dropping a restrictive policy would reveal rows.
+ * keys and triggers. This file decides whether the statement was allowed to remove them. Policies are never
+ * dropped implicitly, because dropping a restrictive policy would reveal rows.
  *
  * Runs on the thread that changes the catalog. */
 #include "ddl/dependents.h"
 #include "catalog/routine.h"
-#include "catalog/view.h"
+#include "catalog/stored_sql.h"
 #include "sql/depend/depend.h"
 #include "sql/bind/policy_graph.h"
+#include "sql/bind/stored_columns.h"
+#include "catalog/user_type.h"
 
 /* ---- errors ---- */
 
@@ -147,7 +149,7 @@ static enum kl_rc drop_dependent(
 static enum kl_rc rewrite_view(struct kl__ddl *d, const struct kl_transition *x, const struct kl_definition *old,
     struct kl_definition now, struct kl_err *err) {
     __attribute__((cleanup(kl_buf_deinit))) struct kl_buf text = {0};
-    kl_transition_rewrite_view(x, old, &text);
+    kl_transition_rewrite(x, old, &text);
     kl_buf_putc(&text, '\0');
     if (text.failed) {
         return fail_changed(old, "its query would be too long", err);
@@ -161,6 +163,28 @@ static enum kl_rc rewrite_view(struct kl__ddl *d, const struct kl_transition *x,
         return fail_changed(old, may_see ? reason.msg : "its meaning would change", err);
     }
     return kl_cat_set_view_text(d->catalog, now.table, text.data, kl__ddl_now_us(d->run->engine), err);
+}
+
+/* Stores the new names of renamed objects in an expression of a table. update_dependent verifies the result. */
+static enum kl_rc rewrite_expression(
+    struct kl__ddl *d, const struct kl_transition *x, const struct kl_definition *old, struct kl_err *err) {
+    struct kl_definition now;
+    bool is_in_table = old->table != NULL && old->kind != KL_DEFINITION_VIEW && old->kind != KL_DEFINITION_TOPIC;
+    if (!is_in_table || !old->is_valid || !kl_definition_find(old, x->after, &now) ||
+        !kl_slice_eq(old->text, now.text)) {
+        return KL_OK;
+    }
+
+    kl_auto_buf text = {0};
+    if (!kl_transition_rewrite(x, old, &text)) {
+        return KL_OK;
+    }
+    kl_buf_putc(&text, '\0');
+    if (text.failed) {
+        return fail_changed(old, "its text would be too long", err);
+    }
+    const struct kl_text_change change = {now.text.ptr, text.data, now.table->version == old->table->version};
+    return kl_cat_set_expression(d->catalog, now.table, change, kl__ddl_now_us(d->run->engine), err);
 }
 
 /* Handles a definition that was already broken, for example by a restore. A change that repairs a policy determines
@@ -183,8 +207,12 @@ static bool is_redefined(const struct kl_plan *p, const struct kl_definition *ol
     case KL_DEFINITION_VIEW:
         return p->kind == KL_PLAN_CREATE_VIEW && old->table != now->table;
     case KL_DEFINITION_FUNCTION:
-    case KL_DEFINITION_DEFAULT:
         return !kl_slice_eq(old->text, now->text);
+    case KL_DEFINITION_DEFAULT: {
+        bool is_expression = old->column->def.kind == KL_DEFAULT_EXPR && now->column->def.kind == KL_DEFAULT_EXPR;
+        bool is_set = p->kind == KL_PLAN_ALTER_TABLE && p->table != NULL && p->alter->op == KL_ALTER_SET_DEFAULT;
+        return (is_set || !is_expression) && !kl_slice_eq(old->text, now->text);
+    }
     case KL_DEFINITION_COLUMN:
         return p->kind == KL_PLAN_ALTER_TABLE;
     default:
@@ -270,7 +298,7 @@ static enum kl_rc update_dependent(
 
     bool changes_function = p->kind == KL_PLAN_CREATE_FUNCTION || p->kind == KL_PLAN_ALTER_FUNCTION ||
                             p->kind == KL_PLAN_GRANT || p->kind == KL_PLAN_REVOKE;
-    if (changes_function && kl_definition_embeds_function(old)) {
+    if (changes_function && kl_definition_embeds_function(old) && kl_slice_eq(old->text, now.text)) {
         return follow_function(d, x, old, &now, err);
     }
 
@@ -279,6 +307,70 @@ static enum kl_rc update_dependent(
         return KL_OK;
     }
     return old->kind == KL_DEFINITION_VIEW ? rewrite_view(d, x, old, now, err) : fail_changed(old, reason.msg, err);
+}
+
+/* ---- columns whose values change ---- */
+
+/* Fails if a generated column is computed from `c`. `action` completes the error message. */
+static enum kl_rc reject_if_generates(
+    const struct kl_table *t, const struct kl_column *c, const char *action, struct kl_err *err) {
+    for (const struct kl_column *g = t->cols; g < t->cols + t->n_cols; g++) {
+        if (g->def.kind == KL_DEFAULT_GENERATED && kl_sql_reads_column(t, g->def.value.s, c)) {
+            kl_fail_state(err, KL_E_EXEC, KL_STATE_DEPENDENT_OBJECTS_STILL_EXIST,
+                "column \"%s\" is used by generated column \"%s\" and cannot %s", c->name, g->name, action);
+            kl_err_hint(err, "Drop the generated column first.");
+            return KL_E_EXEC;
+        }
+    }
+    return KL_OK;
+}
+
+/* Fails if any expression of the table holds results for the old values of `c`. The catalog checks column lists. */
+static enum kl_rc reject_if_read(
+    const struct kl_table *t, const struct kl_column *c, const char *action, struct kl_err *err) {
+    for (const struct kl_index *x = t->indexes; x < t->indexes + t->n_indexes; x++) {
+        if (kl_index_is_computed(x) && kl_sql_index_reads_column(t, x, c)) {
+            kl_fail(err, KL_E_EXEC, "column \"%s\" is used by index \"%s\" and cannot %s", c->name, x->name, action);
+            kl_err_hint(err, "Run DROP INDEX %s.%s first.", t->ns, x->name);
+            return KL_E_EXEC;
+        }
+    }
+    for (const struct kl_check *k = t->checks; k < t->checks + t->n_checks; k++) {
+        if (kl_sql_reads_column(t, k->expr, c)) {
+            kl_fail(err, KL_E_EXEC, "column \"%s\" is used by CHECK constraint \"%s\" and cannot %s", c->name, k->name,
+                action);
+            kl_err_hint(err, "Run ALTER TABLE %s.%s DROP CONSTRAINT %s first.", t->ns, t->name, k->name);
+            return KL_E_EXEC;
+        }
+    }
+    return reject_if_generates(t, c, action, err);
+}
+
+enum kl_rc kl__ddl_check_cast_column(const struct kl_table *t, const struct kl_alter *a, struct kl_err *err) {
+    int col = a->op == KL_ALTER_TYPE ? kl_table_col(t, a->column) : -1;
+    if (col < 0) {
+        return KL_OK;
+    }
+    const struct kl_column *c = &t->cols[col];
+    bool is_outdated = !kl_type_same(c->type, a->type) && kl_sql_type_needs_rebuild(t, c, a->type);
+    return (is_outdated ? reject_if_read : reject_if_generates)(t, c, "change its type", err);
+}
+
+/* Fails if an expression reads a column of an enum whose label is renamed, because it may use the label's text. */
+static enum kl_rc check_label_rename(
+    const struct kl_cat *cat, const struct kl_type_change *change, struct kl_err *err) {
+    const struct kl_user_type *type = kl_cat_user_type(cat, change->ns, change->name);
+    for (size_t i = 0; type != NULL && i < kl_cat_n_tables(cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(cat, i);
+        for (const struct kl_column *c = t->cols; c < t->cols + t->n_cols; c++) {
+            if (kl_user_type_same(kl_column_user_type(c), type) &&
+                reject_if_read(t, c, "have a label renamed", err) != KL_OK) {
+                err->state = KL_STATE_DEPENDENT_OBJECTS_STILL_EXIST; /* see fail_changed */
+                return err->rc = KL_E_UNSUPPORTED;
+            }
+        }
+    }
+    return KL_OK;
 }
 
 /* ---- nested policies ---- */
@@ -321,9 +413,18 @@ enum kl_rc kl__ddl_update_dependents(struct kl__ddl *d, struct kl_err *err) {
     if (x.before == x.after) {
         return KL_OK;
     }
+    const struct kl_plan *p = d->stmt->bound.plan;
+    if (p->kind == KL_PLAN_ALTER_TYPE && p->type_change->op == KL_TYPE_OP_RENAME_VALUE) {
+        KL_TRY(check_label_rename(x.before, p->type_change, err));
+    }
 
     __attribute__((cleanup(kl_definitions_deinit))) struct kl_definitions affected = {0};
     kl_transition_affected(&x, &affected);
+
+    /* Binding one definition also binds the indexes and policies of its tables, so all of those are rewritten first. */
+    for (size_t i = 0; i < affected.n; i++) {
+        KL_TRY(rewrite_expression(d, &x, &affected.items[i], err));
+    }
     for (size_t i = 0; i < affected.n; i++) {
         KL_TRY(update_dependent(d, &x, &affected.items[i], err));
         KL_ASSERT(kl_catalog_draft(d->catalog) == x.after); /* operations modify the draft in place */

@@ -8,6 +8,7 @@
 #include "storage/writer/watch.h"
 #include "txn/dml/proposal.h"
 #include "txn/internal.h"
+#include "sql/bind/stored_columns.h"
 
 #include <stdlib.h>
 
@@ -128,7 +129,7 @@ static enum kl_rc bind_checks(struct row_check *f, struct kl_err *err) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
     for (size_t i = 0; i < kl_table_n_conditions(t); i++) {
-        KL_TRY(kl_sql_bind_check(ctx, t, kl_slice_str(t->checks[i].expr), &f->arena, &f->checks[i], err));
+        KL_TRY(kl_sql_bind_table_check(ctx, t, i, &f->arena, &f->checks[i], err));
     }
     return KL_OK;
 }

@@ -8,6 +8,8 @@
 #include "sql/bind/stored_text.h"
 #include "sql/bind/table_expressions.h"
 #include "sql/expr/node.h"
+#include "sql/bind/stored_columns.h"
+#include "sql/bind/bind_domain.h"
 
 static const char *const use_names[] = {[KL_STORED_CHECK] = "check constraint",
     [KL_STORED_PREDICATE] = "index predicate",
@@ -93,14 +95,41 @@ enum kl_rc kl_sql__check_filter(
     return KL_OK;
 }
 
+enum kl_rc kl_sql_bind_domain_check(struct kl_stored_ctx ctx, struct kl_checked_value value, struct kl_slice expr,
+    struct kl_arena *arena, struct kl_expr **ret, struct kl_err *err) {
+    /* The preceding columns have no names, and only give VALUE its position. */
+    kl_autofree struct kl_column *cols = kl_xcalloc(value.col + 1, sizeof(*cols));
+    for (size_t i = 0; i < value.col; i++) {
+        cols[i].name = "";
+    }
+    struct kl_table row = kl_sql__domain_row(value.type, &cols[value.col]);
+    row.cols = cols;
+    row.n_cols = value.col + 1;
+
+    ctx.cat = NULL; /* no user-defined function may hide a built-in one */
+    kl_uses__pause();
+    enum kl_rc rc = kl_sql_bind_check(ctx, &row, expr, arena, ret, err);
+    kl_uses__resume();
+    return rc;
+}
+
+enum kl_rc kl_sql_bind_table_check(struct kl_stored_ctx ctx, const struct kl_table *t, size_t i, struct kl_arena *arena,
+    struct kl_expr **ret, struct kl_err *err) {
+    const struct kl_column *c = kl_domain_checked_column(t, i);
+    const struct kl_slice expr = kl_slice_str(t->checks[i].expr);
+    if (c == NULL) {
+        return kl_sql_bind_check(ctx, t, expr, arena, ret, err);
+    }
+    return kl_sql_bind_domain_check(
+        ctx, (struct kl_checked_value){(size_t)(c - t->cols), c->type}, expr, arena, ret, err);
+}
+
 enum kl_rc kl_sql_bind_constraint(struct kl_stored_ctx ctx, const struct kl_plan_write *write, const struct kl_table *t,
     size_t i, struct kl_arena *arena, struct kl_expr **ret, struct kl_err *err) {
-    const struct kl_check *check = &t->checks[i];
-    bool is_exempt = check->not_valid && write->skips_unvalidated_checks;
-    if (check->domain != NULL) {
-        ctx.cat = NULL; /* no function of the table's namespace may hide a built-in one */
+    if (t->checks[i].not_valid && write->skips_unvalidated_checks) {
+        return kl_sql_bind_check(ctx, t, KL_S("TRUE"), arena, ret, err);
     }
-    return kl_sql_bind_check(ctx, t, is_exempt ? KL_S("TRUE") : kl_slice_str(check->expr), arena, ret, err);
+    return kl_sql_bind_table_check(ctx, t, i, arena, ret, err);
 }
 
 enum kl_rc kl_sql__bind_checks(struct kl_binder *b, struct kl_plan_write *write, struct kl_err *err) {

@@ -77,8 +77,11 @@ static enum kl_rc find_table(
     const struct kl_session session = kl_sql_name_session(s->binder.ctx->session, s->binder.definition_ns);
     KL_ASSERT(session.in_view); /* the caller's path and temporary tables must not apply */
     KL_TRY(kl_sql__find_table(&(struct kl_sql_ctx){.cat = s->binder.ctx->cat, .session = &session}, &name, ret, err));
-    kl_uses__add(
-        &(struct kl_use){.kind = KL_USE_RELATION, .location = v->location, .name = (*ret)->name, .table = *ret});
+    kl_uses__add(&(struct kl_use){.kind = KL_USE_RELATION,
+        .location = v->location,
+        .name = (*ret)->name,
+        .table = *ret,
+        .has_alias = v->alias != NULL});
     if ((*ret)->type != KL_TABLE_SHARED) {
         /* After KL_E_UNSUPPORTED, a SECURITY DEFINER function is interpreted instead, and can then read a view. */
         enum kl_rc rc =

@@ -53,27 +53,3 @@ void kl_sql_each_keyword(void (*visit)(void *ctx, struct kl_slice word, char cat
     pg_query_free_scan_result(r);
     kl_buf_deinit(&words);
 }
-
-size_t kl_sql_named_columns(const struct kl_table *t, struct kl_slice expr, uint16_t *ret) {
-    struct kl_lexer s;
-    struct kl_tok tok;
-    size_t n = 0;
-    bool is_type = false;
-    kl_sql__scan_init(&s, expr);
-    for (kl_sql__scan(&s, &tok); tok.kind != KL_TOK_END; kl_sql__scan(&s, &tok)) {
-        struct kl_lexer ahead = s;
-        bool name = (tok.kind == KL_TOK_WORD || tok.kind == KL_TOK_IDENT) && !is_type;
-        int col = -1;
-        if (name && !kl_sql__scan_punct(&ahead, '(')) {
-            col = kl_table_col(t, tok.kind == KL_TOK_WORD ? tok.text : kl_sql__tok_body(&tok));
-        }
-        for (size_t i = 0; i < n && col >= 0; i++) {
-            col = ret[i] == col ? -1 : col;
-        }
-        if (col >= 0) {
-            ret[n++] = (uint16_t)col;
-        }
-        is_type = kl_slice_eq_str(tok.text, "::") || kl_slice_ieq_str(tok.text, "as");
-    }
-    return n;
-}

@@ -2,6 +2,7 @@
 #include "sql/bind/routine_compiler.h"
 #include "sql/expr/uses.h"
 #include "sql/plan/merge.h"
+#include "sql/bind/stored_columns.h"
 
 enum kl_rc kl_sql__compile_do(const struct kl_sql_ctx *ctx, const char *body, struct kl_arena *arena,
     const struct kl_routine **ret, struct kl_err *err) {
@@ -60,11 +61,35 @@ static enum kl_rc compile_when(struct kl_compiler *c, const struct kl_trigger *t
     return rc;
 }
 
+static void record_field(void *ctx, ProtobufCMessage *m) {
+    const struct kl_table *t = ctx;
+    const PgQuery__ColumnRef *ref = (const PgQuery__ColumnRef *)m;
+    if (ref->n_fields == 2) {
+        kl_uses__add_column(t, kl_table_col(t, kl_pg__slice(kl_pg__string(ref->fields[1]))), ref->location);
+    }
+}
+
+/* Compiles a WHEN condition, and records its uses. Only the fields of NEW and OLD get locations, because the compiler
+ * binds a text in which it has replaced them. */
+static enum kl_rc record_when(struct kl_compiler *c, const struct kl_trigger *trigger) {
+    kl_uses__enter_body(true);
+    enum kl_rc rc = compile_when(c, trigger);
+    kl_uses__leave_body(true);
+    KL_TRY(rc);
+
+    PgQuery__ParseResult *tree;
+    const PgQuery__Node *root;
+    KL_TRY(kl_sql__parse_stored(kl_slice_str(trigger->when), c->arena, &tree, &root, c->err));
+    kl_pg__each(tree, &pg_query__column_ref__descriptor, record_field, (void *)c->table);
+    pg_query__parse_result__free_unpacked(tree, NULL);
+    return KL_OK;
+}
+
 enum kl_rc kl_sql__check_trigger(const struct kl_sql_ctx *ctx, const struct kl_table *t,
     const struct kl_trigger *trigger, struct kl_arena *arena, struct kl_err *err) {
     struct kl_compiler c = {
         .ctx = ctx, .bind_expr = kl_sql__bind_expr, .arena = arena, .err = err, .table = t, .is_trigger = true};
-    KL_TRY(compile_when(&c, trigger));
+    KL_TRY(record_when(&c, trigger));
     if (c.routine->first->error != NULL) {
         *err = *c.routine->first->error;
         return err->rc;
@@ -144,7 +169,8 @@ static enum kl_rc bind_triggers(const struct kl_sql_ctx *ctx, const struct kl_tr
             has_column = kl_trigger_lists_column(trigger, t->cols[event->columns[k]].id);
             for (size_t g = 0; t->has_generated && !has_column && g < t->n_cols; g++) {
                 has_column = kl_trigger_lists_column(trigger, t->cols[g].id) &&
-                             kl_column_is_generated_from(&t->cols[g], &t->cols[event->columns[k]]);
+                             t->cols[g].def.kind == KL_DEFAULT_GENERATED &&
+                             kl_sql_reads_column(t, t->cols[g].def.value.s, &t->cols[event->columns[k]]);
             }
         }
         if (!(trigger->type & event->type) || !has_column || trigger->is_disabled) {

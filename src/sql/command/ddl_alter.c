@@ -9,6 +9,7 @@
 #include "types/array.h"
 #include "sql/bind/postgres_rules.h"
 #include "sql/command/name_case.h"
+#include "sql/bind/stored_columns.h"
 
 enum kl_rc kl_sql__reject_system_column(struct kl_parser *p, struct kl_slice name, const char *verb, int at) {
     if (kl_column_is_reserved(name)) {
@@ -144,6 +145,7 @@ static enum kl_rc add_constraint(
         int at = kl_sql__here(p);
         a->op = KL_ALTER_ADD_CHECK;
         KL_TRY(kl_sql__take_check(p, &a->check));
+        a->column = kl_sql_only_column(t, a->check.ptr); /* for the generated name */
         a->not_valid = !is_inline && kl_sql__take(p, "not valid");
         KL_TRY(kl_sql__constraint_tail(p));
         return kl_sql__validate_check(p, t, &a->check, at);
@@ -611,7 +613,7 @@ static enum kl_rc take_new_type(struct kl_parser *p, const struct kl_table *t, s
     }
     KL_TRY(rewrite_to_fit(p, t, c, a->type));
     KL_TRY(cast_in_session_zone(p, t, c, a->type));
-    a->changes_keys = kl_table_is_stored(t) && (p->plan->text.len > 0 || kl_table_type_needs_rebuild(t, c, a->type));
+    a->changes_keys = kl_table_is_stored(t) && (p->plan->text.len > 0 || kl_sql_type_needs_rebuild(t, c, a->type));
     return KL_OK;
 }
 

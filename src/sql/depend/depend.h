@@ -92,10 +92,10 @@ enum kl_rc kl_transition_compare(const struct kl_transition *x, const struct kl_
 /* Implements kl_merge_check (catalog/compare.h). */
 enum kl_rc kl_transition_check_merge(const struct kl_cat *side, const struct kl_cat *merged, struct kl_err *err);
 
-/* ---- view_text.c ---- */
+/* ---- rewrite.c ---- */
 
-/* Appends a text for the resolved view that is meant to keep its meaning in x->after. The caller must verify that with
- * kl_transition_compare. */
-void kl_transition_rewrite_view(const struct kl_transition *x, const struct kl_definition *view, struct kl_buf *out);
+/* Appends a text for a resolved view or expression that is meant to keep its meaning in x->after. Returns false if no
+ * name was replaced. The caller must verify the text with kl_transition_compare. */
+bool kl_transition_rewrite(const struct kl_transition *x, const struct kl_definition *d, struct kl_buf *out);
 
 #endif

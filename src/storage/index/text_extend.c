@@ -18,6 +18,7 @@
 #include "storage/writer/replicate.h"
 #include "storage/rpc/routing.h"
 #include "storage/writer/writer.h"
+#include "sql/bind/stored_columns.h"
 
 #include <stdlib.h>
 #include <unistd.h>
@@ -279,7 +280,7 @@ static enum kl_rc read_rows(struct reader *r) {
         .arena = &arena};
     slots[scan.n_slots++] = KL_COL_SEQ;
     for (size_t i = 0; i < t->n_cols; i++) {
-        if (kl_index_uses_column(r->index, &t->cols[i])) {
+        if (kl_sql_index_reads_column(t, r->index, &t->cols[i])) {
             slots[scan.n_slots++] = (int16_t)i;
         }
     }

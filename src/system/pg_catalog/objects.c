@@ -12,6 +12,7 @@
 #include "catalog/sequence.h"
 #include "sql/bind/search_path.h"
 #include "system/pg_catalog/dump.h"
+#include "sql/bind/stored_columns.h"
 
 #include <xxhash.h>
 
@@ -310,7 +311,7 @@ static void add_index(struct kl__pg_catalog *c, struct kl__pg_object index, uint
 static void add_check(struct kl__pg_catalog *c, const struct kl__pg_object *table, const struct kl_check *check) {
     const struct kl_table *t = table->table;
     uint16_t *cols = KL_ARENA_ARRAY(&c->arena, uint16_t, t->n_cols + 1);
-    size_t n = cols != NULL ? kl_sql_named_columns(t, kl_slice_str(check->expr), cols) : 0;
+    size_t n = cols != NULL ? kl_sql_stored_columns(t, check->expr, cols) : 0;
     c->failed |= cols == NULL;
     ADD(c, CONSTRAINT, .letter = 'c', .name = check->name, .relation = table, .cols = cols, .n_cols = n,
         .check = check);

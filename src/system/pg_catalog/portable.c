@@ -182,9 +182,6 @@ static void put_name(struct rewriter *w, const struct kl_tok *first) {
     }
 
     const struct kl_use *use = use_at(w, first);
-    if (use == NULL && w->definition->kind == KL_DEFINITION_TRIGGER && name.n == 2) {
-        use = use_named(w, KL_USE_COLUMN, name.last); /* the fields of NEW and OLD have no locations */
-    }
     use = use != NULL && kl_slice_ieq_str(name.last, use->name) ? use : NULL;
     if (use != NULL && use->kind != KL_USE_COLUMN) {
         const struct kl__pg_object *sequence = kl__pg_used_sequence(w->catalog, use);

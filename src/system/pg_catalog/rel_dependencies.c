@@ -3,6 +3,7 @@
 #include "catalog/sequence.h"
 #include "system/pg_catalog/internal.h"
 #include "sql/bind/routine.h"
+#include "sql/bind/stored_columns.h"
 
 /* Appends a row that records that `o` depends on `on`. `dep_type` is 'n' (normal: dropping `on` requires CASCADE), 'a'
  * (automatic: `o` is dropped with `on`) or 'i' (internal: `o` is part of `on`). */
@@ -47,7 +48,7 @@ static void add_class_dependencies(struct kl__pg_rows *r, const struct kl__pg_ob
         add_dependency(r, o, o->partner, 0, 'i');
     } else if (o->letter == 'i') {
         for (const struct kl_column *col = o->table->cols; col < o->table->cols + o->table->n_cols; col++) {
-            if (kl_index_uses_column(o->index, col)) {
+            if (kl_sql_index_reads_column(o->table, o->index, col)) {
                 add_dependency(r, o, o->relation, kl_pg_attnum(o->table, col), 'a');
             }
         }

@@ -5,6 +5,7 @@
 #include "storage/jobs/tasks.h"
 #include "txn/dml/proposal.h"
 #include "catalog/compare.h"
+#include "sql/bind/stored_columns.h"
 
 #include <stdlib.h>
 
@@ -47,11 +48,17 @@ bool kl__key_is_enforced(const struct kl_table *committed, const struct kl_forei
            memcmp(known->parent_column_ids, key->parent_column_ids, sizeof(key->column_ids)) == 0;
 }
 
-/* Returns true if all rows of the committed table t are known to satisfy the constraint. */
-static bool has_check(const struct kl_table *t, const struct kl_check *check) {
+static uint64_t checked_column_id(const struct kl_table *t, size_t i) {
+    const struct kl_column *c = kl_domain_checked_column(t, i);
+    return c != NULL ? c->id : UINT64_MAX;
+}
+
+/* Returns true if all rows of the committed table t are known to satisfy a constraint of `proposed`. */
+static bool has_check(const struct kl_table *t, const struct kl_table *proposed, const struct kl_check *check) {
     for (size_t i = 0; i < kl_table_n_conditions(t); i++) {
         if (!t->checks[i].not_valid && strcmp(t->checks[i].expr, check->expr) == 0 &&
-            strcmp(t->checks[i].name, check->name) == 0) {
+            strcmp(t->checks[i].name, check->name) == 0 &&
+            checked_column_id(t, i) == checked_column_id(proposed, (size_t)(check - proposed->checks))) {
             return true;
         }
     }
@@ -80,7 +87,7 @@ enum kl_rc kl__proposal_check_functions(
     kl_arena_init(&arena, SCRATCH_BYTES);
     for (const struct kl_check *c = t->checks; c < t->checks + t->n_checks; c++) {
         struct kl_expr *e;
-        if (!c->not_valid && !has_check(committed, c) &&
+        if (!c->not_valid && !has_check(committed, t, c) &&
             kl_sql_bind_check(no_functions, t, kl_slice_str(c->expr), &arena, &e, err) != KL_OK) {
             kl_fail(err, KL_E_UNSUPPORTED,
                 "with several groups, a transaction that changes functions cannot add check constraint \"%s\"",
@@ -98,8 +105,8 @@ static enum kl_rc bind_constraints(struct kl__proposal *p, const struct kl_cat *
     struct kl_table *t = p->table;
     p->checks = kl_xcalloc(kl_table_n_conditions(t) + 1, sizeof(*p->checks));
     for (size_t i = 0; i < kl_table_n_conditions(t); i++) {
-        if (!t->checks[i].not_valid && (!has_check(p->committed, &t->checks[i]) || !has_same_columns(p))) {
-            KL_TRY(kl_sql_bind_check(ctx, t, kl_slice_str(t->checks[i].expr), &p->arena, &p->checks[i], err));
+        if (!t->checks[i].not_valid && (!has_check(p->committed, t, &t->checks[i]) || !has_same_columns(p))) {
+            KL_TRY(kl_sql_bind_table_check(ctx, t, i, &p->arena, &p->checks[i], err));
         }
     }
     for (size_t i = 0; i < t->n_foreign_keys; i++) {

@@ -200,7 +200,7 @@ test('a policy follows a replaced function, and rejects changes that would break
     define('SELECT true FROM app.items'),
     define('SELECT app.may(r) FROM app.open'),
     'DROP FUNCTION app.may CASCADE',
-    'ALTER FUNCTION app.wrap RENAME TO other',
+    'ALTER FUNCTION app.may RENAME TO other',
     'ALTER TABLE app.open RENAME room TO r',
     'DROP TABLE app.open',
   ]) {

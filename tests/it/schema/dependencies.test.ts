@@ -94,7 +94,6 @@ for (const [definition, ...rejected] of [
   [view("SELECT twice(1), nextval('counter')"), 'DROP FUNCTION twice', 'DROP SEQUENCE counter'],
   [view('SELECT 1 AS x; CREATE VIEW w AS SELECT x FROM v'), 'DROP VIEW v'],
   [policy('EXISTS (SELECT 1 FROM u WHERE k = id)'), 'ALTER TABLE u ADD id SERIAL', 'DROP TABLE u CASCADE'],
-  [policy("s NOT IN ('done')"), renameLabel],
   [view('SELECT (t).a FROM t'), 'ALTER TABLE t ALTER a TYPE TEXT', 'ALTER TABLE t DROP a'],
   [view('SELECT ROW(t.*)::text FROM t'), 'ALTER TABLE t DROP a'],
   [trigger('OF a', ''), 'ALTER TABLE t DROP a'],
@@ -106,7 +105,6 @@ for (const [definition, ...rejected] of [
   [view('SELECT 1 AS x FROM pg_class'), 'CREATE TABLE pg_class (id INT)'],
   [view('SELECT a, udt_name FROM t, information_schema.columns'), 'DROP TABLE t'],
   ['ALTER TABLE t ADD CHECK (t.a > 0)', 'ALTER TABLE t RENAME TO other'],
-  ["ALTER TABLE t ALTER a SET DEFAULT 1 + nextval('counter')", 'ALTER SEQUENCE counter RENAME TO other'],
   ["CREATE FUNCTION f(x state) RETURNS INT LANGUAGE sql AS 'SELECT 1'", 'ALTER TYPE state RENAME TO other'],
 ]) {
   test(`changes are rejected after ${definition}`, async () => {
@@ -173,8 +171,8 @@ test('DROP COLUMN CASCADE drops the triggers that use the column', async () => {
 });
 
 test('an exception handler does not hide a change that PostgreSQL would make', async () => {
-  await setUp(`${policy('a > 0')}; ALTER TABLE t ADD UNIQUE (s)`);
-  for (const change of ['ALTER TABLE t RENAME a TO z', renameLabel]) {
+  await setUp(`${policy('t.a > 0')}; ALTER TABLE t ADD UNIQUE (s)`);
+  for (const change of ['ALTER TABLE t RENAME TO z', renameLabel]) {
     await fails(`DO $$ BEGIN ${change}; EXCEPTION WHEN OTHERS THEN NULL; END $$`);
   }
 });
@@ -243,4 +241,38 @@ test('the column list of a view names the columns of * by position', async () =>
     await run(change);
     assert.deepEqual(await run('SELECT a, k FROM v'), [['1', '10']]);
   }
+});
+
+for (const condition of [
+  "a = 10 AND s NOT IN ('done')",
+  'twice(b) = 4 AND current_user() IS NOT NULL',
+  'a IN (SELECT u.a FROM u)',
+  "EXISTS (SELECT 1 FROM u x WHERE x.a = 5 * b) AND s = 'open'::state",
+]) {
+  test(`a policy admits the same rows after renames: ${condition}`, async () => {
+    const schema = await setUp(`${policy(condition)}; ALTER TABLE t ALTER b SET DEFAULT 1 + nextval('counter')`);
+    await run(`GRANT USAGE ON SCHEMA ${schema} TO PUBLIC`);
+    await run(`CREATE USER ${schema} WITH PASSWORD 'a long secret 1' ROLE user`);
+    for (const change of [...changes.slice(2, -1), 'ALTER TABLE u RENAME TO members']) await run(change);
+    assert.deepEqual(await run(`EXECUTE AS USER '${schema}' (SELECT id FROM former)`), [['1']]);
+    assert.deepEqual(await run('INSERT INTO former (id) VALUES (3) RETURNING a'), [['2']]);
+  });
+}
+
+test('a rename replaces columns, and not the keywords that are spelled like them', async () => {
+  const day = "(time AT TIME ZONE 'UTC')::date";
+  const schema = await setUp(`CREATE DOMAIN word AS TEXT CHECK (VALUE <> E'\\' value');
+    CREATE TABLE e (time TIMESTAMPTZ CHECK (${day} > date '2000-01-01'), zone word,
+      date DATE GENERATED ALWAYS AS (${day}) STORED);
+    CREATE UNIQUE INDEX ON e ((${day})) WHERE zone <> 'zone';
+    CREATE FUNCTION skip() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
+    CREATE TRIGGER g BEFORE INSERT ON e FOR EACH ROW WHEN (NEW.zone = 'skip' AND NEW.time AT TIME ZONE 'UTC' IS NULL)
+      EXECUTE FUNCTION skip()`);
+  await run('ALTER TABLE e RENAME time TO "Sent at"; ALTER TABLE e RENAME zone TO z; ALTER TABLE e RENAME date TO d');
+
+  assert.deepEqual(await run("INSERT INTO e VALUES ('2020-01-02', 'a'), (NULL, 'skip') RETURNING d"), [['2020-01-02']]);
+  await fails("INSERT INTO e VALUES ('2020-01-02 10:00', 'b')", '23505');
+  await fails("INSERT INTO e VALUES ('1990-01-02', 'b')", '23514');
+  await fails("INSERT INTO e VALUES (NULL, ''' value')", '23514');
+  await run(`ALTER TABLE ${schema}.e DROP CONSTRAINT e_time_check`);
 });

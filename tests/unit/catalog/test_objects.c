@@ -162,9 +162,9 @@ static void constraints_of_a_new_table(void **state) {
     assert_true(t->indexes[0].unique && t->indexes[0].constraint && t->indexes[0].state == KL_INDEX_READY);
     assert_string_equal(t->indexes[1].name, "both");
     assert_int_equal(t->n_checks, 3);
-    assert_string_equal(t->checks[0].name, "t_b_check");
+    assert_string_equal(t->checks[0].name, "t_check");
     assert_string_equal(t->checks[1].name, "short");
-    assert_string_equal(t->checks[2].name, "t_b_check1");
+    assert_string_equal(t->checks[2].name, "t_check1");
     assert_string_equal(t->checks[2].expr, "b < 9");
     assert_string_equal(t->comment, "it's a table");
     kl_table_unref(t);
@@ -221,12 +221,11 @@ static void every_alter(void **state) {
     assert_int_equal(ALTER(.op = KL_ALTER_TYPE, .column = S("b"), .type = KL_TYPE(TEXT)), KL_E_EXEC);
     assert_err("column \"b\" is used by index \"x\" and cannot change its type");
     assert_string_equal(world.err.hint, "Run DROP INDEX app.x first.");
-    OK(ALTER(.op = KL_ALTER_ADD_CHECK, .check = S("length(a) > 0 and \"a\" <> 'b'")));
+    OK(ALTER(.op = KL_ALTER_ADD_CHECK, .column = S("a"), .check = S("length(a) > 0 and \"a\" <> 'b'")));
     assert_int_equal(version, 8);
-    assert_int_equal(ALTER(.op = KL_ALTER_TYPE, .column = S("a"), .type = KL_TYPE(INT)), KL_E_EXEC);
     OK(ALTER(.op = KL_ALTER_RENAME, .column = S("a"), .new_name = S("words")));
     t = get_table("app", "t");
-    assert_string_equal(t->checks[0].expr, "length(words) > 0 and \"words\" <> 'b'");
+    assert_string_equal(t->checks[0].expr, "length(a) > 0 and \"a\" <> 'b'"); /* only ddl/ rewrites SQL */
     assert_string_equal(t->checks[0].name, "t_a_check");
     assert_int_equal(t->n_indexes, 1);
     kl_table_unref(t);
@@ -288,35 +287,6 @@ static void old_values_are_cast_through_each_type_change(void **state) {
     kl_arena_deinit(&arena);
     kl_buf_deinit(&row);
     kl_table_unref(t);
-}
-
-/* Checks which CHECK expressions count as using a column, and are therefore created again if its type changes. */
-static void column_references_in_check_constraints(void **state) {
-    static const struct {
-        const char *expr, *column;
-        bool uses;
-    } cases[] = {{"a > 1", "a", true}, {"A > 1", "a", true}, {"\"a\" > 1", "a", true}, {"\"A\" > 1", "a", true},
-        {"b = 'a'", "a", false}, {"b = $x$ a $x$", "a", false}, {"a(b)", "a", false},
-        {"b::date > now()", "date", false}, {"cast(b as text) = ''", "text", false},
-        {"date '2020-01-01' < b", "date", false}, {"extract(year from b) > 1", "year", false},
-        {"b > 1 -- a", "a", false}, {"b > 1 /* a */ or a", "a", true}, {"ab > 1", "a", false}, {"t.a > 1", "a", true},
-        {"1e5 > b", "e5", false}};
-    for (size_t i = 0; i < KL_LEN(cases); i++) {
-        uint32_t version;
-        struct kl_column_def cols[] = {col("id", KL_TYPE(BIGINT), 1), col(cases[i].column, KL_TYPE(TEXT), 0)};
-        if (i == 0) {
-            OK(make_ns("app"));
-        }
-        OK(make_table_of(KL_TABLE_USER, "app", "t", cols, 2, NULL));
-        OK(ALTER(.op = KL_ALTER_ADD_CHECK, .check = S(cases[i].expr)));
-        OK(ALTER(.op = KL_ALTER_DROP_DEPENDENTS, .column = S(cases[i].column)));
-        struct kl_table *t = get_table("app", "t");
-        if (t->n_checks != !cases[i].uses) {
-            fail_msg("%s", cases[i].expr);
-        }
-        kl_table_unref(t);
-        OK(CHANGE(kl_cat_drop_table(world.catalog, S("app"), S("t"), &world.err)));
-    }
 }
 
 /* Checks creating, replacing, altering and dropping views. */
@@ -443,7 +413,6 @@ static void storages(void **state) {
 int main(void) {
     const struct CMUnitTest tests[] = {CASE(indexes_are_created_and_dropped), CASE(invalid_indexes_are_rejected),
         CASE(long_index_names_are_truncated), CASE(constraints_of_a_new_table), CASE(every_alter),
-        CASE(old_values_are_cast_through_each_type_change), CASE(column_references_in_check_constraints), CASE(views),
-        CASE(storages)};
+        CASE(old_values_are_cast_through_each_type_change), CASE(views), CASE(storages)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

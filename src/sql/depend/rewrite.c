@@ -1,4 +1,4 @@
-/* Rewrites the text of a view so that it keeps its meaning after a schema change:
+/* Rewrites the text of a view or of a stored expression so that it keeps its meaning after a schema change:
  *
  *     FROM t        FROM "ns"."new" AS t     the table was renamed
  *     SELECT a      SELECT t.new AS a        the column was renamed; types and functions are similar
@@ -11,11 +11,12 @@
 #include "catalog/sequence.h"
 #include "sql/depend/depend.h"
 #include "sql/lex/lex.h"
+#include "sql/bind/binder.h"
 
 #include <stdlib.h>
 
 struct editor {
-    bool is_temporary;
+    bool is_view, is_temporary;
     const struct kl_transition *transition;
     const struct kl_uses *uses;
     struct kl_slice text;
@@ -177,11 +178,29 @@ static void rename_sequence(struct editor *e, const struct kl_use *use, const st
     }
 }
 
+/* Replaces the last part of a name, and keeps its quotes. */
+static void rename_last(struct editor *e, struct extent name, const char *new_name) {
+    cut(e, name.last, name.end);
+    if (e->text.ptr[name.last] == '"') {
+        put_quoted(e->out, new_name, '"');
+    } else {
+        kl_name_print(new_name, e->out);
+    }
+}
+
 /* Replaces the text of `use`, if necessary, so that it resolves to `now`. */
 static void edit(struct editor *e, const struct kl_use *use, const struct kl_use *now) {
     size_t start = (size_t)use->location;
     struct extent name = extent_at(e->text, start);
     bool is_renamed = strcmp(use->name, now->name) != 0;
+
+    /* An expression has no outputs to preserve, and the binder reports no qualifiers for its columns. */
+    if (!e->is_view && (use->kind == KL_USE_COLUMN || use->kind == KL_USE_OUTPUT)) {
+        if (is_renamed) {
+            rename_last(e, name, now->name);
+        }
+        return;
+    }
 
     switch (use->kind) {
     case KL_USE_OUTPUT:
@@ -230,28 +249,37 @@ static void edit(struct editor *e, const struct kl_use *use, const struct kl_use
     }
 }
 
-void kl_transition_rewrite_view(const struct kl_transition *x, const struct kl_definition *view, struct kl_buf *out) {
-    KL_ASSERT(view->kind == KL_DEFINITION_VIEW && view->is_valid);
-    struct editor e = {.is_temporary = kl_temporary_number(kl_slice_str(view->ns)) != 0,
-        .transition = x,
-        .uses = &view->uses,
-        .text = view->text,
-        .out = out};
+bool kl_transition_rewrite(const struct kl_transition *x, const struct kl_definition *d, struct kl_buf *out) {
+    KL_ASSERT(d->kind != KL_DEFINITION_FUNCTION && d->is_valid);
+    struct editor e = {
+        .is_view = d->kind == KL_DEFINITION_VIEW, .transition = x, .uses = &d->uses, .text = d->text, .out = out};
+    e.is_temporary = e.is_view && kl_temporary_number(kl_slice_str(d->ns)) != 0;
+
+    /* The locations refer to the text in PostgreSQL's syntax, which can have more quotes. */
+    kl_auto_arena arena;
+    kl_arena_init(&arena, 0);
+    char *plain;
+    if (!e.is_view && kl_sql__plain_text(d->text, &arena, &plain, NULL) == KL_OK && strlen(plain) != d->text.len) {
+        e.text = kl_slice_str(plain);
+    }
+
     e.aliases = kl_xcalloc(e.text.len + 1, sizeof(*e.aliases));
     kl_map_init(&e.new_columns);
     kl_map_init(&e.old_names);
     collect_names(&e);
 
     for (size_t i = 0; i < e.uses->n; i++) {
-        const struct kl_use *use = &e.uses->items[i];
-        struct kl_use now;
-        if (use->location >= 0 && (size_t)use->location < e.text.len && kl_transition_follow(x, use, &now)) {
-            edit(&e, use, &now);
+        struct kl_use use = e.uses->items[i], now;
+        use.location -= e.is_view ? 0 : (int)strlen(KL_STORED_PREFIX);
+        if (use.location >= 0 && (size_t)use.location < e.text.len && kl_transition_follow(x, &use, &now)) {
+            edit(&e, &use, &now);
         }
     }
+    bool is_edited = e.done > 0;
     cut(&e, e.text.len, e.text.len);
 
     kl_map_deinit(&e.old_names);
     kl_map_deinit(&e.new_columns);
     free(e.aliases);
+    return is_edited;
 }
