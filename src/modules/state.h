@@ -16,6 +16,7 @@ struct kl__modules_layer {
     struct kl_throttle *login_throttle; /* failed login attempts, by address and account */
     pthread_mutex_t admins_lock;        /* held while lacks_admin is recomputed from the store */
     _Atomic bool lacks_admin;           /* no administrator can log in with a password; see kl_engine_needs_setup */
+    _Atomic bool cannot_store_receipts; /* the last update has failed (admin/backup/receipts.h) */
     _Atomic int64_t hidden_client_us;   /* time of the last kl_engine_note_hidden_client, or 0 */
     const struct kl__account_row_ops *account_rows; /* users/account_change.h */
     _Atomic unsigned n_account_fills;               /* statements that are creating auth.users */

@@ -766,7 +766,17 @@ static enum kl_rc check_receipt(void *ctx, const struct kl__erasure *x) {
     return KL_OK;
 }
 
+/* Reports receipts that cannot be stored beside backups, and tables in which erasures have kept rows. */
 static void check_erasures(struct checker *l) {
+    if (l->engine->modules->cannot_store_receipts) {
+        kl_buf_puts(&l->message, "A backup schedule cannot store the erasure receipts, so a restore on another server "
+                                 "would recreate erased users");
+        kl_buf_puts(&l->page, "logs");
+        kl_buf_puts(
+            &l->sql, "SELECT * FROM system.server_logs WHERE message LIKE '%receipts%' ORDER BY timestamp DESC");
+        report(l, KL_PROBLEM_BACKUP_FAILED, KL_S("erasure receipts"), 0);
+    }
+
     struct kept_tables k = {.checker = l};
     kl_arena_init(&k.scratch, RECORDS_BYTES);
     (void)kl__erasures_each(l->engine, check_receipt, &k, &(struct kl_err){0});

@@ -6,6 +6,7 @@
 #include "admin/backup/peer.h"
 #include "admin/backup/schedule.h"
 #include "admin/state.h"
+#include "modules/state.h"
 #include "storage/rpc/peers.h"
 #include "storage/writer/erased.h"
 #include "storage/writer/shard_map.h"
@@ -226,9 +227,13 @@ static enum kl_rc update_files(struct kl__receipt_writer *w, struct kl_err *err)
 static void run_update(struct kl_task *t) {
     struct kl__receipt_writer *w = KL_CONTAINER_OF(t, struct kl__receipt_writer, task);
     struct kl_err err = {0};
-    if (kl_clock_mono_ms() >= w->retry_ms && update_files(w, &err) != KL_OK) {
-        kl_log_warn("backup", "storing the erasure receipts will be retried: %s", err.msg);
-        w->retry_ms = kl_clock_mono_ms() + RETRY_MS;
+    if (kl_clock_mono_ms() >= w->retry_ms) {
+        enum kl_rc rc = update_files(w, &err);
+        w->engine->modules->cannot_store_receipts = rc != KL_OK;
+        if (rc != KL_OK) {
+            kl_log_warn("backup", "storing the erasure receipts will be retried: %s", err.msg);
+            w->retry_ms = kl_clock_mono_ms() + RETRY_MS;
+        }
     }
     w->is_pending = false;
 }

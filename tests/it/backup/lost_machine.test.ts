@@ -91,6 +91,9 @@ test('a restore on another server applies the receipts beside the backup', async
 
   writeFileSync(file, readFileSync(file).subarray(0, -1));
   assert.match(await run(target, restore, 'failed'), /erasures file is corrupt/);
+  await source.ok(`CREATE BACKUP SCHEDULE nightly TO '${dir}/backups' EVERY '1 day'`);
+  const problem = "SELECT problem FROM system.problems WHERE subject = 'erasure receipts'";
+  await eventually(async () => assert.deepEqual(await source.rows(problem), [['backup_failed']]), WAIT_MS);
 });
 
 test("a topic keeps a source that was created after the backup, in the backup's log", async (t) => {

@@ -3,6 +3,8 @@ import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
 import { awaitJob, flush, jobOf } from '../lib/cold.js';
 import { Streams } from '../lib/durable.js';
+import { erase } from '../lib/erasure.js';
+import { filesBelow } from '../lib/files.js';
 import {
   LOST,
   READ,
@@ -198,6 +200,18 @@ test('an erasure removes the rows that a recovery has brought back', { tier: 'lo
   await zero.restart(); // skips the pause between passes
   await soon(async () => assert.ok(await root.value('SELECT done_at FROM system.erasures')));
   assert.deepEqual(await (await zero.recreateUser('ann')).rows(READ), []);
+});
+
+test('an erasure removes the files of a lost shard', { tier: 'long' }, async (t) => {
+  const { cluster, one, root, move } = await start(t);
+  const files = () => filesBelow(String(cluster.config['storage.local_url'])).filter((path) => path.includes('/ann/'));
+  await move(1);
+  await flush(root, 'a.t');
+  await one.kill();
+  await soon(() => root.ok('CLUSTER REMOVE GROUP 1 FORCE'));
+  assert.notDeepEqual(files(), []);
+  await erase(root, 'ann');
+  assert.deepEqual(files(), []);
 });
 
 test('a group 0 from before its recovery is suspended', { tier: 'long' }, async (t) => {
