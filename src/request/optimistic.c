@@ -36,7 +36,8 @@ static void on_hold_acquired(void *run) {
     struct kl__optimistic *b = r->optimistic;
     KL_ASSERT(b->hold != NULL);
 
-    int64_t limit_ms = r->engine->options.transaction_timeout_ms;
+    /* An erasure must complete, and cannot be divided by its caller, so only its statement timeout applies. */
+    int64_t limit_ms = r->ctx.erasure == NULL ? r->engine->options.transaction_timeout_ms : 0;
     if (r->locker.is_limited && (limit_ms == 0 || limit_ms > KL__LOCK_CONTENDED_MS)) {
         limit_ms = KL__LOCK_CONTENDED_MS;
     }
@@ -83,7 +84,8 @@ static void finish_attempt(struct kl__run *r) {
         }
 
         /* The failed workspace still lists the partitions that the next attempt is likely to use. */
-        b->hold = kl__workspace_hold(b->ws, r->locker.is_limited ? KL_ROLE_USER : r->request->session.actor_role);
+        enum kl_role role = r->ctx.erasure != NULL ? KL_ROLE_SYSTEM : r->request->session.actor_role;
+        b->hold = kl__workspace_hold(b->ws, r->locker.is_limited ? KL_ROLE_USER : role);
         kl__txn_hold_begin(b->hold, on_hold_acquired, r);
         return;
     }

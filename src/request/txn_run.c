@@ -300,9 +300,10 @@ static enum kl_rc run_all(struct kl__txn *x, struct kl__writer *w, struct kl__wo
         KL_TRY(run_parts(x, i, w, q, err));
 
         x->entry.bytes = w != NULL ? bytes_written(x) - before : 0;
-        /* UNDO is exempt from the transaction size limit, because it must be able to revert any commit. Its memory is
-         * still limited. */
-        if (x->entry.bytes > MAX_BYTES * limit_factor(r) && r->stmts[i].bound.plan->kind != KL_PLAN_UNDO) {
+        /* UNDO is exempt from the transaction size limit, because it must be able to revert any commit. So is an
+         * erasure. Their memory is still limited. */
+        if (x->entry.bytes > MAX_BYTES * limit_factor(r) && r->stmts[i].bound.plan->kind != KL_PLAN_UNDO &&
+            r->ctx.erasure == NULL) {
             return kl_fail(err, KL_E_TOO_LARGE, "transaction \"%s\" exceeded buffer limit of %zu bytes and was aborted",
                 x->id, MAX_BYTES);
         }
@@ -316,12 +317,13 @@ static enum kl_rc run_all(struct kl__txn *x, struct kl__writer *w, struct kl__wo
     return x->rollback ? KL_E_END : KL_OK;
 }
 
-/* Returns the time limit of a writing transaction in milliseconds, or 0. A migration replaces it by setting its own
- * statement timeout. */
+/* Returns the time limit of a writing transaction in milliseconds, or 0. A migration or an erasure replaces it by
+ * setting its own statement timeout. */
 static int64_t time_limit_ms(const struct kl__run *r) {
     bool is_replaced =
         r->timeout_is_explicit && kl_role_is_admin(r->request->session.actor_role) && kl__migration_is_marked(r);
-    return is_replaced ? 0 : r->engine->options.transaction_timeout_ms * (int64_t)limit_factor(r);
+    return is_replaced || r->ctx.erasure != NULL ? 0
+                                                 : r->engine->options.transaction_timeout_ms * (int64_t)limit_factor(r);
 }
 
 /* A writing transaction buffers its results and is subject to execution.transaction_timeout_ms. */

@@ -26,7 +26,10 @@
 #include <stdio.h>
 #include <stdlib.h>
 
+/* Small commits delay other writes less, but each statement scans the child tables that lack an index. */
 #define ROWS_PER_COMMIT 200
+#define ROWS_PER_COMMIT_MAX 2000
+#define COMMITS 10           /* a user with many rows gets larger commits instead of more */
 #define STALLED_ROUNDS_MAX 8 /* rounds without progress, as when a trigger inserts the deleted rows again */
 #define ARENA_BYTES ((size_t)256 << 20)
 
@@ -314,10 +317,12 @@ static enum kl_rc write_chunk(struct erasing *x, const int64_t *seqs, size_t n, 
 static void write_found(struct erasing *x) {
     const struct found *f = &x->found[x->user];
     struct kl__erased_user *u = &x->erasure->users[x->user];
+    size_t chunk = KL_MAX(f->n / COMMITS, (size_t)ROWS_PER_COMMIT);
+    chunk = KL_MIN(chunk, (size_t)ROWS_PER_COMMIT_MAX);
     x->failure = KL_OK;
     for (size_t end = f->n, n; end > 0 && u->err.rc == KL_OK; end -= n) {
         struct kl_err err = {0};
-        n = KL_MIN(end, (size_t)ROWS_PER_COMMIT);
+        n = KL_MIN(end, chunk);
         kl_map_clear(&x->blocked);
         enum kl_rc rc = write_chunk(x, f->seqs + end - n, n, end == f->n ? INT64_MAX : f->seqs[end - 1], &err);
         if (rc != KL_OK) {

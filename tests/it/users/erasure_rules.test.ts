@@ -163,3 +163,27 @@ describe('an erasure of SHARED rows', { concurrency: true }, () => {
     await client.ok('SELECT 1');
   });
 });
+
+test('an erasure outlasts the transaction timeout and conflicting writes', { tier: 'slow' }, async (t) => {
+  const server = await Server.start();
+  t.after(() => server.stop());
+  const ann = randomUUID();
+  await server.root().all(`CREATE USER '${ann}'; CREATE TABLE totals (id INT PRIMARY KEY, deleted INT, other INT);
+    CREATE TABLE posts (id INT PRIMARY KEY, author UUID REFERENCES auth.users ON DELETE CASCADE);
+    INSERT INTO totals VALUES (1, 0, 0); INSERT INTO posts SELECT i, '${ann}' FROM generate_series(1, 10000) i;
+    CREATE FUNCTION tally() RETURNS trigger LANGUAGE plpgsql
+      AS $$ BEGIN UPDATE totals SET deleted = deleted + 1 WHERE id = 1; RETURN NULL; END $$;
+    CREATE TRIGGER tally AFTER DELETE ON posts FOR EACH ROW EXECUTE FUNCTION tally()`);
+  server.configure({ 'execution.transaction_timeout_ms': 50 });
+  await server.restart();
+
+  const root = server.root();
+  let isDone = false,
+    updates = 0;
+  const erasure = erase(root, ann).finally(() => (isDone = true));
+  for (; !isDone; updates++) {
+    await root.ok('UPDATE totals SET other = other + 1 WHERE id = 1');
+  }
+  assert.deepEqual(await erasure, { rows: 10002, kept: [] });
+  assert.deepEqual(await root.rows('SELECT deleted, other FROM totals'), [[10000, updates]]);
+});
