@@ -5,16 +5,39 @@
 #define ARENA_BYTES ((size_t)256 << 20)
 #define JSON_DEPTH_MAX 8 /* dead letters of dead letters nest a row, but not this deeply */
 
-bool kl_row_encode_key(const struct kl_table *t, const struct kl_row_view *row, struct kl_buf *out) {
+/* Appends one JSON value of a composite key without its quotes, which a BIGINT has and an INT lacks. */
+static void put_key_part(struct kl_slice json, struct kl_buf *out) {
+    kl_buf_lstr(out, json.len >= 2 && json.ptr[0] == '"' ? kl_slice(json.ptr + 1, json.len - 2) : json);
+}
+
+bool kl_row_key_text(const struct kl_table *t, const struct kl_row_view *row, struct kl_buf *out) {
     kl_auto_arena arena;
     kl_arena_init(&arena, ARENA_BYTES);
-    struct kl_val key[KL_PK_COLS_MAX];
     for (size_t i = 0; i < t->n_pk; i++) {
-        if (kl_table_get(t, row, t->pk[i], &arena, &key[i]) != KL_OK || key[i].null) {
+        kl_auto_buf json = {0};
+        struct kl_val value;
+        if (kl_table_get(t, row, t->pk[i], &arena, &value) != KL_OK || value.null) {
             return false;
         }
+        if (t->n_pk == 1) {
+            kl_val_to_text(&value, out);
+        } else {
+            kl_val_to_json(&value, &json);
+            put_key_part(kl_buf_view(&json), out);
+        }
     }
-    return t->n_pk > 0 && kl_table_encode_pk(t, key, out, NULL) == KL_OK;
+    return t->n_pk > 0;
+}
+
+void kl_message_key_text(const struct kl_table *t, struct kl_slice key, struct kl_buf *out) {
+    struct kl_json_walk members;
+    if (t->n_pk == 1 || !kl_json_valid(key) || !kl_json_walk(&members, key, true)) {
+        kl_buf_slice(out, key);
+        return;
+    }
+    for (struct kl_slice name, value; kl_json_next(&members, &name, &value);) {
+        put_key_part(value, out);
+    }
 }
 
 static bool contains(const uint32_t *ids, size_t n, uint32_t id) {
@@ -67,8 +90,50 @@ enum kl_rc kl_reduce_row_to_keys(const struct kl_table *t, const struct kl_row_v
     return encode_part(NULL, t, row, out);
 }
 
-/* Implements kl_redact_json. A member that is not a column may be a wrapper, such as the payload of a dead letter. */
-static void redact_object(const struct kl_redaction *r, struct kl_slice object, int depth, struct kl_buf *out) {
+enum kl_rc kl_reduce_values_to_keys(
+    const struct kl_table *t, const struct kl_row_head *head, const struct kl_val *values, struct kl_buf *out) {
+    kl_autofree struct kl_val *keys = kl_xcalloc(t->n_cols + 1, sizeof(*keys));
+    for (size_t i = 0; i < t->n_cols; i++) {
+        keys[i] = determines_owner(t, &t->cols[i]) ? values[i] : kl_val_null(t->cols[i].type.id);
+    }
+    return kl_row_encode(t->layout, head, keys, out, NULL);
+}
+
+/* ---- JSON ---- */
+
+enum member { UNKNOWN, KEPT, REMOVED };
+
+static bool removes_id(const struct kl_redaction *r, uint32_t id) {
+    for (size_t i = 0; i < r->table->n_cols; i++) {
+        if (r->table->cols[i].id == id) {
+            return removes(r, &r->table->cols[i]);
+        }
+    }
+    return r->extent == KL_REDACT_ROW;
+}
+
+/* Decides about a member by the columns from which it was computed. */
+static enum member classify_member(const struct kl_redaction *r, struct kl_slice aliases, struct kl_slice name) {
+    struct kl_reader in;
+    for (kl_reader_init(&in, aliases); in.ptr < in.end && !in.failed;) {
+        bool matches = kl_slice_eq(kl_read_lstr(&in), name), is_removed = false;
+        for (uint32_t id; (id = (uint32_t)kl_read_varint(&in)) != 0;) {
+            is_removed |= removes_id(r, id);
+        }
+        if (matches) {
+            return is_removed ? REMOVED : KEPT;
+        }
+    }
+    int col = kl_table_col(r->table, name);
+    if (col < 0) {
+        return kl_slice_eq_str(name, "_query") ? KEPT : UNKNOWN;
+    }
+    return removes(r, &r->table->cols[col]) ? REMOVED : KEPT;
+}
+
+/* Implements kl_redact_json. An unknown member may be a wrapper, such as the payload of a dead letter. */
+static void redact_object(
+    const struct kl_redaction *r, struct kl_slice aliases, struct kl_slice object, int depth, struct kl_buf *out) {
     kl_auto_arena arena;
     kl_arena_init(&arena, 0);
     struct kl_json_walk members;
@@ -76,23 +141,23 @@ static void redact_object(const struct kl_redaction *r, struct kl_slice object, 
     const char *separator = "";
     kl_buf_putc(out, '{');
     for (bool is_object = kl_json_walk(&members, object, true); is_object && kl_json_next(&members, &quoted, &value);) {
-        int col = kl_json_unquote(quoted, &arena, &name, NULL) == KL_OK ? kl_table_col(r->table, name) : -1;
-        bool is_removed = col >= 0 && removes(r, &r->table->cols[col]);
-        if (r->extent == KL_REDACT_ROW && (is_removed || col < 0) && !kl_slice_eq_str(quoted, "\"_query\"")) {
+        enum member member =
+            kl_json_unquote(quoted, &arena, &name, NULL) == KL_OK ? classify_member(r, aliases, name) : REMOVED;
+        if (r->extent == KL_REDACT_ROW && member != KEPT) {
             continue;
         }
 
         kl_buf_printf(out, "%s%.*s:", separator, KL_FMT(quoted));
         separator = ",";
-        if (col < 0 && kl_json_kind(value) == KL_JSON_OBJECT && depth < JSON_DEPTH_MAX) {
-            redact_object(r, value, depth + 1, out);
+        if (member == UNKNOWN && kl_json_kind(value) == KL_JSON_OBJECT && depth < JSON_DEPTH_MAX) {
+            redact_object(r, aliases, value, depth + 1, out);
         } else {
-            kl_buf_slice(out, is_removed ? KL_S("null") : value);
+            kl_buf_slice(out, member == REMOVED ? KL_S("null") : value);
         }
     }
     kl_buf_putc(out, '}');
 }
 
-void kl_redact_json(const struct kl_redaction *r, struct kl_slice object, struct kl_buf *out) {
-    redact_object(r, object, 0, out);
+void kl_redact_json(const struct kl_redaction *r, struct kl_slice aliases, struct kl_slice object, struct kl_buf *out) {
+    redact_object(r, aliases, object, 0, out);
 }

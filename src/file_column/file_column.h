@@ -8,7 +8,9 @@
  *   'f' | file id i64                             -> the file's record (see below)
  *   'u' | file id i64 | column id u32 | _seq i64  -> empty: this row references the file in this column
  *   'c' | SHA-256 | file id i64                   -> empty: the file has this content
- *   'd' | due time in ms u64 | file id i64        -> empty: at that time, check whether a row still references the file
+ *   'd' | due time in ms u64 | file id i64        -> at that time, check whether a row still references the file.
+ *                                                    The value is empty, KL_FILE_COLUMN_DROPPED, or the keys of the
+ *                                                    last SHARED row (kl_reduce_values_to_keys)
  *   'n'                                           -> u64 le: number of files ever created in the partition
  *   'b'                                           -> u64 le: total size of all files; recomputed if missing
  *   'b' | uploader                                -> u64 le: total size of that uploader's files; 0 if missing
@@ -187,5 +189,7 @@ bool kl_file_column_value_id(uint8_t type, const struct kl_val *v, int64_t *ret)
 int64_t kl_file_column_key_last(struct kl_slice key);
 /* due time that postpones the check for references to a file ('d' key) until after the next startup */
 #define KL_FILE_COLUMN_DUE_AT_START 0
+/* value of a 'd' entry that a dropped column has caused; shorter than any row */
+#define KL_FILE_COLUMN_DROPPED KL_S("x")
 
 #endif

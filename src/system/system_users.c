@@ -230,7 +230,6 @@ enum kl_rc kl__sys_exports(struct kl__sys *r) {
 
 /* ---- erasures ---- */
 
-/* Appends the row of system.erasures for one erasure. */
 /* Appends the SHARED tables of whose erased rows copies remain. All pending erasures wait for the same pass. */
 static void append_unclean_tables(struct kl_engine *e, struct kl_buf *list) {
     kl_auto_cat *cat = kl_catalog_acquire(e->options.catalog);

@@ -54,6 +54,14 @@ static struct kl_table *decode_rows(struct kl_topic_log *ts, const struct messag
 
 /* ---- origins ---- */
 
+static bool may_have_owner(const struct kl_table *t) {
+    bool cascades = false;
+    for (size_t i = 0; i < t->n_foreign_keys; i++) {
+        cascades |= t->foreign_keys[i].rules.on_delete == KL_KEY_CASCADE;
+    }
+    return cascades || (t->options.owner_column != 0 && t->options.on_erase != KL_ON_ERASE_KEEP);
+}
+
 void kl_topic_origin_encode(const struct kl_row_version *v, struct kl_buf *out) {
     const struct kl_table *t = v->schema;
     if (t == NULL || t->type != KL_TABLE_SHARED) {
@@ -65,10 +73,13 @@ void kl_topic_origin_encode(const struct kl_row_version *v, struct kl_buf *out) 
                    kl_reduce_row_to_keys(t, &row, &reduced) == KL_OK;
     kl_buf_varint(out, t->id);
     kl_buf_lstr(out, t->qualified);
+    kl_buf_le64(out, (uint64_t)t->created_us);
+    kl_buf_u8(out, may_have_owner(t));
     kl_buf_lstr(out, v->key);
     kl_buf_u8(out, v->is_previous);
     kl_buf_le64(out, (uint64_t)v->seq);
     kl_buf_lstr(out, has_row ? kl_buf_view(&reduced) : KL_SLICE_NONE);
+    kl_buf_lstr(out, v->aliases);
 }
 
 static bool decode_origin(struct kl_slice origin, struct kl_row_version *ret) {
@@ -76,10 +87,13 @@ static bool decode_origin(struct kl_slice origin, struct kl_row_version *ret) {
     kl_reader_init(&r, origin);
     *ret = (struct kl_row_version){.table_id = (uint32_t)kl_read_varint(&r)};
     ret->table_name = kl_read_lstr(&r);
+    ret->table_created_us = (int64_t)kl_read_le64(&r);
+    ret->may_have_owner = kl_read_u8(&r) != 0;
     ret->key = kl_read_lstr(&r);
     ret->is_previous = kl_read_u8(&r) != 0;
     ret->seq = (int64_t)kl_read_le64(&r);
     ret->row = kl_read_lstr(&r);
+    ret->aliases = kl_read_lstr(&r);
     return !r.failed && ret->table_name.len > 0 && ret->seq > 0 && ret->seq < KL_PROVISIONAL_SEQ;
 }
 
@@ -256,6 +270,7 @@ static enum kl_rc redact_text(struct erasure *e, const struct message *m, struct
     if (!decode_text(m->rest, &text) || !decode_origin(text.origin, &version)) {
         return KL_OK;
     }
+    version.topic = m->topic;
     struct kl_redaction redaction;
     KL_TRY(e->redactor->inspect(e->redactor, &version, &redaction, err));
 
@@ -265,7 +280,7 @@ static enum kl_rc redact_text(struct erasure *e, const struct message *m, struct
     } else if (is_erased || redaction.n_columns > 0) {
         kl_auto_buf value = {0};
         kl_auto_buf origin = {0};
-        kl_redact_json(&redaction, text.value, &value);
+        kl_redact_json(&redaction, version.aliases, text.value, &value);
         if (!is_erased) { /* the origin's own row may have a cleared key */
             kl_auto_buf row = {0};
             version.schema = (struct kl_table *)redaction.table;

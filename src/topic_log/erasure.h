@@ -3,7 +3,8 @@
  * A dead letter or a result of a standing query has a row only as text. If that is a SHARED row, the message also
  * stores its origin, by which an erasure recognizes it (s is a length-prefixed string):
  *
- *     varint table id | s qualified table name | s encoded primary key | is previous u8 | _seq u64 le | s row
+ *     varint table id | s qualified table name | table's creation time u64 le | may have owner u8 |
+ *     s key | is previous u8 | _seq u64 le | s row | s aliases
  *
  * The fields are those of struct kl_row_version. The row has only its owner column and keys, and may be absent. */
 #ifndef KL_TOPIC_LOG_ERASURE_H

@@ -102,6 +102,8 @@ struct kl__restore_run {
     uint64_t partitions;           /* number of partitions loaded so far */
     uint64_t rows;                 /* number of rows written into existing tables */
     uint64_t lost_versions;        /* number of history entries that could not be copied into an existing table */
+    uint64_t erased_rows;          /* SHARED rows that repeated erasures have deleted or changed */
+    size_t n_incomplete_erasures;  /* users of whom they had to keep rows */
     uint64_t omitted_messages;     /* number of topic messages that were loaded without their content */
     struct kl_tag_map *placements; /* those of the backup; set only in group 0, once the load has begun; owned */
     struct kl__backup_keys keys;

@@ -465,16 +465,24 @@ enum kl_rc kl__restore_create_accounts_table(struct kl__restore_run *run, struct
                                     : KL_OK;
 }
 
+static enum kl_rc add_if_blocked(void *blocked, const struct kl__erasure *receipt) {
+    kl_map_put(blocked, receipt->user, receipt->kept.len > 0 ? blocked : NULL);
+    return KL_OK;
+}
+
 /* Erases the users from the restored SHARED tables. Both maps are sets. */
 static enum kl_rc erase_again(
     struct kl__restore_run *run, const struct kl_map *users, const struct kl_map *tables, struct kl_err *err) {
     kl__auto_shared_erasure x;
     kl__shared_erasure_init(&x, run->engine, users->count, (struct kl_deadline){.cancelled = run->stop});
     x.only = tables;
+    kl_auto_map blocked = {0};
+    KL_TRY(kl__receipts_each(run, add_if_blocked, &blocked, err));
     const struct kl_map_entry *en;
     for (size_t it = 0, n = 0; (en = kl_map_next(users, &it)) != NULL; n++) {
         x.names[n] = kl_slice(en->key, en->key_len);
-        x.users[n].is_blocked = kl__erasure_kept_since(run->engine, x.names[n]) != 0;
+        x.users[n].is_blocked =
+            kl__erasure_kept_since(run->engine, x.names[n]) != 0 || kl_map_get(&blocked, x.names[n]) != NULL;
     }
     KL_TRY(kl__erase_rows(&x, err));
     KL_TRY(kl__erase_copies(&x, err));
@@ -486,9 +494,10 @@ static enum kl_rc erase_again(
             return err->rc;
         }
         kl_auto_buf kept = {0};
-        kl__summarize_effects(run->engine, &x.users[i], &kept);
+        run->erased_rows += kl__summarize_effects(run->engine, &x.users[i], &kept);
         if (kept.len > 0) {
-            KL_TRY(kl__erasure_set_kept(run->engine, x.names[i], kl_buf_view(&kept), err));
+            run->n_incomplete_erasures++;
+            KL_TRY(kl__erasure_add_kept(run->engine, x.names[i], kl_buf_view(&kept), err));
         }
     }
     return KL_OK;
@@ -575,6 +584,13 @@ enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__
     if (rc == KL_OK) {
         kl__restore_report_log(run, is_latest);
         kl__restore_report_keys(run);
+    }
+    if (rc == KL_OK && run->erased_rows > 0) {
+        kl__job_add_message(
+            job, "repeating the erasures deleted or changed %llu row(s)", (unsigned long long)run->erased_rows);
+    }
+    if (rc == KL_OK && run->n_incomplete_erasures > 0) {
+        kl__job_add_message(job, "warning: rows of %zu erased user(s) had to be kept", run->n_incomplete_erasures);
     }
     if (rc == KL_OK && run->lost_versions > 0) {
         kl__job_add_message(job,

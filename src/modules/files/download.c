@@ -209,6 +209,9 @@ static enum kl_rc find_original(
         (ret->is_new || s->session.agent == NULL)) {
         return KL_OK;
     }
+    if (d->cmd->ctx->erasure != NULL && !is_own && s->table->n_triggers > 0) {
+        return KL_OK; /* an erasure has no caller, and an audit trigger must not block it by copying a deleted row */
+    }
     if (may_search(s, d->err) != KL_OK) {
         return KL_E_FILE_NOT_FOUND;
     }

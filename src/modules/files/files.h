@@ -74,6 +74,10 @@ void kl_engine_file_close(struct kl_engine *e, struct kl_open_file *f);
 /* ---- removing unused files (unused.c) ---- */
 /* Deletes the contents of removed files from their storages. Runs on the background thread. */
 void kl__files_collect_garbage(struct kl_engine *e);
+/* Removes all files of dropped columns from the SHARED tables in which the users can own rows, because those rows no
+ * longer show who owned a file. Blocks. */
+enum kl_rc kl__files_erase_users(
+    struct kl_engine *e, const struct kl_map *users, const _Atomic bool *stop, struct kl_err *err);
 
 /* Translates a storage error for the client and returns the new code. An I/O error or timeout of any storage other than
  * a `local` directory is logged in detail and becomes the retryable KL_E_OVERLOADED. Rejected storage credentials

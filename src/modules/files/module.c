@@ -11,5 +11,6 @@ const struct kl__module kl__files_module = {
     .copy_file = kl__file_copy,
     .services = {&kl__file_usage_service, &kl__file_position_service},
     .timers = {{kl__files_collect_garbage, KL__STARTED_MS, KL__SWEEP_MS, KL__ON_LEADER}},
+    .erase_users = kl__files_erase_users,
     .due = {[KL__DUE_FILE_COLUMNS] = &kl__file_columns_task, [KL__DUE_FILES] = &kl__files_task},
 };

@@ -7,9 +7,11 @@
  * Dropping a column does not modify rows, so its file references remain in the index. The scan that follows
  * such a change (writer/due_scan.c) schedules their removal. */
 #include "modules/files/files.h"
+#include "modules/users/ownership.h"
 #include "storage/quota/file_records.h"
 #include "storage/writer/pool.h"
 
+#include "storage/writer/shard_map.h"
 #include "txn/dml/dml.h"
 #include "storage/history/files.h"
 #include "storage/scan/storages.h"
@@ -78,7 +80,7 @@ static enum kl_rc apply_drop(struct kl__cmd *c, struct kl__writer *w, struct kl_
         uint32_t column;
         kl_file_column_key_parse_use(kl_key_view(&d->uses[i]), &id, &column);
         kl_file_column_key_due(&due, d->scope, t->id, due_ms, id);
-        kl_batch_put(s->batch, KL_CF_IDX, kl_key_view(&due), KL_SLICE_NONE);
+        kl_batch_put(s->batch, KL_CF_IDX, kl_key_view(&due), KL_FILE_COLUMN_DROPPED);
         kl_batch_del(s->batch, KL_CF_IDX, kl_key_view(&d->uses[i]));
     }
     return KL_OK;
@@ -156,6 +158,62 @@ static bool is_due(const struct kl_engine *e, int64_t ms, int64_t id) {
 
 static int64_t time_of(struct kl_slice key) { return kl_file_column_key_last(kl_slice(key.ptr, key.len - 8)); }
 
+static enum kl_rc commit_due_files(struct kl_engine *e, struct due_files *l, struct kl_err *err) {
+    kl__awaited_init(&l->awaited, e, l->scope->shard, apply_due_files);
+    enum kl_rc rc = kl__awaited_end(&l->awaited, kl__cmd_post(&l->awaited.cmd), err);
+    l->n = 0;
+    return rc;
+}
+
+/* Removes the files that only dropped columns have referenced, without waiting for the retention period. */
+static enum kl_rc remove_dropped(struct kl_engine *e, struct kl_table *t, struct kl_err *err) {
+    struct kl__due_work work = {.engine = e, .scope = {.shard = KL_SHARD_SHARED, .kind = KL_SCOPE_SHARED}, .table = t};
+    KL_TRY(drop_uses(&work, err));
+
+    /* A file that has another check keeps its retention period, because a deleted row may still reference it. */
+    struct kl_key prefix;
+    kl_file_column_key_due(&prefix, &work.scope, t->id, -1, -1);
+    kl_auto_iter *it =
+        kl_iter_new(e->options.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&prefix)});
+    kl_auto_map retained = {0};
+    for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
+        int64_t id = kl_file_column_key_last(kl_iter_key(it));
+        if (!kl_slice_eq(kl_iter_value(it), KL_FILE_COLUMN_DROPPED)) {
+            kl_map_put(&retained, kl_slice(&id, sizeof(id)), t);
+        }
+    }
+    KL_TRY(kl_iter_status(it, err));
+
+    struct due_files l = {.scope = &work.scope, .table = t->id};
+    for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
+        int64_t id = kl_file_column_key_last(kl_iter_key(it));
+        if (kl_map_get(&retained, kl_slice(&id, sizeof(id))) == NULL) {
+            l.due[l.n].ms = time_of(kl_iter_key(it));
+            l.due[l.n++].id = id;
+            KL_TRY(l.n == BATCH_SIZE ? commit_due_files(e, &l, err) : KL_OK);
+        }
+    }
+    KL_TRY(kl_iter_status(it, err));
+    return l.n > 0 ? commit_due_files(e, &l, err) : KL_OK;
+}
+
+enum kl_rc kl__files_erase_users(
+    struct kl_engine *e, const struct kl_map *users, const _Atomic bool *stop, struct kl_err *err) {
+    kl_auto_map ownable = {0};
+    if (kl__owns_global_data(e)) {
+        kl__find_ownable(e, users, &ownable);
+    }
+    kl_auto_cat *cat = kl_catalog_acquire(e->options.catalog);
+    for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
+        struct kl_table *t = kl_cat_table_at(cat, i);
+        if (kl_map_get(&ownable, kl_slice(&t->id, sizeof(t->id))) != NULL) {
+            KL_TRY(kl_deadline_check(&(struct kl_deadline){.cancelled = stop}, err));
+            KL_TRY(remove_dropped(e, t, err));
+        }
+    }
+    return KL_OK;
+}
+
 /* Collects into l->due up to BATCH_SIZE files of the partition that are due to be checked for references. */
 static enum kl_rc next_due(struct kl__due_work *work, struct due_files *l, struct kl_err *err) {
     struct kl_engine *e = work->engine;
@@ -184,14 +242,12 @@ static enum kl_rc next_due(struct kl__due_work *work, struct due_files *l, struc
 
 static enum kl_rc check_files(struct kl__due_work *work, struct kl_err *err) {
     struct due_files l = {.scope = &work->scope, .table = work->table->id};
-    do {
+    KL_TRY(next_due(work, &l, err));
+    while (l.n > 0 && !work->engine->stopping) {
+        KL_TRY(commit_due_files(work->engine, &l, err));
+        kl__timer_run_now(work->engine, kl__files_collect_garbage);
         KL_TRY(next_due(work, &l, err));
-        if (l.n > 0) {
-            kl__awaited_init(&l.awaited, work->engine, work->scope.shard, apply_due_files);
-            KL_TRY(kl__awaited_end(&l.awaited, kl__cmd_post(&l.awaited.cmd), err));
-            kl__timer_run_now(work->engine, kl__files_collect_garbage);
-        }
-    } while (l.n > 0 && !work->engine->stopping);
+    }
     return KL_OK;
 }
 

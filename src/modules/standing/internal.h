@@ -21,6 +21,7 @@ struct kl__standing_query {
     struct kl__standing_definition definition;
     struct kl_topic *topic; /* target topic, with a reference held; NULL if the topic was dropped */
     struct kl_bound bound;  /* bound query; the plan is NULL if the query is broken, that is, cannot be bound */
+    struct kl_buf aliases;  /* for a query of SHARED rows, see struct kl_row_version */
     char *error;            /* reason why the query is broken, or NULL */
     uint64_t stamp; /* generation stamp that the query writes into the stored entries of its result rows and groups */
     /* value of the counter kl__standing.stamps when the query's current generation began; all earlier commits are
@@ -359,9 +360,12 @@ void kl__standing_defer_group(struct kl__standing_deferred *d, struct kl__standi
  * between two batches. */
 void kl__standing_continue_backlogs(struct kl__writer *w);
 
-/* ---- redact.c ---- */
+/* ---- aliases.c ---- */
 /* Appends the primary key columns of `columns`. Both have the format of kl__standing_entry.published. */
-void kl__standing_keep_key(const struct kl_table *t, struct kl_slice columns, struct kl_buf *out);
+void kl__standing_keep_key(
+    const struct kl_table *t, struct kl_slice aliases, struct kl_slice columns, struct kl_buf *out);
+/* Sets q->aliases of a bound query. */
+void kl__standing_list_aliases(struct kl__standing_query *q);
 
 /* ---- recover.c ---- */
 /* Records that no writer will finish the deferred matching of the transaction with this marker key. Any thread. */

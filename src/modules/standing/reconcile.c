@@ -39,7 +39,7 @@ struct item {
     struct kl_slice stored; /* the entry's record as read from the store; ptr is NULL if there was none */
     struct kl__standing_entry entry;
     int64_t stored_due_us;
-    struct kl_slice pk;             /* encoded primary key of a row; empty for a group */
+    bool is_row;                    /* false for a group */
     const struct kl_change *change; /* the change of the row that is being applied, or NULL */
     bool has_changed;               /* the row has entered the result, changed, or left the result */
 };
@@ -176,7 +176,8 @@ static void put_origin(const struct item *it, enum kl_change_op op, struct kl_bu
     if (c != NULL) {
         v = kl_row_version_of(c->table, c->new_row, c->seq);
     }
-    v.key = it->pk;
+    v.key = it->entry.key;
+    v.aliases = kl_buf_view(&it->query->aliases);
     v.is_previous = op == KL_CHANGE_DELETE;
     kl_topic_origin_encode(&v, out);
 }
@@ -191,10 +192,10 @@ static enum kl_rc publish_item(struct item *it, enum kl_change_op change) {
     }
     kl_auto_buf origin = {0};
     if (change == KL_CHANGE_DELETE && it->change != NULL && it->change->is_erasure) {
-        kl__standing_keep_key(it->change->table, it->entry.published, &x->text);
+        kl__standing_keep_key(it->change->table, kl_buf_view(&it->query->aliases), it->entry.published, &x->text);
     } else {
         kl_buf_slice(&x->text, it->entry.published);
-        if (it->pk.len > 0) {
+        if (it->is_row) {
             put_origin(it, change, &origin);
         }
     }
@@ -523,7 +524,7 @@ static enum kl_rc update_row(
 
 static enum kl_rc open_row(
     struct item *it, struct kl__standing_work *x, struct kl__standing_query *q, struct kl_slice pk) {
-    *it = (struct item){.work = x, .query = q, .pk = pk};
+    *it = (struct item){.work = x, .query = q, .is_row = true};
     kl__standing_state_key(&it->key, &x->scope, q->definition.id, KL__STANDING_ROW, pk);
     return read_item(it);
 }

@@ -28,18 +28,6 @@ enum kl_rc kl__standing_await_shared(struct kl_engine *e, const _Atomic bool *st
     return kl_iter_status(it, err);
 }
 
-void kl__standing_keep_key(const struct kl_table *t, struct kl_slice columns, struct kl_buf *out) {
-    kl_auto_buf object = {0};
-    size_t start = out->len;
-    kl_buf_slice(&object, columns);
-    kl_buf_puts(&object, "\"\":null}");
-    kl_redact_json(&(struct kl_redaction){.extent = KL_REDACT_ROW, .table = t}, kl_buf_view(&object), out);
-    if (!out->failed) {
-        out->len--;
-        kl_buf_puts(out, out->len > start + 1 ? "," : "");
-    }
-}
-
 struct replacement {
     struct kl__awaited awaited;
     struct kl_slice key, old_record, new_record;
@@ -61,7 +49,7 @@ static enum kl_rc redact_entry(struct kl_engine *e, struct kl_iter *it, const st
     kl_auto_buf published = {0};
     kl_auto_buf record = {0};
     if (entry->published.len > 0) {
-        kl__standing_keep_key(t, entry->published, &published);
+        kl__standing_keep_key(t, KL_SLICE_NONE, entry->published, &published);
     }
     const struct kl__standing_entry reduced = {
         .due_us = entry->due_us, .key = entry->key, .published = kl_buf_view(&published)};
@@ -91,9 +79,8 @@ static enum kl_rc redact_query(
         if (!kl__standing_entry_decode(kl_iter_value(it), &entry) || (is_matched && entry.stamp == q->stamp)) {
             continue;
         }
-        const struct kl_row_version version = {.table_id = d->table_id,
-            .table_name = kl_slice_str(table_name),
-            .key = kl_slice_from(kl_iter_key(it), prefix.len)};
+        const struct kl_row_version version = {
+            .table_id = d->table_id, .table_name = kl_slice_str(table_name), .key = entry.key};
         struct kl_redaction redaction;
         KL_TRY(redactor->inspect(redactor, &version, &redaction, err));
         if (redaction.extent == KL_REDACT_ROW || redaction.n_columns > 0) {

@@ -41,6 +41,7 @@ void kl__standing_unref(struct kl__standing_query *q) {
         kl_plan_unref(q->bound.plan);
         free((void *)q->bound.vals);
         free(q->error);
+        kl_buf_deinit(&q->aliases);
         free(q);
     }
 }
@@ -152,6 +153,7 @@ static void bind_query(struct kl__standing *s, struct kl__standing_query *q, str
         q->bound = (struct kl_bound){.plan = b.plan, .vals = copy_values(b.vals, b.n_vals), .n_vals = b.n_vals};
         q->is_timed = kl_standing_is_timed(b.plan);
         q->is_grouped = kl_standing_is_grouped(b.plan);
+        kl__standing_list_aliases(q);
         kl__standing_index_add(&s->index, q, &arena);
     } else {
         q->error = kl_xstrdup(err.msg);

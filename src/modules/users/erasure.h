@@ -66,8 +66,8 @@ void kl__erasures_retry(struct kl_engine *e);
 bool kl__was_erased(struct kl_engine *e, struct kl_slice user);
 /* Returns requested_us of the last erasure of this user id if it is done and has kept rows, and otherwise 0. */
 int64_t kl__erasure_kept_since(struct kl_engine *e, struct kl_slice user);
-/* Replaces `kept` in the last receipt of this user id, if there is one, after a restore. Blocks. */
-enum kl_rc kl__erasure_set_kept(struct kl_engine *e, struct kl_slice user, struct kl_slice kept, struct kl_err *err);
+/* Merges a nonempty `kept` into the last receipt of this user id, if there is one, after a restore. Blocks. */
+enum kl_rc kl__erasure_add_kept(struct kl_engine *e, struct kl_slice user, struct kl_slice kept, struct kl_err *err);
 /* Decodes an erasure record. The strings in *ret point into `key` and `rec`. */
 enum kl_rc kl__erasure_decode(struct kl_slice key, struct kl_slice rec, struct kl__erasure *ret, struct kl_err *err);
 /* Callback for kl__erasures_each. The record's strings are valid only during the call. */

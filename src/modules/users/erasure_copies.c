@@ -19,6 +19,7 @@
 #include "storage/quota/documents.h"
 #include "storage/quota/file_records.h"
 #include "storage/scan/user_records.h"
+#include "storage/writer/erased.h"
 #include "storage/writer/ranges.h"
 #include "topic_log/erasure.h"
 
@@ -45,6 +46,7 @@ struct copies {
     struct kl_map rows;      /* struct kl__row_id -> owned struct noted_row */
     struct kl_map tables;    /* set of the ids of the tables in `rows` */
     struct kl_map rewritten; /* set of the ids of the tables whose archived files were rewritten */
+    struct kl_err undecided; /* the first copy whose owner cannot be determined */
     struct kl_err failure;   /* the first error that has affected only one table */
 };
 
@@ -63,6 +65,9 @@ static struct kl_slice row_key(const struct kl__row_id *id) { return kl_slice(id
 /* Finds the table of a copy. A rename changes a table's name, and a restore changes its id. */
 static struct kl_table *find_table(const struct kl_cat *cat, const struct kl_row_version *v) {
     struct kl_table *by_id = kl_cat_table_by_id(cat, v->table_id);
+    if (by_id != NULL && by_id->created_us == v->table_created_us) {
+        return by_id;
+    }
     if (by_id != NULL && (v->schema != NULL || kl_slice_eq(by_id->qualified, v->table_name))) {
         return by_id; /* a restore gives the schemas of messages unused ids, so such an id is never ambiguous */
     }
@@ -70,7 +75,7 @@ static struct kl_table *find_table(const struct kl_cat *cat, const struct kl_row
     size_t len = dot != NULL ? (size_t)(dot - v->table_name.ptr) : 0;
     struct kl_table *by_name =
         kl_cat_table(cat, kl_slice_head(v->table_name, len), kl_slice_from(v->table_name, len + 1));
-    return by_name != NULL ? by_name : by_id;
+    return by_name != NULL && by_name->type == KL_TABLE_SHARED ? by_name : by_id;
 }
 
 /* Returns false if the copy does not concern this erasure. */
@@ -116,7 +121,7 @@ static enum kl_rc redact_table(struct copies *c, struct kl_table *t, struct kl_e
     KL_TRY(kl__history_redact(x->engine, t->id, &c->redactor, err));
 
     int64_t next_ms = x->next_rewrites != NULL ? (intptr_t)kl_map_get(x->next_rewrites, id_key(&t->id)) : 0;
-    bool may_rewrite = kl_clock_mono_ms() >= next_ms, has_files = false;
+    bool may_rewrite = !x->may_postpone || kl_clock_mono_ms() >= next_ms, has_files = false;
     KL_TRY(kl__archive_redact(x->engine, t->id, &c->redactor, may_rewrite, &has_files, err));
     if (has_files && may_rewrite) {
         kl_map_put(&c->rewritten, id_key(&t->id), t);
@@ -128,7 +133,38 @@ static enum kl_rc redact_table(struct copies *c, struct kl_table *t, struct kl_e
 
 /* ---- step 1: search ---- */
 
-/* Makes the files of an old version due. kl__files_disown then deletes those that no row references. */
+/* Makes a file due. kl__files_disown then deletes it, unless a row references it. */
+static void expire_file(struct copies *c, uint32_t table, int64_t id) {
+    struct kl_key key;
+    kl_file_column_key_due(&key, &KL__SHARED_SCOPE, table, KL__FILE_DUE_ERASED, id);
+    kl_batch_put(c->batch, KL_CF_IDX, kl_key_view(&key), KL_SLICE_NONE);
+}
+
+static bool is_to_erase(const struct kl_table *t, enum kl__relation relation) {
+    return relation >= KL__CASCADES && !(relation == KL__RETAINED && t->options.on_erase == KL_ON_ERASE_KEEP);
+}
+
+/* Expires the files that owned rows have stopped referencing, and that are still within their retention period. */
+static enum kl_rc expire_replaced_files(struct copies *c, struct kl_table *t, struct kl_err *err) {
+    struct kl_engine *e = c->erasure->engine;
+    struct kl_key prefix;
+    kl_file_column_key_due(&prefix, &KL__SHARED_SCOPE, t->id, -1, -1);
+    kl_auto_iter *it =
+        kl_iter_new(e->options.store, &(struct kl_iter_options){.cf = KL_CF_IDX, .prefix = kl_key_view(&prefix)});
+    for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
+        struct kl_row_view row; /* its _seq is unknown, and counts as the newest */
+        int user = KL__ANY_USER;
+        if (kl_table_open_row(t, kl_iter_value(it), KL_PROVISIONAL_SEQ - 1, &row) == KL_OK &&
+            is_to_erase(t, kl__relation_of(&c->ownership, t, &row, &user))) {
+            kl_batch_del(c->batch, KL_CF_IDX, kl_iter_key(it));
+            expire_file(c, t->id, kl_file_column_key_last(kl_iter_key(it)));
+            KL_TRY(commit_if_full(e, c->batch, err));
+        }
+    }
+    return kl_iter_status(it, err);
+}
+
+/* Expires the files of an old version. */
 static void expire_files(struct copies *c, const struct version *v) {
     kl_auto_arena arena;
     kl_arena_init(&arena, 0);
@@ -138,10 +174,23 @@ static void expire_files(struct copies *c, const struct version *v) {
         int64_t id;
         if (kl_type_is_reference(type) && kl_table_get(v->table, &v->row, i, &arena, &value) == KL_OK &&
             kl_file_column_value_id(type, &value, &id)) {
-            struct kl_key key;
-            kl_file_column_key_due(&key, &KL__SHARED_SCOPE, v->table_id, KL__FILE_DUE_ERASED, id);
-            kl_batch_put(c->batch, KL_CF_IDX, kl_key_view(&key), KL_SLICE_NONE);
+            expire_file(c, v->table_id, id);
         }
+    }
+}
+
+/* Sets c->undecided if the copy is a message that cannot be decoded without its dropped table. It may belong to anyone,
+ * so the erasure can neither remove it nor complete. */
+static void check_decidable(struct copies *c, const struct kl_row_version *copy) {
+    if (!copy->may_have_owner || c->erasure->only != NULL || c->undecided.rc != KL_OK) {
+        return;
+    }
+    const struct kl_table *t = find_table(c->ownership.cat, copy);
+    if (t == NULL || t->created_us != copy->table_created_us) {
+        (void)kl_fail(&c->undecided, KL_E_CONFLICT,
+            "topic %s has messages from the dropped table %.*s, whose owners are unknown; "
+            "run CLEAR TOPIC, or wait until they expire",
+            copy->topic->qualified.ptr, KL_FMT(copy->table_name));
     }
 }
 
@@ -153,11 +202,15 @@ static enum kl_rc note_if_owned(
     int user = KL__ANY_USER;
     *ret = (struct kl_redaction){0};
     KL_TRY(kl_deadline_check(&c->erasure->until, err));
+    check_decidable(c, copy);
     if (!open_version(c, copy, &v) || v.schema == NULL) {
         return KL_OK;
     }
     enum kl__relation relation = kl__relation_of(&c->ownership, v.schema, &v.row, &user);
-    if (relation < KL__CASCADES || (relation == KL__RETAINED && v.table->options.on_erase == KL_ON_ERASE_KEEP)) {
+    if (relation == KL__UNRELATED) {
+        kl__ownership_defer(&c->ownership, v.schema, &v.row, false);
+    }
+    if (!is_to_erase(v.table, relation)) {
         return KL_OK;
     }
 
@@ -168,8 +221,13 @@ static enum kl_rc note_if_owned(
         .user = kl__note_user(c->erasure->names[user]),
         .row = kl__row_id_of(v.table_id, v.schema, &v.row)};
     KL_TRY(kl__ownership_add_version(&c->ownership, v.schema, &v.row, user, err));
-    if (kl_map_get(&c->erasure->kept_rows, row_key(&note.row)) != NULL) {
-        return KL_OK; /* consumers must still receive a row that exists */
+
+    /* Consumers must still receive a row that exists. A profile is the exception, because its old values are
+     * cleared. */
+    int64_t kept_from = (intptr_t)kl_map_get(&c->erasure->kept_rows, row_key(&note.row));
+    bool is_disowned = relation == KL__RETAINED && kl_map_get(&c->erasure->changed_rows, row_key(&note.row)) != NULL;
+    if ((kept_from != 0 && copy->seq >= kept_from) || is_disowned) {
+        return KL_OK;
     }
     kl__note_put(c->batch, &note);
     expire_files(c, &v);
@@ -184,11 +242,12 @@ static enum kl_rc search(struct copies *c, struct kl_err *err) {
     KL_TRY(kl__ownership_collect(o, KL__KEYS_OF_PROFILES, err));
     KL_TRY(kl__standing_await_shared(e, c->redactor.stop, err));
     do {
-        o->needs_pass = false;
+        kl__ownership_begin_pass(o);
         for (size_t i = 0; i < kl_cat_n_tables(o->cat); i++) {
             struct kl_table *t = kl_cat_table_at(o->cat, i);
             if (kl__is_ownable(o, t) && kl__erasure_covers(c->erasure, t->id)) {
                 note_failure(c, t, redact_table(c, t, err), err);
+                KL_TRY(expire_replaced_files(c, t, err));
             }
         }
         KL_TRY(kl_topic_log_redact(e->topics, e->options.catalog, &c->redactor, err));
@@ -232,7 +291,7 @@ static enum kl_rc redact_if_noted(
         return KL_OK;
     }
     if (v.schema == NULL) {
-        apply_notes(c, kl__row_id_of_key(v.table_id, copy->key), &v, ret);
+        apply_notes(c, kl__row_id_of_key(v.table, copy->key), &v, ret);
         return KL_OK;
     }
 
@@ -314,6 +373,9 @@ static void add_note(struct copies *c, struct kl__row_id id, const struct kl__no
 
 static enum kl_rc load_note(void *ctx, const struct kl__note *note, struct kl_err *err) {
     struct copies *c = ctx;
+    if (note->kind == KL__NOTE_BLOCKED) {
+        return KL_OK;
+    }
     kl_map_put(&c->tables, id_key(&note->table), c);
     add_note(c, note->row, note);
     if (note->origin_seq != 0) {
@@ -359,7 +421,7 @@ static enum kl_rc remove_all(struct copies *c, struct kl_err *err) {
     if (x->only == NULL) {
         KL_TRY(kl__history_erase_actors(x->engine, &users, c->redactor.stop, err));
     }
-    *err = c->failure;
+    *err = c->failure.rc != KL_OK ? c->failure : c->undecided;
     return err->rc;
 }
 
@@ -407,7 +469,8 @@ enum kl_rc kl__erase_notes(struct kl__shared_erasure *x, struct kl_err *err) {
     struct finishing f = {.engine = x->engine, .batch = batch};
     for (size_t i = 0; i < x->n_users; i++) {
         const uint64_t user = kl__note_user(x->names[i]);
-        if (x->users[i].err.rc == KL_OK) {
+        bool is_pending = x->only != NULL && kl__is_erased(x->engine, x->names[i]); /* its own job needs the notes */
+        if (x->users[i].err.rc == KL_OK && !is_pending) {
             kl_map_put(&f.users, kl_slice(&user, sizeof(user)), x);
         }
     }

@@ -86,34 +86,17 @@ static struct kl_key *add_prefix(struct prefixes *list) {
     return &list->keys[list->n++];
 }
 
-/* Returns true if the schema allows one of the users to own SHARED rows. The store's files can have deleted versions of
- * such rows even if the erasure has found none. */
-static bool may_own_shared_rows(struct kl_engine *e, const struct kl_map *users) {
-    kl_autofree struct kl_slice *names = kl_xcalloc(users->count + 1, sizeof(*names));
-    const struct kl_map_entry *en;
-    for (size_t it = 0, n = 0; (en = kl_map_next(users, &it)) != NULL;) {
-        names[n++] = kl_slice(en->key, en->key_len);
-    }
-    struct kl__ownership o;
-    kl__ownership_init(&o, e, names, users->count, NULL);
-    bool may_own = false;
-    for (size_t i = 0; i < kl_cat_n_tables(o.cat); i++) {
-        may_own |= kl__is_ownable(&o, kl_cat_table_at(o.cat, i));
-    }
-    kl__ownership_deinit(&o);
-    return may_own;
-}
-
-/* Drops the vector graphs of the SHARED tables with erased rows, because a graph keeps the vectors of deleted rows.
- * Each is dropped twice, because a search can load its file in between. The next search starts a new graph. */
-static void drop_graphs(struct kl_engine *e) {
+/* Drops the vector graphs that may have the vectors of erased rows. A graph keeps those of deleted rows, which the
+ * erasure finds only during their retention period. */
+static void drop_graphs(struct kl_engine *e, const struct kl_map *ownable) {
     kl_auto_cat *cat = kl_catalog_acquire(e->options.catalog);
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
         for (const struct kl_index *ix = t->indexes; ix < t->indexes + t->n_indexes; ix++) {
             if (ix->method == KL_INDEX_HNSW && kl__has_notes(e, t->id)) {
-                kl__vector_drop(e, ix->id);
-                kl__vector_drop(e, ix->id);
+                kl__vector_expire(e, ix->id, 0);
+            } else if (ix->method == KL_INDEX_HNSW && kl_map_get(ownable, kl_slice(&t->id, sizeof(t->id))) != NULL) {
+                kl__vector_expire(e, ix->id, kl_table_retention_ms(t));
             }
         }
     }
@@ -130,7 +113,11 @@ enum kl_rc kl__erasure_scrub(
             kl_key_scope(add_prefix(&list), &(struct kl_scope){KL_SHARD_META, KL_SCOPE_USER, scope.user});
         }
     }
-    if (may_own_shared_rows(e, users) || kl__has_notes(e, 0)) {
+
+    /* Files can have deleted versions of owned rows even if the erasure has found none. */
+    kl_auto_map ownable = {0};
+    kl__find_ownable(e, users, &ownable);
+    if (ownable.count > 0 || kl__has_notes(e, 0)) {
         kl_key_scope(add_prefix(&list), &KL__SHARED_SCOPE);
     }
 
@@ -144,7 +131,7 @@ enum kl_rc kl__erasure_scrub(
     KL_TRY(rc);
     KL_TRY(kl__readers_wait_for_results(e, stop, err));
 
-    drop_graphs(e);
+    drop_graphs(e, &ownable);
 
     /* The users' requests have all ended, so none can still use a transaction or repopulate the caches. */
     for (size_t it = 0; (en = kl_map_next(users, &it)) != NULL;) {

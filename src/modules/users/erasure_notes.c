@@ -13,8 +13,10 @@ static struct kl__row_id hash_row(uint64_t seed, struct kl_slice bytes) {
     return (struct kl__row_id){{hash.low64, hash.high64}};
 }
 
-struct kl__row_id kl__row_id_of_key(uint32_t table, struct kl_slice key) {
-    return hash_row(table, key);
+struct kl__row_id kl__row_id_of_key(const struct kl_table *t, struct kl_slice key) {
+    kl_auto_buf text = {0};
+    kl_message_key_text(t, key, &text);
+    return hash_row(t->id, kl_buf_view(&text));
 }
 
 struct kl__row_id kl__row_id_of_origin(uint32_t table, int64_t origin_seq) {
@@ -23,8 +25,8 @@ struct kl__row_id kl__row_id_of_origin(uint32_t table, int64_t origin_seq) {
 
 struct kl__row_id kl__row_id_of(uint32_t table, const struct kl_table *schema, const struct kl_row_view *row) {
     kl_auto_buf key = {0};
-    return kl_row_encode_key(schema, row, &key) ? kl__row_id_of_key(table, kl_buf_view(&key))
-                                                : kl__row_id_of_origin(table, row->head.origin_seq);
+    return kl_row_key_text(schema, row, &key) ? hash_row(table, kl_buf_view(&key))
+                                              : kl__row_id_of_origin(table, row->head.origin_seq);
 }
 
 uint64_t kl__note_user(struct kl_slice user) { return XXH3_64bits(user.ptr, user.len); }
@@ -82,7 +84,8 @@ enum kl_rc kl__notes_each(
         note.row.hash[0] = kl_read_le64(&value);
         note.row.hash[1] = kl_read_le64(&value);
         note.cleared = kl_slice(value.ptr, (size_t)(value.end - value.ptr));
-        if (key.failed || value.failed || note.kind < KL__NOTE_DELETED || note.kind > KL__NOTE_FOUND || note.seq <= 0) {
+        if (key.failed || value.failed || note.kind < KL__NOTE_DELETED || note.kind > KL__NOTE_BLOCKED ||
+            note.seq <= 0) {
             return kl_fail(err, KL_E_CORRUPT, "the list of erased rows is corrupt");
         }
         KL_TRY(visit(ctx, &note, err));

@@ -12,17 +12,18 @@
 
 enum kl__note_kind {      /* the values are stored on disk */
     KL__NOTE_DELETED = 1, /* an erasure wrote this tombstone */
-    KL__NOTE_CLEARED = 2, /* an erasure wrote this version, and removed values from a row of its user */
+    KL__NOTE_CLEARED = 2, /* an erasure wrote this version of its user's account or profile */
     KL__NOTE_CHANGED = 3, /* an erasure wrote this version of any other row */
     KL__NOTE_FOUND = 4,   /* an erased user owned this version, which was replaced or deleted earlier */
+    KL__NOTE_BLOCKED = 5, /* this row of auth.users could not be deleted, so its user's deletions are guarded */
 };
 
 /* A hash that the versions of a row have in common. */
 struct kl__row_id {
     uint64_t hash[2];
 };
-/* Returns the id of the row with this encoded primary key. */
-struct kl__row_id kl__row_id_of_key(uint32_t table, struct kl_slice key);
+/* Returns the id of the row whose messages have this key. */
+struct kl__row_id kl__row_id_of_key(const struct kl_table *t, struct kl_slice key);
 /* Returns the id of the row whose first version had this _seq. */
 struct kl__row_id kl__row_id_of_origin(uint32_t table, int64_t origin_seq);
 /* Returns the id of a row by its primary key, or by its origin if it has none. `schema` decodes the row. */

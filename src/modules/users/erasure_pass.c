@@ -312,9 +312,13 @@ static void run_pass(struct kl_engine *e, struct kl__erasure_queue *queue, struc
     }
 
     kl__shared_erasure_init(&p.shared, e, p.n, (struct kl_deadline){.cancelled = p.stop});
-    p.shared.next_rewrites = p.n < KL__ERASURE_USERS_MAX ? &queue->next_rewrites : NULL;
+
+    /* A pass is postponed only until its first deadline. Further tables could otherwise postpone it in turns. */
+    int64_t deadline_ms = queue->n_suspended > 0 ? queue->postponed_until_ms : 0;
+    p.shared.next_rewrites = &queue->next_rewrites;
+    p.shared.may_postpone = p.n < KL__ERASURE_USERS_MAX && (deadline_ms == 0 || kl_clock_mono_ms() < deadline_ms);
     enum kl_rc rc = run_steps(&p, &err);
-    queue->postponed_until_ms = p.shared.postponed_until_ms;
+    queue->postponed_until_ms = p.shared.may_postpone && deadline_ms != 0 ? deadline_ms : p.shared.postponed_until_ms;
     kl__shared_erasure_deinit(&p.shared);
     for (size_t i = 0; i < p.n; i++) {
         set_result(p.all[i], rc, &err);

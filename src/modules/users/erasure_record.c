@@ -6,6 +6,7 @@
  *
  * Integers in the value are little-endian, and `s` is a LEB128 length followed by the bytes. */
 #include "auth/user_keys.h"
+#include "base/json.h"
 #include "modules/users/erasure.h"
 #include "storage/jobs/running.h"
 #include "storage/writer/due.h"
@@ -153,12 +154,30 @@ int64_t kl__erasure_kept_since(struct kl_engine *e, struct kl_slice user) {
     return find_receipt(e, user, &it, &receipt) && receipt.kept.len > 0 ? receipt.requested_us : 0;
 }
 
-enum kl_rc kl__erasure_set_kept(struct kl_engine *e, struct kl_slice user, struct kl_slice kept, struct kl_err *err) {
+/* Appends to an unfinished JSON array the items of `kept` whose table is not yet in the set `tables`. */
+static void merge_kept(struct kl_slice kept, struct kl_map *tables, struct kl_buf *out) {
+    struct kl_json_walk items;
+    struct kl_slice unused, item;
+    for (bool is_array = kept.len > 0 && kl_json_walk(&items, kept, false);
+         is_array && kl_json_next(&items, &unused, &item);) {
+        if (kl_map_put(tables, kl_json_member(item, KL_S("table")), tables) == NULL) {
+            kl_buf_putc(out, out->len == 0 ? '[' : ',');
+            kl_buf_slice(out, item);
+        }
+    }
+}
+
+enum kl_rc kl__erasure_add_kept(struct kl_engine *e, struct kl_slice user, struct kl_slice kept, struct kl_err *err) {
     kl_auto_iter *it = NULL;
     kl_auto_batch *batch = kl_batch_new(e->options.store);
     struct kl__erasure receipt;
-    if (find_receipt(e, user, &it, &receipt) && !kl_slice_eq(receipt.kept, kept)) {
-        receipt.kept = kept;
+    if (find_receipt(e, user, &it, &receipt)) {
+        kl_auto_map tables = {0};
+        kl_auto_buf merged = {0};
+        merge_kept(kept, &tables, &merged);
+        merge_kept(receipt.kept, &tables, &merged);
+        kl_buf_putc(&merged, ']');
+        receipt.kept = kl_buf_view(&merged);
         kl__erasure_put(batch, &receipt);
     }
     return kl__commit_batch(e, KL_SHARD_META, batch, err);

@@ -31,6 +31,7 @@ void kl__shared_erasure_deinit(struct kl__shared_erasure *x) {
         kl_map_deinit(&x->users[i].effects);
     }
     kl_map_deinit(&x->kept_rows);
+    kl_map_deinit(&x->changed_rows);
     free(x->names);
     free(x->users);
 }
@@ -51,6 +52,7 @@ struct kl__table_effect *kl__effect_on(struct kl__erased_user *u, uint32_t table
 /* ---- deleted and changed rows ---- */
 
 struct counting {
+    struct kl__shared_erasure *erasure;
     struct kl_map users; /* kl__note_user -> struct kl__erased_user */
     struct kl_map seen;  /* set of the pairs of a user and a row */
 };
@@ -61,16 +63,20 @@ static enum kl_rc count_note(void *ctx, const struct kl__note *note, struct kl_e
     struct counting *c = ctx;
     struct kl__erased_user *u = kl_map_get(&c->users, kl_slice(&note->user, sizeof(note->user)));
     const uint64_t pair[] = {note->user, note->row.hash[0], note->row.hash[1]};
-    if (u != NULL && note->kind != KL__NOTE_FOUND && kl_map_put(&c->seen, kl_slice(pair, sizeof(pair)), u) == NULL) {
+    if (u != NULL && note->kind < KL__NOTE_FOUND && kl_map_put(&c->seen, kl_slice(pair, sizeof(pair)), u) == NULL) {
         struct kl__table_effect *effect = kl__effect_on(u, note->table);
-        effect->deleted += note->kind == KL__NOTE_DELETED;
-        effect->changed += note->kind != KL__NOTE_DELETED;
+        if (note->kind == KL__NOTE_DELETED) {
+            effect->deleted++;
+        } else {
+            effect->changed++;
+            kl_map_put(&c->erasure->changed_rows, kl_slice(&note->row, sizeof(note->row)), u);
+        }
     }
     return KL_OK;
 }
 
 enum kl_rc kl__count_changes(struct kl__shared_erasure *x, struct kl_batch *batch, struct kl_err *err) {
-    struct counting c = {0};
+    struct counting c = {.erasure = x};
     for (size_t i = 0; i < x->n_users; i++) {
         const uint64_t user = kl__note_user(x->names[i]);
         kl_map_put(&c.users, kl_slice(&user, sizeof(user)), &x->users[i]);
@@ -116,7 +122,8 @@ static enum kl_rc count_kept_row(void *ctx, struct kl_table *t, const struct kl_
                                          : "a trigger, a default or another transaction keeps the rows unchanged");
         }
         const struct kl__row_id id = kl__row_id_of(t->id, t, row);
-        kl_map_put(&k->erasure->kept_rows, kl_slice(&id, sizeof(id)), effect);
+        kl_map_put(&k->erasure->kept_rows, kl_slice(&id, sizeof(id)),
+            (void *)(intptr_t)(links->identity != NULL ? row->head.seq : 1));
     }
     return KL_OK;
 }
@@ -133,7 +140,7 @@ enum kl_rc kl__count_kept(struct kl__shared_erasure *x, struct kl__ownership *o,
         for (size_t n = 0; n < links->n; n++) {
             is_affected |= kl__erasure_follows(o, &links->all[n]);
         }
-        if (is_affected) {
+        if (is_affected && kl__erasure_covers(x, t->id)) {
             memset(counted_seqs, 0, x->n_users * sizeof(*counted_seqs));
             KL_TRY(kl__each_shared_row(o, t, count_kept_row, &k, err));
         }

@@ -1,13 +1,16 @@
 /* Deletes or changes the live SHARED rows of erased users with ordinary statements, which run referential actions and
  * triggers. A round has these steps, each of which scans a table once for all users:
  *
- *   1  owner columns   ON_ERASE is applied. 'SET NULL' comes first, so that no cascade reaches those rows.
+ *   1  owner columns   ON_ERASE is applied. 'SET NULL' comes first, so that those rows no longer name the user.
  *   2  account         The row of auth.users is deleted in one statement, with the result that PostgreSQL has.
  *   3  actions         If that row remains, the ON DELETE actions of the keys that reference it or a profile are run
  *                      separately. These deletions are guarded: they do not cascade to the rows of other accounts.
  *
  * A row that a constraint, a trigger or the guard blocks is skipped. One deletion can unblock another, so the rounds
  * repeat until nothing changes. The nullable columns of the remaining accounts and profiles are then cleared.
+ *
+ * After a restore, the other tables already reflect the erasure. No deletion then cascades to their unowned rows, and a
+ * statement whose triggers would write to them runs without triggers.
  *
  * A statement always selects rows by the columns that name the user, and uses _seq only to limit its size. A row that
  * another transaction has meanwhile given to another user is therefore not affected. */
@@ -17,6 +20,7 @@
 #include "modules/users/erasure_notes.h"
 #include "modules/users/erasure_shared.h"
 #include "sql/sql.h"
+#include "storage/writer/ranges.h"
 #include "txn/dml/erasure_hooks.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/state.h"
@@ -58,6 +62,7 @@ struct erasing {
     struct kl_buf assignments; /* the SET list; empty for a DELETE */
     bool is_guarded, skips_triggers;
     bool has_written;
+    bool leaves_restore;   /* the statement has tried to write to a table that was not restored */
     enum kl_rc failure;    /* the last error because of which a row was skipped */
     struct kl_map blocked; /* set of the _seq values that the statement must skip */
 };
@@ -74,11 +79,19 @@ static bool is_cleared(const struct kl_val *before, const struct kl_val *after) 
            !(kl_type_is_number(after->type) || kl_type_is_temporal(after->type) || after->type == KL_T_BOOLEAN);
 }
 
-/* Adds the note for an update or a deletion to its batch. */
+/* Adds the note for an update or a deletion to its batch. Confines the triggers of a restore to its tables. */
 static enum kl_rc note_change(
     struct kl__erasure_hooks *h, const struct kl_change *c, struct kl_batch *batch, struct kl_err *err) {
     struct erasing *x = KL_CONTAINER_OF(h, struct erasing, hooks);
     struct kl_table *t = c->table;
+    if (!kl__erasure_covers(x->erasure, t->id) && !x->skips_triggers) {
+        x->leaves_restore = true;
+        return kl_fail(err, KL_E_CANCELLED, "table %s was not restored", t->qualified.ptr);
+    }
+    if (c->op == KL_CHANGE_INSERT) {
+        return KL_OK;
+    }
+
     struct kl_row_view old_row, new_row;
     KL_TRY(kl_table_open_row(t, c->old_row, c->prev_seq, &old_row));
     KL_TRY(kl_table_open_row(t, c->new_row, c->seq, &new_row));
@@ -100,14 +113,15 @@ static enum kl_rc note_change(
             kl_buf_varint(&cleared, t->cols[i].id);
         }
     }
-    if (cleared.len > 0 && t->id == x->table->id && x->assignments.len > 0 &&
-        kl__relation_of(&x->ownership, t, &old_row, &x->user) >= KL__OWNED) {
+    if (c->op == KL_CHANGE_UPDATE && t->id == x->table->id && t->version == x->table->version &&
+        x->assignments.len > 0 && x->link == kl__links_of(&x->ownership, x->table)->identity &&
+        kl__link_user(&x->ownership, t, x->link, &old_row) == x->user) {
         note.kind = KL__NOTE_CLEARED;
     }
 
     note.cleared = kl_buf_view(&cleared);
     kl__note_put(batch, &note);
-    x->has_written |= t->id == x->table->id;
+    x->has_written |= t->id == x->table->id && (c->op == KL_CHANGE_DELETE || x->assignments.len > 0);
     return KL_OK;
 }
 
@@ -119,7 +133,8 @@ static enum kl_rc check_cascade(
         return kl_fail(err, KL_E_CONSTRAINT, "the deletion would cascade to rows of %s, which has ON_ERASE = '%s'",
             r->child->qualified.ptr, kl_on_erase_name(r->child->options.on_erase));
     }
-    if (relation == KL__NAMES_OTHER && x->is_guarded) {
+    bool is_outside = !kl__erasure_covers(x->erasure, r->child->id);
+    if ((relation == KL__NAMES_OTHER && x->is_guarded) || (relation < KL__OWNED && is_outside)) {
         return kl_fail(
             err, KL_E_CONSTRAINT, "the deletion would cascade to other users' rows in %s", r->child->qualified.ptr);
     }
@@ -132,12 +147,13 @@ static char *reason_of(const struct erasing *x) {
 }
 
 /* The messages of foreign keys and of check_cascade contain only names, so they can be stored. */
-static void add_blocked(struct kl__erasure_hooks *h, int64_t seq, const struct kl_err *reason) {
+static bool add_blocked(struct kl__erasure_hooks *h, int64_t seq, const struct kl_err *reason) {
     struct erasing *x = KL_CONTAINER_OF(h, struct erasing, hooks);
     kl_map_put(&x->blocked, kl_slice(&seq, sizeof(seq)), x);
     if (reason_of(x)[0] == '\0' || reason->state == KL_STATE_FOREIGN_KEY_VIOLATION) {
         snprintf(reason_of(x), KL__REASON_BYTES, "%.*s", KL_FMT(kl_err_primary_message(reason)));
     }
+    return x->found[x->user].n > 1;
 }
 
 /* Stores the reason for any other error. Its message is omitted, because it may quote the row. */
@@ -258,14 +274,20 @@ static enum kl_rc run_statement(
     print_statement(x, seqs, n, last_seq, &sql);
     KL_ASSERT(!sql.failed); /* a truncated condition would select other rows */
 
-    const struct kl__erasure_statement s = {.sql = kl_buf_view(&sql),
+    struct kl__erasure_statement s = {.sql = kl_buf_view(&sql),
         .params = x->found[x->user].key,
         .n_params = x->link->n_cols,
         .hooks = &x->hooks,
         .role = kl_table_is_for_admins(x->table) ? KL_ROLE_DBA : KL_ROLE_ANONYMOUS,
         .skips_triggers = x->skips_triggers};
-    x->has_written = false;
-    KL_TRY(x->preview != NULL ? preview_statement(x, &s, err) : e->modules->account_rows->erase(e, &s, err));
+    x->has_written = x->leaves_restore = false;
+    enum kl_rc rc = x->preview != NULL ? preview_statement(x, &s, err) : e->modules->account_rows->erase(e, &s, err);
+    if (rc != KL_OK && x->leaves_restore) {
+        s.skips_triggers = x->skips_triggers = true;
+        rc = e->modules->account_rows->erase(e, &s, err);
+        x->skips_triggers = false;
+    }
+    KL_TRY(rc);
     x->has_changed |= x->has_written;
     return KL_OK;
 }
@@ -417,6 +439,46 @@ static void apply_on_erase(struct erasing *x, enum kl_on_erase action, struct kl
     }
 }
 
+/* Sets is_blocked of the current user, and commits a note, so that the guard also applies after a crash. */
+static enum kl_rc mark_blocked(struct erasing *x, struct kl_err *err) {
+    struct kl_engine *e = x->erasure->engine;
+    kl_auto_batch *batch = kl_batch_new(e->options.store);
+    if (x->preview == NULL) {
+        kl__note_put(batch, &(struct kl__note){.table = x->table->id,
+                                .kind = KL__NOTE_BLOCKED,
+                                .seq = x->found[x->user].seqs[0],
+                                .user = kl__note_user(x->erasure->names[x->user])});
+    }
+    x->erasure->users[x->user].is_blocked = true;
+    return kl__commit_batch(e, KL_SHARD_SHARED, batch, err);
+}
+
+static enum kl_rc load_blocked(void *ctx, const struct kl__note *note, struct kl_err *err) {
+    struct kl__shared_erasure *erasure = ctx;
+    for (size_t i = 0; note->kind == KL__NOTE_BLOCKED && i < erasure->n_users; i++) {
+        erasure->users[i].is_blocked |= kl__note_user(erasure->names[i]) == note->user;
+    }
+    return KL_OK;
+}
+
+/* Marks the users as blocked whom a restored row references with NO ACTION or RESTRICT, although they have no row in
+ * auth.users that the key could protect. */
+static enum kl_rc find_dangling(struct erasing *x, struct kl_table *t, struct kl_err *err) {
+    const struct kl__links *links = kl__links_of(&x->ownership, t);
+    for (const struct kl__link *link = links->all; link < links->all + links->n; link++) {
+        if (link->key == NULL || !link->names_account ||
+            (link->key->rules.on_delete != KL_KEY_NO_ACTION && link->key->rules.on_delete != KL_KEY_RESTRICT)) {
+            continue;
+        }
+        KL_TRY(find_rows(x, t, link, err));
+        for (size_t i = 0; i < x->erasure->n_users; i++) {
+            x->erasure->users[i].is_blocked |= x->found[i].n > 0 && !x->erasure->users[i].has_account_row;
+            x->n_found -= x->found[i].n; /* these rows are not written */
+        }
+    }
+    return KL_OK;
+}
+
 /* Runs step 2. Sets *ret_needs_actions unless each user's row has existed and is deleted now. A restored table can
  * reference an account without a row. */
 static enum kl_rc delete_accounts(struct erasing *x, bool *ret_needs_actions, struct kl_err *err) {
@@ -425,6 +487,7 @@ static enum kl_rc delete_accounts(struct erasing *x, bool *ret_needs_actions, st
         return KL_OK;
     }
     KL_TRY(find_rows(x, t, kl__links_of(&x->ownership, t)->identity, err));
+    bool lacks_row = false;
     for (x->user = 0; x->user < (int)x->erasure->n_users; x->user++) {
         struct kl__erased_user *u = &x->erasure->users[x->user];
         u->has_account_row = x->found[x->user].n > 0;
@@ -434,10 +497,18 @@ static enum kl_rc delete_accounts(struct erasing *x, bool *ret_needs_actions, st
             x->is_guarded = u->is_blocked;
             write_found(x);
             u->has_account_row = x->failure != KL_OK;
-            u->is_blocked |= x->failure != KL_OK && x->failure != KL_E_TOO_LARGE;
+            if (x->failure != KL_OK && x->failure != KL_E_TOO_LARGE && !u->is_blocked) {
+                KL_TRY(mark_blocked(x, err));
+            }
         }
         u->was_deleted |= x->found[x->user].n > 0 && !u->has_account_row;
-        *ret_needs_actions |= !u->was_deleted && kl_account_id_is_uuid(x->erasure->names[x->user]);
+        bool remains = !u->was_deleted && kl_account_id_is_uuid(x->erasure->names[x->user]);
+        *ret_needs_actions |= remains;
+        lacks_row |= remains && !u->has_account_row;
+    }
+
+    for (size_t at = 0; lacks_row && (t = next_table(x, &at)) != NULL;) {
+        KL_TRY(find_dangling(x, t, err));
     }
     return KL_OK;
 }
@@ -465,7 +536,7 @@ static enum kl_rc run_actions(struct erasing *x, struct kl_table *t, struct kl_e
                 rules->on_delete == KL_KEY_SET_NULL ? "NULL" : "DEFAULT");
         }
         for (x->user = 0; x->user < (int)x->erasure->n_users; x->user++) {
-            x->is_guarded = x->erasure->users[x->user].has_account_row;
+            x->is_guarded = x->erasure->users[x->user].has_account_row || x->erasure->users[x->user].is_blocked;
             write_found(x);
         }
     }
@@ -576,7 +647,9 @@ static enum kl_rc run_rounds(struct erasing *x, struct kl_err *err) {
 
 /* Runs the rounds, clears what remains of the accounts and profiles, and sets the users' effects. */
 static enum kl_rc erase_and_count(struct erasing *x, struct kl_err *err) {
+    KL_TRY(kl__notes_each(x->erasure->engine, NULL, load_blocked, x->erasure, err));
     KL_TRY(run_rounds(x, err));
+    KL_TRY(x->preview == NULL ? kl_fault_check("erasure.rows", err) : KL_OK);
     if (x->n_found > 0) {
         /* Profiles come second, because a trigger on auth.users may write to them. */
         KL_TRY(clear_identities(x, true, err));

@@ -39,8 +39,11 @@ struct kl__shared_erasure {
     const struct kl_map *only; /* after a restore, the set of the ids of the restored tables; otherwise NULL */
     /* Optional map from a table id to the time (kl_clock_mono_ms) before which its files are not rewritten again. */
     struct kl_map *next_rewrites;
+    bool may_postpone;          /* if false, those times are only updated */
     int64_t postponed_until_ms; /* result: the time at which the copies stage must be repeated, or 0 */
-    struct kl_map kept_rows;    /* set of the struct kl__row_id of the owned rows that remain */
+    /* The struct kl__row_id of each owned row that remains -> the lowest _seq of the versions that remain with it. */
+    struct kl_map kept_rows;
+    struct kl_map changed_rows; /* set of the struct kl__row_id of the rows that were updated, and not deleted */
 };
 /* Prepares the erasure of `n` users, whose names the caller then sets. */
 void kl__shared_erasure_init(struct kl__shared_erasure *x, struct kl_engine *e, size_t n, struct kl_deadline until);

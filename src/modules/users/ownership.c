@@ -4,6 +4,7 @@
  * stored as 128-bit hashes, so they take about 100 bytes for each owned row that can be referenced. */
 #include "modules/users/ownership.h"
 #include "catalog/profiles.h"
+#include "catalog/redaction.h"
 #include "storage/scan/user_records.h"
 #include "txn/dml/foreign_keys.h"
 
@@ -11,12 +12,21 @@
 #include <xxhash.h>
 
 #define SCRATCH_BYTES ((size_t)256 << 20)
+#define PLAIN_PASSES 2   /* passes that keep no rows in memory */
 #define CHECK_EVERY 1024 /* rows between two checks of the deadline */
 
 /* A referenced key of an owned row or of a profile. */
 struct owned_key {
     int user;
-    int64_t before_seq; /* it applies only to versions below this _seq, because another row has the key now */
+    int64_t from_seq, before_seq; /* other rows may have had the key outside this range */
+};
+
+/* A row whose parent is not known to be owned. */
+struct kl__waiting_row {
+    struct kl__waiting_row *next;
+    struct kl_table *table;
+    struct kl_row_view row;
+    bool is_live;
 };
 
 /* ---- the schema ---- */
@@ -61,12 +71,19 @@ const struct kl__links *kl__links_of(struct kl__ownership *o, struct kl_table *t
     for (const struct kl_foreign_key *key = t->foreign_keys; key < t->foreign_keys + t->n_foreign_keys; key++) {
         struct kl__link *link = &links->all[links->n];
         *link = (struct kl__link){.key = key, .parent = parent_of(o->cat, key), .n_cols = key->n_cols};
-        if (link->parent == NULL || !find_columns(t, key->column_ids, key->n_cols, link->cols)) {
-            continue; /* `t` is the schema of an old message, and its parent no longer exists */
+        if (!find_columns(t, key->column_ids, key->n_cols, link->cols)) {
+            continue;
         }
-        link->names_account = kl_cat_identifies_accounts(o->cat, link->parent);
-        link->holds_id =
-            link->names_account && kl_is_sole_primary_key(link->parent, key->parent_column_ids, key->n_cols);
+        if (link->parent != NULL) {
+            link->names_account = kl_cat_identifies_accounts(o->cat, link->parent);
+            link->holds_id =
+                link->names_account && kl_is_sole_primary_key(link->parent, key->parent_column_ids, key->n_cols);
+        } else if (key->n_cols == 1 && t->cols[link->cols[0]].type.id == KL_T_UUID) {
+            /* `t` is the schema of an old message, and its parent is gone. Only an account has the UUID of a user. */
+            link->names_account = link->holds_id = true;
+        } else {
+            continue;
+        }
         link->owns = key->rules.on_delete == KL_KEY_CASCADE;
         bool is_identity =
             kl_table_has_accounts(link->parent) && kl_is_sole_primary_key(t, key->column_ids, key->n_cols);
@@ -106,6 +123,7 @@ void kl__ownership_init(struct kl__ownership *o, struct kl_engine *e, const stru
     const struct kl_deadline *until) {
     *o = (struct kl__ownership){.engine = e, .cat = kl_catalog_acquire(e->options.catalog), .until = until};
     kl_arena_init(&o->scratch, SCRATCH_BYTES);
+    kl_arena_init(&o->waiting_rows, SCRATCH_BYTES);
     bool has_uuid = false;
     for (size_t i = 0; i < n; i++) {
         kl_map_put(&o->users, users[i], (void *)(i + 1));
@@ -136,10 +154,26 @@ void kl__ownership_deinit(struct kl__ownership *o) {
     kl_map_deinit(&o->links);
     kl_map_deinit(&o->ownable);
     kl_map_deinit(&o->keys);
+    kl_map_deinit(&o->waiting);
+    kl_arena_deinit(&o->waiting_rows);
     kl_arena_deinit(&o->scratch);
     kl_buf_deinit(&o->text);
     kl_cat_release(o->cat);
     *o = (struct kl__ownership){0};
+}
+
+void kl__find_ownable(struct kl_engine *e, const struct kl_map *users, struct kl_map *ret) {
+    kl_autofree struct kl_slice *names = kl_xcalloc(users->count + 1, sizeof(*names));
+    const struct kl_map_entry *en;
+    for (size_t it = 0, n = 0; (en = kl_map_next(users, &it)) != NULL;) {
+        names[n++] = kl_slice(en->key, en->key_len);
+    }
+    struct kl__ownership o;
+    kl__ownership_init(&o, e, names, users->count, NULL);
+    for (size_t it = 0; (en = kl_map_next(&o.ownable, &it)) != NULL;) {
+        kl_map_put(ret, kl_slice(en->key, en->key_len), ret);
+    }
+    kl__ownership_deinit(&o);
 }
 
 /* ---- rows ---- */
@@ -183,7 +217,7 @@ int kl__link_user(
     const XXH128_hash_t hash = hash_key(o, link);
     const struct owned_key *key = kl_map_get(&o->keys, kl_slice(&hash, sizeof(hash)));
     int64_t seq = row->head.tombstone ? row->head.prev_seq : row->head.seq;
-    return key != NULL && seq < key->before_seq ? key->user : KL__OTHER_USER;
+    return key != NULL && row->head.seq >= key->from_seq && seq < key->before_seq ? key->user : KL__OTHER_USER;
 }
 
 static enum kl__relation relation_through(const struct kl_table *t, const struct kl__link *link) {
@@ -303,18 +337,72 @@ static enum kl_rc add_keys(struct kl__ownership *o, struct kl_table *t, const st
         struct owned_key *key = kl_map_get(&o->keys, kl_slice(&hash, sizeof(hash)));
         if (key == NULL) {
             key = kl_xcalloc(1, sizeof(*key));
+            key->from_seq = INT64_MAX;
             kl_map_put(&o->keys, kl_slice(&hash, sizeof(hash)), key);
         }
         int64_t before_seq = INT64_MAX;
         if (!is_live && key->before_seq < INT64_MAX) {
             KL_TRY(find_key_end(o, &by, values, row, &before_seq, err));
         }
-        if (before_seq > key->before_seq) {
-            *key = (struct owned_key){user, before_seq};
+        int64_t from_seq = is_live ? 0 : row->head.origin_seq;
+        if (before_seq > key->before_seq || (before_seq > 0 && from_seq < key->from_seq)) {
+            *key = (struct owned_key){user, KL_MIN(from_seq, key->from_seq), KL_MAX(before_seq, key->before_seq)};
             o->needs_pass = true;
+            for (struct kl__waiting_row *w = kl_map_del(&o->waiting, kl_slice(&hash, sizeof(hash))), *next; w != NULL;
+                 w = next) {
+                next = w->next;
+                w->next = o->ready;
+                o->ready = w;
+            }
         }
     }
     return KL_OK;
+}
+
+/* Calls add_keys for a row, and then for the waiting rows that become owned through it. */
+static enum kl_rc add_with_descendants(struct kl__ownership *o, struct kl_table *t, const struct kl_row_view *row,
+    int user, bool is_live, struct kl_err *err) {
+    KL_TRY(add_keys(o, t, row, user, is_live, err));
+    while (o->ready != NULL) {
+        const struct kl__waiting_row *w = o->ready;
+        int owner = KL__ANY_USER;
+        o->ready = w->next;
+        if (kl__relation_of(o, w->table, &w->row, &owner) == KL__CASCADES) {
+            KL_TRY(add_keys(o, w->table, &w->row, owner, w->is_live, err));
+        }
+    }
+    return KL_OK;
+}
+
+void kl__ownership_begin_pass(struct kl__ownership *o) {
+    o->needs_pass = false;
+    o->n_passes++;
+    kl_map_clear(&o->waiting);
+    kl_arena_reset(&o->waiting_rows);
+}
+
+void kl__ownership_defer(struct kl__ownership *o, struct kl_table *t, const struct kl_row_view *row, bool is_live) {
+    const struct kl__links *links = kl__links_of(o, t);
+    kl_auto_buf bytes = {0};
+    if (o->n_passes <= PLAIN_PASSES || t->n_children == 0 || links->identity != NULL ||
+        kl_redact_row(&(struct kl_redaction){0}, t, row, &bytes) != KL_OK) {
+        return;
+    }
+    const struct kl_slice copy = kl_arena_dup(&o->waiting_rows, kl_buf_view(&bytes));
+    for (const struct kl__link *link = links->all; link < links->all + links->n; link++) {
+        struct kl_val values[KL_FOREIGN_KEY_COLS_MAX];
+        if (!link->owns || link->names_account || !read_link(o, t, link, row, values)) {
+            continue;
+        }
+        struct kl__waiting_row *w = KL_ARENA_NEW(&o->waiting_rows, struct kl__waiting_row);
+        if (copy.ptr == NULL || w == NULL || kl_table_open_row(t, copy, row->head.seq, &w->row) != KL_OK) {
+            return; /* a later pass finds the row */
+        }
+        const XXH128_hash_t hash = hash_key(o, link);
+        w->table = t;
+        w->is_live = is_live;
+        w->next = kl_map_put(&o->waiting, kl_slice(&hash, sizeof(hash)), w);
+    }
 }
 
 enum kl_rc kl__ownership_add_version(
@@ -324,7 +412,7 @@ enum kl_rc kl__ownership_add_version(
     if (identity != NULL) {
         user = kl__link_user(o, t, identity, row);
     }
-    return user >= 0 ? add_keys(o, t, row, user, false, err) : KL_OK;
+    return user >= 0 ? add_with_descendants(o, t, row, user, false, err) : KL_OK;
 }
 
 struct collecting {
@@ -332,6 +420,7 @@ struct collecting {
     enum kl__key_extent extent;
 };
 
+/* Collects the keys of a current row if it is owned, or is the profile of one of the users. */
 static enum kl_rc add_live_row(void *ctx, struct kl_table *t, const struct kl_row_view *row, struct kl_err *err) {
     const struct collecting *c = ctx;
     struct kl__ownership *o = c->ownership;
@@ -339,16 +428,20 @@ static enum kl_rc add_live_row(void *ctx, struct kl_table *t, const struct kl_ro
     int user = KL__ANY_USER;
     if (identity != NULL) {
         user = kl__link_user(o, t, identity, row);
-    } else if (kl__relation_of(o, t, row, &user) == KL__RETAINED && c->extent != KL__KEYS_OF_ALL) {
-        return KL_OK;
+    } else {
+        enum kl__relation relation = kl__relation_of(o, t, row, &user);
+        if (relation == KL__UNRELATED) {
+            kl__ownership_defer(o, t, row, true);
+        } else if (relation == KL__RETAINED && c->extent != KL__KEYS_OF_ALL) {
+            return KL_OK;
+        }
     }
-    return user >= 0 ? add_keys(o, t, row, user, true, err) : KL_OK;
+    return user >= 0 ? add_with_descendants(o, t, row, user, true, err) : KL_OK;
 }
 
 /* Scans either the tables of profiles or the other ownable tables, if their keys are needed. */
 static enum kl_rc collect_pass(struct collecting *c, bool of_profiles, struct kl_err *err) {
     struct kl__ownership *o = c->ownership;
-    o->needs_pass = false;
     for (size_t i = 0; i < kl_cat_n_tables(o->cat); i++) {
         struct kl_table *t = kl_cat_table_at(o->cat, i);
         const struct kl__links *links = kl__links_of(o, t);
@@ -372,6 +465,7 @@ enum kl_rc kl__ownership_collect(struct kl__ownership *o, enum kl__key_extent ex
 
     /* Each pass adds a key or is the last. Parents usually precede their children, so that two passes suffice. */
     for (o->needs_pass = extent != KL__KEYS_OF_PROFILES; o->needs_pass;) {
+        kl__ownership_begin_pass(o);
         KL_TRY(collect_pass(&c, false, err));
     }
     return KL_OK;

@@ -19,7 +19,7 @@ enum { KL__ANY_USER = -1, KL__NULL_LINK = -2, KL__OTHER_USER = -3 };
 /* The OWNER_COLUMN or one foreign key of a table. */
 struct kl__link {
     const struct kl_foreign_key *key; /* NULL for the OWNER_COLUMN */
-    const struct kl_table *parent;
+    const struct kl_table *parent;    /* NULL for the OWNER_COLUMN, and if the parent of an old schema is gone */
     size_t n_cols;
     uint16_t cols[KL_FOREIGN_KEY_COLS_MAX];
     bool names_account;
@@ -43,8 +43,10 @@ struct kl__ownership {
         *batch;      /* a transaction's batch to read instead, or NULL; with neither, scans read the latest state */
     bool needs_pass; /* a key was collected that can lead to further keys */
     /* private */
-    struct kl_map users, links, ownable, keys;
-    struct kl_arena scratch;
+    struct kl_map users, links, ownable, keys, waiting;
+    struct kl__waiting_row *ready;
+    unsigned n_passes;
+    struct kl_arena scratch, waiting_rows;
     struct kl_buf text;
 };
 /* Prepares to find the rows of `n` users, with the current catalog. `until` is borrowed. */
@@ -57,6 +59,8 @@ void kl__ownership_deinit(struct kl__ownership *o); /* Frees the object's memory
 const struct kl__links *kl__links_of(struct kl__ownership *o, struct kl_table *t);
 /* Returns true if the schema allows one of the users to own rows of the table. */
 bool kl__is_ownable(const struct kl__ownership *o, const struct kl_table *t);
+/* Adds the ids of those tables to the set `ret`, for the users that are the keys of a map. */
+void kl__find_ownable(struct kl_engine *e, const struct kl_map *users, struct kl_map *ret);
 /* Returns true for auth.users, and for a table of profiles that an erasure is meant to delete. */
 bool kl__has_owned_identity(struct kl__ownership *o, const struct kl_table *t);
 
@@ -95,5 +99,10 @@ enum kl_rc kl__ownership_collect(struct kl__ownership *o, enum kl__key_extent ex
  * while o->needs_pass is set. */
 enum kl_rc kl__ownership_add_version(
     struct kl__ownership *o, struct kl_table *t, const struct kl_row_view *row, int user, struct kl_err *err);
+/* Begins such a pass. */
+void kl__ownership_begin_pass(struct kl__ownership *o);
+/* Offers a row with the relation KL__UNRELATED. From the third pass on, it is kept in memory until the key of its
+ * parent is collected, so that a long chain of references does not need a pass for each row. */
+void kl__ownership_defer(struct kl__ownership *o, struct kl_table *t, const struct kl_row_view *row, bool is_live);
 
 #endif

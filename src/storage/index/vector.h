@@ -56,6 +56,9 @@ enum kl_rc kl__vector_build(struct kl_engine *e, struct kl_table *t, const struc
     const struct kl_scope *scope, const struct kl_deadline *until, struct kl_err *err);
 /* Removes all graphs of a dropped index from memory and from disk. */
 void kl__vector_drop(struct kl_engine *e, uint32_t index_id);
+/* Removes the graphs of an index unless they are known to be younger than max_age_ms. The next search starts a new
+ * one. */
+void kl__vector_expire(struct kl_engine *e, uint32_t index_id, int64_t max_age_ms);
 /* Removes all graphs of an erased user from memory and from disk. */
 void kl__vector_erase(struct kl_engine *e, struct kl_slice user);
 

@@ -62,6 +62,7 @@ struct kl__vectors {
     struct kl_map parts; /* one kl__vector_part for each indexed partition, keyed by index id and user */
     size_t bytes, max_bytes;
     uint64_t clock;
+    struct kl_map expiries; /* index id -> time (kl_clock_mono_ms) at which kl__vector_expire last dropped its graphs */
 };
 
 /* ---- parts ---- */
@@ -538,6 +539,20 @@ void kl__vector_drop(struct kl_engine *e, uint32_t index_id) {
     kl__vector_files_drop(e, index_id);
 }
 
+void kl__vector_expire(struct kl_engine *e, uint32_t index_id, int64_t max_age_ms) {
+    struct kl__vectors *x = e->indexes.vectors;
+    const struct kl_slice key = kl_slice(&index_id, sizeof(index_id));
+    pthread_mutex_lock(&x->lock);
+    int64_t now_ms = kl_clock_mono_ms(), last_ms = (intptr_t)kl_map_get(&x->expiries, key);
+    bool may_be_older = last_ms == 0 || now_ms - last_ms >= max_age_ms;
+    kl_map_put(&x->expiries, key, (void *)(intptr_t)(may_be_older ? now_ms : last_ms));
+    pthread_mutex_unlock(&x->lock);
+
+    for (int i = 0; may_be_older && i < 2; i++) { /* twice, as in kl__vector_erase */
+        kl__vector_drop(e, index_id);
+    }
+}
+
 /* Removes the user's graphs from memory and from disk twice, because a search can load a file between those two steps.
  * In the second pass, no file is left to load. */
 void kl__vector_erase(struct kl_engine *e, struct kl_slice user) {
@@ -570,6 +585,7 @@ void kl__vectors_free(struct kl__vectors *x) {
         unref(en->value);
     }
     kl_map_deinit(&x->parts);
+    kl_map_deinit(&x->expiries);
     pthread_mutex_destroy(&x->lock);
     free(x);
 }

@@ -62,7 +62,7 @@ enum kl_rc kl__dml_record_change(struct kl__dml *d, enum kl_change_op op, int64_
         .new_row = new_row,
         .old_row = old_row,
     };
-    if (erasure != NULL && op != KL_CHANGE_INSERT && d->table->type == KL_TABLE_SHARED) {
+    if (erasure != NULL && d->table->type == KL_TABLE_SHARED) {
         KL_TRY(erasure->on_change(erasure, &c, d->shard->batch, d->err));
     }
     if (kl__keeps_history(d->table, session) && erasure == NULL) {

@@ -8,6 +8,7 @@
  * A user who cannot read all rows can reference only files that the user uploaded or that a visible row references.
  * Other files appear not to exist. */
 #include "base/json.h"
+#include "catalog/redaction.h"
 #include "sql/exec/exec.h"
 #include "storage/quota/documents.h"
 #include "sql/expr/node.h"
@@ -360,6 +361,18 @@ static void record_owner(struct kl__dml *d, const struct kl_val *old_vals, int64
     }
 }
 
+/* Schedules the check of a file that a row no longer references. The entry has the row's keys, because no version of
+ * the row may remain by which an erasure could find the file. */
+static void put_due(struct kl__dml *d, const struct kl_val *old_vals, int64_t due_ms, int64_t id) {
+    const struct kl_row_head head = {.schema_version = d->table->version, .seq = 1, .origin_seq = 1};
+    kl_auto_buf row = {0};
+    bool has_row = d->table->type == KL_TABLE_SHARED && d->cmd->ctx->erasure == NULL &&
+                   kl_reduce_values_to_keys(d->table, &head, old_vals, &row) == KL_OK;
+    struct kl_key k;
+    kl_file_column_key_due(&k, &d->scope, d->table->id, due_ms, id);
+    kl_batch_put(d->shard->batch, KL_CF_IDX, kl_key_view(&k), has_row ? kl_buf_view(&row) : KL_SLICE_NONE);
+}
+
 void kl__files_row_removed(
     struct kl__dml *d, const struct kl_val *old_vals, int64_t old_seq, const struct kl_val *vals) {
     struct kl_key k;
@@ -376,8 +389,7 @@ void kl__files_row_removed(
             }
             int64_t due_ms = d->cmd->ctx->erasure != NULL ? KL__FILE_DUE_ERASED
                                                           : kl_clock_wall_ms() + kl_table_retention_ms(d->table);
-            kl_file_column_key_due(&k, &d->scope, d->table->id, due_ms, id);
-            kl_batch_put(d->shard->batch, KL_CF_IDX, kl_key_view(&k), KL_SLICE_NONE);
+            put_due(d, old_vals, due_ms, id);
         }
     }
 }

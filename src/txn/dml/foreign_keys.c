@@ -100,10 +100,9 @@ static bool hides_value(const struct kl__dml *d, const struct kl_reference *r, c
  * end. */
 static enum kl_rc fail_value(struct kl__dml *d, const struct kl__key_value *v, enum kl_rc rc) {
     struct kl__erasure_hooks *erasure = d->cmd->ctx->erasure;
-    if (erasure == NULL || v->root_seq == 0) {
+    if (erasure == NULL || v->root_seq == 0 || !erasure->on_blocked(erasure, v->root_seq, d->err)) {
         return rc;
     }
-    erasure->on_blocked(erasure, v->root_seq, d->err);
     if (d->keys->postponed == NULL) {
         d->keys->postponed = memcpy(kl_xmalloc(sizeof(*d->err)), d->err, sizeof(*d->err));
     }

@@ -2,6 +2,7 @@
 // delivery, file or new backup may contain it, while another user's rows and messages must be unchanged.
 import assert from 'node:assert/strict';
 import { randomBytes, randomUUID } from 'node:crypto';
+import { adjustableClock } from '../lib/clock.js';
 import { checkData, flush, flushAll } from '../lib/cold.js';
 import { erase, preview, untilErased } from '../lib/erasure.js';
 import { filesBelow, filesWith, uploadOk } from '../lib/files.js';
@@ -21,7 +22,7 @@ const needles = [marker.slice(4), noise.subarray(2000, 2016), Buffer.from(new Fl
 const filesWithMarker = (dirs: string[]) =>
   dirs.flatMap((dir) => filesWith(dir, (content) => needles.some((needle) => content.includes(needle))));
 const tables = ['c.posts', 'c.links', 'c.rooms'];
-const topics = ['c.log', 'c.results', 'c.broken', 'c.dead'];
+const topics = ['c.log', 'c.results', 'c.previews', 'c.broken', 'c.dead'];
 
 async function messages(root: Client, topic: string) {
   const rows = await root.objects(`CONSUME FROM ${topic} FROM EARLIEST LIMIT 1000`);
@@ -64,6 +65,7 @@ async function plant(root: Client): Promise<void> {
     CREATE TRIGGER preview AFTER DELETE ON c.posts FOR EACH ROW EXECUTE FUNCTION c.preview();
     CREATE INDEX ON c.posts (body);
     CREATE TOPIC c.dead; CREATE TOPIC c.log WITH (MAX_DELIVERIES = 1, DEAD_LETTER = 'c.dead'); ${sources.join(';')};
+    CREATE TOPIC c.previews FROM QUERY (SELECT id AS room, body AS text FROM c.rooms);
     CREATE TOPIC c.results FROM QUERY (SELECT id, body AS text FROM c.posts WHERE id > 0)`);
   const write = async (n: number) => {
     for (const [id, author, body, more] of [
@@ -140,7 +142,73 @@ test('no copy of an erased row remains', { singleGroup }, async (t) => {
   checkData(server.dataDir);
 });
 
-for (const point of ['erasure.copies', 'compact.marks', 'erasure.scrub', 'erasure.finish']) {
+test('an erasure deletes replaced files, and those that its triggers copy', { singleGroup }, async (t) => {
+  const server = await Server.start();
+  t.after(() => server.stop());
+  const root = server.root();
+  await root.all(`CREATE USER '${ann}';
+    CREATE TABLE posts (id INT PRIMARY KEY, author UUID REFERENCES auth.users ON DELETE CASCADE, doc FILE);
+    CREATE TABLE audit (author UUID, doc FILE) WITH (OWNER_COLUMN = 'author');
+    CREATE FUNCTION record() RETURNS trigger LANGUAGE plpgsql
+      AS $$ BEGIN INSERT INTO audit VALUES (OLD.author, OLD.doc); RETURN NULL; END $$;
+    CREATE TRIGGER record AFTER DELETE ON posts FOR EACH ROW EXECUTE FUNCTION record()`);
+  for (const sql of [
+    `INSERT INTO posts VALUES (1, '${ann}', FILE("f"))`,
+    'UPDATE posts SET doc = FILE("f") WHERE id = 1',
+  ]) {
+    await uploadOk(root, sql, { f: new File([marker, sql], 'f.txt') });
+  }
+  assert.notDeepEqual(filesWithMarker([server.dataDir]), []);
+  assert.deepEqual((await erase(root, ann)).kept, []);
+  assert.deepEqual(filesWithMarker([server.dataDir]), []);
+});
+
+test('an erasure deletes the files of dropped columns, and the vectors of expired rows', {
+  singleGroup,
+  tier: 'slow',
+}, async (t) => {
+  const clock = adjustableClock();
+  const server = await Server.start({ env: clock.env });
+  t.after(() => server.stop());
+  const root = server.root();
+  await root.all(`CREATE USER '${ann}'; CREATE NAMESPACE c;
+    CREATE TABLE c.posts (author UUID, doc FILE) WITH (OWNER_COLUMN = 'author', HISTORY = '1 day');
+    CREATE TABLE c.notes (author UUID, v VECTOR(4)) WITH (OWNER_COLUMN = 'author', DELETED_RETENTION_HOURS = 1);
+    INSERT INTO c.notes VALUES ('${ann}', '[${vector}]');
+    INSERT INTO c.notes (v) SELECT ('[1,2,3,' || i || ']')::vector(4) FROM generate_series(1, 3000) i`);
+  await uploadOk(root, `INSERT INTO c.posts VALUES ('${ann}', FILE("f"))`, { f: new File([marker], 'f.txt') });
+  await root.all(`CREATE INDEX ON c.notes USING hnsw (v vector_l2_ops); DELETE FROM c.notes WHERE author IS NOT NULL;
+    ALTER TABLE c.posts DROP COLUMN doc`);
+  clock.set(2);
+  await eventually(
+    async () => assert.deepEqual(await root.rows('SELECT 1 FROM c.notes WHERE _deleted = TRUE'), []),
+    90_000,
+  );
+  await erase(root, ann);
+  assert.deepEqual(filesWithMarker([server.dataDir]), []);
+});
+
+test('an erasure stays incomplete while messages of a dropped table remain', {
+  singleGroup,
+  tier: 'slow',
+}, async (t) => {
+  const server = await Server.start();
+  t.after(() => server.stop());
+  const table = "CREATE TABLE posts (id INT PRIMARY KEY, author UUID, body TEXT) WITH (OWNER_COLUMN = 'author')";
+  await server.root().all(`CREATE USER '${ann}'; ${table}; INSERT INTO posts VALUES (1, '${ann}', '${marker}');
+    CREATE TOPIC default.results FROM QUERY (SELECT id, body FROM posts)`);
+  await eventually(async () => assert.equal((await messages(server.root(), 'default.results')).length, 1));
+  await server.root().all(`DROP TABLE posts CASCADE; ${table}; DROP USER '${ann}' IMMEDIATELY`);
+  await eventually(() =>
+    assert.rejects(untilErased(server.root(), ann, 1), /topic default.results .* run CLEAR TOPIC/),
+  );
+  await server.root().ok('CLEAR TOPIC default.results');
+  await server.restart();
+  await untilErased(server.root(), ann);
+  assert.deepEqual(filesWithMarker([server.dataDir]), []);
+});
+
+for (const point of ['erasure.rows', 'erasure.copies', 'compact.marks', 'erasure.scrub', 'erasure.finish']) {
   test(`no copy remains after a crash at ${point}`, { singleGroup, tier: 'slow' }, async (t) => {
     const env = { KALAMDB_FAULT: `${point}:1!` };
     const server = await Server.start({ env });

@@ -3,7 +3,7 @@ import assert from 'node:assert/strict';
 import { randomUUID } from 'node:crypto';
 import { after, before } from 'node:test';
 import { awaitJob } from '../lib/cold.js';
-import { erase, preview } from '../lib/erasure.js';
+import { erase, preview, untilErased } from '../lib/erasure.js';
 import type { Client } from '../lib/http.js';
 import { makeTempDir, Server } from '../lib/server.js';
 import { runJob } from '../lib/standing.js';
@@ -35,10 +35,11 @@ describe('an erasure of SHARED rows', { concurrency: true }, () => {
   const problems = async (namespace: string) =>
     (await root.rows(`SELECT subject FROM system.problems WHERE subject LIKE '${namespace}.%' ORDER BY 1`)).flat();
 
-  test('keeps the rows of others if a key blocks it, also after a restore, and can be repeated', async () => {
-    const { ann } = await setUp(
-      'chat',
-      `CREATE TABLE profiles (id UUID PRIMARY KEY REFERENCES auth.users ON DELETE CASCADE, bio TEXT,
+  describe('with restores', { concurrency: false }, () => {
+    test('keeps the rows of others if a key blocks it, also after a restore, and can be repeated', async () => {
+      const { ann } = await setUp(
+        'chat',
+        `CREATE TABLE profiles (id UUID PRIMARY KEY REFERENCES auth.users ON DELETE CASCADE, bio TEXT,
          nick TEXT CHECK (nick IS NOT NULL));
        CREATE TABLE rooms (id INT PRIMARY KEY, founder UUID REFERENCES profiles);
        CREATE TABLE posts (id INT PRIMARY KEY, room INT REFERENCES rooms ON DELETE CASCADE,
@@ -48,39 +49,79 @@ describe('an erasure of SHARED rows', { concurrency: true }, () => {
        INSERT INTO profiles VALUES (ANN, 'bio', 'ann'), (BEN, 'bio', 'ben'); INSERT INTO rooms VALUES (1, ANN);
        INSERT INTO posts SELECT i, 1, CASE WHEN i <= 500 THEN ANN ELSE BEN END FROM generate_series(1, 600) i;
        INSERT INTO likes SELECT id, BEN FROM posts WHERE id % 10 = 0; INSERT INTO links SELECT id FROM posts`,
-    );
-    const backup = `${makeTempDir()}/backup`;
-    await runJob(root, `BACKUP DATABASE chat TO '${backup}'`);
-    assert.deepEqual(await preview(root, ann), {
-      'auth.users': [0, 1, 1],
-      'chat.links': [450, 0, 50],
-      'chat.posts': [450, 0, 50],
-      'chat.profiles': [0, 1, 1],
-    });
-    const { rows, kept } = await erase(root, ann);
-    const reasons = Object.fromEntries(kept.map(({ table, reason }) => [table, reason]));
-    assert.equal(rows, 902);
-    assert.match(reasons['auth.users'], /rooms_founder_fkey/);
-    assert.match(reasons['chat.posts'], /other users' rows in chat.likes/);
-    assert.deepEqual(await problems('chat'), ['chat.links', 'chat.posts', 'chat.profiles']);
+      );
+      const backup = `${makeTempDir()}/backup`;
+      await runJob(root, `BACKUP DATABASE chat TO '${backup}'`);
+      assert.deepEqual(await preview(root, ann), {
+        'auth.users': [0, 1, 1],
+        'chat.links': [450, 0, 50],
+        'chat.posts': [450, 0, 50],
+        'chat.profiles': [0, 1, 1],
+      });
+      const { rows, kept } = await erase(root, ann);
+      const reasons = Object.fromEntries(kept.map(({ table, reason }) => [table, reason]));
+      assert.equal(rows, 902);
+      assert.match(reasons['auth.users'], /rooms_founder_fkey/);
+      assert.match(reasons['chat.posts'], /other users' rows in chat.likes/);
+      assert.deepEqual(await problems('chat'), ['chat.links', 'chat.posts', 'chat.profiles']);
 
-    const state = `SELECT (SELECT count(*)::int FROM chat.posts), (SELECT count(*)::int FROM chat.likes), bio, nick, email
+      const state = `SELECT (SELECT count(*)::int FROM chat.posts), (SELECT count(*)::int FROM chat.likes), bio, nick, email
       FROM chat.profiles JOIN auth.users USING (id) WHERE id = '${ann}'`;
-    assert.deepEqual(await root.rows(state), [[150, 60, null, 'ann', null]]);
-    await runJob(root, `RESTORE DATABASE chat FROM '${backup}'`);
-    assert.deepEqual(await root.rows(state), [[150, 60, null, 'ann', null]]);
+      assert.deepEqual(await root.rows(state), [[150, 60, null, 'ann', null]]);
+      await runJob(root, `RESTORE DATABASE chat FROM '${backup}'`);
+      assert.deepEqual(await root.rows(state), [[150, 60, null, 'ann', null]]);
 
-    await root.ok(`UPDATE chat.rooms SET founder = '${ben}' WHERE id = 1`);
-    assert.deepEqual((await preview(root, ann))['chat.likes'], [50, 0, 0]);
-    assert.deepEqual(await erase(root, ann), { rows: 152, kept: [] });
-    assert.deepEqual(await problems('chat'), []);
-    await runJob(root, `RESTORE TABLE chat.posts FROM '${backup}' INTO chat.copy`);
-    assert.equal(await root.value('SELECT count(*)::int FROM chat.copy'), 100);
-    await runJob(root, `RESTORE DATABASE chat FROM '${backup}'`);
-    assert.equal(await root.value('SELECT count(*)::int FROM chat.posts'), 100);
-    await root.ok(`UPDATE chat.rooms SET founder = NULL WHERE id = 1`);
-    assert.deepEqual(await erase(root, ann), { rows: 1, kept: [] });
-    await root.fail(`DROP USER '${ann}' IMMEDIATELY`, undefined, /not found/);
+      await root.ok(`UPDATE chat.rooms SET founder = '${ben}' WHERE id = 1`);
+      assert.deepEqual((await preview(root, ann))['chat.likes'], [50, 0, 0]);
+      assert.deepEqual(await erase(root, ann), { rows: 152, kept: [] });
+      assert.deepEqual(await problems('chat'), []);
+      await runJob(root, `RESTORE TABLE chat.posts FROM '${backup}' INTO chat.copy`);
+      assert.equal(await root.value('SELECT count(*)::int FROM chat.copy'), 100);
+      await runJob(root, `RESTORE DATABASE chat FROM '${backup}'`);
+      assert.equal(await root.value('SELECT count(*)::int FROM chat.posts'), 150, 'the restored key blocks again');
+      await root.ok(`UPDATE chat.rooms SET founder = NULL WHERE id = 1`);
+      assert.deepEqual(await erase(root, ann), { rows: 151, kept: [] });
+      await root.fail(`DROP USER '${ann}' IMMEDIATELY`, undefined, /not found/);
+    });
+
+    test('that a restore repeats changes no table that was not restored', async () => {
+      const owned = "WITH (OWNER_COLUMN = 'owner')";
+      const { ann } = await setUp(
+        'wiki',
+        `CREATE TABLE pages (id INT PRIMARY KEY, owner UUID) ${owned}; CREATE TABLE audit (page INT);
+       CREATE TABLE edits (page INT REFERENCES pages ON DELETE CASCADE, owner UUID) ${owned};
+       CREATE FUNCTION record() RETURNS trigger LANGUAGE plpgsql
+         AS $$ BEGIN INSERT INTO wiki.audit VALUES (OLD.id); RETURN NULL; END $$;
+       CREATE TRIGGER record AFTER DELETE ON pages FOR EACH ROW EXECUTE FUNCTION record();
+       INSERT INTO pages VALUES (1, ANN), (2, ANN)`,
+      );
+      const backup = `${makeTempDir()}/backup`;
+      await runJob(root, `BACKUP DATABASE wiki TO '${backup}'`);
+      await root.all(
+        `UPDATE wiki.pages SET owner = '${ben}' WHERE id = 1; INSERT INTO wiki.edits VALUES (1, '${ben}')`,
+      );
+      await erase(root, ann);
+      await runJob(root, `RESTORE TABLE wiki.pages FROM '${backup}'`);
+      assert.deepEqual(await root.rows('SELECT id FROM wiki.pages'), [[1]]);
+      assert.deepEqual(await root.rows('SELECT page FROM wiki.edits'), [[1]]);
+      assert.deepEqual(await root.rows('SELECT page FROM wiki.audit'), [[2]]);
+      assert.deepEqual(await problems('wiki'), ['wiki.pages']);
+    });
+  });
+
+  test('spares the deleted children of an earlier row with the same key', async () => {
+    const { ann } = await setUp(
+      'todo',
+      `CREATE TABLE lists (name TEXT PRIMARY KEY, owner UUID REFERENCES auth.users ON DELETE CASCADE);
+       CREATE TABLE items (id INT PRIMARY KEY, list TEXT REFERENCES lists ON DELETE CASCADE, body TEXT);
+       INSERT INTO lists VALUES ('home', BEN); INSERT INTO items VALUES (1, 'home', 'of ben')`,
+    );
+    await root.ok("DELETE FROM todo.lists WHERE name = 'home'");
+    await root.all(
+      `INSERT INTO todo.lists VALUES ('home', '${ann}'); INSERT INTO todo.items VALUES (2, 'home', 'of ann')`,
+    );
+    await erase(root, ann);
+    assert.deepEqual(await root.rows("SELECT body FROM todo.items WHERE _deleted = TRUE AND body <> ''"), [['of ben']]);
   });
 
   test('applies ON_ERASE before cascades, and reports constraints and triggers without their values', async () => {
@@ -186,4 +227,31 @@ test('an erasure outlasts the transaction timeout and conflicting writes', { tie
   }
   assert.deepEqual(await erasure, { rows: 10002, kept: [] });
   assert.deepEqual(await root.rows('SELECT deleted, other FROM totals'), [[10000, updates]]);
+});
+
+test('a blocked erasure spares the rows of others after a crash', {
+  singleGroup: 'server internals',
+  tier: 'slow',
+}, async (t) => {
+  const env = { KALAMDB_FAULT: 'erasure.rows:1!' };
+  const server = await Server.start({ env });
+  t.after(() => server.stop());
+  const [ann, ben] = [randomUUID(), randomUUID()];
+  const owner = 'owner UUID REFERENCES auth.users ON DELETE CASCADE';
+
+  // The first attempt deletes the pin that has blocked it.
+  await server
+    .root()
+    .all(`CREATE USER '${ann}'; CREATE USER '${ben}'; CREATE TABLE rooms (id INT PRIMARY KEY, ${owner});
+    CREATE TABLE posts (room INT REFERENCES rooms ON DELETE CASCADE, ${owner}); CREATE TABLE pins (${owner});
+    CREATE FUNCTION refuse() RETURNS trigger LANGUAGE plpgsql
+      AS $$ BEGIN IF EXISTS (SELECT 1 FROM pins) THEN RAISE 'pinned'; END IF; RETURN OLD; END $$;
+    CREATE TRIGGER refuse BEFORE DELETE ON rooms FOR EACH ROW EXECUTE FUNCTION refuse();
+    INSERT INTO rooms VALUES (1, '${ann}'); INSERT INTO posts VALUES (1, '${ben}'); INSERT INTO pins VALUES ('${ann}')`);
+  await server.root().ok(`DROP USER '${ann}' IMMEDIATELY`);
+  await server.wait();
+  env.KALAMDB_FAULT = '';
+  await server.start();
+  await untilErased(server.root(), ann);
+  assert.deepEqual(await server.root().rows('SELECT room FROM posts'), [[1]]);
 });
