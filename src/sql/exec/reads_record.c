@@ -96,6 +96,25 @@ static bool is_key_column(const struct kl_table *t, const struct kl_policy_filte
     return is_key;
 }
 
+static bool is_indexed(const struct kl_table *t, int16_t col) {
+    bool is_found = t->cols[col].pk_pos != 0;
+    for (const struct kl_index *ix = t->indexes; ix < t->indexes + t->n_indexes; ix++) {
+        for (size_t i = 0; ix->method == KL_INDEX_BTREE && i < ix->n_cols; i++) {
+            is_found |= ix->column_ids[i] == t->cols[col].id;
+        }
+    }
+    return is_found;
+}
+
+/* Returns true if a range may narrow a read of a table with hidden rows. A conflict shows that a row in the range has
+ * changed, so callers can test guesses. PostgreSQL's predicate locks permit that only for indexed columns. */
+static bool may_narrow(
+    const struct kl_predicate_range *d, const struct kl_table *t, const struct kl_policy_filter *policies) {
+    bool is_policy_set = d->in_set != NULL && d->in_set->kind == KL_EXPR_KIND_SUBQUERY;
+    return (d->n_in > 0 || d->in_set != NULL) && is_key_column(t, policies, d->col) &&
+           (is_policy_set || is_indexed(t, d->col));
+}
+
 static bool has_subquery(const struct kl_predicate_range *d) {
     unsigned flags = (d->lo != NULL ? d->lo->flags : 0) | (d->hi != NULL ? d->hi->flags : 0) |
                      (d->in_set != NULL ? d->in_set->flags : 0);
@@ -109,8 +128,7 @@ static bool has_subquery(const struct kl_predicate_range *d) {
 static bool eval_for_transaction(const struct kl_predicate_range *d, const struct kl_table *t,
     const struct kl_policy_filter *policies, const struct kl_access_path *path, struct kl_eval *ev,
     struct kl_range_values *ret) {
-    /* A conflict shows that a row in the range has changed, so callers could otherwise search for hidden values. */
-    if (policies != NULL && ((d->n_in == 0 && d->in_set == NULL) || !is_key_column(t, policies, d->col))) {
+    if (policies != NULL && !may_narrow(d, t, policies)) {
         return false;
     }
     /* Loading a policy's set would make a narrow search depend on all of the caller's memberships. */

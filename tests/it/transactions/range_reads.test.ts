@@ -100,6 +100,15 @@ test('a conflict does not reveal whether a hidden value satisfies a condition', 
   }
 });
 
+test('a conflict does not confirm a guess for a column without an index', async () => {
+  await root.all(`CREATE TABLE invitations (who TEXT, code INT);
+    CREATE POLICY own ON invitations USING (who = CURRENT_USER() OR code < 0)`);
+  const hidden = [1, 3].map((code) => `INSERT INTO invitations VALUES ('bob', ${code})`);
+  for (const guess of ['IN (1, 2)', "= ANY ('{1,2}'::int[])", 'IN (SELECT generate_series(1, 2))']) {
+    await check(member, `SELECT * FROM invitations WHERE code ${guess}`, hidden, changesOf(2));
+  }
+});
+
 test("a user's slow writes finish while other rows keep changing", async () => {
   await reset();
   await root.ok('INSERT INTO m SELECT g, 1, 0 FROM generate_series(100, 6000) g');
