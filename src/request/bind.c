@@ -371,7 +371,7 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
     };
     const struct kl__account_hook *account_hook = kl__account_hook_of(r->request);
     if (account_hook != NULL && account_hook->skips_triggers) {
-        ctx.skips_triggers = true;
+        ctx.skips_triggers = ctx.keeps_checks = true;
         ctx.cache = NULL;
     }
 

@@ -49,12 +49,25 @@ static bool has_indexes_of(const struct kl_table *other, const struct kl_table *
     return true;
 }
 
+void kl__workspace_skips_checks(struct kl__workspace *ws) { ws->skips_checks = true; }
+
+static size_t count_unvalidated(const struct kl_table *t) {
+    size_t n = 0;
+    for (size_t i = 0; i < kl_table_n_conditions(t); i++) {
+        n += t->checks[i].not_valid;
+    }
+    return n;
+}
+
 bool kl__txn_follow_table(struct kl__workspace *ws, struct kl__txn_partition *p, const struct kl_cat *cat) {
     struct kl_table *old = p->committed_table, *now = kl_cat_table_by_id(cat, p->table->id);
     if (now == old) {
         return true;
     }
     if (now == NULL || p->table != old || !kl_table_extends(now, old)) {
+        return false;
+    }
+    if (ws->skips_checks && count_unvalidated(now) != count_unvalidated(old)) {
         return false;
     }
     uint64_t children = kl__txn_children_digest(cat, now);

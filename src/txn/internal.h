@@ -78,6 +78,7 @@ struct kl__workspace {
     int64_t snap_ns;          /* monotonic time at which `snap` was taken */
     struct kl_snapshot *retained; /* the previous snapshot of a paused workspace, for range_reads.c; may be NULL */
     struct kl_cat *cat;
+    bool skips_checks;      /* see kl__workspace_skips_checks */
     struct kl_catalog *own; /* private catalog with the transaction's DDL changes; NULL if there are none */
     /* the engine's first_id when the transaction began; that value changes with each new leadership */
     int64_t first_id;

@@ -106,6 +106,9 @@ enum kl_rc kl__workspace_begin_ddl(
 void kl__workspace_end_ddl(struct kl__workspace *ws, bool keep);
 /* Returns true if committing the transaction changes the catalog. */
 bool kl__workspace_has_ddl(const struct kl__workspace *ws);
+/* Declares that the writes skip NOT VALID checks, so that the commit returns KL_E_STALE_PLAN if one has been
+ * validated. */
+void kl__workspace_skips_checks(struct kl__workspace *ws);
 /* Starts watching a table, so that the commit validates the rows that other transactions write to it from now on. If
  * `none` is true, any such row is a conflict. Called before a statement that changes the requirements on the table's
  * rows. It waits for the writer threads, so it must run in the query pool. */

@@ -448,6 +448,7 @@ static enum kl_rc replace_all(struct replace *r, struct kl_err *err) {
         kl_charge_end(&r->charge);
         kl_charge_begin(&r->charge, r->run->engine->txn->long_writes, r->session.actor);
         r->ws = kl__workspace_new(r->run->engine, &r->charge);
+        kl__workspace_skips_checks(r->ws);
         rc = kl__workspace_error(r->ws, run_in_workspace(r, err), err);
         if (rc == KL_E_CONFLICT && i == HOLD_AFTER) {
             block_writes(r);

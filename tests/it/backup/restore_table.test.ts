@@ -214,3 +214,21 @@ describe('RESTORE TABLE', { concurrency: false }, () => {
     );
   });
 });
+
+test('a restore adds no rows that violate a concurrently validated constraint', { tier: 'slow' }, async (t) => {
+  const server = await Server.start();
+  t.after(() => server.stop());
+  const root = server.root();
+  const addCheck = 'ALTER TABLE t ADD CONSTRAINT c CHECK (id < 0) NOT VALID';
+  await root.all(`CREATE TABLE t (id INT PRIMARY KEY); INSERT INTO t SELECT generate_series(1, 40000); ${addCheck}`);
+  await runJob(root, "BACKUP DATABASE TO 'b'");
+  for (const delay of [30, 60, 120, 240]) {
+    await root.all(`TRUNCATE t; ALTER TABLE t DROP CONSTRAINT c; ${addCheck}`);
+    const job = jobOf(await root.message("RESTORE TABLE t FROM 'b'"));
+    await sleep(delay);
+    await root.sql('ALTER TABLE t VALIDATE CONSTRAINT c');
+    await awaitJob(root, job);
+    const isValid = await root.value("SELECT convalidated FROM pg_constraint WHERE conname = 'c'");
+    assert.equal(await root.value('SELECT count(*)::int FROM t'), isValid ? 0 : 40000);
+  }
+});
