@@ -11,6 +11,7 @@
 #include "storage/writer/shard_map.h"
 #include "txn/open.h"
 #include "txn/validate.h"
+#include "request/backfill.h"
 
 /* Returns the function that applies a statement's catalog change, or NULL if the statement must first be prepared in
  * the query pool. */
@@ -176,6 +177,7 @@ static enum kl_rc run_locked(struct kl__ddl *d) {
     bool checks_rows = forbids_writes || (p->kind == KL_PLAN_ALTER_TABLE && kl__ddl_alter_checks_rows(p));
     KL_TRY(kl__ddl_check_foreign_rows(d->run, d->stmt, d->run->err));
     KL_TRY(kl__migration_check(d->run, d->stmt, d->run->err));
+    KL_TRY(kl__backfill_check(d->run, p, d->run->err));
 
     if (checks_rows && !kl__workspace_created_table(ws, p->table->id)) {
         KL_TRY(kl__workspace_watch(ws, p->table->id, forbids_writes, d->run->err));
@@ -188,12 +190,7 @@ static enum kl_rc run_locked(struct kl__ddl *d) {
         KL_TRY(kl__ddl_watch_domain(d, ws, d->run->err));
     }
 
-    bool had_ddl = kl__workspace_has_ddl(ws);
-    KL_TRY(kl__open_step(d->run, change_in_transaction, d->run->err));
-    if (!had_ddl && kl__workspace_has_ddl(ws)) {
-        kl__migration_add_notice(d->run, d->message, sizeof(d->message));
-    }
-    return KL_OK;
+    return kl__open_step(d->run, change_in_transaction, d->run->err);
 }
 
 /* Checks that LOCK TABLE has locked the table that has the name now. As in PostgreSQL, this takes no snapshot. */
@@ -244,11 +241,14 @@ static void run_in_transaction(struct kl__ddl *d) {
 
 /* ---- entry point ---- */
 
-/* Starts a DROP outside a transaction. Fails if earlier writes of the same request migrated the data of a USER table
+/* Starts a DROP outside a transaction. Fails if earlier writes migrated the data of a USER table
  * but skipped other users' rows, because the DROP would then lose those users' data. */
 static void start_checked_drop(struct kl__ddl *d) {
     enum kl_plan_kind kind = d->stmt->bound.plan->kind;
     enum kl_rc rc = kl__migration_check(d->run, d->stmt, d->run->err);
+    if (rc == KL_OK) {
+        rc = kl__backfill_check(d->run, d->stmt->bound.plan, d->run->err);
+    }
     if (rc != KL_OK) {
         kl__ddl_finish(d, rc);
     } else if (operation_of(kind) != NULL) {
@@ -306,7 +306,7 @@ static void start_alone(struct kl__ddl *d) {
     struct kl__run *r = d->run;
     const struct kl__stmt *s = d->stmt;
     enum kl_plan_kind kind = s->bound.plan->kind;
-    if (kl__migration_spans_request(r, s)) {
+    if (kl__migration_spans_request(r, s) || kl__backfill_concerns(s->bound.plan)) {
         kl__ddl_to_pool(d, start_checked_drop);
     } else if (kind == KL_PLAN_ALTER_TABLE && kl__ddl_alter_checks_rows(s->bound.plan)) {
         r->rc = KL_OK;

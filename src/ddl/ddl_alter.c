@@ -17,6 +17,7 @@
 #include "types/array.h"
 #include "ddl/dependents.h"
 #include "sql/bind/stored_columns.h"
+#include "sql/plan/dismiss_backfill.h"
 
 #include <stdio.h>
 
@@ -561,6 +562,10 @@ enum kl_rc kl__ddl_check_expressions(struct kl__ddl *d, struct kl_slice ns, stru
 }
 
 static void report_unchanged(struct kl__ddl *d, const struct kl_table *t, const struct kl_alter *a) {
+    if (kl_plan_dismisses_backfill(d->stmt->bound.plan)) {
+        kl__ddl_set_message(d, "The incomplete backfills of table %s were dismissed", t->qualified.ptr);
+        return;
+    }
     struct kl_buf description;
     kl_buf_init(&description, 1024);
     kl__ddl_describe_change(t, a, &description);

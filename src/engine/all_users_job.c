@@ -19,6 +19,8 @@
 #include "sql/settings/settings.h"
 #include "request/marks.h"
 #include "request/migration.h"
+#include "request/backfill.h"
+#include "storage/jobs/backfill_record.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -305,6 +307,9 @@ static enum kl_rc run_job(struct kl_engine *e, struct kl__job *job, struct kl_er
     bool is_task = kl__may_lack_shards(e) || kl__all_users_load_progress(e, -number, &part, err) != KL_E_NOT_FOUND;
     enum kl_rc rc = (is_task ? run_in_groups : run_locally)(e, job, number, record.value, err);
     kl_pinned_release(&record);
+    if (rc == KL_OK) {
+        rc = kl__backfills_complete_job(e, number, err);
+    }
 
     if (is_interruption(rc)) {
         kl__job_add_message(job, "paused by error %s", kl_rc_name(rc));
@@ -436,6 +441,7 @@ static enum kl_rc submit_job(struct waiter *w, struct kl_err *err) {
         }
     }
     KL_TRY(list_tables(plan, &progress, err));
+    KL_TRY(kl__backfill_begin_job(r->engine, plan, w->number, err));
 
     struct kl_buf record = {0};
     encode_statement(r, &record);

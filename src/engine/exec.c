@@ -45,12 +45,20 @@
 #include "request/on_commit.h"
 #include "txn/transfer.h"
 #include "modules/users/users.h"
+#include "request/backfill.h"
 
 /* ---- steps that run in the query pool ---- */
 
+/* Runs the current query, and returns the request to its event loop. */
 static void read_in_pool(struct kl__run *r) {
     struct kl__empty_watch watch;
     kl__run_reset_notices(r);
+    r->rc = kl__backfill_note(r, r->stmts[r->current].bound.plan, r->err);
+    if (r->rc != KL_OK) {
+        kl__run_resume(r);
+        return;
+    }
+
     kl__empty_watch_start(r, &watch);
     r->rc = kl__read(r, &r->stmts[r->current].bound, r->request->sink, kl_pool_thread_state(), r->err);
     if (kl__empty_watch_stop(r, &watch)) {
@@ -78,7 +86,10 @@ static void show_stats_in_pool(struct kl__run *r) {
 }
 
 static void copy_in_pool(struct kl__run *r) {
-    r->rc = kl__copy_to(r, &r->stmts[r->current].bound, kl_pool_thread_state(), r->err);
+    r->rc = kl__backfill_note(r, r->stmts[r->current].bound.plan, r->err);
+    if (r->rc == KL_OK) {
+        r->rc = kl__copy_to(r, &r->stmts[r->current].bound, kl_pool_thread_state(), r->err);
+    }
     kl__run_resume(r);
 }
 
@@ -193,7 +204,7 @@ static bool start_in_pool(struct kl__run *r, void (*step)(struct kl__run *r)) {
 
 /* Runs a query on the event loop if it is short, and otherwise in the query pool. */
 static bool start_read(struct kl__run *r, const struct kl_bound *b) {
-    if (kl__runs_on_loop(r, b)) {
+    if (kl__runs_on_loop(r, b) && !kl__backfill_may_be_partial(r, b->plan)) {
         struct kl__empty_watch watch;
         kl__empty_watch_start(r, &watch);
         r->rc = kl__read_on_loop(r, b, r->request->sink, r->err);
@@ -649,6 +660,14 @@ static void deactivate_jobs_in_pool(struct kl__run *r) {
     kl__run_to_loop(r, await_groups_and_continue);
 }
 
+static void end_backfill_in_pool(struct kl__run *r) {
+    struct kl_err err = {0};
+    if (kl__backfill_end(r, &err) != KL_OK) { /* the statement's own result stands */
+        kl_log_warn("sql", "could not record the outcome of a backfill: %s", err.msg);
+    }
+    kl__run_to_loop(r, await_groups_and_continue);
+}
+
 /* Returns true if the current statement has dropped an account that may have scheduled jobs. */
 static bool may_orphan_jobs(const struct kl__run *r) {
     const struct kl__stmt *s = &r->stmts[r->current];
@@ -698,6 +717,9 @@ static void next_statement(struct kl__run *r) {
         }
     }
 
+    if (!has_committed_ddl && kl__backfill_has_ended(r) && kl__run_to_pool(r, end_backfill_in_pool) == KL_OK) {
+        return;
+    }
     if (may_orphan_jobs(r) && kl__run_to_pool(r, deactivate_jobs_in_pool) == KL_OK) {
         return;
     }

@@ -501,21 +501,3 @@ bool kl__write_may_need_notice(const struct kl__write *x) {
 void kl__write_find_notice(struct kl_engine *e, struct kl__write *x) {
     x->skipped_other_users = kl__table_probe_other_users(e, x->bound->plan->table, x->ctx->session->user);
 }
-
-void kl__migration_add_notice(struct kl__run *r, char *message, size_t size) {
-    const struct kl__table_uses *uses = &r->open->uses;
-    for (size_t i = 0; r->request->session.role > KL_ROLE_USER && i < uses->n; i++) {
-        const struct kl__table_use *use = &uses->list[i];
-        struct kl_table *t = kl_cat_table_by_id(kl__workspace_cat(r->open->ws), use->table);
-        if (t != NULL && use->kind == KL__USE_UPDATE && use->user[0] != '\0' &&
-            kl__table_probe_other_users(r->engine, t, kl_slice_str(use->user))) {
-            r->request->result.has_notice = true;
-            size_t n = strlen(message);
-            snprintf(message + n, size - n,
-                ". Notice: this transaction has changed only one user's rows of USER table %s. Use EXECUTE AS ALL "
-                "USERS for all rows",
-                t->qualified.ptr);
-            return;
-        }
-    }
-}

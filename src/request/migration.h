@@ -29,9 +29,6 @@ bool kl__write_may_need_notice(const struct kl__write *x);
 /* Sets x->skipped_other_users if other users have rows in the USER table that x writes. Called in the query pool,
  * because it reads storage. */
 void kl__write_find_notice(struct kl_engine *e, struct kl__write *x);
-/* Appends a notice to the string `message`, whose buffer has `size` bytes, if an earlier UPDATE or DELETE of r->open
- * has skipped the rows of other users. Called in the query pool after the transaction's first DDL statement. */
-void kl__migration_add_notice(struct kl__run *r, char *message, size_t size);
 
 extern const struct kl__task_kind kl__other_users_task; /* searches a Raft group for the rows of other users */
 

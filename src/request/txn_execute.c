@@ -5,6 +5,7 @@
 #include "sql/exec/reads.h"
 #include "sql/expr/node.h"
 #include "txn/dml/foreign_keys.h"
+#include "request/backfill.h"
 
 /* ---- what a statement sees of its own writes ---- */
 
@@ -127,6 +128,8 @@ enum kl_rc kl__txn_execute(struct kl__txn *x, const struct kl__txn_part *part, s
             return KL_OK; /* each step that reads the item evaluates it */
         }
     }
+
+    KL_TRY(kl__backfill_note(x->run, part->bound->plan, err));
 
     struct kl__read_mark *outer_mark = kl__txn_isolate_reads(x, part->bound);
     struct kl_reads reads, *outer_reads = x->run->reads;

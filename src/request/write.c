@@ -23,6 +23,7 @@
 #include "request/notices.h"
 #include "request/results.h"
 #include "request/routine_host.h"
+#include "request/backfill.h"
 
 #define BYPASSED_WRITES 32 /* see kl_engine_loop.costly_triggers */
 
@@ -36,7 +37,8 @@ enum kl_rc kl__write_send_result(struct kl__run *r, const struct kl__write *x, c
     const char *verb = kl_write_result_verb(p);
     /* PostgreSQL reports the number of matched rows, including unchanged ones. */
     uint64_t n = x->affected + (p->dialect == KL_DIALECT_POSTGRES ? x->unchanged : 0);
-    if (x->skipped_other_users) {
+    /* A partial backfill has already raised a notice. */
+    if (x->skipped_other_users && !kl__backfill_may_be_partial(r, p) && !kl__has_chosen_users(x->ctx->session)) {
         r->request->result.has_notice = true;
         kl__run_message(r, n,
             "%s %llu row(s). Notice: %s is a USER table, so the statement did not apply to the rows of other users. "
@@ -389,10 +391,13 @@ static void write_done(struct kl_task *t) {
     end_write(r);
 }
 
-/* Runs the nested query of a write to a STREAM table in the query pool, and posts the command. The writer thread then
- * owns the request's state. */
-static void run_stream_query(struct kl__run *r) {
-    enum kl_rc rc = kl__write_query(r, &r->write, kl_pool_thread_state(), r->request->arena, r->err);
+/* Records a partial backfill or runs the query of a write to a STREAM table in the query pool, and posts the command.
+ * The writer thread then owns the request's state. */
+static void prepare_and_post(struct kl__run *r) {
+    enum kl_rc rc = kl__backfill_note(r, r->write.bound->plan, r->err);
+    if (rc == KL_OK && kl_write_runs_queries(r->write.bound->plan)) {
+        rc = kl__write_query(r, &r->write, kl_pool_thread_state(), r->request->arena, r->err);
+    }
     if (rc == KL_OK) {
         rc = kl__cmd_post(&r->write.cmd);
     }
@@ -428,7 +433,8 @@ void kl__write_start(struct kl__run *r) {
     }
 
     /* After a successful post, another thread owns the run. */
-    enum kl_rc rc = has_query ? kl__run_to_pool(r, run_stream_query) : kl__cmd_post(&r->write.cmd);
+    bool needs_pool = has_query || kl__backfill_may_be_partial(r, b->plan);
+    enum kl_rc rc = needs_pool ? kl__run_to_pool(r, prepare_and_post) : kl__cmd_post(&r->write.cmd);
     if (rc != KL_OK) {
         fail_write(r, rc);
     }

@@ -10,6 +10,7 @@
 #include "sql/bind/postgres_rules.h"
 #include "sql/command/name_case.h"
 #include "sql/bind/stored_columns.h"
+#include "sql/plan/dismiss_backfill.h"
 
 enum kl_rc kl_sql__reject_system_column(struct kl_parser *p, struct kl_slice name, const char *verb, int at) {
     if (kl_column_is_reserved(name)) {
@@ -709,6 +710,10 @@ static enum kl_rc parse_operation(struct kl_parser *p, struct kl_table *t, struc
     if (kl_sql__take(&ahead, "create") && at_index(&ahead)) {
         kl_sql__take(p, "create");
         return kl_sql__create_vector_index(p, t);
+    }
+    if (kl_sql__take(p, "dismiss backfill")) {
+        *a = KL_ALTER_DISMISS_BACKFILL;
+        return kl_sql__may_replace_values(p, t);
     }
     a->disables = kl_sql__take(p, "disable trigger");
     if (a->disables || kl_sql__take(p, "enable trigger")) {

@@ -177,8 +177,8 @@ for (const [name, config] of Object.entries({ plaintext: {}, encrypted: ENCRYPTE
       };
       const definitions = [
         `TRUNCATE ${to}`,
-        `DROP TABLE ${to}; ${define(to)}`,
-        `ALTER TABLE ${to} DROP COLUMN f; ALTER TABLE ${to} ADD COLUMN f FILE`,
+        `ALTER TABLE ${to} DISMISS BACKFILL; DROP TABLE ${to}; ${define(to)}`,
+        `ALTER TABLE ${to} DISMISS BACKFILL; ALTER TABLE ${to} DROP COLUMN f; ALTER TABLE ${to} ADD COLUMN f FILE`,
         `CREATE SHARED TABLE old AS SELECT id, reader, f FROM s1; DROP TABLE s1; ${define('s1')};
           INSERT INTO s1 SELECT id, reader, f FROM old; DROP TABLE old`,
       ];

@@ -82,6 +82,18 @@ describe('tasks across groups', { concurrency: false }, () => {
     await root.ok('DROP TABLE a.checked');
   });
 
+  test("a backfill of one group's partition prevents a drop until it is repeated or dismissed", async () => {
+    await create('a.partial');
+    const fill = 'UPDATE a.partial SET n = id WHERE TRUE';
+    for (const repair of ['ALTER TABLE a.partial DISMISS BACKFILL', `EXECUTE AS ALL USERS (${fill})`]) {
+      await ann.ok(fill);
+      await root.fail('DROP TABLE a.partial', undefined, /has not covered all users/);
+      await ann.ok(repair);
+      await root.all('BEGIN; DROP TABLE a.partial; ROLLBACK');
+    }
+    await root.ok('DROP TABLE a.partial');
+  });
+
   test("CREATE TABLE AS copies a USER table only if no group has another user's rows", async () => {
     await create('a.original');
     const copy = 'CREATE USER TABLE a.duplicate AS SELECT id FROM a.original';
@@ -154,6 +166,7 @@ describe('tasks across groups', { concurrency: false }, () => {
     await ann.ok(fill);
     await root.ok(change);
     assert.equal(await ann.value('SELECT min(c) FROM a.late'), 7);
+    await root.ok('ALTER TABLE a.late DISMISS BACKFILL');
     await root.ok('DROP TABLE a.late');
     await eventually(() => assert.equal(countFiles(), 0), 30_000);
   });

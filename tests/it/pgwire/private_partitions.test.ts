@@ -59,7 +59,7 @@ test('a migration adds a unique index to all partitions, and reports updates tha
   const [update, create] = ["UPDATE notes SET name = name || 'b'", 'CREATE TABLE other (id INT)'];
   const countNotices = async (sql: string) =>
     (await wire.exec(`BEGIN; ${sql}; ROLLBACK`)).filter((message) => message.startsWith('N')).length;
-  assert.equal(await countNotices(update), 0);
+  assert.equal(await countNotices(update), 1);
   assert.equal(await countNotices(`${create}; ${update}`), 1);
   assert.equal(await countNotices(`${update}; ${create}`), 1);
   wire.close();

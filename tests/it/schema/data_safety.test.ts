@@ -72,6 +72,7 @@ describe('migrations of a USER table', { singleGroup: 'wide transaction' }, () =
       await root.fail(`BEGIN; ${sql}; COMMIT`, undefined, /after a query of USER table/);
       assert.equal(await errorOf(sql), '0A000', sql);
     }
+    await root.ok('ALTER TABLE t DISMISS BACKFILL');
     assert.equal(await errorOf('SELECT * FROM t', add), undefined);
     assert.equal(await errorOf(drop, 'SELECT * FROM t'), undefined);
     assert.equal(await errorOf('SELECT * FROM other', 'DROP TABLE other'), undefined);
@@ -116,6 +117,7 @@ describe('migrations of a USER table', { singleGroup: 'wide transaction' }, () =
 
     // A query neither restricts what its transaction can read, nor affects the next transaction.
     assert.equal(await errorOf('SELECT * FROM g', 'SELECT 1 FROM g, pg_class'), undefined);
+    await root.ok('ALTER TABLE g DISMISS BACKFILL');
     await wire.rows('SELECT * FROM g');
     await wire.rows('DROP TABLE g');
   });
@@ -136,7 +138,8 @@ describe('migrations of a USER table', { singleGroup: 'wide transaction' }, () =
     assert.deepEqual(await alice.rows('SELECT a, c FROM u'), [[10, 20]]);
     const update = 'UPDATE u SET b = 1 WHERE TRUE';
     await root.all(`EXPLAIN ${update}; BEGIN; ${update}; ROLLBACK; ALTER TABLE u DROP COLUMN c`);
-    await root.all('DELETE FROM t WHERE TRUE; ALTER TABLE u DROP COLUMN a; DELETE FROM u WHERE TRUE; DROP TABLE u');
+    await root.ok('ALTER TABLE u DISMISS BACKFILL');
+    await root.all('DELETE FROM t WHERE TRUE; ALTER TABLE u DROP COLUMN a; DELETE FROM u WHERE id = 1; DROP TABLE u');
   });
 
   test("are allowed if they do not skip other users' rows", async () => {
@@ -149,6 +152,7 @@ describe('migrations of a USER table', { singleGroup: 'wide transaction' }, () =
     ]) {
       assert.equal(await errorOf(...statements), undefined, statements.join('; '));
     }
+    await root.ok('ALTER TABLE t DISMISS BACKFILL');
     await root.all(`BEGIN; ${add}; ALTER TABLE t ALTER COLUMN b TYPE INT USING a + 1; ${drop}; COMMIT`);
     assert.deepEqual(await alice.rows('SELECT id, b FROM t'), [[1, 11]]);
   });
@@ -166,11 +170,12 @@ describe('migrations of a USER table', { singleGroup: 'wide transaction' }, () =
   });
 
   test("an administrator's UPDATE or DELETE that matches nothing returns a notice", async () => {
-    assert.match(await root.message('UPDATE t SET b = 1 WHERE TRUE'), /^Updated 0 row\(s\)\. Notice: .* USER table/);
+    assert.match(await root.message('UPDATE t SET b = 1 WHERE id = 1'), /^Updated 0 row\(s\)\. Notice: .* USER table/);
     assert.match(
-      (await root.all('BEGIN; DELETE FROM t WHERE TRUE; COMMIT'))[1].message!,
+      (await root.all('BEGIN; DELETE FROM t WHERE id = 1; COMMIT'))[1].message!,
       /Notice: .* user's rows, or .* ALL USERS for all rows$/,
     );
+    assert.match(JSON.stringify(await root.ok('UPDATE t SET b = 1 WHERE TRUE')), /only your own rows/);
     assert.deepEqual(await wire.exec('DELETE FROM t'), ['N 00000', 'C DELETE 0', 'Z I']);
     assert.equal(await root.message('DELETE FROM other WHERE TRUE'), 'Deleted 0 row(s)');
     assert.equal(await alice.message('DELETE FROM t WHERE id = 9'), 'Deleted 0 row(s)');

@@ -238,6 +238,7 @@ test('a migration in a transaction keeps the rows of every account, or fails', {
   await root.ok("DROP USER 'gone'");
   await dba.fail(all(`DELETE FROM ${t} WHERE TRUE RETURNING body`), undefined, /"root": permission denied/);
   await dba.fail(all(`UPDATE ${t} SET n = body::INT WHERE _user = 'root'`), undefined, /only the role system/);
+  await root.ok(`ALTER TABLE ${t} DISMISS BACKFILL`);
 
   const add = `BEGIN; ALTER TABLE ${t} ADD COLUMN parts JSON`,
     drop = `ALTER TABLE ${t} DROP COLUMN body; COMMIT`;
@@ -283,6 +284,7 @@ test('an error names the user, and rolls back a transaction but not the earlier 
   ]) {
     assert.match((await root.sql(`SET statement_timeout = 50; ${sql}`)).error?.hint ?? '', /in batches/);
   }
+  await root.ok(`ALTER TABLE ${t} DISMISS BACKFILL`);
   await root.ok(`DROP TABLE ${t}`);
 });
 

@@ -1,0 +1,29 @@
+/* Prevents a drop after a backfill that has missed some users, even in another request or session (ADR 083).
+ *
+ * A statement is recorded before it runs, and a rollback keeps the record, because the users' values have not been
+ * copied in that case either. Functions that return an error code block in the query pool. */
+#ifndef KL_REQUEST_BACKFILL_H
+#define KL_REQUEST_BACKFILL_H
+
+#include "request/run.h"
+
+/* Returns true if the session has set kalam.users. */
+bool kl__has_chosen_users(const struct kl_session *session);
+/* Returns true if `p`, which the current statement runs, may change or copy only the caller's rows by accident. */
+bool kl__backfill_may_be_partial(const struct kl__run *r, const struct kl_plan *p);
+/* Records such a plan and raises a notice, if other users have rows. Returns KL_E_NEEDS_POOL if it would block another
+ * thread than one of the query pool. */
+enum kl_rc kl__backfill_note(struct kl__run *r, const struct kl_plan *p, struct kl_err *err);
+/* Records the write of a job over all users, which deletes the records when it succeeds. */
+enum kl_rc kl__backfill_begin_job(struct kl_engine *e, const struct kl_plan *p, int64_t number, struct kl_err *err);
+/* Returns true if the current statement is a backfill over all users, and r->rc is its final outcome. */
+bool kl__backfill_has_ended(const struct kl__run *r);
+/* Deletes the records that such a statement has repeated, or records its failure. */
+enum kl_rc kl__backfill_end(struct kl__run *r, struct kl_err *err);
+
+/* Returns true if the DDL statement needs kl__backfill_check. */
+bool kl__backfill_concerns(const struct kl_plan *p);
+/* Fails if the statement drops the source of a recorded backfill. For DISMISS BACKFILL, deletes the records. */
+enum kl_rc kl__backfill_check(struct kl__run *r, const struct kl_plan *p, struct kl_err *err);
+
+#endif

@@ -1,0 +1,171 @@
+/* Implements backfill_record.h. The input and the result of the task are sequences of keys with their values. */
+#include "storage/jobs/backfill_record.h"
+
+#include <stdlib.h>
+
+#define KEY_BYTES 22
+#define RECORD_BYTES (KEY_BYTES + 8)
+
+static const char prefix[] = {KL_META_ALL_USERS, 'b'};
+
+void kl__backfills_add(struct kl__backfills *list, struct kl__backfill entry) {
+    KL_GROW(list->items, list->cap, list->n + 1);
+    list->items[list->n++] = entry;
+}
+
+void kl__backfills_deinit(struct kl__backfills *list) { free(list->items); }
+
+static void encode(const struct kl__backfill *b, struct kl_buf *out) {
+    kl_buf_append(out, prefix, sizeof(prefix));
+    kl_buf_be32(out, b->table);
+    kl_buf_be64(out, b->fingerprint);
+    kl_buf_be64(out, b->column);
+    kl_buf_le64(out, (uint64_t)b->job);
+}
+
+static enum kl_rc decode(struct kl_slice records, struct kl__backfills *list, struct kl_err *err) {
+    struct kl_reader r;
+    kl_reader_init(&r, records);
+    while (!r.failed && r.ptr != r.end) {
+        kl_read_bytes(&r, sizeof(prefix));
+        struct kl__backfill b = {.table = kl_read_be32(&r)};
+        b.fingerprint = kl_read_be64(&r);
+        b.column = kl_read_be64(&r);
+        b.job = (int64_t)kl_read_le64(&r);
+        kl__backfills_add(list, b);
+    }
+    return r.failed ? kl_fail(err, KL_E_CORRUPT, "the record of a backfill is corrupt") : KL_OK;
+}
+
+/* ---- the records of this group ---- */
+
+static enum kl_rc load_local(struct kl_engine *e, struct kl__backfills *list, struct kl_err *err) {
+    const struct kl_iter_options options = {.cf = KL_CF_META, .prefix = kl_slice(prefix, sizeof(prefix))};
+    struct kl_iter *it = kl_iter_new(e->options.store, &options);
+    kl_auto_buf records = {0};
+    for (kl_iter_seek_first(it); kl_iter_valid(it); kl_iter_next(it)) {
+        kl_buf_slice(&records, kl_iter_key(it));
+        kl_buf_slice(&records, kl_iter_value(it));
+    }
+    KL_TRY(kl_iter_end(it, records.failed ? KL_E_NOMEM : KL_OK, err));
+    return decode(kl_buf_view(&records), list, err);
+}
+
+struct saving {
+    struct kl__awaited wait;
+    const struct kl_buf *records;
+    bool deletes;
+};
+
+static enum kl_rc apply_saving(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *shard) {
+    const struct saving *x = KL_CONTAINER_OF(c, struct saving, wait.cmd);
+    for (size_t at = 0; at < x->records->len; at += RECORD_BYTES) {
+        const struct kl_slice record = kl_slice(x->records->data + at, RECORD_BYTES);
+        if (x->deletes) {
+            kl_batch_del(shard->batch, KL_CF_META, kl_slice_head(record, KEY_BYTES));
+        } else {
+            kl_batch_put(shard->batch, KL_CF_META, kl_slice_head(record, KEY_BYTES), kl_slice_from(record, KEY_BYTES));
+        }
+    }
+    return KL_OK;
+}
+
+static enum kl_rc save(struct kl_engine *e, struct saving x, struct kl_err *err) {
+    if (x.records->failed || x.records->len == 0) {
+        return x.records->failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
+    }
+    kl__awaited_init(&x.wait, e, KL_SHARD_META, apply_saving);
+    return kl__awaited_end(&x.wait, kl__cmd_post(&x.wait.cmd), err);
+}
+
+enum kl_rc kl__backfills_store(struct kl_engine *e, const struct kl__backfills *list, struct kl_err *err) {
+    kl_auto_buf records = {0};
+    for (size_t i = 0; i < list->n; i++) {
+        size_t at = records.len;
+        struct kl_pinned stored;
+        encode(&list->items[i], &records);
+        if (!records.failed && list->items[i].job == 0 &&
+            kl_kv_get(e->options.store, NULL, KL_CF_META, kl_slice(records.data + at, KEY_BYTES), &stored, NULL) ==
+                KL_OK) {
+            kl_pinned_release(&stored);
+            records.len = at;
+        }
+    }
+    return save(e, (struct saving){.records = &records}, err);
+}
+
+/* Deletes the records that match the input or whose table has been dropped, and returns the others. */
+static enum kl_rc run_task(struct kl__task *t, struct kl_err *err) {
+    __attribute__((cleanup(kl__backfills_deinit))) struct kl__backfills stored = {0}, patterns = {0};
+    KL_TRY(decode(t->input, &patterns, err));
+    KL_TRY(load_local(t->engine, &stored, err));
+
+    kl_auto_buf deleted = {0};
+    struct kl_cat *cat = kl_catalog_acquire(t->engine->options.catalog);
+    for (size_t i = 0; i < stored.n; i++) {
+        const struct kl__backfill *b = &stored.items[i];
+        bool matches = kl_cat_table_by_id(cat, b->table) == NULL;
+        for (size_t k = 0; !matches && k < patterns.n; k++) {
+            const struct kl__backfill *p = &patterns.items[k];
+            matches = p->table == b->table && (p->fingerprint == 0 || p->fingerprint == b->fingerprint);
+        }
+        encode(b, matches ? &deleted : &t->result);
+    }
+    kl_cat_release(cat);
+    return save(t->engine, (struct saving){.records = &deleted, .deletes = true}, err);
+}
+
+const struct kl__task_kind kl__backfills_task = {.name = "backfills", .run = run_task, .quotes_no_values = true};
+
+/* ---- the records of all groups ---- */
+
+static enum kl_rc collect(void *ctx, uint16_t group, struct kl_slice result, struct kl_err *err) {
+    return ctx != NULL ? decode(result, ctx, err) : KL_OK;
+}
+
+/* Runs the task. q.ctx is an optional list for the remaining records. */
+static enum kl_rc run_in_groups(
+    struct kl_engine *e, const struct kl__backfills *patterns, struct kl__task_request q, struct kl_err *err) {
+    kl_auto_buf input = {0};
+    for (size_t i = 0; i < patterns->n; i++) {
+        encode(&patterns->items[i], &input);
+    }
+    if (!kl__has_other_groups(e)) {
+        struct kl__task local = {.engine = e, .input = kl_buf_view(&input)};
+        enum kl_rc rc = run_task(&local, err);
+        kl_auto_buf result = local.result;
+        return rc == KL_OK ? collect(q.ctx, 0, kl_buf_view(&result), err) : rc;
+    }
+
+    KL_TRY(kl__fence_shard(e, KL_SHARD_META, NULL, NULL, err));
+    q.kind = &kl__backfills_task;
+    q.input = kl_buf_view(&input);
+    q.shard = KL__TASK_NO_SHARD;
+    q.collect = collect;
+    const struct kl__job_request job = {.kind = q.kind->name, .subject = KL_S(""), .parameters = KL_S("{}")};
+    q.job = kl__job_begin_transient(e, &job);
+    enum kl_rc rc = kl__task_run(e, &q, err);
+    kl__task_end(e, q.job);
+    return rc;
+}
+
+enum kl_rc kl__backfills_load(
+    struct kl_engine *e, const struct kl_deadline *until, struct kl__backfills *list, struct kl_err *err) {
+    return run_in_groups(e, &(struct kl__backfills){0}, (struct kl__task_request){.until = until, .ctx = list}, err);
+}
+
+enum kl_rc kl__backfills_delete(
+    struct kl_engine *e, const struct kl__backfills *list, const struct kl_deadline *until, struct kl_err *err) {
+    return list->n > 0 ? run_in_groups(e, list, (struct kl__task_request){.until = until}, err) : KL_OK;
+}
+
+enum kl_rc kl__backfills_complete_job(struct kl_engine *e, int64_t number, struct kl_err *err) {
+    __attribute__((cleanup(kl__backfills_deinit))) struct kl__backfills stored = {0}, own = {0};
+    KL_TRY(load_local(e, &stored, err));
+    for (size_t i = 0; i < stored.n; i++) {
+        if (stored.items[i].job == number) {
+            kl__backfills_add(&own, stored.items[i]);
+        }
+    }
+    return kl__backfills_delete(e, &own, NULL, err);
+}

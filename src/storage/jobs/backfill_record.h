@@ -1,0 +1,42 @@
+/* The records of incomplete backfills (request/backfill.h). The Raft group that ran the statement stores them.
+ *
+ *   KL_META_ALL_USERS u8 | 'b' | table u32 be | fingerprint u64 be | column u64 be   -> job number i64 le, or 0
+ *
+ * All functions block, so they must not be called on an event loop or a writer thread. */
+#ifndef KL_STORAGE_JOBS_BACKFILL_RECORD_H
+#define KL_STORAGE_JOBS_BACKFILL_RECORD_H
+
+#include "storage/jobs/tasks.h"
+
+#define KL__BACKFILL_TABLE UINT64_MAX          /* instead of a column: the statement uses the table's rows */
+#define KL__BACKFILL_EXPORTED (UINT64_MAX - 1) /* instead of a column: it copies them out of the namespace */
+
+struct kl__backfill {
+    uint32_t table;
+    uint64_t fingerprint; /* identifies what the statement writes; never 0 */
+    uint64_t column;      /* the id of a column that it reads */
+    int64_t job;          /* the number of the write over all users, or 0 */
+};
+struct kl__backfills {
+    struct kl__backfill *items;
+    size_t n, cap;
+};
+
+/* Appends an entry. */
+void kl__backfills_add(struct kl__backfills *list, struct kl__backfill entry);
+/* Frees the list. */
+void kl__backfills_deinit(struct kl__backfills *list);
+/* Commits the entries. Writes nothing if they have no job and are already stored. */
+enum kl_rc kl__backfills_store(struct kl_engine *e, const struct kl__backfills *list, struct kl_err *err);
+/* Appends the records of all groups. With sharding, this and the following functions need the leader of group 0. */
+enum kl_rc kl__backfills_load(
+    struct kl_engine *e, const struct kl_deadline *until, struct kl__backfills *list, struct kl_err *err);
+/* Deletes the records of all groups that have the table and fingerprint of an entry. Fingerprint 0 matches any. */
+enum kl_rc kl__backfills_delete(
+    struct kl_engine *e, const struct kl__backfills *list, const struct kl_deadline *until, struct kl_err *err);
+/* Deletes the records of a job that has succeeded, and those of the statements that it has repeated. */
+enum kl_rc kl__backfills_complete_job(struct kl_engine *e, int64_t number, struct kl_err *err);
+
+extern const struct kl__task_kind kl__backfills_task; /* deletes some of a group's records, and lists the others */
+
+#endif

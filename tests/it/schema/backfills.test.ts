@@ -1,0 +1,85 @@
+// Tests that the source of a backfill cannot be dropped until the backfill has covered all users.
+import assert from 'node:assert/strict';
+import { after, before, test } from 'node:test';
+import type { Client } from '../lib/http.js';
+import { Server } from '../lib/server.js';
+import { Wire } from '../lib/wire.js';
+
+let server: Server, root: Client, ann: Client, db: Wire;
+before(async () => {
+  server = await Server.start();
+  root = server.root();
+  ann = await server.createUser('ann');
+  db = await Wire.connect(server, { user: 'token', password: server.rootToken() });
+  await root.ok('CREATE USER TABLE copies (old TEXT)');
+});
+after(() => server.stop());
+
+async function setUp() {
+  await root.all('ALTER TABLE IF EXISTS t DISMISS BACKFILL; DROP TABLE IF EXISTS t');
+  await root.ok('CREATE USER TABLE t (id INT PRIMARY KEY, old TEXT, fresh TEXT, unused TEXT)');
+  await ann.ok("INSERT INTO t VALUES (1, 'text')");
+  await root.ok("INSERT INTO t VALUES (1, '1')");
+}
+
+const fill = 'UPDATE t SET fresh = old WHERE true';
+const drop = 'ALTER TABLE t DROP COLUMN old';
+const isBlocked = (sql = drop) => root.fail(sql, undefined, /has not covered all users/);
+
+for (const sql of [
+  fill,
+  `BEGIN; ${fill}; COMMIT`,
+  `DO $$ BEGIN ${fill}; END $$`,
+  `SET kalam.users = 'own'; RESET kalam.users; ${fill}`,
+  'UPDATE t SET fresh = old WHERE id = 1',
+  'UPDATE t SET fresh = s.old FROM t s WHERE s.id = t.id',
+  'MERGE INTO t USING (SELECT 1) s(k) ON id = k WHEN MATCHED THEN UPDATE SET fresh = old',
+  'INSERT INTO copies SELECT old FROM t',
+  'WITH m AS (DELETE FROM t RETURNING old) INSERT INTO copies SELECT * FROM m',
+  'COPY t (old) TO STDOUT',
+]) {
+  test(`a drop fails after ${sql}`, async () => {
+    await setUp();
+    const reply = await db.exec(sql);
+    assert.ok(
+      reply.some((message) => message.startsWith('N')),
+      String(reply),
+    );
+    for (const statement of [drop, `BEGIN; ${drop}; COMMIT`, 'DROP TABLE t']) await isBlocked(statement);
+    await root.ok('ALTER TABLE t DROP COLUMN unused');
+  });
+}
+
+test('statements that name their users or their row leave no record', async () => {
+  await setUp();
+  await db.rows(`EXECUTE AS USER 'ann' (${fill})`);
+  await db.rows(`SET kalam.users = 'own'; ${fill}; RESET kalam.users`);
+  await db.rows("UPDATE t SET old = old || '!' WHERE id = 1");
+  await ann.ok(fill);
+  await root.ok('DROP TABLE t');
+});
+
+for (const clause of ['', 'RETURNING id']) {
+  test(`a failed backfill over all users prevents the drop until it succeeds ${clause}`, async () => {
+    await setUp();
+    await root.fail(`EXECUTE AS ALL USERS (UPDATE t SET fresh = old::int::text WHERE true ${clause})`);
+    await isBlocked();
+    await root.ok(`EXECUTE AS ALL USERS (${fill} ${clause})`);
+    await root.ok(drop);
+  });
+}
+
+test('a record survives a crash, a rename and other backfills', async () => {
+  await setUp();
+  await root.ok(fill);
+  await server.kill();
+  await server.restart();
+  await ann.fail('ALTER TABLE t DISMISS BACKFILL');
+  await root.ok('EXECUTE AS ALL USERS (UPDATE t SET unused = old WHERE true)');
+  await root.ok('ALTER TABLE t RENAME old TO former');
+  await isBlocked('ALTER TABLE t DROP former');
+
+  await root.ok('EXECUTE AS ALL USERS (UPDATE t SET fresh = former WHERE fresh IS NULL)');
+  await root.ok('ALTER TABLE t DROP former');
+  assert.equal(await ann.value('SELECT fresh FROM t'), 'text');
+});
