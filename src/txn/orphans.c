@@ -13,7 +13,7 @@
 
 static enum kl_rc put_age(void *out, const struct kl_activity *a) {
     kl_buf_le32(out, (uint32_t)a->connection->id);
-    kl_buf_le64(out, (uint64_t)(kl_clock_wall_us() - a->connected_us) / 1000);
+    kl_buf_le64(out, (uint64_t)(kl_clock_mono_ms() - a->connected_mono_ms));
     return KL_OK;
 }
 

@@ -43,6 +43,7 @@ enum kl_rc kl_engine_connect(struct kl_engine *e, struct kl_activity *a, uint32_
     uint32_t node = (uint32_t)(e->options.ids->node >> 12);
     kl_random_bytes(&a->cancel_key, sizeof a->cancel_key);
     a->connected_us = a->state_us = kl_clock_wall_us();
+    a->connected_mono_ms = kl_clock_mono_ms();
     pthread_mutex_lock(&c->lock);
     uintptr_t n = (uintptr_t)kl_map_get(&c->by_user, a->user);
     bool is_allowed = (max_per_user == 0 || n < max_per_user) && c->by_id.count < COUNTER_MAX;

@@ -14,7 +14,7 @@ struct kl_activity {
     /* The following fields are constant while the entry is registered. */
     struct kl_connection *connection;
     struct kl_slice user, client_ip;
-    int64_t connected_us;
+    int64_t connected_us, connected_mono_ms;
     uint32_t cancel_key;
     _Atomic bool *cancelled;  /* flag that cancels the connection's current statement */
     _Atomic bool *terminated; /* flag that makes the owner close the connection at its next periodic check */

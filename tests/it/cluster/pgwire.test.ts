@@ -1,6 +1,7 @@
 // Tests PostgreSQL clients in a cluster. Every node accepts connections and keeps them open across leader changes.
 import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
+import { adjustableClock } from '../lib/clock.js';
 import { findLeader, makeLeader, startCluster, untilHealthy } from '../lib/cluster.js';
 import { assertSeries, readIds, resultFiles } from '../lib/large_results.js';
 import { scrape } from '../lib/metrics.js';
@@ -313,6 +314,21 @@ test("an idle backend keeps its locks until its connection's node fails", { tier
   await survivor.rows('COMMIT');
   await atLeader.rows('DELETE FROM t WHERE id BETWEEN 900 AND 902');
   [atLeader, survivor].forEach((wire) => wire.close());
+});
+
+test('an idle backend keeps its locks if the clock steps back', { tier: 'long' }, async (t) => {
+  const clock = adjustableClock();
+  const cluster = await startCluster({ env: clock.env });
+  t.after(() => Promise.all(cluster.map((n) => n.stop())));
+  await untilHealthy(cluster);
+  const first = await findLeader(cluster);
+  await first.createUser('admin', 'dba');
+  await first.root().ok('CREATE TABLE t (id INT PRIMARY KEY, n INT)');
+  const [waiter, holder] = await Promise.all([first, cluster.find((n) => n !== first)!].map(connect));
+  await holder.rows(`BEGIN; ${insert(1)}`);
+  clock.set(-4 / 3600);
+  await assert.rejects(waiter.rows(`SET lock_timeout = '9s'; ${insert(1)}`), /55P03/);
+  await holder.rows('COMMIT');
 });
 
 test('a leader change aborts open transactions completely but keeps the connections', async () => {
