@@ -22,7 +22,9 @@ static bool needs_open(const struct kl_exec_block *b, const struct kl__stmt *s) 
         return s->bound.explain == KL_EXPLAIN_ANALYZE && !b->read_committed;
     }
     if (is_query(p) && s->step == NULL) {
-        return !b->read_committed || kl__plan_locks_rows(p) || kl__statement_notifies(s) || kl__is_function_call(s);
+        bool locks_sequence = p->uses & KL_USES_SEQUENCE && !b->implicit && !b->read_only;
+        return !b->read_committed || locks_sequence || kl__plan_locks_rows(p) || kl__statement_notifies(s) ||
+               kl__is_function_call(s);
     }
     if (p->kind == KL_PLAN_SET_CONSTRAINTS) {
         /* SET CONSTRAINTS affects only later writes, so a read-only block needs no transaction for it. */

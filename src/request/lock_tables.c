@@ -4,6 +4,7 @@
  * statements outside a transaction, which are simply bound again. */
 #include "request/lock_tables.h"
 
+#include "catalog/sequence.h"
 #include "catalog/user_type.h"
 #include "sql/exec/exec.h"
 #include "sql/plan/grant.h"
@@ -159,6 +160,12 @@ static enum kl_rc lock_related(struct kl__run *r, const struct kl_cat *cat, cons
         }
     }
 
+    bool drops_table = p->kind == KL_PLAN_DROP_TABLE && p->table != NULL;
+    const struct kl_table *owned;
+    for (size_t i = 0; drops_table && (owned = kl_cat_next_owned_sequence(cat, p->table, &i)) != NULL;) {
+        KL_TRY(lock_definition(r, owned, KL_LOCK_EXCLUSIVE));
+    }
+
     for (const struct kl_plan_grant *g = p->kind == KL_PLAN_GRANT ? p->grant : NULL; g != NULL; g = g->next) {
         KL_TRY(g->object != KL_GRANT_ON_TABLE ? KL_OK : lock_by_name(r, cat, g->name));
     }
@@ -185,6 +192,7 @@ static enum kl_rc lock_for_ddl(struct kl__run *r, const struct kl_plan *p) {
         KL_TRY(lock_definition(r, p->table, KL_LOCK_EXCLUSIVE));
         break;
     case KL_PLAN_DROP_TABLE:
+    case KL_PLAN_DROP_SEQUENCE:
     case KL_PLAN_DROP_INDEX:
     case KL_PLAN_CREATE_TRIGGER:
     case KL_PLAN_DROP_TRIGGER:

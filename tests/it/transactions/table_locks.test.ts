@@ -253,3 +253,23 @@ test('nextval() waits for an uncommitted ALTER SEQUENCE', async () => {
   await a.rows('BEGIN; ALTER SEQUENCE ids RESTART');
   assert.equal(await errorOf(b, "SET lock_timeout = 10; SELECT nextval('ids')"), 'E 55P03');
 });
+
+test('a transaction keeps the lock of nextval()', async () => {
+  await a.rows('CREATE SEQUENCE ids');
+  for (const ddl of ['ALTER SEQUENCE ids RESTART', 'DROP SEQUENCE ids']) {
+    assert.equal(await a.value("BEGIN; SELECT nextval('ids')"), '1');
+    await waitsFor(b.rows(ddl), async () => assert.equal(await a.value("SELECT nextval('ids'); COMMIT"), '2'));
+  }
+});
+
+test('nextval() waits for an uncommitted drop of its sequence', async () => {
+  await a.rows("CREATE SEQUENCE ids; CREATE TABLE rooms (id INT DEFAULT nextval('ids'))");
+  for (const [ddl, sql, expected] of [
+    ['DROP SEQUENCE ids CASCADE; CREATE SEQUENCE ids', 'INSERT INTO rooms DEFAULT VALUES RETURNING id', null],
+    ['DROP SEQUENCE ids; CREATE SEQUENCE ids START 10 OWNED BY rooms.id', "SELECT nextval('ids')", '10'],
+    ['DROP TABLE rooms; CREATE SEQUENCE ids START 20', "BEGIN; SELECT nextval('ids'); COMMIT", '20'],
+  ] as const) {
+    await a.rows(`BEGIN; ${ddl}`);
+    assert.equal(await waitsFor(b.value(sql), commit(a)), expected, ddl);
+  }
+});
