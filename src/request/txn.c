@@ -178,9 +178,10 @@ static void run_reads(struct kl__run *r) {
 
 enum kl_rc kl__txn_open_tables(struct kl__txn *x, struct kl_err *err) {
     for (size_t i = x->from; i < x->to; i++) {
-        /* each_user.c opens the partitions of named users. The caller's own may be in another Raft group. */
+        /* each_user.c opens the partitions that it uses. The caller's own may be in another Raft group, and
+         * would restrict the audience of notifications. */
         const struct kl__stmt *s = &x->run->stmts[i];
-        if (kl__write_reach(s) != KL__REACH_NAMED) {
+        if (kl__write_reach(s) == KL__REACH_ONE) {
             KL_TRY(kl__txn_open_plan(x->ws, s->session.user, s->bound.plan, err));
         }
     }

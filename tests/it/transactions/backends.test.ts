@@ -31,13 +31,14 @@ test('a notification reaches the backends that may read its rows', async () => {
   await admin.rows(`CREATE TABLE notes (body TEXT) WITH (TYPE = 'USER');
     CREATE FUNCTION wake() RETURNS trigger LANGUAGE plpgsql AS
       $$ BEGIN PERFORM pg_notify('c', NEW.body); RETURN NEW; END $$;
-    CREATE TRIGGER wake AFTER INSERT ON notes FOR EACH ROW EXECUTE FUNCTION wake();
+    CREATE TRIGGER wake AFTER INSERT OR UPDATE ON notes FOR EACH ROW EXECUTE FUNCTION wake();
     CREATE FUNCTION ring(t TEXT) RETURNS TEXT LANGUAGE sql SECURITY DEFINER AS $$ SELECT pg_notify('c', t)::text $$;
     GRANT EXECUTE ON FUNCTION ring TO PUBLIC`);
   const listeners = await connectAll();
   await Promise.all(listeners.map((wire) => wire.rows('LISTEN c')));
 
   await ann.rows("INSERT INTO notes VALUES ('ann'); NOTIFY c, 'own'");
+  await admin.rows("EXECUTE AS ALL USERS (UPDATE notes SET body = 'all')");
   await bob.rows("SELECT ring('definer' || pg_notify('c', 'argument')::text)");
   await api.rows("INSERT INTO notes VALUES ('api')");
   await api.rows("SELECT pg_notify('c', 'read') FROM notes");
@@ -51,9 +52,9 @@ test('a notification reaches the backends that may read its rows', async () => {
     return payloads.slice(0, -1).sort().join();
   });
   assert.deepEqual(await Promise.all(received), [
-    'admin,ann,api,definer,read',
-    'ann,api,definer,read',
-    'ann,definer',
+    'admin,all,ann,api,definer,read',
+    'all,ann,api,definer,read',
+    'all,ann,definer',
     '',
     'own',
     'argument',
