@@ -51,7 +51,8 @@ struct kl__lock_request {
     struct kl__lock_request *older; /* the owner's previous request */
     struct kl__locker *owner;
     struct kl__lock lock;
-    uint64_t attempt; /* the owner's latest attempt that needed the lock */
+    uint64_t attempt;           /* the owner's latest attempt that needed the lock */
+    int64_t contended_since_ns; /* when a shared advisory lock first blocked another locker, or 0 */
     enum { WAITING, GRANTED, LOST } state;
     bool overtakes;       /* true if the request waits only for holders */
     bool prevents_commit; /* true if the request counts in its owner's n_lost */
@@ -224,6 +225,7 @@ static bool has_lapsed(const struct kl__lock_request *q, const struct kl__locker
     bool is_shared = !(conflicting_modes[q->lock.mode] >> q->lock.mode & 1);
     bool has_total_limit = !waiter->is_limited || !waiter->is_open || is_shared;
     return has_lasted(other->contended_since_ns, KL__LOCK_CONTENDED_MS) ||
+           has_lasted(q->contended_since_ns, KL__LOCK_CONTENDED_MS) ||
            (has_total_limit && has_lasted(waiter->stalled_since_ns, KL__LOCK_CONTENDED_MS));
 }
 
@@ -282,13 +284,28 @@ static bool must_wait(const struct kl__lock_request *queue, const struct kl__loc
 }
 
 /* Starts the time after which the untrusted holders that block `me` lose their locks (has_lapsed). */
-static void note_contention(
-    const struct kl__lock_request *queue, const struct kl__locker *me, const struct kl__lock *lock) {
-    for (const struct kl__lock_request *q = queue; q != NULL; q = q->next) {
-        if (q->state == GRANTED && q->owner->contended_since_ns == 0 && conflicts(q, me, lock)) {
+static void note_contention(struct kl__lock_request *queue, const struct kl__locker *me, const struct kl__lock *lock) {
+    for (struct kl__lock_request *q = queue; q != NULL; q = q->next) {
+        if (q->state != GRANTED || !conflicts(q, me, lock)) {
+            continue;
+        }
+        if (q->lock.mode == KL_LOCK_ADVISORY_SHARE && q->owner->is_limited && q->contended_since_ns == 0) {
+            q->contended_since_ns = kl_clock_mono_ns();
+        }
+        if (q->owner->contended_since_ns == 0) {
             q->owner->contended_since_ns = kl_clock_mono_ns();
         }
     }
+}
+
+/* Returns contended_since_ns for a new holder, so that overlapping holders cannot starve pg_try_advisory_lock(). */
+static int64_t inherited_contention(const struct kl__lock_request *q, const struct kl__lock *lock) {
+    for (; lock->mode == KL_LOCK_ADVISORY_SHARE && q != NULL; q = q->next) {
+        if (q->state == GRANTED && q->contended_since_ns != 0) {
+            return q->contended_since_ns;
+        }
+    }
+    return 0;
 }
 
 /* Takes the lock away from the conflicting holders. Called when must_wait has found that all of them have lapsed. */
@@ -495,7 +512,9 @@ static enum kl_rc acquire(struct kl__locker *me, struct kl__locker *owner, const
     /* A lock that excludes no further writes does not count, so that it causes no further validation. */
     me->n_acquired += !is_covered(queue, me, lock);
     if (me->n_locks < KL__LOCKS_MAX || lock->mode > KL_LOCK_ROW_EXCLUSIVE) {
-        add_request(queue, me, lock)->state = GRANTED;
+        struct kl__lock_request *r = add_request(queue, me, lock);
+        r->contended_since_ns = inherited_contention(queue, lock);
+        r->state = GRANTED;
     }
     return KL_OK;
 }

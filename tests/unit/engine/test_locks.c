@@ -285,6 +285,19 @@ static void a_user_loses_an_advisory_lock_that_others_only_try(void **state) {
     assert_int_equal(kl__locks_check(&a, NULL), KL_E_CONFLICT);
 }
 
+static void overlapping_users_lose_an_advisory_lock_that_others_only_try(void **state) {
+    a.is_limited = b.is_limited = true;
+    assert_true(acquires(&a, 1, KL_LOCK_ADVISORY_SHARE));
+    assert_false(acquires(&c, 1, KL_LOCK_ADVISORY_EXCLUSIVE));
+    now_ms += KL__LOCK_CONTENDED_MS - 1;
+    assert_true(acquires(&b, 1, KL_LOCK_ADVISORY_SHARE));
+    kl__locks_release(&a);
+    assert_false(acquires(&c, 1, KL_LOCK_ADVISORY_EXCLUSIVE));
+    now_ms += 2;
+    assert_true(acquires(&c, 1, KL_LOCK_ADVISORY_EXCLUSIVE));
+    assert_int_equal(kl__locks_check(&b, NULL), KL_E_CONFLICT);
+}
+
 static void advisory_locks_wait_for_the_recovery_of_a_new_leader(void **state) {
     int64_t elected_ms = now_ms;
     assert_int_equal(kl__advisory_check_recovery(&a, elected_ms), KL_E_LOCKED);
@@ -316,6 +329,7 @@ int main(void) {
         TEST(a_locker_at_its_limit_still_respects_other_locks),
         TEST(only_untrusted_idle_holders_expire_by_default),
         TEST(a_user_loses_an_advisory_lock_that_others_only_try),
+        TEST(overlapping_users_lose_an_advisory_lock_that_others_only_try),
         TEST(advisory_locks_wait_for_the_recovery_of_a_new_leader),
     };
     kl_clock_set_ops(&(struct kl_clock_ops){.mono_ns = mono_ns});
