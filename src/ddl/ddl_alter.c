@@ -14,6 +14,7 @@
 #include "storage/scan/walk_rows.h"
 #include "storage/writer/watch.h"
 #include "sql/bind/table_expressions.h"
+#include "txn/open.h"
 #include "types/array.h"
 #include "ddl/dependents.h"
 #include "sql/bind/stored_columns.h"
@@ -339,6 +340,48 @@ static enum kl_rc choose_row_check(struct row_check *p, struct kl_err *err) {
 
 /* ---- checking rows inside a transaction ---- */
 
+struct recorded_visit {
+    struct kl__workspace *ws;
+    struct kl_slice caller;
+    uint32_t tables[2]; /* the visited table, and the parent of its foreign key or 0 */
+    bool blocks_writers;
+    kl__visit_partition *visit;
+    void *ctx;
+};
+
+/* Visits a partition, and adds it to the read set if it fails the statement. Also adds a locked SHARED table that
+ * passes, because a rollback releases the lock. */
+static enum kl_rc visit_and_record(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
+    const struct recorded_visit *v = ctx;
+    enum kl_rc rc = v->visit(v->ctx, scope, err);
+    for (size_t i = 0; i < KL_LEN(v->tables) && v->tables[i] != 0; i++) {
+        struct kl_table *t = kl_cat_table_by_id(kl__workspace_cat(v->ws), v->tables[i]);
+        if (t != NULL && kl_table_is_stored(t) && !kl__workspace_created_table(v->ws, t->id) &&
+            (rc != KL_OK || (v->blocks_writers && kl_table_is_shared(t)))) {
+            KL_TRY(kl__workspace_open(v->ws, t, kl_table_is_shared(t) ? v->caller : scope->user, err));
+            kl__workspace_reads(v->ws, t, scope->user);
+        }
+    }
+    return rc;
+}
+
+enum kl_rc kl__ddl_each_partition(
+    struct kl__ddl *d, uint32_t table, kl__visit_partition *visit, void *ctx, struct kl_err *err) {
+    const struct kl__open_txn *open = d->run->open;
+    if (open->read_committed || open->savepoints == NULL) {
+        return kl__workspace_each_partition(d->ws, table, visit, ctx, err);
+    }
+    const struct kl_plan *p = d->stmt->bound.plan;
+    bool alters = p->kind == KL_PLAN_ALTER_TABLE;
+    struct recorded_visit v = {.ws = d->ws,
+        .caller = d->stmt->session.user,
+        .tables = {table, alters ? kl__ddl_checked_parent(d) : 0},
+        .blocks_writers = !alters || p->alter->op != KL_ALTER_VALIDATE,
+        .visit = visit,
+        .ctx = ctx};
+    return kl__workspace_each_partition(d->ws, table, visit_and_record, &v, err);
+}
+
 static enum kl_rc reject_any_row(struct row_check *p, const struct kl_row_view *v, struct kl_err *err) {
     (void)v;
     return fail_not_empty(p, err);
@@ -369,7 +412,7 @@ static enum kl_rc check_in_transaction(struct row_check *p, struct kl_err *err) 
     }
     p->check_row = p->check_row != NULL ? p->check_row : reject_any_row;
     begin_check(p);
-    enum kl_rc rc = kl__workspace_each_partition(p->ddl->ws, p->table->id, visit_partition, p, err);
+    enum kl_rc rc = kl__ddl_each_partition(p->ddl, p->table->id, visit_partition, p, err);
     kl_arena_deinit(&p->arena);
     return rc;
 }

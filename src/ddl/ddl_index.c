@@ -154,7 +154,7 @@ static enum kl_rc add_partition(void *ctx, const struct kl_scope *scope, struct 
  * conflict, and the transaction has to start over. */
 static enum kl_rc put_entries(struct entries e, struct kl_err *err) {
     kl_arena_init(&e.arena, ENTRIES_BYTES);
-    enum kl_rc rc = kl__workspace_each_partition(e.ddl->ws, e.table->id, add_partition, &e, err);
+    enum kl_rc rc = kl__ddl_each_partition(e.ddl, e.table->id, add_partition, &e, err);
     kl_arena_deinit(&e.arena);
     free(e.all);
     return rc;
@@ -183,7 +183,7 @@ static enum kl_rc check_entries(struct kl__ddl *d, struct kl_table *t, const str
     for (size_t i = 0; i < ix->n_cols; i++) {
         struct kl_type type = t->cols[ix->cols[i]].type;
         if (kl_type_is_varlen(type.id) && type.id != KL_T_UUID) {
-            return kl__workspace_each_partition(d->ws, t->id, check_partition, &e, err);
+            return kl__ddl_each_partition(d, t->id, check_partition, &e, err);
         }
     }
     return KL_OK;
@@ -198,7 +198,7 @@ enum kl_rc kl__ddl_build_in_transaction(struct kl__ddl *d, uint32_t table, uint3
                     d->stmt->bound.plan->replace;
     if (kl__index_checks_expressions(ix)) {
         struct entries e = {.ddl = d, .table = t, .ix = ix, .only_checks = true};
-        return kl__workspace_each_partition(d->ws, t->id, check_partition, &e, err);
+        return kl__ddl_each_partition(d, t->id, check_partition, &e, err);
     }
     if (ix->method != KL_INDEX_BTREE) {
         return ix->method == KL_INDEX_HNSW ? kl__vector_available(err) : KL_OK;

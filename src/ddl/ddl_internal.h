@@ -38,6 +38,9 @@ kl__ddl_op kl__ddl_alter_table, kl__ddl_comment;
 /* Binds the CHECK constraints and DEFAULT expressions of a table in the draft catalog, and returns the error of the
  * first one that is invalid. */
 enum kl_rc kl__ddl_check_expressions(struct kl__ddl *d, struct kl_slice ns, struct kl_slice table, struct kl_err *err);
+/* Visits the partitions of a table in the open transaction, and records the reads that must outlast a rollback. */
+enum kl_rc kl__ddl_each_partition(
+    struct kl__ddl *d, uint32_t table, kl__visit_partition *visit, void *ctx, struct kl_err *err);
 /* Checks the rows that the open transaction sees against `a`, which changes a type or adds a CHECK constraint. */
 enum kl_rc kl__ddl_check_rows(struct kl__ddl *d, struct kl_table *t, const struct kl_alter *a, struct kl_err *err);
 

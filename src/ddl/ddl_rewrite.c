@@ -126,7 +126,7 @@ static enum kl_rc update(struct rewrite *x, const char *assignments, struct kl_e
     KL_TRY(bind_update(x, &session, &tried, err));
     kl_bound_release(&tried);
     KL_TRY(kl__journal_mark_rewrite(kl__writer_current(), &x->ddl->stmt->session, x->table->id, err));
-    return kl__workspace_each_partition(x->ddl->ws, x->table->id, update_partition, x, err);
+    return kl__ddl_each_partition(x->ddl, x->table->id, update_partition, x, err);
 }
 
 /* ---- the two forms ---- */

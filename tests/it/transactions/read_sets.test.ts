@@ -79,6 +79,20 @@ for (const [statement, change, scans] of [
   });
 }
 
+test('a rollback keeps the reads of DDL', async () => {
+  for (const [ddl, change] of [
+    ['ALTER TABLE t ADD CHECK (id <> 1)', DELETE],
+    ['ALTER TABLE t ADD CHECK (id <> 3)', INSERT],
+    ['ALTER TABLE t ALTER n TYPE INT USING 1 / (id - 1)', DELETE],
+    ['CREATE UNIQUE INDEX ON t (n)', DELETE],
+    ['ALTER TABLE child ADD FOREIGN KEY (id) REFERENCES t', DELETE],
+  ]) {
+    const steps = ['SAVEPOINT s', ddl, 'ROLLBACK TO s'];
+    assert.equal(await conflicts(steps, change), true, ddl);
+    assert.equal(await conflicts(steps, 'INSERT INTO log VALUES (0)'), false, ddl);
+  }
+});
+
 test('an insert that changes nothing depends only on the existing row', async () => {
   for (const action of ['(id) DO NOTHING', '(name) DO NOTHING', '(id) DO UPDATE SET n = 1 WHERE t.n > 0']) {
     const steps = [`INSERT INTO t VALUES (1, 'a') ON CONFLICT ${action}`];
