@@ -47,6 +47,9 @@ enum kl_rc kl__lock_advisory(struct kl_routine_host *base, struct kl_advisory_ca
     if (host->txn->ws == NULL) {
         return KL_E_NEEDS_POOL; /* only the commit of a workspace checks that it still has its locks */
     }
+    if (r->request->block.is_cursor) {
+        return kl_fail(err, KL_E_UNSUPPORTED, "an advisory lock cannot be taken in the query of a cursor");
+    }
     if (base->n_eager_queries > 0) {
         return kl_fail(err, KL_E_UNSUPPORTED,
             "an advisory lock cannot be taken in a subquery or view whose rows are limited or filtered");

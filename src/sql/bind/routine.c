@@ -14,6 +14,7 @@
 #include "catalog/cron_tables.h"
 #include "sql/expr/uses.h"
 #include "sql/expr/record.h"
+#include "sql/func/advisory_call.h"
 #include "sql/func/array.h"
 #include "types/array.h"
 
@@ -142,7 +143,8 @@ bool kl_sql_may_write(const struct kl_expr *e) {
     if (!kl_expr_volatile(e)) {
         return false;
     }
-    bool may_write = e->kind == KL_EXPR_KIND_QUERY || kl_sql_runs_statements(e);
+    bool may_write = e->kind == KL_EXPR_KIND_QUERY || kl_sql_runs_statements(e) ||
+                     (e->kind == KL_EXPR_KIND_CALL && e->func != NULL && kl_func_takes_lock(e->func));
     for (size_t i = 0; !may_write && i < e->n_args; i++) {
         may_write = kl_sql_may_write(e->args[i]);
     }

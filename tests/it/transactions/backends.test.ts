@@ -111,6 +111,16 @@ describe('advisory locks in stored code', () => {
     await ann.rows('ROLLBACK');
   });
 
+  test('only the rows of the result are locked', async () => {
+    await admin.rows(`CREATE TABLE jobs (id INT PRIMARY KEY); INSERT INTO jobs SELECT generate_series(1, 5);
+      CREATE FUNCTION take() RETURNS INT LANGUAGE plpgsql AS $$ DECLARE job INT; BEGIN
+        SELECT id INTO job FROM jobs WHERE pg_try_advisory_xact_lock(id, -id) AND id % 5 = 0; RETURN job; END $$`);
+    assert.equal(await api.value('BEGIN; SELECT take()'), '5');
+    assert.deepEqual(await ann.rows('SELECT try_shared(4), try_shared(5)'), [['t', 'f']]);
+    assert.equal(await errorOf(api, 'DECLARE c CURSOR FOR SELECT try_shared(id) FROM jobs'), 'E 0A000');
+    await api.rows('ROLLBACK');
+  });
+
   test('a deadlock is detected', async () => {
     await ann.rows('BEGIN; SELECT book(1)');
     const waiting = bob.rows('BEGIN; SELECT book(2); SELECT book(1); ROLLBACK');
