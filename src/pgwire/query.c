@@ -19,7 +19,6 @@ static void send_result(struct kl_pgwire *s) {
     if (r->has_rows) {
         kl_pgwire__put_columns(s, r->cols, r->n_cols, r->binary);
     }
-    s->rows_left = UINT64_MAX;
     s->rows_sent = 0;
     kl_pgwire__send_rows(s);
 }
@@ -38,6 +37,7 @@ static void next_statement(struct kl_pgwire *s) {
     if (kl_pgwire__check_failed(s, &s->text) == KL_OK) {
         s->portal = kl_pgwire__portal_open(s, KL_SLICE_NONE);
         s->portal->text = s->text;
+        s->rows_left = UINT64_MAX;
         kl_pgwire__push_step(s, send_result);
         kl_pgwire__run(s, s->portal);
     }

@@ -1,11 +1,11 @@
 /* Serializes requests that are forwarded to the leader of a cluster, and the leader's responses. Integers are
  * little-endian, and `s` is a LEB128 length followed by that many bytes.
  *
- *   request  u8 format 5 | session (sql/settings/session_codec.h) | queried | s transaction | s role to act as
- *            | u8 flags | i64 timeout | i64 lock timeout
+ *   request  u8 format 6 | session (sql/settings/session_codec.h) | queried | s transaction | s role to act as
+ *            | u8 flags | i64 timeout | i64 lock timeout | u32 row limit
  *            | with HAS_START: i64 start time of the transaction
  *            | s sql | u16 n | values | with DESCRIBES: u16 n, types; else: u8 described, columns, u8 binary per column
- *   response u8 format 5 | error (base/err_codec.h) | s SQLSTATE | s transaction | s namespace
+ *   response u8 format 6 | error (base/err_codec.h) | s SQLSTATE | s transaction | s namespace
  *            | state of the connection | queried | s notices (sql/exec/notices.h)
  *            | on success, with DESCRIBES: u16 n, types, columns; else: columns | s tag | s notice | rows
  *   rows     u64 number of the first row | DataRow messages; preceded by their length in a response
@@ -24,7 +24,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 
-#define FORMAT 5
+#define FORMAT 6
 
 enum {
     BEGUN = 1,
@@ -171,6 +171,7 @@ void kl_pgwire_request_encode(const struct kl_pgwire_request *r, struct kl_buf *
                   has_start * HAS_START | x->block.is_cursor * IS_CURSOR));
     kl_buf_le64(out, (uint64_t)x->timeout_ms);
     kl_buf_le64(out, (uint64_t)x->lock_timeout_ms);
+    kl_buf_le32(out, x->block.max_rows);
     if (has_start) {
         kl_buf_le64(out, (uint64_t)x->block.started_us);
     }
@@ -215,6 +216,7 @@ static void read_statement(struct source *from, struct kl_pgwire_request *r) {
     x->describe = flags & DESCRIBES ? &r->description : NULL;
     x->timeout_ms = (int64_t)kl_read_le64(&from->reader);
     x->lock_timeout_ms = (int64_t)kl_read_le64(&from->reader);
+    x->block.max_rows = kl_read_le32(&from->reader);
     if (flags & HAS_START) {
         x->block.started_us = (int64_t)kl_read_le64(&from->reader);
     }

@@ -131,6 +131,7 @@ void kl_pgwire__exec(struct kl_pgwire *s, struct kl_pgwire__portal *p) {
     r->part.params = p->params;
     r->part.n_params = p->n_params;
     r->request.block.is_cursor = p->cursor.is_declared;
+    r->request.block.max_rows = p == s->portal && s->rows_left != UINT64_MAX ? (uint32_t)s->rows_left : 0;
     r->request.role =
         p->text.command == NULL ? r->request.role : KL_SLICE_NONE; /* savepoint commands do not run under SET ROLE */
     p->origin.started_ns = kl_clock_mono_ns();

@@ -66,5 +66,8 @@ enum kl_rc kl__lock_advisory(struct kl_routine_host *base, struct kl_advisory_ca
     enum kl_rc rc = kl__lock_acquire(me, kl__advisory_lock(me->locks, KL_S(""), key, mode));
     host->has_new_lock |= me->n_acquired != n_acquired; /* later reads must see the previous holder's commit */
     call->is_granted = rc == KL_OK;
+    if (call->is_granted) {
+        kl__routine_host_note_effect(host);
+    }
     return call->waits ? rc : KL_OK;
 }

@@ -49,6 +49,7 @@ struct kl_exec_block {
     bool read_committed; /* true for READ COMMITTED, false for SERIALIZABLE */
     bool read_only;      /* rejects writes, even if no transaction has begun */
     bool is_cursor;      /* rejects writes, because the client may not fetch all rows of the query */
+    uint32_t max_rows;   /* number of rows after which the client may stop fetching, or 0 */
     int64_t started_us;  /* the value of now(), or 0 to use the engine's clock */
 };
 

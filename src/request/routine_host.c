@@ -16,6 +16,7 @@
 #include "request/home.h"
 #include "sql/expr/seq.h"
 #include "sql/exec/trigger_depth.h"
+#include "sql/plan/step.h"
 #include "sql/statement/statement.h"
 #include "storage/writer/exclusive.h"
 #include "request/txn_execute.h"
@@ -241,6 +242,9 @@ static enum kl_rc check_allowed(const struct nested *n, const struct kl_bound *b
             err, KL_E_UNSUPPORTED, "a function cannot write in a subquery or view whose rows are limited or filtered");
         kl_err_hint(err, "Call the function in the outermost query, or use COALESCE to call it conditionally.");
         return KL_E_UNSUPPORTED;
+    }
+    if (writes) {
+        kl__routine_host_note_effect(n->host);
     }
     return KL_OK;
 }
@@ -500,4 +504,56 @@ enum kl_rc kl__txn_fire_triggers(struct kl__txn *x, struct kl__trigger_queue *qu
         kl_err_prefix(err, "in a trigger");
     }
     return rc;
+}
+
+/* ---- the row limit of a driver ---- */
+
+static size_t count_result_rows(const struct kl__txn *x) {
+    const struct kl__rows *rows = kl__results_last_rows(&x->results);
+    return rows != NULL ? rows->n : 0;
+}
+
+void kl__routine_host_note_effect(struct kl__routine_host *host) {
+    host->effect_row = count_result_rows(host->txn) + 1;
+}
+
+/* Returns true if only a function in FROM can have effects. PostgreSQL also runs such a function to completion. */
+static bool only_scans_function(const struct kl_select *sel) {
+    const struct kl_step *step = sel->steps;
+    if (sel->n_steps != 1 || step->list == NULL || step->list->calls[0].kind == KL_LIST_CELLS) {
+        return false;
+    }
+    for (size_t i = 0; i < sel->n_output; i++) {
+        if (kl_sql_may_write(sel->output[i])) {
+            return false;
+        }
+    }
+    return (step->on == NULL || !kl_sql_may_write(step->on)) && (sel->filter == NULL || !kl_sql_may_write(sel->filter));
+}
+
+/* Returns true if a sort, even an implicit one, may apply a condition with effects to rows after the last result. */
+static bool filters_past_last_row(const struct kl_plan *p) {
+    const struct kl_select *sel = p->select;
+    return sel->n_order > 0 && sel->limit == NULL && p->access.pk == NULL && sel->filter != NULL &&
+           kl_sql_may_write(sel->filter);
+}
+
+enum kl_rc kl__check_unfetched_rows(const struct kl__txn *x, const struct kl__stmt *s, struct kl_err *err) {
+    const struct kl__run *r = x->run;
+    const struct kl_plan *p = s->bound.plan;
+    uint32_t limit = r->request->block.max_rows;
+    if (limit == 0 || r->ctx.routines == NULL || r->do_block != NULL || s->step != NULL) {
+        return KL_OK;
+    }
+
+    /* A sort or a derived table computes later rows before it returns the first one. */
+    size_t effect_row = host_of(x)->effect_row;
+    bool has_row_effects = p->uses & KL_USES_NOTIFY || (effect_row > 0 && !only_scans_function(p->select));
+    if (effect_row <= limit && !(has_row_effects && count_result_rows(x) + filters_past_last_row(p) > limit)) {
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_UNSUPPORTED,
+        "a function cannot write or lock in a query that exceeds the driver's row limit of %u", limit);
+    kl_err_hint(err, "Add LIMIT to the query, or fetch all rows at once.");
+    return KL_E_UNSUPPORTED;
 }

@@ -13,6 +13,7 @@ struct kl__routine_host {
     unsigned trigger_depth;                /* number of nested queues of AFTER triggers that are firing */
     bool is_between_statements;            /* true while an AFTER trigger runs, except within its own statements */
     bool has_new_lock;                     /* true if a query has taken a lock since the snapshot */
+    size_t effect_row;                     /* 1-based result row that was due at the latest write or lock, or 0 */
     struct kl__read_tracker reads;
     struct kl_ambiguity_checker ambiguity;
 };
@@ -36,6 +37,10 @@ enum kl_rc kl__txn_note_lookup(
 /* Fires the queued AFTER triggers of a statement in order. Only kl__txn_end_statement calls it. */
 enum kl_rc kl__txn_fire_triggers(struct kl__txn *x, struct kl__trigger_queue *queue, struct kl_err *err);
 
+/* Records that a routine writes or takes a lock. */
+void kl__routine_host_note_effect(struct kl__routine_host *host);
+/* Fails if the finished query may have had effects for rows beyond kl_exec_block.max_rows. */
+enum kl_rc kl__check_unfetched_rows(const struct kl__txn *x, const struct kl__stmt *s, struct kl_err *err);
 /* Sets the error for a write in the query of a cursor. */
 enum kl_rc kl__fail_cursor_write(struct kl_err *err);
 /* Fails if the frame's current instruction would assign a provisional _seq from `rows`, which may be NULL. */

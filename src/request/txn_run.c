@@ -78,7 +78,8 @@ static enum kl_rc read_and_send(struct kl__txn *x, struct kl__stmt *s, struct kl
     struct kl__txn_part part = {
         .bound = &s->bound, .sink = x->run->request->sink, .item = kl__with_item(s), .worker = q};
     if (!kl_sql_call_has_no_result(s->bound.plan)) {
-        return kl__txn_execute(x, &part, err);
+        KL_TRY(kl__txn_execute(x, &part, err));
+        return kl__check_unfetched_rows(x, s, err);
     }
 
     kl__rows_free(s->rows);

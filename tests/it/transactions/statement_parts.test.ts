@@ -6,7 +6,7 @@ import { after, before, test } from 'node:test';
 import { Postgres } from '../lib/pg.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
-import { copyData, copyDone, query, Wire } from '../lib/wire.js';
+import { bind, copyData, copyDone, execute, parse, query, sync, Wire } from '../lib/wire.js';
 
 let server: Server, postgres: Postgres;
 let here: Wire, there: Wire;
@@ -186,5 +186,33 @@ test('a COPY with _user checks keys and fires triggers after its last row, for e
   for (const [i, user] of users.entries()) {
     const expected = ['ROW', 'STATEMENT'].map((kind) => [kind, 2001 - i, 2001 - i]);
     assert.deepEqual((await user.ok('SELECT kind, added, stored FROM totals ORDER BY kind')).rows, expected);
+  }
+});
+
+test("a function never writes for rows beyond a driver's row limit", async () => {
+  await here.rows(`CREATE TABLE steps (id INT PRIMARY KEY); INSERT INTO steps VALUES (1), (2), (3);
+    CREATE FUNCTION charge_all() RETURNS SETOF plans LANGUAGE plpgsql AS $$ BEGIN
+    PERFORM charge(id) FROM plans; RETURN QUERY SELECT * FROM plans; END $$`);
+  for (const [sql, limit, writes] of [
+    ['SELECT charge(id) FROM plans', 1, 0],
+    ['SELECT charge(id) FROM plans ORDER BY state', 1, 0],
+    ['SELECT charge(g) FROM generate_series(1, 2) g', 1, 0],
+    ['SELECT g FROM generate_series(1, 2) g WHERE charge(g) = (g = 1)', 1, 0],
+    ['SELECT id FROM steps WHERE charge(id) = (id = 2)', 1, 0],
+    ['SELECT id FROM steps WHERE charge(id) = (id = 2) ORDER BY id', 1, 0],
+    ['SELECT id FROM steps WHERE charge(id) LIMIT 1', 1, 1],
+    ['SELECT id FROM steps WHERE charge(id) AND id = 2', 1, 1],
+    ['SELECT charge(1) UNION ALL SELECT charge(2)', 1, 0],
+    ["SELECT pg_notify('c', state) FROM plans", 1, 0],
+    ['SELECT charge(id) FROM plans', 2, 2],
+    ['SELECT charge(id) FROM plans LIMIT 1', 1, 1],
+    ['SELECT charge(1)', 1, 1],
+    ['SELECT * FROM charge_all()', 1, 2],
+    ['UPDATE plans SET id = id RETURNING charge(id)', 1, 2],
+  ] as const) {
+    await here.rows(RESET);
+    const messages = await here.exec(parse(sql), bind(), execute('', limit), sync);
+    assert.equal(messages.at(-2), writes === 0 ? 'E 0A000' : 's', sql);
+    assert.equal(await here.value('SELECT count(*) FROM log'), `${writes}`, sql);
   }
 });
