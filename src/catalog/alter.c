@@ -456,7 +456,7 @@ static enum kl_rc rename_table(struct next_version *n, const struct kl_alter *al
 static enum kl_rc add_check(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
     struct kl_check_def def = {.name = alter->new_name, .expr = alter->check};
     if (def.name.len == 0) {
-        const char *name = kl_cat_check_name(n->catalog, &n->spec, alter->column, n->arena);
+        const char *name = kl_cat_check_name(kl_catalog__base(n->catalog), &n->spec, alter->column, n->arena);
         if (name == NULL) {
             return kl_catalog__too_large(err);
         }

@@ -355,8 +355,8 @@ enum kl_rc kl_cat_reindex(struct kl_catalog *c, const struct kl_table *t, struct
 /* ---- CHECK ---- */
 
 const char *kl_cat_check_name(
-    struct kl_catalog *c, const struct kl_table *t, struct kl_slice column, struct kl_arena *arena) {
-    return kl_catalog__generate_name(kl_catalog__base(c), t, column, "check", arena);
+    const struct kl_cat *cat, const struct kl_table *t, struct kl_slice column, struct kl_arena *arena) {
+    return kl_catalog__generate_name(cat, t, column, "check", arena);
 }
 
 const struct kl_check *kl_table_check(const struct kl_table *t, struct kl_slice name) {
@@ -380,7 +380,7 @@ enum kl_rc kl_catalog__add_check(struct kl_catalog *c, struct kl_table *spec, co
         return kl_catalog__too_large(err);
     }
     if (def->name.len == 0) {
-        k.name = kl_cat_check_name(c, spec, KL_SLICE_NONE, arena);
+        k.name = kl_cat_check_name(kl_catalog__base(c), spec, KL_SLICE_NONE, arena);
     } else {
         KL_TRY(kl_catalog__check_constraint_name(spec, def->name, err));
         k.name = kl_catalog__text(arena, def->name);

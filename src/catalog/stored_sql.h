@@ -20,6 +20,6 @@ enum kl_rc kl_cat_set_expression(
 /* Returns an unused name for a CHECK constraint of `t`, which need not exist yet, or NULL if the arena is full.
  * `column` is empty unless the condition reads exactly one column. */
 const char *kl_cat_check_name(
-    struct kl_catalog *c, const struct kl_table *t, struct kl_slice column, struct kl_arena *arena);
+    const struct kl_cat *cat, const struct kl_table *t, struct kl_slice column, struct kl_arena *arena);
 
 #endif

@@ -6,6 +6,7 @@
  *   metadata writer   with the other writers paused, checks the remaining rows and publishes the new version
  *
  * This way no row escapes the check, and the writers are normally paused only while a few rows are checked. */
+#include "catalog/stored_sql.h"
 #include "ddl/ddl_groups.h"
 #include "sql/bind/bind.h"
 #include "sql/command/show_create.h"
@@ -147,6 +148,12 @@ static enum kl_rc check_condition(struct row_check *p, const struct kl_row_view 
     bool fails = kl_expr_eval(p->check, &p->ev, &ok, &cause) != KL_OK;
     if (fails || (!ok.null && !ok.b)) {
         struct kl_slice constraint = p->alter->op == KL_ALTER_VALIDATE ? p->alter->column : p->alter->new_name;
+        if (constraint.len == 0) {
+            struct kl_cat *cat = kl_catalog_acquire(kl__run_catalog(p->ddl->run));
+            const char *generated = kl_cat_check_name(cat, p->table, p->alter->column, &p->arena);
+            kl_cat_release(cat);
+            constraint = generated != NULL ? kl_slice_str(generated) : constraint;
+        }
         kl_fail_state(err, KL_E_CONSTRAINT, KL_STATE_CHECK_VIOLATION, "check constraint \"%.*s\" of table %s %s",
             KL_FMT(constraint), p->table->qualified.ptr,
             fails ? "cannot be evaluated for some row" : "is violated by some row");

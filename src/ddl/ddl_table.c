@@ -170,9 +170,9 @@ static enum kl_rc name_checks(struct kl__ddl *d, struct kl_table_def *def, struc
 
     for (size_t i = 0; fits && i < def->n_checks; i++) {
         const struct kl_check_def *check = &def->checks[i];
-        const char *name = check->name.len > 0
-                               ? kl_arena_dup(arena, check->name).ptr
-                               : kl_cat_check_name(d->catalog, &t, kl_sql_only_column(&t, check->expr.ptr), arena);
+        const char *name = check->name.len > 0 ? kl_arena_dup(arena, check->name).ptr
+                                               : kl_cat_check_name(kl_catalog_draft(d->catalog), &t,
+                                                     kl_sql_only_column(&t, check->expr.ptr), arena);
         fits = name != NULL;
         named[i] = (struct kl_check_def){kl_slice_str(fits ? name : ""), check->expr};
         t.checks[t.n_checks++].name = name;

@@ -80,6 +80,7 @@ for (const [statement, change, scans] of [
 }
 
 test('a rollback keeps the reads of DDL', async () => {
+  await assert.rejects(wire.rows('ALTER TABLE t ADD CHECK (id <> 1)'), /23514 check constraint "t_id_check"/);
   for (const [ddl, change] of [
     ['ALTER TABLE t ADD CHECK (id <> 1)', DELETE],
     ['ALTER TABLE t ADD CHECK (id <> 3)', INSERT],
