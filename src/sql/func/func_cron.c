@@ -122,14 +122,27 @@ static enum kl_rc fail_schedule(struct kl_slice text, const char *part, struct k
     return KL_E_EXEC;
 }
 
-/* Parses five fields or 'N seconds'. Any other text fails with SQLSTATE 22023. */
+/* Returns the five fields for a name such as @daily, and any other text unchanged. */
+static struct kl_slice expand_name(struct kl_slice text) {
+    static const char *const names[][2] = {{"@hourly", "0 * * * *"}, {"@daily", "0 0 * * *"},
+        {"@midnight", "0 0 * * *"}, {"@weekly", "0 0 * * 0"}, {"@monthly", "0 0 1 * *"}, {"@yearly", "0 0 1 1 *"},
+        {"@annually", "0 0 1 1 *"}};
+    for (size_t i = 0; i < KL_LEN(names); i++) {
+        if (kl_slice_eq_str(kl_slice_trim(text), names[i][0])) {
+            return kl_slice_str(names[i][1]);
+        }
+    }
+    return text;
+}
+
+/* Parses five fields, a name or 'N seconds'. Any other text fails with SQLSTATE 22023. */
 static enum kl_rc parse_schedule(struct kl_slice text, struct schedule *ret, struct kl_err *err) {
     *ret = (struct schedule){0};
     if (text.len == 0 || text.len > SCHEDULE_BYTES) {
         return fail_schedule(text, "length", err);
     }
 
-    struct kl_slice words[N_FIELDS + 1], rest = text;
+    struct kl_slice words[N_FIELDS + 1], rest = expand_name(text);
     size_t n = 0;
     while (n < KL_LEN(words) && (words[n] = take_word(&rest)).len > 0) {
         n++;

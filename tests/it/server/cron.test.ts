@@ -157,7 +157,7 @@ describe('jobs', { concurrency: true }, () => {
   });
 
   test('invalid arguments change nothing', async () => {
-    const schedules = ['', '@daily', '* * * *', '* * * * * *', '60 * * * *', '* 24 * * *', '* * 0 * *', '* * * 13 *'];
+    const schedules = ['', '@reboot', '* * * *', '* * * * * *', '60 * * * *', '* 24 * * *', '* * 0 * *', '* * * 13 *'];
     schedules.push('* * * * 8', '*/0 * * * *', '5-1 * * * *', '1, * * * *', '$ * * * *', '* * * * monday');
     schedules.push('0 seconds', '60 seconds', '1 minute', '99999999999 * * * *', '5/10 * * * *');
     for (const times of schedules) {
