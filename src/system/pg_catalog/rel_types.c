@@ -192,6 +192,39 @@ static enum kl_rc fill_extension(struct kl__pg_rows *r, struct kl_err *err) {
     return KL_OK;
 }
 
+/* Returns the ith extension that CREATE EXTENSION accepts, or NULL after the last. */
+static const struct kl_pg_extension *available_extension(size_t i) {
+    static const struct kl_pg_extension others[] = {
+        {KL_CRON_EXTENSION, KL_CRON_VERSION, "runs SQL on a schedule"}, {"plpgsql", "1.0", "PL/pgSQL is built in"}};
+    if (i < KL_PG_EXTENSIONS) {
+        return &kl_pg_extensions[i];
+    }
+    return i - KL_PG_EXTENSIONS < KL_LEN(others) ? &others[i - KL_PG_EXTENSIONS] : NULL;
+}
+
+static bool is_installed(const struct kl__pg_rows *r, const struct kl_pg_extension *e) {
+    return strcmp(e->name, KL_CRON_EXTENSION) != 0 || kl_cat_cron_jobs(r->catalog->cat) != NULL;
+}
+
+static enum kl_rc fill_available(struct kl__pg_rows *r, struct kl_err *err) {
+    const struct kl_pg_extension *e;
+    for (size_t i = 0; (e = available_extension(i)) != NULL; i++) {
+        ROW(r, COL(name, e->name), COL(default_version, e->version),
+            COL(installed_version, is_installed(r, e) ? e->version : NULL), COL(comment, e->comment));
+    }
+    return KL_OK;
+}
+
+static enum kl_rc fill_available_versions(struct kl__pg_rows *r, struct kl_err *err) {
+    const struct kl_pg_extension *e;
+    for (size_t i = 0; (e = available_extension(i)) != NULL; i++) {
+        bool is_cron = strcmp(e->name, KL_CRON_EXTENSION) == 0;
+        ROW(r, COL(name, e->name), COL(version, e->version), COL(installed, is_installed(r, e)),
+            COL(superuser, is_cron), COL(trusted, (bool)!is_cron), COL(relocatable, false), COL(comment, e->comment));
+    }
+    return KL_OK;
+}
+
 static enum kl_rc fill_enum(struct kl__pg_rows *r, struct kl_err *err) {
     KL__PG_EACH(o, r->catalog, KL__PG_LABEL) {
         ROW(r, COL(oid, o->oid), COL(enumtypid, o->partner->oid), COL(enumsortorder, o->position),
@@ -310,6 +343,8 @@ static enum kl_rc fill_keywords(struct kl__pg_rows *r, struct kl_err *err) {
 }
 
 const struct kl__pg_filler kl__pg_type_fillers[] = {{"pg_type", fill_type}, {"pg_enum", fill_enum},
-    {"pg_extension", fill_extension}, {"pg_proc", fill_proc}, {"pg_trigger", kl__pg_fill_trigger},
-    {"pg_opclass", fill_opclass}, {"pg_am", fill_am}, {"pg_collation", fill_collation}, {"pg_language", fill_language},
-    {"pg_get_keywords", fill_keywords}, {"kalam_definitions", kl__pg_fill_definitions}, {NULL}};
+    {"pg_extension", fill_extension}, {"pg_available_extensions", fill_available},
+    {"pg_available_extension_versions", fill_available_versions}, {"pg_proc", fill_proc},
+    {"pg_trigger", kl__pg_fill_trigger}, {"pg_opclass", fill_opclass}, {"pg_am", fill_am},
+    {"pg_collation", fill_collation}, {"pg_language", fill_language}, {"pg_get_keywords", fill_keywords},
+    {"kalam_definitions", kl__pg_fill_definitions}, {NULL}};
