@@ -134,6 +134,12 @@ enum kl_rc kl_sql__bind_catalog_call(
     if (fn == NULL) {
         return KL_OK;
     }
+    if (strcmp(fn->name, "version") == 0) {
+        kl_uses__add_dialect();
+        if (b->dialect == KL_DIALECT_HTTP) {
+            return kl_expr_const(&b->eb, kl_val_text(KL_S("KalamDB " KL_VERSION)), ret, err);
+        }
+    }
     struct kl_type result = kl_catalog_value_type(kl_pg_relation_type(kl_slice_str(fn->result)));
     if (fn->template != NULL && strncmp(fn->template, field_prefix, strlen(field_prefix)) == 0) {
         return bind_field(b, bind, f->args[0], fn->template + strlen(field_prefix), ret, err);

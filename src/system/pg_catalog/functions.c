@@ -351,13 +351,6 @@ enum kl_rc kl__pg_call_size_pretty(struct kl__pg_call *f) {
 
 /* ---- server and connection ---- */
 
-/* Implements version(). Clients of the PostgreSQL protocol get a PostgreSQL version string, from which drivers
- * determine the SQL features that they can use. */
-enum kl_rc kl__pg_call_version(struct kl__pg_call *f) {
-    bool postgres = f->catalog->session->connection != NULL;
-    return return_text(f, postgres ? "PostgreSQL 15.0 (KalamDB " KL_VERSION "), 64-bit" : "KalamDB " KL_VERSION);
-}
-
 enum kl_rc kl__pg_call_current_database(struct kl__pg_call *f) { return return_text(f, f->catalog->database); }
 
 /* Implements txid_current(). KalamDB has no transaction numbers, so the result is derived from the catalog version.
