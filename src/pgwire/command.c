@@ -33,6 +33,7 @@ static const struct kl_pgwire__command commands[] = {
     {"subscribe", kl_pgwire__run_subscribe, .tag = "SUBSCRIBE", .describe = kl_pgwire__describe_subscribe,
         .query = kl_pgwire__query_of_subscribe},
     {"create database", kl_pgwire__run_database, .tag = "CREATE DATABASE"},
+    {"alter database", kl_pgwire__run_database, .tag = "ALTER DATABASE"},
     {"drop database", kl_pgwire__run_database, .tag = "DROP DATABASE"},
     {"select", kl_pgwire__run_call, .tag = "SELECT 1", .matches = kl_pgwire__is_call,
         .describe = kl_pgwire__describe_call, .query = kl_pgwire__query_of_call},

@@ -1,4 +1,4 @@
-/* Implements CREATE DATABASE and DROP DATABASE. The session parses them and checks the caller, and its owner passes
+/* Implements CREATE, ALTER and DROP DATABASE. The session parses them and checks the caller, and its owner passes
  * them to the database manager (sql/settings/created_database.h). */
 #include "pgwire/internal.h"
 #include "sql/settings/created_database.h"
@@ -46,12 +46,15 @@ static bool is_choice(struct kl_slice value, const char *choices) {
 }
 
 #define C_LOCALES "C POSIX C.UTF-8 C.utf8"
-enum { OPTION_OWNER, OPTION_TEMPLATE };
+enum { OPTION_OWNER, OPTION_TEMPLATE, OPTION_ALLOW_CONNECTIONS, OPTION_IS_TEMPLATE, OPTION_CONNECTION_LIMIT };
 /* PostgreSQL's options, each with the values that describe what every database here does. */
 static const struct {
     const char *words, *choices;
 } options[] = {[OPTION_OWNER] = {"owner"},
     [OPTION_TEMPLATE] = {"template"},
+    [OPTION_ALLOW_CONNECTIONS] = {"allow_connections"},
+    [OPTION_IS_TEMPLATE] = {"is_template"},
+    [OPTION_CONNECTION_LIMIT] = {"connection limit", "-1"},
     {"encoding", "UTF8 UTF-8 UNICODE 6"},
     {"locale", C_LOCALES},
     {"lc_collate", C_LOCALES},
@@ -59,14 +62,11 @@ static const struct {
     {"locale_provider", "libc"},
     {"strategy", "wal_log file_copy"},
     {"tablespace", "pg_default"},
-    {"allow_connections", "true on 1"},
-    {"connection limit", "-1"},
-    {"is_template", "false off 0"},
     {"icu_locale", "DEFAULT"},
     {"collation_version", "DEFAULT"},
     {"oid", "DEFAULT"}};
 
-/* Parses one option of CREATE DATABASE. `seen` has a bit for each element of `options`. */
+/* Parses one option of CREATE or ALTER DATABASE. `seen` has a bit for each element of `options`. */
 static enum kl_rc parse_option(
     struct kl_pgwire__parser *w, struct kl_arena *arena, unsigned *seen, struct kl_database_request *r) {
     struct kl_pgwire *s = w->session;
@@ -74,7 +74,8 @@ static enum kl_rc parse_option(
     while (i < KL_LEN(options) && !kl_pgwire__accept_words(w, options[i].words)) {
         i++;
     }
-    if (i == KL_LEN(options)) {
+    bool can_alter = i >= OPTION_ALLOW_CONNECTIONS && i <= OPTION_CONNECTION_LIMIT;
+    if (i == KL_LEN(options) || (r->action == KL_DATABASE_ALTER && !can_alter)) {
         return kl_pgwire__syntax_error(w);
     }
     if (*seen & 1u << i) {
@@ -88,6 +89,16 @@ static enum kl_rc parse_option(
         r->owner = value;
     } else if (i == OPTION_TEMPLATE) {
         r->source = kl_utf8_cut(value, KL_DATABASE_NAME_MAX);
+    } else if (i == OPTION_ALLOW_CONNECTIONS || i == OPTION_IS_TEMPLATE) {
+        bool is_on = is_choice(value, "true on 1"), is_off = is_choice(value, "false off 0");
+        if (value.ptr != NULL && !is_on && !is_off) {
+            return kl_pgwire__fail(s, "42601", "%s requires a Boolean value", options[i].words);
+        }
+        uint8_t flag = i == OPTION_IS_TEMPLATE ? KL_DATABASE_IS_TEMPLATE : KL_DATABASE_REJECTS_CONNECTIONS;
+        r->changed_flags |= flag;
+        if (i == OPTION_IS_TEMPLATE ? is_on : is_off) {
+            r->flags |= flag;
+        }
     } else if (value.ptr != NULL && !is_choice(value, options[i].choices)) {
         kl_pgwire__fail(s, "0A000", "database option %s = \"%.*s\" is not supported", options[i].words,
             KL_FMT(kl_utf8_cut(value, KL_DATABASE_NAME_MAX)));
@@ -97,8 +108,20 @@ static enum kl_rc parse_option(
     return KL_OK;
 }
 
-static enum kl_rc parse_create(struct kl_pgwire__parser *w, struct kl_arena *arena, struct kl_database_request *r) {
+/* Parses CREATE DATABASE or ALTER DATABASE. */
+static enum kl_rc parse_definition(struct kl_pgwire__parser *w, struct kl_arena *arena, struct kl_database_request *r) {
     KL_TRY(parse_database_name(w, arena, &r->name));
+    if (r->action == KL_DATABASE_ALTER) {
+        bool renames = kl_pgwire__accept_words(w, "rename to");
+        if (renames || kl_pgwire__accept_words(w, "owner to")) {
+            KL_TRY(renames ? parse_database_name(w, arena, &r->new_name) : kl_pgwire__parse_name(w, arena, &r->owner));
+            return kl_pgwire__expect_end(w);
+        }
+        if (is_choice(w->tok.text, "set reset refresh")) {
+            return kl_pgwire__fail(w->session, "0A000", "ALTER DATABASE with SET, RESET or REFRESH is not supported");
+        }
+    }
+
     kl_pgwire__accept_words(w, "with");
     for (unsigned seen = 0; w->tok.kind != KL_TOK_END;) {
         KL_TRY(parse_option(w, arena, &seen, r));
@@ -174,7 +197,11 @@ void kl_pgwire__run_database(struct kl_pgwire__parser *w, struct kl_pgwire__port
     *r = (struct kl_database_request){.action = creates ? KL_DATABASE_CREATE : KL_DATABASE_DROP,
         .caller = s->caller,
         .cancelled = &s->request.request.cancelled};
-    if ((creates ? parse_create : parse_drop)(w, &p->arena, r) != KL_OK || check_session(s, p) != KL_OK) {
+    if (strcmp(p->text.command->words, "alter database") == 0) {
+        r->action = KL_DATABASE_ALTER;
+    }
+    if ((r->action == KL_DATABASE_DROP ? parse_drop : parse_definition)(w, &p->arena, r) != KL_OK ||
+        check_session(s, p) != KL_OK) {
         return;
     }
 

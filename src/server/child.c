@@ -3,8 +3,9 @@
  * messages need no version:
  *
  *     first message   the configuration in TOML                                                  has a response
- *     connect         'C' | session (sql/settings/session_codec.h), a socket                     has a response
+ *     connect         'C' | connection id u32 | session (sql/settings/session_codec.h), a socket has a response
  *     cancel          'X' | connection id u32 | key u32
+ *     interrupt       'I' | connection id u32 | terminates u32
  *     response        result code u16 | s message | s hint
  *
  * Integers are little-endian, and `s` is a LEB128 length followed by the bytes. */
@@ -213,6 +214,7 @@ enum kl_rc kl_child_server_connect(
 
     kl_secret struct kl_buf request = {.limit = MESSAGE_BYTES};
     kl_buf_putc(&request, 'C');
+    kl_buf_le32(&request, (uint32_t)caller->connection->id);
     kl_session_encode(caller, &request);
     enum kl_rc rc = call(c, &request, ends[1], err);
     close(ends[1]);
@@ -224,13 +226,21 @@ enum kl_rc kl_child_server_connect(
     return KL_OK;
 }
 
-void kl_child_server_cancel(const struct kl_child_server *c, int32_t connection, uint32_t key) {
+static void notify_child(const struct kl_child_server *c, char kind, int32_t connection, uint32_t argument) {
     char storage[16];
     struct kl_buf request = kl_buf_on(storage, sizeof storage);
-    kl_buf_putc(&request, 'X');
+    kl_buf_putc(&request, kind);
     kl_buf_le32(&request, (uint32_t)connection);
-    kl_buf_le32(&request, key);
+    kl_buf_le32(&request, argument);
     send_message(c->channel, &request, -1);
+}
+
+void kl_child_server_cancel(const struct kl_child_server *c, int32_t connection, uint32_t key) {
+    notify_child(c, 'X', connection, key);
+}
+
+void kl_child_server_interrupt(const struct kl_child_server *c, int32_t connection, bool terminates) {
+    notify_child(c, 'I', connection, terminates);
 }
 
 /* poll() reports a hangup even if no event is requested. */
@@ -283,6 +293,7 @@ static enum kl_rc accept_connection(struct kl_server *s, struct kl_reader *r, in
     if (fd < 0) {
         return kl_fail(err, KL_E_OVERLOADED, "its server process has too many open files");
     }
+    int32_t connection = (int32_t)kl_read_le32(r);
     kl_auto_session decoded = {0};
     kl_session_decode(r, &decoded);
     const struct kl_session *caller = &decoded.session;
@@ -293,8 +304,26 @@ static enum kl_rc accept_connection(struct kl_server *s, struct kl_reader *r, in
         close(fd);
         return rc;
     }
-    kl_net_adopt_postgres(s->net, fd, caller);
+    kl_net_adopt_postgres(s->net, fd, connection, caller);
     return KL_OK;
+}
+
+struct interruption {
+    int32_t connection;
+    bool terminates;
+};
+
+static enum kl_rc interrupt_if_match(void *ctx, const struct kl_activity *a) {
+    const struct interruption *x = ctx;
+    if (a->connection->id != x->connection) {
+        return KL_OK;
+    }
+    if (x->terminates) {
+        *a->terminated = true;
+    } else if (a->state == KL_ACTIVITY_ACTIVE) {
+        *a->cancelled = true;
+    }
+    return KL_E_END;
 }
 
 /* Handles the parent's messages until the channel is shut down. */
@@ -305,9 +334,14 @@ static void *serve_parent(void *arg) {
     for (int fd; receive_message(STDIN_FILENO, &message, &fd);) {
         struct kl_reader r;
         kl_reader_init(&r, kl_buf_view(&message));
-        if (kl_read_u8(&r) == 'C') {
+        uint8_t kind = kl_read_u8(&r);
+        if (kind == 'C') {
             struct kl_err err = {0};
             kl_child_report(accept_connection(s, &r, fd, &err), &err);
+        } else if (kind == 'I') {
+            struct interruption x = {.connection = (int32_t)kl_read_le32(&r)};
+            x.terminates = kl_read_le32(&r) != 0;
+            (void)!kl_engine_each_connection(s->engine, interrupt_if_match, &x);
         } else {
             int32_t connection = (int32_t)kl_read_le32(&r);
             kl_engine_cancel(s->engine, connection, kl_read_le32(&r));

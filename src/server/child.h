@@ -20,6 +20,8 @@ enum kl_rc kl_child_server_connect(
     const struct kl_child_server *c, const struct kl_session *caller, int *ret_fd, struct kl_err *err);
 /* Sends a CancelRequest, unless the channel is full. Does not block, and may be called from any thread. */
 void kl_child_server_cancel(const struct kl_child_server *c, int32_t connection, uint32_t key);
+/* Works like kl_child_server_cancel, but needs no key, and can terminate the connection. */
+void kl_child_server_interrupt(const struct kl_child_server *c, int32_t connection, bool terminates);
 /* Returns false if the process has exited, or its channel cannot be used anymore. */
 bool kl_child_server_is_usable(const struct kl_child_server *c);
 /* Stops the process and waits for it. Kills it if it has not shut down within grace_ms. */

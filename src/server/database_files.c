@@ -64,14 +64,19 @@ static enum kl_rc load_entry(const char *root, const char *entry, void *ctx, str
     }
 
     kl_autofree char *file = kl_xprintf("%s/name", dir);
-    struct kl_buf name = {0};
+    kl_autofree char *flags_file = kl_xprintf("%s/flags", dir);
+    struct kl_buf name = {0}, flags = {0};
     enum kl_rc rc = kl_file_read(file, KL_DATABASE_NAME_MAX, &name, err);
+    if (rc == KL_OK && kl_path_exists(flags_file)) {
+        rc = kl_file_read(flags_file, 1, &flags, err);
+    }
     if (rc == KL_OK) {
-        loader->visit(loader->ctx, (uint32_t)id, kl_buf_view(&name));
+        loader->visit(loader->ctx, (uint32_t)id, kl_buf_view(&name), flags.len > 0 ? (uint8_t)flags.data[0] : 0);
     } else {
         kl_err_hint(err, "To drop this test database, remove the directory %s.", dir);
     }
     kl_buf_deinit(&name);
+    kl_buf_deinit(&flags);
     return rc;
 }
 
@@ -131,27 +136,37 @@ static enum kl_rc commit_rename(const char *from, const char *to, struct kl_err 
     return kl_file_sync_parent(to, err);
 }
 
+enum kl_rc kl_database_files_set_flags(const char *dir, uint8_t flags, struct kl_err *err) {
+    kl_autofree char *file = kl_xprintf("%s/flags", dir);
+    return kl_file_write_atomic(file, kl_slice(&flags, 1), 0600, err);
+}
+
+enum kl_rc kl_database_files_set_name(const char *dir, struct kl_slice name, struct kl_err *err) {
+    kl_autofree char *file = kl_xprintf("%s/name", dir);
+    return kl_file_write_atomic(file, name, 0600, err);
+}
+
 static enum kl_rc fill_directory(
-    const char *root, char *dir, struct kl_slice name, uint32_t source, struct kl_err *err) {
+    const char *root, char *dir, const struct kl_database_request *r, uint32_t source, struct kl_err *err) {
     KL_TRY(kl_dir_create(dir, 0700, err));
     KL_TRY(kl_file_sync_parent(root, err));
     if (source != 0) {
         kl_autofree char *from = kl_database_path(root, source);
         KL_TRY(each_entry(from, copy_entry, dir, err));
     }
-    kl_autofree char *file = kl_xprintf("%s/name", dir);
-    return kl_file_write_atomic(file, name, 0600, err);
+    KL_TRY(kl_database_files_set_flags(dir, r->flags, err));
+    return kl_database_files_set_name(dir, r->name, err);
 }
 
 enum kl_rc kl_database_files_create(
-    const char *root, uint32_t id, struct kl_slice name, uint32_t source, struct kl_err *err) {
+    const char *root, uint32_t id, const struct kl_database_request *r, uint32_t source, struct kl_err *err) {
     kl_autofree char *dir = kl_database_path(root, id);
     kl_autofree char *unfinished = kl_xprintf("%s" UNFINISHED, dir);
     if (kl_path_exists(dir) || kl_path_exists(unfinished)) {
         return kl_fail(err, KL_E_IO, "the directory %s is already in use", dir);
     }
 
-    enum kl_rc rc = fill_directory(root, unfinished, name, source, err);
+    enum kl_rc rc = fill_directory(root, unfinished, r, source, err);
     if (rc == KL_OK) {
         rc = commit_rename(unfinished, dir, err);
     }

@@ -23,11 +23,13 @@
 #define STOP_MS 15000 /* time that a child gets for its shutdown */
 #define FORCE_MS 1000 /* time that a child gets to notify its clients if it is dropped */
 
-/* Only the manager's thread changes `next` and `child`. It does so under the lock, and may read them without it. */
+/* Only the manager's thread changes `next`, `name`, `flags` and `child`. It does so under the lock, and may
+ * read them without it. */
 struct database {
     struct database *next;
     uint32_t id;
     char name[KL_DATABASE_NAME_MAX + 1];
+    uint8_t flags;
     struct kl_child_server child;
     unsigned connections; /* protected by the lock, like used_us */
     int64_t used_us;      /* time at which a connection was last closed, or the child was started */
@@ -78,10 +80,11 @@ static struct database **link_to(struct kl_databases *m, const struct database *
     return link;
 }
 
-static void add(void *ctx, uint32_t id, struct kl_slice name) {
+static void add(void *ctx, uint32_t id, struct kl_slice name, uint8_t flags) {
     struct kl_databases *m = ctx;
     struct database *d = kl_xcalloc(1, sizeof *d);
     d->id = id;
+    d->flags = flags;
     snprintf(d->name, sizeof d->name, "%.*s", KL_FMT(name));
     m->count++;
     m->last_id = KL_MAX(m->last_id, id);
@@ -184,19 +187,19 @@ static bool is_plain(struct kl_slice name) {
 }
 
 /* Fails unless the name is unused, and matches postgres.test_databases. */
-static enum kl_rc check_new_name(const struct kl_databases *m, struct kl_database_request *r) {
-    if (find(m, r->name) != NULL || kl_database_has_name(r->name) || is_standard_template(r->name)) {
-        return fail(&r->err, "42P04", "database", r->name, "already exists");
+static enum kl_rc check_new_name(const struct kl_databases *m, struct kl_slice name, struct kl_database_request *r) {
+    if (find(m, name) != NULL || kl_database_has_name(name) || is_standard_template(name)) {
+        return fail(&r->err, "42P04", "database", name, "already exists");
     }
-    if (!is_plain(r->name)) {
-        return fail(&r->err, "0A000", "database name", r->name,
+    if (!is_plain(name)) {
+        return fail(&r->err, "0A000", "database name", name,
             "must not contain control characters, or start or end with a space");
     }
 
-    if (kl_database_is_test_name(r->name)) {
+    if (kl_database_is_test_name(name)) {
         return KL_OK;
     }
-    enum kl_rc rc = fail(&r->err, "0A000", "only test databases can be created, and the name", r->name,
+    enum kl_rc rc = fail(&r->err, "0A000", "only test databases can be created, and the name", name,
         "does not match postgres.test_databases");
     kl_err_hint(&r->err, "To use the main database under this name, add it to postgres.database_names. To separate "
                          "applications, use CREATE NAMESPACE.");
@@ -252,7 +255,7 @@ static void audit(const struct kl_databases *m, const struct kl_database_request
 
 /* Runs CREATE DATABASE. The new database's server starts with its first connection. */
 static enum kl_rc create(struct kl_databases *m, struct kl_database_request *r) {
-    KL_TRY(check_new_name(m, r));
+    KL_TRY(check_new_name(m, r->name, r));
     KL_TRY(check_owner(m, r));
     if (m->count >= m->server->config->postgres_max_databases) {
         kl_fail(&r->err, KL_E_QUOTA, "the server already has the maximum of %lld test databases",
@@ -265,9 +268,40 @@ static enum kl_rc create(struct kl_databases *m, struct kl_database_request *r) 
 
     /* An id is not used again while the process runs, because a closing connection may still refer to it. */
     uint32_t id = ++m->last_id;
-    KL_TRY(kl_database_files_create(m->root, id, r->name, source, &r->err));
-    add(m, id, r->name);
+    KL_TRY(kl_database_files_create(m->root, id, r, source, &r->err));
+    add(m, id, r->name, r->flags);
     audit(m, r, "CREATE_DATABASE");
+    return KL_OK;
+}
+
+/* Runs ALTER DATABASE, which changes either the name or the flags. A child reads its name when it starts. */
+static enum kl_rc alter(struct kl_databases *m, struct kl_database_request *r) {
+    struct database *d = find(m, r->name);
+    if (d == NULL && (is_main(r, r->name) || is_standard_template(r->name))) {
+        return fail(&r->err, "0A000", "database", r->name, "cannot be altered, because it is not a test database");
+    }
+    if (d == NULL) {
+        return fail(&r->err, "3D000", "database", r->name, "does not exist");
+    }
+    KL_TRY(check_owner(m, r));
+
+    kl_autofree char *dir = kl_database_path(m->root, d->id);
+    const struct kl_slice name = r->new_name.len > 0 ? r->new_name : r->name;
+    uint8_t flags = (uint8_t)((d->flags & ~r->changed_flags) | r->flags);
+    if (r->new_name.len > 0) {
+        KL_TRY(check_new_name(m, name, r));
+        KL_TRY(require_unused(m, d, "database", r));
+        stop_child(m, d, STOP_MS);
+        KL_TRY(kl_database_files_set_name(dir, name, &r->err));
+    } else {
+        KL_TRY(kl_database_files_set_flags(dir, flags, &r->err));
+    }
+
+    pthread_mutex_lock(&m->lock);
+    snprintf(d->name, sizeof d->name, "%.*s", KL_FMT(name));
+    d->flags = flags;
+    pthread_mutex_unlock(&m->lock);
+    audit(m, r, "ALTER_DATABASE");
     return KL_OK;
 }
 
@@ -277,7 +311,7 @@ static enum kl_rc drop(struct kl_databases *m, struct kl_database_request *r) {
     if (d == NULL && is_main(r, r->name)) {
         return fail(&r->err, "55006", "database", r->name, "is the main database, and cannot be dropped");
     }
-    if (d == NULL && is_standard_template(r->name)) {
+    if (d == NULL ? is_standard_template(r->name) : d->flags & KL_DATABASE_IS_TEMPLATE) {
         return fail(&r->err, "42809", "template database", r->name, "cannot be dropped");
     }
     if (d == NULL) {
@@ -314,6 +348,9 @@ static enum kl_rc connect_to(struct kl_databases *m, struct kl_database_request 
     if (d == NULL) {
         return fail(&r->err, "3D000", "database", r->name, "does not exist");
     }
+    if (d->flags & KL_DATABASE_REJECTS_CONNECTIONS) {
+        return fail(&r->err, "55000", "database", r->name, "is not currently accepting connections");
+    }
     enum kl_rc rc = open_session(m, d, r);
     if (rc != KL_OK && d->child.pid != 0 && !kl_child_server_is_usable(&d->child)) { /* it has crashed, so restart it */
         stop_child(m, d, 0);
@@ -338,6 +375,9 @@ static enum kl_rc run_request(struct kl_databases *m, struct kl_database_request
     }
     if (r->action == KL_DATABASE_CONNECT) {
         return connect_to(m, r);
+    }
+    if (r->action == KL_DATABASE_ALTER) {
+        return alter(m, r);
     }
     return r->action == KL_DATABASE_CREATE ? create(m, r) : drop(m, r);
 }
@@ -409,7 +449,6 @@ static void disconnect(struct kl_database_manager *api, uint32_t id) {
     pthread_mutex_unlock(&m->lock);
 }
 
-/* Connection ids are unique only within one server, but the random key selects the right connection. */
 static void cancel(struct kl_database_manager *api, int32_t connection, uint32_t key) {
     struct kl_databases *m = manager_of(api);
     pthread_mutex_lock(&m->lock);
@@ -421,11 +460,23 @@ static void cancel(struct kl_database_manager *api, int32_t connection, uint32_t
     pthread_mutex_unlock(&m->lock);
 }
 
+/* The main server assigns the ids of all connections, so only one child has this one. */
+static void interrupt(struct kl_database_manager *api, int32_t connection, bool terminates) {
+    struct kl_databases *m = manager_of(api);
+    pthread_mutex_lock(&m->lock);
+    for (const struct database *d = m->first; d != NULL; d = d->next) {
+        if (d->child.pid != 0 && d->connections > 0) {
+            kl_child_server_interrupt(&d->child, connection, terminates);
+        }
+    }
+    pthread_mutex_unlock(&m->lock);
+}
+
 static void each(struct kl_database_manager *api, kl_database_visit *visit, void *ctx) {
     struct kl_databases *m = manager_of(api);
     pthread_mutex_lock(&m->lock);
     for (const struct database *d = m->first; d != NULL; d = d->next) {
-        visit(ctx, d->id, kl_slice_str(d->name));
+        visit(ctx, d->id, kl_slice_str(d->name), d->flags);
     }
     pthread_mutex_unlock(&m->lock);
 }
@@ -434,7 +485,8 @@ static void each(struct kl_database_manager *api, kl_database_visit *visit, void
 
 enum kl_rc kl_databases_new(const struct kl_server *s, struct kl_databases **ret, struct kl_err *err) {
     struct kl_databases *m = kl_xmalloc(sizeof *m);
-    *m = (struct kl_databases){.api = {.submit = submit, .disconnect = disconnect, .cancel = cancel, .each = each},
+    *m = (struct kl_databases){
+        .api = {.submit = submit, .disconnect = disconnect, .cancel = cancel, .interrupt = interrupt, .each = each},
         .server = s,
         .root = kl_xprintf("%s/databases", s->config->storage_data_path)};
     kl_mailbox_init(&m->requests, QUEUE_MAX);

@@ -460,7 +460,7 @@ static enum kl_rc check_schedule(void *ctx, const struct kl_backup_schedule *s, 
     return KL_OK;
 }
 
-static void count_database(void *ctx, uint32_t id, struct kl_slice name) { ++*(size_t *)ctx; }
+static void count_database(void *ctx, uint32_t id, struct kl_slice name, uint8_t flags) { ++*(size_t *)ctx; }
 
 /* Reports problems of backup schedules, and the lack of a recent backup if no schedule is active. backup_us is the time
  * of the newest manual or scheduled backup. */

@@ -382,7 +382,7 @@ static enum kl_rc check_login(struct op_run *r) {
     return KL_OK;
 }
 
-static void note_database(void *ctx, uint32_t id, struct kl_slice name) { *(bool *)ctx = true; }
+static void note_database(void *ctx, uint32_t id, struct kl_slice name, uint8_t flags) { *(bool *)ctx = true; }
 
 /* Returns true if the server has accounts, tables or databases other than the built-in ones, or if that is unknown. */
 static bool is_in_use(struct kl_engine *e) {

@@ -7,6 +7,6 @@
 /* Serves a nonblocking socket as a PostgreSQL session of `caller`, whom the parent server has authenticated. Takes
  * ownership of the socket, and copies the user, role, claims, client_ip and acts_for_all. Any thread may call this
  * before kl_net_stop. */
-void kl_net_adopt_postgres(struct kl_net *n, int fd, const struct kl_session *caller);
+void kl_net_adopt_postgres(struct kl_net *n, int fd, int32_t connection_id, const struct kl_session *caller);
 
 #endif

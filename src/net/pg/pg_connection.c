@@ -380,6 +380,7 @@ struct adoption {
     struct kl_task task;
     struct kl_net__loop *loop;
     int fd;
+    int32_t connection_id;
     struct kl_ip ip;
     struct kl_net__login *login;
 };
@@ -391,17 +392,23 @@ static void on_adopted(struct kl_task *t) {
         free(a->login);
         return;
     }
-    take_over(from)->login = a->login;
+    struct kl_net__pg *c = take_over(from);
+    c->login = a->login;
+    kl_pgwire_activity(c->session)->connection->id = a->connection_id;
 }
 
 /* The login never expires and is never checked here, because the parent checks the real one (pg_proxy.c). */
-void kl_net_adopt_postgres(struct kl_net *n, int fd, const struct kl_session *caller) {
+void kl_net_adopt_postgres(struct kl_net *n, int fd, int32_t connection_id, const struct kl_session *caller) {
     const struct kl_net__identity identity = {.user = caller->user,
         .claims = caller->claims,
         .grant = {.role = (uint8_t)caller->role, .acts_for_all = caller->acts_for_all},
         .expires_s = INT64_MAX};
     struct adoption *a = kl_xmalloc(sizeof *a);
-    *a = (struct adoption){.task.run = on_adopted, .loop = n->loops, .fd = fd, .login = kl_net__login_of(&identity, 0)};
+    *a = (struct adoption){.task.run = on_adopted,
+        .loop = n->loops,
+        .fd = fd,
+        .connection_id = connection_id,
+        .login = kl_net__login_of(&identity, 0)};
     KL_ASSERT(kl_ip_parse(caller->client_ip, &a->ip));
     kl_loop_post(a->loop->loop, &a->task);
 }

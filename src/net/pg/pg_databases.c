@@ -42,9 +42,9 @@ static void on_connected(struct kl_task *t) {
 }
 
 bool kl_net__pg_enter_database(struct kl_net__pg *c) {
-    const struct kl_activity *a = kl_pgwire_activity(c->session);
+    struct kl_activity *a = kl_pgwire_activity(c->session);
     struct kl_slice name = a->connection->database;
-    if (!kl_database_is_created(name)) {
+    if (kl_database_id(name) == 0) {
         return false;
     }
 
@@ -57,11 +57,23 @@ bool kl_net__pg_enter_database(struct kl_net__pg *c) {
         return true;
     }
 
+    /* Obtain the connection's id, under which both the proxy and the child server will register it. */
+    struct kl_engine *e = c->loop->net->options.engine;
+    struct kl_err err;
+    a->user = kl_net__login_user(c->login);
+    enum kl_rc rc = kl_engine_connect(e, a, 0, &err);
+    if (rc != KL_OK) {
+        kl_net__pg_reject(c, rc, &err);
+        return true;
+    }
+    kl_engine_disconnect(e, a);
+
     struct kl_database_request *r = kl_xmalloc(sizeof *r);
     *r = (struct kl_database_request){.action = KL_DATABASE_CONNECT,
         .name = name,
         .caller = {.user = kl_net__login_user(c->login),
             .role = role,
+            .connection = a->connection,
             .client_ip = kl_slice_str(c->ip_text),
             .claims = kl_net__login_claims(c->login),
             .acts_for_all = c->login->grant.acts_for_all},

@@ -24,17 +24,78 @@ struct side {
     struct kl_buf unsent;
 };
 
+/* The entry of a created database's connection in the main server's registry. Its connection has no settings. */
+struct listing {
+    struct kl_activity activity;
+    struct kl_connection connection;
+    _Atomic bool unused_flag; /* the database manager passes interruptions to the child instead */
+    char database[KL_DATABASE_NAME_MAX + 1], ip_text[sizeof((struct kl_net__pg *)NULL)->ip_text];
+    uint64_t last_output; /* the last bytes from the server, in big-endian order */
+};
+
 struct proxy {
     struct side client, server;
     struct kl_delayed timer;
     uint32_t database;           /* id of the created database, or 0 for a Raft group */
     struct kl_net__login *login; /* the client's login if `database` is set; owned */
+    struct listing *listing;     /* set if `database` is; owned */
     /* The handshake. The connection's session waits for it, so the connection cannot be freed. */
     struct kl_net__pg *connection;
     void (*serve_here)(struct kl_net__pg *c);
     struct kl_net__call call;
     struct kl_buf head;
 };
+
+/* ---- pg_stat_activity ---- */
+
+static void free_listing(struct listing *l) {
+    pthread_mutex_destroy(&l->activity.lock);
+    free(l);
+}
+
+/* Registers a connection that is about to be relayed, and borrows its login. Returns NULL if the registry is full. */
+static struct listing *list_connection(const struct kl_net__pg *c) {
+    const struct kl_connection *own = kl_pgwire_activity(c->session)->connection;
+    struct listing *l = kl_xcalloc(1, sizeof *l);
+    KL_ASSERT(own->database.len < sizeof l->database);
+    memcpy(l->database, own->database.ptr, own->database.len);
+    memcpy(l->ip_text, c->ip_text, sizeof l->ip_text);
+    l->connection = (struct kl_connection){.id = own->id, .database = kl_slice_str(l->database)};
+    l->activity = (struct kl_activity){.connection = &l->connection,
+        .user = kl_net__login_user(c->login),
+        .client_ip = kl_slice_str(l->ip_text),
+        .cancelled = &l->unused_flag,
+        .terminated = &l->unused_flag};
+    pthread_mutex_init(&l->activity.lock, NULL);
+
+    if (kl_engine_connect(c->loop->net->options.engine, &l->activity, 0, NULL) != KL_OK) {
+        free_listing(l);
+        return NULL;
+    }
+    return l;
+}
+
+/* Shows the connection as active from the client's input until the server's output ends with ReadyForQuery. */
+static void follow_state(struct listing *l, bool is_output, const char *bytes, size_t n) {
+    enum kl_activity_state state = KL_ACTIVITY_ACTIVE;
+    if (is_output) {
+        const uint64_t ready_header = (uint64_t)'Z' << 32 | 5, header_mask = (UINT64_C(1) << 40) - 1;
+        for (size_t i = n - KL_MIN(n, sizeof l->last_output); i < n; i++) {
+            l->last_output = l->last_output << 8 | (uint8_t)bytes[i];
+        }
+        if ((l->last_output >> 8 & header_mask) != ready_header) {
+            return;
+        }
+        uint8_t status = (uint8_t)l->last_output;
+        state = status == 'T' ? KL_ACTIVITY_IN_TRANSACTION : KL_ACTIVITY_IDLE;
+        state = status == 'E' ? KL_ACTIVITY_FAILED : state;
+    }
+
+    pthread_mutex_lock(&l->activity.lock);
+    l->activity.state = state;
+    l->activity.state_us = kl_clock_wall_us();
+    pthread_mutex_unlock(&l->activity.lock);
+}
 
 /* ---- copying bytes ---- */
 
@@ -47,6 +108,8 @@ static void destroy(struct proxy *p) {
     kl_buf_deinit(&p->client.unsent);
     kl_buf_deinit(&p->server.unsent);
     if (p->database != 0) {
+        kl_engine_disconnect(l->net->options.engine, &p->listing->activity);
+        free_listing(p->listing);
         kl_database_manager()->disconnect(kl_database_manager(), p->database);
     } else {
         l->counts.piped--;
@@ -79,9 +142,13 @@ static bool is_revoked(const struct proxy *p) {
 }
 
 static void on_input(struct kl_net__transport *w, const char *bytes, size_t n) {
-    if (is_revoked(side_of(w)->proxy)) {
-        destroy(side_of(w)->proxy);
+    struct proxy *p = side_of(w)->proxy;
+    if (is_revoked(p)) {
+        destroy(p);
         return;
+    }
+    if (p->listing != NULL) {
+        follow_state(p->listing, side_of(w) == &p->server, bytes, n);
     }
     kl_buf_append(&side_of(w)->other->unsent, bytes, n);
     flush(side_of(w)->other);
@@ -124,17 +191,18 @@ static void start_copying(struct proxy *p, struct kl_net__transport *server, str
 enum kl_rc kl_net__pg_proxy_to_database(struct kl_net__pg *c, int fd, uint32_t id, struct kl_err *err) {
     struct kl_net__transport server = {.loop = c->loop, .ops = c->transport.ops};
     bool is_open = kl_net__transport_accept(&server, fd);
-    if (is_open && c->closed) {
+    struct listing *listing = is_open && !c->closed ? list_connection(c) : NULL;
+    if (is_open && listing == NULL) {
         kl_net__transport_close(&server);
     }
-    if (!is_open || c->closed) {
+    if (listing == NULL) {
         kl_database_manager()->disconnect(kl_database_manager(), id);
         return kl_fail(err, KL_E_OVERLOADED, "cannot relay the connection to its database");
     }
     server.state = KL_TRANSPORT_OPEN; /* the child never starts TLS */
 
     struct proxy *p = kl_xmalloc(sizeof *p);
-    *p = (struct proxy){.database = id, .login = c->login, .connection = c, .call.loop = c->loop};
+    *p = (struct proxy){.database = id, .login = c->login, .listing = listing, .connection = c, .call.loop = c->loop};
     c->login = NULL;
     start_copying(p, &server, KL_SLICE_NONE);
     return KL_OK;

@@ -18,18 +18,20 @@ void kl_database_each(kl_database_visit *visit, void *ctx) {
 
 struct search {
     struct kl_slice name;
-    bool is_found;
+    uint32_t id;
 };
 
-static void compare_name(void *ctx, uint32_t id, struct kl_slice name) {
+static void compare_name(void *ctx, uint32_t id, struct kl_slice name, uint8_t flags) {
     struct search *search = ctx;
-    search->is_found |= kl_slice_eq(name, search->name);
+    if (kl_slice_eq(name, search->name)) {
+        search->id = id;
+    }
 }
 
-bool kl_database_is_created(struct kl_slice name) {
+uint32_t kl_database_id(struct kl_slice name) {
     struct search search = {.name = name};
     kl_database_each(compare_name, &search);
-    return search.is_found;
+    return search.id;
 }
 
 void kl_database_set_child(void) { is_child = true; }

@@ -48,10 +48,11 @@ enum kl_rc kl_engine_connect(struct kl_engine *e, struct kl_activity *a, uint32_
     uintptr_t n = (uintptr_t)kl_map_get(&c->by_user, a->user);
     bool is_allowed = (max_per_user == 0 || n < max_per_user) && c->by_id.count < COUNTER_MAX;
     if (is_allowed) {
-        do {
+        /* A connection to a created database already has the id that the main server has chosen. */
+        while (a->connection->id == 0 || kl_map_get(&c->by_id, key_of(&a->connection->id)) != NULL) {
             c->counter = c->counter % COUNTER_MAX + 1;
             a->connection->id = (int32_t)(node << COUNTER_BITS | c->counter);
-        } while (kl_map_get(&c->by_id, key_of(&a->connection->id)) != NULL);
+        }
         kl_map_put(&c->by_id, key_of(&a->connection->id), a);
         kl_map_put(&c->by_user, a->user, (void *)(n + 1));
     }

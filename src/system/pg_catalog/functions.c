@@ -6,6 +6,7 @@
 #include "sql/bind/search_path.h"
 #include "storage/jobs/connections.h"
 #include "system/pg_catalog/internal.h"
+#include "sql/settings/created_database.h"
 
 static struct kl_slice text_at(const struct kl__pg_call *f, size_t i) { return kl_val_slice(&f->args[i]); }
 
@@ -426,7 +427,9 @@ static enum kl_rc cancel_if_match(void *ctx, const struct kl_activity *a) {
     struct cancel_request *x = ctx;
     if (a->connection->id == x->id && kl__pg_sees_connection(x->by, a->user)) {
         x->found = true;
-        if (x->terminates) {
+        if (a->connection->settings == NULL) { /* it is relayed to a created database */
+            kl_database_manager()->interrupt(kl_database_manager(), a->connection->id, x->terminates);
+        } else if (x->terminates) {
             *a->terminated = true;
         } else if (a->state == KL_ACTIVITY_ACTIVE) {
             *a->cancelled = true;

@@ -8,22 +8,23 @@
 
 #define FIRST_USER_OID 16384
 
-static void database_row(struct kl__pg_rows *r, int64_t oid, struct kl_slice name) {
+static void database_row(struct kl__pg_rows *r, int64_t oid, struct kl_slice name, uint8_t flags) {
     ROW(r, COL(oid, oid), COL(datname, kl__pg_copy(r, name)), COL(datdba, KL__OID_OWNER), COL(encoding, KL__PG_UTF8),
-        COL(datlocprovider, 'c'), COL(datallowconn, true), COL(datconnlimit, -1),
+        COL(datlocprovider, 'c'), COL(datallowconn, (bool)!(flags & KL_DATABASE_REJECTS_CONNECTIONS)),
+        COL(datistemplate, (bool)(flags & KL_DATABASE_IS_TEMPLATE)), COL(datconnlimit, -1),
         COL(dattablespace, KL__OID_TABLESPACE), COL(datcollate, "C"), COL(datctype, "C.UTF-8"));
 }
 
-static void created_database_row(void *ctx, uint32_t id, struct kl_slice name) {
+static void created_database_row(void *ctx, uint32_t id, struct kl_slice name, uint8_t flags) {
     struct kl__pg_rows *r = ctx;
     if (!kl_slice_eq_str(name, r->catalog->database)) { /* a login name, which the connection had already used */
-        database_row(r, (int64_t)FIRST_USER_OID + id, name);
+        database_row(r, (int64_t)FIRST_USER_OID + id, name, flags);
     }
 }
 
 /* Lists the current database, and for administrators also the created ones. */
 static enum kl_rc fill_database(struct kl__pg_rows *r, struct kl_err *err) {
-    database_row(r, KL__OID_DATABASE, kl_slice_str(r->catalog->database));
+    database_row(r, KL__OID_DATABASE, kl_slice_str(r->catalog->database), 0);
     if (kl_role_is_admin(r->catalog->session->role)) {
         kl_database_each(created_database_row, r);
     }
@@ -132,6 +133,10 @@ static enum kl_rc activity_row(void *ctx, const struct kl_activity *a) {
         COL(backend_start, timestamp_or_null(a->connected_us)), COL(xact_start, timestamp_or_null(a->transaction_us)),
         COL(query_start, timestamp_or_null(a->query_us)), COL(state_change, timestamp_or_null(a->state_us)),
         COL(state, states[a->state]), COL(query, kl__pg_take_text(r)), COL(backend_type, "client backend"));
+    if (a->connection->settings == NULL) { /* it is relayed to a created database, whose server has the details */
+        SET(r, COL(datid, (int64_t)FIRST_USER_OID + kl_database_id(a->connection->database)),
+            COL(application_name, kl_val_null(KL_T_TEXT)), COL(query, kl_val_null(KL_T_TEXT)));
+    }
     return r->failed ? KL_E_TOO_LARGE : KL_OK;
 }
 

@@ -71,6 +71,29 @@ test('the examples of the guide print what it shows', { singleGroup: 'rejected s
   );
 });
 
+test('a test runner can close a database, end its connections, and drop it', {
+  singleGroup: 'rejected statement',
+}, async (t) => {
+  const own = await ownServer(t);
+  const main = (...statements: string[]) => runIn(own, 'kalam', ...statements);
+  await main('CREATE DATABASE test_a IS_TEMPLATE true', 'CREATE DATABASE test_copy TEMPLATE test_a');
+  const wire = await connect(own, 'test_a');
+  const pid = await wire.value('BEGIN; SELECT pg_backend_pid()');
+  const activity = "FROM pg_stat_activity a JOIN pg_database d ON d.oid = datid WHERE d.datname = 'test_a'";
+  assert.equal(await main(`SELECT pid || state ${activity}`), `${pid}idle in transaction`);
+
+  await main('ALTER DATABASE test_a WITH ALLOW_CONNECTIONS false');
+  assert.equal(await main(`SELECT pg_terminate_backend(pid) ${activity}`), 't');
+  assert.equal(fieldsOf((await wire.until())[0]).C, '57P01');
+  await main('ALTER DATABASE test_a RENAME TO test_b');
+
+  await own.restart();
+  await assert.rejects(connect(own, 'test_b'), /55000/);
+  await assert.rejects(main('DROP DATABASE test_b'), /42809/);
+  assert.equal(await main('SELECT datname FROM pg_database WHERE datistemplate AND NOT datallowconn'), 'test_b');
+  await main('ALTER DATABASE test_b IS_TEMPLATE false', 'DROP DATABASE test_b', 'DROP DATABASE test_copy');
+});
+
 test('invalid statements fail with the SQLSTATE of PostgreSQL, and create nothing', {
   singleGroup: 'rejected statement',
 }, async () => {
@@ -85,7 +108,10 @@ test('invalid statements fail with the SQLSTATE of PostgreSQL, and create nothin
     ["CREATE DATABASE test_x ENCODING 'LATIN1'", '0A000'],
     ["CREATE DATABASE test_x LC_COLLATE = 'en_US.UTF-8'", '0A000'],
     ['CREATE DATABASE test_x CONNECTION LIMIT 5', '0A000'],
-    ['CREATE DATABASE test_x IS_TEMPLATE true', '0A000'],
+    ['CREATE DATABASE test_x IS_TEMPLATE maybe', '42601'],
+    ['ALTER DATABASE kalam IS_TEMPLATE true', '0A000'],
+    ['ALTER DATABASE test_errors SET timezone = 1', '0A000'],
+    ['ALTER DATABASE test_errors RENAME TO production', '0A000'],
     ['CREATE DATABASE test_x TEMPLATE kalam', '0A000'],
     ['CREATE DATABASE test_x TEMPLATE test_missing', '3D000'],
     ['CREATE DATABASE test_x OWNER alice', '0A000'],
