@@ -1,5 +1,7 @@
 /* CREATE TABLE AS. The query's rows are buffered in memory, the table is created with the query's columns, and the rows
- * are then written by a single INSERT.
+ * are then written by a single INSERT. These steps share a transaction, which engine/exec.c opens if necessary.
+ *
+ * Outside a transaction, STREAM tables, temporary tables and the USER tables of a sharded database need two commits:
  *
  *   query pool:            runs the query into a struct kl__rows (WITH NO DATA: determines only its columns)
  *   metadata writer:       creates the table
@@ -7,8 +9,8 @@
  *   optimistic execution:  inserts the rows in one commit
  *   event loop:            responds; if the insert failed, the metadata writer drops the table first
  *
- * Other sessions may briefly see the empty table, but never a subset of the rows. The query's `_seq` and `_deleted`
- * columns are omitted, because the new table has its own. Memory use is limited by KL__ROWS_MAX_BYTES. */
+ * Other sessions may then briefly see the empty table, but never a subset of the rows. The query's `_seq` and
+ * `_deleted` columns are omitted, because the new table has its own. Memory use is limited by KL__ROWS_MAX_BYTES. */
 #include "ddl/ddl_groups.h"
 #include "ddl/ddl_internal.h"
 #include "request/cross_shard.h"
@@ -260,14 +262,20 @@ static void table_created(struct kl__ddl *d) {
 /* ---- inside a transaction ---- */
 
 /* Opens a table that the query reads and adds it to the transaction's read set. Fails if the table is not
- * transactional. */
+ * transactional. If the statement has its own transaction, any snapshot is valid, so nothing needs validation. */
 static enum kl_rc open_table(struct kl__ddl *d, struct kl_table *t, struct kl_err *err) {
     struct kl_slice user = d->stmt->session.user;
+    const struct kl__run *r = d->run;
+    bool is_alone = r->do_block == NULL && r->compound_results != NULL && kl__compound_must_commit(r);
     if (!kl__table_is_transactional(t)) {
-        return t == NULL ? KL_OK : kl_fail(err, KL_E_EXEC, "%s cannot be read inside a transaction", t->qualified.ptr);
+        return t == NULL || is_alone
+                   ? KL_OK
+                   : kl_fail(err, KL_E_EXEC, "%s cannot be read inside a transaction", t->qualified.ptr);
     }
     KL_TRY(kl__workspace_open(d->ws, t, user, err));
-    kl__workspace_reads(d->ws, t, user);
+    if (!is_alone) {
+        kl__workspace_reads(d->ws, t, user);
+    }
     return KL_OK;
 }
 

@@ -439,6 +439,14 @@ static void create_account_table(struct kl__run *r) {
     kl__run_to_loop(r, end_account_table);
 }
 
+/* Returns true for a CREATE TABLE AS whose durable rows can be committed together with the table. */
+static bool fills_new_table(const struct kl__run *r, const struct kl_plan *p) {
+    if (p->kind != KL_PLAN_CREATE_TABLE_AS || !p->with_data || kl_temporary_number(p->create->ns) != 0) {
+        return false;
+    }
+    return p->create->type == KL_TABLE_SHARED || (p->create->type == KL_TABLE_USER && !kl__is_sharded(r->engine));
+}
+
 /* Starts collecting the results of a statement that is split into several (such as a multi-action ALTER TABLE) or needs
  * its own transaction, and opens that transaction if none is open. If the whole request is one transaction, that
  * transaction must begin first. */
@@ -452,7 +460,8 @@ static enum kl_rc begin_pieces(struct kl__run *r, const struct kl__stmt *s) {
     bool checks_rows = kl__ddl_alters_each_row(p) || kl__ddl_constrains_domain(p);
     bool acts_on_commit = s->step == NULL && s->bound.explain == KL_EXPLAIN_NONE && kl__on_commit_needs_transaction(p);
     bool is_block = p->kind == KL_PLAN_DO || kl__is_block_call(r, s);
-    return s->n_pieces > 0 || checks_rows || acts_on_commit || is_block ? kl__compound_begin(r) : KL_OK;
+    return s->n_pieces > 0 || checks_rows || acts_on_commit || is_block || fills_new_table(r, p) ? kl__compound_begin(r)
+                                                                                                 : KL_OK;
 }
 
 /* Returns true for a write to several users' partitions that cannot run as a job. */
