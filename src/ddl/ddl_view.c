@@ -6,10 +6,29 @@
 #include "sql/expr/node.h"
 #include "sql/sql.h"
 #include "types/pg_type.h"
+#include "catalog/domain.h"
+#include "catalog/pg_relations.h"
 
 #include <stdlib.h>
 
 /* ---- columns ---- */
+
+/* Returns the domain of an output that is a table's column or a cast, or NULL. It is borrowed from the query. */
+static const struct kl_user_type *output_domain(const struct kl_plan *query, size_t output) {
+    const struct kl_sink_col *col = &query->select->cols[output];
+    const struct kl_table *t;
+    for (size_t i = 0; col->table_oid != 0 && (t = kl_plan_next_table(query, &i)) != NULL;) {
+        for (size_t k = 0; kl_pg_oid_of_id(t->id) == col->table_oid && k < t->n_cols; k++) {
+            if (kl_pg_attnum(t, &t->cols[k]) == col->attnum) {
+                return t->cols[k].domain;
+            }
+        }
+    }
+
+    /* The node of a column has its domain even after a cast to the base type. */
+    const struct kl_expr *e = query->select->output[output];
+    return e->kind == KL_EXPR_KIND_CALL || e->kind == KL_EXPR_KIND_CONST ? e->domain : NULL;
+}
 
 enum kl_rc kl__ddl_columns(
     struct kl__ddl *d, const struct kl_sink_col *cols, size_t n, bool stored, struct kl_err *err) {
@@ -24,6 +43,10 @@ enum kl_rc kl__ddl_columns(
         struct kl_column_def *c = &defs[i];
         *c = (struct kl_column_def){.name = kl_arena_dup(arena, name), .type = cols[i].type, .nullable = true};
         KL_TRY(kl_table_fit_type(&c->type, stored, c->name, err));
+        c->domain = stored && i < p->query->select->n_output ? output_domain(p->query, i) : NULL;
+        if (c->domain != NULL) {
+            c->type = c->domain->domain->base;
+        }
     }
     if (p->n_columns > n) {
         return kl_fail(
@@ -43,12 +66,11 @@ enum kl_rc kl__ddl_query_columns(struct kl__ddl *d, struct kl_err *err) {
 
 /* ---- CREATE VIEW ---- */
 
-/* Binds a SELECT from the view against `cat` to check that the view can be read. */
-static enum kl_rc bind_view(
-    struct kl__ddl *d, struct kl_cat *cat, struct kl_slice ns, struct kl_slice name, struct kl_err *err) {
+/* Binds a SELECT from the view d->def against `cat`. The caller releases *ret. */
+static enum kl_rc bind_view(struct kl__ddl *d, struct kl_cat *cat, struct kl_bound *ret, struct kl_err *err) {
     struct kl__run *r = d->run;
-    struct kl_bound b;
-    char *sql = kl_arena_printf(r->request->arena, "SELECT * FROM \"%.*s\".\"%.*s\"", KL_FMT(ns), KL_FMT(name));
+    char *sql =
+        kl_arena_printf(r->request->arena, "SELECT * FROM \"%.*s\".\"%.*s\"", KL_FMT(d->def.ns), KL_FMT(d->def.name));
     if (sql == NULL) {
         return kl_fail_memory_limit(err);
     }
@@ -58,10 +80,8 @@ static enum kl_rc bind_view(
         .dialect = d->stmt->bound.plan->dialect,
         .executor = r->engine->options.executor,
         .budget = &budget};
-    enum kl_rc rc = kl_sql_bind(&ctx, kl_slice_str(sql), NULL, 0, r->request->arena, &b, err);
-    if (rc == KL_OK) {
-        kl_bound_release(&b);
-    } else {
+    enum kl_rc rc = kl_sql_bind(&ctx, kl_slice_str(sql), NULL, 0, r->request->arena, ret, err);
+    if (rc != KL_OK) {
         err->position = 0;
     }
     return rc;
@@ -72,10 +92,28 @@ static bool is_same_type(struct kl_type a, struct kl_type b) {
     return kl_type_same(a, b) || (a.id == KL_T_DECIMAL && b.id == KL_T_DECIMAL);
 }
 
+/* Returns the first column whose declared length, precision or scale the new query changes, or SIZE_MAX. The old query
+ * is bound again, because the catalog does not distinguish a declared scale from a computed one. */
+static size_t find_changed_modifier(struct kl__ddl *d) {
+    struct kl_bound old;
+    if (bind_view(d, kl__writer_current()->cat, &old, &(struct kl_err){0}) != KL_OK) {
+        return SIZE_MAX; /* a broken view can be replaced */
+    }
+    const struct kl_select *before = old.plan->select, *after = d->stmt->bound.plan->query->select;
+    size_t i = 0, n = KL_MIN(before->n_output, after->n_output);
+    while (i < n && before->cols[i].type.modifier == after->cols[i].type.modifier) {
+        i++;
+    }
+    kl_bound_release(&old);
+    return i < n ? i : SIZE_MAX;
+}
+
 /* Checks that a view's new query keeps the names, types and order of its columns, on which clients rely. */
-static enum kl_rc check_replacement(const struct kl_table *old, const struct kl_table_def *def, struct kl_err *err) {
+static enum kl_rc check_replacement(struct kl__ddl *d, const struct kl_table *old, struct kl_err *err) {
+    const struct kl_table_def *def = &d->def;
+    size_t changed = find_changed_modifier(d);
     for (size_t i = 0; i < old->n_cols; i++) {
-        if (i == def->n_cols || !kl_slice_eq_str(def->cols[i].name, old->cols[i].name) ||
+        if (i == def->n_cols || i == changed || !kl_slice_eq_str(def->cols[i].name, old->cols[i].name) ||
             !is_same_type(def->cols[i].type, old->cols[i].type)) {
             kl_fail_state(err, KL_E_INVALID_SQL, KL_STATE_INVALID_TABLE_DEFINITION,
                 "cannot drop, rename or change the type of view column \"%s\"", old->cols[i].name);
@@ -95,7 +133,7 @@ static enum kl_rc create_view(struct kl__ddl *d, struct kl_err *err) {
 
     const struct kl_table *old = kl_cat_table(kl__writer_current()->cat, d->def.ns, d->def.name);
     if (old != NULL && old->type == KL_TABLE_VIEW && p->replace && p->dialect == KL_DIALECT_POSTGRES) {
-        KL_TRY(check_replacement(old, &d->def, err));
+        KL_TRY(check_replacement(d, old, err));
     }
 
     if (old == NULL && kl_temporary_number(d->def.ns) != 0) {
@@ -109,7 +147,9 @@ static enum kl_rc create_view(struct kl__ddl *d, struct kl_err *err) {
     }
     KL_TRY(rc);
     /* the new definition may have made the view refer to itself */
-    KL_TRY(bind_view(d, kl_catalog_draft(d->catalog), d->def.ns, d->def.name, err));
+    struct kl_bound bound;
+    KL_TRY(bind_view(d, kl_catalog_draft(d->catalog), &bound, err));
+    kl_bound_release(&bound);
     kl__ddl_set_message(d, "View %.*s.%.*s created successfully", KL_FMT(d->def.ns), KL_FMT(d->def.name));
     kl__ddl_add_notice(d, p->notice);
     return kl__ddl_audit(d, old != NULL ? "replaced" : "");

@@ -6,22 +6,60 @@
 
 #include <stdio.h>
 
-/* Parses a list up to its closing parenthesis, and appends a SELECT of its items to `out`. Each item is wrapped in
- * `before` and `after`. */
-static enum kl_rc parse_list(struct kl_pgwire__parser *w, const char *before, const char *after, struct kl_buf *out) {
+/* Consumes an item of a list, and the comma or parenthesis after it. Sets *ret_more after a comma. */
+static enum kl_rc parse_item(struct kl_pgwire__parser *w, struct kl_slice *ret, bool *ret_more) {
     const char *from = w->tok.text.ptr;
-    kl_buf_puts(out, "SELECT ");
-    for (size_t depth = 1; depth > 0; kl_pgwire__advance(w)) {
+    for (int depth = 0; depth > 0 || (w->tok.punct != ',' && w->tok.punct != ')'); kl_pgwire__advance(w)) {
         char sign = w->tok.punct;
-        depth += (size_t)(sign == '(' || sign == '[');
-        depth -= (size_t)(sign == ')' || sign == ']');
-        bool ends_item = depth == 0 || (depth == 1 && sign == ',');
-        if (w->tok.kind == KL_TOK_END || (ends_item && w->tok.text.ptr == from)) {
+        depth += (sign == '(' || sign == '[') - (sign == ')' || sign == ']');
+        if (w->tok.kind == KL_TOK_END || depth < 0) {
             return kl_pgwire__syntax_error(w);
         }
-        if (ends_item) {
-            kl_buf_printf(out, "%s%.*s%s%s", before, (int)(w->tok.text.ptr - from), from, after, depth > 0 ? "," : "");
-            from = w->tok.text.ptr + 1;
+    }
+    if (w->tok.text.ptr == from) {
+        return kl_pgwire__syntax_error(w);
+    }
+    *ret = kl_slice(from, (size_t)(w->tok.text.ptr - from));
+    *ret_more = w->tok.punct == ',';
+    kl_pgwire__advance(w);
+    return KL_OK;
+}
+
+/* Parses the types of PREPARE, and appends a query with such columns. It has no row, since domains can forbid NULL. */
+static enum kl_rc parse_types(struct kl_pgwire__parser *w, struct kl_buf *out) {
+    kl_buf_puts(out, "SELECT ");
+    for (bool more = true; more;) {
+        struct kl_slice type = KL_S("");
+        KL_TRY(parse_item(w, &type, &more));
+        kl_buf_printf(out, "CAST(NULL AS %.*s)%s", KL_FMT(type), more ? "," : " WHERE false");
+    }
+    return out->failed ? kl_pgwire__no_memory(w->session) : KL_OK;
+}
+
+/* Parses the arguments of EXECUTE, and appends a query that evaluates them and checks their domains. The types are read
+ * from `prepared`, which is the text that has created the statement. */
+static enum kl_rc parse_arguments(struct kl_pgwire__parser *w, struct kl_slice prepared, struct kl_buf *out) {
+    struct kl_pgwire__parser types;
+    kl_pgwire__parser_init(&types, w->session, prepared);
+    bool has_type = kl_pgwire__accept_words(&types, "prepare");
+    kl_pgwire__advance(&types); /* the statement's name */
+    has_type = has_type && kl_pgwire__accept_char(&types, '(');
+
+    kl_buf_puts(out, "SELECT ");
+    for (bool more = true; more; kl_buf_puts(out, more ? "," : "")) {
+        struct kl_slice argument = KL_S(""), type = KL_S("text");
+        KL_TRY(parse_item(w, &argument, &more));
+        if (has_type) {
+            KL_TRY(parse_item(&types, &type, &has_type));
+        }
+
+        if (memchr(type.ptr, '[', type.len) != NULL ||
+            kl_type_parse(kl_slice_trim(type), &(struct kl_type){0}, NULL) == KL_OK) {
+            kl_buf_printf(out, "(%.*s)", KL_FMT(argument));
+        } else { /* the result of the cast is not used, because an explicit cast truncates a string */
+            kl_buf_printf(out,
+                "(SELECT CASE WHEN CAST(v AS %.*s) IS NOT NULL THEN v END FROM (SELECT (%.*s) OFFSET 0) a (v))",
+                KL_FMT(type), KL_FMT(argument));
         }
     }
     return out->failed ? kl_pgwire__no_memory(w->session) : KL_OK;
@@ -79,7 +117,7 @@ static enum kl_rc parse_prepare(struct kl_pgwire__parser *w, struct kl_pgwire__p
         return kl_pgwire__fail(s, "0A000", "prepared transactions are not supported");
     }
     if (kl_pgwire__accept_char(w, '(')) {
-        KL_TRY(parse_list(w, "CAST(NULL AS ", ")", types));
+        KL_TRY(parse_types(w, types));
     }
     bool has_as = kl_pgwire__accept_words(w, "as"), is_preparable = has_as && kl_pgwire__is_query(w);
     for (size_t i = 0; i < KL_LEN(verbs) && has_as; i++) {
@@ -189,14 +227,14 @@ static enum kl_rc parse_execute(struct kl_pgwire__parser *w, struct kl_pgwire__p
     struct kl_pgwire *s = w->session;
     struct kl_slice name;
     KL_TRY(kl_pgwire__parse_name(w, &p->arena, &name));
-    if (kl_pgwire__accept_char(w, '(')) {
-        KL_TRY(parse_list(w, "(", ")", arguments));
-    }
-    KL_TRY(kl_pgwire__expect_end(w));
     struct kl_pgwire__statement *st = kl_pgwire__statement_find(s, name);
     if (st == NULL) {
         return s->rc;
     }
+    if (kl_pgwire__accept_char(w, '(')) {
+        KL_TRY(parse_arguments(w, st->text.sent, arguments));
+    }
+    KL_TRY(kl_pgwire__expect_end(w));
     if (st->text.command != NULL || st->text.sql.len == 0) {
         return kl_pgwire__fail(s, "0A000", "EXECUTE supports only queries, INSERT, UPDATE and DELETE");
     }

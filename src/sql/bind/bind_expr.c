@@ -614,7 +614,9 @@ static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, str
     KL_TRY(kl_sql__bind_domain(b, kl_sql__bind_expr, c->type_name, &domain, err));
     if (domain != NULL && !c->type_name->pct_type) {
         KL_TRY(kl_sql__bind_expr(b, c->arg, ret, err));
-        return kl_expr_to_domain(&b->eb, domain, KL_CAST_EXPLICIT, kl_sql__at(b, c->location), ret, err);
+        KL_TRY(kl_expr_to_domain(&b->eb, domain, KL_CAST_EXPLICIT, kl_sql__at(b, c->location), ret, err));
+        (*ret)->domain = domain->type;
+        return KL_OK;
     }
 
     KL_TRY(kl_sql__bind_type(b, c->type_name, &to, err));
@@ -627,6 +629,9 @@ static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, str
         return unsupported(b, c->location, err, "a cast to a type of pg_catalog");
     }
     KL_TRY(kl_sql__bind_expr(b, c->arg, &arg, err));
+    if (arg->kind == KL_EXPR_KIND_CALL || arg->kind == KL_EXPR_KIND_CONST) {
+        arg->domain = NULL; /* the cast may return this node */
+    }
     int at = kl_sql__at(b, c->location);
     to = kl_catalog_value_type(to);
     if (to.id == KL_T_DECIMAL && c->type_name->n_typmods == 0) {
