@@ -242,6 +242,12 @@ bool kl_err_set_sqlstate(struct kl_err *err, struct kl_slice code) {
     return true;
 }
 
+void kl_err_set_name(struct kl_err *err, enum kl_err_field field, struct kl_slice name) {
+    char text[64];
+    snprintf(text, sizeof text, "%.*s", KL_FMT(kl_utf8_cut(name, sizeof text - 1)));
+    add_field(err, field, name.len > 0 ? text : NULL);
+}
+
 void kl_err_mark_raised(struct kl_err *err) { add_field(err, RAISED, "t"); }
 
 bool kl_err_is_raised(const struct kl_err *err) {

@@ -141,8 +141,14 @@ void kl_pgwire__put_notices(struct kl_pgwire *s, const struct kl_notices *list) 
             char sqlstate[6] = "";
             memcpy(sqlstate, n.sqlstate.ptr, 5);
             put_report(&s->out, 'N', severities[n.severity],
-                &(struct kl_pgwire_error){
-                    .sqlstate = sqlstate, .message = n.message, .detail = n.detail, .hint = n.hint});
+                &(struct kl_pgwire_error){.sqlstate = sqlstate,
+                    .message = n.message,
+                    .detail = n.detail,
+                    .hint = n.hint,
+                    .schema = n.schema,
+                    .table = n.table,
+                    .column = n.column,
+                    .constraint = n.constraint});
         }
     }
 }

@@ -98,6 +98,14 @@ bool kl__compound_must_commit(const struct kl__run *r) {
     return r->compound_results->has_own_transaction && r->open != NULL;
 }
 
+bool kl__statement_owns_transaction(const struct kl__run *r) {
+    const struct kl__compound_results *g = r->compound_results;
+    for (const struct kl__do_block *block = r->do_block; block != NULL; block = block->outer.block) {
+        g = block->outer.compound_results;
+    }
+    return g != NULL && g->has_own_transaction;
+}
+
 void kl__compound_before_commit(struct kl__run *r) {
     /* The index builds of DDL can fail after the commit has succeeded. */
     r->compound_results->can_restart &= !kl__workspace_has_ddl(r->open->ws);

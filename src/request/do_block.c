@@ -11,6 +11,7 @@
 #include "storage/writer/pool.h"
 #include "txn/open.h"
 #include "base/steps_scope.h"
+#include "request/routine_host.h"
 
 #define DEPTH_MAX 16
 #define SAVEPOINT KL_S("") /* a name that SQL cannot specify */
@@ -130,6 +131,10 @@ static enum kl_rc end_block(struct kl_routine_host *host, bool keeps_changes, st
         KL_TRY(kl__open_rollback_to(txn, SAVEPOINT, err));
     }
     return kl__open_release_savepoint(txn, SAVEPOINT, err);
+}
+
+static enum kl_rc set_timeout(struct kl_routine_host *host, const char *value, struct kl_err *err) {
+    return kl__set_local_timeout(KL_CONTAINER_OF(host, struct kl__do_block, host)->request, value, err);
 }
 
 /* Evaluates the arguments of the call. An error ends the frame, because the function's handlers must not catch it. */
@@ -259,19 +264,21 @@ void kl__do_start(struct kl__run *r, void (*run)(struct kl__run *r)) {
     } else if (s->inner.ptr != s->text.text.ptr) {
         r->rc = kl_fail(r->err, KL_E_UNSUPPORTED, "EXECUTE AS USER cannot wrap DO");
     } else {
-        *block =
-            (struct kl__do_block){.host = {.run = run_statement, .begin_block = begin_block, .end_block = end_block},
-                .request = r,
-                .ambiguity.probe = probe_statement,
-                .sink = {begin_rows, add_row, end_rows, count_rows},
-                .call = call != NULL ? &s->bound : NULL,
-                .needs_arguments = call != NULL,
-                .depth = depth,
-                .arena = {.limit = r->request->arena->limit, .charge = r->ctx.charge},
-                .run = run,
-                .outer = {r->stmts, r->n_stmts, r->cap_stmts, r->current, r->started_ns, r->request->sink,
-                    r->compound_results, r->do_block, r->request->session.ns, r->request->session.in_view,
-                    r->request->session.in_definer}};
+        *block = (struct kl__do_block){.host = {.run = run_statement,
+                                           .begin_block = begin_block,
+                                           .end_block = end_block,
+                                           .set_timeout = set_timeout},
+            .request = r,
+            .ambiguity.probe = probe_statement,
+            .sink = {begin_rows, add_row, end_rows, count_rows},
+            .call = call != NULL ? &s->bound : NULL,
+            .needs_arguments = call != NULL,
+            .depth = depth,
+            .arena = {.limit = r->request->arena->limit, .charge = r->ctx.charge},
+            .run = run,
+            .outer = {r->stmts, r->n_stmts, r->cap_stmts, r->current, r->started_ns, r->request->sink,
+                r->compound_results, r->do_block, r->request->session.ns, r->request->session.in_view,
+                r->request->session.in_definer}};
         struct kl_arena *arena = r->do_block != NULL ? r->do_block->frame.arena : kl__compound_arena(r);
         r->rc = kl_routine_start(&block->frame, call != NULL ? call->statements : s->bound.plan->block, arena, r->err);
     }

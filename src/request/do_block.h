@@ -35,6 +35,8 @@ struct kl__do_block {
 
 /* Starts the DO statement or function call (function_call.h) at r->current, inside r->open. */
 void kl__do_start(struct kl__run *r, void (*run)(struct kl__run *r));
+/* Returns true if r->open was begun for the client's current statement alone. Defined in compound.c. */
+bool kl__statement_owns_transaction(const struct kl__run *r);
 /* Continues r->do_block after its current SQL statement has ended with the result rc. */
 void kl__do_continue(struct kl__run *r, enum kl_rc rc);
 

@@ -23,6 +23,9 @@
 #include "sql/bind/routine_call.h"
 #include "txn/validate.h"
 #include "storage/writer/locks.h"
+#include "sql/settings/settings.h"
+#include "request/migration.h"
+#include "request/do_block.h"
 
 #define TRIGGER_DEPTH_MAX 16
 
@@ -397,6 +400,41 @@ static enum kl_rc begin_block(struct kl_routine_host *base, struct kl_err *err) 
     return KL_OK;
 }
 
+/* Returns true if the transaction consists of only the client's current statement. */
+static bool is_only_statement(const struct kl__run *r) {
+    if (r->open != NULL) {
+        return kl__statement_owns_transaction(r);
+    }
+    return r->txn != NULL && r->stmts[r->txn->from].number == r->stmts[r->txn->to - 1].number;
+}
+
+enum kl_rc kl__set_local_timeout(struct kl__run *r, const char *value, struct kl_err *err) {
+    kl_auto_arena arena;
+    kl_arena_init(&arena, 0);
+    struct kl_slice duration;
+    KL_TRY(kl_setting_validate(KL_S("statement_timeout"), kl_slice_str(value), &arena, &duration, err));
+
+    /* As in PostgreSQL, the running statement keeps its deadline. */
+    if (is_only_statement(r)) {
+        return KL_OK;
+    }
+
+    /* A migration's transaction ends with its request. */
+    if (kl__migration_is_marked(r) && kl_role_is_admin(r->request->session.actor_role)) {
+        r->timeout_ms = kl_setting_ms(duration);
+        r->timeout_is_explicit = true;
+        return KL_OK;
+    }
+    kl_fail(err, KL_E_UNSUPPORTED,
+        "SET LOCAL statement_timeout is not supported in a transaction with several statements over HTTP");
+    kl_err_hint(err, "Run the statement alone, or use the PostgreSQL protocol.");
+    return KL_E_UNSUPPORTED;
+}
+
+static enum kl_rc set_timeout(struct kl_routine_host *base, const char *value, struct kl_err *err) {
+    return kl__set_local_timeout(KL_CONTAINER_OF(base, struct kl__routine_host, base)->txn->run, value, err);
+}
+
 /* Implements kl_routine_host.end_block. It cannot fail. */
 static enum kl_rc end_block(struct kl_routine_host *base, bool keeps_changes, struct kl_err *err) {
     (void)err;
@@ -420,6 +458,7 @@ void kl__routine_host_begin(struct kl__routine_host *host, struct kl__txn *x) {
     *host = (struct kl__routine_host){.base = {.run = run_statement,
                                           .begin_block = begin_block,
                                           .end_block = end_block,
+                                          .set_timeout = set_timeout,
                                           .advisory.lock = kl__lock_advisory},
         .txn = x,
         .reads = {.record = kl__txn_note_lookup,

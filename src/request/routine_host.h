@@ -22,6 +22,8 @@ struct kl__routine_host {
 void kl__routine_host_begin(struct kl__routine_host *host, struct kl__txn *x);
 /* Implements kl_advisory_host.lock. Defined in lock_advisory.c. */
 enum kl_rc kl__lock_advisory(struct kl_routine_host *base, struct kl_advisory_call *call, struct kl_err *err);
+/* Implements kl_routine_host.set_timeout for a request. Fails if later statements should get the timeout but cannot. */
+enum kl_rc kl__set_local_timeout(struct kl__run *r, const char *value, struct kl_err *err);
 /* Detaches the host from its request. */
 void kl__routine_host_end(struct kl__routine_host *host);
 

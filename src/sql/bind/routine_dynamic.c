@@ -45,17 +45,23 @@ static enum kl_rc prepare_set(struct kl_compiler *c, struct kl_instruction *in, 
     }
 
     const PgQuery__AConst *value = s->args[0]->a_const;
+    if (value->val_case == PG_QUERY__A__CONST__VAL_IVAL) {
+        in->text = kl_arena_printf(c->arena, "%d", value->ival->ival);
+    } else {
+        bool is_number = value->val_case == PG_QUERY__A__CONST__VAL_FVAL;
+        const struct kl_slice text = kl_pg__slice(is_number ? value->fval->fval : kl_pg__text_const(s->args[0]));
+        in->text = kl_arena_printf(c->arena, "%.*s", KL_FMT(text));
+    }
+    if (in->text == NULL) {
+        return kl_sql__no_memory(c->err);
+    }
+    in->sets_timeout = !kl_setting_is_tuning(kl_pg__slice(s->name));
+
     kl_auto_buf sql = {0};
     kl_buf_puts(&sql, "SELECT set_config(");
     kl_text_to_sql(kl_pg__slice(s->name), &sql);
     kl_buf_putc(&sql, ',');
-    if (value->val_case == PG_QUERY__A__CONST__VAL_IVAL) {
-        kl_buf_printf(&sql, "'%d'", value->ival->ival);
-    } else if (value->val_case == PG_QUERY__A__CONST__VAL_FVAL) {
-        kl_text_to_sql(kl_pg__slice(value->fval->fval), &sql);
-    } else {
-        kl_text_to_sql(kl_pg__slice(kl_pg__text_const(s->args[0])), &sql);
-    }
+    kl_text_to_sql(kl_slice_str(in->text), &sql);
     kl_buf_puts(&sql, ",true)");
 
     in->sql = sql.failed ? NULL : kl_arena_dup(c->arena, kl_buf_view(&sql)).ptr;

@@ -380,10 +380,11 @@ static enum kl_rc read_format(struct kl_pl *p, const char **ret, struct kl_buf *
 
 /* Consumes the options after USING, and stores their expressions. */
 static enum kl_rc read_options(struct kl_pl *p, const char **options) {
-    static const char *const names[KL_RAISE_ARGUMENTS] = {"errcode", "message", "detail", "hint"};
+    static const char *const names[KL_RAISE_ARGUMENTS] = {
+        "errcode", "message", "detail", "hint", "schema", "table", "column", "constraint"};
     do {
-        if (kl_pl__is_at(p, "column constraint datatype table schema")) {
-            return kl_pl__reject(p, "a RAISE option other than ERRCODE, MESSAGE, DETAIL and HINT");
+        if (kl_pl__is_at(p, "datatype")) {
+            return kl_pl__reject(p, "the RAISE option DATATYPE");
         }
         size_t i = 0;
         while (i < KL_LEN(names) && !kl_pl__take(p, names[i])) {

@@ -568,9 +568,10 @@ static enum kl_rc bind_outputs(struct kl_compiler *c, struct kl_instruction *in,
     return KL_OK;
 }
 
-/* Returns true if the instruction depends on types that are known only at run time, or needs a whole result. */
+/* Returns true if the instruction depends on types that are known only at run time, or needs a whole result or the
+ * request. */
 static bool needs_late_binding(const struct kl_compiler *c, const struct kl_instruction *in) {
-    return in->reads_fields || kl_instruction_keeps_rows(in) ||
+    return in->reads_fields || in->sets_timeout || kl_instruction_keeps_rows(in) ||
            (in->n_targets == 1 && kl_variable_is_untyped_record(&c->routine->variables[in->targets[0]]));
 }
 

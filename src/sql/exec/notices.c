@@ -2,7 +2,9 @@
 #include "sql/exec/notices.h"
 
 #define LIST_BYTES 65536
+#define NAME_BYTES 63
 
+/* Works like kl_notices_next, and also returns the serial number of the entry. */
 static bool read_entry(struct kl_reader *r, uint64_t *ret_serial, struct kl_notice *ret) {
     if (r->ptr == r->end) {
         return false;
@@ -15,6 +17,10 @@ static bool read_entry(struct kl_reader *r, uint64_t *ret_serial, struct kl_noti
     ret->message = kl_read_lstr(r);
     ret->detail = kl_read_lstr(r);
     ret->hint = kl_read_lstr(r);
+    ret->schema = kl_read_lstr(r);
+    ret->table = kl_read_lstr(r);
+    ret->column = kl_read_lstr(r);
+    ret->constraint = kl_read_lstr(r);
     return !r->failed && severity <= KL_SEVERITY_WARNING && ret->sqlstate.len == 5;
 }
 
@@ -51,6 +57,10 @@ static void put_entry(struct kl_notices *list, const struct kl_notice *notice) {
     kl_buf_lstr(out, kl_utf8_cut(notice->message, KL_NOTICE_TEXT_BYTES));
     kl_buf_lstr(out, kl_utf8_cut(notice->detail, KL_NOTICE_TEXT_BYTES));
     kl_buf_lstr(out, kl_utf8_cut(notice->hint, KL_NOTICE_TEXT_BYTES));
+    kl_buf_lstr(out, kl_utf8_cut(notice->schema, NAME_BYTES));
+    kl_buf_lstr(out, kl_utf8_cut(notice->table, NAME_BYTES));
+    kl_buf_lstr(out, kl_utf8_cut(notice->column, NAME_BYTES));
+    kl_buf_lstr(out, kl_utf8_cut(notice->constraint, NAME_BYTES));
 }
 
 void kl_notices_add(struct kl_notices *list, const struct kl_notice *notice) {

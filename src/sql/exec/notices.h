@@ -3,7 +3,7 @@
  * The engine can start a statement several times, for example after a conflict. Each notice therefore records the
  * serial number of its statement, and a new attempt discards the notices of the previous one.
  *
- * An entry is: varint serial | varint statement | u8 severity | sqlstate, message, detail and hint, each with its
+ * An entry is: varint serial | varint statement | u8 severity | the strings of struct kl_notice, each with its
  * length as a varint. The list belongs to the thread that runs the request. */
 #ifndef KL_SQL_EXEC_NOTICES_H
 #define KL_SQL_EXEC_NOTICES_H
@@ -18,6 +18,7 @@ struct kl_notice {
     size_t statement; /* zero-based position in the request; set by the list */
     enum kl_severity severity;
     struct kl_slice sqlstate, message, detail, hint;
+    struct kl_slice schema, table, column, constraint;
 };
 
 /* A zeroed list is empty. */

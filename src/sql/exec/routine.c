@@ -94,7 +94,11 @@ static enum kl_rc raise_message(
         .sqlstate = code != NULL ? kl_slice_str(code) : condition,
         .message = text.len > 0 ? kl_utf8_cut(kl_buf_view(&text), KL_NOTICE_TEXT_BYTES) : KL_S(""),
         .detail = optional_text(&values[KL_RAISE_DETAIL]),
-        .hint = optional_text(&values[KL_RAISE_HINT])};
+        .hint = optional_text(&values[KL_RAISE_HINT]),
+        .schema = optional_text(&values[KL_RAISE_SCHEMA]),
+        .table = optional_text(&values[KL_RAISE_TABLE]),
+        .column = optional_text(&values[KL_RAISE_COLUMN]),
+        .constraint = optional_text(&values[KL_RAISE_CONSTRAINT])};
 
     /* A notice is built as an error too, because that validates its SQLSTATE. */
     kl_fail(err, KL_E_EXEC, "%.*s", KL_FMT(report.message));
@@ -110,6 +114,10 @@ static enum kl_rc raise_message(
         kl_notices_add(notices, &report);
         return KL_OK;
     }
+    kl_err_set_name(err, KL_ERR_NAMESPACE, report.schema);
+    kl_err_set_name(err, KL_ERR_TABLE, report.table);
+    kl_err_set_name(err, KL_ERR_COLUMN, report.column);
+    kl_err_set_name(err, KL_ERR_CONSTRAINT, report.constraint);
     if (report.detail.len > 0) {
         kl_err_set_detail(err, "%.*s", KL_FMT(report.detail));
     }
@@ -379,6 +387,11 @@ void kl_sql_enter_function(struct kl_session *session, const char *search_path, 
 /* Computes the result of the current instruction's SQL. `ret->first_row` has space for one value. */
 static enum kl_rc run_sql(struct kl_frame *f, struct kl_eval *ev, struct kl_routine_result *ret, struct kl_err *err) {
     const struct kl_instruction *in = f->at;
+    if (in->sets_timeout && ev->session->connection == NULL && ev->routines != NULL &&
+        ev->routines->set_timeout != NULL) {
+        *ret = (struct kl_routine_result){0};
+        return ev->routines->set_timeout(ev->routines, in->text, err);
+    }
     if (in->exprs == NULL && ev->routines != NULL) {
         return ev->routines->run(ev->routines, f, ev->session, ret, err);
     }

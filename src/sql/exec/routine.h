@@ -50,7 +50,7 @@ enum kl_instruction_op {
     KL_DO_ROW_COUNT,   /* stores the last statement's row count in `variable` */
     KL_DO_JUMP,        /* continues at `jump` */
     KL_DO_JUMP_UNLESS, /* continues at `jump` unless the value is true */
-    KL_DO_RAISE,       /* the values are the condition, message, detail and hint, and the arguments of `text` */
+    KL_DO_RAISE,       /* the values are the options, followed by the arguments of `text` */
     KL_DO_RETURN,
     KL_DO_TRY,     /* begins a block with exception handlers; a host sets a savepoint */
     KL_DO_END_TRY, /* ends that block, and continues at `jump` */
@@ -77,7 +77,17 @@ enum kl_instruction_op {
     KL_DO_CLOSE, /* ends the loop, and sets FOUND */
 };
 enum { KL_LOOP_FOUND, KL_LOOP_POSITION, KL_LOOP_REMAINING, KL_LOOP_STEP, KL_LOOP_VARIABLES };
-enum { KL_RAISE_CONDITION, KL_RAISE_MESSAGE, KL_RAISE_DETAIL, KL_RAISE_HINT, KL_RAISE_ARGUMENTS };
+enum {
+    KL_RAISE_CONDITION,
+    KL_RAISE_MESSAGE,
+    KL_RAISE_DETAIL,
+    KL_RAISE_HINT,
+    KL_RAISE_SCHEMA,
+    KL_RAISE_TABLE,
+    KL_RAISE_COLUMN,
+    KL_RAISE_CONSTRAINT,
+    KL_RAISE_ARGUMENTS
+};
 enum kl_returned_row { KL_RETURN_NULL, KL_RETURN_NEW, KL_RETURN_OLD, KL_RETURN_NEW_OR_OLD };
 
 struct kl_instruction {
@@ -97,6 +107,7 @@ struct kl_instruction {
     bool sets_found, discards_rows, needs_row, rejects_many_rows;
     bool is_dynamic;   /* EXECUTE, whose `sql` is empty */
     bool reads_fields; /* `sql` refers to a field of a RECORD variable, whose type is not known in advance */
+    bool sets_timeout; /* SET LOCAL statement_timeout, whose value is `text` */
     bool is_reverse;   /* for KL_DO_OPEN_RANGE */
     unsigned slice;    /* for KL_DO_OPEN_ARRAY */
 };
@@ -170,6 +181,8 @@ struct kl_routine_host {
     enum kl_rc (*begin_block)(struct kl_routine_host *host, struct kl_err *err);
     /* Releases the innermost savepoint, or rolls back to it. */
     enum kl_rc (*end_block)(struct kl_routine_host *host, bool keeps_changes, struct kl_err *err);
+    /* Runs SET LOCAL statement_timeout for a session without a connection. */
+    enum kl_rc (*set_timeout)(struct kl_routine_host *host, const char *value, struct kl_err *err);
     unsigned depth;    /* number of routines that are running and need the host */
     uint64_t n_writes; /* number of INSERT, UPDATE and DELETE statements that it has started */
     /* True inside a VOLATILE routine, which sees the rows that the calling statement has written so far. */

@@ -70,6 +70,10 @@ enum kl_rc kl_func__current_setting(KL_FUNC_ARGS) {
     if (name.len > claim_prefix.len && kl_slice_eq(kl_slice_head(name, claim_prefix.len), claim_prefix)) {
         return claim_text(ev, kl_slice_from(name, claim_prefix.len), ret, err);
     }
+    if (kl_func__settings(ev) == NULL && kl_setting_is_allowed_in_routine(name)) { /* changes are not recorded */
+        return kl_fail(
+            err, KL_E_UNSUPPORTED, "current_setting('%.*s') requires a PostgreSQL protocol connection", KL_FMT(name));
+    }
     bool missing_ok = e->n_args > 1 && args[1].b;
     struct kl_slice value;
     enum kl_rc rc = kl_settings_get(kl_func__visible_settings(e, ev), name, ev->arena, &value, err);
@@ -92,7 +96,7 @@ enum kl_rc kl_func__set_config(KL_FUNC_ARGS) {
 
     bool is_local = !args[2].null && args[2].b;
     if (settings == NULL) {
-        if (!is_local || !kl_setting_is_allowed_in_routine(name)) {
+        if (!is_local || !kl_setting_is_tuning(name)) {
             return kl_fail(err, KL_E_UNSUPPORTED, "set_config() requires a PostgreSQL protocol connection");
         }
         KL_TRY(kl_setting_validate(name, value, ev->arena, &value, err));
