@@ -438,6 +438,7 @@ static enum kl_rc set_default(
 
 /* ---- table-level changes ---- */
 
+/* Renames the table, but none of its constraints and indexes. */
 static enum kl_rc rename_table(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
     KL_TRY(kl_name_check("table", alter->new_name, err));
     bool changes_case =
@@ -449,7 +450,16 @@ static enum kl_rc rename_table(struct next_version *n, const struct kl_alter *al
     }
     n->spec.name = kl_catalog__text(n->arena, alter->new_name);
     n->changed = true;
-    return n->spec.name ? KL_OK : kl_catalog__too_large(err);
+    if (n->spec.name == NULL) {
+        return kl_catalog__too_large(err);
+    }
+
+    bool has_pk = false;
+    for (size_t i = 0; i < n->n_cols; i++) {
+        has_pk |= n->cols[i].pk_pos > 0;
+    }
+    /* The primary key keeps its name, which may have been derived from the table's. */
+    return has_pk ? kl_catalog__set_pk_name(&n->spec, kl_slice_str(n->spec.pk_name), n->arena, err) : KL_OK;
 }
 
 /* Adds a CHECK constraint. A generated name includes alter->column. */
@@ -555,7 +565,7 @@ static enum kl_rc add_key(struct next_version *n, const struct kl_alter *alter, 
     }
     n->changed = true;
     KL_TRY(kl_catalog__set_pk_included(&n->spec, n->cols, n->n_cols, alter->included, n->arena, err));
-    return kl_catalog__set_pk_name(&n->spec, alter->new_name, n->arena, err);
+    return kl_catalog__name_new_pk(kl_catalog__base(n->catalog), &n->spec, alter->new_name, n->arena, err);
 }
 
 /* Returns a pointer to the name field of the index, CHECK constraint or foreign key with this name, or NULL. */

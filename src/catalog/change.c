@@ -6,6 +6,7 @@
 #include "catalog/domain.h"
 #include "base/json.h"
 #include "catalog/index.h"
+#include "catalog/default_digits.h"
 #include <stdlib.h>
 
 /* ---- namespaces ---- */
@@ -210,6 +211,30 @@ enum kl_rc kl_catalog__store_spec(struct kl_catalog *c, const struct kl_table *s
     return rc;
 }
 
+enum kl_rc kl_default_keep_digits(
+    const struct kl_val *written, struct kl_arena *arena, struct kl_default *def, struct kl_err *err) {
+    struct kl_val exact, rounded;
+    if (def->value.null ||
+        (def->value.type != KL_T_DECIMAL && (written->type != KL_T_DECIMAL || !kl_type_is_integer(def->value.type)))) {
+        return KL_OK;
+    }
+    if (kl_val_cast(written, KL_TYPE_NUMERIC, KL_CAST_ASSIGN, arena, &exact, NULL) != KL_OK ||
+        kl_val_cast(&def->value, KL_TYPE_NUMERIC, KL_CAST_ASSIGN, arena, &rounded, NULL) != KL_OK ||
+        kl_val_cmp(&exact, &rounded) == 0) {
+        return KL_OK;
+    }
+
+    kl_auto_buf text = {0};
+    kl_val_to_text(&exact, &text);
+    const struct kl_slice copy = kl_arena_dup(arena, kl_buf_view(&text));
+    if (copy.ptr == NULL) {
+        return kl_fail_memory_limit(err);
+    }
+    def->kind = KL_DEFAULT_EXPR;
+    def->value = kl_val_text(copy);
+    return KL_OK;
+}
+
 enum kl_rc kl_catalog__default_fit(
     const struct kl_column_def *def, struct kl_arena *arena, struct kl_default *ret, struct kl_err *err) {
     *ret =
@@ -227,8 +252,9 @@ enum kl_rc kl_catalog__default_fit(
     }
     if (rc != KL_OK) {
         kl_err_prefix(err, "default of column \"%.*s\"", KL_FMT(def->name));
+        return rc;
     }
-    return rc;
+    return kl_default_keep_digits(&def->def.value, arena, ret, err);
 }
 
 /* Checks that the primary key does not have too many columns, and that their types can be used in keys. */
@@ -476,7 +502,12 @@ static enum kl_rc build_table(struct kl_catalog *c, const struct kl_table_def *d
     if (def->comment.len) {
         spec->comment = kl_catalog__text(arena, def->comment);
     }
-    KL_TRY(kl_catalog__set_pk_name(spec, def->pk_name, arena, err));
+    bool has_pk = false;
+    for (size_t i = 0; i < def->n_cols; i++) {
+        has_pk |= def->cols[i].pk_pos > 0;
+    }
+    KL_TRY(has_pk ? kl_catalog__name_new_pk(kl_catalog__base(c), spec, def->pk_name, arena, err)
+                  : kl_catalog__set_pk_name(spec, def->pk_name, arena, err));
     KL_TRY(kl_catalog__set_pk_included(spec, spec->versions[0].cols, def->n_cols, def->pk_included, arena, err));
     memcpy(spec->privileges.revoked, def->revoked, sizeof(def->revoked));
     memcpy(spec->privileges.granted, def->granted, sizeof(def->granted));

@@ -91,6 +91,29 @@ enum kl_rc kl_catalog__set_pk_name(
     return spec->pk_name ? KL_OK : kl_catalog__too_large(err);
 }
 
+static bool is_pk_name_taken(const struct kl_cat *cat, const struct kl_table *spec, const char *name) {
+    for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(cat, i);
+        if (t->has_pk_name && t->id != spec->id && strcmp(t->pk_name, name) == 0 && strcmp(t->ns, spec->ns) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+enum kl_rc kl_catalog__name_new_pk(
+    const struct kl_cat *cat, struct kl_table *spec, struct kl_slice name, struct kl_arena *arena, struct kl_err *err) {
+    KL_TRY(kl_catalog__set_pk_name(spec, name, arena, err));
+    for (unsigned i = 1; name.len == 0 && is_pk_name_taken(cat, spec, spec->pk_name); i++) {
+        spec->has_pk_name = true;
+        spec->pk_name = kl_catalog__compose_name(spec->name, KL_SLICE_NONE, "pkey", i, arena);
+        if (spec->pk_name == NULL) {
+            return kl_catalog__too_large(err);
+        }
+    }
+    return KL_OK;
+}
+
 /* ---- space for indexes and checks ---- */
 
 enum kl_rc kl_catalog__reserve(

@@ -263,6 +263,9 @@ const char *kl_catalog__compose_name(
  * `middle` may be empty. Returns NULL if the arena is exhausted. */
 const char *kl_catalog__generate_name(const struct kl_cat *cat, const struct kl_table *spec, struct kl_slice middle,
     const char *label, struct kl_arena *arena);
+/* Names a new primary key. If `name` is empty, the default gets a number while a renamed table's key still has it. */
+enum kl_rc kl_catalog__name_new_pk(
+    const struct kl_cat *cat, struct kl_table *spec, struct kl_slice name, struct kl_arena *arena, struct kl_err *err);
 /* Sets the name of the primary key constraint. An empty name selects the default, "<table>_pkey". */
 enum kl_rc kl_catalog__set_pk_name(
     struct kl_table *spec, struct kl_slice name, struct kl_arena *arena, struct kl_err *err);

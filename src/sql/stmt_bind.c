@@ -499,6 +499,75 @@ static enum kl_rc bind_any(struct binding *b) {
     return KL_OK;
 }
 
+/* Skips the current token if it is the given keyword. */
+static bool skip_word(struct kl_lexer *s, struct kl_tok *t, const char *word) {
+    bool matches = t->kind == KL_TOK_WORD && kl_slice_ieq_str(t->text, word);
+    if (matches) {
+        kl_sql__scan(s, t);
+    }
+    return matches;
+}
+
+/* Binds SELECT .. INTO, which the query planner has rejected, as CREATE TABLE AS. Keeps that KL_E_UNSUPPORTED for any
+ * other statement. */
+static enum kl_rc bind_select_into(struct binding *b) {
+    /* Find INTO after the outermost SELECT. After a dot or AS, the word is a column's name. */
+    struct kl_lexer s;
+    struct kl_tok t;
+    bool is_select = false, is_name = false;
+    int depth = 0;
+    kl_sql__scan_init(&s, b->stmt);
+    for (kl_sql__scan(&s, &t); depth > 0 || is_name || !kl_slice_ieq_str(t.text, "into"); kl_sql__scan(&s, &t)) {
+        if (t.kind == KL_TOK_END || t.kind == KL_TOK_BAD) {
+            return KL_E_UNSUPPORTED;
+        }
+        depth += (t.punct == '(') - (t.punct == ')');
+        is_select |= depth == 0 && kl_slice_ieq_str(t.text, "select");
+        is_name = t.punct == '.' || kl_slice_ieq_str(t.text, "as");
+    }
+    if (!is_select) {
+        return KL_E_UNSUPPORTED;
+    }
+    const struct kl_slice head = kl_slice_head(b->stmt, (size_t)(t.text.ptr - b->stmt.ptr));
+
+    /* Read the table's persistence and name. TEMP is itself the name unless a name follows. */
+    kl_sql__scan(&s, &t);
+    struct kl_lexer ahead = s;
+    struct kl_tok next = t;
+    (void)(skip_word(&ahead, &next, "local") || skip_word(&ahead, &next, "global"));
+    const struct kl_slice word = next.text;
+    struct kl_slice persistence = KL_S("");
+    if ((skip_word(&ahead, &next, "temp") || skip_word(&ahead, &next, "temporary") ||
+            skip_word(&ahead, &next, "unlogged")) &&
+        (next.kind == KL_TOK_WORD || next.kind == KL_TOK_IDENT) && !kl_slice_ieq_str(next.text, "from")) {
+        persistence = word;
+        s = ahead;
+        t = next;
+    }
+    skip_word(&s, &t, "table");
+    const char *name = t.text.ptr;
+    while (kl_sql__scan_punct(&s, '.')) {
+        kl_sql__scan(&s, &t);
+    }
+    if (t.kind != KL_TOK_WORD && t.kind != KL_TOK_IDENT) {
+        return KL_E_UNSUPPORTED;
+    }
+    const struct kl_slice tail = kl_slice_from(b->stmt, (size_t)(t.text.ptr + t.text.len - b->stmt.ptr));
+
+    const char *sql = kl_arena_printf(b->arena, "CREATE %.*s TABLE %.*s AS %.*s %.*s", KL_FMT(persistence),
+        (int)(tail.ptr - name), name, KL_FMT(head), KL_FMT(tail));
+    if (sql == NULL) {
+        return kl_sql__no_memory(b->err);
+    }
+    b->stmt = kl_slice_str(sql);
+    kl_err_clear(b->err);
+    enum kl_rc rc = bind_any(b);
+    if (rc != KL_OK && b->err != NULL) {
+        b->err->position = 0;
+    }
+    return rc;
+}
+
 enum kl_rc kl_sql_bind(const struct kl_sql_ctx *ctx, struct kl_slice stmt, const struct kl_val *params, size_t n_params,
     struct kl_arena *arena, struct kl_bound *ret, struct kl_err *err) {
     struct kl_bound bound = {0};
@@ -512,6 +581,10 @@ enum kl_rc kl_sql_bind(const struct kl_sql_ctx *ctx, struct kl_slice stmt, const
     enum kl_rc rc = kl_sql__work(stmt.len * BYTE_STEPS, err);
     if (rc == KL_OK) {
         rc = bind_any(&b);
+    }
+    if (rc == KL_E_UNSUPPORTED && bound.plan == NULL && ctx->dialect == KL_DIALECT_POSTGRES && !ctx->live &&
+        !ctx->step && form_of(stmt) == FORM_FINGERPRINT) {
+        rc = bind_select_into(&b);
     }
     if (rc == KL_OK) {
         rc = check_impersonation(&b);

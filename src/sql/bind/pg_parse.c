@@ -9,7 +9,9 @@
 #include "sql/bind/role_tests.h"
 #include "sql/bind/scope.h"
 #include "sql/bind/routine_compiler.h"
+#include "types/pg_type.h"
 
+#include <ctype.h>
 #include <protobuf-c/protobuf-c.h>
 #include <stdlib.h>
 
@@ -111,6 +113,38 @@ static void mark_cast(void *ctx, ProtobufCMessage *m) {
     if (c->type_name && was_try_cast(text->ptr, text->len, c->location)) {
         c->type_name->pct_type = true;
     }
+}
+
+/* Returns true if a word of the text may start with an underscore. */
+static bool has_leading_underscore(const char *text) {
+    for (const char *at = text; (at = strchr(at, '_')) != NULL; at++) {
+        if (at > text && !isalnum((unsigned char)at[-1])) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Replaces the name that pg_type has for an array of a built-in type, such as _text, with text[]. */
+static void expand_array_name(void *ctx, ProtobufCMessage *m) {
+    PgQuery__TypeName *t = (PgQuery__TypeName *)m;
+    bool is_built_in = t->n_names == 1 || (t->n_names == 2 && strcmp(kl_pg__string(t->names[0]), "pg_catalog") == 0);
+    if (!is_built_in || t->n_array_bounds > 0 || t->pct_type) {
+        return;
+    }
+    char *name = t->names[t->n_names - 1]->string->sval;
+    if (name[0] != '_' || kl_pg_type_named(kl_slice_str(name + 1)) == KL_PG_DEFAULT) {
+        return;
+    }
+
+    memmove(name, name + 1, strlen(name));
+    t->array_bounds = kl_xmalloc(sizeof *t->array_bounds); /* freed with the tree */
+    PgQuery__Node *bound = t->array_bounds[t->n_array_bounds++] = kl_xmalloc(sizeof *bound);
+    pg_query__node__init(bound);
+    bound->node_case = PG_QUERY__NODE__NODE_INTEGER;
+    bound->integer = kl_xmalloc(sizeof *bound->integer);
+    pg_query__integer__init(bound->integer);
+    bound->integer->ival = -1;
 }
 
 struct naming {
@@ -271,6 +305,9 @@ enum kl_rc kl_pg__parse(const char *text, bool plain, PgQuery__ParseResult **ret
         rc = syntax_error(result.error, text, &quoted, plain, err);
     } else {
         rc = unpack_tree(result.parse_tree, &quoted, ret, err);
+    }
+    if (rc == KL_OK && has_leading_underscore(text)) {
+        kl_pg__each(*ret, &pg_query__type_name__descriptor, expand_array_name, NULL);
     }
     if (rc == KL_OK && copy) {
         walk_message(&(*ret)->base, &(struct walk){&pg_query__type_cast__descriptor, mark_cast, &written});

@@ -5,6 +5,8 @@
 #include "sql/command/parse.h"
 #include "types/array.h"
 #include "sql/bind/postgres_rules.h"
+#include "types/pg_type.h"
+#include "catalog/default_digits.h"
 
 static enum kl_rc unsupported(struct kl_parser *p, const char *feature) {
     return kl_sql__unsupported_here(p, feature, NULL);
@@ -155,9 +157,30 @@ static enum kl_rc take_scalar_type(struct kl_parser *p, struct kl_type *ret, boo
     return KL_OK;
 }
 
+/* Consumes the name that pg_type has for an array of a built-in type, such as _text. */
+static bool take_array_name(struct kl_parser *p, struct kl_type *ret) {
+    if (p->tok.kind != KL_TOK_WORD && p->tok.kind != KL_TOK_IDENT) {
+        return false;
+    }
+    const struct kl_slice name = kl_sql__name(&p->tok, p->arena);
+    uint8_t pg = kl_slice_starts_with(name, KL_S("_")) ? kl_pg_type_named(kl_slice_from(name, 1)) : KL_PG_DEFAULT;
+    struct kl_type element;
+    if (pg == KL_PG_DEFAULT || kl_type_parse(kl_slice_from(name, 1), &element, NULL) != KL_OK ||
+        kl_type_is_vector(element.id)) {
+        return false;
+    }
+    *ret = kl_array_type(element.id == KL_T_DECIMAL ? KL_TYPE(DECIMAL) : element);
+    kl_sql__advance(p);
+    return true;
+}
+
 enum kl_rc kl_sql__take_type(struct kl_parser *p, struct kl_type *ret, bool *ret_serial) {
     struct kl_parser second = *p;
     int at = kl_sql__here(p);
+    if (take_array_name(p, ret)) {
+        *ret_serial = false;
+        return KL_OK;
+    }
     KL_TRY(take_scalar_type(p, ret, ret_serial));
     if (!kl_sql__take(p, "array") && p->tok.punct != '[') {
         return KL_OK;
@@ -360,8 +383,9 @@ enum kl_rc kl_sql__take_default(
         if (p->err) {
             p->err->position = at;
         }
+        return rc;
     }
-    return rc;
+    return kl_default_keep_digits(&v, p->arena, ret, p->err);
 }
 
 /* ---- constraints ---- */

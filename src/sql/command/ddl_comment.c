@@ -3,6 +3,7 @@
 #include "sql/command/name_case.h"
 #include "sql/settings/database.h"
 #include "sql/bind/search_path.h"
+#include "sql/command/routine_syntax.h"
 
 static enum kl_rc comment_text(struct kl_parser *p, struct kl_alter *a) {
     KL_TRY(kl_sql__need(p, "is"));
@@ -89,6 +90,13 @@ static enum kl_rc take_other_object(struct kl_parser *p, struct kl_alter *a) {
     KL_TRY(kl_auth_reject_bound(p->ctx->session, "COMMENT", p->err));
     if (kl_sql__take(p, "constraint")) {
         return take_constraint(p, a);
+    }
+    static const char *const routines[] = {
+        [KL_ROUTINE_FUNCTION] = "function", [KL_ROUTINE_PROCEDURE] = "procedure", [KL_ROUTINE_ANY] = "routine"};
+    for (size_t i = 0; i < KL_LEN(routines); i++) {
+        if (kl_sql__take(p, routines[i])) {
+            return kl_sql__take_existing_function(p, (enum kl_routine_kind)i, &(struct kl_overload){0});
+        }
     }
     if (kl_sql__take(p, "index")) {
         KL_TRY(kl_sql__take_table(p, &name));

@@ -364,6 +364,13 @@ enum kl_rc kl_sql__parse_table_clauses(struct kl_parser *p, struct kl_table_clau
             if (!p->plan->drop_on_commit && !c->options.empties_on_commit) {
                 KL_TRY(kl_sql__need(p, "preserve rows"));
             }
+        } else if (kl_sql__take(p, "tablespace")) {
+            struct kl_slice name;
+            KL_TRY(kl_sql__take_name(p, &name));
+            if (!kl_slice_eq_str(name, "pg_default")) {
+                return kl_fail_state_at(p->err, KL_E_NOT_FOUND, KL_STATE_UNDEFINED_OBJECT, at,
+                    "tablespace \"%.*s\" does not exist", KL_FMT(name));
+            }
         } else if (kl_sql__take(p, "ephemeral")) {
             c->ephemeral = true;
         } else if (kl_sql__take(p, "max_buffer")) {

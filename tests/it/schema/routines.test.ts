@@ -103,6 +103,7 @@ test('rows, command tags and SQLSTATEs match PostgreSQL over both protocols', {
     'function_paths.sql',
     'writes.sql',
     'migration_statements.sql',
+    'migration_forms.sql',
     'domains.sql',
     'dialect.sql',
     'session_meaning.sql',
@@ -159,6 +160,33 @@ test('a policy and a reloaded view keep the meaning of their session', async () 
 
   await root.ok('CREATE VIEW utc_hour AS SELECT note::timestamp::time::text AS t FROM zoned');
   assert.match((await outcome(await connect(), 'TABLE utc_hour')).text, /10:00:00/);
+});
+
+test('over HTTP, a local timeout applies to later statements or is rejected', async () => {
+  await root.ok(
+    'CREATE FUNCTION hurry() RETURNS int LANGUAGE plpgsql AS $$ BEGIN SET LOCAL statement_timeout = 50; RETURN 1; END $$',
+  );
+  for (const sql of ['SELECT hurry()', 'SELECT hurry() + 1', 'DO $$ BEGIN SET LOCAL statement_timeout = 50; END $$']) {
+    await root.ok(sql);
+    assert.equal(await state(`BEGIN; ${sql}; SELECT 1; COMMIT`), '0A000', sql);
+    assert.equal(await state(`BEGIN; ${sql}; ${ENDLESS}; COMMIT /* kalam: migration */`), '57014', sql);
+  }
+  assert.equal(await state("SELECT set_config('statement_timeout', '1s', true)"), '0A000');
+  assert.equal(await state("SELECT set_config('work_mem', '8MB', true), current_setting('work_mem')"), '0A000');
+});
+
+test('CREATE TABLE AS shows its table only with all rows, while its source changes', async () => {
+  await root.ok('CREATE SHARED TABLE origin AS SELECT i FROM generate_series(1, 30000) g (i)');
+  let isDone = false;
+  const copy = root
+    .ok('CREATE SHARED TABLE duplicate AS SELECT i FROM origin WHERE i > 0')
+    .finally(() => (isDone = true));
+  while (!isDone) {
+    await root.ok('INSERT INTO origin VALUES (1)');
+    const { error, results } = await root.sql('SELECT count(*) FROM duplicate');
+    assert.ok(error?.sqlstate === '42P01' || Number(results?.[0].rows?.[0][0]) >= 30000);
+  }
+  await copy;
 });
 
 test('a temporary function is private to its connection, and no definition can depend on it', async () => {

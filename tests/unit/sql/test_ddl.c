@@ -113,7 +113,7 @@ static void create_table_syntax(void **state) {
     kl_buf_putc(&text, '|');
     kl_default_text(&column(t, "i")->def, &text);
     kl_buf_u8(&text, 0);
-    assert_string_equal(text.data, "1.01|'it''s'|7");
+    assert_string_equal(text.data, "1.005|'it''s'|7");
     kl_buf_deinit(&text);
     RUN("CREATE TABLE app.ids (a BIGSERIAL PRIMARY KEY, b SERIAL, c BIGINT AUTO_INCREMENT, d "
         "BIGINT GENERATED ALWAYS AS IDENTITY)");
