@@ -169,8 +169,13 @@ test('over HTTP, a local timeout applies to later statements or is rejected', as
   for (const sql of ['SELECT hurry()', 'SELECT hurry() + 1', 'DO $$ BEGIN SET LOCAL statement_timeout = 50; END $$']) {
     await root.ok(sql);
     assert.equal(await state(`BEGIN; ${sql}; SELECT 1; COMMIT`), '0A000', sql);
-    assert.equal(await state(`BEGIN; ${sql}; ${ENDLESS}; COMMIT /* kalam: migration */`), '57014', sql);
+    assert.equal(
+      await state(`BEGIN; CREATE TABLE hurried (n int); ${sql}; ${ENDLESS}; COMMIT /* kalam: migration */`),
+      '57014',
+      sql,
+    );
   }
+  assert.equal(await state('BEGIN; SELECT hurry() + 1; SELECT 1; COMMIT /* kalam: migration */'), '0A000');
   assert.equal(await state("SELECT set_config('statement_timeout', '1s', true)"), '0A000');
   assert.equal(await state("SELECT set_config('work_mem', '8MB', true), current_setting('work_mem')"), '0A000');
 });
