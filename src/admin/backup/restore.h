@@ -335,6 +335,8 @@ struct kl__in_place {
  * they persist. */
 enum kl_rc kl__restore_in_place(
     struct kl__restore_run *run, const struct kl__in_place *request, uint64_t *ret_rows, struct kl_err *err);
+/* Removes the values from the error of a rejected row, because the job stores it. */
+void kl__restore_redact_error(enum kl_rc rc, struct kl_err *err);
 
 /* ---- one tenant (restore_users.c) ---- */
 /* Runs the steps of a job that restores the users who match run->user, without changing any other user. */

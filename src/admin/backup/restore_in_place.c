@@ -412,9 +412,6 @@ static enum kl_rc run_in_workspace(struct replace *r, struct kl_err *err) {
         r->source = r->request->loaded[i];
         r->loaded = r->source->table;
         rc = replace_table(r, err);
-        if (rc != KL_OK && r->run->shards.len > 0) {
-            kl_err_prefix(err, "table %s of user \"%.*s\"", r->loaded->qualified.ptr, KL_FMT(r->request->user));
-        }
     }
     if (rc == KL_OK) {
         rc = kl__keys_check_deferred(r->writer, &r->ctx, true, err);
@@ -505,6 +502,10 @@ enum kl_rc kl__restore_in_place(
         r->request = request;
         r->loaded = request->loaded[0]->table;
         rc = try_once(r, err);
+        if (rc != KL_OK && run->shards.len > 0) {
+            kl__restore_redact_error(rc, err); /* before the prefix, whose user is not a value */
+            kl_err_prefix(err, "table %s of user \"%.*s\"", r->loaded->qualified.ptr, KL_FMT(request->user));
+        }
         *ret_rows = r->rows;
         run->lost_versions += rc == KL_OK ? r->lost_versions : 0;
         free(r);

@@ -3,6 +3,7 @@
 #include "storage/writer/shard_map.h"
 #include "admin/backup/restore.h"
 #include "modules/encryption/encryption.h"
+#include "sql/lex/redact_error.h"
 
 #include <stdio.h>
 
@@ -114,4 +115,10 @@ enum kl_rc kl__restore_read_activity_mark(struct kl__restore_run *run, struct kl
 
 struct kl_slice kl__restore_topic_part(uint32_t topic, char ret[KL__TOPIC_PART_BYTES]) {
     return kl_slice(ret, (size_t)snprintf(ret, KL__TOPIC_PART_BYTES, "/topic %u", topic));
+}
+
+void kl__restore_redact_error(enum kl_rc rc, struct kl_err *err) {
+    if (rc == KL_E_CONSTRAINT || rc == KL_E_TYPE) {
+        kl_sql_redact_error(err);
+    }
 }

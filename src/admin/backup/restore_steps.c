@@ -11,7 +11,6 @@
 #include "modules/cron/jobs.h"
 #include "modules/users/erasure.h"
 #include "ddl/ddl.h"
-#include "sql/lex/redact_error.h"
 #include "modules/users/erasure_shared.h"
 #include "sql/plan/restore.h"
 #include "storage/archive/archive.h"
@@ -572,8 +571,8 @@ enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__
             rc = steps(run, err);
         }
     }
-    if (rc == KL_E_CONSTRAINT || rc == KL_E_TYPE) { /* a table has rejected a row, and the job stores the error */
-        kl_sql_redact_error(err);
+    if (run->shards.len == 0) { /* otherwise, kl__restore_in_place has done so */
+        kl__restore_redact_error(rc, err);
     }
     /* A backup of a tenant can create accounts, and any restore without a user can replace auth.users. */
     bool keeps_accounts =
