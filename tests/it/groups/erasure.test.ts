@@ -104,8 +104,8 @@ test('an erasure waits for an offline owner, former owner and follower', { tier:
   await soon(async () => assert.ok(await root.value('SELECT last_backup FROM system.backup_schedules')));
   await one.stop();
   await Promise.all(['cid', 'dan'].map((id) => root.ok(`DROP USER '${id}' IMMEDIATELY`)));
-  await untilReceipt('cid', [false, 'group 1']);
-  await untilReceipt('dan', [false, null]);
+  await untilReceipt('cid', [false, 'group 1, table e.posts']);
+  await untilReceipt('dan', [false, 'table e.posts']);
   assert.deepEqual(
     cluster.groups[2].flatMap((node) => find(node.dataDir, cid.word)),
     [],
@@ -115,7 +115,7 @@ test('an erasure waits for an offline owner, former owner and follower', { tier:
   await cluster.groups[2][2].kill();
   await zero.restart();
   await one.start();
-  await untilReceipt('dan', [false, 'group 2']);
+  await untilReceipt('dan', [false, 'group 2, table e.posts']);
   await cluster.groups[2][2].start();
   await untilReceipt('cid');
   await untilReceipt('dan');
