@@ -126,9 +126,6 @@ static inline const struct kl_user_type *kl_column_user_type(const struct kl_col
     return c->domain != NULL ? c->domain : c->type.labels;
 }
 
-/* Returns true if `c` is a generated column whose expression reads `source`. */
-bool kl_column_is_generated_from(const struct kl_column *c, const struct kl_column *source);
-
 /* A secondary index. Its entries are stored in the index column family under the index's ID, which comes from the same
  * counter as table IDs. */
 enum kl_index_state {      /* the numeric values are stored on disk */
@@ -670,7 +667,7 @@ enum kl_alter_op {
     /* Enables or disables the trigger `column`, or all triggers if it is empty, according to `disables`. */
     KL_ALTER_ENABLE_TRIGGERS,
     KL_ALTER_ENABLE_ALL,        /* does the same for all triggers, and for the foreign keys from and to the table */
-    KL_ALTER_DROP_DEPENDENTS,   /* drops the indexes and CHECK constraints that use `column` */
+    KL_ALTER_DROP_DEPENDENTS,   /* drops the indexes and CHECK constraints that `key` selects */
     KL_ALTER_USE_INDEX,         /* makes the unique index `column` a UNIQUE constraint named `new_name` */
     KL_ALTER_RENAME_CONSTRAINT, /* renames the constraint or index `column` to `new_name` */
     KL_ALTER_DEFERRAL,          /* sets `deferrable` and `initially_deferred` for the foreign key `column` */
@@ -766,7 +763,7 @@ enum kl_rc kl_cat_empty_namespace(struct kl_catalog *c, struct kl_slice name, st
 /* Creates a table with its constraints, and sets *ret_id to its ID. */
 enum kl_rc kl_cat_create_table(
     struct kl_catalog *c, const struct kl_table_def *def, int64_t now_us, uint32_t *ret_id, struct kl_err *err);
-/* Returns true if a key, an index or a CHECK constraint must be created again when column `c` changes to `type`. */
+/* Returns true if a key or index that lists the column must be rebuilt for this type. Ignores expressions. */
 bool kl_table_type_needs_rebuild(const struct kl_table *t, const struct kl_column *c, struct kl_type type);
 /* Applies one ALTER TABLE operation. Sets *ret_version to the resulting schema version, which stays the same if the
  * operation had no effect. */

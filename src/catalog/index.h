@@ -99,7 +99,7 @@ static inline bool kl_index_has_expressions(const struct kl_index *x) {
 static inline bool kl_index_is_computed(const struct kl_index *x) {
     return x->declared != NULL && (kl_index_is_partial(x) || kl_index_has_expressions(x));
 }
-/* Returns true if the key, an expression, INCLUDE or the predicate uses the column. */
+/* Returns true if the key or INCLUDE lists the column. For expressions, see sql/bind/stored_columns.h. */
 bool kl_index_uses_column(const struct kl_index *x, const struct kl_column *c);
 /* Returns the column name or expression at position i of the entries of `x`, or of the primary key if `x` is NULL. */
 const char *kl_index_key_text(const struct kl_table *t, const struct kl_index *x, size_t i);

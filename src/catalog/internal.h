@@ -280,14 +280,6 @@ enum kl_rc kl_catalog__add_index(struct kl_catalog *c, struct kl_table *spec, co
 /* Adds a CHECK constraint to `spec`. The caller must have reserved space with kl_catalog__reserve. */
 enum kl_rc kl_catalog__add_check(struct kl_catalog *c, struct kl_table *spec, const struct kl_check_def *def,
     struct kl_arena *arena, struct kl_err *err);
-/* Returns true if `c` itself, rather than an expression, is a key or an included column of the index. */
-bool kl_catalog__index_lists_column(const struct kl_index *x, const struct kl_column *c);
-/* Returns true if the SQL expression references the column. */
-bool kl_catalog__expr_uses_column(const char *expr, struct kl_slice column);
-/* Returns a copy of the SQL expression in which column `from` is renamed to `to`, or NULL if the result is too
- * large. */
-const char *kl_catalog__expr_rename_column(
-    const char *expr, struct kl_slice from, struct kl_slice to, struct kl_arena *arena);
 
 /* Validates the explicit name of a CHECK constraint or foreign key. Returns KL_E_EXISTS if the table already has a
  * constraint or index with that name. */

@@ -76,9 +76,6 @@ enum kl_rc kl_sql_check_policy(
  * callers whose role allows them to write or alter t. */
 enum kl_rc kl_sql_may_change_policy_source(const struct kl_sql_ctx *ctx, const struct kl_table *t, struct kl_err *err);
 
-/* Stores in `ret` the distinct columns that a stored expression refers to, in order of appearance, and returns their
- * number. `ret` must have space for all columns of the table. */
-size_t kl_sql_named_columns(const struct kl_table *t, struct kl_slice expr, uint16_t *ret);
 /* Callback that receives a relation name as written in the query. `ns` is empty for an unqualified name. */
 typedef void kl_visit_relation(void *ctx, struct kl_slice ns, struct kl_slice name);
 /* Parses a query and calls `visit` for every relation name in its FROM clauses. An unqualified name is skipped if a

@@ -37,7 +37,6 @@ struct kl_binder {
     bool is_select;  /* true in kl_sql__bind_select */
     bool tombstones; /* true if the scan also returns deleted rows */
     bool excluded;   /* true if EXCLUDED (of ON CONFLICT) is in scope; its columns follow _seq in the row */
-    bool any_width;  /* true if a `*` covers a function in FROM whose columns are known only once it is bound */
     /* name of the current clause if it does not allow column references, for the error message; otherwise NULL */
     const char *no_columns;
     struct kl_agg *aggs; /* the aggregate calls bound so far */
@@ -285,30 +284,6 @@ enum kl_rc kl_sql__check_deleted(struct kl_binder *b, const PgQuery__Node *where
 /* Applies kl_sql__check_deleted to a SELECT, including the queries in its FROM, WITH and set operations. */
 enum kl_rc kl_sql__check_deleted_select(struct kl_binder *b, const PgQuery__SelectStmt *s, struct kl_err *err);
 
-/* ---- bind_star.c ---- */
-struct kl_star_column {
-    const char *rel; /* relation name that qualifies the column, or NULL if it has no qualifier */
-    const char *name;
-};
-struct kl_columns {
-    struct kl_star_column *list;
-    size_t n, cap;
-};
-/* A chain of the WITH clauses in scope, innermost first. Only the first n_visible items of a clause can be
- * referenced. */
-struct kl_withs {
-    const struct kl_withs *outer;
-    const PgQuery__WithClause *with;
-    size_t n_visible;
-    unsigned depth;
-    size_t *steps; /* remaining work allowed for expanding `*`, shared by the whole statement */
-};
-/* Appends to `out` the columns that `*` or `rel.*` expands to in a SELECT, without the _seq and _deleted columns of
- * tables. Fails with KL_E_UNSUPPORTED if the columns cannot be determined. */
-enum kl_rc kl_sql__star_columns(struct kl_binder *b, const struct kl_withs *w, const PgQuery__SelectStmt *s,
-    const PgQuery__ColumnRef *star, struct kl_columns *out, struct kl_err *err);
-/* Returns true if two identifiers are equal, ignoring case. */
-bool kl_pg__same_name(const char *a, const char *b);
 /* Returns true if the FROM item n, or an item that it joins, has this alias or name. */
 bool kl_pg__has_item(const PgQuery__Node *n, const char *name);
 /* Returns true if n is a function call with an OVER clause. */

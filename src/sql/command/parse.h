@@ -494,9 +494,6 @@ enum kl_rc kl_sql__bind_part(struct kl_parser *p, const struct kl_sql_ctx *ctx, 
 enum kl_rc kl_sql__take_name_list(struct kl_parser *p);
 /* Fails if plan->columns has more names than plan->query has columns. `label` names the statement in the message. */
 enum kl_rc kl_sql__check_name_list(struct kl_parser *p, const char *label);
-/* Replaces each * in the top-level select lists of *text with its columns, if they are known, and rebinds plan->query.
- * *text must be NUL-terminated, and so is the result (star_text.c). */
-enum kl_rc kl_sql__expand_stars(struct kl_parser *p, struct kl_slice *text);
 /* Consumes the parenthesized condition after CHECK and checks its syntax. *ret is the condition, converted for
  * PostgreSQL's parser and allocated in p->arena. */
 enum kl_rc kl_sql__take_check(struct kl_parser *p, struct kl_slice *ret);
