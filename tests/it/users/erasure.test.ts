@@ -405,7 +405,8 @@ describe('a burst of erasures', { tier: 'slow', concurrency: true, timeout: 120_
       for (const user of users) await waitForErasure(root, user);
       assert.deepEqual(filesWithCanary(server.dataDir, c), []);
       assert.deepEqual(await root.rows('SELECT author FROM e.posts ORDER BY 1'), [['stays']]);
-      assert.deepEqual(await root.rows('SELECT user_id FROM system.erasures WHERE done_at IS NULL'), [['pinned']]);
+      await waitForErasure(root, 'pinned');
+      assert.deepEqual(await root.rows('SELECT user_id FROM system.erasures WHERE kept IS NOT NULL'), [['pinned']]);
     });
   }
 });
