@@ -562,7 +562,7 @@ static void source_queries(void **state) {
     HAS_SOURCE_QUERY("DELETE FROM app.kv WHERE EXISTS (SELECT 1 FROM app.src s WHERE s.name = kv.k)");
 }
 
-/* Checks that expanding * fails if nested queries produce too many columns or too many levels. */
+/* Checks that expanding * fails if nested queries have too many tables or columns. */
 static void nested_stars(void **state) {
     struct kl_buf sql = {0};
     tables();
@@ -576,7 +576,7 @@ static void nested_stars(void **state) {
     }
     kl_buf_puts(&sql, " INSERT INTO app.kv SELECT * FROM a13");
     kl_buf_u8(&sql, 0);
-    REJECTED(sql.data, KL_E_UNSUPPORTED, "list the columns explicitly");
+    REJECTED(sql.data, KL_E_TOO_LARGE, "at most 128 tables");
     kl_buf_clear(&sql);
     kl_buf_puts(&sql, "SELECT q.*, 1 AS x FROM (SELECT id FROM app.src) q");
     for (int i = 0; i < 40; i++) {
@@ -588,7 +588,7 @@ static void nested_stars(void **state) {
     struct kl_buf all = {0};
     kl_buf_printf(&all, "INSERT INTO app.kv %.*s", KL_FMT(kl_buf_view(&sql)));
     kl_buf_u8(&all, 0);
-    REJECTED(all.data, KL_E_UNSUPPORTED, "list the columns explicitly");
+    REJECTED(all.data, KL_E_INVALID_SQL, "more expressions than target columns");
     kl_buf_deinit(&sql);
     /* A UNION with many branches has a single column list, so it is accepted. */
     kl_buf_clear(&all);
@@ -611,8 +611,8 @@ static void invalid_source_queries(void **state) {
         "missing FROM-clause entry for table \"t\"");
     REJECTED("UPDATE app.kv SET (v, note) = (SELECT 1) WHERE k = 'a'", KL_E_INVALID_SQL,
         "number of columns does not match number of values");
-    REJECTED("WITH RECURSIVE x AS (SELECT * FROM x) INSERT INTO app.kv SELECT * FROM x", KL_E_UNSUPPORTED,
-        "list the columns explicitly");
+    REJECTED("WITH RECURSIVE x AS (SELECT * FROM x) INSERT INTO app.kv SELECT * FROM x", KL_E_INVALID_SQL,
+        "must not appear outside the second operand of a UNION");
     REJECTED("UPDATE app.kv SET v = (SELECT 1) WHERE _deleted = true", KL_E_UNSUPPORTED, "_deleted");
     REJECTED("UPDATE app.kv SET v = 1 FROM app.kv WHERE true", KL_E_INVALID_SQL,
         "table name \"kv\" specified more than once");
