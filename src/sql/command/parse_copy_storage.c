@@ -261,7 +261,15 @@ static enum kl_rc copy_from(struct kl_parser *p, struct kl_plan_file *f) {
     kl_buf_printf(&text, "INSERT INTO %s OVERRIDING SYSTEM VALUE SELECT ", target);
     KL_TRY(put_source(p, t, kl_slice_str(columns), f, &text));
     kl_buf_u8(&text, 0);
-    return bind_insert(p, t, kl_buf_view(&text), name.position);
+    KL_TRY(bind_insert(p, t, kl_buf_view(&text), name.position));
+
+    /* Without a column list, the INSERT would use defaults for the columns that a CSV file lacks. */
+    if (names.len == 0 && p->plan->kind == KL_PLAN_INSERT && p->plan->insert->n_targets < t->n_cols) {
+        return kl_fail(p->err, KL_E_INVALID_SQL,
+            "the file has %zu columns, but table %s has %zu; list the file's columns after the table's name",
+            p->plan->insert->n_targets, t->qualified.ptr, t->n_cols);
+    }
+    return KL_OK;
 }
 
 /* ---- Dispatch on the direction ---- */

@@ -142,7 +142,7 @@ describe('files in storages', { concurrency: false }, () => {
       ['7', '007', null],
       ['8', null, null],
     ]);
-    await root.fail("COPY s.into FROM STORAGE 'lake' 'few.csv'", 'INVALID_SQL', /but INSERT expects 15/);
+    await root.fail("COPY s.into FROM STORAGE 'lake' 'few.csv'", 'INVALID_SQL', /but table s.into has 15/);
     await root.fail(
       "COPY s.into (id) FROM STORAGE 'lake' 'all/t.csv' (OVERWRITE)",
       'INVALID_SQL',
