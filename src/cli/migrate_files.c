@@ -84,7 +84,7 @@ static bool list_files(struct kl_migrations *list, struct kl_cli *cli) {
 
 /* Reads the directives in the comments before the first statement. */
 static bool read_directives(struct kl_cli *cli, struct kl_migration *m) {
-    const char *at = m->text.data, *end = m->steps[0].text.ptr;
+    const char *at = m->text.data, *end = at + m->steps[0].offset;
     while ((at = memmem(at, (size_t)(end - at), "--", 2)) != NULL) {
         at += 2;
         const char *newline = memchr(at, '\n', (size_t)(end - at));
@@ -227,19 +227,14 @@ static void remove_redundant(struct kl_migration *m, const struct kl_split_part 
     }
 }
 
-/* Fills m->steps. Fails if there are none. */
-static bool split_steps(struct kl_cli *cli, struct kl_migration *m) {
+/* Fills m->steps. The text must not be empty. If it has no statements, steps[0] marks its end. */
+static void split_steps(struct kl_migration *m) {
     m->n_steps = 0;
     for (size_t pos = 0; pos < m->text.len;) {
         m->steps = kl_xrealloc(m->steps, (m->n_steps + 1) * sizeof(*m->steps));
         kl_cli__split_next(kl_buf_view(&m->text), &pos, &m->steps[m->n_steps]);
         m->n_steps += m->steps[m->n_steps].kind != KL_SPLIT_NONE;
     }
-    if (m->n_steps == 0) {
-        const char *hint = "Write the migration, or delete the file.";
-        return kl_project__fail(cli, hint, "%s has no statements", m->path);
-    }
-    return true;
 }
 
 /* Reads a file, and splits it into validated steps. */
@@ -251,15 +246,20 @@ static bool read_file(struct kl_cli *cli, struct kl_migration *m) {
     if (kl_slice_starts_with(kl_buf_view(&m->text), KL_S("\xef\xbb\xbf"))) {
         memset(m->text.data, ' ', 3); /* byte order mark */
     }
-    if (!split_steps(cli, m) || !read_directives(cli, m)) {
+    /* A blank file is one that `kalam migrate new` has just created, but a file of comments is deliberate. */
+    if (kl_slice_trim(kl_buf_view(&m->text)).len == 0) {
+        const char *hint = "Write the migration, or delete the file.";
+        return kl_project__fail(cli, hint, "%s has no statements", m->path);
+    }
+    split_steps(m);
+    if (!read_directives(cli, m)) {
         return false;
     }
     for (size_t i = 0; i < m->n_steps; i++) {
         remove_redundant(m, &m->steps[i]);
     }
-    if (!split_steps(cli, m)) {
-        return false;
-    }
+    split_steps(m);
+    m->no_transaction &= m->n_steps > 0; /* without steps, only a transaction records the file */
 
     while (m->n_settings + 1 < m->n_steps && setting_offset(&m->steps[m->n_settings]) > 0) {
         m->n_settings++;

@@ -58,6 +58,17 @@ test('concurrent runs apply each file once on a sharded cluster', { tier: 'long'
   assert.equal(await p.count(), 21);
 });
 
+test('a file that has only comments or an empty block is recorded as applied', async (t) => {
+  const p = await setup(t);
+  p.write('migrations/2_comment.sql', '-- no longer needed');
+  p.write('migrations/3_stepwise.sql', `${STEPWISE}/* ${COUNT} */`);
+  p.write('migrations/4_block.sql', 'BEGIN; COMMIT;');
+  await p.run('kalam migrate');
+  assert.equal((await p.run('kalam migrate status')).match(/^applied /gm)!.length, 4);
+  p.write('migrations/2_comment.sql', COUNT);
+  assert.match(await p.run('kalam migrate', 1), /modified after it was applied/);
+});
+
 test('status lists the files without applying them, and a run prints rows and variables', async (t) => {
   const p = await setup(t);
   p.write('migrations/2_greet.sql', `${COUNT}SELECT :'GREETING' AS greeting, $$ :'GREETING' $$ AS quoted;`);
