@@ -124,6 +124,20 @@ enum kl_rc kl_sql__take_new_column(struct kl_parser *p, struct kl_slice *ret) {
     return kl_sql__take_spelled_name(p, ret);
 }
 
+/* Returns true if the statement at `p` has DROP, and later IF EXISTS. */
+static bool drops_if_exists(struct kl_parser p) {
+    if (!kl_sql__at_word(&p, "drop") && !kl_sql__at_word(&p, "alter")) {
+        return false;
+    }
+    for (bool drops = false; p.tok.kind != KL_TOK_END && p.tok.kind != KL_TOK_BAD; kl_sql__advance(&p)) {
+        if (drops && kl_sql__take(&p, "if exists")) {
+            return true;
+        }
+        drops |= kl_sql__at_word(&p, "drop");
+    }
+    return false;
+}
+
 /* Applies kl_sql__check_case if the statement is DDL. The kind of its plan may not be known yet. */
 static enum kl_rc check_case(const struct kl_parser *p, struct kl_slice written, const char *stored) {
     static const char *const verbs[] = {"create", "alter", "drop", "comment", "grant", "revoke"};
@@ -134,7 +148,9 @@ static enum kl_rc check_case(const struct kl_parser *p, struct kl_slice written,
     kl_sql__parser_init(&start, p->ctx, p->stmt, NULL);
     for (size_t i = 0; i < KL_LEN(verbs); i++) {
         if (kl_sql__at_word(&start, verbs[i])) {
-            return kl_sql__check_case(p->ctx->dialect, written, stored, p->err);
+            /* PostgreSQL would skip such a drop, so HTTP must not delete the object either. */
+            enum kl_dialect dialect = drops_if_exists(start) ? KL_DIALECT_POSTGRES : p->ctx->dialect;
+            return kl_sql__check_case(dialect, written, stored, p->err);
         }
     }
     return KL_OK;

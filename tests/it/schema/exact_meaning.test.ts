@@ -91,6 +91,25 @@ test('a function hides one that PostgreSQL lacks', async () => {
   await expect('ok', 'RESET search_path', holds('length(ulid()) = 26'));
 });
 
+test('over HTTP, DROP IF EXISTS does not match a name that differs in case', async () => {
+  await wire.rows(`CREATE SCHEMA cased; CREATE TYPE cased.e AS ENUM ('x'); CREATE SEQUENCE cased.s;
+    CREATE TABLE cased."Notes" (k INT PRIMARY KEY, a cased.e); CREATE TABLE cased.Plain (k INT, userId INT)`);
+  for (const sql of [
+    'ALTER TABLE cased."Notes" DROP COLUMN IF EXISTS "A"',
+    'DROP TABLE IF EXISTS cased.notes',
+    'DROP TABLE IF EXISTS cased.missing, cased.notes',
+    'DROP SEQUENCE IF EXISTS cased."S"',
+    'DROP TYPE IF EXISTS cased."E" CASCADE',
+    'DROP SCHEMA IF EXISTS "Cased" CASCADE',
+  ]) {
+    await assert.rejects(root.ok(sql), /differs only in case/, sql);
+  }
+  await root.ok('ALTER TABLE cased.Plain DROP COLUMN IF EXISTS userId');
+  await root.ok('DROP TABLE IF EXISTS cased.PLAIN');
+  await root.ok('DROP TABLE cased.notes');
+  await root.ok('DROP SCHEMA cased CASCADE');
+});
+
 test('DDL does not match a name that differs in case', async () => {
   await expect(
     'ok',
