@@ -32,6 +32,9 @@ const HTTP_EXCEPTIONS = [
   /^cannot alter type of a column used (by a view|in a policy|in a trigger)/,
   /^cannot (drop columns from view|change (name|data type) of view column)/,
 ];
+const isHttpException = (sql: string, error: string) =>
+  HTTP_EXCEPTIONS.some((pattern) => pattern.test(error)) ||
+  (/ALTER COLUMN \w+ TYPE/.test(sql) && error.startsWith('operator does not exist')); // in a constraint or index
 
 const run = (wire: Wire, sql: string) => runQuery(wire, { sql, simple: true });
 const outcome = (r: PgResult) =>
@@ -166,7 +169,7 @@ class Evolution {
     const expected = results.find((r) => r.error)?.error?.M;
     let applied = false;
     try {
-      if (expected && this.variant.client === 'kalam -f' && HTTP_EXCEPTIONS.some((pattern) => pattern.test(expected))) {
+      if (expected && this.variant.client === 'kalam -f' && isHttpException(sql, expected)) {
         await this.checkException(sql);
         return false;
       }
