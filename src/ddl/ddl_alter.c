@@ -16,6 +16,7 @@
 #include "storage/writer/watch.h"
 #include "sql/bind/table_expressions.h"
 #include "txn/open.h"
+#include "txn/validate.h"
 #include "types/array.h"
 #include "ddl/dependents.h"
 #include "sql/bind/stored_columns.h"
@@ -351,23 +352,34 @@ struct recorded_visit {
     struct kl__workspace *ws;
     struct kl_slice caller;
     uint32_t tables[2]; /* the visited table, and the parent of its foreign key or 0 */
-    bool blocks_writers;
     kl__visit_partition *visit;
     void *ctx;
 };
 
-/* Visits a partition, and adds it to the read set if it fails the statement. Also adds a locked SHARED table that
- * passes, because a rollback releases the lock. */
+/* Adds the checked partitions of a user to the read set, or those of all users if `user` is NULL. */
+static enum kl_rc record_reads(const struct recorded_visit *v, const struct kl_slice *user, struct kl_err *err) {
+    for (size_t i = 0; i < KL_LEN(v->tables) && v->tables[i] != 0; i++) {
+        struct kl_table *t = kl_cat_table_by_id(kl__workspace_cat(v->ws), v->tables[i]);
+        if (t == NULL || !kl_table_is_stored(t) || kl__workspace_created_table(v->ws, t->id)) {
+            continue;
+        }
+        const struct kl_slice *owner = kl_table_is_shared(t) ? &v->caller : user;
+        if (owner != NULL) {
+            KL_TRY(kl__workspace_open(v->ws, t, *owner, err));
+            kl__workspace_reads(v->ws, t, *owner);
+        } else if (kl_table_has_owners(t)) {
+            kl__workspace_checks_all_users(v->ws);
+        }
+    }
+    return KL_OK;
+}
+
+/* Visits a partition, and adds it to the read set if it fails the statement. */
 static enum kl_rc visit_and_record(void *ctx, const struct kl_scope *scope, struct kl_err *err) {
     const struct recorded_visit *v = ctx;
     enum kl_rc rc = v->visit(v->ctx, scope, err);
-    for (size_t i = 0; i < KL_LEN(v->tables) && v->tables[i] != 0; i++) {
-        struct kl_table *t = kl_cat_table_by_id(kl__workspace_cat(v->ws), v->tables[i]);
-        if (t != NULL && kl_table_is_stored(t) && !kl__workspace_created_table(v->ws, t->id) &&
-            (rc != KL_OK || (v->blocks_writers && kl_table_is_shared(t)))) {
-            KL_TRY(kl__workspace_open(v->ws, t, kl_table_is_shared(t) ? v->caller : scope->user, err));
-            kl__workspace_reads(v->ws, t, scope->user);
-        }
+    if (rc != KL_OK) {
+        KL_TRY(record_reads(v, &scope->user, err));
     }
     return rc;
 }
@@ -383,10 +395,12 @@ enum kl_rc kl__ddl_each_partition(
     struct recorded_visit v = {.ws = d->ws,
         .caller = d->stmt->session.user,
         .tables = {table, alters ? kl__ddl_checked_parent(d) : 0},
-        .blocks_writers = !alters || p->alter->op != KL_ALTER_VALIDATE,
         .visit = visit,
         .ctx = ctx};
-    return kl__workspace_each_partition(d->ws, table, visit_and_record, &v, err);
+    KL_TRY(kl__workspace_each_partition(d->ws, table, visit_and_record, &v, err));
+
+    /* Writers enforce a NOT VALID constraint, so they cannot change the result of a successful validation. */
+    return alters && p->alter->op == KL_ALTER_VALIDATE ? KL_OK : record_reads(&v, NULL, err);
 }
 
 static enum kl_rc reject_any_row(struct row_check *p, const struct kl_row_view *v, struct kl_err *err) {

@@ -95,6 +95,7 @@ struct kl__workspace {
     size_t n_noted;
     struct kl__locked_row *locked_rows;
     size_t n_locked_rows, cap_locked_rows;
+    size_t n_checks_of_all_users; /* number of calls of kl__workspace_checks_all_users */
     /* the versions in the first n_noted_locks of locked_rows that must not change, and that must not be deleted */
     struct kl__seq_set locked, key_shared;
     size_t n_noted_locks;

@@ -249,6 +249,7 @@ struct kl__savepoint kl__workspace_save(struct kl__workspace *ws) {
         .n_commit_locks = w->n_commit_locks,
         .n_locked_rows = ws->n_locked_rows,
         .n_parents = ws->n_parents,
+        .n_checks_of_all_users = ws->n_checks_of_all_users,
         .notification_bytes = w->notifications.len};
 }
 
@@ -272,6 +273,7 @@ void kl__workspace_restore(struct kl__workspace *ws, struct kl__savepoint *s) {
     }
 
     /* The read set is kept, because the client may have acted on what the rolled-back statements read. */
+    ws->reads_all_users |= ws->n_checks_of_all_users > s->n_checks_of_all_users;
     w->n_changes = s->n_changes;
     w->deferred = s->deferred;
     w->notifications.len = s->notification_bytes;

@@ -83,7 +83,7 @@ struct kl__savepoint {
     struct kl__deferred deferred;
     struct kl__journal *journal;
     struct kl_catalog_state definitions; /* state of the private catalog; zero if the transaction had none */
-    size_t n_quota_changes, n_commit_locks, n_locked_rows, n_parents, notification_bytes;
+    size_t n_quota_changes, n_commit_locks, n_locked_rows, n_parents, n_checks_of_all_users, notification_bytes;
 };
 /* Returns a savepoint for the transaction's current state. The caller must later restore or forget it. */
 struct kl__savepoint kl__workspace_save(struct kl__workspace *ws);

@@ -533,6 +533,8 @@ static struct kl_cat *acquire_catalog(const struct kl__workspace *ws) {
 
 void kl__workspace_reads_all_users(struct kl__workspace *ws) { ws->reads_all_users = true; }
 
+void kl__workspace_checks_all_users(struct kl__workspace *ws) { ws->n_checks_of_all_users++; }
+
 /* Validates the partitions and keys that the transaction depends on. `cat` is the committed catalog. */
 static enum kl_rc validate_dependencies(
     struct validation *l, const struct kl_cat *cat, struct kl_snapshot *snap, struct kl_err *err) {

@@ -10,6 +10,9 @@ enum kl_rc kl__workspace_note_ddl(
     struct kl__workspace *ws, struct kl_table *t, struct kl_slice user, struct kl_err *err);
 /* Records that the read set includes the rows of all users. Every later validation fails. */
 void kl__workspace_reads_all_users(struct kl__workspace *ws);
+/* Records that DDL has checked the rows of all users. Its commit validates them, but a rollback of the DDL has the
+ * effect of kl__workspace_reads_all_users. */
+void kl__workspace_checks_all_users(struct kl__workspace *ws);
 /* Records that a statement has completed, and so may have copied rows of the partitions that are open. */
 void kl__workspace_note_used(struct kl__workspace *ws);
 /* Returns KL_E_CONFLICT if another transaction has written to the table since an earlier statement of this one used its

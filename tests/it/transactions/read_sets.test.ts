@@ -94,6 +94,17 @@ test('a rollback keeps the reads of DDL', async () => {
   }
 });
 
+test('a rollback keeps the reads of DDL on an empty table and on a USER table', async () => {
+  await root.all('CREATE TABLE vacant (n INT); CREATE USER TABLE mine (n INT)');
+  const steps = (table: string) => ['SAVEPOINT s', `ALTER TABLE ${table} ADD CHECK (n > 0)`, 'ROLLBACK TO s'];
+  assert.equal(await conflicts(steps('vacant'), 'INSERT INTO vacant VALUES (0)'), true);
+
+  const run = (all: string[]) =>
+    wire.rows(`ROLLBACK; BEGIN ISOLATION LEVEL SERIALIZABLE; ${all.join(';')}; INSERT INTO log VALUES (1); COMMIT`);
+  await assert.rejects(run(steps('mine')), /0A000 .* over all users/);
+  await run([...steps('mine').slice(0, 2), 'SAVEPOINT later', 'ROLLBACK TO later']);
+});
+
 test('an insert that changes nothing depends only on the existing row', async () => {
   for (const action of ['(id) DO NOTHING', '(name) DO NOTHING', '(id) DO UPDATE SET n = 1 WHERE t.n > 0']) {
     const steps = [`INSERT INTO t VALUES (1, 'a') ON CONFLICT ${action}`];
