@@ -78,8 +78,11 @@ static bool is_in_family(const rocksdb_livefiles_t *live, int i, enum kl_cf cf) 
     return strcmp(rocksdb_livefiles_column_family_name(live, i), kl_kv__family_name(cf)) == 0;
 }
 
-/* Returns true if a column family is rewritten entirely, because its keys are not grouped by user. */
-static bool is_scrubbed_entirely(enum kl_cf cf) { return cf == KL_CF_META || cf == KL_CF_LOG; }
+/* Returns true if a column family is rewritten entirely, because its keys are not grouped by user. KL_CF_DEAD is
+ * grouped, but the stored responses of any user, including expired ones, may have had copies of the ranges' data. */
+static bool is_scrubbed_entirely(enum kl_cf cf, const struct ranges *ranges) {
+    return cf == KL_CF_META || cf == KL_CF_LOG || (cf == KL_CF_DEAD && ranges->n > 0);
+}
 
 /* Adds to `f` the table files of a column family that may have deleted data. */
 static void add_tables(struct files *f, const struct kl_kv *s, enum kl_cf cf, const struct ranges *ranges) {
@@ -88,7 +91,7 @@ static void add_tables(struct files *f, const struct kl_kv *s, enum kl_cf cf, co
         if (!is_in_family(live, i, cf)) {
             continue;
         }
-        bool is_affected = is_scrubbed_entirely(cf);
+        bool is_affected = is_scrubbed_entirely(cf, ranges);
         for (size_t k = 0; !is_affected && k < ranges->n; k++) {
             is_affected = touches(live, i, &ranges->all[k]);
         }
@@ -235,7 +238,7 @@ static enum kl_rc wait_for_files(struct kl_kv *s, const struct files *f, const _
 
 static enum kl_rc compact_family(
     struct kl_kv *s, enum kl_cf cf, const struct ranges *ranges, const _Atomic bool *stop, struct kl_err *err) {
-    if (is_scrubbed_entirely(cf)) {
+    if (is_scrubbed_entirely(cf, ranges)) {
         kl_kv__compact(s, s->cf[cf], KL_SLICE_NONE, KL_SLICE_NONE, true);
         return KL_OK;
     }

@@ -1,6 +1,7 @@
 /* Implements cross_shard.h. */
 #include "request/connector_hook.h"
 #include "request/cross_shard.h"
+#include "request/idempotency.h"
 #include "request/write_reach.h"
 #include "storage/writer/shard_map.h"
 #include "txn/open.h"
@@ -17,9 +18,10 @@ struct access {
     bool writes_all_users, needs_one_snapshot;
 };
 
-/* Adds a read or write of a table as `user`. Ignores system tables and intermediate results. */
+/* Adds a read or write of a table as `user`. The footprint omits system tables and intermediate results. */
 static void add_table(struct access *a, const struct kl_table *t, struct kl_slice user, bool writes) {
     struct kl__footprint *f = &a->next;
+    kl__idempotency_add_table(a->run, t, user);
     if (t->id >= KL_ROWS_TABLE_BASE || (!kl_table_is_stored(t) && t->type != KL_TABLE_STREAM)) {
         return;
     }

@@ -30,12 +30,13 @@
  * response, under its key in the user's shard. No attempt commits there while the reservation exists.
  *
  *   Key, in KL_CF_DEAD: scope | KL_IDEMPOTENCY_ID u32 | first 16 bytes of the SHA-256 of the caller and Idempotency-Key
- *   Value: version u8 (1) | commit time in microseconds, i64 le | SHA-256 of the request | response
- *          version 2, for a commit that recorded history: the same fields, followed by the change ID, i64 be */
+ *   Value: see modules/users/erasure_responses.h */
+#include "modules/users/erasure_responses.h"
 #include "request/commit_search.h"
 #include "request/function_call.h"
 #include "request/idempotency.h"
 #include "request/write_reach.h"
+#include "sql/exec/notices.h"
 #include "storage/writer/module.h"
 #include "base/steps_scope.h"
 
@@ -47,8 +48,7 @@
 
 #include <openssl/evp.h>
 
-#define FORMAT 1
-#define FORMAT_CHANGE 2
+#define SOURCES_MAX 32
 #define KEEP_US KL_US_PER_DAY
 #define RESPONSE_MAX ((size_t)64 << 10)
 /* Limit on the in-memory size of the result rows. Larger results are not even encoded, because that would delay other
@@ -75,6 +75,9 @@ struct kl__idempotency {
     struct kl_slice fetched;        /* the record of an earlier execution, which another group has returned */
     struct kl_slice user;           /* the user as whom the statements run */
     uint8_t name[KL__DIGEST_BYTES]; /* digest of the caller and the key */
+    bool is_erased;                 /* a lookup has found that the request has committed, and its response is erased */
+    uint8_t n_sources;
+    uint32_t sources[SOURCES_MAX]; /* see erasure_responses.h */
 };
 
 /* ---- digests ---- */
@@ -133,17 +136,19 @@ bool kl__idempotency_key_digest(const struct kl_exec *x, uint8_t ret[KL__DIGEST_
 /* ---- records ---- */
 
 void kl__idempotency_encode(const uint8_t digest[KL__DIGEST_BYTES], struct kl_slice response, struct kl_buf *out) {
-    kl_buf_u8(out, FORMAT);
+    kl_buf_u8(out, KL__RESPONSE_PLAIN);
     kl_buf_le64(out, (uint64_t)kl_clock_wall_us());
     kl_buf_append(out, digest, KL__DIGEST_BYTES);
     kl_buf_slice(out, response);
 }
 
 void kl__idempotency_encode_marker(int64_t keep_us, struct kl_buf *out) {
-    kl_buf_u8(out, FORMAT);
+    kl_buf_u8(out, KL__RESPONSE_PLAIN);
     kl_buf_le64(out, (uint64_t)(kl_clock_wall_us() + keep_us));
     kl_buf_append(out, (const char[KL__DIGEST_BYTES]){0}, KL__DIGEST_BYTES);
 }
+
+static bool has_change_id(uint8_t format) { return format == KL__RESPONSE_CHANGE || format == KL__RESPONSE_SOURCES; }
 
 bool kl__idempotency_decode(struct kl_slice rec, struct kl_slice *ret_digest, struct kl_slice *ret_response) {
     struct kl_reader v;
@@ -151,9 +156,12 @@ bool kl__idempotency_decode(struct kl_slice rec, struct kl_slice *ret_digest, st
     uint8_t format = kl_read_u8(&v);
     int64_t age = kl_clock_wall_us() - (int64_t)kl_read_le64(&v);
     *ret_digest = kl_read_bytes(&v, KL__DIGEST_BYTES);
-    size_t rest = (size_t)(v.end - v.ptr), tail = format == FORMAT_CHANGE ? sizeof(int64_t) : 0;
+    if (format == KL__RESPONSE_SOURCES) {
+        (void)kl_read_bytes(&v, kl_read_u8(&v) * sizeof(uint32_t));
+    }
+    size_t rest = (size_t)(v.end - v.ptr), tail = has_change_id(format) ? sizeof(int64_t) : 0;
     *ret_response = kl_slice(v.ptr, rest - KL_MIN(tail, rest));
-    return !v.failed && (format == FORMAT || format == FORMAT_CHANGE) && tail <= rest && age < KEEP_US;
+    return !v.failed && format >= KL__RESPONSE_PLAIN && format <= KL__RESPONSE_ERASED && tail <= rest && age < KEEP_US;
 }
 
 static void set_record_key(struct kl_scope scope, const uint8_t name[KL__DIGEST_BYTES], struct record *ret) {
@@ -190,9 +198,18 @@ static enum kl_rc find_record(struct kl__run *r, const struct record *of, bool i
     return KL_OK;
 }
 
+static enum kl_rc fail_erased(struct kl__run *r, struct kl_err *err) {
+    r->idempotency->is_erased = true;
+    kl_err_clear(err);
+    kl_fail(
+        err, KL_E_KEY_REUSED, "the request has already committed, but the erasure of a user has removed its response");
+    kl_err_hint(err, "Do not send it with a new Idempotency-Key. Query the rows instead.");
+    return KL_E_KEY_REUSED;
+}
+
 static void give_response(struct kl__run *r, struct kl_slice record, struct kl_slice response) {
     r->request->repeated = true;
-    r->request->change = record.ptr[0] == FORMAT_CHANGE ? kl_key_row_seq(record) : 0;
+    r->request->change = has_change_id((uint8_t)record.ptr[0]) ? kl_key_row_seq(record) : 0;
     r->request->set_response(r->request, response);
 }
 
@@ -209,6 +226,9 @@ static enum kl_rc replay_response(struct kl__run *r, bool in_batch, struct kl_bu
     if (response.len == 0) {
         r->idempotency->is_reserved = true;
         return in_batch ? kl_fail(err, KL_E_CONFLICT, "another attempt has reserved this Idempotency-Key") : KL_OK;
+    }
+    if (tmp->data[0] == KL__RESPONSE_ERASED) {
+        return fail_erased(r, err);
     }
     give_response(r, kl_buf_view(tmp), response);
     return KL_E_END;
@@ -331,6 +351,9 @@ enum kl_rc kl__idempotency_use_record(struct kl__run *r, struct kl_slice record,
     o->is_reserved = true;
     if (response.len == 0) {
         return KL_OK;
+    }
+    if (record.ptr[0] == KL__RESPONSE_ERASED) {
+        return fail_erased(r, err);
     }
     o->fetched = kl_arena_dup(r->request->arena, record);
     return kl_fail(err, o->fetched.ptr != NULL ? KL_E_UNCHANGED : KL_E_NOMEM, "the request was already executed");
@@ -476,11 +499,61 @@ enum kl_rc kl__idempotency_begin(struct kl__run *r) {
     return check_statements(r);
 }
 
+static void add_source(struct kl__idempotency *o, uint32_t source) {
+    for (size_t i = 0; i < o->n_sources; i++) {
+        if (o->sources[i] == source) {
+            return;
+        }
+    }
+    if (o->n_sources < SOURCES_MAX) {
+        o->sources[o->n_sources++] = source;
+    } else {
+        o->sources[0] = KL__ANY_SOURCE;
+    }
+}
+
+void kl__idempotency_add_table(struct kl__run *r, const struct kl_table *t, struct kl_slice user) {
+    struct kl__idempotency *o = r->idempotency;
+    if (o == NULL) {
+        return;
+    }
+    bool is_relation = t->id < KL_ROWS_TABLE_BASE; /* and not an intermediate result */
+    if ((is_relation && t->type == KL_TABLE_SYSTEM) || t->per_user != NULL || !kl_slice_eq(user, o->user)) {
+        add_source(o, KL__ANY_SOURCE);
+    } else if (is_relation && kl_table_is_shared(t)) {
+        add_source(o, t->id);
+    }
+}
+
+/* Completes the sources of a response. Row counts have none, and commands such as UNDO do not report their tables. */
+static void finish_sources(struct kl__run *r, const struct kl__results *a) {
+    for (const struct kl__stmt *s = r->stmts; s < r->stmts + r->n_stmts; s++) {
+        const struct kl_plan *p = s->bound.plan;
+        if (p == NULL || s->all_users || (!kl_plan_is_dml(p) && p->kind != KL_PLAN_SELECT)) {
+            add_source(r->idempotency, KL__ANY_SOURCE);
+        }
+    }
+    bool has_notices = r->request->notices != NULL && r->request->notices->entries.len > 0;
+    if (!has_notices && a->direct == NULL && kl__results_bytes(a) == 0) {
+        r->idempotency->n_sources = 0;
+    }
+}
+
+/* Adds a record to its shard's batch, in the shortest format that holds its sources and change ID. */
 static void put_record(struct kl__run *r, const struct record *as, struct kl_slice response, int64_t change) {
+    const struct kl__idempotency *o = r->idempotency;
+    const bool has_sources = response.len > 0 && o->n_sources > 0;
     struct kl_buf rec = {0};
-    kl__idempotency_encode(as->digest, response, &rec);
-    if (change != 0 && !rec.failed) {
-        rec.data[0] = FORMAT_CHANGE;
+    kl__idempotency_encode(as->digest, KL_SLICE_NONE, &rec);
+    if (has_sources) {
+        kl_buf_u8(&rec, o->n_sources);
+        for (size_t i = 0; i < o->n_sources; i++) {
+            kl_buf_le32(&rec, o->sources[i]);
+        }
+    }
+    kl_buf_slice(&rec, response);
+    if ((has_sources || change != 0) && !rec.failed) {
+        rec.data[0] = has_sources ? KL__RESPONSE_SOURCES : KL__RESPONSE_CHANGE;
         kl_buf_be64(&rec, (uint64_t)change);
     }
     kl_batch_put(kl__shard(r->engine, as->shard)->batch, KL_CF_DEAD, kl_key_view(&as->key), kl_buf_view(&rec));
@@ -504,6 +577,7 @@ enum kl_rc kl__idempotency_store(struct kl__run *r, const struct kl__results *a,
         kl_err_set_mark(err, KL_MARK_KEY_REJECTED);
         return KL_E_TOO_LARGE;
     }
+    finish_sources(r, a);
     put_record(r, &r->idempotency->response, response, change);
     if (r->idempotency->has_claim) {
         put_record(r, &r->idempotency->claim, KL_SLICE_NONE, 0);
@@ -519,7 +593,10 @@ enum kl_rc kl__idempotency_after_failure(struct kl__run *r, enum kl_rc rc) {
         give_response(r, fetched, response);
         return KL_OK;
     }
-    return rc != KL_E_KEY_REUSED && replay_from_store(r, &ignored) == KL_E_END ? KL_OK : rc;
+    if (rc != KL_E_KEY_REUSED && replay_from_store(r, &ignored) == KL_E_END) {
+        return KL_OK;
+    }
+    return r->idempotency->is_erased ? fail_erased(r, r->err) : rc;
 }
 
 /* ---- imports ---- */

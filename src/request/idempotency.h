@@ -26,6 +26,9 @@ enum kl_rc kl__idempotency_arbitrate(struct kl__run *r, enum kl_rc rc, struct kl
 /* Looks up the key again on the writer thread, before the transaction changes anything. Returns KL_E_END if a duplicate
  * of the request was executed in the meantime. */
 enum kl_rc kl__idempotency_recheck(struct kl__run *r, struct kl__writer *w, struct kl_err *err);
+/* Records that the request accesses a table as `user`, so that an erasure can find its response. Accepts a request
+ * without a key. Called on the thread that owns the request. */
+void kl__idempotency_add_table(struct kl__run *r, const struct kl_table *t, struct kl_slice user);
 /* Sends the buffered results to the request's sink and adds the idempotency record to the batch. Called on the writer
  * thread after the transaction's last change. Returns KL_E_TOO_LARGE if the response is too large to store. */
 enum kl_rc kl__idempotency_store(

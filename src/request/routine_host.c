@@ -11,6 +11,7 @@
  * A writer thread has no workspace. It runs AFTER triggers directly over its pending batch, so that they cannot
  * conflict. A routine that needs more than that returns KL_E_NEEDS_POOL. */
 #include "request/routine_host.h"
+#include "request/idempotency.h"
 #include "request/attempt.h"
 #include "request/cross_shard.h"
 #include "request/home.h"
@@ -171,6 +172,10 @@ static enum kl_rc open_tables(struct nested *n, const struct kl_plan *p, struct 
     struct kl__run *r = n->txn->run;
     KL_TRY(check_tables(n, p, err));
     if (n->txn->ws == NULL) {
+        const struct kl_table *t;
+        for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
+            kl__idempotency_add_table(r, t, r->ctx.session->user);
+        }
         return fits_writer(r, p) ? KL_OK : KL_E_NEEDS_POOL;
     }
     KL_TRY(kl__footprint_add_plan(r, p, err));

@@ -7,6 +7,7 @@
  * A failure is reported as a result, so that it does not interrupt the other groups. No shard moves during the pass,
  * because the topic messages of any shard may name a user. The pass lets the current moves finish first. */
 #include "modules/users/erasure_job.h"
+#include "modules/users/erasure_responses.h"
 #include "modules/users/scrub_groups.h"
 #include "storage/scan/user_records.h"
 #include "storage/rpc/peer_requests.h"
@@ -41,6 +42,7 @@ static enum kl_rc scrub_group(struct kl__task *t, const struct kl_map *users, st
     struct kl_engine *e = t->engine;
     struct kl_err files_err = {0};
     enum kl_rc files_rc = erase_files(t, users, &files_err);
+    KL_TRY(kl__erase_responses(e, users, kl__job_stop(t->job), err));
 
     __attribute__((cleanup(kl_buf_deinit))) struct kl_buf nodes = {0};
     struct kl__erasure_step q = {KL__ERASE_STORE, users, kl__stored_index(e), kl__job_stop(t->job)};

@@ -13,6 +13,7 @@
 #include "modules/users/erasure_job.h"
 #include "modules/users/erasure_readers.h"
 #include "modules/users/erasure_notes.h"
+#include "modules/users/erasure_responses.h"
 #include "modules/users/erasure_shared.h"
 #include "modules/users/keyring.h"
 #include "modules/users/scrub_groups.h"
@@ -164,6 +165,7 @@ static enum kl_rc erase_records(struct pass *p, bool has_files, struct kl_err *e
     p->work_ms -= kl_clock_mono_ms() - start_ms; /* waiting for an offline group must not delay the next pass */
     KL_TRY(kl__erase_mentions(e, &p->new_users, p->stop, err));
     KL_TRY(check_suspension(p));
+    KL_TRY(kl__erase_responses(e, &p->users, p->stop, err));
 
     /* The keys come last, because the commits of the modules may use them. */
     if (e->options.user_keys != NULL) {
@@ -254,6 +256,7 @@ static enum kl_rc run_steps(struct pass *p, struct kl_err *err) {
         KL_TRY(erase_records(p, has_files, err));
     } else if (has_shared_rows) {
         KL_TRY(check_suspension(p));
+        KL_TRY(kl__erase_responses(e, &p->users, p->stop, err));
         KL_TRY(e->cluster == NULL ? kl__erasure_scrub(e, &p->users, p->stop, err) : KL_OK);
     }
     p->work_ms += kl_clock_mono_ms() - start_ms;
