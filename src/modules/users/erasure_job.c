@@ -33,6 +33,7 @@
 #include "storage/jobs/running.h"
 #include "storage/quota/file_records.h"
 #include "storage/scan/garbage.h"
+#include "storage/scan/lost_files.h"
 #include "storage/scan/storages.h"
 #include "storage/scan/user_records.h"
 #include "storage/writer/erased.h"
@@ -421,7 +422,7 @@ static void append_dropped_storages(const struct kl__erase *x, struct kl_buf *li
     kl_cat_release(cat);
 }
 
-/* Removes the user's files from every storage, appends the storages that fail to `left`, and returns the first error.
+/* Removes the user's files from every storage, appends those that may keep some to `left`, and returns the first error.
  * Filesystem storages come first, because they cannot delay the others. */
 static enum kl_rc empty_storages(
     struct kl__erase *x, const struct kl_cat *cat, struct kl_buf *left, struct kl_err *err) {
@@ -431,9 +432,11 @@ static enum kl_rc empty_storages(
             const struct kl_storage *s = kl_cat_storage_at(cat, i);
             struct kl_err storage_err;
             kl_err_clear(&storage_err);
-            enum kl_rc one =
-                kl__storage_is_directory(x->engine, s) != remote ? empty_storage(x, s, &storage_err) : KL_OK;
-            if (one != KL_OK) {
+            if (kl__storage_is_directory(x->engine, s) == remote) {
+                continue;
+            }
+            enum kl_rc one = empty_storage(x, s, &storage_err);
+            if (one != KL_OK || kl__archive_may_keep_user(x->engine, s, &x->scope)) {
                 append_storage(left, kl_slice_str(s->id));
             }
             if (rc == KL_OK && one != KL_OK) {

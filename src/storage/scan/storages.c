@@ -2,7 +2,9 @@
 #include "storage/scan/storages.h"
 #include "catalog/tag_map.h"
 #include "storage/rpc/owner_key.h"
+#include "storage/scan/lost_files.h"
 #include "storage/scan/pinned_paths.h"
+#include "storage/writer/shard_map.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -342,14 +344,41 @@ void kl__manifest_path(const char *path, char ret[KL_OBJECT_STORE_PATH_MAX + siz
 
 /* ---- removing a user's files ---- */
 
-/* Returns the user template up to the end of the path component with {userId}, if that prefix has no other placeholder.
- * One directory then holds all of a user's files. Otherwise returns NULL. The caller frees the result. */
-static char *user_template(const struct kl_storage *s) {
+/* Stands for any USER table in a template that names no table. */
+static const struct kl_table any_user_table = {.type = KL_TABLE_USER, .qualified = {"", 0}};
+
+/* Returns true if the directory that s->user_template yields can contain SHARED tables, as "{userId}" does for a user
+ * who is called "shared". */
+static bool overlaps_shared(const struct kl_storage *s, const struct kl_scope *user) {
+    kl_auto_buf dir = {0};
+    return expand_template(s, &any_user_table, user, &dir, &(struct kl_err){0}) != KL_OK ||
+           strncmp(dir.data, s->shared_template, KL_MIN(dir.len, strcspn(s->shared_template, "{"))) == 0;
+}
+
+/* Returns the user template up to the end of the path component with {userId}, if that directory holds all of the
+ * user's files and no others. Otherwise returns NULL. The caller frees the result. */
+static char *user_template(const struct kl_storage *s, const struct kl_scope *scope) {
     const char *user = strstr(s->user_template, "{userId}"), *end = strchr(user, '/');
     size_t len = end != NULL ? (size_t)(end - s->user_template) : strlen(s->user_template);
     const char *first = strchr(s->user_template, '{'), *next = strchr(user + 1, '{');
     bool alone = first == user && (next == NULL || next > s->user_template + len);
-    return alone ? kl_xprintf("%.*s", (int)len, s->user_template) : NULL;
+    char *template = kl_xprintf("%.*s", (int)len, s->user_template);
+    struct kl_storage shortened = *s;
+    shortened.user_template = template;
+    if (alone && !overlaps_shared(&shortened, scope)) {
+        return template;
+    }
+    free(template);
+    return NULL;
+}
+
+static bool is_lost(struct kl_engine *e, const struct kl_scope *user) {
+    return kl__is_sharded(e) && kl__shard_placement(e, user->shard).is_lost;
+}
+
+bool kl__archive_may_keep_user(struct kl_engine *e, const struct kl_storage *s, const struct kl_scope *user) {
+    kl_autofree char *template = user_template(s, user);
+    return template == NULL && is_lost(e, user) && kl__storage_base(e, s) != NULL;
 }
 
 struct removal {
@@ -357,6 +386,7 @@ struct removal {
     const struct kl_storage *storage;
     const struct kl_scope *user;
     const struct kl_deadline *until;
+    char alias[KL__OWNER_ALIAS_BYTES];
 };
 
 /* Deletes all objects in the directory that the storage's template yields for this table and name of the user. */
@@ -380,6 +410,13 @@ static enum kl_rc remove_directory(const struct removal *r, const struct kl_stor
     return rc;
 }
 
+/* Calls remove_directory for the user's id and alias. */
+static enum kl_rc remove_directories(
+    const struct removal *r, const struct kl_storage *s, const struct kl_table *t, struct kl_err *err) {
+    KL_TRY(remove_directory(r, s, t, r->user->user, err));
+    return r->alias[0] != '\0' ? remove_directory(r, s, t, kl_slice_str(r->alias), err) : KL_OK;
+}
+
 static enum kl_rc table_uses_storage(const struct removal *r, const struct kl_table *t, bool *ret, struct kl_err *err) {
     struct kl_arena arena;
     const char *id;
@@ -396,27 +433,26 @@ static enum kl_rc table_uses_storage(const struct removal *r, const struct kl_ta
 
 enum kl_rc kl__archive_remove_user(struct kl_engine *e, const struct kl_storage *s, const struct kl_scope *user,
     const struct kl_deadline *until, struct kl_err *err) {
-    const struct removal r = {e, s, user, until};
-    char alias[KL__OWNER_ALIAS_BYTES];
-    KL_TRY(kl__owner_alias(e, user->user, alias, err));
-    struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
-    struct kl_storage effective = *s;
-    char *template = user_template(s);
-    enum kl_rc rc = KL_OK;
-    bool done = kl__storage_base(e, s) == NULL, uses_storage;
-    effective.user_template = template != NULL ? template : s->user_template;
-    for (size_t i = 0; rc == KL_OK && !done && i < kl_cat_n_tables(cat); i++) {
+    struct removal r = {.engine = e, .storage = s, .user = user, .until = until};
+    KL_TRY(kl__owner_alias(e, user->user, r.alias, err));
+    if (kl__storage_base(e, s) == NULL) {
+        return KL_OK;
+    }
+    kl_auto_cat *cat = kl_catalog_acquire(e->options.catalog);
+    kl_autofree char *template = user_template(s, user);
+
+    /* A lost shard has no records of the storages that it once used. */
+    const bool lacks_records = is_lost(e, user);
+    bool is_used = lacks_records;
+    for (size_t i = 0; i < kl_cat_n_tables(cat) && !(is_used && template != NULL); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
-        rc = table_uses_storage(&r, t, &uses_storage, err);
-        if (rc == KL_OK && uses_storage) {
-            rc = remove_directory(&r, &effective, t, user->user, err);
-            if (rc == KL_OK && alias[0] != '\0') {
-                rc = remove_directory(&r, &effective, t, kl_slice_str(alias), err);
-            }
-            done = template != NULL;
+        KL_TRY(table_uses_storage(&r, t, &is_used, err));
+        if (template == NULL && t->type == KL_TABLE_USER && (is_used || lacks_records)) {
+            KL_TRY(remove_directories(&r, s, t, err));
         }
     }
-    free(template);
-    kl_cat_release(cat);
-    return rc;
+
+    struct kl_storage shortened = *s;
+    shortened.user_template = template;
+    return is_used && template != NULL ? remove_directories(&r, &shortened, &any_user_table, err) : KL_OK;
 }

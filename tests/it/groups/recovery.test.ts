@@ -214,6 +214,31 @@ test('an erasure removes the files of a lost shard', { tier: 'long' }, async (t)
   assert.deepEqual(files(), []);
 });
 
+test('an erasure searches the unused storages for a lost shard, or reports them', { tier: 'long' }, async (t) => {
+  const { one, root, ann, move } = await start(t);
+  const dir = makeTempDir();
+  const storages = () => [...new Set(filesBelow(dir).flatMap((path) => /(by_\w+)\/.*\/ann\//.exec(path)?.[1] ?? []))];
+  await move(1);
+  for (const [id, template] of [
+    ['by_user', 'user/{userId}/{namespace}/{tableName}'],
+    ['by_table', '{namespace}/{tableName}/{userId}'],
+  ]) {
+    await root.all(`CREATE STORAGE ${id} TYPE filesystem BASE_DIRECTORY '${dir}/${id}' USER_TABLES_TEMPLATE '${template}';
+      CREATE USER TABLE a.${id} (id INT PRIMARY KEY) WITH (STORAGE_ID = '${id}')`);
+    await ann.ok(`INSERT INTO a.${id} VALUES (1)`);
+    await flush(root, `a.${id}`);
+  }
+  await one.kill();
+  await soon(() => root.ok('CLUSTER REMOVE GROUP 1 FORCE'));
+  await root.all('DROP TABLE a.by_user; DROP TABLE a.by_table; CREATE USER TABLE a.by_table (id INT)');
+  assert.deepEqual(storages().sort(), ['by_table', 'by_user']);
+
+  await root.ok("DROP USER 'ann' IMMEDIATELY");
+  await soon(async () => assert.ok(await root.value('SELECT done_at FROM system.erasures')));
+  assert.deepEqual(storages(), []);
+  assert.equal(await root.value('SELECT outstanding FROM system.erasures'), 'by_table');
+});
+
 test('a group 0 from before its recovery is suspended', { tier: 'long' }, async (t) => {
   const { zero, one, root, ann, move } = await start(t);
   await move(1);

@@ -142,6 +142,22 @@ test('no copy of an erased row remains', { singleGroup }, async (t) => {
   checkData(server.dataDir);
 });
 
+test("an erasure keeps SHARED files in a directory that has the user's name", {
+  singleGroup,
+  tier: 'slow',
+}, async (t) => {
+  const server = await Server.start();
+  t.after(() => server.stop());
+  const [root, dir] = [server.root(), makeTempDir()];
+  await root.all(`CREATE USER 'shared'; CREATE NAMESPACE c;
+    CREATE STORAGE far TYPE filesystem BASE_DIRECTORY '${dir}' USER_TABLES_TEMPLATE '{userId}/{namespace}/{tableName}';
+    CREATE USER TABLE c.notes (id INT) WITH (STORAGE_ID = 'far');
+    CREATE SHARED TABLE c.posts (id INT) WITH (STORAGE_ID = 'far'); INSERT INTO c.posts VALUES (1)`);
+  await flush(root, 'c.posts');
+  await erase(root, 'shared');
+  assert.equal(filesBelow(dir).filter((path) => path.endsWith('.parquet')).length, 1);
+});
+
 test('an erasure deletes replaced files, and those that its triggers copy', { singleGroup }, async (t) => {
   const server = await Server.start();
   t.after(() => server.stop());
