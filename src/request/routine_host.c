@@ -25,6 +25,7 @@
 #include "txn/validate.h"
 #include "storage/writer/locks.h"
 #include "sql/settings/settings.h"
+#include "txn/dml/trigger_limit.h"
 #include "request/migration.h"
 #include "request/do_block.h"
 
@@ -497,8 +498,10 @@ static enum kl_rc fire_event(struct kl__run *r, struct kl__trigger_queue *queue,
         kl__eval_init(r, &(struct kl_bound){0}, arena, &ev);
         KL_TRY(kl_routine_start_trigger(&frame, trigger->body, &event->row, arena, err));
         KL_TRY(kl__triggers_fill_tables(queue, event, &frame, err));
+        int64_t deadline_ns = kl__trigger_limit_begin(r->engine, &r->ctx);
         kl_trigger_enter();
-        KL_TRY(kl_trigger_leave(kl_routine_eval(&frame, &ev, err)));
+        enum kl_rc rc = kl_trigger_leave(kl_routine_eval(&frame, &ev, err));
+        KL_TRY(kl__trigger_limit_end(&r->ctx, deadline_ns, rc, err));
         kl_arena_reset(arena);
     }
     return KL_OK;

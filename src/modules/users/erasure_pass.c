@@ -107,6 +107,7 @@ static enum kl_rc erase_shared(struct pass *p, struct kl_err *err) {
         shared->users[i].is_blocked = p->all[i]->record.kept.len > 0;
     }
     enum kl_rc rc = kl__erase_rows(shared, err);
+    p->work_ms -= shared->timed_out_ms; /* an endless trigger must not delay the next pass */
     bool has_counts = false;
     for (size_t i = 0; i < p->n; i++) {
         set_result(p->all[i], rc, err);

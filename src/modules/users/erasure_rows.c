@@ -281,11 +281,15 @@ static enum kl_rc run_statement(
         .role = kl_table_is_for_admins(x->table) ? KL_ROLE_DBA : KL_ROLE_ANONYMOUS,
         .skips_triggers = x->skips_triggers};
     x->has_written = x->leaves_restore = false;
+    const int64_t start_ms = kl_clock_mono_ms();
     enum kl_rc rc = x->preview != NULL ? preview_statement(x, &s, err) : e->modules->account_rows->erase(e, &s, err);
     if (rc != KL_OK && x->leaves_restore) {
         s.skips_triggers = x->skips_triggers = true;
         rc = e->modules->account_rows->erase(e, &s, err);
         x->skips_triggers = false;
+    }
+    if (rc == KL_E_TIMEOUT) {
+        x->erasure->timed_out_ms += kl_clock_mono_ms() - start_ms;
     }
     KL_TRY(rc);
     x->has_changed |= x->has_written;

@@ -41,6 +41,7 @@ struct kl__shared_erasure {
     struct kl_map *next_rewrites;
     bool may_postpone;          /* if false, those times are only updated */
     int64_t postponed_until_ms; /* result: the time at which the copies stage must be repeated, or 0 */
+    int64_t timed_out_ms;       /* result: the total duration of the statements that timed out */
     /* The struct kl__row_id of each owned row that remains -> the lowest _seq of the versions that remain with it. */
     struct kl_map kept_rows;
     struct kl_map changed_rows; /* set of the struct kl__row_id of the rows that were updated, and not deleted */

@@ -19,6 +19,7 @@
 #include "txn/dml/foreign_keys.h"
 #include "txn/dml/read_tracker.h"
 #include "txn/dml/trigger_queue.h"
+#include "txn/dml/trigger_limit.h"
 
 #include <stdlib.h>
 
@@ -355,7 +356,7 @@ static enum kl_rc update_one(struct kl__dml *d, const struct match *x, struct kl
     if (triggers != NULL) {
         KL_TRY(kl__dml_check_unchanged(d, x->seq));
         struct kl_trigger_row fired = {.old_values = old, .new_values = vals};
-        KL_TRY(kl_sql_fire_triggers(triggers, d->table, &d->ev, &fired, d->err));
+        KL_TRY(kl__triggers_fire_before(d, triggers, &fired));
         if (fired.is_skipped || edited_document(d, vals) != document) {
             return kl__dml_keep_row(d, &view.head);
         }
@@ -430,7 +431,7 @@ static enum kl_rc fire_before_delete(struct kl__dml *d, struct matches *m, struc
         KL_TRY(kl__dml_check_stop(d, i++));
         KL_TRY(kl__dml_open_row(d, (*link)->bytes, (*link)->seq, &view, row));
         KL_TRY(kl__dml_lock_row(d, &view.head, row, KL_LOCK_UPDATE));
-        KL_TRY(kl_sql_fire_triggers(triggers, d->table, &d->ev, &fired, d->err));
+        KL_TRY(kl__triggers_fire_before(d, triggers, &fired));
         if (fired.is_skipped) {
             KL_TRY(kl__dml_keep_row(d, &view.head));
             *link = (*link)->next;

@@ -14,6 +14,7 @@
 #include "txn/dml/foreign_keys.h"
 #include "txn/dml/trigger_queue.h"
 #include "txn/dml/read_tracker.h"
+#include "txn/dml/trigger_limit.h"
 
 #include <stdlib.h>
 
@@ -462,7 +463,7 @@ static enum kl_rc fire_triggers(struct acting *a, const struct kl_val *row, stru
         return KL_OK;
     }
     struct kl_trigger_row fired = {.old_values = row, .new_values = vals};
-    KL_TRY(kl_sql_fire_triggers(vals != NULL ? l->before_update : l->before_delete, d->table, &d->ev, &fired, d->err));
+    KL_TRY(kl__triggers_fire_before(d, vals != NULL ? l->before_update : l->before_delete, &fired));
     if (fired.is_skipped || (vals != NULL && !key_changes(a->reference, a->reference->cols, row, vals))) {
         return kl__fail_has_children(a->reference, NULL, d->err);
     }

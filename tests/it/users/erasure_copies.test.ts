@@ -158,6 +158,26 @@ test("an erasure keeps SHARED files in a directory that has the user's name", {
   assert.equal(filesBelow(dir).filter((path) => path.endsWith('.parquet')).length, 1);
 });
 
+test('a trigger that never ends fails only the erasure of its user', { singleGroup, tier: 'slow' }, async (t) => {
+  const server = await Server.start({ config: { 'execution.statement_timeout_ms': 1000 } });
+  t.after(() => server.stop());
+  const root = server.root();
+  const stuck = ['before', 'after'];
+  await root.all(`CREATE USER 'ben'; CREATE TABLE posts (author TEXT) WITH (OWNER_COLUMN = 'author');
+    INSERT INTO posts VALUES ('before'), ('after'), ('ben');
+    CREATE FUNCTION spin() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN LOOP NULL; END LOOP; END $$`);
+  for (const user of stuck) {
+    await root.all(`CREATE USER '${user}'; CREATE TRIGGER spin_${user} ${user} DELETE ON posts
+      FOR EACH ROW WHEN (OLD.author = '${user}') EXECUTE FUNCTION spin(); DROP USER '${user}' IMMEDIATELY`);
+  }
+  assert.deepEqual(await erase(root, 'ben'), { rows: 1, kept: [] });
+  for (const user of stuck) {
+    await eventually(() => assert.rejects(untilErased(root, user, 1), /a trigger did not finish/));
+  }
+  await root.all("CREATE USER 'cy'; DROP USER 'cy' IMMEDIATELY");
+  await untilErased(root, 'cy', 30_000);
+});
+
 test('an erasure deletes replaced files, and those that its triggers copy', { singleGroup }, async (t) => {
   const server = await Server.start();
   t.after(() => server.stop());
