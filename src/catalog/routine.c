@@ -73,8 +73,16 @@ static void put_target(const struct kl_cat *cat, const char *ns, const struct kl
     }
 }
 
-void kl_function_privileges_text(const struct kl_cat *cat, const char *ns, const struct kl_function *f,
+void kl_function_properties_text(const struct kl_cat *cat, const char *ns, const struct kl_function *f,
     kl_write_name *write_name, struct kl_buf *out) {
+    if (f->comment != NULL) {
+        const struct kl_val comment = kl_val_text(kl_slice_str(f->comment));
+        kl_buf_puts(out, ";\nCOMMENT ON ");
+        put_target(cat, ns, f, write_name, out);
+        kl_buf_puts(out, " IS ");
+        kl_val_to_sql(&comment, out);
+    }
+
     /* A missing grant differs from a revoked one, because it lets policies call a SECURITY DEFINER function. */
     if (f->revoked != 0) {
         kl_buf_puts(out, ";\nREVOKE EXECUTE ON ");

@@ -20,6 +20,7 @@ struct kl_function {
     const char *signature;  /* normalized types of the input arguments, such as "int4, text" */
     const char *result;     /* normalized result type, such as "trigger"; empty for a procedure */
     const char *definition; /* text of CREATE FUNCTION after the name */
+    const char *comment;    /* text set by COMMENT ON, or NULL */
     uint8_t granted;        /* mask of the grantees (enum kl_grantee) to which EXECUTE has been granted */
     uint8_t revoked;        /* roles (enum kl_policy_role) that have lost the initial EXECUTE privilege */
 };
@@ -77,8 +78,9 @@ typedef void kl_write_name(const char *name, struct kl_buf *out);
 /* Appends the statement that creates a function of the namespace `ns`. */
 void kl_function_text(const struct kl_cat *cat, const char *ns, const struct kl_function *f, kl_write_name *write_name,
     struct kl_buf *out);
-/* Appends the statements that restore a function's privileges, each preceded by a semicolon and a newline. */
-void kl_function_privileges_text(const struct kl_cat *cat, const char *ns, const struct kl_function *f,
+/* Appends the statements that restore a function's comment and privileges, each preceded by a semicolon and a
+ * newline. */
+void kl_function_properties_text(const struct kl_cat *cat, const char *ns, const struct kl_function *f,
     kl_write_name *write_name, struct kl_buf *out);
 /* Appends the statement that creates a trigger. */
 void kl_trigger_text(const struct kl_cat *cat, const struct kl_table *t, const struct kl_trigger *trigger,

@@ -34,15 +34,17 @@ enum kl_rc kl_cat_drop_triggers_using(struct kl_catalog *c, const char *ns, int6
     return redirect_triggers(c, (struct kl_qualified){.ns = ns}, (struct kl_qualified){0}, now_us, err);
 }
 
-/* Appends a function to `out`, and its privileges to `privileges`. Returns true if they differ from the default. */
-static bool encode_function(struct kl_buf *out, struct kl_buf *privileges, const struct kl_function *f) {
+/* Appends a function to `out`, and its optional parts to the other buffers. Returns true if it has such a part. */
+static bool encode_function(
+    struct kl_buf *out, struct kl_buf *privileges, struct kl_buf *comments, const struct kl_function *f) {
     kl_buf_lstr(out, kl_slice_str(f->name));
     kl_buf_lstr(out, kl_slice_str(f->signature));
     kl_buf_lstr(out, kl_slice_str(f->result));
     kl_buf_lstr(out, kl_slice_str(f->definition));
     kl_buf_u8(privileges, f->granted);
     kl_buf_u8(privileges, f->revoked);
-    return f->granted != 0 || f->revoked != 0;
+    kl_buf_lstr(comments, kl_slice_str(f->comment));
+    return f->granted != 0 || f->revoked != 0 || f->comment != NULL;
 }
 
 void kl_catalog__store_functions(struct kl_catalog *c, struct kl_slice ns, struct kl_functions *list) {
@@ -61,6 +63,9 @@ void kl_catalog__store_functions(struct kl_catalog *c, struct kl_slice ns, struc
 enum kl_rc kl_cat_change_function(struct kl_catalog *c, const char *ns_name, const struct kl_function *old,
     const struct kl_function *function, int64_t now_us, struct kl_err *err) {
     KL_ASSERT(old != NULL || function != NULL);
+    if (function != NULL && kl_slice_str(function->comment).len > KL_CATALOG_COMMENT_MAX) {
+        return kl_fail(err, KL_E_TOO_LARGE, "a comment can have at most %u bytes", KL_CATALOG_COMMENT_MAX);
+    }
     bool loses_name = old != NULL && (function == NULL || strcmp(function->name, old->name) != 0);
     if (loses_name && old->signature[0] == '\0') { /* only a function without arguments can have triggers */
         const struct kl_qualified from = {ns_name, old->name}, to = {ns_name, function != NULL ? function->name : NULL};
@@ -74,22 +79,27 @@ enum kl_rc kl_cat_change_function(struct kl_catalog *c, const char *ns_name, con
     }
     size_t n_old = ns->functions != NULL ? ns->functions->n : 0, n = n_old - (old != NULL) + (function != NULL);
     struct kl_buf record, privileges = {0};
-    bool has_privileges = false;
+    kl_auto_buf comments = {0};
+    bool has_options = false;
     kl_buf_init(&record, FUNCTIONS_BYTES);
     kl_buf_varint(&record, n);
     for (size_t i = 0; i < n_old; i++) {
         if (&ns->functions->all[i] != old) {
-            has_privileges |= encode_function(&record, &privileges, &ns->functions->all[i]);
+            has_options |= encode_function(&record, &privileges, &comments, &ns->functions->all[i]);
         }
     }
     if (function != NULL) {
-        has_privileges |= encode_function(&record, &privileges, function);
+        has_options |= encode_function(&record, &privileges, &comments, function);
     }
-    if (has_privileges) {
+    if (has_options) {
         kl_buf_slice(&record, kl_buf_view(&privileges));
         record.failed |= privileges.failed;
     }
     kl_buf_deinit(&privileges);
+    if (comments.len > n) { /* an empty comment takes one byte */
+        kl_buf_slice(&record, kl_buf_view(&comments));
+    }
+    record.failed |= comments.failed;
 
     struct kl_functions *list = NULL;
     bool fits = !record.failed && (n == 0 || kl_catalog__functions_decode(kl_buf_view(&record), &list) == KL_OK);

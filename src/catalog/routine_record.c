@@ -1,7 +1,8 @@
 /* Encodes and decodes functions and triggers. See routine.h. The notation is defined in record.c.
  *
  *   functions:  v count, each: s name | s signature | s result | s definition
- *               | [for each function: u8 granted roles | u8 revoked roles]; omitted if all are 0
+ *               | [for each function: u8 granted roles | u8 revoked roles]; omitted if all are 0 and nothing follows
+ *               | [for each function: s comment]; omitted if all are empty
  *   triggers:   v count, each: s name | v type | s function's namespace | s function's name | s WHEN
  *               | v columns, each: u32 column ID; the type of a disabled trigger includes TRIGGER_DISABLED
  *               | [s old table | s new table | v arguments, each: s value]; only if the type includes TRIGGER_INPUTS
@@ -170,6 +171,11 @@ static enum kl_rc decode_functions(struct kl_functions *list) {
         list->all[i].granted = kl_read_u8(&r);
         list->all[i].revoked = kl_read_u8(&r);
         r.failed |= list->all[i].granted > KL_ALL_GRANTEES || list->all[i].revoked > KL_POLICY_TO_PUBLIC;
+    }
+    bool has_comments = r.ptr != r.end;
+    for (struct kl_function *f = list->all; has_comments && f < list->all + list->n; f++) {
+        KL_TRY(decode_text(&r, &list->arena, &f->comment));
+        f->comment = f->comment[0] != '\0' ? f->comment : NULL;
     }
     return !r.failed && r.ptr == r.end ? KL_OK : KL_E_CORRUPT;
 }

@@ -232,7 +232,8 @@ static void put_disabled(struct kl_buf *out, const char *kind, const char *sql) 
 static void put_definer(struct kl_buf *out, const char *kind, struct kl_slice name, const char *sql) {
     kl_autofree char *marker = kl_xprintf(";\nGRANT EXECUTE ON %s %.*s", kind, KL_FMT(name));
     const char *grant = strstr(sql, marker);
-    while (grant != NULL && strchr(grant + strlen(marker), '\n') != NULL) { /* skips matches in the body */
+    while (grant != NULL && (strchr(grant + strlen(marker), '\n') != NULL || sql[strlen(sql) - 1] == '\'')) {
+        /* skips matches in the body and the comment */
         grant = strstr(grant + 1, marker);
     }
     kl_buf_slice(out, kl_slice(sql, grant != NULL ? (size_t)(grant - sql) : strlen(sql)));

@@ -721,6 +721,10 @@ enum kl_rc kl__ddl_alter_table(struct kl__ddl *d, struct kl_err *err) {
 /* ---- COMMENT ---- */
 
 enum kl_rc kl__ddl_comment(struct kl__ddl *d, struct kl_err *err) {
+    if (d->stmt->bound.plan->table == NULL) {
+        return kl__ddl_change_function(d, err);
+    }
+
     struct kl_table *t;
     uint32_t version;
     KL_TRY(find_table(d, &t));

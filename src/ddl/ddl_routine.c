@@ -36,6 +36,7 @@ static enum kl_rc prepare_create(
     *ret = p->routine->function;
     *ret_old = p->replace ? kl_cat_function(cat, p->routine->name, ret->signature) : NULL;
     if (*ret_old != NULL) {
+        ret->comment = (*ret_old)->comment;
         ret->granted = (*ret_old)->granted;
         ret->revoked = (*ret_old)->revoked;
         return kl_sql_check_replacement(*ret_old, ret, d->run->request->arena, err);
@@ -53,11 +54,15 @@ static enum kl_rc prepare_create(
     return needs_namespace ? kl__ddl_ensure_temporary_namespace(d, ns, err) : KL_OK;
 }
 
-/* Builds the function that results from an ALTER statement. */
+/* Builds the function that results from an ALTER or COMMENT statement. */
 static enum kl_rc prepare_alter(
     struct kl__ddl *d, const struct kl_function *old, struct kl_function *ret, struct kl_err *err) {
     const struct kl_plan_routine *routine = d->stmt->bound.plan->routine;
     *ret = *old;
+    if (routine->function.comment != NULL) {
+        ret->comment = routine->function.comment;
+        return KL_OK;
+    }
     if (routine->function.name != NULL) {
         ret->name = routine->function.name;
         return check_free(
@@ -89,7 +94,7 @@ enum kl_rc kl__ddl_change_function(struct kl__ddl *d, struct kl_err *err) {
             kl__ddl_set_notice(d, "%s %.*s does not exist (skipped)", noun, KL_FMT(p->name));
             return KL_E_UNCHANGED;
         }
-        if (p->kind == KL_PLAN_ALTER_FUNCTION) {
+        if (p->kind != KL_PLAN_DROP_FUNCTION) {
             KL_TRY(prepare_alter(d, old, &function, err));
             verb = "altered";
         }

@@ -1,4 +1,4 @@
-/* Parses COMMENT. Only the comments of tables, views, columns and secondary indexes are stored. */
+/* Parses COMMENT. Only the comments of tables, views, columns, secondary indexes and routines are stored. */
 #include "sql/command/parse.h"
 #include "sql/command/name_case.h"
 #include "sql/settings/database.h"
@@ -91,13 +91,6 @@ static enum kl_rc take_other_object(struct kl_parser *p, struct kl_alter *a) {
     if (kl_sql__take(p, "constraint")) {
         return take_constraint(p, a);
     }
-    static const char *const routines[] = {
-        [KL_ROUTINE_FUNCTION] = "function", [KL_ROUTINE_PROCEDURE] = "procedure", [KL_ROUTINE_ANY] = "routine"};
-    for (size_t i = 0; i < KL_LEN(routines); i++) {
-        if (kl_sql__take(p, routines[i])) {
-            return kl_sql__take_existing_function(p, (enum kl_routine_kind)i, &(struct kl_overload){0});
-        }
-    }
     if (kl_sql__take(p, "index")) {
         KL_TRY(kl_sql__take_table(p, &name));
         exists = kl_sql__index_exists(p->ctx->cat, &name);
@@ -134,6 +127,14 @@ static bool take_index(struct kl_parser *p, struct kl_alter *a, struct kl_table_
     return true;
 }
 
+/* Parses what follows COMMENT ON FUNCTION, PROCEDURE or ROUTINE. */
+static enum kl_rc comment_routine(struct kl_parser *p, enum kl_routine_kind kind, struct kl_alter *a) {
+    KL_TRY(kl_sql__take_commented_function(p, kind));
+    KL_TRY(comment_text(p, a));
+    p->plan->routine->function.comment = kl_arena_printf(p->arena, "%.*s", KL_FMT(a->comment));
+    return p->plan->routine->function.comment != NULL ? KL_OK : kl_sql__no_memory(p->err);
+}
+
 enum kl_rc kl_sql__parse_comment(struct kl_parser *p) {
     struct kl_table_name name;
     struct kl_table *t;
@@ -146,6 +147,14 @@ enum kl_rc kl_sql__parse_comment(struct kl_parser *p) {
     if (p->ctx->session->role < KL_ROLE_SERVICE) {
         return kl_fail(p->err, KL_E_PERMISSION_DENIED, "Insufficient privileges to comment");
     }
+    static const char *const routines[] = {
+        [KL_ROUTINE_FUNCTION] = "function", [KL_ROUTINE_PROCEDURE] = "procedure", [KL_ROUTINE_ANY] = "routine"};
+    for (size_t i = 0; i < KL_LEN(routines); i++) {
+        if (kl_sql__take(p, routines[i])) {
+            return comment_routine(p, (enum kl_routine_kind)i, a);
+        }
+    }
+
     kl_sql__start_plan(p, KL_PLAN_COMMENT);
     a->op = KL_ALTER_COMMENT;
     if (kl_sql__take(p, "column")) {
@@ -154,7 +163,8 @@ enum kl_rc kl_sql__parse_comment(struct kl_parser *p) {
         KL_TRY(kl_sql__take_table(p, &name));
     } else if (!take_index(p, a, &name)) {
         KL_TRY(take_other_object(p, a));
-        kl_sql__plan_no_op(p, "COMMENT", "comments are stored only for tables, views, columns and secondary indexes");
+        kl_sql__plan_no_op(
+            p, "COMMENT", "comments are stored only for tables, views, columns, secondary indexes and routines");
         return comment_text(p, a);
     }
     at[0] = name.position;

@@ -307,6 +307,12 @@ enum kl_rc kl_sql__take_existing_function(struct kl_parser *p, enum kl_routine_k
     return kl_sql_named_routine(p->ctx->cat, &routine, false, &ret->function, p->err);
 }
 
+enum kl_rc kl_sql__take_commented_function(struct kl_parser *p, enum kl_routine_kind kind) {
+    KL_TRY(begin_definition(p, KL_PLAN_COMMENT));
+    p->plan->routine->kind = kind;
+    return take_signature(p, p->plan->routine);
+}
+
 /* Parses OWNER TO. In PostgreSQL, it determines the privileges of a SECURITY DEFINER function, which here are fixed. */
 static enum kl_rc alter_owner(struct kl_parser *p) {
     const struct kl_function *f;

@@ -415,7 +415,7 @@ static void write_name(const char *name, struct kl_buf *out) { kl_name_to_sql(kl
 
 void kl_sql_print_function(const struct kl_cat *cat, const char *ns, const struct kl_function *f, struct kl_buf *out) {
     kl_function_text(cat, ns, f, write_name, out);
-    kl_function_privileges_text(cat, ns, f, write_name, out);
+    kl_function_properties_text(cat, ns, f, write_name, out);
 }
 
 void kl_sql_print_trigger(

@@ -7,6 +7,7 @@
 #include "storage/jobs/connections.h"
 #include "system/pg_catalog/internal.h"
 #include "sql/settings/created_database.h"
+#include "catalog/routine.h"
 
 static struct kl_slice text_at(const struct kl__pg_call *f, size_t i) { return kl_val_slice(&f->args[i]); }
 
@@ -229,6 +230,11 @@ static enum kl_rc return_text(struct kl__pg_call *f, const char *text) {
 
 enum kl_rc kl__pg_call_obj_description(struct kl__pg_call *f) {
     const struct kl__pg_object *o;
+    KL_TRY(kl__pg_argument(f, 0, KL__PG_FUNCTION, &o));
+    if (o != NULL && o->function != NULL && (f->n == 1 || kl_slice_eq_str(text_at(f, 1), "pg_proc"))) {
+        return return_text(f, o->function->comment);
+    }
+
     KL_TRY(kl__pg_argument(f, 0, KL__PG_CLASS, &o));
     if (o == NULL || (f->n > 1 && !kl_slice_eq_str(text_at(f, 1), "pg_class"))) {
         return return_text(f, NULL);

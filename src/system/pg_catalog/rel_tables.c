@@ -1,6 +1,7 @@
 /* Fills the pg_catalog relations that describe schemas, tables and the objects that belong to tables. */
 #include "system/pg_catalog/internal.h"
 #include "sql/bind/table_expressions.h"
+#include "catalog/routine.h"
 
 #define PAGE_BYTES 8192
 
@@ -354,6 +355,12 @@ static enum kl_rc fill_description(struct kl__pg_rows *r, struct kl_err *err) {
     if (r->catalog->for_dump) { /* otherwise the script erases PostgreSQL's comment */
         ROW(r, COL(objoid, kl__pg_oid(kl__pg_by_name(r->catalog, KL__PG_SCHEMA, NULL, KL_S("public")))),
             COL(classoid, kl__pg_oid_of_relation("pg_namespace")), COL(description, "standard public schema"));
+    }
+    KL__PG_EACH(o, r->catalog, KL__PG_FUNCTION) {
+        if (o->function != NULL && o->function->comment != NULL) {
+            ROW(r, COL(objoid, o->oid), COL(classoid, kl__pg_oid_of_relation("pg_proc")),
+                COL(description, o->function->comment));
+        }
     }
 
     uint32_t pg_class = kl__pg_oid_of_relation("pg_class");
