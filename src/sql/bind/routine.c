@@ -17,9 +17,11 @@
 #include "sql/func/advisory_call.h"
 #include "sql/func/array.h"
 #include "types/array.h"
+#include "sql/lex/lex.h"
 
 /* The functions that this thread is compiling, outermost first. */
 static _Thread_local const struct kl_function *callers[KL_CALL_DEPTH_MAX];
+static _Thread_local const struct kl_function_header *caller_headers[KL_CALL_DEPTH_MAX];
 static _Thread_local size_t n_callers;
 
 /* ---- bodies ---- */
@@ -44,6 +46,29 @@ static enum kl_rc convert_user_ids(struct kl_compiler *c) {
         for (size_t i = 0; in->error == NULL && i < KL_MIN(in->n_exprs, n); i++) {
             KL_TRY(kl_expr_assign_user_id(&eb, c->routine->variables[targets[i]].column.type, &in->exprs[i], c->err));
         }
+    }
+    return KL_OK;
+}
+
+/* Fails if the body reads a parameter that a SET clause in `h` changes, because the session does not store its
+ * value. */
+static enum kl_rc check_settings(const char *body, const struct kl_function_header *h, struct kl_err *err) {
+    if (h->n_settings == 0 || body == NULL || strcasestr(body, "current_setting") == NULL) {
+        return KL_OK;
+    }
+    struct kl_lexer scan;
+    struct kl_tok t;
+    bool is_argument = false;
+    kl_sql__scan_init(&scan, kl_slice_str(body));
+    for (kl_sql__scan(&scan, &t); t.kind != KL_TOK_END && t.kind != KL_TOK_BAD; kl_sql__scan(&scan, &t)) {
+        for (size_t i = 0; is_argument && t.kind == KL_TOK_STRING && i < h->n_settings; i++) {
+            const struct kl_slice name = kl_slice(h->settings[i], strcspn(h->settings[i], "="));
+            if (kl_slice_ieq(kl_sql__tok_body(&t), name)) {
+                return kl_fail_state(err, KL_E_EXEC, KL_STATE_FEATURE_NOT_SUPPORTED,
+                    "current_setting() cannot read parameter \"%.*s\" under a function's SET clause", KL_FMT(name));
+            }
+        }
+        is_argument = t.punct == '(' ? is_argument : kl_slice_ieq_str(t.text, "current_setting");
     }
     return KL_OK;
 }
@@ -78,6 +103,11 @@ enum kl_rc kl_compiler__function(
         return kl_fail(
             c->err, KL_E_TOO_LARGE, "function calls can be nested at most %d levels deep", KL_CALL_DEPTH_MAX);
     }
+    caller_headers[n_callers] = header;
+    for (size_t i = 0; header->unsupported == NULL && i <= n_callers; i++) {
+        KL_TRY(check_settings(header->body, caller_headers[i], c->err));
+    }
+
     const struct kl_sql_ctx *outer = c->ctx;
     struct kl_session session = *outer->session;
     const struct kl_sql_ctx ctx = {.cat = outer->cat, .session = &session, .dialect = KL_DIALECT_POSTGRES};

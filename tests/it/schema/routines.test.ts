@@ -627,3 +627,11 @@ test('a volatile subquery cannot be assigned to several columns', async () => {
     await root.fail(`UPDATE drawn SET (a, b) = (${query}) WHERE TRUE`, undefined, /volatile function/);
   }
 });
+
+test('current_setting fails for the parameter of a SET clause', async () => {
+  const call = (name: string) =>
+    state(`CREATE OR REPLACE FUNCTION reads_setting() RETURNS text LANGUAGE sql SET search_path = public
+      AS $$ SELECT current_setting('${name}', true) $$; SELECT reads_setting()`);
+  assert.equal(await call('search_path'), '0A000');
+  assert.equal(await call('app.other'), undefined);
+});
