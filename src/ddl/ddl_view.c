@@ -7,28 +7,10 @@
 #include "sql/sql.h"
 #include "types/pg_type.h"
 #include "catalog/domain.h"
-#include "catalog/pg_relations.h"
 
 #include <stdlib.h>
 
 /* ---- columns ---- */
-
-/* Returns the domain of an output that is a table's column or a cast, or NULL. It is borrowed from the query. */
-static const struct kl_user_type *output_domain(const struct kl_plan *query, size_t output) {
-    const struct kl_sink_col *col = &query->select->cols[output];
-    const struct kl_table *t;
-    for (size_t i = 0; col->table_oid != 0 && (t = kl_plan_next_table(query, &i)) != NULL;) {
-        for (size_t k = 0; kl_pg_oid_of_id(t->id) == col->table_oid && k < t->n_cols; k++) {
-            if (kl_pg_attnum(t, &t->cols[k]) == col->attnum) {
-                return t->cols[k].domain;
-            }
-        }
-    }
-
-    /* The node of a column has its domain even after a cast to the base type. */
-    const struct kl_expr *e = query->select->output[output];
-    return e->kind == KL_EXPR_KIND_CALL || e->kind == KL_EXPR_KIND_CONST ? e->domain : NULL;
-}
 
 enum kl_rc kl__ddl_columns(
     struct kl__ddl *d, const struct kl_sink_col *cols, size_t n, bool stored, struct kl_err *err) {
@@ -43,7 +25,7 @@ enum kl_rc kl__ddl_columns(
         struct kl_column_def *c = &defs[i];
         *c = (struct kl_column_def){.name = kl_arena_dup(arena, name), .type = cols[i].type, .nullable = true};
         KL_TRY(kl_table_fit_type(&c->type, stored, c->name, err));
-        c->domain = stored && i < p->query->select->n_output ? output_domain(p->query, i) : NULL;
+        c->domain = stored && i < p->query->select->n_output ? p->query->select->output[i]->domain : NULL;
         if (c->domain != NULL) {
             c->type = c->domain->domain->base;
         }

@@ -608,7 +608,8 @@ static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, str
     struct kl_expr *arg;
     KL_TRY(check_type_usage(b, c, err));
     if (c->type_name->n_array_bounds > 0) {
-        return kl_sql__bind_array_cast(b, kl_sql__bind_expr, c, ret, err);
+        KL_TRY(kl_sql__bind_array_cast(b, kl_sql__bind_expr, c, ret, err));
+        return kl_expr_set_domain(&b->eb, NULL, ret, err);
     }
     const struct kl_domain_check *domain;
     KL_TRY(kl_sql__bind_domain(b, kl_sql__bind_expr, c->type_name, &domain, err));
@@ -629,9 +630,7 @@ static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, str
         return unsupported(b, c->location, err, "a cast to a type of pg_catalog");
     }
     KL_TRY(kl_sql__bind_expr(b, c->arg, &arg, err));
-    if (arg->kind == KL_EXPR_KIND_CALL || arg->kind == KL_EXPR_KIND_CONST) {
-        arg->domain = NULL; /* the cast may return this node */
-    }
+    KL_TRY(kl_expr_set_domain(&b->eb, NULL, &arg, err)); /* the cast may return this node */
     int at = kl_sql__at(b, c->location);
     to = kl_catalog_value_type(to);
     if (to.id == KL_T_DECIMAL && c->type_name->n_typmods == 0) {
@@ -676,14 +675,22 @@ static enum kl_rc bind_case(struct kl_binder *b, const PgQuery__CaseExpr *c, str
     if (c->defresult) {
         KL_TRY(kl_sql__bind_expr(b, c->defresult, &otherwise, err));
     }
-    return kl_expr_case(&b->eb, operand, whens, c->n_args, otherwise, kl_sql__at(b, c->location), ret, err);
+
+    const struct kl_user_type *domain = otherwise != NULL ? otherwise->domain : NULL;
+    for (size_t i = 0; i < c->n_args; i++) {
+        domain = kl_user_type_same(domain, whens[i].result->domain) ? domain : NULL;
+    }
+    KL_TRY(kl_expr_case(&b->eb, operand, whens, c->n_args, otherwise, kl_sql__at(b, c->location), ret, err));
+    return kl_expr_set_domain(&b->eb, domain, ret, err);
 }
 
 static enum kl_rc bind_coalesce(
     struct kl_binder *b, const PgQuery__CoalesceExpr *c, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr **args;
     KL_TRY(bind_list(b, c->args, c->n_args, &args, err));
-    return kl_expr_call(&b->eb, KL_S("coalesce"), args, c->n_args, kl_sql__at(b, c->location), ret, err);
+    const struct kl_user_type *domain = kl_expr_common_domain(args, c->n_args);
+    KL_TRY(kl_expr_call(&b->eb, KL_S("coalesce"), args, c->n_args, kl_sql__at(b, c->location), ret, err));
+    return kl_expr_set_domain(&b->eb, domain, ret, err);
 }
 
 /* Binds GREATEST or LEAST. */
@@ -692,7 +699,9 @@ static enum kl_rc bind_extreme(
     struct kl_slice name = m->op == PG_QUERY__MIN_MAX_OP__IS_GREATEST ? KL_S("greatest") : KL_S("least");
     struct kl_expr **args;
     KL_TRY(bind_list(b, m->args, m->n_args, &args, err));
-    return kl_expr_call(&b->eb, name, args, m->n_args, kl_sql__at(b, m->location), ret, err);
+    const struct kl_user_type *domain = kl_expr_common_domain(args, m->n_args);
+    KL_TRY(kl_expr_call(&b->eb, name, args, m->n_args, kl_sql__at(b, m->location), ret, err));
+    return kl_expr_set_domain(&b->eb, domain, ret, err);
 }
 
 bool kl_sql__is_byte_order(const PgQuery__CollateClause *c) {
@@ -726,7 +735,8 @@ enum kl_rc kl_sql__bind_expr(struct kl_binder *b, const PgQuery__Node *n, struct
     case PG_QUERY__NODE__NODE_GROUPING_FUNC:
         return kl_sql__bind_grouping(b, n->grouping_func, ret, err);
     case PG_QUERY__NODE__NODE_A_EXPR:
-        return bind_a_expr(b, n->a_expr, ret, err);
+        KL_TRY(bind_a_expr(b, n->a_expr, ret, err));
+        return kl_expr_set_domain(&b->eb, NULL, ret, err); /* an operator may return its operand */
     case PG_QUERY__NODE__NODE_BOOL_EXPR:
         return bind_bool(b, n->bool_expr, ret, err);
     case PG_QUERY__NODE__NODE_NULL_TEST:

@@ -72,44 +72,6 @@ static enum kl_rc bind_key_array(
     return kl_expr_call(&b->eb, KL_S(":json_keys"), args, 1, at, ret, err);
 }
 
-static const struct kl_user_type *domain_of(struct kl_binder *b, const PgQuery__Node *n);
-
-/* Returns `domain` if all the expressions have it, and otherwise NULL. */
-static const struct kl_user_type *shared_domain(
-    struct kl_binder *b, const struct kl_user_type *domain, PgQuery__Node *const *nodes, size_t n) {
-    for (size_t i = 0; domain != NULL && i < n; i++) {
-        const struct kl_user_type *other = domain_of(b, nodes[i]);
-        domain = other != NULL && kl_user_type_same(domain, other) ? domain : NULL;
-    }
-    return domain;
-}
-
-/* Returns the domain of a valid expression, or NULL. A choice among values has a domain if all of them have it. */
-static const struct kl_user_type *domain_of(struct kl_binder *b, const PgQuery__Node *n) {
-    const struct kl_user_type *type;
-    struct kl_expr *e;
-    switch (n->node_case) {
-    case PG_QUERY__NODE__NODE_TYPE_CAST:
-        type = kl_sql__find_user_type(b, n->type_cast->type_name);
-        return type != NULL && type->domain != NULL ? type : NULL;
-    case PG_QUERY__NODE__NODE_COALESCE_EXPR:
-        type = domain_of(b, n->coalesce_expr->args[0]);
-        return shared_domain(b, type, n->coalesce_expr->args + 1, n->coalesce_expr->n_args - 1);
-    case PG_QUERY__NODE__NODE_MIN_MAX_EXPR:
-        type = domain_of(b, n->min_max_expr->args[0]);
-        return shared_domain(b, type, n->min_max_expr->args + 1, n->min_max_expr->n_args - 1);
-    case PG_QUERY__NODE__NODE_CASE_EXPR:
-        type = n->case_expr->defresult != NULL ? domain_of(b, n->case_expr->defresult) : NULL;
-        return shared_domain(b, type, n->case_expr->args, n->case_expr->n_args);
-    case PG_QUERY__NODE__NODE_CASE_WHEN:
-        return domain_of(b, n->case_when->result);
-    case PG_QUERY__NODE__NODE_COLUMN_REF:
-        return kl_sql__bind_expr(b, n, &e, &(struct kl_err){0}) == KL_OK ? e->domain : NULL;
-    default:
-        return NULL;
-    }
-}
-
 /* Binds pg_typeof() as the name of its argument's type, which is PostgreSQL's name over that protocol. */
 static enum kl_rc bind_typeof(struct kl_binder *b, const PgQuery__Node *arg, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr *value;
@@ -128,7 +90,7 @@ static enum kl_rc bind_typeof(struct kl_binder *b, const PgQuery__Node *arg, str
     if (kl_type_fields(type) != NULL && type.fields->name != NULL) {
         base = type.fields->name;
     }
-    const struct kl_user_type *domain = domain_of(b, arg);
+    const struct kl_user_type *domain = value->domain;
     if (domain != NULL) {
         e = domain;
         type = KL_TYPE(TEXT); /* its name has no brackets */

@@ -7,6 +7,7 @@
 #include "catalog/pg_relations.h"
 #include "sql/bind/bind_list.h"
 #include "sql/expr/key.h"
+#include "sql/expr/domain_check.h"
 
 /* ---- expressions that are constant within a group ---- */
 
@@ -174,6 +175,7 @@ static enum kl_rc resolve_clauses(struct kl_binder *b, struct kl_select *sel, st
         KL_TRY(resolve(b, g, &sel->output[i], err));
         if (sel->output[i] != before) {
             ((struct kl_sink_col *)sel->cols)[i].flags = 0;
+            KL_TRY(kl_expr_set_domain(&b->eb, before->domain, (struct kl_expr **)&sel->output[i], err));
         }
     }
     KL_TRY(resolve(b, g, &s->having, err));

@@ -206,7 +206,9 @@ enum kl_rc kl_from__add_query(
     struct kl_planner *p = to->scope->planner;
     for (size_t i = 0; i < item->n_columns; i++) {
         struct kl_expr **e = &item->columns[i].expr;
+        const struct kl_user_type *domain = *e != NULL ? (*e)->domain : NULL;
         KL_TRY(kl_planner__variable(p, r, i, *e != NULL ? (*e)->type : item->columns[i].result_col.type, true, e));
+        (*e)->domain = domain;
     }
     if (to->is_optional) {
         struct kl_type type = r->list != NULL ? KL_TYPE(BIGINT) : KL_TYPE(BOOLEAN);
@@ -249,6 +251,7 @@ enum kl_rc kl_from__add_list(const struct kl_from_side *to, const struct kl_list
         for (size_t i = 0; i < l->call.width; i++, c++) {
             c->result_col = (struct kl_sink_col){.name = kl_slice_str(l->names[i]), .type = l->call.types[i]};
             KL_TRY(kl_planner__variable(p, r, (size_t)(c - item.columns), l->call.types[i], true, &c->expr));
+            c->expr->domain = l->domains != NULL ? l->domains[i] : NULL;
         }
     }
     c->result_col = (struct kl_sink_col){.name = KL_S("ordinality"), .type = KL_TYPE(BIGINT)};

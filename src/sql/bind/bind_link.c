@@ -283,7 +283,9 @@ static enum kl_rc bind_link(
             return KL_OK;
         }
     }
-    return make_node(b->scope->planner, &l, ret);
+    KL_TRY(make_node(b->scope->planner, &l, ret));
+    (*ret)->domain = l.kind == KL_QUERY_VALUE ? l.query->select.output[0]->domain : NULL;
+    return KL_OK;
 }
 
 /* ---- IN and EXISTS as joins ---- */

@@ -7,6 +7,7 @@
 #include "sql/bind/bind_rows.h"
 #include "sql/bind/routine_call.h"
 #include "sql/bind/routine_inline.h"
+#include "sql/expr/domain_check.h"
 
 #define CELLS_MAX 250000
 
@@ -27,11 +28,13 @@ enum kl_rc kl_sql__bind_values(struct kl_select_scope *s, const PgQuery__SelectS
     size_t n = values->n_values_lists, width = values->values_lists[0]->list->n_items;
     struct kl_expr **cells = KL_ARENA_ARRAY(&p->scratch, struct kl_expr *, n);
     const char **names = KL_ARENA_ARRAY(&p->scratch, const char *, width);
-    if (cells == NULL || names == NULL) {
+    const struct kl_user_type **domains = KL_ARENA_ARRAY(&p->scratch, const struct kl_user_type *, width);
+    if (cells == NULL || names == NULL || domains == NULL) {
         return kl_sql__no_memory(p->err);
     }
     KL_TRY(new_cells(p, n * width, width, ret));
     ret->names = names;
+    ret->domains = domains;
     for (size_t c = 0; c < width; c++) {
         for (size_t r = 0; r < n; r++) {
             const PgQuery__List *row = values->values_lists[r]->list;
@@ -41,6 +44,7 @@ enum kl_rc kl_sql__bind_values(struct kl_select_scope *s, const PgQuery__SelectS
             }
             KL_TRY(kl_sql__bind_expr(&s->binder, row->items[c], &cells[r], p->err));
         }
+        domains[c] = kl_expr_common_domain(cells, n);
         KL_TRY(kl_expr__unify(&s->binder.eb, cells, n, "VALUES", 0, &ret->call.types[c], p->err));
         for (size_t r = 0; r < n; r++) {
             ret->args[r * width + c] = cells[r];

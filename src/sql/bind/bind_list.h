@@ -12,6 +12,7 @@ struct kl_list {
     struct kl_expr **args; /* call.n_args cells or arguments */
     /* names of the call.width columns; NULL if the single column is named after the function or its alias */
     const char *const *names;
+    const struct kl_user_type **domains; /* the domain or NULL for each column of VALUES; NULL for a function */
     bool is_row; /* true if the columns are the fields of the records that the function returns */
 };
 

@@ -258,5 +258,9 @@ enum kl_rc kl_sql__bind_window(
     KL_TRY(bind_function(b, f, &w, err));
     s->no_windows = NULL;
     KL_TRY(kl_sql__add_window(b, &w, ret, err));
+    if (w.kind != KL_WINDOW_AGGREGATE && w.call.arg != NULL &&
+        (w.call.second == NULL || kl_user_type_same(w.call.arg->domain, w.call.second->domain))) {
+        (*ret)->domain = w.call.arg->domain;
+    }
     return kl_sql__finish_aggregate(b, &w.call, ret, err);
 }

@@ -10,6 +10,7 @@
 #include "sql/bind/routine_call.h"
 #include "sql/exec/stages.h"
 #include "sql/expr/slots.h"
+#include "sql/expr/domain_check.h"
 
 /* A list of distinct variables, in order of first occurrence. A variable identifies one column of one relation
  * (query.h). */
@@ -567,6 +568,9 @@ enum kl_rc kl_sql__lay_out_plan(struct kl_planner *p, const struct kl_query_bloc
     KL_TRY(kl_planner__charge(p, 0));
     if (outer_params.n != 0) {
         return kl_fail(p->err, KL_E_INTERNAL, "invalid query plan: a column is not produced by any plan node");
+    }
+    for (size_t i = 0; i < sel->n_output; i++) { /* the layout has replaced nodes */
+        KL_TRY(kl_expr_set_domain(p->eb, q->select.output[i]->domain, (struct kl_expr **)&sel->output[i], p->err));
     }
     p->top->plan->kind = KL_PLAN_SELECT;
     p->top->plan->select = sel;

@@ -472,6 +472,7 @@ enum kl_rc kl_call__interpret(struct kl_call *call, struct kl_binder *b, struct 
         call->header.n_arguments, ret, c->err));
     (*ret)->func = &bound->func;
     (*ret)->eval = eval_call;
+    (*ret)->domain = c->routine->variables[c->routine->result].column.domain;
     (*ret)->flags |= KL_EXPR_STATEMENT | KL_EXPR_NULLABLE; /* never a constant, because the function can be replaced */
 
     b->uses |= c->uses;

@@ -8,6 +8,7 @@
 #include "sql/expr/node.h"
 #include "sql/expr/uses.h"
 #include "sql/expr/record.h"
+#include "sql/expr/domain_check.h"
 
 static _Thread_local unsigned depth; /* the number of nested bodies that this thread is binding */
 
@@ -238,6 +239,7 @@ enum kl_rc kl_call__inline(struct kl_call *call, struct kl_binder *b, struct kl_
         KL_TRY(kl_expr_field(&b->eb, *ret, 0, ret, c->err));
     }
     KL_TRY(convert(b, result, ret, c->err));
+    KL_TRY(kl_expr_set_domain(&b->eb, c->routine->variables[c->routine->result].column.domain, ret, c->err));
     if (!call->header.is_strict) {
         return KL_OK;
     }

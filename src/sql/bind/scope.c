@@ -1,6 +1,7 @@
 /* Resolves column and relation names in a scope and in its enclosing scopes. */
 #include "sql/bind/scope.h"
 #include "sql/expr/uses.h"
+#include "sql/expr/domain_check.h"
 
 #include <strings.h>
 
@@ -126,6 +127,7 @@ static enum kl_rc merge_pair(struct kl_select_scope *s, const size_t at[2], PgQu
     }
     kl_scope__record_use(l, -1, 0);
     kl_scope__record_use(r, -1, 0);
+    const struct kl_user_type *domain = kl_expr_common_domain(pair, 2);
     *merged = is_right ? *r : *l;
     if (kind == PG_QUERY__JOIN_TYPE__JOIN_FULL || l->expr->type.id != r->expr->type.id ||
         !kl_user_type_same(kl_type_enum(l->expr->type), kl_type_enum(r->expr->type)) ||
@@ -138,6 +140,7 @@ static enum kl_rc merge_pair(struct kl_select_scope *s, const size_t at[2], PgQu
     if (kind == PG_QUERY__JOIN_TYPE__JOIN_FULL) {
         KL_TRY(kl_expr_call(p->eb, KL_S("coalesce"), pair, 2, 0, &merged->expr, p->err));
     }
+    KL_TRY(kl_expr_set_domain(p->eb, domain, &merged->expr, p->err));
     *ret = merged;
     KL_TRY(kl_expr_op(p->eb, KL_S("="), l->expr, r->expr, 0, &equal, p->err));
     return kl_conditions__add(p, on, equal);

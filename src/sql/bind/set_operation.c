@@ -3,6 +3,7 @@
 #include "sql/bind/bind_rows.h"
 #include "types/array.h"
 #include "sql/expr/seq.h"
+#include "sql/expr/domain_check.h"
 
 struct arms {
     struct kl_select_scope *scope;
@@ -75,6 +76,7 @@ static enum kl_rc unify_column(struct arms *a, size_t c) {
         }
         result = result.expr == NULL ? *own : result;
     }
+    const struct kl_user_type *domain = kl_expr_common_domain(a->column, a->n);
     KL_TRY(kl_expr__unify(p->eb, a->column, a->n, operation_name(u), 0, &type, p->err));
     result.result_col = (struct kl_sink_col){.name = first->result_col.name, .type = type};
     for (size_t i = 0; i < a->n; i++) {
@@ -82,6 +84,7 @@ static enum kl_rc unify_column(struct arms *a, size_t c) {
             result.expr == NULL || !kl_expr__is_unknown(a->items[i].columns[c].expr) ? a->column[i] : result.expr;
         a->queries[i]->select.output[c] = a->column[i];
     }
+    KL_TRY(kl_expr_set_domain(p->eb, domain, &result.expr, p->err));
     *first = result;
     return is_union(u) && u->all ? KL_OK : kl_type_check_comparable(type, p->err);
 }

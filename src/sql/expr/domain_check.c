@@ -41,3 +41,27 @@ enum kl_rc kl_expr_to_domain(struct kl_expr_builder *b, const struct kl_domain_c
     *e = kl_expr__finish(b, node);
     return KL_OK;
 }
+
+const struct kl_user_type *kl_expr_common_domain(struct kl_expr *const *exprs, size_t n) {
+    for (size_t i = 1; i < n; i++) {
+        if (!kl_user_type_same(exprs[0]->domain, exprs[i]->domain)) {
+            return NULL;
+        }
+    }
+    return exprs[0]->domain;
+}
+
+enum kl_rc kl_expr_set_domain(
+    struct kl_expr_builder *b, const struct kl_user_type *domain, struct kl_expr **e, struct kl_err *err) {
+    if ((*e)->domain == domain) {
+        return KL_OK;
+    }
+    struct kl_expr *copy = KL_ARENA_NEW(b->arena, struct kl_expr);
+    if (copy == NULL) {
+        return kl_fail_memory_limit(err);
+    }
+    *copy = **e;
+    copy->domain = domain;
+    *e = copy;
+    return KL_OK;
+}

@@ -19,5 +19,10 @@ enum kl_rc kl_domain_check_value(
 /* Converts *e to the base type, and wraps it in a node that checks its value. The node borrows `check`. */
 enum kl_rc kl_expr_to_domain(struct kl_expr_builder *b, const struct kl_domain_check *check, enum kl_cast mode,
     int position, struct kl_expr **e, struct kl_err *err);
+/* Returns the domain that all n expressions have, or NULL. `n` is at least 1. */
+const struct kl_user_type *kl_expr_common_domain(struct kl_expr *const *exprs, size_t n);
+/* Labels *e with a domain or NULL, without checking its values. Nodes can be shared, so a change creates a copy. */
+enum kl_rc kl_expr_set_domain(
+    struct kl_expr_builder *b, const struct kl_user_type *domain, struct kl_expr **e, struct kl_err *err);
 
 #endif

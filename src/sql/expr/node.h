@@ -115,7 +115,7 @@ struct kl_expr {
     struct kl_expr_set *set;      /* sorted values of an IN list of constants (expr_in.c) */
     /* The condition of ANY or ALL over an array. It reads a private row: the left operand and one element. */
     const struct kl_expr *element_test;
-    const struct kl_user_type *domain; /* the domain of the column that the node reads, for pg_typeof; may be NULL */
+    const struct kl_user_type *domain; /* the domain of the result, for pg_typeof and CREATE TABLE AS, or NULL */
     union {
         struct kl_val value; /* the constant of a KL_EXPR_KIND_CONST node */
         unsigned index; /* for SLOT, PARAM, SUBQUERY and OUTER_PARAM nodes: index of the column, value or subquery */

@@ -43,3 +43,14 @@ EXECUTE mf_add (0, '2')
 EXECUTE mf_add (1, 0)
 EXECUTE mf_add (1, NULL)
 SELECT name FROM pg_available_extensions JOIN pg_available_extension_versions USING (name) WHERE name = 'plpgsql' AND installed
+COMMENT ON FUNCTION mf_version IS 'it''s'; CREATE OR REPLACE FUNCTION mf_version() RETURNS text RETURN 'b'
+SELECT obj_description(oid, 'pg_proc'), description FROM pg_proc JOIN pg_description ON objoid = oid WHERE proname = 'mf_version'
+COMMENT ON FUNCTION mf_version IS ''; SELECT obj_description(oid, 'pg_proc') FROM pg_proc WHERE proname = 'mf_version'
+CREATE DOMAIN mf_level AS int CHECK (VALUE > 0); CREATE TABLE mf_levels (d mf_level, i int); INSERT INTO mf_levels VALUES (1, 0)
+CREATE VIEW mf_level_view AS SELECT d, d::int AS i FROM mf_levels
+CREATE TABLE mf_as1 AS SELECT *, coalesce(d, d) a, coalesce(d, 0) b, CASE WHEN true THEN d ELSE 0 END c, +d e, nullif(d, 2) f, (SELECT d FROM mf_levels) g FROM mf_level_view
+CREATE TABLE mf_as2 AS SELECT d, d e FROM mf_levels UNION SELECT d, i FROM mf_levels
+CREATE TABLE mf_as3 AS WITH w AS MATERIALIZED (SELECT * FROM mf_levels LIMIT 1) SELECT d, d::int i, max(d) FROM w GROUP BY d
+CREATE TABLE mf_as4 AS SELECT d, d::int i, greatest(d, d), lag(d) OVER () FROM mf_levels GROUP BY d
+CREATE TABLE mf_as5 AS VALUES (1::mf_level, 1::mf_level), (2::mf_level, 0)
+SELECT string_agg(table_name || '.' || column_name, ' ' ORDER BY table_name, column_name) FROM information_schema.columns WHERE domain_name = 'mf_level' AND table_name LIKE 'mf_as%'
