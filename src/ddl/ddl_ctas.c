@@ -381,6 +381,13 @@ void kl__ddl_ctas_start(struct kl__ddl *d) {
         rc = kl_fail(
             r->err, KL_E_UNSUPPORTED, "a sharded database does not support CREATE TABLE AS with an agent token");
     }
+    bool has_durable_rows = p->create->type == KL_TABLE_USER && kl_temporary_number(p->create->ns) == 0;
+    if (rc == KL_OK && fills_user_table && has_durable_rows && p->if_not_exists) {
+        /* It would accept the empty table that a crash between the two commits leaves. */
+        rc = kl_fail(r->err, KL_E_UNSUPPORTED,
+            "a sharded database does not support CREATE TABLE IF NOT EXISTS ... AS for a USER table");
+        kl_err_hint(r->err, "Omit IF NOT EXISTS, or add WITH NO DATA and insert the rows separately.");
+    }
     c->is_remote = fills_user_table &&
                    !kl__serves_shard(r->engine, kl_shard_of_user(d->stmt->session.user, r->engine->user_shards));
     if (rc == KL_OK) {

@@ -181,6 +181,7 @@ describe('tasks across groups', { concurrency: false }, () => {
     await root.ok('CREATE SHARED TABLE a.source AS SELECT * FROM (VALUES (1, 1), (2, 1), (3, 3)) AS v(id, n)');
     assert.equal((await ann.ok('CREATE USER TABLE a.copy AS SELECT * FROM a.source WHERE n = 1')).row_count, 2);
     assert.deepEqual(await ann.rows('SELECT id FROM a.copy ORDER BY id'), [['1'], ['2']]);
+    await ann.fail('CREATE USER TABLE IF NOT EXISTS a.copy AS SELECT 1 AS id', undefined, /IF NOT EXISTS/);
     await ann.fail('CREATE USER TABLE a.ranks AS SELECT 1 / (n - 1) AS r FROM a.source', undefined, /by zero/);
     await ann.ok('CREATE USER TABLE a.ranks AS SELECT rank() OVER (ORDER BY n) AS r FROM a.source');
     assert.equal(await ann.value('SELECT count(*) FROM a.ranks'), '3');
