@@ -669,12 +669,14 @@ static void deactivate_jobs_in_pool(struct kl__run *r) {
     kl__run_to_loop(r, await_groups_and_continue);
 }
 
+static void continue_after_statement(struct kl__run *r);
+
 static void end_backfill_in_pool(struct kl__run *r) {
     struct kl_err err = {0};
     if (kl__backfill_end(r, &err) != KL_OK) { /* the statement's own result stands */
         kl_log_warn("sql", "could not record the outcome of a backfill: %s", err.msg);
     }
-    kl__run_to_loop(r, await_groups_and_continue);
+    kl__run_to_loop(r, continue_after_statement);
 }
 
 /* Returns true if the current statement has dropped an account that may have scheduled jobs. */
@@ -690,8 +692,7 @@ static bool may_orphan_jobs(const struct kl__run *r) {
     return has_extension;
 }
 
-/* Continues the request on its event loop after an asynchronous statement has completed. Binds and retries the
- * statement if its plan was stale, and restarts a DO block or function call after a conflict. */
+/* Continues the request on its event loop after an asynchronous statement has completed. */
 static void next_statement(struct kl__run *r) {
     r->bound_until = 0;
     if (r->bind_until > 0) {
@@ -702,6 +703,14 @@ static void next_statement(struct kl__run *r) {
     if (r->defined.own != NULL && r->rc == KL_OK && kl__index_build_committed(r)) {
         return;
     }
+    if (!kl__backfill_has_ended(r) || kl__run_to_pool(r, end_backfill_in_pool) != KL_OK) {
+        continue_after_statement(r);
+    }
+}
+
+/* Ends the statement. Binds and retries it if its plan was stale, and restarts a DO block or function call after a
+ * conflict. */
+static void continue_after_statement(struct kl__run *r) {
     bool has_committed_ddl = r->defined.own != NULL;
     kl_catalog_state_release(&r->defined);
 
@@ -726,9 +735,6 @@ static void next_statement(struct kl__run *r) {
         }
     }
 
-    if (!has_committed_ddl && kl__backfill_has_ended(r) && kl__run_to_pool(r, end_backfill_in_pool) == KL_OK) {
-        return;
-    }
     if (may_orphan_jobs(r) && kl__run_to_pool(r, deactivate_jobs_in_pool) == KL_OK) {
         return;
     }

@@ -16,6 +16,7 @@
 #include "storage/scan/scan.h"
 #include "storage/writer/replicate.h"
 #include "storage/writer/locks.h"
+#include "txn/open.h"
 
 #include <stdlib.h>
 
@@ -90,16 +91,25 @@ static void add_target(struct kl__backfills *list, const struct kl_plan *p) {
     }
 }
 
-/* Identifies a backfill by its target and its assigned columns, so that a repetition can have other conditions. */
+/* Returns a hash that can be stored, because it is the same in every process. */
+static uint64_t hash_name(const char *name) {
+    uint64_t hash = 0;
+    for (; *name != '\0'; name++) {
+        hash = (hash + (uint8_t)*name) * HASH_FACTOR;
+        hash ^= hash >> 29;
+    }
+    return hash;
+}
+
+/* Identifies a backfill by its target and its assigned columns, so that a repetition can have other conditions. It uses
+ * their names, because a restore or a repeated CREATE TABLE assigns other ids. */
 static uint64_t fingerprint_of(const struct kl_plan *p) {
     if (!kl_plan_is_dml(p)) {
         return 1;
     }
-    uint64_t sum = (uint64_t)p->table->id << 32 | (p->kind == KL_PLAN_DELETE ? 2 : 0);
+    uint64_t sum = hash_name(p->table->qualified.ptr) + (p->kind == KL_PLAN_DELETE ? 2 : 0);
     for (size_t i = 0; p->kind == KL_PLAN_UPDATE && i < p->dml->n_set; i++) {
-        /* The sum is stored, so it needs a hash that is the same in every process. */
-        uint64_t hash = ((uint64_t)p->table->cols[p->dml->set_cols[i]].id + 1) * HASH_FACTOR;
-        sum += (hash ^ hash >> 29) * HASH_FACTOR;
+        sum += hash_name(p->table->cols[p->dml->set_cols[i]].name);
     }
     return sum | 1;
 }
@@ -225,24 +235,96 @@ enum kl_rc kl__backfill_begin_job(struct kl_engine *e, const struct kl_plan *p, 
     return kl__backfills_store(e, &list, err);
 }
 
+/* Returns true if the open transaction, if any, has run the backfill for all users. */
+static bool is_repeated(const struct kl__open_txn *t, const struct kl__backfill *b) {
+    for (size_t i = 0; t != NULL && i < t->uses.n; i++) {
+        if (t->uses.list[i].table == b->table && t->uses.list[i].fingerprint == b->fingerprint) {
+            return true;
+        }
+    }
+    return false;
+}
+
+void kl__backfill_prepare_commit(struct kl__run *r) {
+    const struct kl__table_uses *uses = &r->open->uses;
+    struct kl__backfills list = {0};
+    for (size_t i = 0; i < uses->n; i++) {
+        if (uses->list[i].kind != KL__USE_BACKFILL) {
+            continue;
+        }
+        if (list.items == NULL &&
+            (list.items = KL_ARENA_ARRAY(r->request->arena, struct kl__backfill, uses->n)) == NULL) {
+            break; /* the records remain, which is safe */
+        }
+        list.items[list.n++] =
+            (struct kl__backfill){.table = uses->list[i].table, .fingerprint = uses->list[i].fingerprint};
+    }
+    r->committing_backfills = list.n > 0 ? KL_ARENA_NEW(r->request->arena, struct kl__backfills) : NULL;
+    if (r->committing_backfills != NULL) {
+        *r->committing_backfills = list;
+    }
+}
+
+/* Lists the backfills over all users that have just ended. Returns true if they have succeeded without a rollback. */
+static bool list_ended(const struct kl__run *r, struct kl__backfills *list) {
+    size_t first_step = r->current - r->stmts[r->current].step_index;
+    size_t from = r->open != NULL ? first_step : KL_MIN(r->n_final, first_step);
+    bool has_succeeded = r->rc == KL_OK, is_alone = r->open == NULL && from == r->current;
+    for (const struct kl__stmt *s = &r->stmts[from]; s <= &r->stmts[r->current]; s++) {
+        if (!s->is_bound || s->bound.explain != KL_EXPLAIN_NONE) {
+            continue;
+        }
+        const struct kl_plan *p = s->bound.plan;
+        has_succeeded &= p->kind != KL_PLAN_ROLLBACK && p->kind != KL_PLAN_ROLLBACK_TO;
+        if (!s->all_users || !(is_alone ? writes_or_exports(r, p) : kl_plan_is_dml(p))) {
+            continue;
+        }
+        if (is_alone && kl__has_other_groups(r->engine) && kl__write_reach(s) == KL__REACH_ALL) {
+            continue; /* its job manages the records */
+        }
+        AUTO_BACKFILLS sources = {0};
+        list_sources(p, 0, &sources);
+        for (size_t i = 0; i < sources.n; i++) {
+            kl__backfills_add(list, sources.items[i]);
+        }
+    }
+    return has_succeeded;
+}
+
 bool kl__backfill_has_ended(const struct kl__run *r) {
-    const struct kl__stmt *s = &r->stmts[r->current];
-    if (!s->all_users || !s->is_bound || s->bound.explain != KL_EXPLAIN_NONE || !writes_or_exports(r, s->bound.plan)) {
+    if (r->request->session.role <= KL_ROLE_USER || r->current >= r->n_stmts || r->rc == KL_E_WRONG_GROUP ||
+        r->engine->follows || kl__user_batch_of(r->request) != NULL) {
         return false;
     }
-
-    /* A transaction that has failed is repeated as a whole, including its drop, so it must leave no record. */
-    bool is_final = r->open == NULL && (r->rc == KL_OK || r->n_stmts == 1) && r->rc != KL_E_WRONG_GROUP;
-    bool is_job = kl__user_batch_of(r->request) != NULL ||
-                  (kl__has_other_groups(r->engine) && kl__write_reach(s) == KL__REACH_ALL);
-    return is_final && !is_job && !r->engine->follows;
+    AUTO_BACKFILLS list = {0};
+    list_ended(r, &list);
+    return list.n > 0 || r->committing_backfills != NULL;
 }
 
 enum kl_rc kl__backfill_end(struct kl__run *r, struct kl_err *err) {
+    const struct kl__backfills *committing = r->committing_backfills;
+    r->committing_backfills = NULL;
+    if (committing != NULL && r->open == NULL) {
+        return r->rc == KL_OK ? kl__backfills_delete(r->engine, committing, &r->ctx.until, err) : KL_OK;
+    }
+
     AUTO_BACKFILLS list = {0};
-    list_sources(r->stmts[r->current].bound.plan, 0, &list);
-    return r->rc == KL_OK ? kl__backfills_delete(r->engine, &list, &r->ctx.until, err)
-                          : kl__backfills_store(r->engine, &list, err);
+    bool has_succeeded = list_ended(r, &list);
+    if (has_succeeded && r->open == NULL) {
+        return kl__backfills_delete(r->engine, &list, &r->ctx.until, err);
+    }
+
+    /* Until the commit, the records apply to all other transactions. */
+    for (size_t i = 0; has_succeeded && i < list.n; i++) {
+        struct kl__table_uses *uses = &r->open->uses;
+        const struct kl__backfill *b = &list.items[i];
+        if (!is_repeated(r->open, b)) {
+            KL_GROW(uses->list, uses->cap, uses->n + 1);
+            uses->list[uses->n++] =
+                (struct kl__table_use){.table = b->table, .kind = KL__USE_BACKFILL, .fingerprint = b->fingerprint};
+        }
+    }
+    return kl__backfills_store(r->engine, &list, err);
 }
 
 /* ---- drops ---- */
@@ -304,7 +386,7 @@ static enum kl_rc reject_drop(struct kl__run *r, const struct kl_table *t, int64
         kl_err_hint(err, "Wait until system.jobs shows its job as completed.");
     } else {
         kl_err_hint(err,
-            "Repeat the statement as EXECUTE AS ALL USERS (...), outside a transaction. To drop the data anyway, first "
+            "Repeat the statement as EXECUTE AS ALL USERS (...). To drop the data anyway, first "
             "run ALTER TABLE %s DISMISS BACKFILL.",
             t->qualified.ptr);
     }
@@ -330,7 +412,8 @@ enum kl_rc kl__backfill_check(struct kl__run *r, const struct kl_plan *p, struct
     enum kl_rc rc = KL_OK;
     for (size_t i = 0; rc == KL_OK && i < list.n; i++) {
         const struct kl_table *t = kl_cat_table_by_id(cat, list.items[i].table);
-        if (t != NULL && t != checked && drops_source(p, t, list.items[i].column)) {
+        if (t != NULL && t != checked && drops_source(p, t, list.items[i].column) &&
+            !is_repeated(r->open, &list.items[i])) {
             rc = reject_drop(r, t, list.items[i].job, err);
             checked = t;
         }

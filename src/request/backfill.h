@@ -16,9 +16,11 @@ bool kl__backfill_may_be_partial(const struct kl__run *r, const struct kl_plan *
 enum kl_rc kl__backfill_note(struct kl__run *r, const struct kl_plan *p, struct kl_err *err);
 /* Records the write of a job over all users, which deletes the records when it succeeds. */
 enum kl_rc kl__backfill_begin_job(struct kl_engine *e, const struct kl_plan *p, int64_t number, struct kl_err *err);
-/* Returns true if the current statement is a backfill over all users, and r->rc is its final outcome. */
+/* Saves the backfills of r->open for kl__backfill_end, which runs after the transaction has been freed. */
+void kl__backfill_prepare_commit(struct kl__run *r);
+/* Returns true if the statement or transaction that has ended with r->rc contains a backfill over all users. */
 bool kl__backfill_has_ended(const struct kl__run *r);
-/* Deletes the records that such a statement has repeated, or records its failure. */
+/* Deletes the records of those backfills if they are committed, and otherwise stores them. */
 enum kl_rc kl__backfill_end(struct kl__run *r, struct kl_err *err);
 
 /* Returns true if the DDL statement needs kl__backfill_check. */

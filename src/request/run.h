@@ -89,6 +89,7 @@ struct kl__run {
     bool timeout_is_explicit; /* true if the client set the timeout; otherwise COPY .. TO STORAGE has no time limit */
     /* The comment that ends the request's SQL; see marks.h. */
     enum kl__mark { KL__MARK_NONE, KL__MARK_MIGRATION, KL__MARK_SCHEDULED, KL__MARK_COMPLETE } mark;
+    struct kl__backfills *committing_backfills; /* see kl__backfill_prepare_commit; in the arena, or NULL */
     struct kl_sequence_calls sequences;
     struct kl__held_counters counters; /* sequence counters that were changed outside an open transaction */
     struct kl_last_ids last_ids;       /* values for currval() and lastval() if the request has no connection */

@@ -31,6 +31,7 @@
 #include "base/steps_scope.h"
 #include "request/do_block.h"
 #include "request/routine_host.h"
+#include "request/backfill.h"
 
 #define LOOP_NS 2000000
 #define YIELD_NS 250000 /* after a longer statement, other connections run before the next one of a pipeline */
@@ -533,6 +534,8 @@ void kl__open_commit(struct kl__run *r) {
         }
         return;
     }
+    kl__backfill_prepare_commit(r);
+
     /* A transaction that has only locked rows is validated too, because some writes do not wait for locks. */
     if (kl__workspace_writes(t->ws) || (t->read_committed && kl__workspace_has_locked_rows(t->ws))) {
         t->entry.state = KL__TXN_COMMITTING;

@@ -27,7 +27,15 @@ enum kl__open_state { KL__OPEN, KL__OPEN_FAILED, KL__OPEN_TIMED_OUT };
  * (request/migration.c). */
 struct kl__table_use {
     uint32_t table;
-    enum kl__use_kind { KL__USE_ALTER, KL__USE_DROP, KL__USE_UPDATE, KL__USE_COPY, KL__USE_READ } kind;
+    enum kl__use_kind {
+        KL__USE_ALTER,
+        KL__USE_DROP,
+        KL__USE_UPDATE,
+        KL__USE_COPY,
+        KL__USE_READ,
+        KL__USE_BACKFILL
+    } kind;
+    uint64_t fingerprint; /* identifies a KL__USE_BACKFILL, which has covered all users (request/backfill.c) */
     char user[KL_USER_ID_MAX + 1];
 };
 struct kl__table_uses {

@@ -22,6 +22,7 @@
 #include "modules/users/keyring.h"
 #include "storage/rpc/peer_requests.h"
 #include "storage/writer/shard_map.h"
+#include "storage/jobs/backfill_record.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -191,6 +192,18 @@ static enum kl_rc write_tokens(struct job *j, struct kl_err *err) {
     return kl_iter_end(it, rc, err);
 }
 
+/* Writes this group's records of incomplete backfills. A restore ignores those of other tables. */
+static enum kl_rc write_backfills(struct job *j, struct kl_err *err) {
+    struct kl_iter *it = kl_record_iter(j->run.engine->options.store, KL_META_ALL_USERS, j->run.snap);
+    enum kl_rc rc = KL_OK;
+    for (kl_iter_seek_first(it); rc == KL_OK && kl_iter_valid(it); kl_iter_next(it)) {
+        if (kl__backfill_is_key(kl_iter_key(it))) {
+            rc = put_meta_record(j, KL__BACKUP_BACKFILL, KL_S(""), it, err);
+        }
+    }
+    return kl_iter_end(it, rc, err);
+}
+
 static enum kl_rc write_schedule(void *ctx, const struct kl_backup_schedule *s, struct kl_err *err) {
     struct job *j = ctx;
     if (s->every_us == 0) { /* the schedule's record is corrupt */
@@ -229,6 +242,7 @@ static enum kl_rc write_definitions(struct job *j, struct kl_backup_info *info, 
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
     KL_TRY(write_tables(j, info, err));
+    KL_TRY(write_backfills(j, err));
     if (j->records_file != 0) {
         kl_buf_u8(&j->record, KL__BACKUP_USER_RECORDS);
         kl_buf_le32(&j->record, j->records_file);

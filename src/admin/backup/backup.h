@@ -18,6 +18,7 @@
  *   'b'  s name | backup schedule record (its state and list of backups are not included)
  *   'c'  s qualified name | connector record (secrets are encrypted; counters and positions are not included)
  *   'a'  s key without its kind byte | agent token record (auth/agent.c)
+ *   'l'  s key without its kind byte | record of an incomplete backfill (storage/jobs/backfill_record.h)
  *   'h'  u32 number of the user records file
  *   'm'  u32 number of the topic records file (backup_topics.h)
  * Each row file contains:
@@ -54,6 +55,7 @@ enum kl__backup_kind {
     KL__BACKUP_CONNECTOR = 'c',
     KL__BACKUP_QUERY = 'q',
     KL__BACKUP_TOKEN = 'a',
+    KL__BACKUP_BACKFILL = 'l',
     KL__BACKUP_TOPIC_RECORDS = 'm',
     KL__BACKUP_USER_RECORDS = 'h',
     KL__BACKUP_USER_RECORD = 'x',

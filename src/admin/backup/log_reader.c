@@ -27,6 +27,7 @@
 #include "storage/rpc/routing.h"
 #include "system/state.h"
 #include "topic_log/backup.h"
+#include "storage/jobs/backfill_record.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -272,6 +273,7 @@ static enum kl_rc append_entry(
                 return kl_fail(err, KL_E_NOT_FOUND, "a placement was changed since the last backup");
             }
             is_needed |= kl_op_has_kind(&op, KL_META_TABLE) || kl_topic_record_parse(&op, &(struct kl_topic_record){0});
+            is_needed |= op.cf == KL_CF_META && kl__backfill_is_key(op.key);
             has_secrets |= is_secret(p->engine, &op);
             if (is_main || e.shard >= KL_SHARD_USER0) {
                 KL_TRY(save_file(p, r, &op, err));

@@ -241,6 +241,29 @@ enum kl_rc kl__replay_definitions(
     return kl__replay_queries(r, visit, ctx, err);
 }
 
+/* Visits a backfill of the backup, unless the log has changed its record. */
+static enum kl_rc visit_backfill(void *ctx, const struct kl__backup_definition *d, struct kl_err *err) {
+    struct merge *m = ctx;
+    kl_auto_buf key = {0};
+    char id[sizeof(uint32_t)];
+    bool is_current = d->kind == KL__BACKUP_BACKFILL &&
+                      (m->replay == NULL || kl_map_get(&m->replay->changes, change_key(d, id, &key)) == NULL);
+    return is_current ? m->visit(m->ctx, d, err) : KL_OK;
+}
+
+enum kl_rc kl__replay_backfills(
+    struct kl__replay *r, struct kl_backup *b, kl__visit_definition *visit, void *ctx, struct kl_err *err) {
+    KL_TRY(kl__backup_definitions(b, visit_backfill, &(struct merge){r, visit, ctx}, err));
+    const struct kl_map_entry *e;
+    for (size_t at = 0; r != NULL && (e = kl_map_next(&r->changes, &at)) != NULL;) {
+        const struct change *c = e->value;
+        if (c->definition.kind == KL__BACKUP_BACKFILL && !c->removed) {
+            KL_TRY(visit(ctx, &c->definition, err));
+        }
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl__replay_changed_logins(
     const struct kl__replay *r, kl__visit_definition *visit, void *ctx, struct kl_err *err) {
     const struct kl_map_entry *e;

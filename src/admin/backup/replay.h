@@ -36,5 +36,8 @@ enum kl_rc kl__replay_queries(struct kl__replay *r, kl__visit_definition *visit,
 enum kl_rc kl__replay_rows(struct kl__replay *r, struct kl_err *err);
 /* Visits the logged changes to the records of topics, up to the target time. */
 enum kl_rc kl__replay_topics(struct kl__replay *r, kl_visit_topic_record *visit, void *ctx, struct kl_err *err);
+/* Visits the backfills of `b` that are incomplete at the target time, or in the backup itself if `r` is NULL. */
+enum kl_rc kl__replay_backfills(
+    struct kl__replay *r, struct kl_backup *b, kl__visit_definition *visit, void *ctx, struct kl_err *err);
 
 #endif

@@ -6,6 +6,7 @@
 #include "modules/users/erasure.h"
 #include "storage/quota/quota.h"
 #include "topic_log/shards.h"
+#include "storage/jobs/backfill_record.h"
 
 #include <stdlib.h>
 
@@ -44,6 +45,16 @@ static enum kl_rc load_definition(void *ctx, const struct kl__backup_definition 
     return d->kind == KL__BACKUP_USER_RECORDS ? kl__restore_records(run, d->file, err) : KL_OK;
 }
 
+/* Stores the record of an incomplete backfill for the table that receives the restored rows. */
+static enum kl_rc load_backfill(void *ctx, const struct kl__backup_definition *d, struct kl_err *err) {
+    struct kl__restore_run *run = ctx;
+    for (size_t i = 0; i < run->n_tables; i++) {
+        const struct kl__restore_table *t = &run->tables[i];
+        KL_TRY(kl__backfill_restore(run->engine, d->name, t->old_id, t->in_place ? t->target_id : t->table->id, err));
+    }
+    return KL_OK;
+}
+
 /* Opens and scans the log of run->source if the restore has a target time. */
 static enum kl_rc open_part_log(struct kl__restore_run *run, struct kl__replay **ret, struct kl_err *err) {
     if (run->replay != NULL) {
@@ -61,6 +72,9 @@ static enum kl_rc load_part(struct kl__restore_run *run, void *ctx, struct kl_er
     enum kl_rc rc = kl__backup_definitions(run->source.backup, load_definition, run, err);
     if (rc == KL_OK) {
         rc = add_queries(run, replay, err);
+    }
+    if (rc == KL_OK) {
+        rc = kl__replay_backfills(replay, run->source.backup, load_backfill, run, err);
     }
     if (rc == KL_OK && replay != NULL) {
         rc = kl__replay_rows(replay, err);
@@ -128,6 +142,7 @@ enum kl_rc kl__restore_load_shards(struct kl__restore_run *run, struct kl_err *e
         KL_TRY(kl__replay_rows(run->replay, err));
     }
     if (!kl__restore_is_shared_table(run)) {
+        KL_TRY(kl__replay_backfills(run->replay, run->backup, load_backfill, run, err));
         KL_TRY(each_part(run, NEEDED_PARTS, load_part, NULL, err));
     }
     return kl__restore_changes(run, false, err);

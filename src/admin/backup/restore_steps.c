@@ -82,7 +82,7 @@ static enum kl_rc find_definition(void *ctx, const struct kl__backup_definition 
         run->records_file = d->file;
         return KL_OK;
     }
-    if (d->kind == KL__BACKUP_TOPIC_RECORDS) {
+    if (d->kind == KL__BACKUP_TOPIC_RECORDS || d->kind == KL__BACKUP_BACKFILL) {
         return KL_OK;
     }
     if (d->kind != KL__BACKUP_TABLE) {

@@ -291,6 +291,7 @@ static enum kl_rc verify_definition(void *ctx, const struct kl__backup_definitio
         return KL_OK;
     case KL__BACKUP_QUERY:
         return kl__verify_query(d->record, err);
+    case KL__BACKUP_BACKFILL:
     case KL__BACKUP_STORAGE:
         return KL_OK;
     default:

@@ -5,6 +5,7 @@
 #include "cluster/sharding/tasks_internal.h"
 #include "modules/users/audit.h"
 #include "ddl/ddl.h"
+#include "storage/jobs/backfill_record.h"
 
 #define ATTEMPTS 3
 #define CONFIRM_POLL_MS 2
@@ -285,6 +286,9 @@ static enum kl_rc run_statement(struct kl__ddl *d, struct kl_err *err) {
     }
     if (p->action == KL_CLUSTER_REMOVE_GROUP) {
         KL_TRY(save_audit_log(e, p, err));
+        if (!p->force && p->group != 0 && kl__raft_group(e, p->group).state > KL__GROUP_JOINING) {
+            KL_TRY(kl__backfills_gather(e, &d->run->ctx.until, err));
+        }
     }
     if (p->action >= KL_CLUSTER_SET_TAG) {
         return kl__change_tags(d, err);

@@ -23,14 +23,20 @@ static void encode(const struct kl__backfill *b, struct kl_buf *out) {
     kl_buf_le64(out, (uint64_t)b->job);
 }
 
+/* Reads the part of a key that follows the prefix. */
+static struct kl__backfill read_key(struct kl_reader *r) {
+    struct kl__backfill b = {.table = kl_read_be32(r)};
+    b.fingerprint = kl_read_be64(r);
+    b.column = kl_read_be64(r);
+    return b;
+}
+
 static enum kl_rc decode(struct kl_slice records, struct kl__backfills *list, struct kl_err *err) {
     struct kl_reader r;
     kl_reader_init(&r, records);
     while (!r.failed && r.ptr != r.end) {
         kl_read_bytes(&r, sizeof(prefix));
-        struct kl__backfill b = {.table = kl_read_be32(&r)};
-        b.fingerprint = kl_read_be64(&r);
-        b.column = kl_read_be64(&r);
+        struct kl__backfill b = read_key(&r);
         b.job = (int64_t)kl_read_le64(&r);
         kl__backfills_add(list, b);
     }
@@ -94,6 +100,20 @@ enum kl_rc kl__backfills_store(struct kl_engine *e, const struct kl__backfills *
     return save(e, (struct saving){.records = &records}, err);
 }
 
+/* Returns true if a restore may still publish this table. Its id has a cleanup record until then. */
+static bool may_be_loading(struct kl_engine *e, uint32_t table) {
+    char bytes[8];
+    struct kl_buf key = kl_buf_on(bytes, sizeof(bytes));
+    kl_buf_u8(&key, KL_META_CLEANUP);
+    kl_buf_be32(&key, table);
+    struct kl_pinned record;
+    enum kl_rc rc = kl_kv_get(e->options.store, NULL, KL_CF_META, kl_buf_view(&key), &record, NULL);
+    if (rc == KL_OK) {
+        kl_pinned_release(&record);
+    }
+    return rc != KL_E_NOT_FOUND;
+}
+
 /* Deletes the records that match the input or whose table has been dropped, and returns the others. */
 static enum kl_rc run_task(struct kl__task *t, struct kl_err *err) {
     __attribute__((cleanup(kl__backfills_deinit))) struct kl__backfills stored = {0}, patterns = {0};
@@ -104,7 +124,7 @@ static enum kl_rc run_task(struct kl__task *t, struct kl_err *err) {
     struct kl_cat *cat = kl_catalog_acquire(t->engine->options.catalog);
     for (size_t i = 0; i < stored.n; i++) {
         const struct kl__backfill *b = &stored.items[i];
-        bool matches = kl_cat_table_by_id(cat, b->table) == NULL;
+        bool matches = kl_cat_table_by_id(cat, b->table) == NULL && !may_be_loading(t->engine, b->table);
         for (size_t k = 0; !matches && k < patterns.n; k++) {
             const struct kl__backfill *p = &patterns.items[k];
             matches = p->table == b->table && (p->fingerprint == 0 || p->fingerprint == b->fingerprint);
@@ -168,4 +188,32 @@ enum kl_rc kl__backfills_complete_job(struct kl_engine *e, int64_t number, struc
         }
     }
     return kl__backfills_delete(e, &own, NULL, err);
+}
+
+enum kl_rc kl__backfills_gather(struct kl_engine *e, const struct kl_deadline *until, struct kl_err *err) {
+    __attribute__((cleanup(kl__backfills_deinit))) struct kl__backfills all = {0};
+    KL_TRY(kl__backfills_load(e, until, &all, err));
+    for (size_t i = 0; i < all.n; i++) {
+        all.items[i].job = 0; /* keeps an existing record unchanged */
+    }
+    return kl__backfills_store(e, &all, err);
+}
+
+/* ---- backups ---- */
+
+bool kl__backfill_is_key(struct kl_slice key) {
+    return key.len == KEY_BYTES && memcmp(key.ptr, prefix, sizeof(prefix)) == 0;
+}
+
+enum kl_rc kl__backfill_restore(
+    struct kl_engine *e, struct kl_slice name, uint32_t from, uint32_t to, struct kl_err *err) {
+    struct kl_reader r;
+    kl_reader_init(&r, name);
+    kl_read_u8(&r);
+    struct kl__backfill b = read_key(&r);
+    if (r.failed || b.table != from) {
+        return r.failed ? kl_fail(err, KL_E_CORRUPT, "the record of a backfill is corrupt") : KL_OK;
+    }
+    b.table = to;
+    return kl__backfills_store(e, &(struct kl__backfills){.items = &b, .n = 1}, err);
 }

@@ -36,6 +36,15 @@ enum kl_rc kl__backfills_delete(
     struct kl_engine *e, const struct kl__backfills *list, const struct kl_deadline *until, struct kl_err *err);
 /* Deletes the records of a job that has succeeded, and those of the statements that it has repeated. */
 enum kl_rc kl__backfills_complete_job(struct kl_engine *e, int64_t number, struct kl_err *err);
+/* Stores the records of all groups in group 0, before a group is removed. */
+enum kl_rc kl__backfills_gather(struct kl_engine *e, const struct kl_deadline *until, struct kl_err *err);
+
+/* Returns true if a key of KL_CF_META is that of a record. Does not block. */
+bool kl__backfill_is_key(struct kl_slice key);
+/* Stores a record of a backup for table `to`, if it belongs to table `from`. `name` is its key without the first
+ * byte. */
+enum kl_rc kl__backfill_restore(
+    struct kl_engine *e, struct kl_slice name, uint32_t from, uint32_t to, struct kl_err *err);
 
 extern const struct kl__task_kind kl__backfills_task; /* deletes some of a group's records, and lists the others */
 

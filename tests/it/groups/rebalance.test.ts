@@ -27,6 +27,17 @@ test('a cluster grows from one group to three and shrinks to two', async (t) => 
   await untilShares(root, [3, 3, 2]);
   await load.progress();
 
+  // The record of a backfill outlives the group that has stored it.
+  await root.ok('CREATE USER TABLE partial (a INT, b INT)');
+  for (let i = 0; ; i++) {
+    const dba = await cluster.groups[0][0].createUser(`dba${i}`, 'dba');
+    const shard = await shardOf(root, `dba${i}`);
+    if ((await root.value(`SELECT group_id FROM system.shards WHERE shard_id = ${shard}`)) === 1) {
+      await dba.all('INSERT INTO partial VALUES (1); UPDATE partial SET b = a WHERE true');
+      break;
+    }
+  }
+
   await root.fail('CLUSTER REMOVE GROUP 1', undefined, /still has shards/);
   const [[removed]] = cluster.groups.splice(1, 1);
   await root.ok('CLUSTER DRAIN GROUP 1');
@@ -34,6 +45,7 @@ test('a cluster grows from one group to three and shrinks to two', async (t) => 
   await load.progress();
   await root.ok('CLUSTER REMOVE GROUP 1');
   assert.equal((await removed.wait()).code, 0);
+  await root.fail('DROP TABLE partial', undefined, /has not covered all users/);
   await untilShares(root, [4, 4]);
   await load.verify();
 

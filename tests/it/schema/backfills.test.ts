@@ -1,8 +1,10 @@
 // Tests that the source of a backfill cannot be dropped until the backfill has covered all users.
 import assert from 'node:assert/strict';
-import { after, before, test } from 'node:test';
+import { after, before } from 'node:test';
 import type { Client } from '../lib/http.js';
 import { Server } from '../lib/server.js';
+import { runJob } from '../lib/group_recovery.js';
+import { test } from '../lib/test.js';
 import { Wire } from '../lib/wire.js';
 
 let server: Server, root: Client, ann: Client, db: Wire;
@@ -68,6 +70,41 @@ for (const clause of ['', 'RETURNING id']) {
     await root.ok(drop);
   });
 }
+
+const fillAll = `EXECUTE AS ALL USERS (${fill})`;
+for (const statements of [
+  [fillAll.replace('= old', '= old::int::text')],
+  [fillAll, 'SELECT 1 / (id - 1) FROM t'],
+  ['SAVEPOINT s', fillAll, 'ROLLBACK TO s'],
+]) {
+  test(`a drop fails after a transaction of ${statements}`, { singleGroup: 'wide transaction' }, async () => {
+    for (const run of [
+      (list: string[]) => root.sql(list.join('; ')),
+      async (list: string[]) => {
+        for (const sql of list) await db.exec(sql);
+      },
+    ]) {
+      await setUp();
+      await run(['BEGIN', ...statements, 'COMMIT']);
+      await isBlocked();
+      await root.all(`BEGIN; ${fillAll}; ${drop}; ROLLBACK`);
+      await isBlocked();
+      await run(['BEGIN', fillAll, 'COMMIT']);
+      await root.ok(drop);
+    }
+  });
+}
+
+test('a backup contains the records', async () => {
+  await setUp();
+  await root.ok(fill);
+  await runJob(root, "BACKUP DATABASE TO 'incomplete'");
+  await root.all('ALTER TABLE t DISMISS BACKFILL; DROP TABLE t');
+  await runJob(root, "RESTORE TABLE t FROM 'incomplete'");
+  await isBlocked();
+  await root.ok(fillAll);
+  await root.ok(drop);
+});
 
 test('a record survives a crash, a rename and other backfills', async () => {
   await setUp();
