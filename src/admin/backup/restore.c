@@ -6,6 +6,7 @@
 #include "admin/backup/backup_topics.h"
 #include "admin/backup/receipts.h"
 #include "admin/backup/replay.h"
+#include "admin/backup/restore_erasures.h"
 #include "admin/backup/restore_groups.h"
 #include "admin/backup/schedule.h"
 #include "catalog/profiles.h"
@@ -374,7 +375,7 @@ static enum kl_rc op_switch(struct kl__ddl_change *c, struct kl_err *err) {
     }
     KL_TRY(kl__restore_tokens(&j->run, c->batch, err));
     kl__restore_mark(&j->run, c->batch, KL_SLICE_NONE, j->run.files > 0);
-    return KL_OK;
+    return kl__restore_close_tables(c, err);
 }
 
 /* ---- the job ---- */

@@ -111,6 +111,7 @@ struct kl__restore_run {
     struct kl_map key_list_bytes;      /* user -> size of the user's last record in key_lists */
     struct kl_map erased_owners;       /* set of the users in SHARED tables whose keys are destroyed */
     bool begun, published;
+    bool needs_scrub;     /* the load may have written rows of erased users */
     bool has_plain_files; /* the run has requested the encryption of the files that it adds */
     bool was_done;        /* an earlier run of the job has committed the completion marker */
     /* earlier runs of the job have restored the durable streams and agent calls of the users before this position in
@@ -156,6 +157,9 @@ enum kl_rc kl__restore_load(struct kl__restore_run *run, struct kl_err *err);
 /* Loads the messages and groups of the topics in `load`, which stay invisible too. Group 0 loads those of all parts. */
 enum kl_rc kl__restore_load_topics(struct kl__restore_run *run, struct kl_topic_load *load, struct kl_err *err);
 struct kl__ddl_change;
+/* Runs `op` as a catalog change with this context, and waits for the commit. */
+enum kl_rc kl__restore_change_catalog(struct kl__restore_run *run,
+    enum kl_rc (*op)(struct kl__ddl_change *c, struct kl_err *err), void *ctx, bool pause, struct kl_err *err);
 /* Runs `op` as the catalog change that makes the restored tables visible, with `run` as its context, and waits for the
  * commit. If `pause` is set, the other writer threads are paused (see ddl.h). Returns KL_E_CANCELLED if the job was
  * stopped first. */
@@ -172,17 +176,14 @@ int64_t kl__restore_erased_us(const struct kl__restore_run *run, struct kl_slice
 bool kl__restore_skips_account(const struct kl__restore_run *run, struct kl_slice user);
 /* Records that the user's rows up to `until_us` must not be restored. If called repeatedly, the latest time applies. */
 void kl__restore_record_erasure(struct kl__restore_run *run, struct kl_slice user, int64_t until_us);
+struct kl__erasure;
+/* Records an erasure in the run `ctx`, unless it was complete before the backup began. */
+enum kl_rc kl__restore_add_erased(void *ctx, const struct kl__erasure *x);
 /* Adds the users who were erased since the backup, or are being erased, to run->erased. */
 enum kl_rc kl__restore_find_erased(struct kl__restore_run *run, struct kl_err *err);
 /* Returns KL_E_EXEC if another user has been erased since kl__restore_find_erased. Call in the restore's final catalog
  * change, while no erasure can begin. */
 enum kl_rc kl__restore_check_erased(struct kl__restore_run *run, struct kl_err *err);
-/* Repeats the erasures since the restored time in the SHARED tables of the current catalog that `is_restored` accepts.
- * Loading cannot simply omit the erased users' rows, because ON_ERASE may change them instead, and foreign keys may
- * cascade. The function is idempotent. Call it directly after the restored tables become visible, including in a job
- * that resumes. */
-enum kl_rc kl__restore_repeat_erasures(struct kl__restore_run *run,
-    bool (*is_restored)(const struct kl__restore_run *run, const struct kl_table *t), struct kl_err *err);
 /* Creates auth.users if a restored table references it, and neither the server nor the restore has it. */
 enum kl_rc kl__restore_create_accounts_table(struct kl__restore_run *run, struct kl_err *err);
 /* Records that the restore creates this account of the backup, which allows its tokens to be restored. */

@@ -6,7 +6,8 @@
  * The table keeps its current definition. If that definition has evolved from the one in the backup, columns are
  * matched by id, so renamed columns get their values, types are converted, and new columns read as they do in old rows.
  * If the table has been recreated since, or was restored and then altered differently, columns are matched by name. */
-#include "admin/backup/restore.h"
+#include "admin/backup/restore_erasures.h"
+#include "base/fault.h"
 #include "catalog/account_table.h"
 #include "modules/durable/internal.h"
 #include "modules/users/erasure.h"
@@ -15,6 +16,7 @@
 #include "storage/jobs/all_users_record.h"
 #include "storage/quota/documents.h"
 #include "storage/quota/file_records.h"
+#include "storage/writer/closed_tables.h"
 #include "storage/writer/sequence.h"
 #include "kv/key.h"
 #include "txn/dml/foreign_keys.h"
@@ -22,6 +24,7 @@
 #include "txn/txn.h"
 
 #include <stdlib.h>
+#include <unistd.h>
 
 #define ARENA_BYTES ((size_t)64 << 20)
 #define ROWS_AT_ONCE 1000
@@ -56,6 +59,8 @@ struct replace {
     struct kl__shard *shard;
     struct kl_map moved; /* set of the paths of file contents that now belong to the existing table */
     struct kl_arena arena, row;
+    struct kl__row_filter filter;
+    bool must_close; /* the rows or their history cannot be committed while the table is open */
 };
 
 /* ---- the plans ---- */
@@ -271,6 +276,7 @@ static enum kl_rc insert_rows(struct replace *r, struct kl_err *err) {
     return r->write.input_rows->sink.begin(&r->write.input_rows->sink, r->cols, r->n_cols, err);
 }
 
+/* Buffers a loaded row unless the filter omits it, and inserts the buffered rows if there are enough. */
 static enum kl_rc copy_row(void *ctx, struct kl_slice bytes, int64_t seq, struct kl_err *err) {
     struct replace *r = ctx;
     struct kl_row_view view;
@@ -281,6 +287,15 @@ static enum kl_rc copy_row(void *ctx, struct kl_slice bytes, int64_t seq, struct
     }
     if (rc != KL_OK) {
         return kl_fail(err, KL_E_CORRUPT, "row %lld of the backup cannot be read", (long long)seq);
+    }
+    if (r->filter.is_active) {
+        struct kl_val *filtered;
+        if ((rc = kl__row_filter_apply(&r->filter, &view, &filtered, err)) != KL_OK) {
+            return rc == KL_E_ROW_FILTERED ? KL_OK : rc;
+        }
+        for (size_t i = 0; i < r->n_cols; i++) {
+            r->vals[i] = filtered[r->from[i]];
+        }
     }
     r->heads[r->write.input_rows->n] = view.head;
     KL_TRY(r->write.input_rows->sink.row(&r->write.input_rows->sink, r->vals, err));
@@ -311,6 +326,9 @@ static enum kl_rc replace_rows(struct replace *r, struct kl_err *err) {
     const struct kl_table *t = r->loaded;
     const struct kl_scope scope = kl_table_scope(t, r->request->user, r->run->engine->user_shards);
     const struct kl__partition_at loaded = {.table = r->loaded, .scope = &scope};
+    kl__row_filter_deinit(&r->filter);
+    r->filter = (struct kl__row_filter){.target = r->insert.plan->table, .decoder = r->table};
+    KL_TRY(kl__row_filter_init(&r->filter, r->run, &loaded, err));
     KL_TRY(raise_sequences(r, &scope, err));
     KL_TRY(run_write(r, &r->remove, err));
     uint64_t rows_before = r->rows;
@@ -334,6 +352,12 @@ static enum kl_rc replace_rows(struct replace *r, struct kl_err *err) {
     KL_TRY(insert_rows(r, err));
     KL_TRY(kl__each_row(r->run->engine, &loaded, copy_row, r, err));
     KL_TRY(insert_rows(r, err));
+    bool has_erased_data = r->filter.is_incomplete || (r->filter.is_active && history.n_changes > 0) ||
+                           (r->filter.n_filtered > 0 && t->has_files);
+    r->must_close = has_erased_data && !kl__table_is_closed(r->run->engine, history.target);
+    if (r->must_close) {
+        return KL_E_STALE_PLAN;
+    }
 
     bool is_restored = r->rows > rows_before || history.n_changes > 0 || history.n_lost > 0;
     if (is_restored && history.start_us != 0 && history.target->options.history_seconds > 0) {
@@ -402,6 +426,15 @@ static enum kl_rc replace_table(struct replace *r, struct kl_err *err) {
     return replace_rows(r, err);
 }
 
+/* Waits for the next change of the catalog, so that a test can run DDL directly before the commit. */
+static void await_ddl(const struct replace *r) {
+    const uint64_t version = kl_catalog_version(r->run->engine->options.catalog);
+    kl__job_set_message(r->run->job, "Waiting for DDL");
+    while (!*r->run->stop && kl_catalog_version(r->run->engine->options.catalog) == version) {
+        usleep(1000);
+    }
+}
+
 /* Replaces the rows of all tables in one transaction, checks the deferred foreign keys, and commits. */
 static enum kl_rc run_in_workspace(struct replace *r, struct kl_err *err) {
     enum kl_rc rc = KL_OK;
@@ -419,6 +452,9 @@ static enum kl_rc run_in_workspace(struct replace *r, struct kl_err *err) {
     kl__workspace_leave(r->ws);
     kl__workspace_pause(r->ws);
     KL_TRY(rc);
+    if (kl_fault("restore.await_ddl")) {
+        await_ddl(r);
+    }
     if (!kl__job_last_step(r->run->job)) {
         return kl_fail(err, KL_E_CANCELLED, "the restore was stopped");
     }
@@ -489,6 +525,14 @@ static enum kl_rc try_once(struct replace *r, struct kl_err *err) {
     return rc;
 }
 
+/* Closes the table. The job can then no longer be cancelled, because it must reopen the table. */
+static enum kl_rc close_table(struct kl__restore_run *run, struct kl_err *err) {
+    if (!kl__job_last_step(run->job)) {
+        return kl_fail(err, KL_E_CANCELLED, "the restore was stopped");
+    }
+    return kl__restore_change_catalog(run, kl__restore_close_tables, run, true, err);
+}
+
 enum kl_rc kl__restore_in_place(
     struct kl__restore_run *run, const struct kl__in_place *request, uint64_t *ret_rows, struct kl_err *err) {
     enum kl_rc rc = KL_E_STALE_PLAN;
@@ -496,6 +540,7 @@ enum kl_rc kl__restore_in_place(
         return kl_fail(err, KL_E_NOT_FOUND,
             "user \"%.*s\" not found; to recover a dropped user, run RESTORE USER without FROM", KL_FMT(request->user));
     }
+    kl_auto_map closed = {0};
     for (int i = 0; rc == KL_E_STALE_PLAN && i < TRIES; i++) {
         struct replace *r = kl_xcalloc(1, sizeof(*r));
         r->run = run;
@@ -508,7 +553,20 @@ enum kl_rc kl__restore_in_place(
         }
         *ret_rows = r->rows;
         run->lost_versions += rc == KL_OK ? r->lost_versions : 0;
+        run->erased_rows += rc == KL_OK ? r->filter.n_filtered : 0;
+        bool must_close = r->must_close;
+        kl__row_filter_deinit(&r->filter);
         free(r);
+        if (must_close) {
+            KL_TRY(close_table(run, err));
+            kl_map_put(&closed, kl_slice(&request->loaded[0]->target_id, sizeof(uint32_t)), run);
+        }
+    }
+
+    /* After other errors, the outcome of the commit may be unknown. */
+    bool is_rejected = rc == KL_E_CONSTRAINT || rc == KL_E_CONFLICT || rc == KL_E_STALE_PLAN || rc == KL_E_TOO_LARGE;
+    if (closed.count > 0 && is_rejected) {
+        KL_TRY(kl__restore_reopen_tables(run, &closed, err));
     }
     return rc == KL_E_STALE_PLAN ? kl_fail(err, rc, "the table's definition kept changing; repeat the restore") : rc;
 }

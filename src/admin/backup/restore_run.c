@@ -2,7 +2,9 @@
  * the backup's files. Runs on the job's thread. */
 #include "storage/writer/shard_map.h"
 #include "admin/backup/restore.h"
+#include "ddl/ddl.h"
 #include "modules/encryption/encryption.h"
+#include "modules/users/erasure.h"
 #include "sql/lex/redact_error.h"
 
 #include <stdio.h>
@@ -62,6 +64,65 @@ enum kl_rc kl__restore_prepare_file(const struct kl__restore_run *run, uint32_t 
         KL_TRY(kl__backup_fetch(run->engine, run->source.location, run->source.backup, number, run->stop, err));
     }
     return kl_backup_verify(run->source.backup, number, run->stop, err);
+}
+
+/* ---- synchronous catalog changes ---- */
+
+struct step {
+    struct kl_shard_call call;
+    struct kl__ddl_change change;
+    const struct kl__restore_run *run;
+    enum kl_rc rc;
+    struct kl_err err;
+    struct kl__wait wait;
+};
+
+static void run_step(struct kl_shard_call *call) {
+    struct step *s = KL_CONTAINER_OF(call, struct step, call);
+    const struct kl__restore_run *run = s->run;
+    /* Check the stop flag on the writer thread, because that thread sets the flag when leadership is lost. Another
+     * leader may have removed the loaded data since then. */
+    s->rc =
+        *run->stop ? kl_fail(&s->err, KL_E_CANCELLED, "the restore was stopped") : kl__ddl_change(&s->change, &s->err);
+    kl__wait_done(&s->wait);
+}
+
+enum kl_rc kl__restore_change_catalog(struct kl__restore_run *run,
+    enum kl_rc (*op)(struct kl__ddl_change *c, struct kl_err *err), void *ctx, bool pause, struct kl_err *err) {
+    struct step s = {.call = {.shard = KL_SHARD_META, .run = run_step},
+        .change = {.engine = run->engine, .op = op, .ctx = ctx, .pause = pause},
+        .run = run};
+    kl__wait_init(&s.wait);
+    kl_engine_call_always(run->engine, &s.call);
+    kl__wait_for(&s.wait);
+    kl__wait_deinit(&s.wait);
+    if (s.rc != KL_OK) {
+        *err = s.err;
+    }
+    return s.rc;
+}
+
+/* ---- users who were erased since the backup, and must stay erased ---- */
+
+enum kl_rc kl__restore_add_erased(void *ctx, const struct kl__erasure *x) {
+    struct kl__restore_run *run = ctx;
+    if (x->done_us == 0 || x->done_us >= kl_backup_info(run->backup)->begun_us) {
+        kl__restore_record_erasure(run, x->user, x->done_us == 0 ? INT64_MAX : x->done_us);
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__restore_find_erased(struct kl__restore_run *run, struct kl_err *err) {
+    return kl__erasures_each(run->engine, kl__restore_add_erased, run, err);
+}
+
+enum kl_rc kl__restore_check_erased(struct kl__restore_run *run, struct kl_err *err) {
+    size_t before = run->erased.count;
+    KL_TRY(kl__restore_find_erased(run, err));
+    if (run->erased.count != before) {
+        return kl_fail(err, KL_E_EXEC, "a user was erased while the backup was being loaded; repeat the restore");
+    }
+    return KL_OK;
 }
 
 /* ---- completion markers ---- */

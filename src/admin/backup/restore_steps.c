@@ -2,16 +2,15 @@
 #include "admin/backup/log_end.h"
 #include "admin/backup/log_groups.h"
 #include "admin/backup/receipts.h"
+#include "admin/backup/restore_erasures.h"
 #include "admin/backup/restore_groups.h"
 #include "admin/backup/replay.h"
 #include "admin/backup/schedule.h"
-#include "base/fault.h"
 #include "modules/state.h"
 #include "modules/users/account_change.h"
 #include "modules/cron/jobs.h"
 #include "modules/users/erasure.h"
 #include "ddl/ddl.h"
-#include "modules/users/erasure_shared.h"
 #include "sql/plan/restore.h"
 #include "storage/archive/archive.h"
 #include "storage/history/history.h"
@@ -24,43 +23,6 @@
 #define POLL_MS 20
 #define RETRY_MS 500
 #define HOLDER_NS (60 * INT64_C(1000000000))
-
-/* ---- synchronous catalog changes ---- */
-
-struct step {
-    struct kl_shard_call call;
-    struct kl__ddl_change change;
-    const struct kl__restore_run *run;
-    enum kl_rc rc;
-    struct kl_err err;
-    struct kl__wait wait;
-};
-
-static void run_step(struct kl_shard_call *call) {
-    struct step *s = KL_CONTAINER_OF(call, struct step, call);
-    const struct kl__restore_run *run = s->run;
-    /* Check the stop flag on the writer thread, because that thread sets the flag when leadership is lost. Another
-     * leader may have removed the loaded data since then. */
-    s->rc =
-        *run->stop ? kl_fail(&s->err, KL_E_CANCELLED, "the restore was stopped") : kl__ddl_change(&s->change, &s->err);
-    kl__wait_done(&s->wait);
-}
-
-/* Runs `op` as a catalog change with this context, and waits for the commit. */
-static enum kl_rc change_catalog(struct kl__restore_run *run,
-    enum kl_rc (*op)(struct kl__ddl_change *c, struct kl_err *err), void *ctx, bool pause, struct kl_err *err) {
-    struct step s = {.call = {.shard = KL_SHARD_META, .run = run_step},
-        .change = {.engine = run->engine, .op = op, .ctx = ctx, .pause = pause},
-        .run = run};
-    kl__wait_init(&s.wait);
-    kl_engine_call_always(run->engine, &s.call);
-    kl__wait_for(&s.wait);
-    kl__wait_deinit(&s.wait);
-    if (s.rc != KL_OK) {
-        *err = s.err;
-    }
-    return s.rc;
-}
 
 /* ---- find ---- */
 
@@ -111,29 +73,6 @@ enum kl_rc kl__restore_find(struct kl__restore_run *run,
     KL_TRY(kl__restore_prepare_file(run, kl_backup_n_files(run->backup), err));
     KL_TRY(kl__replay_definitions(run->replay, run->backup, find_definition, &f, err));
     return kl__restore_find_erased(run, err);
-}
-
-/* ---- users who were erased since the backup, and must stay erased ---- */
-
-static enum kl_rc add_erased(void *ctx, const struct kl__erasure *x) {
-    struct kl__restore_run *run = ctx;
-    if (x->done_us == 0 || x->done_us >= kl_backup_info(run->backup)->begun_us) {
-        kl__restore_record_erasure(run, x->user, x->done_us == 0 ? INT64_MAX : x->done_us);
-    }
-    return KL_OK;
-}
-
-enum kl_rc kl__restore_find_erased(struct kl__restore_run *run, struct kl_err *err) {
-    return kl__erasures_each(run->engine, add_erased, run, err);
-}
-
-enum kl_rc kl__restore_check_erased(struct kl__restore_run *run, struct kl_err *err) {
-    size_t before = run->erased.count;
-    KL_TRY(kl__restore_find_erased(run, err));
-    if (run->erased.count != before) {
-        return kl_fail(err, KL_E_EXEC, "a user was erased while the backup was being loaded; repeat the restore");
-    }
-    return KL_OK;
 }
 
 /* ---- agent tokens ---- */
@@ -251,7 +190,7 @@ enum kl_rc kl__restore_load(struct kl__restore_run *run, struct kl_err *err) {
     KL_TRY(kl__restore_check_placements(run, err));
     KL_TRY(kl__restore_find_part_keys(run, err));
     KL_TRY(kl__restore_import_keys(run, err));
-    KL_TRY(change_catalog(run, op_begin, run, false, err));
+    KL_TRY(kl__restore_change_catalog(run, op_begin, run, false, err));
     kl__storages_mark(run->engine);
     run->begun = true;
     kl__restore_find_histories(run);
@@ -287,7 +226,7 @@ static enum kl_rc op_allocate(struct kl__ddl_change *c, struct kl_err *err) {
 static enum kl_rc allocate_ids(void *ctx, uint32_t n, uint32_t *ret_first, struct kl_err *err) {
     struct topic_host *h = ctx;
     h->n_ids = n;
-    KL_TRY(change_catalog(h->run, op_allocate, h, false, err));
+    KL_TRY(kl__restore_change_catalog(h->run, op_allocate, h, false, err));
     *ret_first = h->first_id;
     return KL_OK;
 }
@@ -328,7 +267,7 @@ enum kl_rc kl__restore_publish(struct kl__restore_run *run,
     if (!kl__job_last_step(run->job)) {
         return kl_fail(err, KL_E_CANCELLED, "the restore was stopped");
     }
-    KL_TRY(change_catalog(run, op, run, pause, err));
+    KL_TRY(kl__restore_change_catalog(run, op, run, pause, err));
     run->published = true;
     return KL_OK;
 }
@@ -386,7 +325,7 @@ enum kl_rc kl__restore_open(struct kl__restore_run *run, struct kl_err *err) {
     KL_TRY(rc);
     KL_TRY(kl__restore_unlock(run, &location->rules, err));
     KL_TRY(kl__receipts_load(run, &location->rules, err));
-    KL_TRY(kl__receipts_each(run, add_erased, run, err));
+    KL_TRY(kl__receipts_each(run, kl__restore_add_erased, run, err));
     if (run->restore_time_us == 0) {
         return KL_OK;
     }
@@ -464,78 +403,6 @@ enum kl_rc kl__restore_create_accounts_table(struct kl__restore_run *run, struct
                                     : KL_OK;
 }
 
-static enum kl_rc add_if_blocked(void *blocked, const struct kl__erasure *receipt) {
-    kl_map_put(blocked, receipt->user, receipt->kept.len > 0 ? blocked : NULL);
-    return KL_OK;
-}
-
-/* Erases the users from the restored SHARED tables. Both maps are sets. */
-static enum kl_rc erase_again(
-    struct kl__restore_run *run, const struct kl_map *users, const struct kl_map *tables, struct kl_err *err) {
-    kl__auto_shared_erasure x;
-    kl__shared_erasure_init(&x, run->engine, users->count, (struct kl_deadline){.cancelled = run->stop});
-    x.only = tables;
-    kl_auto_map blocked = {0};
-    KL_TRY(kl__receipts_each(run, add_if_blocked, &blocked, err));
-    const struct kl_map_entry *en;
-    for (size_t it = 0, n = 0; (en = kl_map_next(users, &it)) != NULL; n++) {
-        x.names[n] = kl_slice(en->key, en->key_len);
-        x.users[n].is_blocked =
-            kl__erasure_kept_since(run->engine, x.names[n]) != 0 || kl_map_get(&blocked, x.names[n]) != NULL;
-    }
-    KL_TRY(kl__erase_rows(&x, err));
-    KL_TRY(kl__erase_copies(&x, err));
-    KL_TRY(kl__erase_notes(&x, err));
-
-    for (size_t i = 0; i < x.n_users; i++) {
-        if (x.users[i].err.rc != KL_OK) {
-            *err = x.users[i].err;
-            return err->rc;
-        }
-        kl_auto_buf kept = {0};
-        run->erased_rows += kl__summarize_effects(run->engine, &x.users[i], &kept);
-        if (kept.len > 0) {
-            run->n_incomplete_erasures++;
-            KL_TRY(kl__erasure_add_kept(run->engine, x.names[i], kl_buf_view(&kept), err));
-        }
-    }
-    return KL_OK;
-}
-
-enum kl_rc kl__restore_repeat_erasures(struct kl__restore_run *run,
-    bool (*is_restored)(const struct kl__restore_run *run, const struct kl_table *t), struct kl_err *err) {
-    struct kl_map tables = {0};
-    const struct kl_map_entry *e;
-    enum kl_rc rc = kl_fault_check("restore.erase", err);
-    struct kl_map users = {0};
-    struct kl_cat *cat = kl_catalog_acquire(run->engine->options.catalog);
-    for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
-        const struct kl_table *t = kl_cat_table_at(cat, i);
-        if (t->type == KL_TABLE_SHARED && is_restored(run, t)) {
-            kl_map_put(&tables, kl_slice(&t->id, sizeof(t->id)), run);
-        }
-    }
-    kl_cat_release(cat);
-    for (size_t at = 0; rc == KL_OK && tables.count > 0 && (e = kl_map_next(&run->erased, &at)) != NULL;) {
-        struct kl_slice user = kl_slice(e->key, e->key_len);
-        if (kl__restore_skips_account(run, user)) {
-            kl_map_put(&users, user, run);
-        }
-    }
-    for (size_t at = 0; rc == KL_OK && tables.count > 0 && (e = kl_map_next(&run->erased_owners, &at)) != NULL;) {
-        kl_map_put(&users, kl_slice(e->key, e->key_len), run);
-    }
-    if (users.count > 0) {
-        rc = erase_again(run, &users, &tables, err);
-    }
-    kl_map_deinit(&users);
-    kl_map_deinit(&tables);
-    if (rc != KL_OK) {
-        kl_err_prefix(err, "restored the tables, but could not remove the rows of erased users from them");
-    }
-    return rc;
-}
-
 /* Logs the skipped tables. The job's message has a limited length, so it names the first one and counts the others. */
 static void report_dropped(const struct kl__restore_run *run) {
     for (size_t i = 0; i < run->dropped.n; i++) {
@@ -579,6 +446,9 @@ enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__
         run->user.len > 0 && !run->is_pattern && run->backup != NULL && kl_backup_info(run->backup)->users == NULL;
     if (rc == KL_OK && !keeps_accounts) {
         rc = e->modules->account_rows->synchronize(e, run->stop, err);
+    }
+    if (rc == KL_OK && run->needs_scrub) {
+        rc = kl__restore_scrub(run, err);
     }
     if (rc == KL_OK) {
         kl__restore_report_log(run, is_latest);

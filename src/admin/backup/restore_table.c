@@ -18,6 +18,7 @@
  *   the user, or empty; without a table and a user, the statement is RESTORE SHARDS (lost_shards.c)
  *   the backup's location */
 #include "admin/backup/lost_shards.h"
+#include "admin/backup/restore_erasures.h"
 #include "admin/backup/restore_groups.h"
 #include "catalog/privilege.h"
 #include "catalog/profiles.h"
@@ -171,7 +172,7 @@ static enum kl_rc op_new_table(struct kl__ddl_change *c, struct kl_err *err) {
         const struct kl_alter revoke = {.op = KL_ALTER_PRIVILEGES, .privileges = &all};
         KL_TRY(kl_cat_alter_table(c->engine->options.catalog, ns, name, &revoke, kl_clock_wall_us(), &version, err));
     }
-    return KL_OK;
+    return kl__restore_close_tables(c, err);
 }
 
 /* Publishes the new table in all groups, and reports its restrictions in the job's message. */

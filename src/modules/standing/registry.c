@@ -8,6 +8,7 @@
 #include "modules/standing/internal.h"
 #include "modules/standing/shards.h"
 #include "modules/state.h"
+#include "storage/writer/closed_tables.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -137,6 +138,9 @@ static void bind_query(struct kl__standing *s, struct kl__standing_query *q, str
     if (t == NULL) {
         rc = kl_fail(&err, KL_E_NOT_FOUND, "table %.*s.%.*s does not exist", KL_FMT(q->definition.table_ns),
             KL_FMT(q->definition.table_name));
+    } else if (kl__table_is_closed(s->engine, t)) {
+        rc = kl_fail(
+            &err, KL_E_EXEC, "table %s is closed until its restore has repeated the erasures", t->qualified.ptr);
     } else if (prebound != NULL && prebound->id == q->definition.id && prebound->bound.plan != NULL &&
                prebound->bound.plan->table == t) {
         b = prebound->bound;
@@ -163,10 +167,11 @@ static void bind_query(struct kl__standing *s, struct kl__standing_query *q, str
 
 /* Returns true if the query's record shows that no backfill is needed. A query that cannot be bound needs one only
  * after its table has been dropped, to publish that all rows have left the result. */
-static bool is_backfilled(const struct kl__standing_query *q, const struct kl_cat *cat) {
+static bool is_backfilled(struct kl_engine *e, const struct kl__standing_query *q, const struct kl_cat *cat) {
     const struct kl_table *t = q->bound.plan != NULL ? q->bound.plan->table : NULL;
     if (t == NULL) {
-        return q->definition.table_id == 0 || kl_cat_table_by_id(cat, q->definition.table_id) != NULL;
+        return q->definition.table_id == 0 || kl_cat_table_by_id(cat, q->definition.table_id) != NULL ||
+               kl__table_is_closed(e, kl_cat_table(cat, q->definition.table_ns, q->definition.table_name));
     }
     return q->definition.stamp != 0 && q->definition.table_id == t->id && q->definition.table_version == t->version;
 }
@@ -197,7 +202,7 @@ static struct kl__standing_query *new_query(struct kl__standing *s, struct kl_sl
         kl_topic_ref(q->topic);
         bind_query(s, q, cat, prebound);
     }
-    q->is_counted = q->is_current = q->topic != NULL && is_backfilled(q, cat);
+    q->is_counted = q->is_current = q->topic != NULL && is_backfilled(s->engine, q, cat);
     q->stamp = q->definition.stamp;
     if (!q->is_current) {
         q->stamp = kl__standing_is_global(s->engine, q) ? kl__standing_shared_stamp(q) : kl_random_u64() | 1;
@@ -429,7 +434,7 @@ static bool sync_catalog(struct kl__standing *s, struct kl_cat *cat, bool is_dra
     for (size_t it = 0; any && (en = kl_map_next(&s->by_id, &it)) != NULL;) {
         struct kl__standing_query *q = en->value;
         const struct source *source = kl_map_get(&s->tables, source_key(&q->definition, buffer));
-        bool has_lost_rows = q->error != NULL && q->stamp == q->definition.stamp && !is_backfilled(q, cat);
+        bool has_lost_rows = q->error != NULL && q->stamp == q->definition.stamp && !is_backfilled(s->engine, q, cat);
         if (source->has_changed || has_lost_rows ||
             (q->topic != NULL && kl_map_get(&s->topics, topic_key(&q->definition.topic)) == NULL)) {
             kl__standing_list_add(&stale, q);

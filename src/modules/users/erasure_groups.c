@@ -37,6 +37,20 @@ static enum kl_rc erase_files(struct kl__task *t, const struct kl_map *users, st
     return rc;
 }
 
+enum kl_rc kl__erase_from_disks(
+    struct kl_engine *e, struct kl__job *job, const struct kl_map *users, struct kl_err *err) {
+    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf nodes = {0};
+    struct kl__erasure_step q = {KL__ERASE_STORE, users, kl__stored_index(e), kl__job_stop(job)};
+    KL_TRY(kl__erasure_run_on_members(e, &q, &nodes, err));
+    enum kl_rc rc = KL_E_TIMEOUT;
+    q.kind = KL__ERASE_LOG;
+    for (int i = 0; rc == KL_E_TIMEOUT && i < KL__ERASE_LOG_TRIES; i++) {
+        KL_TRY(kl__commit_filler(e, job, err));
+        rc = kl__erasure_run_on_members(e, &q, &nodes, err);
+    }
+    return rc;
+}
+
 /* Runs steps 6 and 7. The nodes scrub their disks even if a storage fails. */
 static enum kl_rc scrub_group(struct kl__task *t, const struct kl_map *users, struct kl_err *err) {
     struct kl_engine *e = t->engine;
@@ -44,16 +58,7 @@ static enum kl_rc scrub_group(struct kl__task *t, const struct kl_map *users, st
     enum kl_rc files_rc = erase_files(t, users, &files_err);
     KL_TRY(kl__erase_responses(e, users, kl__job_stop(t->job), err));
 
-    __attribute__((cleanup(kl_buf_deinit))) struct kl_buf nodes = {0};
-    struct kl__erasure_step q = {KL__ERASE_STORE, users, kl__stored_index(e), kl__job_stop(t->job)};
-    KL_TRY(kl__erasure_run_on_members(e, &q, &nodes, err));
-    enum kl_rc rc = KL_E_TIMEOUT;
-    q.kind = KL__ERASE_LOG;
-    for (int i = 0; rc == KL_E_TIMEOUT && i < KL__ERASE_LOG_TRIES; i++) {
-        KL_TRY(kl__commit_filler(e, t->job, err));
-        rc = kl__erasure_run_on_members(e, &q, &nodes, err);
-    }
-    KL_TRY(rc);
+    KL_TRY(kl__erase_from_disks(e, t->job, users, err));
     *err = files_err;
     return files_rc;
 }

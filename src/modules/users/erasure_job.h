@@ -53,6 +53,9 @@ struct kl__erase_groups {
 /* Runs a phase in the other groups, blocks until those that are online have finished, and updates *groups. */
 enum kl_rc kl__erase_in_groups(struct kl_engine *e, struct kl__erase_groups *groups, enum kl__erase_phase phase,
     const struct kl_map *users, struct kl_err *err);
+/* Has every node of this Raft group scrub its store and its log (step 7). Blocks. */
+enum kl_rc kl__erase_from_disks(
+    struct kl_engine *e, struct kl__job *job, const struct kl_map *users, struct kl_err *err);
 /* Appends the missing groups to a list in the form of kl__erasure.outstanding. */
 void kl__erase_list_groups(const struct kl__erase_groups *groups, struct kl_buf *list);
 

@@ -10,7 +10,7 @@
  *
  *   request "erasure/"   step u8 | last entry with the user's data u64 le | entry to wait for u64 le | users
  *
- * The users are separated by NUL bytes. */
+ * The users are separated by NUL bytes. A restore sends none, to have the SHARED tables scrubbed. */
 #include "modules/users/erasure_job.h"
 #include "modules/users/erasure_readers.h"
 #include "modules/users/erasure_notes.h"
@@ -117,7 +117,7 @@ enum kl_rc kl__erasure_scrub(
     /* Files can have deleted versions of owned rows even if the erasure has found none. */
     kl_auto_map ownable = {0};
     kl__find_ownable(e, users, &ownable);
-    if (ownable.count > 0 || kl__has_notes(e, 0)) {
+    if (users->count == 0 || ownable.count > 0 || kl__has_notes(e, 0)) {
         kl_key_scope(add_prefix(&list), &KL__SHARED_SCOPE);
     }
 
@@ -188,7 +188,7 @@ static enum kl_rc run_step(struct kl_engine *e, const struct kl__erasure_step *q
 }
 
 static enum kl_rc decode_users(struct kl_slice list, struct kl_map *users, struct kl_err *err) {
-    for (size_t at = 0; at <= list.len;) {
+    for (size_t at = 0; list.len > 0 && at <= list.len;) {
         struct kl_slice user = kl_slice(list.ptr + at, strnlen(list.ptr + at, list.len - at));
         KL_TRY(kl_user_id_check(user, err));
         if (users->count == KL__ERASURE_USERS_MAX) {
@@ -253,7 +253,7 @@ enum kl_rc kl__erasure_run_on_members(
         kl_buf_append(&request, en->key, en->key_len + 1);
     }
     KL_ASSERT(!request.failed);
-    request.len--; /* no separator follows the last user */
+    request.len -= q->users->count > 0; /* no separator follows the last user */
     kl__peers_status(e, &p);
     for (size_t i = 0; i <= p.n; i++) {
         unsigned node = i < p.n ? p.list[i].node : e->options.server_info.node_id;

@@ -1,0 +1,218 @@
+/* Implements restore_erasures.h, except for the filter. */
+#include "admin/backup/restore_erasures.h"
+#include "admin/backup/receipts.h"
+#include "base/fault.h"
+#include "catalog/sequence.h"
+#include "ddl/ddl.h"
+#include "modules/users/erasure_job.h"
+#include "modules/users/scrub_groups.h"
+#include "storage/archive/archive.h"
+#include "storage/rpc/peers.h"
+#include "storage/scan/garbage.h"
+#include "storage/writer/closed_tables.h"
+#include "storage/writer/shard_map.h"
+
+#include <unistd.h>
+
+#define POLL_MS 20
+#define WAIT_MS 120000 /* time limit for the cleanup of loaded tables, and for the readers of obsolete files */
+
+static enum kl_rc add_if_blocked(void *blocked, const struct kl__erasure *receipt) {
+    kl_map_put(blocked, receipt->user, receipt->kept.len > 0 ? blocked : NULL);
+    return KL_OK;
+}
+
+enum kl_rc kl__restore_erasure_init(struct kl__restore_run *run, struct kl__shared_erasure *x, struct kl_err *err) {
+    kl_auto_map users = {0};
+    const struct kl_map_entry *en;
+    for (size_t it = 0; (en = kl_map_next(&run->erased, &it)) != NULL;) {
+        if (kl__restore_skips_account(run, kl_slice(en->key, en->key_len))) {
+            kl_map_put(&users, kl_slice(en->key, en->key_len), (void *)en->key);
+        }
+    }
+    for (size_t it = 0; (en = kl_map_next(&run->erased_owners, &it)) != NULL;) {
+        kl_map_put(&users, kl_slice(en->key, en->key_len), (void *)en->key);
+    }
+    if (users.count == 0) {
+        return KL_OK;
+    }
+
+    kl__shared_erasure_init(x, run->engine, users.count, (struct kl_deadline){.cancelled = run->stop});
+    kl_auto_map blocked = {0};
+    KL_TRY(kl__receipts_each(run, add_if_blocked, &blocked, err));
+    for (size_t it = 0, n = 0; (en = kl_map_next(&users, &it)) != NULL; n++) {
+        x->names[n] = kl_slice(en->value, en->key_len); /* borrowed from the run */
+        x->users[n].is_blocked =
+            kl__erasure_kept_since(run->engine, x->names[n]) != 0 || kl_map_get(&blocked, x->names[n]) != NULL;
+    }
+    return KL_OK;
+}
+
+/* ---- closing and reopening tables ---- */
+
+static bool may_have_owners(const struct kl_table *t) {
+    return t->type == KL_TABLE_SHARED && (t->options.owner_column != 0 || t->n_foreign_keys > 0 || t->has_files);
+}
+
+static struct kl_table *find_in_draft(const struct kl__restore_run *run, const struct kl__restore_table *t) {
+    return kl_cat_table_by_id(
+        kl_catalog_draft(run->engine->options.catalog), t->in_place ? t->target_id : t->table->id);
+}
+
+enum kl_rc kl__restore_close_tables(struct kl__ddl_change *c, struct kl_err *err) {
+    struct kl__restore_run *run = c->ctx;
+    bool has_owners = false;
+    for (size_t i = 0; i < run->n_tables; i++) {
+        const struct kl_table *t = find_in_draft(run, &run->tables[i]);
+        has_owners |= t != NULL && may_have_owners(t);
+    }
+    KL_TRY(kl__restore_find_erased(run, err)); /* an erasure during the load has missed these tables */
+    if (!has_owners || run->erased.count + run->erased_owners.count == 0) {
+        return KL_OK;
+    }
+
+    /* Tables without owners are closed too, because triggers may remove copies of the rows from them. */
+    for (size_t i = 0; i < run->n_tables; i++) {
+        struct kl_table *t = find_in_draft(run, &run->tables[i]);
+        if (t != NULL && t->type == KL_TABLE_SHARED && !kl_table_is_sequence(t) &&
+            (may_have_owners(t) || !kl_table_is_for_admins(t))) {
+            KL_TRY(kl__table_close(c->engine, c->batch, t, err));
+        }
+    }
+    return KL_OK;
+}
+
+static enum kl_rc op_reopen(struct kl__ddl_change *c, struct kl_err *err) {
+    const struct kl_cat *cat = kl__writer_current()->cat;
+    for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
+        struct kl_table *t = kl_cat_table_at(cat, i);
+        if (kl_map_get(c->ctx, kl_slice(&t->id, sizeof(t->id))) != NULL) {
+            KL_TRY(kl__table_reopen(c->engine, c->batch, t, err));
+        }
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__restore_reopen_tables(struct kl__restore_run *run, struct kl_map *tables, struct kl_err *err) {
+    return kl__restore_change_catalog(run, op_reopen, tables, true, err);
+}
+
+/* ---- repeating the erasures ---- */
+
+/* Erases the users from a set of tables. The notes remain for kl__restore_scrub, which finds vector graphs by them. */
+static enum kl_rc erase_again(struct kl__restore_run *run, const struct kl_map *tables, struct kl_err *err) {
+    kl__auto_shared_erasure x = {0};
+    KL_TRY(kl_fault_check("restore.erase", err));
+    KL_TRY(kl__restore_find_erased(run, err));
+    KL_TRY(kl__restore_erasure_init(run, &x, err));
+    if (x.n_users == 0 || tables->count == 0) {
+        return KL_OK;
+    }
+    x.only = tables;
+    run->needs_scrub = true;
+    KL_TRY(kl__erase_rows(&x, err));
+    KL_TRY(kl__erase_copies(&x, err));
+
+    for (size_t i = 0; i < x.n_users; i++) {
+        if (x.users[i].err.rc != KL_OK) {
+            *err = x.users[i].err;
+            return err->rc;
+        }
+        kl_auto_buf kept = {0};
+        run->erased_rows += kl__summarize_effects(run->engine, &x.users[i], &kept);
+        if (kept.len > 0) {
+            run->n_incomplete_erasures++;
+            KL_TRY(kl__erasure_add_kept(run->engine, x.names[i], kl_buf_view(&kept), err));
+        }
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl__restore_repeat_erasures(struct kl__restore_run *run,
+    bool (*is_restored)(const struct kl__restore_run *run, const struct kl_table *t), struct kl_err *err) {
+    kl_auto_map tables = {0};
+    bool has_closed = false;
+    struct kl_cat *cat = kl_catalog_acquire(run->engine->options.catalog);
+    for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(cat, i);
+        if (t->type == KL_TABLE_SHARED && is_restored(run, t)) {
+            kl_map_put(&tables, kl_slice(&t->id, sizeof(t->id)), run);
+            has_closed |= kl__table_is_closed(run->engine, t);
+        }
+    }
+    kl_cat_release(cat);
+
+    enum kl_rc rc = erase_again(run, &tables, err);
+    if (rc == KL_OK && has_closed) {
+        rc = kl__restore_reopen_tables(run, &tables, err);
+    }
+    if (rc != KL_OK) {
+        kl_err_prefix(err, "restored the tables, but could not repeat the erasures%s",
+            has_closed ? ", so only administrators have access until you repeat the restore" : "");
+    }
+    return rc;
+}
+
+/* ---- scrubbing ---- */
+
+/* Stops at an unfinished cleanup that may belong to a restore. That of a dropped table has a key. */
+static enum kl_rc find_cleanup(void *ctx, const struct kl__job_view *job) {
+    return job->finished_us == 0 && job->key[0] == '\0' && strcmp(job->type, "cleanup") == 0 ? KL_E_END : KL_OK;
+}
+
+/* Waits until the unpublished tables that this run or an interrupted one has loaded are deleted. */
+static enum kl_rc remove_loaded(struct kl__restore_run *run, struct kl_err *err) {
+    for (struct kl__restore_table *t = run->tables; t < run->tables + run->n_tables; t++) {
+        for (uint32_t k = 0; t->in_place && k <= t->table->n_indexes; k++) {
+            kl__cleanup_start(run->engine, t->table->id + k, NULL);
+        }
+    }
+    const struct kl_deadline until = {kl__deadline_in(WAIT_MS), run->stop};
+    while (kl__jobs_each(run->engine->jobs, find_cleanup, NULL) == KL_E_END) {
+        KL_TRY(kl_deadline_check(&until, err));
+        usleep(POLL_MS * 1000);
+    }
+    return KL_OK;
+}
+
+/* Scrubs all Raft groups. Group 0 is last, because its feed keeps the rows until the others have applied them. */
+static enum kl_rc scrub_cluster(struct kl__restore_run *run, const struct kl_map *users, struct kl_err *err) {
+    struct kl_engine *e = run->engine;
+    struct kl__erase_groups groups = {.job = run->job};
+    kl_auto_buf missing = {0};
+    uint64_t position = e->sharding->feed_position;
+    KL_TRY(kl__erase_in_groups(e, &groups, KL__PHASE_DISKS, users, err));
+    kl__erase_list_groups(&groups, &missing);
+    if (missing.len == 0) {
+        KL_TRY(kl__wait_for_feed_trim(e, position, run->stop, err));
+    }
+    KL_TRY(kl__erase_from_disks(e, run->job, users, err));
+    return missing.len == 0 ? KL_OK : kl_fail(err, KL_E_IO, "%.*s did not finish", KL_FMT(kl_buf_view(&missing)));
+}
+
+/* Scrubs the stores, logs and storages, and returns the last error. One failure does not prevent the other steps. */
+static enum kl_rc scrub_files(struct kl__restore_run *run, struct kl_err *err) {
+    struct kl_engine *e = run->engine;
+    enum kl_rc rc = remove_loaded(run, err), step;
+    kl_auto_cat *cat = kl_catalog_acquire(e->options.catalog);
+    for (size_t i = 0; i < kl_cat_n_storages(cat); i++) {
+        step = kl__garbage_clear_after_snapshots(e, kl_cat_storage_at(cat, i)->id, WAIT_MS, run->stop, err);
+        rc = step != KL_OK ? step : rc;
+    }
+    const struct kl_map no_users = {0};
+    step = e->cluster != NULL ? scrub_cluster(run, &no_users, err) : kl__erasure_scrub(e, &no_users, run->stop, err);
+    return step != KL_OK ? step : rc;
+}
+
+enum kl_rc kl__restore_scrub(struct kl__restore_run *run, struct kl_err *err) {
+    kl__auto_shared_erasure x = {0};
+    KL_TRY(kl__restore_erasure_init(run, &x, err));
+    if (scrub_files(run, err) != KL_OK) {
+        KL_TRY(kl_deadline_check(&x.until, err));
+        kl_log_warn("backup", "the restore could not scrub all files: %s", err->msg);
+        kl__job_add_message(run->job, "warning: files may still contain rows of erased users (see the server log)");
+        kl_err_clear(err);
+    }
+    x.only = &(struct kl_map){0}; /* keeps the notes of erasures that are in progress */
+    return kl__erase_notes(&x, err);
+}

@@ -1,0 +1,62 @@
+/* Implements closed_tables.h. */
+#include "storage/writer/closed_tables.h"
+#include "kv/key.h"
+
+#define FORMAT 1
+
+/* Reads the level that a closed table gets back. Returns KL_E_NOT_FOUND if the table is not closed. */
+static enum kl_rc read_level(struct kl_engine *e, const struct kl_table *t, enum kl_access *ret, struct kl_err *err) {
+    if (t == NULL || t->type != KL_TABLE_SHARED || t->options.access != KL_ACCESS_DBA) {
+        return KL_E_NOT_FOUND;
+    }
+    char key[KL_TABLE_KEY_BYTES];
+    struct kl_pinned record;
+    KL_TRY(kl_kv_get(e->options.store, NULL, KL_CF_META, kl_table_key(KL_META_RESTORED, t->id, key), &record, err));
+    int level = record.value.len == 2 && record.value.ptr[0] == FORMAT ? record.value.ptr[1] : 0;
+    kl_pinned_release(&record);
+    if (level < KL_ACCESS_PUBLIC || level > KL_ACCESS_DBA) {
+        return kl_fail(err, KL_E_CORRUPT, "the saved access level of table %s is corrupt", t->qualified.ptr);
+    }
+    *ret = (enum kl_access)level;
+    return KL_OK;
+}
+
+bool kl__table_is_closed(struct kl_engine *e, const struct kl_table *t) {
+    enum kl_access level;
+    return read_level(e, t, &level, &(struct kl_err){0}) != KL_E_NOT_FOUND;
+}
+
+/* Sets the level. Creates a new version even if the level stays DBA, so that standing queries are bound again. */
+static enum kl_rc set_level(struct kl_engine *e, struct kl_table *table, enum kl_access level, struct kl_err *err) {
+    kl_table_ref(table);
+    kl_auto_table *t = table;
+    const struct kl_slice ns = kl_slice_str(t->ns), name = kl_slice_str(t->name);
+    struct kl_alter alter = {.op = KL_ALTER_ACCESS, .access = KL_ACCESS_PRIVATE};
+    uint32_t version;
+    if (t->options.access == level) {
+        KL_TRY(kl_cat_alter_table(e->options.catalog, ns, name, &alter, kl_clock_wall_us(), &version, err));
+    }
+    alter.access = level;
+    return kl_cat_alter_table(e->options.catalog, ns, name, &alter, kl_clock_wall_us(), &version, err);
+}
+
+enum kl_rc kl__table_close(struct kl_engine *e, struct kl_batch *batch, struct kl_table *t, struct kl_err *err) {
+    if (kl__table_is_closed(e, t)) {
+        return KL_OK;
+    }
+    char key[KL_TABLE_KEY_BYTES];
+    const uint8_t record[] = {FORMAT, (uint8_t)t->options.access};
+    kl_batch_put(batch, KL_CF_META, kl_table_key(KL_META_RESTORED, t->id, key), kl_slice(record, sizeof(record)));
+    return set_level(e, t, KL_ACCESS_DBA, err);
+}
+
+enum kl_rc kl__table_reopen(struct kl_engine *e, struct kl_batch *batch, struct kl_table *t, struct kl_err *err) {
+    char key[KL_TABLE_KEY_BYTES];
+    enum kl_access level = KL_ACCESS_DBA;
+    kl_batch_del(batch, KL_CF_META, kl_table_key(KL_META_RESTORED, t->id, key));
+    enum kl_rc rc = read_level(e, t, &level, err);
+    if (rc != KL_OK) {
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+    return set_level(e, t, level, err);
+}

@@ -1,0 +1,18 @@
+/* Closes restored SHARED tables that may still have rows of erased users. A closed table has the access level DBA, and
+ * its standing queries are suspended. The same commit stores the level that the table gets back:
+ *
+ *   key     KL_META_RESTORED u8 | table id u32 be
+ *   value   version u8 (1) | access level u8 */
+#ifndef KL_STORAGE_WRITER_CLOSED_TABLES_H
+#define KL_STORAGE_WRITER_CLOSED_TABLES_H
+
+#include "storage/writer/writer.h"
+
+/* Returns true if the table, which may be NULL, is closed, or if its record cannot be read. Any thread. */
+bool kl__table_is_closed(struct kl_engine *e, const struct kl_table *t);
+/* Closes a table, unless it is closed. Call in a catalog change, whose batch is `batch`. */
+enum kl_rc kl__table_close(struct kl_engine *e, struct kl_batch *batch, struct kl_table *t, struct kl_err *err);
+/* Reverts kl__table_close, but keeps an access level that an administrator has set since. Call in a catalog change. */
+enum kl_rc kl__table_reopen(struct kl_engine *e, struct kl_batch *batch, struct kl_table *t, struct kl_err *err);
+
+#endif

@@ -1,0 +1,107 @@
+// Tests that a restore shows the SHARED rows of an erased user to no client, and leaves them in no file.
+import assert from 'node:assert/strict';
+import { randomBytes, randomUUID } from 'node:crypto';
+import { awaitJob, flush } from '../lib/cold.js';
+import { erase } from '../lib/erasure.js';
+import { filesWith } from '../lib/files.js';
+import { startGroups, stopGroups } from '../lib/groups.js';
+import type { Client } from '../lib/http.js';
+import { eventually } from '../lib/random.js';
+import { makeTempDir, Server } from '../lib/server.js';
+import { untilCurrent } from '../lib/standing.js';
+import { test } from '../lib/test.js';
+import { Socket } from '../lib/ws.js';
+
+const [ann, noise] = [randomUUID(), randomBytes(4096)];
+const posts = 'SELECT id, editor FROM c.posts ORDER BY id';
+const remaining = [[2, null]];
+const filesWithNoise = (servers: Server[]) =>
+  servers.flatMap(({ dataDir }) => filesWith(dataDir, (content) => content.includes(noise.subarray(2000, 2016))));
+const messages = async (root: Client) =>
+  (await root.objects('CONSUME FROM c.results FROM EARLIEST LIMIT 100')).map((m) => `${m.op} ${m.key}`);
+
+async function run(root: Client, sql: string, status = 'completed') {
+  const job = await awaitJob(root, /Job ID: (\S+)$/.exec(await root.message(sql))![1]!);
+  assert.equal(job.status, status, JSON.stringify(job));
+  assert.doesNotMatch(String(job.message), /files may still/);
+}
+
+/** Backs up posts that Ann wrote or edited, and a reply that precedes its post. Erases her, and returns the backup. */
+async function setUp(root: Client): Promise<string> {
+  const backup = `${makeTempDir()}/backup`;
+  const post = (id: number) => `(${id}, '${ann}', NULL, NULL, 'secret', X'${noise.toString('hex')}')`;
+  await root.all(`CREATE USER '${ann}'; CREATE NAMESPACE c;
+    CREATE TABLE c.posts (id INT PRIMARY KEY, author UUID REFERENCES auth.users ON DELETE CASCADE,
+      editor UUID REFERENCES auth.users ON DELETE SET NULL, parent INT REFERENCES c.posts ON DELETE CASCADE,
+      body TEXT, raw BYTEA);
+    CREATE POLICY everyone ON c.posts FOR SELECT USING (true);
+    CREATE VIEW c.bodies AS SELECT body FROM c.posts;
+    CREATE FUNCTION c.peek() RETURNS text LANGUAGE sql SECURITY DEFINER AS 'SELECT max(body) FROM c.posts';
+    GRANT EXECUTE ON FUNCTION c.peek() TO authenticated;
+    INSERT INTO c.posts VALUES ${post(1)}, (2, NULL, '${ann}', NULL, 'public', NULL)`);
+  await flush(root, 'c.posts');
+  await root.ok(`INSERT INTO c.posts VALUES (3, NULL, NULL, 4, 'secret reply', NULL), ${post(4)}`);
+  await run(root, `BACKUP DATABASE c TO '${backup}'`);
+  await erase(root, ann);
+  await root.ok('CREATE TOPIC c.results FROM QUERY (SELECT id, body FROM c.posts)');
+  await untilCurrent(root);
+  return backup;
+}
+
+/** Runs each kind of restore, and then checks that the standing query has published no erased row. */
+async function restoreAll(root: Client, backup: string, servers: Server[]) {
+  const before = await messages(root);
+  for (const sql of ['DATABASE c FROM $', 'TABLE c.posts FROM $ INTO c.copy']) {
+    await run(root, `RESTORE ${sql.replace('$', `'${backup}'`)}`);
+    assert.deepEqual(await root.rows(posts), remaining);
+    assert.deepEqual(filesWithNoise(servers), [], sql);
+  }
+  await untilCurrent(root);
+  await root.ok('INSERT INTO c.posts (id) VALUES (5)');
+  await eventually(async () =>
+    assert.match(String((await messages(root)).slice(before.length)), /^(update 2,)*insert 5$/),
+  );
+}
+
+test('restores hide and scrub erased rows, also after a failure', async (t) => {
+  const server = await Server.start({ env: { KALAMDB_FAULT: 'restore.erase:2' } });
+  t.after(() => server.stop());
+  const backup = await setUp(server.root());
+  const socket = await Socket.open(await server.createUser('ben'));
+  await server.root().ok("UPDATE c.posts SET body = 'edited' WHERE id = 2");
+  socket.subscribe('s', 'SELECT id, body FROM c.posts');
+  await socket.find((m) => JSON.stringify(m).includes('subscription_ack'));
+  await run(server.root(), `RESTORE TABLE c.posts FROM '${backup}'`);
+  await socket.find((m) => JSON.stringify(m).includes('public'));
+  await socket.sync();
+  assert.doesNotMatch(JSON.stringify(socket.messages), /secret/);
+  await socket.close();
+  assert.deepEqual(await server.root().rows(posts), remaining);
+  assert.deepEqual(filesWithNoise([server]), []);
+
+  const before = await messages(server.root());
+  await run(server.root(), `RESTORE DATABASE c FROM '${backup}'`, 'failed');
+  assert.notDeepEqual(filesWithNoise([server]), []);
+  server.arm('');
+  await server.restart();
+  const [root, ben] = [server.root(), await server.login('ben')];
+  for (const sql of [posts, 'SELECT * FROM c.bodies', 'SELECT c.peek()']) {
+    await ben.fail(sql, 'PERMISSION_DENIED');
+  }
+  await untilCurrent(root);
+  assert.deepEqual(await messages(root), before);
+
+  await restoreAll(root, backup, [server]);
+  assert.deepEqual(await ben.rows('SELECT c.peek(), max(body) FROM c.bodies'), [['public', 'public']]);
+});
+
+test('restores scrub erased rows on every node', { tier: 'slow' }, async (t) => {
+  const cluster = await startGroups([3, 1]);
+  t.after(() => stopGroups(cluster));
+  const nodes = cluster.groups.flat();
+  const root = nodes[0].root();
+  const backup = await setUp(root);
+  await run(root, `RESTORE TABLE c.posts FROM '${backup}'`);
+  assert.deepEqual(filesWithNoise(nodes), []);
+  await restoreAll(root, backup, nodes);
+});
