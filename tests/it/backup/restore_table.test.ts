@@ -215,20 +215,22 @@ describe('RESTORE TABLE', { concurrency: false }, () => {
   });
 });
 
-test('a restore adds no rows that violate a concurrently validated constraint', { tier: 'slow' }, async (t) => {
-  const server = await Server.start();
+test('a restore adds no rows that violate a concurrently validated constraint', async (t) => {
+  const server = await Server.start({ env: { KALAMDB_FAULT: 'restore.await_ddl:1' } });
   t.after(() => server.stop());
   const root = server.root();
-  const addCheck = 'ALTER TABLE t ADD CONSTRAINT c CHECK (id < 0) NOT VALID';
-  await root.all(`CREATE TABLE t (id INT PRIMARY KEY); INSERT INTO t SELECT generate_series(1, 40000); ${addCheck}`);
+  await root.all(`CREATE TABLE t (id INT PRIMARY KEY); INSERT INTO t VALUES (1);
+    ALTER TABLE t ADD CONSTRAINT c CHECK (id < 0) NOT VALID`);
   await runJob(root, "BACKUP DATABASE TO 'b'");
-  for (const delay of [30, 60, 120, 240]) {
-    await root.all(`TRUNCATE t; ALTER TABLE t DROP CONSTRAINT c; ${addCheck}`);
-    const job = jobOf(await root.message("RESTORE TABLE t FROM 'b'"));
-    await sleep(delay);
-    await root.sql('ALTER TABLE t VALIDATE CONSTRAINT c');
-    await awaitJob(root, job);
-    const isValid = await root.value("SELECT convalidated FROM pg_constraint WHERE conname = 'c'");
-    assert.equal(await root.value('SELECT count(*)::int FROM t'), isValid ? 0 : 40000);
-  }
+  await root.ok('TRUNCATE t');
+  const job = jobOf(await root.message("RESTORE TABLE t FROM 'b'"));
+  await eventually(async () =>
+    assert.match(
+      String(await root.value('SELECT message FROM system.jobs WHERE job_id = $1', [job])),
+      /Waiting for DDL/,
+    ),
+  );
+  await root.ok('ALTER TABLE t VALIDATE CONSTRAINT c');
+  assert.match(JSON.stringify(await awaitJob(root, job)), /violates check constraint/);
+  assert.equal(await root.value('SELECT count(*)::int FROM t'), 0);
 });
