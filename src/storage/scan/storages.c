@@ -372,13 +372,10 @@ static char *user_template(const struct kl_storage *s, const struct kl_scope *sc
     return NULL;
 }
 
-static bool is_lost(struct kl_engine *e, const struct kl_scope *user) {
-    return kl__is_sharded(e) && kl__shard_placement(e, user->shard).is_lost;
-}
-
 bool kl__archive_may_keep_user(struct kl_engine *e, const struct kl_storage *s, const struct kl_scope *user) {
     kl_autofree char *template = user_template(s, user);
-    return template == NULL && is_lost(e, user) && kl__storage_base(e, s) != NULL;
+    const bool is_lost = kl__is_sharded(e) && kl__shard_placement(e, user->shard).is_lost;
+    return template == NULL && is_lost && kl__storage_base(e, s) != NULL;
 }
 
 struct removal {
@@ -441,13 +438,13 @@ enum kl_rc kl__archive_remove_user(struct kl_engine *e, const struct kl_storage 
     kl_auto_cat *cat = kl_catalog_acquire(e->options.catalog);
     kl_autofree char *template = user_template(s, user);
 
-    /* A lost shard has no records of the storages that it once used. */
-    const bool lacks_records = is_lost(e, user);
-    bool is_used = lacks_records;
+    /* Any shard may once have been lost, together with the records of the storages that it used. */
+    const bool may_lack_records = kl__is_sharded(e);
+    bool is_used = may_lack_records;
     for (size_t i = 0; i < kl_cat_n_tables(cat) && !(is_used && template != NULL); i++) {
         const struct kl_table *t = kl_cat_table_at(cat, i);
         KL_TRY(table_uses_storage(&r, t, &is_used, err));
-        if (template == NULL && t->type == KL_TABLE_USER && (is_used || lacks_records)) {
+        if (template == NULL && t->type == KL_TABLE_USER && (is_used || may_lack_records)) {
             KL_TRY(remove_directories(&r, s, t, err));
         }
     }

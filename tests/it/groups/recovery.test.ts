@@ -1,6 +1,7 @@
 // Tests the procedures of docs/operating/scale-out-recovery.md for groups other than 0.
 import assert from 'node:assert/strict';
 import { rmSync } from 'node:fs';
+import type { TestContext } from 'node:test';
 import { awaitJob, flush, jobOf } from '../lib/cold.js';
 import { Streams } from '../lib/durable.js';
 import { erase } from '../lib/erasure.js';
@@ -214,8 +215,9 @@ test('an erasure removes the files of a lost shard', { tier: 'long' }, async (t)
   assert.deepEqual(files(), []);
 });
 
-test('an erasure searches the unused storages for a lost shard, or reports them', { tier: 'long' }, async (t) => {
-  const { one, root, ann, move } = await start(t);
+/** Loses a shard whose user has files in two storages that no table uses. `storages` lists those that still have some. */
+async function loseFiles(t: TestContext) {
+  const { one, root, ann, shard, move } = await start(t);
   const dir = makeTempDir();
   const storages = () => [...new Set(filesBelow(dir).flatMap((path) => /(by_\w+)\/.*\/ann\//.exec(path)?.[1] ?? []))];
   await move(1);
@@ -232,7 +234,18 @@ test('an erasure searches the unused storages for a lost shard, or reports them'
   await soon(() => root.ok('CLUSTER REMOVE GROUP 1 FORCE'));
   await root.all('DROP TABLE a.by_user; DROP TABLE a.by_table; CREATE USER TABLE a.by_table (id INT)');
   assert.deepEqual(storages().sort(), ['by_table', 'by_user']);
+  return { root, shard, storages };
+}
 
+test('an erasure searches the unused storages after a lost shard is reset', { tier: 'long' }, async (t) => {
+  const { root, shard, storages } = await loseFiles(t);
+  await root.ok(`CLUSTER RESET SHARD ${shard}`);
+  await erase(root, 'ann');
+  assert.deepEqual(storages(), []);
+});
+
+test('an erasure searches the unused storages for a lost shard, or reports them', { tier: 'long' }, async (t) => {
+  const { root, storages } = await loseFiles(t);
   await root.ok("DROP USER 'ann' IMMEDIATELY");
   await soon(async () => assert.ok(await root.value('SELECT done_at FROM system.erasures')));
   assert.deepEqual(storages(), []);
