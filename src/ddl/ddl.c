@@ -176,7 +176,7 @@ static enum kl_rc run_locked(struct kl__ddl *d) {
     bool forbids_writes = kl__ddl_alters_each_row(p) || (p->kind == KL_PLAN_CREATE_INDEX && p->index->unique);
     bool checks_rows = forbids_writes || (p->kind == KL_PLAN_ALTER_TABLE && kl__ddl_alter_checks_rows(p));
     KL_TRY(kl__ddl_check_foreign_rows(d->run, d->stmt, d->run->err));
-    KL_TRY(kl__migration_check(d->run, d->stmt, d->run->err));
+    KL_TRY(kl__backfill_check_migration(d->run, d->stmt, d->run->err));
     KL_TRY(kl__backfill_check(d->run, p, d->run->err));
 
     if (checks_rows && !kl__workspace_created_table(ws, p->table->id)) {

@@ -21,6 +21,8 @@
 #include "storage/rpc/peer_requests.h"
 #include "storage/writer/pool.h"
 #include "sql/expr/seq.h"
+#include "request/do_block.h"
+#include "request/backfill.h"
 
 #include <stdlib.h>
 
@@ -266,7 +268,7 @@ static void table_created(struct kl__ddl *d) {
 static enum kl_rc open_table(struct kl__ddl *d, struct kl_table *t, struct kl_err *err) {
     struct kl_slice user = d->stmt->session.user;
     const struct kl__run *r = d->run;
-    bool is_alone = r->do_block == NULL && r->compound_results != NULL && kl__compound_must_commit(r);
+    bool is_alone = r->do_block == NULL && kl__statement_owns_transaction(r);
     if (!kl__table_is_transactional(t)) {
         return t == NULL || is_alone
                    ? KL_OK
@@ -372,7 +374,7 @@ void kl__ddl_ctas_start(struct kl__ddl *d) {
     d->ctx = c;
     d->then = table_created;
     d->end = end_statement;
-    enum kl_rc rc = kl__migration_check(r, d->stmt, r->err);
+    enum kl_rc rc = kl__backfill_check_migration(r, d->stmt, r->err);
     if (rc == KL_OK) {
         rc = kl__footprint_add_ddl(r, p, r->err);
     }

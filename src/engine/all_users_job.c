@@ -441,7 +441,7 @@ static enum kl_rc submit_job(struct waiter *w, struct kl_err *err) {
         }
     }
     KL_TRY(list_tables(plan, &progress, err));
-    KL_TRY(kl__backfill_begin_job(r->engine, plan, w->number, err));
+    KL_TRY(kl__backfill_begin_job(r, w->number, err));
 
     struct kl_buf record = {0};
     encode_statement(r, &record);

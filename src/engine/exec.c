@@ -673,7 +673,7 @@ static void continue_after_statement(struct kl__run *r);
 
 static void end_backfill_in_pool(struct kl__run *r) {
     struct kl_err err = {0};
-    if (kl__backfill_end(r, &err) != KL_OK) { /* the statement's own result stands */
+    if (kl__backfill_end(r, &err) != KL_OK) { /* this does not change the statement's result */
         kl_log_warn("sql", "could not record the outcome of a backfill: %s", err.msg);
     }
     kl__run_to_loop(r, continue_after_statement);

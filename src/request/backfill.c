@@ -17,10 +17,15 @@
 #include "storage/writer/replicate.h"
 #include "storage/writer/locks.h"
 #include "txn/open.h"
+#include "sql/exec/routine.h"
+#include "catalog/routine.h"
+#include "sql/lex/lex.h"
 
+#include <ctype.h>
 #include <stdlib.h>
 
 #define PROBED_ACCOUNTS 1000 /* well within the limit of kl__table_probe_other_users */
+#define EXPORT_FINGERPRINT 5
 #define HASH_FACTOR 0x9e3779b97f4a7c15ULL
 #define AUTO_BACKFILLS __attribute__((cleanup(kl__backfills_deinit))) struct kl__backfills
 
@@ -40,6 +45,57 @@ static void add_expression(struct kl__backfills *list, const struct kl_table *t,
     }
     for (uint32_t i = 0; e != NULL && i < e->n_args; i++) {
         add_expression(list, t, e->args[i]);
+    }
+}
+
+static void add_all_columns(struct kl__backfills *list, const struct kl_table *t) {
+    for (size_t i = 0; i < t->n_cols; i++) {
+        add_column(list, t, t->cols[i].id);
+    }
+}
+
+/* Returns true if `text` contains the word in any case, even inside a string. */
+static bool has_word(const char *text, const char *word) {
+    for (const char *at = text; (at = strcasestr(at, word)) != NULL; at++) {
+        unsigned char before = at > text ? (unsigned char)at[-1] : ' ', after = (unsigned char)at[strlen(word)];
+        if (!isalnum(before) && before != '_' && !isalnum(after) && after != '_') {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Adds the columns that the functions of the table's UPDATE triggers name. */
+static void add_triggers(struct kl__backfills *list, const struct kl__run *r, const struct kl_table *t) {
+    struct kl_cat *cat = kl_catalog_acquire(r->engine->options.catalog);
+    for (size_t i = 0; i < t->n_triggers; i++) {
+        const struct kl_trigger *trigger = &t->triggers[i];
+        bool fires = trigger->type & KL_TRIGGER_UPDATE && !trigger->is_disabled;
+        const struct kl_function *f = fires ? kl_cat_function(cat, trigger->function, "") : NULL;
+        for (size_t k = 0; f != NULL && k < t->n_cols; k++) {
+            if (has_word(f->definition, t->cols[k].name)) {
+                add_column(list, t, t->cols[k].id);
+            }
+        }
+    }
+    kl_cat_release(cat);
+}
+
+/* Removes the entries of one column, starting at position `from`. */
+static void remove_column(struct kl__backfills *list, size_t from, uint64_t column) {
+    for (size_t i = list->n; i-- > from;) {
+        if (list->items[i].column == column) {
+            list->items[i] = list->items[--list->n];
+        }
+    }
+}
+
+/* Adds the columns from which ON CONFLICT DO UPDATE computes other columns. */
+static void add_conflict(struct kl__backfills *list, const struct kl_table *t, const struct kl_plan_conflict *c) {
+    for (size_t i = 0; c != NULL && i < c->n_set; i++) {
+        size_t from = list->n;
+        add_expression(list, t, c->set_exprs[i]);
+        remove_column(list, from, t->cols[c->set_cols[i]].id);
     }
 }
 
@@ -85,7 +141,11 @@ static void add_target(struct kl__backfills *list, const struct kl_plan *p) {
     }
 
     add_column(list, t, KL__BACKFILL_TABLE);
+    size_t from = list->n;
     add_expression(list, t, p->dml->filter);
+    for (size_t i = 0; i < p->dml->n_set; i++) { /* a repetition need not skip the rows that are already filled */
+        remove_column(list, from, t->cols[p->dml->set_cols[i]].id);
+    }
     for (size_t i = 0; i < p->write->n_returning; i++) {
         add_expression(list, t, p->write->returning[i]);
     }
@@ -105,7 +165,7 @@ static uint64_t hash_name(const char *name) {
  * their names, because a restore or a repeated CREATE TABLE assigns other ids. */
 static uint64_t fingerprint_of(const struct kl_plan *p) {
     if (!kl_plan_is_dml(p)) {
-        return 1;
+        return p->kind == KL_PLAN_CREATE_TABLE_AS ? KL__BACKFILL_ANY_TARGET : EXPORT_FINGERPRINT;
     }
     uint64_t sum = hash_name(p->table->qualified.ptr) + (p->kind == KL_PLAN_DELETE ? 2 : 0);
     for (size_t i = 0; p->kind == KL_PLAN_UPDATE && i < p->dml->n_set; i++) {
@@ -114,20 +174,49 @@ static uint64_t fingerprint_of(const struct kl_plan *p) {
     return sum | 1;
 }
 
-/* Lists the USER tables and their columns that a write or an export reads. Entries can repeat. */
-static void list_sources(const struct kl_plan *p, int64_t job, struct kl__backfills *list) {
+/* Returns true if a statement over all users compares _user with a value or a list. */
+static bool selects_users(const struct kl__stmt *s) {
+    struct kl_lexer lexer;
+    struct kl_tok t;
+    bool follows_user = false;
+    kl_sql__scan_init(&lexer, s->inner);
+    for (kl_sql__scan(&lexer, &t); t.kind != KL_TOK_END && t.kind != KL_TOK_BAD; kl_sql__scan(&lexer, &t)) {
+        if (follows_user && (t.kind == KL_TOK_STRING || t.kind == KL_TOK_PARAM || kl_slice_ieq_str(t.text, "in"))) {
+            return true;
+        }
+        follows_user = kl_slice_eq_str(t.text, "=") ? follows_user : kl_slice_ieq_str(t.text, "_user");
+    }
+    return false;
+}
+
+/* Lists the USER tables and their columns that a write or an export in statement `s` reads. Entries can repeat. */
+static void list_sources(
+    const struct kl__run *r, const struct kl__stmt *s, const struct kl_plan *p, struct kl__backfills *list) {
     if (!kl_plan_is_dml(p)) {
-        add_query(list, "", p->kind == KL_PLAN_COPY_TO ? p->query : p);
+        bool stays = p->kind == KL_PLAN_CREATE_TABLE_AS && p->query->table != NULL &&
+                     kl_slice_eq_str(p->create->ns, p->query->table->ns);
+        add_query(list, stays ? p->query->table->ns : "", p->kind != KL_PLAN_SELECT ? p->query : p);
     } else if (p->write->query != NULL) {
         add_query(list, p->table->ns, p->write->query);
     } else if (p->kind != KL_PLAN_INSERT && is_user_table(p->table)) {
         add_target(list, p);
     }
 
-    for (size_t i = 0; i < list->n; i++) {
-        struct kl__backfill *b = &list->items[i];
-        b->fingerprint = i == 0 ? fingerprint_of(p) : b[-1].fingerprint;
-        b->job = job;
+    if (p->kind == KL_PLAN_INSERT && is_user_table(p->table)) {
+        add_conflict(list, p->table, p->insert->conflict);
+    } else if (p->kind == KL_PLAN_UPDATE && is_user_table(p->table) && list->n > 0) {
+        add_triggers(list, r, p->table);
+        if ((p->uses | (p->write->query != NULL ? p->write->query->uses : 0)) & KL_USES_STATEMENTS) {
+            add_all_columns(list, p->table); /* a function can read any of them */
+        }
+    }
+
+    if (list->n > 0) {
+        bool is_narrow = (kl_plan_is_dml(p) && p->access.pk != NULL) || (s->all_users && selects_users(s));
+        uint64_t fingerprint = fingerprint_of(p) & ~(uint64_t)is_narrow;
+        for (size_t i = 0; i < list->n; i++) {
+            list->items[i].fingerprint = fingerprint;
+        }
     }
 }
 
@@ -149,42 +238,39 @@ bool kl__has_chosen_users(const struct kl_session *session) {
            !kl_slice_eq_str(value, "default");
 }
 
-bool kl__backfill_may_be_partial(const struct kl__run *r, const struct kl_plan *p) {
-    if (r->request->session.role <= KL_ROLE_USER || r->current >= r->n_stmts || !writes_or_exports(r, p)) {
+/* Returns true if the caller may run DDL, and the current statement does not state whose rows it uses. */
+static bool has_implicit_user(const struct kl__run *r) {
+    if (r->request->session.role <= KL_ROLE_USER || r->current >= r->n_stmts) {
         return false;
     }
     const struct kl__stmt *s = &r->stmts[r->current];
     bool names_users = s->all_users || s->inner.ptr != s->text.text.ptr || r->request->role.len > 0;
-    if (names_users || r->request->commit_hook != NULL || !kl__may_block_others(&r->request->session)) {
-        return false;
-    }
-
-    AUTO_BACKFILLS list = {0};
-    list_sources(p, 0, &list);
-    return list.n > 0 && !kl__has_chosen_users(&s->session);
+    return !names_users && r->request->commit_hook == NULL && kl__may_block_others(&r->request->session);
 }
 
-/* Returns true if other users may have rows in the table. A routine can run many writes, so the thread remembers the
+bool kl__backfill_may_be_partial(const struct kl__run *r, const struct kl_plan *p) {
+    if (!has_implicit_user(r) || !(writes_or_exports(r, p) || (p->kind == KL_PLAN_CREATE_TABLE_AS && p->with_data))) {
+        return false;
+    }
+    AUTO_BACKFILLS list = {0};
+    list_sources(r, &r->stmts[r->current], p, &list);
+    return list.n > 0 && !kl__has_chosen_users(&r->stmts[r->current].session);
+}
+
+/* Returns true if other users may have rows in the table. A routine can run many writes, so the request remembers the
  * last result until the client's statement ends. */
-static bool may_have_other_users(const struct kl__run *r, struct kl_table *t) {
-    static _Thread_local struct {
-        const struct kl__run *run;
-        int64_t statement_us;
-        uint32_t table;
-        bool found;
-    } last;
-    if (last.run != r || last.statement_us != r->ctx.statement_us || last.table != t->id) {
-        last.run = r;
-        last.statement_us = r->ctx.statement_us;
-        last.table = t->id;
+static bool may_have_other_users(struct kl__run *r, struct kl_table *t) {
+    if (r->probe.statement_us != r->ctx.statement_us || r->probe.table != t->id) {
+        r->probe.statement_us = r->ctx.statement_us;
+        r->probe.table = t->id;
 
         /* The probe covers only this group's first users. Assuming the worst is safe, because a drop searches again. */
         struct kl_directory_counts counts;
-        last.found =
+        r->probe.found =
             kl__has_other_groups(r->engine) || kl_directory_count(r->engine->options.store, &counts, NULL) != KL_OK ||
             counts.accounts >= PROBED_ACCOUNTS || kl__table_probe_other_users(r->engine, t, r->request->session.user);
     }
-    return last.found;
+    return r->probe.found;
 }
 
 /* Raises the notice, unless the statement already has it. */
@@ -205,16 +291,13 @@ static void add_notice(struct kl__run *r, const struct kl_table *t) {
     kl_notices_add(r->ctx.notices, &notice);
 }
 
-enum kl_rc kl__backfill_note(struct kl__run *r, const struct kl_plan *p, struct kl_err *err) {
-    if (!kl__backfill_may_be_partial(r, p)) {
-        return KL_OK;
-    }
+/* Stores the sources in whose tables other users have rows, and raises their notices. */
+static enum kl_rc store_partial(struct kl__run *r, struct kl__backfills sources, struct kl_err *err) {
     if (!kl__run_may_wait(r)) {
         return KL_E_NEEDS_POOL;
     }
 
-    AUTO_BACKFILLS sources = {0}, partial = {0};
-    list_sources(p, 0, &sources);
+    AUTO_BACKFILLS partial = {0};
     struct kl_cat *cat = kl_catalog_acquire(r->engine->options.catalog);
     for (size_t i = 0; i < sources.n; i++) {
         struct kl_table *t = kl_cat_table_by_id(cat, sources.items[i].table);
@@ -227,18 +310,81 @@ enum kl_rc kl__backfill_note(struct kl__run *r, const struct kl_plan *p, struct 
     return kl__backfills_store(r->engine, &partial, err);
 }
 
+enum kl_rc kl__backfill_note(struct kl__run *r, const struct kl_plan *p, struct kl_err *err) {
+    if (!kl__backfill_may_be_partial(r, p)) {
+        return KL_OK;
+    }
+    AUTO_BACKFILLS sources = {0};
+    list_sources(r, &r->stmts[r->current], p, &sources);
+    return store_partial(r, sources, err);
+}
+
+enum kl_rc kl__backfill_check_migration(struct kl__run *r, const struct kl__stmt *s, struct kl_err *err) {
+    enum kl_rc rc = kl__migration_check(r, s, err);
+    const struct kl_plan *p = s->bound.plan;
+    bool is_copy = p->kind == KL_PLAN_CREATE_TABLE_AS;
+    bool is_rejected = rc == KL_E_UNSUPPORTED && (is_copy || r->do_block != NULL);
+    if (is_rejected || (rc == KL_OK && is_copy && kl_temporary_number(p->create->ns) != 0)) {
+        KL_TRY(kl__backfill_note(r, p, err));
+    }
+    return rc;
+}
+
+/* Returns true if the routine or the current statement may store what the routine reads. */
+static bool may_store(const struct kl__run *r, const struct kl_routine *routine) {
+    static const char *const verbs[] = {"insert", "update", "merge", "call"};
+    for (const struct kl_instruction *in = routine->first; in != NULL; in = in->next) {
+        for (size_t i = 0; in->sql != NULL && i < KL_LEN(verbs); i++) {
+            if (in->is_dynamic || has_word(in->sql, verbs[i])) {
+                return true;
+            }
+        }
+    }
+    const struct kl__stmt *s = &r->stmts[r->current];
+    return s->is_bound && kl_plan_is_write(s->bound.plan);
+}
+
+enum kl_rc kl__backfill_note_query(
+    struct kl__run *r, const struct kl_routine *routine, const struct kl_plan *p, struct kl_err *err) {
+    if (p->kind != KL_PLAN_SELECT || p->access.pk != NULL || routine->is_trigger || !has_implicit_user(r)) {
+        return KL_OK;
+    }
+
+    /* The query may only decide whether a write runs, so the columns that matter are unknown. */
+    AUTO_BACKFILLS sources = {0};
+    const struct kl_table *t;
+    for (size_t i = 0; (t = kl_plan_next_table(p, &i)) != NULL;) {
+        if (is_user_table(t)) {
+            add_all_columns(&sources, t);
+        }
+    }
+    for (size_t i = 0; i < sources.n; i++) {
+        sources.items[i].fingerprint = KL__BACKFILL_ANY_TARGET;
+    }
+    bool is_partial = sources.n > 0 && may_store(r, routine) && !kl__has_chosen_users(&r->stmts[r->current].session);
+    return is_partial ? store_partial(r, sources, err) : KL_OK;
+}
+
 /* ---- statements over all users ---- */
 
-enum kl_rc kl__backfill_begin_job(struct kl_engine *e, const struct kl_plan *p, int64_t number, struct kl_err *err) {
+enum kl_rc kl__backfill_begin_job(const struct kl__run *r, int64_t number, struct kl_err *err) {
     AUTO_BACKFILLS list = {0};
-    list_sources(p, number, &list);
-    return kl__backfills_store(e, &list, err);
+    list_sources(r, &r->stmts[r->current], r->stmts[r->current].bound.plan, &list);
+    for (size_t i = 0; i < list.n; i++) {
+        list.items[i].job = number;
+    }
+    return kl__backfills_store(r->engine, &list, err);
+}
+
+static struct kl__backfill backfill_of(const struct kl__table_use *use) {
+    return (struct kl__backfill){.table = use->table, .fingerprint = use->fingerprint, .column = use->column};
 }
 
 /* Returns true if the open transaction, if any, has run the backfill for all users. */
 static bool is_repeated(const struct kl__open_txn *t, const struct kl__backfill *b) {
     for (size_t i = 0; t != NULL && i < t->uses.n; i++) {
-        if (t->uses.list[i].table == b->table && t->uses.list[i].fingerprint == b->fingerprint) {
+        const struct kl__backfill done = backfill_of(&t->uses.list[i]);
+        if (t->uses.list[i].kind == KL__USE_BACKFILL && kl__backfill_releases(&done, b)) {
             return true;
         }
     }
@@ -256,8 +402,7 @@ void kl__backfill_prepare_commit(struct kl__run *r) {
             (list.items = KL_ARENA_ARRAY(r->request->arena, struct kl__backfill, uses->n)) == NULL) {
             break; /* the records remain, which is safe */
         }
-        list.items[list.n++] =
-            (struct kl__backfill){.table = uses->list[i].table, .fingerprint = uses->list[i].fingerprint};
+        list.items[list.n++] = backfill_of(&uses->list[i]);
     }
     r->committing_backfills = list.n > 0 ? KL_ARENA_NEW(r->request->arena, struct kl__backfills) : NULL;
     if (r->committing_backfills != NULL) {
@@ -265,8 +410,22 @@ void kl__backfill_prepare_commit(struct kl__run *r) {
     }
 }
 
-/* Lists the backfills over all users that have just ended. Returns true if they have succeeded without a rollback. */
-static bool list_ended(const struct kl__run *r, struct kl__backfills *list) {
+/* Returns true if dropped users, whom a query over all users omits, may have rows in the table. Blocks. */
+static bool may_have_dropped_users(struct kl_engine *e, uint32_t table) {
+    struct kl_directory_counts counts;
+    struct kl_err err = {0};
+    bool found = kl_directory_count(e->options.store, &counts, &err) != KL_OK || counts.accounts > counts.users;
+    struct kl_table *t = found && !kl__has_other_groups(e) ? kl_catalog_table(e->options.catalog, table) : NULL;
+    if (t != NULL && kl__table_has_dropped_users(e, t, &found, &err) != KL_OK) {
+        found = true;
+    }
+    kl_table_unref(t);
+    return found;
+}
+
+/* Lists the backfills over all users that have just ended. With `may_block`, the result is true if they have covered
+ * every user without a rollback. */
+static bool list_ended(const struct kl__run *r, bool may_block, struct kl__backfills *list) {
     size_t first_step = r->current - r->stmts[r->current].step_index;
     size_t from = r->open != NULL ? first_step : KL_MIN(r->n_final, first_step);
     bool has_succeeded = r->rc == KL_OK, is_alone = r->open == NULL && from == r->current;
@@ -283,9 +442,13 @@ static bool list_ended(const struct kl__run *r, struct kl__backfills *list) {
             continue; /* its job manages the records */
         }
         AUTO_BACKFILLS sources = {0};
-        list_sources(p, 0, &sources);
+        list_sources(r, s, p, &sources);
+        bool is_query = kl_plan_is_dml(p) && !is_user_table(p->table); /* it reads like one */
         for (size_t i = 0; i < sources.n; i++) {
             kl__backfills_add(list, sources.items[i]);
+            if (may_block && is_query && sources.items[i].column >= KL__BACKFILL_EXPORTED) {
+                has_succeeded = has_succeeded && !may_have_dropped_users(r->engine, sources.items[i].table);
+            }
         }
     }
     return has_succeeded;
@@ -297,7 +460,7 @@ bool kl__backfill_has_ended(const struct kl__run *r) {
         return false;
     }
     AUTO_BACKFILLS list = {0};
-    list_ended(r, &list);
+    list_ended(r, false, &list);
     return list.n > 0 || r->committing_backfills != NULL;
 }
 
@@ -309,7 +472,7 @@ enum kl_rc kl__backfill_end(struct kl__run *r, struct kl_err *err) {
     }
 
     AUTO_BACKFILLS list = {0};
-    bool has_succeeded = list_ended(r, &list);
+    bool has_succeeded = list_ended(r, true, &list);
     if (has_succeeded && r->open == NULL) {
         return kl__backfills_delete(r->engine, &list, &r->ctx.until, err);
     }
@@ -320,8 +483,8 @@ enum kl_rc kl__backfill_end(struct kl__run *r, struct kl_err *err) {
         const struct kl__backfill *b = &list.items[i];
         if (!is_repeated(r->open, b)) {
             KL_GROW(uses->list, uses->cap, uses->n + 1);
-            uses->list[uses->n++] =
-                (struct kl__table_use){.table = b->table, .kind = KL__USE_BACKFILL, .fingerprint = b->fingerprint};
+            uses->list[uses->n++] = (struct kl__table_use){
+                .table = b->table, .kind = KL__USE_BACKFILL, .fingerprint = b->fingerprint, .column = b->column};
         }
     }
     return kl__backfills_store(r->engine, &list, err);
@@ -329,7 +492,7 @@ enum kl_rc kl__backfill_end(struct kl__run *r, struct kl_err *err) {
 
 /* ---- drops ---- */
 
-/* Returns true if the statement drops a column, other than with its table. */
+/* Returns true if the statement drops or overwrites a column, other than with its table. */
 static bool drops_column(const struct kl_plan *p, const struct kl_table *t, const struct kl_column *c) {
     const struct kl_user_type *type = kl_column_user_type(c);
     switch (p->kind) {
@@ -348,21 +511,22 @@ static bool drops_column(const struct kl_plan *p, const struct kl_table *t, cons
 /* Returns true if the statement drops what a record of table t protects. A namespace can be dropped unless rows were
  * copied out of it. */
 static bool drops_source(const struct kl_plan *p, const struct kl_table *t, uint64_t column) {
+    if (p->kind == KL_PLAN_DROP_TABLE) {
+        return p->table->id == t->id;
+    }
     for (size_t i = 0; i < t->n_cols; i++) {
         if (t->cols[i].id == column) {
             return drops_column(p, t, &t->cols[i]);
         }
     }
-    if (p->kind == KL_PLAN_DROP_NAMESPACE) {
-        return column == KL__BACKFILL_EXPORTED && kl_slice_eq_str(p->name, t->ns);
-    }
-    return p->kind == KL_PLAN_DROP_TABLE && p->table->id == t->id;
+    return p->kind == KL_PLAN_DROP_NAMESPACE && column == KL__BACKFILL_EXPORTED && kl_slice_eq_str(p->name, t->ns);
 }
 
 bool kl__backfill_concerns(const struct kl_plan *p) {
     if (p->kind == KL_PLAN_DROP_TABLE || p->kind == KL_PLAN_ALTER_TABLE) {
         return is_user_table(p->table) &&
-               (p->kind == KL_PLAN_DROP_TABLE || p->alter->op == KL_ALTER_DROP || kl_plan_dismisses_backfill(p));
+               (p->kind == KL_PLAN_DROP_TABLE || p->alter->op == KL_ALTER_DROP ||
+                   (p->alter->op == KL_ALTER_TYPE && p->text.len > 0) || kl_plan_dismisses_backfill(p));
     }
     return (p->kind == KL_PLAN_DROP_NAMESPACE && !p->only_empty) || (p->kind == KL_PLAN_DROP_TYPE && p->cascade);
 }

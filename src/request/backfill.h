@@ -11,11 +11,16 @@
 bool kl__has_chosen_users(const struct kl_session *session);
 /* Returns true if `p`, which the current statement runs, may change or copy only the caller's rows by accident. */
 bool kl__backfill_may_be_partial(const struct kl__run *r, const struct kl_plan *p);
-/* Records such a plan and raises a notice, if other users have rows. Returns KL_E_NEEDS_POOL if it would block another
- * thread than one of the query pool. */
+/* Records such a plan and raises a notice, if other users have rows. Returns KL_E_NEEDS_POOL if it would block a
+ * thread outside the query pool. */
 enum kl_rc kl__backfill_note(struct kl__run *r, const struct kl_plan *p, struct kl_err *err);
+/* Does the same for a query of a routine, if the routine or its calling statement may write the result. */
+enum kl_rc kl__backfill_note_query(
+    struct kl__run *r, const struct kl_routine *routine, const struct kl_plan *p, struct kl_err *err);
+/* Calls kl__migration_check, and records a rejected or temporary copy, after which a script may run the drop. */
+enum kl_rc kl__backfill_check_migration(struct kl__run *r, const struct kl__stmt *s, struct kl_err *err);
 /* Records the write of a job over all users, which deletes the records when it succeeds. */
-enum kl_rc kl__backfill_begin_job(struct kl_engine *e, const struct kl_plan *p, int64_t number, struct kl_err *err);
+enum kl_rc kl__backfill_begin_job(const struct kl__run *r, int64_t number, struct kl_err *err);
 /* Saves the backfills of r->open for kl__backfill_end, which runs after the transaction has been freed. */
 void kl__backfill_prepare_commit(struct kl__run *r);
 /* Returns true if the statement or transaction that has ended with r->rc contains a backfill over all users. */

@@ -173,6 +173,7 @@ static void finish(struct kl__run *r) {
     struct kl__do_block *block = r->do_block;
     kl__run_release_statements(r);
     r->do_block = block->outer.block;
+    r->do_routine = r->do_block != NULL ? r->do_block->frame.routine : NULL;
     r->request->session.ns = block->outer.ns;
     r->request->session.in_view = block->outer.in_view;
     r->request->session.in_definer = block->outer.in_definer;
@@ -297,6 +298,7 @@ void kl__do_start(struct kl__run *r, void (*run)(struct kl__run *r)) {
     kl_sql_enter_function(&r->request->session, block->frame.routine->search_path, block->frame.routine->is_definer);
     block->frame.outer_bytes = r->do_block != NULL ? kl_routine_held_bytes(&r->do_block->frame) : 0;
     r->do_block = block;
+    r->do_routine = block->frame.routine;
     r->request->sink = &block->sink;
     r->compound_results = NULL;
     r->stmts = NULL;

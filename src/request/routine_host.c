@@ -28,6 +28,7 @@
 #include "txn/dml/trigger_limit.h"
 #include "request/migration.h"
 #include "request/do_block.h"
+#include "request/backfill.h"
 
 #define TRIGGER_DEPTH_MAX 16
 
@@ -269,6 +270,7 @@ static enum kl_rc run_plan(struct nested *n, struct kl__stmt *s, struct kl_routi
 
     struct kl__txn_part part = {.bound = &s->bound, .item = kl__with_item(s), .worker = &n->worker, .arena = &n->arena};
     if (!kl_plan_is_dml(p)) {
+        KL_TRY(kl__backfill_note_query(r, n->frame->routine, p, err));
         if (part.item == NULL) {
             s->rows = kl__rows_new(r->ctx.charge);
             part.sink = &s->rows->sink;

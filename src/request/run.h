@@ -89,6 +89,12 @@ struct kl__run {
     bool timeout_is_explicit; /* true if the client set the timeout; otherwise COPY .. TO STORAGE has no time limit */
     /* The comment that ends the request's SQL; see marks.h. */
     enum kl__mark { KL__MARK_NONE, KL__MARK_MIGRATION, KL__MARK_SCHEDULED, KL__MARK_COMPLETE } mark;
+    const struct kl_routine *do_routine; /* the routine of `do_block`, if that is not NULL */
+    struct {
+        int64_t statement_us;
+        uint32_t table;
+        bool found;
+    } probe;                                    /* the last search for other users' rows (backfill.c) */
     struct kl__backfills *committing_backfills; /* see kl__backfill_prepare_commit; in the arena, or NULL */
     struct kl_sequence_calls sequences;
     struct kl__held_counters counters; /* sequence counters that were changed outside an open transaction */

@@ -130,6 +130,9 @@ enum kl_rc kl__txn_execute(struct kl__txn *x, const struct kl__txn_part *part, s
     }
 
     KL_TRY(kl__backfill_note(x->run, part->bound->plan, err));
+    if (x->run->do_block != NULL) {
+        KL_TRY(kl__backfill_note_query(x->run, x->run->do_routine, part->bound->plan, err));
+    }
 
     struct kl__read_mark *outer_mark = kl__txn_isolate_reads(x, part->bound);
     struct kl_reads reads, *outer_reads = x->run->reads;

@@ -255,7 +255,7 @@ static void run_after_wait(struct kl__run *r) {
 static enum kl_rc lock_and_run(struct kl__run *r) {
     for (size_t i = r->txn->from; i < r->txn->to; i++) {
         KL_TRY(kl__lock_tables(r, &r->stmts[i], r->err));
-        KL_TRY(kl__migration_check(r, &r->stmts[i], r->err));
+        KL_TRY(kl__backfill_check_migration(r, &r->stmts[i], r->err));
     }
     r->ctx.holds_locks = r->open->read_committed || r->open->locks_writes;
     enum kl_rc rc = kl__open_step(r, run_statement, r->err);

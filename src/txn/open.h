@@ -35,7 +35,7 @@ struct kl__table_use {
         KL__USE_READ,
         KL__USE_BACKFILL
     } kind;
-    uint64_t fingerprint; /* identifies a KL__USE_BACKFILL, which has covered all users (request/backfill.c) */
+    uint64_t fingerprint, column; /* identify a KL__USE_BACKFILL, which has covered all users (request/backfill.c) */
     char user[KL_USER_ID_MAX + 1];
 };
 struct kl__table_uses {

@@ -15,6 +15,13 @@ void kl__backfills_add(struct kl__backfills *list, struct kl__backfill entry) {
 
 void kl__backfills_deinit(struct kl__backfills *list) { free(list->items); }
 
+bool kl__backfill_releases(const struct kl__backfill *done, const struct kl__backfill *record) {
+    bool is_repetition = done->fingerprint == record->fingerprint || done->fingerprint == (record->fingerprint | 1) ||
+                         (record->fingerprint == KL__BACKFILL_ANY_TARGET && done->fingerprint & 1);
+    return done->table == record->table &&
+           (done->fingerprint == 0 || (is_repetition && done->column == record->column));
+}
+
 static void encode(const struct kl__backfill *b, struct kl_buf *out) {
     kl_buf_append(out, prefix, sizeof(prefix));
     kl_buf_be32(out, b->table);
@@ -126,8 +133,7 @@ static enum kl_rc run_task(struct kl__task *t, struct kl_err *err) {
         const struct kl__backfill *b = &stored.items[i];
         bool matches = kl_cat_table_by_id(cat, b->table) == NULL && !may_be_loading(t->engine, b->table);
         for (size_t k = 0; !matches && k < patterns.n; k++) {
-            const struct kl__backfill *p = &patterns.items[k];
-            matches = p->table == b->table && (p->fingerprint == 0 || p->fingerprint == b->fingerprint);
+            matches = kl__backfill_releases(&patterns.items[k], b);
         }
         encode(b, matches ? &deleted : &t->result);
     }

@@ -11,6 +11,9 @@
 #define KL__BACKFILL_TABLE UINT64_MAX          /* instead of a column: the statement uses the table's rows */
 #define KL__BACKFILL_EXPORTED (UINT64_MAX - 1) /* instead of a column: it copies them out of the namespace */
 
+/* The lowest bit of a fingerprint is clear if the statement selects one key or names its users. */
+#define KL__BACKFILL_ANY_TARGET 2 /* the fingerprint of a query whose rows go to an unknown or new table */
+
 struct kl__backfill {
     uint32_t table;
     uint64_t fingerprint; /* identifies what the statement writes; never 0 */
@@ -22,6 +25,8 @@ struct kl__backfills {
     size_t n, cap;
 };
 
+/* Returns true if `done`, which has run over all users, releases a record. Fingerprint 0 releases its whole table. */
+bool kl__backfill_releases(const struct kl__backfill *done, const struct kl__backfill *record);
 /* Appends an entry. */
 void kl__backfills_add(struct kl__backfills *list, struct kl__backfill entry);
 /* Frees the list. */
@@ -31,7 +36,7 @@ enum kl_rc kl__backfills_store(struct kl_engine *e, const struct kl__backfills *
 /* Appends the records of all groups. With sharding, this and the following functions need the leader of group 0. */
 enum kl_rc kl__backfills_load(
     struct kl_engine *e, const struct kl_deadline *until, struct kl__backfills *list, struct kl_err *err);
-/* Deletes the records of all groups that have the table and fingerprint of an entry. Fingerprint 0 matches any. */
+/* Deletes the records of all groups that an entry releases. */
 enum kl_rc kl__backfills_delete(
     struct kl_engine *e, const struct kl__backfills *list, const struct kl_deadline *until, struct kl_err *err);
 /* Deletes the records of a job that has succeeded, and those of the statements that it has repeated. */

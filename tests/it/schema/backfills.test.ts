@@ -39,6 +39,7 @@ for (const sql of [
   'INSERT INTO copies SELECT old FROM t',
   'WITH m AS (DELETE FROM t RETURNING old) INSERT INTO copies SELECT * FROM m',
   'COPY t (old) TO STDOUT',
+  'INSERT INTO t (id) VALUES (1) ON CONFLICT (id) DO UPDATE SET fresh = t.old',
 ]) {
   test(`a drop fails after ${sql}`, async () => {
     await setUp();
@@ -92,6 +93,48 @@ for (const statements of [
       await run(['BEGIN', fillAll, 'COMMIT']);
       await root.ok(drop);
     }
+  });
+}
+
+const loop = `$$ DECLARE r record; BEGIN
+  FOR r IN SELECT id, old FROM t LOOP UPDATE t SET fresh = r.old WHERE id = r.id; END LOOP; END $$`;
+for (const script of [
+  [`DO ${loop}`],
+  [`CREATE FUNCTION fill() RETURNS void LANGUAGE plpgsql AS ${loop}`, 'SELECT fill()'],
+  [`DO $$ BEGIN IF EXISTS (SELECT FROM t WHERE fresh IS NULL) THEN ${fill}; END IF; END $$`],
+  ['DO $$ BEGIN ALTER TABLE t ADD c TEXT; UPDATE t SET c = old; END $$'],
+  [
+    'CREATE FUNCTION olds() RETURNS SETOF text LANGUAGE plpgsql AS $$ BEGIN PERFORM 1; RETURN QUERY SELECT old FROM t; END $$',
+    'INSERT INTO copies SELECT * FROM olds()',
+  ],
+  [
+    'CREATE FUNCTION old_of(k int) RETURNS text LANGUAGE plpgsql AS $$ BEGIN PERFORM 1; RETURN (SELECT old FROM t WHERE id = k); END $$',
+    'UPDATE t SET fresh = old_of(id)',
+  ],
+  [
+    'CREATE FUNCTION sync() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.fresh = NEW.old; RETURN NEW; END $$',
+    'CREATE TRIGGER sync BEFORE UPDATE ON t FOR EACH ROW EXECUTE FUNCTION sync()',
+    'UPDATE t SET unused = unused',
+    'DROP TRIGGER sync ON t',
+  ],
+  ['CREATE TEMP TABLE saved AS SELECT * FROM t'],
+  ['SELECT * INTO rejected FROM t'],
+  [fill, "EXECUTE AS ALL USERS (UPDATE t SET fresh = '' WHERE fresh IS NULL)"],
+  [fill, fillAll.replace('true', 'id = 9')],
+  [fill, fillAll.replace('true', "_user = 'root'")],
+  [
+    "CREATE USER 'gone'",
+    "EXECUTE AS USER 'gone' (INSERT INTO t VALUES (1, 'text'))",
+    "DROP USER 'gone'",
+    'CREATE SHARED TABLE merged (old TEXT)',
+    'EXECUTE AS ALL USERS (INSERT INTO merged SELECT old FROM t)',
+  ],
+]) {
+  test(`the source is protected after ${script.at(-1)}`, async () => {
+    await setUp();
+    await root.ok('DELETE FROM t WHERE id = 1');
+    for (const sql of script) await db.exec(sql);
+    for (const sql of [drop, 'DROP TABLE t', 'ALTER TABLE t ALTER old TYPE TEXT USING fresh']) await isBlocked(sql);
   });
 }
 

@@ -283,8 +283,8 @@ test('an error names the user, and rolls back a transaction but not the earlier 
     `ALTER TABLE ${t} ALTER COLUMN body TYPE TEXT USING ${slow}`,
   ]) {
     assert.match((await root.sql(`SET statement_timeout = 50; ${sql}`)).error?.hint ?? '', /in batches/);
+    await root.ok(`ALTER TABLE ${t} DISMISS BACKFILL`);
   }
-  await root.ok(`ALTER TABLE ${t} DISMISS BACKFILL`);
   await root.ok(`DROP TABLE ${t}`);
 });
 
