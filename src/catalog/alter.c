@@ -203,6 +203,13 @@ static enum kl_rc drop_column(struct next_version *n, const struct kl_alter *alt
     return KL_OK;
 }
 
+/* Stores the name of a column's serial sequence, which is otherwise derived from those of the table and column. */
+static void keep_sequence_name(struct kl_column *c) {
+    if (c->def.kind == KL_DEFAULT_SEQUENCE && c->def.sequence.kind != KL_SEQUENCE_STANDALONE) {
+        c->def.sequence.name = kl_val_slice(&c->def.value).ptr;
+    }
+}
+
 /* Renames a column, also in the column lists of indexes. The caller rewrites expressions (ddl/dependents.c). */
 static enum kl_rc rename_column(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
     int i;
@@ -220,6 +227,7 @@ static enum kl_rc rename_column(struct next_version *n, const struct kl_alter *a
             return kl_catalog__too_large(err);
         }
     }
+    keep_sequence_name(&n->cols[i]);
     n->cols[i].name = kl_arena_dup(n->arena, alter->new_name).ptr;
     n->changed = true;
     return n->cols[i].name ? KL_OK : kl_catalog__too_large(err);
@@ -438,7 +446,7 @@ static enum kl_rc set_default(
 
 /* ---- table-level changes ---- */
 
-/* Renames the table, but none of its constraints and indexes. */
+/* Renames the table, but none of its constraints, indexes and sequences. */
 static enum kl_rc rename_table(struct next_version *n, const struct kl_alter *alter, struct kl_err *err) {
     KL_TRY(kl_name_check("table", alter->new_name, err));
     bool changes_case =
@@ -457,6 +465,7 @@ static enum kl_rc rename_table(struct next_version *n, const struct kl_alter *al
     bool has_pk = false;
     for (size_t i = 0; i < n->n_cols; i++) {
         has_pk |= n->cols[i].pk_pos > 0;
+        keep_sequence_name(&n->cols[i]);
     }
     /* The primary key keeps its name, which may have been derived from the table's. */
     return has_pk ? kl_catalog__set_pk_name(&n->spec, kl_slice_str(n->spec.pk_name), n->arena, err) : KL_OK;

@@ -184,6 +184,45 @@ static enum kl_rc attach_defaults(
     return KL_OK;
 }
 
+/* Returns true if a column other than `own` has been given a sequence with the same name, for example by a rename. */
+static bool is_name_taken(const struct kl_cat *cat, const char *ns, const struct kl_column *own) {
+    for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(cat, i);
+        for (const struct kl_column *c = t->cols; c < t->cols + t->n_cols; c++) {
+            if (c->def.kind == KL_DEFAULT_SEQUENCE && c->def.sequence.name != NULL && strcmp(t->ns, ns) == 0 &&
+                kl_slice_ieq_str(kl_val_slice(&own->def.value), c->def.sequence.name)) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
+/* Changes only the first such name, because altering the table calls this function again. */
+enum kl_rc kl_cat_number_sequences(struct kl_catalog *c, uint32_t id, struct kl_err *err) {
+    const struct kl_cat *cat = kl_catalog__base(c);
+    const struct kl_table *t = kl_cat_table_by_id(cat, id);
+    for (const struct kl_column *col = t->cols; !kl_table_is_sequence(t) && col < t->cols + t->n_cols; col++) {
+        if (col->def.kind != KL_DEFAULT_SEQUENCE || col->def.sequence.name != NULL || !is_name_taken(cat, t->ns, col)) {
+            continue;
+        }
+        kl_auto_arena arena;
+        kl_arena_init(&arena, 0);
+        struct kl_default def = col->def;
+        struct kl_table *other;
+        for (unsigned i = 1;; i++) {
+            def.sequence.name = kl_catalog__compose_name(t->name, kl_slice_str(col->name), "seq", i, &arena);
+            if (def.sequence.name == NULL) {
+                return kl_catalog__too_large(err);
+            }
+            if (kl_cat_sequence(cat, kl_slice_str(t->ns), kl_slice_str(def.sequence.name), &other) == NULL) {
+                return set_default(c, t, col->name, def, err);
+            }
+        }
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl_cat_link_sequences(struct kl_catalog *c, uint32_t id, const struct kl_table *before, struct kl_err *err) {
     struct kl_table *now = kl_cat_table_by_id(kl_catalog__base(c), id), *owner;
     if (before != NULL && !kl_table_is_sequence(before)) {
@@ -195,7 +234,8 @@ enum kl_rc kl_cat_link_sequences(struct kl_catalog *c, uint32_t id, const struct
         return KL_OK;
     }
     if (!kl_table_is_sequence(now)) {
-        return attach_defaults(c, before, now, err);
+        KL_TRY(attach_defaults(c, before, now, err));
+        return kl_cat_number_sequences(c, id, err);
     }
     return kl_cat_sequence_owner(kl_catalog__base(c), now, &owner) != NULL ? attach(c, now, owner, err) : KL_OK;
 }

@@ -28,5 +28,7 @@ struct kl_table *kl_cat_next_owned_sequence(const struct kl_cat *cat, const stru
  * in the current catalog change. `before` is its previous definition, or NULL; the caller holds a reference to it.
  * Defaults that use a dropped sequence are dropped. */
 enum kl_rc kl_cat_link_sequences(struct kl_catalog *c, uint32_t id, const struct kl_table *before, struct kl_err *err);
+/* Appends a number to each derived name of the table's serial sequences that another sequence has. */
+enum kl_rc kl_cat_number_sequences(struct kl_catalog *c, uint32_t id, struct kl_err *err);
 
 #endif

@@ -389,7 +389,7 @@ static bool decode_sequence(struct decoder *d, struct kl_column *c) {
     }
     d->full = d->full || !name;
     if (name != NULL && kind & SEQUENCE_NAMED) {
-        /* A name that equals the derived one is discarded, so that it follows the names of the table and column. */
+        /* A name that equals the derived one is discarded, so that dumps need not state it. */
         const char *stored = decode_text(d, 64);
         s->name = stored != NULL && strcmp(stored, name) != 0 ? stored : NULL;
         name = stored;

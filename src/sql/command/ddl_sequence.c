@@ -107,7 +107,8 @@ static enum kl_rc set_name(struct kl_parser *p, const struct kl_table_name *name
     bool is_taken = kl_cat_table(p->ctx->cat, name->ns, name->name) != NULL ||
                     kl_sql__index_exists(p->ctx->cat, name) ||
                     kl_cat_sequence(p->ctx->cat, name->ns, name->name, &t) != NULL;
-    if (is_taken && !may_repeat_column(p)) {
+    bool is_own = s->name != NULL && kl_slice_eq_str(name->name, s->name); /* a dump can repeat a numbered name */
+    if (is_taken && !is_own && !may_repeat_column(p)) {
         return kl_fail_state_at(p->err, KL_E_EXISTS, KL_STATE_DUPLICATE_TABLE, name->position,
             "relation \"%.*s\" already exists", KL_FMT(name->name));
     }

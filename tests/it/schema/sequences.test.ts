@@ -208,3 +208,16 @@ test('a view that reads a sequence follows its new name', async (t) => {
     ALTER SEQUENCE s RENAME TO s2; ALTER TABLE t RENAME TO t2`);
   assert.equal(await own.root().value('SELECT n FROM v'), '6');
 });
+
+test('a serial sequence keeps its name when its table or column is renamed', async (t) => {
+  const own = await Server.start();
+  t.after(() => own.stop());
+  const db = own.root();
+  await db.all(`CREATE SHARED TABLE t (id SERIAL, n SERIAL); INSERT INTO t DEFAULT VALUES; ALTER TABLE t RENAME n TO m;
+    ALTER TABLE t RENAME TO o; CREATE SHARED TABLE t (id SERIAL, n SERIAL); INSERT INTO t DEFAULT VALUES`);
+  const [[, definition]] = await db.rows('SHOW CREATE TABLE t');
+  await db.all(`DROP TABLE t; ${definition}`);
+  const next = ['t_id_seq', 't_n_seq', 't_id_seq1', 't_n_seq1'].map((name) => `nextval('${name}')`);
+  assert.deepEqual(await db.rows(`SELECT ${next}`), [['2', '2', '1', '1']]);
+  await db.ok('ALTER SEQUENCE t_id_seq RENAME TO o_id_seq');
+});
