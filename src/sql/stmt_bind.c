@@ -521,6 +521,11 @@ static enum kl_rc bind_select_into(struct binding *b) {
         if (t.kind == KL_TOK_END || t.kind == KL_TOK_BAD) {
             return KL_E_UNSUPPORTED;
         }
+        if (depth == 0 && !is_name &&
+            (kl_slice_ieq_str(t.text, "union") || kl_slice_ieq_str(t.text, "intersect") ||
+                kl_slice_ieq_str(t.text, "except"))) {
+            return KL_E_UNSUPPORTED; /* only the first operand can have INTO */
+        }
         depth += (t.punct == '(') - (t.punct == ')');
         is_select |= depth == 0 && kl_slice_ieq_str(t.text, "select");
         is_name = t.punct == '.' || kl_slice_ieq_str(t.text, "as");
