@@ -265,9 +265,10 @@ static enum kl_rc copy_from(struct kl_parser *p, struct kl_plan_file *f) {
 
     /* Without a column list, the INSERT would use defaults for the columns that a CSV file lacks. */
     if (names.len == 0 && p->plan->kind == KL_PLAN_INSERT && p->plan->insert->n_targets < t->n_cols) {
-        return kl_fail(p->err, KL_E_INVALID_SQL,
-            "the file has %zu columns, but table %s has %zu; list the file's columns after the table's name",
-            p->plan->insert->n_targets, t->qualified.ptr, t->n_cols);
+        kl_fail(p->err, KL_E_INVALID_SQL, "the file has %zu columns, but table %s has %zu", p->plan->insert->n_targets,
+            t->qualified.ptr, t->n_cols);
+        kl_err_hint(p->err, "List the file's columns after the table's name.");
+        return KL_E_INVALID_SQL;
     }
     return KL_OK;
 }
