@@ -184,7 +184,8 @@ static bool check_step(struct kl_cli *cli, const struct kl_migration *m, const s
 static bool starts_with_tokens(struct kl_slice text, const char *pattern, size_t *ret_len) {
     size_t in_text = 0, in_pattern = 0;
     for (struct kl_slice token; (token = kl_cli__next_token(kl_slice_str(pattern), &in_pattern)).len > 0;) {
-        if (!kl_slice_ieq(token, kl_cli__next_token(text, &in_text))) {
+        const struct kl_slice found = kl_cli__next_token(text, &in_text);
+        if (!kl_slice_ieq(token, found.len > 0 ? found : KL_S(";"))) { /* the last semicolon is optional */
             return false;
         }
     }
@@ -209,9 +210,10 @@ static void remove_redundant(struct kl_migration *m, const struct kl_split_part 
         blank(m, step->offset, step->text.len);
         return;
     }
-    if (m->no_transaction || !(starts_with_tokens(step->text, "BEGIN;", &begin) ||
-                                 starts_with_tokens(step->text, "BEGIN TRANSACTION;", &begin) ||
-                                 starts_with_tokens(step->text, "START TRANSACTION;", &begin))) {
+    if (m->no_transaction ||
+        !(starts_with_tokens(step->text, "BEGIN;", &begin) || starts_with_tokens(step->text, "BEGIN WORK;", &begin) ||
+            starts_with_tokens(step->text, "BEGIN TRANSACTION;", &begin) ||
+            starts_with_tokens(step->text, "START TRANSACTION;", &begin))) {
         return;
     }
 
@@ -220,11 +222,41 @@ static void remove_redundant(struct kl_migration *m, const struct kl_split_part 
         last = next;
     }
     struct kl_slice end = kl_slice_from(step->text, last);
-    if (starts_with_tokens(end, "COMMIT;", &commit) || starts_with_tokens(end, "COMMIT TRANSACTION;", &commit) ||
-        starts_with_tokens(end, "END;", &commit)) {
+    if (starts_with_tokens(end, "COMMIT;", &commit) || starts_with_tokens(end, "COMMIT WORK;", &commit) ||
+        starts_with_tokens(end, "COMMIT TRANSACTION;", &commit) || starts_with_tokens(end, "END;", &commit)) {
         blank(m, step->offset, begin);
         blank(m, step->offset + last, commit);
     }
+}
+
+/* Rejects a statement that would undo SET search_path in PostgreSQL, because here it lasts until the file ends. */
+static bool check_search_path(struct kl_cli *cli, const struct kl_migration *m) {
+    const struct kl_slice text = kl_buf_view(&m->text);
+    bool is_set = false, is_local = false, has_savepoint = false, follows_savepoint = false, is_undone = false;
+    for (size_t i = 0, n; i < m->n_steps; i++) {
+        const struct kl_split_part *step = &m->steps[i];
+        for (size_t at = 0; step->kind != KL_SPLIT_COMMAND && at != SIZE_MAX;
+             at = kl_cli__statement_at(step->text, at, 2)) {
+            const struct kl_split_part s = {.kind = KL_SPLIT_STATEMENT, .text = kl_slice_from(text, step->offset + at)};
+            const struct kl_slice name = kl_slice_from(s.text, setting_offset(&s));
+            if (starts_with_tokens(name, "search_path", &n) || starts_with_tokens(name, "schema", &n)) {
+                is_set = true;
+                is_local = starts_with_tokens(s.text, "SET LOCAL", &n);
+                follows_savepoint = has_savepoint;
+                is_undone = false;
+            } else if (is_undone) {
+                return kl_migrate__fail_at(cli, m, step->offset + at,
+                    "a migration cannot return to its previous search_path",
+                    "Add SET search_path before this statement.");
+            }
+            has_savepoint |= starts_with_tokens(s.text, "SAVEPOINT", &n);
+            is_undone = (is_local && kl_cli__ends_transaction(s.text)) ||
+                        (follows_savepoint && starts_with_tokens(s.text, "ROLLBACK", &n)) ||
+                        (is_set && (starts_with_tokens(s.text, "RESET ALL", &n) ||
+                                       starts_with_tokens(s.text, "SELECT pg_catalog.set_config('search_path'", &n)));
+        }
+    }
+    return true;
 }
 
 /* Fills m->steps. The text must not be empty. If it has no statements, steps[0] marks its end. */
@@ -252,11 +284,16 @@ static bool read_file(struct kl_cli *cli, struct kl_migration *m) {
         return kl_project__fail(cli, hint, "%s has no statements", m->path);
     }
     split_steps(m);
-    if (!read_directives(cli, m)) {
+    if (!read_directives(cli, m) || !check_search_path(cli, m)) {
         return false;
     }
     for (size_t i = 0; i < m->n_steps; i++) {
-        remove_redundant(m, &m->steps[i]);
+        struct kl_split_part step = m->steps[i];
+        if (kl_cli__begins_transaction(step.text) && kl_cli__statement_at(step.text, 0, 2) == SIZE_MAX &&
+            m->steps[m->n_steps - 1].kind == KL_SPLIT_OPEN) {
+            step.text = kl_slice_from(kl_buf_view(&m->text), step.offset); /* its COMMIT may lack a semicolon */
+        }
+        remove_redundant(m, &step);
     }
     split_steps(m);
     m->no_transaction &= m->n_steps > 0; /* without steps, only a transaction records the file */

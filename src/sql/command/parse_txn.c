@@ -56,9 +56,14 @@ static enum kl_rc set_fixed(struct kl_parser *p, struct kl_slice name, struct kl
         enum kl_rc rc = kl_fail_at(
             p->err, KL_E_UNSUPPORTED, at, "SET %.*s is not available in this version", KL_FMT(kl_slice_head(name, 60)));
         bool is_caller = kl_slice_eq_str(name, "role") || kl_slice_eq(kl_slice_head(name, 11), KL_S("request.jwt"));
-        kl_err_hint(p->err,
-            is_caller ? "Use EXECUTE AS USER 'alice' (SELECT ..) to run a statement with that user's privileges."
-                      : "Only statement_timeout and lock_timeout can be set.");
+        if (is_caller) {
+            kl_err_hint(
+                p->err, "Use EXECUTE AS USER 'alice' (SELECT ..) to run a statement with that user's privileges.");
+        } else if (p->ctx->dialect == KL_DIALECT_POSTGRES) {
+            kl_err_hint(p->err, "A migration can set the timeouts, search_path and planner settings.");
+        } else {
+            kl_err_hint(p->err, "Only statement_timeout and lock_timeout can be set.");
+        }
         return rc;
     }
     for (size_t v = 0; v < KL_LEN(fixed_settings[known].values) && fixed_settings[known].values[v]; v++) {
@@ -152,7 +157,7 @@ static enum kl_rc set_search_path(struct kl_parser *p, const struct kl_session_s
     bool is_single = true;
     struct kl_lexer lexer;
     struct kl_tok token;
-    kl_sql__scan_init(&lexer, s->value);
+    kl_sql__scan_init(&lexer, s->value.ptr != NULL ? s->value : KL_S(""));
     do {
         kl_sql__scan(&lexer, &token);
         bool is_name = token.kind == KL_TOK_WORD || token.kind == KL_TOK_IDENT;
@@ -172,7 +177,7 @@ static enum kl_rc set_search_path(struct kl_parser *p, const struct kl_session_s
     if (!is_single || found == NULL || s->is_local) {
         kl_fail_at(p->err, KL_E_UNSUPPORTED, s->value_position,
             "the search_path of a migration must have one schema, and cannot be LOCAL");
-        kl_err_hint(p->err, "Qualify the names of the other schemas.");
+        kl_err_hint(p->err, "Write SET search_path = name, and qualify the objects of other schemas.");
         return KL_E_UNSUPPORTED;
     }
     kl_sql__start_plan(p, KL_PLAN_USE);
@@ -196,11 +201,11 @@ static enum kl_rc plan_set(struct kl_parser *p, const struct kl_session_statemen
     if (is_migration && is_migration_setting(s->name)) {
         return kl_setting_validate(s->name, s->value, p->arena, &p->plan->text, p->err);
     }
-    if (s->value.ptr == NULL) {
-        return set_default(p, s->name_position);
-    }
     if (is_migration && kl_slice_ieq_str(s->name, "search_path")) {
         return set_search_path(p, s);
+    }
+    if (s->value.ptr == NULL) {
+        return set_default(p, s->name_position);
     }
     if (is_timeout(s->name)) {
         return s->is_local && !is_migration ? kl_sql__unavailable(p->err, "SET LOCAL over HTTP")

@@ -119,6 +119,11 @@ test('files have the meaning that they have in psql', async (t) => {
     [`BEGIN; ${COUNT}COMMIT;\nSELECT 1 / 0;`, /9_step.sql:3[^]*rolled back/],
     [`BEGIN; ${COUNT}ROLLBACK;`, /cannot begin or end/],
     [`SET search_path = app, public; ${COUNT}`, /one schema/],
+    [`SET search_path = app; RESET ALL; ${COUNT}`, /previous search_path/],
+    [`SAVEPOINT s; SET search_path = app; ROLLBACK TO s; ${COUNT}`, /previous search_path/],
+    [`BEGIN; SET LOCAL search_path = app; COMMIT; ${COUNT}`, /previous search_path/],
+    ['BEGIN WORK; SELECT 1 / 0; COMMIT WORK', /by zero/],
+    ['SELECT 1 a UNION SELECT 2 INTO united;', /INTO/],
     [`SET TIME ZONE 'Asia/Tokyo'; ${COUNT}`, /only the value utc/],
     ["CREATE FUNCTION broken() RETURNS int LANGUAGE sql AS 'SELECT n FROM missing';", /missing/],
   ] as const) {
