@@ -8,6 +8,7 @@
 #include "sql/bind/routine_call.h"
 #include "sql/bind/routine_inline.h"
 #include "sql/expr/domain_check.h"
+#include "sql/bind/target_cast.h"
 
 #define CELLS_MAX 250000
 
@@ -44,6 +45,7 @@ enum kl_rc kl_sql__bind_values(struct kl_select_scope *s, const PgQuery__SelectS
             }
             KL_TRY(kl_sql__bind_expr(&s->binder, row->items[c], &cells[r], p->err));
         }
+        KL_TRY(kl_sql__assign_cells(&s->binder, values, c, cells, p->err));
         domains[c] = kl_expr_common_domain(cells, n);
         KL_TRY(kl_expr__unify(&s->binder.eb, cells, n, "VALUES", 0, &ret->call.types[c], p->err));
         for (size_t r = 0; r < n; r++) {

@@ -1,6 +1,7 @@
 /* Implements target_cast.h. Any thread. */
 #include "sql/bind/target_cast.h"
 #include "types/array.h"
+#include "sql/expr/node.h"
 
 /* A marked entry has this address as its empty list of subscripts, which a select list does not use. */
 static PgQuery__Node *deferred[1];
@@ -82,4 +83,25 @@ enum kl_rc kl_sql__output_value(
         return KL_OK;
     }
     return kl_sql__cast_untyped(b, entry->val, b->in->target->cols[b->in->targets[position]].type, ret, err);
+}
+
+void kl_sql__mark_source_values(PgQuery__SelectStmt *values) { values->target_list = deferred; }
+
+enum kl_rc kl_sql__assign_cells(struct kl_binder *b, const PgQuery__SelectStmt *values, size_t position,
+    struct kl_expr **cells, struct kl_err *err) {
+    if (values->target_list != deferred || position >= b->in->n_targets) {
+        return KL_OK;
+    }
+    const struct kl_type target = b->in->target->cols[b->in->targets[position]].type;
+    bool is_mixed = false;
+    for (size_t i = 0, previous = KL_T_NULL; i < values->n_values_lists; i++) {
+        if (cells[i]->type.id != KL_T_NULL) {
+            is_mixed |= previous != KL_T_NULL && previous != cells[i]->type.id;
+            previous = cells[i]->type.id;
+        }
+    }
+    for (size_t i = 0; is_mixed && i < values->n_values_lists; i++) {
+        KL_TRY(kl_expr_convert(&b->eb, &cells[i], target, KL_CAST_ASSIGN, 0, err));
+    }
+    return KL_OK;
 }

@@ -13,5 +13,10 @@ void kl_sql__defer_target_cast(PgQuery__ResTarget *entry);
 /* Returns the value of the entry that yields output `position`, with the cast if that was deferred. */
 enum kl_rc kl_sql__output_value(
     struct kl_binder *b, const PgQuery__ResTarget *entry, size_t position, PgQuery__Node **ret, struct kl_err *err);
+/* Marks a copied VALUES list as the whole source of an INSERT. */
+void kl_sql__mark_source_values(PgQuery__SelectStmt *values);
+/* If the list is marked and the cells of a column have different types, converts each one to the type of its target. */
+enum kl_rc kl_sql__assign_cells(struct kl_binder *b, const PgQuery__SelectStmt *values, size_t position,
+    struct kl_expr **cells, struct kl_err *err);
 
 #endif

@@ -212,6 +212,9 @@ enum kl_rc kl_sql__insert_source(struct kl_binder *b, const PgQuery__InsertStmt 
     for (size_t i = 0; is_bare && i < ins->n_targets; i++) {
         *lists_defaults |= kl_sql__count_defaults(query, i) > 0;
     }
+    if (is_bare && query->n_values_lists > 0) {
+        kl_sql__mark_source_values(*ret);
+    }
     if (*lists_defaults) {
         KL_TRY(replace_defaults(b, ins, *ret, err));
     }
