@@ -94,6 +94,15 @@ static enum kl_rc take_target(struct kl_parser *p, const char **ret_name, const 
     KL_TRY(may_have_policies(p, t));
     kl_sql__plan_set_table(p->plan, t);
     *ret = kl_table_policy(t, *ret_name);
+
+    /* The statement that has created the policy may not have truncated its name in the same way. */
+    const struct kl_slice cut = kl_utf8_cut(kl_slice_str(*ret_name), KL_NAME_PARSED_BYTES);
+    for (size_t i = 0; *ret == NULL && i < t->n_policies; i++) {
+        if (kl_slice_eq(cut, kl_utf8_cut(kl_slice_str(t->policies[i].name), KL_NAME_PARSED_BYTES))) {
+            *ret = &t->policies[i];
+            *ret_name = (*ret)->name;
+        }
+    }
     return KL_OK;
 }
 

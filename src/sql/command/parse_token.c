@@ -80,11 +80,12 @@ enum kl_rc kl_sql__need_end(struct kl_parser *p) {
     return p->tok.kind == KL_TOK_END ? KL_OK : kl_sql__syntax_error(p);
 }
 
-/* Consumes the identifier whose copy is `name`. Truncates it in PostgreSQL's dialect. */
+/* Consumes the identifier whose copy is `name`. Truncates it in PostgreSQL's dialect, and also if IF EXISTS would
+ * otherwise overlook an object that was created in that dialect. */
 static enum kl_rc take_identifier(struct kl_parser *p, struct kl_slice name, struct kl_slice *ret) {
     *ret = name;
     if (name.ptr != NULL && name.len > KL_NAME_PARSED_BYTES && p->plan != NULL &&
-        p->ctx->dialect == KL_DIALECT_POSTGRES) {
+        (p->ctx->dialect == KL_DIALECT_POSTGRES || (p->plan->if_exists && name.len > KL_NAME_PARSED_BYTES + 1))) {
         *ret = kl_arena_dup(p->arena, kl_utf8_cut(name, KL_NAME_PARSED_BYTES));
         p->plan->notice = "identifiers are truncated to 63 bytes";
     }

@@ -92,6 +92,11 @@ static enum kl_rc find_named(struct kl__pg_catalog *c, enum kl__pg_kind kind, st
         text.len -= arguments.len;
     }
     KL_TRY(kl__pg_read_name(text, arena, &name, err));
+    for (size_t i = 0; i < name.n; i++) {
+        if (name.parts[i].len > KL_NAME_PARSED_BYTES + 1) { /* a name in the catalog can have one more byte */
+            name.parts[i] = kl_utf8_cut(name.parts[i], KL_NAME_PARSED_BYTES);
+        }
+    }
     struct kl_slice last = name.parts[name.n - 1];
     const struct kl__pg_object *schema = name.n > 1 ? find_schema(c, name.parts[name.n - 2]) : NULL;
     if (name.n > 1 && schema == NULL) {

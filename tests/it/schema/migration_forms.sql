@@ -54,3 +54,6 @@ CREATE TABLE mf_as3 AS WITH w AS MATERIALIZED (SELECT * FROM mf_levels LIMIT 1) 
 CREATE TABLE mf_as4 AS SELECT d, d::int i, greatest(d, d), lag(d) OVER () FROM mf_levels GROUP BY d
 CREATE TABLE mf_as5 AS VALUES (1::mf_level, 1::mf_level), (2::mf_level, 0)
 SELECT string_agg(table_name || '.' || column_name, ' ' ORDER BY table_name, column_name) FROM information_schema.columns WHERE domain_name = 'mf_level' AND table_name LIKE 'mf_as%'
+CREATE TABLE mf_mixed (a int CONSTRAINT kkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkk CHECK (a > 0), b text, l bigint); CREATE INDEX ikkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkk ON mf_mixed (a)
+SELECT conname, to_regclass('ikkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkk') FROM pg_constraint WHERE conname = 'kkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkk' AND conname IN ('a', 'kkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkkk')
+INSERT INTO mf_mixed VALUES ((SELECT 4), '007', 9007199254740993), (5, 5, 1::float8); SELECT * FROM mf_mixed ORDER BY a
