@@ -183,6 +183,9 @@ enum kl_rc kl_sql__bind_call(
     struct kl_slice name = kl_sql__func_name(f);
     enum kl_agg_kind kind;
     const struct kl_list_function *set = kl_sql__list_function(f);
+    if (kl_slice_eq_str(name, "to_hex")) {
+        kl_uses__add_dialect(); /* the width of an integer literal affects the result */
+    }
     if (set != NULL && kl_slice_eq_str(name, "json_object_keys")) {
         kl_uses__add_dialect();
         if (b->dialect == KL_DIALECT_HTTP) {

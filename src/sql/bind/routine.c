@@ -245,6 +245,7 @@ static enum kl_rc fail_arguments(const struct kl_function *f, struct kl_err *err
 /* Checks that a bound argument can be passed as `type`, which also becomes the type of an untyped parameter. */
 static enum kl_rc expect_argument(struct kl_call *call, struct kl_binder *b, struct kl_expr *e, struct kl_type type) {
     kl_uses__mark_label(e, kl_type_enum(type));
+    kl_uses__mark_timestamp(e, type);
     kl_expr_expect(&b->eb, e, type);
     bool is_accepted = kl_sql__accepts_argument(e, type) || kl_sql__accepts_http_value(b, e, type);
     return is_accepted ? KL_OK : fail_arguments(call->function, call->compiler.err);

@@ -12,6 +12,7 @@
 #include "sql/command/routine_syntax.h"
 #include "sql/bind/search_path.h"
 #include "sql/depend/session_text.h"
+#include "sql/settings/settings.h"
 
 #define NAME_BYTES 63
 #define WHEN_BYTES 65536
@@ -234,6 +235,13 @@ static enum kl_rc parse_create(struct kl_parser *p, enum kl_routine_kind kind) {
     KL_TRY(take_definition(p, &definition));
     KL_TRY(kl_sql_function_header(definition, p->arena, &header, p->err));
     KL_TRY(check_kind(p, &header, kind));
+    for (size_t i = 0; i < header.n_settings; i++) {
+        const struct kl_slice name = kl_slice(header.settings[i], strcspn(header.settings[i], "="));
+        struct kl_slice value = kl_slice_str(name.ptr + name.len + 1);
+        if (kl_setting_is_allowed_in_routine(name)) {
+            KL_TRY(kl_setting_validate(name, value, p->arena, &value, p->err));
+        }
+    }
     KL_TRY(kl_sql__check_function(p->ctx, &header, p->arena, &p->plan->notice, p->err));
     KL_TRY(kl_sql__check_roles(p, (struct kl_role_check){.function = &header}));
     if (strcmp(header.result, "trigger") == 0 && header.n_arguments > 0) {
@@ -259,7 +267,8 @@ static enum kl_rc parse_create(struct kl_parser *p, enum kl_routine_kind kind) {
         .result = kind == KL_ROUTINE_PROCEDURE ? "" : header.result,
         .definition = definition};
     KL_TRY(resolve_signature(p, &routine->name, &header, &routine->function.signature));
-    return kl_sql__check_new_function(p, &header);
+    KL_TRY(kl_sql__check_new_function(p, &header));
+    return kl_function_keep_meaning(p->ctx->cat, p->plan, header.body, p->err);
 }
 
 enum kl_rc kl_sql__parse_create_function(struct kl_parser *p) { return parse_create(p, KL_ROUTINE_FUNCTION); }

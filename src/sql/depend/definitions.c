@@ -292,7 +292,7 @@ static enum kl_rc bind_signature(
     for (size_t i = 0; i < header.n_parameters; i++) {
         add_row_type(kl_sql_signature_table(ctx->cat, ns, header.parameters[i].type));
     }
-    return KL_OK;
+    return kl_sql__bind_function_defaults(ctx, &header, arena);
 }
 
 /* Binds a definition in the same way as the statements that evaluate it, while a recorder is active. */
@@ -311,7 +311,8 @@ static enum kl_rc bind_definition(
     case KL_DEFINITION_FUNCTION:
         if (d->part == KL_PART_BODY) {
             const struct kl_function *f =
-                kl_cat_function(ctx->cat, (struct kl_qualified){d->ns, d->name}, d->signature);
+                d->function != NULL ? d->function
+                                    : kl_cat_function(ctx->cat, (struct kl_qualified){d->ns, d->name}, d->signature);
             return kl_sql__bind_function_body(ctx, f, arena, err);
         }
         return bind_signature(ctx, text, arena, err);

@@ -34,13 +34,14 @@ enum { KL_PART_FUNCTION, KL_PART_WHEN };
 enum { KL_PART_PREDICATE = KL_INDEX_PARTS_MAX };
 struct kl_definition {
     enum kl_definition_kind kind;
-    const struct kl_table *table;   /* the view itself, or the table that has the definition; NULL for a function */
-    const struct kl_column *column; /* the column that has the definition, or NULL */
-    const char *ns, *name;          /* the name is NULL if the definition is not stored yet */
-    const char *signature;          /* for a function, its argument types */
-    size_t part;                    /* distinguishes the definitions of one index, policy, trigger or topic */
-    struct kl_slice text;           /* contains the names of all objects that are used, except for those of `table` */
-    bool with_bodies;               /* also finds the uses of inlined functions; their locations are invalid */
+    const struct kl_table *table;       /* the view itself, or the table that has the definition; NULL for a function */
+    const struct kl_column *column;     /* the column that has the definition, or NULL */
+    const char *ns, *name;              /* the name is NULL if the definition is not stored yet */
+    const char *signature;              /* for a function, its argument types */
+    const struct kl_function *function; /* a function that is not stored yet, or NULL */
+    size_t part;                        /* distinguishes the definitions of one index, policy, trigger or topic */
+    struct kl_slice text; /* contains the names of all objects that are used, except for those of `table` */
+    bool with_bodies;     /* also finds the uses of inlined functions; their locations are invalid */
     /* The following fields are set by kl_definitions_resolve. */
     struct kl_uses uses;
     bool is_valid; /* false if the definition cannot be bound, for example after a partial restore */

@@ -90,7 +90,8 @@ static void record_target(const struct kl_plan *p) {
 
 enum kl_rc kl_sql__bind_function_body(
     const struct kl_sql_ctx *ctx, const struct kl_function *f, struct kl_arena *arena, struct kl_err *err) {
-    struct kl_compiler c = {.ctx = ctx, .arena = arena, .err = err, .runs_statements = true};
+    struct kl_compiler c = {
+        .ctx = ctx, .ns = ctx->session->ns.ptr, .arena = arena, .err = err, .runs_statements = true};
     struct kl_function_header header;
     KL_TRY(kl_compiler__begin(&c));
     KL_TRY(kl_compiler__function(&c, f, &header));
@@ -106,6 +107,25 @@ enum kl_rc kl_sql__bind_function_body(
         KL_TRY(kl_sql__bind_instruction(&c, header.search_path, &(struct kl_instruction){.sql = sql}, &plan));
         record_target(plan);
         kl_plan_unref(plan);
+        indent = (int)strlen(sql);
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_sql__bind_function_defaults(
+    const struct kl_sql_ctx *ctx, const struct kl_function_header *h, struct kl_arena *arena) {
+    struct kl_compiler c = {.ctx = ctx, .arena = arena, .err = &(struct kl_err){0}};
+    KL_TRY(kl_compiler__begin(&c));
+    int indent = 0;
+    for (const struct kl_function_parameter *p = h->parameters; p < h->parameters + h->n_parameters; p++) {
+        if (p->default_sql.len == 0) {
+            continue;
+        }
+        kl_autofree char *sql = kl_xprintf("%*sSELECT CAST((%.*s) AS %s)", indent, "", KL_FMT(p->default_sql), p->type);
+        struct kl_plan *plan;
+        if (kl_sql__bind_instruction(&c, NULL, &(struct kl_instruction){.sql = sql}, &plan) == KL_OK) {
+            kl_plan_unref(plan);
+        }
         indent = (int)strlen(sql);
     }
     return KL_OK;

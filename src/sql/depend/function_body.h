@@ -19,5 +19,8 @@ enum kl_rc kl_sql__each_instruction_plan(
 /* Binds the statements of an SQL function for the thread's recorder of uses (expr/uses.h). */
 enum kl_rc kl_sql__bind_function_body(
     const struct kl_sql_ctx *ctx, const struct kl_function *f, struct kl_arena *arena, struct kl_err *err);
+/* Binds the defaults of a function's arguments for the active recorder. Skips those that are invalid. */
+enum kl_rc kl_sql__bind_function_defaults(
+    const struct kl_sql_ctx *ctx, const struct kl_function_header *h, struct kl_arena *arena);
 
 #endif

@@ -5,6 +5,7 @@
  * the text, so that a dump keeps them, whichever protocol loads it. */
 #include "sql/depend/session_text.h"
 #include "sql/bind/stored_text.h"
+#include "sql/depend/function_body.h"
 
 struct rewrite {
     struct kl_uses uses;
@@ -167,4 +168,44 @@ enum kl_rc kl_default_keep_meaning(const char *ns, struct kl_type type, const st
     const struct kl_table table = {.ns = ns, .cols = &column, .n_cols = 1};
     const struct kl_definition d = {.kind = KL_DEFINITION_DEFAULT, .table = &table, .column = &column};
     return kl_definition_keep_meaning(d, cat, plan, text, err);
+}
+
+/* Replaces the ambiguous literals of one part of a new function in *text. */
+static enum kl_rc rewrite_function(
+    const struct kl_cat *cat, struct kl_plan *plan, size_t part, const char **text, struct kl_err *err) {
+    const struct kl_function *f = &plan->routine->function;
+    const struct kl_definition d = {.kind = KL_DEFINITION_FUNCTION,
+        .ns = plan->routine->name.ns,
+        .function = f,
+        .part = part,
+        .text = kl_slice_str(f->definition)};
+    struct rewrite x = {.dialect = KL_DIALECT_POSTGRES, .plan = plan, .err = err};
+    (void)kl_definition_uses(&d, cat, &x.uses, &(struct kl_err){0});
+    enum kl_rc rc = replace_literals(&x, text);
+    kl_uses_deinit(&x.uses);
+    return rc;
+}
+
+enum kl_rc kl_function_keep_meaning(
+    const struct kl_cat *cat, struct kl_plan *plan, const char *body, struct kl_err *err) {
+    const char **definition = &plan->routine->function.definition, *new_body = body;
+    KL_TRY(rewrite_function(cat, plan, KL_PART_SIGNATURE, definition, err));
+    const char *marker = strstr(*definition, KL_ATOMIC_BODY);
+    if (marker != NULL) {
+        KL_TRY(rewrite_function(cat, plan, KL_PART_BODY, &new_body, err));
+    }
+    if (new_body == body) {
+        return KL_OK;
+    }
+
+    struct kl_lexer lexer;
+    struct kl_tok quoted;
+    kl_sql__scan_init(&lexer, kl_slice_str(marker + strlen(KL_ATOMIC_BODY)));
+    kl_sql__scan(&lexer, &quoted);
+    kl_auto_buf out = {0};
+    kl_buf_append(&out, *definition, (size_t)(quoted.text.ptr - *definition));
+    kl_text_to_sql(kl_slice_str(new_body), &out);
+    kl_buf_puts(&out, lexer.cur);
+    *definition = out.failed ? NULL : kl_arena_dup(&plan->arena, kl_buf_view(&out)).ptr;
+    return *definition != NULL ? KL_OK : kl_sql__no_memory(err);
 }

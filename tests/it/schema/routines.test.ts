@@ -635,3 +635,32 @@ test('current_setting fails for the parameter of a SET clause', async () => {
   assert.equal(await call('search_path'), '0A000');
   assert.equal(await call('app.other'), undefined);
 });
+
+test("a rename cannot change the meaning of an argument's default", async () => {
+  await root.all(`CREATE TYPE octave AS ENUM ('low', 'high'); CREATE SEQUENCE octaves;
+    CREATE FUNCTION octave_of(t octave DEFAULT 'low', n bigint DEFAULT nextval('octaves')) RETURNS text LANGUAGE sql AS 'SELECT t::text'`);
+  assert.equal(await state("ALTER TYPE octave RENAME VALUE 'low' TO 'deep'"), '2BP01');
+  assert.equal(await state('ALTER SEQUENCE octaves RENAME TO sounds'), '2BP01');
+  await root.ok("ALTER TYPE octave RENAME VALUE 'high' TO 'shrill'");
+});
+
+test('DROP IF EXISTS finds a long name that the other protocol has created', async () => {
+  const [wire, long] = [await connect(), 'n'.repeat(70)];
+  await wire.rows(`CREATE TABLE long_names (a int CONSTRAINT c${long} CHECK (a > 0));
+    CREATE UNIQUE INDEX i${long} ON long_names (a); CREATE POLICY p${long} ON long_names USING (true)`);
+  await root.all(`DROP POLICY IF EXISTS p${long} ON long_names; DROP INDEX IF EXISTS i${long};
+    ALTER TABLE long_names DROP CONSTRAINT IF EXISTS c${long}; CREATE POLICY q${long} ON long_names USING (true)`);
+  await wire.rows(`DROP POLICY IF EXISTS q${long} ON long_names; INSERT INTO long_names VALUES (0), (0)`);
+  assert.deepEqual(await root.rows("SELECT policyname FROM pg_policies WHERE tablename = 'long_names'"), []);
+  wire.close();
+});
+
+test("a policy stores the value of a function's timestamp argument", async () => {
+  const wire = await connect();
+  await wire.rows("SET TIME ZONE 'Asia/Tokyo'");
+  await wire.rows(`CREATE TABLE cutoffs (t timestamptz);
+    CREATE FUNCTION is_before(a timestamptz, b timestamptz) RETURNS bool IMMUTABLE RETURN a < b;
+    CREATE POLICY p ON cutoffs USING (false); ALTER POLICY p ON cutoffs USING (is_before(t, '2024-01-01'))`);
+  assert.match(String(await root.value("SELECT qual FROM pg_policies WHERE tablename = 'cutoffs'")), /12-31.15:00/);
+  wire.close();
+});
