@@ -7,6 +7,7 @@ cd "$(dirname "$0")/.."
 source scripts/retry.sh
 
 export PATH=$PWD/build/deps/bin:$PATH
+scripts=$PWD/scripts
 pins=$PWD/tests/clients/pins
 mkdir -p build/deps/clients
 cd -P build/deps/clients
@@ -47,7 +48,7 @@ from_pom() {
         -DincludeScope=runtime -DoutputDirectory=lib
 }
 from_debian() {
-    "$pins/../install-packages.sh" "$PWD/packages.txt"
+    "$scripts/install-packages.sh" "$PWD/packages.txt"
 }
 from_conda() {
     retry micromamba create --quiet --yes --prefix "$PWD/env" --channel conda-forge --file packages.txt
