@@ -1,9 +1,10 @@
 // Measures the CPU time of the writes in examples/chat, and of a message in a room's account. The schemas are those of
 // the guides. Each room has eight members, and each member has a subscription to its messages.
 //
-//   make bench NAME=chat [ARGS=writes]
+//   make bench NAME=chat [ARGS='writes queries sustained']
 //
-// The first run uses one server. In the second, all users are in group 1 of two groups with one node each.
+// lib/chat_queries.ts has the parts `queries` and `sustained`.
+// The first run of `writes` uses one server. In the second, all users are in group 1 of two groups with one node each.
 import assert from 'node:assert/strict';
 import { blocks } from '../../sdk/test/lib/documents.js';
 import { addGroup, stopGroups } from '../../tests/it/lib/groups.js';
@@ -12,10 +13,11 @@ import { startEightShards } from '../../tests/it/lib/moves.js';
 import { eventually } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
 import { Socket } from '../../tests/it/lib/ws.js';
+import { measureQueries, measureSustained } from '../lib/chat_queries.js';
 
 const ROOMS = 8;
 const MEMBERS = 8;
-const writes = Number(process.argv[2] ?? 3200);
+const writes = 3200;
 const rounds = Math.ceil(writes / (ROOMS * MEMBERS));
 const body = 'x'.repeat(100);
 
@@ -92,17 +94,29 @@ async function run(title: string, nodes: Server[]): Promise<void> {
   await Promise.all(sockets.map((socket) => socket.close()));
 }
 
-const server = await Server.start();
-await run('one server', [server]);
-await server.stop();
+async function measureWrites(): Promise<void> {
+  const server = await Server.start();
+  await run('one server', [server]);
+  await server.stop();
 
-const cluster = await startEightShards();
-await addGroup(cluster);
-const [zero] = cluster.groups[0];
-await zero.root().ok('CLUSTER DRAIN GROUP 0');
-await eventually(
-  async () => assert.equal(await zero.root().value('SELECT count(*) FROM system.shards WHERE group_id = 0'), '0'),
-  120_000,
-);
-await run('two groups', cluster.groups.flat());
-await stopGroups(cluster);
+  const cluster = await startEightShards();
+  await addGroup(cluster);
+  const [zero] = cluster.groups[0];
+  await zero.root().ok('CLUSTER DRAIN GROUP 0');
+  await eventually(
+    async () => assert.equal(await zero.root().value('SELECT count(*) FROM system.shards WHERE group_id = 0'), '0'),
+    120_000,
+  );
+  await run('two groups', cluster.groups.flat());
+  await stopGroups(cluster);
+}
+
+const parts: Record<string, () => Promise<void>> = {
+  writes: measureWrites,
+  queries: measureQueries,
+  sustained: measureSustained,
+};
+for (const name of process.argv.length > 2 ? process.argv.slice(2) : Object.keys(parts)) {
+  assert.ok(name in parts, `the parts are ${Object.keys(parts).join(', ')}`);
+  await parts[name]();
+}
