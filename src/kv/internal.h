@@ -86,8 +86,9 @@ struct kl_snapshot {
     const rocksdb_snapshot_t *snap;
     rocksdb_readoptions_t *read;
     _Atomic uint32_t refs;
-    uint64_t commit;   /* the snapshot contains all commits up to this number (recent.h) */
-    uint64_t position; /* it contains no operation after this position */
+    uint64_t commit;            /* the snapshot contains all commits up to this number (recent.h) */
+    uint64_t position;          /* it contains no operation after this position */
+    _Atomic int64_t shared_seq; /* see kl_snapshot_shared_seq */
 };
 
 /* ---- recent.c ---- */

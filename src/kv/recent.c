@@ -60,6 +60,8 @@ void kl_kv__recent_free(struct kl_kv__recent *r) {
 
 uint64_t kl_snapshot_commit(const struct kl_snapshot *snap) { return snap->commit; }
 
+_Atomic int64_t *kl_snapshot_shared_seq(struct kl_snapshot *snap) { return &snap->shared_seq; }
+
 /* ---- slots ---- */
 
 static bool is_recorded(unsigned cf) { return cf == KL_CF_ROW || cf == KL_CF_PK || cf == KL_CF_IDX || cf == KL_CF_SEG; }

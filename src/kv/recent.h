@@ -10,6 +10,8 @@
 
 /* Returns a number such that the snapshot contains all commits up to it. */
 uint64_t kl_snapshot_commit(const struct kl_snapshot *snap);
+/* Returns the variable in which a snapshot's readers cache its last _seq of the shared shard. It is initially 0. */
+_Atomic int64_t *kl_snapshot_shared_seq(struct kl_snapshot *snap);
 
 /* The changes that a caller has not seen yet. */
 struct kl_recent {

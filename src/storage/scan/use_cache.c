@@ -6,13 +6,14 @@
  * (cache/cache_changes.c). A partition that is looked up after the snapshot was taken therefore has every change up to
  * the stamp, and the reader ignores the later ones. */
 #include "storage/scan/load_cache.h"
+#include "kv/recent.h"
 #include "storage/writer/feed.h"
 
 #include <stdlib.h>
 
 /* ---- reading ---- */
 
-bool kl__last_seq_at(const struct kl__partition *p, int64_t *ret) {
+static bool read_last_seq(const struct kl__partition *p, int64_t *ret) {
     const struct kl_engine *e = p->engine;
     struct kl_err err;
     if (p->scope.shard == KL_SHARD_SHARED && !kl__owns_global_data(e)) {
@@ -25,6 +26,20 @@ bool kl__last_seq_at(const struct kl__partition *p, int64_t *ret) {
         return kl_commit_log_applied_seq(e->options.store, p->snap, ret, &err) == KL_OK;
     }
     return kl_commit_log_last_seq(e->options.store, p->snap, p->scope.shard, ret, &err) == KL_OK;
+}
+
+/* A join or a policy opens several SHARED tables at one snapshot. */
+bool kl__last_seq_at(const struct kl__partition *p, int64_t *ret) {
+    _Atomic int64_t *known =
+        p->snap != NULL && p->scope.shard == KL_SHARD_SHARED ? kl_snapshot_shared_seq(p->snap) : NULL;
+    if (known != NULL && (*ret = *known) != 0) {
+        return true;
+    }
+    bool is_read = read_last_seq(p, ret);
+    if (is_read && known != NULL) {
+        *known = *ret;
+    }
+    return is_read;
 }
 
 int64_t kl__cached_stamp(const struct kl__partition *p, const struct kl__cached_partition *cached) {
