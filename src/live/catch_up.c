@@ -251,7 +251,7 @@ void kl_live__update_claims(struct kl_live_client *c, struct kl_slice as, struct
     size_t n = 0, cap = 0;
     for (struct kl_live__map_link *at = NULL; (at = kl_live__map_next(&c->subs, at)) != NULL;) {
         struct kl_live__sub *s = kl_live__sub_of(at);
-        const struct kl_live__query *q = s->group->query;
+        const struct kl_live__query *q = s->viewer != NULL ? s->viewer->query : s->group->query;
         if (kl_live__query_uses_session(q) && kl_slice_eq(kl_live__sub_as(s), as) &&
             !kl_claims_same(kl_live__query_session(q).claims, claims)) {
             KL_GROW(stale, cap, n + 1);

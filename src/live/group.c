@@ -80,6 +80,10 @@ void kl_live__group_leave(struct kl_live__group *g, struct kl_live__sub *s) {
         g->subs.one = many[0];
         free(many);
     }
+    if (s->viewer != NULL) {
+        s->viewer->is_subscribed = false;
+        s->viewer = NULL;
+    }
     g->left++;
     s->flags &= (uint8_t)~KL_LIVE__SUB_MEMBER;
 }

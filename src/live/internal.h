@@ -16,8 +16,9 @@
  *   the store. The reply uses the same mailbox as change batches, so the snapshot includes every batch that arrives
  *   before the reply and none that arrives after it.
  * - A *load* reads rows from that snapshot in the query pool, for a subscription that starts, resumes or catches up.
- * - A *re-run query* is one that cannot be maintained incrementally (aggregates, joins, LIMIT). It is executed again
- *   after a commit changes rows that its last run read. A *watch* on each partition detects such commits.
+ * - A *re-run query* is one whose changes a filter cannot decide (aggregates, joins, LIMIT). It runs after a commit
+ *   changes rows that it has read, and a *watch* on each partition detects such commits. If its result is *maintained*,
+ *   a run evaluates only what those rows affect (sql/maintain).
  * - A query has a *policy filter* if row-level policies decide which rows it sees. The results of the policies'
  *   subqueries are held in memory as *policy sets*. A subscription with policy sets has a group of its own (sets.c,
  *   policies.c).
@@ -32,10 +33,11 @@
  *     act_as, system_live, sync
  *     catch_up
  *     rerun, flush_events, sets                match_changes, table_changed
+ *     refresh
  *     rerun_watches, rerun_scheduler
  *     sync_point
  *     subscription                             policies, watch
- *     load, load_rows, load_sets, reader       change_batch, registry, versions
+ *     load, load_rows, load_sets, reader       change_batch, change_queue, registry, versions
  *     group, query, output, hub, result        intervals, hash_map, encode, frame */
 #ifndef KL_LIVE_INTERNAL_H
 #define KL_LIVE_INTERNAL_H
@@ -96,7 +98,8 @@ struct kl_live__query {
     uint16_t n_vals, claims_len;
     uint8_t user_len, delegate_len; /* see kl_session_delegate */
     uint8_t ns_len;                 /* length of the namespace for unqualified names; 0 means `default` */
-    uint8_t role : 6;
+    uint8_t role : 5;
+    bool has_viewers : 1; /* users whom the policies admit share the result; see struct kl_live__viewer */
     bool by_agent : 1;
     bool acts_for_all : 1;
     /* parameter values, followed by their string data, the user name, the claims, the namespace and the delegate */
@@ -128,8 +131,10 @@ struct kl_slice kl_live__query_user(const struct kl_live__query *q);
 struct kl_slice kl_live__query_owner(const struct kl_live__query *q);
 /* Returns the shard of the partition that the query reads. Must not be called for a re-run query. */
 uint16_t kl_live__query_shard(const struct kl_live *l, const struct kl_live__query *q);
+/* Returns a copy of a query, which the caller owns. */
+struct kl_live__query *kl_live__query_copy(const struct kl_live__query *q);
 /* Returns true if both queries have the same plan, parameter values, user, claims and agent flag, so that their
- * subscriptions can share one query. */
+ * subscriptions can share one query. If both have `has_viewers` set, their users and claims may differ. */
 bool kl_live__query_equal(const struct kl_live__query *a, const struct kl_live__query *b);
 /* Returns a hash that is consistent with kl_live__query_equal. */
 uint32_t kl_live__query_hash(const struct kl_live__query *q);
@@ -354,12 +359,22 @@ struct kl_live__load_remainder {
     int64_t upto;
     uint32_t batch_num;
 };
+/* A subscriber to a re-run query whose result several users share under policies. The query's group owns it. */
+struct kl_live__viewer {
+    struct kl_live__viewer *next;
+    struct kl_live__query *query; /* the subscriber's own query, which provides its session; owned */
+    bool is_subscribed;           /* event loop only */
+    /* The following fields belong to the query pool during a run that includes the viewer. */
+    struct kl_admission *admission; /* NULL unless the policies admitted the user in the latest run; owned */
+    bool was_admitted;              /* they have done so in any run */
+};
 struct kl_live__sub {
     /* entry in client->subs; link.tag is the subscription's index in its group's member array */
     struct kl_live__map_link link;
     struct kl_live_client *client;
-    struct kl_live__group *group; /* group of subscriptions to the same query; counted in group->holds */
-    struct kl_live__load *load;   /* read of rows from storage that is in progress, or NULL */
+    struct kl_live__group *group;   /* group of subscriptions to the same query; counted in group->holds */
+    struct kl_live__load *load;     /* read of rows from storage that is in progress, or NULL */
+    struct kl_live__viewer *viewer; /* set while the subscription is a member of a group with viewers */
     /* state of an interrupted storage read until the next one ends, or NULL; owned */
     struct kl_live__load_remainder *remainder;
     struct kl_live__sub_options *options; /* NULL if the client specified no options; owned */
@@ -373,9 +388,10 @@ struct kl_live__sub {
     uint32_t created_cs; /* creation time; like updated_cs, in hundredths of a second since live->started_us */
     _Atomic uint32_t updated_cs;
     _Atomic uint32_t runs; /* number of times that the query has been re-run since the subscription joined its group */
-    uint32_t held_kb;      /* memory in KiB that counts against the user's limit */
-    _Atomic uint8_t state; /* an enum kl_live__state; modified only by kl_live__sub_set_state */
-    uint8_t flags;         /* KL_LIVE__SUB_* flags */
+    _Atomic uint32_t complete_runs; /* number of those runs that have read the whole result */
+    uint32_t held_kb;               /* memory in KiB that counts against the user's limit */
+    _Atomic uint8_t state;          /* an enum kl_live__state; modified only by kl_live__sub_set_state */
+    uint8_t flags;                  /* KL_LIVE__SUB_* flags */
     /* number of pending tasks that refer to the subscription: writer thread calls, storage reads and waits to start
      * one */
     uint8_t tasks;
@@ -480,7 +496,7 @@ struct kl_live__group {
     struct kl_live__query *query;    /* query that the group's subscriptions share; owned and never modified */
     struct kl_live__hub *hub;        /* state of the event loop that the group belongs to; never modified */
     struct kl_live__partition *part; /* writer thread: partition at which the group is registered, or NULL */
-    /* event loop: state of the re-run query; NULL for other queries and before it has started */
+    /* set under hub->lock: state of the re-run query; NULL for other queries and before it has started */
     struct kl_live__rerun *rerun;
     union {
         struct kl_live__sub *one, **many;
@@ -593,6 +609,9 @@ void kl_live__rerun_join(struct kl_live__sub *s, void (*altered)(struct kl_live_
 void kl_live__rerun_catch_up(struct kl_live__sub *s);
 /* Schedules a run because data that the query reads has changed. */
 void kl_live__rerun_invalidate(struct kl_live__group *g);
+/* Returns how a group's result was last updated, or NULL before its first run. Sets *ret_reason to the reason for
+ * complete runs, or to NULL. Both strings are static. Any thread that holds the hub's lock may call it. */
+const char *kl_live__rerun_method(const struct kl_live__group *g, const char **ret_reason);
 /* Returns true if nothing that the query reads has changed since its last completed run. */
 bool kl_live__rerun_is_current(const struct kl_live__group *g);
 /* Returns the monotonic time at which the last completed run began. */
@@ -753,6 +772,7 @@ struct kl_live {
     int64_t started_us, started_ns; /* start time according to the wall clock and to the monotonic clock */
     bool stopped;                   /* the engine and the event loops have stopped */
     _Atomic uint64_t next_client, n_subs, n_subs_peak, n_flush_subs;
+    _Atomic size_t change_bytes; /* memory of the queued changes (change_queue.h); limited by max_backlog_bytes */
     pthread_mutex_t lock;
     /* list of per-loop states, newest first; entries are added under `lock` and never removed */
     struct kl_live__hub *_Atomic hubs;

@@ -6,6 +6,7 @@
 #include "live/registry.h"
 #include "sql/plan/plan_cache.h"
 #include "sql/sql.h"
+#include "types/packed.h"
 
 #include <stdlib.h>
 
@@ -18,8 +19,6 @@
 _Static_assert(KL_USER_ID_MAX <= UINT8_MAX, "a query stores the length of a user ID in one byte");
 
 /* ---- lifecycle ---- */
-
-static size_t align_bytes(size_t n) { return (n + 7) & ~(size_t)7; }
 
 static bool uses_session(const struct kl_plan *p) {
     return p->live != NULL ? p->live->uses_session : p->uses & KL_USES_SESSION;
@@ -46,21 +45,10 @@ static struct kl_live__query *create_query(const struct kl_bound *b, const struc
     struct kl_slice claims = uses_session(b->plan) ? session->claims : KL_SLICE_NONE;
     struct kl_slice ns = kl_slice_eq_str(session->ns, "default") ? KL_SLICE_NONE : session->ns;
     struct kl_slice delegate = kl_session_delegate(session);
-    size_t bytes = 0;
-    for (size_t i = 0; i < b->n_vals; i++) {
-        bytes += align_bytes(kl_val_borrowed(&b->vals[i]));
-    }
-    struct kl_live__query *q = kl_xcalloc(
-        1, sizeof(*q) + b->n_vals * sizeof(struct kl_val) + bytes + user.len + claims.len + ns.len + delegate.len);
-    char *at = (char *)(q->vals + b->n_vals);
-    for (size_t i = 0; i < b->n_vals; i++) {
-        size_t len = kl_val_borrowed(&b->vals[i]);
-        q->vals[i] = b->vals[i];
-        if (len > 0) {
-            q->vals[i].s = memcpy(at, b->vals[i].s, len);
-            at += align_bytes(len);
-        }
-    }
+    size_t bytes = kl_vals_packed_bytes(b->vals, b->n_vals);
+    struct kl_live__query *q = kl_xcalloc(1, sizeof(*q) + bytes + user.len + claims.len + ns.len + delegate.len);
+    kl_vals_pack(b->vals, b->n_vals, q->vals);
+    char *at = (char *)q->vals + bytes;
     if (user.len > 0) {
         memcpy(at, user.ptr, user.len);
     }
@@ -80,7 +68,8 @@ static struct kl_live__query *create_query(const struct kl_bound *b, const struc
     q->plan = b->plan;
     kl_plan_ref(q->plan);
     q->n_vals = (uint16_t)b->n_vals;
-    q->role = session->role & 0x3f;
+    q->role = session->role & 0x1f;
+    q->has_viewers = kl_live__query_is_rerun(q) && kl_admission_applies(q->plan->query);
     q->by_agent = session->agent != NULL;
     q->acts_for_all = session->acts_for_all;
     return q;
@@ -122,11 +111,16 @@ enum kl_rc kl_live__query_bind(struct kl_live__hub *h, const struct kl_session *
 }
 
 static const char *end_of_values(const struct kl_live__query *q) {
-    const char *at = (const char *)(q->vals + q->n_vals);
-    for (size_t i = 0; i < q->n_vals; i++) {
-        at += align_bytes(kl_val_borrowed(&q->vals[i]));
-    }
-    return at;
+    return (const char *)q->vals + kl_vals_packed_bytes(q->vals, q->n_vals);
+}
+
+struct kl_live__query *kl_live__query_copy(const struct kl_live__query *q) {
+    size_t bytes =
+        (size_t)(end_of_values(q) - (const char *)q) + q->user_len + q->claims_len + q->ns_len + q->delegate_len;
+    struct kl_live__query *copy = memcpy(kl_xmalloc(bytes), q, bytes);
+    kl_vals_pack(q->vals, q->n_vals, copy->vals);
+    kl_plan_ref(copy->plan);
+    return copy;
 }
 
 enum kl_rc kl_live__query_bind_again(struct kl_live__hub *h, const struct kl_live__query *q,
@@ -181,14 +175,17 @@ uint32_t kl_live__query_hash(const struct kl_live__query *q) {
     for (size_t i = 0; i < q->n_vals; i++) {
         hash = (hash ^ (q->vals[i].null ? 0 : kl_val_hash(&q->vals[i]))) * 0x9E3779B97F4A7C15u;
     }
-    hash ^= kl_slice_hash(kl_live__query_user(q));
+    hash ^= kl_slice_hash(q->has_viewers ? KL_SLICE_NONE : kl_live__query_user(q));
     return (uint32_t)(hash >> 32);
 }
 
 bool kl_live__query_equal(const struct kl_live__query *a, const struct kl_live__query *b) {
-    if (a->plan != b->plan || a->n_vals != b->n_vals || !kl_slice_eq(kl_live__query_user(a), kl_live__query_user(b)) ||
-        a->by_agent != b->by_agent || !kl_slice_eq(query_delegate(a), query_delegate(b)) ||
-        !kl_claims_same(query_claims(a), query_claims(b))) {
+    if (a->plan != b->plan || a->n_vals != b->n_vals || a->has_viewers != b->has_viewers ||
+        a->by_agent != b->by_agent || !kl_slice_eq(query_delegate(a), query_delegate(b))) {
+        return false;
+    }
+    if (!a->has_viewers && (!kl_slice_eq(kl_live__query_user(a), kl_live__query_user(b)) ||
+                               !kl_claims_same(query_claims(a), query_claims(b)))) {
         return false;
     }
     for (size_t i = 0; i < a->n_vals; i++) {

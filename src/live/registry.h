@@ -5,7 +5,7 @@
 #define KL_LIVE_REGISTRY_H
 
 #include "base/intervals.h"
-#include "live/internal.h"
+#include "live/change_queue.h"
 
 struct kl_live__eq_col {
     uint16_t col;
@@ -37,7 +37,8 @@ struct kl_live__partition {
     struct kl_live__watch *watches; /* list of the registrations of re-run queries that read this partition */
     /* list of the column combinations by which re-run queries have filtered this partition */
     struct kl_live__column_set *column_sets;
-    uint32_t n_watches, n_notified; /* n_notified counts the re-run queries notified of the latest commit */
+    uint32_t n_watches, n_notified; /* n_notified counts the watches that need no further change of the latest commit */
+    uint32_t n_queued;              /* number of times that a change of that commit has been queued */
     uint64_t commit_no;             /* number of the latest commit that changed the partition */
     int64_t changed_ns;             /* monotonic time at which commit `commit_no` became visible, or slightly later */
     /* number of the latest commit matched against the partition; the next two fields refer to that commit */
@@ -126,7 +127,9 @@ struct kl_live__watch {
     struct kl_live__partition *part;     /* writer thread: the watched partition */
     struct kl_live__watch *next, **link; /* writer thread: links in part->watches */
     uint64_t commit_no;                  /* writer thread: latest commit of which the event loop was notified */
-    struct kl_live__reads reads;         /* key ranges that are currently watched */
+    uint64_t closed_no;                  /* writer thread: latest commit during which `queue` was closed */
+    struct kl_live__change_queue queue;
+    struct kl_live__reads reads;  /* key ranges that are currently watched */
     struct kl_live__reads wanted; /* key ranges that replace the watched ones at the next call to the writer thread */
     int64_t unwatched_ns; /* time since which `wanted` has included rows that are not watched; 0 if there are none */
     enum kl_live__watch_task { KL_LIVE__STAY, KL_LIVE__BEGIN, KL_LIVE__MOVE, KL_LIVE__END } task;
@@ -136,10 +139,10 @@ struct kl_live__watch {
 void kl_live__watch_move(struct kl_live__registry *r, struct kl_live__watch *w);
 /* Frees the registry's index of the key ranges that re-run queries have read. Called at shutdown. */
 void kl_live__watches_deinit(struct kl_live__registry *r);
-/* Invalidates the re-run queries whose read sets cover the old or new version of a row. Each watch is notified at most
- * once per commit. */
+/* Invalidates the re-run queries whose read sets cover the old or new version of a row, and queues the change for
+ * them. Each watch is notified at most once per commit. */
 void kl_live__watches_match(struct kl_live__registry *r, struct kl_live__partition *p, struct kl_live__versions *v);
-/* Invalidates all re-run queries that watch the partition. Each watch is notified at most once per commit. */
+/* Invalidates all re-run queries that watch the partition, and closes their queues. */
 void kl_live__watches_notify_all(struct kl_live__registry *r, struct kl_live__partition *p);
 
 /* ---- the watches of one re-run query (rerun_watches.c); used by the event loop, or by the query pool during a run

@@ -1,9 +1,13 @@
-/* Runs re-run queries, which are those that cannot be maintained incrementally, such as ORDER BY with LIMIT,
- * aggregates, joins, subqueries and views.
+/* Schedules the runs of re-run queries, such as those with LIMIT, aggregates or joins, and delivers their results.
+ * refresh.c performs a run.
  *
  * The query runs again after a commit changes rows that it has read, at most once every reevaluate_min_interval_ms. Its
  * subscribers receive the differences from the previous result. Equal queries on one event loop share a group, its runs
  * and its result, even across users if the result does not depend on the user.
+ *
+ * Users also share a group if policies only admit or exclude each of them. A subscriber that is not admitted moves to a
+ * group of its own, with a copy of the last result that it was allowed to see. All subscribers move if a run fails,
+ * because the error may quote a row of the user in whose session it ran.
  *
  * Whole partitions are watched until the first run has ended. After each run, the read set is sent to the writer
  * threads if it has changed (rerun_watches.c), and the next run waits for their replies.
@@ -24,10 +28,7 @@
  * result again ("resync").
  *
  * Each pending timer, queue entry, run and writer reply has a hold on the group. */
-#include "live/registry.h"
-
-#include "live/order.h"
-#include "live/result.h"
+#include "live/refresh.h"
 
 /* interval between checks for results that must be freed because their user is evicted from the memory budget */
 #define EVICT_MS 500
@@ -45,7 +46,6 @@ struct kl_live__rerun {
     };
     struct kl_live__group *group;
     void (*altered)(struct kl_live__sub *s, int64_t seq);
-    struct kl_live__watches watches;
     uint32_t n_pending;    /* number of watch requests to which a writer thread has not replied yet */
     enum run_state state;  /* modified only by set_run_state */
     bool dirty;            /* data that the query reads has changed since the last run started */
@@ -58,22 +58,16 @@ struct kl_live__rerun {
     struct kl_live__turn turn; /* entry in the fair queue, while the state is QUEUED or RUNNING */
     /* the query bound to a newer catalog, which runs in place of group->query; may be NULL */
     struct kl_live__query *rebound;
-    struct kl_charge charge; /* the memory of the result is charged to one of the subscribers */
-    char *payer;             /* name of the user who is charged */
-    size_t paid;             /* number of bytes currently charged */
-    /* The following fields belong to the query pool during a run, and to the event loop otherwise. */
-    struct kl_live__result *result;
-    struct kl_live__frames changes; /* change events that the run has produced */
-    int64_t seq;
-    int64_t began_ns;
-    int64_t run_us;          /* duration of the run */
-    int64_t until_change_us; /* microseconds until the passage of time changes the query's result; see struct kl_eval */
-    bool renewed;            /* no differences are available, so all subscribers receive the whole result */
-    enum kl_rc rc;
-    struct kl_err err;
+    struct kl_charge charge;              /* the memory of the result is charged to one of the subscribers */
+    char *payer;                          /* name of the user who is charged */
+    size_t paid;                          /* number of bytes currently charged */
+    struct kl_live__viewer *viewers;      /* newest first; owned. During a run, the list only grows at its head. */
+    const char *method, *fallback_reason; /* for system.live; modified under hub->lock */
+    struct kl_live__refresh run;
 };
 
 static void schedule_run(struct kl_live__rerun *r);
+static void begin_rerun(struct kl_live__group *g, struct kl_slice payer);
 
 static void set_run_state(struct kl_live__rerun *r, enum run_state to) {
     static const uint8_t allowed[] = {
@@ -94,7 +88,7 @@ static const struct kl_live__query *query_of(const struct kl_live__rerun *r) {
 
 static void send_ack(struct kl_live__rerun *r, struct kl_live__sub *s, struct kl_live__ack ack) {
     ack.plan = query_of(r)->plan;
-    ack.cols = kl_live__result_cols(r->result, &ack.n_cols);
+    ack.cols = kl_live__result_cols(r->run.result, &ack.n_cols);
     kl_live__sub_send_ack(s, &ack);
 }
 
@@ -119,17 +113,17 @@ static void send_batch(
 /* Sends the rows of the result to a subscriber in batches. The last_rows option applies only to the initial result, not
  * to a resync. */
 static void send_rows(struct kl_live__rerun *r, struct kl_live__sub *s, bool resync) {
-    size_t n = kl_live__result_count(r->result), max_rows = (size_t)kl_live__sub_batch_size(s), in_batch = 0;
-    struct kl_live__batch b = {.has_more = true, .last_seq = r->seq};
+    size_t n = kl_live__result_count(r->run.result), max_rows = (size_t)kl_live__sub_batch_size(s), in_batch = 0;
+    struct kl_live__batch b = {.has_more = true, .last_seq = r->run.seq};
     struct kl_buf rows;
     int64_t first_seq = 0;
     size_t n_sent = 0;
     if (!resync && s->options != NULL && s->options->from < 0 && s->options->last_rows >= 0) {
-        first_seq = kl_live__result_newest_from(r->result, (size_t)s->options->last_rows);
+        first_seq = kl_live__result_newest_from(r->run.result, (size_t)s->options->last_rows);
     }
     kl_buf_init(&rows, 0);
     for (size_t i = 0; i < n; i++) {
-        if (first_seq > 0 && kl_live__result_seq(r->result, i) < first_seq) {
+        if (first_seq > 0 && kl_live__result_seq(r->run.result, i) < first_seq) {
             continue;
         }
         if (in_batch == max_rows || rows.len >= KL_LIVE__BATCH_BYTES) {
@@ -137,7 +131,7 @@ static void send_rows(struct kl_live__rerun *r, struct kl_live__sub *s, bool res
             in_batch = 0;
         }
         kl_buf_puts(&rows, in_batch++ > 0 ? "," : "");
-        kl_live__result_row(r->result, i, &rows);
+        kl_live__result_row(r->run.result, i, &rows);
         n_sent++;
     }
     b.has_more = false;
@@ -152,13 +146,13 @@ static void send_result(struct kl_live__rerun *r, struct kl_live__sub *s) {
     if (s->snapshot || started) {
         send_rows(r, s, resync);
     } else {
-        send_ack(r, s, (struct kl_live__ack){.resync = resync, .last_seq = r->seq});
+        send_ack(r, s, (struct kl_live__ack){.resync = resync, .last_seq = r->run.seq});
     }
     if (resync) {
         kl_count(&r->group->hub->resyncs, 1);
     }
     s->flags |= KL_LIVE__SUB_STARTED;
-    s->cursor = r->seq;
+    s->cursor = r->run.seq;
     kl_live__sub_set_state(s, KL_LIVE__LIVE);
 }
 
@@ -173,55 +167,11 @@ void kl_live__rerun_catch_up(struct kl_live__sub *s) {
 
 /* ---- running the query in the query pool ---- */
 
-static void collect_change(void *ctx, struct kl_slice event) {
-    struct kl_live__rerun *r = ctx;
-    struct kl_frame *f = kl_live__frame_new(event);
-    if (f == NULL) {
-        r->renewed = true;
-    } else {
-        kl_live__frames_add(&r->changes, f, false);
-    }
-}
-
 static void on_run_done(struct kl_task *t);
 
-/* Executes the query in the query pool, computes the differences from the previous result, and posts the outcome to the
- * event loop. */
 static void run_query(struct kl_task *t) {
     struct kl_live__rerun *r = KL_CONTAINER_OF(t, struct kl_live__rerun, task);
-    const struct kl_live__query *q = query_of(r);
-    struct kl_engine *e = r->group->hub->live->engine;
-    struct kl_session session = kl_live__query_session(q);
-    struct kl_bound bound = {.plan = q->plan->query, .vals = q->vals, .n_vals = q->n_vals};
-    struct kl_reads reads = {.clock_adds_rows = q->plan->uses & KL_USES_CLOCK && !q->plan->is_window};
-    struct kl_live__key_sink keys;
-    struct kl_query_run run = {.session = &session,
-        .bound = &bound,
-        .sink = kl_live__key_sink_init(&keys, q->plan, kl_live__result_sink(r->result)),
-        .turns_us = &r->until_change_us,
-        .reads = &reads};
-    int64_t seq = kl_engine_cursor(e, KL_TABLE_USER);
-    r->began_ns = kl_clock_mono_ns();
-    /* The cursor never moves backward. On a follower, it stays the same if the leader has written nothing since the
-     * last run. */
-    KL_ASSERT(seq >= r->seq);
-    r->seq = seq;
-    r->until_change_us = INT64_MAX;
-    kl_err_clear(&r->err);
-    kl_live__result_expect_seq(r->result, q->plan->has_row_seq);
-    r->rc = kl_engine_query(e, &run, &r->err);
-    kl_live__key_sink_deinit(&keys);
-    if (r->rc == KL_OK) {
-        r->renewed = kl_live__result_renewed(r->result);
-        if (r->renewed) {
-            kl_live__result_adopt(r->result);
-        } else if (kl_live__result_diff(r->result, collect_change, r, &r->err) != KL_OK) {
-            r->renewed = true;
-        }
-        kl_live__watches_update(&r->watches, &reads, r->began_ns);
-    }
-    kl_reads_deinit(&reads);
-    r->run_us = (kl_clock_mono_ns() - r->began_ns) / 1000;
+    kl_live__refresh(&r->run);
     r->task.run = on_run_done;
     kl_loop_post(r->group->hub->loop, &r->task);
 }
@@ -253,9 +203,13 @@ static bool payer_is_subscribed(const struct kl_live__rerun *r) {
 /* Charges the memory of the result and its read set to the user r->payer. Returns false if the memory budget rejects
  * it. */
 static bool charge_payer(struct kl_live__rerun *r) {
-    size_t bytes = kl_live__result_bytes(r->result) + kl_live__watches_bytes(&r->watches);
+    size_t bytes = kl_live__refresh_bytes(&r->run);
     if (bytes > r->paid && !kl_charge_add(&r->charge, bytes - r->paid)) {
-        return false;
+        if (r->run.maintained == NULL) {
+            return false;
+        }
+        kl_live__refresh_pause(&r->run, "needs too much memory"); /* the result alone may fit */
+        return charge_payer(r);
     }
     if (bytes < r->paid) {
         kl_charge_sub(&r->charge, r->paid - bytes);
@@ -301,16 +255,82 @@ static void evict_payer(struct kl_live__rerun *r) {
     kl_live__group_unhold(g);
 }
 
+/* ---- viewers ---- */
+
+static void remove_former_viewers(struct kl_live__rerun *r) {
+    for (struct kl_live__viewer **link = &r->viewers, *v; (v = *link) != NULL;) {
+        if (v->is_subscribed) {
+            link = &v->next;
+            continue;
+        }
+        r->run.runner = r->run.runner == v ? NULL : r->run.runner;
+        *link = v->next;
+        kl_admission_free(v->admission);
+        kl_live__query_free(v->query);
+        free(v);
+    }
+    r->run.viewers = r->viewers;
+}
+
+/* Moves a viewer's subscription to a new group that it does not share. `visible` is the last result for which it was
+ * admitted, or NULL. */
+static void separate_viewer(struct kl_live__rerun *r, struct kl_live__sub *s, const struct kl_live__result *visible) {
+    struct kl_live__query *q = kl_live__query_copy(s->viewer->query);
+    q->has_viewers = false;
+    kl_live__group_leave(r->group, s);
+    kl_live__sub_set_group(s, kl_live__group_new(s, q));
+    begin_rerun(s->group, kl_live__client_user(s->client));
+    kl_live__group_enter(s->group, s);
+    s->flags &= (uint8_t)~KL_LIVE__SUB_NEXT_RUN;
+
+    struct kl_live__rerun *own = s->group->rerun;
+    struct kl_live__result *copy = s->state == KL_LIVE__LIVE && visible != NULL ? kl_live__result_copy(visible) : NULL;
+    if (copy != NULL) {
+        kl_live__result_free(own->run.result);
+        own->run.result = copy;
+    } else {
+        kl_live__sub_set_state(s, KL_LIVE__JOINING);
+    }
+    own->altered = r->altered;
+    own->dirty = true;
+    schedule_run(own);
+}
+
+/* Separates the viewers that the latest run has not admitted, or all viewers if `all` is set after a failed run. */
+static void separate_viewers(struct kl_live__rerun *r, bool all) {
+    for (uint32_t i = r->group->n_subs; i > 0; i--) {
+        struct kl_live__sub *s = kl_live__group_sub(r->group, i - 1);
+        if (s->viewer != NULL && (all || (s->viewer->admission == NULL && !(s->flags & KL_LIVE__SUB_NEXT_RUN)))) {
+            separate_viewer(r, s, all ? r->run.result : r->run.previous);
+        }
+    }
+}
+
 /* ---- after a run ---- */
+
+static void publish_method(struct kl_live__rerun *r) {
+    const char *method = r->run.maintained != NULL ? kl_maintained_method(r->run.maintained) : "complete";
+    if (method != r->method || r->run.fallback_reason != r->fallback_reason) {
+        pthread_mutex_lock(&r->group->hub->lock);
+        r->method = method;
+        r->fallback_reason = r->run.fallback_reason;
+        pthread_mutex_unlock(&r->group->hub->lock);
+    }
+}
+
+const char *kl_live__rerun_method(const struct kl_live__group *g, const char **ret_reason) {
+    *ret_reason = g->rerun != NULL ? g->rerun->fallback_reason : NULL;
+    return g->rerun != NULL ? g->rerun->method : NULL;
+}
 
 /* Sends the differences of the latest run to a subscriber. If its output queue fills up, the subscription falls
  * behind. */
 static void send_changes(struct kl_live__rerun *r, struct kl_live__sub *s) {
     struct kl_live__hub *h = r->group->hub;
-    for (size_t i = 0; i < r->changes.n; i++) {
+    for (size_t i = 0; i < r->run.changes.n; i++) {
         kl_buf_clear(&h->text);
         kl_live__encode_change(
-            &h->text, kl_live__sub_id(s), kl_frame_json(r->changes.at[i].frame), i + 1 < r->changes.n);
+            &h->text, kl_live__sub_id(s), kl_frame_json(r->run.changes.at[i].frame), i + 1 < r->run.changes.n);
         struct kl_frame *f = kl_live__output_is_full(s->client, h->text.len) ? NULL : kl_live__frame_of(&h->text);
         if (f == NULL) {
             kl_live__sub_set_state(s, KL_LIVE__BEHIND);
@@ -319,7 +339,7 @@ static void send_changes(struct kl_live__rerun *r, struct kl_live__sub *s) {
         }
         kl_live__sub_send(s, f);
     }
-    s->cursor = r->seq;
+    s->cursor = r->run.seq;
     if (s->client->syncs != NULL) {
         kl_live__hub_wake(h, s->client);
     }
@@ -329,17 +349,18 @@ static void send_changes(struct kl_live__rerun *r, struct kl_live__sub *s) {
  * result. */
 static void notify_subscribers(struct kl_live__rerun *r) {
     struct kl_live__group *g = r->group;
-    r->sent_began_ns = r->began_ns;
+    r->sent_began_ns = r->run.began_ns;
     for (uint32_t i = 0; i < g->n_subs; i++) {
         struct kl_live__sub *s = kl_live__group_sub(g, i);
-        kl_count(&s->run_us, (uint64_t)r->run_us / g->n_subs);
+        kl_count(&s->run_us, (uint64_t)r->run.run_us / g->n_subs);
         s->runs++;
+        s->complete_runs += r->run.was_complete;
         if (s->flags & KL_LIVE__SUB_NEXT_RUN) {
             s->flags &= (uint8_t)~KL_LIVE__SUB_NEXT_RUN;
             r->dirty = true;
         } else if (s->state == KL_LIVE__JOINING) {
             send_result(r, s);
-        } else if (s->state == KL_LIVE__LIVE && r->renewed) {
+        } else if (s->state == KL_LIVE__LIVE && r->run.renewed) {
             kl_live__sub_set_state(s, KL_LIVE__BEHIND);
         } else if (s->state == KL_LIVE__LIVE) {
             send_changes(r, s);
@@ -369,6 +390,12 @@ static void rebind_query(struct kl_live__rerun *r) {
     kl_err_clear(&err);
     const struct kl_session session = kl_live__query_session(g->query);
     enum kl_rc rc = kl_live__query_bind_again(g->hub, g->query, &session, &q, &err);
+    if (g->query->has_viewers && (rc != KL_OK || !q->has_viewers)) {
+        kl_live__query_free(rc == KL_OK ? q : NULL);
+        r->closed = true;
+        separate_viewers(r, true);
+        return;
+    }
     if (rc != KL_OK) {
         kl_err_prefix(&err, "a table was altered or dropped");
         const char *code = "SCHEMA_CHANGED";
@@ -383,11 +410,11 @@ static void rebind_query(struct kl_live__rerun *r) {
     /* The subscribers must move to other groups if the query is no longer a re-run query or reads other partitions.
      * They must also move if its dependence on the session has changed, because their sessions may differ. */
     if (!kl_live__query_is_rerun(q) || kl_live__query_uses_session(q) != kl_live__query_uses_session(g->query) ||
-        !kl_live__watches_same_partitions(&r->watches, g->hub->live, q)) {
+        !kl_live__watches_same_partitions(&r->run.watches, g->hub->live, q)) {
         kl_live__query_free(q);
         r->closed = true;
         while (g->n_subs > 0) {
-            r->altered(kl_live__group_sub(g, g->n_subs - 1), r->seq);
+            r->altered(kl_live__group_sub(g, g->n_subs - 1), r->run.seq);
         }
         return;
     }
@@ -413,7 +440,9 @@ static void start_queued(struct kl_live__hub *h) {
             continue;
         }
         set_run_state(r, RUNNING);
-        r->dirty = r->renewed = false;
+        r->dirty = false;
+        remove_former_viewers(r);
+        r->run.query = query_of(r);
         r->ran_ms = kl_clock_mono_ms();
         r->pool_task = (struct kl_fair_task){.task.run = run_query};
         kl_engine_pool_post_for(h->live->engine, &r->pool_task, kl_live__turn_user(t));
@@ -476,7 +505,7 @@ static void run_clock(struct kl_task *t) {
 /* Sets the timer that runs a time-dependent query again, replacing any pending one. */
 static void set_clock(struct kl_live__rerun *r) {
     const struct kl_plan *p = query_of(r)->plan;
-    if (!(p->uses & KL_USES_CLOCK) || r->group->n_subs == 0 || (p->is_window && r->until_change_us == INT64_MAX)) {
+    if (!(p->uses & KL_USES_CLOCK) || r->group->n_subs == 0 || (p->is_window && r->run.until_change_us == INT64_MAX)) {
         /* no timer is needed if the query ignores the clock, has no subscribers, or has no row that can expire */
         return;
     }
@@ -488,7 +517,7 @@ static void set_clock(struct kl_live__rerun *r) {
     r->ticking = true;
     r->clock.task.run = run_clock;
     kl_loop_post_later(r->group->hub->loop, &r->clock,
-        p->is_window ? KL_MIN(r->until_change_us / 1000 + 1, (int64_t)CLOCK_MAX_MS) : CLOCK_MS);
+        p->is_window ? KL_MIN(r->run.until_change_us / 1000 + 1, (int64_t)CLOCK_MAX_MS) : CLOCK_MS);
 }
 
 static void on_watch_reply(struct kl_task *t) {
@@ -496,6 +525,7 @@ static void on_watch_reply(struct kl_task *t) {
     struct kl_live__group *g = w->group;
     g->rerun->n_pending--;
     g->rerun->dirty |= w->missed;
+    g->rerun->run.has_late_watch |= w->missed;
     for (uint32_t i = 0; i < g->n_subs; i++) {
         struct kl_live_client *c = kl_live__group_sub(g, i)->client;
         if (c->syncs != NULL) {
@@ -507,7 +537,7 @@ static void on_watch_reply(struct kl_task *t) {
 }
 
 static void post_watches(struct kl_live__rerun *r) {
-    r->n_pending += kl_live__watches_post(&r->watches, on_watch_reply);
+    r->n_pending += kl_live__watches_post(&r->run.watches, on_watch_reply);
 }
 
 /* Handles the end of a run on the event loop. Delivers the result, binds a stale plan again or reports the error, and
@@ -519,25 +549,31 @@ static void on_run_done(struct kl_task *t) {
     kl_live__turn_end(h, &r->turn);
     kl_count(&h->runs, 1);
     set_run_state(r, IDLE);
-    if (r->rc == KL_OK) {
+    if (r->run.rc == KL_OK) {
+        separate_viewers(r, false);
         charge_result(r);
+        publish_method(r);
         post_watches(r);
         notify_subscribers(r);
         set_clock(r);
-    } else if (r->rc == KL_E_STALE_PLAN) {
+    } else if (r->run.rc == KL_E_STALE_PLAN) {
         rebind_query(r);
-    } else if (r->rc == KL_E_WRONG_GROUP) {
+    } else if (r->group->query->has_viewers) {
+        separate_viewers(r, true);
+    } else if (r->run.rc == KL_E_WRONG_GROUP) {
         for (uint32_t i = r->group->n_subs; i > 0; i--) {
             r->dirty |= kl_live__sub_await_shard(kl_live__group_sub(r->group, i - 1));
         }
     } else {
-        kl_log_if_internal("live", "rerun", r->rc, &r->err);
-        end_subscribers(r, kl_live__error_code(r->rc), r->err.msg);
+        kl_log_if_internal("live", "rerun", r->run.rc, &r->run.err);
+        end_subscribers(r, kl_live__error_code(r->run.rc), r->run.err.msg);
     }
     if (r->charge.taken > 0) {
         schedule_eviction(h);
     }
-    kl_live__frames_clear(&r->changes);
+    kl_live__frames_clear(&r->run.changes);
+    kl_live__result_free(r->run.previous);
+    r->run.previous = NULL;
     start_queued(h); /* let waiting queries start before this one is queued again */
     schedule_run(r);
     kl_live__group_unhold(r->group);
@@ -554,7 +590,7 @@ static void run_timer(struct kl_task *t) {
 /* Returns the user in whose queue the query runs. If several users share the query, chooses the one with the fewest
  * runs, so that no subscriber can delay it for the others. */
 static struct kl_slice choose_user(const struct kl_live__group *g) {
-    struct kl_slice best = kl_live__query_user(g->query);
+    struct kl_slice best = g->query->has_viewers ? KL_SLICE_NONE : kl_live__query_user(g->query);
     size_t fewest = best.len > 0 ? 0 : SIZE_MAX;
     for (uint32_t i = 0; fewest > 0 && i < g->n_subs; i++) {
         struct kl_slice user = kl_live__client_user(kl_live__group_sub(g, i)->client);
@@ -604,12 +640,11 @@ bool kl_live__rerun_is_current(const struct kl_live__group *g) {
 static void free_rerun(struct kl_live__group *g) {
     struct kl_live__rerun *r = g->rerun;
     kl_live__map_remove(&g->hub->reruns, &g->link);
+    remove_former_viewers(r);
+    kl_live__refresh_deinit(&r->run);
     kl_live__query_free(r->rebound);
-    kl_live__frames_deinit(&r->changes);
-    kl_live__result_free(r->result);
     kl_charge_end(&r->charge);
     free(r->payer);
-    kl_live__watches_free(&r->watches);
     free(r);
     g->rerun = NULL;
     kl_live__group_free(g);
@@ -620,8 +655,8 @@ static void free_rerun(struct kl_live__group *g) {
 static void stop_watching(struct kl_live__group *g) {
     g->rerun->closed = true;
     g->on_unused = free_rerun;
-    if (g->rerun->watches.n > 0) {
-        kl_live__watches_end(&g->rerun->watches);
+    if (g->rerun->run.watches.n > 0) {
+        kl_live__watches_end(&g->rerun->run.watches);
         post_watches(g->rerun);
     } else {
         free_rerun(g);
@@ -646,32 +681,51 @@ static struct kl_live__group *find_equal(struct kl_live__hub *h, const struct kl
     return NULL;
 }
 
+/* Creates the state of a new group, and starts to watch its partitions. */
 static void begin_rerun(struct kl_live__group *g, struct kl_slice payer) {
     struct kl_live__hub *h = g->hub;
-    struct kl_live__rerun *r = g->rerun = kl_xcalloc(1, sizeof(*r));
     const struct kl_plan *p = g->query->plan;
+    pthread_mutex_lock(&h->lock);
+    struct kl_live__rerun *r = g->rerun = kl_xcalloc(1, sizeof(*r));
+    pthread_mutex_unlock(&h->lock);
+    r->run.live = h->live;
     r->group = g;
     set_payer(r, payer);
-    r->result = kl_live__result_new(p->row_key, p->n_row_key, h->live->options.max_result_bytes);
+    r->run.result = kl_live__result_new(p->row_key, p->n_row_key, h->live->options.max_result_bytes);
     g->on_unused = stop_watching;
     g->link.hash = kl_live__query_hash(g->query);
     kl_live__map_add(&h->reruns, &g->link);
-    kl_live__watches_begin(&r->watches, g);
+    kl_live__watches_begin(&r->run.watches, g);
     post_watches(r);
 }
 
 void kl_live__rerun_join(struct kl_live__sub *s, void (*altered)(struct kl_live__sub *s, int64_t seq)) {
     struct kl_live__hub *h = s->client->hub;
     struct kl_live__group *g = find_equal(h, s->group->query);
+    struct kl_live__query *own = s->group->query->has_viewers ? kl_live__query_copy(s->group->query) : NULL;
     if (g != NULL) {
         kl_live__sub_set_group(s, g);
     } else {
         g = s->group;
         begin_rerun(g, kl_live__client_user(s->client));
     }
+    if (own != NULL) {
+        s->viewer = kl_xmalloc(sizeof(*s->viewer));
+        *s->viewer = (struct kl_live__viewer){.next = g->rerun->viewers, .query = own, .is_subscribed = true};
+        g->rerun->viewers = s->viewer;
+    }
     g->rerun->altered = altered;
     kl_live__group_enter(g, s);
     s->flags |= g->rerun->state == RUNNING ? KL_LIVE__SUB_NEXT_RUN : 0;
     g->rerun->dirty = true;
+
+    /* Opening a busy room must not wait for the minimum interval, which another user's run has started. */
+    if (own != NULL) {
+        g->rerun->ran_ms = 0;
+    }
+    if (own != NULL && g->rerun->state == DELAYED) {
+        kl_loop_cancel(h->loop, &g->rerun->timer);
+        run_timer(&g->rerun->timer.task);
+    }
     schedule_run(g->rerun);
 }

@@ -30,6 +30,7 @@ void kl_live__watches_begin(struct kl_live__watches *x, struct kl_live__group *g
         const struct kl_read whole = kl_reads_whole_table(parts[i].table->id);
         x->at[i] = (struct kl_live__watch){
             .call.shard = parts[i].shard, .group = g, .table_id = parts[i].table->id, .user = parts[i].user};
+        pthread_mutex_init(&x->at[i].queue.lock, NULL);
         set_task(&x->at[i], KL_LIVE__BEGIN, &whole, 1);
     }
 }
@@ -116,6 +117,8 @@ size_t kl_live__watches_bytes(const struct kl_live__watches *x) {
 
 void kl_live__watches_free(struct kl_live__watches *x) {
     for (uint32_t i = 0; i < x->n; i++) {
+        kl_live__changes_clear(&x->at[i].queue.changes);
+        pthread_mutex_destroy(&x->at[i].queue.lock);
         free(x->at[i].reads.at);
         free(x->at[i].wanted.at);
     }

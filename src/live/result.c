@@ -1,6 +1,6 @@
 /* Implements result.h. Each row is stored with a hash as the JSON text of its cells, without column names, and all rows
- * of a run share one block. A run fills two growing buffers that are shrunk to fit at its end, so between runs a result
- * holds exactly one copy of its rows. */
+ * share one block. The rows that a run sends to the sink are compared with those that it has not kept, and their text
+ * is then appended to the block. The block is compacted when a third of it is unused. */
 #include "live/result.h"
 
 #include "base/fault.h"
@@ -11,6 +11,7 @@
 
 #define NAMES_BYTES ((size_t)4 << 20) /* space for the column names of the two rows in a message */
 #define SUFFIX_BYTES 12               /* space for the suffix of a duplicate name (_2 to _4294967295) and a NUL */
+#define NEW_ROW UINT32_MAX
 
 struct kl_live__result {
     struct kl_sink sink;
@@ -20,9 +21,11 @@ struct kl_live__result {
     bool renewed; /* the columns have changed since the rows in `last` were stored */
     /* JSON label of each column (its quoted name and a colon), each followed by KL_LIVE__CELL_END. */
     struct kl_buf labels;
-    struct kl_buf text, rows; /* text and row descriptors of the current or latest run */
+    struct kl_buf text, rows; /* text and row descriptors of the rows that the sink has received */
     bool has_seq;             /* each run has an additional last column with the row's _seq */
-    struct kl_buf seqs;       /* _seq values (int64_t) of the current or latest run */
+    struct kl_buf origins;    /* for each row of the run, its position in `last` (uint32_t), or NEW_ROW */
+    size_t kept_bytes;        /* size of the text of the kept rows */
+    size_t last_bytes;        /* size of last.text */
     bool ended;
     struct kl_live__text_rows last; /* rows of the current result, with which the next run is compared; owned */
     size_t n_row_key;
@@ -37,6 +40,7 @@ static void free_last(struct kl_live__result *r) {
     free((void *)r->last.rows);
     free((void *)r->last.text);
     r->last = (struct kl_live__text_rows){0};
+    r->last_bytes = 0;
 }
 
 /* ---- columns ---- */
@@ -134,15 +138,35 @@ static enum kl_rc begin_run(struct kl_sink *s, const struct kl_sink_col *cols, s
     struct kl_live__result *r = KL_CONTAINER_OF(s, struct kl_live__result, sink);
     kl_buf_clear(&r->text);
     kl_buf_clear(&r->rows);
-    kl_buf_clear(&r->seqs);
+    kl_buf_clear(&r->origins);
+    r->kept_bytes = 0;
     r->ended = false;
     return set_cols(r, cols, n - r->has_seq, err);
 }
 
-/* Appends one row of a run as JSON text with its hash. Returns KL_E_TOO_LARGE if the rows exceed max_bytes. */
+size_t kl_live__result_pending(const struct kl_live__result *r) { return r->origins.len / sizeof(uint32_t); }
+
+/* Counts one row of a run. Returns KL_E_TOO_LARGE if the rows exceed max_bytes. */
+static enum kl_rc add_origin(struct kl_live__result *r, uint32_t origin, struct kl_err *err) {
+    kl_buf_append(&r->origins, &origin, sizeof(origin));
+    size_t bytes = r->text.len + r->kept_bytes + kl_live__result_pending(r) * sizeof(*r->last.rows);
+    if (r->text.failed || r->rows.failed || r->origins.failed || bytes > r->max_bytes) {
+        return kl_fail(err, KL_E_TOO_LARGE,
+            "live query result exceeds the limit of %zu bytes; add a condition or a LIMIT", r->max_bytes);
+    }
+    return KL_OK;
+}
+
+enum kl_rc kl_live__result_keep(struct kl_live__result *r, size_t i, struct kl_err *err) {
+    KL_ASSERT(i < r->last.n);
+    r->kept_bytes += r->last.rows[i].len;
+    return add_origin(r, (uint32_t)i, err);
+}
+
+/* Appends one row of a run as JSON text with its hash. */
 static enum kl_rc add_row(struct kl_sink *s, const struct kl_val *vals, struct kl_err *err) {
     struct kl_live__result *r = KL_CONTAINER_OF(s, struct kl_live__result, sink);
-    struct kl_live__text_row row = {.at = (uint32_t)r->text.len};
+    struct kl_live__text_row row = {.at = (uint32_t)r->text.len, .seq = r->has_seq ? vals[r->n_cols].i : 0};
     for (size_t i = 0; i < r->n_cols; i++) {
         if (i > 0) {
             kl_buf_putc(&r->text, KL_LIVE__CELL_END);
@@ -152,14 +176,7 @@ static enum kl_rc add_row(struct kl_sink *s, const struct kl_val *vals, struct k
     row.len = (uint32_t)(r->text.len - row.at);
     row.hash = kl_slice_hash(kl_slice(r->text.data + row.at, row.len));
     kl_buf_append(&r->rows, &row, sizeof(row));
-    if (r->has_seq) {
-        kl_buf_append(&r->seqs, &vals[r->n_cols].i, sizeof(int64_t));
-    }
-    if (r->text.failed || r->rows.failed || r->seqs.failed || r->text.len + r->rows.len > r->max_bytes) {
-        return kl_fail(err, KL_E_TOO_LARGE,
-            "live query result exceeds the limit of %zu bytes; add a condition or a LIMIT", r->max_bytes);
-    }
-    return KL_OK;
+    return add_origin(r, NEW_ROW, err);
 }
 
 static void end_run(struct kl_sink *s, uint64_t n) {
@@ -173,9 +190,7 @@ struct kl_sink *kl_live__result_sink(struct kl_live__result *r) {
 
 void kl_live__result_expect_seq(struct kl_live__result *r, bool has_seq) { r->has_seq = has_seq; }
 
-int64_t kl_live__result_seq(const struct kl_live__result *r, size_t i) {
-    return r->has_seq ? ((const int64_t *)r->seqs.data)[i] : 0;
-}
+int64_t kl_live__result_seq(const struct kl_live__result *r, size_t i) { return r->last.rows[i].seq; }
 
 static int compare_descending(const void *a, const void *b) {
     int64_t x = *(const int64_t *)a, y = *(const int64_t *)b;
@@ -186,8 +201,10 @@ int64_t kl_live__result_newest_from(const struct kl_live__result *r, size_t n) {
     if (!r->has_seq || n >= r->last.n) {
         return 0;
     }
-    kl_autofree int64_t *sorted = kl_xmalloc(r->seqs.len);
-    memcpy(sorted, r->seqs.data, r->seqs.len);
+    kl_autofree int64_t *sorted = kl_xmalloc(r->last.n * sizeof(*sorted));
+    for (size_t i = 0; i < r->last.n; i++) {
+        sorted[i] = r->last.rows[i].seq;
+    }
     qsort(sorted, r->last.n, sizeof(*sorted), compare_descending);
     return sorted[n] + 1;
 }
@@ -196,7 +213,7 @@ int64_t kl_live__result_newest_from(const struct kl_live__result *r, size_t n) {
 
 struct kl_live__result *kl_live__result_new(const uint16_t *row_key, size_t n_row_key, size_t max_bytes) {
     struct kl_live__result *r = kl_xcalloc(1, sizeof(*r) + n_row_key * sizeof(*row_key));
-    KL_ASSERT(max_bytes > 0 && max_bytes <= UINT32_MAX);
+    KL_ASSERT(max_bytes > 0 && max_bytes <= UINT32_MAX / 2);
     r->sink = (struct kl_sink){.begin = begin_run, .row = add_row, .end = end_run};
     r->n_row_key = n_row_key;
     if (n_row_key > 0) {
@@ -206,7 +223,7 @@ struct kl_live__result *kl_live__result_new(const uint16_t *row_key, size_t n_ro
     kl_buf_init(&r->labels, NAMES_BYTES / 2);
     kl_buf_init(&r->text, max_bytes);
     kl_buf_init(&r->rows, max_bytes);
-    kl_buf_init(&r->seqs, max_bytes);
+    kl_buf_init(&r->origins, max_bytes);
     return r;
 }
 
@@ -215,23 +232,30 @@ void kl_live__result_free(struct kl_live__result *r) {
         free_last(r);
         kl_buf_deinit(&r->text);
         kl_buf_deinit(&r->rows);
-        kl_buf_deinit(&r->seqs);
+        kl_buf_deinit(&r->origins);
         kl_buf_deinit(&r->labels);
         free(r->cols);
         free(r);
     }
 }
 
-/* Detaches the buffer's memory and returns it, shrunk to fit. The caller owns the memory. */
-static void *detach_memory(struct kl_buf *b) {
-    void *data = b->len > 0 ? realloc(b->data, b->len) : NULL;
-    if (b->len == 0) {
-        free(b->data);
-    } else if (!data) {
-        data = b->data;
+static void *copy_memory(const void *from, size_t bytes) {
+    return bytes > 0 ? memcpy(kl_xmalloc(bytes), from, bytes) : kl_xmalloc(1);
+}
+
+struct kl_live__result *kl_live__result_copy(const struct kl_live__result *r) {
+    struct kl_live__result *copy = kl_live__result_new(r->row_key, r->n_row_key, r->max_bytes);
+    if (r->cols == NULL || r->renewed || set_cols(copy, r->cols, r->n_cols, NULL) != KL_OK) {
+        kl_live__result_free(copy);
+        return NULL;
     }
-    kl_buf_init(b, b->limit);
-    return data;
+    copy->renewed = false;
+    copy->has_seq = r->has_seq;
+    copy->last_bytes = r->last_bytes;
+    copy->last = (struct kl_live__text_rows){.rows = copy_memory(r->last.rows, r->last.n * sizeof(*r->last.rows)),
+        .text = copy_memory(r->last.text, r->last_bytes),
+        .n = r->last.n};
+    return copy;
 }
 
 static struct kl_live__text_rows new_rows(const struct kl_live__result *r) {
@@ -240,18 +264,53 @@ static struct kl_live__text_rows new_rows(const struct kl_live__result *r) {
         .n = r->rows.len / sizeof(struct kl_live__text_row)};
 }
 
+static void release_buffer(struct kl_buf *b) {
+    size_t limit = b->limit;
+    kl_buf_deinit(b);
+    kl_buf_init(b, limit);
+}
+
 void kl_live__result_adopt(struct kl_live__result *r) {
     KL_ASSERT(r->ended);
-    size_t n = new_rows(r).n;
+    const struct kl_live__text_rows added = new_rows(r);
+    const uint32_t *origins = (const uint32_t *)r->origins.data;
+    size_t n = kl_live__result_pending(r), n_added = 0;
+    struct kl_live__text_row *rows = kl_xmalloc((n + 1) * sizeof(*rows));
+    bool compacts = 3 * r->kept_bytes <= 2 * r->last_bytes;
+    size_t end = compacts ? 0 : r->last_bytes, bytes = (compacts ? r->kept_bytes : end) + r->text.len;
+    char *text = kl_xrealloc(compacts ? NULL : (char *)r->last.text, bytes + 1);
+    r->last.text = compacts ? r->last.text : NULL;
+    for (size_t i = 0; i < n; i++) {
+        bool is_new = origins[i] == NEW_ROW;
+        rows[i] = is_new ? added.rows[n_added++] : r->last.rows[origins[i]];
+        if ((is_new || compacts) && rows[i].len > 0) {
+            memcpy(text + end, (is_new ? added.text : r->last.text) + rows[i].at, rows[i].len);
+            rows[i].at = (uint32_t)end;
+            end += rows[i].len;
+        }
+    }
+    KL_ASSERT(end == bytes);
+
     free_last(r);
-    r->last = (struct kl_live__text_rows){.rows = detach_memory(&r->rows), .text = detach_memory(&r->text), .n = n};
+    r->last = (struct kl_live__text_rows){rows, text, n};
+    r->last_bytes = bytes;
+    release_buffer(&r->text);
+    release_buffer(&r->rows);
+    release_buffer(&r->origins);
     r->ended = r->renewed = false;
 }
 
 size_t kl_live__result_bytes(const struct kl_live__result *r) {
-    size_t n = r->last.n, text = n > 0 ? r->last.rows[n - 1].at + r->last.rows[n - 1].len : 0;
-    return sizeof(*r) + n * sizeof(*r->last.rows) + text + r->rows.cap + r->text.cap + r->seqs.cap + r->labels.cap +
-           r->n_cols * sizeof(*r->cols);
+    return sizeof(*r) + r->last.n * sizeof(*r->last.rows) + r->last_bytes + r->rows.cap + r->text.cap + r->origins.cap +
+           r->labels.cap + r->n_cols * sizeof(*r->cols);
+}
+
+uint64_t kl_live__result_digest(const struct kl_live__result *r) {
+    uint64_t sum = 0;
+    for (size_t i = 0; i < r->last.n; i++) {
+        sum += r->last.rows[i].hash;
+    }
+    return sum;
 }
 
 /* ---- rows as JSON ---- */
@@ -288,7 +347,7 @@ void kl_live__result_row(const struct kl_live__result *r, size_t i, struct kl_bu
 
 struct differ {
     struct kl_live__result *result;
-    struct kl_live__text_rows new_;
+    struct kl_live__text_rows old, new_; /* the rows that the run has not kept, and those that it has added */
     struct kl_buf out;
     kl_live__result_change_fn *on_change;
     void *ctx;
@@ -301,7 +360,7 @@ static void emit_change(struct differ *t, size_t old, size_t new_) {
     kl_buf_clear(&t->out);
     if (new_ == 0) {
         kl_msg_put_delete_event(&t->out, NULL);
-        put_row(t->result, &t->result->last, old - 1, &t->out);
+        put_row(t->result, &t->old, old - 1, &t->out);
         kl_msg_put_delete_event_after_old_values(&t->out, NULL);
     } else if (old == 0) {
         kl_msg_put_insert_event(&t->out, NULL);
@@ -311,7 +370,7 @@ static void emit_change(struct differ *t, size_t old, size_t new_) {
         kl_msg_put_update_event(&t->out, NULL);
         put_row(t->result, &t->new_, new_ - 1, &t->out);
         kl_msg_put_update_event_after_rows(&t->out, NULL);
-        put_row(t->result, &t->result->last, old - 1, &t->out);
+        put_row(t->result, &t->old, old - 1, &t->out);
         kl_msg_put_update_event_after_old_values(&t->out, NULL);
     }
     t->failed = t->failed || t->out.failed;
@@ -329,7 +388,7 @@ static void emit_changes(struct differ *t, const struct kl_live__row_match *m) {
     }
     for (size_t j = 0; j < m->n_new; j++) {
         size_t old = m->first + m->from[j], new_ = m->first + j + 1;
-        if (m->from[j] && !kl_live__row_equal(&t->result->last, old - 1, &t->new_, new_ - 1)) {
+        if (m->from[j] && !kl_live__row_equal(&t->old, old - 1, &t->new_, new_ - 1)) {
             emit_change(t, old, new_);
         }
     }
@@ -340,19 +399,37 @@ static void emit_changes(struct differ *t, const struct kl_live__row_match *m) {
     }
 }
 
+/* Returns the rows of the current result that the latest run has not kept. The caller frees their array. */
+static struct kl_live__text_rows replaced_rows(const struct kl_live__result *r) {
+    const uint32_t *origins = (const uint32_t *)r->origins.data;
+    size_t n_pending = kl_live__result_pending(r), n_kept = n_pending - new_rows(r).n, n = 0, next = 0;
+    struct kl_live__text_row *rows = kl_xmalloc((r->last.n - n_kept + 1) * sizeof(*rows));
+    for (size_t i = 0; i <= n_pending; i++) {
+        size_t kept = i < n_pending ? origins[i] : r->last.n;
+        if (kept != NEW_ROW) {
+            KL_ASSERT(kept >= next);
+            for (; next++ < kept; n++) {
+                rows[n] = r->last.rows[next - 1];
+            }
+        }
+    }
+    return (struct kl_live__text_rows){rows, r->last.text, n};
+}
+
 enum kl_rc kl_live__result_diff(
     struct kl_live__result *r, kl_live__result_change_fn *on_change, void *ctx, struct kl_err *err) {
-    struct differ t = {.result = r, .new_ = new_rows(r), .on_change = on_change, .ctx = ctx};
+    struct differ t = {.result = r, .old = replaced_rows(r), .new_ = new_rows(r), .on_change = on_change, .ctx = ctx};
     struct kl_live__row_match m;
     KL_ASSERT(r->ended && !r->renewed);
     kl_buf_init(&t.out, 2 * r->max_bytes + NAMES_BYTES);
     bool ok =
-        kl_live__row_match_init(&m, &r->last, &t.new_, r->row_key, r->n_row_key, r->n_cols) && !kl_fault("live.diff");
+        kl_live__row_match_init(&m, &t.old, &t.new_, r->row_key, r->n_row_key, r->n_cols) && !kl_fault("live.diff");
     if (ok) {
         emit_changes(&t, &m);
     }
     kl_live__row_match_deinit(&m);
     kl_buf_deinit(&t.out);
+    free((void *)t.old.rows);
     /* The latest run becomes the current result even after a failure, because the caller then sends all rows again. */
     kl_live__result_adopt(r);
     return ok && !t.failed ? KL_OK : no_memory(err);

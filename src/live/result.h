@@ -21,9 +21,18 @@ struct kl_live__result;
 struct kl_live__result *kl_live__result_new(const uint16_t *row_key, size_t n_row_key, size_t max_bytes);
 void kl_live__result_free(struct kl_live__result *r); /* Frees a result. Accepts NULL. */
 
+/* Returns a copy of the current result, which the caller owns, or NULL if there is none or memory has run out. */
+struct kl_live__result *kl_live__result_copy(const struct kl_live__result *r);
+
 /* Returns the sink that receives the rows of a run; the sink is part of the result. Starting a new run discards an
  * unfinished one. The sink returns KL_E_TOO_LARGE if the rows exceed the limit. */
 struct kl_sink *kl_live__result_sink(struct kl_live__result *r);
+
+/* Adds row `i` of the current result to the run in progress. Unlike a row that the sink receives, it is neither encoded
+ * nor compared again. Rows must be kept in ascending order. Fails as the sink does. */
+enum kl_rc kl_live__result_keep(struct kl_live__result *r, size_t i, struct kl_err *err);
+/* Returns the number of rows of a run that has not become the current result yet. */
+size_t kl_live__result_pending(const struct kl_live__result *r);
 
 /* Declares whether the query's next run returns the _seq of each row as an extra last column, which is not part of the
  * result. */
@@ -53,6 +62,8 @@ enum kl_rc kl_live__result_diff(
 
 /* Returns the number of rows in the current result. */
 size_t kl_live__result_count(const struct kl_live__result *r);
+/* Returns a hash of the rows of the current result that does not depend on their order. */
+uint64_t kl_live__result_digest(const struct kl_live__result *r);
 /* Appends row `i`, counted in the query's order, as a JSON object. */
 void kl_live__result_row(const struct kl_live__result *r, size_t i, struct kl_buf *out);
 size_t kl_live__result_bytes(const struct kl_live__result *r); /* Returns the memory that the result uses, in bytes. */
@@ -65,6 +76,7 @@ size_t kl_live__result_bytes(const struct kl_live__result *r); /* Returns the me
 struct kl_live__text_row {
     uint64_t hash;
     uint32_t at, len; /* offset and length within the text of all rows */
+    int64_t seq;      /* the row's _seq, or 0 */
 };
 struct kl_live__text_rows {
     const struct kl_live__text_row *rows;

@@ -75,6 +75,9 @@ static enum kl_rc visit_sub(struct visitor *v, const struct kl_live__sub *s) {
     if (memcmp(c->session, none, sizeof(none)) != 0) {
         kl_hex_encode(&session_id, kl_slice(c->session, sizeof(c->session)));
     }
+    const struct kl_live__query *q = s->group->query;
+    const char *reason = NULL,
+               *method = kl_live__query_is_rerun(q) ? kl_live__rerun_method(s->group, &reason) : "filter";
     struct kl_val vals[] = {
         kl_val_text(kl_buf_view(&v->id)),
         kl_val_text(kl_slice_str(connection)),
@@ -96,6 +99,10 @@ static enum kl_rc visit_sub(struct visitor *v, const struct kl_live__sub *s) {
         kl_val_i64((int64_t)atomic_load(&s->run_us)),
         kl_val_i64((int64_t)atomic_load(&c->bytes)),
         kl_val_i64(atomic_load(&s->runs)),
+        kl_val_i64(atomic_load(&s->complete_runs)),
+        method != NULL ? kl_val_text(kl_slice_str(method)) : kl_val_null(KL_T_TEXT),
+        reason != NULL ? kl_val_text(kl_slice_str(reason)) : kl_val_null(KL_T_TEXT),
+        kl_val_bool(q->has_viewers || (q->user_len == 0 && s->group->policy_sets == NULL)),
     };
     return v->visit(v->ctx, vals);
 }

@@ -14,6 +14,8 @@
  * more. That run usually reads the same rows, which are watched by then. */
 #include "live/registry.h"
 
+#define QUEUED_MAX 200000 /* maximum number of queue entries for one commit to one partition */
+
 struct kl_live__column_set {
     struct kl_read_columns columns;
     size_t n_buckets;
@@ -126,50 +128,74 @@ void kl_live__watches_deinit(struct kl_live__registry *r) {
 
 /* ---- after a commit ---- */
 
+struct notification {
+    struct kl_live__registry *registry;
+    struct kl_live__versions *versions; /* NULL if the changed rows are unknown */
+    struct kl_live__change *copy;       /* created for the first open queue */
+};
+
+/* Returns the change that the watches of a partition must queue, or NULL if they must read storage instead. */
+static struct kl_live__change *change_to_queue(struct notification *n, struct kl_live__partition *p) {
+    if (n->versions == NULL || ++p->n_queued > QUEUED_MAX) {
+        return NULL;
+    }
+    if (n->copy == NULL) {
+        kl_live__decode_versions(&n->registry->arena, n->versions, n->versions->change->table);
+        n->copy = n->versions->broken ? NULL : kl_live__change_new(n->registry->live, n->versions);
+    }
+    return n->copy;
+}
+
+/* A run that opens the queue during this commit's matching has the commit in its snapshot, and reads the whole result.
+ * The remaining changes can therefore skip a watch whose queue was closed. */
 static void notify_watch(void *ctx, void *watch) {
-    struct kl_live__registry *r = ctx;
+    struct notification *n = ctx;
+    struct kl_live__registry *r = n->registry;
     struct kl_live__watch *w = watch;
     if (w->commit_no != r->commit_no) {
         w->commit_no = r->commit_no;
-        w->part->n_notified++;
         kl_live__batch_invalidate(r, w->group);
+    }
+    if (w->closed_no != r->commit_no &&
+        (!w->queue.is_open || !kl_live__queue_push(&w->queue, change_to_queue(n, w->part)))) {
+        w->closed_no = r->commit_no;
+        w->part->n_notified++;
     }
 }
 
 void kl_live__watches_notify_all(struct kl_live__registry *r, struct kl_live__partition *p) {
     for (struct kl_live__watch *w = p->watches; w != NULL; w = w->next) {
-        notify_watch(r, w);
+        notify_watch(&(struct notification){.registry = r}, w);
     }
 }
 
-static void notify_bucket(
-    struct kl_live__registry *r, const struct kl_live__column_set *s, const struct kl_live__row *row) {
+static void notify_bucket(struct notification *n, const struct kl_live__column_set *s, const struct kl_live__row *row) {
     uint64_t key, at;
     kl_reads_locate(&s->columns, row->vals, row->seq, &key, &at);
-    const struct bucket *b = find_bucket(r, s, key);
+    const struct bucket *b = find_bucket(n->registry, s, key);
     if (b != NULL) {
-        kl_intervals_find(&b->watches, at, notify_watch, r);
+        kl_intervals_find(&b->watches, at, notify_watch, n);
     }
 }
 
 /* Notifies the re-run queries that filter on one combination of columns and whose read sets cover either version of the
  * row. Returns false if the change cannot be compared on these columns. */
-static bool match_column_set(
-    struct kl_live__registry *r, const struct kl_live__column_set *s, struct kl_live__versions *v) {
+static bool match_column_set(struct notification *n, const struct kl_live__column_set *s) {
+    struct kl_live__versions *v = n->versions;
     if (s->columns.n_cols == 0 && s->columns.range_col == KL_READ_NO_RANGE) {
-        notify_bucket(r, s, &(struct kl_live__row){0});
+        notify_bucket(n, s, &(struct kl_live__row){0});
         return true;
     }
     if (s->columns.version != v->change->table->version) {
         /* the table was altered, and the watching queries have not been bound again yet */
         return false;
     }
-    kl_live__decode_versions(&r->arena, v, v->change->table);
+    kl_live__decode_versions(&n->registry->arena, v, v->change->table);
     if (!v->broken && v->new_row.vals != NULL) {
-        notify_bucket(r, s, &v->new_row);
+        notify_bucket(n, s, &v->new_row);
     }
     if (!v->broken && v->old.vals != NULL) {
-        notify_bucket(r, s, &v->old);
+        notify_bucket(n, s, &v->old);
     }
     return !v->broken;
 }
@@ -178,15 +204,17 @@ void kl_live__watches_match(struct kl_live__registry *r, struct kl_live__partiti
     if (p->commit_no != r->commit_no) {
         p->commit_no = r->commit_no;
         p->changed_ns = r->committed_ns;
-        p->n_notified = 0;
+        p->n_notified = p->n_queued = 0;
     }
-    if (p->n_notified == p->n_watches) { /* all watches have already been notified of this commit */
+    if (p->n_notified == p->n_watches) { /* no watch needs the remaining changes of this commit */
         return;
     }
+    struct notification n = {.registry = r, .versions = v};
     bool compared = v->change->op != KL_CHANGE_MANY;
     for (const struct kl_live__column_set *s = p->column_sets; compared && s != NULL; s = s->next) {
-        compared = match_column_set(r, s, v);
+        compared = match_column_set(&n, s);
     }
+    kl_live__change_unref(n.copy);
     if (!compared) {
         kl_live__watches_notify_all(r, p);
     }

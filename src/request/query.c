@@ -4,7 +4,15 @@
 #include "request/run.h"
 #include "os/pool_limits.h"
 #include "request/timeout.h"
+#include "request/read_join.h"
+#include "request/row_limit.h"
+#include "storage/scan/load_cache.h"
 #include "storage/writer/pool.h"
+
+#include <unistd.h>
+
+#define REPORT_POLL_US 50
+#define REPORT_POLLS_MAX 2000
 
 static size_t add_partition(
     struct kl_engine *e, struct kl_table *t, struct kl_slice user, struct kl_partition *list, size_t n) {
@@ -34,6 +42,26 @@ size_t kl_engine_query_reads(struct kl_engine *e, const struct kl_plan *p, struc
     return n;
 }
 
+/* A writer reports a commit directly after it becomes visible, so a wait is rare and short. */
+bool kl_engine_await_reported(struct kl_engine *e, struct kl_snapshot *snap, uint16_t shard, int64_t *ret_seq) {
+    const struct kl__writer *w = &e->writers[shard % e->n_writers];
+    int64_t unreported = w->unreported_seq;
+    if (!kl__last_seq_at(&(struct kl__partition){.engine = e, .scope.shard = shard, .snap = snap}, ret_seq)) {
+        return false;
+    }
+    for (int polls = 0; unreported != 0 && unreported <= *ret_seq && w->unreported_seq == unreported; polls++) {
+        if (polls == REPORT_POLLS_MAX) {
+            return false;
+        }
+        usleep(REPORT_POLL_US);
+    }
+    return true;
+}
+
+uint64_t kl_engine_row_limit(const struct kl_engine *e, const struct kl_plan *p) {
+    return kl__configured_row_limit(e, p->select->limit != NULL);
+}
+
 enum kl_rc kl_engine_query(struct kl_engine *e, const struct kl_query_run *q, struct kl_err *err) {
     struct kl__worker *w = kl_pool_thread_state();
     const struct kl_plan *p = q->bound->plan;
@@ -51,6 +79,7 @@ enum kl_rc kl_engine_query(struct kl_engine *e, const struct kl_query_run *q, st
         .err = err,
         .turns_us = q->turns_us,
         .reads = q->reads,
+        .snap = q->snap,
         .ctx = {.session = q->session,
             .now_us = kl_clock_wall_us(),
             .until = {.cancelled = q->cancelled != NULL ? q->cancelled : &x.cancelled,
@@ -58,5 +87,5 @@ enum kl_rc kl_engine_query(struct kl_engine *e, const struct kl_query_run *q, st
     if (!kl_auth_bypasses_policies(q->session)) {
         kl_pool_allow_preemption(r.ctx.until.cancelled);
     }
-    return kl__read(&r, q->bound, q->sink, w, err);
+    return q->evaluate != NULL ? kl__read_with(&r, q, w, err) : kl__read(&r, q->bound, q->sink, w, err);
 }

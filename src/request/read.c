@@ -364,6 +364,25 @@ static enum kl_rc read_native(
     return rc;
 }
 
+enum kl_rc kl__read_with(struct kl__run *r, const struct kl_query_run *q, struct kl__worker *w, struct kl_err *err) {
+    const struct kl__steps_read in = {.plan = q->bound->plan, .open = open_counted, .count = count_path};
+    struct kl_policy_state policy_state;
+    struct kl_eval ev;
+    KL_ASSERT(r->snap != NULL);
+    kl__worker_begin(w, r->ctx.charge);
+    kl__eval_init(r, q->bound, &w->scratch, &ev);
+    begin_policies(r, in.plan, &ev, &policy_state);
+    enum kl_rc rc = kl__with_steps(r, &in, &ev, q->evaluate, q->ctx, err);
+    end_policies(r);
+    kl__worker_end(w);
+    return rc;
+}
+
+static enum kl_rc call_write(void *ctx, struct kl_eval *ev, struct kl_err *err) {
+    enum kl_rc (**write)(struct kl__dml *) = ctx;
+    return (*write)(KL_CONTAINER_OF(ev, struct kl__dml, ev));
+}
+
 enum kl_rc kl__write_with_subqueries(struct kl__dml *d, enum kl_rc (*write)(struct kl__dml *d)) {
     struct kl__run *r = KL_CONTAINER_OF(d->cmd->ctx, struct kl__run, ctx);
     const struct kl_plan *p = d->cmd->bound->plan;
@@ -387,7 +406,7 @@ enum kl_rc kl__write_with_subqueries(struct kl__dml *d, enum kl_rc (*write)(stru
         d->policy_state = outer_state != NULL ? &policy_state : NULL;
     }
     const struct kl__steps_read in = {.plan = p, .open = open_counted, .count = count_path};
-    enum kl_rc rc = kl__write_with_steps(r, &in, d, write);
+    enum kl_rc rc = kl__with_steps(r, &in, &d->ev, call_write, &write, d->err);
 
     d->ev.subqueries = outer_subqueries;
     d->policy_state = outer_state;

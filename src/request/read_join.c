@@ -39,6 +39,8 @@ static enum kl_rc open_step(struct kl_opener *o, const struct kl_step *step, con
     /* The plan was valid when the snapshot was taken. A joined table may be opened much later, but an index that has
      * been dropped since is still complete in that snapshot. */
     scan.plan_checked = true;
+    const struct kl_step_run *run = t->joins->steps[step->number];
+    scan.filter_ranges = run != NULL ? run->top_n_range : NULL;
     return t->in->open(t->run, step->table, path, &scan, ev, ret, err);
 }
 
@@ -229,19 +231,19 @@ enum kl_rc kl__read_steps(struct kl__run *r, const struct kl__steps_read *in, st
     return rc;
 }
 
-enum kl_rc kl__write_with_steps(
-    struct kl__run *r, const struct kl__steps_read *in, struct kl__dml *d, enum kl_rc (*write)(struct kl__dml *d)) {
+enum kl_rc kl__with_steps(struct kl__run *r, const struct kl__steps_read *in, struct kl_eval *ev, kl_query_fn *fn,
+    void *ctx, struct kl_err *err) {
     struct kl_joins joins;
     struct tables tables = {
         .opener = {open_step, step_costs, size_step, count_step}, .run = r, .in = in, .joins = &joins};
     struct kl_budget budget = {.limit = UINT64_MAX};
-    enum kl_rc rc = kl_joins_init(&joins, in->plan, &tables.opener, r->ctx.charge, d->err);
+    enum kl_rc rc = kl_joins_init(&joins, in->plan, &tables.opener, r->ctx.charge, err);
     if (rc == KL_OK) {
-        d->ev.joins = &joins;
-        d->ev.budget = &budget;
-        rc = write(d);
-        d->ev.joins = NULL;
-        d->ev.budget = NULL;
+        ev->joins = &joins;
+        ev->budget = &budget;
+        rc = fn(ctx, ev, err);
+        ev->joins = NULL;
+        ev->budget = NULL;
     }
     kl_joins_deinit(&joins);
     return rc;

@@ -54,12 +54,16 @@ struct kl__steps_read {
 /* Runs a nested-loop join plan within its cost budget. Returns KL_E_COSTLY if the budget is exceeded, in which case
  * nothing has been sent to the sink and, in the query pool, r->fallback_cost is set. */
 enum kl_rc kl__read_steps(struct kl__run *r, const struct kl__steps_read *in, struct kl_eval *ev, struct kl_err *err);
-/* Calls `write` while d->ev can run the subqueries of in->plan, which is the plan of the write. They have no budget. */
-enum kl_rc kl__write_with_steps(
-    struct kl__run *r, const struct kl__steps_read *in, struct kl__dml *d, enum kl_rc (*write)(struct kl__dml *d));
+/* Calls `fn` while ev can run the steps and subqueries of in->plan. Their budget is unlimited. */
+enum kl_rc kl__with_steps(struct kl__run *r, const struct kl__steps_read *in, struct kl_eval *ev, kl_query_fn *fn,
+    void *ctx, struct kl_err *err);
 /* Runs a grouping query over one table within ev->budget, and returns KL_E_COSTLY if it is exceeded. Does not
  * close the source. */
 enum kl_rc kl__read_groups(struct kl__run *r, const struct kl_select *sel, struct kl_source *rows, struct kl_sink *to,
     struct kl_eval *ev, struct kl_err *err);
+
+/* ---- read.c ---- */
+/* Implements kl_engine_query for a run that has the callback `evaluate`. */
+enum kl_rc kl__read_with(struct kl__run *r, const struct kl_query_run *q, struct kl__worker *w, struct kl_err *err);
 
 #endif

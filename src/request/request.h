@@ -175,6 +175,8 @@ bool kl_engine_may_commit(struct kl_slice sql);
 void kl_engine_exec_undelivered(struct kl_engine_loop *l, struct kl_exec *x);
 
 /* ---- a query outside a request ---- */
+/* Evaluates parts of a plan. `ev` can run its steps and its policies. */
+typedef enum kl_rc kl_query_fn(void *ctx, struct kl_eval *ev, struct kl_err *err);
 /* The arguments for one execution of a query plan. */
 struct kl_query_run {
     const struct kl_session *session; /* determines which rows the query can see */
@@ -185,7 +187,10 @@ struct kl_query_run {
     /* optional; lowered to the time at which a comparison with the clock will change its result (see struct kl_eval);
      * only the native executor sets it */
     int64_t *turns_us;
-    struct kl_reads *reads; /* optional; receives the rows on which the result depends (sql/exec/reads.h) */
+    struct kl_reads *reads;   /* optional; receives the rows on which the result depends (sql/exec/reads.h) */
+    struct kl_snapshot *snap; /* optional; replaces the snapshot that the call would take */
+    kl_query_fn *evaluate;    /* optional; is called instead of running the query, and requires `snap` */
+    void *ctx;
 };
 /* Runs a query on the calling thread, which must belong to the query pool, with the usual memory and row limits of a
  * SELECT. All reads use one snapshot taken after the call began, so the query sees every change that the engine's
@@ -204,6 +209,11 @@ struct kl_partition {
  * omitted. */
 size_t kl_engine_query_reads(struct kl_engine *e, const struct kl_plan *p, struct kl_slice user,
     struct kl_partition ret[KL_QUERY_PARTITIONS_MAX]);
+/* Sets *ret_seq to the highest _seq of a shard that the snapshot contains, and waits briefly until the change listener
+ * has received the changes up to it. Returns false if either fails. Call it in the query pool. */
+bool kl_engine_await_reported(struct kl_engine *e, struct kl_snapshot *snap, uint16_t shard, int64_t *ret_seq);
+/* Returns the number of rows that the configuration permits in the result of a SELECT plan, or UINT64_MAX. */
+uint64_t kl_engine_row_limit(const struct kl_engine *e, const struct kl_plan *p);
 
 /* The start of the INSERT statement for each batch of a PostgreSQL COPY except the last (txn/open_copy.h). It is part
  * of the text, so that it is forwarded to the leader. */

@@ -27,13 +27,15 @@ static void limited_end(struct kl_sink *s, uint64_t rows) {
     l->to->end(l->to, l->seen);
 }
 
-struct kl_sink *kl__limit_rows(struct kl__run *r, struct kl_sink *to, bool has_limit, struct kl__row_limit *l) {
-    const struct kl_engine_options *o = &r->engine->options;
-    const struct kl_session *session = &r->request->session;
+uint64_t kl__configured_row_limit(const struct kl_engine *e, bool has_limit) {
+    const struct kl_engine_options *o = &e->options;
     uint64_t most = o->max_query_limit > 0 ? o->max_query_limit : UINT64_MAX;
-    if (!has_limit && o->default_query_limit > 0 && r->mark != KL__MARK_COMPLETE) {
-        most = KL_MIN(most, o->default_query_limit);
-    }
+    return !has_limit && o->default_query_limit > 0 ? KL_MIN(most, o->default_query_limit) : most;
+}
+
+struct kl_sink *kl__limit_rows(struct kl__run *r, struct kl_sink *to, bool has_limit, struct kl__row_limit *l) {
+    const struct kl_session *session = &r->request->session;
+    uint64_t most = kl__configured_row_limit(r->engine, has_limit || r->mark == KL__MARK_COMPLETE);
 
     /* The limit does not apply to a query inside a write, nor to pg_dump, whose settings any role can imitate. */
     if (most == UINT64_MAX || to != r->request->sink ||

@@ -20,5 +20,7 @@ struct kl_sink *kl__limit_rows(struct kl__run *r, struct kl_sink *to, bool has_l
 /* Converts the executor's result code. If the executor stopped at the row limit, ends the result and returns KL_OK;
  * otherwise returns rc. */
 enum kl_rc kl__limit_reached(struct kl_sink *sink, const struct kl_sink *to, enum kl_rc rc);
+/* Returns the number of rows that the configuration permits in a result, or UINT64_MAX. */
+uint64_t kl__configured_row_limit(const struct kl_engine *e, bool has_limit);
 
 #endif

@@ -447,6 +447,7 @@ static enum kl_rc apply_entry(
     /* The cached partitions must have the changes before any reader can see them in the store. */
     struct kl__cache_commit cached = {.changes = w->changes, .n = w->n_changes};
     kl__cache_commit_begin(cache, &cached);
+    kl__writer_announce_changes(w);
     enum kl_rc rc = commit_entry(f, at, err);
     kl__cache_commit_end(cache, &cached, rc == KL_OK);
     KL_TRY(rc);

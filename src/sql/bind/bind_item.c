@@ -67,7 +67,7 @@ static enum kl_rc bind_policy_filter(struct kl_planner *p, const struct kl_relat
     }
     KL_TRY(kl_sql__bind_policy_filter(
         p->top->ctx, p->top->plan, r->table, KL_POLICY_USE_READ, &p->policy_filters[r->number], p->err));
-    p->uses |= p->policy_filters[r->number] != NULL ? p->policy_filters[r->number]->uses : 0;
+    p->policy_uses |= p->policy_filters[r->number] != NULL ? p->policy_filters[r->number]->uses : 0;
     return KL_OK;
 }
 

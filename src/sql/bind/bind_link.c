@@ -470,7 +470,7 @@ void kl_planner__init(struct kl_planner *p, struct kl_binder *b, struct kl_err *
 
 enum kl_rc kl_planner__finish(struct kl_planner *p, const struct kl_query_block *q, kl_sql__planned_fn *then) {
     KL_TRY(kl_sql__lay_out_plan(p, q));
-    p->top->plan->uses = p->uses;
+    p->top->plan->uses = kl_policy_add_uses(p->uses, p->policy_uses);
     KL_TRY(kl_planner__charge(p, 0));
     return then(p, q);
 }

@@ -499,7 +499,7 @@ enum kl_rc kl_sql__bind_select(struct kl_binder *b, PgQuery__SelectStmt *s, stru
     b->is_select = true;
     KL_TRY(bind_body(b, s, sel, err));
     KL_TRY(kl_sql__output_oid_names(b, sel, err));
-    b->plan->uses = b->uses | (b->plan->policy_filter ? b->plan->policy_filter->uses : 0);
+    b->plan->uses = kl_policy_add_uses(b->uses, b->plan->policy_filter ? b->plan->policy_filter->uses : 0);
     sel->tombstones = b->tombstones;
     sel->slots = b->slots;
     sel->n_slots = b->n_slots;

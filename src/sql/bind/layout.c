@@ -507,7 +507,9 @@ static enum kl_rc lay_out(struct kl_planner *p, const struct kl_query_block *q, 
         return kl_sql__no_memory(p->err);
     }
     KL_TRY(kl_planner__new_query(p, q, &simple));
-    KL_TRY(kl_sql__simplify(p, simple));
+    /* A maintained result evaluates each row once (sql/maintain), but would repeat all work that follows a LIMIT. */
+    bool is_maintained = is_statement && p->top->ctx->live && !((p->uses | p->policy_uses) & KL_USES_CLOCK);
+    KL_TRY(is_maintained ? kl_sql__simplify_conditions(p, simple) : kl_sql__simplify(p, simple));
     KL_TRY(kl_sql__order_joins(p, simple, orders, &n));
     /* Alternative join orders are dropped once the plan has a quarter of the maximum number of join steps. */
     for (size_t i = 0; i < n && (i == 0 || p->top->plan->n_steps < KL_PLAN_STEPS_MAX / 4); i++) {

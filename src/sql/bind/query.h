@@ -111,8 +111,9 @@ struct kl_planner {
     const struct kl_policy_filter
         *policy_filters[KL_RELATIONS_MAX]; /* policy filter of each relation, indexed by relation number */
     size_t work;                           /* number of nodes visited while planning; limited by kl_planner__charge */
-    size_t repeated; /* number of expression nodes that have been substituted for column references */
-    uint16_t uses;   /* enum kl_plan_uses flags of the statement */
+    size_t repeated;      /* number of expression nodes that have been substituted for column references */
+    uint16_t uses;        /* enum kl_plan_uses flags of the statement */
+    uint16_t policy_uses; /* the same flags of the policy filters of its tables */
     const struct kl_subquery_block *subqueries;
     kl_relation_set referenced; /* the relations whose columns the statement has named */
     /* In the source query of a write: the FROM item for the written table, and that table. Otherwise NULL. */

@@ -223,8 +223,8 @@ struct list_count {
 
 /* Evaluates the query that holds the cells of VALUES or the arguments of a set-returning function. It has no FROM and
  * returns one row. Returns KL_E_DECLINED if it contains a subquery or a volatile function. */
-static enum kl_rc run_list_query(const struct kl_select *query, struct kl_query_order *order,
-    const struct kl_val *outer_params, const struct kl_eval *outer, struct kl_sink *sink, struct kl_err *err) {
+static enum kl_rc run_list_query(const struct kl_nested_run *run, const struct kl_eval *outer, struct kl_err *err) {
+    const struct kl_select *query = run->query;
     struct kl_eval ev = *outer;
     struct kl_val *vals = KL_ARENA_ARRAY(ev.arena, struct kl_val, query->n_output);
     if (vals == NULL) {
@@ -237,7 +237,7 @@ static enum kl_rc run_list_query(const struct kl_select *query, struct kl_query_
         }
         KL_TRY(kl_expr_eval(e, &ev, &vals[i], err));
     }
-    return sink->row(sink, vals, err);
+    return run->sink->row(run->sink, vals, err);
 }
 
 /* Counts one value from VALUES or a set-returning function and, for the first LIST_SAMPLE values, the table rows that

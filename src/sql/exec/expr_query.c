@@ -91,20 +91,25 @@ static enum kl_rc run_chosen(
     return rc;
 }
 
-enum kl_rc kl_joins__run_inner(const struct kl_select *query, struct kl_query_order *order,
-    const struct kl_val *outer_params, const struct kl_eval *ev, struct kl_sink *sink, struct kl_err *err) {
+enum kl_rc kl_joins__run_nested(const struct kl_nested_run *run, struct kl_eval *ev, struct kl_err *err) {
+    if (run->query->alternative == NULL) {
+        return kl_joins__run_steps(run->query, run->n_outer_params > 0, ev, run->sink, NULL, err);
+    }
+    if (run->order->select == NULL) {
+        choose_order(run->query, ev, run->order);
+    }
+    return run_chosen(run->order, ev, run->sink, err);
+}
+
+enum kl_rc kl_joins__run_inner(const struct kl_nested_run *run, const struct kl_eval *ev, struct kl_err *err) {
     struct kl_eval inner = *ev;
     inner.row = inner.results = NULL;
-    inner.outer_params = outer_params;
+    inner.outer_params = run->n_outer_params > 0 ? run->outer_params : NULL;
     inner.sets = &ev->joins->sets;
     KL_TRY(kl_eval_spend(&inner, KL_COST_ROW));
     KL_TRY(kl_eval_charge(&inner, RUN_STEPS, err));
-    if (query->alternative != NULL && order->select == NULL) {
-        choose_order(query, &inner, order);
-    }
-    enum kl_rc rc = query->alternative != NULL
-                        ? run_chosen(order, &inner, sink, err)
-                        : kl_joins__run_steps(query, outer_params != NULL, &inner, sink, NULL, err);
+    struct kl_nested_hook *hook = ev->joins->hook;
+    enum kl_rc rc = hook != NULL ? hook->run(hook, run, &inner, err) : kl_joins__run_nested(run, &inner, err);
     return rc == KL_E_END ? KL_OK : rc;
 }
 
@@ -213,7 +218,7 @@ static enum kl_rc materialize_rows(struct evaluation *a, struct kl_err *err) {
     a->sink = kl_joins__sink(materialize_row);
     kl_materialized_clear(&s->materialized);
     s->has_null = false;
-    KL_TRY(kl_joins__run_inner(a->query->select, &s->order, NULL, a->ev, &a->sink, err));
+    KL_TRY(kl_joins__run_inner(&(struct kl_nested_run){a->query->select, &s->order, NULL, 0, &a->sink}, a->ev, err));
     kl_arena_rewind(a->ev->arena, mark);
     s->is_cached = kl_materialized_build_index(&s->materialized);
     return s->is_cached ? KL_OK : kl_joins__out_of_memory(a->ev, err);
@@ -310,8 +315,9 @@ static enum kl_rc run_and_cache(
         }
     }
     a->sink = kl_joins__sink(process_row);
-    KL_TRY(kl_joins__run_inner(
-        a->query->select, &s->order, a->query->n_outer_params > 0 ? args : NULL, a->ev, &a->sink, err));
+    const struct kl_nested_run run = {a->query->select, &s->order, args, a->query->n_outer_params, &a->sink};
+    KL_TRY(kl_joins__run_inner(&run, a->ev, err));
+    s->epoch = a->ev->joins->epoch;
     s->result = a->result;
     s->is_cached = true;
     return KL_OK;
@@ -340,7 +346,8 @@ enum kl_rc kl_query_eval(const struct kl_expr *e, struct kl_eval *ev, struct kl_
             return rc;
         }
     } else {
-        if (!has_cached_result(e, a.state, args)) {
+        bool is_expired = q->n_outer_params > 0 && a.state->epoch != ev->joins->epoch;
+        if (is_expired || !has_cached_result(e, a.state, args)) {
             KL_TRY(run_and_cache(e, &a, args, err));
         }
         a.result = a.state->result;

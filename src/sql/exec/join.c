@@ -47,12 +47,15 @@ struct loop {
     const struct join *join;
 };
 
+/* A single-table plan runs as one step if its result is maintained. */
+static size_t count_steps(const struct kl_plan *plan) { return KL_MAX(plan->n_steps, (size_t)1); }
+
 enum kl_rc kl_joins_init(struct kl_joins *j, const struct kl_plan *plan, struct kl_opener *opener,
     struct kl_charge *charge, struct kl_err *err) {
     *j = (struct kl_joins){.plan = plan, .opener = opener, .is_deterministic = kl_plan_hides_rows(plan)};
     kl_arena_init(&j->arena, 0);
     j->arena.charge = charge;
-    j->steps = KL_ARENA_ARRAY(&j->arena, struct kl_step_run *, plan->n_steps);
+    j->steps = KL_ARENA_ARRAY(&j->arena, struct kl_step_run *, count_steps(plan));
     j->query_states = KL_ARENA_ARRAY(&j->arena, struct kl_query_run_state *, plan->n_queries);
     return j->steps != NULL && j->query_states != NULL ? KL_OK : kl_sql__no_memory(err);
 }
@@ -72,7 +75,7 @@ static void close_source(struct kl_step_run *run) {
 }
 
 void kl_joins_deinit(struct kl_joins *j) {
-    for (size_t i = 0; j->steps != NULL && i < j->plan->n_steps; i++) {
+    for (size_t i = 0; j->steps != NULL && i < count_steps(j->plan); i++) {
         struct kl_step_run *run = j->steps[i];
         if (run != NULL) {
             close_source(run);
@@ -436,6 +439,12 @@ static enum kl_rc find_rows(const struct loop *l, bool is_repeated, struct kl_er
     }
     if (l->ev->reads != NULL && l->step->table != NULL) {
         kl_reads_record(l->ev, l->step->table, l->step->policy_filter, l->step->path, (int)l->step->number);
+    }
+    if (run->substitute != NULL) {
+        run->from_source = false;
+        run->hash = 0;
+        run->next_materialized = run->substitute->first;
+        return KL_OK;
     }
 
     if (!run->stats.is_materialized && l->step->query != NULL) {

@@ -91,6 +91,10 @@ struct kl_step_run {
     struct kl_list_rows *list;      /* cursor in `arena` if the step streams the rows of a list; otherwise NULL */
     struct kl_query_order query;    /* join order of step->query */
     struct kl_recursion *recursion; /* NULL unless the step is recursive and has started */
+    /* Set by sql/maintain, and otherwise NULL: rows that replace those of the step's table and have passed its
+     * policies, and the kl_select_limits.top_n_range for its source. */
+    const struct kl_materialized *substitute;
+    const struct kl_range_values *top_n_range;
     /* State for the current outer row. */
     const struct kl_materialized_row *next_materialized, *current;
     uint64_t hash;
@@ -106,7 +110,9 @@ struct kl_joins {
     struct kl_step_run **steps; /* indexed by step number; an element is NULL until that step is used */
     /* indexed by subquery number; an element is NULL until that subquery is evaluated */
     struct kl_query_run_state **query_states;
-    struct kl_expr_set *sets; /* storage for kl_eval.sets, the sorted values of IN lists */
+    struct kl_expr_set *sets;    /* storage for kl_eval.sets, the sorted values of IN lists */
+    struct kl_nested_hook *hook; /* runs the nested queries of a maintained result; otherwise NULL */
+    uint64_t epoch;              /* incrementing it discards the cached results of correlated subqueries */
 };
 /* Initializes the state for one execution of a plan. Memory is accounted to `charge`, which may be NULL. The caller
  * must call kl_joins_deinit even if this function fails. */

@@ -1,4 +1,4 @@
-/* Internal declarations shared by join.c, step_queries.c, expr_query.c and cost.c. */
+/* Internal declarations shared by join.c, step_queries.c, expr_query.c and cost.c, and with sql/maintain. */
 #ifndef KL_SQL_EXEC_JOIN_INTERNAL_H
 #define KL_SQL_EXEC_JOIN_INTERNAL_H
 
@@ -9,7 +9,8 @@
 struct kl_query_run_state {
     struct kl_query_order order;
     bool is_cached;
-    bool has_null; /* for a hashed IN subquery: whether any of its rows contains a NULL */
+    uint64_t epoch; /* kl_joins.epoch when `result` was computed */
+    bool has_null;  /* for a hashed IN subquery: whether any of its rows contains a NULL */
     /* For an uncorrelated ANY or ALL, the subquery's rows. Otherwise only its arena is used, to hold `result` and
      * `args`. */
     struct kl_materialized materialized;
@@ -30,10 +31,23 @@ enum kl_rc kl_joins__run_steps(const struct kl_select *sel, bool is_repeated, st
     const struct kl_select_limits *limits, struct kl_err *err);
 
 /* ---- expr_query.c ---- */
-/* Runs a nested query. The sink may return KL_E_END to stop the query early, which is not an error. outer_params holds
- * the values that it reads from enclosing queries, or is NULL if there are none. */
-typedef enum kl_rc kl_joins__run_fn(const struct kl_select *query, struct kl_query_order *order,
-    const struct kl_val *outer_params, const struct kl_eval *ev, struct kl_sink *sink, struct kl_err *err);
+/* The arguments for one run of a nested query. */
+struct kl_nested_run {
+    const struct kl_select *query;
+    struct kl_query_order *order;
+    const struct kl_val *outer_params; /* values that the query reads from enclosing queries */
+    size_t n_outer_params;
+    struct kl_sink *sink; /* may return KL_E_END to stop the query early, which is not an error */
+};
+/* Replaces kl_joins__run_nested. */
+struct kl_nested_hook {
+    enum kl_rc (*run)(
+        struct kl_nested_hook *hook, const struct kl_nested_run *run, struct kl_eval *ev, struct kl_err *err);
+};
+/* Runs a nested query in its own evaluation context. Returns KL_E_END if the sink has stopped it. */
+enum kl_rc kl_joins__run_nested(const struct kl_nested_run *run, struct kl_eval *ev, struct kl_err *err);
+/* Runs a nested query, where `ev` is the context of the enclosing query. */
+typedef enum kl_rc kl_joins__run_fn(const struct kl_nested_run *run, const struct kl_eval *ev, struct kl_err *err);
 kl_joins__run_fn kl_joins__run_inner;
 
 /* ---- step_queries.c ---- */

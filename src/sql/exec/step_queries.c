@@ -63,7 +63,8 @@ static enum kl_rc run_one(struct queries *q, const struct kl_select *query, stru
     for (size_t i = 0; i < q->step->n_outer_params; i++) {
         KL_TRY(kl_expr_eval(q->step->outer_params[i], q->ev, &outer_params[i], err));
     }
-    KL_TRY(q->run_inner(query, order, q->step->n_outer_params > 0 ? outer_params : NULL, q->ev, sink, err));
+    KL_TRY(
+        q->run_inner(&(struct kl_nested_run){query, order, outer_params, q->step->n_outer_params, sink}, q->ev, err));
     kl_arena_rewind(q->ev->arena, mark);
     return KL_OK;
 }

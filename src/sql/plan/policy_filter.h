@@ -62,4 +62,10 @@ struct kl_policy_filter {
     const struct kl_policy_filter *next; /* filter of another command that the row must also pass, or NULL */
 };
 
+/* Combines the kl_plan_uses of a SELECT's own expressions with those of its policy filters. */
+static inline uint16_t kl_policy_add_uses(uint16_t own, uint16_t policies) {
+    uint16_t all = (own | policies) & (uint16_t)~KL_USES_POLICY_SESSION;
+    return policies & ~own & KL_USES_SESSION ? all | KL_USES_POLICY_SESSION : all;
+}
+
 #endif

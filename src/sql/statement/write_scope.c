@@ -249,7 +249,7 @@ enum kl_rc kl_row_scope__close(struct kl_row_scope *row, const char *clause) {
         return kl_sql__no_set_calls(clause, p->err);
     }
     b->reads_columns |= row->scope->binder.reads_columns || p->referenced & ((1u << row->n_rows) - 1);
-    uint16_t uses = p->uses | row->scope->binder.uses | row->top.uses;
+    uint16_t uses = p->uses | p->policy_uses | row->scope->binder.uses | row->top.uses;
     b->plan->uses |= uses;
 
     /* The engine prepares for these features only if the source query has them. */

@@ -471,6 +471,15 @@ static void finish_commands(struct kl__writer *w) {
     }
 }
 
+void kl__writer_announce_changes(struct kl__writer *w) {
+    for (const struct kl_change *c = w->changes; c < w->changes + w->n_changes; c++) {
+        _Atomic int64_t *lowest = &w->engine->writers[c->shard % w->engine->n_writers].unreported_seq;
+        if ((*lowest == 0 || c->seq < *lowest) && kl_table_is_stored(c->table)) {
+            *lowest = c->seq;
+        }
+    }
+}
+
 /* Reports the changes to the listener, each under the index of the writer that owns its shard. */
 static void notify_committed(struct kl__writer *w, bool all) {
     struct kl_engine *e = w->engine;
@@ -523,6 +532,10 @@ static void end_batch(struct kl__writer *w, bool all) {
     if (w->n_changes > 0 && w->engine->options.listener.committed != NULL) {
         notify_committed(w, all);
     }
+    w->unreported_seq = 0;
+    for (unsigned i = 0; all && i < w->engine->n_writers; i++) {
+        w->engine->writers[i].unreported_seq = 0;
+    }
 
     /* The changes may point into the `drain` arena, so it is reset last. */
     w->n_changes = 0;
@@ -558,6 +571,7 @@ static void flush_batch(struct kl__writer *w, bool all) {
     }
     struct kl__cache_commit cached = {.changes = w->changes, .n = rc == KL_OK ? w->n_changes : 0};
     kl__cache_commit_begin(e->cache.partitions, &cached);
+    kl__writer_announce_changes(w);
 
     if (rc == KL_OK && n > 0) {
         rc = kl__commit(e, w->commits, n, &err);

@@ -153,6 +153,8 @@ struct kl__writer {
     bool no_messages;               /* do not publish the changes to topics */
     struct kl_change *changes;
     size_t n_changes, cap_changes;
+    /* The lowest _seq of a commit that may be visible but has not reached the listener, or 0. Any thread reads it. */
+    _Atomic int64_t unreported_seq;
     size_t earlier_changes; /* number of entries in `changes` that precede the current command; 0 if KL__PRIVATE */
     /* undo history of the current command or transaction, allocated in the arena `drain`; NULL if none is recorded */
     struct kl__journal *journal;
@@ -227,6 +229,8 @@ void kl__writer_add(struct kl__writer *w, struct kl__cmd *c);
 /* Works like kl__writer_flush for the batches of all shards, regardless of which writer owns them. Must be called on
  * writer 0 while the other writers are paused. */
 void kl__writer_flush_all(struct kl__writer *w);
+/* Sets unreported_seq in the writers that own the recorded row changes. Call before the commit can become visible. */
+void kl__writer_announce_changes(struct kl__writer *w);
 /* Reports the recorded row changes to the table watches (kl__watch_begin) and the listener, and clears them. Call after
  * the commit, once the caches have been updated. */
 void kl__writer_end_batch(struct kl__writer *w);

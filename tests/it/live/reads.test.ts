@@ -2,12 +2,11 @@
 import assert from 'node:assert/strict';
 import { after, before } from 'node:test';
 import { findLeader, startCluster } from '../lib/cluster.js';
-import { canonical, Copy } from '../lib/copy.js';
 import { Client } from '../lib/http.js';
 import { scaled, seeded, type Random } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
-import { Socket } from '../lib/ws.js';
+import { Watcher } from '../lib/watcher.js';
 
 const config = {
   'storage.durability': 'async',
@@ -44,38 +43,6 @@ async function createTables(admin: Client): Promise<void> {
     CREATE POLICY everybody ON t.messages FOR SELECT USING (true);
     CREATE POLICY members ON t.secrets FOR SELECT
       USING (room IN (SELECT room FROM t.members WHERE user_id = CURRENT_USER()))`);
-}
-
-class Watcher {
-  private static syncs = 0;
-  private constructor(
-    readonly socket: Socket,
-    readonly copies: Copy[],
-  ) {}
-
-  static async open(user: Client, queries: string[]): Promise<Watcher> {
-    const socket = await Socket.open(user);
-    const copies = queries.map((sql, i) => new Copy(user, `q${++Watcher.syncs}_${i}`, sql, 'auto'));
-    await Promise.all(copies.map((copy) => copy.connect(socket)));
-    return new Watcher(socket, copies);
-  }
-  /**
-   * Waits until all committed changes have arrived, then asserts that each subscriber's rows equal the result of its
-   * SELECT.
-   */
-  async check(since: string): Promise<void> {
-    const id = ++Watcher.syncs;
-    const from = this.socket.messages.length;
-    this.socket.send({ type: 'sync', id });
-    await this.socket.find((m) => m.type === 'synced' && m.id === id, from, 30_000);
-    const results = await this.copies[0].client.all(this.copies.map((copy) => copy.sql).join(';\n'));
-    for (const [i, copy] of this.copies.entries()) {
-      const { schema, rows = [] } = results[i];
-      const expected = rows.map((row) => Object.fromEntries(schema!.map((column, k) => [column.name, row[k]])));
-      assert.equal(copy.error, undefined, copy.sql);
-      assert.deepEqual(copy.snapshot(), canonical(expected), `${copy.sql}\nafter ${since}`);
-    }
-  }
 }
 
 // ---- commits that trigger a reevaluation ----
@@ -145,19 +112,19 @@ test('a single-table query reruns only if the old or new row matches its filter,
   ]);
 });
 
-test('a query with LIMIT does not rerun for rows that sort after its last row', async () => {
+test('a query with LIMIT does not rerun for rows that sort after its spare row', async () => {
   await fillTables();
   await expectRuns('SELECT id FROM t.messages WHERE room = 1 ORDER BY at DESC LIMIT 3', [
-    `-${insert('messages', 1001, 1, 170)}`,
+    `-${insert('messages', 1001, 1, 160)}`,
     `-${insert('messages', 1002, 2, 500)}`,
     `+${insert('messages', 1003, 1, 500)}`,
-    '-DELETE FROM t.messages WHERE id = 171',
-    '+DELETE FROM t.messages WHERE id = 1003',
+    '-DELETE FROM t.messages WHERE id = 151',
+    '+DELETE FROM t.messages WHERE id IN (1003, 171, 161)',
     '+DELETE FROM t.messages WHERE id = 1001',
     `+${insert('messages', 1004, 1, null)}`,
   ]);
   await expectRuns('SELECT id FROM t.notes ORDER BY price, id LIMIT 2 OFFSET 1', [
-    '-UPDATE t.notes SET price = 3.01 WHERE id = 100',
+    '-UPDATE t.notes SET price = 4.01 WHERE id = 100',
     '+UPDATE t.notes SET price = 0.5 WHERE id = 100',
   ]);
   await expectRuns('SELECT id FROM t.notes ORDER BY _seq DESC LIMIT 2', [

@@ -11,6 +11,20 @@ import { Panel, Table } from '../../parts/Table.js';
 import { Ago } from '../../parts/Time.js';
 import type { By, Group, Subscription } from './groups.js';
 
+/** Explains how the server keeps a subscription up to date. */
+function describeMaintenance({ maintenance, fallback_reason, shared, runs, complete_runs }: Subscription): string {
+  const counts = `${complete_runs} of ${runs} runs read the whole result.`;
+  const method = {
+    loading: 'The first result is being computed.',
+    filter: 'Each row change is evaluated individually.',
+    rows: `The result is updated from the changed rows. ${counts}`,
+    join: `Only the affected rows of the join are evaluated again. ${counts}`,
+    aggregate: `The aggregates are adjusted by each change. ${counts}`,
+    complete: `The whole query runs again after each change, because it ${fallback_reason}.`,
+  }[maintenance ?? 'loading'];
+  return shared ? `${method} Subscribers share this work.` : method;
+}
+
 const SHOWN = 100;
 const KILLED_MAX = 500; // maximum number of KILL statements per request
 
@@ -36,11 +50,7 @@ export function Detail({ group, by, again }: { group: Group; by: By; again: () =
       {by !== 'user' && (
         <>
           <CodeBlock text={first.query} />
-          <p class="quiet">
-            {first.kind === 'rows'
-              ? 'Each row change is evaluated individually.'
-              : 'The query runs again whenever its tables change.'}
-          </p>
+          <p class="quiet">{describeMaintenance(first)}</p>
           {options.length > 0 && (
             <p class="quiet">{options.map(([name, value]) => `${name} = ${JSON.stringify(value)}`).join(', ')}</p>
           )}

@@ -8,8 +8,12 @@ export interface Subscription {
   query: string;
   options: Record<string, unknown> | null;
   status: string;
-  /** `rows` if each change is evaluated individually, or `result` if the whole query runs again. */
-  kind: string;
+  /** How changes are processed, or null before the first result. */
+  maintenance: 'filter' | 'rows' | 'join' | 'aggregate' | 'complete' | null;
+  fallback_reason: string | null;
+  shared: boolean;
+  runs: string;
+  complete_runs: string;
   client_addr: string | null;
   user_agent: string | null;
   changes: string;

@@ -20,7 +20,8 @@ const METRICS = ['live_clients', 'live_messages_delivered', 'live_event_us_p99',
  * Lists the subscriptions with their sessions. It uses an outer join, because a client that authenticated with a
  * password or the local root token has no session.
  */
-const LIST_SQL = `SELECT l.live_id, l.connection_id, l.user_id, l.query, l.options, l.status, l.kind, l.changes,
+const LIST_SQL = `SELECT l.live_id, l.connection_id, l.user_id, l.query, l.options, l.status, l.changes,
+    l.maintenance, l.fallback_reason, l.shared, l.runs, l.complete_runs,
     l.rows, l.run_us, l.queued_bytes, l.created_at, l.last_update, s.client_addr, s.user_agent
   FROM system.live AS l LEFT JOIN (SELECT * FROM system.sessions WHERE user_id = ANY($1)) AS s
   ON s.session_id = l.session_id`;

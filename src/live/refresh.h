@@ -1,0 +1,45 @@
+/* Brings the result of a re-run query up to date. rerun.c schedules that, and delivers the outcome.
+ *
+ * The struct belongs to the query pool during kl_live__refresh, and to the query's event loop otherwise. */
+#ifndef KL_LIVE_REFRESH_H
+#define KL_LIVE_REFRESH_H
+
+#include "live/registry.h"
+#include "live/result.h"
+
+struct kl_live__refresh {
+    /* Input. */
+    struct kl_live *live;
+    const struct kl_live__query *query; /* borrowed */
+    struct kl_live__viewer *viewers;    /* borrowed list of those who share the result; NULL if it is not shared */
+    bool has_late_watch;                /* a watch has reported `missed` since the previous run */
+
+    /* State between runs. */
+    struct kl_live__watches watches;
+    struct kl_live__result *result;
+    struct kl_maintained *maintained;     /* NULL if the next run must read the whole result */
+    const struct kl_live__viewer *runner; /* viewer in whose session `maintained` was computed, or NULL */
+    unsigned n_failures;                  /* number of times that maintenance has failed */
+    uint64_t n_paused_runs;               /* number of complete runs before it is tried again */
+
+    /* Output. */
+    enum kl_rc rc; /* KL_E_PERMISSION_DENIED if no viewer is admitted */
+    struct kl_err err;
+    struct kl_live__frames changes; /* change events */
+    bool renewed;                   /* no differences are available, so all subscribers receive the whole result */
+    bool was_complete;              /* the whole result was read from storage */
+    const char *fallback_reason;    /* static; set if `maintained` is NULL */
+    /* The previous result if a viewer has lost its admission, and otherwise NULL. The caller frees it. */
+    struct kl_live__result *previous;
+    int64_t seq, began_ns, run_us;
+    int64_t until_change_us; /* microseconds until the passage of time changes the result; see struct kl_eval */
+};
+/* Tests the viewers, updates the result at a new snapshot, and prepares the watches for its reads. After an error, the
+ * result is unchanged, and no state refers to the query. */
+void kl_live__refresh(struct kl_live__refresh *f);
+/* Discards the maintained state, and makes the next runs complete ones. */
+void kl_live__refresh_pause(struct kl_live__refresh *f, const char *reason);
+size_t kl_live__refresh_bytes(const struct kl_live__refresh *f); /* Returns the memory of the state between runs. */
+void kl_live__refresh_deinit(struct kl_live__refresh *f);        /* Frees the state and the output. */
+
+#endif
