@@ -441,6 +441,7 @@ static enum kl_rc submit_job(struct waiter *w, struct kl_err *err) {
         }
     }
     KL_TRY(list_tables(plan, &progress, err));
+    KL_TRY(kl__backfill_check_write(w->run, &r->stmts[r->current], err));
     KL_TRY(kl__backfill_begin_job(r, w->number, err));
 
     struct kl_buf record = {0};

@@ -3,6 +3,7 @@
 
 #include "catalog/user_type.h"
 #include "auth/directory.h"
+#include "request/backfill_fingerprint.h"
 #include "request/migration.h"
 #include "request/validation.h"
 #include "request/write_reach.h"
@@ -19,14 +20,11 @@
 #include "txn/open.h"
 #include "sql/exec/routine.h"
 #include "catalog/routine.h"
-#include "sql/lex/lex.h"
 
 #include <ctype.h>
 #include <stdlib.h>
 
 #define PROBED_ACCOUNTS 1000 /* well within the limit of kl__table_probe_other_users */
-#define EXPORT_FINGERPRINT 5
-#define HASH_FACTOR 0x9e3779b97f4a7c15ULL
 #define AUTO_BACKFILLS __attribute__((cleanup(kl__backfills_deinit))) struct kl__backfills
 
 static bool is_user_table(const struct kl_table *t) {
@@ -151,44 +149,6 @@ static void add_target(struct kl__backfills *list, const struct kl_plan *p) {
     }
 }
 
-/* Returns a hash that can be stored, because it is the same in every process. */
-static uint64_t hash_name(const char *name) {
-    uint64_t hash = 0;
-    for (; *name != '\0'; name++) {
-        hash = (hash + (uint8_t)*name) * HASH_FACTOR;
-        hash ^= hash >> 29;
-    }
-    return hash;
-}
-
-/* Identifies a backfill by its target and its assigned columns, so that a repetition can have other conditions. It uses
- * their names, because a restore or a repeated CREATE TABLE assigns other ids. */
-static uint64_t fingerprint_of(const struct kl_plan *p) {
-    if (!kl_plan_is_dml(p)) {
-        return p->kind == KL_PLAN_CREATE_TABLE_AS ? KL__BACKFILL_ANY_TARGET : EXPORT_FINGERPRINT;
-    }
-    uint64_t sum = hash_name(p->table->qualified.ptr) + (p->kind == KL_PLAN_DELETE ? 2 : 0);
-    for (size_t i = 0; p->kind == KL_PLAN_UPDATE && i < p->dml->n_set; i++) {
-        sum += hash_name(p->table->cols[p->dml->set_cols[i]].name);
-    }
-    return sum | 1;
-}
-
-/* Returns true if a statement over all users compares _user with a value or a list. */
-static bool selects_users(const struct kl__stmt *s) {
-    struct kl_lexer lexer;
-    struct kl_tok t;
-    bool follows_user = false;
-    kl_sql__scan_init(&lexer, s->inner);
-    for (kl_sql__scan(&lexer, &t); t.kind != KL_TOK_END && t.kind != KL_TOK_BAD; kl_sql__scan(&lexer, &t)) {
-        if (follows_user && (t.kind == KL_TOK_STRING || t.kind == KL_TOK_PARAM || kl_slice_ieq_str(t.text, "in"))) {
-            return true;
-        }
-        follows_user = kl_slice_eq_str(t.text, "=") ? follows_user : kl_slice_ieq_str(t.text, "_user");
-    }
-    return false;
-}
-
 /* Lists the USER tables and their columns that a write or an export in statement `s` reads. Entries can repeat. */
 static void list_sources(
     const struct kl__run *r, const struct kl__stmt *s, const struct kl_plan *p, struct kl__backfills *list) {
@@ -212,8 +172,7 @@ static void list_sources(
     }
 
     if (list->n > 0) {
-        bool is_narrow = (kl_plan_is_dml(p) && p->access.pk != NULL) || (s->all_users && selects_users(s));
-        uint64_t fingerprint = fingerprint_of(p) & ~(uint64_t)is_narrow;
+        uint64_t fingerprint = kl__backfill_fingerprint(s, p);
         for (size_t i = 0; i < list->n; i++) {
             list->items[i].fingerprint = fingerprint;
         }
@@ -487,6 +446,9 @@ enum kl_rc kl__backfill_end(struct kl__run *r, struct kl_err *err) {
                 .table = b->table, .kind = KL__USE_BACKFILL, .fingerprint = b->fingerprint, .column = b->column};
         }
     }
+    for (size_t i = 0; i < list.n; i++) {
+        list.items[i].fingerprint |= KL__BACKFILL_UNCOMMITTED;
+    }
     return kl__backfills_store(r->engine, &list, err);
 }
 
@@ -550,7 +512,8 @@ static enum kl_rc reject_drop(struct kl__run *r, const struct kl_table *t, int64
         kl_err_hint(err, "Wait until system.jobs shows its job as completed.");
     } else {
         kl_err_hint(err,
-            "Repeat the statement as EXECUTE AS ALL USERS (...). To drop the data anyway, first "
+            "Repeat that backfill as EXECUTE AS ALL USERS (...), with the same conditions or none. To drop the data "
+            "anyway, first "
             "run ALTER TABLE %s DISMISS BACKFILL.",
             t->qualified.ptr);
     }
@@ -584,4 +547,66 @@ enum kl_rc kl__backfill_check(struct kl__run *r, const struct kl_plan *p, struct
     }
     kl_cat_release(cat);
     return rc;
+}
+
+/* Returns true if a write over all users may repeat an earlier backfill, whose result the backfill `later` has read. */
+static bool may_precede(
+    const struct kl_plan *p, const struct kl__backfill *later, const struct kl__backfills *records) {
+    AUTO_BACKFILLS read = {0};
+    for (size_t i = 0; p->kind == KL_PLAN_UPDATE && p->write->query == NULL && i < p->dml->n_set; i++) {
+        size_t from = read.n;
+        add_expression(&read, p->table, p->dml->set_exprs[i]);
+        remove_column(&read, from, p->table->cols[p->dml->set_cols[i]].id);
+    }
+    for (const struct kl_column *c = p->table->cols; c < p->table->cols + p->table->n_cols; c++) {
+        bool is_unfilled = kl__backfill_column_target(p->table, c) == (later->fingerprint & KL__BACKFILL_TARGET_MASK);
+        for (size_t i = 0; is_unfilled && i < read.n; i++) {
+            if (read.items[i].column == c->id) {
+                return false;
+            }
+        }
+    }
+
+    bool copies = read.n > 0 || (p->kind != KL_PLAN_DELETE && p->write->query != NULL);
+    bool is_recorded = later->fingerprint == KL__BACKFILL_ANY_TARGET;
+    for (size_t i = 0; !is_recorded && i < records->n; i++) { /* a rejected attempt of this write does not count */
+        is_recorded = (records->items[i].fingerprint & (KL__BACKFILL_TARGET_MASK | KL__BACKFILL_UNCOMMITTED)) ==
+                      kl__backfill_target(p);
+    }
+    return copies && is_recorded;
+}
+
+/* Returns true if a write replaces the values that a record of another backfill protects, or deletes the rows that it
+ * has copied. */
+static bool overwrites_source(const struct kl_plan *p, const struct kl__backfill *b) {
+    if (b->table != p->table->id || (b->fingerprint & KL__BACKFILL_TARGET_MASK) == kl__backfill_target(p)) {
+        return false;
+    }
+    for (size_t i = 0; i < p->table->n_cols; i++) {
+        if (p->table->cols[i].id == b->column) {
+            return kl__plan_assigns(p, i);
+        }
+    }
+    return p->kind == KL_PLAN_DELETE && b->column >= KL__BACKFILL_EXPORTED && b->fingerprint & KL__BACKFILL_INSERTS;
+}
+
+enum kl_rc kl__backfill_check_write(struct kl__run *r, const struct kl__stmt *s, struct kl_err *err) {
+    const struct kl_plan *p = s->bound.plan;
+    bool only_inserts = p->kind == KL_PLAN_INSERT && (p->insert->conflict == NULL || !p->insert->conflict->update);
+    if (!is_user_table(p->table) || only_inserts || s->n_pieces > 0 || kl__user_batch_of(r->request) != NULL) {
+        return KL_OK;
+    }
+    if (r->engine->follows) {
+        return kl__fail_not_leader(r->engine, err);
+    }
+
+    AUTO_BACKFILLS list = {0};
+    KL_TRY(kl__backfills_load(r->engine, &r->ctx.until, &list, err));
+    for (size_t i = 0; i < list.n; i++) {
+        if (overwrites_source(p, &list.items[i]) && !is_repeated(r->open, &list.items[i]) &&
+            !may_precede(p, &list.items[i], &list)) {
+            return reject_drop(r, p->table, list.items[i].job, err);
+        }
+    }
+    return KL_OK;
 }

@@ -32,5 +32,7 @@ enum kl_rc kl__backfill_end(struct kl__run *r, struct kl_err *err);
 bool kl__backfill_concerns(const struct kl_plan *p);
 /* Fails if the statement drops the source of a recorded backfill. For DISMISS BACKFILL, deletes the records. */
 enum kl_rc kl__backfill_check(struct kl__run *r, const struct kl_plan *p, struct kl_err *err);
+/* Fails if a write over all users would overwrite or delete such a source. */
+enum kl_rc kl__backfill_check_write(struct kl__run *r, const struct kl__stmt *s, struct kl_err *err);
 
 #endif

@@ -3,6 +3,7 @@
  * One plan runs in a different session for each user, so its scans cannot leave that user's partitions. Accounts are
  * visited in the order of their ids. Unlike a query over all users, a write includes dropped users, who can still be
  * restored, and an administrator's write includes every role, because a later ALTER TABLE affects all of those rows. */
+#include "request/backfill.h"
 #include "request/cross_shard.h"
 #include "request/each_user.h"
 #include "storage/writer/erased.h"
@@ -323,6 +324,7 @@ static enum kl_rc run_statement(struct each_user *x, struct kl_err *err) {
     if (kl__write_reach(x->stmt) == KL__REACH_NAMED) {
         KL_TRY(run_for_owners(x, err));
     } else {
+        KL_TRY(kl__backfill_check_write(x->run, x->stmt, err));
         KL_TRY(run_for_accounts(x, err));
     }
     if (x->txn->read_committed) {

@@ -4,6 +4,8 @@
 #include <stdlib.h>
 
 #define KEY_BYTES 22
+#define TARGET_BYTES 10 /* the part of a key that precedes the hash of the conditions */
+#define RECORDS_PER_TARGET 128
 #define RECORD_BYTES (KEY_BYTES + 8)
 
 static const char prefix[] = {KL_META_ALL_USERS, 'b'};
@@ -16,8 +18,10 @@ void kl__backfills_add(struct kl__backfills *list, struct kl__backfill entry) {
 void kl__backfills_deinit(struct kl__backfills *list) { free(list->items); }
 
 bool kl__backfill_releases(const struct kl__backfill *done, const struct kl__backfill *record) {
-    bool is_repetition = done->fingerprint == record->fingerprint || done->fingerprint == (record->fingerprint | 1) ||
-                         (record->fingerprint == KL__BACKFILL_ANY_TARGET && done->fingerprint & 1);
+    bool covers_all = (done->fingerprint & ~KL__BACKFILL_TARGET_MASK) == 0;
+    bool is_repetition = done->fingerprint == (record->fingerprint & ~KL__BACKFILL_UNCOMMITTED) ||
+                         done->fingerprint == (record->fingerprint & KL__BACKFILL_TARGET_MASK) ||
+                         (record->fingerprint == KL__BACKFILL_ANY_TARGET && covers_all);
     return done->table == record->table &&
            (done->fingerprint == 0 || (is_repetition && done->column == record->column));
 }
@@ -91,17 +95,44 @@ static enum kl_rc save(struct kl_engine *e, struct saving x, struct kl_err *err)
     return kl__awaited_end(&x.wait, kl__cmd_post(&x.wait.cmd), err);
 }
 
+static bool is_stored(struct kl_engine *e, const struct kl__backfill *b) {
+    char bytes[2 * RECORD_BYTES];
+    struct kl_buf record = kl_buf_on(bytes, sizeof(bytes));
+    struct kl_pinned stored;
+    encode(b, &record);
+    enum kl_rc rc = kl_kv_get(e->options.store, NULL, KL_CF_META, kl_slice(bytes, KEY_BYTES), &stored, NULL);
+    if (rc == KL_OK) {
+        kl_pinned_release(&stored);
+    }
+    return rc == KL_OK;
+}
+
+/* Returns true if the entry's target has fewer than RECORDS_PER_TARGET records. */
+static bool has_space(struct kl_engine *e, const struct kl__backfill *b) {
+    char bytes[2 * RECORD_BYTES];
+    struct kl_buf record = kl_buf_on(bytes, sizeof(bytes));
+    encode(b, &record);
+    const struct kl_iter_options options = {.cf = KL_CF_META, .prefix = kl_slice(bytes, TARGET_BYTES)};
+    struct kl_iter *it = kl_iter_new(e->options.store, &options);
+    size_t n = 0;
+    for (kl_iter_seek_first(it); kl_iter_valid(it) && n < RECORDS_PER_TARGET; kl_iter_next(it)) {
+        n++;
+    }
+    return kl_iter_end(it, KL_OK, &(struct kl_err){0}) == KL_OK && n < RECORDS_PER_TARGET;
+}
+
 enum kl_rc kl__backfills_store(struct kl_engine *e, const struct kl__backfills *list, struct kl_err *err) {
     kl_auto_buf records = {0};
     for (size_t i = 0; i < list->n; i++) {
-        size_t at = records.len;
-        struct kl_pinned stored;
-        encode(&list->items[i], &records);
-        if (!records.failed && list->items[i].job == 0 &&
-            kl_kv_get(e->options.store, NULL, KL_CF_META, kl_slice(records.data + at, KEY_BYTES), &stored, NULL) ==
-                KL_OK) {
-            kl_pinned_release(&stored);
-            records.len = at;
+        const struct kl__backfill *b = &list->items[i];
+
+        /* Conditions can have any number of values. One record without conditions stands for all of them. */
+        struct kl__backfill general = *b;
+        general.fingerprint &= KL__BACKFILL_TARGET_MASK | KL__BACKFILL_UNCOMMITTED;
+        if (b->job != 0) {
+            encode(b, &records);
+        } else if (!is_stored(e, &general) && !is_stored(e, b)) {
+            encode(has_space(e, b) ? b : &general, &records);
         }
     }
     return save(e, (struct saving){.records = &records}, err);

@@ -11,8 +11,11 @@
 #define KL__BACKFILL_TABLE UINT64_MAX          /* instead of a column: the statement uses the table's rows */
 #define KL__BACKFILL_EXPORTED (UINT64_MAX - 1) /* instead of a column: it copies them out of the namespace */
 
-/* The lowest bit of a fingerprint is clear if the statement selects one key or names its users. */
-#define KL__BACKFILL_ANY_TARGET 2 /* the fingerprint of a query whose rows go to an unknown or new table */
+/* The upper half of a fingerprint identifies the statement's target. The lower half is a hash of its conditions, or 0
+ * if it covers every row. */
+#define KL__BACKFILL_TARGET_MASK (UINT64_MAX << 32)
+#define KL__BACKFILL_UNCOMMITTED 2ULL /* a flag in the lower half: the statement over all users has not committed */
+#define KL__BACKFILL_ANY_TARGET (1ULL << 32) /* the fingerprint of a query whose rows go to an unknown or new table */
 
 struct kl__backfill {
     uint32_t table;

@@ -121,6 +121,10 @@ for (const script of [
   ['SELECT * INTO rejected FROM t'],
   [fill, "EXECUTE AS ALL USERS (UPDATE t SET fresh = '' WHERE fresh IS NULL)"],
   [fill, fillAll.replace('true', 'id = 9')],
+  [fill, fillAll.replace('true', 'id < 1')],
+  [fill, fillAll.replace('true', 'unused IS NOT NULL')],
+  [fill.replace('true', "old > 'a'"), fillAll.replace('true', "old > 'z'")],
+  ['INSERT INTO copies SELECT old FROM t', 'EXECUTE AS ALL USERS (INSERT INTO copies SELECT old FROM t LIMIT 0)'],
   [fill, fillAll.replace('true', "_user = 'root'")],
   [
     "CREATE USER 'gone'",
@@ -137,6 +141,38 @@ for (const script of [
     for (const sql of [drop, 'DROP TABLE t', 'ALTER TABLE t ALTER old TYPE TEXT USING fresh']) await isBlocked(sql);
   });
 }
+
+test('a repetition needs the same condition, or none', async () => {
+  const above = (n: number) => fill.replace('true', `id > ${n}`);
+  await setUp();
+  await root.all(`${above(0)}; EXECUTE AS ALL USERS (${above(0).toLowerCase()})`);
+  await root.ok(drop);
+
+  await setUp();
+  const statements = Array.from({ length: 50 }, (_, n) => above(n));
+  await root.all(statements.join(';'));
+  await root.ok(`EXECUTE AS ALL USERS (${above(49)})`);
+  await isBlocked();
+  await root.ok(fillAll);
+  await root.ok(drop);
+});
+
+test('a write over all users cannot destroy the source', { singleGroup: 'wide transaction' }, async () => {
+  const clear = 'EXECUTE AS ALL USERS (UPDATE t SET old = NULL WHERE true)';
+  await setUp();
+  await root.all(`${fill}; INSERT INTO copies SELECT fresh FROM t`);
+  await isBlocked(clear);
+  await isBlocked(`BEGIN; ${clear}; COMMIT`);
+  await isBlocked(clear.replace('NULL WHERE true', 'unused WHERE true RETURNING id'));
+  await isBlocked('EXECUTE AS ALL USERS (DELETE FROM t WHERE true)');
+
+  for (const sql of ['BEGIN', fillAll, clear, 'COMMIT']) await db.rows(sql);
+  assert.deepEqual(await ann.rows('SELECT old, fresh FROM t'), [[null, 'text']]);
+
+  await setUp();
+  await root.all(`${fill}; UPDATE t SET old = fresh WHERE true`);
+  await isBlocked(clear.replace('NULL', 'fresh'));
+});
 
 test('a backup contains the records', async () => {
   await setUp();
