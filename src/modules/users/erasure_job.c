@@ -436,7 +436,8 @@ static enum kl_rc empty_storages(
                 continue;
             }
             enum kl_rc one = empty_storage(x, s, &storage_err);
-            if (one != KL_OK || kl__archive_may_keep_user(x->engine, s, &x->scope)) {
+            if (one != KL_OK ||
+                kl__archive_may_keep_user(x->engine, s, &x->scope, &(struct kl_deadline){.cancelled = x->stop})) {
                 append_storage(left, kl_slice_str(s->id));
             }
             if (rc == KL_OK && one != KL_OK) {

@@ -4,8 +4,10 @@
 
 #include "storage/scan/storages.h"
 
-/* Returns true if the user's shard is lost, and the storage has no single directory for the user, so that
- * kl__archive_remove_user misses the files of dropped and renamed tables. Defined in storages.c. Any thread. */
-bool kl__archive_may_keep_user(struct kl_engine *e, const struct kl_storage *s, const struct kl_scope *user);
+/* Returns true if kl__archive_remove_user may have missed files of dropped and renamed tables, because the storage has
+ * no single directory for the user. Lists the storage if the user's shard may once have been lost. A matching path can
+ * also belong to a SHARED table or a nested storage, so nothing is deleted. Defined in storages.c. Blocks. */
+bool kl__archive_may_keep_user(
+    struct kl_engine *e, const struct kl_storage *s, const struct kl_scope *user, const struct kl_deadline *until);
 
 #endif

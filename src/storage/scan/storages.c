@@ -6,6 +6,7 @@
 #include "storage/scan/pinned_paths.h"
 #include "storage/writer/shard_map.h"
 
+#include <fnmatch.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -372,10 +373,66 @@ static char *user_template(const struct kl_storage *s, const struct kl_scope *sc
     return NULL;
 }
 
-bool kl__archive_may_keep_user(struct kl_engine *e, const struct kl_storage *s, const struct kl_scope *user) {
+struct user_search {
+    struct kl_buf patterns[2]; /* match the directories of the user's id and alias */
+    bool is_found;
+};
+
+/* Appends a pattern for fnmatch() that matches the directories of one name of a user in all tables. */
+static void put_pattern(const char *template, struct kl_slice name, struct kl_buf *out) {
+    kl_auto_buf user = {0};
+    kl__archive_put_user(name, &user);
+    for (const char *p = template; *p != '\0' && strcmp(p, "/") != 0; p = *p == '{' ? strchr(p, '}') + 1 : p + 1) {
+        if (*p == '{' && strncmp(p, "{userId}", 8) != 0) {
+            kl_buf_putc(out, '*');
+            continue;
+        }
+        const struct kl_slice literal = *p == '{' ? kl_buf_view(&user) : kl_slice(p, 1);
+        for (size_t i = 0; i < literal.len; i++) {
+            kl_buf_puts(out, strchr("*?[\\", literal.ptr[i]) != NULL ? "\\" : "");
+            kl_buf_putc(out, literal.ptr[i]);
+        }
+    }
+    kl_buf_putc(out, '\0');
+    out->failed |= user.failed;
+}
+
+static enum kl_rc match_user(void *ctx, const struct kl_object_store_item *item, struct kl_err *err) {
+    struct user_search *x = ctx;
+    for (size_t i = 0; i < KL_LEN(x->patterns); i++) {
+        x->is_found |=
+            x->patterns[i].failed || fnmatch(x->patterns[i].data, item->path, FNM_PATHNAME | FNM_LEADING_DIR) == 0;
+    }
+    return x->is_found ? KL_E_END : KL_OK;
+}
+
+bool kl__archive_may_keep_user(
+    struct kl_engine *e, const struct kl_storage *s, const struct kl_scope *user, const struct kl_deadline *until) {
     kl_autofree char *template = user_template(s, user);
-    const bool is_lost = kl__is_sharded(e) && kl__shard_placement(e, user->shard).is_lost;
-    return template == NULL && is_lost && kl__storage_base(e, s) != NULL;
+    if (template != NULL || !kl__is_sharded(e) || kl__storage_base(e, s) == NULL) {
+        return false;
+    }
+    const struct kl__shard_placement placement = kl__shard_placement(e, user->shard);
+    if (placement.is_lost || placement.epoch == 0) { /* every loss increases the epoch */
+        return placement.is_lost;
+    }
+
+    char alias[KL__OWNER_ALIAS_BYTES];
+    struct kl__open_storage *o;
+    struct kl_err err = {0};
+    if (kl__owner_alias(e, user->user, alias, &err) != KL_OK || kl__archive_open(e, s->id, &o, &err) != KL_OK) {
+        return true;
+    }
+    struct user_search x = {0};
+    put_pattern(s->user_template, user->user, &x.patterns[0]);
+    put_pattern(s->user_template, alias[0] != '\0' ? kl_slice_str(alias) : user->user, &x.patterns[1]);
+    const struct kl_object_store_visitor visitor = {.each = match_user, .ctx = &x};
+    enum kl_rc rc = kl_object_store_list(o->blob, "", &visitor, until, &err);
+
+    kl__archive_close(e, o);
+    kl_buf_deinit(&x.patterns[0]);
+    kl_buf_deinit(&x.patterns[1]);
+    return rc != KL_OK || x.is_found;
 }
 
 struct removal {

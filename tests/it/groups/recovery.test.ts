@@ -242,6 +242,15 @@ test('an erasure searches the unused storages after a lost shard is reset', { ti
   await root.ok(`CLUSTER RESET SHARD ${shard}`);
   await erase(root, 'ann');
   assert.deepEqual(storages(), []);
+  assert.equal(await root.value('SELECT outstanding FROM system.erasures'), null);
+});
+
+test("an erasure reports a dropped table's files after a lost shard is reset", { tier: 'long' }, async (t) => {
+  const { root, shard } = await loseFiles(t);
+  await root.all(`DROP TABLE a.by_table; CLUSTER RESET SHARD ${shard}`);
+  await root.ok("DROP USER 'ann' IMMEDIATELY");
+  await soon(async () => assert.ok(await root.value('SELECT done_at FROM system.erasures')));
+  assert.equal(await root.value('SELECT outstanding FROM system.erasures'), 'by_table');
 });
 
 test('an erasure searches the unused storages for a lost shard, or reports them', { tier: 'long' }, async (t) => {
