@@ -229,8 +229,9 @@ static void remove_redundant(struct kl_migration *m, const struct kl_split_part 
     }
 }
 
-/* Rejects a statement that would undo SET search_path in PostgreSQL, because here it lasts until the file ends. */
-static bool check_search_path(struct kl_cli *cli, const struct kl_migration *m) {
+/* Rejects a statement that would undo SET of the parameter in PostgreSQL, because here it lasts until the file ends. */
+static bool check_setting(struct kl_cli *cli, const struct kl_migration *m, const char *parameter) {
+    const bool is_path = strcmp(parameter, "search_path") == 0;
     const struct kl_slice text = kl_buf_view(&m->text);
     bool is_set = false, is_local = false, has_savepoint = false, follows_savepoint = false, is_undone = false;
     for (size_t i = 0, n; i < m->n_steps; i++) {
@@ -239,24 +240,30 @@ static bool check_search_path(struct kl_cli *cli, const struct kl_migration *m) 
              at = kl_cli__statement_at(step->text, at, 2)) {
             const struct kl_split_part s = {.kind = KL_SPLIT_STATEMENT, .text = kl_slice_from(text, step->offset + at)};
             const struct kl_slice name = kl_slice_from(s.text, setting_offset(&s));
-            if (starts_with_tokens(name, "search_path", &n) || starts_with_tokens(name, "schema", &n)) {
+            if (starts_with_tokens(name, parameter, &n) || (is_path && starts_with_tokens(name, "schema", &n))) {
                 is_set = true;
                 is_local = starts_with_tokens(s.text, "SET LOCAL", &n);
                 follows_savepoint = has_savepoint;
                 is_undone = false;
-            } else if (is_undone) {
-                return kl_migrate__fail_at(cli, m, step->offset + at,
-                    "a migration cannot return to its previous search_path",
-                    "Add SET search_path before this statement.");
+            } else if (is_undone && setting_offset(&s) == 0 && !kl_cli__begins_transaction(s.text)) {
+                kl_autofree char *message = kl_xprintf("a migration cannot return to its previous %s", parameter);
+                kl_autofree char *hint = kl_xprintf("Add SET %s before this statement.", parameter);
+                return kl_migrate__fail_at(cli, m, step->offset + at, message, hint);
             }
             has_savepoint |= starts_with_tokens(s.text, "SAVEPOINT", &n);
-            is_undone = (is_local && kl_cli__ends_transaction(s.text)) ||
-                        (follows_savepoint && starts_with_tokens(s.text, "ROLLBACK", &n)) ||
-                        (is_set && (starts_with_tokens(s.text, "RESET ALL", &n) ||
-                                       starts_with_tokens(s.text, "SELECT pg_catalog.set_config('search_path'", &n)));
+            is_undone |= (is_local && kl_cli__ends_transaction(s.text)) ||
+                         (follows_savepoint && starts_with_tokens(s.text, "ROLLBACK", &n)) ||
+                         (is_set && is_path &&
+                             (starts_with_tokens(s.text, "RESET ALL", &n) ||
+                                 starts_with_tokens(s.text, "SELECT pg_catalog.set_config('search_path'", &n)));
         }
     }
     return true;
+}
+
+/* Calls check_setting for the timeouts. Without a transaction, each block is a request with its own settings. */
+static bool check_timeouts(struct kl_cli *cli, const struct kl_migration *m) {
+    return m->no_transaction || (check_setting(cli, m, "statement_timeout") && check_setting(cli, m, "lock_timeout"));
 }
 
 /* Fills m->steps. The text must not be empty. If it has no statements, steps[0] marks its end. */
@@ -284,7 +291,7 @@ static bool read_file(struct kl_cli *cli, struct kl_migration *m) {
         return kl_project__fail(cli, hint, "%s has no statements", m->path);
     }
     split_steps(m);
-    if (!read_directives(cli, m) || !check_search_path(cli, m)) {
+    if (!read_directives(cli, m) || !check_setting(cli, m, "search_path") || !check_timeouts(cli, m)) {
         return false;
     }
     for (size_t i = 0; i < m->n_steps; i++) {

@@ -122,6 +122,7 @@ test('files have the meaning that they have in psql', async (t) => {
     [`SET search_path = app; RESET ALL; ${COUNT}`, /previous search_path/],
     [`SAVEPOINT s; SET search_path = app; ROLLBACK TO s; ${COUNT}`, /previous search_path/],
     [`BEGIN; SET LOCAL search_path = app; COMMIT; ${COUNT}`, /previous search_path/],
+    [`BEGIN; SET LOCAL statement_timeout = 100; COMMIT; ${COUNT}`, /previous statement_timeout/],
     ['BEGIN WORK; SELECT 1 / 0; COMMIT WORK', /by zero/],
     ['SELECT 1 a UNION SELECT 2 INTO united;', /INTO/],
     [`SET TIME ZONE 'Asia/Tokyo'; ${COUNT}`, /only the value utc/],
