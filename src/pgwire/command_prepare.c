@@ -201,7 +201,7 @@ static void clear_error_position(struct kl_pgwire *s) { helper_failed(s); }
 static void on_arguments_read(struct kl_pgwire *s) {
     struct kl_pgwire__portal *p = s->portal;
     struct kl_pgwire__text own = p->text;
-    if (s->rc == KL_OK) {
+    if (s->rc == KL_OK && kl_pgwire__check_zone(s, s->statement) == KL_OK) {
         p->text = (struct kl_pgwire__text){.sql = s->statement->text.sql};
         kl_pgwire__push_step(s, clear_error_position);
         kl_pgwire__exec(s, p);

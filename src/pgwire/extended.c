@@ -112,6 +112,7 @@ static enum kl_rc read_params(struct kl_pgwire *s, struct kl_reader *r, struct k
     if (vals == NULL) {
         return kl_pgwire__no_memory(s);
     }
+    KL_TRY(kl_pgwire__check_zone(s, p->statement));
     const struct kl_time_settings time = kl_session_time(&s->caller);
     for (size_t i = 0; i < n; i++) {
         struct kl_slice bytes = kl_pgwire__read_field(r);

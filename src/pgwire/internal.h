@@ -35,6 +35,7 @@ struct kl_pgwire__statement {
     struct kl_pgwire__text text;
     struct kl_description description;
     bool is_described;
+    struct kl_time_settings time; /* the settings when the statement was prepared */
     /* the catalog version and kl_pgwire.changes at the time the statement was last described */
     uint64_t catalog_version, changes;
 };
@@ -325,6 +326,8 @@ void kl_pgwire__exec(struct kl_pgwire *s, struct kl_pgwire__portal *p);
 void kl_pgwire__describe(struct kl_pgwire *s, struct kl_pgwire__statement *st);
 /* Returns whether the statement's result columns may have changed since it was last described. */
 bool kl_pgwire__is_stale(struct kl_pgwire *s, const struct kl_pgwire__statement *st);
+/* Fails if a change of the time zone may have changed the value of a literal since the statement was prepared. */
+enum kl_rc kl_pgwire__check_zone(struct kl_pgwire *s, const struct kl_pgwire__statement *st);
 /* Executes a copy of `sql` in a new helper portal, s->helper. */
 void kl_pgwire__exec_helper(struct kl_pgwire *s, struct kl_slice sql);
 /* Rolls the engine's transaction back to a savepoint, without changing the session's own state. */

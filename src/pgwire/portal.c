@@ -50,6 +50,7 @@ struct kl_pgwire__statement *kl_pgwire__statement_new(struct kl_pgwire *s, struc
     }
     struct kl_pgwire__statement *st = kl_xcalloc(1, sizeof *st);
     st->refs = 1;
+    st->time = kl_session_time(&s->caller);
     init_arena(s, &st->arena);
     st->name = kl_arena_dup(&st->arena, name);
     st->text.sent = st->text.sql = kl_arena_dup(&st->arena, sent);

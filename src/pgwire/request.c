@@ -4,7 +4,9 @@
  * (struct kl_exec_block), and the engine opens a transaction when the first statement needs one. A read-only
  * transaction at READ COMMITTED therefore has no overhead, and can run on any node of a cluster. */
 #include "pgwire/internal.h"
+#include "sql/lex/lex.h"
 #include "sql/sql.h"
+#include "types/array.h"
 
 #include <stdio.h>
 
@@ -283,4 +285,43 @@ bool kl_pgwire__is_stale(struct kl_pgwire *s, const struct kl_pgwire__statement 
     kl_pgwire__current(s);
     return st->text.command == NULL && st->description.has_rows &&
            (st->changes != s->changes || st->catalog_version != s->options.ops->catalog_version(s->options.ctx));
+}
+
+/* Returns true if a string is a TIMESTAMPTZ, or an array of them, that has different values in the two zones. */
+static bool differs_by_zone(struct kl_slice text, struct kl_time_settings a, struct kl_time_settings b) {
+    kl_auto_arena arena;
+    kl_arena_init(&arena, 0);
+    const struct kl_type type =
+        memchr(text.ptr, '{', text.len) != NULL ? kl_array_type(KL_TYPE(DATETIME)) : KL_TYPE(DATETIME);
+    struct kl_val x, y;
+    struct kl_err ignored = {0};
+    return !kl_slice_ieq_str(text, "now") && kl_val_parse_in(a, type, text, &arena, &x, &ignored) == KL_OK &&
+           kl_val_parse_in(b, type, text, &arena, &y, &ignored) == KL_OK && kl_val_cmp(&x, &y) != 0;
+}
+
+enum kl_rc kl_pgwire__check_zone(struct kl_pgwire *s, const struct kl_pgwire__statement *st) {
+    const struct kl_time_settings now = kl_session_time(&s->caller);
+    if (now.zone == st->time.zone && now.offset_minutes == st->time.offset_minutes) {
+        return KL_OK;
+    }
+
+    /* The statement is not bound here, so only a type name before a string shows that it is not a TIMESTAMPTZ. */
+    bool is_typed = false;
+    struct kl_lexer lexer;
+    struct kl_tok t;
+    kl_sql__scan_init(&lexer, st->text.sql);
+    for (kl_sql__scan(&lexer, &t); t.kind != KL_TOK_END && t.kind != KL_TOK_BAD; kl_sql__scan(&lexer, &t)) {
+        if (t.kind == KL_TOK_STRING && !is_typed && differs_by_zone(kl_sql__tok_body(&t), st->time, now)) {
+            enum kl_rc rc = kl_pgwire__fail(s, "0A000",
+                "the time zone has changed since the statement with the literal %.*s was prepared",
+                KL_FMT(kl_utf8_cut(t.text, 60)));
+            kl_err_hint(kl_pgwire__err(s),
+                "Prepare it again, add an offset, or write DATE, TIMESTAMP or TEXT before the literal.");
+            kl_err_set_mark(kl_pgwire__err(s), KL_MARK_COLUMNS_CHANGED); /* makes drivers prepare it again */
+            return rc;
+        }
+        is_typed = kl_slice_ieq_str(t.text, "date") || kl_slice_ieq_str(t.text, "timestamp") ||
+                   kl_slice_ieq_str(t.text, "text");
+    }
+    return KL_OK;
 }
