@@ -16,6 +16,7 @@
 #include "sql/bind/policy_graph.h"
 #include "sql/bind/stored_columns.h"
 #include "catalog/user_type.h"
+#include "catalog/domain.h"
 
 /* ---- errors ---- */
 
@@ -406,6 +407,48 @@ static enum kl_rc follow_policies(struct kl__ddl *d, const struct kl_transition 
     return KL_OK;
 }
 
+/* ---- domains ---- */
+
+/* Fails if the default of a domain in namespace `ns` would no longer use the same sequences. */
+static enum kl_rc check_domain(
+    const struct kl_transition *x, const char *ns, const struct kl_user_type *type, struct kl_err *err) {
+    struct kl_column column = {.name = "", .type = type->domain->base, .def.kind = KL_DEFAULT_EXPR};
+    const struct kl_table table = {.ns = ns, .cols = &column, .n_cols = 1};
+    const struct kl_definition d = {.kind = KL_DEFINITION_DEFAULT,
+        .table = &table,
+        .column = &column,
+        .ns = ns,
+        .text = kl_slice_str(type->domain->default_sql)};
+    __attribute__((cleanup(kl_uses_deinit))) struct kl_uses old = {0}, now = {0};
+    (void)kl_definition_uses(&d, x->before, &old, &(struct kl_err){0});
+    (void)kl_definition_uses(&d, x->after, &now, &(struct kl_err){0});
+
+    for (size_t i = 0; i < old.n; i++) {
+        if (old.items[i].kind == KL_USE_SEQUENCE && (i >= now.n || now.items[i].kind != KL_USE_SEQUENCE)) {
+            kl_fail_state(err, KL_E_UNSUPPORTED, KL_STATE_DEPENDENT_OBJECTS_STILL_EXIST,
+                "cannot rename or drop sequence %s because the default of domain %s.%s depends on it",
+                old.items[i].name, ns, type->name);
+            kl_err_hint(err, "Run ALTER DOMAIN ... DROP DEFAULT first.");
+            return KL_E_UNSUPPORTED;
+        }
+    }
+    return KL_OK;
+}
+
+/* Calls check_domain for each domain whose default may call nextval(), currval() or setval(). */
+static enum kl_rc check_domains(const struct kl_transition *x, struct kl_err *err) {
+    for (size_t i = 0; i < kl_cat_n_namespaces(x->after); i++) {
+        const struct kl_namespace *ns = kl_cat_namespace_at(x->after, i);
+        for (size_t k = 0; ns->types != NULL && k < ns->types->n; k++) {
+            const struct kl_user_type *type = &ns->types->all[k];
+            if (type->domain != NULL && strcasestr(type->domain->default_sql, "val") != NULL) {
+                KL_TRY(check_domain(x, ns->name, type, err));
+            }
+        }
+    }
+    return KL_OK;
+}
+
 /* ---- entry points ---- */
 
 enum kl_rc kl__ddl_update_dependents(struct kl__ddl *d, struct kl_err *err) {
@@ -429,6 +472,7 @@ enum kl_rc kl__ddl_update_dependents(struct kl__ddl *d, struct kl_err *err) {
         KL_TRY(update_dependent(d, &x, &affected.items[i], err));
         KL_ASSERT(kl_catalog_draft(d->catalog) == x.after); /* operations modify the draft in place */
     }
+    KL_TRY(check_domains(&x, err));
     return follow_policies(d, &x, err);
 }
 

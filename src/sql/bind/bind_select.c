@@ -144,6 +144,7 @@ static enum kl_rc add_star(
     for (size_t i = 0; i < star_width(b); i++) {
         struct kl_expr *e;
         int col = kl_sql__nth_column(b->table, i);
+        kl_uses__add_column(b->table, col, -1);
         KL_TRY(kl_sql__bind_slot(b, col, &e, err));
         KL_TRY(add_output(b, o, kl_sql__sink_col(b->table, col), col, e, err));
     }
