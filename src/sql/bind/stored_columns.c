@@ -58,13 +58,26 @@ struct kl_slice kl_sql_only_column(const struct kl_table *t, const char *expr) {
     return kl_sql_stored_columns(t, expr, list) == 1 ? kl_slice_str(t->cols[list[0]].name) : KL_SLICE_NONE;
 }
 
-bool kl_sql_index_reads_column(const struct kl_table *t, const struct kl_index *x, const struct kl_column *c) {
-    const struct kl_index_declaration *d = x->declared;
-    bool reads = kl_index_uses_column(x, c) || (d != NULL && kl_sql_reads_column(t, d->predicate, c));
-    for (size_t i = 0; !reads && d != NULL && i < d->n_parts; i++) {
-        reads = kl_sql_reads_column(t, d->parts[i].expr, c);
+bool *kl_sql_index_read_columns(const struct kl_table *t, const struct kl_index *x) {
+    bool *is_read = kl_xcalloc(t->n_cols + 1, sizeof(*is_read));
+    for (size_t i = 0; i < t->n_cols; i++) {
+        is_read[i] = kl_index_uses_column(x, &t->cols[i]);
     }
-    return reads;
+
+    const struct kl_index_declaration *d = x->declared;
+    kl_autofree uint16_t *list = kl_xcalloc(t->n_cols + 1, sizeof(*list));
+    for (size_t i = 0; d != NULL && i <= d->n_parts; i++) {
+        size_t n = kl_sql_stored_columns(t, i < d->n_parts ? d->parts[i].expr : d->predicate, list);
+        for (size_t k = 0; k < n; k++) {
+            is_read[list[k]] = true;
+        }
+    }
+    return is_read;
+}
+
+bool kl_sql_index_reads_column(const struct kl_table *t, const struct kl_index *x, const struct kl_column *c) {
+    kl_autofree bool *is_read = kl_sql_index_read_columns(t, x);
+    return is_read[c - t->cols];
 }
 
 static bool is_timestamp(struct kl_type t) { return t.id == KL_T_TIMESTAMP || t.id == KL_T_DATETIME; }

@@ -15,6 +15,8 @@ bool kl_sql_reads_column(const struct kl_table *t, const char *expr, const struc
 struct kl_slice kl_sql_only_column(const struct kl_table *t, const char *expr);
 /* Returns true if the key, an expression, INCLUDE or the predicate uses the column. */
 bool kl_sql_index_reads_column(const struct kl_table *t, const struct kl_index *x, const struct kl_column *c);
+/* Returns that result for each column of the table. The caller frees the array. */
+bool *kl_sql_index_read_columns(const struct kl_table *t, const struct kl_index *x);
 /* Returns true if a key, index or CHECK constraint must be created again when a column gets this type. */
 bool kl_sql_type_needs_rebuild(const struct kl_table *t, const struct kl_column *c, struct kl_type type);
 

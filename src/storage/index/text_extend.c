@@ -279,8 +279,9 @@ static enum kl_rc read_rows(struct reader *r) {
         .until = x->until,
         .arena = &arena};
     slots[scan.n_slots++] = KL_COL_SEQ;
+    kl_autofree bool *is_read = kl_sql_index_read_columns(t, r->index);
     for (size_t i = 0; i < t->n_cols; i++) {
-        if (kl_sql_index_reads_column(t, r->index, &t->cols[i])) {
+        if (is_read[i]) {
             slots[scan.n_slots++] = (int16_t)i;
         }
     }

@@ -47,8 +47,9 @@ static void add_class_dependencies(struct kl__pg_rows *r, const struct kl__pg_ob
     if (o->letter == 'i' && o->partner != NULL) {
         add_dependency(r, o, o->partner, 0, 'i');
     } else if (o->letter == 'i') {
+        kl_autofree bool *is_read = kl_sql_index_read_columns(o->table, o->index);
         for (const struct kl_column *col = o->table->cols; col < o->table->cols + o->table->n_cols; col++) {
-            if (kl_sql_index_reads_column(o->table, o->index, col)) {
+            if (is_read[col - o->table->cols]) {
                 add_dependency(r, o, o->relation, kl_pg_attnum(o->table, col), 'a');
             }
         }
