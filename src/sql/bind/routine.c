@@ -17,11 +17,10 @@
 #include "sql/func/advisory_call.h"
 #include "sql/func/array.h"
 #include "types/array.h"
-#include "sql/lex/lex.h"
+#include "sql/expr/set_clauses.h"
 
 /* The functions that this thread is compiling, outermost first. */
 static _Thread_local const struct kl_function *callers[KL_CALL_DEPTH_MAX];
-static _Thread_local const struct kl_function_header *caller_headers[KL_CALL_DEPTH_MAX];
 static _Thread_local size_t n_callers;
 
 /* ---- bodies ---- */
@@ -50,29 +49,6 @@ static enum kl_rc convert_user_ids(struct kl_compiler *c) {
     return KL_OK;
 }
 
-/* Fails if the body reads a parameter that a SET clause in `h` changes, because the session does not store its
- * value. */
-static enum kl_rc check_settings(const char *body, const struct kl_function_header *h, struct kl_err *err) {
-    if (h->n_settings == 0 || body == NULL || strcasestr(body, "current_setting") == NULL) {
-        return KL_OK;
-    }
-    struct kl_lexer scan;
-    struct kl_tok t;
-    bool is_argument = false;
-    kl_sql__scan_init(&scan, kl_slice_str(body));
-    for (kl_sql__scan(&scan, &t); t.kind != KL_TOK_END && t.kind != KL_TOK_BAD; kl_sql__scan(&scan, &t)) {
-        for (size_t i = 0; is_argument && t.kind == KL_TOK_STRING && i < h->n_settings; i++) {
-            const struct kl_slice name = kl_slice(h->settings[i], strcspn(h->settings[i], "="));
-            if (kl_slice_ieq(kl_sql__tok_body(&t), name)) {
-                return kl_fail_state(err, KL_E_EXEC, KL_STATE_FEATURE_NOT_SUPPORTED,
-                    "current_setting() cannot read parameter \"%.*s\" under a function's SET clause", KL_FMT(name));
-            }
-        }
-        is_argument = t.punct == '(' ? is_argument : kl_slice_ieq_str(t.text, "current_setting");
-    }
-    return KL_OK;
-}
-
 enum kl_rc kl_compiler__function(
     struct kl_compiler *c, const struct kl_function *f, struct kl_function_header *header) {
     c->name = f->name;
@@ -92,6 +68,8 @@ enum kl_rc kl_compiler__function(
         header->search_path = kl_cron_namespace; /* lets the function write the extension's tables */
     }
     c->routine->search_path = header->search_path;
+    c->routine->settings = header->settings;
+    c->routine->n_settings = header->n_settings;
     c->routine->is_definer = header->is_security_definer;
     c->routine->is_stable = header->volatility != 'v';
     for (size_t i = 0; i < n_callers; i++) {
@@ -103,9 +81,8 @@ enum kl_rc kl_compiler__function(
         return kl_fail(
             c->err, KL_E_TOO_LARGE, "function calls can be nested at most %d levels deep", KL_CALL_DEPTH_MAX);
     }
-    caller_headers[n_callers] = header;
-    for (size_t i = 0; header->unsupported == NULL && i <= n_callers; i++) {
-        KL_TRY(check_settings(header->body, caller_headers[i], c->err));
+    if (kl_call__is_inlining()) { /* an inlined caller has no frame that could activate its clauses later */
+        KL_TRY(kl_set_clauses_check_text(header->body, c->err));
     }
 
     const struct kl_sql_ctx *outer = c->ctx;
@@ -427,7 +404,8 @@ enum kl_rc kl_call__resolve(struct kl_call *call, struct kl_binder *b, kl_sql__b
             "permission denied for function %s: the EXECUTE privilege is required", f->name);
     }
     if (rc == KL_E_UNSUPPORTED && n_callers == 0) {
-        return kl_fail_state(err, KL_E_EXEC, KL_STATE_FEATURE_NOT_SUPPORTED, "function %s(): %s", f->name, err->msg);
+        return kl_fail_state(err, kl_call__is_inlining() ? rc : KL_E_EXEC, KL_STATE_FEATURE_NOT_SUPPORTED,
+            "function %s(): %s", f->name, err->msg);
     }
     KL_TRY(rc);
     KL_TRY(kl_sql__function_query(&call->header, c->arena, &call->query, err));

@@ -9,8 +9,10 @@
 #include "sql/expr/uses.h"
 #include "sql/expr/record.h"
 #include "sql/expr/domain_check.h"
+#include "sql/expr/set_clauses.h"
 
 static _Thread_local unsigned depth; /* the number of nested bodies that this thread is binding */
+static _Thread_local struct kl_set_clauses clauses[KL_CALL_DEPTH_MAX];
 
 enum kl_rc kl_call__enter(struct kl_call *call, const char *sql) {
     struct kl_err *err = call->compiler.err;
@@ -26,13 +28,20 @@ enum kl_rc kl_call__enter(struct kl_call *call, const char *sql) {
         pg_query__parse_result__free_unpacked(call->tree, NULL);
         return kl_sql__unavailable(err, "inlining a statement other than SELECT");
     }
-    depth++;
+    clauses[depth] = (struct kl_set_clauses){.items = call->header.settings, .n = call->header.n_settings};
+    kl_set_clauses_enter(&clauses[depth++]);
     kl_uses__enter_body(call->compiler.in_definition);
-    return KL_OK;
+
+    enum kl_rc rc = kl_set_clauses_check_text(sql, err);
+    if (rc != KL_OK) {
+        kl_call__leave(call);
+    }
+    return rc;
 }
 
 void kl_call__leave(struct kl_call *call) {
     kl_uses__leave_body(call->compiler.in_definition);
+    kl_set_clauses_leave();
     depth--;
     pg_query__parse_result__free_unpacked(call->tree, NULL);
     call->tree = NULL;

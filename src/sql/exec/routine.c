@@ -5,6 +5,7 @@
 #include "sql/exec/trigger_session.h"
 #include "base/err_custom.h"
 #include "base/steps_scope.h"
+#include "sql/expr/set_clauses.h"
 
 #define DEPTH_MAX 64 /* maximum number of nested routines that run statements */
 #define INSTRUCTION_STEPS 50
@@ -427,8 +428,11 @@ static enum kl_rc eval_instruction(struct kl_frame *f, struct kl_eval *ev, struc
 
     if (in->sql != NULL) {
         const struct kl_frame *outer = running;
+        struct kl_set_clauses clauses = {.items = f->routine->settings, .n = f->routine->n_settings};
         running = f;
+        kl_set_clauses_enter(&clauses);
         enum kl_rc rc = run_sql(f, ev, &result, err);
+        kl_set_clauses_leave();
         running = outer;
         KL_TRY(rc);
     } else if (host != NULL && in->op == KL_DO_TRY) {

@@ -3,6 +3,7 @@
 #include "sql/func/family.h"
 #include "sql/expr/caller.h"
 #include "sql/func/settings.h"
+#include "sql/expr/set_clauses.h"
 
 /* Returns the caller's session, or NULL if the caller is anonymous. */
 static const struct kl_session *caller(const struct kl_eval *ev) {
@@ -70,6 +71,7 @@ enum kl_rc kl_func__current_setting(KL_FUNC_ARGS) {
     if (name.len > claim_prefix.len && kl_slice_eq(kl_slice_head(name, claim_prefix.len), claim_prefix)) {
         return claim_text(ev, kl_slice_from(name, claim_prefix.len), ret, err);
     }
+    KL_TRY(kl_set_clauses_check(name, err));
     if (kl_func__settings(ev) == NULL && kl_setting_is_allowed_in_routine(name)) { /* changes are not recorded */
         return kl_fail(
             err, KL_E_UNSUPPORTED, "current_setting('%.*s') requires a PostgreSQL protocol connection", KL_FMT(name));

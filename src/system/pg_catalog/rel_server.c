@@ -5,6 +5,7 @@
 #include "storage/jobs/connections.h"
 #include "system/pg_catalog/internal.h"
 #include "types/zone.h"
+#include "sql/expr/set_clauses.h"
 
 #define FIRST_USER_OID 16384
 
@@ -176,6 +177,7 @@ static enum kl_rc fill_settings(struct kl__pg_rows *r, struct kl_err *err) {
     const struct kl_connection *own = r->catalog->session->connection;
     for (const struct kl_setting_def *d = kl_setting_list; d < kl_setting_list + kl_setting_count; d++) {
         struct kl_slice value;
+        KL_TRY(kl_set_clauses_check(kl_slice_str(d->name), err));
         KL_TRY(kl_settings_get(own != NULL ? own->settings : NULL, kl_slice_str(d->name), &r->arena, &value, err));
         struct kl_slice initial = d->initial != NULL ? kl_slice_str(d->initial) : value;
         ROW(r, COL(name, d->name), COL(setting, setting_value(r, d, value)),
