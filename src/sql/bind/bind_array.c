@@ -5,6 +5,7 @@
 #include "sql/func/func.h"
 #include "sql/func/in_array.h"
 #include "sql/expr/key.h"
+#include "sql/expr/long_names.h"
 
 /* ---- constructors and casts ---- */
 
@@ -167,6 +168,9 @@ enum kl_rc kl_sql__bind_quantified(struct kl_binder *b, kl_sql__bind_fn *bind, c
                       (value->type.id == KL_T_TEXT && !compares);
     struct kl_type element = takes_text ? KL_TYPE(TEXT) : value->type;
     KL_TRY(kl_expr_as_array(&b->eb, &array, element, at, err));
+    if (compares) {
+        KL_TRY(kl_expr_truncate_names(&b->eb, &value, &array, 1, err));
+    }
 
     struct kl_expr *pair[] = {value, array};
     bool is_equality = opcode == KL_OP_EQ || opcode == KL_OP_NE;

@@ -13,6 +13,7 @@
 #include "sql/expr/caller.h"
 #include "sql/expr/condition_order.h"
 #include "sql/expr/uses.h"
+#include "sql/expr/long_names.h"
 
 static enum kl_rc unsupported(struct kl_binder *b, int location, struct kl_err *err, const char *what) {
     return kl_fail_at(err, KL_E_UNSUPPORTED, kl_sql__at(b, location), "%s is not supported here", what);
@@ -291,33 +292,6 @@ enum kl_rc kl_sql__bind_search(struct kl_binder *b, struct kl_slice name, struct
     return kl_expr_call(&b->eb, name, args, language ? 3 : 2, position, ret, err);
 }
 
-/* Truncates the long literals with which a value of type name is compared, as PostgreSQL does. The value is then
- * truncated too, because the catalog has some longer names. */
-static enum kl_rc truncate_names(
-    struct kl_binder *b, struct kl_expr **name, struct kl_expr **others, size_t n, struct kl_err *err) {
-    int64_t width = 0;
-    bool is_cut = false;
-    for (size_t i = 0; (*name)->type.pg == KL_PG_NAME && (*name)->type.id == KL_T_TEXT && i < n; i++) {
-        if (!kl_expr__is_const(others[i]) || !kl_expr__is_unknown(others[i]) || others[i]->value.null) {
-            width = KL_NAME_PARSED_BYTES;
-            kl_sql__missed_constants += others[i]->kind == KL_EXPR_KIND_PARAM; /* it may replace a long literal */
-            continue;
-        }
-        const struct kl_slice cut = kl_utf8_cut(kl_val_slice(&others[i]->value), KL_NAME_PARSED_BYTES);
-        width = KL_MAX(width, (int64_t)kl_utf8_len(cut));
-        if (cut.len < others[i]->value.len) {
-            is_cut = true;
-            KL_TRY(kl_expr_const(&b->eb, kl_val_text(cut), &others[i], err));
-        }
-    }
-    if (!is_cut) {
-        return KL_OK;
-    }
-    struct kl_expr *args[2] = {*name};
-    KL_TRY(kl_expr_const(&b->eb, kl_val_int(KL_T_INT, width), &args[1], err));
-    return kl_expr_call(&b->eb, KL_S("left"), args, 2, 0, name, err);
-}
-
 /* Binds a unary or binary operator. Row comparisons and @@ are handled separately. */
 static enum kl_rc bind_op(struct kl_binder *b, const PgQuery__AExpr *e, struct kl_expr **ret, struct kl_err *err) {
     struct kl_expr *l = NULL, *r;
@@ -351,8 +325,8 @@ static enum kl_rc bind_op(struct kl_binder *b, const PgQuery__AExpr *e, struct k
         kl_uses__add_dialect(); /* the width of an integer literal affects the result */
     }
     if (l != NULL && compares) {
-        KL_TRY(truncate_names(b, &l, &r, 1, err));
-        KL_TRY(truncate_names(b, &r, &l, 1, err));
+        KL_TRY(kl_expr_truncate_names(&b->eb, &l, &r, 1, err));
+        KL_TRY(kl_expr_truncate_names(&b->eb, &r, &l, 1, err));
     }
     KL_TRY(kl_expr_op(&b->eb, op_name(e), l, r, kl_sql__at(b, e->location), ret, err));
     if ((*ret)->kind == KL_EXPR_KIND_CALL && (*ret)->func->flags & KL_FUNC_SESSION) {
@@ -385,7 +359,7 @@ static enum kl_rc bind_in(struct kl_binder *b, const PgQuery__AExpr *e, PgQuery_
     bool negate = kl_slice_eq_str(op_name(e), "<>");
     KL_TRY(kl_sql__bind_expr(b, e->lexpr, &arg, err));
     KL_TRY(bind_list(b, items, n, &list, err));
-    KL_TRY(truncate_names(b, &arg, list, n, err));
+    KL_TRY(kl_expr_truncate_names(&b->eb, &arg, list, n, err));
     bool rounds = arg->type.id == KL_T_FLOAT && kl_sql__is_in_constants(e);
     for (size_t i = 0; rounds && i < n; i++) {
         if (list[i]->type.id == KL_T_DECIMAL || kl_type_is_integer(list[i]->type.id)) {
@@ -676,6 +650,9 @@ static enum kl_rc bind_cast(struct kl_binder *b, const PgQuery__TypeCast *c, str
     }
     if (to.id == KL_T_TEXT) {
         KL_TRY(kl_expr_catalog_vector_text(&b->eb, &arg, err));
+    }
+    if (to.pg == KL_PG_NAME && arg->type.pg != KL_PG_NAME && arg->type.id != KL_T_ARRAY && !c->type_name->pct_type) {
+        KL_TRY(kl_expr_to_name(&b->eb, &arg, err));
     }
     if (to.pg == KL_PG_CHAR && arg->type.pg != KL_PG_CHAR) {
         if (arg->type.id != KL_T_TEXT && arg->type.id != KL_T_NULL) {

@@ -5,6 +5,7 @@
 #include "sql/bind/routine_inline.h"
 #include "sql/bind/postgres_rules.h"
 #include "sql/expr/slots.h"
+#include "sql/expr/long_names.h"
 #include "sql/expr/node.h"
 #include "sql/expr/uses.h"
 #include "sql/expr/record.h"
@@ -53,6 +54,9 @@ bool kl_call__is_inlining(void) { return depth > 0; }
 static enum kl_rc convert(struct kl_binder *b, struct kl_type type, struct kl_expr **e, struct kl_err *err) {
     if (type.id == (*e)->type.id && (type.id == KL_T_DECIMAL || kl_type_is_vector(type.id))) {
         return KL_OK;
+    }
+    if (type.pg == KL_PG_NAME) {
+        return kl_expr_to_name(&b->eb, e, err);
     }
     return kl_expr_convert(&b->eb, e, type, kl_type_has_records(type) ? KL_CAST_ASSIGN : KL_CAST_EXPLICIT, 0, err);
 }

@@ -30,6 +30,9 @@ static enum kl_rc cast_value(
 static enum kl_rc convert(
     struct kl_frame *f, struct kl_val value, struct kl_type to, struct kl_val *ret, struct kl_err *err) {
     KL_TRY(cast_value(f, value, to, ret, err));
+    if (to.pg == KL_PG_NAME && !ret->null) {
+        *ret = kl_val_text(kl_utf8_cut(kl_val_slice(ret), KL_NAME_PARSED_BYTES));
+    }
     return kl_val_fit(to, KL_CAST_ASSIGN, f->arena, ret, err);
 }
 
