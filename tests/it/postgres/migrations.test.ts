@@ -201,14 +201,16 @@ class Evolution {
   }
 
   // Runs a migration that only HTTP may accept, and rolls it back, because PostgreSQL cannot follow. All values must
-  // stay the same, unless the migration also has an action that is meant to change them.
+  // stay the same, except in the tables that an action is meant to change.
   private async checkException(sql: string): Promise<void> {
-    const tables = this.schema.relations.filter((r) => r.kind === 'r');
+    const changes = sql.split(';').filter((part) => /DROP (COLUMN|TABLE)|RENAME|TYPE \w+ USING/.test(part));
+    const named: string[] = changes.join(' ').match(/\w+/g) ?? [];
+    const tables = this.schema.relations.filter((r) => r.kind === 'r' && !named.includes(r.name));
     const queries = tables.map(({ name, columns }) => {
       const query = `SELECT ${['k', ...columns.map((c) => `${c.name}::text`)]} FROM ${name}`;
       return this.variant.userTables ? `EXECUTE AS ALL USERS (${query} ORDER BY _user, k);` : `${query} ORDER BY k;`;
     });
-    const read = /DROP (COLUMN|TABLE|TYPE)|RENAME|TYPE \w+ USING/.test(sql) ? '' : queries.join(' ');
+    const read = /DROP TYPE|RENAME VALUE/.test(sql) ? '' : queries.join(' ');
     const { output, error } = await this.script(`BEGIN; ${read} ${sql}; ${read} ROLLBACK`);
     if (!error && read) {
       const rows = output.match(/^\{"k".*/gm) ?? assert.fail(output);

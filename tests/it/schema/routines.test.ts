@@ -22,6 +22,7 @@ import {
   fieldsOf,
   parse,
   query,
+  rowOf,
   run,
   sync,
 } from '../lib/wire.js';
@@ -50,7 +51,7 @@ async function outcome(wire: Wire, sql: string) {
     .map((n) => `${[n.S, n.C, n.M, n.D, n.H].join(' ')}|`);
   const error = messages.filter((m) => m.letter === 'E').map(fieldsOf)[0];
   const text = raised.join('') + messages.map(brief).join('|') + (error?.C === 'P0001' ? error.M : '');
-  return { text, message: error?.M, sqlstate: error?.C, rows: messages.filter((m) => m.letter === 'D').map(brief) };
+  return { text, message: error?.M, sqlstate: error?.C, rows: messages.filter((m) => m.letter === 'D').map(rowOf) };
 }
 
 /** Returns true for a statement that can start stored code, and that itself has the same meaning over HTTP. */
@@ -60,7 +61,7 @@ function suitsHttp(sql: string) {
   return canCall && !/;|pg_|current_|information_schema/.test(own);
 }
 
-/** Runs a statement over HTTP, and describes how its error, or its strings, integers and Booleans, differ. */
+/** Runs a statement over HTTP, and describes how its error, or its NULLs, strings, numbers and Booleans, differ. */
 async function differenceOverHttp(client: Client, sql: string, expected: Awaited<ReturnType<typeof outcome>>) {
   const { error, results } = await client.sql(sql);
   if (
@@ -72,13 +73,16 @@ async function differenceOverHttp(client: Client, sql: string, expected: Awaited
   const rows = results?.[0]?.rows ?? [];
   const types = results?.[0]?.schema?.map((column) => (column.name.startsWith('_') ? '' : column.data_type)) ?? [];
   const matches = (row: unknown[], i: number) =>
-    row.every(
-      (value, k) =>
-        value === null ||
-        String(value).startsWith('{"') || // HTTP sends a record as JSON
-        !/^(Text|Int|BigInt|Boolean)$/.test(String(types[k])) ||
-        expected.rows[i].includes(typeof value === 'boolean' ? String(value)[0] : String(value)),
-    );
+    row.every((value, k) => {
+      const position = types.slice(0, k).filter(Boolean).length; // PostgreSQL has no system columns
+      const [type, cell] = [String(types[k]), expected.rows[i][position]?.toString() ?? null];
+      if (type === '' || String(value).startsWith('{"')) return true; // HTTP sends a record as JSON
+      if (value === null || cell === null) return value === cell;
+      if (/^(Decimal|Double|SmallInt)/.test(type)) return Number(value) === Number(cell);
+      return (
+        !/^(Text|Int|BigInt|Boolean)$/.test(type) || cell === (type === 'Boolean' ? String(value)[0] : String(value))
+      );
+    });
   return error || (rows.length === expected.rows.length && rows.every(matches)) ? undefined : JSON.stringify(rows);
 }
 
