@@ -549,7 +549,10 @@ static enum kl_rc bind_null_test(
     }
     if (arg->kind == KL_EXPR_KIND_CALL && arg->func->flags & KL_FUNC_USER_ID) {
         /* The test must agree with the comparison in auth.uid() IS NULL OR owner <> auth.uid(). */
-        KL_TRY(kl_expr_user_uuid(&b->eb, KL_UUID_EQUALITY, &arg, err));
+        kl_uses__pause(); /* a dump must not convert it, because an id that is not a UUID would become NULL */
+        enum kl_rc rc = kl_expr_user_uuid(&b->eb, KL_UUID_EQUALITY, &arg, err);
+        kl_uses__resume();
+        KL_TRY(rc);
     }
     return kl_expr_is(
         &b->eb, not_null ? KL_EXPR_IS_NOT_NULL : KL_EXPR_IS_NULL, arg, kl_sql__at(b, t->location), ret, err);
@@ -761,7 +764,9 @@ enum kl_rc kl_sql__bind_expr(struct kl_binder *b, const PgQuery__Node *n, struct
     case PG_QUERY__NODE__NODE_CASE_EXPR:
         return bind_case(b, n->case_expr, ret, err);
     case PG_QUERY__NODE__NODE_FUNC_CALL:
-        return kl_sql__bind_call(b, n->func_call, ret, err);
+        KL_TRY(kl_sql__bind_call(b, n->func_call, ret, err));
+        kl_uses__add_user_id(*ret, n->func_call->location);
+        return KL_OK;
     case PG_QUERY__NODE__NODE_SQLVALUE_FUNCTION:
         return kl_sql__bind_value_function(b, n->sqlvalue_function, ret, err);
     case PG_QUERY__NODE__NODE_COLLATE_CLAUSE:

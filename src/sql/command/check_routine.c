@@ -1,5 +1,6 @@
 /* Compiles and binds the bodies of new functions and triggers without running them. See check_routine.h. */
 #include "sql/command/check_routine.h"
+#include "sql/expr/uses.h"
 #include "sql/bind/routine_call.h"
 #include "sql/bind/routine_compiler.h"
 #include "sql/depend/function_body.h"
@@ -174,4 +175,67 @@ enum kl_rc kl_sql__check_new_function(struct kl_parser *p, const struct kl_funct
         connection != NULL ? connection->settings : NULL, KL_S("check_function_bodies"), p->arena, &checks, p->err));
     bool is_checked = kl_slice_eq_str(checks, "on") && !p->ctx->skips_body_checks;
     return strcmp(header->language, "sql") == 0 && is_checked ? check_sql_body(p, &f) : KL_OK;
+}
+
+/* ---- the type of auth.uid() ---- */
+
+static enum kl_rc ignore_plan(void *ctx, const struct kl_plan *p) { return KL_OK; }
+
+/* Compiles a trigger function for its first trigger. Returns KL_E_NOT_FOUND if it has none. */
+static enum kl_rc compile_for_trigger(struct kl_compiler *c, const struct kl_function *f) {
+    for (size_t i = 0; i < kl_cat_n_tables(c->ctx->cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(c->ctx->cat, i);
+        for (size_t k = 0; k < t->n_triggers; k++) {
+            if (kl_cat_function(c->ctx->cat, t->triggers[k].function, "") == f) {
+                c->table = t;
+                c->event = KL_TRIGGER_UPDATE;
+                c->is_trigger = true;
+                c->is_per_statement = !(t->triggers[k].type & KL_TRIGGER_ROW);
+                return kl_compiler__trigger(c, &t->triggers[k], f);
+            }
+        }
+    }
+    return KL_E_NOT_FOUND;
+}
+
+bool kl_sql_function_has_uuid_caller(const struct kl_cat *cat, const char *ns, const struct kl_function *f) {
+    const struct kl_session admin = {.role = KL_ROLE_SYSTEM, .actor_role = KL_ROLE_SYSTEM, .ns = kl_slice_str(ns)};
+    const struct kl_sql_ctx ctx = {.cat = (struct kl_cat *)cat, .session = &admin, .dialect = KL_DIALECT_POSTGRES};
+    __attribute__((cleanup(kl_arena_deinit))) struct kl_arena arena;
+    struct kl_err ignored = {0};
+    struct kl_function_header h;
+    kl_arena_init(&arena, 0);
+    if (strcasestr(f->definition, "auth") == NULL ||
+        kl_sql_function_header(f->definition, &arena, &h, &ignored) != KL_OK) {
+        return false;
+    }
+
+    /* The binder does not see the conversions of an SQL function's result and of defaults. */
+    bool is_uuid = strcasecmp(h.result, "uuid") == 0 && h.body != NULL && strcasestr(h.body, "from") == NULL &&
+                   kl_slice_eq_str(kl_slice_str(h.language), "sql");
+    for (const struct kl_function_parameter *p = h.parameters; p < h.parameters + h.n_parameters; p++) {
+        is_uuid |= strcasecmp(p->type, "uuid") == 0 && kl_slice_ieq_str(p->default_sql, "auth.uid()");
+    }
+
+    struct kl_compiler c = {.ctx = &ctx, .ns = ns, .bind_expr = kl_sql__bind_expr, .arena = &arena, .err = &ignored};
+    struct kl_uses uses;
+    kl_uses__start(&uses, cat, ns);
+    uses.user_id_pauses = 1; /* the compiler pauses the recorder */
+    c.runs_statements = strcasecmp(h.result, "trigger") != 0;
+    bool is_compiled = c.runs_statements ? kl_compiler__begin(&c) == KL_OK && kl_compiler__function(&c, f, &h) == KL_OK
+                                         : compile_for_trigger(&c, f) == KL_OK;
+    uses.user_id_pauses = 0;
+    for (const struct kl_instruction *in = is_compiled ? c.routine->first : NULL; in != NULL; in = in->next) {
+        if (in->exprs == NULL && in->error == NULL && in->sql != NULL && !in->is_dynamic && !in->reads_fields &&
+            is_query(in)) {
+            (void)!kl_sql__each_instruction_plan(&c, in, ignore_plan, NULL);
+        }
+    }
+    (void)kl_uses__stop();
+
+    for (size_t i = 0; i < uses.n_user_ids; i++) {
+        is_uuid |= uses.user_ids[i].is_uuid;
+    }
+    kl_uses_deinit(&uses);
+    return is_uuid;
 }

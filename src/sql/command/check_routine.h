@@ -14,5 +14,7 @@
 enum kl_rc kl_sql__check_new_function(struct kl_parser *p, const struct kl_function_header *header);
 /* Fails with KL_E_UNSUPPORTED if the function of the trigger in p->plan uses a feature that the trigger cannot run. */
 enum kl_rc kl_sql__check_new_trigger(struct kl_parser *p);
+/* Returns true if a function of the namespace `ns` uses auth.uid() as a UUID, as far as its body can be bound. */
+bool kl_sql_function_has_uuid_caller(const struct kl_cat *cat, const char *ns, const struct kl_function *f);
 
 #endif

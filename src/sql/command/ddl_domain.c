@@ -336,9 +336,9 @@ enum kl_rc kl_sql__parse_drop_domain(struct kl_parser *p) {
 
 /* ---- printing ---- */
 
-void kl_sql_print_domain(const struct kl_domain *d, kl_sql_type_printer *print_type, struct kl_buf *out) {
+void kl_sql_print_domain(const struct kl_domain *d, struct kl_buf *out) {
     kl_buf_puts(out, " AS ");
-    print_type(d->base, out);
+    kl_column_type_text(d->base, out);
     if (d->default_sql[0] != '\0') {
         kl_buf_printf(out, " DEFAULT (%s)", d->default_sql);
     }

@@ -12,9 +12,7 @@ enum kl_rc kl_sql__parse_alter_domain(struct kl_parser *p);
 /* Parses DROP DOMAIN with a single name into a plan of the kind DROP_TYPE. */
 enum kl_rc kl_sql__parse_drop_domain(struct kl_parser *p);
 
-/* A function that appends the name of a type, such as kl_column_type_text. */
-typedef void kl_sql_type_printer(struct kl_type t, struct kl_buf *out);
 /* Appends the part of CREATE DOMAIN that follows the name. */
-void kl_sql_print_domain(const struct kl_domain *d, kl_sql_type_printer *print_type, struct kl_buf *out);
+void kl_sql_print_domain(const struct kl_domain *d, struct kl_buf *out);
 
 #endif

@@ -470,14 +470,6 @@ enum kl_rc kl_sql__take_row_security(struct kl_parser *p, struct kl_table *t, st
  * keys. */
 void kl_sql__print_create(const struct kl_cat *cat, const struct kl_table *t, struct kl_buf *out);
 
-/* ---- SHOW CREATE TABLE .. FOR POSTGRESQL (show_postgres.c) ---- */
-/* Number of parts in the output of SHOW CREATE TABLE .. FOR POSTGRESQL. In order, they hold the table; the statements
- * to run after loading its rows, such as keys and indexes; its foreign keys; and everything that contains
- * expressions. */
-#define KL_POSTGRES_PARTS 4
-/* Appends to `parts` the statements that recreate the table or view in PostgreSQL. The caller owns the buffers. */
-void kl_sql__print_for_postgres(const struct kl_cat *cat, struct kl_table *t, struct kl_buf parts[KL_POSTGRES_PARTS]);
-
 /* ---- Queries and expressions that are embedded in KalamDB's statements (ddl_sql.c) ---- */
 /* Consumes nonempty text in balanced parentheses. *ret is the text inside them, and points into the statement. */
 enum kl_rc kl_sql__take_parens(struct kl_parser *p, struct kl_slice *ret);

@@ -155,20 +155,6 @@ static enum kl_rc show_columns(struct kl_parser *p) {
     return KL_OK;
 }
 
-static enum kl_rc show_for_postgres(struct kl_parser *p, struct kl_table *t) {
-    static const char *const names[KL_POSTGRES_PARTS] = {"definition", "indexes", "foreign_keys", "expressions"};
-    struct kl_buf sql = {0}, parts[KL_POSTGRES_PARTS] = {0};
-    kl_sql__print_for_postgres(p->ctx->cat, t, parts);
-    for (size_t i = 0; i < KL_POSTGRES_PARTS; i++) {
-        kl_buf_puts(&sql, i == 0 ? "SELECT " : ", ");
-        kl_text_to_sql(kl_buf_view(&parts[i]), &sql);
-        kl_buf_printf(&sql, " AS %s", names[i]);
-        sql.failed |= parts[i].failed;
-        kl_buf_deinit(&parts[i]);
-    }
-    return plan_listing_buf(p, &sql);
-}
-
 /* Parses SHOW CREATE TABLE or VIEW. The result is one row with the relation's name and the statement that creates it,
  * followed on separate lines by the statements for its secondary indexes and policies. */
 static enum kl_rc show_create(struct kl_parser *p) {
@@ -189,9 +175,6 @@ static enum kl_rc show_create(struct kl_parser *p) {
     if (t->type == KL_TABLE_SYSTEM) {
         return kl_fail_at(p->err, KL_E_EXEC, name.position, "\"%.*s\" is a system relation and has no CREATE statement",
             KL_FMT(t->qualified));
-    }
-    if (kl_sql__take(p, "for postgresql")) {
-        return show_for_postgres(p, t);
     }
     kl_sql__print_create(p->ctx->cat, t, &ddl);
     kl_buf_puts(&sql, "SELECT ");

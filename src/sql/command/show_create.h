@@ -19,7 +19,5 @@ void kl_sql_print_function(const struct kl_cat *cat, const char *ns, const struc
 /* Appends the statements that create a trigger and, if necessary, disable it. */
 void kl_sql_print_trigger(
     const struct kl_cat *cat, const struct kl_table *t, const struct kl_trigger *trigger, struct kl_buf *out);
-/* Appends the PostgreSQL type that corresponds to the type of a column. */
-void kl_sql_print_postgres_type(struct kl_type t, struct kl_buf *out);
 
 #endif

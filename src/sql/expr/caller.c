@@ -3,6 +3,7 @@
 #include "auth/database_role.h"
 #include "base/random.h"
 #include "catalog/account_table.h"
+#include "sql/expr/uses.h"
 #include "types/array.h"
 
 #include <pthread.h>
@@ -83,6 +84,9 @@ enum kl_rc kl_expr_user_uuid(struct kl_expr_builder *b, enum kl_uuid_use use, st
     if (is_plain_id(from) || !kl_expr_is_user_id(from)) {
         if (from->type.id != KL_T_TEXT) {
             return kl_fail(err, KL_E_TYPE, "this expression with auth.uid() must be cast to uuid in each element");
+        }
+        if (is_plain_id(from)) {
+            kl_uses__mark_uuid(from);
         }
         KL_TRY(kl_expr__node(b, KL_EXPR_KIND_CAST, KL_TYPE(UUID), &from, 1, e, err));
         (*e)->eval = use == KL_UUID_EQUALITY ? eval_comparand : eval_uuid;

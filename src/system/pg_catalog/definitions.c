@@ -96,6 +96,16 @@ static void write_columns(const struct kl_table *t, const uint16_t *cols, size_t
     }
 }
 
+/* Makes the key of a B-tree start with the owner of the row, if the table gets that column. */
+static void add_owner(const struct kl__pg_catalog *c, const struct kl_table *t, struct kl_index_declaration *d) {
+    if (kl__pg_adds_owner(c, t) && d->method == KL_USING_BTREE) {
+        d->n_parts = KL_MIN(d->n_parts + 1, (size_t)KL_INDEX_PARTS_MAX);
+        d->n_keys++;
+        memmove(d->parts + 1, d->parts, (d->n_parts - 1) * sizeof(*d->parts));
+        d->parts[0] = (struct kl_index_part){.name = "_user"};
+    }
+}
+
 /* Writes the clauses of a declared index. */
 static void write_declaration(
     const struct kl__pg_catalog *c, const struct kl__pg_object *o, bool pretty, struct kl_buf *out) {
@@ -112,8 +122,9 @@ static void write_declaration(
         }
     }
 
+    add_owner(c, o->table, &d);
     kl_index_print(&d, pretty, c->for_dump ? "public." : "", kl__pg_write_ident, out);
-    for (size_t i = 0; i <= d.n_keys; i++) {
+    for (size_t i = 0; i < KL_LEN(texts); i++) {
         kl_buf_deinit(&texts[i]);
     }
 }
@@ -137,6 +148,7 @@ void kl__pg_write_index(
         return;
     }
     kl_buf_printf(out, " USING %s (", kl_index_method_name(method));
+    kl_buf_puts(out, method == KL_INDEX_BTREE && kl__pg_adds_owner(c, o->table) ? "_user, " : "");
     write_columns(o->table, o->cols, o->n_cols, out);
     if (method == KL_INDEX_HNSW) {
         struct kl_hnsw h = kl_index_hnsw(o->index);
@@ -154,23 +166,35 @@ void kl__pg_write_condition(const char *sql, struct kl_buf *out) {
     }
 }
 
-/* Writes the REFERENCES clause of a foreign key, with its actions and options. */
+static bool sets_columns(enum kl_key_action a) { return a == KL_KEY_SET_NULL || a == KL_KEY_SET_DEFAULT; }
+
+/* Writes a foreign key, with its actions and options. An added _user is never NULL, and no action may change it.
+ * PostgreSQL can restrict only ON DELETE to some columns, so other conflicting clauses become comments. */
 static void write_reference(const struct kl__pg_catalog *c, const struct kl__pg_object *o, struct kl_buf *out) {
     const struct kl_key_rules *rules = &o->reference->key->rules;
-    kl_buf_puts(out, " REFERENCES ");
+    bool has_owner = kl__pg_adds_owner(c, o->table) && kl__pg_adds_owner(c, o->reference->parent);
+    kl_buf_puts(out, has_owner ? "FOREIGN KEY (_user, " : "FOREIGN KEY (");
+    write_columns(o->table, o->cols, o->n_cols, out);
+    kl_buf_puts(out, ") REFERENCES ");
     kl__pg_write_name(c, o->partner->relation, false, out);
-    kl_buf_putc(out, '(');
+    kl_buf_puts(out, has_owner ? "(_user, " : "(");
     write_columns(o->reference->parent, o->reference->parent_cols, o->n_cols, out);
-    kl_buf_puts(out, rules->match_full ? ") MATCH FULL" : ")");
+    kl_buf_putc(out, ')');
+
+    if (rules->match_full) {
+        kl_buf_puts(out, has_owner ? " /* was MATCH FULL */" : " MATCH FULL");
+    }
     if (rules->on_update != KL_KEY_NO_ACTION) {
-        kl_buf_printf(out, " ON UPDATE %s", kl_key_action_name(rules->on_update));
+        kl_buf_printf(out, has_owner && sets_columns(rules->on_update) ? " /* was ON UPDATE %s */" : " ON UPDATE %s",
+            kl_key_action_name(rules->on_update));
     }
     if (rules->on_delete != KL_KEY_NO_ACTION) {
         kl_buf_printf(out, " ON DELETE %s", kl_key_action_name(rules->on_delete));
     }
-    if (rules->n_set > 0) {
+    if (rules->n_set > 0 || (has_owner && sets_columns(rules->on_delete))) {
         kl_buf_puts(out, " (");
-        write_columns(o->table, o->reference->set_cols, rules->n_set, out);
+        write_columns(o->table, rules->n_set > 0 ? o->reference->set_cols : o->cols,
+            rules->n_set > 0 ? rules->n_set : o->n_cols, out);
         kl_buf_putc(out, ')');
     }
     kl_buf_puts(out, rules->deferrable ? " DEFERRABLE" : "");
@@ -188,14 +212,12 @@ void kl__pg_write_constraint(
         return;
     }
     if (o->letter != 'f') {
-        const struct kl_index_declaration d = kl_index_declaration(o->table, o->index);
+        struct kl_index_declaration d = kl_index_declaration(o->table, o->index);
+        add_owner(c, o->table, &d);
         kl_buf_puts(out, o->letter == 'p' ? "PRIMARY KEY" : "UNIQUE");
         kl_index_print_constraint(&d, kl__pg_write_ident, out);
         return;
     }
-    kl_buf_puts(out, "FOREIGN KEY (");
-    write_columns(o->table, o->cols, o->n_cols, out);
-    kl_buf_putc(out, ')');
     write_reference(c, o, out);
 }
 

@@ -13,41 +13,6 @@
 #include "sql/command/show_create.h"
 #include "sql/depend/depend.h"
 
-void kl__dump_add(struct kl__dump *d, const char *ns, const char *name) {
-    struct kl__pg_rows *r = d->rows;
-    d->n_rows++;
-    ROW(r, COL(step, d->n_rows), COL(phase, d->phase), COL(kind, d->kind),
-        COL(namespace_id, ns != NULL ? kl__pg_copy(r, kl_slice_str(ns)) : kl_val_null(KL_T_TEXT)),
-        COL(name, kl__pg_copy(r, kl_slice_str(name))), COL(definition, kl__pg_take_text(r)));
-}
-
-void kl__dump_omit(struct kl__dump *d, const char *kind, const char *ns, const char *name) {
-    kl__dump_add(d, ns, name);
-    SET(d->rows, COL(phase, "omitted"), COL(kind, kind));
-}
-
-void kl__dump_reference(struct kl__dump *d, const char *ns, const char *other, const char *noun, const char *name) {
-    KL_ASSERT(d->text->len == 0);
-    if (other != NULL && strcasecmp(ns, other) != 0) {
-        kl_buf_printf(d->text, "%s%s", noun, name);
-        kl__dump_omit(d, "reference", ns, other);
-    }
-}
-
-void kl__dump_name(struct kl__dump *d, const char *prefix, const char *ns, const char *name) {
-    kl_buf_puts(d->text, prefix);
-    kl_name_print(ns, d->text);
-    kl_buf_putc(d->text, '.');
-    kl_name_print(name, d->text);
-}
-
-/* Adds a step whose definition PostgreSQL accepts too. */
-static void add_portable(struct kl__dump *d, const char *ns, const char *name) {
-    struct kl_val sql = kl__pg_copy(d->rows, kl_buf_view(d->text));
-    kl__dump_add(d, ns, name);
-    SET(d->rows, COL(postgres_definition, sql));
-}
-
 /* ---- namespaces, types and functions ---- */
 
 /* Appends a JSON string, number or boolean as an SQL literal. */
@@ -86,7 +51,7 @@ static void add_namespace(struct kl__dump *d, const struct kl_namespace *ns) {
     }
     kl__dump_add(d, ns->name, ns->name);
 
-    if (strcmp(ns->name, "default") != 0 && !kl__pg_is_internal_schema(d->cat, ns)) {
+    if (strcmp(kl_cat_schema_name(d->cat, ns->name), "public") != 0 && !kl__pg_is_internal_schema(d->cat, ns)) {
         kl_buf_printf(d->text, "CREATE SCHEMA IF NOT EXISTS \"%s\"", ns->name);
         SET(d->rows, COL(postgres_definition, kl__pg_take_text(d->rows)));
     }
@@ -105,12 +70,9 @@ static void add_namespace_privileges(struct kl__dump *d, const struct kl_namespa
 static void add_domain(struct kl__dump *d, const struct kl_user_type *type) {
     const char *schema = kl_cat_schema_name(d->cat, type->ns);
     kl__dump_name(d, "CREATE DOMAIN ", schema, type->name);
-    kl_sql_print_domain(type->domain, kl_column_type_text, d->text);
+    kl_sql_print_domain(type->domain, d->text);
     kl__dump_add(d, type->ns, type->name);
-
-    kl__dump_name(d, "CREATE DOMAIN ", schema, type->name);
-    kl_sql_print_domain(type->domain, kl_sql_print_postgres_type, d->text);
-    SET(d->rows, COL(postgres_definition, kl__pg_take_text(d->rows)));
+    kl__dump_translate(d, kl__dump_write_domain, type->ns, KL__PG_TYPE, type->name);
 }
 
 /* Adds the enums and domains of a namespace. */
@@ -128,7 +90,7 @@ static void add_types(struct kl__dump *d, const struct kl_namespace *ns) {
             kl_text_to_sql(kl_slice_str(type->labels[k]), d->text);
         }
         kl_buf_putc(d->text, ')');
-        add_portable(d, ns->name, type->name);
+        kl__dump_add_portable(d, ns->name, type->name);
     }
 }
 
@@ -208,7 +170,7 @@ static void add_sequence(struct kl__dump *d, const struct kl_table *t) {
     kl_buf_puts(d->text, t->type == KL_TABLE_USER ? " PER USER" : "");
     kl__dump_add(d, t->ns, t->name);
 
-    kl_buf_printf(d->text, "CREATE SEQUENCE \"%s\".\"%s\" ", strcmp(t->ns, "default") == 0 ? "public" : t->ns, t->name);
+    kl_buf_printf(d->text, "CREATE SEQUENCE \"%s\".\"%s\" ", kl_cat_schema_name(d->cat, t->ns), t->name);
     kl_sql_print_sequence_options(t, d->text);
     SET(d->rows, COL(postgres_definition, kl__pg_take_text(d->rows)));
 }
@@ -222,7 +184,7 @@ static void add_sequence_owner(struct kl__dump *d, const struct kl_table *t) {
         kl__dump_name(d, " OWNED BY ", schema, owner->name);
         kl_buf_putc(d->text, '.');
         kl_name_print(column->name, d->text);
-        add_portable(d, t->ns, t->name);
+        kl__dump_add_portable(d, t->ns, t->name);
     }
 }
 
@@ -233,6 +195,7 @@ static void add_table(struct kl__dump *d, const struct kl_table *t) {
         kl_sql_print_relation(t, d->text);
     }
     kl__dump_add(d, t->ns, t->name);
+    kl__dump_translate(d, kl__dump_write_table, t->ns, KL__PG_CLASS, t->name);
 }
 
 static void omit_internal_table(struct kl__dump *d, const struct kl_table *t) {
@@ -275,6 +238,7 @@ static void add_rows(struct kl__dump *d, const struct kl_table *t) {
         kl_buf_puts(d->text, "UPDATE auth.users SET");
     }
     add_data_step(d, t);
+    kl__dump_translate(d, kl__dump_write_copy, t->ns, KL__PG_CLASS, t->name);
     bool lacks_privilege =
         kl_table_has_revoked(t) || kl_namespace_is_restricted(kl_cat_namespace(d->cat, kl_slice_str(t->ns)));
     SET(d->rows, COL(has_generated, has_generated),
@@ -287,6 +251,8 @@ static void add_positions(struct kl__dump *d, const struct kl_table *t) {
         if (c->def.kind == KL_DEFAULT_SEQUENCE) {
             const char *column = kl_table_is_sequence(t) ? NULL : c->name;
             add_data_step(d, t);
+            kl__dump_translate(
+                d, kl__dump_write_regclass, t->ns, KL__PG_CLASS, column != NULL ? c->def.value.s : t->name);
             SET(d->rows, COL(column_name, column), COL(start_value, c->def.sequence.start));
         }
     }
@@ -405,6 +371,7 @@ static void add_view(struct kl__dump *d, const struct kl_definition *view) {
     kl_sql_print_relation(view->table, d->text);
     kl_buf_puts(d->text, switches ? ";\nUSE NAMESPACE \"default\"" : "");
     kl__dump_add(d, view->ns, view->name);
+    kl__dump_translate(d, kl__dump_write_view, view->ns, KL__PG_CLASS, view->name);
 }
 
 /* Adds the views in dependency order. CREATE VIEW inlines functions, so it also needs the views that they read.
@@ -431,18 +398,34 @@ static enum kl_rc add_views(struct kl__dump *d) {
     return KL_OK;
 }
 
+static enum kl_rc add_steps(struct kl__dump *d) {
+#define STEP(kind_name, phase_name, function, ...)                                                                     \
+    d->kind = #kind_name;                                                                                              \
+    d->phase = #phase_name;                                                                                            \
+    KL_TRY(function(d, ##__VA_ARGS__));
+#define PART(kind, step)
+#define OMITTED(kind)
+#include "system/pg_catalog/objects.def"
+    if (d->missing != NULL) {
+        return kl_fail(d->err, KL_E_EXEC, "cannot translate \"%s\" for PostgreSQL, because pg_catalog does not list it",
+            d->missing);
+    }
+    return each_relation(d, kl__pg_is_internal_table, omit_internal_table);
+}
+
 enum kl_rc kl__pg_fill_definitions(struct kl__pg_rows *r, struct kl_err *err) {
     if (!kl_role_is_admin(r->catalog->session->role)) {
         return kl_fail(err, KL_E_PERMISSION_DENIED, "kalam_definitions() requires the role dba or system");
     }
 
     struct kl__dump d = {.rows = r, .cat = r->catalog->cat, .text = &r->text, .err = err};
-#define STEP(kind_name, phase_name, function, ...)                                                                     \
-    d.kind = #kind_name;                                                                                               \
-    d.phase = #phase_name;                                                                                             \
-    KL_TRY(function(&d, ##__VA_ARGS__));
-#define PART(kind, step)
-#define OMITTED(kind)
-#include "system/pg_catalog/objects.def"
-    return each_relation(&d, kl__pg_is_internal_table, omit_internal_table);
+    d.wants_postgres = kl__pg_is_read(r, "postgres_definition");
+
+    /* The other scans and calls of the statement share the catalog object. */
+    bool was_for_dump = r->catalog->for_dump;
+    r->catalog->for_dump = r->catalog->adds_owners = true;
+    enum kl_rc rc = add_steps(&d);
+    r->catalog->for_dump = was_for_dump;
+    r->catalog->adds_owners = false;
+    return rc;
 }

@@ -100,7 +100,7 @@ static enum kl_rc add_job(void *ctx, const struct kl__cron_job *job, struct kl_e
     kl_buf_puts(d->text, "), active => false)");
 
     const char *name = kl_arena_printf(&d->rows->arena, "%lld", (long long)job->id);
-    kl__dump_add(d, kl_cron_namespace, name != NULL ? name : "");
+    kl__dump_add_portable(d, kl_cron_namespace, name != NULL ? name : "");
     return KL_OK;
 }
 

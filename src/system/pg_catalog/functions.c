@@ -182,7 +182,9 @@ enum kl_rc kl__pg_call_constraintdef(struct kl__pg_call *f) {
     f->is_null = false; /* the next lookup decides */
     KL_TRY(kl__pg_argument(f, 0, KL__PG_DOMAIN_CHECK, &o));
     if (o != NULL) {
-        kl_buf_printf(&f->out, is_true_at(f, 1) ? "CHECK (%s)" : "CHECK ((%s))", o->check->expr);
+        kl_buf_puts(&f->out, is_true_at(f, 1) ? "CHECK (" : "CHECK ((");
+        kl__pg_write_body(f->catalog, o->partner, kl_slice_str(o->check->expr), false, &f->out);
+        kl_buf_puts(&f->out, is_true_at(f, 1) ? ")" : "))");
     }
     return KL_OK;
 }

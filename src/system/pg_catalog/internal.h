@@ -96,7 +96,8 @@ struct kl__pg_catalog {
     struct kl_arena arena;
     const char *database;
     const struct kl__pg_object *temporary; /* schema of the connection's temporary tables, or NULL */
-    bool for_dump; /* the client is pg_dump, so definitions must be valid in PostgreSQL with an empty search path */
+    bool for_dump;    /* the client is pg_dump, so definitions must be valid in PostgreSQL with an empty search path */
+    bool adds_owners; /* with for_dump, the keys of USER tables start with the column _user */
     bool listed, has_accounts;
     bool failed; /* true after an allocation from the arena has failed */
     struct kl_map by_oid, by_name;
@@ -106,6 +107,10 @@ struct kl__pg_catalog {
 /* Returns a transaction ID that changes with the catalog. PostgreSQL reserves the IDs below 3. */
 static inline uint32_t kl__pg_xid(const struct kl__pg_catalog *c) {
     return (uint32_t)(kl_cat_version(c->cat) % INT32_MAX + 3);
+}
+/* Returns true if the definitions of a table include the column _user. */
+static inline bool kl__pg_adds_owner(const struct kl__pg_catalog *c, const struct kl_table *t) {
+    return c->adds_owners && !kl_table_is_shared(t);
 }
 #define KL__PG_EACH(o, c, kind) for (const struct kl__pg_object *o = (c)->first[kind]; o != NULL; o = o->next)
 
@@ -224,7 +229,7 @@ struct kl_definition kl__pg_definition(
 /* ---- portable.c: stored SQL text for pg_dump ---- */
 /* Writes the text of a definition. It is unchanged unless c->for_dump is set. */
 void kl__pg_write_sql(const struct kl__pg_catalog *c, struct kl_definition d, struct kl_buf *out);
-/* Writes a function's body or the default of an argument in the same way, but does not qualify relations. */
+/* Writes a text of a function or domain in the same way, but does not qualify relations. */
 void kl__pg_write_body(const struct kl__pg_catalog *c, const struct kl__pg_object *function, struct kl_slice text,
     bool is_definer, struct kl_buf *out);
 /* Returns true if a view may group by the primary key of `t`, or of any table if that is NULL. */

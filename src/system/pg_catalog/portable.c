@@ -1,4 +1,4 @@
-/* Rewrites stored SQL text for pg_dump, whose script PostgreSQL runs with an empty search path:
+/* Rewrites stored SQL text for pg_dump and `kalam dump --postgres`, whose scripts must work with an empty search path:
  *
  *     FROM t, f(x), ::mood, nextval('s')    get their schemas
  *     body                                  becomes "Body" if the column is spelled that way
@@ -9,6 +9,7 @@
 #include "base/snowflake.h"
 #include "catalog/sequence.h"
 #include "sql/bind/builtin_names.h"
+#include "sql/command/check_routine.h"
 #include "sql/lex/lex.h"
 #include "sql/plan/fingerprint.h"
 #include "system/pg_catalog/internal.h"
@@ -18,6 +19,12 @@
 
 /* Unlike PostgreSQL's current_user, this expression is not affected by SECURITY DEFINER. */
 #define CALLER "COALESCE(NULLIF(current_setting('role'), 'none'), SESSION_USER::text)"
+/* Any role can set the claims, so they count only on the connections of PostgREST. */
+#define CLAIMS                                                                                                         \
+    "COALESCE(CASE WHEN SESSION_USER = 'authenticator' THEN "                                                          \
+    "NULLIF(current_setting('request.jwt.claims', true), '') END, '{}')::jsonb"
+#define USER_ID "COALESCE(" CLAIMS " ->> 'sub', NULLIF(NULLIF(" CALLER ", 'anon'), 'authenticated'))"
+#define USER_UUID "CAST(substring(" USER_ID " FROM '^[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}$') AS uuid)"
 #define CLOCK_MS "(extract(epoch FROM clock_timestamp()) * 1000)::bigint"
 _Static_assert(KL_SNOWFLAKE_EPOCH_MS == 1704067200000, "the replacement of snowflake_id() contains the epoch");
 
@@ -25,7 +32,10 @@ _Static_assert(KL_SNOWFLAKE_EPOCH_MS == 1704067200000, "the replacement of snowf
 static const struct {
     const char *schema, *name, *sql;
 } replacements[] = {
-    {"auth", "uid", CALLER},
+    {"auth", "uid", USER_ID},
+    {"auth", "jwt", "(" CLAIMS ")"},
+    {"auth", "email", "(" CLAIMS " ->> 'email')"},
+    {"auth", "role", "COALESCE(substring(" CALLER " FROM '^(?:anon|service_role)$'), 'authenticated')"},
     {"auth", "actor", "NULLIF(SESSION_USER::text, " CALLER ")"},
     {"pg_catalog", "current_user_id", CALLER},
     {"pg_catalog", "uuid_generate_v4", "gen_random_uuid()"},
@@ -41,6 +51,7 @@ struct rewriter {
     const struct kl__pg_catalog *catalog;
     const struct kl_definition *definition;
     bool is_definer;
+    bool has_uuids; /* every call of auth.uid() is a UUID */
     struct kl_uses uses;
     size_t next_use; /* the uses before this index precede the current token */
     struct kl_lexer lexer;
@@ -76,10 +87,23 @@ static const struct kl_use *use_named(const struct rewriter *w, enum kl_use_kind
     return NULL;
 }
 
+static int location_of(const struct rewriter *w, const struct kl_tok *token) {
+    int prefix = w->definition->kind == KL_DEFINITION_VIEW ? 0 : (int)strlen(KL_STORED_PREFIX);
+    return (int)(token->text.ptr - w->lexer.start) + prefix;
+}
+
+/* Returns true if the call of auth.uid() that starts at the token is used as a UUID. */
+static bool is_uuid_at(const struct rewriter *w, const struct kl_tok *token) {
+    bool is_uuid = w->has_uuids;
+    for (size_t i = 0; !is_uuid && i < w->uses.n_user_ids; i++) {
+        is_uuid = w->uses.user_ids[i].is_uuid && w->uses.user_ids[i].location == location_of(w, token);
+    }
+    return is_uuid;
+}
+
 /* Returns the use of a relation, column or sequence that starts at the token, or NULL. Tokens must arrive in order. */
 static const struct kl_use *use_at(struct rewriter *w, const struct kl_tok *token) {
-    int prefix = w->definition->kind == KL_DEFINITION_VIEW ? 0 : (int)strlen(KL_STORED_PREFIX);
-    int location = (int)(token->text.ptr - w->lexer.start) + prefix;
+    int location = location_of(w, token);
     while (w->next_use < w->uses.n && w->uses.items[w->next_use].location <= location) {
         const struct kl_use *use = &w->uses.items[w->next_use++];
         if (use->location == location && use->star_position == 0 &&
@@ -156,7 +180,8 @@ static bool put_function(struct rewriter *w, const struct name *name) {
     bool has_no_arguments = kl_sql__scan_punct(&after, '(') && kl_sql__scan_punct(&after, ')');
     for (size_t i = 0; has_no_arguments && i < KL_LEN(replacements); i++) {
         if (kl_slice_ieq_str(schema, replacements[i].schema) && kl_slice_eq_str(name->last, replacements[i].name)) {
-            kl_buf_puts(w->out, replacements[i].sql);
+            bool is_uuid = kl_slice_eq_str(name->last, "uid") && is_uuid_at(w, &name->parts[0]);
+            kl_buf_puts(w->out, is_uuid ? USER_UUID : replacements[i].sql);
             w->lexer = after;
             return true;
         }
@@ -252,6 +277,39 @@ static void put_token(struct rewriter *w, const struct kl_tok *token) {
     }
 }
 
+/* Replaces a `*` or `t.*` that starts at the token by its columns, so that it does not include an added _user. Returns
+ * false if there is none, or if it covers no such table. */
+static bool put_star(struct rewriter *w, const struct kl_tok *token) {
+    int location = location_of(w, token);
+    size_t end = w->next_use;
+    bool has_owner = false;
+    for (; end < w->uses.n && w->uses.items[end].location <= location; end++) {
+        const struct kl_use *use = &w->uses.items[end];
+        has_owner |= use->location == location && use->star_position > 0 && use->table != NULL &&
+                     use->table->type != KL_TABLE_VIEW && kl__pg_adds_owner(w->catalog, use->table);
+    }
+    if (!has_owner) {
+        return false;
+    }
+
+    for (const char *separator = " "; w->next_use < end; w->next_use++) {
+        const struct kl_use *use = &w->uses.items[w->next_use];
+        if (use->location == location && use->kind == KL_USE_COLUMN) {
+            kl_buf_puts(w->out, separator);
+            if (use->qualifier[0] != '\0') {
+                kl__pg_write_ident(use->qualifier, w->out);
+                kl_buf_putc(w->out, '.');
+            }
+            kl__pg_write_ident(use->name, w->out);
+            separator = ", ";
+        }
+    }
+    while (kl_sql__scan_punct(&w->lexer, '.')) {
+        kl_sql__scan(&w->lexer, &(struct kl_tok){0});
+    }
+    return true;
+}
+
 /* ---- texts ---- */
 
 /* Writes the text of w->definition, and frees the rewriter's memory. */
@@ -266,7 +324,9 @@ static void rewrite(struct rewriter *w) {
         kl_sql__scan_init(&w->lexer, kl_slice_str(plain));
         for (kl_sql__scan(&w->lexer, &token); token.kind != KL_TOK_END; kl_sql__scan(&w->lexer, &token)) {
             kl_buf_append(w->out, done, (size_t)(token.text.ptr - done));
-            if (token.kind == KL_TOK_WORD || token.kind == KL_TOK_IDENT) {
+            if (put_star(w, &token)) {
+                kl_buf_putc(w->out, ' ');
+            } else if (token.kind == KL_TOK_WORD || token.kind == KL_TOK_IDENT) {
                 put_name(w, &token);
             } else {
                 put_token(w, &token);
@@ -303,7 +363,10 @@ void kl__pg_write_body(const struct kl__pg_catalog *c, const struct kl__pg_objec
     const struct kl_definition d = {.kind = KL_DEFINITION_FUNCTION,
         .ns = kl_cat_resolve_namespace(c->cat, kl_slice_str(function->schema->name)).ptr,
         .text = text};
-    rewrite(&(struct rewriter){.catalog = c, .definition = &d, .is_definer = is_definer, .out = out});
+    bool has_uuids = function->function != NULL ? kl_sql_function_has_uuid_caller(c->cat, d.ns, function->function)
+                                                : function->domain->base.id == KL_T_UUID;
+    rewrite(&(struct rewriter){
+        .catalog = c, .definition = &d, .is_definer = is_definer, .has_uuids = has_uuids, .out = out});
 }
 
 /* ---- views ---- */

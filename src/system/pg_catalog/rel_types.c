@@ -113,7 +113,8 @@ static enum kl_rc fill_type(struct kl__pg_rows *r, struct kl_err *err) {
             COL(typsend, in + 3), COL(typalign, s.align), COL(typstorage, s.storage), COL(typtypmod, -1),
             COL(typcollation, s.collation));
         if (o->letter == 'd') {
-            const char *sql = o->domain->default_sql[0] != '\0' ? o->domain->default_sql : NULL;
+            kl__pg_write_body(r->catalog, o, kl_slice_str(o->domain->default_sql), false, &r->text);
+            const struct kl_val sql = kl__pg_take_text(r);
             SET(r, COL(typbasetype, base->oid), COL(typtypmod, kl__pg_base_of(r->catalog, o).modifier),
                 COL(typndims, base->element != NULL), COL(typnotnull, o->domain->not_null), COL(typdefault, sql),
                 COL(typdefaultbin, sql));
@@ -142,6 +143,17 @@ static bool names_extension(const struct kl_cat *cat, const struct kl_definition
     return false;
 }
 
+/* Returns true if a list of type names contains vector. */
+static bool has_vector(const char *types) {
+    struct kl_lexer lexer;
+    struct kl_tok token;
+    kl_sql__scan_init(&lexer, kl_slice_str(types));
+    do {
+        kl_sql__scan(&lexer, &token);
+    } while (token.kind != KL_TOK_END && !kl_slice_ieq_str(token.text, "vector"));
+    return token.kind != KL_TOK_END;
+}
+
 /* Returns true if PostgreSQL needs the extension for a column, an index or a definition. */
 static bool is_needed(const struct kl__pg_catalog *c, const char *extension) {
     bool is_vector = strcmp(extension, "vector") == 0;
@@ -157,6 +169,13 @@ static bool is_needed(const struct kl__pg_catalog *c, const char *extension) {
             if (needed != NULL && strcmp(needed, extension) == 0) {
                 return true;
             }
+        }
+    }
+
+    KL__PG_EACH(o, c, KL__PG_FUNCTION) {
+        if (is_vector && o->function != NULL &&
+            (has_vector(o->function->signature) || has_vector(o->function->result))) {
+            return true;
         }
     }
 

@@ -7,7 +7,7 @@ import { join } from 'node:path';
 import { after, before } from 'node:test';
 import { flush } from './cold.js';
 import { type PgClient, Postgres } from './pg.js';
-import { Server, cleanEnv } from './server.js';
+import { Server, cleanEnv, cliBinary } from './server.js';
 import { slowIf, test } from './test.js';
 import { PASSWORD, Wire } from './wire.js';
 
@@ -15,6 +15,32 @@ const VECTORS = `CREATE TABLE points (id INT PRIMARY KEY, a EMBEDDING(3) DEFAULT
   INSERT INTO points VALUES (1, '[0.1,-2,3.5]', '[1]'), (2, DEFAULT, NULL);
   CREATE INDEX by_angle ON points USING hnsw (a vector_cosine_ops);
   CREATE VIEW near AS SELECT id, vector_dims(b) FROM points WHERE a <-> '[1,2,3]'::vector < 1 AND a <=> a < 1`;
+const SUPABASE = `CREATE DOMAIN app.recent AS TEXT CHECK (VALUE::DATETIME > '2020-01-01');
+  CREATE TABLE app.chats (id INT PRIMARY KEY, owner UUID DEFAULT auth.uid(), name TEXT DEFAULT auth.uid(),
+    editor UUID, guests UUID[], since app.recent, at TEXT CHECK (at::DATETIME > '2020-01-01'));
+  CREATE TABLE app.guests (chat INT, guest UUID);
+  CREATE FUNCTION app.same(a UUID, b UUID) RETURNS BOOLEAN STABLE LANGUAGE sql AS 'SELECT a = b';
+  CREATE FUNCTION app.mine() RETURNS BIGINT LANGUAGE sql AS 'SELECT count(*) FROM app.chats WHERE owner = auth.uid()';
+  CREATE FUNCTION app.has_any() RETURNS BOOLEAN LANGUAGE plpgsql
+    AS 'BEGIN RETURN EXISTS (SELECT 1 FROM app.chats WHERE owner = auth.uid()); END';
+  CREATE FUNCTION app.sign() RETURNS trigger LANGUAGE plpgsql
+    AS 'BEGIN IF NEW.owner = auth.uid() THEN NEW.editor := auth.uid(); END IF; RETURN NEW; END';
+  CREATE TRIGGER sign BEFORE INSERT ON app.chats FOR EACH ROW EXECUTE FUNCTION app.sign();
+  ALTER TABLE app.chats ENABLE ROW LEVEL SECURITY;
+  CREATE POLICY a ON app.chats USING (owner = auth.uid() OR name = auth.uid()) WITH CHECK (auth.uid() IS NOT NULL);
+  CREATE POLICY b ON app.chats FOR SELECT USING ((SELECT auth.uid()) = editor OR auth.uid() = ANY (guests));
+  CREATE POLICY c ON app.chats FOR SELECT USING (auth.uid() IN (SELECT guest FROM app.guests WHERE chat = id));
+  CREATE POLICY d ON app.chats FOR SELECT USING (app.same(owner, auth.uid()) AND auth.role() = 'authenticated');
+  CREATE POLICY e ON app.chats FOR SELECT USING (auth.jwt() ->> 'email' = auth.email()
+    OR EXISTS (SELECT 1 FROM app.guests WHERE guest = auth.uid()) OR auth.uid() IN (owner, editor));
+  CREATE VIEW app.own_chats AS SELECT id FROM app.chats WHERE owner = COALESCE(auth.uid(), editor)`;
+const EXPRESSIONS = [
+  `SELECT conname, pg_get_constraintdef(oid) FROM pg_constraint
+    WHERE connamespace::regnamespace::text IN ('public', 'app') ORDER BY 1, 2`,
+  'SELECT adrelid::regclass::text, pg_get_expr(adbin, adrelid) FROM pg_attrdef ORDER BY 1, 2',
+  'SELECT * FROM pg_policies ORDER BY 2, 3',
+  "SELECT indexdef FROM pg_indexes WHERE schemaname IN ('public', 'app') ORDER BY 1",
+];
 // Neither limit may cut a dump short.
 const LIMITS = { 'limits.max_query_limit': 300, 'limits.max_result_bytes': 200_000 };
 const IN_APP = ['"Teams"', 'members', 'posts', 'log', 'visible', 'counted', 'a_loud', 'a_position'].map(
@@ -115,6 +141,49 @@ export function testPgDump(bin: string, hasVectors: boolean): void {
     for (const sql of ['SELECT app.total()', 'INSERT INTO app.posts (team) VALUES (6)']) {
       assert.equal((await pg.query(sql)).error?.code, '42501', sql);
     }
+  });
+
+  test('kalam dump --postgres creates the same objects, and auth.uid() has the type of its context', async (t) => {
+    const source = await Server.start();
+    t.after(() => source.stop());
+    await source.createUser('admin', 'dba');
+    const wire = await Wire.connect(source, { user: 'admin' });
+    await wire.rows(readFileSync(join(import.meta.dirname, 'pgdump.sql'), 'utf8') + (hasVectors ? VECTORS : ''));
+    await wire.rows(SUPABASE);
+    wire.close();
+    async function state() {
+      const all = [];
+      const tables = relations.map((name) => `SELECT * FROM ${name} ORDER BY 1`);
+      for (const sql of [...DEFINITIONS, ...EXPRESSIONS, ...tables]) all.push(await rows(sql));
+      return all;
+    }
+
+    await clear();
+    transfer('-O', '-p', `${source.port}`);
+    const expected = await state();
+    await clear();
+    const args = ['-p', `${source.port}`, 'dump', '--postgres', '-o', join(server.dir, 'out')];
+    const result = spawnSync(cliBinary, args, { env: cleanEnv(source.dir), encoding: 'utf8' });
+    assert.equal(result.status, 0, result.stderr);
+    const load = run('psql', '-h', postgres.dir, '-U', 'postgres', '-Xqf', 'out');
+    assert.doesNotMatch(load.stderr, /ERROR/);
+
+    // The script comments out the triggers of SECURITY DEFINER functions.
+    const script = readFileSync(join(server.dir, 'out'), 'utf8');
+    await pg.ok(script.match(/(?<=^-- )(CREATE TRIGGER|ALTER TABLE) .*/gm)!.join(''));
+    assert.deepEqual(await state(), expected);
+
+    const id = '5f0c2f4e-8d1b-4a53-9d0e-0c6f5c1a2b3c';
+    const insert = (n: number) => `INSERT INTO app.chats (id) VALUES (${n}) RETURNING owner, editor, name`;
+    await pg.ok(`CREATE ROLE "${id}"; GRANT USAGE ON SCHEMA app TO PUBLIC;
+      GRANT ALL ON ALL TABLES IN SCHEMA app TO PUBLIC; SET ROLE "${id}"`);
+    assert.deepEqual(await rows(insert(1)), [[id, id, id]]);
+    assert.deepEqual(await rows('SELECT id, app.mine(), app.has_any() FROM app.own_chats'), [['1', '1', 't']]);
+    await pg.ok(`SET ROLE ann; SET request.jwt.claims = '{"sub": "${id}"}'`);
+    assert.deepEqual(await rows(insert(2)), [[null, null, 'ann']]);
+    assert.deepEqual(await rows('SELECT id FROM app.chats'), [['2']]);
+    await pg.ok('SET ROLE anon');
+    assert.equal((await pg.query(insert(3))).error?.code, '42501');
   });
 
   test('a table can be larger than a result, and partly archived', { tier: 'slow' }, async () => {

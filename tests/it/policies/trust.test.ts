@@ -263,7 +263,10 @@ test('FORCE survives a restart, a backup and a dump', async () => {
   const query = await createTable('kept', 'id = 1');
   await root.ok('ALTER TABLE t.kept FORCE ROW LEVEL SECURITY');
   const [[, definition]] = (await root.rows('SHOW CREATE TABLE t.kept')) as string[][];
-  assert.match(String(await root.rows('SHOW CREATE TABLE t.kept FOR POSTGRESQL')), /FORCE ROW LEVEL SECURITY/);
+  assert.match(
+    String(await root.rows("SELECT postgres_definition FROM kalam_definitions() WHERE name = 'kept'")),
+    /FORCE ROW LEVEL SECURITY/,
+  );
   await runJob("BACKUP DATABASE t TO 'forced'");
   await root.all(`DROP TABLE t.kept; ${definition}; INSERT INTO t.kept VALUES (1, 'acme'), (2, 'globex')`);
   assert.equal(await ids(backend, query), '1');

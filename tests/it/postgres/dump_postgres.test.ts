@@ -20,12 +20,12 @@ const schema = `CREATE TYPE "Mood" AS ENUM ('sad', 'it''s fine');
   CREATE TABLE all_types (id BIGINT PRIMARY KEY DEFAULT SNOWFLAKE_ID(), small SMALLINT, price DECIMAL(38, 10),
     ratio DOUBLE, part FLOAT, ok BOOLEAN DEFAULT TRUE, "Body" VARCHAR(50), day DATE DEFAULT CURRENT_DATE,
      at TIMESTAMP(3),
-    seen DATETIME DEFAULT NOW(), clock TIME, meta JSON, raw BYTES, vec EMBEDDING(3) DEFAULT '[1,2,3]',
+    seen DATETIME DEFAULT NOW(), clock TIME, meta JSON, raw BYTES,
     key UUID DEFAULT UUID_V7(), ip INET, mood "Mood" DEFAULT 'sad' CHECK (mood <= 'it''s fine'::"Mood"), doc FILE);
   INSERT INTO all_types VALUES (5, -32768, -1234567890123456789012345678.0123456789, -1e-300, 0.1, FALSE,
     'it''s\n\\.\n\t"two" \\N :x é', '0001-01-01', '2026-01-31 23:59:59.999', '2026-01-31T23:59:59+02:00',
      '00:00:00.000001',
-    '{"a": 1.10}', '\\x00ff0a', '[0.1,-2,3.5]', '5f0c2f4e-8d1b-4a53-9d0e-0c6f5c1a2b3c', '2001:db8::5/64',
+    '{"a": 1.10}', '\\x00ff0a', '5f0c2f4e-8d1b-4a53-9d0e-0c6f5c1a2b3c', '2001:db8::5/64',
      'it''s fine', NULL);
   INSERT INTO all_types (id, ratio, "Body") VALUES (9007199254740993, 'NaN', ''), (3, 'Infinity', NULL);
   CREATE TABLE dba.codes (code CHAR(3) PRIMARY KEY); INSERT INTO dba.codes VALUES ('a'), ('b ');
@@ -44,10 +44,12 @@ const schema = `CREATE TYPE "Mood" AS ENUM ('sad', 'it''s fine');
   INSERT INTO app.posts VALUES (1, 'root'), (2, 'ann'), (3, 'bob');
   CREATE VIEW app.counted (how_many) AS SELECT count(*) FROM app.items;
   CREATE VIEW app.doubled AS SELECT *, n * 2 AS twice FROM app.items;
-  CREATE VIEW app.ours_alone AS SELECT ULID() AS id;
+  CREATE VIEW app.joined AS SELECT i.*, l.name FROM app.items i JOIN (SELECT * FROM app.lists) l ON l.id = i.list;
+  CREATE VIEW app.merged AS SELECT * FROM app.items JOIN app.lists USING (id);
+  CREATE VIEW app.ours_alone AS SELECT ULID() AS id, _seq AS version FROM app.posts;
   CREATE STREAM TABLE app.typing (who TEXT) WITH (TTL_SECONDS = 5); CREATE TOPIC app.changes`;
 
-test('PostgreSQL loads the dump and has the same rows, constraints and policies', { skip }, async () => {
+test('PostgreSQL loads the dump and has the same rows, constraints and policies', { skip }, async (t) => {
   const root = server.root();
   await root.all(schema);
   await root.all(`CREATE SEQUENCE tens INCREMENT 10; CREATE SHARED TABLE tenth (id INT DEFAULT nextval('tens'));
@@ -75,9 +77,10 @@ test('PostgreSQL loads the dump and has the same rows, constraints and policies'
   const dump = run(cliBinary, '-p', String(server.port), 'dump', '--postgres', '-o', 'all.sql');
   assert.equal(dump.status, 0, dump.stderr);
   const postgres = await Postgres.start();
+  t.after(() => postgres.stop());
   const load = run(join(pgBin, 'psql'), '-Xq', '-h', postgres.dir, '-U', 'postgres', '-f', 'all.sql');
   assert.equal(load.status, 0, load.stderr);
-  assert.deepEqual(load.stderr.match(/ERROR: .*/g), ['ERROR:  function ulid() does not exist']);
+  assert.deepEqual(load.stderr.match(/ERROR: .*/g), ['ERROR:  column "_seq" does not exist']);
 
   const pg = await postgres.connect();
   const rows = async (sql: string) => (await pg.ok(sql)).rows;
@@ -87,13 +90,12 @@ test('PostgreSQL loads the dump and has the same rows, constraints and policies'
   );
   const all = `SELECT ${columns.map((c) => `${c}::text`).join(', ')} FROM all_types ORDER BY mood, all_types.id`;
   assert.deepEqual(await rows(all), await root.rows(all));
-  assert.deepEqual(await rows('SELECT vec FROM all_types WHERE id = 5'), [['{0.1,-2,3.5}']]);
   assert.deepEqual(await rows('INSERT INTO tenth DEFAULT VALUES RETURNING id'), [['21']]);
   assert.deepEqual(await rows('INSERT INTO loose DEFAULT VALUES RETURNING a'), [['2']]);
   await pg.ok('INSERT INTO hidden DEFAULT VALUES');
   assert.deepEqual(await rows('SELECT id FROM v1 ORDER BY id'), [['1'], ['3']]);
-  const added = await rows('INSERT INTO all_types DEFAULT VALUES RETURNING id, ok, mood');
-  assert.deepEqual(added, [['9007199254740994', 't', 'sad']]);
+  const added = await rows('INSERT INTO all_types DEFAULT VALUES RETURNING id > 9007199254740993, ok, mood');
+  assert.deepEqual(added, [['t', 't', 'sad']]);
   assert.deepEqual(await rows("SELECT count(*) FROM pg_indexes WHERE indexname = 'words'"), [['1']]);
 
   await pg.ok(`CREATE ROLE ann IN ROLE authenticated; GRANT USAGE ON SCHEMA app TO ann;
@@ -115,7 +117,13 @@ test('PostgreSQL loads the dump and has the same rows, constraints and policies'
   await pg.ok('DELETE FROM app.lists WHERE id = 1; RESET ROLE');
   assert.deepEqual(await rows('SELECT _user FROM app.items WHERE list IS NULL'), [['ann']]);
   assert.deepEqual(await rows('SELECT count(*) FROM app.items'), [['6']]);
-  await postgres.stop();
+});
+
+test('a vector keeps its type, and the script creates its extension', async () => {
+  await server.root().all(`CREATE NAMESPACE ai; CREATE TABLE ai.points (v EMBEDDING(3) DEFAULT '[1,2,3]');
+    INSERT INTO ai.points VALUES ('[0.1,-2,3.5]')`);
+  const { stdout } = run(cliBinary, '-p', String(server.port), 'dump', '--postgres', 'ai');
+  assert.match(stdout, /EXISTS vector .* v public\.vector\(3\).*\n\[0\.1,-2\.0,3\.5\]\n.*'\[1,2,3\]'::public\.vector/s);
 });
 
 test('pg_dumpall gets an error that recommends kalam dump --postgres', { skip }, () => {

@@ -295,7 +295,7 @@ describe('jobs', { concurrency: true }, () => {
     const script = await projectOf(t, from).run('kalam dump --postgres');
     assert.match(
       script,
-      /ON_ERROR_STOP off\nCREATE EXTENSION IF NOT EXISTS pg_cron;\nSELECT cron.alter_job\(.*false\);/,
+      /ON_ERROR_STOP off\n\nCREATE EXTENSION IF NOT EXISTS pg_cron;\n\nSELECT cron.alter_job\(.*false\);/,
     );
     assert.doesNotMatch(script, /FUNCTION|CREATE TABLE|CREATE SCHEMA/);
 
