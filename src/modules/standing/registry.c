@@ -4,12 +4,14 @@
  * A query refers to its table by name, and is rebound when the table with that name changes. If the stamp in its record
  * belongs to another table or schema version, the query gets a new stamp and waits for a backfill. A query that cannot
  * be bound is broken until its table changes again. Its entries are kept, so that the eventual backfill publishes only
- * the changes made in the meantime. */
+ * the changes made in the meantime. A query is also rebound when an enum or domain that it names changes. */
 #include "modules/standing/internal.h"
+#include "catalog/domain.h"
 #include "modules/standing/shards.h"
 #include "modules/state.h"
 #include "storage/writer/closed_tables.h"
 
+#include <ctype.h>
 #include <stdio.h>
 #include <stdlib.h>
 
@@ -328,20 +330,24 @@ static void apply_record(struct kl__standing *s, struct kl_slice key, struct kl_
     }
 }
 
-/* Replaces each query in the list with a new one that is bound against `cat`, and frees the list. */
-static void rebind_queries(struct kl__standing *s, struct kl__standing_list *list, struct kl_cat *cat) {
+/* Replaces each query in the list with a new one that is bound against `cat`, and frees the list.
+ * With `for_type`, the old plans are invalid even if their table is unchanged. */
+static void rebind_queries(struct kl__standing *s, struct kl__standing_list *list, struct kl_cat *cat, bool for_type) {
     size_t n_broken = 0;
     for (size_t i = 0; i < list->n; i++) {
         struct kl__standing_query *old = list->at[i];
         const struct kl__standing_prebound prebound = prebound_of(old);
-        struct kl__standing_query *q = new_query(s, old->key, old->record, cat, &prebound);
+        struct kl__standing_query *q = new_query(s, old->key, old->record, cat, for_type ? NULL : &prebound);
         q->stamped = q->stamp == old->stamp ? old->stamped : q->stamped;
         q->is_behind = old->is_behind;
+        if (for_type && q->error == NULL && q->is_current && !s->engine->follows) {
+            q->is_behind = s->has_work = true; /* its record does not show that the result may have changed */
+        }
         q->needs_restart = old->needs_restart;
         q->has_failed = old->has_failed;
         if (q->error != NULL && old->error == NULL && n_broken++ == 0) {
             kl_log_warn(KL__STANDING_TARGET, "standing queries of topic %s are broken (see system.topic_queries): %s",
-                q->topic->qualified.ptr, q->definition.user.len == 0 ? q->error : "their table has changed");
+                q->topic->qualified.ptr, q->definition.user.len == 0 ? q->error : "their table or a type has changed");
         }
         remove_query(s, old);
         add_query(s, q, cat);
@@ -410,6 +416,69 @@ static bool sync_tables(struct kl__standing *s, const struct kl_cat *cat) {
     return any;
 }
 
+/* Returns the key of a name in s->types, which ignores case. */
+static struct kl_slice type_key(struct kl_slice name, char buffer[NAME_BYTES]) {
+    name = kl_slice_head(name, NAME_BYTES);
+    for (size_t i = 0; i < name.len; i++) {
+        buffer[i] = (char)tolower((unsigned char)name.ptr[i]);
+    }
+    return kl_slice(buffer, name.len);
+}
+
+/* Returns a hash of the properties of a type that a plan can contain. */
+static uintptr_t type_digest(const struct kl_user_type *t) {
+    uint64_t digest =
+        (uint64_t)t->created_us + kl_slice_hash(kl_slice_str(t->ns)) + (t->domain != NULL && t->domain->not_null);
+    for (size_t i = 0; i < t->n_labels; i++) {
+        digest = digest * 31 + kl_slice_hash(kl_slice_str(t->labels[i]));
+    }
+    for (size_t i = 0; t->domain != NULL && i < t->domain->n_checks; i++) {
+        digest = digest * 31 + kl_slice_hash(kl_slice_str(t->domain->checks[i].expr));
+    }
+    return (uintptr_t)digest;
+}
+
+/* Updates s->types, and adds the names of the types that were created, altered or dropped to `changed`. */
+static void sync_types(struct kl__standing *s, const struct kl_cat *cat, struct kl_map *changed) {
+    struct kl_map old = s->types;
+    char buffer[NAME_BYTES];
+    kl_map_init(&s->types);
+    for (size_t i = 0; i < kl_cat_n_namespaces(cat); i++) {
+        const struct kl_namespace *ns = kl_cat_namespace_at(cat, i);
+        for (size_t k = 0; ns->types != NULL && k < ns->types->n; k++) {
+            const struct kl_slice key = type_key(kl_slice_str(ns->types->all[k].name), buffer);
+            uintptr_t sum = (uintptr_t)kl_map_get(&s->types, key) + (type_digest(&ns->types->all[k]) << 1);
+            kl_map_put(&s->types, key, (void *)(sum | 1));
+        }
+    }
+
+    const struct kl_map *const maps[] = {&old, &s->types};
+    const struct kl_map_entry *en;
+    for (size_t i = 0; i < KL_LEN(maps); i++) {
+        for (size_t it = 0; (en = kl_map_next(maps[i], &it)) != NULL;) {
+            if (kl_map_get(maps[1 - i], kl_slice(en->key, en->key_len)) != en->value) {
+                kl_map_put(changed, kl_slice(en->key, en->key_len), s);
+            }
+        }
+    }
+    kl_map_deinit(&old);
+}
+
+/* Returns true if the query contains one of the names. A broken query has no plan that could be examined instead. */
+static bool has_name(const struct kl__standing_query *q, const struct kl_map *names) {
+    struct kl_lexer lexer;
+    struct kl_tok t;
+    char buffer[NAME_BYTES];
+    kl_sql__scan_init(&lexer, q->definition.text);
+    for (kl_sql__scan(&lexer, &t); t.kind != KL_TOK_END && t.kind != KL_TOK_BAD; kl_sql__scan(&lexer, &t)) {
+        if ((t.kind == KL_TOK_WORD || t.kind == KL_TOK_IDENT) &&
+            kl_map_get(names, type_key(kl_sql__tok_body(&t), buffer)) != NULL) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* Discards all cached plans and bind failures. No plan may outlive a catalog change, because the version number of an
  * unpublished catalog may later be reused by another catalog. */
 static void clear_plan_cache(struct kl__standing *s) {
@@ -425,23 +494,35 @@ static void clear_plan_cache(struct kl__standing *s) {
 /* Brings the registry up to date with `cat`, and rebinds the queries whose table has changed or whose topic was
  * dropped. Returns true if any query was rebound. */
 static bool sync_catalog(struct kl__standing *s, struct kl_cat *cat, bool is_draft) {
-    struct kl__standing_list stale = {0};
+    struct kl__standing_list stale = {0}, retyped = {0};
+    struct kl_map types;
     const struct kl_map_entry *en;
     char buffer[NAME_BYTES];
     clear_plan_cache(s);
-    bool any = sync_tables(s, cat);
+    kl_map_init(&types);
+    sync_types(s, cat, &types);
+    if (s->by_id.count ==
+        0) { /* at startup, every type is new, but the queries that are loaded next have missed nothing */
+        kl_map_clear(&types);
+    }
+    bool any = sync_tables(s, cat) || types.count > 0;
     any |= !is_draft && sync_topics(s, cat);
     for (size_t it = 0; any && (en = kl_map_next(&s->by_id, &it)) != NULL;) {
         struct kl__standing_query *q = en->value;
         const struct source *source = kl_map_get(&s->tables, source_key(&q->definition, buffer));
         bool has_lost_rows = q->error != NULL && q->stamp == q->definition.stamp && !is_backfilled(s->engine, q, cat);
-        if (source->has_changed || has_lost_rows ||
-            (q->topic != NULL && kl_map_get(&s->topics, topic_key(&q->definition.topic)) == NULL)) {
+        if (types.count > 0 && has_name(q, &types)) {
+            kl__standing_list_add(&retyped, q);
+        } else if (source->has_changed || has_lost_rows ||
+                   (q->topic != NULL && kl_map_get(&s->topics, topic_key(&q->definition.topic)) == NULL)) {
             kl__standing_list_add(&stale, q);
         }
     }
-    any = stale.n > 0;
-    rebind_queries(s, &stale, cat);
+    kl_map_deinit(&types);
+
+    any = stale.n + retyped.n > 0;
+    rebind_queries(s, &stale, cat, false);
+    rebind_queries(s, &retyped, cat, true);
     if (is_draft) {
         clear_plan_cache(s);
     }
@@ -531,7 +612,7 @@ void kl__standing_become_leader(struct kl_engine *e) {
         }
     }
     struct kl_cat *cat = kl_catalog_acquire(e->options.catalog);
-    rebind_queries(s, &incomplete, cat);
+    rebind_queries(s, &incomplete, cat, false);
     kl_cat_release(cat);
     kl__standing_recover(s);
     s->has_work = s->all_need_cleanup = true;
@@ -579,8 +660,8 @@ void kl__standing_registry_deinit(struct kl__standing *s) {
         kl_topic_unref(en->value);
     }
     clear_plan_cache(s);
-    struct kl_map *const maps[] = {&s->failures, &s->by_id, &s->owners, &s->topics, &s->tables, &s->needs_cleanup,
-        &s->abandoned, &s->index.partitions, &s->index.buckets};
+    struct kl_map *const maps[] = {&s->types, &s->failures, &s->by_id, &s->owners, &s->topics, &s->tables,
+        &s->needs_cleanup, &s->abandoned, &s->index.partitions, &s->index.buckets};
     for (size_t i = 0; i < KL_LEN(maps); i++) {
         kl_map_deinit(maps[i]);
     }

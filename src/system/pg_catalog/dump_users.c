@@ -2,6 +2,7 @@
  * standing queries. They are not part of the catalog snapshot. Runs in the query pool. */
 #include "catalog/system_ids.h"
 #include "modules/cron/jobs.h"
+#include "modules/standing/standing.h"
 #include "storage/quota/quota.h"
 #include "system/pg_catalog/dump.h"
 
@@ -162,6 +163,20 @@ static enum kl_rc read_queries(struct kl__dump *d, struct query **all, size_t *n
     return rc == KL_E_END ? KL_OK : rc;
 }
 
+/* Returns true if a query can be bound in the dumped catalog. Its state may be that of an older one. */
+static bool can_bind(const struct kl__dump *d, const struct kl_slice *q) {
+    const struct kl__standing_definition definition = {.user = q[USER], .ns = q[NAMESPACE], .text = q[QUERY]};
+    __attribute__((cleanup(kl_arena_deinit))) struct kl_arena arena;
+    struct kl_bound bound = {0};
+    kl_arena_init(&arena, 0);
+    const struct kl_sql_ctx ctx = {.cat = d->rows->catalog->cat};
+    if (kl__standing_bind(&definition, ctx, &arena, &bound, &(struct kl_err){0}) != KL_OK) {
+        return false;
+    }
+    kl_bound_release(&bound);
+    return true;
+}
+
 /* Adds one standing query, unless it is broken, or its topic or user has been dropped. */
 static enum kl_rc add_query(struct kl__dump *d, const struct kl_slice *q) {
     kl_autofree char *qualified = kl_xprintf("%.*s", KL_FMT(q[TOPIC]));
@@ -177,6 +192,13 @@ static enum kl_rc add_query(struct kl__dump *d, const struct kl_slice *q) {
             return KL_OK;
         }
         KL_TRY(rc);
+    }
+
+    KL_TRY(kl_deadline_check(d->rows->catalog->until, d->err));
+    if (!can_bind(d, q)) {
+        kl_buf_printf(d->text, "a standing query of topic %s, which is no longer valid", qualified);
+        kl__dump_omit(d, "standing_query", topic->ns, topic->name);
+        return KL_OK;
     }
 
     /* Names are resolved in the query's namespace. If that has been dropped, a valid query has only qualified names. */
