@@ -32,10 +32,22 @@ static const struct kl_table *source_table(const struct kl_cat *cat, const struc
     return table;
 }
 
-/* Appends the other system's address without the query of a URL, which often contains a token. */
+/* Returns an address without the path and the query of a URL, either of which can contain a token. */
+static struct kl_slice public_address(const char *address) {
+    const char *scheme_end = strstr(address, "://");
+    const char *host = scheme_end != NULL ? scheme_end + strlen("://") : address;
+    const char *end = host + strcspn(host, "/?#");
+    return kl_slice(address, (size_t)(end - address) + (*end == '/'));
+}
+
+/* Returns the part of a connector's address that a dump has. A list of brokers has no secrets. */
+static struct kl_slice dumped_address(const struct kl_connector *c) {
+    return strcasecmp(c->kind, "webhook") == 0 ? public_address(c->address) : kl_slice_str(c->address);
+}
+
 static void put_peer(struct kl__dump *d, const char *direction, const struct kl_connector *c) {
     kl_buf_printf(d->text, " %s %s ", direction, c->kind);
-    kl_text_to_sql(kl_slice(c->address, strcspn(c->address, "?#")), d->text);
+    kl_text_to_sql(dumped_address(c), d->text);
 }
 
 /* Appends CREATE CONNECTOR, without the secrets, the dead-letter topic, and `start`, which may require a broker. */
@@ -171,12 +183,8 @@ static enum kl_rc add_connector(void *ctx, const struct kl_connector *c, struct 
     add_reference(d, ns, dead_letter, "connector ", c->name);
 
     kl_buf_printf(d->text, "the secrets%s and position of connector %s%s",
-        strpbrk(c->address, "?#") != NULL ? ", URL query" : "", c->name,
+        dumped_address(c).len < strlen(c->address) ? ", URL path, URL query" : "", c->name,
         c->direction != KL_CONNECTOR_OUTGOING ? ", which will start at the earliest message" : "");
-    const char *host = strstr(c->address, "://"), *path = host != NULL ? strpbrk(host + strlen("://"), "/?#") : NULL;
-    if (path != NULL && strcspn(path, "?#") > 1) {
-        kl_buf_puts(d->text, " (but its definition has the path of its URL, which may be a secret)");
-    }
     kl__dump_omit(d, "connector", ns, name);
     return KL_OK;
 }

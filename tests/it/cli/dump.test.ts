@@ -333,7 +333,7 @@ describe('a loaded dump', () => {
     await root.ok('ALTER SEQUENCE n.full_id_seq MAXVALUE 2');
     await root.all(`DROP NAMESPACE gone; ALTER USER eve SET STORAGE LIMIT '1 kB';
       CREATE POLICY some_rows ON n.hidden AS RESTRICTIVE USING (id = 1); REVOKE ALL ON n.keyless FROM authenticated;
-      CREATE CONNECTOR n.z FROM TABLE n.t TO WEBHOOK 'https://a.example/x?token=hush'
+      CREATE CONNECTOR n.z FROM TABLE n.t TO WEBHOOK 'https://a.example/hush?token=hush'
         WITH (paused = true, concurrency = 2, headers = '{"X-Key": "hush"}', dead_letter = 'n.alerts');
       ALTER TOPIC n.z DROP SOURCE n.t ON DELETE;
       CREATE CONNECTOR n.a FROM TOPIC n.z TO KAFKA '127.0.0.1:1' WITH (paused = true, topic = 'out');
@@ -393,13 +393,16 @@ describe('a loaded dump', () => {
   });
 
   test('has paused connectors without their secrets', async () => {
+    const target = "SELECT target FROM system.connectors WHERE name = 'z'";
+    assert.match(String(await two.root().value(target)), /https:\/\/a\.example\/$/);
+    await one.root().ok("ALTER CONNECTOR n.z SET (url = 'https://a.example/')");
     await same('SELECT name, source, target, options::JSONB FROM system.connectors ORDER BY 1', 4);
     assert.deepEqual(await two.root().rows('SELECT DISTINCT state FROM system.connectors'), [['paused']]);
     assert.doesNotMatch(script, /hush|whsec_/);
   });
 
   test('comes with a list of omissions and warnings', () => {
-    assert.match(omitted, /path of its URL.*table dba\.notifications.*Load it as root/s);
+    assert.match(omitted, /URL path.*table dba\.notifications.*Load it as root/s);
     assert.match(omitted, /passwords.*dropped users.*files of column n\.t\.f.*topic n\.alerts.*URL query.* n\.z/s);
     assert.match(omitted, /connector n\.b, which will start at the earliest message/);
   });
