@@ -6,7 +6,7 @@
 #ifndef KL_CLI_COPY_H
 #define KL_CLI_COPY_H
 
-#include "cli/internal.h"
+#include "cli/snapshot.h"
 #include "types/rows.h"
 
 /* ---- sequential file input (copy_input.c) ---- */
@@ -62,9 +62,9 @@ enum kl_rc kl_copy__table_parse(struct kl_slice text, struct kl_slice *ret_name,
  * returns an empty slice. */
 struct kl_slice kl_copy__missing_namespace(struct kl_cli *cli, struct kl_slice table);
 /* Runs one statement like kl_cli__query. If `owner` is not NULL, the statement runs as that user. A result that
- * the server's row limits would truncate is an error. */
-enum kl_rc kl_copy__query(
-    struct kl_cli *cli, const char *owner, struct kl_slice sql, struct kl_reply *ret, struct kl_err *err);
+ * the server's row limits would truncate is an error. `snapshot` may be NULL. */
+enum kl_rc kl_copy__query(struct kl_cli *cli, struct kl_cli_snapshot *snapshot, const char *owner, struct kl_slice sql,
+    struct kl_reply *ret, struct kl_err *err);
 /* Adds the columns of a result schema to `to`, except for _seq and _deleted. Sets to->versioned if there is a _seq. */
 void kl_copy__add_schema(struct kl_copy_columns *to, const json_t *schema);
 /* Adds the user-visible columns of a table to `to`. If the table does not exist, returns KL_OK and sets *ret_found to
@@ -93,8 +93,8 @@ struct kl_copy_pages {
     const json_t *rows;
     size_t at, page_rows;
     bool ended;
-    /* If max_seq is not 0, the cursor reads only the row versions up to it, and fails unless it finds n_expected. */
-    int64_t max_seq, n_expected;
+    struct kl_cli_snapshot *snapshot; /* optional; without it, a table of several pages is read at `own_snapshot` */
+    struct kl_cli_snapshot own_snapshot;
     uint64_t n_rows; /* number of rows returned to the caller */
 };
 /* Opens the cursor on p->table and fetches the first page. Returns KL_E_NOT_FOUND if the table does not exist. */

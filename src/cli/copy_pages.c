@@ -2,7 +2,7 @@
  *
  * A table is read with keyset pagination, so its size is not limited: each page starts after the last key of the
  * previous page. Tables without a primary key are paged by _seq, and so are STREAM tables, whose keys may repeat. A
- * view has neither a key nor _seq, so it is fetched as one page.
+ * view has neither a key nor _seq, so it is fetched as one page. All pages of a stored table have one snapshot.
  *
  * A single row can exceed the limit of a response, because JSON expands it. Its values are then read in pieces. */
 #include "cli/copy.h"
@@ -37,11 +37,8 @@ static void put_page(struct kl_copy_pages *p, bool only_lengths, struct kl_buf *
     if (p->where.len > 0) {
         kl_buf_printf(sql, " WHERE (%.*s\n)", KL_FMT(p->where));
     }
-    if (p->max_seq != 0) {
-        kl_buf_printf(sql, " %s _seq <= %lld", p->where.len > 0 ? "AND" : "WHERE", (long long)p->max_seq);
-    }
     if (p->last.len > 0) {
-        kl_buf_puts(sql, p->where.len > 0 || p->max_seq != 0 ? " AND (" : " WHERE (");
+        kl_buf_puts(sql, p->where.len > 0 ? " AND (" : " WHERE (");
         put_names(&p->keys, sql);
         kl_buf_printf(sql, ") > (%.*s)", KL_FMT(kl_buf_view(&p->last)));
     }
@@ -81,7 +78,7 @@ static enum kl_rc page_error(struct kl_copy_pages *p, struct kl_err *err) {
 static enum kl_rc run_query(struct kl_copy_pages *p, struct kl_slice sql, struct kl_reply *reply, struct kl_err *err) {
     kl_autofree char *wrapped = p->all_users ? kl_xprintf("EXECUTE AS ALL USERS (%.*s)", KL_FMT(sql)) : NULL;
     kl_reply_deinit(reply);
-    return kl_copy__query(p->cli, p->owner, wrapped != NULL ? kl_slice_str(wrapped) : sql, reply, err);
+    return kl_copy__query(p->cli, p->snapshot, p->owner, wrapped != NULL ? kl_slice_str(wrapped) : sql, reply, err);
 }
 
 static enum kl_rc request_page(struct kl_copy_pages *p, bool only_lengths, struct kl_err *err) {
@@ -187,11 +184,6 @@ static enum kl_rc next_page(struct kl_copy_pages *p, struct kl_err *err) {
 
 enum kl_rc kl_copy__next_row(struct kl_copy_pages *p, const json_t **ret, struct kl_err *err) {
     while (p->at == json_array_size(p->rows)) {
-        if (p->ended && p->max_seq != 0 && p->n_rows != (uint64_t)p->n_expected) {
-            kl_fail(err, KL_E_EXEC, "rows of a table without a primary key were changed while it was being read");
-            kl_err_hint(err, "Run the command again while no rows are updated or deleted, or add a primary key.");
-            return KL_E_EXEC;
-        }
         if (p->ended) {
             return KL_E_END;
         }
@@ -200,26 +192,6 @@ enum kl_rc kl_copy__next_row(struct kl_copy_pages *p, const json_t **ret, struct
     *ret = json_array_get(p->rows, p->at++);
     p->n_rows++;
     return KL_OK;
-}
-
-/* Restarts a cursor that pages by _seq, and restricts it to the row versions that exist now. An update assigns a higher
- * _seq, so the row would otherwise be read twice. If the cursor finds all of these versions, it has read a snapshot. */
-static enum kl_rc restart_at_current_versions(struct kl_copy_pages *p, struct kl_err *err) {
-    struct kl_slice where = p->where.len > 0 ? p->where : KL_S("TRUE");
-    kl_autofree char *sql = kl_xprintf("SELECT count(*) AS n, coalesce(max(_seq), -1) AS seq FROM %.*s WHERE (%.*s\n)",
-        KL_FMT(p->table), KL_FMT(where));
-    KL_TRY(run_query(p, kl_slice_str(sql), &p->page, err));
-    if (p->page.failed) {
-        return page_error(p, err);
-    }
-
-    const json_t *result = json_array_get(p->page.results, 0);
-    if (!kl_parse_i64(kl_slice_str(json_string_value(kl_cli__cell(result, "n"))), &p->n_expected) ||
-        !kl_parse_i64(kl_slice_str(json_string_value(kl_cli__cell(result, "seq"))), &p->max_seq)) {
-        return kl_fail(err, KL_E_EXEC, "cannot count the rows of table %.*s", KL_FMT(p->table));
-    }
-    kl_buf_clear(&p->last);
-    return next_page(p, err);
 }
 
 enum kl_rc kl_copy__open_table(struct kl_copy_pages *p, struct kl_err *err) {
@@ -238,8 +210,7 @@ enum kl_rc kl_copy__open_table(struct kl_copy_pages *p, struct kl_err *err) {
         size_t at = kl_copy_find_column(&all, kl_slice_str(p->columns.all[i].name), i);
         p->columns.all[i].type = at != SIZE_MAX ? all.all[at].type : KL_TYPE(NULL);
     }
-    bool is_by_seq = p->keys.n == 0 && all.versioned;
-    if (is_by_seq) {
+    if (p->keys.n == 0 && all.versioned) {
         kl_copy_add_column(&p->keys, KL_S("_seq"), KL_TYPE(BIGINT), true);
     }
     if (p->columns.n == 0) {
@@ -249,10 +220,18 @@ enum kl_rc kl_copy__open_table(struct kl_copy_pages *p, struct kl_err *err) {
     }
     KL_TRY(rc);
 
-    /* A single page is a snapshot, and the rows of a STREAM table are expected to expire. */
+    /* A single page is a snapshot, and no snapshot contains the rows of a STREAM table. */
     p->page_rows = PAGE_ROWS;
     KL_TRY(next_page(p, err));
-    return is_by_seq && !in_memory && !p->ended ? restart_at_current_versions(p, err) : KL_OK;
+    if (p->ended || in_memory || p->snapshot != NULL) {
+        return KL_OK;
+    }
+
+    /* Read the first page again, at the snapshot of the following ones. */
+    p->snapshot = &p->own_snapshot;
+    KL_TRY(kl_cli__snapshot_begin(p->snapshot, p->cli, err));
+    kl_buf_clear(&p->last);
+    return next_page(p, err);
 }
 
 enum kl_rc kl_copy__open_query(struct kl_copy_pages *p, struct kl_err *err) {
@@ -267,6 +246,7 @@ enum kl_rc kl_copy__open_query(struct kl_copy_pages *p, struct kl_err *err) {
 }
 
 void kl_copy__close_pages(struct kl_copy_pages *p) {
+    kl_cli__snapshot_end(&p->own_snapshot);
     kl_reply_deinit(&p->page);
     kl_copy_columns_free(&p->columns);
     kl_copy_columns_free(&p->keys);

@@ -68,8 +68,8 @@ struct kl_slice kl_copy__missing_namespace(struct kl_cli *cli, struct kl_slice t
     return missing ? name : KL_SLICE_NONE;
 }
 
-enum kl_rc kl_copy__query(
-    struct kl_cli *cli, const char *owner, struct kl_slice sql, struct kl_reply *ret, struct kl_err *err) {
+enum kl_rc kl_copy__query(struct kl_cli *cli, struct kl_cli_snapshot *snapshot, const char *owner, struct kl_slice sql,
+    struct kl_reply *ret, struct kl_err *err) {
     struct kl_buf whole;
     kl_buf_init(&whole, 0);
     if (owner == NULL) {
@@ -79,8 +79,9 @@ enum kl_rc kl_copy__query(
         kl_text_to_sql(kl_slice_str(owner), &whole);
         kl_buf_printf(&whole, " (%.*s)", KL_FMT(sql));
     }
-    kl_buf_puts(&whole, "\n/* kalam: complete */");
-    enum kl_rc rc = kl_cli__query(cli, kl_buf_view(&whole), ret, err);
+    kl_buf_puts(&whole, KL_CLI_COMPLETE);
+    enum kl_rc rc = snapshot != NULL ? kl_cli__snapshot_query(snapshot, kl_buf_view(&whole), ret, err)
+                                     : kl_cli__query(cli, kl_buf_view(&whole), ret, err);
     kl_buf_deinit(&whole);
     return rc;
 }
@@ -113,7 +114,7 @@ enum kl_rc kl_copy__read_table(struct kl_cli *cli, const char *owner, struct kl_
     bool *ret_found, struct kl_err *err) {
     struct kl_reply reply = {0};
     char *sql = kl_xprintf("SELECT * FROM %.*s LIMIT 0", KL_FMT(name));
-    enum kl_rc rc = kl_copy__query(cli, owner, kl_slice_str(sql), &reply, err);
+    enum kl_rc rc = kl_copy__query(cli, NULL, owner, kl_slice_str(sql), &reply, err);
     free(sql);
     KL_TRY(rc);
     *ret_found = !reply.failed;

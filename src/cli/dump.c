@@ -265,13 +265,13 @@ static enum kl_rc count_rows(struct kl_dump *d, const char *from, long long *ret
     return rc;
 }
 
-/* Loads the steps and the users. Fails if the dump would be incomplete or its namespace does not exist. */
+/* Loads the steps. Fails if the dump would be incomplete or its namespace does not exist. */
 static enum kl_rc load(struct kl_dump *d, struct kl_err *err) {
-    KL_TRY(kl_dump__query(d->cli, "SELECT * FROM kalam_definitions() ORDER BY step", &d->steps, err));
-    KL_TRY(kl_dump__query(d->cli,
-        "SELECT user_id, user_id = CURRENT_USER AS is_caller, " IS_READABLE " AS is_readable "
-        "FROM system.users WHERE deleted_at IS NULL ORDER BY user_id",
-        &d->users, err));
+    kl_autofree char *sql =
+        kl_xprintf("SELECT phase, kind, namespace_id, name, definition, per_user, has_generated, has_rules, "
+                   "column_name, start_value, revision%s FROM kalam_definitions() ORDER BY step",
+            d->cli->options.copy.postgres ? ", postgres_definition" : "");
+    KL_TRY(kl_dump__query(d->cli, sql, &d->steps, err));
 
     long long n_limits;
     KL_TRY(count_rows(d,
@@ -326,7 +326,6 @@ static enum kl_rc report_omissions(struct kl_dump *d, struct kl_err *err) {
         {"placements", "system.placements"},
     };
     fputs("The dump omits:\n  any durable streams, row history, sessions, jobs and logs\n", stderr);
-    fputs("  possibly rows that are written or moved while it runs, because it is not a snapshot\n", stderr);
     if (d->cli->options.copy.postgres) {
         fputs("  accounts, quotas, documents, topics, standing queries and connectors\n", stderr);
     }
@@ -349,37 +348,79 @@ static enum kl_rc report_omissions(struct kl_dump *d, struct kl_err *err) {
 }
 
 /* Fails if a table was altered, replaced or dropped after the steps were read, because the copied rows may then be
- * incomplete, or may not fit the dumped definition. */
-static enum kl_rc check_unchanged(struct kl_dump *d, struct kl_err *err) {
+ * incomplete, or may not fit the dumped definition. With `rejects_new`, also fails if a table was created. */
+static enum kl_rc check_unchanged(struct kl_dump *d, bool rejects_new, struct kl_err *err) {
     __attribute__((cleanup(kl_reply_deinit))) struct kl_reply now = {0};
-    KL_TRY(kl_dump__query(d->cli, "SELECT revision FROM kalam_definitions() WHERE phase = 'data'", &now, err));
+    KL_TRY(kl_dump__query(
+        d->cli, "SELECT namespace_id, revision FROM kalam_definitions() WHERE revision <> ''", &now, err));
     json_auto_t *revisions = json_object();
-    size_t i;
+    size_t i, n_before = 0, n_now = 0;
     json_t *step;
     KL_DUMP_EACH_ROW(&now, i, step) {
         json_object_set_new(revisions, kl_dump__text(&now, step, "revision"), json_true());
+        n_now += kl_dump__includes(d, kl_dump__text(&now, step, "namespace_id"));
     }
 
     KL_DUMP_EACH_ROW(&d->steps, i, step) {
         const char *revision = kl_dump__text(&d->steps, step, "revision");
-        if (revision[0] != '\0' && kl_dump__includes_step(d, step) && json_object_get(revisions, revision) == NULL) {
+        bool has_data = revision[0] != '\0' && kl_dump__includes_step(d, step);
+        n_before += has_data;
+        if (has_data && json_object_get(revisions, revision) == NULL) {
             kl_autofree char *name = kl_dump__step_name(d, step);
             kl_fail(err, KL_E_EXEC, "the definition of %s has changed during the dump", name);
             kl_err_hint(err, "Discard the output, and run the command again.");
             return KL_E_EXEC;
         }
     }
-    return KL_OK;
+    return rejects_new && n_now != n_before ? kl_fail(err, KL_E_EXEC, "a table was created while the dump was starting")
+                                            : KL_OK;
 }
 
+/* Takes a snapshot in each group that has data. Then lists the users, so that the list has every owner. */
+static enum kl_rc take_snapshots(struct kl_dump *d, struct kl_err *err) {
+    __attribute__((cleanup(kl_reply_deinit))) struct kl_reply groups = {0};
+    long long n_other_groups;
+    KL_TRY(count_rows(d, "system.raft_groups WHERE group_id > 0", &n_other_groups, err));
+    KL_TRY(kl_dump__query(
+        d->cli, "SELECT group_id::INT AS group_id FROM system.shards UNION SELECT 0::INT", &groups, err));
+
+    size_t i;
+    json_t *row;
+    KL_DUMP_EACH_ROW(&groups, i, row) {
+        uint8_t group = kl_dump__group(&groups, row);
+        kl_autofree char *prefix = n_other_groups > 0 ? kl_xprintf("/g/%u", group) : NULL;
+        KL_TRY(kl_cli__snapshot_take(&d->snapshots[group], d->cli, prefix, err));
+    }
+
+    KL_TRY(kl_dump__query(d->cli,
+        "SELECT user_id, group_id::INT AS group_id, user_id = CURRENT_USER AS is_caller, " IS_READABLE
+        " AS is_readable "
+        "FROM system.users LEFT JOIN system.shards USING (shard_id) WHERE deleted_at IS NULL ORDER BY user_id",
+        &d->users, err));
+
+    /* Before the snapshot, rows may have moved to a table that the steps lack. */
+    return check_unchanged(d, true, err);
+}
+
+/* Writes the script in the requested format, and reports its omissions. */
 static enum kl_rc write_all(struct kl_dump *d, struct kl_err *err) {
     KL_TRY(load(d, err));
+    KL_TRY(take_snapshots(d, err));
     KL_TRY(report_omissions(d, err));
     if (d->only_namespace != NULL) {
         report_references(d);
     }
-    KL_TRY(d->cli->options.copy.postgres ? kl_dump__postgres(d, err) : put_script(d, err));
-    return check_unchanged(d, err);
+    enum kl_rc rc = d->cli->options.copy.postgres ? kl_dump__postgres(d, err) : put_script(d, err);
+
+    /* A changed definition also explains why a query has failed. */
+    if (rc == KL_OK || rc == KL_E_EXEC) {
+        struct kl_err change = {0};
+        if (check_unchanged(d, false, &change) != KL_OK) {
+            *err = change;
+            return KL_E_EXEC;
+        }
+    }
+    return rc;
 }
 
 bool kl_cli__dump(struct kl_cli *cli, const char *space, const char *path) {
@@ -405,6 +446,9 @@ bool kl_cli__dump(struct kl_cli *cli, const char *space, const char *path) {
         kl_buf_printf(&summary, "Wrote %zu tables and views to %s\n", d.n_tables, path);
         kl_cli__print(cli, &summary);
         kl_buf_deinit(&summary);
+    }
+    for (size_t i = 0; i < KL_DUMP_GROUPS; i++) {
+        kl_cli__snapshot_end(&d.snapshots[i]);
     }
     kl_reply_deinit(&d.users);
     kl_reply_deinit(&d.steps);

@@ -4,6 +4,8 @@
 
 #include "cli/copy.h"
 
+#define KL_DUMP_GROUPS 256 /* the id of a Raft group fits in one byte */
+
 struct kl_dump {
     struct kl_cli *cli;
     const char *only_namespace; /* the only namespace to dump; NULL to dump all of them */
@@ -11,10 +13,11 @@ struct kl_dump {
     FILE *file;
     struct kl_buf out;
     struct kl_reply steps;   /* the result of kalam_definitions() */
-    struct kl_reply users;   /* the active accounts, with the columns user_id, is_caller and is_readable */
+    struct kl_reply users;   /* the active accounts, with the columns user_id, group_id, is_caller and is_readable */
     struct kl_buf documents; /* paths of the documents of the current INSERT */
     struct kl_buf row;       /* the values of the current row, as SQL */
     struct kl_buf drops;     /* the DROP USER statements that end the script */
+    struct kl_cli_snapshot snapshots[KL_DUMP_GROUPS];
     uint64_t written_bytes;
     char pieces[64];    /* name of the scratch table for long rows; random, because a failed load leaves it behind */
     bool has_root_rows; /* root has rows in a USER table */
@@ -25,6 +28,7 @@ struct kl_dump {
 /* The data of one step that belongs to one user, or to all users of a SHARED table. */
 struct kl_dump_partition {
     const json_t *step;
+    uint8_t group;        /* the Raft group that stores the data */
     const char *user;     /* NULL for shared data */
     const char *read_as;  /* `user`, or NULL if that is the caller */
     const char *write_as; /* `user`, or NULL for root, whose data will belong to the account that runs the script */
@@ -39,8 +43,12 @@ static inline const json_t *kl_dump__result(const struct kl_reply *reply) { retu
 #define KL_DUMP_EACH_ROW(reply, i, row) json_array_foreach(json_object_get(kl_dump__result(reply), "rows"), i, row)
 /* Returns the string in the named column of a row, or "" if the value is NULL or not a string. */
 const char *kl_dump__text(const struct kl_reply *reply, const json_t *row, const char *column);
-/* Writes d->out to the output file and clears the buffer. Returns KL_E_IO on failure. */
+/* Writes d->out to the output file and clears the buffer. Also keeps the snapshots alive. */
 enum kl_rc kl_dump__flush(struct kl_dump *d, struct kl_err *err);
+/* Returns the column group_id of a row. */
+static inline uint8_t kl_dump__group(const struct kl_reply *reply, const json_t *row) {
+    return (uint8_t)json_integer_value(kl_cli__cell_of(kl_dump__result(reply), row, "group_id"));
+}
 /* Returns true if the dump includes this namespace. */
 bool kl_dump__includes(const struct kl_dump *d, const char *space);
 /* Returns true if the named column of a row is TRUE. */

@@ -15,6 +15,10 @@ const char *kl_dump__text(const struct kl_reply *reply, const json_t *row, const
 }
 
 enum kl_rc kl_dump__flush(struct kl_dump *d, struct kl_err *err) {
+    for (size_t i = 0; i < KL_DUMP_GROUPS; i++) {
+        KL_TRY(kl_cli__snapshot_keep_alive(&d->snapshots[i], err));
+    }
+
     bool ok = !d->out.failed && fwrite(d->out.data ? d->out.data : "", 1, d->out.len, d->file) == d->out.len;
     d->written_bytes += d->out.len;
     kl_buf_clear(&d->out);
@@ -70,6 +74,7 @@ enum kl_rc kl_dump__each_partition(struct kl_dump *d, const json_t *step, kl_dum
     KL_DUMP_EACH_ROW(&d->users, i, user) {
         if (kl_dump__flag(&d->users, user, "is_readable")) {
             part.user = kl_dump__text(&d->users, user, "user_id");
+            part.group = kl_dump__group(&d->users, user);
             part.read_as = kl_dump__flag(&d->users, user, "is_caller") ? NULL : part.user;
             part.write_as = strcmp(part.user, "root") == 0 ? NULL : part.user;
             KL_TRY(kl_dump__flush(d, err));
@@ -82,8 +87,12 @@ enum kl_rc kl_dump__each_partition(struct kl_dump *d, const json_t *step, kl_dum
 enum kl_rc kl_dump__read_rows(
     struct kl_dump *d, const struct kl_dump_partition *part, kl_dump_rows *put, struct kl_err *err) {
     kl_autofree char *table = kl_dump__step_name(d, part->step);
-    struct kl_copy_pages pages = {.cli = d->cli, .table = kl_slice_str(table), .accepts_text = true};
+    struct kl_copy_pages pages = {
+        .cli = d->cli, .table = kl_slice_str(table), .accepts_text = true, .snapshot = &d->snapshots[part->group]};
     struct kl_buf where = {0};
+    if (pages.snapshot->transaction == NULL) {
+        return kl_fail(err, KL_E_EXEC, "a shard has moved to group %u during the dump", part->group);
+    }
 
     /* Only EXECUTE AS ALL USERS bypasses rules. Other tables avoid it, because it scans the partition for each page. */
     if (part->user != NULL && kl_dump__flag(&d->steps, part->step, "has_rules")) {
@@ -126,7 +135,7 @@ enum kl_rc kl_dump__read_position(
     kl_buf_puts(&sql, "SELECT sequence_state(");
     kl_dump__sequence(d, part->step, kl_slice_str(name), &sql);
     kl_buf_puts(&sql, ")::TEXT AS state");
-    enum kl_rc rc = kl_copy__query(d->cli, part->read_as, kl_buf_view(&sql), &reply, err);
+    enum kl_rc rc = kl_copy__query(d->cli, NULL, part->read_as, kl_buf_view(&sql), &reply, err);
     kl_buf_deinit(&sql);
 
     json_t *state = json_loads(json_string_value(kl_cli__cell(kl_dump__result(&reply), "state")), 0, NULL);

@@ -285,6 +285,8 @@ void kl_cli__fetch_session_info(struct kl_cli *cli);
  * server reports a rate limit. A failed statement returns KL_OK with ret->failed set. The caller frees *ret with
  * kl_reply_deinit. */
 enum kl_rc kl_cli__query(struct kl_cli *cli, struct kl_slice sql, struct kl_reply *ret, struct kl_err *err);
+/* Sends a query without files, and retries it while the server reports a rate limit. */
+enum kl_rc kl_cli__send_query(struct kl_cli *cli, struct kl_query q, struct kl_reply *ret, struct kl_err *err);
 /* Sends SQL from the prompt or a script, like kl_cli__query. The SQL runs in the session's open transaction, and may
  * begin or end one. */
 enum kl_rc kl_cli__query_in_session(struct kl_cli *cli, struct kl_slice sql, struct kl_reply *ret, struct kl_err *err);

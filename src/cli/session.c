@@ -308,6 +308,10 @@ static enum kl_rc query(
     return rc;
 }
 
+enum kl_rc kl_cli__send_query(struct kl_cli *cli, struct kl_query q, struct kl_reply *ret, struct kl_err *err) {
+    return send_query(cli, q, &(struct kl_cli_files){0}, ret, err);
+}
+
 enum kl_rc kl_cli__query(struct kl_cli *cli, struct kl_slice sql, struct kl_reply *ret, struct kl_err *err) {
     return query(cli, sql, false, ret, err);
 }

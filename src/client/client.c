@@ -415,9 +415,10 @@ static enum kl_rc send_query(
     KL_TRY(write_query(query, read_only, &body, err));
 
     struct kl_client_response response;
+    kl_autofree char *path = kl_xprintf("%s/v1/api/sql", query->prefix != NULL ? query->prefix : "");
     client->key = query->key;
     client->repeatable = read_only || query->key != NULL;
-    enum kl_rc rc = kl_client_post(client, "/v1/api/sql", kl_buf_view(&body), &response, err);
+    enum kl_rc rc = kl_client_post(client, path, kl_buf_view(&body), &response, err);
     client->key = NULL;
     client->repeatable = false;
     KL_TRY(rc);

@@ -114,6 +114,7 @@ struct kl_query {
     struct kl_slice sql;         /* one or more statements, in UTF-8 */
     struct kl_slice params_json; /* parameters as a JSON array, or empty */
     const char *namespace_id;    /* default namespace; NULL for the server's default */
+    const char *prefix;          /* path prefix that selects a Raft group, such as "/g/1"; may be NULL */
     const char *key;             /* Idempotency-Key, which makes the request safe to retry; NULL for none */
     bool retries_reads;          /* after a failure, the next address may run the query if it cannot write */
     bool keep_transaction; /* keep an unfinished transaction open after the request; ignored by kl_client_query_files */

@@ -1,4 +1,5 @@
 /* Implements cross_shard.h. */
+#include "request/export.h"
 #include "request/connector_hook.h"
 #include "request/cross_shard.h"
 #include "request/idempotency.h"
@@ -129,6 +130,9 @@ static enum kl_rc fail_cross_shard(const struct access *a, bool names_users, str
 
 /* Stores the new footprint, unless sharding rejects it. Connectors are exempt, because they need a single group. */
 static enum kl_rc end_access(struct access *a, struct kl_err *err) {
+    if (kl__run_is_export(a->run)) {
+        return KL_OK; /* it cannot write, and the fences reject the shards of other groups */
+    }
     if (!is_allowed(a) && !kl__is_connector_request(a->run->request)) {
         if (kl__is_sharded(a->run->engine)) {
             return fail_cross_shard(a, true, err);

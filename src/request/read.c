@@ -4,6 +4,7 @@
  * An executor can read only the sources that this file opens, and each of them is restricted to the caller's own
  * partition, unless the statement is authorized to read all users (all_users.h). */
 #include "duckdb/prepared.h"
+#include "request/export.h"
 #include "request/cross_shard.h"
 #include "request/data_files.h"
 #include "request/migration.h"
@@ -117,7 +118,8 @@ static enum kl_rc open_rows(struct kl__run *r, struct kl_table *t, const struct 
     if (t->per_user != NULL) {
         const struct kl__stmt *s = &r->stmts[r->current];
         KL_ASSERT(s->all_users && kl__run_thread(r) != KL_THREAD_LOOP);
-        const struct kl__users_reader reader = {s->session.user, s->session.role, s->acts_for, r->writer};
+        const struct kl__users_reader reader = {
+            s->session.user, s->session.role, s->acts_for, r->writer, kl__run_is_export(r)};
         scan->snap = r->view != NULL ? r->view->snap : r->snap;
         *ret = kl__scan_users(r->engine, scan, &reader, path, ev);
         return KL_OK;

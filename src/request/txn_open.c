@@ -15,6 +15,7 @@
  *
  * An error rolls back only the statement that failed. The transaction then accepts only ROLLBACK TO a savepoint, or a
  * statement that ends it. */
+#include "request/export.h"
 #include "request/attempt.h"
 #include "request/function_call.h"
 #include "request/inbox.h"
@@ -121,6 +122,11 @@ static enum kl_rc choose_snapshot(struct kl__run *r, bool shares, struct kl_err 
         kl_err_hint(err, "Run the transaction again. execution.snapshot_max_age_ms sets the maximum age.");
         return KL_E_EXEC;
     }
+    if (t->is_pinned && (!shares || kl__workspace_snapshot(t->ws) == NULL)) {
+        return kl_fail(err, KL_E_CONFLICT, "%s",
+            shares ? "a table or index has changed since the snapshot of the export"
+                   : "an export can contain only queries");
+    }
     t->needs_snapshot = shares && (t->read_only || r->request->block.read_only);
     t->has_lost_snapshot = false;
     if (shares && kl__workspace_snapshot(t->ws) != NULL) {
@@ -163,6 +169,7 @@ static enum kl_rc attempt_step(struct kl__run *r, kl__step_in_open *step, bool *
     bool has_old_policies =
         shares && kl__workspace_snapshot(ws) != NULL && r->stmts[r->current].bound.plan->n_subqueries > 0;
     KL_TRY(choose_snapshot(r, shares, err));
+    r->open->is_pinned = kl__run_is_export(r);
     struct kl__savepoint before = kl__workspace_save(ws);
     struct kl__writer *w = r->writer = kl__workspace_enter(ws);
     struct kl__key_read *read_set = w->read_set;
@@ -232,7 +239,13 @@ static enum kl_rc run_statement(struct kl__run *r, struct kl__workspace *ws, str
             return KL_E_STALE_PLAN;
         }
     }
-    KL_TRY(kl__txn_open_tables(x, err));
+
+    /* The memory of an export must not grow with the number of users. Only its policies are ever validated. */
+    const struct kl_plan *first = r->stmts[x->from].bound.plan;
+    if (!r->open->is_pinned || !shares_snapshot(r) || first->n_subqueries > 0 ||
+        first->uses & (KL_USES_STATEMENTS | KL_USES_SEQUENCE)) {
+        KL_TRY(kl__txn_open_tables(x, err));
+    }
     x->results.direct = may_send_directly(r) ? r->request->sink : NULL;
     x->results.ws = ws;
     KL_TRY(kl__txn_run(x, r->writer, kl__run_worker(r), err));

@@ -1,4 +1,5 @@
 /* Records the partitions and the read set of a statement in its workspace. Runs on the statement's thread. */
+#include "request/export.h"
 #include "request/routine_host.h"
 #include "sql/exec/reads.h"
 #include "sql/exec/subquery.h"
@@ -18,7 +19,9 @@ enum kl_rc kl__txn_open_plan(
 }
 
 /* Returns true if the rows that a statement reads belong in the read set. */
-static bool depends_on_reads(const struct kl__txn *x) { return x->ws != NULL && !x->read_committed; }
+static bool depends_on_reads(const struct kl__txn *x) {
+    return x->ws != NULL && !x->read_committed && !kl__run_is_export(x->run);
+}
 
 static bool reads_by_key(const struct kl_plan *p) {
     /* A key that calls such a function cannot be evaluated after the query has ended. */

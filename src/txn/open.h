@@ -4,6 +4,9 @@
  * slow or vanished client does not block the server. Its row locks expire (writer/locks.h). A serializable transaction
  * keeps its snapshot until it first writes or locks a row, for a limited time (ADR 036).
  *
+ * A READ ONLY transaction over HTTP becomes an *export* at its first query with KL__COMPLETE_MARKER. It never leaves
+ * its snapshot or its group, so it needs no read set, and may read the tables of any number of users.
+ *
  *              a statement fails
  *        OPEN ──────────────────> FAILED     accepts ROLLBACK, and ROLLBACK TO while it still has its changes
  *          │  <──────────────────   │
@@ -83,6 +86,7 @@ struct kl__open_txn {
     int64_t snapshot_until_ns;
     uint64_t snapshot_recalls;
     bool needs_snapshot;    /* true if the transaction is READ ONLY, and so cannot continue at a newer snapshot */
+    bool is_pinned;         /* true if the transaction is an export, and has taken its snapshot */
     bool has_lost_snapshot; /* true if the snapshot has expired or was recalled */
     int64_t idle_since_ns;
     int64_t started_us;             /* wall-clock start time, which is the value of now() */

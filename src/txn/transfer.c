@@ -24,7 +24,7 @@ enum { READ_ONLY = 1, READ_COMMITTED = 2, WRITES = 4, READS_ALL_USERS = 8 };
 
 bool kl__open_can_transfer(const struct kl__open_txn *t) {
     const struct kl__workspace *ws = t->ws;
-    if (t->state != KL__OPEN || ws == NULL || t->locker.n_locks > 0) {
+    if (t->state != KL__OPEN || ws == NULL || t->locker.n_locks > 0 || t->is_pinned) {
         return false;
     }
     const struct kl__footprint *f = &ws->footprint;

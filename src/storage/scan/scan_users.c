@@ -219,7 +219,7 @@ static enum kl_rc open_range(struct users_scan *s, struct kl_err *err) {
     }
     s->next_range++;
     enum kl_rc rc = open_local_range(s, &scope, err);
-    if (rc != KL_E_WRONG_GROUP) {
+    if (rc != KL_E_WRONG_GROUP || s->reader.is_local) {
         return rc;
     }
     kl_err_clear(err);

@@ -10,6 +10,7 @@ struct kl__users_reader {
     enum kl_role role;
     struct kl_slice acts_for;
     const struct kl__writer *writer; /* private writer with the transaction's changes, or NULL */
+    bool is_local; /* a shard of another group fails the scan, because it is not part of the snapshot */
 };
 
 /* Opens a source over scan->table, which comes from kl_table_all_users, at scan->snap. Only the predicate ranges of the
