@@ -9,11 +9,15 @@
 
 #include <errno.h>
 #include <stdlib.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
 #define STATEMENT_ROWS 500
 #define STATEMENT_BYTES ((size_t)256 << 10)
 #define SHORT_VALUE_BYTES 128
+#define ATTEMPTS 5
+#define MOVE_WAIT_MS 100
+#define MOVE_WAITS 100
 #define SCRIPT_BYTES ((uint64_t)1 << 30)
 
 /* ---- rows ---- */
@@ -376,6 +380,17 @@ static enum kl_rc check_unchanged(struct kl_dump *d, bool rejects_new, struct kl
                                             : KL_OK;
 }
 
+/* Waits for a limited time until no shard is moving, because the end of a move would fail the dump. */
+static enum kl_rc wait_for_moves(struct kl_dump *d, struct kl_err *err) {
+    for (int i = 0;; i++) {
+        long long n;
+        KL_TRY(count_rows(d, "system.shards WHERE state NOT IN ('active', 'lost')", &n, err));
+        if (n == 0 || i == MOVE_WAITS || !kl_cli__sleep(MOVE_WAIT_MS)) {
+            return KL_OK;
+        }
+    }
+}
+
 /* Takes a snapshot in each group that has data. Then lists the users, so that the list has every owner. */
 static enum kl_rc take_snapshots(struct kl_dump *d, struct kl_err *err) {
     __attribute__((cleanup(kl_reply_deinit))) struct kl_reply groups = {0};
@@ -405,6 +420,7 @@ static enum kl_rc take_snapshots(struct kl_dump *d, struct kl_err *err) {
 /* Writes the script in the requested format, and reports its omissions. */
 static enum kl_rc write_all(struct kl_dump *d, struct kl_err *err) {
     KL_TRY(load(d, err));
+    KL_TRY(wait_for_moves(d, err));
     KL_TRY(take_snapshots(d, err));
     KL_TRY(report_omissions(d, err));
     if (d->only_namespace != NULL) {
@@ -423,8 +439,9 @@ static enum kl_rc write_all(struct kl_dump *d, struct kl_err *err) {
     return rc;
 }
 
-bool kl_cli__dump(struct kl_cli *cli, const char *space, const char *path) {
-    path = path != NULL && strcmp(path, "-") == 0 ? NULL : path;
+/* Runs the command once, and reports its result. With `may_retry`, returns KL_E_AGAIN instead of reporting an error
+ * that new snapshots could avoid, if the output can be overwritten. */
+static enum kl_rc attempt_dump(struct kl_cli *cli, const char *space, const char *path, bool may_retry) {
     struct kl_dump d = {
         .cli = cli, .only_namespace = space, .path = path != NULL ? path : "standard output", .file = stdout};
     struct kl_err err = {0};
@@ -439,7 +456,18 @@ bool kl_cli__dump(struct kl_cli *cli, const char *space, const char *path) {
         rc = kl_fail(&err, KL_E_IO, "%s: %s", d.path, strerror(errno));
     }
     fputs(path != NULL && isatty(STDERR_FILENO) ? "\r\x1b[K" : "", stderr);
-    if (rc != KL_OK) {
+
+    bool has_conflict = false;
+    for (size_t i = 0; i < KL_DUMP_GROUPS; i++) {
+        has_conflict |= d.snapshots[i].has_conflict;
+        kl_cli__snapshot_end(&d.snapshots[i]);
+    }
+
+    struct stat file;
+    if (has_conflict && may_retry && path != NULL && lstat(path, &file) == 0 && S_ISREG(file.st_mode)) {
+        fputs("The dump starts again, because a shard, a leader or a table has changed.\n", stderr);
+        rc = KL_E_AGAIN;
+    } else if (rc != KL_OK) {
         kl_cli__report_error(cli, &err);
     } else if (path != NULL) {
         struct kl_buf summary = {0};
@@ -447,14 +475,21 @@ bool kl_cli__dump(struct kl_cli *cli, const char *space, const char *path) {
         kl_cli__print(cli, &summary);
         kl_buf_deinit(&summary);
     }
-    for (size_t i = 0; i < KL_DUMP_GROUPS; i++) {
-        kl_cli__snapshot_end(&d.snapshots[i]);
-    }
+
     kl_reply_deinit(&d.users);
     kl_reply_deinit(&d.steps);
     kl_buf_deinit(&d.out);
     kl_buf_deinit(&d.row);
     kl_buf_deinit(&d.drops);
     kl_buf_deinit(&d.documents);
+    return rc;
+}
+
+bool kl_cli__dump(struct kl_cli *cli, const char *space, const char *path) {
+    path = path != NULL && strcmp(path, "-") == 0 ? NULL : path;
+    enum kl_rc rc = KL_E_AGAIN;
+    for (int i = 1; rc == KL_E_AGAIN && i <= ATTEMPTS; i++) {
+        rc = attempt_dump(cli, space, path, i < ATTEMPTS);
+    }
     return rc == KL_OK;
 }

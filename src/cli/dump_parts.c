@@ -91,6 +91,7 @@ enum kl_rc kl_dump__read_rows(
         .cli = d->cli, .table = kl_slice_str(table), .accepts_text = true, .snapshot = &d->snapshots[part->group]};
     struct kl_buf where = {0};
     if (pages.snapshot->transaction == NULL) {
+        pages.snapshot->has_conflict = true;
         return kl_fail(err, KL_E_EXEC, "a shard has moved to group %u during the dump", part->group);
     }
 

@@ -50,6 +50,7 @@ enum kl_rc kl_cli__snapshot_query(
     struct kl_cli_snapshot *s, struct kl_slice sql, struct kl_reply *ret, struct kl_err *err) {
     KL_ASSERT(s->transaction != NULL);
     KL_TRY(send_in_transaction(s, NULL, sql, ret, err));
+    s->has_conflict |= ret->sqlstate != NULL && strcmp(ret->sqlstate, "40001") == 0;
     if (ret->failed) { /* If the rollback fails too, so does the next query. */
         (void)!run(s, NULL, "ROLLBACK TO page", &(struct kl_err){0});
     }

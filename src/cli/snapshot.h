@@ -11,6 +11,7 @@ struct kl_cli_snapshot {
     struct kl_cli *cli;
     char *transaction; /* owned; NULL if the snapshot has not begun */
     int64_t used_ms;
+    bool has_conflict; /* a query has failed, but could succeed at a new snapshot */
 };
 
 /* Takes a snapshot now. `prefix` selects the group, as in struct kl_query. */
