@@ -10,8 +10,8 @@
  * A snapshot does not modify a document. It creates a version with a new id, which receives the updates after the
  * snapshot at their old offsets. The previous version is removed like any file that no row references.
  *
- * If UNDO or a restore brings back an earlier state, offsets are reused. The record's `created_us` then differs, and
- * with it the epoch that clients send with their offsets.
+ * If UNDO or a restore brings back an earlier state, the record's `created_us` differs, and with it the epoch that
+ * clients send with their requests. The tag of an offset also reveals updates that were lost in any other way.
  *
  * In a page, the snapshot and each update are preceded by their length as u32 be. */
 #include "modules/durable/internal.h"
@@ -58,7 +58,6 @@ static enum kl_rc put_frame(struct page *p, struct kl_slice bytes, struct kl_err
 static enum kl_rc put_update(void *ctx, struct kl_slice bytes, struct kl_err *err) {
     struct page *p = ctx;
     KL_TRY(put_frame(p, bytes, err));
-    p->next = (struct kl_durable_offset){p->next.appends + 1, p->next.bytes + bytes.len};
     return p->bytes < p->max_bytes ? KL_OK : KL_E_END;
 }
 
@@ -79,7 +78,7 @@ static enum kl_rc read_from_start(
         KL_TRY(rc);
     }
     p->next = s->base;
-    return kl__durable_each_append(in, s, s->base, put_update, p, err);
+    return kl__durable_walk(in, s, &p->next, put_update, p, err);
 }
 
 static enum kl_rc add_to_buffer(void *ctx, struct kl_slice bytes, struct kl_err *err) {
@@ -104,7 +103,7 @@ static enum kl_rc read_page(
         return KL_E_NEEDS_POOL;
     }
     if (x->from.appends >= s->base.appends) {
-        rc = kl__durable_each_append(in, s, x->from, put_update, p, err);
+        rc = kl__durable_walk(in, s, &p->next, put_update, p, err);
         if (rc != KL_E_STREAM_REJECTED) {
             return rc;
         }
@@ -144,22 +143,24 @@ enum kl_rc kl__document_content(
 
 /* ---- writing ---- */
 
-static enum kl_rc add_update(
-    const struct kl__durable_scope *in, struct kl_durable_stream *s, struct kl_slice bytes, struct kl_err *err) {
-    s->cost += UPDATE_COST + bytes.len;
-    return kl__durable_put_append(in, s, bytes, err);
-}
+/* The updates after a snapshot, which are collected because a batch cannot be modified during iteration. */
+struct later_updates {
+    struct kl_durable_offset at;
+    struct kl_buf list; /* tag u32 | update with a length prefix, ... */
+};
 
 static enum kl_rc collect_update(void *ctx, struct kl_slice bytes, struct kl_err *err) {
-    kl_buf_varint(ctx, bytes.len);
-    return add_to_buffer(ctx, bytes, err);
+    struct later_updates *later = ctx;
+    kl_buf_le32(&later->list, later->at.tag);
+    kl_buf_varint(&later->list, bytes.len);
+    return add_to_buffer(&later->list, bytes, err);
 }
 
 /* Writes the version `to` from the snapshot in x->body and the later updates of `from`, whose record is x->stream. */
 static enum kl_rc write_snapshot(struct kl_durable_write *x, const struct kl__durable_scope *from,
     const struct kl__durable_scope *to, struct kl_err *err) {
     struct kl_durable_stream *s = &x->stream;
-    struct kl_buf later = {0}; /* a batch cannot be modified during iteration */
+    struct later_updates later = {.at = x->base};
     struct kl_reader r;
     struct kl_key key;
     x->refusal = KL_DURABLE_CONFLICT;
@@ -170,7 +171,7 @@ static enum kl_rc write_snapshot(struct kl_durable_write *x, const struct kl__du
         return kl_fail(err, KL_E_STREAM_REJECTED, "more than %d updates or %u bytes follow the offset of the snapshot",
             COPIED_UPDATES_MAX, COPIED_BYTES_MAX);
     }
-    enum kl_rc rc = kl__durable_each_append(from, s, x->base, collect_update, &later, err);
+    enum kl_rc rc = kl__durable_walk(from, s, &later.at, collect_update, &later, err);
 
     struct kl_durable_stream replaced = *s;
     replaced.created_us = kl_clock_wall_us(); /* starts a new epoch if UNDO returns to this version */
@@ -178,10 +179,13 @@ static enum kl_rc write_snapshot(struct kl_durable_write *x, const struct kl__du
 
     s->tail = s->base = x->base;
     s->cost = KL__DOCUMENT_EMPTY_BYTES + x->body.len;
-    for (kl_reader_init(&r, kl_buf_view(&later)); rc == KL_OK && r.ptr != r.end;) {
-        rc = add_update(to, s, kl_read_lstr(&r), err);
+    for (kl_reader_init(&r, kl_buf_view(&later.list)); rc == KL_OK && r.ptr != r.end;) {
+        uint32_t tag = kl_read_le32(&r);
+        const struct kl_slice update = kl_read_lstr(&r);
+        s->cost += UPDATE_COST + update.len;
+        rc = kl__durable_copy_append(to, s, update, tag, err);
     }
-    kl_buf_deinit(&later);
+    kl_buf_deinit(&later.list);
     KL_TRY(rc);
     snapshot_key(to, &key);
     kl_batch_put(to->batch, KL_CF_IDX, kl_key_view(&key), x->body);
@@ -213,7 +217,8 @@ enum kl_rc kl__document_apply(struct kl_durable_write *x, struct kl__writer *w, 
     if (x->has_base) {
         KL_TRY(write_snapshot(x, &from, &to, err));
     } else if (x->body.len > 0) {
-        KL_TRY(add_update(&to, s, x->body, err));
+        s->cost += UPDATE_COST + x->body.len;
+        KL_TRY(kl__durable_put_append(&to, s, x->body, err));
     }
     if (s->cost > e->options.durable.max_stream_bytes) {
         x->refusal = KL_DURABLE_TOO_LARGE;

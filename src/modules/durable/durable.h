@@ -26,18 +26,22 @@ struct kl_document {
     int64_t id; /* the value of the row's column, or 0 if that is NULL */
 };
 
-/* A position between two appends. Its text form is both numbers, each padded to 16 digits, separated by '_'. */
+/* A position between two appends. Its text form is both numbers, each padded to 16 digits, separated by '_', and
+ * then '_' and the tag in 10 digits unless that is 0. */
 struct kl_durable_offset {
     uint64_t appends, bytes; /* number of appends and bytes before the position */
+    /* Random number of the preceding append, or 0 if there is none. It distinguishes the position from one after a lost
+     * append of the same size (ADR 123). */
+    uint32_t tag;
 };
-#define KL_DURABLE_OFFSET_BYTES 34
+#define KL_DURABLE_OFFSET_BYTES 45
 /* Parses the text form of an offset. Returns false if it is malformed. */
 bool kl_durable_offset_parse(struct kl_slice text, struct kl_durable_offset *ret);
 /* Writes the NUL-terminated text form of an offset into `ret`, and returns `ret`. */
 const char *kl_durable_offset_text(struct kl_durable_offset at, char ret[KL_DURABLE_OFFSET_BYTES]);
 /* Returns true if the two offsets are equal. */
 static inline bool kl_durable_offset_eq(struct kl_durable_offset a, struct kl_durable_offset b) {
-    return a.appends == b.appends && a.bytes == b.bytes;
+    return a.appends == b.appends && a.bytes == b.bytes && a.tag == b.tag;
 }
 
 /* State of a stream under into/ that allows checking the next append against the target column without reading the
@@ -99,7 +103,7 @@ enum kl_durable_refusal {
     KL_DURABLE_GONE, /* the stream was deleted or has expired, but is kept for its forks */
     KL_DURABLE_CONFLICT,
     KL_DURABLE_CLOSED,
-    KL_DURABLE_RESTARTED, /* the offset or the stream ID belongs to content that a restart has discarded */
+    KL_DURABLE_RESTARTED, /* the offset or the stream ID belongs to content that was discarded or lost */
     KL_DURABLE_STALE_EPOCH,
     KL_DURABLE_SEQ_GAP,
     KL_DURABLE_TOO_LARGE,

@@ -57,6 +57,9 @@ void kl__durable_put_usage(const struct kl__durable_scope *in, struct kl__durabl
 /* Writes an append at s->tail to in->batch and advances s->tail. The caller must still write the stream's record. */
 enum kl_rc kl__durable_put_append(
     const struct kl__durable_scope *in, struct kl_durable_stream *s, struct kl_slice bytes, struct kl_err *err);
+/* Does the same for a copy of an append, which keeps the tag of its end offset. */
+enum kl_rc kl__durable_copy_append(const struct kl__durable_scope *in, struct kl_durable_stream *s,
+    struct kl_slice bytes, uint32_t tag, struct kl_err *err);
 /* Deletes the stream's record, the state of its producers, and the appends that it did not inherit by forking. */
 enum kl_rc kl__durable_erase(
     const struct kl__durable_scope *in, const char *path, const struct kl_durable_stream *s, struct kl_err *err);
@@ -78,6 +81,9 @@ typedef enum kl_rc kl__visit_append(void *ctx, struct kl_slice bytes, struct kl_
  * KL_E_STREAM_REJECTED if `from` is not an offset of the stream. */
 enum kl_rc kl__durable_each_append(const struct kl__durable_scope *in, const struct kl_durable_stream *s,
     struct kl_durable_offset from, kl__visit_append *visit, void *ctx, struct kl_err *err);
+/* Does the same from *at, which it advances past each append before it calls `visit`. */
+enum kl_rc kl__durable_walk(const struct kl__durable_scope *in, const struct kl_durable_stream *s,
+    struct kl_durable_offset *at, kl__visit_append *visit, void *ctx, struct kl_err *err);
 
 /* ---- lifetime.c ---- */
 /* Returns the time at which the stream expires, in microseconds, or 0 if it never does. */

@@ -47,11 +47,10 @@ size_t kl__durable_missing_bytes(struct kl_slice text) {
 static enum kl_rc add_to_page(void *ctx, struct kl_slice bytes, struct kl_err *err) {
     struct page *p = ctx;
     struct kl_durable_read *x = p->read;
-    kl__durable_join(p->out, bytes, p->is_json, p->at.appends == x->from.appends);
+    kl__durable_join(p->out, bytes, p->is_json, p->at.appends == x->from.appends + 1);
     if (p->out->failed) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
-    p->at = (struct kl_durable_offset){p->at.appends + 1, p->at.bytes + bytes.len};
     const struct kl_slice text = kl_slice_from(kl_buf_view(p->out), p->begin);
     uint64_t max_appends = x->page_appends > 0 ? KL_MIN(x->page_appends, (uint64_t)PAGE_APPENDS) : PAGE_APPENDS;
     bool full = text.len >= x->page_bytes || p->at.appends - x->from.appends >= max_appends;
@@ -109,7 +108,14 @@ static enum kl_rc read_page(const struct kl__durable_scope *in, struct kl_durabl
     kl_buf_puts(out, p.is_json ? "[" : "");
     p.whole = p.begin = out->len;
     x->refusal = KL_DURABLE_INVALID;
-    KL_TRY(kl__durable_each_append(in, s, x->from, add_to_page, &p, err));
+    enum kl_rc rc = kl__durable_walk(in, s, &p.at, add_to_page, &p, err);
+    if (rc == KL_E_STREAM_REJECTED && x->from.tag != 0) {
+        x->refusal = KL_DURABLE_RESTARTED;
+        return kl_fail(
+            err, rc, "stream \"%s\" no longer has this offset; discard its content and read from offset -1", x->path);
+    }
+    KL_TRY(rc);
+
     out->len = p.whole;
     kl_buf_puts(out, p.is_json ? "]" : "");
     if (x->refreshes_ttl && x->writer.len == 0) {

@@ -1,7 +1,8 @@
 /* Records of durable streams. They are stored in KL_CF_DEAD under the prefix scope | KL_STREAMS_ID u32:
  *
  *   'h' path                          -> stream record, see below
- *   'd' id u64 | 'a' number u64       -> varint bytes before the append | data (for JSON, an array of messages)
+ *   'd' id u64 | 'a' number u64       -> varint bytes before the append | tags before and after it, u32 le each |
+ *                                        data (for JSON, an array of messages)
  *   'd' id u64 | 'p' Producer-Id      -> varint epoch | varint next sequence number
  *   'u'                               -> varint streams | varint bytes: the user's usage, for enforcing limits
  *
@@ -10,6 +11,7 @@
  *   u8 1 | u8 flags: 1 closed, 2 deleted, 4 explicit TTL, 8 delegated, 16 shared
  *   u64 le: id, created, used, TTL, expires
  *   varint: tail (two), base (two), sub-offset (if shared, the row's _seq), depth, forks, producers, cost
+ *   u32 le: tags of the tail and the base
  *   s: content type, source, last Stream-Seq, token
  *   optional, the progress of a stream under into/: varint type | varint characters | s context
  *
@@ -26,9 +28,10 @@
 
 #define VERSION 1
 #define DIGITS 16
+#define TAG_DIGITS 10
 /* maximum size of a stream's record; sufficient because only forks store a source path and only streams under into/
  * store progress fields, and no stream has both */
-#define RECORD_MAX 1200
+#define RECORD_MAX 1208
 /* a stream with up to this many records is deleted key by key; a larger one uses a range deletion, which slightly slows
  * all later reads */
 #define ERASED_BY_KEY 256
@@ -38,24 +41,33 @@ enum { CLOSED = 1, DELETED = 2, TTL_EXPLICIT = 4, DELEGATED = 8, SHARED = 16 };
 /* ---- offsets and types ---- */
 
 bool kl_durable_offset_parse(struct kl_slice text, struct kl_durable_offset *ret) {
-    uint64_t numbers[2] = {0};
-    if (text.len != 2 * DIGITS + 1 || text.ptr[DIGITS] != '_') {
+    uint64_t numbers[3] = {0};
+    bool has_tag = text.len == 2 * (DIGITS + 1) + TAG_DIGITS;
+    if (!has_tag && text.len != 2 * DIGITS + 1) {
         return false;
     }
+
     for (size_t i = 0; i < text.len; i++) {
-        if (i != DIGITS && (text.ptr[i] < '0' || text.ptr[i] > '9')) {
+        bool is_separator = i % (DIGITS + 1) == DIGITS;
+        if (is_separator ? text.ptr[i] != '_' : text.ptr[i] < '0' || text.ptr[i] > '9') {
             return false;
         }
-        uint64_t *n = &numbers[i > DIGITS];
-        *n = i == DIGITS ? *n : *n * 10 + (uint64_t)(text.ptr[i] - '0');
+        uint64_t *n = &numbers[i / (DIGITS + 1)];
+        *n = is_separator ? *n : *n * 10 + (uint64_t)(text.ptr[i] - '0');
     }
-    *ret = (struct kl_durable_offset){numbers[0], numbers[1]};
+    if (has_tag && (numbers[2] == 0 || numbers[2] > UINT32_MAX)) {
+        return false;
+    }
+    *ret = (struct kl_durable_offset){numbers[0], numbers[1], (uint32_t)numbers[2]};
     return true;
 }
 
 const char *kl_durable_offset_text(struct kl_durable_offset at, char ret[KL_DURABLE_OFFSET_BYTES]) {
     const unsigned long long limit = 10000000000000000ULL;
-    snprintf(ret, KL_DURABLE_OFFSET_BYTES, "%016llu_%016llu", at.appends % limit, at.bytes % limit);
+    snprintf(ret, KL_DURABLE_OFFSET_BYTES, "%016llu_%016llu_%010u", at.appends % limit, at.bytes % limit, at.tag);
+    if (at.tag == 0) {
+        ret[2 * DIGITS + 1] = '\0';
+    }
     return ret;
 }
 
@@ -116,6 +128,8 @@ void kl__durable_encode(const struct kl_durable_stream *s, struct kl_buf *out) {
     for (size_t i = 0; i < KL_LEN(counts); i++) {
         kl_buf_varint(out, counts[i]);
     }
+    kl_buf_le32(out, s->tail.tag);
+    kl_buf_le32(out, s->base.tag);
     for (size_t i = 0; i < KL_LEN(texts); i++) {
         kl_buf_lstr(out, kl_slice_str(texts[i]));
     }
@@ -163,6 +177,8 @@ bool kl__durable_decode(struct kl_slice record, struct kl_durable_stream *ret) {
     for (size_t i = 0; i < KL_LEN(counts); i++) {
         *counts[i] = kl_read_varint(&r);
     }
+    ret->tail.tag = kl_read_le32(&r);
+    ret->base.tag = kl_read_le32(&r);
     ret->shared_seq = flags & SHARED ? (int64_t)ret->sub_offset : 0;
     ret->sub_offset = flags & SHARED ? 0 : ret->sub_offset;
     return copy_text(kl_read_lstr(&r), ret->content_type, sizeof(ret->content_type)) &&
@@ -279,16 +295,23 @@ void kl__durable_put_usage(const struct kl__durable_scope *in, struct kl__durabl
 
 enum kl_rc kl__durable_put_append(
     const struct kl__durable_scope *in, struct kl_durable_stream *s, struct kl_slice bytes, struct kl_err *err) {
+    return kl__durable_copy_append(in, s, bytes, (uint32_t)(kl_random_u64() % UINT32_MAX) + 1, err);
+}
+
+enum kl_rc kl__durable_copy_append(const struct kl__durable_scope *in, struct kl_durable_stream *s,
+    struct kl_slice bytes, uint32_t tag, struct kl_err *err) {
     struct kl_buf record = {0};
     struct kl_key key;
     data_key(in, s->id, "a", &key);
     kl_key_append_be64(&key, s->tail.appends);
     kl_buf_varint(&record, s->tail.bytes);
+    kl_buf_le32(&record, s->tail.tag);
+    kl_buf_le32(&record, tag);
     kl_buf_slice(&record, bytes);
     bool failed = record.failed;
     if (!failed) {
         kl_batch_put(in->batch, family_of(in), kl_key_view(&key), kl_buf_view(&record));
-        s->tail = (struct kl_durable_offset){s->tail.appends + 1, s->tail.bytes + bytes.len};
+        s->tail = (struct kl_durable_offset){s->tail.appends + 1, s->tail.bytes + bytes.len, tag};
     }
     kl_buf_deinit(&record);
     return failed ? kl_fail(err, KL_E_NOMEM, "out of memory") : KL_OK;
@@ -413,24 +436,24 @@ static enum kl_rc fail_offset(struct kl_err *err) {
         err, KL_E_STREAM_REJECTED, "invalid offset for this stream; use an offset that the server returned, or -1");
 }
 
-enum kl_rc kl__durable_each_append(const struct kl__durable_scope *in, const struct kl_durable_stream *s,
-    struct kl_durable_offset from, kl__visit_append *visit, void *ctx, struct kl_err *err) {
-    struct kl_durable_offset at = from;
+enum kl_rc kl__durable_walk(const struct kl__durable_scope *in, const struct kl_durable_stream *s,
+    struct kl_durable_offset *at, kl__visit_append *visit, void *ctx, struct kl_err *err) {
+    const struct kl_durable_offset from = *at;
     enum kl_rc rc = KL_OK;
     if (from.appends >= s->tail.appends) {
         return kl_durable_offset_eq(from, s->tail) ? KL_OK : fail_offset(err);
     }
 
-    while (rc == KL_OK && at.appends < s->tail.appends) {
+    while (rc == KL_OK && at->appends < s->tail.appends) {
         uint64_t id = 0, end = 0;
         struct kl_key key;
-        KL_TRY(find_owner(in, s, at.appends, &id, &end, err));
+        KL_TRY(find_owner(in, s, at->appends, &id, &end, err));
         data_key(in, id, "a", &key);
         struct kl_iter *it = iterate(in, &key);
-        kl_key_append_be64(&key, at.appends);
+        kl_key_append_be64(&key, at->appends);
 
-        for (kl_iter_seek(it, kl_key_view(&key)); rc == KL_OK && at.appends < end; kl_iter_next(it)) {
-            if (!kl_iter_valid(it) || (uint64_t)kl_key_row_seq(kl_iter_key(it)) != at.appends) {
+        for (kl_iter_seek(it, kl_key_view(&key)); rc == KL_OK && at->appends < end; kl_iter_next(it)) {
+            if (!kl_iter_valid(it) || (uint64_t)kl_key_row_seq(kl_iter_key(it)) != at->appends) {
                 rc = kl_iter_status(it, err);
                 if (rc == KL_OK) {
                     rc = fail_corrupt(err);
@@ -441,22 +464,28 @@ enum kl_rc kl__durable_each_append(const struct kl__durable_scope *in, const str
             struct kl_reader r;
             kl_reader_init(&r, kl_iter_value(it));
             uint64_t before = kl_read_varint(&r);
+            uint32_t tag_before = kl_read_le32(&r), tag = kl_read_le32(&r);
             const struct kl_slice bytes = kl_slice(r.ptr, (size_t)(r.end - r.ptr));
             size_t min_len = kl_durable_is_json(s->content_type) ? 3 : 1;
             if (r.failed || bytes.len < min_len) {
                 rc = fail_corrupt(err);
-            } else if (before == at.bytes) {
+            } else if (before == at->bytes && tag_before == at->tag) {
+                *at = (struct kl_durable_offset){at->appends + 1, at->bytes + bytes.len, tag};
                 rc = visit(ctx, bytes, err);
             } else {
-                rc = at.appends == from.appends ? fail_offset(err) : fail_corrupt(err);
+                rc = at->appends == from.appends ? fail_offset(err) : fail_corrupt(err);
             }
-            at = (struct kl_durable_offset){at.appends + 1, at.bytes + bytes.len};
         }
         rc = kl_iter_end(it, rc, err);
     }
 
-    if (rc == KL_OK && at.bytes != s->tail.bytes) {
+    if (rc == KL_OK && !kl_durable_offset_eq(*at, s->tail)) {
         return fail_corrupt(err);
     }
     return rc == KL_E_END ? KL_OK : rc;
+}
+
+enum kl_rc kl__durable_each_append(const struct kl__durable_scope *in, const struct kl_durable_stream *s,
+    struct kl_durable_offset from, kl__visit_append *visit, void *ctx, struct kl_err *err) {
+    return kl__durable_walk(in, s, &from, visit, ctx, err);
 }

@@ -156,8 +156,8 @@ static bool add_etag(struct kl_net__request *r, const struct kl_durable_read *x)
     if (is_at_tail(x)) {
         suffix = x->stream.closed ? ":c" : ":t";
     }
-    snprintf(tag, sizeof tag, "\"%016llx:%llu:%llu%s\"", (unsigned long long)x->stream.id,
-        (unsigned long long)x->from.appends, (unsigned long long)x->next.appends, suffix);
+    snprintf(tag, sizeof tag, "\"%016llx:%llu:%llu:%x%s\"", (unsigned long long)x->stream.id,
+        (unsigned long long)x->from.appends, (unsigned long long)x->next.appends, x->next.tag, suffix);
     kl_net__add_header(r, "etag", kl_slice_str(tag));
     return kl_header_has_token(kl_net__header(r, "if-none-match"), tag);
 }

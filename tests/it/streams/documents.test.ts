@@ -268,7 +268,8 @@ test('archiving, crashes, backups, exports and erasure cover documents', async (
   await runJob("RESTORE TABLE d.own FOR USER 'kim' FROM 'backups/documents'");
   assert.deepEqual(await docs[0].read(), ['A', 'b']);
   assert.equal(await docs[0].status('POST', `epoch=${epoch}`, 'x'), 409);
-  assert.equal(await docs[0].append('same'), lost);
+  assert.notEqual(await docs[0].append('same'), lost);
+  assert.deepEqual(await docs[0].read(lost), ['A', 'b', 'same']);
   assert.deepEqual(await docs[0].read(`${lost}&epoch=${epoch}`), ['A', 'b', 'same']);
   await runJob("DROP NAMESPACE d CASCADE; RESTORE DATABASE d FROM 'backups/documents'");
   assert.deepEqual(await Promise.all(docs.map((doc) => doc.read())), [
