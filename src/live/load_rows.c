@@ -25,7 +25,6 @@
  *
  * A STREAM partition has no snapshot. Its rows are read up to the boundary _seq, and a row that expires meanwhile is
  * reported as a deletion. */
-#include "auth/auth.h"
 #include "live/reader.h"
 #include "storage/writer/cursors.h"
 
@@ -102,19 +101,6 @@ static enum kl_rc has_unknown_client_version(struct kl_live__load *ld, bool *ret
     return rc == KL_E_END ? KL_OK : rc;
 }
 
-/* Sets *ret to true if the table's policies may have applied differently at `from`, because the user's account has
- * changed since. The account does not record whether the change affected the role. */
-static enum kl_rc has_account_changed(struct kl_live__load *ld, const struct kl_table *t, bool *ret) {
-    struct kl_user u;
-    *ret = false;
-    if (t->type != KL_TABLE_SHARED && t->n_policies == 0) {
-        return KL_OK;
-    }
-    enum kl_rc rc = kl_user_get(ld->live->store, ld->user, &ld->arena, &u, &ld->err);
-    *ret = rc == KL_OK && u.updated_us != u.created_us && u.updated_us / 1000 >= kl_snowflake_ms(ld->from);
-    return rc == KL_E_NOT_FOUND ? KL_OK : rc;
-}
-
 /* Sets *ret to true if the changes since `from` cannot be determined, so that the client must receive all rows
  * again. */
 static enum kl_rc needs_resync(struct kl_live__load *ld, bool *ret) {
@@ -133,7 +119,7 @@ static enum kl_rc needs_resync(struct kl_live__load *ld, bool *ret) {
     if (ld->mode == KL_LIVE__LOAD_RESUME) {
         bool is_stale, has_new_role;
         KL_TRY(kl__cursor_is_stale(ld->live->engine, ld->snap, t, ld->from, &is_stale, &ld->err));
-        KL_TRY(has_account_changed(ld, t, &has_new_role));
+        KL_TRY(kl__cursor_predates_account(ld->live->engine, ld->user, t, ld->from, &has_new_role, &ld->err));
         if (is_stale || has_new_role || plan->uses & KL_USES_CLAIMS) {
             return KL_OK;
         }

@@ -14,9 +14,6 @@ static enum kl_rc fail_acknowledged(const struct kl_topic_op *op, struct kl_err 
 }
 
 enum kl_rc kl__inbox_add_op(struct kl__writer *w, struct kl_topic_op op, struct kl_err *err) {
-    if (op.partition == KL_TOPIC_ALL_PARTITIONS) {
-        KL_TRY(kl_topic_check(w->engine->topics, &op, err));
-    }
     if (w->kind != KL__PRIVATE) {
         return KL_E_NEEDS_POOL;
     }
@@ -24,6 +21,9 @@ enum kl_rc kl__inbox_add_op(struct kl__writer *w, struct kl_topic_op op, struct 
         return kl__topic_add(w, &op, err);
     }
     kl__scoped_topic_call call = kl__topic_call_of(op.exclusive ? KL__TOPIC_PREPARE : KL__TOPIC_POSITION, &op);
+    if (op.partition == KL_TOPIC_ALL_PARTITIONS) {
+        call.verb = KL__TOPIC_CHECK_UPTO;
+    }
     KL_TRY(kl__topic_route(w->engine, &call, err));
     if (call.n_acknowledged > 0) {
         return fail_acknowledged(&op, err);

@@ -157,6 +157,7 @@ static enum kl_rc load_groups(
         struct kl_slice key = make_group_id(&id, partition, name);
         name.ptr = id.name; /* the iterator is about to move */
         struct kl_progress *p = read_group(it, kl_topic__log(s, partition)->end);
+        p->skips = &kl_topic__log(s, partition)->skips;
         kl_map_put(&s->groups, key, p);
         kl_topic__restore_leases(ts, s->id, partition, name, p);
         s->turns = KL_MAX(s->turns, p->restored_batch);
@@ -250,6 +251,7 @@ static struct kl_progress *create_group(
     struct group *group = kl_xcalloc(1, sizeof(*group));
     struct kl_progress *p = &group->progress;
     kl_progress_init(p, offset);
+    p->skips = &kl_topic__log(s, partition)->skips;
     start_generation(s, p);
     kl_map_put(&s->groups, make_group_id(&id, partition, name), p);
     return p;
@@ -294,6 +296,47 @@ enum kl_rc kl_topic__lock_group(struct kl_topic_log *ts, const struct kl_topic_o
     return rc;
 }
 
+enum kl_rc kl_topic_add_coverage(
+    struct kl_topic_log *ts, const struct kl_topic_op *op, struct kl_topic_coverage *coverage, struct kl_err *err) {
+    struct kl_topic__state *s;
+    struct kl_progress *p;
+    enum kl_rc rc = kl_topic__lock_group(ts, op, &s, &p, err);
+    if (rc != KL_OK) {
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+    uint64_t last = kl_progress_last_held(p, op->consumer, op->offset);
+    pthread_mutex_unlock(&ts->state_lock);
+    coverage->n_partitions += last != UINT64_MAX;
+    coverage->names_message |= last == op->offset;
+    return KL_OK;
+}
+
+enum kl_rc kl_topic_check_coverage(const struct kl_topic *t, struct kl_topic_coverage coverage, struct kl_err *err) {
+    if (!coverage.names_message || coverage.n_partitions <= 1) {
+        return KL_OK;
+    }
+    return kl_fail(err, KL_E_INVALID_INPUT,
+        "a cumulative acknowledgment in topic \"%.*s\" must specify the message's partition, because the consumer "
+        "holds messages of %llu partitions",
+        KL_FMT(t->qualified), (unsigned long long)coverage.n_partitions);
+}
+
+/* Checks a cumulative acknowledgment without a partition. With sharding, the caller must check its coverage. */
+static enum kl_rc check_all_partitions(struct kl_topic_log *ts, struct kl_topic_op op, struct kl_err *err) {
+    /* In another partition, the offset could name a message that the consumer has only prefetched. */
+    if (op.topic->options.fair && kl_topic_n_partitions(ts, op.topic) > 1) {
+        return kl_fail(err, KL_E_INVALID_INPUT,
+            "a cumulative acknowledgment in fair topic \"%.*s\" must specify the message's partition",
+            KL_FMT(op.topic->qualified));
+    }
+
+    struct kl_topic_coverage coverage = {0};
+    for (op.partition = 0; kl_topic__n_shards(ts) == 0 && op.partition < op.topic->options.partitions; op.partition++) {
+        KL_TRY(kl_topic_add_coverage(ts, &op, &coverage, err));
+    }
+    return kl_topic_check_coverage(op.topic, coverage, err);
+}
+
 enum kl_rc kl_topic_check(struct kl_topic_log *ts, const struct kl_topic_op *op, struct kl_err *err) {
     struct kl_topic__state *s;
     struct kl_progress *p;
@@ -306,13 +349,7 @@ enum kl_rc kl_topic_check(struct kl_topic_log *ts, const struct kl_topic_op *op,
         return KL_OK;
     }
     if (op->kind == KL_TOPIC_ACK_UPTO && op->partition == KL_TOPIC_ALL_PARTITIONS) {
-        /* In another partition, the offset could name a message that the consumer has only prefetched. */
-        if (op->topic->options.fair && op->topic->options.partitions + kl_topic__n_shards(ts) > 1) {
-            return kl_fail(err, KL_E_INVALID_INPUT,
-                "a cumulative acknowledgment in fair topic \"%.*s\" must specify the message's partition",
-                KL_FMT(op->topic->qualified));
-        }
-        return KL_OK;
+        return check_all_partitions(ts, *op, err);
     }
     if (op->kind != KL_TOPIC_ACK && op->kind != KL_TOPIC_ACK_UPTO) {
         KL_TRY(kl_topic__check_partition(ts, op->topic, op->partition, err));

@@ -2,12 +2,13 @@
 #ifndef KL_TOPIC_LOG_INTERNAL_H
 #define KL_TOPIC_LOG_INTERNAL_H
 
+#include "topic_log/positions.h"
 #include "topic_log/progress.h"
 #include "topic_log/shards.h"
 
 #include <pthread.h>
 
-/* The messages that were evicted between the start and the end of a log. */
+/* The offsets that were evicted or skipped between the start and the end of a log. */
 struct kl_topic__gaps {
     uint64_t n, bytes;
 };
@@ -19,6 +20,8 @@ struct kl_topic__log {
     /* offsets after the commit in progress, and total bytes of all messages ever written; protected by publish_lock */
     uint64_t first, next, bytes;
     struct kl_topic__gaps gaps, next_gaps; /* protected like `end` and `next` */
+    struct kl_skips skips;                 /* changed under both locks */
+    struct kl_skip next_skip; /* the range that the commit in progress adds, or zeros; protected by publish_lock */
     int64_t epoch;    /* for a shard partition, the epoch in which it was loaded, or -1; protected by state_lock */
     bool is_acquired; /* the groups in memory are from before that epoch; protected by state_lock */
 };
@@ -43,12 +46,13 @@ struct kl_topic_log {
     struct kl_catalog *catalog; /* borrowed, or NULL */
     struct kl_topic_commits commits;
     struct kl_topic_sharding sharding;
-    pthread_mutex_t publish_lock; /* held from kl_publish until kl_publish_end */
-    pthread_mutex_t state_lock;   /* held only briefly; acquired after publish_lock */
-    pthread_cond_t scanned;       /* used with state_lock; see kl_fair.is_scanning */
-    struct kl_map states;         /* topic id u32 -> struct kl_topic__state; protected by state_lock */
-    struct kl_map loading;        /* set of the ids of the topics that a restore loads; protected by state_lock */
-    struct kl_map leases;         /* replicated lease records (leases.c); protected by state_lock */
+    kl_topic_history_start *history_start; /* or NULL */
+    pthread_mutex_t publish_lock;          /* held from kl_publish until kl_publish_end */
+    pthread_mutex_t state_lock;            /* held only briefly; acquired after publish_lock */
+    pthread_cond_t scanned;                /* used with state_lock; see kl_fair.is_scanning */
+    struct kl_map states;                  /* topic id u32 -> struct kl_topic__state; protected by state_lock */
+    struct kl_map loading;    /* set of the ids of the topics that a restore loads; protected by state_lock */
+    struct kl_map leases;     /* replicated lease records (leases.c); protected by state_lock */
     size_t leases_swept;      /* size of `leases` after expired records were last removed; protected by state_lock */
     struct kl_map conditions; /* cache of compiled topic source conditions (conditions.c); protected by state_lock */
     _Atomic uint64_t published, consumed, acknowledged; /* message counts since startup */
@@ -109,9 +113,12 @@ enum kl_rc kl_topic__state_get(
 void kl_topic__state_unref(struct kl_topic__state *s);
 /* Releases the in-memory state of topics that are no longer in the catalog. */
 void kl_topic__forget_dropped(struct kl_topic_log *ts, struct kl_catalog *catalog);
-/* Appends the KL_META_TOPIC_LOG record for l->first, l->next, l->bytes and l->next_gaps. */
+/* Appends the KL_META_TOPIC_LOG record for l->first, l->next, l->bytes, l->next_gaps and the skipped ranges. */
 void kl_topic__log_encode(const struct kl_topic__log *l, struct kl_buf *out);
-/* Reads such a record into l->begin, l->next, l->bytes and l->next_gaps. Returns false if it is corrupt. */
+/* Adds that record to the batch. Requires publish_lock. */
+void kl_topic__put_log(const struct kl_topic__state *s, uint32_t partition, struct kl_batch *batch);
+/* Reads such a record into l->begin, l->next, l->bytes, l->next_gaps and l->skips, which must be empty, and which the
+ * caller frees in any case. Returns false if the record is corrupt. */
 bool kl_topic__log_decode(struct kl_slice record, struct kl_topic__log *l);
 /* Identifies the stored schema of a message. */
 struct kl_topic__schema_id {
@@ -322,7 +329,8 @@ enum kl_rc kl_topic__find_schema(struct kl_topic_log *ts, const struct kl_topic 
 enum kl_rc kl_topic__sweep_dropped(struct kl_topic_log *ts, struct kl_catalog *catalog, struct kl_err *err);
 /* Applies a KL_TOPIC_TRIM in the current commit. Requires publish_lock. The value is:
  *
- *     number of gaps afterward varint | their bytes varint | offsets of the messages to evict, each a varint */
+ *     number of gaps afterward varint | their bytes varint | end of the log when they were counted, varint |
+ *     offsets of the messages to evict, each a varint */
 enum kl_rc kl_topic__put_trim(struct kl_topic_log *ts, struct kl_topic__state *s, const struct kl_topic_op *op,
     struct kl_batch *batch, struct kl_err *err);
 /* Reads a message's header from the store. Returns KL_E_NOT_FOUND if the message has been removed. Needs no lock. */

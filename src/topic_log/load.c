@@ -4,7 +4,8 @@
  * in that range. A record replaces an earlier one with the same key, as it did in the original store.
  *
  * Declared partitions keep their offsets. The restoring server may have other shards or none, so each shard partition
- * is appended to a declared one, from its first unacknowledged message on.
+ * is appended to a declared one, from its first unacknowledged message on. The appended messages follow the offsets
+ * that lost messages may have had, and their own skipped ranges are closed.
  *
  * Schemas get unused table ids, because a table of this server could otherwise overwrite them with its own. */
 #include "topic_log/backup.h"
@@ -24,8 +25,9 @@ struct partition {
     uint64_t begin, end;             /* the offsets to load */
     uint64_t begin_bytes, end_bytes; /* their byte positions; the first is known only for a shard partition */
     uint64_t shift, shift_bytes;     /* added to the offsets and byte positions, modulo 2^64 */
-    struct kl_map groups;            /* name -> owned struct kl_progress */
-    struct kl_map bitmaps;           /* key of the record -> owned struct bitmap */
+    struct kl_skips skips;
+    struct kl_map groups;  /* name -> owned struct kl_progress */
+    struct kl_map bitmaps; /* key of the record -> owned struct bitmap */
     /* The messages that were written to a declared partition, from which its gaps follow. */
     struct kl_progress written;         /* used as a set of offsets */
     uint64_t written_bytes, span_bytes; /* their size, and the distance from the first one to end_bytes */
@@ -84,7 +86,7 @@ static enum kl_rc survey_record(void *ctx, const struct kl_op *op, struct kl_err
 
     struct partition *p = partition_of(t, x.partition);
     struct kl_topic__head head;
-    struct kl_topic__log log;
+    struct kl_topic__log log = {0};
     struct kl_slice rest;
     switch (x.kind) {
     case KL_TOPIC_SCHEMA:
@@ -98,8 +100,11 @@ static enum kl_rc survey_record(void *ctx, const struct kl_op *op, struct kl_err
         break;
     case KL_TOPIC_START:
         if (!kl_topic__log_decode(op->value, &log)) {
+            kl_skips_deinit(&log.skips);
             return kl_fail(err, KL_E_CORRUPT, "the backup is corrupt: the offsets of a topic cannot be read");
         }
+        kl_skips_deinit(&p->skips);
+        p->skips = log.skips;
         p->begin = KL_MAX(p->begin, log.begin);
         p->end = KL_MAX(p->end, log.next);
         p->end_bytes = KL_MAX(p->end_bytes, log.bytes);
@@ -120,6 +125,7 @@ static enum kl_rc survey_record(void *ctx, const struct kl_op *op, struct kl_err
             if (g->corrupt) { /* delivering everything again loses no message */
                 kl_progress_init(g, 0);
             }
+            g->skips = &p->skips;
             kl_map_put(&p->groups, x.group, g);
         }
         break;
@@ -182,12 +188,22 @@ static enum kl_rc measure_record(void *ctx, const struct kl_op *op, struct kl_er
     return KL_OK;
 }
 
+/* Returns the offset in a declared partition for one in a shard partition that has been appended to it. */
+static uint64_t appended_offset(const struct partition *p, uint64_t offset) {
+    return offset + p->shift - kl_skips_count(&p->skips, p->begin, offset);
+}
+
 /* Places a shard partition at the end of a declared one, and transfers its acknowledgments. */
-static void append_partition(struct partition *to, struct partition *from) {
+static void append_partition(struct partition *to, struct partition *from, uint64_t first_offset) {
+    if (from->begin < from->end && to->end < first_offset) {
+        kl_skips_add(&to->skips, (struct kl_skip){to->end, first_offset}, to->begin);
+        to->end = first_offset;
+    }
+
     uint64_t start = to->end;
     from->shift = to->end - from->begin;
     from->shift_bytes = to->end_bytes - from->begin_bytes;
-    to->end = from->end + from->shift;
+    to->end = appended_offset(from, from->end);
     to->end_bytes = from->end_bytes + from->shift_bytes;
 
     const struct kl_map_entry *e;
@@ -197,12 +213,13 @@ static void append_partition(struct partition *to, struct partition *from) {
         if (g == NULL) {
             g = kl_xcalloc(1, sizeof(*g));
             kl_progress_init(g, start);
+            g->skips = &to->skips;
             kl_map_put(&to->groups, kl_slice(e->key, e->key_len), g);
         }
         kl_progress_trim(g, to->begin);
-        for (uint64_t at = start; at < to->end && at - from->shift < old->next; at++) {
-            if (kl_progress_is_done(old, at - from->shift)) {
-                kl_progress_ack_one(g, at);
+        for (uint64_t at = from->begin; (at = kl_skips_next(&from->skips, at)) < KL_MIN(from->end, old->next); at++) {
+            if (kl_progress_is_done(old, at)) {
+                kl_progress_ack_one(g, appended_offset(from, at));
             }
         }
     }
@@ -237,7 +254,7 @@ static enum kl_rc write_positions(const struct kl_topic_load *l, struct topic *t
     const struct kl_map_entry *e;
     for (size_t i = 0; (e = kl_map_next(&t->partitions, &i)) != NULL;) {
         if (number_of(e) >= t->n_declared) {
-            append_partition(partition_of(t, number_of(e) % t->n_declared), e->value);
+            append_partition(partition_of(t, number_of(e) % t->n_declared), e->value, kl_skips_first_offset(l->now_ms));
         }
     }
 
@@ -264,7 +281,7 @@ static enum kl_rc write_positions(const struct kl_topic_load *l, struct topic *t
 static enum kl_rc write_ranges(const struct kl_topic_load *l, struct topic *t, struct kl_err *err) {
     for (uint32_t number = 0; number < t->n_declared; number++) {
         const struct partition *p = partition_of(t, number);
-        struct kl_topic__log log = {.first = p->begin, .next = p->end, .bytes = p->end_bytes};
+        struct kl_topic__log log = {.first = p->begin, .next = p->end, .bytes = p->end_bytes, .skips = p->skips};
         log.next_gaps.n = kl_progress_lag(&p->written, p->end);
         if (log.next_gaps.n > 0 && p->span_bytes > p->written_bytes) {
             log.next_gaps.bytes = p->span_bytes - p->written_bytes;
@@ -346,13 +363,14 @@ static enum kl_rc write_record(void *ctx, const struct kl_op *op, struct kl_err 
 
     struct partition *to = partition_of(t, x.partition % t->n_declared);
     struct kl_topic__head head;
-    kl_progress_ack_one(&to->written, x.offset + p->shift);
+    uint64_t offset = to == p ? x.offset : appended_offset(p, x.offset);
+    kl_progress_ack_one(&to->written, offset);
     to->written_bytes += op->value.len;
     if (kl_topic__head_decode(kl_buf_view(&message), &head, &(struct kl_slice){0}) == KL_OK) {
         to->span_bytes = KL_MAX(to->span_bytes, to->end_bytes - head.at);
     }
 
-    kl_topic__message_key(&key, t->id, x.partition % t->n_declared, x.offset + p->shift);
+    kl_topic__message_key(&key, t->id, x.partition % t->n_declared, offset);
     return put(l, KL_CF_LOG, kl_slice(key.data, key.len), kl_buf_view(&message), err);
 }
 
@@ -441,6 +459,7 @@ static void free_topic(struct topic *t) {
             free(group->value);
         }
         kl_map_deinit(&p->bitmaps);
+        kl_skips_deinit(&p->skips);
         kl_progress_deinit(&p->written);
         kl_map_deinit(&p->groups);
         free(p);

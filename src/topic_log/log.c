@@ -1,8 +1,9 @@
 /* The stored logs of topic partitions, and their in-memory state.
  *
- * When messages are removed, a KL_META_TOPIC_LOG record is written to the meta column family:
+ * When messages are removed or offsets are skipped, a KL_META_TOPIC_LOG record is written to the meta column family:
  *
- *     begin varint | next varint | bytes varint | number of gaps varint | bytes of the gaps varint
+ *     begin varint | next varint | bytes varint | number of gaps varint | bytes of the gaps varint |
+ *     (start varint | end varint) of each skipped range
  *
  * `next` and `bytes` are the values at that time, and are needed only if no message remains.
  *
@@ -82,6 +83,18 @@ void kl_topic__log_encode(const struct kl_topic__log *l, struct kl_buf *out) {
     kl_buf_varint(out, l->bytes);
     kl_buf_varint(out, l->next_gaps.n);
     kl_buf_varint(out, l->next_gaps.bytes);
+    for (size_t i = 0; i < l->skips.n + (l->next_skip.to != 0); i++) {
+        const struct kl_skip range = i < l->skips.n ? l->skips.ranges[i] : l->next_skip;
+        kl_buf_varint(out, range.from);
+        kl_buf_varint(out, range.to);
+    }
+}
+
+void kl_topic__put_log(const struct kl_topic__state *s, uint32_t partition, struct kl_batch *batch) {
+    kl_auto_buf key = {0}, record = {0};
+    kl_topic__meta_key(&key, KL_META_TOPIC_LOG, s->id, partition, KL_SLICE_NONE);
+    kl_topic__log_encode(kl_topic__log(s, partition), &record);
+    kl_batch_put(batch, KL_CF_META, kl_buf_view(&key), kl_buf_view(&record));
 }
 
 bool kl_topic__log_decode(struct kl_slice record, struct kl_topic__log *l) {
@@ -92,7 +105,14 @@ bool kl_topic__log_decode(struct kl_slice record, struct kl_topic__log *l) {
     l->bytes = kl_read_varint(&r);
     l->next_gaps.n = kl_read_varint(&r);
     l->next_gaps.bytes = kl_read_varint(&r);
-    return !r.failed && r.ptr == r.end && l->begin <= l->next;
+    for (uint64_t lowest = 0; !r.failed && r.ptr != r.end;) {
+        struct kl_skip range = {.from = kl_read_varint(&r)};
+        range.to = kl_read_varint(&r);
+        r.failed |= range.from < lowest || range.to <= range.from || range.to > l->next;
+        kl_skips_add(&l->skips, range, 0);
+        lowest = range.to + 1;
+    }
+    return !r.failed && l->begin <= l->next;
 }
 
 /* ---- state ---- */
@@ -123,6 +143,9 @@ void kl_topic__state_unref(struct kl_topic__state *s) {
     kl_topic__forget_schemas(s);
     kl_map_deinit(&s->groups);
     kl_map_deinit(&s->schemas);
+    for (uint32_t i = 0; i < kl_topic__count(s); i++) {
+        kl_skips_deinit(&kl_topic__log(s, kl_topic__at(s, i))->skips);
+    }
     free(s->logs);
     free(s->shard_logs);
     free(s);
@@ -200,6 +223,7 @@ static enum kl_rc acquire_shards(
         if (epoch < 0 || epoch == s->shard_logs[i].epoch) {
             continue;
         }
+        kl_skips_deinit(&s->shard_logs[i].skips);
         s->shard_logs[i] = (struct kl_topic__log){.epoch = -1};
         KL_TRY(open_log(ts, s->id, KL_SHARD_PARTITION0 + i, &s->shard_logs[i], err));
         s->shard_logs[i].is_acquired = s->has_acquired = true;
@@ -267,6 +291,7 @@ enum kl_rc kl_topic_follow(struct kl_topic_log *ts, uint32_t topic, uint32_t par
         /* skip a topic that is not loaded yet, the pseudo-partition that holds schemas, and a shard that is moving */
         now.epoch = kl_topic__log(s, partition)->epoch;
         rc = open_log(ts, topic, partition, &now, err);
+        kl_skips_deinit(rc == KL_OK ? &kl_topic__log(s, partition)->skips : &now.skips);
         if (rc == KL_OK) {
             bool more = now.end > kl_topic__log(s, partition)->end;
             *kl_topic__log(s, partition) = now;
@@ -292,6 +317,8 @@ struct kl_topic_log *kl_topic_log_open(struct kl_kv *store, const struct kl_topi
     pthread_cond_init(&ts->scanned, NULL);
     return ts;
 }
+
+void kl_topic_log_set_history(struct kl_topic_log *ts, kl_topic_history_start *start) { ts->history_start = start; }
 
 void kl_topic_log_close(struct kl_topic_log *ts) {
     if (ts == NULL) {

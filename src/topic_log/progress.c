@@ -19,7 +19,8 @@ struct slot {
     uint64_t history;      /* hash of all fair batches that have contained the message */
     uint64_t holders;      /* Bloom filter of the consumers of those batches, or 0 if they are unknown */
     uint32_t deliveries;
-    bool is_repeated; /* the consumer may also have received the message in an earlier batch */
+    bool is_repeated;  /* the consumer may also have received the message in an earlier batch */
+    bool is_uncertain; /* that batch may be from before the group was loaded, so its messages are unknown */
     bool claimed;
     bool needs_requeue;
 };
@@ -163,6 +164,7 @@ static void advance_floor(struct kl_progress *p) {
         set_bits(p, p->blocks[i], p->floor, floor, false);
     }
     p->floor = floor;
+    p->next = KL_MAX(p->next, floor);
 }
 
 void kl_progress_init(struct kl_progress *p, uint64_t floor) {
@@ -209,6 +211,7 @@ size_t kl_progress_take(struct kl_progress *p, uint64_t consumer, uint64_t end, 
 
     /* After a reload, later messages can also be open or acknowledged. */
     for (; n < max && p->undelivered < end && p->n_open < KL_PROGRESS_OPEN_MAX; p->undelivered++) {
+        p->undelivered = kl_skips_next(p->skips, p->undelivered);
         s = find_slot(p, p->undelivered);
         if (s != NULL ? is_due(s, now) : !kl_progress_is_done(p, p->undelivered)) {
             ret[n++] = lease_slot(p, s != NULL ? s : add_slot(p, p->undelivered), consumer, until);
@@ -246,6 +249,10 @@ bool kl_progress_take_one(
     if (!is_due(s, terms->now)) {
         return false;
     }
+    if (p->untracked_until == 0) {
+        p->untracked_until = terms->until;
+    }
+    s->is_uncertain = offset < p->untracked_end && terms->now < p->untracked_until;
     record_batch(s, terms);
     *ret = lease_slot(p, s, terms->consumer, terms->until);
     s->batch = terms->batch;
@@ -286,9 +293,9 @@ bool kl_progress_is_undelivered(const struct kl_progress *p, uint64_t offset) {
 }
 
 uint64_t kl_progress_skip_done(const struct kl_progress *p, uint64_t offset) {
-    offset = KL_MAX(offset, p->floor);
+    offset = kl_skips_next(p->skips, KL_MAX(offset, p->floor));
     for (const struct kl_progress_block *b; (b = find_block(p, offset)) != NULL && has_bit(b, offset);) {
-        offset = b->n_acked == KL_PROGRESS_BLOCK ? b->first + KL_PROGRESS_BLOCK : offset + 1;
+        offset = kl_skips_next(p->skips, b->n_acked == KL_PROGRESS_BLOCK ? b->first + KL_PROGRESS_BLOCK : offset + 1);
     }
     return offset;
 }
@@ -348,11 +355,12 @@ struct kl_progress_count kl_progress_count(const struct kl_progress *p, int64_t 
 }
 
 uint64_t kl_progress_lag(const struct kl_progress *p, uint64_t end) {
-    return KL_MAX(end, p->next) - p->floor - p->n_acked;
+    return KL_MAX(end, p->next) - p->floor - p->n_acked - kl_skips_count(p->skips, p->floor, end);
 }
 
 bool kl_progress_is_done(const struct kl_progress *p, uint64_t offset) {
-    return offset < p->floor || (offset < p->next && has_bit(find_block(p, offset), offset));
+    return offset < p->floor || (offset < p->next && has_bit(find_block(p, offset), offset)) ||
+           kl_skips_next(p->skips, offset) != offset;
 }
 
 uint32_t kl_progress_deliveries(const struct kl_progress *p, uint64_t offset) {
@@ -384,6 +392,10 @@ static struct slot *find_delivered(struct kl_progress *p, uint64_t offset) {
 
 enum kl_rc kl_progress_check(
     struct kl_progress *p, uint64_t consumer, uint64_t offset, int64_t now, struct kl_err *err) {
+    if (kl_skips_next(p->skips, offset) != offset) {
+        return kl_fail_state(err, KL_E_NOT_FOUND, KL_STATE_LOCK_NOT_AVAILABLE,
+            "offset %llu does not exist after a restore or recovery", (unsigned long long)offset);
+    }
     if (kl_progress_is_done(p, offset)) {
         return KL_OK;
     }
@@ -433,7 +445,7 @@ size_t kl_progress_ack_upto(struct kl_progress *p, uint64_t consumer, uint64_t u
     const struct slot *named = find_slot(p, upto);
     bool is_held = named != NULL && named->consumer == consumer;
     uint64_t last_batch = UINT64_MAX;
-    if (is_held && named->batch != 0) {
+    if (is_held && named->batch != 0 && !named->is_uncertain) {
         last_batch = named->batch;
     } else if (is_fair && upto < KL_MAX(p->next, p->untracked_end)) {
         return is_held && kl_progress_ack_one(p, upto);
@@ -463,6 +475,15 @@ size_t kl_progress_ack_upto(struct kl_progress *p, uint64_t consumer, uint64_t u
     }
     advance_floor(p);
     return n_open - p->n_open;
+}
+
+uint64_t kl_progress_last_held(const struct kl_progress *p, uint64_t consumer, uint64_t upto) {
+    uint64_t last = UINT64_MAX;
+    const struct slot *s;
+    for (struct walk w = {0}; (s = next_slot(p, &w)) != NULL && s->offset <= upto;) {
+        last = s->consumer == consumer ? s->offset : last;
+    }
+    return last;
 }
 
 bool kl_progress_renew(struct kl_progress *p, uint64_t consumer, uint64_t offset, int64_t until) {
@@ -564,23 +585,25 @@ void kl_progress_skip_gap(struct kl_progress *p, uint64_t from, uint64_t to) {
     if (from >= to) {
         return;
     }
-    while (from < to) {
+    while ((from = kl_skips_next(p->skips, from)) < to) {
         struct kl_progress_block *b = find_or_add_block(p, from);
-        remove_slots(p, b, slot_index(b, from), slot_index(b, to));
-        set_bits(p, b, from, to, true);
-        from = b->first + KL_PROGRESS_BLOCK;
+        uint64_t end = KL_MIN(to, kl_skips_find(p->skips, from));
+        remove_slots(p, b, slot_index(b, from), slot_index(b, end));
+        set_bits(p, b, from, end, true);
+        from = KL_MIN(end, b->first + KL_PROGRESS_BLOCK);
     }
     p->next = KL_MAX(p->next, to);
     advance_floor(p);
 }
 
 void kl_progress_trim(struct kl_progress *p, uint64_t first) {
-    if (first <= p->floor) {
+    first = kl_skips_next(p->skips, KL_MAX(first, p->floor));
+    if (first == p->floor) {
         return;
     }
     uint64_t n_acked = p->n_acked;
     clear_below(p, first);
-    p->trimmed += first - p->floor - (n_acked - p->n_acked);
+    p->trimmed += first - p->floor - (n_acked - p->n_acked) - kl_skips_count(p->skips, p->floor, first);
     p->floor = first;
     p->next = KL_MAX(p->next, first);
     advance_floor(p);
@@ -712,8 +735,11 @@ bool kl_progress_load_bitmap(struct kl_progress *p, uint64_t first, struct kl_sl
 
 /* ---- leases ---- */
 
+static uint64_t known_batch(const struct slot *s) { return s->is_uncertain ? 0 : s->batch; }
+
 static bool is_same_lease(const struct slot *a, const struct slot *b) {
-    return a->due == b->due && a->consumer == b->consumer && a->deliveries == b->deliveries && a->batch == b->batch;
+    return a->due == b->due && a->consumer == b->consumer && a->deliveries == b->deliveries &&
+           known_batch(a) == known_batch(b);
 }
 
 int64_t kl_progress_encode_leases(const struct kl_progress *p, int64_t now, bool with_due, struct kl_buf *out) {
@@ -730,7 +756,7 @@ int64_t kl_progress_encode_leases(const struct kl_progress *p, int64_t now, bool
             kl_buf_le64(out, s->consumer);
             kl_buf_varint(out, s->deliveries);
             kl_buf_varint(out, (uint64_t)(KL_MAX(s->due, now) - now));
-            kl_buf_varint(out, s->batch);
+            kl_buf_varint(out, known_batch(s));
             last = KL_MAX(last, s->due);
         }
     }

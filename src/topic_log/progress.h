@@ -20,6 +20,7 @@
 #define KL_TOPIC_LOG_PROGRESS_H
 
 #include "topic_log/fair.h"
+#include "topic_log/skips.h"
 
 #define KL_PROGRESS_OPEN_MAX 65536   /* with this many open messages, kl_progress_take only redelivers */
 #define KL_PROGRESS_SLOTS_MAX 131072 /* maximum number of open messages */
@@ -41,10 +42,12 @@ struct kl_progress {
     uint64_t restored_batch;  /* highest batch of a restored lease; later batches must exceed it */
     /* set by the caller: offsets below this may have been delivered before the group was loaded from disk */
     uint64_t untracked_end;
-    uint64_t epoch;   /* set by the caller, and reset to 0 by a seek; see struct kl_topic_cursor */
-    uint64_t trimmed; /* number of unacknowledged messages that were trimmed or evicted */
-    bool stored;      /* set by the caller: the group has a record on disk */
-    bool corrupt;     /* set by the caller: the stored record could not be decoded */
+    int64_t untracked_until;      /* end of the first fair lease since then, which outlasts those deliveries; or 0 */
+    const struct kl_skips *skips; /* set by the caller: borrowed from the log, or NULL; these offsets have no bits */
+    uint64_t epoch;               /* set by the caller, and reset to 0 by a seek; see struct kl_topic_cursor */
+    uint64_t trimmed;             /* number of unacknowledged messages that were trimmed or evicted */
+    bool stored;                  /* set by the caller: the group has a record on disk */
+    bool corrupt;                 /* set by the caller: the stored record could not be decoded */
 };
 /* Initializes the progress of a group whose first message to deliver is at offset `floor`. */
 void kl_progress_init(struct kl_progress *p, uint64_t floor);
@@ -122,10 +125,12 @@ enum kl_rc kl_progress_claim(struct kl_progress *p, uint64_t offset, struct kl_e
 bool kl_progress_unclaim(struct kl_progress *p, uint64_t offset);
 /* Acknowledges the messages up to and including `upto` that were last delivered to this consumer. Messages of other
  * consumers are not affected, because their processing may have failed. In a fair topic, neither are those of batches
- * after the one that contained `upto`, which the consumer may have prefetched; if that batch is unknown, at most
- * `upto` itself is acknowledged. If the consumer has received `upto` repeatedly, only messages with the same batches
- * are acknowledged. Returns the count. */
+ * after the one that contained `upto`, which the consumer may have prefetched; if that batch is unknown, or may be
+ * from before the group was loaded, at most `upto` itself is acknowledged. If the consumer has received `upto`
+ * repeatedly, only messages with the same batches are acknowledged. Returns the count. */
 size_t kl_progress_ack_upto(struct kl_progress *p, uint64_t consumer, uint64_t upto, bool is_fair);
+/* Returns the highest offset up to `upto` that was last delivered to this consumer and is open, or UINT64_MAX. */
+uint64_t kl_progress_last_held(const struct kl_progress *p, uint64_t consumer, uint64_t upto);
 /* Acknowledges one message, which need not be open. Returns false if it was already acknowledged. */
 bool kl_progress_ack_one(struct kl_progress *p, uint64_t offset);
 /* Extends the lease of a message that the consumer holds, or held before the group was reloaded from disk. Returns

@@ -40,8 +40,9 @@ struct kl_publisher {
     struct kl_topic__state **touched; /* topics that the current commit modifies */
     size_t n_touched, cap_touched;
     struct kl_buf record, key;
-    uint32_t spread;   /* round-robin counter that selects the partition for messages without a key */
-    uint32_t n_shards; /* fixed for the current commit, because another writer may enable sharding */
+    uint32_t spread;       /* round-robin counter that selects the partition for messages without a key */
+    uint32_t n_shards;     /* fixed for the current commit, because another writer may enable sharding */
+    int64_t history_start; /* result of kl_topic_history_start for the current commit */
     bool publishing;
 };
 
@@ -258,6 +259,9 @@ static enum kl_rc touch(
         pthread_mutex_lock(&p->ts->publish_lock);
         p->publishing = true;
         p->n_shards = kl_topic__n_shards(p->ts);
+        if (p->ts->history_start != NULL) {
+            KL_TRY(p->ts->history_start(p->ts->commits.ctx, &p->history_start, err));
+        }
     }
     for (size_t i = 0; i < p->n_touched; i++) {
         if (p->touched[i]->id == t->id) {
@@ -275,6 +279,20 @@ static enum kl_rc touch(
     KL_GROW(p->touched, p->cap_touched, p->n_touched + 1);
     p->touched[p->n_touched++] = *ret;
     return KL_OK;
+}
+
+/* Skips the offsets that lost messages may have had. The caller must append a message in the same commit. */
+static void skip_lost_offsets(const struct kl_publisher *p, const struct kl_topic *t, struct kl_topic__state *s,
+    uint32_t partition, struct kl_batch *batch) {
+    struct kl_topic__log *l = kl_topic__log(s, partition);
+    int64_t start_ms = kl_snowflake_ms(p->history_start);
+    uint64_t first = kl_skips_first_offset(start_ms);
+    if (l->next < first && t->created_us / 1000 <= start_ms) {
+        l->next_skip = (struct kl_skip){l->next, first};
+        l->next_gaps.n += first - l->next;
+        l->next = first;
+        kl_topic__put_log(s, partition, batch);
+    }
 }
 
 static void append(struct kl_publisher *p, struct kl_topic__state *s, uint32_t partition, struct kl_batch *batch) {
@@ -308,6 +326,7 @@ static enum kl_rc publish_row(struct kl_publisher *p, const struct route *r, con
     kl_buf_clear(&p->record);
     KL_TRY(kl_topic__encode_row(&p->record, &head, c, err));
     KL_TRY(kl_topic__put_schema(p->ts, s, partition, c->table, batch, err));
+    skip_lost_offsets(p, r->topic, s, partition, batch);
     append(p, s, partition, batch);
     return KL_OK;
 }
@@ -326,6 +345,7 @@ static void publish_text(
     } else if (op->partition < KL_SHARD_PARTITION0) { /* otherwise, the caller has chosen a shard partition */
         op->partition = by.ptr ? partition_of(op->topic, by) : p->spread++ % op->topic->options.partitions;
     }
+    skip_lost_offsets(p, op->topic, s, op->partition, batch);
     op->offset = kl_topic__log(s, op->partition)->next;
     struct kl_topic__head head = {.op = is_result ? (uint8_t)op->change : KL_TOPIC__PUBLISHED,
         .payload = is_result ? KL_PAYLOAD_KEY : KL_PAYLOAD_FULL,
@@ -410,6 +430,7 @@ static void roll_back(struct kl_topic__state *s) {
         struct kl_topic__log *l = kl_topic__log(s, kl_topic__at(s, i));
         l->first = l->begin;
         l->next = l->end;
+        l->next_skip = (struct kl_skip){0};
         l->next_gaps = l->gaps;
         l->bytes = l->end_bytes;
     }
@@ -422,7 +443,11 @@ static uint64_t make_visible(struct kl_topic__state *s) {
     uint64_t all = 0;
     for (uint32_t i = 0; i < kl_topic__count(s); i++) {
         struct kl_topic__log *l = kl_topic__log(s, kl_topic__at(s, i));
-        uint64_t more = l->next - l->end;
+        uint64_t more = l->next - l->end - (l->next_skip.to - l->next_skip.from);
+        if (l->next_skip.to != 0) {
+            kl_skips_add(&l->skips, l->next_skip, l->first);
+            l->next_skip = (struct kl_skip){0};
+        }
         l->begin = l->first;
         l->end = l->next;
         l->gaps = l->next_gaps;

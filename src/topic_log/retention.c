@@ -160,6 +160,7 @@ enum kl_rc kl_topic__put_trim(struct kl_topic_log *ts, struct kl_topic__state *s
     kl_reader_init(&r, op->value);
     l->next_gaps.n = kl_read_varint(&r);
     l->next_gaps.bytes = kl_read_varint(&r);
+    l->next_gaps.n += kl_skips_count(&l->skips, kl_read_varint(&r), l->next) + l->next_skip.to - l->next_skip.from;
     struct kl_slice evicted = kl_slice(r.ptr, (size_t)(r.end - r.ptr));
 
     pthread_mutex_lock(&ts->state_lock);
@@ -173,12 +174,7 @@ enum kl_rc kl_topic__put_trim(struct kl_topic_log *ts, struct kl_topic__state *s
         kl_batch_del(batch, KL_CF_LOG, kl_slice(message.data, message.len));
     }
 
-    struct kl_buf key = {0}, record = {0};
-    kl_topic__meta_key(&key, KL_META_TOPIC_LOG, s->id, op->partition, KL_SLICE_NONE);
-    kl_topic__log_encode(l, &record);
-    kl_batch_put(batch, KL_CF_META, kl_buf_view(&key), kl_buf_view(&record));
-    kl_buf_deinit(&key);
-    kl_buf_deinit(&record);
+    kl_topic__put_log(s, op->partition, batch);
     return KL_OK;
 }
 
@@ -187,6 +183,7 @@ static enum kl_rc commit_cut(struct sweep *w, struct cut cut, const uint64_t *ev
     __attribute__((cleanup(kl_buf_deinit))) struct kl_buf value = {0};
     kl_buf_varint(&value, cut.gaps.n);
     kl_buf_varint(&value, cut.gaps.bytes);
+    kl_buf_varint(&value, KL_MAX(w->at.end, cut.offset));
     for (size_t i = 0; i < n; i++) {
         kl_buf_varint(&value, evicted[i]);
     }

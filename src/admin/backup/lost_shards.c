@@ -2,22 +2,23 @@
 #include "admin/backup/lost_shards.h"
 #include "storage/archive/archive.h"
 #include "storage/jobs/tasks.h"
+#include "storage/writer/cursors.h"
 
 static void put_active(struct kl_engine *e, struct kl_batch *b, uint16_t shard) {
     const struct kl__shard_placement p = kl__shard_placement(e, shard);
     kl__shard_placement_put(b, shard, &(struct kl__shard_placement){.owner = p.owner, .epoch = p.epoch + 1});
 }
 
-/* Makes resuming subscribers reload their rows, because they may have some that were lost. Returns the horizon. */
-static int64_t invalidate_cursors(struct kl_engine *e, struct kl_batch *b) {
+/* Begins a new history, and makes subscribers that catch up reload their rows, because some may have been lost. */
+static void invalidate_cursors(struct kl_engine *e, struct kl_batch *b) {
     const struct kl_cat *cat = kl__writer_current()->cat;
-    int64_t seq = kl_snowflake_next(e->options.ids);
+    int64_t seq = kl__cursors_begin_history(e, b);
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
         if (kl_cat_table_at(cat, i)->type == KL_TABLE_USER) {
             kl__gc_horizon_raise(e, b, kl_cat_table_at(cat, i)->id, seq);
         }
     }
-    return seq;
+    kl__shard(e, KL_SHARD_META)->last_seq = seq;
 }
 
 /* Fails for a job that writes for all users, which would not notice the loss of a shard that has been reset. */
@@ -60,7 +61,7 @@ static enum kl_rc activate(struct kl__cmd *c, struct kl__writer *w, struct kl__s
         }
         put_active(w->engine, s->batch, (uint16_t)shard);
     }
-    s->last_seq = invalidate_cursors(w->engine, s->batch);
+    invalidate_cursors(w->engine, s->batch);
     kl__restore_mark(x->run, s->batch, KL_SLICE_NONE, false);
     return KL_OK;
 }

@@ -16,6 +16,7 @@
 #include "modules/users/users.h"
 #include "ddl/ddl_connector.h"
 #include "ddl/dependents.h"
+#include "storage/writer/cursors.h"
 #include "storage/writer/pool.h"
 
 #include <stdlib.h>
@@ -208,6 +209,9 @@ static enum kl_rc put_user(
             u.password_hash = old.password_hash;
         }
         bool same = same_rights(&u, &old);
+        if (!same || u.created_us != old.created_us || u.updated_us != old.updated_us) {
+            kl__cursors_on_account_change(j->run.engine, u.id);
+        }
         u.token_epoch = same ? old.token_epoch : KL_MAX(u.token_epoch, old.token_epoch) + 1;
         if (!same) {
             KL_TRY(kl__restore_list_add(&j->run, &j->changed, x->name, KL_S(""), err));
@@ -341,6 +345,7 @@ static enum kl_rc op_switch(struct kl__ddl_change *c, struct kl_err *err) {
     KL_TRY(kl_cat_check_types(kl_catalog_draft(catalog), err));
     /* Check all policies, because those in other namespaces may refer to tables that the restore replaced. */
     KL_TRY(kl__ddl_check_restored_policies(catalog, err));
+    bool creates_topic = false;
     for (size_t i = 0; i < j->topics.n; i++) {
         /* A topic that already exists is left unchanged, so that it keeps its messages and the offsets of its consumer
          * groups. */
@@ -351,8 +356,12 @@ static enum kl_rc op_switch(struct kl__ddl_change *c, struct kl_err *err) {
         if (rc != KL_OK && rc != KL_E_EXISTS) {
             return rc;
         }
+        creates_topic |= rc == KL_OK;
     }
     mark_new_topics(j, kl_catalog_draft(catalog), c->batch);
+    if (creates_topic) { /* its consumers may hold messages from after the backup */
+        kl__shard(c->engine, KL_SHARD_META)->last_seq = kl__cursors_begin_history(c->engine, c->batch);
+    }
     for (size_t i = 0; i < j->run.queries.n; i++) {
         KL_TRY(kl__restore_query(&j->run, &j->run.queries.items[i], &j->query_keys, err));
     }

@@ -22,6 +22,7 @@
 #include "storage/writer/feed.h"
 #include "storage/writer/module.h"
 #include "storage/rpc/peer_requests.h"
+#include "storage/writer/cursors.h"
 #include "storage/writer/relay.h"
 #include "storage/writer/replicate.h"
 #include "storage/writer/stream.h"
@@ -253,6 +254,9 @@ static void become_leader(struct kl_engine *e) {
     enum kl_rc rc = bootstrap_cluster(e, &err);
     if (rc == KL_OK) {
         rc = kl__format_begin(e, &err);
+    }
+    if (rc == KL_OK) {
+        rc = kl__cursors_on_election(e, &err);
     }
 
     /* Retry after a failure, except after KL_E_COMMIT_UNKNOWN, which ends this node's leadership. */

@@ -133,6 +133,7 @@ static enum kl_rc adopt_cursor_floors(struct copy *c, struct kl_err *err) {
     /* The source has applied the feed up to the start of the move, but may lack the changes after it. */
     kl_snowflake_observe(e->options.ids, c->import.seq);
     c->import.seq = kl_snowflake_next(e->options.ids);
+    kl__cursors_on_shard_arrival(c->import.batch, c->move.shard, c->import.seq);
     for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
         uint32_t table = kl_cat_table_at(cat, i)->id;
         KL_TRY(kl__cursors_global_floor(e, table, &floor, err));

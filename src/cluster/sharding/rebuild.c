@@ -15,6 +15,7 @@
 #include "raft/history.h"
 #include "cluster/sharding/move_internal.h"
 #include "commit/format_record.h"
+#include "storage/writer/cursors.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -266,7 +267,7 @@ static enum kl_rc put_outcome(const struct survey *s, struct kl_batch *b, struct
 static enum kl_rc finish(const struct survey *s, struct kl_err *err) {
     struct kl_engine *e = s->engine;
     kl_auto_batch *batch = kl_batch_new(e->options.store);
-    const struct kl__import import = {.batch = batch, .seq = kl_snowflake_next(e->options.ids)};
+    const struct kl__import import = {.batch = batch, .seq = kl__cursors_begin_history(e, batch)};
     struct kl__recovery_record record = {
         .revision = s->record.revision, .promised = s->number, .reconciled_in = kl__count_recoveries(e) + 1};
     KL_TRY(put_outcome(s, batch, err));

@@ -20,6 +20,7 @@
 #include "commit/filter.h"
 #include "ddl/ddl_groups.h"
 #include "cluster/replica/replica.h"
+#include "storage/writer/cursors.h"
 
 #include <signal.h>
 #include <stdlib.h>
@@ -258,6 +259,7 @@ static enum kl_rc admit_group(struct kl_engine *e, struct kl_batch *b, void *ctx
     if (ends_recovery) {
         record.n_recoveries = n_recoveries;
         kl__raft_group_put(b, call->group, &record);
+        kl__cursors_begin_history(e, b);
     }
     return kl__check_read(&call->body, err);
 }

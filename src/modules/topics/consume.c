@@ -3,11 +3,13 @@
 #include "auth/privilege.h"
 #include "modules/topics/connectors.h"
 #include "modules/topics/route.h"
+#include "storage/writer/cursors.h"
 #include "storage/writer/pool.h"
 #include "storage/writer/ranges.h"
 #include "storage/writer/relay.h"
 #include "storage/writer/standing_ops.h"
 #include "topic_log/erasure.h"
+#include "topic_log/positions.h"
 #include "txn/topic_ops.h"
 
 #include <stdlib.h>
@@ -158,10 +160,15 @@ static enum kl_rc fence_shard(void *engine, uint16_t shard, struct kl_err *err) 
     return kl__fence_shard(engine, shard, NULL, NULL, err);
 }
 
+static enum kl_rc history_start(void *engine, int64_t *ret, struct kl_err *err) {
+    return kl__cursors_history_start(engine, ret, err);
+}
+
 void kl__topics_open(struct kl_engine *e) {
     e->topics = kl_topic_log_open(e->options.store,
         &(struct kl_topic_commits){e, commit_ops, delete_range, e->options.follows ? relay_leases : NULL});
     kl_topic_log_set_catalog(e->topics, kl_engine_catalog(e));
+    kl_topic_log_set_history(e->topics, history_start);
     kl_topic_log_set_sharding(e->topics, &(struct kl_topic_sharding){count_shards, shard_epoch, fence_shard});
 }
 

@@ -3,6 +3,7 @@
 #include "modules/topics/message_codec.h"
 #include "modules/topics/route_call.h"
 #include "storage/rpc/group_requests.h"
+#include "topic_log/positions.h"
 
 #include <stdlib.h>
 #include <unistd.h>
@@ -104,11 +105,26 @@ static enum kl_rc route(struct kl_engine *e, struct kl__topic_call *call, struct
     return KL_OK;
 }
 
+/* Rejects a cumulative acknowledgment without a partition if it is ambiguous. */
+static enum kl_rc check_upto(struct kl_engine *e, const struct kl_consume *on, struct kl_err *err) {
+    const struct kl_topic_op op = {.kind = KL_TOPIC_ACK_UPTO, .topic = on->topic, .partition = KL_TOPIC_ALL_PARTITIONS};
+    KL_TRY(kl_topic_check(e->topics, &op, err));
+
+    kl__scoped_topic_call call = {.verb = KL__TOPIC_CHECK_UPTO, .on = *on};
+    KL_TRY(route(e, &call, NULL, err));
+    struct kl_topic_coverage coverage = {.n_partitions = call.n_acknowledged};
+    for (size_t i = 0; i < call.n_items; i++) {
+        coverage.names_message |= call.items[i].is_found;
+    }
+    return kl_topic_check_coverage(on->topic, coverage, err);
+}
+
 enum kl_rc kl__topic_route(struct kl_engine *e, struct kl__topic_call *call, struct kl_err *err) {
+    if (call->verb == KL__TOPIC_CHECK_UPTO) {
+        return check_upto(e, &call->on, err);
+    }
     if (call->verb == KL__TOPIC_ACK_UPTO && call->on.partition < 0) {
-        const struct kl_topic_op op = {
-            .kind = KL_TOPIC_ACK_UPTO, .topic = call->on.topic, .partition = KL_TOPIC_ALL_PARTITIONS};
-        KL_TRY(kl_topic_check(e->topics, &op, err));
+        KL_TRY(check_upto(e, &call->on, err));
     }
     KL_TRY(route(e, call, NULL, err));
     bool is_missing = call->verb == KL__TOPIC_ACK_UPTO || call->verb == KL__TOPIC_FORGET;

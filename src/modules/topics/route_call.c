@@ -3,6 +3,7 @@
 #include "modules/topics/route_call.h"
 #include "storage/rpc/group_requests.h"
 #include "storage/writer/replicate.h"
+#include "topic_log/positions.h"
 
 #include <stdlib.h>
 
@@ -78,6 +79,7 @@ static enum kl_rc run_item(struct kl_engine *e, struct kl__topic_call *call, str
     struct kl_topic_position at;
     uint64_t generation;
     bool is_done;
+    struct kl_topic_coverage coverage = {0};
     switch (call->verb) {
     case KL__TOPIC_CREATE:
         c.partition = (int)op->partition;
@@ -92,6 +94,11 @@ static enum kl_rc run_item(struct kl_engine *e, struct kl__topic_call *call, str
         KL_TRY(find_position(e, &c, item, err));
         op->kind = KL_TOPIC_ACK_UPTO;
         *ret_commits = c.partition >= 0 || item->acknowledged < item->next;
+        return KL_OK;
+    case KL__TOPIC_CHECK_UPTO:
+        KL_TRY(kl_topic_add_coverage(e->topics, op, &coverage, err));
+        call->n_acknowledged += coverage.n_partitions;
+        item->is_found = coverage.names_message;
         return KL_OK;
     case KL__TOPIC_PREPARE:
         KL_TRY(kl_topic_check(e->topics, op, err));

@@ -4,6 +4,7 @@
 #include "base/json.h"
 #include "modules/state.h"
 #include "sql/lex/redact_error.h"
+#include "storage/writer/cursors.h"
 #include "storage/writer/shard_map.h"
 #include "types/jsonb.h"
 
@@ -94,14 +95,19 @@ enum kl_rc kl__account_check_placed(struct kl__writer *w, struct kl_slice id, st
     return rc == KL_E_NOT_FOUND ? kl__check_shard_placed(e, kl_shard_of_user(id, e->user_shards), err) : rc;
 }
 
+static bool has_same_privileges(const struct kl_user *a, const struct kl_user *b) {
+    return a->role == b->role && a->auth_type == b->auth_type && a->deleted_us == b->deleted_us &&
+           a->all_users == b->all_users && kl_slice_eq(a->acts_for, b->acts_for);
+}
+
 enum kl_rc kl__account_save(
     struct kl__account_change *c, struct kl__writer *w, const struct kl_user *u, struct kl_slice metadata) {
     struct kl_batch *batch = kl__shard(w->engine, KL_SHARD_META)->batch;
     KL_TRY(u->deleted_us == 0 ? kl_database_role_check_account(u, &c->cmd.err) : KL_OK);
     KL_TRY(kl__account_check_placed(w, u->id, &c->cmd.err));
     const struct kl_table *t = find_table(w, u);
-    if (t == NULL) {
-        return c->row == NULL ? kl_user_change(batch, u, KL_EMAIL_REJECT, &w->scratch, &c->cmd.err) : KL_E_DECLINED;
+    if (t == NULL && c->row != NULL) {
+        return KL_E_DECLINED;
     }
 
     struct kl_user old;
@@ -110,7 +116,10 @@ enum kl_rc kl__account_save(
         return found;
     }
     KL_TRY(kl_user_change(batch, u, KL_EMAIL_REJECT, &w->scratch, &c->cmd.err));
-    return stage_row(c, t, found == KL_OK ? &old : NULL, u, metadata);
+    if (found == KL_OK && !has_same_privileges(&old, u)) {
+        kl__cursors_on_account_change(w->engine, u->id);
+    }
+    return t != NULL ? stage_row(c, t, found == KL_OK ? &old : NULL, u, metadata) : KL_OK;
 }
 
 enum kl_rc kl__account_update_row(

@@ -9,6 +9,7 @@
 #include "base/json.h"
 #include "modules/users/erasure.h"
 #include "storage/jobs/running.h"
+#include "storage/writer/cursors.h"
 #include "storage/writer/due.h"
 #include "storage/writer/erased.h"
 #include "storage/writer/ranges.h"
@@ -239,6 +240,7 @@ void kl__erasure_request(struct kl_engine *e, struct kl_batch *batch, struct kl_
         .job = kl_random_u64() & 0xffffffffffff};
     kl__erasure_put(batch, ret);
     kl__erased_set(e, user, true);
+    kl__cursors_on_account_change(e, user); /* a new account can take the name */
 }
 
 struct reread {

@@ -1,10 +1,20 @@
-/* Implements cursors.h. Only a resume needs the records, so they are read on demand and have no copy in memory. */
+/* Implements cursors.h. The records are read on demand and have no copy in memory. */
 #include "storage/writer/cursors.h"
 #include "commit/filter.h"
+#include "raft/history.h"
+#include "raft/members.h"
+#include "storage/writer/replicate.h"
+#include "storage/writer/shard_map.h"
+
+#include <xxhash.h>
 
 #define KEY_BYTES (KL_TABLE_KEY_BYTES + 1)
 #define GAPS_MAX 32
 #define NO_GAP (-1)
+#define FLOOR_BYTES 9
+/* Ranges of ids that no table has. */
+#define ACCOUNT_IDS UINT32_C(0xf0000000)
+#define ARRIVAL_IDS UINT32_C(0xf0100000)
 
 enum record { GLOBAL = 1, LOCAL, GAPS };
 
@@ -30,7 +40,7 @@ static enum kl_rc fail_corrupt(struct kl_err *err) {
 /* ---- definitions ---- */
 
 static void put_floor(struct kl_batch *b, enum record record, uint32_t table, int64_t seq) {
-    char key[KEY_BYTES], value[9] = {1};
+    char key[KEY_BYTES], value[FLOOR_BYTES] = {1};
     memcpy(value + 1, &seq, 8);
     kl_batch_put(b, KL_CF_META, record_key(record, table, key), kl_slice(value, sizeof(value)));
 }
@@ -66,6 +76,7 @@ static enum kl_rc read_local_floor(
 
 enum kl_rc kl__cursors_global_floor(struct kl_engine *e, uint32_t table, int64_t *ret, struct kl_err *err) {
     *ret = 0;
+    KL_TRY(read_floor(e, NULL, GLOBAL, 0, ret, err));
     return read_floor(e, NULL, GLOBAL, table, ret, err);
 }
 
@@ -115,7 +126,68 @@ void kl__cursors_on_feed_entry(struct kl_engine *e, struct kl_batch *entry, int6
     }
 }
 
+/* ---- accounts ---- */
+
+static uint32_t account_id(struct kl_slice user) {
+    return ACCOUNT_IDS + (uint32_t)(XXH3_64bits(user.ptr, user.len) % (ARRIVAL_IDS - ACCOUNT_IDS));
+}
+
+void kl__cursors_on_account_change(struct kl_engine *e, struct kl_slice user) {
+    struct kl__shard *meta = kl__shard(e, KL_SHARD_META);
+    meta->last_seq = kl_snowflake_next(e->options.ids);
+    put_floor(meta->batch, GLOBAL, account_id(user), meta->last_seq);
+}
+
+void kl__cursors_on_shard_arrival(struct kl_batch *b, uint16_t shard, int64_t seq) {
+    put_floor(b, LOCAL, ARRIVAL_IDS + shard, seq);
+}
+
+enum kl_rc kl__cursor_predates_account(struct kl_engine *e, struct kl_slice user, const struct kl_table *t,
+    int64_t cursor, bool *ret, struct kl_err *err) {
+    int64_t floor = 0;
+    KL_TRY(read_floor(e, NULL, GLOBAL, account_id(user), &floor, err));
+    if (floor != 0 && t->type == KL_TABLE_USER) {
+        KL_TRY(read_floor(e, NULL, LOCAL, account_id(user), &floor, err));
+        KL_TRY(read_floor(e, NULL, LOCAL, ARRIVAL_IDS + kl_shard_of_user(user, e->user_shards), &floor, err));
+    }
+    *ret = cursor < floor;
+    return KL_OK;
+}
+
 /* ---- lost commits ---- */
+
+int64_t kl__cursors_begin_history(struct kl_engine *e, struct kl_batch *b) {
+    const int64_t fields[] = {kl_snowflake_next(e->options.ids), e->cluster != NULL ? kl_raft_log_id(e->cluster) : 0};
+    char key[KEY_BYTES], value[1 + sizeof(fields)] = {1};
+    memcpy(value + 1, fields, sizeof(fields));
+    kl_batch_put(b, KL_CF_META, record_key(GLOBAL, 0, key), kl_slice(value, sizeof(value)));
+    return fields[0];
+}
+
+enum kl_rc kl__cursors_on_election(struct kl_engine *e, struct kl_err *err) {
+    if (kl_raft_incarnation(e->cluster).number <= 1 || !kl__owns_global_data(e) || kl__has_other_groups(e) ||
+        e->sharding->suspension != KL__NOT_SUSPENDED) {
+        return KL_OK;
+    }
+
+    /* Each recovery changes the id of the log. */
+    char key[KEY_BYTES];
+    kl_auto_pinned p = {0};
+    int64_t log_id = kl_raft_log_id(e->cluster);
+    enum kl_rc rc = kl_kv_get(e->options.store, NULL, KL_CF_META, record_key(GLOBAL, 0, key), &p, err);
+    KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
+    if (p.value.len > FLOOR_BYTES &&
+        kl_slice_eq(kl_slice_from(p.value, FLOOR_BYTES), kl_slice(&log_id, sizeof(log_id)))) {
+        return KL_OK;
+    }
+
+    struct kl__shard *meta = kl__shard(e, KL_SHARD_META);
+    kl_auto_batch *batch = kl_batch_new(e->options.store);
+    meta->last_seq = kl__cursors_begin_history(e, batch);
+    const struct kl_commit commit = {KL_SHARD_META, batch, meta->last_seq};
+    KL_TRY(kl__replicate(e, &commit, 1, err));
+    return kl__commit(e, &commit, 1, err);
+}
 
 /* Appends a gap. If the list is full, its two oldest gaps become one, which also invalidates the run between them. */
 static void add_gap(struct gaps *g, struct gap gap) {
@@ -225,11 +297,19 @@ void kl__cursors_stop(struct kl_engine *e) {
     }
 }
 
+enum kl_rc kl__cursors_history_start(struct kl_engine *e, int64_t *ret, struct kl_err *err) {
+    struct gaps g;
+    KL_TRY(read_gaps(e, NULL, &g, err));
+    *ret = g.n > 0 && g.closed[0].after == 0 ? g.closed[0].before : 0; /* only the gap of a crash starts at 0 */
+    return read_floor(e, NULL, GLOBAL, 0, ret, err);
+}
+
 /* ---- resuming ---- */
 
 enum kl_rc kl__cursor_is_stale(struct kl_engine *e, struct kl_snapshot *snap, const struct kl_table *t, int64_t cursor,
     bool *ret, struct kl_err *err) {
     int64_t floor = 0;
+    KL_TRY(read_floor(e, snap, GLOBAL, 0, &floor, err));
     KL_TRY(read_floor(e, snap, GLOBAL, t->id, &floor, err));
     if (t->type == KL_TABLE_USER) { /* the cursors of a SHARED table are those of group 0 */
         KL_TRY(read_local_floor(e, snap, t->id, &floor, err));

@@ -1,17 +1,24 @@
 /* Records that invalidate the cursors of live queries. A cursor is a _seq, and a resume sends only the rows above it.
- * That is wrong if the client's other rows have changed without a new _seq, which happens in two cases.
+ * That is wrong if the client's other rows have changed without a new _seq, which happens in three cases.
  *
  * Definitions. A commit that creates or alters a table assigns a _seq to that change, so a lower cursor belongs to an
  * earlier definition. In a sharded cluster, a group issues cursors of USER tables under the old definition until the
  * change arrives, so it records a second, local _seq when it commits the feed entry.
  *
- * Lost commits. A gap is an interval of cursors that may describe commits which the store does not have. Only a
+ * Accounts. A change of an account's privileges is recorded in the same way, under an id that contains 20 bits of the
+ * hash of its name. The records are therefore bounded, and can outlive an erasure. A collision only causes a resync.
+ *
+ * Lost commits. A recovery begins a new history (ADR 123), which is recorded as a definition of table 0, and applies to
+ * all tables and topics.
+ *
+ * A gap is an interval of cursors that may describe commits which the store does not have. Only a
  * standalone server with durability = "async" creates gaps. While it runs, its record declares all cursors lost, and a
  * clean shutdown reduces that to the cursors after the shutdown. The next startup closes the interval at its first id.
  * The gap after a clean shutdown contains cursors only if the data directory is an older copy.
  *
  *   key          KL_META_GC_HORIZON u8 | table id u32 be | 1 u8 (global), 2 u8 (local) or 3 u8 (gaps)
  *   definition   version u8 (1) | _seq i64 le             the local record of table 0 applies to all USER tables
+ *   history      the same | id of group 0's Raft log i64 le, or 0
  *   gaps         version u8 (1) | first id of the run i64 le | start of the open gap i64 le, or -1 |
  *                (after i64 le | before i64 le), ...      table 0; the bounds are exclusive, and ascend */
 #ifndef KL_STORAGE_WRITER_CURSORS_H
@@ -22,6 +29,11 @@
 /* Sets *ret to true if a client must not resume from `cursor` in a stored table. Reads at `snap`, on any thread. */
 enum kl_rc kl__cursor_is_stale(struct kl_engine *e, struct kl_snapshot *snap, const struct kl_table *t, int64_t cursor,
     bool *ret, struct kl_err *err);
+/* Sets *ret to true if the user's privileges may have changed since `cursor`, or the account was dropped. */
+enum kl_rc kl__cursor_predates_account(
+    struct kl_engine *e, struct kl_slice user, const struct kl_table *t, int64_t cursor, bool *ret, struct kl_err *err);
+/* Sets *ret to the _seq before which commits may have been lost, or to 0. Any thread. */
+enum kl_rc kl__cursors_history_start(struct kl_engine *e, int64_t *ret, struct kl_err *err);
 
 /* ---- definitions; on the metadata shard's writer thread ---- */
 
@@ -36,6 +48,19 @@ enum kl_rc kl__cursors_local_floor(struct kl_engine *e, uint32_t table, int64_t 
 /* Invalidates the cursors below `seq` in this group, for one USER table or, if `table` is 0, for all. `seq` must not be
  * below the current floor, and the commit's highest _seq must not be below `seq`. Any thread. */
 void kl__cursors_put_local_floor(struct kl_batch *b, uint32_t table, int64_t seq);
+
+/* ---- accounts and histories; on the metadata shard's writer thread ---- */
+
+/* Invalidates the user's cursors in the metadata shard's batch. */
+void kl__cursors_on_account_change(struct kl_engine *e, struct kl_slice user);
+/* Records that a shard arrives at `seq`. Its source's local records of accounts are unknown, but are below that. */
+void kl__cursors_on_shard_arrival(struct kl_batch *b, uint16_t shard, int64_t seq);
+/* Begins a new history in a commit of group 0. Returns its _seq, which the commit's highest _seq must not be below.
+ * Any thread. */
+int64_t kl__cursors_begin_history(struct kl_engine *e, struct kl_batch *b);
+/* Commits a new history if a cluster of one group has been recovered since the last one. A new leader calls this before
+ * it accepts writes. With several groups, the commit that reconciles them begins the history instead. */
+enum kl_rc kl__cursors_on_election(struct kl_engine *e, struct kl_err *err);
 
 /* ---- lost commits; while no writer thread runs ---- */
 

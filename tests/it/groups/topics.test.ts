@@ -159,7 +159,8 @@ test('consumers use the partitions of all groups through any node', async (t) =>
 
     await client.ok("ALTER TOPIC a.t SET GROUP 'g' EARLIEST");
     assert.deepEqual(await consume(client, "a.t GROUP 'g'"), both);
-    assert.equal((await client.rows(`ACK a.t GROUP 'g' UPTO OFFSET ${i}`)).length, 2);
+    await client.fail(`ACK a.t GROUP 'g' UPTO OFFSET ${i}`, undefined, /must specify the message's partition/);
+    assert.equal((await client.rows(`ACK a.t GROUP 'g' UPTO OFFSET ${i + 1}`)).length, 2);
     await client.ok("ALTER TOPIC a.t DROP GROUP 'g'");
     await client.fail("ALTER TOPIC a.t DROP GROUP 'g'", undefined, /has not consumed/);
     await client.ok('CLEAR TOPIC a.t');

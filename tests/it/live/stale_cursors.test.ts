@@ -96,6 +96,16 @@ describe('definitions', { concurrency: false }, () => {
     await resume(demoted, 1, await server.login('bob'));
     await resume(other, 0);
   });
+
+  test('a new account with the same name invalidates the cursors, but a new address does not', async () => {
+    await createTables();
+    await root.ok('ALTER POLICY p ON t USING (id = 1)');
+    const copy = await loaded(await server.createUser('eve', 'dba'));
+    await root.ok("ALTER USER eve SET EMAIL 'eve@example.com'");
+    await resume(copy, 0);
+    await root.ok('DROP USER eve IMMEDIATELY');
+    await resume(await resume(copy, 1, await eventually(() => server.recreateUser('eve'))), 0);
+  });
 });
 
 test('a group invalidates the cursors that it issued before an ALTER TABLE arrived, also after a move', {

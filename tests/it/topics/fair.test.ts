@@ -159,3 +159,17 @@ test('a flood evicts only its own messages, and a restore preserves the gaps', a
   await root.ok("ALTER TOPIC e.log SET GROUP 'connector/e.hook' EARLIEST");
   await untilConnector(root, 'e.hook', { done: 10, lag: 0 });
 });
+
+test('after a restart, UPTO does not cover a later batch that has the same message', {
+  singleGroup: 'topic order',
+}, async () => {
+  await create('restarted');
+  await insert(root, 'restarted', 0, 1);
+  await insert(ann, 'restarted', 2, 2);
+  assert.deepEqual(await offsets('restarted', 2), [0, 2]);
+  await server.restart();
+  assert.deepEqual(await offsets('restarted', 3), [0, 1, 2]);
+  await root.ok("ACK f.restarted GROUP 'g' UPTO OFFSET 2");
+  await server.restart();
+  assert.deepEqual(await offsets('restarted', 3), [0, 1]);
+});
