@@ -590,7 +590,7 @@ struct kl_live__sync_point {
 /* Requests a sync point: between two commits, the writer thread adds `s` to its group and optionally takes a snapshot.
  * `done` runs on the event loop and must call kl_live__sub_release. */
 void kl_live__sync_point_post(struct kl_live__sub *s, bool snapshot, void (*done)(struct kl_live__sync_point *p));
-/* Posts a call to a writer thread, even if its mailbox is full. Returns false if the engine has stopped, in which case
+/* Posts a call that a writer thread runs between two batches. Returns false if the engine has stopped, in which case
  * the call never runs. */
 bool kl_live__post(struct kl_live *l, struct kl_shard_call *call);
 

@@ -81,9 +81,7 @@ uint32_t kl_live__watches_post(struct kl_live__watches *x, void (*replied)(struc
         g->holds++;
         w->call.run = run_task;
         w->reply.run = replied;
-        if (w->task == KL_LIVE__MOVE) {
-            kl_engine_call_in_batch(g->hub->live->engine, &w->call);
-        } else if (!kl_live__post(g->hub->live, &w->call)) {
+        if (!kl_live__post(g->hub->live, &w->call)) {
             /* the engine has stopped; kl_live__reruns_free frees the group */
             g->holds--;
         }

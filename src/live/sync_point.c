@@ -15,12 +15,8 @@
 #include <stdlib.h>
 
 bool kl_live__post(struct kl_live *l, struct kl_shard_call *call) {
-    enum kl_rc rc = l->stopped ? KL_E_SHUTTING_DOWN : kl_engine_call(l->engine, call);
-    if (rc == KL_E_OVERLOADED) {
-        /* exceeding the mailbox limit is safe, because there is at most one call per subscription or group */
-        kl_engine_call_always(l->engine, call);
-    }
-    return rc != KL_E_SHUTTING_DOWN;
+    /* Exceeding the mailbox limit is safe, because each subscription, group or sync request has at most one call. */
+    return !l->stopped && kl_engine_call_before_batch(l->engine, call);
 }
 
 /* ---- unregistering a group ---- */
@@ -129,7 +125,7 @@ static enum kl_rc take_sync_point(struct kl_live__sync_point *p) {
         kl_live__policies_sync(kl_live__registry_of(l, shard), g, p);
     }
 
-    /* The writer has committed its pending batch before this call, and cannot commit to the partition during it. The
+    /* The writer has no pending batch during this call, and cannot commit to the partition. The
      * registration, the boundary and the snapshot therefore all describe the same state. */
     p->upto = kl_engine_table_cursor(l->engine, t);
     bool reads_sets = g->policy_sets != NULL && p->sets == NULL;

@@ -232,9 +232,9 @@ struct kl_shard_call {
 enum kl_rc kl_engine_call(struct kl_engine *e, struct kl_shard_call *c) KL_MUST_CHECK;
 /* Posts the call like kl_engine_call, but is never rejected. Use it for cleanup. */
 void kl_engine_call_always(struct kl_engine *e, struct kl_shard_call *c);
-/* Posts the call like kl_engine_call_always, but does not commit the current batch before running it. This avoids one
- * sync per call when calls are frequent. */
-void kl_engine_call_in_batch(struct kl_engine *e, struct kl_shard_call *c);
+/* Posts a call that runs before the next batch instead of dividing it, and may therefore overtake other kinds of tasks.
+ * A full mailbox does not reject it. Returns false if the engine is stopping. */
+bool kl_engine_call_before_batch(struct kl_engine *e, struct kl_shard_call *c);
 /* Posts a task to the query pool, which runs snapshot reads. Returns KL_E_OVERLOADED or KL_E_SHUTTING_DOWN if the task
  * is rejected. */
 enum kl_rc kl_engine_pool_post(struct kl_engine *e, struct kl_task *t) KL_MUST_CHECK;

@@ -807,14 +807,34 @@ void kl_engine_call_always(struct kl_engine *e, struct kl_shard_call *c) {
     kl_mailbox_post_always(&writer_of(e, c->shard)->box, &c->task);
 }
 
-static void run_call_in_batch(struct kl_task *t) {
+static void run_call_before_batch(struct kl_task *t) {
+    KL_ASSERT(current_writer->first == NULL && current_writer->n_changes == 0);
+    kl__writer_refresh(current_writer);
     struct kl_shard_call *c = KL_CONTAINER_OF(t, struct kl_shard_call, task);
     c->run(c);
 }
 
-void kl_engine_call_in_batch(struct kl_engine *e, struct kl_shard_call *c) {
-    c->task.run = run_call_in_batch;
-    kl_mailbox_post_always(&writer_of(e, c->shard)->box, &c->task);
+bool kl_engine_call_before_batch(struct kl_engine *e, struct kl_shard_call *c) {
+    struct kl_mailbox *box = &writer_of(e, c->shard)->box;
+    c->task.run = run_call_before_batch;
+    enum kl_rc rc = kl_mailbox_post(box, &c->task);
+    if (rc == KL_E_OVERLOADED) {
+        kl_mailbox_post_always(box, &c->task);
+    }
+    return rc != KL_E_SHUTTING_DOWN;
+}
+
+/* Runs the calls of kl_engine_call_before_batch in their order, and returns the list of the other tasks. */
+static struct kl_task *run_calls_before_batch(struct kl_task *list) {
+    for (struct kl_task **link = &list, *t; (t = *link) != NULL;) {
+        if (t->run == run_call_before_batch) {
+            *link = t->next;
+            t->run(t);
+        } else {
+            link = &t->next;
+        }
+    }
+    return list;
 }
 
 /* ---- the writer thread ---- */
@@ -862,6 +882,7 @@ static void *writer_main(void *arg) {
 
         /* The dequeued commands share one commit (group commit), unless a barrier or KL__BATCH_BYTES divides them. */
         kl__writer_refresh(w);
+        list = run_calls_before_batch(list);
         uint64_t n = 0;
         for (struct kl_task *next; list != NULL; list = next, n++) {
             next = list->next;
