@@ -57,16 +57,21 @@ void kl_live__changes_clear(struct kl_live__changes *list) {
     *list = (struct kl_live__changes){0};
 }
 
-bool kl_live__queue_push(struct kl_live__change_queue *q, struct kl_live__change *c) {
-    struct kl_live__changes *list = &q->changes;
-    pthread_mutex_lock(&q->lock);
-    bool is_open = q->is_open && c != NULL && list->n < QUEUE_CHANGES_MAX && list->bytes + c->bytes <= QUEUE_BYTES_MAX;
-    if (!is_open) {
-        q->is_open = false;
-        kl_live__changes_clear(list);
-    } else if (list->n == 0 || list->at[list->n - 1] != c) {
+bool kl_live__changes_add(struct kl_live__changes *list, struct kl_live__change *c) {
+    bool fits = c != NULL && list->n < QUEUE_CHANGES_MAX && list->bytes + c->bytes <= QUEUE_BYTES_MAX;
+    if (fits && (list->n == 0 || list->at[list->n - 1] != c)) {
         c->refs++;
         append_change(list, c);
+    }
+    return fits;
+}
+
+bool kl_live__queue_push(struct kl_live__change_queue *q, struct kl_live__change *c) {
+    pthread_mutex_lock(&q->lock);
+    bool is_open = q->is_open && kl_live__changes_add(&q->changes, c);
+    if (!is_open) {
+        q->is_open = false;
+        kl_live__changes_clear(&q->changes);
     }
     pthread_mutex_unlock(&q->lock);
     return is_open;

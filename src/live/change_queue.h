@@ -20,12 +20,9 @@ struct kl_live__change {
 struct kl_live__change *kl_live__change_new(struct kl_live *l, const struct kl_live__versions *v);
 void kl_live__change_unref(struct kl_live__change *c); /* Releases a reference on any thread. Accepts NULL. */
 
-/* A list that holds a reference to each change. */
-struct kl_live__changes {
-    struct kl_live__change **at;
-    size_t n, cap, bytes;
-};
-void kl_live__changes_clear(struct kl_live__changes *list); /* Frees and empties the list. */
+/* Adds a reference to a change to a list, unless it is already the last one. Returns false if the list is full or `c`
+ * is NULL. */
+bool kl_live__changes_add(struct kl_live__changes *list, struct kl_live__change *c);
 
 struct kl_live__change_queue {
     pthread_mutex_t lock; /* a leaf lock that protects `changes` and modifications of `is_open` */

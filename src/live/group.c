@@ -31,6 +31,7 @@ void kl_live__group_free(struct kl_live__group *g) {
         kl_sets_unref(g->policy_sets->active);
         kl_sets_unref(g->policy_sets->read);
         kl_sets_unref(g->policy_sets->sent);
+        kl_live__changes_clear(&g->policy_sets->undecided);
         free(g->policy_sets);
     }
     kl_live__query_free(g->query);

@@ -36,7 +36,7 @@
  *     refresh
  *     rerun_watches, rerun_scheduler
  *     sync_point
- *     subscription                             policies, watch
+ *     subscription                             policies, edit_sets, watch
  *     load, load_rows, load_sets, reader       change_batch, change_queue, registry, versions
  *     group, query, output, hub, result        intervals, hash_map, encode, frame */
 #ifndef KL_LIVE_INTERNAL_H
@@ -141,19 +141,9 @@ uint32_t kl_live__query_hash(const struct kl_live__query *q);
 /* Appends the query's SQL to `out`, with the values substituted for the parameters. */
 void kl_live__query_text(const struct kl_live__query *q, struct kl_buf *out);
 
-/* The constraint that a filter places on one column. The value must be one of `in`, or its sort key (kl_value_order)
- * must be between `lo` and `hi`. */
-struct kl_live__predicate_range {
-    int col; /* index of the column; -1 if the filter has no constraint that can be indexed */
-    size_t n_in;
-    const struct kl_val *in;
-    uint64_t lo, hi;
-};
-/* Computes the column constraint under which the writer thread indexes a query. If `subquery` is NULL, the constraint
- * comes from the query's filter and its policy filter, evaluated with the cached policy subquery results in `sets`.
- * Otherwise it describes the rows that can contribute to that subquery's result. */
-void kl_live__query_range(const struct kl_live__query *q, const struct kl_subquery *subquery, struct kl_sets *sets,
-    struct kl_arena *arena, struct kl_live__predicate_range *ret);
+/* Returns the range under which the writer thread indexes a query, or the watcher of `subquery` if that is not NULL. */
+const struct kl_predicate_range *kl_live__query_range(
+    const struct kl_live__query *q, const struct kl_subquery *subquery);
 /* Computes the values to which the query's filter restricts one column, so that a scan can skip other rows. ret->col is
  * -1 if there is no such restriction. The values may be allocated in `arena`. */
 void kl_live__query_scan_range(const struct kl_live__query *q, struct kl_arena *arena, struct kl_range_values *ret);
@@ -194,12 +184,20 @@ struct kl_live__versions {
     const struct kl_change *change;
     const struct kl_table *table; /* table whose columns the values correspond to; NULL until the rows are decoded */
     uint32_t version;
+    const bool *wanted;               /* if not NULL, the columns to decode; the others are left zeroed */
     bool broken;                      /* the old or new row version could not be decoded */
     struct kl_live__row new_row, old; /* `vals` is NULL if that version does not exist */
 };
 /* Decodes the old and new versions of v->change for table `t` into `arena`, unless they are already decoded for that
  * table version. Sets v->broken on failure. */
 void kl_live__decode_versions(struct kl_arena *arena, struct kl_live__versions *v, const struct kl_table *t);
+
+/* A list that holds a reference to each change (change_queue.h). */
+struct kl_live__changes {
+    struct kl_live__change **at;
+    size_t n, cap, bytes;
+};
+void kl_live__changes_clear(struct kl_live__changes *list); /* Frees and empties the list. */
 
 /* ---- JSON encoding of messages (encode.c) ---- */
 struct kl_live__ack {
@@ -506,15 +504,17 @@ struct kl_live__group {
     uint32_t holds;
     uint32_t left; /* event loop: number of members that have left since the writer thread was last notified */
     bool leaving;  /* event loop: a request to unregister the group is pending at the writer thread */
-    /* The compiler may read the next four fields with a single load, so the event loop must not write to any byte of
+    /* The compiler may read the next five fields with a single load, so the event loop must not write to any byte of
      * the 8-byte word that holds them. */
     /* writer thread: number of members that have joined, minus those reported to have left */
     _Alignas(8) uint32_t joins;
-    bool lost;    /* writer thread: changes were dropped, so none are sent until a subscription starts to catch up */
-    uint8_t lane; /* constant: user hash (kl_live__sub.lane) of the subscription for which the group was created */
+    uint8_t index : 2; /* writer thread: how the registry has indexed the group */
+    bool lost : 1; /* writer thread: changes were dropped, so none are sent until a subscription starts to catch up */
+    uint8_t lane;  /* constant: user hash (kl_live__sub.lane) of the subscription for which the group was created */
     /* constant: 0 for an ordinary group; for a watcher, which detects changes to a policy subquery's result, the
      * 1-based index of that subquery in the plan */
     uint16_t subquery;
+    struct kl_live__in_value *in_values;      /* writer thread: list of the entries in registry->in; owned */
     struct kl_live__policy_sets *policy_sets; /* constant and owned; NULL if the plan has no policy subqueries */
     /* event loop: called when `holds` drops to 0; if NULL, the group is freed instead */
     void (*on_unused)(struct kl_live__group *g);
@@ -527,6 +527,11 @@ struct kl_live__policy_sets {
     struct kl_sets *active;
     /* writer thread: a commit has changed the policy subquery results since the subscription last synchronized */
     bool is_stale;
+    /* writer thread: changes that cannot be tested until the sets have been read */
+    struct kl_live__changes undecided;
+    /* Set by the event loop when the subscription becomes LIVE, and cleared at each sync point. See edit_sets.c. */
+    _Atomic bool is_live;
+    int64_t edited_after; /* writer thread: `active` may be wrong at cursors below this one; reset at each sync point */
     struct kl_sets *read; /* event loop: policy subquery results read from the subscription's latest snapshot */
     /* event loop: policy subquery results under which the client's rows are correct at its cursor; NULL if unknown */
     struct kl_sets *sent;
@@ -585,6 +590,7 @@ struct kl_live__sync_point {
      * a policy subquery (sets_changed_seq) */
     int64_t rows_changed_seq, sets_changed_seq;
     int64_t filter_changed_seq; /* output: the corresponding _seq for the columns of the query's own filter */
+    int64_t sets_edited_after;  /* output: kl_live__policy_sets.edited_after */
     void (*done)(struct kl_live__sync_point *p);
 };
 /* Requests a sync point: between two commits, the writer thread adds `s` to its group and optionally takes a snapshot.

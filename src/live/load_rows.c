@@ -218,12 +218,12 @@ static enum kl_rc read_rows(struct kl_live__load *ld, struct kl_live__reader *r)
 /* Returns whether a deletion is sent with the whole row or only with its key. Only the key remains if the row was
  * deleted while there were no live queries and compaction has since dropped it. A user who is subject to policies
  * always gets only the key, because a forged cursor could otherwise reveal rows that others have deleted. */
-static enum kl_live__change deletion_kind(const struct kl_live__load *ld, const struct kl_live__reader *r) {
+static enum kl_live__change_kind deletion_kind(const struct kl_live__load *ld, const struct kl_live__reader *r) {
     return r->origin > 0 && ld->group->query->plan->policy_filter == NULL ? KL_LIVE__DELETE_ROW : KL_LIVE__DELETE_KEY;
 }
 
 /* Returns the kind of change to send in a resume for a row version that is not sent in a batch. */
-static enum kl_live__change resumed_change(
+static enum kl_live__change_kind resumed_change(
     const struct kl_live__load *ld, const struct kl_live__reader *r, bool match) {
     if (r->origin > ld->maybe_from) {
         return KL_LIVE__NOTHING;
@@ -236,7 +236,7 @@ static enum kl_live__change resumed_change(
 
 /* Returns the kind of change to send in a catch-up. `known` is true if the client may have an earlier version of the
  * row. */
-static enum kl_live__change caught_up_change(
+static enum kl_live__change_kind caught_up_change(
     const struct kl_live__load *ld, const struct kl_live__reader *r, bool match, bool known) {
     if (r->row.deleted) {
         return known ? deletion_kind(ld, r) : KL_LIVE__NOTHING;

@@ -14,8 +14,9 @@
  * 25 ms. Beyond that, the user's subscriptions fall behind and catch up in the query pool, which schedules users
  * fairly.
  *
- * The changes of one commit to one partition also have a step budget. Once it is spent, all subscriptions of the
- * partition read the rest of the commit from storage, so that a large commit does not block the writer thread. */
+ * The changes of one commit to one partition also have a step budget. Once it is spent, the rest of the commit is
+ * summarized: only the indexed columns are decoded, and the subscriptions that they find read it from storage. After a
+ * second budget, all subscriptions of the partition do so, because a large commit must not block the writer thread. */
 #include "live/registry.h"
 #include "base/steps_scope.h"
 
@@ -28,6 +29,9 @@
 /* marks a partition (in its `steps` field) whose live queries must all read the rest of the current commit from
  * storage */
 #define ALL_LOST INT64_MIN
+#define SUMMARY_STEPS (4 * KL_LIVE__COMMIT_STEPS)
+#define SUMMARY_ROW_STEPS 150
+#define SUMMARY_VISIT_STEPS 10
 
 enum kind { KIND_INSERT = 1, KIND_UPDATE, KIND_DELETE };
 
@@ -171,13 +175,56 @@ static void match_group(struct kl_live__registry *r, struct kl_live__versions *v
     kl_live__batch_change(r, g, event, v->change->seq);
 }
 
-static void mark_groups_lost(struct kl_live__registry *r, const struct kl_live__partition *p, int64_t seq) {
-    kl_live__registry_find_partition(r, p);
+static void mark_matches_lost(struct kl_live__registry *r, int64_t seq) {
     for (size_t i = 0; i < r->n_matches; i++) {
         if (r->matches[i]->subquery == 0) {
             kl_live__batch_mark_lost(r, r->matches[i], seq);
         }
     }
+}
+
+/* Adds the values by which the groups of a partition are indexed to a hash. `vals` may be NULL. */
+static uint64_t hash_indexed(uint64_t hash, const struct kl_live__partition *p, const struct kl_val *vals) {
+    for (size_t i = 0; vals != NULL && i < (size_t)p->n_eq + p->n_range; i++) {
+        const struct kl_val *v = &vals[i < p->n_eq ? p->eq[i].col : p->range[i - p->n_eq].col];
+        const uint64_t parts[] = {hash, v->null, kl_val_hash(v)};
+        hash = kl_slice_hash(kl_slice(parts, sizeof(parts)));
+    }
+    return hash;
+}
+
+/* Makes the subscriptions that a change may concern read storage. Returns false if they cannot be determined. */
+static bool summarize_change(struct kl_live__registry *r, struct kl_live__partition *p, const struct kl_change *c) {
+    bool *wanted = KL_ARENA_ARRAY(&r->arena, bool, c->table->n_cols + 1);
+    struct kl_live__versions v = {.change = c, .wanted = wanted};
+    if (wanted == NULL || p->steps <= -SUMMARY_STEPS) {
+        return false;
+    }
+    for (size_t i = 0; i < (size_t)p->n_eq + p->n_range; i++) {
+        size_t col = i < p->n_eq ? p->eq[i].col : p->range[i - p->n_eq].col;
+        if (col >= c->table->n_cols) {
+            return false;
+        }
+        wanted[col] = true;
+    }
+    kl_live__watches_columns(p, c->table->version, wanted);
+    kl_live__decode_versions(&r->arena, &v, c->table);
+    if (v.broken) {
+        return false;
+    }
+
+    size_t n_visits = kl_live__watches_match(r, p, &v);
+    const uint64_t seed[] = {r->commit_no, (uintptr_t)p};
+    uint64_t hash = hash_indexed(kl_slice_hash(kl_slice(seed, sizeof(seed))), p, v.old.vals);
+    hash = hash_indexed(hash, p, v.new_row.vals);
+    if (r->summarized[hash % KL_LEN(r->summarized)] != hash) {
+        r->summarized[hash % KL_LEN(r->summarized)] = hash;
+        kl_live__registry_find_versions(r, p, &v);
+        mark_matches_lost(r, c->seq);
+        n_visits += r->n_matches;
+    }
+    p->steps -= SUMMARY_ROW_STEPS + SUMMARY_VISIT_STEPS * (int64_t)n_visits;
+    return true;
 }
 
 /* Matches one change against the live queries of its partition. If the commit's CPU budget is spent, or the change
@@ -200,16 +247,19 @@ static void match_change(struct kl_live__registry *r, const struct kl_change *c)
         return;
     }
 
-    /* Once the budget is spent, the rest of the commit is treated as one change of many rows that starts at this _seq,
-     * so the subscriptions read it from storage. */
+    /* Without a summary, the rest of the commit is treated as one change of many rows that starts at this _seq. */
     struct kl_change rest = {.op = KL_CHANGE_MANY, .table = c->table, .prev_seq = c->seq};
+    kl_arena_reset(&r->arena);
     if (p->steps <= 0 && c->op != KL_CHANGE_MANY) {
+        if (summarize_change(r, p, c)) {
+            return;
+        }
         v.change = &rest;
     }
-    kl_arena_reset(&r->arena);
     kl_live__watches_match(r, p, &v);
     if (v.change->op == KL_CHANGE_MANY) {
-        mark_groups_lost(r, p, v.change->prev_seq);
+        kl_live__registry_find_partition(r, p);
+        mark_matches_lost(r, v.change->prev_seq);
         p->steps = ALL_LOST;
         return;
     }

@@ -3,7 +3,8 @@
  * Policy sets. Each policy subquery of a subscription has a *watcher*, which is registered like a group at the table
  * that the subquery reads. If a commit would change the subquery's set, the subscription falls behind before the first
  * change of that commit, so no row of the commit is sent under the old memberships. The subscription then reads its
- * sets again (sets.c), and a load sends the rows that have become visible or hidden (load_sets.c).
+ * sets again (sets.c), and a load sends the rows that have become visible or hidden (load_sets.c). A change that
+ * affects no existing row is applied to the set instead (edit_sets.c).
  *
  * Column histories. Storage contains only the newest version of a row. If that version is hidden, a load cannot know
  * whether the client has an older version that was visible, and sending the key of every hidden row would leak those
@@ -77,6 +78,30 @@ static int64_t last_filter_change(struct kl_live__registry *r, const struct kl_p
 
 /* ---- at a sync point ---- */
 
+/* Returns true if a version may belong to the set of subquery q under the given sets. */
+static bool may_belong(struct kl_live__registry *r, const struct kl_live__group *g, const struct kl_subquery *q,
+    struct kl_sets *sets, const struct kl_val *vals) {
+    const struct kl_live__row row = {.vals = vals};
+    bool belongs = false;
+    return vals != NULL && (kl_live__subquery_test(g->query, q, sets, &row, &r->arena, &belongs) != KL_OK || belongs);
+}
+
+/* Returns true if a change that was committed while the sets were read affects them. */
+static bool has_missed_change(struct kl_live__registry *r, const struct kl_live__group *g, struct kl_sets *sets) {
+    const struct kl_live__changes *undecided = &g->policy_sets->undecided;
+    for (size_t i = 0; i < undecided->n; i++) {
+        const struct kl_row_change *c = &undecided->at[i]->row;
+        for (size_t k = 0; k < g->query->plan->n_subqueries; k++) {
+            const struct kl_subquery *q = g->query->plan->subqueries[k];
+            if (q->table->id == c->table &&
+                (may_belong(r, g, q, sets, c->before.vals) || may_belong(r, g, q, sets, c->after.vals))) {
+                return true;
+            }
+        }
+    }
+    return false;
+}
+
 void kl_live__policies_sync(struct kl_live__registry *r, struct kl_live__group *g, struct kl_live__sync_point *p) {
     const struct kl_plan *plan = g->query->plan;
     struct kl_live__policy_sets *x = g->policy_sets;
@@ -94,40 +119,62 @@ void kl_live__policies_sync(struct kl_live__registry *r, struct kl_live__group *
     if (x == NULL) {
         return;
     }
-    if (x->is_stale) {
+    if (x->is_stale || (p->sets != NULL && has_missed_change(r, g, p->sets))) {
         kl_sets_unref(p->sets);
         p->sets = NULL;
     }
-    x->is_stale = false;
+    kl_live__changes_clear(&x->undecided);
+    p->sets_edited_after = x->edited_after;
+    x->edited_after = 0;
+    x->is_live = x->is_stale = false;
     g->lost = p->sets == NULL;
     kl_live__registry_set_sets(r, g, p->sets);
 }
 
 /* ---- after a commit ---- */
 
-/* Returns true if the row contributes to the result of the watched policy subquery. Also returns true if that cannot be
- * decided, for example because a nested subquery has not been evaluated yet. */
-static bool belongs_to_set(
-    struct kl_live__registry *r, const struct kl_live__group *w, const struct kl_live__row *row) {
-    const struct kl_subquery *q = w->query->plan->subqueries[w->subquery - 1];
-    bool belongs = false;
-    return row->vals != NULL &&
-           (kl_live__subquery_test(w->query, q, w->policy_sets->active, row, &r->arena, &belongs) != KL_OK || belongs);
-}
+/* One change, while it is matched against the watchers. */
+struct tracked_change {
+    const struct history *history;
+    struct kl_live__versions versions;
+    struct kl_live__set_edit edit;
+    struct kl_live__change *copy; /* created when it is first needed */
+};
 
-static bool alters_set(struct kl_live__registry *r, const struct kl_live__group *w, const struct history *h,
-    const struct kl_live__versions *v) {
+/* Returns true if the sets of a watcher's subscription remain valid, possibly after an edit. */
+static bool keeps_sets(struct kl_live__registry *r, const struct kl_live__group *w, struct tracked_change *t) {
     const struct kl_subquery *q = w->query->plan->subqueries[w->subquery - 1];
-    bool differs = v->change->op != KL_CHANGE_UPDATE;
+    const struct kl_live__versions *v = &t->versions;
+    struct kl_live__policy_sets *x = w->policy_sets;
+    bool is_update = v->change->op == KL_CHANGE_UPDATE, differs = !is_update;
     for (size_t i = 0; !differs && i + 1 < q->n_slots; i++) {
-        differs = h->changed[q->slots[i]] == v->change->seq;
+        differs = t->history->changed[q->slots[i]] == v->change->seq;
     }
-    return differs && (belongs_to_set(r, w, &v->old) || belongs_to_set(r, w, &v->new_row));
+    if (!differs) {
+        return true;
+    }
+
+    /* The condition may need a set that is still being read. */
+    if (x->active == NULL && q->fixed != NULL && q->fixed->flags & KL_EXPR_SUBQUERY) {
+        t->copy = t->copy != NULL ? t->copy : kl_live__change_new(r->live, v);
+        return kl_live__changes_add(&x->undecided, t->copy);
+    }
+    if (is_update) {
+        return !may_belong(r, w, q, x->active, v->old.vals) && !may_belong(r, w, q, x->active, v->new_row.vals);
+    }
+
+    bool belongs;
+    t->edit.adds = v->change->op == KL_CHANGE_INSERT;
+    const struct kl_live__row *row = t->edit.adds ? &v->new_row : &v->old;
+    t->edit.row = row->vals;
+    return kl_live__subquery_test(w->query, q, x->active, row, &r->arena, &belongs) == KL_OK &&
+           (!belongs || kl_live__edit_set(r, w, &t->edit));
 }
 
 /* Records which columns one change modifies, and stops sending changes to the subscriptions whose policy subquery
- * results it affects. `first_seq` is the first _seq of the commit. */
-static void track_change(struct kl_live__registry *r, struct history *h, const struct kl_change *c, int64_t first_seq) {
+ * results it invalidates. `edit` describes the commit. */
+static void track_change(
+    struct kl_live__registry *r, struct history *h, const struct kl_change *c, struct kl_live__set_edit edit) {
     struct kl_live__partition *p = h->has_watchers ? kl_live__registry_partition(r, c->table->id, KL_SLICE_NONE) : NULL;
     struct kl_live__versions v = {.change = c};
     if (h->commit_no != r->commit_no) {
@@ -162,13 +209,15 @@ static void track_change(struct kl_live__registry *r, struct history *h, const s
     }
     h->steps -= kl_live__change_steps(c, ++h->n_changes, r->n_matches);
     h->all_stale = unknown;
+    struct tracked_change tracked = {.history = h, .versions = v, .edit = edit};
     for (size_t i = 0; i < r->n_matches; i++) {
         struct kl_live__group *w = r->matches[i];
-        if (w->subquery > 0 && !w->policy_sets->is_stale && (unknown || alters_set(r, w, h, &v))) {
+        if (w->subquery > 0 && !w->policy_sets->is_stale && (unknown || !keeps_sets(r, w, &tracked))) {
             w->policy_sets->is_stale = true;
-            kl_live__batch_sets_changed(r, w->policy_sets->group, first_seq);
+            kl_live__batch_sets_changed(r, w->policy_sets->group, edit.first_seq);
         }
     }
+    kl_live__change_unref(tracked.copy);
 }
 
 void kl_live__policies_commit(struct kl_live__registry *r, const struct kl_change *changes, size_t n) {
@@ -182,7 +231,9 @@ void kl_live__policies_commit(struct kl_live__registry *r, const struct kl_chang
     for (size_t i = 0; first_seq < INT64_MAX && i < n; i++) {
         struct history *h = find_history(r, changes[i].table->id);
         if (h != NULL) {
-            track_change(r, h, &changes[i], first_seq);
+            track_change(r, h, &changes[i],
+                (struct kl_live__set_edit){
+                    .changes = changes, .n_changes = n, .first_seq = first_seq, .steps = &h->steps});
         }
     }
 }

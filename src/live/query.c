@@ -4,6 +4,7 @@
  * pool read it without a lock. A single allocation holds the values, their string data, and the user name and claims if
  * the result depends on them. */
 #include "live/registry.h"
+#include "sql/expr/node.h"
 #include "sql/plan/plan_cache.h"
 #include "sql/sql.h"
 #include "types/packed.h"
@@ -11,7 +12,6 @@
 #include <stdlib.h>
 
 #define BIND_BYTES ((size_t)4 << 20)
-#define RANGE_VALUES_MAX 4096     /* maximum number of column values under which the writer thread indexes a query */
 #define INDEX_BYTES ((size_t)128) /* estimated size of one value's entry in the writer thread's index */
 #define SMALL_BYTES ((size_t)32 << 10)
 #define FILTER_STEPS 400000 /* CPU budget for filtering one row; see base/steps.h */
@@ -235,33 +235,22 @@ void kl_live__evaluation_init(
         .subqueries = &x->subqueries};
 }
 
-static void eval_range(const struct kl_live__query *q, const struct kl_subquery *subquery, struct kl_sets *sets,
-    struct kl_arena *arena, struct kl_range_values *ret) {
+void kl_live__query_scan_range(const struct kl_live__query *q, struct kl_arena *arena, struct kl_range_values *ret) {
     struct kl_live__evaluation x;
-    kl_live__evaluation_init(&x, q, sets, arena);
-    if (kl_sql_eval_range(subquery != NULL ? &subquery->range : &q->plan->live->range,
-            subquery != NULL ? subquery->table : q->plan->table, &x.ev, ret, NULL) != KL_OK) {
+    kl_live__evaluation_init(&x, q, NULL, arena);
+    if (kl_sql_eval_range(&q->plan->live->range, q->plan->table, &x.ev, ret, NULL) != KL_OK) {
         *ret = (struct kl_range_values){.col = -1};
     }
 }
 
-void kl_live__query_scan_range(const struct kl_live__query *q, struct kl_arena *arena, struct kl_range_values *ret) {
-    eval_range(q, NULL, NULL, arena, ret);
-}
-
-void kl_live__query_range(const struct kl_live__query *q, const struct kl_subquery *subquery, struct kl_sets *sets,
-    struct kl_arena *arena, struct kl_live__predicate_range *ret) {
-    struct kl_range_values v;
-    eval_range(q, subquery, sets, arena, &v);
-    *ret = (struct kl_live__predicate_range){.col = -1};
-    if (v.none || v.col < 0 || v.n_in > RANGE_VALUES_MAX) {
-        return;
+const struct kl_predicate_range *kl_live__query_range(
+    const struct kl_live__query *q, const struct kl_subquery *subquery) {
+    if (subquery == NULL) {
+        return &q->plan->live->range;
     }
-    ret->col = v.col;
-    ret->n_in = v.n_in;
-    ret->in = v.in;
-    ret->lo = v.lo.null ? 0 : kl_value_order(&v.lo);
-    ret->hi = v.hi.null ? UINT64_MAX : kl_value_order(&v.hi);
+    const struct kl_predicate_range *own = &subquery->range;
+    bool names_user = own->n_in == 1 && own->in[0]->flags & KL_EXPR_STATEMENT;
+    return !names_user && subquery->link != NULL && subquery->link->keys.n_in > 0 ? &subquery->link->keys : own;
 }
 
 /* Evaluates a condition on a row. `cols` gives the table column for each of the condition's `n` inputs. */
@@ -311,7 +300,13 @@ enum kl_rc kl_live__subquery_test(const struct kl_live__query *q, const struct k
     struct kl_arena_mark mark = kl_arena_mark(arena);
     struct kl_live__evaluation x;
     kl_live__evaluation_init(&x, q, sets, arena);
-    enum kl_rc rc = test_slots(subquery->fixed, subquery->slots, subquery->n_slots, row, &x.ev, ret, NULL);
+    struct kl_range_values keys = {.col = -1};
+    enum kl_rc rc =
+        subquery->link != NULL ? kl_sql_eval_range(&subquery->link->keys, subquery->table, &x.ev, &keys, NULL) : KL_OK;
+    *ret = rc != KL_OK || keys.col < 0 || kl_range_contains(&keys, &row->vals[keys.col]);
+    if (rc == KL_OK && *ret) {
+        rc = test_slots(subquery->fixed, subquery->slots, subquery->n_slots, row, &x.ev, ret, NULL);
+    }
     kl_arena_rewind(arena, mark);
     return rc;
 }

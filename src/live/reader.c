@@ -165,8 +165,8 @@ enum kl_rc kl_live__load_add_message(struct kl_live__load *ld, struct kl_live__f
     return KL_OK;
 }
 
-enum kl_rc kl_live__load_add_change(
-    struct kl_live__load *ld, struct kl_live__frames *to, const struct kl_live__row *row, enum kl_live__change change) {
+enum kl_rc kl_live__load_add_change(struct kl_live__load *ld, struct kl_live__frames *to,
+    const struct kl_live__row *row, enum kl_live__change_kind change) {
     struct kl_live__row old = {.seq = row->prev_seq};
     const struct kl_plan *p = ld->group->query->plan;
     kl_buf_clear(&ld->event);

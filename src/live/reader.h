@@ -42,10 +42,16 @@ enum kl_rc kl_live__reader_test(struct kl_live__load *ld, const struct kl_live__
 /* Creates a frame from the message in ld->text and adds it to `to`. Returns KL_E_TOO_LARGE if the message is too
  * large. */
 enum kl_rc kl_live__load_add_message(struct kl_live__load *ld, struct kl_live__frames *to, bool is_response);
-enum kl_live__change { KL_LIVE__NOTHING, KL_LIVE__INSERT, KL_LIVE__UPDATE, KL_LIVE__DELETE_ROW, KL_LIVE__DELETE_KEY };
+enum kl_live__change_kind {
+    KL_LIVE__NOTHING,
+    KL_LIVE__INSERT,
+    KL_LIVE__UPDATE,
+    KL_LIVE__DELETE_ROW,
+    KL_LIVE__DELETE_KEY
+};
 /* Encodes `row` as the given kind of change message and adds it to `to`. Does nothing for KL_LIVE__NOTHING. */
-enum kl_rc kl_live__load_add_change(
-    struct kl_live__load *ld, struct kl_live__frames *to, const struct kl_live__row *row, enum kl_live__change change);
+enum kl_rc kl_live__load_add_change(struct kl_live__load *ld, struct kl_live__frames *to,
+    const struct kl_live__row *row, enum kl_live__change_kind change);
 
 /* ---- load_sets.c ---- */
 /* Sets *ret to true if policies prevent a resume or a catch-up from determining the changes, so that all rows must be

@@ -5,6 +5,7 @@
  *
  *     column = value, IN     a hash map keyed by (partition, column, value), shared by all partitions
  *     a range                a set of intervals over the values of the column
+ *     OR of the first kind   the same map, with the values of all arms
  *     no constraint          an interval that contains every value
  *
  * Every group has exactly one entry in the hash map, keyed by its value or by a hash of its whole query, so that an
@@ -12,21 +13,29 @@
  * A membership test in a policy counts as an IN list of the values in the group's policy set. Watchers (policies.c) are
  * indexed like groups. */
 #include "live/registry.h"
+#include "sql/expr/node.h"
 
 #define SCRATCH_BYTES ((size_t)256 << 20)
 /* If a partition has at most this many registered queries, they read the changes of a large commit from storage. If it
  * has more, each change is reported, which delays the writer thread. */
 #define FEW_LISTENERS 8
 
-struct in_value { /* index entry for one value of an IN list */
-    struct kl_live__map_link link;
+#define IN_VALUES_MAX 4096 /* maximum number of values under which a group is indexed at first */
+
+enum index_kind { UNCONSTRAINED, BY_VALUE, BY_INTERVAL, BY_LIST };
+
+struct kl_live__in_value {         /* index entry for one value of an IN list */
+    struct kl_live__map_link link; /* link.tag is the column */
     struct kl_live__group *group;
+    struct kl_live__in_value *next; /* next entry of the group */
 };
 
 static struct kl_live__group *group_of(struct kl_live__map_link *at) {
     return KL_CONTAINER_OF(at, struct kl_live__group, link);
 }
-static struct in_value *in_value_of(struct kl_live__map_link *at) { return KL_CONTAINER_OF(at, struct in_value, link); }
+static struct kl_live__in_value *in_value_of(struct kl_live__map_link *at) {
+    return KL_CONTAINER_OF(at, struct kl_live__in_value, link);
+}
 
 static void find_begin(struct kl_live__registry *r) {
     r->n_matches = 0;
@@ -194,26 +203,21 @@ static struct kl_live__interval_col *interval_col(struct kl_live__partition *p, 
     return &p->range[p->n_range++];
 }
 
-static void add_in_values(
-    struct kl_live__registry *r, const struct kl_live__predicate_range *range, struct kl_live__group *g) {
-    for (size_t i = 0; i < range->n_in; i++) {
-        struct in_value *v = kl_xcalloc(1, sizeof(*v));
-        v->group = g;
-        v->link.hash = value_hash(g->part, (uint16_t)range->col, &range->in[i]);
-        kl_live__map_add(&r->in, &v->link);
-    }
+static void add_in_value(
+    struct kl_live__registry *r, struct kl_live__group *g, int16_t col, const struct kl_val *value) {
+    struct kl_live__in_value *v = kl_xmalloc(sizeof(*v));
+    *v = (struct kl_live__in_value){
+        {.hash = value_hash(g->part, (uint16_t)col, value), .tag = (uint16_t)col}, g, g->in_values};
+    g->in_values = v;
+    kl_live__map_add(&r->in, &v->link);
+    count_eq(g->part, (uint16_t)col, 1);
 }
 
-static void remove_in_values(
-    struct kl_live__registry *r, const struct kl_live__predicate_range *range, struct kl_live__group *g) {
-    for (size_t i = 0; i < range->n_in; i++) {
-        uint32_t hash = value_hash(g->part, (uint16_t)range->col, &range->in[i]);
-        struct kl_live__map_link *at = kl_live__map_first(&r->in, hash);
-        while (at->hash != hash || in_value_of(at)->group != g) {
-            at = at->next;
-        }
-        kl_live__map_remove(&r->in, at);
-        free(in_value_of(at));
+static void remove_in_values(struct kl_live__registry *r, struct kl_live__group *g) {
+    for (struct kl_live__in_value *v; (v = g->in_values) != NULL; free(v)) {
+        g->in_values = v->next;
+        kl_live__map_remove(&r->in, &v->link);
+        count_eq(g->part, (uint16_t)v->link.tag, -1);
     }
 }
 
@@ -230,65 +234,108 @@ static struct kl_live__group *find_same(
     return NULL;
 }
 
-/* Computes the column constraint under which a subscription group is indexed. The result stays the same for as long as
- * the group is in the index. For the watcher of a policy subquery, it does not depend on cached subquery results. */
-static void range_of(
-    struct kl_live__registry *r, const struct kl_live__group *g, struct kl_live__predicate_range *ret) {
-    const struct kl_subquery *subquery = g->subquery > 0 ? g->query->plan->subqueries[g->subquery - 1] : NULL;
-    struct kl_sets *sets = g->policy_sets != NULL && subquery == NULL ? g->policy_sets->active : NULL;
-    kl_live__query_range(g->query, subquery, sets, &r->arena, ret);
+static const struct kl_subquery *subquery_of(const struct kl_live__group *g) {
+    return g->subquery > 0 ? g->query->plan->subqueries[g->subquery - 1] : NULL;
 }
 
+/* Evaluates a range of a group with its current policy sets. An error leaves the column unrestricted. */
+static struct kl_range_values eval_range(
+    struct kl_live__registry *r, const struct kl_live__group *g, const struct kl_predicate_range *range) {
+    const struct kl_table *t = g->subquery > 0 ? subquery_of(g)->table : g->query->plan->table;
+    struct kl_live__evaluation x;
+    struct kl_range_values values;
+    bool may_match;
+    kl_live__evaluation_init(&x, g->query, g->policy_sets != NULL ? g->policy_sets->active : NULL, &r->arena);
+    if (range->when != NULL && kl_expr_test_row(range->when, &x.ev, &may_match, NULL) == KL_OK && !may_match) {
+        return (struct kl_range_values){.none = true};
+    }
+    return kl_sql_eval_range(range, t, &x.ev, &values, NULL) == KL_OK ? values : (struct kl_range_values){.col = -1};
+}
+
+/* Indexes a group under the values of n ranges. Returns false, without any entry, unless each has a short list. */
+static bool index_lists(
+    struct kl_live__registry *r, struct kl_live__group *g, const struct kl_predicate_range *ranges, size_t n) {
+    for (size_t i = 0, n_values = 0; i < n; i++) {
+        const struct kl_range_values v = eval_range(r, g, &ranges[i]);
+        if (!v.none && (v.col < 0 || v.n_in == 0 || (n_values += v.n_in) > IN_VALUES_MAX)) {
+            remove_in_values(r, g);
+            return false;
+        }
+        for (size_t k = 0; k < v.n_in; k++) {
+            add_in_value(r, g, v.col, &v.in[k]);
+        }
+    }
+    return true;
+}
+
+static uint64_t lower_bound(const struct kl_range_values *v) { return v->lo.null ? 0 : kl_value_order(&v->lo); }
+
 /* Adds the group to the indexes of g->part and returns it. If an equal group is already there, returns that group
- * instead. */
+ * instead. Only a list can depend on a policy set that is edited, so unindex_group can evaluate the others again. */
 static struct kl_live__group *index_group(struct kl_live__registry *r, struct kl_live__group *g) {
-    struct kl_live__predicate_range range;
+    const struct kl_predicate_range *range = kl_live__query_range(g->query, subquery_of(g));
     struct kl_live__partition *p = g->part;
     kl_arena_reset(&r->arena);
-    range_of(r, g, &range);
-    g->link.hash = range.col >= 0 && range.n_in == 1 ? value_hash(p, (uint16_t)range.col, &range.in[0])
-                                                     : kl_live__query_hash(g->query);
+    const struct kl_range_values v =
+        range->in_set == NULL ? eval_range(r, g, range) : (struct kl_range_values){.col = -1};
+    bool is_restricted = v.col >= 0 && !v.none, is_single = is_restricted && v.n_in == 1 && range->n_arms == 0;
+    g->link.hash = is_single ? value_hash(p, (uint16_t)v.col, v.in) : kl_live__query_hash(g->query);
     struct kl_live__group *same = g->policy_sets == NULL ? find_same(r, p, g) : NULL;
     if (same != NULL) {
         return same;
     }
+
     g->link.tag = 0;
     kl_live__map_add(&r->eq, &g->link);
-    if (range.col < 0) {
-        kl_intervals_add(&p->unconstrained, 0, UINT64_MAX, g);
-    } else if (range.n_in == 0) {
-        kl_intervals_add(&interval_col(p, (uint16_t)range.col)->intervals, range.lo, range.hi, g);
+    if (is_single) {
+        g->index = BY_VALUE;
+        count_eq(p, (uint16_t)v.col, 1);
+    } else if ((range->n_arms > 0 && index_lists(r, g, range->arms, range->n_arms)) || index_lists(r, g, range, 1)) {
+        g->index = BY_LIST;
+    } else if (is_restricted && v.n_in == 0) {
+        g->index = BY_INTERVAL;
+        kl_intervals_add(&interval_col(p, (uint16_t)v.col)->intervals, lower_bound(&v), kl_value_order(&v.hi), g);
     } else {
-        count_eq(p, (uint16_t)range.col, 1);
-        if (range.n_in > 1) {
-            add_in_values(r, &range, g);
-        }
+        g->index = UNCONSTRAINED;
+        kl_intervals_add(&p->unconstrained, 0, UINT64_MAX, g);
     }
     return g;
 }
 
 /* Removes a group from the indexes of its partition. */
 static void unindex_group(struct kl_live__registry *r, struct kl_live__group *g) {
-    struct kl_live__predicate_range range;
+    const struct kl_predicate_range *range = kl_live__query_range(g->query, subquery_of(g));
     struct kl_live__partition *p = g->part;
-    struct kl_arena_mark mark = kl_arena_mark(&r->arena);
-    range_of(r, g, &range);
     kl_live__map_remove(&r->eq, &g->link);
-    if (range.col < 0) {
+    remove_in_values(r, g);
+    if (g->index == UNCONSTRAINED) {
         kl_intervals_remove(&p->unconstrained, 0, g);
-    } else if (range.n_in == 0) {
-        struct kl_live__interval_col *c = interval_col(p, (uint16_t)range.col);
-        kl_intervals_remove(&c->intervals, range.lo, g);
+    } else if (g->index == BY_VALUE) {
+        count_eq(p, (uint16_t)range->col, -1);
+    } else if (g->index == BY_INTERVAL) {
+        struct kl_arena_mark mark = kl_arena_mark(&r->arena);
+        const struct kl_range_values v = eval_range(r, g, range);
+        struct kl_live__interval_col *c = interval_col(p, (uint16_t)range->col);
+        kl_intervals_remove(&c->intervals, lower_bound(&v), g);
         if (c->intervals.n_blocks == 0) {
             *c = p->range[--p->n_range];
         }
-    } else {
-        count_eq(p, (uint16_t)range.col, -1);
-        if (range.n_in > 1) {
-            remove_in_values(r, &range, g);
+        kl_arena_rewind(&r->arena, mark);
+    }
+}
+
+void kl_live__registry_add_key(
+    struct kl_live__registry *r, struct kl_live__group *g, unsigned subquery, const struct kl_val *key) {
+    const struct kl_predicate_range *range = kl_live__query_range(g->query, NULL);
+    for (size_t i = 0; g->index == BY_LIST && i <= range->n_arms; i++) {
+        const struct kl_predicate_range *one = i < range->n_arms ? &range->arms[i] : range;
+        struct kl_val value;
+        if (one->in_set != NULL && one->in_set->index == subquery &&
+            kl_val_cast(key, g->query->plan->table->cols[one->col].type, KL_CAST_EXPLICIT, &r->arena, &value, NULL) ==
+                KL_OK) {
+            add_in_value(r, g, one->col, &value);
         }
     }
-    kl_arena_rewind(&r->arena, mark);
 }
 
 static void leave_partition(struct kl_live__registry *r, struct kl_live__group *g) {
@@ -323,11 +370,18 @@ void kl_live__registry_remove(struct kl_live__registry *r, struct kl_live__group
 }
 
 void kl_live__registry_set_sets(struct kl_live__registry *r, struct kl_live__group *g, struct kl_sets *sets) {
-    if (sets != g->policy_sets->active) {
-        unindex_group(r, g);
-        kl_sets_unref(g->policy_sets->active);
-        g->policy_sets->active = kl_sets_ref(sets);
-        index_group(r, g);
+    struct kl_live__policy_sets *x = g->policy_sets;
+    size_t n = g->query->plan->n_subqueries;
+    if (sets == x->active) {
+        return;
+    }
+    for (size_t i = 0; i <= n; i++) {
+        unindex_group(r, i < n ? &x->watchers[i] : g);
+    }
+    kl_sets_unref(x->active);
+    x->active = kl_sets_ref(sets);
+    for (size_t i = 0; i <= n; i++) {
+        index_group(r, i < n ? &x->watchers[i] : g);
     }
 }
 

@@ -65,6 +65,7 @@ struct kl_live__registry {
     struct kl_map histories;
     /* state of the leaky bucket that limits writer thread time, for each hash bucket of users; see match_changes.c */
     int64_t paid_until_ns[KL_LIVE__LANES];
+    uint64_t summarized[256]; /* cache of the hashes of column values that a large commit has looked up */
     uint32_t change_no;
     uint64_t commit_no;
     int64_t committed_ns;
@@ -99,9 +100,12 @@ void kl_live__registry_remove(struct kl_live__registry *r, struct kl_live__group
 void kl_live__registry_watch(struct kl_live__registry *r, struct kl_live__watch *w);
 /* Removes a re-run query's watch from its partition. The watch must no longer cover any rows. */
 void kl_live__registry_unwatch(struct kl_live__registry *r, struct kl_live__watch *w);
-/* Makes `sets` the policy subquery results with which the group's changes are matched, and indexes the group again
- * because its column constraint may depend on them. */
+/* Makes `sets` the policy subquery results with which the group's changes are matched, and indexes the group and
+ * its watchers again, because their column constraints may depend on them. */
 void kl_live__registry_set_sets(struct kl_live__registry *r, struct kl_live__group *g, struct kl_sets *sets);
+/* Indexes a group under a key that has been added to the set of one of its subqueries, if its range uses that set. */
+void kl_live__registry_add_key(
+    struct kl_live__registry *r, struct kl_live__group *g, unsigned subquery, const struct kl_val *key);
 /* Fills r->matches with the subscription groups and policy subquery watchers whose filters may match the old or new
  * version of a row. Each appears once. */
 void kl_live__registry_find_versions(
@@ -140,8 +144,11 @@ void kl_live__watch_move(struct kl_live__registry *r, struct kl_live__watch *w);
 /* Frees the registry's index of the key ranges that re-run queries have read. Called at shutdown. */
 void kl_live__watches_deinit(struct kl_live__registry *r);
 /* Invalidates the re-run queries whose read sets cover the old or new version of a row, and queues the change for
- * them. Each watch is notified at most once per commit. */
-void kl_live__watches_match(struct kl_live__registry *r, struct kl_live__partition *p, struct kl_live__versions *v);
+ * them. If only some columns are decoded, closes their queues instead. Each watch is notified at most once per commit.
+ * Returns the number of lookups and matches. */
+size_t kl_live__watches_match(struct kl_live__registry *r, struct kl_live__partition *p, struct kl_live__versions *v);
+/* Marks in `wanted` the columns that the watches of a partition compare in this version of its table. */
+void kl_live__watches_columns(const struct kl_live__partition *p, uint32_t version, bool *wanted);
 /* Invalidates all re-run queries that watch the partition, and closes their queues. */
 void kl_live__watches_notify_all(struct kl_live__registry *r, struct kl_live__partition *p);
 
@@ -181,5 +188,25 @@ void kl_live__policies_commit(struct kl_live__registry *r, const struct kl_chang
 bool kl_live__has_history(const struct kl_live__registry *r, uint32_t table);
 /* Frees the record of when each column of a dropped table last changed. */
 void kl_live__forget_history(struct kl_live__registry *r, uint32_t table);
+
+/* ---- edit_sets.c; on the writer thread ---- */
+/* The insertion or deletion of one row in a table that policy subqueries read. */
+struct kl_live__set_edit {
+    const struct kl_change *changes; /* the whole commit */
+    size_t n_changes;
+    int64_t first_seq;
+    int64_t *steps; /* remaining CPU budget of the commit */
+    const struct kl_val *row;
+    bool adds;
+    struct {
+        uint32_t table;
+        int16_t col;
+        const struct kl_val *key;
+        bool has_rows;
+    } probed; /* the latest lookup of a key in a subscribed table; initially zero */
+};
+/* Applies the edit to a watcher's set, to which the row belongs. Returns false if the set must be read again. */
+bool kl_live__edit_set(
+    struct kl_live__registry *r, const struct kl_live__group *watcher, struct kl_live__set_edit *edit);
 
 #endif

@@ -28,12 +28,14 @@ struct reading {
     void (*done)(struct kl_live__sync_point *p, const struct kl_err *err);
 };
 
+/* Counts the memory of the sets, and passes them to the callback. */
 static void on_read_done(struct kl_task *t) {
     struct reading *r = KL_CONTAINER_OF(t, struct reading, task);
     struct kl_live__sync_point *p = &r->point;
     kl_live__hub_begin(p->hub);
     if (p->rc == KL_OK && p->sub->state != KL_LIVE__ENDED) {
-        p->rc = kl_live__sub_count_bytes(p->sub, kl_live__query_bytes(p->group->query) + p->sets->bytes, &r->err);
+        p->rc = kl_live__sub_count_bytes(
+            p->sub, kl_live__query_bytes(p->group->query) + kl_sets_reserved_bytes(p->sets), &r->err);
     }
     r->done(p, &r->err);
     kl_live__sub_release(p->sub);

@@ -35,6 +35,9 @@ void kl_live__sub_set_state(struct kl_live__sub *s, enum kl_live__state to) {
     KL_ASSERT(allowed[s->state] & 1u << to);
     KL_ASSERT(to != KL_LIVE__LIVE || s->flags & KL_LIVE__SUB_MEMBER);
     s->state = (uint8_t)to;
+    if (to == KL_LIVE__LIVE && s->group->policy_sets != NULL) {
+        s->group->policy_sets->is_live = true;
+    }
     if (s->client->syncs != NULL) {
         kl_live__hub_wake(s->client->hub, s->client);
     }

@@ -26,6 +26,8 @@ struct bucket {
     struct kl_live__column_set *column_set;
     uint64_t key;
     struct kl_intervals watches;
+    size_t n_reads;     /* number of intervals */
+    uint64_t closed_no; /* latest commit whose summary has notified all of them */
 };
 
 static struct bucket *bucket_of(struct kl_live__map_link *at) { return KL_CONTAINER_OF(at, struct bucket, link); }
@@ -58,6 +60,7 @@ static struct kl_live__column_set **find_column_set(
 
 /* ---- indexing reads ---- */
 
+/* Indexes one read of a watch, creating its column set and its bucket if necessary. */
 static void add_read(struct kl_live__registry *r, struct kl_live__watch *w, const struct kl_read *x) {
     struct kl_live__column_set **s = find_column_set(w->part, &x->columns);
     if (*s == NULL) {
@@ -72,6 +75,7 @@ static void add_read(struct kl_live__registry *r, struct kl_live__watch *w, cons
         (*s)->n_buckets++;
     }
     kl_intervals_add(&b->watches, x->lo, x->hi, w);
+    b->n_reads++;
 }
 
 static void remove_read(struct kl_live__registry *r, struct kl_live__watch *w, const struct kl_read *x) {
@@ -79,7 +83,7 @@ static void remove_read(struct kl_live__registry *r, struct kl_live__watch *w, c
     struct bucket *b = find_bucket(r, s, x->key);
     KL_ASSERT(b != NULL);
     kl_intervals_remove(&b->watches, x->lo, w);
-    if (b->watches.n_blocks > 0) {
+    if (--b->n_reads > 0) {
         return;
     }
     kl_live__map_remove(&r->buckets, &b->link);
@@ -132,11 +136,12 @@ struct notification {
     struct kl_live__registry *registry;
     struct kl_live__versions *versions; /* NULL if the changed rows are unknown */
     struct kl_live__change *copy;       /* created for the first open queue */
+    size_t n_visits;                    /* number of lookups, plus that of the reads that they have found */
 };
 
 /* Returns the change that the watches of a partition must queue, or NULL if they must read storage instead. */
 static struct kl_live__change *change_to_queue(struct notification *n, struct kl_live__partition *p) {
-    if (n->versions == NULL || ++p->n_queued > QUEUED_MAX) {
+    if (n->versions == NULL || n->versions->wanted != NULL || ++p->n_queued > QUEUED_MAX) {
         return NULL;
     }
     if (n->copy == NULL) {
@@ -152,6 +157,7 @@ static void notify_watch(void *ctx, void *watch) {
     struct notification *n = ctx;
     struct kl_live__registry *r = n->registry;
     struct kl_live__watch *w = watch;
+    n->n_visits++;
     if (w->commit_no != r->commit_no) {
         w->commit_no = r->commit_no;
         kl_live__batch_invalidate(r, w->group);
@@ -172,9 +178,14 @@ void kl_live__watches_notify_all(struct kl_live__registry *r, struct kl_live__pa
 static void notify_bucket(struct notification *n, const struct kl_live__column_set *s, const struct kl_live__row *row) {
     uint64_t key, at;
     kl_reads_locate(&s->columns, row->vals, row->seq, &key, &at);
-    const struct bucket *b = find_bucket(n->registry, s, key);
-    if (b != NULL) {
-        kl_intervals_find(&b->watches, at, notify_watch, n);
+    struct bucket *b = find_bucket(n->registry, s, key);
+    if (b == NULL || b->closed_no == n->registry->commit_no) {
+        return;
+    }
+    size_t n_before = n->n_visits;
+    kl_intervals_find(&b->watches, at, notify_watch, n);
+    if (n->versions->wanted != NULL && n->n_visits - n_before == b->n_reads) {
+        b->closed_no = n->registry->commit_no;
     }
 }
 
@@ -200,22 +211,35 @@ static bool match_column_set(struct notification *n, const struct kl_live__colum
     return !v->broken;
 }
 
-void kl_live__watches_match(struct kl_live__registry *r, struct kl_live__partition *p, struct kl_live__versions *v) {
+void kl_live__watches_columns(const struct kl_live__partition *p, uint32_t version, bool *wanted) {
+    for (const struct kl_live__column_set *s = p->column_sets; s != NULL; s = s->next) {
+        for (size_t i = 0; s->columns.version == version && i <= s->columns.n_cols; i++) {
+            int col = i < s->columns.n_cols ? s->columns.cols[i] : s->columns.range_col;
+            if (col >= 0) {
+                wanted[col] = true;
+            }
+        }
+    }
+}
+
+size_t kl_live__watches_match(struct kl_live__registry *r, struct kl_live__partition *p, struct kl_live__versions *v) {
     if (p->commit_no != r->commit_no) {
         p->commit_no = r->commit_no;
         p->changed_ns = r->committed_ns;
         p->n_notified = p->n_queued = 0;
     }
     if (p->n_notified == p->n_watches) { /* no watch needs the remaining changes of this commit */
-        return;
+        return 0;
     }
     struct notification n = {.registry = r, .versions = v};
     bool compared = v->change->op != KL_CHANGE_MANY;
     for (const struct kl_live__column_set *s = p->column_sets; compared && s != NULL; s = s->next) {
         compared = match_column_set(&n, s);
+        n.n_visits++;
     }
     kl_live__change_unref(n.copy);
     if (!compared) {
         kl_live__watches_notify_all(r, p);
     }
+    return n.n_visits;
 }

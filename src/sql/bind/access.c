@@ -719,6 +719,7 @@ static enum kl_rc choose_access(struct kl_chooser *c, struct kl_access_path *p) 
     KL_TRY(kl_chooser__ranges(c, &ranges, &n_ranges));
     p->filter_ranges = ranges;
     p->n_filter_ranges = n_ranges;
+    KL_TRY(kl_chooser__arm_ranges(c, &p->arm_ranges, &p->n_arm_ranges));
     for (size_t i = 0; i < p->n_ends; i++) {
         struct kl_access_path *end = (struct kl_access_path *)&p->ends[i];
         end->filter_ranges = ranges;

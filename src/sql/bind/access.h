@@ -19,8 +19,9 @@ enum {
     KL_COND_IN = KL_OP_NONE,
     KL_COND_IS_NULL = 256, /* `column IS NULL`; values[0] holds the whole test expression */
     KL_COND_NOT_NULL,
-    KL_COND_IN_SET, /* `column IN (subquery)` or `= ANY(array)`; values[0] holds the subquery or the ANY test */
-    KL_COND_WHEN,   /* a condition that does not depend on the row; it has no column and is stored in values[0] */
+    KL_COND_IN_SET,      /* `column IN (subquery)` or `= ANY(array)`; values[0] holds the subquery or the ANY test */
+    KL_COND_WHEN,        /* a condition that does not depend on the row; it has no column and is stored in values[0] */
+    KL_COND_WHEN_POLICY, /* the same with a subquery of a policy, which access paths do not use */
 };
 
 /* A comparison of one column with values that are known before the table is read. */
@@ -111,5 +112,7 @@ enum kl_rc kl_sql__choose_system_access(
 /* Returns in *ret the range of possible values for each column that the filter's conditions outside any OR restrict.
  * The list is allocated in c->in->arena. */
 enum kl_rc kl_chooser__ranges(const struct kl_chooser *c, struct kl_predicate_range **ret, size_t *ret_n);
+/* Returns a range for each arm of the first OR whose arms all have one, in c->in->arena. Otherwise sets *ret_n to 0. */
+enum kl_rc kl_chooser__arm_ranges(const struct kl_chooser *c, const struct kl_predicate_range **ret, size_t *ret_n);
 
 #endif

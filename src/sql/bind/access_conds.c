@@ -289,6 +289,10 @@ static enum kl_rc add_leaf(struct kl_chooser *c, struct kl_conds *to, const stru
     if (kl_chooser__is_known(c, e) && !(e->flags & (KL_EXPR_SUBQUERY | KL_EXPR_QUERY))) {
         return add_with_value(c, to, (struct kl_cond){.col = KL_COL_NONE, .op = KL_COND_WHEN, .only_path = true}, e);
     }
+    if (e->flags & KL_EXPR_SUBQUERY && c->in_policy_filter && kl_chooser__is_known(c, e)) {
+        to->is_complete = false;
+        return add_with_value(c, to, (struct kl_cond){.col = KL_COL_NONE, .op = KL_COND_WHEN_POLICY}, e);
+    }
     switch (e->kind) {
     case KL_EXPR_KIND_SUBQUERY:
         return add_membership(c, to, e);

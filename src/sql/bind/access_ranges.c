@@ -3,8 +3,8 @@
 #include "sql/bind/access.h"
 #include "catalog/index.h"
 
-static const struct kl_cond *find_cond(const struct kl_chooser *c, int col, unsigned op) {
-    for (const struct kl_cond *x = c->top.list; x < c->top.list + c->top.n; x++) {
+static const struct kl_cond *find_cond(const struct kl_conds *c, int col, unsigned op) {
+    for (const struct kl_cond *x = c->list; x < c->list + c->n; x++) {
         if (x->col == col && x->op == op && !x->only_path) {
             return x;
         }
@@ -12,14 +12,14 @@ static const struct kl_cond *find_cond(const struct kl_chooser *c, int col, unsi
     return NULL;
 }
 
-static const struct kl_expr *find_value(const struct kl_chooser *c, int col, unsigned op) {
+static const struct kl_expr *find_value(const struct kl_conds *c, int col, unsigned op) {
     const struct kl_cond *found = find_cond(c, col, op);
     return found ? *found->values : NULL;
 }
 
 /* Returns the predicate range of one column, which is the filter's restriction on its values. An equality takes
  * precedence over IN, and IN over lower and upper bounds. */
-static struct kl_predicate_range range_of(const struct kl_chooser *c, int col) {
+static struct kl_predicate_range range_of(const struct kl_conds *c, int col) {
     const struct kl_cond *eq = find_cond(c, col, KL_OP_EQ), *in = eq ? eq : find_cond(c, col, KL_COND_IN);
     struct kl_predicate_range d = {.col = (int16_t)col};
     if (in) {
@@ -51,7 +51,7 @@ enum kl_rc kl_chooser__ranges(const struct kl_chooser *c, struct kl_predicate_ra
             is_new = list[i].col != x->col;
         }
         if (is_new) {
-            list[n++] = range_of(c, x->col);
+            list[n++] = range_of(&c->top, x->col);
         }
     }
     *ret = list;
@@ -98,6 +98,38 @@ static int score_range(const struct kl_table *t, const struct kl_predicate_range
     return d->lo || d->hi ? RANGE_SCORE_HALF_OPEN : 0;
 }
 
+/* Returns the most selective list of values of an arm, or else its condition that reads no row, if it has one. */
+static struct kl_predicate_range choose_for_arm(const struct kl_table *t, const struct kl_conds *arm) {
+    struct kl_predicate_range best = {.col = -1};
+    for (const struct kl_cond *x = arm->list; x < arm->list + arm->n; x++) {
+        if ((x->op == KL_COND_WHEN || x->op == KL_COND_WHEN_POLICY) && best.col < 0) {
+            best.when = x->values[0];
+        } else if (x->col >= 0 && (size_t)x->col < t->n_cols) {
+            const struct kl_predicate_range d = range_of(arm, x->col);
+            best = (d.n_in > 0 || d.in_set != NULL) && score_range(t, &d) > score_range(t, &best) ? d : best;
+        }
+    }
+    return best;
+}
+
+enum kl_rc kl_chooser__arm_ranges(const struct kl_chooser *c, const struct kl_predicate_range **ret, size_t *ret_n) {
+    *ret_n = 0;
+    for (const struct kl_arms *one = c->ors; *ret_n == 0 && one < c->ors + c->n_ors; one++) {
+        struct kl_predicate_range *arms = KL_ARENA_ARRAY(c->in->arena, struct kl_predicate_range, one->n);
+        bool is_restricted = true;
+        if (arms == NULL) {
+            return kl_sql__no_memory(c->err);
+        }
+        for (size_t i = 0; is_restricted && i < one->n; i++) {
+            arms[i] = choose_for_arm(c->in->table, &one->list[i]);
+            is_restricted = arms[i].col >= 0 || arms[i].when != NULL;
+        }
+        *ret = arms;
+        *ret_n = is_restricted ? one->n : 0;
+    }
+    return KL_OK;
+}
+
 enum kl_rc kl_sql__choose_range(const struct kl_access_input *in, struct kl_predicate_range *ret, struct kl_err *err) {
     struct kl_chooser c;
     struct kl_predicate_range *list;
@@ -108,7 +140,6 @@ enum kl_rc kl_sql__choose_range(const struct kl_access_input *in, struct kl_pred
     if (rc == KL_OK) {
         rc = kl_chooser__ranges(&c, &list, &n);
     }
-    kl_chooser__deinit(&c);
     for (size_t i = 0; i < n; i++) {
         int score = score_range(in->table, &list[i]);
         if (score > best) {
@@ -116,5 +147,9 @@ enum kl_rc kl_sql__choose_range(const struct kl_access_input *in, struct kl_pred
             best = score;
         }
     }
+    if (rc == KL_OK && best < RANGE_SCORE_CLOSED) {
+        rc = kl_chooser__arm_ranges(&c, &ret->arms, &ret->n_arms);
+    }
+    kl_chooser__deinit(&c);
     return rc;
 }

@@ -166,6 +166,8 @@ enum kl_rc kl_select_run(const struct kl_select *sel, struct kl_eval *ev, struct
  * KL_E_TOO_LARGE. */
 enum kl_rc kl_sql_eval_range(const struct kl_predicate_range *d, const struct kl_table *t, struct kl_eval *ev,
     struct kl_range_values *ret, struct kl_err *err);
+/* Returns true if a value lies in an evaluated range that has a column. Ignores d->next. */
+bool kl_range_contains(const struct kl_range_values *d, const struct kl_val *v);
 /* Binds the parameter values for a nested plan (outer->plan->write->query or outer->plan->query): the statement's
  * values, followed by the casts of them that the nested plan needs. ret->plan is borrowed from the outer plan, so do
  * not release ret. */

@@ -33,6 +33,17 @@ static enum kl_rc column_value(struct range_context *w, const struct kl_expr *e,
 
 static int by_value(const void *a, const void *b) { return kl_val_cmp(a, b); }
 
+bool kl_range_contains(const struct kl_range_values *d, const struct kl_val *v) {
+    if (d->none || v->null || d->null == KL_RANGE_NULL) {
+        return !d->none && v->null && d->null != KL_RANGE_VALUE;
+    }
+    if (d->n_in > 0) {
+        return bsearch(v, d->in, d->n_in, sizeof(*d->in), by_value) != NULL;
+    }
+    return (d->lo.null || kl_val_cmp(v, &d->lo) >= (d->lo_excl ? 1 : 0)) &&
+           (d->hi.null || kl_val_cmp(&d->hi, v) >= (d->hi_excl ? 1 : 0));
+}
+
 static void sort_unique(struct kl_range_values *v) {
     size_t n = 0;
     qsort(v->in, v->n_in, sizeof(*v->in), by_value);

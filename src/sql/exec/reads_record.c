@@ -241,6 +241,25 @@ static void append_pending_read(struct kl_reads *r, struct pending_read *x) {
     }
 }
 
+/* Records a read that has no equality once for each arm of an OR, with the values of that arm. */
+static void append_arms(
+    const struct pending_read *x, struct kl_eval *ev, const struct kl_table *t, const struct kl_access_path *path) {
+    for (const struct kl_predicate_range *arm = path->arm_ranges; arm < path->arm_ranges + path->n_arm_ranges; arm++) {
+        struct pending_read one = *x;
+        struct kl_range_values v;
+        bool may_match = true;
+        if (arm->when != NULL && !(arm->when->flags & KL_EXPR_QUERY)) {
+            may_match = kl_expr_test_row(arm->when, ev, &may_match, &(struct kl_err){0}) != KL_OK || may_match;
+        } else if (eval_range(arm, t, ev, &v)) {
+            may_match = !v.none;
+            add_range(&one, &v, list_limit(ev->reads));
+        }
+        if (may_match) {
+            append_pending_read(ev->reads, &one);
+        }
+    }
+}
+
 void kl_reads_record(struct kl_eval *ev, const struct kl_table *t, const struct kl_policy_filter *policies,
     const struct kl_access_path *path, int step) {
     struct pending_read x = {.read = kl_reads_whole_table(t->id)};
@@ -253,8 +272,15 @@ void kl_reads_record(struct kl_eval *ev, const struct kl_table *t, const struct 
     x.policies = ev->reads->for_transaction && kl_policy_filter_hides_rows(policies) ? policies : NULL;
     x.read.step = path != NULL && x.policies == NULL && !ev->reads->has_side_effects ? step : KL_READ_NO_STEP;
     /* The result of a vector search depends on all rows of the table. */
-    if (path == NULL || path->nearest != NULL || add_ranges(&x, ev, t, path)) {
+    if (path == NULL || path->nearest != NULL) {
         append_pending_read(ev->reads, &x);
+    } else if (add_ranges(&x, ev, t, path)) {
+        bool is_wide = x.read.columns.n_cols == 0 && x.list.n_in == 0;
+        if (is_wide && path->n_arm_ranges > 0 && !ev->reads->for_transaction && !ev->reads->clock_adds_rows) {
+            append_arms(&x, ev, t, path);
+        } else {
+            append_pending_read(ev->reads, &x);
+        }
     }
     kl_arena_rewind(ev->arena, mark);
 }

@@ -1,11 +1,14 @@
 /* Sets: sorted in-memory copies of the rows that a policy's subquery can match. See subquery.h. */
 #include "sql/exec/subquery.h"
+#include "sql/exec/exec.h"
 #include "sql/expr/node.h"
 
 #include <stdlib.h>
 
 #define SETS_BYTES ((size_t)32 << 20) /* memory limit for the cached rows of all policy subqueries in one execution */
 #define ROW_STEPS 500
+#define EDIT_ROWS 16         /* an edited set grows by this many rows at once */
+#define ADDED_BYTES_MIN 1000 /* kl_sets_edit may add this many bytes, plus an eighth of the loaded ones */
 
 struct kl_sets *kl_sets_new(size_t n) {
     struct kl_sets *s = kl_xcalloc(1, sizeof(*s) + n * sizeof(s->items[0]));
@@ -94,7 +97,8 @@ static enum kl_rc read_rows(
         bool meets = false;
         KL_TRY(kl_eval_charge(&ev, ROW_STEPS, err));
         KL_TRY(in->source->next(in->source, row, err));
-        if (row[set->width].i < in->unseen_seq && (q->key == NULL || !row[q->key_slot].null)) {
+        if (row[set->width].i < in->unseen_seq && (q->key == NULL || !row[q->key_slot].null) &&
+            (in->keys.col < 0 || kl_range_contains(&in->keys, &row[q->key_slot]))) {
             KL_TRY(kl_expr_test_row(q->fixed, &ev, &meets, err));
         }
         if (meets) {
@@ -118,6 +122,44 @@ enum kl_rc kl_sets_read(
     }
     s->items[index] = set;
     return KL_OK;
+}
+
+/* ---- editing ---- */
+
+size_t kl_sets_reserved_bytes(const struct kl_sets *s) { return s->bytes + s->bytes / 8 + ADDED_BYTES_MIN; }
+
+bool kl_sets_edit(struct kl_sets *s, size_t index, const struct kl_subquery *q, const struct kl_val *row, bool adds,
+    size_t *ret_moved) {
+    struct kl_set *set = &s->items[index];
+    size_t width = set->width, bytes = width * sizeof(*row);
+    kl_autofree struct kl_val *slots = kl_xmalloc(bytes);
+    for (size_t i = 0; i < width; i++) {
+        slots[i] = row[q->slots[i]];
+        s->added_bytes += adds ? sizeof(*row) + kl_val_borrowed(&slots[i]) : 0;
+        if (adds &&
+            (s->bytes + s->added_bytes > kl_sets_reserved_bytes(s) || !kl_val_dup(&s->arena, &slots[i], &slots[i]))) {
+            return false;
+        }
+    }
+
+    size_t first = kl_set_find(set, q, &slots[q->key_slot]), at = first;
+    while (at < set->n && compare_rows(&set->rows[at * width], slots, (void *)q) < 0) {
+        at++;
+    }
+    *ret_moved = (set->n - first) * width;
+    if (adds) {
+        set->rows = kl_xrealloc(set->rows, (set->n / EDIT_ROWS + 1) * EDIT_ROWS * bytes);
+        memmove(&set->rows[(at + 1) * width], &set->rows[at * width], (set->n++ - at) * bytes);
+        memcpy(&set->rows[at * width], slots, bytes);
+        return true;
+    }
+    for (size_t i = 0; i < width; i++) {
+        if (at == set->n || !kl_val_same(&set->rows[at * width + i], &slots[i])) {
+            return false;
+        }
+    }
+    memmove(&set->rows[at * width], &set->rows[(at + 1) * width], (--set->n - at) * bytes);
+    return true;
 }
 
 /* ---- searching ---- */

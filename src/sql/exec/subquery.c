@@ -1,6 +1,7 @@
 /* Evaluates the subqueries of policies, either by an index lookup or from an in-memory copy of their candidate rows (a
  * "set"). See subquery.h. */
 #include "sql/exec/subquery.h"
+#include "sql/exec/exec.h"
 #include "sql/expr/node.h"
 
 #include <stdlib.h>
@@ -8,6 +9,7 @@
 /* try to load the subquery's rows into memory after this many lookups, then after eight times as many, and so on */
 #define FIRST_TRY 8
 #define ROWS_PER_LOOKUP 8 /* reading this many rows costs about as much as one lookup */
+#define LIVE_LOOKUPS 512
 #define LOOKUP_STEPS 3000
 #define ROW_STEPS 100
 #define RESULT_BYTES ((size_t)64 << 20)
@@ -38,16 +40,70 @@ static const struct kl_set *loaded_set(const struct kl_subqueries *s, unsigned i
     return s->sets != NULL && s->sets->items[index].is_loaded ? &s->sets->items[index] : NULL;
 }
 
+/* A source that looks up the rows of a subquery for each key of a list. */
+struct key_source {
+    struct kl_source source;
+    const struct kl_set_input *in;
+    struct kl_eval ev;
+    struct kl_arena arena; /* memory of `rows`, which must survive the reader's rewinds */
+    struct kl_source *rows;
+    size_t next;
+    struct kl_val key; /* the current key, in the type of the outer column */
+};
+
+static void close_lookup(struct kl_source *source) {
+    struct key_source *k = KL_CONTAINER_OF(source, struct key_source, source);
+    if (k->rows != NULL) {
+        k->rows->close(k->rows);
+        k->rows = NULL;
+    }
+    kl_arena_deinit(&k->arena);
+    kl_arena_init(&k->arena, RESULT_BYTES);
+}
+
+/* Returns the next row that has the key for which it was looked up. */
+static enum kl_rc next_by_key(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
+    struct key_source *k = KL_CONTAINER_OF(source, struct key_source, source);
+    const struct kl_subquery *q = k->in->subquery;
+    for (;;) {
+        enum kl_rc rc = k->rows != NULL ? k->rows->next(k->rows, row, err) : KL_E_END;
+        if (rc == KL_E_END && k->next < k->in->keys.n_in) {
+            close_lookup(source);
+            if (kl_val_cast(&k->in->keys.in[k->next++], q->key->type, KL_CAST_EXPLICIT, &k->arena, &k->key, NULL) ==
+                KL_OK) {
+                KL_TRY(k->ev.subqueries->open(k->ev.subqueries, q, &q->lookup, false, &k->ev, &k->rows, err));
+            }
+        } else if (rc != KL_OK ||
+                   (!row[q->key_slot].null && kl_val_cmp(&row[q->key_slot], &k->in->keys.in[k->next - 1]) == 0)) {
+            return rc;
+        }
+        KL_TRY(kl_eval_charge(&k->ev, ROW_STEPS, err));
+    }
+}
+
+/* Loads the set of a subquery. A subscription loads only the keys that its filter permits. */
 static enum kl_rc read_set(struct kl_eval *ev, unsigned index, uint64_t max_rows, struct kl_err *err) {
     struct kl_subqueries *s = ev->subqueries;
     struct kl_set_input in = {
-        .subquery = s->plan->subqueries[index], .max_rows = max_rows, .unseen_seq = unseen_seq(s)};
+        .subquery = s->plan->subqueries[index], .max_rows = max_rows, .keys.col = -1, .unseen_seq = unseen_seq(s)};
     if (s->open == NULL) {
         return KL_E_AGAIN;
     }
     s->sets = s->sets != NULL ? s->sets : kl_sets_new(s->plan->n_subqueries);
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);
-    KL_TRY(s->open(s, in.subquery, &in.subquery->all, false, ev, &in.source, err));
+    const struct kl_subquery_link *link = in.subquery->link;
+    struct key_source by_key = {.source = {.next = next_by_key, .close = close_lookup}, .in = &in, .ev = *ev};
+    if (link != NULL) {
+        KL_TRY(kl_sql_eval_range(&link->keys, in.subquery->table, ev, &in.keys, err));
+    }
+    if (link != NULL && link->has_lookup && in.keys.n_in > 0) {
+        by_key.ev.arena = &by_key.arena;
+        by_key.ev.params = &by_key.key;
+        by_key.ev.n_params = 1;
+        in.source = &by_key.source;
+    } else {
+        KL_TRY(s->open(s, in.subquery, &in.subquery->all, false, ev, &in.source, err));
+    }
     enum kl_rc rc = kl_sets_read(s->sets, index, &in, ev, err);
     in.source->close(in.source);
     kl_arena_rewind(ev->arena, mark);
@@ -222,6 +278,13 @@ static struct kl_lookups *lookups_of(struct kl_subqueries *s, unsigned index) {
 static enum kl_rc try_load_set(struct kl_eval *ev, unsigned index, struct kl_lookups *l, struct kl_err *err) {
     bool narrow = ev->subqueries->plan->subqueries[index]->is_narrow;
     l->next_try = narrow ? l->n * FIRST_TRY : UINT64_MAX;
+
+    /* A set with its own subquery, such as the messages of the user's rooms, changes far more often than a few of its
+     * rows. A live query would depend on all of it. */
+    const struct kl_expr *fixed = ev->subqueries->plan->subqueries[index]->fixed;
+    if (ev->reads != NULL && narrow && l->n < LIVE_LOOKUPS && fixed != NULL && fixed->flags & KL_EXPR_SUBQUERY) {
+        return KL_OK;
+    }
     enum kl_rc rc = read_set(ev, index, narrow ? l->n * ROWS_PER_LOOKUP : UINT64_MAX, err);
     if (rc == KL_E_TOO_LARGE) {
         kl_err_clear(err);

@@ -19,12 +19,13 @@ struct kl_set {
     struct kl_val *rows;
     size_t n, width;
 };
-/* The in-memory candidate rows of each policy subquery of a plan. Reference-counted, and immutable once shared with
- * another thread. */
+/* The in-memory candidate rows of each policy subquery of a plan. Reference-counted, and immutable while another
+ * thread reads it. */
 struct kl_sets {
     _Atomic uint32_t refs;
     struct kl_arena arena;
-    size_t bytes; /* total size of all rows, including their strings */
+    size_t bytes;       /* total size of all rows, including their strings */
+    size_t added_bytes; /* size of the rows that kl_sets_edit has added, which `bytes` does not include */
     size_t n;
     struct kl_set items[];
 };
@@ -40,12 +41,19 @@ struct kl_set_input {
     const struct kl_subquery *subquery;
     struct kl_source *source;
     uint64_t max_rows;
-    int64_t unseen_seq; /* rows with this _seq or a higher one are ignored */
+    struct kl_range_values keys; /* rows with other keys are ignored, unless keys.col is -1 */
+    int64_t unseen_seq;          /* rows with this _seq or a higher one are ignored */
 };
 /* Loads the candidate rows of subquery `index` by reading the source to its end. Returns KL_E_TOO_LARGE and leaves the
  * set unloaded if it has more than KL_SET_ROWS_MAX rows, or if the source reaches in->max_rows rows. */
 enum kl_rc kl_sets_read(
     struct kl_sets *s, size_t index, const struct kl_set_input *in, struct kl_eval *ev, struct kl_err *err);
+/* Returns the memory that the sets may use, including the rows that kl_sets_edit may add. */
+size_t kl_sets_reserved_bytes(const struct kl_sets *s);
+/* Adds a row of the table of subquery q to its loaded set, or removes it. `row` is indexed by column. Sets *ret_moved
+ * to the number of moved values. Returns false, and changes nothing, if the row does not fit or is not there. */
+bool kl_sets_edit(struct kl_sets *s, size_t index, const struct kl_subquery *q, const struct kl_val *row, bool adds,
+    size_t *ret_moved);
 /* Returns the index of the first row whose key is greater than or equal to `key`. */
 size_t kl_set_find(const struct kl_set *set, const struct kl_subquery *q, const struct kl_val *key);
 /* Stores the distinct key values of a subquery's cached rows in ret, cast to `type` and in ascending order. The array

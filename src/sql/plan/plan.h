@@ -58,6 +58,11 @@ struct kl_predicate_range {
     const struct kl_expr *lo, *hi;
     bool lo_excl, hi_excl;
     const struct kl_expr *in_set; /* in a subscription: subquery that supplies the values instead of `in` */
+    /* In a subscription, the arms of an OR if they are more selective than this range. Each has a list of values, or
+     * else a condition `when` that reads no row and must be true for the arm to match anything. */
+    const struct kl_predicate_range *arms;
+    size_t n_arms;
+    const struct kl_expr *when;
 };
 /* A predicate range evaluated for one execution, using its parameters, session, now_us and arena. */
 struct kl_range_values {
@@ -176,6 +181,8 @@ struct kl_access_path {
     /* one predicate range per column that the filter constrains, whichever key or index the path uses */
     const struct kl_predicate_range *filter_ranges;
     size_t n_filter_ranges;
+    const struct kl_predicate_range *arm_ranges; /* the arms of an OR, as in kl_predicate_range.arms */
+    size_t n_arm_ranges;
     /* Estimated selectivity: 1000 for one row by primary key, 900 for one row by a unique index, at least 400 for
      * equalities, and at least 200 for a list or range. A path with a lower score does not narrow the scan. */
     int score;

@@ -11,6 +11,16 @@
 
 #define KL_SUBQUERIES_MAX 256 /* maximum number of subqueries in all policy filters of one plan */
 
+/* Describes an EXISTS subquery in a subscription's policy whose key is a column of the subscribed table. A row of its
+ * set can only reveal the rows with that key, and can hide none. */
+struct kl_subquery_link {
+    int16_t col;                 /* column of the subscribed table */
+    struct kl_access_path probe; /* finds the rows of that table in which the column equals parameter 0 */
+    /* The keys that the subscription's filter permits, as a range on the subquery's table. The set omits all others. */
+    struct kl_predicate_range keys;
+    bool has_lookup; /* kl_subquery.lookup uses the key, and needs no other outer value */
+};
+
 /* A subquery in a policy. It reads one SHARED table, whose own policies are part of `fixed`. A join is represented as
  * one subquery nested in another.
  *
@@ -43,6 +53,7 @@ struct kl_subquery {
     struct kl_access_path all; /* access path for `fixed` alone, used to load the subquery's rows into memory */
     /* predicate range implied by `fixed`; a change outside it cannot affect the subquery's cached rows */
     struct kl_predicate_range range;
+    const struct kl_subquery_link *link; /* may be NULL; always NULL outside a subscription */
 };
 
 struct kl_policy_filter_part {

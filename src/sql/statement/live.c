@@ -7,6 +7,7 @@
  * that it would have over HTTP. A query that reads the clock is also re-run as time passes. Random functions are
  * rejected, because they would produce a different result on every run. */
 #include "sql/exec/reads.h"
+#include "sql/bind/policy_keys.h"
 #include "sql/statement/write.h"
 
 /* ---- Row-by-row subscriptions. KL_E_UNSUPPORTED means that the query must be re-run instead. ---- */
@@ -263,6 +264,7 @@ static enum kl_rc bind_rows(struct kl_binder *b, const PgQuery__SelectStmt *s, s
         .arena = b->eb.arena};
     KL_TRY(kl_sql__choose_range(&in, &live->range, err));
     KL_TRY(kl_sql__choose_access(&in, &b->plan->access, err));
+    KL_TRY(kl_sql__link_subqueries(b->plan, err));
     b->plan->live = live;
     b->plan->name = b->table->qualified;
     return KL_OK;

@@ -2,6 +2,7 @@
 #include "storage/scan/deterministic.h"
 
 #include "catalog/index.h"
+#include "sql/exec/exec.h"
 #include "sql/plan/hidden_rows.h"
 #include "storage/scan/policy_state.h"
 
@@ -20,19 +21,6 @@ static enum kl_rc get_column(const struct kl__row_source *s, unsigned col, struc
 
 /* ---- predicate ranges ---- */
 
-static int compare_values(const void *a, const void *b) { return kl_val_cmp(a, b); }
-
-static bool is_in_range(const struct kl_val *v, const struct kl_range_values *d) {
-    if (v->null || d->null == KL_RANGE_NULL) {
-        return v->null && d->null != KL_RANGE_VALUE;
-    }
-    if (d->n_in > 0) {
-        return bsearch(v, d->in, d->n_in, sizeof(*d->in), compare_values) != NULL;
-    }
-    return (d->lo.null || kl_val_cmp(v, &d->lo) >= (d->lo_excl ? 1 : 0)) &&
-           (d->hi.null || kl_val_cmp(&d->hi, v) >= (d->hi_excl ? 1 : 0));
-}
-
 enum kl_rc kl__test_filter_ranges(const struct kl__row_source *s, struct kl_err *err) {
     bool passes = true;
     for (const struct kl_range_values *d = s->filter_ranges; passes && d != NULL; d = d->next) {
@@ -41,7 +29,7 @@ enum kl_rc kl__test_filter_ranges(const struct kl__row_source *s, struct kl_err 
             struct kl_arena_mark mark = kl_arena_mark(&s->policy_state->arena);
             struct kl_val v;
             KL_TRY(get_column(s, (unsigned)d->col, &v, err));
-            passes = is_in_range(&v, d);
+            passes = kl_range_contains(d, &v);
             kl_arena_rewind(&s->policy_state->arena, mark);
         }
     }

@@ -28,7 +28,8 @@ export class Watcher {
       const { schema, rows = [] } = results[i];
       const expected = rows.map((row) => Object.fromEntries(schema!.map((column, k) => [column.name, row[k]])));
       assert.equal(copy.error, undefined, copy.sql);
-      assert.deepEqual(copy.anomalies, [], copy.sql);
+      // A filter that catches up from storage may update or delete a row that the client lacks.
+      if (!copy.hasSeq) assert.deepEqual(copy.anomalies, [], copy.sql);
       assert.deepEqual(copy.snapshot(), canonical(expected), `${copy.sql}\nafter ${since}`);
     }
   }
