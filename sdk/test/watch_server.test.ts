@@ -4,6 +4,7 @@ import { after, before, test } from 'node:test';
 import { createClient, type Client, type Snapshot, type Watch } from '@kalamdb/client';
 import { eventually, scaled, seeded } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
+import { Socket } from '../../tests/it/lib/ws.js';
 
 let server: Server;
 let client: Client;
@@ -209,4 +210,37 @@ test('after random writes by two clients, a watch equals a new SELECT', async ()
       assert.deepEqual(sql.includes('ORDER') ? now : now.sort(), sql.includes('ORDER') ? then : then.sort(), sql);
     });
   }
+});
+
+test('a streamed answer arrives in events of constant size, for every kind of result', async () => {
+  await client.query(`CREATE TABLE w.answers (id INT PRIMARY KEY, at INT, body TEXT);
+    INSERT INTO w.answers VALUES (1, 1, 'a'), (2, 1, repeat('b', 500)), (3, 2, NULL)`);
+  const queries = [
+    'SELECT id, body FROM w.answers ORDER BY id',
+    'SELECT body FROM w.answers ORDER BY id',
+    'SELECT id, body FROM w.answers ORDER BY id LIMIT 5',
+    'SELECT a.id, a.body, b.body AS other FROM w.answers a JOIN w.answers b ON b.id = 2 ORDER BY a.id',
+  ];
+  const ambiguous = 'SELECT at, body FROM w.answers ORDER BY body LIMIT 5'; // only the text distinguishes two rows
+  const watches = [...queries, ambiguous].map((sql) => client.watch<Item>(sql));
+  watches.forEach((watch) => watch.subscribe(() => undefined));
+  const socket = await Socket.open(server.root());
+  queries.forEach((sql, i) => socket.subscribe(`q${i}`, sql, { deltas: true }));
+  socket.subscribe('partial', queries[0], { deltas: true, last_rows: 1 });
+  await Promise.all([...watches.map(live), socket.sync()]);
+  assert.equal((await socket.take(1, 'partial'))[0].code, 'UNSUPPORTED');
+
+  const chunk = '"é\\\n😀'.repeat(10);
+  for (const value of [...Array<string>(8).fill('body || $1'), "'a' || left($1, 1)", 'nullif($1, $1)']) {
+    await other.query(`UPDATE w.answers SET body = ${value} WHERE id = 1`, [chunk]);
+    await socket.sync();
+    for (const [i, sql] of [...queries, ambiguous].entries()) {
+      const expected = (await other.sql<Item>(sql, [])).map((row) => row.body).join();
+      await eventually(() => assert.equal(bodies(watches[i].getSnapshot()), expected, sql));
+    }
+  }
+  const sizes = socket.messages.filter(({ type }) => type === 'change').map((event) => JSON.stringify(event).length);
+  assert.equal(sizes.length, 10 * queries.length);
+  assert.ok(Math.max(...sizes) < 400, String(sizes));
+  await socket.close();
 });

@@ -7,6 +7,7 @@
  *   initial row, insert    selected columns
  *   update rows            selected columns except _deleted; primary key; _seq of the new version
  *   update old_values      selected columns that have changed; primary key; _seq of the old version
+ *   delta rows             primary key; _seq; changed columns, unless text was appended to them
  *   delete old_values      selected columns with _deleted set to true; primary key; _seq of the deletion, or of the
  *                          version that no longer matches the filter
  *
@@ -145,7 +146,42 @@ void kl_live__encode_update(
     kl_buf_putc(out, '{');
     put_replaced(out, q, row, old);
     kl_buf_putc(out, '}');
-    kl_msg_put_update_event_after_old_values(out, NULL);
+    kl_msg_put_update_event_after_old_values(out, &(struct kl_msg_update_event){0});
+}
+
+static bool is_appended(const struct kl_val *old, const struct kl_val *now) {
+    return now->type == KL_T_TEXT && !old->null && !now->null && old->len > 0 && now->len > old->len &&
+           memcmp(old->s, now->s, old->len) == 0;
+}
+
+void kl_live__encode_delta(
+    struct kl_buf *out, const struct kl_plan *q, const struct kl_live__row *row, const struct kl_live__row *old) {
+    const struct kl_plan_live *p = q->live;
+    kl_auto_buf appended;
+    kl_buf_init(&appended, out->limit);
+    kl_buf_putc(&appended, '{');
+    kl_msg_put_update_event(out, NULL);
+    kl_buf_putc(out, '{');
+    for (size_t i = 0; i < p->n_cols; i++) {
+        int c = p->cols[i];
+        if (c == KL_COL_SEQ) {
+            put_seq(out, p->desc[i].name, row->seq);
+        } else if (c >= 0 && is_appended(&old->vals[c], &row->vals[c])) {
+            const struct kl_val tail = kl_val_text(kl_slice_from(kl_val_slice(&row->vals[c]), old->vals[c].len));
+            put_value(&appended, p->desc[i].name, &tail);
+        } else if (c >= 0 && (q->table->cols[c].pk_pos > 0 || !kl_val_same(&old->vals[c], &row->vals[c]))) {
+            put_value(out, p->desc[i].name, &row->vals[c]);
+        }
+    }
+    put_key(out, q, row->vals, false);
+    kl_buf_putc(out, '}');
+    kl_msg_put_update_event_after_rows(out, NULL);
+    kl_buf_putc(out, '{');
+    put_replaced(out, q, row, &(struct kl_live__row){.seq = old->seq});
+    kl_buf_putc(out, '}');
+    kl_buf_putc(&appended, '}');
+    out->failed |= appended.failed;
+    kl_msg_put_update_event_after_old_values(out, &(struct kl_msg_update_event){.appended = kl_buf_view(&appended)});
 }
 
 void kl_live__encode_delete(

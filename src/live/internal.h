@@ -98,8 +98,9 @@ struct kl_live__query {
     uint16_t n_vals, claims_len;
     uint8_t user_len, delegate_len; /* see kl_session_delegate */
     uint8_t ns_len;                 /* length of the namespace for unqualified names; 0 means `default` */
-    uint8_t role : 5;
-    bool has_viewers : 1; /* users whom the policies admit share the result; see struct kl_live__viewer */
+    uint8_t role : 4;
+    bool sends_deltas : 1; /* see kl_live_subscribe.deltas */
+    bool has_viewers : 1;  /* users whom the policies admit share the result; see struct kl_live__viewer */
     bool by_agent : 1;
     bool acts_for_all : 1;
     /* parameter values, followed by their string data, the user name, the claims, the namespace and the delegate */
@@ -228,6 +229,9 @@ void kl_live__encode_batch(
 void kl_live__encode_insert(struct kl_buf *out, const struct kl_plan *p, const struct kl_live__row *row);
 /* Appends an update event. old->vals may be NULL if only the _seq of the old version is known. */
 void kl_live__encode_update(
+    struct kl_buf *out, const struct kl_plan *p, const struct kl_live__row *row, const struct kl_live__row *old);
+/* Appends an update event that has only the changed values, or their appended text, and that identifies the old row. */
+void kl_live__encode_delta(
     struct kl_buf *out, const struct kl_plan *p, const struct kl_live__row *row, const struct kl_live__row *old);
 /* Appends a delete event. `gone` has the values of the deleted row, with the _seq and _prev_seq of the deletion. If
  * `key_only` is set, the primary key is sent without the other values. */

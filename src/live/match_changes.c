@@ -33,7 +33,7 @@
 #define SUMMARY_ROW_STEPS 150
 #define SUMMARY_VISIT_STEPS 10
 
-enum kind { KIND_INSERT = 1, KIND_UPDATE, KIND_DELETE };
+enum kind { KIND_INSERT = 1, KIND_UPDATE, KIND_DELTA, KIND_DELETE };
 
 /* ---- encoding, once for each plan and kind ---- */
 
@@ -48,6 +48,8 @@ static enum kl_rc encode_event(
         kl_live__encode_insert(&r->text, p, &v->new_row);
     } else if (kind == KIND_UPDATE) {
         kl_live__encode_update(&r->text, p, &v->new_row, &v->old);
+    } else if (kind == KIND_DELTA) {
+        kl_live__encode_delta(&r->text, p, &v->new_row, &v->old);
     } else {
         struct kl_live__row gone = {.vals = v->old.vals, .seq = v->change->seq, .prev_seq = v->change->prev_seq};
         kl_live__encode_delete(&r->text, p, &gone, false);
@@ -160,6 +162,10 @@ static void match_group(struct kl_live__registry *r, struct kl_live__versions *v
     int kind = KIND_DELETE;
     if (new_matches) {
         kind = old_matches ? KIND_UPDATE : KIND_INSERT;
+    }
+    /* A STREAM table is loaded without a snapshot, so the client may lack the old version. */
+    if (kind == KIND_UPDATE && g->query->sends_deltas && kl_table_is_stored(v->table)) {
+        kind = KIND_DELTA;
     }
 
     struct kl_frame *event;

@@ -68,7 +68,7 @@ static struct kl_live__query *create_query(const struct kl_bound *b, const struc
     q->plan = b->plan;
     kl_plan_ref(q->plan);
     q->n_vals = (uint16_t)b->n_vals;
-    q->role = session->role & 0x1f;
+    q->role = session->role & 0xf;
     q->has_viewers = kl_live__query_is_rerun(q) && kl_admission_applies(q->plan->query);
     q->by_agent = session->agent != NULL;
     q->acts_for_all = session->acts_for_all;
@@ -132,6 +132,9 @@ enum kl_rc kl_live__query_bind_again(struct kl_live__hub *h, const struct kl_liv
     kl_buf_init(&text, 2 * KL_LIVE__QUERY_MAX);
     kl_live__query_text(q, &text);
     enum kl_rc rc = kl_live__query_bind(h, &rebind_session, kl_buf_view(&text), &(struct kl_params){0}, ret, NULL, err);
+    if (rc == KL_OK) {
+        (*ret)->sends_deltas = q->sends_deltas;
+    }
     kl_buf_deinit(&text);
     return rc;
 }
@@ -181,7 +184,8 @@ uint32_t kl_live__query_hash(const struct kl_live__query *q) {
 
 bool kl_live__query_equal(const struct kl_live__query *a, const struct kl_live__query *b) {
     if (a->plan != b->plan || a->n_vals != b->n_vals || a->has_viewers != b->has_viewers ||
-        a->by_agent != b->by_agent || !kl_slice_eq(query_delegate(a), query_delegate(b))) {
+        a->sends_deltas != b->sends_deltas || a->by_agent != b->by_agent ||
+        !kl_slice_eq(query_delegate(a), query_delegate(b))) {
         return false;
     }
     if (!a->has_viewers && (!kl_slice_eq(kl_live__query_user(a), kl_live__query_user(b)) ||

@@ -53,6 +53,7 @@ static enum kl_rc execute(struct run *r, const struct kl_live__viewer *viewer, s
 static enum kl_rc compute_rows(struct run *r, struct kl_live__result *to, kl_query_fn *evaluate) {
     const struct kl_plan *plan = r->refresh->query->plan;
     struct kl_live__key_sink keys;
+    kl_live__result_use_deltas(to, r->refresh->query->sends_deltas);
     kl_live__result_expect_seq(to, plan->has_row_seq);
     r->maintenance.sink = kl_live__key_sink_init(&keys, plan, kl_live__result_sink(to));
     enum kl_rc rc =

@@ -12,6 +12,8 @@
 #define NAMES_BYTES ((size_t)4 << 20) /* space for the column names of the two rows in a message */
 #define SUFFIX_BYTES 12               /* space for the suffix of a duplicate name (_2 to _4294967295) and a NUL */
 #define NEW_ROW UINT32_MAX
+#define SHORT_CELL_BYTES 64      /* without a row key, cells up to this size identify the old row of a delta */
+#define COMPARED_ROWS_MAX 100000 /* maximum number of rows that one run compares to show that they do */
 
 struct kl_live__result {
     struct kl_sink sink;
@@ -26,7 +28,7 @@ struct kl_live__result {
     struct kl_buf origins;    /* for each row of the run, its position in `last` (uint32_t), or NEW_ROW */
     size_t kept_bytes;        /* size of the text of the kept rows */
     size_t last_bytes;        /* size of last.text */
-    bool ended;
+    bool ended, uses_deltas;
     struct kl_live__text_rows last; /* rows of the current result, with which the next run is compared; owned */
     size_t n_row_key;
     uint16_t row_key[];
@@ -190,6 +192,8 @@ struct kl_sink *kl_live__result_sink(struct kl_live__result *r) {
 
 void kl_live__result_expect_seq(struct kl_live__result *r, bool has_seq) { r->has_seq = has_seq; }
 
+void kl_live__result_use_deltas(struct kl_live__result *r, bool uses) { r->uses_deltas = uses; }
+
 int64_t kl_live__result_seq(const struct kl_live__result *r, size_t i) { return r->last.rows[i].seq; }
 
 static int compare_descending(const void *a, const void *b) {
@@ -351,8 +355,80 @@ struct differ {
     struct kl_buf out;
     kl_live__result_change_fn *on_change;
     void *ctx;
+    size_t n_compared;
     bool failed;
 };
+
+/* Returns the number of rows that have all short cells of `row`. */
+static size_t count_similar(const struct kl_live__text_rows *t, struct kl_slice row) {
+    size_t n = 0;
+    for (size_t i = 0; i < t->n; i++) {
+        bool is_similar = true;
+        for (struct kl_slice a = row, b = kl_live__row_text(t, i); is_similar && a.len > 0;) {
+            struct kl_slice cell = next_cell(&a), other = next_cell(&b);
+            is_similar = cell.len > SHORT_CELL_BYTES || kl_slice_eq(cell, other);
+        }
+        n += is_similar;
+    }
+    return n;
+}
+
+/* Returns true if a client can find the old row of an update without its long cells. It may already have applied any of
+ * the other changes. */
+static bool can_send_delta(struct differ *t, size_t old, size_t new_) {
+    const struct kl_live__result *r = t->result;
+    if (!r->uses_deltas || r->n_row_key > 0) {
+        return r->uses_deltas;
+    }
+    struct kl_slice row = kl_live__row_text(&t->old, old);
+    const struct kl_live__text_rows replacement = {&t->new_.rows[new_], t->new_.text, 1};
+    return row.len > SHORT_CELL_BYTES && (t->n_compared += r->last.n + t->new_.n) <= COMPARED_ROWS_MAX &&
+           count_similar(&r->last, row) == 1 && count_similar(&t->new_, row) == count_similar(&replacement, row);
+}
+
+/* Adds a member to an object of which `out` ends with the brace or a member. */
+static void put_member(struct kl_buf *out, struct kl_slice label, const char *prefix, struct kl_slice value) {
+    kl_buf_puts(out, out->len > 0 && out->data[out->len - 1] != '{' ? "," : "");
+    kl_buf_slice(out, label);
+    kl_buf_puts(out, prefix);
+    kl_buf_slice(out, value);
+}
+
+/* Encodes an update as a delta. A JSON string without its closing quote is a prefix of any longer version. */
+static void put_delta(struct differ *t, struct kl_slice old, struct kl_slice new_) {
+    const struct kl_live__result *r = t->result;
+    struct kl_slice labels = kl_buf_view(&r->labels);
+    kl_auto_buf identity = {.limit = t->out.limit}, appended = {.limit = t->out.limit};
+    kl_msg_put_update_event(&t->out, NULL);
+    kl_buf_putc(&t->out, '{');
+    kl_buf_putc(&identity, '{');
+    kl_buf_putc(&appended, '{');
+    for (size_t c = 0; c < r->n_cols; c++) {
+        struct kl_slice label = next_cell(&labels), was = next_cell(&old), is = next_cell(&new_);
+        bool is_key = false;
+        for (size_t k = 0; k < r->n_row_key; k++) {
+            is_key |= r->row_key[k] == c;
+        }
+        if (is_key || (r->n_row_key == 0 && was.len <= SHORT_CELL_BYTES)) {
+            put_member(&identity, label, "", was);
+        }
+        if (r->cols[c].type.id == KL_T_TEXT && was.ptr[0] == '"' && is.len > was.len &&
+            memcmp(was.ptr, is.ptr, was.len - 1) == 0) {
+            put_member(&appended, label, "\"", kl_slice_from(is, was.len - 1));
+        } else if (is_key || !kl_slice_eq(was, is)) {
+            put_member(&t->out, label, "", is);
+        }
+    }
+
+    kl_buf_putc(&t->out, '}');
+    kl_msg_put_update_event_after_rows(&t->out, NULL);
+    kl_buf_slice(&t->out, kl_buf_view(&identity));
+    kl_buf_putc(&t->out, '}');
+    kl_buf_putc(&appended, '}');
+    kl_msg_put_update_event_after_old_values(
+        &t->out, &(struct kl_msg_update_event){.appended = kl_buf_view(&appended)});
+    t->failed |= identity.failed || appended.failed;
+}
 
 /* Encodes one insert, update or delete and passes it to the callback. `old` and `new_` are 1-based row numbers, and 0
  * means that the row does not exist in that run. */
@@ -366,12 +442,14 @@ static void emit_change(struct differ *t, size_t old, size_t new_) {
         kl_msg_put_insert_event(&t->out, NULL);
         put_row(t->result, &t->new_, new_ - 1, &t->out);
         kl_msg_put_insert_event_after_rows(&t->out, NULL);
+    } else if (can_send_delta(t, old - 1, new_ - 1)) {
+        put_delta(t, kl_live__row_text(&t->old, old - 1), kl_live__row_text(&t->new_, new_ - 1));
     } else {
         kl_msg_put_update_event(&t->out, NULL);
         put_row(t->result, &t->new_, new_ - 1, &t->out);
         kl_msg_put_update_event_after_rows(&t->out, NULL);
         put_row(t->result, &t->old, old - 1, &t->out);
-        kl_msg_put_update_event_after_old_values(&t->out, NULL);
+        kl_msg_put_update_event_after_old_values(&t->out, &(struct kl_msg_update_event){0});
     }
     t->failed = t->failed || t->out.failed;
     if (!t->failed) {

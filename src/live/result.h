@@ -4,9 +4,9 @@
  * kl_live__result_adopt and sends all rows to the clients (kl_live__result_cols, kl_live__result_row). Otherwise
  * kl_live__result_diff produces the changes that bring a client's copy up to date.
  *
- * Applied in order, the changes turn the old rows into exactly the new ones. Each change carries complete rows. A
- * client finds the old row by the query's row key if there is one, and otherwise by all its values; among equal rows it
- * may choose any.
+ * Applied in order, the changes turn the old rows into exactly the new ones. Except for deltas, they carry complete
+ * rows. A client finds the old row by the query's row key if there is one, and otherwise by all its values; among equal
+ * rows it may choose any.
  *
  * This module does not depend on queries, subscriptions, storage or threads. Only one thread at a time may use a
  * result. */
@@ -37,6 +37,8 @@ size_t kl_live__result_pending(const struct kl_live__result *r);
 /* Declares whether the query's next run returns the _seq of each row as an extra last column, which is not part of the
  * result. */
 void kl_live__result_expect_seq(struct kl_live__result *r, bool has_seq);
+/* Chooses whether kl_live__result_diff encodes updates as deltas (docs/reference/websocket.md). */
+void kl_live__result_use_deltas(struct kl_live__result *r, bool uses);
 /* Returns the _seq of row i after a successful run, or 0 if the run returned no _seq column. */
 int64_t kl_live__result_seq(const struct kl_live__result *r, size_t i);
 /* Returns a threshold such that exactly the newest `n` rows have a _seq at or above it. Returns 0 if all rows qualify

@@ -102,6 +102,10 @@ static bool check_options(struct kl_live__sub *s, const struct kl_live__query *q
             (long long)o->last_rows, (long long)kl_live__sub_batch_size(s));
         return reject_request(s->client, kl_live__sub_id(s), "UNSUPPORTED", text);
     }
+    if (last_rows && req->deltas) {
+        return reject_request(s->client, kl_live__sub_id(s), "UNSUPPORTED",
+            "deltas cannot be combined with last_rows; use ORDER BY ... DESC LIMIT n instead");
+    }
     if (last_rows && kl_live__query_is_rerun(q) && !q->plan->has_row_seq) {
         return reject_request(s->client, kl_live__sub_id(s), "UNSUPPORTED",
             "last_rows requires a query on one table without LIMIT; use ORDER BY ... DESC LIMIT n instead");
@@ -154,6 +158,7 @@ static enum kl_rc bind_sub(struct kl_live_client *c, const struct kl_live_subscr
 
     *ret = create_sub(c, req, &in_text, as);
     *ret_query = q;
+    q->sends_deltas = req->deltas;
     if (as.len > 0) {
         kl_engine_audit_act_as(e, &session, KL_PLAN_SUBSCRIBE, &arena);
     }

@@ -756,6 +756,8 @@ export interface SubscribeOptions {
   batch_size?: number;
   /** If true, the server also reports when rows are archived to the table's storage. */
   flush_events?: boolean;
+  /** If true, updates may omit unchanged and old values, and send only the text that was appended to a column. */
+  deltas?: boolean;
 }
 
 /** Ends a live query, a consumer or a read of a stream. The server does not respond. */
@@ -979,6 +981,11 @@ export interface UpdateEvent {
   rows: Row[];
   /** The previous values of the changed columns, and the columns that identify each row. */
   old_values: Row[];
+  /**
+   * Present if the event is a delta of one row: the text to append to each of these columns. Columns that `rows` omits
+   * too are unchanged.
+   */
+  appended?: Record<string, string>;
 }
 
 /** Rows were removed from the result. */

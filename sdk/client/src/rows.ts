@@ -8,12 +8,16 @@ import type { LiveEvent } from './live.js';
 import type { Cell, Change, Column, InitialDataBatch, Row, SubscriptionAck } from './messages.js';
 import { compareRows } from './order.js';
 
+type Update = Extract<Change, { change_type: 'update' }>;
+
 export interface Rows<T> {
   /**
    * Applies an event. Returns true if `list` is now a consistent result: a load has finished, or a change is fully
    * applied.
    */
   apply(event: LiveEvent): boolean;
+  /** Converts a delta into the update that it stands for, before `apply`. Returns undefined if its row is unknown. */
+  expand(delta: Update): Update | undefined;
   /** Returns the last complete result. The array and its objects stay the same until the rows change. */
   list(): readonly T[];
   /** False while rows are being loaded. */
@@ -69,6 +73,9 @@ const isSame = (a: Cell, b: Cell) => a === b || (Array.isArray(a) && JSON.string
 /** Returns the names of the columns that are flagged as the primary key. */
 export const keysOf = (schema: readonly Column[]) =>
   schema.filter((column) => column.flags?.includes('pk')).map((column) => column.name);
+
+const hasVersion = (schema: readonly Column[]) =>
+  schema.some((column) => column.name === '_seq' && column.flags?.includes('uq'));
 
 /** Returns a string that identifies a row by the values of its `keys` columns. */
 export const idOf = (row: Row, keys: readonly string[]) =>
@@ -133,13 +140,12 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T): Rows<T> 
     }
     defaults = ack.defaults;
     const primary = keysOf(schema);
-    const hasVersion = schema.some((column) => column.name === '_seq' && column.flags?.includes('uq'));
     if (primary.length > 0) {
       by = 'pk';
       keys = primary;
     } else {
-      by = hasVersion ? '_seq' : 'values';
-      keys = hasVersion ? ['_seq'] : schema.map((column) => column.name);
+      by = hasVersion(schema) ? '_seq' : 'values';
+      keys = hasVersion(schema) ? ['_seq'] : schema.map((column) => column.name);
     }
     const order = ack.order ?? [];
     hidden = order.filter((term) => term.hidden).map((term) => term.column);
@@ -211,14 +217,38 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T): Rows<T> 
     replace(old, entry);
   }
 
+  const previousId = (oldValues: Row) => (by === '_seq' ? String(oldValues._prev_seq) : idOf(oldValues, keys));
+
   function change(event: Exclude<Change, { change_type: 'flush' }>): void {
     const old = 'old_values' in event ? event.old_values : [];
-    const known = (values: Row) => take(index, by === '_seq' ? String(values._prev_seq) : idOf(values, keys));
+    const known = (values: Row) => take(index, previousId(values));
     if ('rows' in event) {
       event.rows.forEach((values, i) => add(values, old[i] && known(old[i])));
     } else {
       old.forEach((values) => replace(known(values)));
     }
+  }
+
+  function expand({ appended = {}, ...event }: Update): Update | undefined {
+    const [[values], [identity]] = [event.rows, event.old_values];
+    const matches = ({ row }: Entry<T>) => Object.keys(identity).every((name) => isSame(row[name], identity[name]));
+    const found = by === 'values' ? [...index.values()].find(matches) : index.get(previousId(identity));
+    if (!found) {
+      return undefined;
+    }
+    const changed = { ...values };
+    for (const [name, text] of Object.entries(appended)) {
+      changed[name] = `${found.row[name]}${text}`;
+    }
+
+    // Only a re-evaluated query sends complete old rows, and `_deleted` in an update.
+    const isFilter = hasVersion(schema);
+    const previous = Object.entries(found.row).filter(([name]) => !isFilter || name in changed);
+    const row = { ...found.row, ...changed };
+    if (isFilter) {
+      delete row._deleted;
+    }
+    return { ...event, rows: [row], old_values: [{ ...Object.fromEntries(previous), ...identity }] };
   }
 
   function finish(): void {
@@ -258,6 +288,7 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T): Rows<T> 
       return list;
     },
     create,
+    expand,
     rename(id, key) {
       names.set(id, key);
       const entry = take(index, id);

@@ -193,7 +193,9 @@ export function createConnection(
     const from = lastSeq ?? (ack ? undefined : query.from);
     // The server must send all `lastRows` rows in a single batch.
     const batch_size = lastRows && lastRows > (batchSize ?? 1000) ? lastRows : batchSize;
-    const options = { from, last_rows: from ? undefined : lastRows, batch_size };
+    // A delta needs the previous version of any row. The SQL text can also have options that omit rows.
+    const deltas = (shared.rows && lastRows === undefined && !/\boptions\s*\(/i.test(sql)) || undefined;
+    const options = { from, last_rows: from ? undefined : lastRows, batch_size, deltas };
     socket!.send({ type: 'subscribe', subscription: { id, sql, params: params?.slice(), options } });
   }
 
@@ -242,7 +244,19 @@ export function createConnection(
     take(shared, resync ? { ...message, resync } : message);
   }
 
-  function take(shared: Shared, event: DataEvent): void {
+  function reload(shared: Shared): void {
+    forget(shared);
+    shared.isRestarting = true;
+    if (shared.socket?.state === 'open') {
+      start(shared);
+    }
+  }
+
+  function take(shared: Shared, received: DataEvent): void {
+    const event = 'appended' in received ? shared.rows?.expand(received) : received;
+    if (!event) {
+      return reload(shared);
+    }
     shared.lastSeq = highestSeq(event, shared.lastSeq);
     shared.rows?.apply(event);
     notifyAll(shared, event);
@@ -431,11 +445,7 @@ export function createConnection(
     reload(id) {
       const shared = all.get(id);
       if (shared) {
-        forget(shared);
-        shared.isRestarting = true;
-        if (shared.socket?.state === 'open') {
-          start(shared);
-        }
+        reload(shared);
       }
     },
     close() {

@@ -103,7 +103,8 @@ const wrapSocket =
 
     const send: typeof socket.send = (message) => {
       if (message.type === 'subscribe') {
-        const { id, sql } = message.subscription!;
+        const { id, sql, options } = message.subscription!;
+        delete options?.deltas; // decryption needs complete rows
         subscriptions.set(id, { ...subscriptions.get(id), sql });
       } else if (message.type === 'unsubscribe') {
         subscriptions.delete(message.subscription_id);

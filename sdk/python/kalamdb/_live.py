@@ -6,6 +6,7 @@ application, so a slow application skips intermediate results, and no queue grow
 
 import asyncio
 import random
+import re
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Generic
@@ -119,7 +120,9 @@ class AsyncWatch(Generic[Model]):
         if success["user"] != self._user:
             self._user = success["user"]
             self._rows.position = None
-        options = {} if self._rows.position is None else {"from": str(self._rows.position)}
+        options: Json = {} if self._rows.position is None else {"from": str(self._rows.position)}
+        # A delta needs the previous version of any row, which options in the SQL text can omit.
+        options["deltas"] = not re.search(r"(?i)\boptions\s*\(", self._query["sql"])
         subscription = {"id": "rows", **self._query, "options": options}
         return msgspec.json.encode({"type": "subscribe", "subscription": subscription}).decode()
 

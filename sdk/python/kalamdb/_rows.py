@@ -67,7 +67,11 @@ class Rows(Generic[Model]):
             return False
         rows, old_values = message.get("rows", ()), message.get("old_values", ())
         for values, old in itertools.zip_longest(rows, old_values):
+            if "appended" in message and not self._is_unique:  # A delta omits the long values of the old row.
+                old = next(equal[0].row for equal in self._entries.values() if old.items() <= equal[0].row.items())
             previous = self._take({"_seq": old.get("_prev_seq")} if self._by_version else old) if old else None
+            if previous and "appended" in message:
+                values |= {name: previous.row[name] + text for name, text in message["appended"].items()}
             if values is not None:
                 self._add(values, previous)
         control = message.get("batch_control", {})

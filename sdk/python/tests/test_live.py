@@ -81,3 +81,13 @@ async def test_a_failure_of_the_token_function_is_retried(admin: Kalam, proxy: P
         proxy.offline = False
         await reach(live, [{"id": 1}])
     assert not outcomes
+
+
+@pytest.mark.parametrize("columns", ["id, body", "body", "id + 1 AS n, body"])
+async def test_appended_text(db: AsyncKalam, table: str, columns: str) -> None:
+    await db.execute(f"INSERT INTO {table} (id, body) VALUES (1, repeat('a', 100)), (2, repeat('a', 100))")
+    sql = f"SELECT {columns} FROM {table} ORDER BY id"
+    async with db.watch(sql) as live:
+        for _ in range(3):
+            await db.execute(f"UPDATE {table} SET body = body || 'é' WHERE id = 2")
+            await reach(live, await db.sql(sql))

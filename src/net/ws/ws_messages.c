@@ -306,6 +306,7 @@ static void subscribe_one(struct kl_net__ws *ws, const struct kl_msg_subscriptio
                                       .last_rows = value_of(&o->last_rows),
                                       .batch_size = value_of(&o->batch_size),
                                       .flushes = o->flush_events,
+                                      .deltas = o->deltas,
                                       .client_ip = kl_slice_str(ip)});
 }
 

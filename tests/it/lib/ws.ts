@@ -30,6 +30,7 @@ export interface SubscribeOptions {
   last_rows?: number;
   batch_size?: number;
   flush_events?: boolean;
+  deltas?: boolean;
 }
 
 export interface OpenOptions {
