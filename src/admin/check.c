@@ -8,7 +8,7 @@
  *   - the next table id is not already in use
  *   - every file in the storage `local` is an upload or a segment, is scheduled for deletion, or is in a location
  *     where statements may write (COPY ... TO STORAGE) */
-#include "admin/check.h"
+#include "admin/check_files.h"
 #include "modules/users/erasure.h"
 #include "storage/scan/storages.h"
 #include "storage/writer/module.h"
@@ -27,6 +27,7 @@
 struct check {
     struct kl_engine engine; /* partially initialized, with only the parts that reads need */
     struct kl_check_report *report;
+    bool only_existence;  /* checks only that the referenced files exist */
     struct kl_map files;  /* paths in the storage `local` that a record in the store references */
     struct kl_map erased; /* users whose erasure is in progress */
     struct kl_table *table;
@@ -176,6 +177,21 @@ static void mark_referenced(struct check *c, const char *storage_id, const char 
     }
 }
 
+/* Reports a missing file. Returns any other error, so that an unavailable storage causes only one timeout. */
+static enum kl_rc check_exists(struct check *c, const char *storage_id, const char *path, struct kl_err *err) {
+    struct kl__open_storage *o;
+    uint64_t size;
+    KL_TRY(kl__archive_open(&c->engine, storage_id, &o, err));
+    enum kl_rc rc = kl_object_store_size(kl__archive_blob(o), path, &size, NULL, err);
+    kl__archive_close(&c->engine, o);
+    if (rc != KL_E_NOT_FOUND) {
+        return rc;
+    }
+    report_problem(c, "file %s in storage \"%s\" is missing", path, storage_id);
+    kl_err_clear(err);
+    return KL_OK;
+}
+
 /* Verifies that a segment starts after `before`, the last _seq of the previous segment, and that its file is intact. */
 static void check_segment(struct check *c, const struct kl_segment *s, int64_t before, struct kl_err *err) {
     char path[KL__SEGMENT_PATH_BYTES];
@@ -198,6 +214,7 @@ static void check_segment(struct check *c, const struct kl_segment *s, int64_t b
     kl_err_clear(err);
 }
 
+/* Verifies the segments of the current partition. */
 static enum kl_rc check_segments(struct check *c, struct kl_err *err) {
     struct kl__partition p = {.engine = &c->engine, .table = c->table, .scope = *c->scope};
     struct kl_arena arena;
@@ -207,7 +224,11 @@ static enum kl_rc check_segments(struct check *c, struct kl_err *err) {
     kl_arena_init(&arena, RECORD_BYTES);
     enum kl_rc rc = kl__segments(&p, &arena, &list, &n, err);
     for (size_t i = 0; rc == KL_OK && i < n; i++) {
-        check_segment(c, &list[i], before, err);
+        if (!c->only_existence) {
+            check_segment(c, &list[i], before, err);
+        } else if (list[i].rows > 0 && !c->is_being_erased) {
+            rc = check_exists(c, list[i].storage_id, list[i].path, err);
+        }
         before = list[i].last_seq;
     }
     kl_arena_deinit(&arena);
@@ -224,6 +245,10 @@ static enum kl_rc check_partition(void *ctx, const struct kl_scope *scope, struc
     memset(c->omitted, 0, sizeof(c->omitted));
     c->report->partitions++;
     enum kl_rc rc = check_segments(c, err);
+    if (c->only_existence) {
+        c->scope = NULL;
+        return rc;
+    }
     if (rc == KL_OK && !c->is_being_erased) {
         rc = kl__each_row(&c->engine, &at, check_row, c, err);
     }
@@ -325,14 +350,17 @@ static enum kl_rc check_uploads(void *ctx, const struct kl_scope *scope, struct 
             c->report->files += !known;
             bytes += f.size;
             mark_referenced(c, storage_id, path);
-            if (!known && !f.is_new && kl_map_get(&c->erased, scope->user) == NULL) {
+            bool must_exist = !known && !f.is_new && kl_map_get(&c->erased, scope->user) == NULL;
+            if (must_exist && c->only_existence) {
+                rc = check_exists(c, storage_id, path, err);
+            } else if (must_exist) {
                 check_upload(c, &f, storage_id, path, err);
             }
         }
         kl_arena_rewind(&c->arena, mark);
     }
     rc = kl_iter_end(it, rc, err);
-    if (rc == KL_OK) {
+    if (rc == KL_OK && !c->only_existence) {
         rc = check_total_size(c, scope, bytes, err);
     }
     c->scope = NULL;
@@ -455,9 +483,11 @@ static enum kl_rc check_counter(struct check *c, struct kl_err *err) {
     return rc;
 }
 
-enum kl_rc kl__check_directory(const struct kl_engine_options *o, const struct kl__engine_registry *registry,
-    struct kl_check_report *report, struct kl_err *err) {
+/* Runs all checks, or only the search for missing files. */
+static enum kl_rc run_check(const struct kl_engine_options *o, const struct kl__engine_registry *registry,
+    bool only_existence, struct kl_check_report *report, struct kl_err *err) {
     struct check c = {.engine = {.options = *o, .user_shards = kl_catalog_user_shards(o->catalog)}, .report = report};
+    c.only_existence = only_existence;
     c.engine.registry = *registry;
     c.engine.n_shards = KL_SHARD_USER0 + c.engine.user_shards;
     kl_map_init(&c.files);
@@ -471,16 +501,16 @@ enum kl_rc kl__check_directory(const struct kl_engine_options *o, const struct k
     if (rc == KL_OK) {
         rc = kl__erasures_each(&c.engine, record_erasure, &c, err);
     }
-    if (rc == KL_OK) {
+    if (rc == KL_OK && !c.only_existence) {
         rc = check_counter(&c, err);
     }
     if (rc == KL_OK) {
         rc = check_tables(&c, err);
     }
-    if (rc == KL_OK) {
+    if (rc == KL_OK && !c.only_existence) {
         rc = check_modules(&c, err);
     }
-    if (rc == KL_OK) {
+    if (rc == KL_OK && !c.only_existence) {
         rc = check_files(&c, err);
     }
     kl_tag_map_reset();
@@ -491,4 +521,13 @@ enum kl_rc kl__check_directory(const struct kl_engine_options *o, const struct k
     kl_map_deinit(&c.files);
     kl_map_deinit(&c.erased);
     return rc;
+}
+
+enum kl_rc kl__check_directory(const struct kl_engine_options *o, const struct kl__engine_registry *registry,
+    struct kl_check_report *report, struct kl_err *err) {
+    return run_check(o, registry, false, report, err);
+}
+
+enum kl_rc kl_check_files_exist(const struct kl_engine_options *o, struct kl_check_report *report, struct kl_err *err) {
+    return run_check(o, &(struct kl__engine_registry){0}, true, report, err);
 }

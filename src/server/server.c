@@ -21,6 +21,7 @@
 #include "server/databases.h"
 #include "server/local_storage.h"
 #include "sql/settings/database.h"
+#include "admin/check_files.h"
 
 #include <errno.h>
 #include <stdio.h>
@@ -621,15 +622,13 @@ static enum kl_rc print_digest(struct kl_kv *store, struct kl_err *err) {
     return rc == KL_E_NOT_FOUND ? KL_OK : rc;
 }
 
-/* Opens the data directory, checks it, and prints each problem and a summary. Returns KL_E_CORRUPT if there are
- * problems. */
-static enum kl_rc check(struct kl_server *s, struct kl_err *err) {
-    struct kl_check_report r = {.on_problem = print_problem};
+/* Opens the data directory, and returns the options that a check needs. */
+static enum kl_rc open_for_check(struct kl_server *s, struct kl_engine_options *ret, struct kl_err *err) {
     KL_TRY(require_database(s->config->storage_data_path, err));
     KL_TRY(open_data_dir(s, err));
     KL_TRY(open_store(s, kl_server_is_clustered(s->config), err));
     KL_TRY(kl_server_locate_storage(s, false, err));
-    const struct kl_engine_options o = {.store = s->store,
+    *ret = (struct kl_engine_options){.store = s->store,
         .catalog = s->catalog,
         .temp_dir = s->temp_dir,
         .storage_dir = s->storage_dir,
@@ -641,6 +640,15 @@ static enum kl_rc check(struct kl_server *s, struct kl_err *err) {
             .local_credentials = s->config->storage_local_credentials,
             .local_config = s->config->storage_local_config},
         .credentials_secret = s->config->storage_credentials_secret};
+    return KL_OK;
+}
+
+/* Opens the data directory, checks it, and prints each problem and a summary. Returns KL_E_CORRUPT if there are
+ * problems. */
+static enum kl_rc check(struct kl_server *s, struct kl_err *err) {
+    struct kl_check_report r = {.on_problem = print_problem};
+    struct kl_engine_options o;
+    KL_TRY(open_for_check(s, &o, err));
     KL_TRY(kl_engine_check(&o, &r, err));
     KL_TRY(print_digest(s->store, err));
     printf("%llu tables, %llu partitions, %llu rows, %llu files: ", (unsigned long long)r.tables,
@@ -670,6 +678,26 @@ enum kl_rc kl_server_check(const struct kl_config *config, struct kl_err *err) {
     return rc;
 }
 
+/* Prints the files that a recovered node lacks. They do not fail the recovery, because the node may have the only copy
+ * of the other data, and because log entries that its store has not applied may delete the references. */
+static void print_missing_files(const struct kl_config *config) {
+    struct kl_server s = {.config = config, .lock_fd = -1};
+    struct kl_check_report r = {.on_problem = print_problem};
+    struct kl_engine_options o;
+    struct kl_err err = {0};
+    pthread_mutex_init(&s.cpu_lock, NULL);
+    pthread_mutex_init(&s.reload_lock, NULL);
+    if (open_for_check(&s, &o, &err) != KL_OK || kl_check_files_exist(&o, &r, &err) != KL_OK) {
+        printf("Warning: could not check the archived and uploaded files: %s\n", err.msg);
+    }
+    if (r.problems > 0) {
+        printf("Warning: %llu file(s) are missing, and queries that need them will fail.\n"
+               "Before you start this server, read \"Missing files\" in docs/operating/cluster-recovery.md.\n",
+            (unsigned long long)r.problems);
+    }
+    kl_server_free(&s);
+}
+
 enum kl_rc kl_server_recover(const struct kl_config *config, struct kl_err *err) {
     struct kl_server s = {.config = config, .lock_fd = -1};
     KL_TRY(require_database(config->storage_data_path, err));
@@ -684,6 +712,9 @@ enum kl_rc kl_server_recover(const struct kl_config *config, struct kl_err *err)
         rc = kl_server_recover_cluster(&s, err);
     }
     kl_server_free(&s);
+    if (rc == KL_OK) {
+        print_missing_files(config);
+    }
     return rc;
 }
 

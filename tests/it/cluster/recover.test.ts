@@ -1,9 +1,10 @@
 // Tests the loss of two of three nodes. The survivor reports the lost quorum, is recovered with --cluster-recover, and
 // rejects the other two when they return with old data.
 import assert from 'node:assert/strict';
-import { rmSync } from 'node:fs';
+import { readdirSync, rmSync } from 'node:fs';
 import { after, before } from 'node:test';
 import { findLeader, makeLeader, recover, startCluster } from '../lib/cluster.js';
+import { flush } from '../lib/cold.js';
 import { eventually } from '../lib/random.js';
 import type { Server } from '../lib/server.js';
 import { describe, test } from '../lib/test.js';
@@ -60,6 +61,7 @@ describe('a cluster that has lost its quorum', { concurrency: false }, () => {
     const { status, text } = recover(survivor);
     assert.match(text, /^Node 3 is now the only server of cluster "cluster", with incarnation 2\./);
     assert.ok(text.includes(position), text);
+    assert.doesNotMatch(text, /Warning/);
     const lastWrite = Date.parse(/last write was at (\S+)\.\n/.exec(text)![1]);
     assert.ok(Math.abs(Date.now() - lastWrite) < 300_000, text);
     assert.equal(status, 0);
@@ -110,4 +112,21 @@ describe('a cluster that has lost its quorum', { concurrency: false }, () => {
       assert.deepEqual(await eventually(() => ids(node)), [1, 3, 4]);
     }
   });
+});
+
+test('a recovery reports missing archived files', { tier: 'slow' }, async (t) => {
+  const pair = await startCluster({ size: 2 });
+  const stop = () => Promise.all(pair.map((n) => n.alive() && n.stop()));
+  t.after(stop);
+  const node = await findLeader(pair);
+  await node.root().all('CREATE TABLE r.t (id INT PRIMARY KEY); INSERT INTO r.t VALUES (1)');
+  await flush(node.root(), 'r.t');
+  await stop();
+  assert.doesNotMatch(recover(node).text, /Warning/);
+
+  const files = readdirSync(node.dataDir, { recursive: true, encoding: 'utf8' });
+  files.filter((file) => file.endsWith('.parquet')).forEach((file) => rmSync(`${node.dataDir}/${file}`));
+  const { status, text } = recover(node);
+  assert.match(text, /table r\.t: file \S+ in storage "local" is missing\nWarning: 1 file/);
+  assert.equal(status, 0);
 });
