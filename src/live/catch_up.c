@@ -19,6 +19,7 @@
  *
  * README.md explains why these steps neither skip nor repeat a change. */
 #include "live/load.h"
+#include "storage/writer/closed_tables.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -53,12 +54,12 @@ static void end_pause(struct kl_task *t) {
 }
 
 /* Requests another sync point after a delay, without holding a load slot in the meantime. */
-static void pause_sub(struct kl_live__sub *s) {
+static void pause_sub(struct kl_live__sub *s, int64_t delay_ms) {
     struct pause *p = kl_xmalloc(sizeof(*p));
     *p = (struct pause){.timer.task.run = end_pause, .sub = s};
     s->flags |= KL_LIVE__SUB_SYNCING;
     s->tasks++;
-    kl_loop_post_later(s->client->hub->loop, &p->timer, KL_LIVE__FROZEN_POLL_MS);
+    kl_loop_post_later(s->client->hub->loop, &p->timer, delay_ms);
 }
 
 static void request_sync_point(struct kl_live__sub *s) {
@@ -132,15 +133,18 @@ void kl_live__sub_deliver(struct kl_live__sub *s, struct kl_frame *f, int64_t se
 
 /* ---- altered tables ---- */
 
-/* Returns true if table `old` has been dropped, even if another table now has the same name. */
+/* Returns true if table `old` has been dropped, even if a newer table now has the same name. A restored table keeps
+ * its creation time, and takes the place of `old`. */
 static bool is_dropped(struct kl_live *l, const struct kl_table *old, const struct kl_live__query *now) {
     if (old == NULL) {
         return false;
     }
     struct kl_cat *cat = kl_catalog_acquire(kl_engine_catalog(l->engine));
     bool dropped = kl_cat_table_by_id(cat, old->id) == NULL;
+    const struct kl_table *t = kl_cat_table(cat, kl_slice_str(old->ns), kl_slice_str(old->name));
+    bool is_restored = dropped && t != NULL && t->type == old->type && t->created_us <= old->created_us;
     kl_cat_release(cat);
-    return dropped || (now != NULL && now->plan->table != NULL && now->plan->table->id != old->id);
+    return !is_restored && (dropped || (now != NULL && now->plan->table != NULL && now->plan->table->id != old->id));
 }
 
 /* Returns true if a label may have been renamed. Both arguments may be NULL. */
@@ -168,8 +172,8 @@ static bool is_same_column(const struct kl_table *t, int a, const struct kl_tabl
 /* Returns true if the schema and the rows that the client received under plan `a` are still correct under plan `b`. */
 static bool is_same_result(const struct kl_plan *a, const struct kl_plan *b) {
     const struct kl_plan_live *p = a->live, *q = b->live;
-    bool same =
-        p->n_cols == q->n_cols && p->n_slots == q->n_slots && a->policy_filter == NULL && b->policy_filter == NULL;
+    bool same = a->table->id == b->table->id && p->n_cols == q->n_cols && p->n_slots == q->n_slots &&
+                a->policy_filter == NULL && b->policy_filter == NULL;
     for (size_t i = 0; same && i < p->n_cols; i++) {
         same = kl_slice_eq(p->desc[i].name, q->desc[i].name) && p->desc[i].flags == q->desc[i].flags;
     }
@@ -193,7 +197,8 @@ static enum kl_rc bind_again(const struct kl_live__sub *s, struct kl_live__query
 }
 
 /* Binds the query to the altered table and moves the subscription to a new group for that query. If that is not
- * possible, ends the subscription and returns false. */
+ * possible, ends the subscription and returns false. While a restore denies access, the subscription keeps its stale
+ * plan, which no sync point accepts. */
 static bool rebind_query(struct kl_live__sub *s) {
     struct kl_live_client *c = s->client;
     const struct kl_live__query *old = s->group->query;
@@ -203,10 +208,19 @@ static bool rebind_query(struct kl_live__sub *s) {
     char dropped[160];
     kl_err_clear(&err);
 
+    kl_auto_cat *cat = kl_catalog_acquire(kl_engine_catalog(c->hub->live->engine));
     enum kl_rc rc = bind_again(s, &q, &err);
     if (is_dropped(c->hub->live, table, q)) {
         snprintf(dropped, sizeof(dropped), "table \"%.*s\" was dropped", KL_FMT(table->qualified));
         kl_live__sub_end(s, "NOT_FOUND", kl_slice_str(dropped));
+    } else if (!kl_live__query_is_rerun(old) && kl__awaits_reopening(c->hub->live->engine, cat, rc) &&
+               kl_live__plan_is_stale(c->hub->live, old->plan)) {
+        kl_live__sub_set_group(s, kl_live__group_new(s, kl_live__query_copy(old)));
+        s->tries = 0;
+        if (!(s->flags & KL_LIVE__SUB_SYNCING) && s->state == KL_LIVE__JOINING) {
+            pause_sub(s, KL__CLOSED_POLL_MS);
+        }
+        return true;
     } else if (rc != KL_OK) {
         kl_err_prefix(&err, "the table was altered");
         kl_live__sub_end(s, rc == KL_E_PERMISSION_DENIED ? "UNAUTHORIZED" : "SCHEMA_CHANGED", kl_slice_str(err.msg));
@@ -437,7 +451,7 @@ static void retry_sync_point(struct kl_live__sub *s, const struct kl_live__sync_
     kl_live__hub_free_slot(p->hub, p->sub);
     if (p->rc == KL_E_WRONG_GROUP) {
         if (kl_live__sub_await_shard(s)) {
-            pause_sub(s);
+            pause_sub(s, KL_LIVE__FROZEN_POLL_MS);
         }
     } else if (!is_rebound && ++s->tries > TRIES_MAX) {
         kl_live__sub_end(s, "SUBSCRIPTION_FAILED",

@@ -133,4 +133,7 @@ static inline bool kl_live__load_page_full(const struct kl_live__load *ld) {
            atomic_load_explicit(&ld->cancelled, memory_order_relaxed);
 }
 
+/* Returns true if a table of an incremental plan has been altered or dropped (sync_point.c). Any thread. */
+bool kl_live__plan_is_stale(struct kl_live *l, const struct kl_plan *plan);
+
 #endif

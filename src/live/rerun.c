@@ -29,6 +29,7 @@
  *
  * Each pending timer, queue entry, run and writer reply has a hold on the group. */
 #include "live/refresh.h"
+#include "storage/writer/closed_tables.h"
 
 /* interval between checks for results that must be freed because their user is evicted from the memory budget */
 #define EVICT_MS 500
@@ -389,7 +390,13 @@ static void rebind_query(struct kl_live__rerun *r) {
     struct kl_err err;
     kl_err_clear(&err);
     const struct kl_session session = kl_live__query_session(g->query);
+    kl_auto_cat *cat = kl_catalog_acquire(kl_engine_catalog(g->hub->live->engine));
     enum kl_rc rc = kl_live__query_bind_again(g->hub, g->query, &session, &q, &err);
+    if (kl__awaits_reopening(g->hub->live->engine, cat, rc)) {
+        r->dirty = true;
+        r->ran_ms = kl_clock_mono_ms() + KL__CLOSED_POLL_MS;
+        return;
+    }
     if (g->query->has_viewers && (rc != KL_OK || !q->has_viewers)) {
         kl_live__query_free(rc == KL_OK ? q : NULL);
         r->closed = true;

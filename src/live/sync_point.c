@@ -11,6 +11,7 @@
 #include "live/registry.h"
 #include "storage/writer/shard_map.h"
 #include "storage/writer/shared_streams.h"
+#include "live/load.h"
 
 #include <stdlib.h>
 
@@ -83,13 +84,7 @@ static bool is_altered(const struct kl_cat *cat, const struct kl_table *bound_ta
     return t == NULL || t->version != bound_table->version;
 }
 
-/* Returns true if the query must be bound again. A registered group needs no catalog lookup, because the writer thread
- * unregisters it when its table is altered. */
-static bool is_stale(struct kl_live *l, const struct kl_live__sync_point *p) {
-    const struct kl_plan *plan = p->group->query->plan;
-    if (!p->join) {
-        return p->group->part == NULL;
-    }
+bool kl_live__plan_is_stale(struct kl_live *l, const struct kl_plan *plan) {
     struct kl_cat *cat = kl_catalog_acquire(kl_engine_catalog(l->engine));
     bool stale = is_altered(cat, plan->table);
     for (size_t i = 0; i < plan->n_subqueries; i++) {
@@ -104,7 +99,8 @@ static bool is_stale(struct kl_live *l, const struct kl_live__sync_point *p) {
 static enum kl_rc take_sync_point(struct kl_live__sync_point *p) {
     struct kl_live *l = p->hub->live;
     uint16_t shard = p->call.shard;
-    if (is_stale(l, p)) {
+    /* A registered group needs no catalog lookup, because it is unregistered when its table is altered. */
+    if (p->join ? kl_live__plan_is_stale(l, p->group->query->plan) : p->group->part == NULL) {
         return KL_E_STALE_PLAN;
     }
     if (shard >= KL_SHARD_USER0 && !kl__serves_shard(l->engine, shard)) {

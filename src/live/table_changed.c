@@ -6,8 +6,6 @@
  * version when they run. The table ID 0 stands for a changed function, which invalidates all of them. */
 #include "live/registry.h"
 
-#include <stdio.h>
-
 /* Invalidates the re-run queries that watch `table`, or all re-run queries if `table` is 0. */
 static void invalidate_table(struct kl_live__registry *r, uint32_t table) {
     for (struct kl_live__map_link *at = kl_live__map_next(&r->parts, NULL); at != NULL;
@@ -22,7 +20,6 @@ static void invalidate_table(struct kl_live__registry *r, uint32_t table) {
 void kl_live__table_changed(void *ctx, unsigned writer, uint32_t table_id, struct kl_table *table, int64_t seq) {
     struct kl_live *l = ctx;
     struct kl_live__registry *all = atomic_load_explicit(&l->registries, memory_order_acquire);
-    char text[160];
     if (all == NULL) {
         return;
     }
@@ -44,12 +41,7 @@ void kl_live__table_changed(void *ctx, unsigned writer, uint32_t table_id, struc
              * group */
             continue;
         }
-        if (table == NULL && bound_table->id == plan->table->id) {
-            snprintf(text, sizeof(text), "table \"%.*s\" was dropped", KL_FMT(bound_table->qualified));
-            kl_live__batch_error(r, g->subquery > 0 ? g->policy_sets->group : g, "NOT_FOUND", text);
-        } else {
-            kl_live__batch_table_altered(r, g->subquery > 0 ? g->policy_sets->group : g, seq);
-        }
+        kl_live__batch_table_altered(r, g->subquery > 0 ? g->policy_sets->group : g, seq);
     }
     kl_live__batches_post(r);
 }

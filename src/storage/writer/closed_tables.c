@@ -3,6 +3,7 @@
 #include "kv/key.h"
 
 #define FORMAT 1
+#define WAIT_US (300 * INT64_C(1000000)) /* limits the wait of live queries, because the restore may have failed */
 
 /* Reads the level that a closed table gets back. Returns KL_E_NOT_FOUND if the table is not closed. */
 static enum kl_rc read_level(struct kl_engine *e, const struct kl_table *t, enum kl_access *ret, struct kl_err *err) {
@@ -12,18 +13,37 @@ static enum kl_rc read_level(struct kl_engine *e, const struct kl_table *t, enum
     char key[KL_TABLE_KEY_BYTES];
     struct kl_pinned record;
     KL_TRY(kl_kv_get(e->options.store, NULL, KL_CF_META, kl_table_key(KL_META_RESTORED, t->id, key), &record, err));
-    int level = record.value.len == 2 && record.value.ptr[0] == FORMAT ? record.value.ptr[1] : 0;
+    struct kl_reader r;
+    kl_reader_init(&r, record.value);
+    int level = kl_read_u8(&r) == FORMAT ? kl_read_u8(&r) : 0;
+    bool is_reopened = record.value.len > 2 && kl_read_le32(&r) < t->version;
     kl_pinned_release(&record);
-    if (level < KL_ACCESS_PUBLIC || level > KL_ACCESS_DBA) {
+    if (r.failed || level < KL_ACCESS_PUBLIC || level > KL_ACCESS_DBA) {
         return kl_fail(err, KL_E_CORRUPT, "the saved access level of table %s is corrupt", t->qualified.ptr);
     }
     *ret = (enum kl_access)level;
-    return KL_OK;
+    return is_reopened ? KL_E_NOT_FOUND : KL_OK;
 }
 
 bool kl__table_is_closed(struct kl_engine *e, const struct kl_table *t) {
     enum kl_access level;
     return read_level(e, t, &level, &(struct kl_err){0}) != KL_E_NOT_FOUND;
+}
+
+static bool has_recently_closed(struct kl_engine *e, const struct kl_cat *cat) {
+    int64_t since_us = kl_clock_wall_us() - WAIT_US;
+    for (size_t i = 0; i < kl_cat_n_tables(cat); i++) {
+        const struct kl_table *t = kl_cat_table_at(cat, i);
+        if (t->versions[t->n_versions - 1].created_us > since_us && kl__table_is_closed(e, t)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+bool kl__awaits_reopening(struct kl_engine *e, const struct kl_cat *before, enum kl_rc rc) {
+    kl_auto_cat *now = kl_catalog_acquire(e->options.catalog);
+    return rc == KL_E_PERMISSION_DENIED && (has_recently_closed(e, before) || has_recently_closed(e, now));
 }
 
 /* Sets the level. Creates a new version even if the level stays DBA, so that standing queries are bound again. */
@@ -58,5 +78,11 @@ enum kl_rc kl__table_reopen(struct kl_engine *e, struct kl_batch *batch, struct 
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
+
+    kl_auto_buf record = {0};
+    kl_buf_u8(&record, FORMAT);
+    kl_buf_u8(&record, (uint8_t)level);
+    kl_buf_le32(&record, t->version);
+    kl_batch_put(batch, KL_CF_META, kl_table_key(KL_META_RESTORED, t->id, key), kl_buf_view(&record));
     return set_level(e, t, level, err);
 }

@@ -2,7 +2,9 @@
  * its standing queries are suspended. The same commit stores the level that the table gets back:
  *
  *   key     KL_META_RESTORED u8 | table id u32 be
- *   value   version u8 (1) | access level u8 */
+ *   value   version u8 (1) | access level u8 | once reopened: the last closed schema version u32
+ *
+ * The record outlives the reopening, because a reader's catalog snapshot may be older than the store. */
 #ifndef KL_STORAGE_WRITER_CLOSED_TABLES_H
 #define KL_STORAGE_WRITER_CLOSED_TABLES_H
 
@@ -10,6 +12,10 @@
 
 /* Returns true if the table, which may be NULL, is closed, or if its record cannot be read. Any thread. */
 bool kl__table_is_closed(struct kl_engine *e, const struct kl_table *t);
+#define KL__CLOSED_POLL_MS 250
+/* Returns true if a live query should be bound again after KL__CLOSED_POLL_MS, because a recently closed table may have
+ * caused its error `rc`. `before` is a snapshot from before the binding. Any thread. */
+bool kl__awaits_reopening(struct kl_engine *e, const struct kl_cat *before, enum kl_rc rc);
 /* Closes a table, unless it is closed. Call in a catalog change, whose batch is `batch`. */
 enum kl_rc kl__table_close(struct kl_engine *e, struct kl_batch *batch, struct kl_table *t, struct kl_err *err);
 /* Reverts kl__table_close, but keeps an access level that an administrator has set since. Call in a catalog change. */

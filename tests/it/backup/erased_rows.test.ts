@@ -10,6 +10,7 @@ import { eventually } from '../lib/random.js';
 import { makeTempDir, Server } from '../lib/server.js';
 import { untilCurrent } from '../lib/standing.js';
 import { test } from '../lib/test.js';
+import { Watcher } from '../lib/watcher.js';
 import { Socket } from '../lib/ws.js';
 
 const [ann, noise] = [randomUUID(), randomBytes(4096)];
@@ -93,6 +94,33 @@ test('restores hide and scrub erased rows, also after a failure', async (t) => {
 
   await restoreAll(root, backup, [server]);
   assert.deepEqual(await ben.rows('SELECT c.peek(), max(body) FROM c.bodies'), [['public', 'public']]);
+});
+
+test('live queries wait for closed tables, and receive no erased row', async (t) => {
+  const server = await Server.start({ env: { KALAMDB_FAULT: 'restore.erase:1' } });
+  t.after(() => server.stop());
+  const root = server.root();
+  const backup = await setUp(root);
+  await root.all(`INSERT INTO c.posts (id) VALUES (5); CREATE TABLE d.links (id INT PRIMARY KEY, label TEXT);
+    CREATE POLICY linked ON d.links FOR SELECT USING (id IN (SELECT id FROM c.posts));
+    INSERT INTO d.links VALUES (1, 'secret'), (2, 'kept'), (5, 'lost')`);
+  const all = 'SELECT id, body, _seq FROM c.posts';
+  const queries = [all, `${all} ORDER BY id DESC LIMIT 2`, 'SELECT count(*) AS n, max(body) AS last FROM c.bodies'];
+  queries.push('SELECT id, label, _seq FROM d.links');
+  const watcher = await Watcher.open(await server.createUser('ben'), queries);
+  watcher.socket.subscribe('changes', all);
+  await watcher.check('subscribing');
+
+  await run(root, `RESTORE DATABASE c FROM '${backup}'`, 'failed');
+  await run(root, `RESTORE DATABASE c FROM '${backup}'`);
+  await watcher.check('the restore');
+  await root.ok('INSERT INTO c.posts (id) VALUES (6)');
+  await watcher.check('an insert');
+  assert.doesNotMatch(JSON.stringify(watcher.socket.messages), /secret|"error"/);
+
+  await root.ok('ALTER TABLE c.posts SET ACCESS LEVEL DBA');
+  await eventually(() => assert.ok(watcher.copies.slice(0, 3).every((copy) => copy.error !== undefined)));
+  await watcher.socket.close();
 });
 
 test('restores scrub erased rows on every node', { tier: 'slow' }, async (t) => {
