@@ -524,7 +524,7 @@ enum kl_rc kl__ddl_check_type_change(struct kl__ddl *d, struct kl_err *err) {
     return rc;
 }
 
-enum kl_rc kl__ddl_check_restored_policies(struct kl_catalog *catalog, struct kl_err *err) {
+enum kl_rc kl__ddl_check_restored_dependents(struct kl_catalog *catalog, struct kl_err *err) {
     const struct kl_transition x = {
         .before = kl__writer_current()->cat, .after = kl_catalog_draft(catalog), .is_restore = true};
     __attribute__((cleanup(kl_definitions_deinit))) struct kl_definitions affected = {0};
@@ -534,7 +534,11 @@ enum kl_rc kl__ddl_check_restored_policies(struct kl_catalog *catalog, struct kl
         const struct kl_definition *old = &affected.items[i];
         struct kl_definition now;
         struct kl_err reason = {0};
-        if (old->kind == KL_DEFINITION_POLICY && old->is_valid && kl_definition_find(old, x.after, &now) &&
+        /* Functions are found by name, so the search also finds those of the backup. */
+        const struct kl_qualified name = {old->ns, old->name};
+        bool is_replaced = old->kind == KL_DEFINITION_FUNCTION && kl_cat_function(x.before, name, old->signature) !=
+                                                                      kl_cat_function(x.after, name, old->signature);
+        if (!is_replaced && old->is_valid && kl_definition_find(old, x.after, &now) &&
             kl_transition_compare(&x, old, &now, &reason) != KL_OK) {
             return fail_changed(old, reason.msg, err);
         }

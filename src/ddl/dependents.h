@@ -10,8 +10,8 @@ enum kl_rc kl__ddl_update_dependents(struct kl__ddl *d, struct kl_err *err);
 /* Fails with SQLSTATE 2BP01 if the ALTER TABLE statement changes the type of a column that a view, policy or trigger
  * uses, and the session follows PostgreSQL's rules. This applies even if only the column's values change. */
 enum kl_rc kl__ddl_check_type_change(struct kl__ddl *d, struct kl_err *err);
-/* Checks that a restore into the draft catalog preserves the meaning of the policies of all other tables. */
-enum kl_rc kl__ddl_check_restored_policies(struct kl_catalog *catalog, struct kl_err *err);
+/* Checks that a restore into the draft catalog preserves the meaning of the definitions that it keeps. */
+enum kl_rc kl__ddl_check_restored_dependents(struct kl_catalog *catalog, struct kl_err *err);
 /* Fails if `a` changes the type of a column whose old values an expression of the table still depends on. */
 enum kl_rc kl__ddl_check_cast_column(const struct kl_table *t, const struct kl_alter *a, struct kl_err *err);
 

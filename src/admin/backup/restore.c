@@ -343,8 +343,8 @@ static enum kl_rc op_switch(struct kl__ddl_change *c, struct kl_err *err) {
     KL_TRY(put_tables(j, c, err));
     /* Check all enum references, because tables in other namespaces may use enums that the restore replaced. */
     KL_TRY(kl_cat_check_types(kl_catalog_draft(catalog), err));
-    /* Check all policies, because those in other namespaces may refer to tables that the restore replaced. */
-    KL_TRY(kl__ddl_check_restored_policies(catalog, err));
+    /* Views, policies and other definitions in other namespaces may refer to objects that the restore replaced. */
+    KL_TRY(kl__ddl_check_restored_dependents(catalog, err));
     bool creates_topic = false;
     for (size_t i = 0; i < j->topics.n; i++) {
         /* A topic that already exists is left unchanged, so that it keeps its messages and the offsets of its consumer

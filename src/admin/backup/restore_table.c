@@ -22,7 +22,7 @@
 #include "admin/backup/restore_groups.h"
 #include "catalog/privilege.h"
 #include "catalog/profiles.h"
-#include "ddl/ddl.h"
+#include "ddl/dependents.h"
 #include "catalog/sequence.h"
 
 #include <stdlib.h>
@@ -155,6 +155,7 @@ static enum kl_rc op_new_table(struct kl__ddl_change *c, struct kl_err *err) {
     KL_TRY(kl__restore_add_table(c, &j->run.tables[0], renamed ? &as : NULL, err));
     KL_TRY(kl_cat_copy_account_keys(c->engine->options.catalog, j->run.tables[0].table, renamed, err));
     KL_TRY(kl_cat_number_sequences(c->engine->options.catalog, j->run.tables[0].table->id, err));
+    KL_TRY(kl__ddl_check_restored_dependents(c->engine->options.catalog, err)); /* its name may hide another one */
 
     struct kl_slice ns = renamed ? j->into_ns : j->ns, name = renamed ? j->into_name : j->name;
     uint32_t version;
