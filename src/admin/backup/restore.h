@@ -111,6 +111,7 @@ struct kl__restore_run {
     struct kl_map key_list_bytes;      /* user -> size of the user's last record in key_lists */
     struct kl_map erased_owners;       /* set of the users in SHARED tables whose keys are destroyed */
     bool begun, published;
+    bool omits_messages;  /* rows were replaced in a closed table, whose changes are not published */
     bool needs_scrub;     /* the load may have written rows of erased users */
     bool has_plain_files; /* the run has requested the encryption of the files that it adds */
     bool was_done;        /* an earlier run of the job has committed the completion marker */
@@ -319,6 +320,10 @@ enum kl_rc kl__restore_history(struct kl__history_copy *copy, struct kl_err *err
 /* ---- matching the tables of a backup with existing tables (restore_match.c) ---- */
 /* Returns true if the definition `now` is `before` or was created by altering it. */
 bool kl__restore_has_evolved(const struct kl_table *now, const struct kl_table *before);
+/* Returns KL_E_EXEC if a migration since the backup makes the rows of `t` unfit for its target table in `cat`. Any
+ * thread. */
+enum kl_rc kl__restore_check_migrations(
+    const struct kl__restore_run *run, const struct kl_cat *cat, const struct kl__restore_table *t, struct kl_err *err);
 /* Sets in_place and target_id for run->tables, which must be all USER tables of the backup. Tables that no longer exist
  * move to run->dropped, unless `keeps_missing` is set. Returns KL_E_EXEC if a table has no unambiguous target. */
 enum kl_rc kl__restore_match_tables(struct kl__restore_run *run, bool keeps_missing, struct kl_err *err);

@@ -1,7 +1,7 @@
 /* Replaces the rows of an existing partition with loaded rows, in one commit (txn/txn.h). All old rows are deleted and
- * the loaded ones are inserted. Files and indexes are updated, and live queries are notified of every change. No topic
- * messages are published, because workers have already processed the restored rows in the past. Foreign keys run no
- * actions, and are checked at the end.
+ * the loaded ones are inserted. Files and indexes are updated, and live queries are notified of every change. The
+ * changes have the cause "restore", which topics omit by default, because workers have already processed the rows.
+ * Foreign keys run no actions, and are checked at the end.
  *
  * The table keeps its current definition. If that definition has evolved from the one in the backup, columns are
  * matched by id, so renamed columns get their values, types are converted, and new columns read as they do in old rows.
@@ -22,6 +22,7 @@
 #include "txn/dml/foreign_keys.h"
 #include "txn/state.h"
 #include "txn/txn.h"
+#include "catalog/topic_causes.h"
 
 #include <stdlib.h>
 #include <unistd.h>
@@ -373,9 +374,11 @@ static enum kl_rc replace_rows(struct replace *r, struct kl_err *err) {
 
 static enum kl_rc run_commit(struct kl__txn_command *c, struct kl__writer *w, struct kl_err *err) {
     const struct replace *r = KL_CONTAINER_OF(c, struct replace, command);
-    for (size_t i = 0; i < r->request->n; i++) { /* a job may have started since kl__restore_load checked */
+    for (size_t i = 0; i < r->request->n;
+         i++) { /* a job or migration may have started since kl__restore_load checked */
         const struct kl__restore_table *t = r->request->loaded[i];
         KL_TRY(kl__all_users_check_restore(w->engine, t->target_id, t->table->qualified.ptr, err));
+        KL_TRY(kl__restore_check_migrations(r->run, w->cat, t, err));
     }
     return kl__workspace_commit(r->ws, w, err);
 }
@@ -392,11 +395,16 @@ static void commit_done(struct kl_task *t) {
     wake_job(&KL_CONTAINER_OF(c, struct replace, command.cmd)->wait);
 }
 
+/* Commits the workspace on the writer thread, and waits for the result. */
 static enum kl_rc commit(struct replace *r, struct kl_err *err) {
+    /* A closed table may receive rows of erased users, and a lost shard has no topic offsets. */
+    bool is_table_closed = kl__table_is_closed(r->run->engine, r->insert.plan->table);
+    r->run->omits_messages |= is_table_closed;
     r->command = (struct kl__txn_command){.cmd = {.engine = r->run->engine, .finish = commit_done},
         .shards = r->changed,
         .n_shards = 1 + kl_table_has_accounts(r->insert.plan->table),
-        .no_messages = true,
+        .alone = true,
+        .no_messages = is_table_closed || r->run->shards.len > 0,
         .run = run_commit,
         .closed = is_closed};
     KL_TRY(kl__txn_command_post(&r->command));
@@ -508,6 +516,7 @@ static enum kl_rc try_once(struct replace *r, struct kl_err *err) {
         .role = KL_ROLE_SYSTEM,
         .actor = user,
         .actor_role = KL_ROLE_SYSTEM,
+        .cause = KL_CAUSE_RESTORE,
         .ns = kl_slice_str(r->loaded->ns)};
     r->ctx = (struct kl__context){.session = &r->session,
         .now_us = kl_clock_wall_us(),

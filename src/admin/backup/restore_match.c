@@ -4,6 +4,7 @@
  * the same name. If these rules disagree, the job fails before it changes anything, because a wrong guess would replace
  * the rows of an unrelated table. */
 #include "admin/backup/restore.h"
+#include "storage/history/history.h"
 
 bool kl__restore_has_evolved(const struct kl_table *now, const struct kl_table *before) {
     bool same = now->n_versions >= before->n_versions;
@@ -12,6 +13,48 @@ bool kl__restore_has_evolved(const struct kl_table *now, const struct kl_table *
                now->versions[i].created_us == before->versions[i].created_us;
     }
     return same;
+}
+
+/* Returns a column of `t` that `other` lacks, or NULL. */
+static const struct kl_column *find_extra_column(const struct kl_table *t, const struct kl_table *other, bool by_id) {
+    for (const struct kl_column *c = t->cols; c < t->cols + t->n_cols; c++) {
+        bool is_found = !by_id && kl_table_col(other, kl_slice_str(c->name)) >= 0;
+        for (size_t i = 0; by_id && !is_found && i < other->n_cols; i++) {
+            is_found = other->cols[i].id == c->id;
+        }
+        if (!is_found) {
+            return c;
+        }
+    }
+    return NULL;
+}
+
+enum kl_rc kl__restore_check_migrations(const struct kl__restore_run *run, const struct kl_cat *cat,
+    const struct kl__restore_table *t, struct kl_err *err) {
+    static const char advice[] = "use RESTORE TABLE .. INTO, and convert the rows"; /* a job stores no hint */
+    const struct kl_table *now = kl_cat_table_by_id(cat, t->target_id);
+    if (now == NULL) {
+        return KL_OK; /* replacing the rows fails */
+    }
+
+    /* A newer table, such as one on a new server, may have repeated the migrations that the backup already has. */
+    int64_t restored_us = run->restore_time_us != 0 ? run->restore_time_us : kl_backup_info(run->backup)->taken_us;
+    int64_t rewritten_us;
+    KL_TRY(kl__history_rewritten_at(run->engine, NULL, now->id, &rewritten_us, err));
+    if (now->created_us <= restored_us && rewritten_us > restored_us) {
+        return kl_fail(
+            err, KL_E_EXEC, "a column of table %s was rewritten after the backup: %s", now->qualified.ptr, advice);
+    }
+
+    /* The values of the dropped column may have been moved to the new one. */
+    bool by_id = kl__restore_has_evolved(now, t->table);
+    const struct kl_column *added = find_extra_column(now, t->table, by_id);
+    const struct kl_column *dropped = find_extra_column(t->table, now, by_id);
+    if (now->created_us == t->table->created_us && added != NULL && dropped != NULL) {
+        return kl_fail(err, KL_E_EXEC, "table %s has gained column \"%s\" and lost column \"%s\" since the backup: %s",
+            now->qualified.ptr, added->name, dropped->name, advice);
+    }
+    return KL_OK;
 }
 
 static bool has_same_origin(const struct kl_table *now, const struct kl_table *before) {

@@ -15,6 +15,8 @@
 #include "storage/archive/archive.h"
 #include "storage/history/history.h"
 #include "storage/jobs/all_users_record.h"
+#include "catalog/topic_causes.h"
+#include "modules/connectors/connector.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -185,6 +187,8 @@ enum kl_rc kl__restore_load(struct kl__restore_run *run, struct kl_err *err) {
         const struct kl__restore_table *t = &run->tables[i];
         if (t->in_place) {
             KL_TRY(kl__all_users_check_restore(run->engine, t->target_id, t->table->qualified.ptr, err));
+            kl_auto_cat *cat = kl_catalog_acquire(run->engine->options.catalog);
+            KL_TRY(kl__restore_check_migrations(run, cat, t, err));
         }
     }
     KL_TRY(kl__restore_check_placements(run, err));
@@ -413,6 +417,50 @@ static void report_dropped(const struct kl__restore_run *run) {
         run->dropped.n > 1 ? more : "");
 }
 
+struct stale_connectors {
+    const struct kl__restore_run *run;
+    size_t n;
+    char *first; /* owned */
+};
+
+/* Returns true if the restore has changed the table of a topic source without publishing the changes through it. */
+static bool bypasses_source(const struct kl__restore_run *run, const struct kl_topic_source *source) {
+    for (const struct kl__restore_table *t = run->tables; t < run->tables + run->n_tables; t++) {
+        if (kl_table_is_stored(t->table) && source->table_id == (t->in_place ? t->target_id : t->table->id)) {
+            return !t->in_place || run->omits_messages || run->shards.len > 0 ||
+                   source->omitted_causes & 1u << KL_CAUSE_RESTORE;
+        }
+    }
+    return false;
+}
+
+static enum kl_rc add_if_stale(void *ctx, const struct kl_connector *c, struct kl_err *err) {
+    struct stale_connectors *stale = ctx;
+    kl_auto_cat *cat = kl_catalog_acquire(stale->run->engine->options.catalog);
+    const struct kl_topic *topic = c->target == NULL ? kl_cat_topic_by_id(cat, c->topic_id) : NULL;
+    for (size_t i = 0; topic != NULL && i < topic->n_sources; i++) {
+        if (bypasses_source(stale->run, &topic->sources[i])) {
+            kl_log_warn("backup", "connector %s does not send the changes of the restore", c->name);
+            if (stale->n++ == 0) {
+                stale->first = kl_xprintf("%s", c->name);
+            }
+            break;
+        }
+    }
+    return KL_OK;
+}
+
+/* Warns about the connectors whose destinations may now differ from their tables. */
+static enum kl_rc report_connectors(const struct kl__restore_run *run, struct kl_err *err) {
+    struct stale_connectors stale = {.run = run};
+    enum kl_rc rc = kl_connectors_each(run->engine->options.store, NULL, add_if_stale, &stale, err);
+    if (stale.n > 0) {
+        kl__job_add_message(run->job, "warning: not sent to %zu connector(s), including %s", stale.n, stale.first);
+    }
+    free(stale.first);
+    return rc;
+}
+
 enum kl_rc kl__restore_init(struct kl_engine *e, struct kl__job *job, struct kl__restore_run *run, struct kl_err *err) {
     run->engine = e;
     run->job = job;
@@ -453,6 +501,7 @@ enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__
     if (rc == KL_OK) {
         kl__restore_report_log(run, is_latest);
         kl__restore_report_keys(run);
+        rc = report_connectors(run, err);
     }
     if (rc == KL_OK && run->erased_rows > 0) {
         kl__job_add_message(

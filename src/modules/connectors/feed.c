@@ -25,6 +25,7 @@
 #include "modules/connectors/internal.h"
 #include "topic_log/erasure.h"
 #include "topic_log/shards.h"
+#include "catalog/topic_causes.h"
 
 #include <inttypes.h>
 #include <stdlib.h>
@@ -627,8 +628,7 @@ static bool may_omit_updates(const struct kl_topic *topic, uint32_t table_id) {
         const struct kl_topic_source *source = &topic->sources[i];
         if (source->table_id == table_id && source->op == KL_CHANGE_UPDATE) {
             /* These causes are omitted by default, and are too rare to justify one key for every such table. */
-            unsigned rare_causes = 1u << KL_CAUSE_UNDO | 1u << KL_CAUSE_MIGRATION;
-            return source->filter != NULL || (source->omitted_causes & ~rare_causes) != 0;
+            return source->filter != NULL || (source->omitted_causes & ~KL_RARE_CAUSES) != 0;
         }
         n_others += source->table_id == table_id;
     }

@@ -17,6 +17,7 @@
 #include "sql/command/parse.h"
 #include "sql/plan/standing.h"
 #include "sql/depend/session_text.h"
+#include "catalog/topic_causes.h"
 
 #define PARTITION_MAX (KL_TOPIC_PARTITIONS_MAX + 255) /* the partition of the last user shard */
 
@@ -216,16 +217,16 @@ static enum kl_rc take_causes(struct kl_parser *p, unsigned *ret_omitted) {
     int at = kl_sql__here(p);
     KL_TRY(kl_sql__take_string(p, &list));
 
-    *ret_omitted = (1u << KL_CAUSES) - 1;
+    *ret_omitted = (1u << KL_TOPIC_CAUSES) - 1;
     do {
         struct kl_slice name = kl_sql__next_item(&list, ',');
         enum kl_cause cause = 0;
-        while (cause < KL_CAUSES && !kl_slice_ieq_str(name, kl_cause_name(cause))) {
+        while (cause < KL_TOPIC_CAUSES && !kl_slice_ieq_str(name, kl_cause_name(cause))) {
             cause++;
         }
-        if (cause == KL_CAUSES) {
-            return kl_fail_at(p->err, KL_E_INVALID_SQL, at, "a cause must be write, undo or migration, not \"%.*s\"",
-                KL_FMT(kl_utf8_cut(name, 40)));
+        if (cause == KL_TOPIC_CAUSES) {
+            return kl_fail_at(p->err, KL_E_INVALID_SQL, at,
+                "a cause must be write, undo, migration or restore, not \"%.*s\"", KL_FMT(kl_utf8_cut(name, 40)));
         }
         *ret_omitted &= ~(1u << cause);
     } while (list.ptr != NULL);
@@ -275,7 +276,7 @@ static enum kl_rc add_source(struct kl_parser *p) {
     if (kl_sql__take(p, "where")) {
         KL_TRY(take_filter(p, table, &t->source.filter));
     }
-    t->source.omitted_causes = 1u << KL_CAUSE_UNDO | 1u << KL_CAUSE_MIGRATION;
+    t->source.omitted_causes = KL_RARE_CAUSES;
     return kl_sql__take(p, "with") ? take_source_options(p, &t->source) : KL_OK;
 }
 

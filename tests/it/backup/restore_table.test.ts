@@ -98,7 +98,7 @@ describe('RESTORE TABLE', { concurrency: false }, () => {
   });
 
   test('maps restored rows to the current columns of the table', async () => {
-    await root.all(`ALTER TABLE c.notes DROP COLUMN gone; ALTER TABLE c.notes RENAME COLUMN body TO words;
+    await root.all(`ALTER TABLE c.notes RENAME COLUMN body TO words;
       ALTER TABLE c.notes ADD COLUMN late INT DEFAULT 5; ALTER TABLE c.notes ALTER COLUMN n TYPE BIGINT`);
     await root.ok('CREATE INDEX notes_late ON c.notes (late)');
     await ann.ok('DELETE FROM c.notes WHERE TRUE');
@@ -107,6 +107,11 @@ describe('RESTORE TABLE', { concurrency: false }, () => {
       [7, 'changed', 7, '7', 5],
     ]);
     assert.equal(await ann.value('SELECT count(*) FROM c.notes WHERE late = 5'), '2500');
+    await root.ok('ALTER TABLE c.notes DROP COLUMN gone');
+    await assertJobFails(root, "RESTORE USER 'ann' FROM 'b/all'", /gained column "late" and lost column "gone".*INTO/);
+    await root.all('DROP INDEX c.notes_late; ALTER TABLE c.notes DROP COLUMN late');
+    await runJob(root, "RESTORE TABLE c.notes FOR USER 'ann' FROM 'b/all'");
+    assert.deepEqual(await ann.rows('SELECT words, code, n FROM c.notes WHERE id = 7'), [['changed', 7, '7']]);
     // If the table was dropped and recreated, columns are matched by name.
     await root.all(`DROP TABLE c.notes;
       CREATE TABLE c.notes (body TEXT, id BIGINT PRIMARY KEY, other TEXT DEFAULT 'd') WITH (TYPE = 'USER')`);
