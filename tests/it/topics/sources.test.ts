@@ -32,12 +32,19 @@ after(async () => {
 });
 
 const next = new Array<number>(partitions).fill(0);
+// For each partition whose next message must skip ahead, the end of the offsets that a restore has discarded.
+const discardedEnds = new Map<number, number>();
 // Returns the messages that were published since the last call.
 async function newMessages(): Promise<Row[]> {
   const all: Row[] = [];
   for (let p = 0; p < partitions; p++) {
     for (let rows: Row[] = [{}]; rows.length > 0; ) {
       rows = await root.objects(`CONSUME FROM s.log PARTITION ${p} FROM ${next[p]} LIMIT 1000`);
+      if (rows.length > 0 && discardedEnds.has(p)) {
+        next[p] = Number(rows[0].offset);
+        assert.ok(next[p] >= discardedEnds.get(p)!, 'no offset is reused');
+        discardedEnds.delete(p);
+      }
       rows.forEach((m) => assert.equal(Number(m.offset), next[p]++, 'offsets without a gap'));
       all.push(...rows);
     }
@@ -151,6 +158,7 @@ test('a restored table remains a source of the topics of the table that it repla
   await assertPublishes('INSERT INTO s.own VALUES (51, 1)', 'insert own 51 1');
   await root.ok('DROP TOPIC s.log');
   await run("RESTORE DATABASE s FROM 'backups/s'");
+  next.forEach((end, p) => discardedEnds.set(p, end));
   next.splice(0, partitions, ...endsInBackup);
   assert.deepEqual(await newMessages(), [], 'a recreated topic ends where it did in the backup');
   await assertPublishes(
