@@ -19,6 +19,9 @@
  * message at its first failure: it forgets the message, and records its key in a Bloom filter, so that later messages
  * with that key are postponed too. A new run starts when half of the failing deliveries have finished.
  *
+ * Hanging messages must not use up the slots of the shared lanes either. Their retries get only half of them. A message
+ * is not known to hang before its first attempt, so while those time out, the newest messages are sent first.
+ *
  * With sharding, the feed skips the partitions of other Raft groups. If a partition with unfinished deliveries is
  * frozen or leaves, the run ends, which aborts them. */
 #include "base/json.h"
@@ -36,7 +39,7 @@
 #define DELIVERIES_MAX 65536
 #define FAILING_MAX (DELIVERIES_MAX * 3 / 4)
 #define POSTPONED_WORDS ((size_t)1 << 20)
-#define OFFSET_BITS 48 /* a position has the index of the cursor above the offset */
+#define OFFSET_BITS 53 /* enough for topic_log/skips.h; a position has the index of the cursor in the other 11 */
 #define USER_DELIVERIES_MAX 1024
 #define READS_PER_STEP 512 /* lets the other connectors run */
 #define PENDING_OPS_MAX 4096
@@ -62,6 +65,8 @@ struct kl_connector__lane {
     } id;
     struct kl_fair_heap waiting; /* messages that have no delivery yet */
     struct queue ready;
+    struct queue retries; /* due retries of a shared lane; those of a user are in `ready` */
+    bool has_retried;     /* the last turn was for one of `retries` */
     size_t n_deliveries;
     struct load *load, user_load; /* `load` points to user_load, or to the feed's shared_load */
     bool is_scheduled;            /* the lane is in the feed's `turns` or `stalled` */
@@ -94,7 +99,7 @@ struct kl_connector__feed {
     struct kl_map held_of_key; /* key hash -> the first held delivery with that key */
     size_t n_deliveries[2];    /* indexed by is_shared */
     size_t n_retrying;
-    size_t n_failing;    /* deliveries of shared lanes that were retried or held, if orders_by_key is set */
+    size_t n_failing;    /* deliveries of shared lanes that were retried or held */
     uint64_t *postponed; /* owned Bloom filter of key hashes, or NULL if no message is postponed */
     size_t n_chained;    /* messages that wait for an earlier one with their key */
     unsigned reads_left;
@@ -164,13 +169,29 @@ static bool has_slot(const struct kl_connector__feed *feed, const struct kl_conn
     return sends_max == 0 || (lane->load->n_sending < sends_max && lane->load->weight < 2 * KL_CONNECTOR__WEIGHT_MAX);
 }
 
+static bool has_next(const struct kl_connector__feed *feed, const struct kl_connector__lane *lane) {
+    return lane->ready.first != NULL || may_start(feed, lane);
+}
+
+static bool may_retry(const struct kl_connector__feed *feed, const struct kl_connector__lane *lane) {
+    size_t sends_max = feed->run->user_sends_max;
+    return lane->retries.first != NULL && (sends_max == 0 || 2 * lane->load->n_resending < sends_max);
+}
+
+static bool prefers_newest(const struct kl_connector__feed *feed, const struct kl_connector__lane *lane) {
+    return is_shared(lane) && (feed->run->is_probing ? feed->run->probes_newest : feed->run->has_timeouts);
+}
+
 /* Schedules a lane if it can send, or frees it if it is empty. Call this after each change of the lane. */
 static void update_lane(struct kl_connector__feed *feed, struct kl_connector__lane *lane) {
     feed->is_limited |= lane->waiting.n > 0 && !may_start(feed, lane);
     if (lane->is_scheduled) {
+        if (lane->retries.first != NULL && has_slot(feed, lane) && has_next(feed, lane)) {
+            TAILQ_CONCAT(&feed->turns, &feed->stalled, link); /* the lane may have waited for a slot for retries */
+        }
         return;
     }
-    if ((is_shared(lane) || has_slot(feed, lane)) && (lane->ready.first != NULL || may_start(feed, lane))) {
+    if ((is_shared(lane) || has_slot(feed, lane)) && (has_next(feed, lane) || lane->retries.first != NULL)) {
         TAILQ_INSERT_TAIL(&feed->turns, lane, link);
         lane->is_scheduled = true;
     } else if (lane->waiting.n == 0 && lane->n_deliveries == 0) {
@@ -195,7 +216,15 @@ static void end_send(struct kl_connector__feed *feed, struct kl_connector__deliv
 }
 
 static void make_ready(struct kl_connector__feed *feed, struct kl_connector__delivery *d) {
-    push(&d->lane->ready, d);
+    struct queue *ready = &d->lane->ready;
+    if (is_shared(d->lane) && d->due_ns != 0) {
+        push(&d->lane->retries, d);
+    } else if (prefers_newest(feed, d->lane) && ready->first != NULL) {
+        d->next = ready->first;
+        ready->first = d;
+    } else {
+        push(ready, d);
+    }
     update_lane(feed, d->lane);
 }
 
@@ -308,13 +337,14 @@ static bool has_postponed_key(const struct kl_connector__feed *feed, const struc
 static void postpone(struct kl_connector__feed *feed, struct kl_connector__delivery *d) {
     feed->run->pending.status.held++;
     feed->run->is_dirty = true;
+    feed->n_retrying -= d->due_ns != 0;
     end_send(feed, d);
     free_delivery(feed, d);
 }
 
 /* Counts a delivery as failing. If there are too many of those, postpones it instead, and returns true. */
 static bool postpone_if_full(struct kl_connector__feed *feed, struct kl_connector__delivery *d) {
-    if (d->is_failing || !is_shared(d->lane) || !feed->orders_by_key) {
+    if (d->is_failing || !is_shared(d->lane)) {
         return false;
     }
     if (feed->n_failing < FAILING_MAX) {
@@ -353,6 +383,10 @@ static void hold(struct kl_connector__feed *feed, struct kl_connector__delivery 
 void kl_connector__delivered(struct kl_connector__feed *feed, struct kl_connector__delivery *d) {
     /* Without orders_by_key, this message may have overtaken a held one. It must then be sent again after that one. */
     if (drop_if_blocked(feed, d)) {
+        return;
+    }
+    if (!feed->orders_by_key && has_postponed_key(feed, d)) {
+        postpone(feed, d);
         return;
     }
     feed->run->pending.status.done++;
@@ -588,6 +622,30 @@ static struct kl_connector__delivery *start_delivery(struct kl_connector__feed *
     return new_delivery(feed, lane, kl_fair_pop(&lane->waiting));
 }
 
+/* Returns a shared lane with an unread message, or else the one whose next ready message is the newest, or else
+ * `lane`. A ready message is unread if it has waited for its key. */
+static struct kl_connector__lane *find_newest_lane(struct kl_connector__feed *feed, struct kl_connector__lane *lane) {
+    for (struct lane_id id = {KL_FAIR_SHARED, 0}; id.cursor < feed->n_cursors && !may_start(feed, lane); id.cursor++) {
+        struct kl_connector__lane *other = kl_map_get(&feed->lanes, kl_slice(&id, sizeof(id)));
+        if (other == NULL || !has_next(feed, other)) {
+            continue;
+        }
+        const struct kl_connector__delivery *a = lane->ready.first, *b = other->ready.first;
+        if (may_start(feed, other) || b->timestamp_ms == 0) {
+            return other;
+        }
+        if (a == NULL || (a->timestamp_ms != b->timestamp_ms ? a->timestamp_ms < b->timestamp_ms : a->seq < b->seq)) {
+            lane = other;
+        }
+    }
+    return lane;
+}
+
+/* Returns true if a new delivery must wait for a newer one. It has been read, because that one may have its key. */
+static bool yields_to_newest(const struct kl_connector__feed *feed, const struct kl_connector__delivery *d) {
+    return prefers_newest(feed, d->lane) && (!feed->run->is_probing || may_start(feed, d->lane));
+}
+
 /* Takes a delivery from the next scheduled lane, which then moves to the end. Returns NULL if that lane has none. A
  * probe skips to the first lane that has an untried message. */
 static struct kl_connector__delivery *take_turn(struct kl_connector__feed *feed, bool *ret_is_new) {
@@ -598,7 +656,8 @@ static struct kl_connector__delivery *take_turn(struct kl_connector__feed *feed,
     lane = lane != NULL ? lane : TAILQ_FIRST(&feed->turns);
     KL_ASSERT(lane != NULL);
     TAILQ_REMOVE(&feed->turns, lane, link);
-    if (is_shared(lane) && !has_slot(feed, lane)) {
+    bool waits_to_retry = lane->retries.first != NULL && !may_retry(feed, lane) && !has_next(feed, lane);
+    if (is_shared(lane) && (!has_slot(feed, lane) || waits_to_retry)) {
         TAILQ_INSERT_TAIL(&feed->stalled, lane, link);
         return NULL;
     }
@@ -607,11 +666,17 @@ static struct kl_connector__delivery *take_turn(struct kl_connector__feed *feed,
         return NULL; /* the lane was scheduled before the weight of its last message was known */
     }
 
-    /* SHARED rows have different writers, so retries that hang leave half of the slots to new messages. */
-    bool prefers_new = is_shared(lane) && feed->orders_by_key && lane->load->n_resending > 0 &&
-                       2 * lane->load->n_resending >= feed->run->user_sends_max;
-    *ret_is_new = may_start(feed, lane) && (lane->ready.first == NULL || prefers_new || feed->run->is_probing);
-    struct kl_connector__delivery *d = *ret_is_new ? start_delivery(feed, lane) : pop(&lane->ready);
+    bool prefers_new = may_start(feed, lane) && (feed->run->is_probing || prefers_newest(feed, lane));
+    lane->has_retried = may_retry(feed, lane) && !prefers_new && !(lane->has_retried && has_next(feed, lane));
+    struct kl_connector__lane *from = lane;
+    if (!lane->has_retried && !feed->run->is_probing && prefers_newest(feed, lane)) {
+        from = find_newest_lane(feed, lane);
+        prefers_new = true;
+    }
+
+    struct queue *queue = lane->has_retried ? &from->retries : &from->ready;
+    *ret_is_new = may_start(feed, from) && (prefers_new || queue->first == NULL);
+    struct kl_connector__delivery *d = *ret_is_new ? start_delivery(feed, from) : pop(queue);
     if (d != NULL) {
         d->is_resending = d->due_ns != 0;
         lane->load->n_resending += d->is_resending;
@@ -745,8 +810,8 @@ struct kl_connector__delivery *kl_connector__next(struct kl_connector__feed *fee
             kl_connector__give_up(feed, d, &(struct kl_connector__failure){.reason = err.msg});
         } else if (rc != KL_OK) {
             kl_connector__halt(run, KL_CONNECTOR_FAILED, err.msg);
-        } else if (is_new && run->is_probing && run->probes_newest && is_shared(d->lane) && may_start(feed, d->lane)) {
-            end_send(feed, d); /* skipped messages must be read, because they may have the key of the last one */
+        } else if (is_new && yields_to_newest(feed, d)) {
+            end_send(feed, d);
             make_ready(feed, d);
         } else {
             d->weight = KL_MIN(ret->row.len + ret->old.len + ret->value.len, KL_CONNECTOR__WEIGHT_MAX);

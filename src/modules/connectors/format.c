@@ -7,7 +7,7 @@
 
 void kl_connector__message_id(
     const struct kl_connector *c, const struct kl_connector__delivery *d, char out[KL_CONNECTOR__ID_BYTES]) {
-    /* Offsets are used again after messages were lost, as by RESTORE SHARDS. The time tells such messages apart. */
+    /* The time distinguishes messages whose offset is reused after an undetected rollback of the disk. */
     snprintf(out, KL_CONNECTOR__ID_BYTES, "msg_%016" PRIx64 "_%u_%" PRIu64 "_%" PRIx64, c->id, d->partition, d->offset,
         (uint64_t)d->timestamp_ms);
 }

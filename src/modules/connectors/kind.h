@@ -32,6 +32,7 @@ struct kl_connector__run {
     bool is_unreachable;   /* set by the kind while it waits for the peer to recover */
     bool is_probing;       /* set by the kind to get new messages before those that it has retried */
     bool probes_newest;    /* set by the kind: a probe skips to the last message of a shared lane */
+    bool has_timeouts;     /* set by the kind while first attempts time out: shared lanes send their newest first */
     bool has_copies;       /* set by the kind while it buffers messages without a time limit */
     struct kl_connector_commit pending; /* progress since the last commit began */
     bool is_dirty;                      /* `pending` must be committed even if it has no operations */

@@ -34,8 +34,9 @@ struct request {
 
 struct webhook {
     struct kl_webhook_settings settings;
-    int64_t backoff_ns; /* delay before the latest probe, or 0 if the receiver is available */
-    int64_t resume_ns;  /* no request starts before this time */
+    int64_t backoff_ns;      /* delay before the latest probe, or 0 if the receiver is available */
+    int64_t resume_ns;       /* no request starts before this time */
+    int64_t timeouts_end_ns; /* when run->has_timeouts ends, unless another first attempt times out */
     uint64_t successes;
     uint64_t failing[OUTAGE_ORIGINS]; /* distinct origins whose first attempts have failed in a row */
     size_t n_failing;
@@ -114,6 +115,10 @@ static void on_response(void *ctx, const struct kl_curl_result *result) {
     snprintf(status, sizeof(status), "the receiver responded with status %d", result->status);
     const char *reason = result->status != 0 ? status : result->error;
     kl_connector__set_error(run, reason);
+
+    if (result->timed_out && d->failures == 0) {
+        hook->timeouts_end_ns = kl_clock_mono_ns() + 2 * hook->settings.timeout_s * KL_CONNECTOR__SECOND_NS;
+    }
 
     bool others_succeed = (d->failures > 0 || d->backoff_ns > 0) && d->successes != hook->successes;
     int64_t requested_ns = KL_MIN(result->retry_after_s, RETRY_AFTER_MAX_S) * KL_CONNECTOR__SECOND_NS;
@@ -209,6 +214,7 @@ static bool has_capacity(const struct kl_connector__run *run) {
 static int64_t step_webhook(struct kl_connector__run *run, int64_t now_ns) {
     struct webhook *hook = run->peer;
     run->is_probing = hook->backoff_ns != 0;
+    run->has_timeouts = now_ns < hook->timeouts_end_ns;
     while (now_ns >= hook->resume_ns && has_capacity(run)) {
         struct kl_topic_event event;
         struct kl_connector__delivery *d = kl_connector__next(run->feed, &event);

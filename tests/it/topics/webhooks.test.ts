@@ -285,6 +285,34 @@ test('shared messages that hang leave a slot for users, however many partitions 
   await untilConnector(root, 'w.c', { done: 13, lag: 0 });
 });
 
+test('retries of shared messages that hang leave slots for the other keys', async (t) => {
+  const { receiver } = await setUp(t, "retry_seconds = '0', timeout_seconds = 60");
+  receiver.respond = ({ data }) => {
+    const isFirst = receiver.requests.filter((request) => request.data.key === data.key).length === 1;
+    return data.key === 'good' ? 200 : isFirst ? 500 : undefined;
+  };
+  await root.all(Array.from({ length: 10 }, (_, key) => `PUBLISH TO w.hook KEY '${key}' VALUE '1';`).join(''));
+  await soon(() => assert.ok(receiver.requests.length >= 14));
+  await root.all("PUBLISH TO w.hook KEY 'good' VALUE '1';".repeat(3));
+  await untilHook({ done: 3 });
+  assert.equal(receiver.requests.length, 17);
+});
+
+test('a backlog of SHARED rows that hang delays later rows by one timeout', { tier: 'slow' }, async (t) => {
+  const { receiver } = await setUp(t, "timeout_seconds = 1, retry_seconds = '1,1,1,1'");
+  receiver.respond = ({ data }) => (Number(data.row.id) > 1000 ? 200 : undefined);
+  await root.all(`CREATE SHARED TABLE w.s (id INT PRIMARY KEY, n INT);
+    ALTER TOPIC w.hook ADD SOURCE w.s ON INSERT; ALTER TOPIC w.hook ADD SOURCE w.s ON UPDATE;
+    INSERT INTO w.s SELECT i, 0 FROM generate_series(1, 1020) AS g(i)`);
+  await receiver.until(20);
+  assert.ok(receiver.requests.length < 100);
+
+  await root.ok('UPDATE w.s SET n = 1 WHERE true');
+  receiver.respond = () => 200;
+  await untilHook({ done: 2040, lag: 0 });
+  receiver.assertOrdered(1020, 1);
+});
+
 test('a filter does not reorder the changes of a SHARED row without a primary key', async (t) => {
   const { receiver } = await setUp(t, "retry_seconds = '1'");
   receiver.respond = () => (receiver.requests.length === 1 ? 500 : 200);
