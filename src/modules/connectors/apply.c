@@ -1,7 +1,7 @@
 /* Commits incoming messages together with their dead letters and position. Runs on an incoming connector's thread.
  *
- * Constraints, triggers and quotas fail a whole transaction. The batch is then halved until a single message fails,
- * and only that message is rejected. */
+ * Constraints, triggers and quotas fail a whole transaction. The batch is then halved until a single change fails,
+ * and only that change is rejected. A change is one message, together with those that join it. */
 #include "modules/connectors/incoming.h"
 #include "modules/connectors/internal.h"
 #include "sql/lex/redact_error.h"
@@ -26,6 +26,16 @@ struct attempt {
 static bool is_rejection(enum kl_rc rc) {
     return kl_rc_http_status(rc) < 500 && !kl_rc_retryable(rc) && rc != KL_E_CANCELLED;
 }
+
+/* Returns the first index from i on at which a change begins, or the end of the batch. */
+static size_t next_boundary(const struct kl_connector__batch *batch, size_t i) {
+    while (i < batch->n && batch->messages[i].joins_previous) {
+        i++;
+    }
+    return KL_MIN(i, batch->n);
+}
+
+static bool has_one_change(const struct attempt *a) { return next_boundary(a->batch, a->from + 1) == a->to; }
 
 /* Copies the buffer's contents into the commit, and frees the buffer. */
 static enum kl_rc save_text(struct attempt *a, struct kl_buf *text, struct kl_slice *ret, struct kl_err *err) {
@@ -59,7 +69,7 @@ static enum kl_rc reject(struct attempt *a, size_t i, struct kl_slice user, stru
     if (a->dead_letter == NULL) {
         kl_sql_redact_error(err);
         kl_err_prefix(err, "%s", summary);
-        kl_autofree char *after = a->batch->position(a->batch, i + 1, &a->commit.status);
+        kl_autofree char *after = a->batch->position(a->batch, next_boundary(a->batch, i + 1), &a->commit.status);
         free(a->batch->position(a->batch, i, &a->in->status));
         return kl_connector__incoming_fail(a->in, after, err);
     }
@@ -92,6 +102,26 @@ static enum kl_rc add_message(
     return a->rows != NULL ? kl_connector__rows_add(a->rows, m, ret_user, err) : publish(a, m, err);
 }
 
+static enum kl_rc commit_attempt(
+    struct attempt *a, const struct kl_connector_statement *statements, size_t n, struct kl_err *err) {
+    kl_autofree char *position = a->batch->position(a->batch, a->to, &a->commit.status);
+    a->commit.position = position;
+    a->commit.status.retrying_us = 0;
+    return kl_connector__incoming_commit(a->in, statements, n, &a->commit, err);
+}
+
+/* Rejects all messages of the attempt's only change, with the reason in `err`. */
+static enum kl_rc reject_change(struct attempt *a, struct kl_err *err) {
+    struct kl_slice user = KL_S(""), named;
+    a->commit.status = a->in->status;
+    for (size_t i = a->from; i < a->to; i++) {
+        (void)add_message(a, &a->batch->messages[i], &named, &(struct kl_err){0});
+        user = named.len > 0 ? named : user; /* a tombstone may name no user */
+        KL_TRY(reject(a, i, user, err));
+    }
+    return commit_attempt(a, NULL, 0, err);
+}
+
 /* Converts and commits the messages. Lowers a->to if a later message will fail the connector. */
 static enum kl_rc run_attempt(struct attempt *a, struct kl_err *err) {
     struct kl_connector__incoming *in = a->in;
@@ -109,6 +139,8 @@ static enum kl_rc run_attempt(struct attempt *a, struct kl_err *err) {
             a->commit.status.done++;
         } else if (!is_rejection(rc)) {
             return rc;
+        } else if (a->batch->messages[i].joins_previous || next_boundary(a->batch, i + 1) > i + 1) {
+            return has_one_change(a) ? reject_change(a, err) : rc;
         } else if (a->dead_letter == NULL && i > a->from) {
             a->to = i;
         } else {
@@ -121,20 +153,15 @@ static enum kl_rc run_attempt(struct attempt *a, struct kl_err *err) {
         KL_TRY(kl_connector__rows_finish(a->rows, &statements, &n, err));
     }
 
-    kl_autofree char *position = a->batch->position(a->batch, a->to, &a->commit.status);
-    a->commit.position = position;
-    a->commit.status.retrying_us = 0;
-    enum kl_rc rc = kl_connector__incoming_commit(in, statements, n, &a->commit, err);
-    if (rc == KL_OK || n == 0 || a->to - a->from > 1 || !is_rejection(rc)) {
+    enum kl_rc rc = commit_attempt(a, statements, n, err);
+    if (rc == KL_OK || n == 0 || !has_one_change(a) || !is_rejection(rc)) {
         return rc;
     }
     if (kl_cat_version(a->cat) != kl_catalog_version(in->host->catalog)) {
         return rc; /* the statement may have been generated for an earlier version of the table */
     }
-    a->commit.status.done--;
     kl_connector__rows_explain(a->rows, err);
-    KL_TRY(reject(a, a->from, user, err));
-    return kl_connector__incoming_commit(in, NULL, 0, &a->commit, err);
+    return reject_change(a, err);
 }
 
 enum kl_rc kl_connector__apply(
@@ -144,7 +171,7 @@ enum kl_rc kl_connector__apply(
         struct attempt a = {.in = in,
             .batch = batch,
             .from = from,
-            .to = KL_MIN(from + limit, batch->n),
+            .to = next_boundary(batch, from + limit),
             .cat = kl_catalog_acquire(in->host->catalog),
             .commit.status = in->status};
         kl_arena_init(&a.commit.texts, ARENA_BYTES);
@@ -157,8 +184,8 @@ enum kl_rc kl_connector__apply(
         if (rc == KL_OK && a.to < batch->n) {
             limit = 2 * (a.to - from);
             from = a.to;
-        } else if (rc != KL_OK && rc != KL_E_END && rc != KL_E_COMMIT_UNKNOWN && a.to - from > 1) {
-            limit = (a.to - from) / 2;
+        } else if (rc != KL_OK && rc != KL_E_END && rc != KL_E_COMMIT_UNKNOWN && !has_one_change(&a)) {
+            limit = KL_MIN(limit, a.to - from) / 2;
         } else {
             return rc;
         }

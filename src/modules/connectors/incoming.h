@@ -41,6 +41,7 @@ struct kl_connector__message {
     struct kl_slice key, value; /* ptr is NULL if absent */
     bool has_new_key;           /* Debezium has marked this deletion as the first half of a change of the key */
     bool keeps_key;             /* Debezium's headers are present, and this is not the second half */
+    bool joins_previous;        /* the message is applied or rejected together with the previous one of its batch */
 };
 /* Finds the target of an incoming connector, and checks it against the options. Sets one of the results to an object
  * that is borrowed from `cat`, and the other to NULL. Any thread. */
@@ -59,12 +60,19 @@ enum kl_rc kl_connector__rows_add(struct kl_connector__rows *rows, const struct 
 /* Generates the statements in the arena. */
 enum kl_rc kl_connector__rows_finish(
     struct kl_connector__rows *rows, struct kl_connector_statement **ret, size_t *ret_n, struct kl_err *err);
-/* Rewords the error of a single message's statements if it does not show the cause. */
+/* Rewords the error of a single change's statements if it does not show the cause. */
 void kl_connector__rows_explain(const struct kl_connector__rows *rows, struct kl_err *err);
 
 /* Appends the dead letter of an incoming message. Defined in format.c. */
 void kl_connector__rejected_json(
     const struct kl_connector *c, const struct kl_connector__message *message, const char *reason, struct kl_buf *out);
+
+/* ---- changes of a key (key_changes.c) ---- */
+#define KL_CONNECTOR__KEY_CHANGE_MESSAGES 3 /* the deletion, its tombstone and the insertion */
+/* Returns true if a message's value is a deletion that Debezium has read from PostgreSQL. */
+bool kl_connector__may_begin_key_change(struct kl_slice value);
+/* Makes the messages of each change of a key adjacent, and sets joins_previous. Each partition stays in order. */
+void kl_connector__join_key_changes(struct kl_connector__message *messages, size_t n);
 
 /* ---- applying messages (apply.c) ---- */
 /* Messages from the peer, in the order in which they must be applied. */

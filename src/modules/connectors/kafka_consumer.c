@@ -10,6 +10,7 @@
 
 #define PARTITIONS_MAX 1024
 #define BATCH_MESSAGES 1000
+#define EXTRA_MESSAGES (KL_CONNECTOR__KEY_CHANGE_MESSAGES - 1) /* complete a change of a key in a full batch */
 #define BATCH_BYTES ((size_t)2 << 20)
 #define IDLE_WAIT_MS 100
 #define REQUEST_MS 3000
@@ -28,8 +29,9 @@ struct consumer {
     /* For each partition, the next offset before and after the batch, and the last known end. */
     int64_t before[PARTITIONS_MAX], after[PARTITIONS_MAX], end[PARTITIONS_MAX];
     struct kl_connector__batch batch;
-    struct kl_connector__message messages[BATCH_MESSAGES];
-    rd_kafka_message_t *received[BATCH_MESSAGES]; /* own the bytes of `messages` */
+    struct kl_connector__message messages[BATCH_MESSAGES + EXTRA_MESSAGES];
+    rd_kafka_message_t *received[BATCH_MESSAGES + EXTRA_MESSAGES]; /* own the bytes of `messages` */
+    rd_kafka_message_t *deferred;                                  /* owned first message of the next batch, or NULL */
 };
 
 static const char *const properties[] = {"enable.auto.commit", "false", "enable.auto.offset.store", "false",
@@ -157,8 +159,16 @@ static bool has_header(const rd_kafka_message_t *m, const char *name) {
 /* Fills the batch with the messages that have arrived. Returns the error that ended it, or NULL. */
 static rd_kafka_message_t *fill_batch(struct consumer *c, int wait_ms) {
     c->batch.n = 0;
-    for (size_t i = 0, bytes = 0; i < BATCH_MESSAGES && bytes < BATCH_BYTES; i++) {
-        rd_kafka_message_t *m = kl_kafka.consume_queue(c->queue, i == 0 ? wait_ms : 0);
+    for (size_t i = 0, bytes = 0, n_extra = 0; n_extra < EXTRA_MESSAGES; i++) {
+        bool is_full = i >= BATCH_MESSAGES || bytes >= BATCH_BYTES;
+        if (is_full && !kl_connector__is_debezium(&c->in->connector)) {
+            break;
+        }
+        n_extra += is_full;
+
+        rd_kafka_message_t *m =
+            c->deferred != NULL ? c->deferred : kl_kafka.consume_queue(c->queue, i == 0 ? wait_ms : 0);
+        c->deferred = NULL;
         if (m == NULL || (m->err != 0 && m->err != RD_KAFKA_RESP_ERR__PARTITION_EOF)) {
             return m;
         }
@@ -169,6 +179,11 @@ static rd_kafka_message_t *fill_batch(struct consumer *c, int wait_ms) {
             kl_kafka.message_destroy(m);
             continue;
         }
+        if (is_full && kl_connector__may_begin_key_change(kl_slice(m->payload, m->len))) {
+            c->deferred = m;
+            break;
+        }
+
         c->after[m->partition] = m->offset + 1;
         c->received[c->batch.n] = m;
         c->messages[c->batch.n++] =
@@ -199,6 +214,9 @@ static enum kl_rc consume_batch(struct consumer *c, struct kl_err *err) {
     KL_TRY(discover(c, err));
     memcpy(c->before, c->after, sizeof(c->before));
     rd_kafka_message_t *error = fill_batch(c, was_busy ? 1 : IDLE_WAIT_MS);
+    if (kl_connector__is_debezium(&c->in->connector)) {
+        kl_connector__join_key_changes(c->messages, c->batch.n);
+    }
 
     enum kl_rc rc = KL_OK;
     if (c->batch.n > 0 || memcmp(c->before, c->after, sizeof(c->before)) != 0 || (c->has_fetched && c->is_lag_stale)) {
@@ -236,6 +254,9 @@ static enum kl_rc receive(struct kl_connector__incoming *in, struct kl_err *err)
     enum kl_rc rc = KL_OK;
     while (rc == KL_OK && !in->stopping) {
         rc = consume_batch(c, err);
+    }
+    if (c->deferred != NULL) {
+        kl_kafka.message_destroy(c->deferred);
     }
     for (int i = 0; i < c->n_started; i++) {
         kl_kafka.consume_stop(c->client->topic, i);

@@ -594,8 +594,11 @@ static enum kl_rc build_statement(struct kl_connector__rows *rows, const struct 
 }
 
 void kl_connector__rows_explain(const struct kl_connector__rows *rows, struct kl_err *err) {
-    KL_ASSERT(rows->n_changes > 0);
-    if (rows->changes[rows->n_changes - 1].partial != NULL && err->state == KL_STATE_DIVISION_BY_ZERO) {
+    bool has_check = false;
+    for (size_t i = 0; i < rows->n_changes; i++) {
+        has_check |= rows->changes[i].partial != NULL;
+    }
+    if (has_check && err->state == KL_STATE_DIVISION_BY_ZERO) {
         kl_fail(err, KL_E_TYPE,
             "the message omits a large value that cannot be determined from the stored row; "
             "set REPLICA IDENTITY FULL on the source table");

@@ -12,6 +12,7 @@ import { awaitJob } from '../lib/cold.js';
 import { assertExactlyOnce, MockKafka } from '../lib/kafka.js';
 import { makeTempDir, Server } from '../lib/server.js';
 import { describe, slowIf, test } from '../lib/test.js';
+import { OpenTransaction } from '../lib/transaction.js';
 import { soon, untilConnector } from '../lib/webhooks.js';
 
 const PRODUCE = 0,
@@ -110,7 +111,9 @@ describe('Kafka', { concurrency: true }, () => {
       await create('FROM KAFKA TO TABLE k.t', "format = 'debezium', dead_letter = 'k.dead'");
       await until({ done: /^[1-9]/, lag: 0 });
       for (const { reason } of await deadLetters()) assert.match(reason, /REPLICA IDENTITY FULL/);
-      await until({ done: messages.length - 2, given_up: 2 });
+      await until({ done: messages.length - 4, given_up: 4 });
+      // The rejected change of the key has three messages, and leaves the old row.
+      assert.deepEqual(await root.rows('DELETE FROM k.t WHERE id = 8 RETURNING txt'), [['x'.repeat(3000)]]);
       const columns = Object.keys(recording.rows[0]).map((name) => `${name}::text AS ${name}`);
       assert.deepEqual(await root.objects(`SELECT ${columns} FROM k.t ORDER BY t.id`), recording.rows);
     });
@@ -221,6 +224,59 @@ describe('Kafka', { concurrency: true }, () => {
       [0, 1, 2, 3, 6, 11],
     );
     for (const { reason } of letters) assert.match(reason, /REPLICA IDENTITY FULL/);
+  });
+
+  const envelope = (op: string, lsn: number, id: number, body: string | null = null) => ({
+    op,
+    [op === 'd' ? 'before' : 'after']: { id, body },
+    source: { connector: 'postgresql', lsn },
+  });
+  const keyTable = `CREATE SHARED TABLE k.t (id INT PRIMARY KEY, body TEXT);
+    INSERT INTO k.t SELECT i, 'old' FROM generate_series(1, 4) AS g(i)`;
+
+  test('a connector stops before the deletion of a rejected key change, also at the end of a batch', async (t) => {
+    const { kafka, root, create, until } = await setUp(t, keyTable);
+    const ids = async () => (await root.rows('SELECT id FROM k.t WHERE id < 100 ORDER BY id')).join();
+    const filler = Array.from({ length: 998 }, (_, i) => envelope('c', 1, 100 + i));
+    const change = [envelope('d', 3, 2), '{"id":2}|', envelope('c', 3, 12, '__debezium_unavailable_value')];
+    await kafka.produce('t', [...filler, envelope('d', 2, 1), ...change, envelope('d', 4, 3)], '-X', 'linger.ms=500');
+    await create('FROM KAFKA TO TABLE k.t', "format = 'debezium'");
+    await until({ state: 'failed', done: 999, last_error: /offset 999 .*REPLICA IDENTITY FULL/ });
+    assert.equal(await ids(), '2,3,4');
+    await root.ok('ALTER CONNECTOR k.c SKIP');
+    await until({ state: 'running', done: 1000, lag: 0 });
+    assert.equal(await ids(), '2,4');
+  });
+
+  test('the parts of a key change are applied or rejected together across partitions', { tier: 'slow' }, async (t) => {
+    const { kafka, root, create, until } = await setUp(t, keyTable, 2);
+    await create('FROM KAFKA TO TABLE k.t', `format = 'debezium', dead_letter = 'k.dead'`);
+
+    // The connector waits for a lock until both partitions have arrived.
+    const open = await OpenTransaction.begin(root);
+    await open.all('LOCK TABLE k.t');
+    await kafka.produce('t', [envelope('d', 1, 4)], '-p', '0');
+    await soon(async () => assert.ok(await root.value('SELECT count(*) > 0 FROM system.lock_waits')));
+    await kafka.produce('t', [envelope('d', 2, 1), '{"id":1}|', envelope('c', 3, 12), envelope('d', 4, 3)], '-p', '0');
+    const incomplete = envelope('c', 2, 11, '__debezium_unavailable_value');
+    await kafka.produce('t', [incomplete, envelope('d', 3, 2), envelope('c', 4, 1e12)], '-p', '1');
+    await kafka.consume('t');
+    await open.all('COMMIT');
+    await until({ done: 3, given_up: 5, lag: 0 });
+    assert.equal((await root.rows('SELECT id FROM k.t ORDER BY id')).join(), '1,3,12');
+  });
+
+  test('70,000 failing keys do not stop a later one, and none of them is lost', { tier: 'long' }, async (t) => {
+    const { root, create, until } = await setUp(t, 'CREATE SHARED TABLE k.t (id INT PRIMARY KEY, body TEXT)');
+    await create('FROM TABLE k.t TO KAFKA', `config = '{"message.max.bytes": 1000}'`);
+    for (let held = 10_000; held <= 70_000; held += 10_000) {
+      await root.ok(`INSERT INTO k.t SELECT i, repeat('x', 1000) FROM generate_series(${held - 9999}, ${held}) g(i)`);
+      await until({ held });
+    }
+    await root.ok("INSERT INTO k.t VALUES (0, '')");
+    await until({ done: 1, lag: 70_000 });
+    await root.ok("ALTER CONNECTOR k.c SET (config = '{}')");
+    await until({ done: 70_001, held: 0, lag: 0 });
   });
 
   test('rejected batches are sent again in order, and only a message that is too large is given up', {
