@@ -248,6 +248,8 @@ size_t kl_topic__fair_take(struct kl_topic_log *ts, struct kl_topic__state *s, c
         size_t n_remaining = 0;
         for (size_t i = 0; i < n_sources; i++) {
             if (n < max && take_turn(&sources[i], terms, &ret[n].lease)) {
+                const struct kl_progress *p = sources[i].progress;
+                max = p->needs_single_batches && ret[n].lease.offset < p->untracked_end ? n + 1 : max;
                 ret[n++].partition = sources[i].partition;
                 sources[i].progress->fair->last_turn = ++s->turns;
                 sources[n_remaining++] = sources[i];

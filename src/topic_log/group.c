@@ -304,20 +304,22 @@ enum kl_rc kl_topic_add_coverage(
     if (rc != KL_OK) {
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
-    uint64_t last = kl_progress_last_held(p, op->consumer, op->offset);
+    bool covers_message = kl_progress_last_held(p, op->consumer, op->offset) != UINT64_MAX;
+    bool names_message = op->offset < KL_MAX(p->next, p->untracked_end);
     pthread_mutex_unlock(&ts->state_lock);
-    coverage->n_partitions += last != UINT64_MAX;
-    coverage->names_message |= last == op->offset;
+    coverage->n_partitions += covers_message || names_message;
+    coverage->covers_message |= covers_message;
+    coverage->names_message |= names_message;
     return KL_OK;
 }
 
 enum kl_rc kl_topic_check_coverage(const struct kl_topic *t, struct kl_topic_coverage coverage, struct kl_err *err) {
-    if (!coverage.names_message || coverage.n_partitions <= 1) {
+    if (!coverage.covers_message || !coverage.names_message || coverage.n_partitions <= 1) {
         return KL_OK;
     }
     return kl_fail(err, KL_E_INVALID_INPUT,
-        "a cumulative acknowledgment in topic \"%.*s\" must specify the message's partition, because the consumer "
-        "holds messages of %llu partitions",
+        "a cumulative acknowledgment in topic \"%.*s\" must specify the message's partition, because its offset "
+        "applies to %llu partitions",
         KL_FMT(t->qualified), (unsigned long long)coverage.n_partitions);
 }
 

@@ -12,8 +12,9 @@ void kl_topic_log_set_history(struct kl_topic_log *ts, kl_topic_history_start *s
 
 /* The effect of a cumulative acknowledgment without a partition. */
 struct kl_topic_coverage {
-    uint64_t n_partitions; /* number of partitions in which it would acknowledge messages */
-    bool names_message;    /* the consumer holds a message at exactly its offset */
+    bool covers_message; /* it would acknowledge a message */
+    bool names_message;  /* the group may have received a message at exactly its offset, even if that is acknowledged */
+    uint64_t n_partitions; /* number of partitions in which either is true */
 };
 /* Adds the effect in op->partition to *coverage. */
 enum kl_rc kl_topic_add_coverage(

@@ -249,10 +249,7 @@ bool kl_progress_take_one(
     if (!is_due(s, terms->now)) {
         return false;
     }
-    if (p->untracked_until == 0) {
-        p->untracked_until = terms->until;
-    }
-    s->is_uncertain = offset < p->untracked_end && terms->now < p->untracked_until;
+    s->is_uncertain = offset < p->untracked_end;
     record_batch(s, terms);
     *ret = lease_slot(p, s, terms->consumer, terms->until);
     s->batch = terms->batch;
@@ -448,6 +445,7 @@ size_t kl_progress_ack_upto(struct kl_progress *p, uint64_t consumer, uint64_t u
     if (is_held && named->batch != 0 && !named->is_uncertain) {
         last_batch = named->batch;
     } else if (is_fair && upto < KL_MAX(p->next, p->untracked_end)) {
+        p->needs_single_batches |= is_held && upto > 0 && kl_progress_last_held(p, consumer, upto - 1) != UINT64_MAX;
         return is_held && kl_progress_ack_one(p, upto);
     }
 

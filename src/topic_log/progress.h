@@ -42,7 +42,7 @@ struct kl_progress {
     uint64_t restored_batch;  /* highest batch of a restored lease; later batches must exceed it */
     /* set by the caller: offsets below this may have been delivered before the group was loaded from disk */
     uint64_t untracked_end;
-    int64_t untracked_until;      /* end of the first fair lease since then, which outlasts those deliveries; or 0 */
+    bool needs_single_batches;    /* UPTO has left messages open, so a fair batch may have only one of those offsets */
     const struct kl_skips *skips; /* set by the caller: borrowed from the log, or NULL; these offsets have no bits */
     uint64_t epoch;               /* set by the caller, and reset to 0 by a seek; see struct kl_topic_cursor */
     uint64_t trimmed;             /* number of unacknowledged messages that were trimmed or evicted */

@@ -115,6 +115,7 @@ static enum kl_rc check_upto(struct kl_engine *e, const struct kl_consume *on, s
     struct kl_topic_coverage coverage = {.n_partitions = call.n_acknowledged};
     for (size_t i = 0; i < call.n_items; i++) {
         coverage.names_message |= call.items[i].is_found;
+        coverage.covers_message |= call.items[i].acknowledged != 0;
     }
     return kl_topic_check_coverage(on->topic, coverage, err);
 }

@@ -27,7 +27,7 @@ enum kl__topic_verb {
     KL__TOPIC_SEEK,
     KL__TOPIC_FORGET,
     KL__TOPIC_CLEAR,
-    KL__TOPIC_CHECK_UPTO, /* checks an ACK_UPTO for all partitions; n_acknowledged and is_found carry its coverage */
+    KL__TOPIC_CHECK_UPTO, /* checks an ACK_UPTO for all partitions; n_acknowledged and the items carry its coverage */
     KL__TOPIC_VERBS
 };
 /* One partition or message of a call. */

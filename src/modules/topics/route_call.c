@@ -99,6 +99,7 @@ static enum kl_rc run_item(struct kl_engine *e, struct kl__topic_call *call, str
         KL_TRY(kl_topic_add_coverage(e->topics, op, &coverage, err));
         call->n_acknowledged += coverage.n_partitions;
         item->is_found = coverage.names_message;
+        item->acknowledged = coverage.covers_message;
         return KL_OK;
     case KL__TOPIC_PREPARE:
         KL_TRY(kl_topic_check(e->topics, op, err));

@@ -34,5 +34,11 @@ for (const isSharded of [false, true]) {
     const [last] = await root.objects("CONSUME FROM app.jobs GROUP 'g'");
     await root.ok(`${ack} ${last.offset}`);
     assert.equal(await lag(), 0);
+
+    // A retry is harmless until the consumer holds that offset of another partition.
+    await root.ok(`${ack} ${last.offset}`);
+    await root.all(`EXECUTE AS USER 'ann' (INSERT INTO app.asks VALUES (2)); CONSUME FROM app.jobs GROUP 'g'`);
+    await root.fail(`${ack} ${last.offset}`, undefined, /must specify the message's partition/);
+    assert.equal(await lag(), 1);
   });
 }

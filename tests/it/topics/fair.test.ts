@@ -173,3 +173,27 @@ test('after a restart, UPTO does not cover a later batch that has the same messa
   await server.restart();
   assert.deepEqual(await offsets('restarted', 3), [0, 1]);
 });
+
+test('a batch stays uncertain after the visibility timeout, and UPTO then gets single messages', {
+  singleGroup: 'topic order',
+  tier: 'slow',
+}, async () => {
+  await root.all(`CREATE USER TABLE f.late_rows (id INT PRIMARY KEY, body TEXT);
+    CREATE TOPIC f.late WITH (fair = true, visibility_timeout_seconds = 1);
+    ALTER TOPIC f.late ADD SOURCE f.late_rows ON INSERT`);
+  await insert(root, 'late', 0, 1);
+  await insert(ann, 'late', 2, 2);
+  assert.deepEqual(await offsets('late', 2), [0, 2]);
+  await server.restart();
+  for (let i = 0; i < 2; i++) {
+    await soon(async () => assert.deepEqual(await offsets('late', 3), [0, 1, 2]));
+  }
+
+  await root.ok("ACK f.late GROUP 'g' UPTO OFFSET 2");
+  for (const offset of [0, 1]) {
+    await soon(async () => assert.deepEqual(await offsets('late', 3), [offset]));
+    await root.ok(`ACK f.late GROUP 'g' UPTO OFFSET ${offset}`);
+  }
+  await insert(root, 'late', 3, 4);
+  assert.deepEqual(await offsets('late', 3), [3, 4]);
+});
