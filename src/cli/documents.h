@@ -4,7 +4,7 @@
 
 #include "cli/dump.h"
 
-/* Appends the NUL-terminated path of each of a row's documents to d->documents. */
+/* Appends the path, the id and a query for the id of each of a row's documents to d->documents, each with a NUL. */
 void kl_dump__list_documents(
     struct kl_dump *d, const struct kl_dump_partition *part, const struct kl_copy_pages *p, const json_t *row);
 /* Flushes the output, writes the listed documents, and clears the list. Reports those that it cannot read. */

@@ -465,7 +465,7 @@ static enum kl_rc attempt_dump(struct kl_cli *cli, const char *space, const char
 
     struct stat file;
     if (has_conflict && may_retry && path != NULL && lstat(path, &file) == 0 && S_ISREG(file.st_mode)) {
-        fputs("The dump starts again, because a shard, a leader or a table has changed.\n", stderr);
+        fputs("The dump starts again, because a shard, a leader, a table or a document has changed.\n", stderr);
         rc = KL_E_AGAIN;
     } else if (rc != KL_OK) {
         kl_cli__report_error(cli, &err);

@@ -14,7 +14,7 @@ struct kl_dump {
     struct kl_buf out;
     struct kl_reply steps;   /* the result of kalam_definitions() */
     struct kl_reply users;   /* the active accounts, with the columns user_id, group_id, is_caller and is_readable */
-    struct kl_buf documents; /* paths of the documents of the current INSERT */
+    struct kl_buf documents; /* the documents of the current INSERT; see documents.h */
     struct kl_buf row;       /* the values of the current row, as SQL */
     struct kl_buf drops;     /* the DROP USER statements that end the script */
     struct kl_cli_snapshot snapshots[KL_DUMP_GROUPS];
