@@ -227,10 +227,27 @@ test('positions reveal the commits that a crash with "async" has lost', async (t
   const revert = await saveData(server);
   await cross(ann, async () => {
     await revert();
+    rmSync(join(server.dataDir, 'copy-marker')); // the server must notice the crash, and not the copy
     await server.start();
     return { ann, isLost: true };
   });
   await assertCounts(ann, 3);
+});
+
+test('positions reveal that the data directory is an older copy', { tier: 'slow' }, async (t) => {
+  const server = await Server.start();
+  t.after(() => server.stop());
+  const ann = await setUp(server);
+  const revert = await saveData(server);
+  await cross(ann, async () => {
+    await revert();
+    await server.start();
+    return { ann, isLost: true };
+  });
+
+  const resume = await liveCursor('app.notes')(ann);
+  await server.restart();
+  await resume({ ann, isLost: false });
 });
 
 for (const keepsTopic of [true, false]) {

@@ -1,6 +1,7 @@
 /* Implements cursors.h. The records are read on demand and have no copy in memory. */
 #include "storage/writer/cursors.h"
 #include "commit/filter.h"
+#include "os/copy_marker.h"
 #include "raft/history.h"
 #include "raft/members.h"
 #include "storage/writer/replicate.h"
@@ -261,11 +262,15 @@ static enum kl_rc commit_gaps(struct kl_engine *e, const struct gaps *g, int64_t
     return kl_commit_log_recover(e->log, KL_SHARD_META, last_seq, err);
 }
 
-enum kl_rc kl__cursors_start(struct kl_engine *e, struct kl_err *err) {
+/* Commits the gaps for a new run, unless they are unchanged. A copy may lack any earlier commit. */
+static enum kl_rc record_startup(struct kl_engine *e, bool is_copy, struct kl_err *err) {
     struct gaps g;
     KL_TRY(read_gaps(e, NULL, &g, err));
     bool was_open = g.open_after != NO_GAP;
-    if (e->options.follows || (e->options.sync && !was_open)) {
+    if (is_copy) {
+        kl_log_info("live", "the data directory is a copy, so live queries resync and topic offsets skip ahead");
+        add_gap(&g, (struct gap){0, e->first_id});
+    } else if (e->options.follows || (e->options.sync && !was_open)) {
         return KL_OK;
     }
 
@@ -275,7 +280,21 @@ enum kl_rc kl__cursors_start(struct kl_engine *e, struct kl_err *err) {
     enum kl_rc rc = commit_gaps(e, &g, e->first_id, err);
 
     /* The server must start on a full disk. A gap that stays open covers this run too. */
-    return rc == KL_E_DISK_FULL && was_open ? KL_OK : rc;
+    return rc == KL_E_DISK_FULL && was_open && !is_copy ? KL_OK : rc;
+}
+
+enum kl_rc kl__cursors_start(struct kl_engine *e, struct kl_err *err) {
+    if (e->options.follows || e->options.data_dir == NULL) {
+        return record_startup(e, false, err);
+    }
+
+    kl_autofree char *marker = kl_xprintf("%s/copy-marker", e->options.data_dir);
+    KL_TRY(record_startup(e, kl_copy_marker_is_copy(marker), err));
+    struct kl_err cause = {0};
+    if (kl_copy_marker_write(marker, &cause) != KL_OK) {
+        kl_log_warn("live", "a copy of the data directory may not be detected: %s", cause.msg);
+    }
+    return KL_OK;
 }
 
 /* Makes all commits durable before the record reports that they are, because one sync is not atomic. */
@@ -300,7 +319,7 @@ void kl__cursors_stop(struct kl_engine *e) {
 enum kl_rc kl__cursors_history_start(struct kl_engine *e, int64_t *ret, struct kl_err *err) {
     struct gaps g;
     KL_TRY(read_gaps(e, NULL, &g, err));
-    *ret = g.n > 0 && g.closed[0].after == 0 ? g.closed[0].before : 0; /* only the gap of a crash starts at 0 */
+    *ret = g.n > 0 && g.closed[0].after == 0 ? g.closed[0].before : 0; /* the gap of a crash or a copy */
     return read_floor(e, NULL, GLOBAL, 0, ret, err);
 }
 

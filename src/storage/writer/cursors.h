@@ -11,10 +11,10 @@
  * Lost commits. A recovery begins a new history (ADR 123), which is recorded as a definition of table 0, and applies to
  * all tables and topics.
  *
- * A gap is an interval of cursors that may describe commits which the store does not have. Only a
- * standalone server with durability = "async" creates gaps. While it runs, its record declares all cursors lost, and a
- * clean shutdown reduces that to the cursors after the shutdown. The next startup closes the interval at its first id.
- * The gap after a clean shutdown contains cursors only if the data directory is an older copy.
+ * A gap is an interval of cursors that may describe commits which the store does not have. Only a standalone server
+ * creates gaps. While it runs with durability = "async", its record declares all cursors lost, and a clean shutdown
+ * reduces that to the cursors after the shutdown. The next startup closes the interval at its first id. If
+ * the data directory is a copy (os/copy_marker.h), it adds a gap with all earlier cursors, whatever the durability.
  *
  *   key          KL_META_GC_HORIZON u8 | table id u32 be | 1 u8 (global), 2 u8 (local) or 3 u8 (gaps)
  *   definition   version u8 (1) | _seq i64 le             the local record of table 0 applies to all USER tables

@@ -159,6 +159,7 @@ describe('durability = "async"', { concurrency: false }, () => {
     const saved = join(makeTempDir(), 'data');
     await stopBeforeCopy();
     cpSync(server.dataDir, saved, { recursive: true });
+    rmSync(join(saved, 'copy-marker')); // a snapshot of the file system is not detected as a copy
     await server.start();
     await root.ok('INSERT INTO t (n) VALUES (-1)');
     const copy = await loaded(root);

@@ -1,0 +1,14 @@
+/* A file that reveals whether its directory has been copied. It contains its own creation time, which a copy does not
+ * preserve, or its inode number if the file system has no such time. A snapshot of the file system preserves both.
+ * Any thread; the functions block. */
+#ifndef KL_OS_COPY_MARKER_H
+#define KL_OS_COPY_MARKER_H
+
+#include "base/base.h"
+
+/* Returns true if the marker exists, but is not the unmodified file that kl_copy_marker_write has created. */
+bool kl_copy_marker_is_copy(const char *path);
+/* Replaces the marker atomically with a new file, so that an older marker is a copy even if it overwrites this one. */
+enum kl_rc kl_copy_marker_write(const char *path, struct kl_err *err);
+
+#endif
