@@ -368,6 +368,8 @@ void kl_net__pg_upgrade(struct kl_net__request *r) {
     kl_autofree struct kl_net__login *login = kl_net__pg_proxy_login(r);
     if (login == NULL) {
         kl_net__respond_error(r, 403, "forbidden", "this path is reserved for the nodes of a sharded cluster");
+    } else if (!kl_net__is_caught_up(r)) { /* with old accounts, this node would consider the login revoked */
+        kl_net__when_caught_up(r, kl_net__pg_upgrade);
     } else if (kl_net__check_serving(r)) {
         r->on_sent = on_upgraded;
         kl_net__start_response(r, 101, NULL, 0);

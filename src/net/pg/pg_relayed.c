@@ -129,19 +129,34 @@ static void on_executed(struct kl_exec *x) {
     continue_result(s);
 }
 
-/* Checks the login again, because the forwarding node may not know yet that it was revoked, and runs the statement. */
+/* Checks the login again, because the forwarding node may not know yet that it was revoked. */
+static enum kl_rc check_login(struct kl_exec *x) {
+    const struct statement *s = x->ctx;
+    const struct kl_net_options *o = &s->stream.loop->net->options;
+    if (s->checks_grant && kl_grant_check(o->tokens, o->store, x->session.user, &s->grant) != KL_GRANT_VALID) {
+        return kl_fail(&x->err, KL_E_MISSING_AUTHORIZATION, "the login of this connection is no longer valid");
+    }
+    return KL_OK;
+}
+
+/* Runs the statement. A node without the lease may have old accounts, for example while it replays its log after a
+ * crash. It therefore lets the forwarding node retry an invalid login, and checks a valid one again after the read
+ * barrier. */
 static void execute(struct kl_task *t) {
     struct statement *s = KL_CONTAINER_OF(t, struct statement, turn.task);
     struct kl_net__loop *l = s->stream.loop;
-    const struct kl_net_options *o = &l->net->options;
     struct kl_exec *x = exec_of(s);
+    bool is_current = kl_net__loop_is_caught_up(l);
+    x->check_caller = check_login;
     x->done = on_executed;
     x->ctx = s;
     if (l->phase != KL_NET_SERVING) {
         x->rc = kl_fail(&x->err, KL_E_NOT_LEADER, "this server is not the leader of the cluster");
         continue_result(s);
-    } else if (s->checks_grant && kl_grant_check(o->tokens, o->store, x->session.user, &s->grant) != KL_GRANT_VALID) {
-        x->rc = kl_fail(&x->err, KL_E_MISSING_AUTHORIZATION, "the login of this connection is no longer valid");
+    } else if ((x->rc = check_login(x)) != KL_OK) {
+        if (!is_current || kl_feed_is_behind(engine_of(s))) {
+            x->rc = kl_fail(&x->err, KL_E_NOT_LEADER, "this server has not received the latest accounts");
+        }
         continue_result(s);
     } else if (!kl_charge_add(x->charge, s->request.len)) {
         x->rc = kl_charge_error(x->charge, &x->err);
