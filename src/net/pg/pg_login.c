@@ -35,6 +35,14 @@ void kl_net__pg_login_free(struct kl_net__pg *c) {
 
 void kl_net__pg_reject(struct kl_net__pg *c, enum kl_rc rc, const struct kl_err *err) {
     struct kl_net__loop *l = c->loop;
+
+    /* A login is not forwarded. Clients retry a connection after 57P03, but not after the 25006 of this error. */
+    struct kl_err unavailable = {0};
+    if (rc == KL_E_NOT_LEADER) {
+        rc = kl_fail(&unavailable, KL_E_CLUSTER_UNAVAILABLE, "this server has not caught up with the cluster's leader");
+        kl_err_hint(&unavailable, "Try again, or connect to another server.");
+        err = &unavailable;
+    }
     kl_count(&l->counts.pg_refused, 1);
     kl_pgwire_reject(c->session, rc, err);
     kl_net__loop_release(l);
