@@ -16,6 +16,7 @@
 #include "storage/writer/handover.h"
 #include "storage/writer/replicate.h"
 #include "storage/writer/shard_map.h"
+#include "storage/writer/watchdog.h"
 #include "storage/writer/writer.h"
 
 #include <signal.h>
@@ -72,6 +73,7 @@ enum kl_rc kl__replicate(struct kl_engine *e, const struct kl_commit *commits, s
         KL_TRY(kl_kv_check_commit(e->options.store, entry.len, err));
     }
 
+    KL__ACTIVITY("waiting for a quorum");
     rc = kl_raft_commit(e->cluster, &entry, &e->replication.applied, err);
     if (rc == KL_E_COMMIT_UNKNOWN) {
         /* The outcome of the commit is unknown, and later writes could depend on it. Reject writes, as a follower does,
@@ -87,8 +89,10 @@ static enum kl_rc store_commits(struct kl_engine *e, const struct kl_commit *com
     if (kl__has_other_groups(e) && kl__owns_global_data(e) && !kl__is_joining(e)) {
         KL_TRY(kl__feed_record(e, commits, n, err));
     }
+    KL__ACTIVITY("writing to the store");
     while ((rc = kl_commit_log_apply(e->log, &e->replication.applied, commits, n, err)) == KL_E_DISK_FULL &&
            !e->stopping) {
+        KL__ACTIVITY("waiting for free disk space");
         kl__release_disk_reserve(e); /* called here because timers cannot fire while this thread is blocked */
         nanosleep(&(struct timespec){.tv_nsec = FULL_DISK_MS * 1000000}, NULL);
     }
@@ -104,6 +108,7 @@ enum kl_rc kl__apply_commits(struct kl_engine *e, const struct kl_commit *commit
         return kl__shard_map_update(e, commits, n, err);
     }
 
+    KL__ACTIVITY("applying changes of the shard map");
     struct kl__handovers handovers = {0};
     enum kl_rc rc = kl__handovers_begin(e, commits, n, &handovers, err);
     if (rc == KL_OK) {
@@ -130,6 +135,7 @@ int64_t kl_engine_cursor(struct kl_engine *e, enum kl_table_type type) {
 
 enum kl_rc kl__commit(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err) {
     if (e->cluster == NULL) {
+        KL__ACTIVITY("writing to the store");
         KL_TRY(kl_commit_log_commit(e->log, commits, n, err));
         kl__due_after_commit(e, commits, n);
         return kl__shard_map_update(e, commits, n, err);

@@ -32,6 +32,7 @@
 #include "storage/writer/standing_ops.h"
 #include "storage/writer/stream_rows.h"
 #include "storage/writer/watch.h"
+#include "storage/writer/watchdog.h"
 #include "storage/writer/writer.h"
 #include "catalog/compare.h"
 #include "topic_log/topic_log.h"
@@ -358,6 +359,7 @@ static void count_commit(const struct kl__writer *w, int64_t ns) {
  * writer's first shard, so they are part of the same commit. */
 static enum kl_rc publish_changes(struct kl__writer *w, struct kl_err *err) {
     struct kl__shard *s = &w->engine->shards[w->index];
+    KL__ACTIVITY("matching standing queries and publishing to topics");
     KL_TRY(w->engine->registry.standing->match(w, err));
     size_t ops = kl_batch_count(s->batch);
     enum kl_rc rc = kl_publish(w->publisher, w->changes, w->no_messages ? 0 : w->n_changes, s->batch, err);
@@ -483,6 +485,7 @@ void kl__writer_announce_changes(struct kl__writer *w) {
 /* Reports the changes to the listener, each under the index of the writer that owns its shard. */
 static void notify_committed(struct kl__writer *w, bool all) {
     struct kl_engine *e = w->engine;
+    KL__ACTIVITY("notifying live queries");
     if (!all) {
         e->options.listener.committed(e->options.listener.ctx, w->index, w->changes, w->n_changes);
         return;
@@ -554,6 +557,8 @@ static void flush_batch(struct kl__writer *w, bool all) {
     if (first == NULL && w->n_changes == 0) {
         return;
     }
+
+    KL__ACTIVITY("updating the catalog and the caches for a commit");
 
     /* In a cluster, this step decides the commit. It can wait long for a quorum, so it precedes
      * kl_catalog_announce, which blocks other threads. */
@@ -714,6 +719,7 @@ static void run_pause(struct kl_task *t) {
     struct kl__writer *w = current_writer;
     struct kl_engine *e = w->engine;
     kl__writer_flush(w);
+    KL__ACTIVITY("paused by writer 0");
     pthread_mutex_lock(&e->pause.lock);
     e->pause.n_paused++;
     pthread_cond_broadcast(&e->pause.cond);
@@ -745,6 +751,7 @@ static bool try_borrow(struct kl__writer *other) {
 static void pause_writers(struct kl__writer *w, bool wakes_all) {
     struct kl_engine *e = w->engine;
     KL_ASSERT(w->index == 0);
+    KL__ACTIVITY("waiting for the other writers to pause");
     pthread_mutex_lock(&e->pause.lock);
     while (e->pause.n_paused > 0) { /* wait until all writers have left the previous pause */
         pthread_cond_wait(&e->pause.cond, &e->pause.lock);
@@ -843,6 +850,7 @@ static struct kl_task *run_calls_before_batch(struct kl_task *list) {
  * is scheduled. */
 static int64_t run_timers(struct kl__writer *w) {
     struct kl_engine *e = w->engine;
+    KL__ACTIVITY("running timers");
     int64_t now = kl_clock_mono_ns(), next = INT64_MAX;
     for (unsigned i = w->index; i < e->n_shards; i += e->n_writers) {
         int64_t due = kl__streams_expire(e->shards[i].streams, w, now);
@@ -858,12 +866,24 @@ static int64_t run_timers(struct kl__writer *w) {
     return next == INT64_MAX ? -1 : KL_MAX(0, (next - now + 999999) / 1000000);
 }
 
+/* Returns the address of the function that does a task's work. */
+static const void *function_of(struct kl_task *t) {
+    if (t->run == run_cmd) {
+        return KL_CONTAINER_OF(t, struct kl__cmd, task)->apply;
+    }
+    if (t->run == run_call || t->run == run_call_before_batch) {
+        return KL_CONTAINER_OF(t, struct kl_shard_call, task)->run;
+    }
+    return t->run;
+}
+
 /* Runs the writer thread's main loop, which executes and commits batches of tasks until the mailbox is closed. */
 static void *writer_main(void *arg) {
     struct kl__writer *w = arg;
     char name[16];
     snprintf(name, sizeof(name), "writer-%u", w->index);
     kl_thread_name(name);
+    struct kl__watchdog *watchdog = kl__watchdog_start(w->index, &w->box);
     current_writer = w;
     pthread_mutex_lock(&w->busy);
     kl__writer_refresh(w);
@@ -871,8 +891,10 @@ static void *writer_main(void *arg) {
         /* run_timers leaves the batch empty, so writer 0 may borrow this writer while `busy` is unlocked. */
         int64_t timeout = run_timers(w);
         pthread_mutex_unlock(&w->busy);
+        kl__watchdog_progress(watchdog, NULL, NULL);
         struct kl_task *list = kl_mailbox_wait(&w->box, KL__DRAIN_MAX, timeout);
         pthread_mutex_lock(&w->busy);
+        kl__watchdog_progress(watchdog, "refreshing the catalog", NULL);
         if (list == NULL) {
             if (kl_mailbox_closed(&w->box)) {
                 break;
@@ -886,6 +908,7 @@ static void *writer_main(void *arg) {
         uint64_t n = 0;
         for (struct kl_task *next; list != NULL; list = next, n++) {
             next = list->next;
+            kl__watchdog_progress(watchdog, "running a task", function_of(list));
             list->run(list);
         }
         if (n > w->engine->stats.batch_max) {
@@ -896,6 +919,7 @@ static void *writer_main(void *arg) {
     kl_cat_release(w->cat);
     w->cat = NULL;
     pthread_mutex_unlock(&w->busy);
+    kl__watchdog_stop(watchdog);
     return NULL;
 }
 
