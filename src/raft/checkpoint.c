@@ -89,7 +89,9 @@ static enum kl_rc create_checkpoint(
     kl_autofree char *path = kl_xprintf("%s/%" PRIu64, dir, ++g->number);
     atomic_store(&g->stale_ms, kl__now_ms() + STALE_MS);
     KL_TRY(kl_dir_create(dir, 0700, err));
+    KL_TRY(kl_fault_check("fill.checkpoint", err));
     KL_TRY(c->ops->checkpoint(c->ctx, path, &at, err));
+    KL_TRY(kl_fault_check("fill.checkpointed", err));
     kl_buf_le64(response, g->source);
     kl_buf_le64(response, g->number);
     KL_TRY(put_base(c, at, response, err));

@@ -101,6 +101,7 @@ static enum kl_rc swap_store(const char *dir, const char *store, struct kl_err *
     if (kl_path_exists(store)) {
         (void)kl_dir_remove(old);
         KL_TRY(move(store, old, err));
+        KL_TRY(kl_fault_check("fill.no_store", err));
     }
     return move(in, store, err);
 }
@@ -115,6 +116,7 @@ enum kl_rc kl__log_begin_after_base(
 
     /* Delete the old `base` file first, so that finding the file afterward proves that the new one was written. */
     unlink(path);
+    KL_TRY(kl_fault_check("fill.no_base", err));
     kl__raft_log_compact(l, &base, base.at.index + 1);
 
     /* The log thread runs its jobs in order, so waiting for the vote also waits for the base. */
@@ -176,6 +178,7 @@ enum kl_rc kl_raft_install_snapshot(
     __attribute__((cleanup(log_state_deinit))) struct kl__raft_log_state log = {0};
     KL_TRY(read_mark(path, &log, err));
     KL_TRY(swap_store(dir, store, err));
+    KL_TRY(kl_fault_check("fill.moved", err));
     KL_TRY(replace_log(dir, master_key, &log, err));
 
     /* The removal must be durable before the node acknowledges entries again. If the marker reappeared after a crash,
@@ -184,5 +187,6 @@ enum kl_rc kl_raft_install_snapshot(
         return kl_fail(err, KL_E_IO, "cannot remove \"%s\": %s", path, strerror(errno));
     }
     kl_log_info("cluster", "installed the snapshot; continuing after entry %" PRIu64, log.base.at.index);
-    return kl_file_sync_parent(path, err);
+    KL_TRY(kl_file_sync_parent(path, err));
+    return kl_fault_check("fill.unmarked", err);
 }

@@ -75,9 +75,22 @@ static void core_send(void *ctx, const struct kl__message *m) {
     kl__links_send(c->links, &sent);
 }
 
+/* Returns the name of the fault point before or after the write of a term and a vote. */
+static const char *vote_fault_point(const struct kl_raft *c, uint64_t vote, bool is_written) {
+    if (vote == 0) {
+        return is_written ? "election.term_saved" : "election.term";
+    }
+    if (vote == c->identity.id) {
+        return is_written ? "election.campaigned" : "election.campaign";
+    }
+    return is_written ? "election.voted" : "election.vote";
+}
+
 static void core_vote(void *ctx, uint64_t term, uint64_t vote) {
     struct kl_raft *c = ctx;
+    (void)kl_fault(vote_fault_point(c, vote, false));
     c->disk.vote_waits = !c->halted && !kl__raft_log_vote(c->log, term, vote);
+    (void)kl_fault(vote_fault_point(c, vote, true));
     if (c->disk.vote_waits && atomic_load(&c->shared.log_failed)) {
         halt_on_log_error(c); /* halt before any message that depends on the vote is sent */
     }

@@ -28,7 +28,8 @@ struct job {
     uint64_t term, vote; /* values to persist, for JOB_VOTE */
     int *result; /* points to 0 until the vote is written, then to 1 on success or -1 on failure; protected by lock */
     struct kl__raft_log_base base; /* new snapshot metadata, for JOB_COMPACT */
-    uint64_t first; /* first index to keep for JOB_COMPACT, or the argument of kl__raft_log_seal for JOB_SEAL */
+    uint64_t first;     /* first index to keep for JOB_COMPACT, or the argument of kl__raft_log_seal for JOB_SEAL */
+    bool has_truncated; /* the append has replaced entries of an earlier leader */
     unsigned n;
     struct kl__entry *entries[];
 };
@@ -265,11 +266,13 @@ static bool reserve_space(struct kl__raft_log *l, size_t bytes, size_t spare) {
 }
 
 /* Appends the records of a job's entries, which replace any entries from their first index on. */
-static void put_entries(struct kl__raft_log *l, const struct job *j) {
+static void put_entries(struct kl__raft_log *l, struct job *j) {
     uint64_t index = j->entries[0]->shown.at.index;
 
     /* Entries are replaced by appending a record, so records that were already synced are not overwritten. */
     if (index <= l->last) {
+        (void)kl_fault("election.truncate");
+        j->has_truncated = true;
         put(l, (struct kl__record){.kind = KL__RECORD_TRUNCATE, .index = index, .commit = j->commit});
         pthread_mutex_lock(&l->lock);
         kl__extents_truncate(&l->extents, index);
@@ -278,6 +281,7 @@ static void put_entries(struct kl__raft_log *l, const struct job *j) {
 
     for (unsigned i = 0; i < j->n; i++) {
         const struct kl__entry *e = j->entries[i];
+        (void)(e->type == KL__ENTRY_BARRIER && kl_fault("election.barrier"));
         put(l, (struct kl__record){
                    KL__RECORD_ENTRY, e->type, e->shown.at.index, e->shown.at.term, j->commit, 0, e->bytes});
         l->last = e->shown.at.index;
@@ -307,6 +311,7 @@ static void compact(struct kl__raft_log *l, struct job *j) {
     if (!written) {
         return;
     }
+    (void)(j->base.at.index > l->last && kl_fault("fill.base"));
 
     /* The extents are removed before the files, so that no new read looks for an entry in them. */
     pthread_mutex_lock(&l->lock);
@@ -403,6 +408,7 @@ static uint64_t end_jobs(struct kl__raft_log *l, struct kl_task *first) {
         struct job *j = KL_CONTAINER_OF(first, struct job, task);
         first = first->next;
         number = KL_MAX(number, j->number);
+        (void)(j->has_truncated && kl_fault("election.truncated"));
 
         /* The result is on the stack of kl__raft_log_vote, which may return as soon as the lock is released. */
         if (j->result) {
@@ -412,6 +418,7 @@ static uint64_t end_jobs(struct kl__raft_log *l, struct kl_task *first) {
             pthread_mutex_unlock(&l->lock);
         }
         for (unsigned i = 0; i < j->n; i++) {
+            (void)(j->entries[i]->type == KL__ENTRY_BARRIER && kl_fault("election.barrier_synced"));
             kl__entry_unref(j->entries[i]);
         }
         free(j);

@@ -193,11 +193,12 @@ static enum kl_rc fetch_file(struct kl__transfer *f, const struct file *file, st
         unlink(path);
         return kl_fail(err, KL_E_IO, "the size of file \"%s\" does not match the checkpoint's file list", file->name);
     }
-    return KL_OK;
+    return kl_fault_check("fill.fetched", err);
 }
 
 static enum kl_rc fetch_checkpoint(struct kl__transfer *f, struct kl_err *err) {
     KL_TRY(request_checkpoint(f, err));
+    KL_TRY(kl_fault_check("fill.prepare", err));
     KL_TRY(prepare_download_dir(f, err));
     KL_TRY(remove_stale_files(f, err));
     KL_TRY(check_disk_space(f, err));
@@ -264,6 +265,7 @@ static void commit_snapshot(struct kl__transfer *f) {
         kl__node_halt(c, &err);
         return;
     }
+    (void)kl_fault("fill.marked");
     c->halted = true;
     kl_log_info("cluster", "snapshot transfer complete; restarting from the checkpoint");
     c->ops->snapshot_received(c->ctx);

@@ -238,6 +238,7 @@ static void run_resume(struct kl_task *t) {
         kl_log_error(TARGET,
             "could not resume the previous leader's unfinished work, which is left for the next leader: %s", err.msg);
     }
+    (void)kl_fault("election.resumed");
     free(x);
 }
 
@@ -340,9 +341,11 @@ static void run_role(struct kl_task *t) {
         kl_log_info(TARGET, "this server is now %s", x->is_leader ? "the leader" : "a follower");
         kl__relay_set_term(e, x->is_leader ? x->term : 0);
         if (x->is_leader) {
+            (void)kl_fault("election.won");
             become_leader(e);
         } else {
             become_follower(e);
+            (void)kl_fault("election.deposed");
         }
     }
     free(x);

@@ -98,6 +98,7 @@ static enum kl_rc copy_keys(struct copy *c, struct kl_err *err) {
         int64_t next_ms = kl_clock_mono_ms();
         KL_TRY(pull_more(c, err));
         KL_TRY(kl__check_disk_space(c->engine, err));
+        KL_TRY(kl_fault_check("move.pulled", err));
         KL_TRY(kl__sharding_import(c->engine, &c->import, err));
         c->has_begun = true;
         KL_TRY(kl_fault_check("move.copy", err));

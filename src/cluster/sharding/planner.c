@@ -48,6 +48,7 @@ uint64_t kl__move_start(struct kl_engine *e, struct kl_batch *b, uint16_t shard,
     p.target = target;
     kl__shard_placement_put(b, shard, &p);
     e->sharding->layer->moves.progress_ms[target] = kl_clock_mono_ms();
+    (void)kl_fault("move.plan");
     return p.move_id;
 }
 
@@ -133,7 +134,7 @@ static enum kl_rc handle_event(struct kl_engine *e, struct event x, struct kl_er
 
     KL_TRY(kl__sharding_change(e, end_move, &x, err));
     if (x.kind == KL__MOVE_ABORT) {
-        return KL_OK;
+        return kl_fault_check("move.aborted", err);
     }
     moves->n_completed++;
     e->sharding->rebalanced_us = kl_clock_wall_us();

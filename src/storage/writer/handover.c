@@ -74,6 +74,17 @@ static void compare_placement(struct kl_engine *e, const struct kl_op *op, struc
     }
 }
 
+/* Returns the name of the fault point before or after the write that stores a handover. */
+static const char *fault_point(const struct kl__handover *h, bool is_stored) {
+    if (h->is_acquired) {
+        return is_stored ? "move.acquired" : "move.acquire";
+    }
+    if (h->was_owner) {
+        return is_stored ? "move.released" : "move.release";
+    }
+    return is_stored ? "move.discarded" : "move.discard";
+}
+
 enum kl_rc kl__handovers_begin(
     struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl__handovers *ret, struct kl_err *err) {
     KL_ASSERT(n > 0);
@@ -90,7 +101,7 @@ enum kl_rc kl__handovers_begin(
     /* The deletions are in the same write as the placement record, so a crash cannot leave keys behind that a later
      * move to this group would mix with its copy. */
     for (size_t i = 0; i < ret->n; i++) {
-        KL_TRY(kl_fault_check(ret->all[i].is_acquired ? "move.acquire" : "move.release", err));
+        KL_TRY(kl_fault_check(fault_point(&ret->all[i], false), err));
         for (enum kl_cf cf = 0; !ret->all[i].is_acquired && cf < KL_CF_COUNT; cf++) {
             KL_TRY(delete_keys(e, ret->all[i].shard, cf, commits[n - 1].batch, err));
         }
@@ -107,6 +118,7 @@ enum kl_rc kl__handovers_end(
     /* The modules load a gained shard's state first, because the update of the map opens the fences to other
      * threads. */
     for (size_t i = 0; i < h->n; i++) {
+        KL_TRY(kl_fault_check(fault_point(&h->all[i], true), err));
         if (h->all[i].is_acquired) {
             e->sharding->shards[h->all[i].shard].acquired_ns = kl_clock_mono_ns();
             KL__EACH_MODULE (m, e, acquire_shard) {

@@ -86,8 +86,14 @@ export class Links {
 
   /** Blocks all traffic between the nodes of `some` and those of `others`. */
   separate(some: number[], others: number[]): void {
-    for (const a of some) {
-      others.forEach((b) => this.cut.add(`${a}>${b}`).add(`${b}>${a}`));
+    this.block(some, others);
+    this.block(others, some);
+  }
+
+  /** Blocks the traffic in one direction. */
+  block(senders: number[], receivers: number[]): void {
+    for (const a of senders) {
+      receivers.forEach((b) => this.cut.add(`${a}>${b}`));
     }
     this.lines.forEach((line) => this.join(line));
   }

@@ -219,6 +219,11 @@ export class ListAppend {
   /** Closes the clients' connections, reads the final lists from `address`, and returns the anomalies. */
   async finish(address: Address): Promise<Record<string, unknown>> {
     this.wires.forEach((wire) => wire.close());
+    return await this.anomalies(address);
+  }
+
+  /** Returns the anomalies so far. No transaction may be in progress. */
+  async anomalies(address: Address): Promise<Record<string, unknown>> {
     const wire = await Wire.connect(address, { user: this.user });
     const rows = await wire.rows('SELECT id, items FROM lists').finally(() => wire.close());
     assert.ok(this.count('committed') > 0, 'no transaction committed');
