@@ -5,14 +5,12 @@
  *   | varint number of sources | each source: varint table ID | u8 operation | u8 payload | s filter
  *   | varint standing queries per user | u8 fair
  *
- * The upper four bits of the payload byte are the causes that the source omits. The bit of "restore" is inverted. */
+ * The upper four bits of the payload byte are the causes that the source omits. */
 #include "catalog/internal.h"
-#include "catalog/topic_causes.h"
 #include <stdlib.h>
 
 #define FORMAT 1
 #define CAUSES_SHIFT 4
-#define INVERTED_CAUSES (1u << KL_CAUSE_RESTORE)
 
 const char *kl_change_op_name(enum kl_change_op op) {
     static const char *const names[] = {"insert", "update", "delete"};
@@ -21,8 +19,8 @@ const char *kl_change_op_name(enum kl_change_op op) {
 }
 
 const char *kl_cause_name(enum kl_cause cause) {
-    static const char *const names[KL_TOPIC_CAUSES] = {"write", "undo", "migration", "restore"};
-    KL_ASSERT(cause < KL_TOPIC_CAUSES);
+    static const char *const names[KL_CAUSES] = {"write", "undo", "migration", "restore"};
+    KL_ASSERT(cause < KL_CAUSES);
     return names[cause];
 }
 
@@ -61,7 +59,7 @@ void kl_catalog__topic_encode(struct kl_buf *out, const struct kl_topic *t) {
         const struct kl_topic_source *s = &t->sources[i];
         kl_buf_varint(out, s->table_id);
         kl_buf_u8(out, (uint8_t)s->op);
-        kl_buf_u8(out, (uint8_t)(s->payload | (s->omitted_causes ^ INVERTED_CAUSES) << CAUSES_SHIFT));
+        kl_buf_u8(out, (uint8_t)(s->payload | s->omitted_causes << CAUSES_SHIFT));
         kl_buf_lstr(out, kl_slice_str(s->filter));
     }
     kl_buf_varint(out, o->user_queries);
@@ -93,7 +91,7 @@ static void read_sources(struct kl_reader *r, struct kl_topic *t) {
         s->op = kl_read_u8(r);
         uint8_t payload = kl_read_u8(r);
         s->payload = payload & ((1u << CAUSES_SHIFT) - 1);
-        s->omitted_causes = (payload >> CAUSES_SHIFT) ^ INVERTED_CAUSES;
+        s->omitted_causes = payload >> CAUSES_SHIFT;
         s->filter = read_text(r, &t->arena);
         r->failed |= s->op > KL_CHANGE_DELETE || s->payload > KL_PAYLOAD_BOTH;
     }

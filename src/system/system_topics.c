@@ -5,7 +5,6 @@
 #include "system/system_internal.h"
 #include "topic_log/shards.h"
 #include "topic_log/topic_log.h"
-#include "catalog/topic_causes.h"
 
 /* ---- topics ---- */
 
@@ -25,7 +24,7 @@ static void put_routes(struct kl__sys *r, const struct kl_topic *t) {
         kl_buf_printf(&b, ",\"op\":\"%s\",\"payload\":\"%s\"", kl_change_op_name(s->op), kl_payload_name(s->payload));
         const char *separator = "";
         kl_buf_puts(&b, ",\"causes\":\"");
-        for (enum kl_cause cause = 0; cause < KL_TOPIC_CAUSES; cause++) {
+        for (enum kl_cause cause = 0; cause < KL_CAUSES; cause++) {
             if (!(s->omitted_causes & 1u << cause)) {
                 kl_buf_printf(&b, "%s%s", separator, kl_cause_name(cause));
                 separator = ", ";

@@ -25,7 +25,6 @@
 #include "topic_log/internal.h"
 #include "catalog/redaction.h"
 #include "types/array.h"
-#include "catalog/topic_causes.h"
 
 #define FORMAT 1
 #define FORMAT_CAUSE 2
@@ -57,7 +56,7 @@ enum kl_rc kl_topic__head_decode(struct kl_slice record, struct kl_topic__head *
         ret->actor = kl_read_lstr(&r);
     }
     *ret_rest = kl_slice(r.ptr, (size_t)(r.end - r.ptr));
-    bool bad = r.failed || (format != FORMAT && !ret->has_cause) || ret->cause >= KL_TOPIC_CAUSES ||
+    bool bad = r.failed || (format != FORMAT && !ret->has_cause) || ret->cause >= KL_CAUSES ||
                ret->op > KL_TOPIC__ERASED || ret->payload > KL_TOPIC__KEY_ROW;
     return bad ? KL_E_CORRUPT : KL_OK;
 }

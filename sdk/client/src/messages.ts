@@ -429,7 +429,10 @@ export interface TopicMessage {
   delivery_count: number;
   /** The account that wrote the row with `EXECUTE AS USER`. */
   actor?: string;
-  /** Why the row changed: `write`, `undo` or `migration`. Only the messages of a topic's sources have a cause. */
+  /**
+   * Why the row changed: `write`, `undo`, `migration` or `restore`. Only the messages of a topic's sources have a
+   * cause.
+   */
   cause?: string;
 }
 

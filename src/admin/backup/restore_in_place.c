@@ -22,7 +22,6 @@
 #include "txn/dml/foreign_keys.h"
 #include "txn/state.h"
 #include "txn/txn.h"
-#include "catalog/topic_causes.h"
 
 #include <stdlib.h>
 #include <unistd.h>

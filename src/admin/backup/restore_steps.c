@@ -15,7 +15,6 @@
 #include "storage/archive/archive.h"
 #include "storage/history/history.h"
 #include "storage/jobs/all_users_record.h"
-#include "catalog/topic_causes.h"
 #include "modules/connectors/connector.h"
 
 #include <stdio.h>

@@ -28,7 +28,6 @@
 #include "modules/connectors/internal.h"
 #include "topic_log/erasure.h"
 #include "topic_log/shards.h"
-#include "catalog/topic_causes.h"
 
 #include <inttypes.h>
 #include <stdlib.h>

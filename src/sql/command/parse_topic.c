@@ -17,7 +17,6 @@
 #include "sql/command/parse.h"
 #include "sql/plan/standing.h"
 #include "sql/depend/session_text.h"
-#include "catalog/topic_causes.h"
 
 #define PARTITION_MAX (KL_TOPIC_PARTITIONS_MAX + 255) /* the partition of the last user shard */
 
@@ -217,14 +216,14 @@ static enum kl_rc take_causes(struct kl_parser *p, unsigned *ret_omitted) {
     int at = kl_sql__here(p);
     KL_TRY(kl_sql__take_string(p, &list));
 
-    *ret_omitted = (1u << KL_TOPIC_CAUSES) - 1;
+    *ret_omitted = (1u << KL_CAUSES) - 1;
     do {
         struct kl_slice name = kl_sql__next_item(&list, ',');
         enum kl_cause cause = 0;
-        while (cause < KL_TOPIC_CAUSES && !kl_slice_ieq_str(name, kl_cause_name(cause))) {
+        while (cause < KL_CAUSES && !kl_slice_ieq_str(name, kl_cause_name(cause))) {
             cause++;
         }
-        if (cause == KL_TOPIC_CAUSES) {
+        if (cause == KL_CAUSES) {
             return kl_fail_at(p->err, KL_E_INVALID_SQL, at,
                 "a cause must be write, undo, migration or restore, not \"%.*s\"", KL_FMT(kl_utf8_cut(name, 40)));
         }

@@ -154,7 +154,7 @@ void kl_session_decode(struct kl_reader *in, struct kl_decoded_session *ret) {
     const bool in_view = read_bool(in);
     const uint64_t view_temporary = kl_read_varint(in);
     const bool in_definer = read_bool(in);
-    const enum kl_cause cause = (enum kl_cause)read_at_most(in, KL_CAUSES - 1);
+    const enum kl_cause cause = (enum kl_cause)read_at_most(in, KL_CAUSE_MIGRATION);
 
     *ret = (struct kl_decoded_session){0};
     const struct kl_connection *connection = read_bool(in) ? read_connection(in, &ret->connection) : NULL;

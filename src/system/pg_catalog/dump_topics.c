@@ -5,7 +5,6 @@
  * contacts no other system. */
 #include "modules/connectors/connector.h"
 #include "system/pg_catalog/dump.h"
-#include "catalog/topic_causes.h"
 
 #include <stdlib.h>
 
@@ -113,7 +112,7 @@ static void put_source(struct kl__dump *d, const struct kl_topic *t, const struc
 
     const char *separator = "";
     kl_buf_printf(d->text, " WITH (payload = '%s', causes = '", kl_payload_name(s->payload));
-    for (enum kl_cause cause = 0; cause < KL_TOPIC_CAUSES; cause++) {
+    for (enum kl_cause cause = 0; cause < KL_CAUSES; cause++) {
         if (!(s->omitted_causes & 1u << cause)) {
             kl_buf_printf(d->text, "%s%s", separator, kl_cause_name(cause));
             separator = ", ";
