@@ -445,7 +445,7 @@ static enum kl_rc apply_entry(
     KL_TRY(read_rows(f, bytes, err));
 
     /* The cached partitions must have the changes before any reader can see them in the store. */
-    struct kl__cache_commit cached = {.changes = w->changes, .n = w->n_changes};
+    struct kl__cache_commit cached = {.store = w->engine->options.store, .changes = w->changes, .n = w->n_changes};
     kl__cache_commit_begin(cache, &cached);
     kl__writer_announce_changes(w);
     enum kl_rc rc = commit_entry(f, at, err);

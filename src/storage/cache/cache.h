@@ -73,7 +73,7 @@ void kl__cached_partition_release(struct kl__cached_partition *p);
 size_t kl__cached_partition_size(struct kl__partition_cache *r, const struct kl_table *t, struct kl_slice user);
 /* Returns the stamp for a snapshot in which the partition's shard has committed up to last_seq. A stamp is a point in
  * the partition's history: a reader sees the row versions and deletions whose _seq is at most the stamp. Returns 0 if
- * the partition was loaded from a later snapshot. */
+ * the partition was loaded from a later snapshot. The snapshot must stay open while its rows are in use. */
 int64_t kl__cached_partition_stamp(const struct kl__cached_partition *p, int64_t last_seq);
 
 /* Adds to the accumulated cost of uncached reads of a partition (`id` is the table id) or of one of its indexes. The
@@ -104,7 +104,8 @@ void kl__cached_partition_start(const struct kl__cached_partition *p, int64_t st
 bool kl__cached_partition_next(
     const struct kl__cached_partition *p, struct kl__cached_partition_pos *pos, int64_t *ret_seq, struct kl_slice *ret);
 /* Finds the row with this _seq, and returns true if it is live as of the _seq `stamp`. A stamp of 0 skips the
- * visibility check. That is safe if the _seq came from an index entry, because row versions are immutable. */
+ * visibility check. That is safe if the _seq came from an index entry, because row versions are immutable. The stamps 0
+ * and INT64_MAX need no snapshot, and therefore do not find rows that can be freed before their partition. */
 bool kl__cached_partition_row(const struct kl__cached_partition *p, int64_t stamp, int64_t seq, struct kl_slice *ret);
 
 /* ---- loading partitions and applying changes (cache_changes.c) ---- */
@@ -123,6 +124,7 @@ bool kl__cache_load_end(struct kl__cached_partition *p, const struct kl_table *t
 
 /* The changes of one commit, as passed to both kl__cache_commit_begin and kl__cache_commit_end. */
 struct kl__cache_commit {
+    struct kl_kv *store; /* its open snapshots decide which replaced rows can be freed */
     const struct kl_change *changes;
     size_t n;
     unsigned epoch; /* set by kl__cache_commit_begin */

@@ -10,8 +10,8 @@
  * all earlier commits have ended, the loader reads a snapshot, and then applies the backlog entries that the snapshot
  * did not include. An index is built from the cached rows, using the backlog in the same manner.
  *
- * Dead rows are never removed. When they make up half of a partition, it is dropped, and is loaded again if it is still
- * being read. */
+ * Only the bytes of large updated rows are freed individually (cached_rows.c). When dead rows make up half of a
+ * partition, it is dropped, and is loaded again if it is still being read. */
 #include "storage/cache/index_cache.h"
 #include "storage/cache/internal.h"
 
@@ -61,7 +61,7 @@ static bool change_rows(struct kl__cached_partition *p, struct kl__index_change 
         return false;
     }
     p->newest = c->seq;
-    return c->row.len == 0 || kl__cached_rows_append(p, c->seq, &c->row);
+    return c->row.len == 0 || kl__cached_rows_append(p, c->seq, c->prev_seq > 0, &c->row);
 }
 
 /* Applies a change to the partition's rows and indexes, and adds it to the backlog during a load. Returns false if the
@@ -128,6 +128,9 @@ void kl__cache_commit_begin(struct kl__partition_cache *r, struct kl__cache_comm
             continue;
         }
         pthread_mutex_lock(&p->lock);
+        if (p->ready && p->newest < lowest) { /* this commit has not changed the partition yet */
+            kl__cached_rows_reclaim(p, c->store);
+        }
         while (from < to && apply_change(p, &c->changes[from], lowest - 1)) {
             from++;
         }
@@ -185,7 +188,7 @@ struct kl__cached_partition *kl__cache_load_begin(
 bool kl__cache_load_row(struct kl__cached_partition *p, int64_t seq, struct kl_slice row) {
     bool is_newer = seq > p->newest;
     p->newest = seq;
-    return is_newer && kl__cached_rows_append(p, seq, &row);
+    return is_newer && kl__cached_rows_append(p, seq, false, &row);
 }
 
 bool kl__cache_load_end(struct kl__cached_partition *p, const struct kl_table *t, int64_t last_seq) {
@@ -236,7 +239,7 @@ bool kl__index_cache_build(struct kl__cached_partition *p, const struct kl_table
     bool ok = x != NULL && !p->overflow;
     for (const struct kl__backlog *b = p->backlog; ok && b != NULL; b = b->next) {
         struct kl__index_change c = {.table = t, .seq = b->seq, .prev_seq = b->prev_seq, .row = b->row};
-        ok = (b->prev_seq == 0 || kl__cached_partition_row(p, 0, b->prev_seq, &c.old_row)) &&
+        ok = (b->prev_seq == 0 || kl__cached_partition_row(p, b->prev_seq, b->prev_seq, &c.old_row)) &&
              kl__cached_index_change(x, &c);
     }
     end_backlog(p);

@@ -2,7 +2,11 @@
  *
  * Row versions are immutable, and _seq increases with each commit. A new version is therefore appended, and a replaced
  * or deleted version is marked with the _seq of that change. Readers take no lock: chunks never move, and when the
- * chunk list grows, the old list is kept until the partition is freed. */
+ * chunk list grows, the old list is kept until the partition is freed.
+ *
+ * A large row that an UPDATE writes is likely to be replaced again, as when text is appended repeatedly. It gets its
+ * own allocation (a separate row), which is freed once it is dead in every snapshot. Chunks, indexes and column vectors
+ * then hold dangling pointers, so a reader may follow only those of rows that are live at its stamp. */
 #include "storage/cache/internal.h"
 
 #include <stdlib.h>
@@ -10,8 +14,16 @@
 
 #define FIRST_BYTES ((size_t)8 << 10)
 #define SMALL_BYTES ((size_t)256 << 10)
-#define CHUNK_BYTES ((size_t)2 << 20) /* the size of a huge page, which reduces TLB misses during a scan */
-#define ROWS_AHEAD 3                  /* number of rows by which a scan prefetches ahead */
+#define CHUNK_BYTES ((size_t)2 << 20)    /* the size of a huge page, which reduces TLB misses during a scan */
+#define ROWS_AHEAD 3                     /* number of rows by which a scan prefetches ahead */
+#define SEPARATE_BYTES 256               /* minimum size of a separate row */
+#define RECLAIM_BYTES ((size_t)64 << 10) /* bytes of dead rows between two checks for the oldest snapshot */
+
+struct kl__separate_row {
+    struct kl__separate_row *next; /* in the partition's list `dying` or `retired` */
+    size_t size;                   /* bytes charged, including this header */
+    char bytes[];
+};
 
 struct kl__old_chunks {
     struct kl__old_chunks *next;
@@ -64,23 +76,38 @@ static void publish_chunk(struct kl__cached_partition *p, struct kl__cached_part
     atomic_store_explicit(&p->n_chunks, n + 1, memory_order_release);
 }
 
-bool kl__cached_rows_append(struct kl__cached_partition *p, int64_t seq, struct kl_slice *row) {
+bool kl__cached_rows_append(struct kl__cached_partition *p, int64_t seq, bool is_update, struct kl_slice *row) {
+    struct kl__separate_row *separate = NULL;
+    if (is_update && row->len >= SEPARATE_BYTES) {
+        size_t size = sizeof(*separate) + row->len;
+        if (!kl__cached_partition_charge(p, size)) {
+            return false;
+        }
+        separate = kl_xmalloc(size);
+        separate->size = size;
+        memcpy(separate->bytes, row->ptr, row->len);
+    }
+
+    const struct kl_slice stored = separate != NULL ? kl_slice(&separate, sizeof(separate)) : *row;
     struct kl__cached_partition_chunk *c = p->n_chunks > 0 ? p->chunks[p->n_chunks - 1] : NULL;
-    if (c == NULL || c->n == KL__CHUNK_ROWS || c->cap - c->used < row->len) {
-        c = new_chunk(p, row->len);
+    if (c == NULL || c->n == KL__CHUNK_ROWS || c->cap - c->used < stored.len) {
+        c = new_chunk(p, stored.len);
     }
     if (c == NULL) {
+        free(separate); /* the caller drops the partition, which refunds the charge */
         return false;
     }
 
     /* Readers take no lock, so the row is complete before the release store of `n` makes it visible. */
     uint32_t i = c->n;
-    row->ptr = memcpy(c->bytes + c->used, row->ptr, row->len);
+    memcpy(c->bytes + c->used, stored.ptr, stored.len);
+    row->ptr = separate != NULL ? separate->bytes : c->bytes + c->used;
     c->seq[i] = seq;
     c->rows[i].at = c->used;
-    c->rows[i].len = (uint32_t)row->len;
-    c->used += (uint32_t)row->len;
-    p->row_bytes += row->len;
+    c->rows[i].len = row->len & INT32_MAX;
+    c->rows[i].is_separate = separate != NULL;
+    c->used += (uint32_t)stored.len;
+    p->row_bytes += stored.len;
     atomic_store_explicit(&c->n, i + 1, memory_order_release);
     if (i == 0) {
         publish_chunk(p, c);
@@ -89,14 +116,59 @@ bool kl__cached_rows_append(struct kl__cached_partition *p, int64_t seq, struct 
     return true;
 }
 
+static struct kl__separate_row *separate_at(const struct kl__cached_partition_chunk *c, size_t i) {
+    struct kl__separate_row *row;
+    memcpy(&row, c->bytes + c->rows[i].at, sizeof(row));
+    return row;
+}
+
 static struct kl_slice row_at(const struct kl__cached_partition_chunk *c, size_t i) {
-    return kl_slice(c->bytes + c->rows[i].at, c->rows[i].len);
+    return kl_slice(c->rows[i].is_separate ? separate_at(c, i)->bytes : c->bytes + c->rows[i].at, c->rows[i].len);
+}
+
+/* ---- freeing ---- */
+
+/* Frees a list of separate rows, and returns the bytes that were charged for them. */
+static size_t free_separate_rows(struct kl__separate_row *row) {
+    size_t bytes = 0;
+    for (struct kl__separate_row *next; row != NULL; row = next) {
+        next = row->next;
+        bytes += row->size;
+        free(row);
+    }
+    return bytes;
+}
+
+void kl__cached_rows_reclaim(struct kl__cached_partition *p, struct kl_kv *store) {
+    /* The build of an index reads rows without a snapshot. */
+    if (p->dying_bytes < RECLAIM_BYTES || p->loading) {
+        return;
+    }
+    p->dying_bytes = 0;
+    if (kl_kv_oldest_snapshot(store) < p->retired_at) {
+        return;
+    }
+    kl__cached_partition_refund(p, free_separate_rows(p->retired));
+    p->retired = p->dying;
+    p->retired_at = kl_kv_last_position(store);
+    p->dying = NULL;
+}
+
+static void free_chunk(struct kl__cached_partition_chunk *c) {
+    for (size_t i = 0, n = c->n; i < n; i++) {
+        if (c->rows[i].is_separate && c->rows[i].dead == 0) {
+            free(separate_at(c, i));
+        }
+    }
+    free(c->bytes);
+    free(c);
 }
 
 void kl__cached_rows_free(struct kl__cached_partition *p) {
+    free_separate_rows(p->dying);
+    free_separate_rows(p->retired);
     for (size_t i = 0; i < p->n_chunks; i++) {
-        free(p->chunks[i]->bytes);
-        free(p->chunks[i]);
+        free_chunk(p->chunks[i]);
     }
     free(p->chunks);
     for (struct kl__old_chunks *o = p->old, *next; o != NULL; o = next) {
@@ -148,6 +220,9 @@ bool kl__cached_partition_row(const struct kl__cached_partition *p, int64_t stam
     if (!find_row(p, seq, &f) || (stamp != 0 && (seq > stamp || kl__cached_row_is_dead(f.chunk, f.i, stamp)))) {
         return false;
     }
+    if (f.chunk->rows[f.i].is_separate && (stamp == 0 || stamp == INT64_MAX)) {
+        return false;
+    }
     *ret = row_at(f.chunk, f.i);
     return true;
 }
@@ -163,6 +238,12 @@ bool kl__cached_rows_mark_dead(struct kl__cached_partition *p, int64_t seq, int6
     f.chunk->has_dead = true;
     f.chunk->rows[f.i].dead = by;
     p->dead++;
+    if (f.chunk->rows[f.i].is_separate) {
+        struct kl__separate_row *row = separate_at(f.chunk, f.i);
+        row->next = p->dying;
+        p->dying = row;
+        p->dying_bytes += row->size;
+    }
     *ret = row_at(f.chunk, f.i);
     return true;
 }
@@ -270,4 +351,9 @@ bool kl__cached_partition_next_chunk(const struct kl__cached_partition *p, struc
 struct kl_slice kl__cached_partition_row_at(const struct kl__cached_partition_pos *pos, size_t at, int64_t *ret_seq) {
     *ret_seq = pos->at->seq[at];
     return row_at(pos->at, at);
+}
+
+int64_t kl__cached_partition_freed_since(const struct kl__cached_partition_pos *pos, size_t at) {
+    return pos->at->rows[at].is_separate && kl__cached_row_is_dead(pos->at, at, pos->stamp) ? pos->at->rows[at].dead
+                                                                                            : 0;
 }

@@ -13,6 +13,7 @@ struct kl__cached_column {
     struct kl_table *table; /* table definition with which the rows were decoded; holds a reference */
     int col;
     size_t chunk, n;
+    int64_t since; /* earliest stamp that can use the vector, which lacks some rows that were dead by then */
     struct kl_column_vector vector; /* the values, which may point into the chunk, the table or the arena */
     struct kl_arena arena;
 };
@@ -54,7 +55,10 @@ bool kl__cached_partition_next_chunk(const struct kl__cached_partition *p, struc
 static inline size_t kl__cached_partition_chunk_number(const struct kl__cached_partition_pos *pos) {
     return pos->chunk - !pos->backward;
 }
-/* Returns the row at position `at` of the current chunk, whether or not it is live. `at` must be less than pos->end. */
+/* Returns 0 if the iterator may read the row at position `at` of the current chunk. Otherwise, the row may have been
+ * freed, and the result is the _seq of the change that removed it. `at` must be less than pos->end. */
+int64_t kl__cached_partition_freed_since(const struct kl__cached_partition_pos *pos, size_t at);
+/* Returns the row at position `at` of the current chunk. The row may be dead, but must be readable as defined above. */
 struct kl_slice kl__cached_partition_row_at(const struct kl__cached_partition_pos *pos, size_t at, int64_t *ret_seq);
 
 #endif

@@ -10,7 +10,7 @@
  * such a removal is rejected, and reads the store instead.
  *
  * Readers hold the latch in shared mode while they copy a run of entries, and the writer thread holds it exclusively
- * for one change. Keys and rows never move, and remain valid until the partition is freed. */
+ * for one change. Keys and rows never move, but the row of a dead entry may have been freed (cached_rows.c). */
 #include "storage/cache/index_cache.h"
 
 #include "storage/cache/internal.h"

@@ -16,7 +16,9 @@ struct kl__cached_partition_chunk {
     int64_t seq[KL__CHUNK_ROWS];
     struct {
         _Atomic int64_t dead; /* _seq of the change that replaced or deleted this row, or 0 if it is live */
-        uint32_t at, len;     /* offset and length of the row in the `bytes` buffer */
+        uint32_t at;          /* offset of the row in the `bytes` buffer */
+        uint32_t len : 31;
+        uint32_t is_separate : 1; /* the buffer holds only a pointer to a kl__separate_row */
     } rows[KL__CHUNK_ROWS];
 };
 /* Returns true if row i of the chunk was replaced or deleted at or before the _seq `stamp`. */
@@ -67,6 +69,10 @@ struct kl__cached_partition {
     bool overflow; /* the backlog exceeded its size limit, so the load will fail */
     struct kl__backlog *backlog, **backlog_end;
     size_t backlog_bytes;
+    /* Dead separate rows. No snapshot at or after the store position retired_at can see those in `retired`. */
+    struct kl__separate_row *dying, *retired;
+    uint64_t retired_at;
+    size_t dying_bytes; /* bytes added to `dying` since the last attempt to free rows */
     struct kl__column_cache columns;
 };
 
@@ -105,10 +111,13 @@ void kl__cached_partition_refund(struct kl__cached_partition *p, size_t bytes);
 
 /* ---- cached_rows.c ---- */
 /* Appends a copy of the row and points *row at that copy. Returns false if there is no space. */
-bool kl__cached_rows_append(struct kl__cached_partition *p, int64_t seq, struct kl_slice *row);
+bool kl__cached_rows_append(struct kl__cached_partition *p, int64_t seq, bool is_update, struct kl_slice *row);
 /* Marks the row version `seq` as dead from the _seq `by` onward, and returns its bytes in *ret. Returns false if there
  * is no such live version. */
 bool kl__cached_rows_mark_dead(struct kl__cached_partition *p, int64_t seq, int64_t by, struct kl_slice *ret);
+/* Frees dead separate rows that no snapshot of `store` can see, once enough have accumulated. All changes that were
+ * applied to the partition must have committed. The caller holds the partition's lock. */
+void kl__cached_rows_reclaim(struct kl__cached_partition *p, struct kl_kv *store);
 /* Frees the partition's chunks and all of its chunk lists. */
 void kl__cached_rows_free(struct kl__cached_partition *p);
 

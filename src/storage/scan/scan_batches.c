@@ -41,6 +41,9 @@ static void open_views(struct kl__batches *b) {
     const struct kl__cached_scan *s = b->scan;
     b->views = b->views != NULL ? b->views : kl_xmalloc(KL_BATCH_ROWS * sizeof(*b->views));
     for (size_t at = 0; at < s->pos.end; at++) {
+        if (kl__cached_partition_freed_since(&s->pos, at) != 0) {
+            continue;
+        }
         int64_t seq;
         struct kl_slice bytes = kl__cached_partition_row_at(&s->pos, at, &seq);
         if (kl_table_open_row(s->base.table, bytes, seq, &b->views[at]) != KL_OK) {
@@ -76,7 +79,9 @@ static enum kl_rc build_column(struct kl__batches *b, int col, struct kl__cached
         open_views(b);
     }
     for (size_t at = 0; at < c->n; at++) {
-        missing[at] = !read_cell(c, &b->views[at], at);
+        int64_t freed_since = kl__cached_partition_freed_since(&s->pos, at);
+        c->since = KL_MAX(c->since, freed_since);
+        missing[at] = freed_since == 0 && !read_cell(c, &b->views[at], at);
         complete &= !missing[at];
     }
     for (size_t i = 0; !complete && i < b->batch.n; i++) {
@@ -102,6 +107,10 @@ static enum kl_rc find_vector(
     if (*c == NULL) {
         *c = kl__column_cache_get(
             s->partition, s->base.table, col, kl__cached_partition_chunk_number(&s->pos), s->pos.end);
+    }
+    if (*c != NULL && (*c)->since > s->pos.stamp) {
+        kl__cached_column_release(*c);
+        *c = NULL;
     }
     if (*c == NULL) {
         KL_TRY(build_column(b, col, c, err));

@@ -574,7 +574,8 @@ static void flush_batch(struct kl__writer *w, bool all) {
     if (rc == KL_OK && changes_catalog) {
         kl_catalog_announce(e->options.catalog);
     }
-    struct kl__cache_commit cached = {.changes = w->changes, .n = rc == KL_OK ? w->n_changes : 0};
+    struct kl__cache_commit cached = {
+        .store = w->engine->options.store, .changes = w->changes, .n = rc == KL_OK ? w->n_changes : 0};
     kl__cache_commit_begin(e->cache.partitions, &cached);
     kl__writer_announce_changes(w);
 

@@ -1,0 +1,82 @@
+// Tests that the partition cache frees the old versions of a large row, but not while a snapshot can see them.
+import assert from 'node:assert/strict';
+import { after, before, beforeEach } from 'node:test';
+import { eventually } from '../lib/random.js';
+import { Server } from '../lib/server.js';
+import { test } from '../lib/test.js';
+import { Wire } from '../lib/wire.js';
+
+const PIECE = 200;
+const READS = [
+  "SELECT body FROM messages WHERE body LIKE 'x%'",
+  'SELECT max(body) FROM messages',
+  'SELECT body FROM messages WHERE id BETWEEN 0 AND 1',
+  'SELECT body FROM messages WHERE id = 1',
+];
+
+let server: Server;
+let db: Wire;
+const connect = () => Wire.connect(server, { user: 'admin' });
+const cachedBytes = async () =>
+  Number(await db.value("SELECT metric_value FROM system.stats WHERE metric_name = 'resident_bytes'"));
+
+async function append(times: number): Promise<void> {
+  for (let i = 0; i < times; i++) {
+    await db.rows(`UPDATE messages SET body = body || repeat('x', ${PIECE}) WHERE id = 1`);
+  }
+}
+
+async function assertPieces(wire: Wire, pieces: number): Promise<void> {
+  for (const sql of READS) assert.equal(await wire.value(sql), 'x'.repeat(pieces * PIECE), sql);
+}
+
+before(async () => {
+  server = await Server.start();
+  await server.createUser('admin', 'dba');
+  db = await connect();
+});
+beforeEach(async () => {
+  await db.rows('DROP TABLE IF EXISTS messages');
+  await eventually(async () => assert.equal(await cachedBytes(), 0));
+  await db.rows(`CREATE TABLE messages (id INT PRIMARY KEY, body TEXT);
+    INSERT INTO messages SELECT i, '' FROM generate_series(1, 5000) i`);
+  await append(1);
+  await eventually(async () => {
+    await assertPieces(db, 1);
+    assert.ok((await cachedBytes()) > 200_000);
+  });
+});
+after(() => server.stop());
+
+test('appending to a value takes linear memory, and the table stays cached', async () => {
+  const initial = await cachedBytes();
+  await append(400); // The versions have 16 MB in total.
+  const growth = (await cachedBytes()) - initial;
+  assert.ok(growth > 0 && growth < 2_000_000, `the cache has grown by ${growth} bytes`);
+  await assertPieces(db, 401);
+});
+
+test('a snapshot keeps its version, even after newer readers have cached columns without it', async () => {
+  const reader = await connect();
+  await append(49);
+  await reader.rows('BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT id FROM messages WHERE id = 2');
+  await append(200);
+  await assertPieces(db, 250);
+  await assertPieces(reader, 50);
+
+  const pinned = await cachedBytes();
+  await reader.rows('COMMIT');
+  await append(10);
+  assert.ok((await cachedBytes()) < pinned / 2);
+  reader.close();
+});
+
+test('concurrent readers see only complete versions', async () => {
+  let isWriting = true;
+  const readers = READS.map(async (sql) => {
+    const wire = await connect();
+    while (isWriting) assert.match(String(await wire.value(sql)), /^x+$/, sql);
+    wire.close();
+  });
+  await Promise.all([append(200).finally(() => (isWriting = false)), ...readers]);
+});
