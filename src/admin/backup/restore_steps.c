@@ -450,14 +450,16 @@ static enum kl_rc add_if_stale(void *ctx, const struct kl_connector *c, struct k
 }
 
 /* Warns about the connectors whose destinations may now differ from their tables. */
-static enum kl_rc report_connectors(const struct kl__restore_run *run, struct kl_err *err) {
+static void report_connectors(const struct kl__restore_run *run) {
     struct stale_connectors stale = {.run = run};
-    enum kl_rc rc = kl_connectors_each(run->engine->options.store, NULL, add_if_stale, &stale, err);
+    struct kl_err err = {0};
+    if (kl_connectors_each(run->engine->options.store, NULL, add_if_stale, &stale, &err) != KL_OK) {
+        kl__job_add_message(run->job, "warning: could not check the connectors: %s", err.msg);
+    }
     if (stale.n > 0) {
         kl__job_add_message(run->job, "warning: not sent to %zu connector(s), including %s", stale.n, stale.first);
     }
     free(stale.first);
-    return rc;
 }
 
 enum kl_rc kl__restore_init(struct kl_engine *e, struct kl__job *job, struct kl__restore_run *run, struct kl_err *err) {
@@ -500,7 +502,7 @@ enum kl_rc kl__restore_job(struct kl_engine *e, struct kl__job *job, struct kl__
     if (rc == KL_OK) {
         kl__restore_report_log(run, is_latest);
         kl__restore_report_keys(run);
-        rc = report_connectors(run, err);
+        report_connectors(run);
     }
     if (rc == KL_OK && run->erased_rows > 0) {
         kl__job_add_message(
