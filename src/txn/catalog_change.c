@@ -3,6 +3,7 @@
  * snapshots. */
 #include "storage/archive/archive.h"
 #include "storage/history/history.h"
+#include "storage/writer/closed_tables.h"
 #include "storage/writer/cursors.h"
 #include "storage/writer/due.h"
 #include "storage/writer/module.h"
@@ -34,6 +35,7 @@ void kl__catalog_record(struct kl__writer *w) {
     each_removed(w->cat, kl_catalog_draft(e->options.catalog), record_removed, kl__shard(e, KL_SHARD_META)->batch);
     kl__due_on_catalog_change(e, w->cat, kl_catalog_draft(e->options.catalog));
     kl__history_on_catalog_change(e, w->cat, kl_catalog_draft(e->options.catalog));
+    kl__closed_tables_on_catalog_change(e, w->cat, kl_catalog_draft(e->options.catalog));
     kl__cursors_on_catalog_change(e, w->cat, kl_catalog_draft(e->options.catalog));
 }
 

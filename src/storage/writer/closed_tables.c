@@ -3,6 +3,7 @@
 #include "kv/key.h"
 
 #define FORMAT 1
+#define CLOSED_BYTES 2                   /* size of a record before the reopening */
 #define WAIT_US (300 * INT64_C(1000000)) /* limits the wait of live queries, because the restore may have failed */
 
 /* Reads the level that a closed table gets back. Returns KL_E_NOT_FOUND if the table is not closed. */
@@ -16,7 +17,7 @@ static enum kl_rc read_level(struct kl_engine *e, const struct kl_table *t, enum
     struct kl_reader r;
     kl_reader_init(&r, record.value);
     int level = kl_read_u8(&r) == FORMAT ? kl_read_u8(&r) : 0;
-    bool is_reopened = record.value.len > 2 && kl_read_le32(&r) < t->version;
+    bool is_reopened = record.value.len > CLOSED_BYTES && kl_read_le32(&r) < t->version;
     kl_pinned_release(&record);
     if (r.failed || level < KL_ACCESS_PUBLIC || level > KL_ACCESS_DBA) {
         return kl_fail(err, KL_E_CORRUPT, "the saved access level of table %s is corrupt", t->qualified.ptr);
@@ -70,12 +71,26 @@ enum kl_rc kl__table_close(struct kl_engine *e, struct kl_batch *batch, struct k
     return set_level(e, t, KL_ACCESS_DBA, err);
 }
 
+/* Deletes the record of a table that an administrator has opened, but not one that a reopening has written. */
+static enum kl_rc delete_unless_reopened(
+    struct kl_engine *e, struct kl_batch *batch, struct kl_slice key, struct kl_err *err) {
+    struct kl_pinned record;
+    KL_TRY(kl_kv_get(e->options.store, NULL, KL_CF_META, key, &record, err));
+    if (record.value.len <= CLOSED_BYTES) {
+        kl_batch_del(batch, KL_CF_META, key);
+    }
+    kl_pinned_release(&record);
+    return KL_OK;
+}
+
 enum kl_rc kl__table_reopen(struct kl_engine *e, struct kl_batch *batch, struct kl_table *t, struct kl_err *err) {
     char key[KL_TABLE_KEY_BYTES];
     enum kl_access level = KL_ACCESS_DBA;
-    kl_batch_del(batch, KL_CF_META, kl_table_key(KL_META_RESTORED, t->id, key));
     enum kl_rc rc = read_level(e, t, &level, err);
     if (rc != KL_OK) {
+        if (rc == KL_E_NOT_FOUND) {
+            rc = delete_unless_reopened(e, batch, kl_table_key(KL_META_RESTORED, t->id, key), err);
+        }
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
 
@@ -85,4 +100,14 @@ enum kl_rc kl__table_reopen(struct kl_engine *e, struct kl_batch *batch, struct 
     kl_buf_le32(&record, t->version);
     kl_batch_put(batch, KL_CF_META, kl_table_key(KL_META_RESTORED, t->id, key), kl_buf_view(&record));
     return set_level(e, t, level, err);
+}
+
+void kl__closed_tables_on_catalog_change(struct kl_engine *e, const struct kl_cat *before, const struct kl_cat *after) {
+    struct kl_batch *batch = kl__shard(e, KL_SHARD_META)->batch;
+    for (struct kl_cat_diff d = {0}; kl_cat_diff(before, after, &d);) {
+        if (d.new_table == NULL && d.old_table->type == KL_TABLE_SHARED) {
+            char key[KL_TABLE_KEY_BYTES];
+            kl_batch_del(batch, KL_CF_META, kl_table_key(KL_META_RESTORED, d.old_table->id, key));
+        }
+    }
 }

@@ -20,5 +20,7 @@ bool kl__awaits_reopening(struct kl_engine *e, const struct kl_cat *before, enum
 enum kl_rc kl__table_close(struct kl_engine *e, struct kl_batch *batch, struct kl_table *t, struct kl_err *err);
 /* Reverts kl__table_close, but keeps an access level that an administrator has set since. Call in a catalog change. */
 enum kl_rc kl__table_reopen(struct kl_engine *e, struct kl_batch *batch, struct kl_table *t, struct kl_err *err);
+/* Deletes the records of dropped and replaced tables. Call on writer thread 0, in the commit of the catalog change. */
+void kl__closed_tables_on_catalog_change(struct kl_engine *e, const struct kl_cat *before, const struct kl_cat *after);
 
 #endif
