@@ -319,7 +319,9 @@ static enum kl_rc change_type_and_keys(
         KL_TRY(alter(x, (struct kl_alter){.op = KL_ALTER_DROP_KEY}));
     }
     if (using.len > 0) {
-        KL_TRY(change_type(x, a, using, err));
+        struct kl_alter conversion = *a; /* the catalog records the expression for restores */
+        conversion.def = (struct kl_default){.kind = KL_DEFAULT_GENERATED, .value = kl_val_text(using)};
+        KL_TRY(change_type(x, &conversion, using, err));
         KL_TRY(kl__workspace_check_overwrite(x->ddl->ws, x->table->id, err));
     } else {
         KL_TRY(check_and_alter(x, *a, err));

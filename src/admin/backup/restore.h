@@ -323,7 +323,10 @@ bool kl__restore_has_evolved(const struct kl_table *now, const struct kl_table *
 /* Returns KL_E_EXEC if a migration since the backup makes the rows of `t` unfit for its target table in `cat`. Any
  * thread. */
 enum kl_rc kl__restore_check_migrations(
-    const struct kl__restore_run *run, const struct kl_cat *cat, const struct kl__restore_table *t, struct kl_err *err);
+    const struct kl_cat *cat, const struct kl__restore_table *t, struct kl_err *err);
+/* Returns the index in `decoder` of the values for the target's column `c`, or -1 if it gets its default. `decoder` is
+ * either `loaded`, the definition in the backup, or a target that has evolved from it. */
+int kl__restore_source_column(const struct kl_table *decoder, const struct kl_table *loaded, const struct kl_column *c);
 /* Sets in_place and target_id for run->tables, which must be all USER tables of the backup. Tables that no longer exist
  * move to run->dropped, unless `keeps_missing` is set. Returns KL_E_EXEC if a table has no unambiguous target. */
 enum kl_rc kl__restore_match_tables(struct kl__restore_run *run, bool keeps_missing, struct kl_err *err);

@@ -52,7 +52,7 @@ static enum kl_rc convert_row(
 
     for (size_t i = 0; i < t->n_cols; i++) {
         const struct kl_column *c = &t->cols[i];
-        int from = kl_table_col(copy->decoder, kl_slice_str(c->name));
+        int from = kl__restore_source_column(copy->decoder, copy->source->table, c);
         struct kl_val v = c->def.kind == KL_DEFAULT_LITERAL ? c->def.value : kl_val_null(c->type.id);
         if (from < 0 && c->def.kind != KL_DEFAULT_NONE && c->def.kind != KL_DEFAULT_LITERAL) {
             return KL_E_TYPE;

@@ -74,7 +74,7 @@ static enum kl_rc insert_text(struct replace *r, const struct kl_table *t, struc
     r->cols = KL_ARENA_ARRAY(&r->arena, struct kl_sink_col, t->n_cols + 1);
     r->n_cols = 0;
     for (size_t i = 0; r->cols != NULL && i < t->n_cols; i++) {
-        int at = r->table == t ? (int)i : kl_table_col(r->table, kl_slice_str(t->cols[i].name));
+        int at = kl__restore_source_column(r->table, r->loaded, &t->cols[i]);
         if (at < 0) {
             continue;
         }
@@ -377,7 +377,7 @@ static enum kl_rc run_commit(struct kl__txn_command *c, struct kl__writer *w, st
          i++) { /* a job or migration may have started since kl__restore_load checked */
         const struct kl__restore_table *t = r->request->loaded[i];
         KL_TRY(kl__all_users_check_restore(w->engine, t->target_id, t->table->qualified.ptr, err));
-        KL_TRY(kl__restore_check_migrations(r->run, w->cat, t, err));
+        KL_TRY(kl__restore_check_migrations(w->cat, t, err));
     }
     return kl__workspace_commit(r->ws, w, err);
 }

@@ -4,7 +4,6 @@
  * the same name. If these rules disagree, the job fails before it changes anything, because a wrong guess would replace
  * the rows of an unrelated table. */
 #include "admin/backup/restore.h"
-#include "storage/history/history.h"
 
 bool kl__restore_has_evolved(const struct kl_table *now, const struct kl_table *before) {
     bool same = now->n_versions >= before->n_versions;
@@ -15,44 +14,104 @@ bool kl__restore_has_evolved(const struct kl_table *now, const struct kl_table *
     return same;
 }
 
-/* Returns a column of `t` that `other` lacks, or NULL. */
-static const struct kl_column *find_extra_column(const struct kl_table *t, const struct kl_table *other, bool by_id) {
-    for (const struct kl_column *c = t->cols; c < t->cols + t->n_cols; c++) {
-        bool is_found = !by_id && kl_table_col(other, kl_slice_str(c->name)) >= 0;
-        for (size_t i = 0; by_id && !is_found && i < other->n_cols; i++) {
-            is_found = other->cols[i].id == c->id;
-        }
-        if (!is_found) {
+static const struct kl_column *find_column(const struct kl_table_version *v, uint32_t id) {
+    for (const struct kl_column *c = v->cols; c < v->cols + v->n_cols; c++) {
+        if (c->id == id) {
             return c;
         }
     }
     return NULL;
 }
 
-enum kl_rc kl__restore_check_migrations(const struct kl__restore_run *run, const struct kl_cat *cat,
-    const struct kl__restore_table *t, struct kl_err *err) {
+/* Returns the column of `other` that corresponds to column `c` of `t`, or NULL. */
+static const struct kl_column *match_column(
+    const struct kl_table *t, const struct kl_column *c, const struct kl_table *other, bool by_id) {
+    if (by_id) {
+        return find_column(&other->versions[other->n_versions - 1], c->id);
+    }
+    /* If both definitions descend from one table, a different id means that the column was replaced. */
+    int at = kl_table_col(other, kl_slice_str(c->name));
+    return at >= 0 && (t->created_us != other->created_us || other->cols[at].id == c->id) ? &other->cols[at] : NULL;
+}
+
+/* Returns the column's last USING expression before the schema version at index *at, and moves *at to its version.
+ * Returns an empty string if there is none. record_conversion in catalog/alter.c writes these versions. */
+static struct kl_slice previous_conversion(const struct kl_table *t, uint32_t id, size_t *at) {
+    while (*at > 1) {
+        const struct kl_column *c = find_column(&t->versions[--*at], id);
+        if (c != NULL && c->def.kind == KL_DEFAULT_GENERATED) {
+            const struct kl_column *before = find_column(&t->versions[*at - 1], id);
+            if (before != NULL && before->def.kind != KL_DEFAULT_GENERATED) {
+                return kl_val_slice(&c->def.value);
+            }
+        }
+    }
+    return KL_S("");
+}
+
+/* Returns true if column `c` of `now` has had the same conversions as `old`, which is NULL if the backup lacks it. */
+static bool has_same_conversions(
+    const struct kl_table *now, const struct kl_column *c, const struct kl_table *before, const struct kl_column *old) {
+    size_t now_at = now->n_versions, before_at = before->n_versions;
+    struct kl_slice ours, theirs;
+    do {
+        ours = previous_conversion(now, c->id, &now_at);
+        theirs = old != NULL ? previous_conversion(before, old->id, &before_at) : KL_S("");
+    } while (ours.len > 0 && kl_slice_eq(ours, theirs));
+
+    /* The CREATE TABLE of another table, as in a dump, may already reflect the backup's earlier conversions. */
+    return ours.len == 0 && (theirs.len == 0 || now->created_us != before->created_us);
+}
+
+/* Returns true if ADD COLUMN may evaluate the default for each row, as it always does for a domain. */
+static bool has_computed_default(const struct kl_column *c) {
+    return c->domain != NULL || (c->def.kind != KL_DEFAULT_NONE && c->def.kind != KL_DEFAULT_LITERAL);
+}
+
+int kl__restore_source_column(
+    const struct kl_table *decoder, const struct kl_table *loaded, const struct kl_column *c) {
+    for (size_t i = loaded->n_versions; c->id >= loaded->next_column_id && i < decoder->n_versions; i++) {
+        const struct kl_column *added = find_column(&decoder->versions[i], c->id);
+        if (added != NULL) {
+            if (added->missing.null && has_computed_default(added)) {
+                return -1; /* ADD COLUMN has written a value to each row */
+            }
+            break;
+        }
+    }
+    return kl_table_col(decoder, kl_slice_str(c->name));
+}
+
+enum kl_rc kl__restore_check_migrations(
+    const struct kl_cat *cat, const struct kl__restore_table *t, struct kl_err *err) {
     static const char advice[] = "use RESTORE TABLE .. INTO, and convert the rows"; /* a job stores no hint */
-    const struct kl_table *now = kl_cat_table_by_id(cat, t->target_id);
+    const struct kl_table *now = kl_cat_table_by_id(cat, t->target_id), *before = t->table;
     if (now == NULL) {
         return KL_OK; /* replacing the rows fails */
     }
 
-    /* A newer table, such as one on a new server, may have repeated the migrations that the backup already has. */
-    int64_t restored_us = run->restore_time_us != 0 ? run->restore_time_us : kl_backup_info(run->backup)->taken_us;
-    int64_t rewritten_us;
-    KL_TRY(kl__history_rewritten_at(run->engine, NULL, now->id, &rewritten_us, err));
-    if (now->created_us <= restored_us && rewritten_us > restored_us) {
-        return kl_fail(
-            err, KL_E_EXEC, "a column of table %s was rewritten after the backup: %s", now->qualified.ptr, advice);
+    bool by_id = kl__restore_has_evolved(now, before);
+    const struct kl_column *added = NULL;
+    for (const struct kl_column *c = now->cols; c < now->cols + now->n_cols; c++) {
+        const struct kl_column *old = match_column(now, c, before, by_id);
+        if (!has_same_conversions(now, c, before, old)) {
+            return kl_fail(err, KL_E_EXEC, "column \"%s\" of table %s was rewritten differently than in the backup: %s",
+                c->name, now->qualified.ptr, advice);
+        }
+        if (old == NULL && by_id && !has_computed_default(c) && kl__restore_source_column(now, before, c) < 0) {
+            return kl_fail(err, KL_E_EXEC, "the new column \"%s\" of table %s has lost the default that filled it: %s",
+                c->name, now->qualified.ptr, advice);
+        }
+        added = added == NULL && old == NULL ? c : added;
     }
 
-    /* The values of the dropped column may have been moved to the new one. */
-    bool by_id = kl__restore_has_evolved(now, t->table);
-    const struct kl_column *added = find_extra_column(now, t->table, by_id);
-    const struct kl_column *dropped = find_extra_column(t->table, now, by_id);
-    if (now->created_us == t->table->created_us && added != NULL && dropped != NULL) {
-        return kl_fail(err, KL_E_EXEC, "table %s has gained column \"%s\" and lost column \"%s\" since the backup: %s",
-            now->qualified.ptr, added->name, dropped->name, advice);
+    /* The values of a dropped column may have been moved to the new one. */
+    for (const struct kl_column *old = before->cols; added != NULL && old < before->cols + before->n_cols; old++) {
+        if (match_column(before, old, now, by_id) == NULL) {
+            return kl_fail(err, KL_E_EXEC,
+                "table %s has gained column \"%s\" and lost column \"%s\" since the backup: %s", now->qualified.ptr,
+                added->name, old->name, advice);
+        }
     }
     return KL_OK;
 }

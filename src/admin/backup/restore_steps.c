@@ -187,7 +187,7 @@ enum kl_rc kl__restore_load(struct kl__restore_run *run, struct kl_err *err) {
         if (t->in_place) {
             KL_TRY(kl__all_users_check_restore(run->engine, t->target_id, t->table->qualified.ptr, err));
             kl_auto_cat *cat = kl_catalog_acquire(run->engine->options.catalog);
-            KL_TRY(kl__restore_check_migrations(run, cat, t, err));
+            KL_TRY(kl__restore_check_migrations(cat, t, err));
         }
     }
     KL_TRY(kl__restore_check_placements(run, err));

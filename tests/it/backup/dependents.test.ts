@@ -68,6 +68,63 @@ test('a restore in place changes no table if a column was rewritten', async () =
   assert.deepEqual(await ann.rows('SELECT o.price, e.price FROM m.orders o, m.euros e, m.a'), [[1200, 12]]);
 });
 
+test('a restore in place rejects a backup with a migration that was rolled back', async () => {
+  const migrations = {
+    scaled: 'ALTER p TYPE INT USING p * 100',
+    widened: 'ALTER p TYPE BIGINT USING p * 100',
+    replaced: 'DROP p, ADD p INT DEFAULT 1200',
+  };
+  const tables = Object.keys(migrations);
+  await root.all(
+    tables.map((name) => `CREATE TABLE b.${name} (id INT, p INT); INSERT INTO b.${name} VALUES (1, 12)`).join(';'),
+  );
+  await run("BACKUP DATABASE b TO 'before'");
+  for (const [name, migration] of Object.entries(migrations)) {
+    await root.ok(`ALTER TABLE b.${name} ${migration}`);
+  }
+  await run("BACKUP DATABASE b TO 'after'");
+  await run("RESTORE DATABASE b FROM 'before'");
+  for (const name of tables) {
+    assert.match(await run(`RESTORE TABLE b.${name} FROM 'after'`, 'failed'), /column "p".*INTO/);
+    assert.equal(await root.value(`SELECT p FROM b.${name}`), 12);
+  }
+  await root.ok(`ALTER TABLE b.scaled ${migrations.scaled}`);
+  await run("RESTORE TABLE b.scaled FROM 'after'");
+});
+
+test('a recreated table must not have conversions that the backup lacks', async () => {
+  const create = 'CREATE TABLE r.t (p INT)';
+  const scale = (factor: number) => `ALTER TABLE r.t ALTER p TYPE INT USING p * ${factor}`;
+  await root.all(`${create}; INSERT INTO r.t VALUES (12); ${scale(100)}`);
+  await run("BACKUP DATABASE r TO 'recreated'");
+  for (const steps of [[], [create], [create, scale(100)]]) {
+    await root.all(['DROP TABLE r.t', ...steps].join(';'));
+    await run("RESTORE TABLE r.t FROM 'recreated'");
+    assert.equal(await root.value('SELECT p FROM r.t'), 1200);
+  }
+  for (const factors of [[10], [100, 10], [100, 100]]) {
+    await root.all(['DROP TABLE r.t', create, ...factors.map(scale)].join(';'));
+    assert.match(await run("RESTORE TABLE r.t FROM 'recreated'", 'failed'), /r\.t was rewritten/);
+  }
+});
+
+test('a restore in place computes the columns that were added', async () => {
+  await root.all('CREATE USER TABLE n.t (p INT); CREATE DOMAIN n.positive AS INT DEFAULT 3 CHECK (VALUE > 0)');
+  await ann.ok('INSERT INTO n.t VALUES (1), (2)');
+  await run("BACKUP DATABASE n TO 'added'");
+  await root.ok(`ALTER TABLE n.t ADD u UUID DEFAULT gen_random_uuid(), ADD s SERIAL,
+    ADD g INT GENERATED ALWAYS AS (p * 2) STORED, ADD d n.positive, ADD e n.positive DEFAULT 4, ADD cents INT`);
+  const restore = "RESTORE USER 'ann' FROM 'added'";
+  await run(restore);
+  const totals = await ann.rows('SELECT count(DISTINCT u), count(DISTINCT s), sum(g), sum(d), sum(e) FROM n.t');
+  assert.deepEqual(totals, [['2', '2', '6', '6', '8']]);
+
+  await root.ok('ALTER TABLE n.t ALTER cents TYPE INT USING p * 100');
+  assert.match(await run(restore, 'failed'), /"cents" of table n\.t was rewritten/);
+  await root.ok('ALTER TABLE n.t ALTER u DROP DEFAULT');
+  assert.match(await run(restore, 'failed'), /"u" of table n\.t has lost the default/);
+});
+
 test('a restore fails if it would break a definition in another namespace', async () => {
   await root.all(`CREATE TABLE v.t (id INT); CREATE NAMESPACE w; CREATE VIEW w.ids AS SELECT id FROM v.t;
     CREATE FUNCTION v.f() RETURNS int RETURN (SELECT max(id) FROM v.t)`);

@@ -115,6 +115,8 @@ describe('RESTORE TABLE', { concurrency: false }, () => {
     // If the table was dropped and recreated, columns are matched by name.
     await root.all(`DROP TABLE c.notes;
       CREATE TABLE c.notes (body TEXT, id BIGINT PRIMARY KEY, other TEXT DEFAULT 'd') WITH (TYPE = 'USER')`);
+    await assertJobFails(root, "RESTORE USER 'ann' FROM 'b/all'", /gained column "other" and lost column/);
+    await root.ok('ALTER TABLE c.notes ADD code INT, ADD n INT, ADD gone TEXT');
     await runJob(root, "RESTORE TABLE c.notes FOR USER 'ann' FROM 'b/all'");
     assert.deepEqual(await ann.rows('SELECT body, id, other FROM c.notes WHERE id = 7'), [['changed', '7', 'd']]);
   });
