@@ -40,6 +40,8 @@ struct kl__restore_table {
     bool in_place;
     uint32_t target_id; /* id of that existing table */
     bool is_kept;       /* an earlier run of the job created that table, so its rows are not replaced */
+    /* RESTORE SHARDS omits the rows, but advances the sequences so that the rows can be copied back later */
+    bool is_skipped;
     /* start of the table's history and time of its last rewrite (history/history.h); 0 if not set */
     int64_t history_start_us, rewritten_us;
 };

@@ -70,7 +70,7 @@ static enum kl_rc encode_plan(const struct phase *p, struct kl_buf *out, struct 
             kl_buf_le32(out, t->table->id);
             kl_buf_le32(out, t->target_id);
             kl_buf_u8(out, (t->with_history ? KL__PLAN_HISTORY : 0) | (t->in_place ? KL__PLAN_IN_PLACE : 0) |
-                               (t->is_kept ? KL__PLAN_KEPT : 0));
+                               (t->is_kept ? KL__PLAN_KEPT : 0) | (t->is_skipped ? KL__PLAN_SKIPPED : 0));
             kl_buf_le64(out, (uint64_t)t->history_start_us);
             kl_buf_le64(out, (uint64_t)t->rewritten_us);
         }

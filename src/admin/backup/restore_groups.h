@@ -24,7 +24,7 @@ enum kl__restore_phase {
     KL__RESTORE_FINISH, /* after any publication: replaces the rows of existing tables, streams and agent calls */
 };
 enum { KL__PLAN_PATTERN = 1, KL__PLAN_ACTIVITY = 2, KL__PLAN_BY_TABLE = 4, KL__PLAN_PUBLISHED = 8, KL__PLAN_DONE = 16 };
-enum { KL__PLAN_HISTORY = 1, KL__PLAN_IN_PLACE = 2, KL__PLAN_KEPT = 4 };
+enum { KL__PLAN_HISTORY = 1, KL__PLAN_IN_PLACE = 2, KL__PLAN_KEPT = 4, KL__PLAN_SKIPPED = 8 };
 
 /* Returns true for RESTORE TABLE of a SHARED table, which needs neither other groups nor the backup's parts. */
 static inline bool kl__restore_is_shared_table(const struct kl__restore_run *run) {

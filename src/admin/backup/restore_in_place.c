@@ -74,7 +74,7 @@ static enum kl_rc insert_text(struct replace *r, const struct kl_table *t, struc
     r->cols = KL_ARENA_ARRAY(&r->arena, struct kl_sink_col, t->n_cols + 1);
     r->n_cols = 0;
     for (size_t i = 0; r->cols != NULL && i < t->n_cols; i++) {
-        int at = kl__restore_source_column(r->table, r->loaded, &t->cols[i]);
+        int at = r->source->is_skipped ? (int)i : kl__restore_source_column(r->table, r->loaded, &t->cols[i]);
         if (at < 0) {
             continue;
         }
@@ -330,6 +330,10 @@ static enum kl_rc replace_rows(struct replace *r, struct kl_err *err) {
     r->filter = (struct kl__row_filter){.target = r->insert.plan->table, .decoder = r->table};
     KL_TRY(kl__row_filter_init(&r->filter, r->run, &loaded, err));
     KL_TRY(raise_sequences(r, &scope, err));
+    if (r->source->is_skipped) {
+        kl__restore_mark(r->run, r->shard->batch, r->request->user, false);
+        return KL_OK;
+    }
     KL_TRY(run_write(r, &r->remove, err));
     uint64_t rows_before = r->rows;
     struct kl__history_copy history = {.run = r->run,

@@ -86,8 +86,8 @@ enum kl_rc kl__restore_check_migrations(
     const struct kl_cat *cat, const struct kl__restore_table *t, struct kl_err *err) {
     static const char advice[] = "use RESTORE TABLE .. INTO, and convert the rows"; /* a job stores no hint */
     const struct kl_table *now = kl_cat_table_by_id(cat, t->target_id), *before = t->table;
-    if (now == NULL) {
-        return KL_OK; /* replacing the rows fails */
+    if (now == NULL || t->is_skipped) {
+        return KL_OK; /* no rows will be replaced */
     }
 
     bool by_id = kl__restore_has_evolved(now, before);

@@ -107,6 +107,7 @@ static enum kl_rc find_tables(struct work *w, struct kl_err *err) {
         t->with_history = planned->flags & KL__PLAN_HISTORY;
         t->in_place = planned->flags & KL__PLAN_IN_PLACE;
         t->is_kept = planned->flags & KL__PLAN_KEPT;
+        t->is_skipped = planned->flags & KL__PLAN_SKIPPED;
         t->history_start_us = planned->history_start_us;
         t->rewritten_us = planned->rewritten_us;
     }

@@ -94,6 +94,51 @@ static enum kl_rc op_create(struct kl__ddl_change *c, struct kl_err *err) {
     return kl__restore_tokens(run, c->batch, err);
 }
 
+/* ---- migrated tables of lost shards ---- */
+
+/* Fails if the table, which may be NULL, has a foreign key to one of the tables whose ids are in `skipped`. */
+static enum kl_rc check_parents(
+    const struct kl_cat *cat, const struct kl_table *t, const struct kl_map *skipped, struct kl_err *err) {
+    for (size_t i = 0; t != NULL && i < t->n_foreign_keys; i++) {
+        const struct kl_qualified *name = &t->foreign_keys[i].parent;
+        const struct kl_table *parent = kl_cat_table(cat, kl_slice_str(name->ns), kl_slice_str(name->name));
+        if (parent != NULL && kl_map_get(skipped, kl_slice(&parent->id, sizeof(parent->id))) != NULL) {
+            return kl_fail(err, KL_E_EXEC, "it references the skipped table %s", parent->qualified.ptr);
+        }
+    }
+    return KL_OK;
+}
+
+/* Skips the migrated tables and those that reference them, because a failure would keep all data of the shards
+ * unavailable. Appends their names to `names`, and returns their number. */
+static size_t skip_migrated(struct kl__restore_run *run, struct kl_buf *names) {
+    kl_auto_cat *cat = kl_catalog_acquire(run->engine->options.catalog);
+    kl_auto_map skipped = {0};
+    for (size_t n_before = SIZE_MAX; n_before != skipped.count;) {
+        n_before = skipped.count;
+        for (struct kl__restore_table *t = run->tables; t < run->tables + run->n_tables; t++) {
+            struct kl_err reason = {0};
+            if (t->is_skipped ||
+                (kl__restore_check_migrations(cat, t, &reason) == KL_OK &&
+                    check_parents(cat, kl_cat_table_by_id(cat, t->target_id), &skipped, &reason) == KL_OK)) {
+                continue;
+            }
+            t->is_skipped = true;
+            kl_log_warn("backup", "RESTORE SHARDS skips table %s: %s", t->table->qualified.ptr, reason.msg);
+            kl_buf_puts(names, skipped.count > 0 ? ", " : "");
+            kl_buf_slice(names, t->table->qualified);
+            kl_map_put(&skipped, kl_slice(&t->target_id, sizeof(t->target_id)), t);
+        }
+    }
+
+    for (size_t shard = KL_SHARD_USER0; skipped.count > 0 && shard < run->shards.len; shard++) {
+        if (run->shards.ptr[shard] != 0) {
+            kl_log_warn("backup", "shard %zu will lack the rows of the skipped tables", shard - KL_SHARD_USER0);
+        }
+    }
+    return skipped.count;
+}
+
 /* ---- the job ---- */
 
 /* Removes erased users from the list. Fails if no user is left. */
@@ -127,6 +172,8 @@ enum kl_rc kl__restore_users(struct kl__restore_run *run, struct kl_err *err) {
         KL_TRY(kl__restore_was_done(run, created_part(t->table, part), &t->is_kept, err));
         t->with_history = true;
     }
+    kl_auto_buf migrated = {0};
+    size_t n_migrated = run->shards.len > 0 ? skip_migrated(run, &migrated) : 0;
     KL_TRY(kl__restore_load(run, err));
     if (creates_missing(run)) {
         KL_TRY(kl__restore_publish(run, op_create, true, err));
@@ -142,7 +189,13 @@ enum kl_rc kl__restore_users(struct kl__restore_run *run, struct kl_err *err) {
         }
     }
     kl_autofree char *skipped = kl_xprintf(", and skipped %zu dropped or missing user(s)", n_dropped);
-    kl__job_set_message(run->job, "Restored %zu user(s) in %zu table(s)%s", n_users - n_dropped, run->n_tables,
-        n_dropped > 0 ? skipped : "");
+    kl__job_set_message(run->job, "Restored %zu user(s) in %zu table(s)%s", n_users - n_dropped,
+        run->n_tables - n_migrated, n_dropped > 0 ? skipped : "");
+    if (n_migrated > 0) {
+        kl__job_add_message(run->job,
+            "warning: %zu table(s) were NOT restored because of a migration (see the server log), and require "
+            "RESTORE TABLE .. INTO: %.*s",
+            n_migrated, KL_FMT(kl_buf_view(&migrated)));
+    }
     return KL_OK;
 }

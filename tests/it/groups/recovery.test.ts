@@ -390,3 +390,42 @@ for (const heir of [0, 2]) {
     await untilIds(ann, [1, 2, 3]);
   });
 }
+
+for (const heir of [0, 2]) {
+  test(`RESTORE SHARDS skips a migrated table in group ${heir}, and its rows can be copied back`, {
+    tier: 'long',
+  }, async (t) => {
+    const { cluster, zero, one, root, ann, shard, move } = await start(t);
+    if (heir === 2) {
+      await addGroup(cluster);
+    }
+    const bob = await zero.createUser('bob');
+    const backup = `${makeTempDir()}/all`;
+    await root.all(`CREATE USER TABLE shop.orders (id SERIAL PRIMARY KEY, price INT);
+      CREATE USER TABLE shop.items (id INT PRIMARY KEY REFERENCES shop.orders);
+      CREATE USER TABLE shop.extras (id INT REFERENCES shop.items)`);
+    await ann.all(
+      'INSERT INTO shop.orders (price) VALUES (12); INSERT INTO shop.items VALUES (1); INSERT INTO shop.extras VALUES (1)',
+    );
+    await bob.ok('INSERT INTO shop.orders (price) VALUES (5)');
+    await move(1);
+    await runJob(root, `BACKUP DATABASE TO '${backup}'`);
+    await bob.ok('DELETE FROM shop.orders WHERE TRUE');
+    await root.all('ALTER TABLE shop.orders ADD cents INT; ALTER TABLE shop.orders DROP price');
+    await one.kill();
+    await soon(() => root.ok('CLUSTER REMOVE GROUP 1 FORCE'));
+    assert.equal(await root.value("SELECT group_id FROM system.shards WHERE state = 'lost'"), heir);
+
+    const job = await runJob(root, `RESTORE SHARDS FROM '${backup}'`);
+    assert.match(JSON.stringify(job), /3 table\(s\) were NOT restored.*shop\.orders, shop\.items, shop\.extras/);
+    assert.match(zero.log(), new RegExp(`shard ${shard} will lack`));
+    await untilIds(ann, [1]);
+    await ann.ok('INSERT INTO shop.orders (cents) VALUES (7)');
+
+    runSection(zero, 'Recover a skipped table', { '/mnt/backups/monday': backup });
+    assert.deepEqual(await ann.rows('SELECT cents FROM shop.orders ORDER BY id'), [[1200], [7]]);
+    assert.deepEqual(await bob.rows('SELECT id FROM shop.orders'), []);
+    assert.equal((await runJob(root, `RESTORE TABLE shop.items FOR USER 'ann' FROM '${backup}'`)).status, 'completed');
+    assert.deepEqual(await ann.rows('SELECT id FROM shop.items'), [[1]]);
+  });
+}
