@@ -8,12 +8,13 @@
  * advance, in the query pool (kl_bulk_new), and the commit ingests those files unchanged. Their _seq values must be
  * known by then, and must still exceed all values committed earlier. They are therefore chosen a few seconds in the
  * future, and the commit advances the generator to them. If the generator has already passed them, the operations are
- * copied after all. */
+ * copied after all. At the commit, they are at most KL__ID_LEAD_MS ahead of the clock (ADR 123). */
 #include "storage/history/history.h"
 #include "catalog/account_table.h"
 #include "storage/jobs/all_users_record.h"
 #include "storage/quota/quota.h"
 #include "storage/writer/channels.h"
+#include "storage/writer/cursors.h"
 #include "storage/writer/due.h"
 #include "storage/writer/erased.h"
 #include "storage/writer/sequence.h"
@@ -27,6 +28,7 @@
 #include "txn/dml/read_tracker.h"
 
 #include <stdlib.h>
+#include <unistd.h>
 
 #define SORT_BYTES ((size_t)1 << 20) /* a larger batch is sorted first, because it commits faster in key order */
 /* If a validation round finds fewer new rows from other transactions than this, the writer thread validates the
@@ -39,6 +41,8 @@
 /* The time allowed for writing a large transaction to files grows by one millisecond per this many operations. Even a
  * busy machine needs only a tenth of that time. */
 #define OPS_PER_MS 50
+/* The same for the time beyond KL__ID_LEAD_MS. It has no margin, because the transaction waits for the unused part. */
+#define FAST_OPS_PER_MS 1000
 
 /* ---- preparation in the query pool ---- */
 
@@ -74,11 +78,26 @@ static size_t count_large(const struct kl__workspace *ws) {
     return n;
 }
 
+/* Waits until the ids are at most KL__ID_LEAD_MS ahead of the clock, unless the clock has been set back. */
+static void limit_lead(struct kl_engine *e, const struct kl_snowflake_block *ids) {
+    int64_t last_ms = kl_snowflake_ms(kl_snowflake_at(ids, ids->n - 1));
+    for (;;) {
+        int64_t id_ms = kl_snowflake_ms(kl_snowflake_next(e->options.ids));
+        int64_t limit_ms = kl_clock_wall_ms() + KL__ID_LEAD_MS;
+        if (last_ms < limit_ms || id_ms > limit_ms) {
+            return;
+        }
+        kl_pool_wait_begin();
+        usleep((useconds_t)KL_MIN(last_ms - limit_ms + 1, (int64_t)100) * 1000);
+        kl_pool_wait_end();
+    }
+}
+
 /* Writes the workspace's large batches to table files ahead of the commit. */
 static enum kl_rc write_bulks(struct kl__workspace *ws, size_t n_ops, struct kl_err *err) {
     struct kl__writer *w = &ws->writer;
-    ws->ahead =
-        kl_snowflake_propose(ws->engine->options.ids, KL_MAX(w->n_seqs, 1), AHEAD_MS + (int64_t)n_ops / OPS_PER_MS);
+    size_t ahead_ms = KL_MIN(AHEAD_MS + n_ops / OPS_PER_MS, KL__ID_LEAD_MS + n_ops / FAST_OPS_PER_MS);
+    ws->ahead = kl_snowflake_propose(ws->engine->options.ids, KL_MAX(w->n_seqs, 1), (int64_t)ahead_ms);
     ws->bulks = kl_xcalloc(w->n_own, sizeof(*ws->bulks));
 
     /* The keys are announced here, because the commit may skip kl__writer_take, which does so otherwise. */
@@ -89,6 +108,7 @@ static enum kl_rc write_bulks(struct kl__workspace *ws, size_t n_ops, struct kl_
             KL_TRY(kl_bulk_new(b, &ws->ahead, &ws->bulks[i], err));
         }
     }
+    limit_lead(ws->engine, &ws->ahead);
     return KL_OK;
 }
 

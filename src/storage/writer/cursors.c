@@ -157,12 +157,42 @@ enum kl_rc kl__cursor_predates_account(struct kl_engine *e, struct kl_slice user
 
 /* ---- lost commits ---- */
 
+/* Advances a standalone server's generator past the ids that lost commits may have had, and returns the next id. */
+static int64_t skip_lost_ids(struct kl_engine *e) {
+    int64_t id_ms = kl_snowflake_ms(kl_snowflake_next(e->options.ids)), now_ms = kl_clock_wall_ms();
+    bool clock_was_set_back = id_ms > now_ms + KL__ID_LEAD_MS;
+    kl_snowflake_observe(e->options.ids, kl_snowflake_floor((clock_was_set_back ? id_ms : now_ms) + KL__ID_LEAD_MS));
+    return kl_snowflake_next(e->options.ids);
+}
+
+/* Returns an id with the time at which skip_lost_ids returned `seq`. */
+static int64_t without_lead(int64_t seq) { return kl_snowflake_floor(kl_snowflake_ms(seq) - KL__ID_LEAD_MS); }
+
+/* Reads the record of the history. Both outputs are 0 if it does not exist. */
+static enum kl_rc read_history(struct kl_engine *e, int64_t *ret_seq, int64_t *ret_log_id, struct kl_err *err) {
+    char key[KEY_BYTES];
+    kl_auto_pinned p = {0};
+    *ret_seq = *ret_log_id = 0;
+    enum kl_rc rc = kl_kv_get(e->options.store, NULL, KL_CF_META, record_key(GLOBAL, 0, key), &p, err);
+    if (rc != KL_OK) {
+        return rc == KL_E_NOT_FOUND ? KL_OK : rc;
+    }
+
+    struct kl_reader r;
+    kl_reader_init(&r, p.value);
+    uint8_t version = kl_read_u8(&r);
+    *ret_seq = (int64_t)kl_read_le64(&r);
+    *ret_log_id = (int64_t)kl_read_le64(&r);
+    return r.failed || version != 1 ? fail_corrupt(err) : KL_OK;
+}
+
 int64_t kl__cursors_begin_history(struct kl_engine *e, struct kl_batch *b) {
-    const int64_t fields[] = {kl_snowflake_next(e->options.ids), e->cluster != NULL ? kl_raft_log_id(e->cluster) : 0};
+    int64_t seq = e->cluster != NULL ? kl_snowflake_next(e->options.ids) : skip_lost_ids(e);
+    const int64_t fields[] = {seq, e->cluster != NULL ? kl_raft_log_id(e->cluster) : 0};
     char key[KEY_BYTES], value[1 + sizeof(fields)] = {1};
     memcpy(value + 1, fields, sizeof(fields));
     kl_batch_put(b, KL_CF_META, record_key(GLOBAL, 0, key), kl_slice(value, sizeof(value)));
-    return fields[0];
+    return seq;
 }
 
 enum kl_rc kl__cursors_on_election(struct kl_engine *e, struct kl_err *err) {
@@ -172,13 +202,9 @@ enum kl_rc kl__cursors_on_election(struct kl_engine *e, struct kl_err *err) {
     }
 
     /* Each recovery changes the id of the log. */
-    char key[KEY_BYTES];
-    kl_auto_pinned p = {0};
-    int64_t log_id = kl_raft_log_id(e->cluster);
-    enum kl_rc rc = kl_kv_get(e->options.store, NULL, KL_CF_META, record_key(GLOBAL, 0, key), &p, err);
-    KL_TRY(rc == KL_E_NOT_FOUND ? KL_OK : rc);
-    if (p.value.len > FLOOR_BYTES &&
-        kl_slice_eq(kl_slice_from(p.value, FLOOR_BYTES), kl_slice(&log_id, sizeof(log_id)))) {
+    int64_t seq, log_id;
+    KL_TRY(read_history(e, &seq, &log_id, err));
+    if (seq != 0 && log_id == kl_raft_log_id(e->cluster)) {
         return KL_OK;
     }
 
@@ -269,18 +295,27 @@ static enum kl_rc record_startup(struct kl_engine *e, bool is_copy, struct kl_er
     bool was_open = g.open_after != NO_GAP;
     if (is_copy) {
         kl_log_info("live", "the data directory is a copy, so live queries resync and topic offsets skip ahead");
-        add_gap(&g, (struct gap){0, e->first_id});
     } else if (e->options.follows || (e->options.sync && !was_open)) {
         return KL_OK;
+    }
+
+    int64_t seq = e->first_id;
+    if (is_copy || g.open_after == 0) {
+        seq = skip_lost_ids(e);
+        add_gap(&g, (struct gap){0, seq});
     }
 
     /* A crash invalidates all cursors, and not only those above the last surviving commit. An earlier commit may be
      * lost as well (kv/README.md), and a client with an old cursor may have seen a lost policy or membership. */
     g.open_after = e->options.sync ? NO_GAP : 0;
-    enum kl_rc rc = commit_gaps(e, &g, e->first_id, err);
+    enum kl_rc rc = commit_gaps(e, &g, seq, err);
 
-    /* The server must start on a full disk. A gap that stays open covers this run too. */
-    return rc == KL_E_DISK_FULL && was_open && !is_copy ? KL_OK : rc;
+    /* The server must start on a full disk. A gap that stays open covers this run too, and ends at first_id. */
+    if (rc == KL_E_DISK_FULL && was_open && !is_copy) {
+        e->first_id = seq;
+        return KL_OK;
+    }
+    return rc;
 }
 
 enum kl_rc kl__cursors_start(struct kl_engine *e, struct kl_err *err) {
@@ -319,8 +354,11 @@ void kl__cursors_stop(struct kl_engine *e) {
 enum kl_rc kl__cursors_history_start(struct kl_engine *e, int64_t *ret, struct kl_err *err) {
     struct gaps g;
     KL_TRY(read_gaps(e, NULL, &g, err));
-    *ret = g.n > 0 && g.closed[0].after == 0 ? g.closed[0].before : 0; /* the gap of a crash or a copy */
-    return read_floor(e, NULL, GLOBAL, 0, ret, err);
+    int64_t gap_end = g.n > 0 && g.closed[0].after == 0 ? g.closed[0].before : 0; /* the gap of a crash or a copy */
+    int64_t seq, log_id;
+    KL_TRY(read_history(e, &seq, &log_id, err));
+    *ret = KL_MAX(without_lead(gap_end), log_id == 0 ? without_lead(seq) : seq);
+    return KL_OK;
 }
 
 /* ---- resuming ---- */

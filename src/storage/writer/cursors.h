@@ -13,7 +13,7 @@
  *
  * A gap is an interval of cursors that may describe commits which the store does not have. Only a standalone server
  * creates gaps. While it runs with durability = "async", its record declares all cursors lost, and a clean shutdown
- * reduces that to the cursors after the shutdown. The next startup closes the interval at its first id. If
+ * reduces that to the cursors after the shutdown. The next startup closes the interval above the lost ids. If
  * the data directory is a copy (os/copy_marker.h), it adds a gap with all earlier cursors, whatever the durability.
  *
  *   key          KL_META_GC_HORIZON u8 | table id u32 be | 1 u8 (global), 2 u8 (local) or 3 u8 (gaps)
@@ -26,13 +26,17 @@
 
 #include "storage/writer/writer.h"
 
+/* The ids of a standalone server are at most this far ahead of a correct clock (txn/commit.c). Its histories begin that
+ * far ahead, and therefore above all lost ids. */
+#define KL__ID_LEAD_MS 10000
+
 /* Sets *ret to true if a client must not resume from `cursor` in a stored table. Reads at `snap`, on any thread. */
 enum kl_rc kl__cursor_is_stale(struct kl_engine *e, struct kl_snapshot *snap, const struct kl_table *t, int64_t cursor,
     bool *ret, struct kl_err *err);
 /* Sets *ret to true if the user's privileges may have changed since `cursor`, or the account was dropped. */
 enum kl_rc kl__cursor_predates_account(
     struct kl_engine *e, struct kl_slice user, const struct kl_table *t, int64_t cursor, bool *ret, struct kl_err *err);
-/* Sets *ret to the _seq before which commits may have been lost, or to 0. Any thread. */
+/* Sets *ret to an id with the time, without the lead, before which commits may have been lost, or to 0. Any thread. */
 enum kl_rc kl__cursors_history_start(struct kl_engine *e, int64_t *ret, struct kl_err *err);
 
 /* ---- definitions; on the metadata shard's writer thread ---- */
