@@ -70,6 +70,7 @@ static enum kl_rc call_next_group(
     call->on = part.on;
     call->generation = part.generation;
     call->n_acknowledged = part.n_acknowledged;
+    call->coverage = part.coverage;
     for (size_t i = 0; i < part.n_items; i++) {
         call->items[indexes[i]] = part.items[i];
         is_done[indexes[i]] = true;
@@ -112,12 +113,7 @@ static enum kl_rc check_upto(struct kl_engine *e, const struct kl_consume *on, s
 
     kl__scoped_topic_call call = {.verb = KL__TOPIC_CHECK_UPTO, .on = *on};
     KL_TRY(route(e, &call, NULL, err));
-    struct kl_topic_coverage coverage = {.n_partitions = call.n_acknowledged};
-    for (size_t i = 0; i < call.n_items; i++) {
-        coverage.names_message |= call.items[i].is_found;
-        coverage.covers_message |= call.items[i].acknowledged != 0;
-    }
-    return kl_topic_check_coverage(on->topic, coverage, err);
+    return kl_topic_check_coverage(on->topic, call.coverage, err);
 }
 
 enum kl_rc kl__topic_route(struct kl_engine *e, struct kl__topic_call *call, struct kl_err *err) {

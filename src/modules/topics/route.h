@@ -9,6 +9,7 @@
 
 #include "modules/topics/topics.h"
 #include "storage/writer/shard_map.h"
+#include "topic_log/positions.h"
 #include "topic_log/shards.h"
 
 /* These values are sent between nodes. */
@@ -27,7 +28,7 @@ enum kl__topic_verb {
     KL__TOPIC_SEEK,
     KL__TOPIC_FORGET,
     KL__TOPIC_CLEAR,
-    KL__TOPIC_CHECK_UPTO, /* checks an ACK_UPTO for all partitions; n_acknowledged and the items carry its coverage */
+    KL__TOPIC_CHECK_UPTO, /* checks an ACK_UPTO for all partitions */
     KL__TOPIC_VERBS
 };
 /* One partition or message of a call. */
@@ -46,6 +47,7 @@ struct kl__topic_call {
     int64_t delay_ns;          /* NACK */
     uint64_t generation;       /* output of PREPARE, and input of SETTLE */
     uint64_t n_acknowledged;   /* output */
+    struct kl_topic_coverage coverage; /* output of CHECK_UPTO */
     /* Owned by the call. If NULL, kl__topic_route lists on.offset in on.partition, or in all partitions for -1. */
     struct kl__topic_item *items;
     size_t n_items;

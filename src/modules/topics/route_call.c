@@ -79,7 +79,6 @@ static enum kl_rc run_item(struct kl_engine *e, struct kl__topic_call *call, str
     struct kl_topic_position at;
     uint64_t generation;
     bool is_done;
-    struct kl_topic_coverage coverage = {0};
     switch (call->verb) {
     case KL__TOPIC_CREATE:
         c.partition = (int)op->partition;
@@ -96,11 +95,7 @@ static enum kl_rc run_item(struct kl_engine *e, struct kl__topic_call *call, str
         *ret_commits = c.partition >= 0 || item->acknowledged < item->next;
         return KL_OK;
     case KL__TOPIC_CHECK_UPTO:
-        KL_TRY(kl_topic_add_coverage(e->topics, op, &coverage, err));
-        call->n_acknowledged += coverage.n_partitions;
-        item->is_found = coverage.names_message;
-        item->acknowledged = coverage.covers_message;
-        return KL_OK;
+        return kl_topic_add_coverage(e->topics, op, &call->coverage, err);
     case KL__TOPIC_PREPARE:
         KL_TRY(kl_topic_check(e->topics, op, err));
         KL_TRY(kl_topic_generation(e->topics, op, &call->generation, &is_done, err));
@@ -261,7 +256,8 @@ static void put_outputs(const struct kl__topic_call *call, struct kl_buf *b) {
     const struct kl_consume *c = &call->on;
     int64_t now_ns = kl_clock_mono_ns(), retry_ns = KL_MAX(c->next_due_ns, now_ns) - now_ns;
     const uint64_t numbers[] = {c->began, c->full, (uint64_t)retry_ns, c->next_partition, c->next_offset,
-        call->generation, call->n_acknowledged};
+        call->generation, call->n_acknowledged, call->coverage.covers_message, call->coverage.names_message,
+        call->coverage.n_partitions};
     put_numbers(b, numbers, KL_LEN(numbers));
     for (const struct kl__topic_item *item = call->items; item < call->items + call->n_items; item++) {
         put_numbers(b, (const uint64_t[]){item->is_found, item->acknowledged, item->next}, 3);
@@ -288,6 +284,9 @@ static enum kl_rc read_response(
     c->next_offset = kl_read_varint(&r);
     call->generation = kl_read_varint(&r);
     call->n_acknowledged += kl_read_varint(&r);
+    call->coverage.covers_message |= kl_read_varint(&r) != 0;
+    call->coverage.names_message |= kl_read_varint(&r) != 0;
+    call->coverage.n_partitions += kl_read_varint(&r);
     for (size_t i = 0; i < call->n_items; i++) {
         call->items[i].is_found = kl_read_varint(&r);
         call->items[i].acknowledged = kl_read_varint(&r);
