@@ -26,6 +26,7 @@
  * frozen or leaves, the run ends, which aborts them. */
 #include "base/json.h"
 #include "modules/connectors/internal.h"
+#include "catalog/tag_map.h"
 #include "topic_log/erasure.h"
 #include "topic_log/shards.h"
 
@@ -46,6 +47,9 @@
 #define SCAN_INTERVAL_NS (KL_CONNECTOR__SECOND_NS / 20) /* minimum time between scans of the delayed messages */
 #define DISK_RETRY_NS (60 * KL_CONNECTOR__SECOND_NS)
 #define SCRATCH_BYTES ((size_t)256 << 20)
+
+_Static_assert(KL_TOPIC_PARTITIONS_MAX + KL_TAG_SHARDS_MAX <= 1 << (64 - OFFSET_BITS),
+    "a position must hold the index of any declared or shard partition");
 
 struct queue {
     struct kl_connector__delivery *first, *last;
