@@ -4,8 +4,8 @@
 #include <stdlib.h>
 
 #define OFFSETS_PER_MS 1000
-#define TRIMMED_MAX                                                                                                    \
-    32 /* ranges before the start of the log remain, so that an idle group does not count them as lost */
+/* This many ranges before the start of the log remain, so that an idle group does not count them as lost. */
+#define TRIMMED_MAX 32
 
 uint64_t kl_skips_first_offset(int64_t time_ms) {
     return (uint64_t)KL_MAX(time_ms - KL_SNOWFLAKE_EPOCH_MS, 0) * OFFSETS_PER_MS;

@@ -84,8 +84,8 @@ struct kl__standing {
     bool all_need_cleanup;
     /* store keys that mark transactions whose deferred matching no writer will finish (recover.c) */
     struct kl_map abandoned;
+    struct kl_map types; /* maps the name of an enum or domain to a digest of its definitions */
     /* The following fields may be accessed without the lock. */
-    struct kl_map types; /* maps the name of an enum or domain to a digest of its definitions; protected by `lock` */
     /* n_broken counts the queries that cannot be bound, but only those over all rows, not those of individual users */
     _Atomic size_t n_queries, n_broken;
     _Atomic bool has_work;           /* the background task has work to do */

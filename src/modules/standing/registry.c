@@ -501,8 +501,8 @@ static bool sync_catalog(struct kl__standing *s, struct kl_cat *cat, bool is_dra
     clear_plan_cache(s);
     kl_map_init(&types);
     sync_types(s, cat, &types);
-    if (s->by_id.count ==
-        0) { /* at startup, every type is new, but the queries that are loaded next have missed nothing */
+    /* At startup, every type is new, but the queries that are loaded next have missed nothing. */
+    if (s->by_id.count == 0) {
         kl_map_clear(&types);
     }
     bool any = sync_tables(s, cat) || types.count > 0;
