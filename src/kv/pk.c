@@ -19,7 +19,7 @@
  * every value. The encoding of the leading columns is therefore a prefix of the encoding of all columns.
  *
  * These are pure functions that can be called from any thread. */
-#include "kv/kv.h"
+#include "kv/key_decode.h"
 
 static void put_float(struct kl_buf *out, double value) {
     float f = value == 0 ? 0.0f : (float)value;
@@ -181,4 +181,44 @@ enum kl_rc kl_pk_encode(
 enum kl_rc kl_index_encode(
     const struct kl_val *vals, size_t n, uint32_t any_scale, struct kl_buf *out, struct kl_err *err) {
     return encode_values(&index_entry, vals, n, any_scale, out, err);
+}
+
+/* ---- decoding ---- */
+
+bool kl_key_is_decodable(enum kl_type_id type) {
+    enum kl_repr r = kl_type_repr(type);
+    return r == KL_REPR_BOOL || r == KL_REPR_INT16 || r == KL_REPR_INT32 || r == KL_REPR_INT64 || r == KL_REPR_UUID ||
+           r == KL_REPR_TEXT;
+}
+
+bool kl_key_decode(struct kl_reader *key, bool is_primary, enum kl_type_id type, struct kl_val *ret) {
+    *ret = (struct kl_val){.type = type, .null = !is_primary && kl_read_u8(key) == TAG_NULL};
+    if (ret->null) {
+        return true;
+    }
+    switch (kl_type_repr(type)) {
+    case KL_REPR_BOOL:
+        ret->b = kl_read_u8(key) != 0;
+        break;
+    case KL_REPR_INT16:
+        ret->i = (int16_t)(kl_read_be16(key) ^ 0x8000u);
+        break;
+    case KL_REPR_INT32:
+        ret->i = (int32_t)(kl_read_be32(key) ^ 0x80000000u);
+        break;
+    case KL_REPR_INT64:
+        ret->i = (int64_t)(kl_read_be64(key) ^ (1ull << 63));
+        break;
+    case KL_REPR_UUID:
+        ret->len = 16;
+        ret->s = kl_read_bytes(key, ret->len).ptr;
+        break;
+    case KL_REPR_TEXT:
+        ret->len = (uint32_t)strnlen(key->ptr, (size_t)(key->end - key->ptr));
+        ret->s = kl_read_bytes(key, ret->len).ptr;
+        return kl_read_be16(key) == 0 && !key->failed;
+    default:
+        KL_UNREACHABLE();
+    }
+    return !key->failed;
 }

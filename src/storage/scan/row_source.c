@@ -61,32 +61,44 @@ bool kl__scan_needs_row(const struct kl_scan *scan) {
     return scan->policy_filter != NULL;
 }
 
+enum kl_rc kl__row_source_test_policy(const struct kl__row_source *s, const struct kl_val *row, struct kl_err *err) {
+    struct kl_eval ev = s->policy_state->ev;
+    struct kl_arena_mark mark = kl_arena_mark(ev.arena);
+    bool passes;
+    ev.row = row;
+    KL_TRY(kl_eval_charge(&ev, POLICY_STEPS, err));
+    KL_TRY(kl_policy_filter_test(s->policy_filter, &ev, &passes, err));
+    kl_arena_rewind(ev.arena, mark);
+    return passes ? KL_OK : KL_E_ROW_FILTERED;
+}
+
 /* Tests the row in s->view against the policy filter, and returns KL_E_ROW_FILTERED if it fails. A tombstone that
  * contains only the key always fails. */
 static enum kl_rc test_policy_filter(struct kl__row_source *s, struct kl_err *err) {
-    struct kl_eval ev = s->policy_state->ev;
-    struct kl_arena_mark mark = kl_arena_mark(ev.arena);
-    struct kl_val stack_row[32], *row = s->table->n_cols <= KL_LEN(stack_row)
-                                            ? stack_row
-                                            : kl_arena_alloc(ev.arena, s->table->n_cols * sizeof(*row));
-    bool passes = false;
+    if (s->view.head.tombstone && s->view.head.origin_seq == 0) {
+        KL_TRY(kl_eval_charge(&s->policy_state->ev, POLICY_STEPS, err));
+        return KL_E_ROW_FILTERED;
+    }
+
+    struct kl_arena *arena = s->policy_state->ev.arena;
+    struct kl_arena_mark mark = kl_arena_mark(arena);
+    struct kl_val stack_row[32], *row = stack_row;
+    if (s->table->n_cols > KL_LEN(stack_row)) {
+        row = kl_arena_alloc(arena, s->table->n_cols * sizeof(*row));
+    }
     if (row == NULL) {
         return kl__scan_no_memory(err);
     }
-    KL_TRY(kl_eval_charge(&ev, POLICY_STEPS, err));
     for (const struct kl_policy_filter *g = s->policy_filter; g != NULL; g = g->next) {
         for (size_t i = 0; i < g->n_cols; i++) {
-            if (kl_table_get(s->table, &s->view, (unsigned)g->cols[i], ev.arena, &row[g->cols[i]]) != KL_OK) {
+            if (kl_table_get(s->table, &s->view, (unsigned)g->cols[i], arena, &row[g->cols[i]]) != KL_OK) {
                 return kl__scan_corrupt(s->table, s->view.head.seq, err);
             }
         }
     }
-    ev.row = row;
-    if (!s->view.head.tombstone || s->view.head.origin_seq != 0) {
-        KL_TRY(kl_policy_filter_test(s->policy_filter, &ev, &passes, err));
-    }
-    kl_arena_rewind(ev.arena, mark);
-    return passes ? KL_OK : KL_E_ROW_FILTERED;
+    enum kl_rc rc = kl__row_source_test_policy(s, row, err);
+    kl_arena_rewind(arena, mark);
+    return rc;
 }
 
 void kl__row_source_init(struct kl__row_source *s, const struct kl_scan *scan, struct kl_table *t, int16_t *slots_buf) {

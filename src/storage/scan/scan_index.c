@@ -17,6 +17,7 @@
 #include "sql/plan/hidden_rows.h"
 #include "sql/plan/skip.h"
 #include "storage/scan/deterministic.h"
+#include "storage/scan/index_only.h"
 #include "storage/scan/path_entries.h"
 #include "storage/scan/path_stats.h"
 #include "storage/scan/scan_internal.h"
@@ -66,6 +67,8 @@ struct range_scan {
     struct kl_expr_set *sets;
     struct kl__fetch fetch;
     bool needs_row, is_rescan;
+    struct kl__index_only *index_only; /* NULL unless the planned path's entries contain all needed columns */
+    bool is_from_entry;                /* the current row is in `index_only` instead of base.view */
     enum mode mode;
 
     struct kl__path_entries planned;
@@ -322,7 +325,7 @@ static enum kl_rc choose_unordered(struct range_scan *s, struct kl_err *err) {
     /* An index-only scan keeps its path: reading entries is cheaper than reading rows, and the caller's result may
      * depend on the entries alone. */
     struct candidate w;
-    if (!s->needs_row || s->planned.n_ranges == 0) {
+    if (!s->needs_row || s->index_only != NULL || s->planned.n_ranges == 0) {
         w = (struct candidate){.path = p};
     } else if (s->ev.rng_state != NULL) {
         w = pick_random_path(s);
@@ -338,7 +341,7 @@ static enum kl_rc choose_unordered(struct range_scan *s, struct kl_err *err) {
     bool cheap = s->fetch.stamp != 0 || s->fetch.watermark > 0;
     s->fetch.backward = s->planned.backward = p->newest_likely && cheap;
     s->mode = is_union(p) ? LISTING : STREAMING;
-    s->decide_at = s->needs_row && !is_union(p) ? DECISION_INTERVAL : NEVER;
+    s->decide_at = s->needs_row && s->index_only == NULL && !is_union(p) ? DECISION_INTERVAL : NEVER;
 
     /* If a union fills the list, it may have more entries, and a second list could repeat rows of the first. No row has
      * been returned yet, so a partition scan can still take over. */
@@ -358,7 +361,7 @@ static enum kl_rc prepare_candidates(struct range_scan *s, struct kl_err *err) {
     bool is_computed = kl__path_is_computed(s->scan.table, p);
     s->alternatives_tested = 0;
     s->forced = p;
-    if (!s->needs_row || s->planned.n_ranges == 0) {
+    if (!s->needs_row || s->index_only != NULL || s->planned.n_ranges == 0) {
         return KL_OK;
     }
 
@@ -629,15 +632,31 @@ static enum kl_rc test_residual(struct range_scan *s, struct kl_val *row, struct
     return KL_OK;
 }
 
-/* Fetches and decodes the entry's row, and updates the filter statistics. Returns KL_E_ROW_FILTERED if the caller
- * should skip the row. */
+/* Decodes the first slots from the entry itself if possible, and otherwise from its row. */
+static enum kl_rc decode_entry(struct range_scan *s, struct kl__entry *entry, struct kl_val *row, struct kl_err *err) {
+    enum kl_rc rc = s->index_only != NULL ? kl__index_only_read(s->index_only, &s->base, entry, err) : KL_E_DECLINED;
+    s->is_from_entry = rc == KL_OK;
+    if (s->is_from_entry) {
+        kl__index_only_fill(s->index_only, &s->base, 0, s->base.source.n_first, row);
+    }
+    if (rc != KL_E_DECLINED) {
+        return rc;
+    }
+
+    if (entry->row.ptr == NULL) {
+        KL_TRY(kl__fetch_row(&s->fetch, entry->seq, &entry->row, err));
+    }
+    if (entry->row.ptr == NULL) {
+        return KL_E_ROW_FILTERED;
+    }
+    return kl__row_source_decode(&s->base, entry->row, entry->seq, false, row, err);
+}
+
+/* Decodes the entry's row, and updates the filter statistics. Returns KL_E_ROW_FILTERED if the caller should skip the
+ * row. */
 static enum kl_rc read_entry_row(
     struct range_scan *s, struct kl__entry *entry, struct kl_val *row, struct kl_err *err) {
-    enum kl_rc rc = entry->row.ptr != NULL ? KL_OK : kl__fetch_row(&s->fetch, entry->seq, &entry->row, err);
-    if (rc == KL_OK) {
-        rc = entry->row.ptr ? kl__row_source_decode(&s->base, entry->row, entry->seq, false, row, err)
-                            : KL_E_ROW_FILTERED;
-    }
+    enum kl_rc rc = decode_entry(s, entry, row, err);
     if (rc == KL_E_NOT_FOUND) {
         return kl_fail(
             err, KL_E_CORRUPT, "an index entry of table \"%s\" references a missing row", s->base.table->qualified.ptr);
@@ -697,7 +716,12 @@ static enum kl_rc range_next(struct kl_source *source, struct kl_val *row, struc
 }
 
 static enum kl_rc range_fill(struct kl_source *source, size_t from, size_t to, struct kl_val *row, struct kl_err *err) {
-    struct kl_source *other = KL_CONTAINER_OF(source, struct range_scan, base.source)->delegate;
+    const struct range_scan *s = KL_CONTAINER_OF(source, struct range_scan, base.source);
+    struct kl_source *other = s->delegate;
+    if (other == NULL && s->is_from_entry) {
+        kl__index_only_fill(s->index_only, &s->base, from, to, row);
+        return KL_OK;
+    }
     if (other == NULL) {
         return kl__row_source_fill(source, from, to, row, err);
     }
@@ -774,6 +798,7 @@ static void range_close(struct kl_source *source) {
     kl_expr__sets_free(s->sets);
     kl_arena_deinit(&s->arena);
     free(s->alternatives);
+    free(s->index_only);
     free(s->by_seq.keys);
     free(s->heap.list);
     free(s);
@@ -818,6 +843,9 @@ static enum kl_rc range_rescan(struct kl_source *source, struct kl_eval *ev, str
     close_delegate(s);
     kl_arena_reset(&s->arena);
     s->is_rescan = true;
+    if (s->index_only != NULL) {
+        s->index_only->passed_len = 0;
+    }
     return start_scan(s, ev, err);
 }
 
@@ -827,6 +855,7 @@ static enum kl_rc open_ranges(struct kl_engine *e, const struct kl_scan *scan, c
     struct range_scan *s = kl_xcalloc(1, sizeof(*s) + scan->n_slots * sizeof(int16_t));
     kl__row_source_init(&s->base, scan, scan->table, s->slots);
     s->needs_row = kl__scan_needs_row(scan);
+    s->index_only = s->needs_row ? kl__index_only_new(scan, path) : NULL;
     s->base.source.next = range_next;
     s->base.source.close = range_close;
     s->base.source.rescan = range_rescan;

@@ -32,6 +32,8 @@ void kl__row_source_init(struct kl__row_source *s, const struct kl_scan *scan, s
  * KL_E_NEEDS_POOL if the row exceeds the source's remaining byte limit. */
 enum kl_rc kl__row_source_decode(struct kl__row_source *s, struct kl_slice bytes, int64_t seq, bool tombstones,
     struct kl_val *row, struct kl_err *err);
+/* Tests the source's policy filter on values indexed by table column. Returns KL_E_ROW_FILTERED if it fails. */
+enum kl_rc kl__row_source_test_policy(const struct kl__row_source *s, const struct kl_val *row, struct kl_err *err);
 /* Implements kl_source.fill: decodes slots [from, to) of the current row into `row`. */
 enum kl_rc kl__row_source_fill(
     struct kl_source *source, size_t from, size_t to, struct kl_val *row, struct kl_err *err);
