@@ -156,6 +156,38 @@ const OWNED_ROOMS = [
   ]),
 ];
 
+const unreadCounts = (user: string) => `SELECT m.room, count(*) AS n FROM members m
+  JOIN messages x ON x.room = m.room AND x.id > m.seen WHERE m.user_id = ${user} GROUP BY m.room`;
+
+/** Counts a user's unread messages: 20 of 100 in each of 50 rooms. */
+function countUnread(title: string, cpuTarget: number, config: Config): Workload {
+  const messages = [
+    `ALTER TABLE members ADD COLUMN seen BIGINT NOT NULL DEFAULT ${ROOMS * 80}`,
+    `INSERT INTO messages (room, author, body)
+       SELECT i % ${ROOMS}, 'u' || i % ${USERS}, repeat('word ', 20) FROM generate_series(1, ${ROOMS * 100}) AS g(i)`,
+    'CREATE INDEX messages_by_room ON messages (room, id)',
+  ];
+  return {
+    title,
+    cpuTarget,
+    config,
+    clients: [1],
+    setUp: (target) => runAll(target, [...SHARED_ROOMS, ...messages, ...backend(target)]),
+    run: ({ port }, load) => {
+      const script = join(makeTempDir(), 'unread.sql');
+      writeFileSync(
+        script,
+        `\\set user random(0, ${USERS - 1})
+SELECT set_config('app.user', 'u' || :user, false);
+${unreadCounts("current_setting('app.user')")};
+`,
+      );
+      return pgbench(port, `--file=${script}`, load, 'backend');
+    },
+    invariant: () => `SELECT sum(n), 1000 FROM (${unreadCounts("'u0'")}) AS counts`,
+  };
+}
+
 export const WORKLOADS: Record<string, Workload> = {
   'tpcb-like': builtIn('tpcb-like', 'SELECT sum(bbalance) FROM pgbench_branches'),
   'simple-update': builtIn('simple-update', 'SELECT sum(abalance) FROM pgbench_accounts'),
@@ -184,6 +216,10 @@ export const WORKLOADS: Record<string, Workload> = {
     run: (target, load) => sendMessages(target, target.isKalamDB ? 'role' : 'app.user', load),
     invariant: ({ isKalamDB }) => (isKalamDB ? `EXECUTE AS ALL USERS (${MESSAGE_COUNTS})` : MESSAGE_COUNTS),
   },
+  unread: countUnread('Unread counts', 1, {}),
+  'unread-uncached': countUnread('Unread counts, table larger than the cache', 2, {
+    'storage.resident_bytes': 12 << 20,
+  }),
   ...GIN_WORKLOADS,
   'large-result': LARGE_RESULT,
   ...INDEX_WORKLOADS,
