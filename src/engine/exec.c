@@ -20,6 +20,7 @@
 #include "raft/members.h"
 #include "catalog/cron_tables.h"
 #include "engine/all_users_job.h"
+#include "engine/costly_reads.h"
 #include "cluster/sharding/sharding.h"
 #include "modules/state.h"
 #include "modules/users/account_change.h"
@@ -204,10 +205,12 @@ static bool start_in_pool(struct kl__run *r, void (*step)(struct kl__run *r)) {
 
 /* Runs a query on the event loop if it is short, and otherwise in the query pool. */
 static bool start_read(struct kl__run *r, const struct kl_bound *b) {
-    if (kl__runs_on_loop(r, b) && !kl__backfill_may_be_partial(r, b->plan)) {
+    if (kl__runs_on_loop(r, b) && !kl__backfill_may_be_partial(r, b->plan) &&
+        !kl__costly_reads_skip_loop(b->plan, r->engine->pool)) {
         struct kl__empty_watch watch;
         kl__empty_watch_start(r, &watch);
         r->rc = kl__read_on_loop(r, b, r->request->sink, r->err);
+        kl__costly_reads_note(b->plan, kl__needs_pool(r->rc));
         if (kl__empty_watch_stop(r, &watch)) {
             kl__run_enter(r);
             if (kl__run_to_pool(r, kl__empty_result_end) == KL_OK) {

@@ -535,6 +535,13 @@ size_t kl_pool_queued(struct kl_pool *p) {
     return n;
 }
 
+bool kl_pool_starts_at_once(struct kl_pool *p) {
+    pthread_mutex_lock(&p->lock);
+    bool is_free = p->busy + p->tasks.count < p->options.threads;
+    pthread_mutex_unlock(&p->lock);
+    return is_free;
+}
+
 void *kl_pool_thread_state(void) { return thread_state; }
 
 void kl_pool_allow_preemption(const _Atomic bool *cancelled) {

@@ -16,5 +16,7 @@ enum kl_rc kl_pool_post_trusted(struct kl_pool *p, struct kl_fair_task *t) KL_MU
 /* Allows the pool to preempt the calling task, unless its owner is trusted. The deadlines whose cancellation flag is
  * `cancelled` then expire on this thread (base/preemption.h). The caller must be a pool thread. */
 void kl_pool_allow_preemption(const _Atomic bool *cancelled);
+/* Returns true if a task that is posted now would not wait for another one. Any thread. */
+bool kl_pool_starts_at_once(struct kl_pool *p);
 
 #endif
