@@ -1,5 +1,7 @@
 /* Compiles and binds the bodies of new functions and triggers without running them. See check_routine.h. */
 #include "sql/command/check_routine.h"
+#include "sql/expr/caller.h"
+#include "sql/expr/node.h"
 #include "sql/expr/uses.h"
 #include "sql/bind/routine_call.h"
 #include "sql/bind/routine_compiler.h"
@@ -179,7 +181,21 @@ enum kl_rc kl_sql__check_new_function(struct kl_parser *p, const struct kl_funct
 
 /* ---- the type of auth.uid() ---- */
 
-static enum kl_rc ignore_plan(void *ctx, const struct kl_plan *p) { return KL_OK; }
+static bool yields_user_id(const struct kl_expr *e) {
+    return kl_expr_is_user_id(e->kind == KL_EXPR_KIND_CAST ? e->args[0] : e);
+}
+
+/* Sets the bool at `ctx` to whether the first column of the plan's result is auth.uid(). */
+static enum kl_rc inspect_result(void *ctx, const struct kl_plan *p) {
+    bool *is_user_id = ctx;
+    if (kl_plan_is_dml(p)) {
+        *is_user_id = p->write->n_returning > 0 && yields_user_id(p->write->returning[0]);
+    } else {
+        *is_user_id = p->kind == KL_PLAN_SELECT && p->select != NULL && p->select->n_output > 0 &&
+                      yields_user_id(p->select->output[0]);
+    }
+    return KL_OK;
+}
 
 /* Compiles a trigger function for its first trigger. Returns KL_E_NOT_FOUND if it has none. */
 static enum kl_rc compile_for_trigger(struct kl_compiler *c, const struct kl_function *f) {
@@ -211,8 +227,7 @@ bool kl_sql_function_has_uuid_caller(const struct kl_cat *cat, const char *ns, c
     }
 
     /* The binder does not see the conversions of an SQL function's result and of defaults. */
-    bool is_uuid = strcasecmp(h.result, "uuid") == 0 && h.body != NULL && strcasestr(h.body, "from") == NULL &&
-                   kl_slice_eq_str(kl_slice_str(h.language), "sql");
+    bool is_uuid = false, returns_user_id = false;
     for (const struct kl_function_parameter *p = h.parameters; p < h.parameters + h.n_parameters; p++) {
         is_uuid |= strcasecmp(p->type, "uuid") == 0 && kl_slice_ieq_str(p->default_sql, "auth.uid()");
     }
@@ -228,11 +243,14 @@ bool kl_sql_function_has_uuid_caller(const struct kl_cat *cat, const char *ns, c
     for (const struct kl_instruction *in = is_compiled ? c.routine->first : NULL; in != NULL; in = in->next) {
         if (in->exprs == NULL && in->error == NULL && in->sql != NULL && !in->is_dynamic && !in->reads_fields &&
             is_query(in)) {
-            (void)!kl_sql__each_instruction_plan(&c, in, ignore_plan, NULL);
+            (void)!kl_sql__each_instruction_plan(&c, in, inspect_result, &returns_user_id);
+        } else if (in->exprs != NULL && in->error == NULL && in->sql != NULL && in->n_exprs > 0) {
+            returns_user_id = yields_user_id(in->exprs[0]);
         }
     }
     (void)kl_uses__stop();
 
+    is_uuid |= returns_user_id && strcasecmp(h.result, "uuid") == 0 && kl_slice_eq_str(kl_slice_str(h.language), "sql");
     for (size_t i = 0; i < uses.n_user_ids; i++) {
         is_uuid |= uses.user_ids[i].is_uuid;
     }

@@ -151,8 +151,8 @@ static bool records_user_ids(void) { return current != NULL && current->n_pauses
 void kl_uses__add_user_id(const struct kl_expr *e, int location) {
     if (records_user_ids() && e->kind == KL_EXPR_KIND_CALL && e->func->flags & KL_FUNC_USER_ID) {
         KL_GROW(current->user_ids, current->cap_user_ids, current->n_user_ids + 1);
-        current->user_ids[current->n_user_ids++] =
-            (struct kl_user_id_use){.location = current->n_bodies > 0 ? -1 : location, .call = e};
+        current->user_ids[current->n_user_ids++] = (struct kl_user_id_use){
+            .location = current->n_bodies > 0 ? -1 : location, .bound_location = location, .call = e};
     }
 }
 

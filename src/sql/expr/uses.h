@@ -47,6 +47,7 @@ struct kl_use {
 /* A call of auth.uid(), whose type depends on its context (caller.h). */
 struct kl_user_id_use {
     int location;
+    int bound_location; /* position in the text that was bound, even if that is a function body */
     bool is_uuid;
     const struct kl_expr *call; /* private */
 };

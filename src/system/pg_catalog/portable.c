@@ -51,7 +51,8 @@ struct rewriter {
     const struct kl__pg_catalog *catalog;
     const struct kl_definition *definition;
     bool is_definer;
-    bool has_uuids; /* every call of auth.uid() is a UUID */
+    bool has_uuids;   /* every call of auth.uid() is a UUID */
+    int next_user_id; /* in a WHEN condition, the lowest bound_location of the remaining calls of auth.uid() */
     struct kl_uses uses;
     size_t next_use; /* the uses before this index precede the current token */
     struct kl_lexer lexer;
@@ -92,8 +93,29 @@ static int location_of(const struct rewriter *w, const struct kl_tok *token) {
     return (int)(token->text.ptr - w->lexer.start) + prefix;
 }
 
-/* Returns true if the call of auth.uid() that starts at the token is used as a UUID. */
-static bool is_uuid_at(const struct rewriter *w, const struct kl_tok *token) {
+/* Returns true if the next call of auth.uid() in a WHEN condition is used as a UUID. The calls are matched by their
+ * order, because the compiler binds a text in which it has replaced the fields of NEW and OLD. */
+static bool is_next_uuid(struct rewriter *w) {
+    const struct kl_user_id_use *next = NULL;
+    for (size_t i = 0; i < w->uses.n_user_ids; i++) {
+        const struct kl_user_id_use *use = &w->uses.user_ids[i];
+        if (use->bound_location >= w->next_user_id && (next == NULL || use->bound_location <= next->bound_location)) {
+            next = use;
+        }
+    }
+    if (next == NULL) {
+        return false;
+    }
+    w->next_user_id = next->bound_location + 1;
+    return next->is_uuid;
+}
+
+/* Returns true if the call of auth.uid() that starts at the token is used as a UUID. Calls must arrive in order. */
+static bool is_uuid_at(struct rewriter *w, const struct kl_tok *token) {
+    if (w->definition->kind == KL_DEFINITION_TRIGGER) {
+        return is_next_uuid(w);
+    }
+
     bool is_uuid = w->has_uuids;
     for (size_t i = 0; !is_uuid && i < w->uses.n_user_ids; i++) {
         is_uuid = w->uses.user_ids[i].is_uuid && w->uses.user_ids[i].location == location_of(w, token);

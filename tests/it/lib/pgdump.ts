@@ -26,6 +26,11 @@ const SUPABASE = `CREATE DOMAIN app.recent AS TEXT CHECK (VALUE::DATETIME > '202
   CREATE FUNCTION app.sign() RETURNS trigger LANGUAGE plpgsql
     AS 'BEGIN IF NEW.owner = auth.uid() THEN NEW.editor := auth.uid(); END IF; RETURN NEW; END';
   CREATE TRIGGER sign BEFORE INSERT ON app.chats FOR EACH ROW EXECUTE FUNCTION app.sign();
+  CREATE TRIGGER resign BEFORE UPDATE ON app.chats FOR EACH ROW
+    WHEN (new.owner = auth.uid() AND old.name = auth.uid() AND auth.uid() <> old.editor) EXECUTE FUNCTION app.sign();
+  CREATE FUNCTION app.me() RETURNS UUID LANGUAGE sql AS 'SELECT auth.uid()';
+  CREATE FUNCTION app.member() RETURNS UUID LANGUAGE sql AS 'SELECT auth.uid() FROM app.chats';
+  CREATE FUNCTION app.named() RETURNS UUID LANGUAGE sql AS 'SELECT owner FROM app.chats WHERE name = auth.uid()';
   ALTER TABLE app.chats ENABLE ROW LEVEL SECURITY;
   CREATE POLICY a ON app.chats USING (owner = auth.uid() OR name = auth.uid()) WITH CHECK (auth.uid() IS NOT NULL);
   CREATE POLICY b ON app.chats FOR SELECT USING ((SELECT auth.uid()) = editor OR auth.uid() = ANY (guests));
@@ -178,6 +183,7 @@ export function testPgDump(bin: string, hasVectors: boolean): void {
     await pg.ok(`CREATE ROLE "${id}"; GRANT USAGE ON SCHEMA app TO PUBLIC;
       GRANT ALL ON ALL TABLES IN SCHEMA app TO PUBLIC; SET ROLE "${id}"`);
     assert.deepEqual(await rows(insert(1)), [[id, id, id]]);
+    assert.deepEqual(await rows('SELECT app.me(), app.member(), app.named()'), [[id, id, id]]);
     assert.deepEqual(await rows('SELECT id, app.mine(), app.has_any() FROM app.own_chats'), [['1', '1', 't']]);
     await pg.ok(`SET ROLE ann; SET request.jwt.claims = '{"sub": "${id}"}'`);
     assert.deepEqual(await rows(insert(2)), [[null, null, 'ann']]);
