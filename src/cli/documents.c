@@ -1,29 +1,26 @@
-/* SQL cannot read or write the content of a document, so a dump uses the document's stream. Each update becomes a line
+/* A dump reads documents at its snapshot, and loads them through their streams. Each update becomes a line
  *
  *     \document <namespace>.<table>/<column>/<key>[?user_id=<user>] <update in Base64>
  *
  * after the INSERT of its row. The path is percent-encoded, so no stored text can end the line. A snapshot is written
- * like an update, because readers do not distinguish them.
- *
- * A stream is not part of the dump's snapshot. If a row no longer has its document, the dump has a conflict. */
+ * like an update, because readers do not distinguish them. */
 #include "cli/documents.h"
 
 #include <stdlib.h>
 
 #define STREAMS "/v1/streams/_documents/"
 #define LENGTH_BYTES 4
-#define VERSION_BITS 24 /* the low bits of a column's value, which the header Document-Id omits */
+#define PATH_BYTES (512 - strlen("_documents/")) /* the protocol's limit for the path after STREAMS */
 #define CONTENT_BYTES ((size_t)1 << 30)
-#define PAGES_MAX 100000
+#define PIECE_BYTES ((size_t)4 << 20)
 #define RATE_LIMIT_WAIT_MS 100
 #define RATE_LIMIT_WAITS 300
 
-/* Sends a POST request, or a GET request if `body` is empty. Waits while the server reports a rate limit. */
+/* Sends a POST request. Waits while the server reports a rate limit. */
 static enum kl_rc request(
     struct kl_cli *cli, const char *url, struct kl_slice body, struct kl_client_response *ret, struct kl_err *err) {
     for (int i = 0;; i++) {
-        KL_TRY(body.len > 0 ? kl_client_post(cli->client, url, body, ret, err)
-                            : kl_client_get(cli->client, url, ret, err));
+        KL_TRY(kl_client_post(cli->client, url, body, ret, err));
         if (ret->status != 429 || i == RATE_LIMIT_WAITS || !kl_cli__sleep(RATE_LIMIT_WAIT_MS)) {
             return KL_OK;
         }
@@ -37,34 +34,19 @@ static enum kl_rc fail_request(const char *url, const struct kl_client_response 
 
 /* ---- dumping ---- */
 
-/* An entry of d->documents, from which the strings are borrowed. */
-struct document {
-    const char *path, *id, *query;
-};
-
-static bool bypasses_rules(const struct kl_dump *d, const struct kl_dump_partition *part) {
-    return part->user != NULL && kl_dump__flag(&d->steps, part->step, "has_rules");
-}
-
-/* Appends the Document-Id for the value of a column, or nothing for NULL. */
-static void put_id(const json_t *cell, struct kl_buf *out) {
-    int64_t value;
-    if (json_is_string(cell) && kl_parse_i64(kl_slice_str(json_string_value(cell)), &value)) {
-        kl_buf_u64(out, (uint64_t)value >> VERSION_BITS);
+/* Returns true if a request can address the percent-encoded path. An UPDATE can give a document's row any key. */
+static bool is_addressable(const char *encoded) {
+    size_t bytes = 0;
+    for (const char *at = encoded; *at != '\0'; at += *at == '%' ? 3 : 1) {
+        bool is_control = *at == '%' && (at[1] < '2' || strncmp(at, "%7F", 3) == 0);
+        if (is_control || ++bytes > PATH_BYTES) {
+            return false;
+        }
     }
-}
 
-/* Appends a query for one column of the row with the given key. */
-static void put_query(const struct kl_copy_pages *p, size_t column, struct kl_slice key, struct kl_buf *out) {
-    kl_buf_puts(out, p->all_users ? "EXECUTE AS ALL USERS (SELECT " : "SELECT ");
-    kl_name_to_sql(kl_slice_str(p->columns.all[column].name), out);
-    kl_buf_printf(out, " AS document_id FROM %.*s WHERE ", KL_FMT(p->table));
-    kl_name_to_sql(kl_slice_str(p->keys.all[0].name), out);
-    kl_buf_puts(out, " = ");
-    kl_text_to_sql(key, out);
-    if (p->all_users) {
-        kl_buf_printf(out, " AND %.*s)", KL_FMT(p->where));
-    }
+    /* HTTP clients and proxies remove dot segments. */
+    kl_autofree char *key = kl_xprintf("%s/", strchr(strchr(encoded, '/') + 1, '/'));
+    return strcmp(key, "//") != 0 && strstr(key, "/./") == NULL && strstr(key, "/../") == NULL;
 }
 
 void kl_dump__list_documents(
@@ -78,15 +60,10 @@ void kl_dump__list_documents(
         struct kl_buf path = {0};
         kl_buf_printf(&path, "%s.%s/%s/", kl_dump__text(&d->steps, part->step, "namespace_id"),
             kl_dump__text(&d->steps, part->step, "name"), p->columns.all[i].name);
-        size_t key_at = path.len;
         kl_cli__cell_text(json_array_get(row, p->columns.n), p->keys.all[0].type, &path);
         kl_percent_encode(&d->documents, kl_buf_view(&path), "/");
         kl_buf_putc(&d->documents, '\0');
-        put_id(json_array_get(row, i), &d->documents);
-        kl_buf_putc(&d->documents, '\0');
-        if (!path.failed && memchr(path.data, '\0', path.len) == NULL) {
-            put_query(p, i, kl_slice_from(kl_buf_view(&path), key_at), &d->documents);
-        }
+        kl_cli__cell_text(json_array_get(row, i), KL_TYPE(TEXT), &d->documents);
         kl_buf_putc(&d->documents, '\0');
         d->out.failed |= path.failed || d->documents.failed;
         kl_buf_deinit(&path);
@@ -105,72 +82,37 @@ static char *with_user(const char *path, const char *user) {
     return target;
 }
 
-/* Fails with a conflict unless the row still has the document that it had in the snapshot. */
-static enum kl_rc check_unchanged(
-    struct kl_dump *d, const struct kl_dump_partition *part, const struct document *document, struct kl_err *err) {
-    if (document->query[0] == '\0') {
-        return KL_OK; /* a key with a NUL byte is never valid in a path */
-    }
-    __attribute__((cleanup(kl_reply_deinit))) struct kl_reply reply = {0};
-    const char *owner = bypasses_rules(d, part) ? NULL : part->read_as;
-    KL_TRY(kl_copy__query(d->cli, NULL, owner, kl_slice_str(document->query), &reply, err));
+/* Reads a document into `content`, which stays empty if the row refers to no content. */
+static enum kl_rc read_document(struct kl_dump *d, const struct kl_dump_partition *part, const char *id,
+    struct kl_buf *content, struct kl_err *err) {
+    for (size_t piece_bytes = PIECE_BYTES;;) {
+        kl_auto_buf sql = {0};
+        kl_buf_puts(&sql, "SELECT replace(encode(kalam_document_bytes(");
+        kl_text_to_sql(kl_slice_str(kl_dump__text(&d->steps, part->step, "namespace_id")), &sql);
+        kl_buf_puts(&sql, ", ");
+        kl_text_to_sql(kl_slice_str(kl_dump__text(&d->steps, part->step, "name")), &sql);
+        kl_buf_printf(&sql, ", %s, %zu, %zu), 'base64'), chr(10), '') AS piece", id, content->len, piece_bytes);
 
-    kl_auto_buf id = {0};
-    put_id(kl_cli__cell(kl_dump__result(&reply), "document_id"), &id);
-    if (!reply.failed && kl_slice_eq_str(kl_buf_view(&id), document->id)) {
-        return KL_OK;
-    }
-    d->snapshots[part->group].has_conflict = true;
-    return kl_fail(err, KL_E_EXEC, "cannot read document %s: %s", document->path,
-        reply.failed ? reply.message : "it was deleted or replaced during the dump");
-}
-
-/* Reads all pages of a document into `content`, which stays empty if the document is missing. */
-static enum kl_rc read_document(struct kl_dump *d, const struct kl_dump_partition *part,
-    const struct document *document, struct kl_buf *content, struct kl_err *err) {
-    struct kl_cli *cli = d->cli;
-    kl_autofree char *target = with_user(document->path, part->read_as);
-    char position[128] = "offset=-1";
-    for (int i = 0; i < PAGES_MAX; i++) {
-        kl_autofree char *url = kl_xprintf(STREAMS "%s%c%s%s", target, strchr(target, '?') != NULL ? '&' : '?',
-            position, bypasses_rules(d, part) ? "&bypass_rules=true" : "");
-        struct kl_client_response page;
-        KL_TRY(request(cli, url, KL_SLICE_NONE, &page, err));
-
-        bool is_missing =
-            page.status == 404 || page.status == 409 ||
-            (page.status == 200 && !kl_slice_eq_str(kl_client_header(cli->client, "document-id"), document->id));
-        if (is_missing) {
-            KL_TRY(check_unchanged(d, part, document, err));
+        __attribute__((cleanup(kl_reply_deinit))) struct kl_reply reply = {0};
+        KL_TRY(kl_copy__query(d->cli, &d->snapshots[part->group], part->read_as, kl_buf_view(&sql), &reply, err));
+        if (reply.sqlstate != NULL && strcmp(reply.sqlstate, "54000") == 0 && piece_bytes > 1) {
+            piece_bytes /= 2; /* the response exceeds the server's limit */
+            continue;
+        }
+        if (reply.failed) {
+            return kl_fail(err, KL_E_EXEC, "cannot read document %s: %s", id, reply.message);
         }
 
-        /* A user can cause these errors, for example with a key that is not a valid path, so the dump continues. */
-        if (is_missing || page.status == 400 || page.status == 403 || page.status == 414) {
-            fprintf(stderr, "Warning: the dump omits document %s, which cannot be read (status %d).\n", target,
-                page.status);
-            kl_buf_clear(content);
+        size_t before = content->len;
+        const char *piece = json_string_value(kl_cli__cell(kl_dump__result(&reply), "piece"));
+        if (piece == NULL || !kl_base64_decode(content, kl_slice_str(piece), false) || content->failed) {
+            return kl_fail(err, KL_E_EXEC, "document %s is malformed or exceeds 1 GiB", id);
+        }
+        if (content->len - before < piece_bytes) {
             return KL_OK;
         }
-        if (page.status != 200) {
-            return fail_request(url, &page, err);
-        }
-
-        /* After a concurrent snapshot, the page starts with the snapshot that replaces the earlier pages. */
-        if (kl_slice_eq_str(kl_client_header(cli->client, "document-restarted"), "true")) {
-            kl_buf_clear(content);
-        }
-        kl_buf_slice(content, page.body);
-        if (content->failed) {
-            break;
-        }
-        if (kl_client_header(cli->client, "stream-up-to-date").len > 0) {
-            return KL_OK;
-        }
-        snprintf(position, sizeof(position), "offset=%.*s&epoch=%.*s",
-            KL_FMT(kl_client_header(cli->client, "stream-next-offset")),
-            KL_FMT(kl_client_header(cli->client, "document-epoch")));
+        KL_TRY(kl_dump__flush(d, err));
     }
-    return kl_fail(err, KL_E_TOO_LARGE, "document %s exceeds 1 GiB or %d pages", target, PAGES_MAX);
 }
 
 /* Writes a command for each update in `content`, where it follows its big-endian length. */
@@ -196,20 +138,24 @@ static enum kl_rc put_updates(struct kl_dump *d, const char *target, struct kl_s
 enum kl_rc kl_dump__documents(struct kl_dump *d, const struct kl_dump_partition *part, struct kl_err *err) {
     KL_TRY(kl_dump__flush(d, err));
     for (size_t at = 0; at < d->documents.len;) {
-        struct document document = {.path = d->documents.data + at};
-        document.id = strchr(document.path, '\0') + 1;
-        document.query = strchr(document.id, '\0') + 1;
-        at = (size_t)(strchr(document.query, '\0') + 1 - d->documents.data);
+        const char *path = d->documents.data + at, *id = strchr(path, '\0') + 1;
+        at = (size_t)(strchr(id, '\0') + 1 - d->documents.data);
 
-        kl_autofree char *target = with_user(document.path, part->write_as);
+        kl_autofree char *target = with_user(path, part->write_as);
+        if (!is_addressable(path)) { /* A user can cause this, so the dump continues. */
+            fprintf(stderr, "Warning: the dump omits document %s, whose key is not valid in a path.\n", target);
+            continue;
+        }
+
         struct kl_buf content;
         kl_buf_init(&content, CONTENT_BYTES);
-        enum kl_rc rc = read_document(d, part, &document, &content, err);
+        enum kl_rc rc = read_document(d, part, id, &content, err);
         if (rc == KL_OK) {
             rc = put_updates(d, target, kl_buf_view(&content), err);
         }
         kl_buf_deinit(&content);
         KL_TRY(rc);
+        KL_TRY(kl_dump__flush(d, err));
     }
     kl_buf_clear(&d->documents);
     return KL_OK;

@@ -4,10 +4,10 @@
 
 #include "cli/dump.h"
 
-/* Appends the path, the id and a query for the id of each of a row's documents to d->documents, each with a NUL. */
+/* Appends the path and the id of each of a row's documents to d->documents, each with a NUL. */
 void kl_dump__list_documents(
     struct kl_dump *d, const struct kl_dump_partition *part, const struct kl_copy_pages *p, const json_t *row);
-/* Flushes the output, writes the listed documents, and clears the list. Reports those that it cannot read. */
+/* Flushes the output, writes the listed documents, and clears the list. Reports those that could not be loaded. */
 enum kl_rc kl_dump__documents(struct kl_dump *d, const struct kl_dump_partition *part, struct kl_err *err);
 /* Runs \document, which appends one update. Returns false after reporting an error. */
 bool kl_cli__append_document(struct kl_cli *cli, struct kl_slice rest);

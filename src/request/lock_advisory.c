@@ -7,7 +7,7 @@
 #include "request/cross_shard.h"
 #include "request/do_block.h"
 #include "request/routine_host.h"
-#include "sql/func/advisory_call.h"
+#include "sql/func/host.h"
 #include "storage/writer/locks.h"
 #include "storage/writer/replicate.h"
 #include "storage/writer/shard_map.h"

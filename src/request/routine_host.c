@@ -467,7 +467,7 @@ void kl__routine_host_begin(struct kl__routine_host *host, struct kl__txn *x) {
                                           .begin_block = begin_block,
                                           .end_block = end_block,
                                           .set_timeout = set_timeout,
-                                          .advisory.lock = kl__lock_advisory},
+                                          .functions = {.lock = kl__lock_advisory, .read_document = kl__read_document}},
         .txn = x,
         .reads = {.record = kl__txn_note_lookup,
             .record_search = kl__txn_note_search,

@@ -20,8 +20,10 @@ struct kl__routine_host {
 
 /* Makes `host` serve the routines that the transaction's statements call, until kl__routine_host_end. */
 void kl__routine_host_begin(struct kl__routine_host *host, struct kl__txn *x);
-/* Implements kl_advisory_host.lock. Defined in lock_advisory.c. */
+/* Implements kl_func_host.lock. Defined in lock_advisory.c. */
 enum kl_rc kl__lock_advisory(struct kl_routine_host *base, struct kl_advisory_call *call, struct kl_err *err);
+/* Implements kl_func_host.read_document. Defined in read_document.c. */
+enum kl_rc kl__read_document(struct kl_routine_host *base, struct kl_document_call *call, struct kl_err *err);
 /* Implements kl_routine_host.set_timeout for a request. Fails if later statements should get the timeout but cannot. */
 enum kl_rc kl__set_local_timeout(struct kl__run *r, const char *value, struct kl_err *err);
 /* Detaches the host from its request. */

@@ -395,13 +395,6 @@ enum kl_rc kl_document_row_find(
     return rc;
 }
 
-bool kl_document_row_bypass_rules(struct kl_document_row *row, struct kl_arena *arena) {
-    const char *sql = kl_arena_printf(arena, "EXECUTE AS ALL USERS (%.*s AND _user = $2)", KL_FMT(row->select.sql));
-    row->params[1] = kl_val_text(row->write->session->user);
-    row->select = (struct kl_exec_part){kl_slice_str(sql), row->params, 2};
-    return sql != NULL;
-}
-
 bool kl_document_row_prepare(
     struct kl_document_row *row, const char *text_column, struct kl_slice text, struct kl_arena *arena) {
     int64_t id = row->document.id;

@@ -67,9 +67,6 @@ struct kl_document_row {
  * does. */
 enum kl_rc kl_document_row_find(
     struct kl_engine *e, struct kl_durable_write *x, struct kl_arena *arena, struct kl_document_row *ret);
-/* Replaces row->select by a statement for an administrator's session, which finds the row in a USER table even if rules
- * hide it from its user. Returns false if the arena is full. */
-bool kl_document_row_bypass_rules(struct kl_document_row *row, struct kl_arena *arena);
 /* Builds row->update, which also assigns `text` to `text_column` unless that is NULL. Returns false if the arena is
  * full. */
 bool kl_document_row_prepare(

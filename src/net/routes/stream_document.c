@@ -18,7 +18,6 @@ struct kl_net__document {
     struct kl_exec select; /* separate from request->exec, which holds the error of a reader's page */
     struct kl_sink sink;
     bool is_visible;
-    bool bypasses_rules; /* the SELECT runs as the administrator, over all users */
     void (*on_found)(struct kl_net__request *r, const struct kl_document *found);
     const char *text_column; /* the column that receives `text`, or NULL */
     struct kl_slice text;
@@ -46,13 +45,6 @@ static enum kl_rc receive_id(struct kl_sink *s, const struct kl_val *vals, struc
 }
 
 enum kl_rc kl_net__document_new(struct kl_net__request *r, struct kl_err *err) {
-    bool bypasses_rules = kl_slice_eq_str(kl_query_get(r->query, "bypass_rules"), "true");
-    if (bypasses_rules && !(kl_role_is_admin(r->session.actor_role) && kl_net__is_read_method(r))) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "parameter \"bypass_rules\" requires a read by the role dba or system");
-    }
-    if (bypasses_rules && kl_query_get(r->query, "live").ptr != NULL) {
-        return kl_fail(err, KL_E_INVALID_INPUT, "parameter \"bypass_rules\" cannot be combined with \"live\"");
-    }
     if (kl_session_delegate(&r->session).len > 0) {
         if (!kl_role_is_admin(r->session.actor_role)) {
             return kl_fail(
@@ -67,7 +59,6 @@ enum kl_rc kl_net__document_new(struct kl_net__request *r, struct kl_err *err) {
         return kl_fail(err, KL_E_NOMEM, "out of memory");
     }
     d->request = r;
-    d->bypasses_rules = bypasses_rules;
     d->write.session = &r->session;
     d->write.path = r->stream->path;
     d->sink = kl_net__stream_sink(receive_id);
@@ -101,10 +92,7 @@ static void on_selected(struct kl_exec *x) {
     if (!kl_net__request_release(r)) {
         return;
     }
-    if (x->rc == KL_E_NOT_LEADER && d->bypasses_rules && !r->forwarded) {
-        kl_buf_clear(&r->out);
-        kl_net__forward(r); /* only the leader can audit the statement */
-    } else if (x->rc != KL_OK) {
+    if (x->rc != KL_OK) {
         fail_request(d, x->rc, &x->err);
     } else if (!d->is_visible) {
         d->write.refusal = KL_DURABLE_MISSING;
@@ -121,9 +109,6 @@ void kl_net__document_find(
         return;
     }
     enum kl_rc rc = kl_document_row_find(r->loop->net->options.engine, &d->write, &r->arena, &d->row);
-    if (rc == KL_OK && d->bypasses_rules && !kl_document_row_bypass_rules(&d->row, &r->arena)) {
-        rc = kl_fail(&d->write.err, KL_E_NOMEM, "out of memory");
-    }
     if (rc != KL_OK) {
         fail_request(d, rc, &d->write.err);
         return;
@@ -131,10 +116,6 @@ void kl_net__document_find(
     d->is_visible = false;
     d->on_found = then;
     d->select = (struct kl_exec){.session = r->session, .done = on_selected};
-    if (d->bypasses_rules) {
-        d->select.session.user = r->session.actor;
-        d->select.session.role = r->session.actor_role;
-    }
     run_statement(d, &d->select, &d->row.select);
 }
 

@@ -7,7 +7,7 @@
 #include "sql/bind/role_tests.h"
 #include "sql/bind/supabase.h"
 #include "sql/expr/caller.h"
-#include "sql/func/advisory_call.h"
+#include "sql/func/host.h"
 #include "sql/func/func.h"
 #include "sql/bind/routine_compiler.h"
 #include "sql/bind/routine_overload.h"

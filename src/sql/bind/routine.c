@@ -14,7 +14,7 @@
 #include "catalog/cron_tables.h"
 #include "sql/expr/uses.h"
 #include "sql/expr/record.h"
-#include "sql/func/advisory_call.h"
+#include "sql/func/host.h"
 #include "sql/func/array.h"
 #include "types/array.h"
 #include "sql/expr/set_clauses.h"

@@ -14,7 +14,7 @@
 #include "catalog/routine.h"
 #include "sql/exec/notices.h"
 #include "sql/plan/plan.h"
-#include "sql/func/advisory_call.h"
+#include "sql/func/host.h"
 
 struct kl_domain_check; /* defined in expr/domain_check.h */
 struct kl_variable {
@@ -174,7 +174,7 @@ struct kl_type kl_routine_column_type(const struct kl_routine_result *result, si
 
 /* Runs statements on behalf of routines, in the transaction of the statement that has called them. */
 struct kl_routine_host {
-    struct kl_advisory_host advisory;
+    struct kl_func_host functions;
     /* Runs the SQL of the frame's current instruction in `session`. The result is allocated in the frame's arena. To
      * suspend kl_routine_resume, returns KL_E_DECLINED or KL_E_LOCKED. */
     enum kl_rc (*run)(struct kl_routine_host *host, struct kl_frame *f, const struct kl_session *session,
@@ -194,7 +194,7 @@ struct kl_routine_host {
     unsigned n_streams;       /* number of running queries whose rows are inserted one at a time */
     unsigned n_eager_queries; /* number of running queries that compute rows which the statement may not need */
 };
-_Static_assert(offsetof(struct kl_routine_host, advisory) == 0, "func_advisory.c casts the host to this member");
+_Static_assert(offsetof(struct kl_routine_host, functions) == 0, "sql/func casts the host to this member");
 
 /* Changes a session to the one in which a function's body runs. `search_path` is borrowed, and may be NULL. */
 void kl_sql_enter_function(struct kl_session *session, const char *search_path, bool is_definer);

@@ -1,11 +1,11 @@
 /* The functions for transaction-level advisory locks. pgwire/command_call.c executes the calls that a PostgreSQL client
  * sends directly, and those for session-level locks. */
-#include "sql/func/advisory_call.h"
+#include "sql/func/host.h"
 #include "sql/func/family.h"
 
 /* Takes the lock. The variants that return a Boolean do not wait. */
 static enum kl_rc take_lock(bool is_shared, KL_FUNC_ARGS) {
-    const struct kl_advisory_host *host = (const struct kl_advisory_host *)ev->routines;
+    const struct kl_func_host *host = (const struct kl_func_host *)ev->routines;
     if (host == NULL || host->lock == NULL) {
         return kl_fail(err, KL_E_UNSUPPORTED, "%s() cannot be called in this statement", e->func->name);
     }

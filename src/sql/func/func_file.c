@@ -1,7 +1,9 @@
-/* FILE_URL: creates an expiring link that lets any holder download a file without logging in. */
+/* file_url(), which creates an expiring link that lets any holder download a file without logging in, and
+ * kalam_document_bytes(), which request/read_document.c executes. */
 #include "auth/agent.h"
 #include "file_column/file_column.h"
 #include "sql/func/family.h"
+#include "sql/func/host.h"
 
 #define MAX_SECONDS (7 * 24 * 3600)
 
@@ -22,4 +24,26 @@ enum kl_rc kl_func__file_url(KL_FUNC_ARGS) {
     KL_TRY(kl_json_unquote(kl_json_member(json, KL_S("name")), ev->arena, &f.name, err));
     kl_file_column_put_link(ev->session->user, &f, kl_eval_statement_us(ev) / 1000000 + args[1].i, &out);
     return kl_func__return_buf(ev, &out, KL_T_TEXT, ret, err);
+}
+
+enum kl_rc kl_func__document_bytes(KL_FUNC_ARGS) {
+    const struct kl_func_host *host = (const struct kl_func_host *)ev->routines;
+    if (host == NULL || host->read_document == NULL || ev->session == NULL) {
+        return kl_fail(err, KL_E_PERMISSION_DENIED, KL_DOCUMENT_CALL_DENIED);
+    }
+
+    struct kl_buf out = {0};
+    struct kl_document_call call = {.user = ev->session->user,
+        .ns = kl_val_slice(&args[0]),
+        .table = kl_val_slice(&args[1]),
+        .id = args[2].i,
+        .skip = args[3].i,
+        .count = args[4].i,
+        .out = &out};
+    enum kl_rc rc = host->read_document(ev->routines, &call, err);
+    if (rc != KL_OK) {
+        kl_buf_deinit(&out);
+        return rc;
+    }
+    return kl_func__return_buf(ev, &out, KL_T_BYTES, ret, err);
 }

@@ -255,9 +255,11 @@ test('a dump has the content of documents, including those that rules hide', asy
   const expected = (await read('own')) + (await read('team'));
   assert.ok(expected.length > 2_100_000);
   assert.equal((await send(backend, 'own', 'GET', 'user_id=ada')).status, 400);
-  assert.equal((await send(ada, 'hidden', 'GET', 'bypass_rules=true')).status, 400);
-  const dba = await server.createUser('dba1', 'dba');
-  assert.equal((await send(dba, 'hidden', 'POST', 'user_id=ada&bypass_rules=true', 'x')).status, 400);
+  const call = "SELECT kalam_document_bytes('d', 'hidden', 1, 0, 1)";
+  for (const user of [ada, backend]) {
+    await assert.rejects(user.ok(call), /only in an administrator's dump/);
+    await assert.rejects(user.all(`BEGIN READ ONLY; ${call}; COMMIT\n/* kalam: complete */`), /administrator's dump/);
+  }
 
   assert.doesNotMatch(run(server, 'dump', '-o', 'all.sql').stderr, /omits document/);
   await server.root().ok('DROP NAMESPACE d CASCADE');

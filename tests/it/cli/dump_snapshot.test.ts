@@ -4,7 +4,6 @@ import { spawn } from 'node:child_process';
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { copyByDump } from '../lib/copies.js';
-import { Streams } from '../lib/durable.js';
 import { startGroups, stopGroups } from '../lib/groups.js';
 import { shardOf } from '../lib/moves.js';
 import { eventually } from '../lib/random.js';
@@ -70,29 +69,6 @@ test('dumps and exports have the right total during transfers', async (t) => {
   await createAccounts(server);
   await assertTotals(server);
   assert.match(await (await fetch(`${server.url}/metrics`)).text(), /cross_shard_transactions_total 0/);
-});
-
-test('a dump fails if a row of its snapshot loses its document', async (t) => {
-  const server = await Server.start({ config });
-  t.after(() => server.stop());
-  const [root, ann] = [server.root(), await server.createUser('ann')];
-  await root.all(`CREATE NAMESPACE d; CREATE TABLE d.a (id INT PRIMARY KEY, amount INT, pad TEXT);
-    INSERT INTO d.a SELECT g, 1, repeat('x', 16000) FROM generate_series(1, 50) g;
-    CREATE USER TABLE d.pages (id TEXT PRIMARY KEY, content DOCUMENT)`);
-  const write = async () => {
-    await ann.ok("INSERT INTO d.pages (id) VALUES ('p') ON CONFLICT DO NOTHING");
-    await new Streams(ann, ann.token).append('_documents/d.pages/content/p', 'text');
-  };
-  const remove = () => ann.ok("DELETE FROM d.pages WHERE id = 'p'");
-
-  // A row that refers to no content must not prevent dumps.
-  await ann.ok(`INSERT INTO d.pages VALUES ('it''s', '${2n ** 62n}'), ('..', '${3n * 2n ** 61n}')`);
-  for (const change of [remove, () => remove().then(write)]) {
-    await write();
-    assert.equal(await totalOf(server, ['dump'], write), 50);
-    assert.match(String(await totalOf(server, ['dump'], change)), /content\/p: it was deleted or replaced/);
-    await root.all('DROP POLICY IF EXISTS p ON d.pages; CREATE POLICY p ON d.pages AS RESTRICTIVE USING (true)');
-  }
 });
 
 test('each group has one snapshot, and a shard that leaves it fails the dump', { tier: 'slow' }, async (t) => {
