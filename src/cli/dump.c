@@ -8,6 +8,7 @@
 #include "cli/documents.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <stdlib.h>
 #include <sys/stat.h>
 #include <unistd.h>
@@ -373,11 +374,15 @@ static enum kl_rc check_unchanged(struct kl_dump *d, bool rejects_new, struct kl
             kl_autofree char *name = kl_dump__step_name(d, step);
             kl_fail(err, KL_E_EXEC, "the definition of %s has changed during the dump", name);
             kl_err_hint(err, "Discard the output, and run the command again.");
+            d->has_conflict = true;
             return KL_E_EXEC;
         }
     }
-    return rejects_new && n_now != n_before ? kl_fail(err, KL_E_EXEC, "a table was created while the dump was starting")
-                                            : KL_OK;
+    if (rejects_new && n_now != n_before) {
+        d->has_conflict = true;
+        return kl_fail(err, KL_E_EXEC, "a table was created while the dump was starting");
+    }
+    return KL_OK;
 }
 
 /* Waits for a limited time until no shard is moving, because the end of a move would fail the dump. */
@@ -429,12 +434,42 @@ static enum kl_rc write_all(struct kl_dump *d, struct kl_err *err) {
     enum kl_rc rc = d->cli->options.copy.postgres ? kl_dump__postgres(d, err) : put_script(d, err);
 
     /* A changed definition also explains why a query has failed. */
-    if (rc == KL_OK || rc == KL_E_EXEC) {
+    if (rc == KL_OK || rc == KL_E_EXEC || rc == KL_E_NOT_FOUND) {
         struct kl_err change = {0};
         if (check_unchanged(d, false, &change) != KL_OK) {
             *err = change;
             return KL_E_EXEC;
         }
+    }
+    return rc;
+}
+
+/* Writes the script to a descriptor, and closes it. If `fd` is negative, reports errno. */
+static enum kl_rc write_to(struct kl_dump *d, int fd, struct kl_err *err) {
+    d->file = fd >= 0 ? fdopen(fd, "w") : NULL;
+    if (d->file == NULL) {
+        kl_fail(err, KL_E_IO, "%s: %s", d->path, strerror(errno));
+        if (fd >= 0) {
+            close(fd);
+        }
+        return KL_E_IO;
+    }
+
+    enum kl_rc rc = write_all(d, err);
+    bool is_written = fflush(d->file) == 0 && (rc != KL_OK || fsync(fd) == 0 || errno == EINVAL);
+    is_written &= fclose(d->file) == 0;
+    return is_written || rc != KL_OK ? rc : kl_fail(err, KL_E_IO, "%s: %s", d->path, strerror(errno));
+}
+
+/* Writes the script to a temporary file, which replaces d->path only if it is complete. */
+static enum kl_rc replace_file(struct kl_dump *d, mode_t mode, struct kl_err *err) {
+    kl_autofree char *temp_path = kl_xprintf("%s.%08x.tmp", d->path, (unsigned)kl_random_u64());
+    enum kl_rc rc = write_to(d, open(temp_path, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, mode), err);
+    if (rc == KL_OK && rename(temp_path, d->path) != 0) {
+        rc = kl_fail(err, KL_E_IO, "%s: %s", d->path, strerror(errno));
+    }
+    if (rc != KL_OK) {
+        unlink(temp_path);
     }
     return rc;
 }
@@ -448,24 +483,30 @@ static enum kl_rc attempt_dump(struct kl_cli *cli, const char *space, const char
     snprintf(d.pieces, sizeof(d.pieces), "\"default\".kalam_dump_pieces_%08x", (unsigned)kl_random_u64());
     kl_buf_init(&d.out, (size_t)1 << 30);
     kl_buf_init(&d.drops, (size_t)1 << 30);
-    if (path != NULL) {
-        d.file = fopen(path, "we");
-    }
-    enum kl_rc rc = d.file != NULL ? write_all(&d, &err) : kl_fail(&err, KL_E_IO, "%s: %s", path, strerror(errno));
-    if (d.file != NULL && (path != NULL ? fclose(d.file) : fflush(d.file)) != 0 && rc == KL_OK) {
-        rc = kl_fail(&err, KL_E_IO, "%s: %s", d.path, strerror(errno));
+
+    /* Devices, pipes and symbolic links such as /dev/stdout are written directly. */
+    struct stat file = {.st_mode = 0666};
+    bool is_replaced = path != NULL && (lstat(path, &file) != 0 || S_ISREG(file.st_mode));
+    enum kl_rc rc;
+    if (is_replaced) {
+        rc = replace_file(&d, file.st_mode & 0777, &err);
+    } else if (path != NULL) {
+        rc = write_to(&d, open(path, O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC, 0666), &err);
+    } else {
+        rc = write_all(&d, &err);
+        if (fflush(stdout) != 0 && rc == KL_OK) {
+            rc = kl_fail(&err, KL_E_IO, "%s: %s", d.path, strerror(errno));
+        }
     }
     fputs(path != NULL && isatty(STDERR_FILENO) ? "\r\x1b[K" : "", stderr);
 
-    bool has_conflict = false;
     for (size_t i = 0; i < KL_DUMP_GROUPS; i++) {
-        has_conflict |= d.snapshots[i].has_conflict;
+        d.has_conflict |= d.snapshots[i].has_conflict;
         kl_cli__snapshot_end(&d.snapshots[i]);
     }
 
-    struct stat file;
-    if (has_conflict && may_retry && path != NULL && lstat(path, &file) == 0 && S_ISREG(file.st_mode)) {
-        fputs("The dump starts again, because a shard, a leader, a table or a document has changed.\n", stderr);
+    if (rc != KL_OK && d.has_conflict && may_retry && is_replaced) {
+        fputs("The dump starts again, because a shard, a leader, a table or an account has changed.\n", stderr);
         rc = KL_E_AGAIN;
     } else if (rc != KL_OK) {
         kl_cli__report_error(cli, &err);

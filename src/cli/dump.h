@@ -20,6 +20,7 @@ struct kl_dump {
     struct kl_cli_snapshot snapshots[KL_DUMP_GROUPS];
     uint64_t written_bytes;
     char pieces[64];    /* name of the scratch table for long rows; random, because a failed load leaves it behind */
+    bool has_conflict;  /* a concurrent change has failed the dump, so another attempt could succeed */
     bool has_root_rows; /* root has rows in a USER table */
     size_t n_tables;    /* number of tables and views written */
     struct kl_reply generated; /* generated columns of the current table, in the PostgreSQL output format */

@@ -62,6 +62,17 @@ void kl_dump__definition(struct kl_dump *d, const json_t *step) {
 
 /* ---- data ---- */
 
+/* Returns true if the server reports that the user has no active account. */
+static bool was_dropped(struct kl_dump *d, const char *user) {
+    kl_auto_buf sql = {0};
+    kl_buf_puts(&sql, "SELECT count(*) = 0 AS is_dropped FROM system.users WHERE deleted_at IS NULL AND user_id = ");
+    kl_text_to_sql(kl_slice_str(user), &sql);
+
+    __attribute__((cleanup(kl_reply_deinit))) struct kl_reply reply = {0};
+    return kl_cli__query(d->cli, kl_buf_view(&sql), &reply, &(struct kl_err){0}) == KL_OK &&
+           json_is_true(kl_cli__cell(kl_dump__result(&reply), "is_dropped"));
+}
+
 enum kl_rc kl_dump__each_partition(struct kl_dump *d, const json_t *step, kl_dump_visit *visit, struct kl_err *err) {
     struct kl_dump_partition part = {.step = step};
     if (!kl_dump__flag(&d->steps, step, "per_user")) {
@@ -78,7 +89,13 @@ enum kl_rc kl_dump__each_partition(struct kl_dump *d, const json_t *step, kl_dum
             part.read_as = kl_dump__flag(&d->users, user, "is_caller") ? NULL : part.user;
             part.write_as = strcmp(part.user, "root") == 0 ? NULL : part.user;
             KL_TRY(kl_dump__flush(d, err));
-            KL_TRY(visit(d, &part, err));
+
+            enum kl_rc rc = visit(d, &part, err);
+            if (rc != KL_OK && was_dropped(d, part.user)) {
+                d->has_conflict = true;
+                return kl_fail(err, KL_E_EXEC, "user \"%s\" was dropped during the dump", part.user);
+            }
+            KL_TRY(rc);
         }
     }
     return KL_OK;
@@ -91,7 +108,7 @@ enum kl_rc kl_dump__read_rows(
         .cli = d->cli, .table = kl_slice_str(table), .accepts_text = true, .snapshot = &d->snapshots[part->group]};
     struct kl_buf where = {0};
     if (pages.snapshot->transaction == NULL) {
-        pages.snapshot->has_conflict = true;
+        d->has_conflict = true;
         return kl_fail(err, KL_E_EXEC, "a shard has moved to group %u during the dump", part->group);
     }
 
@@ -137,6 +154,13 @@ enum kl_rc kl_dump__read_position(
     kl_dump__sequence(d, part->step, kl_slice_str(name), &sql);
     kl_buf_puts(&sql, ")::TEXT AS state");
     enum kl_rc rc = kl_copy__query(d->cli, NULL, part->read_as, kl_buf_view(&sql), &reply, err);
+
+    /* Only the transaction can act as a dropped user. It is not the default, because it retains memory per call. */
+    struct kl_cli_snapshot *snapshot = &d->snapshots[part->group];
+    if (rc == KL_OK && reply.failed && snapshot->transaction != NULL) {
+        kl_reply_deinit(&reply);
+        rc = kl_copy__query(d->cli, snapshot, part->read_as, kl_buf_view(&sql), &reply, err);
+    }
     kl_buf_deinit(&sql);
 
     json_t *state = json_loads(json_string_value(kl_cli__cell(kl_dump__result(&reply), "state")), 0, NULL);

@@ -15,7 +15,9 @@ static enum kl_rc send_in_transaction(
         .keep_transaction = true,
         .transaction_id = s->transaction};
     s->used_ms = kl_clock_mono_ms();
-    return kl_cli__send_query(s->cli, query, ret, err);
+    KL_TRY(kl_cli__send_query(s->cli, query, ret, err));
+    s->has_conflict |= ret->sqlstate != NULL && strcmp(ret->sqlstate, "40001") == 0;
+    return KL_OK;
 }
 
 /* Runs statements whose results are not needed, and fails unless the transaction is open afterward. */
@@ -50,7 +52,6 @@ enum kl_rc kl_cli__snapshot_query(
     struct kl_cli_snapshot *s, struct kl_slice sql, struct kl_reply *ret, struct kl_err *err) {
     KL_ASSERT(s->transaction != NULL);
     KL_TRY(send_in_transaction(s, NULL, sql, ret, err));
-    s->has_conflict |= ret->sqlstate != NULL && strcmp(ret->sqlstate, "40001") == 0;
     if (ret->failed) { /* If the rollback fails too, so does the next query. */
         (void)!run(s, NULL, "ROLLBACK TO page", &(struct kl_err){0});
     }

@@ -6,7 +6,7 @@
  *
  * Binding starts on the event loop with a budget. If the budget is exceeded, engine/exec.c repeats it in the query
  * pool. */
-#include "modules/users/users.h"
+#include "modules/users/act_as.h"
 #include "request/account_request.h"
 #include "request/all_users.h"
 #include "request/connector_hook.h"
@@ -341,7 +341,11 @@ enum kl_rc kl__run_bind(struct kl__run *r, struct kl__stmt *s, struct kl_plan_ca
     enum kl_users_mode users = KL_USERS_OWN;
     if (target.ptr != NULL) {
         KL_TRY(kl_engine_check_can_audit(r->engine, r->err));
-        KL_TRY(kl_engine_act_as(r->engine, &s->session, target, r->request->arena, r->err));
+
+        /* Users can delete their own accounts, which must not fail a dump. */
+        bool is_dump = r->open != NULL && r->open->is_pinned && kl_role_is_admin(s->session.role);
+        KL_TRY(kl__act_as_since(
+            r->engine, &s->session, target, is_dump ? r->open->started_us : INT64_MAX, r->request->arena, r->err));
     } else {
         KL_TRY(kl__all_users_mode(r, s, inner.ptr != NULL, &users, r->err));
     }

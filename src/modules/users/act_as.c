@@ -1,7 +1,8 @@
 /* Authorizes EXECUTE AS USER and switches the session to the target user, for both requests and live queries. */
+#include "modules/users/act_as.h"
 #include "auth/agent.h"
 #include "modules/users/audit.h"
-#include "modules/users/users.h"
+#include "storage/writer/erased.h"
 #include "storage/writer/replicate.h"
 #include "storage/writer/writer.h"
 
@@ -11,13 +12,19 @@ enum kl_rc kl_engine_check_can_audit(const struct kl_engine *e, struct kl_err *e
 
 enum kl_rc kl_engine_act_as(
     struct kl_engine *e, struct kl_session *s, struct kl_slice target, struct kl_arena *arena, struct kl_err *err) {
+    return kl__act_as_since(e, s, target, INT64_MAX, arena, err);
+}
+
+enum kl_rc kl__act_as_since(struct kl_engine *e, struct kl_session *s, struct kl_slice target, int64_t since_us,
+    struct kl_arena *arena, struct kl_err *err) {
     struct kl_user u;
     struct kl_slice acts_for;
     KL_TRY(kl_agent_reject(s, "EXECUTE AS USER", err));
     KL_TRY(kl_user_id_check(target, err));
     KL_TRY(kl_acts_for(e->options.store, s, arena, &acts_for, err));
     enum kl_rc rc = kl_user_get(e->options.store, target, arena, &u, err);
-    bool dropped = rc == KL_OK && u.deleted_us != 0, exists = rc == KL_OK && !dropped;
+    bool dropped = rc == KL_OK && u.deleted_us != 0 && (u.deleted_us <= since_us || kl__is_erased(e, target));
+    bool exists = rc == KL_OK && !dropped;
     if (rc != KL_OK && rc != KL_E_NOT_FOUND) {
         return rc;
     }

@@ -2,8 +2,11 @@
 import assert from 'node:assert/strict';
 import { spawn } from 'node:child_process';
 import { once } from 'node:events';
-import { readFileSync } from 'node:fs';
+import { readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs';
+import { createServer, connect, type AddressInfo } from 'node:net';
+import { join } from 'node:path';
 import { copyByDump } from '../lib/copies.js';
+import { Streams } from '../lib/durable.js';
 import { startGroups, stopGroups } from '../lib/groups.js';
 import { shardOf } from '../lib/moves.js';
 import { eventually } from '../lib/random.js';
@@ -71,6 +74,96 @@ test('dumps and exports have the right total during transfers', async (t) => {
   assert.match(await (await fetch(`${server.url}/metrics`)).text(), /cross_shard_transactions_total 0/);
 });
 
+let nAdmins = 0;
+
+// Runs `kalam dump -o` through a proxy, which calls `change` before each attempt reads the table d.a.
+async function dumpDuring(server: Server, change: (attempt: number) => unknown) {
+  let attempts = 0;
+  const proxy = createServer({ noDelay: true }, (client) => {
+    const upstream = connect({ port: server.port, host: '127.0.0.1', noDelay: true });
+    upstream.pipe(client).on('close', () => upstream.destroy());
+    client.on('data', async (chunk) => {
+      if (/EXPLAIN SELECT \* FROM \W+d\W+a\W/.test(String(chunk))) await change(++attempts);
+      upstream.write(chunk);
+    });
+  });
+  await once(proxy.listen(0, '127.0.0.1'), 'listening');
+
+  const path = join(server.dir, 'out.sql');
+  const url = `http://127.0.0.1:${(proxy.address() as AddressInfo).port}`;
+  const { token } = await server.createUser(`dba${++nAdmins}`, 'dba');
+  const child = spawn(cliBinary, ['-u', url, '--token', token!, 'dump', '-o', path], { env: cleanEnv(server.dir) });
+  const [errors, [status]] = await Promise.all([child.stderr.toArray(), once(child, 'close')]);
+  proxy.close();
+  return { status, attempts, errors: errors.join(''), script: () => readFileSync(path, 'utf8') };
+}
+
+test('a dump has the documents and the users of its snapshot', async (t) => {
+  const server = await Server.start({ config });
+  t.after(() => server.stop());
+  const [root, ann] = [server.root(), await server.createUser('ann')];
+  const append = (path: string, text: string) => new Streams(ann, ann.token).append(`_documents/d.${path}`, text);
+  const contents = { edited: 'long'.repeat(100_000), deleted: 'two', replaced: 'three' };
+  const tables = ['pages', 'ruled'];
+  await root.all('CREATE NAMESPACE d; CREATE TABLE d.a (id INT)');
+  for (const table of tables) {
+    await root.ok(`CREATE USER TABLE d.${table} (id TEXT PRIMARY KEY, c DOCUMENT, n SERIAL)`);
+    for (const [id, text] of Object.entries(contents)) {
+      await ann.ok(`INSERT INTO d.${table} (id) VALUES ('${id}')`);
+      await append(`${table}/c/${id}`, text);
+    }
+  }
+  await root.ok('CREATE POLICY p ON d.ruled AS RESTRICTIVE USING (true)');
+
+  // Neither a row that refers to no content nor a key that has no path prevents the dump or its load.
+  await ann.ok(`INSERT INTO d.pages VALUES ('it''s', '${2n ** 62n}')`);
+  for (const key of ['..', 'a/./b', '', '\n', 'k'.repeat(500)]) {
+    await ann.ok("INSERT INTO d.pages (id) VALUES ('new')");
+    await append('pages/c/new', 'text');
+    await ann.ok("UPDATE d.pages SET id = $1 WHERE id = 'new'", [key]);
+  }
+
+  const dump = await dumpDuring(server, async (attempt) => {
+    for (const table of attempt === 1 ? tables : []) {
+      await ann.all(`DELETE FROM d.${table} WHERE id <> 'edited'; INSERT INTO d.${table} (id) VALUES ('replaced')`);
+      for (const id of ['edited', 'replaced']) await append(`${table}/c/${id}`, 'later');
+    }
+    await root.ok('DROP USER IF EXISTS ann');
+  });
+  assert.deepEqual([dump.status, dump.attempts], [0, 1], dump.errors);
+  assert.equal(dump.errors.match(/omits document/g)!.length, 5);
+  assert.equal(dump.script().match(/'ann' \(SELECT setval/g)!.length, 2);
+  const expected = tables.flatMap((table) =>
+    Object.entries(contents).map(([id, text]) => `d.${table}/c/${id}?user_id=ann ${btoa(text)}`),
+  );
+  assert.deepEqual(
+    dump
+      .script()
+      .match(/(?<=^\\document ).*/gm)!
+      .sort(),
+    expected.sort(),
+  );
+});
+
+test('a dump to a file starts again after a change, and replaces the file only if it succeeds', async (t) => {
+  const server = await Server.start();
+  t.after(() => server.stop());
+  const [root, path] = [server.root(), join(server.dir, 'out.sql')];
+  await root.all(`CREATE NAMESPACE d; CREATE TABLE d.a (id INT); CREATE TABLE d.b (id INT);
+    CREATE USER TABLE d.c (id INT); CREATE USER ann`);
+  writeFileSync(path, 'previous', { mode: 0o600 });
+
+  const failed = await dumpDuring(server, (attempt) => root.ok(`ALTER TABLE d.c ADD c${attempt} INT`));
+  assert.deepEqual([failed.status, failed.attempts, failed.script()], [1, 5, 'previous'], failed.errors);
+  assert.ok(!readdirSync(server.dir).some((name) => name.startsWith('out.sql.')));
+
+  const changes = ['CREATE INDEX ON d.c (id)', 'DROP TABLE d.b', 'DROP USER ann IMMEDIATELY'];
+  const dump = await dumpDuring(server, (attempt) => root.ok(changes[attempt - 1] ?? 'SELECT 1'));
+  assert.deepEqual([dump.status, dump.attempts], [0, 4], dump.errors);
+  assert.match(dump.script(), /CREATE INDEX/);
+  assert.equal(statSync(path).mode & 0o777, 0o600);
+});
+
 test('each group has one snapshot, and a shard that leaves it fails the dump', { tier: 'slow' }, async (t) => {
   const cluster = await startGroups([1, 1], config);
   t.after(() => stopGroups(cluster));
@@ -99,6 +192,7 @@ test('the memory of a dump does not grow with the number of rows', { tier: 'slow
 
   const env = { ...cleanEnv(server.dir), ASAN_OPTIONS: 'quarantine_size_mb=1' };
   const child = spawn(cliBinary, ['-p', String(server.port), 'dump'], { env });
+  const exit = once(child, 'close');
   const peaksKb: number[] = [];
   let bytes = 0;
   for await (const chunk of child.stdout) {
@@ -107,7 +201,27 @@ test('the memory of a dump does not grow with the number of rows', { tier: 'slow
       peaksKb.push(Number(/VmHWM:\s+(\d+)/.exec(readFileSync(`/proc/${child.pid}/status`, 'utf8'))![1]));
     }
   }
+  assert.equal((await exit)[0], 0);
   assert.ok(peaksKb[1] - peaksKb[0] < 10_000, String(peaksKb));
+});
+
+test("the server's memory for a dump does not grow with the number of users", { tier: 'slow' }, async (t) => {
+  const server = await Server.start();
+  t.after(() => server.stop());
+  const root = server.root();
+  await root.all(`CREATE NAMESPACE c; ${[...'abcdefgh'].map((name) => `CREATE USER TABLE c.${name} (id INT);`).join('')}
+    CREATE NAMESPACE d; CREATE TABLE d.a (id INT)`);
+  async function chargedBytes() {
+    let metrics = '';
+    const dump = await dumpDuring(server, async () => (metrics = await (await fetch(`${server.url}/metrics`)).text()));
+    assert.equal(dump.status, 0, dump.errors);
+    return Number(/\{part="users"\} (\d+)/.exec(metrics)![1]);
+  }
+
+  const before = await chargedBytes();
+  for (let i = 0; i < 300; i++) await root.ok(`CREATE USER u${i}`);
+  const after = await chargedBytes();
+  assert.ok(after - before < 100_000, `${before}, ${after}`);
 });
 
 test('a standing query follows its types, and a dump omits it while it is broken', async (t) => {
