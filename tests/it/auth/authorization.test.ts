@@ -60,6 +60,8 @@ const MISSING = /^404|not found|has no token|has not consumed any messages|direc
 const GUESS = "'canary-a'";
 const asVictim = (text: string) => `EXECUTE AS USER '${VICTIM}' (${text})`;
 const scratch = { setup: 'CREATE USER TABLE app.{n} (id INT PRIMARY KEY, v INT); CREATE INDEX {n}_v ON app.{n} (v)' };
+// Earlier probes copy only their caller's rows, which the server records as incomplete backfills.
+const noBackfill = (table: string) => ({ setup: `ALTER TABLE app.${table} DISMISS BACKFILL` });
 const topic = { setup: 'CREATE TOPIC IF NOT EXISTS app.{n}' };
 const storage = { setup: "CREATE STORAGE {n} TYPE filesystem BASE_DIRECTORY '{dir}/{n}'" };
 const schedule = { setup: "CREATE BACKUP SCHEDULE {n} TO '{dir}/{n}' EVERY '1 day'" };
@@ -183,7 +185,11 @@ const PROBES: Record<string, Probe[]> = {
   ],
   'Write for all users of the tenant (services need `ALL USERS WRITE`)': [
     sql('UPDATE', "EXECUTE AS ALL USERS (UPDATE app.archive SET secret = 'x' WHERE TRUE)"),
-    sql('DELETE', 'EXECUTE AS ALL USERS (DELETE FROM app.archive WHERE id = 2 RETURNING secret)'),
+    sql(
+      'DELETE',
+      'EXECUTE AS ALL USERS (DELETE FROM app.archive WHERE id = 2 RETURNING secret)',
+      noBackfill('archive'),
+    ),
     sql('INSERT', 'EXECUTE AS ALL USERS (INSERT INTO app.notes (secret) SELECT secret FROM app.archive LIMIT 1)'),
     sql('INSERT', "EXECUTE AS ALL USERS (INSERT INTO app.notes (_user) VALUES ('acme-ann'))"),
     { wire: "SET kalam.users = 'all'; UPDATE app.archive SET secret = 'x'" },
@@ -247,7 +253,7 @@ const PROBES: Record<string, Probe[]> = {
     sql('CREATE_INDEX', 'CREATE INDEX ON app.wide (id)'),
   ],
   'Drop, rename or rewrite columns of USER tables, or rename such tables': [
-    sql('ALTER_TABLE', "ALTER TABLE app.notes ALTER COLUMN secret TYPE TEXT USING 'x' || id"),
+    sql('ALTER_TABLE', "ALTER TABLE app.notes ALTER COLUMN secret TYPE TEXT USING 'x' || id", noBackfill('notes')),
     sql('ALTER_TABLE', 'ALTER TABLE app.{n} DROP COLUMN v', scratch),
     sql('ALTER_TABLE', 'ALTER TABLE app.{n} ALTER COLUMN v TYPE TEXT', scratch),
     sql('ALTER_TABLE', 'ALTER TABLE app.{n} RENAME COLUMN v TO w', scratch),
