@@ -233,8 +233,8 @@ static bool summarize_change(struct kl_live__registry *r, struct kl_live__partit
     return true;
 }
 
-/* Matches one change against the live queries of its partition. If the commit's CPU budget is spent, or the change
- * stands for many rows, makes all subscription groups catch up from storage instead. */
+/* Matches one change against the live queries of its partition. If the commit's CPU budget is spent, only summarizes
+ * it. If that fails, or the change stands for many rows, all subscription groups catch up from storage. */
 static void match_change(struct kl_live__registry *r, const struct kl_change *c) {
     struct kl_slice owner = kl_table_is_shared(c->table) ? KL_SLICE_NONE : c->user;
     struct kl_live__partition *p = kl_live__registry_partition(r, c->table->id, owner);

@@ -13,10 +13,11 @@
 #include "base/self_check.h"
 #include "live/order.h"
 
-#define STATE_PER_RESULT_BYTE 4 /* the maintained state may have this many times live.max_result_bytes */
-#define COST_MAX 5000000        /* cost budget (enum kl_cost) of an update; DuckDB is faster for larger queries */
-#define ADMISSION_MS 100        /* a viewer whose policies take longer must not delay the others */
-#define PAUSED_RUNS_MIN 16      /* doubles with each failure */
+#define STATE_PER_RESULT_BYTE 4   /* the maintained state may have this many times live.max_result_bytes */
+#define COST_MAX 5000000          /* cost budget (enum kl_cost) of an update; DuckDB is faster for larger queries */
+#define ADMISSION_MS 100          /* timeout for testing one viewer */
+#define ADMISSION_CPU_NS 20000000 /* CPU time for testing all viewers of one user in a run */
+#define PAUSED_RUNS_MIN 16        /* doubles with each failure */
 #define DOUBLINGS_MAX 8
 
 /* The state of one call of kl_live__refresh. */
@@ -127,20 +128,39 @@ static enum kl_rc test_viewer(void *ctx, struct kl_eval *ev, struct kl_err *err)
     return kl_admission_test(&r->delta, ev, &r->viewer->admission, err);
 }
 
+/* Replaces a viewer's admission. `spent` maps each user to the CPU time of this run's tests. A user who exceeds the
+ * limit is not admitted, and therefore delays the others only once. Fails only with KL_E_STALE_PLAN. */
+static enum kl_rc admit_viewer(struct run *r, struct kl_live__viewer *v, struct kl_map *spent) {
+    const struct kl_slice user = kl_live__query_user(v->query);
+    intptr_t spent_ns = (intptr_t)kl_map_get(spent, user);
+    kl_admission_free(v->admission);
+    v->admission = NULL;
+    r->has_new_admissions = true;
+    if (spent_ns > ADMISSION_CPU_NS) {
+        return KL_OK;
+    }
+
+    int64_t start_ns = kl_clock_cpu_ns();
+    r->viewer = v;
+    enum kl_rc rc = execute(r, v, (struct kl_query_run){.evaluate = test_viewer, .timeout_ms = ADMISSION_MS});
+    spent_ns += KL_MAX(kl_clock_cpu_ns() - start_ns, (int64_t)1);
+    kl_map_put(spent, user, (void *)spent_ns);
+    if (spent_ns > ADMISSION_CPU_NS) {
+        kl_admission_free(v->admission);
+        v->admission = NULL;
+    }
+    return rc == KL_E_STALE_PLAN ? rc : KL_OK;
+}
+
 /* Tests the viewers that are new or affected by a change, and makes an admitted one the runner. */
 static enum kl_rc admit_viewers(struct run *r) {
     struct kl_live__refresh *f = r->refresh;
     const struct kl_live__viewer *newest = NULL;
+    kl_auto_map spent;
+    kl_map_init(&spent);
     for (struct kl_live__viewer *v = f->viewers; v != NULL; v = v->next) {
         if (v->admission == NULL || !kl_admission_renew(v->admission, &r->delta)) {
-            kl_admission_free(v->admission);
-            v->admission = NULL;
-            r->viewer = v;
-            r->has_new_admissions = true;
-            enum kl_rc rc = execute(r, v, (struct kl_query_run){.evaluate = test_viewer, .timeout_ms = ADMISSION_MS});
-            if (rc == KL_E_STALE_PLAN) {
-                return rc;
-            }
+            KL_TRY(admit_viewer(r, v, &spent));
         }
         if (v->admission == NULL && v->was_admitted && f->previous == NULL) {
             f->previous = kl_live__result_copy(f->result);
@@ -223,6 +243,9 @@ static enum kl_rc compute_result(struct run *r) {
     if (f->viewers != NULL) {
         take_changes(r);
         KL_TRY(admit_viewers(r));
+    }
+    if (f->admits_only) {
+        return KL_E_END;
     }
     if (f->maintained == NULL) {
         start_maintaining(f);

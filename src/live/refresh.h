@@ -13,6 +13,7 @@ struct kl_live__refresh {
     const struct kl_live__query *query; /* borrowed */
     struct kl_live__viewer *viewers;    /* borrowed list of those who share the result; NULL if it is not shared */
     bool has_late_watch;                /* a watch has reported `missed` since the previous run */
+    bool admits_only;                   /* the run tests its only viewer, and computes no result */
 
     /* State between runs. */
     struct kl_live__watches watches;
@@ -23,7 +24,7 @@ struct kl_live__refresh {
     uint64_t n_paused_runs;               /* number of complete runs before it is tried again */
 
     /* Output. */
-    enum kl_rc rc; /* KL_E_PERMISSION_DENIED if no viewer is admitted */
+    enum kl_rc rc; /* KL_E_PERMISSION_DENIED if no viewer is admitted; KL_E_END after a successful admits_only */
     struct kl_err err;
     struct kl_live__frames changes; /* change events */
     bool renewed;                   /* no differences are available, so all subscribers receive the whole result */

@@ -5,9 +5,10 @@
  * subscribers receive the differences from the previous result. Equal queries on one event loop share a group, its runs
  * and its result, even across users if the result does not depend on the user.
  *
- * Users also share a group if policies only admit or exclude each of them. A subscriber that is not admitted moves to a
- * group of its own, with a copy of the last result that it was allowed to see. All subscribers move if a run fails,
- * because the error may quote a row of the user in whose session it ran.
+ * Users also share a group if policies only admit or exclude each of them. A new subscriber is first tested in a group
+ * of its own, so that an outsider neither causes nor waits for the members' runs. A subscriber that is not admitted
+ * moves to an unshared group, with a copy of the last result that it was allowed to see. All subscribers move if a run
+ * fails, because the error may quote a row of the user in whose session it ran.
  *
  * Whole partitions are watched until the first run has ended. After each run, the read set is sent to the writer
  * threads if it has changed (rerun_watches.c), and the next run waits for their replies.
@@ -37,6 +38,8 @@
 /* Maximum delay of the timer that reruns a time-dependent query. Predicted times are inexact because months differ in
  * length, and a query without subscribers is not freed until its timer fires. */
 #define CLOCK_MAX_MS (60 * 1000)
+/* Maximum size of a result that an event loop copies for a viewer. Above it, the viewer receives a resync instead. */
+#define COPY_BYTES_MAX ((size_t)256 << 10)
 
 enum run_state { IDLE, DELAYED, QUEUED, RUNNING };
 struct kl_live__rerun {
@@ -69,6 +72,7 @@ struct kl_live__rerun {
 
 static void schedule_run(struct kl_live__rerun *r);
 static void begin_rerun(struct kl_live__group *g, struct kl_slice payer);
+static void start_sharing(struct kl_live__rerun *r);
 
 static void set_run_state(struct kl_live__rerun *r, enum run_state to) {
     static const uint8_t allowed[] = {
@@ -285,7 +289,12 @@ static void separate_viewer(struct kl_live__rerun *r, struct kl_live__sub *s, co
     s->flags &= (uint8_t)~KL_LIVE__SUB_NEXT_RUN;
 
     struct kl_live__rerun *own = s->group->rerun;
-    struct kl_live__result *copy = s->state == KL_LIVE__LIVE && visible != NULL ? kl_live__result_copy(visible) : NULL;
+    struct kl_live__result *copy = NULL;
+    size_t bytes = s->state == KL_LIVE__LIVE && visible != NULL ? kl_live__result_bytes(visible) : SIZE_MAX;
+    if (bytes <= COPY_BYTES_MAX && kl_charge_add(&own->charge, bytes)) {
+        own->paid = bytes;
+        copy = kl_live__result_copy(visible);
+    }
     if (copy != NULL) {
         kl_live__result_free(own->run.result);
         own->run.result = copy;
@@ -563,6 +572,8 @@ static void on_run_done(struct kl_task *t) {
         post_watches(r);
         notify_subscribers(r);
         set_clock(r);
+    } else if (r->run.admits_only && r->run.rc == KL_E_END) {
+        start_sharing(r);
     } else if (r->run.rc == KL_E_STALE_PLAN) {
         rebind_query(r);
     } else if (r->group->query->has_viewers) {
@@ -681,7 +692,7 @@ static struct kl_live__group *find_equal(struct kl_live__hub *h, const struct kl
     for (struct kl_live__map_link *at = kl_live__map_first(&h->reruns, kl_live__query_hash(q)); at != NULL;
          at = at->next) {
         struct kl_live__group *g = KL_CONTAINER_OF(at, struct kl_live__group, link);
-        if (!g->rerun->closed && kl_live__query_equal(g->query, q)) {
+        if (!g->rerun->closed && !g->rerun->run.admits_only && kl_live__query_equal(g->query, q)) {
             return g;
         }
     }
@@ -706,22 +717,15 @@ static void begin_rerun(struct kl_live__group *g, struct kl_slice payer) {
     post_watches(r);
 }
 
-void kl_live__rerun_join(struct kl_live__sub *s, void (*altered)(struct kl_live__sub *s, int64_t seq)) {
-    struct kl_live__hub *h = s->client->hub;
-    struct kl_live__group *g = find_equal(h, s->group->query);
-    struct kl_live__query *own = s->group->query->has_viewers ? kl_live__query_copy(s->group->query) : NULL;
-    if (g != NULL) {
-        kl_live__sub_set_group(s, g);
-    } else {
-        g = s->group;
-        begin_rerun(g, kl_live__client_user(s->client));
-    }
+/* Makes a subscription a member of s->group, and schedules its first result. Takes ownership of `own`, which is the
+ * query with the subscriber's session if the group has viewers, and otherwise NULL. */
+static void enter_group(struct kl_live__sub *s, struct kl_live__query *own) {
+    struct kl_live__group *g = s->group;
     if (own != NULL) {
         s->viewer = kl_xmalloc(sizeof(*s->viewer));
         *s->viewer = (struct kl_live__viewer){.next = g->rerun->viewers, .query = own, .is_subscribed = true};
         g->rerun->viewers = s->viewer;
     }
-    g->rerun->altered = altered;
     kl_live__group_enter(g, s);
     s->flags |= g->rerun->state == RUNNING ? KL_LIVE__SUB_NEXT_RUN : 0;
     g->rerun->dirty = true;
@@ -731,8 +735,44 @@ void kl_live__rerun_join(struct kl_live__sub *s, void (*altered)(struct kl_live_
         g->rerun->ran_ms = 0;
     }
     if (own != NULL && g->rerun->state == DELAYED) {
-        kl_loop_cancel(h->loop, &g->rerun->timer);
+        kl_loop_cancel(g->hub->loop, &g->rerun->timer);
         run_timer(&g->rerun->timer.task);
     }
     schedule_run(g->rerun);
+}
+
+/* Moves the subscriber that a run with admits_only has admitted to an equal group, or opens its group to others. The
+ * next run tests it again, at the snapshot of the rows that it receives. */
+static void start_sharing(struct kl_live__rerun *r) {
+    if (r->group->n_subs == 0) {
+        return;
+    }
+    struct kl_live__group *shared = find_equal(r->group->hub, r->group->query);
+    if (shared == NULL) {
+        r->run.admits_only = false;
+        r->dirty = true;
+        r->ran_ms = 0;
+        return;
+    }
+
+    KL_ASSERT(r->group->n_subs == 1);
+    struct kl_live__sub *s = kl_live__group_sub(r->group, 0);
+    struct kl_live__query *own = kl_live__query_copy(s->viewer->query);
+    kl_live__group_leave(r->group, s);
+    kl_live__sub_set_group(s, shared);
+    enter_group(s, own);
+}
+
+void kl_live__rerun_join(struct kl_live__sub *s, void (*altered)(struct kl_live__sub *s, int64_t seq)) {
+    const struct kl_live__query *q = s->group->query;
+    struct kl_live__query *own = q->has_viewers ? kl_live__query_copy(q) : NULL;
+    struct kl_live__group *equal = q->has_viewers ? NULL : find_equal(s->client->hub, q);
+    if (equal != NULL) {
+        kl_live__sub_set_group(s, equal);
+    } else {
+        begin_rerun(s->group, kl_live__client_user(s->client));
+        s->group->rerun->run.admits_only = q->has_viewers;
+    }
+    s->group->rerun->altered = altered;
+    enter_group(s, own);
 }

@@ -6,7 +6,7 @@
  *
  * A large row that an UPDATE writes is likely to be replaced again, as when text is appended repeatedly. It gets its
  * own allocation (a separate row), which is freed once it is dead in every snapshot. Chunks, indexes and column vectors
- * then hold dangling pointers, so a reader may follow only those of rows that are live at its stamp. */
+ * then hold dangling pointers, so a reader must not follow those of rows that are dead at its stamp. */
 #include "storage/cache/internal.h"
 
 #include <stdlib.h>

@@ -134,6 +134,31 @@ test('a member receives nothing from a shared result after the commit that remov
   }
 });
 
+test("an outsider's subscriptions cause no run of the members' result", async () => {
+  await createChat(root);
+  await root.ok("DELETE FROM c.members WHERE user_id = 'cat'");
+  const member = await Watcher.open(users[0], [NEWEST]);
+  await member.check('subscribing');
+  const runs = await statusOf(member, 'runs');
+  const outsider = await Watcher.open(users[2], [NEWEST, NEWEST]);
+  await outsider.check('subscribing');
+  assert.deepEqual(await statusOf(member, 'runs'), runs);
+  await Promise.all([member.socket.close(), outsider.socket.close()]);
+});
+
+test('a removed member gets a resync instead of a copy of a large shared result', async () => {
+  await createChat(root);
+  await root.ok("UPDATE c.messages SET body = repeat('x', 60000) WHERE room = 1 AND id > 270");
+  const watchers = await Promise.all(users.map((user) => Watcher.open(user, [NEWEST])));
+  await root.ok("DELETE FROM c.members WHERE user_id = 'cat'");
+  for (const watcher of watchers) await watcher.check('a removal');
+  assert.deepEqual(
+    watchers.map(({ copies }) => copies[0].resyncs),
+    [0, 0, 1],
+  );
+  await Promise.all(watchers.map(({ socket }) => socket.close()));
+});
+
 test('a result that depends on its caller is not shared, also after a policy has changed', async () => {
   await createChat(root);
   await root.all(`CREATE FUNCTION c.me() RETURNS TEXT LANGUAGE sql STABLE AS 'SELECT current_user_id()';
