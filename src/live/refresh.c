@@ -26,6 +26,7 @@ struct run {
     struct kl_snapshot *snap; /* NULL if the run is neither maintained nor shared */
     struct kl_live__changes changes;
     struct kl_delta delta;
+    uint64_t match_steps;
     struct kl_maintenance maintenance;
     struct kl_live__viewer *viewer; /* viewer that is being tested */
     bool has_new_admissions;
@@ -112,7 +113,8 @@ static void take_changes(struct run *r) {
         rows[i] = &r->changes.at[i]->row;
         is_complete &= has_plan_version(f->query->plan->query, r->changes.at[i]);
     }
-    r->delta = (struct kl_delta){rows, is_complete ? r->changes.n : 0, !is_complete, f->has_late_watch, is_watched};
+    r->delta = (struct kl_delta){
+        rows, is_complete ? r->changes.n : 0, !is_complete, f->has_late_watch, is_watched, &r->match_steps};
 }
 
 static void close_queues(struct kl_live__refresh *f) {

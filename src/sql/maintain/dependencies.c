@@ -6,6 +6,8 @@
 
 #define COMMON_STEP KL_PLAN_STEPS_MAX /* added to the step of a read that belongs to an uncorrelated subquery */
 #define DEPENDENCIES_MAX 8192
+#define MATCH_STEPS_MAX 4000000 /* a step tests one change against one read, or hashes STEP_BYTES */
+#define STEP_BYTES 64
 
 static uint64_t mask_of(const int16_t *cols, size_t n) {
     uint64_t mask = 0;
@@ -58,10 +60,13 @@ void kl_dependencies__add(
     d->is_unwatched = d->is_unwatched || (read->lo <= read->hi && !delta->is_watched(delta, read));
 }
 
-static bool covers(const struct kl_read *read, const struct kl_row_version *row) {
+static bool covers(const struct kl_read *read, const struct kl_row_version *row, uint64_t *steps) {
     uint64_t key, at;
     if (row->vals == NULL) {
         return false;
+    }
+    for (size_t i = 0; i < read->columns.n_cols; i++) {
+        *steps += kl_val_borrowed(&row->vals[read->columns.cols[i]]) / STEP_BYTES;
     }
     kl_reads_locate(&read->columns, row->vals, row->seq, &key, &at);
     return key == read->key && at >= read->lo && at <= read->hi;
@@ -70,10 +75,13 @@ static bool covers(const struct kl_read *read, const struct kl_row_version *row)
 bool kl_dependencies__changed(const struct kl_dependencies *d, const struct kl_delta *delta) {
     for (const struct kl_dependency *x = d->at; x < d->at + d->n; x++) {
         for (size_t i = 0; i < delta->n; i++) {
+            if (++*delta->match_steps > MATCH_STEPS_MAX) {
+                return true; /* an unnecessary evaluation is correct, and is subject to the statement's limits */
+            }
             const struct kl_row_change *c = delta->changes[i];
             bool matters = c->columns & x->columns || c->before.vals == NULL || c->after.vals == NULL;
             if (c->table == x->read.columns.table && matters &&
-                (covers(&x->read, &c->after) || covers(&x->read, &c->before))) {
+                (covers(&x->read, &c->after, delta->match_steps) || covers(&x->read, &c->before, delta->match_steps))) {
                 return true;
             }
         }

@@ -83,7 +83,7 @@ enum kl_rc kl_maintain__read_version(const struct kl_step *step, const struct kl
 /* Adds a recorded read to a list, unless the list has it. */
 void kl_dependencies__add(
     struct kl_dependencies *d, const struct kl_plan *plan, const struct kl_read *read, const struct kl_delta *delta);
-/* Returns true if one of the changes affects the list. */
+/* Returns true if one of the changes affects the list, or if the run has spent too much time on such tests. */
 bool kl_dependencies__changed(const struct kl_dependencies *d, const struct kl_delta *delta);
 /* Returns true if the delta may lack changes that affect the list. Must be called once with each delta. */
 bool kl_dependencies__missed(struct kl_dependencies *d, const struct kl_delta *delta);

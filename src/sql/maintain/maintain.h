@@ -36,6 +36,7 @@ struct kl_delta {
     bool has_late_watch; /* changes may be missing for the reads that were not watched during the previous run */
     /* Returns true if the rows of a read have been watched since before this run's snapshot. */
     bool (*is_watched)(const struct kl_delta *delta, const struct kl_read *read);
+    uint64_t *match_steps; /* counts the work of testing the changes against reads, which is limited; starts at 0 */
 };
 
 /* ---- maintained results ---- */

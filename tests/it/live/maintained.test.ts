@@ -159,6 +159,24 @@ test('a removed member gets a resync instead of a copy of a large shared result'
   await Promise.all(watchers.map(({ socket }) => socket.close()));
 });
 
+test('large values in a change cost about as much as a complete run', { tier: 'slow' }, async () => {
+  await createChat(root);
+  await root.ok("INSERT INTO c.messages SELECT i, i, 1, 1, 1, 'old' FROM generate_series(1000, 20000) i");
+  await root.ok("INSERT INTO c.rooms SELECT i, 'nobody', i FROM generate_series(1000, 8000) i");
+  const lookups = [...'abcd'].map(
+    (body) => `(SELECT id FROM c.messages WHERE room = r.id AND body = '${body}') ${body}`,
+  );
+  const watcher = await Watcher.open(root, [`SELECT id, ${lookups} FROM c.rooms r`]);
+  await watcher.check('subscribing');
+  const first = Number(await statusOf(watcher, 'run_us'));
+  await root.ok(`INSERT INTO c.messages SELECT -i, 1000, 1, 1, 1, repeat('a', least(i - 1, 1) * 900000 + 1)
+    FROM generate_series(1, 4) i`);
+  await watcher.check('large values');
+  const total = Number(await statusOf(watcher, 'run_us'));
+  assert.ok(total < 10 * first, `${total} µs in total, and ${first} µs for the first run`);
+  await watcher.socket.close();
+});
+
 test('a result that depends on its caller is not shared, also after a policy has changed', async () => {
   await createChat(root);
   await root.all(`CREATE FUNCTION c.me() RETURNS TEXT LANGUAGE sql STABLE AS 'SELECT current_user_id()';
