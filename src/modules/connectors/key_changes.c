@@ -12,7 +12,7 @@ struct entry {
     struct kl_connector__message message;
     int64_t inserted_lsn;          /* 0 unless the message is an insertion */
     struct entry *previous, *next; /* in the same partition */
-    struct entry *next_part;       /* of the same change */
+    struct entry *next_part;       /* next entry of the same key change */
     bool is_placed;
 };
 

@@ -27,7 +27,7 @@ struct kl_row_change {
     } before, after;
 };
 
-/* What has happened between the snapshots of two runs. */
+/* The row changes between the snapshots of two runs. */
 struct kl_delta {
     /* Every change to a watched row, and possibly others. Those of one table are in commit order. */
     const struct kl_row_change *const *changes;
