@@ -195,7 +195,9 @@ void kl__due_before_commit(struct kl_engine *e, const struct kl_commit *commits,
 
 void kl__due_after_commit(struct kl_engine *e, const struct kl_commit *commits, size_t n) {
     for (size_t i = 0; i < n; i++) {
-        e->background.due->shards[commits[i].shard].is_recent_stale = false;
+        struct kl__due_shard *shard = &e->background.due->shards[commits[i].shard];
+        shard->is_recent_stale = false;
+        atomic_store_explicit(&shard->has_changed, true, memory_order_release);
     }
 }
 

@@ -12,6 +12,8 @@ struct kl__due_shard {
     /* The timer may be running the keys up to this time, so new keys get a later one. They can then neither be deleted
      * by that run nor precede `cursor`. Written only by the shard's writer thread. */
     _Atomic int64_t claimed_s;
+    _Atomic bool has_changed; /* a commit may have added keys since the last run */
+    int64_t next_s;           /* otherwise, no key is due before this time; protected by kl__due.lock */
     /* The next four fields belong to the shard's writer thread. */
     struct kl__due_recent *recent; /* hash table of recently written keys, or NULL */
     bool is_recent_stale;          /* `recent` may have keys that the store does not have */

@@ -15,6 +15,7 @@
 #define TARGET "due"
 #define ERASE_BYTES 65536 /* total size of the keys that an erasure deletes in one commit */
 #define GROUP_KEYS 64
+#define LOOKAHEAD_S 60 /* longest time for which an unchanged shard is skipped */
 
 struct group {
     struct kl__awaited awaited;
@@ -42,14 +43,14 @@ static enum kl_rc apply_claim(struct kl__cmd *c, struct kl__writer *w, struct kl
     return KL_OK;
 }
 
-/* Reads up to `limit` keys that are due, starting at the shard's cursor. A malformed key gets the kind 0. */
-static enum kl_rc read_group(struct group *g, size_t limit, struct kl_err *err) {
+/* Reads up to `limit` keys that are due before end_s, from the shard's cursor. A malformed key gets the kind 0. */
+static enum kl_rc read_group(struct group *g, size_t limit, int64_t end_s, struct kl_err *err) {
     struct kl_key *cursor = &g->engine->background.due->shards[g->shard].cursor;
     struct kl_key end;
     if (cursor->len == 0) {
         kl__due_encode(&(struct kl__due_key){.shard = g->shard}, cursor);
     }
-    kl__due_encode(&(struct kl__due_key){.shard = g->shard, .at_s = g->now_s + 1}, &end);
+    kl__due_encode(&(struct kl__due_key){.shard = g->shard, .at_s = end_s}, &end);
     struct kl_iter *it = kl__due_iter(g->engine, g->shard);
     kl_iter_narrow(it, kl_key_view(cursor), kl_key_view(&end));
     g->n = 0;
@@ -157,14 +158,22 @@ static enum kl_rc run_group(struct group *g, struct kl_err *err) {
     g->now_s = kl_clock_wall_ms() / 1000;
     if (g->now_s < shard->claimed_s) {
         shard->cursor.len = 0; /* the clock was set back, so the claim must be lowered even if no key is due */
+        shard->next_s = 0;
     } else {
-        KL_TRY(read_group(g, 1, err));
-        if (g->n == 0) {
+        /* The internal shards also receive keys from the feed, which does not set has_changed. */
+        bool has_changed = atomic_exchange(&shard->has_changed, false) || g->shard < KL_SHARD_USER0;
+        if (has_changed || shard->cursor.len == 0 || shard->next_s <= g->now_s) {
+            shard->next_s = 0; /* remains if the read fails */
+            KL_TRY(read_group(g, 1, g->now_s + LOOKAHEAD_S, err));
+            shard->next_s = g->n > 0 ? g->work[0].key.at_s : g->now_s + LOOKAHEAD_S;
+        }
+        if (shard->next_s > g->now_s) {
+            g->n = 0;
             return KL_OK;
         }
     }
     KL_TRY(run_command(g, apply_claim, err));
-    KL_TRY(read_group(g, GROUP_KEYS, err));
+    KL_TRY(read_group(g, GROUP_KEYS, g->now_s + 1, err));
     if (g->n == 0) {
         return KL_OK;
     }

@@ -104,6 +104,12 @@ static void heap_fix(struct kl__streams *s, size_t i) {
 }
 
 static void heap_add(struct kl__streams *s, struct kl__ring *p) {
+    if (!s->is_active) {
+        struct kl__streams *first = s->engine->shards[s->shard % s->engine->n_writers].streams;
+        s->is_active = true;
+        s->next_active = first->first_active;
+        first->first_active = s;
+    }
     KL_GROW(s->heap, s->cap_heap, s->n_heap + 1);
     p->heap_at = s->n_heap;
     s->heap[s->n_heap++] = p;
@@ -623,7 +629,8 @@ int64_t kl__stream_gc_horizon(struct kl__streams *s, uint32_t table, struct kl_s
     return seq;
 }
 
-int64_t kl__streams_expire(struct kl__streams *s, struct kl__writer *w, int64_t now_ns) {
+/* Removes up to KL__STREAM_STEP_ROWS expired rows, and returns the shard's next deadline. */
+static int64_t expire_shard(struct kl__streams *s, struct kl__writer *w, int64_t now_ns) {
     if (s->n_heap == 0 || s->engine->follows || !kl__serves_shard(s->engine, s->shard)) {
         return INT64_MAX;
     }
@@ -648,6 +655,21 @@ int64_t kl__streams_expire(struct kl__streams *s, struct kl__writer *w, int64_t 
         pthread_rwlock_unlock(&s->lock);
     }
     return s->n_heap > 0 ? part_due(s->heap[0]) : INT64_MAX;
+}
+
+int64_t kl__streams_expire(struct kl__writer *w, int64_t now_ns) {
+    int64_t next_ns = INT64_MAX;
+    for (struct kl__streams **link = &w->engine->shards[w->index].streams->first_active, *s; (s = *link) != NULL;) {
+        if (s->n_heap == 0) {
+            s->is_active = false;
+            *link = s->next_active;
+        } else {
+            int64_t due_ns = expire_shard(s, w, now_ns);
+            next_ns = KL_MIN(next_ns, due_ns);
+            link = &s->next_active;
+        }
+    }
+    return next_ns;
 }
 
 /* Removes the partitions that match the table and the user. A table of 0 or an empty user matches all. */

@@ -71,6 +71,9 @@ struct kl__streams {
     struct kl_map holders;
     struct kl__ring **heap; /* min-heap of partitions by earliest row expiry time; writer thread only */
     size_t n_heap, cap_heap;
+    /* The list of a writer's shards that may have rows, whose head is in its first shard; writer thread only. */
+    struct kl__streams *first_active, *next_active;
+    bool is_active;
     /* highest _seq that may have been removed from partitions that no longer exist; protected by lock */
     int64_t gc_horizon;
 

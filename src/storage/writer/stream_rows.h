@@ -50,7 +50,7 @@ size_t kl__stream_clear(struct kl__streams *s, struct kl__writer *w, struct kl_t
 /* Returns the highest _seq that may have been removed from the partition. Any thread. */
 int64_t kl__stream_gc_horizon(struct kl__streams *s, uint32_t table, struct kl_slice user);
 /* Removes expired rows. Returns the next deadline (monotonic ns), or INT64_MAX. Writer thread only. */
-int64_t kl__streams_expire(struct kl__streams *s, struct kl__writer *w, int64_t now_ns);
+int64_t kl__streams_expire(struct kl__writer *w, int64_t now_ns);
 /* Removes all partitions of a table from the shard, without recording changes. Writer thread only. */
 void kl__streams_drop_table(struct kl__streams *s, uint32_t table);
 /* Removes all partitions of a user from the shard, and relays the removal to followers. Writer thread only. */

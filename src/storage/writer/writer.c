@@ -852,11 +852,7 @@ static struct kl_task *run_calls_before_batch(struct kl_task *list) {
 static int64_t run_timers(struct kl__writer *w) {
     struct kl_engine *e = w->engine;
     KL__ACTIVITY("running timers");
-    int64_t now = kl_clock_mono_ns(), next = INT64_MAX;
-    for (unsigned i = w->index; i < e->n_shards; i += e->n_writers) {
-        int64_t due = kl__streams_expire(e->shards[i].streams, w, now);
-        next = KL_MIN(next, due);
-    }
+    int64_t now = kl_clock_mono_ns(), next = kl__streams_expire(w, now);
     kl__writer_flush(w);
     int64_t alarm = e->registry.standing->tick(w, now);
     next = KL_MIN(next, alarm);
