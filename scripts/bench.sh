@@ -25,7 +25,7 @@ cluster)
     fi
     ;;
 all_users | applications | backup | chat | checkpoints | connections | encryption | groups | history | locks | \
-    memory | million | pgwire | policies | python | standing | topics | triggers | writes)
+    memory | million | overheads | pgwire | policies | python | standing | topics | triggers | writes)
     prepare && tsx "bench/features/$name.ts" "${arguments[@]}"
     ;;
 connectors) prepare kafka && tsx bench/features/connectors.ts "${arguments[@]}" ;;
@@ -35,7 +35,7 @@ queries) prepare prisma && tsx bench/queries/main.ts "${arguments[@]}" ;;
 *)
     echo "unknown benchmark \"$name\": the names are sql, live, cold, all_users, applications, backup, chat," \
         "checkpoints, cluster, connections, connectors, encryption, groups, history, locks, memory, million," \
-        "pgwire, policies, python, queries, search, standing, streams, topics, triggers and writes" >&2
+        "overheads, pgwire, policies, python, queries, search, standing, streams, topics, triggers and writes" >&2
     exit 2
     ;;
 esac

@@ -1,6 +1,8 @@
 /* Commits, and the state record of each shard. A standalone server writes the record atomically with the rows, so the
  * two are consistent after a crash. README.md explains why an acknowledged commit survives one. */
 #include "commit/internal.h"
+#include "commit/writers.h"
+#include "kv/marker.h"
 #include "raft/position.h"
 
 #include <stdlib.h>
@@ -10,8 +12,13 @@
 struct kl_commit_log {
     struct kl_kv *store;
     bool sync;
-    /* number of commits per shard; each element is accessed only by the thread that commits to that shard */
-    uint64_t commits[MAX_SHARDS];
+    unsigned n_writers;
+    /* Each element is accessed only by the thread that commits that writer's shards. */
+    struct writer_state {
+        uint64_t n_commits;
+        int64_t last_seq;
+        bool needs_record; /* the commit in progress does not have this writer's state record yet */
+    } writers[MAX_SHARDS];
     /* Last _seq stored in the APPLIED record; needs no lock, because only one thread applies a log. */
     int64_t applied_seq;
 };
@@ -20,8 +27,11 @@ struct kl_commit_log *kl_commit_log_new(struct kl_kv *s, bool sync) {
     struct kl_commit_log *l = kl_xcalloc(1, sizeof(*l));
     l->store = s;
     l->sync = sync;
+    l->n_writers = MAX_SHARDS;
     return l;
 }
+
+void kl_commit_log_set_writers(struct kl_commit_log *l, unsigned n_writers) { l->n_writers = n_writers; }
 
 void kl_commit_log_free(struct kl_commit_log *l) { free(l); }
 
@@ -32,33 +42,57 @@ static struct kl_slice state_key(uint16_t shard, char key[3]) {
     return kl_slice(key, 3);
 }
 
-static void put_state(const struct kl_commit *c, uint64_t number, int64_t now_us) {
-    char key[3], value[25];
-    value[0] = 1;
-    memcpy(value + 1, &c->last_seq, 8);
-    memcpy(value + 9, &number, 8);
+/* Appends a shard's state record, or only a marker if another shard's record covers it (writers.h). */
+static void put_state(struct kl_commit_log *l, const struct kl_commit *c, int64_t now_us) {
+    char key[3], value[25] = {1};
     memcpy(value + 17, &now_us, 8);
+    if (c->shard >= l->n_writers) {
+        memcpy(value + 1, &c->last_seq, 8);
+        kl_batch_put_marker(c->batch, state_key(c->shard, key), kl_slice(value, sizeof(value)));
+        return;
+    }
+    struct writer_state *w = &l->writers[c->shard];
+    uint64_t number = w->n_commits + 1;
+    memcpy(value + 1, &w->last_seq, 8);
+    memcpy(value + 9, &number, 8);
     kl_batch_put(c->batch, KL_CF_META, state_key(c->shard, key), kl_slice(value, sizeof(value)));
+    w->needs_record = false;
 }
 
 enum kl_rc kl_commit_log_commit(
     struct kl_commit_log *l, const struct kl_commit *commits, size_t n, struct kl_err *err) {
     KL_ASSERT(n <= MAX_SHARDS);
     struct kl_batch *batches[MAX_SHARDS];
+    uint16_t writers[MAX_SHARDS];
+    size_t n_writers = 0;
     int64_t now_us = kl_clock_wall_us();
-
-    /* The state record must be the last operation of its batch, because it ends the shard's section for readers of the
-     * log (kl_entry_add). */
     for (size_t i = 0; i < n; i++) {
         KL_ASSERT(commits[i].shard < MAX_SHARDS);
-        put_state(&commits[i], l->commits[commits[i].shard] + 1, now_us);
+        uint16_t index = (uint16_t)(commits[i].shard % l->n_writers);
+        struct writer_state *w = &l->writers[index];
+        w->last_seq = KL_MAX(w->last_seq, commits[i].last_seq);
+        if (!w->needs_record) {
+            w->needs_record = true;
+            writers[n_writers++] = index;
+        }
+    }
+
+    /* A state record must follow the shard's operations, because it ends their section for readers of the log
+     * (kl_entry_add). A writer whose first shard is unchanged adds an empty section for it. */
+    for (size_t i = 0; i < n; i++) {
+        put_state(l, &commits[i], now_us);
         batches[i] = commits[i].batch;
+    }
+    for (size_t i = 0; i < n_writers; i++) {
+        if (l->writers[writers[i]].needs_record) {
+            put_state(l, &(struct kl_commit){.shard = writers[i], .batch = batches[n - 1]}, now_us);
+        }
     }
 
     /* The counters advance only on success, so that a commit that a full disk rejects leaves no gap in the numbers. */
     KL_TRY(kl_kv_commit(l->store, batches, n, l->sync, err));
-    for (size_t i = 0; i < n; i++) {
-        l->commits[commits[i].shard]++;
+    for (size_t i = 0; i < n_writers; i++) {
+        l->writers[writers[i]].n_commits++;
     }
     return KL_OK;
 }
@@ -223,7 +257,7 @@ enum kl_rc kl_commit_log_recover(struct kl_commit_log *l, uint16_t shard, int64_
      * last _seq in the APPLIED record instead of the shard's, so either may be the higher one. */
     struct kl__state state;
     KL_TRY(read_state(l->store, NULL, shard, &state, err));
-    l->commits[shard] = state.number;
+    l->writers[shard] = (struct writer_state){.n_commits = state.number, .last_seq = state.last_seq};
     *ret_last_seq = KL_MAX(state.last_seq, l->applied_seq);
     return KL_OK;
 }

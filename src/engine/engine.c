@@ -63,6 +63,7 @@ static enum kl_rc create_shards(struct kl_engine *e, struct kl_err *err) {
         e->replication.last_seq = KL_MAX(e->replication.last_seq, s->last_seq);
     }
     for (unsigned i = 0; i < e->n_shards; i++) {
+        e->shards[i].last_seq = e->replication.last_seq; /* shards share state records (commit/writers.h) */
         e->shards[i].streams = kl__streams_new(e, (uint16_t)i);
     }
     return KL_OK;

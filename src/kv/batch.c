@@ -6,6 +6,7 @@
  *   put:     u8 5 | varint family | varint length, key | varint length, value
  *   delete:  u8 4 | varint family | varint length, key
  *   range:   u8 14 | varint family | varint length, inclusive start | varint length, exclusive end
+ *   marker:  u8 3 | varint length, (u8 length, key | value)     RocksDB's log data, which is not an operation
  *
  * A separate array records the kind of each operation and the offsets of its key and value. A chained hash table
  * indexes the array, newest operation first, so a lookup computes one hash, a write appends and a rollback truncates.
@@ -18,8 +19,10 @@
  * A batch belongs to one thread. Writes cannot fail, because a batch is only memory and its size is bounded by the
  * commands that are admitted to it. */
 #include "kv/internal.h"
+#include "kv/marker.h"
 #include <stdlib.h>
 
+#define LOG_DATA 3
 #define PUT 5
 #define DELETE 4
 #define DELETE_RANGE 14
@@ -250,6 +253,17 @@ void kl_batch_put_seq(struct kl_batch *b, enum kl_cf cf, struct kl_slice key, st
 
 void kl_batch_put(struct kl_batch *b, enum kl_cf cf, struct kl_slice key, struct kl_slice value) {
     kl_batch_put_seq(b, cf, key, value, 0);
+}
+
+void kl_batch_put_marker(struct kl_batch *b, struct kl_slice key, struct kl_slice value) {
+    size_t len = 1 + key.len + value.len;
+    uint32_t key_at;
+    KL_ASSERT(len < 0x80); /* each length is one byte */
+    reserve(b, b->len + 2 + len, b->n_ops);
+    b->rep[b->len++] = LOG_DATA;
+    b->rep[b->len++] = (char)len;
+    memcpy(put_bytes(b, b->rep + b->len, key, &key_at), value.ptr, value.len);
+    b->len += len;
 }
 
 void kl_batch_del(struct kl_batch *b, enum kl_cf cf, struct kl_slice key) { add(b, cf, key, -1); }

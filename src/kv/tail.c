@@ -26,7 +26,15 @@
 
 /* Operation tags of RocksDB's batch format (see batch.c). Operations on the "default" column family have no family
  * id. */
-enum tag { DEFAULT_DELETE = 0, DEFAULT_PUT = 1, DELETE = 4, PUT = 5, DELETE_RANGE = 14, DEFAULT_DELETE_RANGE = 15 };
+enum tag {
+    DEFAULT_DELETE = 0,
+    DEFAULT_PUT = 1,
+    LOG_DATA = 3,
+    DELETE = 4,
+    PUT = 5,
+    DELETE_RANGE = 14,
+    DEFAULT_DELETE_RANGE = 15
+};
 
 struct kl_tail {
     struct kl_kv *store;
@@ -225,6 +233,13 @@ static enum kl_rc read_op(struct kl_tail *t, struct kl_op *ret, struct kl_err *e
     struct kl_reader *r = &t->ops;
     while (r->ptr < r->end && !r->failed) {
         uint8_t tag = kl_read_u8(r);
+        if (tag == LOG_DATA) {
+            struct kl_reader marker;
+            kl_reader_init(&marker, kl_read_lstr(r));
+            *ret = (struct kl_op){.kind = KL_OP_PUT, .cf = KL_CF_META, .key = kl_read_lstr(&marker)};
+            ret->value = kl_slice(marker.ptr, (size_t)(marker.end - marker.ptr));
+            return marker.failed ? kl_fail(err, KL_E_CORRUPT, "the write-ahead log has a corrupt marker") : KL_OK;
+        }
         bool named = tag == PUT || tag == DELETE || tag == DELETE_RANGE;
         bool puts = tag == PUT || tag == DEFAULT_PUT, range = tag == DELETE_RANGE || tag == DEFAULT_DELETE_RANGE;
         if (!named && tag != DEFAULT_PUT && tag != DEFAULT_DELETE && tag != DEFAULT_DELETE_RANGE) {

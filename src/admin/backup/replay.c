@@ -310,8 +310,8 @@ static enum kl_rc walk_entry(void *ctx, struct kl_slice bytes, struct kl_err *er
          * changes to the partitions of topics. */
         bool is_skipped = w->replay->source.backup->info.group != 0 && e.shard < KL_SHARD_USER0;
         uint64_t last = w->replay->numbers[e.shard];
-        w->replay->numbers[e.shard] = e.number;
-        if (!is_skipped && last != 0 && e.number != last + 1) {
+        w->replay->numbers[e.shard] = e.number != 0 ? e.number : last;
+        if (!is_skipped && last != 0 && e.number != 0 && e.number != last + 1) {
             return kl_fail(err, KL_E_CORRUPT, "commits are missing from the backup's log");
         }
         while ((rc = kl_entry_op(&e, &op, err)) == KL_OK) {

@@ -13,6 +13,7 @@
 
 /* ---- reading ---- */
 
+/* Gets a _seq that separates the rows of the snapshot from later ones. Returns false if it cannot be read. */
 static bool read_last_seq(const struct kl__partition *p, int64_t *ret) {
     const struct kl_engine *e = p->engine;
     struct kl_err err;
@@ -25,7 +26,12 @@ static bool read_last_seq(const struct kl__partition *p, int64_t *ret) {
     if (e->cluster != NULL || e->options.follows) {
         return kl_commit_log_applied_seq(e->options.store, p->snap, ret, &err) == KL_OK;
     }
-    return kl_commit_log_last_seq(e->options.store, p->snap, p->scope.shard, ret, &err) == KL_OK;
+
+    /* The writer's state record covers the commits of this run, and replication.last_seq those of earlier runs. */
+    uint16_t writer = (uint16_t)(p->scope.shard % KL_MAX(e->n_writers, 1u));
+    bool found = kl_commit_log_last_seq(e->options.store, p->snap, writer, ret, &err) == KL_OK;
+    *ret = KL_MAX(*ret, (int64_t)e->replication.last_seq);
+    return found;
 }
 
 /* A join or a policy opens several SHARED tables at one snapshot. */

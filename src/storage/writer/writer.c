@@ -35,6 +35,7 @@
 #include "storage/writer/watchdog.h"
 #include "storage/writer/writer.h"
 #include "catalog/compare.h"
+#include "commit/writers.h"
 #include "topic_log/topic_log.h"
 
 #include <stdio.h>
@@ -978,6 +979,7 @@ enum kl_rc kl__writers_start(struct kl_engine *e, struct kl_err *err) {
     e->stats.commit_counts = kl_xcalloc(want, sizeof(*e->stats.commit_counts));
     /* The number of writers determines which writer owns each shard, so it must be set before any of them starts. */
     e->n_writers = want;
+    kl_commit_log_set_writers(e->log, want);
     for (unsigned i = 0; i < want; i++) {
         KL_TRY(writer_start(e, i, err));
     }

@@ -1,7 +1,7 @@
 /* Reads commits back from the store's write-ahead log as entries, and checks that applying them reproduces the
  * store. */
 #include "../kv/store_test.h"
-#include "commit/commit.h"
+#include "commit/writers.h"
 #include "raft/position.h"
 
 #include <sys/stat.h>
@@ -168,9 +168,13 @@ static void apply_entry(struct kl_kv *to, struct kl_slice bytes, uint64_t number
     struct kl_entry e;
     struct kl_op op;
     enum kl_rc rc;
+    bool is_numbered = false;
     assert_int_equal(kl_entry_open(bytes, &e, NULL), KL_OK);
     while ((rc = kl_entry_section(&e, NULL)) == KL_OK) {
-        assert_int_equal(e.number, ++numbers[e.shard]);
+        if (e.number != 0) {
+            assert_int_equal(e.number, ++numbers[e.shard]);
+            is_numbered = true;
+        }
         assert_true(e.time_us > 1000000000000000 && e.last_seq < 1000);
         while ((rc = kl_entry_op(&e, &op, NULL)) == KL_OK) {
             assert_int_equal(kl_entry_apply(&e, &op, b, NULL), KL_OK);
@@ -178,6 +182,7 @@ static void apply_entry(struct kl_kv *to, struct kl_slice bytes, uint64_t number
         assert_int_equal(rc, KL_E_END);
     }
     assert_int_equal(rc, KL_E_END);
+    assert_true(is_numbered);
     assert_int_equal(kl_kv_commit(to, &b, 1, false, NULL), KL_OK);
     kl_batch_free(b);
 }
@@ -216,6 +221,7 @@ static void entries_reproduce_the_store(void **state) {
     struct kl_kv *copy = open_store(other);
     struct kl_tail *tail = kl_tail_new(store, position);
     for (int round = 0; round < 60; round++) {
+        kl_commit_log_set_writers(log_, 1 + (unsigned)below(SHARDS));
         for (size_t i = below(30); i > 0; i--) {
             commit_random();
         }
@@ -338,10 +344,29 @@ static void corrupt_entries(void **state) {
     kl_buf_deinit(&entry);
 }
 
+/* Checks that a commit of two shards stores one record, which has their highest _seq. */
+static void shards_of_a_writer_share_a_record(void **state) {
+    (void)state;
+    kl_commit_log_set_writers(log_, 1);
+    uint64_t position = kl_kv_next_position(store);
+    const struct kl_commit commits[] = {{1, batches[1], 9}, {2, batches[2], 7}};
+    assert_int_equal(kl_commit_log_commit(log_, commits, KL_LEN(commits), NULL), KL_OK);
+    assert_int_equal(kl_kv_next_position(store), position + 1);
+
+    /* A later commit of the first shard must not lower the record. */
+    close_all();
+    open_all();
+    int64_t last_seq;
+    assert_int_equal(kl_commit_log_commit(log_, &(struct kl_commit){0, batches[0], 3}, 1, NULL), KL_OK);
+    assert_int_equal(kl_commit_log_last_seq(store, NULL, 0, &last_seq, NULL), KL_OK);
+    assert_int_equal(last_seq, 9);
+}
+
 int main(void) {
     seed_from_env();
     const struct CMUnitTest tests[] = {
         cmocka_unit_test_setup_teardown(entries_reproduce_the_store, setup, teardown),
+        cmocka_unit_test_setup_teardown(shards_of_a_writer_share_a_record, setup, teardown),
         cmocka_unit_test_setup_teardown(gap_is_reported, setup, teardown),
         cmocka_unit_test_setup_teardown(position_beyond_the_log_is_reported, setup, teardown),
         cmocka_unit_test_setup_teardown(corrupt_entries, setup, teardown),
