@@ -1,6 +1,7 @@
 /* The module descriptor of the background work of the writer threads and of transactions. */
 #include "engine/request_runner.h"
 #include "engine/all_users_job.h"
+#include "storage/cache/separate_rows.h"
 #include "storage/cache/shard_cache.h"
 #include "storage/writer/module.h"
 #include "storage/writer/replicate.h"
@@ -26,6 +27,8 @@ static void check_disk(struct kl_engine *e) {
     }
     e->background.disk_is_full = full;
 }
+
+static void sweep_cache(struct kl_engine *e) { kl__partition_cache_sweep(e->cache.partitions, e->options.store); }
 
 static void drop_caches(struct kl_engine *e, uint16_t shard) {
     kl__partition_cache_drop_shard(e->cache.partitions, shard, e->user_shards);
@@ -60,6 +63,7 @@ const struct kl__module kl__housekeeping_module = {
             {kl__due_scan, POLL_MS, POLL_MS, KL__ON_LEADER},
             {kl__due_run, POLL_MS, POLL_MS, KL__ON_LEADER},
             {check_disk, POLL_MS, POLL_MS, KL__ON_ALL_NODES},
+            {sweep_cache, POLL_MS, POLL_MS, KL__ON_ALL_NODES},
             {kl__orphans_sweep, POLL_MS, POLL_MS, KL__ON_LEADER},
             {kl__open_sweep, POLL_MS, POLL_MS, KL__ON_ALL_NODES},
         },

@@ -21,6 +21,7 @@
 /* allowed excess of dead over live rows, so that a small, busy partition is not dropped constantly */
 #define DEAD_ROWS 8192
 #define ENTRY_BYTES_GUESS 80
+#define RECLAIM_BYTES ((size_t)64 << 10) /* bytes of dead rows from which a commit does not leave them to the sweep */
 
 /* ---- applying one change; the caller holds the partition's lock ---- */
 
@@ -128,9 +129,6 @@ void kl__cache_commit_begin(struct kl__partition_cache *r, struct kl__cache_comm
             continue;
         }
         pthread_mutex_lock(&p->lock);
-        if (p->ready && p->newest < lowest) { /* this commit has not changed the partition yet */
-            kl__cached_rows_reclaim(p, c->store);
-        }
         while (from < to && apply_change(p, &c->changes[from], lowest - 1)) {
             from++;
         }
@@ -145,9 +143,35 @@ void kl__cache_commit_begin(struct kl__partition_cache *r, struct kl__cache_comm
     }
 }
 
+/* Records that the store has the commit, so that the rows which it has removed can be freed. */
+static void retire_rows(struct kl__partition_cache *r, const struct kl__cache_commit *c) {
+    for (size_t at = 0; at < c->n;) {
+        if (c->changes[at].prev_seq == 0) {
+            at++;
+            continue;
+        }
+        struct kl__cached_partition *p = next_run(r, c, &at);
+        if (p == NULL) {
+            continue;
+        }
+        pthread_mutex_lock(&p->lock);
+        p->committed.seq = KL_MAX(p->committed.seq, c->changes[at - 1].seq);
+        p->committed.position = kl_kv_last_position(c->store);
+        if (p->dying_bytes >= RECLAIM_BYTES) {
+            kl__cached_rows_reclaim(p, c->store);
+        }
+        pthread_mutex_unlock(&p->lock);
+        kl__cached_partition_release(p);
+    }
+}
+
 void kl__cache_commit_end(struct kl__partition_cache *r, const struct kl__cache_commit *c, bool committed) {
     if (c->n == 0) {
         return;
+    }
+
+    if (committed && c->store != NULL && r->count > 0) {
+        retire_rows(r, c);
     }
 
     /* Applied changes cannot be undone, and the stamp of the next commit would make them visible. */

@@ -14,13 +14,13 @@
 
 #define FIRST_BYTES ((size_t)8 << 10)
 #define SMALL_BYTES ((size_t)256 << 10)
-#define CHUNK_BYTES ((size_t)2 << 20)    /* the size of a huge page, which reduces TLB misses during a scan */
-#define ROWS_AHEAD 3                     /* number of rows by which a scan prefetches ahead */
-#define SEPARATE_BYTES 256               /* minimum size of a separate row */
-#define RECLAIM_BYTES ((size_t)64 << 10) /* bytes of dead rows between two checks for the oldest snapshot */
+#define CHUNK_BYTES ((size_t)2 << 20) /* the size of a huge page, which reduces TLB misses during a scan */
+#define ROWS_AHEAD 3                  /* number of rows by which a scan prefetches ahead */
+#define SEPARATE_BYTES 256            /* minimum size of a separate row */
 
 struct kl__separate_row {
-    struct kl__separate_row *next; /* in the partition's list `dying` or `retired` */
+    struct kl__separate_row *next; /* in the partition's list `dying` */
+    int64_t dead;                  /* _seq of the change that removed the row, once it is in that list */
     size_t size;                   /* bytes charged, including this header */
     char bytes[];
 };
@@ -128,11 +128,16 @@ static struct kl_slice row_at(const struct kl__cached_partition_chunk *c, size_t
 
 /* ---- freeing ---- */
 
-/* Frees a list of separate rows, and returns the bytes that were charged for them. */
-static size_t free_separate_rows(struct kl__separate_row *row) {
+/* Frees the separate rows that were removed up to the _seq `upto`, and returns the bytes that were charged for them. */
+static size_t free_separate_rows(struct kl__cached_partition *p, int64_t upto) {
+    pthread_mutex_lock(&p->freed_lock);
+    p->freed = upto;
+    pthread_mutex_unlock(&p->freed_lock);
+
     size_t bytes = 0;
-    for (struct kl__separate_row *next; row != NULL; row = next) {
-        next = row->next;
+    while (p->dying != NULL && p->dying->dead <= upto) {
+        struct kl__separate_row *row = p->dying;
+        p->dying = row->next;
         bytes += row->size;
         free(row);
     }
@@ -140,18 +145,16 @@ static size_t free_separate_rows(struct kl__separate_row *row) {
 }
 
 void kl__cached_rows_reclaim(struct kl__cached_partition *p, struct kl_kv *store) {
-    /* The build of an index reads rows without a snapshot. */
-    if (p->dying_bytes < RECLAIM_BYTES || p->loading) {
+    if (p->loading) { /* the build of an index reads rows without a snapshot */
         return;
     }
     p->dying_bytes = 0;
-    if (kl_kv_oldest_snapshot(store) < p->retired_at) {
-        return;
+    uint64_t oldest = kl_kv_oldest_snapshot(store);
+    if (oldest >= p->retired.position) {
+        int64_t upto = oldest >= p->committed.position ? p->committed.seq : p->retired.seq;
+        kl__cached_partition_refund(p, free_separate_rows(p, upto));
+        p->retired = p->committed;
     }
-    kl__cached_partition_refund(p, free_separate_rows(p->retired));
-    p->retired = p->dying;
-    p->retired_at = kl_kv_last_position(store);
-    p->dying = NULL;
 }
 
 static void free_chunk(struct kl__cached_partition_chunk *c) {
@@ -165,8 +168,7 @@ static void free_chunk(struct kl__cached_partition_chunk *c) {
 }
 
 void kl__cached_rows_free(struct kl__cached_partition *p) {
-    free_separate_rows(p->dying);
-    free_separate_rows(p->retired);
+    free_separate_rows(p, INT64_MAX);
     for (size_t i = 0; i < p->n_chunks; i++) {
         free_chunk(p->chunks[i]);
     }
@@ -215,15 +217,47 @@ static bool find_row(const struct kl__cached_partition *p, int64_t seq, struct f
     return ret->chunk != NULL && ret->chunk->seq[ret->i] == seq;
 }
 
+static bool find_visible(const struct kl__cached_partition *p, int64_t stamp, int64_t seq, struct found *ret) {
+    return find_row(p, seq, ret) &&
+           (stamp == 0 || (seq <= stamp && !kl__cached_row_is_dead(ret->chunk, ret->i, stamp)));
+}
+
+/* Returns true if no snapshot keeps the row from being freed. */
+static bool is_unprotected(const struct found *f, int64_t stamp) {
+    return f->chunk->rows[f->i].is_separate && (stamp == 0 || stamp == INT64_MAX);
+}
+
 bool kl__cached_partition_row(const struct kl__cached_partition *p, int64_t stamp, int64_t seq, struct kl_slice *ret) {
     struct found f;
-    if (!find_row(p, seq, &f) || (stamp != 0 && (seq > stamp || kl__cached_row_is_dead(f.chunk, f.i, stamp)))) {
-        return false;
-    }
-    if (f.chunk->rows[f.i].is_separate && (stamp == 0 || stamp == INT64_MAX)) {
+    if (!find_visible(p, stamp, seq, &f) || is_unprotected(&f, stamp)) {
         return false;
     }
     *ret = row_at(f.chunk, f.i);
+    return true;
+}
+
+bool kl__cached_partition_read(
+    struct kl__cached_partition *p, int64_t stamp, int64_t seq, struct kl_buf *copy, struct kl_slice *ret) {
+    struct found f;
+    if (!find_visible(p, stamp, seq, &f)) {
+        return false;
+    }
+    if (!is_unprotected(&f, stamp)) {
+        *ret = row_at(f.chunk, f.i);
+        return true;
+    }
+
+    pthread_mutex_lock(&p->freed_lock);
+    bool exists = !kl__cached_row_is_dead(f.chunk, f.i, p->freed);
+    if (exists) {
+        kl_buf_clear(copy);
+        kl_buf_slice(copy, row_at(f.chunk, f.i));
+    }
+    pthread_mutex_unlock(&p->freed_lock);
+    if (!exists || copy->failed) {
+        return false;
+    }
+    *ret = kl_buf_view(copy);
     return true;
 }
 
@@ -240,8 +274,15 @@ bool kl__cached_rows_mark_dead(struct kl__cached_partition *p, int64_t seq, int6
     p->dead++;
     if (f.chunk->rows[f.i].is_separate) {
         struct kl__separate_row *row = separate_at(f.chunk, f.i);
-        row->next = p->dying;
-        p->dying = row;
+        row->next = NULL;
+        row->dead = by;
+        if (p->dying == NULL) {
+            p->dying = row;
+            kl__cached_partition_request_sweep(p);
+        } else {
+            p->last_dying->next = row;
+        }
+        p->last_dying = row;
         p->dying_bytes += row->size;
     }
     *ret = row_at(f.chunk, f.i);

@@ -4,6 +4,7 @@
 #define KL_STORAGE_CACHE_INTERNAL_H
 
 #include "storage/cache/column_cache.h"
+#include "storage/cache/separate_rows.h"
 
 #define KL__CHUNK_ROWS KL_BATCH_ROWS
 #define KL__CACHE_BUCKETS 16384
@@ -50,6 +51,8 @@ struct kl__cached_partition {
     /* protected by the cache's lock */
     struct kl__cached_partition *next;          /* next partition in the hash bucket */
     struct kl__cached_partition *older, *newer; /* neighbors in the LRU list */
+    /* links in cache->unswept; unswept_from is NULL if the partition is not in that list */
+    struct kl__cached_partition *next_unswept, **unswept_from;
     int64_t used_ns;
     size_t bytes, expected_bytes;
     bool dropped; /* the partition was removed from the cache and no longer receives changes */
@@ -69,10 +72,15 @@ struct kl__cached_partition {
     bool overflow; /* the backlog exceeded its size limit, so the load will fail */
     struct kl__backlog *backlog, **backlog_end;
     size_t backlog_bytes;
-    /* Dead separate rows. No snapshot at or after the store position retired_at can see those in `retired`. */
-    struct kl__separate_row *dying, *retired;
-    uint64_t retired_at;
-    size_t dying_bytes; /* bytes added to `dying` since the last attempt to free rows */
+    struct kl__separate_row *dying, *last_dying; /* dead separate rows, in the order of their removal */
+    size_t dying_bytes;                          /* bytes added to `dying` since the last attempt to free rows */
+    /* The latest commit that removed rows, and an earlier one that waits for older snapshots to end. */
+    struct kl__commit_mark {
+        int64_t seq;
+        uint64_t position; /* snapshots from this store position on contain the changes up to `seq` */
+    } committed, retired;
+    pthread_mutex_t freed_lock; /* a leaf lock that protects `freed`, and is held while a separate row is copied */
+    int64_t freed;              /* separate rows that were removed up to this _seq may have been freed */
     struct kl__column_cache columns;
 };
 
@@ -82,6 +90,7 @@ struct kl__partition_cache {
     _Atomic size_t count, bytes; /* number of partitions and their total size; written under the lock */
     /* protected by the lock */
     struct kl__cached_partition *buckets[KL__CACHE_BUCKETS], *oldest, *newest;
+    struct kl__cached_partition *unswept;  /* the partitions that may have dead separate rows */
     size_t owner_bytes[KL__CACHE_BUCKETS]; /* bytes used per owner, indexed by the hash of a user or a shared table */
     size_t commits[2]; /* number of commits in progress, indexed by the value that `epoch` had when they began */
     unsigned epoch;
@@ -108,6 +117,8 @@ void kl__cached_partition_drop(struct kl__cached_partition *p);
 bool kl__cached_partition_charge(struct kl__cached_partition *p, size_t bytes);
 /* Returns previously charged bytes to the cache's budget. Does nothing if the partition was dropped. */
 void kl__cached_partition_refund(struct kl__cached_partition *p, size_t bytes);
+/* Makes the next kl__partition_cache_sweep visit the partition. */
+void kl__cached_partition_request_sweep(struct kl__cached_partition *p);
 
 /* ---- cached_rows.c ---- */
 /* Appends a copy of the row and points *row at that copy. Returns false if there is no space. */
@@ -115,8 +126,7 @@ bool kl__cached_rows_append(struct kl__cached_partition *p, int64_t seq, bool is
 /* Marks the row version `seq` as dead from the _seq `by` onward, and returns its bytes in *ret. Returns false if there
  * is no such live version. */
 bool kl__cached_rows_mark_dead(struct kl__cached_partition *p, int64_t seq, int64_t by, struct kl_slice *ret);
-/* Frees dead separate rows that no snapshot of `store` can see, once enough have accumulated. All changes that were
- * applied to the partition must have committed. The caller holds the partition's lock. */
+/* Frees dead separate rows that no snapshot of `store` can see. The caller holds the partition's lock. */
 void kl__cached_rows_reclaim(struct kl__cached_partition *p, struct kl_kv *store);
 /* Frees the partition's chunks and all of its chunk lists. */
 void kl__cached_rows_free(struct kl__cached_partition *p);

@@ -35,6 +35,7 @@ void kl__cached_partition_release(struct kl__cached_partition *p) {
         free(b);
     }
     pthread_mutex_destroy(&p->lock);
+    pthread_mutex_destroy(&p->freed_lock);
     free(p);
 }
 
@@ -63,6 +64,16 @@ static void lru_append(struct kl__partition_cache *r, struct kl__cached_partitio
     r->newest = p;
 }
 
+static void unswept_unlink(struct kl__cached_partition *p) {
+    if (p->unswept_from != NULL) {
+        *p->unswept_from = p->next_unswept;
+        if (p->next_unswept != NULL) {
+            p->next_unswept->unswept_from = p->unswept_from;
+        }
+        p->unswept_from = NULL;
+    }
+}
+
 /* Removes a partition from the cache and adds it to the list `evicted`, which unlock_cache releases. */
 static void remove_partition(
     struct kl__partition_cache *r, struct kl__cached_partition *p, struct kl__cached_partition **evicted) {
@@ -72,6 +83,7 @@ static void remove_partition(
     }
     *at = p->next;
     lru_unlink(r, p);
+    unswept_unlink(p);
     r->count--;
     r->bytes -= p->bytes;
     r->owner_bytes[p->owner] -= p->bytes;
@@ -158,6 +170,45 @@ void kl__cached_partition_refund(struct kl__cached_partition *p, size_t bytes) {
     pthread_mutex_unlock(&r->lock);
 }
 
+void kl__cached_partition_request_sweep(struct kl__cached_partition *p) {
+    struct kl__partition_cache *r = p->cache;
+    pthread_mutex_lock(&r->lock);
+    if (!p->dropped && p->unswept_from == NULL) {
+        p->next_unswept = r->unswept;
+        if (r->unswept != NULL) {
+            r->unswept->unswept_from = &p->next_unswept;
+        }
+        p->unswept_from = &r->unswept;
+        r->unswept = p;
+    }
+    pthread_mutex_unlock(&r->lock);
+}
+
+void kl__partition_cache_sweep(struct kl__partition_cache *r, struct kl_kv *store) {
+    struct kl__cached_partition **due = NULL;
+    size_t n = 0, cap = 0;
+    pthread_mutex_lock(&r->lock);
+    while (r->unswept != NULL) {
+        KL_GROW(due, cap, n + 1);
+        due[n++] = r->unswept;
+        r->unswept->refs++;
+        unswept_unlink(r->unswept);
+    }
+    pthread_mutex_unlock(&r->lock);
+
+    for (size_t i = 0; i < n; i++) {
+        struct kl__cached_partition *p = due[i];
+        pthread_mutex_lock(&p->lock);
+        kl__cached_rows_reclaim(p, store);
+        if (p->dying != NULL) {
+            kl__cached_partition_request_sweep(p);
+        }
+        pthread_mutex_unlock(&p->lock);
+        kl__cached_partition_release(p);
+    }
+    free(due);
+}
+
 /* ---- adding and removing partitions ---- */
 
 struct kl__cached_partition *kl__cached_partition_insert(
@@ -177,6 +228,7 @@ struct kl__cached_partition *kl__cached_partition_insert(
     p->loading = true;
     p->backlog_end = &p->backlog;
     pthread_mutex_init(&p->lock, NULL);
+    pthread_mutex_init(&p->freed_lock, NULL);
     pthread_mutex_lock(&r->lock);
     bool inserted = find_partition(r, table, user) == NULL && make_space(p, expected_bytes, &evicted);
     if (inserted) {

@@ -7,6 +7,7 @@
  * If index keys increase with _seq, consecutive rows are adjacent in the store, and an iterator reaches the next one
  * with a single step. If that fails too often, the fetcher switches to point reads. For archived rows, it keeps the
  * most recently used segment record, file and block. */
+#include "storage/cache/separate_rows.h"
 #include "storage/scan/scan_internal.h"
 
 /* The fetcher switches to point reads once failed iterator steps outnumber successful ones by this many. */
@@ -164,7 +165,7 @@ static enum kl_rc fetch_stored(struct kl__fetch *f, int64_t seq, struct kl_slice
 }
 
 enum kl_rc kl__fetch_row(struct kl__fetch *f, int64_t seq, struct kl_slice *ret, struct kl_err *err) {
-    if (f->cached != NULL && kl__cached_partition_row(f->cached, f->stamp, seq, ret)) {
+    if (f->cached != NULL && kl__cached_partition_read(f->cached, f->stamp, seq, &f->bytes, ret)) {
         return KL_OK;
     }
 

@@ -2,6 +2,7 @@
  * is allocated in the scan's arena, so a point read needs no other allocation. A join rescans the source for each key,
  * and the primary key stays open between rescans. */
 #include "sql/exec/exec.h"
+#include "storage/cache/separate_rows.h"
 #include "storage/scan/cursor.h"
 #include "storage/scan/scan_internal.h"
 #include "storage/scan/tiers.h"
@@ -19,7 +20,7 @@ struct rescan_state {
 struct point_scan {
     struct kl__row_source base;
     struct kl_pinned row;
-    struct kl_buf bytes;                    /* copy of a row that was read through a write batch */
+    struct kl_buf bytes;                    /* copy of a row from a write batch or the partition cache */
     struct kl_block *block;                 /* block that row.value points into, if the row is archived */
     struct kl__cached_partition *partition; /* cached partition that row.value points into, or NULL */
     struct rescan_state *rescan;            /* state for rescans, or NULL if they are not supported */
@@ -103,7 +104,7 @@ static bool get_cached(struct kl_engine *e, const struct kl_scan *scan, struct p
 
     /* No visibility check is needed (stamp 0): the primary key entry has chosen the version, and versions are
      * immutable. */
-    s->found = s->partition != NULL && kl__cached_partition_row(s->partition, 0, s->seq, &s->row.value);
+    s->found = s->partition != NULL && kl__cached_partition_read(s->partition, 0, s->seq, &s->bytes, &s->row.value);
     if (!s->found) {
         kl__cached_partition_release(s->partition);
         s->partition = NULL;

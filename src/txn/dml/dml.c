@@ -10,6 +10,7 @@
 #include "catalog/routine.h"
 #include "sql/exec/exec.h"
 #include "sql/plan/insert_owners.h"
+#include "storage/cache/separate_rows.h"
 #include "storage/history/history.h"
 #include "storage/quota/quota.h"
 #include "storage/scan/tiers.h"
@@ -156,9 +157,9 @@ static bool get_cached(struct kl__dml *d, const struct kl__partition *p, int64_t
     struct kl_slice bytes;
     struct kl_err ignored;
     int64_t watermark;
-    bool found = cached != NULL && kl__cached_partition_row(cached, INT64_MAX, seq, &bytes) &&
+    bool found = cached != NULL && kl__cached_partition_read(cached, INT64_MAX, seq, &d->writer->old, &bytes) &&
                  kl__watermark(p, &watermark, &ignored) == KL_OK && seq <= watermark;
-    if (found) {
+    if (found && bytes.ptr != d->writer->old.data) {
         kl_buf_clear(&d->writer->old);
         kl_buf_slice(&d->writer->old, bytes);
     }

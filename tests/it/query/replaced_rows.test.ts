@@ -1,6 +1,9 @@
 // Tests that the partition cache frees the old versions of a large row, but not while a snapshot can see them.
 import assert from 'node:assert/strict';
+import { readdirSync, truncateSync } from 'node:fs';
+import { join } from 'node:path';
 import { after, before, beforeEach } from 'node:test';
+import { flush } from '../lib/cold.js';
 import { eventually } from '../lib/random.js';
 import { Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
@@ -66,8 +69,8 @@ test('a snapshot keeps its version, even after newer readers have cached columns
 
   const pinned = await cachedBytes();
   await reader.rows('COMMIT');
-  await append(10);
-  assert.ok((await cachedBytes()) < pinned / 2);
+  await eventually(async () => assert.ok((await cachedBytes()) < pinned / 2)); // No further write is needed.
+  assert.ok((await cachedBytes()) > 200_000);
   reader.close();
 });
 
@@ -79,4 +82,19 @@ test('concurrent readers see only complete versions', async () => {
     wire.close();
   });
   await Promise.all([append(200).finally(() => (isWriting = false)), ...readers]);
+});
+
+test('lookups and updates take an updated, archived row from the cache', async () => {
+  await db.rows(`UPDATE messages SET body = repeat('x', ${2 * PIECE}) WHERE id <= 3`);
+  await flush(server.root(), 'public.messages');
+  const storage = join(server.dir, 'data', 'storage');
+  const files = readdirSync(storage, { recursive: true, encoding: 'utf8' }).filter((f) => f.endsWith('.parquet'));
+  assert.ok(files.length > 0);
+  for (const file of files) truncateSync(join(storage, file));
+
+  assert.equal(await db.value('SELECT body FROM messages WHERE id = 1'), 'x'.repeat(2 * PIECE));
+  for (const filter of ['id = 1', 'id > 1 AND id < 3']) {
+    const body = await db.value(`UPDATE messages SET body = body || 'y' WHERE ${filter} RETURNING body`);
+    assert.equal(body, `${'x'.repeat(2 * PIECE)}y`);
+  }
 });
