@@ -88,6 +88,7 @@ struct kl_snapshot {
     _Atomic uint32_t refs;
     uint64_t commit;            /* the snapshot contains all commits up to this number (recent.h) */
     uint64_t position;          /* it contains no operation after this position */
+    bool is_exact;              /* it also contains every operation up to `position` */
     _Atomic int64_t shared_seq; /* see kl_snapshot_shared_seq */
 };
 

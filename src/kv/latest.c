@@ -10,6 +10,7 @@
 
 #include <stdlib.h>
 
+/* Returns a new snapshot with one reference, even during a large commit. */
 static struct kl_snapshot *take_snapshot(struct kl_kv *s) {
     struct kl_snapshot *snap = kl_xcalloc(1, sizeof(*snap));
     snap->refs = 1;
@@ -17,8 +18,10 @@ static struct kl_snapshot *take_snapshot(struct kl_kv *s) {
     /* Commits may finish meanwhile. `commit` is a lower bound and `position` an upper bound of what the snapshot
      * contains, so the first is read before it is created, and the second afterwards. */
     snap->commit = s->finished_commit;
+    uint64_t before = kl_kv_last_position(s);
     snap->snap = rocksdb_create_snapshot(s->db);
     snap->position = kl_kv_last_position(s);
+    snap->is_exact = snap->position == before;
 
     snap->read = rocksdb_readoptions_create();
     rocksdb_readoptions_set_snapshot(snap->read, snap->snap);

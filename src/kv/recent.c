@@ -38,11 +38,15 @@ struct kl_kv__recent {
     _Atomic uint64_t keys[KEY_SLOTS];
     pthread_mutex_t partition_locks[PARTITION_LOCKS]; /* leaf locks */
     struct partition partitions[PARTITION_SLOTS];
+    pthread_mutex_t shared_lock; /* a leaf lock that protects the next two fields */
+    uint64_t shared_position;
+    int64_t shared_seq; /* the last _seq of the shared shard at that position */
 };
 
 struct kl_kv__recent *kl_kv__recent_new(void) {
     struct kl_kv__recent *r = kl_xcalloc(1, sizeof(*r));
     pthread_mutex_init(&r->lock, NULL);
+    pthread_mutex_init(&r->shared_lock, NULL);
     for (size_t i = 0; i < PARTITION_LOCKS; i++) {
         pthread_mutex_init(&r->partition_locks[i], NULL);
     }
@@ -52,6 +56,7 @@ struct kl_kv__recent *kl_kv__recent_new(void) {
 void kl_kv__recent_free(struct kl_kv__recent *r) {
     KL_ASSERT(r->running == NULL);
     pthread_mutex_destroy(&r->lock);
+    pthread_mutex_destroy(&r->shared_lock);
     for (size_t i = 0; i < PARTITION_LOCKS; i++) {
         pthread_mutex_destroy(&r->partition_locks[i]);
     }
@@ -60,7 +65,28 @@ void kl_kv__recent_free(struct kl_kv__recent *r) {
 
 uint64_t kl_snapshot_commit(const struct kl_snapshot *snap) { return snap->commit; }
 
-_Atomic int64_t *kl_snapshot_shared_seq(struct kl_snapshot *snap) { return &snap->shared_seq; }
+int64_t kl_snapshot_shared_seq(struct kl_kv *s, struct kl_snapshot *snap) {
+    struct kl_kv__recent *r = s->recent;
+    if (snap->shared_seq == 0 && snap->is_exact) {
+        pthread_mutex_lock(&r->shared_lock);
+        if (r->shared_position == snap->position) {
+            snap->shared_seq = r->shared_seq;
+        }
+        pthread_mutex_unlock(&r->shared_lock);
+    }
+    return snap->shared_seq;
+}
+
+void kl_snapshot_cache_shared_seq(struct kl_kv *s, struct kl_snapshot *snap, int64_t seq) {
+    struct kl_kv__recent *r = s->recent;
+    snap->shared_seq = seq;
+    pthread_mutex_lock(&r->shared_lock);
+    if (snap->is_exact && snap->position > r->shared_position) {
+        r->shared_position = snap->position;
+        r->shared_seq = seq;
+    }
+    pthread_mutex_unlock(&r->shared_lock);
+}
 
 /* ---- slots ---- */
 

@@ -10,8 +10,9 @@
 
 /* Returns a number such that the snapshot contains all commits up to it. */
 uint64_t kl_snapshot_commit(const struct kl_snapshot *snap);
-/* Returns the variable in which a snapshot's readers cache its last _seq of the shared shard. It is initially 0. */
-_Atomic int64_t *kl_snapshot_shared_seq(struct kl_snapshot *snap);
+/* Returns the last _seq of the shared shard that was cached for this snapshot or an identical one, or else 0. */
+int64_t kl_snapshot_shared_seq(struct kl_kv *s, struct kl_snapshot *snap);
+void kl_snapshot_cache_shared_seq(struct kl_kv *s, struct kl_snapshot *snap, int64_t seq); /* Caches that _seq. */
 
 /* The changes that a caller has not seen yet. */
 struct kl_recent {

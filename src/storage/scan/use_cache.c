@@ -34,16 +34,16 @@ static bool read_last_seq(const struct kl__partition *p, int64_t *ret) {
     return found;
 }
 
-/* A join or a policy opens several SHARED tables at one snapshot. */
+/* A join or a policy opens several SHARED tables at one snapshot, and many live queries run after one commit. */
 bool kl__last_seq_at(const struct kl__partition *p, int64_t *ret) {
-    _Atomic int64_t *known =
-        p->snap != NULL && p->scope.shard == KL_SHARD_SHARED ? kl_snapshot_shared_seq(p->snap) : NULL;
-    if (known != NULL && (*ret = *known) != 0) {
+    struct kl_kv *store = p->engine->options.store;
+    bool is_cacheable = p->snap != NULL && p->scope.shard == KL_SHARD_SHARED;
+    if (is_cacheable && (*ret = kl_snapshot_shared_seq(store, p->snap)) != 0) {
         return true;
     }
     bool is_read = read_last_seq(p, ret);
-    if (is_read && known != NULL) {
-        *known = *ret;
+    if (is_read && is_cacheable) {
+        kl_snapshot_cache_shared_seq(store, p->snap, *ret);
     }
     return is_read;
 }
