@@ -165,6 +165,20 @@ bool kl_charge_add(struct kl_charge *c, size_t bytes) {
     return true;
 }
 
+bool kl_charge_add_optional(struct kl_charge *c, size_t bytes) {
+    struct kl_budget *b = c->budget;
+    size_t want = steps_for(c->bytes + (int64_t)bytes);
+    bool fits = true;
+    if (b != NULL && want > c->taken) {
+        size_t more = want - c->taken;
+        pthread_mutex_lock(&b->lock);
+        const struct kl_holder *h = kl_map_get(&b->holders, c->user);
+        fits = (h != NULL ? h->bytes : 0) + more <= b->user_limit / 2 && b->bytes + more <= b->limit / 2;
+        pthread_mutex_unlock(&b->lock);
+    }
+    return fits && kl_charge_add(c, bytes);
+}
+
 void kl_charge_sub(struct kl_charge *c, size_t bytes) {
     c->bytes -= (int64_t)bytes;
     size_t want = steps_for(c->bytes);

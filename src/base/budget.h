@@ -49,6 +49,9 @@ void kl_charge_end(struct kl_charge *c); /* Returns all memory of the charge to 
 size_t kl_charge_limit(const struct kl_charge *c);
 /* Adds `bytes` to the charge. Returns false and adds nothing if that would exceed the user's share. */
 bool kl_charge_add(struct kl_charge *c, size_t bytes);
+/* Works like kl_charge_add for memory that only saves time. It leaves half of the user's share and of the budget to
+ * other charges, and its failure causes no eviction. */
+bool kl_charge_add_optional(struct kl_charge *c, size_t bytes);
 /* Subtracts `bytes` from the charge after the owner has freed them. */
 void kl_charge_sub(struct kl_charge *c, size_t bytes);
 /* Returns true if the owner must release the memory of this charge, by closing its connection or transaction with the
