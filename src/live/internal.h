@@ -631,20 +631,34 @@ void kl_live__reruns_free(struct kl_live__hub *h);
 
 /* ---- fair scheduling of re-run queries (rerun_scheduler.c); on the event loop ---- */
 struct kl_live__turn {
-    /* Run queue of the user on whose behalf the query is queued or running; NULL while the query is idle. */
-    struct kl_live__run_queue *queue;
+    /* Called on the event loop before the run. Returns false to skip it, and may then free the turn. */
+    bool (*start)(struct kl_live__turn *t);
+    void (*run)(struct kl_live__turn *t);    /* called in the query pool */
+    void (*finish)(struct kl_live__turn *t); /* called on the event loop, between kl_live__hub_begin and its end */
+
+    /* The other fields belong to the scheduler. */
+    struct kl_fair_task pool_task;
+    struct kl_live__hub *hub;
+    struct kl_live__run_queue *queue; /* of the user on whose behalf the query is queued or running */
     struct kl_live__turn *next;
+};
+/* The scheduler of an event loop, which owns all fields that are not atomic. A zeroed struct is empty. */
+struct kl_live__scheduler {
+    struct kl_map queues;                    /* user -> struct kl_live__run_queue, owned */
+    struct kl_live__run_queue *first, *last; /* queues with waiting runs, in round-robin order */
+    unsigned n_running;
+    struct kl_live__turn *_Atomic finished; /* runs that the pool has returned, newest first */
+    struct kl_task dispatch;
+    _Atomic bool is_posted; /* `dispatch` is in the loop's mailbox */
+    bool is_dispatching;
+    _Atomic int64_t n_silent; /* number of runs that may still finish without waking the loop */
+    struct kl_delayed timer;  /* set whenever n_silent is positive */
+    bool has_timer;
 };
 /* Returns the number of a user's re-run queries that are queued or running. */
 size_t kl_live__turns_count(const struct kl_live__hub *h, struct kl_slice user);
 /* Appends a run of a re-run query to the queue of a user. */
 void kl_live__turn_wait(struct kl_live__hub *h, struct kl_live__turn *t, struct kl_slice user);
-/* Returns the next queued query run that may start and counts it as running, or returns NULL. */
-struct kl_live__turn *kl_live__turn_next(struct kl_live__hub *h);
-/* Returns the user in whose queue a query run is waiting or running. The name is valid until kl_live__turn_end. */
-struct kl_slice kl_live__turn_user(const struct kl_live__turn *t);
-/* Records the end of a query run that kl_live__turn_next has returned. */
-void kl_live__turn_end(struct kl_live__hub *h, struct kl_live__turn *t);
 /* Frees the per-user queues. Called at shutdown, after all threads have stopped. */
 void kl_live__turns_free(struct kl_live__hub *h);
 
@@ -685,10 +699,8 @@ struct kl_live__hub {
     struct kl_live__map reruns; /* subscription groups whose query is executed again after changes */
     /* timer that ends re-run subscriptions whose user must release memory; see kl_charge_is_evicted */
     struct kl_delayed evict;
-    bool evicting;                                       /* the `evict` timer is set */
-    struct kl_map run_queues;                            /* user -> struct kl_live__run_queue, owned */
-    struct kl_live__run_queue *first_queue, *last_queue; /* queues with waiting runs, in round-robin order */
-    unsigned n_runs;
+    bool evicting; /* the `evict` timer is set */
+    struct kl_live__scheduler scheduler;
     struct kl_live__sub **flush_subs; /* subscriptions that requested flush events */
     size_t n_flush_subs, cap_flush_subs;
     struct kl_buf text;

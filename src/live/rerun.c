@@ -43,11 +43,6 @@
 
 enum run_state { IDLE, DELAYED, QUEUED, RUNNING };
 struct kl_live__rerun {
-    union {
-        struct kl_task task; /* task that is posted to the event loop when a run of the query has ended */
-        /* Task that runs the query in the query pool; its first member overlays `task`. */
-        struct kl_fair_task pool_task;
-    };
     struct kl_live__group *group;
     void (*altered)(struct kl_live__sub *s, int64_t seq);
     uint32_t n_pending;    /* number of watch requests to which a writer thread has not replied yet */
@@ -170,17 +165,6 @@ void kl_live__rerun_catch_up(struct kl_live__sub *s) {
     }
 }
 
-/* ---- running the query in the query pool ---- */
-
-static void on_run_done(struct kl_task *t);
-
-static void run_query(struct kl_task *t) {
-    struct kl_live__rerun *r = KL_CONTAINER_OF(t, struct kl_live__rerun, task);
-    kl_live__refresh(&r->run);
-    r->task.run = on_run_done;
-    kl_loop_post(r->group->hub->loop, &r->task);
-}
-
 /* ---- memory ---- */
 
 /* Releases the result's memory charge, and makes `user` the one who is charged from now on. */
@@ -209,12 +193,13 @@ static bool payer_is_subscribed(const struct kl_live__rerun *r) {
  * it. */
 static bool charge_payer(struct kl_live__rerun *r) {
     size_t bytes = kl_live__refresh_bytes(&r->run);
-    if (bytes > r->paid && !kl_charge_add(&r->charge, bytes - r->paid)) {
-        if (r->run.maintained == NULL) {
-            return false;
+    if (bytes > r->paid && r->run.maintained != NULL) {
+        if (!kl_charge_add_optional(&r->charge, bytes - r->paid)) {
+            kl_live__refresh_pause(&r->run, "needs too much memory"); /* the result alone may fit */
+            return charge_payer(r);
         }
-        kl_live__refresh_pause(&r->run, "needs too much memory"); /* the result alone may fit */
-        return charge_payer(r);
+    } else if (bytes > r->paid && !kl_charge_add(&r->charge, bytes - r->paid)) {
+        return false;
     }
     if (bytes < r->paid) {
         kl_charge_sub(&r->charge, r->paid - bytes);
@@ -444,25 +429,24 @@ static void rebind_query(struct kl_live__rerun *r) {
 
 /* ---- scheduling ---- */
 
-/* Starts the queued runs that may run now. A run keeps the reference to its subscription group that it acquired when it
- * was queued. */
-static void start_queued(struct kl_live__hub *h) {
-    for (struct kl_live__turn *t; (t = kl_live__turn_next(h)) != NULL;) {
-        struct kl_live__rerun *r = KL_CONTAINER_OF(t, struct kl_live__rerun, turn);
-        if (r->group->n_subs == 0) {
-            kl_live__turn_end(h, t);
-            set_run_state(r, IDLE);
-            kl_live__group_unhold(r->group);
-            continue;
-        }
-        set_run_state(r, RUNNING);
-        r->dirty = false;
-        remove_former_viewers(r);
-        r->run.query = query_of(r);
-        r->ran_ms = kl_clock_mono_ms();
-        r->pool_task = (struct kl_fair_task){.task.run = run_query};
-        kl_engine_pool_post_for(h->live->engine, &r->pool_task, kl_live__turn_user(t));
+/* A run keeps the hold on its subscription group that it acquired when it was queued. */
+static bool start_run(struct kl_live__turn *t) {
+    struct kl_live__rerun *r = KL_CONTAINER_OF(t, struct kl_live__rerun, turn);
+    if (r->group->n_subs == 0) {
+        set_run_state(r, IDLE);
+        kl_live__group_unhold(r->group);
+        return false;
     }
+    set_run_state(r, RUNNING);
+    r->dirty = false;
+    remove_former_viewers(r);
+    r->run.query = query_of(r);
+    r->ran_ms = kl_clock_mono_ms();
+    return true;
+}
+
+static void run_query(struct kl_live__turn *t) {
+    kl_live__refresh(&KL_CONTAINER_OF(t, struct kl_live__rerun, turn)->run);
 }
 
 static void schedule_eviction(struct kl_live__hub *h);
@@ -558,11 +542,9 @@ static void post_watches(struct kl_live__rerun *r) {
 
 /* Handles the end of a run on the event loop. Delivers the result, binds a stale plan again or reports the error, and
  * then schedules further runs. */
-static void on_run_done(struct kl_task *t) {
-    struct kl_live__rerun *r = KL_CONTAINER_OF(t, struct kl_live__rerun, task);
+static void finish_run(struct kl_live__turn *t) {
+    struct kl_live__rerun *r = KL_CONTAINER_OF(t, struct kl_live__rerun, turn);
     struct kl_live__hub *h = r->group->hub;
-    kl_live__hub_begin(h);
-    kl_live__turn_end(h, &r->turn);
     kl_count(&h->runs, 1);
     set_run_state(r, IDLE);
     if (r->run.rc == KL_OK) {
@@ -592,10 +574,8 @@ static void on_run_done(struct kl_task *t) {
     kl_live__frames_clear(&r->run.changes);
     kl_live__result_free(r->run.previous);
     r->run.previous = NULL;
-    start_queued(h); /* let waiting queries start before this one is queued again */
     schedule_run(r);
     kl_live__group_unhold(r->group);
-    kl_live__hub_end(h);
 }
 
 static void run_timer(struct kl_task *t) {
@@ -638,7 +618,6 @@ static void schedule_run(struct kl_live__rerun *r) {
         kl_live__group_hold(r->group);
         set_run_state(r, QUEUED);
         kl_live__turn_wait(h, &r->turn, choose_user(r->group));
-        start_queued(h);
     }
 }
 
@@ -708,6 +687,7 @@ static void begin_rerun(struct kl_live__group *g, struct kl_slice payer) {
     pthread_mutex_unlock(&h->lock);
     r->run.live = h->live;
     r->group = g;
+    r->turn = (struct kl_live__turn){.start = start_run, .run = run_query, .finish = finish_run};
     set_payer(r, payer);
     r->run.result = kl_live__result_new(p->row_key, p->n_row_key, h->live->options.max_result_bytes);
     g->on_unused = stop_watching;

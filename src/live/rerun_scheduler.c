@@ -1,13 +1,21 @@
-/* Decides which re-run query of an event loop is sent to the query pool next. Everything here runs on that loop.
+/* Decides which re-run query of an event loop is sent to the query pool next. Only run_turn runs in that pool.
  *
  * Each user has a queue, and the queues are served in round-robin order. Only a few runs are in the pool at a time, so
  * that other statements do not wait for thousands of them. A user with no active run may start one beyond that limit,
- * so that slow queries of other users do not stall it. */
+ * so that slow queries of other users do not stall it.
+ *
+ * A message makes the results of all members of a room stale, and switching threads costs about as much as updating one
+ * of them. Runs are therefore posted in batches, and only the last one of a batch wakes the loop. Each is still a task
+ * of its own, and a timer limits how long a slow one delays the delivery of the others. */
 #include "live/internal.h"
+
+#include "os/pool_limits.h"
+#include "storage/writer/state.h"
 
 #define RUNS_MAX 4 /* maximum number of concurrent runs per event loop */
 /* maximum number of concurrent runs per event loop when starting one for a user who has no active run */
 #define FIRST_RUNS_MAX 32
+#define BATCH_MS 2 /* maximum time for which a finished run waits for the rest of its batch */
 
 struct kl_live__run_queue {
     struct kl_live__run_queue *next; /* next queue in the hub's list of queues with waiting runs */
@@ -17,76 +25,174 @@ struct kl_live__run_queue {
     char user[];
 };
 
-size_t kl_live__turns_count(const struct kl_live__hub *h, struct kl_slice user) {
-    const struct kl_live__run_queue *q = kl_map_get(&h->run_queues, user);
-    return q != NULL ? q->n_waiting + q->n_running : 0;
-}
+static void dispatch(struct kl_live__hub *h);
 
-struct kl_slice kl_live__turn_user(const struct kl_live__turn *t) {
-    return kl_slice(t->queue->user, t->queue->user_len);
-}
+/* ---- the users' queues ---- */
 
-static void append_queue(struct kl_live__hub *h, struct kl_live__run_queue *q) {
+static struct kl_slice user_of(const struct kl_live__run_queue *q) { return kl_slice(q->user, q->user_len); }
+
+static void append_queue(struct kl_live__scheduler *s, struct kl_live__run_queue *q) {
     q->next = NULL;
-    *(h->first_queue != NULL ? &h->last_queue->next : &h->first_queue) = q;
-    h->last_queue = q;
+    *(s->first != NULL ? &s->last->next : &s->first) = q;
+    s->last = q;
 }
 
-void kl_live__turn_wait(struct kl_live__hub *h, struct kl_live__turn *t, struct kl_slice user) {
-    struct kl_live__run_queue *q = kl_map_get(&h->run_queues, user);
-    if (q == NULL) {
-        q = kl_xcalloc(1, sizeof(*q) + user.len);
-        q->user_len = user.len;
-        memcpy(q->user, user.ptr, user.len);
-        kl_map_put(&h->run_queues, user, q);
-    }
-    *t = (struct kl_live__turn){.queue = q};
-    *(q->n_waiting > 0 ? &q->last->next : &q->first) = t;
-    q->last = t;
-    if (q->n_waiting++ == 0) {
-        append_queue(h, q);
-    }
-}
-
-struct kl_live__turn *kl_live__turn_next(struct kl_live__hub *h) {
-    struct kl_live__run_queue *q = h->first_queue, *before = NULL;
-    if (h->n_runs >= FIRST_RUNS_MAX) {
+/* Returns the next run that may start and counts it as running, or returns NULL. */
+static struct kl_live__turn *next_turn(struct kl_live__scheduler *s) {
+    struct kl_live__run_queue *q = s->first, *before = NULL;
+    if (s->n_running >= FIRST_RUNS_MAX) {
         return NULL;
     }
-    while (q != NULL && h->n_runs >= RUNS_MAX && q->n_running > 0) {
+    while (q != NULL && s->n_running >= RUNS_MAX && q->n_running > 0) {
         before = q;
         q = q->next;
     }
     if (q == NULL) {
         return NULL;
     }
-    *(before != NULL ? &before->next : &h->first_queue) = q->next;
-    if (h->last_queue == q) {
-        h->last_queue = before;
+    *(before != NULL ? &before->next : &s->first) = q->next;
+    if (s->last == q) {
+        s->last = before;
     }
     struct kl_live__turn *t = q->first;
     q->first = t->next;
     q->n_running++;
-    h->n_runs++;
+    s->n_running++;
     if (--q->n_waiting > 0) {
-        append_queue(h, q);
+        append_queue(s, q);
     }
     return t;
 }
 
-void kl_live__turn_end(struct kl_live__hub *h, struct kl_live__turn *t) {
-    struct kl_live__run_queue *q = t->queue;
-    h->n_runs--;
+static void end_turn(struct kl_live__scheduler *s, struct kl_live__run_queue *q) {
+    s->n_running--;
     if (--q->n_running == 0 && q->n_waiting == 0) {
-        free(kl_map_del(&h->run_queues, kl_live__turn_user(t)));
+        free(kl_map_del(&s->queues, user_of(q)));
     }
-    t->queue = NULL;
+}
+
+/* ---- batches ---- */
+
+static void run_dispatch(struct kl_task *task) {
+    struct kl_live__hub *h = KL_CONTAINER_OF(task, struct kl_live__hub, scheduler.dispatch);
+    h->scheduler.is_posted = false;
+    dispatch(h);
+}
+
+/* Makes the event loop call dispatch after the tasks that it already has. Any thread. */
+static void request_dispatch(struct kl_live__hub *h) {
+    if (!atomic_exchange(&h->scheduler.is_posted, true)) {
+        h->scheduler.dispatch.run = run_dispatch;
+        kl_loop_post(h->loop, &h->scheduler.dispatch);
+    }
+}
+
+/* A run is listed before it tests n_silent, so it either wakes the loop or is found here. */
+static void run_timer(struct kl_task *task) {
+    struct kl_live__hub *h = KL_CONTAINER_OF(task, struct kl_live__hub, scheduler.timer.task);
+    h->scheduler.has_timer = false;
+    h->scheduler.n_silent = 0;
+    dispatch(h);
+}
+
+static void run_turn(struct kl_task *task) {
+    struct kl_live__turn *t = KL_CONTAINER_OF(task, struct kl_live__turn, pool_task.task);
+    struct kl_live__hub *h = t->hub;
+    t->run(t);
+
+    t->next = h->scheduler.finished;
+    while (!atomic_compare_exchange_weak(&h->scheduler.finished, &t->next, t)) {
+    }
+    if (h->scheduler.n_silent-- <= 0) {
+        request_dispatch(h);
+    }
+}
+
+/* Posts all runs that may start now to the query pool. */
+static void start_batch(struct kl_live__hub *h) {
+    struct kl_live__scheduler *s = &h->scheduler;
+    struct kl_task *first = NULL, **end = &first;
+    int64_t n = 0;
+    for (struct kl_live__turn *t; (t = next_turn(s)) != NULL;) {
+        struct kl_live__run_queue *q = t->queue;
+        if (!t->start(t)) {
+            end_turn(s, q);
+            continue;
+        }
+        t->pool_task = (struct kl_fair_task){.task.run = run_turn, .owner = kl_slice_hash(user_of(q))};
+        *end = &t->pool_task.task;
+        end = &(*end)->next;
+        n++;
+    }
+
+    if (n > 1) {
+        s->n_silent = n - 1;
+    }
+    if (n > 1 && !s->has_timer) {
+        s->has_timer = true;
+        s->timer.task.run = run_timer;
+        kl_loop_post_later(h->loop, &s->timer, BATCH_MS);
+    }
+    if (n > 0) {
+        kl_pool_post_fair_list(h->live->engine->pool, KL_CONTAINER_OF(first, struct kl_fair_task, task));
+    }
+}
+
+/* Delivers the results of the finished runs, and starts the next batch. */
+static void dispatch(struct kl_live__hub *h) {
+    struct kl_live__scheduler *s = &h->scheduler;
+    if (s->has_timer && s->n_silent <= 0) {
+        s->has_timer = false;
+        kl_loop_cancel(h->loop, &s->timer);
+    }
+
+    kl_live__hub_begin(h);
+    s->is_dispatching = true;
+    for (struct kl_live__turn *t = atomic_exchange(&s->finished, NULL), *next; t != NULL; t = next) {
+        next = t->next;
+        end_turn(s, t->queue);
+        t->finish(t);
+    }
+    start_batch(h);
+    s->is_dispatching = false;
+    kl_live__hub_end(h);
+}
+
+/* ---- interface ---- */
+
+size_t kl_live__turns_count(const struct kl_live__hub *h, struct kl_slice user) {
+    const struct kl_live__run_queue *q = kl_map_get(&h->scheduler.queues, user);
+    return q != NULL ? q->n_waiting + q->n_running : 0;
+}
+
+void kl_live__turn_wait(struct kl_live__hub *h, struct kl_live__turn *t, struct kl_slice user) {
+    struct kl_live__scheduler *s = &h->scheduler;
+    struct kl_live__run_queue *q = kl_map_get(&s->queues, user);
+    if (q == NULL) {
+        q = kl_xcalloc(1, sizeof(*q) + user.len);
+        q->user_len = user.len;
+        memcpy(q->user, user.ptr, user.len);
+        kl_map_put(&s->queues, user, q);
+    }
+    t->hub = h;
+    t->queue = q;
+    t->next = NULL;
+    *(q->n_waiting > 0 ? &q->last->next : &q->first) = t;
+    q->last = t;
+    if (q->n_waiting++ == 0) {
+        append_queue(s, q);
+    }
+
+    /* At the limit, the end of a run starts the next batch. */
+    if (!s->is_dispatching && s->n_running < FIRST_RUNS_MAX) {
+        request_dispatch(h);
+    }
 }
 
 void kl_live__turns_free(struct kl_live__hub *h) {
     const struct kl_map_entry *en;
-    for (size_t it = 0; (en = kl_map_next(&h->run_queues, &it)) != NULL;) {
+    for (size_t it = 0; (en = kl_map_next(&h->scheduler.queues, &it)) != NULL;) {
         free(en->value);
     }
-    kl_map_deinit(&h->run_queues);
+    kl_map_deinit(&h->scheduler.queues);
 }

@@ -504,8 +504,9 @@ static enum kl_rc post(struct kl_pool *p, struct kl_task *t, const struct kl_fai
     return rc;
 }
 
-/* Queues a task regardless of the capacity. A task that is posted after the workers have exited never runs. */
-static void post_always(struct kl_pool *p, struct kl_task *t, const struct kl_fair_task *fair) {
+/* Queues a list of tasks regardless of the capacity. A task that is posted after the workers have exited never runs.
+ * One wakeup is enough, because a worker that starts a task wakes the next one. */
+static void post_always(struct kl_pool *p, struct kl_task *first, bool is_fair) {
     pthread_mutex_lock(&p->lock);
     while (
         !p->closed && !ensure_threads(p)) { /* retry until a thread can be started, because the task must not be lost */
@@ -513,20 +514,31 @@ static void post_always(struct kl_pool *p, struct kl_task *t, const struct kl_fa
         usleep(10000);
         pthread_mutex_lock(&p->lock);
     }
-    kl_os__fair_queue_put(&p->tasks, t, fair, false);
+    for (struct kl_task *t = first, *next; t != NULL; t = next) {
+        next = t->next;
+        kl_os__fair_queue_put(&p->tasks, t, is_fair ? KL_CONTAINER_OF(t, struct kl_fair_task, task) : NULL, false);
+    }
     wake_for_task(p);
     pthread_mutex_unlock(&p->lock);
 }
 
 enum kl_rc kl_pool_post(struct kl_pool *p, struct kl_task *t) { return post(p, t, NULL, true); }
 
-void kl_pool_post_always(struct kl_pool *p, struct kl_task *t) { post_always(p, t, NULL); }
+void kl_pool_post_always(struct kl_pool *p, struct kl_task *t) {
+    t->next = NULL;
+    post_always(p, t, false);
+}
 
 enum kl_rc kl_pool_post_fair(struct kl_pool *p, struct kl_fair_task *t) { return post(p, &t->task, t, false); }
 
 enum kl_rc kl_pool_post_trusted(struct kl_pool *p, struct kl_fair_task *t) { return post(p, &t->task, t, true); }
 
-void kl_pool_post_fair_always(struct kl_pool *p, struct kl_fair_task *t) { post_always(p, &t->task, t); }
+void kl_pool_post_fair_always(struct kl_pool *p, struct kl_fair_task *t) {
+    t->task.next = NULL;
+    post_always(p, &t->task, true);
+}
+
+void kl_pool_post_fair_list(struct kl_pool *p, struct kl_fair_task *first) { post_always(p, &first->task, true); }
 
 size_t kl_pool_queued(struct kl_pool *p) {
     pthread_mutex_lock(&p->lock);

@@ -13,6 +13,8 @@
 
 /* Works like kl_pool_post_fair, and treats the owner as trusted for as long as it has tasks. */
 enum kl_rc kl_pool_post_trusted(struct kl_pool *p, struct kl_fair_task *t) KL_MUST_CHECK;
+/* Works like kl_pool_post_fair_always for a list that task.next links, and wakes the workers only once. */
+void kl_pool_post_fair_list(struct kl_pool *p, struct kl_fair_task *first);
 /* Allows the pool to preempt the calling task, unless its owner is trusted. The deadlines whose cancellation flag is
  * `cancelled` then expire on this thread (base/preemption.h). The caller must be a pool thread. */
 void kl_pool_allow_preemption(const _Atomic bool *cancelled);

@@ -114,6 +114,25 @@ test('system.live explains complete runs, and an error outside the result does n
   await watcher.socket.close();
 });
 
+test("maintained state counts toward its user's memory, and only toward that user's", async (t) => {
+  const small = await Server.start({ config: { ...config, 'limits.user_memory_bytes': 16 << 20 } });
+  t.after(() => small.stop());
+  const admin = small.root();
+  await createChat(admin);
+  // Each result has one row, but its state includes the 5 MB before the offset.
+  const page = (i: number) => `SELECT id, repeat(body, 17000) AS long FROM c.messages ORDER BY id LIMIT 1 OFFSET ${i}`;
+  const amy = await Watcher.open(await small.createUser('amy'), [100, 101, 102, 103, 104, 105].map(page));
+  const ben = await Watcher.open(await small.createUser('ben'), [page(100)]);
+  await admin.ok(post(0, 1));
+  await Promise.all([amy.check('an insert'), ben.check('an insert')]);
+
+  const reasons = async (user: string) =>
+    (await admin.rows('SELECT fallback_reason FROM system.live WHERE user_id = $1', [user])).flat();
+  const fallbacks = (await reasons('amy')).filter((reason) => reason === 'needs too much memory').length;
+  assert.equal(fallbacks, 5, 'the state leaves half of the memory to statements');
+  assert.deepEqual(await reasons('ben'), [null]);
+});
+
 test('a member receives nothing from a shared result after the commit that removes the member', async () => {
   for (const [removed, name] of NAMES.entries()) {
     await createChat(root);
