@@ -13,6 +13,7 @@ from typing import Any, Generic
 
 import msgspec
 
+from ._errors import KalamError
 from ._values import Decoder, Json, Model, Row, decode, decoders, to_model, type_name
 
 
@@ -61,16 +62,23 @@ class Rows(Generic[Model]):
         self._loaded = False
 
     def apply(self, message: Json) -> bool:
-        """Applies a message, and returns True if the rows are now a consistent result."""
+        """Applies a message, and returns True if the rows are now a consistent result.
+
+        Raises a retryable KalamError if the subscription must start again, from `position`.
+        """
         if message["type"] == "subscription_ack":
             self._begin(message)
             return False
         rows, old_values = message.get("rows", ()), message.get("old_values", ())
         for values, old in itertools.zip_longest(rows, old_values):
             if "appended" in message and not self._is_unique:  # A delta omits the long values of the old row.
-                old = next(equal[0].row for equal in self._entries.values() if old.items() <= equal[0].row.items())
+                known = (equal[0].row for equal in self._entries.values())
+                old = next((row for row in known if old.items() <= row.items()), None)
             previous = self._take({"_seq": old.get("_prev_seq")} if self._by_version else old) if old else None
-            if previous and "appended" in message:
+            if "appended" in message:
+                if previous is None:
+                    self.position = None
+                    raise KalamError("SUBSCRIPTION_FAILED", "received a delta for an unknown row", retryable=True)
                 values |= {name: previous.row[name] + text for name, text in message["appended"].items()}
             if values is not None:
                 self._add(values, previous)

@@ -83,6 +83,16 @@ async def test_a_failure_of_the_token_function_is_retried(admin: Kalam, proxy: P
     assert not outcomes
 
 
+@pytest.mark.parametrize("columns", ["id, body", "body"])
+async def test_delta_for_unknown_row_reloads(db: AsyncKalam, table: str, columns: str) -> None:
+    await db.execute(f"INSERT INTO {table} (id, body) VALUES (1, repeat('a', 100)), (2, 'b')")
+    sql = f"SELECT {columns} FROM {table} ORDER BY id"
+    async with db.watch(sql) as live:
+        live._rows._entries.clear()
+        await db.execute(f"UPDATE {table} SET body = body || 'c' WHERE id = 1")
+        await reach(live, await db.sql(sql))
+
+
 @pytest.mark.parametrize("columns", ["id, body", "body", "id + 1 AS n, body"])
 async def test_appended_text(db: AsyncKalam, table: str, columns: str) -> None:
     await db.execute(f"INSERT INTO {table} (id, body) VALUES (1, repeat('a', 100)), (2, repeat('a', 100))")
