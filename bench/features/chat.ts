@@ -1,9 +1,9 @@
 // Measures the CPU time of the writes in examples/chat, and of a message in a room's account. The schemas are those of
 // the guides. Each room has eight members, and each member has a subscription to its messages.
 //
-//   make bench NAME=chat [ARGS='writes queries sustained']
+//   make bench NAME=chat [ARGS='writes queries effects sustained']
 //
-// lib/chat_queries.ts has the parts `queries` and `sustained`.
+// lib/chat_queries.ts has the parts `queries`, `effects` and `sustained`.
 // The first run of `writes` uses one server. In the second, all users are in group 1 of two groups with one node each.
 import assert from 'node:assert/strict';
 import { blocks } from '../../sdk/test/lib/documents.js';
@@ -13,7 +13,7 @@ import { startEightShards } from '../../tests/it/lib/moves.js';
 import { eventually } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
 import { Socket } from '../../tests/it/lib/ws.js';
-import { measureQueries, measureSustained } from '../lib/chat_queries.js';
+import { measureQueries, measureSideEffects, measureSustained } from '../lib/chat_queries.js';
 
 const ROOMS = 8;
 const MEMBERS = 8;
@@ -114,6 +114,7 @@ async function measureWrites(): Promise<void> {
 const parts: Record<string, () => Promise<void>> = {
   writes: measureWrites,
   queries: measureQueries,
+  effects: measureSideEffects,
   sustained: measureSustained,
 };
 for (const name of process.argv.length > 2 ? process.argv.slice(2) : Object.keys(parts)) {

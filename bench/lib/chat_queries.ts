@@ -2,6 +2,7 @@
 import assert from 'node:assert/strict';
 import { blocks } from '../../sdk/test/lib/documents.js';
 import type { Client } from '../../tests/it/lib/http.js';
+import { scrape } from '../../tests/it/lib/metrics.js';
 import { Random, sleep } from '../../tests/it/lib/random.js';
 import { releaseBinary, Server } from '../../tests/it/lib/server.js';
 import { Socket } from '../../tests/it/lib/ws.js';
@@ -10,6 +11,7 @@ const ROOMS_PER_USER = 30;
 const UNREAD = 20;
 const P99_MS = 200;
 const STEP_SECONDS = 5;
+const SAMPLES = 201;
 const POST = 'INSERT INTO team.messages (room, body) VALUES ($1, $2)';
 
 const newest = (room: number) =>
@@ -19,8 +21,10 @@ const inbox = `SELECT r.id, r.name, last.body,
   FROM team.members m JOIN team.rooms r ON r.id = m.room
   LEFT JOIN LATERAL (SELECT id, body FROM team.messages WHERE room = r.id ORDER BY id DESC LIMIT 1) last ON TRUE
   WHERE m.user_id = CURRENT_USER() ORDER BY last.id DESC NULLS LAST LIMIT 20`;
+const plainFilter = 'SELECT id, sender, body FROM team.messages WHERE room = 0';
 const queries = {
-  'plain filter': 'SELECT id, sender, body FROM team.messages WHERE room = 0',
+  'plain filter': plainFilter,
+  'with reactions': [plainFilter, 'SELECT * FROM team.likes WHERE message = 1000'],
   'newest 50': newest(0),
   'newest 50 with senders': `SELECT m.id, p.name, m.body FROM team.messages m JOIN team.people p ON p.id = m.sender
     WHERE m.room = 0 ORDER BY m.id DESC LIMIT 50`,
@@ -38,6 +42,8 @@ async function startChat(size: { users: number; online: number; rooms: number; m
     ALTER TABLE team.members ADD COLUMN seen BIGINT;
     DROP INDEX team.messages_by_room;
     CREATE INDEX ON team.messages (room, id);
+    CREATE TABLE team.likes (message BIGINT, user_id TEXT, PRIMARY KEY (message, user_id));
+    CREATE POLICY see ON team.likes USING (EXISTS (SELECT FROM team.messages m WHERE m.id = message));
     INSERT INTO team.people SELECT 'u' || u, 'User ' || u FROM generate_series(0, ${users - 1}) u;
     INSERT INTO team.rooms SELECT r, 'Room ' || r, 'root' FROM generate_series(0, ${rooms - 1}) r;
     INSERT INTO team.members SELECT i % ${rooms}, 'u' || i / ${ROOMS_PER_USER}, ${(messagesPerRoom - UNREAD) * rooms}
@@ -63,6 +69,17 @@ async function listen(client: Client, sqls: string[], receive: (text: string) =>
   return socket;
 }
 
+/** Returns the median of the server's CPU time for `work`, in milliseconds. */
+async function medianCpuMs(server: Server, work: (i: number) => Promise<unknown>): Promise<number> {
+  const costs: number[] = [];
+  for (let i = 0; i < SAMPLES; i++) {
+    const before = server.threadCpuNs();
+    await work(i);
+    costs.push((server.threadCpuNs() - before) / 1e6);
+  }
+  return costs.sort((a, b) => a - b)[SAMPLES >> 1];
+}
+
 /** Prints the server's CPU time for a message in a room with 100 subscribers, who all watch one kind of query. */
 export async function measureQueries(): Promise<void> {
   const { server, root, clients } = await startChat({ users: 500, online: 100, rooms: 1000, messagesPerRoom: 100 });
@@ -75,22 +92,53 @@ export async function measureQueries(): Promise<void> {
     let waiting = 0;
     let delivered = () => {};
     const receive = (text: string) => void (!text.includes('"has_more":true') && --waiting === 0 && delivered());
-    const sockets = await Promise.all(clients.map((client) => listen(client, [sql], receive)));
-    const costs: number[] = [];
-    for (let i = 0; i < 61; i++) {
-      const before = server.threadCpuNs();
+    const sockets = await Promise.all(clients.map((client) => listen(client, [sql].flat(), receive)));
+    const median = await medianCpuMs(server, (i) => {
       waiting = sockets.length;
-      await Promise.all([
-        new Promise<void>((done) => (delivered = done)),
-        clients[i].ok(POST, [0, `${i}`.padEnd(100)]),
-      ]);
-      costs.push((server.threadCpuNs() - before) / 1e6);
-    }
-    const median = costs.sort((a, b) => a - b)[30];
+      const delivery = new Promise<void>((done) => (delivered = done));
+      return Promise.all([delivery, clients[i % clients.length].ok(POST, [0, `${i}`.padEnd(100)])]);
+    });
     plain ||= median;
     console.log(`  ${label.padEnd(24)}${median.toFixed(1).padStart(6)} ms${(median / plain).toFixed(1).padStart(7)}`);
     await Promise.all(sockets.map((socket) => socket.close()));
   }
+  await server.stop();
+}
+
+/** Prints what writes cost if they concern none of 500 subscribers, and what a streamed answer costs. */
+export async function measureSideEffects(): Promise<void> {
+  const { server, root, clients } = await startChat({ users: 500, online: 500, rooms: 1000, messagesPerRoom: 100 });
+  await root.ok("INSERT INTO team.rooms VALUES (-1, 'Unwatched', 'root')");
+  const metric = async (name: string) => (await scrape(server.url)).get(name);
+  const rename = (i: number) => root.ok('UPDATE team.rooms SET name = $1 WHERE id = -1', [`Name ${i}`]);
+  const alone = await medianCpuMs(server, rename);
+  const sockets: Socket[] = [];
+  for (const client of clients) sockets.push(await listen(client, ['SELECT * FROM team.rooms', inbox], () => {}));
+  const watched = await medianCpuMs(server, rename);
+  console.log(`Renaming a room: ${alone.toFixed(2)} ms, and ${watched.toFixed(2)} ms with 500 unconcerned subscribers`);
+
+  const runs = await metric('live_runs_total');
+  await root.ok("INSERT INTO team.messages (room, body) SELECT -1, 'bulk' FROM generate_series(1, 35000)");
+  await sleep(P99_MS);
+  console.log(`35,000 rows in that room: ${(await metric('live_runs_total')) - runs} runs of inboxes`);
+  sockets.forEach((socket) => socket.drop());
+
+  await root.all(`CREATE TABLE team.answers (id INT PRIMARY KEY, body TEXT);
+    INSERT INTO team.answers SELECT i, 'hello' FROM generate_series(1, 5000) i`);
+  const socket = await Socket.open(root, { path: '/v1/ws' });
+  socket.subscribe('answer', 'SELECT * FROM team.answers WHERE id = 1', { deltas: true });
+  await socket.sync();
+  let largest = 0;
+  socket.ws.removeAllListeners('message').on('message', (data: Buffer) => (largest = Math.max(largest, data.length)));
+  const cached: number[] = [];
+  for (let i = 0; i < 10_000; i++) {
+    await root.ok('UPDATE team.answers SET body = body || $1 WHERE id = 1', ['four']);
+    if (i % 20 > 0) continue;
+    await root.ok("SELECT count(*) FROM team.answers WHERE body LIKE 'h%'");
+    cached.push(await metric('resident_bytes'));
+  }
+  const growth = ((Math.max(...cached) - cached[0]) / 2 ** 20).toFixed(1);
+  console.log(`10,000 appends to a row: the cache grows by ${growth} MB, and the largest event has ${largest} bytes`);
   await server.stop();
 }
 
