@@ -1,8 +1,10 @@
 /* Resource usage of the process, from /proc and system calls. A value that cannot be read is reported as 0, because
  * these metrics are only informational. */
+#include "os/connections.h"
 #include "os/internal.h"
 
 #include <dirent.h>
+#include <poll.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <sys/resource.h>
@@ -12,6 +14,10 @@
 #include <unistd.h>
 
 #define RESERVED_FILES 1024
+#define PROBED_FILES 256 /* descriptors that one call of poll() examines */
+
+/* The address family of each registered connection by descriptor, or AF_UNSPEC. */
+static _Atomic uint8_t connections[1 << 20];
 
 uint64_t kl_process_file_limit(void) {
     struct rlimit limit;
@@ -139,15 +145,15 @@ static uint64_t count_entries(const char *path) {
     return n;
 }
 
-/* Returns the number of open file descriptors. Since Linux 6.2, this is the size of /proc/self/fd. On older kernels the
- * entries are counted, excluding the descriptor used for counting. */
+/* Returns the number of open file descriptors. Since Linux 6.2, this is the size of /proc/self/fd. */
 static uint64_t count_files(void) {
     struct stat st;
     if (stat("/proc/self/fd", &st) == 0 && st.st_size > 0) {
         return (uint64_t)st.st_size;
     }
-    uint64_t n = count_entries("/proc/self/fd");
-    return n > 0 ? n - 1 : 0;
+    struct kl_process_files f;
+    kl_process_files(&f);
+    return f.regular + f.directories + f.unix_sockets + f.ipv4_sockets + f.ipv6_sockets + f.others;
 }
 
 void kl_process_stats(struct kl_process_stats *ret) {
@@ -156,10 +162,25 @@ void kl_process_stats(struct kl_process_stats *ret) {
     read_machine_memory(ret);
 }
 
-static void add_socket(struct kl_process_files *ret, int fd) {
+static int socket_family(int fd) {
     struct sockaddr_storage address;
     socklen_t size = sizeof address;
-    int family = getsockname(fd, (struct sockaddr *)&address, &size) == 0 ? address.ss_family : AF_UNSPEC;
+    return getsockname(fd, (struct sockaddr *)&address, &size) == 0 ? address.ss_family : AF_UNSPEC;
+}
+
+void kl_process_add_connection(int fd) {
+    if ((size_t)fd < KL_LEN(connections)) {
+        connections[fd] = (uint8_t)socket_family(fd);
+    }
+}
+
+void kl_process_remove_connection(int fd) {
+    if ((size_t)fd < KL_LEN(connections)) {
+        connections[fd] = AF_UNSPEC;
+    }
+}
+
+static void add_socket(struct kl_process_files *ret, int family) {
     ret->unix_sockets += family == AF_UNIX;
     ret->ipv4_sockets += family == AF_INET;
     ret->ipv6_sockets += family == AF_INET6;
@@ -175,25 +196,48 @@ static void add_file(struct kl_process_files *ret, int fd) {
     } else if (S_ISDIR(st.st_mode)) {
         ret->directories++;
     } else if (S_ISSOCK(st.st_mode)) {
-        add_socket(ret, fd);
+        add_socket(ret, socket_family(fd));
     } else {
         ret->others++;
     }
 }
 
+/* Returns the size of the kernel's descriptor table, which exceeds every open descriptor. */
+static size_t descriptor_table_size(void) {
+    char line[256];
+    size_t size = 0;
+    FILE *f = fopen("/proc/self/status", "re");
+    if (f != NULL) {
+        while (fgets(line, sizeof line, f) != NULL && sscanf(line, "FDSize: %zu", &size) != 1) {
+        }
+        fclose(f);
+    }
+    return size;
+}
+
+/* Finds the unregistered descriptors with poll(), because listing /proc/self/fd is slow with many connections. */
 void kl_process_files(struct kl_process_files *ret) {
     *ret = (struct kl_process_files){0};
-    DIR *dir = opendir("/proc/self/fd");
-    if (dir == NULL) {
-        return;
-    }
-    for (struct dirent *d = readdir(dir); d != NULL; d = readdir(dir)) {
-        int fd = (int)strtol(d->d_name, NULL, 10);
-        if (d->d_name[0] != '.' && fd != dirfd(dir)) {
-            add_file(ret, fd);
+    size_t end = descriptor_table_size(), step = KL_MIN(kl_process_file_limit(), (uint64_t)PROBED_FILES);
+    for (size_t fd = 0; fd < end && step > 0;) {
+        struct pollfd unknown[PROBED_FILES];
+        size_t n = 0;
+        for (; fd < end && n < step; fd++) {
+            int family = fd < KL_LEN(connections) ? connections[fd] : AF_UNSPEC;
+            if (family != AF_UNSPEC) {
+                add_socket(ret, family);
+            } else {
+                unknown[n++] = (struct pollfd){.fd = (int)fd};
+            }
+        }
+
+        bool is_probed = poll(unknown, n, 0) >= 0;
+        for (size_t i = 0; is_probed && i < n; i++) {
+            if (!(unknown[i].revents & POLLNVAL)) {
+                add_file(ret, unknown[i].fd);
+            }
         }
     }
-    closedir(dir);
 }
 
 static int64_t us_of(struct timeval t) { return (int64_t)t.tv_sec * 1000000 + t.tv_usec; }

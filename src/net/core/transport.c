@@ -9,6 +9,7 @@
  *
  * A callback may close any transport. Events that were fetched for that transport but not yet handled are dropped. */
 #include "net/core/internal.h"
+#include "os/connections.h"
 
 #include <errno.h>
 #include <netinet/in.h>
@@ -273,6 +274,7 @@ bool kl_net__transport_accept(struct kl_net__transport *w, int fd) {
     }
     set_option(fd, IPPROTO_TCP, TCP_NODELAY, 1);
     w->incoming = true;
+    kl_process_add_connection(fd);
     kl_net__count_up(&n->connections, &n->connections_peak);
     return true;
 }
@@ -283,6 +285,7 @@ bool kl_net__transport_connect(struct kl_net__transport *w, const struct addrinf
         SSL_free(tls);
         return false;
     }
+    kl_process_add_connection(w->fd);
     w->tls = tls;
     w->state = KL_TRANSPORT_HANDSHAKE_WRITE; /* if the connection is refused, the handshake's first write fails */
     set_option(w->fd, IPPROTO_TCP, TCP_NODELAY, 1);
@@ -317,6 +320,7 @@ void kl_net__transport_close(struct kl_net__transport *w) {
     w->tls = NULL;
     /* close() alone would leave the registration in place while any other reference to the socket exists. */
     (void)watch(w, EPOLL_CTL_DEL);
+    kl_process_remove_connection(w->fd);
     close(w->fd);
     if (w->incoming) {
         atomic_fetch_sub_explicit(&w->loop->net->connections, 1, memory_order_relaxed);

@@ -5,9 +5,13 @@
 #include <stdint.h>
 #include <cmocka.h>
 
+#include "os/connections.h"
 #include "os/os.h"
 
+#include <fcntl.h>
 #include <sys/resource.h>
+#include <sys/socket.h>
+#include <unistd.h>
 
 static void metrics(void **state) {
     (void)state;
@@ -20,6 +24,26 @@ static void metrics(void **state) {
     assert_int_equal(p.files, f.regular + f.directories + f.unix_sockets + f.ipv4_sockets + f.ipv6_sockets + f.others);
     assert_in_range(kl_process_rss_bytes(), 1, p.virtual_bytes);
     assert_true(kl_process_cpu_us() > 0);
+}
+
+/* Checks that a registered descriptor is not examined, by replacing its socket with a directory. */
+static void registered_connections(void **state) {
+    (void)state;
+    struct kl_process_files before, after;
+    int directory = open("/", O_RDONLY | O_CLOEXEC), low = socket(AF_INET, SOCK_STREAM | SOCK_CLOEXEC, 0);
+    kl_process_files(&before);
+    int fd = fcntl(low, F_DUPFD_CLOEXEC, 700);
+    kl_process_add_connection(fd);
+    assert_int_equal(dup2(directory, fd), fd);
+    kl_process_files(&after);
+    assert_true(after.ipv4_sockets == before.ipv4_sockets + 1 && after.directories == before.directories);
+
+    kl_process_remove_connection(fd);
+    kl_process_files(&after);
+    assert_true(after.ipv4_sockets == before.ipv4_sockets && after.directories == before.directories + 1);
+    close(fd);
+    close(low);
+    close(directory);
 }
 
 /* Checks that the memory limit is at most the machine's memory, and that it honors RLIMIT_DATA. */
@@ -55,7 +79,7 @@ static void durations(void **state) {
 }
 
 int main(void) {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(metrics), cmocka_unit_test(memory_limit), cmocka_unit_test(durations)};
+    const struct CMUnitTest tests[] = {cmocka_unit_test(metrics), cmocka_unit_test(registered_connections),
+        cmocka_unit_test(memory_limit), cmocka_unit_test(durations)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
