@@ -4,13 +4,16 @@
 import assert from 'node:assert/strict';
 import { execFile } from 'node:child_process';
 import { writeFileSync } from 'node:fs';
+import { Agent, request } from 'node:http';
 import { join } from 'node:path';
+import { text } from 'node:stream/consumers';
 import { promisify } from 'node:util';
 import { build, makeTempDir, releaseBinary, Server } from '../../tests/it/lib/server.js';
 import { compare } from '../lib/compare.js';
 
 const CLIENTS = 64;
 const INSERTS = 500; // for each client in one round
+const SESSIONS = 8000;
 
 async function run(program: string, options: Record<string, string | number>): Promise<void> {
   const args = Object.entries(options).flatMap(([name, value]) => [`--${name}`, `${value}`]);
@@ -45,7 +48,41 @@ async function shards(): Promise<void> {
   await Promise.all([few.server.stop(), many.server.stop()]);
 }
 
-const parts: Record<string, () => Promise<void>> = { shards };
+async function sessions(): Promise<void> {
+  const server = await Server.start({
+    binary: releaseBinary,
+    config: { 'auth.allow_anonymous': true, 'server.workers': 1 },
+  });
+  await server.root().all(`
+    CREATE SHARED TABLE rooms (id INT PRIMARY KEY, name TEXT);
+    INSERT INTO rooms VALUES (1, 'lobby');
+    CREATE POLICY everyone ON rooms FOR SELECT USING (true)`);
+  const agent = new Agent({ keepAlive: true, maxSockets: CLIENTS });
+  const post = (path: string, body = '', headers = {}) =>
+    new Promise<string>((resolve, reject) => {
+      const options = { agent, method: 'POST', headers: { 'content-type': 'application/json', ...headers } };
+      request(`${server.url}/v1/api/${path}`, options, (response) => resolve(text(response)))
+        .on('error', reject)
+        .end(body);
+    });
+  const logins = await Promise.all(Array.from({ length: SESSIONS }, () => post('auth/anonymous')));
+  const headers = logins.map((login) => ({ authorization: `Bearer ${JSON.parse(login).access_token}` }));
+  const query = JSON.stringify({ sql: 'SELECT name FROM rooms WHERE id = 1' });
+
+  async function lookUp(users: number): Promise<number> {
+    const before = server.threadCpuNs();
+    await Promise.all(headers.map(async (_, i) => assert.match(await post('sql', query, headers[i % users]), /lobby/)));
+    return (server.threadCpuNs() - before) / 1000 / SESSIONS;
+  }
+  await compare('CPU time per key lookup (target: 1.3)', {
+    '8 sessions': () => lookUp(8),
+    [`${SESSIONS} sessions`]: () => lookUp(SESSIONS),
+  });
+  agent.destroy();
+  await server.stop();
+}
+
+const parts: Record<string, () => Promise<void>> = { shards, sessions };
 for (const name of process.argv.length > 2 ? process.argv.slice(2) : Object.keys(parts)) {
   assert.ok(name in parts, `the parts are ${Object.keys(parts).join(', ')}`);
   await parts[name]();

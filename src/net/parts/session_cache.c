@@ -1,16 +1,19 @@
-/* A direct-mapped cache of verified credentials with 1,024 slots. A key's hash selects its slot, and a new entry
- * replaces the old one. Memory is therefore bounded (keys longer than KEY_MAX bytes are not cached), and a lookup is
- * one comparison of the whole key. A miss costs a signature check and a read of the user, but never causes a wrong
- * result. */
+/* A cache of verified credentials: a chained hash table that grows until its entries use BYTES_MAX, and then evicts the
+ * least recently used ones. Keys longer than KEY_MAX bytes are not cached. A miss costs a signature check and a read of
+ * the user, but never causes a wrong result. */
 #include "net/parts/parts.h"
 
 #include <openssl/crypto.h>
 #include <stdlib.h>
+#include <sys/queue.h>
 
-#define SLOTS 1024
+#define BUCKETS 16384
+#define BYTES_MAX ((size_t)16 << 20)
 #define KEY_MAX 4096
 
 struct entry {
+    LIST_ENTRY(entry) in_bucket;
+    TAILQ_ENTRY(entry) by_use;
     uint64_t hash, generation;
     /* minute_s is the time of the last cache hit that was reported as the first in its minute (first_in_minute). */
     int64_t expires_s, minute_s;
@@ -20,11 +23,15 @@ struct entry {
 };
 
 struct kl_session_cache {
-    struct entry *slots[SLOTS];
+    TAILQ_HEAD(, entry) by_use; /* the least recently used entry is first */
+    size_t bytes;
+    LIST_HEAD(, entry) buckets[BUCKETS];
 };
 
 struct kl_session_cache *kl_session_cache_new(void) {
-    return kl_xcalloc(1, sizeof(struct kl_session_cache));
+    struct kl_session_cache *c = kl_xcalloc(1, sizeof *c);
+    TAILQ_INIT(&c->by_use);
+    return c;
 }
 
 /* Compares two byte strings in constant time, one word at a time. */
@@ -42,30 +49,48 @@ static bool same(const char *a, const char *b, size_t n) {
     return differ == 0;
 }
 
-static void drop(struct entry *e) {
-    if (e) {
-        OPENSSL_cleanse(e->bytes, e->key_len);
-        free(e);
+static size_t entry_bytes(const struct entry *e) { return sizeof *e + e->key_len + e->user_len + e->claims_len; }
+
+static void drop(struct kl_session_cache *c, struct entry *e) {
+    LIST_REMOVE(e, in_bucket);
+    TAILQ_REMOVE(&c->by_use, e, by_use);
+    c->bytes -= entry_bytes(e);
+    OPENSSL_cleanse(e->bytes, e->key_len);
+    free(e);
+}
+
+/* Evicts the least recently used entries until the others fit in `bytes`. */
+static void shrink(struct kl_session_cache *c, size_t bytes) {
+    for (struct entry *e = TAILQ_FIRST(&c->by_use), *next; c->bytes > bytes; e = next) {
+        next = TAILQ_NEXT(e, by_use);
+        drop(c, e);
     }
+}
+
+static struct entry *find(struct kl_session_cache *c, struct kl_slice key, uint64_t hash) {
+    struct entry *e = LIST_FIRST(&c->buckets[hash % BUCKETS]);
+    while (e && (e->hash != hash || e->key_len != key.len || !same(e->bytes, key.ptr, key.len))) {
+        e = LIST_NEXT(e, in_bucket);
+    }
+    return e;
 }
 
 void kl_session_cache_free(struct kl_session_cache *c) {
     if (!c) {
         return;
     }
-    for (size_t i = 0; i < SLOTS; i++) {
-        drop(c->slots[i]);
-    }
+    shrink(c, 0);
     free(c);
 }
 
 bool kl_session_cache_get(
     struct kl_session_cache *c, struct kl_slice key, int64_t now_s, struct kl_cached_session *ret) {
-    uint64_t hash = kl_slice_hash(key);
-    struct entry *e = c->slots[hash % SLOTS];
-    if (!e || e->hash != hash || now_s >= e->expires_s || e->key_len != key.len || !same(e->bytes, key.ptr, key.len)) {
+    struct entry *e = find(c, key, kl_slice_hash(key));
+    if (!e || now_s >= e->expires_s) {
         return false;
     }
+    TAILQ_REMOVE(&c->by_use, e, by_use);
+    TAILQ_INSERT_TAIL(&c->by_use, e, by_use);
     *ret = (struct kl_cached_session){.user = kl_slice(e->bytes + e->key_len, e->user_len),
         .claims = kl_slice(e->bytes + e->key_len + e->user_len, e->claims_len),
         .grant = e->grant,
@@ -94,6 +119,13 @@ void kl_session_cache_put(struct kl_session_cache *c, struct kl_slice key, const
     if (s->claims.len > 0) {
         memcpy(e->bytes + key.len + s->user.len, s->claims.ptr, s->claims.len);
     }
-    drop(c->slots[hash % SLOTS]);
-    c->slots[hash % SLOTS] = e;
+
+    struct entry *old = find(c, key, hash);
+    LIST_INSERT_HEAD(&c->buckets[hash % BUCKETS], e, in_bucket);
+    TAILQ_INSERT_TAIL(&c->by_use, e, by_use);
+    c->bytes += entry_bytes(e);
+    if (old) {
+        drop(c, old);
+    }
+    shrink(c, BYTES_MAX);
 }

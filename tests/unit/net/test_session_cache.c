@@ -51,19 +51,21 @@ static void caches_and_invalidates(void **state) {
 static void distinguishes_credentials(void **state) {
     struct kl_session_cache *c = kl_session_cache_new();
     unsigned hits = 0;
-    char key[32], user[32];
+    char key[2048], user[32];
+    put(c, "active", "ann", 7);
     for (int i = 0; i < 20000; i++) {
-        snprintf(key, sizeof key, "token-%d", i);
+        snprintf(key, sizeof key, "token-%01500d", i);
         snprintf(user, sizeof user, "user-%d", i);
         put(c, key, user, 7);
         assert_true(found(c, key, user, 7, 0)); /* the newest entry is always cached */
+        assert_true(found(c, "active", "ann", 7, 0));
     }
     for (int i = 0; i < 20000; i++) {
-        snprintf(key, sizeof key, "token-%d", i);
+        snprintf(key, sizeof key, "token-%01500d", i);
         snprintf(user, sizeof user, "user-%d", i);
         hits += found(c, key, user, 7, 0);
     }
-    assert_in_range(hits, 500, 1024); /* the cache has a fixed capacity */
+    assert_in_range(hits, 9000, (16 << 20) / 1500); /* the cache has 16 MiB */
     kl_session_cache_free(c);
 }
 
