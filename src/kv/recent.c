@@ -206,6 +206,12 @@ bool kl_recent_has_key(const struct kl_recent *r, enum kl_cf cf, struct kl_slice
            (r->pending != NULL && kl_batch_has(r->pending, cf, key));
 }
 
+bool kl_recent_sees_latest(
+    struct kl_kv *s, const struct kl_snapshot *snap, struct kl_batch *batch, enum kl_cf cf, struct kl_slice key) {
+    snap = batch != NULL ? kl_batch__snapshot(batch) : snap;
+    return snap != NULL && !kl_recent_has_key(&(struct kl_recent){s, snap->commit, batch}, cf, key);
+}
+
 bool kl_recent_has_partition(const struct kl_recent *r, struct kl_slice prefix) {
     const struct partition *p = lock_partition(r->store->recent, hash_of(KL_CF_ROW, prefix));
     bool has_changed = p->commit > r->after;

@@ -26,6 +26,10 @@ bool kl_recent_has_key(const struct kl_recent *r, enum kl_cf cf, struct kl_slice
 bool kl_recent_has_partition(const struct kl_recent *r, struct kl_slice prefix);
 /* Returns true if they may affect a row, a primary key entry or a unique index entry that the batch puts or deletes. */
 bool kl_recent_overlaps(const struct kl_recent *r, const struct kl_batch *b);
+/* Returns true if a read through `batch`, or from `snap` if that is NULL, is certain to see the key's latest committed
+ * value. Returns false if the read has no snapshot. */
+bool kl_recent_sees_latest(
+    struct kl_kv *s, const struct kl_snapshot *snap, struct kl_batch *batch, enum kl_cf cf, struct kl_slice key);
 /* Returns true if the batch deletes a primary key entry or an entry of a unique index. */
 bool kl_batch_frees_keys(const struct kl_batch *b);
 

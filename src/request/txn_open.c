@@ -24,6 +24,7 @@
 #include "request/migration.h"
 #include "request/txn.h"
 #include "request/write_reach.h"
+#include "storage/scan/scan_key.h"
 #include "storage/writer/locks.h"
 #include "storage/writer/replicate.h"
 #include "txn/dml/foreign_keys.h"
@@ -353,6 +354,7 @@ static enum kl_rc attempt_on_loop(struct kl__run *r) {
     struct kl__attempt attempt;
     kl_arena_init(&worker.scratch, LOOP_SCRATCH_BYTES);
     kl__workspace_set_loop(r->open->ws, &worker);
+    kl__set_transaction_row_cache(r->engine_loop->rows);
     kl__attempt_begin(&attempt, &r->ctx);
 
     size_t n_locks = r->open->locker.n_locks;
@@ -362,6 +364,7 @@ static enum kl_rc attempt_on_loop(struct kl__run *r) {
         kl__locks_release_after(&r->open->locker, n_locks); /* others may get the IDs that are given back */
     }
 
+    kl__set_transaction_row_cache(NULL);
     kl__workspace_set_loop(r->open->ws, NULL);
     kl_arena_deinit(&worker.scratch);
     return kl__attempt_end(&attempt, r->engine, &r->ctx, rc);

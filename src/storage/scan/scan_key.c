@@ -1,11 +1,17 @@
 /* Reads one row by primary key from a snapshot, from the latest state, or through a writer thread's batch. The source
  * is allocated in the scan's arena, so a point read needs no other allocation. A join rescans the source for each key,
  * and the primary key stays open between rescans. */
+#include "kv/recent.h"
 #include "sql/exec/exec.h"
 #include "storage/cache/separate_rows.h"
 #include "storage/scan/cursor.h"
 #include "storage/scan/scan_internal.h"
+#include "storage/scan/scan_key.h"
 #include "storage/scan/tiers.h"
+
+static __thread struct kl__row_cache *transaction_cache;
+
+void kl__set_transaction_row_cache(struct kl__row_cache *cache) { transaction_cache = cache; }
 
 /* State that a point scan needs for rescans. */
 struct rescan_state {
@@ -31,6 +37,11 @@ struct point_scan {
     int16_t slots[];
 };
 
+static struct kl_slice row_bytes(const struct point_scan *s) {
+    bool is_borrowed = s->cached || s->pinned || s->block != NULL || s->partition != NULL;
+    return is_borrowed ? s->row.value : kl_buf_view(&s->bytes);
+}
+
 /* Returns the row of a primary key lookup on the first call, and KL_E_END afterwards. */
 static enum kl_rc point_next(struct kl_source *source, struct kl_val *row, struct kl_err *err) {
     struct point_scan *s = KL_CONTAINER_OF(source, struct point_scan, base.source);
@@ -43,9 +54,7 @@ static enum kl_rc point_next(struct kl_source *source, struct kl_val *row, struc
         return kl__fill_slots(s->base.table, &s->base.view, s->slots, s->base.n_slots, s->base.arena, row);
     }
 
-    bool is_borrowed = s->cached || s->pinned || s->block != NULL || s->partition != NULL;
-    struct kl_slice bytes = is_borrowed ? s->row.value : kl_buf_view(&s->bytes);
-    enum kl_rc rc = kl__row_source_decode(&s->base, bytes, s->seq, false, row, err);
+    enum kl_rc rc = kl__row_source_decode(&s->base, row_bytes(s), s->seq, false, row, err);
 
     /* A primary key entry never references a tombstone. */
     if (rc == KL_E_NOT_FOUND) {
@@ -184,6 +193,13 @@ static enum kl_rc find_in_batch(struct kl_engine *e, const struct kl_scan *scan,
     return rc == KL_E_NOT_FOUND ? fail_corrupt_entry(scan->table, err) : rc;
 }
 
+/* Returns true if neither a later commit nor the scan's batch has rewritten or removed a row version. */
+static bool is_latest_row(struct kl_engine *e, const struct kl_scan *scan, const struct kl_scope *scope, int64_t seq) {
+    struct kl_key k;
+    kl_key_row(&k, scope, scan->table->id, seq);
+    return kl_recent_sees_latest(e->options.store, scan->snap, scan->batch, KL_CF_ROW, kl_key_view(&k));
+}
+
 /* Looks up the row with the given key, using the event loop's row cache for reads of the latest state. On an event
  * loop, returns KL_E_NEEDS_POOL if the row cache has marked the key as having a large row. */
 static enum kl_rc find_row(struct kl_engine *e, const struct kl_scan *scan, const struct kl_val *key,
@@ -200,11 +216,20 @@ static enum kl_rc find_row(struct kl_engine *e, const struct kl_scan *scan, cons
         return KL_E_NEEDS_POOL;
     }
 
-    /* The row cache has only the latest committed state. */
-    bool uses_cache = cache != NULL && scan->snap == NULL && scan->batch == NULL;
+    /* The row cache has only the latest committed state, which a transaction sees if the key has not changed. */
+    bool uses_cache = cache != NULL && scan->snap == NULL && scan->batch == NULL && transaction_cache == NULL;
     if (uses_cache && kl__row_cache_get(cache, hash, name, stamp, &s->seq, &s->row.value)) {
         s->found = s->cached = true;
         return KL_OK;
+    }
+    bool is_unchanged =
+        transaction_cache != NULL && kl_recent_sees_latest(e->options.store, scan->snap, scan->batch, KL_CF_PK, name);
+    struct kl_slice row;
+    if (is_unchanged && kl__row_cache_get(transaction_cache, hash, name, stamp, &s->seq, &row) &&
+        is_latest_row(e, scan, &scope, s->seq)) {
+        kl_buf_slice(&s->bytes, row); /* the statement's next lookup may evict the row */
+        s->found = true;
+        return s->bytes.failed ? kl__scan_no_memory(err) : KL_OK;
     }
 
     KL_TRY(
@@ -214,6 +239,8 @@ static enum kl_rc find_row(struct kl_engine *e, const struct kl_scan *scan, cons
     }
     if (uses_cache) {
         kl__row_cache_put(cache, hash, name, stamp, s->seq, s->row.value);
+    } else if (is_unchanged && s->needs_row && is_latest_row(e, scan, &scope, s->seq)) {
+        kl__row_cache_put(transaction_cache, hash, name, stamp, s->seq, row_bytes(s));
     }
     return KL_OK;
 }

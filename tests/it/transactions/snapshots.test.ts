@@ -45,6 +45,39 @@ test('a transaction that only reads sees one snapshot, over both protocols', asy
   wire.close();
 });
 
+test('key lookups in a transaction share only the latest committed rows through the row cache', async () => {
+  const own = await Server.start({ config: { 'server.workers': 1 } });
+  const admin = await own.createUser('admin', 'dba');
+  await admin.all(schema);
+  const [first, second] = await Promise.all([1, 2].map(() => Wire.connect(own, { user: 'admin' })));
+  const read = 'SELECT n FROM accounts WHERE id = 1';
+  const hits = () => admin.value("SELECT metric_value FROM system.stats WHERE metric_name = 'row_cache_hits'");
+  async function expectValues(inTransaction: string | undefined, outside: string): Promise<void> {
+    for (let i = 0; i < 3; i++) {
+      assert.equal((await first.rows(read))[0]?.[0], inTransaction);
+      assert.equal(await second.value(read), outside);
+    }
+  }
+
+  await eventually(async () => {
+    await first.rows('ROLLBACK; BEGIN ISOLATION LEVEL REPEATABLE READ');
+    const earlier = await hits();
+    for (let i = 0; i < 3; i++) await first.rows(read);
+    assert.notEqual(await hits(), earlier);
+  });
+  await second.rows(pay);
+  await expectValues('0', '1');
+  await first.rows(`COMMIT; BEGIN; ${pay}`);
+  await expectValues('2', '1');
+  await first.rows('DELETE FROM accounts WHERE id = 1');
+  await expectValues(undefined, '1');
+  await first.rows('ROLLBACK; BEGIN');
+  await expectValues('1', '1');
+  first.close();
+  second.close();
+  await own.stop();
+});
+
 test('the first write fails if data that was read from the snapshot has changed', async () => {
   const open = await OpenTransaction.begin(root, 'BEGIN; SELECT count(*) FROM other');
   await root.all(pay);
