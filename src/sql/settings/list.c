@@ -5,6 +5,8 @@
 #include "sql/settings/settings.h"
 #include "types/zone.h"
 
+#include <stdlib.h>
+
 #define REPORTED KL_SETTING_REPORTED
 #define FIXED KL_SETTING_FIXED
 #define TEXT KL_SETTING_TEXT
@@ -16,6 +18,7 @@
 #define LEVELS "read committed|serializable|repeatable read|read uncommitted"
 #define NO_EFFECT "Accepted for compatibility with PostgreSQL; has no effect."
 
+/* Sorted by lowercase name, for kl_setting_find. */
 const struct kl_setting_def kl_setting_list[] = {
     {"application_name", "", TEXT, REPORTED, NULL, "The name of the client application, shown in pg_stat_activity."},
     {"bytea_output", "hex", ENUM, 0, "hex|escape", "The output format for binary strings."},
@@ -123,14 +126,22 @@ const struct kl_setting_def kl_setting_list[] = {
 };
 const size_t kl_setting_count = KL_LEN(kl_setting_list);
 
-const struct kl_setting_def *kl_setting_find(struct kl_slice name) {
-    for (size_t i = 0; i < kl_setting_count && name.len > 0; i++) {
-        const char *known = kl_setting_list[i].name;
-        if ((known[0] | 32) == (name.ptr[0] | 32) && kl_slice_ieq_str(name, known)) {
-            return &kl_setting_list[i];
+static int lowercase(char c) { return c >= 'A' && c <= 'Z' ? c | 32 : (unsigned char)c; }
+
+static int compare_name(const void *key, const void *element) {
+    const struct kl_slice *name = key;
+    const char *known = ((const struct kl_setting_def *)element)->name;
+    for (size_t i = 0; i < name->len; i++) {
+        int order = known[i] != '\0' ? lowercase(name->ptr[i]) - lowercase(known[i]) : 1;
+        if (order != 0) {
+            return order;
         }
     }
-    return NULL;
+    return known[name->len] != '\0' ? -1 : 0;
+}
+
+const struct kl_setting_def *kl_setting_find(struct kl_slice name) {
+    return bsearch(&name, kl_setting_list, kl_setting_count, sizeof(*kl_setting_list), compare_name);
 }
 
 bool kl_setting_is_tuning(struct kl_slice name) {

@@ -61,8 +61,17 @@ static void truncated_input_is_rejected(void **state) {
     }
 }
 
+static void every_setting_is_found(void **state) {
+    for (size_t i = 0; i < kl_setting_count; i++) {
+        assert_ptr_equal(kl_setting_find(kl_slice_str(kl_setting_list[i].name)), &kl_setting_list[i]);
+    }
+    assert_string_equal(kl_setting_find(KL_S("timeZONE"))->name, "TimeZone");
+    assert_null(kl_setting_find(KL_S("timezon")));
+    assert_null(kl_setting_find(KL_S("timezone\0")));
+}
+
 int main(void) {
-    const struct CMUnitTest tests[] = {
-        cmocka_unit_test(a_decoded_session_has_the_same_encoding), cmocka_unit_test(truncated_input_is_rejected)};
+    const struct CMUnitTest tests[] = {cmocka_unit_test(a_decoded_session_has_the_same_encoding),
+        cmocka_unit_test(truncated_input_is_rejected), cmocka_unit_test(every_setting_is_found)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }
