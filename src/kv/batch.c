@@ -29,6 +29,9 @@
 /* A batch that has grown beyond these limits frees its memory when it is cleared. */
 #define KEEP_BYTES ((size_t)1 << 20)
 #define KEEP_OPS 8192
+/* Space for the records that a commit adds, so that they do not move a large batch. */
+#define SPARE_BYTES 512
+#define SPARE_OPS 8
 /* At least RUN_OPS operations form a sorted run after iterators have scanned them RUN_SCANS times. */
 #define RUN_OPS 128
 #define RUN_SCANS 32
@@ -334,7 +337,7 @@ const struct kl_batch__op *kl_batch__append_op(struct kl_batch *to, const struct
 }
 
 void kl_batch_append(struct kl_batch *to, const struct kl_batch *from, const struct kl_snowflake_block *seqs) {
-    reserve(to, to->len + from->len, to->n_ops + from->n_ops + 1);
+    reserve(to, to->len + from->len + SPARE_BYTES, to->n_ops + from->n_ops + SPARE_OPS);
     for (const struct kl_batch__op *op = from->ops; op < from->ops + from->n_ops; op++) {
         if (op->range) {
             kl_batch_del_range(to, op->cf, kl_batch__key(from, op), kl_batch__value(from, op));
@@ -465,13 +468,31 @@ static int by_key(const void *a, const void *b, void *batch) {
     return x < y ? -1 : x > y;
 }
 
+/* Fills order[from..to) with those operations in sorted order. Column families are sorted separately, because most are
+ * already in order after a long INSERT. */
+static void sort_families(const struct kl_batch *b, const struct kl_batch__op **order, size_t from, size_t to) {
+    for (size_t cf = 0, end = from; end < to; cf++) {
+        size_t first = end;
+        bool is_sorted = true;
+        for (const struct kl_batch__op *op = b->ops + from; op < b->ops + to; op++) {
+            if (op->cf == cf) {
+                is_sorted = is_sorted && (end == first || by_key(&order[end - 1], &op, (void *)b) < 0);
+                order[end++] = op;
+            }
+        }
+        if (!is_sorted) {
+            qsort_r(order + first, end - first, sizeof(*order), by_key, (void *)b);
+        }
+    }
+}
+
 /* Sorts each run of operations between range deletions separately, so that no operation moves across a range
  * deletion. */
 static void sort_between_ranges(const struct kl_batch *b, const struct kl_batch__op **order) {
     size_t from = 0;
     for (size_t i = 0; i <= b->n_ops; i++) {
         if (i == b->n_ops || order[i]->range) {
-            qsort_r(order + from, i - from, sizeof(*order), by_key, (void *)b);
+            sort_families(b, order, from, i);
             from = i + 1;
         }
     }
@@ -484,6 +505,7 @@ void kl_batch_sort(struct kl_batch *b) {
         order[i] = &b->ops[i];
     }
     sort_between_ranges(b, order);
+    reserve(sorted, b->len + SPARE_BYTES, b->n_ops + SPARE_OPS);
     for (size_t i = 0; i < b->n_ops; i++) {
         const struct kl_batch__op *op = order[i], *next = order[i + 1];
         struct kl_slice key = kl_batch__key(b, op), value = kl_batch__value(b, op);
