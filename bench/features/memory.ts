@@ -1,12 +1,16 @@
 // Measures whether the server's memory levels off under a sustained chat workload.
 //
 //   make bench NAME=memory [ARGS='SECONDS [path/to/another/kalamdb-server]']
+//
+// KL_BENCH_ROWS (0) is the number of rows that are loaded first, to reach a large table sooner.
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Client } from '../../tests/it/lib/http.js';
 import { Server, releaseBinary } from '../../tests/it/lib/server.js';
 
 const seconds = Number(process.argv[2] ?? 300);
 const USERS = 40;
+const LOAD_ROWS = 2500; // in one statement
+const initialRows = Math.ceil(Number(process.env.KL_BENCH_ROWS ?? 0) / USERS / LOAD_ROWS) * LOAD_ROWS; // for each user
 const SAMPLES = 20;
 const MB = 1_000_000;
 
@@ -34,7 +38,7 @@ let isRunning = true,
   rows = 0;
 
 async function chat(user: Client): Promise<void> {
-  for (let count = 0; isRunning; requests++) {
+  for (let count = initialRows; isRunning; requests++) {
     const percent = below(100);
     if (percent < 60) {
       const values = Array.from({ length: 3 }, () => `(${count++}, ${below(20)}, '${text()}')`);
@@ -64,6 +68,13 @@ async function sample(elapsed: number): Promise<number> {
 }
 
 const users = await Promise.all(Array.from({ length: USERS }, (_, i) => server.createUser(`u${i}`)));
+for (let first = 0; first < initialRows; first += LOAD_ROWS) {
+  for (const user of users) {
+    await user.ok(`INSERT INTO messages (id, room, body)
+      SELECT i, i % 20, repeat(md5(i::text), 4) FROM generate_series(${first}, ${first + LOAD_ROWS - 1}) AS g(i)`);
+    rows += LOAD_ROWS;
+  }
+}
 const load = Promise.all(users.map(chat)),
   samples = [];
 for (let i = 1; i <= SAMPLES; i++) {
