@@ -21,6 +21,7 @@
 #include "catalog/cron_tables.h"
 #include "engine/all_users_job.h"
 #include "engine/costly_reads.h"
+#include "engine/set_config.h"
 #include "cluster/sharding/sharding.h"
 #include "modules/state.h"
 #include "modules/users/account_change.h"
@@ -950,7 +951,7 @@ static bool can_skip_read_barrier(struct kl_raft *c, const struct kl_exec *x) {
     if (c == NULL || kl_raft_has_lease(c)) {
         return true;
     }
-    if (x->max_staleness_ms >= 0 || x->forwarded) {
+    if (x->forwarded || (x->max_staleness_ms >= 0 && !kl__only_changes_settings(x))) {
         return !x->forwarded && kl_raft_staleness_ms(c) <= x->max_staleness_ms;
     }
     kl_raft_state(c, &s);

@@ -2,10 +2,13 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { findLeader, startCluster } from '../lib/cluster.js';
+import { Links } from '../lib/links.js';
 import { sleep } from '../lib/random.js';
 import type { Server } from '../lib/server.js';
+import { run, sync, Wire } from '../lib/wire.js';
 
 const HEARTBEAT_MS = 600;
+const links = new Links();
 let nodes: Server[];
 
 async function roles(): Promise<{ leader: Server; others: Server[] }> {
@@ -32,9 +35,13 @@ async function countProbesDuring(pending: Promise<unknown>): Promise<number> {
 
 describe('the read barrier', { concurrency: false }, () => {
   before(async () => {
-    nodes = await startCluster({
-      config: { 'cluster.heartbeat_interval_ms': HEARTBEAT_MS, 'cluster.election_timeout_ms': 1500 },
-    });
+    nodes = await startCluster(
+      {
+        config: { 'cluster.heartbeat_interval_ms': HEARTBEAT_MS, 'cluster.election_timeout_ms': 1500 },
+      },
+      undefined,
+      links,
+    );
   });
   after(async () => {
     await Promise.all(nodes.map((n) => n.stop()));
@@ -53,5 +60,35 @@ describe('the read barrier', { concurrency: false }, () => {
       slow += performance.now() - begun > HEARTBEAT_MS / 2 && probes >= 4 ? 1 : 0;
     }
     assert.ok(slow < 2, `${slow} of 150 reads were slow`);
+  });
+
+  test('set_config() needs no barrier, unless a commit could affect it', async () => {
+    const { leader, others } = await roles();
+    await leader.createUser('admin', 'dba');
+    const body = "RETURNS text LANGUAGE sql AS $$ SELECT 'late' $$";
+    // If this function could hide the built-in one, the query would depend on the catalog.
+    await leader.root().ok(`CREATE FUNCTION set_config(a text, b text, c boolean) ${body}`);
+    const dependent = [
+      "SELECT set_config('ROLE', 'late', true)",
+      "SELECT set_config('ro' || 'le', 'late', true)",
+      "SELECT set_config('ro'\n'le', 'late', true)",
+      "SELECT set_config('app.user', answer(), true)",
+      "SELECT set_config('app.user', 'late', true) FROM late",
+    ];
+    const [wire, ...wires] = await Promise.all(
+      ['', ...dependent].map(() => Wire.connect(others[0], { user: 'admin' })),
+    );
+
+    links.isolate(nodes.indexOf(others[0]) + 1);
+    await leader.root().all(`CREATE USER late; CREATE FUNCTION answer() ${body};
+      CREATE TABLE late (id INT PRIMARY KEY); INSERT INTO late VALUES (1)`);
+    const waiting = Promise.all(dependent.map((sql, i) => wires[i].value(sql)));
+    assert.equal(await wire.value("BEGIN; SELECT pg_catalog.set_config('app.a', 'u' || 1::text, true) AS a"), 'u1');
+    await wire.exec(run('SELECT set_config($1, $2, true)', 'app.b', 'u2'), sync);
+    links.heal();
+
+    assert.deepEqual(new Set(await waiting), new Set(['late']));
+    assert.equal(await wire.value("SELECT current_setting('app.a') || current_setting('app.b') FROM late"), 'u1u2');
+    for (const each of [wire, ...wires]) each.close();
   });
 });
