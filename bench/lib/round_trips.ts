@@ -55,7 +55,8 @@ async function measure(seconds: number, actions: Record<string, Action[]>): Prom
   async function repeat(action: Action): Promise<number[]> {
     const times = [];
     while (performance.now() < end) {
-      await sleep(Math.random() * ROUND_TRIP_MS); // otherwise, the clients would arrive together after each commit
+      // Without a pause, the clients would arrive together after each commit, and could exhaust the CPU.
+      await sleep(Math.random() * 4 * ROUND_TRIP_MS);
       const start = performance.now();
       await action();
       times.push(performance.now() - start);
