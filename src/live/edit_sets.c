@@ -6,16 +6,18 @@
  *
  * A set is edited only while its subscription is LIVE, when no other thread reads it. */
 #include "live/registry.h"
+#include "storage/writer/matcher.h"
 
 #define PROBE_STEPS 5000
 #define DECODE_STEPS 500
 #define MOVED_VALUES_PER_STEP 2
 
-/* Returns true unless the table's index certainly has no entry for the key. */
+/* Returns true unless the table's index certainly has no entry for the key, as of the commit that is being matched. */
 static bool has_stored_row(struct kl_live__registry *r, const struct kl_plan *plan, const struct kl_access_path *path,
     const struct kl_val *key) {
     static const int16_t slots[] = {KL_COL_SEQ};
     const struct kl_scan scan = {.thread = KL_THREAD_WRITER,
+        .snap = kl__matcher_snapshot(),
         .table = plan->table,
         .slots = slots,
         .n_slots = 1,

@@ -23,6 +23,9 @@
  *   subqueries are held in memory as *policy sets*. A subscription with policy sets has a group of its own (sets.c,
  *   policies.c).
  *
+ * In this directory, "the writer thread" stands for a writer's matching stage (storage/writer/matcher.h). Under load,
+ * that stage has its own thread, and the store may be several commits ahead of it.
+ *
  * Loads are declared in load.h, and the state of a writer thread in registry.h.
  *
  * A file may call only the files in the lines below its own. Calls in the other direction use a posted task or a
@@ -584,6 +587,7 @@ struct kl_live__sync_point {
     /* output: every change up to this _seq was committed before the writer thread handled the call, and later changes
      * get a higher _seq */
     int64_t upto;
+    int64_t shared_upto; /* output: the cursor of SHARED tables at the same position */
     /* output: snapshot, if requested; code that takes ownership of it sets this field to NULL */
     struct kl_snapshot *snap;
     /* Counted reference to the cached results of the policy subqueries, if the query has any. On input, these are the

@@ -1,4 +1,4 @@
-/* Matches committed changes against the registered groups. Runs on the writer thread after the commit.
+/* Matches committed changes against the registered groups. Runs in a writer's matching stage, after the commit.
  *
  * The registry finds the groups whose filters may match the old or the new version of a changed row. Each filter is
  * tested on both versions:
@@ -19,6 +19,7 @@
  * second budget, all subscriptions of the partition do so, because a large commit must not block the writer thread. */
 #include "live/registry.h"
 #include "base/steps_scope.h"
+#include "storage/writer/matcher.h"
 
 #define LONG_EVENT_STEPS 16384
 #define EVENT_STEPS_MAX ((int64_t)10 * KL_BRIEF_STEPS)
@@ -310,6 +311,9 @@ bool kl_live__listens(void *ctx, uint32_t table_id, uint16_t shard, struct kl_sl
     struct kl_live *l = ctx;
     if (atomic_load_explicit(&l->registries, memory_order_acquire) == NULL) {
         return false;
+    }
+    if (!kl__matcher_is_idle(&l->engine->writers[kl_engine_writer_of(l->engine, shard)])) {
+        return true; /* the registry is in use, and a queued call may add a subscriber */
     }
     struct kl_live__registry *r = kl_live__registry_of(l, shard);
     return kl_live__registry_partition(r, table_id, user) != NULL || kl_live__has_history(r, table_id);

@@ -53,7 +53,7 @@ static int64_t last_change(struct kl_live__registry *r, const struct kl_table *t
         h = kl_xcalloc(1, sizeof(*h) + t->n_cols * sizeof(h->changed[0]));
         h->has_watchers = has_watchers;
         h->version = t->version;
-        h->since = kl_engine_cursor(r->live->engine, KL_TABLE_SHARED);
+        h->since = r->shared_upto;
         free(kl_map_put(&r->histories, table_key(&t->id), h));
     }
     for (size_t i = 0; i < n; i++) {
@@ -105,6 +105,7 @@ static bool has_missed_change(struct kl_live__registry *r, const struct kl_live_
 void kl_live__policies_sync(struct kl_live__registry *r, struct kl_live__group *g, struct kl_live__sync_point *p) {
     const struct kl_plan *plan = g->query->plan;
     struct kl_live__policy_sets *x = g->policy_sets;
+    r->shared_upto = p->shared_upto;
     if (plan->table->type == KL_TABLE_USER) {
         p->rows_changed_seq = p->filter_changed_seq = INT64_MAX; /* column changes are not tracked per partition */
     } else if (kl_table_is_stored(plan->table)) {

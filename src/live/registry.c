@@ -13,6 +13,7 @@
  * A membership test in a policy counts as an IN list of the values in the group's policy set. Watchers (policies.c) are
  * indexed like groups. */
 #include "live/registry.h"
+#include "storage/writer/matcher.h"
 #include "sql/expr/node.h"
 
 #define SCRATCH_BYTES ((size_t)256 << 20)
@@ -135,10 +136,11 @@ struct kl_live__partition *kl_live__registry_partition(
 
 bool kl_live__wants_each(void *ctx, uint32_t table_id, uint16_t shard, struct kl_slice user) {
     struct kl_live *l = ctx;
-    const struct kl_live__partition *p =
-        atomic_load_explicit(&l->registries, memory_order_acquire) != NULL
-            ? kl_live__registry_partition(kl_live__registry_of(l, shard), table_id, user)
-            : NULL;
+    if (atomic_load_explicit(&l->registries, memory_order_acquire) == NULL) {
+        return false;
+    }
+    kl__matcher_drain(&l->engine->writers[kl_engine_writer_of(l->engine, shard)]);
+    const struct kl_live__partition *p = kl_live__registry_partition(kl_live__registry_of(l, shard), table_id, user);
     return p != NULL && p->n_listeners > FEW_LISTENERS;
 }
 

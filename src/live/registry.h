@@ -69,6 +69,7 @@ struct kl_live__registry {
     uint32_t change_no;
     uint64_t commit_no;
     int64_t committed_ns;
+    int64_t shared_upto; /* the cursor of SHARED tables at the current sync point */
     /* change batches being collected for each event loop, indexed by hub->index; NULL if a loop has no events */
     struct kl_live__change_batch **batches;
     size_t n_batches;

@@ -1,7 +1,7 @@
 /* A sync point is a position between two commits of a partition. At a sync point, a subscription joins its group or
  * takes a new snapshot in order to catch up from storage.
  *
- *     event loop: post --> writer thread: join the group, take a _seq and a snapshot --> event loop: done
+ *     event loop: post --> writer thread: take a _seq and a snapshot, join the group --> event loop: done
  *
  * The writer thread handles the call between two commit batches, and its reply uses the same mailbox as its change
  * batches. The snapshot therefore includes every batch that arrives before the reply, and none that arrives after it.
@@ -9,6 +9,7 @@
  * The writer thread counts the members of a group. When the last hold on the event loop is released, the loop reports
  * how many members have left. It frees the group once the writer thread confirms that no new member is in transit. */
 #include "live/registry.h"
+#include "storage/writer/matcher.h"
 #include "storage/writer/shard_map.h"
 #include "storage/writer/shared_streams.h"
 #include "live/load.h"
@@ -16,8 +17,8 @@
 #include <stdlib.h>
 
 bool kl_live__post(struct kl_live *l, struct kl_shard_call *call) {
-    /* Exceeding the mailbox limit is safe, because each subscription, group or sync request has at most one call. */
-    return !l->stopped && kl_engine_call_before_batch(l->engine, call);
+    /* The number of calls is limited, because each subscription, group or sync request has at most one call. */
+    return !l->stopped && kl__matcher_call(l->engine, call, NULL);
 }
 
 /* ---- unregistering a group ---- */
@@ -94,21 +95,34 @@ bool kl_live__plan_is_stale(struct kl_live *l, const struct kl_plan *plan) {
     return stale;
 }
 
-/* Executes a sync point on the writer thread: checks that the plan is current, joins the group, and takes the _seq
- * boundary and any snapshot. */
+/* Checks that the plan is current, and takes the _seq boundary and any snapshot. The writer cannot commit to the
+ * partition meanwhile, so both describe the same state. Must not use the registry, which may lag behind. */
+static void capture_position(struct kl_task *task) {
+    struct kl_live__sync_point *p = KL_CONTAINER_OF(task, struct kl_live__sync_point, call.task);
+    struct kl_live *l = p->hub->live;
+    const struct kl_plan *plan = p->group->query->plan;
+    if (p->join && kl_live__plan_is_stale(l, plan)) {
+        p->rc = KL_E_STALE_PLAN;
+    } else if (p->call.shard >= KL_SHARD_USER0 && !kl__serves_shard(l->engine, p->call.shard)) {
+        p->rc = KL_E_WRONG_GROUP; /* a cursor from here could skip the commits of the shard's next owner */
+    } else {
+        p->shared_upto = plan->policy_filter != NULL ? kl_engine_cursor(l->engine, KL_TABLE_SHARED) : 0;
+        p->upto = kl_engine_table_cursor(l->engine, plan->table);
+        p->snap = p->snapshot || p->group->policy_sets != NULL ? kl_snapshot_take(l->store) : NULL;
+    }
+}
+
+/* Joins the group, once exactly the commits before the captured position have been matched. */
 static enum kl_rc take_sync_point(struct kl_live__sync_point *p) {
     struct kl_live *l = p->hub->live;
     uint16_t shard = p->call.shard;
     /* A registered group needs no catalog lookup, because it is unregistered when its table is altered. */
-    if (p->join ? kl_live__plan_is_stale(l, p->group->query->plan) : p->group->part == NULL) {
+    if (!p->join && p->group->part == NULL) {
         return KL_E_STALE_PLAN;
     }
-    if (shard >= KL_SHARD_USER0 && !kl__serves_shard(l->engine, shard)) {
-        return KL_E_WRONG_GROUP; /* a cursor from here could skip the commits of the shard's next owner */
-    }
+    KL_TRY(p->rc);
 
     struct kl_live__group *g = p->group;
-    const struct kl_table *t = g->query->plan->table;
     if (p->join) {
         g = p->joined = kl_live__registry_add(kl_live__registry_of(l, shard), g);
         g->joins++;
@@ -120,19 +134,18 @@ static enum kl_rc take_sync_point(struct kl_live__sync_point *p) {
     if (g->query->plan->policy_filter != NULL) {
         kl_live__policies_sync(kl_live__registry_of(l, shard), g, p);
     }
-
-    /* The writer has no pending batch during this call, and cannot commit to the partition. The
-     * registration, the boundary and the snapshot therefore all describe the same state. */
-    p->upto = kl_engine_table_cursor(l->engine, t);
-    bool reads_sets = g->policy_sets != NULL && p->sets == NULL;
-    bool reads_rows = p->snapshot && t->type != KL_TABLE_STREAM;
-    p->snap = reads_sets || reads_rows ? kl_snapshot_take(l->store) : NULL;
     return KL_OK;
 }
 
 static void run_sync_point(struct kl_shard_call *call) {
     struct kl_live__sync_point *p = KL_CONTAINER_OF(call, struct kl_live__sync_point, call);
     p->rc = take_sync_point(p);
+    bool reads_sets = p->group->policy_sets != NULL && p->sets == NULL;
+    bool reads_rows = p->snapshot && p->group->query->plan->table->type != KL_TABLE_STREAM;
+    if (p->rc != KL_OK || !(reads_sets || reads_rows)) {
+        kl_snapshot_release(p->hub->live->store, p->snap);
+        p->snap = NULL;
+    }
     kl_loop_post(p->hub->loop, &p->reply);
 }
 
@@ -188,7 +201,7 @@ void kl_live__sync_point_post(struct kl_live__sub *s, bool snapshot, void (*done
      * alive. */
     kl_live__group_hold(p->group);
     s->tasks++;
-    if (!kl_live__post(h->live, &p->call)) {
+    if (h->live->stopped || !kl__matcher_call(h->live->engine, &p->call, capture_position)) {
         /* the engine has stopped, so the subscription waits until its client is closed */
         s->tasks--;
         kl_live__group_unhold(p->group);

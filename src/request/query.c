@@ -7,12 +7,8 @@
 #include "request/read_join.h"
 #include "request/row_limit.h"
 #include "storage/scan/load_cache.h"
+#include "storage/writer/matcher.h"
 #include "storage/writer/pool.h"
-
-#include <unistd.h>
-
-#define REPORT_POLL_US 50
-#define REPORT_POLLS_MAX 2000
 
 static size_t add_partition(
     struct kl_engine *e, struct kl_table *t, struct kl_slice user, struct kl_partition *list, size_t n) {
@@ -42,20 +38,9 @@ size_t kl_engine_query_reads(struct kl_engine *e, const struct kl_plan *p, struc
     return n;
 }
 
-/* A writer reports a commit directly after it becomes visible, so a wait is rare and short. */
 bool kl_engine_await_reported(struct kl_engine *e, struct kl_snapshot *snap, uint16_t shard, int64_t *ret_seq) {
-    const struct kl__writer *w = &e->writers[shard % e->n_writers];
-    int64_t unreported = w->unreported_seq;
-    if (!kl__last_seq_at(&(struct kl__partition){.engine = e, .scope.shard = shard, .snap = snap}, ret_seq)) {
-        return false;
-    }
-    for (int polls = 0; unreported != 0 && unreported <= *ret_seq && w->unreported_seq == unreported; polls++) {
-        if (polls == REPORT_POLLS_MAX) {
-            return false;
-        }
-        usleep(REPORT_POLL_US);
-    }
-    return true;
+    return kl__last_seq_at(&(struct kl__partition){.engine = e, .scope.shard = shard, .snap = snap}, ret_seq) &&
+           kl__matcher_await(e, shard, *ret_seq);
 }
 
 uint64_t kl_engine_row_limit(const struct kl_engine *e, const struct kl_plan *p) {

@@ -378,13 +378,12 @@ enum kl_rc kl__workspace_commit(struct kl__workspace *ws, struct kl__writer *w, 
     KL_TRY(kl__quota_apply(w, &own->quota, cat, err));
     commit_counters(ws, cat);
 
-    bool needs_each_change = needs_row_changes(ws, w);
     bool uses_files = append_operations(ws);
     ws->change = own->journal != NULL ? kl__journal_put_records(own, &ws->seqs) : 0;
 
     /* Renumbering every change of a large transaction would delay other writes, so one change per partition is reported
      * if that is enough. */
-    if (uses_files && !needs_each_change) {
+    if (uses_files && !needs_row_changes(ws, w)) {
         add_partition_changes(ws, w);
         return KL_OK;
     }

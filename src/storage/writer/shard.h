@@ -25,6 +25,7 @@ struct kl_shard_call;
  * and in commit order. They must not block. */
 struct kl_engine_listener {
     void *ctx;
+    /* May run on the thread of the writer's matching stage (matcher.h), concurrently with the next two callbacks. */
     void (*committed)(void *ctx, unsigned writer, const struct kl_change *changes, size_t n);
     /* Called before the commit. Returns whether the partition has subscribers. If it returns false, changes up to that
      * commit may lack old_row. A NULL callback counts as true. */
@@ -232,9 +233,6 @@ struct kl_shard_call {
 enum kl_rc kl_engine_call(struct kl_engine *e, struct kl_shard_call *c) KL_MUST_CHECK;
 /* Posts the call like kl_engine_call, but is never rejected. Use it for cleanup. */
 void kl_engine_call_always(struct kl_engine *e, struct kl_shard_call *c);
-/* Posts a call that runs before the next batch instead of dividing it, and may therefore overtake other kinds of tasks.
- * A full mailbox does not reject it. Returns false if the engine is stopping. */
-bool kl_engine_call_before_batch(struct kl_engine *e, struct kl_shard_call *c);
 /* Posts a task to the query pool, which runs snapshot reads. Returns KL_E_OVERLOADED or KL_E_SHUTTING_DOWN if the task
  * is rejected. */
 enum kl_rc kl_engine_pool_post(struct kl_engine *e, struct kl_task *t) KL_MUST_CHECK;

@@ -14,7 +14,8 @@
  * fail_durable accounts for if the commit fails.
  *
  * After a commit, the listener (live queries) is notified before the responses are sent. A client that has received its
- * response can therefore rely on the event having been queued.
+ * response can therefore rely on the event having been queued. A busy writer leaves both steps to its matcher
+ * (matcher.h).
  *
  * A catalog change runs on writer 0. If it affects other writers, as ALTER TABLE does, they are paused between batches.
  * This orders the schema change before the first row written under it on every writer, and keeps a check such as "the
@@ -25,6 +26,7 @@
 #include "catalog/privilege.h"
 #include "storage/writer/exclusive.h"
 #include "storage/writer/locks.h"
+#include "storage/writer/matcher.h"
 #include "storage/writer/pool.h"
 #include "storage/writer/feed.h"
 #include "storage/writer/replicate.h"
@@ -368,6 +370,21 @@ static enum kl_rc publish_changes(struct kl__writer *w, struct kl_err *err) {
     return rc;
 }
 
+/* Replicates w->commits. A cluster's cursors exclude a commit until it is stored, so subscriptions can usually start
+ * during the wait for the quorum. */
+static enum kl_rc replicate_batch(struct kl__writer *w, size_t n, struct kl_err *err) {
+    struct kl_engine *e = w->engine;
+    if (e->cluster == NULL || (w->first != NULL && w->first->committed != NULL) ||
+        kl_cat_version(w->cat) != kl_catalog_version(e->options.catalog) ||
+        !kl__matcher_calls_may_precede(w->changes, w->n_changes)) {
+        return kl__replicate(e, w->commits, n, err);
+    }
+    kl__matcher_allow_calls(w, true);
+    enum kl_rc rc = kl__replicate(e, w->commits, n, err);
+    kl__matcher_allow_calls(w, false);
+    return rc;
+}
+
 /* Fills w->commits from this writer's dirty shards, or from all dirty shards if `all` is true, in which case the other
  * writers must be paused. In a cluster, also commits them to the Raft log. */
 static enum kl_rc gather_commits(struct kl__writer *w, bool all, size_t *ret_n, struct kl_err *err) {
@@ -386,7 +403,7 @@ static enum kl_rc gather_commits(struct kl__writer *w, bool all, size_t *ret_n, 
     *ret_n = n;
 
     KL_TRY(rc);
-    return n > 0 ? kl__replicate(e, w->commits, n, err) : KL_OK;
+    return n > 0 ? replicate_batch(w, n, err) : KL_OK;
 }
 
 /* Returns true if a commit error can be passed to the client unchanged. These errors mean that nothing was written, or
@@ -430,9 +447,7 @@ static void fail_durable(struct kl__writer *w, enum kl_rc rc, const struct kl_er
 
 /* Finishes the batch's commands, except those that still wait for work caused by the commit (n_holds). Posts one list
  * per event loop, so that many clients cost only one lock and one wakeup. */
-static void finish_commands(struct kl__writer *w) {
-    struct kl__cmd *c = w->first;
-    w->first = w->last = NULL;
+static void finish_commands(struct kl__cmd *c) {
     while (c != NULL) {
         struct kl_loop *loop = c->loop;
         struct kl_task *head = NULL, *tail = NULL;
@@ -500,6 +515,7 @@ static void notify_committed(struct kl__writer *w, bool all) {
             }
         }
         if (n > 0) {
+            kl__matcher_drain(&e->writers[owner]);
             e->options.listener.committed(e->options.listener.ctx, owner, some, n);
         }
     }
@@ -520,9 +536,8 @@ static void shrink_change_lists(struct kl__writer *w) {
     }
 }
 
-/* Ends the key changes and row locks of a batch, reports its row changes to watches and the listener, and resets the
- * writer. */
-static void end_batch(struct kl__writer *w, bool all) {
+/* Ends the key changes and row locks of a batch, and reports its row changes to watches. */
+static void release_batch(struct kl__writer *w) {
     /* The cached rows are invalid before the locks are released, so a waiter reads the new versions. */
     for (size_t i = 0; i < w->n_changing; i++) {
         kl__key_change_end(w->engine->cache.key_stamps, w->changing[i]);
@@ -533,26 +548,36 @@ static void end_batch(struct kl__writer *w, bool all) {
     if (w->engine->watches.n > 0) {
         kl__watch_record(w->engine, w->changes, w->n_changes);
     }
+}
+
+/* Reports the row changes to the listener on this thread, after those that the matcher has queued. */
+static void report_batch(struct kl__writer *w, bool all) {
+    kl__matcher_drain(w);
     if (w->n_changes > 0 && w->engine->options.listener.committed != NULL) {
         notify_committed(w, all);
     }
-    w->unreported_seq = 0;
+    kl__matcher_reported(w);
     for (unsigned i = 0; all && i < w->engine->n_writers; i++) {
-        w->engine->writers[i].unreported_seq = 0;
+        kl__matcher_reported(&w->engine->writers[i]);
     }
+}
 
-    /* The changes may point into the `drain` arena, so it is reset last. */
+static void clear_changes(struct kl__writer *w) {
     w->n_changes = 0;
     w->bytes = 0;
     shrink_change_lists(w);
     kl_arena_reset(&w->drain);
 }
 
-void kl__writer_end_batch(struct kl__writer *w) { end_batch(w, false); }
+void kl__writer_end_batch(struct kl__writer *w) {
+    release_batch(w);
+    report_batch(w, false);
+    clear_changes(w);
+}
 
 /* Commits the pending batches of this writer, or of all writers if `all` is true. Then updates the caches, notifies the
- * listener and finishes the commands. */
-static void flush_batch(struct kl__writer *w, bool all) {
+ * listener and finishes the commands. If `may_hand_over` is true, the matcher may do the last two steps later. */
+static void flush_batch(struct kl__writer *w, bool all, bool may_hand_over) {
     struct kl_engine *e = w->engine;
     struct kl__cmd *first = w->first;
     if (first == NULL && w->n_changes == 0) {
@@ -609,12 +634,23 @@ static void flush_batch(struct kl__writer *w, bool all) {
     }
 
     /* The events for live queries and LISTEN are queued before the commands are finished. */
-    end_batch(w, all);
+    release_batch(w);
     kl__notifications_end(w, rc == KL_OK);
-    finish_commands(w);
+    struct kl__cmd *commands = w->first;
+    w->first = w->last = NULL;
+    if (may_hand_over && kl__matcher_hand_over(w, w->changes, w->n_changes, commands)) {
+        clear_changes(w);
+        return;
+    }
+    report_batch(w, all);
+    clear_changes(w);
+    finish_commands(commands);
 }
 
-void kl__writer_flush(struct kl__writer *w) { flush_batch(w, false); }
+void kl__writer_flush(struct kl__writer *w) {
+    flush_batch(w, false, false);
+    kl__matcher_drain(w);
+}
 
 static void run_wakeup(struct kl_task *t) { free(t); }
 
@@ -632,7 +668,7 @@ void kl__writer_flush_all(struct kl__writer *w) {
             kl_mailbox_post_always(&e->writers[i].box, t);
         }
     }
-    flush_batch(w, true);
+    flush_batch(w, true, false);
 }
 
 /* ---- catalog ---- */
@@ -698,6 +734,7 @@ static void report_table_changes(struct kl__writer *w) {
             }
         }
         if (e->options.listener.table_changed != NULL) {
+            kl__matcher_drain(w);
             e->options.listener.table_changed(e->options.listener.ctx, w->index, c.table_id, c.table, c.seq);
         }
         kl_table_unref(c.table);
@@ -816,36 +853,6 @@ void kl_engine_call_always(struct kl_engine *e, struct kl_shard_call *c) {
     kl_mailbox_post_always(&writer_of(e, c->shard)->box, &c->task);
 }
 
-static void run_call_before_batch(struct kl_task *t) {
-    KL_ASSERT(current_writer->first == NULL && current_writer->n_changes == 0);
-    kl__writer_refresh(current_writer);
-    struct kl_shard_call *c = KL_CONTAINER_OF(t, struct kl_shard_call, task);
-    c->run(c);
-}
-
-bool kl_engine_call_before_batch(struct kl_engine *e, struct kl_shard_call *c) {
-    struct kl_mailbox *box = &writer_of(e, c->shard)->box;
-    c->task.run = run_call_before_batch;
-    enum kl_rc rc = kl_mailbox_post(box, &c->task);
-    if (rc == KL_E_OVERLOADED) {
-        kl_mailbox_post_always(box, &c->task);
-    }
-    return rc != KL_E_SHUTTING_DOWN;
-}
-
-/* Runs the calls of kl_engine_call_before_batch in their order, and returns the list of the other tasks. */
-static struct kl_task *run_calls_before_batch(struct kl_task *list) {
-    for (struct kl_task **link = &list, *t; (t = *link) != NULL;) {
-        if (t->run == run_call_before_batch) {
-            *link = t->next;
-            t->run(t);
-        } else {
-            link = &t->next;
-        }
-    }
-    return list;
-}
-
 /* ---- the writer thread ---- */
 
 /* Expires STREAM rows and runs timed work that is due. Returns the milliseconds until more work is due, or -1 if none
@@ -854,7 +861,7 @@ static int64_t run_timers(struct kl__writer *w) {
     struct kl_engine *e = w->engine;
     KL__ACTIVITY("running timers");
     int64_t now = kl_clock_mono_ns(), next = kl__streams_expire(w, now);
-    kl__writer_flush(w);
+    flush_batch(w, false, true);
     int64_t alarm = e->registry.standing->tick(w, now);
     next = KL_MIN(next, alarm);
     if (w->index == 0) {
@@ -869,7 +876,7 @@ static const void *function_of(struct kl_task *t) {
     if (t->run == run_cmd) {
         return KL_CONTAINER_OF(t, struct kl__cmd, task)->apply;
     }
-    if (t->run == run_call || t->run == run_call_before_batch) {
+    if (t->run == run_call) {
         return KL_CONTAINER_OF(t, struct kl_shard_call, task)->run;
     }
     return t->run;
@@ -900,9 +907,11 @@ static void *writer_main(void *arg) {
             continue;
         }
 
-        /* The dequeued commands share one commit (group commit), unless a barrier or KL__BATCH_BYTES divides them. */
+        struct kl_task *calls = kl__matcher_take_calls(w);
         kl__writer_refresh(w);
-        list = run_calls_before_batch(list);
+        kl__matcher_start_calls(w, calls);
+
+        /* The dequeued commands share one commit (group commit), unless a barrier or KL__BATCH_BYTES divides them. */
         uint64_t n = 0;
         for (struct kl_task *next; list != NULL; list = next, n++) {
             next = list->next;
@@ -912,8 +921,9 @@ static void *writer_main(void *arg) {
         if (n > w->engine->stats.batch_max) {
             w->engine->stats.batch_max = n;
         }
-        kl__writer_flush(w);
+        flush_batch(w, false, true);
     }
+    kl__matcher_stop(w);
     kl_cat_release(w->cat);
     w->cat = NULL;
     pthread_mutex_unlock(&w->busy);
@@ -957,6 +967,7 @@ static enum kl_rc writer_start(struct kl_engine *e, unsigned index, struct kl_er
     kl_mailbox_init(&w->box, KL__WRITER_BOX);
     pthread_mutex_init(&w->busy, NULL);
     kl__writer_buffers_init(w);
+    kl__matcher_init(w, finish_commands);
     w->worker = kl__worker_new(e);
     w->commits = kl_xcalloc(e->n_shards, sizeof(*w->commits));
     w->dirty = kl_xcalloc(e->n_shards, sizeof(*w->dirty));
@@ -1003,6 +1014,7 @@ void kl__writers_free(struct kl_engine *e) {
         if (w->engine == NULL) {
             continue;
         }
+        kl__matcher_deinit(w);
         kl_mailbox_deinit(&w->box);
         pthread_mutex_destroy(&w->busy);
         kl__writer_buffers_deinit(w);

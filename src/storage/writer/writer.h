@@ -153,8 +153,10 @@ struct kl__writer {
     bool no_messages;               /* do not publish the changes to topics */
     struct kl_change *changes;
     size_t n_changes, cap_changes;
-    /* The lowest _seq of a commit that may be visible but has not reached the listener, or 0. Any thread reads it. */
+    /* The lowest _seq of a commit that may be visible but has reached neither the listener nor the matcher's queue, or
+     * 0. Any thread reads it. */
     _Atomic int64_t unreported_seq;
+    struct kl__matcher *matcher;
     size_t earlier_changes; /* number of entries in `changes` that precede the current command; 0 if KL__PRIVATE */
     /* undo history of the current command or transaction, allocated in the arena `drain`; NULL if none is recorded */
     struct kl__journal *journal;

@@ -116,6 +116,9 @@ export const underTsan = /tsan/.test(process.env.KALAMDB_BUILD ?? '');
 /** The environment of a test server whose event loops and writer threads skip at most two deleted keys in a row. */
 export const fewDeletedKeys = { KALAMDB_MAX_DELETED: '2' };
 
+/** The environment of a test server that matches live queries on a separate thread, which lags behind the writer. */
+export const laggingMatcher = { KALAMDB_FAULT: 'matcher.lag:1+' };
+
 export function makeTempDir(parent = tmpdir()): string {
   const dir = mkdtempSync(join(parent, 'kalamdb-it-'));
   directories.add(dir);
@@ -133,6 +136,7 @@ export function cleanEnv(dir: string, more: Record<string, string> = {}): NodeJS
     LANG: 'C.UTF-8',
     TMPDIR: tmpdir(),
     ...(process.env.KL_IT_FEW_DELETED && fewDeletedKeys),
+    ...(process.env.KL_IT_LAGGING_MATCHER && laggingMatcher),
   };
   for (const name of ['ASAN_OPTIONS', 'UBSAN_OPTIONS', 'TSAN_OPTIONS', 'LSAN_OPTIONS', 'LD_LIBRARY_PATH']) {
     if (process.env[name]) {
