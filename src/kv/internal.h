@@ -7,6 +7,7 @@
 #include "crypto/keyset.h"
 #include "os/os.h"
 #include "kv/encryption.h"
+#include "kv/skip.h"
 #include <rocksdb/c.h>
 #include <pthread.h>
 #include <stdatomic.h>
@@ -50,6 +51,15 @@ struct kl_kv {
     struct kl_task reclaim_task;
     enum kl_cf reclaim_cf;  /* the column family that reclaim_task compacts */
     uint64_t reclaim_bytes; /* the amount of deleted data that reclaim_task will remove */
+    /* the compaction of an index whose deleted entries slow iterators down; see reclaim.c */
+    struct kl_kv__slow_index {
+        _Atomic uint64_t skipped; /* deleted entries that iterators have stepped over since the last compaction */
+        _Atomic int64_t next_ns;  /* earliest time of the next compaction; INT64_MAX from a selection until its end */
+        atomic_bool is_selected;  /* an iterator has set cf and prefix, and kl_kv_poll_disk has yet to post the task */
+        struct kl_task task;
+        enum kl_cf cf;
+        struct kl_key prefix;
+    } slow_index;
     /* the last number assigned to a large commit (one that ingests table files); see bulk.c */
     _Atomic uint64_t last_bulk;
     _Atomic uint64_t snapshot_recalls, untrusted_recalls;
@@ -77,6 +87,8 @@ struct kl_kv {
     pthread_mutex_t watches_lock;
     struct kl_commit_watch *watches; /* see ingest.h; protected by watches_lock */
     struct kl_kv__recent *recent;
+    struct kl_gaps *gaps;
+    _Atomic uint64_t started_commit;  /* the number of the latest commit; written under the lock of `recent` */
     _Atomic uint64_t finished_commit; /* all commits up to this number (recent.h) have finished */
 };
 
@@ -125,7 +137,7 @@ void kl_kv__hide_writes(struct kl_kv *s);
 /* Makes the writes since kl_kv__hide_writes visible, all at once. */
 void kl_kv__publish_writes(struct kl_kv *s);
 
-/* Disables RocksDB's per-thread performance counters, which are unused and slow a scan down by 6%. Called by every
+/* Disables RocksDB's per-thread performance counters, which slow a scan down by 6% (but see skip.c). Called by every
  * function that can be a thread's first use of the store. */
 static inline void kl_kv__disable_counters(void) {
     static __thread bool done;
@@ -293,7 +305,7 @@ struct kl_bulk *kl_batch__bulk(const struct kl_batch *b); /* Returns the large c
 struct kl_overlay;
 /* Creates an iterator that merges the batch's keys in this column family and prefix with the store iterator `base`.
  * `base` must be bounded to the prefix, and remains owned by the caller. */
-struct kl_overlay *kl_overlay__new(struct kl_batch *b, rocksdb_iterator_t *base, enum kl_cf cf, struct kl_slice prefix);
+struct kl_overlay *kl_overlay__new(struct kl_batch *b, struct kl_skip *base, enum kl_cf cf, struct kl_slice prefix);
 void kl_overlay__free(struct kl_overlay *o); /* Frees the overlay. Accepts NULL. */
 /* Moves to the first key that is >= key. */
 void kl_overlay__seek(struct kl_overlay *o, struct kl_slice key);

@@ -12,11 +12,13 @@
 
 /* time limit for a row iterator with max_deleted set, after which it reads no more blocks from disk */
 #define BRIEF_US 20000
+#define SKIPPED_MIN 128                 /* an iterator that steps over fewer deleted entries does not count as slow */
+#define SKIPPED_DUE ((uint64_t)1 << 20) /* number of skipped entries between two attempts to compact an index */
 
 struct kl_iter {
     struct kl_kv *store;
-    rocksdb_iterator_t *it;
-    rocksdb_readoptions_t *read;
+    enum kl_cf cf;
+    struct kl_skip base;
     struct kl_overlay *overlay; /* merges a batch into the results; NULL if only the store is read */
     /* snapshot that is read instead of the latest state while a large commit ingests files, or NULL; holds a
      * reference */
@@ -35,8 +37,9 @@ static void copy_key(struct kl_key *k, struct kl_slice from) {
 }
 
 static void open_at(struct kl_iter *it, struct kl_kv *s, enum kl_cf cf, struct kl_snapshot *snap) {
-    rocksdb_readoptions_set_snapshot(it->read, snap ? snap->snap : NULL);
-    it->it = rocksdb_create_iterator_cf(s->db, it->read, s->cf[cf]);
+    rocksdb_readoptions_set_snapshot(it->base.read, snap ? snap->snap : NULL);
+    it->base.view.commit = snap ? snap->commit : s->finished_commit;
+    it->base.it = rocksdb_create_iterator_cf(s->db, it->base.read, s->cf[cf]);
 }
 
 /* Opens the RocksDB iterator on the latest state, retrying if a large commit interferes. No later check is needed,
@@ -52,7 +55,7 @@ static void open_latest(struct kl_iter *it, struct kl_kv *s, enum kl_cf cf) {
         if (kl_kv__latest_end(s, &l)) {
             return;
         }
-        rocksdb_iter_destroy(it->it);
+        rocksdb_iter_destroy(it->base.it);
     }
 }
 
@@ -65,32 +68,37 @@ struct kl_iter *kl_iter__new(struct kl_kv *s, const struct kl_iter_options *opti
     bool has_upper = it->failed || kl_key_next_prefix(&it->upper);
 
     kl_kv__disable_counters();
-    it->read = rocksdb_readoptions_create();
-    rocksdb_readoptions_set_total_order_seek(it->read, 1);
+    it->base.read = rocksdb_readoptions_create();
+    rocksdb_readoptions_set_total_order_seek(it->base.read, 1);
     /* Let a background job, instead of the thread that frees the iterator, delete the files that only this iterator was
      * using. */
-    rocksdb_readoptions_set_background_purge_on_iterator_cleanup(it->read, 1);
-    rocksdb_readoptions_set_iterate_lower_bound(it->read, it->lower.data, it->lower.len);
+    rocksdb_readoptions_set_background_purge_on_iterator_cleanup(it->base.read, 1);
+    rocksdb_readoptions_set_iterate_lower_bound(it->base.read, it->lower.data, it->lower.len);
     if (has_upper) {
-        rocksdb_readoptions_set_iterate_upper_bound(it->read, it->upper.data, it->upper.len);
+        rocksdb_readoptions_set_iterate_upper_bound(it->base.read, it->upper.data, it->upper.len);
     }
-    rocksdb_readoptions_set_fill_cache(it->read, !options->reads_once);
-    rocksdb_readoptions_set_max_skippable_internal_keys(it->read, options->max_deleted);
+    rocksdb_readoptions_set_fill_cache(it->base.read, !options->reads_once);
+    rocksdb_readoptions_set_max_skippable_internal_keys(it->base.read, options->max_deleted);
     if (options->max_deleted > 0 && options->cf == KL_CF_ROW) {
         /* Also set a deadline, because one step can decompress many large rows, including deleted ones that the caller
          * never sees. */
         struct timeval now; /* RocksDB compares the deadline with the wall clock */
         gettimeofday(&now, NULL);
-        rocksdb_readoptions_set_deadline(it->read, (uint64_t)now.tv_sec * 1000000 + (uint64_t)now.tv_usec + BRIEF_US);
+        rocksdb_readoptions_set_deadline(
+            it->base.read, (uint64_t)now.tv_sec * 1000000 + (uint64_t)now.tv_usec + BRIEF_US);
     }
-    it->store = s;
+    it->store = it->base.view.store = s;
+    it->base.view.index = has_upper ? kl_gaps__index_of(options->cf, options->prefix) : 0;
+    it->cf = options->cf;
+    it->base.lower = &it->lower;
+    it->base.upper = &it->upper;
     if (options->snap) {
         open_at(it, s, options->cf, options->snap);
     } else {
         open_latest(it, s, options->cf);
     }
     if (overlay) {
-        it->overlay = kl_overlay__new(overlay, it->it, options->cf, kl_key_view(&it->prefix));
+        it->overlay = kl_overlay__new(overlay, &it->base, options->cf, kl_key_view(&it->prefix));
     }
     return it;
 }
@@ -99,14 +107,31 @@ struct kl_iter *kl_iter_new(struct kl_kv *s, const struct kl_iter_options *optio
     return kl_iter__new(s, options, NULL);
 }
 
+/* Counts the deleted entries that the iterator has stepped over, and may select its index for a compaction (reclaim.c).
+ * All indexes share one counter, so each is selected in proportion to the time that it wastes. */
+static void count_skipped(const struct kl_iter *it) {
+    struct kl_kv__slow_index *x = &it->store->slow_index;
+    uint64_t n = it->base.deleted;
+    if (n < SKIPPED_MIN || atomic_fetch_add(&x->skipped, n) % SKIPPED_DUE + n < SKIPPED_DUE) {
+        return;
+    }
+    int64_t next_ns = x->next_ns;
+    if (kl_clock_mono_ns() >= next_ns && atomic_compare_exchange_strong(&x->next_ns, &next_ns, INT64_MAX)) {
+        x->cf = it->cf;
+        copy_key(&x->prefix, kl_gaps__prefix_of(kl_key_view(&it->prefix)));
+        x->is_selected = true;
+    }
+}
+
 void kl_iter_free(struct kl_iter *it) {
     if (!it) {
         return;
     }
-    atomic_fetch_add_explicit(&it->store->keys_visited, it->moves, memory_order_relaxed);
+    atomic_fetch_add_explicit(&it->store->keys_visited, it->moves + it->base.deleted, memory_order_relaxed);
+    count_skipped(it);
     kl_overlay__free(it->overlay);
-    rocksdb_iter_destroy(it->it);
-    rocksdb_readoptions_destroy(it->read);
+    rocksdb_iter_destroy(it->base.it);
+    rocksdb_readoptions_destroy(it->base.read);
     kl_snapshot_release(it->store, it->latest);
     free(it);
 }
@@ -116,8 +141,8 @@ void kl_iter_narrow(struct kl_iter *it, struct kl_slice from, struct kl_slice to
     if (!it->failed) {
         copy_key(&it->lower, from);
         copy_key(&it->upper, to);
-        rocksdb_readoptions_set_iterate_lower_bound(it->read, it->lower.data, it->lower.len);
-        rocksdb_readoptions_set_iterate_upper_bound(it->read, it->upper.data, it->upper.len);
+        rocksdb_readoptions_set_iterate_lower_bound(it->base.read, it->lower.data, it->lower.len);
+        rocksdb_readoptions_set_iterate_upper_bound(it->base.read, it->upper.data, it->upper.len);
     }
 }
 
@@ -128,7 +153,7 @@ void kl_iter_seek(struct kl_iter *it, struct kl_slice key) {
     if (it->overlay) {
         kl_overlay__seek(it->overlay, to);
     } else {
-        rocksdb_iter_seek(it->it, to.ptr, to.len);
+        kl_skip__seek(&it->base, to);
     }
 }
 
@@ -139,7 +164,7 @@ void kl_iter_seek_last(struct kl_iter *it) {
     if (it->overlay) {
         kl_overlay__seek_last(it->overlay);
     } else {
-        rocksdb_iter_seek_to_last(it->it);
+        kl_skip__seek_last(&it->base);
     }
 }
 
@@ -149,7 +174,7 @@ void kl_iter_next(struct kl_iter *it) {
     if (it->overlay) {
         kl_overlay__next(it->overlay);
     } else {
-        rocksdb_iter_next(it->it);
+        kl_skip__step(&it->base, false);
     }
 }
 
@@ -159,12 +184,12 @@ void kl_iter_prev(struct kl_iter *it) {
     if (it->overlay) {
         kl_overlay__prev(it->overlay);
     } else {
-        rocksdb_iter_prev(it->it);
+        kl_skip__step(&it->base, true);
     }
 }
 
 bool kl_iter_valid(struct kl_iter *it) {
-    return it->overlay ? kl_overlay__valid(it->overlay) : rocksdb_iter_valid(it->it);
+    return it->overlay ? kl_overlay__valid(it->overlay) : kl_skip__valid(&it->base);
 }
 
 struct kl_slice kl_iter_key(struct kl_iter *it) {
@@ -172,7 +197,7 @@ struct kl_slice kl_iter_key(struct kl_iter *it) {
         return kl_overlay__key(it->overlay);
     }
     struct kl_slice s;
-    s.ptr = rocksdb_iter_key(it->it, &s.len);
+    s.ptr = rocksdb_iter_key(it->base.it, &s.len);
     return s;
 }
 
@@ -181,7 +206,7 @@ struct kl_slice kl_iter_value(struct kl_iter *it) {
         return kl_overlay__value(it->overlay);
     }
     struct kl_slice s;
-    s.ptr = rocksdb_iter_value(it->it, &s.len);
+    s.ptr = rocksdb_iter_value(it->base.it, &s.len);
     return s;
 }
 
@@ -190,7 +215,7 @@ enum kl_rc kl_iter_status(struct kl_iter *it, struct kl_err *err) {
     if (it->failed) {
         return kl_fail(err, KL_E_IO, "fault point store.iterate");
     }
-    rocksdb_iter_get_error(it->it, &error);
+    rocksdb_iter_get_error(it->base.it, &error);
     return error ? kl_kv__error(error, "cannot read from the store", err) : KL_OK;
 }
 

@@ -139,6 +139,7 @@ enum kl_rc kl_kv_open(const struct kl_kv_options *options, struct kl_kv **ret, s
     }
     pthread_mutex_init(&s->before_lock, NULL);
     s->recent = kl_kv__recent_new();
+    s->gaps = kl_gaps__new();
     pthread_mutex_init(&s->keys_lock, NULL);
     pthread_mutex_init(&s->retained_lock, NULL);
     pthread_mutex_init(&s->watches_lock, NULL);
@@ -175,7 +176,7 @@ static void close_db(struct kl_kv *s) {
         rocksdb_free(error);
     }
 
-    if (s->is_reclaiming) {
+    if (s->is_reclaiming || s->slow_index.next_ns == INT64_MAX) {
         /* Abort the compaction, which could take minutes, and any wait for a flush. */
         rocksdb_cancel_all_background_work(s->db, 0);
         s->failed = true;
@@ -209,6 +210,7 @@ void kl_kv_close(struct kl_kv *s) {
     pthread_rwlock_destroy(&s->commits);
     pthread_mutex_destroy(&s->before_lock);
     kl_kv__recent_free(s->recent);
+    kl_gaps__free(s->gaps);
     pthread_mutex_destroy(&s->keys_lock);
     pthread_mutex_destroy(&s->retained_lock);
     pthread_mutex_destroy(&s->watches_lock);

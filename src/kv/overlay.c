@@ -9,7 +9,7 @@
 
 struct kl_overlay {
     const struct kl_batch *batch;
-    rocksdb_iterator_t *base; /* iterator over the store, bounded to the prefix */
+    struct kl_skip *base; /* iterator over the store, bounded to the prefix */
     const struct kl_batch__op **ops;
     size_t n;
     size_t at; /* cursor in the batch: the current operation is ops[at] going forward and ops[at - 1] going backward */
@@ -26,8 +26,7 @@ static int by_key(const void *x, const void *y, void *ctx) {
     return (a < b) - (a > b); /* for equal keys, the newest operation comes first */
 }
 
-struct kl_overlay *kl_overlay__new(
-    struct kl_batch *b, rocksdb_iterator_t *base, enum kl_cf cf, struct kl_slice prefix) {
+struct kl_overlay *kl_overlay__new(struct kl_batch *b, struct kl_skip *base, enum kl_cf cf, struct kl_slice prefix) {
     struct kl_overlay *o = kl_xcalloc(1, sizeof(*o));
     size_t n_unique = 0;
     o->batch = b;
@@ -52,7 +51,7 @@ void kl_overlay__free(struct kl_overlay *o) {
 
 static struct kl_slice base_key(const struct kl_overlay *o) {
     struct kl_slice s;
-    s.ptr = rocksdb_iter_key(o->base, &s.len);
+    s.ptr = rocksdb_iter_key(o->base->it, &s.len);
     return s;
 }
 
@@ -61,29 +60,14 @@ static const struct kl_batch__op *batch_op(const struct kl_overlay *o) {
     return o->ops[o->backward ? o->at - 1 : o->at];
 }
 static void step_batch(struct kl_overlay *o) { o->at += o->backward ? -1 : 1; }
-static void step_base(struct kl_overlay *o) {
-    if (o->backward) {
-        rocksdb_iter_prev(o->base);
-    } else {
-        rocksdb_iter_next(o->base);
-    }
-}
-
-/* Returns true if the iterator over the store ended with an error, and so may have keys that were not returned. */
-static bool base_failed(const struct kl_overlay *o) {
-    char *error = NULL;
-    rocksdb_iter_get_error(o->base, &error);
-    bool failed = error != NULL;
-    rocksdb_free(error);
-    return failed;
-}
+static void step_base(struct kl_overlay *o) { kl_skip__step(o->base, o->backward); }
 
 /* Chooses the current key from the two positioned inputs, skipping keys that the batch deletes. */
 static void choose_current(struct kl_overlay *o) {
     for (;;) {
-        bool base = rocksdb_iter_valid(o->base), batch = batch_valid(o);
+        bool base = kl_skip__valid(o->base), batch = batch_valid(o);
         int c = base && batch ? kl_slice_cmp(base_key(o), kl_batch__key(o->batch, batch_op(o))) : 0;
-        o->valid = base || (batch && !base_failed(o));
+        o->valid = base || (batch && !kl_skip__failed(o->base));
         o->same = base && batch && c == 0;
         o->on_batch = batch && (!base || (o->backward ? c <= 0 : c >= 0));
         if (!o->valid || !o->on_batch || !batch_op(o)->del) {
@@ -127,14 +111,14 @@ static size_t lower_bound(const struct kl_overlay *o, struct kl_slice key) {
 
 void kl_overlay__seek(struct kl_overlay *o, struct kl_slice key) {
     o->backward = false;
-    rocksdb_iter_seek(o->base, key.ptr, key.len);
+    kl_skip__seek(o->base, key);
     o->at = lower_bound(o, key);
     choose_current(o);
 }
 
 static void seek_for_prev(struct kl_overlay *o, struct kl_slice key) {
     o->backward = true;
-    rocksdb_iter_seek_for_prev(o->base, key.ptr, key.len);
+    kl_skip__seek_for_prev(o->base, key);
     o->at = lower_bound(o, key);
     if (o->at < o->n && kl_slice_eq(kl_batch__key(o->batch, o->ops[o->at]), key)) {
         o->at++;
@@ -144,7 +128,7 @@ static void seek_for_prev(struct kl_overlay *o, struct kl_slice key) {
 
 void kl_overlay__seek_last(struct kl_overlay *o) {
     o->backward = true;
-    rocksdb_iter_seek_to_last(o->base);
+    kl_skip__seek_last(o->base);
     o->at = o->n;
     choose_current(o);
 }
@@ -160,7 +144,7 @@ struct kl_slice kl_overlay__value(const struct kl_overlay *o) {
     if (o->on_batch) {
         return kl_batch__value(o->batch, batch_op(o));
     }
-    s.ptr = rocksdb_iter_value(o->base, &s.len);
+    s.ptr = rocksdb_iter_value(o->base->it, &s.len);
     return s;
 }
 

@@ -31,8 +31,7 @@ struct partition {
 };
 
 struct kl_kv__recent {
-    pthread_mutex_t lock; /* orders the commits, and protects the next two fields */
-    uint64_t n_commits;
+    pthread_mutex_t lock;          /* orders the commits, and protects the next field */
     struct kl_kv__commit *running; /* the commits in progress, oldest first */
     _Atomic uint64_t unlisted;     /* the latest commit that may have changed any key */
     _Atomic uint64_t keys[KEY_SLOTS];
@@ -168,7 +167,7 @@ static bool record_batch(struct kl_kv__recent *r, const struct kl_kv__commit *c,
 void kl_kv__commit_begin(struct kl_kv *s, struct kl_batch *const *batches, size_t n, struct kl_kv__commit *c) {
     struct kl_kv__recent *r = s->recent;
     pthread_mutex_lock(&r->lock);
-    *c = (struct kl_kv__commit){.number = ++r->n_commits, .position = kl_kv_last_position(s)};
+    *c = (struct kl_kv__commit){.number = ++s->started_commit, .position = kl_kv_last_position(s)};
     struct kl_kv__commit **end = &r->running;
     while (*end != NULL) {
         end = &(*end)->next;
@@ -187,14 +186,14 @@ void kl_kv__commit_end(struct kl_kv *s, struct kl_kv__commit *c, bool has_succee
     struct kl_kv__recent *r = s->recent;
     pthread_mutex_lock(&r->lock);
     if (!has_succeeded) { /* discards the _seq values that it has recorded, before any reader can use them */
-        r->unlisted = ++r->n_commits;
+        r->unlisted = ++s->started_commit;
     }
     struct kl_kv__commit **link = &r->running;
     while (*link != c) {
         link = &(*link)->next;
     }
     *link = c->next;
-    s->finished_commit = r->running != NULL ? r->running->number - 1 : r->n_commits;
+    s->finished_commit = r->running != NULL ? r->running->number - 1 : s->started_commit;
     pthread_mutex_unlock(&r->lock);
 }
 

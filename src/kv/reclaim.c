@@ -8,6 +8,8 @@
 
 #define LEVELS 7                      /* number of levels in RocksDB's LSM tree; level 0 has the newest files */
 #define MIN_BYTES ((uint64_t)8 << 20) /* a smaller amount of deleted data never causes a compaction */
+#define BYTES_PER_SKIP 8 /* a compaction processes about this much in the time that one skipped entry takes */
+#define PAUSE_FACTOR 20  /* the pause after the compaction of an index, relative to its duration */
 
 static bool is_worth_compacting(struct kl_kv *s, enum kl_cf cf, uint64_t deleted_bytes) {
     return deleted_bytes >= MIN_BYTES &&
@@ -41,6 +43,24 @@ enum kl_rc kl_kv_reclaim(struct kl_kv *s, enum kl_cf cf, uint64_t more, struct k
         kl_kv__compact(s, s->cf[cf], KL_SLICE_NONE, KL_SLICE_NONE, false);
     }
     return error ? kl_kv__error(error, "cannot free disk space", err) : KL_OK;
+}
+
+/* ---- deleted index entries that no gap covers (gaps.h) ---- */
+
+/* Compacts s->slow_index, unless that costs more than the iterators have lost. Runs on the reclaim thread. */
+static void compact_slow_index(struct kl_task *task) {
+    struct kl_kv *s = KL_CONTAINER_OF(task, struct kl_kv, slow_index.task);
+    struct kl_kv__slow_index *x = &s->slow_index;
+    const int64_t start_ns = kl_clock_mono_ns();
+    struct kl_key end = x->prefix;
+    bool has_end = kl_key_next_prefix(&end);
+    const struct kl_slice from = kl_key_view(&x->prefix), to = kl_key_view(&end);
+    if (has_end && !s->is_low && kl_kv_is_writable(s) &&
+        kl_kv_range_bytes(s, x->cf, from, to) / BYTES_PER_SKIP <= x->skipped && kl_kv_flush(s, x->cf, NULL) == KL_OK) {
+        kl_kv__compact(s, s->cf[x->cf], from, to, true);
+        x->skipped = 0;
+    }
+    x->next_ns = start_ns + (kl_clock_mono_ns() - start_ns) * PAUSE_FACTOR;
 }
 
 /* ---- range deletions ---- */
@@ -92,6 +112,12 @@ void kl_kv_poll_disk(struct kl_kv *s) {
         /* A compaction can use up the last free space. A store with a write-ahead log does not risk that for a small
          * gain, because a failed write to its log makes it read-only. */
         reclaim_ranges(s, s->no_log && !kl_kv_is_writable(s));
+    }
+    if (atomic_exchange(&s->slow_index.is_selected, false)) {
+        s->slow_index.task.run = compact_slow_index;
+        if (kl_pool_post(s->reclaimer, &s->slow_index.task) != KL_OK) {
+            s->slow_index.is_selected = true;
+        }
     }
     if (!atomic_load(&s->is_stalled) || kl_kv_check_commit(s, 0, NULL) != KL_OK) {
         return;

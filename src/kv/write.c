@@ -256,6 +256,21 @@ static void notify_watches(struct kl_kv *s, struct kl_batch *const *batches, siz
     pthread_mutex_unlock(&s->watches_lock);
 }
 
+/* Keeps iterators from skipping the keys that a batch puts. */
+static void cut_gaps(struct kl_kv *s, const struct kl_batch *b) {
+    if (kl_batch__bulk(b) != NULL) {
+        kl_gaps__clear(s->gaps);
+        return;
+    }
+    size_t n;
+    const struct kl_batch__op *ops = kl_batch__ops(b, &n);
+    for (size_t i = 0; i < n; i++) {
+        if (!ops[i].del && !ops[i].range) {
+            kl_gaps__cut(s, ops[i].cf, kl_batch__key(b, &ops[i]));
+        }
+    }
+}
+
 enum kl_rc kl_kv_commit(struct kl_kv *s, struct kl_batch *const *batches, size_t n, bool sync, struct kl_err *err) {
     bool large = false;
     kl_kv__disable_counters();
@@ -267,6 +282,9 @@ enum kl_rc kl_kv_commit(struct kl_kv *s, struct kl_batch *const *batches, size_t
      * snapshot already shows as changed (recent.h). */
     struct kl_kv__commit recorded;
     kl_kv__commit_begin(s, batches, n, &recorded);
+    for (size_t i = 0; i < n; i++) {
+        cut_gaps(s, batches[i]);
+    }
 
     /* Ordinary commits do not exclude each other. RocksDB orders them, and lets concurrent ones share a sync. */
     if (large) {

@@ -31,4 +31,4 @@ kl_unit_program(unit base crypto http object_store types copy text messages kv r
 kl_unit_program(unit-os os)
 kl_unit_program(unit-client client cli)
 
-set_tests_properties(unit/engine/index_cache unit/kv/bulk unit/live/random PROPERTIES LABELS slow)
+set_tests_properties(unit/engine/index_cache unit/kv/bulk unit/kv/gaps unit/live/random PROPERTIES LABELS slow)
