@@ -13,6 +13,7 @@
 #define LARGE_BYTES (2 << 20) /* mmap threshold; larger than arena chunks, which are reused constantly */
 #define TOP_BYTES (16 << 20)  /* free space at the top of a heap above which the heap is trimmed */
 #define CHECK_INTERVAL_S 10
+#define FREQUENT_CHECKS 30 /* checks at intervals of one second after a trim, because the load is likely to continue */
 /* minimum growth of the resident size before malloc_trim, which takes a few milliseconds, is called again */
 #define GROWN_BYTES ((uint64_t)32 << 20)
 
@@ -44,6 +45,7 @@ static void *trimmer_main(void *arg) {
     struct kl_memory_trimmer *t = arg;
     struct timespec at;
     uint64_t least = kl_process_rss_bytes();
+    unsigned frequent_checks = 0;
     kl_thread_name("memory");
     KL_ASSERT(clock_gettime(CLOCK_MONOTONIC, &at) == 0);
     at.tv_sec += CHECK_INTERVAL_S;
@@ -53,9 +55,11 @@ static void *trimmer_main(void *arg) {
         if (now > least + GROWN_BYTES) {
             malloc_trim(0);
             least = kl_process_rss_bytes();
+            frequent_checks = FREQUENT_CHECKS;
         }
         least = KL_MIN(least, now);
-        at.tv_sec += CHECK_INTERVAL_S;
+        at.tv_sec += frequent_checks > 0 ? 1 : CHECK_INTERVAL_S;
+        frequent_checks -= frequent_checks > 0;
     }
     pthread_mutex_unlock(&t->lock);
     return NULL;
