@@ -26,9 +26,10 @@
 #define PUT 5
 #define DELETE 4
 #define DELETE_RANGE 14
-/* A batch that has grown beyond these limits frees its memory when it is cleared. */
-#define KEEP_BYTES ((size_t)1 << 20)
-#define KEEP_OPS 8192
+/* A batch that has grown beyond these limits frees its memory when it is cleared. They are low because each shard has
+ * a permanent batch. */
+#define KEEP_BYTES ((size_t)32 << 10)
+#define KEEP_OPS 1024
 /* Space for the records that a commit adds, so that they do not move a large batch. */
 #define SPARE_BYTES 512
 #define SPARE_OPS 8

@@ -6,6 +6,7 @@
 #include "store_test.h"
 #include "kv/internal.h"
 #include <malloc.h>
+#include <malloc.h>
 
 #define KEYS 64
 #define CFS 2
@@ -461,12 +462,31 @@ static void test_copy_is_a_position(void **state) {
     }
 }
 
+/* Checks that the batches of 256 shards do not keep the memory of their largest commits. */
+static void cleared_batches_are_small(void **state) {
+    static const char value[100000];
+    struct kl_kv *s = open_store(clean_test_dir("cleared"));
+    struct kl_batch *batches[256];
+    size_t before = mallinfo2().uordblks;
+    for (size_t i = 0; i < KL_LEN(batches); i++) {
+        batches[i] = kl_batch_new(s);
+        kl_batch_put(batches[i], KL_CF_META, KL_S("key"), kl_slice(value, sizeof(value)));
+        kl_batch_clear(batches[i]);
+    }
+    assert_true(mallinfo2().uordblks < before + (10 << 20));
+    for (size_t i = 0; i < KL_LEN(batches); i++) {
+        kl_batch_free(batches[i]);
+    }
+    kl_kv_close(s);
+}
+
 int main(void) {
     seed_from_env();
     const char *store_dir = clean_test_dir("batch");
     store = open_store(store_dir);
     batch = kl_batch_new(store);
     const struct CMUnitTest tests[] = {
+        cmocka_unit_test(cleared_batches_are_small),
         cmocka_unit_test(slow_against_model),
         cmocka_unit_test(test_numbers_and_ranges),
         cmocka_unit_test(test_rollback_without_writes),
