@@ -14,6 +14,7 @@
 #define JOBS_MAX 8
 #define JOB_BYTES_MAX ((size_t)1 << 20) /* the writer reports a larger commit itself, instead of copying it */
 #define BUSY_COMMANDS 4                 /* a batch of this size shows that clients have waited for the writer */
+#define CORES_MIN 4
 #define AWAIT_NS 200000000
 #define NS_PER_SECOND 1000000000
 #define FAULT_LAG_US 3000
@@ -31,6 +32,7 @@ struct job {
 struct kl__matcher {
     struct kl__writer *writer;
     void (*finish)(struct kl__cmd *first);
+    bool has_spare_core;
     pthread_mutex_t lock; /* protects the remaining fields; acquired before the locks of mailboxes */
     pthread_cond_t has_work, progressed;
     pthread_t thread;
@@ -130,6 +132,7 @@ void kl__matcher_init(struct kl__writer *w, void (*finish)(struct kl__cmd *first
     struct kl__matcher *m = w->matcher = kl_xcalloc(1, sizeof(*m));
     m->writer = w;
     m->finish = finish;
+    m->has_spare_core = kl_cpu_count() >= CORES_MIN || w->engine->n_writers > 1;
     kl_mailbox_init(&m->calls, SIZE_MAX);
     pthread_mutex_init(&m->lock, NULL);
     pthread_cond_init(&m->has_work, NULL);
@@ -247,9 +250,9 @@ bool kl__matcher_hand_over(struct kl__writer *w, const struct kl_change *changes
         }
     }
 
-    /* A thread switch is worthwhile only if there is something to match, and the writer has other work. */
+    /* A thread switch is worthwhile only if there is something to match, and the writer can do other work meanwhile. */
     bool lags = kl_fault("matcher.lag");
-    bool is_busy = n_commands >= BUSY_COMMANDS || kl_mailbox_count(&w->box) > 0 || lags;
+    bool is_busy = lags || (m->has_spare_core && (n_commands >= BUSY_COMMANDS || kl_mailbox_count(&w->box) > 0));
     if (kl__matcher_is_idle(w) && !(is_busy && has_subscribers(&o->listener, changes, n))) {
         return false;
     }

@@ -86,7 +86,7 @@ test('a change of membership takes effect at its own commit', async () => {
 });
 
 test('the writes of a single client are matched without a thread switch', async () => {
-  const server = await Server.start();
+  const server = await Server.start({ config: { 'execution.writers': 2 } });
   const { amy, wires } = await createChat(server);
   const watcher = await Watcher.open(amy, ['SELECT id, _seq FROM messages']);
   await watcher.check('subscribing');
