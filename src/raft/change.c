@@ -120,7 +120,8 @@ static enum kl_rc step_transfer_leadership(struct change *x, int64_t now_ms) {
                    : kl__node_not_leader(c, x->err);
     }
     KL_TRY(choose_leader(s, x->node, &to, x->err));
-    if (!c->proposal.submitted || now_ms - x->since_ms > QUIET_MS) {
+    kl__node_request_pause(c, now_ms);
+    if (c->proposals.first == NULL || now_ms - x->since_ms > QUIET_MS) {
         x->begun = kl__core_transfer_leadership(c->core, now_ms, to->id) ||
                    /* Keep `begun` set, because a repeated transfer request fails while the first one is in progress. */
                    x->begun;

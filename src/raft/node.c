@@ -1,10 +1,10 @@
 /* The main logic of the cluster thread, which connects the Raft core, the log, the connections and the writer thread.
  *
- *     writer thread    proposes entries with kl_raft_commit; receives the `committed` and `role` callbacks
+ *     writer thread    proposes entries (proposal.c); receives the `committed` and `role` callbacks
  *     cluster thread   passes each message, sync and timeout to core.c; kl__node_after_event handles the results
  *     log thread       receives appends and votes (raft_log.c); reports completed syncs
  *
- * The writer proposes one entry at a time and receives its result directly. All other entries arrive through
+ * The writer receives the results of its own proposals directly. All other entries arrive through
  * `committed`, which pauses once 64 MB are delivered but not applied. If a commit takes longer than commit_timeout_ms,
  * the engine acts as a follower until the entry's outcome is known.
  *
@@ -136,15 +136,15 @@ static const struct kl__core_ops core_ops = {
 
 /* ---- handling the results of an event ---- */
 
-/* Returns true if `e` is the pending proposal, which the writer applies itself without the `committed` callback.
+/* Returns true if `e` is the oldest proposal, which the writer applies itself without the `committed` callback.
  * The index alone is not enough, because a later leader may have committed another entry there. */
 static bool is_proposed(struct kl_raft *c, const struct kl__entry *e) {
-    return c->proposal.submitted && c->proposal.submitted->shown.at.index == e->shown.at.index &&
-           c->proposal.submitted->shown.at.term == e->shown.at.term;
+    const struct kl_raft_proposal *p = c->proposals.first;
+    return p != NULL && p->entry->shown.at.index == e->shown.at.index && p->entry->shown.at.term == e->shown.at.term;
 }
 
 /* Delivers committed entries to the writer in batches, until UNAPPLIED_MAX bytes are outstanding, and completes the
- * pending proposal. */
+ * pending proposals. */
 static void deliver_committed(struct kl_raft *c, uint64_t applied) {
     /* The writer reports only an index, so the byte count is reset once it has applied everything. */
     if (applied >= c->delivery.index) {
@@ -177,30 +177,31 @@ static void deliver_committed(struct kl_raft *c, uint64_t applied) {
     }
 }
 
-/* Returns true if the pending proposal has exceeded commit_timeout_ms. Large entries get an extra second per MB. */
+/* Returns true if the oldest proposal has exceeded commit_timeout_ms. Large entries get an extra second per MB. */
 static bool is_overdue(struct kl_raft *c) {
-    if (!c->proposal.submitted) {
+    const struct kl_raft_proposal *p = c->proposals.first;
+    if (p == NULL) {
         return false;
     }
-    int64_t waited_ms = (kl_clock_mono_ns() - c->proposal.submitted_ns) / 1000000;
-    int64_t extra_ms = (int64_t)(c->proposal.submitted->bytes.len >> 10);
+    int64_t waited_ms = (kl_clock_mono_ns() - p->submitted_ns) / 1000000;
+    int64_t extra_ms = (int64_t)(p->entry->bytes.len >> 10);
     return waited_ms > c->config.commit_timeout_ms + extra_ms;
 }
 
 /* Notifies the engine when it gains or loses leadership. After a commit times out, the engine stays a follower until
- * that entry is committed or the term changes. */
+ * all proposed entries are committed or the term changes. */
 static void notify_role(struct kl_raft *c) {
     uint64_t term = kl__core_leader_term(c->core);
 
     /* An overdue entry stays in the log and may still be committed. The writer has not applied it, so it would compute
      * its next entry from the wrong state. */
     if (term == c->delivery.engine_term && is_overdue(c)) {
-        c->proposal.unknown = c->proposal.submitted->shown.at;
+        c->proposals.unknown = c->proposals.last->entry->shown.at;
     }
-    if (c->proposal.unknown.term != term || c->delivery.index >= c->proposal.unknown.index) {
-        c->proposal.unknown = (struct kl_position){0};
+    if (c->proposals.unknown.term != term || c->delivery.index >= c->proposals.unknown.index) {
+        c->proposals.unknown = (struct kl_position){0};
     }
-    if (c->proposal.unknown.index) {
+    if (c->proposals.unknown.index) {
         term = 0;
     }
 
@@ -406,57 +407,7 @@ void kl_raft_applied(struct kl_raft *c, struct kl_position p) {
     }
 }
 
-/* ---- proposals from the writer thread ---- */
-
-/* Submits the writer's entry to the core, or rejects it with KL_E_NOT_LEADER. */
-static void on_propose(struct kl_task *t) {
-    struct kl_raft *c = KL_CONTAINER_OF(t, struct kl_raft, proposal.task);
-    int64_t now_ms = kl__now_ms();
-    KL_ASSERT(!c->proposal.submitted);
-
-    /* No proposal is pending, so a leadership transfer now leaves no outcome unknown. */
-    kl__node_yield_leadership(c, now_ms);
-
-    /* A busy writer can miss a whole term of another leader, and still act on this node's earlier leadership. Its entry
-     * is then based on outdated data, and applying it would skip that leader's entries, which wait in its mailbox. */
-    bool is_current = c->delivery.engine_term && atomic_load(&c->shared.applied) >= c->delivery.leader_ready_index;
-    if (!is_current || !kl__core_submit(c->core, now_ms, c->proposal.entry)) {
-        c->proposal.result = KL_E_NOT_LEADER;
-        sem_post(&c->proposal.decided);
-        return;
-    }
-
-    /* From here on, kl__node_finish_proposal wakes the writer: after the commit, or when this node steps down. */
-    c->proposal.submitted = c->proposal.entry;
-    c->proposal.submitted_ns = kl_clock_mono_ns();
-    kl__node_after_event(c);
-}
-
-enum kl_rc kl_raft_commit(struct kl_raft *c, struct kl_buf *entry, struct kl_position *ret, struct kl_err *err) {
-    struct kl__entry *e = kl__entry_new(KL__ENTRY_COMMAND, (struct kl_position){0}, entry);
-    enum kl_rc rc = KL_E_NOT_LEADER;
-
-    /* The cluster thread owns the proposal until it posts the semaphore. The wait needs no timeout, because
-     * notify_role ends an overdue proposal. */
-    c->proposal.entry = e;
-    if (kl__node_post(c, &c->proposal.task)) {
-        while (sem_wait(&c->proposal.decided) != 0) {
-        }
-        rc = c->proposal.result;
-    }
-    if (rc == KL_OK) {
-        *ret = e->shown.at;
-    }
-    kl__entry_unref(e);
-
-    if (rc == KL_E_NOT_LEADER) {
-        return kl__node_not_leader(c, err);
-    }
-    if (rc != KL_OK) {
-        return kl_fail(err, rc, "the write may or may not have been committed because the cluster's leader changed");
-    }
-    return KL_OK;
-}
+/* ---- read barriers ---- */
 
 struct read_call {
     struct kl_task task;
@@ -599,7 +550,6 @@ enum kl_rc kl__node_open_log(struct kl_raft *c, const struct kl_master_key *mast
 void kl__node_init(struct kl_raft *c) {
     c->timer_ms = INT64_MAX;
     c->shared.wakeup.run = on_wakeup;
-    c->proposal.task.run = on_propose;
     c->timer.task.run = on_timer;
     kl__reads_init(&c->reads, c->config.commit_timeout_ms, &reads_ops, c);
 }

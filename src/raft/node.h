@@ -192,19 +192,26 @@ struct kl__node_commit {
     size_t n_sent;
 };
 
-/* The one entry that the writer thread is committing (node.c, step_down.c). */
-struct kl__node_proposal {
-    /* The writer sets `entry`, posts `task` and waits for `decided`. The cluster thread owns `entry` and `result` from
-     * then until it posts the semaphore. */
+/* An entry that the writer thread is committing (proposal.c). The writer posts `task`, and the cluster thread then owns
+ * the fields before `decided` until it posts that semaphore. */
+struct kl_raft_proposal {
     struct kl_task task;
+    struct kl_raft *cluster;
     struct kl__entry *entry;
+    bool is_dependent; /* the writer had not seen the outcome of the previous proposal */
+    struct kl_raft_proposal *next;
+    int64_t submitted_ns;
     enum kl_rc result;
     sem_t decided;
-
-    /* Cluster thread only. */
-    struct kl__entry *submitted; /* `entry` once the core has accepted it; NULL if no commit is in progress */
-    int64_t submitted_ns;
-    struct kl_position unknown; /* entry whose commit timed out, and whose outcome is still unknown */
+    bool is_decided; /* the writer has consumed `decided` */
+};
+struct kl__node_proposals {
+    unsigned n_open; /* proposals whose outcome has not been fetched; writer thread only */
+    /* The cluster thread modifies the remaining fields. */
+    struct kl_raft_proposal *first, *last; /* those that the core has accepted, oldest first */
+    bool has_failed;                       /* dependent proposals must be rejected */
+    struct kl_position unknown;            /* last entry of the commits that timed out, while its outcome is unknown */
+    _Atomic int64_t single_until_ms;       /* kl_raft_may_pipeline is false until this time of kl__now_ms */
 };
 
 /* Values that threads exchange without a lock. Each comment starts with the thread that writes the value. */
@@ -269,7 +276,7 @@ struct kl_raft {
     struct kl_delayed timer; /* fires at the core's next deadline, which is timer_ms */
     int64_t timer_ms;
 
-    struct kl__node_proposal proposal;
+    struct kl__node_proposals proposals;
     struct kl__node_commit commit;
     struct kl__node_delivery delivery;
     struct kl__reads reads;
@@ -294,9 +301,11 @@ enum kl_rc kl__node_not_leader(struct kl_raft *c, struct kl_err *err);
 
 /* ---- step_down.c: ending a proposal, leadership, or participation ---- */
 
-/* Completes the pending proposal, if any, with the given result and wakes the writer thread. */
+/* Asks the writer to make one proposal at a time for a while, so that there are pauses between its commits. */
+void kl__node_request_pause(struct kl_raft *c, int64_t now_ms);
+/* Completes the oldest pending proposal with the given result and wakes the writer thread. */
 void kl__node_finish_proposal(struct kl_raft *c, enum kl_rc result);
-/* Revokes the lease, notifies the engine that it is a follower, and fails a pending proposal with
+/* Revokes the lease, notifies the engine that it is a follower, and fails the pending proposals with
  * KL_E_COMMIT_UNKNOWN. */
 void kl__node_step_down(struct kl_raft *c);
 /* Stops participating in the cluster after a fatal error, and invokes the `failed` callback. Idempotent. */

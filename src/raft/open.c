@@ -211,7 +211,6 @@ static struct kl_raft *new_cluster(const struct kl_raft_options *o) {
     c->stop.run = on_stop;
     c->tick.task.run = on_tick;
     kl__node_init(c);
-    sem_init(&c->proposal.decided, 0, 0);
     pthread_mutex_init(&c->published.lock, NULL);
     return c;
 }
@@ -285,7 +284,6 @@ void kl_raft_free(struct kl_raft *c) {
     for (size_t i = 0; i < c->peers.n; i++) {
         free_peer(&c->peers.all[i]);
     }
-    sem_destroy(&c->proposal.decided);
     pthread_mutex_destroy(&c->published.lock);
     free(c->config.dir);
     free(c->config.cluster_id);

@@ -80,7 +80,11 @@ void kl__node_check_fitness(struct kl_raft *c, int64_t now_ms) {
     if (c->core) {
         kl__core_hold_back(c->core, has_fitter_peer(s));
     }
-    if (!c->proposal.submitted || (kl_clock_mono_ns() - c->proposal.submitted_ns) / 1000000 > c->config.election_ms) {
+    if (c->preference.successor) {
+        kl__node_request_pause(c, now_ms);
+    }
+    const struct kl_raft_proposal *oldest = c->proposals.first;
+    if (oldest == NULL || (kl_clock_mono_ns() - oldest->submitted_ns) / 1000000 > c->config.election_ms) {
         kl__node_yield_leadership(c, now_ms);
     }
 }

@@ -1,17 +1,22 @@
-/* Ends the pending proposal, the engine's leadership, or the node's participation in the cluster. Each of these also
+/* Ends a pending proposal, the engine's leadership, or the node's participation in the cluster. Each of these also
  * ends the ones listed before it.
  *
  * Runs on the cluster thread. */
 #include "raft/node.h"
 
+#define PAUSE_REQUEST_MS 1000
+
+void kl__node_request_pause(struct kl_raft *c, int64_t now_ms) {
+    c->proposals.single_until_ms = now_ms + PAUSE_REQUEST_MS;
+}
+
 void kl__node_finish_proposal(struct kl_raft *c, enum kl_rc result) {
-    if (c->proposal.submitted) {
-        kl_histogram_ns(&c->stats.commit_ns, kl_clock_mono_ns() - c->proposal.submitted_ns);
-        kl_count(&c->stats.unknown_commits, result == KL_E_COMMIT_UNKNOWN);
-        c->proposal.submitted = NULL;
-        c->proposal.result = result;
-        sem_post(&c->proposal.decided);
-    }
+    struct kl_raft_proposal *p = c->proposals.first;
+    kl_histogram_ns(&c->stats.commit_ns, kl_clock_mono_ns() - p->submitted_ns);
+    kl_count(&c->stats.unknown_commits, result == KL_E_COMMIT_UNKNOWN);
+    c->proposals.first = p->next;
+    p->result = result;
+    sem_post(&p->decided);
 }
 
 void kl__node_step_down(struct kl_raft *c) {
@@ -26,7 +31,10 @@ void kl__node_step_down(struct kl_raft *c) {
 
     /* A pending entry may have reached other nodes, so a leader can still commit it. The writer is woken last, because
      * kl_raft_commit promises that the role change has been reported by then. */
-    kl__node_finish_proposal(c, KL_E_COMMIT_UNKNOWN);
+    c->proposals.has_failed = true;
+    while (c->proposals.first != NULL) {
+        kl__node_finish_proposal(c, KL_E_COMMIT_UNKNOWN);
+    }
 }
 
 /* The node stops sending Raft messages, because its state can no longer be trusted. The other nodes continue without
