@@ -18,6 +18,7 @@
  *
  * A batch belongs to one thread. Writes cannot fail, because a batch is only memory and its size is bounded by the
  * commands that are admitted to it. */
+#include "kv/batch_parts.h"
 #include "kv/internal.h"
 #include "kv/marker.h"
 #include <stdlib.h>
@@ -196,6 +197,10 @@ static char *put_bytes(struct kl_batch *b, char *p, struct kl_slice s, uint32_t 
 /* Returns one of 64 bits for the table ID with which the prefix of a partition ends. */
 static uint64_t table_bit(struct kl_slice prefix) { return UINT64_C(1) << (uint8_t)prefix.ptr[prefix.len - 1] % 64; }
 
+static void note_table(struct kl_batch *b, unsigned cf, struct kl_slice key) {
+    b->tables[cf] |= key.len > sizeof(int64_t) ? table_bit(kl_slice_head(key, key.len - sizeof(int64_t))) : 0;
+}
+
 /* Moves the `used` bytes of one of the batch's buffers to a larger one, and returns that. */
 static void *grow_buffer(struct kl_batch *b, void *old, size_t used, size_t size) {
     if (b->n_copies == 0 || old == NULL) {
@@ -239,7 +244,7 @@ static struct kl_batch__op *add(struct kl_batch *b, enum kl_cf cf, struct kl_sli
     }
     b->len = (size_t)(p - b->rep);
     b->n_ops++;
-    b->tables[cf] |= key.len > sizeof(int64_t) ? table_bit(kl_slice_head(key, key.len - sizeof(int64_t))) : 0;
+    note_table(b, cf, key);
     return op;
 }
 
@@ -454,6 +459,55 @@ struct kl_slice kl_batch__rep(struct kl_batch *b) {
         b->rep[8 + i] = (char)(b->n_ops >> (8 * i));
     }
     return kl_slice(b->rep, b->len);
+}
+
+/* ---- committing in parts ---- */
+bool kl_batch_is_plain(const struct kl_batch *b) { return b->bulk == NULL && !kl_batch__has_range(b); }
+
+void kl_batch_append_from(struct kl_batch *to, const struct kl_batch *from, size_t first) {
+    KL_ASSERT(kl_batch_is_plain(from));
+    for (const struct kl_batch__op *op = from->ops + first; op < from->ops + from->n_ops; op++) {
+        struct kl_batch__op *copy = add(to, op->cf, kl_batch__key(from, op), op->del ? -1 : (int64_t)op->value_len);
+        set_value(to, copy, 0, kl_batch__value(from, op));
+        copy->at = op->at;
+    }
+}
+
+void kl_batch_remove_first(struct kl_batch *b, size_t n) {
+    KL_ASSERT(b->source == NULL && b->n_copies == 0 && n <= b->n_ops);
+    if (n == b->n_ops) {
+        kl_batch_clear(b);
+        return;
+    }
+    b->n_saves = 0;
+    if (n == 0) {
+        return;
+    }
+
+    const struct kl_batch__op *last = &b->ops[n - 1];
+    uint32_t end = last->del ? last->key_at + last->key_len : last->value_at + last->value_len;
+    uint32_t shift = end - KL_BATCH__HEADER;
+    b->range_op = kl_batch__has_range(b) ? b->range_op - n : 0;
+    b->bulk_op = b->bulk != NULL ? b->bulk_op - n : 0;
+    memmove(b->rep + KL_BATCH__HEADER, b->rep + end, b->len - end);
+    memmove(b->ops, b->ops + n, (b->n_ops - n) * sizeof(*b->ops));
+    b->len -= shift;
+    b->n_ops -= n;
+
+    /* Rebuild the indexes. The linked operations already have their hashes. */
+    b->n_linked -= KL_MIN(b->n_linked, n);
+    b->n_runs = b->n_scans = 0;
+    memset(b->heads, 0, b->n_heads * sizeof(*b->heads));
+    memset(b->tables, 0, sizeof(b->tables));
+    for (size_t i = 0; i < b->n_ops; i++) {
+        struct kl_batch__op *op = &b->ops[i];
+        op->key_at -= shift;
+        op->value_at -= op->del ? 0 : shift;
+        note_table(b, op->cf, kl_batch__key(b, op));
+        if (i < b->n_linked) {
+            link_op(b, i);
+        }
+    }
 }
 
 /* ---- sorting ---- */

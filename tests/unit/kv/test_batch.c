@@ -4,6 +4,7 @@
  * Batches with range deletions and provisional sequence numbers (placeholders for the _seq of uncommitted rows) are
  * compared with the same operations applied key by key with final sequence numbers. */
 #include "store_test.h"
+#include "kv/batch_parts.h"
 #include "kv/internal.h"
 #include <malloc.h>
 #include <malloc.h>
@@ -480,6 +481,31 @@ static void cleared_batches_are_small(void **state) {
     kl_kv_close(s);
 }
 
+static void test_commit_in_parts(void **state) {
+    kl_auto_batch *all = kl_batch_new(store);
+    kl_auto_batch *rest = kl_batch_new(store);
+    kl_auto_buf value = {0};
+    struct kl_err err;
+    kl_batch_put(all, KL_CF_META, KL_S("part a"), KL_S("1"));
+    kl_batch_del(all, KL_CF_META, KL_S("part b"));
+    kl_batch_put(all, KL_CF_META, KL_S("part b"), KL_S("2"));
+    assert_true(kl_batch_has(all, KL_CF_META, KL_S("part a")));
+    kl_batch_del(all, KL_CF_META, KL_S("part c"));
+    kl_batch_append_from(rest, all, 2);
+    kl_batch_remove_first(all, 2);
+    assert_int_equal(kl_batch_bytes(all), kl_batch_bytes(rest));
+    assert_false(kl_batch_has(all, KL_CF_META, KL_S("part a")));
+    assert_true(kl_batch_has(all, KL_CF_META, KL_S("part c")));
+    assert_int_equal(kl_batch_get(all, KL_CF_META, KL_S("part b"), &value, &err), KL_OK);
+    assert_true(kl_slice_eq(kl_buf_view(&value), KL_S("2")));
+
+    kl_batch_del_range(all, KL_CF_META, KL_S("part d"), KL_S("part e"));
+    kl_batch_remove_first(all, 1);
+    assert_false(kl_batch_is_plain(all));
+    assert_int_equal(kl_kv_commit(store, &all, 1, false, &err), KL_OK);
+    assert_int_equal(kl_batch_get(all, KL_CF_META, KL_S("part b"), &value, &err), KL_E_NOT_FOUND);
+}
+
 int main(void) {
     seed_from_env();
     const char *store_dir = clean_test_dir("batch");
@@ -494,6 +520,7 @@ int main(void) {
         cmocka_unit_test(test_large_values),
         cmocka_unit_test(test_copy_keeps_range_deletions),
         cmocka_unit_test(test_copy_is_a_position),
+        cmocka_unit_test(test_commit_in_parts),
     };
     int failures = cmocka_run_group_tests(tests, NULL, NULL);
     kl_batch_free(batch);
