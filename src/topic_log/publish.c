@@ -9,6 +9,7 @@
  * statement ran, and those for STREAM rows that expire or are evicted. */
 #include "sql/expr/expr.h"
 #include "topic_log/internal.h"
+#include "topic_log/publication.h"
 
 #include <stdlib.h>
 #include <xxhash.h>
@@ -44,6 +45,18 @@ struct kl_publisher {
     uint32_t n_shards;     /* fixed for the current commit, because another writer may enable sharding */
     int64_t history_start; /* result of kl_topic_history_start for the current commit */
     bool publishing;
+};
+
+/* The end of a partition after a detached commit. */
+struct log_end {
+    struct kl_topic__state *state;
+    uint32_t partition;
+    struct kl_topic__log log; /* a copy, of which only the fields for the commit in progress are valid */
+};
+struct kl_publication {
+    struct kl_publisher taken; /* has only `ts`, `ops`, `texts` and `touched` */
+    struct log_end *ends;
+    size_t n_ends, cap_ends;
 };
 
 struct kl_publisher *kl_publisher_new(struct kl_topic_log *ts) {
@@ -438,45 +451,124 @@ static void roll_back(struct kl_topic__state *s) {
     kl_topic__forget_schemas(s);
 }
 
-/* Makes a commit's messages visible to readers and wakes the waiters. Returns the number of new messages. */
-static uint64_t make_visible(struct kl_topic__state *s) {
-    uint64_t all = 0;
-    for (uint32_t i = 0; i < kl_topic__count(s); i++) {
-        struct kl_topic__log *l = kl_topic__log(s, kl_topic__at(s, i));
-        uint64_t more = l->next - l->end - (l->next_skip.to - l->next_skip.from);
-        if (l->next_skip.to != 0) {
-            kl_skips_add(&l->skips, l->next_skip, l->first);
-            l->next_skip = (struct kl_skip){0};
-        }
-        l->begin = l->first;
-        l->end = l->next;
-        l->gaps = l->next_gaps;
-        l->end_bytes = l->bytes;
-        if (more > 0) {
-            kl_topic__wake(s, (int)kl_topic__at(s, i));
-        }
-        all += more;
+/* Makes a partition's messages visible up to the position in `to`, and wakes the waiters. Requires state_lock. */
+static void make_visible(
+    struct kl_topic_log *ts, struct kl_topic__state *s, uint32_t partition, struct kl_topic__log *to) {
+    struct kl_topic__log *l = kl_topic__log(s, partition);
+    uint64_t more = to->next - l->end - (to->next_skip.to - to->next_skip.from);
+    if (to->next_skip.to != 0) {
+        kl_skips_add(&l->skips, to->next_skip, to->first);
+        to->next_skip = (struct kl_skip){0};
     }
-    return all;
+    l->begin = to->first;
+    l->end = to->next;
+    l->gaps = to->next_gaps;
+    l->end_bytes = to->bytes;
+    if (more > 0) {
+        kl_topic__wake(s, (int)partition);
+    }
+    ts->published += more;
+}
+
+/* Releases the topics of a commit, and rolls them back if it has failed. Requires both locks. */
+static void release_topics(struct kl_publisher *p, bool committed) {
+    for (size_t i = 0; i < p->n_touched; i++) {
+        if (!committed) {
+            roll_back(p->touched[i]);
+        }
+        kl_topic__state_unref(p->touched[i]);
+    }
+    p->n_touched = 0;
 }
 
 void kl_publish_end(struct kl_publisher *p, bool committed) {
     if (p->publishing) {
         pthread_mutex_lock(&p->ts->state_lock);
-        for (size_t i = 0; i < p->n_touched; i++) {
-            if (committed) {
-                p->ts->published += make_visible(p->touched[i]);
-            } else {
-                roll_back(p->touched[i]);
+        for (size_t i = 0; committed && i < p->n_touched; i++) {
+            struct kl_topic__state *s = p->touched[i];
+            for (uint32_t k = 0; k < kl_topic__count(s); k++) {
+                make_visible(p->ts, s, kl_topic__at(s, k), kl_topic__log(s, kl_topic__at(s, k)));
             }
-            kl_topic__state_unref(p->touched[i]);
         }
+        release_topics(p, committed);
         pthread_mutex_unlock(&p->ts->state_lock);
-        p->n_touched = 0;
         p->publishing = false;
         pthread_mutex_unlock(&p->ts->publish_lock);
     }
     kl_publisher_truncate(p, 0);
+}
+
+/* ---- detached commits ---- */
+
+bool kl_publisher_can_detach(const struct kl_publisher *p) {
+    for (size_t i = 0; i < p->n_ops; i++) {
+        enum kl_topic_op_kind kind = p->ops[i].kind;
+        if (kind != KL_TOPIC_PUBLISH && kind != KL_TOPIC_ACK && kind != KL_TOPIC_ACK_UPTO &&
+            kind != KL_TOPIC_ACK_CURSOR && kind != KL_TOPIC_KEEP) {
+            return false;
+        }
+    }
+    return true;
+}
+
+bool kl_publisher_is_idle(const struct kl_publisher *p) { return !p->publishing && p->n_ops == 0; }
+
+struct kl_publication *kl_publish_detach(struct kl_publisher *p) {
+    if (!p->publishing) {
+        kl_publisher_truncate(p, 0); /* the commit has failed before kl_publish if there are any operations */
+        return NULL;
+    }
+    struct kl_publication *x = kl_xcalloc(1, sizeof(*x));
+    pthread_mutex_lock(&p->ts->state_lock);
+    for (size_t i = 0; i < p->n_touched; i++) {
+        struct kl_topic__state *s = p->touched[i];
+        for (uint32_t k = 0; k < kl_topic__count(s); k++) {
+            struct kl_topic__log *l = kl_topic__log(s, kl_topic__at(s, k));
+            if (l->next != l->end) {
+                KL_GROW(x->ends, x->cap_ends, x->n_ends + 1);
+                x->ends[x->n_ends++] = (struct log_end){s, kl_topic__at(s, k), *l};
+                l->next_skip = (struct kl_skip){0};
+            }
+        }
+    }
+    pthread_mutex_unlock(&p->ts->state_lock);
+    p->publishing = false;
+    pthread_mutex_unlock(&p->ts->publish_lock);
+
+    /* The operations keep their claims on messages until the commit has ended. */
+    x->taken = (struct kl_publisher){.ts = p->ts,
+        .ops = p->ops,
+        .n_ops = p->n_ops,
+        .texts = p->texts,
+        .touched = p->touched,
+        .n_touched = p->n_touched};
+    p->ops = NULL;
+    p->touched = NULL;
+    p->n_ops = p->cap_ops = p->n_touched = p->cap_touched = 0;
+    kl_arena_init(&p->texts, x->taken.texts.limit);
+    return x;
+}
+
+void kl_publication_end(struct kl_publication *x, bool committed) {
+    if (x == NULL) {
+        return;
+    }
+    struct kl_topic_log *ts = x->taken.ts;
+    pthread_mutex_lock(&ts->publish_lock);
+    pthread_mutex_lock(&ts->state_lock);
+    for (size_t i = 0; committed && i < x->n_ends; i++) {
+        make_visible(ts, x->ends[i].state, x->ends[i].partition, &x->ends[i].log);
+    }
+    release_topics(&x->taken, committed);
+    pthread_mutex_unlock(&ts->state_lock);
+    pthread_mutex_unlock(&ts->publish_lock);
+
+    kl_publisher_truncate(&x->taken, 0);
+    kl_arena_deinit(&x->taken.texts);
+    free(x->taken.ops);
+    free(x->taken.touched);
+    free(x->ends);
+    free(x);
 }
 
 /* ---- queued operations ---- */
