@@ -1,9 +1,8 @@
 // Measures latencies, as numbers of round trips, in a cluster of three nodes whose links are delayed. The connections
 // of the clients are not delayed.
-import { connect, createServer } from 'node:net';
 import { blocks } from '../../sdk/test/lib/documents.js';
 import { findLeader, startCluster, untilHealthy } from '../../tests/it/lib/cluster.js';
-import { freePort, listen } from '../../tests/it/lib/ports.js';
+import { delayed } from '../../tests/it/lib/links.js';
 import { sleep } from '../../tests/it/lib/random.js';
 import { releaseBinary, type Server } from '../../tests/it/lib/server.js';
 import { Wire } from '../../tests/it/lib/wire.js';
@@ -20,22 +19,6 @@ type Action = () => Promise<unknown>;
 const randomRoom = () => Math.floor(Math.random() * ROOMS);
 const insert = (wire: Wire) =>
   wire.rows(`INSERT INTO team.messages (room, body) VALUES (${randomRoom()}, '${'x'.repeat(100)}')`);
-
-/** Starts a proxy to `port` that delays both directions, and returns its address. */
-async function delayed(port: number): Promise<string> {
-  const proxy = createServer({ noDelay: true }, (near) => {
-    const far = connect({ port, host: '127.0.0.1', noDelay: true });
-    for (const [from, to] of [
-      [near, far],
-      [far, near],
-    ]) {
-      from.on('data', (data) => setTimeout(() => to.write(data), DELAY_MS));
-      from.on('close', () => setTimeout(() => to.destroy(), DELAY_MS));
-      from.on('error', () => undefined);
-    }
-  });
-  return `127.0.0.1:${await listen(proxy.unref(), await freePort())}`;
-}
 
 /** Returns an action that subscribes to a room, waits for its messages and unsubscribes. */
 async function browser(node: Server, user: string): Promise<Action> {
@@ -70,8 +53,9 @@ async function measure(seconds: number, actions: Record<string, Action[]>): Prom
 }
 
 export async function measureRoundTrips(seconds: number): Promise<void> {
-  const nodes = await startCluster({ binary: releaseBinary }, async (port) => `http://${await delayed(port)}`, {
-    address: (_from, _to, port) => delayed(port),
+  const address = async (port: number) => `127.0.0.1:${await delayed(port, DELAY_MS)}`;
+  const nodes = await startCluster({ binary: releaseBinary }, async (port) => `http://${await address(port)}`, {
+    address: (_from, _to, port) => address(port),
   });
   await untilHealthy(nodes);
   const leader = await findLeader(nodes);

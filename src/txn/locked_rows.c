@@ -114,13 +114,13 @@ enum kl_rc kl__workspace_lock(
     /* These are the row locks that the statements have deferred until the commit (dml/lock.c). */
     for (size_t i = 0; i < ws->writer.n_commit_locks; i++) {
         const struct kl__lock *lock = &ws->writer.commit_locks[i];
-        if (kl__batch_needs_locks(&w->locks, lock->stripe)) {
-            KL_TRY(kl__batch_lock(&w->locks, locker, *lock));
+        if (kl__batch_needs_locks(w->locks, lock->stripe)) {
+            KL_TRY(kl__batch_lock(w->locks, locker, *lock));
         }
     }
 
     /* A waiter that took over a lock now would read the row without the changes of the pending batch. */
-    return kl__batch_pin_locks(&w->locks, locker, err);
+    return kl__batch_pin_locks(w->locks, locker, err);
 }
 
 bool kl__workspace_has_locked_rows(const struct kl__workspace *ws) { return ws->n_locked_rows > 0; }

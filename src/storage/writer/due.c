@@ -171,8 +171,8 @@ void kl__due_before_commit(struct kl_engine *e, const struct kl_commit *commits,
             free(shard->recent);
             shard->recent = NULL;
             shard->first_id = e->first_id;
+            shard->is_recent_stale = false;
         }
-        shard->is_recent_stale = true; /* remains set if the commit fails */
 
         for (size_t i = 0, n_ops = kl_batch_count(c->batch); i < n_ops; i++) {
             struct kl_op op;
@@ -193,10 +193,10 @@ void kl__due_before_commit(struct kl_engine *e, const struct kl_commit *commits,
     kl_buf_deinit(&d.keys);
 }
 
-void kl__due_after_commit(struct kl_engine *e, const struct kl_commit *commits, size_t n) {
+void kl__due_after_commit(struct kl_engine *e, const struct kl_commit *commits, size_t n, bool committed) {
     for (size_t i = 0; i < n; i++) {
         struct kl__due_shard *shard = &e->background.due->shards[commits[i].shard];
-        shard->is_recent_stale = false;
+        shard->is_recent_stale |= !committed;
         atomic_store_explicit(&shard->has_changed, true, memory_order_release);
     }
 }

@@ -100,8 +100,8 @@ void kl__due_free(struct kl_engine *e);
 /* ---- on a writer thread ---- */
 /* Adds to each batch the keys for the records that it writes. */
 void kl__due_before_commit(struct kl_engine *e, const struct kl_commit *commits, size_t n);
-/* Records that the batches of kl__due_before_commit were committed. */
-void kl__due_after_commit(struct kl_engine *e, const struct kl_commit *commits, size_t n);
+/* Records whether the batches of kl__due_before_commit were committed. */
+void kl__due_after_commit(struct kl_engine *e, const struct kl_commit *commits, size_t n, bool committed);
 /* Adds a key to the batch of its shard, unless its user is being erased. */
 void kl__due_put(struct kl_engine *e, const struct kl__due_key *key);
 /* Schedules all tasks of a partition whose records are committed as files (kl_bulk) instead of through a batch. */

@@ -1,7 +1,7 @@
 /* The matching stage of a writer; see matcher.h.
  *
  * The queue is a ring of jobs, each of which is a commit or a list of calls. A job stays in the ring until it has
- * completed, so the writer thread owns the listener's state whenever the ring is empty and calls are not allowed. */
+ * completed, so the writer thread owns the listener's state whenever the ring is empty. */
 #include "storage/writer/matcher.h"
 #include "base/fault.h"
 #include "storage/writer/watchdog.h"
@@ -41,7 +41,6 @@ struct kl__matcher {
     uint64_t n_queued, n_done;
     struct kl_mailbox calls; /* calls that have not started */
     bool has_woken_writer;   /* the writer will call kl__matcher_take_calls again */
-    bool allows_calls, is_capturing;
 };
 
 static __thread struct kl_snapshot *reported_snapshot;
@@ -104,15 +103,6 @@ static void *matcher_main(void *arg) {
             run_job(m, job);
             pthread_mutex_lock(&m->lock);
             m->n_done++;
-            pthread_cond_broadcast(&m->progressed);
-        } else if (m->allows_calls && kl_mailbox_count(&m->calls) > 0) {
-            struct kl_task *calls = kl_mailbox_take(&m->calls, KL__DRAIN_MAX);
-            m->jobs[m->n_queued++ % JOBS_MAX] = (struct job){.calls = calls};
-            m->is_capturing = true;
-            pthread_mutex_unlock(&m->lock);
-            capture_calls(calls);
-            pthread_mutex_lock(&m->lock);
-            m->is_capturing = false;
             pthread_cond_broadcast(&m->progressed);
         } else {
             pthread_cond_wait(&m->has_work, &m->lock);
@@ -332,9 +322,6 @@ bool kl__matcher_call(struct kl_engine *e, struct kl_shard_call *c, void (*captu
     if (is_accepted) {
         kl_mailbox_post_always(&m->calls, &c->task);
     }
-    if (m->allows_calls && ensure_thread(m)) {
-        pthread_cond_signal(&m->has_work);
-    }
     pthread_mutex_unlock(&m->lock);
     return is_accepted;
 }
@@ -363,27 +350,4 @@ void kl__matcher_start_calls(struct kl__writer *w, struct kl_task *calls) {
     } else {
         enqueue(w->matcher, (struct job){.calls = calls});
     }
-}
-
-void kl__matcher_allow_calls(struct kl__writer *w, bool allow) {
-    struct kl__matcher *m = w->matcher;
-    pthread_mutex_lock(&m->lock);
-    m->allows_calls = allow;
-    if (allow && kl_mailbox_count(&m->calls) > 0 && ensure_thread(m)) {
-        pthread_cond_signal(&m->has_work);
-    }
-    while (!allow && m->is_capturing) {
-        pthread_cond_wait(&m->progressed, &m->lock);
-    }
-    pthread_mutex_unlock(&m->lock);
-}
-
-bool kl__matcher_calls_may_precede(const struct kl_change *changes, size_t n) {
-    for (const struct kl_change *c = changes; c < changes + n; c++) {
-        /* A STREAM row is visible before the commit. An old version is missing if there were no subscribers. */
-        if (!kl_table_is_stored(c->table) || (c->op != KL_CHANGE_INSERT && c->old_row.len == 0)) {
-            return false;
-        }
-    }
-    return true;
 }

@@ -20,7 +20,7 @@ void kl__matcher_deinit(struct kl__writer *w);
 /* Queues a copy of the changes that the writer has just committed, together with the list of their commands. Waits if
  * the queue is full. Returns false if the writer must report the changes and finish the commands itself. */
 bool kl__matcher_hand_over(struct kl__writer *w, const struct kl_change *changes, size_t n, struct kl__cmd *commands);
-/* Waits for the queued work. The caller may then use the listener, until it queues more work or allows calls. */
+/* Waits for the queued work. The caller may then use the listener, until it queues more work. */
 void kl__matcher_drain(struct kl__writer *w);
 /* Returns true if kl__matcher_drain would not wait. */
 bool kl__matcher_is_idle(struct kl__writer *w);
@@ -44,12 +44,7 @@ struct kl_snapshot *kl__matcher_snapshot(void);
 bool kl__matcher_call(struct kl_engine *e, struct kl_shard_call *c, void (*capture)(struct kl_task *t));
 /* Dequeues a list of posted calls, which may be empty. Call it each time the writer has dequeued tasks. */
 struct kl_task *kl__matcher_take_calls(struct kl__writer *w);
-/* Starts those calls. The writer must have no pending batch, and must have refreshed its catalog since it took them. */
+/* Starts those calls. The current batch must be empty, and the catalog must have been refreshed after taking them. */
 void kl__matcher_start_calls(struct kl__writer *w, struct kl_task *calls);
-/* Lets the matcher's thread start calls while the writer waits for a quorum, or ends that. Meanwhile, the writer must
- * neither use the listener nor change the store, the cursors or STREAM rows. */
-void kl__matcher_allow_calls(struct kl__writer *w, bool allow);
-/* Returns true if a new subscriber could be sent these uncommitted changes, so that calls may precede their commit. */
-bool kl__matcher_calls_may_precede(const struct kl_change *changes, size_t n);
 
 #endif

@@ -10,10 +10,11 @@
  *
  * With storage.durability = "async", a standalone server does not wait for the sync. */
 #include "auth/user_keys.h"
-#include "raft/api.h"
+#include "raft/proposal.h"
 #include "storage/writer/due.h"
 #include "storage/writer/feed.h"
 #include "storage/writer/handover.h"
+#include "storage/writer/pipeline.h"
 #include "storage/writer/replicate.h"
 #include "storage/writer/shard_map.h"
 #include "storage/writer/watchdog.h"
@@ -41,7 +42,9 @@ void kl__release_disk_reserve(struct kl_engine *e) {
     }
 }
 
-enum kl_rc kl__replicate(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err) {
+/* Completes and checks the batches. In a cluster, also encodes them as a log entry. */
+static enum kl_rc prepare_entry(
+    struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_buf *entry, struct kl_err *err) {
     /* In a cluster, only this thread applies shard map records, so no shard can move before the entry is appended. */
     for (size_t i = 0; kl__is_sharded(e) && i < n; i++) {
         KL_TRY(kl__fence_batch(e, commits[i].batch, 0, err));
@@ -61,26 +64,54 @@ enum kl_rc kl__replicate(struct kl_engine *e, const struct kl_commit *commits, s
     /* A committed entry cannot be withdrawn, so its size and the free space are checked first. Other groups add their
      * feed position to the entry, and need space for it. */
     KL_TRY(kl_raft_check_disk_space(e->cluster, KL_SPACE_LOW, err));
-    kl_auto_buf entry;
-    kl_buf_init(&entry, kl__has_other_groups(e) ? ENTRY_MAX - SMALL_ENTRY : ENTRY_MAX);
-    enum kl_rc rc = kl_commit_log_entry(commits, n, &entry, err);
+    kl_buf_init(entry, kl__has_other_groups(e) ? ENTRY_MAX - SMALL_ENTRY : ENTRY_MAX);
+    enum kl_rc rc = kl_commit_log_entry(commits, n, entry, err);
     if (rc == KL_E_TOO_LARGE) {
         kl_fail(err, rc, "commit exceeds the cluster's limit of %zu MiB", ENTRY_MAX >> 20);
         kl_err_hint(err, "Write fewer rows at a time.");
     }
     KL_TRY(rc);
-    if (entry.len > SMALL_ENTRY) {
-        KL_TRY(kl_kv_check_commit(e->options.store, entry.len, err));
-    }
+    return entry->len > SMALL_ENTRY ? kl_kv_check_commit(e->options.store, entry->len, err) : KL_OK;
+}
 
+enum kl_rc kl__replicate_begin(
+    struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_raft_proposal **ret, struct kl_err *err) {
+    kl_auto_buf entry = {0};
+    enum kl_rc rc = prepare_entry(e, commits, n, &entry, err);
+    if (rc != KL_OK) {
+        kl__due_after_commit(e, commits, n, false);
+        return rc;
+    }
+    *ret = e->cluster != NULL ? kl_raft_propose(e->cluster, &entry) : NULL;
+    return KL_OK;
+}
+
+enum kl_rc kl__replicate_end(struct kl_engine *e, const struct kl_commit *commits, size_t n,
+    struct kl_raft_proposal *proposal, struct kl_err *err) {
     KL__ACTIVITY("waiting for a quorum");
-    rc = kl_raft_commit(e->cluster, &entry, &e->replication.applied, err);
+    struct kl_position at;
+    enum kl_rc rc = kl_raft_outcome(proposal, &at, err);
+    if (rc == KL_OK && e->replication.broken) {
+        rc = kl_fail(err, KL_E_COMMIT_UNKNOWN, "the cluster committed the write, but this node could not store it");
+    }
+    if (rc == KL_OK) {
+        e->replication.applied = at;
+    } else {
+        kl__due_after_commit(e, commits, n, false);
+    }
     if (rc == KL_E_COMMIT_UNKNOWN) {
         /* The outcome of the commit is unknown, and later writes could depend on it. Reject writes, as a follower does,
          * until the Raft log shows the outcome. */
         e->follows = true;
     }
     return rc;
+}
+
+enum kl_rc kl__replicate(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err) {
+    struct kl_raft_proposal *proposal;
+    KL_ASSERT(kl__pipeline_is_empty(e->writers));
+    KL_TRY(kl__replicate_begin(e, commits, n, &proposal, err));
+    return proposal != NULL ? kl__replicate_end(e, commits, n, proposal, err) : KL_OK;
 }
 
 /* An entry that the cluster has committed must reach the store, so this retries while the disk is full. */
@@ -136,16 +167,16 @@ int64_t kl_engine_cursor(struct kl_engine *e, enum kl_table_type type) {
 enum kl_rc kl__commit(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err) {
     if (e->cluster == NULL) {
         KL__ACTIVITY("writing to the store");
-        KL_TRY(kl_commit_log_commit(e->log, commits, n, err));
-        kl__due_after_commit(e, commits, n);
-        return kl__shard_map_update(e, commits, n, err);
+        enum kl_rc rc = kl_commit_log_commit(e->log, commits, n, err);
+        kl__due_after_commit(e, commits, n, rc == KL_OK);
+        return rc == KL_OK ? kl__shard_map_update(e, commits, n, err) : rc;
     }
 
     /* While this node leads, it announces a commit only after kl_raft_applied, so no follower shows a row earlier. */
     enum kl_rc rc = kl_fault("cluster.store") ? kl_fail(err, KL_E_IO, "fault point cluster.store")
                                               : kl__apply_commits(e, commits, n, err);
+    kl__due_after_commit(e, commits, n, rc == KL_OK);
     if (rc == KL_OK) {
-        kl__due_after_commit(e, commits, n);
         kl_raft_applied(e->cluster, e->replication.applied);
         return KL_OK;
     }

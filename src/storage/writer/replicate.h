@@ -4,10 +4,18 @@
 
 #include "storage/writer/writer.h"
 
+struct kl_raft_proposal;
+
 /* Appends the commits to the Raft log as one entry, and waits until the entry is committed. Does nothing outside a
  * cluster. KL_E_NOT_LEADER means that nothing was written. After KL_E_COMMIT_UNKNOWN, the entry arrives through the log
  * if it was committed. */
 enum kl_rc kl__replicate(struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_err *err);
+/* Starts kl__replicate without waiting. Sets *ret to a proposal for kl__replicate_end, or to NULL outside a cluster. */
+enum kl_rc kl__replicate_begin(
+    struct kl_engine *e, const struct kl_commit *commits, size_t n, struct kl_raft_proposal **ret, struct kl_err *err);
+/* Completes kl__replicate for the oldest proposal, and frees that. */
+enum kl_rc kl__replicate_end(struct kl_engine *e, const struct kl_commit *commits, size_t n,
+    struct kl_raft_proposal *proposal, struct kl_err *err);
 /* Returns KL_E_DISK_FULL if the remaining disk space, on this node or on a quorum, is reserved for deletions. Call it
  * before commands that add data. */
 enum kl_rc kl__check_disk_space(struct kl_engine *e, struct kl_err *err);

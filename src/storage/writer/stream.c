@@ -646,7 +646,7 @@ static int64_t expire_shard(struct kl__streams *s, struct kl__writer *w, int64_t
             /* The recorded changes use p->table without holding a reference, so flush them to the subscribers before
              * freeing the partition. */
             pthread_rwlock_unlock(&s->lock);
-            kl__writer_flush(w);
+            kl__writer_submit(w);
             pthread_rwlock_wrlock(&s->lock);
             part_remove(s, p);
         } else {

@@ -8,10 +8,11 @@
  *                  that command
  *   kl_shard_call  a barrier if posted with kl_engine_call; the writer's pending commands are committed first
  *
- * A command is finished at the end of flush_batch (finish_commands) or later (kl__cmd_release). A write is therefore
+ * A command is finished at the end of end_commit (finish_commands) or later (kl__cmd_release). A write is therefore
  * acknowledged only after its batch is as durable as storage.durability requires (replicate.c). An earlier crash
  * preserves either all of the batch or none of it. Commands of one batch can read each other's writes, which
- * fail_durable accounts for if the commit fails.
+ * fail_durable accounts for if the commit fails. In a cluster, they can also read those of earlier batches that
+ * are still waiting for a quorum (pipeline.h).
  *
  * After a commit, the listener (live queries) is notified before the responses are sent. A client that has received its
  * response can therefore rely on the event having been queued. A busy writer leaves both steps to its matcher
@@ -27,6 +28,7 @@
 #include "storage/writer/exclusive.h"
 #include "storage/writer/locks.h"
 #include "storage/writer/matcher.h"
+#include "storage/writer/pipeline.h"
 #include "storage/writer/pool.h"
 #include "storage/writer/feed.h"
 #include "storage/writer/replicate.h"
@@ -38,7 +40,7 @@
 #include "storage/writer/writer.h"
 #include "catalog/compare.h"
 #include "commit/writers.h"
-#include "topic_log/topic_log.h"
+#include "topic_log/publication.h"
 
 #include <stdio.h>
 #include <stdlib.h>
@@ -370,40 +372,21 @@ static enum kl_rc publish_changes(struct kl__writer *w, struct kl_err *err) {
     return rc;
 }
 
-/* Replicates w->commits. A cluster's cursors exclude a commit until it is stored, so subscriptions can usually start
- * during the wait for the quorum. */
-static enum kl_rc replicate_batch(struct kl__writer *w, size_t n, struct kl_err *err) {
+/* Completes the current batch, and lists this writer's dirty shards in *ret. If `all` is true, lists those of all
+ * writers, which must be paused. */
+static void begin_commit(struct kl__writer *w, bool all, struct kl__batch_commit *ret) {
     struct kl_engine *e = w->engine;
-    if (e->cluster == NULL || (w->first != NULL && w->first->committed != NULL) ||
-        kl_cat_version(w->cat) != kl_catalog_version(e->options.catalog) ||
-        !kl__matcher_calls_may_precede(w->changes, w->n_changes)) {
-        return kl__replicate(e, w->commits, n, err);
-    }
-    kl__matcher_allow_calls(w, true);
-    enum kl_rc rc = kl__replicate(e, w->commits, n, err);
-    kl__matcher_allow_calls(w, false);
-    return rc;
-}
-
-/* Fills w->commits from this writer's dirty shards, or from all dirty shards if `all` is true, in which case the other
- * writers must be paused. In a cluster, also commits them to the Raft log. */
-static enum kl_rc gather_commits(struct kl__writer *w, bool all, size_t *ret_n, struct kl_err *err) {
-    struct kl_engine *e = w->engine;
-    enum kl_rc rc = publish_changes(w, err);
+    *ret = (struct kl__batch_commit){.commits = w->commits, .start_ns = kl_clock_mono_ns()};
+    ret->rc = publish_changes(w, &ret->err);
 
     /* The shards are listed even after an error, because their batches must be cleared. */
-    size_t n = 0;
     for (unsigned i = all ? 0 : w->index; i < e->n_shards; i += all ? 1 : e->n_writers) {
         struct kl__shard *s = &e->shards[i];
         if (s->dirty) {
-            w->commits[n] = kl__feed_commit_of(e, s);
-            w->dirty[n++] = s;
+            s->dirty = false;
+            ret->commits[ret->n++] = kl__feed_commit_of(e, s);
         }
     }
-    *ret_n = n;
-
-    KL_TRY(rc);
-    return n > 0 ? replicate_batch(w, n, err) : KL_OK;
 }
 
 /* Returns true if a commit error can be passed to the client unchanged. These errors mean that nothing was written, or
@@ -415,8 +398,10 @@ static bool is_reportable(enum kl_rc rc) {
 
 /* Fails the commands of a batch whose commit failed. A command that changed nothing also fails if it read the batch
  * after a write, because a result such as "no such row" or "the key exists" may have depended on that write. */
-static void fail_durable(struct kl__writer *w, enum kl_rc rc, const struct kl_err *cause) {
-    bool after_write = false;
+static void fail_durable(struct kl__writer *w, const struct kl__batch_commit *commit) {
+    enum kl_rc rc = commit->rc;
+    const struct kl_err *cause = &commit->err;
+    bool after_write = commit->follows_failure;
     for (struct kl__cmd *c = w->first; c != NULL; c = c->next) {
         bool wrote = c->rc == KL_OK && c->durable;
         after_write = after_write || wrote;
@@ -543,7 +528,7 @@ static void release_batch(struct kl__writer *w) {
         kl__key_change_end(w->engine->cache.key_stamps, w->changing[i]);
     }
     w->n_changing = 0;
-    kl__batch_unlock(&w->locks);
+    kl__batch_unlock(w->locks);
 
     if (w->engine->watches.n > 0) {
         kl__watch_record(w->engine, w->changes, w->n_changes);
@@ -575,67 +560,58 @@ void kl__writer_end_batch(struct kl__writer *w) {
     clear_changes(w);
 }
 
-/* Commits the pending batches of this writer, or of all writers if `all` is true. Then updates the caches, notifies the
- * listener and finishes the commands. If `may_hand_over` is true, the matcher may do the last two steps later. */
-static void flush_batch(struct kl__writer *w, bool all, bool may_hand_over) {
+/* Stores the current batch unless its replication has failed. Then updates the caches, notifies the listener and
+ * finishes the commands. If `may_hand_over` is true, the matcher may do the last two steps later. */
+static void end_commit(struct kl__writer *w, struct kl__batch_commit *c, bool all, bool may_hand_over) {
     struct kl_engine *e = w->engine;
     struct kl__cmd *first = w->first;
-    if (first == NULL && w->n_changes == 0) {
-        return;
-    }
-
     KL__ACTIVITY("updating the catalog and the caches for a commit");
-
-    /* In a cluster, this step decides the commit. It can wait long for a quorum, so it precedes
-     * kl_catalog_announce, which blocks other threads. */
-    struct kl_err err;
-    kl_err_clear(&err);
-    size_t n;
-    int64_t start_ns = kl_clock_mono_ns();
-    enum kl_rc rc = gather_commits(w, all, &n, &err);
 
     /* A reader can take a snapshot as soon as the store has the commit. A catalog change must therefore be
      * announced first, and the cached partitions updated. The `committed` callback publishes or aborts that change. */
     bool changes_catalog = first != NULL && first->committed != NULL;
-    if (rc == KL_OK && changes_catalog) {
+    if (c->rc == KL_OK && changes_catalog) {
         kl_catalog_announce(e->options.catalog);
     }
     struct kl__cache_commit cached = {
-        .store = w->engine->options.store, .changes = w->changes, .n = rc == KL_OK ? w->n_changes : 0};
+        .store = w->engine->options.store, .changes = w->changes, .n = c->rc == KL_OK ? w->n_changes : 0};
     kl__cache_commit_begin(e->cache.partitions, &cached);
     kl__writer_announce_changes(w);
 
-    if (rc == KL_OK && n > 0) {
-        rc = kl__commit(e, w->commits, n, &err);
+    if (c->rc == KL_OK && c->n > 0) {
+        c->rc = kl__commit(e, c->commits, c->n, &c->err);
     }
 
     /* The outcome is known. Everything that was prepared for the commit is now completed or undone. */
-    kl_publish_end(w->publisher, rc == KL_OK);
-    for (size_t i = 0; i < n; i++) {
-        w->dirty[i]->dirty = false;
-        kl_batch_clear(w->dirty[i]->batch);
+    if (c->is_pipelined) {
+        kl_publication_end(c->publication, c->rc == KL_OK);
+    } else {
+        kl_publish_end(w->publisher, c->rc == KL_OK);
     }
-    if (n > 0) {
-        count_commit(w, kl_clock_mono_ns() - start_ns);
+    for (size_t i = 0; i < c->n; i++) {
+        kl_batch_clear(c->commits[i].batch);
     }
-    kl__cache_commit_end(e->cache.partitions, &cached, rc == KL_OK);
-    if (rc != KL_OK) {
+    if (c->n > 0) {
+        count_commit(w, kl_clock_mono_ns() - c->start_ns);
+    }
+    kl__cache_commit_end(e->cache.partitions, &cached, c->rc == KL_OK);
+    if (c->rc != KL_OK) {
         /* Errors that go to the client unchanged are not logged; engine/housekeeping.c logs a full disk once. */
-        if (!is_reportable(rc)) {
+        if (!is_reportable(c->rc)) {
             kl_log_error(TARGET, "commit failed%s: %s",
-                kl_kv_failed(e->options.store) ? ", the server no longer accepts writes" : "", err.msg);
+                kl_kv_failed(e->options.store) ? ", the server no longer accepts writes" : "", c->err.msg);
         }
-        fail_durable(w, rc, &err);
+        fail_durable(w, c);
     }
     kl__account_metadata_committed(w);
-    e->registry.standing->end_commit(w, rc == KL_OK);
+    e->registry.standing->end_commit(w, c->rc == KL_OK);
     if (changes_catalog) {
-        first->committed(first, w, rc == KL_OK);
+        first->committed(first, w, c->rc == KL_OK);
     }
 
     /* The events for live queries and LISTEN are queued before the commands are finished. */
     release_batch(w);
-    kl__notifications_end(w, rc == KL_OK);
+    kl__notifications_end(w, c->rc == KL_OK);
     struct kl__cmd *commands = w->first;
     w->first = w->last = NULL;
     if (may_hand_over && kl__matcher_hand_over(w, w->changes, w->n_changes, commands)) {
@@ -646,6 +622,111 @@ static void flush_batch(struct kl__writer *w, bool all, bool may_hand_over) {
     clear_changes(w);
     finish_commands(commands);
 }
+
+/* Ends the pipelined batches that are due, or waits for all of them. Returns false if a commit has failed. The later
+ * batches have then failed too, and the current one must not be committed. */
+static bool end_pipelined(struct kl__writer *w, bool waits_for_all) {
+    bool has_failed = false;
+    while (!kl__pipeline_is_empty(w) && (waits_for_all || has_failed || kl__pipeline_must_pop(w))) {
+        struct kl__batch_commit *c = kl__pipeline_begin_pop(w);
+        if (c->proposal != NULL) {
+            c->rc = kl__replicate_end(w->engine, c->commits, c->n, c->proposal, &c->err);
+        } else if (has_failed) {
+            c->rc = kl__fail_not_leader(w->engine, &c->err);
+        }
+        KL_ASSERT(!has_failed || c->rc != KL_OK);
+        c->follows_failure = has_failed;
+        end_commit(w, c, false, true);
+        has_failed = c->rc != KL_OK;
+        kl__pipeline_end_pop(w);
+    }
+    return !has_failed;
+}
+
+/* Reports the batch's changes of STREAM rows, and removes them from it. They have already taken effect, so a
+ * subscription that starts before the commit must not receive them again. */
+static void report_stream_changes(struct kl__writer *w) {
+    kl_autofree struct kl_change *taken = NULL;
+    size_t n_taken = 0, cap_taken = 0, n_stored = 0;
+    for (const struct kl_change *c = w->changes; c < w->changes + w->n_changes; c++) {
+        if (c->table->type == KL_TABLE_STREAM) {
+            KL_GROW(taken, cap_taken, n_taken + 1);
+            taken[n_taken++] = *c;
+        } else {
+            w->changes[n_stored++] = *c;
+        }
+    }
+    w->n_changes = n_stored;
+    if (n_taken > 0 && w->engine->watches.n > 0) {
+        kl__watch_record(w->engine, taken, n_taken);
+    }
+
+    const struct kl_engine_listener *l = &w->engine->options.listener;
+    if (n_taken > 0 && l->committed != NULL && !kl__matcher_hand_over(w, taken, n_taken, NULL)) {
+        kl__matcher_drain(w);
+        l->committed(l->ctx, w->index, taken, n_taken);
+    }
+}
+
+/* Returns true if later commands may run before the current batch is committed. */
+static bool can_pipeline(const struct kl__writer *w) {
+    /* A callback on the writer thread may rely on no other batch having started. */
+    for (const struct kl__cmd *c = w->first; c != NULL; c = c->next) {
+        if (c->committed != NULL || (c->loop == NULL && c->finish != finish_awaited)) {
+            return false;
+        }
+    }
+    return kl__pipeline_accepts(w);
+}
+
+/* Proposes the current batch to the cluster, without waiting for its commit. */
+static void propose_batch(struct kl__writer *w) {
+    struct kl__batch_commit begun;
+    begin_commit(w, false, &begun);
+    report_stream_changes(w);
+    if (w->first == NULL && w->n_changes == 0 && begun.n == 0 && begun.rc == KL_OK &&
+        kl_publisher_is_idle(w->publisher)) {
+        clear_changes(w); /* only STREAM rows have expired */
+        return;
+    }
+
+    struct kl__batch_commit *c = kl__pipeline_push(w, &begun);
+    if (c->rc == KL_OK && c->n > 0) {
+        c->rc = kl__replicate_begin(w->engine, c->commits, c->n, &c->proposal, &c->err);
+    }
+    end_pipelined(w, c->rc != KL_OK); /* no command may read a batch that has already failed */
+}
+
+/* Commits the current batch of this writer, or those of all writers if `all` is true. If `may_defer` is false, all
+ * commits have ended afterward. */
+static void flush_batch(struct kl__writer *w, bool all, bool may_defer) {
+    bool is_empty = w->first == NULL && w->n_changes == 0;
+    if (!is_empty && (may_defer || !kl__pipeline_is_empty(w)) && can_pipeline(w)) {
+        propose_batch(w);
+        is_empty = true;
+    }
+    if (is_empty && may_defer) {
+        return;
+    }
+    bool has_failed = !end_pipelined(w, true);
+    if (is_empty) {
+        return;
+    }
+
+    /* In a cluster, kl__replicate decides the commit. It can wait long for a quorum, so it precedes
+     * kl_catalog_announce, which blocks other threads. */
+    struct kl__batch_commit c;
+    begin_commit(w, all, &c);
+    c.follows_failure = has_failed;
+    if (has_failed) {
+        c.rc = kl__fail_not_leader(w->engine, &c.err);
+    } else if (c.rc == KL_OK && c.n > 0) {
+        c.rc = kl__replicate(w->engine, c.commits, c.n, &c.err);
+    }
+    end_commit(w, &c, all, may_defer);
+}
+
+void kl__writer_submit(struct kl__writer *w) { flush_batch(w, false, true); }
 
 void kl__writer_flush(struct kl__writer *w) {
     flush_batch(w, false, false);
@@ -861,7 +942,7 @@ static int64_t run_timers(struct kl__writer *w) {
     struct kl_engine *e = w->engine;
     KL__ACTIVITY("running timers");
     int64_t now = kl_clock_mono_ns(), next = kl__streams_expire(w, now);
-    flush_batch(w, false, true);
+    kl__writer_submit(w);
     int64_t alarm = e->registry.standing->tick(w, now);
     next = KL_MIN(next, alarm);
     if (w->index == 0) {
@@ -893,15 +974,20 @@ static void *writer_main(void *arg) {
     pthread_mutex_lock(&w->busy);
     kl__writer_refresh(w);
     for (;;) {
+        if (!kl__pipeline_is_empty(w)) {
+            kl__pipeline_wait(w);
+            end_pipelined(w, false);
+        }
+
         /* run_timers leaves the batch empty, so writer 0 may borrow this writer while `busy` is unlocked. */
         int64_t timeout = run_timers(w);
         pthread_mutex_unlock(&w->busy);
         kl__watchdog_progress(watchdog, NULL, NULL);
-        struct kl_task *list = kl_mailbox_wait(&w->box, KL__DRAIN_MAX, timeout);
+        struct kl_task *list = kl_mailbox_wait(&w->box, KL__DRAIN_MAX, kl__pipeline_is_empty(w) ? timeout : 0);
         pthread_mutex_lock(&w->busy);
         kl__watchdog_progress(watchdog, "refreshing the catalog", NULL);
         if (list == NULL) {
-            if (kl_mailbox_closed(&w->box)) {
+            if (kl_mailbox_closed(&w->box) && kl__pipeline_is_empty(w)) {
                 break;
             }
             continue;
@@ -921,7 +1007,7 @@ static void *writer_main(void *arg) {
         if (n > w->engine->stats.batch_max) {
             w->engine->stats.batch_max = n;
         }
-        flush_batch(w, false, true);
+        kl__writer_submit(w);
     }
     kl__matcher_stop(w);
     kl_cat_release(w->cat);
@@ -963,14 +1049,13 @@ static enum kl_rc writer_start(struct kl_engine *e, unsigned index, struct kl_er
     w->engine = e;
     w->thread = KL_THREAD_WRITER;
     w->index = index;
-    w->locks.locker.locks = e->locks;
     kl_mailbox_init(&w->box, KL__WRITER_BOX);
     pthread_mutex_init(&w->busy, NULL);
     kl__writer_buffers_init(w);
     kl__matcher_init(w, finish_commands);
     w->worker = kl__worker_new(e);
     w->commits = kl_xcalloc(e->n_shards, sizeof(*w->commits));
-    w->dirty = kl_xcalloc(e->n_shards, sizeof(*w->dirty));
+    kl__pipeline_init(w);
     if (kl_thread_start(&w->pthread, writer_main, w) != 0) {
         w->engine = NULL; /* marks the thread as not running, for kl__writers_stop */
         return kl_fail(err, KL_E_INTERNAL, "cannot start a writer thread");
@@ -1019,7 +1104,7 @@ void kl__writers_free(struct kl_engine *e) {
         pthread_mutex_destroy(&w->busy);
         kl__writer_buffers_deinit(w);
         free(w->commits);
-        free(w->dirty);
+        kl__pipeline_deinit(w);
         kl__worker_free(w->worker);
     }
     free(e->writers);

@@ -32,7 +32,7 @@ struct kl__shard {
      * empty */
     struct kl_batch *before;
     int64_t last_seq; /* highest _seq in the store and the batch; writer thread only */
-    bool dirty;       /* the batch has operations; writer thread only */
+    bool dirty;       /* the batch has operations whose commit has not started; writer thread only */
     /* cache of partitions' greatest primary keys (dml/max_key.c); NULL until first needed; writer thread only */
     struct kl__max_keys *max_keys;
     struct kl__streams *streams;   /* STREAM partitions, which have their own lock; see stream.c */
@@ -128,7 +128,7 @@ struct kl__writer {
         const struct kl_row_head *head, enum kl_lock_mode mode, struct kl_err *err);
     struct kl__lock *commit_locks; /* KL__PRIVATE only: the row locks that the commit needs; in `drain` */
     size_t n_commit_locks, cap_commit_locks;
-    struct kl__batch_locks locks; /* KL__ON_WRITER only: the row locks of the pending batch */
+    struct kl__batch_locks *locks; /* KL__ON_WRITER only: the row locks of the pending batch */
     struct kl__deferred deferred;
     bool cat_is_ahead; /* KL__PRIVATE only: `cat` may have indexes whose entries are missing from the snapshot */
     /* sequence counters used by the current statement, or by the whole transaction if KL__PRIVATE */
@@ -161,10 +161,10 @@ struct kl__writer {
     /* undo history of the current command or transaction, allocated in the arena `drain`; NULL if none is recorded */
     struct kl__journal *journal;
     struct kl__quota_changes quota;
-    struct kl_commit *commits;    /* per-shard parts of the current commit; has space for every shard */
-    struct kl__shard **dirty;     /* shards in the current commit; has space for every shard */
-    struct kl__cmd *first, *last; /* the batch's commands in order */
-    size_t bytes;                 /* size of the batch's operations */
+    struct kl_commit *commits;     /* per-shard parts of the current commit; has space for every shard */
+    struct kl__pipeline *pipeline; /* earlier batches whose commits are in progress; KL__ON_WRITER only */
+    struct kl__cmd *first, *last;  /* the batch's commands in order */
+    size_t bytes;                  /* size of the batch's operations */
     /* List of the partitions that a transaction uses exclusively, so that other writes must wait. */
     struct kl__closed *closed;
     struct kl_task *waiting, *last_waiting; /* tasks that are waiting for a partition to be reopened */
@@ -226,6 +226,9 @@ void kl__awaited_init(struct kl__awaited *a, struct kl_engine *e, uint16_t shard
 enum kl_rc kl__awaited_end(struct kl__awaited *a, enum kl_rc posted, struct kl_err *err);
 /* Commits the writer's pending batches, notifies the listener, and finishes the commands. Writer thread only. */
 void kl__writer_flush(struct kl__writer *w);
+/* Works like kl__writer_flush, but may leave the commit to the pipeline, and its report to the matcher. Afterward, no
+ * change of a STREAM row borrows anything. */
+void kl__writer_submit(struct kl__writer *w);
 /* Adds a command that has already run to the pending commit. */
 void kl__writer_add(struct kl__writer *w, struct kl__cmd *c);
 /* Works like kl__writer_flush for the batches of all shards, regardless of which writer owns them. Must be called on

@@ -32,8 +32,7 @@ static bool needs_locks(const struct kl__dml *d, const struct kl_table *t) {
     if (d->cmd->ctx->locker == NULL || t->type == KL_TABLE_STREAM) {
         return false;
     }
-    return d->writer->kind == KL__PRIVATE ||
-           kl__batch_needs_locks(&d->writer->locks, kl__lock_stripe(&d->scope, t->id));
+    return d->writer->kind == KL__PRIVATE || kl__batch_needs_locks(d->writer->locks, kl__lock_stripe(&d->scope, t->id));
 }
 
 /* Adds a lock to those that the commit of the workspace must acquire. */
@@ -66,7 +65,7 @@ enum kl_rc kl__dml_lock(
     }
     struct kl__lock lock = kl__lock_of(w->engine->locks, &d->scope, t->id, cf, kl_key_view(key), mode);
     if (w->kind == KL__ON_WRITER) {
-        return kl__batch_lock(&w->locks, ctx->locker, lock);
+        return kl__batch_lock(w->locks, ctx->locker, lock);
     }
     if (ctx->holds_locks) {
         KL_TRY(kl__lock_acquire(ctx->locker, lock));
@@ -105,7 +104,7 @@ static enum kl_rc lock_table(struct kl__batch_locks *batch, struct kl__locker *l
 
 enum kl_rc kl__lock_table_for_rows(struct kl__writer *w, struct kl__locker *locker, const struct kl_table *t,
     struct kl_slice user, enum kl_lock_mode mode) {
-    struct kl__batch_locks *batch = w != NULL && w->kind == KL__ON_WRITER ? &w->locks : NULL;
+    struct kl__batch_locks *batch = w != NULL && w->kind == KL__ON_WRITER ? w->locks : NULL;
     if (locker == NULL || !kl_table_is_stored(t) ||
         (batch != NULL && !kl__batch_needs_locks(batch, kl__table_lock_stripe(t->id)))) {
         return KL_OK;

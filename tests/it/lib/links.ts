@@ -15,15 +15,34 @@ interface Connection {
 /** The address at which the proxies for the connections of an attached node listen. */
 const hostOf = (id: number) => `127.0.1.${id}`;
 
+/** Starts a proxy to `port` that delays both directions, and returns its port. */
+export async function delayed(port: number, delayMs: number): Promise<number> {
+  const proxy = createServer({ noDelay: true }, (near) => {
+    const far = connect({ port, host: '127.0.0.1', noDelay: true });
+    for (const [from, to] of [
+      [near, far],
+      [far, near],
+    ]) {
+      from.on('data', (data) => setTimeout(() => to.write(data), delayMs));
+      from.on('close', () => setTimeout(() => to.destroy(), delayMs));
+      from.on('error', () => undefined);
+    }
+  });
+  return await listen(proxy.unref(), await freePort());
+}
+
 export class Links {
   private readonly lines = new Set<Connection>();
   private readonly cut = new Set<string>(); // blocked directions; "1>2" means that no data passes from node 1 to node 2
   private readonly attached = new Map<number, number[]>(); // the ports of each node
   private preloaded?: Record<string, string>;
 
+  /** `delayMs` delays each direction, so that a leader has several commits in progress. */
+  constructor(private readonly delayMs = Number(process.env.KL_IT_LINK_DELAY_MS ?? 0)) {}
+
   /** Starts a proxy to node `to`, which listens on `port`, and returns the address that node `from` must connect to. */
   async address(from: number, to: number, port: number): Promise<string> {
-    return `127.0.0.1:${await listen(this.proxy(from, to, port), await freePort())}`;
+    return `127.0.0.1:${await listen(await this.proxy(from, to, port), await freePort())}`;
   }
 
   /**
@@ -35,7 +54,7 @@ export class Links {
     for (const from of this.attached.keys()) {
       for (const [to, portsOfTarget] of this.attached) {
         for (const port of from === id || to === id ? portsOfTarget : []) {
-          await listen(this.proxy(from, to, port), port, hostOf(from));
+          await listen(await this.proxy(from, to, port), port, hostOf(from));
         }
       }
     }
@@ -43,7 +62,8 @@ export class Links {
     return { ...this.preloaded, KL_LINK_HOST: hostOf(id) };
   }
 
-  private proxy(from: number, to: number, port: number): Server {
+  private async proxy(from: number, to: number, target: number): Promise<Server> {
+    const port = this.delayMs > 0 ? await delayed(target, this.delayMs) : target;
     return createServer({ noDelay: true }, (near) => {
       const line = { near, far: connect({ port, host: '127.0.0.1', noDelay: true }), from, to };
       for (const [one, other] of [

@@ -481,6 +481,7 @@ static void cleared_batches_are_small(void **state) {
     kl_kv_close(s);
 }
 
+/* The operations that remain after a removed prefix can still be read and committed. */
 static void test_commit_in_parts(void **state) {
     kl_auto_batch *all = kl_batch_new(store);
     kl_auto_batch *rest = kl_batch_new(store);
