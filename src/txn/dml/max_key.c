@@ -43,10 +43,23 @@ struct kl__max_key *kl__max_key_find(struct kl__shard *s, struct kl_slice partit
     return NULL;
 }
 
+static bool deletes_keys(const struct kl_batch *batch, struct kl_slice partition) {
+    for (size_t i = 0; i < kl_batch_count(batch); i++) {
+        struct kl_op op;
+        kl_batch_op(batch, i, &op);
+        if (op.cf == KL_CF_PK && op.kind == KL_OP_DELETE && kl_slice_starts_with(op.key, partition)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 struct kl__max_key *kl__max_key_load(const struct kl__writer *w, struct kl__shard *s, struct kl_slice partition) {
     struct kl_iter_options o = {.cf = KL_CF_PK, .prefix = partition, .max_deleted = kl__limits(w->thread)->max_deleted};
     struct kl_err err;
-    if (partition.len > KEY_BYTES) {
+
+    /* If a pending deletion is rolled back, the key would be too low. */
+    if (partition.len > KEY_BYTES || deletes_keys(s->batch, partition)) {
         return NULL;
     }
     if (s->max_keys == NULL) {
