@@ -1,6 +1,7 @@
 // Tests live queries while the writer thread is several commits ahead of the thread that matches its changes.
 import assert from 'node:assert/strict';
 import { findLeader, startCluster } from '../lib/cluster.js';
+import { Links } from '../lib/links.js';
 import { scaled, seeded } from '../lib/random.js';
 import { laggingMatcher, Server } from '../lib/server.js';
 import { test } from '../lib/test.js';
@@ -53,7 +54,7 @@ test('a new subscription neither skips nor repeats the commits that wait to be m
 });
 
 test('a new subscription neither skips nor repeats a commit that waits for a quorum', async () => {
-  const nodes = await startCluster();
+  const nodes = await startCluster({ env: laggingMatcher }, undefined, new Links(5));
   await subscribeDuringWrites(await findLeader(nodes));
   await Promise.all(nodes.map((node) => node.stop()));
 });
@@ -86,7 +87,7 @@ test('a change of membership takes effect at its own commit', async () => {
 });
 
 test('the writes of a single client are matched without a thread switch', async () => {
-  const server = await Server.start({ config: { 'execution.writers': 2 } });
+  const server = await Server.start({ env: { KALAMDB_FAULT: '' }, config: { 'execution.writers': 2 } });
   const { amy, wires } = await createChat(server);
   const watcher = await Watcher.open(amy, ['SELECT id, _seq FROM messages']);
   await watcher.check('subscribing');
