@@ -5,10 +5,9 @@
  * that a parser can distinguish floats from integers. NaN and infinities, which JSON cannot represent, are written as
  * strings. The output does not depend on the locale. */
 #include "base/text.h"
-#include "base/internal.h"
+#include "base/float_text.h"
 #include "base/steps_scope.h"
 
-#include <float.h>
 #include <math.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -95,77 +94,25 @@ static bool put_special(struct kl_buf *b, double v) {
     return false;
 }
 
-/* Writes v with the fewest digits that parse back to the same float (if `single`) or double. Normal numbers preserve
- * any decimal of 6 or 15 digits, respectively, and %g drops trailing zeros, so the search starts at that precision.
- * Subnormal numbers preserve fewer digits, so their search starts at 1. */
-static void put_shortest(struct kl_buf *b, double v, bool single) {
-    char text[40];
-    bool subnormal = fabs(v) < (single ? (double)FLT_MIN : DBL_MIN);
-    int normal_digits = single ? FLT_DIG : DBL_DIG;
-    int min = subnormal ? 1 : normal_digits;
-    int max = single ? FLT_DECIMAL_DIG : DBL_DECIMAL_DIG;
-    locale_t before = uselocale(kl_base__c_locale());
-    for (int digits = min; digits <= max; digits++) {
-        kl_steps_record(kl_float_steps(v));
-        snprintf(text, sizeof text, "%.*g", digits, v);
-        if (single ? strtof(text, NULL) == (float)v : strtod(text, NULL) == v) {
-            break;
-        }
+/* Writes v with the fewest digits that identify it. Uses an exponent where %g would, except for integers that the type
+ * holds exactly, and for doubles with at most six decimal places. */
+static void put_number(struct kl_buf *b, double v, bool is_single) {
+    if (!put_special(b, v)) {
+        return;
     }
-    uselocale(before);
-    kl_buf_puts(b, text);
-    if (!strpbrk(text, ".e")) {
+    const struct kl_float_digits d = kl_float_shortest(v, is_single);
+    int places = d.n - 1 - d.exponent;
+    bool is_plain = places >= 0 || fabs(v) <= (is_single ? 0x1p24 : 0x1p53);
+    if (d.exponent < -4) {
+        is_plain = !is_single && places <= 6;
+    }
+    char text[KL_FLOAT_TEXT_BYTES];
+    kl_buf_append(b, text, kl_float_format(&d, is_plain, text));
+    if (is_plain && places <= 0) {
         kl_buf_append(b, ".0", 2);
     }
 }
 
-static void put_fixed(struct kl_buf *b, bool negative, int64_t scaled, int places) {
-    static const int64_t powers[] = {1, 10, 100, 1000, 10000, 100000, 1000000};
-    if (negative) {
-        kl_buf_putc(b, '-');
-    }
-    kl_buf_i64(b, scaled / powers[places]);
-    char fraction[8] = ".0";
-    int64_t rest = scaled % powers[places];
-    for (int i = places; i > 0; i--) {
-        fraction[i] = (char)('0' + rest % 10);
-        rest /= 10;
-    }
-    kl_buf_append(b, fraction, places ? (size_t)places + 1 : 2);
-}
+void kl_json_double(struct kl_buf *b, double v) { put_number(b, v, false); }
 
-/* Writes v without printf if it has at most six decimal places and fifteen digits, as most numbers do. Returns false
- * otherwise. Dividing the digits by a power of ten rounds in the same way as strtod, because both operands are exact
- * doubles. If that quotient equals v, the text therefore parses back to v. */
-static bool put_short_decimal(struct kl_buf *b, double v) {
-    static const double powers[] = {1, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6};
-    double size = fabs(v);
-    for (int places = 0; places <= 6; places++) {
-        double scaled = nearbyint(size * powers[places]);
-        if (scaled >= (places ? 1e15 : 9007199254740993.0)) {
-            return false;
-        }
-        if (scaled / powers[places] == size) {
-            put_fixed(b, signbit(v), (int64_t)scaled, places);
-            return true;
-        }
-    }
-    return false;
-}
-
-void kl_json_double(struct kl_buf *b, double v) {
-    if (put_special(b, v) && !put_short_decimal(b, v)) {
-        put_shortest(b, v, false);
-    }
-}
-
-void kl_json_float(struct kl_buf *b, float v) {
-    if (!put_special(b, v)) {
-        return;
-    }
-    if (fabsf(v) <= 16777216.0f && v == truncf(v)) {
-        put_short_decimal(b, v);
-    } else {
-        put_shortest(b, v, true);
-    }
-}
+void kl_json_float(struct kl_buf *b, float v) { put_number(b, v, true); }

@@ -11,13 +11,6 @@
 
 #define KL_PRINTF_STEPS 400 /* cost of one call of snprintf or strtod */
 
-/* Returns the cost of printing v and parsing the result. An extreme exponent requires arithmetic on long integers. */
-static inline uint64_t kl_float_steps(double v) {
-    double magnitude = v < 0 ? -v : v;
-    bool is_extreme = magnitude > 1e50 || (magnitude < 1e-50 && magnitude > 0);
-    return (uint64_t)(is_extreme ? 8 : 2) * KL_PRINTF_STEPS;
-}
-
 extern __thread struct kl_steps *kl_base__steps;
 
 /* Makes s the thread's budget, and returns the previous one for kl_steps_leave. If s is NULL, nothing is counted. */

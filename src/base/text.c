@@ -6,6 +6,7 @@
 #include "base/clock.h"
 #include "base/internal.h"
 
+#include <locale.h>
 #include <errno.h>
 #include <math.h>
 #include <pthread.h>
@@ -244,7 +245,7 @@ static void create_c_locale(void) {
     KL_ASSERT(c_locale != (locale_t)0);
 }
 
-locale_t kl_base__c_locale(void) {
+static locale_t get_c_locale(void) {
     pthread_once(&c_locale_once, create_c_locale);
     return c_locale;
 }
@@ -259,7 +260,7 @@ static bool read_decimal(struct kl_slice s, double *ret) {
     memcpy(text, s.ptr, s.len);
     text[s.len] = '\0';
     errno = 0;
-    double v = strtod_l(text, NULL, kl_base__c_locale());
+    double v = strtod_l(text, NULL, get_c_locale());
     bool out_of_range = errno == ERANGE && (v == 0 || isinf(v));
     if (out_of_range) {
         return false;

@@ -5,6 +5,7 @@
  * twice. All rounding is half away from zero, as in PostgreSQL's numeric. Every function accepts any bit pattern as the
  * unscaled value, because a row from disk may contain one, so magnitudes are computed as unsigned numbers. */
 #include "types/internal.h"
+#include "base/float_text.h"
 
 #include <math.h>
 #include <stdio.h>
@@ -280,17 +281,17 @@ static void to_sql(const struct kl_val *v, struct kl_buf *out) {
 /* Casts a floating-point value using its first 15 significant digits (6 for FLOAT), as PostgreSQL does, so that 0.1
  * becomes exactly 0.1. */
 static enum kl_rc cast_float(const struct kl_types__cast *c, struct kl_val *ret) {
-    char digits[40], text[64];
+    char text[KL_FLOAT_TEXT_BYTES];
     if (!isfinite(c->v->d)) {
         return kl_fail_state(c->err, KL_E_TYPE, KL_STATE_FEATURE_NOT_SUPPORTED, "cannot convert %s to decimal",
             isnan(c->v->d) ? "NaN" : "infinity");
     }
-    int exp, n = kl_types__double_digits(fabs(c->v->d), c->v->type == KL_T_FLOAT ? 6 : 15, digits, &exp);
-    snprintf(text, sizeof(text), "%s%.*se%d", signbit(c->v->d) ? "-" : "", n, digits, exp - (n - 1));
+    const struct kl_float_digits digits = kl_float_round(c->v->d, c->v->type == KL_T_FLOAT ? 6 : 15);
+    size_t len = kl_float_format(&digits, false, text);
     __int128 unscaled;
     uint8_t scale;
     int wanted = c->to.precision ? c->to.scale : KL_DEC_SCALE_ANY;
-    if (kl_types__dec_parse_at(kl_slice_str(text), wanted, &unscaled, &scale) != KL_OK ||
+    if (kl_types__dec_parse_at(kl_slice(text, len), wanted, &unscaled, &scale) != KL_OK ||
         (c->to.precision && !kl_types__dec_fits(unscaled, c->to.precision))) {
         return overflow(c->to, c->err);
     }

@@ -7,7 +7,7 @@
  * Printing follows PostgreSQL: it uses the fewest digits that parse back to the same value, and exponent notation below
  * 10^-4 and from 10^15 (10^6 for FLOAT) on. */
 #include "types/internal.h"
-#include "base/steps_scope.h"
+#include "base/float_text.h"
 
 #include <errno.h>
 #include <float.h>
@@ -155,40 +155,6 @@ enum kl_rc kl_types__float_parse(uint8_t id, struct kl_slice text, double *ret, 
     return KL_OK;
 }
 
-/* Formats the number d1.d2d3… × 10^exp, and returns the length. Uses plain notation if exp is in [-4, plain_below), and
- * d1.d2d3e+XX otherwise. */
-static size_t layout(bool neg, const char *digits, int n, int exp, int plain_below, char *out) {
-    size_t len = 0;
-    if (neg) {
-        out[len++] = '-';
-    }
-    if (exp < -4 || exp >= plain_below) {
-        out[len++] = digits[0];
-        if (n > 1) {
-            out[len++] = '.';
-            memcpy(out + len, digits + 1, (size_t)n - 1);
-            len += (size_t)n - 1;
-        }
-        return len + (size_t)snprintf(out + len, EXPONENT_SIZE, "e%c%02d", exp < 0 ? '-' : '+', abs(exp));
-    }
-    if (exp < 0) {
-        out[len++] = '0';
-        out[len++] = '.';
-        for (int i = -1; i > exp; i--) {
-            out[len++] = '0';
-        }
-        memcpy(out + len, digits, (size_t)n);
-        return len + (size_t)n;
-    }
-    for (int i = 0; i < n || i <= exp; i++) {
-        if (i == exp + 1) {
-            out[len++] = '.';
-        }
-        out[len++] = i < n ? digits[i] : '0';
-    }
-    return len;
-}
-
 static size_t special_text(double d, char *out) {
     const char *word = "NaN";
     if (!isnan(d)) {
@@ -199,88 +165,17 @@ static size_t special_text(double d, char *out) {
     return n;
 }
 
-static bool round_trips(const char *digits, int n, int exp, double d, bool is_float) {
-    char text[40];
-    snprintf(text, sizeof(text), "%.*se%d", n, digits, exp - (n - 1));
-    return is_float ? strtof(text, NULL) == (float)d : strtod(text, NULL) == d;
-}
-
-int kl_types__double_digits(double a, int precision, char *digits, int *ret_exp) {
-    char text[40];
-    int n = 0;
-    kl_steps_record(kl_float_steps(a)); /* most callers also parse the digits again */
-    snprintf(text, sizeof(text), "%.*e", precision - 1, a);
-    const char *t = text;
-    for (; *t != 'e'; t++) {
-        if (kl_types__is_digit(*t)) { /* copy only the digits, which skips the locale's decimal point */
-            digits[n++] = *t;
-        }
-    }
-    while (n > 1 && digits[n - 1] == '0') {
-        n--;
-    }
-    *ret_exp = (int)strtol(t + 1, NULL, 10);
-    return n;
-}
-
-/* Writes the shortest text that parses back to d, trying precisions from `first` to `last`. All normal numbers with
- * `first` digits are distinct, so the first match is the shortest once its trailing zeros are removed. */
-static size_t shortest(double d, bool is_float, int first, int last, int plain_below, char *out) {
-    char digits[40];
-    double a = fabs(d);
-    int n = 0, exp = 0;
-    for (int p = first; p <= last; p++) {
-        n = kl_types__double_digits(a, p, digits, &exp);
-        if (p == last || round_trips(digits, n, exp, a, is_float)) {
-            break;
-        }
-    }
-    return layout(signbit(d), digits, n, exp, plain_below, out);
-}
-
-/* Formats the common case of a number with at most six decimal places, or returns 0 if d is not one. A decimal of at
- * most 15 digits that parses back to d is unique, so no search is needed. */
-static size_t short_fraction(double d, char *out) {
-    double a = fabs(d);
-    if (!(a >= 1e-4 && a < 1e9)) {
-        return 0;
-    }
-    double scaled = rint(a * 1e6);
-    if (scaled / 1e6 != a) {
-        return 0;
-    }
-    int64_t unscaled = (int64_t)scaled;
-    int scale = 6;
-    while (scale > 0 && unscaled % 10 == 0) {
-        unscaled /= 10;
-        scale--;
-    }
-    return kl_types__dec_text(d < 0 ? -unscaled : unscaled, scale, out);
-}
-
-size_t kl_types__double_text(double d, char *out) {
+static size_t print_number(double d, bool is_single, char *out) {
     if (!isfinite(d)) {
         return special_text(d, out);
     }
-    if (fabs(d) < 1e15 && d == trunc(d) && !(d == 0 && signbit(d))) {
-        return kl_types__i64_text((int64_t)d, out);
-    }
-    size_t n = short_fraction(d, out);
-    if (n > 0) {
-        return n;
-    }
-    return shortest(d, false, fabs(d) < DBL_MIN ? 1 : 15, 17, 15, out);
+    const struct kl_float_digits digits = kl_float_shortest(d, is_single);
+    return kl_float_format(&digits, digits.exponent >= -4 && digits.exponent < (is_single ? FLT_DIG : DBL_DIG), out);
 }
 
-size_t kl_types__float_text(float f, char *out) {
-    if (!isfinite(f)) {
-        return special_text(f, out);
-    }
-    if (fabsf(f) < 1e6f && f == truncf(f) && !(f == 0 && signbit(f))) {
-        return kl_types__i64_text((int64_t)f, out);
-    }
-    return shortest(f, true, fabsf(f) < FLT_MIN ? 1 : 6, 9, 6, out);
-}
+size_t kl_types__double_text(double d, char *out) { return print_number(d, false, out); }
+
+size_t kl_types__float_text(float f, char *out) { return print_number(f, true, out); }
 
 static enum kl_rc parse(
     struct kl_type t, struct kl_slice text, struct kl_arena *arena, struct kl_val *ret, struct kl_err *err) {

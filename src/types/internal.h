@@ -76,9 +76,6 @@ void kl_types__put_float(float f, struct kl_buf *out); /* Appends the bits of a 
 float kl_types__read_float(struct kl_reader *r);
 /* Writes an integer in decimal without a NUL, and returns the length, which is at most 20. */
 size_t kl_types__i64_text(int64_t v, char *out);
-/* Rounds a non-negative number to `precision` (at most 17) significant digits, writes them without trailing zeros, and
- * returns their count. The number is d1.d2d3... times 10 to the power *ret_exp. */
-int kl_types__double_digits(double a, int precision, char *digits, int *ret_exp);
 
 /* ---- decimal.c ---- */
 #define KL_DEC_DIGITS 38
