@@ -11,10 +11,15 @@ static bool is_single_char_word(uint32_t c) {
            (c >= 0xF900 && c <= 0xFAFF) || (c >= 0x20000 && c <= 0x3FFFF);
 }
 
-/* Returns true for combining marks and joiners, which can continue a word but not start one. */
+/* Returns true for combining accents and joiners, which a word without accents omits. */
 static bool is_mark(uint32_t c) {
     return (c >= 0x0300 && c <= 0x036F) || c == 0x200C || c == 0x200D || (c >= 0x1AB0 && c <= 0x1AFF) ||
            (c >= 0x1DC0 && c <= 0x1DFF) || (c >= 0x20D0 && c <= 0x20FF) || (c >= 0xFE00 && c <= 0xFE0F);
+}
+
+/* Returns true for a character that can continue a word but not start one, such as the virama of Indic scripts. */
+static bool continues_word(uint32_t c) {
+    return is_mark(c) || iswctype_l((wint_t)c, wctype_l("combining", kl_utf8_locale()), kl_utf8_locale()) != 0;
 }
 
 /* The table below maps ASCII letters and digits to lowercase, and separators to 0. */
@@ -86,7 +91,7 @@ static size_t read_word(struct kl_text_reader *r, bool *ret_ascii, bool *ret_dig
         uint32_t c;
         size_t width = kl_utf8_char(kl_slice_from(r->text, r->at), &c);
         alone = is_single_char_word(c);
-        if ((alone && len > 0) || !(is_letter(c) || (len > 0 && is_mark(c)))) {
+        if ((alone && len > 0) || !(is_letter(c) || (len > 0 && continues_word(c)))) {
             break;
         }
         r->at += width;
