@@ -63,6 +63,7 @@ cp -rL /usr/share/common-licenses "$licenses/"
 for name in raft llhttp; do
     add $name "$(header_version $deps/$name/$name.h)" programs "Debian 13 package lib$name-dev" $deps/$name/copyright
 done
+add stop-words 17 programs "Debian 13 package postgresql-17" $deps/stop_words/copyright
 for name in libc6-dev librocksdb-dev libxxhash-dev libprotobuf-c-dev; do
     add_debian $name programs
 done

@@ -7,6 +7,7 @@
 #   build/deps/usearch   the vector index library, compiled from the source that scripts/usearch pins
 #   build/deps/raft      libraft, a static library from the release that scripts/debian.sources names
 #   build/deps/llhttp    llhttp, a static library from the same release
+#   build/deps/stop_words  the stop words of text search, from PostgreSQL's package in the same release
 #   build/deps/postgresql  PostgreSQL 15, if LIST includes "test" and the system has another version
 #   build/deps/regress   PostgreSQL 15's regression suite, if LIST includes "regress"
 #   build/deps/isolation  PostgreSQL 15's isolation specifications, if LIST includes "regress"
@@ -202,6 +203,20 @@ install_static_libraries() {
     mark_done static scripts/debian.sources
 }
 
+# Converts PostgreSQL's lists of stop words to one C initializer, sorted by language and word. Text indexes omit these
+# words, so other lists would change the data format.
+install_stop_words() {
+    local new=$deps/debian-packages hash=a2fd8fb389717f391d2a727835ab319c2fd8138ea9930f68443b1933fdbfcc39
+    [ -e "$deps/stop_words/stop_words.def" ] && return
+    unpack_debian "$new" "$(cat scripts/debian.sources)" postgresql-17
+    (cd "$new/usr/share/postgresql/17/tsearch_data" && LC_ALL=C grep . -- *.stop) |
+        LC_ALL=C sed -E 's/(.*)\.stop:([^[:space:]]*).*/{"\1", "\2"},/' | LC_ALL=C sort -u >"$new/stop_words.def"
+    sha256sum --check --quiet <<<"$hash $new/stop_words.def"
+    mkdir -p "$deps/stop_words"
+    mv "$new/usr/share/doc/postgresql-17/copyright" "$new/stop_words.def" "$deps/stop_words/"
+    rm -rf "$new"
+}
+
 # install_root_packages STAMP [OPTION...]: installs node_modules. The stamp "npm" marks a complete installation.
 install_root_packages() {
     is_done "$1" package-lock.json && [ -e node_modules/.bin/tsx ] && return
@@ -250,6 +265,7 @@ export PATH=$PWD/$deps/bin:$PATH
 install_duckdb
 install_usearch
 install_static_libraries
+install_stop_words
 install_ui_packages
 case " $* " in *" test "*) install_root_packages npm ;; *) install_sdk_packages ;; esac
 case " $* " in *" test "*) scripts/setup-clients.sh python-sdk assistant-web ;; esac

@@ -1,1 +1,2 @@
 kl_library(text DEPS base types LIBS stemmer)
+target_include_directories(kl_text SYSTEM PRIVATE ${KL_STOP_WORDS_DIR})

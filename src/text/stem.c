@@ -25,12 +25,13 @@ static int n_languages = 1, english;
 static bool mixed[MAX_LANGUAGES]; /* as in PostgreSQL, these languages stem ASCII words as English */
 static pthread_key_t cache_key;
 
-/* The English stop words, sorted for binary search. */
-static const char *const english_stops[] = {
-#define STOP(word) #word,
-#include "text/stop_english.def"
-#undef STOP
+/* PostgreSQL's stop words, which scripts/setup.sh sorts for binary search. */
+static const struct stop_word {
+    const char *language, *word;
+} stop_words[] = {
+#include <stop_words.def>
 };
+static struct { size_t end, n; } stop_ranges[MAX_LANGUAGES]; /* each language's part of stop_words */
 
 static void free_cache(void *p) {
     struct stem_cache *k = p;
@@ -46,6 +47,12 @@ static void init_languages(void) {
         KL_ASSERT(n_languages < MAX_LANGUAGES);
         english = strcmp(*name, "english") == 0 ? n_languages : english;
         mixed[n_languages] = strcmp(*name, "russian") == 0 || strcmp(*name, "hindi") == 0;
+        for (size_t i = 0; i < KL_LEN(stop_words); i++) {
+            if (strcmp(stop_words[i].language, *name) == 0) {
+                stop_ranges[n_languages].end = i + 1;
+                stop_ranges[n_languages].n++;
+            }
+        }
         languages[n_languages++] = *name;
     }
 }
@@ -84,12 +91,12 @@ static struct stem_cache *thread_cache(void) {
 }
 
 static int compare_stop(const void *key, const void *entry) {
-    return kl_slice_cmp(*(const struct kl_slice *)key, kl_slice_str(*(const char *const *)entry));
+    return kl_slice_cmp(*(const struct kl_slice *)key, kl_slice_str(((const struct stop_word *)entry)->word));
 }
 
 static bool is_stop(int language, struct kl_slice word) {
-    return language == english &&
-           bsearch(&word, english_stops, KL_LEN(english_stops), sizeof(*english_stops), compare_stop);
+    size_t n = stop_ranges[language].n;
+    return bsearch(&word, stop_words + stop_ranges[language].end - n, n, sizeof(*stop_words), compare_stop) != NULL;
 }
 
 static struct kl_slice compute_stem(struct stem_cache *k, int language, struct kl_slice word) {
