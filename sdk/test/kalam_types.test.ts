@@ -160,21 +160,12 @@ test('the generated interfaces and query types compile and reject misuse', async
   assert.deepEqual(await server.root().objects('SELECT id FROM shop.people_new'), [], 'no query was run');
 });
 
-test('--format drizzle matches the output of generateSchema()', async () => {
-  for (const bigint of ['string', 'bigint', 'number'] as const) {
-    const text = types('--format', 'drizzle', '--bigint', bigint, '--namespace', 'shop');
-    const same = await generateSchema(client, { bigIntMode: bigint, namespaces: ['shop'] });
-    assert.equal(text.slice(text.indexOf('\n')), same.slice(same.indexOf('\n')));
-  }
-});
-
 test('generated columns are not writable', async (t) => {
   await server.root().all(`CREATE NAMESPACE calc;
     CREATE TABLE calc.t (n INT PRIMARY KEY, twin INT GENERATED ALWAYS AS (n) STORED)`);
   t.after(() => server.root().ok('DROP NAMESPACE calc CASCADE'));
   assert.deepEqual(types('--namespace', 'calc').match(/twin\??:/g), ['twin:']);
   const column = /twin: integer\('twin'\)\.generatedAlwaysAs\(sql`n`\)/;
-  assert.match(types('--format', 'drizzle', '--namespace', 'calc'), column);
   assert.match(await generateSchema(client, { namespaces: ['calc'] }), column);
 });
 
@@ -222,7 +213,8 @@ test('invalid queries and options are reported with an exit status and a message
     fail('types', '--queries', 'src/wrong.ts'),
     /^1 .*src\/wrong\.ts:2: .*column "nonsense" does not exist/s,
   );
-  assert.match(fail('types', '--format', 'java'), /^2 .*ts, python, drizzle or json-schema/);
+  assert.match(fail('types', '--format', 'java'), /^2 .*ts, python or json-schema/);
+  assert.match(fail('types', '--format', 'drizzle'), /^2 .*run kalamdb-orm/);
   assert.match(fail('types', '--bigint', 'int'), /^2 .*string, bigint or number/);
   assert.match(fail('types', '--watch'), /^2 .*--watch requires --output/);
   assert.match(fail('--namespace', 'shop'), /^2 .*are options of kalam types/);

@@ -36,7 +36,8 @@ int kl_copy__percent(const struct kl_copy_file *f);
 /* Starts downloading a URL on a background thread (copy_url.c). The caller reads the body from *ret_fd, closes that
  * descriptor, and must call kl_copy__download_end. */
 enum kl_rc kl_copy__download(const char *url, int *ret_fd, struct kl_copy_download **ret, struct kl_err *err);
-/* Waits for the download thread and frees the download. Returns the error that cut the download short, if any. */
+/* Waits for the download thread and frees the download. Returns the error that cut the download short, if any. If
+ * `err` is NULL, cancels the download first. */
 enum kl_rc kl_copy__download_end(struct kl_copy_download *d, struct kl_err *err);
 
 /* Destination for the contents of a Parquet file. DuckDB reads and writes these files (copy_parquet.c). */

@@ -18,6 +18,9 @@ static enum kl_rc read_gzip(struct kl_copy_file *f, ssize_t *ret, struct kl_err 
     *ret = gzread(f->gz, f->chunk, CHUNK_BYTES);
     const char *reason = gzerror(f->gz, &code);
     bool truncated = code == Z_BUF_ERROR; /* the file ends in the middle of the gzip stream */
+    if (*ret < 0 && kl_cli__interrupted()) {
+        return kl_fail(err, KL_E_CANCELLED, "interrupted");
+    }
     if (*ret < 0 || truncated) {
         return kl_fail(err, KL_E_IO, "%s: %s", f->in.name, truncated ? "compressed file is truncated" : reason);
     }
@@ -88,7 +91,7 @@ enum kl_rc kl_copy__open(const char *path, const char *encoding, struct kl_copy_
         .size = -1,
         .chunk = kl_xmalloc(CHUNK_BYTES)};
     KL_TRY(kl_copy_decode_from(&ret->in, encoding, err));
-    if (kl_url_is_web(path)) {
+    if (kl_cli__is_web_url(path)) {
         KL_TRY(kl_copy__download(path, &ret->fd, &ret->download, err));
         ret->gz = gzdopen(ret->fd, "rb"); /* gzread also accepts uncompressed data */
     } else {

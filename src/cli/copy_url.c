@@ -1,47 +1,80 @@
 /* Exposes an HTTP download as a descriptor that can be read like a pipe. A background thread fetches the body and
  * writes it to a socket pair. */
 #include "cli/copy.h"
+#include "http/curl/client.h"
 
 #include <pthread.h>
 #include <stdlib.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
+#define REDIRECTS_MAX 5
+#define STALL_MS 30000
+#define BYTES_MAX ((uint64_t)256 << 30)
+
+/* The download thread owns the fields until it is joined, except for `is_abandoned`. */
 struct kl_copy_download {
-    struct kl_curl *fetch;
+    char *url;
     pthread_t thread;
     int to;
-    enum kl_rc rc; /* outcome of the download; owned by the download thread until it is joined */
+    uint64_t bytes;
+    _Atomic bool is_abandoned;
+    enum kl_rc rc;
     struct kl_err err;
 };
 
-static bool send_all(int fd, struct kl_slice bytes) {
-    ssize_t n = 0;
-    while (bytes.len > 0 && (n = send(fd, bytes.ptr, bytes.len, MSG_NOSIGNAL)) > 0) {
-        bytes = kl_slice_from(bytes, (size_t)n);
-    }
-    return bytes.len == 0;
+bool kl_cli__is_web_url(const char *text) {
+    return strncasecmp(text, "http://", 7) == 0 || strncasecmp(text, "https://", 8) == 0;
 }
 
+static enum kl_rc check_status(int status, struct kl_err *err) {
+    return status == 200 ? KL_OK : kl_fail(err, KL_E_IO, "the server returned HTTP status %d", status);
+}
+
+/* Forwards a part of the response to the reader, and blocks while the reader is behind. */
+static enum kl_rc forward_body(void *ctx, int status, struct kl_slice bytes, struct kl_err *err) {
+    struct kl_copy_download *d = ctx;
+    KL_TRY(check_status(status, err));
+    d->bytes += bytes.len;
+    if (d->bytes > BYTES_MAX) {
+        return kl_fail(err, KL_E_TOO_LARGE, "the file is larger than 256 GiB");
+    }
+    for (ssize_t n; bytes.len > 0 && (n = send(d->to, bytes.ptr, bytes.len, MSG_NOSIGNAL)) > 0;) {
+        bytes = kl_slice_from(bytes, (size_t)n);
+    }
+    return bytes.len == 0 ? KL_OK : kl_fail(err, KL_E_CANCELLED, "interrupted");
+}
+
+/* Runs the download thread, which closes its socket after it has stored the outcome. */
 static void *run_download(void *arg) {
     struct kl_copy_download *d = arg;
-    struct kl_slice bytes;
-    while ((d->rc = kl_fetch_next(d->fetch, &bytes, &d->err)) == KL_OK && send_all(d->to, bytes)) {
+    struct kl_curl *client = kl_curl_new();
+    const struct kl_curl_request request = {.method = "GET",
+        .url = d->url,
+        .no_proxy = kl_curl_is_loopback(kl_slice_str(d->url)),
+        .max_redirects = REDIRECTS_MAX,
+        .connect_timeout_ms = STALL_MS,
+        .stall_timeout_ms = STALL_MS,
+        .until = &(struct kl_deadline){.cancelled = &d->is_abandoned},
+        .write = forward_body,
+        .ctx = d};
+    int status;
+    d->rc = kl_curl_send(client, &request, &status, &d->err);
+    if (d->rc == KL_OK) {
+        d->rc = check_status(status, &d->err);
     }
+    kl_curl_free(client);
     close(d->to);
     return NULL;
 }
 
 enum kl_rc kl_copy__download(const char *url, int *ret_fd, struct kl_copy_download **ret, struct kl_err *err) {
-    struct kl_curl *fetch;
     int ends[2];
-    KL_TRY(kl_fetch_open(url, kl_cli__interrupt_fd(), &fetch, err));
     if (socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, ends) != 0) {
-        kl_fetch_close(fetch);
         return kl_fail(err, KL_E_IO, "could not create a socket pair: out of file descriptors");
     }
     struct kl_copy_download *d = kl_xcalloc(1, sizeof(*d));
-    d->fetch = fetch;
+    d->url = kl_xstrdup(url);
     d->to = ends[1];
     KL_ASSERT(pthread_create(&d->thread, NULL, run_download, d) == 0);
     *ret_fd = ends[0];
@@ -50,12 +83,15 @@ enum kl_rc kl_copy__download(const char *url, int *ret_fd, struct kl_copy_downlo
 }
 
 enum kl_rc kl_copy__download_end(struct kl_copy_download *d, struct kl_err *err) {
+    d->is_abandoned = err == NULL;
     pthread_join(d->thread, NULL);
-    enum kl_rc rc = d->rc == KL_E_END ? KL_OK : d->rc;
+    enum kl_rc rc = d->rc == KL_E_AGAIN ? KL_E_IO : d->rc;
     if (rc != KL_OK && err != NULL) {
         *err = d->err;
+        err->rc = rc;
+        kl_err_prefix(err, "%.200s", d->url);
     }
-    kl_fetch_close(d->fetch);
+    free(d->url);
     free(d);
     return rc;
 }

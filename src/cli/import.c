@@ -214,7 +214,8 @@ static enum kl_rc read_header(struct import *m, struct kl_err *err) {
 static enum kl_rc read_parquet_names(struct import *m, struct kl_err *err) {
     const struct kl_copy_parquet to = {.columns = &m->names};
     m->parquet = kl_xstrdup(m->options->file);
-    if (strcmp(m->options->file, "-") == 0 || kl_url_is_web(m->options->file)) { /* Parquet needs a seekable file */
+    if (strcmp(m->options->file, "-") == 0 ||
+        kl_cli__is_web_url(m->options->file)) { /* Parquet needs a seekable file */
         free(m->parquet);
         m->parquet = NULL;
         KL_TRY(kl_copy__spool(m->options->file, &m->spool_fd, err));
@@ -522,7 +523,7 @@ static void import_deinit(struct import *m) {
  * in the current directory, and is named after the last path segment. */
 static char *rejected_path(const struct kl_copy_options *o) {
     struct kl_slice file = kl_slice_str(strcmp(o->file, "-") == 0 ? "stdin" : o->file);
-    if (kl_url_is_web(o->file)) {
+    if (kl_cli__is_web_url(o->file)) {
         file.len = strcspn(o->file, "?#");
         const char *slash = memrchr(file.ptr, '/', file.len);
         file = kl_slice_from(file, (size_t)(slash - file.ptr) + 1);

@@ -14,7 +14,7 @@
 enum kl_cli_format { KL_CLI_TABLE, KL_CLI_JSON, KL_CLI_JSONL, KL_CLI_CSV };
 
 /* Options of `kalam types`. */
-enum kl_types_format { KL_TYPES_TS, KL_TYPES_DRIZZLE, KL_TYPES_JSON_SCHEMA, KL_TYPES_PYTHON };
+enum kl_types_format { KL_TYPES_TS, KL_TYPES_JSON_SCHEMA, KL_TYPES_PYTHON };
 struct kl_types_options {
     bool wanted, watch;
     enum kl_types_format format;
@@ -115,6 +115,7 @@ bool kl_cli__types_format(const char *name, enum kl_types_format *ret);
 /* Determines a file format from a format name, or from the extension of a file name or URL. A trailing .gz or .rejected
  * is ignored. Returns false if the format is unknown. */
 bool kl_cli__copy_format(const char *name, enum kl_copy_format *ret);
+bool kl_cli__is_web_url(const char *text); /* Returns true if the string starts with http:// or https://. */
 /* Returns the name of an output format, as a static string. */
 const char *kl_cli__format_name(enum kl_cli_format format);
 extern const char kl_cli__usage[];

@@ -106,7 +106,7 @@ const char kl_cli__usage[] = "kalam is the command-line client of KalamDB, for S
                              "      --postgres         write a script for PostgreSQL, to be run with psql\n"
                              "\n"
                              "kalam types: generate type definitions for tables and queries\n"
-                             "      --format FORMAT    ts, python, drizzle or json-schema (default ts)\n"
+                             "      --format FORMAT    ts, python or json-schema (default ts)\n"
                              "  -o, --output FILE      write to FILE, but only if its contents would change\n"
                              "      --namespace NAME   include only the tables of this namespace\n"
                              "      --bigint TYPE      map BIGINT to string (default), bigint or number\n"
@@ -317,7 +317,7 @@ static bool find_name(const char *const *names, const char *name, int *ret) {
 }
 
 bool kl_cli__types_format(const char *name, enum kl_types_format *ret) {
-    static const char *const names[] = {"ts", "drizzle", "json-schema", "python", NULL};
+    static const char *const names[] = {"ts", "json-schema", "python", NULL};
     int at;
     if (!find_name(names, name, &at)) {
         return false;
@@ -329,7 +329,7 @@ bool kl_cli__types_format(const char *name, enum kl_types_format *ret) {
 bool kl_cli__copy_format(const char *name, enum kl_copy_format *ret) {
     static const char *const names[] = {"csv", "tsv", "json", "jsonl", "parquet", "text", "ndjson", NULL};
     static const char *const suffixes[] = {".rejected", ".gz"};
-    struct kl_slice text = kl_slice(name, kl_url_is_web(name) ? strcspn(name, "?#") : strlen(name));
+    struct kl_slice text = kl_slice(name, kl_cli__is_web_url(name) ? strcspn(name, "?#") : strlen(name));
     for (size_t i = 0; i < KL_LEN(suffixes); i++) {
         size_t n = strlen(suffixes[i]);
         text.len -= text.len > n && kl_slice_ieq_str(kl_slice_from(text, text.len - n), suffixes[i]) ? n : 0;
@@ -443,9 +443,12 @@ static enum kl_rc apply_format(struct kl_cli_options *o, struct kl_err *err) {
         return parse_copy_format(&o->copy, name, err);
     }
     if (o->types.wanted) {
-        if (!kl_cli__types_format(name, &o->types.format)) {
+        if (strcmp(name, "drizzle") == 0) {
             return kl_fail(
-                err, KL_E_INVALID_INPUT, "--format must be ts, python, drizzle or json-schema, not \"%s\"", name);
+                err, KL_E_INVALID_INPUT, "to generate a Drizzle schema, run kalamdb-orm from the package @kalamdb/orm");
+        }
+        if (!kl_cli__types_format(name, &o->types.format)) {
+            return kl_fail(err, KL_E_INVALID_INPUT, "--format must be ts, python or json-schema, not \"%s\"", name);
         }
         return KL_OK;
     }

@@ -49,7 +49,7 @@ static bool is_plain_address(const char *url) {
             return false;
         }
     }
-    return kl_url_is_web(url);
+    return kl_cli__is_web_url(url);
 }
 
 /* Requests the authorization URL from the server, prints it, and opens it in a browser if possible. */

@@ -408,9 +408,6 @@ static void print_types(const struct kl_cli *cli, const struct kl_types *t, stru
     case KL_TYPES_TS:
         kl_types__typescript(t, out);
         break;
-    case KL_TYPES_DRIZZLE:
-        kl_types__drizzle(t, out);
-        break;
     case KL_TYPES_PYTHON:
         kl_types__python(t, out);
         break;

@@ -5,7 +5,7 @@
 
 #include "cli/internal.h"
 
-/* ---- code generation (types_print.c, types_schema.c, types_drizzle.c, types_python.c); no I/O ---- */
+/* ---- code generation (types_print.c, types_schema.c, types_python.c); no I/O ---- */
 struct kl_types_table {
     char *qualified; /* qualified table name, such as chat.messages */
     char *variable;  /* unique identifier for the table, such as chat_messages */
@@ -44,8 +44,6 @@ static inline struct kl_types_table kl_types__result(const json_t *function) {
 void kl_types__typescript(const struct kl_types *t, struct kl_buf *out);
 /* Appends a JSON Schema document with one definition per table. */
 void kl_types__json_schema(const struct kl_types *t, struct kl_buf *out);
-/* Appends a Drizzle schema module for the tables. */
-void kl_types__drizzle(const struct kl_types *t, struct kl_buf *out);
 /* Appends a Python module with one model per table. */
 void kl_types__python(const struct kl_types *t, struct kl_buf *out);
 /* Converts a qualified table name to an identifier, for example chat.messages to chat_messages. The caller frees the
@@ -55,11 +53,6 @@ char *kl_types__variable(const char *qualified);
 char *kl_types__type(const char *variable);
 /* Returns true if a column definition from SHOW TABLES has a default value. */
 bool kl_types__has_default(const json_t *column);
-/* Appends an object key, quoted unless it is a valid identifier. */
-void kl_types__key(struct kl_buf *out, const char *name);
-void kl_types__quoted(struct kl_buf *out, const char *text); /* Appends a single-quoted JavaScript string literal. */
-/* Appends `text` as a one-line JSDoc comment. Appends nothing if `text` is NULL or empty. */
-void kl_types__comment(struct kl_buf *out, const char *indent, const char *text);
 
 /* ---- queries in source files (types_find.c) ---- */
 /* Callback for each query found in a source file. `type` is the Name in sql<Name>, or empty. The slices are valid only

@@ -43,15 +43,8 @@ static bool is_identifier(const char *name) {
     return n > 0 && name[n] == '\0' && !isdigit((unsigned char)name[0]);
 }
 
-void kl_types__key(struct kl_buf *out, const char *name) {
-    if (is_identifier(name)) {
-        kl_buf_puts(out, name);
-    } else {
-        kl_types__quoted(out, name);
-    }
-}
-
-void kl_types__quoted(struct kl_buf *out, const char *text) {
+/* Appends a single-quoted JavaScript string literal. */
+static void put_quoted(struct kl_buf *out, const char *text) {
     kl_buf_putc(out, '\'');
     for (; *text; text++) {
         if (*text == '\n' || *text == '\r') {
@@ -66,7 +59,17 @@ void kl_types__quoted(struct kl_buf *out, const char *text) {
     kl_buf_putc(out, '\'');
 }
 
-void kl_types__comment(struct kl_buf *out, const char *indent, const char *text) {
+/* Appends an object key, quoted unless it is a valid identifier. */
+static void put_key(struct kl_buf *out, const char *name) {
+    if (is_identifier(name)) {
+        kl_buf_puts(out, name);
+    } else {
+        put_quoted(out, name);
+    }
+}
+
+/* Appends `text` as a one-line JSDoc comment, unless it is NULL or empty. */
+static void put_comment(struct kl_buf *out, const char *indent, const char *text) {
     bool space = false;
     if (text == NULL || text[0] == '\0') {
         return;
@@ -131,7 +134,7 @@ static void put_type(const json_t *column, const char *type, struct kl_buf *out)
     kl_buf_puts(out, json_array_size(labels) == 0 ? type : "");
     json_array_foreach(labels, i, label) {
         kl_buf_puts(out, i > 0 ? " | " : "");
-        kl_types__quoted(out, json_is_string(label) ? json_string_value(label) : "");
+        put_quoted(out, json_is_string(label) ? json_string_value(label) : "");
     }
     kl_buf_puts(out, is_array ? ">" : "");
 }
@@ -146,12 +149,12 @@ bool kl_types__has_default(const json_t *column) { return strcmp(text_of(column,
 static void put_table(const struct kl_types *t, const struct kl_types_table *table, struct kl_buf *out) {
     size_t i;
     json_t *column;
-    kl_types__comment(out, "", table->comment);
+    put_comment(out, "", table->comment);
     kl_buf_printf(out, "export interface %s {\n", table->type);
     json_array_foreach(table->columns, i, column) {
-        kl_types__comment(out, "  ", json_string_value(json_object_get(column, "column_comment")));
+        put_comment(out, "  ", json_string_value(json_object_get(column, "column_comment")));
         kl_buf_puts(out, "  ");
-        kl_types__key(out, text_of(column, "column_name"));
+        put_key(out, text_of(column, "column_name"));
         kl_buf_puts(out, ": ");
         put_type(column, type_of(column, t->bigint), out);
         kl_buf_printf(out, "%s;\n", json_is_true(json_object_get(column, "is_nullable")) ? " | null" : "");
@@ -170,7 +173,7 @@ static void put_new(const struct kl_types *t, const struct kl_types_table *table
         }
         bool nullable = json_is_true(json_object_get(column, "is_nullable"));
         kl_buf_puts(out, "  ");
-        kl_types__key(out, text_of(column, "column_name"));
+        put_key(out, text_of(column, "column_name"));
         kl_buf_printf(out, "%s: ", nullable || kl_types__has_default(column) ? "?" : "");
         put_type(column, new_type_of(column, t->bigint), out);
         kl_buf_printf(out, "%s;\n", nullable ? " | null" : "");
@@ -199,7 +202,7 @@ static void put_functions(const struct kl_types *t, struct kl_buf *out) {
     json_object_foreach(t->functions, key, function) {
         json_t *arguments = json_object_get(function, "arguments");
         kl_buf_puts(out, "  ");
-        kl_types__quoted(out, key);
+        put_quoted(out, key);
         if (kl_types__result(function).columns != NULL) {
             kl_buf_printf(out, ": { row: { rows: %s[] }; new: {", text_of(function, "type"));
         } else {
@@ -208,7 +211,7 @@ static void put_functions(const struct kl_types *t, struct kl_buf *out) {
         }
         json_object_foreach(arguments, name, type) {
             kl_buf_putc(out, ' ');
-            kl_types__key(out, name);
+            put_key(out, name);
             kl_buf_puts(out, strstr(text_of(arguments, name), " DEFAULT") != NULL ? "?" : "");
             kl_buf_printf(out, ": %s | null;", type_named(text_of(arguments, name), t->bigint));
         }
@@ -222,7 +225,7 @@ static void put_schema(const struct kl_types *t, struct kl_buf *out) {
     for (size_t i = 0; i < t->n_tables; i++) {
         const struct kl_types_table *table = &t->tables[i];
         kl_buf_puts(out, "  ");
-        kl_types__quoted(out, table->qualified);
+        put_quoted(out, table->qualified);
         kl_buf_printf(out, ": { row: %s; new: ", table->type);
         if (kl_types__is_view(table)) {
             kl_buf_puts(out, "never };\n");
@@ -255,7 +258,7 @@ static void put_row(const struct kl_types *t, const struct kl_types_query *q, st
     kl_buf_puts(out, "{\n");
     json_array_foreach(q->schema, i, column) {
         kl_buf_puts(out, "    ");
-        kl_types__key(out, text_of(column, "name"));
+        put_key(out, text_of(column, "name"));
         kl_buf_printf(out, ": %s%s;\n", type_of(column, t->bigint), is_nullable(column) ? " | null" : "");
     }
     kl_buf_puts(out, "  }");
@@ -268,7 +271,7 @@ static void put_queries(const struct kl_types *t, struct kl_buf *out) {
         out, "\n/** The row type of each query in the program, by query text. */\nexport interface Queries {\n");
     for (size_t i = 0; i < t->n_queries; i++) {
         kl_buf_puts(out, "  ");
-        kl_types__quoted(out, t->queries[i].sql);
+        put_quoted(out, t->queries[i].sql);
         kl_buf_puts(out, ": ");
         put_row(t, &t->queries[i], out);
         kl_buf_puts(out, ";\n");
@@ -277,7 +280,7 @@ static void put_queries(const struct kl_types *t, struct kl_buf *out) {
     for (size_t i = 0; i < t->n_queries; i++) {
         if (t->queries[i].type != NULL) {
             kl_buf_printf(out, "export type %s = Queries[", t->queries[i].type);
-            kl_types__quoted(out, t->queries[i].sql);
+            put_quoted(out, t->queries[i].sql);
             kl_buf_puts(out, "];\n");
         }
     }

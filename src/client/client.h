@@ -169,18 +169,6 @@ void kl_reply_deinit(struct kl_reply *reply);
 /* Parses and validates the body of an SQL response. It is public for callers that send HTTP requests themselves. */
 enum kl_rc kl_reply_parse(struct kl_slice body, int http_status, struct kl_reply *ret, struct kl_err *err);
 
-/* ---- downloads from any web server (fetch.c) ---- */
-bool kl_url_is_web(const char *text); /* Returns true if the string starts with http:// or https://. */
-#define KL_FETCH_MAX_BYTES ((size_t)256 << 30)
-struct kl_curl;
-/* Starts a GET request for an HTTP or HTTPS URL, following redirects. Fails unless the final status is 200. `cancel_fd`
- * works as in kl_client_options. The caller frees *ret with kl_fetch_close. */
-enum kl_rc kl_fetch_open(const char *url, int cancel_fd, struct kl_curl **ret, struct kl_err *err);
-/* Returns the next chunk of the body, which is valid until the next call, or KL_E_END at the end. */
-enum kl_rc kl_fetch_next(struct kl_curl *f, struct kl_slice *ret, struct kl_err *err);
-/* Closes the connection and frees the download. */
-void kl_fetch_close(struct kl_curl *f);
-
 /* ---- WebSocket, one message at a time ---- */
 struct kl_ws;
 

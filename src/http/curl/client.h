@@ -1,6 +1,6 @@
 /* The HTTP and HTTPS client with which the server calls other services: object stores and identity providers.
  *
- * Redirects are not followed, other protocols are disabled, and certificates are verified. Calls block, so they must
+ * Redirects are optional, other protocols are disabled, and certificates are verified. Calls block, so they must
  * not be made on an event loop. They can be made concurrently from any other threads. */
 #ifndef KL_HTTP_CURL_CLIENT_H
 #define KL_HTTP_CURL_CLIENT_H
@@ -21,8 +21,9 @@ struct kl_curl_request {
     const char *method, *url;
     const struct kl_curl_header *headers;
     size_t n_headers;
-    uint64_t body_bytes; /* size of the request body, for PUT and POST */
-    bool no_proxy;       /* never use a proxy; if false, the proxy environment variables apply */
+    uint64_t body_bytes;    /* size of the request body, for PUT and POST */
+    bool no_proxy;          /* never use a proxy; if false, the proxy environment variables apply */
+    unsigned max_redirects; /* 0 returns a redirect as the response; an HTTPS `url` never leads to HTTP */
     int64_t connect_timeout_ms;
     int64_t stall_timeout_ms; /* how long the transfer may go without sending or receiving a byte */
     const struct kl_deadline *until;

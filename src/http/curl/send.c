@@ -128,8 +128,8 @@ static int on_seek(void *ctx, curl_off_t offset, int origin) {
 
 static size_t on_body(char *data, size_t size, size_t n, void *ctx) {
     struct exchange *x = ctx;
-    x->last_activity_ns = kl_clock_mono_ns();
     x->failed = x->request->write(x->request->ctx, x->status, kl_slice(data, size * n), x->err);
+    x->last_activity_ns = kl_clock_mono_ns(); /* the callback may have waited for its reader */
     return x->failed == KL_OK ? size * n : 0;
 }
 
@@ -179,6 +179,11 @@ static void set_up(CURL *e, struct exchange *x, struct curl_slist *headers) {
     SET(NOSIGNAL, 1L);
     if (r->no_proxy) {
         SET(NOPROXY, "*");
+    }
+    if (r->max_redirects > 0) {
+        SET(FOLLOWLOCATION, 1L);
+        SET(MAXREDIRS, (long)r->max_redirects);
+        SET(REDIR_PROTOCOLS_STR, strncasecmp(r->url, "https", 5) == 0 ? "https" : "http,https");
     }
     SET(ERRORBUFFER, x->error_text);
     SET(HTTPHEADER, headers);
@@ -266,6 +271,10 @@ static enum kl_rc convert_error(struct exchange *x, CURLcode code, struct kl_err
         kl_fail(err, KL_E_IO, "the certificate of %.*s is not trusted: %s", KL_FMT(host_of(x->request->url)), reason);
         kl_err_hint(err, "Install the certificate of its certificate authority with update-ca-certificates.");
         return KL_E_IO;
+    case CURLE_PARTIAL_FILE:
+        return kl_fail(err, KL_E_AGAIN, "connection lost: %s", reason);
+    case CURLE_TOO_MANY_REDIRECTS:
+        return kl_fail(err, KL_E_IO, "too many redirects (maximum %u)", x->request->max_redirects);
     case CURLE_URL_MALFORMAT:
     case CURLE_UNSUPPORTED_PROTOCOL:
     case CURLE_FAILED_INIT:

@@ -193,8 +193,8 @@ static void format_option(void **state) {
     assert_true(o.copy.format == KL_COPY_CSV && o.format == KL_CLI_TABLE);
     assert_int_equal(parse(&o, &err, "kalam --format tsv export t -"), KL_OK);
     assert_int_equal(o.copy.format, KL_COPY_TSV);
-    assert_int_equal(parse(&o, &err, "kalam --format drizzle types"), KL_OK);
-    assert_int_equal(o.types.format, KL_TYPES_DRIZZLE);
+    assert_int_equal(parse(&o, &err, "kalam --format python types"), KL_OK);
+    assert_int_equal(o.types.format, KL_TYPES_PYTHON);
     assert_int_equal(parse(&o, &err, "kalam --json show-users --format csv"), KL_OK);
     assert_int_equal(o.format, KL_CLI_CSV);
     static const char *const bad[] = {"kalam dump --format csv", "kalam --json dump", "kalam ui --format json",
