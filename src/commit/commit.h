@@ -33,8 +33,8 @@ struct kl_commit_log *kl_commit_log_new(struct kl_kv *s, bool sync);
 /* Frees the commit log, but not its store. Accepts NULL. */
 void kl_commit_log_free(struct kl_commit_log *l);
 
-/* Loads the state of a shard and sets *ret_last_seq to its highest committed _seq, or to 0 if there is none. Call it
- * before the shard's first commit. */
+/* Loads a shard's state record, and sets *ret_last_seq to its _seq, or to 0 if there is none. Only the highest value of
+ * all shards is meaningful (writers.h). Call it before the shard's first commit. */
 enum kl_rc kl_commit_log_recover(struct kl_commit_log *l, uint16_t shard, int64_t *ret_last_seq, struct kl_err *err);
 
 /* One shard's part of a commit: its operations, and the state that is stored in the same atomic write. */
@@ -43,8 +43,8 @@ struct kl_commit {
     struct kl_batch *batch;
     int64_t last_seq; /* highest _seq assigned so far */
 };
-/* Adds each shard's state record to its batch and commits all batches atomically. Blocks until the write is done; if
- * the log syncs, KL_OK means that it is durable. Only one thread at a time may commit to a given shard. */
+/* Adds the state records (writers.h) and commits all batches atomically. Blocks until the write is done; if
+ * the log syncs, KL_OK means that it is durable. Only one thread at a time may commit to a writer's shards. */
 enum kl_rc kl_commit_log_commit(struct kl_commit_log *l, const struct kl_commit *commits, size_t n, struct kl_err *err);
 
 /* Commits the batches of the entry at position `at` of a log that this server follows, and atomically records that
@@ -58,10 +58,10 @@ enum kl_rc kl_commit_log_entry(const struct kl_commit *commits, size_t n, struct
 enum kl_rc kl_commit_log_applied(struct kl_kv *s, struct kl_position *ret, struct kl_err *err);
 /* Works like kl_commit_log_applied, but gets the last position that is on disk and would survive a crash. */
 enum kl_rc kl_commit_log_durable(struct kl_kv *s, struct kl_position *ret, struct kl_err *err);
-/* Gets the highest _seq of a shard as of a snapshot, or 0 if there is none. Later commits of the shard contain only
- * higher values. */
+/* Gets the highest _seq in a writer's state record as of a snapshot, or 0 if there is none. Later commits of its shards
+ * contain only higher values. */
 enum kl_rc kl_commit_log_last_seq(
-    struct kl_kv *s, struct kl_snapshot *snap, uint16_t shard, int64_t *ret, struct kl_err *err);
+    struct kl_kv *s, struct kl_snapshot *snap, uint16_t writer, int64_t *ret, struct kl_err *err);
 /* Works like kl_commit_log_last_seq for a store that follows a log, which keeps one value for all shards. */
 enum kl_rc kl_commit_log_applied_seq(struct kl_kv *s, struct kl_snapshot *snap, int64_t *ret, struct kl_err *err);
 /* Creates a checkpoint (kl_kv_checkpoint) of a store that follows a log, and sets *ret to the position of the last

@@ -224,9 +224,9 @@ enum kl_rc kl_commit_log_durable(struct kl_kv *s, struct kl_position *ret, struc
 /* ---- highest _seq in a snapshot ---- */
 
 enum kl_rc kl_commit_log_last_seq(
-    struct kl_kv *s, struct kl_snapshot *snap, uint16_t shard, int64_t *ret, struct kl_err *err) {
+    struct kl_kv *s, struct kl_snapshot *snap, uint16_t writer, int64_t *ret, struct kl_err *err) {
     struct kl__state state;
-    enum kl_rc rc = read_state(s, snap, shard, &state, err);
+    enum kl_rc rc = read_state(s, snap, writer, &state, err);
     *ret = state.last_seq;
     return rc;
 }

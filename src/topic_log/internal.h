@@ -47,7 +47,7 @@ struct kl_topic_log {
     struct kl_topic_commits commits;
     struct kl_topic_sharding sharding;
     kl_topic_history_start *history_start; /* or NULL */
-    pthread_mutex_t publish_lock;          /* held from kl_publish until kl_publish_end */
+    pthread_mutex_t publish_lock;          /* held from kl_publish until kl_publish_end or kl_publish_detach */
     pthread_mutex_t state_lock;            /* held only briefly; acquired after publish_lock */
     pthread_cond_t scanned;                /* used with state_lock; see kl_fair.is_scanning */
     struct kl_map states;                  /* topic id u32 -> struct kl_topic__state; protected by state_lock */

@@ -1,8 +1,8 @@
 /* Writes the messages and topic operations of a commit.
  *
  * The sources of all topics are compiled once per catalog version and sorted by table, so a table without sources costs
- * only a binary search. Offsets are assigned during the commit, under a lock that is held until it finishes. They
- * therefore follow the commit order across all writers, and a failed commit leaves no gap.
+ * only a binary search. Offsets are assigned during the commit, under a lock that is held until it ends or is
+ * detached. They therefore follow the commit order across all writers, and a failed commit leaves no gap.
  *
  * A source's condition is evaluated by the statement that changes the row, within its step budget, so expensive
  * conditions run in the query pool. The commit evaluates only conditions without a cached result: those added since the

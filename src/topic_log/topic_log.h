@@ -10,8 +10,8 @@
  *     consumer   kl_topic_take leases and reads messages; acknowledgments are part of a commit too
  *
  * A kl_publisher belongs to one writer thread; everything else may be used from any thread. Functions block only on the
- * store. The lock order is publish_lock, then state_lock. publish_lock is held for the duration of a commit, so that
- * offsets follow the commit order across all writers. */
+ * store. The lock order is publish_lock, then state_lock. publish_lock is held until a commit ends or is detached
+ * (publication.h), so that offsets follow the commit order across all writers. */
 #ifndef KL_TOPIC_LOG_H
 #define KL_TOPIC_LOG_H
 

@@ -88,7 +88,7 @@ static void run_job(struct kl__matcher *m, const struct job *job) {
     m->finish(job->commands);
 }
 
-/* Runs the queued jobs, and starts calls while that is allowed, until the matcher stops. */
+/* Runs the queued jobs until the matcher stops. */
 static void *matcher_main(void *arg) {
     struct kl__matcher *m = arg;
     char name[16];

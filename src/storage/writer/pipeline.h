@@ -1,7 +1,8 @@
 /* The batches that a cluster's leader has proposed, and whose commits have not ended yet. See ADR 131.
  *
  * Their operations stay at the start of the shards' batches. A command therefore sees them exactly as it sees earlier
- * commands of its own batch, and nothing else sees them at all. Writer thread only. */
+ * commands of its own batch, and nothing else sees them at all. The exception is the keys that
+ * kl__due_before_commit adds, which are only in the proposed copy. Writer thread only. */
 #ifndef KL_STORAGE_WRITER_PIPELINE_H
 #define KL_STORAGE_WRITER_PIPELINE_H
 

@@ -1,8 +1,8 @@
 /* Shard writer threads.
  *
  * A writer is one thread with one bounded mailbox. It dequeues up to KL__DRAIN_MAX tasks, runs them, commits them
- * together and sends the responses. The next batch accumulates in the mailbox during the commit. The main kinds of
- * tasks are:
+ * together and sends the responses. The next batch accumulates in the mailbox during the commit, except that a
+ * cluster's leader starts further batches while it waits for a quorum (pipeline.h). The main kinds of tasks are:
  *
  *   kl__cmd        shares the batch; runs under a savepoint of its shard's kl_batch, so a failure rolls back only
  *                  that command

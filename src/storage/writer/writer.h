@@ -22,7 +22,7 @@ struct kl__writer;
 struct kl__streams;
 struct kl__worker;
 
-/* ---- shards and writers (writer.c) ---- */
+/* ---- shards and writers (writer.c, batch_commit.c) ---- */
 struct kl__max_keys;
 struct kl__flushing;
 struct kl__shard {
@@ -104,6 +104,8 @@ struct kl__quota_changes {
     /* remaining budget, in bytes, for tombstones that keep the full contents of the deleted row */
     int64_t tombstone_space;
 };
+/* The fields marked "per batch", with their counts and capacities, move to the pipeline together with the batch. Add
+ * any further state of a batch to swap_batch in pipeline.c. */
 struct kl__writer {
     struct kl_engine *engine;
     enum kl__writer_kind kind;
@@ -128,12 +130,12 @@ struct kl__writer {
         const struct kl_row_head *head, enum kl_lock_mode mode, struct kl_err *err);
     struct kl__lock *commit_locks; /* KL__PRIVATE only: the row locks that the commit needs; in `drain` */
     size_t n_commit_locks, cap_commit_locks;
-    struct kl__batch_locks *locks; /* KL__ON_WRITER only: the row locks of the pending batch */
+    struct kl__batch_locks *locks; /* KL__ON_WRITER only: the row locks; per batch */
     struct kl__deferred deferred;
     bool cat_is_ahead; /* KL__PRIVATE only: `cat` may have indexes whose entries are missing from the snapshot */
     /* sequence counters used by the current statement, or by the whole transaction if KL__PRIVATE */
     struct kl__held_counters counters;
-    /* length-prefixed batches of notifications in the pending commit, or a single batch if KL__PRIVATE (channels.h) */
+    /* length-prefixed batches of notifications, or a single one if KL__PRIVATE (channels.h); per batch */
     struct kl_buf notifications;
     unsigned index;
     pthread_t pthread;
@@ -142,16 +144,16 @@ struct kl__writer {
     /* number of table changes in engine->table_log.changes that this writer has processed; protected by
      * table_log.lock */
     size_t changes_seen;
-    struct kl_arena drain;   /* holds the row bytes of the batch's changes */
+    struct kl_arena drain;   /* holds the row bytes of the changes; per batch */
     struct kl_arena scratch; /* reset after each command */
     /* Scratch buffers for encoding rows and keys; reused to avoid allocations. */
     struct kl_buf row, pk, old, idx, value;
     struct kl__worker *worker; /* runs queries outside the query pool; borrowed if KL__PRIVATE */
-    uint64_t *changing;        /* hashes of keys that the batch changes */
+    uint64_t *changing;        /* hashes of the changed keys; per batch */
     size_t n_changing, cap_changing;
     struct kl_publisher *publisher; /* collects the topic messages of the commit */
     bool no_messages;               /* do not publish the changes to topics */
-    struct kl_change *changes;
+    struct kl_change *changes;      /* per batch */
     size_t n_changes, cap_changes;
     /* The lowest _seq of a commit that may be visible but has reached neither the listener nor the matcher's queue, or
      * 0. Any thread reads it. */
@@ -163,8 +165,8 @@ struct kl__writer {
     struct kl__quota_changes quota;
     struct kl_commit *commits;     /* per-shard parts of the current commit; has space for every shard */
     struct kl__pipeline *pipeline; /* earlier batches whose commits are in progress; KL__ON_WRITER only */
-    struct kl__cmd *first, *last;  /* the batch's commands in order */
-    size_t bytes;                  /* size of the batch's operations */
+    struct kl__cmd *first, *last;  /* the commands in order; per batch */
+    size_t bytes;                  /* size of the operations; per batch */
     /* List of the partitions that a transaction uses exclusively, so that other writes must wait. */
     struct kl__closed *closed;
     struct kl_task *waiting, *last_waiting; /* tasks that are waiting for a partition to be reopened */
@@ -244,7 +246,7 @@ void kl__writer_end_batch(struct kl__writer *w);
  * together with the catalog change have a _seq above `seq`. */
 void kl__tables_changed(struct kl_engine *e, const struct kl_cat *before, const struct kl_cat *after, int64_t seq);
 /* Acquires the latest catalog snapshot and reports table changes to the listener. Must be called on the writer thread
- * with no commands pending. */
+ * while the current batch is empty. Pipelined batches may be in progress. */
 void kl__writer_refresh(struct kl__writer *w);
 /* Records a row change, copying the row bytes. The table and the user are borrowed until kl__writer_flush. Returns
  * KL_E_TOO_LARGE if the batch's arena is full. */
