@@ -733,8 +733,6 @@ void kl__writer_flush(struct kl__writer *w) {
     kl__matcher_drain(w);
 }
 
-static void run_wakeup(struct kl_task *t) { free(t); }
-
 void kl__writer_flush_all(struct kl__writer *w) {
     /* A standing query can leave a backlog or an alarm for the owner of its shard, which must wake up to notice it. */
     struct kl_engine *e = w->engine;
@@ -744,9 +742,7 @@ void kl__writer_flush_all(struct kl__writer *w) {
     }
     for (unsigned i = 1; leaves_work && i < e->n_writers; i++) {
         if (e->writers[i].is_borrowed) {
-            struct kl_task *t = kl_xcalloc(1, sizeof(*t));
-            t->run = run_wakeup;
-            kl_mailbox_post_always(&e->writers[i].box, t);
+            kl__writer_wake(&e->writers[i], true);
         }
     }
     flush_batch(w, true, false);

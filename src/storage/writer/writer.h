@@ -193,6 +193,8 @@ enum kl_rc kl__writers_start(struct kl_engine *e, struct kl_err *err);
 void kl__writers_stop(struct kl_engine *e);
 /* Frees the writers. Call after kl__writers_stop. */
 void kl__writers_free(struct kl_engine *e);
+/* Makes the writer dequeue a task. Returns false if it is stopping, unless `always` is true. Any thread. */
+bool kl__writer_wake(struct kl__writer *w, bool always);
 /* Posts a command to its shard's writer thread. Returns KL_E_OVERLOADED or KL_E_SHUTTING_DOWN if it is rejected. */
 enum kl_rc kl__cmd_post(struct kl__cmd *c) KL_MUST_CHECK;
 /* Posts a command like kl__cmd_post, even if the mailbox is full. */
