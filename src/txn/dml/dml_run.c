@@ -77,10 +77,17 @@ static enum kl_rc write_rows(struct kl__dml *d) {
     return kl__triggers_queue_statement(d);
 }
 
-/* Returns a copy of the transaction's changes to SHARED tables, if functions or triggers may add to them while the
- * policies of a write still need the earlier state, or if those policies run queries. Otherwise returns NULL. */
-static struct kl_batch *copy_policy_batch(const struct kl__dml *d) {
+/* Returns a batch for the policies of a write to read through, which the caller frees, or NULL for the shard's own. */
+static struct kl_batch *new_policy_batch(const struct kl__dml *d) {
     const struct kl_plan *p = d->cmd->bound->plan;
+
+    /* A change of STREAM rows cannot be rolled back if a pending commit fails, so it sees only committed rows. */
+    if (p->n_subqueries > 0 && d->table->type == KL_TABLE_STREAM) {
+        return kl_batch_new(d->writer->engine->options.store);
+    }
+
+    /* The transaction's changes to SHARED tables are copied if functions or triggers may add to them while the policies
+     * still need the earlier state, or if the policies run queries. */
     bool runs_statements = p->uses & KL_USES_STATEMENTS || kl_triggers_need_host(p->write) || p->policy_cat != NULL;
     if (p->n_subqueries == 0 || !runs_statements || !kl__writer_may_wait(d->writer)) {
         return NULL;
@@ -102,7 +109,7 @@ static enum kl_rc write_with_policies(struct kl__dml *d) {
     struct kl_policy_state g;
     kl_policy_state_init(&g, d->writer->engine, p, &d->ev);
     g.writer = d->writer;
-    struct kl_batch *before = copy_policy_batch(d);
+    struct kl_batch *before = new_policy_batch(d);
     g.uses_shared_batch = d->table->type == KL_TABLE_USER && before == NULL;
     g.base_scan = (struct kl_scan){.batch = before != NULL ? before : d->shard->batch,
         .plan_checked = d->writer->kind == KL__PRIVATE,
