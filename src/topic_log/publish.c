@@ -235,6 +235,15 @@ static bool passes(struct kl_publisher *p, const struct route *r, const struct k
     return evaluate(p, r, c, &steps);
 }
 
+bool kl_publisher_wants_change(struct kl_publisher *p, const struct kl_change *c) {
+    for (size_t k = find_routes(p, c->table->id); k < p->n_routes && p->routes[k].table->id == c->table->id; k++) {
+        if (selects(p->routes[k].source, c) && passes(p, &p->routes[k], c)) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* Hashes a key to a partition. The mapping must never change, so that a key stays in its partition across restarts. */
 static uint32_t partition_of(const struct kl_topic *t, struct kl_slice text) {
     return (uint32_t)(XXH3_64bits(text.ptr, text.len) % t->options.partitions);

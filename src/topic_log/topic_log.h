@@ -69,6 +69,8 @@ void kl_publisher_refresh(struct kl_publisher *p, struct kl_cat *cat);
 bool kl_publisher_wants(const struct kl_publisher *p, uint32_t table_id);
 /* Returns true if a topic has a source for this table and kind of change. */
 bool kl_publisher_wants_op(const struct kl_publisher *p, uint32_t table_id, enum kl_change_op op);
+/* Returns true if a source selects the change, so that its commit produces a message. */
+bool kl_publisher_wants_change(struct kl_publisher *p, const struct kl_change *c);
 
 /* Compiles the topic sources that read one table, unless the publisher has them already. This is for a transaction's
  * own publisher, which never calls kl_publisher_refresh or kl_publish. */

@@ -411,6 +411,10 @@ static void fail_durable(struct kl__writer *w, const struct kl__batch_commit *co
         if (!wrote && rc == KL_E_COMMIT_UNKNOWN) {
             /* This command is not part of the entry, so it can safely be repeated at the next leader. */
             c->rc = kl__fail_not_leader(w->engine, &c->err);
+        } else if (c->is_irreversible) {
+            /* Other codes would permit a retry, which would duplicate the rows. */
+            c->rc = kl_fail(&c->err, KL_E_COMMIT_UNKNOWN,
+                "the STREAM table was changed, but the commit of its topic messages failed: %s", cause->msg);
         } else if (is_reportable(rc)) {
             c->rc = rc;
             c->err = *cause;

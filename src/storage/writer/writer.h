@@ -56,7 +56,8 @@ struct kl__cmd {
     enum kl_rc rc;
     struct kl_err err;
     bool reads_batch;     /* the result depends on stored rows, and therefore on earlier commands in the batch */
-    bool durable;         /* the command added operations to the batch */
+    bool durable;         /* the command added operations to the batch, or its changes produce topic messages */
+    bool is_irreversible; /* the command changed STREAM rows, which a failed commit does not roll back */
     struct kl__cmd *next; /* next command in the current batch; writer thread only */
     /* Number of holds: work items caused by the commit that are still pending. `finish` runs after kl__cmd_release has
      * released the last one. */

@@ -11,6 +11,7 @@
 #include "storage/writer/erased.h"
 #include "storage/writer/replicate.h"
 #include "storage/writer/shard_map.h"
+#include "topic_log/topic_log.h"
 #include "txn/dml/allowance.h"
 #include "txn/dml/foreign_keys.h"
 #include "txn/dml/trigger_queue.h"
@@ -281,6 +282,13 @@ enum kl_rc kl__dml_run(struct kl__write *x, struct kl__writer *w, struct kl__sha
 enum kl_rc kl__dml_apply(struct kl__cmd *c, struct kl__writer *w, struct kl__shard *s) {
     struct kl__write *x = KL_CONTAINER_OF(c, struct kl__write, cmd);
     KL_TRY(kl__dml_run(x, w, s, &c->err));
+
+    /* The commit creates the topic messages for STREAM rows, so its failure must reach the client. */
+    c->is_irreversible = x->bound->plan->table->type == KL_TABLE_STREAM && x->affected > 0;
+    for (size_t i = w->earlier_changes; c->is_irreversible && !c->durable && i < w->n_changes; i++) {
+        c->durable = kl_publisher_wants_change(w->publisher, &w->changes[i]);
+    }
+
     KL_TRY(kl__quota_end(w, &c->err));
     return kl__journal_end(w, &x->change, &c->err);
 }
