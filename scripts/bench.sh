@@ -30,7 +30,7 @@ all_users | applications | backup | chat | checkpoints | connections | encryptio
     ;;
 connectors) prepare kafka && tsx bench/features/connectors.ts "${arguments[@]}" ;;
 streams) prepare durable-streams && tsx bench/features/streams.ts "${arguments[@]}" ;;
-search) prepare && tsx bench/features/search.ts && tsx bench/features/search_text.ts ;;
+search) prepare && for part in search search_filtered search_text; do tsx "bench/features/$part.ts"; done ;;
 queries) prepare prisma && tsx bench/queries/main.ts "${arguments[@]}" ;;
 *)
     echo "unknown benchmark \"$name\": the names are sql, live, cold, all_users, applications, backup, chat," \

@@ -11,6 +11,7 @@ import { loadavg } from 'node:os';
 import { join } from 'node:path';
 import { promisify } from 'node:util';
 import { Server, build, makeTempDir } from '../../tests/it/lib/server.js';
+import { embeddings } from '../lib/embeddings.js';
 
 const seconds = Number(process.env.KL_BENCH_SECONDS ?? 5);
 const token = join(makeTempDir(), 'token');
@@ -61,21 +62,6 @@ async function exact(server: Server): Promise<void> {
   show('with WHERE topic = 3', await medianLatency('WHERE topic = 3'));
   show('a bare scan of the same bytes', bare.scan_us!);
   show('a bare scan with distances', bare.distance_us!);
-}
-
-// Returns a generator of embeddings that occupy only a part of their space, as in bare_hnsw.
-function embeddings(dim: number): () => number[] {
-  const axes = Array.from({ length: 32 }, () => Array.from({ length: dim }, () => Math.random() - 0.5));
-  return () => {
-    const v = Array.from({ length: dim }, () => (Math.random() - 0.5) * 0.2);
-    for (const axis of axes) {
-      const at = Math.random() * 2 - 1;
-      for (let i = 0; i < dim; i++) {
-        v[i]! += at * axis[i]!;
-      }
-    }
-    return v.map((x) => Number(x.toFixed(4)));
-  };
 }
 
 async function indexed(server: Server): Promise<void> {
