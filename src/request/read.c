@@ -14,6 +14,7 @@
 #include "request/row_limit.h"
 #include "sql/accelerate/accelerate.h"
 #include "sql/exec/reads.h"
+#include "sql/plan/nearest.h"
 #include "storage/history/history.h"
 #include "storage/index/text.h"
 #include "storage/index/vector.h"
@@ -128,15 +129,17 @@ static enum kl_rc open_rows(struct kl__run *r, struct kl_table *t, const struct 
         kl__record_search(scan, path, false);
         return kl__as_of_open(r->as_of, scan, path, ev, ret, err);
     }
-    if ((path->search != NULL || kl__search_alternative(path) != NULL) && (scan->snap != NULL || scan->batch != NULL)) {
-        return kl__text_open(r->engine, scan, path, ev, ret, err);
-    }
     if (path->nearest != NULL) {
         const struct kl__vector_read read = {scan, path, r->view != NULL ? r->view->snap : r->snap};
         enum kl_rc rc = kl__vector_search(r->engine, &read, ev, ret, err);
         if (rc != KL_E_DECLINED) {
             return rc;
         }
+        kl__record_search(scan, path, false);
+        path = &kl_nearest_plan_of(path)->exact;
+    }
+    if ((path->search != NULL || kl__search_alternative(path) != NULL) && (scan->snap != NULL || scan->batch != NULL)) {
+        return kl__text_open(r->engine, scan, path, ev, ret, err);
     }
     kl__record_search(scan, path, false);
     return kl__open_path(r->engine, scan, path, ev, r->rows, ret, err);

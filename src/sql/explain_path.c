@@ -6,6 +6,7 @@
 #include "sql/plan/policy_filter.h"
 #include "sql/plan/skip.h"
 #include "catalog/index.h"
+#include "sql/plan/nearest.h"
 
 static void line(const struct kl_path_print *p, const char *label) {
     kl_buf_printf(p->out, "\n%*s%s", 2 * p->indent, "", label);
@@ -171,6 +172,7 @@ static struct kl_path_stats alternative_stats(
 
 uint64_t kl_sql__discarded_rows(const struct kl_path_stats_list *all, const struct kl_access_path *a) {
     uint64_t n = 0;
+    a = a->nearest ? &kl_nearest_plan_of(a)->exact : a;
     for (size_t i = 0; i < a->n_alternatives + 2; i++) {
         n += alternative_stats(all, a, i).discarded_rows;
     }
@@ -230,7 +232,7 @@ static void alternatives(const struct kl_path_print *p, const struct kl_access_p
     }
 }
 
-/* Prints a text, GIN or vector search, and the scans that replaced it because the index could not serve the query. */
+/* Prints a text or GIN search, and the scans that replaced it because the index could not serve the query. */
 static void search(const struct kl_path_print *p, const struct kl_access_path *a) {
     const struct kl_path_stats scans = find_stats(p->path_stats, a, NULL);
     int64_t searches = find_stats(p->path_stats, a, a).times;
@@ -239,25 +241,12 @@ static void search(const struct kl_path_print *p, const struct kl_access_path *a
     }
 
     line(p, scans.times > 0 && searches == 0 ? "Not chosen: " : "Access: ");
-    if (a->nearest) {
-        const struct kl_index *x = kl_table_index(p->table, a->nearest->index_id);
-        kl_buf_printf(p->out, "vector index %s: nearest neighbors, plus rows not yet indexed", x ? x->name : "");
-    }
-    const struct kl_access_search *words = a->nearest ? a->nearest->search : a->search;
-    if (words) {
-        text(p, a->nearest ? "; " : "");
-        inverted(p, words);
-    }
+    inverted(p, a->search);
 }
 
-void kl_sql__explain_path(const struct kl_path_print *p, const struct kl_access_path *a) {
-    const struct kl_table *t = p->table;
-    line(p, "Partition: ");
-    text(p, partition(t));
-    if (t->type == KL_TABLE_SYSTEM) {
-        return;
-    }
-    if (!a->pk && !a->search && !a->nearest && kl_access_reads_entries(a)) {
+/* Prints a path that has no vector search. */
+static void exact_path(const struct kl_path_print *p, const struct kl_access_path *a) {
+    if (!a->pk && !a->search && kl_access_reads_entries(a)) {
         for (size_t i = 0; i < a->n_ends; i++) {
             alternatives(p, &a->ends[i], "Access: the first row of ");
         }
@@ -266,7 +255,7 @@ void kl_sql__explain_path(const struct kl_path_print *p, const struct kl_access_
         }
         return;
     }
-    if (a->search || a->nearest) {
+    if (a->search) {
         search(p, a);
         return;
     }
@@ -283,5 +272,40 @@ void kl_sql__explain_path(const struct kl_path_print *p, const struct kl_access_
     if (a->n_alternatives > 0) {
         line(p, p->path_stats ? "Not chosen: " : "Alternative, if it reads less: ");
         ranges(p, a->alternatives);
+    }
+}
+
+/* Prints a vector search, and the exact path that can replace it. */
+static void vector_search(const struct kl_path_print *p, const struct kl_access_path *a) {
+    const struct kl_access_path *exact = &kl_nearest_plan_of(a)->exact;
+    const struct kl_index *x = kl_table_index(p->table, a->nearest->index_id);
+    int64_t scans = find_stats(p->path_stats, a, NULL).times, searches = find_stats(p->path_stats, a, a).times;
+    if (scans > 0) {
+        exact_path(p, exact);
+    }
+
+    line(p, scans > 0 && searches == 0 ? "Not chosen: " : "Access: ");
+    kl_buf_printf(p->out, "vector index %s: nearest neighbors, plus rows not yet indexed", x ? x->name : "");
+    if (a->nearest->search) {
+        text(p, "; ");
+        inverted(p, a->nearest->search);
+    }
+    if (scans > 0 && searches > 0) {
+        kl_buf_printf(p->out, " (%lld of %lld times)", (long long)searches, (long long)scans + searches);
+    }
+
+    if (scans == 0 && !kl_access_reads_all(exact)) {
+        line(p, searches > 0 ? "Not chosen: " : "Alternative, if it reads less: ");
+        ranges(p, exact);
+    }
+}
+
+void kl_sql__explain_path(const struct kl_path_print *p, const struct kl_access_path *a) {
+    line(p, "Partition: ");
+    text(p, partition(p->table));
+    if (a->nearest) {
+        vector_search(p, a);
+    } else if (p->table->type != KL_TABLE_SYSTEM) {
+        exact_path(p, a);
     }
 }

@@ -1,7 +1,8 @@
 /* Chooses a vector index for a statement that has a LIMIT and is ordered by the distance between a column and a
- * row-independent value. The index is an alternative to scanning all rows, and never replaces a selective path. */
-#include "sql/bind/binder.h"
+ * row-independent value. The index is an alternative to the planned path, and the engine chooses between them. */
+#include "sql/bind/access_nearest.h"
 #include "sql/expr/node.h"
+#include "sql/plan/nearest.h"
 
 /* Returns the distance metric of a sort key that puts the nearest rows first, or 0 for any other key. */
 static enum kl_metric metric_of(const struct kl_order_key *k) {
@@ -31,11 +32,27 @@ static const struct kl_index *find_index(const struct kl_table *t, int col, enum
     return NULL;
 }
 
-enum kl_rc kl_sql__choose_nearest(const struct kl_access_input *in, const struct kl_access_search *search,
-    struct kl_access_path *path, struct kl_err *err) {
+bool kl_sql__has_nearest_order(struct kl_planner *p, const struct kl_query_block *q, const struct kl_relation *r) {
+    const struct kl_select *sel = &q->select;
+    if (r->table == NULL || sel->n_order == 0 || sel->stages != NULL || sel->n_locks > 0 || p->top->ctx->live) {
+        return false;
+    }
+    enum kl_metric m = metric_of(sel->order);
+    for (int i = 0; m != 0 && i < 2; i++) {
+        const struct kl_expr *column = sel->order->expr->args[i], *query = sel->order->expr->args[!i];
+        if (column->kind == KL_EXPR_KIND_SLOT && kl_variable_is_of(column->index, r->provides) &&
+            !(kl_sql__reads(p, query) & q->provides)) {
+            return find_index(r->table, (int)kl_variable_column(column->index), m) != NULL;
+        }
+    }
+    return false;
+}
+
+/* Sets path->nearest if an index provides the order. `last_step` is as in struct kl_nearest_plan. */
+static enum kl_rc add_search(const struct kl_access_input *in, const struct kl_access_search *search,
+    const struct kl_step *last_step, struct kl_access_path *path, struct kl_err *err) {
     const struct kl_order_key *k = in->order;
-    bool wide = (kl_access_reads_all(path) || path->is_weak) && !path->ordered;
-    enum kl_metric m = in->n_order > 0 && in->limit && wide ? metric_of(k) : (enum kl_metric)0;
+    enum kl_metric m = in->n_order > 0 && in->limit && !path->ordered ? metric_of(k) : (enum kl_metric)0;
     for (int i = 0; m != 0 && i < 2; i++) {
         const struct kl_expr *slot = k->expr->args[i], *query = k->expr->args[!i];
         int col = slot->kind == KL_EXPR_KIND_SLOT && slot->index < in->n_slots ? in->slots[slot->index] : KL_COL_NONE;
@@ -45,11 +62,11 @@ enum kl_rc kl_sql__choose_nearest(const struct kl_access_input *in, const struct
         }
         const struct kl_index *x = find_index(in->table, col, m);
         if (x != NULL) {
-            struct kl_access_nearest *s = KL_ARENA_NEW(in->arena, struct kl_access_nearest);
+            struct kl_nearest_plan *s = KL_ARENA_NEW(in->arena, struct kl_nearest_plan);
             if (s == NULL) {
                 return kl_sql__no_memory(err);
             }
-            *s = (struct kl_access_nearest){.index_id = x->id,
+            s->nearest = (struct kl_access_nearest){.index_id = x->id,
                 .query = query,
                 .filter = in->filter,
                 .limit = in->limit,
@@ -57,12 +74,39 @@ enum kl_rc kl_sql__choose_nearest(const struct kl_access_input *in, const struct
                 .slots = in->slots,
                 .n_slots = in->n_filter_slots,
                 .search = search};
-            *path = (struct kl_access_path){.nearest = s,
-                .newest_likely = path->newest_likely,
-                .filter_ranges = path->filter_ranges,
-                .n_filter_ranges = path->n_filter_ranges};
+            s->exact = *path;
+            s->last_step = last_step;
+            path->nearest = &s->nearest;
             return KL_OK;
         }
     }
     return KL_OK;
+}
+
+enum kl_rc kl_sql__choose_nearest(const struct kl_access_input *in, const struct kl_access_search *search,
+    struct kl_access_path *path, struct kl_err *err) {
+    return kl_access_reads_all(path) || path->is_weak ? add_search(in, search, NULL, path, err) : KL_OK;
+}
+
+enum kl_rc kl_sql__plan_nearest(const struct kl_sql_ctx *ctx, const struct kl_access_input *in,
+    const struct kl_select *sel, struct kl_access_path *path, struct kl_err *err) {
+    /* Both the search and the executor evaluate these expressions, and must get the same results. */
+    bool is_allowed = in->filter == NULL || !kl_expr_volatile(in->filter);
+    const struct kl_expr *counts[] = {in->limit, in->offset};
+    for (size_t i = 0; i < KL_LEN(counts); i++) {
+        is_allowed &= counts[i] == NULL || !(counts[i]->flags & (KL_EXPR_VOLATILE | KL_EXPR_QUERY));
+    }
+    if (!is_allowed || sel->stages != NULL || sel->n_locks > 0 || (sel->n_steps == 2 && sel->steps[1].full)) {
+        return KL_OK;
+    }
+
+    bool has_subquery = in->filter != NULL && in->filter->flags & KL_EXPR_QUERY;
+    bool is_join = sel->n_steps > 1 || (sel->n_steps == 1 && has_subquery);
+    if (ctx->live) { /* an exact result can be maintained from its changes, whereas a search must run again */
+        return is_join ? KL_OK : kl_sql__choose_nearest(in, NULL, path, err);
+    }
+    if (path->pk != NULL || path->score >= KL_SCORE_UNIQUE || path->after_seq != NULL || path->upto_seq != NULL) {
+        return KL_OK;
+    }
+    return add_search(in, NULL, is_join ? &sel->steps[sel->n_steps - 1] : NULL, path, err);
 }

@@ -4,6 +4,7 @@
  * Without ORDER BY, rows are returned in primary key order if the table has a primary key. Clients paginate tables
  * without specifying an order, and must get the same result from either executor. */
 #include "catalog/pg_relations.h"
+#include "sql/bind/access_nearest.h"
 #include "sql/bind/bind_rows.h"
 #include "sql/bind/bind_catalog.h"
 #include "sql/bind/bind_group.h"
@@ -427,9 +428,7 @@ enum kl_rc kl_sql__choose_select_access(struct kl_binder *b, struct kl_select *s
         /* a query for deleted rows cannot use the primary key or an index, whose entries refer only to live rows */
         KL_TRY(kl_sql__choose_access(&in, &b->plan->access, err));
         KL_TRY(kl_sql__choose_hybrid(&in, sel, &b->plan->access, err));
-        if (sel->stages == NULL && sel->n_locks == 0) {
-            KL_TRY(kl_sql__choose_nearest(&in, NULL, &b->plan->access, err));
-        }
+        KL_TRY(kl_sql__plan_nearest(b->ctx, &in, sel, &b->plan->access, err));
     }
     sel->n_order_requested = sel->n_order;
     sel->n_presorted = b->plan->access.n_ordered;

@@ -8,6 +8,7 @@
 #include "sql/func/in_array.h"
 #include "catalog/index.h"
 #include "catalog/pg_relations.h"
+#include "sql/bind/access_nearest.h"
 
 #define FACTS_MAX 64
 #define LARGE_JOIN 16 /* in a join of more relations, only the most selective ones are tried as the first */
@@ -192,14 +193,14 @@ enum kl_reach kl_sql__reach(
     return f.is_joined && reach >= KL_REACH_RANGE ? KL_REACH_HASHED : reach;
 }
 
-/* Returns true if r can be read in the order of the first ORDER BY key. That key must be _seq, or an index column whose
- * preceding columns all have equalities. */
+/* Returns true if r can be read in the order of the first ORDER BY key. That key must be _seq, an indexed distance, or
+ * an index column whose preceding columns all have equalities. */
 static bool has_order(struct kl_planner *p, const struct kl_query_block *q, const struct kl_relation *r) {
     const struct kl_expr *key = q->select.n_order > 0 ? q->select.order[0].expr : NULL;
     struct facts f = {.planner = p, .relation = r, .unknown = q->provides};
     if (key == NULL || key->kind != KL_EXPR_KIND_SLOT || r->table == NULL ||
         !kl_variable_is_of(key->index, r->provides)) {
-        return false;
+        return kl_sql__has_nearest_order(p, q, r);
     }
     find_facts(&f, q->where);
     /* true if the sort key is _seq, which follows the declared columns */

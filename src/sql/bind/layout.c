@@ -5,6 +5,7 @@
  * columns that are read. Finally, the variables are assigned to slots, and the expressions are copied with slots in
  * place of variables. */
 #include "sql/bind/query.h"
+#include "sql/bind/access_nearest.h"
 #include "sql/bind/hybrid.h"
 #include "sql/bind/step.h"
 #include "sql/bind/routine_call.h"
@@ -399,17 +400,9 @@ static enum kl_rc choose_path(struct kl_planner *p, struct kl_select *sel, struc
     KL_TRY(kl_sql__choose_access(&in, path, p->err));
     if (sel->n_steps == 1 && !step->left) {
         KL_TRY(kl_sql__choose_hybrid(&in, sel, path, p->err));
-        /* The filter is evaluated twice, and once while the index is locked. */
-        bool is_simple = sel->stages == NULL && sel->n_locks == 0;
-        const struct kl_expr *parts[] = {in.filter, in.limit, in.offset};
-        for (size_t i = 0; i < KL_LEN(parts); i++) {
-            is_simple &= parts[i] == NULL || !(parts[i]->flags & (KL_EXPR_VOLATILE | KL_EXPR_QUERY));
-        }
-        if (is_simple) {
-            KL_TRY(kl_sql__choose_nearest(&in, NULL, path, p->err));
-        }
     }
     if (in.n_order > 0) {
+        KL_TRY(kl_sql__plan_nearest(p->top->ctx, &in, sel, path, p->err));
         sel->n_presorted = path->ordered ? in.n_order : path->n_ordered;
         sel->n_order = sel->n_presorted == sel->n_order ? 0 : sel->n_order;
         sel->n_presorted = sel->n_order > 0 ? sel->n_presorted : 0;

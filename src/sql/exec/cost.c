@@ -12,6 +12,7 @@
 #include "sql/exec/join_internal.h"
 #include "sql/exec/stages.h"
 #include "sql/plan/hidden_rows.h"
+#include "sql/plan/nearest.h"
 
 #include <math.h>
 
@@ -133,6 +134,17 @@ uint64_t kl_joins__fixed_path_cost(const struct kl_step *step, struct kl_step_ru
 
 /* ---- sampling ---- */
 
+/* Returns the number of matches at which a sample stops. A vector search needs whole samples, because it is much slower
+ * than they are if it expects too many matches. */
+static unsigned max_hits(const struct kl_plan *plan) {
+    for (size_t i = 0; i < plan->n_steps; i++) {
+        if (plan->steps[i]->table != NULL && plan->steps[i]->path->nearest != NULL) {
+            return SAMPLE_ROWS;
+        }
+    }
+    return SAMPLE_HITS;
+}
+
 /* Samples the first rows of an access path, and stores in *ret the fraction that satisfies step->fixed, the conditions
  * that ignore the outer row. Returns KL_E_END if the sample covered the whole path; *ret is then the number of matching
  * rows. */
@@ -143,7 +155,7 @@ static enum kl_rc sample_end(
     struct kl_eval ev = *outer;
     struct kl_err ignored = {0};
     struct kl_source *source;
-    unsigned n = 0, hits = 0;
+    unsigned n = 0, hits = 0, enough = max_hits(ev.joins->plan);
     ev.row = row;
     ev.sets = &ev.joins->sets;
     if (row == NULL) {
@@ -152,7 +164,7 @@ static enum kl_rc sample_end(
     KL_TRY(opener->open(opener, step, path, &ev, &source, &ignored));
     source->n_first = step->n_slots;
     enum kl_rc rc = KL_OK;
-    for (; rc == KL_OK && n < SAMPLE_ROWS && hits < SAMPLE_HITS; n++) {
+    for (; rc == KL_OK && n < SAMPLE_ROWS && hits < enough; n++) {
         bool passes = false;
         rc = source->next(source, row + step->first, &ignored);
         if (rc == KL_OK) {
@@ -173,6 +185,7 @@ static double sample_path(const struct kl_step *step, struct kl_access_path path
     path.ordered = path.nulls_moved = path.backward = path.newest_likely = false;
     path.n_ordered = path.n_merged = 0;
     path.residual = NULL;
+    path.nearest = NULL;
     enum kl_rc rc = sample_end(step, &path, ev, &first);
     path.backward = path.newest_likely = true;
     if (rc == KL_OK && sample_end(step, &path, ev, &last) != KL_OK) {
@@ -199,9 +212,10 @@ static double sample_step(struct estimator *p, const struct kl_step *step, const
     bool is_fair = is_short || !narrows || rows < (double)run->table_rows * DEFAULT_SELECTIVITY;
     /* do not read archived segments for a sample, because the statement itself may never need them */
     bool is_cheap = !run->costs.is_copied && !run->costs.in_files;
+    bool searches_words = path->search != NULL || (path->nearest != NULL && path->nearest->search != NULL);
     if (!p->may_sample || p->n_samples == MAX_SAMPLES || !is_fair || !is_cheap || step->fixed == NULL ||
         step->fixed->flags & (KL_EXPR_OUTER_PARAM | KL_EXPR_QUERY | KL_EXPR_VOLATILE) || path->exact ||
-        path->pk != NULL || path->search != NULL || path->nearest != NULL || path->n_ends > 0) {
+        path->pk != NULL || searches_words || path->n_ends > 0) {
         return -1;
     }
     double found = sample_path(step, narrows ? *path : (struct kl_access_path){.when = path->when}, rows, p->ev);
@@ -454,7 +468,7 @@ static bool is_index_only_aggregate(const struct kl_select *sel, const struct kl
 
 /* Estimates one join order. The costs are totals over all runs, but `rows` is per run. */
 static struct kl_query_cost estimate_order(struct estimator *p, const struct kl_select *sel, struct runs runs) {
-    double cost = runs.times, once = 0, rows = 1, first_rows = 1;
+    double cost = runs.times, once = 0, rows = 1, first_rows = 1, first_size = 1;
     double limit = runs.first_only ? 1 : eval_count(p, sel->limit, MAX_ESTIMATE),
            wanted = limit + eval_count(p, sel->offset, 0);
     bool prunes = sel->stages == NULL && sel->n_presorted == 0;
@@ -483,6 +497,7 @@ static struct kl_query_cost estimate_order(struct estimator *p, const struct kl_
         cost += estimate_expr(p, step->filter, runs.times * rows, at.outer_rows, &once);
         rows *= step->filter != NULL ? DEFAULT_SELECTIVITY : 1;
         first_rows = i == 0 ? rows : first_rows;
+        first_size = i == 0 ? s.size : first_size;
     }
     cost += estimate_expr(p, sel->filter, runs.times * rows, at.outer_rows, &once);
     bool gathers = sel->n_order > 0 || sel->n_aggs > 0 || sel->stages != NULL;
@@ -497,7 +512,9 @@ static struct kl_query_cost estimate_order(struct estimator *p, const struct kl_
     bool groups_stream = sel->stages != NULL && sel->stages->grouped && sel->stages->n_windows == 0 &&
                          (sel->n_order == 0 ? sel->n_order_requested : sel->n_presorted) > 0;
     out = groups_stream && sel->n_steps > 1 ? KL_MIN(rows, first_rows) : out;
-    bool ends_early = !gathers || groups_stream || (sel->n_presorted > 0 && sel->n_aggs == 0);
+    bool uses_graph = sel->n_steps > 0 && sel->steps->table != NULL && sel->steps->path->nearest != NULL &&
+                      sel->stages == NULL && wanted <= KL_NEAREST_MAX_RESULTS;
+    bool ends_early = !gathers || uses_graph || groups_stream || (sel->n_presorted > 0 && sel->n_aggs == 0);
     double fraction = ends_early && out > wanted ? wanted / out : 1;
     if (ends_early && p->ev->joins->is_deterministic && sel->limit != NULL && first_rows > wanted) {
         /* Guesses must not rule out an order that can stop early. Its trial has a budget. */
@@ -508,7 +525,9 @@ static struct kl_query_cost estimate_order(struct estimator *p, const struct kl_
         double each = estimate_expr(p, sel->output[i], runs.times * out, at.outer_rows, &once);
         once += each;
     }
-    double best_case = KL_MIN(cost, cost * fraction + runs.times * KL_COST_LOOKUP);
+    double candidates = uses_graph ? KL_MAX(first_size * fraction, KL_NEAREST_MIN_BATCH) : 0;
+    double start_cost = KL_COST_LOOKUP + candidates * KL_NEAREST_ROWS * KL_COST_ENTRY;
+    double best_case = KL_MIN(cost, cost * fraction + runs.times * start_cost);
     return (struct kl_query_cost){
         sel, KL_MIN(once + best_case, MAX_ESTIMATE), KL_MIN(once + cost, MAX_ESTIMATE), out, at.outer_rows};
 }

@@ -271,8 +271,8 @@ void kl_reads_record(struct kl_eval *ev, const struct kl_table *t, const struct 
     x.read.columns.version = t->version;
     x.policies = ev->reads->for_transaction && kl_policy_filter_hides_rows(policies) ? policies : NULL;
     x.read.step = path != NULL && x.policies == NULL && !ev->reads->has_side_effects ? step : KL_READ_NO_STEP;
-    /* The result of a vector search depends on all rows of the table. */
-    if (path == NULL || path->nearest != NULL) {
+    /* Any row can change an approximate result, but only matching rows can make it invalid for a transaction. */
+    if (path == NULL || (path->nearest != NULL && !ev->reads->for_transaction)) {
         append_pending_read(ev->reads, &x);
     } else if (add_ranges(&x, ev, t, path)) {
         bool is_wide = x.read.columns.n_cols == 0 && x.list.n_in == 0;

@@ -175,8 +175,8 @@ struct kl_access_path {
     /* A text index search that finds the rows if the statement reads from a snapshot. When this is set, the path has no
      * key or index ranges, and the fallback is a scan of the partition. */
     const struct kl_access_search *search;
-    /* An optional vector search. It may be used instead of the rest of the path, which then describes a scan of the
-     * whole partition. */
+    /* An optional vector search. It may be used instead of the rest of the path, and is part of a
+     * struct kl_nearest_plan (plan/nearest.h). */
     const struct kl_access_nearest *nearest;
     /* one predicate range per column that the filter constrains, whichever key or index the path uses */
     const struct kl_predicate_range *filter_ranges;

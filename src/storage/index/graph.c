@@ -7,10 +7,7 @@
  *
  * usearch implements the graph, but distances come from types/distance.c, so that rows rank the same as in a scan. For
  * the cosine metric, vectors are normalized, and the inner product is used. Rows with a NULL vector are not indexed.
- * They sort last, so a search that finds too few rows falls back to a scan.
- *
- * The statement's condition is evaluated during the graph search. If too few rows pass it, the search also falls back
- * to a scan, which is then faster. */
+ * They sort last, so a search that finds too few rows falls back to a scan. */
 #include "storage/index/usearch.h"
 #include "storage/index/vector_internal.h"
 
@@ -21,6 +18,7 @@
 #include <xxhash.h>
 
 #define EF_SEARCH 128   /* minimum number of candidates that a search considers */
+#define SPARE_NODES 64  /* minimum number of nodes that a search finds in addition to the requested rows */
 #define MAX_SEARCHES 64 /* maximum number of concurrent searches */
 #define FIRST_CAPACITY 8192
 #define LOAD_BATCH_ROWS 4096 /* number of rows that are read from a file at a time */
@@ -190,88 +188,27 @@ enum kl_rc kl__graph_add(struct kl__graph *g, int64_t seq, const struct kl_val *
 
 /* ---- searching ---- */
 
-struct lookup {
-    const struct kl__graph *graph;
-    const struct kl__graph_query *query;
-    const float *vector;
-    uint64_t *keys;
-    float *distances;
-    size_t n_tested, max_tested; /* number of rows tested so far, and the limit on that number */
-};
+size_t kl__graph_rows(const struct kl__graph *g) { return g->n_rows; }
 
-/* Appends the accepted rows of a node to `ret`, up to the query's limit. Returns the new number of results. */
-static size_t collect_rows(const struct lookup *l, uint64_t node, size_t found, int64_t *ret) {
-    for (const struct row *row = &l->graph->rows[node]; row != NULL && found < l->query->limit;
-         row = next_row(l->graph, row)) {
-        if (l->query->accepts(l->query->ctx, row->seq)) {
-            ret[found++] = row->seq;
-        }
-    }
-    return found;
-}
-
-/* Filter callback for usearch that returns true if any row of the node is accepted. Once too many rows have been
- * tested, it accepts every node, so that the search ends quickly. */
-static int node_passes(uint64_t node, void *state) {
-    struct lookup *l = state;
-    const struct row *row = &l->graph->rows[node];
-    while (row != NULL && ++l->n_tested <= l->max_tested && !l->query->accepts(l->query->ctx, row->seq)) {
-        row = next_row(l->graph, row);
-    }
-    return row != NULL;
-}
-
-static enum kl_rc find_selected(struct lookup *l, int64_t *ret) {
-    const char *error = NULL;
-    size_t n = kl_usearch.filtered_search(
-        l->graph->index, l->vector, KL_USEARCH_F32, l->query->limit, node_passes, l, l->keys, l->distances, &error);
-    if (error != NULL || n < l->query->limit || l->n_tested > l->max_tested) {
+enum kl_rc kl__graph_find(const struct kl__graph *g, const struct kl_val *query, size_t n, int64_t *ret_seqs) {
+    if (!kl_type_is_vector(query->type) || query->len != g->dim * sizeof(float)) {
         return KL_E_DECLINED;
     }
-    size_t found = 0;
-    for (size_t i = 0; i < n; i++) {
-        found = collect_rows(l, l->keys[i], found, ret);
-    }
-    return found == l->query->limit ? KL_OK : KL_E_DECLINED;
-}
-
-/* Searches without a filter. Because some of the nearest rows may be dead, it repeats the search for more nodes, up to
- * `capacity`. */
-static enum kl_rc find_nearest(struct lookup *l, size_t capacity, int64_t *ret) {
+    /* The end of the list is not used, because the search has missed many of the nodes that belong there. */
+    size_t capacity = n + KL_MAX(n / 4, (size_t)SPARE_NODES), found = 0;
+    kl_autofree float *vector = kl_xmalloc(g->dim * sizeof(float));
+    kl_autofree float *distances = kl_xmalloc(capacity * sizeof(float));
+    kl_autofree uint64_t *nodes = kl_xmalloc(capacity * sizeof(uint64_t));
     const char *error = NULL;
-    for (size_t want = KL_MIN(capacity, l->query->limit + 8);; want = KL_MIN(capacity, want * 4)) {
-        size_t found = 0;
-        size_t n = kl_usearch.search(l->graph->index, l->vector, KL_USEARCH_F32, want, l->keys, l->distances, &error);
-        for (size_t i = 0; error == NULL && i < n; i++) {
-            found = collect_rows(l, l->keys[i], found, ret);
-        }
-        if (found == l->query->limit) {
-            return KL_OK;
-        }
-        if (error != NULL || n < want || want == capacity) {
-            return KL_E_DECLINED;
-        }
-    }
-}
+    prepare_vector(g, query, vector);
+    size_t n_nodes = kl_usearch.search(g->index, vector, KL_USEARCH_F32, capacity, nodes, distances, &error);
 
-enum kl_rc kl__graph_find(struct kl__graph *g, const struct kl__graph_query *q, int64_t *ret_seqs) {
-    size_t capacity = KL_MAX(4 * q->limit, (size_t)256);
-    if (capacity > g->n_rows || !kl_type_is_vector(q->value.type) || q->value.len != g->dim * sizeof(float)) {
-        return KL_E_DECLINED;
+    for (size_t i = 0; error == NULL && i < n_nodes; i++) {
+        for (const struct row *row = &g->rows[nodes[i]]; row != NULL && found < n; row = next_row(g, row)) {
+            ret_seqs[found++] = row->seq;
+        }
     }
-    float *vector = kl_xmalloc(g->dim * sizeof(float));
-    prepare_vector(g, &q->value, vector);
-    struct lookup l = {.graph = g,
-        .query = q,
-        .vector = vector,
-        .keys = kl_xmalloc(capacity * sizeof(uint64_t)),
-        .distances = kl_xmalloc(capacity * sizeof(float)),
-        .max_tested = g->n_rows / 4};
-    enum kl_rc rc = q->selective ? find_selected(&l, ret_seqs) : find_nearest(&l, capacity, ret_seqs);
-    free(l.keys);
-    free(l.distances);
-    free(vector);
-    return rc;
+    return found == n ? KL_OK : KL_E_DECLINED;
 }
 
 /* ---- memory and files ---- */

@@ -20,7 +20,6 @@ struct kl_usearch_options {
 #define KL_USEARCH_COS 1
 #define KL_USEARCH_F32 1
 typedef float kl_usearch_metric(const void *a, const void *b, void *state);
-typedef int kl_usearch_filter(uint64_t key, void *state);
 
 /* Lists the library's functions as X(name, result, arguments). The last argument of each receives an error message,
  * which stays NULL on success. */
@@ -37,9 +36,6 @@ typedef int kl_usearch_filter(uint64_t key, void *state);
     X(add, void, (void *, uint64_t key, const void *vector, int kind, const char **))                                  \
     X(search, size_t,                                                                                                  \
         (void *, const void *query, int kind, size_t n, uint64_t *keys, float *distances, const char **))              \
-    X(filtered_search, size_t,                                                                                         \
-        (void *, const void *query, int kind, size_t n, kl_usearch_filter *, void *state, uint64_t *keys,              \
-            float *distances, const char **))                                                                          \
     X(save, void, (void *, const char *path, const char **))                                                           \
     X(load, void, (void *, const char *path, const char **))
 

@@ -41,8 +41,8 @@ struct kl__vector_read {
     struct kl_snapshot *snap; /* the snapshot that the scan or its batch reads; NULL on a writer thread */
 };
 /* Opens a source over the candidate rows of scan->table for a nearest-neighbor search. The caller must still filter and
- * sort them. Returns KL_E_DECLINED if the caller must scan all rows instead, and KL_E_STALE_PLAN if an index has been
- * dropped. Outside the query pool, returns KL_E_NEEDS_POOL if a graph exists, because its lock may block. */
+ * sort them. Returns KL_E_DECLINED if the caller must read the exact path, and KL_E_STALE_PLAN if an index has been
+ * dropped. Outside the query pool, may return KL_E_NEEDS_POOL if a graph exists, because its lock may block. */
 enum kl_rc kl__vector_search(struct kl_engine *e, const struct kl__vector_read *read, struct kl_eval *ev,
     struct kl_source **ret, struct kl_err *err);
 /* Returns true if the partition's graph is in memory, so that a search need not read the whole partition. May be called

@@ -13,17 +13,10 @@ enum kl_rc kl__graph_new(
 void kl__graph_free(struct kl__graph *g); /* Frees the graph. Accepts NULL. */
 /* Adds a row's vector to the graph, and ignores a NULL vector. The caller must have exclusive access to the graph. */
 enum kl_rc kl__graph_add(struct kl__graph *g, int64_t seq, const struct kl_val *v, struct kl_err *err);
-struct kl__graph_query {
-    struct kl_val value; /* the EMBEDDING value to search for */
-    size_t limit;        /* number of rows to find */
-    /* Callback that returns true if the row is live and meets the statement's condition. */
-    bool (*accepts)(void *ctx, int64_t seq);
-    void *ctx;
-    bool selective; /* the statement has a condition, so the callback may reject most rows */
-};
-/* Finds the q->limit nearest rows that the callback accepts, and stores their _seq values in ret_seqs. Several threads
- * may search concurrently. Returns KL_E_DECLINED if too few rows are found or a scan would be just as fast. */
-enum kl_rc kl__graph_find(struct kl__graph *g, const struct kl__graph_query *q, int64_t *ret_seqs);
+/* Stores the _seq values of the n nearest rows in ret_seqs, nearest first. The rows may be dead. Several threads may
+ * search concurrently. Returns KL_E_DECLINED if too few rows are found. */
+enum kl_rc kl__graph_find(const struct kl__graph *g, const struct kl_val *query, size_t n, int64_t *ret_seqs);
+size_t kl__graph_rows(const struct kl__graph *g);  /* Returns the number of indexed rows, including dead ones. */
 size_t kl__graph_bytes(const struct kl__graph *g); /* Returns the graph's memory usage in bytes, or 0 for NULL. */
 /* Writes the graph to a file. Must not run concurrently with kl__graph_add. */
 enum kl_rc kl__graph_save(const struct kl__graph *g, const char *path, struct kl_err *err);
@@ -40,9 +33,10 @@ struct kl__vector_part *kl__vector_acquire(const struct kl__partition *partition
 /* Returns the graph of an acquired partition and its watermark, the last _seq that it covers. The graph is valid until
  * the partition is released. */
 struct kl__graph *kl__vector_graph(const struct kl__vector_part *p, int64_t *ret_watermark);
-/* Unlocks and releases the graph; call this before reading the rows that it does not cover yet. `found` is the number
- * of rows that the graph search examined, and `dead` is how many of them were no longer live. */
-void kl__vector_release(struct kl__vector_part *p, size_t found, size_t dead);
+/* Unlocks and releases the graph. Call this before reading any row. */
+void kl__vector_release(struct kl__vector_part *p);
+/* Reports that a search has examined `found` rows of the graph, of which `dead` were no longer live. */
+void kl__vector_report_dead(const struct kl__partition *partition, uint32_t index, size_t found, size_t dead);
 #define TAIL_ROWS 300 /* number of unindexed rows at which a search triggers a task that adds them to the graph */
 /* Reports that a search has read `rows` rows that the graph did not cover. Schedules a task to build or extend the
  * graph if that number is large, or to rebuild it if most of the rows that searches find in it are no longer live. */

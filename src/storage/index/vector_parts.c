@@ -475,11 +475,20 @@ struct kl__graph *kl__vector_graph(const struct kl__vector_part *p, int64_t *ret
     return p->current.graph;
 }
 
-void kl__vector_release(struct kl__vector_part *p, size_t found, size_t dead) {
+void kl__vector_release(struct kl__vector_part *p) {
     pthread_rwlock_unlock(&p->lock);
-    p->found += found;
-    p->dead += dead;
     unref(p);
+}
+
+void kl__vector_report_dead(const struct kl__partition *partition, uint32_t index, size_t found, size_t dead) {
+    struct kl__vectors *x = partition->engine->indexes.vectors;
+    pthread_mutex_lock(&x->lock);
+    struct kl__vector_part *p = find_part(x, index, partition->scope.user);
+    if (p != NULL) {
+        p->found += found;
+        p->dead += dead;
+    }
+    pthread_mutex_unlock(&x->lock);
 }
 
 void kl__vector_report_tail(

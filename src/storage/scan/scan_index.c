@@ -935,6 +935,11 @@ struct kl_source *kl__scan_skipping(
 
 bool kl__path_rows(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
     struct kl_eval *ev, uint64_t *ret) {
+    return kl__path_rows_within(e, scan, path, 4 * DECISION_INTERVAL, ev, ret);
+}
+
+bool kl__path_rows_within(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
+    uint64_t store_max, struct kl_eval *ev, uint64_t *ret) {
     struct kl_scan entries = *scan;
     struct kl_err ignored = {0};
     struct range_scan *s;
@@ -948,8 +953,8 @@ bool kl__path_rows(struct kl_engine *e, const struct kl_scan *scan, const struct
     if (!kl_access_reads_entries(path) || open_ranges(e, &entries, path, ev, &s, &ignored) != KL_OK) {
         return false;
     }
-    struct candidate best = estimate_path(s, &s->planned, NEVER, 4 * DECISION_INTERVAL);
-    consider_alternatives(s, 4 * DECISION_INTERVAL, &best);
+    struct candidate best = estimate_path(s, &s->planned, NEVER, store_max);
+    consider_alternatives(s, store_max, &best);
     range_close(&s->base.source);
     *ret = best.rows;
     return best.cost != NEVER;

@@ -1,4 +1,4 @@
-/* Ordered access paths whose last alternative is a search of a GIN index. */
+/* Access paths that compete with a search of a GIN or vector index. */
 #ifndef KL_STORAGE_SCAN_SCAN_SEARCH_H
 #define KL_STORAGE_SCAN_SCAN_SEARCH_H
 
@@ -14,5 +14,8 @@ static inline const struct kl_access_path *kl__search_alternative(const struct k
  * that is cheaper than scanning the index. Requires scan->snap or scan->batch. The caller closes the source. */
 enum kl_rc kl__scan_ranges_or_found(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
     struct kl_eval *ev, const struct kl__found *found, struct kl_source **ret, struct kl_err *err);
+/* Works like kl__path_rows, but counts up to store_max entries of an index that is not cached. */
+bool kl__path_rows_within(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
+    uint64_t store_max, struct kl_eval *ev, uint64_t *ret);
 
 #endif
