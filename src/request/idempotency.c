@@ -641,6 +641,7 @@ enum kl_rc kl__idempotency_claim(const struct kl__run *r, struct kl_slice user, 
     }
     set_record_key(scope, name, &c.record);
     kl__awaited_init(&c.awaited, r->engine, c.record.shard, apply_claim);
+    c.awaited.cmd.reads_batch = true;
     return kl__awaited_end(&c.awaited, kl__cmd_post(&c.awaited.cmd), err);
 }
 
