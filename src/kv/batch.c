@@ -497,7 +497,9 @@ void kl_batch_remove_first(struct kl_batch *b, size_t n) {
     /* Rebuild the indexes. The linked operations already have their hashes. */
     b->n_linked -= KL_MIN(b->n_linked, n);
     b->n_runs = b->n_scans = 0;
-    memset(b->heads, 0, b->n_heads * sizeof(*b->heads));
+    if (b->n_heads > 0) {
+        memset(b->heads, 0, b->n_heads * sizeof(*b->heads));
+    }
     memset(b->tables, 0, sizeof(b->tables));
     for (size_t i = 0; i < b->n_ops; i++) {
         struct kl_batch__op *op = &b->ops[i];
