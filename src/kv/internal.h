@@ -305,7 +305,7 @@ struct kl_bulk *kl_batch__bulk(const struct kl_batch *b); /* Returns the large c
 struct kl_overlay;
 /* Creates an iterator that merges the batch's keys in this column family and prefix with the store iterator `base`.
  * `base` must be bounded to the prefix, and remains owned by the caller. */
-struct kl_overlay *kl_overlay__new(struct kl_batch *b, struct kl_skip *base, enum kl_cf cf, struct kl_slice prefix);
+struct kl_overlay *kl_overlay__new(struct kl_batch *b, struct kl_kv__skip *base, enum kl_cf cf, struct kl_slice prefix);
 void kl_overlay__free(struct kl_overlay *o); /* Frees the overlay. Accepts NULL. */
 /* Moves to the first key that is >= key. */
 void kl_overlay__seek(struct kl_overlay *o, struct kl_slice key);

@@ -18,7 +18,7 @@
 struct kl_iter {
     struct kl_kv *store;
     enum kl_cf cf;
-    struct kl_skip base;
+    struct kl_kv__skip base;
     struct kl_overlay *overlay; /* merges a batch into the results; NULL if only the store is read */
     /* snapshot that is read instead of the latest state while a large commit ingests files, or NULL; holds a
      * reference */
@@ -153,7 +153,7 @@ void kl_iter_seek(struct kl_iter *it, struct kl_slice key) {
     if (it->overlay) {
         kl_overlay__seek(it->overlay, to);
     } else {
-        kl_skip__seek(&it->base, to);
+        kl_kv__skip_seek(&it->base, to);
     }
 }
 
@@ -164,7 +164,7 @@ void kl_iter_seek_last(struct kl_iter *it) {
     if (it->overlay) {
         kl_overlay__seek_last(it->overlay);
     } else {
-        kl_skip__seek_last(&it->base);
+        kl_kv__skip_seek_last(&it->base);
     }
 }
 
@@ -174,7 +174,7 @@ void kl_iter_next(struct kl_iter *it) {
     if (it->overlay) {
         kl_overlay__next(it->overlay);
     } else {
-        kl_skip__step(&it->base, false);
+        kl_kv__skip_step(&it->base, false);
     }
 }
 
@@ -184,12 +184,12 @@ void kl_iter_prev(struct kl_iter *it) {
     if (it->overlay) {
         kl_overlay__prev(it->overlay);
     } else {
-        kl_skip__step(&it->base, true);
+        kl_kv__skip_step(&it->base, true);
     }
 }
 
 bool kl_iter_valid(struct kl_iter *it) {
-    return it->overlay ? kl_overlay__valid(it->overlay) : kl_skip__valid(&it->base);
+    return it->overlay ? kl_overlay__valid(it->overlay) : kl_kv__skip_valid(&it->base);
 }
 
 struct kl_slice kl_iter_key(struct kl_iter *it) {

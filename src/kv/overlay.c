@@ -9,7 +9,7 @@
 
 struct kl_overlay {
     const struct kl_batch *batch;
-    struct kl_skip *base; /* iterator over the store, bounded to the prefix */
+    struct kl_kv__skip *base; /* iterator over the store, bounded to the prefix */
     const struct kl_batch__op **ops;
     size_t n;
     size_t at; /* cursor in the batch: the current operation is ops[at] going forward and ops[at - 1] going backward */
@@ -26,7 +26,8 @@ static int by_key(const void *x, const void *y, void *ctx) {
     return (a < b) - (a > b); /* for equal keys, the newest operation comes first */
 }
 
-struct kl_overlay *kl_overlay__new(struct kl_batch *b, struct kl_skip *base, enum kl_cf cf, struct kl_slice prefix) {
+struct kl_overlay *kl_overlay__new(
+    struct kl_batch *b, struct kl_kv__skip *base, enum kl_cf cf, struct kl_slice prefix) {
     struct kl_overlay *o = kl_xcalloc(1, sizeof(*o));
     size_t n_unique = 0;
     o->batch = b;
@@ -60,14 +61,14 @@ static const struct kl_batch__op *batch_op(const struct kl_overlay *o) {
     return o->ops[o->backward ? o->at - 1 : o->at];
 }
 static void step_batch(struct kl_overlay *o) { o->at += o->backward ? -1 : 1; }
-static void step_base(struct kl_overlay *o) { kl_skip__step(o->base, o->backward); }
+static void step_base(struct kl_overlay *o) { kl_kv__skip_step(o->base, o->backward); }
 
 /* Chooses the current key from the two positioned inputs, skipping keys that the batch deletes. */
 static void choose_current(struct kl_overlay *o) {
     for (;;) {
-        bool base = kl_skip__valid(o->base), batch = batch_valid(o);
+        bool base = kl_kv__skip_valid(o->base), batch = batch_valid(o);
         int c = base && batch ? kl_slice_cmp(base_key(o), kl_batch__key(o->batch, batch_op(o))) : 0;
-        o->valid = base || (batch && !kl_skip__failed(o->base));
+        o->valid = base || (batch && !kl_kv__skip_failed(o->base));
         o->same = base && batch && c == 0;
         o->on_batch = batch && (!base || (o->backward ? c <= 0 : c >= 0));
         if (!o->valid || !o->on_batch || !batch_op(o)->del) {
@@ -111,14 +112,14 @@ static size_t lower_bound(const struct kl_overlay *o, struct kl_slice key) {
 
 void kl_overlay__seek(struct kl_overlay *o, struct kl_slice key) {
     o->backward = false;
-    kl_skip__seek(o->base, key);
+    kl_kv__skip_seek(o->base, key);
     o->at = lower_bound(o, key);
     choose_current(o);
 }
 
 static void seek_for_prev(struct kl_overlay *o, struct kl_slice key) {
     o->backward = true;
-    kl_skip__seek_for_prev(o->base, key);
+    kl_kv__skip_seek_for_prev(o->base, key);
     o->at = lower_bound(o, key);
     if (o->at < o->n && kl_slice_eq(kl_batch__key(o->batch, o->ops[o->at]), key)) {
         o->at++;
@@ -128,7 +129,7 @@ static void seek_for_prev(struct kl_overlay *o, struct kl_slice key) {
 
 void kl_overlay__seek_last(struct kl_overlay *o) {
     o->backward = true;
-    kl_skip__seek_last(o->base);
+    kl_kv__skip_seek_last(o->base);
     o->at = o->n;
     choose_current(o);
 }

@@ -21,13 +21,13 @@ struct move {
     int costly_width; /* see kl_gaps__report */
 };
 
-static struct kl_slice current_key(const struct kl_skip *s) {
+static struct kl_slice current_key(const struct kl_kv__skip *s) {
     struct kl_slice key;
     key.ptr = rocksdb_iter_key(s->it, &key.len);
     return key;
 }
 
-bool kl_skip__failed(const struct kl_skip *s) {
+bool kl_kv__skip_failed(const struct kl_kv__skip *s) {
     char *error = NULL;
     rocksdb_iter_get_error(s->it, &error);
     bool failed = error != NULL;
@@ -35,7 +35,7 @@ bool kl_skip__failed(const struct kl_skip *s) {
     return failed;
 }
 
-static void run_action(struct kl_skip *s, enum action action) {
+static void run_action(struct kl_kv__skip *s, enum action action) {
     if (action == NEXT) {
         rocksdb_iter_next(s->it);
     } else if (action == PREV) {
@@ -47,12 +47,12 @@ static void run_action(struct kl_skip *s, enum action action) {
     }
 }
 
-static struct kl_slice window_end(const struct kl_skip *s) {
+static struct kl_slice window_end(const struct kl_kv__skip *s) {
     return kl_kv__bound_view(s->backward ? &s->from : &s->to);
 }
 
 /* Runs an action that begins at `start`, and adds the deleted keys that it steps over to the move's cost. */
-static void run_counted(struct kl_skip *s, struct move *m, enum action action, struct kl_slice start) {
+static void run_counted(struct kl_kv__skip *s, struct move *m, enum action action, struct kl_slice start) {
     rocksdb_perfcontext_t *counters = rocksdb_perfcontext_create();
     uint64_t before = rocksdb_perfcontext_metric(counters, rocksdb_internal_delete_skipped_count);
     rocksdb_set_perf_level(rocksdb_enable_count);
@@ -71,7 +71,7 @@ static void run_counted(struct kl_skip *s, struct move *m, enum action action, s
 }
 
 /* Positions the iterator in the first window beyond `start`, which may be the end of the current window. */
-static void open_window(struct kl_skip *s, struct move *m, struct kl_slice start) {
+static void open_window(struct kl_kv__skip *s, struct move *m, struct kl_slice start) {
     struct kl_kv__bound *near = s->backward ? &s->to : &s->from, *far = s->backward ? &s->from : &s->to;
     kl_kv__bound_set(near, start);
     kl_kv__bound_set(far, kl_key_view(s->backward ? s->lower : s->upper));
@@ -85,18 +85,18 @@ static void open_window(struct kl_skip *s, struct move *m, struct kl_slice start
 }
 
 /* Continues through further windows until one has a key, and reports the range that a costly move has crossed. */
-static void finish_move(struct kl_skip *s, struct move *m) {
-    while (s->ends_at_gap && !kl_skip__valid(s) && !kl_skip__failed(s)) {
+static void finish_move(struct kl_kv__skip *s, struct move *m) {
+    while (s->ends_at_gap && !kl_kv__skip_valid(s) && !kl_kv__skip_failed(s)) {
         m->cost += SEEK_COST;
         open_window(s, m, window_end(s));
     }
-    if (m->cost < KL_GAPS__MIN_DELETED || kl_skip__failed(s)) {
+    if (m->cost < KL_GAPS__MIN_DELETED || kl_kv__skip_failed(s)) {
         return;
     }
 
-    struct kl_slice start = kl_kv__bound_view(&m->start), end = kl_skip__valid(s) ? current_key(s) : window_end(s);
+    struct kl_slice start = kl_kv__bound_view(&m->start), end = kl_kv__skip_valid(s) ? current_key(s) : window_end(s);
     struct kl_kv__bound after;
-    if (s->backward && kl_skip__valid(s)) {
+    if (s->backward && kl_kv__skip_valid(s)) {
         kl_kv__bound_after(&after, end);
         end = kl_kv__bound_view(&after);
     }
@@ -114,7 +114,7 @@ static void begin_move(struct move *m, struct kl_slice key, bool is_after) {
     m->costly_width = INT_MAX;
 }
 
-static void seek(struct kl_skip *s, struct kl_slice key, bool is_after, bool backward) {
+static void seek(struct kl_kv__skip *s, struct kl_slice key, bool is_after, bool backward) {
     static __thread unsigned seeks;
     struct move m;
     struct kl_slice bound = kl_key_view(backward ? s->upper : s->lower);
@@ -126,7 +126,7 @@ static void seek(struct kl_skip *s, struct kl_slice key, bool is_after, bool bac
     finish_move(s, &m);
 }
 
-void kl_skip__seek(struct kl_skip *s, struct kl_slice key) {
+void kl_kv__skip_seek(struct kl_kv__skip *s, struct kl_slice key) {
     if (s->view.index == 0) {
         rocksdb_iter_seek(s->it, key.ptr, key.len);
     } else {
@@ -134,7 +134,7 @@ void kl_skip__seek(struct kl_skip *s, struct kl_slice key) {
     }
 }
 
-void kl_skip__seek_for_prev(struct kl_skip *s, struct kl_slice key) {
+void kl_kv__skip_seek_for_prev(struct kl_kv__skip *s, struct kl_slice key) {
     if (s->view.index == 0) {
         rocksdb_iter_seek_for_prev(s->it, key.ptr, key.len);
     } else {
@@ -142,7 +142,7 @@ void kl_skip__seek_for_prev(struct kl_skip *s, struct kl_slice key) {
     }
 }
 
-void kl_skip__seek_last(struct kl_skip *s) {
+void kl_kv__skip_seek_last(struct kl_kv__skip *s) {
     if (s->view.index == 0) {
         run_action(s, LAST);
     } else {
@@ -150,7 +150,7 @@ void kl_skip__seek_last(struct kl_skip *s) {
     }
 }
 
-void kl_skip__step(struct kl_skip *s, bool backward) {
+void kl_kv__skip_step(struct kl_kv__skip *s, bool backward) {
     const enum action action = backward ? PREV : NEXT;
     if (s->view.index != 0 && backward != s->backward) {
         seek(s, current_key(s), !backward, backward);

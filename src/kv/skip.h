@@ -7,7 +7,7 @@
 
 #include <rocksdb/c.h>
 
-struct kl_skip {
+struct kl_kv__skip {
     /* The owner sets these fields, and zeroes the others. */
     rocksdb_iterator_t *it;
     rocksdb_readoptions_t *read;
@@ -21,16 +21,16 @@ struct kl_skip {
 };
 
 /* Moves to the first key that is >= key. */
-void kl_skip__seek(struct kl_skip *s, struct kl_slice key);
+void kl_kv__skip_seek(struct kl_kv__skip *s, struct kl_slice key);
 /* Moves to the last key that is <= key. */
-void kl_skip__seek_for_prev(struct kl_skip *s, struct kl_slice key);
+void kl_kv__skip_seek_for_prev(struct kl_kv__skip *s, struct kl_slice key);
 /* Moves to the last key. */
-void kl_skip__seek_last(struct kl_skip *s);
+void kl_kv__skip_seek_last(struct kl_kv__skip *s);
 /* Moves to the next or previous key. The iterator must be valid. */
-void kl_skip__step(struct kl_skip *s, bool backward);
+void kl_kv__skip_step(struct kl_kv__skip *s, bool backward);
 /* Returns true if s->it is positioned at the result of the last move. */
-static inline bool kl_skip__valid(const struct kl_skip *s) { return !s->has_ended && rocksdb_iter_valid(s->it); }
+static inline bool kl_kv__skip_valid(const struct kl_kv__skip *s) { return !s->has_ended && rocksdb_iter_valid(s->it); }
 /* Returns true if the iterator has ended with an error, and so may have keys that were not returned. */
-bool kl_skip__failed(const struct kl_skip *s);
+bool kl_kv__skip_failed(const struct kl_kv__skip *s);
 
 #endif
