@@ -29,17 +29,21 @@ struct kl_verdicts {
     uint64_t hash;
     bool passes;
 };
+/* The resources that one commit holds until it ends. */
+struct pending {
+    struct kl_topic_op *ops; /* queued operations; their strings are allocated in `texts` */
+    size_t n_ops, cap_ops;
+    struct kl_arena texts;
+    struct kl_topic__state **touched; /* topics that the commit modifies */
+    size_t n_touched, cap_touched;
+};
 struct kl_publisher {
     struct kl_topic_log *ts;
     struct route *routes; /* sorted by table id */
     size_t n_routes, cap_routes;
-    struct kl_map loaded;    /* set of (table id, version) pairs that kl_publisher_load has compiled */
-    struct kl_topic_op *ops; /* queued operations; their strings are allocated in `texts` */
-    size_t n_ops, cap_ops;
-    struct kl_arena texts;
-    struct kl_arena row;              /* scratch memory for the values of one row */
-    struct kl_topic__state **touched; /* topics that the current commit modifies */
-    size_t n_touched, cap_touched;
+    struct kl_map loaded; /* set of (table id, version) pairs that kl_publisher_load has compiled */
+    struct pending pending;
+    struct kl_arena row; /* scratch memory for the values of one row */
     struct kl_buf record, key;
     uint32_t spread;       /* round-robin counter that selects the partition for messages without a key */
     uint32_t n_shards;     /* fixed for the current commit, because another writer may enable sharding */
@@ -54,15 +58,43 @@ struct log_end {
     struct kl_topic__log log; /* a copy, of which only the fields for the commit in progress are valid */
 };
 struct kl_publication {
-    struct kl_publisher taken; /* has only `ts`, `ops`, `texts` and `touched` */
+    struct kl_topic_log *ts;
+    struct pending pending;
     struct log_end *ends;
     size_t n_ends, cap_ends;
 };
 
+static void pending_init(struct pending *x) {
+    *x = (struct pending){0};
+    kl_arena_init(&x->texts, (size_t)256 << 20);
+}
+
+/* Removes all but the first n operations, and releases their claims on messages. */
+static void pending_truncate(struct pending *x, struct kl_topic_log *ts, size_t n) {
+    KL_ASSERT(n <= x->n_ops);
+    while (x->n_ops > n) {
+        const struct kl_topic_op *op = &x->ops[--x->n_ops];
+        if (op->claimed) {
+            kl_topic__unclaim(ts, op);
+        }
+        kl_topic_unref(op->topic);
+    }
+    if (n == 0) {
+        kl_arena_reset(&x->texts);
+    }
+}
+
+static void pending_deinit(struct pending *x, struct kl_topic_log *ts) {
+    pending_truncate(x, ts, 0);
+    kl_arena_deinit(&x->texts);
+    free(x->ops);
+    free(x->touched);
+}
+
 struct kl_publisher *kl_publisher_new(struct kl_topic_log *ts) {
     struct kl_publisher *p = kl_xcalloc(1, sizeof(*p));
     p->ts = ts;
-    kl_arena_init(&p->texts, (size_t)256 << 20);
+    pending_init(&p->pending);
     kl_arena_init(&p->row, 0);
     kl_buf_init(&p->record, (size_t)64 << 20);
     return p;
@@ -82,16 +114,13 @@ void kl_publisher_free(struct kl_publisher *p) {
         return;
     }
     KL_ASSERT(!p->publishing);
-    kl_publisher_truncate(p, 0);
+    pending_deinit(&p->pending, p->ts);
     clear_routes(p);
     kl_map_deinit(&p->loaded);
-    kl_arena_deinit(&p->texts);
     kl_arena_deinit(&p->row);
     kl_buf_deinit(&p->record);
     kl_buf_deinit(&p->key);
     free(p->routes);
-    free(p->ops);
-    free(p->touched);
     free(p);
 }
 
@@ -285,9 +314,9 @@ static enum kl_rc touch(
             KL_TRY(p->ts->history_start(p->ts->commits.ctx, &p->history_start, err));
         }
     }
-    for (size_t i = 0; i < p->n_touched; i++) {
-        if (p->touched[i]->id == t->id) {
-            *ret = p->touched[i];
+    for (size_t i = 0; i < p->pending.n_touched; i++) {
+        if (p->pending.touched[i]->id == t->id) {
+            *ret = p->pending.touched[i];
             return KL_OK;
         }
     }
@@ -298,8 +327,8 @@ static enum kl_rc touch(
     }
     pthread_mutex_unlock(&p->ts->state_lock);
     KL_TRY(rc);
-    KL_GROW(p->touched, p->cap_touched, p->n_touched + 1);
-    p->touched[p->n_touched++] = *ret;
+    KL_GROW(p->pending.touched, p->pending.cap_touched, p->pending.n_touched + 1);
+    p->pending.touched[p->pending.n_touched++] = *ret;
     return KL_OK;
 }
 
@@ -410,7 +439,7 @@ static enum kl_rc publish_rows(struct kl_publisher *p, const struct kl_change *c
 /* Adds the queued operation at index i to the batch. */
 static enum kl_rc apply_op(struct kl_publisher *p, struct kl_topic__state *s, size_t i, int64_t now_ms,
     struct kl_batch *batch, struct kl_err *err) {
-    struct kl_topic_op *op = &p->ops[i];
+    struct kl_topic_op *op = &p->pending.ops[i];
     struct kl_topic__key key;
     switch (op->kind) {
     case KL_TOPIC_PUBLISH:
@@ -424,22 +453,22 @@ static enum kl_rc apply_op(struct kl_publisher *p, struct kl_topic__state *s, si
         kl_batch_put(batch, KL_CF_LOG, kl_slice(key.data, key.len), op->value);
         return KL_OK;
     default:
-        return kl_topic__put_ack(p->ts, s, op, i + 1 < p->n_ops ? op + 1 : NULL, batch, err);
+        return kl_topic__put_ack(p->ts, s, op, i + 1 < p->pending.n_ops ? op + 1 : NULL, batch, err);
     }
 }
 
 enum kl_rc kl_publish(
     struct kl_publisher *p, const struct kl_change *changes, size_t n, struct kl_batch *batch, struct kl_err *err) {
-    if (p->n_routes == 0 && p->n_ops == 0) {
+    if (p->n_routes == 0 && p->pending.n_ops == 0) {
         return KL_OK;
     }
     int64_t now_ms = kl_clock_wall_ms();
     if (p->n_routes > 0) {
         KL_TRY(publish_rows(p, changes, n, now_ms, batch, err));
     }
-    for (size_t i = 0; i < p->n_ops; i++) {
+    for (size_t i = 0; i < p->pending.n_ops; i++) {
         struct kl_topic__state *s;
-        KL_TRY(touch(p, p->ops[i].topic, &s, err));
+        KL_TRY(touch(p, p->pending.ops[i].topic, &s, err));
         KL_TRY(apply_op(p, s, i, now_ms, batch, err));
     }
     return KL_OK;
@@ -480,26 +509,26 @@ static void make_visible(
 }
 
 /* Releases the topics of a commit, and rolls them back if it has failed. Requires both locks. */
-static void release_topics(struct kl_publisher *p, bool committed) {
-    for (size_t i = 0; i < p->n_touched; i++) {
+static void release_topics(struct pending *x, bool committed) {
+    for (size_t i = 0; i < x->n_touched; i++) {
         if (!committed) {
-            roll_back(p->touched[i]);
+            roll_back(x->touched[i]);
         }
-        kl_topic__state_unref(p->touched[i]);
+        kl_topic__state_unref(x->touched[i]);
     }
-    p->n_touched = 0;
+    x->n_touched = 0;
 }
 
 void kl_publish_end(struct kl_publisher *p, bool committed) {
     if (p->publishing) {
         pthread_mutex_lock(&p->ts->state_lock);
-        for (size_t i = 0; committed && i < p->n_touched; i++) {
-            struct kl_topic__state *s = p->touched[i];
+        for (size_t i = 0; committed && i < p->pending.n_touched; i++) {
+            struct kl_topic__state *s = p->pending.touched[i];
             for (uint32_t k = 0; k < kl_topic__count(s); k++) {
                 make_visible(p->ts, s, kl_topic__at(s, k), kl_topic__log(s, kl_topic__at(s, k)));
             }
         }
-        release_topics(p, committed);
+        release_topics(&p->pending, committed);
         pthread_mutex_unlock(&p->ts->state_lock);
         p->publishing = false;
         pthread_mutex_unlock(&p->ts->publish_lock);
@@ -510,8 +539,8 @@ void kl_publish_end(struct kl_publisher *p, bool committed) {
 /* ---- detached commits ---- */
 
 bool kl_publisher_can_detach(const struct kl_publisher *p) {
-    for (size_t i = 0; i < p->n_ops; i++) {
-        enum kl_topic_op_kind kind = p->ops[i].kind;
+    for (size_t i = 0; i < p->pending.n_ops; i++) {
+        enum kl_topic_op_kind kind = p->pending.ops[i].kind;
         if (kind != KL_TOPIC_PUBLISH && kind != KL_TOPIC_ACK && kind != KL_TOPIC_ACK_UPTO &&
             kind != KL_TOPIC_ACK_CURSOR && kind != KL_TOPIC_KEEP) {
             return false;
@@ -520,7 +549,7 @@ bool kl_publisher_can_detach(const struct kl_publisher *p) {
     return true;
 }
 
-bool kl_publisher_is_idle(const struct kl_publisher *p) { return !p->publishing && p->n_ops == 0; }
+bool kl_publisher_is_idle(const struct kl_publisher *p) { return !p->publishing && p->pending.n_ops == 0; }
 
 struct kl_publication *kl_publish_detach(struct kl_publisher *p) {
     if (!p->publishing) {
@@ -529,8 +558,8 @@ struct kl_publication *kl_publish_detach(struct kl_publisher *p) {
     }
     struct kl_publication *x = kl_xcalloc(1, sizeof(*x));
     pthread_mutex_lock(&p->ts->state_lock);
-    for (size_t i = 0; i < p->n_touched; i++) {
-        struct kl_topic__state *s = p->touched[i];
+    for (size_t i = 0; i < p->pending.n_touched; i++) {
+        struct kl_topic__state *s = p->pending.touched[i];
         for (uint32_t k = 0; k < kl_topic__count(s); k++) {
             struct kl_topic__log *l = kl_topic__log(s, kl_topic__at(s, k));
             if (l->next != l->end) {
@@ -545,16 +574,9 @@ struct kl_publication *kl_publish_detach(struct kl_publisher *p) {
     pthread_mutex_unlock(&p->ts->publish_lock);
 
     /* The operations keep their claims on messages until the commit has ended. */
-    x->taken = (struct kl_publisher){.ts = p->ts,
-        .ops = p->ops,
-        .n_ops = p->n_ops,
-        .texts = p->texts,
-        .touched = p->touched,
-        .n_touched = p->n_touched};
-    p->ops = NULL;
-    p->touched = NULL;
-    p->n_ops = p->cap_ops = p->n_touched = p->cap_touched = 0;
-    kl_arena_init(&p->texts, x->taken.texts.limit);
+    x->ts = p->ts;
+    x->pending = p->pending;
+    pending_init(&p->pending);
     return x;
 }
 
@@ -562,20 +584,17 @@ void kl_publication_end(struct kl_publication *x, bool committed) {
     if (x == NULL) {
         return;
     }
-    struct kl_topic_log *ts = x->taken.ts;
+    struct kl_topic_log *ts = x->ts;
     pthread_mutex_lock(&ts->publish_lock);
     pthread_mutex_lock(&ts->state_lock);
     for (size_t i = 0; committed && i < x->n_ends; i++) {
         make_visible(ts, x->ends[i].state, x->ends[i].partition, &x->ends[i].log);
     }
-    release_topics(&x->taken, committed);
+    release_topics(&x->pending, committed);
     pthread_mutex_unlock(&ts->state_lock);
     pthread_mutex_unlock(&ts->publish_lock);
 
-    kl_publisher_truncate(&x->taken, 0);
-    kl_arena_deinit(&x->taken.texts);
-    free(x->taken.ops);
-    free(x->taken.touched);
+    pending_deinit(&x->pending, ts);
     free(x->ends);
     free(x);
 }
@@ -584,41 +603,29 @@ void kl_publication_end(struct kl_publication *x, bool committed) {
 
 enum kl_rc kl_publisher_add(struct kl_publisher *p, const struct kl_topic_op *src, struct kl_err *err) {
     struct kl_topic_op op = *src;
-    op.key = src->key.ptr ? kl_arena_dup(&p->texts, src->key) : KL_SLICE_NONE;
-    op.value = kl_arena_dup(&p->texts, src->value);
-    op.group = kl_arena_dup(&p->texts, src->group);
-    op.user = kl_arena_dup(&p->texts, src->user);
-    op.types = src->types.len > 0 ? kl_arena_dup(&p->texts, src->types) : KL_S("");
-    op.origin = src->origin.len > 0 ? kl_arena_dup(&p->texts, src->origin) : KL_S("");
+    op.key = src->key.ptr ? kl_arena_dup(&p->pending.texts, src->key) : KL_SLICE_NONE;
+    op.value = kl_arena_dup(&p->pending.texts, src->value);
+    op.group = kl_arena_dup(&p->pending.texts, src->group);
+    op.user = kl_arena_dup(&p->pending.texts, src->user);
+    op.types = src->types.len > 0 ? kl_arena_dup(&p->pending.texts, src->types) : KL_S("");
+    op.origin = src->origin.len > 0 ? kl_arena_dup(&p->pending.texts, src->origin) : KL_S("");
     if (!op.origin.ptr || !op.types.ptr || !op.value.ptr || !op.group.ptr || !op.user.ptr ||
         (src->key.ptr && !op.key.ptr)) {
         return kl_fail(err, KL_E_TOO_LARGE, "the messages exceed the size limit of one commit");
     }
     kl_topic_ref(op.topic);
-    KL_GROW(p->ops, p->cap_ops, p->n_ops + 1);
-    p->ops[p->n_ops++] = op;
+    KL_GROW(p->pending.ops, p->pending.cap_ops, p->pending.n_ops + 1);
+    p->pending.ops[p->pending.n_ops++] = op;
     return KL_OK;
 }
 
-size_t kl_publisher_count(const struct kl_publisher *p) { return p->n_ops; }
+size_t kl_publisher_count(const struct kl_publisher *p) { return p->pending.n_ops; }
 
-size_t kl_publisher_bytes(const struct kl_publisher *p) { return p->texts.used; }
+size_t kl_publisher_bytes(const struct kl_publisher *p) { return p->pending.texts.used; }
 
-void kl_publisher_truncate(struct kl_publisher *p, size_t n) {
-    KL_ASSERT(n <= p->n_ops);
-    while (p->n_ops > n) {
-        const struct kl_topic_op *op = &p->ops[--p->n_ops];
-        if (op->claimed) {
-            kl_topic__unclaim(p->ts, op);
-        }
-        kl_topic_unref(op->topic);
-    }
-    if (n == 0) {
-        kl_arena_reset(&p->texts);
-    }
-}
+void kl_publisher_truncate(struct kl_publisher *p, size_t n) { pending_truncate(&p->pending, p->ts, n); }
 
 const struct kl_topic_op *kl_publisher_op(const struct kl_publisher *p, size_t i) {
-    KL_ASSERT(i < p->n_ops);
-    return &p->ops[i];
+    KL_ASSERT(i < p->pending.n_ops);
+    return &p->pending.ops[i];
 }
