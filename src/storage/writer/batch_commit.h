@@ -1,0 +1,15 @@
+/* The functions of batch_commit.c that only writer.c uses. writer.h declares the others. */
+#ifndef KL_STORAGE_WRITER_BATCH_COMMIT_H
+#define KL_STORAGE_WRITER_BATCH_COMMIT_H
+
+#include "storage/writer/writer.h"
+
+/* Ends the pipelined batches that are due (kl__pipeline_must_pop). The current batch must be empty. */
+void kl__writer_end_due_commits(struct kl__writer *w);
+/* Finishes the batch's commands, except those that still wait for work caused by the commit (n_holds). Posts one list
+ * per event loop, so that many clients cost only one lock and one wakeup. */
+void kl__finish_commands(struct kl__cmd *c);
+/* Wakes the thread that waits for a kl__awaited. This is the `finish` callback of such a command. */
+void kl__awaited_finish(struct kl_task *t);
+
+#endif
