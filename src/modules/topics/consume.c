@@ -103,8 +103,12 @@ static enum kl_rc apply_commit(struct kl__cmd *c, struct kl__writer *w, struct k
 void kl__topic_commit_init(struct kl__topic_commit *x, struct kl_engine_loop *l, const struct kl_topic_op *ops,
     size_t n, void (*finish)(struct kl_task *t)) {
     *x = (struct kl__topic_commit){.ops = ops, .n = n};
-    x->cmd = (struct kl__cmd){
-        .engine = l->engine, .loop = l->loop, .shard = KL_SHARD_META, .apply = apply_commit, .finish = finish};
+    x->cmd = (struct kl__cmd){.engine = l->engine,
+        .loop = l->loop,
+        .shard = KL_SHARD_META,
+        .apply = apply_commit,
+        .finish = finish,
+        .reads_batch = true};
 }
 
 /* A command that commits topic operations while the caller waits. */
@@ -126,6 +130,7 @@ static enum kl_rc commit_ops(void *ctx, const struct kl_topic_op *ops, size_t n,
         return KL_OK;
     }
     kl__awaited_init(&x.wait, ctx, KL_SHARD_META, apply_awaited);
+    x.wait.cmd.reads_batch = true;
     return kl__awaited_end(&x.wait, kl__cmd_post(&x.wait.cmd), err);
 }
 

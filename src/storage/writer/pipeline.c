@@ -103,9 +103,12 @@ static void swap_batch(struct kl__writer *w, struct slot *s) {
 /* ---- adding a batch ---- */
 
 bool kl__pipeline_accepts(const struct kl__writer *w) {
-    /* Records of the metadata shard, such as users and the shard map, take effect in memory only with their commit. */
+    /* Records of the metadata shard, such as users and the shard map, take effect in memory only with their commit.
+     * The shard is also dirty after PUBLISH or ACK, whose operations are still in the publisher. */
     struct kl_engine *e = w->engine;
-    if (e->cluster == NULL || e->follows || e->shards[KL_SHARD_META].dirty || !kl_publisher_can_detach(w->publisher)) {
+    if (e->cluster == NULL || e->follows ||
+        kl_batch_count(e->shards[KL_SHARD_META].batch) > w->pipeline->n_proposed[KL_SHARD_META] ||
+        !kl_publisher_can_detach(w->publisher)) {
         return false;
     }
 
