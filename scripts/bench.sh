@@ -24,8 +24,8 @@ cluster)
         bench/run.sh cluster "${arguments[@]}"
     fi
     ;;
-all_users | applications | backup | chat | checkpoints | connections | encryption | groups | history | locks | \
-    memory | million | overheads | pgwire | policies | python | standing | topics | triggers | writes)
+all_users | applications | backup | chat | checkpoints | connections | encryption | groups | history | joins | locks | \
+    memory | million | overheads | pgwire | policies | python | queue | standing | topics | triggers | writes)
     prepare && tsx "bench/features/$name.ts" "${arguments[@]}"
     ;;
 connectors) prepare kafka && tsx bench/features/connectors.ts "${arguments[@]}" ;;
@@ -34,8 +34,9 @@ search) prepare && for part in search search_filtered search_text; do tsx "bench
 queries) prepare prisma && tsx bench/queries/main.ts "${arguments[@]}" ;;
 *)
     echo "unknown benchmark \"$name\": the names are sql, live, cold, all_users, applications, backup, chat," \
-        "checkpoints, cluster, connections, connectors, encryption, groups, history, locks, memory, million," \
-        "overheads, pgwire, policies, python, queries, search, standing, streams, topics, triggers and writes" >&2
+        "checkpoints, cluster, connections, connectors, encryption, groups, history, joins, locks, memory, million," \
+        "overheads, pgwire, policies, python, queries, queue, search, standing, streams, topics, triggers" \
+        "and writes" >&2
     exit 2
     ;;
 esac
