@@ -1,9 +1,12 @@
 /* Rewrites a query into an equivalent one that is cheaper to run. */
 #include "sql/bind/query.h"
+#include "sql/bind/bind_group.h"
 #include "sql/exec/stages.h"
+#include "sql/expr/condition_order.h"
 #include "sql/expr/slots.h"
 
 #define PROPAGATED_MAX 16
+#define OR_NODES_MAX 256  /* no conditions are derived from a larger OR */
 #define CONDITIONS_MAX 64 /* equalities are propagated only in a WHERE clause with at most this many conditions */
 
 static bool is_same(const struct kl_expr *a, const struct kl_expr *b) {
@@ -175,6 +178,81 @@ static enum kl_rc propagate_equalities(struct kl_planner *p, struct kl_query_blo
     return KL_OK;
 }
 
+/* ---- deriving conditions from an OR over several relations ---- */
+
+static bool has_condition(struct kl_conditions c, const struct kl_expr *e) {
+    bool has = false;
+    for (size_t i = 0; !has && i < c.n; i++) {
+        has = kl_sql__same_expr(c.list[i].expr, e);
+    }
+    return has;
+}
+
+/* Adds the OR of the arms' tests of relation r, if every arm has one that WHERE lacks. */
+static enum kl_rc restrict_relation(struct kl_planner *p, struct kl_query_block *q, const struct kl_relation *r,
+    const struct kl_conditions *arms, size_t n_arms) {
+    struct kl_expr *restrictions[OR_NODES_MAX], *tests[OR_NODES_MAX], *any;
+    KL_ASSERT(n_arms <= KL_LEN(restrictions));
+    for (size_t a = 0; a < n_arms; a++) {
+        size_t n = 0;
+        for (size_t i = 0; i < arms[a].n && n < KL_LEN(tests); i++) {
+            const struct kl_condition *c = &arms[a].list[i];
+            if (c->reads == r->provides && kl_expr_is_plain_test(c->expr) && !has_condition(q->where, c->expr)) {
+                tests[n++] = c->expr;
+            }
+        }
+        if (n == 0) {
+            return KL_OK;
+        }
+        KL_TRY(kl_sql__combine_conditions(p->eb, KL_EXPR_AND, tests, n, &restrictions[a], p->err));
+    }
+    KL_TRY(kl_sql__combine_conditions(p->eb, KL_EXPR_OR, restrictions, n_arms, &any, p->err));
+    return has_condition(q->where, any) ? KL_OK : kl_conditions__add(p, &q->where, any);
+}
+
+/* Adds the tests that all arms of an OR share, and its restrictions of single relations. For example, `(a.k = b.k AND
+ * a.x = 1) OR (a.k = b.k AND a.x = 2)` implies `a.k = b.k` and `a.x = 1 OR a.x = 2`. Only tests that cannot fail are
+ * copied, because they are separated from the conditions that may protect them. */
+static enum kl_rc derive_from_or(struct kl_planner *p, struct kl_query_block *q, const struct kl_expr *e) {
+    struct kl_conditions *arms = KL_ARENA_ARRAY(&p->scratch, struct kl_conditions, e->n_args);
+    if (arms == NULL) {
+        return kl_sql__no_memory(p->err);
+    }
+    KL_TRY(kl_planner__charge(p, e->size));
+    for (uint32_t a = 0; a < e->n_args; a++) {
+        KL_TRY(kl_conditions__add(p, &arms[a], e->args[a]));
+    }
+
+    for (size_t i = 0; i < arms[0].n; i++) {
+        const struct kl_expr *test = arms[0].list[i].expr;
+        bool is_shared = kl_expr_is_plain_test(test) && !has_condition(q->where, test);
+        for (uint32_t a = 1; is_shared && a < e->n_args; a++) {
+            is_shared = has_condition(arms[a], test);
+        }
+        if (is_shared) {
+            KL_TRY(kl_conditions__add(p, &q->where, test));
+        }
+    }
+    for (size_t i = 0; i < q->n_relations; i++) {
+        KL_TRY(restrict_relation(p, q, q->relations[i], arms, e->n_args));
+    }
+    return KL_OK;
+}
+
+static enum kl_rc derive_from_ors(struct kl_planner *p, struct kl_query_block *q) {
+    const struct kl_conditions written = q->where;
+    for (size_t i = 0; q->n_relations > 1 && q->where.n <= CONDITIONS_MAX && i < written.n; i++) {
+        const struct kl_expr *e = written.list[i].expr;
+        kl_relation_set reads = written.list[i].reads & q->provides;
+        bool reads_several = (reads & (reads - 1)) != 0;
+        if (reads_several && e->kind == KL_EXPR_KIND_LOGIC && e->op == KL_EXPR_OR && e->size <= OR_NODES_MAX &&
+            !kl_expr_volatile(e)) {
+            KL_TRY(derive_from_or(p, q, e));
+        }
+    }
+    return KL_OK;
+}
+
 /* ---- applying ORDER BY and LIMIT before work that filters no rows ---- */
 
 static bool preserves_rows(const struct kl_query_block *q, const struct kl_relation *r) {
@@ -233,6 +311,7 @@ static enum kl_rc limit_first(struct kl_planner *p, struct kl_query_block *q) {
 
 enum kl_rc kl_sql__simplify_conditions(struct kl_planner *p, struct kl_query_block *q) {
     KL_TRY(reduce_left_joins(p, q));
+    KL_TRY(derive_from_ors(p, q));
     return propagate_equalities(p, q);
 }
 

@@ -3,12 +3,12 @@
 #include "sql/expr/condition_order.h"
 #include "sql/expr/node.h"
 
-static bool is_plain(const struct kl_expr *e) {
+bool kl_expr_is_plain_test(const struct kl_expr *e) {
     bool is = e->kind == KL_EXPR_KIND_CONST || e->kind == KL_EXPR_KIND_PARAM || e->kind == KL_EXPR_KIND_SLOT ||
               e->kind == KL_EXPR_KIND_CMP || e->kind == KL_EXPR_KIND_IS || e->kind == KL_EXPR_KIND_IN ||
               e->kind == KL_EXPR_KIND_BETWEEN || e->kind == KL_EXPR_KIND_LOGIC;
     for (uint32_t i = 0; is && i < e->n_args; i++) {
-        is = is_plain(e->args[i]);
+        is = kl_expr_is_plain_test(e->args[i]);
     }
     return is;
 }
@@ -20,7 +20,7 @@ void kl_expr_order_conditions(struct kl_expr *condition, bool (*may_write)(const
     struct kl_expr **parts = condition->args;
     for (uint32_t i = 0, n_plain = 0; i < condition->n_args; i++) {
         struct kl_expr *part = parts[i];
-        if (is_plain(part)) {
+        if (kl_expr_is_plain_test(part)) {
             memmove(parts + n_plain + 1, parts + n_plain, (i - n_plain) * sizeof(*parts));
             parts[n_plain++] = part;
         } else {
