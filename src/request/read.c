@@ -281,15 +281,15 @@ static enum kl_rc run_select(
 }
 
 /* Counts the rows on an access path from its index entries alone. Returns false if no count is available. */
-static bool count_path(
-    struct kl__run *r, struct kl_table *t, const struct kl_access_path *path, struct kl_eval *ev, uint64_t *ret) {
+static bool count_path(struct kl__run *r, struct kl_table *t, const struct kl_access_path *path, struct kl_eval *ev,
+    uint64_t store_max, uint64_t *ret) {
     struct kl_scan scan = {.table = t, .user = r->ctx.session->user, .arena = ev->arena, .bypass_policies = true};
     if (t->id >= KL_ROWS_TABLE_BASE || !kl_table_is_stored(t) || !kl_access_reads_entries(path)) {
         return false;
     }
     set_scan_snapshot(r, t, &scan);
     scan.plan_checked = true;
-    return kl__path_rows(r->engine, &scan, path, ev, ret);
+    return kl__path_rows(r->engine, &scan, path, ev, store_max, ret);
 }
 
 static enum kl_rc run_steps(

@@ -6,10 +6,12 @@
  * another thread or executor. Rows are buffered in the meantime, so that none is sent twice. */
 #include "request/read_join.h"
 #include "base/steps_scope.h"
+#include "sql/plan/hidden_rows.h"
 
 #include <stdlib.h>
 
 #define BUFFER_BYTES ((size_t)4 << 20)
+#define TRIAL_COST 2000 /* budget of each join order that a deterministic plan tries */
 
 /* The statistics that a deterministic plan (sql/plan/hidden_rows.h) assumes for every stored table. */
 #define ASSUMED_SHARED_ROWS 20000
@@ -66,9 +68,10 @@ static bool count_step(struct kl_opener *o, const struct kl_step *step, const st
     struct kl_eval *ev, uint64_t *ret) {
     const struct tables *t = KL_CONTAINER_OF(o, struct tables, opener);
     KL_ASSERT(!t->joins->is_deterministic);
+    uint64_t store_max = KL_MAX(kl__run_thread(t->run) == KL_THREAD_LOOP ? 0 : o->count_limit, KL_COUNTED_ENTRIES);
     /* Counting evaluates the access path's key values, which may be subqueries, and each join order has its own copy of
      * those. Do not count if the plan uses a sequence, because the extra evaluation could advance it. */
-    return !(t->in->plan->uses & KL_USES_SEQUENCE) && t->in->count(t->run, step->table, path, ev, ret);
+    return !(t->in->plan->uses & KL_USES_SEQUENCE) && t->in->count(t->run, step->table, path, ev, store_max, ret);
 }
 
 /* ---- buffered rows ---- */
@@ -167,6 +170,57 @@ static uint64_t randomize_budget(const struct kl_eval *ev, uint64_t most) {
     return most != UINT64_MAX && kl_eval_pick(ev, 4, 1) == 0 ? (uint64_t)1 << kl_eval_pick(ev, 14, 0) : most;
 }
 
+/* Returns true if a join order of three or more tables starts with a filtered one, and scans no table with hidden rows.
+ * A budget would not limit such a scan. */
+static bool deserves_trial(const struct kl_select *order) {
+    bool does = order->n_steps > 2 && order->steps->on != NULL;
+    for (size_t i = 0; does && i < order->n_steps; i++) {
+        const struct kl_step *s = &order->steps[i];
+        does = s->table != NULL && s->path->nearest == NULL &&
+               (!kl_policy_filter_depends_on_row(s->policy_filter) ||
+                   (s->path->score >= KL_SCORE_RANGE && !kl_access_is_policy_set(s->path)));
+    }
+    return does;
+}
+
+/* Returns the first order from `order` on, other than `guessed`, that deserves a trial, or NULL. */
+static const struct kl_select *next_trial(const struct kl_select *order, const struct kl_select *guessed) {
+    if (guessed->n_steps > 0 && guessed->steps->table != NULL && guessed->steps->path->nearest != NULL) {
+        return NULL; /* a vector search is too expensive to repeat */
+    }
+    while (order != NULL && (order == guessed || !deserves_trial(order))) {
+        order = order->alternative;
+    }
+    return order;
+}
+
+/* Finds a selective table for a deterministic plan, which must not count index entries. Runs the guessed order and then
+ * the others with a small budget, which only visible rows consume. Sets *ret_exceeded if they all cost more, and then
+ * resets ev->joins, because an interrupted order cannot run again. */
+static enum kl_rc try_orders(
+    struct tables *t, const struct kl_select *guessed, struct kl_eval *ev, bool *ret_exceeded, struct kl_err *err) {
+    struct kl_budget *budget = ev->budget;
+    uint64_t most = budget->limit;
+    *ret_exceeded = false;
+    for (const struct kl_select *order = guessed; order != NULL;) {
+        budget->limit = KL_MIN(most, budget->spent + randomize_budget(ev, TRIAL_COST));
+        enum kl_rc rc = run_buffered(t->run, order, NULL, t->in->sink, ev, err);
+        /* Hidden rows count toward the limits of the thread, so those must not change the join order. */
+        if ((rc != KL_E_COSTLY && rc != KL_E_NEEDS_POOL) || budget->spent <= budget->limit || budget->spent > most) {
+            return rc;
+        }
+        kl_err_clear(err);
+        order = next_trial(order == guessed ? t->in->plan->select : order->alternative, guessed);
+    }
+
+    *ret_exceeded = true;
+    budget->limit = most;
+    kl_joins_deinit(ev->joins);
+    KL_TRY(kl_joins_init(ev->joins, t->in->plan, &t->opener, t->run->ctx.charge, err));
+    ev->joins->is_timed = t->run->analysis != NULL;
+    return KL_OK;
+}
+
 /* Runs the most promising join order. If that exceeds its share of the cost budget, runs the order that is cheapest
  * without an early stop by LIMIT. Returns KL_E_COSTLY if the estimated or actual cost exceeds the statement's
  * budget. */
@@ -190,7 +244,16 @@ static enum kl_rc run_orders(struct tables *t, struct kl_eval *ev, struct kl_err
     if (kl_eval_pick(ev, 8, is_deterministic || best.best_case <= (double)most) == 0 && most != UINT64_MAX) {
         return KL_E_COSTLY;
     }
-    if (best.select != safe.select && safe.worst_case < (double)most && !(in->plan->uses & KL_USES_SEQUENCE)) {
+    bool may_restart = !(in->plan->uses & KL_USES_SEQUENCE);
+    if (is_deterministic && may_restart && !(in->plan->uses & KL_USES_LOCKS) && next_trial(sel, best.select) != NULL) {
+        bool exceeded;
+        KL_TRY(try_orders(t, best.select, ev, &exceeded, err));
+        if (!exceeded) {
+            return KL_OK;
+        }
+        kl_joins_estimate_cost(sel, ev, &best, &safe);
+    }
+    if (best.select != safe.select && safe.worst_case < (double)most && may_restart) {
         uint64_t trial = budget->spent + randomize_budget(ev, (uint64_t)safe.worst_case + KL_COST_STORED_LOOKUP);
         budget->limit = KL_MIN(most, trial);
         enum kl_rc rc = run_buffered(r, best.select, NULL, in->sink, ev, err);
@@ -209,7 +272,7 @@ static enum kl_rc run_orders(struct tables *t, struct kl_eval *ev, struct kl_err
 enum kl_rc kl__read_steps(struct kl__run *r, const struct kl__steps_read *in, struct kl_eval *ev, struct kl_err *err) {
     struct kl_joins joins;
     struct tables tables = {
-        .opener = {open_step, step_costs, size_step, count_step}, .run = r, .in = in, .joins = &joins};
+        .opener = {open_step, step_costs, size_step, count_step, 0}, .run = r, .in = in, .joins = &joins};
     struct kl_budget budget = {0};
     enum kl_rc rc = kl_joins_init(&joins, in->plan, &tables.opener, r->ctx.charge, err);
     joins.is_timed = r->analysis != NULL;
@@ -235,7 +298,7 @@ enum kl_rc kl__with_steps(struct kl__run *r, const struct kl__steps_read *in, st
     void *ctx, struct kl_err *err) {
     struct kl_joins joins;
     struct tables tables = {
-        .opener = {open_step, step_costs, size_step, count_step}, .run = r, .in = in, .joins = &joins};
+        .opener = {open_step, step_costs, size_step, count_step, 0}, .run = r, .in = in, .joins = &joins};
     struct kl_budget budget = {.limit = UINT64_MAX};
     enum kl_rc rc = kl_joins_init(&joins, in->plan, &tables.opener, r->ctx.charge, err);
     if (rc == KL_OK) {

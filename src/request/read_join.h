@@ -41,9 +41,9 @@ struct kl__analysis {
 typedef enum kl_rc kl__open_fn(struct kl__run *r, struct kl_table *t, const struct kl_access_path *path,
     struct kl_scan *scan, struct kl_eval *ev, struct kl_source **ret, struct kl_err *err);
 /* Callback that estimates the number of rows on an access path, like kl_opener.count. Returns false if there is no
- * estimate. */
-typedef bool kl__count_fn(
-    struct kl__run *r, struct kl_table *t, const struct kl_access_path *path, struct kl_eval *ev, uint64_t *ret);
+ * estimate, as for store_max or more uncached entries. */
+typedef bool kl__count_fn(struct kl__run *r, struct kl_table *t, const struct kl_access_path *path, struct kl_eval *ev,
+    uint64_t store_max, uint64_t *ret);
 struct kl__steps_read {
     const struct kl_plan *plan;
     kl__open_fn *open;

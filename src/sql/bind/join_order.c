@@ -2,15 +2,18 @@
  *
  * Each relation that does not depend on another one is tried as the first. The order is then extended greedily with the
  * relation that has the most selective access. Plans are shared among users, so no row counts are available here, and
- * costs are estimated from keys and indexes alone. The costs only select a few candidate orders; the engine chooses
- * among those at run time by counting rows. */
+ * costs are estimated from keys and indexes alone. The costs only rank the candidate orders; the engine chooses among
+ * those at run time by counting rows (ADR 133). */
 #include "sql/bind/query.h"
+#include "sql/bind/table_expressions.h"
 #include "sql/func/in_array.h"
 #include "catalog/index.h"
 #include "catalog/pg_relations.h"
 #include "sql/bind/access_nearest.h"
 
 #define FACTS_MAX 64
+#define LIKELY_ORDERS 3
+#define ORDERS_MAX 20
 #define LARGE_JOIN 16 /* in a join of more relations, only the most selective ones are tried as the first */
 
 /* Estimated number of rows that one lookup in a relation returns, by enum kl_reach. */
@@ -26,8 +29,11 @@ struct facts {
     struct kl_planner *planner;
     const struct kl_relation *relation;
     kl_relation_set unknown;
+    struct kl_conditions conditions;
+    const struct kl_table_expressions *indexed; /* NULL unless the relation has a partial or expression index */
+    struct kl_index_matcher matcher;
     struct fact {
-        unsigned column;
+        unsigned column; /* see key_part */
         /* KL_REACH_ONE for an exact equality, KL_REACH_FEW for an equality that several column values may satisfy, and
          * otherwise KL_REACH_RANGE */
         enum kl_reach reach;
@@ -36,6 +42,22 @@ struct facts {
     bool is_joined; /* true if an equality connects this relation with another one */
 };
 
+/* Returns the column that e reads, the number of the index expression that equals e (struct kl_bound_index), or -1. */
+static int key_part(const struct facts *f, const struct kl_expr *e) {
+    if (e->kind == KL_EXPR_KIND_SLOT) {
+        unsigned column = kl_variable_column(e->index);
+        /* System columns have the same numbers as index expressions. */
+        bool is_system = f->indexed != NULL && column >= f->relation->table->n_cols;
+        return kl_variable_is_of(e->index, f->relation->provides) && !is_system ? (int)column : -1;
+    }
+    for (size_t i = 0; f->indexed != NULL && i < f->indexed->n_keys; i++) {
+        if (kl_sql__matches_indexed(&f->matcher, e, f->indexed->keys[i])) {
+            return (int)(f->relation->table->n_cols + i);
+        }
+    }
+    return -1;
+}
+
 /* Records a comparison of a column with a value, if the value is known before the relation is read. */
 static void add_fact(struct facts *f, const struct kl_expr *column, const struct kl_expr *value, bool is_equal) {
     kl_relation_set reads = kl_sql__reads(f->planner, value);
@@ -43,14 +65,14 @@ static void add_fact(struct facts *f, const struct kl_expr *column, const struct
         return;
     }
     f->is_joined |= is_equal && reads != 0 && kl_sql__reads(f->planner, column) & f->relation->provides;
-    if (column->kind == KL_EXPR_KIND_SLOT && kl_variable_is_of(column->index, f->relation->provides) &&
-        f->n < FACTS_MAX) {
+    int part = key_part(f, column);
+    if (part >= 0 && f->n < FACTS_MAX) {
         bool is_exact = kl_sql__compares_exactly(column->type, value->type);
         enum kl_reach reach = KL_REACH_RANGE;
         if (is_equal) {
             reach = is_exact ? KL_REACH_ONE : KL_REACH_FEW;
         }
-        f->list[f->n++] = (struct fact){kl_variable_column(column->index), reach};
+        f->list[f->n++] = (struct fact){(unsigned)part, reach};
     }
 }
 
@@ -65,7 +87,19 @@ static void add_facts(struct facts *f, const struct kl_expr *e) {
     }
 }
 
+/* Collects the restrictions that the conditions place on the relation's columns and index expressions. */
 static void find_facts(struct facts *f, struct kl_conditions c) {
+    const struct kl_table *t = f->relation->table;
+    for (size_t i = 0; t != NULL && t->per_user == NULL && i < t->n_indexes; i++) {
+        if (kl_index_is_computed(&t->indexes[i])) {
+            struct kl_err ignored = {0}; /* the choice of the access path reports the error */
+            (void)kl_sql_table_expressions(t, &f->indexed, &ignored);
+            f->matcher = (struct kl_index_matcher){.first = kl_variable(f->relation->number, 0), .n_slots = t->n_cols};
+            break;
+        }
+    }
+
+    f->conditions = c;
     f->planner->work += c.n;
     for (size_t i = 0; i < c.n; i++) {
         if (c.list[i].reads & f->relation->provides) {
@@ -89,11 +123,35 @@ struct entries {
     bool unique;
 };
 
-static struct entries nth_entries(const struct kl_table *t, size_t i) {
+/* Returns true if the conditions imply the predicate of a partial index. */
+static bool implies(const struct facts *f, const struct kl_expr *predicate) {
+    if (predicate->kind == KL_EXPR_KIND_LOGIC && predicate->op == KL_EXPR_AND) {
+        bool all = true;
+        for (uint32_t i = 0; all && i < predicate->n_args; i++) {
+            all = implies(f, predicate->args[i]);
+        }
+        return all;
+    }
+    for (size_t i = 0; i < f->conditions.n; i++) {
+        const struct kl_condition *c = &f->conditions.list[i];
+        if ((c->reads & f->unknown) == f->relation->provides && kl_sql__implies(&f->matcher, c->expr, predicate)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static struct entries nth_entries(const struct facts *f, size_t i) {
+    const struct kl_table *t = f->relation->table;
     const struct kl_index *x = i > 0 ? &t->indexes[i - 1] : NULL;
     if (!kl_table_is_stored(t) || t->per_user != NULL ||
-        (x != NULL && (x->state != KL_INDEX_READY || x->method != KL_INDEX_BTREE || kl_index_is_computed(x)))) {
+        (x != NULL && (x->state != KL_INDEX_READY || x->method != KL_INDEX_BTREE))) {
         return (struct entries){0};
+    }
+    if (x != NULL && kl_index_is_computed(x)) {
+        const struct kl_bound_index *bound = f->indexed != NULL ? &f->indexed->indexes[i - 1] : NULL;
+        bool applies = bound != NULL && (bound->predicate == NULL || implies(f, bound->predicate));
+        return applies ? (struct entries){bound->cols, x->n_cols, x->unique} : (struct entries){0};
     }
     return x != NULL ? (struct entries){x->cols, x->n_cols, x->unique} : (struct entries){t->pk, t->n_pk, true};
 }
@@ -102,7 +160,7 @@ static struct entries nth_entries(const struct kl_table *t, size_t i) {
 static enum kl_reach reach_table(const struct facts *f) {
     enum kl_reach best = KL_REACH_ALL;
     for (size_t i = 0; i <= f->relation->table->n_indexes; i++) {
-        struct entries e = nth_entries(f->relation->table, i);
+        struct entries e = nth_entries(f, i);
         /* with AS OF, a unique index may be newer than the rows that are read */
         bool is_one = e.unique && e.n > 0 && (i == 0 || !f->planner->top->ctx->as_of);
         for (size_t k = 0; k < e.n; k++) {
@@ -206,7 +264,10 @@ static bool has_order(struct kl_planner *p, const struct kl_query_block *q, cons
     /* true if the sort key is _seq, which follows the declared columns */
     bool has = kl_variable_column(key->index) == r->table->n_cols;
     for (size_t i = 0; !has && i <= r->table->n_indexes; i++) {
-        struct entries e = nth_entries(r->table, i);
+        if (i > 0 && kl_index_has_expressions(&r->table->indexes[i - 1])) {
+            continue;
+        }
+        struct entries e = nth_entries(&f, i);
         for (size_t k = 0; !has && k < e.n && (k == 0 || best_fact(&f, e.cols[k - 1]) <= KL_REACH_FEW); k++) {
             has = e.cols[k] == kl_variable_column(key->index);
         }
@@ -286,6 +347,7 @@ static enum kl_rc order_from(
         ret->has_product |= i > 0 && reach == KL_REACH_ALL;
         ret->query.relations[i] = r;
         unknown &= ~r->provides;
+        ret->late |= r->table != NULL && reach != KL_REACH_ONE ? unknown : 0;
     }
     return KL_OK;
 }
@@ -293,38 +355,48 @@ static enum kl_rc order_from(
 /* ---- choosing among join orders ---- */
 
 struct starts {
-    struct kl_join_order *best; /* the cheapest join orders found so far, sorted by cost */
+    const struct kl_join_order *best[ORDERS_MAX + 1]; /* the cheapest join orders found so far, sorted by cost */
     size_t n;
 };
 
 /* Builds the join order that starts with r, and inserts it into `s` if it is valid and among the cheapest. */
 static enum kl_rc try_start(
     struct kl_planner *p, const struct kl_query_block *q, const struct kl_relation *r, struct starts *s) {
-    struct kl_join_order order;
-    enum kl_rc rc = can_be_read(q, r, q->provides) ? order_from(p, q, r, &order) : KL_E_DECLINED;
+    if (!can_be_read(q, r, q->provides)) {
+        return KL_OK;
+    }
+    struct kl_join_order *order = KL_ARENA_NEW(&p->scratch, struct kl_join_order);
+    if (order == NULL) {
+        return kl_sql__no_memory(p->err);
+    }
+    enum kl_rc rc = order_from(p, q, r, order);
     if (rc != KL_OK) {
         return rc == KL_E_DECLINED ? KL_OK : rc;
     }
+
     size_t at = s->n;
-    for (; at > 0 && order.cost < s->best[at - 1].cost; at--) {
-        if (at < KL_JOIN_ORDERS_MAX) {
-            s->best[at] = s->best[at - 1];
-        }
+    for (; at > 0 && order->cost < s->best[at - 1]->cost; at--) {
+        s->best[at] = s->best[at - 1];
     }
-    if (at < KL_JOIN_ORDERS_MAX) {
-        s->best[at] = order;
-        s->n = KL_MIN(s->n + 1, (size_t)KL_JOIN_ORDERS_MAX);
-    }
+    s->best[at] = order;
+    s->n = KL_MIN(s->n + 1, (size_t)ORDERS_MAX);
     return KL_OK;
+}
+
+/* Returns true if a condition reads r and no other relation of q. */
+static bool is_filtered(const struct kl_query_block *q, const struct kl_relation *r) {
+    return count_decided(q, r, q->provides) > 0;
 }
 
 /* Tries the join orders that start with a relation that is not outer-joined. */
 static enum kl_rc try_inner_relations(struct kl_planner *p, const struct kl_query_block *q, struct starts *s) {
     bool is_large = q->n_relations > LARGE_JOIN;
     for (enum kl_reach reach = is_large ? KL_REACH_ONE : KL_REACH_ALL; reach <= KL_REACH_ALL; reach++) {
-        for (size_t i = 0; i < q->n_relations && !(is_large && s->n == KL_JOIN_ORDERS_MAX); i++) {
+        for (size_t i = 0; i < q->n_relations && (s->n + 1) * q->n_relations <= KL_PLAN_STEPS_MAX; i++) {
             const struct kl_relation *r = q->relations[i];
-            if (!kl_query__is_left(q, r) && (!is_large || kl_sql__reach(p, r, q->where, q->provides) == reach)) {
+            bool is_next = !is_large || ((s->n < LIKELY_ORDERS || is_filtered(q, r)) &&
+                                            kl_sql__reach(p, r, q->where, q->provides) == reach);
+            if (is_next && !kl_query__is_left(q, r)) {
                 KL_TRY(try_start(p, q, r, s));
             }
         }
@@ -366,9 +438,14 @@ static bool may_win(const struct kl_join_order *o, const struct kl_join_order *b
     return !runs_often || best->start > KL_REACH_FEW || o->start <= KL_REACH_FEW;
 }
 
-enum kl_rc kl_sql__order_joins(
-    struct kl_planner *p, const struct kl_query_block *q, struct kl_join_order *ret, size_t *ret_n) {
-    struct starts s = {.best = ret};
+/* Returns true if o is worth a spare order because the best order applies the conditions of o's first relation late. */
+static bool filters_sooner(const struct kl_join_order *o, const struct kl_join_order *best) {
+    const struct kl_relation *first = o->query.relations[0];
+    return first->provides & best->late && is_filtered(&o->query, first) && (best->has_product || !o->has_product);
+}
+
+enum kl_rc kl_sql__order_joins(struct kl_planner *p, const struct kl_query_block *q, struct kl_join_orders *ret) {
+    struct starts s = {0};
     kl_relation_set needs;
     KL_TRY(try_inner_relations(p, q, &s));
     for (size_t i = 0; s.n == 0 && i < q->n_relations; i++) {
@@ -380,17 +457,41 @@ enum kl_rc kl_sql__order_joins(
         KL_TRY(try_reversed(p, q, i, &s));
     }
     if (s.n == 0) {
-        ret[s.n++] = (struct kl_join_order){.query = *q, .start = KL_REACH_ONE};
         if (q->n_relations != 0) {
             return kl_planner__decline(p, "this LATERAL");
         }
+        struct kl_join_order *empty = KL_ARENA_NEW(&p->scratch, struct kl_join_order);
+        if (empty == NULL) {
+            return kl_sql__no_memory(p->err);
+        }
+        *empty = (struct kl_join_order){.query = *q, .start = KL_REACH_ONE};
+        s.best[s.n++] = empty;
     }
     KL_TRY(kl_query__needs(p, q, &needs));
-    *ret_n = 1;
+    *ret = (struct kl_join_orders){.list = KL_ARENA_ARRAY(&p->scratch, const struct kl_join_order *, s.n)};
+    if (ret->list == NULL) {
+        return kl_sql__no_memory(p->err);
+    }
+
     /* The engine cannot count the rows of catalog relations, so it would choose among their orders blindly. */
-    for (size_t i = 1; i < s.n && !kl_planner__reads_only_catalog(p); i++) {
-        if (may_win(&ret[i], &ret[0], needs != 0)) {
-            ret[(*ret_n)++] = ret[i];
+    size_t n = kl_planner__reads_only_catalog(p) ? 1 : s.n;
+    enum rank { LIKELY, FILTERED, UNFILTERED, USELESS } ranks[ORDERS_MAX] = {LIKELY};
+    for (size_t i = 1; i < n; i++) {
+        bool may = may_win(s.best[i], s.best[0], needs != 0);
+        if (may && i < LIKELY_ORDERS) {
+            ranks[i] = LIKELY;
+        } else if (filters_sooner(s.best[i], s.best[0]) && (may || (needs == 0 && !p->top->ctx->live))) {
+            ranks[i] = FILTERED;
+        } else {
+            ranks[i] = may ? UNFILTERED : USELESS;
+        }
+    }
+    for (enum rank rank = LIKELY; rank < USELESS; rank++) {
+        for (size_t i = 0; i < n; i++) {
+            if (ranks[i] == rank) {
+                ret->list[ret->n++] = s.best[i];
+                ret->n_likely += rank == LIKELY;
+            }
         }
     }
     return KL_OK;

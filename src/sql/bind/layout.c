@@ -13,12 +13,27 @@
 #include "sql/expr/slots.h"
 #include "sql/expr/domain_check.h"
 
+/* Spare join orders must not make a statement exceed a limit, so they are added only within these lower ones. */
+#define SPARE_STEPS (KL_PLAN_STEPS_MAX * 3 / 4)
+#define SPARE_BYTES ((size_t)1 << 20)
+#define SPARE_WORK 500000
+#define SPARE_REPEATED 5000
+
 /* A list of distinct variables, in order of first occurrence. A variable identifies one column of one relation
  * (query.h). */
 struct variables {
     struct kl_mapping mapping; /* expression visitor that adds each variable it finds to this list */
     const struct kl_expr **list;
     size_t n, cap;
+};
+
+/* The spare join orders of one query, which have no steps yet. */
+struct kl_spare_orders {
+    struct kl_spare_orders *next;
+    struct kl_join_orders orders;
+    struct kl_select *last; /* the end of the query's list of alternatives */
+    struct variables outer_params;
+    size_t n_steps; /* of the query's first order, including nested queries */
 };
 
 struct layout {
@@ -488,27 +503,24 @@ static enum kl_rc use_single_table(struct kl_planner *p, struct kl_select *sel) 
     return kl_sql__choose_select_access(b, sel, p->err);
 }
 
-/* Simplifies a query and builds one select for each of its join orders, linked through `alternative`. The values that
- * the query reads from enclosing queries are added to `outer_params`. */
+/* Simplifies a query and builds one select for each of its likely join orders, linked through `alternative`. The values
+ * that the query reads from enclosing queries are added to `outer_params`. */
 static enum kl_rc lay_out(struct kl_planner *p, const struct kl_query_block *q, bool is_statement,
     struct variables *outer_params, struct kl_select **ret) {
-    struct kl_join_order *orders = KL_ARENA_ARRAY(&p->scratch, struct kl_join_order, KL_JOIN_ORDERS_MAX);
+    struct kl_join_orders orders;
     struct kl_select *last = NULL, *sel = NULL;
     struct kl_query_block *simple;
-    size_t n;
-    if (orders == NULL) {
-        return kl_sql__no_memory(p->err);
-    }
     KL_TRY(kl_planner__new_query(p, q, &simple));
     /* A maintained result evaluates each row once (sql/maintain), but would repeat all work that follows a LIMIT. */
     bool is_maintained = is_statement && p->top->ctx->live && !((p->uses | p->policy_uses) & KL_USES_CLOCK);
     KL_TRY(is_maintained ? kl_sql__simplify_conditions(p, simple) : kl_sql__simplify(p, simple));
-    KL_TRY(kl_sql__order_joins(p, simple, orders, &n));
-    /* Alternative join orders are dropped once the plan has a quarter of the maximum number of join steps. */
-    for (size_t i = 0; i < n && (i == 0 || p->top->plan->n_steps < KL_PLAN_STEPS_MAX / 4); i++) {
-        KL_TRY(make_select(p, &orders[i], outer_params, &sel));
-        bool is_lone = is_statement && n == 1 && sel->n_steps == 1 && sel->steps->table != NULL && !sel->steps->left &&
-                       !kl_plan_has_steps(p->top->plan);
+    KL_TRY(kl_sql__order_joins(p, simple, &orders));
+    size_t n_before = p->top->plan->n_steps, n_steps = 0, i = 0;
+    /* Alternative join orders become spare once the plan has a quarter of the maximum number of join steps. */
+    for (; i < orders.n_likely && (i == 0 || p->top->plan->n_steps < KL_PLAN_STEPS_MAX / 4); i++) {
+        KL_TRY(make_select(p, orders.list[i], outer_params, &sel));
+        bool is_lone = is_statement && orders.n == 1 && sel->n_steps == 1 && sel->steps->table != NULL &&
+                       !sel->steps->left && !kl_plan_has_steps(p->top->plan);
         if (is_lone) {
             KL_TRY(use_single_table(p, sel));
         } else {
@@ -518,7 +530,40 @@ static enum kl_rc lay_out(struct kl_planner *p, const struct kl_query_block *q, 
             last->alternative = sel;
         }
         *ret = last == NULL ? sel : *ret;
+        n_steps = last == NULL ? p->top->plan->n_steps - n_before : n_steps;
         last = sel;
+    }
+
+    if (i < orders.n) {
+        struct kl_spare_orders *spare = KL_ARENA_NEW(&p->scratch, struct kl_spare_orders);
+        if (spare == NULL) {
+            return kl_sql__no_memory(p->err);
+        }
+        orders.n_likely = i;
+        *spare = (struct kl_spare_orders){p->spare_orders, orders, last, *outer_params, n_steps};
+        p->spare_orders = spare;
+    }
+    return KL_OK;
+}
+
+/* Appends spare join orders to the alternatives of their queries while the plan has space, outermost query first. */
+static enum kl_rc add_spare_orders(struct kl_planner *p) {
+    const struct kl_plan *plan = p->top->plan;
+    for (struct kl_spare_orders *s = p->spare_orders; s != NULL; s = s->next) {
+        size_t n_outer_params = s->outer_params.n;
+        for (size_t i = s->orders.n_likely; i < s->orders.n && plan->n_steps + s->n_steps <= SPARE_STEPS; i++) {
+            if (plan->arena.used > SPARE_BYTES || p->work > SPARE_WORK || p->repeated > SPARE_REPEATED) {
+                return KL_OK;
+            }
+            struct kl_select *sel;
+            KL_TRY(make_select(p, s->orders.list[i], &s->outer_params, &sel));
+            if (s->outer_params.n > n_outer_params) {
+                break; /* the enclosing query is complete, and cannot pass further values */
+            }
+            KL_TRY(add_steps(p, sel));
+            s->last->alternative = sel;
+            s->last = sel;
+        }
     }
     return KL_OK;
 }
@@ -560,6 +605,7 @@ enum kl_rc kl_sql__lay_out_plan(struct kl_planner *p, const struct kl_query_bloc
     struct variables outer_params = no_variables(p);
     struct kl_select *sel = NULL;
     KL_TRY(lay_out(p, q, true, &outer_params, &sel));
+    KL_TRY(add_spare_orders(p));
     KL_TRY(kl_planner__charge(p, 0));
     if (outer_params.n != 0) {
         return kl_fail(p->err, KL_E_INTERNAL, "invalid query plan: a column is not produced by any plan node");

@@ -3,7 +3,7 @@
  *
  *     bind_from.c, bind_link.c    turn the clauses into a struct kl_query_block; scope.c resolves names
  *     simplify.c                  rewrites the query into an equivalent one that is cheaper to run
- *     join_order.c                finds up to three join orders
+ *     join_order.c                finds the candidate join orders
  *     layout.c                    builds the steps (plan/step.h) for each join order
  *
  * Expressions are bound once, over *variables*. A variable is a slot whose number identifies a relation and a column,
@@ -16,10 +16,9 @@
 #include "sql/bind/binder.h"
 #include "sql/plan/step.h"
 
-#define KL_RELATIONS_MAX 128      /* maximum number of relations in a statement */
-#define KL_QUERY_RELATIONS_MAX 64 /* maximum number of relations in one query block */
-#define KL_ARMS_MAX 1000          /* maximum number of queries in one UNION */
-#define KL_JOIN_ORDERS_MAX 3
+#define KL_RELATIONS_MAX 128                /* maximum number of relations in a statement */
+#define KL_QUERY_RELATIONS_MAX 64           /* maximum number of relations in one query block */
+#define KL_ARMS_MAX 1000                    /* maximum number of queries in one UNION */
 #define KL_PLANNER_BYTES ((size_t)32 << 20) /* limit of the scratch arena */
 
 /* A set of relations, in which bit n represents relation n of the statement. */
@@ -115,7 +114,8 @@ struct kl_planner {
     uint16_t uses;        /* enum kl_plan_uses flags of the statement */
     uint16_t policy_uses; /* the same flags of the policy filters of its tables */
     const struct kl_subquery_block *subqueries;
-    kl_relation_set referenced; /* the relations whose columns the statement has named */
+    struct kl_spare_orders *spare_orders; /* join orders that layout.c adds last, if the plan has space */
+    kl_relation_set referenced;           /* the relations whose columns the statement has named */
     /* In the source query of a write: the FROM item for the written table, and that table. Otherwise NULL. */
     const PgQuery__RangeVar *target_item;
     struct kl_table *target;
@@ -246,15 +246,21 @@ struct kl_join_order {
     enum kl_reach start;         /* estimate of how many rows of the first relation are read */
     bool ends_early;  /* true if the query has a LIMIT and an index of the first relation provides the sort order */
     bool has_product; /* true if a later relation is read in full for every row of the preceding relations */
+    /* the relations that follow a table that may return several rows, so that their conditions are applied late */
+    kl_relation_set late;
     double cost;
 };
-/* Stores between 1 and KL_JOIN_ORDERS_MAX join orders in `ret`, lowest estimated cost first, and their number in
- * *ret_n. */
-enum kl_rc kl_sql__order_joins(
-    struct kl_planner *p, const struct kl_query_block *q, struct kl_join_order *ret, size_t *ret_n);
+/* The candidate join orders of a query. The first n_likely, at least one, have the lowest estimated costs. The others
+ * are *spare* orders, which win only if their first relation turns out to be selective. */
+struct kl_join_orders {
+    const struct kl_join_order **list;
+    size_t n, n_likely;
+};
+/* Finds the join orders of a query, and allocates them in the scratch arena. */
+enum kl_rc kl_sql__order_joins(struct kl_planner *p, const struct kl_query_block *q, struct kl_join_orders *ret);
 
 /* ---- simplify.c ---- */
-/* Turns outer joins into inner joins where WHERE allows that, and adds the equalities that WHERE implies. */
+/* Turns outer joins into inner joins where WHERE allows that, and adds the conditions that WHERE implies. */
 enum kl_rc kl_sql__simplify_conditions(struct kl_planner *p, struct kl_query_block *q);
 /* Rewrites q in place into an equivalent query that is cheaper to run. */
 enum kl_rc kl_sql__simplify(struct kl_planner *p, struct kl_query_block *q);

@@ -200,8 +200,8 @@ bool kl_sql__matches_indexed(const struct kl_index_matcher *m, const struct kl_e
         return false;
     }
     if (a->kind == KL_EXPR_KIND_SLOT) {
-        return a->index >= m->first && a->index - m->first < m->n_slots &&
-               m->slots[a->index - m->first] == (int)b->index;
+        size_t at = a->index - m->first;
+        return a->index >= m->first && at < m->n_slots && (m->slots != NULL ? m->slots[at] : (int)at) == (int)b->index;
     }
     /* The width of integer literals depends on the protocol. It determines only whether arithmetic overflows. */
     bool integers = kl_type_is_integer(a->type.id) && kl_type_is_integer(b->type.id);

@@ -44,7 +44,7 @@ enum kl_rc kl_sql_bind_generated(const struct kl_table *t, const char *sql, stru
 bool kl_sql__is_widening(struct kl_type from, struct kl_type to);
 /* Compares the expressions of a statement with those of an index. */
 struct kl_index_matcher {
-    const int16_t *slots; /* the statement's row[first + i] holds column slots[i] */
+    const int16_t *slots; /* the statement's row[first + i] holds column slots[i], or column i if this is NULL */
     size_t first, n_slots;
     bool trusts_params; /* a parameter is assumed to equal any constant */
 };

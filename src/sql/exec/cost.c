@@ -4,7 +4,7 @@
  * depend on outer rows are guessed: a unique key matches one row, and any other equality is treated as a foreign key,
  * so the table's rows are spread evenly over the outer rows. For expensive queries, conditions that no index covers are
  * tested on a sample of rows, and the rows that match the first values of a *list* (VALUES or a set-returning function
- * in FROM) are counted.
+ * in FROM) or of a small table are counted. Uncached indexes are then counted further.
  *
  * A plan that runs deterministically (plan/hidden_rows.h) counts and samples nothing, and guesses all row counts.
  *
@@ -30,9 +30,15 @@
 #define SAMPLE_MIN_COST 1500 /* estimated cost above which sampling rows is worthwhile */
 #define SAMPLE_ROWS 100      /* maximum number of rows to sample from each end of an access path */
 #define SAMPLE_HITS 5        /* sampling stops after this many matches, which is enough to estimate selectivity */
-#define MAX_SAMPLES 4
+#define MAX_SAMPLES 16
+#define MAX_COUNTED 16384     /* maximum number of entries to count in an uncached index */
+#define FIRST_ORDERS 3        /* number of join orders that are estimated even if one of them is cheap */
+#define STEP_ESTIMATE_COST 50 /* a join order is cheap if its steps cost less than this on average */
 /* number of values from VALUES or a set-returning function whose matching table rows are counted */
 #define LIST_SAMPLE 8
+/* The sample of a small table applies only if it matches this many times fewer rows than a foreign key would. A smaller
+ * difference can result from skew, or from a guessed table size. */
+#define SPARSE_FACTOR 10
 /* maximum number of values to read from VALUES or a set-returning function for an estimate */
 #define LIST_MAX_VALUES 1000
 
@@ -40,6 +46,7 @@ struct estimator {
     struct kl_eval *ev;
     unsigned visits;
     bool may_sample;
+    bool counts_tables;            /* whether small tables are treated as lists */
     const struct kl_select *query; /* identifies the query being estimated by its first join order */
     /* Cached sample results per relation, which has a different join step in each join order. */
     struct sample {
@@ -96,7 +103,7 @@ static uint64_t guess_path(const struct kl_access_path *path, uint64_t table_row
 
 /* Counts or estimates the rows on an access path, using the values in ev. */
 static uint64_t count_path(
-    const struct kl_step *step, const struct kl_step_run *run, const struct kl_access_path *path, struct kl_eval *ev) {
+    const struct kl_step *step, struct kl_step_run *run, const struct kl_access_path *path, struct kl_eval *ev) {
     struct kl_opener *opener = ev->joins->opener;
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);
     uint64_t rows = run->table_rows;
@@ -109,6 +116,7 @@ static uint64_t count_path(
     bool narrows = path->n_eq > 0 || path->score >= KL_SCORE_RANGE || path->search != NULL;
     bool needs_query = path->in_set != NULL && path->in_set->kind == KL_EXPR_KIND_QUERY;
     if (narrows && (needs_query || !opener->count(opener, step, path, ev, &rows))) {
+        run->is_uncounted = true;
         double fraction =
             path->score >= KL_SCORE_EQUAL ? DEFAULT_SELECTIVITY * DEFAULT_SELECTIVITY : DEFAULT_SELECTIVITY;
         rows = KL_MIN(run->table_rows, KL_MAX((uint64_t)((double)run->table_rows * fraction), MIN_UNCOUNTED_ROWS));
@@ -130,6 +138,27 @@ uint64_t kl_joins__fixed_path_cost(const struct kl_step *step, struct kl_step_ru
         run->fixed_path_cost = 1 + (uint64_t)path_cost(run, &step->fixed_path, (double)run->fixed_path_rows);
     }
     return run->fixed_path_cost;
+}
+
+/* Copies the count of the step's fixed path from the same relation in the query's first join order, if possible. */
+static void reuse_count(const struct estimator *p, const struct kl_step *step, struct kl_step_run *run) {
+    const struct kl_step *same = NULL;
+    for (const struct kl_step *s = p->query->steps; s < p->query->steps + p->query->n_steps; s++) {
+        if (s->table == step->table && kl_slice_eq(s->name, step->name)) {
+            if (same != NULL) {
+                return; /* flattened views can repeat an alias */
+            }
+            same = s;
+        }
+    }
+    const struct kl_step_run *counted = same != NULL ? p->ev->joins->steps[same->number] : NULL;
+    if (counted != NULL && same->fixed_path.score > 0 && same->fixed_path.score == step->fixed_path.score &&
+        same->fixed_path.index_id == step->fixed_path.index_id) {
+        run->table_rows = counted->table_rows;
+        run->fixed_path_rows = counted->fixed_path_rows;
+        run->fixed_path_cost = counted->fixed_path_cost;
+        run->is_uncounted = counted->is_uncounted;
+    }
 }
 
 /* ---- sampling ---- */
@@ -227,7 +256,7 @@ static double sample_step(struct estimator *p, const struct kl_step *step, const
 
 struct list_count {
     struct kl_sink sink;
-    /* the first join step, which is VALUES or a set-returning function and is followed by a table */
+    /* the first join step, which is a list or a small table, and is followed by a table */
     const struct kl_step *list;
     struct kl_eval ev; /* evaluation context for the current row of the VALUES list or set-returning function */
     struct kl_val *row;
@@ -262,7 +291,7 @@ static enum kl_rc count_list_row(struct kl_sink *sink, const struct kl_val *vals
     struct kl_opener *opener = c->ev.joins->opener;
     uint64_t rows;
     if (++c->n <= LIST_SAMPLE) {
-        for (size_t i = 0; i < c->list->n_slots; i++) {
+        for (size_t i = 0; c->list->table == NULL && i < c->list->n_slots; i++) {
             c->row[i] = vals[c->list->slots[i]];
         }
         if (table->path->pk != NULL) {
@@ -276,22 +305,45 @@ static enum kl_rc count_list_row(struct kl_sink *sink, const struct kl_val *vals
     return c->n < LIST_MAX_VALUES ? KL_OK : KL_E_END;
 }
 
+/* Returns true if the step reads all rows of a table that is small enough to be treated as a list. Such a table, for
+ * example one of pinned items, often matches only a few rows of the table that it is joined with. */
+static bool is_small_table(const struct estimator *p, const struct kl_step *step) {
+    const struct kl_step_run *run = p->ev->joins->steps[step->number];
+    return p->counts_tables && step->table != NULL && step->on == NULL && run != NULL &&
+           run->table_rows <= SAMPLE_ROWS && !run->costs.is_copied && !run->costs.in_files;
+}
+
+/* Counts the matches of the first rows of a small table. */
+static enum kl_rc count_table_rows(struct list_count *c, struct kl_err *err) {
+    static const struct kl_access_path all_rows;
+    struct kl_opener *opener = c->ev.joins->opener;
+    struct kl_source *source;
+    KL_TRY(opener->open(opener, c->list, &all_rows, &c->ev, &source, err));
+    source->n_first = c->list->n_slots;
+    enum kl_rc rc = KL_OK;
+    while (rc == KL_OK && c->n < LIST_SAMPLE && (rc = source->next(source, c->row, err)) == KL_OK) {
+        rc = count_list_row(&c->sink, c->row, err);
+    }
+    source->close(source);
+    return rc;
+}
+
 static const struct list_size *find_list(const struct estimator *p, const struct kl_step *step) {
     for (const struct list_size *l = p->lists; l < p->lists + p->n_lists; l++) {
-        if (l->query == p->query && kl_slice_eq(l->step->name, step->name)) {
+        if (l->query == p->query && l->step->table == step->table && kl_slice_eq(l->step->name, step->name)) {
             return l;
         }
     }
     return NULL;
 }
 
-/* Counts the list (VALUES or a set-returning function) at the start of a join order and the rows that it matches, if
+/* Counts the list or the small table at the start of a join order and the rows that it matches, if
  * its values are looked up in an index of the next table. The result is used for all join orders of the query: the
  * fewer rows of the table the list matches, the longer a scan of that table takes to find matches. */
 static void count_list(struct estimator *p, const struct kl_select *sel) {
     const struct kl_step *list = sel->steps;
-    if (sel->n_steps < 2 || list->list == NULL || list->n_outer_params > 0 || p->n_lists == MAX_SAMPLES ||
-        find_list(p, list)) {
+    if (sel->n_steps < 2 || (list->list == NULL && !is_small_table(p, list)) || list->n_outer_params > 0 ||
+        p->n_lists == MAX_SAMPLES || find_list(p, list)) {
         return;
     }
     const struct kl_step *table = list + 1;
@@ -305,14 +357,17 @@ static void count_list(struct estimator *p, const struct kl_select *sel) {
         .list = list,
         .ev = *p->ev,
         .row = KL_ARENA_ARRAY(p->ev->arena, struct kl_val, table->first + table->n_slots + 1),
-        .uncounted = KL_MAX(size / LIST_DOMAIN, MIN_UNCOUNTED_ROWS)};
+        .uncounted = list->table != NULL ? size : KL_MAX(size / LIST_DOMAIN, MIN_UNCOUNTED_ROWS)};
     const struct kl_step_queries in = {
         .step = list, .run = kl_joins__step(c.ev.joins, list), .ev = &c.ev, .run_inner = run_list_query};
     struct kl_err ignored = {0};
     c.ev.row = c.row;
     c.ev.sets = &c.ev.joins->sets;
     c.ev.budget = NULL;
-    enum kl_rc rc = c.row != NULL && in.run != NULL ? kl_joins__run_queries(&in, &c.sink, &ignored) : KL_E_TOO_LARGE;
+    enum kl_rc rc = KL_E_TOO_LARGE;
+    if (c.row != NULL && in.run != NULL) {
+        rc = list->table != NULL ? count_table_rows(&c, &ignored) : kl_joins__run_queries(&in, &c.sink, &ignored);
+    }
     kl_arena_rewind(p->ev->arena, mark);
     if (rc == KL_OK || rc == KL_E_END) {
         double each = KL_MAX(c.found / KL_MAX(KL_MIN(c.n, LIST_SAMPLE), 1), 1);
@@ -347,11 +402,19 @@ static struct step_cost estimate_table_step(struct estimator *p, const struct kl
     if (run == NULL) {
         return (struct step_cost){.cost = MAX_ESTIMATE};
     }
+    if (run->is_uncounted && p->ev->joins->opener->count_limit > KL_COUNTED_ENTRIES) {
+        run->is_uncounted = false;
+        run->fixed_path_cost = 0;
+    }
+    if (run->fixed_path_cost == 0) {
+        reuse_count(p, step, run);
+    }
     double fixed_path_cost = (double)kl_joins__fixed_path_cost(step, run, p->ev), size = (double)run->table_rows;
     /* In `a.x = b.x AND a.x = 5`, the join equality adds no selectivity to the comparison with the constant. */
     bool key_is_redundant = step->n_keys == 1 && path->n_eq > 0 && step->fixed_path.n_eq >= path->n_eq &&
                             step->fixed_path.index_id == path->index_id;
-    struct step_cost s = {.size = size};
+    const struct list_size *list = find_list(p, step);
+    struct step_cost s = {.size = list != NULL && list->domain > size * SPARSE_FACTOR ? list->domain : size};
     if (key_is_redundant || (!step->is_correlated && !path->ordered && path->n_ordered == 0)) {
         s.read = (double)run->fixed_path_rows;
     } else if (!step->is_correlated || (step->first == 0 && runs.has_values)) {
@@ -379,6 +442,8 @@ static struct step_cost estimate_table_step(struct estimator *p, const struct kl
     if (step->may_materialize && runs.times > 1) {
         double found = step->n_keys > 0 ? s.rows : fixed;
         run->scans_often = runs.times >= FREQUENT_RUNS && kl_access_reads_all(path);
+        run->defers_subqueries = step->fixed != NULL && step->fixed->flags & KL_EXPR_QUERY &&
+                                 runs.times * found < fixed / 2 && !p->ev->joins->is_deterministic;
         double materialized_cost = (run->scans_often ? 0 : KL_MAX(each, fixed_path_cost)) + fixed_path_cost +
                                    fixed * MATERIALIZE_COST + runs.times * (1 + found);
         s.read = materialized_cost < s.cost ? found : s.read;
@@ -532,6 +597,7 @@ static struct kl_query_cost estimate_order(struct estimator *p, const struct kl_
         sel, KL_MIN(once + best_case, MAX_ESTIMATE), KL_MIN(once + cost, MAX_ESTIMATE), out, at.outer_rows};
 }
 
+/* Finds the join orders with the lowest best-case and worst-case costs. Skips the unlikely ones if another is cheap. */
 static void estimate_all_orders(struct estimator *p, const struct kl_select *sel, struct runs runs,
     struct kl_query_cost *ret_best, struct kl_query_cost *ret_safe) {
     *ret_best = *ret_safe = (struct kl_query_cost){sel, runs.times, runs.times, 1, 1};
@@ -540,7 +606,11 @@ static void estimate_all_orders(struct estimator *p, const struct kl_select *sel
     for (const struct kl_select *s = sel; s != NULL && p->may_sample && p->visits < MAX_VISITS; s = s->alternative) {
         count_list(p, s);
     }
+    size_t n = 0;
     for (const struct kl_select *s = sel; s != NULL && p->visits++ < MAX_VISITS; s = s->alternative) {
+        if (n++ >= FIRST_ORDERS && ret_safe->worst_case < STEP_ESTIMATE_COST * (double)s->n_steps) {
+            break;
+        }
         struct kl_query_cost cost = estimate_order(p, s, runs);
         *ret_best = s == sel || cost.best_case < ret_best->best_case ? cost : *ret_best;
         *ret_safe = s == sel || cost.worst_case < ret_safe->worst_case ? cost : *ret_safe;
@@ -562,8 +632,11 @@ void kl_joins_estimate_cost(
     bool needs_sampling =
         sel->alternative != NULL ? ret_best->worst_case > SAMPLE_MIN_COST : ret_best->best_case > KL_COST_DUCKDB;
     if (needs_sampling && ev->outer_params == NULL && !ev->joins->is_deterministic) {
-        p = (struct estimator){.ev = ev, .may_sample = true};
+        p = (struct estimator){.ev = ev, .may_sample = true, .counts_tables = ret_best->best_case > KL_COST_DUCKDB};
+        /* With more entries than this, one lookup for each would cost more than the best order so far. */
+        ev->joins->opener->count_limit = (uint64_t)KL_MIN(ret_best->best_case / KL_COST_STORED_LOOKUP, MAX_COUNTED);
         estimate_all_orders(&p, sel, once, ret_best, ret_safe);
+        ev->joins->opener->count_limit = 0;
     }
     for (size_t n = 1; ev->rng_state != NULL && sel != NULL; sel = sel->alternative, n++) {
         ret_best->select = kl_eval_pick(ev, n, 0) == 0 ? sel : ret_best->select;

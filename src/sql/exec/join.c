@@ -213,13 +213,24 @@ static enum kl_rc hash_keys(const struct loop *l, bool own, uint64_t *ret, struc
     return null ? KL_E_END : KL_OK;
 }
 
+/* Tests the operands of an AND that precede the first subquery. */
+static enum kl_rc test_before_subqueries(const struct kl_expr *e, struct kl_eval *ev, bool *ret, struct kl_err *err) {
+    bool is_and = e->kind == KL_EXPR_KIND_LOGIC && e->op == KL_EXPR_AND;
+    *ret = true;
+    for (uint32_t i = 0; is_and && *ret && i < e->n_args && !(e->args[i]->flags & KL_EXPR_QUERY); i++) {
+        KL_TRY(test(e->args[i], ev, ret, err));
+    }
+    return KL_OK;
+}
+
 /* Materializes the step's current row, unless no outer row can match it. An error in a condition that does not depend
  * on the outer row is ignored, because the row may never be needed; if it is, `on` raises the error again. Returns
  * KL_E_DECLINED if a key cannot be evaluated, or KL_E_TOO_LARGE if out of memory. */
 static enum kl_rc materialize_row(const struct loop *l, struct kl_err *err) {
     uint64_t hash;
     bool wanted;
-    enum kl_rc rc = test(l->step->full ? NULL : l->step->fixed, l->ev, &wanted, err);
+    enum kl_rc rc = l->run->defers_subqueries ? test_before_subqueries(l->step->fixed, l->ev, &wanted, err)
+                                              : test(l->step->full ? NULL : l->step->fixed, l->ev, &wanted, err);
     if (kl_joins__is_bad_value(rc)) {
         kl_err_clear(err);
     } else if (rc != KL_OK || !wanted) {

@@ -15,6 +15,8 @@
 #include "sql/exec/materialized.h"
 #include "sql/plan/step.h"
 
+#define KL_COUNTED_ENTRIES 256u /* default number of entries that are counted in an uncached index */
+
 /* The current costs of reading a table for the user who runs the statement. */
 struct kl_table_costs {
     /* costs (enum kl_cost) of one index lookup, of each index entry, and of each scanned row */
@@ -37,6 +39,8 @@ struct kl_opener {
      * available. */
     bool (*count)(struct kl_opener *o, const struct kl_step *step, const struct kl_access_path *path,
         struct kl_eval *ev, uint64_t *ret);
+    /* set by the estimator: the number of uncached entries that are worth counting, if above KL_COUNTED_ENTRIES */
+    uint64_t count_limit;
 };
 
 /* Execution statistics of a join step, for EXPLAIN ANALYZE. */
@@ -87,6 +91,8 @@ struct kl_step_run {
     bool scans_often;          /* the step is expected to run several times, and its only access path is a full scan */
     uint64_t n_complete_reads; /* number of times that the source was read to the end */
     bool cannot_materialize;
+    bool is_uncounted;      /* a count of the step's rows has failed, so that they were guessed */
+    bool defers_subqueries; /* few materialized rows are expected to match, so subqueries do not run for all of them */
     struct kl_materialized materialized;
     struct kl_list_rows *list;      /* cursor in `arena` if the step streams the rows of a list; otherwise NULL */
     struct kl_query_order query;    /* join order of step->query */

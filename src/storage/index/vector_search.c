@@ -76,8 +76,7 @@ static size_t limit_of(const struct kl_access_nearest *nearest, struct kl_eval *
  * unknown. Uncached entries are counted only until they cost more than a batch of n candidates. */
 static uint64_t count_entries(struct search *s, size_t n) {
     uint64_t rows;
-    return kl__path_rows_within(s->engine, &s->scan, &s->plan->exact, n * KL_NEAREST_ROWS, &s->ev, &rows) ? rows
-                                                                                                          : UINT64_MAX;
+    return kl__path_rows(s->engine, &s->scan, &s->plan->exact, &s->ev, n * KL_NEAREST_ROWS, &rows) ? rows : UINT64_MAX;
 }
 
 /* Works like count_entries for the smallest batch, but also counts the matches of a text or GIN search. */

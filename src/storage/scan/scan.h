@@ -72,9 +72,9 @@ enum kl_rc kl__scan_point(struct kl_engine *e, const struct kl_scan *scan, const
 enum kl_rc kl__open_path(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
     struct kl_eval *ev, struct kl__row_cache *cache, struct kl_source **ret, struct kl_err *err);
 /* Estimates the maximum number of rows that a source for this path would read. Returns false if the path is a partition
- * scan, or if there are too many entries to count in the store. */
+ * scan, or if it has at least store_max entries that are not cached. */
 bool kl__path_rows(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
-    struct kl_eval *ev, uint64_t *ret);
+    struct kl_eval *ev, uint64_t store_max, uint64_t *ret);
 /* Evaluates the predicate ranges of the path's filter, which are used to prune archived rows and system relations, and
  * prepends them to the list `more`. Allocates in ev->arena. Returns NULL if the resulting list is empty. */
 const struct kl_range_values *kl__path_ranges(struct kl_engine *e, const struct kl_table *t,

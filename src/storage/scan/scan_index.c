@@ -934,12 +934,7 @@ struct kl_source *kl__scan_skipping(
 }
 
 bool kl__path_rows(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
-    struct kl_eval *ev, uint64_t *ret) {
-    return kl__path_rows_within(e, scan, path, 4 * DECISION_INTERVAL, ev, ret);
-}
-
-bool kl__path_rows_within(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
-    uint64_t store_max, struct kl_eval *ev, uint64_t *ret) {
+    struct kl_eval *ev, uint64_t store_max, uint64_t *ret) {
     struct kl_scan entries = *scan;
     struct kl_err ignored = {0};
     struct range_scan *s;

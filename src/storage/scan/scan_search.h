@@ -14,8 +14,5 @@ static inline const struct kl_access_path *kl__search_alternative(const struct k
  * that is cheaper than scanning the index. Requires scan->snap or scan->batch. The caller closes the source. */
 enum kl_rc kl__scan_ranges_or_found(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
     struct kl_eval *ev, const struct kl__found *found, struct kl_source **ret, struct kl_err *err);
-/* Works like kl__path_rows, but counts up to store_max entries of an index that is not cached. */
-bool kl__path_rows_within(struct kl_engine *e, const struct kl_scan *scan, const struct kl_access_path *path,
-    uint64_t store_max, struct kl_eval *ev, uint64_t *ret);
 
 #endif

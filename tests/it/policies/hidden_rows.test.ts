@@ -103,6 +103,8 @@ function probe(r: Random): string {
     `SELECT min(${column()}), max(id) ${from}`,
     `SELECT ${column()}, array_agg(id) ${from} GROUP BY 1`,
     `SELECT p.id, q.id FROM team.posts p JOIN team.posts q ON ${on} WHERE ${where('p')} ${r.pick(['', order])}`,
+    `SELECT p.id, q.id FROM team.posts p JOIN team.posts q ON ${on} JOIN team.posts s ON s.a = q.a AND ${where('s')}
+       JOIN team.posts u ON u.id = s.id AND ${where('u')} WHERE ${where('p')} LIMIT 200`,
     `SELECT (SELECT q.id FROM team.posts q WHERE ${on} LIMIT 1) ${from} LIMIT 10`,
     `SELECT p.id FROM team.${r.pick(['marks', 'members'])} k JOIN team.posts p USING (room) WHERE ${where('p')}`,
     `UPDATE team.posts p SET b = 0 WHERE ${where('p')} RETURNING id`,
