@@ -219,7 +219,7 @@ test('a watch with a null query does not subscribe', async () => {
   let received: unknown;
   none.subscribe((snapshot) => (received = snapshot));
   assert.equal(received, none.getSnapshot());
-  assert.deepEqual(received, { status: 'idle', rows: [] });
+  assert.deepEqual(received, { status: 'idle', rows: [], hasMore: false });
   assert.equal(table.opened, 0);
   await assert.rejects(none.insert({}), { code: 'INVALID_INPUT' });
 });
@@ -234,7 +234,7 @@ test('an error keeps the rows, and refetch() subscribes again', async () => {
   const error = new KalamError('UNAUTHORIZED', 'access was revoked');
   table.emit({ type: 'error', error });
   await table.settle();
-  assert.deepEqual(watch.getSnapshot(), { status: 'error', error, rows: watch.getSnapshot().rows });
+  assert.deepEqual(watch.getSnapshot(), { status: 'error', error, rows: watch.getSnapshot().rows, hasMore: false });
   watch.refetch();
   await table.settle();
   assert.deepEqual(statuses, ['loading 0', 'live 1', 'error 1', 'reconnecting 1', 'live 1']);

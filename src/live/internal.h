@@ -380,6 +380,8 @@ struct kl_live__sub {
     struct kl_live__group *group;   /* group of subscriptions to the same query; counted in group->holds */
     struct kl_live__load *load;     /* read of rows from storage that is in progress, or NULL */
     struct kl_live__viewer *viewer; /* set while the subscription is a member of a group with viewers */
+    /* re-run query that replaces that of the group when the current run ends, or NULL; owned */
+    struct kl_live__query *next_query;
     /* state of an interrupted storage read until the next one ends, or NULL; owned */
     struct kl_live__load_remainder *remainder;
     struct kl_live__sub_options *options; /* NULL if the client specified no options; owned */
@@ -619,6 +621,9 @@ void kl_live__sets_read(
 /* Adds a subscription with a re-run query to an equal group, or starts its own group, and schedules a run. `altered` is
  * called if, after a schema change, the query reads other partitions or is no longer a re-run query. */
 void kl_live__rerun_join(struct kl_live__sub *s, void (*altered)(struct kl_live__sub *s, int64_t seq));
+/* Replaces the query of a LIVE subscription with `q`, which has other parameters, and takes ownership of `q`. The
+ * client receives the differences between the two results. */
+void kl_live__rerun_replace(struct kl_live__sub *s, struct kl_live__query *q);
 /* Sends the whole result to a subscription in state BEHIND, if its output queue has space and no run is in progress. */
 void kl_live__rerun_catch_up(struct kl_live__sub *s);
 /* Schedules a run because data that the query reads has changed. */

@@ -113,6 +113,7 @@ struct kl_live_subscribe {
     int64_t batch_size; /* rows per batch; -1 selects the default */
     bool flushes;       /* send an event when rows that the query reads are flushed to a storage */
     bool deltas;        /* the client holds all rows, so an update may be relative to the previous version */
+    bool keeps_rows;    /* the client keeps the rows of the subscription with this id, and accepts differences */
     struct kl_params params;
     struct kl_slice client_ip; /* address for the audit log; empty if unknown */
     bool from_number;          /* `from` was sent as a number, so it may have been rounded to a double */

@@ -40,6 +40,8 @@
 #define CLOCK_MAX_MS (60 * 1000)
 /* Maximum size of a result that an event loop copies for a viewer. Above it, the viewer receives a resync instead. */
 #define COPY_BYTES_MAX ((size_t)256 << 10)
+/* The same limit for new parameters. It is higher, because each request causes only one copy. */
+#define REPLACE_BYTES_MAX ((size_t)8 << 20)
 
 enum run_state { IDLE, DELAYED, QUEUED, RUNNING };
 struct kl_live__rerun {
@@ -262,10 +264,12 @@ static void remove_former_viewers(struct kl_live__rerun *r) {
     r->run.viewers = r->viewers;
 }
 
-/* Moves a viewer's subscription to a new group that it does not share. `visible` is the last result for which it was
- * admitted, or NULL. */
-static void separate_viewer(struct kl_live__rerun *r, struct kl_live__sub *s, const struct kl_live__result *visible) {
-    struct kl_live__query *q = kl_live__query_copy(s->viewer->query);
+/* Moves a viewer's subscription, or one with a next_query, to a new group that it does not share. `visible` is the last
+ * result for which it was admitted, or NULL. */
+static void separate_sub(struct kl_live__rerun *r, struct kl_live__sub *s, const struct kl_live__result *visible) {
+    struct kl_live__query *q = s->next_query != NULL ? s->next_query : kl_live__query_copy(s->viewer->query);
+    size_t max_bytes = s->next_query != NULL ? REPLACE_BYTES_MAX : COPY_BYTES_MAX;
+    s->next_query = NULL;
     q->has_viewers = false;
     kl_live__group_leave(r->group, s);
     kl_live__sub_set_group(s, kl_live__group_new(s, q));
@@ -276,7 +280,7 @@ static void separate_viewer(struct kl_live__rerun *r, struct kl_live__sub *s, co
     struct kl_live__rerun *own = s->group->rerun;
     struct kl_live__result *copy = NULL;
     size_t bytes = s->state == KL_LIVE__LIVE && visible != NULL ? kl_live__result_bytes(visible) : SIZE_MAX;
-    if (bytes <= COPY_BYTES_MAX && kl_charge_add(&own->charge, bytes)) {
+    if (bytes <= max_bytes && kl_charge_add(&own->charge, bytes)) {
         own->paid = bytes;
         copy = kl_live__result_copy(visible);
     }
@@ -296,7 +300,30 @@ static void separate_viewers(struct kl_live__rerun *r, bool all) {
     for (uint32_t i = r->group->n_subs; i > 0; i--) {
         struct kl_live__sub *s = kl_live__group_sub(r->group, i - 1);
         if (s->viewer != NULL && (all || (s->viewer->admission == NULL && !(s->flags & KL_LIVE__SUB_NEXT_RUN)))) {
-            separate_viewer(r, s, all ? r->run.result : r->run.previous);
+            separate_sub(r, s, all ? r->run.result : r->run.previous);
+        }
+    }
+}
+
+/* ---- new parameters ---- */
+
+void kl_live__rerun_replace(struct kl_live__sub *s, struct kl_live__query *q) {
+    struct kl_live__group *g = s->group;
+    kl_live__query_free(s->next_query);
+    s->next_query = q;
+    if (g->rerun->state != RUNNING) { /* during a run, the query pool owns the result */
+        kl_live__group_hold(g);
+        separate_sub(g->rerun, s, g->rerun->run.result);
+        kl_live__group_unhold(g);
+    }
+}
+
+/* Performs the replacements that have waited for the end of a run. */
+static void replace_queries(struct kl_live__rerun *r) {
+    for (uint32_t i = r->group->n_subs; i > 0; i--) {
+        struct kl_live__sub *s = kl_live__group_sub(r->group, i - 1);
+        if (s->next_query != NULL) {
+            separate_sub(r, s, r->run.rc == KL_OK ? r->run.result : NULL);
         }
     }
 }
@@ -547,12 +574,16 @@ static void finish_run(struct kl_live__turn *t) {
     struct kl_live__hub *h = r->group->hub;
     kl_count(&h->runs, 1);
     set_run_state(r, IDLE);
+    if (r->run.rc != KL_OK) {
+        replace_queries(r);
+    }
     if (r->run.rc == KL_OK) {
         separate_viewers(r, false);
         charge_result(r);
         publish_method(r);
         post_watches(r);
         notify_subscribers(r);
+        replace_queries(r);
         set_clock(r);
     } else if (r->run.admits_only && r->run.rc == KL_E_END) {
         start_sharing(r);

@@ -64,8 +64,7 @@ static size_t query_bytes(const struct kl_live_subscribe *req) {
     return n;
 }
 
-/* Validates a request before its query is bound, and ends any subscription with the same id. Returns false after
- * sending an error to the client. */
+/* Validates a request before its query is bound. Returns false after sending an error to the client. */
 static bool check_request(struct kl_live_client *c, const struct kl_live_subscribe *req) {
     const char *code = "INVALID_SUBSCRIPTION_ID";
     uint32_t limit = c->hub->live->options.max_per_connection;
@@ -80,9 +79,8 @@ static bool check_request(struct kl_live_client *c, const struct kl_live_subscri
             c, req->id, "INVALID_SQL", "subscription query and its parameters are longer than 65536 bytes");
     }
 
-    /* End the old subscription first, so that a client at its limit can still replace one. */
-    kl_live_unsubscribe(c, req->id);
-    if (limit > 0 && c->subs.n >= limit) {
+    /* A client at its limit can still replace a subscription. */
+    if (limit > 0 && c->subs.n >= limit && kl_live__sub_find(c, req->id) == NULL) {
         return reject_request(c, req->id, "SUBSCRIPTION_LIMIT_EXCEEDED", "too many subscriptions on this connection");
     }
     return true;
@@ -178,6 +176,14 @@ static void add_to_client(struct kl_live__sub *s) {
     }
 }
 
+/* Returns true if the running subscription `old` can continue with the query `q` of the new subscription `s`. */
+static bool can_keep_rows(
+    const struct kl_live__sub *old, const struct kl_live__sub *s, const struct kl_live__query *q) {
+    return old != NULL && old->state == KL_LIVE__LIVE && old->group->rerun != NULL && kl_live__query_is_rerun(q) &&
+           kl_slice_eq(kl_live__sub_as(old), kl_live__sub_as(s)) &&
+           kl_slice_eq(old->group->query->plan->text, q->plan->text);
+}
+
 void kl_live_subscribe(struct kl_live_client *c, const struct kl_live_subscribe *req) {
     atomic_store_explicit(&c->active_cs, kl_live__now_cs(c->hub->live), memory_order_relaxed);
     if (!check_request(c, req)) {
@@ -189,6 +195,15 @@ void kl_live_subscribe(struct kl_live_client *c, const struct kl_live_subscribe 
     struct kl_err err;
     kl_err_clear(&err);
     enum kl_rc rc = bind_sub(c, req, &s, &q, &err);
+    struct kl_live__sub *old = kl_live__sub_find(c, req->id);
+    if (rc == KL_OK && req->keeps_rows && can_keep_rows(old, s, q) &&
+        kl_live__sub_count_bytes(old, kl_live__query_bytes(q), NULL) == KL_OK) {
+        kl_live__sub_free(s);
+        kl_live__rerun_replace(old, q);
+        return;
+    }
+
+    kl_live_unsubscribe(c, req->id);
     if (rc != KL_OK) {
         err.rc = rc;
         report_failure(c, req, &err);
@@ -210,6 +225,9 @@ void kl_live_subscribe(struct kl_live_client *c, const struct kl_live_subscribe 
         return;
     }
 
+    if (req->keeps_rows && kl_live__query_is_rerun(q)) {
+        s->flags |= KL_LIVE__SUB_STARTED; /* makes the first result a resync */
+    }
     if (req->flushes) {
         kl_live__sub_watch_flushes(s);
     }

@@ -160,6 +160,7 @@ static void unwatch_flushes(struct kl_live__sub *s) {
 /* ---- termination ---- */
 
 void kl_live__sub_free(struct kl_live__sub *s) {
+    kl_live__query_free(s->next_query);
     free(s->options);
     free(s->remainder);
     free(s);

@@ -48,7 +48,7 @@ struct kl_live__sync {
 static bool has_sent(const struct kl_live__sub *s, const struct kl_live__sync *y) {
     const struct kl_live__group *g = s->group;
     if (kl_live__query_is_rerun(g->query)) {
-        return s->state == KL_LIVE__LIVE &&
+        return s->state == KL_LIVE__LIVE && s->next_query == NULL &&
                (kl_live__rerun_began_ns(g) > y->replied_ns || kl_live__rerun_is_current(g));
     }
     int64_t seq = kl_table_is_stored(g->query->plan->table) ? y->seq : y->stream_seq;

@@ -15,6 +15,8 @@ export interface LiveQuery {
   lastRows?: number;
   /** The maximum number of rows in one message. */
   batchSize?: number;
+  /** Prevents sharing, which `setParams` requires. @internal */
+  isExclusive?: boolean;
 }
 
 /**
@@ -39,6 +41,8 @@ export interface LiveSubscription {
   readonly lastSeq: string | undefined;
   /** Resolves when the server has acknowledged the subscription, and rejects if it fails or is stopped before that. */
   readonly ready: Promise<void>;
+  /** Changes the parameters of an exclusive, re-evaluated query. The differences arrive as changes. @internal */
+  setParams?(params: readonly unknown[]): void;
   /** Ends the subscription. No event is delivered after this call, and calling it again has no effect. */
   stop(): void;
 }

@@ -761,6 +761,11 @@ export interface SubscribeOptions {
   flush_events?: boolean;
   /** If true, updates may omit unchanged and old values, and send only the text that was appended to a column. */
   deltas?: boolean;
+  /**
+   * If true, and only `params` differ from the running re-evaluated query with this id, the server may send just the
+   * differences, without an acknowledgement.
+   */
+  keep_rows?: boolean;
 }
 
 /** Ends a live query, a consumer or a read of a stream. The server does not respond. */

@@ -41,8 +41,6 @@ interface Layer<T> {
 export interface Condition {
   where?: Readonly<Record<string, unknown>>;
   limit?: number;
-  /** True if the limit selects the last rows instead of the first. */
-  reverse?: boolean;
 }
 
 export interface Overlay<T> {
@@ -102,11 +100,15 @@ const INSERT_RANK = 2 ** 52;
 /** Types whose values have only one representation, so that the client can test them for equality. */
 const exact = new Set<unknown>(['Text', 'BigInt', 'Int', 'SmallInt', 'Boolean', 'Uuid']);
 
-/** Creates an overlay for `rows`. `user` returns the id of the writing user, which column defaults may need. */
+/**
+ * Creates an overlay for `rows`. `user` returns the id of the writing user, which column defaults may need. If the
+ * query has pages, `visible` selects the rows instead of the limit.
+ */
 export function createOverlay<T>(
   rows: Rows<T>,
-  { where = {}, limit = Infinity, reverse }: Condition,
+  { where = {}, limit = Infinity }: Condition,
   user: () => string | undefined,
+  visible?: (entries: readonly Entry<T>[]) => readonly Entry<T>[],
 ): Overlay<T> {
   const layers = new Map<string, Layer<T>>();
   /** The keys of rows that are known to come from this overlay's own inserts. */
@@ -209,15 +211,13 @@ export function createOverlay<T>(
   }
 
   function list(): readonly T[] {
-    if (!layers.size || !rows.keys.length) {
+    if (!visible && (!layers.size || !rows.keys.length)) {
       return rows.list();
     }
-    const merged = entries();
+    const merged = rows.keys.length ? entries() : rows.entries;
     const written = new Set([...layers.values()].map(({ entry }) => entry));
-    const list = merged
-      .filter((entry) => !written.has(entry) || passesFilter(entry))
-      .map((entry) => entry.shown)
-      .splice(reverse ? -limit : 0, limit);
+    const matching = merged.filter((entry) => !written.has(entry) || passesFilter(entry));
+    const list = (visible?.(matching) ?? matching.slice(0, limit)).map((entry) => entry.shown);
     return list.length === last.length && list.every((row, i) => row === last[i]) ? last : list;
   }
 

@@ -34,6 +34,8 @@ export interface Rows<T> {
   create(row: Row, rank: number, key: string, isPending?: boolean): Entry<T>;
   /** Assigns a different stable `key` to the row with this primary key (`id`), now or when the row arrives. */
   rename(id: string, key: string): void;
+  /** Retains the rows that are deleted until the next call, so that a row that returns has the same object and key. */
+  retainDeleted(): void;
 }
 
 /** One version of a row. */
@@ -122,8 +124,9 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T): Rows<T> 
   let compare = (a: Entry<T>, b: Entry<T>) => a.rank - b.rank;
 
   let index: Index<T> = new Map();
-  /** during a full reload, the rows from before the reload */
+  /** during a full reload, the rows from before the reload; also the retained rows */
   let before: Index<T> = new Map();
+  let retains = false;
   let nextRank = 0;
   const names = new Map<string, string>();
   let complete = false;
@@ -211,8 +214,8 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T): Rows<T> 
 
   function add(values: Row, old?: Entry<T>): void {
     const id = idOf(values, keys);
-    old ??= (by === 'values' ? undefined : take(index, id)) ?? take(before, id);
-    const entry = renew(values, id, old);
+    old ??= by === 'values' ? undefined : take(index, id);
+    const entry = renew(values, id, old ?? take(before, id));
     put(index, id, entry);
     replace(old, entry);
   }
@@ -225,7 +228,13 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T): Rows<T> 
     if ('rows' in event) {
       event.rows.forEach((values, i) => add(values, old[i] && known(old[i])));
     } else {
-      old.forEach((values) => replace(known(values)));
+      for (const values of old) {
+        const entry = known(values);
+        replace(entry);
+        if (entry && retains) {
+          put(before, previousId(values), entry);
+        }
+      }
     }
   }
 
@@ -253,7 +262,7 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T): Rows<T> 
 
   function finish(): void {
     complete = true;
-    before = new Map();
+    before = retains ? before : new Map();
     entries = [];
     index.forEach((first) => {
       for (let entry: Entry<T> | undefined = first; entry; entry = entry.dup) {
@@ -295,6 +304,10 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T): Rows<T> 
       if (entry) {
         add(entry.row, entry);
       }
+    },
+    retainDeleted() {
+      retains = true;
+      before.clear();
     },
     compare: (a, b) => compare(a, b),
     get complete() {

@@ -39,6 +39,8 @@ export interface Select {
   where?: Readonly<Record<string, unknown>>;
   /** The maximum number of rows. */
   limit?: number;
+  /** If the query has pages, the index of its LIMIT in `params`. That value includes one spare row. */
+  limitAt?: number;
   /** True if the rows must be displayed in the reverse of the statement's order. */
   reverse?: boolean;
 }
@@ -80,8 +82,28 @@ export function selectFrom(table: string, { where = {}, orderBy, limit, last }: 
     `SELECT *, _seq FROM ${quoteTable(table)}` +
     (conditions.length > 0 ? ` WHERE ${conditions.join(' AND ')}` : '') +
     (order ? ` ORDER BY ${orderTerms(order, reverse)}` : '') +
-    (maxRows === undefined ? '' : ` LIMIT ${maxRows}`);
-  return { sql, params, where, limit: maxRows, reverse };
+    (maxRows === undefined ? '' : ` LIMIT $${params.push(maxRows)}`);
+  return { ...selectOf(sql, params), where, reverse };
+}
+
+/** Describes a SELECT. If it ends in ORDER BY and LIMIT, the limit becomes a parameter that has no other use. */
+export function selectOf(sql: string, params: readonly unknown[]): Select {
+  const [, head = '', mark, digits] = /^([^]*\blimit\s+)(\$?)(\d+)[\s;]*$/i.exec(sql) ?? [];
+  const limit = Number((mark ? params[Number(digits) - 1] : digits) ?? NaN);
+  const isInComment = /--.*$/.test(head.replace(/'[^'\n]*'|"[^"\n]*"/g, ''));
+  if (!Number.isSafeInteger(limit) || limit < 0 || isInComment) {
+    return { sql, params };
+  }
+  if (limit === 0 || !/\border\s+by\b/i.test(head)) {
+    return { sql, params, limit };
+  }
+  const limitAt = mark && !new RegExp(`\\$${digits}\\b`).test(head) ? Number(digits) - 1 : params.length;
+  return {
+    sql: `${head}$${limitAt + 1}`,
+    params: Object.assign([...params], { [limitAt]: limit + 1 }),
+    limit,
+    limitAt,
+  };
 }
 
 /**

@@ -9,7 +9,8 @@ import type { LiveEvent, LiveSource, LiveSubscription } from './live.js';
 import { log, LogLevel, type LogOptions } from './log.js';
 import type { Column, Row, SqlRequest, SqlResponse, SubscriptionAck } from './messages.js';
 import { createOverlay } from './overlay.js';
-import { batchOf, createRows, idOf, keysOf } from './rows.js';
+import { createPages, type Pages } from './pages.js';
+import { batchOf, createRows, idOf, keysOf, type Rows } from './rows.js';
 import { selects, type Select } from './statements.js';
 import { toColumnValues, wrapper } from './values/cell.js';
 import { plain, type PlainOptions } from './values/plain.js';
@@ -29,9 +30,9 @@ export type Watched<T> = T & {
 
 /**
  * The state of a watch. `rows` is retained while reconnecting, and after an error unless the user may no longer read
- * the table. The status is `idle` if the query is null.
+ * the table. The status is `idle` if the query is null. `hasMore` is true if `loadMore` would add rows.
  */
-export type Snapshot<T> = { readonly rows: readonly Watched<T>[] } & (
+export type Snapshot<T> = { readonly rows: readonly Watched<T>[]; readonly hasMore: boolean } & (
   | { readonly status: 'idle' | 'loading' | 'live'; readonly error?: undefined; readonly asOf?: undefined }
   /** `asOf` is the time at which the rows were last known to be current. */
   | { readonly status: 'reconnecting'; readonly error?: undefined; readonly asOf: Date }
@@ -57,6 +58,12 @@ export interface Watch<T, New = Partial<T>> {
   ready(): Promise<void>;
   /** Reloads the rows, which also recovers from an error. The current rows remain until the new ones arrive. */
   refetch(): void;
+  /**
+   * Adds the next `count` rows to a query that has an order and a limit. The default is that limit. From then on, new
+   * rows extend the list instead of displacing others. Resolves when the rows are in the snapshot, which waits for a
+   * connection. Calls during a load share that load. Rejects with a `KalamError`.
+   */
+  loadMore(count?: number): Promise<void>;
 
   /**
    * Inserts a row optimistically: it is visible immediately, and the promise resolves to the row as the server stored
@@ -155,33 +162,54 @@ export function createWatch<T>(source: WatchSource, writes: Writes, spec: WatchS
     return Object.defineProperties(read(row), { $key: { value: $key }, $pending: { value: $pending } }) as Watched<T>;
   }
 
+  function newRows(): Rows<Watched<T>> {
+    if (spec.limitAt === undefined) {
+      return createRows(show);
+    }
+    pages = createPages(createRows(show), spec, {
+      setParams(values) {
+        subscription?.setParams?.(values);
+        return live.sync();
+      },
+      changed: () => refresh(),
+    });
+    return pages.rows;
+  }
+
   let session = tokens.session;
-  let rows = createRows(show);
-  const newOverlay = () => createOverlay(rows, spec, () => tokens.me);
+  let pages: Pages<Watched<T>> | undefined;
+  let rows = newRows();
+  const newOverlay = () => createOverlay(rows, spec, () => tokens.me, pages?.visible);
   let overlay = newOverlay();
   const take = (event: LiveEvent) => rows.apply(reverse && event.type === 'subscription_ack' ? reversed(event) : event);
   if (initial) {
     take(initial.ack);
     take(batchOf(initial.ack, [...initial.rows], initial.seq));
   }
-  const first = { status: initial ? 'live' : 'loading', rows: overlay.list() } as Snapshot<T>;
+  const first = {
+    status: initial ? 'live' : 'loading',
+    rows: overlay.list(),
+    hasMore: !!pages?.hasMore,
+  } as Snapshot<T>;
   let snapshot = first;
 
   function refresh(status: Snapshot<T>['status'] = snapshot.status): void {
     const error = failure;
     const list = overlay.list();
-    if (status !== snapshot.status || list !== snapshot.rows) {
+    const hasMore = !!pages?.hasMore;
+    if (status !== snapshot.status || list !== snapshot.rows || hasMore !== snapshot.hasMore) {
       snapshot = (
         status === 'error'
           ? {
               status,
               rows: list,
+              hasMore,
               get error() {
                 clearTimeout(logTimer);
                 return error;
               },
             }
-          : { status, rows: list, ...(status === 'reconnecting' && { asOf }) }
+          : { status, rows: list, hasMore, ...(status === 'reconnecting' && { asOf }) }
       ) as Snapshot<T>;
       listeners.forEach((listener) => notify(listener, snapshot));
     }
@@ -190,7 +218,8 @@ export function createWatch<T>(source: WatchSource, writes: Writes, spec: WatchS
   // ---- subscription ----
 
   function empty(): void {
-    rows = createRows(show);
+    pages?.cancel(new KalamError('ABORTED', 'the user has changed'));
+    rows = newRows();
     overlay = newOverlay();
     asOf = undefined;
   }
@@ -213,6 +242,9 @@ export function createWatch<T>(source: WatchSource, writes: Writes, spec: WatchS
     if (session !== tokens.session && event.type !== 'error') {
       if (event.type === 'reconnecting') {
         clearIfUserChanged();
+        if (pages) {
+          subscription?.setParams?.(params);
+        }
         refresh('loading');
         void restore();
       }
@@ -224,8 +256,15 @@ export function createWatch<T>(source: WatchSource, writes: Writes, spec: WatchS
     take(resync ? { ...event, resync } : event);
     overlay.settle();
     if (event.type === 'error') {
-      failure = event.error;
       stop();
+      // The pages may have exceeded the server's limit on the size of a result.
+      const canRetry = event.error.code === 'SUBSCRIPTION_FAILED' && pages?.shrink();
+      pages?.cancel(event.error);
+      if (canRetry) {
+        start();
+        return refresh(stale());
+      }
+      failure = event.error;
       clearIfUserChanged();
       if (failure.sqlstate === '42501') {
         // the user may no longer read the table
@@ -255,7 +294,7 @@ export function createWatch<T>(source: WatchSource, writes: Writes, spec: WatchS
   function start(from?: string): void {
     clearIfUserChanged();
     needsResync = !from;
-    subscription = live.subscribe({ sql, params, from }, (event) => {
+    subscription = live.subscribe({ sql, params: pages?.params ?? params, from, isExclusive: !!pages }, (event) => {
       try {
         onEvent(event);
       } catch (cause) {
@@ -326,6 +365,7 @@ export function createWatch<T>(source: WatchSource, writes: Writes, spec: WatchS
       if (listeners.delete(own) && listeners.size === 0) {
         lingering = setTimeout(() => {
           stop();
+          pages?.shrink();
           unfollow?.();
           unfollow = undefined;
           overlay = newOverlay(); // drop the optimistic writes, because their outcomes are no longer reported
@@ -354,7 +394,10 @@ export function createWatch<T>(source: WatchSource, writes: Writes, spec: WatchS
         overlay.end(write);
         refresh();
       };
-      live.sync().then(end, end);
+      live
+        .sync()
+        .then(() => pages?.resizing)
+        .then(end, end);
     }
   }
 
@@ -457,6 +500,13 @@ export function createWatch<T>(source: WatchSource, writes: Writes, spec: WatchS
         clearIfUserChanged();
         refresh('loading');
       }
+    },
+    async loadMore(count) {
+      if (!pages) {
+        throw new KalamError('INVALID_INPUT', 'loadMore requires a query that ends in ORDER BY and LIMIT');
+      }
+      const end = subscribe(() => undefined); // starts the subscription if necessary, and keeps it running
+      await pages.loadMore(count).finally(end);
     },
     insert: (row) => write('insert', row) as Promise<Watched<T>>,
     update: (target, changes) => write('update', changes, target),

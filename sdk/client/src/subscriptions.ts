@@ -114,7 +114,7 @@ export function createConnection(
           all.forEach(moveToMain); // the sockets of other groups still have the previous user's login
         }
         users.set(socket, user);
-        carriedBy(socket).forEach(start);
+        carriedBy(socket).forEach((shared) => start(shared));
         syncs.forEach((sync, id) => sync.socket === socket && socket.send({ type: 'sync', id }));
         if (socket === main) {
           reads.forEach((read, id) => (read.isSent ? read.end(connectionLost()) : sendRead(id, read)));
@@ -180,7 +180,7 @@ export function createConnection(
     shared.rows &&= createRows();
   }
 
-  function start(shared: Shared): void {
+  function start(shared: Shared, keep_rows?: true): void {
     const user = users.get(shared.socket);
     if (user !== shared.user) {
       forget(shared); // the previous user's rows and resume position must not be reused
@@ -195,7 +195,7 @@ export function createConnection(
     const batch_size = lastRows && lastRows > (batchSize ?? 1000) ? lastRows : batchSize;
     // A delta needs the previous version of any row. The SQL text can also have options that omit rows.
     const deltas = (shared.rows && lastRows === undefined && !/\boptions\s*\(/i.test(sql)) || undefined;
-    const options = { from, last_rows: from ? undefined : lastRows, batch_size, deltas };
+    const options = { from, last_rows: from ? undefined : lastRows, batch_size, deltas, keep_rows };
     socket!.send({ type: 'subscribe', subscription: { id, sql, params: params?.slice(), options } });
   }
 
@@ -384,7 +384,8 @@ export function createConnection(
 
   function subscribe(query: LiveQuery, emit: (event: LiveEvent) => void): LiveSubscription {
     const id = `s${++count}`;
-    const key = query.from ? id : encode([query.sql, query.params, query.lastRows, query.batchSize]);
+    const key =
+      query.from || query.isExclusive ? id : encode([query.sql, query.params, query.lastRows, query.batchSize]);
     const shared = [...all.values()].find((one) => one.key === key) ?? begin(id, key, query);
     const listener = { id, emit, isBehind: shared.ack !== undefined } as Listener;
     const ready = new Promise<void>((done, fail) => {
@@ -404,6 +405,12 @@ export function createConnection(
       },
       get lastSeq() {
         return shared.lastSeq;
+      },
+      setParams(params) {
+        shared.query = { ...shared.query, params };
+        if (shared.socket?.state === 'open') {
+          start(shared, true);
+        }
       },
       stop() {
         listener.refused(new KalamError('ABORTED', 'subscription was stopped'));

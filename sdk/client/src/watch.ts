@@ -4,7 +4,7 @@ import { encode } from './http.js';
 import type { SubscriptionAck } from './messages.js';
 import { createRows } from './rows.js';
 import type { AnyTables, SqlText, TableName, Tables } from './schema.js';
-import { selectFrom, type TableQuery } from './statements.js';
+import { selectFrom, selectOf, type TableQuery } from './statements.js';
 import { createWrites } from './writes.js';
 import { createWatch, type Preloaded, type WatchSpec, type Snapshot, type Watch, type WatchSource } from './store.js';
 
@@ -47,7 +47,7 @@ export interface WatchCalls<S extends Tables<S> = AnyTables> {
   preload(source: string, query?: WatchQuery): Promise<Preloaded>;
 }
 
-const IDLE: Snapshot<never> = { status: 'idle', rows: [] };
+const IDLE: Snapshot<never> = { status: 'idle', rows: [], hasMore: false };
 
 async function reject(): Promise<never> {
   throw new KalamError('INVALID_INPUT', 'the query is null');
@@ -62,6 +62,7 @@ const idle: Watch<never> = {
   getServerSnapshot: () => IDLE,
   ready: async () => undefined,
   refetch: () => undefined,
+  loadMore: async () => undefined,
   insert: reject,
   update: reject,
   remove: reject,
@@ -77,8 +78,7 @@ function toSpec(source: string, query: WatchQuery = [], table?: string): WatchSp
     throw new TypeError('SQL parameters must be an array');
   }
   const [only, more] = source.matchAll(/\b(?:from|join)\s+((?:"[^"]+"|[\p{L}\d_$.])+)/giu);
-  const limit = Number(/\blimit\s+(\d+)\s*;?\s*$/i.exec(source)?.[1] ?? NaN);
-  return { sql: source, params: query, table: table ?? (more ? undefined : only?.[1]), ...(limit >= 0 && { limit }) };
+  return { ...selectOf(source, query), table: table ?? (more ? undefined : only?.[1]) };
 }
 
 export function createWatches<S extends Tables<S> = AnyTables>(

@@ -25,8 +25,8 @@ export interface LiveQueryOptions {
 
 type Query = readonly unknown[] | TableQuery;
 
-/** The current snapshot of a watch, together with its write methods and `refetch`. */
-export type LiveQueryResult<T> = Snapshot<T> & Pick<Watch<T>, 'insert' | 'update' | 'remove' | 'refetch'>;
+/** The current snapshot of a watch, together with its write methods, `refetch` and `loadMore`. */
+export type LiveQueryResult<T> = Snapshot<T> & Pick<Watch<T>, 'insert' | 'update' | 'remove' | 'refetch' | 'loadMore'>;
 
 /**
  * Returns the current rows of a SELECT or a table, and renders the component again when they change:
@@ -62,9 +62,9 @@ function useWatch<T>(sql: string | null, query?: Query, options: LiveQueryOption
     throw watch.ready();
   }
   return useMemo(() => {
-    const { insert, update, remove, refetch } = watch;
+    const { insert, update, remove, refetch, loadMore } = watch;
     // Spreading the snapshot would read `error`, which marks the error as handled.
     const properties = Object.getOwnPropertyDescriptors(snapshot);
-    return Object.defineProperties({ insert, update, remove, refetch }, properties) as LiveQueryResult<T>;
+    return Object.defineProperties({ insert, update, remove, refetch, loadMore }, properties) as LiveQueryResult<T>;
   }, [watch, snapshot]);
 }

@@ -307,6 +307,7 @@ static void subscribe_one(struct kl_net__ws *ws, const struct kl_msg_subscriptio
                                       .batch_size = value_of(&o->batch_size),
                                       .flushes = o->flush_events,
                                       .deltas = o->deltas,
+                                      .keeps_rows = o->keep_rows,
                                       .client_ip = kl_slice_str(ip)});
 }
 

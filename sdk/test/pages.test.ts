@@ -1,0 +1,134 @@
+// Tests `loadMore` against a real server. Every snapshot must be a contiguous part of the table.
+import assert from 'node:assert/strict';
+import { after, before, test, type TestContext } from 'node:test';
+import { core, createClient, type Client, type Watch } from '@kalamdb/client';
+import { eventually } from '../../tests/it/lib/random.js';
+import { Server } from '../../tests/it/lib/server.js';
+import { selectOf } from '../client/src/statements.js';
+
+interface Message {
+  id: number;
+  body: string;
+}
+
+let server: Server;
+let token: string;
+before(async () => {
+  server = await Server.start({ config: { 'live.max_result_bytes': 100_000, 'live.reevaluate_min_interval_ms': 1 } });
+  token = (await server.createUser('ann')).token!;
+  await server.root().all(`CREATE NAMESPACE p; CREATE TABLE p.rooms (id INT PRIMARY KEY, member TEXT);
+    CREATE TABLE p.messages (id INT PRIMARY KEY, room INT DEFAULT 1, body TEXT DEFAULT 'hi');
+    CREATE POLICY own ON p.rooms USING (member = CURRENT_USER());
+    CREATE POLICY own ON p.messages USING (room IN (SELECT id FROM p.rooms WHERE member = CURRENT_USER()))`);
+});
+after(() => server.stop());
+
+const add = (from: number, to: number) =>
+  server.root().ok(`INSERT INTO p.messages (id) SELECT generate_series(${from}, ${to})`);
+const ids = (watch: Watch<Message>) =>
+  watch
+    .getSnapshot()
+    .rows.map(({ id }) => id)
+    .sort((a, b) => a - b);
+const range = (from: number, to: number) => Array.from({ length: to - from + 1 }, (_, i) => from + i);
+const shows = (watch: Watch<Message>, expected: number[]) => eventually(() => assert.deepEqual(ids(watch), expected));
+const newest = (client: Client) => client.watch<Message>('p.messages', { where: { room: 1 }, orderBy: 'id', last: 10 });
+const joined = (client: Client) =>
+  client.watch<Message>(
+    'SELECT m.*, member FROM p.messages m JOIN p.rooms r ON r.id = room WHERE room = $1 ORDER BY m.id DESC LIMIT 10',
+    [1],
+  );
+
+/** Starts a watch of 100 messages. `received.rows` counts the rows that the server sends. */
+async function open(t: TestContext, create: typeof newest) {
+  await server.root().all("TRUNCATE p.messages; TRUNCATE p.rooms; INSERT INTO p.rooms VALUES (1, 'ann')");
+  await add(1, 100);
+  const client = createClient({ url: server.url, auth: { type: 'jwt', token } });
+  t.after(() => client.disconnect());
+  const received = { rows: 0, acks: 0 };
+  const { subscribe } = client[core].live;
+  client[core].live.subscribe = (query, listener) =>
+    subscribe(query, (event) => {
+      received.rows += 'rows' in event ? event.rows.length : 0;
+      received.acks += Number(event.type === 'subscription_ack');
+      listener(event);
+    });
+  const watch = create(client);
+  watch.subscribe(() => undefined);
+  await watch.ready();
+  return { watch, received };
+}
+
+for (const [name, create] of Object.entries({ table: newest, join: joined })) {
+  test(`${name}: only the new page is transferred, and all pages stay live`, async (t) => {
+    const { watch, received } = await open(t, create);
+    const first = watch.getSnapshot();
+    assert.deepEqual([ids(watch), first.hasMore], [range(91, 100), true]);
+    await Promise.all([watch.loadMore(), watch.loadMore()]);
+    assert.deepEqual([ids(watch), received.rows], [range(81, 100), 21]);
+    await watch.loadMore(80);
+    assert.deepEqual([ids(watch), received.rows, watch.getSnapshot().hasMore], [range(1, 100), 100, false]);
+    assert.ok(first.rows.every((row) => watch.getSnapshot().rows.includes(row)));
+
+    await server.root().all("UPDATE p.messages SET body = 'edited' WHERE id = 2; DELETE FROM p.messages WHERE id = 1");
+    await shows(watch, range(2, 100));
+    assert.equal(watch.getSnapshot().rows.find(({ id }) => id === 2)!.body, 'edited');
+    await server.root().ok('DELETE FROM p.rooms WHERE id = 1');
+    await shows(watch, []);
+  });
+
+  test(`${name}: new messages and a restart displace no row`, async (t) => {
+    const { watch, received } = await open(t, create);
+    await watch.loadMore();
+    const snapshots: (readonly Message[])[] = [];
+    watch.subscribe(({ rows }) => snapshots.push(rows));
+    const writing = (async () => {
+      for (const id of range(101, 160)) {
+        await add(id, id);
+      }
+    })();
+    for (let page = 0; page < 20; page++) {
+      await watch.loadMore(2);
+    }
+    await writing;
+    await add(161, 400);
+    await shows(watch, range(41, 400));
+    assert.equal(received.acks, 1);
+
+    await server.kill();
+    const loading = watch.loadMore();
+    await server.start();
+    await Promise.all([add(401, 900), loading]);
+    await shows(watch, range(31, 900));
+    snapshots.reduce((previous, rows) => {
+      assert.equal(Math.abs(rows[0].id - rows.at(-1)!.id) + 1, rows.length);
+      assert.ok(previous.every((row) => rows.includes(row)));
+      return rows;
+    });
+  });
+}
+
+test('a watch survives the limit on the size of a result', async (t) => {
+  const { watch } = await open(t, newest);
+  await add(-5000, 0);
+  await watch.loadMore();
+  await assert.rejects(watch.loadMore(5000), /exceeds the limit/);
+  await add(101, 101);
+  await shows(watch, range(81, 101));
+  await add(102, 5000);
+  await shows(watch, range(4991, 5000));
+});
+
+test('tied rows are loaded one page at a time', async (t) => {
+  const { watch } = await open(t, (client) => client.watch<Message>('p.messages', { orderBy: 'room', last: 10 }));
+  await watch.loadMore();
+  assert.equal(new Set(ids(watch)).size, 20);
+});
+
+test('the limit becomes a parameter of its own', () => {
+  const sent = (sql: string, ...values: number[]) => [selectOf(sql, values).sql, ...selectOf(sql, values).params];
+  assert.deepEqual(sent('ORDER BY a LIMIT 5;'), ['ORDER BY a LIMIT $1', 6]);
+  assert.deepEqual(sent('$2 ORDER BY a LIMIT $1', 5, 0), ['$2 ORDER BY a LIMIT $1', 6, 0]);
+  assert.deepEqual(sent('$1 ORDER BY a LIMIT $1', 5), ['$1 ORDER BY a LIMIT $2', 5, 6]);
+  assert.deepEqual(sent('ORDER BY a -- LIMIT 5'), ['ORDER BY a -- LIMIT 5']);
+});
