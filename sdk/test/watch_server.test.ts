@@ -244,3 +244,53 @@ test('a streamed answer arrives in events of constant size, for every kind of re
   assert.ok(Math.max(...sizes) < 400, String(sizes));
   await socket.close();
 });
+
+test('a join shows pending rows with their defaults, and keeps their keys', async (t) => {
+  const me = '11111111-1111-4111-8111-111111111111';
+  await client.query(`CREATE TABLE w.likes (post INT, emoji TEXT); INSERT INTO w.likes VALUES (1, 'x'), (1, 'y');
+    CREATE TABLE w.posts (id SERIAL PRIMARY KEY, room INT, body TEXT, reply_to INT,
+      author UUID DEFAULT auth.uid(), owner TEXT DEFAULT (auth.uid())::text)`);
+  const own = createClient({
+    url: server.url,
+    auth: { type: 'jwt', token: (await server.createUser(me, 'dba')).token },
+  });
+  t.after(() => own.disconnect());
+  const open = (sql: string, room = 1) => own.watch(sql, [room], { table: 'w.posts' });
+  const join = 'FROM w.posts p LEFT JOIN w.likes l ON post = p.id';
+  const queries = [
+    `SELECT p.*, emoji ${join} WHERE p.room = $1 ORDER BY p.id`,
+    `SELECT p.*, count(emoji) ${join} WHERE room = $1 GROUP BY p.id ORDER BY p.id DESC LIMIT 5`,
+    'SELECT r.id AS parent, p.* FROM w.posts AS p LEFT JOIN w.posts r ON r.id = p.reply_to WHERE p.room = $1',
+    'SELECT *, (SELECT count(*) FROM w.likes WHERE post = id OR false) FROM w.posts WHERE room = $1',
+  ];
+  const watches = queries.map((sql) => open(sql));
+  const otherRooms = queries.map((sql) => open(sql, 2));
+  for (const watch of [...watches, ...otherRooms]) {
+    watch.subscribe(() => undefined);
+    await watch.ready();
+  }
+  const shown = (of = watches) => of.flatMap((watch) => watch.getSnapshot().rows);
+
+  const sending = watches[0].insert({ room: 1, body: 'a' });
+  assert.deepEqual(
+    shown().map((row) => [row.$pending, row.author, row.owner]),
+    queries.map(() => [true, me, me]),
+  );
+  assert.deepEqual(shown(otherRooms), []);
+  const [{ $key }] = shown();
+  await sending;
+  await eventually(() =>
+    assert.deepEqual(
+      shown().map((row) => row.id),
+      [1, 1, 1, 1, 1],
+    ),
+  );
+  assert.equal(shown().filter((row) => row.$key === $key).length, queries.length);
+
+  const updating = watches[1].update($key, { body: 'b' });
+  assert.equal(watches[2].getSnapshot().rows[0].body, 'b');
+  await updating;
+  const removing = watches[2].remove($key);
+  assert.deepEqual(shown(), []);
+  assert.equal((await removing)!.body, 'b');
+});

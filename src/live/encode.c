@@ -13,6 +13,7 @@
  *
  * If the query does not select the whole primary key, old_values also contains _prev_seq. That is the _seq of the
  * replaced or removed version, by which a client finds the row. */
+#include "catalog/pg_relations.h"
 #include "live/internal.h"
 #include "live/order.h"
 #include "messages/messages.h"
@@ -252,10 +253,35 @@ static struct kl_msg_order_key *list_order(
     return keys;
 }
 
+/* Returns true if a default is the caller's id, possibly in parentheses and cast to UUID or TEXT. */
+static bool is_user_default(const struct kl_default *def) {
+    static const char *const calls[] = {"auth.uid", "current_user", "current_user_id"};
+    if (def->kind != KL_DEFAULT_EXPR) {
+        return def->kind == KL_DEFAULT_CURRENT_USER;
+    }
+    struct kl_slice sql = kl_val_slice(&def->value);
+    kl_auto_buf words = {0};
+    for (size_t i = 0; i < sql.len; i++) {
+        if (strchr("()\" \t\r\n", sql.ptr[i]) == NULL) {
+            kl_buf_putc(&words, sql.ptr[i]);
+        }
+    }
+
+    struct kl_slice call = kl_buf_view(&words);
+    struct kl_slice cast = call.len > 6 ? kl_slice_from(call, call.len - 6) : KL_S("");
+    call.len -= kl_slice_ieq_str(cast, "::uuid") || kl_slice_ieq_str(cast, "::text") ? cast.len : 0;
+    for (size_t i = 0; i < KL_LEN(calls); i++) {
+        if (kl_slice_ieq_str(call, calls[i])) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* Writes a column's default if it is a literal, the current time or the current user. Generated keys are omitted,
  * because they are known only when the row is written. */
 static void put_default(struct kl_buf *out, const struct kl_column *c) {
-    bool is_function = c->def.kind == KL_DEFAULT_NOW || c->def.kind == KL_DEFAULT_CURRENT_USER;
+    bool is_user = is_user_default(&c->def), is_function = is_user || c->def.kind == KL_DEFAULT_NOW;
     if (!is_function && (c->def.kind != KL_DEFAULT_LITERAL || c->def.value.null)) {
         return;
     }
@@ -263,25 +289,71 @@ static void put_default(struct kl_buf *out, const struct kl_column *c) {
     kl_json_str(out, kl_slice_str(c->name));
     kl_buf_putc(out, ':');
     if (is_function) {
-        kl_buf_puts(out, "{\"function\":\"");
-        kl_default_text(&c->def, out);
-        kl_buf_puts(out, "\"}");
+        kl_buf_puts(out, is_user ? "{\"function\":\"CURRENT_USER()\"}" : "{\"function\":\"NOW()\"}");
     } else {
         kl_val_to_json(&c->def.value, out);
     }
 }
 
-/* For a query on a single table, writes a JSON object with the defaults of the columns that are sent under their own
- * names. */
-static void put_defaults(struct kl_buf *out, const struct kl_live__ack *ack) {
-    const struct kl_plan *p = ack->plan;
-    const struct kl_table *t = p->table != NULL || p->query == NULL ? p->table : p->query->table;
-    for (size_t i = 0; t != NULL && i < t->n_cols; i++) {
-        const struct kl_live_order name = {.name = kl_slice_str(t->cols[i].name)};
-        const struct kl_sink_col *col = kl_live__order_column(&name, ack->cols, ack->n_cols);
-        if (col != NULL && col->type.id == t->cols[i].type.id) {
-            put_default(out, &t->cols[i]);
+/* Returns the result column that has the name and the type of a table's column, or NULL. */
+static const struct kl_sink_col *find_sent(const struct kl_live__ack *ack, const struct kl_column *c) {
+    const struct kl_live_order name = {.name = kl_slice_str(c->name)};
+    const struct kl_sink_col *col = kl_live__order_column(&name, ack->cols, ack->n_cols);
+    return col != NULL && col->type.id == c->type.id ? col : NULL;
+}
+
+/* Returns true if the result has a column of `t` unchanged and under its own name. */
+static bool selects(const struct kl_live__ack *ack, const struct kl_table *t, const struct kl_column *c) {
+    const struct kl_sink_col *col = find_sent(ack, c);
+    return col != NULL && col->table_oid == kl_pg_oid_of_id(t->id) && col->attnum == kl_pg_attnum(t, c);
+}
+
+/* Writes a JSON object with the defaults of the columns that are sent under their own names into the empty buffer. */
+static void put_defaults(struct kl_buf *out, const struct kl_live__ack *ack, const struct kl_table *t, bool is_join) {
+    for (const struct kl_column *c = t->cols; c < t->cols + t->n_cols; c++) {
+        if (is_join ? selects(ack, t, c) : find_sent(ack, c) != NULL) {
+            put_default(out, c);
         }
+    }
+    if (out->len > 0) {
+        kl_buf_putc(out, '}');
+    }
+}
+
+/* Returns the table whose whole primary key is selected and starts with `col`, or NULL. */
+static const struct kl_table *table_keyed_by(const struct kl_live__ack *ack, const struct kl_sink_col *col) {
+    const struct kl_table *t;
+    for (size_t i = 0; col->attnum != 0 && (t = kl_plan_next_table(ack->plan->query, &i)) != NULL;) {
+        bool has_key = t->n_pk > 0 && kl_slice_eq_str(col->name, t->cols[t->pk[0]].name);
+        for (size_t k = 0; has_key && k < t->n_pk; k++) {
+            has_key = selects(ack, t, &t->cols[t->pk[k]]);
+        }
+        if (has_key) {
+            return t;
+        }
+    }
+    return NULL;
+}
+
+/* Writes the keys and defaults of a join's tables into the empty buffer, in the order of the select list. */
+static void put_tables(struct kl_buf *out, const struct kl_live__ack *ack) {
+    for (size_t i = 0; i < ack->n_cols; i++) {
+        const struct kl_table *t = table_keyed_by(ack, &ack->cols[i]);
+        if (t == NULL) {
+            continue;
+        }
+        kl_buf_putc(out, out->len > 0 ? ',' : '{');
+        kl_json_str(out, t->qualified);
+        for (size_t k = 0; k < t->n_pk; k++) {
+            kl_buf_puts(out, k > 0 ? "," : ":{\"keys\":[");
+            kl_json_str(out, kl_slice_str(t->cols[t->pk[k]].name));
+        }
+
+        kl_auto_buf defaults = {0};
+        put_defaults(&defaults, ack, t, true);
+        kl_buf_puts(out, "],\"defaults\":");
+        kl_buf_slice(out, defaults.len > 0 ? kl_buf_view(&defaults) : KL_S("{}"));
+        kl_buf_putc(out, '}');
     }
     if (out->len > 0) {
         kl_buf_putc(out, '}');
@@ -295,18 +367,26 @@ void kl_live__encode_ack(struct kl_buf *out, struct kl_slice id, const struct kl
     size_t n_order;
     struct kl_msg_order_key *order = list_order(ack, keys, &n_order);
     struct kl_sink_col *cols = mark_hidden(ack, keys);
-    struct kl_buf defaults = {0};
-    put_defaults(&defaults, ack);
+    const struct kl_plan *p = ack->plan;
+    const struct kl_table *only = p->table != NULL || p->query == NULL ? p->table : p->query->table;
+    kl_auto_buf defaults = {0};
+    kl_auto_buf tables = {0};
+    if (only != NULL) {
+        put_defaults(&defaults, ack, only, false);
+    } else if (p->query != NULL) {
+        put_tables(&tables, ack);
+    }
+
     const struct kl_msg_subscription_ack m = {.subscription_id = id,
         .batch_control = &control,
         .order = order,
         .n_order = n_order,
         .defaults = kl_buf_view(&defaults),
+        .tables = kl_buf_view(&tables),
         .resync = ack->resync};
     kl_msg_put_subscription_ack(out, &m);
     kl_msg_put_columns(out, cols, ack->n_cols);
     kl_msg_put_subscription_ack_after_schema(out, &m);
-    kl_buf_deinit(&defaults);
     free(order);
     free(cols);
 }

@@ -171,7 +171,7 @@ export function createOverlay<T>(
     const at = entries.findIndex(isOf(layer));
     const [old] = at < 0 ? [] : entries.splice(at, 1);
     if (kind === 'remove' || (kind === 'update' && !old)) {
-      return entries;
+      return entries.filter((entry) => !isOf(layer)(entry)); // a join can repeat the row
     }
     const others = layer.since < Infinity ? entries.filter((entry) => !mayBeInsert(entry, layer)) : entries;
     const entry = entryFor(layer, old);

@@ -4,6 +4,9 @@
 // `_seq` that is flagged as `uq`, or else by all of its values, in which case identical rows are interchangeable. Rows
 // are sorted by ORDER BY. Ties, and all rows of an unordered query, stay in order of arrival. While rows are being
 // loaded, initially or after a reconnect, the previous rows remain visible.
+//
+// The rows of a join are identified by their values, but take their stable `key` from the primary key of one table. If
+// the join repeats a row of that table, the repetitions get generated keys.
 import type { LiveEvent } from './live.js';
 import type { Cell, Change, Column, InitialDataBatch, Row, SubscriptionAck } from './messages.js';
 import { compareRows } from './order.js';
@@ -28,7 +31,7 @@ export interface Rows<T> {
   readonly schema: readonly Column[];
   /** The column defaults for a new row. */
   readonly defaults?: SubscriptionAck['defaults'];
-  /** The columns that identify a row. Empty if rows can only be identified by their values. */
+  /** The columns that identify a row of the table. Empty if the result lacks them. */
   readonly keys: readonly string[];
   /** Creates an entry for a version of a row, without adding it to the result. */
   create(row: Row, rank: number, key: string, isPending?: boolean): Entry<T>;
@@ -111,7 +114,8 @@ export const batchOf = (
  */
 export type Show<T> = (row: Row, schema: readonly Column[], key: string, isPending?: boolean) => T;
 
-export function createRows<T = Row>(show: Show<T> = (row) => row as T): Rows<T> {
+/** Creates an empty result. In a join, the first table that `isTable` accepts provides the keys and the defaults. */
+export function createRows<T = Row>(show: Show<T> = (row) => row as T, isTable = (_name: string) => true): Rows<T> {
   let schema: readonly Column[] = [];
   /** the columns that the query selects, without the hidden ones */
   let selectedColumns: readonly Column[] = [];
@@ -119,6 +123,9 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T): Rows<T> 
   /** The names of the columns that identify a row. */
   let keys: string[] = [];
   let by: 'pk' | '_seq' | 'values' = 'pk';
+  let tableKeys: string[] = [];
+  /** If rows are identified by their values, the `key` of each entry in `index`. */
+  const usedKeys = new Set<string>();
   /** The columns that the query does not select, and that the server sends only for sorting. */
   let hidden: string[] = [];
   let compare = (a: Entry<T>, b: Entry<T>) => a.rank - b.rank;
@@ -141,7 +148,8 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T): Rows<T> 
       schema = ack.schema;
       selectedColumns = schema.filter((column) => !column.hidden);
     }
-    defaults = ack.defaults;
+    const [, table] = Object.entries(ack.tables ?? {}).find(([name]) => isTable(name)) ?? [];
+    defaults = ack.defaults ?? table?.defaults;
     const primary = keysOf(schema);
     if (primary.length > 0) {
       by = 'pk';
@@ -150,6 +158,7 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T): Rows<T> 
       by = hasVersion(schema) ? '_seq' : 'values';
       keys = hasVersion(schema) ? ['_seq'] : schema.map((column) => column.name);
     }
+    tableKeys = by === 'values' ? (table?.keys ?? []) : keys;
     const order = ack.order ?? [];
     hidden = order.filter((term) => term.hidden).map((term) => term.column);
     const compareColumns = compareRows(order, schema);
@@ -157,6 +166,7 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T): Rows<T> 
     if (ack.resync || by === 'values') {
       before = new Map([...before, ...index]);
       index = new Map();
+      usedKeys.clear();
     }
     complete = false;
   }
@@ -199,23 +209,46 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T): Rows<T> 
    * Returns the entry for a row's new values, or `old` itself if nothing has changed. Columns that the event omits,
    * such as `_deleted` in an update, retain their old values.
    */
-  function renew(values: Row, id: string, old?: Entry<T>): Entry<T> {
+  function renew(values: Row, old?: Entry<T>): Entry<T> {
     const row: Row = {};
     for (const { name } of schema) {
       row[name] = values[name] === undefined ? old?.row[name] : values[name];
     }
     const rank = old?.rank ?? nextRank++;
-    const key = names.get(id) ?? old?.key ?? (by === 'pk' ? id : `#${rank}`);
+    const id = idOf(row, tableKeys);
+    const choices = [names.get(id), old?.key, by !== '_seq' && tableKeys.length > 0 ? id : `#${rank}`];
+    const key = choices.find((choice) => choice !== undefined && !usedKeys.has(choice)) ?? `#${nextRank++}`;
+    if (by === 'values') {
+      usedKeys.add(key);
+    }
     if (old?.schema === schema && old.key === key && schema.every(({ name }) => isSame(old.row[name], row[name]))) {
       return old;
     }
     return create(row, rank, key);
   }
 
+  /** Removes an entry that has been taken from the index. */
+  function remove(entry?: Entry<T>): void {
+    if (entry) {
+      replace(entry);
+      usedKeys.delete(entry.key);
+      if (retains) {
+        put(before, idOf(entry.row, keys), entry);
+      }
+    }
+  }
+
   function add(values: Row, old?: Entry<T>): void {
+    if (old && by === 'values') {
+      usedKeys.delete(old.key);
+      if (idOf(old.row, tableKeys) !== idOf(values, tableKeys)) {
+        remove(old); // without a key, the server may report two unrelated rows as one update
+        old = undefined;
+      }
+    }
     const id = idOf(values, keys);
     old ??= by === 'values' ? undefined : take(index, id);
-    const entry = renew(values, id, old ?? take(before, id));
+    const entry = renew(values, old ?? take(before, id));
     put(index, id, entry);
     replace(old, entry);
   }
@@ -228,13 +261,7 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T): Rows<T> 
     if ('rows' in event) {
       event.rows.forEach((values, i) => add(values, old[i] && known(old[i])));
     } else {
-      for (const values of old) {
-        const entry = known(values);
-        replace(entry);
-        if (entry && retains) {
-          put(before, previousId(values), entry);
-        }
-      }
+      old.forEach((values) => remove(known(values)));
     }
   }
 
@@ -300,7 +327,8 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T): Rows<T> 
     expand,
     rename(id, key) {
       names.set(id, key);
-      const entry = take(index, id);
+      const joined = by === 'values' && [...index].find(([, { row }]) => idOf(row, tableKeys) === id);
+      const entry = take(index, joined ? joined[0] : id);
       if (entry) {
         add(entry.row, entry);
       }
@@ -323,7 +351,7 @@ export function createRows<T = Row>(show: Show<T> = (row) => row as T): Rows<T> 
       return defaults;
     },
     get keys() {
-      return by === 'values' ? [] : keys;
+      return tableKeys;
     },
   };
 }

@@ -118,6 +118,32 @@ export const selects = (sql: string, columns: readonly string[]): boolean =>
       new RegExp(`(select|distinct|[,.])\\s*(\\*|"?${name.replace(/\W/g, '\\$&')}"?)\\s*(,|from\\b)`, 'i').test(sql),
   );
 
+/**
+ * Returns the conditions `column = $n` that the outermost WHERE clause of a SELECT imposes on the selected columns of
+ * `table`. It omits those that it cannot recognize with certainty.
+ */
+export function conditionsOf({ sql, params }: Select, table: string): Select['where'] {
+  let depth = 0;
+  const outer = sql.replace(/'[^']*'|--.*|\/\*[^]*?\*\/|[^]/g, (token) => {
+    depth += Number(token === '(') - Number(token === ')');
+    return depth > 0 || token.length > 1 ? ' ' : token;
+  });
+  const [, from = '', where = ''] =
+    /\bfrom\b([^]*?)\bwhere\b([^]*?)(?:\b(?:group|order|limit)\b|;|$)/i.exec(outer) ?? [];
+  if (/\b(or|case|between)\b/i.test(where) || /\bunion\b/i.test(outer)) {
+    return {};
+  }
+
+  const words = from.split(/[\s,]+(?:as\s+)?/i);
+  const qualifiers = [undefined, table.split('.').at(-1), words[words.indexOf(table) + 1]];
+  const conditions = where.split(/\band\b/i).flatMap((text) => {
+    const [, qualifier, column, n] = /^\s*(?:(\w+)\.)?"?(\w+)"?\s*=\s*\$(\d+)\s*$/.exec(text) ?? [];
+    const isKnown = column && qualifiers.includes(qualifier) && selects(outer, [column]);
+    return isKnown ? [[column, params[Number(n) - 1] ?? null]] : [];
+  });
+  return Object.fromEntries(conditions) as Select['where'];
+}
+
 /** Builds the statement that inserts a row, or that updates or deletes the row with these `keys`. */
 export function writeRow(
   kind: 'insert' | 'update' | 'remove',

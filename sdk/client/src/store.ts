@@ -11,7 +11,7 @@ import type { Column, Row, SqlRequest, SqlResponse, SubscriptionAck } from './me
 import { createOverlay } from './overlay.js';
 import { createPages, type Pages } from './pages.js';
 import { batchOf, createRows, idOf, keysOf, type Rows } from './rows.js';
-import { selects, type Select } from './statements.js';
+import { conditionsOf, selects, type Select } from './statements.js';
 import { toColumnValues, wrapper } from './values/cell.js';
 import { plain, type PlainOptions } from './values/plain.js';
 import { rowRequest, writtenRow, type RowWrite, type Writes } from './writes.js';
@@ -163,10 +163,11 @@ export function createWatch<T>(source: WatchSource, writes: Writes, spec: WatchS
   }
 
   function newRows(): Rows<Watched<T>> {
+    const all = createRows(show, (name) => !table || name === writes.nameOf(table));
     if (spec.limitAt === undefined) {
-      return createRows(show);
+      return all;
     }
-    pages = createPages(createRows(show), spec, {
+    pages = createPages(all, spec, {
       setParams(values) {
         subscription?.setParams?.(values);
         return live.sync();
@@ -179,7 +180,8 @@ export function createWatch<T>(source: WatchSource, writes: Writes, spec: WatchS
   let session = tokens.session;
   let pages: Pages<Watched<T>> | undefined;
   let rows = newRows();
-  const newOverlay = () => createOverlay(rows, spec, () => tokens.me, pages?.visible);
+  const where = spec.where ?? (table ? conditionsOf(spec, table) : {});
+  const newOverlay = () => createOverlay(rows, { ...spec, where }, () => tokens.me, pages?.visible);
   let overlay = newOverlay();
   const take = (event: LiveEvent) => rows.apply(reverse && event.type === 'subscription_ack' ? reversed(event) : event);
   if (initial) {
