@@ -2,7 +2,7 @@
 import assert from 'node:assert/strict';
 import { spawnSync } from 'node:child_process';
 import { join } from 'node:path';
-import type { Links } from './links.js';
+import { Links } from './links.js';
 import { freePort } from './ports.js';
 import { eventually } from './random.js';
 import { cleanEnv, Server, serverBinary, type StartOptions } from './server.js';
@@ -17,7 +17,7 @@ export const SECRET = '0123456789abcdef'.repeat(4);
 export async function startCluster(
   options: StartOptions & { size?: number; each?: (id: number) => StartOptions } = {},
   reach = async (port: number) => `http://127.0.0.1:${port}`,
-  links?: Pick<Links, 'address'>,
+  links: Pick<Links, 'address'> | undefined = process.env.KL_IT_LINK_DELAY_MS ? new Links() : undefined,
 ): Promise<Server[]> {
   const members: { id: number; port: number; rpc: number; api: string }[] = [];
   for (let id = 1; id <= (options.size ?? 3); id++) {
