@@ -53,6 +53,11 @@ const FILTERS: Record<string, Filter> = {
   gin: { values: docs, clause: (n) => `WHERE tags @> '{"shares": [${n}]}'` },
   join: { values: docs, clause: (n) => `JOIN docs d ON d.id = c.doc WHERE d.n < ${n}` },
   policy: { values: docs, policy: (n) => `doc IN (SELECT id FROM docs WHERE n < ${n})` },
+  'join and policy': {
+    values: docs,
+    clause: (n) => `JOIN docs d ON d.id = c.doc WHERE d.n < ${n}`,
+    policy: () => 'topic >= 0',
+  },
   correlated: { values: topics, clause: (n) => `WHERE topic < ${n}` },
   'correlated join': { values: topics, clause: (n) => `JOIN docs d ON d.id = c.topic WHERE d.n < ${n}` },
   'correlated policy': { values: topics, policy: (n) => `topic < ${n}` },
@@ -74,6 +79,7 @@ async function setUp(to: { port: number }) {
     'CREATE INDEX ON chunks USING hnsw (e vector_cosine_ops) WITH (m = 16, ef_construction = 128)',
     'ALTER TABLE chunks ENABLE ROW LEVEL SECURITY',
     'CREATE POLICY visible ON chunks USING (true)',
+    'CREATE POLICY visible ON docs USING (true)',
     'GRANT SELECT ON chunks, docs TO PUBLIC',
     'VACUUM ANALYZE',
   ]) {

@@ -7,6 +7,7 @@
 #include "request/read_join.h"
 #include "base/steps_scope.h"
 #include "sql/plan/hidden_rows.h"
+#include "sql/plan/nearest.h"
 
 #include <stdlib.h>
 
@@ -170,25 +171,26 @@ static uint64_t randomize_budget(const struct kl_eval *ev, uint64_t most) {
     return most != UINT64_MAX && kl_eval_pick(ev, 4, 1) == 0 ? (uint64_t)1 << kl_eval_pick(ev, 14, 0) : most;
 }
 
-/* Returns true if a join order of three or more tables starts with a filtered one, and scans no table with hidden rows.
- * A budget would not limit such a scan. */
-static bool deserves_trial(const struct kl_select *order) {
-    bool does = order->n_steps > 2 && order->steps->on != NULL;
+/* Returns true if a join order starts with a filtered table, and scans no table with hidden rows, which a budget would
+ * not limit. Two tables or a subquery are worth a trial only if the guessed order needs a vector search. */
+static bool deserves_trial(const struct kl_select *order, const struct kl_select *guessed) {
+    bool avoids_graph = kl_select_starts_nearest(guessed);
+    bool does = order->n_steps > (avoids_graph ? 1 : 2) && (order->steps->on != NULL || order->steps->table == NULL);
     for (size_t i = 0; does && i < order->n_steps; i++) {
         const struct kl_step *s = &order->steps[i];
-        does = s->table != NULL && s->path->nearest == NULL &&
-               (!kl_policy_filter_depends_on_row(s->policy_filter) ||
-                   (s->path->score >= KL_SCORE_RANGE && !kl_access_is_policy_set(s->path)));
+        if (s->table == NULL) {
+            does = avoids_graph;
+            continue;
+        }
+        does = s->path->nearest == NULL && (!kl_policy_filter_depends_on_row(s->policy_filter) ||
+                                               (s->path->score >= KL_SCORE_RANGE && !kl_access_is_policy_set(s->path)));
     }
     return does;
 }
 
 /* Returns the first order from `order` on, other than `guessed`, that deserves a trial, or NULL. */
 static const struct kl_select *next_trial(const struct kl_select *order, const struct kl_select *guessed) {
-    if (guessed->n_steps > 0 && guessed->steps->table != NULL && guessed->steps->path->nearest != NULL) {
-        return NULL; /* a vector search is too expensive to repeat */
-    }
-    while (order != NULL && (order == guessed || !deserves_trial(order))) {
+    while (order != NULL && (order == guessed || !deserves_trial(order, guessed))) {
         order = order->alternative;
     }
     return order;
@@ -202,7 +204,11 @@ static enum kl_rc try_orders(
     struct kl_budget *budget = ev->budget;
     uint64_t most = budget->limit;
     *ret_exceeded = false;
-    for (const struct kl_select *order = guessed; order != NULL;) {
+
+    /* A vector search costs more than the budget, and is too expensive to repeat. */
+    const struct kl_select *order =
+        kl_select_starts_nearest(guessed) ? next_trial(t->in->plan->select, guessed) : guessed;
+    while (order != NULL) {
         budget->limit = KL_MIN(most, budget->spent + randomize_budget(ev, TRIAL_COST));
         enum kl_rc rc = run_buffered(t->run, order, NULL, t->in->sink, ev, err);
         /* Hidden rows count toward the limits of the thread, so those must not change the join order. */

@@ -48,9 +48,9 @@ bool kl_sql__has_nearest_order(struct kl_planner *p, const struct kl_query_block
     return false;
 }
 
-/* Sets path->nearest if an index provides the order. `last_step` is as in struct kl_nearest_plan. */
+/* Sets path->nearest if an index provides the order. `join` is the query if its last step selects the rows, or NULL. */
 static enum kl_rc add_search(const struct kl_access_input *in, const struct kl_access_search *search,
-    const struct kl_step *last_step, struct kl_access_path *path, struct kl_err *err) {
+    const struct kl_select *join, struct kl_access_path *path, struct kl_err *err) {
     const struct kl_order_key *k = in->order;
     enum kl_metric m = in->n_order > 0 && in->limit && !path->ordered ? metric_of(k) : (enum kl_metric)0;
     for (int i = 0; m != 0 && i < 2; i++) {
@@ -75,7 +75,8 @@ static enum kl_rc add_search(const struct kl_access_input *in, const struct kl_a
                 .n_slots = in->n_filter_slots,
                 .search = search};
             s->exact = *path;
-            s->last_step = last_step;
+            s->last_step = join != NULL ? &join->steps[join->n_steps - 1] : NULL;
+            s->breaks_ties = in->n_order > 1 || (join != NULL && join->n_order > 1);
             path->nearest = &s->nearest;
             return KL_OK;
         }
@@ -108,5 +109,5 @@ enum kl_rc kl_sql__plan_nearest(const struct kl_sql_ctx *ctx, const struct kl_ac
     if (path->pk != NULL || path->score >= KL_SCORE_UNIQUE || path->after_seq != NULL || path->upto_seq != NULL) {
         return KL_OK;
     }
-    return add_search(in, NULL, is_join ? &sel->steps[sel->n_steps - 1] : NULL, path, err);
+    return add_search(in, NULL, is_join ? sel : NULL, path, err);
 }

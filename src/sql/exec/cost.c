@@ -27,9 +27,10 @@
 /* assumed number of distinct values in a column that is joined with VALUES or a set-returning function */
 #define LIST_DOMAIN 200
 
-#define SAMPLE_MIN_COST 1500 /* estimated cost above which sampling rows is worthwhile */
-#define SAMPLE_ROWS 100      /* maximum number of rows to sample from each end of an access path */
-#define SAMPLE_HITS 5        /* sampling stops after this many matches, which is enough to estimate selectivity */
+#define SAMPLE_MIN_COST 1500   /* estimated cost above which sampling rows is worthwhile */
+#define SAMPLE_ROWS 100        /* maximum number of rows to sample from each end of an access path */
+#define SAMPLE_HITS 5          /* sampling stops after this many matches, which is enough to estimate selectivity */
+#define WHOLE_SAMPLE_ROWS 2000 /* for a vector search, a shorter path is read completely */
 #define MAX_SAMPLES 16
 #define MAX_COUNTED 16384     /* maximum number of entries to count in an uncached index */
 #define FIRST_ORDERS 3        /* number of join orders that are estimated even if one of them is cheap */
@@ -163,28 +164,34 @@ static void reuse_count(const struct estimator *p, const struct kl_step *step, s
 
 /* ---- sampling ---- */
 
-/* Returns the number of matches at which a sample stops. A vector search needs whole samples, because it is much slower
- * than they are if it expects too many matches. */
-static unsigned max_hits(const struct kl_plan *plan) {
+/* The numbers of rows and of matches at which a sample stops. */
+struct sample_size {
+    unsigned rows, hits;
+};
+
+/* Returns the size of a sample from a path with `rows` rows. A vector search gets a better one, because it is much
+ * slower than the sample if it expects too many matches. */
+static struct sample_size sample_size_for(const struct kl_plan *plan, double rows) {
     for (size_t i = 0; i < plan->n_steps; i++) {
         if (plan->steps[i]->table != NULL && plan->steps[i]->path->nearest != NULL) {
-            return SAMPLE_ROWS;
+            unsigned n = rows < WHOLE_SAMPLE_ROWS ? WHOLE_SAMPLE_ROWS : SAMPLE_ROWS;
+            return (struct sample_size){n, n};
         }
     }
-    return SAMPLE_HITS;
+    return (struct sample_size){SAMPLE_ROWS, SAMPLE_HITS};
 }
 
 /* Samples the first rows of an access path, and stores in *ret the fraction that satisfies step->fixed, the conditions
  * that ignore the outer row. Returns KL_E_END if the sample covered the whole path; *ret is then the number of matching
  * rows. */
-static enum kl_rc sample_end(
-    const struct kl_step *step, const struct kl_access_path *path, const struct kl_eval *outer, double *ret) {
+static enum kl_rc sample_end(const struct kl_step *step, const struct kl_access_path *path, struct sample_size size,
+    const struct kl_eval *outer, double *ret) {
     struct kl_opener *opener = outer->joins->opener;
     struct kl_val *row = KL_ARENA_ARRAY(outer->arena, struct kl_val, step->first + step->n_slots + 1);
     struct kl_eval ev = *outer;
     struct kl_err ignored = {0};
     struct kl_source *source;
-    unsigned n = 0, hits = 0, enough = max_hits(ev.joins->plan);
+    unsigned n = 0, hits = 0;
     ev.row = row;
     ev.sets = &ev.joins->sets;
     if (row == NULL) {
@@ -193,7 +200,7 @@ static enum kl_rc sample_end(
     KL_TRY(opener->open(opener, step, path, &ev, &source, &ignored));
     source->n_first = step->n_slots;
     enum kl_rc rc = KL_OK;
-    for (; rc == KL_OK && n < SAMPLE_ROWS && hits < enough; n++) {
+    for (; rc == KL_OK && n < size.rows && hits < size.hits; n++) {
         bool passes = false;
         rc = source->next(source, row + step->first, &ignored);
         if (rc == KL_OK) {
@@ -210,14 +217,15 @@ static enum kl_rc sample_end(
  * returns -1 if sampling fails. Both ends of the path are sampled, because old rows often differ from new ones. */
 static double sample_path(const struct kl_step *step, struct kl_access_path path, double rows, struct kl_eval *ev) {
     struct kl_arena_mark mark = kl_arena_mark(ev->arena);
+    const struct sample_size size = sample_size_for(ev->joins->plan, rows);
     double first = 0, last = 0;
     path.ordered = path.nulls_moved = path.backward = path.newest_likely = false;
     path.n_ordered = path.n_merged = 0;
     path.residual = NULL;
     path.nearest = NULL;
-    enum kl_rc rc = sample_end(step, &path, ev, &first);
+    enum kl_rc rc = sample_end(step, &path, size, ev, &first);
     path.backward = path.newest_likely = true;
-    if (rc == KL_OK && sample_end(step, &path, ev, &last) != KL_OK) {
+    if (rc == KL_OK && sample_end(step, &path, size, ev, &last) != KL_OK) {
         rc = KL_E_DECLINED;
     }
     kl_arena_rewind(ev->arena, mark);
@@ -531,6 +539,12 @@ static bool is_index_only_aggregate(const struct kl_select *sel, const struct kl
     return counts || (step->table != NULL && step->path->n_ends > 0);
 }
 
+/* Returns the number of candidates that a join computes if it needs n. It starts over after the smallest batch. */
+static double count_candidates(double n) {
+    return KL_NEAREST_MIN_BATCH +
+           (n > KL_NEAREST_MIN_BATCH ? KL_MAX(KL_NEAREST_MARGIN * n, 2.0 * KL_NEAREST_MIN_BATCH) : 0);
+}
+
 /* Estimates one join order. The costs are totals over all runs, but `rows` is per run. */
 static struct kl_query_cost estimate_order(struct estimator *p, const struct kl_select *sel, struct runs runs) {
     double cost = runs.times, once = 0, rows = 1, first_rows = 1, first_size = 1;
@@ -577,8 +591,7 @@ static struct kl_query_cost estimate_order(struct estimator *p, const struct kl_
     bool groups_stream = sel->stages != NULL && sel->stages->grouped && sel->stages->n_windows == 0 &&
                          (sel->n_order == 0 ? sel->n_order_requested : sel->n_presorted) > 0;
     out = groups_stream && sel->n_steps > 1 ? KL_MIN(rows, first_rows) : out;
-    bool uses_graph = sel->n_steps > 0 && sel->steps->table != NULL && sel->steps->path->nearest != NULL &&
-                      sel->stages == NULL && wanted <= KL_NEAREST_MAX_RESULTS;
+    bool uses_graph = kl_select_starts_nearest(sel) && sel->stages == NULL && wanted <= KL_NEAREST_MAX_RESULTS;
     bool ends_early = !gathers || uses_graph || groups_stream || (sel->n_presorted > 0 && sel->n_aggs == 0);
     double fraction = ends_early && out > wanted ? wanted / out : 1;
     if (ends_early && p->ev->joins->is_deterministic && sel->limit != NULL && first_rows > wanted) {
@@ -590,7 +603,7 @@ static struct kl_query_cost estimate_order(struct estimator *p, const struct kl_
         double each = estimate_expr(p, sel->output[i], runs.times * out, at.outer_rows, &once);
         once += each;
     }
-    double candidates = uses_graph ? KL_MAX(first_size * fraction, KL_NEAREST_MIN_BATCH) : 0;
+    double candidates = uses_graph ? count_candidates(first_size * fraction) : 0;
     double start_cost = KL_COST_LOOKUP + candidates * KL_NEAREST_ROWS * KL_COST_ENTRY;
     double best_case = KL_MIN(cost, cost * fraction + runs.times * start_cost);
     return (struct kl_query_cost){

@@ -190,7 +190,7 @@ enum kl_rc kl__graph_add(struct kl__graph *g, int64_t seq, const struct kl_val *
 
 size_t kl__graph_rows(const struct kl__graph *g) { return g->n_rows; }
 
-enum kl_rc kl__graph_find(const struct kl__graph *g, const struct kl_val *query, size_t n, int64_t *ret_seqs) {
+enum kl_rc kl__graph_find(const struct kl__graph *g, const struct kl_val *query, size_t n, struct kl__candidate *ret) {
     if (!kl_type_is_vector(query->type) || query->len != g->dim * sizeof(float)) {
         return KL_E_DECLINED;
     }
@@ -205,7 +205,8 @@ enum kl_rc kl__graph_find(const struct kl__graph *g, const struct kl_val *query,
 
     for (size_t i = 0; error == NULL && i < n_nodes; i++) {
         for (const struct row *row = &g->rows[nodes[i]]; row != NULL && found < n; row = next_row(g, row)) {
-            ret_seqs[found++] = row->seq;
+            bool is_tied = row->next != 0 || (i + 1 < n_nodes && distances[i + 1] == distances[i]);
+            ret[found++] = (struct kl__candidate){row->seq, is_tied};
         }
     }
     return found == n ? KL_OK : KL_E_DECLINED;

@@ -13,9 +13,13 @@ enum kl_rc kl__graph_new(
 void kl__graph_free(struct kl__graph *g); /* Frees the graph. Accepts NULL. */
 /* Adds a row's vector to the graph, and ignores a NULL vector. The caller must have exclusive access to the graph. */
 enum kl_rc kl__graph_add(struct kl__graph *g, int64_t seq, const struct kl_val *v, struct kl_err *err);
-/* Stores the _seq values of the n nearest rows in ret_seqs, nearest first. The rows may be dead. Several threads may
+struct kl__candidate {
+    int64_t seq;
+    bool ties_with_next; /* the next row has the same distance, even if it is not returned */
+};
+/* Stores the n nearest rows in `ret`, nearest first. The rows may be dead. Several threads may
  * search concurrently. Returns KL_E_DECLINED if too few rows are found. */
-enum kl_rc kl__graph_find(const struct kl__graph *g, const struct kl_val *query, size_t n, int64_t *ret_seqs);
+enum kl_rc kl__graph_find(const struct kl__graph *g, const struct kl_val *query, size_t n, struct kl__candidate *ret);
 size_t kl__graph_rows(const struct kl__graph *g);  /* Returns the number of indexed rows, including dead ones. */
 size_t kl__graph_bytes(const struct kl__graph *g); /* Returns the graph's memory usage in bytes, or 0 for NULL. */
 /* Writes the graph to a file. Must not run concurrently with kl__graph_add. */

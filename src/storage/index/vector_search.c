@@ -9,6 +9,7 @@
  *
  * The graph is locked only while it computes a batch, and never while a row is read or an expression is evaluated. */
 #include "sql/exec/join.h"
+#include "sql/plan/hidden_rows.h"
 #include "sql/plan/nearest.h"
 #include "storage/index/text.h"
 #include "storage/index/vector_internal.h"
@@ -19,7 +20,6 @@
 #include <stdlib.h>
 
 #define MAX_BATCH 8192      /* limits the memory of a search, and the time for which it locks the graph */
-#define BATCH_MARGIN 1.4    /* a batch exceeds the expected need by this factor, because the next one starts over */
 #define CANDIDATE_STEPS 300 /* CPU steps (struct kl_steps) per candidate, so that a search checks its deadline */
 
 struct search {
@@ -34,7 +34,7 @@ struct search {
     size_t limit; /* LIMIT plus OFFSET */
 
     struct kl__finder *finder;
-    int64_t *batch; /* _seq values of the current candidates; owned */
+    struct kl__candidate *batch; /* the current candidates; owned */
     size_t n_batch, at, first_batch, max_batch;
     size_t n_previous; /* size of the previous batch */
     int64_t *seen;     /* _seq values of the examined candidates; owned. Those of earlier batches are sorted. */
@@ -72,11 +72,38 @@ static size_t limit_of(const struct kl_access_nearest *nearest, struct kl_eval *
     return (size_t)sum;
 }
 
-/* Returns the number of index entries on the exact path, including those of hidden rows, or UINT64_MAX if it is
- * unknown. Uncached entries are counted only until they cost more than a batch of n candidates. */
-static uint64_t count_entries(struct search *s, size_t n) {
-    uint64_t rows;
-    return kl__path_rows(s->engine, &s->scan, &s->plan->exact, &s->ev, n * KL_NEAREST_ROWS, &rows) ? rows : UINT64_MAX;
+/* Reads the exact path, and sets *ret to the number of its visible rows if that is below `max`. */
+static enum kl_rc count_visible(struct search *s, uint64_t max, uint64_t *ret, struct kl_err *err) {
+    struct kl_source *rows;
+    KL_TRY(kl__open_path(s->engine, &s->scan, &s->plan->exact, &s->ev, NULL, &rows, err));
+    rows->n_first = s->plan->nearest.n_slots;
+    enum kl_rc rc = KL_OK;
+    uint64_t n = 0;
+    while (n < max && (rc = rows->next(rows, s->row, err)) == KL_OK) {
+        n++;
+    }
+    rows->close(rows);
+    *ret = rc == KL_E_END ? n : *ret;
+    return rc == KL_E_END ? KL_OK : rc;
+}
+
+/* Sets *ret to the number of rows on the exact path, or to UINT64_MAX if it is unknown. A count that takes time stops
+ * when the rows cost more than a batch of n candidates. */
+static enum kl_rc count_entries(struct search *s, size_t n, uint64_t *ret, struct kl_err *err) {
+    const struct kl_access_path *exact = &s->plan->exact;
+    uint64_t max = n * KL_NEAREST_ROWS, rows;
+    *ret = UINT64_MAX;
+
+    /* Errors and ties show which path was read. If hidden rows counted in a range that the caller chooses, the caller
+     * could find their values by bisection. */
+    bool is_policy_range = kl_access_is_policy_set(exact) && exact->n_alternatives == 0;
+    if (kl_policy_filter_depends_on_row(s->scan.policy_filter) && !is_policy_range) {
+        return kl_access_reads_entries(exact) ? count_visible(s, max, ret, err) : KL_OK;
+    }
+    if (kl__path_rows(s->engine, &s->scan, exact, &s->ev, max, &rows)) {
+        *ret = rows;
+    }
+    return KL_OK;
 }
 
 /* Works like count_entries for the smallest batch, but also counts the matches of a text or GIN search. */
@@ -88,8 +115,7 @@ static enum kl_rc count_exact(struct search *s, uint64_t *ret, struct kl_err *er
         *ret = s->words.upto > 0 ? s->words.n : UINT64_MAX;
         return rc == KL_E_NOT_FOUND ? KL_OK : rc;
     }
-    *ret = count_entries(s, KL_NEAREST_MIN_BATCH);
-    return KL_OK;
+    return count_entries(s, KL_NEAREST_MIN_BATCH, ret, err);
 }
 
 /* Sets the watermark, and the sizes of the first and the largest batch. Returns KL_E_DECLINED if the graph cannot serve
@@ -120,7 +146,7 @@ static enum kl_rc plan_batches(struct search *s, struct kl_err *err) {
     }
 
     double share = exact_rows < graph_rows ? (double)exact_rows / (double)graph_rows : 1;
-    s->first_batch = (size_t)KL_MAX(BATCH_MARGIN * (double)s->limit / share, KL_NEAREST_MIN_BATCH);
+    s->first_batch = (size_t)KL_MAX(KL_NEAREST_MARGIN * (double)s->limit / share, KL_NEAREST_MIN_BATCH);
     s->max_batch = KL_MIN(exact_rows, graph_rows) / KL_NEAREST_ROWS;
     if (exact_rows == UINT64_MAX || nearest->search != NULL) {
         /* The exact path may cost much more than assumed, because it reads files or ranks all of its rows. */
@@ -144,7 +170,7 @@ static bool was_seen(const struct search *s, int64_t seq) {
 
 /* Replaces the batch with one that should contain enough matches, judging by their number so far. Returns
  * KL_E_DECLINED if the exact path must be read instead. */
-static enum kl_rc next_batch(struct search *s, uint64_t n_matches) {
+static enum kl_rc next_batch(struct search *s, uint64_t n_matches, struct kl_err *err) {
     if (s->n_seen > 0) {
         qsort(s->seen, s->n_seen, sizeof(*s->seen), kl__compare_seqs);
         s->n_sorted = s->n_seen;
@@ -157,11 +183,15 @@ static enum kl_rc next_batch(struct search *s, uint64_t n_matches) {
     if (expected > s->max_batch || s->n_batch == s->max_batch) {
         return KL_E_DECLINED;
     }
-    size_t n = s->n_batch == 0 ? s->first_batch : KL_MAX((size_t)(BATCH_MARGIN * (double)expected), 2 * s->n_batch);
+    size_t n =
+        s->n_batch == 0 ? s->first_batch : KL_MAX((size_t)(KL_NEAREST_MARGIN * (double)expected), 2 * s->n_batch);
     s->n_previous = s->n_batch;
     s->n_batch = KL_MIN(n, s->max_batch);
-    if (s->n_batch > KL_NEAREST_MIN_BATCH && s->plan->nearest.search == NULL &&
-        count_entries(s, s->n_batch) < s->n_batch * KL_NEAREST_ROWS) {
+    uint64_t exact_rows = UINT64_MAX;
+    if (s->n_batch > KL_NEAREST_MIN_BATCH && s->plan->nearest.search == NULL) {
+        KL_TRY(count_entries(s, s->n_batch, &exact_rows, err));
+    }
+    if (exact_rows < s->n_batch * KL_NEAREST_ROWS) {
         return KL_E_DECLINED;
     }
 
@@ -180,16 +210,21 @@ static enum kl_rc next_batch(struct search *s, uint64_t n_matches) {
     return rc;
 }
 
+/* Returns true if a later sort key could prefer the next candidate to the previous one. */
+static bool is_within_tie(const struct search *s) {
+    return s->plan->breaks_ties && s->at > 0 && s->batch[s->at - 1].ties_with_next;
+}
+
 /* Reads the first n_slots columns of the next candidate that is live and visible, and appends its _seq to s->seen.
  * Returns KL_E_END if n_matches are enough, and KL_E_DECLINED if the exact path must be read. */
 static enum kl_rc next_candidate(
     struct search *s, uint64_t n_matches, size_t n_slots, struct kl_val *row, struct kl_err *err) {
     /* A larger batch can contain nearer rows that the previous one missed, so their common part is always examined. */
-    while (n_matches < s->limit || s->at < s->n_previous) {
+    while (n_matches < s->limit || s->at < s->n_previous || is_within_tie(s)) {
         if (s->at == s->n_batch) {
-            KL_TRY(next_batch(s, n_matches));
+            KL_TRY(next_batch(s, n_matches, err));
         }
-        int64_t seq = s->batch[s->at++];
+        int64_t seq = s->batch[s->at++].seq;
         if (seq > s->found.upto || was_seen(s, seq)) { /* rows that were indexed meanwhile belong to the tail */
             continue;
         }
@@ -360,11 +395,11 @@ static enum kl_rc join_next(struct kl_source *source, struct kl_val *row, struct
 
 /* Prepares the source to return the graph's rows. Returns KL_E_DECLINED if the exact path must be read instead. */
 static enum kl_rc open_graph(struct search *s, struct kl_err *err) {
-    KL_TRY(plan_batches(s, err));
     s->row = KL_ARENA_ARRAY(s->scan.arena, struct kl_val, s->scan.n_slots + 1);
     if (s->row == NULL) {
         return kl__scan_no_memory(err);
     }
+    KL_TRY(plan_batches(s, err));
     struct kl_scan candidates = s->scan;
     candidates.filter_ranges = NULL; /* disable segment pruning, so that only deleted rows count as dead */
     KL_TRY(kl__finder_new(s->engine, &candidates, &s->finder, err));

@@ -119,6 +119,43 @@ test('a trigger can search with a filter or a join', async () => {
   assert.deepEqual(await admin.rows('INSERT INTO questions VALUES (1) RETURNING a, b'), [[id, id]]);
 });
 
+test('hidden rows in an index range do not change which rows a search evaluates', async (t) => {
+  t.after(() => admin.rows('ALTER POLICY visible ON chunks USING (true)'));
+  await admin.rows('ALTER POLICY visible ON chunks USING (doc + 0 < 250)');
+  const farthest = queries[0].ranking.findLast((c) => c.doc < 250)!.id;
+  for (const end of [250, 300, 1000]) {
+    await assert.rejects(ann.rows(search(`WHERE doc < ${end} AND 1 / (id - ${farthest}) < 5`)), /division by zero/);
+  }
+});
+
+test('under a policy, a selective join compares only its own rows', async (t) => {
+  t.after(() => admin.rows('ALTER POLICY visible ON chunks USING (true)'));
+  await admin.rows('ALTER POLICY visible ON chunks USING (topic >= 0)');
+  const nearest = queries[0].ranking.find((c) => c.doc >= 3)!.id; // The graph would return this row.
+  for (const clause of [`${JOIN} WHERE d.id < 3`, 'WHERE doc IN (SELECT id FROM docs WHERE id < 3)']) {
+    assert.equal(
+      (await ann.rows(search(clause.replace('WHERE', `WHERE 1 / (c.id - ${nearest}) < 5 AND`)))).length,
+      LIMIT,
+    );
+  }
+});
+
+test('a second sort key decides among equal vectors', async () => {
+  await admin.rows(
+    `CREATE TABLE copies AS SELECT id, doc, CASE WHEN id % 60 = 0 THEN '[0,0,0,0]' ELSE e END::vector(4) AS e FROM chunks`,
+  );
+  await admin.rows('CREATE INDEX ON copies USING hnsw (e vector_l2_ops) WITH (ef_construction = 16)');
+  for (const [clause, key] of [
+    ['', 'c.id'],
+    [JOIN, 'd.n, c.id'],
+    [JOIN, 'c.id DESC'],
+  ]) {
+    const sql = `SELECT c.id FROM copies c ${clause} ORDER BY c.e <-> '[0,0,0,0]' , ${key} LIMIT 10 OFFSET 10`;
+    await eventually(async () => assert.match(await analyze(sql), /Access: vector index/));
+    await assertSameAsScan(sql);
+  }
+});
+
 for (const tier of ['hot', 'archived']) {
   test(`filters, joins and policies return the full LIMIT: ${tier} rows`, {
     tier: slowIf(tier !== 'hot'),
