@@ -23,7 +23,7 @@ static enum kl_rc find_hits(struct kl_text_query *q, int language, struct kl_sli
     struct kl_text_word w;
     for (kl_text_read(&r, language, text); kl_text_next(&r, &w); h->words = w.position) {
         KL_TRY(kl_text__poll(q, steps, err));
-        const struct kl_text__term *t = w.stop ? NULL : kl_text__find_term(q, &w, NULL);
+        const struct kl_text__term *t = w.is_skipped ? NULL : kl_text__find_term(q, &w, NULL);
         while (t && !t->wanted) {
             t = kl_text__find_term(q, &w, t);
         }

@@ -82,7 +82,7 @@ enum kl_rc kl_text__feed_text(
     for (kl_text_read(&r, language, text); kl_text_next(&r, &w);) {
         KL_TRY(kl_text__poll(q, steps, err));
         q->words++;
-        if (!w.stop) {
+        if (!w.is_skipped) {
             kl_text__feed_word(q, &w);
         }
     }
@@ -273,7 +273,7 @@ enum kl_rc kl_text_match(struct kl_text_query *q, int language, struct kl_slice 
     r.first = kl_text__keeps_first(language) ? q->first : NULL;
     while (!*ret && kl_text_next(&r, &w)) {
         KL_TRY(kl_text__poll(q, steps, err));
-        *ret = !w.stop && kl_text__feed_word(q, &w) && kl_text__matches(q);
+        *ret = !w.is_skipped && kl_text__feed_word(q, &w) && kl_text__matches(q);
     }
     return KL_OK;
 }

@@ -41,6 +41,7 @@ struct kl_text_word {        /* the slices are valid until the next word is read
     struct kl_slice written; /* the unstemmed word in lowercase, without accents */
     uint32_t position;       /* 1-based position in the document; stop words are counted */
     bool stop, accents;
+    bool is_skipped; /* it is a stop word even without its accents, so that no search can need it */
     uint8_t weight;  /* from 0 for D to 3 for A; always 0 unless the word comes from a tsvector */
     size_t from, to; /* byte range of the word in the document */
 };

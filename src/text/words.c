@@ -140,7 +140,7 @@ static bool is_ascii(struct kl_slice s) {
 static void find_stems(struct kl_text_reader *r, struct kl_slice word, bool ascii, struct kl_text_word *ret) {
     struct kl_slice stem;
     if (!kl_text__stem(r->language, word, ascii, &ret->stem)) {
-        ret->stop = !r->bound && !binds_next(r);
+        ret->stop = ret->is_skipped = !r->bound && !binds_next(r);
         ret->stem = word;
     }
     ret->plain = ret->stem;
@@ -153,6 +153,8 @@ static void find_stems(struct kl_text_reader *r, struct kl_slice word, bool asci
     ret->stem = stem;
     if (!kl_text__stem(r->language, ret->written, is_ascii(ret->written), &ret->plain)) {
         ret->plain = ret->written;
+    } else {
+        ret->is_skipped = false;
     }
 }
 
@@ -169,10 +171,10 @@ bool kl_text_next(struct kl_text_reader *r, struct kl_text_word *ret) {
     ret->stem = word;
     ret->plain = ret->written = ascii ? word : without_accents(r, word);
     ret->accents = !ascii && !kl_slice_eq(ret->written, word);
-    ret->stop = false;
+    ret->stop = ret->is_skipped = false;
     if (r->first && word.len > 0 && !r->first[(unsigned char)word.ptr[0]] &&
         !r->first[(unsigned char)ret->written.ptr[0]]) {
-        ret->stop = true;
+        ret->stop = ret->is_skipped = true;
     } else if (r->language != KL_TEXT_SIMPLE && !digit) {
         find_stems(r, word, ascii, ret);
     }

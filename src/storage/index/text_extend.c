@@ -168,7 +168,7 @@ static enum kl_rc add_text(struct extension *x, int language, struct kl_slice te
     struct kl_text_reader r;
     struct kl_text_word w;
     for (kl_text_read(&r, language, text); kl_text_next(&r, &w);) {
-        if (w.stop) {
+        if (w.is_skipped) {
             continue;
         }
         size_t plain = intern_word(x, w.plain), stem = w.accents ? intern_word(x, w.stem) : plain;

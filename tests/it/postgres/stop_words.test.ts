@@ -36,4 +36,12 @@ test('each language has the stop words of PostgreSQL', { skip: Postgres.missing(
     await same(pair, sql);
     assert.equal((await pair.here.rows(sql)).length, 1, words);
   }
+
+  // A search box also finds a stop word that is typed without its accents, whereas PostgreSQL's functions omit it.
+  await pair.ok("CREATE TABLE mails (body TEXT); INSERT INTO mails VALUES ('Rechnung für Müller')");
+  await pair.here.rows("CREATE INDEX ON mails USING text (body) WITH (language = 'german')");
+  for (const words of ['rechnung fur muller', '"für müller"', 'rechnung fü*']) {
+    assert.equal((await pair.here.rows(`SELECT 1 FROM mails WHERE body @@ '${words}'`)).length, 1, words);
+  }
+  await same(pair, "SELECT to_tsvector('german', body) @@ to_tsquery('german', 'fur | f:*') FROM mails");
 });
