@@ -5,7 +5,7 @@ project(kalamdb VERSION 0.1.0 LANGUAGES C CXX)
 set(CMAKE_C_STANDARD 17)
 set(CMAKE_C_STANDARD_REQUIRED ON)
 set(CMAKE_C_EXTENSIONS ON)
-# The only C++ file uses the flags of the C files, and does not change how programs are linked.
+# The C++ files use the flags of the C files, and the C compiler still links the programs.
 set(CMAKE_CXX_FLAGS_DEBUG ${CMAKE_C_FLAGS_DEBUG})
 set(CMAKE_CXX_FLAGS_RELWITHDEBINFO ${CMAKE_C_FLAGS_RELWITHDEBINFO})
 set(CMAKE_CXX_LINKER_PREFERENCE_PROPAGATES OFF)
@@ -44,7 +44,7 @@ find_package(OpenSSL 3 REQUIRED)
 find_package(ZLIB REQUIRED)
 find_package(Threads REQUIRED)
 
-# The pinned DuckDB header and library. scripts/setup.sh installs these and the next three dependencies.
+# The pinned DuckDB header and library. scripts/setup.sh installs these and the next four dependencies.
 set(KL_DUCKDB_DIR "${CMAKE_SOURCE_DIR}/build/deps/duckdb" CACHE PATH "Directory that contains duckdb.h and libduckdb.so")
 # The vector index library, which the server loads on first use.
 set(KL_USEARCH_DIR "${CMAKE_SOURCE_DIR}/build/deps/usearch" CACHE PATH "Directory that contains libusearch.so")

@@ -207,7 +207,7 @@ install_static_libraries() {
 # words, so other lists would change the data format.
 install_stop_words() {
     local new=$deps/debian-packages hash=a2fd8fb389717f391d2a727835ab319c2fd8138ea9930f68443b1933fdbfcc39
-    [ -e "$deps/stop_words/stop_words.def" ] && return
+    sha256sum --check --status <<<"$hash $deps/stop_words/stop_words.def" 2>/dev/null && return
     unpack_debian "$new" "$(cat scripts/debian.sources)" postgresql-17
     (cd "$new/usr/share/postgresql/17/tsearch_data" && LC_ALL=C grep . -- *.stop) |
         LC_ALL=C sed -E 's/(.*)\.stop:([^[:space:]]*).*/{"\1", "\2"},/' | LC_ALL=C sort -u >"$new/stop_words.def"

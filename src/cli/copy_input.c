@@ -15,7 +15,7 @@
 
 static enum kl_rc read_gzip(struct kl_copy_file *f, ssize_t *ret, struct kl_err *err) {
     int code = Z_OK;
-    *ret = gzread(f->gz, f->chunk, CHUNK_BYTES);
+    *ret = kl_cli__interrupted() ? -1 : gzread(f->gz, f->chunk, CHUNK_BYTES);
     const char *reason = gzerror(f->gz, &code);
     bool truncated = code == Z_BUF_ERROR; /* the file ends in the middle of the gzip stream */
     if (*ret < 0 && kl_cli__interrupted()) {

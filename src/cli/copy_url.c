@@ -70,6 +70,10 @@ static void *run_download(void *arg) {
 
 enum kl_rc kl_copy__download(const char *url, int *ret_fd, struct kl_copy_download **ret, struct kl_err *err) {
     int ends[2];
+    const char *host = strstr(url, "://") + 3;
+    if (memchr(host, '@', strcspn(host, "/?#")) != NULL) { /* messages contain the URL */
+        return kl_fail(err, KL_E_INVALID_INPUT, "the URL must not contain a user name or password");
+    }
     if (socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, ends) != 0) {
         return kl_fail(err, KL_E_IO, "could not create a socket pair: out of file descriptors");
     }

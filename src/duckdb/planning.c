@@ -37,8 +37,7 @@ void kl_duckdb__delete_sized(void *p, size_t size) OPERATOR("_ZdlPvm");
 
 static __thread struct kl_duckdb *planning;
 
-/* Throws std::bad_alloc. The program does not link to libstdc++ itself, but any caller of the operators has already
- * loaded it. */
+/* Throws std::bad_alloc. Any caller of the operators has already loaded libstdc++. */
 static void throw_bad_alloc(void) {
     void *library = dlopen("libstdc++.so.6", RTLD_LAZY | RTLD_NOLOAD);
     KL_ASSERT(library != NULL);

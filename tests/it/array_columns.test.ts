@@ -3,6 +3,8 @@ import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';
 import { join } from 'node:path';
 import { after, before, test } from 'node:test';
+import { Auth, createClient } from '@kalamdb/client';
+import { generateSchema } from '@kalamdb/orm';
 import { awaitJob, flush, jobOf } from './lib/cold.js';
 import { Server, cleanEnv, cliBinary } from './lib/server.js';
 
@@ -78,10 +80,11 @@ for (const file of ['t.csv', 't.jsonl', 't.parquet']) {
   });
 }
 
-test('kalam types generates list types', () => {
+test('kalam types generates list types', async () => {
   assert.match(kalam('types'), /c4: Array<Date> \| null;[^}]*c8: Array<'ok'> \| null;/);
   assert.match(kalam('types', '--format', 'python'), /c7: list\[Any\] \| None/);
-  assert.match(kalam('types', '--format', 'drizzle'), /c5: date\('c5'\)\.array\(\)\.default/);
+  const client = createClient({ url: server.url, auth: Auth.jwt(server.root().token) });
+  assert.match(await generateSchema(client), /c5: date\('c5'\)\.array\(\)\.default/);
   const { c9 } = JSON.parse(kalam('types', '--format', 'json-schema')).$defs['app.t'].properties;
   assert.deepEqual(c9.anyOf[0], { type: 'array', items: { anyOf: [{ type: 'boolean' }, { type: 'null' }] } });
 });

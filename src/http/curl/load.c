@@ -16,7 +16,7 @@ static enum kl_rc load_library(struct kl_err *err) {
     if (!handle) {
         const char *reason = dlerror();
         kl_fail(err, KL_E_UNSUPPORTED,
-            "cannot load libcurl, which is required for remote storages, webhooks and identity providers: %s",
+            "cannot load libcurl, which is required for remote storages, webhooks, logins and downloads: %s",
             reason ? reason : "unknown error");
         kl_err_hint(err, "Install the libcurl4 package.");
         return KL_E_UNSUPPORTED;
