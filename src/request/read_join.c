@@ -12,7 +12,8 @@
 #include <stdlib.h>
 
 #define BUFFER_BYTES ((size_t)4 << 20)
-#define TRIAL_COST 2000 /* budget of each join order that a deterministic plan tries */
+#define TRIAL_COST 2000         /* budget of each join order that a deterministic plan tries */
+#define NEAREST_TRIAL_COST 6000 /* replaces it before a vector search, and equals about two of its smallest batches */
 
 /* The statistics that a deterministic plan (sql/plan/hidden_rows.h) assumes for every stored table. */
 #define ASSUMED_SHARED_ROWS 20000
@@ -205,11 +206,12 @@ static enum kl_rc try_orders(
     uint64_t most = budget->limit;
     *ret_exceeded = false;
 
-    /* A vector search costs more than the budget, and is too expensive to repeat. */
-    const struct kl_select *order =
-        kl_select_starts_nearest(guessed) ? next_trial(t->in->plan->select, guessed) : guessed;
+    /* A vector search gets no trial, because it is too expensive to repeat. */
+    bool avoids_graph = kl_select_starts_nearest(guessed);
+    const struct kl_select *order = avoids_graph ? next_trial(t->in->plan->select, guessed) : guessed;
     while (order != NULL) {
-        budget->limit = KL_MIN(most, budget->spent + randomize_budget(ev, TRIAL_COST));
+        budget->limit =
+            KL_MIN(most, budget->spent + randomize_budget(ev, avoids_graph ? NEAREST_TRIAL_COST : TRIAL_COST));
         enum kl_rc rc = run_buffered(t->run, order, NULL, t->in->sink, ev, err);
         /* Hidden rows count toward the limits of the thread, so those must not change the join order. */
         if ((rc != KL_E_COSTLY && rc != KL_E_NEEDS_POOL) || budget->spent <= budget->limit || budget->spent > most) {
