@@ -12,11 +12,13 @@ import type { Client } from '../../tests/it/lib/http.js';
 import { startEightShards } from '../../tests/it/lib/moves.js';
 import { eventually } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
+import { startWorker } from '../../sdk/test/lib/guide_worker.js';
 import { Socket } from '../../tests/it/lib/ws.js';
 import { measureQueries, measureSideEffects, measureSustained } from '../lib/chat_queries.js';
 
 const ROOMS = 8;
 const MEMBERS = 8;
+const COPIES = 'docs/guides/private-copies.md';
 const writes = 3200;
 const rounds = Math.ceil(writes / (ROOMS * MEMBERS));
 const body = 'x'.repeat(100);
@@ -91,6 +93,13 @@ async function run(title: string, nodes: Server[]): Promise<void> {
       [name, body],
     ),
   );
+
+  await root.all(`${blocks(COPIES, 'sql')} INSERT INTO mail.members SELECT room, user_id FROM team.members`);
+  for (const { client, room } of members) await subscribe(client, `SELECT * FROM mail.messages WHERE room = ${room}`);
+  const kill = await startWorker(COPIES, node);
+  await measure('message with private copies', MEMBERS, ({ client, room }) =>
+    client.ok('INSERT INTO mail.outbox (room, body) VALUES ($1, $2)', [room, body]),
+  ).finally(kill);
   await Promise.all(sockets.map((socket) => socket.close()));
 }
 

@@ -55,8 +55,10 @@ export default defineConfig({
     outline: [2, 3],
     search: {
       provider: 'local',
-      // Design decisions are not indexed, because they would rank above the guides for the same terms.
-      options: { _render: (text, env, md) => (env.relativePath.includes('/adr/') ? '' : md.render(text, env)) },
+      // Internals and source notes are not indexed, because they would rank above the guides for the same terms.
+      options: {
+        _render: (text, env, md) => (/^docs\/(?!internals\/)/.test(env.relativePath) ? md.render(text, env) : ''),
+      },
     },
   },
   buildEnd({ outDir }) {

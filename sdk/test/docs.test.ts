@@ -19,7 +19,7 @@ const documents = [
   'docs/reference/sdk.md',
   'docs/llms.txt',
   'docs/guides/auth-users.md',
-  'docs/guides/room-accounts.md',
+  ...['room-accounts', 'private-copies', 'push-notifications'].map((name) => `docs/guides/${name}.md`),
   ...['memory', 'group-chat', 'pagination', 'accounts', 'from-supabase', 'documents', 'encrypted-columns'].map(
     (name) => `docs/guides/${name}.md`,
   ),

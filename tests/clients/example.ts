@@ -132,7 +132,7 @@ export class Example extends Workspace {
 
 /**
  * Declares a test for a section of the documentation. Before `body` runs, the section's files are written, and the
- * account and table of "Before you begin" are created.
+ * account and table of "Connection string" are created.
  */
 export function testExample(
   section: string,
@@ -140,7 +140,7 @@ export function testExample(
   body: (example: Example) => Promise<void>,
 ): void {
   test(options.name ?? section, { skip: options.skip ?? Postgres.missing() }, async () => {
-    const [account, , table] = blocksOf('Before you begin');
+    const [account, , table] = blocksOf('Connection string');
     const database = await startDatabase(account.text);
     try {
       const example = new Example(section, database.port);
