@@ -1,8 +1,14 @@
 // Tests file uploads on the current, the oldest and the newest version of Node, and in a page on another origin.
+import assert from 'node:assert/strict';
+import { createHash, randomBytes } from 'node:crypto';
 import { after, before, beforeEach } from 'node:test';
+import { Auth, createClient, type FileRef } from '@kalamdb/client';
+import { createQueue, openAsyncStorage } from '@kalamdb/client/offline';
+import { eventually } from '../../tests/it/lib/random.js';
 import { Server } from '../../tests/it/lib/server.js';
 import { slowIf, test } from '../../tests/it/lib/test.js';
 import { openBrowser } from './lib/browser.js';
+import { createItems } from './lib/native.js';
 import { nodes, runInPage, runOnNode } from './lib/program.js';
 
 let server: Server;
@@ -23,6 +29,58 @@ for (const [name, node] of [['this Node', process.execPath] as const, ...nodes])
     runOnNode(node, 'upload_program', server, '--no-warnings'),
   );
 }
+
+interface Post {
+  doc: unknown;
+  photo: FileRef | null;
+  icon: Uint8Array | Blob | null;
+}
+
+test('files in rows are uploaded, and queued files survive a restart in order', async (t) => {
+  await server.root().ok('CREATE USER TABLE sdk.posts (id SERIAL PRIMARY KEY, doc JSON, photo FILE, icon BYTES)');
+  async function start(disk?: Map<string, string>) {
+    const device = disk && { queue: createQueue(), storage: await openAsyncStorage(createItems(disk)) };
+    const client = createClient({ url: server.url, auth: Auth.jwt(server.rootToken()), ...device });
+    t.after(() => client.disconnect());
+    const posts = client.watch<Post>('sdk.posts', { orderBy: 'id' });
+    await posts.ready();
+    return { client, posts, queue: device?.queue };
+  }
+  const bytes = randomBytes(400_000);
+  const photo = new File([bytes], 'cat.bin', { type: 'application/x-cat' });
+  const icon = new Blob([new Uint8Array([255])]);
+  await (await start()).posts.insert({ photo, doc: '1', icon });
+
+  // The first queued upload commits, but its response never arrives.
+  const disk = new Map<string, string>();
+  const first = await start(disk);
+  const send = fetch;
+  let hasCommitted = false;
+  const mock = t.mock.method(globalThis, 'fetch', async (url: string, init: RequestInit) => {
+    const response = await send(url, init);
+    hasCommitted = init.body instanceof FormData && response.ok;
+    return hasCommitted ? new Promise(() => undefined) : response;
+  });
+  void first.client.insert('sdk.posts', { photo, doc: '2', icon });
+  void first.client.queryWithFiles(
+    "INSERT INTO sdk.posts (doc, photo, icon) VALUES ($1, FILE('f'), $2)",
+    { f: photo },
+    ['"3"', icon],
+  );
+  void first.posts.insert({ photo, doc: '4', icon });
+  await eventually(() => assert.ok(hasCommitted && first.queue!.pending === 3));
+  assert.equal(first.posts.getSnapshot().rows.at(-1)!.photo!.name, 'cat.bin');
+  mock.mock.restore();
+
+  const { client } = await start(new Map(disk));
+  await client.insert('sdk.posts', { photo, doc: '5', icon });
+  const rows = await client.sql<Post>`SELECT * FROM sdk.posts ORDER BY id`;
+  const sha256 = createHash('sha256').update(bytes).digest('hex');
+  assert.deepEqual(
+    rows.map(({ doc, photo, icon }) => [doc, photo!.name, photo!.mime, photo!.sha256, String(icon)]),
+    [...'12345'].map((doc) => [doc, photo.name, photo.type, sha256, '255']),
+  );
+});
 
 test('uploads in a page', { tier: 'slow' }, async () => {
   const browser = await openBrowser();

@@ -184,7 +184,8 @@ test('a watch can filter and sort by an array', async () => {
 test('every write method rejects a value that its column cannot hold', async () => {
   const binary = [new File(['hi'], 'a.txt'), new Blob(['hi']), Buffer.from('hi'), new Uint8Array(2).buffer];
   const wrong = [
-    ...['a_text', 'a_json', 'a_file'].flatMap((column) => binary.map((value) => ({ [column]: value }))),
+    ...['a_text', 'a_json'].flatMap((column) => binary.map((value) => ({ [column]: value }))),
+    ...binary.slice(2).map((a_file) => ({ a_file })),
     { a_json: NaN },
     { a_json: { a: new Blob(['hi']) } },
   ];

@@ -141,6 +141,9 @@ static void put_type(const json_t *column, const char *type, struct kl_buf *out)
 
 /* Returns the TypeScript type that a column accepts in an INSERT. */
 static const char *new_type_of(const json_t *column, const char *bigint) {
+    if (kl_cli__column_type(column).id == KL_T_FILE) {
+        return "FileRef | Blob";
+    }
     return kl_cli__column_type(column).id == KL_T_EMBEDDING ? "number[] | Float32Array" : type_of(column, bigint);
 }
 

@@ -87,5 +87,7 @@ enum kl_rc kl_msg_read_sql_request(
 /* Parses a JSON array of parameter values. The requirements on `text` are those of kl_msg_read. */
 enum kl_rc kl_msg_read_params(
     char *text, size_t len, struct kl_arena *arena, struct kl_msg_params *ret, struct kl_err *err);
+/* Applies `json_strings` to parameters that this module has read. */
+void kl_msg_mark_json_strings(const struct kl_msg_params *params);
 
 #endif

@@ -727,7 +727,7 @@ enum kl_rc kl_msg_read_params(
     return read_end(&r);
 }
 
-static void mark_json_strings(const struct kl_msg_params *params) {
+void kl_msg_mark_json_strings(const struct kl_msg_params *params) {
     /* Casting away const is safe, because the message reader allocated this array. */
     struct kl_val *vals = (struct kl_val *)params->vals;
     for (size_t i = 0; i < params->n; i++) {
@@ -746,9 +746,9 @@ enum kl_rc kl_msg_read_sql_request(
         return kl_fail(err, KL_E_INVALID_INPUT, "Invalid JSON payload: \"sql\" is missing");
     }
     if (ret->json_strings) {
-        mark_json_strings(&ret->params);
+        kl_msg_mark_json_strings(&ret->params);
         for (size_t i = 0; i < ret->n_statements; i++) {
-            mark_json_strings(&ret->statements[i].params);
+            kl_msg_mark_json_strings(&ret->statements[i].params);
         }
     }
     return KL_OK;

@@ -8,7 +8,7 @@ import {
   type Tokens,
 } from './auth.js';
 import type { KalamError } from './errors.js';
-import { encode, isKeyless, newKey, post, withParams, type PostOptions, type RequestOptions } from './http.js';
+import { encode, isKeyless, newKey, post, type PostOptions, type RequestOptions } from './http.js';
 import type { KeyHooks, KeyProvider } from './keys.js';
 import type { SqlRequest, SqlResponse } from './messages.js';
 import type { AttachedQueue, WriteQueue } from './offline.js';
@@ -17,6 +17,7 @@ import type { SocketOptions } from './socket.js';
 import { tableParts } from './statements.js';
 import type { DeviceStorage } from './storage.js';
 import { createConnection, type Connection } from './subscriptions.js';
+import { toBody } from './uploads.js';
 import { rowRequest } from './writes.js';
 
 /**
@@ -133,20 +134,23 @@ export function createCore(options: CoreOptions, account?: Credentials): Core {
   const keyless = new Set<string>();
   async function run(statements: SqlRequest, more?: RequestOptions): Promise<SqlResponse> {
     const { sql = '' } = statements;
-    const body = { namespace_id: namespace, max_staleness_ms: more?.maxStalenessMs, ...(await withParams(statements)) };
-    await keys?.verify(body);
+    const params = statements.params && (await Promise.all(statements.params));
+    const values = { namespace_id: namespace, max_staleness_ms: more?.maxStalenessMs, ...statements, params };
+    const body = await toBody(values, more ?? {}, (lookup) => run(lookup, { signal: more?.signal }));
+    const isForm = body instanceof FormData;
+    await keys?.verify(isForm ? values : body);
     const ownKey =
       !more?.idempotencyKey && (options.repeatWrites ?? servers.others) && (more?.isCall || WRITES.test(sql));
     const send = async (idempotencyKey?: string) => {
       // The server decides whether a statement can be repeated. It would certainly reject a batch or a plain write.
-      const readRetry: PostOptions['readRetry'] = sql && !WRITES.test(sql) ? {} : undefined;
+      const readRetry: PostOptions['readRetry'] = sql && !isForm && !WRITES.test(sql) ? {} : undefined;
       const response = await request<SqlResponse>('/v1/api/sql', body, { ...more, idempotencyKey, readRetry }).catch(
         (error: KalamError) => {
           // The failure of a retry reveals nothing about the outcome of the first attempt.
           throw error.code === 'ABORTED' ? error : (readRetry?.after ?? error);
         },
       );
-      await keys?.confirm(body);
+      await keys?.confirm(isForm ? values : body);
       return response;
     };
     try {

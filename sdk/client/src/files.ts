@@ -1,6 +1,6 @@
 // `queryWithFiles`: statements that upload files.
 import type { Core } from './core.js';
-import { encode, toParams, type RequestOptions } from './http.js';
+import type { RequestOptions } from './http.js';
 import type { Reply } from './queries.js';
 
 export interface UploadProgress {
@@ -13,9 +13,9 @@ export interface UploadProgress {
   percent: number;
 }
 
-function progressOf(files: [string, Blob][], sent: number): UploadProgress {
+function progressOf(files: [string, Blob | Uint8Array][], sent: number): UploadProgress {
   let total = 0;
-  const ends = files.map(([, file]) => (total += file.size));
+  const ends = files.map(([, file]) => (total += 'size' in file ? file.size : file.byteLength));
   const index = ends.filter((end) => end <= sent && end < total).length;
   const arrived = Math.min(sent, total); // `sent` can exceed the file sizes, because it includes multipart overhead
   return {
@@ -66,29 +66,15 @@ export interface FileCalls {
     files: Record<string, Blob | Uint8Array>,
     params?: readonly unknown[],
     onProgress?: (progress: UploadProgress) => void,
-    options?: Omit<RequestOptions, 'reason'>,
+    options?: RequestOptions,
   ): Promise<Reply>;
 }
 
-export const createFileCalls = ({ namespace, request, keys }: Core): FileCalls => ({
+export const createFileCalls = ({ run }: Core): FileCalls => ({
   async queryWithFiles(sql, files, params = [], onProgress, options) {
-    const values = await toParams(params);
-    await keys?.verify({ sql, params: values });
-    const form = new FormData();
-    form.set('sql', sql);
-    form.set('params', encode(values));
-    if (namespace) {
-      form.set('namespace_id', namespace);
-    }
-    const entries = Object.entries(files).map(([name, data]): [string, Blob] => {
-      const file = new Blob([data as Blob], data as Blob); // the second argument copies the MIME type
-      form.set(`file:${name}`, file, (data as File).name ?? name);
-      return [name, file];
-    });
+    const entries = Object.entries(files);
     const hasProgress = onProgress && typeof XMLHttpRequest === 'function';
     const fetch = hasProgress ? fetchWithProgress((sent) => onProgress(progressOf(entries, sent))) : undefined;
-    const reply = await request<Reply>('/v1/api/sql', form, { ...options, fetch });
-    await keys?.confirm({ sql, params: values });
-    return reply;
+    return run({ sql, params: params.slice(), reason: options?.reason }, { ...options, files, fetch });
   },
 });

@@ -22,6 +22,10 @@ export interface RequestOptions {
   row?: RowWrite;
   /** True for a function call, which is treated as a write. @internal */
   isCall?: boolean;
+  /** The files that the statement uploads. @internal */
+  files?: Readonly<Record<string, Blob | Uint8Array>>;
+  /** Replaces the global fetch(). @internal */
+  fetch?: typeof fetch;
 }
 
 /** Returns a random idempotency key. crypto.randomUUID is not used because pages without HTTPS lack it. */
@@ -36,8 +40,6 @@ export interface PostOptions extends RequestOptions {
    * cannot write. `after` receives the error of the last attempt that could have written. @internal
    */
   readRetry?: { after?: KalamError };
-  /** Replaces the global fetch(). */
-  fetch?: typeof fetch;
 }
 
 const RETRIES = 3;

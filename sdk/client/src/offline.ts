@@ -13,9 +13,13 @@ import { createOutbox, packed, tablesOf, UNKNOWN_USER, unpacked, type Outbox, ty
 import { createSender, MAX_QUEUED } from './sender.js';
 import type { DeviceStorage } from './storage.js';
 import type { Device } from './store.js';
+import { sizeOfFiles, toStoredFile, type StoredFile, type WithFiles } from './uploads.js';
 import { createWrites, rowRequest, type RowWrite } from './writes.js';
 
 export { openAsyncStorage, type AsyncItems } from './async_storage.js';
+
+/** The limit on the size of all files in the queue, which each tab also holds in memory. */
+const MAX_FILES_MB = 100;
 
 /** A write that is waiting in the queue, or that the server has rejected. */
 export interface QueuedWrite {
@@ -26,6 +30,8 @@ export interface QueuedWrite {
   readonly request: SqlRequest;
   /** The table and the values, if the request writes a single row. */
   readonly row?: RowWrite;
+  /** The files of `queryWithFiles`. */
+  readonly files?: Readonly<Record<string, StoredFile>>;
   readonly createdAt: Date;
 }
 
@@ -80,10 +86,20 @@ async function toStored(
   user: string,
   key: string,
   statements: SqlRequest,
+  { row, files }: WithFiles,
   namespace?: string,
-  row?: RowWrite,
 ): Promise<Stored> {
-  const request = JSON.parse(encode({ namespace_id: namespace, ...(await withParams(statements)) })) as SqlRequest;
+  const nValues = Object.keys(row?.values ?? {}).length;
+  const values = statements.params?.map((value, i) =>
+    i < nValues && value instanceof Blob ? toStoredFile(value) : value,
+  );
+  const converted = await withParams({ ...statements, params: values });
+  const request = JSON.parse(encode({ namespace_id: namespace, ...converted })) as SqlRequest;
+  const stored: Record<string, StoredFile> = {};
+  for (const [name, file] of Object.entries(files ?? {})) {
+    stored[name] = await toStoredFile(file);
+  }
+
   // The parameters of a single-row write are the column values followed by the key values.
   const params = [...(request.params ?? [])];
   const take = (of: object) => Object.fromEntries(Object.keys(of).map((name) => [name, params.shift()]));
@@ -92,6 +108,7 @@ async function toStored(
     user,
     request,
     createdAt: new Date(),
+    ...(files && { files: stored }),
     ...(row && { row: { ...row, values: take(row.values), keys: take(row.keys) } }),
   };
 }
@@ -118,8 +135,12 @@ function attachQueue(
   );
 
   /** Stores a write at the end of the queue. If `rejected` is set, removes that write in the same transaction. */
-  async function add(statements: SqlRequest, key: string, row?: RowWrite, rejected?: Stored): Promise<void> {
-    const write = await toStored(await uid(), key, statements, namespace, row);
+  async function add(statements: SqlRequest, key: string, parts: WithFiles, rejected?: Stored): Promise<void> {
+    const others = outbox.all().filter((other) => other !== rejected);
+    if (sizeOfFiles([parts]) > 0 && sizeOfFiles([parts, ...others]) > MAX_FILES_MB << 20) {
+      throw new RangeError(`the queued files exceed the limit of ${MAX_FILES_MB} MB`);
+    }
+    const write = await toStored(await uid(), key, statements, parts, namespace);
     if (outbox.waiting().length >= MAX_QUEUED) {
       throw new KalamError('QUEUE_FULL', `${MAX_QUEUED} writes are queued`);
     }
@@ -147,7 +168,7 @@ function attachQueue(
     });
   }
 
-  const awaitResponse = (key: string, signal?: AbortSignal) =>
+  const awaitResponse = (key: string, { signal, fetch }: RequestOptions) =>
     new Promise<SqlResponse>((done, fail) => {
       const stop = () => {
         if (callers.delete(key)) {
@@ -155,7 +176,7 @@ function attachQueue(
         }
         fail(aborted(signal!));
       };
-      callers.set(key, { done, fail });
+      callers.set(key, { done, fail, fetch });
       signal?.addEventListener('abort', stop, { once: true });
       if (signal?.aborted) {
         stop();
@@ -165,18 +186,18 @@ function attachQueue(
 
   let added: Promise<unknown> = loaded; // settles when the previous write has been stored, which preserves the order
   async function runQueued(statements: SqlRequest, options: RequestOptions = {}): Promise<SqlResponse> {
-    const { signal, row, idempotencyKey: key = row?.id ?? newKey() } = options;
+    const { signal, row, files, fetch, idempotencyKey: key = row?.id ?? newKey() } = options;
     const tables = tablesOf(statements);
     if (tables.includes('') && !options.isCall) {
       return run(statements, options);
     }
     const sendNow = (more?: RequestOptions) => {
-      const sending = () => run(statements, { signal, ...more });
+      const sending = () => run(statements, { signal, row, files, fetch, ...more });
       return row ? writes.during(row, sending) : sending();
     };
     const adding = added.then(async () => {
       const isStream = tables.some((table) => outbox.streams.includes(table));
-      await (isStream || add(statements, key, row));
+      await (isStream || add(statements, key, options));
       return isStream;
     });
     added = adding.catch(() => undefined);
@@ -190,7 +211,7 @@ function attachQueue(
       }
       return sendUnstored(cause, () => sendNow({ idempotencyKey: key }));
     }
-    return awaitResponse(key, signal);
+    return awaitResponse(key, options);
   }
 
   return {
@@ -249,7 +270,12 @@ function attachQueue(
       const isResealed = old && (changes || rejected.error!.code === 'LOCKED');
       const revised = isResealed && core.keys ? await core.keys.revise(old, changes ?? {}) : changes;
       const row = old && { ...old, id: key, values: { ...old.values, ...revised }, at: Date.now() };
-      await add(row ? rowRequest(row, request.sql!.endsWith('RETURNING *')) : request, key, row, rejected);
+      await add(
+        row ? rowRequest(row, request.sql!.endsWith('RETURNING *')) : request,
+        key,
+        { row, files: rejected.files },
+        rejected,
+      );
       void sendAll();
     },
   };

@@ -29,6 +29,8 @@ export interface Update {
 interface Caller {
   done(answer: SqlResponse): void;
   fail(error: unknown): void;
+  /** Reports the progress of an upload. */
+  fetch?: typeof fetch;
 }
 
 export interface Outbox {

@@ -10,6 +10,7 @@ import { encode } from './http.js';
 import type { Cell, Column, DataType, Row } from './messages.js';
 import { compareDigits } from './order.js';
 import { idOf, findPosition, type Entry, type Rows } from './rows.js';
+import { isStoredFile, isUpload } from './uploads.js';
 import { elementOf, isInfinite, toDate, toDay } from './values/convert.js';
 import type { RowWrite } from './writes.js';
 
@@ -70,6 +71,12 @@ function toCell(input: unknown, type?: DataType, jsonStrings?: boolean): Cell {
   const value = input instanceof Date ? input.toJSON() : input;
   if (value === null || type === 'Encrypted' || (isInfinite(value) && type !== 'Json')) {
     return value;
+  }
+  if (type === 'File' && isUpload(value)) {
+    return encode({ id: '', sub: '', name: value.name ?? '', size: value.size, mime: value.type, sha256: '' });
+  }
+  if (isStoredFile(value)) {
+    return value.$kalamFile;
   }
   if (elementOf(type) && Array.isArray(value)) {
     return value.map((item) => toCell(item ?? null, elementOf(type)));

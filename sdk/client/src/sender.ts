@@ -5,11 +5,12 @@ import { claims } from './auth.js';
 import type { Core } from './core.js';
 import type { Database } from './database.js';
 import { KalamError, notify } from './errors.js';
-import { isKeyless, newKey, pause, post } from './http.js';
+import { isKeyless, newKey, pause, post, type PostOptions } from './http.js';
 import type { Row, SqlResponse } from './messages.js';
 import type { QueueOptions } from './offline.js';
 import { packed, readWrite, tablesOf, type Outbox, type Stored } from './outbox.js';
 import { keysOf } from './rows.js';
+import { toBody } from './uploads.js';
 import { rowRequest, writtenRow, type RowWrite, type Writes } from './writes.js';
 
 /** The maximum number of waiting writes per user, and of rejected writes that are retained. */
@@ -163,20 +164,28 @@ export function createSender(
    * Removes a write to a STREAM table from the queue. Such rows are transient, so the write is sent only if it is
    * recent and its caller is still waiting.
    */
-  async function sendUnqueued({ key, id, request, createdAt }: Stored): Promise<void> {
+  async function sendUnqueued({ key, id, request, row, createdAt }: Stored): Promise<void> {
     outbox.streams = [...new Set([...outbox.streams, ...tablesOf(request)])];
     database.write('streams', outbox.streams).catch(() => undefined);
     await database.change('writes', (all) => all.delete(id!));
     const isLate = !callers.has(key) || Date.now() - createdAt.getTime() > CLAIM_MS;
     const sending = isLate
       ? Promise.reject(new KalamError('DROPPED', 'the queued write to a STREAM table expired before it could be sent'))
-      : run(request);
+      : run(request, { row });
     outbox.emit([
       await sending.then(
         (answer) => ({ key, answer }),
         (error) => ({ key, error: packed(error) }),
       ),
     ]);
+  }
+
+  /** Sends a write in one request with its idempotency key. */
+  async function postWrite(write: Stored, token: string): Promise<SqlResponse> {
+    const request = (body: unknown, more?: PostOptions) =>
+      post<SqlResponse>(servers, '/v1/api/sql', body, { ...more, token, repeatable: false });
+    const body = await toBody(write.request, write, request);
+    return request(body, { idempotencyKey: write.key, fetch: callers.get(write.key)?.fetch });
   }
 
   /** Sends one write. Returns true if the outcome is final, and false if the write must be retried. */
@@ -187,8 +196,7 @@ export function createSender(
       }
       await keys?.verify(write.request);
       // Use exactly this token, because a renewed one could belong to a different user.
-      const options = { token, idempotencyKey: write.key, repeatable: false };
-      const response = await post<SqlResponse>(servers, '/v1/api/sql', write.request, options);
+      const response = await postWrite(write, token);
       await keys?.confirm(write.request);
       await finish(outbox, write, response);
     } catch (cause) {

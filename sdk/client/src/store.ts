@@ -13,6 +13,7 @@ import { createPages, type Pages } from './pages.js';
 import { batchOf, createRows, idOf, keysOf, type Rows } from './rows.js';
 import { conditionsOf, selects, type Select } from './statements.js';
 import { toColumnValues, wrapper } from './values/cell.js';
+import type { FileRef } from './values/file.js';
 import { plain, type PlainOptions } from './values/plain.js';
 import { rowRequest, writtenRow, type RowWrite, type Writes } from './writes.js';
 
@@ -42,7 +43,10 @@ export type Snapshot<T> = { readonly rows: readonly Watched<T>[]; readonly hasMo
 /** Identifies a row to write: a row of the watch, or its key. */
 export type Target = string | number | { readonly $key: string };
 
-export interface Watch<T, New = Partial<T>> {
+/** The values of a write. A FILE column also accepts a `Blob`. */
+type Values<T> = { [Name in keyof T]?: T[Name] | (FileRef extends T[Name] ? Blob : never) };
+
+export interface Watch<T, New = Values<T>> {
   /** The table that `insert`, `update` and `remove` write to, if it is known. */
   readonly table?: string;
   /**

@@ -37,7 +37,7 @@ struct kl_net__upload {
     size_t n_parts;
     struct kl_charge staged; /* accounts for the staged files' bytes on disk */
     /* The multipart parts that have been received so far. */
-    struct kl_slice sql, params, namespace_id;
+    struct kl_slice sql, params, namespace_id, json_strings;
     struct kl_file_part *files;
     size_t n_files;
     struct kl_msg_sql_request request;
@@ -75,6 +75,10 @@ static enum kl_rc begin_text(struct kl_net__upload *u, struct kl_err *err) {
         u->target = &u->params;
     } else if (kl_slice_eq_str(u->name, "namespace_id")) {
         u->target = &u->namespace_id;
+    } else if (kl_slice_eq_str(u->name, "json_strings")) {
+        u->target = &u->json_strings;
+    } else if (kl_slice_eq_str(u->name, "reason")) {
+        u->target = &u->request.reason;
     } else {
         u->target = NULL;
     }
@@ -227,9 +231,13 @@ static enum kl_rc read_texts(struct kl_net__upload *u, struct kl_err *err) {
     struct kl_slice params = u->params;
     u->request.sql = u->sql;
     u->request.namespace_id = kl_slice_trim(u->namespace_id);
-    return kl_slice_trim(params).len
-               ? kl_msg_read_params((char *)params.ptr, params.len, &u->http_request->arena, &u->request.params, err)
-               : KL_OK;
+    if (kl_slice_trim(params).len > 0) {
+        KL_TRY(kl_msg_read_params((char *)params.ptr, params.len, &u->http_request->arena, &u->request.params, err));
+    }
+    if (kl_slice_eq_str(u->json_strings, "true")) {
+        kl_msg_mark_json_strings(&u->request.params);
+    }
+    return KL_OK;
 }
 
 static enum kl_rc process_piece(struct kl_net__upload *u, struct kl_err *err) {

@@ -90,7 +90,8 @@ export function toTime(value: unknown): string | null {
 export function toBytes(value: unknown): Uint8Array | null {
   if (typeof value === 'string') {
     try {
-      return Uint8Array.from(atob(value), (c) => c.charCodeAt(0));
+      const text = atob(value);
+      return new Uint8Array(text.length).map((_, i) => text.charCodeAt(i));
     } catch {
       return null;
     }

@@ -1,0 +1,105 @@
+// Builds the body of an SQL request that may have files, and converts files for the offline queue.
+//
+// A `Blob` in a single-row write is uploaded if its column has the type FILE, and is a BYTES parameter otherwise. The
+// types are looked up when the write is sent, because it may have been made offline.
+import { KalamError } from './errors.js';
+import { encode, withParams } from './http.js';
+import type { SqlRequest, SqlResponse } from './messages.js';
+import { quote, quoteTable } from './statements.js';
+import { toBytes } from './values/convert.js';
+import type { RowWrite } from './writes.js';
+
+/** A file in the offline queue. It is a copy, because the original may be changed or deleted before it is sent. */
+export interface StoredFile {
+  /** The content in base64, because device storage may hold only JSON. */
+  readonly $kalamFile: string;
+  readonly name?: string;
+  readonly type: string;
+  readonly size: number;
+}
+export type Upload = StoredFile | (Blob & { readonly name?: string });
+
+/** The files of a request: the entries that its `FILE('name')` calls refer to, or the values of its row. */
+export interface WithFiles {
+  readonly files?: Readonly<Record<string, Upload | Uint8Array>>;
+  readonly row?: RowWrite;
+}
+
+const CHUNK_BYTES = 3 << 12; // a multiple of 3, so that the base64 of the chunks can be joined
+
+export const isStoredFile = (value: unknown): value is StoredFile =>
+  typeof (value as StoredFile)?.$kalamFile === 'string';
+
+export const isUpload = (value: unknown): value is Upload => value instanceof Blob || isStoredFile(value);
+
+/** Returns the total size of the files of these requests. */
+export const sizeOfFiles = (requests: readonly WithFiles[]) =>
+  requests
+    .flatMap(({ files = {}, row }) => [...Object.values(files), ...Object.values(row?.values ?? {}).filter(isUpload)])
+    .reduce((sum, file) => sum + ('size' in file ? file.size : file.byteLength), 0);
+
+export async function toStoredFile(file: Upload | Uint8Array): Promise<StoredFile> {
+  if (isStoredFile(file)) {
+    return file;
+  }
+  const bytes = new Uint8Array(await new Response(file as Blob).arrayBuffer());
+  let base64 = '';
+  for (let at = 0; at < bytes.length; at += CHUNK_BYTES) {
+    base64 += btoa(String.fromCharCode.apply(null, bytes.subarray(at, at + CHUNK_BYTES) as never));
+  }
+  const { name, type = '' } = file as File;
+  return { $kalamFile: base64, name, type, size: bytes.length };
+}
+
+const contentOf = (file: unknown) => (isStoredFile(file) ? toBytes(file.$kalamFile) : file);
+
+function toForm({ sql, params = [], namespace_id, reason, json_strings }: SqlRequest, files: object): FormData {
+  const form = new FormData();
+  if (!form.set) {
+    throw new KalamError('UNSUPPORTED', 'this platform cannot upload files', { status: 400 });
+  }
+  for (const [name, value] of Object.entries({ sql, params: encode(params), namespace_id, reason, json_strings })) {
+    if (value) {
+      form.set(name, String(value));
+    }
+  }
+  for (const [name, file] of Object.entries(files as Record<string, Upload>)) {
+    form.set(`file:${name}`, new Blob([contentOf(file) as Blob], { type: file.type }), file.name ?? name);
+  }
+  return form;
+}
+
+/** Returns the JSON or the form to send. `query` runs a statement as the writing user. */
+export async function toBody(
+  request: SqlRequest,
+  { files, row }: WithFiles,
+  query: (request: SqlRequest) => Promise<SqlResponse>,
+): Promise<SqlRequest | FormData> {
+  // The first parameters of a single-row write are its column values.
+  const { sql = '', params = [], namespace_id } = request;
+  const columns = Object.keys(row?.values ?? {});
+  const candidates = columns.filter((_, i) => isUpload(params[i]));
+  if (candidates.length === 0) {
+    const json = await withParams(request);
+    return files ? toForm(json, files) : json;
+  }
+
+  const lookup = { sql: `SELECT ${candidates.map(quote)} FROM ${quoteTable(row!.table)} LIMIT 0`, namespace_id };
+  const schema = await query(lookup).then(
+    ({ results: [result] }) => (result && 'schema' in result ? result.schema : []),
+    (error: KalamError) => (error.sqlstate === '42501' ? [] : Promise.reject(error)),
+  );
+  const uploads: Record<string, unknown> = {};
+  const others: unknown[] = [];
+  const marks = params.map((value, i) => {
+    const type = schema.find(({ name }) => name === columns[i])?.data_type;
+    if (type === 'File') {
+      uploads[`file${i + 1}`] = value;
+      return `FILE('file${i + 1}')`;
+    }
+    return `$${others.push(candidates.includes(columns[i]) ? contentOf(value) : value)}`;
+  });
+  const text = sql.replace(/"[^"]*"|\$(\d+)/g, (token, n?: string) => (n ? marks[Number(n) - 1] : token));
+  const json = await withParams({ ...request, sql: text, params: others });
+  return others.length < params.length ? toForm(json, uploads) : json;
+}
